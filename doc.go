@@ -6,7 +6,7 @@
 // Imports point down, also between the directories of the root and of internal/. docs/imports.txt has
 // every permitted import, and tests hold both.
 //
-//	commands       cmd/ovnd with a package for each group of commands, doctor, bench
+//	commands       cmd/ovnd with a package for each group of commands, cmd/ovnd/ovnd-guest, doctor, bench
 //	node           node, which starts and connects its parts: node/overlay, node/workload, …
 //	guests         ovnet, internal/guest: the client, its daemon, the manager's gateway, their wire
 //	endpoint       internal/endpoint: dial, listen, resolve, ping and expose without an interface

@@ -17,6 +17,7 @@ import (
 	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/internal/control/apicore"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/sidecar"
 	"github.com/ovnd/ovnd/node/internal/subsystem"
 	"github.com/ovnd/ovnd/node/overlay"
 )
@@ -47,7 +48,7 @@ func (n *Node) localAPI(counters func() types.Counters) api.Config {
 // A proxyOpener opens the proxy of `up --proxy`, and returns a function that serves it.
 type proxyOpener func(addr string, networks []string) (serve func(context.Context), err error)
 
-// serveAPI opens the API's socket, and the ports of the node's own proxy and metrics. The functions in
+// serveAPI opens the API's socket, and the ports of the node's own proxy, forwards and metrics. The functions in
 // also run as long as the API.
 func (n *Node) serveAPI(ctx context.Context, cfg api.Config, openProxy proxyOpener, also ...func(context.Context)) (*subsystem.Subsystem, error) {
 	srv, err := api.New(cfg)
@@ -66,6 +67,11 @@ func (n *Node) serveAPI(ctx context.Context, cfg api.Config, openProxy proxyOpen
 	if err != nil {
 		return nil, errors.Join(err, ln.Close())
 	}
+	forwarder := sidecar.Forwarder{Open: cfg.Proxies.OpenForward, Services: cfg.Services.Services, Log: n.log}
+	forwards, err := forwarder.OpenForwards(ctx, n.cfg.Sidecar.Forwards)
+	if err != nil {
+		return nil, errors.Join(err, ln.Close())
+	}
 	return subsystem.Start(ctx, "api", func(ctx context.Context) error {
 		for _, run := range also {
 			go run(ctx)
@@ -73,6 +79,7 @@ func (n *Node) serveAPI(ctx context.Context, cfg api.Config, openProxy proxyOpen
 		var serving sync.WaitGroup
 		defer serving.Wait()
 		serving.Go(func() { own(ctx) })
+		serving.Go(func() { forwards(ctx) })
 		serving.Go(func() { scraped(ctx) })
 		if n.channel != nil { // a guest has none
 			serving.Go(func() { _ = srv.RunChannel(ctx, n.channel) }) // its listener fails only when it is closed

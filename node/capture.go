@@ -40,7 +40,11 @@ func (n *Node) Capture(req types.CaptureRequest) (func(context.Context, io.Write
 	if err != nil {
 		return nil, cerrdefs.ErrInvalidArgument.WithMessage(err.Error())
 	}
-	cfg := dataplane.TapConfig{Underlay: req.Underlay, DropsOnly: req.DropsOnly, Snaplen: req.Snaplen}
+	selects := req.Target != "" || req.Filter != "" || req.DropsOnly
+	if req.Wire && selects {
+		return nil, cerrdefs.ErrInvalidArgument.WithMessage("--wire cannot be combined with a target, a filter or --drops, because encrypted datagrams hide their content: use --underlay")
+	}
+	cfg := dataplane.TapConfig{Underlay: req.Underlay || req.Wire, Wire: req.Wire, DropsOnly: req.DropsOnly, Snaplen: req.Snaplen}
 	if req.Filter != "" {
 		cfg.Match = filter.Match
 	}
@@ -51,7 +55,7 @@ func (n *Node) Capture(req types.CaptureRequest) (func(context.Context, io.Write
 	if err != nil {
 		return nil, cerrdefs.ErrUnavailable.WithMessage(err.Error())
 	}
-	c := &capturer{node: n, tap: tap, local: m.Switch().UnderlayAddr()}
+	c := &capturer{node: n, tap: tap, wire: req.Wire, local: m.Switch().UnderlayAddr()}
 	return func(ctx context.Context, w io.Writer) error {
 		defer tap.Close()
 		return c.run(ctx, w, m.Ended())
@@ -126,6 +130,7 @@ func (n *Node) futureNetwork(target string) string {
 type capturer struct {
 	node  *Node
 	tap   *dataplane.Tap
+	wire  bool           // the tap has datagrams as they are on the wire
 	local netip.AddrPort // of the underlay
 	// The last datagram, and its payload.
 	buf, payload []byte
@@ -195,13 +200,15 @@ func (c *capturer) describe(t *dataplane.TappedPacket) capture.Packet {
 	default:
 		p.Interface += " on " + snap.Name
 	}
-	if t.Raw {
+	switch src, dst, ok := capture.Addrs(inner); {
+	case c.wire:
+	case t.Raw:
 		notes = append(notes, "no VXLAN: a handshake, or from a stranger")
-	} else if src, dst, ok := capture.Addrs(inner); ok && snap != nil {
+	case ok && snap != nil:
 		notes = append(notes, nameOf(snap, src)+" to "+nameOf(snap, dst))
 	}
 	if t.Sealed {
-		notes = append(notes, "sealed on the wire")
+		notes = append(notes, model.CommentSealed)
 	}
 	if t.Drop != "" {
 		notes = append(notes, "dropped: "+t.Drop)

@@ -47,6 +47,7 @@ func (b checkBackend) trace(ctx context.Context, source *prober.Source, id strin
 	source.Ping = b.node.Ping
 	if m := b.node.current(); m != nil {
 		source.VTEP, source.Hostnames = m.VTEP(), m.Hostnames()
+		source.DataPort = m.Switch().PeerPort()
 		source.Faults = func(networkID string, protocol uint8, to netip.AddrPort) []types.FaultRequest {
 			if t := b.node.tasks.Task(id); t != nil && networkID == "" {
 				return t.FaultsOutside(protocol, to)

@@ -33,8 +33,7 @@ func (n *Node) isGuest() bool {
 	return guest.IsToken(n.cfg.JoinToken) || guest.HasState(n.guestDir())
 }
 
-// run is [Node.Run] for a guest. The guest stays up after its access has ended, so that its status
-// says why.
+// run is [Node.Run] for a guest. See [daemon.Backend.AwaitEnd] for the end of its access.
 func (g *guestNode) run(ctx context.Context, ready func()) error {
 	switch {
 	case cluster.HasState(g.dirs.ClusterDir()):
@@ -93,7 +92,8 @@ func (g *guestNode) startAndServe(ctx context.Context, ready func()) (err error)
 		return err
 	}
 	defer g.programs.Close()
-	if g.sidecars, err = g.programs.StartSidecars(ctx, g.cfg.Services); err != nil {
+	g.programs.SetAllUsers(g.cfg.Sidecar.AllUsers)
+	if g.sidecars, err = g.programs.StartSidecars(ctx, g.cfg.Services, &g.cfg.Sidecar); err != nil {
 		return err
 	}
 	defer g.sidecars.Stop()
@@ -111,7 +111,7 @@ func (g *guestNode) startAndServe(ctx context.Context, ready func()) (err error)
 	g.setMembership(m)
 	s := &subsystems{sandboxes: subsystem.Start(ctx, "sandboxes", g.sandboxd.Run)}
 	if err = g.openSockets(ctx, s); err == nil {
-		g.serve(ctx, s, ready)
+		err = g.serve(ctx, s, ready)
 	}
 	g.log.Info("guest is stopping")
 	g.sidecars.Stop() // first: the last requests may need the proxy
@@ -136,19 +136,25 @@ func (g *guestNode) openSockets(ctx context.Context, s *subsystems) (err error) 
 	return err
 }
 
-// serve calls ready, and returns when the guest is told to stop or a subsystem ends.
-func (g *guestNode) serve(ctx context.Context, s *subsystems, ready func()) {
+// serve calls ready, and returns when the guest is told to stop, or a subsystem or its access ends.
+func (g *guestNode) serve(ctx context.Context, s *subsystems, ready func()) error {
 	ready()
 	g.log.Info("guest is ready", "guest", g.client.Status().ID, "after", time.Since(g.started).Round(time.Millisecond), "api", g.paths.APISocket)
 	go g.containers.Resume(ctx)
 	network := subsystem.Start(ctx, "network monitor", g.watchNetwork)
 	defer network.Stop(apiTimeout) //nolint:errcheck // it returns none
+	access := subsystem.Start(ctx, "access", func(ctx context.Context) error {
+		// The user's own containers do not end with the invitation.
+		return g.programs.AwaitEnd(ctx, &g.cfg.Sidecar, func() bool { return g.cfg.Ephemeral && g.tasks.Running() == 0 })
+	})
 	select {
 	case <-ctx.Done():
 	case <-g.stopping:
+	case <-access.Done():
 	case <-subsystem.AnyEnded(s.running()...):
 	case <-g.networks.Membership().Ended():
 	}
+	return access.Stop(apiTimeout)
 }
 
 // watchNetwork makes the client check its connection after each change of the machine's network.

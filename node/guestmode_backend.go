@@ -59,13 +59,9 @@ func (g *guestNode) Status(context.Context) (types.Status, error) {
 
 // Counters implements api.CounterBackend.
 func (g *guestNode) Counters() types.Counters {
-	var st types.Status
-	g.programs.Describe(&st)
-	c := g.emptyCounters(st.NodeID)
-	c.Link, c.Warnings = &st.Guest.Link, g.withShortages(st.Warnings, c.Limits)
-	if st.Guest.Manager == "" {
-		c.Link.Path = ""
-	}
+	c := g.emptyCounters("")
+	g.programs.AddCounters(&c)
+	c.Warnings = g.withShortages(c.Warnings, c.Limits)
 	g.networks.AddCounters(&c, g.tasks.Counters)
 	return c
 }

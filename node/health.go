@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/internal/control/limits"
 	"github.com/ovnd/ovnd/nat/connect"
 )
 
@@ -18,7 +19,7 @@ func (n *Node) warningsForManagers() (lines []string) {
 	if m == nil || time.Since(n.started) < startTime {
 		return nil
 	}
-	warnings := n.withShortages(m.Warnings(), currentLimits())
+	warnings := n.withShortages(m.Warnings(), limits.Current())
 	for _, w := range warnings {
 		if w.Code == types.WarnNoManager || w.Code == types.WarnNoNetwork {
 			return nil

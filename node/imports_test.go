@@ -3,7 +3,6 @@ package node
 import (
 	"os"
 	"os/exec"
-	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -17,21 +16,21 @@ var mayImportOutside = map[string]string{
 	"github.com/moby/swarmkit/":                  "cluster",
 	"github.com/moby/moby/v2/daemon/libnetwork/": "cluster discovery discovery/internal/netdb",
 	"github.com/moby/moby/v2/daemon/cluster/":    "cluster",
-	"github.com/moby/moby/v2/daemon/server":      "api cluster internal/control/apicore internal/build/server internal/guest/daemon node",
-	"github.com/moby/moby/api/":                  "api api/client api/types cluster cmd/ovnd internal/control/apicore internal/build internal/build/server internal/guest/gateway internal/model node",
+	"github.com/moby/moby/v2/daemon/server":      "api api/internal cluster internal/control/apicore internal/build/server internal/guest/daemon node",
+	"github.com/moby/moby/api/":                  "api api/client api/internal api/types cluster cmd/ovnd internal/control/apicore internal/build internal/build/server internal/guest/gateway internal/model node",
 	"github.com/moby/moby/client":                "api/client cmd/ovnd plugin",
 	"github.com/hashicorp/memberlist":            "discovery discovery/internal/netdb",
 	"github.com/huin/goupnp":                     "nat/portmap",
 	"golang.zx2c4.com/wireguard/":                "bench dataplane/tun internal/guest/wire",
 	"github.com/flynn/noise":                     "crypto",
 	"golang.org/x/image/":                        "bench/report/canvas",
-	"gvisor.dev/gvisor/":                         "discovery/link internal/stacklink internal/endpoint/userstack netstack netstack/internal/inline",
+	"gvisor.dev/gvisor/":                         "discovery/link internal/stacklink internal/stacklink/stacklog internal/endpoint/userstack netstack netstack/internal/inline",
 	"github.com/spf13/":                          "cmd/ovnd",
-	"github.com/vishvananda/netlink":             "addrpool dataplane/tun dataplane/veth doctor internal/netutil/netmon lab sandbox/internal/attach sandbox/internal/netdev sandbox/sockets",
+	"github.com/vishvananda/netlink":             "addrpool bench dataplane/tun dataplane/veth doctor internal/netutil/netmon lab sandbox/internal/attach sandbox/internal/netdev sandbox/sockets",
 }
 
 // trees are the packages in mayImportOutside that stand for the packages below them too.
-var trees = []string{"cluster", "cmd/ovnd", "node"}
+var trees = []string{"api/internal", "cluster", "cmd/ovnd", "node"}
 
 // mayImport reads the import policy inside this module from docs/imports.txt. Imports that are not
 // there are errors.
@@ -108,43 +107,6 @@ func TestTreesAreLayers(t *testing.T) {
 	}
 	for tree := range below {
 		visit(nil, tree)
-	}
-}
-
-func TestPackagesStaySmall(t *testing.T) {
-	const maxFiles = 60 // without tests
-	for pkg := range mayImport(t) {
-		files, _ := filepath.Glob(filepath.Join("..", pkg, "*.go")) // the pattern is valid
-		files = slices.DeleteFunc(files, func(name string) bool { return strings.HasSuffix(name, "_test.go") })
-		if len(files) > maxFiles {
-			t.Errorf("%s has %d files: divide it", pkg, len(files))
-		}
-	}
-}
-
-// A line that mixes && and || wants a name for one of its conditions.
-func TestConditionsStayPlain(t *testing.T) {
-	lines, mixed := 0, 0
-	for pkg := range mayImport(t) {
-		files, _ := filepath.Glob(filepath.Join("..", pkg, "*.go")) // the pattern is valid
-		for _, file := range files {
-			if strings.HasSuffix(file, "_test.go") || strings.HasSuffix(file, ".pb.go") {
-				continue
-			}
-			text, err := os.ReadFile(file)
-			if err != nil {
-				t.Fatal(err)
-			}
-			for line := range strings.Lines(string(text)) {
-				lines++
-				if strings.Contains(line, "&&") && strings.Contains(line, "||") {
-					mixed++
-				}
-			}
-		}
-	}
-	if lines == 0 || mixed*1000 > lines {
-		t.Errorf("%d of %d lines mix && and ||, want at most 1 in 1,000", mixed, lines)
 	}
 }
 

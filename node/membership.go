@@ -3,6 +3,7 @@ package node
 import (
 	"context"
 	"errors"
+	"net/netip"
 	"sync"
 	"time"
 
@@ -31,9 +32,10 @@ type swarmHooks struct {
 // swarmChanges are the swarm's latest decisions, and the events since the last take.
 type swarmChanges struct {
 	overlay.Decisions
-	left    bool     // the node has left its swarm
-	orphans []string // task IDs of attachments that an earlier run has made
-	removed []string // task IDs of attachments that the swarm took away
+	left    bool         // the node has left its swarm
+	orphans []string     // task IDs of attachments that an earlier run has made
+	removed []string     // task IDs of attachments that the swarm took away
+	docker  []netip.Addr // of Docker nodes that a user has removed
 }
 
 func newSwarmHooks() *swarmHooks {
@@ -81,6 +83,11 @@ func (h *swarmHooks) CredentialsChanged(cred crypto.Credentials) {
 // NodesRemoved implements cluster.TrustHooks.
 func (h *swarmHooks) NodesRemoved(nodes map[string]time.Time) {
 	h.update(func(c *swarmChanges) { c.Removed = nodes })
+}
+
+// DockerNodeRemoved extends cluster.TrustHooks.
+func (h *swarmHooks) DockerNodeRemoved(addr netip.Addr) {
+	h.update(func(c *swarmChanges) { c.docker = append(c.docker, addr) })
 }
 
 // ServicesChanged implements cluster.ServiceHooks.
@@ -259,6 +266,7 @@ func (n *Node) stopRetired() error {
 
 // applyChanges applies the swarm's decisions to the membership.
 func (n *Node) applyChanges(ctx context.Context, m *overlay.Membership, change swarmChanges) error {
+	m.RevokeDockerNodes(change.docker)
 	m.Apply(change.Decisions)
 	if n.cluster.HasWorkerRole() {
 		n.proxies.CloseLeased()

@@ -40,16 +40,8 @@ func (n *Node) openMetrics(handler http.Handler) (serve func(ctx context.Context
 	srv := &http.Server{Handler: mux, ReadTimeout: metricsTimeout, WriteTimeout: metricsTimeout}
 	return func(ctx context.Context) {
 		defer context.AfterFunc(ctx, func() { _ = srv.Close() })() // a request that is cut off loses nothing
-		if err := srv.Serve(admitting{ln}); !errors.Is(err, http.ErrServerClosed) {
+		if err := srv.Serve(netutil.Admitting(ln, budget.Metrics)); !errors.Is(err, http.ErrServerClosed) {
 			n.log.Error("the metrics are no longer served", "address", addr, "error", err)
 		}
 	}, nil
-}
-
-// An admitting listener refuses the connections for which the node has no descriptors to spare.
-type admitting struct{ net.Listener }
-
-// Accept implements [net.Listener].
-func (l admitting) Accept() (net.Conn, error) {
-	return netutil.Accept(context.Background(), budget.Metrics, l.Listener.Accept, nil)
 }

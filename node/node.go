@@ -33,6 +33,7 @@ import (
 	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/internal/control/access"
 	"github.com/ovnd/ovnd/internal/control/channel"
+	"github.com/ovnd/ovnd/internal/control/limits"
 	"github.com/ovnd/ovnd/internal/disk/reserve"
 	"github.com/ovnd/ovnd/internal/guest/gateway"
 	"github.com/ovnd/ovnd/internal/guest/wire"
@@ -129,7 +130,7 @@ func (n *Node) Run(ctx context.Context, ready func()) error {
 	}
 	defer dirs.Close()
 	n.dirs, n.disk = dirs, reserve.NewWatch(dirs.StateDir, dirs.ImageDir)
-	defer subsystem.Start(ctx, "memory", watchMemory).Stop(apiTimeout) //nolint:errcheck // it returns none
+	defer subsystem.Start(ctx, "memory", limits.WatchMemory).Stop(apiTimeout) //nolint:errcheck // it returns none
 	if n.isGuest() {
 		return (&guestNode{Node: n}).run(ctx, ready)
 	}

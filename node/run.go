@@ -8,6 +8,7 @@ import (
 
 	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/internal/netutil/handover"
+	"github.com/ovnd/ovnd/internal/sidecar"
 	"github.com/ovnd/ovnd/internal/util/syncs"
 	"github.com/ovnd/ovnd/node/internal/subsystem"
 	"github.com/ovnd/ovnd/node/overlay"
@@ -170,7 +171,8 @@ func (n *Node) closeSockets(s *subsystems) error {
 
 // endTasks stops the tasks of services while the node can still inform the other nodes.
 func (n *Node) endTasks() {
-	ctx, cancel := context.WithTimeout(context.Background(), clusterTimeout)
+	longerDrain := max(n.cfg.Sidecar.Drain()-sidecar.DefaultDrainTimeout, 0)
+	ctx, cancel := context.WithTimeout(context.Background(), clusterTimeout+longerDrain)
 	defer cancel()
 	var all sync.WaitGroup
 	all.Go(func() { n.containers.StopAll(ctx) })

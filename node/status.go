@@ -9,6 +9,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/internal/control/limits"
 )
 
 // Status implements api.OvndBackend.
@@ -37,7 +38,7 @@ func (n *Node) Status(ctx context.Context) (types.Status, error) {
 // addLimits adds to a status what can run out, and the warnings about it.
 func (n *Node) addLimits(st *types.Status) {
 	_ = n.disk.Check() // so that the warnings know of a used-up quota
-	st.Limits = currentLimits()
+	st.Limits = limits.Current()
 	st.Warnings = n.withShortages(st.Warnings, st.Limits)
 }
 
@@ -56,7 +57,7 @@ func (n *Node) processStatus() types.Status {
 // emptyCounters returns counters without networks.
 func (n *Node) emptyCounters(nodeID string) types.Counters {
 	return types.Counters{
-		Time: time.Now(), StartedAt: n.started, NodeID: nodeID, Hostname: n.cfg.Hostname, Limits: currentLimits(),
+		Time: time.Now(), StartedAt: n.started, NodeID: nodeID, Hostname: n.cfg.Hostname, Limits: limits.Current(),
 		Networks: []types.NetworkCounters{}, Services: []types.ServiceCounters{},
 		Tasks: []types.TaskCounters{}, Peers: []types.PeerCounters{}, Drops: map[string]uint64{},
 	}

@@ -26,10 +26,20 @@ func (n *Node) chooseTUN(check func(context.Context) error) (types.TUNState, err
 	case err != nil:
 	case st.Sandboxes:
 		n.log.Info("tasks run in sandboxes with TUN devices", "tun", st.Mode)
+	case !n.needsSandboxes():
+		n.log.Debug("tasks run without TUN", "tun", st.Mode, "reason", st.Reason)
 	default:
 		n.log.Warn("tasks run without TUN: they are ordinary processes and reach their networks by a proxy", "tun", st.Mode, "reason", st.Reason)
 	}
 	return st, err
+}
+
+// needsSandboxes reports whether their lack is worth a warning: not for a guest, whose commands say so when they need
+// one, nor for a sidecar, nor if the user has turned them off.
+func (n *Node) needsSandboxes() bool {
+	isGuest := n.dirs != nil && n.isGuest()
+	isSidecar := len(n.cfg.Services)+len(n.cfg.Sidecar.Forwards) > 0
+	return !isGuest && !isSidecar && n.cfg.TUN != config.TUNNever
 }
 
 func (n *Node) checkTUN(check func(context.Context) error) (types.TUNState, error) {
@@ -69,7 +79,9 @@ func (n *Node) checkContainers(check func(context.Context) error) {
 		if !n.cfg.Test.Active() { // each test has a new node
 			n.tun.NoContainers += `. After that is fixed, restart the node with "ovnd down" and "ovnd up"`
 		}
-		n.log.Warn("this node cannot run container images", "reason", err)
+		if n.needsSandboxes() {
+			n.log.Warn("this node cannot run container images", "reason", err)
+		}
 	}
 }
 

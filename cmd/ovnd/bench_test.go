@@ -345,8 +345,8 @@ func TestBenchOutput(t *testing.T) {
 	if err := cmd.Run(); err != nil {
 		t.Fatalf("%v: %s", err, &errs)
 	}
-	if errs.Len() > 0 {
-		t.Errorf("it said %q", &errs)
+	if said := errs.String(); !strings.HasPrefix(said, "Wrote "+dir+"/summary.png, ") || strings.Count(said, "\n") != 1 {
+		t.Errorf("it said %q", said)
 	}
 	var r report.Report
 	if err := json.Unmarshal(out.Bytes(), &r); err != nil {

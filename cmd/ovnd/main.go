@@ -11,13 +11,11 @@ import (
 	"strings"
 
 	dockercli "github.com/docker/cli/cli"
-	"github.com/moby/term"
 	"github.com/spf13/cobra"
 
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
-	"github.com/ovnd/ovnd/cmd/ovnd/internal/tokenarg"
-	"github.com/ovnd/ovnd/internal/util/printable"
-	"github.com/ovnd/ovnd/internal/util/tokentext"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/dockerapi"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/entry"
 )
 
 func main() { os.Exit(dispatch()) }
@@ -40,44 +38,28 @@ type program func(*cli.CLI) *cobra.Command
 
 // execute runs one command line and returns its exit code.
 func (p program) execute(ctx context.Context, c *cli.CLI, args []string) int {
-	if err := tokenarg.Check(append([]string{"ovnd"}, args...)); err != nil {
-		fmt.Fprintln(c.Err, err)
-		return cli.ExitFailed
+	c.Engine = dockerapi.Engine{CLI: c}
+	return entry.Program{Root: p, Translate: translateStatus}.Execute(ctx, c, args)
+}
+
+// run runs a command line with the streams of this process.
+func (p program) run(args []string) int { return p.execute(context.Background(), entry.NewCLI(), args) }
+
+// translateStatus keeps the exit code that one of Docker's commands asks for: that of the command that `exec` ran,
+// for example.
+func translateStatus(c *cli.CLI, err error) error {
+	e, ok := errors.AsType[dockercli.StatusError](err)
+	if _, isOwn := errors.AsType[*cli.ExitError](err); isOwn || !ok || e.StatusCode == 0 {
+		return err
 	}
-	c.Args = args
-	out := &cli.StickyWriter{W: c.Out}
-	c.Out = out
-	c.Err = printable.Writer{W: c.Err} // errors and warnings quote other nodes, registries and images
-	root := p(c)
-	root.SetArgs(args)
-	root.SetIn(c.In)
-	root.SetOut(c.Out)
-	root.SetErr(c.Err)
-	answered := c.WatchSilence(ctx)
-	err := root.ExecuteContext(ctx)
-	answered()
-	if err == nil && out.Err != nil {
-		err = fmt.Errorf("cannot write the output: %w", out.Err)
+	text := c.Explain(err)
+	if e.Status == fmt.Sprintf("exit status %d", e.StatusCode) {
+		text = "" // the reasons have been printed
 	}
-	if err == nil {
-		return 0
+	if !c.AsDocker {
+		text = strings.NewReplacer("docker: ", "", "'docker run --help'", "'ovnd container run --help'").Replace(text)
 	}
-	text, code := c.Explain(err), cli.ExitFailed
-	if e, ok := errors.AsType[*cli.ExitError](err); ok {
-		text, code = cli.WithoutGRPC(e.Text), e.Code
-	} else if e, ok := errors.AsType[dockercli.StatusError](err); ok && e.StatusCode != 0 {
-		code = e.StatusCode // of the command that `exec` ran, for example
-		if e.Status == fmt.Sprintf("exit status %d", code) {
-			text = "" // the reasons have been printed
-		}
-		if !c.AsDocker {
-			text = strings.NewReplacer("docker: ", "", "'docker run --help'", "'ovnd container run --help'").Replace(text)
-		}
-	}
-	if text != "" {
-		fmt.Fprintln(c.Err, tokentext.Redact(text+c.SuggestName(ctx, text)))
-	}
-	return code
+	return cli.Exit(e.StatusCode, text)
 }
 
 // A role is one of the programs that this binary contains. The node starts the binary
@@ -97,12 +79,3 @@ func always() bool { return true }
 
 // commandLine runs the command line of this process.
 func commandLine() int { return program(newRootCommand).run(os.Args[1:]) }
-
-// run runs a command line with the streams of this process.
-func (p program) run(args []string) int {
-	if len(args) > 0 {
-		cobra.MousetrapHelpText = "" // or cobra refuses to run from a shortcut of Windows, as at login
-	}
-	in, out, errs := term.StdStreams() // on Windows it enables escape sequences
-	return p.execute(context.Background(), &cli.CLI{In: in, Out: out, Err: errs}, args)
-}

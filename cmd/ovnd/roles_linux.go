@@ -9,6 +9,7 @@ import (
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/builds"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/compose"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/democmd"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/entry"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/localswarm"
 	"github.com/ovnd/ovnd/containerfs"
 	"github.com/ovnd/ovnd/doctor"
@@ -38,7 +39,7 @@ func roles() []role {
 		{"the demo's view from inside a task", firstArgs(demo.ProbeName), func() int { return democmd.Probe(os.Args[2:]) }},
 		{"what cleans up after a killed test or demo, ovnd-swarm-guard", localswarm.IsGuard, localswarm.RunGuard},
 		{"traffic and data planes of benchmarks", firstArgs(bench.ChildArgs...), func() int { bench.RunChild(); return notThis }},
-		{"first process of a container", func() bool { return os.Getpid() == 1 }, runAsInit},
+		{"first process of a container", func() bool { return os.Getpid() == 1 }, entry.RunAsInit},
 		{"Docker's CLI", named(compose.DockerName), func() int { return program(compose.NewDockerCommand).run(os.Args[1:]) }},
 		{"Compose", named(compose.ComposeName), func() int { return program(compose.NewDockerCommand).run(compose.ConvertArgs(os.Args[1:])) }},
 		{"the builds of Compose", named(compose.BuildxName), func() int { return program(builds.NewBuildxCommand).run(os.Args[1:]) }},

@@ -4,6 +4,7 @@ package main
 
 import (
 	"net/http"
+	"strings"
 	"testing"
 )
 
@@ -52,11 +53,13 @@ func TestRunMistakes(t *testing.T) {
 		"--ip: \"ten\" is not an IP address":                                                                    {"--network", "a", "--ip", "ten"},
 		"conflicting options: cannot specify both --ip and per-network IPv4 address":                            {"--network", "name=a,ip=10.0.0.2", "--ip", "10.0.0.3"},
 		"conflicting options: cannot specify both --network-alias and per-network alias":                        {"--network", "name=a,alias=b", "--network-alias", "c"},
-		"--network a: the fields are name, alias and ip":                                                        {"--network", "name=a,driver-opt=x=y"},
 		"--env-file: open /nonexistent: no such file or directory":                                              {"--network", "a", "--env-file", "/nonexistent"},
 		`run requires --network NAME ("ovnd network ls" lists them). For a container image: ovnd container run`: nil,
 	} {
 		got := ovndCommand(t, append(append([]string{"run"}, args...), "true")...)
 		got.want(t, "", "ovnd: "+want+"\n\nRun 'ovnd run --help' for more information\n", 125)
+	}
+	if got := ovndCommand(t, "run", "--network", "name=a,driver-opt=x=y", "true"); got.code != 125 || !strings.Contains(got.err, "the fields are name, alias and ip") {
+		t.Errorf("a field of Docker's: %+v", got)
 	}
 }

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/dockerapi"
 )
 
 const swarmObject = `{"ID":"3pcu786v7mllcnsyuf56g3gkp","Version":{"Index":11},
@@ -73,10 +73,10 @@ func TestSwarmOnOneMachine(t *testing.T) {
 func TestSwarmJoinAndLeave(t *testing.T) {
 	n := newFakeManager(t)
 	n.on("POST /swarm/join", 0, nil)
-	n.run(t, "swarm", "join", "--token", "SWMTKN-1-m", "192.0.2.11:2377").want(t, "This node joined a swarm as a manager.\n", cli.ManagersMay+"\n", 0)
+	n.run(t, "swarm", "join", "--token", "SWMTKN-1-m", "192.0.2.11:2377").want(t, "This node joined a swarm as a manager.\n", dockerapi.ManagersMay+"\n", 0)
 	n.last(t, "POST /swarm/join").wantBody(t, `{"ListenAddr":"","AdvertiseAddr":"","DataPathAddr":"","RemoteAddrs":["192.0.2.11:2377"],"JoinToken":"SWMTKN-1-m","Availability":""}`)
 	n.on("GET /info", 0, `{"Swarm":{"NodeID":"x","LocalNodeState":"active"}}`)
-	n.run(t, "swarm", "join", "--token", "SWMTKN-1-w", "192.0.2.11:2377").want(t, "This node joined a swarm as a worker.\n", cli.ManagersMay+"\n", 0)
+	n.run(t, "swarm", "join", "--token", "SWMTKN-1-w", "192.0.2.11:2377").want(t, "This node joined a swarm as a worker.\n", dockerapi.ManagersMay+"\n", 0)
 	n.on("POST /swarm/join", http.StatusBadRequest, message("invalid join token"))
 	n.run(t, "swarm", "join", "--token", "SWMTKN-1-x", "192.0.2.11:2377").want(t, "", "Error response from daemon: invalid join token\n", 1)
 

@@ -7,21 +7,22 @@ import (
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/builds"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/compose"
-	"github.com/ovnd/ovnd/cmd/ovnd/internal/connect"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/democmd"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/lifecycle"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/sandboxed"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/test"
 	"github.com/ovnd/ovnd/internal/build"
 )
 
 func newSystemCommands(c *cli.CLI) systemCommands {
-	if cli.GuestOnly() {
+	if c.GuestOnly() {
 		return newGuestOnlyCommands(c)
 	}
 	return systemCommands{
 		up: lifecycle.NewUpCommand(c), down: lifecycle.NewDownCommand(c), enable: lifecycle.NewEnableCommand(c), disable: lifecycle.NewDisableCommand(c),
 		upgrade: lifecycle.NewUpgradeCommand(c), doctor: lifecycle.NewDoctorCommand(c), demo: democmd.NewDemoCommand(c), bench: benchmark.NewBenchCommand(c),
-		compose: compose.NewComposeCommand(c), test: test.NewTestCommand(c), attach: connect.NewAttachCommand(c), plugin: connect.NewPluginCommand(c),
+		compose: compose.NewComposeCommand(c), test: test.NewTestCommand(c), attach: sandboxed.NewAttachCommand(c), plugin: sandboxed.NewPluginCommand(c),
+		startRun: sandboxed.Start, leaveStopped: lifecycle.LeaveStopped,
 		newBuild: func() *cobra.Command { return builds.NewBuildCommand(c) },
 		startNode: func(cmd *cobra.Command, _ []string) error {
 			_, err := lifecycle.Client(cmd.Context(), c)

@@ -135,7 +135,7 @@ func (s *session) sendHello() error {
 	}
 	hello := &wire.Hello{
 		Hostname: c.cfg.Hostname, OS: runtime.GOOS + "/" + runtime.GOARCH, Version: c.cfg.Version,
-		Ephemeral: c.cfg.Dir == "", AES: wire.HasAES(), Endpoints: s.kept,
+		Ephemeral: c.cfg.Dir == "", AES: wire.HasAES(), Rekey: true, Endpoints: s.kept,
 	}
 	if !c.identity.hasJoined() {
 		hello.Secret = c.identity.secret

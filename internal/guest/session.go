@@ -74,6 +74,9 @@ func (s *session) openUDP(manager net.Addr, w *wire.Welcome) error {
 		return err
 	}
 	s.c.polling.setSocket(s.socket)
+	if w.Rekey {
+		s.link.EnableRekey()
+	}
 	return s.link.UseUDP(s.socket, w.Index&wire.MaxIndex, w.AES)
 }
 

@@ -12,6 +12,7 @@ import (
 	"github.com/ovnd/ovnd/internal/disk/statedir"
 	"github.com/ovnd/ovnd/internal/disk/swarmdir"
 	"github.com/ovnd/ovnd/internal/model"
+	"github.com/ovnd/ovnd/internal/sidecar"
 )
 
 // Default ports, those of Docker's swarm mode.
@@ -114,6 +115,8 @@ type Config struct {
 	// Services maps the services whose applications run in the node's own network
 	// namespace to the application's port at 127.0.0.1; 0: the service's port.
 	Services map[string]uint16
+	// Sidecar has further options of `ovnd up` for such applications.
+	Sidecar sidecar.Options
 
 	// TUN selects the behaviour on a machine that allows no sandboxes: TUNAuto (the
 	// default), TUNRequire or TUNNever.

@@ -3,6 +3,7 @@ package containers
 import (
 	"context"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/moby/moby/api/types/container"
@@ -61,6 +62,7 @@ type Container struct {
 	console      *console
 	removed      chan struct{} // closed when it is removed
 	releasePorts func()        // lets fallback ports have the numbers that it publishes
+	hasChosen    atomic.Bool   // it runs, or its start has passed chooseTmpfs
 
 	op sync.Mutex // one start, removal or change of networks at a time
 

@@ -35,6 +35,7 @@ func (s *Store) Adopt(t *workload.Task) {
 		}()
 		return
 	}
+	c.hasChosen.Store(true)
 	c.mu.Lock()
 	c.becomeRunningLocked(t)
 	rec, run, adopted := c.rec, c.run, make(chan struct{})
@@ -44,12 +45,12 @@ func (s *Store) Adopt(t *workload.Task) {
 		c.restoreTask(t, &rec)
 	}
 	go func() { c.supervise(t, c.reattach(t)) }()
-	go func() { defer close(adopted); c.settle(t, &rec, run) }()
+	go func() { defer close(adopted); c.finishAdoption(t, &rec, run) }()
 }
 
-// settle returns when a restored task is known to run, or the container's state shows its end. It completes the start
+// finishAdoption returns when a restored task is known to run, or the container's state shows its end. It completes the start
 // or stop that the end of the node has interrupted.
-func (c *Container) settle(t *workload.Task, rec *record, run *run) {
+func (c *Container) finishAdoption(t *workload.Task, rec *record, run *run) {
 	ctx, cancel := context.WithTimeout(context.Background(), adoptTimeout)
 	defer cancel()
 	switch err := t.WaitRunning(ctx); {
@@ -152,7 +153,7 @@ func (s *Store) Resume(ctx context.Context) {
 	}
 }
 
-// awaitAdoption waits for settle, and for a restart that has followed it.
+// awaitAdoption waits for finishAdoption, and for a restart that has followed it.
 func (c *Container) awaitAdoption(ctx context.Context) {
 	c.mu.Lock()
 	adopted := c.adopted

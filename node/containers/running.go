@@ -2,6 +2,7 @@ package containers
 
 import (
 	"context"
+	"time"
 
 	cerrdefs "github.com/containerd/errdefs"
 
@@ -68,6 +69,10 @@ func (s *Store) ContainerExec(ctx context.Context, id string, e api.ExecConfig) 
 // ContainerProcesses implements api.ContainerBackend.
 func (s *Store) ContainerProcesses(id string) ([]int, error) { return s.tasks.ContainerProcesses(id) }
 
+// firstOutput is how long after its start a container has for its first lines, before its log is read. Docker's start
+// returns later than ours, and clients rely on finding those lines at once.
+const firstOutput = 250 * time.Millisecond
+
 // ContainerLogs implements api.ContainerBackend. A container's log has the lines of all its runs.
 func (s *Store) ContainerLogs(ctx context.Context, id string, o api.LogOptions, each func(api.LogLine) error) error {
 	c := s.get(id)
@@ -76,7 +81,15 @@ func (s *Store) ContainerLogs(ctx context.Context, id string, o api.LogOptions, 
 	}
 	c.mu.Lock()
 	end, limits := c.run.done, logLimits(c.rec.HostConfig.LogConfig)
-	o.Follow = o.Follow && c.state == stateRunning
+	running, young := c.state == stateRunning, firstOutput-time.Since(c.rec.StartedAt)
+	o.Follow = o.Follow && running
 	c.mu.Unlock()
+	if running && !o.Follow && young > 0 {
+		select {
+		case <-time.After(min(young, firstOutput)): // the clock may have been set back
+		case <-end:
+		case <-ctx.Done():
+		}
+	}
 	return s.cfg.Runner.Logs(ctx, id, limits, o, end, each)
 }

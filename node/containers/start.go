@@ -110,7 +110,7 @@ func (c *Container) runTask(ctx context.Context, rec *record) (t *workload.Task,
 	if err != nil {
 		return nil, nil, err
 	}
-	c.store.shareTmpfs(rec, req.Spec.Mounts)
+	c.shareTmpfs(ctx, rec, req.Spec.Mounts)
 	if t, err = c.store.cfg.Runner.Prepare(ctx, req); err != nil {
 		return nil, nil, err
 	}

@@ -1,37 +1,73 @@
 package containers
 
 import (
+	"context"
 	"fmt"
 	"os"
 	"slices"
 
 	"github.com/ovnd/ovnd/cluster"
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/util/syncs"
 )
 
-// Only root could mount one tmpfs in several containers. So a tmpfs volume that several containers use is a directory, which
-// is emptied when the last of them ends.
+// A tmpfs volume that several containers have when the first of them starts is a directory, which is emptied when the last of
+// them ends. If a container has started with a tmpfs, it lends that to later ones.
 
 func (m mountRecord) isTmpfsVolume() bool {
 	return m.Task.Type == cluster.MountVolume && m.Source == ""
 }
 
-// shareTmpfs marks the tmpfs volumes among the mounts of a starting container that other containers use too.
-func (s *Store) shareTmpfs(rec *record, mounts []cluster.TaskMount) {
-	if !slices.ContainsFunc(rec.Mounts, mountRecord.isTmpfsVolume) {
-		return
+// shareTmpfs says how a starting container shares the tmpfs volumes among its mounts.
+func (c *Container) shareTmpfs(ctx context.Context, rec *record, mounts []cluster.TaskMount) {
+	for i, earlier := range c.chooseTmpfs(rec, mounts) {
+		for _, other := range earlier {
+			theirs := other.record().Mounts
+			at := slices.IndexFunc(theirs, func(m mountRecord) bool { return m.Name == mounts[i].Source })
+			if t, _, _ := other.current(ctx); t != nil && t.WaitRunning(ctx) == nil && t.InitPID() != 0 {
+				mounts[i].Lender = model.Lender{PID: t.InitPID(), Path: theirs[at].Destination}
+			}
+		}
 	}
+}
+
+// chooseTmpfs marks the mounts that are directories. For the others it returns the containers that have chosen a tmpfs
+// before, by the index of the mount. These do not wait for this one.
+func (c *Container) chooseTmpfs(rec *record, mounts []cluster.TaskMount) map[int][]*Container {
+	s, lenders := c.store, make(map[int][]*Container)
 	s.emptying.Lock()
 	defer s.emptying.Unlock()
-	users := s.VolumeUsers()
-	for i, m := range mounts {
-		mounts[i].Shared = m.Type == cluster.MountVolume && len(users[m.Source]) > 1
+	for i, m := range rec.Mounts {
+		if !m.isTmpfsVolume() {
+			continue
+		}
+		users := s.VolumeUsers()[m.Name]
+		if lenders[i] = s.tmpfsLenders(m.Name, users); len(lenders[i]) == 0 && len(users) > 1 {
+			mounts[i].Shared = true
+			_, _ = s.cfg.Images.Volumes.Mount(mounts[i]) // creates the directory; the start repeats that, and reports an error
+		}
 	}
+	c.hasChosen.Store(true)
+	return lenders
+}
+
+// tmpfsLenders returns those users of a volume that have it as a tmpfs, or are starting with one.
+func (s *Store) tmpfsLenders(volume string, users []string) (list []*Container) {
+	if _, err := os.Stat(s.cfg.Images.Volumes.SharedDir(volume)); err == nil {
+		return nil
+	}
+	for _, id := range users {
+		if c := s.get(id); c != nil && c.hasChosen.Load() {
+			list = append(list, c)
+		}
+	}
+	return list
 }
 
 // releaseTmpfs empties the tmpfs volumes of a container that has ended, unless others have them mounted.
 func (c *Container) releaseTmpfs() {
 	s := c.store
+	c.hasChosen.Store(false)
 	for _, m := range c.record().Mounts {
 		if !m.isTmpfsVolume() {
 			continue
@@ -63,9 +99,7 @@ func (s *Store) warnTmpfs(list []mountRecord) (warnings []string) {
 			continue
 		}
 		users, dir := s.VolumeUsers()[m.Name], s.cfg.Images.Volumes.SharedDir(m.Name)
-		if _, err := os.Stat(dir); err != nil && slices.ContainsFunc(users, s.hasMounts) {
-			warnings = append(warnings, fmt.Sprintf("Volume %s is a tmpfs that a running container has to itself: restart that container to share files with it.", m.Name))
-		} else if len(users) == 1 {
+		if len(users) == 1 && len(s.tmpfsLenders(m.Name, users)) == 0 {
 			warnings = append(warnings, fmt.Sprintf("Several containers share the tmpfs volume %s, so it is the directory %s, without a size limit.", m.Name, dir))
 		}
 	}

@@ -53,40 +53,46 @@ func (s *imageSharing) run(ctx context.Context, images http.Handler) error {
 	defer srv.Close() //nolint:errcheck // its listener has ended
 	stop := context.AfterFunc(ctx, func() { _ = srv.Close() })
 	defer stop()
-	config := &tls.Config{MinVersion: tls.VersionTLS13, GetConfigForClient: func(*tls.ClientHelloInfo) (*tls.Config, error) {
-		return s.membership.TLSConfig()
-	}}
 	s.membership.ServeOnIngress(ctx, imagePort, func(ln net.Listener) error {
-		return srv.Serve(tls.NewListener(limitConnections(ln, imageConnections, imageStallTimeout), config))
+		return srv.Serve(admitMembers(ln, s.membership.TLSConfig))
 	})
 	return nil
+}
+
+// admitMembers returns a listener for the swarm's nodes. It calls current for each connection, because
+// certificates are renewed.
+func admitMembers(ln net.Listener, current func() (*tls.Config, error)) net.Listener {
+	return tls.NewListener(limitConnections(ln, imageConnections, imageStallTimeout), &tls.Config{
+		MinVersion:         tls.VersionTLS13,
+		GetConfigForClient: func(*tls.ClientHelloInfo) (*tls.Config, error) { return current() },
+	})
 }
 
 // limitConnections returns a listener with at most n connections at a time. It closes those
 // that take no data for the time stall.
 func limitConnections(ln net.Listener, n int, stall time.Duration) net.Listener {
-	return netutil.LimitListener(impatientListener{ln, stall}, n)
+	return netutil.LimitListener(stallListener{ln, stall}, n)
 }
 
-type impatientListener struct {
+type stallListener struct {
 	net.Listener
 	stall time.Duration
 }
 
-func (l impatientListener) Accept() (net.Conn, error) {
+func (l stallListener) Accept() (net.Conn, error) {
 	c, err := l.Listener.Accept()
 	if err != nil {
 		return nil, err
 	}
-	return impatientConn{c, l.stall}, nil
+	return stallConn{c, l.stall}, nil
 }
 
-type impatientConn struct {
+type stallConn struct {
 	net.Conn
 	stall time.Duration
 }
 
-func (c impatientConn) Write(b []byte) (int, error) {
+func (c stallConn) Write(b []byte) (int, error) {
 	if err := c.SetWriteDeadline(time.Now().Add(c.stall)); err != nil {
 		return 0, err
 	}

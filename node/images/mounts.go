@@ -60,7 +60,7 @@ func depth(target string) int { return strings.Count(strings.TrimSuffix(path.Cle
 // the container.
 func (im *Images) mounts(own string, wanted []cluster.TaskMount) (list []rootfs.Mount, err error) {
 	for _, m := range wanted {
-		copyUp := m.Type == cluster.MountVolume && !m.NoCopy
+		copyUp, lender := m.Type == cluster.MountVolume && !m.NoCopy, m.Lender
 		if m.Type == cluster.MountVolume {
 			if m, err = im.openVolume(own, m); err != nil {
 				return nil, err
@@ -70,7 +70,7 @@ func (im *Images) mounts(own string, wanted []cluster.TaskMount) (list []rootfs.
 		switch m.Type {
 		case cluster.MountVolume:
 		case cluster.MountTmpfs:
-			mount.Source, mount.Exec = "", m.Exec
+			mount.Source, mount.Exec, mount.Lender = "", m.Exec, lender
 			mount.Options = im.tmpfsOptions(m)
 		default:
 			if mount.Source, mount.Entry, err = im.ReplaceSource(m.Source); err != nil {

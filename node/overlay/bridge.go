@@ -72,14 +72,16 @@ type bridge struct {
 	wire         stackWire
 	guards       allowlist.Table
 	machine      machine
+	isMachine    func(netip.Addr) bool // for addresses outside the subnet
 }
 
 func newBridge(log *slog.Logger, sw *dataplane.Switch, overlays *overlayAddrs, subnet netip.Prefix, hostLoopback bool, drops *netstack.Drops, sockets *localSockets) (*bridge, error) {
-	b := &bridge{subnet: subnet, hostLoopback: hostLoopback}
+	b := &bridge{subnet: subnet, hostLoopback: hostLoopback, isMachine: overlays.isBridgeGateway}
 	var err error
 	b.Egress, err = netstack.NewEgress(netstack.EgressConfig{
 		Gateway: netip.PrefixFrom(b.gateway(), subnet.Bits()), MTU: bridgeMTU, Send: b.wire.send,
-		HostLoopback: hostLoopback, Machine: b.machine.addrFor, VXLANPort: sw.PeerPort(), Log: log, Drops: drops,
+		HostLoopback: hostLoopback, Machine: b.machine.addrFor, IsMachine: b.isMachine,
+		VXLANPort: sw.PeerPort(), IsVTEP: sw.IsDevicePort, Log: log, Drops: drops,
 		Local: sockets.from(log, &bypassSource{networkID: BridgeID, sw: sw, wire: &b.wire}), Refuse: overlays.contains, Guards: &b.guards,
 	})
 	if err != nil {
@@ -99,15 +101,6 @@ func newBridge(log *slog.Logger, sw *dataplane.Switch, overlays *overlayAddrs, s
 }
 
 func (b *bridge) gateway() netip.Addr { return b.subnet.Addr().Next() }
-
-// hostAddr returns the address at which sandboxes reach services of the machine: the
-// gateway's address if it is forwarded to 127.0.0.1 or the node is private, or else the machine's own.
-func (b *bridge) hostAddr(own netip.Addr) netip.Addr {
-	if b.hostLoopback || own.IsLoopback() {
-		return b.gateway()
-	}
-	return own
-}
 
 // run serves until ctx ends.
 func (b *bridge) run(ctx context.Context) error {
@@ -143,7 +136,7 @@ func (o *Overlay) openBridge(sw *dataplane.Switch, self netip.Addr, drops *netst
 	if err != nil {
 		return nil, err
 	}
-	return newBridge(o.log, sw, &overlayAddrs{store: o.Store, self: self}, subnet, o.cfg.HostLoopback, drops, &o.sockets)
+	return newBridge(o.log, sw, &overlayAddrs{store: o.Store, local: o.Local, self: self}, subnet, o.cfg.HostLoopback, drops, &o.sockets)
 }
 
 // BridgeInterface returns a sandbox's interface on the gateway bridge, with an address that
@@ -156,18 +149,15 @@ func (m *Membership) BridgeInterface(name string, taken map[netip.Addr]bool) (sa
 	return m.bridge.connect(name, addr, m.sw.Workers()), nil
 }
 
-// HostAddr returns the address at which sandboxes reach servers of the machine.
-func (m *Membership) HostAddr() netip.Addr {
-	if !m.ownAddr.IsValid() {
-		return m.bridge.hostAddr(machineAddr())
-	}
-	return m.bridge.hostAddr(m.ownAddr)
-}
-
 // Permits reports whether sandboxes may reach an address outside, and returns the address
-// that the machine connects to for them.
+// that the machine connects to for them. That is a loopback address only with the option host-loopback, because the
+// caller's connection would come from there.
 func (m *Membership) Permits(protocol uint8, to netip.AddrPort) (netip.AddrPort, bool) {
-	return m.bridge.Permits(protocol, to)
+	target, ok := m.bridge.Permits(protocol, to)
+	if ok && target.Addr().IsLoopback() && !m.bridge.hostLoopback {
+		target = netip.AddrPortFrom(m.bridge.machine.publicAddr(), to.Port())
+	}
+	return target, ok && target.IsValid()
 }
 
 // Guards returns the lists of allowed hosts that the gateway applies.

@@ -38,7 +38,7 @@ func (m *Membership) ConnectSandbox(cfg dataplane.PortConfig, isVeth bool, sessi
 		unwatch()
 		return nil, err
 	}
-	end := localEnd{session: session, port: port, alias: cfg.Alias}
+	end := localEnd{session: session, port: port, alias: cfg.Alias, host: cfg.Host}
 	return &SandboxPort{port, m.sockets.add(cfg.NetworkID, cfg.Addrs, end), unwatch}, nil
 }
 

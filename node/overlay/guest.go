@@ -45,7 +45,7 @@ func (o *Overlay) StartGuest(ctx context.Context, client *guest.Client, lost fun
 	}
 	leases := newGuestLeases(o, client, sw)
 	m := &Membership{networks: newNetworks(o, leases, sw, loopback, drops, func() {}), overlay: o, bridge: bridge}
-	bridge.machine.membership = m
+	bridge.machine.connect(m)
 	m.publish = o.cfg.PublishAddrs
 	if len(m.publish) == 0 { // a laptop's Wi-Fi is no place for ports
 		m.publish = []netip.Addr{loopback, netip.IPv6Loopback()}

@@ -43,6 +43,7 @@ func (m *Membership) Warnings() []types.Warning {
 		h.checkIdentity()
 	}
 	h.checkPeers()
+	h.checkVXLAN()
 	h.checkExposed()
 	h.checkRelay()
 	h.checkRules()

@@ -52,6 +52,9 @@ type LocalNetworks struct {
 	events *model.EventLog
 	file   string
 	taken  func() []netip.Prefix // subnets in use outside of these networks
+	// gateways has the IPv4 gateways that lead out, with the IDs of their networks.
+	// The switch's workers read it, and must not wait for mu.
+	gateways sync.Map
 
 	mu   sync.Mutex
 	byID map[string]*localNetwork
@@ -107,6 +110,23 @@ func (l *LocalNetworks) addLocked(n network.Network) {
 		vni--
 	}
 	l.byID[n.ID] = &localNetwork{Network: n, vni: vni, last: make(map[netip.Prefix]netip.Addr), used: make(map[netip.Addr]string)}
+	for _, c := range n.IPAM.Config {
+		if c.Gateway.Is4() && !n.Internal {
+			l.gateways.Store(c.Gateway, n.ID)
+		}
+	}
+}
+
+func (l *LocalNetworks) deleteLocked(id string) {
+	for _, c := range l.byID[id].IPAM.Config {
+		l.gateways.CompareAndDelete(c.Gateway, id)
+	}
+	delete(l.byID, id)
+}
+
+func (l *LocalNetworks) isGateway(a netip.Addr) bool {
+	_, ok := l.gateways.Load(a)
+	return ok
 }
 
 func (l *LocalNetworks) saveLocked() error {
@@ -188,7 +208,7 @@ func (l *LocalNetworks) Create(req network.CreateRequest) (id string, err error)
 	}
 	l.addLocked(n)
 	if err := l.saveLocked(); err != nil {
-		delete(l.byID, n.ID)
+		l.deleteLocked(n.ID)
 		return "", err
 	}
 	l.publish(n, events.ActionCreate, nil)
@@ -206,7 +226,7 @@ func (l *LocalNetworks) Remove(id string) error {
 	if len(n.used) > 0 {
 		return cerrdefs.ErrPermissionDenied.WithMessage(fmt.Sprintf("error while removing network: network %s id %s has active endpoints: it is in use", n.Name, n.ID))
 	}
-	delete(l.byID, id)
+	l.deleteLocked(id)
 	l.publish(n.Network, events.ActionDestroy, nil)
 	return l.saveLocked()
 }

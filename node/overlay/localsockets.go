@@ -10,6 +10,7 @@ import (
 
 	"github.com/ovnd/ovnd/dataplane"
 	"github.com/ovnd/ovnd/internal/control/access"
+	"github.com/ovnd/ovnd/internal/packet/lan"
 	"github.com/ovnd/ovnd/netstack"
 	"github.com/ovnd/ovnd/sandbox"
 	"github.com/ovnd/ovnd/sandbox/sockets"
@@ -41,6 +42,7 @@ type localEnd struct {
 	session *sandbox.Session
 	port    *dataplane.Port
 	alias   netip.Addr // see dataplane.PortConfig
+	host    *lan.Host
 }
 
 // A bypassSource is a network stack whose connections may bypass the switch.
@@ -56,6 +58,9 @@ type bypass struct {
 	*bypassSource
 	from netip.Addr
 	to   netip.AddrPort
+
+	host          *lan.Host  // of the server
+	local, remote netip.Addr // of the server's socket
 }
 
 // A bypassVerdict says whether a connection may bypass the switch.
@@ -71,7 +76,7 @@ const (
 // may have begun to forbid one.
 func (l *localSockets) decide(b *bypass) bypassVerdict {
 	switch {
-	case b.rules != nil && !b.rules.AllowsTCP(b.networkID, b.from, b.to), b.isReset():
+	case b.rules != nil && !b.rules.AllowsTCP(b.networkID, b.from, b.to), b.isReset(), b.host.Aborts(b.local, b.remote):
 		return bypassForbidden
 	case b.sw.Tapped(), len(b.faults()) > 0: // a fault that an open one would miss is refused
 		return bypassNotNew
@@ -150,11 +155,12 @@ func (l *localSockets) from(log *slog.Logger, source *bypassSource) netstack.Loc
 		if !ok {
 			return netstack.LocalSocket{}, false
 		}
-		b := &bypass{source, from.Addr(), to}
+		b := &bypass{bypassSource: source, from: from.Addr(), to: to, host: end.host}
+		from, to = end.port.Inside(from, to)
+		b.local, b.remote = to.Addr(), from.Addr()
 		if l.decide(b) != bypassAllowed {
 			return netstack.LocalSocket{}, false
 		}
-		from, to = end.port.Inside(from, to)
 		fd, err := end.session.Socket(ctx, from)
 		if err != nil {
 			if !errors.Is(err, sockets.ErrNone) && ctx.Err() == nil {

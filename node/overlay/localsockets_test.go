@@ -25,7 +25,7 @@ func TestReviewOfBypasses(t *testing.T) {
 	rules.Changed = sockets.review
 	var reset []string
 	watch := func(name string, source *bypassSource, to netip.AddrPort) (closed func()) {
-		return sockets.watch(&bypass{source, netip.MustParseAddr("10.0.0.3"), to}, func() { reset = append(reset, name) })
+		return sockets.watch(&bypass{bypassSource: source, from: netip.MustParseAddr("10.0.0.3"), to: to}, func() { reset = append(reset, name) })
 	}
 	watch("host to db", host, db)
 	watch("host to web", host, web)

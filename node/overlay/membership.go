@@ -100,7 +100,7 @@ func (o *Overlay) StartMembership(ctx context.Context, keepBridge bool) (*Member
 		},
 		networks: newNetworks(o, disc, sw, at.vtep, drops, func() { sealing.updatePeers(); traverse.update() }),
 	}
-	bridge.machine.membership = m
+	bridge.machine.connect(m)
 	m.publish, m.publishAll = o.publishAddrs()
 	m.noIngress = o.cfg.Test.Isolated
 	m.address.Store(&m.addrs[0])

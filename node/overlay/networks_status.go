@@ -133,7 +133,7 @@ func (m *Membership) addPeers(st *types.Status, stats dataplane.Stats, sessions 
 		}
 		for _, v := range snap.StaticVTEPs {
 			p := find(v.VTEP)
-			p.Name = v.Name
+			p.Name, p.Device = v.Name, true
 			p.Networks = append(p.Networks, snap.Name)
 		}
 	}

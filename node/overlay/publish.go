@@ -132,7 +132,7 @@ func (m *Membership) ForwardToTask(task *naming.Owner, serviceID string, p direc
 		addrs, all = []netip.Addr{at}, false
 	}
 	cfg := netstack.PortForwardConfig{
-		Addrs: addrs, AllAddrs: all, Port: p, Node: m.hostname, Log: m.log, Drops: m.drops,
+		Addrs: addrs, AllAddrs: all, MachineOnly: at.IsLoopback(), Port: p, Node: m.hostname, Log: m.log, Drops: m.drops,
 		ReleaseUDPPort: m.sw.ReleaseUDPPort, HostPorts: m.hostPorts, DialFrom: dial,
 		Flows: m.flows, Task: func() flowlog.Party { return task.Identity().Party },
 	}

@@ -43,6 +43,7 @@ func (o *Overlay) NewSwarmPool(given []netip.Prefix) []netip.Prefix {
 // concurrent use.
 type overlayAddrs struct {
 	store *directory.Store
+	local *LocalNetworks
 	self  netip.Addr // this node's VTEP
 
 	mu     sync.Mutex
@@ -64,16 +65,26 @@ func (o *overlayAddrs) contains(a netip.Addr) bool {
 // machineReaches reports whether the machine has a route to a other than a route to the
 // overlay network itself, for example through a sidecar's device.
 func (o *overlayAddrs) machineReaches(a netip.Addr, snap *directory.Snapshot) bool {
+	routes := o.machineRoutes()
+	return !hasDevice(snap, routes, o.self) && slices.ContainsFunc(routes, func(r netip.Prefix) bool { return r.Contains(a) })
+}
+
+// isBridgeGateway reports whether a is the gateway of one of the node's bridges. As under Docker, these lead to the
+// machine from all networks, unless the machine has a route of its own to that address.
+func (o *overlayAddrs) isBridgeGateway(a netip.Addr) bool {
+	return o.local.isGateway(a) && !slices.ContainsFunc(o.machineRoutes(), func(r netip.Prefix) bool { return r.Contains(a) })
+}
+
+func (o *overlayAddrs) machineRoutes() []netip.Prefix {
 	o.mu.Lock()
+	defer o.mu.Unlock()
 	if time.Since(o.read) > routesTTL {
 		if routes, err := addrpool.MachineRoutes(); err == nil {
 			o.routes = routes
 		}
 		o.read = time.Now()
 	}
-	routes := o.routes
-	o.mu.Unlock()
-	return !hasDevice(snap, routes, o.self) && slices.ContainsFunc(routes, func(r netip.Prefix) bool { return r.Contains(a) })
+	return o.routes
 }
 
 // hasDevice reports whether the machine has the address of a task of this node on a network. Its

@@ -41,6 +41,7 @@ type sealing struct {
 
 	// Only the goroutine that runs the membership uses these.
 	revoked     map[string]time.Time         // nodes that the managers have removed, with the end of their certificates
+	dockerNames map[string]time.Time         // the same for the gossip names of removed Docker nodes
 	signed      map[string]crypto.Revocation // by this node, for nodes in revoked
 	credentials *crypto.Credentials          // the swarm's latest
 
@@ -188,12 +189,38 @@ func (s *sealing) setIdentityError(err error) {
 // setRemoved ends the sessions with nodes that were removed from the swarm, and
 // tells the other nodes. Only managers know the list.
 func (s *sealing) setRemoved(nodes map[string]time.Time) {
+	if len(s.dockerNames) > 0 {
+		all := maps.Clone(s.dockerNames)
+		maps.Copy(all, nodes)
+		nodes = all
+	}
 	if maps.Equal(nodes, s.revoked) {
 		return
 	}
 	s.revoked = nodes
 	s.revoke(slices.Collect(maps.Keys(nodes)))
 	s.signRemovals()
+}
+
+// dockerRevocationTTL is how long a removed Docker node may still have keys, if the leader does not replace them.
+const dockerRevocationTTL = 36 * time.Hour
+
+// RevokeDockerNodes makes the next [Membership.Apply] revoke the gossip names of the Docker nodes at some addresses.
+// Docker stores no keys of gossip, so it cannot return under another name. Call it from Apply's goroutine.
+func (m *Membership) RevokeDockerNodes(addrs []netip.Addr) {
+	if len(addrs) == 0 {
+		return
+	}
+	s := m.sealing
+	if s.dockerNames == nil {
+		s.dockerNames = make(map[string]time.Time)
+	}
+	maps.DeleteFunc(s.dockerNames, func(_ string, end time.Time) bool { return time.Now().After(end) })
+	for _, n := range m.disc.Status().Nodes {
+		if directory.IsDocker(n.Name) && slices.Contains(addrs, n.Addr) {
+			s.dockerNames[n.Name] = time.Now().Add(dockerRevocationTTL)
+		}
+	}
 }
 
 // signRemovals publishes the removed nodes if this node is a manager. Other nodes

@@ -25,7 +25,7 @@ type HostsFunc func(ctx context.Context) ([]DialHost, error)
 type DialHost struct {
 	*overlay.StackHost
 	NetworkID, Network string
-	// Deprecated: the network's snapshot says whether it is internal.
+	// Deprecated: Use the field Internal of the network's directory.Snapshot.
 	Internal bool
 }
 

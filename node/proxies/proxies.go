@@ -69,6 +69,7 @@ func Open(cfg *config.Config, o *overlay.Overlay, stateDir string) (*Proxies, er
 		Secret: p.Secret, Log: p.log, OtherUser: p.taskNetworks, Names: o.Names, Egress: p.egress, Expose: p.expose, Drops: p.drops,
 		Networks: func(terms []string) sessions.Networks { return p.shared(terms) },
 	})
+	p.hub.SetAllUsers(cfg.Sidecar.AllUsers)
 	return p, nil
 }
 

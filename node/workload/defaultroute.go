@@ -21,6 +21,7 @@ import (
 // A task reaches the outside through the gateway bridge. As under Docker, it has a device there only if none of its
 // networks leads out itself, as bridges and overlays with the option ovnd.default-route do. Otherwise its interface on
 // the gateway bridge is hidden: it has addresses and a NAT port, but no device.
+// A task has both if it keeps the default route of its device after `network connect`.
 
 // minMTU6 is the lowest MTU with which a device has IPv6 (RFC 8200 §5).
 const minMTU6 = 1280
@@ -44,19 +45,36 @@ func withGateways(in sandbox.Interface, n *cluster.Network) sandbox.Interface {
 	return in
 }
 
-// exit returns the interface that shall have the default route, or nil if none leads out. The order is Docker's: by
-// --gw-priority, then networks with IPv6, then by name.
+// exit returns the interface that shall have the default route, or nil if none leads out or the device on the gateway
+// bridge keeps that route. The order is Docker's: by --gw-priority, then networks with IPv6, then by name. But open
+// connections depend on the route, so it moves only for a higher priority.
 func (l interfaceList) exit() *networkInterface {
 	exits := slices.DeleteFunc(slices.Clone(l), func(in *networkInterface) bool { return !in.LeadsOut })
 	if len(exits) == 0 {
 		return nil
 	}
-	return slices.MinFunc(exits, func(a, b *networkInterface) int {
+	active := slices.DeleteFunc(slices.Clone(exits), func(in *networkInterface) bool { return in.Standby })
+	best := slices.MinFunc(exits, func(a, b *networkInterface) int {
 		return cmp.Or(
 			cmp.Compare(b.attachment.GwPriority, a.attachment.GwPriority),
+			cmp.Compare(slices.Index(active, b), slices.Index(active, a)),
 			cmp.Compare(len(b.attachment.Addrs), len(a.attachment.Addrs)),
 			cmp.Compare(a.NetworkName, b.NetworkName))
 	})
+	device := l.onBridge(false)
+	usesDevice := func(in *networkInterface) bool {
+		return !in.LeadsOut && !in.attachment.Network.Internal && in.attachment.GwPriority >= best.attachment.GwPriority
+	}
+	shadowsDevice := func(in *networkInterface) bool { return in.Addrs[0].Overlaps(device.Addrs[0]) }
+	if device != nil && slices.ContainsFunc(l.own(), usesDevice) && !slices.ContainsFunc(exits, shadowsDevice) {
+		return nil
+	}
+	return best
+}
+
+// leadsOut reports whether one of the networks leads out itself.
+func (l interfaceList) leadsOut() bool {
+	return slices.ContainsFunc(l, func(in *networkInterface) bool { return in.LeadsOut })
 }
 
 // omitMulticastRoutes lets multicast take the default route if that is on a bridge, as under Docker.
@@ -82,7 +100,7 @@ func (l interfaceList) exitOf(in *networkInterface) (exit lan.Exit[*dataplane.Po
 	if in.LeadsOut || in.hidden {
 		exit.IPv4, exit.IPv6 = in.hops()
 	}
-	if bridge := l.bridge(); in.LeadsOut && bridge != nil {
+	if bridge := l.onBridge(true); in.LeadsOut && bridge != nil {
 		exit.NAT = bridge.switchPort
 	}
 	return exit
@@ -127,24 +145,29 @@ func (t *Task) addBridgeLocked() (*networkInterface, error) {
 		return nil, err
 	}
 	in := t.addDeviceLocked(nil, device)
-	if t.interfaces.exit() != nil {
+	if t.interfaces.leadsOut() {
 		in.hidden, in.Name = true, ""
 	}
 	t.assignRoutesLocked()
 	return in, nil
 }
 
-// fitBridge gives a running task the interface on the gateway bridge that its networks need now: a device, a hidden
-// one, or none.
+// fitBridge gives a running task the interfaces on the gateway bridge that its networks need now.
 func (t *Task) fitBridge() error {
 	t.mu.Lock()
-	old := t.interfaces.bridge()
-	outdated := old != nil && (!t.reachesOutsideLocked() || old.hidden != (t.interfaces.exit() != nil))
+	outdated := t.interfaces.onBridge(true)
+	if t.interfaces.leadsOut() {
+		outdated = nil
+	}
+	if !t.reachesOutsideLocked() || t.interfaces.exit() != nil {
+		outdated = cmp.Or(t.interfaces.onBridge(false), outdated)
+	}
 	t.mu.Unlock()
-	if outdated {
-		if err := t.removeInterface(old); err != nil {
+	if outdated != nil {
+		if err := t.removeInterface(outdated); err != nil {
 			return err
 		}
+		return t.fitBridge()
 	}
 	in, err := t.addMissingBridge()
 	if in == nil {
@@ -156,7 +179,7 @@ func (t *Task) fitBridge() error {
 func (t *Task) addMissingBridge() (*networkInterface, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if !t.state.live() || !t.reachesOutsideLocked() || t.interfaces.bridge() != nil {
+	if !t.state.live() || !t.reachesOutsideLocked() || t.interfaces.onBridge(t.interfaces.leadsOut()) != nil {
 		return nil, nil
 	}
 	return t.addBridgeLocked()
@@ -171,8 +194,10 @@ func (t *Task) moveDefaultRoute() {
 		return
 	}
 	t.assignRoutesLocked()
+	defer t.abortLostIPv6Locked()()
 	exit.switchPort.SetDefault()
 	t.warn("move its default route", errors.Join(sandbox.MoveDefaultRoute(t.init.PID, t.interfaces.devices()), t.interfacesChangedLocked()))
+	go t.probeConnections()
 }
 
 // unshadowHostGateway changes the names for host-gateway if one of the task's networks has that address in its

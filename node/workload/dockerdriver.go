@@ -151,6 +151,6 @@ func (d dockerDriver) Rename(id, name string, aliases []string) error {
 // Release implements plugin.DockerBackend.
 func (d dockerDriver) Release(id string) {
 	if t := d.runner.Task(id); t != nil {
-		t.expel("Docker disconnected the container from the network")
+		t.evict("Docker disconnected the container from the network")
 	}
 }

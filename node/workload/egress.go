@@ -113,7 +113,7 @@ func (t *Task) applyEgress(e *policy.Egress) {
 		t.mu.Unlock()
 	}
 	if err := t.runner.whyUnlimited(t.bare, t.spec.HostNetwork); err != nil && t.guard.Egress().Enforced() {
-		t.expel(err.Error())
+		t.evict(err.Error())
 	}
 }
 

@@ -38,14 +38,19 @@ func (t *Task) connectLocked(a sandbox.Attachment) error {
 // connectDevicesLocked connects the devices of an init. A running container may have lost
 // interfaces. Its record can still have them, because earlier versions did not save the loss.
 func (t *Task) connectDevicesLocked(devices []sandbox.Devices, session *sandbox.Session) error {
-	if in := t.interfaces.bridge(); in != nil && in.hidden { // first, because the others need its NAT port
+	if in := t.interfaces.onBridge(true); in != nil { // first, because the others need its NAT port
 		if err := t.connectDeviceLocked(in, sandbox.Devices{}, session); err != nil {
 			return err
 		}
 	}
 	devices = slices.Clone(devices)
-	for _, in := range t.interfaces.ofInit() {
-		i := slices.IndexFunc(devices, func(d sandbox.Devices) bool { return d.Interface.Name == in.Name })
+	for _, in := range slices.Clone(t.interfaces) {
+		i := slices.IndexFunc(devices, func(d sandbox.Devices) bool {
+			return d.Interface.Name == in.Name && (t.owner != ownerContainer || d.Interface.EndpointID == in.EndpointID)
+		})
+		if in.hidden || i < 0 && in.hotplugged { // see Replug
+			continue
+		}
 		if i < 0 && t.owner != ownerContainer {
 			return fmt.Errorf("no device for interface %s", in.Name)
 		}
@@ -59,8 +64,9 @@ func (t *Task) connectDevicesLocked(devices []sandbox.Devices, session *sandbox.
 		}
 		devices = slices.Delete(devices, i, i+1)
 	}
-	for _, dev := range devices { // of an interface whose removal was interrupted
+	for _, dev := range devices { // of an interface whose addition or removal was interrupted
 		dev.Close()
+		t.strays = append(t.strays, dev.Interface.Name)
 	}
 	return nil
 }
@@ -74,14 +80,14 @@ func (t *Task) connectDeviceLocked(in *networkInterface, dev sandbox.Devices, se
 	}
 	t.setProfileLocked()
 	t.protectLocked(in, t.connections)
-	meter := t.meterLocked(in)
+	in.meter = t.meterLocked(in)
 	if in.attachment == nil {
-		in.unprotect = t.membership.Guards().Add(in.addr(), t.guard, meter)
+		in.unprotect = t.membership.Guards().Add(in.addr(), t.guard, in.meter)
 	}
 	port, err := t.membership.ConnectSandbox(dataplane.PortConfig{
 		NetworkID: in.NetworkID, EndpointID: in.EndpointID, Name: t.Name(),
 		Addrs: addrs, MAC: in.MAC, Queues: dev.Queues, MTU: in.MTU, Alias: t.interfaces.aliasOf(in),
-		Meter: meter, Sandbox: faultSandbox{t}, PID: func() int { return int(t.netPID.Load()) },
+		Meter: in.meter, Sandbox: faultSandbox{t}, PID: func() int { return int(t.netPID.Load()) },
 		Host: t.host, Exit: t.interfaces.exitOf(in), DerivedAddrs: in.derivedAddrs(),
 	}, in.Veth, session)
 	if err != nil {

@@ -17,7 +17,7 @@ func (r *Runner) LeaveSwarm() (kept bool) {
 		if t.isIndependent() {
 			kept = true
 		} else {
-			t.expel(leftSwarm)
+			t.evict(leftSwarm)
 		}
 	}
 	return kept
@@ -49,7 +49,7 @@ func (t *Task) unplugAll() (err error) {
 	t.closePortsLocked()
 	for _, in := range t.interfaces {
 		t.disconnectDeviceLocked(in)
-		if !in.hotplugged && !in.Veth && !in.hidden { // the init keeps it open; Replug removes veth pairs
+		if !in.Veth && !in.hidden { // the init may keep it open; Replug removes veth pairs
 			err = errors.Join(err, sandbox.RemoveInterface(t.init.PID, in.Name))
 		}
 		in.hotplugged = true

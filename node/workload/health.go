@@ -48,7 +48,7 @@ func (t *Task) healthCheckLocked() (cfg health.Config, check checkFunc) {
 	h := t.spec.Health
 	if h == nil {
 		if t.spec.Command == images.Sidecar {
-			return sidecarHealth, t.local.probe
+			return sidecarHealth, t.sidecarCheckLocked()
 		}
 		return cfg, nil
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/netip"
 	"os"
 	"slices"
 
@@ -15,7 +16,7 @@ import (
 	"github.com/ovnd/ovnd/sandbox"
 )
 
-// Connect adds an interface to a running task. The default route may move to it.
+// Connect adds an interface to a running task. The default route moves to it only for a higher priority.
 func (t *Task) Connect(ctx context.Context, nw Network) error {
 	t.mu.Lock()
 	hasResolver := t.box.Resolver
@@ -31,6 +32,8 @@ func (t *Task) Connect(ctx context.Context, nw Network) error {
 	if err != nil {
 		return err
 	}
+	onLink := t.onLink(in) // its subnet hides the hosts outside that have these addresses
+	t.abortConnections(t.currentMembership(), func(_, remote netip.Addr) bool { return onLink(remote) })()
 	if err = t.fitBridge(); err == nil { // first, because the interface may need its NAT port
 		err = t.plug(in)
 	} else {
@@ -44,25 +47,34 @@ func (t *Task) Connect(ctx context.Context, nw Network) error {
 	return nil
 }
 
-// Replug creates the devices of a restored task's hotplugged interfaces again: they ended with
-// the earlier run of the node. Call it after WaitRunning. The task loses an interface
+// Replug creates the devices of a restored task's hotplugged interfaces again, unless its
+// init has held them. Call it after WaitRunning. The task loses an interface
 // whose device cannot be created.
 func (t *Task) Replug() error {
+	defer t.markPlugged()
 	t.mu.Lock()
 	list := slices.DeleteFunc(slices.Clone(t.interfaces), func(in *networkInterface) bool { return !in.hotplugged || in.port != nil })
-	pid := t.init.PID
+	pid, strays := t.init.PID, t.strays
+	t.strays = nil
 	t.mu.Unlock()
 	if i := slices.IndexFunc(list, func(in *networkInterface) bool { return in.hidden }); i > 0 {
 		list = slices.Concat(list[i:i+1], list[:i], list[i+1:]) // the others need its NAT port
 	}
 	var errs []error
+	for _, name := range strays {
+		errs = append(errs, sandbox.RemoveInterface(pid, name))
+	}
 	for _, in := range list {
 		if in.Veth && !in.hidden { // the kernel may still be removing the old pair
 			errs = append(errs, sandbox.RemoveInterface(pid, in.Name))
 		}
 		errs = append(errs, t.plug(in))
 	}
+	errs = append(errs, t.fitBridge()) // the end of the node may have interrupted a change
 	t.moveDefaultRoute()
+	if len(list) > 0 {
+		go t.probeConnections()
+	}
 	return errors.Join(errs...)
 }
 
@@ -72,6 +84,9 @@ func (t *Task) plug(in *networkInterface) (err error) {
 	var queues []*os.File
 	if !in.hidden {
 		queues, err = sandbox.AddInterface(t.InitPID(), in.Interface)
+	}
+	if len(queues) > 0 {
+		t.warn("let its init hold "+in.Name, t.initSession().HoldDevice(in.Interface, queues))
 	}
 	if err == nil {
 		err = t.connectQueues(in, queues)
@@ -121,11 +136,14 @@ func (t *Task) Disconnect(ctx context.Context, networkID string) (err error) {
 
 // removeInterface removes an interface and its device from a running task.
 func (t *Task) removeInterface(in *networkInterface) error {
+	if onLink := t.onLink(in); !in.hidden {
+		defer t.abortConnections(t.currentMembership(), func(local, _ netip.Addr) bool { return onLink(local) })()
+	}
 	t.unplug(in)
 	t.mu.Lock()
 	pid, live := t.init.PID, t.state.live()
 	t.mu.Unlock()
-	if !live || in.hidden || in.hotplugged && !in.Veth { // such a TUN device has ended with its queues
+	if !live || in.hidden {
 		return nil
 	}
 	return sandbox.RemoveInterface(pid, in.Name)
@@ -139,6 +157,9 @@ func (t *Task) unplug(in *networkInterface) {
 		t.warn("apply the loss of an interface", t.interfacesChangedLocked())
 	}
 	t.mu.Unlock()
+	if session := t.initSession(); session != nil && !in.hidden {
+		_ = session.HoldDevice(in.Interface, nil) // the init may have ended
+	}
 	if in.attachment != nil && in.attachment.TaskID != "" {
 		t.releaseAddresses(in.attachment.TaskID)
 	}
@@ -161,6 +182,9 @@ func (t *Task) dropInterfaceLocked(in *networkInterface) {
 func (t *Task) interfacesChangedLocked() error {
 	t.hostAddr.Store(t.interfaces.hostAddr())
 	t.setProfileLocked()
+	if in := t.interfaces.bridge(); in != nil && in.port != nil { // of two, this one logs the guard's decisions
+		in.unprotect = t.membership.Guards().Add(in.addr(), t.guard, in.meter)
+	}
 	return errors.Join(t.renewResolverLocked(), t.saveLocked())
 }
 

@@ -11,6 +11,7 @@ import (
 	"github.com/ovnd/ovnd/dataplane"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/netutil/ip6"
+	"github.com/ovnd/ovnd/internal/traffic/flowlog/meter"
 	"github.com/ovnd/ovnd/sandbox"
 )
 
@@ -41,9 +42,10 @@ type networkInterface struct {
 	attachment *attachment     // nil: on the gateway bridge
 	port       io.Closer       // of the switch; nil until the init has connected
 	switchPort *dataplane.Port // the same port, unless the task has no namespaces
+	meter      *meter.Meter    // of that port; may be nil
 	unprotect  func()          // lifts the rules of its service, or its guard on the gateway bridge; nil: it has neither
-	// hotplugged marks an interface that was added while the task ran. Its init does not
-	// know it, so its device ends with the node's process: see Task.Replug.
+	// hotplugged marks an interface that was added while the task ran. If its init does not
+	// hold its device, that ends with the node's process: see Task.Replug.
 	hotplugged bool
 	// hidden marks an interface on the gateway bridge without a device: see defaultroute.go.
 	hidden bool
@@ -88,14 +90,25 @@ func (l interfaceList) own() interfaceList {
 	return slices.DeleteFunc(l.attached(), (*networkInterface).onIngress)
 }
 
-// bridge returns the interface on the gateway bridge, or nil.
-func (l interfaceList) bridge() *networkInterface {
+// bridge returns the interface on the gateway bridge that carries the default route's traffic, or nil.
+func (l interfaceList) bridge() *networkInterface { return cmp.Or(l.onBridge(false), l.onBridge(true)) }
+
+// onBridge returns the hidden interface on the gateway bridge, or the one with a device, or nil.
+func (l interfaceList) onBridge(hidden bool) *networkInterface {
 	for _, in := range l {
-		if in.attachment == nil {
+		if in.attachment == nil && in.hidden == hidden {
 			return in
 		}
 	}
 	return nil
+}
+
+// hiddenAddr returns the address of the hidden interface, or the zero Addr.
+func (l interfaceList) hiddenAddr() netip.Addr {
+	if in := l.onBridge(true); in != nil {
+		return in.addr()
+	}
+	return netip.Addr{}
 }
 
 // bridgeAddr returns the address on the gateway bridge, or the zero Addr.
@@ -116,7 +129,7 @@ func (l interfaceList) external() bool {
 	return slices.ContainsFunc(l.own(), func(in *networkInterface) bool { return !in.attachment.Network.Internal })
 }
 
-// ofInit returns the interfaces whose devices the init has.
+// ofInit returns the interfaces whose devices the init has created.
 func (l interfaceList) ofInit() interfaceList {
 	return slices.DeleteFunc(slices.Clone(l), func(in *networkInterface) bool { return in.hotplugged || in.hidden })
 }

@@ -151,6 +151,7 @@ func (t *Task) updateIPv6Locked() (changed bool, err error) {
 	case t.state != statePreparing && t.session == nil:
 		err = errStarting
 	default:
+		defer t.abortLostIPv6Locked()()
 		err = t.updateAddrsLocked()
 	}
 	if err != nil {

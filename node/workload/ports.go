@@ -111,14 +111,14 @@ func (t *Task) forwardLocked(p *hostPort) (err error) {
 		serviceID = t.spec.ServiceID
 	}
 	server := &ipv6Server{port: port}
-	launched, connected := t.state != statePreparing, t.connected
+	launched := t.state != statePreparing
 	p.forward, err = m.ForwardToTask(t.flows, serviceID, port, p.hostIP, func(ctx context.Context, network string, client netip.AddrPort) (net.Conn, error) {
 		if t.bare {
 			return local.dial(ctx, network, port, t.clientSource())
 		}
-		if launched { // a restored task's init reconnects a moment after its ports were opened
+		if launched { // a restored task gets its devices a moment after its ports were opened
 			select {
-			case <-connected:
+			case <-t.plugged:
 			case <-ctx.Done():
 				return nil, ctx.Err()
 			}
@@ -146,16 +146,20 @@ func (t *Task) dialServer(ctx context.Context, m *overlay.Membership, server *ip
 	return conn, err
 }
 
-// dialerFor returns dialServer for the ports of the routing mesh.
+// dialerFor returns dialServer for the ports of the routing mesh. The caller holds t.mu.
 func (t *Task) dialerFor(m *overlay.Membership, ports []directory.Port) netstack.TaskDialer {
-	servers := make(map[directory.Port]*ipv6Server)
+	servers, udp := make(map[directory.Port]*ipv6Server), make(map[uint16]*udpServer)
 	for _, p := range ports {
+		udp[p.Target] = t.interfaces.udpServerAt(p.Target) //lockcheck:ignore announceLocked is the only caller
 		servers[directory.Port{Protocol: p.Protocol, Target: p.Target}] = &ipv6Server{port: p}
 	}
 	return func(ctx context.Context, protocol directory.Protocol, target uint16, client netip.AddrPort) (net.Conn, error) {
 		server := servers[directory.Port{Protocol: protocol, Target: target}]
 		if server == nil {
 			return nil, overlay.ErrNotConnected
+		}
+		if protocol == directory.UDP && udp[target].isMissed(int(t.netPID.Load())) {
+			return nil, errBoundToOverlay
 		}
 		return t.dialServer(ctx, m, server, client)
 	}

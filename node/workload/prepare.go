@@ -174,6 +174,9 @@ func (r *Runner) sandboxOf(req *Request) (box sandbox.Spec, err error) {
 	spec, options := req.Spec, req.Container
 	box = sandbox.Spec{Name: spec.Name, Hostname: spec.Hostname}
 	gateway := m.HostAddr()
+	if spec.HostNetwork {
+		gateway = m.MachineAddr()
+	}
 	if testHost != nil {
 		gateway = netip.AddrFrom4([4]byte{127, 0, 0, 1})
 	}

@@ -43,7 +43,7 @@ type record struct {
 	Hidden      *sandbox.Interface `json:",omitempty"`
 }
 
-// A hotpluggedRecord is an interface that the task's init does not know.
+// A hotpluggedRecord is an interface that the task's init has not created.
 type hotpluggedRecord struct {
 	Interface  sandbox.Interface
 	Attachment *attachment // nil: on the gateway bridge

@@ -23,9 +23,9 @@ func (t *Task) Abort() {
 	t.end()
 }
 
-// expel ends a task that may no longer use its addresses. Its init ends the processes, and
+// evict ends a task that may no longer use its addresses. Its init ends the processes, and
 // gives them the reason.
-func (t *Task) expel(reason string) {
+func (t *Task) evict(reason string) {
 	t.mu.Lock()
 	t.expelled = reason
 	t.mu.Unlock()
@@ -63,6 +63,7 @@ func (t *Task) endLocked() {
 	}
 	t.closePortsLocked()
 	t.guard.Remove()
+	t.runner.claims.release(t.interfaces.hiddenAddr(), nil, false)
 	t.runner.claims.release(t.interfaces.bridgeAddr(), t.claimedPortsLocked(), t.ownDevice)
 	exit := sandbox.ExitStatus{Error: cmp.Or(t.expelled, "its init has gone"), FinishedAt: time.Now(), Code: sandbox.ExitFailure}
 	if t.session != nil && syncs.Closed(t.session.Exited()) {

@@ -145,7 +145,7 @@ func (t *Task) resolverScopeLocked() resolver.Scope {
 	sc := resolver.Scope{Internal: !t.reachesOutsideLocked(), NdotsSet: conf.NdotsSet() && t.resolver.restoreFile == nil, Guard: t.guard}
 	sc.HasRoute = t.hasRoute
 	if t.spec != nil && len(t.spec.DNS) > 0 {
-		sc.Upstreams = conf.Upstreams()
+		sc.Upstreams, sc.Redirect = conf.Upstreams(), t.redirectLocked()
 	}
 	if t.spec != nil && len(t.spec.DNSSearch) > 0 {
 		sc.Search = conf.Search
@@ -169,4 +169,19 @@ func (t *Task) resolverScopeLocked() resolver.Scope {
 		}
 	}
 	return sc
+}
+
+// redirectLocked returns [resolver.Scope.Redirect]: a name server at a gateway's address is one of the machine.
+func (t *Task) redirectLocked() func(netip.AddrPort) (netip.AddrPort, bool) {
+	m := t.membership
+	if m == nil {
+		return nil
+	}
+	var gateways []netip.Addr
+	for _, in := range t.interfaces {
+		if in.LeadsOut {
+			gateways = append(gateways, in.Gateway, in.Gateway6)
+		}
+	}
+	return func(server netip.AddrPort) (netip.AddrPort, bool) { return m.NameServer(server, gateways) }
 }

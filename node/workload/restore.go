@@ -83,6 +83,7 @@ func (t *Task) rejoinNetworks() error {
 			return err
 		}
 	}
+	t.runner.claims.restore(t.interfaces.hiddenAddr(), nil, false)
 	t.runner.claims.restore(t.interfaces.bridgeAddr(), t.claimedPortsLocked(), t.ownDevice)
 	t.hostAddr.Store(t.interfaces.hostAddr())
 	return nil

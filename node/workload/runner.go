@@ -127,7 +127,7 @@ func (r *Runner) WaitJoined(ctx context.Context) error {
 func (r *Runner) Leave() {
 	r.dropMembership()
 	for _, t := range r.all() {
-		t.expel(leftSwarm)
+		t.evict(leftSwarm)
 	}
 }
 
@@ -241,7 +241,7 @@ func (r *Runner) Lost(attachmentID string) { r.Expel(attachmentID, "the swarm to
 func (r *Runner) Expel(attachmentID, reason string) {
 	if t := r.holder(attachmentID); t != nil { // otherwise this node has released it
 		r.log.Warn("ending a sandbox that has lost its address", "sandbox", t.id[:12], "reason", reason)
-		t.expel(reason)
+		t.evict(reason)
 	}
 }
 

@@ -9,10 +9,12 @@ import (
 	"os"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cluster"
+	"github.com/ovnd/ovnd/discovery/resolver"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/netutil/clientaddr"
@@ -26,11 +28,8 @@ import (
 	"github.com/ovnd/ovnd/sandbox/health"
 )
 
-// A sidecar that stops waits this long for its application's connections, and looks at them this often.
-const (
-	sidecarDrainTimeout = 8 * time.Second
-	sidecarDrainPoll    = 50 * time.Millisecond
-)
+// sidecarDrainPoll is how often a sidecar that stops looks at its application's connections.
+const sidecarDrainPoll = 50 * time.Millisecond
 
 // sidecarHealth is the health check for an application whose service has none: the
 // application must accept connections. There is no limit on when it starts.
@@ -151,7 +150,7 @@ func (t *Task) isSidecar() bool { return t.spec != nil && t.spec.Command == imag
 // awaitApplication waits for the connections of a sidecar's application, which gets no signal from the
 // node and cannot go on without it.
 func (t *Task) awaitApplication(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, sidecarDrainTimeout)
+	ctx, cancel := context.WithTimeout(ctx, t.runner.cfg.Node.Sidecar.Drain())
 	defer cancel()
 	for t.hasConnections() && !t.hasEnded() {
 		if !backoff.Sleep(ctx, sidecarDrainPoll) {
@@ -177,6 +176,24 @@ func (t *Task) hasConnections() bool {
 	})
 }
 
+// sidecarCheckLocked returns the health check of an application whose service has none.
+func (t *Task) sidecarCheckLocked() checkFunc {
+	check, ok := t.runner.cfg.Node.Sidecar.Checks[t.spec.ServiceName]
+	if !ok {
+		return t.local.probe
+	}
+	var first uint16
+	if i := slices.IndexFunc(t.local, func(p localPort) bool { return p.Protocol == directory.TCP }); i >= 0 {
+		first = t.local[i].Local
+	}
+	return func(ctx context.Context) (code int, output string, err error) {
+		if err = check.Run(ctx, first); err != nil && !budget.IsShortage(err) {
+			return 1, err.Error(), nil
+		}
+		return 0, "the application answers", err
+	}
+}
+
 // probe is a health check that connects to a sidecar's application.
 func (l localPorts) probe(ctx context.Context) (code int, output string, err error) {
 	for _, p := range l {
@@ -195,10 +212,23 @@ func (l localPorts) probe(ctx context.Context) (code int, output string, err err
 	return 0, "no TCP port to check", nil
 }
 
+// withOwnNdots returns conf with the ndots option of a resolv.conf, unless the service has one.
+// Without a pod's ndots:5, musl would no longer find the names of its cluster, such as api.default.
+func withOwnNdots(conf resolver.Conf, file []byte) resolver.Conf {
+	if conf.NdotsSet() {
+		return conf
+	}
+	options := resolver.ParseConf(sandbox.OriginalResolv(file)).Options
+	options = slices.DeleteFunc(options, func(o string) bool { return !strings.HasPrefix(o, "ndots:") })
+	conf.Options = slices.Concat(conf.Options, options)
+	return conf
+}
+
 // startSidecarResolverLocked lets an application with a device resolve the names of its
 // networks, if the container's resolv.conf is writable.
 func (t *Task) startSidecarResolverLocked() {
-	socks, restore, err := sandbox.OwnNames(t.resolvConf().Sandbox())
+	own, _ := os.ReadFile("/etc/resolv.conf") // OwnNames fails too
+	socks, restore, err := sandbox.OwnNames(withOwnNdots(t.resolvConf(), own).Sandbox())
 	if err == nil {
 		t.resolver.restoreFile = restore
 		if err = t.startResolverLocked(socks); err != nil {

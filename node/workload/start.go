@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 	"runtime"
+	"slices"
 	"time"
 
 	"github.com/moby/moby/api/types/events"
@@ -151,6 +152,12 @@ func (t *Task) connectInit(a sandbox.Attachment) error {
 		return err
 	}
 	t.stopDeadlineLocked()
+	if restored := (t.init != process{}); restored && !t.bare {
+		go t.probeConnections()
+	}
+	if !slices.ContainsFunc(t.interfaces, func(in *networkInterface) bool { return in.hotplugged && in.port == nil }) {
+		t.markPlugged()
+	}
 	t.session, t.init = a.Session, processOf(a.PID)
 	t.warn("save its record", t.saveLocked())
 	if t.owner == ownerCommand {

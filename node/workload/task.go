@@ -62,9 +62,11 @@ type Task struct {
 	// standInPort is the port of its first server that has seen a stand-in for an IPv6 client; 0: none.
 	standInPort atomic.Uint32
 
-	pause taskPause
+	pause       taskPause
+	markPlugged func()
 
 	connected chan struct{} // closed when its init has connected
+	plugged   chan struct{} // closed by markPlugged when all its devices are connected too
 	healthy   chan struct{} // closed when its health check has succeeded
 	unhealthy chan struct{} // closed when its health check has failed for good
 	ended     chan struct{} // closed by becomeEndedLocked
@@ -80,6 +82,7 @@ type Task struct {
 	directRoute bool // its networks may lead to the outside themselves: see defaultroute.go
 	hasCgroup   bool
 	interfaces  interfaceList
+	strays      []string // devices that a restored init has, but not its record; Replug removes them
 	ports       []hostPort
 	unreserve   func()      // releases its ports in ingress mode; nil: none
 	local       localPorts  // of a task without TUN
@@ -102,8 +105,9 @@ func newTask(r *Runner, m *overlay.Membership, box sandbox.Spec, owner owner, sp
 	t := &Task{
 		runner: r, membership: m, id: box.ID, owner: owner, spec: spec, bare: box.Bare, isTest: box.Test, created: created, box: box,
 		connected: make(chan struct{}), healthy: make(chan struct{}), unhealthy: make(chan struct{}),
-		ended: make(chan struct{}), removed: make(chan struct{}),
+		ended: make(chan struct{}), removed: make(chan struct{}), plugged: make(chan struct{}),
 	}
+	t.markPlugged = sync.OnceFunc(func() { close(t.plugged) })
 	t.name.Store(&box.Name)
 	if owner == ownerContainer {
 		t.compose = directory.ComposeServiceOf(spec.Labels)

@@ -7,7 +7,10 @@ import (
 	"path/filepath"
 	"slices"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/ovnd/ovnd/image"
+	"github.com/ovnd/ovnd/internal/disk/inode"
 	"github.com/ovnd/ovnd/internal/imagefs/layers"
 	"github.com/ovnd/ovnd/internal/imagefs/owners"
 	"github.com/ovnd/ovnd/sandbox"
@@ -29,22 +32,28 @@ func emulationFor(req *Request, c *sandbox.Container, img *image.Image) (owners.
 	case o != nil && o.FixedIDs:
 		return owners.EmulateNone, nil
 	}
-	if asked, err := owners.EmulationOf(req.Spec.Labels, req.Spec.ServiceLabels, img.Config.Config.Labels); asked != "" || err != nil {
+	asked, err := owners.EmulationOf(req.Spec.Labels, req.Spec.ServiceLabels, img.Config.Config.Labels)
+	if err != nil || asked == owners.EmulateAll || asked == owners.EmulateNone {
 		return asked, err
 	}
-	mayGain := !c.Confinement.Attributes.NoNewPrivileges && slices.Contains(c.Confinement.Capabilities, "SETUID")
-	if c.User == "" || !mayGain {
+	has := func(capability string) bool { return slices.Contains(c.Confinement.Capabilities, capability) }
+	if c.Confinement.Attributes.NoNewPrivileges || !has("SETUID") {
 		return owners.EmulateIDs, nil
 	}
-	user, _ := layers.LookupUser(c.Root.Layers, c.User) // the shim reports an unknown one
-	if user.UID != 0 && hasSetUIDProgram(c.Root.Layers) && rootfs.CanEmulate() {
-		return owners.EmulateAll, nil
+	if c.User != "" && asked == "" {
+		user, _ := layers.LookupUser(c.Root.Layers, c.User) // the shim reports an unknown one
+		if user.UID != 0 && hasProgram(c.Root.Layers, isSetUID) && rootfs.CanEmulate() {
+			return owners.EmulateAll, nil
+		}
+	}
+	if (has("NET_ADMIN") || has("SYS_ADMIN")) && hasProgram(c.Root.Layers, givesCapabilities) {
+		return owners.EmulateIDsInPlace, nil
 	}
 	return owners.EmulateIDs, nil
 }
 
-// hasSetUIDProgram reports whether an image has a set-user-ID program beyond the usual ones.
-func hasSetUIDProgram(stack []string) bool {
+// hasProgram reports whether an image has a program of a kind, beyond usualSetUID.
+func hasProgram(stack []string, isOfKind func(file string, info fs.FileInfo) bool) bool {
 	for _, layer := range stack {
 		for _, dir := range filepath.SplitList(rootfs.DefaultPath) {
 			at, info := layers.Find([]string{layer}, dir)
@@ -53,10 +62,13 @@ func hasSetUIDProgram(stack []string) bool {
 			}
 			entries, _ := os.ReadDir(at) // an unreadable one has no programs for the user
 			for _, e := range entries {
-				if !isSetUID(e) || slices.Contains(usualSetUID, e.Name()) {
+				if !e.Type().IsRegular() || slices.Contains(usualSetUID, e.Name()) {
 					continue
 				}
-				if _, top := layers.Find(stack, path.Join(dir, e.Name())); top != nil && top.Mode()&fs.ModeSetuid != 0 {
+				if info, err := e.Info(); err != nil || !isOfKind(filepath.Join(at, e.Name()), info) {
+					continue
+				}
+				if file, top := layers.Find(stack, path.Join(dir, e.Name())); top != nil && isOfKind(file, top) {
 					return true
 				}
 			}
@@ -65,10 +77,9 @@ func hasSetUIDProgram(stack []string) bool {
 	return false
 }
 
-func isSetUID(e fs.DirEntry) bool {
-	if !e.Type().IsRegular() {
-		return false
-	}
-	info, err := e.Info()
-	return err == nil && info.Mode()&fs.ModeSetuid != 0
+func isSetUID(_ string, info fs.FileInfo) bool { return info.Mode()&fs.ModeSetuid != 0 }
+
+func givesCapabilities(file string, info fs.FileInfo) bool {
+	_, err := unix.Lgetxattr(file, inode.Capabilities, nil)
+	return err == nil || isSetUID(file, info)
 }

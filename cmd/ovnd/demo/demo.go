@@ -18,7 +18,9 @@ import (
 type Config struct {
 	// Self is the path of the ovnd program.
 	Self string
-	// Deprecated: the demo knows the variable by which ovnd reports its start.
+	// ReadyEnv is not used.
+	//
+	// Deprecated: Leave it empty. The demo knows the variable by which ovnd reports its start.
 	ReadyEnv string
 	// Out receives the steps while they run; nil: no output. Width is its number of
 	// columns; 0: 100.

@@ -98,8 +98,8 @@ func do[T any](ctx context.Context, t *testing.T, action chromedp.Action[T]) T {
 	return got
 }
 
-// picture saves a screenshot as an artifact of the test, with `go test -artifacts`.
-func picture(ctx context.Context, t *testing.T, name string) {
+// screenshot saves the page as an artifact of the test, with `go test -artifacts`.
+func screenshot(ctx context.Context, t *testing.T, name string) {
 	t.Helper()
 	if flag.Lookup("test.artifacts").Value.String() != "true" {
 		return

@@ -54,13 +54,13 @@ func TestTwelveServices(t *testing.T) {
 	b.want(overlaps, "0")
 	b.want(texts("#parties .has-rules"), "blog_db|shop_db")
 	b.want(texts("#labels b"), "| !")
-	picture(b.ctx, t, "twelve")
+	screenshot(b.ctx, t, "twelve")
 
 	b.click(`#parties [data-key="mon_prometheus"]`)
 	b.click("#hide")
 	b.want(texts("#silent"), "The filters hide 7 of 19 edges. No connections in the last hour: web, "+nasty)
 	b.want(texts("#frames div"), "blog|shop")
-	picture(b.ctx, t, "twelve-hidden")
+	screenshot(b.ctx, t, "twelve-hidden")
 	b.click("#hidden-parties button")
 
 	b.press("Q", "u", "e")
@@ -75,7 +75,7 @@ func TestTwelveServices(t *testing.T) {
 	b.want(texts("#rules code"), "ovnd.allow.5432=api,worker|ovnd.allow.9100="+nasty)
 	b.want(texts("#remedies code"), allowWeb)
 	b.want(`document.querySelectorAll("img").length`, "0")
-	picture(b.ctx, t, "twelve-denied")
+	screenshot(b.ctx, t, "twelve-denied")
 }
 
 func TestDeniedHost(t *testing.T) {

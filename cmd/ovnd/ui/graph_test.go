@@ -132,7 +132,7 @@ func TestGraph(t *testing.T) {
 	b.want(`Array.from(document.querySelectorAll("#labels .lock")).filter(e => e.offsetWidth).map(e => e.parentNode.className).sort()`, "clear,sealed,sealed")
 	b.want(texts("#edges "+keyOf("api", "cache")+" .way"), SealingLocal)
 	b.want(texts("#graph-warnings li"), "node "+nasty+" did not answer")
-	picture(b.ctx, t, "five")
+	screenshot(b.ctx, t, "five")
 
 	// The keyboard leads from the leftmost box to a service, to its edges, and to the flows of one.
 	b.eval(`document.querySelector("#verdict").focus()`)
@@ -150,7 +150,7 @@ func TestGraph(t *testing.T) {
 	b.click("#labels " + keyOf("api", "db"))
 	b.want(`Array.from(document.querySelectorAll("#edge[open] #flows tr"), r => Array.from(r.cells, c => c.textContent).slice(2, 7)).join("|")`,
 		"22,denied,41,0 B,0 bit/s|5432,ok,41,120 MB,16 Mbit/s")
-	picture(b.ctx, t, "flows")
+	screenshot(b.ctx, t, "flows")
 	b.press(kb.Escape)
 	b.click("#labels .failed")
 	b.want(texts("#edge[open] h2"), "api → "+nasty)
@@ -184,7 +184,7 @@ func TestAuditedEdge(t *testing.T) {
 		return g
 	})
 	b.want(texts("#labels .audited"), "✕ would be denied")
-	picture(b.ctx, t, "audit")
+	screenshot(b.ctx, t, "audit")
 	b.click("#labels .audited")
 	b.want(texts("#flows .bad"), "ok (would be denied)")
 }
@@ -203,7 +203,7 @@ func TestLargeGraph(t *testing.T) {
 	b.want(overlaps, "0")
 	b.want(`(e => e.scrollWidth - e.clientWidth)(document.querySelector("#graph-scroll"))`, "0")
 	b.want(texts("#labels > span"), "✕ denied|✕ denied")
-	picture(b.ctx, t, "fifty")
+	screenshot(b.ctx, t, "fifty")
 
 	// Neither other rates nor a new edge move a box by more than half its height.
 	const positions = `Array.from(document.querySelectorAll("#parties button"), e => [e.offsetLeft, e.offsetTop])`
@@ -216,9 +216,9 @@ func TestLargeGraph(t *testing.T) {
 	b.click(`#parties [data-key="shop_api"]`)
 	b.want(`document.querySelectorAll("#lines g:not(.dim)").length`, "6")
 	b.want(overlaps, "0")
-	picture(b.ctx, t, "fifty-chosen-dark")
+	screenshot(b.ctx, t, "fifty-chosen-dark")
 	do(b.ctx, t, chromedp.EmulateViewport(360, 800))
 	b.until(`document.querySelector("#scroll-hint").hidden`, "false")
 	b.want(`document.documentElement.scrollWidth`, "360")
-	picture(b.ctx, t, "fifty-phone")
+	screenshot(b.ctx, t, "fifty-phone")
 }

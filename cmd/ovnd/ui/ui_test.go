@@ -177,12 +177,12 @@ func TestPage(t *testing.T) {
 			t.Errorf("%s is %q, want %q", script, got, want)
 		}
 	}
-	picture(ctx, t, "wide-light")
+	screenshot(ctx, t, "wide-light")
 
 	eval(`document.querySelector(".task.bad").focus()`)
 	do(ctx, t, chromedp.KeyEvent(kb.Enter))
 	until(`document.querySelector("dialog").open && document.querySelector("#facts").textContent.includes("exit status 7")`, "true")
-	picture(ctx, t, "detail")
+	screenshot(ctx, t, "detail")
 	do(ctx, t, chromedp.KeyEvent(kb.Escape))
 	until(`document.querySelector("dialog").open`, "false")
 	until(`document.activeElement.classList.contains("bad")`, "true")
@@ -201,6 +201,6 @@ func TestPage(t *testing.T) {
 		if got := eval(`document.documentElement.scrollWidth`); got != eval(`innerWidth`) {
 			t.Errorf("at a width of %d the page has %s pixels", width, got)
 		}
-		picture(ctx, t, name)
+		screenshot(ctx, t, name)
 	}
 }

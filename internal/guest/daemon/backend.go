@@ -1,6 +1,6 @@
 // Package daemon serves a guest's calls for programs without an interface: proxies, forwards, exposed
 // programs, ping, status and DNS. [Backend] has them for every system; a Linux node in guest mode uses it
-// too. [Run] is the whole daemon of macOS and Windows, with its state directory, lock and socket.
+// too. [Run] is the whole daemon of ovnd-guest, macOS and Windows, with its state directory, lock and socket.
 package daemon
 
 import (

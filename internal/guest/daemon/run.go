@@ -13,9 +13,12 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/internal/control/limits"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
 	"github.com/ovnd/ovnd/internal/guest"
 	"github.com/ovnd/ovnd/internal/netutil/localsock"
+	"github.com/ovnd/ovnd/internal/sidecar"
+	"github.com/ovnd/ovnd/internal/stacklink/stacklog"
 )
 
 // Config configures [Run].
@@ -26,8 +29,10 @@ type Config struct {
 	// Managers are HOST[:PORT] addresses to use instead of the token's.
 	Managers []string
 	// Ephemeral guests keep no identity: their access ends when they stop.
-	Ephemeral         bool
-	Hostname, Version string
+	Ephemeral                 bool
+	Hostname, Version, Commit string
+	// Small is set in ovnd-guest. Refusals then name the full program, and not Linux.
+	Small bool
 
 	// ProxyAddr is the address of the proxy of `up --proxy`; empty: none. It connects to ProxyNetworks;
 	// empty: all invited ones.
@@ -35,20 +40,24 @@ type Config struct {
 	ProxyNetworks []string
 	// DNSAddr is the address of a name server for the machine; zero: none.
 	DNSAddr netip.AddrPort
+	// Services and Sidecar are as for [Backend.StartSidecars].
+	Services map[string]uint16
+	Sidecar  sidecar.Options
 
 	Log *slog.Logger // nil: slog.Default
 }
 
 // A daemon is one call of [Run].
 type daemon struct {
-	cfg     Config
-	paths   statedir.Paths
-	started time.Time
-	client  *guest.Client
-	backend *Backend
-	dns     netip.AddrPort
-	stop    context.CancelCauseFunc
-	left    atomic.Bool // the client has left for good
+	cfg      Config
+	paths    statedir.Paths
+	started  time.Time
+	client   *guest.Client
+	backend  *Backend
+	sidecars *Sidecars
+	dns      netip.AddrPort
+	stop     context.CancelCauseFunc
+	left     atomic.Bool // the client has left for good
 }
 
 // errRunning reports that another process uses the state directory.
@@ -57,9 +66,9 @@ var errRunning = errors.New("ovnd is already running")
 // errStopped is the cause of a stop that the user asked for.
 var errStopped = errors.New("stopped")
 
-// Run joins as a guest and serves the API until ctx ends or a client stops it, and then returns nil. It
-// also stays when its access has ended, so that status can say why. It calls ready, unless that is nil,
-// when clients can connect.
+// Run joins as a guest and serves the API until ctx ends or a client stops it, and then returns nil. If its
+// access ends, an ephemeral guest returns an [EndedError]; see [Backend.AwaitEnd]. It calls ready, unless that is
+// nil, when clients can connect.
 func Run(ctx context.Context, cfg Config, ready func(types.Status)) error {
 	cfg.Log = cmp.Or(cfg.Log, slog.Default())
 	paths, err := statedir.Resolve(cfg.StateDir)
@@ -74,6 +83,10 @@ func Run(ctx context.Context, cfg Config, ready func(types.Status)) error {
 	if err := lock.Sign(); err != nil {
 		return fmt.Errorf("state directory %s: %w", paths.StateDir, err)
 	}
+	stacklog.Silence()
+	watching, stopWatching := context.WithCancel(context.WithoutCancel(ctx)) // also while it drains
+	defer stopWatching()
+	go limits.WatchMemory(watching) //nolint:errcheck // it returns none
 	d := &daemon{cfg: cfg, paths: paths, started: time.Now()}
 	if err := d.join(ctx); err != nil {
 		if ctx.Err() != nil {
@@ -114,41 +127,63 @@ func (d *daemon) close() {
 	d.cfg.Log.Info("guest stopped")
 }
 
-// serve opens the sockets and serves them, until the daemon is stopped or one of them fails.
-func (d *daemon) serve(parent context.Context, ready func(types.Status)) error {
+// serve serves the sockets, until the daemon is stopped or one of them fails.
+func (d *daemon) serve(parent context.Context, ready func(types.Status)) (err error) {
 	ctx, stop := context.WithCancelCause(parent)
 	d.stop = stop
+	defer stop(errStopped)
+	sockets, closeSockets := context.WithCancel(context.WithoutCancel(ctx))
 	var work sync.WaitGroup
 	defer work.Wait()
-	defer stop(errStopped)
+	defer closeSockets()
+	if d.sidecars, err = d.backend.StartSidecars(ctx, d.cfg.Services, &d.cfg.Sidecar); err != nil {
+		return err
+	}
+	defer d.sidecars.Stop() // first: the last requests may need the proxy
+	if err := d.openSockets(sockets, &work); err != nil {
+		return err
+	}
+	work.Go(func() { watchMachine(sockets, d.client, routeSource) })
+	status := d.status()
+	d.cfg.Log.Info("guest is running", "id", status.NodeID, "invitation", status.Guest.Invitation, "networks", status.Guest.Networks)
+	if ready != nil {
+		ready(status)
+	}
+	if err := d.backend.AwaitEnd(ctx, &d.cfg.Sidecar, func() bool { return d.cfg.Ephemeral }); err != nil {
+		return err
+	}
+	if cause := context.Cause(ctx); parent.Err() == nil && !errors.Is(cause, errStopped) {
+		return cause
+	}
+	return nil
+}
+
+// openSockets opens the sockets for clients, and serves them in work until ctx ends.
+func (d *daemon) openSockets(ctx context.Context, work *sync.WaitGroup) error {
+	d.backend.SetAllUsers(d.cfg.Sidecar.AllUsers)
 	serveProxy, err := d.backend.OpenOwn(d.cfg.ProxyAddr, d.cfg.ProxyNetworks)
 	if err != nil {
 		return err
 	}
 	work.Go(func() { serveProxy(ctx) })
+	serveForwards, err := d.backend.Forwarder().OpenForwards(ctx, d.cfg.Sidecar.Forwards)
+	if err != nil {
+		return err
+	}
+	work.Go(func() { serveForwards(ctx) })
 	if d.cfg.DNSAddr.IsValid() {
 		serveDNS, at, err := d.backend.OpenDNS(d.cfg.DNSAddr)
 		if err != nil {
 			return err
 		}
 		d.dns = at
-		work.Go(func() { stop(serveDNS(ctx)) })
+		work.Go(func() { d.stop(serveDNS(ctx)) })
 	}
 	ln, err := localsock.Listen(d.paths.APISocket)
 	if err != nil {
 		return fmt.Errorf("api socket: %w", err)
 	}
-	work.Go(func() { stop(d.server().Run(ctx, ln)) })
-	work.Go(func() { watchMachine(ctx, d.client, routeSource) })
-	status := d.status()
-	d.cfg.Log.Info("guest is running", "id", status.NodeID, "invitation", status.Guest.Invitation, "networks", status.Guest.Networks)
-	if ready != nil {
-		ready(status)
-	}
-	<-ctx.Done()
-	if cause := context.Cause(ctx); parent.Err() == nil && !errors.Is(cause, errStopped) {
-		return cause
-	}
+	work.Go(func() { d.stop(d.server().Run(ctx, ln)) })
 	return nil
 }
 
@@ -157,8 +192,25 @@ func (d *daemon) status() types.Status {
 		Version: d.cfg.Version, PID: os.Getpid(), StateDir: d.paths.StateDir,
 		StartedAt: d.started, Uptime: int64(time.Since(d.started).Seconds()),
 		Addresses: types.Addresses{API: d.paths.APISocket, DNS: d.dns},
-		TUN:       types.TUNState{Mode: "never", Reason: "sandboxes need Linux", NoContainers: "containers need Linux"},
+		TUN:       types.TUNState{Mode: "never", Reason: "sandboxes need " + d.lacks(), NoContainers: "containers need " + d.lacks()},
+		Limits:    limits.Current(),
 	}
+	s.Sidecars, s.Warnings = d.sidecars.States(), limits.Warnings(s.Limits)
 	d.backend.Describe(&s)
 	return s
+}
+
+func (d *daemon) counters() types.Counters {
+	c := types.Counters{Time: time.Now(), StartedAt: d.started, Limits: limits.Current()}
+	d.backend.AddCounters(&c)
+	c.Warnings = append(c.Warnings, limits.Warnings(c.Limits)...)
+	return c
+}
+
+// lacks returns what sandboxes and containers would need.
+func (d *daemon) lacks() string {
+	if d.cfg.Small {
+		return "the full program"
+	}
+	return "Linux"
 }

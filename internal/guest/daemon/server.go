@@ -10,13 +10,20 @@ import (
 
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/internal/control/apicore"
+	"github.com/ovnd/ovnd/metrics"
 )
 
 // NoManagement is a guest's answer to the calls that only members of the swarm serve.
 const NoManagement = `a guest cannot manage the swarm: use "ovnd -H ssh://user@manager ...", or run the command on a manager`
 
-// needsLinux is the answer to the calls that a guest serves only on Linux.
-const needsLinux = `this needs a guest or a node on Linux: here, use "ovnd run", "ovnd proxy" or "ovnd forward" to reach the networks`
+// nodeOnly returns the answer to the calls that a guest serves only in a node's process.
+func (d *daemon) nodeOnly() string {
+	needs := "a guest or a node on Linux"
+	if d.cfg.Small {
+		needs = "a guest or a node of the full program"
+	}
+	return "this needs " + needs + `: here, use "ovnd run", "ovnd proxy" or "ovnd forward" to reach the networks`
+}
 
 // server returns the server of the daemon's socket.
 func (d *daemon) server() apicore.Server {
@@ -26,6 +33,7 @@ func (d *daemon) server() apicore.Server {
 			router.NewGetRoute("/_ping", ping),
 			router.NewHeadRoute("/_ping", ping),
 			router.NewPostRoute("/swarm/leave", d.leave),
+			router.NewGetRoute("/metrics", d.metrics()),
 			apicore.StatusRoute(func(context.Context) (types.Status, error) { return d.status(), nil }),
 			apicore.DownRoute(func() { d.stop(errStopped) }),
 			apicore.PingRoute(d.backend.Ping),
@@ -34,7 +42,7 @@ func (d *daemon) server() apicore.Server {
 		apicore.Routes(apicore.ProxyRoutes(streams, d.backend, apicore.Upgrade)),
 		apicore.Routes(apicore.ServiceRoutes(streams, d.backend)),
 		apicore.Routes(apicore.ReconnectRoutes(d.backend)),
-		refusals("/{path:(?:ovnd/(?:attach|release|capture|counters|networks/.*)|metrics)}", needsLinux),
+		refusals("/{path:ovnd/(?:attach|release|capture|counters|networks/.*)}", d.nodeOnly()),
 		refusals("/{path:.*}", NoManagement),
 	)
 	return apicore.Server{Handler: http.MaxBytesHandler(mux, apicore.MaxBody), EndStreams: endStreams, Grace: apicore.Grace, Log: d.cfg.Log}
@@ -44,6 +52,14 @@ func (d *daemon) server() apicore.Server {
 func ping(_ context.Context, w http.ResponseWriter, _ *http.Request, _ map[string]string) error {
 	_, _ = io.WriteString(w, "OK") // it fails if the client has disconnected
 	return nil
+}
+
+func (d *daemon) metrics() func(context.Context, http.ResponseWriter, *http.Request, map[string]string) error {
+	handler := metrics.NewHandler(d.counters, metrics.Build{Version: d.cfg.Version, Commit: d.cfg.Commit})
+	return func(_ context.Context, w http.ResponseWriter, r *http.Request, _ map[string]string) error {
+		handler.ServeHTTP(w, r)
+		return nil
+	}
 }
 
 // leave ends the guest's access, forgets its identity, and stops the daemon.

@@ -22,21 +22,22 @@ import (
 	"github.com/ovnd/ovnd/internal/guest/wire"
 	"github.com/ovnd/ovnd/internal/netutil/clientaddr"
 	"github.com/ovnd/ovnd/internal/netutil/listeners"
+	"github.com/ovnd/ovnd/internal/sidecar"
 	"github.com/ovnd/ovnd/internal/util/backoff"
+	"github.com/ovnd/ovnd/internal/util/budget"
 )
 
 const (
-	// The health check connects to the application. A refusal counts at once, a timeout after probeRetries in a row.
+	// The health check connects to the application, or asks it by HTTP. A refusal counts at once, a timeout after probeRetries in a row.
 	probeInterval      = time.Second
 	startProbeInterval = 250 * time.Millisecond
 	probeTimeout       = 2 * time.Second
 	probeRetries       = 3
 
 	// An instance that stops accepts connections for drainDelay, until all nodes know. It then waits for its open
-	// connections, up to drainTimeout in all.
-	drainDelay   = time.Second
-	drainTimeout = 8 * time.Second
-	drainPoll    = 50 * time.Millisecond
+	// connections, up to the drain timeout in all.
+	drainDelay = time.Second
+	drainPoll  = 50 * time.Millisecond
 
 	// registerTimeout limits one attempt to become an instance, and registerInterval is the time between two.
 	registerTimeout  = 20 * time.Second
@@ -45,14 +46,15 @@ const (
 
 // Sidecars keeps the applications beside a guest registered as instances of their services.
 type Sidecars struct {
-	all     []*sidecar
+	all     []*sidecarApp
 	stop    context.CancelFunc
 	running sync.WaitGroup
 }
 
-// A sidecar is the application of one service.
-type sidecar struct {
+// A sidecarApp is the application of one service.
+type sidecarApp struct {
 	b       *Backend
+	options *sidecar.Options
 	service string
 	port    uint16 // replaces the service's first port; 0: none
 	state   atomic.Pointer[types.SidecarState]
@@ -69,12 +71,12 @@ type instance struct {
 // StartSidecars makes applications on localhost instances of services. services has the application's port
 // for each name, or 0 if that is the service's. It fails if a manager refuses; a service that does not exist
 // yet is waited for. ctx is only for the start.
-func (b *Backend) StartSidecars(ctx context.Context, services map[string]uint16) (*Sidecars, error) {
+func (b *Backend) StartSidecars(ctx context.Context, services map[string]uint16, options *sidecar.Options) (*Sidecars, error) {
 	running, stop := context.WithCancel(context.Background())
 	group := &Sidecars{stop: stop}
 	b.services = slices.Sorted(maps.Keys(services))
 	for _, name := range b.services {
-		s := &sidecar{b: b, service: name, port: services[name]}
+		s := &sidecarApp{b: b, options: options, service: name, port: services[name]}
 		first, err := s.register(ctx)
 		if cerrdefs.IsPermissionDenied(err) || cerrdefs.IsInvalidArgument(err) {
 			group.Stop()
@@ -84,10 +86,25 @@ func (b *Backend) StartSidecars(ctx context.Context, services map[string]uint16)
 		group.all = append(group.all, s)
 		group.running.Go(func() { s.run(running, first) })
 	}
+	if len(options.Forwards) > 0 {
+		group.running.Go(func() {
+			<-running.Done()
+			b.awaitDialed(options.Drain())
+		})
+	}
 	return group, nil
 }
 
-// Stop drains the instances, and returns when they have ended.
+// awaitDialed waits for the end of the connections that programs have opened.
+func (b *Backend) awaitDialed(timeout time.Duration) {
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
+	defer cancel()
+	for b.stacks.Dialed() > 0 && ctx.Err() == nil {
+		backoff.Sleep(ctx, drainPoll)
+	}
+}
+
+// Stop drains the instances and the forwards, and returns when they have ended.
 func (g *Sidecars) Stop() {
 	g.stop()
 	g.running.Wait()
@@ -103,7 +120,7 @@ func (g *Sidecars) States() []types.SidecarState {
 }
 
 // report records the state for status, and logs a new error. in is nil if err is not.
-func (s *sidecar) report(in *instance, ready bool, err error) {
+func (s *sidecarApp) report(in *instance, ready bool, err error) {
 	state := &types.SidecarState{Service: s.service, Ready: ready}
 	if err != nil {
 		state.Error = err.Error()
@@ -140,7 +157,7 @@ func (in *instance) warning() string {
 
 // run serves until ctx ends. It registers again when an instance ends, as after a change of the service's
 // ports. in may be nil.
-func (s *sidecar) run(ctx context.Context, in *instance) {
+func (s *sidecarApp) run(ctx context.Context, in *instance) {
 	for {
 		if in != nil {
 			err := s.follow(ctx, in)
@@ -160,7 +177,7 @@ func (s *sidecar) run(ctx context.Context, in *instance) {
 }
 
 // register takes an address, and makes it an instance that is not ready yet.
-func (s *sidecar) register(ctx context.Context) (*instance, error) {
+func (s *sidecarApp) register(ctx context.Context) (*instance, error) {
 	ctx, cancel := context.WithTimeout(ctx, registerTimeout)
 	defer cancel()
 	target, err := s.b.client.Servable(ctx, s.service)
@@ -210,17 +227,23 @@ func localPorts(declared []wire.ServicePort, named uint16) (ports []types.Expose
 
 // follow keeps an instance's state in step with the application's health. It returns why the instance has
 // ended, or drains it and returns nil when ctx ends.
-func (s *sidecar) follow(ctx context.Context, in *instance) error {
-	ready, timeouts := false, 0
+func (s *sidecarApp) follow(ctx context.Context, in *instance) error {
+	ready, timeouts, told := false, 0, ""
 	for {
-		err := in.probe(ctx)
+		err := s.probe(ctx, in)
 		if timeouts++; !errors.Is(err, context.DeadlineExceeded) {
 			timeouts = 0
 		}
-		tolerated := ready && timeouts > 0 && timeouts < probeRetries
+		slow := timeouts > 0 && timeouts < probeRetries
+		inconclusive := slow || budget.IsShortage(err) // a shortage here says nothing about the application
+		tolerated := ready && inconclusive
 		if now := err == nil || tolerated; now != ready && ctx.Err() == nil {
 			ready = now
 			s.setReady(ctx, in, ready)
+		}
+		if reason := fmt.Sprint(err); err != nil && !ready && reason != told && ctx.Err() == nil {
+			told = reason
+			s.b.log.Info("the application takes no traffic", "service", s.service, "reason", reason)
 		}
 		interval := startProbeInterval
 		if ready {
@@ -237,7 +260,7 @@ func (s *sidecar) follow(ctx context.Context, in *instance) error {
 	}
 }
 
-func (s *sidecar) setReady(ctx context.Context, in *instance, ready bool) {
+func (s *sidecarApp) setReady(ctx context.Context, in *instance, ready bool) {
 	state := wire.Starting
 	if ready {
 		state = wire.Ready
@@ -247,15 +270,22 @@ func (s *sidecar) setReady(ctx context.Context, in *instance, ready bool) {
 	s.b.log.Info("the application's health has changed", "service", s.service, "ready", ready)
 }
 
-// probe connects to the application's first TCP port. An application without one counts as healthy.
-func (in *instance) probe(ctx context.Context) error {
-	i := slices.IndexFunc(in.ports, func(p types.ExposedPort) bool { return p.Protocol == "tcp" })
-	if i < 0 {
-		return nil
-	}
+// probe runs the HTTP check, or connects to the application's first TCP port. An application with neither
+// counts as healthy.
+func (s *sidecarApp) probe(ctx context.Context, in *instance) error {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
-	conn, err := in.program.Dial(ctx, "tcp", in.ports[i].Port)
+	var first types.ExposedPort
+	if i := slices.IndexFunc(in.ports, func(p types.ExposedPort) bool { return p.Protocol == "tcp" }); i >= 0 {
+		first = in.ports[i]
+	}
+	if check, ok := s.options.Checks[s.service]; ok {
+		return check.Run(ctx, first.Target.Port())
+	}
+	if first.Port == 0 {
+		return nil
+	}
+	conn, err := in.program.Dial(ctx, "tcp", first.Port)
 	if err != nil {
 		return cmp.Or(ctx.Err(), err)
 	}
@@ -265,8 +295,8 @@ func (in *instance) probe(ctx context.Context) error {
 
 // drain stops new connections if the instance is ready, and waits for the open ones. That includes the
 // application's own, which rules allow only while it is an instance.
-func (s *sidecar) drain(in *instance, ready bool) {
-	ctx, cancel := context.WithTimeout(context.Background(), drainTimeout)
+func (s *sidecarApp) drain(in *instance, ready bool) {
+	ctx, cancel := context.WithTimeout(context.Background(), s.options.Drain())
 	defer cancel()
 	if ready {
 		in.SetState(ctx, wire.Draining)

@@ -15,13 +15,15 @@ import (
 	"github.com/ovnd/ovnd/internal/guest/guesttest"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/sidecar"
+	"github.com/ovnd/ovnd/internal/util/budget"
 )
 
 func startSidecar(t *testing.T, c *guest.Client, service string, port uint16) (*Sidecars, error) {
 	b, err := NewBackend(c, "", slog.New(slog.DiscardHandler))
 	guesttest.Check(t, err)
 	t.Cleanup(b.Close)
-	s, err := b.StartSidecars(t.Context(), map[string]uint16{service: port})
+	s, err := b.StartSidecars(t.Context(), map[string]uint16{service: port}, new(sidecar.Options))
 	if err == nil {
 		t.Cleanup(s.Stop)
 	}
@@ -133,4 +135,21 @@ func TestInstanceNeedsInvitationAndSidecarService(t *testing.T) {
 		_, err := c.Servable(t.Context(), "later")
 		return cerrdefs.IsInvalidArgument(err)
 	})
+}
+
+// A sidecar that is short of memory refuses its own check. That must not take the instance out of its service.
+func TestShortageIsNoFailureOfTheApplication(t *testing.T) {
+	m := guesttest.Start(t)
+	m.Swarm.AddService(model.ServiceOutline{Name: "shop", Sidecar: true, Env: []string{"PORT=80"}}, "staging")
+	_, port := application(t)
+	s, err := startSidecar(t, guesttest.Join(t, guest.Config{Token: m.Invite(types.InviteRequest{Services: []string{"shop"}})}), "shop", port)
+	guesttest.Check(t, err)
+	waitForStates(t, m, types.InstanceReady)
+	before := budget.Refused()["proxy"]
+	budget.SetMemoryShort(true)
+	defer budget.SetMemoryShort(false)
+	guesttest.Eventually(t, "a second check is refused", func() bool { return budget.Refused()["proxy"] > before+2 }) // each tries two addresses
+	if state := s.States()[0]; !state.Ready {
+		t.Errorf("the state is %+v", state)
+	}
 }

@@ -18,10 +18,7 @@ import (
 // Describe fills in what a guest knows about itself, and puts its warnings first. It replaces nil lists
 // and maps by empty ones, as in a node's status.
 func (b *Backend) Describe(s *types.Status) {
-	g, snaps := b.client.Status(), b.client.Store().Networks()
-	maps.Copy(g.Stats.Drops, b.stacks.Drops())
-	ofProxies, _ := b.drops.Counts()
-	maps.Copy(g.Stats.Drops, ofProxies)
+	g, snaps := b.withDrops(b.client.Status()), b.client.Store().Networks()
 	s.NodeID, s.Hostname = g.ID, g.Hostname
 	s.Role, s.State = "guest", "active"
 	switch {
@@ -49,6 +46,24 @@ func (b *Backend) Describe(s *types.Status) {
 	if s.Drops == nil {
 		s.Drops = make(map[string]uint64)
 	}
+}
+
+// AddCounters fills in a guest's ID, its link and its warnings.
+func (b *Backend) AddCounters(c *types.Counters) {
+	g := b.client.Status()
+	link := Link(b.withDrops(g))
+	if g.Manager == "" {
+		link.Path = ""
+	}
+	c.NodeID, c.Link, c.Warnings = g.ID, &link, warnings(g)
+}
+
+// withDrops adds the drops of the stacks and proxies to those of the link.
+func (b *Backend) withDrops(g guest.Status) guest.Status {
+	maps.Copy(g.Stats.Drops, b.stacks.Drops())
+	ofProxies, _ := b.drops.Counts()
+	maps.Copy(g.Stats.Drops, ofProxies)
+	return g
 }
 
 func nonNil[T any](list []T) []T {

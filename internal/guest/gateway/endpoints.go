@@ -160,7 +160,7 @@ func (s *session) attach(req *wire.Attach) (*wire.Attached, error) {
 
 // checkNames refuses the names of services, on any network. The resolver ranks a guest's names last, but
 // Docker's and older nodes do not, and a name is free while its task restarts.
-func (s *session) checkNames(now *picture, view *view, names []string) error {
+func (s *session) checkNames(now *swarmView, view *view, names []string) error {
 	if len(names) > wire.MaxNames || len(strings.Join(names, "")) > maxNameBytes {
 		return invalid("an endpoint of a guest can have %d names, with %d bytes together", wire.MaxNames, maxNameBytes)
 	}
@@ -217,7 +217,7 @@ func (s *session) createLease(name string, req *wire.Attach, view *view, allocat
 	if err != nil {
 		return err
 	}
-	defer s.g.addresses.settle(name)
+	defer s.g.addresses.endReservation(name)
 	ctx, cancel := context.WithTimeout(s.ctx, 2*storeTimeout)
 	defer cancel()
 	if evict != "" {
@@ -354,7 +354,7 @@ func (s *session) detach(key string) {
 }
 
 // whyLost returns why an endpoint cannot stay, or "".
-func (s *session) whyLost(ep *endpoint, now *picture) string {
+func (s *session) whyLost(ep *endpoint, now *swarmView) string {
 	if now.networks[ep.network.ID] == nil || s.g.registry.leaseByID(ep.leaseID) == nil {
 		return fmt.Sprintf("network %s was removed, or the guest's address there", ep.network.Name)
 	}

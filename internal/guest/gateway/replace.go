@@ -144,8 +144,8 @@ func (g *Gateway) isAbandoned(o *model.Outline, l *lease) bool {
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	settled := l.Created.Before(g.started) || time.Since(l.Created) > 3*storeTimeout
-	return l.ServiceID != "" && g.replacements[l.ID] == nil && settled
+	isStale := l.Created.Before(g.started) || time.Since(l.Created) > 3*storeTimeout
+	return l.ServiceID != "" && g.replacements[l.ID] == nil && isStale
 }
 
 // isDown reports whether a node is down, or no manager any more.

@@ -55,12 +55,12 @@ type session struct {
 	wake   chan struct{} // has an element if views or leases have changed
 	done   chan struct{} // closed when everything is released
 
-	farewell *wire.Goodbye // set by the reader before it ends; nil: none
+	lastGoodbye *wire.Goodbye // set by the reader before it ends; nil: none
 
 	// Owned by run.
 	endpoints    map[string]*endpoint    // by key
 	replacements map[string]*Replacement // by service name
-	sent         *picture
+	sent         *swarmView
 	toldNoLeader bool
 }
 
@@ -145,8 +145,8 @@ func (s *session) run(hello *wire.Hello) {
 	s.release()
 	s.link.Close()
 	reader.Wait()
-	if s.farewell != nil {
-		s.goodbye(s.farewell)
+	if s.lastGoodbye != nil {
+		s.goodbye(s.lastGoodbye)
 	}
 	s.g.unregister(s)
 	s.g.upkeep.note(s.guestID)
@@ -160,7 +160,7 @@ func (s *session) read(requests chan<- *wire.Message) error {
 			return err
 		}
 		if m.Goodbye != nil { // answered here, so that the guest waits neither for raft nor for other requests
-			s.farewell = m.Goodbye
+			s.lastGoodbye = m.Goodbye
 			_ = s.link.Write(&wire.Message{ID: m.ID}) // the connection ends anyway
 			return errGoodbye
 		}
@@ -222,7 +222,10 @@ func (s *session) silenceLeft() time.Duration {
 func (s *session) welcome(hello *wire.Hello) *wire.Welcome {
 	w := &wire.Welcome{
 		GuestID: s.guestID, Invitation: s.inv.Name, Expires: s.inv.Expires, Networks: s.inv.Networks, Replace: s.inv.Replace,
-		Allow: s.inv.grantTexts(), AES: hello.AES && wire.HasAES(),
+		Allow: s.inv.grantTexts(), AES: hello.AES && wire.HasAES(), Rekey: hello.Rekey,
+	}
+	if w.Rekey {
+		s.link.EnableRekey()
 	}
 	s.g.mu.Lock()
 	socket := s.g.socket
@@ -328,7 +331,7 @@ func (s *session) sync(first ...*wire.Message) error {
 }
 
 // dropLost closes the endpoints and replacements that cannot stay, and returns the messages that say so.
-func (s *session) dropLost(now *picture) (messages []*wire.Message) {
+func (s *session) dropLost(now *swarmView) (messages []*wire.Message) {
 	for service, r := range s.replacements {
 		if err := r.Err(); err != nil {
 			s.restore(service)

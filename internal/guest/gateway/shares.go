@@ -93,7 +93,7 @@ type addressPool struct {
 }
 
 // reserve makes room for a session's new lease. It returns the ID of an idle guest's lease that the caller
-// must remove, or "". Unless it fails, the caller must call settle when the registry has the new lease.
+// must remove, or "". Unless it fails, the caller must call endReservation when the registry has the new lease.
 func (p *addressPool) reserve(s *session, name string, view *view) (evict string, err error) {
 	if len(p.g.registry.leasesOf(s.guestID)) >= wire.MaxEndpoints {
 		return "", refusal(wire.CodeDenied, "a guest can have %d addresses", wire.MaxEndpoints)
@@ -115,8 +115,8 @@ func (p *addressPool) reserve(s *session, name string, view *view) (evict string
 	return evict, nil
 }
 
-// settle ends a reservation.
-func (p *addressPool) settle(name string) {
+// endReservation undoes reserve.
+func (p *addressPool) endReservation(name string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	delete(p.requests, name)

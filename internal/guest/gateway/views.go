@@ -21,16 +21,16 @@ import (
 // endpointsPerMessage keeps a directory's messages far below their limit.
 const endpointsPerMessage = 100
 
-// A picture is all that guests may see, at one moment. It never changes, so that each session can compare
+// A swarmView is all that guests may see, at one moment. It never changes, so that each session can compare
 // it with the one that it has sent.
-type picture struct {
+type swarmView struct {
 	outline      *model.Outline
 	networks     map[string]*view // those of live invitations, by ID
 	serviceNames map[string]bool  // on any network, in lower case
 	managers     []string
 }
 
-// A view is one network of a picture. It has no nodes, and no endpoints without names: a guest that joins
+// A view is one network of a swarmView. It has no nodes, and no endpoints without names: a guest that joins
 // is no news to the others.
 type view struct {
 	network    model.Network
@@ -43,9 +43,9 @@ type view struct {
 // views keeps the manager on the networks of all live invitations, so that it knows their names when a
 // guest comes. It is safe for concurrent use.
 type views struct {
-	g       *Gateway
-	picture atomic.Pointer[picture]
-	valid   atomic.Bool // the picture has the latest outline and invitations
+	g         *Gateway
+	swarmView atomic.Pointer[swarmView]
+	valid     atomic.Bool // the swarmView has the latest outline and invitations
 
 	mu   sync.Mutex
 	seen map[string]*directory.Snapshot // the last of each network that is acquired
@@ -53,11 +53,11 @@ type views struct {
 
 func newViews(g *Gateway) *views {
 	v := &views{g: g, seen: make(map[string]*directory.Snapshot)}
-	v.picture.Store(&picture{outline: new(model.Outline)})
+	v.swarmView.Store(&swarmView{outline: new(model.Outline)})
 	return v
 }
 
-func (v *views) current() *picture { return v.picture.Load() }
+func (v *views) current() *swarmView { return v.swarmView.Load() }
 
 func (v *views) invalidate() { v.valid.Store(false) }
 
@@ -81,16 +81,16 @@ func (v *views) refresh() {
 		outline = v.g.cfg.Swarm.Outline()
 	}
 	v.g.setSocket(len(invited) > 0)
-	v.publishLocked(v.drawLocked(outline, invited))
+	v.publishLocked(v.buildLocked(outline, invited))
 	for _, r := range replacements {
 		r.checkService(outline)
 	}
 }
 
-// drawLocked returns the next picture. It joins and leaves networks.
-func (v *views) drawLocked(outline *model.Outline, invited map[string]bool) *picture {
+// buildLocked returns the next swarmView. It joins and leaves networks.
+func (v *views) buildLocked(outline *model.Outline, invited map[string]bool) *swarmView {
 	old := v.current()
-	next := &picture{outline: outline, networks: make(map[string]*view), serviceNames: serviceNames(outline)}
+	next := &swarmView{outline: outline, networks: make(map[string]*view), serviceNames: serviceNames(outline)}
 	for _, m := range outline.Managers {
 		if m.Addr != "" {
 			next.managers = append(next.managers, m.Addr)
@@ -133,9 +133,9 @@ func (v *views) joinLocked(n model.Network) *view {
 	return one.withEndpoints(snap, new(directory.Snapshot))
 }
 
-// publishLocked wakes the sessions if the picture is new to them.
-func (v *views) publishLocked(next *picture) {
-	old := v.picture.Swap(next)
+// publishLocked wakes the sessions if the swarmView is new to them.
+func (v *views) publishLocked(next *swarmView) {
+	old := v.swarmView.Swap(next)
 	if maps.Equal(old.networks, next.networks) && maps.Equal(old.serviceNames, next.serviceNames) && slices.Equal(old.managers, next.managers) {
 		return
 	}
@@ -166,7 +166,7 @@ func (v *views) update(networkID string) {
 func (v *views) close() {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	v.picture.Store(v.drawLocked(new(model.Outline), nil))
+	v.swarmView.Store(v.buildLocked(new(model.Outline), nil))
 }
 
 // withEndpoints returns the view after the changes between two snapshots; itself if guests see none.
@@ -254,7 +254,7 @@ func (g *Gateway) declaredPorts(s *model.ServiceOutline) (ports []directory.Port
 	return slices.Compact(ports)
 }
 
-// anySlot stands for a task's slot in a key of [picture.serviceNames]. No name of a guest contains it.
+// anySlot stands for a task's slot in a key of [swarmView.serviceNames]. No name of a guest contains it.
 const anySlot = "#"
 
 var (
@@ -269,7 +269,7 @@ func hostnamePattern(s model.ServiceOutline) string {
 
 // isServiceName reports whether name is the name or alias of a service, or the host name of one of its
 // present or future tasks.
-func (p *picture) isServiceName(name string) bool {
+func (p *swarmView) isServiceName(name string) bool {
 	name = strings.ToLower(name)
 	for start := range len(name) {
 		for end := start; end < len(name) && '0' <= name[end] && name[end] <= '9'; end++ {
@@ -294,12 +294,12 @@ func serviceNames(o *model.Outline) map[string]bool {
 	return names
 }
 
-// changes returns the messages that bring a guest of an invitation from an older picture, or from nil,
+// changes returns the messages that bring a guest of an invitation from an older swarmView, or from nil,
 // to this one.
-func (p *picture) changes(old *picture, inv *invitation) (messages []*wire.Message) {
+func (p *swarmView) changes(old *swarmView, inv *invitation) (messages []*wire.Message) {
 	first, names := old == nil, inv.Networks
 	if first {
-		old = new(picture)
+		old = new(swarmView)
 	}
 	ids := p.idsOf(names)
 	for _, id := range ids {
@@ -313,7 +313,7 @@ func (p *picture) changes(old *picture, inv *invitation) (messages []*wire.Messa
 	return messages
 }
 
-func (p *picture) idsOf(names []string) (ids []string) {
+func (p *swarmView) idsOf(names []string) (ids []string) {
 	for id, v := range p.networks {
 		if slices.Contains(names, v.network.Name) {
 			ids = append(ids, id)
@@ -323,7 +323,7 @@ func (p *picture) idsOf(names []string) (ids []string) {
 	return ids
 }
 
-// changes is like [picture.changes] for one network.
+// changes is like [swarmView.changes] for one network.
 func (v *view) changes(old *view, inv *invitation) (messages []*wire.Message) {
 	d := &wire.Directory{ID: v.network.ID}
 	if old == nil {

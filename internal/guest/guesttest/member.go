@@ -173,7 +173,7 @@ func (m *member) RemoveLease(ctx context.Context, id string) error {
 }
 
 func snapshotOf(n model.Network) *directory.Snapshot {
-	return &directory.Snapshot{ID: n.ID, Name: n.Name, VNI: n.VNI, Subnets: n.Subnets, MTU: MTU}
+	return &directory.Snapshot{ID: n.ID, Name: n.Name, VNI: n.VNI, Subnets: n.Subnets, MTU: MTU, Multicast: n.Labels[directory.LabelMulticast] == "true"}
 }
 
 func (m *member) Acquire(n model.Network) (snap *directory.Snapshot, err error) {

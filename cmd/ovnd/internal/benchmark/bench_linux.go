@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"os/signal"
+	"strconv"
 	"strings"
 	"time"
 
@@ -21,7 +22,7 @@ import (
 
 // NewBenchCommand returns `bench`.
 func NewBenchCommand(c *cli.CLI) *cobra.Command {
-	return cli.NewGroup("bench", "Measure overlay networks on this machine, and compare them with others",
+	return cli.NewGroup("bench", "Measure overlay networks on one or two machines, and compare them with others",
 		newBenchEncapCommand(c),
 		newBenchPathCommand(c),
 		newBenchVIPCommand(c),
@@ -108,6 +109,7 @@ func newBenchPathCommand(c *cli.CLI) *cobra.Command {
 	run := benchRun{c: c}
 	cfg := bench.PathConfig{}
 	var line lineFlags
+	var peer peerFlags
 	cmd := &cobra.Command{
 		Use:   "path [OPTIONS]",
 		Short: "Measure the path between two nodes",
@@ -120,8 +122,14 @@ line. The default is then an upload and a download of 5 s from their first byte,
 with small requests beside them, for nodes, guests and bare TCP (baseline veth).
 
 ` + lineTable() + `
+With --peer it measures the real link to a second machine, by ssh: bare TCP and
+UDP, wireguard-go, and ovnd with and without encryption. The peer has to accept
+TCP on ports 5201 to 5205, and UDP on 5201 to 5209.
+
 It runs as an ordinary user, needs nothing installed and leaves nothing behind.`,
 		Example: `  ovnd bench path --baseline kernel,wireguard
+  ovnd bench path --peer ssh://me@server
+  ovnd bench path --test loss-search --sizes 64,48-80,imix --udp-flows 8 --trial 2s
   ovnd bench path --mtu 1500,9000 --test tcp,tcp-many --rounds 10 --time 2s --out result
   ovnd bench path --subject ovnd-egress --baseline slirp4netns,pasta --test tcp,connect
   ovnd bench path --line wifi,mobile --subject ovnet,ovnd-forward --test upload --time 10s
@@ -132,10 +140,17 @@ It runs as an ordinary user, needs nothing installed and leaves nothing behind.`
 			if err := line.apply(cmd.Flags(), &cfg); err != nil {
 				return err
 			}
-			return run.inLab(cmd.Context(), cfg.Check, func(ctx context.Context, p bench.Progress) (*report.Report, error) {
+			if err := peer.apply(cmd.Context(), cmd.Flags(), &cfg); err != nil {
+				return err
+			}
+			measure := func(ctx context.Context, p bench.Progress) (*report.Report, error) {
 				cfg.Progress = p
 				return bench.RunPath(ctx, cfg)
-			})
+			}
+			if cfg.Peer != nil {
+				return run.here(cmd.Context(), measure)
+			}
+			return run.inLab(cmd.Context(), cfg.Check, measure)
 		},
 	}
 	run.addFlags(cmd, 4, 400*time.Millisecond)
@@ -147,6 +162,7 @@ It runs as an ordinary user, needs nothing installed and leaves nothing behind.`
 	flags.BoolVar(&cfg.IPv6, "ipv6", false, "Use an IPv6 underlay")
 	flags.StringVar(&cfg.Link, "link", bench.LinkVeth, `Link between the nodes: "veth" hands large packets over whole, "wire" cuts and joins segments as network cards do, "nat" has a router between the nodes too`)
 	line.addFlags(cmd, &cfg)
+	peer.addFlags(flags)
 	flags.BoolVar(&cfg.IPerf3, "iperf3", false, "Measure TCP with iperf3 too, to check the traffic generator")
 	cli.CompleteValues(cmd, "subject", bench.Own()...)
 	cli.CompleteValues(cmd, "test", bench.PathTests...)
@@ -162,10 +178,30 @@ func addPlaneFlags(cmd *cobra.Command, cfg *bench.PathConfig) {
 	flags.IntSliceVar(&cfg.Workers, "workers", nil, "Numbers of workers in ovnd's data planes; each is measured separately (default chosen by the data plane)")
 	flags.IntVar(&cfg.Flows, "flows", 4, "Number of flows in the test tcp-many")
 	flags.IntVar(&cfg.UDPRate, "udp-rate", 80_000, "Datagrams per second that UDP tests send")
-	flags.IntSliceVar(&cfg.Sizes, "sizes", []int{64}, "Sizes of the UDP payload in bytes; each is a test")
+	flags.Var(&sizesFlag{cfg}, "sizes", `Sizes of the UDP payload in bytes, ranges such as 48-80, or "imix"; each is a test (default 64)`)
+	flags.IntVar(&cfg.UDPFlows, "udp-flows", 1, "Number of flows in UDP tests")
+	flags.DurationVar(&cfg.Trial, "trial", 0, "Duration of each trial of loss-search; RFC 2544 has 60s (default: a quarter of --time)")
 	flags.StringVar(&cfg.Congestion, "congestion", "cubic", "TCP congestion control of all subjects")
 	flags.BoolVar(&cfg.Verify, "verify", false, "Check every byte that arrives. This is slower: compare such figures only with each other")
 	cli.CompleteValues(cmd, "baseline", bench.Baselines()...)
+}
+
+// A sizesFlag adds numbers to a run's sizes, and other words to its mixes.
+type sizesFlag struct{ cfg *bench.PathConfig }
+
+func (*sizesFlag) String() string { return "" }
+func (*sizesFlag) Type() string   { return "list" }
+
+func (f *sizesFlag) Set(text string) error {
+	for word := range strings.SplitSeq(text, ",") {
+		word = strings.ToLower(strings.TrimSpace(word))
+		if size, err := strconv.Atoi(word); err == nil {
+			f.cfg.Sizes = append(f.cfg.Sizes, size)
+		} else {
+			f.cfg.Mixes = append(f.cfg.Mixes, word)
+		}
+	}
+	return nil
 }
 
 func newBenchVIPCommand(c *cli.CLI) *cobra.Command {

@@ -6,8 +6,11 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"slices"
+	"strings"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"github.com/ovnd/ovnd/bench/report"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
@@ -17,8 +20,10 @@ import (
 type benchOutput struct {
 	asJSON, benchstat, markdown bool // instead of tables
 
-	dir     string // "": none
-	compare string // an older report's file; "": none
+	dir        string  // "": none
+	compare    string  // an older report's file; "": none
+	failOnLoss float64 // percent
+	flags      *pflag.FlagSet
 
 	old *report.Report // read from compare
 }
@@ -27,14 +32,19 @@ func (o *benchOutput) addFlags(cmd *cobra.Command) {
 	flags := cmd.Flags()
 	flags.BoolVar(&o.asJSON, "json", false, "Print the report in JSON format (schema: bench/report/schema.json in the source)")
 	flags.BoolVar(&o.benchstat, "benchstat", false, "Print in the format of benchstat")
-	flags.StringVar(&o.dir, "out", "", "Also write the report into this directory: JSON, HTML, plots as SVG and PNG")
+	flags.StringVar(&o.dir, "out", "", "Also write the report into this directory: JSON, HTML, a summary picture, and plots as SVG and PNG")
 	flags.StringVar(&o.compare, "compare", "", "Compare with this older report (JSON)")
+	flags.Float64Var(&o.failOnLoss, "fail-on-loss", 0, "With --compare, fail if a main result of ovnd is significantly worse by more than this percentage")
+	o.flags = flags
 }
 
 // prepare checks the options before the benchmark runs.
 func (o *benchOutput) prepare() (err error) {
 	if o.asJSON && o.benchstat || o.markdown && (o.asJSON || o.benchstat) {
 		return errors.New("--json, --benchstat and --markdown exclude each other: choose one format")
+	}
+	if o.flags.Changed("fail-on-loss") && (o.compare == "" || !(o.failOnLoss >= 0)) {
+		return errors.New("--fail-on-loss needs a percentage from 0 up, and --compare with an older report")
 	}
 	if o.dir != "" {
 		if err := os.MkdirAll(o.dir, 0o777); err != nil {
@@ -52,9 +62,11 @@ func (o *benchOutput) prepare() (err error) {
 // write prints the report in the chosen format.
 func (o *benchOutput) write(c *cli.CLI, r *report.Report) error {
 	if o.dir != "" {
-		if err := o.writeDir(r); err != nil {
+		files, err := o.writeDir(r)
+		if err != nil {
 			return fmt.Errorf("--out: %w", err)
 		}
+		defer fmt.Fprintf(c.Err, "Wrote %s.\n", files)
 	}
 	var err error
 	switch {
@@ -75,19 +87,38 @@ func (o *benchOutput) write(c *cli.CLI, r *report.Report) error {
 		to = c.Err // the output is for a program
 	}
 	fmt.Fprintln(to)
-	return report.Compare(o.old, r).WriteTable(to)
-}
-
-func (o *benchOutput) writeDir(r *report.Report) error {
-	if _, err := r.WritePlots(o.dir); err != nil {
+	comparison := report.Compare(o.old, r)
+	if err := comparison.WriteTable(to); err != nil || !o.flags.Changed("fail-on-loss") {
 		return err
 	}
-	return errors.Join(
-		writeTo(filepath.Join(o.dir, "report.json"), r.Write),
-		writeTo(filepath.Join(o.dir, "report.txt"), r.WriteTable),
-		writeTo(filepath.Join(o.dir, "benchstat.txt"), r.WriteBenchstat),
-		writeTo(filepath.Join(o.dir, "report.html"), func(w io.Writer) error { return r.WriteHTML(w, o.old) }),
-	)
+	if len(comparison.Changes) == 0 {
+		return errors.New("--fail-on-loss: the two reports have no result in common: repeat the older report's command")
+	}
+	if losses := comparison.Losses(o.failOnLoss / 100); len(losses) > 0 {
+		return fmt.Errorf("worse by more than %g %%:\n%s", o.failOnLoss, strings.Join(losses, "\n"))
+	}
+	return nil
+}
+
+// writeDir writes the files of --out, and returns their names as a text.
+func (o *benchOutput) writeDir(r *report.Report) (string, error) {
+	plots, err := r.WritePlots(o.dir)
+	if err != nil {
+		return "", err
+	}
+	var names []string
+	for name, write := range map[string]func(io.Writer) error{
+		"report.json": r.Write, "report.txt": r.WriteTable, "benchstat.txt": r.WriteBenchstat,
+		"report.html": func(w io.Writer) error { return r.WriteHTML(w, o.old) },
+	} {
+		names = append(names, filepath.Join(o.dir, name))
+		err = errors.Join(err, writeTo(filepath.Join(o.dir, name), write))
+	}
+	slices.Sort(names)
+	if slices.Contains(plots, "summary.png") {
+		names = slices.Insert(names, 0, filepath.Join(o.dir, "summary.png"))
+	}
+	return strings.Join(names, ", ") + " and " + filepath.Join(o.dir, "plot-*"), err
 }
 
 func writeTo(path string, write func(io.Writer) error) error {

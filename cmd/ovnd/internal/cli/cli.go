@@ -20,7 +20,9 @@ type CLI struct {
 	Args     []string // of the command line, without the program
 	In       io.Reader
 	Out, Err io.Writer
-	AsDocker bool // the program was called as docker, whose commands its messages then name
+	AsDocker bool   // the program was called as docker, whose commands its messages then name
+	Small    bool   // the program is ovnd-guest
+	Engine   Engine // nil: the program has no client of Docker's API
 
 	asks     atomic.Bool // whether this command asks a node
 	Host     string      // of the API, "unix:///path", "ssh://user@server" or "tcp://host:port"; empty: the socket of StateDir
@@ -34,10 +36,14 @@ func (c *CLI) Paths() (statedir.Paths, error) {
 	if tokentext.Contains(dir) {
 		return statedir.Paths{}, errors.New("OVND_STATE_DIR has a token: want a directory")
 	}
-	if dir == "" && GuestOnly() {
-		dir = statedir.Default() // the guest's daemon has its socket there, on Linux too
+	paths, err := statedir.Resolve(dir)
+	if err != nil || dir != "" || !c.GuestOnly() {
+		return paths, err
 	}
-	return statedir.Resolve(dir)
+	if _, running := paths.Running(); running { // it may be a node of the full program
+		return paths, nil
+	}
+	return statedir.Resolve(paths.StateDir) // the guest's daemon has its socket there, on Linux too
 }
 
 // StateDirOrEnv returns the state directory that the user named, or "".
@@ -60,7 +66,17 @@ func (c *CLI) Program() string {
 const GuestOnlyEnv = "OVND_GUEST_ONLY"
 
 // GuestOnly reports whether this program can start only guests, and no nodes.
-func GuestOnly() bool { return runtime.GOOS != "linux" || os.Getenv(GuestOnlyEnv) != "" }
+func (c *CLI) GuestOnly() bool {
+	return c.Small || runtime.GOOS != "linux" || os.Getenv(GuestOnlyEnv) != ""
+}
+
+// FullProgram ends the messages of ovnd-guest about what it lacks.
+const FullProgram = "This is ovnd-guest, the small program for guests and sidecars. The full program is in the archive, the package and the image named ovnd."
+
+// NeedsFullProgram returns the error of ovnd-guest for something that it lacks.
+func NeedsFullProgram(what string) error {
+	return errors.New(what + " needs the full program.\n" + FullProgram)
+}
 
 // StopSignals end a command that runs until it is interrupted.
 var StopSignals = []os.Signal{syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP}

@@ -3,20 +3,12 @@ package cli
 import (
 	"cmp"
 	"context"
-	"errors"
-	"fmt"
 	"net"
-	"net/http"
 	"os"
-	"runtime"
-	"strings"
 
-	"github.com/moby/moby/client"
 	"github.com/spf13/cobra"
 
 	ovnd "github.com/ovnd/ovnd/api/client"
-	"github.com/ovnd/ovnd/internal/netutil/localsock"
-	"github.com/ovnd/ovnd/internal/util/buildinfo"
 )
 
 // HostGiven reports whether the user named the address of the API.
@@ -36,54 +28,8 @@ func (c *CLI) APIHost() (string, error) {
 	return paths.APIHost(), nil
 }
 
-// Docker returns a client for the Docker part of the node's API.
-func (c *CLI) Docker() (*client.Client, error) {
-	host, err := c.APIHost()
-	if err != nil {
-		return nil, err
-	}
-	return NewDockerClient(host)
-}
-
-// NewDockerClient returns a client for the Docker part of the API at host.
-func NewDockerClient(host string) (*client.Client, error) {
-	version, _, _ := buildinfo.Read()
-	options := []client.Opt{client.WithHost(host)}
-	dial, err := dialerOf(host)
-	if err != nil {
-		return nil, err
-	}
-	if dial != nil {
-		// A transport of our own, which ignores the proxies of the environment.
-		transport := &http.Transport{DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) { return dial(ctx) }}
-		options = []client.Opt{client.WithHost("tcp://ovnd"), client.WithHTTPClient(&http.Client{Transport: transport})}
-	}
-	api, err := client.New(append(options, client.WithUserAgent("ovnd/"+version))...)
-	if err != nil {
-		return nil, fmt.Errorf("--host: %w", err)
-	}
-	return api, nil
-}
-
-// A dialer opens a connection to a node's API.
-type dialer = func(context.Context) (net.Conn, error)
-
-// dialerOf returns nil for a host that Docker's client can reach by itself.
-func dialerOf(host string) (dialer, error) {
-	if socket, ok := strings.CutPrefix(host, "unix://"); ok && runtime.GOOS == "windows" {
-		return func(ctx context.Context) (net.Conn, error) {
-			conn, err := localsock.Dial(ctx, socket)
-			if err != nil {
-				err = errors.Join(ovnd.ErrNoNode, err)
-			}
-			return conn, err
-		}, nil
-	}
-	if IsSSH(host) {
-		return sshDialer(host)
-	}
-	return nil, nil
-}
+// A Dialer opens a connection to a node's API.
+type Dialer = func(context.Context) (net.Conn, error)
 
 // API returns a client for ovnd's own part of the node's API.
 func (c *CLI) API() (*ovnd.Client, error) {
@@ -99,7 +45,7 @@ func NewClient(host string) (*ovnd.Client, error) {
 	if !IsSSH(host) {
 		return ovnd.New(host)
 	}
-	dial, err := sshDialer(host)
+	dial, err := SSHDialer(host)
 	if err != nil {
 		return nil, err
 	}

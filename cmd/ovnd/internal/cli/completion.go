@@ -4,7 +4,6 @@ import (
 	"context"
 	"slices"
 
-	"github.com/moby/moby/client"
 	"github.com/spf13/cobra"
 
 	ovnd "github.com/ovnd/ovnd/api/client"
@@ -16,7 +15,7 @@ func (c *CLI) CompleteNetworks(cmd *cobra.Command, _ []string, _ string) ([]cobr
 	if g := c.guestStatus(cmd.Context()); g != nil {
 		return g.Networks, cobra.ShellCompDirectiveNoFileComp
 	}
-	return completions(c.networkNames(cmd.Context()))
+	return completions(c.engine().NetworkNames(cmd.Context()))
 }
 
 // CompleteServices returns the names of a manager's services, or of those that a guest may replace.
@@ -24,7 +23,7 @@ func (c *CLI) CompleteServices(cmd *cobra.Command, _ []string, _ string) ([]cobr
 	if g := c.guestStatus(cmd.Context()); g != nil {
 		return g.Replace, cobra.ShellCompDirectiveNoFileComp
 	}
-	return completions(c.serviceNames(cmd.Context()))
+	return completions(c.engine().ServiceNames(cmd.Context()))
 }
 
 func completions(names []string, err error) ([]cobra.Completion, cobra.ShellCompDirective) {
@@ -32,32 +31,6 @@ func completions(names []string, err error) ([]cobra.Completion, cobra.ShellComp
 		return nil, cobra.ShellCompDirectiveError
 	}
 	return names, cobra.ShellCompDirectiveNoFileComp
-}
-
-func (c *CLI) networkNames(ctx context.Context) (names []string, err error) {
-	api, err := c.Docker()
-	if err != nil {
-		return nil, err
-	}
-	defer api.Close() //nolint:errcheck // nothing was written
-	list, err := api.NetworkList(ctx, client.NetworkListOptions{})
-	for _, n := range list.Items {
-		names = append(names, n.Name)
-	}
-	return names, err
-}
-
-func (c *CLI) serviceNames(ctx context.Context) (names []string, err error) {
-	api, err := c.Docker()
-	if err != nil {
-		return nil, err
-	}
-	defer api.Close() //nolint:errcheck // nothing was written
-	list, err := api.ServiceList(ctx, client.ServiceListOptions{})
-	for _, s := range list.Items {
-		names = append(names, s.Spec.Name)
-	}
-	return names, err
 }
 
 // CompleteReachable returns the names of the services that this machine can reach.

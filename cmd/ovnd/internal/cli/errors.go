@@ -9,8 +9,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/moby/moby/client"
-
 	ovnd "github.com/ovnd/ovnd/api/client"
 	"github.com/ovnd/ovnd/internal/model"
 )
@@ -52,9 +50,7 @@ func (c *CLI) Explain(err error) string {
 	if text, ok := c.explainSSH(err.Error()); ok {
 		return text
 	}
-	// `service scale` passes on only the text of an error.
-	const noNode = "failed to connect to the docker API at "
-	if !client.IsErrConnectionFailed(err) && !errors.Is(err, ovnd.ErrNoNode) && !strings.Contains(err.Error(), noNode) {
+	if !errors.Is(err, ovnd.ErrNoNode) && !c.engine().IsUnreachable(err) {
 		text := WithoutGRPC(err.Error())
 		if !c.AsDocker {
 			text = InOwnName(text)
@@ -68,7 +64,9 @@ func (c *CLI) Explain(err error) string {
 	switch {
 	case IsSSH(host):
 		return fmt.Sprintf("Cannot connect to the ovnd node at %s: %v", host, err)
-	case GuestOnly():
+	case c.Small:
+		return fmt.Sprintf(`No guest is running here. Start one with "%s up".`, c.Program())
+	case c.GuestOnly():
 		return fmt.Sprintf(`No guest is running here. Start one with "%s up", or manage a swarm with "ovnd -H ssh://user@server".`, c.Program())
 	}
 	if paths, err := c.Paths(); err == nil && !c.HostGiven() {
@@ -111,9 +109,9 @@ func (c *CLI) SuggestName(ctx context.Context, message string) string {
 	}
 	ctx, cancel := context.WithTimeout(ctx, listTimeout)
 	defer cancel()
-	list := c.serviceNames
+	list := c.engine().ServiceNames
 	if missing.Kind == model.KindNetwork {
-		list = c.networkNames
+		list = c.engine().NetworkNames
 	}
 	names, _ := list(ctx)                                                          // on an error there is nothing to suggest
 	if missing.Kind == model.KindNetwork && slices.Contains(names, missing.Name) { // not found among the swarm's

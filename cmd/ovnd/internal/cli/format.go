@@ -12,6 +12,9 @@ import (
 	units "github.com/docker/go-units"
 )
 
+// ColumnGap is the number of spaces between two columns of a table.
+const ColumnGap = 3
+
 // Day is 24 hours.
 const Day = 24 * time.Hour
 

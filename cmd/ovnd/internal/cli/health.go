@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/moby/moby/api/types/swarm"
-	"github.com/moby/moby/client"
 
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/background"
@@ -134,15 +133,10 @@ func (c *CLI) WatchSilence(ctx context.Context) (end func()) {
 		if !c.asks.Load() || c.Remote() {
 			return
 		}
-		api, err := c.Docker()
-		if err != nil {
-			return // the command reports it
-		}
-		defer api.Close() //nolint:errcheck // nothing was written
 		asked, stop := context.WithTimeout(ctx, Silence)
 		defer stop()
-		if _, err := api.Ping(asked, client.PingOptions{}); errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil {
-			host, _ := c.APIHost() // docker has resolved it
+		if err := c.engine().Ping(asked); errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil {
+			host, _ := c.APIHost() // Ping has resolved it
 			fmt.Fprintf(c.Err, "The node at %s accepts connections but does not answer: its process may be stopped (\"kill -CONT PID\" lets it go on), or the machine is overloaded. Still waiting: Ctrl-C ends that.\n", host)
 		}
 	}()

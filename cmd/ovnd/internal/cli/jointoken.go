@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"path/filepath"
 	"strings"
 
 	"github.com/spf13/pflag"
@@ -85,14 +86,27 @@ func (s *TokenSource) Read(in io.Reader) (tokentext.Match, error) {
 	case s.File == "-":
 		return readToken("standard input", in)
 	case s.File != "":
-		return readTokenFile(s.File)
+		return ReadTokenFile(s.File)
 	case env != "":
 		return findToken(tokenarg.Env, env)
 	}
 	return tokentext.Match{}, nil
 }
 
-func readTokenFile(path string) (tokentext.Match, error) {
+// Path returns the absolute path of the token's file, or "" unless that is a regular file: a pipe can be read only once.
+func (s *TokenSource) Path() string {
+	path, err := filepath.Abs(expandHome(s.File))
+	if err != nil || s.File == "-" {
+		return ""
+	}
+	if info, err := os.Stat(path); err != nil || !info.Mode().IsRegular() {
+		return ""
+	}
+	return path
+}
+
+// ReadTokenFile returns the token in a file.
+func ReadTokenFile(path string) (tokentext.Match, error) {
 	f, err := os.Open(expandHome(path))
 	if err != nil {
 		return tokentext.Match{}, fmt.Errorf("join token: %w", err)

@@ -7,6 +7,7 @@ import (
 	"net"
 	"os"
 	"regexp"
+	"slices"
 	"strings"
 
 	"github.com/docker/cli/cli/connhelper/commandconn"
@@ -32,22 +33,27 @@ func (c *CLI) NeedLocal(command string) error {
 	return fmt.Errorf(`"ovnd %s" works only on the machine of the node or guest: leave out --host and unset OVND_HOST, or log in there`, command)
 }
 
-// sshDialer returns a dialer for ssh://[USER@]HOST[:PORT][/SOCKET]. As in Docker's CLI, each
+// SSHDialer returns a dialer for ssh://[USER@]HOST[:PORT][/SOCKET]. As in Docker's CLI, each
 // connection is an ssh process that runs `system dial-stdio` there.
-func sshDialer(host string) (dialer, error) {
+func SSHDialer(host string) (Dialer, error) {
 	spec, err := ssh.ParseURL(host)
 	if err != nil {
 		return nil, fmt.Errorf("--host: %w", err)
 	}
-	command := append([]string{}, remoteProgram...)
+	var command []string
 	if strings.Trim(spec.Path, "/") != "" {
 		command = append(command, "--host=unix://"+spec.Path)
 	}
-	args, err := spec.Command([]string{"-o", "ConnectTimeout=30", "-T"}, append(command, "system", "dial-stdio")...)
+	args, err := SSHArgs(spec, append(command, "system", "dial-stdio")...)
 	if err != nil {
 		return nil, fmt.Errorf("--host: %w", err)
 	}
 	return func(ctx context.Context) (net.Conn, error) { return commandconn.New(ctx, "ssh", args...) }, nil
+}
+
+// SSHArgs returns the arguments with which ssh runs ovnd on another machine.
+func SSHArgs(to *ssh.Spec, args ...string) ([]string, error) {
+	return to.Command([]string{"-o", "ConnectTimeout=30", "-T"}, slices.Concat(remoteProgram, args)...)
 }
 
 // sshFailed matches commandconn's error for an ssh that has ended: its exit status and its messages.

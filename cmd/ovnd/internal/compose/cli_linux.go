@@ -19,6 +19,7 @@ import (
 	"github.com/moby/moby/client"
 
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/dockerapi"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/lifecycle"
 )
 
@@ -29,9 +30,9 @@ const (
 	BuildxName  = "docker-buildx"
 )
 
-// A stockCLI is Docker's command.Cli with a node in place of contexts. It is never initialized, which would set up
+// A dockerCLI is Docker's command.Cli with a node in place of contexts. It is never initialized, which would set up
 // telemetry.
-type stockCLI struct {
+type dockerCLI struct {
 	*command.DockerCli
 	c *cli.CLI
 
@@ -42,7 +43,7 @@ type stockCLI struct {
 	offerBuildx func() error
 }
 
-func newStockCLI(c *cli.CLI) *stockCLI {
+func newDockerCLI(c *cli.CLI) *dockerCLI {
 	in, ok := c.In.(io.ReadCloser)
 	if !ok {
 		in = io.NopCloser(c.In)
@@ -51,40 +52,40 @@ func newStockCLI(c *cli.CLI) *stockCLI {
 	own, _ := command.NewDockerCli( // these options do not fail
 		command.WithInputStream(in), command.WithOutputStream(cli.Underlying(c.Out)), command.WithErrorStream(cli.Underlying(c.Err)),
 	)
-	s := &stockCLI{DockerCli: own, c: c}
+	s := &dockerCLI{DockerCli: own, c: c}
 	s.client = sync.OnceValue(func() client.APIClient {
 		api, err := s.connect()
 		if err != nil { // command.Cli cannot return it
 			fmt.Fprintln(c.Err, c.Explain(err))
 			os.Exit(cli.ExitFailed)
 		}
-		return newStockClient(c, api)
+		return newCompatClient(c, api)
 	})
 	s.offerBuildx = sync.OnceValue(s.linkBuildx)
 	return s
 }
 
 // begin prepares a command that may need a node.
-func (s *stockCLI) begin(ctx context.Context) {
+func (s *dockerCLI) begin(ctx context.Context) {
 	s.start = ctx
 	s.ConfigFile() // it is loaded without a lock
 }
 
-func (s *stockCLI) connect() (*client.Client, error) {
+func (s *dockerCLI) connect() (*client.Client, error) {
 	if s.start != nil {
 		return lifecycle.Client(s.start, s.c)
 	}
-	return s.c.Docker()
+	return dockerapi.Client(s.c)
 }
 
 // Client starts the node at its first call, so commands such as `compose config` start none.
-func (s *stockCLI) Client() client.APIClient       { return s.client() }
-func (s *stockCLI) CurrentVersion() string         { return s.Client().ClientVersion() }
-func (s *stockCLI) CurrentContext() string         { return command.DefaultContextName }
-func (s *stockCLI) ServerInfo() command.ServerInfo { return command.ServerInfo{OSType: "linux"} }
+func (s *dockerCLI) Client() client.APIClient       { return s.client() }
+func (s *dockerCLI) CurrentVersion() string         { return s.Client().ClientVersion() }
+func (s *dockerCLI) CurrentContext() string         { return command.DefaultContextName }
+func (s *dockerCLI) ServerInfo() command.ServerInfo { return command.ServerInfo{OSType: "linux"} }
 
 // DockerEndpoint returns the address that Compose passes to its plugins.
-func (s *stockCLI) DockerEndpoint() (endpoint docker.Endpoint) {
+func (s *dockerCLI) DockerEndpoint() (endpoint docker.Endpoint) {
 	s.Client()
 	endpoint.Host, _ = s.c.APIHost() // the client was made from it
 	return endpoint
@@ -92,14 +93,14 @@ func (s *stockCLI) DockerEndpoint() (endpoint docker.Endpoint) {
 
 // BuildKitEnabled is called just before Compose looks for buildx. With DOCKER_BUILDKIT=0 Compose uses the classic
 // protocol instead, and builds in the order of depends_on.
-func (s *stockCLI) BuildKitEnabled() (bool, error) {
+func (s *dockerCLI) BuildKitEnabled() (bool, error) {
 	if enabled, err := strconv.ParseBool(os.Getenv("DOCKER_BUILDKIT")); err == nil && !enabled {
 		return false, nil
 	}
 	return true, s.offerBuildx()
 }
 
-func (s *stockCLI) linkBuildx() error {
+func (s *dockerCLI) linkBuildx() error {
 	paths, err := s.c.Paths()
 	if err != nil {
 		return err

@@ -13,8 +13,8 @@ import (
 
 const cliModule = "github.com/docker/cli"
 
-// A stockClient adapts some answers of a node to Docker's programs.
-type stockClient struct {
+// A compatClient adapts some answers of a node to Docker's programs.
+type compatClient struct {
 	client.APIClient
 	c *cli.CLI
 
@@ -22,14 +22,14 @@ type stockClient struct {
 	warnings []string // that were not printed yet
 }
 
-func newStockClient(c *cli.CLI, api client.APIClient) *stockClient {
-	s := &stockClient{APIClient: api, c: c}
+func newCompatClient(c *cli.CLI, api client.APIClient) *compatClient {
+	s := &compatClient{APIClient: &unstartedClient{APIClient: api, containers: make(map[string]*startState)}, c: c}
 	cobra.OnFinalize(s.printWarnings)
 	return s
 }
 
 // ServerVersion gives a node the release of Docker whose API it speaks, because scripts compare that number.
-func (s *stockClient) ServerVersion(ctx context.Context, o client.ServerVersionOptions) (client.ServerVersionResult, error) {
+func (s *compatClient) ServerVersion(ctx context.Context, o client.ServerVersionOptions) (client.ServerVersionResult, error) {
 	v, err := s.APIClient.ServerVersion(ctx, o)
 	if err != nil || v.Platform.Name != "ovnd" {
 		return v, err
@@ -44,7 +44,7 @@ func (s *stockClient) ServerVersion(ctx context.Context, o client.ServerVersionO
 }
 
 // Info has the same version as ServerVersion.
-func (s *stockClient) Info(ctx context.Context, o client.InfoOptions) (client.SystemInfoResult, error) {
+func (s *compatClient) Info(ctx context.Context, o client.InfoOptions) (client.SystemInfoResult, error) {
 	info, err := s.APIClient.Info(ctx, o)
 	if err != nil {
 		return info, err
@@ -55,7 +55,7 @@ func (s *stockClient) Info(ctx context.Context, o client.InfoOptions) (client.Sy
 }
 
 // ContainerCreate holds warnings back while Compose draws its progress on a terminal, where it has one line for each service.
-func (s *stockClient) ContainerCreate(ctx context.Context, o client.ContainerCreateOptions) (client.ContainerCreateResult, error) {
+func (s *compatClient) ContainerCreate(ctx context.Context, o client.ContainerCreateOptions) (client.ContainerCreateResult, error) {
 	created, err := s.APIClient.ContainerCreate(ctx, o)
 	if display.Mode != display.ModeTTY {
 		return created, err
@@ -70,12 +70,12 @@ func (s *stockClient) ContainerCreate(ctx context.Context, o client.ContainerCre
 }
 
 // ContainerAttach follows the progress, and the output of containers follows it.
-func (s *stockClient) ContainerAttach(ctx context.Context, id string, o client.ContainerAttachOptions) (client.ContainerAttachResult, error) {
+func (s *compatClient) ContainerAttach(ctx context.Context, id string, o client.ContainerAttachOptions) (client.ContainerAttachResult, error) {
 	s.printWarnings()
 	return s.APIClient.ContainerAttach(ctx, id, o)
 }
 
-func (s *stockClient) printWarnings() {
+func (s *compatClient) printWarnings() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.c.Warn(s.warnings)

@@ -35,13 +35,13 @@ var refusedCommands = map[string]string{
 
 // NewComposeCommand returns `compose`, for a parent command.
 func NewComposeCommand(c *cli.CLI) *cobra.Command {
-	cmd := newStockCLI(c).newCompose()
+	cmd := newDockerCLI(c).newCompose()
 	cli.EachCommand(cmd, docker.RenameHelp)
 	cmd.Short, cmd.Long, cmd.Example = "Run the containers of a Compose file, as Docker Compose", composeHelp, composeExample
 	return cmd
 }
 
-func (s *stockCLI) newCompose() *cobra.Command {
+func (s *dockerCLI) newCompose() *cobra.Command {
 	options := []compose.Option{compose.WithPrompt(prompt.NewPrompt(s.In(), s.Out()).Confirm)}
 	root := commands.RootCommand(s, &commands.BackendOptions{Options: options})
 	root.Use += " [OPTIONS]"

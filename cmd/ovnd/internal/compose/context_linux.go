@@ -13,7 +13,7 @@ import (
 )
 
 // ContextStore has one context, which leads to the node. Tools ask for it and then use its socket, so the node is started.
-func (s *stockCLI) ContextStore() store.Store {
+func (s *dockerCLI) ContextStore() store.Store {
 	return &command.ContextStoreWithDefault{
 		Store: store.New("/proc/self/no-contexts", command.DefaultContextStoreConfig()),
 		Resolver: func() (*command.DefaultContext, error) {

@@ -31,7 +31,7 @@ type dockerFlags struct {
 // NewDockerCommand returns the root command of this program under the name docker.
 func NewDockerCommand(c *cli.CLI) *cobra.Command {
 	c.AsDocker = true
-	s := newStockCLI(c)
+	s := newDockerCLI(c)
 	root := cli.NewGroup(DockerName+" [OPTIONS] COMMAND", "Docker's commands, as ovnd has them built in", s.newCompose())
 	root.TraverseChildren = true
 	for _, cmd := range docker.All(s) {

@@ -89,7 +89,7 @@ of a PAC file, with which a browser uses the proxy only for the networks.`,
 
 // print prints lines that set variables, and the URL of a PAC file as a comment.
 func (sh shell) print(w io.Writer, env []string, pac string) {
-	for _, line := range withCallersNoProxy(env) {
+	for _, line := range WithCallersNoProxy(env) {
 		name, value, _ := strings.Cut(line, "=")
 		fmt.Fprintf(w, sh.set, name, value)
 	}

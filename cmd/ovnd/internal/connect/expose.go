@@ -109,7 +109,7 @@ func parseExpose(req *types.ExposeRequest, args []string) (ports []types.Exposed
 
 // parseExposedPort reads NAME:PORT[/PROTOCOL] and the program's address.
 func parseExposedPort(text, local string) (name string, p types.ExposedPort, err error) {
-	rest, protocol := splitProtocol(text)
+	rest, protocol := cli.SplitProtocol(text)
 	name, port, err := net.SplitHostPort(rest)
 	name = strings.TrimSuffix(name, ".") // "name." and "name" are the same
 	if err != nil || name == "" {

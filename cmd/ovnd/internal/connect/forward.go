@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"net"
-	"net/netip"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -18,6 +17,7 @@ import (
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/sidecar"
 )
 
 // NewForwardCommand returns `forward`.
@@ -40,7 +40,7 @@ declares.`,
 		Args:              cli.SomeArgs,
 		ValidArgsFunction: c.CompleteReachable,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			reqs, err := parseForwards(shared, args)
+			reqs, err := cli.ParseForwards(shared, args)
 			if err != nil {
 				return err
 			}
@@ -56,46 +56,6 @@ declares.`,
 	addProxyNetworks(c, cmd, &shared.Networks)
 	addAllUsers(cmd.Flags(), &shared.AllUsers)
 	return cmd
-}
-
-// parseForwards returns a request for each target in args. Listen is empty if the target has no
-// LOCAL, and Target has no port if it names a whole service.
-func parseForwards(shared types.ForwardRequest, args []string) (reqs []types.ForwardRequest, err error) {
-	for ; len(args) > 0; args = args[1:] {
-		req := shared
-		if len(args) > 1 && isLocal(args[0]) {
-			if req.Listen, err = cli.ListenAddr(args[0]); err != nil {
-				return nil, err
-			}
-			args = args[1:]
-		}
-		req.Target = args[0]
-		if rest, protocol := splitProtocol(req.Target); protocol == "tcp" || protocol == "udp" {
-			req.Target, req.Protocol = rest, protocol
-		}
-		if req.Listen != "" || req.Protocol != "" || isLocal(req.Target) || strings.Contains(req.Target, ":") {
-			if _, err := parseTarget(req.Target); err != nil {
-				return nil, err
-			}
-		}
-		reqs = append(reqs, req)
-	}
-	return reqs, nil
-}
-
-// isLocal reports whether an argument of `forward` looks like a port, address or path of this machine.
-func isLocal(arg string) bool {
-	rest, protocol := splitProtocol(arg)
-	knownProtocol := protocol == "tcp" || protocol == "udp"
-	if strings.Contains(rest, ":") && knownProtocol {
-		return false
-	}
-	host, _, err := net.SplitHostPort(arg)
-	if err != nil {
-		host = arg
-	}
-	_, err = netip.ParseAddr(host)
-	return err == nil || host == "localhost" || strings.Trim(host, "-0123456789") == "" || strings.Contains(arg, "/")
 }
 
 // lookupTimeout limits the lookup of a name that may be this machine's.
@@ -152,39 +112,26 @@ func openForwards(ctx context.Context, c *cli.CLI, api *ovnd.Client, reqs []type
 // declaredPorts returns a request for each port of a service, or req itself if it names a port.
 func declaredPorts(ctx context.Context, c *cli.CLI, api *ovnd.Client, req types.ForwardRequest) (reqs []types.ForwardRequest, err error) {
 	name := req.Target
-	if strings.Contains(name, ":") {
+	if !sidecar.IsWholeService(req) {
 		return []types.ForwardRequest{req}, nil
 	}
 	services, err := api.Services(ctx, req.Networks)
 	if err != nil {
 		return nil, err
 	}
-	i := slices.IndexFunc(services, func(s types.ReachableService) bool { return hasName(s, name) })
-	switch {
-	case i < 0:
+	i := slices.IndexFunc(services, func(s types.ReachableService) bool { return sidecar.HasName(s, name) })
+	if i < 0 {
 		return nil, fmt.Errorf("%s is not a service on the networks: for another name, give %[1]s:PORT%s", name, cli.Suggest(name, "", cli.ServiceNames(services)))
-	case len(services[i].Ports) == 0:
-		return nil, fmt.Errorf("service %s declares no ports: give %[1]s:PORT", name)
 	}
 	warnOfNamesakes(c, name, services[i], services)
-	req.Networks = []string{services[i].Network}
-	for _, declared := range services[i].Ports {
-		port, protocol := splitProtocol(declared)
-		req.Target, req.Protocol = net.JoinHostPort(name, port), protocol
-		reqs = append(reqs, req)
-	}
-	return reqs, nil
-}
-
-func hasName(s types.ReachableService, name string) bool {
-	return slices.ContainsFunc(append([]string{s.Name}, s.Aliases...), func(own string) bool { return strings.EqualFold(own, name) })
+	return sidecar.DeclaredPorts(req, services[i])
 }
 
 // warnOfNamesakes prints a warning if name means another service than chosen on another network.
 func warnOfNamesakes(c *cli.CLI, name string, chosen types.ReachableService, all []types.ReachableService) {
 	var others []string
 	for _, s := range all {
-		if hasName(s, name) && s.Name != chosen.Name && s.Network != chosen.Network {
+		if sidecar.HasName(s, name) && s.Name != chosen.Name && s.Network != chosen.Network {
 			others = append(others, s.Network)
 		}
 	}
@@ -212,7 +159,7 @@ func openForward(ctx context.Context, c *cli.CLI, api *ovnd.Client, req types.Fo
 	if req.Listen != "" {
 		return api.OpenForward(ctx, req)
 	}
-	_, text, _ := net.SplitHostPort(req.Target) // parseTarget has checked it
+	_, text, _ := net.SplitHostPort(req.Target) // cli.ParseTarget has checked it
 	port, _ := strconv.Atoi(text)
 	ports := []int{port, 0}
 	if port < firstUserPort {

@@ -30,7 +30,7 @@ is no node.`,
 		Args: cli.TwoArgs,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			var err error
-			if req.Target, err = parseTarget(net.JoinHostPort(strings.Trim(args[0], "[]"), args[1])); err != nil {
+			if req.Target, err = cli.ParseTarget(net.JoinHostPort(strings.Trim(args[0], "[]"), args[1])); err != nil {
 				return err
 			}
 			api, err := c.API()

@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"log"
-	"net"
 	"os/signal"
 	"path/filepath"
 	"strings"
@@ -115,27 +114,4 @@ func keepSessions(c *cli.CLI, cmd *cobra.Command, open func(context.Context, *ov
 		stop()
 	}
 	return err
-}
-
-// parseTarget reads the target of a connection, NAME:PORT.
-func parseTarget(s string) (string, error) {
-	name, port, err := net.SplitHostPort(s)
-	switch {
-	case strings.Contains(s, "/"):
-		return "", fmt.Errorf("%q: want NAME:PORT, without scheme and path", s)
-	case err != nil:
-		return "", fmt.Errorf("%q: want NAME:PORT", s)
-	case name == "":
-		return "", fmt.Errorf("%q: the name is empty: want NAME:PORT", s)
-	}
-	if _, err := cli.ParsePort(port); err != nil {
-		return "", fmt.Errorf("%q: %w", s, err)
-	}
-	return s, nil
-}
-
-// splitProtocol cuts "/tcp" or "/udp" off.
-func splitProtocol(s string) (rest, protocol string) {
-	rest, protocol, _ = strings.Cut(s, "/")
-	return rest, protocol
 }

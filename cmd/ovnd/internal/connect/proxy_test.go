@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 )
 
 func TestParseTarget(t *testing.T) {
@@ -17,7 +18,7 @@ func TestParseTarget(t *testing.T) {
 		"web": "NAME:PORT", "": "NAME:PORT", ":80": "empty", "web:": "port", "web:0": "port", "web:70000": "port", "web:http": "port",
 		"http://web:80/": "without scheme", "http://web/": "without scheme", "web:80/": "without scheme", "2001:db8::1": "NAME:PORT",
 	} {
-		got, err := parseTarget(in)
+		got, err := cli.ParseTarget(in)
 		if want == "" && (err != nil || got != in) {
 			t.Errorf("%q: %q, %v", in, got, err)
 		}
@@ -78,7 +79,7 @@ func TestParseForwards(t *testing.T) {
 		"web:80/sctp":                    `"web:80/sctp": want NAME:PORT, without scheme and path`,
 		"70000 web:80":                   `"70000": want a port, ADDR:PORT or the path of a unix socket`,
 	} {
-		reqs, err := parseForwards(types.ForwardRequest{}, strings.Fields(line))
+		reqs, err := cli.ParseForwards(types.ForwardRequest{}, strings.Fields(line))
 		var got []string
 		for _, r := range reqs {
 			got = append(got, fmt.Sprintf("%s>%s/%s", r.Listen, r.Target, r.Protocol))

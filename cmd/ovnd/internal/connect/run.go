@@ -6,9 +6,11 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
+	"os"
+	"slices"
 	"strings"
 
-	"github.com/docker/cli/opts"
+	"github.com/docker/cli/pkg/kvfile"
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
@@ -17,17 +19,18 @@ import (
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 )
 
-// runFlags are the flags of `run`.
-type runFlags struct {
-	networks       opts.NetworkOpt
-	name, hostname string
-	aliases        []string
-	ip             string
-	env            opts.ListOpts
-	envFiles       []string
-	workdir        string
-	replace        string
-	egress         EgressFlag
+// RunFlags are the flags of `run`.
+type RunFlags struct {
+	Name, IP string
+	Aliases  []string
+	Workdir  string
+	Egress   EgressFlag
+
+	networks networkFlag
+	hostname string
+	env      envFlag
+	envFiles []string
+	replace  string
 }
 
 // addDockerSwitches accepts the switches that scripts pass to `docker run`. ovnd always
@@ -41,9 +44,12 @@ func addDockerSwitches(flags *pflag.FlagSet) {
 	}
 }
 
-// NewRunCommand returns `run`.
-func NewRunCommand(c *cli.CLI) *cobra.Command {
-	f := runFlags{env: opts.NewListOpts(opts.ValidateEnv)}
+// A Starter runs a job. It returns the command's exit code or, with an error, Docker's code for the kind of failure.
+type Starter func(ctx context.Context, c *cli.CLI, api *ovnd.Client, f *RunFlags, job *Job) (code int, err error)
+
+// NewRunCommand returns `run`. Without sandboxes start is [RunWithProxy].
+func NewRunCommand(c *cli.CLI, start Starter) *cobra.Command {
+	var f RunFlags
 	cmd := &cobra.Command{
 		Use:   "run [OPTIONS] [--] COMMAND [ARG...]",
 		Short: "Run a command on one or more networks",
@@ -76,7 +82,7 @@ printed once.`,
   ovnd run --egress registry.npmjs.org,github.com:22 -- npm ci`,
 		Args: cli.SomeArgs,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			code, err := f.run(cmd.Context(), c, args)
+			code, err := f.run(cmd.Context(), c, start, args)
 			switch {
 			case err != nil && code == cli.ExitOwnFailure:
 				text := c.Explain(err)
@@ -95,51 +101,50 @@ printed once.`,
 	}
 	flags := cmd.Flags()
 	flags.SetInterspersed(false) // what follows the command is the command's
-	f.addNetworkFlags(c, cmd, "Assign a name")
+	f.AddNetworkFlags(c, cmd, "Assign a name")
 	flags.VarP(&f.env, "env", "e", "Set environment variables")
 	flags.StringSliceVar(&f.envFiles, "env-file", nil, "Read in a file of environment variables")
 	flags.StringVarP(&f.hostname, "hostname", "h", "", "Host name")
-	flags.StringVarP(&f.workdir, "workdir", "w", "", "Working directory")
+	flags.StringVarP(&f.Workdir, "workdir", "w", "", "Working directory")
 	flags.StringVar(&f.replace, "replace", "", "Take the place of a service, on its networks: SERVICE[:PORT[/udp],...]")
 	_ = cmd.RegisterFlagCompletionFunc("replace", c.CompleteServices)
-	f.egress.Register(flags)
+	f.Egress.Register(flags)
 	addDockerSwitches(flags)
 	return cmd
 }
 
-// addNetworkFlags defines the flags that connect a process to networks.
-func (f *runFlags) addNetworkFlags(c *cli.CLI, cmd *cobra.Command, nameUsage string) {
+// AddNetworkFlags defines the flags that connect a process to networks.
+func (f *RunFlags) AddNetworkFlags(c *cli.CLI, cmd *cobra.Command, nameUsage string) {
 	flags := cmd.Flags()
 	flags.Var(&f.networks, "network", "Connect to a network: its name, or name=NETWORK,alias=NAME,ip=ADDRESS; repeat for more")
-	flags.StringVar(&f.name, "name", "", nameUsage)
-	flags.StringSliceVar(&f.aliases, "network-alias", nil, "Add a name on the first network")
-	flags.StringVar(&f.ip, "ip", "", "Address on the first network (e.g., 172.30.100.104)")
+	flags.StringVar(&f.Name, "name", "", nameUsage)
+	flags.StringSliceVar(&f.Aliases, "network-alias", nil, "Add a name on the first network")
+	flags.StringVar(&f.IP, "ip", "", "Address on the first network (e.g., 172.30.100.104)")
 	// Completion offers names, not the long form.
 	_ = cmd.RegisterFlagCompletionFunc("network", c.CompleteNetworks)
 }
 
-// A runJob is a command with its networks and environment.
-type runJob struct {
-	args       []string
-	attach     types.AttachRequest  // without networks if the user has named none
-	replace    types.ReplaceRequest // without a service if none is replaced
-	serviceEnv []string             // of the replaced service
-	env        []string             // of the flags
-	unlisted   []string             // the entries that its --egress has lacked, once it has run
+// A Job is a command with its networks and environment.
+type Job struct {
+	Args       []string
+	Attach     types.AttachRequest  // without networks if the user has named none
+	Replace    types.ReplaceRequest // without a service if none is replaced
+	ServiceEnv []string             // of the replaced service
+	Env        []string             // of the flags
+	Unlisted   []string             // the entries that its --egress has lacked, once it has run
 }
 
-// run runs args on the networks. It returns the command's exit code or, with an error, Docker's
-// code for the kind of failure.
-func (f *runFlags) run(ctx context.Context, c *cli.CLI, args []string) (code int, err error) {
+// run runs args on the networks. Its results are those of a [Starter].
+func (f *RunFlags) run(ctx context.Context, c *cli.CLI, start Starter, args []string) (code int, err error) {
 	if err := c.NeedLocal("run"); err != nil {
 		return cli.ExitOwnFailure, err
 	}
-	job := &runJob{args: args}
-	job.attach, err = f.request()
-	if err != nil && !errors.Is(err, errNoNetwork) {
+	job := &Job{Args: args}
+	job.Attach, err = f.Request()
+	if err != nil && !errors.Is(err, ErrNoNetwork) {
 		return cli.ExitOwnFailure, err
 	}
-	if job.env, err = f.environment(); err != nil {
+	if job.Env, err = f.environment(); err != nil {
 		return cli.ExitOwnFailure, err
 	}
 	api, err := c.API()
@@ -152,28 +157,28 @@ func (f *runFlags) run(ctx context.Context, c *cli.CLI, args []string) (code int
 			return cli.ExitOwnFailure, err
 		}
 	}
-	return f.start(ctx, c, api, job)
+	return start(ctx, c, api, f, job)
 }
 
 // lookUpService adds the service of --replace to a job, with its networks and variables.
-func (f *runFlags) lookUpService(ctx context.Context, c *cli.CLI, api *ovnd.Client, job *runJob) (err error) {
-	if job.replace, err = parseReplace(f.replace); err != nil {
+func (f *RunFlags) lookUpService(ctx context.Context, c *cli.CLI, api *ovnd.Client, job *Job) (err error) {
+	if job.Replace, err = parseReplace(f.replace); err != nil {
 		return err
 	}
-	service, err := api.Replaceable(ctx, job.replace.Service)
+	service, err := api.Replaceable(ctx, job.Replace.Service)
 	if err != nil {
 		return err
 	}
-	job.replace.Service, job.attach.Replace = service.Service, service.Service
+	job.Replace.Service, job.Attach.Replace = service.Service, service.Service
 	var left []string
-	job.serviceEnv, left = harmlessEnv(service.Env)
+	job.ServiceEnv, left = harmlessEnv(service.Env)
 	if len(left) > 0 {
 		fmt.Fprintf(c.Err, "ovnd: leaving out the service's %q: such variables choose the code, files or proxies of this machine's programs. -e NAME=VALUE sets one.\n", left)
 	}
-	if len(job.attach.Networks) > 0 {
+	if len(job.Attach.Networks) > 0 {
 		return nil
 	}
-	return f.connect(&job.attach, service.Networks)
+	return f.Connect(&job.Attach, service.Networks)
 }
 
 // parseReplace reads SERVICE[:PORT[/PROTOCOL],...].
@@ -184,7 +189,7 @@ func parseReplace(text string) (req types.ReplaceRequest, err error) {
 		return req, nil
 	}
 	for port := range strings.SplitSeq(ports, ",") {
-		number, protocol := splitProtocol(port)
+		number, protocol := cli.SplitProtocol(port)
 		protocol = cmp.Or(protocol, "tcp")
 		knownProtocol := protocol == "tcp" || protocol == "udp"
 		if _, err := cli.ParsePort(number); err != nil || !knownProtocol {
@@ -195,60 +200,55 @@ func parseReplace(text string) (req types.ReplaceRequest, err error) {
 	return req, nil
 }
 
-var errNoNetwork = errors.New("run requires --network NAME (\"ovnd network ls\" lists them)")
+// ErrNoNetwork reports a request without networks.
+var ErrNoNetwork = errors.New("run requires --network NAME (\"ovnd network ls\" lists them)")
 
-func (f *runFlags) request() (types.AttachRequest, error) {
-	req := types.AttachRequest{Name: f.name, Hostname: f.hostname, Egress: f.egress.text}
-	for _, n := range f.networks.Value() {
-		if n.MacAddress != "" || n.IPv6Address.IsValid() || len(n.LinkLocalIPs) > 0 || len(n.DriverOpts) > 0 || n.GwPriority != 0 {
-			return req, fmt.Errorf("--network %s: the fields are name, alias and ip", n.Target)
-		}
-		req.Networks = append(req.Networks, types.AttachNetwork{Target: n.Target, IP: n.IPv4Address, Aliases: n.Aliases})
-	}
-	err := f.connect(&req, nil)
+// Request returns what the flags ask of the node.
+func (f *RunFlags) Request() (types.AttachRequest, error) {
+	req := types.AttachRequest{Name: f.Name, Hostname: f.hostname, Egress: f.Egress.text}
+	req.Networks = slices.Clone(f.networks)
+	err := f.Connect(&req, nil)
 	return req, err
 }
 
-// connect adds networks to a request, and applies the flags for its first network.
-func (f *runFlags) connect(req *types.AttachRequest, networks []string) error {
+// Connect adds networks to a request, and applies the flags for its first network.
+func (f *RunFlags) Connect(req *types.AttachRequest, networks []string) error {
 	for _, name := range networks {
 		req.Networks = append(req.Networks, types.AttachNetwork{Target: name})
 	}
 	if len(req.Networks) == 0 {
-		return errNoNetwork
+		return ErrNoNetwork
 	}
 	first := &req.Networks[0]
-	if f.ip != "" {
+	if f.IP != "" {
 		if first.IP.IsValid() {
 			return errors.New("conflicting options: cannot specify both --ip and per-network IPv4 address")
 		}
-		addr, err := netip.ParseAddr(f.ip)
+		addr, err := netip.ParseAddr(f.IP)
 		if err != nil {
-			return fmt.Errorf("--ip: %q is not an IP address", f.ip)
+			return fmt.Errorf("--ip: %q is not an IP address", f.IP)
 		}
 		first.IP = addr
 	}
-	if len(f.aliases) > 0 {
+	if len(f.Aliases) > 0 {
 		if len(first.Aliases) > 0 {
 			return errors.New("conflicting options: cannot specify both --network-alias and per-network alias")
 		}
-		first.Aliases = f.aliases
+		first.Aliases = f.Aliases
 	}
 	return nil
 }
 
 // environment returns the variables of the files, then those of the flags, which take
 // precedence. A name without a value takes the caller's value, if there is one.
-func (f *runFlags) environment() ([]string, error) {
-	all, err := opts.ReadKVEnvStrings(f.envFiles, f.env.GetSlice())
-	if err != nil {
-		return nil, fmt.Errorf("--env-file: %w", err)
-	}
+func (f *RunFlags) environment() ([]string, error) {
 	var env []string
-	for _, kv := range all {
-		if strings.Contains(kv, "=") {
-			env = append(env, kv)
+	for _, file := range f.envFiles {
+		variables, err := kvfile.Parse(file, os.LookupEnv)
+		if err != nil {
+			return nil, fmt.Errorf("--env-file: %w", err)
 		}
+		env = append(env, variables...)
 	}
-	return env, nil
+	return append(env, f.env...), nil
 }

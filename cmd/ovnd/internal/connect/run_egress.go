@@ -55,5 +55,6 @@ func (f *EgressFlag) Value() (e policy.Egress) {
 	return e
 }
 
-var errEgressWithoutSandbox = errors.New("--egress cannot be enforced here, because the command would be an ordinary process with the machine's network: " +
+// ErrEgressWithoutSandbox refuses --egress for an ordinary process.
+var ErrEgressWithoutSandbox = errors.New("--egress cannot be enforced here, because the command would be an ordinary process with the machine's network: " +
 	`it needs Linux with user namespaces and TUN devices, see "ovnd doctor"`)

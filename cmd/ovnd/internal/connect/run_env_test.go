@@ -7,8 +7,6 @@ import (
 	"path/filepath"
 	"slices"
 	"testing"
-
-	"github.com/docker/cli/opts"
 )
 
 func TestRunEnvironment(t *testing.T) {
@@ -17,7 +15,7 @@ func TestRunEnvironment(t *testing.T) {
 	if err := os.WriteFile(file, []byte("# comment\nA=file\nB=file\nFROM_CALLER\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	f := runFlags{envFiles: []string{file}, env: opts.NewListOpts(opts.ValidateEnv)}
+	f := RunFlags{envFiles: []string{file}}
 	for _, v := range []string{"B=flag", "FROM_CALLER", "NOT_THERE", "EMPTY="} {
 		if err := f.env.Set(v); err != nil {
 			t.Fatal(err)

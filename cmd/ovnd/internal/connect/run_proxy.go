@@ -15,17 +15,23 @@ import (
 	"github.com/ovnd/ovnd/internal/netutil/listeners"
 )
 
-// runWithProxy runs a command as an ordinary process, with the variables of a proxy that lasts as long
-// as the command. It is `run` on a guest without sandboxes.
-func (f *runFlags) runWithProxy(ctx context.Context, c *cli.CLI, api *ovnd.Client, job *runJob) (code int, err error) {
-	if job.attach.Egress != nil {
-		return cli.ExitOwnFailure, errEgressWithoutSandbox
+// RunWithProxy runs a command as an ordinary process, with the variables of a proxy that lasts as long
+// as the command. It is the [Starter] of a guest without sandboxes.
+func RunWithProxy(ctx context.Context, c *cli.CLI, api *ovnd.Client, f *RunFlags, job *Job) (code int, err error) {
+	if job.Attach.Egress != nil && c.Small {
+		return cli.ExitOwnFailure, cli.NeedsFullProgram("--egress")
+	}
+	if job.Attach.Egress != nil {
+		return cli.ExitOwnFailure, ErrEgressWithoutSandbox
 	}
 	req := types.ProxyRequest{Listen: "127.0.0.1:0", Upstream: callersProxies()}
-	named := job.attach.Name != "" || job.attach.Hostname != ""
-	for _, n := range job.attach.Networks {
+	named := job.Attach.Name != "" || job.Attach.Hostname != ""
+	for _, n := range job.Attach.Networks {
 		req.Networks = append(req.Networks, n.Target)
 		named = named || n.IP.IsValid() || len(n.Aliases) > 0
+	}
+	if named && c.Small {
+		return cli.ExitOwnFailure, cli.NeedsFullProgram(`"ovnd expose NAME:PORT LOCAL" gives a port a name. A name or address for the command`)
 	}
 	if named {
 		return cli.ExitOwnFailure, errors.New(`a name or address for the command needs Linux with TUN devices: here "ovnd expose NAME:PORT LOCAL" gives its port a name`)
@@ -41,22 +47,22 @@ func (f *runFlags) runWithProxy(ctx context.Context, c *cli.CLI, api *ovnd.Clien
 			return cli.ExitOwnFailure, fmt.Errorf("--replace: %w", err)
 		}
 		defer stopReports()
-		job.replace.Reporter = reporter
-		stop, err := replaceService(ctx, c, api, job.replace)
+		job.Replace.Reporter = reporter
+		stop, err := ReplaceService(ctx, c, api, job.Replace)
 		if err != nil {
 			return cli.ExitOwnFailure, err
 		}
 		defer stop()
 	}
-	cmd := exec.Command(job.args[0], job.args[1:]...)
-	cmd.Env = slices.Concat(os.Environ(), job.serviceEnv, withCallersNoProxy(proxy.Env), job.env)
-	cmd.Dir = f.workdir
+	cmd := exec.Command(job.Args[0], job.Args[1:]...)
+	cmd.Env = slices.Concat(os.Environ(), job.ServiceEnv, WithCallersNoProxy(proxy.Env), job.Env)
+	cmd.Dir = f.Workdir
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = c.In, cli.Underlying(c.Out), cli.Underlying(c.Err)
 	return RunProcess(cmd, cli.TerminalFile(c.In) != nil)
 }
 
-// replaceService takes a service's place until stop is called.
-func replaceService(ctx context.Context, c *cli.CLI, api *ovnd.Client, req types.ReplaceRequest) (stop func(), err error) {
+// ReplaceService takes a service's place until stop is called.
+func ReplaceService(ctx context.Context, c *cli.CLI, api *ovnd.Client, req types.ReplaceRequest) (stop func(), err error) {
 	s, err := api.OpenReplace(ctx, req)
 	if err != nil {
 		return nil, err

@@ -89,7 +89,7 @@ func TestNoProxyIsKept(t *testing.T) {
 	t.Setenv("no_proxy", ".corp.test, localhost,*")
 	t.Setenv("NO_PROXY", ".corp.test,10.0.0.1,it's")
 	want := []string{"HTTP_PROXY=x", "no_proxy=localhost,.corp.test,10.0.0.1"}
-	if got := withCallersNoProxy([]string{"HTTP_PROXY=x", "no_proxy=localhost"}); !slices.Equal(got, want) {
+	if got := WithCallersNoProxy([]string{"HTTP_PROXY=x", "no_proxy=localhost"}); !slices.Equal(got, want) {
 		t.Errorf("%q, want %q", got, want)
 	}
 }

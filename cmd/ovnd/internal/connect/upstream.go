@@ -10,22 +10,22 @@ import (
 	"github.com/ovnd/ovnd/api/types"
 )
 
-// proxyVariable returns a variable of the caller in either case. Lower case wins, as in curl.
-func proxyVariable(name string) string {
+// ProxyVariable returns a variable of the caller in either case. Lower case wins, as in curl.
+func ProxyVariable(name string) string {
 	return cmp.Or(os.Getenv(strings.ToLower(name)), os.Getenv(name))
 }
 
 // callersProxies returns the proxies by which the caller reaches the internet.
 func callersProxies() *types.UpstreamProxy {
-	all := proxyVariable("ALL_PROXY")
+	all := ProxyVariable("ALL_PROXY")
 	return &types.UpstreamProxy{
-		HTTP: cmp.Or(proxyVariable("HTTP_PROXY"), all), HTTPS: cmp.Or(proxyVariable("HTTPS_PROXY"), all), NoProxy: proxyVariable("NO_PROXY"),
+		HTTP: cmp.Or(ProxyVariable("HTTP_PROXY"), all), HTTPS: cmp.Or(ProxyVariable("HTTPS_PROXY"), all), NoProxy: ProxyVariable("NO_PROXY"),
 	}
 }
 
-// withCallersNoProxy adds the entries of the caller's NO_PROXY to those in a proxy's variables. It leaves
+// WithCallersNoProxy adds the entries of the caller's NO_PROXY to those in a proxy's variables. It leaves
 // out "*", with which programs would not reach the networks, and what a shell would not take literally.
-func withCallersNoProxy(env []string) []string {
+func WithCallersNoProxy(env []string) []string {
 	env = slices.Clone(env)
 	own := strings.FieldsFunc(os.Getenv("no_proxy")+","+os.Getenv("NO_PROXY"), func(r rune) bool { return r == ',' || unicode.IsSpace(r) })
 	for i, kv := range env {

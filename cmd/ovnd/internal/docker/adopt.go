@@ -23,7 +23,12 @@ func (d *dockerCLI) adoptNetwork(group *cobra.Command) {
 	create.Example = `  ovnd network create my_net
   ovnd network create --attachable --subnet 10.10.0.0/16 my_net
   ovnd network create --opt encrypted my_net
-  ovnd network create --opt com.docker.network.driver.mtu=1400 my_net`
+  ovnd network create --opt com.docker.network.driver.mtu=1400 my_net
+
+  # with an external VXLAN device at 192.0.2.20, port 8472, VXLAN ID 42
+  ovnd network create --subnet 10.10.0.0/24 --ip-range 10.10.0.0/25 \
+    --opt com.docker.network.driver.overlay.vxlanid_list=42 \
+    --opt ovnd.vtep.lab=192.0.2.20:8472,learn my_net`
 	driver := create.Flags().Lookup("driver")
 	driver.DefValue = "overlay"
 	_ = driver.Value.Set(driver.DefValue) // a string takes every value
@@ -63,6 +68,7 @@ func checkSubnets(cmd *cobra.Command, _ []string) error {
 
 // adoptNode makes `node ls` end with the warnings that the nodes have reported.
 func (d *dockerCLI) adoptNode(group *cobra.Command) {
+	d.adoptNodeRemove(cli.Find(group, "rm"))
 	cli.Find(group, "promote").PostRunE = d.warnOfTwoManagers
 	cli.Find(group, "update").PostRunE = func(cmd *cobra.Command, args []string) error {
 		if role, _ := cmd.Flags().GetString("role"); role != string(swarm.NodeRoleManager) {
@@ -84,6 +90,16 @@ func (d *dockerCLI) adoptNode(group *cobra.Command) {
 			}
 		}
 		return err
+	}
+}
+
+// adoptNodeRemove makes `node rm` name the nodes that will miss the swarm's new keys.
+func (d *dockerCLI) adoptNodeRemove(cmd *cobra.Command) {
+	cmd.Long = `Remove one or more nodes from the swarm.
+The other nodes stop exchanging packets with them, and the swarm's keys are replaced.`
+	cmd.PostRun = func(cmd *cobra.Command, _ []string) {
+		nodes, _ := d.Client().NodeList(cmd.Context(), client.NodeListOptions{}) // the command has done its work
+		d.c.Warn(model.KeyReplacementWarnings(nodes.Items))
 	}
 }
 

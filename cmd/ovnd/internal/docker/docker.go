@@ -33,7 +33,7 @@ var subcommands = map[string][]string{
 	"system":  {"df", "prune"},
 	"network": {"connect", "create", "disconnect", "inspect", "ls", "prune", "rm"},
 	"volume":  {"create", "inspect", "ls", "prune", "rm"},
-	"swarm":   {"init", "join", "join-token", "leave", "unlock", "unlock-key", "update"},
+	"swarm":   {"ca", "init", "join", "join-token", "leave", "unlock", "unlock-key", "update"},
 }
 
 // hiddenFlags concern registries, Windows and parts of Docker that ovnd lacks. The node

@@ -17,6 +17,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/dockerapi"
 )
 
 // A dockerCLI provides streams and a client to Docker's commands. Docker's own
@@ -75,7 +76,7 @@ func (d *dockerCLI) CurrentContext() string             { return "" }
 // connect runs before each command, after the flags that select the node have been
 // parsed.
 func (d *dockerCLI) connect(cmd *cobra.Command, _ []string) error {
-	api, err := d.c.Docker()
+	api, err := dockerapi.Client(d.c)
 	if err != nil {
 		return err
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/dockerapi"
 )
 
 // infoData has the fields for templates of `info --format`, as Docker's.
@@ -30,7 +31,7 @@ func NewInfoCommand(c *cli.CLI) *cobra.Command {
 		Example: `  ovnd info --format '{{.Swarm.LocalNodeState}}'`,
 		Args:    cli.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			api, err := c.Docker()
+			api, err := dockerapi.Client(c)
 			if err != nil {
 				return err
 			}

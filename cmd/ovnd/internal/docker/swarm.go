@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/dockerapi"
 	"github.com/ovnd/ovnd/internal/guest"
 )
 
@@ -40,14 +41,14 @@ func (d *dockerCLI) adoptInit(cmd *cobra.Command) {
 		if err := d.silently(run, cmd, args); err != nil {
 			return err
 		}
-		return cli.PrintInitialized(cmd.Context(), d.out, d.Client(), d.host)
+		return dockerapi.PrintInitialized(cmd.Context(), d.out, d.Client(), d.host)
 	}
 }
 
 func (d *dockerCLI) adoptJoin(cmd *cobra.Command) {
 	cmd.Long = `Join a swarm with a node that runs and is in none.
 "ovnd up HOST:PORT" starts a new node and does it.`
-	cmd.PostRun = func(*cobra.Command, []string) { fmt.Fprintln(d.c.Err, cli.ManagersMay) }
+	cmd.PostRun = func(*cobra.Command, []string) { fmt.Fprintln(d.c.Err, dockerapi.ManagersMay) }
 	source := cli.TokenSource{Flag: "--token"}
 	cmd.Flags().StringVar(&source.File, "token-file", "", cli.TokenFileHelp)
 	before(cmd, func(cmd *cobra.Command, _ []string) error {
@@ -79,7 +80,7 @@ func (d *dockerCLI) adoptJoinToken(cmd *cobra.Command) {
 		if cmd.Flags().Changed("rotate") {
 			fmt.Fprintf(d.out, "Successfully rotated %s join token.\n\n", args[0])
 		}
-		return cli.PrintJoinCommand(cmd.Context(), d.out, d.Client(), d.host, swarm.NodeRole(args[0]))
+		return dockerapi.PrintJoinCommand(cmd.Context(), d.out, d.Client(), d.host, swarm.NodeRole(args[0]))
 	}
 }
 

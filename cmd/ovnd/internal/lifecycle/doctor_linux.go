@@ -16,6 +16,7 @@ import (
 	ovnd "github.com/ovnd/ovnd/api/client"
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/startup"
 	"github.com/ovnd/ovnd/doctor"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/util/buildinfo"
@@ -45,7 +46,7 @@ and to those of --peer. The exit code is 1 if a check fails, else 0.`,
   ovnd doctor --peer 192.0.2.11
   ovnd doctor --tun require --json`,
 		Args:    cli.NoArgs,
-		PreRunE: needLocal(c),
+		PreRunE: startup.NeedLocal(c),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return runDoctor(cmd.Context(), c, f)
 		},
@@ -67,7 +68,7 @@ func runDoctor(ctx context.Context, c *cli.CLI, f doctorFlags) error {
 	if cfg, err = describeNode(ctx, c, cfg); err != nil {
 		return err
 	}
-	return writeReport(c, doctor.Examine(ctx, cfg), "node", f.asJSON)
+	return startup.WriteReport(c, doctor.Examine(ctx, cfg), "node", f.asJSON)
 }
 
 // config reads the flags.
@@ -146,7 +147,7 @@ func describeNode(ctx context.Context, c *cli.CLI, cfg doctor.Config) (doctor.Co
 	}
 	if s.Guest != nil { // it needs no ports and has no peers
 		cfg.NodePID, cfg.Roaming = s.PID, true
-		cfg.Health = guestFindings(context.WithoutCancel(ctx), s)
+		cfg.Health = startup.GuestFindings(context.WithoutCancel(ctx), s)
 		return cfg, nil
 	}
 	return withNode(cfg, s), nil
@@ -159,7 +160,7 @@ func withNode(cfg doctor.Config, s types.Status) doctor.Config {
 	}
 	cfg.Control = cmp.Or(cfg.Control, s.Addresses.Control.Port())
 	cfg.Gossip, cfg.DataPath = s.Addresses.Gossip.Port(), s.Addresses.DataPath.Port()
-	cfg.Health, cfg.Roaming = healthFindings(s.Warnings), s.Addresses.Roaming
+	cfg.Health, cfg.Roaming = startup.HealthFindings(s.Warnings), s.Addresses.Roaming
 	if s.TUN.NoContainers != "" || !s.TUN.Sandboxes && s.TUN.Mode == string(doctor.Auto) {
 		cfg.Health = append(cfg.Health, doctor.Finding{
 			Check: "running node", Level: doctor.Warn, Found: "has started without namespaces or TUN devices, and checks them only at its start",
@@ -178,6 +179,7 @@ func withNode(cfg doctor.Config, s types.Status) doctor.Config {
 			i, cfg.Peers = len(cfg.Peers), append(cfg.Peers, doctor.Peer{Addr: p.IP})
 		}
 		cfg.Peers[i].Name, cfg.Peers[i].Node = cmp.Or(cfg.Peers[i].Name, p.Hostname, p.Name), true
+		cfg.Peers[i].Device = p.Device && p.Hostname == ""
 		cfg.Peers[i].Connected = p.Hostname != "" && s.Relay != nil
 	}
 	for _, m := range s.Managers {

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/startup"
 	"github.com/ovnd/ovnd/doctor"
 )
 
@@ -48,7 +49,7 @@ func TestDoctorKnowsTheNode(t *testing.T) {
 	}
 	got := withNode(doctor.Config{Mode: doctor.Auto, StateDir: "/elsewhere"}, s)
 	want := doctor.Config{
-		Health: healthFindings(nil),
+		Health: startup.HealthFindings(nil),
 		Mode:   doctor.Auto, Addr: addr("192.0.2.1"), Control: 2378, Gossip: 7947, DataPath: 4790, StateDir: "/s", NodePID: 42,
 		Peers: []doctor.Peer{
 			{Name: "n2", Addr: addr("192.0.2.2"), Control: 2377, Node: true},
@@ -62,21 +63,5 @@ func TestDoctorKnowsTheNode(t *testing.T) {
 	got = withNode(doctor.Config{Peers: []doctor.Peer{{Addr: addr("192.0.2.2")}}}, s)
 	if !reflect.DeepEqual(got.Peers, want.Peers) {
 		t.Errorf("with --peer: %+v\nwant\n%+v", got.Peers, want.Peers)
-	}
-}
-
-func TestDoctorReport(t *testing.T) {
-	r := doctor.Report{OK: true, Findings: []doctor.Finding{{Check: "tun", Level: doctor.OK, Found: "it opens"}}}
-	var b strings.Builder
-	if err := printReport(&b, r, "node"); err != nil || b.String() != "ok    tun  it opens\n\nA node can run here; all checks passed.\n" {
-		t.Errorf("%q, %v", b.String(), err)
-	}
-	b.Reset()
-	r = doctor.Report{Warnings: 1, Failures: 1, Findings: []doctor.Finding{
-		{Check: "port 1/tcp", Level: doctor.Fail, Found: "taken", Remedy: "kill 3"}, {Check: "clock", Level: doctor.Warn, Found: "slow"},
-	}}
-	want := "fail  port 1/tcp  taken\n                  -> kill 3\nwarn  clock       slow\n\n1 of 2 checks failed, 1 gave a warning.\n"
-	if err := printReport(&b, r, "node"); err != nil || b.String() != want {
-		t.Errorf("%q, %v", b.String(), err)
 	}
 }

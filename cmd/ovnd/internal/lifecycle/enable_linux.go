@@ -12,6 +12,7 @@ import (
 
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/background"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/startup"
 )
 
 // NewEnableCommand returns `enable`.
@@ -26,7 +27,7 @@ of its last start and of the file that "ovnd config init" writes.`,
 		Example: `  ovnd enable
   ovnd --state-dir ~/n2 enable    # a second unit, for another node`,
 		Args:    cli.NoArgs,
-		PreRunE: needLocal(c),
+		PreRunE: startup.NeedLocal(c),
 		RunE:    func(cmd *cobra.Command, _ []string) error { return enable(cmd.Context(), c) },
 	}
 }
@@ -40,7 +41,7 @@ func NewDisableCommand(c *cli.CLI) *cobra.Command {
 		Long: `Stop the node that systemd started, and remove its unit. The node stays a member
 of the swarm: "ovnd up" starts it again.`,
 		Args:    cli.NoArgs,
-		PreRunE: needLocal(c),
+		PreRunE: startup.NeedLocal(c),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			u, err := unitOf(c)
 			if err != nil {
@@ -61,7 +62,7 @@ of the swarm: "ovnd up" starts it again.`,
 
 // unitOf returns the unit of the node that the flags name.
 func unitOf(c *cli.CLI) (*background.Unit, error) {
-	config := configFile()
+	config := startup.ConfigFile()
 	if config == "" {
 		return nil, errors.New("this user has no home directory for a systemd unit: set HOME")
 	}

@@ -17,6 +17,7 @@ import (
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/background"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/startup"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
 	"github.com/ovnd/ovnd/internal/netutil/netmon"
 	"github.com/ovnd/ovnd/node"
@@ -42,31 +43,31 @@ func addIPv6Flags(flags *pflag.FlagSet, off *bool) {
 // applyIPv6 chooses the default for a node that is about to start. It passes --ipv6 and --no-ipv6 to one that runs,
 // and takes them from u.given.
 func (u *upCall) applyIPv6(ctx context.Context, cfg *node.Config, foreground bool) error {
-	if _, running := u.paths.Running(); !running {
+	if _, running := u.Paths.Running(); !running {
 		if !cfg.Ephemeral {
-			u.setDefaultIPv6(cfg, !hasRun(u.paths) || ranWithIPv6(u.paths))
+			u.setDefaultIPv6(cfg, !hasRun(u.Paths) || ranWithIPv6(u.Paths))
 		}
 		return nil
 	}
-	if foreground || !slices.Contains(u.given, noIPv6Option) {
+	if foreground || !slices.Contains(u.Given, noIPv6Option) {
 		return nil
 	}
-	err := switchIPv6(ctx, u.c, u.paths, u.flags, !cfg.NoIPv6)
+	err := switchIPv6(ctx, u.CLI, u.Paths, u.Flags, !cfg.NoIPv6)
 	if errors.Is(err, ovnd.ErrNoNode) { // it is starting or stopping
 		return nil
 	}
-	u.given = slices.DeleteFunc(u.given, func(name string) bool { return name == noIPv6Option || name == "ipv6" })
+	u.Given = slices.DeleteFunc(u.Given, func(name string) bool { return name == noIPv6Option || name == "ipv6" })
 	return err
 }
 
 // setDefaultIPv6 remembers a default unless the node has one. It applies to cfg unless an option says otherwise.
 func (u *upCall) setDefaultIPv6(cfg *node.Config, on bool) {
-	if !rememberDefaultIPv6(u.c, u.paths, on) || u.flags.Changed(noIPv6Option) {
+	if !rememberDefaultIPv6(u.CLI, u.Paths, on) || u.Flags.Changed(noIPv6Option) {
 		return
 	}
 	cfg.NoIPv6 = !on
 	if !on {
-		tellIPv6StaysOff(u.c)
+		tellIPv6StaysOff(u.CLI)
 	}
 }
 
@@ -137,15 +138,7 @@ func switchIPv6(ctx context.Context, c *cli.CLI, paths statedir.Paths, upFlags *
 
 // contraryIPv6Option returns the variable or the line of the configuration file that has the opposite setting, or "".
 func contraryIPv6Option(upFlags *pflag.FlagSet, on bool) (source string) {
-	source = envName(noIPv6Option)
-	value := os.Getenv(source)
-	if value == "" {
-		file, err := readConfigFile(configFile(), options(upFlags))
-		if err != nil || file.values[noIPv6Option] == nil { // the node's next start reports the error
-			return ""
-		}
-		source, value = file.source(noIPv6Option), file.values[noIPv6Option][0]
-	}
+	source, value := startup.Configured(upFlags, noIPv6Option)
 	if off, err := strconv.ParseBool(value); err != nil || off != on {
 		return ""
 	}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/startup"
 	"github.com/ovnd/ovnd/node"
 )
 
@@ -21,15 +22,15 @@ func startsWithIPv6(t *testing.T, stateDir string, args ...string) bool {
 	if err := up.ParseFlags(args); err != nil {
 		t.Fatal(err)
 	}
-	u, err := new(guestFlags).newCall(c, up, nil)
+	u, err := new(startup.Flags).NewCall(c, up, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
 	cfg := node.Config{NoIPv6: up.Flag(noIPv6Option).Value.String() == "true"}
-	if err := u.applyIPv6(t.Context(), &cfg, true); err != nil {
+	if err := (&upCall{u}).applyIPv6(t.Context(), &cfg, true); err != nil {
 		t.Fatal(err)
 	}
-	if err := u.remember(u.given); err != nil {
+	if err := u.Remember(u.Given); err != nil {
 		t.Fatal(err)
 	}
 	return !cfg.NoIPv6

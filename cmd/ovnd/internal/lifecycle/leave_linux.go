@@ -9,10 +9,8 @@ import (
 	"github.com/ovnd/ovnd/node"
 )
 
-func hasSwarm(paths statedir.Paths) bool { return node.Paths(paths).HasSwarm() }
-
-// leaveStopped deletes the membership of a node or guest that does not run.
-func leaveStopped(c *cli.CLI, paths statedir.Paths, force bool) error {
+// LeaveStopped is the [startup.LeaveFunc] of a program that can be a node.
+func LeaveStopped(c *cli.CLI, paths statedir.Paths, force bool) error {
 	if !force && swarmdir.HasRaftLog(paths.SwarmDir()) {
 		return errors.New(`this node is a manager: if it is the last one, leaving erases the swarm's services and secrets. ` +
 			`"ovnd up" starts it with them, and "ovnd swarm leave --force" gives them up`)

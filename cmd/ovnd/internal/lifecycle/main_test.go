@@ -10,13 +10,14 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/startup"
 )
 
 // testRoot returns a root command with commands of this package only.
 func testRoot(c *cli.CLI) *cobra.Command {
 	root := cli.NewGroup("ovnd", "", NewUpCommand(c), NewEnableCommand(c), NewDisableCommand(c), NewDoctorCommand(c))
 	root.AddCommand(cli.NewGroup("config", ""))
-	AddConfigInit(root, c)
+	startup.AddConfigInit(root, c)
 	c.AddGlobalFlags(root)
 	cli.SetUsage(root)
 	return root

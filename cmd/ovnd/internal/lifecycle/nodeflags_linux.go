@@ -3,13 +3,10 @@ package lifecycle
 import (
 	"fmt"
 	"net/netip"
-	"regexp"
 	"strconv"
-	"strings"
 
 	"github.com/spf13/pflag"
 
-	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 	"github.com/ovnd/ovnd/node"
 )
 
@@ -47,35 +44,6 @@ func parsePools(pools []string) ([]netip.Prefix, error) {
 	return parsed, nil
 }
 
-// serviceName matches the names that SwarmKit accepts.
-var serviceName = regexp.MustCompile(`^[a-zA-Z0-9](?:[-_]*[A-Za-z0-9]+)*$`)
-
-// parseSidecars reads NAME and NAME=PORT.
-func parseSidecars(list []string) (map[string]uint16, error) {
-	if len(list) == 0 {
-		return nil, nil
-	}
-	services := make(map[string]uint16)
-	for _, s := range list {
-		name, portText, named := strings.Cut(s, "=")
-		if !serviceName.MatchString(name) {
-			return nil, fmt.Errorf("--service %q: %q is not the name of a service", s, name)
-		}
-		if _, twice := services[name]; twice {
-			return nil, fmt.Errorf("--service %q: service %s is given twice, and a node can have one application of a service", s, name)
-		}
-		var port uint16
-		if named {
-			var err error
-			if port, err = cli.ParsePort(portText); err != nil {
-				return nil, fmt.Errorf("--service %q: %w", s, err)
-			}
-		}
-		services[name] = port
-	}
-	return services, nil
-}
-
 // metricsPort is the default port of `up --metrics`, that of dockerd's metrics.
 const metricsPort = 9323
 
@@ -95,7 +63,7 @@ func metricsAddr(s string) (netip.AddrPort, error) {
 	case err != nil || at.Port() == 0:
 		return netip.AddrPort{}, fmt.Errorf("--metrics: %q: want a port, or a loopback ADDR[:PORT] such as 127.0.0.1:%d", s, metricsPort)
 	case !at.Addr().IsLoopback():
-		return netip.AddrPort{}, fmt.Errorf("--metrics: %s is not a loopback address: metrics are for this machine alone, since they need no password", at.Addr())
+		return netip.AddrPort{}, fmt.Errorf("--metrics: %s is not a loopback address: metrics are for this machine alone, since they need no password; --probes serves them at any address", at.Addr())
 	}
 	return at, nil
 }

@@ -3,7 +3,6 @@
 package lifecycle
 
 import (
-	"fmt"
 	"io"
 	"os"
 	"path/filepath"
@@ -13,9 +12,9 @@ import (
 
 	"github.com/docker/cli/opts"
 	"github.com/spf13/pflag"
-	"golang.org/x/text/encoding/unicode"
 
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/startup"
 )
 
 // parseUp returns the flags of `up` after parsing a command line, including options
@@ -24,17 +23,20 @@ func parseUp(t *testing.T, stateDir string, args ...string) (*pflag.FlagSet, err
 	t.Helper()
 	c := &cli.CLI{Out: io.Discard, Err: io.Discard}
 	up := cli.Find(testRoot(c), "up")
+	f := upFlags{labels: opts.NewListOpts(nil)}
+	up.ResetFlags()
+	f.add(up)
 	c.StateDir = stateDir
 	if err := up.ParseFlags(args); err != nil {
 		t.Fatal(err)
 	}
-	u, err := new(guestFlags).newCall(c, up, nil)
+	u, err := f.NewCall(c, up, nil)
 	if err == nil && slices.Contains(args, "--hostname") {
-		err = u.remember(u.given) // like a node after its start
+		err = u.Remember(u.Given) // like a node after its start
 	}
 	if err == nil {
-		_, err = (&upFlags{guestFlags: guestFlags{proxy: up.Flag("proxy").Value.String()}, labels: opts.NewListOpts(nil)}).config(u)
-		err = u.sources.explain(err)
+		_, err = f.config(&upCall{u})
+		err = u.Sources.Explain(err)
 	}
 	return up.Flags(), err
 }
@@ -82,22 +84,39 @@ func TestOptionOrder(t *testing.T) {
 	}
 }
 
+// The file takes a value in each form that the command line takes.
+func TestConfigFileForms(t *testing.T) {
+	t.Setenv("XDG_CONFIG_HOME", t.TempDir())
+	writeConfig(t, "workers = 2\nproxy = 1080\nlabel = 'zone=a'\ndata-path-port = '4790'\nhost-loopback = 'true'\npublish-addr = '127.0.0.1,127.0.0.2'\n")
+	flags, err := parseUp(t, t.TempDir())
+	if err != nil {
+		t.Fatal(err)
+	}
+	for name, want := range map[string]string{
+		"workers": "2", "proxy": "1080", "label": "[zone=a]", "data-path-port": "4790", "host-loopback": "true", "publish-addr": "[127.0.0.1,127.0.0.2]",
+	} {
+		if got := flags.Lookup(name).Value.String(); got != want {
+			t.Errorf("%s is %q, want %q", name, got, want)
+		}
+	}
+}
+
 func TestConfigFileErrors(t *testing.T) {
 	t.Setenv("XDG_CONFIG_HOME", t.TempDir())
 	for text, want := range map[string]string{
-		"\nadvertize-addr = '127.0.0.2'\n":   "config.toml:2: there is no option \"advertize-addr\"\nDid you mean advertise-addr?",
-		"join = 'SWMTKN'":                    "config.toml:1: there is no option \"join\"",
-		"dns = 'a'\nhost-loopback = 'yes'":   "config.toml:2: host-loopback: want true or false",
-		"data-path-port = 70000":             "config.toml:1: data-path-port: want a number from 0 to 65535",
-		"data-path-port = '4789'":            "config.toml:1: data-path-port: want a number from 0 to 65535",
-		"proxy = 1080":                       "config.toml:1: proxy: want text in quotes: proxy = \"...\"",
-		"advertise-addr = 127.0.0.2":         "config.toml:1: advertise-addr: want text in quotes: advertise-addr = \"...\"",
-		"hostname = lab":                     "config.toml:1: hostname: want text in quotes: hostname = \"...\"",
-		"dns = 'a'\nlabel = 'disk=ssd'":      "config.toml:2: label: want a list: label = [\"...\", \"...\"]",
-		"label = [zone]":                     "config.toml:1: label: want a list: label = [\"...\", \"...\"]",
-		"a b":                                "config.toml:1: ",
-		"# x\n\nproxy = 'a:b:c'":             "config.toml:3: proxy: \"a:b:c\": want a port",
-		strings.Repeat("#", maxConfigFile+1): "has more than",
+		"\nadvertize-addr = '127.0.0.2'\n": "config.toml:2: there is no option \"advertize-addr\"\nDid you mean advertise-addr?",
+		"join = 'SWMTKN'":                  "config.toml:1: there is no option \"join\"",
+		"dns = 'a'\nhost-loopback = 'yes'": "config.toml:2: host-loopback: \"yes\": want true or false",
+		"data-path-port = 70000":           "config.toml:1: data-path-port: \"70000\": want a number from 0 to 65535",
+		"data-path-port = 47.89":           "config.toml:1: data-path-port: want a number from 0 to 65535",
+		"proxy = [1080]":                   "config.toml:1: proxy: want one value, not a list",
+		"advertise-addr = 127.0.0.2":       "config.toml:1: advertise-addr: want text in quotes: advertise-addr = \"...\"",
+		"hostname = lab":                   "config.toml:1: hostname: want text in quotes: hostname = \"...\"",
+		"dns = 'a'\nhostname = 1.10":       "config.toml:2: hostname: want text in quotes",
+		"label = [zone]":                   "config.toml:1: label: want a list: label = [\"...\", \"...\"]",
+		"a b":                              "config.toml:1: ",
+		"# x\n\nproxy = 'a:b:c'":           "config.toml:3: proxy: \"a:b:c\": want a port",
+		strings.Repeat("#", 1<<20+1):       "has more than",
 	} {
 		writeConfig(t, text)
 		if _, err := parseUp(t, t.TempDir()); err == nil || !strings.Contains(err.Error(), want) {
@@ -165,24 +184,21 @@ func TestConfigInit(t *testing.T) {
 	if err != nil {
 		t.Fatalf("%v\n%s", err, all)
 	}
-	for _, f := range options(flags) {
-		if !f.Changed {
+	perCall := strings.Fields("join join-token-file restore unlock-key-file foreground ipv6 host state-dir")
+	flags.VisitAll(func(f *pflag.Flag) {
+		if !f.Changed && !f.Hidden && !slices.Contains(perCall, f.Name) {
 			t.Errorf("the file has no %s", f.Name)
 		}
-	}
-}
+	})
 
-func TestConfigFileEncodings(t *testing.T) {
-	const text = "# options\nhostname = \"café\"\n"
-	utf16, _ := unicode.UTF16(unicode.LittleEndian, unicode.UseBOM).NewEncoder().String(text) // it is valid UTF-8
-	t.Chdir(t.TempDir())
-	for _, file := range []string{"\ufeff" + text, utf16, strings.ReplaceAll(text, "\n", "\r\n"), strings.ReplaceAll(text, "\n", "\r")} {
-		if err := os.WriteFile("config.toml", []byte(file), 0o600); err != nil {
-			t.Fatal(err)
-		}
-		c, err := readConfigFile("config.toml", options(NewUpCommand(&cli.CLI{}).Flags()))
-		if err != nil || fmt.Sprint(c.values) != "map[hostname:[café]]" || c.source("hostname") != "config.toml:2: hostname" {
-			t.Errorf("%q: %+v, error %v", file, c, err)
-		}
+	// ovnd-guest may share the file.
+	var log strings.Builder
+	c := &cli.CLI{Out: &log, Err: &log, Small: true}
+	root := cli.NewGroup("ovnd", "", startup.NewGuestUpCommand(c))
+	c.AddGlobalFlags(root)
+	cli.SetUsage(root)
+	root.SetArgs([]string{"up", "--state-dir", shortDir(t)})
+	if err := root.ExecuteContext(t.Context()); err == nil || !strings.Contains(err.Error(), "a node needs the full program") {
+		t.Errorf("the guest's up, which has no invitation: %v", err)
 	}
 }

@@ -12,12 +12,14 @@ import (
 	"time"
 
 	dockerclient "github.com/moby/moby/client"
-	ovnd "github.com/ovnd/ovnd/api/client"
 
+	ovnd "github.com/ovnd/ovnd/api/client"
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/background"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/dockerapi"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/localswarm"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/startup"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/tokenarg"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
 	"github.com/ovnd/ovnd/internal/disk/swarmdir"
@@ -42,7 +44,7 @@ func Client(ctx context.Context, c *cli.CLI) (*dockerclient.Client, error) {
 			return nil, err
 		}
 	}
-	return c.Docker()
+	return dockerapi.Client(c)
 }
 
 // needNode returns when a node runs in the state directory. If none does, it starts a private one and says so. It refuses
@@ -76,7 +78,7 @@ func startPrivate(ctx context.Context, c *cli.CLI, paths statedir.Paths) error {
 	if addr := swarmdir.ReachableAddr(paths.SwarmDir()); addr.IsValid() {
 		return fmt.Errorf(`this machine's node is stopped, and other machines can reach it when it runs (%s): start it with "%s up"`, addr, c.Program())
 	}
-	if hasGuest(paths) {
+	if startup.HasGuest(paths) {
 		return fmt.Errorf("%s belongs to a guest, which runs no containers: set OVND_STATE_DIR to another directory", paths.StateDir)
 	}
 	child := exec.Command(tokenarg.OwnProgram(), "up", "--foreground", "--"+privateFlag)

@@ -38,7 +38,7 @@ func (f *restoreFlags) run(ctx context.Context, u *upCall, cfg *node.Config, for
 	if cfg.JoinToken != "" || cfg.Ephemeral {
 		return errors.New("--restore starts the swarm of the backup: leave out --join and --ephemeral")
 	}
-	c, paths := u.c, node.Paths(u.paths)
+	c, paths := u.CLI, node.Paths(u.Paths)
 	hasState := paths.HasSwarm() || os.Getenv(background.OutsideEnv) != ""
 	switch {
 	case foreground && hasState:

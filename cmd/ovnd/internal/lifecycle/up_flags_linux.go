@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/startup"
 	"github.com/ovnd/ovnd/image"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
@@ -21,7 +22,7 @@ import (
 
 // upFlags are the flags of `up`.
 type upFlags struct {
-	guestFlags
+	startup.Flags
 	imageDir                    string
 	restore                     restoreFlags
 	advertise, listen, dataPath string
@@ -39,7 +40,6 @@ type upFlags struct {
 	seal                        string
 	hostLoopback, noRelay       bool
 	tun                         string
-	services                    []string
 	publish                     []string
 	images                      string
 	mirrors, insecure           []string
@@ -49,7 +49,7 @@ type upFlags struct {
 
 func (f *upFlags) add(cmd *cobra.Command) {
 	flags := cmd.Flags()
-	f.guestFlags.add(flags, "Join the swarm of the manager at HOST:PORT with this token, or as a guest with this invitation")
+	f.Add(flags, "Join the swarm of the manager at HOST:PORT with this token, or as a guest with this invitation")
 	f.restore.add(flags)
 	addAddressFlags(flags, &f.advertise, &f.listen, &f.dataPath)
 	flags.Uint16Var(&f.dataPathPort, "data-path-port", 0, "UDP port of the data path, for a new swarm (1024 - 49151, default 4789)")
@@ -66,7 +66,6 @@ func (f *upFlags) add(cmd *cobra.Command) {
 	flags.StringVar(&f.workers, "workers", "", "The `number` of threads that forward packets (default by CPUs and memory)")
 	flags.BoolVar(&f.noFlowLog, "no-flow-log", false, `Do not log who talks to whom (see "ovnd flows")`)
 	flags.StringVar(&f.flowRetention, "flow-retention", "", "How long the flow log is kept, such as 12h or 90d (default 30d)")
-	flags.StringSliceVar(&f.services, "service", nil, "Make an application that runs beside this node or guest an instance of service NAME, or NAME=PORT if it listens on another port (see \"service create --sidecar\")")
 	flags.StringSliceVar(&f.publish, "publish-addr", nil, "Address of this machine on which published ports listen; repeat for more (default all addresses)")
 	flags.StringVar(&f.tun, "tun", node.TUNAuto, `If namespaces or TUN devices are missing, run tasks as ordinary processes ("auto") or refuse to start ("require"); "never" always runs ordinary processes`)
 	flags.StringVar(&f.imageDir, "image-dir", "", "Directory on a local disk for container images and the files of containers, if the state directory is on NFS (default the state directory)")
@@ -74,14 +73,14 @@ func (f *upFlags) add(cmd *cobra.Command) {
 	flags.StringSliceVar(&f.mirrors, "registry-mirror", nil, "Registry to ask for Docker Hub's images first; repeat for more")
 	flags.StringSliceVar(&f.insecure, "insecure-registry", nil, "Registry that the node may use without TLS: HOST[:PORT] or an address range; repeat for more (loopback addresses are always allowed)")
 	flags.StringSliceVar(&f.resources, "node-generic-resource", nil, "Resource that services can reserve: NAME=COUNT, or NAME=ID for each one; repeat for more")
-	flags.StringVar(&f.test.ImageCache, testCacheFlag, "", `Image cache of a node of "ovnd test"`)
+	flags.StringVar(&f.test.ImageCache, startup.TestCacheFlag, "", `Image cache of a node of "ovnd test"`)
 	flags.Uint16Var(&f.test.GossipPort, "test-gossip-port", 0, `Gossip port of a node of "ovnd test"`)
 	flags.Func("test-egress", `The --egress of "ovnd test"`, func(list string) error {
 		f.test.Egress = &list
 		return nil
 	})
 	flags.BoolVar(&f.private, privateFlag, false, `Listen on loopback alone, as the node that "ovnd compose" starts`)
-	for _, name := range []string{privateFlag, testCacheFlag, "test-gossip-port", "test-egress"} {
+	for _, name := range []string{privateFlag, startup.TestCacheFlag, "test-gossip-port", "test-egress"} {
 		flags.Lookup(name).Hidden = true
 	}
 	cli.CompleteValues(cmd, "availability", "active", "pause", "drain")
@@ -92,10 +91,10 @@ func (f *upFlags) add(cmd *cobra.Command) {
 
 func (f *upFlags) config(u *upCall) (cfg node.Config, err error) {
 	cfg = node.Config{
-		JoinToken:      u.token,
-		JoinAddr:       u.manager,
-		Ephemeral:      f.ephemeral,
-		Hostname:       f.hostname,
+		JoinToken:      u.Token,
+		JoinAddr:       u.Manager,
+		Ephemeral:      f.Ephemeral,
+		Hostname:       f.Hostname,
 		DataPathPort:   f.dataPathPort,
 		Availability:   swarm.NodeAvailability(f.availability),
 		SubnetSize:     f.poolMask,
@@ -108,10 +107,12 @@ func (f *upFlags) config(u *upCall) (cfg node.Config, err error) {
 		NoPortMapping:  f.noPortMapping,
 		TUN:            f.tun,
 		Images:         f.images,
-		ProxyNetworks:  f.proxyNetworks,
+		ProxyNetworks:  f.ProxyNetworks,
 		Resources:      f.resources,
+		Services:       u.Services,
+		Sidecar:        u.Sidecar,
 		Test:           f.test,
-		Log:            u.log,
+		Log:            u.Log,
 	}
 	if _, err = directory.ParseSealMode(f.seal); err != nil {
 		return cfg, fmt.Errorf("--seal %w", err)
@@ -122,16 +123,13 @@ func (f *upFlags) config(u *upCall) (cfg node.Config, err error) {
 	if cfg.Workers, err = strconv.Atoi(cmp.Or(f.workers, "0")); err != nil || cfg.Workers < 0 || cfg.Workers > 16 {
 		return cfg, fmt.Errorf("--workers %s: want 1 to 16, or 0 to let the node choose", f.workers)
 	}
-	if cfg.ProxyAddr, err = f.proxyAddr(); err != nil {
-		return cfg, err
-	}
-	if cfg.Services, err = parseSidecars(f.services); err != nil {
+	if cfg.ProxyAddr, err = f.ProxyAddr(); err != nil {
 		return cfg, err
 	}
 	if labels := f.labels.GetSlice(); len(labels) > 0 {
 		cfg.Labels = opts.ConvertKVStringsToMap(labels)
 	}
-	if cfg.StateDir, err = chosenStateDir(u.c); err != nil {
+	if cfg.StateDir, err = chosenStateDir(u.CLI); err != nil {
 		return cfg, err
 	}
 	if f.imageDir != "" {
@@ -192,12 +190,12 @@ func (f *upFlags) addresses(cfg *node.Config) (err error) {
 	if cfg.MetricsAddr, err = metricsAddr(f.metrics); err != nil {
 		return err
 	}
-	if f.dns != "" {
-		addr, err := parseNodeAddr("--dns", f.dns)
+	if f.DNS != "" {
+		addr, err := parseNodeAddr("--dns", f.DNS)
 		if err != nil {
 			return err
 		}
-		cfg.DNSAddr = withDNSPort(addr)
+		cfg.DNSAddr = startup.WithDNSPort(addr)
 	}
 	return nil
 }

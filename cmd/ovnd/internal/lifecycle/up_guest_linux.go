@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/startup"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/tokenarg"
 	"github.com/ovnd/ovnd/internal/guest"
 	"github.com/ovnd/ovnd/node"
@@ -21,16 +22,16 @@ var memberOptions = []string{
 // startsGuest reports whether cfg starts a guest. It returns an error if the token does not fit the
 // state directory.
 func (u *upCall) startsGuest(cfg *node.Config) (bool, error) {
-	wasGuest := hasGuest(u.paths) && !cfg.Ephemeral
+	wasGuest := startup.HasGuest(u.Paths) && !cfg.Ephemeral
 	switch {
 	case cfg.JoinToken == "":
 		return wasGuest, nil
-	case guest.IsToken(cfg.JoinToken) && node.Paths(u.paths).HasSwarm() && !cfg.Ephemeral:
-		return false, u.memberError()
+	case guest.IsToken(cfg.JoinToken) && node.Paths(u.Paths).HasSwarm() && !cfg.Ephemeral:
+		return false, u.MemberError()
 	case guest.IsToken(cfg.JoinToken):
 		return true, nil
 	case wasGuest:
-		return false, fmt.Errorf("%s belongs to a guest: give a node a directory of its own with --state-dir, or end the guest with \"%[2]s swarm leave\"", u.paths.StateDir, u.c.Program())
+		return false, fmt.Errorf("%s belongs to a guest: give a node a directory of its own with --state-dir, or end the guest with \"%[2]s swarm leave\"", u.Paths.StateDir, u.CLI.Program())
 	case cfg.JoinAddr == "":
 		return false, errNoAddress
 	}
@@ -44,9 +45,9 @@ var errNoAddress = errors.New("a join token needs the address of a manager: ovnd
 func (u *upCall) limitToGuest(cfg *node.Config) error {
 	var refused, ignored []string
 	for _, name := range memberOptions {
-		if slices.Contains(u.given, name) {
+		if slices.Contains(u.Given, name) {
 			refused = append(refused, "--"+name)
-		} else if u.flags.Changed(name) {
+		} else if u.Flags.Changed(name) {
 			ignored = append(ignored, "--"+name)
 		}
 	}
@@ -54,11 +55,11 @@ func (u *upCall) limitToGuest(cfg *node.Config) error {
 		return fmt.Errorf("a guest runs no tasks and listens on no port of the swarm: leave out %s", strings.Join(refused, " and "))
 	}
 	if len(ignored) > 0 {
-		fmt.Fprintf(u.c.Err, "Ignored, because this is a guest: %s.\n", strings.Join(ignored, " "))
+		fmt.Fprintf(u.CLI.Err, "Ignored, because this is a guest: %s.\n", strings.Join(ignored, " "))
 	}
 	*cfg = node.Config{
 		StateDir: cfg.StateDir, ImageDir: cfg.ImageDir, Ephemeral: cfg.Ephemeral, Hostname: cfg.Hostname,
-		JoinAddr: cfg.JoinAddr, JoinToken: cfg.JoinToken, PublishAddrs: cfg.PublishAddrs, Services: cfg.Services,
+		JoinAddr: cfg.JoinAddr, JoinToken: cfg.JoinToken, PublishAddrs: cfg.PublishAddrs, Services: cfg.Services, Sidecar: cfg.Sidecar,
 		DNSAddr: cfg.DNSAddr, MetricsAddr: cfg.MetricsAddr, HostLoopback: cfg.HostLoopback, NoIPv6: cfg.NoIPv6,
 		ProxyAddr: cfg.ProxyAddr, ProxyNetworks: cfg.ProxyNetworks, TUN: cfg.TUN, Registries: cfg.Registries, Workers: cfg.Workers, Log: cfg.Log,
 	}

@@ -16,6 +16,8 @@ import (
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/background"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/dockerapi"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/startup"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/tokenarg"
 	"github.com/ovnd/ovnd/internal/guest"
 	"github.com/ovnd/ovnd/internal/util/startmem"
@@ -51,22 +53,25 @@ and --insecure-registry; an empty value clears one. A running node applies
   ovnd up --join-token-file ~/token 192.0.2.11:2377
   ovnd up --state-dir ~/n2 --advertise-addr 127.0.0.3 --join SWMTKN-1-... 127.0.0.2:2377`,
 		Args: func(cmd *cobra.Command, args []string) error { return f.args(c, cmd, args) },
-		RunE: f.runE(c, f.up),
+		RunE: f.RunE(c, func(ctx context.Context, u *startup.Call) error { return f.up(ctx, &upCall{u}) }),
 	}
 	f.add(cmd)
 	return cmd
 }
 
-// up is `up` on Linux.
+// An upCall is a call of `up` that may start a node.
+type upCall struct{ *startup.Call }
+
+// up is `up` for a program that can be a node.
 func (f *upFlags) up(ctx context.Context, u *upCall) error {
 	cfg, err := f.config(u)
 	if err != nil {
-		return u.sources.explain(err)
+		return u.Sources.Explain(err)
 	}
 	if f.private {
-		err = makePrivate(&cfg, u.paths)
-	} else if u.emptyToken != nil && f.needsToken(u) {
-		err = u.emptyToken
+		err = makePrivate(&cfg, u.Paths)
+	} else if u.EmptyToken != nil && f.needsToken(u) {
+		err = u.EmptyToken
 	}
 	if err != nil {
 		return err
@@ -78,33 +83,33 @@ func (f *upFlags) up(ctx context.Context, u *upCall) error {
 	if err != nil {
 		return err
 	}
-	if err := f.restore.run(ctx, u, &cfg, f.foreground); err != nil {
+	if err := f.restore.run(ctx, u, &cfg, f.Foreground); err != nil {
 		return err
 	}
-	if err := u.applyIPv6(ctx, &cfg, f.foreground); err != nil {
+	if err := u.applyIPv6(ctx, &cfg, f.Foreground); err != nil {
 		return err
 	}
 	switch {
-	case f.foreground:
+	case f.Foreground:
 		return u.runNode(ctx, cfg)
 	case isGuest:
-		return u.upGuest(ctx)
+		return u.UpGuest(ctx)
 	}
-	return u.upNode(ctx, &cfg, &f.join)
+	return u.upNode(ctx, &cfg, &f.Join)
 }
 
 // needsToken reports whether a call without a token would start a new swarm, or names a manager to join.
 func (f *upFlags) needsToken(u *upCall) bool {
-	if u.manager != "" {
-		return f.ephemeral || !hasGuest(u.paths)
+	if u.Manager != "" {
+		return f.Ephemeral || !startup.HasGuest(u.Paths)
 	}
-	if _, running := u.paths.Running(); running || f.restore.file != "" || os.Getenv(background.OutsideEnv) != "" {
+	if _, running := u.Paths.Running(); running || f.restore.file != "" || os.Getenv(background.OutsideEnv) != "" {
 		return false
 	}
-	if f.ephemeral {
+	if f.Ephemeral {
 		return true
 	}
-	return !hasGuest(u.paths) && !node.Paths(u.paths).HasSwarm()
+	return !startup.HasGuest(u.Paths) && !node.Paths(u.Paths).HasSwarm()
 }
 
 // args accepts a manager's address only with a token or for a guest, and requires the address
@@ -112,11 +117,11 @@ func (f *upFlags) needsToken(u *upCall) bool {
 // another node.
 func (f *upFlags) args(c *cli.CLI, cmd *cobra.Command, args []string) error {
 	paths, err := c.Paths()
-	member, wasGuest := err == nil && node.Paths(paths).HasSwarm(), err == nil && hasGuest(paths)
-	found := f.join.Peek()
-	given, invited := f.join.Given(), guest.IsToken(found.Token)
-	inEnv := given && f.join.Value == "" && f.join.File == ""
-	hasToken := given || wasGuest || f.join.EmptyError() != nil
+	member, wasGuest := err == nil && node.Paths(paths).HasSwarm(), err == nil && startup.HasGuest(paths)
+	found := f.Join.Peek()
+	given, invited := f.Join.Given(), guest.IsToken(found.Token)
+	inEnv := given && f.Join.Value == "" && f.Join.File == ""
+	hasToken := given || wasGuest || f.Join.EmptyError() != nil
 	switch {
 	case len(args) > 0 && hasToken:
 		return cli.OneArg(cmd, args)
@@ -124,9 +129,9 @@ func (f *upFlags) args(c *cli.CLI, cmd *cobra.Command, args []string) error {
 		return fmt.Errorf("the manager at %s wants a join token: give it with --join, --join-token-file or %s (\"ovnd swarm join-token worker\" prints one there)", args[0], tokenarg.Env)
 	case len(args) > 0:
 		return cli.NoArgs(cmd, args)
-	case inEnv && (member && (!invited || !f.ephemeral) || wasGuest && !invited):
+	case inEnv && (member && (!invited || !f.Ephemeral) || wasGuest && !invited):
 		return os.Unsetenv(tokenarg.Env)
-	case found.Token == "" || invited || found.Manager != "" || f.join.File != "": // checked when the token is read
+	case found.Token == "" || invited || found.Manager != "" || f.Join.File != "": // checked when the token is read
 		return nil
 	case inEnv:
 		return errNoManager
@@ -138,17 +143,20 @@ func (f *upFlags) args(c *cli.CLI, cmd *cobra.Command, args []string) error {
 func (u *upCall) runNode(ctx context.Context, cfg node.Config) error {
 	if tokenarg.TakeEnv(background.OutsideEnv) != "" {
 		cfg.JoinAddr, cfg.JoinToken = "", ""
-		u.token = ""
+		u.Token = ""
 	}
 	var n *node.Node
-	restart := background.Restarter(u.passedToken())
+	restart := background.Restarter(u.PassedToken())
 	cfg.Moved = func() error {
 		if switched := n.IPv6() == cfg.NoIPv6; switched {
 			return restart(background.IPv6Flag(n.IPv6()))
 		}
 		return restart()
 	}
-	return u.runHere(ctx, func(ready func()) (err error) {
+	return u.RunHere(ctx, func(ready func()) (err error) {
+		if guest.IsToken(u.Token) {
+			cfg.JoinToken, cfg.JoinAddr = u.Token, u.Manager
+		}
 		if n, err = node.New(cfg); err != nil {
 			return err
 		}
@@ -162,12 +170,12 @@ func (u *upCall) runNode(ctx context.Context, cfg node.Config) error {
 
 // upNode starts the node in the background and prints its role.
 func (u *upCall) upNode(ctx context.Context, cfg *node.Config, join *cli.TokenSource) error {
-	c, paths := u.c, node.Paths(u.paths)
-	host := u.paths.APIHost()
+	c, paths := u.CLI, node.Paths(u.Paths)
+	host := u.Paths.APIHost()
 	status, err := cli.Status(ctx, host)
 	switch {
 	case err == nil && status.Guest != nil && cfg.JoinToken == "": // an ephemeral one
-		return u.alreadyGuest(ctx, status)
+		return u.AlreadyGuest(ctx, status)
 	case err == nil:
 		return u.alreadyUp(ctx, cfg, join, status)
 	case !errors.Is(err, ovnd.ErrNoNode):
@@ -177,7 +185,7 @@ func (u *upCall) upNode(ctx context.Context, cfg *node.Config, join *cli.TokenSo
 		return err
 	}
 	member, other := paths.HasSwarm() && !cfg.Ephemeral, paths.OtherMachine()
-	if err := u.start(ctx, cfg.JoinToken != "" && !member); err != nil {
+	if err := u.Start(ctx, cfg.JoinToken != "" && !member); err != nil {
 		return err
 	}
 	defer c.TellHealth(ctx, host)
@@ -186,7 +194,7 @@ func (u *upCall) upNode(ctx context.Context, cfg *node.Config, join *cli.TokenSo
 		fmt.Fprintln(c.Err, "WARNING:", warning)
 	}
 	if member {
-		u.reconnect(ctx, knownManager(paths, cfg))
+		u.Reconnect(ctx, knownManager(paths, cfg))
 	}
 	if status, err = cli.Status(ctx, host); err != nil {
 		return err
@@ -205,9 +213,9 @@ func (u *upCall) upNode(ctx context.Context, cfg *node.Config, join *cli.TokenSo
 
 // alreadyUp is `up` for a node that runs.
 func (u *upCall) alreadyUp(ctx context.Context, cfg *node.Config, join *cli.TokenSource, status types.Status) error {
-	c, paths := u.c, node.Paths(u.paths)
+	c, paths := u.CLI, node.Paths(u.Paths)
 	manager := knownManager(paths, cfg)
-	u.reconnect(ctx, manager)
+	u.Reconnect(ctx, manager)
 	hasExpired := slices.ContainsFunc(status.Warnings, func(w types.Warning) bool { return w.Code == types.WarnCertificate })
 	if manager != "" && hasExpired {
 		if err := u.renewCertificate(ctx); err != nil {
@@ -215,22 +223,22 @@ func (u *upCall) alreadyUp(ctx context.Context, cfg *node.Config, join *cli.Toke
 		}
 	}
 	if manager != "" {
-		status = u.awaitManager(ctx, status)
+		status = u.AwaitManager(ctx, status)
 	}
 	tellUp(c, "already up", status)
 	cli.PrintWarnings(c.Err, c.OwnWarnings(status.Warnings))
-	u.tellIgnored()
+	u.TellIgnored()
 	return checkSameSwarm(c, paths, cfg, join, status)
 }
 
 // renewCertificate passes the join token to a running member, which needs it if its certificate has expired.
 func (u *upCall) renewCertificate(ctx context.Context) error {
-	api, err := cli.NewClient(u.paths.APIHost())
+	api, err := cli.NewClient(u.Paths.APIHost())
 	if err != nil {
 		return err
 	}
 	defer api.Close()
-	if err := api.Reconnect(ctx, types.ReconnectRequest{JoinToken: u.token}); err != nil {
+	if err := api.Reconnect(ctx, types.ReconnectRequest{JoinToken: u.Token}); err != nil {
 		return errors.New(cli.WithoutDaemon(err))
 	}
 	return nil
@@ -246,16 +254,16 @@ func knownManager(paths node.Paths, cfg *node.Config) string {
 
 // printNew prints the role of a new node.
 func printNew(ctx context.Context, c *cli.CLI, cfg *node.Config, host string) error {
-	api, err := cli.NewDockerClient(host)
+	api, err := dockerapi.NewClient(host)
 	if err != nil {
 		return err
 	}
 	defer api.Close() //nolint:errcheck // nothing was written
 	if cfg.JoinToken != "" {
-		defer fmt.Fprintln(c.Out, cli.ManagersMay)
-		return cli.PrintJoined(ctx, c.Out, api)
+		defer fmt.Fprintln(c.Out, dockerapi.ManagersMay)
+		return dockerapi.PrintJoined(ctx, c.Out, api)
 	}
-	return cli.PrintInitialized(ctx, c.Out, api, host)
+	return dockerapi.PrintInitialized(ctx, c.Out, api, host)
 }
 
 // tellTUN prints a warning if the node's tasks have no sandboxes.

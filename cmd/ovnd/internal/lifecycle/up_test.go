@@ -4,7 +4,6 @@ package lifecycle
 
 import (
 	"errors"
-	"maps"
 	"net/netip"
 	"os"
 	"path/filepath"
@@ -17,6 +16,7 @@ import (
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/tokenarg"
 	"github.com/ovnd/ovnd/image"
+	"github.com/ovnd/ovnd/internal/sidecar"
 	"github.com/ovnd/ovnd/node"
 )
 
@@ -59,31 +59,19 @@ func TestUpConfig(t *testing.T) {
 			if tt.want.JoinAddr != "" {
 				hosts = []string{tt.want.JoinAddr}
 			}
-			u, err := f.newCall(c, cmd, hosts)
+			u, err := f.NewCall(c, cmd, hosts)
 			if err != nil {
 				t.Fatal(err)
 			}
-			got, err := f.config(u)
+			got, err := f.config(&upCall{u})
 			if err != nil || got.Log == nil {
 				t.Fatal(err, got.Log)
 			}
-			got.Log = nil
+			got.Log, got.Sidecar = nil, sidecar.Options{} // see TestSidecarFlags
 			if !reflect.DeepEqual(got, tt.want) {
 				t.Errorf("%+v\nwant\n%+v", got, tt.want)
 			}
 		})
-	}
-}
-
-func TestParseSidecars(t *testing.T) {
-	got, err := parseSidecars([]string{"web", "api=3000"})
-	if want := map[string]uint16{"web": 0, "api": 3000}; err != nil || !maps.Equal(got, want) {
-		t.Errorf("%v, %v; want %v", got, err, want)
-	}
-	for _, bad := range []string{"", "=80", "a b", "web=", "web=0", "web=http", "-web"} {
-		if got, err := parseSidecars([]string{bad}); err == nil {
-			t.Errorf("%q: %v", bad, got)
-		}
 	}
 }
 

@@ -12,6 +12,7 @@ import (
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/background"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/startup"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
 	"github.com/ovnd/ovnd/internal/util/buildinfo"
 )
@@ -36,7 +37,7 @@ A node that comes from version 0.5 or earlier keeps IPv6 off for its tasks until
 you give --ipv6, here or to "ovnd up".`,
 		Example: `  go install ./cmd/ovnd && ovnd upgrade`,
 		Args:    cli.NoArgs,
-		PreRunE: needLocal(c),
+		PreRunE: startup.NeedLocal(c),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			paths, err := c.Paths()
 			if err != nil {
@@ -55,7 +56,7 @@ you give --ipv6, here or to "ovnd up".`,
 
 // upgrade replaces the node. switchesIPv6 is set if the user has chosen a setting for IPv6.
 func upgrade(ctx context.Context, c *cli.CLI, paths statedir.Paths, switchesIPv6 bool) error {
-	if s, err := background.Status(ctx, paths); err == nil && s.Guest != nil && !hasGuest(paths) {
+	if s, err := background.Status(ctx, paths); err == nil && s.Guest != nil && !startup.HasGuest(paths) {
 		return fmt.Errorf("an ephemeral guest cannot be upgraded, because it keeps no identity: run \"%[1]s down\", and \"%[1]s up --join TOKEN\" with this version", c.Program())
 	}
 	before, err := background.Upgrade(ctx, paths, func(s types.Status) {

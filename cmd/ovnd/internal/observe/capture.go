@@ -1,7 +1,9 @@
 package observe
 
 import (
+	"bytes"
 	"context"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
@@ -14,6 +16,7 @@ import (
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 	"github.com/ovnd/ovnd/dataplane/capture"
+	"github.com/ovnd/ovnd/internal/model"
 )
 
 // NewCaptureCommand returns `capture`.
@@ -33,13 +36,14 @@ FILTER is in tcpdump's syntax: ip, ip6, tcp, udp, sctp, icmp, icmp6, proto, host
 net, port, portrange with src or dst, less, greater, tcp[tcpflags] & tcp-syn != 0,
 and, or, not, parentheses.
 
-Encrypted networks are captured in clear text, before encryption. Packets
-appear as their sender's kernel hands them over: up to 64 KiB, with checksums left
-to the network.`,
+Encrypted traffic is shown decrypted, also with --underlay. Only --wire shows
+what an observer of the network sees. Packets appear as their sender's kernel
+hands them over: up to 64 KiB, with checksums left to the network.`,
 		Example: `  ovnd capture my-test.1 | wireshark -k -i -
   ovnd capture my_net tcp port 80 | tcpdump -r -
   ovnd capture --drops -c 10 -w drops.pcapng
-  ovnd capture --underlay | tshark -r -`,
+  ovnd capture --underlay | tshark -r -
+  ovnd capture --wire | tcpdump -X -r -`,
 		RunE: c.WithAPI(func(ctx context.Context, api *ovnd.Client, args []string) error {
 			if len(args) > 0 {
 				req.Target, req.Filter = args[0], strings.Join(args[1:], " ")
@@ -52,6 +56,7 @@ to the network.`,
 			if toStdout && cli.OutStream(out).IsTerminal() {
 				return errors.New(`a capture is binary data: write it to a file with --write FILE, or pipe it to "tcpdump -r -" or "wireshark -k -i -"`)
 			}
+			req.Underlay = req.Underlay || req.Wire // a node that lacks Wire is then noticed by its comments
 			in, err := api.Capture(ctx, req)
 			if err != nil {
 				return err
@@ -65,6 +70,9 @@ to the network.`,
 				defer f.Close() // Copy's writes have no buffer
 				out = f
 			}
+			if req.Underlay {
+				out = &decryptionNotice{Writer: out, c: c, wire: req.Wire}
+			}
 			return copyCapture(ctx, c, out, in, count)
 		}),
 	}
@@ -73,8 +81,40 @@ to the network.`,
 	flags.IntVarP(&count, "count", "c", 0, "Stop after this many packets")
 	flags.IntVarP(&req.Snaplen, "snapshot-length", "s", 0, "Bytes to capture of each packet (default all)")
 	flags.BoolVar(&req.DropsOnly, "drops", false, "Capture only packets that were dropped")
-	flags.BoolVar(&req.Underlay, "underlay", false, "Capture the datagrams between nodes, with their VXLAN headers")
+	flags.BoolVar(&req.Underlay, "underlay", false, "Capture the datagrams between nodes, decrypted, with VXLAN headers")
+	flags.BoolVar(&req.Wire, "wire", false, "Capture the datagrams between nodes as they are on the wire")
+	cmd.MarkFlagsMutuallyExclusive("underlay", "wire")
 	return cmd
+}
+
+// A decryptionNotice passes the blocks of a capture on, and tells the user of the first packet that was
+// encrypted on the wire.
+type decryptionNotice struct {
+	io.Writer
+	c    *cli.CLI
+	wire bool // the user has asked for the wire
+	told bool
+}
+
+func (d *decryptionNotice) Write(block []byte) (int, error) {
+	if !d.told && isDecrypted(block) {
+		if d.wire {
+			return 0, errors.New(`the node is too old for --wire, and would show packets decrypted: run "ovnd upgrade"`)
+		}
+		d.told = true
+		fmt.Fprintf(d.c.Err, "Packets with the comment %q are shown decrypted, as plain VXLAN. Use --wire to see them as they travel.\n", model.CommentSealed)
+	}
+	return d.Writer.Write(block)
+}
+
+// isDecrypted reports whether a block is a packet with model.CommentSealed. The packet's data does not count.
+func isDecrypted(block []byte) bool {
+	const packetBlock, capturedLenAt, dataAt = 6, 20, 28 // an enhanced packet block of pcapng
+	if len(block) < dataAt || binary.LittleEndian.Uint32(block) != packetBlock {
+		return false
+	}
+	optionsAt := min(dataAt+uint64(binary.LittleEndian.Uint32(block[capturedLenAt:])), uint64(len(block)))
+	return bytes.Contains(block[optionsAt:], []byte(model.CommentSealed))
 }
 
 // copyCapture copies a capture until it ends or the user interrupts it, and prints the

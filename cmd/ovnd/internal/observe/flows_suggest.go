@@ -19,13 +19,14 @@ import (
 
 	ovnd "github.com/ovnd/ovnd/api/client"
 	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/dockerapi"
 	"github.com/ovnd/ovnd/internal/diagnose"
 	"github.com/ovnd/ovnd/internal/model/policy"
 )
 
 // services lists the swarm's services.
 func (f *flowsCall) services(ctx context.Context) ([]swarm.Service, error) {
-	docker, err := f.c.Docker()
+	docker, err := dockerapi.Client(f.c)
 	if err != nil {
 		return nil, err
 	}
@@ -98,7 +99,7 @@ func (f *flowsCall) canHaveRules(ctx context.Context, s *swarm.Service) bool {
 	forDocker := task.Placement != nil && slices.ContainsFunc(task.Placement.Constraints, func(c string) bool {
 		return strings.ReplaceAll(c, " ", "") == "engine.labels.ovnd!=true"
 	})
-	docker, err := f.c.Docker()
+	docker, err := dockerapi.Client(f.c)
 	if err != nil || forDocker || len(task.Networks) != 1 { // a service on the network host has no other
 		return !forDocker
 	}

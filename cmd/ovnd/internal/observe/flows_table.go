@@ -77,7 +77,7 @@ func (p *flowPrinter) printTable(flows []types.Flow) error {
 	var text strings.Builder
 	for _, row := range rows {
 		for i, cell := range row[:len(row)-1] {
-			fmt.Fprintf(&text, "%-*s", p.widths[i]+columnGap, cell)
+			fmt.Fprintf(&text, "%-*s", p.widths[i]+cli.ColumnGap, cell)
 		}
 		fmt.Fprintln(&text, row[len(row)-1])
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/dockerapi"
 	"github.com/ovnd/ovnd/cmd/ovnd/ui"
 )
 
@@ -37,7 +38,7 @@ The address contains a key, so other users of this machine cannot open it.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			s := &uiSource{cli: c}
 			var err error
-			if s.docker, err = c.Docker(); err != nil {
+			if s.docker, err = dockerapi.Client(c); err != nil {
 				return err
 			}
 			if s.ovnd, err = c.API(); err != nil {

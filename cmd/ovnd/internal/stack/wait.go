@@ -111,8 +111,8 @@ func (d *deployment) blockers(r *rollout) (list []*rollout) {
 		other := d.rollout(dependency.Service)
 		status := other.status
 		reached := map[stackfile.Condition]bool{stackfile.Started: status.started, stackfile.Healthy: status.healthy, stackfile.Completed: status.completed}
-		isExcused := dependency.Optional && (status.phase == phaseFailed || status.hasEnded && dependency.Condition == stackfile.Healthy)
-		if !reached[dependency.Condition] && !isExcused {
+		isIgnored := dependency.Optional && (status.phase == phaseFailed || status.hasEnded && dependency.Condition == stackfile.Healthy)
+		if !reached[dependency.Condition] && !isIgnored {
 			list = append(list, other)
 		}
 	}

@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"github.com/ovnd/ovnd/api/types"
-	"github.com/ovnd/ovnd/cmd/ovnd/internal/connect"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/sandboxed"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/stackfile"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/policy"
@@ -54,7 +54,7 @@ func (r *testRun) printAudit(ctx context.Context, entries []string) {
 	for i := range flows {
 		entries = append(entries, policy.EntriesFor(flowrows.Needs(&flows[i]))...)
 	}
-	connect.PrintAudit(r.c.Err, entries, flows)
+	sandboxed.PrintAudit(r.c.Err, entries, flows)
 }
 
 // printDenied names the hosts that the lists of services and containers have denied. They may fail for that, or never

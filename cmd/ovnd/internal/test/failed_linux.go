@@ -11,6 +11,7 @@ import (
 	"github.com/moby/moby/client"
 
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/dockerapi"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/stack"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
 )
@@ -25,7 +26,7 @@ func (r *testRun) connectNodes() (nodes nodeClients) {
 		if err != nil {
 			continue
 		}
-		if docker, err := (&cli.CLI{Host: paths.APIHost()}).Docker(); err == nil {
+		if docker, err := dockerapi.Client(&cli.CLI{Host: paths.APIHost()}); err == nil {
 			nodes = append(nodes, docker)
 		}
 	}

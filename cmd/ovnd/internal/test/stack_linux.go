@@ -16,7 +16,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 	"golang.org/x/sync/errgroup"
 
-	"github.com/ovnd/ovnd/cmd/ovnd/internal/connect"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/sandboxed"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/stack"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/stackfile"
 	"github.com/ovnd/ovnd/internal/model"
@@ -155,7 +155,7 @@ func (r *testRun) shareTmpfsVolumes() error {
 }
 
 // deploy returns the command when all services are ready. It gets its addresses while they start.
-func (r *testRun) deploy(ctx context.Context) (command *connect.TestCommand, err error) {
+func (r *testRun) deploy(ctx context.Context) (command *sandboxed.TestCommand, err error) {
 	if err := r.shareTmpfsVolumes(); err != nil {
 		return nil, err
 	}
@@ -167,7 +167,7 @@ func (r *testRun) deploy(ctx context.Context) (command *connect.TestCommand, err
 	}
 	var attaching errgroup.Group
 	attach := func() (err error) {
-		command, err = connect.AttachTest(ctx, r.manager, networks, r.flags.egress)
+		command, err = sandboxed.AttachTest(ctx, r.manager, networks, r.flags.egress)
 		return err
 	}
 	err = stack.Deploy(ctx, r.stack, stack.Options{

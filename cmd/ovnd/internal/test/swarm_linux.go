@@ -17,8 +17,9 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
-	"github.com/ovnd/ovnd/cmd/ovnd/internal/connect"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/dockerapi"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/localswarm"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/sandboxed"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/stackfile"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
 	"github.com/ovnd/ovnd/internal/netutil/localsock"
@@ -39,7 +40,7 @@ type testRun struct {
 }
 
 // setUp starts the swarm and its services, and returns the command.
-func (r *testRun) setUp(ctx context.Context) (*connect.TestCommand, error) {
+func (r *testRun) setUp(ctx context.Context) (*sandboxed.TestCommand, error) {
 	if err := r.createSwarm(); err != nil {
 		return nil, err
 	}
@@ -163,7 +164,7 @@ func (r *testRun) startManager(ctx context.Context) (err error) {
 	if err := manager.Start(ctx, "", args...); err != nil {
 		return err
 	}
-	r.docker, err = r.manager.Docker()
+	r.docker, err = dockerapi.Client(r.manager)
 	return err
 }
 

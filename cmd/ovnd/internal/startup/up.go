@@ -1,0 +1,220 @@
+package startup
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net/netip"
+	"os"
+	"os/signal"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/background"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
+	"github.com/ovnd/ovnd/internal/disk/statedir"
+	"github.com/ovnd/ovnd/internal/sidecar"
+)
+
+// dnsPort is the default port of `up --dns`: port 53 needs root.
+const dnsPort = 5353
+
+// Flags are the flags that `up` has for a node and for a guest.
+type Flags struct {
+	Join                  cli.TokenSource
+	Hostname, DNS         string
+	ProxyNetworks         []string
+	Ephemeral, Foreground bool
+
+	proxy, logFormat string
+	sidecar          sidecarFlags
+}
+
+// Add defines the flags.
+func (f *Flags) Add(flags *pflag.FlagSet, joinUsage string) {
+	f.Join.Add(flags, "join", joinUsage, "join-token-file")
+	flags.StringVar(&f.Hostname, "hostname", "", "Name of the node (default the machine's host name, with a number if it has several nodes)")
+	flags.StringVar(&f.DNS, "dns", "", "Answer DNS queries of this machine for services and tasks at ADDR[:PORT] (default port 5353)")
+	flags.StringVar(&f.proxy, "proxy", "", "Serve a SOCKS5 and HTTP proxy for this user's programs at ADDR[:PORT] (default port 1080), a PORT of localhost, or the path of a unix socket")
+	flags.StringSliceVar(&f.ProxyNetworks, "proxy-network", nil, "Network that the proxy connects to; repeat for more (default a guest's networks, or the only attachable one)")
+	flags.BoolVar(&f.Ephemeral, "ephemeral", false, "Leave the swarm and delete the state when the node stops")
+	flags.BoolVar(&f.Foreground, "foreground", false, "Stay in the foreground and log to standard error")
+	flags.StringVar(&f.logFormat, "log-format", "text", `Format of the log ("text", "json")`)
+	f.sidecar.add(flags)
+}
+
+// ProxyAddr returns the address of --proxy, or "" if there is none.
+func (f *Flags) ProxyAddr() (string, error) {
+	if f.proxy == "" {
+		if len(f.ProxyNetworks) > 0 {
+			return "", errors.New("--proxy-network needs --proxy")
+		}
+		return "", nil
+	}
+	addr, err := cli.ListenAddr(f.proxy)
+	if err != nil {
+		return "", fmt.Errorf("--proxy: %w", err)
+	}
+	return addr, nil
+}
+
+// WithDNSPort adds the default port to an address of --dns that has none.
+func WithDNSPort(addr netip.AddrPort) netip.AddrPort {
+	return netip.AddrPortFrom(addr.Addr(), cmp.Or(addr.Port(), dnsPort))
+}
+
+// A Call is one call of `up`, for a node or a guest.
+type Call struct {
+	CLI     *cli.CLI
+	Flags   *pflag.FlagSet
+	Given   []string // see givenFlags
+	Sources Sources  // of the other options
+	Paths   statedir.Paths
+	Log     *slog.Logger // writes to standard error, which is the log file in the background
+	Token   string       // empty: the identity in the state directory
+	Manager string       // empty: the addresses that the node or guest knows
+
+	proxy      types.ProxyRequest // of --proxy; Listen is empty without one
+	EmptyToken error              // see [cli.TokenSource.EmptyError]
+	tokenFile  string             // absolute; empty: the token cannot be read again
+	skipped    []string           // the nodeOptions that the environment or the file has in vain
+	logsJSON   bool
+
+	Services   map[string]uint16
+	Sidecar    sidecar.Options
+	probesAddr string // empty: none
+}
+
+// RunE returns the body of `up`. It reads what is the same for a node and a guest, and calls up.
+func (f *Flags) RunE(c *cli.CLI, up func(context.Context, *Call) error) func(*cobra.Command, []string) error {
+	return func(cmd *cobra.Command, args []string) error {
+		if cli.IsSSH(c.Host) {
+			return c.NeedLocal("up")
+		}
+		u, err := f.NewCall(c, cmd, args)
+		if err != nil {
+			return err
+		}
+		// A second signal ends the program at once.
+		ctx, stop := signal.NotifyContext(cmd.Context(), syscall.SIGINT, syscall.SIGTERM)
+		context.AfterFunc(ctx, stop)
+		defer stop()
+		return up(ctx, u)
+	}
+}
+
+// NewCall reads the options from all their sources, and the token.
+func (f *Flags) NewCall(c *cli.CLI, cmd *cobra.Command, args []string) (u *Call, err error) {
+	u = &Call{CLI: c, Flags: cmd.Flags(), Given: givenFlags(cmd)}
+	if len(args) > 0 {
+		u.Manager = args[0]
+	}
+	if u.Paths, err = c.Paths(); err != nil {
+		return nil, err
+	}
+	if u.Sources, err = u.readOptions(); err != nil {
+		return nil, err
+	}
+	if err := cmp.Or(u.openLog(f.logFormat), f.sidecar.read(u)); err != nil {
+		return nil, u.Sources.Explain(err)
+	}
+	if len(u.skipped) > 0 {
+		u.Log.Warn("ignoring options that need the full program on Linux", "options", u.skipped)
+	}
+	if u.Paths.Tighten() {
+		u.Log.Info("the state directory was open to other users, as by a pod's fsGroup: its mode is 0700 again", "directory", u.Paths.StateDir)
+	}
+	u.proxy.Listen, _ = f.ProxyAddr() // the configuration reports an error
+	u.proxy.Networks = f.ProxyNetworks
+	u.EmptyToken = f.Join.EmptyError()
+	found, err := f.Join.Read(c.In)
+	u.Token, u.tokenFile = found.Token, f.Join.Path()
+	u.Sidecar.HasNewInvitation = func() bool { _, ok := u.newInvitation(); return ok }
+	u.Manager = cmp.Or(u.Manager, found.Manager)
+	return u, err
+}
+
+// PassedToken returns the token for a process with the same command line. A pasted command may have named
+// the manager, which that command line then lacks.
+func (u *Call) PassedToken() string {
+	if u.Token == "" || u.Manager == "" || u.Flags.NArg() > 0 {
+		return u.Token
+	}
+	return "--join " + u.Token + " " + u.Manager
+}
+
+// Start runs this command line in the background. If joining, it says when the manager takes long.
+func (u *Call) Start(ctx context.Context, joining bool) error {
+	if warning := background.LifetimeWarning(); warning != "" {
+		fmt.Fprintln(u.CLI.Err, "WARNING:", warning)
+	}
+	start := func() error { return background.Start(ctx, u.CLI.Args, u.PassedToken(), u.Paths) }
+	if joining {
+		return u.CLI.WhileJoining(ctx, u.Manager, start)
+	}
+	return start()
+}
+
+// givenFlags returns the names of the options on the command line, except those that
+// only matter when a node joins.
+func givenFlags(cmd *cobra.Command) (given []string) {
+	cmd.LocalNonPersistentFlags().VisitAll(func(f *pflag.Flag) {
+		if f.Changed && !strings.HasPrefix(f.Name, "join") {
+			given = append(given, f.Name)
+		}
+	})
+	return given
+}
+
+// Reconnect passes the manager and --proxy of the command line, and the proxy of the environment, to a
+// member or guest that runs already.
+func (u *Call) Reconnect(ctx context.Context, manager string) {
+	u.applyProxy(ctx)
+	req := types.ReconnectRequest{
+		Manager: manager,
+		Proxy:   cmp.Or(os.Getenv("HTTPS_PROXY"), os.Getenv("https_proxy")),
+		NoProxy: cmp.Or(os.Getenv("NO_PROXY"), os.Getenv("no_proxy")),
+	}
+	if req.Manager == "" && req.Proxy == "" {
+		return
+	}
+	api, err := cli.NewClient(u.Paths.APIHost())
+	if err == nil {
+		defer api.Close()
+		err = api.Reconnect(ctx, req)
+	}
+	if err != nil {
+		fmt.Fprintf(u.CLI.Err, "WARNING: the node keeps its manager's address and its proxy: %v. Run \"%s down\", then this command again.\n", err, u.CLI.Program())
+	}
+}
+
+// AwaitManager waits a moment for a node or guest that was given a manager's address: until it has tried
+// that, its warnings are about the former one. It returns the new status, or else s.
+func (u *Call) AwaitManager(ctx context.Context, s types.Status) types.Status {
+	const (
+		// SwarmKit's agent pauses for up to 8 s before each attempt, and chooses the addresses before the pause.
+		// So only its second attempt may have the new one.
+		timeout  = 20 * time.Second
+		interval = 50 * time.Millisecond
+	)
+	isConnecting := func(w types.Warning) bool {
+		return slices.Contains([]string{types.WarnNoManager, types.WarnNoPeers, types.WarnCertificate}, w.Code)
+	}
+	for end := time.Now().Add(timeout); slices.ContainsFunc(s.Warnings, isConnecting) && time.Now().Before(end); {
+		time.Sleep(interval)
+		now, err := background.Status(ctx, u.Paths)
+		if err != nil {
+			break // the next command reports it
+		}
+		s = now
+	}
+	return s
+}

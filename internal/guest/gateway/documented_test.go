@@ -1,0 +1,67 @@
+package gateway
+
+import (
+	"context"
+	"crypto/sha256"
+	"net"
+	"net/netip"
+	"strings"
+	"testing"
+	"testing/synctest"
+
+	"github.com/ovnd/ovnd/internal/guest/wire"
+	"github.com/ovnd/ovnd/internal/util/claimtest"
+)
+
+func TestLimitsAreDocumented(t *testing.T) {
+	claimtest.Documented(t, "security.md", "| handshakes at a time | %d, and %d from one address, for %v s each", maxPending, maxPendingOfAddr, helloTimeout.Seconds())
+	for before, l := range map[string]limit{
+		"| new handshakes |": handshakeRate, "from one address": addrHandshakeRate, "| new guests of one invitation |": joinRate,
+		"| one at a time;": connectRate, "| requests of one guest |": requestRate,
+	} {
+		claimtest.Documented(t, "security.md", "%s %v a second after the first %d", before, l.rate, l.burst)
+	}
+	claimtest.Documented(t, "security.md", "up to %d wait for their turn", maxRequests)
+	claimtest.Documented(t, "security.md", "while %d MiB wait for all guests", queueBudget>>20)
+	claimtest.Documented(t, "access.md", "up to %d ports or ranges", maxGrants)
+}
+
+func TestRateOfHandshakes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d := newDoor()
+		entered := func(from netip.Addr) (n int) {
+			for range handshakeRate.burst {
+				if conn, _ := net.Pipe(); d.enter(conn, from) {
+					d.pending.Leave(conn)
+					n++
+				}
+			}
+			return n
+		}
+		from, left := netip.MustParseAddr("192.0.2.1"), handshakeRate.burst
+		for range handshakeRate.burst/addrHandshakeRate.burst + 2 {
+			want := min(left, addrHandshakeRate.burst)
+			if got := entered(from); got != want {
+				t.Errorf("%s begins %d handshakes at once, want %d", from, got, want)
+			}
+			from, left = from.Next(), left-want
+		}
+	})
+}
+
+func TestRateOfNewGuests(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		secret := []byte("secret")
+		hash := sha256.Sum256(secret)
+		g, s := &Gateway{door: newDoor()}, &session{inv: &invitation{ID: "i", SecretHash: hash[:]}}
+		g.door.enrolling <- struct{}{} // so that an admitted guest waits, and needs no swarm
+		ctx, cancel := context.WithCancel(t.Context())
+		cancel()
+		for i := range joinRate.burst + 1 {
+			_, err := g.admitNew(ctx, s, &wire.Hello{Secret: secret})
+			if limited := strings.Contains(err.Error(), "join by invitation"); limited != (i == joinRate.burst) {
+				t.Fatalf("guest %d: %v", i, err)
+			}
+		}
+	})
+}

@@ -1,0 +1,82 @@
+package sidecar
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/http"
+	"net/url"
+	"strconv"
+	"strings"
+)
+
+// A Check asks an application on localhost for an HTTP status, as an httpGet probe of Kubernetes does.
+type Check struct {
+	Port uint16 // 0: the application's first TCP port
+	Path string // with the query
+}
+
+// ParseCheck reads /PATH or :PORT/PATH.
+func ParseCheck(text string) (c Check, err error) {
+	i := strings.Index(text, "/")
+	port, hasPort := strings.CutPrefix(text[:max(i, 0)], ":")
+	hasHost := i > 0 && !hasPort
+	if i < 0 || hasHost {
+		return c, errors.New("want /PATH or :PORT/PATH, such as /healthz")
+	}
+	if hasPort {
+		n, err := strconv.ParseUint(port, 10, 16)
+		if err != nil || n == 0 {
+			return c, fmt.Errorf("%q is not a port from 1 to 65535", port)
+		}
+		c.Port = uint16(n)
+	}
+	c.Path = text[i:]
+	if _, err := url.ParseRequestURI(c.Path); err != nil {
+		return c, fmt.Errorf("invalid path: %w", errors.Unwrap(err))
+	}
+	return c, nil
+}
+
+// client follows no redirect, and ignores the proxies of the environment.
+var client = &http.Client{
+	Transport:     &http.Transport{DisableKeepAlives: true, MaxResponseHeaderBytes: 64 << 10},
+	CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
+}
+
+// Run returns nil if the application answers with a status from 200 to 399. firstPort is the default for
+// Port, or 0 if the application has no TCP port.
+func (c Check) Run(ctx context.Context, firstPort uint16) error {
+	port := cmp.Or(c.Port, firstPort)
+	if port == 0 {
+		return fmt.Errorf("the service has no TCP port: give --service-check :PORT%s", c.Path)
+	}
+	var refused error
+	for _, host := range []string{"127.0.0.1", "::1"} { // an image may have no name for them
+		err := c.get(ctx, host, port)
+		if op, ok := errors.AsType[*net.OpError](err); !ok || op.Op != "dial" {
+			return err
+		}
+		refused = cmp.Or(refused, err)
+	}
+	return refused
+}
+
+func (c Check) get(ctx context.Context, host string, port uint16) error {
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+net.JoinHostPort(host, strconv.Itoa(int(port)))+c.Path, nil)
+	if err != nil {
+		return err
+	}
+	req.Header.Set("User-Agent", "ovnd-probe")
+	answer, err := client.Do(req)
+	if err != nil {
+		return err
+	}
+	_ = answer.Body.Close() // only the status counts
+	if answer.StatusCode < http.StatusOK || answer.StatusCode >= http.StatusBadRequest {
+		return fmt.Errorf("GET %s: status %d", req.URL.Path, answer.StatusCode)
+	}
+	return nil
+}

@@ -1,0 +1,179 @@
+package sidecar
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"net/http"
+	"net/http/httputil"
+	"net/url"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sync/singleflight"
+
+	ovnd "github.com/ovnd/ovnd/api/client"
+	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/internal/netutil"
+	"github.com/ovnd/ovnd/internal/netutil/localsock"
+	"github.com/ovnd/ovnd/internal/util/budget"
+)
+
+const (
+	// requestTimeout limits a client's request, and the node's answer to it.
+	requestTimeout = 10 * time.Second
+	// maxHeaderBytes limits a request's header.
+	maxHeaderBytes = 16 << 10
+	// maxScrapes limits the requests for metrics that the node works on at once. Others wait.
+	maxScrapes = 2
+)
+
+var (
+	errStarting = errors.New("starting")
+	errStopping = errors.New("stopping")
+	errSilent   = errors.New("the node does not answer on its socket")
+)
+
+// Probes serves /startupz, /livez, /readyz and /metrics for the node or guest of this process. It asks that
+// by the API's socket, so a node that hangs fails its probes. All methods are safe for concurrent use.
+type Probes struct {
+	socket   string
+	forwards []types.ForwardRequest
+	api      *ovnd.Client
+	asking   singleflight.Group
+	server   http.Server
+
+	running  atomic.Bool // the socket is open
+	started  atomic.Bool // startup has succeeded once
+	stopping atomic.Bool
+}
+
+// ServeProbes listens on addr until Close. socket is the path of the API's socket, and forwards are those of
+// [Options].
+func ServeProbes(addr, socket string, forwards []types.ForwardRequest, log *slog.Logger) (*Probes, error) {
+	ln, err := net.Listen(localsock.Family("tcp", addr), addr)
+	if err != nil {
+		return nil, fmt.Errorf("--probes: %w: choose another address or port", err)
+	}
+	p := &Probes{socket: socket, forwards: forwards}
+	p.api = ovnd.NewWithDialer(p.dial)
+	metrics := p.metrics()
+	if netutil.AddrPort(ln.Addr()).Addr().IsLoopback() {
+		metrics = netutil.CheckHost(metrics)
+	}
+	mux := http.NewServeMux()
+	mux.Handle("GET /startupz", answer(p.startup))
+	mux.Handle("GET /livez", answer(p.liveness))
+	mux.Handle("GET /readyz", answer(p.readiness))
+	mux.Handle("GET /metrics", metrics)
+	p.server = http.Server{
+		Handler: mux, ReadTimeout: requestTimeout, WriteTimeout: 2 * requestTimeout, MaxHeaderBytes: maxHeaderBytes,
+		ErrorLog: slog.NewLogLogger(log.Handler(), slog.LevelDebug),
+	}
+	go func() {
+		if err := p.server.Serve(netutil.Admitting(ln, budget.Metrics)); !errors.Is(err, http.ErrServerClosed) {
+			log.Error("the probes are no longer served", "address", addr, "error", err)
+		}
+	}()
+	return p, nil
+}
+
+// SetRunning says whether the node has opened its socket. Until then it counts as alive, and not ready.
+func (p *Probes) SetRunning(running bool) { p.running.Store(running) }
+
+// SetStopping makes the node count as alive, and not ready, while it drains.
+func (p *Probes) SetStopping() { p.stopping.Store(true) }
+
+// Close closes the port and its connections.
+func (p *Probes) Close() {
+	_ = p.server.Close() // a request that is cut off loses nothing
+	p.api.Close()
+}
+
+func (p *Probes) dial(ctx context.Context) (net.Conn, error) { return localsock.Dial(ctx, p.socket) }
+
+func answer(probe func() error) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		if err := probe(); err != nil {
+			http.Error(w, err.Error(), http.StatusServiceUnavailable)
+			return
+		}
+		fmt.Fprintln(w, "ok")
+	})
+}
+
+// status asks the node. Simultaneous probes share one request.
+func (p *Probes) status() (*types.Status, error) {
+	if !p.running.Load() {
+		return nil, errStarting
+	}
+	s, err, _ := p.asking.Do("", func() (any, error) {
+		ctx, cancel := context.WithTimeout(context.Background(), requestTimeout)
+		defer cancel()
+		s, err := p.api.Status(ctx)
+		return &s, err
+	})
+	if err != nil {
+		return nil, errSilent
+	}
+	return s.(*types.Status), nil
+}
+
+func (p *Probes) startup() error {
+	if p.started.Load() {
+		return nil
+	}
+	s, err := p.status()
+	if err == nil {
+		err = checkStarted(s, p.forwards)
+	}
+	if err == nil {
+		p.started.Store(true)
+	}
+	return err
+}
+
+func (p *Probes) liveness() error {
+	if p.stopping.Load() || !p.running.Load() {
+		return nil
+	}
+	s, err := p.status()
+	if err != nil {
+		return err
+	}
+	return checkLive(s)
+}
+
+func (p *Probes) readiness() error {
+	if p.stopping.Load() {
+		return errStopping
+	}
+	if err := p.startup(); err != nil {
+		return err
+	}
+	s, err := p.status()
+	if err != nil {
+		return err
+	}
+	return checkReady(s)
+}
+
+// metrics passes requests on to the API's /metrics, and to no other path.
+func (p *Probes) metrics() http.Handler {
+	return &httputil.ReverseProxy{
+		Rewrite: func(r *httputil.ProxyRequest) {
+			r.Out.URL = &url.URL{Scheme: "http", Host: "ovnd", Path: "/metrics"}
+			r.Out.Host = ""
+			r.Out.Header = http.Header{"Accept": r.In.Header["Accept"]}
+		},
+		Transport: &http.Transport{
+			DialContext:       func(ctx context.Context, _, _ string) (net.Conn, error) { return p.dial(ctx) },
+			DisableKeepAlives: true, DisableCompression: true, MaxConnsPerHost: maxScrapes, ResponseHeaderTimeout: requestTimeout,
+		},
+		ErrorHandler: func(w http.ResponseWriter, _ *http.Request, _ error) {
+			http.Error(w, errSilent.Error(), http.StatusServiceUnavailable)
+		},
+	}
+}

@@ -1,0 +1,87 @@
+package sidecar
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/ovnd/ovnd/api/types"
+)
+
+// The errors of this file are the bodies of failed probes, which anybody may read. So they quote no other errors.
+
+var errAccessEnded = errors.New("the guest's access has ended: it needs a new invitation")
+
+// absenceCodes are the warnings of a node that reaches no working manager.
+var absenceCodes = []string{types.WarnNoManager, types.WarnNoLeader, types.WarnNoNetwork, types.WarnNoPeers, types.WarnProxyPassword}
+
+func isAbsence(w types.Warning) bool { return slices.Contains(absenceCodes, w.Code) }
+
+func managerIsAway(s *types.Status) bool {
+	return s.State == "pending" || slices.ContainsFunc(s.Warnings, isAbsence)
+}
+
+// checkLive returns an error if only a restart can help.
+func checkLive(s *types.Status) error {
+	if s.Guest != nil && s.State == "error" {
+		return errAccessEnded
+	}
+	return nil
+}
+
+// checkStarted returns nil if the application can start: the node is in its swarm, is an instance of its
+// services, and listens for its forwards.
+func checkStarted(s *types.Status, forwards []types.ForwardRequest) error {
+	if err := checkLive(s); err != nil {
+		return err
+	}
+	if s.State != "active" || s.Role == "" {
+		return fmt.Errorf("not in a swarm yet: the state is %s", s.State)
+	}
+	for _, app := range s.Sidecars {
+		if app.Task == "" {
+			return noInstance(app)
+		}
+	}
+	for _, req := range forwards {
+		isOpen := func(p types.ProxyState) bool {
+			name, _, _ := strings.Cut(p.Target, ":")
+			return p.Kind == "forward" && slices.Contains([]string{p.Target, name}, req.Target)
+		}
+		if !slices.ContainsFunc(s.Proxies, isOpen) {
+			return fmt.Errorf("the forward to %s is not open: the log says why", req.Target)
+		}
+	}
+	return nil
+}
+
+func noInstance(app types.SidecarState) error {
+	return fmt.Errorf(`no instance of service %s: check that it exists, with "ovnd service ls" on a manager`, app.Service)
+}
+
+// checkReady returns nil if a node that has started serves its application, or would if a manager answered.
+// Otherwise Kubernetes would take all pods out of its own Services whenever the manager restarts.
+func checkReady(s *types.Status) error {
+	if err := checkLive(s); err != nil {
+		return err
+	}
+	away := managerIsAway(s)
+	if s.State != "active" && !away {
+		return fmt.Errorf("not in a swarm: the state is %s", s.State)
+	}
+	for _, w := range s.Warnings {
+		if w.Level == types.LevelError && !isAbsence(w) {
+			return fmt.Errorf(`the node has the error %s: "ovnd status" explains it`, w.Code)
+		}
+	}
+	for _, app := range s.Sidecars {
+		switch {
+		case app.Task == "" && !away:
+			return noInstance(app)
+		case app.Task != "" && !app.Ready:
+			return fmt.Errorf("the application of service %s fails its check", app.Service)
+		}
+	}
+	return nil
+}
