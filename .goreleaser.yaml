@@ -1,5 +1,5 @@
 # A release: static binaries, archives, packages and an image for Linux, and archives for macOS and
-# Windows, each for both architectures.
+# Windows, each for both architectures. For Linux also the same files of the small program, ovnd-guest.
 #   goreleaser check && goreleaser release --snapshot --clean
 version: 2
 project_name: ovnd
@@ -34,6 +34,21 @@ builds:
     flags: [-trimpath]
     ldflags: ["-s -w"]
     mod_timestamp: "{{ .CommitTimestamp }}"
+  - id: small # ovnd-guest, which is installed in place of the full program
+    main: ./cmd/ovnd/ovnd-guest
+    binary: ovnd
+    env: [CGO_ENABLED=0]
+    goos: [linux]
+    goarch: [amd64, arm64]
+    flags: [-trimpath]
+    ldflags: ["-s -w"]
+    mod_timestamp: "{{ .CommitTimestamp }}"
+    hooks:
+      post:
+        - cmd: mkdir -p packaging/image
+        - cmd: go run ./packaging/rootfs -guest -o packaging/image/rootfs-guest-{{ .Arch }}.tar {{ .Path }}
+          # Build rootfs for this machine, not for the target.
+          env: [GOOS=, GOARCH=, GOAMD64=, GOARM64=]
 
 archives:
   - id: linux
@@ -47,9 +62,15 @@ archives:
     format_overrides: [{goos: windows, formats: [zip]}]
     name_template: "ovnd_{{ .Version }}_{{ .Os }}_{{ .Arch }}"
     files: [LICENSE, README.md]
+  - id: small
+    ids: [small]
+    formats: [tar.gz]
+    name_template: "ovnd-guest_{{ .Version }}_linux_{{ .Arch }}"
+    files: [LICENSE, README.md]
 
-nfpms: # as packaging/nfpm.yaml
-  - ids: [ovnd]
+nfpms: # as packaging/nfpm.yaml and nfpm-guest.yaml
+  - id: ovnd
+    ids: [ovnd]
     formats: [deb, rpm]
     maintainer: ovnd <ovnd@users.noreply.github.com>
     description: Overlay networks without root
@@ -69,6 +90,18 @@ nfpms: # as packaging/nfpm.yaml
     overrides:
       deb:
         scripts: {postinstall: packaging/apparmor/postinst, preremove: packaging/apparmor/prerm}
+  - id: small
+    ids: [small]
+    package_name: ovnd-guest
+    formats: [deb, rpm]
+    maintainer: ovnd <ovnd@users.noreply.github.com>
+    description: A guest of ovnd's overlay networks, or a sidecar
+    homepage: https://github.com/ovnd/ovnd
+    license: Apache-2.0
+    section: net
+    conflicts: [ovnd]
+    contents:
+      - {src: LICENSE, dst: /usr/share/doc/ovnd-guest/copyright, packager: deb}
 
 checksum:
   name_template: checksums.txt
@@ -76,6 +109,7 @@ checksum:
 dockers:
   - &image
     image_templates: ["ghcr.io/ovnd/ovnd:{{ .Version }}-amd64"]
+    ids: [ovnd]
     goarch: amd64
     use: buildx
     dockerfile: packaging/Dockerfile
@@ -98,6 +132,31 @@ dockers:
       - --label=org.opencontainers.image.revision={{ .FullCommit }}
       - --label=org.opencontainers.image.version={{ .Version }}
       - --label=org.opencontainers.image.licenses=Apache-2.0
+  - &small
+    image_templates: ["ghcr.io/ovnd/ovnd-guest:{{ .Version }}-amd64"]
+    ids: [small]
+    goarch: amd64
+    use: buildx
+    dockerfile: packaging/Dockerfile.guest
+    extra_files: [packaging/image/rootfs-guest-amd64.tar]
+    build_flag_templates:
+      - --platform=linux/amd64
+      - --build-arg=FILES=packaging/image
+      - --label=org.opencontainers.image.source={{ .GitURL }}
+      - --label=org.opencontainers.image.revision={{ .FullCommit }}
+      - --label=org.opencontainers.image.version={{ .Version }}
+      - --label=org.opencontainers.image.licenses=Apache-2.0
+  - <<: *small
+    image_templates: ["ghcr.io/ovnd/ovnd-guest:{{ .Version }}-arm64"]
+    goarch: arm64
+    extra_files: [packaging/image/rootfs-guest-arm64.tar]
+    build_flag_templates:
+      - --platform=linux/arm64
+      - --build-arg=FILES=packaging/image
+      - --label=org.opencontainers.image.source={{ .GitURL }}
+      - --label=org.opencontainers.image.revision={{ .FullCommit }}
+      - --label=org.opencontainers.image.version={{ .Version }}
+      - --label=org.opencontainers.image.licenses=Apache-2.0
 
 docker_manifests:
   - name_template: "ghcr.io/ovnd/ovnd:{{ .Version }}"
@@ -106,6 +165,12 @@ docker_manifests:
       - "ghcr.io/ovnd/ovnd:{{ .Version }}-arm64"
   - name_template: "ghcr.io/ovnd/ovnd:latest"
     image_templates: *images
+  - name_template: "ghcr.io/ovnd/ovnd-guest:{{ .Version }}"
+    image_templates: &smallImages
+      - "ghcr.io/ovnd/ovnd-guest:{{ .Version }}-amd64"
+      - "ghcr.io/ovnd/ovnd-guest:{{ .Version }}-arm64"
+  - name_template: "ghcr.io/ovnd/ovnd-guest:latest"
+    image_templates: *smallImages
 
 changelog:
   use: git

@@ -33,10 +33,15 @@ func needDocker(t *testing.T) {
 }
 
 // image builds the image once, as the README says, under a name of its own.
-func image(t *testing.T) string {
+func image(t *testing.T) string { return need(t, builtImage) }
+
+// guestImage is image for the small program.
+func guestImage(t *testing.T) string { return need(t, builtGuestImage) }
+
+func need(t *testing.T, build func() (string, error)) string {
 	t.Helper()
 	needDocker(t)
-	name, err := builtImage()
+	name, err := build()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -47,22 +52,27 @@ func image(t *testing.T) string {
 // both compile everything.
 var building sync.Mutex
 
-var builtImage = sync.OnceValues(func() (string, error) {
+var (
+	builtImage      = sync.OnceValues(func() (string, error) { return importImage("import", "ovnd-test") })
+	builtGuestImage = sync.OnceValues(func() (string, error) { return importImage("import-guest", "ovnd-test-guest") })
+)
+
+func importImage(command, repository string) (string, error) {
 	building.Lock()
 	defer building.Unlock()
-	name := fmt.Sprintf("ovnd-test:%d", os.Getpid())
-	cmd := exec.Command("./image.sh", "import", name)
+	name := fmt.Sprintf("%s:%d", repository, os.Getpid())
+	cmd := exec.Command("./image.sh", command, name)
 	cmd.Env = append(os.Environ(), "GOFLAGS="+os.Getenv("GOFLAGS")) // as the tests were compiled
 	out, err := cmd.CombinedOutput()
 	if err != nil {
 		return "", fmt.Errorf("image.sh: %w: %s", err, out)
 	}
 	return name, nil
-})
+}
 
 // removeImages removes the images after all tests.
 func removeImages() {
-	for _, name := range []string{"ovnd-test", "ovnd-test-programs"} {
+	for _, name := range []string{"ovnd-test", "ovnd-test-guest", "ovnd-test-programs"} {
 		// An image that no test needed does not exist.
 		_ = exec.Command("docker", "rmi", "-f", fmt.Sprintf("%s:%d", name, os.Getpid())).Run()
 	}

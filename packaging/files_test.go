@@ -10,7 +10,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"strings"
 	"testing"
 
 	"go.yaml.in/yaml/v3"
@@ -23,7 +22,7 @@ func TestMain(m *testing.M) {
 	// Tests wait for containers most of the time, so more of them run in parallel. A
 	// value on the command line has priority.
 	_ = flag.Set("test.parallel", "3")
-	lab.SelectLong("Action", "Compose", "ComposeSidecars", "DoctorInContainer", "TwoContainers", "AttachInContainer", "SidecarsInContainers")
+	lab.SelectLong("Action", "Compose", "ComposeSidecars", "DoctorInContainer", "TwoContainers", "AttachInContainer", "SidecarsInContainers", "Manifests", "ManifestsBearStalledConnections")
 	code := m.Run()
 	removeImages()
 	os.Exit(code)
@@ -62,7 +61,7 @@ func list(v any) []any {
 	return l
 }
 
-// Each ovnd container has `status --wait` as its probes and no privileges, and the sidecar
+// Each ovnd container has HTTP probes and no privileges, and the sidecar
 // is a native one.
 func TestKubernetes(t *testing.T) {
 	files, err := filepath.Glob("kubernetes/*.yaml")
@@ -82,12 +81,8 @@ func TestKubernetes(t *testing.T) {
 						continue
 					}
 					found++
-					for probe, command := range map[string]string{"startupProbe": "ovnd status --wait=4s", "readinessProbe": "ovnd status --wait=1s", "livenessProbe": "ovnd status"} {
-						var got []string
-						for _, arg := range list(at(c, probe, "exec", "command")) {
-							got = append(got, arg.(string))
-						}
-						if strings.Join(got, " ") != command {
+					for probe, path := range map[string]string{"startupProbe": "/startupz", "readinessProbe": "/readyz", "livenessProbe": "/livez"} {
+						if got := at(c, probe, "httpGet", "path"); got != path {
 							t.Errorf("%s: %s is %q", file, probe, got)
 						}
 					}
@@ -100,6 +95,14 @@ func TestKubernetes(t *testing.T) {
 	}
 	if found != 2 {
 		t.Errorf("%d containers of ovnd's", found)
+	}
+}
+
+func TestSidecarIsShort(t *testing.T) {
+	b, err := os.ReadFile("kubernetes/sidecar.yaml")
+	_, added, found := bytes.Cut(b, []byte("# Add the rest to your own pod.\n"))
+	if lines := bytes.Count(added, []byte("\n")); !found || lines > 25 {
+		t.Errorf("a user adds %d lines to a pod, want at most 25: %v", lines, err)
 	}
 }
 

@@ -6,6 +6,7 @@ require (
 	github.com/goreleaser/goreleaser/v2 v2.17.0
 	github.com/goreleaser/nfpm/v2 v2.47.0
 	k8s.io/api v0.36.0
+	k8s.io/pod-security-admission v0.36.0
 	sigs.k8s.io/yaml v1.6.0
 )
 
@@ -77,6 +78,7 @@ require (
 	gopkg.in/inf.v0 v0.9.1 // indirect
 	gopkg.in/warnings.v0 v0.1.2 // indirect
 	k8s.io/apimachinery v0.36.0 // indirect
+	k8s.io/component-base v0.36.0 // indirect
 	k8s.io/klog/v2 v2.140.0 // indirect
 	k8s.io/kube-openapi v0.0.0-20260317180543-43fb72c5454a // indirect
 	k8s.io/utils v0.0.0-20260210185600-b8788abfbbc2 // indirect

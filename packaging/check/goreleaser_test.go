@@ -30,7 +30,7 @@ func TestRelease(t *testing.T) {
 	for _, d := range project.Dockers {
 		files = append(files, d.Dockerfile)
 	}
-	if project.Version != 2 || len(files) < 5 || len(project.Dockers) != 2 || project.Dockers[1].Goarch != "arm64" {
+	if project.Version != 2 || len(files) < 5 || len(project.Dockers) != 4 || project.Dockers[1].Goarch != "arm64" {
 		t.Errorf("it names %q, and the images %+v", files, project.Dockers)
 	}
 	for _, f := range files {
@@ -64,11 +64,14 @@ func TestReleaseTargets(t *testing.T) {
 		archived = append(archived, targets(a.IDs)...)
 	}
 	want := []string{"linux/amd64", "linux/arm64", "darwin/amd64", "darwin/arm64", "windows/amd64", "windows/arm64"}
+	want = append(want, want[:2]...) // ovnd-guest
 	if !slices.Equal(archived, want) {
 		t.Errorf("archives for %q, want %q", archived, want)
 	}
-	if packaged := targets(project.NFPMs[0].IDs); !slices.Equal(packaged, want[:2]) {
-		t.Errorf("packages for %q, want %q", packaged, want[:2])
+	for _, p := range project.NFPMs {
+		if packaged := targets(p.IDs); !slices.Equal(packaged, want[:2]) {
+			t.Errorf("packages of %s for %q, want %q", p.ID, packaged, want[:2])
+		}
 	}
 }
 

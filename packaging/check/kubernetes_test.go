@@ -8,17 +8,20 @@ import (
 
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/pod-security-admission/api"
+	"k8s.io/pod-security-admission/policy"
 	"sigs.k8s.io/yaml"
 )
 
 // kinds are the types of objects in the examples for Kubernetes.
 var kinds = map[string]func() any{
 	"v1/Namespace":        func() any { return new(corev1.Namespace) },
+	"v1/Service":          func() any { return new(corev1.Service) },
 	"apps/v1/StatefulSet": func() any { return new(appsv1.StatefulSet) },
 	"apps/v1/Deployment":  func() any { return new(appsv1.Deployment) },
 }
 
-// Every field exists in its type, with a value of the right type.
+// Every field exists in its type, with a value of the right type, and every pod passes Pod Security "restricted".
 func TestKubernetes(t *testing.T) {
 	files, err := filepath.Glob("../kubernetes/*.yaml")
 	if err != nil || len(files) == 0 {
@@ -38,15 +41,44 @@ func TestKubernetes(t *testing.T) {
 			if !known {
 				t.Fatalf("%s: %+v is none that this test knows", file, head)
 			}
-			if err := yaml.UnmarshalStrict(doc, object()); err != nil {
+			parsed := object()
+			if err := yaml.UnmarshalStrict(doc, parsed); err != nil {
 				t.Errorf("%s: %s: %v", file, head.Kind, err)
+			}
+			if forbidden := restricted(t, parsed); forbidden != "" {
+				t.Errorf("%s: %s: %s", file, head.Kind, forbidden)
 			}
 		}
 	}
 }
 
+// restricted returns what Pod Security "restricted" forbids in the pods of an object.
+func restricted(t *testing.T, object any) string {
+	var pod *corev1.PodTemplateSpec
+	switch o := object.(type) {
+	case *appsv1.StatefulSet:
+		pod = &o.Spec.Template
+	case *appsv1.Deployment:
+		pod = &o.Spec.Template
+	default:
+		return ""
+	}
+	evaluator, err := policy.NewEvaluator(policy.DefaultChecks(), nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	level := api.LevelVersion{Level: api.LevelRestricted, Version: api.LatestVersion()}
+	result := policy.AggregateCheckResults(evaluator.EvaluatePod(level, &pod.ObjectMeta, &pod.Spec))
+	return result.ForbiddenDetail()
+}
+
 // This test refuses what the API refuses.
 func TestKubernetesStrict(t *testing.T) {
+	onHost := new(appsv1.Deployment)
+	onHost.Spec.Template.Spec.HostNetwork = true
+	if restricted(t, onHost) == "" {
+		t.Error("hostNetwork passes")
+	}
 	for _, doc := range []string{
 		"apiVersion: apps/v1\nkind: Deployment\nspec: {replica: 3}", "apiVersion: apps/v1\nkind: Deployment\nspec: {replicas: three}",
 	} {

@@ -43,3 +43,14 @@ func TestPackages(t *testing.T) {
 		}
 	}
 }
+
+// Both programs are /usr/bin/ovnd, so their packages exclude each other.
+func TestGuestPackage(t *testing.T) {
+	c, err := nfpm.ParseFileWithEnvMapping(filepath.Join(root, "packaging", "nfpm-guest.yaml"), func(string) string { return "1" })
+	if err != nil {
+		t.Fatal(err)
+	}
+	if c.Contents[0].Destination != "/usr/bin/ovnd" || strings.Join(c.Conflicts, " ") != "ovnd" {
+		t.Errorf("it installs %s, and conflicts with %q", c.Contents[0].Destination, c.Conflicts)
+	}
+}

@@ -1,7 +1,5 @@
-# A manager. It runs on the labelled node of the cluster with the node's address, because
-# a manager must keep its address and a pod does not.
+# A manager for guests. They reach it by the name of its Service, so its pod may get a new address.
 #
-#   kubectl label node NODE ovnd/manager=true
 #   kubectl apply -f manager.yaml
 #   kubectl -n ovnd rollout status statefulset/manager
 #
@@ -9,12 +7,25 @@
 #
 #   kubectl -n ovnd exec manager-0 -- ovnd network create -d overlay --attachable app
 #   kubectl create secret generic ovnd-join \
-#     --from-literal=token="$(kubectl -n ovnd exec manager-0 -- ovnd invite create -q pods --network app --service web --expires never)" \
-#     --from-literal=manager="$(kubectl -n ovnd get pod manager-0 -o jsonpath='{.status.hostIP}'):2377"
+#     --from-literal=token="$(kubectl -n ovnd exec manager-0 -- ovnd invite create -q pods --network app --service web --expires never)"
 apiVersion: v1
 kind: Namespace
 metadata:
   name: ovnd
+  labels: {pod-security.kubernetes.io/enforce: restricted}
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: manager
+  namespace: ovnd
+spec:
+  selector: {app: ovnd-manager}
+  ports:
+    - {name: swarm, port: 2377}
+    - {name: guests, port: 2377, protocol: UDP}
+    # Add each port that a service of the swarm publishes.
+    - {name: web, port: 8080}
 ---
 apiVersion: apps/v1
 kind: StatefulSet
@@ -30,8 +41,6 @@ spec:
     metadata:
       labels: {app: ovnd-manager}
     spec:
-      nodeSelector: {ovnd/manager: "true"}
-      hostNetwork: true
       # Time for the node to end its tasks.
       terminationGracePeriodSeconds: 40
       securityContext:
@@ -39,31 +48,22 @@ spec:
         runAsUser: 65532
         runAsGroup: 65532
         fsGroup: 65532
+        fsGroupChangePolicy: OnRootMismatch
         seccompProfile: {type: RuntimeDefault}
       containers:
         - name: ovnd
           image: ghcr.io/ovnd/ovnd:latest
-          args: [up, --foreground]
+          args: [up, --foreground, --tun=never, "--probes=:9323", --log-format=json]
           env:
             # A directory below the volume's, which belongs to root.
             - {name: OVND_STATE_DIR, value: /var/lib/ovnd/node}
           ports:
             - {name: swarm, containerPort: 2377}
-            - {name: gossip-tcp, containerPort: 7946}
-            - {name: gossip-udp, containerPort: 7946, protocol: UDP}
-            - {name: vxlan, containerPort: 4789, protocol: UDP}
-          startupProbe:
-            exec: {command: [ovnd, status, --wait=4s]}
-            timeoutSeconds: 5
-            periodSeconds: 5
-            failureThreshold: 12
-          readinessProbe:
-            exec: {command: [ovnd, status, --wait=1s]}
-            timeoutSeconds: 3
-          livenessProbe:
-            exec: {command: [ovnd, status]}
-            timeoutSeconds: 10
-            failureThreshold: 3
+            - {name: guests, containerPort: 2377, protocol: UDP}
+            - {name: metrics, containerPort: 9323}
+          startupProbe: {httpGet: {path: /startupz, port: 9323}, periodSeconds: 1, failureThreshold: 120}
+          readinessProbe: {httpGet: {path: /readyz, port: 9323}, periodSeconds: 2, timeoutSeconds: 10}
+          livenessProbe: {httpGet: {path: /livez, port: 9323}, timeoutSeconds: 10}
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true

@@ -19,20 +19,24 @@ import (
 // nonroot is the user and group ID of a node in a container, as in distroless images.
 const nonroot = 65532
 
+// sample is the sample application: the full program acts as it under this name.
+const sample = "usr/bin/ovnd-whoami"
+
 func main() {
 	out := flag.String("o", "rootfs.tar", "the archive to write")
+	guest := flag.Bool("guest", false, "the binary is ovnd-guest, which lacks the sample application")
 	flag.Parse()
 	if flag.NArg() != 1 {
-		fmt.Fprintln(os.Stderr, "usage: rootfs [-o ARCHIVE] BINARY")
+		fmt.Fprintln(os.Stderr, "usage: rootfs [-guest] [-o ARCHIVE] BINARY")
 		os.Exit(2)
 	}
-	if err := run(*out, flag.Arg(0)); err != nil {
+	if err := run(*out, flag.Arg(0), *guest); err != nil {
 		fmt.Fprintln(os.Stderr, "rootfs:", err)
 		os.Exit(1)
 	}
 }
 
-func run(out, binary string) error {
+func run(out, binary string, guest bool) error {
 	if err := checkStatic(binary); err != nil {
 		return err
 	}
@@ -40,7 +44,7 @@ func run(out, binary string) error {
 	if err != nil {
 		return err
 	}
-	err = write(f, binary)
+	err = write(f, binary, guest)
 	return errors.Join(err, f.Close())
 }
 
@@ -84,8 +88,7 @@ func entries() []entry {
 		{name: "tmp/", mode: 0o1777},
 		{name: "usr/", mode: 0o755},
 		{name: "usr/bin/", mode: 0o755},
-		// The sample application: the binary acts as it under this name.
-		{name: "usr/bin/ovnd-whoami", mode: 0o777, link: "ovnd"},
+		{name: sample, mode: 0o777, link: "ovnd"},
 		{name: "var/", mode: 0o755},
 		{name: "var/lib/", mode: 0o755},
 		// A new named volume that is mounted here gets this owner and mode.
@@ -93,9 +96,12 @@ func entries() []entry {
 	}
 }
 
-func write(w io.Writer, binary string) error {
+func write(w io.Writer, binary string, guest bool) error {
 	t := tar.NewWriter(w)
 	for _, e := range entries() {
+		if guest && e.name == sample {
+			continue
+		}
 		if err := t.WriteHeader(e.header()); err != nil {
 			return fmt.Errorf("%s: %w", e.name, err)
 		}

@@ -33,7 +33,7 @@ func TestRootfs(t *testing.T) {
 	var archives [2][]byte
 	for i := range archives {
 		out := filepath.Join(t.TempDir(), "rootfs.tar")
-		if err := run(out, binary); err != nil {
+		if err := run(out, binary, false); err != nil {
 			t.Fatal(err)
 		}
 		var err error
@@ -77,10 +77,10 @@ func TestRootfs(t *testing.T) {
 
 func TestRefused(t *testing.T) {
 	out := filepath.Join(t.TempDir(), "rootfs.tar")
-	if err := run(out, out+".none"); !errors.Is(err, os.ErrNotExist) {
+	if err := run(out, out+".none", false); !errors.Is(err, os.ErrNotExist) {
 		t.Error(err)
 	}
-	if err := run(out, "/bin/sh"); err == nil || !strings.Contains(err.Error(), "CGO_ENABLED=0") {
+	if err := run(out, "/bin/sh", false); err == nil || !strings.Contains(err.Error(), "CGO_ENABLED=0") {
 		t.Error(err)
 	}
 	if _, err := os.Stat(out); err == nil {
