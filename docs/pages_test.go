@@ -48,14 +48,17 @@ func anchors(page string) map[string]bool {
 		name := notInURL.ReplaceAllString(strings.ToLower(h[1]), "")
 		found[strings.ReplaceAll(name, " ", "-")] = true
 	}
-	for _, a := range anchor.FindAllStringSubmatch(page, -1) { // of released links whose heading has moved
+	for _, a := range anchor.FindAllStringSubmatch(page, -1) {
 		found[a[1]] = true
 	}
 	return found
 }
 
+// TestLinks checks that each link has a target, and that each HTML anchor has a link. No program prints a link
+// with a fragment.
 func TestLinks(t *testing.T) {
 	all := pages(t)
+	linked := make(map[string]bool) // PATH#FRAGMENT
 	for file, text := range all {
 		for _, m := range link.FindAllStringSubmatch(text, -1) {
 			target, fragment, _ := strings.Cut(m[1], "#")
@@ -64,12 +67,20 @@ func TestLinks(t *testing.T) {
 			}
 			path := file
 			if target != "" {
-				path = filepath.Join(filepath.Dir(file), target)
+				path = strings.TrimPrefix(filepath.Join(filepath.Dir(file), target), "../docs/")
 			}
+			linked[path+"#"+fragment] = true
 			if _, err := os.Stat(path); err != nil {
 				t.Errorf("%s links to %s: %v", file, m[1], err)
 			} else if page, ok := all[path]; ok && !anchors(page)[fragment] {
 				t.Errorf("%s links to %s: no such heading", file, m[1])
+			}
+		}
+	}
+	for file, text := range all {
+		for _, a := range anchor.FindAllStringSubmatch(text, -1) {
+			if !linked[file+"#"+a[1]] {
+				t.Errorf("no page links to the anchor %s#%s: remove it", file, a[1])
 			}
 		}
 	}
@@ -115,7 +126,7 @@ func TestExamplesPublishNoHome(t *testing.T) {
 				continue // a directory, or an image that another test has built
 			}
 			for _, example := range server.FindAllString(string(data), -1) {
-				if found++; !strings.Contains(example, " -d /") {
+				if found++; !strings.Contains(example, " -d /") && !strings.Contains(example, " -d ~/site ") {
 					t.Errorf("%s serves all files of the user: %s", file, example)
 				}
 			}
