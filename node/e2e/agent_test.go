@@ -55,6 +55,9 @@ func agentMain() {
 	if len(os.Args) > 1 && os.Args[1] == "probe" {
 		proberMain(os.Args[2], os.Args[3])
 	}
+	if len(os.Args) > 1 && os.Args[1] == "hold" {
+		holderMain(os.Args[2], os.Args[3])
+	}
 	if len(os.Args) > 1 && os.Args[1] == "datagrams" {
 		datagramServerMain()
 	}

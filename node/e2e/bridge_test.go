@@ -179,7 +179,10 @@ func testDefaultRouteMoves(_ *testing.T, n *node) {
 	held := n.holdConnection("web")
 	n.must("network", "connect", "lan", "web")
 	n.waitScript("web", defaultRoute, "^default via 172.18.0.254 dev eth0 \n"+bothFamilies)
-	n.must("network", "connect", "--ip", "172.28.1.9", "--ip6", "fd00:1::9", "wan", "web") // it has IPv6
+	n.must("network", "connect", "wan", "web") // it would come first at a start, because it has IPv6
+	n.waitScript("web", defaultRoute, "^default via 172.18.0.254 dev eth0 \n"+bothFamilies)
+	n.must("network", "disconnect", "wan", "web")
+	n.must("network", "connect", "--gw-priority", "1", "--ip", "172.28.1.9", "--ip6", "fd00:1::9", "wan", "web")
 	n.waitScript("web", defaultRoute, "^default via 172.28.1.1 dev eth2 \n"+bothFamilies)
 	n.waitScript("web", "ip addr show eth2", "inet 172.28.1.9/24 .*inet6 fe80::42:acff:fe1c:109/64")
 	n.waitURL("127.0.0.1:8080/cgi-bin/addrs", "172.28.1.9]?:80 .*172.28.1.1]?:")
@@ -189,6 +192,13 @@ func testDefaultRouteMoves(_ *testing.T, n *node) {
 	held = n.holdConnection("web")
 	n.must("fault", "web", outside4, "--reset", "--", "true")
 	held.waitOutput("reset by peer")
+
+	held = n.holdConnection("web")
+	n.createBridge("--internal --subnet 192.0.2.0/24 shadow") // hides the host outside
+	n.must("network", "connect", "shadow", "web")
+	held.waitOutput("reset by peer")
+	n.must("network", "disconnect", "shadow", "web")
+	n.must("network", "rm", "shadow")
 
 	n.must("network", "disconnect", "wan", "web")
 	n.waitScript("web", defaultRoute, "^default via 172.18.0.254 dev eth0 \n"+bothFamilies)
@@ -249,10 +259,13 @@ func testOverlayLeadsOut(_ *testing.T, n *node) {
 	n.waitScript("sctp", "for i in 1 2 3; do echo 0123456789ab | socat -u - IP4-SENDTO:app:132; done; echo sent", "^sent")
 	n.waitMentions("which is the VIP of a service", "status")
 
-	// The gateway bridge has a device only while no other network leads out.
+	// The gateway bridge has a device only while that has the default route.
 	const devices = "ip -o -4 addr show scope global | busybox wc -l; ip route show default; " + fetchOutside
 	n.runOn("both", "usual --cap-add NET_ADMIN")
 	n.must("network", "connect", "wan", "both")
+	n.waitScript("both", devices, "^3\ndefault via 172.18.0.1 .*"+bothFamilies)
+	n.must("network", "disconnect", "wan", "both")
+	n.must("network", "connect", "--gw-priority", "1", "wan", "both")
 	n.waitScript("both", devices, "^2\ndefault via 172.28.1.1 .*"+bothFamilies)
 	n.runOn("peer", "usual --ip 10.10.0.200")
 	n.wantFailure("both", "ip addr add 10.10.0.100/24 dev eth0; busybox ping -c 3 -i 0.1 -W 1 -I 10.10.0.100 10.10.0.200")
@@ -307,7 +320,7 @@ func TestUpgradeBridges(t *testing.T) {
 			n.must("network", "connect", "another", "old")
 			n.must("network", "connect", "another", "new")
 			n.upgrade()
-			check("172.18.0.1 dev eth1", "eth1")
+			check("172.18.0.1 dev eth1", "eth0")
 		}
 	})
 }

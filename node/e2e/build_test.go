@@ -89,6 +89,7 @@ func TestBuild(t *testing.T) {
 		subtest{"platforms", testBuildPlatforms},
 		subtest{"caller's configuration", testCallerConfig},
 		subtest{"secrets", testBuildSecrets},
+		subtest{"confinement", testStepConfinement},
 		subtest{"plain logs", testPlainLogs},
 		subtest{"cache mounts", testCacheMounts},
 		subtest{"failures", testBuildFailures},
@@ -331,6 +332,14 @@ func testCommitKeepsOwners(_ *testing.T, n *node) {
 		n.must("container", "rm", name)
 		n.wantListing("committed", want)
 	}
+}
+
+// testStepConfinement: the kernel's view of a step is that of a container.
+func testStepConfinement(t *testing.T, n *node) {
+	n.must("build", "--network", "none", newContext(t, `FROM BASE
+RUN grep 'CapBnd:.00000000a80425fb' /proc/self/status && ! unshare -Un true
+RUN test ! -f /proc/interrupts && grep ' /proc/sys proc ro,' /proc/self/mounts
+`, nil))
 }
 
 func testSuInContainer(t *testing.T, n *node) {

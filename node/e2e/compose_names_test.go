@@ -35,6 +35,7 @@ func TestComposeNames(t *testing.T) {
 	fetch()
 
 	n.wantResult(n.run("fault", "job", "db", "--cut", "--", "true"), 125, `ovnd compose create job`)
+	n.wantResult(n.run("fault", "test", "db", "--cut", "--", "true"), 125, `run "ovnd test -c`)
 	n.wantResult(n.run("fault", "side", "db", "--cut", "--", "true"), 125, `side uses the network of another container`)
 	n.wantResult(n.run("compose", "up", "--exit-code-from", "job", "job"), 7)
 	n.wantResult(n.run("compose", "create", "ruled"), 1, `ovnd.allow.80.* protects nothing`)
@@ -83,4 +84,28 @@ func TestComposeUnderTestEgress(t *testing.T) {
 	}
 	n.wantTest(run("--egress", "audit"), 0, `^b.test. 0$`, `--egress 'a.test,b.test'`)
 	n.wantTest(run("--egress", "a.test", "--keep-api"), 0, `^a.test. 0$`, `^b.test. 2$`, `denied b.test for shop_job`)
+}
+
+// unstartedFile has a job that ends at once. Some services are still starting then, and one will never start.
+const unstartedFile = `name: job
+x-app: &app {image: "team/app:1", stop_grace_period: 0s, entrypoint: [sleep, "1000"]}
+services:
+  job: {<<: *app, entrypoint: [sh, -c, "exit 7"]}
+  slow: {<<: *app, healthcheck: {test: [CMD, "false"], interval: 1s, retries: 1000}}
+  waiting: {<<: *app, depends_on: {slow: {condition: service_healthy}}}
+  side: {<<: *app, network_mode: "service:job", profiles: [side], scale: 3}
+`
+
+// TestComposeUpEndsWithUnstartedServices: Compose must not wait for the end of a container that it has never started.
+func TestComposeUpEndsWithUnstartedServices(t *testing.T) {
+	t.Parallel()
+	n := singleNode(t)
+	n.must("image", "load", "-i", saveImage(t, "team/app:1", runtime.GOARCH))
+	n.env = append(n.env, "COMPOSE_FILE="+readableFile(t, "compose.yml", unstartedFile))
+	n.wantResult(n.run("compose", "up", "--exit-code-from", "job"), 7)
+	n.waitPrints("", "container", "ls", "-q")
+	// As with Docker, a start may fail before Compose learns of the job's end.
+	if r := n.run("compose", "--profile", "side", "up", "--exit-code-from", "job"); r.code != 7 && r.code != 1 {
+		t.Errorf("with services on the job's network: %+v", r)
+	}
 }

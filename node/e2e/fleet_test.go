@@ -136,7 +136,7 @@ func TestIntroductionsWithRelease(t *testing.T) {
 // idleCost returns the bytes per second on the first laptop's line, and its CPU time per second.
 func (f *fleet) idleCost() (bytes float64, cpu time.Duration) {
 	f.t.Helper()
-	const settle, span = time.Minute, time.Minute // sessions and paths rest after the first
+	const warmUp, span = time.Minute, time.Minute // sessions and paths rest after the first
 	n := f.laptops[0]
 	sample := func() (uint64, time.Duration) {
 		stats := n.host.Stats("eth0")
@@ -146,7 +146,7 @@ func (f *fleet) idleCost() (bytes float64, cpu time.Duration) {
 		}
 		return stats.RxBytes + stats.TxBytes, cpu
 	}
-	time.Sleep(settle)
+	time.Sleep(warmUp)
 	bytesBefore, cpuBefore := sample()
 	time.Sleep(span)
 	bytesAfter, cpuAfter := sample()

@@ -34,13 +34,13 @@ var ovndPath string
 var longTests = []string{
 	// Images, other engines and real applications.
 	"PublicStacks", "DockerNode", "Images", "ImagesWithoutTUN", "ContainersOfClients", "HTTPS", "Testcontainers", "EtcdPartition", "MulticastPrograms",
-	"BridgePrograms", "BridgesWithoutTUN", "ProgramsThatChangeUser", "ComposeAfterKill", "Examples",
+	"BridgePrograms", "BridgesWithoutTUN", "ProgramsThatChangeUser", "ComposeAfterKill", "Examples", "Guides",
 	// Whole matrices of ways, modes and commands.
 	"NeverClear", "SealModes", "Proxies", "Datagrams", "WithoutTUN", "MixedTUN", "OverlayOverIPv6", "GuestCommands", "GuestsOfThreeManagers", "RemediesOfUp",
 	// Networks that change or block.
-	"NodesBehindNAT", "NetworkChangesSurvive", "LaptopWithoutNetwork", "OnePort",
+	"NodesBehindNAT", "NetworkChangesSurvive", "OpenConnectionsWithoutTUN", "LaptopWithoutNetwork", "OnePort",
 	// Loss, rest and shortage.
-	"Backup", "BackupOfWorker", "RestoredDir", "WorkerAfterRest", "ManagersAfterRest", "WrongClock", "Shortages", "SmallSidecar", "SteadyLoad", "RemovedNode", "SealedRejoin",
+	"Backup", "BackupOfWorker", "RestoredDir", "WorkerAfterRest", "ManagersAfterRest", "WrongClock", "Shortages", "SmallSidecar", "SteadyLoad", "RemovedNode", "RemovalAmongReleases", "RotateCA", "BenchPeer", "SealedRejoin",
 	// Upgrades from a copy of the program. `make compat` runs them with a release.
 	"IntroductionsWithRelease", "UpgradeContainers", "UpgradeChangedNetworks", "UpgradeToIPv6", "UpgradeInterfaces", "AllowedHostsThroughUpgrade",
 }

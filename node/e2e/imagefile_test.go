@@ -18,6 +18,8 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/empty"
 	"github.com/google/go-containerregistry/pkg/v1/mutate"
 	"github.com/google/go-containerregistry/pkg/v1/tarball"
+
+	"github.com/ovnd/ovnd/lab"
 )
 
 // A layer contains the files of a test's container images. They stay on disk, because
@@ -79,10 +81,7 @@ var libraryPath = regexp.MustCompile(`/\S+`)
 func (l *layer) programs(names ...string) {
 	l.t.Helper()
 	for _, program := range names {
-		path, err := exec.LookPath(program)
-		if err != nil {
-			l.t.Fatal(err)
-		}
+		path := lab.Program(l.t, program)
 		if !filepath.IsAbs(program) {
 			program = "/usr/bin/" + program
 		}

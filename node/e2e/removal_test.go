@@ -65,7 +65,8 @@ func TestRemovedNode(t *testing.T) {
 	away.eventually("those who stay talk", func() error { return exchange(0, 1) })
 
 	// It has new keys and its old certificate.
-	refused := m.status().Sealing.Refusals["revoked"]
+	refusals := func() uint64 { r := m.status().Sealing.Refusals; return r["revoked"] + r["epoch"] }
+	refused := refusals()
 	removed.kill()
 	removed.up()
 	for _, n := range []*node{m, away, near} {
@@ -74,7 +75,7 @@ func TestRemovedNode(t *testing.T) {
 		}
 	}
 	m.eventually("a removed node's handshake is refused", func() error {
-		if got := m.status().Sealing.Refusals["revoked"]; got == refused {
+		if refusals() == refused {
 			return fmt.Errorf("%v", m.status().Sealing.Refusals)
 		}
 		return nil

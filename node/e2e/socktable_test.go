@@ -188,6 +188,7 @@ const (
 	tableDNS       = "127.0.0.1:5353"
 	tableProxy     = "127.0.0.1:1080"
 	tableMetrics   = "127.0.0.1:9323"
+	tableProbes    = "127.0.0.1:9324"
 	tablePublished = 7101
 )
 
@@ -229,11 +230,13 @@ func rowOf(n *node, s socket) string {
 			return "names of the machine"
 		case s.proto == "tcp" && s.local.String() == tableMetrics:
 			return "metrics"
+		case s.proto == "tcp" && s.local.String() == tableProbes:
+			return "probes and metrics"
 		case s.proto == "tcp" && s.local.String() == tableProxy:
 			return "proxies"
 		case s.proto == "udp" && s.local.Addr().String() == "127.0.0.1" && s.remote.Port() == 0:
 			return "SOCKS relays"
-		case s.listens && s.local.Addr().String() == "127.0.0.1" && s.local.Port() >= 32768: // SwarmKit's own
+		case s.couldBeSwarmKits():
 			return "swarm"
 		case remote == 53:
 			return "name servers"
@@ -250,6 +253,11 @@ func rowOf(n *node, s socket) string {
 	return ""
 }
 
+// couldBeSwarmKits reports whether s is like the one listener that SwarmKit itself has on a manager.
+func (s socket) couldBeSwarmKits() bool {
+	return s.listens && !s.abroad && s.local.Addr().String() == "127.0.0.1" && s.local.Port() >= 32768
+}
+
 // TestSocketTable compares the table of sockets in docs/security.md with the open
 // sockets of nodes that use every feature. Each socket must have a row, and each row a
 // socket.
@@ -258,7 +266,7 @@ func TestSocketTable(t *testing.T) {
 	hosts, addrs := threeMachines(t, "192.0.2.%d", 24)
 	m := newNode(t, hosts[0], "n1", addrs[0])
 	m.env = []string{"NOTIFY_SOCKET=" + serviceManager(t, m)}
-	m.up("--dns", tableDNS, "--metrics", tableMetrics)
+	m.up("--dns", tableDNS, "--metrics", tableMetrics, "--probes", tableProbes)
 	w := newNode(t, hosts[1], "n2", addrs[1]).up(m.joinArgs()...)
 	m.must("network", "create", "-d", "overlay", "--attachable", "--opt", "encrypted", "net")
 	m.serve("echo", "--network", "net", "-p", "7101:7001", "-p", "7101:7000/udp",
@@ -280,8 +288,13 @@ func TestSocketTable(t *testing.T) {
 
 	rows := securityTable(t)
 	seen := []string{"name servers"}
-	for _, n := range []*node{m, w} {
+	for n, ofSwarmKit := range map[*node]int{m: 1, w: 0} {
 		for _, s := range sockets(t, n.process.Pid()) {
+			if s.couldBeSwarmKits() {
+				if ofSwarmKit--; ofSwarmKit < 0 {
+					t.Errorf("%s has a further listener on loopback: %v", n.name, s)
+				}
+			}
 			if s.proto == "netlink" {
 				continue // to the kernel, while addresses are listed
 			}

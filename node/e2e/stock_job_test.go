@@ -178,10 +178,13 @@ func testDailyUse(t *testing.T, n *node) {
 		}
 	}
 	n.wantResult(n.run("compose", "--progress", "tty", "up", "-d", "web"), 0, "dev-web-1: --ulimit nofile.*a higher one$", "dev-web-1: .*ip_unprivileged_port_start")
-	n.wantResult(n.run("compose", "up", "-d"), 0, "restart that container")
+	n.must("compose", "exec", "web", "touch", "/memory/early")
+	n.must("compose", "up", "-d")
 	answerWhereShown()
 	n.upgrade()
 	answerWhereShown()
+	n.must("compose", "restart", "web")
+	n.must("compose", "run", "--rm", "web", "ls", "/memory/early")
 
 	n.must("down")
 	n.must("compose", "exec", "web", "touch", "/memory/file") // it starts the node, which starts the containers

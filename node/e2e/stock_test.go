@@ -45,6 +45,7 @@ secrets: {token: {file: token}, word: {environment: WORD}}
 // composeUser returns a user with the project shop, whose node does not run.
 func composeUser(t *testing.T) *node {
 	t.Helper()
+	lab.Program(t, "busybox") // for the project's base image, which later subtests need too
 	n := testUser(t)
 	writeContext(t, n.home(), map[string]string{
 		"compose.yml": projectFile, "token": "hunter2", ".env": "WORD=four\n", "site/f": "one\n",

@@ -1,14 +1,21 @@
 package e2e
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"net"
+	"os"
+	"runtime"
 	"slices"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/ovnd/ovnd/internal/util/backoff"
 )
 
 // TestUpgradeKeepsPortsOpen: no client of a published port is refused during an upgrade, in ingress and in
@@ -47,6 +54,48 @@ func TestUpgradeKeepsPortsOpen(t *testing.T) {
 			return fmt.Errorf("a client gets: %w", err)
 		}
 		return nil
+	})
+}
+
+// TestUpgradeWaitsForDevices: clients of a published port also wait for the devices of `network connect`, which the new
+// node creates again for the shims of 0.8 and older.
+func TestUpgradeWaitsForDevices(t *testing.T) {
+	t.Parallel()
+	fromEarlier(t, "e057da1c", func(t *testing.T, earlier string) {
+		n, _ := nodeWithOutside(t) // clients from loopback would only repeat their SYN
+		n.upInBackground(earlier)
+		n.must("image", "load", "-i", saveImage(t, "team/app:1", runtime.GOARCH))
+		n.createBridge("mine")
+		n.createBridge("app") // 0.8 moves the default route to the first name
+		n.must("container", "run", "-d", "--name", "echo", "--network", "mine", "-p", "7000:7", "team/app:1")
+		n.must("network", "connect", "app", "echo")
+		n.eventually("the server answers", func() error {
+			c, err := n.openEcho("tcp", 7000)
+			if err == nil {
+				c.Close()
+			}
+			return err
+		})
+		var clients sync.WaitGroup
+		var failed atomic.Int32
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		clients.Go(func() {
+			for backoff.Sleep(ctx, 50*time.Millisecond) {
+				clients.Go(func() {
+					if c, err := n.openEcho("tcp", 7000); err == nil {
+						c.Close()
+					} else if !errors.Is(err, os.ErrDeadlineExceeded) {
+						failed.Add(1)
+					}
+				})
+			}
+		})
+		n.upgrade()
+		cancel()
+		if clients.Wait(); failed.Load() > 3 { // the old node may have some in hand at its end
+			t.Errorf("%d clients were reset", failed.Load())
+		}
 	})
 }
 

@@ -104,13 +104,17 @@ func testUserTools(_ *testing.T, n *node) {
 
 func testUserOptions(t *testing.T, n *node) {
 	for args, want := range map[string]string{
-		"-u app servers sudo id -un":                                                                        "root\n",
-		"-u app --security-opt no-new-privileges servers sudo id -un":                                       "sudo: ",
-		"--cap-drop ALL --cap-add SETUID --cap-add SETGID servers setpriv --reuid app id -un":               "app\n",
-		"--label ovnd.users=None servers busybox start-stop-daemon -S -c app -n none -a /usr/bin/id -- -un": "root\n",
-		"--label ovnd.users=many servers id":                                                                `ovnd.users="many": want all, ids or none`,
+		"-u app servers sudo id -un":                                                                          "root\n",
+		"-u app --security-opt no-new-privileges servers sudo id -un":                                         "sudo: ",
+		"--cap-drop ALL --cap-add SETUID --cap-add SETGID servers setpriv --reuid app id -un":                 "app\n",
+		"--label ovnd.users=None servers busybox start-stop-daemon -S -c app -n none -a /usr/bin/id -- -un":   "root\n",
+		"servers chroot --userspec app / stat -c %U /www":                                                     "app\n",
+		"servers chroot --userspec app / sudo busybox ping -c 1 127.0.0.1":                                    "1 packets received",
+		"--cap-drop NET_RAW servers chroot --userspec app / sudo busybox ping -c 1 127.0.0.1":                 "permission denied",
+		"--cap-add NET_ADMIN servers chroot --userspec app / sudo busybox ip address add 192.0.2.9/32 dev lo": "",
+		"--label ovnd.users=many servers id":                                                                  `ovnd.users="many": want all, ids or none`,
 	} {
-		if r := n.run(strings.Fields("container run --rm " + args)...); !strings.Contains(r.stdout+r.stderr, want) {
+		if r := n.run(strings.Fields("container run --rm " + args)...); !strings.Contains(r.stdout+r.stderr, want) || want == "" && r.code != 0 {
 			t.Errorf("%s: %+v, want %q", args, r, want)
 		}
 	}

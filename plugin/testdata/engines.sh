@@ -6,6 +6,7 @@
 # root to make users and machines, and Debian's packages docker.io or podman, rootlesskit, slirp4netns, uidmap and
 # busybox-static. Nothing is pulled: the image is busybox. Each line that begins with "ok" is a check.
 set -euo pipefail
+[ -n "${OVND_OWN_MOUNTS:-}" ] || OVND_OWN_MOUNTS=1 exec unshare --mount bash "$0" "$@"
 engine=$2 speed=
 [ "$engine" != speed ] || { engine=podman speed=1; }
 dir=$(mktemp -d /tmp/ovnd-engines.XXXXXX)
@@ -25,7 +26,6 @@ cleanup() {
 	sleep 1
 	for i in 1 2; do
 		for pid in $(pgrep -u "${user[i]}"); do kill -9 "$pid" 2>/dev/null || true; done # of users made here
-		userdel "${user[i]}" 2>/dev/null || true
 		ip netns del "e$i$tag" 2>/dev/null || true
 	done
 	rm -rf "$dir" 2>/dev/null || true
@@ -55,8 +55,13 @@ soon() {
 [ -w /dev/net/tun ] && chmod 0666 /dev/net/tun
 mkdir "$dir/bin"
 install -m 755 "$1" "$ovnd"
+# The users exist only in a copy of /etc. useradd replaces files, which would undo other tests' mounts on the machine's.
+cp -a /etc "$dir/etc"
+mount --bind "$dir/etc" /etc
+mount --make-rshared / # as Podman expects it
 for i in 1 2; do
-	useradd -M -d "$dir/home$i" "${user[i]}"
+	id=$((100000000 + 2 * $$ + i)) # of no other run
+	useradd -M --no-log-init -K UID_MAX=$id -K GID_MAX=$id --uid $id -d "$dir/home$i" "${user[i]}"
 	install -d -m 700 -o "${user[i]}" -g "${user[i]}" "$dir/home$i" "$dir/run$i"
 	ip netns add "e$i$tag"
 	ip -n "e$i$tag" link set lo up
