@@ -10,20 +10,26 @@ RACEMORE ?= ./api/... ./cluster ./node/containers ./ovnet ./sandbox/...
 RACEGUESTS := TestGuestNode|TestGuestDaemon|TestOvnet$$
 RACENODES ?= OnOneMachine|Crash|RoundRobin|TasksOutlive
 # The released commits, oldest first. node/e2e reads this line.
-RELEASES := 5a7e056 a5526c0 69bd0b2 3d3029a eb41d1d 2993e20d e057da1c
+RELEASES := 5a7e056 a5526c0 69bd0b2 3d3029a eb41d1d 2993e20d e057da1c 2223e8f5
 # Their exported names may change.
 TESTHELPERS := lab,bench/lab,crypto/swarmtest
 
-.PHONY: build cross packages check test long long-bench test-modules api release compat race race-build linters lint locks deadcode darwin-types vulncheck fuzz bench performance goals soak vm first-hour clean
+.PHONY: build build-guest cross packages packages-guest check test long long-bench test-modules api release compat race race-build linters lint locks deadcode mutants darwin-types vulncheck fuzz bench performance goals soak vm first-hour clean
 
 build: ## the binary, static and stripped
 	CGO_ENABLED=0 $(GO) build -buildvcs=auto -trimpath -ldflags '$(LDFLAGS)' -o $(BIN)/ovnd ./cmd/ovnd
+
+build-guest: ## the small program for guests and sidecars, likewise
+	CGO_ENABLED=0 $(GO) build -buildvcs=auto -trimpath -ldflags '$(LDFLAGS)' -o $(BIN)/ovnd-guest ./cmd/ovnd/ovnd-guest
 
 cross: ## builds and vets for macOS and Windows
 	.ci/cross darwin/amd64 darwin/arm64 windows/amd64 windows/arm64
 
 packages: build $(BIN)/nfpm ## a .deb and an .rpm in bin/, for GOARCH
 	packaging/packages.sh build
+
+packages-guest: build-guest $(BIN)/nfpm ## the same for the small program
+	packaging/packages.sh build-guest
 
 # Not in tools/: its dependencies and those of golangci-lint exclude each other.
 $(BIN)/nfpm:
@@ -37,7 +43,7 @@ test:
 api: $(BIN)/apicheck ## every exported Go name of the released versions is still there, and no new package or name is public by accident
 	$(BIN)/apicheck -exempt $(TESTHELPERS) -accept tools/apicheck/accepted.txt $(RELEASES)
 
-$(BIN)/apicheck $(BIN)/lockcheck: tools/go.mod $(wildcard tools/*/*.go)
+$(BIN)/apicheck $(BIN)/lockcheck $(BIN)/mutants: tools/go.mod $(wildcard tools/*/*.go)
 	$(GO) -C tools build -o ../$@ ./$(@F)
 
 long: test-modules ## the tests that test leaves out
@@ -51,7 +57,7 @@ long-bench: ## the same for the benchmark, whose tests need an idle machine
 test-modules: ## downloads what tests build: the lab has no way out
 	$(GO) -C node/e2e/testdata/testcontainers list -deps . >/dev/null
 
-release: $(BIN)/releases/ovnd-$(lastword $(RELEASES)) $(BIN)/releases/ovnd-2993e20d ## the programs of the newest release, and of 0.6, which lacks multicast and some faults
+release: $(BIN)/releases/ovnd-$(lastword $(RELEASES)) $(BIN)/releases/ovnd-e057da1c $(BIN)/releases/ovnd-2993e20d ## the programs of the newest release; of 0.7, whose containers have other interfaces; and of 0.6, which lacks multicast and some faults
 
 $(BIN)/releases/ovnd-%:
 	.ci/release $* $@
@@ -86,6 +92,9 @@ locks: $(BIN)/lockcheck ## mutexes guard the fields below them, and functions th
 deadcode: $(BIN)/deadcode ## no function that only tests call
 	.ci/deadcode
 
+mutants: $(BIN)/mutants ## a test finds each planted fault; MUTANTS=REGEXP selects some
+	CGO_ENABLED=0 $(BIN)/mutants -run '$(MUTANTS)' tools/mutants/faults/*.txt
+
 # It loads all source with its types, in a tenth of the time that compiling takes.
 darwin-types: $(BIN)/deadcode ## the program for macOS has no type errors
 	GOOS=darwin $(BIN)/deadcode ./cmd/ovnd ./ovnet/... >/dev/null
@@ -108,10 +117,11 @@ fuzz: ## every fuzz target, FUZZTIME each
 bench: ## the data path beside kernel VXLAN and wireguard-go, five minutes
 	$(GO) run ./cmd/ovnd bench path --link wire --baseline veth,kernel,wireguard
 
-performance: ## the table of docs/performance.md, from a run on this machine
+performance: ## the table of docs/performance.md and README's picture, from a run on this machine; with Nebula if it is installed
 	@mkdir -p $(BIN)
-	$(GO) run ./cmd/ovnd bench path --link wire --baseline kernel,wireguard,pass-through --socket-buffer 208k --test tcp,tcp-many,rr,rtt-idle --flows 8 --rounds 6 --time 2s --json >$(BIN)/performance.json
-	$(GO) run ./bench/report/readme $(BIN)/performance.json docs/performance.md
+	$(GO) run ./cmd/ovnd bench path --link wire --baseline kernel,wireguard,nebula,pass-through --socket-buffer 208k --test tcp,tcp-many,rr,rr-paced --flows 8 --rounds 6 --time 2s --out $(BIN)/performance
+	$(GO) run ./bench/report/readme $(BIN)/performance/report.json docs/performance.md
+	cp $(BIN)/performance/summary.png docs/media/benchmark.png
 
 goals: ## the further figures of docs/performance.md, to bin/goals: a quarter of an hour on an idle machine
 	@mkdir -p $(BIN)/goals
