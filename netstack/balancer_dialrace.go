@@ -133,11 +133,16 @@ func (r *race) run(ctx context.Context) (*try, error) {
 
 // ask dials the next backend if its time has come.
 func (r *race) ask(ctx context.Context, now time.Time) {
-	for r.hasMore() && len(r.tries) < maxTries && !now.Before(r.due) {
+	for r.isDue(now) {
 		if t := r.pick(now); t != nil {
 			r.started(t, t.start(ctx, r))
 		}
 	}
+}
+
+// isDue reports whether it is time to dial the next backend.
+func (r *race) isDue(now time.Time) bool {
+	return r.hasMore() && len(r.tries) < maxTries && !now.Before(r.due)
 }
 
 // hasMore reports whether a backend may be left to dial.
@@ -212,6 +217,8 @@ func (r *race) reap(now time.Time) (won *try) {
 		switch {
 		case !ended:
 			return false
+		case errors.Is(err, errSilent) && r.isDue(now):
+			return false // the node was paused: ask has to find out first whether another backend is left
 		case errors.Is(err, errSilent) && r.waitsFor(t, now):
 			t.extend(now.Add(r.b.cfg.DialTimeout))
 			return false

@@ -3,6 +3,10 @@ package netstack
 import (
 	"testing"
 	"time"
+
+	"gvisor.dev/gvisor/pkg/tcpip/stack"
+
+	"github.com/ovnd/ovnd/internal/stacklink"
 )
 
 // TestVIPSkipsDeadBackends: of three backends one refuses, one does not answer, and
@@ -34,7 +38,7 @@ func TestVIPSkipsDeadBackends(t *testing.T) {
 // than the sum of their timeouts. They get no connections afterwards.
 func TestVIPManySilentBackends(t *testing.T) {
 	t.Parallel() // mostly waiting
-	const timeout = time.Second
+	const timeout = 2 * time.Second
 	l := newLAN(t, func(c *BalancerConfig) { c.DialTimeout = timeout })
 	alive := l.addBackend("10.10.0.11")
 	serveTCP(t, alive, 80, nameOf(alive))
@@ -47,28 +51,21 @@ func TestVIPManySilentBackends(t *testing.T) {
 	for _, h := range silent {
 		l.cut(h.addr)
 	}
-	for turn := 0; turn == 0 || backendStats(t, l, silent[3]).Failures == 0; turn++ { // the first turn may be any backend's
+	quick := 0 // connections in a row
+	eventually(t, "a whole round of connections skips the silent backends", func() bool {
 		start := time.Now()
 		if got := ask(t, client, 80); got != alive.addr.String() {
 			t.Fatalf("connected to %q, want the backend that works", got)
 		}
-		if took := time.Since(start); took > 2*timeout {
-			t.Errorf("connection %d took %v, want 2 timeouts at most", turn, took)
+		took := time.Since(start)
+		if took > 2*timeout {
+			t.Errorf("a connection took %v, want 2 timeouts at most", took)
 		}
-	}
-	eventually(t, "all silent ones have been noticed", func() bool {
-		for _, h := range silent {
-			if backendStats(t, l, h).Failures == 0 {
-				return false
-			}
+		if quick++; took > timeout/4 {
+			quick = 0
 		}
-		return true
+		return quick > len(silent)
 	})
-	start := time.Now()
-	ask(t, client, 80)
-	if took := time.Since(start); took > timeout/4 {
-		t.Errorf("connection took %v although unresponsive backends should be skipped", took)
-	}
 }
 
 // TestVIPWaitsForLateBackend: the only backend answers after the dial timeout, as one on a busy node does.
@@ -89,5 +86,25 @@ func TestVIPWaitsForLateBackend(t *testing.T) {
 	l.mend(late.addr)
 	if err := <-dialed; err != nil {
 		t.Errorf("the client gets %v, want a connection", err)
+	}
+}
+
+// TestVIPWaitsForLateBackendAfterPause: the node gets no CPU until the dial timeout has passed, so
+// the race has not found out yet that no other backend is left.
+func TestVIPWaitsForLateBackendAfterPause(t *testing.T) {
+	l := newLAN(t)
+	late := l.addBackend("10.10.0.11")
+	l.publish()
+	l.cut(late.addr)
+	r := l.b.newRace(l.b.selectionFor(stack.TransportEndpointID{LocalAddress: stacklink.ToAddr(vipA), LocalPort: 80}))
+	defer func() { l.b.background.add(r.tries) }()
+	began := time.Now()
+	r.ask(t.Context(), began)
+	woken := began.Add(2 * l.b.cfg.DialTimeout)
+	r.reap(woken) // the order of race.run
+	r.ask(t.Context(), woken)
+	r.reap(woken)
+	if len(r.tries) != 1 || !r.tries[0].overdue {
+		t.Errorf("the race has %d handshakes after the error %v, want it to wait for the only backend", len(r.tries), r.last)
 	}
 }
