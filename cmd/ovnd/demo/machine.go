@@ -15,6 +15,10 @@ import (
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/localswarm"
 )
 
+// waitDelay is the time that a command gets to end after SIGTERM, and that the demo gets to read
+// the output of a command that has ended. A busy machine can need seconds for that.
+const waitDelay = 10 * time.Second
+
 // A machine is one node with an address of its own, or a guest, which needs none.
 type machine struct {
 	*localswarm.Node
@@ -47,7 +51,7 @@ func (m *machine) ovnd(ctx context.Context, args ...string) (string, error) {
 	cmd.Env = m.Env
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // Ctrl-C comes by ctx
 	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
-	cmd.WaitDelay = time.Second
+	cmd.WaitDelay = waitDelay
 	var out, errs bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &out, &errs
 	err := cmd.Run()
