@@ -34,7 +34,7 @@ func TestKeysOnBusyDisk(t *testing.T) {
 		if err != nil {
 			t.Error(err)
 		}
-	case <-time.After(5 * time.Second):
+	case <-time.After(testTimeout):
 		t.Error("joining a network waits for the disk")
 	}
 	if _, err := unix.Read(disk, filling); err != nil { // lets the write go on

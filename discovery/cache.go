@@ -160,7 +160,7 @@ func (l *loop) saveNews() {
 func (l *loop) saveInterval() time.Duration {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return min(max(time.Duration(len(l.status.Nodes))*saveIntervalPerNode, minSaveInterval), maxSaveInterval)
+	return max(min(time.Duration(len(l.status.Nodes))*saveIntervalPerNode, maxSaveInterval), l.saveGap)
 }
 
 // untilSave returns the time until peersFile has to be written, or maxSaveInterval if it is up to date.

@@ -69,6 +69,7 @@ type Discovery struct {
 	// unconfirmedFor is how long remembered endpoints stay without a confirmation by
 	// gossip.
 	unconfirmedFor time.Duration
+	saveGap        time.Duration // minSaveInterval, except in tests
 
 	savingKeys sync.Mutex // held while keysFile is written; taken before mu
 
@@ -154,6 +155,7 @@ func New(cfg Config) (*Discovery, error) {
 		joinNow:        make(chan struct{}, 1),
 		nodeLeft:       make(chan struct{}, 1),
 		unconfirmedFor: 30 * time.Second,
+		saveGap:        minSaveInterval,
 		silentFor:      silentTimeout,
 		drainFor:       drainTimeout,
 		name:           directory.NewName(),

@@ -32,6 +32,8 @@ type child struct {
 	Host     int      // its endpoint on network 0
 	Want     int      // the endpoint of another node to watch
 
+	NoPeriodicSave bool // it saves only what must not wait
+
 	kill   func()      // ends the node without notice to other nodes
 	events chan string // "remembered" if Want exists before any gossip, then "seen" and "gone" as it appears and disappears
 }
@@ -95,6 +97,9 @@ func childMain(spec string) error {
 	d, err := New(Config{AdvertiseAddr: c.Addr, StateDir: c.Dir, Store: store})
 	if err != nil {
 		return err
+	}
+	if c.NoPeriodicSave {
+		d.saveGap = time.Hour
 	}
 	if c.Keys != nil {
 		if err := d.SetKeys(c.Keys); err != nil {
@@ -228,14 +233,13 @@ func TestRestartAfterShortLife(t *testing.T) {
 	}
 	c.kill()
 	c.Dir = t.TempDir() // without saved state it knows only the manager
+	c.NoPeriodicSave = true
 	reborn()
-	// The others can see the node before it has saved their addresses. The wait ends before a periodic save.
-	for end := time.Now().Add(minSaveInterval / 2); time.Now().Before(end); time.Sleep(10 * time.Millisecond) {
+	// The others can see the node before it has saved their addresses.
+	wait(t, testTimeout, "the addresses of both other nodes saved", func() bool {
 		var s savedPeers
-		if load(filepath.Join(c.Dir, peersFile), &s) == nil && len(s.Nodes) == 2 {
-			break
-		}
-	}
+		return load(filepath.Join(c.Dir, peersFile), &s) == nil && len(s.Nodes) == 2
+	})
 	c.kill()
 	manager.stop()
 	c.Keys, c.Managers = nil, nil
