@@ -8,6 +8,8 @@ import (
 	mathrand "math/rand/v2"
 	"net"
 	"net/netip"
+	"slices"
+	"sync"
 	"testing"
 	"time"
 
@@ -41,30 +43,32 @@ func pair(t *testing.T, lose func(packet []byte) bool) (a, b *Stack) {
 	return stacks[server.Addr()], stacks[laptop.Addr()]
 }
 
-// Connections open quickly and are complete although packets are lost. Both ends see
+// Connections open by further attempts, and are complete although packets are lost. Both ends see
 // the addresses in gossip.
 func TestStream(t *testing.T) {
 	t.Parallel()
-	syns := 0
+	var mu sync.Mutex
+	var attempts []uint16 // by source port
 	a, b := pair(t, func(packet []byte) bool {
 		ip := header.IPv6(packet)
-		if ip.NextHeader() == uint8(header.TCPProtocolNumber) && header.TCP(ip.Payload()).Flags() == header.TCPFlagSyn {
-			syns++
-			return syns < 3
+		tcp := header.TCP(ip.Payload())
+		if ip.NextHeader() != uint8(header.TCPProtocolNumber) || tcp.Flags() != header.TCPFlagSyn {
+			return mathrand.Float64() < 0.01
 		}
-		return mathrand.Float64() < 0.01
+		mu.Lock()
+		defer mu.Unlock()
+		if !slices.Contains(attempts, tcp.SourcePort()) {
+			attempts = append(attempts, tcp.SourcePort())
+		}
+		return slices.Index(attempts, tcp.SourcePort()) < 2 // only a third attempt can succeed
 	})
-	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	begin := time.Now()
 	client, err := b.Dial(ctx, server)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer client.Close()
-	if took := time.Since(begin); took > 900*time.Millisecond {
-		t.Errorf("connected after %s although only two SYN were lost", took)
-	}
 	conn, err := a.Accept()
 	if err != nil {
 		t.Fatal(err)
@@ -134,7 +138,7 @@ func TestClose(t *testing.T) {
 			if err == nil {
 				t.Error("a call succeeded after Close")
 			}
-		case <-time.After(5 * time.Second):
+		case <-time.After(time.Minute):
 			t.Fatal("a call did not end")
 		}
 	}

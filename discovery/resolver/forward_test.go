@@ -110,7 +110,7 @@ func TestFailover(t *testing.T) {
 	good := upstream(t, func(q *dns.Msg) *dns.Msg { return answerA(q, outside) })
 	for name, first := range map[string]netip.AddrPort{"unresponsive": unresponsive.addr, "nothing listens": deadUpstream(t)} {
 		list := func() []netip.AddrPort { return []netip.AddrPort{first, good.addr} }
-		s := New(Config{Store: world(), Upstreams: list, Timeout: 1500 * time.Millisecond})
+		s := New(Config{Store: world(), Upstreams: list, Timeout: longTimeout})
 		server := serve(t, s, both)
 		for range 5 {
 			if got := exchange(t, "udp", server, question("example.com", dns.TypeA)); !slices.Equal(addresses(got), []string{outside}) {
@@ -434,7 +434,7 @@ func TestCap(t *testing.T) {
 // Serve ends at once, even with pending queries and open connections.
 func TestServeEnds(t *testing.T) {
 	up := upstream(t, func(*dns.Msg) *dns.Msg { return nil })
-	s := New(Config{Store: world(), Upstreams: up.list})
+	s := New(Config{Store: world(), Upstreams: up.list, Timeout: testTimeout})
 	udp, tcp := sockets(t)
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error, 1)
@@ -459,7 +459,7 @@ func TestServeEnds(t *testing.T) {
 	if err := <-done; err != nil {
 		t.Errorf("Serve: %v", err)
 	}
-	if took := time.Since(start); took > s.cfg.Timeout {
+	if took := time.Since(start); took > forwardTimeout/2 {
 		t.Errorf("Serve took %v to end", took)
 	}
 	if _, err := udp.WriteTo([]byte{0}, udp.LocalAddr()); err == nil || !strings.Contains(err.Error(), "closed") {

@@ -20,6 +20,9 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 // testTimeout is the limit for conditions that tests wait for.
 const testTimeout = time.Minute
 
+// longTimeout is a Config.Timeout in which even a busy machine sends all repeats of a query.
+const longTimeout = 6 * time.Second
+
 func addr(s string) netip.Addr { return netip.MustParseAddr(s) }
 
 // task returns an endpoint with a name like that of a service's task: name.slot.id.

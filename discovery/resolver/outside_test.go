@@ -271,6 +271,7 @@ func TestHostsFile(t *testing.T) {
 // Servers that do not support EDNS get queries without it, however they respond to
 // it.
 func TestUpstreamWithoutEDNS(t *testing.T) {
+	t.Parallel() // mostly waiting
 	for name, reject := range map[string]func(q *dns.Msg) *dns.Msg{
 		"FORMERR": func(q *dns.Msg) *dns.Msg { return new(dns.Msg).SetRcode(q, dns.RcodeFormatError) },
 		"NOTIMP":  func(q *dns.Msg) *dns.Msg { return new(dns.Msg).SetRcode(q, dns.RcodeNotImplemented) },
@@ -287,7 +288,7 @@ func TestUpstreamWithoutEDNS(t *testing.T) {
 			}
 			return answerA(q, outside)
 		})
-		server := serve(t, New(Config{Store: world(), Upstreams: up.list, Timeout: 600 * time.Millisecond}), both)
+		server := serve(t, New(Config{Store: world(), Upstreams: up.list, Timeout: longTimeout}), both)
 		q := question("example.com", dns.TypeA)
 		q.SetEdns0(4096, false)
 		if got := exchange(t, "udp", server, q); !slices.Equal(addresses(got), []string{outside}) || got.IsEdns0() == nil {

@@ -5,7 +5,6 @@ import (
 	"net/netip"
 	"strconv"
 	"testing"
-	"time"
 
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/util/claimtest"
@@ -64,5 +63,5 @@ func TestClientsAreRateLimited(t *testing.T) {
 	limit.SetLimit(1)
 	before := limit.Tokens()
 	bob.Send(server1, Sealed, make([]byte, 1000))
-	eventually(t, "the packet counts", time.Minute, func() bool { return limit.Tokens() < before-900 })
+	eventually(t, "the packet counts", func() bool { return limit.Tokens() < before-900 })
 }

@@ -5,7 +5,6 @@ import (
 	"net/netip"
 	"slices"
 	"testing"
-	"time"
 
 	"github.com/ovnd/ovnd/encap"
 )
@@ -32,15 +31,15 @@ func TestEntry(t *testing.T) {
 	alice.connected(t, 1)
 
 	alice.Send(server1, Gossip, []byte("there"))
-	manager.expect(t, 5*time.Second)
+	manager.expect(t)
 	manager.Send(encap.NodeAddr("alice"), Gossip, []byte("back"))
-	if p := alice.expect(t, 5*time.Second); p.from != server1 {
+	if p := alice.expect(t); p.from != server1 {
 		t.Errorf("the answer came from %s, want the manager's address in gossip", p.from)
 	}
 	if l := alice.Links()[0]; !l.Connected || l.Server != server1 || l.Remote.Addr() != server2 {
 		t.Errorf("the first link is %+v", l)
 	}
-	eventually(t, "the advertised address is left alone", 15*time.Second, func() bool { return len(alice.Links()) == 1 })
+	eventually(t, "the advertised address is left alone", func() bool { return len(alice.Links()) == 1 })
 }
 
 // A worker at the entry cannot pass for a manager with any address that it likes.
@@ -49,7 +48,7 @@ func TestEntryIsManager(t *testing.T) {
 	worker := s.add("worker", server1)
 	alice := s.add("alice", netip.Addr{})
 	alice.SetManagers(Managers{Entry: worker.port.String()})
-	eventually(t, "the attempt fails", 5*time.Second, func() bool {
+	eventually(t, "the attempt fails", func() bool {
 		return slices.ContainsFunc(alice.Links(), func(l Link) bool { return l.Err != nil && !l.Connected })
 	})
 }
@@ -68,16 +67,16 @@ func TestMesh(t *testing.T) {
 	knows := func(manager *node, id string) func() bool {
 		return func() bool { return manager.clients.managerOf(encap.NodeAddr(id), manager.now()) != nil }
 	}
-	eventually(t, "bob is announced", 5*time.Second, knows(one, "bob"))
-	eventually(t, "alice is announced", 5*time.Second, knows(two, "alice"))
+	eventually(t, "bob is announced", knows(one, "bob"))
+	eventually(t, "alice is announced", knows(two, "alice"))
 	for from, to := range map[*node]*node{alice: bob, bob: alice} {
 		from.Send(to.cfg.Addr, Sealed, []byte("hello"))
-		if p := to.expect(t, 5*time.Second); p.from != from.cfg.Addr || p.kind != Sealed || string(p.b) != "hello" {
+		if p := to.expect(t); p.from != from.cfg.Addr || p.kind != Sealed || string(p.b) != "hello" {
 			t.Errorf("%s received %v", to.id, p)
 		}
 	}
 	bob.stop()
-	eventually(t, "bob is withdrawn", 5*time.Second, func() bool { return !knows(one, "bob")() })
+	eventually(t, "bob is withdrawn", func() bool { return !knows(one, "bob")() })
 }
 
 // Gossip to a reachable worker goes via the manager, to which that worker stays connected.
@@ -91,7 +90,7 @@ func TestGossipOpensNoConnections(t *testing.T) {
 		n.connected(t, 1)
 	}
 	alice.Send(server2, Gossip, []byte("ping"))
-	worker.expect(t, 5*time.Second)
+	worker.expect(t)
 	alice.mu.Lock()
 	defer alice.mu.Unlock()
 	if len(alice.links) != 1 || alice.active.Load() != 0 {
@@ -106,19 +105,19 @@ func TestClone(t *testing.T) {
 	original.connected(t, 1)
 	clone := s.add("alice", netip.Addr{}, server.port)
 	told := func(n *node) bool { return slices.ContainsFunc(n.Links(), func(l Link) bool { return l.Duplicate }) }
-	eventually(t, "both are told", 5*time.Second, func() bool { return told(original) && told(clone) })
+	eventually(t, "both are told", func() bool { return told(original) && told(clone) })
 	if got := server.Clones(); !slices.Equal(got, []string{"alice"}) {
 		t.Errorf("the relay knows the clones %v", got)
 	}
 	server.Send(encap.NodeAddr("alice"), Sealed, []byte("for the original"))
-	original.expect(t, 5*time.Second)
+	original.expect(t)
 	clone.Send(server1, Sealed, []byte("from the clone"))
-	eventually(t, "the clone's packet is dropped", 5*time.Second, func() bool { return server.Stats().Dropped.Clone == 1 })
+	eventually(t, "the clone's packet is dropped", func() bool { return server.Stats().Dropped.Clone == 1 })
 
 	original.stop()
-	eventually(t, "the other one is the node now", 5*time.Second, func() bool { return !told(clone) })
+	eventually(t, "the other one is the node now", func() bool { return !told(clone) })
 	server.Send(encap.NodeAddr("alice"), Sealed, []byte("for the one that is left"))
-	clone.expect(t, 5*time.Second)
+	clone.expect(t)
 }
 
 // A machine that died leaves a silent connection behind. Its next run is no clone.
@@ -131,7 +130,7 @@ func TestRestartIsNoClone(t *testing.T) {
 	next := s.add("alice", netip.Addr{}, server.port)
 	next.connected(t, 1)
 	server.Send(encap.NodeAddr("alice"), Sealed, []byte("hello"))
-	next.expect(t, 5*time.Second)
+	next.expect(t)
 	if got := server.Clones(); len(got) > 0 {
 		t.Errorf("clones: %v", got)
 	}

@@ -3,7 +3,6 @@ package relay
 import (
 	"net/netip"
 	"testing"
-	"time"
 
 	"github.com/ovnd/ovnd/encap"
 )
@@ -22,7 +21,7 @@ func TestWorkerAnnouncesNoClients(t *testing.T) {
 	}
 	alice.mu.Unlock()
 	alice.Send(bob.cfg.Addr, Sealed, []byte("after the announcement"))
-	bob.expect(t, 5*time.Second)
+	bob.expect(t)
 	if manager.clients.managerOf(victim, manager.now()) != nil {
 		t.Error("the relay has believed a worker")
 	}

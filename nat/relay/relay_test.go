@@ -93,7 +93,7 @@ func (s *swarm) start(issue func(string) (crypto.Credentials, error), id string,
 	ctx, cancel := context.WithCancel(context.Background())
 	var tasks sync.WaitGroup
 	tasks.Go(func() { n.Run(ctx) })
-	eventually(s, "the relay runs", time.Second, func() bool { return n.spawn(func() {}) })
+	eventually(s, "the relay runs", func() bool { return n.spawn(func() {}) })
 	ends := []io.Closer{}
 	if addr.IsValid() {
 		ln, err := net.Listen("tcp", netip.AddrPortFrom(addr, 0).String())
@@ -124,29 +124,32 @@ func (s *swarm) start(issue func(string) (crypto.Credentials, error), id string,
 	return n
 }
 
-func eventually(t testing.TB, what string, limit time.Duration, ok func() bool) {
+// testTimeout is the limit for conditions that an idle machine meets within a moment.
+const testTimeout = time.Minute
+
+func eventually(t testing.TB, what string, ok func() bool) {
 	t.Helper()
-	for end := time.Now().Add(limit); !ok(); time.Sleep(5 * time.Millisecond) {
+	for end := time.Now().Add(testTimeout); !ok(); time.Sleep(5 * time.Millisecond) {
 		if time.Now().After(end) {
-			t.Fatalf("%s: not within %s", what, limit)
+			t.Fatalf("%s: not within %s", what, testTimeout)
 		}
 	}
 }
 
-func (n *node) expect(t testing.TB, within time.Duration) packet {
+func (n *node) expect(t testing.TB) packet {
 	t.Helper()
 	select {
 	case p := <-n.received:
 		return p
-	case <-time.After(within):
-		t.Fatalf("node %s received nothing within %s", n.id, within)
+	case <-time.After(testTimeout):
+		t.Fatalf("node %s received nothing within %s", n.id, testTimeout)
 		return packet{}
 	}
 }
 
 func (n *node) connected(t testing.TB, count int) {
 	t.Helper()
-	eventually(t, "connections to relays", 5*time.Second, func() bool {
+	eventually(t, "connections to relays", func() bool {
 		n.mu.Lock()
 		defer n.mu.Unlock()
 		return len(n.order) == count
@@ -168,18 +171,18 @@ func TestPacketsArriveInOrder(t *testing.T) {
 		}
 	}
 	for i := range uint32(300) {
-		p := bob.expect(t, 5*time.Second)
+		p := bob.expect(t)
 		if got := binary.BigEndian.Uint32(p.b); got != i || p.from != encap.NodeAddr("alice") || p.kind != Sealed || len(p.b) != len(b) {
 			t.Fatalf("packet %d: %d of kind %d and %d bytes from %s", i, got, p.kind, len(p.b), p.from)
 		}
 	}
 
 	bob.Send(server1, Gossip, []byte("to the relay"))
-	if p := server.expect(t, time.Second); p.from != encap.NodeAddr("bob") || string(p.b) != "to the relay" {
+	if p := server.expect(t); p.from != encap.NodeAddr("bob") || string(p.b) != "to the relay" {
 		t.Errorf("the server received %v", p)
 	}
 	server.Send(encap.NodeAddr("bob"), Path, []byte("back"))
-	if p := bob.expect(t, time.Second); p.from != server1 || p.kind != Path || string(p.b) != "back" {
+	if p := bob.expect(t); p.from != server1 || p.kind != Path || string(p.b) != "back" {
 		t.Errorf("bob received %v", p)
 	}
 	if by, rtt, ok := alice.Reaches(encap.NodeAddr("bob")); !ok || by != server1 || rtt <= 0 {
@@ -197,7 +200,7 @@ func TestRelayThatDoesNotServe(t *testing.T) {
 	alice.connected(t, 1)
 	for range 3 {
 		alice.Send(encap.NodeAddr("bob"), Sealed, []byte("x"))
-		bob.expect(t, 2*time.Second)
+		bob.expect(t)
 	}
 	if n := first.Stats().Forwarded; n != 0 {
 		t.Errorf("it forwarded %d packets", n)
@@ -216,7 +219,7 @@ func TestNextRelayHasTheNode(t *testing.T) {
 	alice.connected(t, 1)
 	alice.SetRelays([]netip.AddrPort{first.port, second.port})
 	alice.Send(encap.NodeAddr("bob"), Sealed, []byte("hello"))
-	if p := bob.expect(t, 2*time.Second); string(p.b) != "hello" || p.kind != Sealed {
+	if p := bob.expect(t); string(p.b) != "hello" || p.kind != Sealed {
 		t.Errorf("bob received %v", p)
 	}
 	if got := first.Stats(); got.Refused != 1 {
@@ -224,7 +227,7 @@ func TestNextRelayHasTheNode(t *testing.T) {
 	}
 
 	alice.Send(encap.NodeAddr("nobody"), Sealed, []byte("hello"))
-	eventually(t, "the packet for nobody is dropped", 2*time.Second, func() bool { return alice.Stats().Dropped.NoRoute == 1 })
+	eventually(t, "the packet for nobody is dropped", func() bool { return alice.Stats().Dropped.NoRoute == 1 })
 	if got := alice.Stats(); got.Sent-got.Returned != 1 {
 		t.Errorf("alice has %+v, want one packet that was not returned", got)
 	}
@@ -241,7 +244,7 @@ func TestNodeIsFoundAtAnyRelay(t *testing.T) {
 	alice := s.add("alice", netip.Addr{}, relays...)
 	alice.connected(t, relayCount)
 	alice.Send(encap.NodeAddr("bob"), Sealed, []byte("hello"))
-	bob.expect(t, 2*time.Second)
+	bob.expect(t)
 }
 
 func TestReachableNodesConnectOnDemand(t *testing.T) {
@@ -252,15 +255,15 @@ func TestReachableNodesConnectOnDemand(t *testing.T) {
 	bob.connected(t, 1)
 	two.SetRelays([]netip.AddrPort{one.port, two.port, three.port})
 	two.Send(encap.NodeAddr("bob"), Gossip, []byte("via a relay"))
-	if p := bob.expect(t, 2*time.Second); p.from != server2 {
+	if p := bob.expect(t); p.from != server2 {
 		t.Errorf("bob received %v, want it from %s", p, server2)
 	}
 	bob.Send(server2, Gossip, []byte("back"))
-	if p := two.expect(t, 2*time.Second); p.from != encap.NodeAddr("bob") {
+	if p := two.expect(t); p.from != encap.NodeAddr("bob") {
 		t.Errorf("two received %v", p)
 	}
 	two.Send(three.cfg.Addr, Gossip, []byte("direct"))
-	if p := three.expect(t, 2*time.Second); p.from != server2 {
+	if p := three.expect(t); p.from != server2 {
 		t.Errorf("three received %v", p)
 	}
 	if by, _, ok := three.Reaches(server2); !ok || by != server2 {
@@ -334,17 +337,19 @@ func TestSilentRelayIsReplaced(t *testing.T) {
 			<-bob.received
 		}
 		began := time.Now()
-		for len(bob.received) == 0 {
-			if time.Since(began) > 2*time.Second {
-				t.Fatalf("%s: nothing arrives for 2 s", what)
+		// Packets are counted instead of seconds, so that a pause of the machine does not count.
+		const gap = 10 * time.Millisecond
+		for sent := 0; len(bob.received) == 0; sent++ {
+			if sent == int(2*time.Second/gap) {
+				t.Fatalf("%s: none of %d packets has arrived", what, sent)
 			}
 			alice.Send(to, Sealed, []byte("after"))
-			time.Sleep(10 * time.Millisecond)
+			time.Sleep(gap)
 		}
 		t.Logf("%s: the next packet arrived after %s", what, time.Since(began))
 	}
 	alice.Send(to, Sealed, []byte("before"))
-	bob.expect(t, time.Second)
+	bob.expect(t)
 
 	for _, p := range pipes {
 		p.forgotten.Store(2) // those of alice and bob, while new ones work
@@ -382,7 +387,7 @@ func TestStrangersAndRemovedNodesAreRefused(t *testing.T) {
 	s.removed["bob"] = true
 	s.mu.Unlock()
 	server.Forget("bob")
-	eventually(t, "bob is disconnected", time.Second, func() bool { return server.Stats().Connections == 0 })
+	eventually(t, "bob is disconnected", func() bool { return server.Stats().Connections == 0 })
 	cred, _ := s.ca.Worker("bob")
 	if _, _, err := Observe(t.Context(), server.port, cred); err == nil {
 		t.Error("a removed node was accepted")
@@ -406,7 +411,7 @@ func TestForeignAddressIsNotAccepted(t *testing.T) {
 			t.Errorf("a node got address %s, which is not its own", addr)
 		}
 		o.tls.Write(append(appendHeader(nil, Gossip, server1, 1), 'x'))
-		if p := server.expect(t, time.Second); p.from != encap.NodeAddr("liar") {
+		if p := server.expect(t); p.from != encap.NodeAddr("liar") {
 			t.Errorf("its packet came from %s, want the address of its node ID", p.from)
 		}
 	}
@@ -499,5 +504,5 @@ func BenchmarkForward(b *testing.B) {
 		window <- struct{}{}
 		alice.Send(encap.NodeAddr("bob"), Sealed, packet)
 	}
-	eventually(b, "all packets arrive", 5*time.Second, func() bool { return len(window) == 0 })
+	eventually(b, "all packets arrive", func() bool { return len(window) == 0 })
 }

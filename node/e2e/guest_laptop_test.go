@@ -134,7 +134,9 @@ func (l *laptop) call(stdin, program string, args ...string) result {
 	l.t.Helper()
 	cmd := l.launch(program, args...)
 	cmd.Stdin = strings.NewReader(stdin)
-	cmd.WaitDelay = time.Second // under Wine the daemon keeps the pipes of `up`
+	if filepath.Ext(l.ovnd) == ".exe" { // not on Linux, where the delay could cut the output off
+		cmd.WaitDelay = time.Second // under Wine the daemon keeps the pipes of `up`
+	}
 	watchdog := time.AfterFunc(patience, func() { _ = cmd.Process.Kill() })
 	defer watchdog.Stop()
 	return l.resultOf(cmd)

@@ -12,7 +12,6 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-	"time"
 
 	"github.com/ovnd/ovnd/lab"
 )
@@ -220,7 +219,7 @@ trap '' TERM HUP; exec 3<>/dev/tcp/localhost/8080; printf 'GET / HTTP/1.0\r\n\r\
 	if err := runs[1].process.Wait(); err == nil || !strings.Contains(runs[1].out.String(), "service web: 1 running") {
 		t.Errorf("the other run: %v: %s", err, runs[1].out)
 	}
-	n.eventuallyWithin(5*time.Second, "the killed run is gone", n.testLeftovers)
+	n.eventuallyWithin(removalLimit(), "the killed run is gone", n.testLeftovers)
 }
 
 // TestTestingPage writes the files of docs/testing.md, and runs its commands. Those before the tutorial are README's.

@@ -113,7 +113,7 @@ func TestEcho(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer conn.Close()
-		_ = conn.SetDeadline(time.Now().Add(5 * time.Second))
+		_ = conn.SetDeadline(time.Now().Add(time.Minute))
 		if _, err := conn.Write([]byte("hello\n")); err != nil {
 			t.Fatal(err)
 		}
@@ -140,7 +140,7 @@ func TestLongDatagram(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer conn.Close()
-	_ = conn.SetDeadline(time.Now().Add(5 * time.Second))
+	_ = conn.SetDeadline(time.Now().Add(time.Minute))
 	const longest = 65507
 	if _, err := conn.Write(bytes.Repeat([]byte("x"), longest)); err != nil {
 		t.Fatal(err)

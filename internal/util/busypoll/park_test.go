@@ -46,7 +46,7 @@ func TestEventBeforeArming(t *testing.T) {
 	}
 	defer p.Close()
 	k := &p.parking
-	_ = k.file.SetReadDeadline(time.Now().Add(5 * time.Second))
+	_ = k.file.SetReadDeadline(time.Now().Add(time.Minute))
 	for i := range 10 {
 		k.isArmed = false
 		if err := k.conn.Read(k.arm); err != nil {
