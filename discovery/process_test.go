@@ -183,6 +183,15 @@ func (c *child) waitSays(t *testing.T, want string, within time.Duration) {
 	}
 }
 
+// waitSaved waits until the node has saved the addresses of count other nodes.
+func (c *child) waitSaved(t *testing.T, count int) {
+	t.Helper()
+	wait(t, testTimeout, "the addresses of the other nodes saved", func() bool {
+		var s savedPeers
+		return load(filepath.Join(c.Dir, peersFile), &s) == nil && len(s.Nodes) == count
+	})
+}
+
 func TestKilledNodeDropped(t *testing.T) {
 	t.Parallel()
 	n := startNodes(t, 1)[0]
@@ -194,6 +203,15 @@ func TestKilledNodeDropped(t *testing.T) {
 	n.waitFor(testTimeout, 0, 2)
 	c.kill()
 	n.waitGone(testTimeout, 0, 2)
+}
+
+// The addresses to join do not wait for a periodic save: the node may be killed before it.
+func TestPeersSavedAtOnce(t *testing.T) {
+	t.Parallel()
+	n := startNodes(t, 1)[0]
+	c := &child{Addr: freshAddr(), Dir: t.TempDir(), Keys: testKeys(1, 2, 3), Managers: []string{n.addr().String()}, Host: 2, NoPeriodicSave: true}
+	c.start(t, nil)
+	c.waitSaved(t, 1)
 }
 
 // A worker is killed and restarted while no manager is running. It has its keys,
@@ -235,11 +253,7 @@ func TestRestartAfterShortLife(t *testing.T) {
 	c.Dir = t.TempDir() // without saved state it knows only the manager
 	c.NoPeriodicSave = true
 	reborn()
-	// The others can see the node before it has saved their addresses.
-	wait(t, testTimeout, "the addresses of both other nodes saved", func() bool {
-		var s savedPeers
-		return load(filepath.Join(c.Dir, peersFile), &s) == nil && len(s.Nodes) == 2
-	})
+	c.waitSaved(t, 2) // the others can see the node before it has saved their addresses
 	c.kill()
 	manager.stop()
 	c.Keys, c.Managers = nil, nil
