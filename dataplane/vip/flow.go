@@ -173,24 +173,28 @@ func (f *flow) setAndSave(bits uint32) {
 // accept records that the backend has answered. It returns false if the flow was
 // already given to another backend.
 func (f *flow) accept() bool {
-	// Or is atomic: either this or the end of the flow sees the other's bit, so a
-	// flow that was opened is closed once.
-	was := f.state.Or(open)
-	if was&(open|ended) == 0 && f.backend != nil {
+	if !f.settle(open) {
+		return f.state.Load()&ended == 0
+	}
+	if f.backend != nil {
 		f.backend.Opened()
 	}
-	return was&ended == 0
+	return true
 }
 
 // endUnanswered ends a flow whose SYN had no answer. It returns false if there was
 // one, or the flow has ended.
-func (f *flow) endUnanswered() bool {
+func (f *flow) endUnanswered() bool { return f.settle(ended) }
+
+// settle sets open or ended, unless the flow has one of them. So a flow that has ended never
+// becomes open, which the flow that replaces it would inherit.
+func (f *flow) settle(bit uint32) bool {
 	for {
 		s := f.state.Load()
 		if s&(open|ended) != 0 {
 			return false
 		}
-		if f.state.CompareAndSwap(s, s|ended) {
+		if f.state.CompareAndSwap(s, s|bit) {
 			return true
 		}
 	}

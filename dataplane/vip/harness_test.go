@@ -32,6 +32,7 @@ type backend struct {
 	opened, closed, failed int
 	silent                 int
 	gone                   bool
+	onFailed               func() // may be nil
 }
 
 func (b *backend) Addr() netip.Addr   { return b.addr }
@@ -43,6 +44,9 @@ func (b *backend) Failed(silent bool) {
 	b.failed++
 	if silent {
 		b.silent++
+	}
+	if b.onFailed != nil {
+		b.onFailed()
 	}
 }
 

@@ -193,7 +193,7 @@ func (t *Table) release(f *flow) {
 	t.tables.store.remove(f)
 	if was := f.state.Or(ended); f.backend == nil {
 		t.moved.Add(-1)
-	} else if was&(open|ended) == open { // a SYN-ACK after endUnanswered opens nothing
+	} else if was&open != 0 {
 		f.backend.Closed()
 	}
 	t.tables.release(t, f.outKey.IsTCP())

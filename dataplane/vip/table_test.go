@@ -81,6 +81,28 @@ func TestRefused(t *testing.T) {
 	p.idle()
 }
 
+// A SYN-ACK that arrives while its flow moves to the next backend does not count as the answer of that one.
+func TestAnswerWhileFlowMoves(t *testing.T) {
+	b := newRoundRobin("10.10.0.11", "10.10.0.12")
+	p := newPort(t, b)
+	first, _ := p.send(message{from: client4, to: service4, flags: syn, seq: 7})
+	p.answer(message{from: first.to, to: first.from, flags: rst | ack, ack: 8})
+	b.backends[0].onFailed = func() {
+		if _, v := p.answer(message{from: first.to, to: first.from, flags: synAck, ack: 8}); v != Pass {
+			t.Errorf("late SYN-ACK: verdict %v, want Pass", v)
+		}
+	}
+	frame, _ := p.job()
+	second := parse(t, frame)
+	p.answer(message{from: second.to, to: second.from, flags: synAck, ack: 8})
+	p.Close()
+	for i, want := range []int{0, 1} {
+		if got := b.backends[i]; got.opened != want || got.closed != want {
+			t.Errorf("%s: %d connections opened and %d closed, want %d", got.addr, got.opened, got.closed, want)
+		}
+	}
+}
+
 // ICMP errors have the same effect as resets.
 func TestUnreachable(t *testing.T) {
 	for _, v6 := range []bool{false, true} {
