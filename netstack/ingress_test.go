@@ -182,10 +182,10 @@ func TestIngressCarries(t *testing.T) {
 	}
 	c := dial()
 	sent := bytes.Repeat([]byte("0123456789abcdef"), 1<<18)
-	go func() {
+	go func(c *net.TCPConn) {
 		c.Write(sent)
 		c.CloseWrite()
-	}()
+	}(c)
 	got, err := io.ReadAll(c)
 	if err != nil || !bytes.Equal(got, sent) {
 		t.Errorf("received %d of %d bytes, or wrong ones; error %v", len(got), len(sent), err)

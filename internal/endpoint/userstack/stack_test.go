@@ -256,11 +256,11 @@ func TestForward(t *testing.T) {
 	sent := make([]byte, 3<<20)
 	rand.Read(sent)
 	client, server := must(c.dial("tcp", 80)), must(streams.Accept())
-	go func() { // answers after the half-close
+	go func(server net.Conn) { // answers after the half-close
 		all, _ := io.ReadAll(server)
 		_, _ = server.Write(all)
 		server.Close()
-	}()
+	}(server)
 	must(client.Write(sent))
 	_ = client.(*TCPConn).CloseWrite()
 	if got, err := io.ReadAll(client); err != nil || !bytes.Equal(got, sent) {
