@@ -50,6 +50,7 @@ func newLAN(t *testing.T, names []string, options ...netOption) *lan {
 		if name[0] != 'n' {
 			continue
 		}
+		name = gossipName(name)
 		w.snap.Peers[under4(i+1)] = name
 		w.snap.Identities[name] = directory.Identity{NodeID: name, Name: name, VTEP: under4(i + 1), Features: directory.FeatureMulticast}
 		cfg := dataplane.Config{
@@ -69,6 +70,9 @@ func newLAN(t *testing.T, names []string, options ...netOption) *lan {
 	waitFor(t, "all nodes list their groups", func() bool { return len(w.current().Groups) == len(w.nodes) })
 	return w
 }
+
+// gossipName returns a name that is not taken for a Docker node's. Those get pings when they are quiet.
+func gossipName(host string) string { return "ovnd" + host }
 
 func waitFor(t *testing.T, what string, ok func() bool) {
 	t.Helper()
@@ -105,10 +109,13 @@ func (w *lan) announce(node string, groups []netip.Addr) {
 	}
 }
 
+// groupsOf returns the groups that a node has announced.
+func (w *lan) groupsOf(node string) []netip.Addr { return w.current().Groups[gossipName(node)] }
+
 // waitGroups waits until a node has announced exactly these groups.
 func (w *lan) waitGroups(node string, want ...string) {
 	w.t.Helper()
-	waitFor(w.t, fmt.Sprint(node, " has the groups ", want), func() bool { return fmt.Sprint(w.current().Groups[node]) == fmt.Sprint(want) })
+	waitFor(w.t, fmt.Sprint(node, " has the groups ", want), func() bool { return fmt.Sprint(w.groupsOf(node)) == fmt.Sprint(want) })
 }
 
 func (w *lan) checkLedgers() {
@@ -361,9 +368,10 @@ func TestMulticastToOtherVersions(t *testing.T) {
 	w := newLAN(t, []string{"n1", "unlisted", "old"})
 	sender := w.task(0, 2)
 	w.publish(func(s *directory.Snapshot) {
-		s.Peers[under4(2)], s.Peers[under4(3)] = "unlisted", "old"
-		s.Identities["unlisted"] = directory.Identity{Name: "unlisted", VTEP: under4(2), Features: directory.FeatureMulticast}
-		s.Identities["old"] = directory.Identity{Name: "old", VTEP: under4(3)}
+		unlisted, old := gossipName("unlisted"), gossipName("old")
+		s.Peers[under4(2)], s.Peers[under4(3)] = unlisted, old
+		s.Identities[unlisted] = directory.Identity{Name: unlisted, VTEP: under4(2), Features: directory.FeatureMulticast}
+		s.Identities[old] = directory.Identity{Name: old, VTEP: under4(3)}
 	})
 	sender.send(someGroup, "group")
 	sender.send("10.0.0.255", "all")
@@ -434,7 +442,7 @@ func TestMulticastLimits(t *testing.T) {
 		socket.join(fmt.Sprintf("239.0.%d.%d", i/256, i%256))
 	}
 	waitFor(t, "groups_full", func() bool { return greedy.stats().Drops["groups_full"] > 0 })
-	waitFor(t, "the groups up to the limit", func() bool { return len(w.current().Groups["n1"]) == igmp.MaxGroups+1 })
+	waitFor(t, "the groups up to the limit", func() bool { return len(w.groupsOf("n1")) == igmp.MaxGroups+1 })
 
 	setOption(t, greedy.conn, unix.SOL_UDP, unix.UDP_SEGMENT, 1)
 	unread := netip.AddrPortFrom(netip.MustParseAddr(someGroup), groupPort+1)

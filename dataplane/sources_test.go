@@ -42,7 +42,7 @@ func TestStolenSourceOnADetour(t *testing.T) {
 		ep := *s.Endpoints.At(netip.MustParseAddr("10.0.0.3"))
 		ep.VTEP = netip.MustParseAddr("192.0.2.99")
 		s.Peers = maps.Clone(s.Peers)
-		s.Endpoints, s.Peers[ep.VTEP] = s.Endpoints.With(ep.Addr, &ep), "n3"
+		s.Endpoints, s.Peers[ep.VTEP] = s.Endpoints.With(ep.Addr, &ep), gossipName("n3")
 	})
 	conn := speaker(t, w.n2.host, w.n2.addr)
 	for _, src := range []string{"10.0.0.2", "10.0.0.3"} {

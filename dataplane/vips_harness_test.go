@@ -64,7 +64,7 @@ func newVIPWorld(t *testing.T, encrypted bool) *vipWorld {
 		for i, h := range hosts {
 			w.addrs, w.ids = append(w.addrs, under4(i+1)), append(w.ids, "")
 			w.nodes = append(w.nodes, startSwitch(t, h, w.addrs[i]))
-			w.snap.Peers[w.addrs[i]] = h.Name()
+			w.snap.Peers[w.addrs[i]] = gossipName(h.Name())
 		}
 	}
 	var port atomic.Pointer[dataplane.StackPort]
