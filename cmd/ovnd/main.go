@@ -45,8 +45,8 @@ func (p program) execute(ctx context.Context, c *cli.CLI, args []string) int {
 // run runs a command line with the streams of this process.
 func (p program) run(args []string) int { return p.execute(context.Background(), entry.NewCLI(), args) }
 
-// translateStatus keeps the exit code that one of Docker's commands asks for: that of the command that `exec` ran,
-// for example.
+// translateStatus keeps the exit code that a Docker command asks for.
+// For example, `exec` exits with the code of the command that it ran.
 func translateStatus(c *cli.CLI, err error) error {
 	e, ok := errors.AsType[dockercli.StatusError](err)
 	if _, isOwn := errors.AsType[*cli.ExitError](err); isOwn || !ok || e.StatusCode == 0 {

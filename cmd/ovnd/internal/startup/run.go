@@ -37,7 +37,7 @@ func (u *Call) openLog(format string) error {
 // If a guest's access ends and its token file has another invitation, run is called again with that as u.token.
 func (u *Call) RunHere(ctx context.Context, run func(ready func()) error) error {
 	err := background.Run(ctx, u.Paths, cli.Describe, func(ready func()) (err error) {
-		probes := new(sidecar.Probes) // nobody asks these
+		probes := new(sidecar.Probes) // not served, unless probesAddr is set
 		if u.probesAddr != "" {
 			if probes, err = sidecar.ServeProbes(u.probesAddr, u.Paths.APISocket, u.Sidecar.Forwards, u.Log); err != nil {
 				return err
