@@ -89,10 +89,8 @@ func TestIdleConnectionIsResetAfterAMove(t *testing.T) {
 	c := guesttest.Join(t, guest.Config{Token: a.Invite(types.InviteRequest{}), Managers: []string{a.Addr()}})
 	conn := openSession(t, c, a, b)
 	a.Stop()
-	guesttest.Eventually(t, "a packet has passed the second manager", func() bool {
-		listed, _ := b.Guest(t.Context(), c.Status().ID)
-		return listed.Link != nil && listed.Link.RxPackets > 0
-	})
+	// The first packet may be a retransmission of the task, which adds no connection.
+	guesttest.Eventually(t, "the second manager tracks the connection", func() bool { return b.TracksConnection(c.Status().ID) })
 	guesttest.Check(t, b.RemoveGuest(t.Context(), c.Status().ID))
 	wantReset(t, conn)
 }
