@@ -144,7 +144,7 @@ func GuestHost(t testing.TB, c *guest.Client, e *guest.Endpoint) *Host {
 }
 
 // Task announces an endpoint, and returns a host with its address on the switches of some managers. Its
-// packets leave through all of them.
+// packets leave through the manager that has last announced their destination, or else through all.
 func (s *Swarm) Task(network, name string, managers ...*Manager) *Host {
 	return s.TaskOf(model.ServiceOutline{}, network, name, managers...)
 }
@@ -161,7 +161,9 @@ func (s *Swarm) TaskOf(service model.ServiceOutline, network, name string, manag
 				continue
 			}
 			for _, frame := range frames {
-				port.Inject([][]byte{bytes.Clone(frame)})
+				if s.routesVia(managers[i], frame) {
+					port.Inject([][]byte{bytes.Clone(frame)})
+				}
 			}
 		}
 	}})
@@ -174,6 +176,17 @@ func (s *Swarm) TaskOf(service model.ServiceOutline, network, name string, manag
 		ports[i].Store(port)
 	}
 	return h
+}
+
+// routesVia reports whether a task sends a frame through a manager. The switch of a wrong manager would
+// answer "host unreachable", which ends a slow handshake.
+func (s *Swarm) routesVia(m *Manager, frame []byte) bool {
+	ip, err := encap.ParseIP(frame[pkt.MetaLen:])
+	if err != nil {
+		return true // the switch counts it
+	}
+	owner, announced := s.owners.Load(ip.Dst())
+	return !announced || owner == m.member
 }
 
 // Dial connects to the echo server at an address.

@@ -211,6 +211,7 @@ func (m *member) publishLocked(id string) {
 }
 
 func (m *member) AddEndpoint(id string, ep directory.Endpoint) error {
+	m.swarm.owners.Store(ep.Addr, m)
 	m.locked(func(s *Swarm) {
 		s.endpoints[id][ep.ID] = ep
 		s.gossipLocked(id)

@@ -25,6 +25,7 @@ import (
 type Swarm struct {
 	t       testing.TB
 	offline sync.Map // of *Manager, by address
+	owners  sync.Map // of the *member that has last announced an endpoint, by its netip.Addr
 
 	mu        sync.Mutex
 	changed   *sync.Cond // on mu: the log has grown, or a manager may read on
