@@ -193,8 +193,8 @@ func TestUnansweredARP(t *testing.T) {
 			asked++
 		}
 	}
-	eventually(func() bool { return w.nodes[0].sw.Stats().Total.Held == 0 })
-	if st := w.nodes[0].sw.Stats().Total; st.Held != 0 || st.Drops[DropNoNeighbour.String()] < maxFramesPerARP {
+	w.nodes[0].waitDrops(DropNoNeighbour, maxFramesPerARP+maxPendingOfSource-1)
+	if st := w.nodes[0].sw.Stats().Total; st.Held != 0 {
 		t.Errorf("%d packets still wait, drops %v, want all dropped as no_neighbour", st.Held, st.Drops)
 	}
 	w.checkLedgers()

@@ -228,9 +228,10 @@ func TestNextRelayHasTheNode(t *testing.T) {
 
 	alice.Send(encap.NodeAddr("nobody"), Sealed, []byte("hello"))
 	eventually(t, "the packet for nobody is dropped", func() bool { return alice.Stats().Dropped.NoRoute == 1 })
-	if got := alice.Stats(); got.Sent-got.Returned != 1 {
-		t.Errorf("alice has %+v, want one packet that was not returned", got)
-	}
+	eventually(t, "alice counts one packet that was not returned", func() bool {
+		got := alice.Stats()
+		return got.Sent-got.Returned == 1
+	})
 }
 
 func TestNodeIsFoundAtAnyRelay(t *testing.T) {

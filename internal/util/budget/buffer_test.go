@@ -104,11 +104,17 @@ func TestFullBudgetRefuses(t *testing.T) {
 
 func TestIdleBuffersReturnTheirMemory(t *testing.T) {
 	inBudget(t, func(open func(bool) *testQueue) {
-		first := open(false)
-		first.Moved(1 << 30)
-		for range 20 {
-			open(false).Moved(1 << 30)
+		all := make([]*testQueue, 21)
+		for i := range all {
+			all[i] = open(false)
+			all[i].Moved(1 << 30)
 		}
+		// Sweeps end when memory is no longer scarce, so all buffers have to become idle in the same sweep.
+		synctest.Wait()
+		for _, q := range all {
+			q.Moved(1)
+		}
+		first := all[0]
 		time.Sleep(2 * idleTime)
 		if grown := buffers.grown.Load(); grown != 0 || first.size.Load() != testLeast {
 			t.Errorf("idle buffers have reserved %d bytes", grown)
