@@ -7,6 +7,7 @@ import (
 	"reflect"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 
 	cerrdefs "github.com/containerd/errdefs"
@@ -80,6 +81,32 @@ func TestReplacementOutlivesARestartOfTheManager(t *testing.T) {
 	m.Resume()
 	guesttest.Eventually(t, "the guest replaces the service again", func() bool { return isReplaced(m.Swarm) })
 	guesttest.Check(t, r.Err())
+}
+
+// The session still answers a request after the manager has ended its replacement.
+func TestReplacementOutlivesARestartDuringARequest(t *testing.T) {
+	m := guesttest.Start(t)
+	m.Swarm.AddService(model.ServiceOutline{Name: "web"}, "staging")
+	m.Swarm.AddService(model.ServiceOutline{Name: "db"}, "staging")
+	c := m.Join(types.InviteRequest{Replace: []string{"web", "db"}})
+	e := guesttest.Attach(t, c, "staging")
+	r, err := e.Replace(t.Context(), "web")
+	guesttest.Check(t, err)
+
+	var running sync.WaitGroup
+	proceed, stopped := make(chan struct{}), make(chan struct{})
+	m.BeforeWrite(sync.OnceFunc(func() {
+		running.Go(func() { m.Stop(); close(stopped) })
+		<-proceed
+	}))
+	running.Go(func() { _, _ = e.Replace(t.Context(), "db") }) // it may fail, or wait for the restart
+	guesttest.Eventually(t, "the tasks serve again", func() bool { return !isReplaced(m.Swarm) })
+	close(proceed)
+	<-stopped
+	m.Resume()
+	running.Wait()
+	guesttest.Check(t, r.Err())
+	guesttest.Eventually(t, "the guest replaces the service again", func() bool { return isReplaced(m.Swarm) })
 }
 
 func TestReplacementIsLostToAnotherGuest(t *testing.T) {

@@ -333,7 +333,8 @@ func (s *session) sync(first ...*wire.Message) error {
 // dropLost closes the endpoints and replacements that cannot stay, and returns the messages that say so.
 func (s *session) dropLost(now *swarmView) (messages []*wire.Message) {
 	for service, r := range s.replacements {
-		if err := r.Err(); err != nil {
+		// A replacement that ends with its session is not lost: the guest resumes it in the next one.
+		if err := r.Err(); err != nil && !s.closed.Load() {
 			s.restore(service)
 			messages = append(messages, &wire.Message{Lost: &wire.Lost{Service: service, Reason: err.Error()}})
 		}
