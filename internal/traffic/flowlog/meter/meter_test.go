@@ -134,6 +134,20 @@ func TestBytesAreThoseOfTheStream(t *testing.T) {
 	b.expect(fmt.Sprint("out 80 ok 200 ", total))
 }
 
+// A retransmission can cross the last acknowledgment. A peer in TIME-WAIT answers it.
+func TestRetransmissionAfterTheEnd(t *testing.T) {
+	b := newBench(t)
+	b.up(syn, 0, 0, 0)
+	b.down(syn|ack, 0, 1, 0)
+	b.up(fin, 1, 1, 10)
+	for range 2 {
+		b.down(fin, 1, 12, 5)
+		b.up(ack, 12, 7, 0)
+	}
+	b.Close()
+	b.expect("out 80 ok 1 15")
+}
+
 func TestLongConnectionCountsWhileItLasts(t *testing.T) {
 	b := newBench(t)
 	b.up(syn, 0, 0, 0)

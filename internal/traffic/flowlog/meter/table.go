@@ -16,6 +16,8 @@ const (
 	evictionSample = 8
 	// roomForRefused is the number of flows up to which a table keeps refused connections, so that a scan evicts nothing.
 	roomForRefused = 256
+	// maxClosed is the number of closed connections whose retransmissions a table recognizes.
+	maxClosed = 16
 )
 
 // A state says what the log has of a flow.
@@ -69,7 +71,8 @@ type table struct {
 	flows map[key]*flow // nil: the log does not watch the table
 	clock int64         // Unix time of the last collection
 
-	_ [32]byte // one cache line for each table
+	closed     []key // a ring of the latest connections that both ends have closed
+	nextClosed int   // its next index; with this field a table fills one cache line
 }
 
 // addLocked adds a flow in state midstream, with an unknown opener.

@@ -1,6 +1,8 @@
 package meter
 
 import (
+	"slices"
+
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/packet/flowtrack"
 	"github.com/ovnd/ovnd/internal/traffic/flowlog"
@@ -45,7 +47,7 @@ func (t *table) segment(p *packet) {
 		t.synLocked(f, p)
 		return
 	case f != nil:
-	case size == 0 || isReset:
+	case size == 0, isReset, slices.Contains(t.closed, p.key):
 		return
 	default: // it began before the meter, or was evicted
 		f = t.addLocked(p.key, p.local())
@@ -55,7 +57,17 @@ func (t *table) segment(p *packet) {
 		t.resetLocked(f, p)
 	} else if f.track(p.dir, tcp, size) {
 		t.endLocked(p.key, f)
+		t.rememberClosedLocked(p.key)
 	}
+}
+
+// rememberClosedLocked keeps a retransmission that crosses the last acknowledgment from starting a new flow.
+func (t *table) rememberClosedLocked(k key) {
+	if t.closed == nil {
+		t.closed = make([]key, maxClosed)
+	}
+	t.closed[t.nextClosed] = k
+	t.nextClosed = (t.nextClosed + 1) % maxClosed
 }
 
 func (t *table) synLocked(f *flow, p *packet) {
