@@ -31,7 +31,16 @@ const (
 )
 
 func (s *server) serveHTTP(ctx context.Context) error {
-	srv := &http.Server{Handler: s.handler(), ReadHeaderTimeout: headerTime}
+	var open atomic.Int64
+	srv := &http.Server{Handler: s.handler(), ReadHeaderTimeout: headerTime, ConnState: func(_ net.Conn, state http.ConnState) {
+		switch state {
+		case http.StateNew:
+			open.Add(1)
+		case http.StateClosed, http.StateHijacked:
+			open.Add(-1)
+		case http.StateActive, http.StateIdle:
+		}
+	}}
 	ended := make(chan error, 1)
 	go func() { ended <- srv.Serve(s.web) }()
 	select {
@@ -44,12 +53,14 @@ func (s *server) serveHTTP(ctx context.Context) error {
 	for backlog(s.web) > 0 && end.Err() == nil {
 		time.Sleep(retryPause)
 	}
-	err := srv.Shutdown(end)
-	if err != nil {
-		err = srv.Close()
-	}
+	// Shutdown would drop the requests of accepted clients that it has not read yet.
+	srv.SetKeepAlivesEnabled(false)
+	s.web.Close()
 	<-ended
-	return err
+	for open.Load() > 0 && end.Err() == nil {
+		time.Sleep(retryPause)
+	}
+	return srv.Close()
 }
 
 // backlog returns the number of connected clients that were not accepted yet. The

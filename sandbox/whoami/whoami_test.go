@@ -192,7 +192,7 @@ func TestGracefulEnd(t *testing.T) {
 }
 
 // A client that has connected before the end is answered, even if the server had no
-// time to accept it before.
+// time to accept it before, and its request arrives later.
 func TestBacklogAtEnd(t *testing.T) {
 	s, err := listen("0", "0")
 	if err != nil {
@@ -207,6 +207,14 @@ func TestBacklogAtEnd(t *testing.T) {
 	cancel()
 	done := make(chan error, 1)
 	go func() { done <- s.run(ended) }()
+	for { // until the listener is closed
+		probe, err := net.Dial("tcp", at(s.web.Addr()))
+		if err != nil {
+			break
+		}
+		probe.Close()
+		time.Sleep(2 * retryPause)
+	}
 	_, _ = io.WriteString(conn, "GET /health HTTP/1.1\r\nHost: x\r\n\r\n")
 	if line, err := bufio.NewReader(conn).ReadString('\n'); err != nil || !strings.Contains(line, "200 OK") {
 		t.Errorf("answered with %q, %v", line, err)
