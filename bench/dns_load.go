@@ -147,16 +147,13 @@ func awaitAnswers(ctx context.Context, sockets []*inFlight, sent int) {
 	}
 }
 
-// pace sends the queries that are due until the window is over.
+// pace sends the queries that are due until the window is over. A late sender still sends all of them.
 func (l *dnsLoad) pace(ctx context.Context, sockets []*inFlight, wire []byte, start time.Time) (sent int, err error) {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
 	gap := unix.NsecToTimespec(dnsPacing.Nanoseconds())
 	for ctx.Err() == nil {
-		now := time.Since(start)
-		if now > l.window {
-			return sent, nil
-		}
+		now := min(time.Since(start), l.window)
 		for due := int(now.Seconds() * float64(l.rate)); sent < due; sent++ {
 			f := sockets[sent%len(sockets)]
 			id := uint16(sent / len(sockets))
@@ -167,6 +164,9 @@ func (l *dnsLoad) pace(ctx context.Context, sockets []*inFlight, wire []byte, st
 			if _, err := f.conn.Write(wire); err != nil {
 				return sent, err
 			}
+		}
+		if now == l.window {
+			return sent, nil
 		}
 		_ = unix.Nanosleep(&gap, nil) // may return early after a signal: the loop checks the time
 	}
@@ -216,7 +216,7 @@ func (l *dnsLoad) waiting(ctx context.Context, wire []byte) (counts dnsCounts, e
 
 func (l *dnsLoad) askInTurn(ctx context.Context, conn *net.UDPConn, wire []byte, start time.Time) (sent int, rtts []time.Duration, err error) {
 	buf := make([]byte, dns.MaxMsgSize)
-	for ctx.Err() == nil && time.Since(start) < l.window {
+	for ctx.Err() == nil && (sent == 0 || time.Since(start) < l.window) {
 		at := time.Now()
 		binary.BigEndian.PutUint16(wire, uint16(sent))
 		if _, err := conn.Write(wire); err != nil {
