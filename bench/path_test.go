@@ -277,12 +277,13 @@ func TestStop(t *testing.T) {
 	cfg.Tests, cfg.Rounds = []string{bench.TestTCP, bench.TestRTTFull}, 1000
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
+	var stopped time.Time
 	cfg.Progress.End = func(b *report.Benchmark, _ string, _ *report.Round) {
-		if b.Name == "rtt-full" {
+		if b.Name == "rtt-full" && stopped.IsZero() {
+			stopped = time.Now()
 			cancel()
 		}
 	}
-	start := time.Now()
 	r, err := bench.RunPath(ctx, cfg)
 	if !errors.Is(err, context.Canceled) {
 		t.Errorf("error %v, want the context's", err)
@@ -293,7 +294,7 @@ func TestStop(t *testing.T) {
 	if err := r.Validate(); err != nil {
 		t.Error(err)
 	}
-	if took := time.Since(start); took > time.Minute {
+	if took := time.Since(stopped); took > time.Minute {
 		t.Errorf("the run took too long to stop: %v", took)
 	}
 	if left := children(t); len(left) > 0 {

@@ -223,9 +223,10 @@ func TestUDPFlowsAreLimited(t *testing.T) {
 	if got := exchange(t, dialUDP(t, greedy, 53), []byte("a"), 20*time.Millisecond); got != "" {
 		t.Errorf("query beside four streams of the client: answer %q, want none", got)
 	}
-	if by, _ := drops.Counts(); by["udp_flows_full"] != 1 || l.b.Stats().FlowsOverCap != 1 {
-		t.Errorf("drops %v, balancer counters %+v, want 1 flow refused", by, l.b.Stats())
-	}
+	eventually(t, "one refused flow is counted", func() bool {
+		by, _ := drops.Counts()
+		return by["udp_flows_full"] == 1 && l.b.Stats().FlowsOverCap == 1
+	})
 	if got := exchange(t, dialUDP(t, other, 53), []byte("a"), testTimeout); got != "a" {
 		t.Errorf("another client: answer %q, want \"a\"", got)
 	}

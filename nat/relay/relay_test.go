@@ -334,17 +334,22 @@ func TestSilentRelayIsReplaced(t *testing.T) {
 	to := encap.NodeAddr("bob")
 	lost := func(what string) {
 		t.Helper()
-		for len(bob.received) > 0 {
-			<-bob.received
+		arrived := func() bool {
+			for len(bob.received) > 0 {
+				if p := <-bob.received; string(p.b) == what { // packets of the previous step may be late
+					return true
+				}
+			}
+			return false
 		}
 		began := time.Now()
 		// Packets are counted instead of seconds, so that a pause of the machine does not count.
 		const gap = 10 * time.Millisecond
-		for sent := 0; len(bob.received) == 0; sent++ {
+		for sent := 0; !arrived(); sent++ {
 			if sent == int(2*time.Second/gap) {
 				t.Fatalf("%s: none of %d packets has arrived", what, sent)
 			}
-			alice.Send(to, Sealed, []byte("after"))
+			alice.Send(to, Sealed, []byte(what))
 			time.Sleep(gap)
 		}
 		t.Logf("%s: the next packet arrived after %s", what, time.Since(began))
