@@ -222,9 +222,7 @@ func TestNextRelayHasTheNode(t *testing.T) {
 	if p := bob.expect(t); string(p.b) != "hello" || p.kind != Sealed {
 		t.Errorf("bob received %v", p)
 	}
-	if got := first.Stats(); got.Refused != 1 {
-		t.Errorf("the first relay returned %d packets, want 1", got.Refused)
-	}
+	eventually(t, "the first relay counts one returned packet", func() bool { return first.Stats().Refused == 1 })
 
 	alice.Send(encap.NodeAddr("nobody"), Sealed, []byte("hello"))
 	eventually(t, "the packet for nobody is dropped", func() bool { return alice.Stats().Dropped.NoRoute == 1 })
