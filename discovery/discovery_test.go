@@ -123,11 +123,11 @@ func startConfig(t *testing.T, cfg Config, tune ...func(*Discovery)) *testNode {
 }
 
 // startNodes runs count nodes with the same keys, which all join through the first.
-func startNodes(t *testing.T, count int) []*testNode {
+func startNodes(t *testing.T, count int, tune ...func(*Discovery)) []*testNode {
 	t.Helper()
 	var nodes []*testNode
 	for i := range count {
-		n := startNode(t, freshAddr(), t.TempDir())
+		n := startNode(t, freshAddr(), t.TempDir(), tune...)
 		if err := n.SetKeys(testKeys(1, 2, 3)); err != nil {
 			t.Fatal(err)
 		}

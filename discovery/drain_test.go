@@ -120,7 +120,7 @@ func TestDrainMany(t *testing.T) {
 	if testing.Short() {
 		t.Skip("gossip needs twenty seconds for so many")
 	}
-	t.Parallel()
+	// Not parallel: beside the other tests, a node can be without a CPU for longer than drainTimeout.
 	const first, count = 10, maxDraining + maxListed
 	nodes := startNodes(t, 3)
 	nodes[0].join(0)

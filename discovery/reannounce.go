@@ -81,7 +81,8 @@ func (g *gossip) retract(id, ep string, released []byte) {
 // network was left.
 func (g *gossip) leaveReleased(id string, m *membership) bool {
 	if released := g.release(id, m); released > 0 {
-		m.leaveAt = time.Now().Add(min(releaseDelay+time.Duration(released)*time.Second/releaseRate, maxReleaseDelay))
+		delay := min(releaseDelay+time.Duration(released)*time.Second/releaseRate, maxReleaseDelay)
+		m.leaveAt = time.Now().Add(time.Duration(g.releaseScale) * delay)
 	}
 	if time.Now().Before(m.leaveAt) {
 		return false
@@ -111,7 +112,7 @@ func (g *gossip) releaseAll() {
 		released += g.release(id, m)
 	}
 	if released > 0 && g.clustered() {
-		time.Sleep(leaveReleaseDelay)
+		time.Sleep(time.Duration(g.releaseScale) * leaveReleaseDelay)
 	}
 }
 

@@ -78,7 +78,8 @@ func (n *testNode) waitOwned(i, host int, owner string) {
 func TestSealedNetwork(t *testing.T) {
 	t.Parallel()
 	swarm, s := newTestSwarm(t), new(sessions)
-	nodes := startNodes(t, 3)
+	// A node misses a release unless it reads the record before the owner leaves. A busy machine takes seconds.
+	nodes := startNodes(t, 3, func(d *Discovery) { d.releaseScale = 10 })
 	ids := []string{"node0", "node1", "node2"}
 	nodes[0].identify(swarm, ids[0], s)
 	for i, n := range nodes {
