@@ -237,13 +237,17 @@ func TestManyPorts(t *testing.T) {
 	for i := 2; i < 6; i += 2 {
 		transfers.Go(func() { transfer(t, boxes[i], boxes[i+1], 10<<20) })
 	}
+	// The floods overflow the queues. They end first, or TCP could back off until its deadline.
+	flooding, stopFloods := context.WithCancel(ctx)
 	for i := range 4 {
-		wg.Go(func() { flood(ctx, t, boxes[i], boxes[10+i%2], 200) })
+		wg.Go(func() { flood(flooding, t, boxes[i], boxes[10+i%2], 200) })
 	}
-	transfers.Wait()
-	if !eventually(func() bool { return rounds.Load() >= 20 }) {
+	began := time.Now()
+	if !eventually(func() bool { return rounds.Load() >= 20 && time.Since(began) > time.Second }) {
 		t.Errorf("ports were closed only %d times", rounds.Load())
 	}
+	stopFloods()
+	transfers.Wait()
 	cancel()
 	wg.Wait()
 	boxes[0].ping(boxes[10], lab.Ping{})
