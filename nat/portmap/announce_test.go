@@ -17,7 +17,7 @@ func TestAnnouncementsInARow(t *testing.T) {
 		for _, want := range []time.Duration{0, announcementPause} {
 			announced <- router.gateway
 			began := time.Now()
-			if k.wait(t.Context(), router, 3*announcementPause); time.Since(began) != want {
+			if k.wait(t.Context(), router, k.now(), 3*announcementPause); time.Since(began) != want {
 				t.Errorf("the router is asked after %v, want %v", time.Since(began), want)
 			}
 		}

@@ -72,6 +72,7 @@ func (k *keeper) run(ctx context.Context) {
 	}
 	retry := backoff.New(k.firstRetry, k.lastRetry)
 	for ctx.Err() == nil {
+		began := k.now() // before the request: the lease also runs while the machine sleeps right after the answer
 		p, err := findPath(k.cfg)
 		var l lease
 		if err == nil {
@@ -86,9 +87,9 @@ func (k *keeper) run(ctx context.Context) {
 		} else {
 			k.log.Debug("no router maps the port", "port", k.cfg.Internal.Port(), "error", err)
 			k.ended()
-			pause = retry.Next()
+			began, pause = k.now(), retry.Next()
 		}
-		if moved := k.wait(ctx, p, pause); moved {
+		if moved := k.wait(ctx, p, began, pause); moved {
 			k.ended() // nothing is sent to the previous gateway: its address may belong to another machine here
 			retry.Reset()
 		}
@@ -121,8 +122,8 @@ func (k *keeper) mapPort(ctx context.Context, p path) (lease, error) {
 
 // wait returns after d, or when ctx ends, the path to the router changes, the router
 // has lost the mapping or says that it may have. It reports whether the path changed.
-func (k *keeper) wait(ctx context.Context, p path, d time.Duration) (moved bool) {
-	began := k.now()
+// Timers stop while the machine sleeps, so it also compares the wall clock with began.
+func (k *keeper) wait(ctx context.Context, p path, began time.Time, d time.Duration) (moved bool) {
 	end := time.NewTimer(d)
 	defer end.Stop()
 	var routes, check <-chan time.Time

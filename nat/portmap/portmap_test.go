@@ -27,14 +27,12 @@ func TestMain(m *testing.M) {
 type loopback struct{ *testing.M }
 
 func (m loopback) Run() int {
-	if !lab.Short() {
-		lo, err := netlink.LinkByName("lo")
-		if err == nil {
-			err = netlink.LinkSetUp(lo)
-		}
-		if err != nil {
-			panic(err)
-		}
+	lo, err := netlink.LinkByName("lo")
+	if err == nil {
+		err = netlink.LinkSetUp(lo)
+	}
+	if err != nil {
+		panic(err)
 	}
 	return m.M.Run()
 }
@@ -144,9 +142,15 @@ func TestSleep(t *testing.T) {
 	t.Parallel()
 	r := newRouter(t, 40, "PCP")
 	var slept atomic.Int64
+	woken := make(chan struct{})
 	events, _ := start(t, r, func(k *keeper) {
 		k.routes = 20 * time.Millisecond
 		k.now = func() time.Time { return wallClock().Add(time.Duration(slept.Load())) }
+		report := k.cfg.Changed
+		k.cfg.Changed = func(m Mapping, ok bool) {
+			report(m, ok)
+			<-woken // the machine sleeps at the earliest moment: before the keeper waits
+		}
 	})
 	expect(t, events, "+198.51.100.7:4789 PCP")
 	r.mu.Lock()
@@ -154,6 +158,7 @@ func TestSleep(t *testing.T) {
 	r.external = netip.MustParseAddr("198.51.100.8")
 	r.mu.Unlock()
 	slept.Store(int64(wantedLease))
+	close(woken)
 	expect(t, events, "+198.51.100.8:4789 PCP")
 }
 
