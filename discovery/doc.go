@@ -90,7 +90,7 @@
 // as the next run, and NetworkDB takes the one that it heard of last for the newer
 // one. So a run that finds that its predecessor was killed announces that one's leave
 // before it starts. If it is removed from gossip all the same it starts gossip again
-// under yet another name.
+// under yet another name. If only another node removes it, package netdb restores it there.
 //
 // # Schedule
 //

@@ -56,6 +56,8 @@ type DB struct {
 	introduction atomic.Pointer[introduction] // nil: none runs
 	firstAlive   aliveMessage                 // announces this node as idle
 
+	displaced map[string]bool // by name; guarded by memberlist's nodeLock. See displaced.go
+
 	repairLimit *rate.Limiter
 	syncSlots   chan struct{} // has an element for each background sync
 
@@ -89,6 +91,7 @@ func Open(cfg Config) (*DB, error) {
 		syncSlots:   make(chan struct{}, maxSyncs),
 		networks:    make(map[string]*joinedNetwork),
 		agreed:      time.Now(),
+		displaced:   make(map[string]bool),
 		repaired:    make(map[string]uint64),
 	}
 	db.idle.Store(true)

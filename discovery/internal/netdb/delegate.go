@@ -110,7 +110,8 @@ func (d *delegate) MergeRemoteState(b []byte, join bool) {
 
 // NotifyJoin implements [memberlist.EventDelegate].
 func (d *delegate) NotifyJoin(n *memberlist.Node) {
-	d.db.dropAliveLocked(n) //lockcheck:ignore memberlist holds nodeLock during this call
+	d.db.dropAliveLocked(n)     //lockcheck:ignore memberlist holds nodeLock during this call
+	d.db.noteDisplacedLocked(n) //lockcheck:ignore likewise
 	d.EventDelegate.NotifyJoin(n)
 	d.db.noteChange()
 }
@@ -125,6 +126,7 @@ func (d *delegate) NotifyUpdate(n *memberlist.Node) {
 
 // NotifyLeave implements [memberlist.EventDelegate].
 func (d *delegate) NotifyLeave(n *memberlist.Node) {
+	delete(d.db.displaced, n.Name)
 	d.EventDelegate.NotifyLeave(n)
 	d.db.noteChange()
 }
@@ -136,6 +138,10 @@ func (d *delegate) AckPayload() []byte { return d.db.currentDigests().marshal() 
 func (d *delegate) NotifyPingComplete(n *memberlist.Node, rtt time.Duration, payload []byte) {
 	if addr, ok := netip.AddrFromSlice(n.Addr); ok && d.db.cfg.RoundTrip != nil {
 		d.db.cfg.RoundTrip(addr.Unmap(), rtt)
+	}
+	if d.restore(n) {
+		d.db.forgetRepairs()
+		d.db.noteChange() // new digests are compared, which starts a sync
 	}
 	d.db.compare(*n, parseDigests(payload))
 }

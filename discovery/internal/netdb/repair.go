@@ -38,7 +38,7 @@ func (db *DB) compare(with memberlist.Node, theirs *digests) {
 	db.mu.Lock()
 	defer db.mu.Unlock()
 	differ, mismatch := db.noteAgreementLocked(ours, theirs)
-	// A sync cannot mend everything, for example if a node was mistaken for its own last run.
+	// A sync cannot mend everything, for example while a node is displaced by its own last run.
 	if mismatch == 0 || db.repaired[with.Name] == mismatch || !db.repairLimit.Allow() {
 		return
 	}
@@ -54,6 +54,13 @@ func (db *DB) compare(with memberlist.Node, theirs *digests) {
 		}
 		db.repaired[with.Name] = mismatch
 	})
+}
+
+// forgetRepairs allows another sync for the mismatches that a sync has not mended.
+func (db *DB) forgetRepairs() {
+	db.mu.Lock()
+	defer db.mu.Unlock()
+	clear(db.repaired)
 }
 
 // noteAgreementLocked records which digests match. It returns the networks that differ, and a hash
