@@ -132,11 +132,13 @@ func (s *Server) overUDP(ctx context.Context, server netip.AddrPort, ask *upstre
 	if ask.plain != nil {
 		sends[len(sends)-1] = ask.plain
 	}
-	for _, wire := range sends {
+	// The times count from the start, so that a pause of this process does not push the last query beyond the timeout.
+	began, interval := time.Now(), s.cfg.Timeout/time.Duration(len(sends))
+	for i, wire := range sends {
 		if _, err := conn.Write(wire); err != nil {
 			return nil, err
 		}
-		_ = conn.SetReadDeadline(time.Now().Add(s.cfg.Timeout / time.Duration(len(sends))))
+		_ = conn.SetReadDeadline(began.Add(time.Duration(i+1) * interval))
 		answer, err := s.readAnswer(conn, ask.msg, buf, &bogus)
 		if answer != nil || !isTimeout(err) {
 			return answer, err

@@ -14,6 +14,7 @@ import (
 	"github.com/miekg/dns"
 
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 const outside = "192.0.2.80"
@@ -403,13 +404,13 @@ func TestCap(t *testing.T) {
 	for range limit {
 		ask(one)
 	}
-	eventually(t, "the scope's cap is reached", func() bool { return s.Stats().InFlight == limit })
+	eventually.Within(testTimeout).True(t, "the scope's cap is reached", func() bool { return s.Stats().InFlight == limit })
 	for range limit {
 		ask(two) // has its own share
 	}
-	eventually(t, "the cap is reached", func() bool { return s.Stats().InFlight == 2*limit })
+	eventually.Within(testTimeout).True(t, "the cap is reached", func() bool { return s.Stats().InFlight == 2*limit })
 	ask(three) // the others cannot use its share
-	eventually(t, "the share is used", func() bool { return s.Stats().InFlight == 2*limit+1 })
+	eventually.Within(testTimeout).True(t, "the share is used", func() bool { return s.Stats().InFlight == 2*limit+1 })
 	for _, server := range []string{one, two, three} {
 		for _, network := range []string{"udp", "tcp"} {
 			if got := exchange(t, network, server, question("example.com", dns.TypeA)); got.Rcode != dns.RcodeServerFailure {
@@ -422,7 +423,7 @@ func TestCap(t *testing.T) {
 	}
 	close(release)
 	wg.Wait()
-	eventually(t, "none is in flight", func() bool { return s.Stats().InFlight == 0 })
+	eventually.Within(testTimeout).True(t, "none is in flight", func() bool { return s.Stats().InFlight == 0 })
 	if got := exchange(t, "udp", three, question("example.com", dns.TypeA)); len(got.Answer) != 1 {
 		t.Errorf("after the other queries ended: got %v", got)
 	}
@@ -452,7 +453,7 @@ func TestServeEnds(t *testing.T) {
 	}
 	defer u.Close()
 	_ = (&dns.Conn{Conn: u}).WriteMsg(question("example.com", dns.TypeA))
-	eventually(t, "two questions in flight", func() bool { return s.Stats().InFlight == 2 })
+	eventually.Within(testTimeout).True(t, "two questions in flight", func() bool { return s.Stats().InFlight == 2 })
 
 	start := time.Now()
 	cancel()

@@ -164,15 +164,3 @@ func addresses(m *dns.Msg) []string {
 	slices.Sort(out)
 	return out
 }
-
-// eventually waits until ok returns true.
-func eventually(t testing.TB, what string, ok func() bool) {
-	t.Helper()
-	deadline := time.Now().Add(testTimeout)
-	for !ok() {
-		if time.Now().After(deadline) {
-			t.Fatalf("%s: condition not met within %v", what, testTimeout)
-		}
-		time.Sleep(time.Millisecond)
-	}
-}

@@ -4,6 +4,7 @@ import (
 	"net"
 	"net/netip"
 	"sync"
+	"syscall"
 	"testing"
 
 	"github.com/miekg/dns"
@@ -68,13 +69,23 @@ func rawUpstream(t testing.TB, handle dns.HandlerFunc) *fakeUpstream {
 	return u
 }
 
-// deadUpstream returns an address without a server.
+// deadUpstream returns an address without a server. Its socket keeps other tests from getting the port. It is
+// connected to itself, so the kernel refuses all other senders.
 func deadUpstream(t testing.TB) netip.AddrPort {
 	t.Helper()
 	udp, tcp := sockets(t)
-	a := udp.LocalAddr().(*net.UDPAddr).AddrPort()
-	udp.Close()
 	tcp.Close()
+	t.Cleanup(func() { udp.Close() })
+	a := udp.LocalAddr().(*net.UDPAddr).AddrPort()
+	raw, err := udp.(*net.UDPConn).SyscallConn()
+	if err == nil {
+		raw.Control(func(fd uintptr) {
+			err = syscall.Connect(int(fd), &syscall.SockaddrInet4{Addr: a.Addr().As4(), Port: int(a.Port())})
+		})
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
 	return a
 }
 
