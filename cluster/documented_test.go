@@ -16,16 +16,16 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/swarmkit/v2/manager/keymanager"
 
-	"github.com/ovnd/ovnd/internal/util/claimtest"
+	"github.com/ovnd/ovnd/internal/testutil/claimtest"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 )
 
 func TestLimitsAreDocumented(t *testing.T) {
-	claimtest.Documented(t, "security.md", "sent no ClientHello | %d, and %d from one address", maxSilent, maxSilentOfAddr)
-	claimtest.Documented(t, "security.md", "renewals of certificates | %d, and %d from one address, for %v s each", maxRenewals, maxRenewalsOfAddr, renewTimeout.Seconds())
-	interval := keymanager.DefaultKeyRotationInterval.Hours()
-	claimtest.Documented(t, "security.md", "keys every %v hours", interval)
-	claimtest.Documented(t, "security.md", "a valid key for up to %v hours", ringSize*interval)
-	claimtest.Documented(t, "security.md", "| about %v s, and 2 minutes at most |", (ringSize-1)*rotationGap.Seconds())
+	claimtest.Documented(t, "silent-connections", maxSilent, maxSilentOfAddr)
+	claimtest.Documented(t, "renewals", maxRenewals, maxRenewalsOfAddr, renewTimeout)
+	claimtest.Documented(t, "key-rotation", keymanager.DefaultKeyRotationInterval, ringSize*keymanager.DefaultKeyRotationInterval)
+	claimtest.Documented(t, "key-replacement", (ringSize-1)*rotationGap)
 }
 
 // clientHello returns the first message of a TLS client that asks for a protocol.
@@ -54,7 +54,7 @@ func TestSwarmKitsKeyManagerIsStopped(t *testing.T) {
 	m := startChild(t, testConfig(t, "127.0.0.2", testPort(t))).ready()
 	m.event("keys") // so it has run
 	run := runtime.FuncForPC(reflect.ValueOf((*keymanager.KeyManager).Run).Pointer()).Name()
-	eventually(t, "the end of "+run, func() bool {
+	eventually.True(t, "the end of "+run, func() bool {
 		var stacks string
 		m.must(request{Op: "goroutines"}, &stacks)
 		return !strings.Contains(stacks, run)
@@ -62,6 +62,7 @@ func TestSwarmKitsKeyManagerIsStopped(t *testing.T) {
 }
 
 func TestRemovalRotatesKeys(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	m := startChild(t, testConfig(t, "127.0.0.2", testPort(t))).ready()
 	var first []Key

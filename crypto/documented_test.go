@@ -5,11 +5,11 @@ import (
 	"net"
 	"testing"
 
-	"github.com/ovnd/ovnd/internal/util/claimtest"
+	"github.com/ovnd/ovnd/internal/testutil/claimtest"
 )
 
 func TestLimitsAreDocumented(t *testing.T) {
-	claimtest.Documented(t, "security.md", "the %d cookie replies a second that an address gets", addressRate)
+	claimtest.Documented(t, "cookie-replies", addressRate)
 }
 
 func TestTLSIsPostQuantum(t *testing.T) {
@@ -21,5 +21,5 @@ func TestTLSIsPostQuantum(t *testing.T) {
 	if err := server.Handshake(); err != nil {
 		t.Fatal(err)
 	}
-	claimtest.Documented(t, "security.md", "the post-quantum key exchange %v", server.ConnectionState().CurveID)
+	claimtest.Documented(t, "key-exchange", server.ConnectionState().CurveID.String())
 }

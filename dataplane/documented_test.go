@@ -14,15 +14,15 @@ import (
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/packet/firewall"
 	"github.com/ovnd/ovnd/internal/packet/flowtrack"
+	"github.com/ovnd/ovnd/internal/testutil/claimtest"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/internal/traffic/flowlog"
 	"github.com/ovnd/ovnd/internal/traffic/flowlog/meter"
-	"github.com/ovnd/ovnd/internal/util/claimtest"
 )
 
 func TestLimitsAreDocumented(t *testing.T) {
-	claimtest.Documented(t, "security.md", "wait for gossip | %d on each network", maxStrangers)
-	claimtest.Documented(t, "access-reference.md", "| %d a second from one task to one source", refusalsPerSecond)
-	claimtest.Documented(t, "access-reference.md", "end in the same %d bits", bits.Len(refusalLimits-1))
+	claimtest.Documented(t, "unknown-syns", maxStrangers)
+	claimtest.Documented(t, "refusals", refusalsPerSecond, bits.Len(refusalLimits-1))
 }
 
 // portNamer names flows by their direction and server port, and its rules deny port 81.
@@ -113,7 +113,7 @@ func TestSYNsOfStrangersLeaveRoom(t *testing.T) {
 		stranger.send(slices.Concat(headers, syn))
 	}
 	var total Ledger
-	seen := eventually(func() bool {
+	seen := eventually.Within(testTimeout).Holds(func() bool {
 		total = w.nodes[0].sw.Stats().Total
 		return total.Held+total.Drops[DropUnknownVTEP.String()] >= sent
 	})

@@ -3,9 +3,9 @@ package discovery
 import (
 	"testing"
 
-	"github.com/ovnd/ovnd/internal/util/claimtest"
+	"github.com/ovnd/ovnd/internal/testutil/claimtest"
 )
 
 func TestLimitsAreDocumented(t *testing.T) {
-	claimtest.Documented(t, "security.md", "connections of strangers | %d, and %d from one address, with %d MiB in all", maxStrangerStreams, maxAddrStreams, maxStrangerBytes>>20)
+	claimtest.Documented(t, "gossip-strangers", maxStrangerStreams, maxAddrStreams, claimtest.Bytes(maxStrangerBytes))
 }

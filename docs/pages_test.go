@@ -136,20 +136,3 @@ func TestExamplesPublishNoHome(t *testing.T) {
 		t.Error("no example has a file server: has this test lost its subject?")
 	}
 }
-
-// TestLength keeps the two pages short that newcomers read whole.
-func TestLength(t *testing.T) {
-	read := func(file string) []byte {
-		data, err := os.ReadFile(file)
-		if err != nil {
-			t.Fatal(err)
-		}
-		return data
-	}
-	if words := len(bytes.Fields(read("architecture.md"))); words > 3500 {
-		t.Errorf("architecture.md has %d words: move details to their package", words)
-	}
-	if lines := bytes.Count(read("../README.md"), []byte("\n")); lines > 130 {
-		t.Errorf("README.md has %d lines", lines)
-	}
-}

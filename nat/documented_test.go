@@ -5,11 +5,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ovnd/ovnd/internal/util/claimtest"
+	"github.com/ovnd/ovnd/internal/testutil/claimtest"
 )
 
 func TestLimitsAreDocumented(t *testing.T) {
-	claimtest.Documented(t, "security.md", "at most one search for a path in %v s", meetInterval.Seconds())
+	claimtest.Documented(t, "path-searches", meetInterval)
 }
 
 // The message with a peer's public addresses may be forged.

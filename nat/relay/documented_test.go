@@ -7,14 +7,15 @@ import (
 	"testing"
 
 	"github.com/ovnd/ovnd/encap"
-	"github.com/ovnd/ovnd/internal/util/claimtest"
+	"github.com/ovnd/ovnd/internal/testutil/claimtest"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 func TestLimitsAreDocumented(t *testing.T) {
-	claimtest.Documented(t, "security.md", "| relay | handshakes | %d, and %d from one address, for %v s each", maxHandshakes, maxAddrHandshakes, handshakeTime.Seconds())
-	claimtest.Documented(t, "security.md", "| relay | connections | %d, and %d from one node, with %v Gbit/s each", maxConnections, maxNodeConnections, clientRate*8/1e9)
-	claimtest.Documented(t, "security.md", "while %d MiB wait for all connections", queueBudget>>20)
-	claimtest.Documented(t, "security.md", "sends %d datagrams, each with %d bytes", 2*dialBackCopies, NonceLen)
+	claimtest.Documented(t, "relay-handshakes", maxHandshakes, maxAddrHandshakes, handshakeTime)
+	claimtest.Documented(t, "relay-connections", maxConnections, maxNodeConnections, clientRate*8/1e9)
+	claimtest.Documented(t, "relay-queue", claimtest.Bytes(queueBudget))
+	claimtest.Documented(t, "dial-back", 2*dialBackCopies, NonceLen)
 }
 
 func TestIdleHandshakesAreEvicted(t *testing.T) {
@@ -63,5 +64,5 @@ func TestClientsAreRateLimited(t *testing.T) {
 	limit.SetLimit(1)
 	before := limit.Tokens()
 	bob.Send(server1, Sealed, make([]byte, 1000))
-	eventually(t, "the packet counts", func() bool { return limit.Tokens() < before-900 })
+	eventually.Within(testTimeout).True(t, "the packet counts", func() bool { return limit.Tokens() < before-900 })
 }

@@ -6,11 +6,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ovnd/ovnd/internal/util/claimtest"
+	"github.com/ovnd/ovnd/internal/testutil/claimtest"
 )
 
 func TestLimitsAreDocumented(t *testing.T) {
-	claimtest.Documented(t, "security.md", "a manager reads | %d MiB, %d rows and %d fields", MaxAnswer>>20, maxAnswerRows, maxAnswerMembers)
+	claimtest.Documented(t, "channel-answer", claimtest.Bytes(MaxAnswer), maxAnswerRows, maxAnswerMembers)
 }
 
 func TestAnswersOfNodesHaveLimitedFieldsAndBytes(t *testing.T) {

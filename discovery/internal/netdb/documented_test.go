@@ -3,9 +3,9 @@ package netdb
 import (
 	"testing"
 
-	"github.com/ovnd/ovnd/internal/util/claimtest"
+	"github.com/ovnd/ovnd/internal/testutil/claimtest"
 )
 
 func TestLimitsAreDocumented(t *testing.T) {
-	claimtest.Documented(t, "security.md", "one sync in %v s, after a burst of %d", repairInterval.Seconds(), repairBurst)
+	claimtest.Documented(t, "repair-syncs", repairInterval, repairBurst)
 }

@@ -4,11 +4,11 @@ import (
 	"testing"
 
 	"github.com/ovnd/ovnd/crypto/swarmtest"
-	"github.com/ovnd/ovnd/internal/util/claimtest"
+	"github.com/ovnd/ovnd/internal/testutil/claimtest"
 )
 
 func TestLimitsAreDocumented(t *testing.T) {
-	claimtest.Documented(t, "security.md", "the feed of rules | %d, and %d from one address, for %v s each", maxHandshakes, maxHandshakesOfAddr, silenceLimit.Seconds())
+	claimtest.Documented(t, "feed-handshakes", maxHandshakes, maxHandshakesOfAddr, silenceLimit)
 }
 
 func TestIdleHandshakesAreEvicted(t *testing.T) {

@@ -4,14 +4,14 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/ovnd/ovnd/internal/util/claimtest"
+	"github.com/ovnd/ovnd/internal/testutil/claimtest"
 )
 
 func TestLimitsAreDocumented(t *testing.T) {
-	claimtest.Documented(t, "security.md", "| channel | connections of managers | %d |", maxConnections)
-	claimtest.Documented(t, "security.md", "| channel | handshakes | %d, and %d from one address, for %v s each", maxHandshakes, maxHandshakesOfAddr, handshakeTimeout.Seconds())
-	claimtest.Documented(t, "security.md", "checks that list again at intervals of %v s", recheckInterval.Seconds())
-	claimtest.Documented(t, "security.md", "logs the first %d refusals", loggedRefusals)
+	claimtest.Documented(t, "channel-connections", maxConnections)
+	claimtest.Documented(t, "channel-handshakes", maxHandshakes, maxHandshakesOfAddr, handshakeTimeout)
+	claimtest.Documented(t, "manager-list", recheckInterval)
+	claimtest.Documented(t, "logged-refusals", loggedRefusals)
 }
 
 func TestIdleHandshakesAreEvicted(t *testing.T) {

@@ -10,20 +10,17 @@ import (
 	"testing/synctest"
 
 	"github.com/ovnd/ovnd/internal/guest/wire"
-	"github.com/ovnd/ovnd/internal/util/claimtest"
+	"github.com/ovnd/ovnd/internal/testutil/claimtest"
 )
 
 func TestLimitsAreDocumented(t *testing.T) {
-	claimtest.Documented(t, "security.md", "| handshakes at a time | %d, and %d from one address, for %v s each", maxPending, maxPendingOfAddr, helloTimeout.Seconds())
-	for before, l := range map[string]limit{
-		"| new handshakes |": handshakeRate, "from one address": addrHandshakeRate, "| new guests of one invitation |": joinRate,
-		"| one at a time;": connectRate, "| requests of one guest |": requestRate,
-	} {
-		claimtest.Documented(t, "security.md", "%s %v a second after the first %d", before, l.rate, l.burst)
-	}
-	claimtest.Documented(t, "security.md", "up to %d wait for their turn", maxRequests)
-	claimtest.Documented(t, "security.md", "while %d MiB wait for all guests", queueBudget>>20)
-	claimtest.Documented(t, "access.md", "up to %d ports or ranges", maxGrants)
+	claimtest.Documented(t, "guest-handshakes", maxPending, maxPendingOfAddr, helloTimeout)
+	claimtest.Documented(t, "guest-handshake-rate", handshakeRate.rate, handshakeRate.burst, addrHandshakeRate.rate, addrHandshakeRate.burst)
+	claimtest.Documented(t, "guest-join-rate", joinRate.rate, joinRate.burst)
+	claimtest.Documented(t, "guest-connect-rate", connectRate.rate, connectRate.burst)
+	claimtest.Documented(t, "guest-requests", requestRate.rate, requestRate.burst, maxRequests)
+	claimtest.Documented(t, "guest-queue", claimtest.Bytes(queueBudget))
+	claimtest.Documented(t, "grants", maxGrants)
 }
 
 func TestRateOfHandshakes(t *testing.T) {

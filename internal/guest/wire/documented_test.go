@@ -3,7 +3,7 @@ package wire
 import (
 	"testing"
 
-	"github.com/ovnd/ovnd/internal/util/claimtest"
+	"github.com/ovnd/ovnd/internal/testutil/claimtest"
 )
 
 func TestTLSIsPostQuantum(t *testing.T) {
@@ -11,5 +11,5 @@ func TestTLSIsPostQuantum(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	claimtest.Documented(t, "security.md", "the post-quantum key exchange %v", manager.ConnectionState().CurveID)
+	claimtest.Documented(t, "key-exchange", manager.ConnectionState().CurveID.String())
 }

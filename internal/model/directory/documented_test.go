@@ -3,9 +3,9 @@ package directory
 import (
 	"testing"
 
-	"github.com/ovnd/ovnd/internal/util/claimtest"
+	"github.com/ovnd/ovnd/internal/testutil/claimtest"
 )
 
 func TestLimitsAreDocumented(t *testing.T) {
-	claimtest.Documented(t, "security.md", "cut to %d printable bytes", MaxHostname)
+	claimtest.Documented(t, "hostname", MaxHostname)
 }

@@ -5,11 +5,12 @@ import (
 	"testing"
 
 	"github.com/ovnd/ovnd/encap"
-	"github.com/ovnd/ovnd/internal/util/claimtest"
+	"github.com/ovnd/ovnd/internal/testutil/claimtest"
 )
 
 func TestLimitsAreDocumented(t *testing.T) {
-	claimtest.Documented(t, "access-reference.md", "| rules of a service | %d | | sources of a rule | %d |", maxRules, maxSources)
+	claimtest.Documented(t, "rules-of-service", maxRules)
+	claimtest.Documented(t, "sources-of-rule", maxSources)
 }
 
 func TestTooManyRules(t *testing.T) {

@@ -3,11 +3,11 @@ package keylife
 import (
 	"testing"
 
-	"github.com/ovnd/ovnd/internal/util/claimtest"
+	"github.com/ovnd/ovnd/internal/testutil/claimtest"
 )
 
 func TestLimitsAreDocumented(t *testing.T) {
-	claimtest.Documented(t, "security.md", "No session key is used for more than %v minutes", RejectAfter.Minutes())
-	claimtest.Documented(t, "security.md", "every %v minutes, with forward secrecy", RekeyAfter.Minutes())
-	claimtest.Documented(t, "security.md", "jumps ahead by more than %v s", maxJump.Seconds())
+	claimtest.Documented(t, "session-key-age", RejectAfter)
+	claimtest.Documented(t, "guest-rekey", RekeyAfter)
+	claimtest.Documented(t, "clock-jump", maxJump)
 }

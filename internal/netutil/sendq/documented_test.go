@@ -4,13 +4,15 @@ import (
 	"errors"
 	"testing"
 
-	"github.com/ovnd/ovnd/internal/util/claimtest"
+	"github.com/ovnd/ovnd/internal/testutil/claimtest"
 )
 
 func TestLimitsAreDocumented(t *testing.T) {
-	const size = ChunkLen >> 10 // KiB
+	const size = ChunkLen &^ 1023 // whole KiB
 	// Beyond the budget a queue has one chunk, while its user writes another.
-	claimtest.Documented(t, "security.md", "for one connection | %d MiB; only %d KiB", maxChunks*size>>10, 2*size)
+	for _, queue := range []string{"relay-queue", "guest-queue"} {
+		claimtest.Documented(t, queue, claimtest.Bytes(maxChunks*size), claimtest.Bytes(2*size))
+	}
 }
 
 func TestQueuesAreLimited(t *testing.T) {

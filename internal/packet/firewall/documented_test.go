@@ -3,9 +3,9 @@ package firewall
 import (
 	"testing"
 
-	"github.com/ovnd/ovnd/internal/util/claimtest"
+	"github.com/ovnd/ovnd/internal/testutil/claimtest"
 )
 
 func TestLimitsAreDocumented(t *testing.T) {
-	claimtest.Documented(t, "access-reference.md", "| flows of one task on one network | %d", New(nil).table.limit)
+	claimtest.Documented(t, "flows-of-task", New(nil).table.limit)
 }
