@@ -9,6 +9,7 @@ import (
 
 	"github.com/ovnd/ovnd/crypto"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 // namesake returns a node that claims another node's ID. It has its own keys and
@@ -131,8 +132,9 @@ func TestPublishTooMany(t *testing.T) {
 // Before this node has the swarm's roots, a member fills the list of revocations
 // that cannot be verified yet. A genuine revocation still counts once the node has
 // the roots.
-func TestPendingRevocationsFull(t *testing.T) {
-	t.Parallel()
+func TestPendingRevocationsFull(t *testing.T) { inVirtualTime(t, testPendingRevocationsFull) }
+
+func testPendingRevocationsFull(t *testing.T) {
 	swarm, s := newTestSwarm(t), new(sessions)
 	nodes := startNodes(t, 2)
 	manager, worker := nodes[0], nodes[1]
@@ -161,5 +163,5 @@ func TestPendingRevocationsFull(t *testing.T) {
 	time.Sleep(resyncDelays[0] + resyncDelays[1] + 2*resyncTimeout) // the revocation is not sent again
 	var revoked blacklist
 	worker.OnRevocations(swarm.verify, revoked.add)
-	wait(t, testTimeout, "the revocation", func() bool { return slices.Contains(revoked.get(), "removed") })
+	eventually.True(t, "the revocation", func() bool { return slices.Contains(revoked.get(), "removed") })
 }

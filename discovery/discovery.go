@@ -70,7 +70,6 @@ type Discovery struct {
 	// gossip.
 	unconfirmedFor time.Duration
 	saveGap        time.Duration // minSaveInterval, except in tests
-	releaseScale   int           // multiplies the delays after a release; 1, except in tests
 
 	savingKeys sync.Mutex // held while keysFile is written; taken before mu
 
@@ -157,7 +156,6 @@ func New(cfg Config) (*Discovery, error) {
 		nodeLeft:       make(chan struct{}, 1),
 		unconfirmedFor: 30 * time.Second,
 		saveGap:        minSaveInterval,
-		releaseScale:   1,
 		silentFor:      silentTimeout,
 		drainFor:       drainTimeout,
 		name:           directory.NewName(),

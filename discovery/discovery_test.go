@@ -15,7 +15,7 @@ import (
 
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/lab"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 // testTimeout is the limit for conditions that an idle machine meets within a
@@ -81,13 +81,16 @@ func startNode(t *testing.T, addr netip.Addr, dir string, tune ...func(*Discover
 	return startConfig(t, Config{BindAddr: addr, AdvertiseAddr: addr, StateDir: dir}, tune...)
 }
 
-// startConfig runs a node with this configuration. It sets Store and Log.
+// startConfig runs a node with this configuration. It sets Store and Log. The node has real sockets,
+// unless the test runs [inVirtualTime].
 func startConfig(t *testing.T, cfg Config, tune ...func(*Discovery)) *testNode {
 	t.Helper()
-	lab.SkipShort(t)
 	store := directory.NewStore()
 	var logged testLog
 	cfg.Store, cfg.Log = store, slog.New(slog.NewTextHandler(&logged, nil))
+	if cfg.listen == nil {
+		cfg.listen = transportOf(t)
+	}
 	d, err := New(cfg)
 	if err != nil {
 		t.Fatal(err)
@@ -144,7 +147,7 @@ func startNodes(t *testing.T, count int, tune ...func(*Discovery)) []*testNode {
 
 func (n *testNode) waitNodes(count int) {
 	n.t.Helper()
-	wait(n.t, testTimeout, fmt.Sprintf("%d nodes in gossip at %s", count, n.addr()), func() bool {
+	eventually.True(n.t, fmt.Sprintf("%d nodes in gossip at %s", count, n.addr()), func() bool {
 		return len(n.Status().Nodes) == count
 	})
 }
@@ -173,9 +176,9 @@ func (n *testNode) find(i, host int) *directory.Endpoint {
 	return ep
 }
 
-func (n *testNode) waitFor(within time.Duration, i, host int) *directory.Endpoint {
+func (n *testNode) waitFor(i, host int) *directory.Endpoint {
 	n.t.Helper()
-	wait(n.t, within, fmt.Sprintf("endpoint %d of network %d at %s", host, i, n.addr()), func() bool {
+	eventually.True(n.t, fmt.Sprintf("endpoint %d of network %d at %s", host, i, n.addr()), func() bool {
 		return n.find(i, host) != nil
 	})
 	return n.find(i, host)
@@ -184,29 +187,17 @@ func (n *testNode) waitFor(within time.Duration, i, host int) *directory.Endpoin
 // waitNamed waits until n has both records of an endpoint.
 func (n *testNode) waitNamed(i, host int) {
 	n.t.Helper()
-	wait(n.t, testTimeout, fmt.Sprintf("endpoint %d of network %d by name at %s", host, i, n.addr()), func() bool {
+	eventually.True(n.t, fmt.Sprintf("endpoint %d of network %d by name at %s", host, i, n.addr()), func() bool {
 		ep := n.find(i, host)
 		return ep != nil && ep.Kind == directory.Task
 	})
 }
 
-func (n *testNode) waitGone(within time.Duration, i, host int) {
+func (n *testNode) waitGone(i, host int) {
 	n.t.Helper()
-	wait(n.t, within, fmt.Sprintf("no endpoint %d of network %d at %s", host, i, n.addr()), func() bool {
+	eventually.True(n.t, fmt.Sprintf("no endpoint %d of network %d at %s", host, i, n.addr()), func() bool {
 		return n.find(i, host) == nil
 	})
-}
-
-func wait(t *testing.T, within time.Duration, what string, cond func() bool) {
-	t.Helper()
-	start := time.Now()
-	for !cond() {
-		if time.Since(start) > within {
-			t.Fatalf("condition not met within %s: %s", within, what)
-		}
-		time.Sleep(5 * time.Millisecond)
-	}
-	t.Logf("%s after %s", what, time.Since(start).Round(time.Millisecond))
 }
 
 func TestEndpointsSeen(t *testing.T) {
@@ -233,11 +224,11 @@ func TestEndpointsSeen(t *testing.T) {
 	// once.
 	nodes[1].add(0, 9)
 	for _, n := range nodes {
-		n.waitFor(testTimeout, 0, 9)
+		n.waitFor(0, 9)
 		ep := n.find(0, 9)
 		// A peer can be known from its endpoint's record first. It has no name
 		// then.
-		wait(t, testTimeout, "its names", func() bool {
+		eventually.True(t, "its names", func() bool {
 			ep = n.find(0, 9)
 			return ep.Name == "ep9" && ep.Kind == directory.Task && ep.NodeID == nodes[1].Name()
 		})
@@ -245,19 +236,20 @@ func TestEndpointsSeen(t *testing.T) {
 		for _, o := range nodes {
 			want[o.addr()] = o.Name()
 		}
-		wait(t, testTimeout, "all peers by name", func() bool { return maps.Equal(n.store.Load(testNet(0).ID).Peers, want) })
+		eventually.True(t, "all peers by name", func() bool { return maps.Equal(n.store.Load(testNet(0).ID).Peers, want) })
 	}
 
 	if err := nodes[1].RemoveEndpoint(testNet(0).ID, testEP(0, 9).ID); err != nil {
 		t.Fatal(err)
 	}
 	for _, n := range nodes {
-		n.waitGone(testTimeout, 0, 9)
+		n.waitGone(0, 9)
 	}
 }
 
-func TestGracefulLeave(t *testing.T) {
-	t.Parallel()
+func TestGracefulLeave(t *testing.T) { inVirtualTime(t, testGracefulLeave) }
+
+func testGracefulLeave(t *testing.T) {
 	nodes := startNodes(t, 3)
 	for i, n := range nodes {
 		n.join(0)
@@ -265,23 +257,24 @@ func TestGracefulLeave(t *testing.T) {
 	}
 	for _, n := range nodes {
 		for host := 1; host <= 3; host++ {
-			n.waitFor(testTimeout, 0, host)
+			n.waitFor(0, host)
 		}
 	}
 	start := time.Now()
 	nodes[2].stop()
 	t.Logf("leaving took %s", time.Since(start).Round(time.Millisecond))
 	for _, n := range nodes[:2] {
-		n.waitGone(testTimeout, 0, 3)
-		wait(t, testTimeout, "the peer gone", func() bool {
+		n.waitGone(0, 3)
+		eventually.True(t, "the peer gone", func() bool {
 			_, ok := n.store.Load(testNet(0).ID).Peers[nodes[2].addr()]
 			return !ok
 		})
 	}
 }
 
-func TestNetworksAreIsolated(t *testing.T) {
-	t.Parallel()
+func TestNetworksAreIsolated(t *testing.T) { inVirtualTime(t, testNetworksAreIsolated) }
+
+func testNetworksAreIsolated(t *testing.T) {
 	nodes := startNodes(t, 3)
 	nodes[0].join(0)
 	nodes[0].join(1)
@@ -291,10 +284,10 @@ func TestNetworksAreIsolated(t *testing.T) {
 	nodes[0].add(1, 1)
 	nodes[1].add(0, 2)
 	nodes[2].add(1, 3)
-	nodes[0].waitFor(testTimeout, 0, 2)
-	nodes[0].waitFor(testTimeout, 1, 3)
-	nodes[1].waitFor(testTimeout, 0, 1)
-	nodes[2].waitFor(testTimeout, 1, 1)
+	nodes[0].waitFor(0, 2)
+	nodes[0].waitFor(1, 3)
+	nodes[1].waitFor(0, 1)
+	nodes[2].waitFor(1, 1)
 
 	if nodes[1].store.Load(testNet(1).ID) != nil || nodes[2].store.Load(testNet(0).ID) != nil {
 		t.Error("a node has a network that it did not join")
@@ -306,7 +299,7 @@ func TestNetworksAreIsolated(t *testing.T) {
 	if nodes[0].store.Load(testNet(1).ID) != nil {
 		t.Error("network still exists after leaving it")
 	}
-	nodes[2].waitGone(testTimeout, 1, 1)
+	nodes[2].waitGone(1, 1)
 	if nodes[1].find(0, 1) == nil {
 		t.Error("leaving one network removed an endpoint of another")
 	}
@@ -314,8 +307,9 @@ func TestNetworksAreIsolated(t *testing.T) {
 
 // A node that has left a network and joined it again withdraws an endpoint as fast
 // as others do.
-func TestEndpointGoneAfterRejoin(t *testing.T) {
-	t.Parallel()
+func TestEndpointGoneAfterRejoin(t *testing.T) { inVirtualTime(t, testEndpointGoneAfterRejoin) }
+
+func testEndpointGoneAfterRejoin(t *testing.T) {
 	nodes := startNodes(t, 2)
 	watcher, n := nodes[0], nodes[1]
 	watcher.join(0)
@@ -327,13 +321,13 @@ func TestEndpointGoneAfterRejoin(t *testing.T) {
 		n.join(0)
 		n.add(0, host)
 		watcher.waitNamed(0, host)
-		wait(t, testTimeout, "its node on the network", on)
+		eventually.True(t, "its node on the network", on)
 		if err := n.RemoveEndpoint(testNet(0).ID, testEP(0, host).ID); err != nil {
 			t.Fatal(err)
 		}
-		watcher.waitGone(testTimeout, 0, host)
+		watcher.waitGone(0, host)
 		n.LeaveNetwork(testNet(0).ID)
-		wait(t, testTimeout, "its node off the network", func() bool { return !on() })
+		eventually.True(t, "its node off the network", func() bool { return !on() })
 	}
 }
 

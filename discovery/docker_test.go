@@ -13,7 +13,7 @@ import (
 
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/lab"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 // A dockerNode receives gossip like Docker's nodes before version 29. They
@@ -114,7 +114,6 @@ func (d *dockerNode) last(table string) (kind networkdb.TableEvent_Type, times i
 // would treat an updated peer record as deleted, and ignore an updated name. The
 // draining of an endpoint is sent as an update, as Docker does.
 func TestRepeatedForDocker(t *testing.T) {
-	lab.SkipShort(t)
 	t.Parallel()
 	const id, ep = "net", "ep"
 	routeLogs(slog.New(slog.DiscardHandler))
@@ -143,13 +142,13 @@ func TestRepeatedForDocker(t *testing.T) {
 	if _, err := docker.Join([]string{fmt.Sprintf("%s:%d", addr, DefaultPort)}); err != nil {
 		t.Fatal(err)
 	}
-	wait(t, testTimeout, "the Docker node is on the network", func() bool {
+	eventually.True(t, "the Docker node is on the network", func() bool {
 		docker.enter(t, id) // repeated until the other node has accepted it as a member
 		g.repeatForNewcomers()
 		return slices.Contains(g.networks[id].nodes, docker.LocalNode().Name)
 	})
 	for _, table := range []string{peerTable, endpointTable} {
-		wait(t, 2*testTimeout, "two repetitions", func() bool {
+		eventually.Within(2*testTimeout).True(t, "two repetitions", func() bool {
 			g.repeatForNewcomers()
 			kind, times := docker.last(table)
 			if kind == networkdb.TableEventTypeUpdate {
@@ -159,7 +158,7 @@ func TestRepeatedForDocker(t *testing.T) {
 		})
 	}
 	say(true)
-	wait(t, testTimeout, "the endpoint drains", func() bool {
+	eventually.True(t, "the endpoint drains", func() bool {
 		kind, _ := docker.last(endpointTable)
 		return kind == networkdb.TableEventTypeUpdate
 	})

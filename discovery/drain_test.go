@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 // follow makes a node apply each version after a delay, until the test ends.
@@ -60,7 +61,7 @@ func threeOnNetwork(t *testing.T) []*testNode {
 // waitSpeakers waits until n has records of this number of other nodes.
 func (n *testNode) waitSpeakers(count int) {
 	n.t.Helper()
-	wait(n.t, testTimeout, "records of the other nodes", func() bool {
+	eventually.True(n.t, "records of the other nodes", func() bool {
 		n.mu.Lock()
 		defer n.mu.Unlock()
 		return len(n.networks[testNet(0).ID].acks.others) == count
@@ -90,8 +91,9 @@ func (n *testNode) drainsWithin(silent, drain time.Duration) {
 
 // Drain returns when the other nodes have applied that the endpoint gets no new
 // connections.
-func TestDrain(t *testing.T) {
-	t.Parallel()
+func TestDrain(t *testing.T) { inVirtualTime(t, testDrain) }
+
+func testDrain(t *testing.T) {
 	nodes := threeOnNetwork(t)
 	for _, n := range nodes {
 		follow(n, 10*time.Millisecond)
@@ -101,7 +103,7 @@ func TestDrain(t *testing.T) {
 	for round := range 3 {
 		if round > 0 {
 			nodes[0].add(0, 1)
-			wait(t, testTimeout, "back in use everywhere", nodes[0].nobodyDrains)
+			eventually.True(t, "back in use everywhere", nodes[0].nobodyDrains)
 		}
 		if _, err := draining(t.Context(), t, nodes[0], 1); err != nil {
 			t.Fatal(err)
@@ -116,11 +118,9 @@ func TestDrain(t *testing.T) {
 
 // Any number of endpoints may drain at once, far more than one record lists, and for longer
 // than the time that a node has for an acknowledgement.
-func TestDrainMany(t *testing.T) {
-	if testing.Short() {
-		t.Skip("gossip needs twenty seconds for so many")
-	}
-	// Not parallel: beside the other tests, a node can be without a CPU for longer than drainTimeout.
+func TestDrainMany(t *testing.T) { inVirtualTime(t, testDrainMany) }
+
+func testDrainMany(t *testing.T) {
 	const first, count = 10, maxDraining + maxListed
 	nodes := startNodes(t, 3)
 	nodes[0].join(0)
@@ -151,8 +151,9 @@ func TestDrainMany(t *testing.T) {
 }
 
 // Drain names a node that does not acknowledge.
-func TestDrainTimeout(t *testing.T) {
-	t.Parallel()
+func TestDrainTimeout(t *testing.T) { inVirtualTime(t, testDrainTimeout) }
+
+func testDrainTimeout(t *testing.T) {
 	nodes := threeOnNetwork(t)
 	nodes[0].waitSpeakers(2)
 	nodes[0].drainsWithin(0, 100*time.Millisecond)
@@ -201,8 +202,9 @@ func TestAckTurns(t *testing.T) {
 }
 
 // Drain waits for a node that applies versions slowly.
-func TestDrainWaits(t *testing.T) {
-	t.Parallel()
+func TestDrainWaits(t *testing.T) { inVirtualTime(t, testDrainWaits) }
+
+func testDrainWaits(t *testing.T) {
 	nodes := threeOnNetwork(t)
 	follow(nodes[0], 0)
 	follow(nodes[1], 0)
@@ -224,8 +226,9 @@ func TestDrainWaits(t *testing.T) {
 
 // Drain returns testTimeout if there is no other node on the network, or one that never
 // acknowledges, like Docker's, or one that leaves in the meantime.
-func TestDrainWithoutAnswers(t *testing.T) {
-	t.Parallel()
+func TestDrainWithoutAnswers(t *testing.T) { inVirtualTime(t, testDrainWithoutAnswers) }
+
+func testDrainWithoutAnswers(t *testing.T) {
 	alone := startNodes(t, 1)[0]
 	alone.join(0)
 	alone.add(0, 1)
@@ -235,7 +238,7 @@ func TestDrainWithoutAnswers(t *testing.T) {
 	}
 
 	silent := silentNode(t, alone)
-	wait(t, testTimeout, "the silent node on the network", func() bool {
+	eventually.True(t, "the silent node on the network", func() bool {
 		return len(alone.store.Load(testNet(0).ID).Peers) == 2 && len(silent.nodesOf(testNet(0).ID)) == 2
 	})
 	alone.drainsWithin(silentTimeout, time.Hour)
@@ -263,7 +266,7 @@ func silentNode(t *testing.T, n *testNode) *gossip {
 	if err != nil {
 		t.Fatal(err)
 	}
-	g, err := startGossip(&Config{BindAddr: addr, AdvertiseAddr: addr, Port: DefaultPort, Log: n.cfg.Log}, directory.NewName(), ring)
+	g, err := startGossip(&Config{BindAddr: addr, AdvertiseAddr: addr, Port: DefaultPort, Log: n.cfg.Log, listen: transportOf(t)}, directory.NewName(), ring)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -53,8 +53,7 @@ type gossip struct {
 	events *events.Channel
 	cancel func() // ends the watch and the attempts to join
 
-	firstRun     bool // see Discovery
-	releaseScale int  // likewise
+	firstRun bool // see Discovery
 
 	// answered is set when a node has answered this node's own join request. Until then
 	// the nodes in gossip may be gone: nodes that have not noticed yet that the last

@@ -13,14 +13,16 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/lab"
 )
 
 // Keys are rotated while endpoints are added and removed. As with the managers'
 // dispatchers, the nodes change keys one by one, so that for a while they send with
 // different ones. No endpoint is lost and no node leaves.
-func TestKeyRotation(t *testing.T) {
-	t.Parallel()
+func TestKeyRotation(t *testing.T) { inVirtualTime(t, testKeyRotation) }
+
+func testKeyRotation(t *testing.T) {
 	nodes := startNodes(t, 3)
 	for i, n := range nodes {
 		n.join(0)
@@ -36,21 +38,21 @@ func TestKeyRotation(t *testing.T) {
 			host++
 			nodes[(i+1)%len(nodes)].add(0, host)
 			for _, o := range nodes {
-				o.waitFor(testTimeout, 0, host)
+				o.waitFor(0, host)
 			}
 		}
 	}
 	for _, n := range nodes {
 		n.waitNodes(3)
 		for h := 1; h <= 3; h++ {
-			n.waitFor(testTimeout, 0, h)
+			n.waitFor(0, h)
 		}
 	}
 
 	// A node that has only the first keys can no longer join.
 	addr := freshAddr()
 	ring, _ := gossipKeys(testKeys(1, 2, 3))
-	stranger, err := startGossip(&Config{BindAddr: addr, AdvertiseAddr: addr, Port: DefaultPort, Log: slog.New(slog.DiscardHandler)}, directory.NewName(), ring)
+	stranger, err := startGossip(&Config{BindAddr: addr, AdvertiseAddr: addr, Port: DefaultPort, Log: slog.New(slog.DiscardHandler), listen: transportOf(t)}, directory.NewName(), ring)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -61,8 +63,9 @@ func TestKeyRotation(t *testing.T) {
 }
 
 // All nodes join a network and add an endpoint at the same moment.
-func TestJoinAtOnce(t *testing.T) {
-	t.Parallel()
+func TestJoinAtOnce(t *testing.T) { inVirtualTime(t, testJoinAtOnce) }
+
+func testJoinAtOnce(t *testing.T) {
 	nodes := startNodes(t, 3)
 	for round := range 5 {
 		for i, n := range nodes {
@@ -71,7 +74,7 @@ func TestJoinAtOnce(t *testing.T) {
 		}
 		for _, n := range nodes {
 			for h := 1; h <= 3; h++ {
-				n.waitFor(testTimeout, round, h)
+				n.waitFor(round, h)
 			}
 		}
 	}
@@ -79,9 +82,9 @@ func TestJoinAtOnce(t *testing.T) {
 
 // Two nodes join a network and have sent all their entries before they learn about
 // each other. This tests gossip without Discovery, which would repair it.
-func TestCrossed(t *testing.T) {
-	lab.SkipShort(t)
-	t.Parallel()
+func TestCrossed(t *testing.T) { inVirtualTime(t, testCrossed) }
+
+func testCrossed(t *testing.T) {
 	const id = "net"
 	routeLogs(slog.New(slog.DiscardHandler))
 	var pair []*gossip
@@ -91,7 +94,7 @@ func TestCrossed(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		cfg := &Config{BindAddr: addr, AdvertiseAddr: addr, Port: DefaultPort, Log: slog.New(slog.DiscardHandler)}
+		cfg := &Config{BindAddr: addr, AdvertiseAddr: addr, Port: DefaultPort, Log: slog.New(slog.DiscardHandler), listen: transportOf(t)}
 		g, err := startGossip(cfg, directory.NewName(), ring)
 		if err != nil {
 			t.Fatal(err)
@@ -107,7 +110,7 @@ func TestCrossed(t *testing.T) {
 	if err := pair[0].join([]string{pair[1].addr()}, DefaultPort); err != nil {
 		t.Fatal(err)
 	}
-	wait(t, testTimeout, "both entries at both nodes", func() bool {
+	eventually.True(t, "both entries at both nodes", func() bool {
 		complete := true
 		for _, g := range pair {
 			g.repeatForNewcomers()
@@ -131,8 +134,9 @@ func (g *gossip) addr() string {
 
 // Two nodes have run separately, with endpoints, before the first one connects to
 // the second.
-func TestManagerComesLate(t *testing.T) {
-	t.Parallel()
+func TestManagerComesLate(t *testing.T) { inVirtualTime(t, testManagerComesLate) }
+
+func testManagerComesLate(t *testing.T) {
 	manager, worker := startNode(t, freshAddr(), t.TempDir()), startNode(t, freshAddr(), t.TempDir())
 	for i, n := range []*testNode{manager, worker} {
 		if err := n.SetKeys(testKeys(1, 2, 3)); err != nil {
@@ -146,14 +150,15 @@ func TestManagerComesLate(t *testing.T) {
 	// joined at the same moment.
 	time.Sleep(crossingWindow + time.Second)
 	worker.Join([]string{manager.addr().String()})
-	worker.waitFor(testTimeout, 0, 1)
-	manager.waitFor(testTimeout, 0, 2)
+	worker.waitFor(0, 1)
+	manager.waitFor(0, 2)
 }
 
 // Remembered endpoints are used until gossip has had time to confirm them. They are
 // dropped if it does not.
-func TestRememberedDropped(t *testing.T) {
-	t.Parallel()
+func TestRememberedDropped(t *testing.T) { inVirtualTime(t, testRememberedDropped) }
+
+func testRememberedDropped(t *testing.T) {
 	dir := t.TempDir()
 	nodes := startNodes(t, 2)
 	worker := startNode(t, freshAddr(), dir)
@@ -172,7 +177,7 @@ func TestRememberedDropped(t *testing.T) {
 	nodes[1].stop()
 	// Otherwise the first node may still tell the worker about the endpoint.
 	nodes[0].waitNodes(1)
-	nodes[0].waitGone(testTimeout, 0, 2)
+	nodes[0].waitGone(0, 2)
 
 	worker = startNode(t, worker.addr(), dir, func(d *Discovery) {
 		d.unconfirmedFor = 3 * time.Second
@@ -187,14 +192,15 @@ func TestRememberedDropped(t *testing.T) {
 		}
 	})
 	worker.waitNodes(2) // through the nodes that it remembers
-	worker.waitGone(testTimeout, 0, 2)
-	wait(t, testTimeout, "the endpoint that gossip confirms", func() bool {
+	worker.waitGone(0, 2)
+	eventually.True(t, "the endpoint that gossip confirms", func() bool {
 		return worker.find(0, 1) != nil && worker.Status().Remembered == 0
 	})
 }
 
-func TestWithdrawnIsNotRemembered(t *testing.T) {
-	t.Parallel()
+func TestWithdrawnIsNotRemembered(t *testing.T) { inVirtualTime(t, testWithdrawnIsNotRemembered) }
+
+func testWithdrawnIsNotRemembered(t *testing.T) {
 	dir := t.TempDir()
 	nodes := startNodes(t, 1)
 	worker := startNode(t, freshAddr(), dir)
@@ -205,9 +211,9 @@ func TestWithdrawnIsNotRemembered(t *testing.T) {
 	worker.join(0)
 	nodes[0].join(0)
 	nodes[0].add(0, 1)
-	worker.waitFor(testTimeout, 0, 1)
+	worker.waitFor(0, 1)
 	nodes[0].stop()
-	worker.waitGone(testTimeout, 0, 1)
+	worker.waitGone(0, 1)
 	worker.stop()
 
 	worker = startNode(t, worker.addr(), dir)
@@ -220,8 +226,9 @@ func TestWithdrawnIsNotRemembered(t *testing.T) {
 // There are many endpoints. Those that exist before the second node joins arrive by bulk
 // sync. Later ones arrive at the rate of NetworkDB's gossip, about seven records in 200 ms.
 // They are of another network, since the first one's gossip goes on with all its records.
-func TestManyEndpoints(t *testing.T) {
-	t.Parallel()
+func TestManyEndpoints(t *testing.T) { inVirtualTime(t, testManyEndpoints) }
+
+func testManyEndpoints(t *testing.T) {
 	const before, later = 800, 100
 	nodes := startNodes(t, 2)
 	nodes[0].join(0)
@@ -241,17 +248,17 @@ func TestManyEndpoints(t *testing.T) {
 		}
 	}
 	nodes[1].join(0)
-	wait(t, 3*testTimeout, "endpoints by bulk sync", named(0, before))
+	eventually.Within(3*testTimeout).True(t, "endpoints by bulk sync", named(0, before))
 	for i, n := range nodes {
 		n.join(1)
 		n.add(1, later+i+1)
 	}
-	nodes[0].waitFor(testTimeout, 1, later+2)
-	nodes[1].waitFor(testTimeout, 1, later+1)
+	nodes[0].waitFor(1, later+2)
+	nodes[1].waitFor(1, later+1)
 	for h := range later {
 		nodes[0].add(1, h+1)
 	}
-	wait(t, 3*testTimeout, "endpoints by gossip", named(1, later+2))
+	eventually.Within(3*testTimeout).True(t, "endpoints by gossip", named(1, later+2))
 }
 
 // aloneEnv makes TestNothingLeft run in a separate process, whose goroutines it counts.
@@ -287,8 +294,8 @@ func TestNothingLeft(t *testing.T) {
 			n.add(0, i+1)
 			nodes = append(nodes, n)
 		}
-		nodes[0].waitFor(testTimeout, 0, 2)
-		nodes[1].waitFor(testTimeout, 0, 1)
+		nodes[0].waitFor(0, 2)
+		nodes[1].waitFor(0, 1)
 		if goroutines() <= before {
 			t.Fatal("the number of goroutines does not include NetworkDB's")
 		}
@@ -299,7 +306,7 @@ func TestNothingLeft(t *testing.T) {
 			}
 		}
 	}
-	wait(t, testTimeout, "as many goroutines as before", func() bool { return goroutines() <= before })
+	eventually.True(t, "as many goroutines as before", func() bool { return goroutines() <= before })
 }
 
 // goroutines returns the number of goroutines that run code of this package's

@@ -5,7 +5,6 @@ package discovery
 import (
 	"context"
 	"net/netip"
-	"os"
 	"slices"
 	"testing"
 	"testing/synctest"
@@ -15,6 +14,7 @@ import (
 
 	"github.com/ovnd/ovnd/discovery/records"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 )
 
 func testGroups(count int) (list []netip.Addr) {
@@ -55,7 +55,7 @@ func TestGroupsInRecord(t *testing.T) {
 // Groups add nothing to the gossip of an idle network, and joining one costs no more than an endpoint does.
 func TestGroupsAtScale(t *testing.T) {
 	size := 16
-	if os.Getenv("OVND_SOAK") != "" {
+	if tier.Soaking() {
 		size = 100
 	}
 	synctest.Test(t, func(t *testing.T) {

@@ -15,6 +15,7 @@ import (
 	"github.com/hashicorp/memberlist"
 
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 // publicNet and homeAddr are addresses of nodes that NAT separates.
@@ -148,7 +149,7 @@ func TestNodesBehindNAT(t *testing.T) {
 	}
 	seen()
 	for i, n := range nodes {
-		wait(t, testTimeout, "identities on a plain network", func() bool { return len(n.store.Load(testNet(0).ID).Identities) == 2 })
+		eventually.True(t, "identities on a plain network", func() bool { return len(n.store.Load(testNet(0).ID).Identities) == 2 })
 		for id, known := range n.store.Load(testNet(0).ID).Identities {
 			if j := slices.Index(ids, id); j == i || known.Static != s.proven[id].Static || known.VTEP != nodes[j].addr() {
 				t.Errorf("%s has identity %s as %+v", ids[i], id, known)

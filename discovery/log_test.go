@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 // A testLog keeps a node's log and shows it if the test fails.
@@ -44,7 +45,7 @@ func TestKeysAreNotLogged(t *testing.T) {
 			t.Fatal(err)
 		}
 		n.waitNodes(1)
-		wait(t, testTimeout, "the keys taken", func() bool { n.mu.Lock(); defer n.mu.Unlock(); return len(n.wake) == 0 })
+		eventually.True(t, "the keys taken", func() bool { n.mu.Lock(); defer n.mu.Unlock(); return len(n.wake) == 0 })
 	}
 	n.stop()
 	if !strings.Contains(logged.String(), "gossip cluster") {

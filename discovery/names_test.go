@@ -13,6 +13,7 @@ import (
 
 	"github.com/ovnd/ovnd/discovery/records"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 // publishedTask returns an endpoint of a service with this number of published
@@ -163,8 +164,9 @@ func TestServiceNames(t *testing.T) {
 
 // A node quickly receives the names of an endpoint with more ports than fit a
 // packet, the names of starting tasks, and services without tasks.
-func TestNamesTravel(t *testing.T) {
-	t.Parallel()
+func TestNamesTravel(t *testing.T) { inVirtualTime(t, testNamesTravel) }
+
+func testNamesTravel(t *testing.T) {
 	nodes := startNodes(t, 2)
 	cfg := testNet(0)
 	cfg.Ingress = true
@@ -188,17 +190,17 @@ func TestNamesTravel(t *testing.T) {
 	if err := nodes[0].PublishServices([]ServiceNames{{ID: "sid3", Name: "idle", Networks: map[string][]string{cfg.ID: {"lazy"}}}}); err != nil {
 		t.Fatal(err)
 	}
-	wait(t, testTimeout, "500 ports", func() bool { got := nodes[1].find(0, 9); return got != nil && len(got.Ports) == 500 })
-	wait(t, testTimeout, "the starting task", func() bool {
+	eventually.True(t, "500 ports", func() bool { got := nodes[1].find(0, 9); return got != nil && len(got.Ports) == 500 })
+	eventually.True(t, "the starting task", func() bool {
 		got := nodes[1].find(0, 10)
 		return got != nil && got.Pending && got.ServiceName == "ring"
 	})
-	wait(t, testTimeout, "the service without tasks", func() bool {
+	eventually.True(t, "the service without tasks", func() bool {
 		_, known := nodes[1].store.Load(cfg.ID).ServiceNames["lazy"]
 		return known
 	})
 	// A bulk sync may have brought the whole record before its parts.
-	wait(t, testTimeout, "the ports from their parts", func() bool {
+	eventually.True(t, "the ports from their parts", func() bool {
 		nodes[1].mu.Lock()
 		defer nodes[1].mu.Unlock()
 		return nodes[1].networks[cfg.ID].remote[ep.ID].joined != nil

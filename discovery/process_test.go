@@ -20,6 +20,8 @@ import (
 	"github.com/vishvananda/netlink"
 
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 	"github.com/ovnd/ovnd/lab"
 )
 
@@ -186,7 +188,7 @@ func (c *child) waitSays(t *testing.T, want string, within time.Duration) {
 // waitSaved waits until the node has saved the addresses of count other nodes.
 func (c *child) waitSaved(t *testing.T, count int) {
 	t.Helper()
-	wait(t, testTimeout, "the addresses of the other nodes saved", func() bool {
+	eventually.True(t, "the addresses of the other nodes saved", func() bool {
 		var s savedPeers
 		return load(filepath.Join(c.Dir, peersFile), &s) == nil && len(s.Nodes) == count
 	})
@@ -200,9 +202,9 @@ func TestKilledNodeDropped(t *testing.T) {
 	c := &child{Addr: freshAddr(), Dir: t.TempDir(), Keys: testKeys(1, 2, 3), Managers: []string{n.addr().String()}, Host: 2, Want: 1}
 	c.start(t, nil)
 	c.waitSays(t, "seen", testTimeout)
-	n.waitFor(testTimeout, 0, 2)
+	n.waitFor(0, 2)
 	c.kill()
-	n.waitGone(testTimeout, 0, 2)
+	n.waitGone(0, 2)
 }
 
 // The addresses to join do not wait for a periodic save: the node may be killed before it.
@@ -225,7 +227,7 @@ func TestRestartWithoutManager(t *testing.T) {
 	c.Keys, c.Managers = nil, nil
 	c.start(t, nil)
 	c.waitSays(t, "remembered", testTimeout)
-	wait(t, testTimeout, "the endpoint announced by its restarted owner", func() bool {
+	eventually.True(t, "the endpoint announced by its restarted owner", func() bool {
 		ep := worker.find(0, c.Host)
 		return ep != nil && ep.NodeID != "" && ep.NodeID != former
 	})
@@ -240,7 +242,7 @@ func TestRestartAfterShortLife(t *testing.T) {
 	former := worker.find(0, c.Host).NodeID
 	reborn := func() {
 		c.start(t, nil)
-		wait(t, testTimeout, "the endpoint announced by its restarted owner", func() bool {
+		eventually.True(t, "the endpoint announced by its restarted owner", func() bool {
 			ep := worker.find(0, c.Host)
 			if ep == nil || ep.NodeID == "" || ep.NodeID == former {
 				return false
@@ -278,7 +280,7 @@ func TestRestartTakenForFormer(t *testing.T) {
 		t.Fatal(err)
 	}
 	c.start(t, nil)
-	wait(t, testTimeout, "the endpoint announced by its restarted owner", func() bool {
+	eventually.True(t, "the endpoint announced by its restarted owner", func() bool {
 		ep := worker.find(0, c.Host)
 		return ep != nil && ep.NodeID != "" && ep.NodeID != former && len(worker.Status().Nodes) == 3
 	})
@@ -302,8 +304,8 @@ func threeNodes(t *testing.T) (manager, worker *testNode, c *child) {
 	c = &child{Addr: freshAddr(), Dir: dir, Keys: testKeys(1, 2, 3), Managers: managers, Host: 2, Want: 1}
 	c.start(t, nil)
 	c.waitSays(t, "seen", testTimeout)
-	wait(t, testTimeout, "the endpoint and its node", func() bool { ep := worker.find(0, 2); return ep != nil && ep.NodeID != "" })
-	wait(t, testTimeout, "the endpoint and the nodes remembered", func() bool {
+	eventually.True(t, "the endpoint and its node", func() bool { ep := worker.find(0, 2); return ep != nil && ep.NodeID != "" })
+	eventually.True(t, "the endpoint and the nodes remembered", func() bool {
 		var s savedPeers
 		if load(filepath.Join(dir, peersFile), &s) != nil {
 			return false
@@ -351,6 +353,7 @@ func TestPartitionHeals(t *testing.T) {
 // Endpoints that a restarted node still has keep their names and routes in the
 // meantime. Others are removed.
 func TestRestartKeepsEndpoints(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	_, worker, c := threeNodes(t)
 	former := worker.find(0, 2).NodeID
@@ -377,20 +380,20 @@ func TestRestartKeepsEndpoints(t *testing.T) {
 	}()
 	c.kill()
 	c.start(t, nil)
-	wait(t, testTimeout, "the endpoint announced by its restarted owner", func() bool {
+	eventually.True(t, "the endpoint announced by its restarted owner", func() bool {
 		ep := worker.find(0, 2)
 		return ep != nil && ep.NodeID != "" && ep.NodeID != former
 	})
 	c.kill()
 	c.Host = 3
 	c.start(t, nil)
-	worker.waitFor(testTimeout, 0, 3)
+	worker.waitFor(0, 3)
 	close(done)
 	if count := <-missed; count > 0 {
 		t.Errorf("%d snapshots lack the endpoint of the restarting node", count)
 	}
 	worker.setDeleteDelay(0, deleteDelay)
-	worker.waitGone(testTimeout, 0, 2)
+	worker.waitGone(0, 2)
 }
 
 // setDeleteDelay changes how long a network keeps the records of nodes that have left,

@@ -82,7 +82,7 @@ func (g *gossip) retract(id, ep string, released []byte) {
 func (g *gossip) leaveReleased(id string, m *membership) bool {
 	if released := g.release(id, m); released > 0 {
 		delay := min(releaseDelay+time.Duration(released)*time.Second/releaseRate, maxReleaseDelay)
-		m.leaveAt = time.Now().Add(time.Duration(g.releaseScale) * delay)
+		m.leaveAt = time.Now().Add(delay)
 	}
 	if time.Now().Before(m.leaveAt) {
 		return false
@@ -112,7 +112,7 @@ func (g *gossip) releaseAll() {
 		released += g.release(id, m)
 	}
 	if released > 0 && g.clustered() {
-		time.Sleep(time.Duration(g.releaseScale) * leaveReleaseDelay)
+		time.Sleep(leaveReleaseDelay)
 	}
 }
 

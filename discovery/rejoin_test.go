@@ -8,6 +8,7 @@ import (
 	"github.com/moby/moby/v2/daemon/libnetwork/networkdb"
 
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 // A steppedNode runs the steps of Run only when the test requests them.
@@ -19,7 +20,7 @@ type steppedNode struct {
 func startStepped(t *testing.T) *steppedNode {
 	t.Helper()
 	store := directory.NewStore()
-	d, err := New(Config{AdvertiseAddr: freshAddr(), StateDir: t.TempDir(), Store: store, Log: slog.New(slog.DiscardHandler)})
+	d, err := New(Config{AdvertiseAddr: freshAddr(), StateDir: t.TempDir(), Store: store, Log: slog.New(slog.DiscardHandler), listen: transportOf(t)})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -41,7 +42,7 @@ func (n *steppedNode) reconcile() {
 // until runs steps of the loop until the condition holds.
 func (n *steppedNode) until(what string, cond func() bool) {
 	n.t.Helper()
-	wait(n.t, testTimeout, what, func() bool {
+	eventually.True(n.t, what, func() bool {
 		select {
 		case <-n.loop.wake:
 			n.reconcile()
@@ -80,8 +81,9 @@ func (n *steppedNode) knows(i int) bool {
 
 // A node that leaves a network and joins it again at once knows the other nodes on
 // it, whether or not the leave had begun: NetworkDB does not report them twice.
-func TestRejoin(t *testing.T) {
-	t.Parallel()
+func TestRejoin(t *testing.T) { inVirtualTime(t, testRejoin) }
+
+func testRejoin(t *testing.T) {
 	swarm, s := newTestSwarm(t), new(sessions)
 	other, networks := startOther(t, swarm, s)
 	n := startStepped(t)
@@ -115,8 +117,9 @@ func TestRejoin(t *testing.T) {
 
 // On a node that has just started, names count as incomplete until it has found the
 // other nodes and their endpoints.
-func TestNamesBeingLearned(t *testing.T) {
-	t.Parallel()
+func TestNamesBeingLearned(t *testing.T) { inVirtualTime(t, testNamesBeingLearned) }
+
+func testNamesBeingLearned(t *testing.T) {
 	swarm, s := newTestSwarm(t), new(sessions)
 	other, networks := startOther(t, swarm, s)
 	n := startStepped(t)
@@ -147,8 +150,9 @@ func TestNamesBeingLearned(t *testing.T) {
 }
 
 // TestJoinAgain: a delayed deletion outlives a change of the network's configuration.
-func TestJoinAgain(t *testing.T) {
-	t.Parallel()
+func TestJoinAgain(t *testing.T) { inVirtualTime(t, testJoinAgain) }
+
+func testJoinAgain(t *testing.T) {
 	n := startNodes(t, 1)[0]
 	cfg := testNet(0)
 	join := func() *network {

@@ -6,12 +6,14 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/crypto"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 // A removed node that stays in gossip is on no network of the others: also after their restart or its own, and
 // for a node that joins later. Its successor at the same address is.
-func TestRemovedNodeIsExcluded(t *testing.T) {
-	t.Parallel()
+func TestRemovedNodeIsExcluded(t *testing.T) { inVirtualTime(t, testRemovedNodeIsExcluded) }
+
+func testRemovedNodeIsExcluded(t *testing.T) {
 	swarm, s := newTestSwarm(t), new(sessions)
 	var manager *testNode
 	start := func(id string, addr netip.Addr, dir string, host int) *testNode {
@@ -32,15 +34,15 @@ func TestRemovedNodeIsExcluded(t *testing.T) {
 	}
 	waitHas := func(n *testNode, host int) {
 		t.Helper()
-		n.waitFor(testTimeout, 0, host)
-		n.waitFor(testTimeout, 1, host)
+		n.waitFor(0, host)
+		n.waitFor(1, host)
 	}
 	manager = start("manager", freshAddr(), t.TempDir(), 1)
 	dir, removedDir := t.TempDir(), t.TempDir()
 	worker, removed := start("worker", freshAddr(), dir, 2), start("removed", freshAddr(), removedDir, 3)
 	waitExcluded := func(n *testNode) {
 		t.Helper()
-		wait(t, testTimeout, "the removed node is known, and in no snapshot", func() bool {
+		eventually.True(t, "the removed node is known, and in no snapshot", func() bool {
 			n.mu.Lock()
 			defer n.mu.Unlock()
 			for i := range 2 {

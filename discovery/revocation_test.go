@@ -13,6 +13,7 @@ import (
 
 	"github.com/ovnd/ovnd/crypto"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 // A blacklist records the removed nodes that a node reports.
@@ -36,8 +37,9 @@ func (b *blacklist) get() []string {
 // A manager publishes a revocation. A worker that shares no network with it
 // verifies the revocation and keeps it, also when no manager publishes it any more,
 // and after its own restart.
-func TestRevocation(t *testing.T) {
-	t.Parallel()
+func TestRevocation(t *testing.T) { inVirtualTime(t, testRevocation) }
+
+func testRevocation(t *testing.T) {
 	swarm, s := newTestSwarm(t), new(sessions)
 	nodes := startNodes(t, 2)
 	manager, dir := nodes[0], t.TempDir()
@@ -59,7 +61,7 @@ func TestRevocation(t *testing.T) {
 	manager.identify(swarm, "manager", s) // from now on it has a name for publishing it
 
 	// Without the swarm's roots the worker accepts no revocation.
-	wait(t, testTimeout, "a revocation that cannot be verified yet", func() bool {
+	eventually.True(t, "a revocation that cannot be verified yet", func() bool {
 		worker.mu.Lock()
 		defer worker.mu.Unlock()
 		return len(worker.revoked.pending) == 1
@@ -76,7 +78,7 @@ func TestRevocation(t *testing.T) {
 		t.Fatal(err)
 	}
 	want = append(want, "another")
-	wait(t, testTimeout, "a second one", func() bool { return slices.Equal(atWorker.get(), want) })
+	eventually.True(t, "a second one", func() bool { return slices.Equal(atWorker.get(), want) })
 
 	manager.stop()
 	worker.stop()
@@ -92,8 +94,9 @@ func TestRevocation(t *testing.T) {
 }
 
 // Invalid revocations are refused.
-func TestBadRevocations(t *testing.T) {
-	t.Parallel()
+func TestBadRevocations(t *testing.T) { inVirtualTime(t, testBadRevocations) }
+
+func testBadRevocations(t *testing.T) {
 	swarm, other := newTestSwarm(t), newTestSwarm(t)
 	d, err := New(Config{AdvertiseAddr: freshAddr(), StateDir: t.TempDir(), Store: directory.NewStore(), Log: slog.New(slog.DiscardHandler)})
 	if err != nil {

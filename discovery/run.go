@@ -219,7 +219,7 @@ func (l *loop) start(ctx context.Context, keys []Key) error {
 	// Save the name at once: if this process is killed, the next one must know it.
 	l.mu.Lock()
 	l.saved.Name, l.dirtyPeers = name, true
-	g.firstRun, g.releaseScale = l.firstRun, l.releaseScale
+	g.firstRun = l.firstRun
 	l.mu.Unlock()
 	l.saveNews()
 	return nil

@@ -19,6 +19,7 @@ import (
 
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 )
 
 // A simSwarm is a manager and idle workers on a simNet, each with one endpoint on an encrypted network.
@@ -126,7 +127,7 @@ func (s *simSwarm) medianJoin(span time.Duration) joinCost {
 // A join costs each node a few packets and snapshots, whatever the number of nodes.
 func TestScale(t *testing.T) {
 	sizes := []int{30}
-	if os.Getenv("OVND_SOAK") != "" {
+	if tier.Soaking() {
 		sizes = []int{30, 100, 200}
 	}
 	if more, err := strconv.Atoi(os.Getenv("OVND_SCALE")); err == nil {

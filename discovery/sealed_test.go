@@ -10,6 +10,7 @@ import (
 
 	"github.com/ovnd/ovnd/crypto"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 // sessions stands in for the crypto engine: it records which nodes have completed
@@ -67,7 +68,7 @@ func (n *testNode) joinSealed(i int) {
 // it waits until the endpoint is removed.
 func (n *testNode) waitOwned(i, host int, owner string) {
 	n.t.Helper()
-	wait(n.t, testTimeout, "owner of the endpoint: "+owner, func() bool {
+	eventually.True(n.t, "owner of the endpoint: "+owner, func() bool {
 		ep := n.find(i, host)
 		return ep == nil && owner == "" || ep != nil && ep.Owner == owner
 	})
@@ -75,11 +76,11 @@ func (n *testNode) waitOwned(i, host int, owner string) {
 
 // Three nodes announce their identities and endpoints, before or after they join
 // the network. A released endpoint is free at once, even if its node still exists.
-func TestSealedNetwork(t *testing.T) {
-	t.Parallel()
+func TestSealedNetwork(t *testing.T) { inVirtualTime(t, testSealedNetwork) }
+
+func testSealedNetwork(t *testing.T) {
 	swarm, s := newTestSwarm(t), new(sessions)
-	// A node misses a release unless it reads the record before the owner leaves. A busy machine takes seconds.
-	nodes := startNodes(t, 3, func(d *Discovery) { d.releaseScale = 10 })
+	nodes := startNodes(t, 3)
 	ids := []string{"node0", "node1", "node2"}
 	nodes[0].identify(swarm, ids[0], s)
 	for i, n := range nodes {
@@ -96,12 +97,12 @@ func TestSealedNetwork(t *testing.T) {
 		for j, owner := range ids {
 			n.waitOwned(0, j+1, owner)
 			n.waitNamed(0, j+1)
-			wait(t, testTimeout, "the owner's names", func() bool {
+			eventually.True(t, "the owner's names", func() bool {
 				ep := n.find(0, j+1)
 				return ep.NodeID == nodes[j].Name() && ep.VTEP == nodes[j].addr()
 			})
 		}
-		wait(t, testTimeout, "identities of the other two nodes", func() bool { return len(n.store.Load(testNet(0).ID).Identities) == 2 })
+		eventually.True(t, "identities of the other two nodes", func() bool { return len(n.store.Load(testNet(0).ID).Identities) == 2 })
 		snap := n.store.Load(testNet(0).ID)
 		if snap.Identities[ids[i]].NodeID != "" {
 			t.Errorf("node %d has its own identity among %v", i, snap.Identities)
@@ -150,7 +151,7 @@ func TestSealedNetwork(t *testing.T) {
 	if err := nodes[2].SetIdentity(renewed, sign); err != nil {
 		t.Fatal(err)
 	}
-	wait(t, testTimeout, "the new statement", func() bool {
+	eventually.True(t, "the new statement", func() bool {
 		return bytes.Equal(nodes[0].store.Load(testNet(0).ID).Identities[ids[2]].Signature, renewed.Signature)
 	})
 	nodes[0].waitOwned(0, 3, ids[2])
@@ -161,8 +162,9 @@ func TestSealedNetwork(t *testing.T) {
 
 // A member overwrites, deletes and repeats other nodes' records in gossip. No
 // endpoint is redirected, and the owner restores its records for new nodes.
-func TestForgerInGossip(t *testing.T) {
-	t.Parallel()
+func TestForgerInGossip(t *testing.T) { inVirtualTime(t, testForgerInGossip) }
+
+func testForgerInGossip(t *testing.T) {
 	swarm, s := newTestSwarm(t), new(sessions)
 	nodes := startNodes(t, 2)
 	owner, watcher := nodes[0], nodes[1]
@@ -181,7 +183,7 @@ func TestForgerInGossip(t *testing.T) {
 	s.proven["mallory"] = mallory.identity()
 	s.mu.Unlock()
 	var old []byte
-	wait(t, testTimeout, "the owner's record at the forger", func() (ok bool) {
+	eventually.True(t, "the owner's record at the forger", func() (ok bool) {
 		var err error
 		old, err = forger.db.GetEntry(peerTable, id, ep.ID)
 		return err == nil && len(forger.nodesOf(id)) == 3
@@ -198,16 +200,16 @@ func TestForgerInGossip(t *testing.T) {
 	}
 	forge(identityTable, mallory.name, mallory.entry(id))
 	forge(peerTable, "a", mallory.claim("a", ep.Addr.String())) // a smaller ID than the owner's
-	wait(t, testTimeout, "the claim that waits", func() bool { return watcher.Status().Conflicts == 1 })
+	eventually.True(t, "the claim that waits", func() bool { return watcher.Status().Conflicts == 1 })
 
 	forge(peerTable, ep.ID, mallory.claim(ep.ID, ep.Addr.String()))
-	wait(t, testTimeout, "the owner's record back after a forgery", restored(old))
+	eventually.True(t, "the owner's record back after a forgery", restored(old))
 	forge(peerTable, ep.ID, nil)
-	wait(t, testTimeout, "the owner's record back after its deletion", restored(old))
+	eventually.True(t, "the owner's record back after its deletion", restored(old))
 	// The record changes, but never the endpoint.
 	watcher.waitOwned(0, 1, "owner")
 	forge(identityTable, owner.Name(), mallory.entry(id, func(i *directory.Identity) { i.Name = owner.Name() }))
-	wait(t, testTimeout, "the owner's identity back", func() bool {
+	eventually.True(t, "the owner's identity back", func() bool {
 		got, err := forger.db.GetEntry(identityTable, id, owner.Name())
 		return err == nil && !bytes.Equal(got, mallory.entry(id, func(i *directory.Identity) { i.Name = owner.Name() }))
 	})
@@ -229,7 +231,7 @@ func TestForgerInGossip(t *testing.T) {
 	newcomer.identify(swarm, "newcomer", s)
 	newcomer.joinSealed(0)
 	newcomer.waitOwned(0, 2, "watcher")
-	wait(t, testTimeout, "the old claim contradicted", func() bool {
+	eventually.True(t, "the old claim contradicted", func() bool {
 		_, err := forger.db.GetEntry(peerTable, id, ep.ID)
 		return err != nil
 	})
@@ -239,8 +241,9 @@ func TestForgerInGossip(t *testing.T) {
 
 // When an owner is killed, its endpoint is removed at the end of the session, not
 // earlier.
-func TestOwnerKilled(t *testing.T) {
-	t.Parallel()
+func TestOwnerKilled(t *testing.T) { inVirtualTime(t, testOwnerKilled) }
+
+func testOwnerKilled(t *testing.T) {
 	swarm, s := newTestSwarm(t), new(sessions)
 	nodes := startNodes(t, 2)
 	for i, n := range nodes {
@@ -253,7 +256,7 @@ func TestOwnerKilled(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	g, err := startGossip(&Config{BindAddr: addr, AdvertiseAddr: addr, Port: DefaultPort, Log: nodes[0].cfg.Log}, dying.name, ring)
+	g, err := startGossip(&Config{BindAddr: addr, AdvertiseAddr: addr, Port: DefaultPort, Log: nodes[0].cfg.Log, listen: transportOf(t)}, dying.name, ring)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -274,7 +277,7 @@ func TestOwnerKilled(t *testing.T) {
 	g.close() // as when gossip is restarted: it announces its leave, but releases nothing
 	on := func(n *testNode) bool { _, ok := n.store.Load(id).Peers[addr]; return ok }
 	for _, n := range nodes {
-		wait(t, testTimeout, "gone from gossip", func() bool {
+		eventually.True(t, "gone from gossip", func() bool {
 			return !slices.ContainsFunc(n.Status().Nodes, func(o Node) bool { return o.Addr == addr })
 		})
 		if n.find(0, 7) == nil || !on(n) {
@@ -295,8 +298,9 @@ func TestOwnerKilled(t *testing.T) {
 
 // A worker that restarts while no manager answers remembers the other nodes' keys
 // and endpoints.
-func TestSealedRestart(t *testing.T) {
-	t.Parallel()
+func TestSealedRestart(t *testing.T) { inVirtualTime(t, testSealedRestart) }
+
+func testSealedRestart(t *testing.T) {
 	swarm, s := newTestSwarm(t), new(sessions)
 	nodes := startNodes(t, 2)
 	dir := t.TempDir()
@@ -312,7 +316,7 @@ func TestSealedRestart(t *testing.T) {
 	worker.identify(swarm, "worker", s)
 	worker.joinSealed(0)
 	worker.waitOwned(0, 1, "node0")
-	wait(t, testTimeout, "the owner's identity", func() bool { // the session has proven the endpoint without it
+	eventually.True(t, "the owner's identity", func() bool { // the session has proven the endpoint without it
 		return worker.store.Load(testNet(0).ID).Identities["node0"].NodeID != ""
 	})
 	worker.stop()

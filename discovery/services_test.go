@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 const (
@@ -41,8 +42,9 @@ func summary(snap *directory.Snapshot) map[string]any {
 
 // There are fifty services with three tasks, one on each node. All nodes derive the
 // same services, and remove a task that ends.
-func TestServicesEqual(t *testing.T) {
-	t.Parallel()
+func TestServicesEqual(t *testing.T) { inVirtualTime(t, testServicesEqual) }
+
+func testServicesEqual(t *testing.T) {
 	nodes := startNodes(t, tasksEach)
 	for i, n := range nodes {
 		n.join(0)
@@ -66,7 +68,7 @@ func TestServicesEqual(t *testing.T) {
 		}
 		return true
 	}
-	wait(t, 2*testTimeout, "all services complete on all nodes", complete)
+	eventually.Within(2*testTimeout).True(t, "all services complete on all nodes", complete)
 	first := summary(nodes[0].store.Load(testNet(0).ID))
 	for i, n := range nodes[1:] {
 		if got := summary(n.store.Load(testNet(0).ID)); !reflect.DeepEqual(got, first) {
@@ -79,7 +81,7 @@ func TestServicesEqual(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, n := range nodes {
-		wait(t, testTimeout, "the task out of its service", func() bool {
+		eventually.True(t, "the task out of its service", func() bool {
 			return len(n.store.Load(testNet(0).ID).Services.At(gone.ServiceID).Backends) == tasksEach-1
 		})
 	}
@@ -129,8 +131,9 @@ func BenchmarkSnapshot(b *testing.B) {
 
 // The removal of an endpoint reaches the others within half a second on an idle
 // machine. The log says how long it took.
-func TestRemovalIsFast(t *testing.T) {
-	t.Parallel()
+func TestRemovalIsFast(t *testing.T) { inVirtualTime(t, testRemovalIsFast) }
+
+func testRemovalIsFast(t *testing.T) {
 	nodes := startNodes(t, 3)
 	for i, n := range nodes {
 		n.join(0)
@@ -152,7 +155,7 @@ func TestRemovalIsFast(t *testing.T) {
 			t.Fatal(err)
 		}
 		for _, n := range nodes {
-			n.waitGone(testTimeout, 0, host)
+			n.waitGone(0, host)
 		}
 		best = min(best, time.Since(start))
 	}

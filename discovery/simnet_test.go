@@ -1,5 +1,3 @@
-//go:build !race
-
 package discovery
 
 import (
@@ -9,10 +7,37 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/memberlist"
 )
+
+// simNets has the network of each test that runs in virtual time, by its *testing.T.
+var simNets sync.Map
+
+// inVirtualTime runs a parallel test in a synctest bubble, where the nodes that it starts gossip on a simNet. Time
+// passes there only while all goroutines wait, so a busy machine cannot delay a message or end a timeout.
+func inVirtualTime(t *testing.T, test func(*testing.T)) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		simNets.Store(t, new(simNet))
+		t.Cleanup(func() {
+			simNets.Delete(t)
+			time.Sleep(time.Minute) // the nodes have stopped, and the libraries' goroutines end at their next timer
+		})
+		test(t)
+	})
+}
+
+// transportOf returns Config.listen for the nodes of a test: that of its simNet, or nil for real sockets.
+func transportOf(t *testing.T) func(*Config) (memberlist.NodeAwareTransport, error) {
+	if sim, ok := simNets.Load(t); ok {
+		return sim.(*simNet).listen
+	}
+	return nil
+}
 
 // simLatency is the one-way delay of a simNet.
 const simLatency = 10 * time.Millisecond

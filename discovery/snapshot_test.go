@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/testutil/israce"
 )
 
 // A gossiper generates random events on a plain network: records of few endpoints
@@ -88,7 +89,7 @@ func (g gossiper) event() func(*network) {
 // built from scratch.
 func TestUpdateChanged(t *testing.T) {
 	seeds := uint64(40)
-	if testing.Short() {
+	if israce.Enabled {
 		seeds = 10
 	}
 	for seed := range seeds {

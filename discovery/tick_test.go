@@ -9,8 +9,9 @@ import (
 )
 
 // Once nothing is pending, the loop sleeps. It still learns of a change at once.
-func TestLoopRests(t *testing.T) {
-	t.Parallel()
+func TestLoopRests(t *testing.T) { inVirtualTime(t, testLoopRests) }
+
+func testLoopRests(t *testing.T) {
 	swarm, s := newTestSwarm(t), new(sessions)
 	other, networks := startOther(t, swarm, s)
 	n := startStepped(t)
@@ -86,8 +87,9 @@ func TestSlowSyncProlongsYouth(t *testing.T) {
 }
 
 // A node asks another one on its network for its records once, and only when they are overdue.
-func TestUntoldNodeIsAsked(t *testing.T) {
-	t.Parallel()
+func TestUntoldNodeIsAsked(t *testing.T) { inVirtualTime(t, testUntoldNodeIsAsked) }
+
+func testUntoldNodeIsAsked(t *testing.T) {
 	n := startStepped(t)
 	n.join(0)
 	n.reconcile()

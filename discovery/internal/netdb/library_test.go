@@ -9,12 +9,13 @@ import (
 	"go/token"
 	"go/types"
 	"maps"
-	"os/exec"
 	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/ovnd/ovnd/internal/testutil/gocmd"
 )
 
 const (
@@ -79,11 +80,8 @@ func libraries(t *testing.T) map[string]declaration {
 	t.Helper()
 	all := make(map[string]declaration)
 	for _, pkg := range []string{memberlistPackage, networkdbPackage} {
-		dir, err := exec.Command("go", "list", "-f", "{{.Dir}}", pkg).Output()
-		if err != nil {
-			t.Fatalf("find the source of %s: %v", pkg, err)
-		}
-		files, _ := filepath.Glob(filepath.Join(strings.TrimSpace(string(dir)), "*.go"))
+		dir := gocmd.SourceDir(t, pkg)
+		files, _ := filepath.Glob(filepath.Join(dir, "*.go"))
 		for _, name := range files {
 			if !strings.HasSuffix(name, "_test.go") {
 				parse(t, all, pkg, name)

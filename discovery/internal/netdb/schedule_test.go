@@ -4,9 +4,10 @@ package netdb
 
 import (
 	"crypto/rand"
-	"os"
 	"testing"
 	"time"
+
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 )
 
 // large returns a value that does not fit into a packet that a lossy node receives.
@@ -58,9 +59,10 @@ func noticeTime(t *testing.T, size, trials int, legacy, idle bool) (mean time.Du
 
 // The failure of a node with tasks is noticed as quickly as on the libraries' own schedule.
 func TestFailureIsNoticed(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	sizes, trials := []int{8}, 20
-	if os.Getenv("OVND_SOAK") != "" {
+	if tier.Soaking() {
 		sizes, trials = []int{2, 5, 30}, 60
 	}
 	for _, size := range sizes {

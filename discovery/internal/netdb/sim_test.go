@@ -23,6 +23,8 @@ import (
 	"github.com/hashicorp/memberlist"
 	"github.com/moby/moby/v2/daemon/libnetwork/networkdb"
 	"github.com/sirupsen/logrus"
+
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 const (
@@ -155,12 +157,7 @@ func (s *sim) check(err error) {
 func (s *sim) await(limit time.Duration, what string, cond func() bool) time.Duration {
 	s.t.Helper()
 	begin := time.Now()
-	for !cond() {
-		if time.Since(begin) > limit {
-			s.t.Fatalf("not within %v: %s", limit, what)
-		}
-		time.Sleep(50 * time.Millisecond)
-	}
+	eventually.Within(limit).True(s.t, what, cond)
 	return time.Since(begin)
 }
 
