@@ -3,20 +3,23 @@
 //
 // # Layers
 //
-// Imports point down, also between the directories of the root and of internal/. docs/imports.txt has
-// every permitted import, and tests hold both.
+// A package imports only from its own layer and from those below. Within a layer, two directories of
+// the root or of internal/ never import each other. TestLayers reads this table: a package belongs
+// to the longest path that it is in.
 //
-//	commands       cmd/ovnd with a package for each group of commands, cmd/ovnd/ovnd-guest, doctor, bench
-//	node           node, which starts and connects its parts: node/overlay, node/workload, …
-//	guests         ovnet, internal/guest: the client, its daemon, the manager's gateway, their wire
-//	endpoint       internal/endpoint: dial, listen, resolve, ping and expose without an interface
-//	control plane  cluster (SwarmKit), discovery (NetworkDB, DNS), api (Docker's API), internal/control
-//	tasks          sandbox, image, containerfs, plugin, internal/build, internal/imagefs (layers and archives)
-//	packets        dataplane, netstack and internal/stacklink (gVisor), nat, crypto
-//	policy         internal/traffic: allowlists, faults and the flow log
-//	model          api/types, internal/model, internal/model/directory (the snapshots)
-//	protocols      encap, internal/packet: connection tracking, the packet filter, IGMP
-//	helpers        internal/disk, internal/netutil, internal/util
+//	commands       cmd, doctor, bench
+//	node           node
+//	guests         ovnet, internal/guest, internal/sidecar
+//	API            api, internal/diagnose, metrics
+//	endpoint       internal/endpoint
+//	control plane  cluster, discovery, internal/control, internal/build
+//	tasks          sandbox, image, containerfs, plugin, task, internal/imagefs
+//	packets        dataplane, netstack, internal/stacklink, nat, crypto
+//	policy         internal/traffic
+//	model          api/types, internal/model, options
+//	protocols      encap, internal/packet
+//	helpers        internal/disk, internal/netutil, internal/util, addrpool, docs, packaging, lab
+//	for tests      internal/testutil
 //
 // # Where to start reading
 //

@@ -19,7 +19,7 @@ import (
 )
 
 func isOurs(function any) bool {
-	return strings.HasPrefix(runtime.FuncForPC(reflect.ValueOf(function).Pointer()).Name(), module)
+	return strings.HasPrefix(runtime.FuncForPC(reflect.ValueOf(function).Pointer()).Name(), "github.com/ovnd/ovnd/")
 }
 
 // changedByImport is evaluated after the imports, and before any test starts a node.

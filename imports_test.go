@@ -1,0 +1,138 @@
+package ovnd_test
+
+import (
+	"go/parser"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+)
+
+const module = "github.com/ovnd/ovnd/"
+
+// mayImportOutside lists the packages that may import certain modules. It keeps the
+// control plane out of the packet path.
+var mayImportOutside = map[string]string{
+	"github.com/moby/swarmkit/":                  "cluster",
+	"github.com/moby/moby/v2/daemon/libnetwork/": "cluster discovery discovery/internal/netdb",
+	"github.com/moby/moby/v2/daemon/cluster/":    "cluster",
+	"github.com/moby/moby/v2/daemon/server":      "api api/internal cluster internal/control/apicore internal/build/server internal/guest/daemon node",
+	"github.com/moby/moby/api/":                  "api api/client api/internal api/types cluster cmd/ovnd internal/control/apicore internal/build internal/build/server internal/guest/gateway internal/model node",
+	"github.com/moby/moby/client":                "api/client cmd/ovnd plugin",
+	"github.com/hashicorp/memberlist":            "discovery discovery/internal/netdb",
+	"github.com/huin/goupnp":                     "nat/portmap",
+	"golang.zx2c4.com/wireguard/":                "bench dataplane/tun internal/guest/wire",
+	"github.com/flynn/noise":                     "crypto",
+	"golang.org/x/image/":                        "bench/report/canvas",
+	"gvisor.dev/gvisor/":                         "discovery/link internal/stacklink internal/stacklink/stacklog internal/endpoint/userstack netstack netstack/internal/inline",
+	"github.com/spf13/":                          "cmd/ovnd",
+	"github.com/vishvananda/netlink":             "addrpool bench dataplane/tun dataplane/veth doctor internal/netutil/netmon lab sandbox/internal/attach sandbox/internal/netdev sandbox/sockets",
+}
+
+// trees are the packages in mayImportOutside that stand for the packages below them too.
+var trees = []string{"api/internal", "cluster", "cmd/ovnd", "node"}
+
+// imports returns the imports of each package, for all systems and without those of its tests.
+func imports(t *testing.T) map[string][]string {
+	t.Helper()
+	all := make(map[string][]string)
+	for path, file := range sources(t, parser.ImportsOnly) {
+		if pkg := filepath.Dir(path); !strings.HasSuffix(path, "_test.go") {
+			for _, spec := range file.Imports {
+				all[pkg] = append(all[pkg], strings.Trim(spec.Path.Value, `"`))
+			}
+		}
+	}
+	return all
+}
+
+// A tree is a directory in doc.go's table of layers.
+type tree struct {
+	path, layer string
+	depth       int // 0 in the top layer
+}
+
+// readTrees returns the trees of the table, those with longer paths first.
+func readTrees(t *testing.T) (all []tree) {
+	t.Helper()
+	doc, err := os.ReadFile("doc.go")
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, section, _ := strings.Cut(string(doc), "# Layers")
+	section, _, _ = strings.Cut(section, "// # ")
+	for depth, row := range regexp.MustCompile(`(?m)^//\t(.+?)  +(.+)$`).FindAllStringSubmatch(section, -1) {
+		for path := range strings.SplitSeq(row[2], ", ") {
+			all = append(all, tree{path, row[1], depth})
+		}
+	}
+	slices.SortFunc(all, func(a, b tree) int { return len(b.path) - len(a.path) })
+	return all
+}
+
+func isIn(pkg, dir string) bool { return pkg == dir || strings.HasPrefix(pkg, dir+"/") }
+
+func TestLayers(t *testing.T) {
+	all := readTrees(t)
+	treeOf := func(pkg string) tree {
+		i := slices.IndexFunc(all, func(tr tree) bool { return isIn(pkg, tr.path) })
+		if i < 0 {
+			t.Fatalf("%s is in no layer: add its directory to the table in doc.go", pkg)
+		}
+		return all[i]
+	}
+	below := make(map[string][]string)
+	for pkg, list := range imports(t) {
+		from := treeOf(pkg)
+		for _, imported := range list {
+			inner, ok := strings.CutPrefix(imported, module)
+			if !ok {
+				continue
+			}
+			if to := treeOf(inner); to.depth < from.depth {
+				t.Errorf("%s (%s) imports %s (%s), which is above it in doc.go", pkg, from.layer, inner, to.layer)
+			} else if to != from {
+				below[from.path] = append(below[from.path], to.path)
+			}
+		}
+	}
+	checkNoCycle(t, below)
+}
+
+func checkNoCycle(t *testing.T, below map[string][]string) {
+	t.Helper()
+	done := make(map[string]bool)
+	var visit func(path []string, tree string)
+	visit = func(path []string, tree string) {
+		if i := slices.Index(path, tree); i >= 0 {
+			t.Fatalf("imports point both ways: %s -> %s", strings.Join(path[i:], " -> "), tree)
+		}
+		if done[tree] {
+			return
+		}
+		for _, next := range below[tree] {
+			visit(append(path, tree), next)
+		}
+		done[tree] = true
+	}
+	for tree := range below {
+		visit(nil, tree)
+	}
+}
+
+func TestOutsideImports(t *testing.T) {
+	for pkg, list := range imports(t) {
+		covers := func(allowed string) bool {
+			return pkg == allowed || slices.Contains(trees, allowed) && isIn(pkg, allowed)
+		}
+		for _, imported := range list {
+			for prefix, allowed := range mayImportOutside {
+				if strings.HasPrefix(imported, prefix) && !slices.ContainsFunc(strings.Fields(allowed), covers) {
+					t.Errorf("%s imports %s, which only %s may", pkg, imported, allowed)
+				}
+			}
+		}
+	}
+}
