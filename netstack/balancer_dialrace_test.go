@@ -1,12 +1,15 @@
 package netstack
 
 import (
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"gvisor.dev/gvisor/pkg/tcpip/stack"
 
 	"github.com/ovnd/ovnd/internal/stacklink"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 )
 
 // TestVIPSkipsDeadBackends: of three backends one refuses, one does not answer, and
@@ -37,6 +40,7 @@ func TestVIPSkipsDeadBackends(t *testing.T) {
 // TestVIPManySilentBackends: a client waits less for several unresponsive backends
 // than the sum of their timeouts. They get no connections afterwards.
 func TestVIPManySilentBackends(t *testing.T) {
+	tier.CI(t)
 	t.Parallel() // mostly waiting
 	const timeout = 2 * time.Second
 	l := newLAN(t, func(c *BalancerConfig) { c.DialTimeout = timeout })
@@ -51,13 +55,14 @@ func TestVIPManySilentBackends(t *testing.T) {
 	for _, h := range silent {
 		l.cut(h.addr)
 	}
+	ran := runningTime(t)
 	quick := 0 // connections in a row
-	eventually(t, "a whole round of connections skips the silent backends", func() bool {
-		start := time.Now()
+	eventually.Within(testTimeout).True(t, "a whole round of connections skips the silent backends", func() bool {
+		start := ran()
 		if got := ask(t, client, 80); got != alive.addr.String() {
 			t.Fatalf("connected to %q, want the backend that works", got)
 		}
-		took := time.Since(start)
+		took := ran() - start
 		if took > 2*timeout {
 			t.Errorf("a connection took %v, want 2 timeouts at most", took)
 		}
@@ -82,7 +87,7 @@ func TestVIPWaitsForLateBackend(t *testing.T) {
 		_, err := dialVIP(t, client, 80)
 		dialed <- err
 	}()
-	eventually(t, "the backend has missed the timeout", func() bool { return backendStats(t, l, late).Failures > 0 })
+	eventually.Within(testTimeout).True(t, "the backend has missed the timeout", func() bool { return backendStats(t, l, late).Failures > 0 })
 	l.mend(late.addr)
 	if err := <-dialed; err != nil {
 		t.Errorf("the client gets %v, want a connection", err)
@@ -107,4 +112,17 @@ func TestVIPWaitsForLateBackendAfterPause(t *testing.T) {
 	if len(r.tries) != 1 || !r.tries[0].overdue {
 		t.Errorf("the race has %d handshakes after the error %v, want it to wait for the only backend", len(r.tries), r.last)
 	}
+}
+
+// runningTime returns a clock that stops while the process does. gVisor cannot run in virtual time.
+func runningTime(t *testing.T) func() time.Duration {
+	const step = 10 * time.Millisecond
+	var ticks atomic.Int64
+	go func() {
+		for t.Context().Err() == nil {
+			time.Sleep(step)
+			ticks.Add(1)
+		}
+	}()
+	return func() time.Duration { return time.Duration(ticks.Load()) * step }
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/stacklink"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 // TestBegin: the data plane may handle new flows, but not those that the balancer
@@ -44,7 +45,7 @@ func TestBegin(t *testing.T) {
 			c.Close()
 		}
 	}()
-	eventually(t, "the connection is pending", func() bool { return !begins(encap.ProtocolTCP, 4001) })
+	eventually.Within(testTimeout).True(t, "the connection is pending", func() bool { return !begins(encap.ProtocolTCP, 4001) })
 	if !begins(encap.ProtocolTCP, 4002) {
 		t.Error("Begin refused another connection")
 	}
@@ -54,7 +55,7 @@ func TestBegin(t *testing.T) {
 	}
 	defer u.Close()
 	u.Write([]byte("?"))
-	eventually(t, "the balancer has the flow", func() bool { return !begins(encap.ProtocolUDP, 4003) })
+	eventually.Within(testTimeout).True(t, "the balancer has the flow", func() bool { return !begins(encap.ProtocolUDP, 4003) })
 	client.Close()
 	<-dialed
 

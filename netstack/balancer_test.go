@@ -22,6 +22,7 @@ import (
 
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/stacklink"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 // echo returns all data that it receives.
@@ -84,7 +85,7 @@ func TestVIPWithoutBackends(t *testing.T) {
 	}
 	defer c.Close()
 	// gonet's Read does not notice an ICMP error, its Write does.
-	eventually(t, "UDP to a VIP without backends is refused", func() bool {
+	eventually.Within(testTimeout).True(t, "UDP to a VIP without backends is refused", func() bool {
 		_, err := c.Write([]byte("?"))
 		return err != nil && strings.Contains(err.Error(), "refused")
 	})
@@ -145,7 +146,7 @@ func TestVIPPassesOnResets(t *testing.T) {
 	if _, err := c.Read(make([]byte, 1)); err == nil || errors.Is(err, io.EOF) {
 		t.Errorf("the backend reset the connection, but the client got %v", err)
 	}
-	eventually(t, "no connection is open", func() bool { return l.b.Stats().Active == 0 })
+	eventually.Within(testTimeout).True(t, "no connection is open", func() bool { return l.b.Stats().Active == 0 })
 }
 
 func sayHello(t testing.TB, c net.Conn) {
@@ -255,7 +256,7 @@ func TestVIPDrains(t *testing.T) {
 	if _, err := c.Read(make([]byte, 1)); err == nil || errors.Is(err, io.EOF) {
 		t.Errorf("connection to a removed endpoint: %v, want a reset", err)
 	}
-	eventually(t, "no connection is open", func() bool { return l.b.Stats().Active == 0 })
+	eventually.Within(testTimeout).True(t, "no connection is open", func() bool { return l.b.Stats().Active == 0 })
 }
 
 // TestVIPCapsHandshakes: the number of incomplete handshakes is limited, for each
@@ -281,11 +282,11 @@ func TestVIPCapsHandshakes(t *testing.T) {
 	for range 12 {
 		dial(flooder)
 	}
-	eventually(t, "the flooder has its share", func() bool { st := l.b.Stats(); return st.Handshakes == 4 && st.OverCap >= 8 })
+	eventually.Within(testTimeout).True(t, "the flooder has its share", func() bool { st := l.b.Stats(); return st.Handshakes == 4 && st.OverCap >= 8 })
 	dial(other)
-	eventually(t, "another client has a place", func() bool { return l.b.Stats().Handshakes == 5 || l.b.Stats().NoBackend > 0 })
+	eventually.Within(testTimeout).True(t, "another client has a place", func() bool { return l.b.Stats().Handshakes == 5 || l.b.Stats().NoBackend > 0 })
 	dials.Wait()
-	eventually(t, "no place is taken", func() bool { return l.b.Stats().Handshakes == 0 })
+	eventually.Within(testTimeout).True(t, "no place is taken", func() bool { return l.b.Stats().Handshakes == 0 })
 	l.b.conns.mu.Lock()
 	defer l.b.conns.mu.Unlock()
 	if len(l.b.conns.perClient) != 0 {
@@ -310,11 +311,11 @@ func TestVIPGivesUpClients(t *testing.T) {
 			c.Close()
 		}
 	}()
-	eventually(t, "the handshake is given up", func() bool {
+	eventually.Within(testTimeout).True(t, "the handshake is given up", func() bool {
 		l.b.expireHandshakes(time.Now().Add(l.b.cfg.HandshakeTimeout + time.Second))
 		return l.b.Stats().Abandoned > 0
 	})
-	eventually(t, "the backend's connection ends", func() bool { return ended.Load() > 0 })
+	eventually.Within(testTimeout).True(t, "the backend's connection ends", func() bool { return ended.Load() > 0 })
 	client.Close()
 }
 
@@ -340,7 +341,7 @@ func TestVIPKeepsIdleConnections(t *testing.T) {
 	defer c.Close()
 	request(t, c, "hello")
 	before := l.b.Stats().Link.In
-	eventually(t, "both ends have been asked a few times", func() bool { return l.b.Stats().Link.In >= before+4 })
+	eventually.Within(testTimeout).True(t, "both ends have been asked a few times", func() bool { return l.b.Stats().Link.In >= before+4 })
 	if got := request(t, c, "again"); got != "again" {
 		t.Errorf("answer on an idle connection: %q, want \"again\"", got)
 	}
@@ -363,7 +364,7 @@ func TestVIPEndsTimeWait(t *testing.T) {
 	const times = 5
 	for range times {
 		var c *gonet.TCPConn
-		eventually(t, "the client's own stack lets the port go", func() (ok bool) {
+		eventually.Within(testTimeout).True(t, "the client's own stack lets the port go", func() (ok bool) {
 			var err error
 			c, err = gonet.DialTCPWithBind(t.Context(), client.Stack, stacklink.ToFull(from), stacklink.ToFull(to), client.protocol())
 			return err == nil
@@ -373,9 +374,9 @@ func TestVIPEndsTimeWait(t *testing.T) {
 		}
 		c.Close()
 	}
-	eventually(t, "the connection rests", func() bool { return hasTimeWait(l.b.stack) })
+	eventually.Within(testTimeout).True(t, "the connection rests", func() bool { return hasTimeWait(l.b.stack) })
 	l.b.Deliver(synFrom(from, to), 1)
-	eventually(t, "it makes way for the next", func() bool { return accepted.Load() == times+1 })
+	eventually.Within(testTimeout).True(t, "it makes way for the next", func() bool { return accepted.Load() == times+1 })
 }
 
 // TestVIPsComeAndGo: the balancer has the VIPs of the services that exist.
@@ -405,7 +406,7 @@ func TestVIPsComeAndGo(t *testing.T) {
 		t.Errorf("answer %q, want \"again\"", got)
 	}
 	c.Close()
-	eventually(t, "the VIP is given up", func() bool {
+	eventually.Within(testTimeout).True(t, "the VIP is given up", func() bool {
 		l.b.removeVIPs()
 		return !owns()
 	})

@@ -19,6 +19,7 @@ import (
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/stacklink"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 // serveUDP answers datagrams at a port of h with the result of answer.
@@ -123,15 +124,15 @@ func TestUDPRefused(t *testing.T) {
 	l.publish()
 	for range 3 { // the first turn may be any backend's
 		c := dialUDP(t, client, 53)
-		eventually(t, "the backend that is alive answers", func() bool {
+		eventually.Within(testTimeout).True(t, "the backend that is alive answers", func() bool {
 			return exchange(t, c, []byte("a"), 50*time.Millisecond) == "13 a"
 		})
 	}
 	c := dialUDP(t, client, 54)
-	eventually(t, "a port that all refuse is refused", func() bool {
+	eventually.Within(testTimeout).True(t, "a port that all refuse is refused", func() bool {
 		return strings.Contains(exchange(t, c, []byte("a"), 50*time.Millisecond), "refused")
 	})
-	eventually(t, "failures are counted", func() bool {
+	eventually.Within(testTimeout).True(t, "failures are counted", func() bool {
 		var n uint64
 		for _, b := range l.b.Stats().Services[0].Backends {
 			n += b.Failures
@@ -181,7 +182,7 @@ func TestUDPFlowsExpire(t *testing.T) {
 	exchange(t, answered, []byte("a"), testTimeout)
 	l.cut(h.addr)
 	exchange(t, dialUDP(t, client, 53), []byte("a"), time.Millisecond)
-	eventually(t, "both flows are there", func() bool { return l.b.udp.Len() == 2 })
+	eventually.Within(testTimeout).True(t, "both flows are there", func() bool { return l.b.udp.Len() == 2 })
 	now := time.Now()
 	l.b.udp.Expire(now.Add(25 * time.Second))
 	if n := l.b.udp.Len(); n != 2 {
@@ -223,7 +224,7 @@ func TestUDPFlowsAreLimited(t *testing.T) {
 	if got := exchange(t, dialUDP(t, greedy, 53), []byte("a"), 20*time.Millisecond); got != "" {
 		t.Errorf("query beside four streams of the client: answer %q, want none", got)
 	}
-	eventually(t, "one refused flow is counted", func() bool {
+	eventually.Within(testTimeout).True(t, "one refused flow is counted", func() bool {
 		by, _ := drops.Counts()
 		return by["udp_flows_full"] == 1 && l.b.Stats().FlowsOverCap == 1
 	})

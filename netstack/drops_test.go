@@ -4,6 +4,8 @@ import (
 	"maps"
 	"net/netip"
 	"testing"
+
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 // The balancer and its stack count each datagram that they do not pass on.
@@ -29,7 +31,7 @@ func TestBalancerCountsDrops(t *testing.T) {
 		send(netip.MustParseAddrPort(unread.LocalAddr().String()), 1024)
 	}
 	want := map[string]uint64{"no_backend": 1, "port_closed": 1, "stack_malformed": 1, "stack_receive_buffer_full": 3}
-	eventually(t, "the drops are counted", func() bool {
+	eventually.Within(testTimeout).True(t, "the drops are counted", func() bool {
 		got, _ := dropped.Counts()
 		return maps.Equal(got, want)
 	})

@@ -15,6 +15,7 @@ import (
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/netutil/clientaddr"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 
 	"github.com/ovnd/ovnd/internal/netutil/udpflow"
 )
@@ -80,7 +81,7 @@ func TestEgressUDPRefused(t *testing.T) {
 		o := newOutlet(t, EgressConfig{HostLoopback: test.loopback, Refuse: func(a netip.Addr) bool { return a == far.Addr() }})
 		_, _ = o.datagrams(test.to).Write([]byte("x"))
 		unreachable := o.sandbox.Stats().ICMP.V4.PacketsReceived.DstUnreachable
-		eventually(t, fmt.Sprintf("%+v: an ICMP error", test), func() bool { return unreachable.Value() == 1 })
+		eventually.Within(testTimeout).True(t, fmt.Sprintf("%+v: an ICMP error", test), func() bool { return unreachable.Value() == 1 })
 		if ours := !test.loopback || test.to == far; (o.Stats().Refused == 1) != ours {
 			t.Errorf("%+v: counters %+v, want a refusal only if sandboxes may not reach the address", test, o.Stats())
 		}
@@ -122,10 +123,10 @@ func TestEgressPing(t *testing.T) {
 	received := o.sandbox.Stats().ICMP.V4.PacketsReceived
 	for i, to := range []string{"192.0.2.1", "169.254.1.1"} {
 		o.link.Deliver(pingFrom(o.sandbox.addr, netip.MustParseAddr(to)), 1)
-		eventually(t, "an error about "+to, func() bool { return received.DstUnreachable.Value() == uint64(i+1) })
+		eventually.Within(testTimeout).True(t, "an error about "+to, func() bool { return received.DstUnreachable.Value() == uint64(i+1) })
 	}
 	o.link.Deliver(pingFrom(o.sandbox.addr, gateway.Addr()), 1)
-	eventually(t, "the gateway's reply", func() bool { return received.EchoReply.Value() == 1 })
+	eventually.Within(testTimeout).True(t, "the gateway's reply", func() bool { return received.EchoReply.Value() == 1 })
 	if st := o.Stats(); st.PingsDenied != 1 || st.Refused != 1 || st.Pings != 0 || st.ActiveFlows != 0 {
 		t.Errorf("egress counters %+v, want 1 ping denied, 1 refused and no flows", st)
 	}

@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"gvisor.dev/gvisor/pkg/tcpip/adapters/gonet"
+
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 // slowServer returns a listener that answers no SYN until it has accepted connections, like a
@@ -40,7 +42,7 @@ func (o *outlet) beginDial(to netip.AddrPort) <-chan dialResult {
 		c, err := o.dial(to)
 		result <- dialResult{c, err}
 	}()
-	eventually(o.t, "the egress waits for the server", func() bool { _, sockets := o.loop.count(); return sockets == 1 })
+	eventually.Within(testTimeout).True(o.t, "the egress waits for the server", func() bool { _, sockets := o.loop.count(); return sockets == 1 })
 	return result
 }
 
@@ -93,7 +95,7 @@ func TestEgressDialTimeout(t *testing.T) {
 	o := newOutlet(t, EgressConfig{HostLoopback: true, DialTimeout: 20 * time.Millisecond})
 	_, at := slowServer(t)
 	o.Deliver(synFrom(netip.AddrPortFrom(o.sandbox.addr, 4242), at), 1)
-	eventually(t, "the dial times out", func() bool { return o.Stats().Timeouts == 1 })
+	eventually.Within(testTimeout).True(t, "the dial times out", func() bool { return o.Stats().Timeouts == 1 })
 	o.idle()
 	if sent := o.Stats().Link.Out; sent != 0 {
 		t.Errorf("the egress sent %d packets, want none", sent)
@@ -108,7 +110,7 @@ func TestEgressEndsWhileDialing(t *testing.T) {
 	}
 	_, at := slowServer(t)
 	e.Deliver(synFrom(netip.MustParseAddrPort("172.18.0.2:4242"), at), 1)
-	eventually(t, "the egress waits for the server", func() bool { _, sockets := e.loop.count(); return sockets == 1 })
+	eventually.Within(testTimeout).True(t, "the egress waits for the server", func() bool { _, sockets := e.loop.count(); return sockets == 1 })
 	ended := make(chan error, 1)
 	go func() { ended <- e.Run(noWait) }()
 	select {

@@ -22,6 +22,7 @@ import (
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/netutil/clientaddr"
 	"github.com/ovnd/ovnd/internal/stacklink"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 var gateway = netip.MustParsePrefix("172.18.0.1/16")
@@ -226,7 +227,7 @@ func TestEgressTCP(t *testing.T) {
 // idle waits until there are no connections.
 func (o *outlet) idle() {
 	o.t.Helper()
-	eventually(o.t, "no connection is left", func() bool {
+	eventually.Within(testTimeout).True(o.t, "no connection is left", func() bool {
 		st := o.Stats()
 		conns, sockets := o.loop.count()
 		return st.Active == 0 && st.Dialing == 0 && conns == 0 && sockets == 0

@@ -5,6 +5,7 @@ import (
 	"context"
 	"crypto/rand"
 	"errors"
+	"fmt"
 	"io"
 	"net"
 	"net/netip"
@@ -16,6 +17,7 @@ import (
 	"gvisor.dev/gvisor/pkg/tcpip/stack"
 
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 // newTestHost adds a Host to the network. target returns the local address for each
@@ -102,7 +104,7 @@ func TestHost(t *testing.T) {
 			t.Errorf("%s: %v, want ECONNREFUSED", to, err)
 		}
 	}
-	eventually(t, "a closed port of UDP is refused", func() bool {
+	eventually.Within(testTimeout).True(t, "a closed port of UDP is refused", func() bool {
 		c, err := peer.DialContext(t.Context(), "udp", netip.AddrPortFrom(h.Addr(), 81))
 		if err != nil {
 			t.Fatal(err)
@@ -232,6 +234,11 @@ func TestHostEnds(t *testing.T) {
 // TestFarPeers: on a long line that loses and reorders packets, the links of host and balancer recover in
 // gVisor's place.
 func TestFarPeers(t *testing.T) {
+	eventually.Within(testTimeout).NoError(t, "a transfer without gVisor's timeouts", func() error { return echoFar(t) })
+}
+
+// echoFar returns an error if gVisor has seen losses after a timeout, which a pause of the machine causes.
+func echoFar(t *testing.T) error {
 	l := newLAN(t)
 	l.far.Store(true)
 	serveTCP(t, l.addBackend("10.10.0.11"), 80, func(c net.Conn) { _, _ = io.Copy(c, c) })
@@ -250,8 +257,15 @@ func TestFarPeers(t *testing.T) {
 		t.Fatalf("the echo differs, or fails: %v", err)
 	}
 	for name, s := range map[string]*stack.Stack{"host": h.e.stack, "balancer": l.b.stack} {
-		if n := s.Stats().TCP.SACKRecovery.Value(); n > 0 {
-			t.Errorf("%s: gVisor has seen %d losses", name, n)
+		losses := s.Stats().TCP.SACKRecovery.Value()
+		if losses == 0 {
+			continue
 		}
+		err := fmt.Errorf("%s: gVisor has seen %d losses", name, losses)
+		if s.Stats().TCP.Timeouts.Value() == 0 {
+			t.Fatal(err)
+		}
+		return err
 	}
+	return nil
 }

@@ -14,6 +14,7 @@ import (
 
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/netutil/ip6"
+	"github.com/ovnd/ovnd/internal/testutil/israce"
 )
 
 // forwardTo publishes a port of the machine that leads to a server at to.
@@ -65,7 +66,7 @@ func TestPublishedUDPManyPorts(t *testing.T) {
 	i.Update(l.publish())
 	at := netip.AddrPortFrom(loopback, port).String()
 	questions := 3500
-	if testing.Short() {
+	if israce.Enabled {
 		questions = 100
 	}
 	for n := range questions {

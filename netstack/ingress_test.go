@@ -20,6 +20,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 var loopback = netip.MustParseAddr("127.0.0.1")
@@ -202,7 +203,7 @@ func TestIngressCarries(t *testing.T) {
 	if err := <-ended; err == nil {
 		t.Error("the client reset the connection, but the backend saw a normal end")
 	}
-	eventually(t, "no connection is open", func() bool { return l.b.Stats().Active == 0 })
+	eventually.Within(testTimeout).True(t, "no connection is open", func() bool { return l.b.Stats().Active == 0 })
 
 	c = dial()
 	defer c.Close()

@@ -183,13 +183,3 @@ func (l *lan) snapshot() *directory.Snapshot {
 	snap.Services, snap.VIPs = directory.Services(snap.Endpoints)
 	return snap
 }
-
-// eventually waits until cond is true.
-func eventually(t testing.TB, what string, cond func() bool) {
-	t.Helper()
-	for end := time.Now().Add(testTimeout); !cond(); time.Sleep(2 * time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatalf("condition not met within %v: %s", testTimeout, what)
-		}
-	}
-}

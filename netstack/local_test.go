@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 // localServers replaces the servers in sandboxes of this node. They listen on
@@ -129,7 +131,7 @@ func TestLocalBackend(t *testing.T) {
 		}
 		c.Close()
 	}
-	eventually(t, "no connection is open", func() bool { return l.b.Stats().Active == 0 })
+	eventually.Within(testTimeout).True(t, "no connection is open", func() bool { return l.b.Stats().Active == 0 })
 	if st := backendStats(t, l, h); st.Connections != 2 || st.Failures != 0 {
 		t.Errorf("%d connections, %d failures, want 2 and 0", st.Connections, st.Failures)
 	}
@@ -167,7 +169,7 @@ func TestLocalBackendFails(t *testing.T) {
 	if st := backendStats(t, l, refuses); st.Failures == 0 {
 		t.Error("the backend that refuses has no failures")
 	}
-	eventually(t, "the silent backend has failed", func() bool { return backendStats(t, l, silent).Failures > 0 })
+	eventually.Within(testTimeout).True(t, "the silent backend has failed", func() bool { return backendStats(t, l, silent).Failures > 0 })
 	closing.Close()
 	l.remove(silent)
 	l.publish()
@@ -216,7 +218,7 @@ func TestLocalBackendResets(t *testing.T) {
 	c, ep := dialEndpoint(t, client, 80)
 	sayHello(t, c)
 	ep.Abort()
-	eventually(t, "the server's connection ends", func() bool { return len(ended) > 0 })
+	eventually.Within(testTimeout).True(t, "the server's connection ends", func() bool { return len(ended) > 0 })
 	if err := <-ended; !errors.Is(err, unix.ECONNRESET) {
 		t.Errorf("the client reset the connection, and the backend got %v", err)
 	}
@@ -231,11 +233,11 @@ func TestLocalBackendResets(t *testing.T) {
 	sayHello(t, c)
 	l.remove(h)
 	l.publish()
-	eventually(t, "the server's connection ends", func() bool { return len(ended) > 0 })
+	eventually.Within(testTimeout).True(t, "the server's connection ends", func() bool { return len(ended) > 0 })
 	if err := <-ended; !errors.Is(err, unix.ECONNRESET) {
 		t.Errorf("the backend was removed, and its server got %v", err)
 	}
-	eventually(t, "no connection is open", func() bool { return l.b.Stats().Active == 0 })
+	eventually.Within(testTimeout).True(t, "no connection is open", func() bool { return l.b.Stats().Active == 0 })
 }
 
 // The node's own endpoints and published ports in host mode use the kernel, too. The

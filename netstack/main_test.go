@@ -15,15 +15,13 @@ import (
 	"github.com/ovnd/ovnd/lab"
 )
 
-// TestMain fails if a test leaves a goroutine behind. Except for short ones, the tests run in a
+// TestMain fails if a test leaves a goroutine behind. The tests run in a
 // network namespace that has only a loopback interface.
 func TestMain(m *testing.M) {
-	if !lab.Short() {
-		lab.Enter()
-		lab.Shared()
-		if err := openLoopback(); err != nil {
-			log.Fatal(err)
-		}
+	lab.Enter()
+	lab.Shared()
+	if err := openLoopback(); err != nil {
+		log.Fatal(err)
 	}
 	// Parallel tests mostly wait, so more of them than CPUs run at a time. A value on
 	// the command line has priority.
@@ -43,7 +41,6 @@ func openLoopback() error {
 // no packet may leave the machine.
 func needsNoWayOut(t *testing.T) {
 	t.Helper()
-	lab.SkipShort(t)
 	if all, err := net.Interfaces(); err != nil || slices.ContainsFunc(all, func(i net.Interface) bool { return i.Flags&(net.FlagUp|net.FlagLoopback) == net.FlagUp }) {
 		t.Fatalf("the test's network namespace has the interfaces %v, error %v", all, err)
 	}

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 // lazyPair returns a socket that is not in the poller, and its peer.
@@ -54,7 +56,7 @@ func TestLazyFileWaits(t *testing.T) {
 		}
 		result := make(chan error)
 		go func() { result <- s.raw.Read(readByte) }()
-		eventually(t, "the descriptor is in the poller", s.raw.isPolled)
+		eventually.Within(testTimeout).True(t, "the descriptor is in the poller", s.raw.isPolled)
 		test.end(s, peer)
 		if err := <-result; (err != nil) != test.fails {
 			t.Errorf("%s: Read returned %v", name, err)

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/internal/netutil/splice"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 // hostPairOf returns both ends of a connection of the kernel.
@@ -71,7 +72,7 @@ func TestServerEndsFirst(t *testing.T) {
 		if got := <-results; string(got.data) != string(want.data) || !errors.Is(got.err, want.err) {
 			t.Errorf("the server read %q and %v, want %q and %v", got.data, got.err, want.data, want.err)
 		}
-		eventually(t, "no connection is open", func() bool { return o.Stats().Active == 0 })
+		eventually.Within(testTimeout).True(t, "no connection is open", func() bool { return o.Stats().Active == 0 })
 	}
 }
 
@@ -90,7 +91,7 @@ func TestPendingBytes(t *testing.T) {
 	_, _ = peer.Write([]byte("ab"))
 	_, _ = peer.Write([]byte("c"))
 	_ = peer.CloseWrite()
-	eventually(t, "three bytes are pending", func() bool { n, ended, _ := pending(c); return n == 3 && !ended })
+	eventually.Within(testTimeout).True(t, "three bytes are pending", func() bool { n, ended, _ := pending(c); return n == 3 && !ended })
 	if got, err := io.ReadAll(c); string(got) != "abc" || err != nil {
 		t.Errorf("read %q and %v", got, err)
 	}
@@ -99,7 +100,7 @@ func TestPendingBytes(t *testing.T) {
 	}
 	c, peer = hostPairOf(t)
 	splice.Reset(peer)
-	eventually(t, "the reset is reported", func() bool { _, _, err := pending(c); return errors.Is(err, syscall.ECONNRESET) })
+	eventually.Within(testTimeout).True(t, "the reset is reported", func() bool { _, _, err := pending(c); return errors.Is(err, syscall.ECONNRESET) })
 }
 
 // TestAnswerBeforeReset: a client gets the answer of a server that has reset its connection, also if

@@ -7,6 +7,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 // fill writes until c accepts no more data.
@@ -88,7 +90,7 @@ func TestResetWhileSilent(t *testing.T) {
 	for _, ep := range o.sandbox.RegisteredEndpoints() {
 		ep.Abort()
 	}
-	eventually(t, "no connection is open", func() bool { return o.Stats().Active == 0 })
+	eventually.Within(testTimeout).True(t, "no connection is open", func() bool { return o.Stats().Active == 0 })
 }
 
 // TestVIPResetWhileSilent is TestResetWhileSilent for a connection to a VIP.
@@ -109,5 +111,5 @@ func TestVIPResetWhileSilent(t *testing.T) {
 	for _, ep := range client.RegisteredEndpoints() {
 		ep.Abort()
 	}
-	eventually(t, "no connection is open", func() bool { return l.b.Stats().Active == 0 })
+	eventually.Within(testTimeout).True(t, "no connection is open", func() bool { return l.b.Stats().Active == 0 })
 }

@@ -13,6 +13,8 @@ import (
 	"testing"
 
 	"gvisor.dev/gvisor/pkg/tcpip/transport/tcp"
+
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 // count returns the number of the loop's connections, and of the sockets in its poller.
@@ -77,7 +79,7 @@ func TestIdleConnectionsHaveNoGoroutine(t *testing.T) {
 		}
 		defer (<-accepted).Close()
 	}
-	eventually(t, "the poller has all sockets", func() bool { _, sockets := o.loop.count(); return sockets == conns })
+	eventually.Within(testTimeout).True(t, "the poller has all sockets", func() bool { _, sockets := o.loop.count(); return sockets == conns })
 	if more := runtime.NumGoroutine() - before; more >= conns/2 {
 		t.Errorf("%d idle connections have %d goroutines", conns, more)
 	}
@@ -170,7 +172,7 @@ func TestEnqueue(t *testing.T) {
 				t.Errorf("after Flush: batches of %v frames, want one of %d", batches, syns)
 			}
 			mu.Unlock()
-			eventually(t, "each SYN is refused", func() bool { return e.Stats().Link.Out >= uint64(syns) })
+			eventually.Within(testTimeout).True(t, "each SYN is refused", func() bool { return e.Stats().Link.Out >= uint64(syns) })
 		})
 	}
 }

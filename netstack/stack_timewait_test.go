@@ -18,6 +18,7 @@ import (
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/stacklink"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 // TestEgressEndsTimeWait: a sandbox can reuse a port at once while the old connection is in
@@ -48,9 +49,9 @@ func TestEgressEndsTimeWait(t *testing.T) {
 	}
 	_, _ = c.Read(make([]byte, 1))
 	c.Close()
-	eventually(t, "the connection is in TIME-WAIT", func() bool { return hasTimeWait(o.stack) })
+	eventually.Within(testTimeout).True(t, "the connection is in TIME-WAIT", func() bool { return hasTimeWait(o.stack) })
 	o.Deliver(synFrom(from, to), 1)
-	eventually(t, "the next connection is open", func() bool { return accepted.Load() == 2 })
+	eventually.Within(testTimeout).True(t, "the next connection is open", func() bool { return accepted.Load() == 2 })
 }
 
 // hasTimeWait reports whether a connection of s is in TIME-WAIT.
@@ -109,7 +110,7 @@ func TestReadAfterTimeWait(t *testing.T) {
 		t.Fatal(err)
 	}
 	size := o.sendUnread(c)
-	eventually(t, "the stack has closed its end", func() bool { return len(o.stack.RegisteredEndpoints()) == 0 })
+	eventually.Within(testTimeout).True(t, "the stack has closed its end", func() bool { return len(o.stack.RegisteredEndpoints()) == 0 })
 	close(read)
 	if n := <-got; n != size {
 		t.Errorf("the server read %d of %d bytes", n, size)
@@ -138,7 +139,7 @@ func TestReadAfterPortReuse(t *testing.T) {
 	defer server.Close()
 	_ = server.(*net.TCPConn).CloseWrite()
 	size := o.sendUnread(c)
-	eventually(t, "the connection is in TIME-WAIT", func() bool { return hasTimeWait(o.stack) })
+	eventually.Within(testTimeout).True(t, "the connection is in TIME-WAIT", func() bool { return hasTimeWait(o.stack) })
 	o.Deliver(synFrom(c.LocalAddr().(*net.TCPAddr).AddrPort(), to), 1)
 	next, err := l.Accept()
 	if err != nil {
@@ -155,7 +156,7 @@ func TestReadAfterPortReuse(t *testing.T) {
 func (o *outlet) sendUnread(c *gonet.TCPConn) int64 {
 	const size = 300 << 10
 	_, _ = io.ReadAll(c)
-	eventually(o.t, "the connection is open", func() bool { return o.Stats().Active == 1 })
+	eventually.Within(testTimeout).True(o.t, "the connection is open", func() bool { return o.Stats().Active == 1 })
 	o.conns.each(func(*egressConn) bool { return true }, func(c *egressConn) {
 		raw, _ := c.far.SyscallConn()
 		_ = raw.Control(func(fd uintptr) { _ = unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_SNDBUF, 4<<10) })
@@ -172,13 +173,13 @@ func TestStacksLimitTimeWait(t *testing.T) {
 	t.Parallel() // mostly waiting
 	e, b := newOutlet(t, EgressConfig{}).Egress, newLAN(t).b
 	for s, deliver := range map[*stack.Stack]func([]byte, int){e.stack: e.Deliver, b.stack: b.Deliver} {
-		eventually(t, "TIME-WAIT is off", func() bool {
+		eventually.Within(testTimeout).True(t, "TIME-WAIT is off", func() bool {
 			for range maxTimeWaits {
 				deliver(testSegment{to: 2, flags: encap.TCPFlagFIN | encap.TCPFlagRST}.frame(), 1)
 			}
 			return timeWaitOf(s) == 0
 		})
-		eventually(t, "TIME-WAIT is on again", func() bool { return timeWaitOf(s) == stacklink.TimeWait })
+		eventually.Within(testTimeout).True(t, "TIME-WAIT is on again", func() bool { return timeWaitOf(s) == stacklink.TimeWait })
 	}
 }
 

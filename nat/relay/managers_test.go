@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 // closedPort returns an address on which nothing listens.
@@ -39,7 +40,7 @@ func TestEntry(t *testing.T) {
 	if l := alice.Links()[0]; !l.Connected || l.Server != server1 || l.Remote.Addr() != server2 {
 		t.Errorf("the first link is %+v", l)
 	}
-	eventually(t, "the advertised address is left alone", func() bool { return len(alice.Links()) == 1 })
+	eventually.Within(testTimeout).True(t, "the advertised address is left alone", func() bool { return len(alice.Links()) == 1 })
 }
 
 // A worker at the entry cannot pass for a manager with any address that it likes.
@@ -48,7 +49,7 @@ func TestEntryIsManager(t *testing.T) {
 	worker := s.add("worker", server1)
 	alice := s.add("alice", netip.Addr{})
 	alice.SetManagers(Managers{Entry: worker.port.String()})
-	eventually(t, "the attempt fails", func() bool {
+	eventually.Within(testTimeout).True(t, "the attempt fails", func() bool {
 		return slices.ContainsFunc(alice.Links(), func(l Link) bool { return l.Err != nil && !l.Connected })
 	})
 }
@@ -67,8 +68,8 @@ func TestMesh(t *testing.T) {
 	knows := func(manager *node, id string) func() bool {
 		return func() bool { return manager.clients.managerOf(encap.NodeAddr(id), manager.now()) != nil }
 	}
-	eventually(t, "bob is announced", knows(one, "bob"))
-	eventually(t, "alice is announced", knows(two, "alice"))
+	eventually.Within(testTimeout).True(t, "bob is announced", knows(one, "bob"))
+	eventually.Within(testTimeout).True(t, "alice is announced", knows(two, "alice"))
 	for from, to := range map[*node]*node{alice: bob, bob: alice} {
 		from.Send(to.cfg.Addr, Sealed, []byte("hello"))
 		if p := to.expect(t); p.from != from.cfg.Addr || p.kind != Sealed || string(p.b) != "hello" {
@@ -76,7 +77,7 @@ func TestMesh(t *testing.T) {
 		}
 	}
 	bob.stop()
-	eventually(t, "bob is withdrawn", func() bool { return !knows(one, "bob")() })
+	eventually.Within(testTimeout).True(t, "bob is withdrawn", func() bool { return !knows(one, "bob")() })
 }
 
 // Gossip to a reachable worker goes via the manager, to which that worker stays connected.
@@ -105,17 +106,17 @@ func TestClone(t *testing.T) {
 	original.connected(t, 1)
 	clone := s.add("alice", netip.Addr{}, server.port)
 	told := func(n *node) bool { return slices.ContainsFunc(n.Links(), func(l Link) bool { return l.Duplicate }) }
-	eventually(t, "both are told", func() bool { return told(original) && told(clone) })
+	eventually.Within(testTimeout).True(t, "both are told", func() bool { return told(original) && told(clone) })
 	if got := server.Clones(); !slices.Equal(got, []string{"alice"}) {
 		t.Errorf("the relay knows the clones %v", got)
 	}
 	server.Send(encap.NodeAddr("alice"), Sealed, []byte("for the original"))
 	original.expect(t)
 	clone.Send(server1, Sealed, []byte("from the clone"))
-	eventually(t, "the clone's packet is dropped", func() bool { return server.Stats().Dropped.Clone == 1 })
+	eventually.Within(testTimeout).True(t, "the clone's packet is dropped", func() bool { return server.Stats().Dropped.Clone == 1 })
 
 	original.stop()
-	eventually(t, "the other one is the node now", func() bool { return !told(clone) })
+	eventually.Within(testTimeout).True(t, "the other one is the node now", func() bool { return !told(clone) })
 	server.Send(encap.NodeAddr("alice"), Sealed, []byte("for the one that is left"))
 	clone.expect(t)
 }

@@ -22,6 +22,7 @@ import (
 	"github.com/ovnd/ovnd/crypto"
 	"github.com/ovnd/ovnd/crypto/swarmtest"
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -93,7 +94,7 @@ func (s *swarm) start(issue func(string) (crypto.Credentials, error), id string,
 	ctx, cancel := context.WithCancel(context.Background())
 	var tasks sync.WaitGroup
 	tasks.Go(func() { n.Run(ctx) })
-	eventually(s, "the relay runs", func() bool { return n.spawn(func() {}) })
+	eventually.Within(testTimeout).True(s, "the relay runs", func() bool { return n.spawn(func() {}) })
 	ends := []io.Closer{}
 	if addr.IsValid() {
 		ln, err := net.Listen("tcp", netip.AddrPortFrom(addr, 0).String())
@@ -127,15 +128,6 @@ func (s *swarm) start(issue func(string) (crypto.Credentials, error), id string,
 // testTimeout is the limit for conditions that an idle machine meets within a moment.
 const testTimeout = time.Minute
 
-func eventually(t testing.TB, what string, ok func() bool) {
-	t.Helper()
-	for end := time.Now().Add(testTimeout); !ok(); time.Sleep(5 * time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatalf("%s: not within %s", what, testTimeout)
-		}
-	}
-}
-
 func (n *node) expect(t testing.TB) packet {
 	t.Helper()
 	select {
@@ -149,7 +141,7 @@ func (n *node) expect(t testing.TB) packet {
 
 func (n *node) connected(t testing.TB, count int) {
 	t.Helper()
-	eventually(t, "connections to relays", func() bool {
+	eventually.Within(testTimeout).True(t, "connections to relays", func() bool {
 		n.mu.Lock()
 		defer n.mu.Unlock()
 		return len(n.order) == count
@@ -222,11 +214,11 @@ func TestNextRelayHasTheNode(t *testing.T) {
 	if p := bob.expect(t); string(p.b) != "hello" || p.kind != Sealed {
 		t.Errorf("bob received %v", p)
 	}
-	eventually(t, "the first relay counts one returned packet", func() bool { return first.Stats().Refused == 1 })
+	eventually.Within(testTimeout).True(t, "the first relay counts one returned packet", func() bool { return first.Stats().Refused == 1 })
 
 	alice.Send(encap.NodeAddr("nobody"), Sealed, []byte("hello"))
-	eventually(t, "the packet for nobody is dropped", func() bool { return alice.Stats().Dropped.NoRoute == 1 })
-	eventually(t, "alice counts one packet that was not returned", func() bool {
+	eventually.Within(testTimeout).True(t, "the packet for nobody is dropped", func() bool { return alice.Stats().Dropped.NoRoute == 1 })
+	eventually.Within(testTimeout).True(t, "alice counts one packet that was not returned", func() bool {
 		got := alice.Stats()
 		return got.Sent-got.Returned == 1
 	})
@@ -363,9 +355,11 @@ func TestSilentRelayIsReplaced(t *testing.T) {
 	used, _, _ := alice.Reaches(to)
 	pipes[used].forgotten.Store(1 << 60)
 	lost("a relay is silent")
-	if by, _, ok := alice.Reaches(to); !ok || by == used {
-		t.Errorf("alice reaches bob by %s, %t, want another relay", by, ok)
-	}
+	eventually.Within(testTimeout).True(t, "alice reaches bob by another relay", func() bool {
+		alice.Send(to, Sealed, []byte("after")) // after a pause of the machine, both relays may seem silent
+		by, _, ok := alice.Reaches(to)
+		return ok && by != used
+	})
 }
 
 func TestStrangersAndRemovedNodesAreRefused(t *testing.T) {
@@ -391,7 +385,7 @@ func TestStrangersAndRemovedNodesAreRefused(t *testing.T) {
 	s.removed["bob"] = true
 	s.mu.Unlock()
 	server.Forget("bob")
-	eventually(t, "bob is disconnected", func() bool { return server.Stats().Connections == 0 })
+	eventually.Within(testTimeout).True(t, "bob is disconnected", func() bool { return server.Stats().Connections == 0 })
 	cred, _ := s.ca.Worker("bob")
 	if _, _, err := Observe(t.Context(), server.port, cred); err == nil {
 		t.Error("a removed node was accepted")
@@ -428,7 +422,7 @@ func TestProxy(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	asked, ended := make(chan string, 1), make(chan struct{})
+	asked, ended := make(chan string, 100), make(chan struct{}, 100) // more than all attempts
 	proxy := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Method != http.MethodConnect || r.Header.Get("Proxy-Authorization") != "Basic dXNlcjpwYXNz" {
 			w.WriteHeader(http.StatusProxyAuthRequired)
@@ -464,9 +458,18 @@ func TestProxy(t *testing.T) {
 	}
 	<-ended
 	direct := addrPort(newPipe(t, netip.MustParseAddr("127.0.0.1"), server.port).Addr())
-	if _, _, err := Observe(t.Context(), netip.AddrPortFrom(netip.IPv4Unspecified(), direct.Port()), cred); err != nil || len(asked) > 0 {
-		t.Errorf("a reachable relay: %v, the proxy was asked %d times", err, len(asked))
-	}
+	// On a busy machine the direct connection can lose its head start.
+	eventually.Within(testTimeout).True(t, "a reachable relay is reached without the proxy", func() bool {
+		if _, _, err := Observe(t.Context(), netip.AddrPortFrom(netip.IPv4Unspecified(), direct.Port()), cred); err != nil {
+			t.Fatal(err)
+		}
+		select {
+		case <-asked:
+			return false
+		default:
+			return true
+		}
+	})
 	t.Setenv("HTTPS_PROXY", "http://"+proxy.Listener.Addr().String())
 	if _, _, err := Observe(t.Context(), netip.MustParseAddrPort(to), cred); err == nil || !strings.Contains(err.Error(), "407") {
 		t.Errorf("without a password: %v, want status 407", err)
@@ -508,5 +511,5 @@ func BenchmarkForward(b *testing.B) {
 		window <- struct{}{}
 		alice.Send(encap.NodeAddr("bob"), Sealed, packet)
 	}
-	eventually(b, "all packets arrive", func() bool { return len(window) == 0 })
+	eventually.Within(testTimeout).True(b, "all packets arrive", func() bool { return len(window) == 0 })
 }

@@ -8,6 +8,8 @@ import (
 	"path/filepath"
 	"testing"
 	"time"
+
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 // A client that closed its direction still waits for an answer; one that closed its
@@ -36,16 +38,7 @@ func TestGone(t *testing.T) {
 				_ = tcp.SetLinger(0)
 			}
 			theirs.Close()
-			until(t, at[0]+": hasClosed for a closed socket", func() bool { return hasClosed(ours) })
-		}
-	}
-}
-
-func until(t *testing.T, what string, holds func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(testTimeout); !holds(); time.Sleep(time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatal("condition not met in time: " + what)
+			eventually.Within(testTimeout).True(t, at[0]+": hasClosed for a closed socket", func() bool { return hasClosed(ours) })
 		}
 	}
 }
@@ -121,5 +114,5 @@ func leaves(t *testing.T, at net.Addr, ask string, dialer silent, active func() 
 	case <-time.After(testTimeout):
 		t.Fatal("dial did not end")
 	}
-	until(t, "the slot is free", func() bool { return active() == 0 })
+	eventually.Within(testTimeout).True(t, "the slot is free", func() bool { return active() == 0 })
 }

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/internal/netutil"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 // TestStrangers: a client without credentials is served if it is a process of this user.
@@ -66,7 +67,7 @@ func TestClosedSocket(t *testing.T) {
 	c, s := connected(t, ln)
 	_, _ = c.Write([]byte("early"))
 	c.Close()
-	until(t, "the kernel has forgotten the user", func() bool {
+	eventually.Within(testTimeout).True(t, "the kernel has forgotten the user", func() bool {
 		peer, err := peerSocket(s.LocalAddr(), s.RemoteAddr())
 		return err == nil && peer == diagSocket{}
 	})

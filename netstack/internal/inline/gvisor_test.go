@@ -6,11 +6,12 @@ import (
 	"go/parser"
 	"go/token"
 	"go/types"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/ovnd/ovnd/internal/testutil/gocmd"
 )
 
 const tcpPackage = "gvisor.dev/gvisor/pkg/tcpip/transport/tcp"
@@ -73,11 +74,8 @@ func typeOf(f *ast.Field) string { return strings.ReplaceAll(types.ExprString(f.
 
 // TestSameAsGVisor compares gvisor_unsafe.go with gVisor's source. The compiler cannot.
 func TestSameAsGVisor(t *testing.T) {
-	dir, err := exec.Command("go", "list", "-f", "{{.Dir}}", tcpPackage).Output()
-	if err != nil {
-		t.Fatalf("find gVisor's source: %v", err)
-	}
-	files, _ := filepath.Glob(filepath.Join(strings.TrimSpace(string(dir)), "*.go"))
+	dir := gocmd.SourceDir(t, tcpPackage)
+	files, _ := filepath.Glob(filepath.Join(dir, "*.go"))
 	ours, theirs := declarationsOf(t, "gvisor_unsafe.go"), declarationsOf(t, files...)
 	if len(ours.signatures) == 0 {
 		t.Error("gvisor_unsafe.go links to no function")
