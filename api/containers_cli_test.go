@@ -19,6 +19,8 @@ import (
 	"github.com/creack/pty"
 	"github.com/moby/moby/api/types/container"
 
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 	"github.com/ovnd/ovnd/lab"
 )
 
@@ -36,7 +38,7 @@ func serveContainers(t *testing.T) (*testServer, *fakeContainers) {
 	fc.run(t, second, "sleep", "1000")
 	fc.run(t, Container{ID: runID, Name: "lone", Image: "sh", Created: time.Now()}, "sh", "-c", "exit 3")
 	<-fc.byID[runID].ended
-	waitFor(t, func() bool { return len(lines(fc, webID)) == 2 })
+	eventually.True(t, "two lines", func() bool { return len(lines(fc, webID)) == 2 })
 	f := newFakeNode()
 	f.containers = fc
 	return serve(t, f), fc
@@ -46,16 +48,6 @@ func lines(fc *fakeContainers, id string) []LogLine {
 	fc.mu.Lock()
 	defer fc.mu.Unlock()
 	return slices.Clone(fc.byID[id].lines)
-}
-
-// waitFor waits for a condition.
-func waitFor(t *testing.T, condition func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(patience); !condition(); time.Sleep(time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatal("waited in vain")
-		}
-	}
 }
 
 // TestContainersCLI checks the output and exit codes of the stock command for
@@ -379,7 +371,7 @@ func TestExecDetach(t *testing.T) {
 	if err := syscall.Kill(exec.Pid, syscall.SIGTERM); err != nil {
 		t.Fatal(err)
 	}
-	waitFor(t, func() bool { return !inspectExec(t, s, exec.ID).Running })
+	eventually.True(t, "the command has ended", func() bool { return !inspectExec(t, s, exec.ID).Running })
 	if got := inspectExec(t, s, exec.ID); got.ExitCode == nil || *got.ExitCode != 143 {
 		t.Errorf("exit code %v, want 143", got.ExitCode)
 	}
@@ -398,6 +390,7 @@ func inspectExec(t *testing.T, s *testServer, id string) container.ExecInspectRe
 // TestExecBackground: the client ends although a background process keeps the output
 // open.
 func TestExecBackground(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	s, _ := serveContainers(t)
 	begin := time.Now()

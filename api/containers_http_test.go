@@ -21,6 +21,7 @@ import (
 
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 // createExec creates an exec and returns its ID.
@@ -182,9 +183,9 @@ func TestExecDetachKeys(t *testing.T) {
 	if !inspectExec(t, s, id).Running {
 		t.Error("the command ended with its client")
 	}
-	waitFor(t, func() bool { return len(actions(s.events, webID, events.ActionExecDetach)) == 1 })
+	eventually.True(t, "the event of detaching", func() bool { return len(actions(s.events, webID, events.ActionExecDetach)) == 1 })
 	fc.killExecs()
-	waitFor(t, func() bool { return !inspectExec(t, s, id).Running })
+	eventually.True(t, "the command has ended", func() bool { return !inspectExec(t, s, id).Running })
 }
 
 // TestExecHalfClose: the end of a client's input is an end of file on a terminal. The
@@ -250,7 +251,7 @@ func TestContainerErrors(t *testing.T) {
 	if code, _, body := request(t, c, "POST", "/exec/"+done+"/start", jsonType, `{"Detach":true}`); code != 200 {
 		t.Fatalf("start: %d %s", code, body)
 	}
-	waitFor(t, func() bool { return !inspectExec(t, s, done).Running })
+	eventually.True(t, "the command has ended", func() bool { return !inspectExec(t, s, done).Running })
 	running := createExec(t, c, `{"Cmd":["sleep","600"]}`)
 	if code, _, body := request(t, c, "POST", "/exec/"+running+"/start", jsonType, `{"Detach":true}`); code != 200 {
 		t.Fatalf("start: %d %s", code, body)

@@ -3,6 +3,7 @@ package api
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"net/http"
 	"strconv"
@@ -14,6 +15,7 @@ import (
 	"github.com/moby/moby/client"
 
 	"github.com/ovnd/ovnd/internal/model"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 // created returns the event for the creation of a network.
@@ -53,11 +55,7 @@ func ended(t *testing.T, r client.EventsResult) error {
 // waitListeners waits until n streams are subscribed.
 func (s *testServer) waitListeners(t *testing.T, n int) {
 	t.Helper()
-	for deadline := time.Now().Add(patience); model.Subscribers(s.events) != n; time.Sleep(time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("%d listeners, want %d", model.Subscribers(s.events), n)
-		}
-	}
+	eventually.True(t, fmt.Sprint(n, " listeners"), func() bool { return model.Subscribers(s.events) == n })
 }
 
 func TestEventsLive(t *testing.T) {

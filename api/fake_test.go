@@ -26,6 +26,7 @@ import (
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/sandbox"
 )
 
@@ -34,12 +35,8 @@ func TestMain(m *testing.M) {
 	// the command line has priority.
 	_ = flag.Set("test.parallel", "16")
 	code := m.Run()
-	for deadline := time.Now().Add(patience); code == 0; {
-		err := goleak.Find()
-		if err == nil {
-			break
-		}
-		if time.Now().After(deadline) {
+	if code == 0 {
+		if err := eventually.Within(patience).Poll(func() error { return goleak.Find() }); err != nil {
 			fmt.Fprintln(os.Stderr, "goroutines that the tests have left:", err)
 			code = 1
 		}

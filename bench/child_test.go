@@ -6,13 +6,11 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/bench/traffic"
-	"github.com/ovnd/ovnd/lab"
 )
 
 // The error of a request to a child that has exited contains its standard error, so
 // the report shows the reason.
 func TestErrorExplainsChildExit(t *testing.T) {
-	lab.SkipShort(t)
 	p, err := open(t.Context(), &setup{mtu: 1500, congestion: "cubic"}, Veth)
 	if err != nil {
 		t.Fatal(err)
@@ -32,7 +30,6 @@ func TestErrorExplainsChildExit(t *testing.T) {
 // The window begins with the traffic, not with the start of the source's process,
 // which can take longer than a short window on a busy machine.
 func TestWindowBeginsWithTraffic(t *testing.T) {
-	lab.SkipShort(t)
 	p, err := open(t.Context(), &setup{mtu: 1500, congestion: "cubic"}, Veth)
 	if err != nil {
 		t.Fatal(err)
@@ -48,7 +45,6 @@ func TestWindowBeginsWithTraffic(t *testing.T) {
 // On a busy machine all processes of a subject can be without a CPU for a whole
 // window. Here the window is shorter than the pauses of the traffic.
 func TestWindowLastsUntilTrafficArrives(t *testing.T) {
-	lab.SkipShort(t)
 	p, err := open(t.Context(), &setup{mtu: 1500, congestion: "cubic"}, Veth)
 	if err != nil {
 		t.Fatal(err)

@@ -5,13 +5,11 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/bench"
-	"github.com/ovnd/ovnd/lab"
 )
 
 // All kinds of queries are answered. The rate is a tenth of the resolver's
 // capacity, because this test is not about speed.
 func TestRunDNS(t *testing.T) {
-	lab.SkipShort(t)
 	r, err := bench.RunDNS(t.Context(), bench.DNSConfig{
 		Timing: bench.Timing{Rounds: 2, Window: 200 * time.Millisecond}, Rate: 1000,
 	})

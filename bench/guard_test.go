@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/ovnd/ovnd/bench"
-	"github.com/ovnd/ovnd/lab"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 )
 
 // The cost of TCP besides time: system calls for each gigabyte, bytes copied
@@ -15,7 +15,7 @@ import (
 // measured values, and far below those of a data path that sends or writes each
 // packet by itself (some 700,000 calls for each gigabyte at each step).
 func TestCostOfPath(t *testing.T) {
-	lab.SkipShort(t)
+	tier.Soak(t)
 	for subject, most := range map[string]struct{ calls, copies, allocs float64 }{
 		// Two TUN devices and two sockets make four copies. The rest are headers.
 		bench.Ovnd:          {200_000, 4.4, 500},
@@ -50,6 +50,7 @@ func TestCostOfPath(t *testing.T) {
 // Package ovnet handles super-packets, where wireguard-go's tun/netstack handles each segment. That
 // makes it about ten times as fast, and shows in the heap objects whatever the machine's load.
 func TestCostOfOvnet(t *testing.T) {
+	tier.Soak(t)
 	cfg := quick()
 	cfg.Subjects, cfg.Baselines, cfg.Tests = []string{bench.Ovnet}, []string{bench.WireGuardStack}, []string{bench.TestTCP}
 	allocs := make(map[string]float64)

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/bench"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 	"github.com/ovnd/ovnd/lab"
 )
 
@@ -21,7 +22,7 @@ func onLine() bench.PathConfig {
 
 // Each kind of client crosses the line in both directions, with every byte intact.
 func TestLine(t *testing.T) {
-	lab.SkipShort(t)
+	tier.Soak(t)
 	cfg := onLine()
 	cfg.Subjects = []string{bench.OvndFarProxy, bench.OvndForward, bench.Ovnet}
 	r, err := bench.RunPath(t.Context(), cfg)
@@ -57,7 +58,6 @@ func TestLine(t *testing.T) {
 }
 
 func TestLineNeedsLink(t *testing.T) {
-	lab.SkipShort(t)
 	cfg := onLine()
 	cfg.Subjects, cfg.Baselines = []string{bench.OvndLocal}, nil
 	if _, err := bench.RunPath(t.Context(), cfg); err == nil || !strings.Contains(err.Error(), "no link") {

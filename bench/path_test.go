@@ -13,21 +13,19 @@ import (
 	"github.com/ovnd/ovnd/bench"
 	"github.com/ovnd/ovnd/bench/report"
 	"github.com/ovnd/ovnd/dataplane/uring"
+	"github.com/ovnd/ovnd/internal/testutil/israce"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 	"github.com/ovnd/ovnd/lab"
 )
 
 func TestMain(m *testing.M) {
 	bench.RunChild()
-	if !lab.Short() {
-		lab.Enter()
-		if lab.Long() || os.Getenv("OVND_SOAK") != "" {
-			lab.Exclusive()
-		} else {
-			lab.Shared()
-		}
+	lab.Enter()
+	if tier.Soaking() {
+		lab.Exclusive() // those tests measure speed
+	} else {
+		lab.Shared()
 	}
-	// These measure speed, so they run alone.
-	lab.SelectLong("RunPath", "RunPathRR", "RunPathFanOut", "RunPathNAT", "RunPathIPv6", "RunVIP", "CostOfPath", "CostOfOvnet", "Line", "PassThrough", "Peers", "Verify")
 	os.Exit(m.Run())
 }
 
@@ -44,7 +42,6 @@ func quick() bench.PathConfig {
 // run runs the benchmark and fails the test if a measurement failed.
 func run(t *testing.T, cfg bench.PathConfig) *report.Report {
 	t.Helper()
-	lab.SkipShort(t)
 	r, err := bench.RunPath(t.Context(), cfg)
 	if err != nil {
 		t.Fatal(err)
@@ -107,6 +104,7 @@ func checkRound(t *testing.T, b *report.Benchmark, subject string, round *report
 }
 
 func TestRunPath(t *testing.T) {
+	tier.Soak(t)
 	cfg := quick()
 	cfg.Subjects = []string{bench.Ovnd, bench.OvndAES}
 	r := run(t, cfg)
@@ -135,6 +133,7 @@ var streams = []string{bench.OvndEgress, "ovnd-egress-ipv6", "ovnd-egress-list",
 
 // The tests of requests that no default run has.
 func TestRunPathRR(t *testing.T) {
+	tier.Soak(t)
 	cfg := quick()
 	cfg.Subjects, cfg.Baselines, cfg.Tests = []string{bench.OvndVIP}, nil, []string{"rr-many", "rr-paced", "rr-full"}
 	if r := run(t, cfg); len(r.Benchmarks) != 4 {
@@ -143,6 +142,7 @@ func TestRunPathRR(t *testing.T) {
 }
 
 func TestRunPathFanOut(t *testing.T) {
+	tier.Soak(t)
 	cfg := quick()
 	cfg.Verify, cfg.Subjects, cfg.Baselines, cfg.Tests = true, []string{"ovnd-multicast"}, []string{"kernel-bridge"}, []string{"fan-out"}
 	if r := run(t, cfg); len(r.Benchmarks) != 1 || len(r.Subjects) != 2 || len(r.Notes) > 0 {
@@ -151,6 +151,7 @@ func TestRunPathFanOut(t *testing.T) {
 }
 
 func TestRunPathNAT(t *testing.T) {
+	tier.Soak(t)
 	cfg := quick()
 	cfg.Subjects, cfg.Baselines, cfg.Tests = []string{bench.OvndNAT, bench.OvndRelay}, nil, []string{bench.TestTCP}
 	if r := run(t, cfg); len(r.Subjects) != 2 {
@@ -160,6 +161,7 @@ func TestRunPathNAT(t *testing.T) {
 
 // TestRunPathIPv6 also uses the link that splits and joins segments.
 func TestRunPathIPv6(t *testing.T) {
+	tier.Soak(t)
 	cfg := quick()
 	cfg.IPv6, cfg.Link, cfg.Tests = true, bench.LinkWire, []string{bench.TestTCP, bench.TestRTT}
 	r := run(t, cfg)
@@ -174,15 +176,15 @@ func TestRunPathIPv6(t *testing.T) {
 const longWindow = 500 * time.Millisecond
 
 // All bytes and the order of datagrams are verified: on all kinds of paths, with a
-// large MTU, and with several workers. With -short, for the race detector, only on
+// large MTU, and with several workers. With the race detector only on
 // encrypted networks.
 func TestVerify(t *testing.T) {
-	lab.SkipShort(t)
+	tier.Full(t)
 	wide := quick()
 	wide.Verify, wide.Subjects, wide.Baselines = true, []string{bench.Ovnd, bench.OvndChaCha, bench.OvndAES}, nil
 	wide.Tests = []string{bench.TestTCPBoth, bench.TestUDP}
 	wide.MTUs, wide.Workers, wide.Sizes = []int{9000}, []int{4}, []int{1200, 8000}
-	if testing.Short() {
+	if israce.Enabled {
 		wide.Subjects, wide.Sizes = []string{bench.OvndChaCha}, []int{1200}
 	}
 	r := run(t, wide)
@@ -190,7 +192,7 @@ func TestVerify(t *testing.T) {
 		t.Error("the report does not say that bytes were compared")
 	}
 	checkOrder(t, r)
-	if testing.Short() {
+	if israce.Enabled {
 		return
 	}
 	usual := quick()
@@ -202,7 +204,7 @@ func TestVerify(t *testing.T) {
 // The baseline of system calls carries every byte on a link that cuts packets, and copies
 // as often as ovnd does: between two TUN devices and two sockets.
 func TestPassThrough(t *testing.T) {
-	lab.SkipShort(t)
+	tier.Soak(t)
 	ring, err := uring.New()
 	if err != nil {
 		t.Skipf("the baseline needs io_uring: %v", err)
@@ -242,6 +244,7 @@ func checkOrder(t *testing.T, r *report.Report) {
 // Programs that other machines may lack are measured if they are installed, and
 // otherwise mentioned in a note.
 func TestPeers(t *testing.T) {
+	tier.Soak(t)
 	cfg := quick()
 	cfg.Subjects, cfg.Baselines = streams, []string{bench.Slirp4netns, bench.Pasta, bench.Nebula}
 	cfg.Tests = []string{bench.TestTCP, bench.TestTCPBoth, bench.TestRTT}
@@ -256,7 +259,7 @@ func TestPeers(t *testing.T) {
 }
 
 func TestRunVIP(t *testing.T) {
-	lab.SkipShort(t)
+	tier.Soak(t)
 	cfg := quick()
 	cfg.Tests, cfg.Baselines = bench.DefaultVIPTests, nil
 	r, err := bench.RunVIP(t.Context(), cfg)
@@ -272,7 +275,7 @@ func TestRunVIP(t *testing.T) {
 // A run that is stopped ends soon. It returns what was measured and leaves no
 // processes behind.
 func TestStop(t *testing.T) {
-	lab.SkipShort(t)
+	tier.CI(t)
 	cfg := quick()
 	cfg.Tests, cfg.Rounds = []string{bench.TestTCP, bench.TestRTTFull}, 1000
 	ctx, cancel := context.WithCancel(t.Context())
@@ -341,6 +344,7 @@ func TestCheck(t *testing.T) {
 // A duplicate in the configuration is measured once: a report must not contain the
 // same benchmark twice, and a run of hours would end with an error.
 func TestTwice(t *testing.T) {
+	tier.CI(t)
 	cfg := quick()
 	cfg.Subjects, cfg.Baselines = []string{bench.Ovnd, bench.Ovnd}, nil
 	cfg.Tests, cfg.Sizes = []string{bench.TestUDP, bench.TestUDP}, []int{64, 2000, 64}

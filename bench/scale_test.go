@@ -5,11 +5,9 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/bench"
-	"github.com/ovnd/ovnd/lab"
 )
 
 func TestRunScale(t *testing.T) {
-	lab.SkipShort(t)
 	r, err := bench.RunScale(t.Context(), bench.ScaleConfig{
 		Timing: bench.Timing{Rounds: 1, Window: 5 * time.Millisecond}, Endpoints: []int{1000, 20_000}, Nodes: []int{10, 300},
 	})

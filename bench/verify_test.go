@@ -9,13 +9,11 @@ import (
 
 	"github.com/ovnd/ovnd/bench/report"
 	"github.com/ovnd/ovnd/bench/traffic"
-	"github.com/ovnd/ovnd/lab"
 )
 
 // Wrong data fails the measurement with an error that names it. Here the source
 // sends data without the pattern that the sink expects.
 func TestWrongBytesFail(t *testing.T) {
-	lab.SkipShort(t)
 	set := &setup{mtu: 1500, congestion: "cubic", verify: true}
 	p, err := open(t.Context(), set, Veth)
 	if err != nil {

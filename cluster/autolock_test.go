@@ -11,6 +11,8 @@ import (
 
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/swarmkit/v2/manager/encryption"
+
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 // TestAutolock restarts a manager whose key the swarm's unlock key encrypts.
@@ -22,7 +24,7 @@ func TestAutolock(t *testing.T) {
 	}
 	n.must(request{Op: "autolock"}, nil)
 	var key string
-	eventually(t, "there is an unlock key", func() bool {
+	eventually.True(t, "there is an unlock key", func() bool {
 		n.must(request{Op: "unlockkey"}, &key)
 		return key != ""
 	})
@@ -30,7 +32,7 @@ func TestAutolock(t *testing.T) {
 		_, err := (&stateDir{path: n.cfg.StateDir}).credentials()
 		return errors.Is(err, errKeyLocked) && n.call(request{Op: "credentials"}, nil) == ""
 	}
-	eventually(t, "the node's key is encrypted, and can be read", isLocked)
+	eventually.True(t, "the node's key is encrypted, and can be read", isLocked)
 	n.stop()
 
 	n = n.restarted().ready()
@@ -47,12 +49,12 @@ func TestAutolock(t *testing.T) {
 		}
 	}
 	n.must(request{Op: "unlock", Target: key}, nil)
-	eventually(t, "the manager works", func() bool { return n.call(request{Op: "swarm"}, nil) == "" })
+	eventually.True(t, "the manager works", func() bool { return n.call(request{Op: "swarm"}, nil) == "" })
 	n.must(request{Op: "credentials"}, nil)
 	checkKeyIsNotStored(t, n.cfg.StateDir, key)
 
 	n.must(request{Op: "autolock", Data: "off"}, nil)
-	eventually(t, "the node's key is no longer encrypted", func() bool {
+	eventually.True(t, "the node's key is no longer encrypted", func() bool {
 		_, err := (&stateDir{path: n.cfg.StateDir}).credentials()
 		return err == nil
 	})
@@ -60,7 +62,7 @@ func TestAutolock(t *testing.T) {
 
 	n.must(request{Op: "leave", Force: true}, nil)
 	n.must(request{Op: "init", Init: swarm.InitRequest{ListenAddr: dockerListenAddr, AutoLockManagers: true}}, nil)
-	eventually(t, "the key of a new swarm with autolock is encrypted", isLocked)
+	eventually.True(t, "the key of a new swarm with autolock is encrypted", isLocked)
 }
 
 // checkKeyIsNotStored fails if a file below dir has the unlock key, as text or as bytes.

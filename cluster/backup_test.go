@@ -10,20 +10,24 @@ import (
 
 	"github.com/moby/moby/api/types/swarm"
 	swarmapi "github.com/moby/swarmkit/v2/api"
+
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 )
 
 // The backup of a follower in a locked swarm becomes the only manager, at another address.
 func TestRestoreLockedFollower(t *testing.T) {
+	tier.CI(t)
 	leader := taskNode(t)
 	follower := startChild(t, leader.join("127.0.0.3", swarm.NodeRoleManager)).ready()
 	leader.must(request{Op: "secret", Target: "password", Data: "open sesame"}, nil)
-	eventually(t, "autolock", func() bool { return leader.call(request{Op: "autolock"}, nil) == "" })
+	eventually.True(t, "autolock", func() bool { return leader.call(request{Op: "autolock"}, nil) == "" })
 	var key string
 	leader.must(request{Op: "unlockkey"}, &key)
 	var before, after swarm.Swarm
 	leader.must(request{Op: "swarm"}, &before)
 	var b Backup
-	eventually(t, "the follower knows", func() bool { return follower.call(request{Op: "backup"}, &b) == "" && b.Locked })
+	eventually.True(t, "the follower knows", func() bool { return follower.call(request{Op: "backup"}, &b) == "" && b.Locked })
 	if bytes.Contains(b.Store, []byte("open sesame")) {
 		t.Error("the backup of a locked swarm shows a secret")
 	}
@@ -41,7 +45,7 @@ func TestRestoreLockedFollower(t *testing.T) {
 		t.Fatal(err)
 	}
 	m := startChild(t, cfg).ready()
-	eventually(t, "it leads", func() bool { return m.call(request{Op: "swarm"}, &after) == "" })
+	eventually.True(t, "it leads", func() bool { return m.call(request{Op: "swarm"}, &after) == "" })
 	if after.ID != before.ID || after.JoinTokens != before.JoinTokens {
 		t.Errorf("the swarm was %+v, and is %+v", before, after)
 	}
@@ -56,7 +60,7 @@ func TestRestoreLockedFollower(t *testing.T) {
 		}
 	}
 	other := startChild(t, m.join("127.0.0.5", swarm.NodeRoleManager)).ready()
-	eventually(t, "its key is encrypted again", func() bool {
+	eventually.True(t, "its key is encrypted again", func() bool {
 		_, err := (&stateDir{path: cfg.StateDir}).credentials()
 		return errors.Is(err, errKeyLocked)
 	})
@@ -64,7 +68,7 @@ func TestRestoreLockedFollower(t *testing.T) {
 	if other.must(request{Op: "handover"}, &leads); leads != "" {
 		t.Errorf("a follower hands the leadership over to %q", leads)
 	}
-	eventually(t, "the handover", func() bool { return m.call(request{Op: "handover"}, &leads) == "" })
+	eventually.True(t, "the handover", func() bool { return m.call(request{Op: "handover"}, &leads) == "" })
 	if leads != "node-5" {
 		t.Errorf("the leader hands over to %q", leads)
 	}

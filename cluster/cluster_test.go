@@ -12,6 +12,8 @@ import (
 
 	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/api/types/swarm"
+
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 func TestSingleNode(t *testing.T) {
@@ -198,7 +200,7 @@ func TestAttach(t *testing.T) {
 
 	// A worker knows only the networks on which it has an endpoint.
 	var nets []network.Inspect
-	eventually(t, "the worker knows ingress and net", func() bool {
+	eventually.True(t, "the worker knows ingress and net", func() bool {
 		w.must(request{Op: "networks"}, &nets)
 		return len(nets) == 2 && nets[0].Name == "ingress" && nets[1].Name == "net"
 	})
@@ -234,7 +236,7 @@ func TestAttach(t *testing.T) {
 	w.must(request{Op: "detach", Target: a.TaskID}, nil)
 	w.must(request{Op: "detach", Target: a.TaskID}, nil)
 	w.await("removed", func(m message) bool { return m.Event == "removed" && strings.Contains(string(m.Data), a.TaskID) })
-	eventually(t, "address free again", func() bool {
+	eventually.True(t, "address free again", func() bool {
 		return m.call(request{Op: "attach", Container: "c4", Target: "net", Addrs: []string{a.Addrs[0].Addr().String()}}, nil) == ""
 	})
 	var atts []Attachment
@@ -249,7 +251,7 @@ func TestAttach(t *testing.T) {
 	if err, _ := w.stop(); err != "" {
 		t.Errorf("stop: %s", err)
 	}
-	eventually(t, "address of a stopped node free", func() bool {
+	eventually.True(t, "address of a stopped node free", func() bool {
 		return m.call(request{Op: "attach", Container: "c6", Target: "net", Addrs: []string{a.Addrs[0].Addr().String()}}, nil) == ""
 	})
 
@@ -258,7 +260,7 @@ func TestAttach(t *testing.T) {
 	for _, att := range atts {
 		m.must(request{Op: "detach", Target: att.TaskID}, nil)
 	}
-	eventually(t, "network can be removed", func() bool { return m.call(request{Op: "rm", Target: "net"}, nil) == "" })
+	eventually.True(t, "network can be removed", func() bool { return m.call(request{Op: "rm", Target: "net"}, nil) == "" })
 
 	// A node shows its advertised address, although its connection comes from
 	// 127.0.0.1.
@@ -280,7 +282,7 @@ func TestRestartWithoutManager(t *testing.T) {
 	w.must(request{Op: "attach", Container: "c1", Target: "net"}, &a)
 	w.must(request{Op: "attach", Container: "c2", Target: "net"}, &b)
 	// The worker has saved what it reported to the manager.
-	eventually(t, "both are running", func() bool {
+	eventually.True(t, "both are running", func() bool {
 		var tasks []swarm.Task
 		m.must(request{Op: "tasks", Data: "attachment"}, &tasks)
 		return len(tasks) == 2 && running(tasks[0]) && running(tasks[1])
@@ -303,7 +305,7 @@ func TestRestartWithoutManager(t *testing.T) {
 		}
 	}
 	var atts []Attachment
-	eventually(t, "both attachments", func() bool {
+	eventually.True(t, "both attachments", func() bool {
 		w.must(request{Op: "attachments"}, &atts)
 		return len(atts) == 2
 	})
@@ -319,7 +321,7 @@ func TestRestartWithoutManager(t *testing.T) {
 	w.await("removal of what was given back meanwhile", func(m message) bool {
 		return m.Event == "removed" && strings.Contains(string(m.Data), b.TaskID)
 	})
-	eventually(t, "address free again", func() bool {
+	eventually.True(t, "address free again", func() bool {
 		return m.call(request{Op: "attach", Container: "c4", Target: "net", Addrs: []string{b.Addrs[0].Addr().String()}}, nil) == ""
 	})
 	w.must(request{Op: "attachments"}, &atts)
@@ -350,7 +352,7 @@ func TestManagers(t *testing.T) {
 	role := func(r swarm.NodeRole, status string) {
 		t.Helper()
 		m1.must(request{Op: "role", Target: "node-4", Role: r}, nil)
-		eventually(t, "node-4 is "+status, func() bool {
+		eventually.True(t, "node-4 is "+status, func() bool {
 			var got string
 			w.must(request{Op: "status"}, &got)
 			return got == status && (r == swarm.NodeRoleWorker || w.call(request{Op: "nodes"}, nil) == "")
@@ -408,11 +410,11 @@ func TestLastManagerCompactsLog(t *testing.T) {
 	}
 	// The first manager has to notice the second, which nothing shows.
 	time.Sleep(5 * reapInterval)
-	eventually(t, "demoted", func() bool { // at first the manager is too new
+	eventually.True(t, "demoted", func() bool { // at first the manager is too new
 		return m.call(request{Op: "role", Target: "node-3", Role: swarm.NodeRoleWorker}, nil) == ""
 	})
-	eventually(t, "there is a snapshot", func() bool { return snapshots() > 0 })
-	eventually(t, "the interval is SwarmKit's again", func() bool {
+	eventually.True(t, "there is a snapshot", func() bool { return snapshots() > 0 })
+	eventually.True(t, "the interval is SwarmKit's again", func() bool {
 		var sw swarm.Swarm
 		m.must(request{Op: "swarm"}, &sw)
 		return sw.Spec.Raft.SnapshotInterval == defaultSnapshotInterval
@@ -501,7 +503,7 @@ func TestLeftStaysOutside(t *testing.T) {
 	if err := json.NewEncoder(w.stdin).Encode(absent); err != nil { // the answer would take 20 s
 		t.Fatal(err)
 	}
-	eventually(t, "it tries to join", func() bool {
+	eventually.True(t, "it tries to join", func() bool {
 		var status string
 		w.must(request{Op: "status"}, &status)
 		return status != "inactive"

@@ -11,6 +11,8 @@ import (
 	"github.com/moby/swarmkit/v2/agent/exec"
 	swarmapi "github.com/moby/swarmkit/v2/api"
 	swarmnode "github.com/moby/swarmkit/v2/node"
+
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 // asDocker are the labels of a child that runs a SwarmKit node without ovnd.
@@ -106,7 +108,7 @@ func TestEncryptedNeedsOvnd(t *testing.T) {
 	cfg.Hostname, cfg.Labels = "docker1", asDocker
 	docker := startChild(t, cfg).ready()
 	var nodes []swarm.Node
-	eventually(t, "the Docker node has said what it is", func() bool {
+	eventually.True(t, "the Docker node has said what it is", func() bool {
 		n.must(request{Op: "nodes"}, &nodes)
 		return len(nodes) == 2 && nodes[0].Description.Hostname != "" && nodes[1].Description.Hostname != ""
 	})

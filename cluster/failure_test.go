@@ -13,6 +13,9 @@ import (
 
 	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/api/types/swarm"
+
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 )
 
 // tmpfsEnv puts a child's state directory on a tmpfs of this many bytes, of which fillEnv
@@ -110,7 +113,7 @@ func TestRemoveDeadNode(t *testing.T) {
 		t.Errorf("attach: %q", err)
 	}
 	m.must(request{Op: "rmnode", Target: "node-3", Force: true}, nil)
-	eventually(t, "address free", func() bool { return m.call(sameAddr, nil) == "" })
+	eventually.True(t, "address free", func() bool { return m.call(sameAddr, nil) == "" })
 }
 
 // Many simultaneous attachments get one address each, and a graceful stop releases them.
@@ -147,7 +150,7 @@ func TestAttachMany(t *testing.T) {
 	if err, _ := m.stop(); err != "" {
 		t.Errorf("stop: %s", err)
 	}
-	if took := time.Since(began); took >= detachTimeout && os.Getenv("OVND_SOAK") == "" {
+	if took := time.Since(began); took >= detachTimeout && !tier.Soaking() {
 		t.Skipf("busy machine: the stop took %v, and gives up releasing addresses after %v", took, detachTimeout)
 	}
 	m = m.restarted().ready()
@@ -164,7 +167,7 @@ func (c *child) attachPatiently(container, target string, a *Attachment) (err st
 	for range 10 {
 		began := time.Now()
 		err = c.call(request{Op: "attach", Container: container, Target: target}, a)
-		if err == "" || time.Since(began) < allocateTimeout || os.Getenv("OVND_SOAK") != "" {
+		if err == "" || time.Since(began) < allocateTimeout || tier.Soaking() {
 			break
 		}
 	}

@@ -9,6 +9,9 @@ import (
 
 	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/api/types/swarm"
+
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 )
 
 // hostsEnv is the path of a file that replaces a child's /etc/hosts.
@@ -24,6 +27,7 @@ func mountHosts() error {
 // A worker that has joined by a host name finds its manager when the name gets another
 // address, while the worker runs and after its restart.
 func TestWorkerFindsMovedManager(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	hosts := filepath.Join(t.TempDir(), "hosts")
 	manager := func(ip string) {
@@ -45,7 +49,7 @@ func TestWorkerFindsMovedManager(t *testing.T) {
 		moved.ListenAddr, moved.AdvertiseAddr = netip.AddrPort{}, netip.AddrPortFrom(netip.MustParseAddr(ip), 0)
 		m = startChild(t, moved).ready()
 		manager(ip)
-		eventually(t, "the worker is with the manager at "+ip, func() bool {
+		eventually.True(t, "the worker is with the manager at "+ip, func() bool {
 			var info swarm.Info
 			w.must(request{Op: "info"}, &info)
 			return len(info.RemoteManagers) == 1 && info.RemoteManagers[0].NodeID != "" &&

@@ -13,6 +13,8 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/v2/daemon/server/backend"
 	"github.com/moby/moby/v2/daemon/server/swarmbackend"
+
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 // doService executes requests for services and their tasks.
@@ -162,17 +164,13 @@ func running(t swarm.Task) bool {
 func (c *child) awaitTasks(what, serviceID string, n int, match func(swarm.Task) bool) map[string]swarm.Task {
 	c.t.Helper()
 	var got map[string]swarm.Task
-	for deadline := time.Now().Add(patience); ; time.Sleep(20 * time.Millisecond) {
-		if got = c.tasks(serviceID, match); len(got) == n {
-			return got
+	if !eventually.Within(patience).Holds(func() bool { got = c.tasks(serviceID, match); return len(got) == n }) {
+		for _, t := range c.tasks(serviceID, nil) {
+			c.t.Logf("task %s slot %d on %s: wanted %s, is %s: %s", t.ID, t.Slot, t.NodeID, t.DesiredState, t.Status.State, t.Status.Err)
 		}
-		if time.Now().After(deadline) {
-			for _, t := range c.tasks(serviceID, nil) {
-				c.t.Logf("task %s slot %d on %s: wanted %s, is %s: %s", t.ID, t.Slot, t.NodeID, t.DesiredState, t.Status.State, t.Status.Err)
-			}
-			c.t.Fatalf("%s: %d tasks, want %d", what, len(got), n)
-		}
+		c.t.Fatalf("%s: %d tasks, want %d", what, len(got), n)
 	}
+	return got
 }
 
 // taskEvents returns all calls of this node's runner so far.

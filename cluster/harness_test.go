@@ -28,6 +28,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/ovnd/ovnd/crypto"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/lab"
 )
 
@@ -196,7 +197,6 @@ func killedWithTest() *syscall.SysProcAttr { return &syscall.SysProcAttr{Pdeaths
 // startChildWith starts a node with process attributes and environment variables.
 func startChildWith(t *testing.T, cfg Config, attr *syscall.SysProcAttr, env ...string) *child {
 	t.Helper()
-	lab.SkipShort(t)
 	conf, err := json.Marshal(cfg)
 	if err != nil {
 		t.Fatal(err)
@@ -295,7 +295,7 @@ func (c *child) awaitWatched(event string) {
 func (c *child) watching() {
 	c.t.Helper()
 	made := 0
-	eventually(c.t, "the events are watched", func() bool {
+	eventually.True(c.t, "the events are watched", func() bool {
 		c.must(request{Op: "secret", Target: fmt.Sprintf("probe-%d", made), Data: "x"}, nil)
 		made++
 		c.mu.Lock()
@@ -393,14 +393,4 @@ func (c *child) join(ip string, role swarm.NodeRole) Config {
 		cfg.JoinToken = sw.JoinTokens.Manager
 	}
 	return cfg
-}
-
-// eventually waits for a condition.
-func eventually(t *testing.T, what string, cond func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(patience); !cond(); time.Sleep(20 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("%s: not within %v", what, patience)
-		}
-	}
 }

@@ -15,6 +15,8 @@ import (
 	"google.golang.org/grpc/connectivity"
 
 	"github.com/ovnd/ovnd/internal/netutil/netmon"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 )
 
 // A manager restarts with another address. All parts use the new address, and the swarm
@@ -32,7 +34,7 @@ func TestManagerMoves(t *testing.T) {
 		m = startChild(t, cfg).ready()
 		want := netip.AddrPortFrom(netip.MustParseAddr(ip), port).String()
 		var info swarm.Info
-		eventually(t, "the managers know the address "+want, func() bool {
+		eventually.True(t, "the managers know the address "+want, func() bool {
 			m.must(request{Op: "info"}, &info)
 			return len(info.RemoteManagers) == 1 && info.RemoteManagers[0].Addr == want
 		})
@@ -59,7 +61,7 @@ func TestMoveIsRecordedOnce(t *testing.T) {
 	cfg := m.cfg
 	cfg.ListenAddr, cfg.AdvertiseAddr = netip.AddrPort{}, netip.MustParseAddrPort("127.0.0.4:0")
 	m = startChild(t, cfg).ready()
-	eventually(t, "a snapshot has the new address", func() bool {
+	eventually.True(t, "a snapshot has the new address", func() bool {
 		files, _ := filepath.Glob(filepath.Join(cfg.StateDir, "raft", "snap*", "*.snap"))
 		return len(files) > 0
 	})
@@ -67,7 +69,7 @@ func TestMoveIsRecordedOnce(t *testing.T) {
 
 	m = startChild(t, cfg).ready()
 	var info swarm.Info
-	eventually(t, "the node knows a manager", func() bool {
+	eventually.True(t, "the node knows a manager", func() bool {
 		m.must(request{Op: "info"}, &info)
 		return len(info.RemoteManagers) > 0
 	})
@@ -78,6 +80,7 @@ func TestMoveIsRecordedOnce(t *testing.T) {
 
 // One of three managers restarts with another address. The others learn it.
 func TestOneOfManagersMoves(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	port := testPort(t)
 	m1 := startChild(t, testConfig(t, "127.0.0.2", port)).ready()
@@ -89,7 +92,7 @@ func TestOneOfManagersMoves(t *testing.T) {
 	startChild(t, cfg).ready()
 	want := netip.AddrPortFrom(netip.MustParseAddr("127.0.0.5"), port).String()
 	for _, m := range []*child{m2, m3} {
-		eventually(t, "the other managers know the address "+want, func() bool {
+		eventually.True(t, "the other managers know the address "+want, func() bool {
 			var nodes []swarm.Node
 			if m.call(request{Op: "nodes"}, &nodes) != "" {
 				return false

@@ -9,6 +9,8 @@ import (
 
 	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/api/types/swarm"
+
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 // A new swarm from a manager's state keeps the manager's address, unless told to use
@@ -23,7 +25,7 @@ func TestForceNewCluster(t *testing.T) {
 	cfg := m.cfg
 	cfg.ListenAddr, cfg.AdvertiseAddr = netip.AddrPort{}, netip.AddrPort{}
 	m = startChild(t, cfg).ready()
-	eventually(t, "the restarted manager leads", func() bool { // it is ready after two seconds even if not
+	eventually.True(t, "the restarted manager leads", func() bool { // it is ready after two seconds even if not
 		var status string
 		m.must(request{Op: "status"}, &status)
 		return status == "active/manager"

@@ -9,6 +9,9 @@ import (
 	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/api/types/swarm"
 	swarmapi "github.com/moby/swarmkit/v2/api"
+
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 )
 
 // reapAfterEnv sets a child's reapDelay.
@@ -75,7 +78,7 @@ func TestEphemeralLeaves(t *testing.T) {
 	cfg := m.join("127.0.0.3", swarm.NodeRoleWorker)
 	cfg.Hostname, cfg.Labels = "parting", map[string]string{LabelEphemeral: "true"}
 	startChild(t, cfg).ready().must(request{Op: "leave"}, nil)
-	eventually(t, "the node that left is removed", func() bool {
+	eventually.True(t, "the node that left is removed", func() bool {
 		return m.call(request{Op: "node", Target: "parting"}, nil) != ""
 	})
 }
@@ -83,6 +86,7 @@ func TestEphemeralLeaves(t *testing.T) {
 // A killed ephemeral worker is removed, and its address is free. A worker that is not
 // ephemeral stays.
 func TestReapEphemeral(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	m := startChildWith(t, testConfig(t, "127.0.0.2", testPort(t)), killedWithTest(), reapAfterEnv+"=1s").ready()
 	m.must(request{Op: "create", Create: network.CreateRequest{Name: "net", Attachable: true}}, nil)
@@ -93,13 +97,13 @@ func TestReapEphemeral(t *testing.T) {
 	cfg.Hostname, cfg.Labels = "fleeting", map[string]string{LabelEphemeral: "true"}
 	w := startChild(t, cfg).ready()
 	w.must(request{Op: "attach", Container: "c1", Target: "net", Addrs: []string{"10.0.1.50"}}, nil)
-	eventually(t, "the label is known", func() bool {
+	eventually.True(t, "the label is known", func() bool {
 		var n swarm.Node
 		return m.call(request{Op: "node", Target: "fleeting"}, &n) == "" && n.Description.Engine.Labels[LabelEphemeral] == "true"
 	})
 	w.kill()
 	l.kill()
-	eventually(t, "the address is free", func() bool {
+	eventually.True(t, "the address is free", func() bool {
 		return m.call(request{Op: "attach", Container: "c2", Target: "net", Addrs: []string{"10.0.1.50"}}, nil) == ""
 	})
 	if err := m.call(request{Op: "node", Target: "fleeting"}, nil); err == "" {

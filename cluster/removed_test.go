@@ -6,11 +6,15 @@ import (
 
 	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/api/types/swarm"
+
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 )
 
 // A running worker that is removed by force stops and says why. It joins again if told
 // to, and otherwise does not create its own swarm.
 func TestExpelled(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	m := startChild(t, testConfig(t, "127.0.0.2", testPort(t))).ready()
 	m.must(request{Op: "create", Create: network.CreateRequest{Name: "net", Attachable: true}}, nil)
@@ -20,7 +24,7 @@ func TestExpelled(t *testing.T) {
 	m.remove("node-3")
 	w.event("left")
 	var info swarm.Info
-	eventually(t, "the worker knows", func() bool {
+	eventually.True(t, "the worker knows", func() bool {
 		w.must(request{Op: "info"}, &info)
 		return info.LocalNodeState == swarm.LocalNodeStateError && strings.Contains(info.Error, "was removed from its swarm")
 	})
@@ -50,12 +54,13 @@ func TestExpelled(t *testing.T) {
 	w = startChild(t, cfg).ready()
 	m.remove("node-3")
 	w.event("left")
-	eventually(t, "it leaves", func() bool { return w.call(request{Op: "leave"}, nil) == "" })
+	eventually.True(t, "it leaves", func() bool { return w.call(request{Op: "leave"}, nil) == "" })
 	w.must(request{Op: "join", Join: swarm.JoinRequest{RemoteAddrs: []string{cfg.JoinAddr}, JoinToken: cfg.JoinToken}}, nil)
 }
 
 // An ephemeral node that was removed ends, so that its user can start another.
 func TestEphemeralExpelled(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	m := startChild(t, testConfig(t, "127.0.0.2", testPort(t))).ready()
 	cfg := m.join("127.0.0.3", swarm.NodeRoleWorker)

@@ -15,6 +15,8 @@ import (
 	"github.com/moby/moby/v2/daemon/server/backend"
 
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 )
 
 func TestServiceLifecycle(t *testing.T) {
@@ -40,7 +42,7 @@ func TestServiceLifecycle(t *testing.T) {
 	t.Logf("three tasks run after %v", time.Since(start))
 
 	for _, task := range tasks {
-		eventually(t, "task "+task.ID+" is waited for", func() bool { return n.ops(task.ID) == "prepare start wait" })
+		eventually.True(t, "task "+task.ID+" is waited for", func() bool { return n.ops(task.ID) == "prepare start wait" })
 		st := task.Status
 		if st.ContainerStatus == nil || st.ContainerStatus.ContainerID != "c-"+task.ID || st.ContainerStatus.PID != 4711 {
 			t.Errorf("container status: %+v", st.ContainerStatus)
@@ -81,7 +83,7 @@ func TestServiceLifecycle(t *testing.T) {
 	n.awaitTasks("removed", id, 0, nil)
 	n.awaitServices("no service", func(s []ServiceNames) bool { return s != nil && len(s) == 0 })
 	for old := range more {
-		eventually(t, "end of task "+old, func() bool {
+		eventually.True(t, "end of task "+old, func() bool {
 			got := n.ops(old)
 			return strings.Contains(got, " shutdown") && strings.HasSuffix(got, " remove")
 		})
@@ -97,7 +99,7 @@ func TestServiceLifecycle(t *testing.T) {
 // awaitServices waits until match returns true for the latest call of ServiceHooks.
 func (c *child) awaitServices(what string, match func([]ServiceNames) bool) {
 	c.t.Helper()
-	eventually(c.t, what, func() bool {
+	eventually.True(c.t, what, func() bool {
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		var last []ServiceNames
@@ -212,6 +214,7 @@ func TestTaskFailures(t *testing.T) {
 }
 
 func TestServiceUpdate(t *testing.T) {
+	tier.CI(t)
 	n := taskNode(t)
 	spec := testService("web", "v1", 3)
 	id := n.create(spec)
@@ -232,7 +235,7 @@ func TestServiceUpdate(t *testing.T) {
 	spec.TaskTemplate.ContainerSpec.Image = "v2"
 	spec.UpdateConfig.Order = swarm.UpdateOrderStartFirst
 	n.must(request{Op: "update", Target: "web", Service: spec}, nil)
-	eventually(t, "update", state(swarm.UpdateStateCompleted))
+	eventually.True(t, "update", state(swarm.UpdateStateCompleted))
 	updated := n.awaitTasks("updated", id, 3, image("v2"))
 	starts, stops := 0, 0
 	for _, ev := range n.taskEvents() {
@@ -256,7 +259,7 @@ func TestServiceUpdate(t *testing.T) {
 	spec.TaskTemplate.ContainerSpec.Image = "reject"
 	spec.UpdateConfig.FailureAction = swarm.UpdateFailureActionRollback
 	n.must(request{Op: "update", Target: "web", Service: spec}, nil)
-	eventually(t, "rollback", state(swarm.UpdateStateRollbackCompleted))
+	eventually.True(t, "rollback", state(swarm.UpdateStateRollbackCompleted))
 	n.awaitTasks("rolled back", id, 3, image("v2"))
 
 	// The user rolls back to the previous version, and then forces an update to the
@@ -266,12 +269,12 @@ func TestServiceUpdate(t *testing.T) {
 	spec.UpdateConfig.Parallelism = 0
 	n.must(request{Op: "update", Target: "web", Service: spec}, nil)
 	n.awaitTasks("updated at once", id, 3, image("v3"))
-	eventually(t, "the update's end", state(swarm.UpdateStateCompleted)) // which changes the service's version
+	eventually.True(t, "the update's end", state(swarm.UpdateStateCompleted)) // which changes the service's version
 	n.must(request{Op: "update", Target: "web", Data: "previous"}, nil)
 	before := n.awaitTasks("rolled back by hand", id, 3, image("v2"))
 	spec.TaskTemplate.ContainerSpec.Image = "v2"
 	spec.TaskTemplate.ForceUpdate = 1
-	eventually(t, "forced update is taken", func() bool {
+	eventually.True(t, "forced update is taken", func() bool {
 		return n.call(request{Op: "update", Target: "web", Service: spec}, nil) == ""
 	})
 	n.awaitTasks("replaced by force", id, 3, func(t swarm.Task) bool {

@@ -16,6 +16,9 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/swarmkit/v2/agent/exec"
 	swarmapi "github.com/moby/swarmkit/v2/api"
+
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 )
 
 // threeNodes starts a manager, which is node-2, and two workers, node-3 and node-4.
@@ -98,7 +101,7 @@ func TestPlacement(t *testing.T) {
 
 	// A drained node has no tasks. It gets its global task back afterwards.
 	m.must(request{Op: "availability", Target: "node-4", Data: "drain"}, nil)
-	eventually(t, "drained", func() bool {
+	eventually.True(t, "drained", func() bool {
 		return m.hosts(m.tasks(globalID, running)) == "node-2 node-3" && !strings.Contains(m.hosts(m.tasks(spreadID(m), running)), "node-4")
 	})
 	m.must(request{Op: "availability", Target: "node-4", Data: "active"}, nil)
@@ -325,6 +328,7 @@ func TestJobs(t *testing.T) {
 // A killed worker that restarts keeps its tasks: they are neither started again nor
 // replaced. Tasks that have ended in the meantime are replaced.
 func TestTasksSurviveNode(t *testing.T) {
+	tier.CI(t)
 	m, w3, _ := threeNodesBeating(t, time.Minute) // it restarts before the manager notices
 	m.must(request{Op: "create", Create: network.CreateRequest{Name: "net"}}, nil)
 	spec := testService("web", "web", 6)
@@ -344,7 +348,7 @@ func TestTasksSurviveNode(t *testing.T) {
 	time.Sleep(3 * time.Second)
 	w3 = w3.restarted().ready()
 	for _, tid := range mine {
-		eventually(t, "task "+tid+" is waited for", func() bool { return w3.ops(tid) == "prepare wait" })
+		eventually.True(t, "task "+tid+" is waited for", func() bool { return w3.ops(tid) == "prepare wait" })
 		if got := w3.prepared(tid); !got.Restored || got.Networks[0].Addrs[0] != w3.prepared(tid).Networks[0].Addrs[0] || got.Name != "web."+string('0'+rune(before[tid].Slot))+"."+tid {
 			t.Errorf("restored task: %+v", got)
 		}
@@ -363,7 +367,7 @@ func TestTasksSurviveNode(t *testing.T) {
 	removeFile(t, runner.file(mine[0]))
 	w3 = w3.restarted().ready()
 	m.awaitTasks("six again", id, 6, running)
-	eventually(t, "the dead task is replaced", func() bool { return len(m.tasks(id, nil)) == 7 })
+	eventually.True(t, "the dead task is replaced", func() bool { return len(m.tasks(id, nil)) == 7 })
 	dead := m.tasks(id, inState(swarm.TaskStateFailed))[mine[0]]
 	if dead.Status.Err != "the process ended while its node was away" {
 		t.Errorf("dead task: %+v", dead.Status)
@@ -383,16 +387,16 @@ func TestDeadNodeIsReplaced(t *testing.T) {
 	start := time.Now()
 	m.awaitTasks("replaced", id, 3, func(t swarm.Task) bool { return running(t) && w3.prepared1(t.ID) == "" })
 	t.Logf("replaced after %v", time.Since(start))
-	eventually(t, "three tasks run, none of the dead node among them", func() bool {
+	eventually.True(t, "three tasks run, none of the dead node among them", func() bool {
 		var services []swarm.Service
 		m.must(request{Op: "services"}, &services)
 		return services[0].ServiceStatus.RunningTasks == 3
 	})
 	w3 = w3.restarted().ready()
-	eventually(t, "the old process ends", func() bool { return len(filesIn(t, tasksDir(w3.cfg))) == 0 })
+	eventually.True(t, "the old process ends", func() bool { return len(filesIn(t, tasksDir(w3.cfg))) == 0 })
 	for tid := range before {
 		// The node reports a call by a pipe, which may be slower than the call's effect.
-		eventually(t, "task "+tid+" is shut down on the node that came back", func() bool {
+		eventually.True(t, "task "+tid+" is shut down on the node that came back", func() bool {
 			return slices.Contains([]string{"", "prepare shutdown", "prepare wait shutdown"}, w3.ops(tid))
 		})
 	}
@@ -413,7 +417,7 @@ func TestTasksSurviveManager(t *testing.T) {
 		}
 	}
 	m = m.restarted().ready()
-	eventually(t, "the manager answers", func() bool { return m.call(request{Op: "tasks"}, nil) == "" })
+	eventually.True(t, "the manager answers", func() bool { return m.call(request{Op: "tasks"}, nil) == "" })
 	time.Sleep(2 * time.Second) // time for unwanted changes
 	after := m.awaitTasks("still running", id, 6, running)
 	for tid := range before {
@@ -446,6 +450,7 @@ func TestLeaveEndsTasks(t *testing.T) {
 // A node that stops leaves no process behind, not even one that does not want
 // to stop, and what it ran is replaced.
 func TestGracefulStopEndsTasks(t *testing.T) {
+	tier.CI(t)
 	m, w3, _ := threeNodes(t)
 	stubborn := testService("stubborn", "stubborn", 1)
 	stubborn.TaskTemplate.Placement = &swarm.Placement{Constraints: []string{"node.hostname==node-3"}}

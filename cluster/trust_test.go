@@ -17,6 +17,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 
 	"github.com/ovnd/ovnd/crypto"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 // A testimony contains a node's credentials and a statement signed with them.
@@ -147,7 +148,7 @@ func TestCredentials(t *testing.T) {
 	before := string(a.rootPEM())
 	seen := map[*child]int{a: len(a.testimonies()), b: len(b.testimonies())}
 	a.must(request{Op: "rotate-root"}, nil)
-	eventually(t, "both trust the new root", func() bool {
+	eventually.True(t, "both trust the new root", func() bool {
 		for _, n := range []*child{a, b} {
 			if all := n.testimonies(); len(all) > 0 {
 				for _, other := range []*child{a, b} {
@@ -175,7 +176,7 @@ func TestCredentials(t *testing.T) {
 	// The hook delivers the new root, too.
 	for _, n := range []*child{a, b} {
 		want := n.testimonies()[len(n.testimonies())-1].Chain
-		eventually(t, n.name+" is told of the new root", func() bool {
+		eventually.True(t, n.name+" is told of the new root", func() bool {
 			all := n.testimonies() // one may bring both certificate and root
 			return all[len(all)-1].Direct
 		})
@@ -227,7 +228,7 @@ func TestNodesRemoved(t *testing.T) {
 	start := time.Now()
 	a.must(request{Op: "rmnode", Target: first, Force: true}, nil)
 	for _, n := range []*child{a, b, c} {
-		eventually(t, n.name+" is told", func() bool { return !n.removed()[first].IsZero() })
+		eventually.True(t, n.name+" is told", func() bool { return !n.removed()[first].IsZero() })
 		if left := time.Until(n.removed()[first]); left < 89*24*time.Hour || left > 91*24*time.Hour {
 			t.Errorf("%s: the removed node's certificate ends in %v", n.name, left)
 		}
@@ -237,7 +238,7 @@ func TestNodesRemoved(t *testing.T) {
 	c.stop()
 	a.must(request{Op: "rmnode", Target: second, Force: true}, nil)
 	c = c.restarted().ready()
-	eventually(t, "a manager that was away is told", func() bool {
+	eventually.True(t, "a manager that was away is told", func() bool {
 		got := c.removed()
 		return !got[first].IsZero() && !got[second].IsZero()
 	})

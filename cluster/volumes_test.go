@@ -11,6 +11,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/ovnd/ovnd/cluster/spec"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 func pinnedService(name, volume string, replicas uint64) swarm.ServiceSpec {
@@ -36,7 +37,7 @@ func (c *child) nodesBySlot(serviceID string, n int, forced uint64) map[int]stri
 // setAvailability repeats the change if the leader has just labelled the node.
 func (c *child) setAvailability(node, availability string) {
 	c.t.Helper()
-	eventually(c.t, availability, func() bool { return c.call(request{Op: "availability", Target: node, Data: availability}, nil) == "" })
+	eventually.True(c.t, availability, func() bool { return c.call(request{Op: "availability", Target: node, Data: availability}, nil) == "" })
 }
 
 func (c *child) awaitWaiting(serviceID string, n int, text string) {
@@ -69,7 +70,7 @@ func TestPinnedSlots(t *testing.T) {
 	m.stop()
 	m = m.restarted().ready()
 	service.TaskTemplate.ForceUpdate, service.UpdateConfig.Parallelism = 1, 0
-	eventually(t, "the update", func() bool { return m.call(request{Op: "update", Target: id, Service: service}, nil) == "" })
+	eventually.True(t, "the update", func() bool { return m.call(request{Op: "update", Target: id, Service: service}, nil) == "" })
 	m.nodesBySlot(id, 2, 1)
 	m.awaitWaiting(id, 2, "waiting for node node-3")
 	m.setAvailability("node-3", "active")

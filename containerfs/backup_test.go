@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/internal/disk/inode"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 )
 
 func must(t *testing.T, errs ...error) {
@@ -140,6 +141,7 @@ func TestRestoreEqualsOriginal(t *testing.T) {
 }
 
 func TestRestoreOfExtremes(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	from, dir := openTestRoot(t)
 	deep := "volume" + strings.Repeat("/"+strings.Repeat("d", 200), 45)

@@ -7,12 +7,13 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net/netip"
-	"os"
 	"slices"
 	"testing"
 	"time"
 
 	"github.com/ovnd/ovnd/crypto/aead"
+	"github.com/ovnd/ovnd/internal/testutil/israce"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 )
 
 // A sim is a network of engines in virtual time. A single goroutine runs
@@ -66,14 +67,14 @@ func newSim(tb testing.TB, ids ...string) *sim {
 	return s
 }
 
-// size returns the amount of work for a test: soak for `make soak`, short with
-// -short, else usual.
-func size[T any](soak, usual, short T) T {
+// size returns the amount of work for a test: soak for `make soak`, small with
+// the race detector, else usual.
+func size[T any](soak, usual, small T) T {
 	switch {
-	case os.Getenv("OVND_SOAK") != "":
+	case tier.Soaking():
 		return soak
-	case testing.Short():
-		return short
+	case israce.Enabled:
+		return small
 	}
 	return usual
 }

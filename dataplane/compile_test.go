@@ -13,6 +13,8 @@ import (
 	"github.com/ovnd/ovnd/crypto"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"github.com/ovnd/ovnd/internal/testutil/israce"
 )
 
 // tables returns a switch that can compile forwarding tables but has no sockets.
@@ -120,7 +122,7 @@ func (c *churn) ports() {
 // that is compiled from scratch. Its counters do too.
 func TestUpdateIsACompile(t *testing.T) {
 	seeds := uint64(60)
-	if testing.Short() {
+	if israce.Enabled {
 		seeds = 6
 	}
 	for seed := range seeds {
@@ -253,7 +255,7 @@ func TestUpdateUnderTraffic(t *testing.T) {
 	}
 	total := w.nodes[0].sw.Stats().Total
 	for i, s := range stacks {
-		if !eventually(func() bool { return s.count(addrs[i].String()) >= pings }) {
+		if !eventually.Within(testTimeout).Holds(func() bool { return s.count(addrs[i].String()) >= pings }) {
 			t.Fatalf("stack %d received %d of %d packets; drops %v", i, s.count(addrs[i].String()), pings, total.Drops)
 		}
 	}

@@ -7,6 +7,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/dataplane/uring"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 func TestExchange(t *testing.T) {
@@ -65,7 +66,7 @@ func TestTryExchange(t *testing.T) {
 	before := n.sw.Stats().Total.PortOut.Packets
 	request()
 	for _, frame := range []string{"request", "answer"} {
-		if !eventually(w.tryExchange) {
+		if !eventually.Within(testTimeout).Holds(w.tryExchange) {
 			t.Fatalf("the %s was not found: %+v", frame, w.exchange)
 		}
 	}

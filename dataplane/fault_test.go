@@ -18,6 +18,7 @@ import (
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/dataplane"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 	"github.com/ovnd/ovnd/internal/traffic/fault"
 	"github.com/ovnd/ovnd/lab"
 )
@@ -178,6 +179,7 @@ func wantSilence(t *testing.T, c net.Conn) {
 }
 
 func TestFaultsOnPackets(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	w := newVIPWorld(t, true)
 	api, db, web := w.guest(0, 1), w.guest(1, 2), w.guest(0, 3)

@@ -7,7 +7,6 @@ import (
 	"io"
 	"net"
 	"net/netip"
-	"os"
 	"runtime"
 	"slices"
 	"sync/atomic"
@@ -19,6 +18,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/crypto"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 	"github.com/ovnd/ovnd/lab"
 )
 
@@ -161,11 +161,11 @@ func measure(arrived *atomic.Int64, window time.Duration, f *forger, to netip.Ad
 
 // While non-members or members send 20,000 forged initiations per second,
 // established traffic continues, memory does not grow, and most messages are
-// refused cheaply. With OVND_SOAK the test also checks the traffic's rate. It
+// refused cheaply. In `make soak` the test also checks the traffic's rate. It
 // compares it with the rate while the forger sends to a socket that nobody reads,
 // because the forger takes CPU time in both cases.
 func TestFlood(t *testing.T) {
-	soak := os.Getenv("OVND_SOAK") != ""
+	soak := tier.Soaking()
 	window, rounds := 200*time.Millisecond, 1
 	if soak {
 		window, rounds = 2*time.Second, 7

@@ -12,6 +12,7 @@ import (
 	"github.com/ovnd/ovnd/dataplane/tun"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/internal/traffic/flowlog/meter"
 	"github.com/ovnd/ovnd/lab"
 )
@@ -21,16 +22,6 @@ import (
 const testTimeout = time.Minute
 
 func init() { claimTimeout = 2 * time.Second }
-
-// eventually waits until a condition holds. It returns false after testTimeout.
-func eventually(ok func() bool) bool {
-	for began := time.Now(); !ok(); time.Sleep(5 * time.Millisecond) {
-		if time.Since(began) > testTimeout {
-			return false
-		}
-	}
-	return true
-}
 
 // A world is a lab with switches on hosts of their own, connected by veth, and with
 // sandboxes.
@@ -206,7 +197,7 @@ func (sb *sandbox) tryPing(dst netip.Addr, p lab.Ping, d time.Duration) error {
 func (n *node) waitDrops(why Drop, want uint64) {
 	n.w.t.Helper()
 	var st Stats
-	if eventually(func() bool { st = n.sw.Stats(); return st.Total.Drops[why.String()] >= want }) {
+	if eventually.Within(testTimeout).Holds(func() bool { st = n.sw.Stats(); return st.Total.Drops[why.String()] >= want }) {
 		return
 	}
 	n.w.t.Fatalf("%s: %d packets dropped as %s, want %d; all drops: %v", n.host.Name(), st.Total.Drops[why.String()], why, want, st.Total.Drops)
@@ -217,7 +208,7 @@ func (w *world) checkLedgers() {
 	w.t.Helper()
 	for _, n := range w.nodes {
 		var st Stats
-		if !eventually(func() bool { st = n.sw.Stats(); return st.Total.Closed() }) {
+		if !eventually.Within(testTimeout).Holds(func() bool { st = n.sw.Stats(); return st.Total.Closed() }) {
 			w.t.Errorf("%s: counters do not account for every packet: %+v", n.host.Name(), st.Total)
 		}
 		for _, net := range st.Networks {
@@ -242,7 +233,7 @@ func dupFile(t *testing.T, f *os.File) *os.File {
 func (n *node) waitDelivered(want uint64) {
 	n.w.t.Helper()
 	var st Stats
-	eventually(func() bool { st = n.sw.Stats(); return st.Total.PortOut.Packets >= want })
+	eventually.Within(testTimeout).Holds(func() bool { st = n.sw.Stats(); return st.Total.PortOut.Packets >= want })
 	if got := st.Total.PortOut.Packets; got != want {
 		n.w.t.Fatalf("%s: %d packets delivered, want %d; drops: %v", n.host.Name(), got, want, st.Total.Drops)
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/packet/flowtrack"
 	"github.com/ovnd/ovnd/internal/packet/lan"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/internal/traffic/fault"
 )
 
@@ -50,7 +51,7 @@ func TestAnswersReturnToTheirAddress(t *testing.T) {
 		if err := b.wires[name].Send(framed(sw.entryOf(b.ports[name]).net.gatewayMAC, hostMAC(name), request)); err != nil {
 			t.Fatal(err)
 		}
-		if !eventually(func() bool { return atHub() > before }) {
+		if !eventually.Within(testTimeout).Holds(func() bool { return atHub() > before }) {
 			t.Fatalf("the request of %c does not reach the hub: %v", name, sw.Stats().Total.Drops)
 		}
 	}

@@ -22,6 +22,7 @@ import (
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/packet/firewall"
 	"github.com/ovnd/ovnd/internal/packet/igmp"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/lab"
 )
 
@@ -67,21 +68,12 @@ func newLAN(t *testing.T, names []string, options ...netOption) *lan {
 		run(t, "switch", sw.Run)
 	}
 	w.publish(func(*directory.Snapshot) {})
-	waitFor(t, "all nodes list their groups", func() bool { return len(w.current().Groups) == len(w.nodes) })
+	eventually.Within(testTimeout).True(t, "all nodes list their groups", func() bool { return len(w.current().Groups) == len(w.nodes) })
 	return w
 }
 
 // gossipName returns a name that is not taken for a Docker node's. Those get pings when they are quiet.
 func gossipName(host string) string { return "ovnd" + host }
-
-func waitFor(t *testing.T, what string, ok func() bool) {
-	t.Helper()
-	for began := time.Now(); !ok(); time.Sleep(2 * time.Millisecond) {
-		if time.Since(began) > testTimeout {
-			t.Fatal("timeout: ", what)
-		}
-	}
-}
 
 func (w *lan) current() *directory.Snapshot {
 	w.mu.Lock()
@@ -115,7 +107,7 @@ func (w *lan) groupsOf(node string) []netip.Addr { return w.current().Groups[gos
 // waitGroups waits until a node has announced exactly these groups.
 func (w *lan) waitGroups(node string, want ...string) {
 	w.t.Helper()
-	waitFor(w.t, fmt.Sprint(node, " has the groups ", want), func() bool { return fmt.Sprint(w.groupsOf(node)) == fmt.Sprint(want) })
+	eventually.Within(testTimeout).True(w.t, fmt.Sprint(node, " has the groups ", want), func() bool { return fmt.Sprint(w.groupsOf(node)) == fmt.Sprint(want) })
 }
 
 func (w *lan) checkLedgers() {
@@ -242,7 +234,7 @@ func (m *member) want(texts ...string) {
 func (m *member) reach(group string, members ...*member) {
 	m.t.Helper()
 	for _, to := range members {
-		waitFor(m.t, to.host.Name()+" gets "+group, func() bool {
+		eventually.Within(testTimeout).True(m.t, to.host.Name()+" gets "+group, func() bool {
 			m.send(group, "probe")
 			return to.read(20*time.Millisecond) == "probe"
 		})
@@ -315,7 +307,7 @@ func TestMulticast(t *testing.T) {
 	members[2].conn.Close()
 	w.waitGroups("n2")
 	sender.send("239.9.9.9", "nobody")
-	waitFor(t, "no_member", func() bool { return sender.stats().Drops["no_member"] > 0 })
+	eventually.Within(testTimeout).True(t, "no_member", func() bool { return sender.stats().Drops["no_member"] > 0 })
 	w.checkLedgers()
 }
 
@@ -376,7 +368,7 @@ func TestMulticastToOtherVersions(t *testing.T) {
 	sender.send(someGroup, "group")
 	sender.send("10.0.0.255", "all")
 	var peers []dataplane.PeerStats
-	waitFor(t, "two packets", func() bool { peers = w.nodes[0].Stats().Peers; return peers[0].Out.Packets == 2 })
+	eventually.Within(testTimeout).True(t, "two packets", func() bool { peers = w.nodes[0].Stats().Peers; return peers[0].Out.Packets == 2 })
 	if peers[1].Out.Packets != 0 {
 		t.Errorf("the old node got %+v", peers[1].Out)
 	}
@@ -441,12 +433,12 @@ func TestMulticastLimits(t *testing.T) {
 		}
 		socket.join(fmt.Sprintf("239.0.%d.%d", i/256, i%256))
 	}
-	waitFor(t, "groups_full", func() bool { return greedy.stats().Drops["groups_full"] > 0 })
-	waitFor(t, "the groups up to the limit", func() bool { return len(w.groupsOf("n1")) == igmp.MaxGroups+1 })
+	eventually.Within(testTimeout).True(t, "groups_full", func() bool { return greedy.stats().Drops["groups_full"] > 0 })
+	eventually.Within(testTimeout).True(t, "the groups up to the limit", func() bool { return len(w.groupsOf("n1")) == igmp.MaxGroups+1 })
 
 	setOption(t, greedy.conn, unix.SOL_UDP, unix.UDP_SEGMENT, 1)
 	unread := netip.AddrPortFrom(netip.MustParseAddr(someGroup), groupPort+1)
-	waitFor(t, "multicast_rate", func() bool {
+	eventually.Within(testTimeout).True(t, "multicast_rate", func() bool {
 		for range 200 {
 			greedy.conn.WriteToUDPAddrPort(make([]byte, 64), unread)
 		}

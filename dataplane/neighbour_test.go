@@ -9,6 +9,7 @@ import (
 
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 	"github.com/ovnd/ovnd/lab"
 )
 
@@ -168,6 +169,7 @@ func TestNeighbourDiscovery(t *testing.T) {
 // packets that wait for the address are dropped. The number of waiting packets is
 // limited.
 func TestUnansweredARP(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	w, sb, f := learned(t)
 	var conn *net.UDPConn

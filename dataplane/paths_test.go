@@ -19,6 +19,7 @@ import (
 
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/lab"
 )
 
@@ -146,7 +147,7 @@ func TestYoungNetworkKeepsPackets(t *testing.T) {
 	})
 	fill(t, a.host, "10.10.0.4:9", 100, 1)
 	fill(t, a.host, "10.10.0.77:9", 100, 1)
-	if !eventually(func() bool { return n.sw.Stats().Total.Held == 2 }) {
+	if !eventually.Within(testTimeout).Holds(func() bool { return n.sw.Stats().Total.Held == 2 }) {
 		t.Fatalf("the packets do not wait: %+v", n.sw.Stats().Total)
 	}
 	w.publish("net", func(s *directory.Snapshot) { s.Endpoints = known })
@@ -243,7 +244,7 @@ func TestManyPorts(t *testing.T) {
 		wg.Go(func() { flood(flooding, t, boxes[i], boxes[10+i%2], 200) })
 	}
 	began := time.Now()
-	if !eventually(func() bool { return rounds.Load() >= 20 && time.Since(began) > time.Second }) {
+	if !eventually.Within(testTimeout).Holds(func() bool { return rounds.Load() >= 20 && time.Since(began) > time.Second }) {
 		t.Errorf("ports were closed only %d times", rounds.Load())
 	}
 	stopFloods()

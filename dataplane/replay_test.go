@@ -5,7 +5,6 @@ import (
 	"math/rand/v2"
 	"net"
 	"net/netip"
-	"os"
 	"slices"
 	"testing"
 
@@ -13,6 +12,7 @@ import (
 	"github.com/ovnd/ovnd/dataplane"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 	"github.com/ovnd/ovnd/lab"
 )
 
@@ -21,7 +21,7 @@ import (
 // address does not change.
 func TestReplayedTraffic(t *testing.T) {
 	n := 20_000
-	if os.Getenv("OVND_SOAK") != "" {
+	if tier.Soaking() {
 		n = 1_000_000
 	}
 	w := sealed(t, 3, false)

@@ -5,13 +5,13 @@ import (
 	"fmt"
 	"io"
 	"net"
-	"os"
 	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/ovnd/ovnd/crypto"
 	"github.com/ovnd/ovnd/dataplane"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 	"github.com/ovnd/ovnd/lab"
 )
 
@@ -130,7 +130,7 @@ func stream(t *testing.T, from, to *lab.Host, addr string) (stop func()) {
 // other, and each rotation makes new sessions. No packet is lost or overtaken.
 func TestRotation(t *testing.T) {
 	rotations := 4
-	if os.Getenv("OVND_SOAK") != "" {
+	if tier.Soaking() {
 		rotations = 100
 	}
 	w := sealed(t, 2, false)

@@ -21,6 +21,7 @@ import (
 	"github.com/ovnd/ovnd/dataplane"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/lab"
 )
 
@@ -209,14 +210,12 @@ func (w *sealedWorld) session(from, to *sealedNode) *crypto.Session {
 
 func (w *sealedWorld) until(what string, ok func() bool) {
 	w.t.Helper()
-	for ctx := limited(w.t); !ok(); time.Sleep(time.Millisecond) {
-		if ctx.Err() != nil {
-			var all string
-			for _, n := range w.nodes {
-				all += fmt.Sprintf("\n%s: %v, sessions %+v", n.id, drops(n.sw), n.engine.Stats())
-			}
-			w.t.Fatalf("condition not met within %v: %s%s", testTimeout, what, all)
+	if !eventually.Within(testTimeout).Holds(ok) {
+		var all string
+		for _, n := range w.nodes {
+			all += fmt.Sprintf("\n%s: %v, sessions %+v", n.id, drops(n.sw), n.engine.Stats())
 		}
+		w.t.Fatalf("not within %v: %s%s", testTimeout, what, all)
 	}
 }
 

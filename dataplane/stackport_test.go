@@ -12,6 +12,7 @@ import (
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/lab"
 )
 
@@ -355,7 +356,7 @@ func TestStackAbsent(t *testing.T) {
 	e := w.nodes[0].stack(StackPortConfig{NetworkID: "net", Addrs: []netip.Addr{addr}}, false)
 	frame := tcpSuper(addr, netip.MustParseAddr("10.10.0.77"), 100)
 	// Unknown addresses are remembered for each injecting goroutine.
-	if !eventually(func() bool {
+	if !eventually.Within(testTimeout).Holds(func() bool {
 		e.sending.Store(true)
 		e.port.Inject([][]byte{frame})
 		e.sending.Store(false)
@@ -369,7 +370,7 @@ func TestStackAbsent(t *testing.T) {
 // waitError waits for an ICMP error.
 func (e *echoStack) waitError(kind, code byte) {
 	e.t.Helper()
-	if !eventually(func() bool { return e.heardError(kind, code) }) {
+	if !eventually.Within(testTimeout).Holds(func() bool { return e.heardError(kind, code) }) {
 		e.t.Errorf("ICMP error %d/%d did not arrive", kind, code)
 	}
 }
@@ -457,7 +458,7 @@ func TestStackSuper(t *testing.T) {
 	}
 	wg.Wait()
 	largest := 0
-	if !eventually(func() bool {
+	if !eventually.Within(testTimeout).Holds(func() bool {
 		e.mu.Lock()
 		defer e.mu.Unlock()
 		largest = e.largest

@@ -7,6 +7,7 @@ import (
 
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 // echoRequest returns a ping with its metadata.
@@ -42,7 +43,7 @@ func TestStackToStack(t *testing.T) {
 	all.Wait()
 	const each = senders / 2 * pings * 2 // requests of the other stack, and answers
 	for i, s := range stacks {
-		if !eventually(func() bool { return s.count(addrs[i].String()) >= each }) {
+		if !eventually.Within(testTimeout).Holds(func() bool { return s.count(addrs[i].String()) >= each }) {
 			t.Fatalf("stack %d received %d packets, want %d; drops %v", i, s.count(addrs[i].String()), each, w.nodes[0].sw.Stats().Total.Drops)
 		}
 	}

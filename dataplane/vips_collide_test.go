@@ -18,6 +18,7 @@ import (
 	"github.com/ovnd/ovnd/dataplane"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 	"github.com/ovnd/ovnd/netstack"
 )
 
@@ -97,6 +98,7 @@ func TestVIPDirectTwoVIPs(t *testing.T) {
 
 // Backends can be tasks without a TUN device, on this node and on another.
 func TestVIPDirectStacks(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	for _, encrypted := range []bool{false, true} {
 		t.Run(fmt.Sprintf("encrypted=%v", encrypted), func(t *testing.T) {
@@ -228,6 +230,7 @@ func (w *vipWorld) stackBackend(node, i int, machine netip.AddrPort) netip.Addr 
 // Clients open connections continuously while backends are added and removed, and
 // one refuses. Each connection gets an answer, and the counters are right.
 func TestVIPDirectChurn(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	w := newVIPWorld(t, false)
 	good := []*guest{w.guest(0, 11), w.guest(1, 12)}

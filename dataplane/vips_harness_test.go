@@ -17,6 +17,7 @@ import (
 	"github.com/ovnd/ovnd/dataplane"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/lab"
 	"github.com/ovnd/ovnd/netstack"
 )
@@ -378,10 +379,8 @@ func (g *guest) stats() netstack.BackendStats {
 
 func (w *vipWorld) until(what string, ok func() bool) {
 	w.t.Helper()
-	for ctx := limited(w.t); !ok(); time.Sleep(time.Millisecond) {
-		if ctx.Err() != nil {
-			w.t.Fatalf("condition not met within %v: %s; %+v", testTimeout, what, w.balancer.Stats())
-		}
+	if !eventually.Within(testTimeout).Holds(ok) {
+		w.t.Fatalf("not within %v: %s; %+v", testTimeout, what, w.balancer.Stats())
 	}
 }
 

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 )
 
 // Connections and datagrams to a VIP alternate strictly between a backend on this
@@ -63,6 +64,7 @@ func testVIPDirect(t *testing.T, encrypted bool, vip netip.Addr) {
 
 // Every byte arrives when 20 MiB are sent in each direction at once.
 func TestVIPDirectTransfers(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	const size = 20 << 20
 	for _, encrypted := range []bool{false, true} {
@@ -103,6 +105,7 @@ func TestVIPDirectTransfers(t *testing.T) {
 // Backends that refuse are skipped, and so is an unresponsive one. The client is
 // refused when all backends refuse.
 func TestVIPDirectSkipsBackends(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	w := newVIPWorld(t, false)
 	client, good := w.guest(0, 20), w.guest(1, 12)
@@ -164,6 +167,7 @@ func TestVIPDirectRefusedDatagrams(t *testing.T) {
 
 // Connections to a removed endpoint are reset. Those to a draining one continue.
 func TestVIPDirectEnds(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	w := newVIPWorld(t, false)
 	client, old, fresh := w.guest(0, 20), w.guest(1, 11), w.guest(0, 12)

@@ -9,11 +9,14 @@ import (
 
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 	"github.com/ovnd/ovnd/lab"
 )
 
 // A Docker node that gets datagrams and sends none is reported only while VXLAN does not reach it.
 func TestSilentDockerNode(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	w := &world{t: t, Lab: lab.New(t), snaps: make(map[string]*directory.Snapshot)}
 	ours, docker := w.Host("ours"), silentHost(w.Lab, "docker")
@@ -35,7 +38,7 @@ func TestSilentDockerNode(t *testing.T) {
 	defer conn.Close()
 	waitProblems := func(want int) {
 		t.Helper()
-		if !eventually(func() bool {
+		if !eventually.Within(testTimeout).Holds(func() bool {
 			_, _ = conn.WriteToUDPAddrPort([]byte("metric"), netip.AddrPortFrom(container, 8125))
 			time.Sleep(50 * time.Millisecond)
 			return len(n.sw.VTEPProblems()) == want

@@ -13,6 +13,7 @@ import (
 	"github.com/ovnd/ovnd/dataplane/tun"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/lab"
 )
 
@@ -80,7 +81,7 @@ func haltedNode(t *testing.T) (n *node, sb *sandbox, other *lab.Host) {
 func awaitReadable(t *testing.T, fd int) {
 	t.Helper()
 	arrived := []unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}
-	if !eventually(func() bool { n, _ := unix.Poll(arrived, 0); return n == 1 }) {
+	if !eventually.Within(testTimeout).Holds(func() bool { n, _ := unix.Poll(arrived, 0); return n == 1 }) {
 		t.Fatal("the datagram did not arrive")
 	}
 }
@@ -133,10 +134,10 @@ func TestSpareSockets(t *testing.T) {
 	if got := socketsOfFlows(); got != 1 {
 		t.Errorf("at first flows arrive at %d sockets", got)
 	}
-	if !eventually(func() bool { fill(t, other, "192.0.2.1:4789", 1400, 500); receive(); return socketsOfFlows() > 1 }) {
+	if !eventually.Within(testTimeout).Holds(func() bool { fill(t, other, "192.0.2.1:4789", 1400, 500); receive(); return socketsOfFlows() > 1 }) {
 		t.Error("after an overflow all flows arrive at one socket")
 	}
-	if !eventually(func() bool { return socketsOfFlows() == 1 }) {
+	if !eventually.Within(testTimeout).Holds(func() bool { return socketsOfFlows() == 1 }) {
 		t.Error("small packets stay on several sockets")
 	}
 }

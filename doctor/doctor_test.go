@@ -192,7 +192,6 @@ func TestPeer(t *testing.T) {
 
 // The report is about a real container: it knows faults that no trial of single steps has.
 func TestRealContainer(t *testing.T) {
-	lab.SkipShort(t)
 	for found, call := range map[string]uint32{"pivot_root": unix.SYS_PIVOT_ROOT, "seccomp filter": unix.SYS_SECCOMP, "cannot change a file's owner": unix.SYS_FCHOWNAT} {
 		t.Run(found, func(t *testing.T) {
 			lab.FailCall(t, call, 0, unix.EIO)

@@ -14,6 +14,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 	"github.com/ovnd/ovnd/lab"
 )
 
@@ -37,6 +38,7 @@ func allowPing(h *lab.Host) { h.Sysctl("net.ipv4.ping_group_range", "0 0") }
 // The MTU of a link behind a router is found exactly with pings, over both IP versions.
 // Without pings the result is between two common sizes.
 func TestPathByRouter(t *testing.T) {
+	tier.CI(t)
 	l := lab.New(t)
 	a, r, b := l.Host("a"), l.Host("r"), l.Host("b")
 	l.Veth(9000,

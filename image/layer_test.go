@@ -26,6 +26,8 @@ import (
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 	"github.com/google/go-containerregistry/pkg/v1/static"
 	"github.com/google/go-containerregistry/pkg/v1/types"
+
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 )
 
 func must[T any](v T, err error) T {
@@ -147,6 +149,7 @@ func setKind(s *Store, k Kind) {
 // TestLayerIsStoredOnce: a layer goes from an archive to another node, a registry and a third
 // store, and none of the stores has it as a blob.
 func TestLayerIsStoredOnce(t *testing.T) {
+	tier.CI(t)
 	layer := sampleLayer(t)
 	for _, kind := range testKinds() {
 		for form, stored := range map[string][]byte{"plain": layer, "gzip": gzipped(layer)} {

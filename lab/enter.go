@@ -27,12 +27,10 @@ func AsRoot() bool { return os.Getenv(rootEnv) != "" }
 
 // Main runs the tests of m, a *testing.M, inside the lab and exits with their result. It
 // is the whole body of a TestMain. It waits for tests that need the machine to themselves; see
-// [Shared]. In short tests it enters no lab, and [New] skips.
+// [Shared].
 func Main(m interface{ Run() int }) {
-	if !Short() {
-		Enter()
-		Shared()
-	}
+	Enter()
+	Shared()
 	os.Exit(m.Run()) // which also releases the lock
 }
 

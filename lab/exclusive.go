@@ -23,7 +23,7 @@ const (
 
 // Shared waits until no program on this machine is [Exclusive], and keeps others from
 // becoming so. Packages whose tests start processes or namespaces call it in TestMain, after
-// [Enter]; [Main] does so by itself. In short tests it does nothing.
+// [Enter]; [Main] does so by itself.
 func Shared() (release func()) { return hold(unix.LOCK_SH) }
 
 // Exclusive waits until no program on this machine is Exclusive or [Shared], and keeps
@@ -40,7 +40,7 @@ func Exclusive() (release func()) { return hold(unix.LOCK_EX) }
 
 // hold takes the machine-wide lock, unix.LOCK_EX or unix.LOCK_SH.
 func hold(how int) (release func()) {
-	if os.Getenv(exclusiveEnv) != "" || Short() {
+	if os.Getenv(exclusiveEnv) != "" {
 		return func() {}
 	}
 	path := filepath.Join(os.TempDir(), exclusiveFile)

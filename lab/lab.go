@@ -27,11 +27,9 @@ type Lab struct {
 	hosts map[string]*Host
 }
 
-// New returns an empty lab, which tb.Cleanup removes. Call [Enter] or [Main] first. In
-// short tests New skips the test.
+// New returns an empty lab, which tb.Cleanup removes. Call [Enter] or [Main] first.
 func New(tb TB) *Lab {
 	tb.Helper()
-	SkipShort(tb)
 	if os.Getenv(insideEnv) == "" {
 		tb.Fatalf("lab.New outside the lab: call lab.Main(m) in TestMain, or lab.Enter() first in main")
 	}

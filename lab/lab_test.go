@@ -174,7 +174,6 @@ func TestSysctl(t *testing.T) {
 
 // After Cleanup no process is left, and no thread in a namespace of the lab.
 func TestCleanup(t *testing.T) {
-	lab.SkipShort(t)
 	var pid int
 	t.Run("lab", func(t *testing.T) {
 		a, _ := pair(t)

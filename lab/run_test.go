@@ -9,7 +9,6 @@ import (
 )
 
 func TestRun(t *testing.T) {
-	lab.SkipShort(t)
 	reached := false
 	err := lab.Run(func(l *lab.Lab) error {
 		h := l.Host("h")

@@ -11,8 +11,12 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/nat/relay"
 )
+
+// patience is the time limit for conditions.
+const patience = 20 * time.Second
 
 // An internet carries messages between nodes at once. Its routers let in what answers a datagram
 // that went out.
@@ -108,12 +112,12 @@ func TestDirectPath(t *testing.T) {
 	for _, n := range world.nodes {
 		n.SetPeers(all)
 	}
-	eventually(t, "the server and alice have no direct path", func() bool {
+	eventually.Within(patience).True(t, "the server and alice have a direct path", func() bool {
 		a, _ := alice.Path(server.self)
 		s, _ := server.Path(alice.self)
 		return a.Direct == server.public && s.Direct == alice.public
 	})
-	eventually(t, "alice and bob have no direct path", func() bool {
+	eventually.Within(patience).True(t, "alice and bob have a direct path", func() bool {
 		a, _ := alice.Path(bob.self)
 		b, _ := bob.Path(alice.self)
 		return a.Direct == bob.public && b.Direct == alice.public
@@ -121,7 +125,7 @@ func TestDirectPath(t *testing.T) {
 	world.mu.Lock()
 	world.cut = true
 	world.mu.Unlock()
-	eventually(t, "packets still take the path that was cut", func() bool {
+	eventually.Within(patience).True(t, "packets leave the path that was cut", func() bool {
 		a, _ := alice.Path(bob.self)
 		return !a.Direct.IsValid()
 	})
@@ -133,19 +137,10 @@ func TestDirectPath(t *testing.T) {
 		}
 	}
 	world.mu.Unlock()
-	eventually(t, "the direct path does not return", func() bool {
+	eventually.Within(patience).True(t, "the direct path returns", func() bool {
 		a, _ := alice.Path(bob.self)
 		return a.Direct == bob.public
 	})
-}
-
-func eventually(t *testing.T, problem string, ok func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(20 * time.Second); !ok(); time.Sleep(10 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatal(problem)
-		}
-	}
 }
 
 func FuzzCall(f *testing.F) {

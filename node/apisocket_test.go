@@ -8,14 +8,11 @@ import (
 	"path/filepath"
 	"testing"
 	"time"
-
-	"github.com/ovnd/ovnd/lab"
 )
 
 // TestAPISocketReturns checks that clients find the node again after the directory of its
 // socket was removed, and that old connections continue.
 func TestAPISocketReturns(t *testing.T) {
-	lab.SkipShort(t)
 	dir := filepath.Join(t.TempDir(), "run")
 	path := filepath.Join(dir, "s")
 	ln, err := listenAPI(path, slog.New(slog.DiscardHandler), func() {})

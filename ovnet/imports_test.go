@@ -2,12 +2,13 @@ package ovnet_test
 
 import (
 	"os"
-	"os/exec"
 	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/ovnd/ovnd/internal/testutil/gocmd"
 )
 
 const module = "github.com/ovnd/ovnd"
@@ -42,7 +43,7 @@ func TestImports(t *testing.T) {
 	t.Parallel()
 	checked := make(map[string]bool)
 	for _, system := range []string{"linux", "darwin", "windows"} {
-		list := exec.Command("go", "list", "-deps", "-f", `{{with .Module}}{{.Path}}|{{$.ImportPath}}|{{$.Dir}}|{{join $.GoFiles "|"}}{{end}}`, ".")
+		list := gocmd.Command(nil, "list", "-deps", "-f", `{{with .Module}}{{.Path}}|{{$.ImportPath}}|{{$.Dir}}|{{join $.GoFiles "|"}}{{end}}`, ".")
 		list.Env, list.Stderr = append(os.Environ(), "GOOS="+system, "CGO_ENABLED=0"), os.Stderr
 		for line := range strings.Lines(string(must(list.Output()))) {
 			fields := strings.Split(strings.TrimSpace(line), "|")

@@ -15,6 +15,7 @@ import (
 
 	"go.uber.org/goleak"
 
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/ovnet"
 )
 
@@ -114,24 +115,11 @@ func listen(t *testing.T, server, client *ovnet.Net, addr string) net.Listener {
 		t.Fatal(err)
 	}
 	name, _, _ := net.SplitHostPort(addr)
-	eventually(t, func() error {
+	eventually.Within(patience).NoError(t, name+" resolves", func() error {
 		_, err := client.Resolver().LookupHost(t.Context(), name)
 		return err
 	})
 	return l
-}
-
-func eventually(t *testing.T, cond func() error) {
-	t.Helper()
-	for end := time.Now().Add(patience); ; time.Sleep(10 * time.Millisecond) {
-		err := cond()
-		if err == nil {
-			return
-		}
-		if time.Now().After(end) {
-			t.Fatal(err)
-		}
-	}
 }
 
 func must[T any](v T, err error) T {

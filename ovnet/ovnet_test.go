@@ -19,6 +19,7 @@ import (
 
 	"go.uber.org/goleak"
 
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/ovnet"
 )
 
@@ -137,7 +138,7 @@ func TestClose(t *testing.T) {
 	if err := n.Close(); err != nil || !errors.Is(n.Err(), net.ErrClosed) {
 		t.Errorf("second Close: %v; Err: %v", err, n.Err())
 	}
-	eventually(t, func() error { return notFound(second(server.Resolver().LookupHost(t.Context(), "brief"))) })
+	eventually.Within(patience).NoError(t, "the name is gone", func() error { return notFound(second(server.Resolver().LookupHost(t.Context(), "brief"))) })
 }
 
 // TestManyGuests: guests of one process join at the same time, and each has its own address.
@@ -180,12 +181,19 @@ func TestReconnect(t *testing.T) {
 // goodbye on the TLS connection reaches the manager before them.
 func TestLastPackets(t *testing.T) {
 	parallelWithManager(t)
+	eventually.Within(patience).NoError(t, "a guest leaves in time", func() error { return checkLastPackets(t) })
+}
+
+// checkLastPackets returns an error, and checks nothing, if the machine was so busy that the manager may have
+// stopped waiting for the packets.
+func checkLastPackets(t *testing.T) error {
 	server := join(t, ovnet.Config{})
+	defer server.Close()
 	l, inbox := must(server.Listen("tcp", ":80")), must(server.ListenPacket("udp", ":8125"))
 	relay := newSlowRelay(t)
 	n := join(t, ovnet.Config{Managers: []string{relay.addr}})
 	open, peer := dial(t, n, "tcp", l.Addr().String()), must(l.Accept())
-	eventually(t, func() error {
+	eventually.Within(patience).NoError(t, "a packet travels by UDP", func() error {
 		must(open.Write([]byte("?")))
 		if err := read(peer); err != nil || relay.packets.Load() == 0 {
 			return fmt.Errorf("no packet has travelled by UDP, error %v", err)
@@ -196,8 +204,7 @@ func TestLastPackets(t *testing.T) {
 	began := time.Now()
 	n.Close()
 	if took := time.Since(began); took >= 500*time.Millisecond {
-		t.Logf("Close took %v: on so busy a machine the manager may have stopped waiting", took)
-		return
+		return fmt.Errorf("its Close took %v", took)
 	}
 
 	peer.SetDeadline(time.Now().Add(patience))
@@ -207,4 +214,5 @@ func TestLastPackets(t *testing.T) {
 		t.Errorf("the last datagram: %q, error %v", got[:size], err)
 	}
 	expect(t, "the peer's read", read(peer), syscall.ECONNRESET)
+	return nil
 }

@@ -22,6 +22,7 @@ import (
 	"google.golang.org/grpc/health"
 	"google.golang.org/grpc/health/grpc_health_v1"
 
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/ovnet"
 )
 
@@ -59,7 +60,7 @@ func echo(t *testing.T, c net.Conn, size int) {
 func TestRoundRobin(t *testing.T) {
 	parallelWithManager(t)
 	// On a busy machine a task may lose its head start. Then a new guest tries again.
-	eventually(t, func() error {
+	eventually.Within(patience).NoError(t, "the tasks take turns", func() error {
 		n := join(t, ovnet.Config{})
 		defer n.Close()
 		var order []string
@@ -158,7 +159,7 @@ func TestListen(t *testing.T) {
 	accepted := must(first.Accept())
 	first.Close()
 	expect(t, "Accept after Close", second(first.Accept()), net.ErrClosed)
-	eventually(t, func() error { return notFound(second(client.Resolver().LookupHost(t.Context(), "shop"))) })
+	eventually.Within(patience).NoError(t, "the name is gone", func() error { return notFound(second(client.Resolver().LookupHost(t.Context(), "shop"))) })
 	must(accepted.Write([]byte("bye")))
 	accepted.Close()
 	if got, err := io.ReadAll(c); err != nil || string(got) != "bye" {
@@ -227,7 +228,7 @@ func TestDatagramsFollowService(t *testing.T) {
 	answers := make([]string, len(sockets))
 	answeredByNewTask := func() {
 		for i, c := range sockets {
-			eventually(t, func() error {
+			eventually.Within(patience).NoError(t, "a new task answers", func() error {
 				c.SetReadDeadline(time.Now().Add(200 * time.Millisecond))
 				who, err := ask(c, vip, 1)
 				if err != nil || who == answers[i] {

@@ -11,6 +11,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 	"github.com/ovnd/ovnd/lab"
 )
 
@@ -99,10 +101,8 @@ func (r *runner) output(name string) string {
 // The action's steps start a node that later steps use. Another job is its guest, and a third joins its
 // swarm with the token that the first job's output has, encrypted.
 func TestAction(t *testing.T) {
+	tier.Full(t)
 	t.Parallel()
-	if testing.Short() {
-		t.Skip("builds the program")
-	}
 	lab.Program(t, "node")
 	address := func(last int) string {
 		return fmt.Sprintf("127.%d.%d.%d", 100+os.Getpid()>>8&63, os.Getpid()&255, last)
@@ -117,7 +117,7 @@ func TestAction(t *testing.T) {
 		r.step("main", inputs) // which builds it
 	}()
 	r.run("ovnd network create -d overlay --attachable app && ovnd service create -q --update-monitor 100ms --network app --name web ovnd/whoami", nil)
-	eventually(t, "a later step reaches the network by the proxy", func() bool {
+	eventually.True(t, "a later step reaches the network by the proxy", func() bool {
 		return strings.Contains(r.run(`eval "$(ovnd env)"; curl -sS http://web/ || true`, nil), "service: web\n")
 	})
 	socket := r.dir + "/ovnd/state/run/ovnd.sock"
@@ -183,7 +183,7 @@ func testGuestJob(t *testing.T, first *runner, release string) {
 		t.Errorf("the guest's first request got %q", page)
 	}
 	job.step("post", inputs)
-	eventually(t, "the job's access has ended", func() bool {
+	eventually.True(t, "the job's access has ended", func() bool {
 		return strings.Contains(first.run(`curl -sS --unix-socket "$OVND_STATE_DIR/run/ovnd.sock" http://node/ovnd/guests`, nil), `"State":"ended"`)
 	})
 }
@@ -198,5 +198,5 @@ func testJoiningJob(t *testing.T, first *runner, release string, inputs map[stri
 	if out := other.step("post", inputs); !strings.Contains(out, "Node stopped.") {
 		t.Errorf("the post step says %q", out)
 	}
-	eventually(t, "the job's node has left", func() bool { return !strings.Contains(nodes(), "other Ready") })
+	eventually.True(t, "the job's node has left", func() bool { return !strings.Contains(nodes(), "other Ready") })
 }

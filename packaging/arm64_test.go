@@ -9,6 +9,9 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/ovnd/ovnd/internal/testutil/gocmd"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 )
 
 // launcherScript runs a program for arm64 and what that executes. The kernel keeps emulators
@@ -21,15 +24,13 @@ exec "$3" -test.v -test.skip TestNewUser # the emulator has threads, which may n
 
 // The launcher of containers' commands is assembly of its own for arm64.
 func TestLauncherOnARM64(t *testing.T) {
-	if os.Getenv("OVND_SOAK") == "" {
-		t.Skip("compiles for arm64: OVND_SOAK=1 does")
-	}
+	tier.Soak(t) // compiles for arm64
 	qemu, err := exec.LookPath("qemu-aarch64-static")
 	if err != nil {
 		t.Skip("no qemu-aarch64-static on this machine (Debian: qemu-user-static)")
 	}
 	program := filepath.Join(t.TempDir(), "test")
-	build := exec.Command("go", "test", "-c", "-vet=off", "-o", program, "../sandbox/container/launch")
+	build := gocmd.Command(nil, "test", "-c", "-vet=off", "-o", program, "../sandbox/container/launch")
 	build.Env = append(os.Environ(), "GOARCH=arm64", "CGO_ENABLED=0")
 	if out, err := build.CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)
@@ -44,18 +45,16 @@ func TestLauncherOnARM64(t *testing.T) {
 }
 
 // The program for arm64 runs in an emulator, as a node, too. It takes minutes to compile,
-// so only OVND_SOAK runs this test.
+// so only `make soak` runs this test.
 func TestARM64(t *testing.T) {
-	if os.Getenv("OVND_SOAK") == "" {
-		t.Skip("compiles everything for arm64: OVND_SOAK=1 does")
-	}
+	tier.Soak(t) // compiles everything for arm64
 	qemu, err := exec.LookPath("qemu-aarch64-static")
 	if err != nil {
 		t.Skip("no qemu-aarch64-static on this machine (Debian: qemu-user-static)")
 	}
 	dir := t.TempDir()
 	program := filepath.Join(dir, "ovnd")
-	build := exec.Command("go", "build", "-trimpath", "-ldflags", "-s -w", "-o", program, "../cmd/ovnd")
+	build := gocmd.Command(nil, "build", "-trimpath", "-ldflags", "-s -w", "-o", program, "../cmd/ovnd")
 	build.Env = append(os.Environ(), "GOARCH=arm64", "CGO_ENABLED=0")
 	if out, err := build.CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 	"github.com/ovnd/ovnd/lab"
 )
 
@@ -80,6 +81,7 @@ func (p *project) run(script string) (string, error) {
 
 // The commands of the example with three nodes work as written.
 func TestCompose(t *testing.T) {
+	tier.Full(t)
 	t.Parallel()
 	p := newProject(t, 1)
 	script := written(t, "compose/compose.yaml")
@@ -107,6 +109,7 @@ echo "$status"
 // The commands of the example with sidecars work as written, with three replicas of an
 // ordinary application, and also where sidecars may add devices.
 func TestComposeSidecars(t *testing.T) {
+	tier.Full(t)
 	t.Parallel()
 	apps := programs(t)
 	script := written(t, "compose/sidecars.yaml")

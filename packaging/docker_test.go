@@ -13,15 +13,14 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 	"github.com/ovnd/ovnd/lab"
 )
 
 // needDocker skips the test if no Docker engine answers. CI has one.
 func needDocker(t *testing.T) {
 	t.Helper()
-	if testing.Short() {
-		t.Skip("builds the program and starts containers")
-	}
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	if out, err := exec.CommandContext(ctx, "docker", "version", "--format", "{{.Server.Version}}").CombinedOutput(); err != nil {
@@ -103,6 +102,7 @@ func start(t *testing.T, args ...string) (id string) {
 // In a container with the default seccomp profile, doctor reports the missing parts, fails
 // only if they are required, and names remedies for containers.
 func TestDoctorInContainer(t *testing.T) {
+	tier.Full(t)
 	t.Parallel()
 	img := image(t)
 	type report struct {
@@ -151,6 +151,7 @@ func TestDoctorInContainer(t *testing.T) {
 // Two nodes in containers with the default seccomp profile and no capabilities form a
 // swarm and run a task.
 func TestTwoContainers(t *testing.T) {
+	tier.Full(t)
 	t.Parallel()
 	img := image(t)
 	name := fmt.Sprintf("ovnd-test-%d", os.Getpid())
@@ -167,7 +168,7 @@ func TestTwoContainers(t *testing.T) {
 	}
 	docker(t, "exec", m, "ovnd", "network", "create", "-d", "overlay", "--attachable", "app")
 	docker(t, "exec", m, "ovnd", "service", "create", "-q", "--update-monitor", "100ms", "--network", "app", "--name", "web", "--constraint", "node.hostname==worker", "ovnd/whoami")
-	eventually(t, "the worker's task answers", func() bool {
+	eventually.True(t, "the worker's task answers", func() bool {
 		cmd := exec.Command("docker", "exec", "-i", m, "ovnd", "nc", "--network", "app", "web", "80")
 		cmd.Stdin = strings.NewReader("GET / HTTP/1.0\r\n\r\n")
 		out, err := cmd.CombinedOutput()
@@ -178,11 +179,11 @@ func TestTwoContainers(t *testing.T) {
 	other := []string{"exec", m, "ovnd", "--state-dir", "/tmp/other"}
 	docker(t, append(other, "up", "--advertise-addr", "127.0.0.9")...)
 	docker(t, append(other, "down")...)
-	eventually(t, "nobody waits to be waited for", func() bool { return len(zombies(t, m)) == 0 })
+	eventually.True(t, "nobody waits to be waited for", func() bool { return len(zombies(t, m)) == 0 })
 
 	// A node with a task stops within the engine's ten seconds.
 	stops(t, w)
-	eventually(t, "the worker is down, or removed already", func() bool {
+	eventually.True(t, "the worker is down, or removed already", func() bool {
 		return !strings.Contains(docker(t, "exec", m, "ovnd", "node", "ls", "--format", "{{.Hostname}} {{.Status}}"), "worker Ready")
 	})
 	stops(t, m)
@@ -192,11 +193,11 @@ func TestTwoContainers(t *testing.T) {
 const waits = "--wait=3m"
 
 // stops stops a container and checks its exit code. The engine's ten seconds apply on an
-// idle machine (OVND_SOAK), else a minute.
+// idle machine (`make soak`), else a minute.
 func stops(t *testing.T, id string) {
 	t.Helper()
 	patience := "60"
-	if os.Getenv("OVND_SOAK") != "" {
+	if tier.Soaking() {
 		patience = "10"
 	}
 	docker(t, "stop", "-t", patience, id)
@@ -231,6 +232,7 @@ func zombies(t *testing.T, id string) (list []string) {
 // A container that has only the sockets of the host's node joins a network: traffic flows
 // both ways, and its address is free after it was killed.
 func TestAttachInContainer(t *testing.T) {
+	tier.Full(t)
 	t.Parallel()
 	img := image(t)
 	dir, err := os.MkdirTemp("", "ovnd-att") //nolint:usetesting // sockets have short paths
@@ -257,11 +259,11 @@ func TestAttachInContainer(t *testing.T) {
 	const ip = "10.0.1.77"
 	id := start(t, "--cap-add", "NET_ADMIN", "--device", "/dev/net/tun", "-u", "0", "-v", dir+"/run:/run/ovnd",
 		img, "attach", "--network", "name=app,ip="+ip, "--name", "box", "--socket", "/run/ovnd/ovnd.sock", "--", "ovnd-whoami", "-port", "8081")
-	eventually(t, "attached", func() bool {
+	eventually.True(t, "attached", func() bool {
 		return strings.Contains(docker(t, "logs", id), "box is attached: "+ip+"/24 on app.")
 	})
 	// Inbound: by name to the container's program.
-	eventually(t, "its program answers", func() bool {
+	eventually.True(t, "its program answers", func() bool {
 		out, err := exec.Command(program, "--state-dir", dir, "run", "--network", "app", "--", "curl", "-sS", "-m", "5", "http://box:8081/").CombinedOutput()
 		return err == nil && strings.Contains(string(out), "host: "+id[:12])
 	})
@@ -271,16 +273,7 @@ func TestAttachInContainer(t *testing.T) {
 		t.Error(out)
 	}
 	docker(t, "kill", id)
-	eventually(t, "its address is free", func() bool {
+	eventually.True(t, "its address is free", func() bool {
 		return exec.Command(program, "--state-dir", dir, "run", "--network", "app", "--ip", ip, "--", "true").Run() == nil
 	})
-}
-
-func eventually(t *testing.T, what string, holds func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(3 * time.Minute); !holds(); time.Sleep(100 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatal("waited in vain: " + what)
-		}
-	}
 }

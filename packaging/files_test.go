@@ -14,15 +14,16 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
+	"github.com/ovnd/ovnd/internal/testutil/gocmd"
 	"github.com/ovnd/ovnd/lab"
 )
 
 func TestMain(m *testing.M) {
+	gocmd.NoCache() // scripts and Docker read the module's files
 	lab.Shared()
 	// Tests wait for containers most of the time, so more of them run in parallel. A
 	// value on the command line has priority.
 	_ = flag.Set("test.parallel", "3")
-	lab.SelectLong("Action", "Compose", "ComposeSidecars", "DoctorInContainer", "TwoContainers", "AttachInContainer", "SidecarsInContainers", "Manifests", "ManifestsBearStalledConnections")
 	code := m.Run()
 	removeImages()
 	os.Exit(code)

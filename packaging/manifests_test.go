@@ -5,13 +5,16 @@ import (
 	"io"
 	"net/http"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"github.com/ovnd/ovnd/internal/testutil/gocmd"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 )
 
 // A cluster runs the containers of the manifests for Kubernetes on a Docker network without a way out.
@@ -25,7 +28,7 @@ type cluster struct {
 func newCluster(t *testing.T) *cluster {
 	c := &cluster{t: t, image: image(t), network: fmt.Sprintf("ovnd-test-%s-%d", strings.ToLower(filepath.Base(t.Name())), os.Getpid())}
 	c.secret, c.programs = t.TempDir(), t.TempDir()
-	build := exec.Command("go", "build", "-o", c.programs, "./testdata/stall")
+	build := gocmd.Command(nil, "build", "-o", c.programs, "./testdata/stall")
 	build.Env = append(os.Environ(), "CGO_ENABLED=0")
 	if out, err := build.CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)
@@ -102,7 +105,7 @@ func (c *cluster) await(id, path string) {
 		path = ":9323" + path
 	}
 	url, client := "http://"+c.address(id)+path, http.Client{Timeout: 5 * time.Second, Transport: &http.Transport{DisableKeepAlives: true}}
-	eventually(c.t, url, func() bool {
+	eventually.True(c.t, url, func() bool {
 		r, err := client.Get(url)
 		if err != nil {
 			return false
@@ -115,11 +118,12 @@ func (c *cluster) await(id, path string) {
 
 // The pods start without a warning, and serve again after the manager's pod has got a new address.
 func TestManifests(t *testing.T) {
+	tier.Full(t)
 	t.Parallel()
 	c := newCluster(t)
 	c.ovnd("service", "rm", "db")
 	c.ovnd("service", "create", "-d", "--name", "db", "--network", "app", "ovnd/whoami")
-	eventually(t, "db runs", func() bool { return strings.Contains(c.ovnd("service", "ps", "db"), " Running ") })
+	eventually.True(t, "db runs", func() bool { return strings.Contains(c.ovnd("service", "ps", "db"), " Running ") })
 	c.sidecar = c.startSidecar()
 	c.program("container:"+c.sidecar, "/usr/bin/ovnd-whoami", "-port", "8080")
 	c.await(c.sidecar, "/readyz")
@@ -158,9 +162,8 @@ func (c *cluster) checkSmall(id string) {
 
 // With the manifests' limits, 1,000 stalled connections leave room for the next client, and 3,000 get nobody killed.
 func TestManifestsBearStalledConnections(t *testing.T) {
-	if os.Getenv("OVND_SOAK") == "" {
-		t.Skip("takes minutes: set OVND_SOAK")
-	}
+	tier.Full(t)
+	tier.Soak(t) // takes minutes
 	for _, name := range []string{"in-download-1000", "in-upload-1000", "out-download-1000", "out-upload-1000", "in-download-3000", "out-upload-3000"} {
 		t.Run(name, func(t *testing.T) {
 			c, parts := newCluster(t), strings.Split(name, "-")
@@ -178,7 +181,7 @@ func TestManifestsBearStalledConnections(t *testing.T) {
 				limits[c.sidecar], network, target = 256, "container:"+c.sidecar, "127.0.0.1:5432"
 			}
 			client := c.program(network, "/test/stall", parts[1], parts[2], target)
-			eventually(t, "the client has a result", func() bool { return docker(t, "logs", client) != "" })
+			eventually.True(t, "the client has a result", func() bool { return docker(t, "logs", client) != "" })
 			result := docker(t, "logs", client)
 			if t.Log(result); parts[2] == "1000" && !strings.HasPrefix(result, "held 1000, next client: served") {
 				t.Fail()

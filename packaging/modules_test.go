@@ -2,18 +2,19 @@ package packaging
 
 import (
 	"os"
-	"os/exec"
 	"path"
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/ovnd/ovnd/internal/testutil/gocmd"
 )
 
 // The files in modules list what the programs and the libraries link, so that growth shows in a diff. With
 // OVND_UPDATE_MODULES=1 this test writes them.
 func TestLinkedModules(t *testing.T) {
 	for _, pkg := range []string{"cmd/ovnd", "cmd/ovnd/ovnd-guest", "ovnet", "dataplane"} {
-		cmd := exec.Command("go", "list", "-deps", "-f", "{{with .Module}}{{if not .Main}}{{.Path}}{{end}}{{end}}", "../"+pkg)
+		cmd := gocmd.Command(nil, "list", "-deps", "-f", "{{with .Module}}{{if not .Main}}{{.Path}}{{end}}{{end}}", "../"+pkg)
 		cmd.Env = append(os.Environ(), "GOOS=linux", "GOARCH=amd64", "CGO_ENABLED=0")
 		out, err := cmd.Output()
 		if err != nil {

@@ -8,6 +8,9 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 )
 
 // A swarm has its nodes in containers on a Docker network, each with the default seccomp
@@ -65,6 +68,7 @@ func beside(id string) []string { return []string{"--network", "container:" + id
 // reaches nginx by its service's name: first without privileges, then with sidecars that
 // may add a device.
 func TestSidecarsInContainers(t *testing.T) {
+	tier.Full(t)
 	t.Parallel()
 	s, apps := newSwarm(t), programs(t)
 	unprivileged := s.member("web1", nil, "--service", "web")
@@ -118,7 +122,7 @@ func (s *swarm) givesBack(heir, hostname, container, signal string) {
 	ip := s.addressOf(hostname)
 	began := time.Now()
 	docker(s.t, "kill", "-s", signal, container)
-	eventually(s.t, "somebody else gets the address of "+hostname+"'s task", func() bool {
+	eventually.True(s.t, "somebody else gets the address of "+hostname+"'s task", func() bool {
 		out, err := exec.Command("docker", "exec", heir, "ovnd", "attach", "--network", "name=app,ip="+ip, "--", "/usr/bin/ovnd", "version").CombinedOutput()
 		return err == nil && strings.Contains(string(out), ip+"/24 on app")
 	})
@@ -134,7 +138,7 @@ func asks(t *testing.T, args []string, want string) {
 			t.Logf("want %q, answered last: %s", want, last)
 		}
 	})
-	eventually(t, want, func() bool {
+	eventually.True(t, want, func() bool {
 		out, err := exec.Command("docker", append([]string{"run", "--rm"}, args...)...).CombinedOutput()
 		last = string(out)
 		return err == nil && strings.Contains(last, want)

@@ -7,22 +7,21 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/ovnd/ovnd/internal/testutil/gocmd"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 	"github.com/ovnd/ovnd/lab"
 )
 
 // TestEngines runs containers of rootless Docker and Podman on networks of two nodes.
 // Each engine takes about a minute, most of it waiting. Podman 5, which needs a newer
-// Debian than CI has, takes some minutes more and runs with OVND_SOAK only.
+// Debian than CI has, takes some minutes more.
 func TestEngines(t *testing.T) {
-	ci := os.Getenv("OVND_CI") != ""
-	if !lab.Long() && os.Getenv("OVND_SOAK") == "" {
-		t.Skip("make long and make soak run it")
-	}
+	tier.Full(t)
 	if os.Geteuid() != 0 {
 		t.Skip("it makes users, which takes root")
 	}
 	ovnd := filepath.Join(t.TempDir(), "ovnd")
-	if err := lab.BuildOvnd(ovnd); err != nil {
+	if err := gocmd.BuildOvnd(ovnd); err != nil {
 		t.Fatal(err)
 	}
 	for name, engine := range map[string]struct {
@@ -40,15 +39,13 @@ func TestEngines(t *testing.T) {
 		"podman5": {needs: []string{"docker", "debootstrap"}, command: []string{"testdata/podman5.sh", ovnd}, soak: true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			if engine.soak && os.Getenv("OVND_SOAK") == "" {
-				t.Skip("OVND_SOAK=1 runs it")
+			if engine.soak {
+				tier.Soak(t)
 			}
 			t.Parallel()
 			for _, p := range engine.needs {
-				if _, err := exec.LookPath(p); err != nil && ci {
-					t.Fatal(err)
-				} else if err != nil {
-					t.Skip(err)
+				if _, err := exec.LookPath(p); err != nil {
+					lab.Lacking(t, "%v", err)
 				}
 			}
 			out, err := exec.CommandContext(t.Context(), engine.command[0], engine.command[1:]...).CombinedOutput()

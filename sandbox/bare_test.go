@@ -7,8 +7,6 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
-
-	"github.com/ovnd/ovnd/lab"
 )
 
 // bareSpec is the spec of a task without namespaces.
@@ -88,7 +86,6 @@ func TestBareTaskHasNoFiles(t *testing.T) {
 // TestCheck: Check reports whether sandboxes are possible, which they are not without
 // user namespaces.
 func TestCheck(t *testing.T) {
-	lab.SkipShort(t)
 	if err := Check(t.Context()); err != nil {
 		t.Errorf("where the other tests have sandboxes: %v", err)
 	}

@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"os/signal"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -18,6 +19,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/sandbox/internal/protocol"
 )
 
@@ -94,15 +96,12 @@ func (c *cli) expect(want string) {
 // waitFor waits for a process with a name in the sandbox.
 func (c *cli) waitFor(name string) {
 	c.t.Helper()
-	for deadline := time.Now().Add(patience); time.Now().Before(deadline); time.Sleep(5 * time.Millisecond) {
-		for _, pid := range Descendants(c.cmd.Process.Pid) {
+	eventually.Within(patience).True(c.t, name+" starts", func() bool {
+		return slices.ContainsFunc(Descendants(c.cmd.Process.Pid), func(pid int) bool {
 			comm, err := os.ReadFile(fmt.Sprintf("/proc/%d/comm", pid))
-			if err == nil && strings.TrimSpace(string(comm)) == name {
-				return
-			}
-		}
-	}
-	c.t.Fatalf("%s does not start", name)
+			return err == nil && strings.TrimSpace(string(comm)) == name
+		})
+	})
 }
 
 func (c *cli) signal(s syscall.Signal) {
@@ -251,13 +250,10 @@ func (n *fakeNode) pid(id string) int {
 
 func waitGone(t *testing.T, pid int) {
 	t.Helper()
-	for deadline := time.Now().Add(patience); time.Now().Before(deadline); time.Sleep(5 * time.Millisecond) {
+	eventually.Within(patience).True(t, fmt.Sprintf("process %d is gone", pid), func() bool {
 		stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
-		if err != nil || strings.Contains(string(stat), ") Z ") { // its new parent may be slow
-			return
-		}
-	}
-	t.Errorf("process %d is still there", pid)
+		return err != nil || strings.Contains(string(stat), ") Z ") // its new parent may be slow
+	})
 }
 
 // The command uses the caller's standard files: an end of file passes in both

@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 // A stop waits for a connection from its SYN until it has had time for a request, and not for
@@ -33,17 +35,9 @@ func TestHandshakes(t *testing.T) {
 	defer forwarding.Wait()
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
-	await := func(what string, done func() bool) {
-		t.Helper()
-		for deadline := time.Now().Add(patience); !done(); time.Sleep(time.Millisecond) {
-			if time.Now().After(deadline) {
-				t.Fatal("waited in vain: " + what)
-			}
-		}
-	}
 
 	forwarding.Go(func() { forward(ctx, toClient, toServer) })
-	await("the half-open connection counts", func() bool { return h.pending(now) })
+	eventually.Within(patience).True(t, "the half-open connection counts", func() bool { return h.pending(now) })
 	now = now.Add(time.Hour)
 	if !h.pending(now) {
 		t.Error("a half-open connection no longer counts")

@@ -10,7 +10,6 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/ovnd/ovnd/lab"
 	"github.com/ovnd/ovnd/sandbox/internal/protocol"
 )
 
@@ -126,7 +125,6 @@ func TestLongExec(t *testing.T) {
 // node is a separate process, because signal.Reset does not restore signals for child
 // processes.
 func TestIgnoredSignals(t *testing.T) {
-	lab.SkipShort(t)
 	const child = "OVND_TEST_IGNORES"
 	if os.Getenv(child) == "" {
 		cmd := exec.Command("/proc/self/exe", "-test.run=^TestIgnoredSignals$")

@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/lab"
 	"github.com/ovnd/ovnd/sandbox/internal/protocol"
 )
@@ -84,21 +85,17 @@ type fakeNode struct {
 	attached map[string][]Devices
 	pids     map[string]int
 	sessions map[string]*Session
-	count    int   // arguments of successful Attach calls
-	refuse   error // result of Attach
-	changed  chan struct{}
+	count    int    // arguments of successful Attach calls
+	refuse   error  // result of Attach
 	asked    func() // if not nil, Attach calls it first
 }
 
-// newFakeNode starts a fakeNode. Tests that use it run sandboxes, so short tests skip
-// them.
+// newFakeNode starts a fakeNode.
 func newFakeNode(t *testing.T) *fakeNode {
 	t.Helper()
-	lab.SkipShort(t)
 	n := &fakeNode{
 		t: t, socket: filepath.Join(t.TempDir(), "sandbox.sock"),
 		attached: make(map[string][]Devices), pids: make(map[string]int), sessions: make(map[string]*Session),
-		changed: make(chan struct{}, 1),
 	}
 	n.start()
 	t.Cleanup(func() { n.stop() })
@@ -148,7 +145,6 @@ func (n *fakeNode) Attach(_ context.Context, a Attachment) error {
 		_ = a.Resolver.Close()
 	}
 	n.count++
-	n.notify()
 	return nil
 }
 
@@ -162,34 +158,16 @@ func (n *fakeNode) Detach(id string) {
 	}
 	delete(n.attached, id)
 	delete(n.pids, id)
-	n.notify()
-}
-
-func (n *fakeNode) notify() {
-	select {
-	case n.changed <- struct{}{}:
-	default:
-	}
 }
 
 // wait waits until cond returns true. cond is called with the lock held.
 func (n *fakeNode) wait(what string, cond func() bool) {
 	n.t.Helper()
-	deadline := time.After(patience)
-	for {
+	eventually.Within(patience).True(n.t, what, func() bool {
 		n.mu.Lock()
-		ok := cond()
-		n.mu.Unlock()
-		if ok {
-			return
-		}
-		select {
-		case <-n.changed:
-		case <-time.After(20 * time.Millisecond):
-		case <-deadline:
-			n.t.Fatalf("waited in vain: %s", what)
-		}
-	}
+		defer n.mu.Unlock()
+		return cond()
+	})
 }
 
 // lastID makes the IDs of sandboxes unique.

@@ -12,6 +12,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 	"github.com/ovnd/ovnd/sandbox/internal/protocol"
 )
 
@@ -221,9 +222,7 @@ func TestGoodbye(t *testing.T) {
 
 // A command that ignores the signal is killed after ten seconds, not earlier.
 func TestGoodbyeKills(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes ten seconds")
-	}
+	tier.CI(t) // takes ten seconds
 	t.Parallel()
 	n := newFakeNode(t)
 	const grace = 10 * time.Second

@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"go.uber.org/goleak"
+
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 func probeSandbox(t *testing.T, s Spec, c Command) probed {
@@ -263,13 +265,7 @@ func TestNothingLeaks(t *testing.T) {
 // noGoroutines waits until all goroutines of the test have ended.
 func noGoroutines(t *testing.T) {
 	t.Helper()
-	err := goleak.Find()
-	for deadline := time.Now().Add(patience); err != nil && time.Now().Before(deadline); {
-		err = goleak.Find()
-	}
-	if err != nil {
-		t.Error(err)
-	}
+	eventually.Within(patience).NoError(t, "all goroutines have ended", func() error { return goleak.Find() })
 }
 
 func openDescriptors(t *testing.T) (out []string) {

@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 	"github.com/ovnd/ovnd/sandbox/internal/protocol"
 )
 
@@ -102,7 +103,7 @@ func TestServerChecksUser(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { os.RemoveAll(dir) })
-	n := &fakeNode{t: t, socket: filepath.Join(dir, "s"), attached: map[string][]Devices{}, pids: map[string]int{}, changed: make(chan struct{}, 1)}
+	n := &fakeNode{t: t, socket: filepath.Join(dir, "s"), attached: map[string][]Devices{}, pids: map[string]int{}}
 	n.start()
 	t.Cleanup(func() { n.stop() })
 	if st, err := os.Stat(n.socket); err != nil || st.Mode().Perm() != 0o600 {
@@ -204,9 +205,7 @@ func TestServerStopsListeningFirst(t *testing.T) {
 }
 
 func TestPeerThatSaysNothing(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes as long as the server waits")
-	}
+	tier.CI(t) // takes as long as the server waits
 	t.Parallel()
 	n := newFakeNode(t)
 	c := dial(t, n)

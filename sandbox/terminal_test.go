@@ -10,11 +10,11 @@ import (
 	"sync"
 	"syscall"
 	"testing"
-	"time"
 
 	"github.com/creack/pty"
 	"golang.org/x/sys/unix"
 
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/sandbox/internal/protocol"
 )
 
@@ -106,21 +106,21 @@ func (c *console) typeKeys(s string) {
 func (c *console) expect(pattern string) string {
 	c.t.Helper()
 	re := regexp.MustCompile(pattern)
-	for deadline := time.Now().Add(patience); ; time.Sleep(2 * time.Millisecond) {
+	var got string
+	var at []int
+	eventually.Within(patience).Holds(func() bool {
 		c.mu.Lock()
-		at := re.FindStringIndex(c.seen)
-		got, end := c.seen, c.end
-		if at != nil {
-			got, c.seen = c.seen[:at[1]], c.seen[at[1]:]
+		defer c.mu.Unlock()
+		got = c.seen
+		if at = re.FindStringIndex(got); at != nil {
+			got, c.seen = got[:at[1]], got[at[1]:]
 		}
-		c.mu.Unlock()
-		if at != nil {
-			return got
-		}
-		if end || time.Now().After(deadline) {
-			c.t.Fatalf("the terminal shows no %q but %q", pattern, got)
-		}
+		return at != nil || c.end
+	})
+	if at == nil {
+		c.t.Fatalf("the terminal shows no %q but %q", pattern, got)
 	}
+	return got
 }
 
 func (c *console) exits(want int) {
@@ -233,18 +233,18 @@ func (c *console) waitNoShell() {
 // the terminal's foreground group.
 func (c *console) waitTerminal(otherwise string, wanted func(stat string) bool) {
 	c.t.Helper()
-	for deadline := time.Now().Add(patience); time.Now().Before(deadline); time.Sleep(2 * time.Millisecond) {
+	found := eventually.Within(patience).Holds(func() bool {
 		var pgrp uint32
 		c.ioctl(func(fd int) (err error) {
 			pgrp, err = unix.IoctlGetUint32(fd, unix.TIOCGPGRP)
 			return err
 		})
 		stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pgrp))
-		if err == nil && wanted(string(stat)) {
-			return
-		}
+		return err == nil && wanted(string(stat))
+	})
+	if !found {
+		c.t.Fatal(otherwise)
 	}
-	c.t.Fatal(otherwise)
 }
 
 // The user's shell handles `ovnd run` like any other job.
@@ -282,16 +282,10 @@ func TestBackgroundJob(t *testing.T) {
 	c := shellAround(t, testRun{Spec: n.spec(3), Args: []string{"sh", "-c", `read x; echo "got $x"; exit 4`}})
 	c.typeKeys("$RUN &\n")
 	c.expect(`\[1\] \d+`)
-	for deadline := time.Now().Add(patience); ; {
+	eventually.Within(patience).True(t, "the job is stopped for reading from the background", func() bool {
 		c.typeKeys("jobs\n")
-		if strings.Contains(c.expect(`\[1\].*RUN`), "Stopped") {
-			break
-		}
-		if time.Now().After(deadline) {
-			t.Fatal("the job reads from the background")
-		}
-		time.Sleep(20 * time.Millisecond)
-	}
+		return strings.Contains(c.expect(`\[1\].*RUN`), "Stopped")
+	})
 	c.typeKeys("fg\n")
 	c.expect("fg\r\n.*RUN\r\n")
 	c.typeKeys("line\n")

@@ -14,6 +14,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 	"github.com/ovnd/ovnd/lab"
 	"github.com/ovnd/ovnd/sandbox/internal/sys"
 )
@@ -328,11 +329,9 @@ ls /var/lib | grep -v ovnd-test`
 
 // Everything works for a user without any privileges.
 func TestAsOrdinaryUser(t *testing.T) {
+	tier.Full(t) // it runs the other tests again
 	if os.Geteuid() != 0 {
 		t.Skip("runs the tests of this package as another user, for which it needs root")
-	}
-	if testing.Short() {
-		t.Skip("runs the other tests again")
 	}
 	dir, err := os.MkdirTemp("/tmp", "ovnd-test-") //nolint:usetesting // only root can enter t.TempDir
 	if err != nil {
@@ -348,9 +347,9 @@ func TestAsOrdinaryUser(t *testing.T) {
 	if err := errors.Join(os.WriteFile(binary, self, 0o755), os.Chown(dir, nobody, nobody)); err != nil {
 		t.Fatal(err)
 	}
-	cmd := exec.Command(binary, "-test.short")
+	cmd := exec.Command(binary)
 	cmd.Dir = dir
-	cmd.Env = append(os.Environ(), "HOME="+dir, "TMPDIR="+dir)
+	cmd.Env = append(os.Environ(), "HOME="+dir, "TMPDIR="+dir, tier.Env+"=quick")
 	cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: nobody, Gid: nobody}}
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Errorf("%v:\n%s", err, out)

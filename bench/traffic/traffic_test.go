@@ -11,6 +11,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/ovnd/ovnd/bench/traffic"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/lab"
 )
 
@@ -68,9 +69,7 @@ func exchange(t *testing.T, addr string, spec traffic.Spec, enough traffic.Count
 	<-watched
 	// The sink may still be reading sent data. Lost data never arrives.
 	want := source.Counters()
-	for end := time.Now().Add(timeout); sink.Counters().Bytes < want.Bytes && time.Now().Before(end); {
-		time.Sleep(time.Millisecond)
-	}
+	eventually.Within(timeout).Holds(func() bool { return sink.Counters().Bytes >= want.Bytes })
 	stop()
 	if err := <-sinkErr; err != nil {
 		t.Error(err)

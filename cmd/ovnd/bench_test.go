@@ -22,7 +22,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/bench/report"
-	"github.com/ovnd/ovnd/lab"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 )
 
 // benchEnv makes this test binary run as ovnd, because benchmarks start themselves
@@ -59,7 +59,6 @@ type benchRunning struct {
 // startBench starts a benchmark and waits until it measures.
 func startBench(t *testing.T, args ...string) *benchRunning {
 	t.Helper()
-	lab.SkipShort(t)
 	b := &benchRunning{t: t, cmd: benchCommand(args...), said: make(chan string, 1), tmp: shortDir(t)}
 	b.cmd.Env = append(b.cmd.Env, "TMPDIR="+b.tmp)
 	var err error
@@ -222,6 +221,7 @@ func (b *benchRunning) left(suspects map[int]int) (out []string) {
 // However a benchmark ends, it leaves no process and no namespace, and therefore no
 // device.
 func TestBenchLeavesNothing(t *testing.T) {
+	tier.Full(t)
 	before := ownInterfaces(t)
 	for name, c := range map[string]struct {
 		end  func(*benchRunning)
@@ -300,6 +300,7 @@ func (b *benchRunning) kill(args, role string) {
 
 // If a peer process dies, the error says so and the other measurements continue.
 func TestBenchPeerKilled(t *testing.T) {
+	tier.CI(t)
 	dir := t.TempDir()
 	b := startBench(t, "path", "--baseline", "wireguard", "--subject", "ovnd", "--test", "tcp", "--rounds", "8", "-t", "300ms", "--out", dir)
 	b.kill("bench\x00child", `{"wireguard"`)
@@ -330,7 +331,6 @@ func readBench(t *testing.T, path string) *report.Report {
 // This runs all of `bench path` with short measurements, as other programs would: only
 // JSON on standard output, files in a directory, and a comparison.
 func TestBenchOutput(t *testing.T) {
-	lab.SkipShort(t)
 	dir := t.TempDir()
 	args := []string{"path", "--subject", "ovnd", "--baseline", "kernel", "--test", "tcp,rtt-idle", "--rounds", "2", "-t", "250ms", "--json"}
 	cmd := benchCommand(append(args, "--out", dir)...)

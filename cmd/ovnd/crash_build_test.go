@@ -9,10 +9,14 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 )
 
 // TestBuildOnFullDisk: a build that fills the disk says so, gives the space back, and leaves the cache whole.
 func TestBuildOnFullDisk(t *testing.T) {
+	tier.Full(t)
 	test := func(t *testing.T, n *realNode) {
 		n.load(newTestImages(t).base)
 		dir := filepath.Join(n.disk, "context")
@@ -36,7 +40,7 @@ func TestBuildOnFullDisk(t *testing.T) {
 				t.Errorf("%s: %+v", step, r)
 			}
 			// The kernel frees a removed file with the last mount of it, when the step's shim has ended.
-			n.await("the disk has space again after "+step, func() bool { return free() >= before/2 })
+			eventually.True(n.t, "the disk has space again after "+step, func() bool { return free() >= before/2 })
 		}
 		if again := build(""); first.code != 0 || again != first {
 			t.Errorf("the first build gave %+v, and the same one now %+v", first, again)

@@ -14,11 +14,12 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-	"time"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 	"github.com/ovnd/ovnd/lab"
 )
 
@@ -39,7 +40,6 @@ for f in $OVND_TEST_ID_FILES; do mount --bind ids "$f"; done
 // interface and a disk of 64 MiB. All its processes end with it.
 func onSmallMachine(t *testing.T, subordinateIDs bool, test func(*testing.T, *realNode)) {
 	t.Helper()
-	lab.SkipShort(t)
 	if disk := os.Getenv(smallDiskEnv); disk != "" {
 		test(t, newRealNode(t, disk))
 		return
@@ -63,7 +63,7 @@ func onSmallMachine(t *testing.T, subordinateIDs bool, test func(*testing.T, *re
 	disk := filepath.Join(dir, "disk")
 	cmd.Env = []string{
 		"PATH=/usr/sbin:/usr/bin:/sbin:/bin", "HOME=" + disk, "TMPDIR=" + disk, smallDiskEnv + "=" + disk,
-		"OVND_TEST_ID_FILES=" + idFiles, "OVND_SOAK=" + os.Getenv("OVND_SOAK"),
+		"OVND_TEST_ID_FILES=" + idFiles, tier.Env + "=" + os.Getenv(tier.Env),
 	}
 	runtime.LockOSThread() // Pdeathsig is sent when this thread ends
 	defer runtime.UnlockOSThread()
@@ -113,7 +113,7 @@ func (n *realNode) start() {
 		_ = process.Wait() // the log says why
 		close(ended)
 	}()
-	n.await("the node answers", func() bool {
+	eventually.True(n.t, "the node answers", func() bool {
 		select {
 		case <-ended:
 			n.t.Fatal("the node does not start")
@@ -127,15 +127,6 @@ func (n *realNode) start() {
 func (n *realNode) end(signal syscall.Signal) {
 	_ = n.process.Process.Signal(signal) // it may have ended
 	<-n.ended
-}
-
-func (n *realNode) await(what string, done func() bool) {
-	n.t.Helper()
-	for deadline := time.Now().Add(2 * time.Minute); !done(); time.Sleep(10 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			n.t.Fatal("not in time:", what)
-		}
-	}
 }
 
 // run runs a command. Any goroutine may call it.

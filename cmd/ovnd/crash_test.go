@@ -31,6 +31,8 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/remote"
 	"github.com/google/go-containerregistry/pkg/v1/tarball"
 
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 	"github.com/ovnd/ovnd/lab"
 )
 
@@ -152,6 +154,7 @@ func operations(images *testImages) map[string]*operation {
 // the node starts again with what it had, the operation's object is complete or absent, the
 // operation can be repeated, and nothing stays on the disk.
 func TestNodeAlwaysStartsAgain(t *testing.T) {
+	tier.Full(t)
 	t.Parallel()
 	t.Run("one_user", func(t *testing.T) { onSmallMachine(t, false, testInterruptions) })
 	t.Run("subordinate_IDs", func(t *testing.T) { onSmallMachine(t, true, testInterruptions) })
@@ -165,7 +168,7 @@ func testInterruptions(t *testing.T, n *realNode) {
 	c := crashTest{realNode: n, clean: n.files()}
 	all := operations(images)
 	c.stallLoad(all["load"])
-	if os.Getenv("OVND_SOAK") == "" { // one interruption of each
+	if !tier.Soaking() { // one interruption of each
 		c.withFullDisk("image rm", all["image rm"])
 		c.withFullDisk("load", all["load"])
 		for _, name := range []string{"pull", "commit", "run", "container rm", "volume rm"} {
@@ -221,7 +224,7 @@ func (c crashTest) stallLoad(op *operation) {
 	c.interrupt(op, "a stalled load", func(start func()) {
 		rest, never := io.Pipe()
 		go c.run(io.MultiReader(bytes.NewReader(op.input[:len(op.input)-appSize/4]), rest), op.command...)
-		c.await("a layer is half unpacked", func() bool {
+		eventually.True(c.t, "a layer is half unpacked", func() bool {
 			found, _ := filepath.Glob(filepath.Join(c.state, "images/layers*/*.partial/files/app/1")) // the pattern is valid
 			return len(found) > 0
 		})
@@ -279,7 +282,7 @@ func (c crashTest) exists(op *operation) bool {
 
 func (c crashTest) wantComplete(op *operation) {
 	var r result
-	c.await("the object's files can be read", func() bool { // a container may still be reconnecting to the node
+	eventually.True(c.t, "the object's files can be read", func() bool { // a container may still be reconnecting to the node
 		for _, args := range op.count {
 			r = c.run(nil, args...)
 		}
@@ -311,7 +314,7 @@ func (c crashTest) repeat(op *operation, exists bool) time.Duration {
 
 // removeOthers removes all objects but the container "kept", with its image and volume.
 func (n *realNode) removeOthers() {
-	n.await("other containers are gone", func() bool {
+	eventually.True(n.t, "other containers are gone", func() bool {
 		others := slices.DeleteFunc(strings.Fields(n.must("container", "ls", "-a", "--format", "{{.Names}}")), func(name string) bool { return name == "kept" })
 		return len(others) == 0 || n.run(nil, append([]string{"container", "rm", "-f"}, others...)...).code == 0
 	})
@@ -322,6 +325,7 @@ func (n *realNode) removeOthers() {
 // TestDamagedLayer: commands name the damage and keep a good archive, and a load repairs it
 // beside a running container.
 func TestDamagedLayer(t *testing.T) {
+	tier.CI(t)
 	onSmallMachine(t, false, func(t *testing.T, n *realNode) {
 		images, backup := newTestImages(t), filepath.Join(n.disk, "backup.tar")
 		n.load(images.app)
@@ -343,7 +347,7 @@ func TestDamagedLayer(t *testing.T) {
 			t.Errorf("after the repair the image has %s bytes", got)
 		}
 		n.must("image", "prune", "--force")
-		n.await("the running container still has its files", func() bool { return n.run(nil, "container", "exec", "old", "cat", "/app/8").code == 0 })
+		eventually.True(n.t, "the running container still has its files", func() bool { return n.run(nil, "container", "exec", "old", "cat", "/app/8").code == 0 })
 		if now, err := os.ReadFile(backup); err != nil || !bytes.Equal(now, good) {
 			t.Errorf("the archive has %d of %d bytes, error %v", len(now), len(good), err)
 		}

@@ -9,7 +9,6 @@ import (
 	"go/token"
 	"net/url"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -19,15 +18,13 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
+	"github.com/ovnd/ovnd/internal/testutil/gocmd"
 )
 
 // The linker checks only that the function exists, not its type.
 func TestDockerCommandsAreWhereTheyWere(t *testing.T) {
-	dir, err := exec.Command("go", "list", "-m", "-f", "{{.Dir}}", "github.com/docker/cli").Output()
-	if err != nil {
-		t.Fatal(err)
-	}
-	file, err := parser.ParseFile(token.NewFileSet(), filepath.Join(strings.TrimSpace(string(dir)), "internal", "commands", "commands.go"), nil, 0)
+	dir := gocmd.SourceDir(t, "github.com/docker/cli/internal/commands")
+	file, err := parser.ParseFile(token.NewFileSet(), filepath.Join(dir, "commands.go"), nil, 0)
 	if err != nil {
 		t.Fatalf("docker/cli has moved internal/commands, which docker_unsafe.go links to: %v", err)
 	}

@@ -9,11 +9,15 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 )
 
 // TestLeaveKeepsContainers: containers without networks of the swarm outlive it, with their
 // processes, addresses and published ports.
 func TestLeaveKeepsContainers(t *testing.T) {
+	tier.CI(t)
 	onSmallMachine(t, false, func(t *testing.T, n *realNode) {
 		n.load(newTestImages(t).base)
 		n.must("network", "create", "-d", "overlay", "--attachable", "shared")
@@ -25,7 +29,7 @@ func TestLeaveKeepsContainers(t *testing.T) {
 		}
 		before := describe()
 		wantServed := func(when string) {
-			n.await("the published port answers "+when, func() bool { return httpGet("http://127.0.0.1:8080/note") == "hello\n" })
+			eventually.True(n.t, "the published port answers "+when, func() bool { return httpGet("http://127.0.0.1:8080/note") == "hello\n" })
 			request := `echo -e "GET /note HTTP/1.0\r\n\r" | busybox nc ` + strings.Fields(before)[0] + " 80"
 			if got := n.must("container", "exec", "client", "sh", "-c", request); !strings.HasSuffix(got, "hello") || describe() != before {
 				t.Errorf("%s another container gets %q; the server was %q and is %q", when, got, before, describe())
@@ -38,12 +42,12 @@ func TestLeaveKeepsContainers(t *testing.T) {
 			n.must("swarm", "init", "--advertise-addr", n.addr)
 			wantServed("in the next swarm")
 		}
-		n.await("the container on the overlay has ended, and says why", func() bool {
+		eventually.True(n.t, "the container on the overlay has ended, and says why", func() bool {
 			return strings.HasPrefix(n.must("container", "inspect", "-f", "{{.State.Status}}: {{.State.Error}}", "member"), "exited: the ")
 		})
 		n.end(syscall.SIGKILL)
 		n.start()
-		n.await("the container is connected again", func() bool { return httpGet("http://127.0.0.1:8080/note") != "" })
+		eventually.True(n.t, "the container is connected again", func() bool { return httpGet("http://127.0.0.1:8080/note") != "" })
 		n.must("swarm", "leave", "--force")
 		n.must("container", "stop", "web")
 		n.end(syscall.SIGTERM)
@@ -70,14 +74,14 @@ func TestTaskOfImage(t *testing.T) {
 		states := func() string {
 			return n.must("service", "ps", "--format", `{{index (split .CurrentState " ") 0}}{{.Error}}`, "app")
 		}
-		n.await("the task runs", func() bool { return states() == "Running" })
+		eventually.True(n.t, "the task runs", func() bool { return states() == "Running" })
 		want := n.must("node", "ls", "--format", "{{.Hostname}}") + " app 1"
 		if got := n.must("exec", "app.1", "sh", "-c", "echo $OVND_NODE_NAME $OVND_SERVICE_NAME $OVND_TASK_SLOT"); got != want {
 			t.Errorf("the task has the variables %q, want %q", got, want)
 		}
 		n.end(syscall.SIGTERM)
 		n.start()
-		n.await("the next task runs", func() bool { return strings.HasPrefix(states(), "Running\n") })
+		eventually.True(n.t, "the next task runs", func() bool { return strings.HasPrefix(states(), "Running\n") })
 		if got := states(); got != "Running\nShutdown" {
 			t.Errorf("the tasks are %q", got)
 		}

@@ -21,7 +21,6 @@ import (
 
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/tokenarg"
-	"github.com/ovnd/ovnd/lab"
 )
 
 // childEnv makes the test binary run as a program that the tests start.
@@ -38,7 +37,6 @@ func TestMain(m *testing.M) {
 	for _, name := range []string{"OVND_HOST", "OVND_STATE_DIR"} {
 		_ = os.Unsetenv(name)
 	}
-	lab.SelectLong("NodeAlwaysStartsAgain", "BuildOnFullDisk", "BenchLeavesNothing") // kills and full disks
 	os.Exit(m.Run())
 }
 

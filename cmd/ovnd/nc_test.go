@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"os"
 	"os/exec"
+	"os/signal"
 	"path/filepath"
 	"syscall"
 	"testing"
@@ -35,6 +36,10 @@ func TestNcIsInterrupted(t *testing.T) {
 			_, _ = io.Copy(io.Discard, conn) // until the other end is closed
 		}
 	}()
+	// The child would inherit a signal that a script's & ignores. A handled one is not inherited.
+	handled := make(chan os.Signal, 1)
+	signal.Notify(handled, unix.SIGINT)
+	defer signal.Stop(handled)
 	child := exec.Command("/proc/self/exe", "-H", "unix://"+socket, "nc", "web", "80")
 	child.Env = append(os.Environ(), childEnv+"=command")
 	in, inErr := child.StdinPipe()

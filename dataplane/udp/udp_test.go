@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/internal/netutil/gso"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/lab"
 )
 
@@ -239,10 +240,7 @@ func TestOverflow(t *testing.T) {
 	for range runs {
 		send()
 	}
-	deadline := time.Now().Add(testTimeout)
-	for b.Dropped() == 0 && time.Now().Before(deadline) {
-		time.Sleep(time.Millisecond)
-	}
+	eventually.True(t, "a drop is counted", func() bool { return b.Dropped() > 0 })
 	dropped := int(b.Dropped())
 	if dropped == 0 || dropped >= runs {
 		t.Fatalf("%d of %d runs were counted as dropped", dropped, runs)
@@ -292,16 +290,14 @@ func TestQueued(t *testing.T) {
 		}
 	}
 	var r *Receiver // one of them receives the flow
-	for deadline := time.Now().Add(testTimeout); r == nil; time.Sleep(time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatal("not all datagrams arrived")
-		}
+	eventually.True(t, "all datagrams arrive", func() bool {
 		for _, one := range b.Receivers() {
 			if one.Queued(0) >= runs*size {
 				r = one
 			}
 		}
-	}
+		return r != nil
+	})
 	n, _, err := r.Receive()
 	if err != nil || n != runs {
 		t.Fatalf("received %d messages, error %v, want %d", n, err, runs)

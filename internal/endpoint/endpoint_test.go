@@ -15,6 +15,7 @@ import (
 
 	"github.com/ovnd/ovnd/internal/endpoint"
 	"github.com/ovnd/ovnd/internal/netutil/neterr"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 func expect(t *testing.T, what string, err, want error) {
@@ -209,7 +210,7 @@ func TestListen(t *testing.T) {
 		t.Error("the address ended before its connection")
 	}
 	held.Close()
-	eventually(t, "the address is released", func() bool { return isClosed(address.Done()) })
+	eventually.Within(patience).True(t, "the address is released", func() bool { return isClosed(address.Done()) })
 }
 
 func isClosed(c <-chan struct{}) bool {

@@ -305,12 +305,3 @@ func must[T any](v T, err error) T {
 }
 
 func second[T any](_ T, err error) error { return err }
-
-func eventually(t *testing.T, what string, holds func() bool) {
-	t.Helper()
-	for end := time.Now().Add(patience); !holds(); time.Sleep(5 * time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatalf("not in time: %s", what)
-		}
-	}
-}

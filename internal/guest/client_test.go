@@ -17,13 +17,14 @@ import (
 	"github.com/ovnd/ovnd/internal/guest"
 	"github.com/ovnd/ovnd/internal/guest/guesttest"
 	"github.com/ovnd/ovnd/internal/guest/wire"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 func TestMain(m *testing.M) { guesttest.Main(m) }
 
 func waitForManager(t *testing.T, c *guest.Client, addr string) {
 	t.Helper()
-	guesttest.Eventually(t, "the guest's manager is '"+addr+"'", func() bool { return c.Status().Manager == addr })
+	eventually.Within(guesttest.Patience).True(t, "the guest's manager is '"+addr+"'", func() bool { return c.Status().Manager == addr })
 }
 
 func TestStatus(t *testing.T) {
@@ -83,7 +84,7 @@ func TestRestartIsNoNewUse(t *testing.T) {
 	guesttest.Attach(t, first, "staging")
 	first.Close()
 	guesttest.WantError(t, guesttest.Ended(t, first), net.ErrClosed, "")
-	guesttest.Eventually(t, "Close has released the address", func() bool { return len(m.Swarm.Leases()) == 0 })
+	eventually.Within(guesttest.Patience).True(t, "Close has released the address", func() bool { return len(m.Swarm.Leases()) == 0 })
 	for _, cfg := range []guest.Config{{Dir: dir}, {Dir: dir, Token: token}} {
 		c := guesttest.Join(t, cfg)
 		if got, want := c.Status().ID, first.Status().ID; got != want {
@@ -203,7 +204,7 @@ func TestConnectionsOutliveAManager(t *testing.T) {
 	a := guesttest.Start(t)
 	c := a.Join(types.InviteRequest{})
 	b := a.Swarm.Manager("b")
-	guesttest.Eventually(t, "the guest knows both managers", func() bool { return slices.Contains(c.Status().Managers, b.Addr()) })
+	eventually.Within(guesttest.Patience).True(t, "the guest knows both managers", func() bool { return slices.Contains(c.Status().Managers, b.Addr()) })
 	e := guesttest.Attach(t, c, "staging")
 	guesttest.Check(t, e.Announce(t.Context(), "laptop"))
 	conn := guesttest.GuestHost(t, c, e).Dial(a.Swarm.Task("staging", "db", a, b).Addr())
@@ -254,7 +255,7 @@ func TestLostWelcomeSpendsNoUse(t *testing.T) {
 		}
 		<-ctx.Done()
 		m.BeforeWrite(nil)
-		guesttest.Eventually(t, "the manager has one more guest", func() bool {
+		eventually.Within(guesttest.Patience).True(t, "the manager has one more guest", func() bool {
 			now, _ := m.Guests(t.Context())
 			if len(now) > len(before) {
 				guestID = now[len(before)].ID

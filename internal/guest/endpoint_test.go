@@ -19,6 +19,7 @@ import (
 	"github.com/ovnd/ovnd/internal/guest/wire"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 // ownersOf returns the addresses to which a guest's name leads on the network "staging".
@@ -63,7 +64,7 @@ func TestServices(t *testing.T) {
 		t.Errorf("services %+v, want %+v", got, want)
 	}
 	m.Swarm.RemoveService("dns")
-	guesttest.Eventually(t, "the service is gone", func() bool { return len(c.Services(id)) == 0 })
+	eventually.Within(guesttest.Patience).True(t, "the service is gone", func() bool { return len(c.Services(id)) == 0 })
 }
 
 // An invitation has the names of networks, so it outlives "stack rm" and "stack deploy".
@@ -73,12 +74,12 @@ func TestNetworkMadeAnew(t *testing.T) {
 	e := guesttest.Attach(t, c, "staging")
 	m.Swarm.RemoveNetwork("staging")
 	guesttest.WantError(t, guesttest.Ended(t, e), cerrdefs.ErrUnavailable, "network staging was removed")
-	guesttest.Eventually(t, "the network is gone", func() bool { return len(c.Store().Networks()) == 0 })
+	eventually.Within(guesttest.Patience).True(t, "the network is gone", func() bool { return len(c.Store().Networks()) == 0 })
 	_, err := c.Attach(t.Context(), "staging")
 	guesttest.WantError(t, err, cerrdefs.ErrNotFound, "covers it when it is created again")
 
 	m.Swarm.AddNetwork(model.Network{Name: "staging"}, "10.9.0.0/24")
-	guesttest.Eventually(t, "the network is back", func() bool { return len(c.Store().Networks()) == 1 })
+	eventually.Within(guesttest.Patience).True(t, "the network is back", func() bool { return len(c.Store().Networks()) == 1 })
 	e = guesttest.Attach(t, c, "staging")
 	if e.Addr().Masked().String() != "10.9.0.0/24" || e.NetworkID() != m.Swarm.Network("staging").ID {
 		t.Errorf("the endpoint has %s on network %s", e.Addr(), e.NetworkID())
@@ -93,7 +94,7 @@ func TestPacketsBothWays(t *testing.T) {
 			e := guesttest.Attach(t, c, "staging")
 			laptop, task := guesttest.GuestHost(t, c, e), m.Swarm.Task("staging", "db", m)
 			conn := laptop.Dial(task.Addr())
-			guesttest.Eventually(t, "packets take "+name, func() bool {
+			eventually.Within(guesttest.Patience).True(t, "packets take "+name, func() bool {
 				guesttest.Echo(t, conn)
 				listed, _ := m.Guest(t.Context(), c.Status().ID)
 				return c.Status().UDP == udp && listed.Link.Path == name
@@ -111,7 +112,7 @@ func TestPacketForNobodyIsCounted(t *testing.T) {
 	c := m.Join(types.InviteRequest{})
 	from, to := guesttest.Attach(t, c, "staging"), guesttest.Attach(t, c, "staging")
 	c.Send([][]byte{guesttest.Datagram(from.Addr().Addr(), to.Addr().Addr(), 100)})
-	guesttest.Eventually(t, "the drop is counted", func() bool { return c.Status().Stats.Drops["guest_address"] == 1 })
+	eventually.Within(guesttest.Patience).True(t, "the drop is counted", func() bool { return c.Status().Stats.Drops["guest_address"] == 1 })
 }
 
 func TestLatestSmallPacketsWaitForAManager(t *testing.T) {
@@ -128,7 +129,7 @@ func TestLatestSmallPacketsWaitForAManager(t *testing.T) {
 		t.Errorf("%d packets were dropped, want the 6 oldest and the large one", n)
 	}
 	m.Resume()
-	guesttest.Eventually(t, "64 packets have arrived", func() bool { return arrived.Load() == 64 })
+	eventually.Within(guesttest.Patience).True(t, "64 packets have arrived", func() bool { return arrived.Load() == 64 })
 }
 
 func TestCloseReleasesTheAddress(t *testing.T) {
@@ -137,12 +138,12 @@ func TestCloseReleasesTheAddress(t *testing.T) {
 	online, offline := guesttest.Attach(t, c, "staging"), guesttest.Attach(t, c, "staging")
 	online.Close()
 	guesttest.WantError(t, guesttest.Ended(t, online), net.ErrClosed, "")
-	guesttest.Eventually(t, "one lease is left", func() bool { return len(m.Swarm.Leases()) == 1 })
+	eventually.Within(guesttest.Patience).True(t, "one lease is left", func() bool { return len(m.Swarm.Leases()) == 1 })
 	m.Stop()
 	waitForManager(t, c, "")
 	offline.Close()
 	m.Resume()
-	guesttest.Eventually(t, "no lease is left", func() bool { return len(m.Swarm.Leases()) == 0 })
+	eventually.Within(guesttest.Patience).True(t, "no lease is left", func() bool { return len(m.Swarm.Leases()) == 0 })
 }
 
 func TestEndpointIsLostIfItsNameIsTakenMeanwhile(t *testing.T) {
@@ -155,7 +156,7 @@ func TestEndpointIsLostIfItsNameIsTakenMeanwhile(t *testing.T) {
 	m.Resume()
 	guesttest.WantError(t, guesttest.Ended(t, named), cerrdefs.ErrConflict, "the name api belongs to a service")
 	guesttest.Check(t, other.Announce(t.Context(), "other"))
-	guesttest.Eventually(t, "its address is released", func() bool { return len(m.Swarm.Leases()) == 1 })
+	eventually.Within(guesttest.Patience).True(t, "its address is released", func() bool { return len(m.Swarm.Leases()) == 1 })
 }
 
 func TestLimitOfEndpoints(t *testing.T) {

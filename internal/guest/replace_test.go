@@ -17,6 +17,7 @@ import (
 	"github.com/ovnd/ovnd/internal/guest/guesttest"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 // replaceWeb creates the service web, and lets a new guest replace it.
@@ -50,7 +51,7 @@ func TestReplaceAndClose(t *testing.T) {
 	}
 	r.Close()
 	guesttest.WantError(t, guesttest.Ended(t, r), net.ErrClosed, "")
-	guesttest.Eventually(t, "the tasks serve again", func() bool { return !isReplaced(m.Swarm) })
+	eventually.Within(guesttest.Patience).True(t, "the tasks serve again", func() bool { return !isReplaced(m.Swarm) })
 }
 
 func TestReplacementEndsWithItsEndpoint(t *testing.T) {
@@ -58,7 +59,7 @@ func TestReplacementEndsWithItsEndpoint(t *testing.T) {
 	_, e, r := replaceWeb(t, m)
 	e.Close()
 	guesttest.WantError(t, guesttest.Ended(t, r), net.ErrClosed, "")
-	guesttest.Eventually(t, "all is released", func() bool { return !isReplaced(m.Swarm) && len(m.Swarm.Leases()) == 0 })
+	eventually.Within(guesttest.Patience).True(t, "all is released", func() bool { return !isReplaced(m.Swarm) && len(m.Swarm.Leases()) == 0 })
 }
 
 func TestReplacementEndsWithItsService(t *testing.T) {
@@ -79,7 +80,7 @@ func TestReplacementOutlivesARestartOfTheManager(t *testing.T) {
 		t.Error("the tasks do not serve while the guest is away")
 	}
 	m.Resume()
-	guesttest.Eventually(t, "the guest replaces the service again", func() bool { return isReplaced(m.Swarm) })
+	eventually.Within(guesttest.Patience).True(t, "the guest replaces the service again", func() bool { return isReplaced(m.Swarm) })
 	guesttest.Check(t, r.Err())
 }
 
@@ -100,13 +101,13 @@ func TestReplacementOutlivesARestartDuringARequest(t *testing.T) {
 		<-proceed
 	}))
 	running.Go(func() { _, _ = e.Replace(t.Context(), "db") }) // it may fail, or wait for the restart
-	guesttest.Eventually(t, "the tasks serve again", func() bool { return !isReplaced(m.Swarm) })
+	eventually.Within(guesttest.Patience).True(t, "the tasks serve again", func() bool { return !isReplaced(m.Swarm) })
 	close(proceed)
 	<-stopped
 	m.Resume()
 	running.Wait()
 	guesttest.Check(t, r.Err())
-	guesttest.Eventually(t, "the guest replaces the service again", func() bool { return isReplaced(m.Swarm) })
+	eventually.Within(guesttest.Patience).True(t, "the guest replaces the service again", func() bool { return isReplaced(m.Swarm) })
 }
 
 func TestReplacementIsLostToAnotherGuest(t *testing.T) {

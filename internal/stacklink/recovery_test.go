@@ -13,6 +13,7 @@ import (
 	"gvisor.dev/gvisor/pkg/tcpip/transport/tcp"
 
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 // endpointOf returns gVisor's end of a connection of h.
@@ -35,7 +36,7 @@ func upload(t *testing.T, c *gonet.TCPConn, size int) {
 // awaitSlowStart waits until gVisor's window can grow quickly again.
 func awaitSlowStart(t *testing.T, ep *tcp.Endpoint) {
 	t.Helper()
-	waitFor(t, "a high slow start threshold", func() bool { return infoOf(ep).SndSsthresh > 1000 })
+	eventually.Within(testTimeout).True(t, "a high slow start threshold", func() bool { return infoOf(ep).SndSsthresh > 1000 })
 }
 
 func TestZeroWindowIsNoCongestion(t *testing.T) {
@@ -53,7 +54,7 @@ func TestZeroWindowIsNoCongestion(t *testing.T) {
 			b.endpointOf(server).SocketOptions().SetReceiveBufferSize(64<<10, true)
 			const size = 2 << 20
 			upload(t, client, size)
-			waitFor(t, "two window probes", func() bool { return a.stack.Stats().TCP.Timeouts.Value() >= 2 })
+			eventually.Within(testTimeout).True(t, "two window probes", func() bool { return a.stack.Stats().TCP.Timeouts.Value() >= 2 })
 			awaitSlowStart(t, a.endpointOf(client))
 			must(io.CopyN(io.Discard, server, size))
 		})

@@ -19,6 +19,7 @@ import (
 
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 const (
@@ -129,15 +130,6 @@ func must[T any](v T, err error) T {
 	return v
 }
 
-func waitFor(t *testing.T, what string, ok func() bool) {
-	t.Helper()
-	for end := time.Now().Add(testTimeout); !ok(); time.Sleep(time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatal("timed out waiting for", what)
-		}
-	}
-}
-
 // echo sends size bytes to the server and back, and closes both directions.
 func echo(t *testing.T, client, server *gonet.TCPConn, size int) {
 	t.Helper()
@@ -167,8 +159,8 @@ func TestSenderRecoversInGVisorsPlace(t *testing.T) {
 			client, server := connect(a, b)
 			echo(t, client, server, 400<<10)
 			for _, h := range []*host{a, b} {
-				waitFor(t, "the sender's end", func() bool { return h.link.senders.count.Load() == 0 })
-				waitFor(t, "a count of all packets", func() bool { return h.link.Stats().Out == h.sent.Load() })
+				eventually.Within(testTimeout).True(t, "the sender's end", func() bool { return h.link.senders.count.Load() == 0 })
+				eventually.Within(testTimeout).True(t, "a count of all packets", func() bool { return h.link.Stats().Out == h.sent.Load() })
 				if n := h.stack.Stats().TCP.FastRetransmit.Value(); n > 0 {
 					t.Errorf("gVisor has seen %d losses", n)
 				}
@@ -216,7 +208,7 @@ func TestResetSkipsQueuedData(t *testing.T) {
 	if _, err := io.Copy(io.Discard, server); err == nil || err.(net.Error).Timeout() {
 		t.Errorf("read: %v, want a reset", err)
 	}
-	waitFor(t, "the senders' end", func() bool { return a.link.senders.count.Load()+b.link.senders.count.Load() == 0 })
+	eventually.Within(testTimeout).True(t, "the senders' end", func() bool { return a.link.senders.count.Load()+b.link.senders.count.Load() == 0 })
 }
 
 func FuzzHideLoss(f *testing.F) {

@@ -13,7 +13,6 @@ import (
 	"testing"
 
 	"github.com/ovnd/ovnd/internal/disk/statedir"
-	"github.com/ovnd/ovnd/lab"
 )
 
 // newTestDirs returns the directories of a node that has run before.
@@ -71,7 +70,6 @@ func TestUserDirs(t *testing.T) {
 // TestHideFromRunningTask hides a directory from a process in namespaces like those of a
 // task, even if a bind mount shows it a second time, or only that.
 func TestHideFromRunningTask(t *testing.T) {
-	lab.SkipShort(t)
 	for name, script := range map[string]string{
 		"program of the machine":              `mount -t tmpfs none nodes && mount --bind home above && echo ready && read go; ls home/n2 above/n2; echo end; read go`,
 		"container":                           `mount --bind "$0" /mnt && mount -t tmpfs none /mnt/nodes && mount -t tmpfs none "$0" && echo ready && read go; ls /mnt/home/n2; echo end; read go`,
@@ -85,7 +83,6 @@ func TestHideFromRunningTask(t *testing.T) {
 
 // A mount namespace of the node's own user namespace is not a task's. Only root can have one.
 func TestHideOnlyFromTasks(t *testing.T) {
-	lab.SkipShort(t)
 	dir := t.TempDir()
 	pid, _, _ := startScript(t, dir, `mount -t tmpfs ovnd "$0" && echo ready && read go`, &syscall.SysProcAttr{Unshareflags: syscall.CLONE_NEWNS})
 	if tasks := tasksWithout(dir); slices.Contains(tasks, taskView{pid}) {

@@ -7,17 +7,19 @@ import (
 	"github.com/moby/moby/api/types/network"
 
 	"github.com/ovnd/ovnd/api"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 	"github.com/ovnd/ovnd/node/overlay/overlaytest"
-	"github.com/ovnd/ovnd/node/workload/workloadtest"
 )
 
 // A container that is connected to a network while it starts gets the interface.
 func TestConnectDuringStart(t *testing.T) {
+	tier.CI(t)
 	s := newTestStore(t)
 	id := s.create(forever, func(c *api.CreateContainer) { c.HostConfig.NetworkMode = network.NetworkBridge })
 	started := make(chan error, 1)
 	go func() { started <- s.StartContainer(t.Context(), id) }()
-	workloadtest.Eventually(t, "the start has read the networks", func() bool { return s.node.Runner.Task(id) != nil })
+	eventually.True(t, "the start has read the networks", func() bool { return s.node.Runner.Task(id) != nil })
 	nw := network.Network{ID: overlaytest.Network.ID, Name: overlaytest.Network.Name}
 	s.must(errors.Join(s.ConnectContainer(t.Context(), nw, id, &network.EndpointSettings{}), <-started))
 	if got := s.inspect(id).Networks; len(got) != 2 || !got[1].Addr.IsValid() {

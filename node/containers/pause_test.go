@@ -10,7 +10,7 @@ import (
 	"github.com/moby/moby/api/types/container"
 
 	"github.com/ovnd/ovnd/api"
-	"github.com/ovnd/ovnd/node/workload/workloadtest"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 // A backup keeps the writers of its volumes from running, and learns if one has.
@@ -18,7 +18,7 @@ func TestPauseForBackup(t *testing.T) {
 	s := newTestStore(t)
 	withVolume := func(c *api.CreateContainer) { c.HostConfig.Binds = []string{"data:/data"} }
 	id := s.run("trap 'echo CONT' CONT; echo up; while :; do sleep 0.01; done", withVolume)
-	workloadtest.Eventually(t, "the handler is set", func() bool { return s.logOf(id) != "" })
+	eventually.True(t, "the handler is set", func() bool { return s.logOf(id) != "" })
 	resume, err := s.node.Runner.PauseWriters([]string{"data"})
 	s.must(err)
 	if status := s.inspect(id).State.Status; status != container.StatePaused {

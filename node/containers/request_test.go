@@ -7,7 +7,7 @@ import (
 	"github.com/moby/moby/api/types/container"
 
 	"github.com/ovnd/ovnd/api"
-	"github.com/ovnd/ovnd/node/workload/workloadtest"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 func TestKernelParameters(t *testing.T) {
@@ -29,7 +29,7 @@ func TestOutputOfSlowHealthCheck(t *testing.T) {
 			Test: []string{"CMD", "sh", "-c", "echo waiting; exec sleep 60"}, Interval: time.Millisecond, Timeout: 300 * time.Millisecond,
 		}
 	})
-	workloadtest.Eventually(t, "the log has the check's output", func() bool {
+	eventually.True(t, "the log has the check's output", func() bool {
 		log := s.inspect(id).State.Health.Log
 		return len(log) > 0 && log[len(log)-1].Output == "Health check exceeded timeout (300ms): waiting\n"
 	})

@@ -16,7 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/api"
-	"github.com/ovnd/ovnd/node/workload/workloadtest"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 // Each start runs a new task. Files and log stay; the address does not.
@@ -94,7 +94,7 @@ func TestPortOfRange(t *testing.T) {
 		t.Errorf("ports %+v, want %+v", got, want)
 	}
 	client := &http.Client{Transport: &http.Transport{DisableKeepAlives: true}}
-	workloadtest.Eventually(t, "the server answers", func() bool {
+	eventually.True(t, "the server answers", func() bool {
 		resp, err := client.Head("http://" + netip.AddrPortFrom(at, 28085).String() + "/busybox")
 		return err == nil && resp.Body.Close() == nil && resp.StatusCode == http.StatusOK
 	})
@@ -130,13 +130,13 @@ func TestAutoRemove(t *testing.T) {
 func TestStopWhilePaused(t *testing.T) {
 	s := newTestStore(t)
 	id := s.run("trap 'exit 7' TERM; echo up; sleep 1000 & wait", func(c *api.CreateContainer) { c.Config.StopTimeout = new(60) })
-	workloadtest.Eventually(t, "the handler is set", func() bool { return s.logOf(id) != "" })
+	eventually.True(t, "the handler is set", func() bool { return s.logOf(id) != "" })
 	task := s.node.Runner.Task(id)
 	if task.DetectPause(); task.Paused() {
 		t.Error("a running container counts as paused")
 	}
 	s.must(s.PauseContainer(id))
-	workloadtest.Eventually(t, "all processes are stopped", func() bool { task.DetectPause(); return task.Paused() })
+	eventually.True(t, "all processes are stopped", func() bool { task.DetectPause(); return task.Paused() })
 	if err := s.RemoveContainer(t.Context(), id, false, false); err == nil || !strings.Contains(err.Error(), "paused") {
 		t.Errorf("removal without force: %v", err)
 	}

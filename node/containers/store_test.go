@@ -12,6 +12,7 @@ import (
 	"github.com/moby/moby/api/types/network"
 
 	"github.com/ovnd/ovnd/api"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/node/overlay/overlaytest"
 	"github.com/ovnd/ovnd/node/workload/workloadtest"
 )
@@ -72,7 +73,7 @@ func (s *testStore) inspect(id string) api.Container { return s.get(id).describe
 
 func (s *testStore) awaitStatus(id string, want container.ContainerState) {
 	s.t.Helper()
-	workloadtest.Eventually(s.t, "the container is "+string(want), func() bool { return s.inspect(id).State.Status == want })
+	eventually.True(s.t, "the container is "+string(want), func() bool { return s.inspect(id).State.Status == want })
 }
 
 func (s *testStore) logOf(id string) (log string) {

@@ -8,7 +8,7 @@ import (
 	"github.com/moby/moby/api/types/mount"
 
 	"github.com/ovnd/ovnd/api"
-	"github.com/ovnd/ovnd/node/workload/workloadtest"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 // Containers that are created later share the tmpfs of a running one, with its size, until the last of them ends.
@@ -35,7 +35,7 @@ func TestLaterContainersShareTmpfs(t *testing.T) {
 
 	first, started := create(forever, "/first", true), make(chan error, 1)
 	go func() { started <- s.StartContainer(t.Context(), first) }()
-	workloadtest.Eventually(t, "the first container is starting", func() bool { return s.node.Runner.Task(first) != nil })
+	eventually.True(t, "the first container is starting", func() bool { return s.node.Runner.Task(first) != nil })
 	run("echo x >/v/file && ! printf %99999s x >/v/large", false)
 	s.must(<-started)
 	run("test -e /v/file && ! touch /v/other", true)

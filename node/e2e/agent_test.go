@@ -20,6 +20,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 // The test binary is also the program inside the sandboxes: an agent that reads one
@@ -430,7 +432,7 @@ func (s *sandbox) ask(out any, command ...string) error {
 	}
 	var line string
 	ended := false
-	s.node.eventuallyWithin(5*time.Minute, "agent answers "+strings.Join(command, " "), func() error {
+	eventually.Within(5*time.Minute).NoError(s.node.t, "agent answers "+strings.Join(command, " "), func() error {
 		gone := s.ended() // ignore earlier output
 		answers := strings.Split(s.out.String(), "\nanswer ")
 		if len(answers) < before+2 || !strings.Contains(answers[before+1], "\n") {
@@ -470,7 +472,7 @@ func (s *sandbox) mustAsk(out any, command ...string) {
 // waitNames waits until a name has n addresses, which gossip delivers.
 func (s *sandbox) waitNames(name string, n int) (addrs []string) {
 	s.node.t.Helper()
-	s.node.eventually(fmt.Sprintf("%s has %d addresses", name, n), func() error {
+	eventually.NoError(s.node.t, fmt.Sprintf("%s has %d addresses", name, n), func() error {
 		addrs = nil
 		if err := s.ask(&addrs, "lookup", name); err != nil || len(addrs) != n {
 			return fmt.Errorf("%v, %w", addrs, err)
@@ -483,7 +485,7 @@ func (s *sandbox) waitNames(name string, n int) (addrs []string) {
 // waitFetch waits until n tasks have answered at a URL.
 func (s *sandbox) waitFetch(url string, n int) {
 	s.node.t.Helper()
-	s.node.eventually(fmt.Sprintf("%d tasks answer at %s", n, url), func() error {
+	eventually.NoError(s.node.t, fmt.Sprintf("%d tasks answer at %s", n, url), func() error {
 		var got fetched
 		if err := s.ask(&got, "fetch", url, fmt.Sprint(2*n), "1"); err != nil || got.Failed > 0 || len(got.Who) != n {
 			return fmt.Errorf("%w, %+v", err, got)
@@ -517,7 +519,7 @@ func (s *sandbox) background(command ...string) func(t *testing.T, want int) {
 // attempt may come before gossip has announced the other agent's node.
 func (s *sandbox) open(to string) {
 	s.node.t.Helper()
-	s.node.eventually("a connection to "+to, func() error { return s.ask(nil, "open", to) })
+	eventually.NoError(s.node.t, "a connection to "+to, func() error { return s.ask(nil, "open", to) })
 }
 
 // addr returns the sandbox's address on its first overlay interface.

@@ -12,6 +12,8 @@ import (
 
 	"github.com/containernetworking/cni/libcni"
 	"github.com/miekg/dns"
+
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 )
 
 // containerScript starts an agent like a container engine does: in separate namespaces,
@@ -76,6 +78,7 @@ func serveEngineNames() error {
 // encrypted network. It is an endpoint like any other, can still resolve its engine's
 // names, and its connections survive a restart of the node.
 func TestAttachedContainer(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	hosts, addrs := oneMachine(t)
 	m := newNode(t, hosts[0], "n1", addrs[0]).up().tolerateAbsence()

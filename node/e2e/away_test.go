@@ -4,11 +4,14 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 )
 
 // TestTaskWithoutNode: while its node is down, a task keeps its process, its address
 // and its connections. The task must not see the directories of its user's other nodes.
 func TestTaskWithoutNode(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	hosts, addrs := oneMachine(t)
 	m, other := newNode(t, hosts[0], "n1", addrs[0]), newNode(t, hosts[1], "n2", addrs[1])

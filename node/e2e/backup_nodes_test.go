@@ -8,6 +8,8 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 )
 
 // withDatabases starts the services db, with the volume data on the worker, and own, with one on the
@@ -36,6 +38,7 @@ func expectBackup(m *node, file string, texts ...string) {
 
 // TestBackupOfWorker restores one archive twice: for a worker that lives, and without it.
 func TestBackupOfWorker(t *testing.T) {
+	tier.Full(t)
 	t.Parallel()
 	hosts, addrs := threeMachines(t, "192.0.2.%d", 24)
 	old := newNode(t, hosts[0], "n1", addrs[0]).up().tolerateAbsence()
@@ -97,9 +100,7 @@ func restoredNode(n *node, file string) *node {
 // TestBackupAcrossReleases restores the archive of 3d3029a. That release refuses one with another
 // node's volumes, and reads one without.
 func TestBackupAcrossReleases(t *testing.T) {
-	if !soaking() {
-		t.Skip("of make soak")
-	}
+	tier.Soak(t)
 	t.Parallel()
 	earlier := earlierProgram(t, fourthRelease)
 	hosts, addrs := threeMachines(t, "192.0.2.%d", 24)
@@ -130,9 +131,7 @@ func TestBackupAcrossReleases(t *testing.T) {
 // TestBackupWithReleaseAsWorker: a backup names what an earlier worker leaves out, and pauses the tasks
 // that it has started. The release restores the archive.
 func TestBackupWithReleaseAsWorker(t *testing.T) {
-	if !soaking() {
-		t.Skip("of make soak")
-	}
+	tier.Soak(t)
 	t.Parallel()
 	fromEarlier(t, fifthRelease, func(t *testing.T, earlier string) {
 		hosts, addrs := threeMachines(t, "192.0.2.%d", 24)

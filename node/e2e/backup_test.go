@@ -7,12 +7,14 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 	"github.com/ovnd/ovnd/lab"
 )
 
 // TestBackup restores a manager with its secrets and a volume on another machine. Its worker
 // follows.
 func TestBackup(t *testing.T) {
+	tier.Full(t)
 	t.Parallel()
 	hosts, addrs := threeMachines(t, "192.0.2.%d", 24)
 	old := newNode(t, hosts[0], "n1", addrs[0]).up("--label", "disk=ssd").tolerateAbsence()

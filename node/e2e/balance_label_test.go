@@ -15,10 +15,13 @@ import (
 	"github.com/moby/moby/client"
 
 	"github.com/ovnd/ovnd/internal/model"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 )
 
 // TestBalanceLabel runs on an encrypted network, whose nodes have eight workers each.
 func TestBalanceLabel(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	hosts, addrs := threeMachines(t, "192.0.2.%d", 24)
 	m := newNode(t, hosts[0], "n1", addrs[0]).up("--workers", "8")
@@ -32,7 +35,7 @@ func TestBalanceLabel(t *testing.T) {
 	// slots waits until so many tasks share a client's requests, and returns their slots.
 	slots := func(client *sandbox, host string, count int) (list []string) {
 		t.Helper()
-		m.eventually(fmt.Sprint(count, " tasks answer at ", host), func() error {
+		eventually.NoError(m.t, fmt.Sprint(count, " tasks answer at ", host), func() error {
 			var got fetched
 			if client.mustAsk(&got, "fetch", "http://"+host+"/", "16", "1"); got.Failed > 0 || len(got.Who) != count {
 				return fmt.Errorf("%+v", got)
@@ -100,6 +103,7 @@ func testSimultaneousAddress(t *testing.T, m *node) {
 
 // TestSmallSidecar: with the memory that a node takes of 128 MiB, a sidecar holds 1,000 connections on any machine.
 func TestSmallSidecar(t *testing.T) {
+	tier.Full(t)
 	t.Parallel()
 	hosts, addrs := threeMachines(t, "192.0.2.%d", 24)
 	m := newNode(t, hosts[0], "n1", addrs[0]).up()

@@ -8,6 +8,9 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 )
 
 // whoami creates a service with the built-in program that reports which task has
@@ -19,7 +22,7 @@ func whoami(m *node, name string, replicas int, args ...string) {
 
 // requests returns how many requests each client sends in these tests.
 func requests() int {
-	if soaking() {
+	if tier.Soaking() {
 		return 100_000
 	}
 	return 1_500
@@ -65,10 +68,11 @@ func countTurns(t *testing.T, balancer *node, from *sandbox, tasks int, what, ur
 
 // expectTurns checks that each task answers its share of the requests that send makes through
 // this node, give or take slack. On a busy machine a slow handshake costs a turn, and a backend
-// that misses one is skipped for some seconds. After that the requests are sent again.
+// that misses one is skipped for some seconds, and then until it answers again. That can outlast an attempt, so
+// the requests are sent again if any turn has failed so far.
 func (n *node) expectTurns(what string, tasks, requests, slack int, send func() fetched) {
 	n.t.Helper()
-	n.eventually(what+": the tasks answer in turn", func() error {
+	eventually.NoError(n.t, what+": the tasks answer in turn", func() error {
 		before := n.failedTurns()
 		got := send()
 		failed := n.failedTurns() - before
@@ -81,7 +85,7 @@ func (n *node) expectTurns(what string, tasks, requests, slack int, send func() 
 			return nil
 		}
 		err := fmt.Errorf("%s: %d requests to %d tasks, %d turns failed, %d were slow: answered by %v", what, requests, tasks, failed, got.Slow, got.Who)
-		if failed == 0 || soaking() {
+		if before+failed == 0 || tier.Soaking() {
 			n.t.Fatal(err)
 		}
 		return err
@@ -102,6 +106,7 @@ func (n *node) failedTurns() (sum int) {
 // TestBackendDies kills a backend under load. Requests that had not reached it are
 // answered by the others.
 func TestBackendDies(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	hosts, addrs := oneMachine(t)
 	nodes := threeNodes(t, hosts, addrs)
@@ -125,7 +130,7 @@ func backendDies(t *testing.T, m *node, client *sandbox, requests int) {
 		}
 		counted <- got
 	}()
-	client.node.eventually("all three have answered", func() error {
+	eventually.NoError(client.node.t, "all three have answered", func() error {
 		if n := client.node.connections("web") - before; n < 100 { // 16 concurrent requests
 			return fmt.Errorf("%d connections", n)
 		}
@@ -160,6 +165,7 @@ func (n *node) connections(service string) (sum uint64) {
 // TestNodeDies kills a node. Its tasks are replaced on other nodes. When it restarts
 // too late, it stops its old tasks.
 func TestNodeDies(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	hosts, addrs := oneMachine(t)
 	nodes := threeNodes(t, hosts, addrs)
@@ -170,7 +176,7 @@ func TestNodeDies(t *testing.T) {
 	before := client.waitNames("tasks.web", 3)
 	nodes[2].kill()
 	since := time.Now()
-	m.eventually("the dead node's task is out of the names", func() error {
+	eventually.NoError(m.t, "the dead node's task is out of the names", func() error {
 		var now []string
 		if err := client.ask(&now, "lookup", "tasks.web"); err != nil {
 			return err
@@ -196,7 +202,7 @@ func returnsAfterReplacement(t *testing.T, m *node, client *sandbox, killed *nod
 	t.Helper()
 	client.waitFetch("http://web/", 3) // on two nodes
 	killed.up(args...)
-	m.eventually("three tasks, no more", func() error {
+	eventually.NoError(m.t, "three tasks, no more", func() error {
 		if out := m.must("service", "ls", "--filter", "name=web", "--format", "{{.Replicas}}"); out != "3/3" {
 			return errors.New(out)
 		}
@@ -211,6 +217,7 @@ func returnsAfterReplacement(t *testing.T, m *node, client *sandbox, killed *nod
 // TestTasksOutliveTheirNode kills a node and restarts it at once. Its tasks keep their
 // processes, addresses and connections.
 func TestTasksOutliveTheirNode(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	hosts, addrs := oneMachine(t)
 	nodes := threeTolerantNodes(t, hosts, addrs)
@@ -230,7 +237,7 @@ func TestTasksOutliveTheirNode(t *testing.T) {
 	if after := client.waitNames("tasks.web", 2); !slices.Equal(after, before) {
 		t.Errorf("addresses were %v and are %v", before, after)
 	}
-	w.eventually("the same processes", func() error {
+	eventually.NoError(w.t, "the same processes", func() error {
 		if now := taskPIDs(w); now != pids {
 			return fmt.Errorf("were %q, are %q", pids, now)
 		}
@@ -257,6 +264,7 @@ func taskPIDs(n *node) string {
 // TestPublishedPortRefused requests ports that nodes cannot open. For one below 1024
 // they open another one.
 func TestPublishedPortRefused(t *testing.T) {
+	tier.CI(t)
 	needsOrdinaryUser(t, "root may open port 80")
 	t.Parallel()
 	m := singleNode(t)
@@ -280,6 +288,7 @@ func TestPublishedPortRefused(t *testing.T) {
 
 // TestPort80 publishes port 80 on a machine where the user may bind it.
 func TestPort80(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	hosts, addrs := oneMachine(t)
 	err := hosts[0].Do(func() error {

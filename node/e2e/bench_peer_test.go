@@ -13,11 +13,14 @@ import (
 	"time"
 
 	results "github.com/ovnd/ovnd/bench/report"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 	"github.com/ovnd/ovnd/lab"
 )
 
 // TestBenchPeer measures between two machines by a real sshd: across a router with a smaller MTU, and then through NAT.
 func TestBenchPeer(t *testing.T) {
+	tier.Full(t)
 	t.Parallel()
 	lab.Program(t, "sshd")
 	needsOrdinaryUser(t, "sshd runs as the node's user")
@@ -50,7 +53,7 @@ func TestBenchPeer(t *testing.T) {
 		return strings.Join(r.Notes, "\n")
 	}
 	leavesNothing := func() {
-		laptop.eventually("the peer has only sshd's port", func() error {
+		eventually.NoError(laptop.t, "the peer has only sshd's port", func() error {
 			if sockets := listening(t, far); len(sockets) != 1 {
 				return fmt.Errorf("%q", sockets)
 			}

@@ -3,27 +3,23 @@ package e2e
 import (
 	"encoding/json"
 	"fmt"
-	"os"
 	"os/exec"
 	"slices"
 	"strconv"
 	"strings"
 	"testing"
 
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 	"github.com/ovnd/ovnd/lab"
 )
 
-// TestBridgeFigures is the benchmark of "Bridges" in docs/performance.md. With releasesEnv it measures the newest release too.
+// TestBridgeFigures is the benchmark of "Bridges" in docs/performance.md. It measures the newest release too.
 func TestBridgeFigures(t *testing.T) {
-	if os.Getenv(figuresEnv) == "" {
-		t.Skip("it measures, on an idle machine: set " + figuresEnv)
-	}
+	tier.Soak(t) // it measures, on an idle machine
 	const rounds = 41
 	n := bridgeWithServers(t, ovndPath)
-	engines := []*contender{{name: "ovnd", node: n}}
-	if releases := releasesSince(t, fourthRelease); os.Getenv(releasesEnv) != "" {
-		engines = append(engines, &contender{name: "release", node: bridgeWithServers(t, earlierProgram(t, releases[len(releases)-1]))})
-	}
+	engines := []*contender{{name: "ovnd", node: n}, {name: "release", node: bridgeWithServers(t, newestRelease(t))}}
 	compare(t, "Gbit/s between containers", rounds, engines, func(e *contender) float64 { return e.node.iperf("client", "server") })
 	compare(t, "Gbit/s to the outside", rounds, engines, func(e *contender) float64 { return e.node.iperf("client", outside4) })
 	compare(t, "Gbit/s from the outside", rounds, engines, func(e *contender) float64 { return e.node.iperf("client", outside4, "-R") })
@@ -78,7 +74,7 @@ func (n *node) iperf(container string, args ...string) float64 {
 			} `json:"sum_received"`
 		}
 	}
-	n.eventually("iperf3 measures", func() error { // its server pauses between two clients
+	eventually.NoError(n.t, "iperf3 measures", func() error { // its server pauses between two clients
 		var r result
 		if container == "" {
 			r = n.program(nil, args[0], args[1:]...)

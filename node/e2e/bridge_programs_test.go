@@ -5,10 +5,12 @@ import (
 	"testing"
 
 	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 )
 
 // TestBridgePrograms runs Debian's network software in containers, configured as it would be for Docker.
 func TestBridgePrograms(t *testing.T) {
+	tier.Full(t)
 	t.Parallel()
 	n, outside := nodeWithOutside(t)
 	serveClientAddr(t, outside.node.host)

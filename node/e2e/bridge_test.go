@@ -10,6 +10,8 @@ import (
 	"testing"
 
 	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 	"github.com/ovnd/ovnd/lab"
 )
 
@@ -81,7 +83,7 @@ func (n *node) wantFailure(container, script string) {
 // waitURL waits until the page at a URL matches a pattern, for a program on the node's machine.
 func (n *node) waitURL(url, pattern string) {
 	n.t.Helper()
-	n.eventually(url+" has "+pattern, func() error {
+	eventually.NoError(n.t, url+" has "+pattern, func() error {
 		if r := n.program(nil, "curl", "-sS", "-m", "5", "--noproxy", "*", url); !regexp.MustCompile(pattern).MatchString(r.stdout) {
 			return fmt.Errorf("%+v", r)
 		}
@@ -91,11 +93,13 @@ func (n *node) waitURL(url, pattern string) {
 
 // TestBridges has the interfaces of containers on bridges, and routers between these.
 func TestBridges(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	testBridges(t)
 }
 
 func TestBridgesWithoutTUN(t *testing.T) {
+	tier.Full(t)
 	t.Parallel()
 	testBridges(t, "--tun", "never")
 }
@@ -279,6 +283,7 @@ func testOverlayLeadsOut(_ *testing.T, n *node) {
 
 // Under `ovnd test` networks lead out, any subnet works, and the report names the packets that ovnd has not carried.
 func TestTestCommandNetworks(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	n := testUser(t)
 	const file = `services: {app: {image: tools, cap_add: [NET_ADMIN], deploy: {placement: {constraints: [node.hostname==node2]}}}}`
@@ -292,9 +297,9 @@ func TestTestCommandNetworks(t *testing.T) {
 // TestUpgradeBridges: containers keep their interfaces until they are created anew, and both kinds keep their ports,
 // lists, faults and IPv6 across upgrades.
 func TestUpgradeBridges(t *testing.T) {
-	needReleases(t)
+	tier.Full(t)
 	t.Parallel()
-	fromReleases(t, []string{"e057da1c"}, func(t *testing.T, earlier string) {
+	fromReleases(t, []string{seventhRelease}, func(t *testing.T, earlier string) {
 		for _, tun := range []string{"auto", "never"} {
 			n, outside := nodeWithOutside(t)
 			serveClientAddr(t, outside.node.host)

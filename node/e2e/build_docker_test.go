@@ -9,8 +9,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 	"github.com/ovnd/ovnd/internal/util/randomid"
-	"github.com/ovnd/ovnd/lab"
 )
 
 const (
@@ -33,6 +33,7 @@ func dockerFlags(t *testing.T, n *node, images ...string) []string {
 
 // TestBuildsOfDocker shows that Docker builds the images that TestBuild expects of ovnd.
 func TestBuildsOfDocker(t *testing.T) {
+	tier.Soak(t)
 	hosts, addrs := oneMachine(t)
 	n := newNode(t, hosts[0], "client", addrs[0])
 	image := "ovnd-test-" + randomid.New()[:8]
@@ -74,6 +75,7 @@ func (n *node) buildText(flags []string, dockerfile, dir string, args ...string)
 
 // TestBuildDebian installs real packages with one user ID, and uses the image on ovnd and on Docker.
 func TestBuildDebian(t *testing.T) {
+	tier.Soak(t)
 	const image = "ovnd-test-postgres"
 	dir := debianDir(t)
 	n := singleNode(t)
@@ -101,10 +103,7 @@ USER root
 
 // TestBuildFigures is the benchmark of builds: it prints the figures of docs/builds.md, beside Docker's BuildKit.
 func TestBuildFigures(t *testing.T) {
-	lab.SkipShort(t)
-	if os.Getenv(dockerEnv) == "" {
-		t.Skip("needs an engine to compare with: set " + dockerEnv)
-	}
+	tier.Soak(t)
 	n := builderNode(t)
 	flags := dockerFlags(t, n, buildImage, debianImage)
 	n.must(append(flags, "image", "load", "-i", buildBase(t, buildImage))...)

@@ -20,6 +20,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/moby/moby/client"
 
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 	"github.com/ovnd/ovnd/internal/util/randomid"
 )
 
@@ -75,6 +77,7 @@ func (c buildCase) check(t *testing.T, n *node, image string, flags ...string) {
 
 // TestBuild builds images as an ordinary user with one user ID.
 func TestBuild(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	n := builderNode(t)
 	var tests []subtest
@@ -170,7 +173,7 @@ RUN --mount=type=cache,id=counter,target=/c cp /c/f /seen`, nil)
 // wantNoLeftovers fails if a build has left files, a container or an image of this name.
 func (n *node) wantNoLeftovers(image string) {
 	n.t.Helper()
-	n.eventually("the build's files are gone", func() error {
+	eventually.NoError(n.t, "the build's files are gone", func() error {
 		for _, pattern := range []string{"builds/*", "containers/*", "images/layers/*.partial"} {
 			if left, _ := filepath.Glob(filepath.Join(n.stateDir, pattern)); len(left) > 0 {
 				return fmt.Errorf("%v", left)
@@ -367,7 +370,7 @@ func testBuildKilled(t *testing.T, n *node) {
 		var progress lockedBuffer
 		cmd.Stderr = &progress
 		client := n.host.Start(cmd)
-		n.eventually("the second step runs", func() error {
+		eventually.NoError(n.t, "the second step runs", func() error {
 			if !strings.Contains(progress.String(), "42nd step") {
 				return errors.New(progress.String())
 			}
@@ -407,6 +410,7 @@ func testBuilderPrune(t *testing.T, n *node) {
 
 // TestTestBuilds: `ovnd test -c` builds the images of its files, and the next run finds their steps in the cache.
 func TestTestBuilds(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	n := testUser(t, "token", "hunter2", "App.Dockerfile", "FROM lib\nARG WHO\nRUN --mount=type=secret,id=key echo $WHO $(wc -c </run/secrets/key) >>/made\n", "compose.yml", `
 services:

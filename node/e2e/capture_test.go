@@ -9,6 +9,9 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 )
 
 func checkPage(t *testing.T, n *node) { n.waitUI(`"name":"web.1"`, `"manager":true`) }
@@ -33,7 +36,7 @@ func (n *node) waitUI(texts ...string) {
 		t.Fatal(err)
 	}
 	base, key, _ := strings.Cut(strings.TrimSpace(url), "#")
-	n.eventually("the page has its state", func() error {
+	eventually.NoError(n.t, "the page has its state", func() error {
 		r := n.program(nil, "curl", "-sS", "-H", "Authorization: Bearer "+key, base+"state")
 		for _, text := range texts {
 			if !strings.Contains(r.stdout, text) {
@@ -47,6 +50,7 @@ func (n *node) waitUI(texts ...string) {
 // TestCapture captures the packets between a task of a service and its client, and
 // reads them with tcpdump.
 func TestCapture(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	n := singleNode(t)
 	n.must("network", "create", "--attachable", "--opt", "encrypted", "my_net")
@@ -70,7 +74,7 @@ func (n *node) captureFour(target string, request func()) (file string) {
 	n.t.Helper()
 	file = filepath.Join(n.stateDir, "four.pcapng")
 	capture := n.attend(n.command(n.t.Context(), "capture", "--write", file, "--count", "4", target, "tcp", "port", "80"))
-	n.eventually("the capture ends", func() error {
+	eventually.NoError(n.t, "the capture ends", func() error {
 		request()
 		if !capture.ended() {
 			return errors.New("it runs")
@@ -96,7 +100,7 @@ func testCaptureWaits(t *testing.T, n *node) {
 	n.must("network", "create", "unused")
 	file := filepath.Join(n.stateDir, "unused.pcapng")
 	early := n.attend(n.command(t.Context(), "capture", "-w", file, "unused"))
-	n.eventually("the capture has begun", func() error {
+	eventually.NoError(n.t, "the capture has begun", func() error {
 		_, err := os.Stat(file)
 		return err
 	})

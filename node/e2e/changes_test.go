@@ -20,17 +20,22 @@ import (
 	"time"
 
 	v1 "github.com/google/go-containerregistry/pkg/v1"
+
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 )
 
 // TestOpenConnections holds TCP connections open on every way while it takes random steps. After each step a connection
 // has to go on, unless it has lost an address, an end or the node's process: then both ends have to learn that without
 // sending. New connections have to obey the table in changes_model_test.go. OVND_SEED chooses other steps.
 func TestOpenConnections(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	testOpenConnections(t, 500, "auto")
 }
 
 func TestOpenConnectionsWithoutTUN(t *testing.T) {
+	tier.Full(t)
 	t.Parallel()
 	testOpenConnections(t, 100, "never")
 }
@@ -78,7 +83,7 @@ func testOpenConnections(t *testing.T, soakSteps int, tun string) {
 		c.upgradeNode, c.killNode, c.restartNeighbour, c.switchIPv6,
 	}
 	steps := len(deck)
-	if soaking() {
+	if tier.Soaking() {
 		steps = soakSteps
 	}
 	c.tryWays(true)
@@ -150,7 +155,7 @@ func (c *changes) startTask(name, network, command string) *party {
 
 // awaitHolder connects to the next run of a party's holder.
 func (c *changes) awaitHolder(p *party) *party {
-	c.eventually(p.name+" runs", func() (err error) {
+	eventually.NoError(c.t, p.name+" runs", func() (err error) {
 		if p.calls != nil {
 			p.calls.Close()
 		}
@@ -234,7 +239,7 @@ func (c *changes) killNode() change {
 	if err := syscall.Kill(pid, syscall.SIGKILL); err != nil {
 		c.t.Fatal(err)
 	}
-	c.eventually("the node has ended", func() error {
+	eventually.NoError(c.t, "the node has ended", func() error {
 		if threads, _ := os.ReadDir(fmt.Sprintf("/proc/%d/task", pid)); len(threads) > 1 {
 			return errors.New("it runs")
 		}
@@ -318,7 +323,7 @@ func (c *changes) checkHeld(step change) {
 // awaitEnds waits until a condition holds for both ends of connections.
 func (c *changes) awaitEnds(what string, conns map[int]*heldConn, holds func(h *heldConn, side int, end HeldEnd) bool) {
 	c.t.Helper()
-	c.eventuallyWithin(hangPatience, "each connection "+what, func() (err error) {
+	eventually.Within(hangPatience).NoError(c.t, "each connection "+what, func() (err error) {
 		c.refresh()
 		for id, h := range conns {
 			for side, p := range []*party{h.client, h.server} {

@@ -9,12 +9,15 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 	"github.com/ovnd/ovnd/lab"
 )
 
 // TestCheck makes each step of "ovnd check" fail, on a manager, a worker and guests. The source is on n2, n3 has
 // no TUN devices, and n4 refuses remote access.
 func TestCheck(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	lab.Program(t, "python3")
 	hosts, addrs := threeMachines(t, "192.0.2.%d", 24)
@@ -107,7 +110,7 @@ func checkAsGuests(m, w *node) {
 // waitChecks waits until [node.checks] succeeds.
 func (n *node) waitChecks(args string, patterns ...string) {
 	n.t.Helper()
-	n.eventually("check "+args, func() error { return n.checks(args, patterns...) })
+	eventually.NoError(n.t, "check "+args, func() error { return n.checks(args, patterns...) })
 }
 
 // checks runs "ovnd check", whose output must match all patterns. The exit code must be 1 if they expect a failure.

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/lab"
 )
 
@@ -32,7 +33,7 @@ func TestClearFramesAreRefused(t *testing.T) {
 			m.must("network", "create", "-d", "overlay", "--attachable", "--opt", tc.option, tc.network)
 			here := m.startAgent("--network", tc.network)
 			there := w.startAgent("--network", tc.network)
-			m.eventually("they know each other", func() error { return here.ask(nil, "canary", there.addr(), "x") })
+			eventually.NoError(m.t, "they know each other", func() error { return here.ask(nil, "canary", there.addr(), "x") })
 			const frames = 100
 			c, frame := clearSocket(t, w.host, w.addr), clearFrame(t, m.vni(tc.network), there.addr(), here.addr())
 			for range frames {
@@ -42,7 +43,7 @@ func TestClearFramesAreRefused(t *testing.T) {
 			}
 			var heard int
 			if tc.heard {
-				m.eventually("clear frames arrive", func() error {
+				eventually.NoError(m.t, "clear frames arrive", func() error {
 					if here.mustAsk(&heard, "heard"); heard < frames {
 						return fmt.Errorf("%d", heard)
 					}
@@ -50,7 +51,7 @@ func TestClearFramesAreRefused(t *testing.T) {
 				})
 				return
 			}
-			m.eventually("clear frames are dropped and counted", func() error {
+			eventually.NoError(m.t, "clear frames are dropped and counted", func() error {
 				for _, drops := range []map[string]uint64{m.status().Drops, m.sealingOf(tc.network).Drops} {
 					if drops["clear_text"] < frames {
 						return fmt.Errorf("want %d of clear_text: %v", frames, drops)

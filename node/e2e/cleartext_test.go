@@ -16,6 +16,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 	"github.com/ovnd/ovnd/lab"
 )
 
@@ -170,6 +172,7 @@ type row struct {
 // other nodes. The processes on the network exchange data all the time. In no case may
 // this data be on the wire in plaintext, or plaintext be accepted.
 func TestNeverClear(t *testing.T) {
+	tier.Full(t)
 	t.Parallel()
 	var rows []row
 	for _, keys := range []keyState{keysMissing, keysWrong, keysRotating} {
@@ -247,7 +250,7 @@ func newClearSwarm(t *testing.T, count int, before bool) *clearSwarm {
 	if count > 1 {
 		a := m.startAgent("--network", "plain", "--name", "plain-1")
 		b := s.nodes[1].startAgent("--network", "plain", "--name", "plain-2")
-		m.eventually("a plain network's agents talk", func() error { return a.ask(nil, "canary", b.addr(), plainCanary) })
+		eventually.NoError(m.t, "a plain network's agents talk", func() error { return a.ask(nil, "canary", b.addr(), plainCanary) })
 	}
 	return s
 }
@@ -294,7 +297,7 @@ func (s *clearSwarm) try(r row) {
 		s.expectSealed(name, r.keys, before)
 	}
 	reach()
-	v.eventually("a manager brings the swarm's keys", func() error {
+	eventually.NoError(v.t, "a manager brings the swarm's keys", func() error {
 		want, got := s.nodes[0].status().Sealing.Epochs, v.status().Sealing.Epochs
 		saved, err := readEpochs(v.keysFile()) // after it has started to use them
 		if err != nil || !slices.Equal(want, got) || len(saved) != len(want) {
@@ -310,7 +313,7 @@ func (s *clearSwarm) try(r row) {
 func (n *node) upAndDown() {
 	n.t.Helper()
 	n.start("up", "--foreground", "--hostname", n.name, "--advertise-addr", n.addr)
-	n.eventually("it starts or fails", func() error {
+	eventually.NoError(n.t, "it starts or fails", func() error {
 		select {
 		case <-n.process.Done():
 			return nil
@@ -331,7 +334,7 @@ func (s *clearSwarm) expectSealed(name string, keys keyState, before types.Sessi
 		return // its node was down for too long
 	}
 	if keys == keysRotating {
-		from.node.eventually(name+": traffic goes on", func() error { return from.ask(nil, "canary", to.addr(), canary) })
+		eventually.NoError(from.node.t, name+": traffic goes on", func() error { return from.ask(nil, "canary", to.addr(), canary) })
 		return
 	}
 	if err := from.ask(nil, "canary", to.addr(), canary); err == nil {
@@ -362,7 +365,7 @@ func (s *clearSwarm) talk() {
 	s.t.Helper()
 	for i := range s.agents {
 		next := (i + 1) % len(s.agents)
-		s.nodes[i].eventually(fmt.Sprintf("agent %d reaches the next", i+1), func() error {
+		eventually.NoError(s.nodes[i].t, fmt.Sprintf("agent %d reaches the next", i+1), func() error {
 			return errors.Join(s.revive(i), s.revive(next), s.agents[i].tryAsk(nil, "canary", s.agents[next].addr(), canary))
 		})
 	}

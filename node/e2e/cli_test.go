@@ -10,11 +10,14 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 	"github.com/ovnd/ovnd/lab"
 )
 
 // TestDockerCLI reads and changes a swarm of two real nodes with the stock CLI.
 func TestDockerCLI(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	lab.Program(t, "docker")
 	m, w := managerAndWorker(t)
@@ -30,7 +33,7 @@ func TestDockerCLI(t *testing.T) {
 // must try again.
 func (n *node) changeNode(args ...string) {
 	n.t.Helper()
-	n.eventually(strings.Join(args, " "), func() error {
+	eventually.NoError(n.t, strings.Join(args, " "), func() error {
 		r := dockerCLI(n, append([]string{"node"}, args...)...)
 		if r.code != 0 && !strings.Contains(r.stderr, "update out of sequence") {
 			n.t.Fatalf("docker node %s: %+v", strings.Join(args, " "), r)
@@ -68,7 +71,7 @@ func testSwarmCommands(t *testing.T, m *node) {
 func testNetworkEvents(_ *testing.T, m *node) {
 	// The CLI sends whole seconds, so anything that happened in the present second is
 	// too new.
-	m.eventually("the network's events", func() error {
+	eventually.NoError(m.t, "the network's events", func() error {
 		r := dockerCLI(m, "events", "--since", "10m", "--until", "0s", "--filter", "type=network")
 		if !strings.Contains(r.stdout, "network create") || !strings.Contains(r.stdout, "network remove") {
 			return errors.New(r.stdout + r.stderr)
@@ -79,9 +82,9 @@ func testNetworkEvents(_ *testing.T, m *node) {
 
 func testPromoteAndDemote(_ *testing.T, m, w *node) {
 	m.changeNode("promote", "n2")
-	w.eventually("n2 is a manager", func() error { return succeeded(dockerCLI(w, "node", "ls")) })
-	m.eventually("n2 is demoted", func() error { return succeeded(dockerCLI(m, "node", "demote", "n2")) })
-	w.eventually("n2 is a worker", func() error {
+	eventually.NoError(w.t, "n2 is a manager", func() error { return succeeded(dockerCLI(w, "node", "ls")) })
+	eventually.NoError(m.t, "n2 is demoted", func() error { return succeeded(dockerCLI(m, "node", "demote", "n2")) })
+	eventually.NoError(w.t, "n2 is a worker", func() error {
 		if r := dockerCLI(w, "node", "ls"); r.code != 1 || !strings.Contains(r.stderr, "This node is not a swarm manager.") {
 			return fmt.Errorf("%+v", r)
 		}
@@ -97,7 +100,7 @@ func testLeaveAndJoin(t *testing.T, m, w *node) {
 	if r := dockerCLI(w, "swarm", "join", "--token", m.token("worker"), "127.0.0.2:2377"); r.code != 0 {
 		t.Errorf("swarm join after leaving: %+v", r)
 	}
-	w.eventually("the node is in the swarm again", func() error {
+	eventually.NoError(w.t, "the node is in the swarm again", func() error {
 		_, err := w.tryStatus()
 		return err
 	})
@@ -165,6 +168,7 @@ func TestSocketsAreFound(t *testing.T) {
 // TestUpJoins calls `up --join` on a machine whose node has already created its own
 // swarm. This happens when users start a node before they have the token.
 func TestUpJoins(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	h := lab.New(t).Host("machine")
 	m := newNode(t, h, "n1", "127.0.0.2").up()

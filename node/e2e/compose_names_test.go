@@ -5,6 +5,7 @@ import (
 	"runtime"
 	"testing"
 
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 	"github.com/ovnd/ovnd/lab"
 )
 
@@ -72,6 +73,7 @@ func TestComposeNames(t *testing.T) {
 
 // TestComposeUnderTestEgress gives the list of `ovnd test` to the containers that its command starts.
 func TestComposeUnderTestEgress(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	hosts, addrs := threeMachines(t, "192.0.2.%d", 24)
 	outside := startOutsideHost(t, hosts[2], addrs[2])
@@ -98,6 +100,7 @@ services:
 
 // TestComposeUpEndsWithUnstartedServices: Compose must not wait for the end of a container that it has never started.
 func TestComposeUpEndsWithUnstartedServices(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	n := singleNode(t)
 	n.must("image", "load", "-i", saveImage(t, "team/app:1", runtime.GOARCH))

@@ -13,19 +13,15 @@ import (
 
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 	"github.com/ovnd/ovnd/internal/util/randomid"
 	"github.com/ovnd/ovnd/lab"
 )
 
-// figuresEnv turns TestContainerFigures on.
-const figuresEnv = "OVND_FIGURES"
-
 // TestContainerFigures is the benchmark of "Containers" in docs/performance.md. Each round measures all engines in turn:
-// a node, a node of `ovnd test`, the newest release if releasesEnv is set, and Docker if dockerEnv is set.
+// a node, a node of `ovnd test`, the newest release, and Docker if dockerEnv is set.
 func TestContainerFigures(t *testing.T) {
-	if os.Getenv(figuresEnv) == "" {
-		t.Skip("it measures, on an idle machine: set " + figuresEnv)
-	}
+	tier.Soak(t) // it measures, on an idle machine
 	engines := startContenders(t)
 	t.Run("version", func(t *testing.T) {
 		compare(t, "ms", 41, engines, func(e *contender) float64 {
@@ -61,12 +57,9 @@ type contender struct {
 func startContenders(t *testing.T) []*contender {
 	t.Helper()
 	first := newNode(t, lab.New(t).Host("machine"), "n1", "127.0.0.2")
-	engines := []*contender{{name: "ovnd", node: first.up()}, startTestSwarm(t)}
-	if os.Getenv(releasesEnv) != "" {
-		n, releases := newNode(t, lab.New(t).Host("machine"), "release", "127.0.0.2"), releasesSince(t, fourthRelease)
-		n.exe = earlierProgram(t, releases[len(releases)-1])
-		engines = append(engines, &contender{name: "release", node: n.up()})
-	}
+	release := newNode(t, lab.New(t).Host("machine"), "release", "127.0.0.2")
+	release.exe = newestRelease(t)
+	engines := []*contender{{name: "ovnd", node: first.up()}, startTestSwarm(t), {name: "release", node: release.up()}}
 	image := "ovnd-test-" + randomid.New()[:8]
 	if os.Getenv(dockerEnv) != "" {
 		n := testUser(t)

@@ -14,6 +14,7 @@ import (
 
 	"github.com/creack/pty"
 
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/lab"
 )
 
@@ -60,7 +61,7 @@ func (c containerTest) lists() {
 	c.expect("hello\n", "trouble\n", 0, "logs", c.task)
 	c.expect("", "has no log", 1, "logs", "box")
 	c.expect("sleep 1000", "", 0, "top", "box")
-	c.n.eventually("top shows the sleep, which is not there all the time", func() error {
+	eventually.NoError(c.n.t, "top shows the sleep, which is not there all the time", func() error {
 		if r := dockerCLI(c.n, "top", c.task); !strings.Contains(r.stdout, "sleep 0.05") {
 			return fmt.Errorf("%+v", r)
 		}
@@ -117,7 +118,7 @@ func (c containerTest) terminal() {
 		if _, err := io.WriteString(screen, typed); err != nil {
 			t.Fatal(err)
 		}
-		c.n.eventually("the terminal shows "+strings.Join(want, ", "), func() error {
+		eventually.NoError(c.n.t, "the terminal shows "+strings.Join(want, ", "), func() error {
 			if s := seen.String(); slices.ContainsFunc(want, func(w string) bool { return !strings.Contains(s, w) }) {
 				return fmt.Errorf("it shows %q", s)
 			}
@@ -130,7 +131,7 @@ func (c containerTest) terminal() {
 		t.Fatal(err)
 	}
 	step("while [ \"$(stty size)\" != '40 120' ]; do sleep 0.01; done; echo res''ized\n")
-	c.n.eventually("the terminal is resized", func() error {
+	eventually.NoError(c.n.t, "the terminal is resized", func() error {
 		if !strings.Contains(seen.String(), "resized") { // Docker's CLI ignores the signal until it has sent the first size
 			return errors.Join(fmt.Errorf("it shows %q", seen.String()), cmd.Process.Signal(syscall.SIGWINCH))
 		}
@@ -167,7 +168,7 @@ func (c containerTest) ends() {
 	c.expect("Exited (5) ", "", 0, "ps", "-a", "--filter", "name="+c.task, "--format", "{{.Status}}")
 	c.expect("", "container ", 1, "exec", c.task, "true")
 	c.expect("", "No such container: box", 1, "logs", "box")
-	c.n.eventually("the task is replaced", func() error {
+	eventually.NoError(c.n.t, "the task is replaced", func() error {
 		out := dockerCLI(c.n, "ps", "--format", "{{.Names}}").stdout
 		if !strings.HasPrefix(out, "talk.1.") || strings.Contains(out, c.task) {
 			return errors.New(out)

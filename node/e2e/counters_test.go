@@ -13,6 +13,8 @@ import (
 
 	"github.com/ovnd/ovnd/api/client"
 	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 )
 
 // counters returns the counters of a node, like `ovnd top`.
@@ -28,6 +30,7 @@ func (n *node) counters() types.Counters {
 // TestCounters: both nodes count a service's requests and a connection between two
 // commands.
 func TestCounters(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	hosts, addrs := oneMachine(t)
 	m := newNode(t, hosts[0], "n1", addrs[0]).up("--metrics", "9323")
@@ -37,12 +40,12 @@ func TestCounters(t *testing.T) {
 	here, there := m.startAgent("--network", "web_net", "--name", "here"), w.startAgent("--network", "web_net", "--name", "there")
 	here.waitFetch("http://web/", 2)
 	here.open(there.addr())
-	m.eventually("the counters show it", func() error { return checkCounters(m.counters(), addrs[1]) })
+	eventually.NoError(m.t, "the counters show it", func() error { return checkCounters(m.counters(), addrs[1]) })
 
 	if text := m.get("http://127.0.0.1:9323/metrics"); !strings.Contains(text, `ovnd_task_connections{service="",task="here"} 1`) {
 		t.Errorf("metrics:\n%s", text)
 	}
-	m.eventually("ping shows the way to both tasks", func() error { // on a busy machine an answer may come too late for it
+	eventually.NoError(m.t, "ping shows the way to both tasks", func() error { // on a busy machine an answer may come too late for it
 		ways, err := m.try("ping", "web")
 		for _, want := range []string{"is service web: ", `(?m)^web\.\d\.\S+ .* this node .*(µs|ms) +1450$`, `(?m)^web\.\d\.\S+ .* n2 127\.0\.0\.3 .* 1450$`} {
 			if err == nil && !regexp.MustCompile(want).MatchString(ways) {

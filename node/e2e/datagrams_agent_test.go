@@ -17,6 +17,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 )
 
 // The servers and clients of TestDatagrams.
@@ -37,7 +39,7 @@ const (
 // and of the bridge. At 1,423 and 2,848 bytes the last fragment is shorter than a UDP header.
 func datagramSizes() []int {
 	sizes := []int{1400, 0, 1, 1298, 1299, 1372, 1373, 1396, 1397, 1422, 1423, 1452, 1472, 1473, 2848, 3000, 9000, maxDatagram}
-	for size := 1250; soaking() && size < 1500; size++ {
+	for size := 1250; tier.Soaking() && size < 1500; size++ {
 		sizes = append(sizes, size)
 	}
 	return sizes

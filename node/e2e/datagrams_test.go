@@ -12,6 +12,8 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 	"github.com/ovnd/ovnd/lab"
 )
 
@@ -190,6 +192,7 @@ func (s *datagramSwarm) guest(t *testing.T, name string, env ...string) *node {
 
 // TestDatagrams sends datagrams of all sizes on all ways, each only once, and then some that cannot be delivered.
 func TestDatagrams(t *testing.T) {
+	tier.Full(t)
 	t.Parallel()
 	s := newDatagramSwarm(t)
 	echo := s.server.command(t.Context())
@@ -230,7 +233,7 @@ func (n *node) expectDrops(reason string, action func() error) {
 	if err := action(); err != nil {
 		n.t.Fatal(err)
 	}
-	n.eventuallyWithin(exchangePatience, n.name+" counts "+reason, func() error {
+	eventually.Within(exchangePatience).NoError(n.t, n.name+" counts "+reason, func() error {
 		if drops := n.status().Drops; drops[reason] == before {
 			return fmt.Errorf("it has %v", drops)
 		}

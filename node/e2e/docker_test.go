@@ -10,6 +10,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 	"github.com/ovnd/ovnd/lab"
 )
 
@@ -72,6 +73,7 @@ var engineCalls = []engineCall{
 
 // TestContainersOfClients uses a node with Docker's clients like an engine.
 func TestContainersOfClients(t *testing.T) {
+	tier.Full(t)
 	t.Parallel()
 	nodeWithImage(t).runSubtests(
 		subtest{"API", testDockerAPI},

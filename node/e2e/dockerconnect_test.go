@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 	"github.com/ovnd/ovnd/lab"
 )
 
@@ -27,6 +28,7 @@ var changedContainers = map[string][]string{
 // TestNetworkChangesSurvive connects and disconnects networks of running containers, and then
 // restarts their node. The containers go on with the same devices and addresses.
 func TestNetworkChangesSurvive(t *testing.T) {
+	tier.Full(t)
 	t.Parallel()
 	withAndWithoutTUN(t, func(t *testing.T, n *node) {
 		startChangedContainers(n)
@@ -46,6 +48,7 @@ func TestNetworkChangesSurvive(t *testing.T) {
 // second release did not write such changes to the records of tasks, so the test undoes them
 // there for any program.
 func TestUpgradeChangedNetworks(t *testing.T) {
+	tier.Full(t)
 	t.Parallel()
 	fromEarlier(t, secondRelease, func(t *testing.T, earlier string) {
 		hosts, addrs := oneMachine(t)
@@ -65,6 +68,7 @@ func TestUpgradeChangedNetworks(t *testing.T) {
 // TestConnectToOutside: a running container reaches the outside as long as one of its networks
 // is not internal.
 func TestConnectToOutside(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	withAndWithoutTUN(t, func(t *testing.T, n *node) {
 		ask := append([]string{"exec", "client", "curl"}, httpStatusOf(serveOutside(t, n.host))...)

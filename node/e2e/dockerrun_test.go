@@ -12,12 +12,15 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 	"github.com/ovnd/ovnd/lab"
 )
 
 // TestContainerRestarts creates, stops, restarts and removes containers that have a restart
 // policy or --rm.
 func TestContainerRestarts(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	lab.Program(t, "docker")
 	nodeWithImage(t).runSubtests(
@@ -70,7 +73,7 @@ func testContainerPort80(t *testing.T, n *node) {
 func testStopEndsRestarts(t *testing.T, n *node) {
 	n.mustDocker("run", "-d", "--restart", "always", "--name", "failing", "--entrypoint", "sh", "team/app:1", "-c", "exit 3")
 	n.expectDocker("3", "wait", "failing") // ends with a run, although others follow
-	n.eventually("the container was restarted twice", func() error {
+	eventually.NoError(n.t, "the container was restarted twice", func() error {
 		if got := n.mustDocker("inspect", "-f", "{{.RestartCount}}", "failing"); got == "0" || got == "1" {
 			return fmt.Errorf("restarted %s times", got)
 		}
@@ -94,6 +97,7 @@ func testForcedRemoval(_ *testing.T, n *node) {
 // TestContainerMounts mounts files over those that a container gets from its node, and
 // executes commands beside one that has mounted a file system.
 func TestContainerMounts(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	lab.Program(t, "docker")
 	nodeWithImage(t).runSubtests(
@@ -151,6 +155,7 @@ func testSignalWhilePaused(_ *testing.T, n *node) {
 
 // TestContainerDetails compares small things on which programs rely with Docker's.
 func TestContainerDetails(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	lab.Program(t, "docker")
 	nodeWithImage(t).runSubtests(

@@ -17,6 +17,8 @@ import (
 	"github.com/miekg/dns"
 	"golang.org/x/sys/unix"
 
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 	"github.com/ovnd/ovnd/lab"
 )
 
@@ -121,6 +123,7 @@ func (s *sandbox) fails(text string, command ...string) {
 
 // TestAllowedHosts takes a service on a worker from the flow log's suggestion to an enforced list.
 func TestAllowedHosts(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	hosts, addrs := threeMachines(t, "192.0.2.%d", 24)
 	m := newNode(t, hosts[0], "n1", addrs[0]).up()
@@ -145,7 +148,7 @@ func TestAllowedHosts(t *testing.T) {
 	m.waitPrints("ok (would be denied) [vault.test]", "flows", "--denied", "--to", "vault.test", "--format", "{{.VerdictText}} {{.Missing}}")
 
 	m.must("service", "update", "-d", "--label-rm", "ovnd.audit", "api")
-	m.eventually("the list ends the open connection", func() error {
+	eventually.NoError(m.t, "the list ends the open connection", func() error {
 		if api.ask(nil, "exchange") == nil {
 			return errors.New("it is open")
 		}
@@ -169,11 +172,11 @@ func TestAllowedHosts(t *testing.T) {
 	m.mustPrint("a.test, *.wild.test:7001", "service", "inspect", "--pretty", "api")
 
 	m.must("service", "update", "-d", "--label-add", "ovnd.egress=*:7000", "api")
-	m.eventually("public hosts are open", func() error { return api.ask(nil, "dial", "public.test.:7000") })
+	eventually.NoError(m.t, "public hosts are open", func() error { return api.ask(nil, "dial", "public.test.:7000") })
 	api.fails("refused", "dial", "public.test.:7001")
 
 	m.mustPrint("reaches all hosts", "service", "update", "-d", "--label-rm", "ovnd.egress", "api")
-	m.eventually("all hosts are open", func() error { return api.ask(nil, "dial", "secret.test.:7000") })
+	eventually.NoError(m.t, "all hosts are open", func() error { return api.ask(nil, "dial", "secret.test.:7000") })
 	if now := m.must("service", "ps", "-q", "api"); now != task {
 		t.Errorf("the task %s was replaced: %s", task, now)
 	}
@@ -187,6 +190,7 @@ func TestAllowedHosts(t *testing.T) {
 }
 
 func TestAllowedHostsOfCommands(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	hosts, addrs := threeMachines(t, "192.0.2.%d", 24)
 	n, outside := newNode(t, hosts[0], "n1", addrs[0]).up(), startOutsideHost(t, hosts[1], addrs[1])
@@ -250,6 +254,7 @@ func testSocketsAreHidden(t *testing.T, n *node) {
 }
 
 func TestAllowedHostsOfTests(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	hosts, addrs := threeMachines(t, "192.0.2.%d", 24)
 	n, bash := newNode(t, hosts[0], "t", ""), lab.Program(t, "bash")
@@ -268,6 +273,7 @@ func TestAllowedHostsOfTests(t *testing.T) {
 // An older node gets no task with a list that it cannot read. After its upgrade the audit reports the addresses whose
 // lookups that node has not kept. From then on they outlast upgrades, and a later list applies to the running task.
 func TestAllowedHostsThroughUpgrade(t *testing.T) {
+	tier.Full(t)
 	t.Parallel()
 	fromEarlier(t, fifthRelease, func(t *testing.T, program string) {
 		hosts, addrs := threeMachines(t, "192.0.2.%d", 24)
@@ -281,7 +287,7 @@ func TestAllowedHostsThroughUpgrade(t *testing.T) {
 			expectOlderNode(m, w)
 		}
 		w.upgrade()
-		m.eventually("the node is upgraded", func() error {
+		eventually.NoError(m.t, "the node is upgraded", func() error {
 			if m.engineLabel("old", "ovnd.egress-any") != "true" {
 				return errors.New("it lacks the label")
 			}

@@ -11,6 +11,8 @@ import (
 	"testing"
 
 	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 	"github.com/ovnd/ovnd/lab"
 )
 
@@ -61,7 +63,7 @@ func (n *node) session(with *node, policy string) (s types.Session, ok bool) {
 // waitSession waits until a node can send encrypted packets to another one.
 func (n *node) waitSession(with *node, policy string) (s types.Session) {
 	n.t.Helper()
-	n.eventually(n.name+" has a session with "+with.name, func() error {
+	eventually.NoError(n.t, n.name+" has a session with "+with.name, func() error {
 		var ok bool
 		if s, ok = n.session(with, policy); !ok || !s.Established {
 			return fmt.Errorf("%+v", s)
@@ -74,6 +76,7 @@ func (n *node) waitSession(with *node, policy string) (s types.Session) {
 // TestSessions checks the sessions in status and inspect. They exist before data is
 // sent, and use the cipher of each network.
 func TestSessions(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	hosts, addrs := threeMachines(t, "192.0.2.%d", 24)
 	nodes := threeNodes(t, hosts, addrs)
@@ -97,7 +100,7 @@ func TestSessions(t *testing.T) {
 				t.Errorf("session %+v, want one of the ciphers %v with %s", got, tc.ciphers, w.addr)
 			}
 			after := got
-			m.eventually("they know each other, and an exchange is counted", func() error {
+			eventually.NoError(m.t, "they know each other, and an exchange is counted", func() error {
 				err := here.ask(nil, "canary", there.addr(), canary)
 				after = m.waitSession(w, tc.policy)
 				if err != nil || after.TxPackets <= got.TxPackets || after.RxPackets == 0 {
@@ -153,6 +156,7 @@ func TestCreateEncrypted(t *testing.T) {
 // TestEncryptedCrash kills each node in turn. Open connections continue, with keys that
 // were created after the restart.
 func TestEncryptedCrash(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	hosts, addrs := threeMachines(t, "192.0.2.%d", 24)
 	nodes := threeTolerantNodes(t, hosts, addrs)
@@ -200,6 +204,7 @@ func TestEncryptedCrash(t *testing.T) {
 // Sessions continue, and a node that restarts with certificates from the new root
 // creates new ones.
 func TestEncryptedRootRotation(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	lab.Program(t, "docker")
 	hosts, addrs := threeMachines(t, "192.0.2.%d", 24)
@@ -207,7 +212,7 @@ func TestEncryptedRootRotation(t *testing.T) {
 	m, w := nodes[0], nodes[1]
 	m.must("network", "create", "-d", "overlay", "--attachable", "--opt", "encrypted", "sealed")
 	here, there := m.startAgent("--network", "sealed"), w.startAgent("--network", "sealed")
-	m.eventually("they know each other", func() error { return here.ask(nil, "canary", there.addr(), canary) })
+	eventually.NoError(m.t, "they know each other", func() error { return here.ask(nil, "canary", there.addr(), canary) })
 	here.open(there.addr())
 	root := func(n *node) string {
 		text, err := os.ReadFile(filepath.Join(n.stateDir, "swarm", "certificates", "swarm-root-ca.crt"))
@@ -222,7 +227,7 @@ func TestEncryptedRootRotation(t *testing.T) {
 		t.Fatalf("swarm ca --rotate: %+v", r)
 	}
 	for _, n := range nodes {
-		n.eventually(n.name+" trusts the new root alone", func() error {
+		eventually.NoError(n.t, n.name+" trusts the new root alone", func() error {
 			if now := root(n); now == old || strings.Count(now, "BEGIN CERTIFICATE") != 1 {
 				return errors.New("not yet")
 			}

@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/lab"
 )
 
@@ -73,7 +74,7 @@ func startEngine(t *testing.T, host *lab.Host, name, addr string) *engine {
 	cmd.Stdout, cmd.Stderr = log, log
 	cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWPID | syscall.CLONE_NEWNS | syscall.CLONE_NEWUTS}
 	e.process = host.Start(cmd)
-	e.eventually("the engine answers", func() error {
+	eventually.NoError(e.t, "the engine answers", func() error {
 		select {
 		case <-e.process.Done():
 			e.dumpLog()
@@ -170,7 +171,7 @@ func (e *engine) container(name, network string) *sandbox {
 			"--sysctl", "net.ipv4.ping_group_range=0 0", "--entrypoint", "/agent", engineImage))
 	}
 	s := start()
-	e.eventually("container "+name+" starts or fails", func() error {
+	eventually.NoError(e.t, "container "+name+" starts or fails", func() error {
 		ended := s.ended()
 		out := s.out.String()
 		if ended && strings.Contains(out, "context deadline exceeded") {

@@ -12,6 +12,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 	"github.com/ovnd/ovnd/lab"
 )
 
@@ -123,6 +124,7 @@ func testRunExitStatus(t *testing.T, n *node) {
 
 // A subnet that the machines use is accepted with a warning.
 func TestSubnetOfTheMachines(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	hosts, addrs := threeMachines(t, "192.0.2.%d", 24)
 	n := newNode(t, hosts[0], "n1", addrs[0]).up()
@@ -133,6 +135,7 @@ func TestSubnetOfTheMachines(t *testing.T) {
 }
 
 func TestUpErrors(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	h := lab.New(t).Host("machine")
 	t.Run("port taken", func(t *testing.T) {
@@ -247,6 +250,7 @@ func (n *node) runBroken(what string, args ...string) result {
 }
 
 func TestHostLacks(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	h := lab.New(t).Host("machine")
 	n := newNode(t, h, "n1", "127.0.0.2").up()

@@ -12,6 +12,8 @@ import (
 
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 	"github.com/ovnd/ovnd/lab"
 )
 
@@ -50,7 +52,7 @@ func (n *node) runTools(name string, args ...string) string {
 // waitScript repeats a script in a container until its output matches a pattern.
 func (n *node) waitScript(container, script, pattern string) {
 	n.t.Helper()
-	n.eventually(fmt.Sprintf("%s: %s prints %q", container, script, pattern), func() error {
+	eventually.NoError(n.t, fmt.Sprintf("%s: %s prints %q", container, script, pattern), func() error {
 		if r := n.run("exec", container, "sh", "-c", script); !regexp.MustCompile("(?s)" + pattern).MatchString(r.stdout + r.stderr) {
 			return fmt.Errorf("%+v", r)
 		}
@@ -62,6 +64,7 @@ const fetchPage = "curl -sS -m 5 "
 
 // TestContainerInterfaces: containers have Ethernet and raw sockets, and with NET_ADMIN their own network, but no more.
 func TestContainerInterfaces(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	const far4, far6 = "198.51.100.2", "2001:db8:1::2"
 	l := lab.New(t)
@@ -176,7 +179,7 @@ func testNetAdminGainsNothing(t *testing.T, n *node, forbidden string) {
 // TestUpgradeInterfaces runs Redis and nginx across upgrades. Containers keep their devices and connections, and reach those
 // that have Ethernet.
 func TestUpgradeInterfaces(t *testing.T) {
-	needReleases(t)
+	tier.Full(t)
 	t.Parallel()
 	fromEarlier(t, sixthRelease, func(t *testing.T, earlier string) {
 		hosts, addrs := oneMachine(t)

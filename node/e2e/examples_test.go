@@ -10,11 +10,13 @@ import (
 
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 	"github.com/ovnd/ovnd/lab"
 )
 
 // TestExamples runs the commands of examples/README.md, with images of this machine's programs.
 func TestExamples(t *testing.T) {
+	tier.Full(t)
 	t.Parallel()
 	page, _ := os.ReadFile("../../examples/README.md")
 	rows := regexp.MustCompile(`(?m)^\| \[(\w+)\].* \x60(.+)\x60 \|$`).FindAllStringSubmatch(string(page), -1)

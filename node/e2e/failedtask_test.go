@@ -6,6 +6,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 // TestFailedStart: a task that cannot be started releases its ports at once. So the
@@ -18,7 +20,7 @@ func TestFailedStart(t *testing.T) {
 		t.Fatal(err)
 	}
 	m.must("service", "create", "-d", "--name", "s", "-p", "mode=host,published=18080,target=80", "--restart-delay", "0s", "ovnd/whoami")
-	m.eventually("three tasks have failed", func() error {
+	eventually.NoError(m.t, "three tasks have failed", func() error {
 		out := m.must("service", "ps", "--no-trunc", "--format", "{{.CurrentState}}: {{.Error}}", "s")
 		if strings.Contains(out, "Rejected") || strings.Contains(out, "Running") {
 			t.Fatal(out)

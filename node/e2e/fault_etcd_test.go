@@ -11,6 +11,8 @@ import (
 	"testing"
 
 	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 	"github.com/ovnd/ovnd/lab"
 )
 
@@ -48,7 +50,7 @@ func (c etcdCluster) call(slot int, path, request string, answer any) error {
 // waitLeader returns the slot of the one member among some that leads, once they all agree.
 func (c etcdCluster) waitLeader(slots ...int) (leader int) {
 	c.manager.t.Helper()
-	c.manager.eventually(fmt.Sprint("a leader among ", slots), func() error {
+	eventually.NoError(c.manager.t, fmt.Sprint("a leader among ", slots), func() error {
 		leader = 0
 		known := make(map[string]bool)
 		for _, slot := range slots {
@@ -94,15 +96,16 @@ func (c etcdCluster) has(slot int, value string) error {
 
 // TestEtcdPartition: etcd on three nodes loses its leader to a partition, and heals.
 func TestEtcdPartition(t *testing.T) {
+	tier.Full(t)
 	t.Parallel()
 	c := startEtcd(t)
 	m, old := c.manager, c.waitLeader(1, 2, 3)
-	m.eventually("a write", func() error { return errors.Join(c.put(old, "before"), c.has(old, "before")) })
+	eventually.NoError(m.t, "a write", func() error { return errors.Join(c.put(old, "before"), c.has(old, "before")) })
 	tasks := m.must("service", "ps", "-q", "etcd")
 
 	fault := m.openFault(t.Context(), types.FaultRequest{From: fmt.Sprint("etcd.", old), To: "etcd.*", Cut: true})
 	next := c.waitLeader(old%3+1, (old+1)%3+1)
-	m.eventually("the majority writes", func() error { return c.put(next, "during") })
+	eventually.NoError(m.t, "the majority writes", func() error { return c.put(next, "during") })
 	if err := c.put(old, "lost"); err == nil {
 		t.Error("the old leader has written without a majority")
 	}
@@ -113,7 +116,7 @@ func TestEtcdPartition(t *testing.T) {
 	if err := fault.Close(); err != nil {
 		t.Fatal(err)
 	}
-	m.eventually("the old leader catches up", func() error { return c.has(old, "during") })
+	eventually.NoError(m.t, "the old leader catches up", func() error { return c.has(old, "during") })
 	c.waitLeader(1, 2, 3)
 	if now := m.must("service", "ps", "-q", "etcd"); len(strings.Fields(now)) != len(strings.Fields(tasks)) {
 		t.Errorf("tasks were replaced: %q, then %q", tasks, now)

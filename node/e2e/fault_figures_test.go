@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 	"github.com/ovnd/ovnd/lab"
 )
 
@@ -75,9 +76,7 @@ type faultBench struct {
 
 // TestFaultFigures measures faults within a node and between two, and needs a quiet machine.
 func TestFaultFigures(t *testing.T) {
-	if !soaking() {
-		t.Skip("of make soak")
-	}
+	tier.Soak(t)
 	hosts, addrs := threeMachines(t, privateLAN, 24)
 	nodes := threeNodes(t, hosts, addrs)
 	m, iperf := nodes[0], lab.Program(t, "iperf3")

@@ -14,6 +14,8 @@ import (
 
 	"github.com/ovnd/ovnd/api/client"
 	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 	"github.com/ovnd/ovnd/lab"
 )
 
@@ -63,6 +65,7 @@ const stackLabel = "com.docker.stack.namespace=shop"
 
 // TestFaults: the command api is on the manager, and the service shop_db of a stack on a worker.
 func TestFaults(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	hosts, addrs := oneMachine(t)
 	m := newNode(t, hosts[0], "n1", addrs[0]).up().tolerateAbsence()
@@ -87,7 +90,7 @@ func TestFaults(t *testing.T) {
 		if err := fault.process.Wait(); err == nil || !strings.Contains(fault.out.String(), "ended early") {
 			t.Errorf("%v: %s", err, fault.out)
 		}
-		w.eventually("the lease ends", w.hasFaults(0))
+		eventually.NoError(w.t, "the lease ends", w.hasFaults(0))
 	})
 }
 
@@ -117,7 +120,7 @@ func testCut(t *testing.T, m, w *node, api *sandbox) {
 	other.expectSilence("db")
 	other.mustAsk(nil, "exchange") // another port
 	killed.process.Kill()
-	w.eventually("the fault ends", w.hasFaults(0))
+	eventually.NoError(w.t, "the fault ends", w.hasFaults(0))
 	other.mustAsk(nil, "dial", hostPort("db", agentPort))
 }
 
@@ -160,7 +163,7 @@ func testDelayOfJob(t *testing.T, m, w *node, api *sandbox) {
 		fault := m.openFault(t.Context(), types.FaultRequest{From: "*", To: "api:7000/udp", Delay: delay})
 		began := time.Now()
 		w.must("run", "--network", "net", "--", lab.Program(t, "bash"), "-c", "echo "+clearMark+" >/dev/udp/"+api.addr()+"/7000")
-		m.eventually("the datagram arrives", func() error {
+		eventually.NoError(m.t, "the datagram arrives", func() error {
 			var heard int
 			api.mustAsk(&heard, "heard")
 			if heard <= i {
@@ -239,7 +242,7 @@ func testFaultRefusals(t *testing.T, m, w *node, api *sandbox) {
 	expectError(t, m.run("fault", "*", "near", "--cut", "--for", "1ms"), 125, "port 7001 of near.1", "past its switch")
 	m.must("fault", "*", "near", "--reset", "--for", "1ms")
 	for _, s := range []*sandbox{bySwitch, byKernel} {
-		m.eventually("the reset ends nc", func() error {
+		eventually.NoError(m.t, "the reset ends nc", func() error {
 			if !s.ended() {
 				return errors.New("it runs")
 			}
@@ -265,11 +268,11 @@ func testFaultHoldsLater(m, late *node, join []string, api *sandbox) {
 	if err := fault.process.Wait(); err == nil || !strings.Contains(fault.out.String(), "ended early") {
 		m.t.Errorf("after the restart: %v: %s", err, fault.out)
 	}
-	m.eventually("the fault has ended", func() error { return api.ask(nil, "dial", "shop_db2:80", silence) })
+	eventually.NoError(m.t, "the fault has ended", func() error { return api.ask(nil, "dial", "shop_db2:80", silence) })
 
 	late.down()
 	late.up("--no-remote-access")
-	m.eventually("the node refuses", func() error {
+	eventually.NoError(m.t, "the node refuses", func() error {
 		if r := m.run("fault", "api", "db", "--cut", "--for", "1ms"); !strings.Contains(r.stderr, "node n3 cannot apply the fault: it was started with --no-remote-access") {
 			return fmt.Errorf("%+v", r)
 		}
@@ -281,7 +284,7 @@ func testFaultHoldsLater(m, late *node, join []string, api *sandbox) {
 
 // TestFaultWithRelease: a node refuses the faults that it does not know, until it is upgraded.
 func TestFaultWithRelease(t *testing.T) {
-	needReleases(t)
+	tier.Full(t)
 	t.Parallel()
 	fromReleases(t, []string{fifthRelease, sixthRelease}, func(t *testing.T, program string) {
 		hosts, addrs := oneMachine(t)
@@ -330,7 +333,7 @@ func testFaultBesideRelease(t *testing.T, m, old *node) {
 	}
 	old.exe = program
 	m.must("node", "demote", "old")
-	old.eventually("it is a worker", func() error {
+	eventually.NoError(old.t, "it is a worker", func() error {
 		if r := old.run("node", "ls"); r.code == 0 {
 			return errors.New("it lists the nodes")
 		}
@@ -352,6 +355,7 @@ ovnd fault test alone --cut -- true
 curl -s localhost`
 
 func TestFaultAtLocalhost(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	lab.Program(t, "curl")
 	n := testUser(t)

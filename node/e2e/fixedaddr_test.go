@@ -4,6 +4,9 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 )
 
 // fixedStack asks for the addresses that the allocator would choose first, for services that start last. The second
@@ -27,7 +30,7 @@ networks: {own: {ipam: {config: [{subnet: 10.60.0.0/24}]}}, shared: {external: t
 func (n *node) waitFixed(name, addr, host string) {
 	n.t.Helper()
 	script := fmt.Sprintf(`getent hosts %s; exec 3<>/dev/tcp/%s/80 && printf 'GET / HTTP/1.0\r\n\r\n' >&3 && cat <&3`, name, addr)
-	n.eventually(name+" answers at "+addr, func() error {
+	eventually.NoError(n.t, name+" answers at "+addr, func() error {
 		out, err := n.try("run", "--network", "shared", "--", "timeout", "5", "bash", "-c", script)
 		if err == nil && (!strings.HasPrefix(out, addr+" ") || !strings.Contains(out, host)) {
 			err = fmt.Errorf("it prints %q", out)
@@ -45,6 +48,7 @@ func (n *node) waitTaskAt(service string, on *node, addr string) {
 }
 
 func TestFixedAddresses(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	m, w := managerAndWorker(t)
 	m.must("network", "create", "--attachable", "--subnet", "10.61.0.0/24", "--ip-range", "10.61.0.0/28", "shared")

@@ -9,6 +9,9 @@ import (
 	"strconv"
 	"testing"
 	"time"
+
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 )
 
 // A fleet is a server and laptops, each behind a router of its own.
@@ -61,7 +64,7 @@ func (n *node) requestWeb() {
 func (n *node) request(service string) error {
 	n.t.Helper()
 	var c net.Conn
-	n.eventually("the proxy of "+n.name+" listens", func() error {
+	eventually.NoError(n.t, "the proxy of "+n.name+" listens", func() error {
 		return n.host.Do(func() (err error) {
 			c, err = net.Dial("tcp", proxyAt)
 			return err
@@ -82,9 +85,10 @@ func (n *node) request(service string) error {
 // The first request of a new node reaches a task on another laptop, also right after a third one was
 // killed. Workers know the host names of their peers.
 func TestFirstRequest(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	rounds := 2
-	if soaking() {
+	if tier.Soaking() {
 		rounds = 10
 	}
 	f := newFleet(t, 1+rounds)
@@ -94,7 +98,7 @@ func TestFirstRequest(t *testing.T) {
 	for range rounds {
 		n := f.join()
 		n.requestWeb()
-		n.eventually(n.name+" knows its peers' host names", func() error {
+		eventually.NoError(n.t, n.name+" knows its peers' host names", func() error {
 			var names []string
 			for _, p := range n.status().Peers {
 				names = append(names, p.Hostname)
@@ -111,6 +115,7 @@ func TestFirstRequest(t *testing.T) {
 // In a large swarm new nodes introduce themselves, also to those of a release. All reach a task on
 // the last one.
 func TestIntroductionsWithRelease(t *testing.T) {
+	tier.Full(t)
 	t.Parallel()
 	fromEarlier(t, fourthRelease, func(t *testing.T, earlier string) {
 		const laptops = 18 // swarms of 16 or more do not rebroadcast an introduction
@@ -123,12 +128,12 @@ func TestIntroductionsWithRelease(t *testing.T) {
 				program = earlier
 			}
 			n := f.joinWith(program)
-			n.eventually(n.name+" reaches the manager's task", func() error { return n.request("web") })
+			eventually.NoError(n.t, n.name+" reaches the manager's task", func() error { return n.request("web") })
 		}
 		last := f.laptops[laptops-1]
 		f.server.serve("late", "--network", "sealed", "--constraint", "node.hostname=="+last.name, "ovnd/whoami")
 		for _, n := range f.laptops {
-			n.eventually(n.name+" reaches the task on "+last.name, func() error { return n.request("late") })
+			eventually.NoError(n.t, n.name+" reaches the task on "+last.name, func() error { return n.request("late") })
 		}
 	})
 }
@@ -156,6 +161,7 @@ func (f *fleet) idleCost() (bytes float64, cpu time.Duration) {
 // An idle laptop costs little, and hardly more in a swarm of 30 than in one of 5. Join times are only
 // logged, because they depend on the machine's other load.
 func TestFleet(t *testing.T) {
+	tier.CI(t)
 	soak(t)
 	const maxBytes, maxCPU = 2000, 5 * time.Millisecond
 	sizes := []int{5, 30}

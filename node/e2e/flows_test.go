@@ -15,6 +15,8 @@ import (
 
 	"github.com/ovnd/ovnd/api/client"
 	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 )
 
 const flowFormat = "{{.From}} {{.To}} {{.Port}} {{.Verdict}} {{.Connections}} {{.Bytes}}"
@@ -22,7 +24,7 @@ const flowFormat = "{{.From}} {{.To}} {{.Port}} {{.Verdict}} {{.Connections}} {{
 // waitFlows waits until `flows` prints exactly some rows.
 func (n *node) waitFlows(want []string, args ...string) {
 	n.t.Helper()
-	n.eventually("flows "+strings.Join(args, " "), func() error {
+	eventually.NoError(n.t, "flows "+strings.Join(args, " "), func() error {
 		got, err := n.try(append([]string{"flows", "--format", flowFormat}, args...)...)
 		if sortLines(got) != sortLines(strings.Join(want, "\n")) {
 			return fmt.Errorf("got\n%s\nwant\n%s\n%w", got, strings.Join(want, "\n"), err)
@@ -33,6 +35,7 @@ func (n *node) waitFlows(want []string, args ...string) {
 
 // TestFlows has the ways to a service that TestRules lacks, and what happens to the log when nodes come and go.
 func TestFlows(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	hosts, addrs := threeMachines(t, "192.0.2.%d", 24)
 	m := newNode(t, hosts[0], "n1", addrs[0]).up().tolerateAbsence()
@@ -40,7 +43,7 @@ func TestFlows(t *testing.T) {
 	m.must("network", "create", "--attachable", "net")
 	m.serve("echo", "--network", "net", "--constraint", "node.hostname==n2", "--env", agentEnv+"=1", "--label", "ovnd.allow.7001=nodes,invite:carol",
 		"-p", "7101:7001", "-p", "mode=host,published=7102,target=7001", "host", testProgram(t), "serve")
-	m.eventually("a ping is answered", func() error { // the first one attaches the manager to the network
+	eventually.NoError(m.t, "a ping is answered", func() error { // the first one attaches the manager to the network
 		_, err := m.try("ping", "--network", "net", "echo")
 		if err != nil && strings.Contains(err.Error(), "does not allow") {
 			t.Fatalf("rules do not apply to a member's ping: %v", err)
@@ -118,8 +121,8 @@ func testProbesAndAudit(m, g *node) {
 
 func testFlowLogCannotBeSaved(t *testing.T, m *node) {
 	dir := filepath.Join(m.stateDir, "flow-log")
-	m.eventually("the directory is a file", func() error { return errors.Join(os.RemoveAll(dir), os.WriteFile(dir, nil, 0o600)) })
-	m.eventually("a save fails", func() error {
+	eventually.NoError(m.t, "the directory is a file", func() error { return errors.Join(os.RemoveAll(dir), os.WriteFile(dir, nil, 0o600)) })
+	eventually.NoError(m.t, "a save fails", func() error {
 		m.run("nc", "--network", "net", "echo", "7000")
 		_, err := askNode(m, func(c *client.Client, ctx context.Context) (any, error) { return nil, c.SaveFlows(ctx) })
 		if err == nil {
@@ -216,7 +219,7 @@ func (s *ruleSwarm) flowLog(t *testing.T) {
 			want.add(c.flowName(), s.targets[p.target], p.Port, p.Proto, verdict, 1, bytes)
 		}
 	}
-	s.m.eventuallyWithin(dialPatience, "the log has what the clients have counted", func() error {
+	eventually.Within(dialPatience).NoError(s.m.t, "the log has what the clients have counted", func() error {
 		got := maps.Clone(before)
 		if err := got.addLog(s.m, 1); err != nil {
 			return err

@@ -10,6 +10,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 	"github.com/ovnd/ovnd/lab"
 )
 
@@ -24,7 +26,8 @@ const (
 // TestFootprint bounds the memory of nodes. The long form also prints their CPU time
 // while they are idle.
 func TestFootprint(t *testing.T) {
-	if !soaking() {
+	tier.CI(t)
+	if !tier.Soaking() {
 		t.Parallel()
 	}
 	h := lab.New(t).Host("machine")
@@ -47,7 +50,7 @@ func TestFootprint(t *testing.T) {
 		limit int
 	}{{m, managerMemory}, {w, workerMemory}} {
 		// An idle program collects its garbage every two minutes.
-		n.eventuallyWithin(2*time.Minute+patience, n.name+" has little memory of its own", func() error {
+		eventually.Within(2*time.Minute+patience).NoError(n.t, n.name+" has little memory of its own", func() error {
 			if got := n.memoryMB("RssAnon"); got > n.limit {
 				return fmt.Errorf("%d MB, want at most %d", got, n.limit)
 			}
@@ -55,7 +58,7 @@ func TestFootprint(t *testing.T) {
 		})
 		t.Logf("%s: %d MB of its own, %d MB resident", n.name, n.memoryMB("RssAnon"), n.residentMB())
 	}
-	if !soaking() {
+	if !tier.Soaking() {
 		return
 	}
 	before := []time.Duration{m.cpu(), w.cpu()}
@@ -75,7 +78,6 @@ const (
 
 // TestAllocationsAtStart fails if the initialization of the program's packages has grown by a tenth.
 func TestAllocationsAtStart(t *testing.T) {
-	lab.SkipShort(t)
 	t.Parallel()
 	cmd := exec.Command(ovndPath, "--version")
 	cmd.Env = append(os.Environ(), "GODEBUG=inittrace=1")
@@ -108,12 +110,13 @@ func TestAllocationsAtStart(t *testing.T) {
 
 // TestFootprintOfShim: an idle container's shim gives back what its start has taken.
 func TestFootprintOfShim(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	n := nodeWithImage(t)
 	n.runIdle("idle")
 	command, _ := strconv.Atoi(n.must("inspect", "--format", "{{.State.Pid}}", "idle"))
 	shim := n.processStatus(command, "PPid")
-	n.eventually("the shim is small", func() error {
+	eventually.NoError(n.t, "the shim is small", func() error {
 		if own, program := n.processStatus(shim, "RssAnon"), n.processStatus(shim, "RssFile"); own > 7<<10 || program > 16<<10 {
 			return fmt.Errorf("it has %d kB of its own and %d kB of the program", own, program)
 		}

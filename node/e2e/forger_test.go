@@ -19,6 +19,8 @@ import (
 	"github.com/ovnd/ovnd/discovery"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 )
 
 // TestForgedEndpoint: a member of the swarm repeatedly overwrites the gossip record of
@@ -26,13 +28,14 @@ import (
 // for the endpoint still go to the owner, and no exchange fails. With an address that
 // no other node claims, the same method works.
 func TestForgedEndpoint(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	hosts, addrs := threeMachines(t, "192.0.2.%d", 24)
 	nodes := threeNodes(t, hosts, addrs)
 	m, w, insider := nodes[0], nodes[1], nodes[2]
 	m.must("network", "create", "-d", "overlay", "--attachable", "--opt", "encrypted", "--subnet", "10.10.0.0/16", "sealed")
 	here, there := m.startAgent("--network", "sealed"), w.startAgent("--network", "sealed", "--name", "there")
-	m.eventually("they know each other", func() error { return here.ask(nil, "canary", there.addr(), canary) })
+	eventually.NoError(m.t, "they know each other", func() error { return here.ask(nil, "canary", there.addr(), canary) })
 	endpoint := w.must("network", "inspect", "--format", `{{range .Containers}}{{if eq .Name "there"}}{{.EndpointID}}{{end}}{{end}}`, "sealed")
 
 	insider.kill()
@@ -41,7 +44,7 @@ func TestForgedEndpoint(t *testing.T) {
 	diverted := func() (n int) { f.mustAsk(&n, "diverted"); return n }
 	const free = "10.10.77.7"
 	f.mustAsk(nil, "claim", "made-up", free)
-	m.eventually("what is sent to a free address comes to the forger", func() error {
+	eventually.NoError(m.t, "what is sent to a free address comes to the forger", func() error {
 		_ = here.ask(nil, "canary", free, canary) // nobody echoes them
 		if diverted() == 0 {
 			return errors.New("nothing")
@@ -57,7 +60,7 @@ func TestForgedEndpoint(t *testing.T) {
 			t.Fatalf("%v; %d packets went to who forged the record", err, diverted()-before)
 		}
 	}
-	m.eventually("the claims contradict each other", func() error {
+	eventually.NoError(m.t, "the claims contradict each other", func() error {
 		exchange()
 		return m.logged("several endpoints claim the same address")
 	})

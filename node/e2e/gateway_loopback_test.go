@@ -3,10 +3,13 @@ package e2e
 import (
 	"strings"
 	"testing"
+
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 )
 
 // A task reaches the published ports of its node at its gateway, but never as a program of the machine.
 func TestGatewayIsNoLoopbackClient(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	for _, publish := range []string{"127.0.0.1", "0.0.0.0"} {
 		t.Run(publish, func(t *testing.T) {

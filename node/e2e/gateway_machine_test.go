@@ -9,6 +9,7 @@ import (
 
 	"github.com/miekg/dns"
 
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 	"github.com/ovnd/ovnd/lab"
 )
 
@@ -70,6 +71,7 @@ func TestGatewayIsTheMachine(t *testing.T) {
 
 // ovnd.balance=local serves a server that listens on the address of its host name.
 func TestLocalBalanceServesOwnAddr(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	n := singleNode(t)
 	n.loadTools()

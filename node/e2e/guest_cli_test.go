@@ -10,11 +10,14 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 	"github.com/ovnd/ovnd/lab"
 )
 
 // The commands of a guest work with a Linux node and with the small daemon of macOS and Windows.
 func TestGuestCommands(t *testing.T) {
+	tier.Full(t)
 	t.Parallel()
 	hosts, addrs := threeMachines(t, "192.0.2.%d", 24)
 	lab.Program(t, "curl")
@@ -73,7 +76,7 @@ func upgradeGuests(m *node, host *lab.Host) {
 
 func useAsGuest(g *node, service string) {
 	g.t.Helper()
-	g.eventually("status lists the service", func() error { return g.printsMatch(service+` .* staging .* 80/tcp +1\n`, "status") })
+	eventually.NoError(g.t, "status lists the service", func() error { return g.printsMatch(service+` .* staging .* 80/tcp +1\n`, "status") })
 	g.mustPrint(service, "run", "--", "curl", "-fsS", "http://"+service+"/")
 	if r := g.run("run", "--", "sh", "-c", "exit 7"); r.code != 7 {
 		g.t.Errorf("exit status: %+v", r)
@@ -106,7 +109,7 @@ func replaceAsGuest(m, g *node, service string) {
 	replaced := service + " was replaced by " + g.name
 	m.waitMentions(replaced, "service", "ls")
 	first.stdin.Close()
-	m.eventually("the replacement ends with the command", func() error {
+	eventually.NoError(m.t, "the replacement ends with the command", func() error {
 		if out := m.must("service", "ls"); strings.Contains(out, replaced) {
 			return errors.New(out)
 		}

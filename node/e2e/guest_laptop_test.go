@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
@@ -12,6 +11,9 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"github.com/ovnd/ovnd/internal/testutil/gocmd"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 	"github.com/ovnd/ovnd/lab"
 )
 
@@ -32,6 +34,7 @@ const laptopPage = "from the laptop"
 
 // TestGuestDaemon runs the daemon of macOS and Windows on Linux.
 func TestGuestDaemon(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	l := newLaptop(t, ovndPath)
 	l.runOnLinux(ovndPath)
@@ -48,7 +51,7 @@ func (l *laptop) runOnLinux(ovnd string) {
 	l.exe, l.ovnd = ovnd, ovnd
 	l.released = ovnd != ovndPath
 	l.user = filepath.Join(l.t.TempDir(), "userprogram")
-	goTool(l.t, nil, "build", "-ldflags", "-s -w", "-o", l.user, "./testdata/userprogram")
+	gocmd.Run(l.t, nil, "build", "-ldflags", "-s -w", "-o", l.user, "./testdata/userprogram")
 	l.launch = func(program string, args ...string) *exec.Cmd {
 		n := *l.node
 		n.exe = program
@@ -75,7 +78,7 @@ func (l *laptop) replaceOnManager(t *testing.T) {
 func (l *laptop) noManager(*testing.T) {
 	l.boot("--ephemeral", "--join", l.manager.must("invite", "create", "-q", "job", "--network", "staging"))
 	l.manager.kill()
-	l.eventually("the status says that no manager answers", func() error {
+	eventually.NoError(l.t, "the status says that no manager answers", func() error {
 		s, err := l.tryStatus()
 		if err == nil && (s.State != "pending" || len(s.Warnings) != 1 || s.Warnings[0].Code != types.WarnNoManager) {
 			err = fmt.Errorf("state %s, warnings %+v", s.State, s.Warnings)
@@ -83,16 +86,6 @@ func (l *laptop) noManager(*testing.T) {
 		return err
 	})
 	l.down()
-}
-
-// goTool runs the go command with further environment variables.
-func goTool(t *testing.T, env []string, args ...string) {
-	t.Helper()
-	cmd := exec.Command("go", args...)
-	cmd.Env = append(os.Environ(), env...)
-	if out, err := cmd.CombinedOutput(); err != nil {
-		t.Fatalf("go %s: %v\n%s", args, err, out)
-	}
 }
 
 // newLaptop starts a manager with the given program, and the service web on the network staging,
@@ -273,7 +266,7 @@ func (l *laptop) runIsKilled(*testing.T) {
 	s := l.attend(l.launch(l.ovnd, "run", "--replace", "web", "--", "sh", "-c", `"$0" serve 127.0.0.1:3001 page; true`, l.user))
 	s.waitOutput("serving")
 	s.process.Kill()
-	l.eventually("the server has ended", func() error {
+	eventually.NoError(l.t, "the server has ended", func() error {
 		if r := l.program(nil, "curl", "-sS", "--noproxy", "*", "http://127.0.0.1:3001/"); r.code == 0 {
 			return fmt.Errorf("%+v", r)
 		}
@@ -285,7 +278,7 @@ func (l *laptop) runIsKilled(*testing.T) {
 // waitPublished waits until the published port of web answers with text.
 func (l *laptop) waitPublished(text string) {
 	l.t.Helper()
-	l.eventually("the published port says "+text, func() error {
+	eventually.NoError(l.t, "the published port says "+text, func() error {
 		r := l.program(nil, "curl", "-sS", "--noproxy", "*", "--max-time", "5", "http://"+l.manager.addr+":8080/")
 		if !strings.Contains(r.stdout, text) {
 			return fmt.Errorf("%+v", r)
@@ -331,7 +324,7 @@ func (l *laptop) end(t *testing.T) {
 		t.Errorf("state %s, warnings %+v", s.State, s.Warnings)
 	}
 	l.prints("", l.ovnd, "swarm", "leave")
-	l.eventually("the daemon has stopped", func() error {
+	eventually.NoError(l.t, "the daemon has stopped", func() error {
 		if r := l.call("", l.ovnd, "nc", "web", "80"); !strings.Contains(r.stderr, "No guest is running") {
 			return fmt.Errorf("%+v", r)
 		}

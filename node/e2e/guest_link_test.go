@@ -11,11 +11,14 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 	"github.com/ovnd/ovnd/lab"
 )
 
 // TestGuestLink keeps one connection of a guest open while the way to its manager changes.
 func TestGuestLink(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	l := lab.New(t)
 	server, laptop, office := l.Host("server"), l.Host("laptop"), l.Host("office")
@@ -45,7 +48,7 @@ func TestGuestLink(t *testing.T) {
 	exchange := echoFrom(g, "web")
 	waitPath := func(want string) {
 		t.Helper()
-		g.eventually("packets travel by "+want, func() error {
+		eventually.NoError(g.t, "packets travel by "+want, func() error {
 			exchange("by " + want)
 			if got := g.status().Guest.Link.Path; got != want {
 				return fmt.Errorf("they travel by %s", got)
@@ -68,10 +71,10 @@ func TestGuestLink(t *testing.T) {
 	exchange("in the café")
 	m.waitGuest("laptop", "has a new address", func(g types.Guest) bool { return g.From.String() == "198.51.100.3" })
 
-	if soaking() {
+	if tier.Soaking() {
 		open = block("ip saddr 198.51.100.3")
 		g.suspend()
-		m.eventuallyWithin(2*time.Minute, "the manager gives the sleeping guest up", func() error {
+		eventually.Within(2*time.Minute).NoError(m.t, "the manager gives the sleeping guest up", func() error {
 			if state := m.must("guest", "inspect", "--format", "{{.State}}", "laptop"); state != types.GuestDisconnected {
 				time.Sleep(time.Second)
 				return fmt.Errorf("it is %s", state)
@@ -86,9 +89,7 @@ func TestGuestLink(t *testing.T) {
 
 // TestGuestOnSlowLine measures an echo beside an upload, where only TCP passes.
 func TestGuestOnSlowLine(t *testing.T) {
-	if !soaking() {
-		t.Skip("of make soak: it needs an idle machine")
-	}
+	tier.Soak(t) // it needs an idle machine
 	lab.Program(t, "tc")
 	hosts, addrs := threeMachines(t, "192.0.2.%d", 24)
 	m := newNode(t, hosts[0], "server", addrs[0]).up()

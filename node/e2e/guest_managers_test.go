@@ -15,6 +15,8 @@ import (
 
 	"github.com/ovnd/ovnd/api/client"
 	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 	"github.com/ovnd/ovnd/lab"
 )
 
@@ -26,7 +28,7 @@ func (n *node) managerArgs() []string {
 // waitGuest waits until a manager lists a guest of a name for which a condition holds.
 func (n *node) waitGuest(name, what string, holds func(types.Guest) bool) {
 	n.t.Helper()
-	n.eventually(name+" "+what, func() error {
+	eventually.NoError(n.t, name+" "+what, func() error {
 		guests, err := askNode(n, (*client.Client).Guests)
 		if err == nil && !slices.ContainsFunc(guests, func(g types.Guest) bool { return g.Name == name && holds(g) }) {
 			return fmt.Errorf("%+v", guests)
@@ -38,7 +40,7 @@ func (n *node) waitGuest(name, what string, holds func(types.Guest) bool) {
 // waitPage waits until a guest gets a page from a name.
 func (n *node) waitPage(name string) {
 	n.t.Helper()
-	n.eventually(name+" answers "+n.name, func() error {
+	eventually.NoError(n.t, name+" answers "+n.name, func() error {
 		if r := n.runWith(strings.NewReader("GET / HTTP/1.0\r\n\r\n"), "nc", name, "80"); !strings.Contains(r.stdout, " 200 ") {
 			return fmt.Errorf("%+v", r)
 		}
@@ -54,7 +56,7 @@ func echoFrom(n *node, name string) (exchange func(line string)) {
 		n.t.Fatal(err)
 	}
 	var conn *client.Stream
-	n.eventually("a connection to "+name, func() (err error) {
+	eventually.NoError(n.t, "a connection to "+name, func() (err error) {
 		conn, err = api.Connect(context.Background(), types.ConnectRequest{Target: name + ":7"})
 		return err
 	})
@@ -88,6 +90,7 @@ func echoOn(t *testing.T, host *lab.Host) string {
 // TestGuestsOfThreeManagers has two guests at different managers talk to each other and to a task, while the
 // leader dies that made their invitation and serves one of them. Then a second manager dies.
 func TestGuestsOfThreeManagers(t *testing.T) {
+	tier.Full(t)
 	t.Parallel()
 	hosts, addrs := threeMachines(t, "192.0.2.%d", 24)
 	m1 := newNode(t, hosts[0], "m1", addrs[0]).up()
@@ -115,7 +118,7 @@ func TestGuestsOfThreeManagers(t *testing.T) {
 	toBob("after")
 	toWeb("after")
 	m3.waitGuest("alice", "has moved", func(g types.Guest) bool { return g.Manager != "m1" && g.State == types.GuestConnected })
-	m3.eventually("her replacement has moved too", func() error {
+	eventually.NoError(m3.t, "her replacement has moved too", func() error {
 		if r := bob.run("ping", "web"); r.code != 0 || strings.Count(r.stdout, "web.") != 1 || !strings.Contains(r.stdout, "web.alice.guest") {
 			return fmt.Errorf("%+v", r)
 		}
@@ -163,8 +166,9 @@ func testLastUse(t *testing.T, inviting *node, managers ...*node) {
 
 // TestGuestsWithReleaseAsLeader has an earlier release lead the swarm, allocate the guest's address and run the task.
 func TestGuestsWithReleaseAsLeader(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
-	needReleases(t)
+	tier.Full(t)
 	fromEarlier(t, firstRelease, func(t *testing.T, earlier string) {
 		hosts, addrs := threeMachines(t, "192.0.2.%d", 24)
 		old := newNode(t, hosts[0], "old", addrs[0]).upInBackground(earlier).tolerateAbsence()
@@ -208,7 +212,7 @@ func (m *mixed) guests() {
 	visitor := g.startAgent("--name", "visitor")
 	for from, name := range map[*sandbox]string{visitor: "theirs", m.theirs: "visitor"} {
 		to := from.waitNames(name, 1)[0]
-		m.ovnd.eventually("a ping is answered", func() error { return from.ask(nil, "ping", to, "1000") })
+		eventually.NoError(m.ovnd.t, "a ping is answered", func() error { return from.ask(nil, "ping", to, "1000") })
 		from.mustAsk(nil, "send", to, fmt.Sprint(4<<20))
 	}
 	if services := m.manage("service", "ls"); strings.Contains(services, "ovnd-guest") {
@@ -220,7 +224,7 @@ func (m *mixed) guests() {
 // guestsOfFollower is guests while Docker leads the swarm, stores the records and allocates the addresses.
 func (m *mixed) guestsOfFollower() {
 	m.Helper()
-	if !soaking() {
+	if !tier.Soaking() {
 		return
 	}
 	m.manage("node", "promote", m.ovnd.name)
@@ -232,6 +236,7 @@ func (m *mixed) guestsOfFollower() {
 
 // TestGuestFollowsRestore restores the only manager from a backup, at another address.
 func TestGuestFollowsRestore(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	hosts, addrs := threeMachines(t, "192.0.2.%d", 24)
 	old := newNode(t, hosts[0], "n1", addrs[0]).up()

@@ -6,12 +6,15 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 	"github.com/ovnd/ovnd/lab"
 )
 
 // TestNameMeansOneThing: two networks have a db. Every command takes that of the first network, and
 // none takes the other while the first has no task.
 func TestNameMeansOneThing(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	lab.Program(t, "curl")
 	hosts, addrs := oneMachine(t)
@@ -40,7 +43,7 @@ func TestNameMeansOneThing(t *testing.T) {
 	}
 	waitAll := func(want string) {
 		for way, ask := range ways {
-			m.eventually(fmt.Sprintf("%s reaches %q", way, want), func() error {
+			eventually.NoError(m.t, fmt.Sprintf("%s reaches %q", way, want), func() error {
 				r := ask()
 				if strings.Contains(r.stdout, "prod_db") {
 					t.Fatalf("%s has reached production: %+v", way, r)

@@ -12,6 +12,8 @@ import (
 
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/internal/guest"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 	"github.com/ovnd/ovnd/lab"
 )
 
@@ -30,6 +32,7 @@ func laptopOf(t *testing.T, host *lab.Host, name, invitation string, args ...str
 // TestGuestNode runs the sandboxes and containers of guests on Linux, against a manager and a worker. The
 // service's tasks are on the worker, and its network is encrypted and not attachable.
 func TestGuestNode(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	lab.Program(t, "curl")
 	hosts, addrs := threeMachines(t, "192.0.2.%d", 24)
@@ -160,7 +163,7 @@ func testGuestRestarts(t *testing.T, g *node) {
 func testRunReplace(t *testing.T, n, w *node) {
 	answers := func(want string) {
 		t.Helper()
-		w.eventually("the published port answers "+want, func() error {
+		eventually.NoError(w.t, "the published port answers "+want, func() error {
 			if r := w.fetchAtPort(); !strings.Contains(r.stdout, want) {
 				return fmt.Errorf("%+v", r)
 			}
@@ -200,7 +203,7 @@ func testGuestOutlivesManager(t *testing.T, m, g *node) {
 func testGuestAccessEnds(t *testing.T, m, g *node) {
 	s := g.startAgent("--network", "staging")
 	m.must("invite", "rm", "carol")
-	g.eventually("the sandbox ends", func() error {
+	eventually.NoError(g.t, "the sandbox ends", func() error {
 		if !s.ended() {
 			return fmt.Errorf("it has printed %q", s.out.String())
 		}

@@ -12,6 +12,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"github.com/ovnd/ovnd/internal/testutil/gocmd"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 	"github.com/ovnd/ovnd/lab"
 )
 
@@ -31,7 +34,7 @@ func TestOvnet(t *testing.T) {
 	whoami(m, "idle", 0, "-d", "--network", "front")
 	whoami(m, "db", 2, "-d", "--network", "back", "--env", "ECHO_PORT=7{{.Task.Slot}}")
 	tests := filepath.Join(filepath.Dir(m.stateDir), "ovnet.test")
-	goTool(t, raceBuildEnv(), "test", "-c", "-vet=off", "-ldflags", "-s -w", "-o", tests, "../../ovnet")
+	gocmd.Run(t, raceBuildEnv(), "test", "-c", "-vet=off", "-ldflags", "-s -w", "-o", tests, "../../ovnet")
 	fetch := buildOutside(t, "../../ovnet/examples/fetch")
 	if info, err := os.Stat(fetch); err != nil || info.Size() > maxOvnetProgram {
 		t.Errorf("the example is too large: %v, error %v", info, err)
@@ -40,7 +43,7 @@ func TestOvnet(t *testing.T) {
 	m.env = []string{"OVND_JOIN_TOKEN=" + m.must("invite", "create", "-q", "all", "--network", "front", "--network", "back")}
 	for _, task := range []string{"web.1", "web.2", "web.3", "moving.1", "db.1", "db.2"} {
 		service, _, _ := strings.Cut(task, ".")
-		m.eventually(task+" answers the example", func() error {
+		eventually.NoError(m.t, task+" answers the example", func() error {
 			if r := m.runProgram(patience, fetch, "http://"+service); r.code != 0 || !strings.Contains(r.stdout, task+".") {
 				return fmt.Errorf("%+v", r)
 			}
@@ -58,10 +61,11 @@ func TestOvnet(t *testing.T) {
 
 // TestOvnetPostgreSQL uses a real database with its most common driver.
 func TestOvnetPostgreSQL(t *testing.T) {
+	tier.Soak(t)
 	const source = "../../ovnet/testdata/postgres"
 	found, _ := filepath.Glob("/usr/lib/postgresql/*/bin/postgres") // the pattern is valid
-	if !soaking() || len(found) == 0 || exec.Command("go", "-C", source, "mod", "download", "github.com/jackc/pgx/v5").Run() != nil {
-		t.Skip(`of make soak, with Debian's package postgresql, after "go mod download" in ovnet/testdata/postgres`)
+	if len(found) == 0 || gocmd.Command(nil, "-C", source, "mod", "download", "github.com/jackc/pgx/v5").Run() != nil {
+		t.Skip(`needs Debian's package postgresql, and "go mod download" in ovnet/testdata/postgres`)
 	}
 	program := buildOutside(t, source)
 	m := singleNode(t)
@@ -69,7 +73,7 @@ func TestOvnetPostgreSQL(t *testing.T) {
 	m.must("network", "create", "-d", "overlay", "net")
 	m.serve("db", "--network", "net", "--mount", "src=pgdata,dst=/data", "postgres:debian")
 	m.env = []string{"OVND_JOIN_TOKEN=" + m.must("invite", "create", "-q", "app", "--network", "net")}
-	m.eventually("pgx uses the database", func() error {
+	eventually.NoError(m.t, "pgx uses the database", func() error {
 		if r := m.runProgram(patience, program); r.stdout != "sum 124999750000\ncanceled 57014\ntimeout true\n" || r.code != 0 {
 			return fmt.Errorf("%+v", r)
 		}
@@ -79,9 +83,7 @@ func TestOvnetPostgreSQL(t *testing.T) {
 
 // TestOvnetStart measures a program's first answer and its end at a round trip of 20 ms.
 func TestOvnetStart(t *testing.T) {
-	if !soaking() {
-		t.Skip("of make soak: it needs an idle machine")
-	}
+	tier.Soak(t) // it needs an idle machine
 	fetch := buildOutside(t, "../../ovnet/examples/fetch")
 	l := lab.New(t)
 	server, laptop := l.Host("server"), l.Host("laptop")
@@ -152,14 +154,12 @@ func buildOutside(t *testing.T, source string) string {
 // goCommand runs the go command with the modules in its cache. The lab has no network.
 func goCommand(t *testing.T, dir string, args ...string) {
 	t.Helper()
-	goTool(t, []string{"GOPROXY=off", "GOSUMDB=off", "GOWORK=off"}, append([]string{"-C", dir}, args...)...)
+	gocmd.Run(t, []string{"GOPROXY=off", "GOSUMDB=off", "GOWORK=off"}, append([]string{"-C", dir}, args...)...)
 }
 
 // TestWineOvnet runs the example, and the tests of its network stack, as Windows programs.
 func TestWineOvnet(t *testing.T) {
-	if os.Getenv("OVND_WINE") == "" && !soaking() {
-		t.Skip("set OVND_WINE=1: building for Windows takes minutes")
-	}
+	tier.Full(t) // building for Windows takes minutes
 	t.Parallel()
 	l := newLaptop(t, ovndPath)
 	w := newWine(t, l.node)
@@ -171,6 +171,6 @@ func TestWineOvnet(t *testing.T) {
 	}
 	l.prints("web.1.", w.build("github.com/ovnd/ovnd/ovnet/examples/fetch"), "http://web")
 	tests := filepath.Join(w.dir, "userstack.test.exe")
-	goTool(t, windowsEnv, "test", "-c", "-vet=off", "-overlay", w.overlay, "-o", tests, "github.com/ovnd/ovnd/internal/endpoint/userstack")
+	gocmd.Run(t, windowsEnv, "test", "-c", "-vet=off", "-overlay", w.overlay, "-o", tests, "github.com/ovnd/ovnd/internal/endpoint/userstack")
 	l.prints("--- PASS: TestWinsockCodes", tests, "-test.v")
 }

@@ -3,12 +3,13 @@ package e2e
 import (
 	"testing"
 
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 	"github.com/ovnd/ovnd/lab"
 )
 
 // TestGuestsAcrossReleases runs guests of a release with a manager of this version, and the reverse.
 func TestGuestsAcrossReleases(t *testing.T) {
-	needReleases(t)
+	tier.Full(t)
 	t.Parallel()
 	fromEarlier(t, fourthRelease, func(t *testing.T, earlier string) {
 		for name, programs := range map[string]struct{ manager, guest string }{

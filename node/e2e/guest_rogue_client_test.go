@@ -16,6 +16,7 @@ import (
 
 	"github.com/ovnd/ovnd/internal/endpoint/userstack"
 	"github.com/ovnd/ovnd/internal/guest/wire"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/lab"
 )
 
@@ -193,7 +194,7 @@ func (r *rogue) waitClosed() {
 // waitHeard waits until the manager has said a text.
 func (r *rogue) waitHeard(m *node, text string) {
 	m.t.Helper()
-	m.eventually("the guest hears "+text, func() error {
+	eventually.NoError(m.t, "the guest hears "+text, func() error {
 		if !strings.Contains(r.all(), text) {
 			return fmt.Errorf("only %s", r.all())
 		}

@@ -21,6 +21,8 @@ import (
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/guest/wire"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 	"github.com/ovnd/ovnd/lab"
 )
 
@@ -37,6 +39,7 @@ type confinement struct {
 
 // TestRogueGuest shows that the manager confines a guest, whatever program it runs.
 func TestRogueGuest(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	hosts, addrs := threeMachines(t, "192.0.2.%d", 24)
 	m := newNode(t, hosts[0], "server-host", addrs[0]).up()
@@ -83,7 +86,7 @@ func (c *confinement) counters() *types.GuestCounters {
 // waitCount waits until a counter has at least a value.
 func (c *confinement) waitCount(what string, want uint64, count func() uint64) {
 	c.m.t.Helper()
-	c.m.eventually(what, func() error {
+	eventually.NoError(c.m.t, what, func() error {
 		if got := count(); got < want {
 			return fmt.Errorf("%d, want %d", got, want)
 		}
@@ -359,7 +362,7 @@ func (c *confinement) testEnd(t *testing.T) {
 	})
 	r.link.Write(&wire.Message{ID: 100}) // the session waits to write the answer
 	c.m.must("invite", "rm", "rogues")
-	c.m.eventuallyWithin(15*time.Second, "its port is gone, long before the write times out", func() error {
+	eventually.Within(15*time.Second).NoError(c.m.t, "its port is gone, long before the write times out", func() error {
 		for _, p := range c.m.status().Ports {
 			if p.Addresses[0] == own {
 				return fmt.Errorf("%+v", p)
@@ -372,7 +375,7 @@ func (c *confinement) testEnd(t *testing.T) {
 			t.Errorf("it comes back: %+v, %v", first, err)
 		}
 	}
-	c.m.eventually("all addresses of the invitation's guests are released", func() error {
+	eventually.NoError(c.m.t, "all addresses of the invitation's guests are released", func() error {
 		guests, err := askNode(c.m, (*client.Client).Guests)
 		for _, g := range guests {
 			if g.Invitation == "rogues" && (len(g.Addresses) > 0 || g.EndReason == "") {

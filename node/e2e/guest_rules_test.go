@@ -5,12 +5,15 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 	"github.com/ovnd/ovnd/lab"
 )
 
 // TestGuestsAndRules: db accepts api and the invitation dba, and api accepts only db. Guests are told which rule
 // refuses them, and a program in api's place has api's rules in both directions.
 func TestGuestsAndRules(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	lab.Program(t, "curl")
 	lab.Program(t, "python3")
@@ -49,7 +52,7 @@ func TestGuestsAndRules(t *testing.T) {
 		fmt.Fprintln(s.stdin)
 		s.process.Wait()
 	}
-	dev.eventually("the guest no longer counts as api", func() error {
+	eventually.NoError(dev.t, "the guest no longer counts as api", func() error {
 		if r := dev.runWith(strings.NewReader(""), "nc", "db", "80"); !strings.Contains(r.stderr, "ovnd.allow.80") {
 			return fmt.Errorf("%+v", r)
 		}

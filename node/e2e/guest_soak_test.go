@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -13,18 +12,17 @@ import (
 
 	"github.com/ovnd/ovnd/api/client"
 	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"github.com/ovnd/ovnd/internal/testutil/gocmd"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 )
 
 // TestThousandGuests measures a manager with 1,000 idle guests, each with an address, and after they have left.
 func TestThousandGuests(t *testing.T) {
-	if !soaking() {
-		t.Skip("of make soak: it needs an idle machine")
-	}
+	tier.Soak(t) // it needs an idle machine
 	const count = 1000
 	program := filepath.Join(t.TempDir(), "crowd")
-	if out, err := exec.Command("go", "build", "-o", program, "./testdata/crowd").CombinedOutput(); err != nil {
-		t.Fatalf("%v\n%s", err, out)
-	}
+	gocmd.Run(t, nil, "build", "-o", program, "./testdata/crowd")
 	m := singleNode(t)
 	m.must("network", "create", "-d", "overlay", "--subnet", "10.50.0.0/20", "net")
 	m.serve("web", "--network", "net", "ovnd/whoami")
@@ -53,7 +51,7 @@ func TestThousandGuests(t *testing.T) {
 	if err := process.Wait(); err != nil {
 		t.Fatal(err)
 	}
-	m.eventuallyWithin(2*time.Minute, "only records remain", func() error {
+	eventually.Within(2*time.Minute).NoError(m.t, "only records remain", func() error {
 		guests, err := askNode(m, (*client.Client).Guests)
 		for _, g := range guests {
 			if g.EndReason != "the guest has left" || len(g.Addresses) > 0 {

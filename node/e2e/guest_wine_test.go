@@ -8,15 +8,16 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"github.com/ovnd/ovnd/internal/testutil/gocmd"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 	"github.com/ovnd/ovnd/lab"
 )
 
 // TestWine runs the Windows program under Wine, as a guest of a manager on Linux. Wine makes every user an
 // administrator and has no firewall, so this shows nothing about rights or speed.
 func TestWine(t *testing.T) {
-	if os.Getenv("OVND_WINE") == "" && !soaking() {
-		t.Skip("set OVND_WINE=1: building for Windows takes minutes")
-	}
+	tier.Full(t) // building for Windows takes minutes
 	t.Parallel()
 	l := newLaptop(t, ovndPath)
 	w := newWine(t, l.node)
@@ -30,7 +31,7 @@ func TestWine(t *testing.T) {
 	} {
 		run("tests of "+pkg, func(t *testing.T) {
 			exe := filepath.Join(w.dir, filepath.Base(pkg)+".test.exe")
-			goTool(t, windowsEnv, "test", "-c", "-vet=off", "-overlay", w.overlay, "-o", exe, "github.com/ovnd/ovnd/"+pkg)
+			gocmd.Run(t, windowsEnv, "test", "-c", "-vet=off", "-overlay", w.overlay, "-o", exe, "github.com/ovnd/ovnd/"+pkg)
 			l.prints("--- PASS", exe, "-test.v")
 		})
 	}
@@ -78,7 +79,7 @@ func (w *wine) replaceByCommand(l *laptop) {
 	s.waitOutput("serving")
 	l.prints("blue-page", l.user, "get", "http://127.0.0.1/")
 	s.process.Kill()
-	l.eventually("the server has ended", func() error {
+	eventually.NoError(l.t, "the server has ended", func() error {
 		if r := l.program(nil, "curl", "-sS", "--noproxy", "*", "http://127.0.0.1/"); r.code == 0 {
 			return fmt.Errorf("%+v", r)
 		}
@@ -167,7 +168,7 @@ func (w *wine) addProcessPrng() {
 func (w *wine) build(pkg string) string {
 	w.t.Helper()
 	exe := filepath.Join(w.dir, filepath.Base(pkg)+".exe")
-	goTool(w.t, windowsEnv, "build", "-overlay", w.overlay, "-ldflags", "-s -w", "-o", exe, pkg)
+	gocmd.Run(w.t, windowsEnv, "build", "-overlay", w.overlay, "-ldflags", "-s -w", "-o", exe, pkg)
 	return exe
 }
 

@@ -5,11 +5,13 @@ import (
 	"net/netip"
 	"testing"
 
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 	"github.com/ovnd/ovnd/lab"
 )
 
 // TestGuides follows the guides as they are written, each on the machines that it describes.
 func TestGuides(t *testing.T) {
+	tier.Full(t)
 	t.Parallel()
 	needsOrdinaryUser(t, "the default node of each machine would be the same")
 	for _, guide := range []struct {

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/lab"
 )
 
@@ -66,7 +67,7 @@ func (n *node) expectDocker(want string, args ...string) {
 // waitDocker repeats a docker command until it succeeds and prints want.
 func (n *node) waitDocker(want string, args ...string) {
 	n.t.Helper()
-	n.eventually(fmt.Sprintf("docker %s prints %q", strings.Join(args, " "), want), func() error {
+	eventually.NoError(n.t, fmt.Sprintf("docker %s prints %q", strings.Join(args, " "), want), func() error {
 		if r := dockerCLI(n, args...); r.code != 0 || strings.TrimSpace(r.stdout) != want {
 			return fmt.Errorf("%+v", r)
 		}
@@ -78,7 +79,7 @@ func (n *node) waitDocker(want string, args ...string) {
 func (n *node) waitAnswer(url string) {
 	n.t.Helper()
 	lab.Program(n.t, "curl")
-	n.eventually("an answer at "+url, func() error {
+	eventually.NoError(n.t, "an answer at "+url, func() error {
 		if r := n.program(nil, "curl", "-sS", "-m", "10", "--noproxy", "*", url); !strings.Contains(r.stdout, "header Host") {
 			return fmt.Errorf("%+v", r)
 		}

@@ -15,6 +15,9 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 )
 
 // A pageStep is a block of shell commands in a page of the manual.
@@ -113,7 +116,7 @@ func (r *reader) follow(steps []pageStep) {
 		if benchCommand.MatchString(step.commands) {
 			step.sample = "" // figures, and the sentences about them, depend on the machine
 		}
-		if !soaking() { // or it would take the CPUs of all other tests for long
+		if !tier.Soaking() { // or it would take the CPUs of all other tests for long
 			step.commands = benchCommand.ReplaceAllString(step.commands, "$0 --rounds 1 --time 100ms")
 		}
 		for _, name := range step.machines {
@@ -261,7 +264,7 @@ func (term *terminal) runStep(step pageStep) (output string) {
 		term.must(check)
 		attempt = func() (string, error) { return term.output(), nil }
 	}
-	term.machine.eventually(check+" prints the page's sample", func() error {
+	eventually.NoError(term.machine.t, check+" prints the page's sample", func() error {
 		after, err := attempt()
 		if output = before + after; err != nil {
 			return err

@@ -3,42 +3,25 @@ package e2e
 import (
 	"os"
 	"os/exec"
-	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 	"sync"
 	"testing"
 
-	"github.com/ovnd/ovnd/lab"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 )
 
 // The releases that brought a feature. RELEASES in the Makefile lists all of them.
 const (
-	firstRelease  = "5a7e056"
-	secondRelease = "a5526c0"  // images and containers
-	thirdRelease  = "69bd0b2"  // nodes behind NAT
-	fourthRelease = "3d3029a"  // guests
-	fifthRelease  = "eb41d1d"  // rules, sealing by default, backups of other nodes
-	sixthRelease  = "2993e20d" // faults, allowed hosts, IPv6 for tasks
+	firstRelease   = "5a7e056"
+	secondRelease  = "a5526c0"  // images and containers
+	thirdRelease   = "69bd0b2"  // nodes behind NAT
+	fourthRelease  = "3d3029a"  // guests
+	fifthRelease   = "eb41d1d"  // rules, sealing by default, backups of other nodes
+	sixthRelease   = "2993e20d" // faults, allowed hosts, IPv6 for tasks
+	seventhRelease = "e057da1c" // builds, multicast, fixed addresses
+	eighthRelease  = "2223e8f5" // containers' routes and users
 )
-
-// releasesEnv names a directory with the programs of the releases, as ovnd-COMMIT.
-const releasesEnv = "OVND_RELEASES"
-
-// releaseTests matches the tests that `make compat` runs.
-var releaseTests = regexp.MustCompile(`^Test\w*(Upgrade|Release)`)
-
-// withReleases reports whether tests use the programs of the releases.
-func withReleases() bool { return soaking() || os.Getenv(releasesEnv) != "" }
-
-// needReleases skips a test that shows nothing with a copy of the program under test.
-func needReleases(t *testing.T) {
-	t.Helper()
-	if !withReleases() {
-		t.Skip("of make compat and make soak")
-	}
-}
 
 // releasesSince returns the commit of a release, and those of all later ones.
 func releasesSince(t *testing.T, oldest string) []string {
@@ -57,28 +40,34 @@ func releasesSince(t *testing.T, oldest string) []string {
 	return releases[i:]
 }
 
-// fromEarlier runs a test with earlier programs: in the long form with each release since the
-// oldest, with releasesEnv with the newest, and otherwise with a copy of the program under test.
+// newestRelease returns the program of the newest release.
+func newestRelease(t *testing.T) string {
+	t.Helper()
+	releases := releasesSince(t, firstRelease)
+	return earlierProgram(t, releases[len(releases)-1])
+}
+
+// fromCopy runs a test of an upgrade with a copy of the program under test as the earlier one. That needs no git
+// history, and shows that the next version can take over from this one.
+func fromCopy(t *testing.T, test func(t *testing.T, program string)) {
+	t.Run("copy", func(t *testing.T) { test(t, earlierProgram(t, "copy")) })
+}
+
+// fromEarlier is fromReleases for the oldest release and all later ones.
 func fromEarlier(t *testing.T, oldest string, test func(t *testing.T, program string)) {
 	fromReleases(t, releasesSince(t, oldest), test)
 }
 
-// fromReleases is fromEarlier for some releases, the oldest first. `make release` has to build the last one.
+// fromReleases runs a test with the program of each release, the oldest first. All but the last are left to `make soak`.
 func fromReleases(t *testing.T, releases []string, test func(t *testing.T, program string)) {
-	lab.SkipShort(t)
-	if !releaseTests.MatchString(t.Name()) {
-		t.Fatalf("make compat would not run this test: its name has to match %s", releaseTests)
-	}
-	switch {
-	case !withReleases() && os.Getenv("OVND_CI") != "":
-		t.Skip("CI runs it with the newest release, in make compat")
-	case !withReleases():
-		releases = []string{"copy"}
-	case !soaking():
-		releases = releases[len(releases)-1:]
-	}
-	for _, release := range releases {
-		t.Run(release, func(t *testing.T) { test(t, earlierProgram(t, release)) })
+	for i, release := range releases {
+		t.Run(release, func(t *testing.T) {
+			if i < len(releases)-1 {
+				tier.Soak(t)
+			}
+			tier.CI(t)
+			test(t, earlierProgram(t, release))
+		})
 	}
 }
 
@@ -97,27 +86,27 @@ var makingProgram sync.Mutex
 // another file.
 func earlierProgram(t *testing.T, release string) string {
 	t.Helper()
-	if dir := os.Getenv(releasesEnv); dir != "" {
-		program := filepath.Join(dir, "ovnd-"+release)
-		if _, err := os.Stat(program); err != nil {
-			t.Fatalf("%s lacks a release: %v", releasesEnv, err)
-		}
-		return program
-	}
 	makingProgram.Lock()
 	defer makingProgram.Unlock()
 	program := ovndPath + "-" + release // which is removed after the last test
 	if _, err := os.Stat(program); err == nil {
 		return program
 	}
+	source := ovndPath
+	if release != "copy" {
+		var stderr strings.Builder
+		build := exec.Command("../../.ci/release", release)
+		build.Stderr = &stderr
+		out, err := build.Output()
+		if err != nil {
+			t.Fatalf("build the release %s: %v: %s\nThe lab has no network: first run .ci/release %[1]s", release, err, &stderr)
+		}
+		source = strings.TrimSpace(string(out))
+	}
 	// By another process: one that this one starts at the same time would keep the file
 	// open for writing, and it could not be executed.
-	cmd := exec.Command("cp", ovndPath, program)
-	if release != "copy" {
-		cmd = exec.Command("../../.ci/release", release, program)
-	}
-	if out, err := cmd.CombinedOutput(); err != nil {
-		t.Fatalf("make the program of %s: %v: %s\nThe lab has no network: run \"go mod download\" in that commit, or set %s", release, err, out, releasesEnv)
+	if out, err := exec.Command("cp", source, program).CombinedOutput(); err != nil {
+		t.Fatalf("copy %s: %v: %s", source, err, out)
 	}
 	return program
 }

@@ -23,6 +23,9 @@ import (
 
 	"github.com/ovnd/ovnd/api/client"
 	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"github.com/ovnd/ovnd/internal/testutil/gocmd"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 	"github.com/ovnd/ovnd/lab"
 	"github.com/ovnd/ovnd/sandbox/container"
 )
@@ -30,30 +33,12 @@ import (
 // ovndPath is the program under test.
 var ovndPath string
 
-// longTests take most of this package's CPU time. `make long` runs them.
-var longTests = []string{
-	// Images, other engines and real applications.
-	"PublicStacks", "DockerNode", "Images", "ImagesWithoutTUN", "ContainersOfClients", "HTTPS", "Testcontainers", "EtcdPartition", "MulticastPrograms",
-	"BridgePrograms", "BridgesWithoutTUN", "ProgramsThatChangeUser", "ComposeAfterKill", "Examples", "Guides",
-	// Whole matrices of ways, modes and commands.
-	"NeverClear", "SealModes", "Proxies", "Datagrams", "WithoutTUN", "MixedTUN", "OverlayOverIPv6", "GuestCommands", "GuestsOfThreeManagers", "RemediesOfUp",
-	// Networks that change or block.
-	"NodesBehindNAT", "NetworkChangesSurvive", "OpenConnectionsWithoutTUN", "LaptopWithoutNetwork", "OnePort",
-	// Loss, rest and shortage.
-	"Backup", "BackupOfWorker", "RestoredDir", "WorkerAfterRest", "ManagersAfterRest", "WrongClock", "Shortages", "SmallSidecar", "SteadyLoad", "RemovedNode", "RemovalAmongReleases", "RotateCA", "BenchPeer", "SealedRejoin",
-	// Upgrades from a copy of the program. `make compat` runs them with a release.
-	"IntroductionsWithRelease", "UpgradeContainers", "UpgradeChangedNetworks", "UpgradeToIPv6", "UpgradeInterfaces", "AllowedHostsThroughUpgrade",
-}
-
 func TestMain(m *testing.M) {
 	if os.Getenv(agentEnv) != "" {
 		agentMain()
 	}
 	if what := os.Getenv(breakEnv); what != "" {
 		breakMain(what)
-	}
-	if lab.Short() {
-		os.Exit(m.Run()) // lab.New skips the tests
 	}
 	relaxTimers()
 	lab.Enter()
@@ -63,22 +48,21 @@ func TestMain(m *testing.M) {
 		fatal(err)
 	}
 	ovndPath = filepath.Join(dir, "ovnd")
-	if err := lab.BuildOvnd(ovndPath, raceBuildEnv()...); err != nil {
+	if err := gocmd.BuildOvnd(ovndPath, raceBuildEnv()...); err != nil {
 		fatal(err)
 	}
 	// Tests wait for most of their time, so more of them run in parallel. A value on
 	// the command line has priority.
 	_ = flag.Set("test.parallel", strconv.Itoa(3*runtime.GOMAXPROCS(0)))
-	lab.SelectLong(longTests...)
 	code := m.Run()
 	_ = os.RemoveAll(dir) // it is in a temporary directory
 	os.Exit(code)
 }
 
 // relaxTimers lets the timers of all processes in the lab be half a millisecond late. Go's monitor thread otherwise wakes every
-// 70 µs in each busy one, which takes a twentieth of the tests' CPU time. Tests that are run by name or soak may measure time.
+// 70 µs in each busy one, which takes a twentieth of the tests' CPU time. The long forms measure time.
 func relaxTimers() {
-	if flag.Parse(); flag.Lookup("test.run").Value.String() != "" || soaking() {
+	if tier.Soaking() {
 		return
 	}
 	runtime.LockOSThread()                                                         // lab.Enter starts its child from this thread
@@ -229,7 +213,7 @@ func (n *node) start(args ...string) {
 
 func (n *node) waitReady() {
 	n.t.Helper()
-	n.eventually("node "+n.name+" is ready", func() error {
+	eventually.NoError(n.t, "node "+n.name+" is ready", func() error {
 		select {
 		case <-n.process.Done():
 			n.t.Fatalf("node %s ended: %v", n.name, n.process.Wait())
@@ -339,16 +323,12 @@ func (n *node) must(args ...string) string {
 	return strings.TrimRight(out, "\n")
 }
 
-// soaking reports whether the long forms of the tests run. They expect an idle machine, and
-// check durations too.
-func soaking() bool { return os.Getenv("OVND_SOAK") != "" }
-
 // tolerateAbsence makes the swarm wait longer than any test for a node that does not answer,
 // instead of eleven seconds. Tasks then stay however slowly their node restarts. Call it on
 // the manager before others join. The long forms keep the default.
 func (n *node) tolerateAbsence() *node {
 	n.t.Helper()
-	if !soaking() {
+	if !tier.Soaking() {
 		n.must("swarm", "update", "--dispatcher-heartbeat", "10m")
 	}
 	return n
@@ -373,7 +353,7 @@ func (n *node) suspend() {
 	if err := n.process.Signal(syscall.SIGSTOP); err != nil {
 		n.t.Fatal(err)
 	}
-	n.eventually(n.name+" has stopped", func() error {
+	eventually.NoError(n.t, n.name+" has stopped", func() error {
 		threads, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/status", n.process.Pid())) // the pattern is valid
 		for _, file := range threads {
 			status, err := os.ReadFile(file)
@@ -388,7 +368,7 @@ func (n *node) suspend() {
 // waitLog waits until the node has logged text since its last start.
 func (n *node) waitLog(text string) {
 	n.t.Helper()
-	n.eventually("log of "+n.name+" says "+text, func() error { return n.logged(text) })
+	eventually.NoError(n.t, "log of "+n.name+" says "+text, func() error { return n.logged(text) })
 }
 
 // logged returns an error unless the node has logged text since its last start.
@@ -455,7 +435,7 @@ func (n *node) attend(cmd *exec.Cmd) *sandbox {
 // waitOutput waits for text in the output of the sandbox.
 func (s *sandbox) waitOutput(text string) {
 	s.node.t.Helper()
-	s.node.eventually("sandbox prints "+text, func() error {
+	eventually.NoError(s.node.t, "sandbox prints "+text, func() error {
 		if strings.Contains(s.out.String(), text) {
 			return nil
 		}

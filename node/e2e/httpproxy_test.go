@@ -9,12 +9,15 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 	"github.com/ovnd/ovnd/lab"
 )
 
 // A node that reaches an HTTP proxy and nothing else joins a swarm, uses a service, serves one
 // and leaves.
 func TestBehindHTTPProxy(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	lab.Program(t, "curl")
 	l := lab.New(t)
@@ -36,7 +39,7 @@ func TestBehindHTTPProxy(t *testing.T) {
 	m.serve("here", "--network", "net", "--constraint", "node.hostname==server", "ovnd/whoami")
 	m.serve("there", "--network", "net", "--constraint", "node.hostname==office", "ovnd/whoami")
 	for name, client := range map[string]*node{"here": n, "there": m} {
-		client.eventually(client.name+" uses service "+name, func() error {
+		eventually.NoError(client.t, client.name+" uses service "+name, func() error {
 			_, err := client.try("run", "--network", "net", "--", "curl", "-fsS", "-m", "3", "http://"+name+"/")
 			return err
 		})

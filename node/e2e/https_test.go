@@ -23,12 +23,15 @@ import (
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 	"github.com/miekg/dns"
 
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 	"github.com/ovnd/ovnd/lab"
 )
 
 // TestHTTPS deploys the stacks of the team's guide, with the real Caddy and an ACME server that really
 // validates. Two sites answer on port 443, see the client's address, and keep their certificates.
 func TestHTTPS(t *testing.T) {
+	tier.Full(t)
 	t.Parallel()
 	lab.Program(t, "caddy")
 	hosts, addrs := threeMachines(t, "192.0.2.%d", 24)
@@ -58,7 +61,7 @@ func TestHTTPS(t *testing.T) {
 	// This CA validates within milliseconds, before the task is healthy. Real ones take seconds.
 	ca.signal(t, syscall.SIGSTOP)
 	deploy("https.yaml", "edge")
-	m.eventually("port 80 answers", func() error {
+	eventually.NoError(m.t, "port 80 answers", func() error {
 		if r := client.program(nil, "curl", "-sS", "--max-time", "1", "--noproxy", "*", "http://"+m.addr+"/"); r.code != 0 {
 			return fmt.Errorf("%+v", r)
 		}
@@ -69,7 +72,7 @@ func TestHTTPS(t *testing.T) {
 	roots := readableFile(t, "roots.pem", ca.root(client))
 	visit := func(site, want string) (serial string) {
 		t.Helper()
-		m.eventually(site+" answers", func() error {
+		eventually.NoError(m.t, site+" answers", func() error {
 			r := client.program(nil, "curl", "-sSL", "--max-time", "5", "--noproxy", "*", "--cacert", roots, "-w", "%{certs}",
 				"--resolve", site+":80:"+m.addr, "--resolve", site+":443:"+m.addr, "http://"+site+"/")
 			if serial = serialNumber.FindString(r.stdout); serial == "" || !strings.Contains(r.stdout, want) {
@@ -154,7 +157,7 @@ func (a *acmeServer) signal(t *testing.T, sig syscall.Signal) {
 func (a *acmeServer) root(from *node) (cert string) {
 	from.t.Helper()
 	own := readableFile(from.t, "acme.pem", a.cert)
-	from.eventually("the ACME server runs", func() error {
+	eventually.NoError(from.t, "the ACME server runs", func() error {
 		r := from.program(nil, "curl", "-fsS", "--noproxy", "*", "--cacert", own, "https://"+a.addr+":15000/roots/0")
 		cert = r.stdout
 		return succeeded(r)

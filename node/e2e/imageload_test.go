@@ -20,15 +20,15 @@ import (
 	"time"
 
 	v1 "github.com/google/go-containerregistry/pkg/v1"
+
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 )
 
 // TestLoadOfImages measures the time from `docker load` to the first instruction of a
 // container, and the image's disk space, in turn with ovnd and a Docker engine of the test's
 // own. OVND_IMAGE_MB is the image's size, and OVND_IMAGE_ROUNDS the number of paired rounds.
 func TestLoadOfImages(t *testing.T) {
-	if os.Getenv("OVND_SOAK") == "" {
-		t.Skip("it measures, on an idle machine: OVND_SOAK=1 does")
-	}
+	tier.Soak(t) // it measures, on an idle machine
 	size, rounds := numberOf(t, "OVND_IMAGE_MB", "1300"), numberOf(t, "OVND_IMAGE_ROUNDS", "5")
 	hosts, addrs := oneMachine(t)
 	n := newNode(t, hosts[0], "n1", addrs[0]).up()

@@ -13,6 +13,8 @@ import (
 	"testing"
 
 	v1 "github.com/google/go-containerregistry/pkg/v1"
+
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 )
 
 // entrypoint is similar to those of many official images: as root it prepares the data,
@@ -70,6 +72,7 @@ func saveImage(t *testing.T, ref, arch string) (path string) {
 
 // TestImages runs services from a container image, as an ordinary user with one user ID.
 func TestImages(t *testing.T) {
+	tier.Full(t)
 	t.Parallel()
 	n, worker := managerAndWorker(t)
 	archive := saveImage(t, "team/app:1", runtime.GOARCH)

@@ -15,6 +15,8 @@ import (
 	"time"
 
 	v1 "github.com/google/go-containerregistry/pkg/v1"
+
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 )
 
 // clockImage prints the time of its first instruction in nanoseconds, and keeps
@@ -36,9 +38,7 @@ func saveClock(t *testing.T, size int) (path string) {
 // with `docker run`, in turn with ovnd and Docker's engine, and the disk space of
 // replicas. It prints the results, and fails if they are out of proportion.
 func TestStartOfImages(t *testing.T) {
-	if !soaking() {
-		t.Skip("it measures, on an idle machine: OVND_SOAK=1 does")
-	}
+	tier.Soak(t) // it measures, on an idle machine
 	hosts, addrs := oneMachine(t)
 	n := newNode(t, hosts[0], "n1", addrs[0]).up()
 	e := startEngine(t, hosts[1], "docker1", addrs[1])

@@ -8,7 +8,6 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
-	"os"
 	"path/filepath"
 	"runtime"
 	"strings"
@@ -21,6 +20,8 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/remote"
 	"github.com/google/go-containerregistry/pkg/v1/tarball"
 
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 	"github.com/ovnd/ovnd/lab"
 )
 
@@ -81,7 +82,7 @@ func pausingRegistry(t *testing.T, host *lab.Host, archive string, pause func())
 // awaitTask waits until the state and the error of a service's only task contain text.
 func (n *node) awaitTask(service, text string) {
 	n.t.Helper()
-	n.eventually(service+" shows "+text, func() error {
+	eventually.NoError(n.t, service+" shows "+text, func() error {
 		if out := n.must("service", "ps", "--format", "{{.CurrentState}} {{.Error}}", service); !strings.Contains(out, text) {
 			return errors.New(out)
 		}
@@ -91,6 +92,7 @@ func (n *node) awaitTask(service, text string) {
 
 // TestWaitingForImage: `service ps` says how far a task's download is.
 func TestWaitingForImage(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	hosts, addrs := oneMachine(t)
 	n := newNode(t, hosts[0], "n1", addrs[0]).up()
@@ -110,9 +112,7 @@ func TestWaitingForImage(t *testing.T) {
 // TestImagesOfEarlierVersions upgrades a manager whose store has each layer twice. Its images
 // go on working, also for a worker of the earlier version and without the registry.
 func TestImagesOfEarlierVersions(t *testing.T) {
-	if os.Getenv("OVND_SOAK") == "" {
-		t.Skip("it builds earlier versions: OVND_SOAK=1 does")
-	}
+	tier.Soak(t)                                                 // it builds earlier versions
 	for _, version := range []string{secondRelease, "87db9a8"} { // a release, and a later commit without recipes
 		t.Run(version, func(t *testing.T) { checkImagesOf(t, earlierProgram(t, version)) })
 	}

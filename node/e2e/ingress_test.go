@@ -5,6 +5,9 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 )
 
 // removeIngress removes the routing mesh, for which the command needs a confirmation.
@@ -18,7 +21,7 @@ func (n *node) removeIngress(name string) {
 // waitNetworks waits until a node has joined exactly these networks.
 func (n *node) waitNetworks(want ...string) {
 	n.t.Helper()
-	n.eventually(fmt.Sprintf("%s is on the networks %q", n.name, want), func() error {
+	eventually.NoError(n.t, fmt.Sprintf("%s is on the networks %q", n.name, want), func() error {
 		var got []string
 		for _, net := range n.status().Networks {
 			got = append(got, net.Name)
@@ -34,6 +37,7 @@ func (n *node) waitNetworks(want ...string) {
 // TestNewIngress replaces the routing mesh twice. Each node serves published ports on
 // the new one, and leaves the old one.
 func TestNewIngress(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	hosts, addrs := oneMachine(t)
 	nodes := threeNodes(t, hosts, addrs)
@@ -67,6 +71,7 @@ func TestNewIngress(t *testing.T) {
 // worker that has a session with it, on a network without managers, learns of the
 // removal.
 func TestRemovedWithoutIngress(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	hosts, addrs := threeMachines(t, "192.0.2.%d", 24)
 	nodes := threeNodes(t, hosts, addrs)
@@ -79,5 +84,5 @@ func TestRemovedWithoutIngress(t *testing.T) {
 	id := removed.status().NodeID
 	withoutManagers(t, removed.host)
 	m.must("node", "rm", "--force", id)
-	stays.eventuallyWithin(removalLimit(), "the session is closed", func() error { return closed(stays, removed, id) })
+	eventually.Within(removalLimit()).NoError(stays.t, "the session is closed", func() error { return closed(stays, removed, id) })
 }

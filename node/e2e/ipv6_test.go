@@ -18,6 +18,8 @@ import (
 
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/internal/netutil/ip6"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 	"github.com/ovnd/ovnd/lab"
 )
 
@@ -78,7 +80,7 @@ func (n *node) serveClientAddrs(args ...string) {
 func (s *sandbox) waitSeenAs(want, host, port string) {
 	s.node.t.Helper()
 	for _, network := range []string{"tcp", "udp"} {
-		s.node.eventually(fmt.Sprintf("%s port %s of %s sees %s", network, port, host, want), func() error {
+		eventually.NoError(s.node.t, fmt.Sprintf("%s port %s of %s sees %s", network, port, host, want), func() error {
 			var got string
 			if err := s.ask(&got, "seen", network, net.JoinHostPort(host, port)); err != nil || got != want {
 				return fmt.Errorf("it sees %q: %w", got, err)
@@ -92,6 +94,7 @@ var outsideStandIn = ip6.StandIn(netip.MustParseAddr(outside6)).String()
 
 // TestIPv6 follows a machine that gets IPv6 while its node runs, and loses it.
 func TestIPv6(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	machine, outside := machineAndOutside(t)
 	machine.Sysctl("net/ipv4/ping_group_range", "0 0")
@@ -289,6 +292,7 @@ func testOnlyIPv6Leads(n *node, outside *sandbox) {
 // TestUpgradeToIPv6: tasks have IPv6 after an upgrade only if they had it before, or if the user asks. The node
 // remembers that.
 func TestUpgradeToIPv6(t *testing.T) {
+	tier.Full(t)
 	t.Parallel()
 	fromEarlier(t, fifthRelease, func(t *testing.T, earlier string) {
 		machine, outside := machineAndOutside(t)
@@ -310,7 +314,7 @@ func TestUpgradeToIPv6(t *testing.T) {
 		n.upgrade()
 		expect(had)
 		plain := n.netOf("plain.1")
-		n.eventually("the label has an effect", func() error {
+		eventually.NoError(n.t, "the label has an effect", func() error {
 			if left := plain.ip("-6", "addr", "show", "scope", "global"); left != "" {
 				return fmt.Errorf("the task has\n%s", left)
 			}

@@ -9,12 +9,16 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 )
 
 // TestRemovalAmongReleases removes a node that reaches no manager, and so never hears of it. The others
 // stop talking to it, and replace the swarm's keys under steady requests. One of them runs an earlier version, and
 // one reaches no manager meanwhile.
 func TestRemovalAmongReleases(t *testing.T) {
+	tier.Full(t)
 	t.Parallel()
 	fromEarlier(t, sixthRelease, testRemoval)
 }
@@ -42,7 +46,7 @@ func testRemoval(t *testing.T, earlier string) {
 	plain, sealed := clients[0], clients[1]
 	outcast, waiting := removed.startAgent("--network", "plain"), away.startAgent("--network", "sealed")
 	reaches := func(from, to *sandbox) error { return from.ask(nil, "canary", to.addr(), canary) }
-	m.eventually("the node reaches the network before its removal", func() error { return reaches(outcast, plain) })
+	eventually.NoError(m.t, "the node reaches the network before its removal", func() error { return reaches(outcast, plain) })
 	before := m.status().Sealing.Epochs
 
 	withoutManagers(t, removed.host)
@@ -55,7 +59,7 @@ func testRemoval(t *testing.T, earlier string) {
 	}
 	began := time.Now()
 	// The node's tasks are gone while it still has keys of gossip.
-	m.eventuallyWithin(removalLimit(), "the removed node is no peer", func() error { return lacksPeer(m, removed) })
+	eventually.Within(removalLimit()).NoError(m.t, "the removed node is no peer", func() error { return lacksPeer(m, removed) })
 	t.Logf("no peer after %v", time.Since(began).Round(10*time.Millisecond))
 	plain.waitNames("tasks.web-plain", 2)
 	sealed.waitNames("tasks.web-sealed", 2)
@@ -63,20 +67,18 @@ func testRemoval(t *testing.T, earlier string) {
 		t.Error("the removed node reaches a plain network")
 	}
 
-	m.eventuallyWithin(2*time.Minute, "all keys are new", func() error { return errors.Join(m.hasKeysAfter(before), old.hasKeysAfter(before)) })
+	eventually.Within(2*time.Minute).NoError(m.t, "all keys are new", func() error { return errors.Join(m.hasKeysAfter(before), old.hasKeysAfter(before)) })
 	t.Logf("all keys are new after %v", time.Since(began).Round(time.Second))
-	old.eventually("gossip has lost the removed node", func() error { return lacksPeer(old, removed) })
+	eventually.NoError(old.t, "gossip has lost the removed node", func() error { return lacksPeer(old, removed) })
 	restore()
-	away.eventually("the node that was away is back", func() error { return errors.Join(away.hasKeysAfter(before), reaches(waiting, sealed)) })
+	eventually.NoError(away.t, "the node that was away is back", func() error { return errors.Join(away.hasKeysAfter(before), reaches(waiting, sealed)) })
 	plain.expectNoFailure()
 	sealed.expectNoFailure()
 }
 
 // TestKeysWithDocker replaces the swarm's keys under a Docker node's requests, and then removes that node.
 func TestKeysWithDocker(t *testing.T) {
-	if !soaking() {
-		t.Skip("of make soak")
-	}
+	tier.Soak(t)
 	t.Parallel()
 	m := newMixed(t)
 	n := m.ovnd.up()
@@ -92,7 +94,7 @@ func TestKeysWithDocker(t *testing.T) {
 	before := n.status().Sealing.Epochs
 	theirs.mustAsk(nil, "steady", url)
 	n.must("node", "rm", "--force", "spare")
-	n.eventually("all keys are new", func() error { return n.hasKeysAfter(before) })
+	eventually.NoError(n.t, "all keys are new", func() error { return n.hasKeysAfter(before) })
 	ours := n.startAgent("--network", "net", "--name", "ours")
 	theirs.waitNames("ours", 1)
 	m.docker.container("later", "net")
@@ -101,7 +103,7 @@ func TestKeysWithDocker(t *testing.T) {
 
 	withoutManagers(t, m.docker.host)
 	n.must("node", "rm", "--force", m.docker.name)
-	n.eventuallyWithin(removalLimit(), "Docker's node is no peer", func() error { return lacksPeer(n, m.docker.node) })
+	eventually.Within(removalLimit()).NoError(n.t, "Docker's node is no peer", func() error { return lacksPeer(n, m.docker.node) })
 	if theirs.ask(nil, "canary", ours.addr(), canary) == nil {
 		t.Error("the removed node reaches the network")
 	}
@@ -138,6 +140,7 @@ func lacksPeer(n, other *node) error {
 
 // TestRotateCA rotates the CA of a swarm with nodes behind NAT, a guest and an unused invitation.
 func TestRotateCA(t *testing.T) {
+	tier.Full(t)
 	t.Parallel()
 	net := newInternet(t, "198.51.100", site{name: "server"}, site{name: "alice", lan: "192.168.1"}, site{name: "bob", lan: "192.168.1"}, site{name: "spare"})
 	m := net.first(t, "server")
@@ -173,9 +176,9 @@ func TestRotateCA(t *testing.T) {
 	bob.startAgent("--network", "sealed").waitFetch("http://web/", 1)
 	m.must("node", "rm", "--force", id)
 	began := time.Now()
-	bob.eventuallyWithin(removalLimit(), "the removal is known", func() error { return closed(bob, spare, id) })
+	eventually.Within(removalLimit()).NoError(bob.t, "the removal is known", func() error { return closed(bob, spare, id) })
 	t.Logf("the removal is known after %v", time.Since(began).Round(10*time.Millisecond))
-	m.eventually("the rotation ends", func() error {
+	eventually.NoError(m.t, "the rotation ends", func() error {
 		if m.must("swarm", "ca") == oldRoot {
 			return errors.New("the root is the old one")
 		}
@@ -204,11 +207,11 @@ func TestCaptureOfEncryption(t *testing.T) {
 	} {
 		file := filepath.Join(m.stateDir, fmt.Sprint(i, ".pcapng"))
 		capture := m.attend(m.command(t.Context(), append([]string{"capture", "--write", file}, c.args...)...))
-		m.eventually("the capture has begun", func() error { _, err := os.Stat(file); return err })
+		eventually.NoError(m.t, "the capture has begun", func() error { _, err := os.Stat(file); return err })
 		clients["sealed"].waitFetch("http://web-sealed/", 1)
 		clients["plain"].waitFetch("http://web-plain/", 1)
 		var data []byte
-		m.eventually("the capture has the later request and its answer", func() error {
+		eventually.NoError(m.t, "the capture has the later request and its answer", func() error {
 			data, _ = os.ReadFile(file)
 			if _, rest, _ := strings.Cut(string(data), "Host: web-plain"); !strings.Contains(rest, "200 OK") {
 				return errors.New("it has not")

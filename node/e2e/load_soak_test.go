@@ -8,6 +8,8 @@ import (
 
 	"github.com/prometheus/procfs"
 
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 	"github.com/ovnd/ovnd/lab"
 )
 
@@ -43,6 +45,7 @@ func withoutFailures(t *testing.T, what string, clients []loadClient, change fun
 // among sessions (autogroups, sched(7)), and each task has one: in the test's session all nodes
 // together would get the share of a single task.
 func TestScaleTwoServices(t *testing.T) {
+	tier.CI(t)
 	soak(t)
 	hosts, addrs := threeMachines(t, "192.0.2.%d", 24)
 	m := newNode(t, hosts[0], "n1", addrs[0]).upInBackground(ovndPath)
@@ -71,6 +74,7 @@ func TestScaleTwoServices(t *testing.T) {
 // TestUpdateOverLongLink updates a service start-first, while its clients are a round trip of
 // 150 ms away.
 func TestUpdateOverLongLink(t *testing.T) {
+	tier.CI(t)
 	soak(t)
 	l := lab.New(t)
 	near, far := l.Host("near"), l.Host("far")
@@ -99,6 +103,7 @@ func TestUpdateOverLongLink(t *testing.T) {
 // TestRemoveManyServices removes a hundred services at once. Each task stops only when all
 // nodes know, and the nodes keep no thread for it. The test prints what the services cost.
 func TestRemoveManyServices(t *testing.T) {
+	tier.CI(t)
 	soak(t)
 	const services, moreThreads = 100, 30
 	hosts, addrs := threeMachines(t, "192.0.2.%d", 24)
@@ -113,7 +118,7 @@ func TestRemoveManyServices(t *testing.T) {
 		names[i] = fmt.Sprintf("s%d", i)
 		m.must("service", "create", "-d", "-q", "--name", names[i], "--replicas", "3", "--network", "net", "host", "sleep", "10000")
 	}
-	m.eventuallyWithin(10*time.Minute, "all tasks run", func() error {
+	eventually.Within(10*time.Minute).NoError(m.t, "all tasks run", func() error {
 		if running := strings.Count(m.must("service", "ls", "--format", "{{.Replicas}}"), "3/3"); running <= services {
 			return fmt.Errorf("%d services are complete", running)
 		}
@@ -125,7 +130,7 @@ func TestRemoveManyServices(t *testing.T) {
 	began = time.Now()
 	m.must(append([]string{"service", "rm"}, names...)...)
 	for _, n := range nodes {
-		n.eventually("the tasks are gone", func() error {
+		eventually.NoError(n.t, "the tasks are gone", func() error {
 			if left := len(strings.Fields(n.must("ps", "-q"))); left > 1 {
 				return fmt.Errorf("%s has %d tasks", n.name, left)
 			}

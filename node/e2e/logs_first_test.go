@@ -1,9 +1,14 @@
 package e2e
 
-import "testing"
+import (
+	"testing"
+
+	"github.com/ovnd/ovnd/internal/testutil/tier"
+)
 
 // TestFirstLines: a client that reads the log right after the start finds the first lines there, as on Docker.
 func TestFirstLines(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	tools := saveTools(t)
 	n := singleNode(t)

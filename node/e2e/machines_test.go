@@ -9,12 +9,14 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/internal/disk/inode"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 )
 
 // These tests give a node the settings of other machines. tools/vm has those that need another kernel, or systemd.
 
 // TestSettingsOfShell: containers and images are the same, whatever the node has inherited.
 func TestSettingsOfShell(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	n := testUser(t)
 	t.Cleanup(func() { n.run("down") })
@@ -58,6 +60,7 @@ func (n *node) onMachine(script string, args ...string) result {
 
 // TestLockedMountFlags: a read-only copy of an image works in a home with the flags that NFS often has.
 func TestLockedMountFlags(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	n := testUser(t)
 	n.env = append(n.env, "OVND_IMAGE_KIND=copy")
@@ -68,6 +71,7 @@ func TestLockedMountFlags(t *testing.T) {
 
 // TestNamespacesAllowedLater: the remedy for missing namespaces works on a node that runs already.
 func TestNamespacesAllowedLater(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	n := testUser(t, "compose.yaml", "services: {app: {build: ., command: cat /made}}", "Dockerfile", "FROM "+buildImage+"\nRUN echo built and run >/made\n")
 	n.wantResult(n.onMachine(`echo 0 >/proc/sys/user/max_mnt_namespaces; ovnd compose ls; ! ovnd build .
@@ -77,6 +81,7 @@ func TestNamespacesAllowedLater(t *testing.T) {
 
 // TestRuntimeDirectoryLost: the node recovers when the next login creates XDG_RUNTIME_DIR again.
 func TestRuntimeDirectoryLost(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	needsOrdinaryUser(t, "root's sockets are in /run")
 	n := testUser(t)

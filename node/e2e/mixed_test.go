@@ -7,6 +7,8 @@ import (
 	"testing"
 
 	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 	"github.com/ovnd/ovnd/lab"
 )
 
@@ -35,6 +37,7 @@ func newMixed(t *testing.T) *mixed {
 // them as the manager. It uses a new engine each time: Docker 20.10 may continue its
 // gossip for a swarm that it has managed when it joins the next one at once.
 func TestDockerNode(t *testing.T) {
+	tier.Full(t)
 	t.Parallel()
 	t.Run("Docker manages", func(t *testing.T) {
 		m := newMixed(t)
@@ -80,7 +83,7 @@ func (m *mixed) inContainer() {
 // check tests the features that do not depend on which node is the manager.
 func (m *mixed) check() {
 	m.Helper()
-	m.ovnd.eventually("both are ready", func() error {
+	eventually.NoError(m.ovnd.t, "both are ready", func() error {
 		nodes := strings.Fields(m.manage("node", "ls", "--format", "{{.Hostname}}:{{.Status}}"))
 		if slices.Sort(nodes); len(nodes) != 2 || nodes[0] != "docker1:Ready" || nodes[1] != m.ovnd.name+":Ready" {
 			return fmt.Errorf("%q", nodes)
@@ -110,7 +113,7 @@ func (m *mixed) check() {
 func (m *mixed) traffic(from *sandbox, name string) {
 	m.Helper()
 	to := from.waitNames(name, 1)[0]
-	m.ovnd.eventually("a ping of the MTU is answered", func() error { return from.ask(nil, "ping", to, "1450") })
+	eventually.NoError(m.ovnd.t, "a ping of the MTU is answered", func() error { return from.ask(nil, "ping", to, "1450") })
 	if err := from.ask(nil, "ping", to, "1451"); err == nil {
 		m.Errorf("%s: a ping of 1451 bytes with DF is answered", name)
 	}
@@ -153,7 +156,7 @@ func (m *mixed) placement() {
 	m.Helper()
 	for constraint, node := range map[string]string{"engine.labels.ovnd==true": m.ovnd.name, "engine.labels.ovnd!=true": "docker1"} {
 		m.manage("service", "create", "-q", "-d", "--no-resolve-image", "--name", "kept", "--replicas", "3", "--constraint", constraint, engineImage)
-		m.ovnd.eventually(constraint+": three tasks run", func() error {
+		eventually.NoError(m.ovnd.t, constraint+": three tasks run", func() error {
 			out := m.manage("service", "ps", "--format", "{{.Node}} {{.CurrentState}}", "kept")
 			if strings.Count(out, node+" Running") != 3 || strings.Count(out, "\n") != 2 {
 				return fmt.Errorf("%s", out)
@@ -208,7 +211,7 @@ func (m *mixed) sealed() {
 // gone: a node that has left is no longer on the network, and can be removed.
 func (m *mixed) gone(name, stays string) {
 	m.Helper()
-	m.ovnd.eventually("the node has left the network", func() error {
+	eventually.NoError(m.ovnd.t, "the node has left the network", func() error {
 		if peers := strings.TrimSpace(m.manage("network", "inspect", "--format", "{{range .Peers}}{{.IP}} {{end}}", "net")); peers != stays {
 			return fmt.Errorf("peers: %s", peers)
 		}

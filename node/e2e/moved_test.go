@@ -8,12 +8,15 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 	"github.com/ovnd/ovnd/lab"
 )
 
 // A laptop moves to another network, where it has another address. Its node starts
 // there with its whole state, and others can join it.
 func TestLaptopChangesNetwork(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	l := lab.New(t)
 	laptop, home := l.Host("laptop"), l.Host("home")
@@ -32,7 +35,7 @@ func TestLaptopChangesNetwork(t *testing.T) {
 	changeNetwork(t, l, laptop, office, "198.51.100")
 	n.start("up", "--foreground")
 	n.waitReady()
-	n.eventually("the managers' address is that of today", func() error {
+	eventually.NoError(n.t, "the managers' address is that of today", func() error {
 		out := n.must("node", "inspect", "self", "--format", "{{.Status.Addr}} {{.ManagerStatus.Addr}}")
 		if out != "198.51.100.10 198.51.100.10:2377" {
 			return errors.New(out)
@@ -42,7 +45,7 @@ func TestLaptopChangesNetwork(t *testing.T) {
 	colleague := newNode(t, office, "colleague", "198.51.100.1").up("--join", n.token("worker"), "198.51.100.10:2377")
 	lab.Program(t, "curl")
 	for _, at := range []string{"198.51.100.10", "198.51.100.1"} {
-		colleague.eventually("the service answers at "+at, func() error {
+		eventually.NoError(colleague.t, "the service answers at "+at, func() error {
 			r := colleague.program(nil, "curl", "-sS", "-m", "2", "http://"+at+":8080/")
 			if line(r.stdout, "service") != "web" {
 				return errors.New(r.stdout + r.stderr)
@@ -75,6 +78,7 @@ func changeNetwork(t *testing.T, l *lab.Lab, laptop, router *lab.Host, network s
 // The same happens while the node is running. It changes its address by itself, and its
 // tasks keep their addresses and connections.
 func TestNodeFollowsItsMachine(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	l := lab.New(t)
 	laptop, router, office := l.Host("laptop"), l.Host("router"), l.Host("office")
@@ -99,11 +103,11 @@ func TestNodeFollowsItsMachine(t *testing.T) {
 		b.open(a.addr())
 		b.mustAsk(nil, "exchange")
 		defer func() {
-			n.eventually("the connection goes on in "+network, func() error { return b.ask(nil, "exchange") })
+			eventually.NoError(n.t, "the connection goes on in "+network, func() error { return b.ask(nil, "exchange") })
 		}()
 	}
 	changeNetwork(t, l, laptop, router, "198.51.100")
-	m.eventually("the swarm knows the laptop where it is now", func() error {
+	eventually.NoError(m.t, "the swarm knows the laptop where it is now", func() error {
 		out := m.must("node", "inspect", "laptop", "--format", "{{.Status.State}} {{.Status.Addr}}")
 		if out != "ready 198.51.100.10" {
 			return errors.New(out)

@@ -7,11 +7,13 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 	"github.com/ovnd/ovnd/lab"
 )
 
 // TestMulticastPrograms runs programs that find each other by multicast on two nodes. None names an interface.
 func TestMulticastPrograms(t *testing.T) {
+	tier.Full(t)
 	t.Parallel()
 	m, w := managerAndWorker(t)
 	m.must("network", "create", "--attachable", "--opt", "ovnd.multicast=true", "lan")

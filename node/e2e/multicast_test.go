@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 	"github.com/ovnd/ovnd/lab"
 )
 
@@ -93,7 +95,7 @@ func (n *node) startMember(name string) *sandbox {
 // waitAnswers waits until exactly these members answer a datagram to an address, each of them once.
 func (s *sandbox) waitAnswers(to string, size int, want ...string) {
 	s.node.t.Helper()
-	s.node.eventuallyWithin(time.Minute, fmt.Sprintf("%v answer %d bytes to %s", want, size, to), func() error {
+	eventually.Within(time.Minute).NoError(s.node.t, fmt.Sprintf("%v answer %d bytes to %s", want, size, to), func() error {
 		var got []string
 		if err := s.ask(&got, "call", to, strconv.Itoa(size)); err != nil || !slices.Equal(got, want) {
 			return errors.Join(err, fmt.Errorf("%v have", got))
@@ -104,7 +106,7 @@ func (s *sandbox) waitAnswers(to string, size int, want ...string) {
 
 func (n *node) waitDropped(reason string) {
 	n.t.Helper()
-	n.eventually(n.name+" drops packets as "+reason, func() error {
+	eventually.NoError(n.t, n.name+" drops packets as "+reason, func() error {
 		if drops := n.status().Drops; drops[reason] == 0 {
 			return fmt.Errorf("its drops are %v", drops)
 		}
@@ -181,7 +183,7 @@ func checkMulticastWithVTEP(a *sandbox, kernel *lab.Host) {
 	defer member.Close()
 	a.mustAsk(nil, "join", "a")
 	a.waitAnswers(testGroup, 9000, "a", "kernel")
-	a.node.eventually("the kernel's broadcast gets an answer", func() error {
+	eventually.NoError(a.node.t, "the kernel's broadcast gets an answer", func() error {
 		return kernel.Do(func() error {
 			got, err := callGroup("10.10.255.255", 9000)
 			if !slices.Equal(got, []string{"a", "kernel"}) {
@@ -194,7 +196,7 @@ func checkMulticastWithVTEP(a *sandbox, kernel *lab.Host) {
 
 // TestMulticastWithRelease: a node of 0.6 runs tasks on a network with multicast, but gets none until it is upgraded.
 func TestMulticastWithRelease(t *testing.T) {
-	needReleases(t)
+	tier.Full(t)
 	t.Parallel()
 	hosts, addrs := oneMachine(t)
 	m := newNode(t, hosts[0], "n1", addrs[0]).up().tolerateAbsence()

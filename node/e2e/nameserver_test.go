@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	"github.com/miekg/dns"
+
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 // serveAllNames listens on port 53 of all addresses, as dnsmasq does, and refuses every query.
@@ -39,7 +41,7 @@ func askNameServer(host, name string) (codes string, err error) {
 
 func (s *sandbox) waitRcode(host, want string) {
 	s.node.t.Helper()
-	s.node.eventually(host+" answers "+want, func() error {
+	eventually.NoError(s.node.t, host+" answers "+want, func() error {
 		var got string
 		if err := s.ask(&got, "query", host, "client"); got != want+" "+want+" " {
 			return fmt.Errorf("%q; %w", got, err)

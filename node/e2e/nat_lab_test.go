@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/lab"
 )
 
@@ -112,7 +113,7 @@ func (n *node) pathTo(other *node) string {
 // waitPath waits until packets to another node take a path.
 func (n *node) waitPath(other *node, want string) {
 	n.t.Helper()
-	n.eventually("packets from "+n.name+" to "+other.name+" go "+want, func() error {
+	eventually.NoError(n.t, "packets from "+n.name+" to "+other.name+" go "+want, func() error {
 		if got := n.pathTo(other); got != want {
 			return fmt.Errorf("they go %q", got)
 		}
@@ -143,7 +144,7 @@ func (s *sandbox) addrs() (list []string) {
 func (n *node) waitPublished(url string, tasks int) {
 	n.t.Helper()
 	who := make(map[string]bool)
-	n.eventually(fmt.Sprintf("%d tasks answer %s at %s", tasks, n.name, url), func() error {
+	eventually.NoError(n.t, fmt.Sprintf("%d tasks answer %s at %s", tasks, n.name, url), func() error {
 		body, err := n.tryGet(url)
 		if err == nil {
 			who[line(body, "task")] = true

@@ -10,6 +10,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 	"github.com/ovnd/ovnd/lab"
 )
 
@@ -19,9 +21,7 @@ const longest = 2 * time.Second
 // soak skips a test that only `make soak` has.
 func soak(t *testing.T) {
 	t.Helper()
-	if !soaking() {
-		t.Skip("of make soak")
-	}
+	tier.Soak(t)
 	t.Parallel()
 }
 
@@ -61,6 +61,7 @@ func downloads(t *testing.T, a, b *sandbox, change func()) {
 
 // A home's router restarts, forgets all flows and has another address.
 func TestHomeGetsNewAddress(t *testing.T) {
+	tier.CI(t)
 	soak(t)
 	net := newInternet(t, "198.51.100", site{name: "server"}, home)
 	server := net.first(t, "server")
@@ -90,6 +91,7 @@ func replaceAddr(t *testing.T, h *lab.Host, dev, addr string) {
 
 // Two runners, which need a relay, lose the one they use.
 func TestRelayDies(t *testing.T) {
+	tier.CI(t)
 	soak(t)
 	other := runner
 	other.name, other.lan = "other", "10.2.0"
@@ -109,6 +111,7 @@ func TestRelayDies(t *testing.T) {
 // Three jobs of a pipeline start at once. After 70 s, in which routers forget their flows, they
 // answer as before.
 func TestRunnersAtOnce(t *testing.T) {
+	tier.CI(t)
 	soak(t)
 	sites := []site{{name: "server"}, runner, runner, runner}
 	for i := range 3 {
@@ -133,6 +136,7 @@ func TestRunnersAtOnce(t *testing.T) {
 // Two workers join by the manager's IPv6 address, one of which has NAT for IPv4. The others have no
 // IPv6.
 func TestWorkerOverIPv6(t *testing.T) {
+	tier.CI(t)
 	soak(t)
 	net := newInternet(t, "198.51.100", site{name: "server", ipv6: true}, home,
 		site{name: "public", ipv6: true}, site{name: "laptop", lan: "192.168.2", ipv6: true})
@@ -143,6 +147,7 @@ func TestWorkerOverIPv6(t *testing.T) {
 
 // A manager at home is reached by forwarded ports.
 func TestManagerBehindRouter(t *testing.T) {
+	tier.CI(t)
 	soak(t)
 	manager := site{name: "manager", lan: "192.168.2", nat: lab.NAT{Forward: []uint16{2377, 7946, 4789}, Server: netip.MustParseAddr("192.168.2.2")}}
 	net := newInternet(t, "198.51.100", site{name: "server"}, manager, home, runner)
@@ -154,6 +159,7 @@ func TestManagerBehindRouter(t *testing.T) {
 
 // A home whose router maps ports has a direct path to a runner.
 func TestRouterMapsPort(t *testing.T) {
+	tier.CI(t)
 	soak(t)
 	net := newInternet(t, "5.0.0", site{name: "server"}, home, runner) // the lab has no way out to the owner of 5.0.0.0/24
 	router := net.machines["home"].router
@@ -169,6 +175,7 @@ func TestRouterMapsPort(t *testing.T) {
 // A node leaves no mapping on its router: not after it has stopped, not after it was killed and
 // started with --no-port-mapping.
 func TestRouterIsLeftClean(t *testing.T) {
+	tier.CI(t)
 	soak(t)
 	net := newInternet(t, "5.0.0", site{name: "server"}, home) // the lab has no way out to the owner of 5.0.0.0/24
 	router := net.machines["home"].router
@@ -177,7 +184,7 @@ func TestRouterIsLeftClean(t *testing.T) {
 	n := net.join(t, net.first(t, "server"), "home")[0]
 	awaitMappings := func(want int) {
 		t.Helper()
-		n.eventually(fmt.Sprintf("the router has %d mappings", want), func() error {
+		eventually.NoError(n.t, fmt.Sprintf("the router has %d mappings", want), func() error {
 			if got := strings.Count(router.Nft(t, "", "list", "table", "inet", "filter"), "dnat"); got != want {
 				return fmt.Errorf("it has %d", got)
 			}
@@ -191,7 +198,7 @@ func TestRouterIsLeftClean(t *testing.T) {
 	n.start("up", "--foreground")
 	n.waitReady()
 	awaitMappings(1)
-	n.eventually("the mapping is saved", func() error {
+	eventually.NoError(n.t, "the mapping is saved", func() error {
 		_, err := os.Stat(filepath.Join(n.status().StateDir, "discovery", "portmap.json"))
 		return err
 	})
@@ -203,6 +210,7 @@ func TestRouterIsLeftClean(t *testing.T) {
 
 // A laptop moves from a home to a phone's network. Its connections go on.
 func TestLaptopLeavesHome(t *testing.T) {
+	tier.CI(t)
 	soak(t)
 	net := newInternet(t, "198.51.100", site{name: "server"}, home, runner)
 	server := net.first(t, "server")
@@ -222,13 +230,14 @@ func TestLaptopLeavesHome(t *testing.T) {
 	laptop.Route("0.0.0.0/0", "wlan0", netip.MustParseAddr("10.9.0.1"))
 	began := time.Now()
 	for _, a := range agents {
-		a.node.eventually("the connection of "+a.node.name+" goes on", func() error { return a.ask(nil, "exchange") })
+		eventually.NoError(a.node.t, "the connection of "+a.node.name+" goes on", func() error { return a.ask(nil, "exchange") })
 	}
 	t.Logf("the connections go on after %v", time.Since(began).Round(time.Millisecond))
 }
 
 // Two of a service's five nodes die at once. A client behind NAT must not take their silence for a changing path, and wait.
 func TestBackendsDieBehindNAT(t *testing.T) {
+	tier.CI(t)
 	soak(t)
 	net := newInternet(t, "198.51.100", site{name: "server"}, home, site{name: "b"}, site{name: "c"}, site{name: "d"})
 	server := net.first(t, "server")

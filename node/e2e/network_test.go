@@ -6,6 +6,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 	"github.com/ovnd/ovnd/lab"
 )
 
@@ -90,6 +92,7 @@ func testFirstCommand(t *testing.T, name string, do func(args ...string) result)
 // TestIsolation creates two networks on the same nodes, one of which is missing on one
 // node.
 func TestIsolation(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	hosts, addrs := oneMachine(t)
 	nodes := threeNodes(t, hosts, addrs)
@@ -135,7 +138,7 @@ func TestIsolation(t *testing.T) {
 	}
 	// Any node on the network shows the endpoints of all nodes. A name may arrive after
 	// its endpoint.
-	nodes[1].eventually("inspect --verbose has all endpoints", func() error {
+	eventually.NoError(nodes[1].t, "inspect --verbose has all endpoints", func() error {
 		verbose := nodes[1].must("network", "inspect", "--verbose", "red")
 		for _, name := range []string{"red1", "red2", "both"} {
 			if !strings.Contains(verbose, name) {

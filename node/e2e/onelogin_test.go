@@ -4,11 +4,13 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 	"github.com/ovnd/ovnd/lab"
 )
 
 // TestOneLogin uses a manager for a task on a worker, on a network that is not attachable.
 func TestOneLogin(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	lab.Program(t, "docker")
 	hosts, addrs := oneMachine(t)

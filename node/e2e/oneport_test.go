@@ -13,13 +13,15 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 	"github.com/ovnd/ovnd/lab"
 )
 
 // waitWarning waits until a node's status has a warning, and returns it.
 func (n *node) waitWarning(code string) (found types.Warning) {
 	n.t.Helper()
-	n.eventuallyWithin(time.Minute, n.name+" warns of "+code, func() error {
+	eventually.Within(time.Minute).NoError(n.t, n.name+" warns of "+code, func() error {
 		warnings := n.status().Warnings
 		i := slices.IndexFunc(warnings, func(w types.Warning) bool { return w.Code == code })
 		if i < 0 {
@@ -34,7 +36,7 @@ func (n *node) waitWarning(code string) (found types.Warning) {
 // waitHealthy waits until a node has no warnings.
 func (n *node) waitHealthy() {
 	n.t.Helper()
-	n.eventuallyWithin(time.Minute, n.name+" has no warnings", func() error {
+	eventually.Within(time.Minute).NoError(n.t, n.name+" has no warnings", func() error {
 		s, err := n.tryStatus()
 		if err == nil && len(s.Warnings) > 0 {
 			return fmt.Errorf("it has %v", s.Warnings)
@@ -47,7 +49,7 @@ func (n *node) waitHealthy() {
 func (n *node) waitWeb() {
 	n.t.Helper()
 	lab.Program(n.t, "curl")
-	n.eventuallyWithin(time.Minute, "web answers "+n.name, func() error {
+	eventually.Within(time.Minute).NoError(n.t, "web answers "+n.name, func() error {
 		_, err := n.try("run", "--network", "sealed", "--", "curl", "-fsS", "-m", "3", "http://web/")
 		return err
 	})
@@ -63,6 +65,7 @@ func firewall(t *testing.T, host *lab.Host, rule string) {
 // A cloud server is started with plain "ovnd up", so it advertises its private address, and only the
 // port of the join command leads to it. A home and a public server work all the same.
 func TestOnePort(t *testing.T) {
+	tier.Full(t)
 	t.Parallel()
 	cloud := site{name: "cloud", lan: "172.31.0", nat: lab.NAT{Forward: []uint16{2377}, Server: netip.MustParseAddr("172.31.0.2"), TCPOnly: true}}
 	net := newInternet(t, "198.51.100", cloud, site{name: "alice", lan: "192.168.1"}, site{name: "public"})
@@ -85,8 +88,8 @@ func TestOnePort(t *testing.T) {
 			t.Errorf("%s lacks the warning:\n%s", args[0], r.stdout)
 		}
 	}
-	if soaking() { // SwarmKit asks every 20 s
-		manager.eventuallyWithin(time.Minute, "node ls has the warning", func() error {
+	if tier.Soaking() { // SwarmKit asks every 20 s
+		eventually.Within(time.Minute).NoError(manager.t, "node ls has the warning", func() error {
 			if r := manager.run("node", "ls"); !strings.Contains(r.stderr, w.Cause) {
 				return errors.New(r.stderr)
 			}
@@ -99,7 +102,7 @@ func TestOnePort(t *testing.T) {
 	alice.suspend()
 	defer alice.kill()
 	manager.must("node", "rm", "--force", "alice")
-	manager.eventuallyWithin(10*time.Second, "the relay has no clients", func() error {
+	eventually.Within(10*time.Second).NoError(manager.t, "the relay has no clients", func() error {
 		if s := manager.status().Relay; s.Clients > 0 || s.Forwarded == 0 {
 			return fmt.Errorf("%+v", s)
 		}
@@ -110,6 +113,7 @@ func TestOnePort(t *testing.T) {
 // A public machine whose firewall lets nothing in is not reachable, although nothing translates its
 // address. It becomes reachable when the firewall opens, and its programs go on.
 func TestFirewallOpensLater(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	net := newInternet(t, "198.51.100", site{name: "server"}, site{name: "walled"})
 	host := net.machines["walled"].host
@@ -125,19 +129,20 @@ func TestFirewallOpensLater(t *testing.T) {
 
 	host.Nft(t, "", "delete", "table", "inet", "wall")
 	host.Route("203.0.113.0/24", "eth0", netip.MustParseAddr("198.51.100.1")) // any change ends the backoff
-	walled.eventuallyWithin(time.Minute, "the node is reachable", func() error {
+	eventually.Within(time.Minute).NoError(walled.t, "the node is reachable", func() error {
 		s, err := walled.tryStatus()
 		if err == nil && s.Addresses.Roaming {
 			return errors.New("it roams")
 		}
 		return err
 	})
-	server.eventuallyWithin(time.Minute, "the connection goes on", func() error { return a.ask(nil, "exchange") })
+	eventually.Within(time.Minute).NoError(server.t, "the connection goes on", func() error { return a.ask(nil, "exchange") })
 }
 
 // A laptop starts without a network, says so, and connects when one comes. Then its manager moves,
 // and the laptop follows once it is told where. Its process runs all the time.
 func TestLaptopWithoutNetwork(t *testing.T) {
+	tier.Full(t)
 	t.Parallel()
 	net := newInternet(t, "198.51.100", site{name: "server"}, site{name: "laptop", lan: "192.168.1"})
 	server := net.first(t, "server")
@@ -176,6 +181,7 @@ func TestLaptopWithoutNetwork(t *testing.T) {
 }
 
 func TestClonedStateDirectory(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	net := newInternet(t, "198.51.100", site{name: "server"}, site{name: "alice", lan: "192.168.1"}, site{name: "copy", lan: "192.168.1"})
 	server := net.first(t, "server")
@@ -198,6 +204,7 @@ func TestClonedStateDirectory(t *testing.T) {
 
 // The proxy's password expires. The node says so, and takes a new one while it runs.
 func TestProxyPasswordExpires(t *testing.T) {
+	tier.CI(t)
 	soak(t)
 	l := lab.New(t)
 	server, gate, office := l.Host("server"), l.Host("gate"), l.Host("office")
@@ -231,6 +238,7 @@ func TestProxyPasswordExpires(t *testing.T) {
 
 // Two managers have only their swarm ports open, and each of two homes reaches only one of them.
 func TestOneManagerEach(t *testing.T) {
+	tier.CI(t)
 	soak(t)
 	net := newInternet(t, "198.51.100", site{name: "one"}, site{name: "two"}, site{name: "alice", lan: "192.168.1", nat: lab.NAT{TCPOnly: true}}, site{name: "bob", lan: "192.168.1"})
 	firewall(t, net.machines["one"].host, "ip saddr != 198.51.100.4 tcp dport 2377 accept;")
@@ -245,6 +253,7 @@ func TestOneManagerEach(t *testing.T) {
 
 // A firewall closes between two reachable workers while they exchange packets, and opens again.
 func TestFirewallClosesBetweenWorkers(t *testing.T) {
+	tier.CI(t)
 	soak(t)
 	net := newInternet(t, "198.51.100", site{name: "server"}, site{name: "east"}, site{name: "west"})
 	server := net.first(t, "server")
@@ -255,13 +264,13 @@ func TestFirewallClosesBetweenWorkers(t *testing.T) {
 	a.mustAsk(nil, "exchange")
 
 	west.host.Nft(t, "table inet wall { chain in { type filter hook input priority 0; ip saddr 198.51.100.2 drop; }; }", "-f", "-")
-	east.eventually("the connection goes on", func() error { return a.ask(nil, "exchange") })
+	eventually.NoError(east.t, "the connection goes on", func() error { return a.ask(nil, "exchange") })
 	west.startAgent("--network", "plain", "--name", "late")
 	a.waitNames("late", 1)
 	east.waitWarning(types.WarnDataBlocked)
 
 	west.host.Nft(t, "", "delete", "table", "inet", "wall")
-	east.eventuallyWithin(2*time.Minute, "the warnings end", func() error {
+	eventually.Within(2*time.Minute).NoError(east.t, "the warnings end", func() error {
 		if err := a.ask(nil, "exchange"); err != nil || len(east.status().Warnings) > 0 {
 			return fmt.Errorf("%v, %w", east.status().Warnings, err)
 		}

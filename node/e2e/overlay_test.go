@@ -6,11 +6,14 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 )
 
 // transferSize returns how many bytes the transfer tests send in each direction.
 func transferSize() string {
-	if soaking() {
+	if tier.Soaking() {
 		return strconv.Itoa(1 << 30)
 	}
 	return strconv.Itoa(32 << 20)
@@ -29,6 +32,7 @@ func TestOverlayOverIPv4(t *testing.T) {
 }
 
 func TestOverlayOverIPv6(t *testing.T) {
+	tier.Full(t)
 	t.Parallel()
 	hosts, addrs := threeMachines(t, "2001:db8::%d", 64)
 	testOverlays(t, threeNodes(t, hosts, addrs), 1430, 1404)
@@ -44,7 +48,7 @@ func testOverlays(t *testing.T, nodes [3]*node, plainMTU, encryptedMTU int) {
 // traffic between them.
 func testOverlay(t *testing.T, nodes [3]*node, mtu int, options ...string) {
 	m := nodes[0]
-	m.eventually("three nodes are ready", func() error {
+	eventually.NoError(m.t, "three nodes are ready", func() error {
 		out := m.must("node", "ls", "--format", "{{.Hostname}} {{.Status}} {{.ManagerStatus}}")
 		if want := "n1 Ready Leader\nn2 Ready \nn3 Ready "; sortLines(out) != sortLines(want) {
 			return fmt.Errorf("node ls:\n%s", out)
@@ -60,7 +64,7 @@ func testOverlay(t *testing.T, nodes [3]*node, mtu int, options ...string) {
 	checkInterfaces(t, agents[1], mtu)
 	for i, from := range agents {
 		to := agents[(i+1)%3].addr()
-		from.node.eventually("ping of the full MTU", func() error { return from.ask(nil, "ping", to, strconv.Itoa(mtu)) })
+		eventually.NoError(from.node.t, "ping of the full MTU", func() error { return from.ask(nil, "ping", to, strconv.Itoa(mtu)) })
 		if err := from.ask(nil, "ping", to, strconv.Itoa(mtu+1)); err == nil || !strings.Contains(err.Error(), "message too long") {
 			t.Errorf("ping of %d bytes with DF: %v, want message too long", mtu+1, err)
 		}
@@ -113,7 +117,7 @@ func checkInterfaces(t *testing.T, a *sandbox, mtu int) {
 // checkStatus checks that each packet was delivered or was dropped for a reason.
 func checkStatus(t *testing.T, n *node) {
 	t.Helper()
-	n.eventually("the ledger closes", func() error {
+	eventually.NoError(n.t, "the ledger closes", func() error {
 		if l := n.status().Ledger; l.Sent == 0 || l.Sent != l.Delivered+l.Dropped {
 			return fmt.Errorf("%+v", l)
 		}

@@ -7,6 +7,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 	"github.com/ovnd/ovnd/lab"
 )
 
@@ -22,9 +24,9 @@ func narrow(t *testing.T, host *lab.Host, mtu int) {
 func (s *sandbox) exchangeLarge(to *sandbox) {
 	s.node.t.Helper()
 	for _, addr := range to.addrs() {
-		s.node.eventually("bulk data reaches "+addr, func() error { return s.ask(nil, "send", addr, strconv.Itoa(1<<20)) })
+		eventually.NoError(s.node.t, "bulk data reaches "+addr, func() error { return s.ask(nil, "send", addr, strconv.Itoa(1<<20)) })
 		for _, size := range []string{"1390", "4000"} {
-			s.node.eventually("datagrams of "+size+" bytes return from "+addr, func() error {
+			eventually.NoError(s.node.t, "datagrams of "+size+" bytes return from "+addr, func() error {
 				var back int
 				if err := s.ask(&back, "udp", addr, "3", size); err != nil || back < 3 {
 					return fmt.Errorf("%d of 3; %w", back, err)
@@ -37,6 +39,7 @@ func (s *sandbox) exchangeLarge(to *sandbox) {
 
 // Between two servers the path narrows without ICMP, and then a firewall closes the data port.
 func TestPathBetweenServers(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	net := newInternet(t, "198.51.100", site{name: "server"}, site{name: "worker"})
 	for _, m := range net.machines {
@@ -58,7 +61,7 @@ func TestPathBetweenServers(t *testing.T) {
 	worker.host.Nft(t, "table inet wall { chain in { type filter hook input priority 0; udp dport 4789 drop; }; }", "-f", "-")
 	a.exchangeLarge(b)
 	worker.host.Nft(t, "", "delete", "table", "inet", "wall")
-	server.eventually("the detour ends", func() error {
+	eventually.NoError(server.t, "the detour ends", func() error {
 		if err := a.ask(nil, "send", b.addr(), "1"); err != nil || server.pathTo(worker) != "" {
 			return fmt.Errorf("packets go %q; %w", server.pathTo(worker), err)
 		}
@@ -70,6 +73,7 @@ func TestPathBetweenServers(t *testing.T) {
 
 // After their sessions have expired two homes send no datagrams, and their first exchange is quick.
 func TestPathsRest(t *testing.T) {
+	tier.CI(t)
 	soak(t)
 	other := site{name: "other", lan: "192.168.1"}
 	net := newInternet(t, "198.51.100", site{name: "server"}, home, other)
@@ -98,7 +102,7 @@ func TestPathsRest(t *testing.T) {
 // Nodes of a release go on with nodes whose paths rest: as the relay, and behind NAT. The third
 // release keeps sessions and paths ahead of need.
 func TestPathsWithEarlierRelease(t *testing.T) {
-	needReleases(t)
+	tier.Full(t)
 	t.Parallel()
 	fromEarlier(t, thirdRelease, pathsWithRelease)
 }

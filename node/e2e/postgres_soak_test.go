@@ -10,14 +10,17 @@ import (
 	"testing"
 
 	v1 "github.com/google/go-containerregistry/pkg/v1"
+
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 )
 
 // TestPostgreSQL keeps a psql session through an upgrade, and the rows of a busy database through
 // a backup and a restore on another machine.
 func TestPostgreSQL(t *testing.T) {
+	tier.Soak(t)
 	found, _ := filepath.Glob("/usr/lib/postgresql/*/bin/postgres") // the pattern is valid
-	if !soaking() || len(found) == 0 {
-		t.Skip("of make soak, with Debian's package postgresql")
+	if len(found) == 0 {
+		t.Skip("needs Debian's package postgresql")
 	}
 	bin := filepath.Dir(found[0])
 	psql := []string{bin + "/psql", "-XqAt", "-v", "ON_ERROR_STOP=1", "-h", "db", "-U", "postgres"}

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/ovnd/ovnd/api/client"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 // pac: a node's proxy serves a PAC file with the network's names and subnet.
@@ -29,7 +30,7 @@ func (p *proxied) forwardUDP(t *testing.T) {
 	n := p.nodes[2]
 	forward := n.attend(n.command(context.Background(), "forward", "--network", "net", "9007", "web:7/udp"))
 	forward.waitOutput("127.0.0.1:9007 leads to web:7/udp")
-	n.eventually("a datagram comes back", func() error {
+	eventually.NoError(n.t, "a datagram comes back", func() error {
 		r := n.program(nil, "bash", "-c", "exec 3<>/dev/udp/127.0.0.1/9007; echo hello >&3; timeout 2 dd count=1 <&3")
 		if !strings.HasSuffix(r.stdout, "\nhello\n") {
 			return fmt.Errorf("%+v", r)

@@ -11,6 +11,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 // dialProxy connects to the first node's proxy from its machine.
@@ -62,7 +64,7 @@ func (p *proxied) datagrams(t *testing.T) {
 		request := append([]byte{0, 0, 0, 3, byte(len(name))}, name...)
 		request = append(request, 0, 7)
 		request = append(request, "hello "+name...)
-		p.nodes[0].eventually("a datagram to "+name+" comes back", func() error {
+		eventually.NoError(p.nodes[0].t, "a datagram to "+name+" comes back", func() error {
 			if _, err := u.Write(request); err != nil {
 				return err
 			}

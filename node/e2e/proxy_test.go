@@ -14,6 +14,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 	"github.com/ovnd/ovnd/lab"
 )
 
@@ -80,6 +82,7 @@ func newProxied(t *testing.T, args [3][]string) *proxied {
 // TestProxies tests everything that the node offers to programs without an interface.
 // The tasks are in sandboxes.
 func TestProxies(t *testing.T) {
+	tier.Full(t)
 	t.Parallel()
 	p := newProxied(t, [3][]string{})
 	run := subtests(t, p.nodes[:]...)
@@ -112,7 +115,7 @@ func (p *proxied) names(t *testing.T) {
 	} {
 		for name, want := range map[string]int{"web": 3, "tasks.web": 3, "rr": 3, "tasks.rr": 3, "web.net": 3, "WEB": 3, name: 1} {
 			who := map[string]int{} // in all attempts: names without a VIP have no turns
-			m.eventually(fmt.Sprintf("%s answers by %s with %d tasks", name, by, want), func() error {
+			eventually.NoError(m.t, fmt.Sprintf("%s answers by %s with %d tasks", name, by, want), func() error {
 				r := m.curlTasks(who, 2*want, "http://"+name+"/", append([]string{"--noproxy", "", "--proxy"}, by...)...)
 				if len(who) != want {
 					return fmt.Errorf("%v answered, %+v", who, r)
@@ -215,7 +218,7 @@ func (p *proxied) forward(t *testing.T) {
 	astray.waitOutput("nowhere:80: no such name on network net")
 	n.expectInStatus("127.0.0.1:9000", path, "web:80")
 	terminateAll(t, tcp, unix, astray)
-	n.eventually("the forward's socket is gone", func() error {
+	eventually.NoError(n.t, "the forward's socket is gone", func() error {
 		if _, err := os.Stat(path); err == nil {
 			return errors.New("it is still there")
 		}
@@ -231,7 +234,7 @@ func (p *proxied) expose(t *testing.T) {
 	stream.waitOutput("lab:77 (10.10.")
 	datagrams := n.attend(n.command(context.Background(), "expose", "--network", "net", "labdns:53/udp", "127.0.0.1:7000"))
 	datagrams.waitOutput("labdns:53/udp (10.10.")
-	m.eventually("the exposed program answers from another node", func() error {
+	eventually.NoError(m.t, "the exposed program answers from another node", func() error {
 		r := m.runWith(strings.NewReader("over the overlay"), "nc", "--network", "net", "lab", "77")
 		if r.code != 0 || r.stdout != "over the overlay" {
 			return fmt.Errorf("%+v", r)
@@ -245,7 +248,7 @@ func (p *proxied) expose(t *testing.T) {
 	}
 	n.expectInStatus("lab (10.10.")
 	terminateAll(t, stream, datagrams)
-	m.eventually("the exposed name is gone", func() error {
+	eventually.NoError(m.t, "the exposed name is gone", func() error {
 		if r := m.run("nc", "--network", "net", "lab", "77"); !strings.Contains(r.stderr, "no such name") {
 			return fmt.Errorf("%+v", r)
 		}
@@ -278,7 +281,7 @@ func terminateAll(t *testing.T, commands ...*sandbox) {
 // waitUDP waits until a datagram to port 53 of a name is echoed.
 func (s *sandbox) waitUDP(t *testing.T, name string) {
 	t.Helper()
-	s.node.eventually(name+" echoes datagrams", func() error {
+	eventually.NoError(s.node.t, name+" echoes datagrams", func() error {
 		var addrs []string
 		if err := s.ask(&addrs, "lookup", name); err != nil || len(addrs) != 1 {
 			return fmt.Errorf("%v, %w", addrs, err)
@@ -368,6 +371,7 @@ func (p *proxied) standsStill(t *testing.T) {
 // after using it. The same holds for a command that could not start because another
 // network is missing.
 func TestProxyLetsGo(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	lab.Program(t, "curl")
 	hosts, addrs := oneMachine(t)
@@ -375,7 +379,7 @@ func TestProxyLetsGo(t *testing.T) {
 	for _, network := range []string{"one", "two"} {
 		n.must("network", "create", "-d", "overlay", "--attachable", network)
 		n.serve("web", "--network", network, "ovnd/whoami")
-		n.eventually("the service of network "+network+" answers", func() error {
+		eventually.NoError(n.t, "the service of network "+network+" answers", func() error {
 			if r := n.curl("socks5h://"+proxyAt, "http://web."+network+"/"); line(r.stdout, "service") != "web" {
 				return fmt.Errorf("%+v", r)
 			}
@@ -391,7 +395,7 @@ func TestProxyLetsGo(t *testing.T) {
 			}
 		}
 		n.must("service", "rm", "web")
-		n.eventually("network "+network+" can go", func() error {
+		eventually.NoError(n.t, "network "+network+" can go", func() error {
 			_, err := n.try("network", "rm", network)
 			return err
 		})

@@ -5,6 +5,9 @@ import (
 	"net/netip"
 	"regexp"
 	"testing"
+
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 )
 
 var clientLine = regexp.MustCompile(`(?m)^client: +(\S+)$`)
@@ -14,6 +17,7 @@ var clientLine = regexp.MustCompile(`(?m)^client: +(\S+)$`)
 // listens. The task sees the node's ingress address, and the node counts the packets. A
 // capture shows them, because connections use the switch while one is running.
 func TestPublishedToOwnTask(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	n := singleNode(t)
 	n.serve("web", "-p", "7000:80", "host", "bash", "-c", `sleep 0.7 && exec -a ovnd-whoami "$0"`, ovndPath)
@@ -47,7 +51,7 @@ func TestPublishedToOwnTask(t *testing.T) {
 		return task, network
 	}
 	direct := seen()
-	n.eventually("the connection is counted", func() error {
+	eventually.NoError(n.t, "the connection is counted", func() error {
 		if task, network := traffic(); task < 3 || network < task+3 { // both directions count there
 			return fmt.Errorf("%d packets for the task, %d on the network", task, network)
 		}

@@ -9,6 +9,7 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/mutate"
 	"github.com/google/go-containerregistry/pkg/v1/tarball"
 
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 	"github.com/ovnd/ovnd/lab"
 )
 
@@ -32,6 +33,7 @@ func writeProject(t *testing.T, dir string) {
 
 // TestReadmeCommands follows README and the quickstart like a new user.
 func TestReadmeCommands(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	lab.Program(t, "curl")
 	l := lab.New(t)

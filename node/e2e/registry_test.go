@@ -23,6 +23,7 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/tarball"
 	"github.com/google/go-containerregistry/pkg/v1/types"
 
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/lab"
 )
 
@@ -126,7 +127,7 @@ func checkFallbackPort(t *testing.T, n, worker *node) {
 	answers := func(port int) {
 		t.Helper()
 		for _, at := range []*node{n, worker} {
-			n.eventually(fmt.Sprintf("port %d of %s answers", port, at.name), func() error {
+			eventually.NoError(n.t, fmt.Sprintf("port %d of %s answers", port, at.name), func() error {
 				return outside.ask(nil, "dial", fmt.Sprintf("%s:%d", at.addr, port))
 			})
 		}
@@ -151,7 +152,7 @@ func testImageOfWorker(t *testing.T, n, worker *node, archive string) {
 // waitOneTask waits until the only task of a service runs.
 func (n *node) waitOneTask(service string) {
 	n.t.Helper()
-	n.eventually(service+" runs", func() error {
+	eventually.NoError(n.t, service+" runs", func() error {
 		if out := n.must("service", "ls", "--format", "{{.Replicas}}", "--filter", "name="+service); out != "1/1" {
 			return errors.New(out + n.must("service", "ps", "--no-trunc", service))
 		}

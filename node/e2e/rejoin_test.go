@@ -3,12 +3,15 @@ package e2e
 import (
 	"testing"
 	"time"
+
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 )
 
 // TestSealedRejoin: a node leaves an encrypted network and joins it again at once, when
 // its only task there is replaced, and when one `ovnd run` follows another. Both happen
 // after the other nodes have stopped repeating their records for a new node.
 func TestSealedRejoin(t *testing.T) {
+	tier.Full(t)
 	t.Parallel()
 	hosts, addrs := oneMachine(t)
 	nodes := threeNodes(t, hosts, addrs)
@@ -37,6 +40,7 @@ func TestSealedRejoin(t *testing.T) {
 // The node has either just joined the swarm, or was killed and has restarted before its
 // last run was announced as ended.
 func TestNamesAtOnce(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	hosts, addrs := oneMachine(t)
 	m := newNode(t, hosts[0], "n1", addrs[0]).up()
@@ -66,7 +70,7 @@ func (n *node) startsAndFinds(network, name string, args ...string) {
 	if err == nil {
 		return
 	}
-	if took := time.Since(began); took < learningTime || soaking() {
+	if took := time.Since(began); took < learningTime || tier.Soaking() {
 		n.t.Fatalf("%v after the node's start: %v", took, err)
 	}
 	a := n.startAgent("--network", network)

@@ -9,6 +9,8 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 )
 
 // commandIn returns the arguments of the command in a message that begins with some words, with token in place
@@ -27,6 +29,7 @@ type remedy func(n *node, message string, args []string) []string
 
 // TestRemediesOfUp provokes the errors of `up`, does what each message says, and sees the node start.
 func TestRemediesOfUp(t *testing.T) {
+	tier.Full(t)
 	t.Parallel()
 	hosts, addrs := oneMachine(t)
 	m := newNode(t, hosts[0], "n1", addrs[0]).up()
@@ -118,8 +121,8 @@ func TestRemediesOfUp(t *testing.T) {
 		{name: "removed, new swarm", before: joins, prepare: remove, remedy: removeFile, long: true},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			if c.long && !soaking() {
-				t.Skip("needs OVND_SOAK=1")
+			if c.long {
+				tier.Soak(t)
 			}
 			n := newNode(t, hosts[0], "c"+strconv.Itoa(i), "127.0.1."+strconv.Itoa(i+1))
 			// The commands of a message have to name the directory, if the user did.
@@ -152,6 +155,7 @@ func TestRemediesOfUp(t *testing.T) {
 
 // TestDownAfterKill stops what a killed node has left running.
 func TestDownAfterKill(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	hosts, addrs := oneMachine(t)
 	for i, ephemeral := range []bool{false, true} {
@@ -181,6 +185,7 @@ func TestDownAfterKill(t *testing.T) {
 
 // TestDynamicPortInUse publishes ports of the swarm's choice while another program has the first of its range.
 func TestDynamicPortInUse(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	n := singleNode(t)
 	var other net.Listener

@@ -9,12 +9,14 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 )
 
 // removalLimit is the time in which the others must close their sessions with a removed
 // node. Only `make soak` checks the real limit, because a busy machine may take longer.
 func removalLimit() time.Duration {
-	if soaking() {
+	if tier.Soaking() {
 		return 5 * time.Second
 	}
 	return patience
@@ -25,6 +27,7 @@ func removalLimit() time.Duration {
 // the removed node cannot open any, not even with a node that was disconnected during
 // the removal.
 func TestRemovedNode(t *testing.T) {
+	tier.Full(t)
 	t.Parallel()
 	hosts, addrs := threeMachines(t, "192.0.2.%d", 24)
 	nodes := threeNodes(t, hosts, addrs)
@@ -40,7 +43,7 @@ func TestRemovedNode(t *testing.T) {
 	wire := tapCanaries(t, "ens3", m, hosts[:]...)
 	exchange := func(from, to int) error { return agents[from].ask(nil, "canary", agents[to].addr(), canary) }
 	for _, pair := range [][2]int{{0, 1}, {1, 2}, {2, 0}, {3, 2}} {
-		agents[pair[0]].node.eventually("an exchange", func() error { return exchange(pair[0], pair[1]) })
+		eventually.NoError(agents[pair[0]].node.t, "an exchange", func() error { return exchange(pair[0], pair[1]) })
 	}
 	id := removed.status().NodeID
 
@@ -49,7 +52,7 @@ func TestRemovedNode(t *testing.T) {
 	began := time.Now()
 	m.must("node", "rm", "--force", id)
 	for _, n := range []*node{m, near} {
-		n.eventuallyWithin(removalLimit()-time.Since(began), "the session is closed", func() error { return closed(n, removed, id) })
+		eventually.Within(removalLimit()-time.Since(began)).NoError(n.t, "the session is closed", func() error { return closed(n, removed, id) })
 		t.Logf("closed by %s %v after the removal", n.name, time.Since(began).Round(10*time.Millisecond))
 	}
 	for _, pair := range [][2]int{{0, 2}, {2, 3}} {
@@ -60,9 +63,9 @@ func TestRemovedNode(t *testing.T) {
 
 	away.host.Up("ens3")
 	began = time.Now()
-	away.eventually("the disconnected node learns of the removal", func() error { return closed(away, removed, id) })
+	eventually.NoError(away.t, "the disconnected node learns of the removal", func() error { return closed(away, removed, id) })
 	t.Logf("closed by the disconnected node %v after it was back", time.Since(began).Round(10*time.Millisecond))
-	away.eventually("those who stay talk", func() error { return exchange(0, 1) })
+	eventually.NoError(away.t, "those who stay talk", func() error { return exchange(0, 1) })
 
 	// It has new keys and its old certificate.
 	refusals := func() uint64 { r := m.status().Sealing.Refusals; return r["revoked"] + r["epoch"] }
@@ -74,7 +77,7 @@ func TestRemovedNode(t *testing.T) {
 			t.Errorf("%s, after the removed node's restart: %v", n.name, err)
 		}
 	}
-	m.eventually("a removed node's handshake is refused", func() error {
+	eventually.NoError(m.t, "a removed node's handshake is refused", func() error {
 		if refusals() == refused {
 			return fmt.Errorf("%v", m.status().Sealing.Refusals)
 		}
@@ -89,7 +92,7 @@ func TestRemovedNode(t *testing.T) {
 	if err := closed(away, removed, id); err != nil {
 		t.Error(err)
 	}
-	away.eventually("those who stay talk after a restart", func() error { return exchange(1, 0) })
+	eventually.NoError(away.t, "those who stay talk after a restart", func() error { return exchange(1, 0) })
 	wire.expectUnseen(canary, "VXLAN of sealed")
 }
 
@@ -112,6 +115,7 @@ func closed(n, removed *node, id string) error {
 // others remove it from a plain network at once, since its addresses may be assigned
 // again.
 func TestExpelledWorker(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	hosts, addrs := threeMachines(t, "192.0.2.%d", 24)
 	m := newNode(t, hosts[0], "n1", addrs[0]).up()
@@ -122,7 +126,7 @@ func TestExpelledWorker(t *testing.T) {
 	w.startAgent("--network", "plain", "--name", "there")
 	here.waitNames("there", 1)
 	m.must("node", "rm", "--force", w.status().NodeID)
-	m.eventually("the network is without it", func() error {
+	eventually.NoError(m.t, "the network is without it", func() error {
 		for _, n := range m.status().Networks {
 			if n.Peers > 0 {
 				return fmt.Errorf("%+v", n)
@@ -130,7 +134,7 @@ func TestExpelledWorker(t *testing.T) {
 		}
 		return nil
 	})
-	w.eventually("it says so", func() error {
+	eventually.NoError(w.t, "it says so", func() error {
 		if r := w.run("status", "--wait=1s"); r.code == 0 || !strings.Contains(r.stderr, "was removed from its swarm") {
 			return fmt.Errorf("%+v", r)
 		}
@@ -149,7 +153,7 @@ func TestExpelledWorker(t *testing.T) {
 	w.kill()
 	m.must("node", "rm", "--force", id)
 	w.up(join...)
-	w.eventually("what it had left running ends", func() error {
+	eventually.NoError(w.t, "what it had left running ends", func() error {
 		if !there.ended() {
 			return errors.New("it runs")
 		}

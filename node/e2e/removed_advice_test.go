@@ -1,10 +1,15 @@
 package e2e
 
-import "testing"
+import (
+	"testing"
+
+	"github.com/ovnd/ovnd/internal/testutil/tier"
+)
 
 // TestJoinAgain follows the advice of a removed node, and uses the name of a node that has left
 // and joined again.
 func TestJoinAgain(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	m, w := managerAndWorker(t)
 	m.must("swarm", "update", "--dispatcher-heartbeat", "2s")

@@ -14,11 +14,14 @@ import (
 
 	ovnd "github.com/ovnd/ovnd/api/client"
 	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 )
 
 // TestWorkerAfterRest follows a worker with a pinned volume through the end of its certificate: first while
 // all nodes are down, then while they run, then with slow clocks.
 func TestWorkerAfterRest(t *testing.T) {
+	tier.Full(t)
 	t.Parallel()
 	needsClock(t)
 	m, w := managerAndWorker(t)
@@ -50,7 +53,7 @@ func TestWorkerAfterRest(t *testing.T) {
 	file := filepath.Join(w.stateDir, "swarm/certificates/swarm-node.crt")
 	before := w.program(nil, "cat", file).stdout
 	jumpClock(180, m, w) // as after a sleep, in which SwarmKit's timer stands still
-	w.eventually("the leader demands the overdue renewal", func() error {
+	eventually.NoError(w.t, "the leader demands the overdue renewal", func() error {
 		if now, err := os.ReadFile(file); err != nil || string(now) == before {
 			return errors.Join(err, errors.New("the certificate is the same"))
 		}
@@ -76,6 +79,7 @@ func TestWorkerAfterRest(t *testing.T) {
 
 // TestWrongClock starts a locked manager with wrong clocks. Its swarm began with one too.
 func TestWrongClock(t *testing.T) {
+	tier.Full(t)
 	t.Parallel()
 	needsClock(t)
 	hosts, addrs := oneMachine(t)
@@ -122,6 +126,7 @@ func TestWrongClock(t *testing.T) {
 // TestManagersAfterRest rests three managers: the first, one that has joined and one that was promoted. The long
 // form adds a rotation of the root that a resting node holds up, and nodes that were demoted or removed meanwhile.
 func TestManagersAfterRest(t *testing.T) {
+	tier.Full(t)
 	t.Parallel()
 	needsClock(t)
 	hosts, addrs := oneMachine(t)
@@ -130,7 +135,7 @@ func TestManagersAfterRest(t *testing.T) {
 	c := newNode(t, hosts[2], "n3", addrs[2]).up(a.joinArgs()...)
 	a.promote(c)
 	all, after := []*node{a, b, c}, func() {}
-	if soaking() {
+	if tier.Soaking() {
 		all = append(all, newNode(t, hosts[0], "n4", "127.0.0.5"), newNode(t, hosts[0], "n5", "127.0.0.6"))
 		after = loseNodes(a, all[3], all[4])
 	}
@@ -171,7 +176,7 @@ func loseNodes(m, demoted, removed *node) func() {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { api.Close() })
-	m.eventually("the rotation begins", func() error {
+	eventually.NoError(m.t, "the rotation begins", func() error {
 		found, err := api.SwarmInspect(ctx, client.SwarmInspectOptions{})
 		if err == nil {
 			found.Swarm.Spec.CAConfig.ForceRotate++
@@ -184,7 +189,7 @@ func loseNodes(m, demoted, removed *node) func() {
 			t.Error("a removed node is back under its ID")
 		}
 		demoted.up()
-		m.eventually("the rotation ends, with the demoted node as a worker", func() error {
+		eventually.NoError(m.t, "the rotation ends, with the demoted node as a worker", func() error {
 			found, err := api.SwarmInspect(ctx, client.SwarmInspectOptions{})
 			s, statusErr := askNode(demoted, (*ovnd.Client).Status)
 			if err := errors.Join(err, statusErr); err != nil || found.Swarm.RootRotationInProgress || s.Role != "worker" {

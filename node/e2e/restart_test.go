@@ -9,11 +9,14 @@ import (
 	"testing"
 
 	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 )
 
 // TestCrash kills nodes like a power cut. The processes in their sandboxes keep
 // running, with their addresses and connections.
 func TestCrash(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	hosts, addrs := oneMachine(t)
 	nodes := threeTolerantNodes(t, hosts, addrs)
@@ -63,7 +66,7 @@ func TestCrash(t *testing.T) {
 		if got := a1.addr(); got != addr1 {
 			t.Errorf("address was %s and is %s", addr1, got)
 		}
-		m.eventually("all nodes are ready again", func() error {
+		eventually.NoError(m.t, "all nodes are ready again", func() error {
 			out := m.must("node", "ls", "--format", "{{.Hostname}} {{.Status}}")
 			if sortLines(out) != "n1 Ready\nn2 Ready\nn3 Ready" {
 				return errors.New(out)
@@ -90,7 +93,7 @@ func TestCrash(t *testing.T) {
 // When the old name expires, the restarted node's endpoints disappear for a moment.
 func (n *node) knowsPeer(other *node) {
 	n.t.Helper()
-	n.eventually(n.name+" knows "+other.name, func() error {
+	eventually.NoError(n.t, n.name+" knows "+other.name, func() error {
 		started := regexp.MustCompile(`gossip started" name=(\S+)`).FindAllStringSubmatch(other.said(), -1)
 		if len(started) == 0 {
 			return errors.New("it has not started gossip")
@@ -106,6 +109,7 @@ func (n *node) knowsPeer(other *node) {
 // TestNodeGone restarts a node after the processes in its sandboxes have ended. Their
 // addresses are released.
 func TestNodeGone(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	m := singleNode(t)
 	m.must("network", "create", "-d", "overlay", "--attachable", "net")
@@ -118,6 +122,7 @@ func TestNodeGone(t *testing.T) {
 }
 
 func TestDownEndsSandboxes(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	m := singleNode(t)
 	m.must("network", "create", "-d", "overlay", "--attachable", "net")

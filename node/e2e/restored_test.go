@@ -13,19 +13,23 @@ import (
 	"regexp"
 	"slices"
 	"testing"
+
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 )
 
 // TestRestoredDir starts a node with an old copy of its state directory, as after the
 // loss of a disk. Its sessions use new keys, so that no counter is used twice with the
 // same key, and open connections continue.
 func TestRestoredDir(t *testing.T) {
+	tier.Full(t)
 	t.Parallel()
 	hosts, addrs := threeMachines(t, "192.0.2.%d", 24)
 	m := newNode(t, hosts[0], "n1", addrs[0]).up().tolerateAbsence()
 	w := newNode(t, hosts[1], "n2", addrs[1]).up(m.joinArgs()...)
 	m.must("network", "create", "-d", "overlay", "--attachable", "--opt", "encrypted", "sealed")
 	here, there := m.startAgent("--network", "sealed"), w.startAgent("--network", "sealed")
-	m.eventually("they know each other", func() error { return here.ask(nil, "canary", there.addr(), canary) })
+	eventually.NoError(m.t, "they know each other", func() error { return here.ask(nil, "canary", there.addr(), canary) })
 	here.open(there.addr())
 	keys := []string{m.waitSession(w, "auto").Key}
 	w.keepsSecret(keys)

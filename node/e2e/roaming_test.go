@@ -6,12 +6,15 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 	"github.com/ovnd/ovnd/lab"
 )
 
 // A worker behind NAT keeps its process when it changes its Wi-Fi, so its session with the managers
 // has to move. No heartbeat is due during the test.
 func TestSessionFollowsNetworkChange(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	i := newInternet(t, "198.51.100", site{name: "server"}, site{name: "laptop", lan: "192.168.1"},
 		site{name: "cafe", lan: "192.168.8"}, site{name: "hotel", lan: "192.168.9"})
@@ -37,7 +40,7 @@ func TestSessionFollowsNetworkChange(t *testing.T) {
 		laptop.Route("0.0.0.0/0", device, netip.MustParseAddr("172.16.0.1"))
 
 		// TCP's keep-alive would find the dead connection after 15 s.
-		m.eventuallyWithin(10*time.Second, "the laptop has a session from the "+place, func() error {
+		eventually.Within(10*time.Second).NoError(m.t, "the laptop has a session from the "+place, func() error {
 			if at := m.must("node", "inspect", "laptop", "--format", "{{.Status.Addr}}"); at != i.machines[place].public {
 				return errors.New("it is at " + at)
 			}

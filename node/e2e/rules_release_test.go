@@ -7,14 +7,14 @@ import (
 	"testing"
 
 	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 )
 
 // TestRulesWithRelease: a swarm on public addresses has a node from before rules and default sealing, until
 // that is upgraded.
 func TestRulesWithRelease(t *testing.T) {
-	if !soaking() {
-		t.Skip("of make soak: it needs an older release than the newest")
-	}
+	tier.Soak(t) // it needs an older release than the newest
 	t.Parallel()
 	for name, test := range map[string]func(*testing.T, string){"worker": rulesWithOldWorker, "manager": rulesWithOldManager} {
 		t.Run(name, func(t *testing.T) {
@@ -49,7 +49,7 @@ func rulesWithOldWorker(t *testing.T, earlier string) {
 
 	old.upgrade()
 	p.expectBoth(types.PacketsSealed)
-	m.eventually("a check from a released shim", func() error { _, err := m.try("check", "idle", "here:7001"); return err })
+	eventually.NoError(m.t, "a check from a released shim", func() error { _, err := m.try("check", "idle", "here:7001"); return err })
 	m.mustPrint(fromOld, "flows", "--format", flowFormat)
 	old.upgrade() // at once, so only the upgrade has saved the log
 	old.mustPrint("idle container:here 7001 ok", "flows", "--format", flowFormat)
@@ -103,7 +103,7 @@ func (s *sandbox) expectRules(host string) {
 // expectRefused waits until an agent's connections to an address are refused.
 func (s *sandbox) expectRefused(addr string) {
 	s.node.t.Helper()
-	s.node.eventually(addr+" refuses", func() error {
+	eventually.NoError(s.node.t, addr+" refuses", func() error {
 		switch err := s.ask(nil, "dial", addr); {
 		case err == nil:
 			return errors.New("it accepts")

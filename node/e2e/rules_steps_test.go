@@ -15,6 +15,7 @@ import (
 
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 // shortSilence is the timeout for echoes that must not come, and get no refusal.
@@ -42,10 +43,10 @@ func (s *ruleSwarm) hostileClient(t *testing.T) {
 		addr := func(c *ruleClient) netip.Addr { return netip.MustParseAddr(c.addrIn("10.10.")) }
 		own, forged := hostilePackets(s.hostileAddr(), addr(victim)), hostilePackets(addr(s.client("shop_db")), addr(victim))
 		// Fragments of earlier probes may still arrive. A packet that the rules let pass would show each time.
-		n.eventuallyWithin(patience/3, name+" receives nothing", func() error {
+		eventually.Within(patience/3).NoError(n.t, name+" receives nothing", func() error {
 			before, denied := s.received(victim), n.status().Drops["denied"]
 			s.mustAsk(hostile, request{Raw: slices.Concat(forged, own)})
-			n.eventuallyWithin(dialPatience, "the packets are dropped", func() error {
+			eventually.Within(dialPatience).NoError(n.t, "the packets are dropped", func() error {
 				if drops := n.status().Drops; drops["denied"] < denied+uint64(len(own)) {
 					return fmt.Errorf("%v, want %d more than %d denied", drops, len(own), denied)
 				}
@@ -140,7 +141,7 @@ func (s *ruleSwarm) outsideAddresses(t *testing.T, outside *sandbox) {
 	expect := func(allowed bool) {
 		t.Helper()
 		for _, to := range ports {
-			s.m.eventually(fmt.Sprintf("%s is open: %t", to, allowed), func() error {
+			eventually.NoError(s.m.t, fmt.Sprintf("%s is open: %t", to, allowed), func() error {
 				err := outside.ask(nil, "open", to)
 				if err == nil {
 					err = outside.ask(nil, "exchange")
@@ -154,7 +155,7 @@ func (s *ruleSwarm) outsideAddresses(t *testing.T, outside *sandbox) {
 	}
 	listed := func(verdict string) {
 		t.Helper()
-		s.m.eventually("the flow log has "+verdict, func() error {
+		eventually.NoError(s.m.t, "the flow log has "+verdict, func() error {
 			out := s.m.must("flows", "--denied", "--to", "web")
 			if !regexp.MustCompile(regexp.QuoteMeta(own) + ` .*` + verdict).MatchString(out) {
 				return fmt.Errorf("it has\n%s", out)

@@ -15,6 +15,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 // A ruleSwarm has three nodes on public addresses, services of all kinds, and a prober in each client.
@@ -227,7 +229,7 @@ func (s *ruleSwarm) findTargets(tasks map[string]int) {
 
 func (s *ruleSwarm) lookup(name string, count int) (addrs []string) {
 	s.m.t.Helper()
-	s.m.eventually(fmt.Sprintf("%s has %d addresses", name, count), func() error {
+	eventually.NoError(s.m.t, fmt.Sprintf("%s has %d addresses", name, count), func() error {
 		answer, err := s.client("command").ask(request{Lookup: name})
 		if addrs = answer.Addrs; len(addrs) != count {
 			return fmt.Errorf("%v, %w", addrs, err)

@@ -9,11 +9,15 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 )
 
 // TestRules changes random rules of services. After each change every client tries every port of every service,
 // by name, VIP and address, and the results must be those of a model. Connections stay open across the changes.
 func TestRules(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	for seed := range uint64(rounds(4)) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) { testRules(t, seed) })
@@ -202,7 +206,7 @@ func (s *ruleSwarm) checkKept(allowed bool) (last time.Time) {
 // checkServers checks that the servers' ends of forbidden connections have ended too.
 func (s *ruleSwarm) checkServers() {
 	s.m.t.Helper()
-	s.m.eventuallyWithin(dialPatience, "servers have as many connections as clients", func() error {
+	eventually.Within(dialPatience).NoError(s.m.t, "servers have as many connections as clients", func() error {
 		open := make(map[string]int)
 		for _, c := range s.clients {
 			open[c.service] += s.mustAsk(c, request{}).Serving
@@ -221,7 +225,7 @@ func (s *ruleSwarm) checkServers() {
 
 func (s *ruleSwarm) checkEndTimes(t *testing.T) {
 	t.Logf("from the start of a command to the end of the last connection that it forbids: %v", s.endTimes)
-	if slowest := slices.Max(s.endTimes); soaking() && slowest > 2*time.Second {
+	if slowest := slices.Max(s.endTimes); tier.Soaking() && slowest > 2*time.Second {
 		t.Errorf("a change took %v", slowest)
 	}
 }

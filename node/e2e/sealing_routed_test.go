@@ -6,12 +6,15 @@ import (
 	"testing"
 
 	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 	"github.com/ovnd/ovnd/lab"
 )
 
 // Two workers have private addresses, and their default routes lead to the manager's machine. While that does
 // not forward, their line stands for a public one: it must carry no clear text, not even the first packet.
 func TestSealedUntilProbeAnswers(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	l := lab.New(t)
 	hub := l.Host("hub")
@@ -32,7 +35,7 @@ func TestSealedUntilProbeAnswers(t *testing.T) {
 
 	hub.Sysctl("net.ipv4.ip_forward", "1")
 	p.wire.watch(canary, []byte(canary))
-	a.eventually("packets on the private way are VXLAN", func() error {
+	eventually.NoError(a.t, "packets on the private way are VXLAN", func() error {
 		err := p.here.ask(nil, "canary", p.there.addr(), canary)
 		if seen, all := p.wire.count(canary); seen == 0 {
 			return fmt.Errorf("none of %d frames; %w", all, err)

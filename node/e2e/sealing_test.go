@@ -7,12 +7,14 @@ import (
 	"testing"
 
 	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 )
 
 // waitPackets waits until the node's status says that its packets to a peer are sealed, or clear.
 func (n *node) waitPackets(peer, want string) {
 	n.t.Helper()
-	n.eventually(fmt.Sprintf("packets of %s to %s are %s", n.name, peer, want), func() error {
+	eventually.NoError(n.t, fmt.Sprintf("packets of %s to %s are %s", n.name, peer, want), func() error {
 		peers := n.status().Peers
 		if i := slices.IndexFunc(peers, func(p types.PeerState) bool { return p.IP.String() == peer }); i < 0 || peers[i].Packets != want {
 			return fmt.Errorf("%+v", peers)
@@ -61,7 +63,7 @@ func (p *tappedPair) expectWire(packets string) {
 	p.exchanges++
 	text := fmt.Sprintf("%s-%d", canary, p.exchanges)
 	p.wire.watch(text, []byte(text))
-	n.eventually("an exchange", func() error { return p.here.ask(nil, "canary", p.there.addr(), text) })
+	eventually.NoError(n.t, "an exchange", func() error { return p.here.ask(nil, "canary", p.there.addr(), text) })
 	if packets == types.PacketsClear {
 		p.wire.expectSeen(text)
 		return
@@ -88,6 +90,7 @@ func (p *tappedPair) expectBoth(packets string) {
 // TestSealModes restarts a worker with another value of --seal, and then without the option. An open connection
 // goes on.
 func TestSealModes(t *testing.T) {
+	tier.Full(t)
 	t.Parallel()
 	for _, tc := range []struct{ mode, format, before, after string }{
 		{"all", privateLAN, types.PacketsClear, types.PacketsSealed},

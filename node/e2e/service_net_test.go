@@ -5,11 +5,15 @@ import (
 	"net"
 	"strings"
 	"testing"
+
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 )
 
 // TestServicesOnTwoNetworks: names and VIPs depend on the network. There are two
 // services on one network each, and one on both.
 func TestServicesOnTwoNetworks(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	m, w := managerAndWorker(t)
 	m.must("network", "create", "-d", "overlay", "--attachable", "--subnet", "10.10.0.0/24", "red")
@@ -35,7 +39,7 @@ func TestServicesOnTwoNetworks(t *testing.T) {
 		{blue, "ON-Both", "10.20.0."},
 		{blue, "on-red", ""},
 	} {
-		tc.from.node.eventually(tc.name, func() error {
+		eventually.NoError(tc.from.node.t, tc.name, func() error {
 			var got []string
 			err := tc.from.ask(&got, "lookup", tc.name)
 			switch {
@@ -109,6 +113,7 @@ func TestWayOut(t *testing.T) {
 // TestServiceLife tests a service's tasks apart from traffic: logs, health, updates, a
 // missing program, and ports in host mode.
 func TestServiceLife(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	m := singleNode(t)
 	m.must("network", "create", "-d", "overlay", "--attachable", "net")
@@ -124,7 +129,7 @@ func TestServiceLife(t *testing.T) {
 
 func testServiceLogs(_ *testing.T, m *node) {
 	m.serve("talk", "--env", "SLOT={{.Task.Slot}}", "host", "sh", "-c", "echo slot $SLOT; echo trouble >&2; exec sleep 1000")
-	m.eventually("the service's logs", func() error {
+	eventually.NoError(m.t, "the service's logs", func() error {
 		r := m.run("service", "logs", "talk")
 		if !strings.Contains(r.stdout, "| slot 1") || !strings.Contains(r.stderr, "| trouble") {
 			return fmt.Errorf("%+v", r)
@@ -151,7 +156,7 @@ func testServiceHealth(t *testing.T, m *node) {
 		t.Error("a service without a healthy task resolves")
 	}
 	writeFile(t, ready)
-	m.eventually("the service resolves", func() error { return client.ask(nil, "lookup", "sick") })
+	eventually.NoError(m.t, "the service resolves", func() error { return client.ask(nil, "lookup", "sick") })
 	m.must("service", "rm", "sick")
 }
 

@@ -5,12 +5,15 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 )
 
 // idleTime is how long a connection stays idle. With `make soak` it is twenty minutes,
 // which is longer than the timeout of IPVS.
 func idleTime() time.Duration {
-	if soaking() {
+	if tier.Soaking() {
 		return 20 * time.Minute
 	}
 	return 3 * time.Second
@@ -19,6 +22,7 @@ func idleTime() time.Duration {
 // TestIdleConnection leaves connections through a VIP and through a published port
 // idle, and then uses them again.
 func TestIdleConnection(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	m, w := managerAndWorker(t)
 	m.must("network", "create", "-d", "overlay", "--attachable", "net")
@@ -45,6 +49,7 @@ func TestIdleConnection(t *testing.T) {
 // TestKilledTask measures how long it takes until a dead task's address is no longer
 // returned by DNS, and until five tasks run.
 func TestKilledTask(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	hosts, addrs := oneMachine(t)
 	nodes := threeNodes(t, hosts, addrs)
@@ -62,21 +67,19 @@ func TestKilledTask(t *testing.T) {
 			return nil
 		}
 	}
-	m.eventually("five tasks have names", names(5))
+	eventually.NoError(m.t, "five tasks have names", names(5))
 	t.Logf("from service create to five names on another node: %v", time.Since(begin).Round(10*time.Millisecond))
 	task := strings.Fields(m.must("ps", "--format", "{{.Names}}"))[0]
 	begin = time.Now()
 	m.must("kill", task)
-	m.eventually("four tasks have names", names(4))
+	eventually.NoError(m.t, "four tasks have names", names(4))
 	t.Logf("from kill to four names on another node: %v", time.Since(begin).Round(10*time.Millisecond))
 }
 
 // TestManyServices creates fifty services with three tasks each, and prints how many
 // resources they use.
 func TestManyServices(t *testing.T) {
-	if !soaking() {
-		t.Skip("of make soak")
-	}
+	tier.Soak(t)
 	hosts, addrs := oneMachine(t)
 	nodes := threeNodes(t, hosts, addrs)
 	m := nodes[0]
@@ -85,7 +88,7 @@ func TestManyServices(t *testing.T) {
 	for i := range 50 {
 		m.must("service", "create", "-d", "-q", "--name", fmt.Sprintf("s%d", i), "--replicas", "3", "--network", "net", "host", "sleep", "10000")
 	}
-	m.eventuallyWithin(10*time.Minute, "all tasks run", func() error {
+	eventually.Within(10*time.Minute).NoError(m.t, "all tasks run", func() error {
 		out := m.must("service", "ls", "--format", "{{.Replicas}}")
 		if strings.Count(out, "3/3") != 50 {
 			return fmt.Errorf("%s", strings.ReplaceAll(out, "\n", " "))
@@ -95,7 +98,7 @@ func TestManyServices(t *testing.T) {
 	t.Logf("150 tasks after %v", time.Since(begin).Round(100*time.Millisecond))
 	client := m.startAgent("--network", "net")
 	begin = time.Now()
-	m.eventuallyWithin(10*time.Minute, "the last service resolves", func() error { return client.ask(nil, "lookup", "s49") })
+	eventually.Within(10*time.Minute).NoError(m.t, "the last service resolves", func() error { return client.ask(nil, "lookup", "s49") })
 	t.Logf("the last of them resolves after %v", time.Since(begin).Round(100*time.Millisecond))
 	for _, n := range nodes {
 		t.Logf("%s: %d MB resident", n.name, n.residentMB())

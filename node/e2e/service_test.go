@@ -8,6 +8,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 	"github.com/ovnd/ovnd/lab"
 )
 
@@ -28,6 +30,7 @@ func nginxSizes() (sizes []int) {
 // stock docker CLI. `ovnd demo`, which has its own tests, does more with ovnd's
 // commands.
 func TestDockerServices(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	lab.Program(t, "nginx")
 	lab.Program(t, "docker")
@@ -59,7 +62,7 @@ func TestDockerServices(t *testing.T) {
 	fetchPages(client, "http://my-test/")
 	outside := startHostAgent(m)
 	for _, n := range []*node{m, w} {
-		n.eventually("the published port answers on "+n.name, func() error { return outside.ask(nil, "dial", n.addr+":8080") })
+		eventually.NoError(n.t, "the published port answers on "+n.name, func() error { return outside.ask(nil, "dial", n.addr+":8080") })
 		fetchPages(outside, "http://"+n.addr+":8080/")
 	}
 	task := m.containers("my-test")[0]
@@ -71,7 +74,7 @@ func TestDockerServices(t *testing.T) {
 	fetchPages(client, "http://my-test/")
 	m.mustDocker("service", "rm", "my-test")
 	client.stdin.Close()
-	m.eventually("the network can go", func() error { return succeeded(dockerCLI(m, "network", "rm", "ngx_net")) })
+	eventually.NoError(m.t, "the network can go", func() error { return succeeded(dockerCLI(m, "network", "rm", "ngx_net")) })
 }
 
 // fetchPages fetches pages from nginx. None may fail.

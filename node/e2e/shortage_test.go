@@ -17,11 +17,14 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 )
 
 // TestShortages: a manager runs out of descriptors, memory and disk space. Each time it refuses the surplus, says
 // so, and recovers. Its task and a connection to that outlive all of it.
 func TestShortages(t *testing.T) {
+	tier.Full(t)
 	t.Parallel()
 	hosts, addrs := oneMachine(t)
 	m := newNode(t, hosts[0], "n1", addrs[0])
@@ -41,7 +44,7 @@ func TestShortages(t *testing.T) {
 	run("disk", func(t *testing.T) { testFullDisk(t, m) })
 	run("raft", func(t *testing.T) { testFullRaftLog(t, m) })
 
-	m.eventually("the task is the first one", func() error {
+	eventually.NoError(m.t, "the task is the first one", func() error {
 		if after := taskPIDs(m); after != before {
 			return fmt.Errorf("the tasks were\n%s\nand are\n%s", before, after)
 		}
@@ -163,7 +166,7 @@ func (n *node) fillDisk() (free func()) {
 // waitEcho is openEcho for a port that may still refuse clients. The connection ends with the test.
 func (n *node) waitEcho(port int) (c net.Conn) {
 	n.t.Helper()
-	n.eventually("the port accepts a client", func() (err error) {
+	eventually.NoError(n.t, "the port accepts a client", func() (err error) {
 		c, err = n.openEcho("tcp", port)
 		return err
 	})

@@ -9,11 +9,14 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 	"github.com/ovnd/ovnd/lab"
 )
 
 // TestSidecarsHaveWhatTasksHave runs the same steps beside a guest and beside a member.
 func TestSidecarsHaveWhatTasksHave(t *testing.T) {
+	tier.CI(t)
 	needsOrdinaryUser(t, "its nodes must not be allowed to add devices")
 	t.Parallel()
 	lab.Program(t, "curl")
@@ -51,7 +54,7 @@ func checkSidecarPorts(m, pod *node, service string) {
 		startApp(pod, port, false)
 	}
 	for _, port := range []string{"80", "9090"} {
-		m.eventually("port "+port+" answers", func() error {
+		eventually.NoError(m.t, "port "+port+" answers", func() error {
 			r := m.curl("socks5h://"+proxyAt, "http://"+service+":"+port+"/")
 			if !strings.HasPrefix(line(r.stdout, "client"), pod.addr+":") {
 				return fmt.Errorf("%+v", r)

@@ -14,11 +14,15 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 )
 
 // TestPod follows a sidecar through its life, as a guest, as a member, and as the small program, whose daemon is also
 // that of macOS and Windows.
 func TestPod(t *testing.T) {
+	tier.CI(t)
 	needsOrdinaryUser(t, "its nodes must not be allowed to add devices")
 	t.Parallel()
 	for _, kind := range []string{"guest", "member", "small"} {
@@ -99,7 +103,7 @@ func waitAnswer(from *node, url string, status int, text string) {
 		DisableKeepAlives: true,
 		DialContext:       func(_ context.Context, _, addr string) (net.Conn, error) { return dialTCPFrom(from, addr) },
 	}}
-	from.eventually(fmt.Sprint(url, " answers ", status, " ", text), func() error {
+	eventually.NoError(from.t, fmt.Sprint(url, " answers ", status, " ", text), func() error {
 		r, err := client.Get(url)
 		if err != nil {
 			return err
@@ -190,7 +194,7 @@ func (p *pod) checkDrain() {
 	}
 	p.waitProbe("/readyz", 503, "stopping")
 	p.waitProbe("/livez", 200, "")
-	if soaking() {
+	if tier.Soaking() {
 		time.Sleep(25 * time.Second) // longer than the default, and than a node waits for other tasks
 	}
 	echo()

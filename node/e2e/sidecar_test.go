@@ -12,6 +12,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 	"github.com/ovnd/ovnd/lab"
 )
 
@@ -79,7 +81,7 @@ func TestSidecar(t *testing.T) {
 // answeredBy waits until these applications answer in turn.
 func (s *sidecars) answeredBy(want ...string) {
 	s.m.t.Helper()
-	s.m.eventually(fmt.Sprintf("app is answered by %v", want), func() error {
+	eventually.NoError(s.m.t, fmt.Sprintf("app is answered by %v", want), func() error {
 		got := map[string]int{}
 		for range 2 * len(want) {
 			r := s.m.curl("socks5h://"+proxyAt, "http://app/")
@@ -115,7 +117,7 @@ func (s *sidecars) wrongOptions(t *testing.T) {
 
 func (s *sidecars) noApplications(t *testing.T) {
 	s.m.must("service", "create", "-d", "--sidecar", "--name", "app", "--network", "net", "-p", "8080:80")
-	s.m.eventually("both tasks wait for their applications", func() error {
+	eventually.NoError(s.m.t, "both tasks wait for their applications", func() error {
 		out := s.m.must("service", "ps", "app", "--format", "{{.Node}} {{.CurrentState}}")
 		if strings.Count(out, "Starting") != 2 || strings.Contains(out, "n1") {
 			return errors.New(out)
@@ -139,7 +141,7 @@ func (s *sidecars) traffic(t *testing.T) {
 		}
 	}
 	for _, n := range []*node{s.m, s.byPort, s.byDevice} {
-		n.eventually("the published port of "+n.name+" answers", func() error {
+		eventually.NoError(n.t, "the published port of "+n.name+" answers", func() error {
 			if r := s.m.program(nil, "curl", "-sS", "--noproxy", "*", "http://"+n.addr+":8080/"); line(r.stdout, "server") == "" {
 				return fmt.Errorf("%+v", r)
 			}
@@ -188,7 +190,7 @@ func ownHealth(t *testing.T, m, beside *node) {
 		}
 		return nil
 	}
-	m.eventually("the service before it is gone", refused)
+	eventually.NoError(m.t, "the service before it is gone", refused)
 	ready := filepath.Join(filepath.Dir(beside.stateDir), "ready")
 	m.must("service", "create", "-d", "--sidecar", "--name", "app", "--network", "net", "-p", "8080:80",
 		"--health-cmd", "test -e "+ready, "--health-interval", "100ms", "--health-retries", "1000")
@@ -199,7 +201,7 @@ func ownHealth(t *testing.T, m, beside *node) {
 	if err := os.WriteFile(ready, nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	m.eventually("the healthy application answers", func() error {
+	eventually.NoError(m.t, "the healthy application answers", func() error {
 		if r := m.curl("http://"+proxyAt, "http://app/"); line(r.stdout, "server") != "127.0.0.1:8081" {
 			return fmt.Errorf("%+v", r)
 		}
@@ -228,6 +230,7 @@ func interfaceNames(t *testing.T, h *lab.Host) []string {
 // with and without the right to add devices. Each can be reached by its own name, and
 // the second does not take the first one's device.
 func TestTwoSidecarsOnOneNode(t *testing.T) {
+	tier.CI(t)
 	needsOrdinaryUser(t, "one of its nodes must not be allowed to add devices")
 	t.Parallel()
 	lab.Program(t, "curl")
@@ -252,7 +255,7 @@ func TestTwoSidecarsOnOneNode(t *testing.T) {
 		if name == "api" {
 			url = "http://api:3000/"
 		}
-		m.eventually(name+" is answered by both nodes' applications", func() error {
+		eventually.NoError(m.t, name+" is answered by both nodes' applications", func() error {
 			got := map[string]bool{}
 			for range 4 {
 				server := line(m.curl("socks5h://"+proxyAt, url).stdout, "server")

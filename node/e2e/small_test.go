@@ -9,15 +9,15 @@ import (
 	"strings"
 	"sync"
 	"testing"
+
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"github.com/ovnd/ovnd/internal/testutil/gocmd"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 )
 
 var buildSmall = sync.OnceValues(func() (string, error) {
 	path := filepath.Join(filepath.Dir(ovndPath), "ovnd-guest")
-	out, err := exec.Command("go", "build", "-ldflags", "-s -w", "-o", path, "github.com/ovnd/ovnd/cmd/ovnd/ovnd-guest").CombinedOutput()
-	if err != nil {
-		return "", fmt.Errorf("building ovnd-guest: %w: %s", err, out)
-	}
-	return path, os.Chmod(path, 0o755)
+	return path, gocmd.Build(path, "github.com/ovnd/ovnd/cmd/ovnd/ovnd-guest")
 })
 
 // smallProgram returns the path of ovnd-guest.
@@ -48,6 +48,7 @@ func TestSmallProgramSize(t *testing.T) {
 
 // Each program continues the guest that the other has stopped, and its commands work with the other's daemon.
 func TestSmallProgramSharesState(t *testing.T) {
+	tier.CI(t)
 	needsOrdinaryUser(t, "its guests must not be allowed to add devices")
 	t.Parallel()
 	small := smallProgram(t)
@@ -90,7 +91,7 @@ func checkTakeover(g *node, token, first, second string) {
 	g.must("check", "db:80")
 	g.must("run", "--", "true")
 	g.must("swarm", "leave")
-	g.eventually("the guest has stopped", func() error {
+	eventually.NoError(g.t, "the guest has stopped", func() error {
 		if g.run("status").code == 0 {
 			return errors.New("it runs")
 		}

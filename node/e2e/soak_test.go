@@ -3,11 +3,13 @@ package e2e
 import (
 	"math/rand/v2"
 	"testing"
+
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 )
 
 // rounds returns how often a test repeats its steps: once, or n times with `make soak`.
 func rounds(n int) int {
-	if soaking() {
+	if tier.Soaking() {
 		return n
 	}
 	return 1
@@ -16,6 +18,7 @@ func rounds(n int) int {
 // TestRestartRounds kills and restarts a random node of three, while connections
 // between all of them stay open.
 func TestRestartRounds(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	hosts, addrs := threeMachines(t, "192.0.2.%d", 24)
 	nodes := threeTolerantNodes(t, hosts, addrs)

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 	"github.com/ovnd/ovnd/lab"
 )
 
@@ -16,6 +17,7 @@ import (
 // manager, gossip and VXLAN, each at the node's own address. The only other one is
 // SwarmKit's own on a manager, at loopback.
 func TestSockets(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	hosts, addrs := threeMachines(t, "192.0.2.%d", 24)
 	nodes := threeNodes(t, hosts, addrs)

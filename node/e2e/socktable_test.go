@@ -12,7 +12,9 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-	"time"
+
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 )
 
 // A socket is an open socket of a process, as described in /proc.
@@ -35,16 +37,12 @@ func (s socket) String() string {
 // sockets returns all sockets that the process has open now.
 func sockets(t *testing.T, pid int) []socket {
 	t.Helper()
-	for deadline := time.Now().Add(patience); ; time.Sleep(10 * time.Millisecond) {
-		list, strange := socketsNow(t, pid)
-		if strange == "" {
-			return list
-		}
-		if time.Now().After(deadline) {
-			t.Errorf("%s of process %d is in no table of /proc", strange, pid)
-			return list
-		}
+	var list []socket
+	var strange string
+	if !eventually.Within(patience).Holds(func() bool { list, strange = socketsNow(t, pid); return strange == "" }) {
+		t.Errorf("%s of process %d is in no table of /proc", strange, pid)
 	}
+	return list
 }
 
 // socketsNow also returns a socket that is in no table, if there is one. This happens
@@ -262,6 +260,7 @@ func (s socket) couldBeSwarmKits() bool {
 // sockets of nodes that use every feature. Each socket must have a row, and each row a
 // socket.
 func TestSocketTable(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	hosts, addrs := threeMachines(t, "192.0.2.%d", 24)
 	m := newNode(t, hosts[0], "n1", addrs[0])
@@ -278,7 +277,7 @@ func TestSocketTable(t *testing.T) {
 	world := startHostAgent(outside)
 	world.open(m.addr + ":7101")
 	world.mustAsk(nil, "exchange")
-	inside.node.eventually("the nodes talk", func() error { return inside.ask(nil, "canary", there.addr(), canary) })
+	eventually.NoError(inside.node.t, "the nodes talk", func() error { return inside.ask(nil, "canary", there.addr(), canary) })
 	inside.open(outside.addr) // by the gateway bridge
 	inside.mustAsk(nil, "exchange")
 	proxy := m.attend(m.command(context.Background(), "proxy", "--network", "net", "--listen", tableProxy))
@@ -355,7 +354,7 @@ func askSilence(n *node, task string, server *node) {
 	}
 	n.t.Cleanup(func() { silent.Close() })
 	n.attend(n.command(context.Background(), "exec", task, "sh", "-c", "while sleep 0.1; do getent hosts nobody.example; done"))
-	n.eventually("the node asks a name server", func() error {
+	eventually.NoError(n.t, "the node asks a name server", func() error {
 		if slices.ContainsFunc(sockets(n.t, n.process.Pid()), func(s socket) bool { return rowOf(n, s) == "name servers" }) {
 			return nil
 		}

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 	"github.com/ovnd/ovnd/lab"
 )
 
@@ -51,6 +52,7 @@ func (n *node) mustShell(script string, args ...string) {
 
 // A laptop manages a swarm via a real sshd, whose sessions lack the node's XDG_RUNTIME_DIR.
 func TestManageBySSH(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	hosts, addrs := threeMachines(t, "192.0.2.%d", 24)
 	needsOrdinaryUser(t, "its default node is that of the machine")

@@ -7,6 +7,8 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 )
 
 // deployFile deploys a stack from the standard input. $DIR in it is the node's home.
@@ -29,6 +31,7 @@ func (n *node) wantResult(r result, code int, patterns ...string) {
 }
 
 func TestStackDeployment(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	n := singleNode(t)
 	for name, test := range map[string]func(*node){"order": testStartOrder, "refusal": testRefusedStack, "wait": testStackWait} {

@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 	"github.com/ovnd/ovnd/lab"
 )
 
@@ -46,8 +48,8 @@ func TestStack(t *testing.T) {
 	client.waitNames("tasks.web", 3)
 	m.waitDocker("shop_web 3/3", "stack", "services", "--format", "{{.Name}} {{.Replicas}}", "shop")
 	client.stdin.Close()
-	m.eventually("the stack is removed", func() error { return succeeded(dockerCLI(m, "stack", "rm", "shop")) })
-	m.eventually("nothing is left", func() error {
+	eventually.NoError(m.t, "the stack is removed", func() error { return succeeded(dockerCLI(m, "stack", "rm", "shop")) })
+	eventually.NoError(m.t, "nothing is left", func() error {
 		if out := m.must("service", "ls", "-q") + m.must("network", "ls", "-q", "--filter", "label=com.docker.stack.namespace=shop"); out != "" {
 			return fmt.Errorf("%q", out)
 		}
@@ -74,6 +76,7 @@ networks:
 // A file for Compose deploys again and again: changed configs and secrets roll out and back, unused versions
 // go, and a port with an address opens there only, also after the node's restart.
 func TestComposeFileAgain(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	m := singleNode(t)
 	dir := filepath.Dir(m.stateDir)
@@ -112,7 +115,7 @@ func TestComposeFileAgain(t *testing.T) {
 	expect("shop_page shop_password")
 	deploy("second", "two")
 	expect("shop_page-v2 shop_password-v2")
-	m.eventually("the earlier versions are gone", func() error {
+	eventually.NoError(m.t, "the earlier versions are gone", func() error {
 		deploy("second", "two")
 		if left := m.must("config", "ls", "--format", "{{.Name}}") + " " + m.must("secret", "ls", "--format", "{{.Name}}"); left != "shop_page-v2 shop_password-v2" {
 			return fmt.Errorf("%q", left)

@@ -14,6 +14,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
+
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 )
 
 // A fileForm is one way to write a stack. Both programs have to deploy it with the same specs, unless it lists a difference.
@@ -32,7 +34,7 @@ type fileForm struct {
 
 // TestStackFilesOfRelease deploys each form with a release, and then again with this program.
 func TestStackFilesOfRelease(t *testing.T) {
-	needReleases(t)
+	tier.Full(t)
 	t.Parallel()
 	fromEarlier(t, fifthRelease, func(t *testing.T, program string) {
 		n := nodeWithImage(t)

@@ -12,6 +12,8 @@ import (
 
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 	"github.com/ovnd/ovnd/lab"
 )
 
@@ -83,6 +85,7 @@ var publicStacks = []publicStack{
 // TestPublicStacks deploys typical stack files in parallel, alternately with the stock
 // docker CLI and with ovnd.
 func TestPublicStacks(t *testing.T) {
+	tier.Full(t)
 	t.Parallel()
 	n := singleNode(t)
 	n.must("image", "load", "-i", savePublicImages(t))
@@ -126,7 +129,7 @@ func (s publicStack) check(n *node, cli func(*node, ...string) result) {
 		if port == 8080 && lab.AsRoot() {
 			port = 80 // root needs no fallback port
 		}
-		n.eventually(fmt.Sprintf("%s: port %d answers", s.file, port), func() error {
+		eventually.NoError(n.t, fmt.Sprintf("%s: port %d answers", s.file, port), func() error {
 			_, err := n.tryGet(fmt.Sprintf("http://%s:%d/", n.addr, port))
 			return err
 		})
@@ -138,11 +141,11 @@ func (s publicStack) check(n *node, cli func(*node, ...string) result) {
 	for _, at := range s.inside {
 		args = append(args, strings.Replace(at, ":", "/", 1))
 	}
-	n.eventually(s.file+": services reach each other", func() error {
+	eventually.NoError(n.t, s.file+": services reach each other", func() error {
 		_, err := n.try(args...)
 		return err
 	})
-	n.eventually(s.file+" runs whole", func() error {
+	eventually.NoError(n.t, s.file+" runs whole", func() error {
 		out := n.must("stack", "services", "--format", "{{.Name}} {{.Replicas}}", stack)
 		for line := range strings.Lines(out) {
 			var name string

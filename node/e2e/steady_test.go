@@ -8,6 +8,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 	"github.com/ovnd/ovnd/lab"
 )
 
@@ -81,7 +83,8 @@ func (l *steadyLoad) stop() steadyResult {
 // killed. None may fail. That none takes longer than steadyLimit is only checked by
 // `make soak` on an idle machine.
 func TestSteadyLoad(t *testing.T) { // alone: a node waits three seconds at most for others to know that a task stops
-	soak := soaking()
+	tier.Full(t)
+	soak := tier.Soaking()
 	nodes, cut := steadyNodes(t, soak)
 	m, last := nodes[0], nodes[len(nodes)-1]
 	others := make([]string, 0, len(nodes))
@@ -114,7 +117,7 @@ func TestSteadyLoad(t *testing.T) { // alone: a node waits three seconds at most
 	check("updated", func() { m.must("service", "update", "-q", "--force", "web") })
 	check("a node drained", func() {
 		m.must("node", "update", "--availability", "drain", last.name)
-		m.eventually("six tasks run on the other nodes", func() error { return m.running("web", 6, others...) })
+		eventually.NoError(m.t, "six tasks run on the other nodes", func() error { return m.running("web", 6, others...) })
 		m.must("node", "update", "--availability", "active", last.name)
 	})
 	m.must("service", "update", "-q", "--force", "web") // tasks on all nodes
@@ -132,7 +135,7 @@ func TestSteadyLoad(t *testing.T) { // alone: a node waits three seconds at most
 	if soak {
 		check("a node cut off", func() {
 			cut()
-			m.eventually("its tasks are replaced", func() error { return m.running("web", 6, others...) })
+			eventually.NoError(m.t, "its tasks are replaced", func() error { return m.running("web", 6, others...) })
 		})
 		check("a manager killed", func() {
 			nodes[1].kill()

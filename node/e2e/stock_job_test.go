@@ -11,12 +11,14 @@ import (
 
 	"golang.org/x/crypto/bcrypt"
 
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 	"github.com/ovnd/ovnd/lab"
 	"github.com/ovnd/ovnd/node/internal/jsonfile"
 )
 
 // TestJobCommands has the calls that CI jobs make beside Compose's. No node runs at first.
 func TestJobCommands(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	n := testUser(t)
 	n.env = append(n.env, "DOCKER_HOST=", "DOCKER_CONTEXT=", "DOCKER_CONFIG=")

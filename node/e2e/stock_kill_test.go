@@ -6,6 +6,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 )
 
 // killedProject has servers with a named and an anonymous volume, and a published port. One of them takes time to stop.
@@ -25,6 +27,7 @@ volumes: {data: }
 // TestComposeAfterKill kills the node at random moments of Compose's commands. The next `up --wait` must leave each
 // service running, with its port and its data.
 func TestComposeAfterKill(t *testing.T) {
+	tier.Full(t)
 	t.Parallel()
 	n := testUser(t, "compose.yml", killedProject)
 	t.Cleanup(func() { n.run("down") })
@@ -38,7 +41,7 @@ func TestComposeAfterKill(t *testing.T) {
 		durations = append(durations, timed(func() { n.must(args...) }))
 	}
 	rounds, random := 8, rand.New(rand.NewPCG(78, 1))
-	if soaking() {
+	if tier.Soaking() {
 		rounds = 200
 	}
 	for round := 0; round < rounds && !t.Failed(); round++ {

@@ -8,6 +8,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 	"github.com/ovnd/ovnd/internal/util/randomid"
 	"github.com/ovnd/ovnd/lab"
 )
@@ -68,6 +70,7 @@ func (n *node) as(name string) *node {
 
 // TestComposeCommand: `ovnd compose` starts a private node, and does there what Compose does.
 func TestComposeCommand(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	n := composeUser(t)
 	n.host.Addr("lo", "192.0.2.11/24")
@@ -121,7 +124,7 @@ func testComposeRun(_ *testing.T, n *node) {
 func testComposeWatch(t *testing.T, n *node) {
 	watch := n.host.Start(n.command(t.Context(), "compose", "watch", "--no-up", "db"))
 	defer watch.Kill()
-	n.eventually("a changed file is in the container", func() error {
+	eventually.NoError(n.t, "a changed file is in the container", func() error {
 		writeContext(t, n.home(), map[string]string{"site/g": "two\n"}) // again, until it watches
 		_, err := n.try("compose", "exec", "db", "grep", "two", "/srv/site/g")
 		return err
@@ -194,6 +197,7 @@ echo "beside host: $(run --network=container:server wget -qO- http://127.0.0.1:1
 // TestDockerUnderTest: a script with Docker's commands runs unchanged, twice at once, on a machine that has none.
 // The network "host" is the script's own.
 func TestDockerUnderTest(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	n := composeUser(t)
 	n.env = append(n.env, "PATH="+t.TempDir())
@@ -210,7 +214,7 @@ func TestDockerUnderTest(t *testing.T) {
 
 // TestComposeFigures is the benchmark of docs/compose.md: ten services on a node that has to start, and on Docker.
 func TestComposeFigures(t *testing.T) {
-	lab.SkipShort(t)
+	tier.Soak(t)
 	n := testUser(t)
 	flags := dockerFlags(t, n, buildImage)
 	file := "name: ovnd-test-" + randomid.New()[:8] + "\nservices:\n"

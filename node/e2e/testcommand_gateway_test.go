@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 	"github.com/ovnd/ovnd/lab"
 )
 
@@ -27,6 +28,7 @@ echo "proxy: $HTTPS_PROXY $NO_PROXY"`
 
 // The command of the tests takes the machine's place: host-gateway leads to it, and it has the machine's proxy.
 func TestTestCommandIsTheHost(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	n := testUser(t)
 	n.env = append(n.env, "HTTPS_PROXY=http://192.0.2.9:3128", "NO_PROXY=", "no_proxy=")

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"net"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"regexp"
 	"runtime"
@@ -13,6 +12,9 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"github.com/ovnd/ovnd/internal/testutil/gocmd"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 	"github.com/ovnd/ovnd/lab"
 )
 
@@ -88,6 +90,7 @@ func TestTestCommand(t *testing.T) {
 }
 
 func TestTestRefusesBadFlags(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	n := testUser(t, "text", "no archive")
 	for args, want := range map[string]string{"--nodes 0": "--nodes 0", "--load - --load -": "standard input", "--load none": "none", "--load text": "--load text", "--logs text": "--logs", "-c none": "none", "--profile a": "--profile"} {
@@ -168,6 +171,7 @@ ovnd exec two.1 /bin/sh -c 'echo >/shared/fail'
 until ovnd service ps seed | grep -q Failed; do sleep 0.05; done`
 
 func TestTestAsCompose(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	n := testUser(t, "compose.yml", membersFile)
 	r := n.run("test", "-c", "compose.yml", "--load", saveImage(t, "team/app:1", runtime.GOARCH), "--", lab.Program(t, "bash"), "-c", membersScript)
@@ -178,6 +182,7 @@ func TestTestAsCompose(t *testing.T) {
 }
 
 func TestTestRefusesBadFiles(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	n := testUser(t)
 	const needsA = "b: {image: ovnd/whoami, depends_on: {a: {condition: service_healthy}}}"
@@ -200,6 +205,7 @@ func TestTestRefusesBadFiles(t *testing.T) {
 
 // Two runs publish one port, which the machine has in use. After SIGKILL nothing is left of a command that ignores signals.
 func TestTestInParallelAndKilled(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	n := testUser(t)
 	occupyPort(t, n.host, ":8080")
@@ -219,11 +225,12 @@ trap '' TERM HUP; exec 3<>/dev/tcp/localhost/8080; printf 'GET / HTTP/1.0\r\n\r\
 	if err := runs[1].process.Wait(); err == nil || !strings.Contains(runs[1].out.String(), "service web: 1 running") {
 		t.Errorf("the other run: %v: %s", err, runs[1].out)
 	}
-	n.eventuallyWithin(removalLimit(), "the killed run is gone", n.testLeftovers)
+	eventually.Within(removalLimit()).NoError(n.t, "the killed run is gone", n.testLeftovers)
 }
 
 // TestTestingPage writes the files of docs/testing.md, and runs its commands. Those before the tutorial are README's.
 func TestTestingPage(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	lab.Program(t, "curl")
 	page, err := os.ReadFile("../../docs/testing.md")
@@ -245,12 +252,13 @@ func TestTestingPage(t *testing.T) {
 	n.wantTest(n.run("-ec", strings.Join(scripts, "")), 0, "^service: db", "^service: api", "^took ", "because of the fault between api and db")
 }
 
-// TestTestcontainers runs a program that uses the real library. It compiles that, and so belongs to `make long`.
+// TestTestcontainers runs a program that uses the real library. It compiles that first.
 func TestTestcontainers(t *testing.T) {
+	tier.Full(t)
 	t.Parallel()
 	n := testUser(t)
 	program := filepath.Join(n.home(), "testcontainers")
-	if out, err := exec.Command("go", "-C", "testdata/testcontainers", "build", "-ldflags", "-s -w", "-o", program, ".").CombinedOutput(); err != nil {
+	if out, err := gocmd.Command(nil, "-C", "testdata/testcontainers", "build", "-ldflags", "-s -w", "-o", program, ".").CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}
 	n.wantTest(n.run("test", "--load", saveImage(t, "team/app:1", runtime.GOARCH), "--", program, "team/app:1"), 0,

@@ -7,12 +7,15 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 	"github.com/ovnd/ovnd/lab"
 )
 
 // TestImagesWithoutTUN runs containers on a node without TUN devices. They are
 // connected to their networks like all others.
 func TestImagesWithoutTUN(t *testing.T) {
+	tier.Full(t)
 	t.Parallel()
 	lab.Program(t, "curl")
 	hosts, addrs := oneMachine(t)
@@ -73,7 +76,7 @@ func (n *node) fetchAtPort() result {
 func (n *node) waitBothReplicas(who string, ask func() result) {
 	n.t.Helper()
 	hosts := make(map[string]bool)
-	n.eventually("both replicas answer "+who, func() error {
+	eventually.NoError(n.t, "both replicas answer "+who, func() error {
 		r := ask()
 		if host := line(r.stdout, "host"); host != "" {
 			hosts[host] = true

@@ -13,6 +13,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 	"github.com/ovnd/ovnd/lab"
 )
 
@@ -21,6 +23,7 @@ var noTUN = []string{"--tun", "never"}
 // TestWithoutTUN tests services and proxies on nodes without TUN devices and
 // namespaces.
 func TestWithoutTUN(t *testing.T) {
+	tier.Full(t)
 	t.Parallel()
 	p := newProxied(t, [3][]string{noTUN, noTUN, noTUN})
 	run := subtests(t, p.nodes[:]...)
@@ -48,6 +51,7 @@ func TestWithoutTUN(t *testing.T) {
 
 // TestMixedTUN tests a swarm with both kinds of nodes.
 func TestMixedTUN(t *testing.T) {
+	tier.Full(t)
 	t.Parallel()
 	p := newProxied(t, [3][]string{nil, noTUN, {"--tun", "require"}})
 	run := subtests(t, p.nodes[:]...)
@@ -95,7 +99,7 @@ func TestMixedTUN(t *testing.T) {
 func (p *proxied) published(t *testing.T) {
 	for _, at := range p.nodes {
 		for _, from := range p.nodes[:2] {
-			from.eventually("port 8080 of "+at.name+" leads to all tasks", func() error {
+			eventually.NoError(from.t, "port 8080 of "+at.name+" leads to all tasks", func() error {
 				who := map[string]int{}
 				if r := from.curlTasks(who, 6, "http://"+at.addr+":8080/", "--noproxy", "*"); len(who) != 3 {
 					return fmt.Errorf("only %v answered, %+v", who, r)
@@ -142,7 +146,7 @@ func (p *proxied) twoNetworks(t *testing.T) {
 		{"net", "on-blue", "no such name"},
 		{"blue", "web", "no such name"},
 	} {
-		n.eventually(tc.name+" on "+tc.network, func() error {
+		eventually.NoError(n.t, tc.name+" on "+tc.network, func() error {
 			r := n.runWith(strings.NewReader("GET / HTTP/1.0\r\n\r\n"), "nc", "--network", tc.network, tc.name, "80")
 			if !strings.Contains(r.stdout+r.stderr, tc.answer) {
 				return fmt.Errorf("%+v, want %q", r, tc.answer)
@@ -174,10 +178,10 @@ func (p *proxied) deaf(t *testing.T) {
 			return nil
 		}
 	}
-	m.eventually("a task that nobody looks at runs", state("mute", "Running"))
-	m.eventually("one that does not listen starts", state("deaf", "Starting"))
-	if soaking() {
-		m.eventuallyWithin(2*time.Minute, "it has failed", state("deaf", "nothing listens on $PORT"))
+	eventually.NoError(m.t, "a task that nobody looks at runs", state("mute", "Running"))
+	eventually.NoError(m.t, "one that does not listen starts", state("deaf", "Starting"))
+	if tier.Soaking() {
+		eventually.Within(2*time.Minute).NoError(m.t, "it has failed", state("deaf", "nothing listens on $PORT"))
 	}
 	m.must("service", "rm", "deaf", "mute")
 }
@@ -187,7 +191,7 @@ func (p *proxied) deaf(t *testing.T) {
 func (p *proxied) surroundings(t *testing.T) {
 	m := p.nodes[0]
 	m.serve("many", "--network", "net", "--replicas", "6", "--env", "PORT=8000", "ovnd/whoami")
-	m.eventually("all replicas answer at the port that the service named", func() error {
+	eventually.NoError(m.t, "all replicas answer at the port that the service named", func() error {
 		who := map[string]int{}
 		if r := m.curlTasks(who, 12, "http://many:8000/", "--noproxy", "", "--proxy", "socks5h://"+proxyAt); len(who) != 6 {
 			return fmt.Errorf("%d did, %+v", len(who), r)
@@ -243,7 +247,7 @@ func (p *proxied) health(t *testing.T) {
 	if err := os.WriteFile(ready, nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	m.eventually("the healthy task answers", func() error {
+	eventually.NoError(m.t, "the healthy task answers", func() error {
 		if r := m.curl("socks5h://"+proxyAt, "http://sick/"); line(r.stdout, "service") != "sick" {
 			return fmt.Errorf("%+v", r)
 		}
@@ -256,7 +260,7 @@ func (p *proxied) health(t *testing.T) {
 func (p *proxied) exitAndLog(_ *testing.T) {
 	m := p.nodes[0]
 	m.must("service", "create", "-d", "--name", "short", "--restart-condition", "none", "--constraint", "node.hostname==n1", "host", "sh", "-c", "echo said; exit 3")
-	m.eventually("the task's end and words are known", func() error {
+	eventually.NoError(m.t, "the task's end and words are known", func() error {
 		out := m.must("service", "ps", "--no-trunc", "short")
 		if !strings.Contains(out, "non-zero exit (3)") {
 			return errors.New(out)
@@ -298,7 +302,7 @@ func (p *proxied) update(t *testing.T) {
 	m.must("service", "scale", "-d", "web=0")
 	m.must("service", "scale", "-d", "web=3")
 	for _, n := range p.nodes {
-		m.eventually("a task of web on "+n.name, func() error {
+		eventually.NoError(m.t, "a task of web on "+n.name, func() error {
 			if now := n.containers("web"); len(now) != 1 {
 				return fmt.Errorf("%v", now)
 			}
@@ -318,7 +322,7 @@ func (p *proxied) refusals(t *testing.T) {
 		"host":  {"--host", "x:10.0.0.1"},
 	} {
 		m.must(append(append([]string{"service", "create", "-d", "--name", name}, args...), "ovnd/whoami")...)
-		m.eventually("the task with "+args[0]+" is rejected", func() error {
+		eventually.NoError(m.t, "the task with "+args[0]+" is rejected", func() error {
 			out := m.must("service", "ps", "--no-trunc", name)
 			if !strings.Contains(out, "Rejected") || !strings.Contains(out, "this node has no sandboxes (--tun never)") {
 				return errors.New(out)
@@ -342,7 +346,7 @@ func (p *proxied) restart(t *testing.T) {
 	before := n.must("exec", names[0], "sh", "-c", "echo $PORT $http_proxy; echo $PPID")
 	n.kill()
 	n.up(noTUN...)
-	n.eventually("the task is there again", func() error {
+	eventually.NoError(n.t, "the task is there again", func() error {
 		after, err := n.try("exec", names[0], "sh", "-c", "echo $PORT $http_proxy; echo $PPID")
 		if err != nil {
 			return err
@@ -352,13 +356,13 @@ func (p *proxied) restart(t *testing.T) {
 		}
 		return nil
 	})
-	m.eventually("the task answers again", func() error {
+	eventually.NoError(m.t, "the task answers again", func() error {
 		if r := m.curl("socks5h://"+proxyAt, "http://"+names[0]+"/"); line(r.stdout, "task") != names[0] {
 			return fmt.Errorf("%+v", r)
 		}
 		return nil
 	})
-	n.eventually("the task reaches its network by the proxy that it knows", func() error {
+	eventually.NoError(n.t, "the task reaches its network by the proxy that it knows", func() error {
 		out, err := n.try("exec", names[0], "curl", "-sS", "http://rr/")
 		if err != nil || line(out, "service") != "rr" {
 			return fmt.Errorf("%s, %w", out, err)
@@ -414,7 +418,7 @@ func TestTUNAuto(t *testing.T) {
 			}
 			n.must("network", "create", "-d", "overlay", "--attachable", "net")
 			n.serve("web", "--network", "net", "--replicas", "2", "ovnd/whoami")
-			n.eventually("the service answers", func() error {
+			eventually.NoError(n.t, "the service answers", func() error {
 				if r := n.curl("socks5h://"+proxyAt, "http://web/"); line(r.stdout, "service") != "web" {
 					return fmt.Errorf("%+v", r)
 				}
@@ -436,6 +440,7 @@ func TestTUNAuto(t *testing.T) {
 // TestProxyAddressReturns: killed commands release their addresses, so that an unused
 // network can be removed.
 func TestProxyAddressReturns(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	n := singleNode(t)
 	n.must("network", "create", "-d", "overlay", "--attachable", "net")

@@ -5,10 +5,14 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 )
 
 // A swarm of several nodes refuses a mistyped name, instead of rejecting its tasks for ever.
 func TestMistypedImage(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	hosts, addrs := oneMachine(t)
 	m := newNode(t, hosts[0], "n1", addrs[0]).up()
@@ -20,7 +24,7 @@ func TestMistypedImage(t *testing.T) {
 	w.up("--join", m.token("worker"), hostPort(addrs[0], 2377))
 
 	var refused result
-	m.eventually("the worker says that it lacks the program", func() error {
+	eventually.NoError(m.t, "the worker says that it lacks the program", func() error {
 		if refused = m.run("service", "create", "-d", "--name", "typo", "--replicas", "0", "ngnix"); refused.code == 0 {
 			m.must("service", "rm", "typo")
 			return errors.New("the service was created")

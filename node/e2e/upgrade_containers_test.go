@@ -6,12 +6,15 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 	"github.com/ovnd/ovnd/lab"
 )
 
 // TestUpgradeContainers upgrades a node that has containers in each state, and services. They
 // continue, and the new version controls them.
 func TestUpgradeContainers(t *testing.T) {
+	tier.Full(t)
 	t.Parallel()
 	fromEarlier(t, secondRelease, func(t *testing.T, earlier string) {
 		n := nodeWithContainers(t, earlier)
@@ -34,7 +37,7 @@ func TestUpgradeContainers(t *testing.T) {
 // TestUpgradeStateDir starts the new version in the state directory of an earlier one that
 // was stopped, as after a reboot.
 func TestUpgradeStateDir(t *testing.T) {
-	needReleases(t)
+	tier.Full(t)
 	t.Parallel()
 	fromEarlier(t, secondRelease, func(t *testing.T, earlier string) {
 		n := nodeWithContainers(t, earlier)
@@ -104,7 +107,7 @@ func nodeWithContainers(t *testing.T, program string) *node {
 // waitAsBefore waits until a description of the containers is an earlier one again.
 func (n *node) waitAsBefore(before string, describe func() string) {
 	n.t.Helper()
-	n.eventually("the containers are as before", func() error {
+	eventually.NoError(n.t, "the containers are as before", func() error {
 		if after := describe(); after != before {
 			return fmt.Errorf("they were\n%s\nand are\n%s", before, after)
 		}

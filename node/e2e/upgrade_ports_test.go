@@ -15,6 +15,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 	"github.com/ovnd/ovnd/internal/util/backoff"
 )
 
@@ -22,6 +24,7 @@ import (
 // host mode. Only the exchange that the old node has in hand at its end may fail. A task that starts
 // afterwards has none of the sockets.
 func TestUpgradeKeepsPortsOpen(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	hosts, addrs := oneMachine(t)
 	n := newNode(t, hosts[0], "n1", addrs[0]).upInBackground(ovndPath)
@@ -49,7 +52,7 @@ func TestUpgradeKeepsPortsOpen(t *testing.T) {
 		t.Errorf("a task has sockets:\n%s", open)
 	}
 	n.must("service", "rm", "echo")
-	n.eventually("the port is closed with its service", func() error {
+	eventually.NoError(n.t, "the port is closed with its service", func() error {
 		if _, err := n.openEcho("tcp", 7000); !errors.Is(err, syscall.ECONNREFUSED) {
 			return fmt.Errorf("a client gets: %w", err)
 		}
@@ -60,43 +63,47 @@ func TestUpgradeKeepsPortsOpen(t *testing.T) {
 // TestUpgradeWaitsForDevices: clients of a published port also wait for the devices of `network connect`, which the new
 // node creates again for the shims of 0.8 and older.
 func TestUpgradeWaitsForDevices(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
-	fromEarlier(t, "e057da1c", func(t *testing.T, earlier string) {
-		n, _ := nodeWithOutside(t) // clients from loopback would only repeat their SYN
-		n.upInBackground(earlier)
-		n.must("image", "load", "-i", saveImage(t, "team/app:1", runtime.GOARCH))
-		n.createBridge("mine")
-		n.createBridge("app") // 0.8 moves the default route to the first name
-		n.must("container", "run", "-d", "--name", "echo", "--network", "mine", "-p", "7000:7", "team/app:1")
-		n.must("network", "connect", "app", "echo")
-		n.eventually("the server answers", func() error {
-			c, err := n.openEcho("tcp", 7000)
-			if err == nil {
-				c.Close()
-			}
-			return err
-		})
-		var clients sync.WaitGroup
-		var failed atomic.Int32
-		ctx, cancel := context.WithCancel(t.Context())
-		defer cancel()
-		clients.Go(func() {
-			for backoff.Sleep(ctx, 50*time.Millisecond) {
-				clients.Go(func() {
-					if c, err := n.openEcho("tcp", 7000); err == nil {
-						c.Close()
-					} else if !errors.Is(err, os.ErrDeadlineExceeded) {
-						failed.Add(1)
-					}
-				})
-			}
-		})
-		n.upgrade()
-		cancel()
-		if clients.Wait(); failed.Load() > 3 { // the old node may have some in hand at its end
-			t.Errorf("%d clients were reset", failed.Load())
+	fromCopy(t, upgradeWithDevices)
+	fromReleases(t, []string{seventhRelease, eighthRelease}, upgradeWithDevices)
+}
+
+func upgradeWithDevices(t *testing.T, earlier string) {
+	n, _ := nodeWithOutside(t) // clients from loopback would only repeat their SYN
+	n.upInBackground(earlier)
+	n.must("image", "load", "-i", saveImage(t, "team/app:1", runtime.GOARCH))
+	n.createBridge("mine")
+	n.createBridge("app") // 0.8 moves the default route to the first name
+	n.must("container", "run", "-d", "--name", "echo", "--network", "mine", "-p", "7000:7", "team/app:1")
+	n.must("network", "connect", "app", "echo")
+	eventually.NoError(n.t, "the server answers", func() error {
+		c, err := n.openEcho("tcp", 7000)
+		if err == nil {
+			c.Close()
+		}
+		return err
+	})
+	var clients sync.WaitGroup
+	var failed atomic.Int32
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	clients.Go(func() {
+		for backoff.Sleep(ctx, 50*time.Millisecond) {
+			clients.Go(func() {
+				if c, err := n.openEcho("tcp", 7000); err == nil {
+					c.Close()
+				} else if !errors.Is(err, os.ErrDeadlineExceeded) {
+					failed.Add(1)
+				}
+			})
 		}
 	})
+	n.upgrade()
+	cancel()
+	if clients.Wait(); failed.Load() > 3 { // the old node may have some in hand at its end
+		t.Errorf("%d clients were reset", failed.Load())
+	}
 }
 
 // echoUntil connects to a port of the node again and again, until done is closed. It forgives one exchange that

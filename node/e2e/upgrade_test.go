@@ -10,6 +10,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 	"github.com/ovnd/ovnd/lab"
 )
 
@@ -17,6 +18,7 @@ import (
 // and a connection continue.
 func TestUpgrade(t *testing.T) {
 	t.Parallel()
+	fromCopy(t, upgradeSwarm)
 	fromEarlier(t, firstRelease, upgradeSwarm)
 }
 
@@ -88,6 +90,7 @@ func testUpgradeKeepsServiceConnections(client, other *node) {
 // TestUpgradeOutside upgrades a node that has left its swarm. It stays outside, although its
 // command line tells it to join.
 func TestUpgradeOutside(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	hosts, addrs := oneMachine(t)
 	m := newNode(t, hosts[0], "n1", addrs[0]).up()

@@ -2,17 +2,19 @@ package e2e
 
 import (
 	"fmt"
-	"os"
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 )
 
 // TestServerFigures compares servers with one user ID: by default, with emulated owners, and on the newest release.
 func TestServerFigures(t *testing.T) {
+	tier.Soak(t)                                                   // it measures, on an idle machine
 	found, _ := filepath.Glob("/usr/lib/postgresql/*/bin/pgbench") // the pattern is valid
-	if os.Getenv(figuresEnv) == "" || os.Getenv(releasesEnv) == "" || len(found) == 0 {
-		t.Skip("it measures, on an idle machine with Debian's postgresql and apache2-utils: set " + figuresEnv + " and " + releasesEnv)
+	if len(found) == 0 {
+		t.Skip("needs Debian's postgresql and apache2-utils")
 	}
 	start := func(name, program, label string) *contender {
 		n, _ := nodeWithOutside(t)
@@ -27,9 +29,8 @@ func TestServerFigures(t *testing.T) {
 		n.waitScript("web", fetchPage+"127.0.0.1:8000", "served")
 		return &contender{name: name, node: n}
 	}
-	releases := releasesSince(t, fourthRelease)
 	engines := []*contender{
-		start("ovnd", ovndPath, "default"), start("release", earlierProgram(t, releases[len(releases)-1]), "default"), start("all", ovndPath, "ovnd.users=all"),
+		start("ovnd", ovndPath, "default"), start("release", newestRelease(t), "default"), start("all", ovndPath, "ovnd.users=all"),
 	}
 	for _, c := range []struct{ unit, command, before string }{
 		{"transactions/s of pgbench", "-e PGOPTIONS=--synchronous_commit=off db pgbench -h 127.0.0.1 -c 4 -T 1", "tps ="},

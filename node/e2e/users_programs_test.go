@@ -10,6 +10,7 @@ import (
 
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 	"github.com/ovnd/ovnd/lab"
 )
 
@@ -42,6 +43,7 @@ const isApp = `uid=1000\(app\) gid=1000\(app\) groups=1000\(app\),2000\(media\)`
 
 // TestProgramsThatChangeUser runs them with one user ID, by default and with emulated owners.
 func TestProgramsThatChangeUser(t *testing.T) {
+	tier.Full(t)
 	t.Parallel()
 	n := singleNode(t)
 	n.must("image", "load", "-i", saveServers(t))

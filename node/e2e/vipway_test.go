@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 )
 
 // serviceState returns the state of a service in the node's balancer.
@@ -21,6 +22,7 @@ func (n *node) serviceState(name string) (s types.ServiceState, err error) {
 // TestVIPWays: connections to services are direct unless a label says otherwise, on
 // plain and encrypted networks. status shows which.
 func TestVIPWays(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	hosts, addrs := oneMachine(t)
 	nodes := threeNodes(t, hosts, addrs)

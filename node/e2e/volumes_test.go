@@ -7,10 +7,13 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 )
 
 // TestServiceAndItsVolume follows a service with a named volume from the warning to the remedy.
 func TestServiceAndItsVolume(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	m, w := managerAndWorker(t)
 	m.must("image", "load", "-i", saveImage(t, "team/app:1", runtime.GOARCH))
@@ -70,6 +73,7 @@ volumes:
 
 // TestStackWithChangedNetwork deploys a stack again after its network has changed in the file.
 func TestStackWithChangedNetwork(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	n := singleNode(t)
 	deploy := func(settings string) result {

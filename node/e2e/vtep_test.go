@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/lab"
 )
 
@@ -51,7 +52,7 @@ func testKernelVTEP(t *testing.T, option string, multicast bool) {
 	if err := kernel.Ping(ctx, addr, lab.Ping{Size: 1450, DF: true}); err != nil {
 		t.Errorf("kernel to sandbox: %v", err)
 	}
-	a.node.eventually("ping from sandbox to kernel", func() error { return a.ask(nil, "ping", "10.10.0.200", "1450") })
+	eventually.NoError(a.node.t, "ping from sandbox to kernel", func() error { return a.ask(nil, "ping", "10.10.0.200", "1450") })
 	if err := kernelEcho(kernel, addr); err != nil {
 		t.Errorf("TCP from kernel to sandbox: %v", err)
 	}
@@ -76,7 +77,7 @@ func checkRulesForVTEP(a *sandbox, kernel *lab.Host) {
 	n.must(append([]string{"service", "create", "-d", "--label", "ovnd.allow.7001=10.10.0.192/28"}, echoService(n.t)...)...)
 	addrs := append(a.waitNames("tasks.db", 1), a.waitNames("db", 1)...)
 	for _, addr := range addrs {
-		n.eventually("the kernel reaches "+addr, func() error { return kernelEcho(kernel, netip.MustParseAddr(addr)) })
+		eventually.NoError(n.t, "the kernel reaches "+addr, func() error { return kernelEcho(kernel, netip.MustParseAddr(addr)) })
 	}
 	n.must("service", "update", "-d", "--label-add", "ovnd.allow.7001=nodes", "db")
 	a.expectRules("db")

@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 	"github.com/ovnd/ovnd/lab"
 )
 
@@ -46,6 +48,7 @@ func pingFrom(h *lab.Host, addr string, timeout time.Duration) error {
 
 // A device at Linux's own port is named while it has another VXLAN ID. Then it works, and also with a new MAC.
 func TestDeviceAtItsOwnPort(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	hosts, addrs := threeMachines(t, "192.168.50.%d", 24)
 	linux, device := hosts[1], hosts[2]
@@ -67,7 +70,7 @@ func TestDeviceAtItsOwnPort(t *testing.T) {
 
 	bootDevice(device, lab.VXLAN{VNI: 42, Port: 8472}, addrs[0], addrs[1])
 	bootDevice(linux, lab.VXLAN{VNI: 42, Port: 8472, Addrs: []string{"10.10.0.201/24"}}, addrs[2])
-	n.eventually("the task reaches the device", ping)
+	eventually.NoError(n.t, "the task reaches the device", ping)
 	if err := errors.Join(kernelEcho(device, netip.MustParseAddr(a.addr())), pingFrom(linux, behindDevice, patience)); err != nil {
 		t.Fatal(err)
 	}
@@ -75,7 +78,7 @@ func TestDeviceAtItsOwnPort(t *testing.T) {
 
 	bootDevice(device, lab.VXLAN{VNI: 42, Port: 8472}, addrs[0], addrs[1])
 	a.wantError([]string{"no route to host"}, "dial", "10.10.0.222:80")
-	n.eventually("the task finds the new MAC", func() error {
+	eventually.NoError(n.t, "the task finds the new MAC", func() error {
 		byLinux := pingFrom(linux, behindDevice, 200*time.Millisecond)
 		byTask := ping()
 		if byLinux == nil && byTask != nil {
@@ -88,6 +91,7 @@ func TestDeviceAtItsOwnPort(t *testing.T) {
 
 // A host behind a device keeps a VIP while a node with a lower address comes and goes.
 func TestVIPBehindDevice(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	hosts, addrs := threeMachines(t, "192.168.50.%d", 24)
 	device := hosts[2]
@@ -108,18 +112,19 @@ func TestVIPBehindDevice(t *testing.T) {
 		})
 	}
 	bootDevice(device, lab.VXLAN{VNI: 42}, addrs[1])
-	m.eventually("the VIP answers a device that floods only to the service's node", connect)
+	eventually.NoError(m.t, "the VIP answers a device that floods only to the service's node", connect)
 
 	bootDevice(device, lab.VXLAN{VNI: 42}, addrs[0], addrs[1])
 	device.Sysctl("net/ipv4/neigh/vx0/base_reachable_time_ms", "3600000") // only an announcement helps
-	m.eventually("the VIP answers a device that floods to all", connect)
+	eventually.NoError(m.t, "the VIP answers a device that floods to all", connect)
 	m.must("stop", "-t", "1", "job")
 	m.waitPrints("0", "status", "-f", `{{$n := 0}}{{range .Networks}}{{if eq .Name "net"}}{{$n = 1}}{{end}}{{end}}{{$n}}`)
-	m.eventually("the VIP answers after the first node has left", connect)
+	eventually.NoError(m.t, "the VIP answers after the first node has left", connect)
 }
 
 // Devices that cannot work are named: one of the other address family, and one with a fixed address that is gone.
 func TestDeviceIsNamed(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	hosts, addrs := threeMachines(t, "192.168.50.%d", 24)
 	n := newNode(t, hosts[0], "n1", addrs[0]).up()
@@ -133,18 +138,18 @@ func TestDeviceIsNamed(t *testing.T) {
 
 // A node of a release runs the tasks of a network whose device has its own port.
 func TestDevicePortWithRelease(t *testing.T) {
-	needReleases(t)
+	tier.Full(t)
 	t.Parallel()
-	fromEarlier(t, "e057da1c", func(t *testing.T, earlier string) {
+	fromReleases(t, []string{seventhRelease, eighthRelease}, func(t *testing.T, earlier string) {
 		hosts, addrs := threeMachines(t, "192.168.50.%d", 24)
 		m := newNode(t, hosts[0], "n1", addrs[0]).up()
 		old := newNode(t, hosts[1], "n2", addrs[1]).upInBackground(earlier, m.joinArgs()...)
 		m.createDeviceNetwork(addrs[2] + ":8472,learn")
 		a, b := m.startAgent("--network", "net"), old.startAgent("--network", "net")
-		m.eventually("the old node's task answers", func() error { return a.ask(nil, "ping", b.addr(), "100", "200ms") })
+		eventually.NoError(m.t, "the old node's task answers", func() error { return a.ask(nil, "ping", b.addr(), "100", "200ms") })
 
 		old.upgrade()
 		bootDevice(hosts[2], lab.VXLAN{VNI: 42, Port: 8472}, addrs[0], addrs[1])
-		m.eventually("the upgraded node reaches the device", func() error { return b.ask(nil, "ping", behindDevice, "100", "200ms") })
+		eventually.NoError(m.t, "the upgraded node reaches the device", func() error { return b.ask(nil, "ping", behindDevice, "100", "200ms") })
 	})
 }

@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 	"github.com/ovnd/ovnd/lab"
 )
 
@@ -20,7 +22,7 @@ func dropVXLAN(t *testing.T, h *lab.Host) (heal func()) {
 // the end of all warnings with the code.
 func (n *node) waitWarningWhile(action func(), code, text string) {
 	n.t.Helper()
-	n.eventually(fmt.Sprintf("%s has the warning %s: %q", n.name, code, text), func() error {
+	eventually.NoError(n.t, fmt.Sprintf("%s has the warning %s: %q", n.name, code, text), func() error {
 		action()
 		causes := ""
 		for _, w := range n.status().Warnings {
@@ -37,6 +39,7 @@ func (n *node) waitWarningWhile(action func(), code, text string) {
 
 // A pair in one LAN encrypts while its path drops VXLAN in one direction, and says so.
 func TestPathDropsVXLAN(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	hosts, addrs := threeMachines(t, "192.168.50.%d", 24)
 	heal := dropVXLAN(t, hosts[1])
@@ -62,15 +65,15 @@ func TestPathDropsVXLAN(t *testing.T) {
 
 // A node of a release is not blamed on a path that works, and is named on one that drops VXLAN.
 func TestPathDropsVXLANWithRelease(t *testing.T) {
-	needReleases(t)
+	tier.Full(t)
 	t.Parallel()
-	fromEarlier(t, "e057da1c", func(t *testing.T, earlier string) {
+	fromReleases(t, []string{seventhRelease, eighthRelease}, func(t *testing.T, earlier string) {
 		hosts, addrs := threeMachines(t, "192.168.50.%d", 24)
 		old := newNode(t, hosts[0], "n1", addrs[0]).upInBackground(earlier)
 		n := newNode(t, hosts[1], "n2", addrs[1]).up(old.joinArgs()...)
 		old.must("network", "create", "--attachable", "net")
 		a, b := n.startAgent("--network", "net"), old.startAgent("--network", "net")
-		n.eventually("bulk data reaches the old node", func() error { return a.ask(nil, "send", b.addr(), "1000000") })
+		eventually.NoError(n.t, "bulk data reaches the old node", func() error { return a.ask(nil, "send", b.addr(), "1000000") })
 		if warnings, drops := n.status().Warnings, old.status().Drops; len(warnings) > 0 || drops["ethertype"] > 0 {
 			t.Errorf("the new node warns of %v, and the old one has dropped %v", warnings, drops)
 		}

@@ -4,11 +4,13 @@ import (
 	"path/filepath"
 	"testing"
 
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 	"github.com/ovnd/ovnd/lab"
 )
 
 // A node starts if its state and its sockets have the same directory.
 func TestStateInRuntimeDirectory(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	n := newNode(t, lab.New(t).Host("machine"), "n", "127.0.0.2")
 	home := filepath.Dir(n.stateDir)

@@ -17,6 +17,7 @@ import (
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/node/overlay/overlaytest"
 	"github.com/ovnd/ovnd/node/workload/workloadtest"
 )
@@ -68,7 +69,7 @@ func TestServiceTaskGetsTrafficWhileReady(t *testing.T) {
 	}
 	done := make(chan error, 1)
 	go func() { done <- s.StartTask(t.Context(), "t1") }()
-	workloadtest.Eventually(t, "the command runs", func() bool { status, _ := s.TaskStatus("t1"); return status.PID != 0 && endpoint(n) != nil })
+	eventually.True(t, "the command runs", func() bool { status, _ := s.TaskStatus("t1"); return status.PID != 0 && endpoint(n) != nil })
 	if !endpoint(n).Pending {
 		t.Error("the task gets traffic before it is healthy")
 	}
@@ -76,12 +77,12 @@ func TestServiceTaskGetsTrafficWhileReady(t *testing.T) {
 	if err := <-done; err != nil {
 		t.Fatal(err)
 	}
-	workloadtest.Eventually(t, "the task gets traffic", func() bool { return !endpoint(n).Pending })
+	eventually.True(t, "the task gets traffic", func() bool { return !endpoint(n).Pending })
 
 	go func() { done <- s.ShutdownTask(t.Context(), "t1") }()
-	workloadtest.Eventually(t, "the task drains", func() bool { return endpoint(n).Disabled })
+	eventually.True(t, "the task drains", func() bool { return endpoint(n).Disabled })
 	status, _ := s.TaskStatus("t1")
-	workloadtest.Eventually(t, "the command ends", func() bool {
+	eventually.True(t, "the command ends", func() bool {
 		_ = n.Runner.Backend().ContainerKill(t.Context(), status.ContainerID, unix.SIGUSR1) // ignored before the stop signal
 		return len(done) > 0
 	})
@@ -91,7 +92,7 @@ func TestServiceTaskGetsTrafficWhileReady(t *testing.T) {
 	if exit, err := s.WaitTask(t.Context(), "t1"); err != nil || exit.Code != 7 {
 		t.Errorf("exit %+v, %v; want the code of the signal's handler", exit, err)
 	}
-	workloadtest.Eventually(t, "the endpoint is withdrawn", func() bool { return endpoint(n) == nil })
+	eventually.True(t, "the endpoint is withdrawn", func() bool { return endpoint(n) == nil })
 }
 
 // The swarm cancels a task's shutdown when it removes the task, for example because the service is scaled
@@ -111,7 +112,7 @@ func TestCancelledShutdownStillDrains(t *testing.T) {
 	if err := errors.Join(s.PrepareTask(ctx, spec), s.StartTask(ctx, "t1")); err != nil {
 		t.Fatal(err)
 	}
-	workloadtest.Eventually(t, "the task gets traffic", func() bool { return endpoint(n) != nil && !endpoint(n).Pending })
+	eventually.True(t, "the task gets traffic", func() bool { return endpoint(n) != nil && !endpoint(n).Pending })
 	cancel()
 	began := time.Now()
 	_ = s.ShutdownTask(ctx, "t1") // it may report the cancellation

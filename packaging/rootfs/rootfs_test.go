@@ -6,10 +6,11 @@ import (
 	"errors"
 	"io"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/ovnd/ovnd/internal/testutil/gocmd"
 )
 
 // build makes a static program.
@@ -20,11 +21,7 @@ func build(t *testing.T) string {
 	if err := os.WriteFile(source, []byte("package main\n\nfunc main() {}\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	cmd := exec.Command("go", "build", "-o", binary, source)
-	cmd.Env = append(os.Environ(), "CGO_ENABLED=0")
-	if out, err := cmd.CombinedOutput(); err != nil {
-		t.Fatalf("%v: %s", err, out)
-	}
+	gocmd.Run(t, []string{"CGO_ENABLED=0"}, "build", "-o", binary, source)
 	return binary
 }
 

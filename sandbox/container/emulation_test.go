@@ -8,11 +8,13 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 	"github.com/ovnd/ovnd/sandbox/container"
 )
 
 // Random calls have the same results with emulated IDs as with real ones. testdata/probe/random.go lists the exceptions.
 func TestEmulationLikeRealIDs(t *testing.T) {
+	tier.CI(t)
 	if os.Getenv(idsEnv) == "" { // the other user cannot compile
 		dir := t.TempDir()
 		copyFile(t, filepath.Join(probeLayer(t, runtime.GOARCH), "usr/bin/probe"), filepath.Join(dir, "ovnd-probe-"+runtime.GOARCH))

@@ -11,6 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/ovnd/ovnd/internal/testutil/gocmd"
 	"github.com/ovnd/ovnd/lab"
 	"github.com/ovnd/ovnd/sandbox"
 	"github.com/ovnd/ovnd/sandbox/container"
@@ -24,7 +25,7 @@ func probeLayer(t *testing.T, goarch string) string {
 	t.Helper()
 	layer := rootOf(t, "sh", "mkdir", "rm")
 	program := filepath.Join(layer, "usr/bin/probe")
-	build := exec.Command("go", "build", "-o", program, "./testdata/probe")
+	build := gocmd.Command(nil, "build", "-o", program, "./testdata/probe")
 	if installed, err := exec.LookPath("ovnd-probe-" + goarch); err == nil {
 		build = exec.Command("cp", installed, program)
 	}

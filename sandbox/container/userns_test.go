@@ -11,14 +11,11 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
-
-	"github.com/ovnd/ovnd/lab"
 )
 
 // outputWithOneID runs a script as user 7 and group 8 of a new user namespace, and returns the words that it prints.
 func outputWithOneID(t *testing.T, script string, files ...*os.File) string {
 	t.Helper()
-	lab.SkipShort(t)
 	out, err := os.Create(filepath.Join(t.TempDir(), "output")) // with a pipe, cmd would open the highest descriptor
 	if err != nil {
 		t.Fatal(err)

@@ -8,6 +8,8 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/ovnd/ovnd/internal/testutil/gocmd"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 	"github.com/ovnd/ovnd/lab"
 )
 
@@ -17,10 +19,9 @@ const limit = 60
 // The demo passes on an encrypted network, which includes all steps for a plain one,
 // and with tasks without namespaces.
 func TestWholeDemo(t *testing.T) {
-	lab.SkipShort(t)
 	t.Cleanup(lab.Shared())
 	ovnd := filepath.Join(t.TempDir(), "ovnd")
-	if err := lab.BuildOvnd(ovnd); err != nil {
+	if err := gocmd.BuildOvnd(ovnd); err != nil {
 		t.Fatal(err)
 	}
 	t.Run("encrypted", func(t *testing.T) {
@@ -33,6 +34,7 @@ func TestWholeDemo(t *testing.T) {
 		}
 	})
 	t.Run("without TUN", func(t *testing.T) {
+		tier.CI(t)
 		t.Parallel()
 		runWholeDemo(t, ovnd, "--tun", "never")
 	})
@@ -59,7 +61,7 @@ func runWholeDemo(t *testing.T, ovnd string, args ...string) (r Report) {
 	if runErr != nil || !r.OK {
 		t.Errorf("exit status %v, report %v", runErr, r.OK)
 	}
-	if os.Getenv("OVND_SOAK") != "" && r.Seconds > limit {
+	if tier.Soaking() && r.Seconds > limit {
 		t.Errorf("it took %.0f s, more than %d", r.Seconds, limit)
 	}
 	if _, err := os.Lstat(r.StateDir); !os.IsNotExist(err) {

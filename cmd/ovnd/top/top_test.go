@@ -19,6 +19,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 // example returns a node's counters after some seconds. In each second a task has
@@ -167,16 +168,13 @@ func (o *output) Write(p []byte) (int, error) {
 
 func (o *output) wait(t *testing.T, text string) {
 	t.Helper()
-	for end := time.Now().Add(20 * time.Second); time.Now().Before(end); time.Sleep(5 * time.Millisecond) {
+	eventually.True(t, fmt.Sprintf("the screen shows %q", text), func() bool {
 		o.mu.Lock()
+		defer o.mu.Unlock()
 		_, rest, found := strings.Cut(o.text, text)
 		if found {
 			o.text = rest
 		}
-		o.mu.Unlock()
-		if found {
-			return
-		}
-	}
-	t.Fatalf("the screen never showed %q", text)
+		return found
+	})
 }

@@ -3,6 +3,7 @@ package ui
 import (
 	"context"
 	"flag"
+	"fmt"
 	"os"
 	"path/filepath"
 	"testing"
@@ -13,6 +14,7 @@ import (
 	"github.com/chromedp/cdproto/runtime"
 	"github.com/chromedp/chromedp"
 
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/lab"
 )
 
@@ -69,14 +71,12 @@ func (b *browser) want(script, want string) {
 // until waits until a script has a value.
 func (b *browser) until(script, want string) {
 	b.t.Helper()
-	poll := time.Tick(50 * time.Millisecond)
-	for got := b.eval(script); got != want; got = b.eval(script) {
-		select {
-		case <-poll:
-		case <-b.ctx.Done():
-			b.t.Fatalf("%s is %q, want %q", script, got, want)
+	eventually.NoError(b.t, script, func() error {
+		if got := b.eval(script); got != want {
+			return fmt.Errorf("it is %q, want %q", got, want)
 		}
-	}
+		return nil
+	})
 }
 
 // theme switches to "light" or "dark".

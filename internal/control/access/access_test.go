@@ -22,6 +22,7 @@ import (
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/model/policy"
 	"github.com/ovnd/ovnd/internal/packet/firewall"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 var (
@@ -44,15 +45,6 @@ func stateWith(labels map[string]string) *policy.Change {
 		Services: map[string]*policy.Service{"db": {Name: "db", Labels: labels}, "api": {Name: "api"}, "web": {Name: "web"}},
 		Owners:   map[string]*policy.Owner{"api.1": task("api", api), "web.1": task("web", web)},
 	}}
-}
-
-func until(t *testing.T, what string, ok func() bool) {
-	t.Helper()
-	for end := time.Now().Add(time.Minute); !ok(); time.Sleep(time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatalf("not in time: %s", what)
-		}
-	}
 }
 
 // run runs a part until the test ends, or stop is called.
@@ -103,7 +95,7 @@ func (n *node) verdict(port, from netip.Addr, to netip.AddrPort) firewall.Verdic
 func (n *node) expect(what string, forAPI, forWeb firewall.Verdict) {
 	n.t.Helper()
 	to := netip.AddrPortFrom(db, 80)
-	until(n.t, what, func() bool { return n.verdict(db, api, to) == forAPI && n.verdict(db, web, to) == forWeb })
+	eventually.Within(time.Minute).True(n.t, what, func() bool { return n.verdict(db, api, to) == forAPI && n.verdict(db, web, to) == forWeb })
 }
 
 func TestRulesFollowTheService(t *testing.T) {
@@ -117,7 +109,7 @@ func TestRulesFollowTheService(t *testing.T) {
 	n.receive(stateWith(labelsFor("web")))
 	n.expect("new rules hold", deny, allow)
 	n.receive(&policy.Change{State: policy.State{Services: map[string]*policy.Service{"db": nil}, Owners: map[string]*policy.Owner{"web.1": nil}}})
-	until(t, "the service is removed", func() bool { return n.Policy().Service("db") == nil })
+	eventually.Within(time.Minute).True(t, "the service is removed", func() bool { return n.Policy().Service("db") == nil })
 	n.expect("the tasks of a removed service keep their rules", deny, allow)
 	release()
 	n.expect("the address is free", open, open)
@@ -127,7 +119,7 @@ func TestRulesOutliveTheNode(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "rules.json")
 	n := newNode(t, file, false)
 	n.receive(stateWith(labelsFor("api")))
-	until(t, "the rules are saved", func() bool { _, err := os.Stat(file); return err == nil })
+	eventually.Within(time.Minute).True(t, "the rules are saved", func() bool { _, err := os.Stat(file); return err == nil })
 	n.stop()
 
 	n = newNode(t, file, false)
@@ -153,7 +145,7 @@ func TestBalancerAndBypass(t *testing.T) {
 	n.changes.Store(0)
 	n.receive(stateWith(labelsFor("api")))
 	server := netip.AddrPortFrom(db, 80)
-	until(t, "only web's connection has to be reset", func() bool {
+	eventually.Within(time.Minute).True(t, "only web's connection has to be reset", func() bool {
 		return n.changes.Load() > 0 && n.AllowsTCP("net", api, server) && !n.AllowsTCP("net", web, server)
 	})
 	vip := netip.AddrPortFrom(dbVIP, 80)
@@ -284,7 +276,7 @@ func TestFeed(t *testing.T) {
 	for reason, f := range map[string]*Feed{"is not a manager": feedOf(t, ca.Worker, store{11, true}), "has version 9": feedOf(t, ca.Manager, store{version: 9})} {
 		manager.Store(serve(t, f, stateWith(nil)))
 		s.Wake()
-		until(t, "the node refuses a feed that "+reason, func() bool { err := n.Health().Lost; return err != nil && strings.Contains(err.Error(), reason) })
+		eventually.Within(time.Minute).True(t, "the node refuses a feed that "+reason, func() bool { err := n.Health().Lost; return err != nil && strings.Contains(err.Error(), reason) })
 		n.expect("the rules stay", allow, deny)
 	}
 	manager.Store(serve(t, feedOf(t, ca.Manager, store{5, true}), stateWith(nil)))

@@ -16,6 +16,7 @@ import (
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/sidecar"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/internal/util/budget"
 )
 
@@ -45,7 +46,7 @@ func application(t *testing.T) (net.Listener, uint16) {
 
 func waitForStates(t *testing.T, m *guesttest.Manager, want ...string) {
 	t.Helper()
-	guesttest.Eventually(t, "the instances have their states", func() bool {
+	eventually.Within(guesttest.Patience).True(t, "the instances have their states", func() bool {
 		list, _ := m.Instances(t.Context())
 		var got []string
 		for _, in := range list {
@@ -102,7 +103,7 @@ func TestInstanceWaitsForItsServiceAndResumes(t *testing.T) {
 	waitForStates(t, m, types.InstanceReady)
 	before, _ := m.Instances(t.Context())
 	m.Disconnect()
-	guesttest.Eventually(t, "the next connection resumes the instance", func() bool {
+	eventually.Within(guesttest.Patience).True(t, "the next connection resumes the instance", func() bool {
 		now, _ := m.Instances(t.Context())
 		return len(now) == 1 && now[0].ID != before[0].ID && now[0].State == types.InstanceReady
 	})
@@ -131,7 +132,7 @@ func TestInstanceNeedsInvitationAndSidecarService(t *testing.T) {
 	guesttest.Check(t, err)
 	waitForStates(t, m, types.InstanceReady)
 	m.Swarm.AddService(model.ServiceOutline{Name: "later"}, "staging")
-	guesttest.Eventually(t, "a later service with tasks of its own is refused", func() bool {
+	eventually.Within(guesttest.Patience).True(t, "a later service with tasks of its own is refused", func() bool {
 		_, err := c.Servable(t.Context(), "later")
 		return cerrdefs.IsInvalidArgument(err)
 	})
@@ -148,7 +149,7 @@ func TestShortageIsNoFailureOfTheApplication(t *testing.T) {
 	before := budget.Refused()["proxy"]
 	budget.SetMemoryShort(true)
 	defer budget.SetMemoryShort(false)
-	guesttest.Eventually(t, "a second check is refused", func() bool { return budget.Refused()["proxy"] > before+2 }) // each tries two addresses
+	eventually.Within(guesttest.Patience).True(t, "a second check is refused", func() bool { return budget.Refused()["proxy"] > before+2 }) // each tries two addresses
 	if state := s.States()[0]; !state.Ready {
 		t.Errorf("the state is %+v", state)
 	}

@@ -18,6 +18,7 @@ import (
 	"github.com/ovnd/ovnd/internal/guest/wire"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 // namesOf returns the names of the endpoints that a guest sees, sorted.
@@ -46,7 +47,7 @@ func TestGuestsSeeOnlyNamesOfTheirNetworks(t *testing.T) {
 	m.Swarm.Announce("prod", directory.Endpoint{Name: "vault.2"})
 	m.Swarm.Announce("staging", directory.Endpoint{Name: "web.2"})
 	m.Swarm.Withdraw("staging", "web.1")
-	guesttest.Eventually(t, "the guest sees the new task only", func() bool { return slices.Equal(namesOf(c), []string{"web.2"}) })
+	eventually.Within(guesttest.Patience).True(t, "the guest sees the new task only", func() bool { return slices.Equal(namesOf(c), []string{"web.2"}) })
 }
 
 func TestDirectoryOfSeveralMessages(t *testing.T) {
@@ -101,7 +102,7 @@ func TestNames(t *testing.T) {
 
 	m.Swarm.AddService(model.ServiceOutline{Name: "api"}, "prod")
 	guesttest.WantError(t, guesttest.Ended(t, named), nil, "a new service has the name api")
-	guesttest.Eventually(t, "the name is withdrawn", func() bool { return slices.Equal(namesOf(dave), []string{"container"}) })
+	eventually.Within(guesttest.Patience).True(t, "the name is withdrawn", func() bool { return slices.Equal(namesOf(dave), []string{"container"}) })
 }
 
 // count counts the packets that arrive at an endpoint.
@@ -124,7 +125,7 @@ func TestPacketsNeedALeasedSourceAndStayOnItsNetwork(t *testing.T) {
 		guesttest.Datagram(own, far.Addr().Addr(), 100),
 		guesttest.Datagram(own, near.Addr().Addr(), 100),
 	})
-	guesttest.Eventually(t, "the last packet has arrived", func() bool { return atNear.Load() > 0 })
+	eventually.Within(guesttest.Patience).True(t, "the last packet has arrived", func() bool { return atNear.Load() > 0 })
 	link := m.WaitForState(c.Status().ID, types.GuestConnected).Link
 	if atNear.Load() != 1 || atFar.Load() != 0 || link.Drops["guest_address"] != 2 || link.TxPackets != 4 {
 		t.Errorf("%d packets on its network, %d on the other; the manager has counted %+v", atNear.Load(), atFar.Load(), link)
@@ -147,7 +148,7 @@ func TestBandwidth(t *testing.T) {
 			}
 			from, to := guesttest.Attach(t, sender, "staging"), guesttest.Attach(t, receiver, "staging")
 			arrived := count(to)
-			guesttest.Eventually(t, "some packets pass, and others are dropped", func() bool {
+			eventually.Within(guesttest.Patience).True(t, "some packets pass, and others are dropped", func() bool {
 				sender.Send(slices.Repeat([][]byte{guesttest.Datagram(from.Addr().Addr(), to.Addr().Addr(), 1400)}, 20))
 				return arrived.Load() > 0 && m.Counters().Total.Drops["guest_bandwidth"] > 0
 			})

@@ -15,6 +15,7 @@ import (
 	"github.com/ovnd/ovnd/internal/guest/guesttest"
 	"github.com/ovnd/ovnd/internal/guest/wire"
 	"github.com/ovnd/ovnd/internal/model"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 func wantInvitation(t *testing.T, m *guesttest.Manager, term, state string, used int) {
@@ -128,7 +129,7 @@ func TestRemovalReachesAllManagers(t *testing.T) {
 		if time.Since(began) > 0 {
 			t.Errorf("access has ended only after %s", time.Since(began))
 		}
-		guesttest.Eventually(t, "the address is released", func() bool { return len(a.Swarm.Leases()) == 0 })
+		eventually.Within(guesttest.Patience).True(t, "the address is released", func() bool { return len(a.Swarm.Leases()) == 0 })
 		a.WaitForState(other.id, types.GuestConnected)
 		wantInvitation(t, a, "team", types.InvitationRemoved, 1)
 

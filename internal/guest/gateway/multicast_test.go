@@ -12,6 +12,7 @@ import (
 	"github.com/ovnd/ovnd/internal/guest/wire"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 // Broadcasts would tell a guest with --allow of services that its invitation does not name.
@@ -34,7 +35,7 @@ func TestGuestForOnePortHearsNoBroadcast(t *testing.T) {
 	limited, open := listen("contractor", "web:80"), listen("colleague")
 	sender, err := m.Join(types.InviteRequest{Name: "sender", Networks: []string{"lan"}}).AttachMulticast(t.Context(), "lan")
 	guesttest.Check(t, err)
-	guesttest.Eventually(t, "a guest without limits hears broadcasts", func() bool {
+	eventually.Within(guesttest.Patience).True(t, "a guest without limits hears broadcasts", func() bool {
 		sender.Send([][]byte{guesttest.Datagram(sender.Addr().Addr(), broadcast, 100)})
 		return open.Load() >= 10
 	})

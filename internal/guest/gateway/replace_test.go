@@ -16,6 +16,7 @@ import (
 	"github.com/ovnd/ovnd/internal/guest/wire"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 // proxiesOn returns the endpoints that replace a service on a network.
@@ -25,7 +26,7 @@ func proxiesOn(s *guesttest.Swarm, network string) []directory.Endpoint {
 
 func waitForReplacements(t *testing.T, m *guesttest.Manager, n int) (list []types.Replacement) {
 	t.Helper()
-	guesttest.Eventually(t, fmt.Sprint(n, " replacements are listed"), func() bool {
+	eventually.Within(guesttest.Patience).True(t, fmt.Sprint(n, " replacements are listed"), func() bool {
 		list, _ = m.Replacements(t.Context())
 		return len(list) == n
 	})
@@ -108,7 +109,7 @@ func TestManagersOwnProgram(t *testing.T) {
 	if proxies, leases := proxiesOn(m.Swarm, "staging"), m.Swarm.Leases(); len(proxies)+len(leases) > 0 {
 		t.Errorf("Close has left %v and %v", proxies, leases)
 	}
-	guesttest.Eventually(t, "both events are there", func() bool { return fmt.Sprint(events(m)) == "[service:replace service:restore]" })
+	eventually.Within(guesttest.Patience).True(t, "both events are there", func() bool { return fmt.Sprint(events(m)) == "[service:replace service:restore]" })
 }
 
 func TestEndsOfAReplacement(t *testing.T) {

@@ -12,6 +12,7 @@ import (
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/internal/guest"
 	"github.com/ovnd/ovnd/internal/guest/guesttest"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 // openSession connects a guest to a new task of some managers, and returns the task's end.
@@ -90,7 +91,7 @@ func TestIdleConnectionIsResetAfterAMove(t *testing.T) {
 	conn := openSession(t, c, a, b)
 	a.Stop()
 	// The first packet may be a retransmission of the task, which adds no connection.
-	guesttest.Eventually(t, "the second manager tracks the connection", func() bool { return b.TracksConnection(c.Status().ID) })
+	eventually.Within(guesttest.Patience).True(t, "the second manager tracks the connection", func() bool { return b.TracksConnection(c.Status().ID) })
 	guesttest.Check(t, b.RemoveGuest(t.Context(), c.Status().ID))
 	wantReset(t, conn)
 }

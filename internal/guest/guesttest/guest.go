@@ -25,6 +25,7 @@ import (
 	"github.com/ovnd/ovnd/internal/guest"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 // Patience limits each wait. A busy machine may not run a process for seconds.
@@ -53,16 +54,6 @@ func WantError(t testing.TB, err, class error, text string) {
 	}
 }
 
-// Eventually waits until a condition holds.
-func Eventually(t testing.TB, what string, holds func() bool) {
-	t.Helper()
-	for end := time.Now().Add(Patience); !holds(); time.Sleep(5 * time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatalf("timeout while waiting until %s", what)
-		}
-	}
-}
-
 // Ended waits for the end of a client, an endpoint or a replacement, and returns its reason.
 func Ended(t testing.TB, thing interface {
 	Done() <-chan struct{}
@@ -84,7 +75,7 @@ func Join(t testing.TB, cfg guest.Config) *guest.Client {
 	c, err := guest.Join(t.Context(), cfg)
 	Check(t, err)
 	t.Cleanup(func() { _ = c.Close() }) // it returns no error
-	Eventually(t, "the guest is connected", func() bool { return c.Status().Manager != "" })
+	eventually.Within(Patience).True(t, "the guest is connected", func() bool { return c.Status().Manager != "" })
 	return c
 }
 

@@ -20,6 +20,7 @@ import (
 	"github.com/ovnd/ovnd/internal/guest/gateway"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 // A Manager is a gateway with its node. It ends with the test.
@@ -202,7 +203,7 @@ func (m *Manager) Join(req types.InviteRequest) *guest.Client {
 // WaitForState waits until the manager lists a guest in a state, and returns it.
 func (m *Manager) WaitForState(guestID, state string) (listed types.Guest) {
 	m.Swarm.t.Helper()
-	Eventually(m.Swarm.t, "the guest is "+state, func() bool {
+	eventually.Within(Patience).True(m.Swarm.t, "the guest is "+state, func() bool {
 		listed, _ = m.Guest(context.Background(), guestID) // it may not be listed yet
 		return listed.State == state
 	})

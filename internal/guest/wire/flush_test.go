@@ -5,6 +5,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 func TestBarrierWaits(t *testing.T) {
@@ -40,7 +42,7 @@ func TestFlushOrdersDatagrams(t *testing.T) {
 	}
 	manager.useUDP(t, listenUDP(t), true)
 	guest.useUDP(t, dialUDP(t, manager.udp), true)
-	eventually(t, "UDP passes", guest.UDP)
+	eventually.Within(patience).True(t, "UDP passes", guest.UDP)
 	want := count(0, 100)
 	guest.Send([][]byte{tcpFrame(want, 1360)})
 	guest.Flush(time.Second)

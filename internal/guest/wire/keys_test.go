@@ -8,6 +8,7 @@ import (
 	"unsafe"
 
 	"github.com/ovnd/ovnd/internal/netutil/keylife"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/internal/util/syncs"
 )
 
@@ -20,7 +21,7 @@ func udpPair(t *testing.T, rekey bool) (guest, manager *end, ended chan struct{}
 	}
 	manager.useUDP(t, listenUDP(t), true)
 	guest.useUDP(t, dialUDP(t, manager.udp), true)
-	eventually(t, "both ends use UDP", func() bool { return guest.UDP() && manager.UDP() })
+	eventually.Within(patience).True(t, "both ends use UDP", func() bool { return guest.UDP() && manager.UDP() })
 	ended = make(chan struct{})
 	go guest.Read()
 	go func() { manager.Read(); close(ended) }()
@@ -75,7 +76,7 @@ func TestRekeyLosesNoPacket(t *testing.T) {
 	}, 10) {
 		old, sealer := guest.index(), guest.path.Load().keys.Load().sealer
 		makeDue()
-		eventually(t, "both ends have new keys", func() bool {
+		eventually.Within(patience).True(t, "both ends have new keys", func() bool {
 			guest.Ping()
 			guest.sendByte()
 			manager.sendByte()
@@ -95,7 +96,7 @@ func TestRekeyLosesNoPacket(t *testing.T) {
 	guest.age(time.Duration(previousKeysTTL))
 	manager.age(time.Duration(previousKeysTTL))
 	guest.Ping()
-	eventually(t, "the old keys are gone", func() bool { return guest.indexes()+manager.indexes() == 2 })
+	eventually.Within(patience).True(t, "the old keys are gone", func() bool { return guest.indexes()+manager.indexes() == 2 })
 }
 
 // The kernel joins a datagram of the old keys and one of the new.
@@ -104,7 +105,7 @@ func TestRunOfTwoKeys(t *testing.T) {
 	old, first := guest.index(), guest.sealedByte()
 	manager.age(keylife.RekeyAfter)
 	guest.Ping()
-	eventually(t, "new keys", func() bool { return guest.index() != old })
+	eventually.Within(patience).True(t, "new keys", func() bool { return guest.index() != old })
 	socket, r := manager.path.Load().socket, newReceiver()
 	socket.SetPoller(noPoller{})
 	socket.handle(r, slices.Concat(first, guest.sealedByte()), len(first), netip.AddrPort{})
@@ -145,7 +146,7 @@ func TestKeysEnd(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			guest, manager, ended := udpPair(t, c.rekey)
 			c.do(guest, manager)
-			eventually(t, "the link ends", func() bool { return syncs.Closed(ended) })
+			eventually.Within(patience).True(t, "the link ends", func() bool { return syncs.Closed(ended) })
 		})
 	}
 }
@@ -155,7 +156,7 @@ func TestOldGuestGetsNoOffer(t *testing.T) {
 	guest, manager, _ := udpPair(t, false)
 	manager.age(time.Hour)
 	guest.Ping()
-	eventually(t, "a pong", func() bool { return guest.RoundTrip() > 0 })
+	eventually.Within(patience).True(t, "a pong", func() bool { return guest.RoundTrip() > 0 })
 	exchange(t, guest, manager)
 	if manager.indexes() != 1 {
 		t.Error("the manager has offered new keys")
@@ -165,5 +166,5 @@ func TestOldGuestGetsNoOffer(t *testing.T) {
 func TestAnswerWithoutOffer(t *testing.T) {
 	guest, _, ended := udpPair(t, true)
 	guest.write(append(appendHeader(nil, frameAnswer, publicKeyLen), count(1, publicKeyLen)...))
-	eventually(t, "the link ends", func() bool { return syncs.Closed(ended) })
+	eventually.Within(patience).True(t, "the link ends", func() bool { return syncs.Closed(ended) })
 }

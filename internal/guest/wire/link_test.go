@@ -21,7 +21,11 @@ import (
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/netutil/sendq"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
+
+// patience is the time limit for conditions.
+const patience = 20 * time.Second
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
@@ -83,20 +87,11 @@ func (e *end) deliver(frame []byte, _ int) {
 
 func (e *end) take(t *testing.T, n int) (payload []byte, frames int) {
 	t.Helper()
-	eventually(t, "the payload arrives", func() bool { e.mu.Lock(); defer e.mu.Unlock(); return len(e.payload) >= n })
+	eventually.Within(patience).True(t, "the payload arrives", func() bool { e.mu.Lock(); defer e.mu.Unlock(); return len(e.payload) >= n })
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	payload, frames, e.payload, e.frames = e.payload, e.frames, nil, 0
 	return payload, frames
-}
-
-func eventually(t *testing.T, what string, holds func() bool) {
-	t.Helper()
-	for end := time.Now().Add(20 * time.Second); !holds(); time.Sleep(time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatal("timed out: " + what)
-		}
-	}
 }
 
 func newPair(t *testing.T, budget *sendq.Budget) (guest, manager *end) {
@@ -166,7 +161,7 @@ func exchange(t *testing.T, guest, manager *end) {
 			}
 		}
 	}
-	eventually(t, "sent = received", func() bool {
+	eventually.Within(patience).True(t, "sent = received", func() bool {
 		g, m := guest.counters.Stats(), manager.counters.Stats()
 		return g.TxPackets == m.RxPackets && g.TxBytes == m.RxBytes && m.TxPackets == g.RxPackets && len(g.Drops)+len(m.Drops) == 0
 	})
@@ -181,7 +176,7 @@ func TestPacketsOverTLS(t *testing.T) {
 	go manager.Read()
 	exchange(t, guest, manager)
 	guest.Ping()
-	eventually(t, "a pong", func() bool { return guest.RoundTrip() > 0 })
+	eventually.Within(patience).True(t, "a pong", func() bool { return guest.RoundTrip() > 0 })
 }
 
 func TestPacketsOverUDP(t *testing.T) {
@@ -189,7 +184,7 @@ func TestPacketsOverUDP(t *testing.T) {
 		guest, manager := newPair(t, nil)
 		manager.useUDP(t, listenUDP(t), aes)
 		guest.useUDP(t, dialUDP(t, manager.udp), aes)
-		eventually(t, "both ends use UDP", func() bool { return guest.UDP() && manager.UDP() })
+		eventually.Within(patience).True(t, "both ends use UDP", func() bool { return guest.UDP() && manager.UDP() })
 		// Nobody reads the TLS connection yet.
 		guest.Send([][]byte{tcpFrame(count(0, 5000), 1360)})
 		manager.take(t, 5000)
@@ -215,7 +210,7 @@ func TestFragmentsStayInOrder(t *testing.T) {
 	guest, manager := newPair(t, nil)
 	manager.useUDP(t, listenUDP(t), true)
 	guest.useUDP(t, dialUDP(t, manager.udp), true)
-	eventually(t, "UDP passes", manager.UDP)
+	eventually.Within(patience).True(t, "UDP passes", manager.UDP)
 	whole := make([]byte, 20+2000)
 	encap.PutIPv4(whole, netip.MustParseAddr("10.0.0.2"), netip.MustParseAddr("10.0.0.3"), encap.ProtocolUDP, 2000)
 	whole[6] = 0 // it may be fragmented
@@ -241,7 +236,7 @@ func TestManagerSendsOnlyWhereAnAckWasRead(t *testing.T) {
 	guest, manager := newPair(t, nil)
 	manager.useUDP(t, listenUDP(t), true)
 	guest.useUDP(t, dialUDP(t, manager.udp), true)
-	eventually(t, "UDP passes", manager.UDP)
+	eventually.Within(patience).True(t, "UDP passes", manager.UDP)
 	own, p := *manager.path.Load().to.Load(), guest.path.Load()
 
 	victim := dialUDP(t, manager.udp)
@@ -261,7 +256,7 @@ func TestManagerSendsOnlyWhereAnAckWasRead(t *testing.T) {
 	probe[100] ^= 1
 	victim.Write(probe)
 	victim.Write([]byte("short"))
-	eventually(t, "the drops are counted", func() bool {
+	eventually.Within(patience).True(t, "the drops are counted", func() bool {
 		drops := manager.counters.Stats().Drops
 		return drops["guest_replayed"] == 1 && drops["guest_bad_sealed"] == 2
 	})
@@ -273,20 +268,20 @@ func TestAcksToAnUnverifiedAddressAreLimited(t *testing.T) {
 	guest, manager := newPair(t, nil)
 	manager.useUDP(t, listenUDP(t), true)
 	guest.useUDP(t, dialUDP(t, manager.udp), true)
-	eventually(t, "UDP passes", manager.UDP)
+	eventually.Within(patience).True(t, "UDP passes", manager.UDP)
 	victim, p := dialUDP(t, manager.udp), manager.path.Load()
 	for range probes {
 		probe := make([]byte, MTU+overhead)
 		guest.path.Load().seal(datagramProbe, probe, len(probe))
 		victim.Write(probe)
 	}
-	eventually(t, "most probes are dropped", func() bool { return manager.counters.Stats().Drops["guest_unverified"] >= probes/2 })
+	eventually.Within(patience).True(t, "most probes are dropped", func() bool { return manager.counters.Stats().Drops["guest_unverified"] >= probes/2 })
 
 	// The guest's own address is verified, also after a pause, when its probes have no cookie.
 	guest.path.Load().lastProof.Store(never)
 	p.unverified.SetBurst(0)
 	guest.path.Load().probe(guest.now())
-	eventually(t, "UDP passes again", guest.UDP)
+	eventually.Within(patience).True(t, "UDP passes again", guest.UDP)
 }
 
 func TestGuestThatDoesNotRead(t *testing.T) {
@@ -432,7 +427,7 @@ func TestHoldAndRelease(t *testing.T) {
 	guest, manager := newPair(t, nil)
 	manager.useUDP(t, listenUDP(t), true)
 	guest.useUDP(t, dialUDP(t, manager.udp), true)
-	eventually(t, "UDP passes", guest.UDP)
+	eventually.Within(patience).True(t, "UDP passes", guest.UDP)
 	var want []byte
 	for i := range 3 * maxBatchRuns {
 		payload := count(byte(i), []int{100, 100, 7, 100, 3000, 1360}[i%6])

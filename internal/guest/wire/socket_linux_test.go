@@ -5,6 +5,8 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 // If the kernel refuses UDP_SEGMENT, a path sends single datagrams, and counts each. The manager's socket
@@ -26,7 +28,7 @@ func TestWithoutGSO(t *testing.T) {
 		t.Fatal(err)
 	}
 	guest.useUDP(t, conn, true)
-	eventually(t, "both ends use UDP", func() bool { return guest.UDP() && manager.UDP() })
+	eventually.Within(patience).True(t, "both ends use UDP", func() bool { return guest.UDP() && manager.UDP() })
 	go guest.Read()
 	go manager.Read()
 	exchange(t, guest, manager)

@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strconv"
 	"testing"
+
+	"github.com/ovnd/ovnd/internal/testutil/israce"
 )
 
 func addr(i int) netip.Addr {
@@ -16,9 +18,9 @@ func addr(i int) netip.Addr {
 	return netip.AddrFrom4([4]byte{10, byte(i >> 16), byte(i >> 8), byte(i)})
 }
 
-// seeds returns the number of random histories to test: all, or a few in short tests.
+// seeds returns the number of random histories to test: all, or a few with the race detector.
 func seeds(all uint64) uint64 {
-	if testing.Short() {
+	if israce.Enabled {
 		return (all + 3) / 4
 	}
 	return all

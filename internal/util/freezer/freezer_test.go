@@ -15,6 +15,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/internal/util/proctree"
 )
 
@@ -106,15 +107,6 @@ func startTree(t *testing.T) *tree {
 	return tr
 }
 
-func eventually(t *testing.T, what string, holds func() bool) {
-	t.Helper()
-	for end := time.Now().Add(time.Minute); !holds(); time.Sleep(pollInterval) {
-		if time.Now().After(end) {
-			t.Fatalf("timed out: %s", what)
-		}
-	}
-}
-
 func (tr *tree) freeze(t *testing.T) *Pause {
 	t.Helper()
 	p, err := Freeze(tr.root, WithCaller)
@@ -131,7 +123,7 @@ func (tr *tree) freeze(t *testing.T) *Pause {
 // expectUndisturbed ends the waiter, and wants that to be the first thing that any process has noticed.
 func (tr *tree) expectUndisturbed(t *testing.T) {
 	t.Helper()
-	eventually(t, "the job is still stopped", func() bool { return stateOf(tr.job) == stopped })
+	eventually.True(t, "the job is still stopped", func() bool { return stateOf(tr.job) == stopped })
 	fmt.Fprintln(tr.in)
 	for _, want := range []string{"epoll: <nil>\n", "status 0x0\n"} {
 		if got, _ := tr.out.ReadString('\n'); got != want {
@@ -175,7 +167,7 @@ func TestCallerIsKilled(t *testing.T) {
 		} else if p != nil {
 			p.Thaw()
 		}
-		eventually(t, "the waiter continues", func() bool { return tracerOf(tr.waiter) == 0 })
+		eventually.True(t, "the waiter continues", func() bool { return tracerOf(tr.waiter) == 0 })
 	}
 	tr.expectUndisturbed(t)
 }
@@ -197,5 +189,5 @@ func TestTracedProcess(t *testing.T) {
 	}
 	p.Thaw()
 	_ = unix.PtraceDetach(tr.waiter)
-	eventually(t, "it continues", func() bool { return stateOf(tr.waiter) != stopped })
+	eventually.True(t, "it continues", func() bool { return stateOf(tr.waiter) != stopped })
 }

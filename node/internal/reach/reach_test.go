@@ -4,8 +4,8 @@ import (
 	"net"
 	"net/netip"
 	"testing"
-	"time"
 
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/nat/relay"
 )
 
@@ -56,9 +56,7 @@ func TestOnlyTheNonceCounts(t *testing.T) {
 	send(l.sockets[0].(net.Listener).Addr(), "gossip", nonce)
 	send(l.sockets[1].(net.PacketConn).LocalAddr(), "gossip", nonce, nonce)
 	send(l.sockets[2].(net.PacketConn).LocalAddr(), nonce[1:], nonce+"0")
-	for deadline := time.Now().Add(time.Minute); l.arrived.Load() < 2 && time.Now().Before(deadline); {
-		time.Sleep(time.Millisecond)
-	}
+	eventually.True(t, "the nonce arrives twice", func() bool { return l.arrived.Load() >= 2 })
 	if got := l.finish(); got != 2 {
 		t.Errorf("the nonce arrived on %d sockets, want 2", got)
 	}

@@ -49,7 +49,6 @@ type Node struct {
 // Start returns a node that has Image. Its tasks end with the test.
 func Start(tb testing.TB) *Node {
 	tb.Helper()
-	lab.SkipShort(tb)
 	n := &Node{Config: workload.Config{
 		Node: &config.Config{Hostname: "test", Log: slog.New(slog.DiscardHandler)}, Folders: dirs(tb),
 		TUN: types.TUNState{Sandboxes: true}, Events: api.NewEventLog(),
@@ -99,16 +98,6 @@ func busybox(tb testing.TB) io.Reader {
 	_, err = w.Write(program)
 	must(tb, errors.Join(err, w.Close()))
 	return &files
-}
-
-// Eventually waits until a condition holds.
-func Eventually(tb testing.TB, what string, holds func() bool) {
-	tb.Helper()
-	for end := time.Now().Add(2 * time.Minute); !holds(); time.Sleep(5 * time.Millisecond) {
-		if time.Now().After(end) {
-			tb.Fatalf("timeout: %s", what)
-		}
-	}
 }
 
 func must(tb testing.TB, err error) {
