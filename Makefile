@@ -4,17 +4,19 @@ BIN := bin
 FUZZTIME ?= 30s
 FUZZPKGS ?= ./...
 LDFLAGS := -s -w
-RACEPKGS ?= ./crypto/... ./dataplane/... ./discovery/... ./internal/... ./nat/... ./netstack/... \
-	$(filter-out %/e2e %/containers,$(shell $(GO) list ./node/...)) $(RACEMORE)
-RACEMORE ?= ./api/... ./cluster ./node/containers ./ovnet ./sandbox/...
+# .ci/run puts .ci/gotest here. Nothing is vetted: that takes minutes for all dependencies, and lint does it.
+GOTEST ?= $(GO) test -vet=off
+RACEPKGS ?= ./api/... ./cluster ./crypto/... ./dataplane/... ./discovery/... ./internal/... ./nat/... ./netstack/... \
+	$(filter-out %/e2e,$(shell $(GO) list ./node/...)) $(RACEMORE)
+RACEMORE ?= ./ovnet ./sandbox/...
 RACEGUESTS := TestGuestNode|TestGuestDaemon|TestOvnet$$
 RACENODES ?= OnOneMachine|Crash|RoundRobin|TasksOutlive
 # The released commits, oldest first. node/e2e reads this line.
-RELEASES := 5a7e056 a5526c0 69bd0b2 3d3029a eb41d1d 2993e20d e057da1c 2223e8f5
+RELEASES := 5a7e056 a5526c0 69bd0b2 3d3029a eb41d1d 2993e20d e057da1c 2223e8f5 c510f8b8
 # Their exported names may change.
-TESTHELPERS := lab,bench/lab,crypto/swarmtest
+TESTHELPERS := lab,bench/lab,crypto/swarmtest,node/workload/workloadtest
 
-.PHONY: build build-guest cross packages packages-guest check test long long-bench test-modules api release compat race race-build linters lint locks deadcode mutants darwin-types vulncheck fuzz bench performance goals soak vm first-hour clean
+.PHONY: build build-guest cross packages packages-guest check test stress test-modules api race race-packages race-flow race-nodes lint golangci-lint locks deadcode test-tools test-packaging mutants darwin-types vulncheck fuzz bench performance goals soak vm first-hour clean
 
 build: ## the binary, static and stripped
 	CGO_ENABLED=0 $(GO) build -buildvcs=auto -trimpath -ldflags '$(LDFLAGS)' -o $(BIN)/ovnd ./cmd/ovnd
@@ -35,55 +37,49 @@ packages-guest: build-guest $(BIN)/nfpm ## the same for the small program
 $(BIN)/nfpm:
 	GOARCH= GOBIN=$(abspath $(BIN)) $(GO) install github.com/goreleaser/nfpm/v2/cmd/nfpm@v2.47.0
 
-check: lint api test long long-bench race ## what has to pass before a change lands
+check: lint api test race ## most of .ci/run, without root
 
-test:
-	$(GO) test -p 4 -timeout 30m ./node/e2e ./sandbox ./...
+test: test-modules ## the tests of CI, or of the tier in OVND_TIER
+	.ci/release $(lastword $(RELEASES))
+	OVND_TIER=$(or $(OVND_TIER),ci) $(GOTEST) -p 4 -timeout 1h ./node/e2e ./...
+
+stress: $(BIN)/stress ## the tests that a change touches, many times and with pauses; bin/stress -h lists the flags for STRESS
+	$(BIN)/stress $(STRESS)
 
 api: $(BIN)/apicheck ## every exported Go name of the released versions is still there, and no new package or name is public by accident
 	$(BIN)/apicheck -exempt $(TESTHELPERS) -accept tools/apicheck/accepted.txt $(RELEASES)
 
-$(BIN)/apicheck $(BIN)/lockcheck $(BIN)/mutants: tools/go.mod $(wildcard tools/*/*.go)
+$(BIN)/apicheck $(BIN)/lockcheck $(BIN)/mutants $(BIN)/stress $(BIN)/testreport: tools/go.mod $(wildcard tools/*/*.go)
 	$(GO) -C tools build -o ../$@ ./$(@F)
 
-long: test-modules ## the tests that test leaves out
-	OVND_LONG=1 $(GO) test -vet=off -count=1 -timeout 30m ./node/e2e ./packaging ./plugin
-	OVND_LONG=1 $(GO) test -vet=off -count=1 -timeout 30m ./cmd/ovnd
-	$(GO) test -vet=off -count=1 -cpu 16 ./dataplane # with eight workers
-
-long-bench: ## the same for the benchmark, whose tests need an idle machine
-	OVND_LONG=1 $(GO) test -vet=off -count=1 ./bench
+$(BIN)/gotestsum: tools/go.mod
+	$(GO) -C tools build -o ../$@ gotest.tools/gotestsum
 
 test-modules: ## downloads what tests build: the lab has no way out
 	$(GO) -C node/e2e/testdata/testcontainers list -deps . >/dev/null
 
-release: $(BIN)/releases/ovnd-$(lastword $(RELEASES)) $(BIN)/releases/ovnd-e057da1c $(BIN)/releases/ovnd-2993e20d ## the programs of the newest release; of 0.7, whose containers have other interfaces; and of 0.6, which lacks multicast and some faults
+race: race-packages race-flow race-nodes ## the race detector
 
-$(BIN)/releases/ovnd-%:
-	.ci/release $* $@
+race-packages: ## the packages that share memory between goroutines
+	CGO_ENABLED=1 $(GOTEST) -race -p 4 -timeout 20m $(RACEPKGS)
 
-compat: release ## upgrades from the newest release, and swarms and guests that mix it with this version
-	OVND_RELEASES=$(abspath $(BIN)/releases) $(GO) test -vet=off -count=1 -timeout 20m -run 'Upgrade|Release' ./node/e2e
+race-flow: ## every byte of a flow
+	CGO_ENABLED=1 OVND_TIER=full $(GOTEST) -race -run '^TestVerify$$' ./bench
 
-# Here and by fuzz nothing is vetted: that takes minutes for all dependencies, and
-# lint has done it.
-race: ## the packages that share memory between goroutines, every byte of a flow, whole nodes and guests
-	CGO_ENABLED=1 OVND_LAB_IN_SHORT=1 $(GO) test -race -vet=off -short $(RACEPKGS)
-	CGO_ENABLED=1 OVND_LAB_IN_SHORT=1 $(GO) test -race -vet=off -short -run TestVerify ./bench
-	OVND_LAB_IN_SHORT=1 OVND_RACE=1 $(GO) test -vet=off -short -count=1 -timeout 20m -run '$(RACENODES)|$(RACEGUESTS)' ./node/e2e
+race-nodes: ## whole nodes and guests
+	OVND_RACE=1 OVND_TIER=ci $(GOTEST) -timeout 20m -run '$(RACENODES)|$(RACEGUESTS)' ./node/e2e
 
-race-build: ## compiles what race needs
-	CGO_ENABLED=1 $(GO) list -race -export -test -deps $(RACEPKGS) ./bench ./cmd/ovnd ./ovnet >/dev/null
+lint: golangci-lint locks deadcode test-tools test-packaging
 
-linters: $(addprefix $(BIN)/,apicheck golangci-lint lockcheck deadcode govulncheck) ## builds what api, lint and vulncheck run
-
-# golangci-lint vets too, but says nothing of assembly and of generated code. The last
-# command checks the files for Kubernetes, goreleaser and nfpm against those programs' types. It
-# compiles for minutes, so it runs only if one of them or the check has changed since the last release.
-lint: $(BIN)/golangci-lint locks deadcode
+golangci-lint: $(BIN)/golangci-lint ## it vets too, but says nothing of assembly and of generated code
 	$(GO) vet ./discovery/records $$($(GO) list -f '{{if .SFiles}}{{.ImportPath}}{{end}}' ./...)
 	$(BIN)/golangci-lint run --allow-parallel-runners ./...
+
+test-tools: $(BIN)/gotestsum
 	$(GO) -C tools test -vet=off ./...
+
+# It compiles for minutes, so it runs only if one of the files or the check has changed since the last release.
+test-packaging: ## the files for Kubernetes, goreleaser and nfpm fit those programs' types
 	git diff --quiet $(lastword $(RELEASES)) -- .goreleaser.yaml packaging/check 'packaging/*.yaml' || $(GO) -C packaging/check test -vet=off ./...
 
 locks: $(BIN)/lockcheck ## mutexes guard the fields below them, and functions that need one end in Locked
@@ -136,9 +132,10 @@ goals: ## the further figures of docs/performance.md, to bin/goals: a quarter of
 	cd $(BIN)/goals && ./ovnd bench vip --rounds 10 --time 1s --out vip
 	cd $(BIN)/goals && ./ovnd bench scale --out scale
 
-soak: cross test-modules ## the long forms of the tests: hours, not minutes
+soak: cross test-modules ## all tests in their long forms: hours, on an idle machine
 	$(GO) -C packaging/check test -vet=off ./...
-	OVND_SOAK=1 $(GO) test -count=1 -timeout 4h ./...
+	.ci/release $(RELEASES)
+	OVND_TIER=soak $(GO) test -count=1 -timeout 6h ./...
 
 vm: ## other kernels and arm64, in emulated machines; VM=6.1 chooses one, JOB=settings other checks
 	tools/vm/run $(VM)

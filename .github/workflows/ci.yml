@@ -52,4 +52,4 @@ jobs:
       - name: Install BusyBox for the tests of containers and builds
         run: sudo apt-get update && sudo apt-get install -y busybox-static
       - run: go run ./cmd/ovnd demo
-      - run: make test
+      - run: go test ./...

@@ -34,7 +34,7 @@ jobs:
         run: go install ./cmd/ovnd
       - name: Test the portable packages
         run: >-
-          go test -short ./encap ./internal/disk/atomicfile ./internal/disk/statedir ./internal/model/directory ./internal/netutil/localsock ./internal/netutil/splice
+          go test ./encap ./internal/disk/atomicfile ./internal/disk/statedir ./internal/model/directory ./internal/netutil/localsock ./internal/netutil/splice
           ./internal/netutil/sendq ./internal/netutil/socktable ./internal/util/tokentext ./internal/endpoint/... ./internal/guest/daemon ./netstack/proxy ./internal/netutil/udpflow ./internal/netutil/udprelay ./cmd/ovnd/internal/background
       - name: Try the program
         run: .ci/laptop

@@ -12,7 +12,7 @@
 //	+
 //
 // The lines with - are a text that the file has exactly once, and those with + replace it. test has one package, and
-// then test flags such as -run or -short. It has to pass without the fault, and fail with it. Programs that the
+// then test flags such as -run. It has to pass without the fault, and fail with it. Programs that the
 // test builds get the same overlay, so a test of whole nodes serves too, but takes longer.
 package main
 

@@ -119,7 +119,7 @@ func runTests(binary string, m mutant, place string) (output string, err error) 
 	}
 	cmd.Dir = m.pkg()
 	flags := os.Getenv("GOFLAGS") + " -overlay=" + filepath.Join(filepath.Dir(binary), overlayFile)
-	cmd.Env = append(cmd.Environ(), faultEnv+"="+place, "GOFLAGS="+flags)
+	cmd.Env = append(cmd.Environ(), faultEnv+"="+place, "GOFLAGS="+flags, "OVND_TIER=full")
 	b, err := cmd.CombinedOutput()
 	return string(b), err
 }
