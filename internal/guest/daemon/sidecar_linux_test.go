@@ -140,7 +140,7 @@ func TestInstanceNeedsInvitationAndSidecarService(t *testing.T) {
 
 // A sidecar that is short of memory refuses its own check. That must not take the instance out of its service.
 func TestShortageIsNoFailureOfTheApplication(t *testing.T) {
-	m := guesttest.Start(t)
+	m := guesttest.NewSwarm(t).Manager("a") // not parallel: the shortage would refuse the connections of other tests
 	m.Swarm.AddService(model.ServiceOutline{Name: "shop", Sidecar: true, Env: []string{"PORT=80"}}, "staging")
 	_, port := application(t)
 	s, err := startSidecar(t, guesttest.Join(t, guest.Config{Token: m.Invite(types.InviteRequest{Services: []string{"shop"}})}), "shop", port)
