@@ -439,10 +439,16 @@ func TestMulticastLimits(t *testing.T) {
 	setOption(t, greedy.conn, unix.SOL_UDP, unix.UDP_SEGMENT, 1)
 	unread := netip.AddrPortFrom(netip.MustParseAddr(someGroup), groupPort+1)
 	eventually.Within(testTimeout).True(t, "multicast_rate", func() bool {
-		for range 200 {
-			greedy.conn.WriteToUDPAddrPort(make([]byte, 64), unread)
+		for range 200 { // the limit recovers in the longer pauses between two attempts
+			for range 200 {
+				greedy.conn.WriteToUDPAddrPort(make([]byte, 64), unread)
+			}
+			if greedy.stats().Drops["multicast_rate"] > 0 {
+				return true
+			}
+			time.Sleep(2 * time.Millisecond) // the switch reads them
 		}
-		return greedy.stats().Drops["multicast_rate"] > 0
+		return false
 	})
 	other.send(someGroup, "other")
 	m.want("other")
