@@ -32,6 +32,7 @@ const benchEnv = "OVND_TEST_BENCH"
 func init() {
 	if os.Getenv(benchEnv) != "" {
 		main()
+		os.Exit(0) // as a program does; otherwise this child would run the tests, and start children without end
 	}
 }
 
