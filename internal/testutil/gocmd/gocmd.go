@@ -19,7 +19,7 @@ import (
 //
 // The go command has the program log the files that it opens, and caches no result without that log. Opening the
 // sources, so that they are logged, would not be enough: Go looks at them when the tests have ended, and would
-// take the result for that of a file that was edited meanwhile.
+// count a file that was edited during the run as tested.
 func NoCache() {
 	if !flag.Parsed() {
 		flag.Parse()
