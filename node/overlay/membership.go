@@ -142,7 +142,7 @@ func (g groupGossip) SetGroups(networkID string, groups []netip.Addr) {
 // openDataPath opens the switch with its paths and relay. A node that roams takes another port if
 // that of its last run is in use.
 func (o *Overlay) openDataPath(at memberAddrs, sealing *sealing, disc func() *discovery.Discovery) (*traversal, *dataplane.Switch, error) {
-	traverse := o.newTraversal(at.gossip, at.underlay, sealing.isRemoved, disc)
+	traverse := o.newTraversal(at.gossip, at.underlay, sealing.roster.IsRemoved, disc)
 	sw, err := dataplane.New(dataplane.Config{
 		Underlay: at.underlay, PeerPort: o.Swarm.DataPathPort(), VTEP: at.vtep, SeparateVTEP: at.vtep != at.gossip,
 		Sessions: sealing.engine, Seal: o.seal, Traversal: traverse, FlowFile: o.FlowFile, Log: o.log,
@@ -161,7 +161,7 @@ func (o *Overlay) openDataPath(at memberAddrs, sealing *sealing, disc func() *di
 		_ = o.editNATState(func(s *natState) { s.Port = sw.UnderlayAddr().Port() }) // logged
 	}
 	traverse.Connect(sw, traverse.relay)
-	sealing.crosses, sealing.disconnect = traverse.Crosses, traverse.relay.Forget
+	sealing.roster.Crosses, sealing.disconnect = traverse.Crosses, traverse.relay.Forget
 	return traverse, sw, nil
 }
 
@@ -242,7 +242,7 @@ func (m *Membership) TLSConfig() (*tls.Config, error) {
 	if err != nil {
 		return nil, err
 	}
-	return c.TLS(m.sealing.isRemoved), nil
+	return c.TLS(m.sealing.roster.IsRemoved), nil
 }
 
 // Decisions are the swarm's latest decisions about the networks. A pointer is new for each

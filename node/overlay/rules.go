@@ -31,7 +31,7 @@ func (m *Membership) Rules() *access.Enforcer { return m.rules }
 
 // connectRules prepares the way of the rules from the managers to this node, and from this node to others.
 func (m *Membership) connectRules() {
-	m.feed = access.NewFeed(m.overlay.Policy, m.TLSConfig, m.sealing.isRemoved)
+	m.feed = access.NewFeed(m.overlay.Policy, m.TLSConfig, m.sealing.roster.IsRemoved)
 	m.subscriber = access.NewSubscriber(m.rules, m.feed, m.managerAddrs, m.log)
 }
 

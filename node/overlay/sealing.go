@@ -16,6 +16,7 @@ import (
 	"github.com/ovnd/ovnd/crypto"
 	"github.com/ovnd/ovnd/dataplane"
 	"github.com/ovnd/ovnd/discovery"
+	"github.com/ovnd/ovnd/internal/control/roster"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/node/internal/jsonfile"
 )
@@ -31,13 +32,11 @@ type sealing struct {
 	engine *crypto.Engine
 	sw     *dataplane.Switch
 	disc   *discovery.Discovery
-	// crosses reports whether NAT lies between this node and a VTEP.
-	crosses func(vtep netip.Addr) bool
+	roster *roster.Roster
 	// disconnect closes the relay's connections with removed nodes.
 	disconnect func(nodeIDs ...string)
 
-	identity atomic.Pointer[crypto.Identity]     // nil: no credentials yet
-	standing atomic.Pointer[map[string]standing] // of the other nodes, by ID; nil: none yet
+	identity atomic.Pointer[crypto.Identity] // nil: no credentials yet
 
 	// Only the goroutine that runs the membership uses these.
 	revoked     map[string]time.Time         // nodes that the managers have removed, with the end of their certificates
@@ -45,12 +44,9 @@ type sealing struct {
 	signed      map[string]crypto.Revocation // by this node, for nodes in revoked
 	credentials *crypto.Credentials          // the swarm's latest
 
-	updating sync.Mutex // makes updatePeers atomic
-
 	mu          sync.Mutex
 	identityErr error           // why there is no identity
 	epochs      []savedEpoch    // oldest first
-	removed     map[string]bool // IDs of nodes that were removed from the swarm
 	warned      map[string]bool // IDs of networks with a Docker node that the log has named
 }
 
@@ -70,8 +66,7 @@ func (o *Overlay) newSealing() (*sealing, error) {
 	}
 	s := &sealing{
 		log: o.log, store: o.Store, file: filepath.Join(o.gossipDir(), "sealing.json"), keys: keys,
-		signed: make(map[string]crypto.Revocation), removed: make(map[string]bool), warned: make(map[string]bool),
-		crosses: func(netip.Addr) bool { return false }, disconnect: func(...string) {},
+		signed: make(map[string]crypto.Revocation), warned: make(map[string]bool), disconnect: func(...string) {},
 	}
 	s.engine, err = crypto.New(crypto.Config{
 		Identity: s.identity.Load,
@@ -79,6 +74,7 @@ func (o *Overlay) newSealing() (*sealing, error) {
 		Changed:  func(string) { s.sw.SessionsChanged() },
 		Log:      o.log,
 	})
+	s.roster = roster.New(s.engine, o.Store)
 	return s, err
 }
 
@@ -86,11 +82,8 @@ func (o *Overlay) newSealing() (*sealing, error) {
 // discovery, which knows the other nodes. It loads the keys of the last run.
 func (s *sealing) connect(sw *dataplane.Switch, disc *discovery.Discovery, credentials func() (crypto.Credentials, error)) {
 	s.sw, s.disc = sw, disc
-	disc.SetLiveness(s.alive)
-	disc.SetVerified(func(nodeID string) (static, record [32]byte, ok bool) {
-		st, ok := s.engine.Verified(nodeID)
-		return st.Static, st.Record, ok
-	})
+	disc.SetLiveness(s.roster.Alive)
+	disc.SetVerified(s.roster.Verified)
 	s.restore()
 	cred, err := credentials()
 	if err != nil {
@@ -268,61 +261,25 @@ func (s *sealing) removals() []string {
 	})
 }
 
-// isRemoved reports whether a node was removed from the swarm.
-func (s *sealing) isRemoved(nodeID string) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.removed[nodeID]
-}
-
-// revoke closes the sessions with removed nodes and allows no new ones.
+// revoke closes the sessions and the relay's connections with removed nodes, and allows no new ones.
 func (s *sealing) revoke(nodeIDs []string) {
-	s.mu.Lock()
-	news := slices.DeleteFunc(slices.Clone(nodeIDs), func(id string) bool { return s.removed[id] })
-	for _, id := range news {
-		s.removed[id] = true
+	if news := s.roster.Remove(nodeIDs); len(news) > 0 {
+		s.disconnect(news...)
+		s.log.Info("closed the sessions with removed nodes", "nodes", news)
 	}
-	s.mu.Unlock()
-	if len(news) == 0 {
-		return
-	}
-	s.engine.Revoke(news...)
-	s.disconnect(news...)
-	s.log.Info("closed the sessions with removed nodes", "nodes", news)
-	s.updatePeers()
 }
 
-// updatePeers tells the engine with which nodes it may need sessions: those on the encrypted networks
-// of this node, and those that have a path.
+// updatePeers follows a change of the nodes on the networks.
 func (s *sealing) updatePeers() {
-	s.updating.Lock()
-	defer s.updating.Unlock()
-	peers := make(map[string]*crypto.PeerInfo)
-	networks := s.store.Networks()
-	for _, snap := range networks {
+	s.roster.Update()
+	for _, snap := range s.store.Networks() {
 		if snap.Encrypted {
 			s.warn(snap)
 		}
-		for id, identity := range snap.Identities {
-			if snap.Encrypted || s.crosses(identity.VTEP) || identity.Features.Has(directory.FeaturePathProbes) {
-				s.want(peers, id, identity, dataplane.PolicyOf(snap.Cipher))
-			}
-		}
-	}
-	standings := s.updateStandings(networks)
-	for id, p := range peers {
-		p.Upkeep = standings[id].upkeep
 	}
 	s.mu.Lock()
+	defer s.mu.Unlock()
 	maps.DeleteFunc(s.warned, func(id string, _ bool) bool { return s.store.Load(id) == nil })
-	list := make([]crypto.PeerInfo, 0, len(peers))
-	for _, id := range slices.Sorted(maps.Keys(peers)) {
-		if !s.removed[id] {
-			list = append(list, *peers[id])
-		}
-	}
-	s.mu.Unlock()
-	s.engine.SetPeers(list)
 }
 
 // warn logs once for each encrypted network that it has a Docker node.
@@ -333,25 +290,5 @@ func (s *sealing) warn(snap *directory.Snapshot) {
 	if len(docker) > 0 && !s.warned[snap.ID] {
 		s.warned[snap.ID] = true
 		s.log.Warn("this node cannot exchange packets with a Docker node on an encrypted network", "network", snap.Name, "node", docker[0].IP, "reason", docker[0].Reason)
-	}
-}
-
-// want adds a node, as one network announces it, to the wanted peers. After a
-// restart of that node the networks announce its new key one after the other. Then
-// the key that the node has not proven yet is the newer one.
-func (s *sealing) want(peers map[string]*crypto.PeerInfo, id string, announced directory.Identity, policy crypto.Policy) {
-	p := peers[id]
-	if p == nil {
-		p = &crypto.PeerInfo{NodeID: id, Static: announced.Static, Addr: announced.VTEP}
-		peers[id] = p
-	}
-	if !slices.Contains(p.Policies, policy) {
-		p.Policies = append(p.Policies, policy)
-	}
-	if p.Static == announced.Static {
-		return
-	}
-	if proven, ok := s.engine.Verified(id); ok && proven.Static == p.Static {
-		p.Static, p.Addr = announced.Static, announced.VTEP
 	}
 }

@@ -27,7 +27,7 @@ func (s *sealing) status(stats crypto.Stats) *types.Sealing {
 	if n := len(out.Epochs); n > 0 {
 		out.Primary = out.Epochs[min(1, n-1)]
 	}
-	out.Revoked = slices.Sorted(maps.Keys(s.removed))
+	out.Revoked = s.roster.Removed()
 	return out
 }
 
@@ -126,7 +126,7 @@ func (s *sealing) addSessions(find func(netip.Addr) *types.PeerState, stats cryp
 		}
 		peer := find(at)
 		peer.NodeID = p.Node
-		if p.Resting && len(p.Sessions) == 0 && s.standingOf(p.Node).upkeep == crypto.OnDemand {
+		if p.Resting && len(p.Sessions) == 0 && s.roster.Upkeep(p.Node) == crypto.OnDemand {
 			continue // on plain networks only
 		}
 		peer.Sessions = append(peer.Sessions, s.sessionOf(p))

@@ -224,7 +224,7 @@ func TestSealingUpdatesPeers(t *testing.T) {
 		}
 		return list
 	}
-	s.crosses = encap.IsNodeAddr
+	s.roster.Crosses = encap.IsNodeAddr
 	hidden := directory.Identity{NodeID: "n6", Static: [32]byte{6}, VTEP: encap.NodeAddr("n6")}
 	publish("a", directory.Auto, true, identity("n2", 2), identity("n3", 3))
 	publish("b", directory.ChaCha20Poly1305, true, identity("n3", 3), identity("n4", 4))
@@ -272,5 +272,17 @@ func TestSealingReasons(t *testing.T) {
 	}
 	if filepath.Base(s.file) != "sealing.json" {
 		t.Error(s.file) // damaged by the tests in package e2e
+	}
+}
+
+// A removed node loses its connection to the relay, once.
+func TestRemovalDisconnects(t *testing.T) {
+	s := testSealing(t, t.TempDir(), worker(t, testCA(t), "n1"))
+	var disconnected []string
+	s.disconnect = func(ids ...string) { disconnected = append(disconnected, ids...) }
+	s.revoke([]string{"n2"})
+	s.revoke([]string{"n2", "n3"})
+	if !slices.Equal(disconnected, []string{"n2", "n3"}) {
+		t.Errorf("disconnected: %q", disconnected)
 	}
 }
