@@ -9,6 +9,8 @@ import (
 	"iter"
 	"sync"
 	"time"
+
+	"github.com/ovnd/ovnd/internal/util/syncs"
 )
 
 var epoch = time.Now()
@@ -72,7 +74,7 @@ func Ticks(done <-chan struct{}, d time.Duration) iter.Seq[time.Time] {
 			case <-done:
 				return
 			case now := <-tick.C:
-				more = yield(now)
+				more = !syncs.Closed(done) && yield(now) // select takes either if both are ready
 			}
 		}
 	}
