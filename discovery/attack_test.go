@@ -82,6 +82,7 @@ func quiet(t *testing.T) *Discovery {
 	if err != nil {
 		t.Fatal(err)
 	}
+	t.Cleanup(d.keySaves.Wait)
 	return d
 }
 

@@ -1,6 +1,7 @@
 package discovery
 
 import (
+	"errors"
 	"testing"
 	"time"
 
@@ -9,7 +10,7 @@ import (
 	"github.com/ovnd/ovnd/internal/disk/atomicfile"
 )
 
-// While a busy disk delays the file of the keys, tasks can join their networks.
+// While a busy disk delays the file of the keys, the next keys come into use, and tasks can join their networks.
 func TestKeysOnBusyDisk(t *testing.T) {
 	d := quiet(t)
 	slow := d.path(keysFile) + atomicfile.TempSuffix
@@ -25,22 +26,34 @@ func TestKeysOnBusyDisk(t *testing.T) {
 	if _, err := unix.Write(disk, filling); err != nil { // so that the next write waits
 		t.Fatal(err)
 	}
-	saved, joined := make(chan error, 1), make(chan error, 1)
-	go func() { saved <- d.SetKeys(testKeys(1, 2, 3)) }()
-	<-d.wake // the keys are about to be saved
-	go func() { joined <- d.JoinNetwork(testNet(0)) }()
+	done := make(chan error, 1)
+	go func() {
+		done <- errors.Join(d.SetKeys(testKeys(1, 2, 3)), d.SetKeys(testKeys(2, 3, 4)), d.JoinNetwork(testNet(0)))
+	}()
 	select {
-	case err := <-joined:
-		if err != nil {
-			t.Error(err)
+	case err := <-done:
+		if keys, _ := d.wanted(); err != nil || keys[0].Tag != 3 {
+			t.Errorf("the keys are %v: %v", keys, err)
 		}
-	case <-time.After(testTimeout):
-		t.Error("joining a network waits for the disk")
+	case <-time.After(10 * time.Second):
+		t.Error("the calls wait for the disk")
 	}
 	if _, err := unix.Read(disk, filling); err != nil { // lets the write go on
 		t.Fatal(err)
 	}
-	if err := <-saved; err != nil {
-		t.Error(err)
+	d.keySaves.Wait()
+}
+
+// The next start has the latest keys.
+func TestLatestKeysAreSaved(t *testing.T) {
+	d := quiet(t)
+	for first := range uint64(3) {
+		if err := d.SetKeys(testKeys(first+1, first+2, first+3)); err != nil {
+			t.Fatal(err)
+		}
+		d.keySaves.Wait()
+		if next, err := New(d.cfg); err != nil || !equalKeys(next.keys, d.keys) {
+			t.Fatalf("after %d rotations the next start has other keys: %v", first, err)
+		}
 	}
 }

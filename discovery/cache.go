@@ -76,6 +76,21 @@ func save(path string, v any, durable bool) error {
 	return atomicfile.Update(path, data, atomicfile.Write)
 }
 
+// keySaveTimeout is how long Run waits at its end until the keys are saved.
+const keySaveTimeout = time.Second
+
+// saveKeys writes the keys that are current when the disk is free.
+func (d *Discovery) saveKeys() {
+	d.savingKeys.Lock()
+	defer d.savingKeys.Unlock()
+	d.mu.Lock()
+	ring := d.keys
+	d.mu.Unlock()
+	if err := save(d.path(keysFile), ring, true); err != nil {
+		d.cfg.Log.Warn("cannot save the gossip keys: after a restart this node will need a manager", "error", err)
+	}
+}
+
 // saved returns the records of the network's remote endpoints for peersFile.
 func (n *network) saved() map[string]savedEndpoint {
 	m := make(map[string]savedEndpoint, len(n.remote))

@@ -67,11 +67,12 @@ type Discovery struct {
 	nodeLeft chan struct{} // has an element if a node has left gossip, which may be the last manager
 
 	// unconfirmedFor is how long remembered endpoints stay without a confirmation by
-	// gossip.
+	// gossip, while the records of some node on their network are missing.
 	unconfirmedFor time.Duration
 	saveGap        time.Duration // minSaveInterval, except in tests
 
-	savingKeys sync.Mutex // held while keysFile is written; taken before mu
+	savingKeys sync.Mutex     // held while keysFile is written; taken before mu
+	keySaves   sync.WaitGroup // goroutines that write it
 
 	bad    atomic.Uint64  // records refused
 	badLog rate.Sometimes // logs one of them
@@ -217,27 +218,20 @@ func (d *Discovery) rename(name string) {
 
 // SetKeys sets the swarm's keys. It ignores keys of other subsystems. The first call
 // starts gossip. Later calls rotate the keyring: new keys are added, the second oldest
-// becomes the primary key, and missing ones are removed. The keys are saved for the
-// next start. That can take half a minute on a busy disk; other methods do not wait for
-// it. If it fails, for example on a full disk, SetKeys only logs it. It returns an error
-// if gossip cannot use the keys.
+// becomes the primary key, and missing ones are removed. It returns an error if gossip
+// cannot use the keys. It saves them for the next start in the background, because that can take
+// half a minute on a busy disk, and only logs a failure.
 func (d *Discovery) SetKeys(keys []Key) error {
 	ring, err := gossipKeys(keys)
 	if err != nil {
 		return err
 	}
-	d.savingKeys.Lock()
-	defer d.savingKeys.Unlock()
 	d.mu.Lock()
-	same := equalKeys(d.keys, ring)
-	d.keys = ring
-	d.mu.Unlock()
-	if same {
-		return nil
-	}
-	syncs.Signal(d.wake)
-	if err := save(d.path(keysFile), ring, true); err != nil {
-		d.cfg.Log.Warn("cannot save the gossip keys: after a restart this node will need a manager", "error", err)
+	defer d.mu.Unlock()
+	if !equalKeys(d.keys, ring) {
+		d.keys = ring
+		syncs.Signal(d.wake)
+		d.keySaves.Go(d.saveKeys)
 	}
 	return nil
 }
@@ -283,9 +277,10 @@ func (d *Discovery) JoinNetwork(cfg NetworkConfig) error {
 	if old, ok := d.networks[cfg.ID]; ok {
 		n.local, n.entries, n.remote, n.members, n.acks = old.local, old.entries, old.remote, old.members, old.acks
 		n.ownership, n.departedNodes, n.caughtUp, n.learningUntil = old.ownership, old.departedNodes, old.caughtUp, old.learningUntil
-		n.groups, n.removedNodes = old.groups, old.removedNodes
+		n.groups, n.removedNodes, n.remembers = old.groups, old.removedNodes, old.remembers
 	} else {
 		n.learningUntil = time.Now().Add(learningTimeout)
+		n.remembers = len(d.saved.Identities[cfg.ID])+len(d.saved.Networks[cfg.ID]) > 0
 		n.rememberIdentities(d.saved.Identities[cfg.ID])
 		for id, ep := range d.saved.Networks[cfg.ID] {
 			n.remember(id, ep.Peer, ep.Endpoint)

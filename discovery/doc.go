@@ -49,7 +49,8 @@
 //
 // An owner that withdraws an endpoint signs its release, then deletes the entry.
 // NetworkDB keeps the value of a deleted entry for half an hour and passes it on.
-// Nodes that have a claim without an entry look there for the release.
+// Nodes that have a claim without an entry look there for the release, and ask the
+// owner for it (orphans.go).
 //
 // Members of the swarm can still keep each other's records from spreading, name their
 // own endpoints as they like, and get an address at a node that knows nothing yet and
@@ -79,8 +80,8 @@
 // The gossip keys and what was known of the other nodes are saved in the state
 // directory. A worker that restarts while no manager answers starts gossip with those
 // keys, joins the nodes that it knew and forwards by the remembered endpoints. Gossip
-// replaces a remembered record, or confirms it; one that it has not confirmed for a
-// while is dropped.
+// replaces a remembered record, or confirms it; one that it has not confirmed within
+// five seconds is dropped.
 //
 // # Restarts
 //
@@ -91,6 +92,12 @@
 // one. So a run that finds that its predecessor was killed announces that one's leave
 // before it starts. If it is removed from gossip all the same it starts gossip again
 // under yet another name. If only another node removes it, package netdb restores it there.
+//
+// # Healing
+//
+// Within ten seconds after a node is in touch again its snapshots are right, whatever it has
+// missed. No step towards that relies on one message: digests are compared, questions are
+// repeated, and owners contradict what is stale. TestHistories searches for exceptions.
 //
 // # Schedule
 //

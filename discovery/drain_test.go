@@ -271,7 +271,7 @@ func silentNode(t *testing.T, n *testNode) *gossip {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { g.close() })
-	if err := g.join([]string{n.addr().String()}, DefaultPort); err != nil {
+	if err := g.join([]string{n.addr().String()}, DefaultPort, testTimeout); err != nil {
 		t.Fatal(err)
 	}
 	if !g.apply(map[string]map[string]entry{testNet(0).ID: {}}) {

@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"net"
 	"net/netip"
+	"os"
 	"slices"
 	"strconv"
 	"strings"
@@ -286,17 +287,26 @@ func (g *gossip) members(id string) map[netip.Addr]string {
 }
 
 // join tries to reach nodes, which are addresses or host names, all at once. It returns when
-// the first one has answered, and an error if none does within 10 s.
-func (g *gossip) join(nodes []string, port uint16) error {
+// the first one has answered, and an error if none does in time. The attempts go on for up to 10 s.
+func (g *gossip) join(nodes []string, port uint16, timeout time.Duration) error {
 	addrs := make([]string, len(nodes))
 	for i, n := range nodes {
 		addrs[i] = net.JoinHostPort(n, strconv.Itoa(int(port)))
 	}
-	err := g.db.Join(addrs)
-	if err == nil {
-		g.answered.Store(true)
+	result := make(chan error, 1)
+	go func() {
+		err := g.db.Join(addrs)
+		if err == nil {
+			g.answered.Store(true)
+		}
+		result <- err
+	}()
+	select {
+	case err := <-result:
+		return err
+	case <-time.After(timeout):
+		return os.ErrDeadlineExceeded
 	}
-	return err
 }
 
 // leaveForFormer announces the leave of an earlier run of this node that was killed.
@@ -313,13 +323,7 @@ func leaveForFormer(cfg *Config, former string, keys []Key, nodes []string) {
 		cfg.Log.Debug("leave of the last run not announced", "error", err)
 		return
 	}
-	// Connections that still wait for an answer end after 10 s, memberlist's time limit for TCP.
-	answer := make(chan error, 1)
-	go func() { answer <- g.join(nodes, cfg.Port) }()
-	select {
-	case <-answer:
-	case <-time.After(formerTimeout):
-	}
+	_ = g.join(nodes, cfg.Port, formerTimeout)
 	g.close()
 }
 
@@ -344,7 +348,7 @@ func (g *gossip) close() bool {
 	}()
 	select {
 	case <-done:
-		g.awaitJoining()
+		awaitGroup(&g.joining, exchangeTimeout)
 		return true
 	case <-time.After(closeTimeout):
 		g.log.Warn("gossip is slow to close", "after", closeTimeout)
@@ -352,15 +356,15 @@ func (g *gossip) close() bool {
 	}
 }
 
-// awaitJoining waits up to exchangeTimeout for exchanges with other nodes to end.
-func (g *gossip) awaitJoining() {
+// awaitGroup waits for a group's goroutines, but no longer than timeout.
+func awaitGroup(group *sync.WaitGroup, timeout time.Duration) {
 	ended := make(chan struct{})
 	go func() {
 		defer close(ended)
-		g.joining.Wait()
+		group.Wait()
 	}()
 	select {
 	case <-ended:
-	case <-time.After(exchangeTimeout):
+	case <-time.After(timeout):
 	}
 }

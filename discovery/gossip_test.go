@@ -57,7 +57,7 @@ func testKeyRotation(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer stranger.close()
-	if stranger.join([]string{nodes[0].addr().String()}, DefaultPort) == nil {
+	if stranger.join([]string{nodes[0].addr().String()}, DefaultPort, testTimeout) == nil {
 		t.Error("a node with a removed key can still join")
 	}
 }
@@ -107,7 +107,7 @@ func testCrossed(t *testing.T) {
 		pair = append(pair, g)
 	}
 	time.Sleep(time.Second) // five rounds of gossip; an entry takes part in four
-	if err := pair[0].join([]string{pair[1].addr()}, DefaultPort); err != nil {
+	if err := pair[0].join([]string{pair[1].addr()}, DefaultPort, testTimeout); err != nil {
 		t.Fatal(err)
 	}
 	eventually.True(t, "both entries at both nodes", func() bool {

@@ -227,6 +227,8 @@ func (n *network) owners() *owners {
 		was := o.chosen[id]
 		switch {
 		case !n.self.trust.inSession(id):
+		case was != nil && !n.opts.Encrypted && o.members[was.Name] && was.VTEP == i.VTEP:
+			// Probably its next run, which a handshake will show. The session would need 15 s to end.
 		case was == nil && n.holdsAddress(id), was != nil && !n.self.trust.isAuthenticated(was):
 			o.consider(i)
 		}

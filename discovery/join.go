@@ -1,18 +1,19 @@
 package discovery
 
 import (
-	"cmp"
 	"context"
 	"slices"
 	"time"
+
+	"github.com/moby/moby/v2/daemon/libnetwork/networkdb"
 
 	"github.com/ovnd/ovnd/internal/util/backoff"
 	"github.com/ovnd/ovnd/internal/util/syncs"
 )
 
 const (
-	// The exponential backoff between attempts to reach a manager goes from minJoinInterval to
-	// maxJoinInterval.
+	// Attempts to reach a manager begin minJoinInterval apart, and with exponential backoff up to maxJoinInterval.
+	// A new one does not wait for the last, whose SYN the kernel repeats ever more rarely.
 	minJoinInterval, maxJoinInterval = 250 * time.Millisecond, 3 * time.Second
 	// joinCheckInterval is the longest time between two checks whether a manager is in gossip.
 	joinCheckInterval = time.Minute
@@ -20,13 +21,20 @@ const (
 
 // keepJoined keeps this node in the same gossip cluster as the managers.
 func (l *loop) keepJoined(ctx context.Context, g *gossip) {
-	pause := backoff.New(minJoinInterval, maxJoinInterval)
+	pause, reached := backoff.New(minJoinInterval, maxJoinInterval), false
 	for ctx.Err() == nil {
+		began := time.Now()
 		wait, nodeLeft := joinCheckInterval, l.nodeLeft
-		if l.joinOnce(ctx, g) {
+		if l.joinOnce(g) {
 			pause.Reset()
 		} else {
-			wait, nodeLeft = pause.Next(), nil
+			wait, nodeLeft = pause.Next()-time.Since(began), nil
+		}
+		if !reached && g.answered.Load() {
+			reached = true
+			l.cfg.Log.Info("gossip joined", "nodes", len(g.db.ClusterPeers()))
+			syncs.Signal(l.reached)
+			g.joining.Go(func() { g.resync(ctx) })
 		}
 		select {
 		case <-ctx.Done():
@@ -40,42 +48,37 @@ func (l *loop) keepJoined(ctx context.Context, g *gossip) {
 	}
 }
 
-// joinOnce tries to reach a manager unless one is in gossip. If none answers and this
-// node is alone, it tries the nodes of its last run. It reports whether no further
-// attempt is needed.
-func (l *loop) joinOnce(ctx context.Context, g *gossip) bool {
+// joinOnce tries to reach a manager unless one is in gossip. A manager tries to reach all others, because each
+// side of a partition may have one. If no manager answers, the node tries other nodes. It reports whether no
+// further attempt is needed.
+func (l *loop) joinOnce(g *gossip) bool {
 	l.mu.Lock()
-	managers, known := l.managers, l.saved.Nodes
+	managers, known, isManager := l.managers, l.saved.Nodes, l.services.own != nil
 	l.mu.Unlock()
 
-	peers := g.db.ClusterPeers()
-	first := !g.answered.Load()
-	for _, p := range peers {
-		if !first && slices.Contains(managers, p.IP.String()) {
-			return true
+	peers, first := g.db.ClusterPeers(), !g.answered.Load()
+	missing := slices.DeleteFunc(slices.Clone(managers), func(host string) bool {
+		return !first && slices.ContainsFunc(peers, func(p networkdb.PeerInfo) bool { return p.IP.String() == host })
+	})
+	hasManager := len(missing) < len(managers)
+	if hasManager && (!isManager || len(missing) == 0) {
+		return true
+	}
+	if len(missing) > 0 {
+		err := g.join(missing, l.cfg.Port, maxJoinInterval)
+		if err == nil {
+			return !isManager || len(missing) == 1
 		}
+		l.cfg.Log.Debug("no answer of managers in gossip", "managers", missing, "error", err)
 	}
 	alone := len(peers) < 2 || first
-	var err error
-	if len(managers) > 0 {
-		err = g.join(managers, l.cfg.Port)
+	switch {
+	case alone && len(known) > 0:
+		return g.join(known, l.cfg.Port, maxJoinInterval) == nil && len(managers) == 0
+	case len(managers) > 0 && !hasManager:
+		g.db.Reconnect() // otherwise the managers would unite the sides of a partition
 	}
-	found := len(managers) > 0 && err == nil
-	if !found && alone && len(known) > 0 {
-		err = cmp.Or(g.join(known, l.cfg.Port), err)
-	}
-	if first && g.answered.Load() {
-		l.cfg.Log.Info("gossip joined", "nodes", len(g.db.ClusterPeers()))
-		syncs.Signal(l.reached)
-		g.joining.Go(func() { g.resync(ctx) })
-	}
-	if err != nil {
-		l.cfg.Log.Debug("no manager in gossip", "managers", managers, "error", err)
-	}
-	if len(managers) > 0 {
-		return found
-	}
-	return found || len(known) == 0 || !alone
+	return len(managers) == 0
 }
 
 // noteReached makes this node a newcomer on the networks that it joined before another node had

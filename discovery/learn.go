@@ -169,6 +169,7 @@ func (n *network) remember(id string, rawLocation, rawNaming []byte) {
 // forgetUnconfirmed removes the records of the last run that gossip has not confirmed.
 // It reports whether there were any.
 func (n *network) forgetUnconfirmed() (changed bool) {
+	n.remembers = false
 	for id, r := range n.remote {
 		stale := r
 		if r.location != nil && r.location.cached {
@@ -188,7 +189,7 @@ func (n *network) forgetUnconfirmed() (changed bool) {
 	for name, i := range n.identities {
 		if i.cached {
 			delete(n.identities, name)
-			changed = true
+			changed, n.work.changed = true, true
 		}
 	}
 	return changed

@@ -53,6 +53,7 @@ type network struct {
 	groups       groups
 	serviceNames map[string]struct{} // of all services on the network, in lower case
 
+	remembers     bool      // some records may be of the last run
 	caughtUp      bool      // the entries that gossip had when the network was joined have been read
 	learningUntil time.Time // when the endpoints of other nodes should be known
 	departedNodes
@@ -124,7 +125,7 @@ func checkID(id string) error {
 // rename changes this node's gossip name. For gossip that is a new node, so records
 // that were learned under the old name count as remembered.
 func (n *network) rename(name string) {
-	n.self.name, n.ownIdentity = name, nil
+	n.self.name, n.ownIdentity, n.remembers = name, nil, true
 	n.noteAll()
 	for id, ep := range n.local {
 		ep.NodeID = name

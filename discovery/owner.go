@@ -56,6 +56,7 @@ type ownership struct {
 	waiting       int                  // claims of endpoint IDs that belong to another owner
 	unrenewed     int                  // claims in force that wait for a signature by a new key
 	orphans       int                  // claims in force without a record in gossip
+	askAt         time.Time            // when to ask their owners; zero: there are none
 
 	ownIdentity []byte // this node's record; nil: has to be made
 	work        workBudget
@@ -116,13 +117,23 @@ func (n *network) setOwners(o *owners) (changed bool) {
 }
 
 // updateIdentities updates the identities of a plain network if records have arrived,
-// or if several claim the same node. It reports whether they have changed.
+// or if they depend on handshakes. It reports whether they have changed.
 func (n *network) updateIdentities() (changed bool) {
-	if !n.work.changed && len(n.identities) == len(n.chosen) {
+	if !n.work.changed && !n.identitiesInDoubt() {
 		return false
 	}
 	n.work.changed = false
 	return n.setOwners(n.owners())
+}
+
+// identitiesInDoubt reports whether several identities claim one node, or one lives only by its session.
+func (n *network) identitiesInDoubt() bool {
+	for _, i := range n.chosen {
+		if n.identities[i.Name] != i {
+			return true
+		}
+	}
+	return len(n.identities) != len(n.chosen)
 }
 
 // recordHolders records the owner of each address in the snapshot that is being built.
@@ -261,44 +272,6 @@ func (n *network) outdated(id string, p *locationRecord) bool {
 	return ok && r.key == p.claim.key && r.sequence >= p.claim.Sequence
 }
 
-// learnDeleted examines the value of an endpoint's deleted entry. It reports whether
-// that releases the endpoint.
-func (n *network) learnDeleted(id string, value []byte) bool {
-	r, ok := n.remote[id]
-	if !ok || r.inForce == nil {
-		return false
-	}
-	if r.location != nil && !r.inForce.cached {
-		return false
-	}
-	p, err := n.parseLocation(id, value)
-	if err != nil || p == nil || !p.claim.Released || p.claim.Owner != r.inForce.claim.Owner ||
-		p.claim.Sequence <= r.inForce.claim.Sequence || n.recentOwners().judge(p) != right {
-		return false
-	}
-	n.release(id, p)
-	if r.location == r.inForce {
-		r.location = nil
-	}
-	r.inForce = nil
-	n.keep(id, r)
-	return true
-}
-
-// orphaned returns the IDs of endpoints whose claims are in force without a record in
-// gossip.
-func (n *network) orphaned() map[string]bool {
-	ids := make(map[string]bool, n.orphans)
-	for id, r := range n.remote {
-		if r.inForce != nil {
-			if r.location == nil || r.inForce.cached {
-				ids[id] = true
-			}
-		}
-	}
-	return ids
-}
-
 // needsSnapshot reports whether the last snapshot is out of date, because the state of
 // an owner has changed or because time has passed.
 func (n *network) needsSnapshot() bool {
@@ -341,8 +314,7 @@ func (o *owners) isUnchanged() bool {
 // noteReplay records an old claim of this node that another node repeats in gossip.
 func (n *network) noteReplay(id string, p *locationRecord) {
 	t := n.self.trust
-	_, ours := n.local[id]
-	if ours || p.claim.Released || p.claim.Owner == "" || p.claim.Owner != t.nodeID() || len(n.replayed) >= maxReplayed ||
+	if n.hasLocal(id) || p.claim.Released || p.claim.Owner == "" || p.claim.Owner != t.nodeID() || len(n.replayed) >= maxReplayed ||
 		t.sign == nil || !n.work.allow(n.work.own, t.time()) || !p.claim.signedBy(t.own.Record) {
 		return
 	}

@@ -218,7 +218,7 @@ func TestRelease(t *testing.T) {
 					t.Errorf("entry deleted with %s counts as released", what)
 				}
 			}
-			if !v.orphaned()["ep"] || !v.learnDeleted("ep", release) || v.learnDeleted("ep", release) {
+			if v.orphaned()["ep"] == nil || !v.learnDeleted("ep", release) || v.learnDeleted("ep", release) {
 				t.Error("release in a deleted entry was ignored, or counted twice")
 			}
 		} else {

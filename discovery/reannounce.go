@@ -2,7 +2,6 @@ package discovery
 
 import (
 	"bytes"
-	"maps"
 	"time"
 
 	"github.com/moby/moby/v2/daemon/libnetwork/networkdb"
@@ -26,9 +25,6 @@ const (
 	// leaveReleaseDelay is the same time for a node that leaves gossip: two rounds of
 	// gossip.
 	leaveReleaseDelay = 500 * time.Millisecond
-	// deletedInterval is the time between two searches of the deleted entries. They may
-	// contain releases of endpoints whose claims are in force without an entry.
-	deletedInterval = 5 * time.Second
 )
 
 // noteContested records that another node has changed an entry of this one. It reports
@@ -116,8 +112,8 @@ func (g *gossip) releaseAll() {
 	}
 }
 
-// reannounce restores this node's entries on encrypted networks, and looks for
-// endpoints that others have released.
+// reannounce restores this node's entries on encrypted networks, and asks about
+// endpoints that others may have released.
 func (l *loop) reannounce() {
 	l.gossip.reannounceContested()
 	l.mu.Lock()
@@ -135,35 +131,6 @@ func (l *loop) reannounce() {
 			l.dirtyPeers = true
 			l.markDirty(id)
 		}
+		l.askOwnersLocked(n, time.Now())
 	}
-	if time.Since(l.deletedRead) >= deletedInterval {
-		l.learnReleasesLocked()
-	}
-}
-
-// learnReleasesLocked finds released endpoints among those whose claims are in force without
-// an entry in gossip. NetworkDB keeps a deleted entry with its last value for half an
-// hour, but reports the deletion without the value.
-func (l *loop) learnReleasesLocked() {
-	l.deletedRead, l.deletions = time.Now(), false
-	orphans := make(map[string]map[string]bool)
-	for id, n := range l.networks {
-		if n.opts.Encrypted {
-			orphans[id] = n.orphaned()
-		}
-	}
-	maps.DeleteFunc(orphans, func(_ string, ids map[string]bool) bool { return len(ids) == 0 })
-	if len(orphans) == 0 {
-		return
-	}
-	for id := range orphans {
-		l.gossip.db.Doubt(id) // this node may have missed the deletion that has the release
-	}
-	_ = l.gossip.db.WalkTable(peerTable, func(id, ep string, value []byte, deleted bool) bool {
-		if deleted && orphans[id][ep] && l.networks[id].learnDeleted(ep, value) {
-			l.dirtyPeers = true
-			l.markDirty(id)
-		}
-		return false
-	})
 }

@@ -56,8 +56,9 @@ func (n *network) excludeRemoved() (changed bool) {
 	n.members, n.excluded, n.work.changed = members, excluded, true
 	n.noteAll()
 	// A removed node does not return, and its successor must not inherit its endpoints.
-	for id := range n.delayedDeletes {
-		if p := n.remote[id].location; p != nil && n.isExcluded(p) {
+	for id, r := range n.remote {
+		_, delayed := n.delayedDeletes[id]
+		if p := r.location; p != nil && (delayed || p.cached) && n.isExcluded(p) {
 			n.delayedDeletes[id] = time.Time{}
 		}
 	}

@@ -68,6 +68,10 @@ func testRemovedNodeIsExcluded(t *testing.T) {
 	waitExcluded(manager)
 	waitExcluded(worker)
 	waitHas(manager, 2)
+	manager.join(0) // as for each new task
+	if manager.find(0, 3) != nil {
+		t.Error("joining the network again brings the removed node back")
+	}
 
 	worker.stop()
 	worker = start("worker", worker.addr(), dir, 2)
@@ -84,8 +88,8 @@ func testRemovedNodeIsExcluded(t *testing.T) {
 	}
 
 	removed.stop()
-	start("successor", removed.addr(), t.TempDir(), 5)
-	for _, n := range []*testNode{manager, worker, late} {
+	successor := start("successor", removed.addr(), t.TempDir(), 5)
+	for _, n := range []*testNode{manager, worker, late, successor} {
 		waitHas(n, 5)
 	}
 }
@@ -144,4 +148,28 @@ func TestRemovedDockerNode(t *testing.T) {
 			t.Errorf("the endpoint of %s is %v", name, ep)
 		}
 	}
+}
+
+// A new node at the address of a removed one is a member of its own networks, whatever it has heard.
+func TestSuccessorDoesNotExcludeItself(t *testing.T) {
+	removed := newTestSwarm(t).member("removed", "ovndbbbbbbbb", ownVTEP.String())
+	v := newView(t)
+	v.opts.Encrypted = false
+	v.self.trust.removed = func(id string) bool { return id == "removed" }
+	learn(t, v.network, identityTable, removed.name, removed.entry(v.cfg.ID))
+	if v.setMembers(map[netip.Addr]string{ownVTEP: v.self.name}); v.members[ownVTEP] != v.self.name {
+		t.Errorf("the members are %v", v.members)
+	}
+}
+
+// The remembered endpoints of a removed node do not return when its run is forgotten.
+func TestRememberedEndpointOfRemovedNode(t *testing.T) {
+	inModelSwarm(t, 3, "stop 1 3s; kill 0; kill 2; return 0; remove 2 3s", func(t *testing.T, s *modelSwarm) {
+		r := s.machines[0].run
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		if kept := r.networks[testNet(0).ID].remote; len(kept) > 0 {
+			t.Errorf("the manager keeps %v", kept)
+		}
+	})
 }

@@ -1,6 +1,7 @@
 package discovery
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"maps"
@@ -15,7 +16,7 @@ import (
 )
 
 // revocationTable is the NetworkDB table of revocations, which package crypto encodes.
-// The keys are <ID of the removed node>.<ID of the manager that removed it>.
+// The keys are <ID of the removed node>.<ID of the node that publishes it>.
 const revocationTable = "ovnd_revocation_table"
 
 // swarmNetwork is the network of revocationTable and serviceTable. It exists only in
@@ -42,6 +43,7 @@ type revocations struct {
 	known   map[string][]byte // encoded and verified, by removed node
 	pending map[string][]byte // encoded and not verified yet, by key of the table
 	mine    map[string][]byte // encoded, by removed node: published by this node
+	echoed  map[string][]byte // likewise; see [loop.echoRevocations]
 }
 
 func (d *Discovery) restoreRevocationsLocked() {
@@ -129,8 +131,10 @@ func (d *Discovery) Revoked() []string {
 func (d *Discovery) revocationEntriesLocked() map[string]entry {
 	entries := make(map[string]entry, len(d.revoked.mine))
 	if signer := d.trust.own.NodeID; signer != "" {
-		for id, b := range d.revoked.mine {
-			entries[id+"."+signer] = entry{revocation: b}
+		for _, published := range []map[string][]byte{d.revoked.echoed, d.revoked.mine} {
+			for id, b := range published {
+				entries[id+"."+signer] = entry{revocation: b}
+			}
 		}
 	}
 	return entries
@@ -269,5 +273,35 @@ func (l *loop) rereadRevocations() {
 	l.mu.Unlock()
 	if len(ids) > 0 {
 		l.tellRevoked(ids...)
+	}
+}
+
+// echoRevocations publishes the revocations of removed nodes that are in gossip, unless another node does. Managers
+// normally do. But one that was restored from a backup may not know of a removal, and would give the node tasks
+// that no member reaches.
+func (l *loop) echoRevocations() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	echoed := make(map[string][]byte)
+	for _, n := range l.networks {
+		for _, name := range n.gossiped {
+			if run := n.removedRuns[name]; run != nil && l.revoked.has(run.NodeID) {
+				echoed[run.NodeID] = l.revoked.known[run.NodeID]
+			}
+		}
+	}
+	if m := l.gossip.networks[swarmNetwork]; m == nil || !m.synced {
+		return
+	}
+	if len(echoed) > 0 {
+		for key := range l.gossip.db.GetTableByNetwork(revocationTable, swarmNetwork) {
+			if id, _, _ := strings.Cut(key, "."); l.revoked.echoed[id] == nil {
+				delete(echoed, id)
+			}
+		}
+	}
+	if !maps.EqualFunc(echoed, l.revoked.echoed, bytes.Equal) {
+		l.revoked.echoed = echoed
+		syncs.Signal(l.wake)
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/docker/go-events"
 	"github.com/moby/moby/v2/daemon/libnetwork/networkdb"
 
+	"github.com/ovnd/ovnd/discovery/internal/netdb"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/util/syncs"
 )
@@ -43,6 +44,7 @@ type loop struct {
 	*Discovery
 	gossip  *gossip // nil until there are keys
 	events  <-chan events.Event
+	reports <-chan netdb.Report
 	changes <-chan struct{} // of the nodes in gossip; nil while a tick is due anyway
 	reached chan struct{}   // has an element if a node that was alone has joined others
 
@@ -54,9 +56,8 @@ type loop struct {
 	idle, crowded bool            // this node is idle; gossip has crowdedNodes
 	incomplete    bool            // the last reconcile has to be repeated
 	lastSave      time.Time
-	savedAddrs    []string  // the addresses to join in the last saved file
-	deletedRead   time.Time // when the deleted entries were last read //lockcheck:ignore only the loop uses it
-	deletions     bool      // entries of encrypted networks were deleted since //lockcheck:ignore only the loop uses it
+	savedAddrs    []string // the addresses to join in the last saved file
+	deletions     bool     // entries of encrypted networks were deleted since their values were read //lockcheck:ignore only the loop uses it
 
 	ticker ticker
 
@@ -102,6 +103,8 @@ func (d *Discovery) Run(ctx context.Context) error {
 		case ev := <-l.events:
 			l.learn(ev.(networkdb.WatchEvent))
 			l.tickSoon()
+		case r := <-l.reports:
+			l.learnReport(r)
 		case <-l.changes:
 			l.tickSoon()
 		case <-l.delay.C:
@@ -213,7 +216,7 @@ func (l *loop) start(ctx context.Context, keys []Key) error {
 	unwatch := g.cancel
 	g.cancel = func() { cancel(); unwatch() }
 	g.joining.Go(func() { l.keepJoined(ctx, g) })
-	l.gossip, l.events = g, g.events.C
+	l.gossip, l.events, l.reports = g, g.events.C, g.db.Reports()
 	l.cfg.Log.Info("gossip started", "name", name, "addr", netip.AddrPortFrom(l.cfg.AdvertiseAddr, l.cfg.Port))
 
 	// Save the name at once: if this process is killed, the next one must know it.
@@ -231,7 +234,7 @@ func (l *loop) start(ctx context.Context, keys []Key) error {
 func (l *loop) restart(former []string) {
 	l.cfg.Log.Warn("restarting gossip: other nodes confused this run of the node with the last one", "former", former)
 	l.gossip.close()
-	l.gossip, l.events, l.changes = nil, nil, nil
+	l.gossip, l.events, l.reports, l.changes = nil, nil, nil, nil
 	l.former = former
 	l.mu.Lock()
 	l.services.forgetAll()
@@ -333,6 +336,7 @@ func (l *loop) publishDirty() {
 func (l *loop) stop() {
 	l.delay.Stop()
 	l.ticker.timer.Stop()
+	defer awaitGroup(&l.keySaves, keySaveTimeout)
 	l.saveNews()
 	if l.gossip == nil {
 		return

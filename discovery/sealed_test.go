@@ -263,7 +263,7 @@ func testOwnerKilled(t *testing.T) {
 	s.mu.Lock()
 	s.proven["dying"] = dying.identity()
 	s.mu.Unlock()
-	if err := g.join([]string{nodes[0].addr().String()}, DefaultPort); err != nil {
+	if err := g.join([]string{nodes[0].addr().String()}, DefaultPort, testTimeout); err != nil {
 		t.Fatal(err)
 	}
 	id := testNet(0).ID

@@ -24,7 +24,7 @@ const (
 	// handoverDelay is how long records of managers that left gossip are kept after
 	// another manager has started to publish services, because it may not have
 	// published all of them yet.
-	handoverDelay = 10 * time.Second
+	handoverDelay = 4 * time.Second
 )
 
 // ServiceNames are the names of a service on its networks.
@@ -185,6 +185,9 @@ func (s *services) expire(publishes bool, now time.Time) {
 	clear(s.left)
 	s.changed = true
 }
+
+// isHandingOver reports whether records will expire without a further event.
+func (s *services) isHandingOver() bool { return len(s.left) > 0 && len(s.since) > 0 }
 
 // forgetAll marks all records as those of managers that left, because gossip starts
 // again.

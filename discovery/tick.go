@@ -79,17 +79,17 @@ func (l *loop) pendingWork(now time.Time) (pending, learning bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, n := range l.networks {
-		pending = pending || n.hasPendingWork()
+		pending = pending || n.hasPendingWork() || n.remembers && !l.clustered.IsZero()
 		learning = learning || now.Before(n.learningUntil)
 	}
-	return pending || l.incomplete, learning
+	return pending || l.incomplete || l.services.isHandingOver(), learning
 }
 
 // hasPendingWork reports whether the network's snapshot or records can change without an event.
 func (n *network) hasPendingWork() bool {
 	return len(n.delayedDeletes)+len(n.delayedIdentities) > 0 ||
 		n.waiting+n.disputes+n.orphans+n.unsigned+n.work.deferred > 0 ||
-		len(n.identities) != len(n.chosen) || // several claim one node, or one lives by its session
+		n.identitiesInDoubt() ||
 		len(n.acks.applied) > maxListed
 }
 
@@ -104,6 +104,7 @@ func (l *loop) tick() {
 		} else {
 			l.rereadRevocations()
 			l.watchNetworks()
+			l.echoRevocations()
 			l.reannounce()
 		}
 		if l.incomplete {
@@ -180,7 +181,7 @@ func (l *loop) watchNetworkLocked(m *membership, n *network, searching bool) (ch
 		l.dirtyPeers, changed = true, true
 	}
 	synced := m.synced || len(members) < 2
-	if synced && l.overdue(m) && n.forgetUnconfirmed() {
+	if synced && n.remembers && l.overdueLocked(m, n) && n.forgetUnconfirmed() {
 		l.cfg.Log.Info("removed endpoints of the last run that gossip did not confirm", "network", n.cfg.Name)
 		l.dirtyPeers, changed = true, true
 	}
@@ -216,8 +217,16 @@ func (l *loop) searchesLocked() bool {
 	return !l.gossip.answered.Load() && len(l.managers)+len(l.saved.Nodes) > 0 && time.Since(l.began) < limit
 }
 
-// overdue reports whether gossip has had enough time to confirm the remembered
-// endpoints of a network.
-func (l *loop) overdue(m *membership) bool {
-	return !l.clustered.IsZero() && time.Since(l.clustered) > l.unconfirmedFor && time.Since(m.joined) > l.unconfirmedFor
+// overdueLocked reports whether gossip has had enough time to confirm the remembered
+// endpoints of a network. If all its nodes have been heard, that is the time that a running node
+// gives to one that restarts.
+func (l *loop) overdueLocked(m *membership, n *network) bool {
+	since, limit := l.clustered, l.unconfirmedFor
+	switch {
+	case !since.IsZero() && n.isLearned():
+		limit = min(limit, n.deleteDelay)
+	case since.IsZero() && l.services.own != nil:
+		since = l.began // all nodes look for a manager, so one that stays alone is not the one that is cut off
+	}
+	return !since.IsZero() && time.Since(since) > limit && time.Since(m.joined) > limit
 }

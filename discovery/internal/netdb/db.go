@@ -47,7 +47,10 @@ type DB struct {
 	// Each has an element if its reader has work to do.
 	wakeRounds, wakeDigests, received, changes chan struct{}
 
+	reports chan Report
+
 	idle       atomic.Bool
+	slept      atomic.Bool             // this node has not run for a while, and no node has answered since
 	generation atomic.Uint64           // grows whenever the state may have changed
 	digests    atomic.Pointer[digests] // the last that were computed; see [DB.currentDigests]
 
@@ -58,8 +61,9 @@ type DB struct {
 
 	displaced map[string]bool // by name; guarded by memberlist's nodeLock. See displaced.go
 
-	repairLimit *rate.Limiter
-	syncSlots   chan struct{} // has an element for each background sync
+	repairLimit    *rate.Limiter
+	syncSlots      chan struct{} // has an element for each background sync
+	reconnectSlots chan struct{} // has an element for each attempt to reach a failed node
 
 	mu        sync.Mutex
 	networks  map[string]*joinedNetwork // joined, by ID
@@ -74,25 +78,27 @@ type joinedNetwork struct {
 	synced  bool               // the first sync has ended
 	cancel  context.CancelFunc // ends the first sync; nil: it is not running
 	agreed  time.Time          // when the entries last matched another node's
-	doubted bool               // a matching digest is not enough; see [DB.Doubt]
+	answers map[string]int     // by node, since this one last changed entries; see confirm.go
 	news    bool               // this node has changed entries since the last round
 }
 
 // Open starts NetworkDB. The node is idle until [DB.SetIdle] says otherwise.
 func Open(cfg Config) (*DB, error) {
 	db := &DB{
-		cfg:         cfg,
-		self:        cfg.NetworkDB.NodeID,
-		wakeRounds:  make(chan struct{}, 1),
-		wakeDigests: make(chan struct{}, 1),
-		received:    make(chan struct{}, 1),
-		changes:     make(chan struct{}, 1),
-		repairLimit: rate.NewLimiter(rate.Every(repairInterval), repairBurst),
-		syncSlots:   make(chan struct{}, maxSyncs),
-		networks:    make(map[string]*joinedNetwork),
-		agreed:      time.Now(),
-		displaced:   make(map[string]bool),
-		repaired:    make(map[string]uint64),
+		cfg:            cfg,
+		self:           cfg.NetworkDB.NodeID,
+		wakeRounds:     make(chan struct{}, 1),
+		wakeDigests:    make(chan struct{}, 1),
+		received:       make(chan struct{}, 1),
+		changes:        make(chan struct{}, 1),
+		reports:        make(chan Report, maxReports),
+		repairLimit:    rate.NewLimiter(rate.Every(repairInterval), repairBurst),
+		syncSlots:      make(chan struct{}, maxSyncs),
+		reconnectSlots: make(chan struct{}, maxReconnects),
+		networks:       make(map[string]*joinedNetwork),
+		agreed:         time.Now(),
+		displaced:      make(map[string]bool),
+		repaired:       make(map[string]uint64),
 	}
 	db.idle.Store(true)
 	t := &gatedTransport{NodeAwareTransport: cfg.Transport, open: make(chan struct{}), received: db.received}
@@ -107,6 +113,7 @@ func Open(cfg Config) (*DB, error) {
 	db.loops.Go(db.runRounds)
 	db.loops.Go(db.runDigests)
 	db.loops.Go(db.runRepairs)
+	db.loops.Go(db.runFollowUps)
 	go db.runProbes() // Close does not wait for a probe, which can take 8 s
 	return db, nil
 }
@@ -172,6 +179,7 @@ func (db *DB) noteOwnChange(id string) {
 	db.mu.Lock()
 	if n := db.networks[id]; n != nil {
 		n.news = true
+		clear(n.answers)
 	}
 	db.mu.Unlock()
 	db.noteChange()

@@ -54,8 +54,9 @@ func (d *delegate) NotifyMsg(b []byte) {
 		return
 	}
 	d.Delegate.NotifyMsg(b)
-	if isBulkSync(b) {
-		d.db.noteBulkSync(b)
+	if bulk := new(networkdb.BulkSyncMessage); isBulkSync(b) && decodeMessage(b, networkdb.MessageTypeBulkSync, bulk) {
+		d.db.noteBulkSync(bulk)
+		d.db.examineBulkSync(bulk)
 		d.db.noteChange()
 	} else if d.db.mayHaveNews() {
 		d.db.noteChange()
@@ -67,6 +68,13 @@ func (d *delegate) NotifyMsg(b []byte) {
 func decodeMessage(b []byte, want networkdb.MessageType, body interface{ Unmarshal([]byte) error }) bool {
 	var message networkdb.GossipMessage
 	return message.Unmarshal(b) == nil && message.Type == want && body.Unmarshal(message.Data) == nil
+}
+
+// encodeMessage encodes a message of NetworkDB. The generated code cannot fail.
+func encodeMessage(kind networkdb.MessageType, body interface{ Marshal() ([]byte, error) }) []byte {
+	data, _ := body.Marshal()
+	b, _ := (&networkdb.GossipMessage{Type: kind, Data: data}).Marshal()
+	return b
 }
 
 // isBulkSync reports whether a message of NetworkDB begins as a bulk sync does.
@@ -105,13 +113,17 @@ func (d *delegate) GetBroadcasts(overhead, limit int) [][]byte {
 // MergeRemoteState implements [memberlist.Delegate].
 func (d *delegate) MergeRemoteState(b []byte, join bool) {
 	d.Delegate.MergeRemoteState(b, join)
+	d.db.examinePushPull(b)
 	d.db.noteChange()
 }
 
 // NotifyJoin implements [memberlist.EventDelegate].
 func (d *delegate) NotifyJoin(n *memberlist.Node) {
-	d.db.dropAliveLocked(n)     //lockcheck:ignore memberlist holds nodeLock during this call
-	d.db.noteDisplacedLocked(n) //lockcheck:ignore likewise
+	if d.db.buryOwnRunLocked(n) { //lockcheck:ignore memberlist holds nodeLock during this call
+		return
+	}
+	d.db.dropAliveLocked(n)  //lockcheck:ignore likewise
+	d.db.noteRivalsLocked(n) //lockcheck:ignore likewise
 	d.EventDelegate.NotifyJoin(n)
 	d.db.noteChange()
 }
@@ -127,6 +139,7 @@ func (d *delegate) NotifyUpdate(n *memberlist.Node) {
 // NotifyLeave implements [memberlist.EventDelegate].
 func (d *delegate) NotifyLeave(n *memberlist.Node) {
 	delete(d.db.displaced, n.Name)
+	d.db.forgetAnswers(n.Name)
 	d.EventDelegate.NotifyLeave(n)
 	d.db.noteChange()
 }
@@ -139,9 +152,14 @@ func (d *delegate) NotifyPingComplete(n *memberlist.Node, rtt time.Duration, pay
 	if addr, ok := netip.AddrFromSlice(n.Addr); ok && d.db.cfg.RoundTrip != nil {
 		d.db.cfg.RoundTrip(addr.Unmap(), rtt)
 	}
-	if d.restore(n) {
-		d.db.forgetRepairs()
-		d.db.noteChange() // new digests are compared, which starts a sync
+	if d.settle(n) {
+		d.db.noteChange()
+		answered := *n
+		goLimited(d.db.syncSlots, func() { d.db.syncAll(answered) })
 	}
+	if d.db.slept.Swap(false) {
+		go d.db.wakeUp(*n)
+	}
+	d.db.countAnswer(n.Name)
 	d.db.compare(*n, parseDigests(payload))
 }

@@ -20,9 +20,12 @@
 // has digests of the membership and of its networks' entries. Nodes without the metadata
 // are called legacy nodes: they are never idle and have no digests.
 //
+// The libraries assume that a node hears most news. These files mend what one has missed while
+// it was away: stale.go, suspects.go, displaced.go and confirm.go.
+//
 // # Goroutines
 //
-// One goroutine sends gossip rounds, one probes, one computes digests, and one starts
-// repairs and reaps tombstones. Each sync has a goroutine of its own, because it blocks
+// One goroutine sends gossip rounds, one probes, one follows up on failures, one computes
+// digests, and one starts repairs and reaps tombstones. Each sync has a goroutine of its own, because it blocks
 // for up to 40 s if the other node is dead. An introduction has one, and one for each ping.
 package netdb

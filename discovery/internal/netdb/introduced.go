@@ -51,9 +51,7 @@ func isIntroduction(b []byte) bool { return bytes.HasPrefix(b, []byte(introducti
 func (db *DB) applyIntroduction(lib memberlist.Delegate, b []byte) {
 	db.noteIntroduction(db.knownNodes())
 	joins := joinsIn(b)
-	if state, err := marshalPushPull(joins); err == nil {
-		lib.MergeRemoteState(state, false)
-	}
+	lib.MergeRemoteState(encodeMessage(networkdb.MessageTypePushPull, &networkdb.NetworkPushPull{Networks: joins}), false)
 	for _, join := range joins {
 		db.setInSync(join.NetworkID, false)
 	}
@@ -84,12 +82,4 @@ func joinsIn(b []byte) (joins []*networkdb.NetworkEntry) {
 func parseJoin(b []byte) (ev networkdb.NetworkEvent, ok bool) {
 	ok = decodeMessage(b, networkdb.MessageTypeNetworkEvent, &ev)
 	return ev, ok && ev.Type == networkdb.NetworkEventTypeJoin
-}
-
-func marshalPushPull(networks []*networkdb.NetworkEntry) ([]byte, error) {
-	state, err := (&networkdb.NetworkPushPull{Networks: networks}).Marshal()
-	if err != nil {
-		return nil, err
-	}
-	return (&networkdb.GossipMessage{Type: networkdb.MessageTypePushPull, Data: state}).Marshal()
 }

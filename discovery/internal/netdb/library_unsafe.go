@@ -5,6 +5,7 @@ import (
 	"errors"
 	"reflect"
 	"sync"
+	"sync/atomic"
 	"time"
 	_ "unsafe" // for go:linkname
 
@@ -26,6 +27,15 @@ type nodeState struct {
 	Incarnation uint32
 	State       memberlist.NodeStateType
 	StateChange time.Time
+}
+
+// suspicion has the first fields of memberlist's timer for a suspect.
+type suspicion struct {
+	n        atomic.Int32  //nolint:unused // memberlist reads it
+	k        int32         //nolint:unused // likewise
+	min, max time.Duration //nolint:unused // likewise
+	start    time.Time
+	timer    *time.Timer // declares the suspect dead
 }
 
 // failedNode has the first field of NetworkDB's node.
@@ -56,8 +66,9 @@ type internals struct {
 	// The queues of memberlist's gossip rounds.
 	broadcasts, networkBroadcasts, nodeBroadcasts *memberlist.TransmitLimitedQueue
 
-	nodeLock *sync.RWMutex
-	nodes    *[]*nodeState // guarded by nodeLock
+	nodeLock   *sync.RWMutex
+	nodes      *[]*nodeState         // guarded by nodeLock
+	suspicions map[string]*suspicion // likewise
 
 	// Guarded by NetworkDB's lock.
 	failedNodes  map[string]*failedNode
@@ -84,6 +95,7 @@ func internalsOf(db *networkdb.NetworkDB) (*internals, error) {
 	return lib, errors.Join(
 		private.Read(&lib.config, lib.members, "config"),
 		private.Read(&lib.broadcasts, lib.members, "broadcasts"),
+		private.Read(&lib.suspicions, lib.members, "nodeTimers"),
 		private.Locate(&lib.nodeLock, lib.members, "nodeLock"),
 		private.Locate(&lib.nodes, lib.members, "nodes", reflect.TypeFor[nodeState]()),
 	)

@@ -16,10 +16,11 @@ const (
 	metaMarker     = "ovnd"
 	flagIdle       = 1 << 0
 	flagIntroduces = 1 << 1 // the node introduces itself if it joins a large swarm while it is idle
+	flagSettles    = 1 << 2 // the node finds the current run among several at one address
 )
 
 func appendMeta(meta []byte, idle bool) []byte {
-	flags := byte(flagIntroduces)
+	flags := byte(flagIntroduces | flagSettles)
 	if idle {
 		flags |= flagIdle
 	}

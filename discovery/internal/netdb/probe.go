@@ -3,9 +3,11 @@ package netdb
 import (
 	"maps"
 	"math/rand/v2"
+	"slices"
 	"time"
 
 	"github.com/hashicorp/memberlist"
+	"golang.org/x/sync/errgroup"
 
 	"github.com/ovnd/ovnd/internal/util/aligned"
 	"github.com/ovnd/ovnd/internal/util/syncs"
@@ -19,19 +21,51 @@ const (
 	reconnectBackoff     = 10
 	maxReconnectInterval = 5 * time.Minute
 	// maxReconnects limits the simultaneous attempts.
-	maxReconnects = 2
+	maxReconnects = 4
+	// minSleep is the shortest time without a tick that counts as a sleep.
+	minSleep = 2 * time.Second
+	// maxProbes limits the simultaneous probes of probeAll.
+	maxProbes = 32
 )
 
-// runProbes detects failures and reconnects to failed nodes until the DB is closed.
+// runProbes detects failures until the DB is closed.
 func (db *DB) runProbes() {
-	p := prober{db: db}
-	r := reconnector{db: db, slots: make(chan struct{}, maxReconnects)}
-	for range aligned.Ticks(db.ctx.Done(), db.lib.config.ProbeInterval) {
-		r.tick(time.Now())
+	p, interval := prober{db: db}, db.lib.config.ProbeInterval
+	last := time.Now().Round(0) // the wall clock, because the monotonic one stops while the machine is suspended
+	for range aligned.Ticks(db.ctx.Done(), interval) {
+		longest := interval * time.Duration(db.lib.members.GetHealthScore()+1) // of a probe
 		if n, ok := p.next(); ok && p.isDue(&n) {
 			db.probe(&n)
 		}
+		now := time.Now().Round(0)
+		if now.Sub(last) > longest+minSleep {
+			db.slept.Store(true)
+		}
+		last = now
 	}
+}
+
+// wakeUp probes all nodes when the first one has answered after a sleep. This node believes in nodes that have ended
+// meanwhile, and the others have forgotten them, so no sync says otherwise. It cannot begin sooner: a laptop wakes
+// before its network does, and would suspect everybody.
+func (db *DB) wakeUp(answered memberlist.Node) {
+	// Each point of the score prolongs a probe by a second, and each answer takes a point off.
+	for range db.lib.members.GetHealthScore() {
+		db.probe(&nodeState{Node: answered, State: memberlist.StateAlive})
+	}
+	db.probeAll(func(*nodeState) bool { return true })
+}
+
+// probeAll probes the live nodes that match, several at once.
+func (db *DB) probeAll(match func(*nodeState) bool) {
+	var probes errgroup.Group
+	probes.SetLimit(maxProbes)
+	for _, n := range db.liveNodesWith(match) {
+		if db.ctx.Err() == nil {
+			probes.Go(func() error { db.probe(&n); return nil })
+		}
+	}
+	_ = probes.Wait()
 }
 
 // probe pings a node, also indirectly, and suspects it if it does not answer.
@@ -78,7 +112,8 @@ func (p *prober) advance() (n nodeState, ok bool) {
 // isDue reports whether a node's turn is used. Suspects are always probed, because confirmations
 // shorten the suspicion. So are all nodes while this one doubts its own connectivity.
 func (p *prober) isDue(n *nodeState) bool {
-	if !n.isIdle() || n.State == memberlist.StateSuspect || p.db.lib.members.GetHealthScore() > 0 {
+	doubtsItself := p.db.lib.members.GetHealthScore() > 0 || p.db.slept.Load()
+	if !n.isIdle() || n.State == memberlist.StateSuspect || doubtsItself {
 		return true
 	}
 	p.idleTurns++
@@ -88,8 +123,18 @@ func (p *prober) isDue(n *nodeState) bool {
 // A reconnector tries to reach failed nodes, which may have been cut off rather than dead.
 type reconnector struct {
 	db       *DB
-	slots    chan struct{}        // has an element for each attempt in progress
 	failedAt map[string]time.Time // by name
+}
+
+// runFollowUps attends to failed nodes, suspects and unconfirmed entries until the DB is closed. It is apart
+// from the probes, which take up to 8 s each while this node is cut off.
+func (db *DB) runFollowUps() {
+	r := reconnector{db: db}
+	for now := range aligned.Ticks(db.ctx.Done(), db.lib.config.ProbeInterval) {
+		r.tick(now)
+		db.examineSuspects(now)
+		db.confirmEntries()
+	}
 }
 
 // tick starts the attempts of one probe interval.
@@ -104,7 +149,7 @@ func (r *reconnector) tick(now time.Time) {
 			r.failedAt[name] = now
 		}
 		if rand.Float64() < reconnectChance(now.Sub(r.failedAt[name]), r.db.lib.config.ProbeInterval, live) {
-			goLimited(r.slots, func() { _ = r.db.join(addr) })
+			r.db.reconnect(addr)
 		}
 	}
 }
@@ -115,6 +160,15 @@ func reconnectChance(age, tick time.Duration, live int) float64 {
 	interval := min(max(age/reconnectBackoff, tick), maxReconnectInterval)
 	return float64(tick) / float64(interval) / float64(max(live, 1))
 }
+
+// Reconnect tries to reach one of the failed nodes now, in the background.
+func (db *DB) Reconnect() {
+	if addrs := slices.Collect(maps.Values(db.failedNodes())); len(addrs) > 0 {
+		db.reconnect(addrs[rand.N(len(addrs))])
+	}
+}
+
+func (db *DB) reconnect(addr string) { goLimited(db.reconnectSlots, func() { _ = db.join(addr) }) }
 
 // failedNodes returns the addresses of the nodes that left without a word, by name.
 func (db *DB) failedNodes() map[string]string {

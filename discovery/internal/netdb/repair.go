@@ -18,7 +18,7 @@ const (
 	// slowVerifyNodes is the size of the smallest swarm in which that time is longer for idle nodes.
 	slowVerifyNodes = 32
 	// A mismatch starts a repair at most every repairInterval, after repairBurst in a row.
-	repairInterval, repairBurst = 10 * time.Second, 4
+	repairInterval, repairBurst = 2 * time.Second, 4
 	// maxRepaired limits the nodes whose last mismatch is remembered.
 	maxRepaired = 1 << 10
 	// maxSyncs limits the simultaneous syncs, except the first ones of networks.
@@ -37,7 +37,7 @@ func (db *DB) compare(with memberlist.Node, theirs *digests) {
 	}
 	db.mu.Lock()
 	defer db.mu.Unlock()
-	differ, mismatch := db.noteAgreementLocked(ours, theirs)
+	differ, mismatch := db.noteAgreementLocked(with.Name, ours, theirs)
 	// A sync cannot mend everything, for example while a node is displaced by its own last run.
 	if mismatch == 0 || db.repaired[with.Name] == mismatch || !db.repairLimit.Allow() {
 		return
@@ -56,16 +56,9 @@ func (db *DB) compare(with memberlist.Node, theirs *digests) {
 	})
 }
 
-// forgetRepairs allows another sync for the mismatches that a sync has not mended.
-func (db *DB) forgetRepairs() {
-	db.mu.Lock()
-	defer db.mu.Unlock()
-	clear(db.repaired)
-}
-
 // noteAgreementLocked records which digests match. It returns the networks that differ, and a hash
 // of all digests that do, 0 if there are none.
-func (db *DB) noteAgreementLocked(ours, theirs *digests) (differ []string, mismatch uint64) {
+func (db *DB) noteAgreementLocked(node string, ours, theirs *digests) (differ []string, mismatch uint64) {
 	now := time.Now()
 	pair := func(a, b uint64) uint64 {
 		return hashOf(binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, a), b))
@@ -84,21 +77,11 @@ func (db *DB) noteAgreementLocked(ours, theirs *digests) (differ []string, misma
 		case a != b:
 			differ = append(differ, id)
 			mismatch += pair(a, b)
-		case !n.doubted:
-			n.agreed = now
+		default:
+			n.agreed, n.answers[node] = now, confirmed
 		}
 	}
 	return differ, mismatch
-}
-
-// Doubt makes sure that a network gets a full sync within a minute. Digests do not cover the values
-// of deleted entries.
-func (db *DB) Doubt(id string) {
-	db.mu.Lock()
-	defer db.mu.Unlock()
-	if n := db.networks[id]; n != nil {
-		n.doubted = true
-	}
 }
 
 // runRepairs syncs what no digest has confirmed for syncInterval, and lets NetworkDB reap, until the

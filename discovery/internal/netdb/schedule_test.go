@@ -112,23 +112,6 @@ func TestLostEntryIsRepaired(t *testing.T) {
 	}
 }
 
-// Digests do not cover deleted entries, so a doubted network is synced although they match.
-func TestDoubt(t *testing.T) {
-	t.Parallel()
-	simulate(t, func(s *sim) {
-		s.grow(3, false)
-		s.dials.Store(0)
-		s.nodes[1].db.Doubt(testNetwork)
-		s.await(65*time.Second, "a sync", func() bool { return s.dials.Load() > 0 })
-		time.Sleep(time.Second)
-		s.dials.Store(0)
-		time.Sleep(2 * time.Minute)
-		if s.dials.Load() > 0 {
-			t.Error("the syncs go on")
-		}
-	})
-}
-
 // A new node syncs with one other, whatever their number, and does not wait for dead ones.
 func TestJoinAmongDeadNodes(t *testing.T) {
 	t.Parallel()

@@ -110,7 +110,7 @@ func (db *DB) JoinNetwork(id string) error {
 	}
 	db.setInSync(id, false) // or this node would gossip all entries of its first sync
 	db.mu.Lock()
-	db.networks[id] = &joinedNetwork{answer: make(chan struct{})}
+	db.networks[id] = &joinedNetwork{answer: make(chan struct{}), answers: make(map[string]int)}
 	db.mu.Unlock()
 	db.noteChange()
 	return nil
@@ -247,9 +247,8 @@ func (db *DB) tryFirstSync(id string, n *joinedNetwork, partner memberlist.Node,
 }
 
 // noteBulkSync records for which networks a bulk sync, which NetworkDB has applied, is an answer.
-func (db *DB) noteBulkSync(b []byte) {
-	var bulk networkdb.BulkSyncMessage
-	if !decodeMessage(b, networkdb.MessageTypeBulkSync, &bulk) || bulk.Unsolicited {
+func (db *DB) noteBulkSync(bulk *networkdb.BulkSyncMessage) {
+	if bulk.Unsolicited {
 		return
 	}
 	db.mu.Lock()
@@ -324,6 +323,16 @@ func (db *DB) SyncWith(node string, ids ...string) {
 	}
 }
 
+// syncAll syncs the membership with a node, and then all networks that both turn out to be on.
+func (db *DB) syncAll(with memberlist.Node) {
+	if db.syncMembership(with) != nil {
+		return
+	}
+	if ids := db.commonNetworks(with.Name); len(ids) > 0 {
+		_ = db.syncTables(with.Name, ids)
+	}
+}
+
 // Greet syncs the membership with up to limit legacy nodes, one after the other.
 func (db *DB) Greet(ctx context.Context, limit int) {
 	legacy := db.liveNodesWith((*nodeState).isLegacy)
@@ -370,7 +379,7 @@ func (db *DB) syncTables(node string, ids []string) error {
 	defer db.mu.Unlock()
 	for _, id := range ids {
 		if n := db.networks[id]; n != nil {
-			n.agreed, n.doubted = time.Now(), false
+			n.agreed, n.answers[node] = time.Now(), confirmed
 		}
 	}
 	return nil

@@ -1,0 +1,49 @@
+//go:build !race
+
+package netdb
+
+import (
+	"testing"
+	"time"
+
+	"github.com/hashicorp/memberlist"
+)
+
+// Docker's nodes and earlier releases answer a question with their deleted entries, also after they have left the network.
+func TestLegacyNodeAnswers(t *testing.T) {
+	simulate(t, func(s *sim) {
+		asker, owner := s.start(false), s.start(true)
+		s.await(time.Minute, "all have all entries", s.complete)
+		s.check(owner.lib.LeaveNetwork(testNetwork))
+		s.await(time.Minute, "the entry is gone", func() bool { return !asker.has(owner.name) })
+		asker.db.Ask(owner.name, testNetwork, []Entry{{testTable, testNetwork, owner.name, []byte("old")}})
+		select {
+		case r := <-asker.db.Reports():
+			if r.From != owner.name || len(r.Deleted) != 1 || r.Deleted[0].Key != owner.name {
+				t.Errorf("the answer is %+v", r)
+			}
+		case <-time.After(time.Second):
+			t.Error("no answer")
+		}
+	})
+}
+
+// One node suspects another, which has refuted that suspicion before.
+func TestMissedRefutation(t *testing.T) {
+	simulate(t, func(s *sim) {
+		s.grow(3, false)
+		s.await(time.Minute, "all have all entries", s.complete)
+		time.Sleep(10 * time.Second)
+		lib, name := s.nodes[1].db.lib, s.nodes[2].name
+		lib.nodeLock.Lock()
+		for _, n := range *lib.nodes {
+			if n.Name == name {
+				n.State, n.StateChange, n.Incarnation = memberlist.StateSuspect, time.Now(), n.Incarnation-1
+			}
+		}
+		lib.nodeLock.Unlock()
+		s.await(4*time.Second, "the suspicion ends", func() bool {
+			return len(s.nodes[1].db.liveNodesWith(func(n *nodeState) bool { return n.State == memberlist.StateSuspect })) == 0
+		})
+	})
+}
