@@ -114,6 +114,7 @@ func New(cfg Config) (*Server, error) {
 		routes(ovndRoutes(cfg)),
 		routes(unlistedRoutes(streams, cfg.Ovnd)),
 		routes(ipv6Routes(cfg.Ovnd)),
+		routes(keysRoutes(cfg.Ovnd)),
 		routes(apicore.ReconnectRoutes(cfg.Reconnect)),
 		routes(counterRoutes(cfg.Counters, cfg.Metrics, rm)),
 		routes(apicore.ProxyRoutes(streams, cfg.Proxies, upgradeConn)),

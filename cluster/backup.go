@@ -131,6 +131,7 @@ func (b *Backup) Restore(cfg Config, unlockKey string) error {
 		return err
 	}
 	keepOneManager(snapshot, b.NodeID)
+	markRestored(snapshot.Nodes, b.NodeID)
 	renumberKeys(cl, time.Now())
 	self := &swarmapi.RaftMember{RaftID: uint64(rand.Int64()) + 1, NodeID: b.NodeID, Addr: sc.AdvertiseAddr.String()}
 	if err := d.writeRaft(deks.GetKeys().CurrentDEK, self, snapshot); err != nil {

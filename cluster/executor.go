@@ -48,6 +48,7 @@ func (e *executor) Describe(context.Context) (*swarmapi.NodeDescription, error) 
 	labels[model.EngineLabelHostIP] = "true"
 	labels[model.EngineLabelFixedAddr] = "true"
 	labels[model.EngineLabelKeyRotation] = "true"
+	labels[model.EngineLabelKeyWait] = "true"
 	labels[spec.LabelChannel] = "true"
 	labels[LabelAddr] = e.advertise.String()
 	labels[LabelPortStart] = strconv.Itoa(int(LowestPort()))

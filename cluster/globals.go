@@ -34,6 +34,9 @@ var replaceGlobals = sync.OnceFunc(func() {
 	// All of SwarmKit's client connections use these interceptors.
 	prometheus.UnaryClientInterceptor = interceptHealth(prometheus.UnaryClientInterceptor)
 	prometheus.StreamClientInterceptor = interceptSession(prometheus.StreamClientInterceptor)
+	// And its servers use these.
+	prometheus.UnaryServerInterceptor = interceptHeartbeats(prometheus.UnaryServerInterceptor)
+	prometheus.StreamServerInterceptor = interceptRemoved(prometheus.StreamServerInterceptor)
 	grpclog.SetLoggerV2(grpclog.NewLoggerV2(io.Discard, io.Discard, grpcLog{}))
 })
 

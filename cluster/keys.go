@@ -46,11 +46,14 @@ const (
 type keySchedule struct {
 	Rotated time.Time // the last rotation
 	Pending int       `json:",omitempty"` // rotations until a removed node knows no key
+	Forced  bool      `json:",omitempty"` // they wait for no node
 }
 
-// isDue reports whether a rotation is due. A clock that was wrong causes one rotation.
-func (s keySchedule) isDue(now time.Time) bool {
-	return s.Pending > 0 || now.Sub(s.Rotated).Abs() >= keymanager.DefaultKeyRotationInterval
+// isDue reports whether a rotation is due. A clock that was wrong causes one rotation. mustWait is
+// called only during a replacement; see keys_wait.go.
+func (s keySchedule) isDue(now time.Time, mustWait func() bool) bool {
+	replacing := s.Pending > 0 && (s.Forced || !mustWait())
+	return replacing || now.Sub(s.Rotated).Abs() >= keymanager.DefaultKeyRotationInterval
 }
 
 // removeAndReplaceKeys removes a node, and makes the leader replace all keys. The request comes first, so that a
@@ -73,7 +76,7 @@ type keyRotator struct {
 }
 
 // look rotates the keys if that is due, and reports whether it did.
-func (k *keyRotator) look(s *store.MemoryStore, nodes []*swarmapi.Node, now time.Time) (rotated bool, err error) {
+func (k *keyRotator) look(s *store.MemoryStore, nodes []*swarmapi.Node, now time.Time, mustWait func() bool) (rotated bool, err error) {
 	if k.last.IsZero() {
 		k.last = now // the previous leader may have just rotated
 	}
@@ -84,8 +87,9 @@ func (k *keyRotator) look(s *store.MemoryStore, nodes []*swarmapi.Node, now time
 	if now.Sub(k.last) < gap {
 		return false, nil
 	}
-	s.View(func(tx store.ReadTx) { rotated = readKeyState(tx).isDue(now) })
-	if !rotated {
+	var state keyState
+	s.View(func(tx store.ReadTx) { state = readKeyState(tx) })
+	if state.cluster == nil || !state.isDue(now, mustWait) {
 		return false, nil
 	}
 	k.last = now // also after an error, because raft may commit the change all the same
@@ -124,13 +128,11 @@ func readKeyState(tx store.ReadTx) (s keyState) {
 			}
 		}
 	}
-	if len(s.requests) > 0 {
-		s.Pending = ringSize
+	for _, r := range s.requests {
+		s.Pending, s.Forced = ringSize, s.Forced || r.Annotations.Name == forcedRequest
 	}
 	return s
 }
-
-func (s keyState) isDue(now time.Time) bool { return s.cluster != nil && s.keySchedule.isDue(now) }
 
 // rotate rotates the keys once, and records that.
 func (s keyState) rotate(tx store.Tx, now time.Time) error {
@@ -143,7 +145,7 @@ func (s keyState) rotate(tx store.Tx, now time.Time) error {
 	for _, r := range s.requests {
 		err = errors.Join(err, store.DeleteResource(tx, r.ID))
 	}
-	return errors.Join(err, s.save(tx, keySchedule{Rotated: now, Pending: max(s.Pending-1, 0)}))
+	return errors.Join(err, s.save(tx, keySchedule{Rotated: now, Pending: max(s.Pending-1, 0), Forced: s.Forced && s.Pending > 1}))
 }
 
 func (s keyState) save(tx store.Tx, next keySchedule) error {

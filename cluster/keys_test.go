@@ -48,7 +48,7 @@ func lead(t *testing.T, s *store.MemoryStore, nodes []*swarmapi.Node, began time
 	t.Helper()
 	var k keyRotator
 	for d := from; d < end; d += step {
-		rotated, err := k.look(s, nodes, began.Add(d))
+		rotated, err := k.look(s, nodes, began.Add(d), func() bool { return false })
 		if err != nil {
 			t.Fatal(err)
 		}

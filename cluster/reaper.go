@@ -45,6 +45,7 @@ func (r *reaper) run(ctx context.Context) {
 		if !r.IsManager() {
 			clear(down)
 			log, keys = compactor{}, keyRotator{}
+			r.heartbeats.Clear()
 			continue
 		}
 		if m := r.manager(); m != nil {
@@ -53,6 +54,7 @@ func (r *reaper) run(ctx context.Context) {
 		}
 		if node := r.raftNode(); node == nil || !node.IsLeader() {
 			keys = keyRotator{}
+			r.heartbeats.Clear()
 		}
 		_, err := onManager(ctx, r.localNode, func(ctx context.Context, ctl swarmapi.ControlClient) (struct{}, error) {
 			resp, err := r.listNodes(ctx, ctl)
@@ -61,6 +63,7 @@ func (r *reaper) run(ctx context.Context) {
 			}
 			down.remove(ctx, r.log, ctl, down.due(resp.Nodes, r.NodeID(), time.Now()))
 			if node := r.raftNode(); node != nil && node.IsLeader() {
+				r.removeRevoked(ctx, ctl, resp.Nodes)
 				r.rotateKeys(&keys, node.MemoryStore(), resp.Nodes)
 				err = releaseLostAddrs(node.MemoryStore(), resp.Nodes)
 			}
@@ -73,9 +76,10 @@ func (r *reaper) run(ctx context.Context) {
 }
 
 func (r *reaper) rotateKeys(keys *keyRotator, s *store.MemoryStore, nodes []*swarmapi.Node) {
-	if rotated, err := keys.look(s, nodes, time.Now()); err != nil {
+	if rotated, err := keys.look(s, nodes, time.Now(), func() bool { return r.lacksLastKeys(nodes) }); err != nil {
 		r.log.Warn("the swarm keeps its keys for now", "error", err)
 	} else if rotated {
+		r.heartbeats.Clear()
 		r.log.Info("rotated the swarm's keys")
 	}
 }
@@ -115,7 +119,7 @@ func (d downNodes) due(nodes []*swarmapi.Node, self string, now time.Time) []*sw
 		if n.ID == self && n.ManagerStatus != nil && n.ManagerStatus.Leader {
 			leading = true
 		}
-		label := ephemeral(n)
+		label := engineLabel(n, LabelEphemeral)
 		left, down := label == ephemeralLeft, label == "true" && n.Status.State == swarmapi.NodeStatus_DOWN
 		gone := left || down
 		if n.ManagerStatus != nil || !gone {
@@ -140,12 +144,4 @@ func (d downNodes) due(nodes []*swarmapi.Node, self string, now time.Time) []*sw
 		return nil
 	}
 	return due
-}
-
-// ephemeral returns a node's LabelEphemeral.
-func ephemeral(n *swarmapi.Node) string {
-	if n.Description == nil || n.Description.Engine == nil {
-		return ""
-	}
-	return n.Description.Engine.Labels[LabelEphemeral]
 }

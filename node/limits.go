@@ -11,10 +11,11 @@ import (
 	"github.com/ovnd/ovnd/internal/disk/reserve"
 )
 
-// withShortages returns warnings with those about descriptors, memory, disk space and tasks, errors first.
+// withShortages returns warnings with those about descriptors, memory, disk space, keys and tasks, errors first.
 func (n *Node) withShortages(warnings []types.Warning, l *types.Limits) []types.Warning {
 	warnings = append(warnings, limits.Warnings(l)...)
 	warnings = append(warnings, n.diskWarnings()...)
+	warnings = append(warnings, n.keyWarnings()...)
 	if n.tasks != nil {
 		warnings = append(warnings, n.tasks.Warnings()...)
 	}

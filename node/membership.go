@@ -25,6 +25,8 @@ type swarmHooks struct {
 	joined  chan struct{} // closed when the first membership runs, or when the node stays outside of any swarm
 	changed chan struct{} // has an element if pending has changed
 
+	membership func() *overlay.Membership // returns nil outside a swarm
+
 	mu      sync.Mutex
 	pending swarmChanges
 }
@@ -279,7 +281,7 @@ func (n *Node) applyChanges(ctx context.Context, m *overlay.Membership, change s
 			n.tasks.Lost(taskID)
 		}
 	}
-	return m.SetGossipKeys(change.Keys) // last: it waits for the disk
+	return m.SetGossipKeys(change.Keys)
 }
 
 // adopt releases an address of an earlier run unless a sandbox claims it in time.

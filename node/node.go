@@ -166,6 +166,7 @@ func (n *Node) build() (err error) {
 		pool = n.overlay.NewSwarmPool(pool)
 	}
 	version, _, _ := Build()
+	n.swarm.membership = n.current
 	n.cluster, err = cluster.New(cluster.Config{
 		StateDir: n.dirs.ClusterDir(), ControlSocket: n.paths.SwarmSocket,
 		Hostname: n.cfg.Hostname, EngineVersion: version, Labels: n.engineLabels(), Resources: n.cfg.Resources,

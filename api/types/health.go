@@ -29,6 +29,8 @@ const (
 	WarnPortNotOpen        = "port-not-open"
 	WarnClearText          = "clear-text"
 	WarnNoKeys             = "no-keys"
+	WarnKeysWaiting        = "keys-waiting"
+	WarnRemoved            = "removed"
 	WarnAccessEnded        = "access-ended"
 	WarnNoMulticast        = "no-multicast"
 	WarnFlowLog            = "flow-log"
@@ -63,6 +65,8 @@ type Limits struct {
 	// Memory is the number of bytes in use. From MaxMemory on the node refuses connections.
 	Memory    uint64 `json:"Memory"`
 	MaxMemory uint64 `json:"MaxMemory"`
+	// Buffers is the number of bytes that are held or reserved for the data of connections.
+	Buffers uint64 `json:"Buffers"`
 	// Refused counts what the node has refused for lack of either, by use: published, proxy, egress, metrics,
 	// dns, swarm, task, api. Uses without any are absent.
 	Refused map[string]uint64 `json:"Refused"`

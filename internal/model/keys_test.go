@@ -26,7 +26,7 @@ func TestKeyReplacementWarnings(t *testing.T) {
 		"manager: d. Restart Docker":        {leader, node("d", swarm.NodeStateDown)},
 		"leader leader cannot replace them": {node("leader", swarm.NodeStateReady, "ovnd")},
 	} {
-		if got := strings.Join(KeyReplacementWarnings(nodes), "\n"); !strings.Contains(got, want) || (got == "") != (want == "") {
+		if got := strings.Join(KeyReplacementWarnings(nodes, nil), "\n"); !strings.Contains(got, want) || (got == "") != (want == "") {
 			t.Errorf("got %q, want %q", got, want)
 		}
 	}

@@ -10,13 +10,14 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/internal/testutil/tier"
 )
 
 // TestRemovalAmongReleases removes a node that reaches no manager, and so never hears of it. The others
 // stop talking to it, and replace the swarm's keys under steady requests. One of them runs an earlier version, and
-// one reaches no manager meanwhile.
+// one reaches no manager, so that the keys wait for the user.
 func TestRemovalAmongReleases(t *testing.T) {
 	tier.Full(t)
 	t.Parallel()
@@ -54,7 +55,7 @@ func testRemoval(t *testing.T, earlier string) {
 	m.waitPrints("down", "node", "inspect", "--format", "{{.Status.State}}", "away")
 	plain.mustAsk(nil, "steady", "http://db-plain/")
 	sealed.mustAsk(nil, "steady", "http://db-sealed/")
-	if r := m.run("node", "rm", "--force", "removed"); r.code != 0 || !strings.Contains(r.stderr, "reach no manager: away.") {
+	if r := m.run("node", "rm", "--force", "removed"); r.code != 0 || !strings.Contains(r.stderr, "would cut them off: away.") {
 		t.Fatalf("node rm: %+v", r)
 	}
 	began := time.Now()
@@ -67,6 +68,17 @@ func testRemoval(t *testing.T, earlier string) {
 		t.Error("the removed node reaches a plain network")
 	}
 
+	m.waitWarning(types.WarnKeysWaiting)
+	if eventually.Within(30 * time.Second).Holds(func() bool { return m.hasKeysAfter(before) == nil }) {
+		t.Error("the keys do not wait")
+	}
+	// It gets no address without a manager, but it still learns names from the others.
+	m.startAgent("--network", "sealed", "--name", "later")
+	waiting.waitNames("later", 1)
+	if r := m.run("swarm", "update", "--replace-keys"); r.code != 0 || !strings.Contains(r.stderr, "reach no manager: away.") {
+		t.Fatalf("swarm update: %+v", r)
+	}
+	began = time.Now()
 	eventually.Within(2*time.Minute).NoError(m.t, "all keys are new", func() error { return errors.Join(m.hasKeysAfter(before), old.hasKeysAfter(before)) })
 	t.Logf("all keys are new after %v", time.Since(began).Round(time.Second))
 	eventually.NoError(old.t, "gossip has lost the removed node", func() error { return lacksPeer(old, removed) })

@@ -77,12 +77,21 @@ func (h *health) checkConnection() {
 		h.add(types.WarnNoManager, level, "The managers do not accept this node: "+control.ManagerError().Error(),
 			`If they were restored from a backup that is older than this node or the swarm's CA, or have removed the node: `+
 				`"ovnd swarm leave --force", then "ovnd swarm join --token TOKEN HOST:PORT". The volumes stay`)
+	case lacksQuorum(control):
+		h.add(types.WarnNoManager, level, "The swarm has no leader, because half of its managers or more do not answer",
+			`Start those managers, or repair the network between them. If they are lost for good, run "ovnd swarm init --force-new-cluster" on one of the others`)
 	case control.ManagerError() != nil && len(managers) > 0:
 		h.add(types.WarnNoManager, level, "No manager answers: "+h.managerFailure(),
 			`Check that one runs and that this network lets the connection out (a login page? HTTPS_PROXY?). If it has moved: "ovnd up --join TOKEN HOST:PORT"`)
 	case alone:
 		h.add(types.WarnNoPeers, level, "This node is not connected to any other node, so no name resolves: "+h.managerFailure(), h.aloneRemedy())
 	}
+}
+
+// lacksQuorum reports whether a manager has answered that it has no leader. gRPC passes on only the text.
+func lacksQuorum(control Control) bool {
+	err := control.ManagerError()
+	return err != nil && strings.Contains(err.Error(), "does not have a leader")
 }
 
 // needsRejoin reports whether a session has failed because the node and the managers do not know each other.
@@ -115,8 +124,12 @@ func (h *health) aloneRemedy() string {
 	return "Check that a manager runs and that this network lets the connection out; the node keeps trying"
 }
 
-// checkIdentity reports copies of a state directory.
+// checkIdentity reports copies of a state directory, and a manager that was restored after its removal.
 func (h *health) checkIdentity() {
+	if !h.overlay.Control.HasWorkerRole() && h.IsRemoved(h.overlay.Swarm.NodeID()) {
+		h.add(types.WarnRemoved, types.LevelError, "The other nodes exchange no packets with this manager, because it was removed from the swarm",
+			`Promote another node, and run "ovnd node demote" and "ovnd node rm --force" for this one there. Then join it again`)
+	}
 	const remedy = `On the machine with the copied state directory run "ovnd down", delete that directory, and join again`
 	if slices.ContainsFunc(h.links, func(l relay.Link) bool { return l.Duplicate }) {
 		h.add(types.WarnDuplicate, types.LevelError, "Another machine uses this node's identity: one of the two is a clone", remedy)

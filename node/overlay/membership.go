@@ -245,6 +245,20 @@ func (m *Membership) TLSConfig() (*tls.Config, error) {
 	return c.TLS(m.sealing.roster.IsRemoved), nil
 }
 
+// IsRemoved reports whether a manager has signed the removal of a node.
+func (m *Membership) IsRemoved(nodeID string) bool { return m.sealing.roster.IsRemoved(nodeID) }
+
+// Reached returns the addresses of the nodes in gossip. It leaves out removed nodes, if the swarm has an ingress network.
+func (m *Membership) Reached() (addrs []netip.Addr) {
+	_, ingress := m.IngressBalancer()
+	for _, n := range m.disc.Status().Nodes {
+		if ingress == nil || ingress.Peers[n.Addr] == n.Name {
+			addrs = append(addrs, n.Addr)
+		}
+	}
+	return addrs
+}
+
 // Decisions are the swarm's latest decisions about the networks. A pointer is new for each
 // change, and nil if there is no decision yet.
 type Decisions struct {
@@ -309,7 +323,7 @@ func (m *Membership) publishServices(list *[]cluster.ServiceNames) error {
 	return m.disc.PublishServices(out)
 }
 
-// SetGossipKeys gives gossip the swarm's keys, and waits until they are on disk.
+// SetGossipKeys gives gossip the swarm's keys.
 func (m *Membership) SetGossipKeys(keys []cluster.Key) error {
 	if len(keys) == 0 {
 		return nil

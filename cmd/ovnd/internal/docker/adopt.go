@@ -13,6 +13,7 @@ import (
 	"github.com/moby/moby/client"
 	"github.com/spf13/cobra"
 
+	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 	"github.com/ovnd/ovnd/internal/model"
 )
@@ -93,13 +94,17 @@ func (d *dockerCLI) adoptNode(group *cobra.Command) {
 	}
 }
 
-// adoptNodeRemove makes `node rm` name the nodes that will miss the swarm's new keys.
+// adoptNodeRemove makes `node rm` name the nodes that the swarm's new keys wait for, and those that will miss them.
 func (d *dockerCLI) adoptNodeRemove(cmd *cobra.Command) {
 	cmd.Long = `Remove one or more nodes from the swarm.
 The other nodes stop exchanging packets with them, and the swarm's keys are replaced.`
 	cmd.PostRun = func(cmd *cobra.Command, _ []string) {
 		nodes, _ := d.Client().NodeList(cmd.Context(), client.NodeListOptions{}) // the command has done its work
-		d.c.Warn(model.KeyReplacementWarnings(nodes.Items))
+		var keys types.Keys
+		if api, err := d.c.API(); err == nil {
+			keys, _ = api.Keys(cmd.Context()) // an older node waits for nobody
+		}
+		d.c.Warn(model.KeyReplacementWarnings(nodes.Items, keys.Awaited))
 	}
 }
 

@@ -1,17 +1,21 @@
 package docker
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
 
 	"github.com/docker/cli/cli/streams"
 	"github.com/moby/moby/api/types/swarm"
+	"github.com/moby/moby/client"
 	"github.com/spf13/cobra"
 
+	ovnd "github.com/ovnd/ovnd/api/client"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/dockerapi"
 	"github.com/ovnd/ovnd/internal/guest"
+	"github.com/ovnd/ovnd/internal/model"
 )
 
 // adoptSwarm gives Docker's `swarm` commands ovnd's defaults, sources of join tokens
@@ -31,6 +35,24 @@ func (d *dockerCLI) adoptSwarm(group *cobra.Command) {
 	d.adoptInit(cli.Find(group, "init"))
 	d.adoptJoin(cli.Find(group, "join"))
 	d.adoptJoinToken(cli.Find(group, "join-token"))
+	d.adoptSwarmUpdate(cli.Find(group, "update"))
+}
+
+func (d *dockerCLI) adoptSwarmUpdate(cmd *cobra.Command) {
+	replace := cmd.Flags().Bool("replace-keys", false, "Replace the swarm's shared keys now, even if that cuts off nodes that reach no manager")
+	cmd.PostRunE = func(cmd *cobra.Command, args []string) error {
+		if !*replace {
+			return nil
+		}
+		return d.c.WithAPI(func(ctx context.Context, api *ovnd.Client, _ []string) error {
+			if err := api.ReplaceKeys(ctx); err != nil {
+				return err
+			}
+			nodes, _ := d.Client().NodeList(ctx, client.NodeListOptions{}) // the command has done its work
+			d.c.Warn(model.KeyReplacementWarnings(nodes.Items, nil))
+			return nil
+		})(cmd, args)
+	}
 }
 
 func (d *dockerCLI) adoptInit(cmd *cobra.Command) {
