@@ -8,6 +8,7 @@ import (
 	"net/netip"
 	"net/rpc"
 	"os"
+	"strings"
 	"sync"
 	"time"
 )
@@ -38,6 +39,7 @@ type HolderDial struct {
 	ID       int
 	To       string
 	Busy     bool // both ends send all the time
+	Bytes    int  // that the server sends first
 	Patience time.Duration
 }
 
@@ -73,9 +75,9 @@ func (h *Holder) accept(c net.Conn) {
 	_ = c.(*net.TCPConn).SetKeepAlive(false)
 	var d HolderDial
 	in := bufio.NewReader(c)
-	if _, err := fmt.Fscanln(in, &d.ID, &d.Busy); err == nil {
+	if _, err := fmt.Fscanln(in, &d.ID, &d.Busy, &d.Bytes); err == nil {
 		read := h.hold(d, c, in)
-		fmt.Fprintln(c, h.name)
+		fmt.Fprintln(c, strings.Repeat(" ", d.Bytes), h.name)
 		read()
 	}
 }
@@ -113,7 +115,7 @@ func (h *Holder) Dial(d HolderDial, server *string) error {
 	}
 	in := bufio.NewReader(c)
 	c.SetDeadline(time.Now().Add(d.Patience))
-	fmt.Fprintln(c, d.ID, d.Busy)
+	fmt.Fprintln(c, d.ID, d.Busy, d.Bytes)
 	if _, err := fmt.Fscanln(in, server); err != nil {
 		c.Close()
 		return err

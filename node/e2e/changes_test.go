@@ -53,6 +53,8 @@ type changes struct {
 	sockets          string // the directory of the holders' sockets
 	machine, outside *party
 	tasks            []*party // the containers, and then the services
+	table            func() []attempt
+	patience         time.Duration // for which an allowed connection is tried
 	ipv6             bool
 	held             map[int]*heldConn
 	lastID           int
@@ -76,8 +78,7 @@ type change struct {
 }
 
 func testOpenConnections(t *testing.T, soakSteps int, tun string) {
-	seed, _ := strconv.ParseUint(os.Getenv("OVND_SEED"), 10, 64)
-	c := newChanges(t, seed, tun)
+	c := newNodeChanges(t, tun)
 	deck := []func() change{
 		c.connect, c.connect, c.connect, c.connect, c.connect, c.disconnect, c.disconnect, c.disconnect, c.disconnect, c.disconnect,
 		c.upgradeNode, c.killNode, c.restartNeighbour, c.switchIPv6,
@@ -87,28 +88,46 @@ func testOpenConnections(t *testing.T, soakSteps int, tun string) {
 		steps = soakSteps
 	}
 	c.tryWays(true)
+	c.play(deck, steps, func(step change) {
+		c.checkHeld(step)
+		c.tryWays(step.restarted != nil)
+	})
+	t.Logf("survived a step: %v; were reset: %v", c.survived, c.ended)
+	checkStatus(t, c.node)
+}
+
+func chosenSeed() uint64 {
+	seed, _ := strconv.ParseUint(os.Getenv("OVND_SEED"), 10, 64)
+	return seed
+}
+
+// play takes steps from a deck, which it shuffles each time that it has been through, and checks after each.
+func (c *changes) play(deck []func() change, steps int, check func(change)) {
 	for i := range steps {
 		if i%len(deck) == 0 {
 			c.random.Shuffle(len(deck), func(i, j int) { deck[i], deck[j] = deck[j], deck[i] })
 		}
 		step := deck[i%len(deck)]()
-		t.Logf("seed %d, step %d, %d connections: %s", seed, i+1, len(c.held), step.text)
-		c.checkHeld(step)
-		c.tryWays(step.restarted != nil)
+		c.t.Logf("step %d, %d connections: %s", i+1, len(c.held), step.text)
+		check(step)
 	}
-	t.Logf("survived a step: %v; were reset: %v", c.survived, c.ended)
-	checkStatus(t, c.node)
 }
 
-func newChanges(t *testing.T, seed uint64, tun string) *changes {
-	n, outside := nodeWithOutside(t)
+func newChanges(n *node, seed uint64) *changes {
 	c := &changes{
 		node: n, random: rand.New(rand.NewPCG(seed, 0)), sockets: filepath.Join(filepath.Dir(n.stateDir), "holders"), ipv6: true,
 		held: make(map[int]*heldConn), survived: make(map[string]int), ended: make(map[string]int),
 	}
 	if err := os.Mkdir(c.sockets, 0o700); err != nil {
-		t.Fatal(err)
+		n.t.Fatal(err)
 	}
+	return c
+}
+
+func newNodeChanges(t *testing.T, tun string) *changes {
+	n, outside := nodeWithOutside(t)
+	c := newChanges(n, chosenSeed())
+	c.table, c.patience = c.ways, hangPatience
 	n.upInBackground(ovndPath, "--tun", tun).tolerateAbsence()
 	c.machine, c.outside = c.startOnHost(n, "machine"), c.startOnHost(outside.node, "outside")
 	l, image := newLayer(t), filepath.Join(t.TempDir(), "holder.tar")
@@ -343,24 +362,8 @@ func (c *changes) tryWays(restarted bool) {
 	for _, h := range c.held {
 		kept[h.attempt] = true
 	}
-	ways := c.ways()
-	ids, errs := make([]int, len(ways)), make([]error, len(ways))
-	var all sync.WaitGroup
-	for i, w := range ways {
-		c.lastID++
-		ids[i] = c.lastID
-		dial := HolderDial{ID: ids[i], To: w.to, Busy: c.random.IntN(5) == 0}
-		all.Go(func() {
-			for began := time.Now(); ; time.Sleep(100 * time.Millisecond) {
-				errs[i] = w.try(dial)
-				if _, failed := errors.AsType[rpc.ServerError](errs[i]); !failed || !restarted || time.Since(began) > hangPatience {
-					return
-				}
-			}
-		})
-	}
-	all.Wait()
-	if err := errors.Join(errs...); err != nil {
+	ways, ids, err := c.dialWays(restarted)
+	if err != nil {
 		c.t.Fatal(err)
 	}
 	c.refresh()
@@ -378,9 +381,32 @@ func (c *changes) tryWays(restarted bool) {
 	}
 }
 
+// dialWays tries all rows of the table at once, and returns them with the IDs of their connections.
+func (c *changes) dialWays(repeat bool) (ways []attempt, ids []int, err error) {
+	ways = c.table()
+	ids, errs := make([]int, len(ways)), make([]error, len(ways))
+	var all sync.WaitGroup
+	for i, w := range ways {
+		c.lastID++
+		ids[i] = c.lastID
+		// Connections join the budget for memory after 8 KiB, and leave the event loop after 64 KiB.
+		dial := HolderDial{ID: ids[i], To: w.to, Busy: c.random.IntN(5) == 0, Bytes: []int{0, 20 << 10, 100 << 10}[c.lastID%3], Patience: c.patience}
+		all.Go(func() {
+			for began := time.Now(); ; time.Sleep(100 * time.Millisecond) {
+				errs[i] = w.try(dial)
+				if _, failed := errors.AsType[rpc.ServerError](errs[i]); !failed || !repeat || time.Since(began) > hangPatience {
+					return
+				}
+			}
+		})
+	}
+	all.Wait()
+	return ways, ids, errors.Join(errs...)
+}
+
 func (w attempt) try(dial HolderDial) error {
-	if dial.Patience = denialPatience; w.allowed {
-		dial.Patience = hangPatience
+	if !w.allowed {
+		dial.Patience = denialPatience
 	}
 	var server string
 	switch err := w.client.calls.Call("Holder.Dial", dial, &server); {

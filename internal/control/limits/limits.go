@@ -33,6 +33,7 @@ func WatchMemory(ctx context.Context) error {
 func Current() *types.Limits {
 	l := &types.Limits{MaxDescriptors: budget.MaxDescriptors(), Refused: budget.Refused()}
 	l.Memory, l.MaxMemory = budget.Memory()
+	l.Buffers = uint64(budget.Buffers())
 	self, err := procfs.Self()
 	if err == nil {
 		l.Descriptors, err = self.FileDescriptorsLen()

@@ -55,6 +55,9 @@ func bufferLimit() int64 {
 	return max(size-ownMemory, size/4) / 4 * 3
 }
 
+// Buffers returns the bytes that all connections hold or have reserved.
+func Buffers() int64 { return buffers.total.Load() }
+
 // KernelBuffers returns the bytes that the kernel holds or may take for connections. A cgroup counts them too.
 func KernelBuffers() int64 { return buffers.kernel.Load() }
 

@@ -1,0 +1,158 @@
+package e2e
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
+)
+
+// This file has the steps of TestSwarmHeals.
+
+func (s *swarmChanges) deck() []func() change {
+	deck := []func() change{s.pause, s.cut, s.sleep, s.crash}
+	if tier.Soaking() {
+		deck = append(slices.Repeat(deck, 4), s.lose, s.lose, s.partition, s.partition, s.restart, s.restart, s.remove, s.remove, s.rotate, s.restore)
+	}
+	return deck
+}
+
+func (s *swarmChanges) anyNode() *node {
+	all := append(s.members(), s.guest)
+	return all[s.random.IntN(len(all))]
+}
+
+// during changes a service while some nodes are absent, and lets some time pass. The longest makes the managers give them up.
+func (s *swarmChanges) during(fault string, absent ...*node) change {
+	lasts := []time.Duration{2, 3, 3, 4}[s.random.IntN(4)] * time.Second
+	if tier.Soaking() {
+		lasts = []time.Duration{lasts, lasts, lasts, lasts, 8 * time.Second, 25 * time.Second}[s.random.IntN(6)]
+	}
+	text := s.changeService(absent...)
+	time.Sleep(lasts)
+	for _, n := range absent {
+		fault += " " + n.name
+	}
+	return change{text: fmt.Sprintf("%s for %v: %s", fault, lasts, text)}
+}
+
+// drop makes a machine drop the packets that match, until end is called. The rule is that of arriving packets.
+func (s *swarmChanges) drop(n *node, match string) (end func()) {
+	leaving := strings.NewReplacer("iifname", "oifname", "saddr", "daddr").Replace(match)
+	n.host.Nft(s.t, fmt.Sprintf(`table ip fault {
+		chain in { type filter hook input priority 0; %s drop; }
+		chain out { type filter hook postrouting priority 0; %s drop; }
+	}`, match, leaving), "-f", "-")
+	return func() { n.host.Nft(s.t, "", "delete", "table", "ip", "fault") }
+}
+
+const allPackets = `iifname "eth0"`
+
+func (n *node) resume() {
+	if err := n.process.Signal(syscall.SIGCONT); err != nil {
+		n.t.Fatal(err)
+	}
+}
+
+func (s *swarmChanges) pause() change {
+	n := s.anyNode()
+	n.suspend()
+	defer n.resume()
+	return s.during("pause", n)
+}
+
+func (s *swarmChanges) cut() change {
+	n := s.anyNode()
+	defer s.drop(n, allPackets)()
+	return s.during("cut", n)
+}
+
+func (s *swarmChanges) sleep() change {
+	n := s.anyNode()
+	n.suspend()
+	defer s.drop(n, allPackets)()
+	defer n.resume()
+	return s.during("sleep", n)
+}
+
+func (s *swarmChanges) lose() change {
+	n := s.anyNode()
+	defer s.drop(n, allPackets+" numgen random mod 100 < 30")()
+	return s.during("loss", n)
+}
+
+// partition leaves a manager and a worker to themselves.
+func (s *swarmChanges) partition() change {
+	m, w := s.managers[s.random.IntN(3)], s.workers[s.random.IntN(2)]
+	defer s.drop(m, allPackets+" ip saddr != "+w.addr)()
+	defer s.drop(w, allPackets+" ip saddr != "+m.addr)()
+	return s.during("partition", m, w)
+}
+
+func (n *node) upAgain() {
+	n.start("up", "--foreground", "--hostname", n.name)
+	n.waitReady()
+}
+
+func (s *swarmChanges) crash() change {
+	n := s.anyNode()
+	n.kill()
+	defer n.upAgain()
+	return s.during("crash", n)
+}
+
+func (s *swarmChanges) restart() change {
+	n := s.anyNode()
+	n.down()
+	defer n.upAgain()
+	return s.during("restart", n)
+}
+
+func (s *swarmChanges) rotate() change {
+	s.insist("swarm", "update", "--replace-keys")
+	return change{text: "rotation and " + s.sleep().text}
+}
+
+// remove removes a worker that does not hear of it. Then its machine joins as a new node.
+func (s *swarmChanges) remove() change {
+	n := s.workers[s.random.IntN(len(s.workers))]
+	id := n.status().NodeID
+	n.suspend()
+	s.insist("node", "rm", "--force", id)
+	step := s.during("removal", n)
+	s.wipe(n)
+	s.join(n)
+	return step
+}
+
+// wipe makes a machine lose its node and its disk.
+func (s *swarmChanges) wipe(n *node) {
+	n.kill()
+	eventually.NoError(s.t, "the disk is empty", func() error {
+		n.killTasks()
+		return os.RemoveAll(n.stateDir)
+	})
+}
+
+// restore loses all managers, and follows the manual to get them back.
+func (s *swarmChanges) restore() change {
+	first := s.managers[0]
+	file := filepath.Join(filepath.Dir(first.stateDir), "swarm.tar.gz")
+	s.insist("swarm", "backup", file)
+	lost := []string{s.managers[1].status().NodeID, s.managers[2].status().NodeID}
+	for _, m := range s.managers {
+		s.wipe(m)
+	}
+	first.up("--restore", file)
+	for i, id := range lost {
+		s.insist("node", "rm", "--force", id)
+		s.join(s.managers[1+i])
+	}
+	return change{text: "restore"}
+}
