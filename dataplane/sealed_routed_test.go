@@ -23,18 +23,34 @@ func withPrivateAddresses(w *sealedWorld) {
 	}
 }
 
+func (w *probedWorld) pingIsSealed() bool {
+	w.session(w.n1, w.n2)
+	before := w.n1.engine.Stats().Peers[0].Sessions[0].Sent
+	const pings = 5
+	for range pings {
+		w.mustPing(lab.Ping{})
+	}
+	return w.n1.engine.Stats().Peers[0].Sessions[0].Sent >= before+pings
+}
+
+// Packets stay sealed on a path that drops VXLAN, also after a rest and after a probe's answer.
+func TestSealedWhileVXLANIsBlocked(t *testing.T) {
+	w := probed(t, false)
+	sw, peer := w.n1.sw, w.n2.vtep
+	for i, step := range []func(){func() { sw.SetVXLANBlocked(peer, true) }, func() { sw.Rest(peer) }, func() { sw.SetDetour(peer, false) }} {
+		if step(); !w.pingIsSealed() {
+			t.Errorf("packets are clear after step %d", i+1)
+		}
+	}
+	if sw.SetVXLANBlocked(peer, false); w.pingIsSealed() {
+		t.Error("packets stay sealed when VXLAN passes again")
+	}
+}
+
 // A probe's answer lets VXLAN take a routed way between private addresses, but only until the next rest.
 func TestSealedUntilProbed(t *testing.T) {
 	w := probed(t, false, withPrivateAddresses)
-	pingIsSealed := func() bool {
-		w.session(w.n1, w.n2)
-		before := w.n1.engine.Stats().Peers[0].Sessions[0].Sent
-		const pings = 5
-		for range pings {
-			w.mustPing(lab.Ping{})
-		}
-		return w.n1.engine.Stats().Peers[0].Sessions[0].Sent >= before+pings
-	}
+	pingIsSealed := w.pingIsSealed
 	if !pingIsSealed() {
 		t.Error("the first packets are clear")
 	}

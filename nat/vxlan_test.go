@@ -62,3 +62,19 @@ func TestVXLANIsNotBlamed(t *testing.T) {
 		}
 	})
 }
+
+// On a path that has carried VXLAN, some lost probes do not make plain networks encrypt.
+func TestShortLossOfVXLAN(t *testing.T) {
+	simulate(t, func(w *world, _ *simNode) {
+		a, b := w.add("198.51.100.11", ""), w.add("198.51.100.12", "")
+		for pause := 3 * time.Second; pause < 4*time.Second; pause += 100 * time.Millisecond {
+			w.talk(a, b, pause)
+			w.do(func() { b.noVXLAN = true })
+			for range 24 {
+				w.talk(a, b, 50*time.Millisecond)
+				wantSealed(a, b, false)
+			}
+			w.do(func() { b.noVXLAN = false })
+		}
+	})
+}

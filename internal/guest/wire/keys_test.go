@@ -99,6 +99,23 @@ func TestRekeyLosesNoPacket(t *testing.T) {
 	eventually.Within(patience).True(t, "the old keys are gone", func() bool { return guest.indexes()+manager.indexes() == 2 })
 }
 
+// A datagram that was on its way while the keys changed still arrives after further pings.
+func TestOldKeysOutliveTheChange(t *testing.T) {
+	guest, manager, _ := udpPair(t, true)
+	old, late := guest.index(), guest.sealedByte()
+	manager.age(keylife.RekeyAfter)
+	guest.Ping()
+	eventually.Within(patience).True(t, "new keys", func() bool { return guest.index() != old })
+	socket, r := manager.path.Load().socket, newReceiver()
+	socket.SetPoller(noPoller{})
+	manager.path.Load().maintainKeys()
+	socket.handle(r, late, len(late), netip.AddrPort{})
+	r.flush()
+	if s := manager.counters.Stats(); s.RxPackets != 1 {
+		t.Errorf("of one packet: %+v", s)
+	}
+}
+
 // The kernel joins a datagram of the old keys and one of the new.
 func TestRunOfTwoKeys(t *testing.T) {
 	guest, manager, _ := udpPair(t, true)
