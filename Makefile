@@ -11,12 +11,14 @@ RACEPKGS ?= ./api/... ./cluster ./crypto/... ./dataplane/... ./discovery/... ./i
 RACEMORE ?= ./ovnet ./sandbox/...
 RACEGUESTS := TestGuestNode|TestGuestDaemon|TestOvnet$$
 RACENODES ?= OnOneMachine|Crash|RoundRobin|TasksOutlive
+# For the drawn faults that survive the tests of their own package.
+DRAWNODES ?= ./node/e2e
 # The released commits, oldest first. node/e2e reads this line.
 RELEASES := 5a7e056 a5526c0 69bd0b2 3d3029a eb41d1d 2993e20d e057da1c 2223e8f5 c510f8b8
 # Their exported names may change.
 TESTHELPERS := lab,bench/lab,crypto/swarmtest,node/workload/workloadtest
 
-.PHONY: build build-guest cross packages packages-guest check test stress test-modules api race race-packages race-flow race-nodes lint golangci-lint locks deadcode test-tools test-packaging mutants darwin-types vulncheck fuzz bench performance goals soak vm first-hour clean
+.PHONY: build build-guest cross packages packages-guest check test stress test-modules api race race-packages race-flow race-nodes lint golangci-lint locks deadcode test-tools test-packaging mutants draw darwin-types vulncheck fuzz bench performance goals soak vm first-hour clean
 
 build: ## the binary, static and stripped
 	CGO_ENABLED=0 $(GO) build -buildvcs=auto -trimpath -ldflags '$(LDFLAGS)' -o $(BIN)/ovnd ./cmd/ovnd
@@ -90,6 +92,10 @@ deadcode: $(BIN)/deadcode ## no function that only tests call
 
 mutants: $(BIN)/mutants ## a test finds each planted fault; MUTANTS=REGEXP selects some
 	CGO_ENABLED=0 $(BIN)/mutants -run '$(MUTANTS)' tools/mutants/faults/*.txt
+
+draw: $(BIN)/mutants ## the share of 100 random faults that the tests find; SEED=N draws others
+	CGO_ENABLED=0 OVND_TIER=$(or $(OVND_TIER),ci) $(BIN)/mutants -draw 100 -seed $(or $(SEED),1) -run '$(MUTANTS)' -then '$(DRAWNODES)' \
+		dataplane encap crypto netstack discovery nat node/overlay
 
 # It loads all source with its types, in a tenth of the time that compiling takes.
 darwin-types: $(BIN)/deadcode ## the program for macOS has no type errors

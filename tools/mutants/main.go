@@ -2,6 +2,7 @@
 // command gets the faulty one as an overlay. Run it in the root of the repository:
 //
 //	mutants [-run REGEXP] [-apply] FILE...
+//	mutants -draw COUNT [-seed N] [-then TEST] [-run REGEXP] DIRECTORY...
 //
 // The files have paragraphs like this one, and comments that begin with #:
 //
@@ -14,6 +15,8 @@
 // The lines with - are a text that the file has exactly once, and those with + replace it. test has one package, and
 // then test flags such as -run. It has to pass without the fault, and fail with it. Programs that the
 // test builds get the same overlay, so a test of whole nodes serves too, but takes longer.
+//
+// With -draw the faults are chosen by chance (draw.go). The share that the tests find measures them.
 package main
 
 import (
@@ -25,18 +28,31 @@ import (
 	"time"
 )
 
+var timeout = flag.Duration("timeout", 5*time.Minute, "after which a fault counts as found, because its tests hang")
+
 func main() {
-	only := flag.String("run", "", "plant only the faults whose description, file or test matches this `regexp`")
+	only := flag.String("run", "", "plant only the faults whose place, description, file or test matches this `regexp`")
 	applyOnly := flag.Bool("apply", false, "check only that the faults still apply")
+	count := flag.Int("draw", 0, "draw this `number` of faults from the directories")
+	seed := flag.Uint64("seed", 1, "of the draw")
+	then := flag.String("then", "", "the `package and flags` of the tests for a drawn fault that survives those of its own package")
 	flag.Parse()
-	if err := run(os.Stdout, flag.Args(), *only, *applyOnly); err != nil {
+	find := load
+	if *count > 0 {
+		find = func(dirs []string) ([]mutant, error) { return draw(dirs, *count, *seed, *then) }
+	}
+	mutants, err := find(flag.Args())
+	if err == nil {
+		err = run(os.Stdout, mutants, *only, *applyOnly)
+	}
+	if err != nil {
 		fmt.Fprintln(os.Stderr, "mutants:", err)
 		os.Exit(1)
 	}
 }
 
-func run(out io.Writer, files []string, only string, applyOnly bool) error {
-	mutants, err := load(files, only)
+func run(out io.Writer, all []mutant, only string, applyOnly bool) error {
+	mutants, err := matching(all, only)
 	if err != nil {
 		return err
 	}

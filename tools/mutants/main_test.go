@@ -47,7 +47,10 @@ func TestBroken(t *testing.T) { t.Fail() }`,
 			t.Fatal(err)
 		}
 		var out strings.Builder
-		err := run(&out, []string{"faults"}, "", false)
+		mutants, err := load([]string{"faults"})
+		if err == nil {
+			err = run(&out, mutants, "", false)
+		}
 		if err != nil {
 			out.WriteString(err.Error())
 		}
@@ -57,5 +60,38 @@ func TestBroken(t *testing.T) { t.Fail() }`,
 	}
 	if now, _ := os.ReadFile("p.go"); string(now) != source {
 		t.Errorf("the source has changed: %s", now)
+	}
+}
+
+func TestDraw(t *testing.T) {
+	t.Chdir(t.TempDir())
+	if err := os.MkdirAll("p/user", 0o700); err != nil {
+		t.Fatal(err)
+	}
+	for name, text := range map[string]string{
+		"go.mod": "module m\n",
+		"p/p.go": `package p
+func F(n int) int {
+	if n > 0 { n++ }
+	if n > 0 { n *= 2 }
+	return n
+}
+func G(n *int) { *n = 1 }
+func untested(n *int) { *n = 2; panic(0) }`,
+		"p/p_test.go":         `package p; import "testing"; func TestF(t *testing.T) { if F(1) != 4 { t.Fail() } }`,
+		"p/user/user_test.go": `package user; import ("testing"; "m/p"); func TestG(t *testing.T) { var n int; if p.G(&n); n != 1 { t.Fail() } }`,
+	} {
+		if err := os.WriteFile(name, []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	mutants, err := draw([]string{"p"}, 100, 1, "./p/user")
+	if err != nil {
+		t.Fatal(err)
+	}
+	var out strings.Builder
+	err = run(&out, mutants, "", false)
+	if err == nil || !strings.HasPrefix(err.Error(), "1 of 6 ") || !strings.Contains(out.String(), "drop *n = 2: it survives") {
+		t.Errorf("%v: %s", err, &out)
 	}
 }

@@ -14,17 +14,17 @@ type mutant struct {
 	place             string // FILE:LINE of its paragraph
 	fault, file, test string
 	old, new          []string // lines
+
+	// Of a drawn fault:
+	offset int    // of old in the file, which may have that text several times
+	then   string // like test, for a fault that survives that one; may be empty
 }
 
 // pkg returns the directory of the package whose tests have to find the fault.
 func (m *mutant) pkg() string { return strings.Fields(m.test)[0] }
 
-// load reads the mutants that match a regular expression.
-func load(files []string, only string) (all []mutant, err error) {
-	wanted, err := regexp.Compile(only)
-	if err != nil {
-		return nil, fmt.Errorf("-run: %w", err)
-	}
+// load reads the mutants of files.
+func load(files []string) (all []mutant, err error) {
 	for _, file := range files {
 		text, err := os.ReadFile(file)
 		if err != nil {
@@ -36,8 +36,17 @@ func load(files []string, only string) (all []mutant, err error) {
 		}
 		all = append(all, mutants...)
 	}
+	return all, nil
+}
+
+// matching returns the mutants that match a regular expression.
+func matching(all []mutant, only string) ([]mutant, error) {
+	wanted, err := regexp.Compile(only)
+	if err != nil {
+		return nil, fmt.Errorf("-run: %w", err)
+	}
 	all = slices.DeleteFunc(all, func(m mutant) bool {
-		return !slices.ContainsFunc([]string{m.fault, m.file, m.test}, wanted.MatchString)
+		return !slices.ContainsFunc([]string{m.place, m.fault, m.file, m.test}, wanted.MatchString)
 	})
 	if len(all) == 0 {
 		return nil, errors.New("no fault is selected: name their files, or change -run")

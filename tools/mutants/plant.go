@@ -33,21 +33,28 @@ type edit struct {
 	switched              bool // faultEnv turns the fault on. Otherwise it needs a binary of its own
 }
 
+func readSource(file string) (string, error) {
+	data, err := os.ReadFile(file)
+	return string(data), err
+}
+
 // editOf finds a mutant's place in its file.
 func editOf(m mutant) (edit, error) {
-	data, err := os.ReadFile(m.file)
+	source, err := readSource(m.file)
 	if err != nil {
 		return edit{}, err
 	}
-	source, old := string(data), strings.Join(m.old, "\n")
-	if n := strings.Count(source, old); n != 1 {
-		return edit{}, fmt.Errorf("it no longer applies: %s has its text %d times", m.file, n)
+	old, start := strings.Join(m.old, "\n"), m.offset
+	if start == 0 {
+		if n := strings.Count(source, old); n != 1 {
+			return edit{}, fmt.Errorf("it no longer applies: %s has its text %d times", m.file, n)
+		}
+		start = strings.Index(source, old)
 	}
-	syntax, err := parser.ParseFile(token.NewFileSet(), m.file, data, parser.SkipObjectResolution)
+	syntax, err := parser.ParseFile(token.NewFileSet(), m.file, source, parser.SkipObjectResolution)
 	if err != nil {
 		return edit{}, err
 	}
-	start := strings.Index(source, old)
 	e := edit{file: m.file, pkgName: syntax.Name.Name, source: source, start: start, end: start + len(old), text: strings.Join(m.new, "\n")}
 	offset := func(p token.Pos) int { return int(p - syntax.FileStart) }
 	for _, decl := range syntax.Decls {

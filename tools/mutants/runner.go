@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
 	"os"
 	"os/exec"
@@ -30,7 +31,7 @@ func (o *onces) do(key string, f func() (string, error)) (string, error) {
 	return once.(func() (string, error))()
 }
 
-var failedTest = regexp.MustCompile(`--- FAIL: \S+|(?m)^panic: .*`)
+var failedTest = regexp.MustCompile(`--- FAIL: \S+|(?m)^(panic|fatal error): .*`)
 
 // try says which test finds a fault, and how long that takes.
 func (r *runner) try(m mutant) (result string, err error) {
@@ -51,6 +52,9 @@ func (r *runner) try(m mutant) (result string, err error) {
 	output, err := runTests(binary, m, m.place)
 	found := failedTest.FindString(output)
 	switch {
+	case err == nil && m.then != "":
+		m.test, m.then = m.then, ""
+		return r.try(m)
 	case err == nil:
 		return "", fmt.Errorf("it survives go test %s", m.test)
 	case found == "":
@@ -76,7 +80,7 @@ func (r *runner) sharedBinary(pkg string) (string, error) {
 	return r.binaries.do(pkg, func() (string, error) {
 		var edits []edit
 		for _, m := range r.mutants {
-			if m.pkg() != pkg {
+			if m.pkg() != pkg && !strings.HasPrefix(m.then+" ", pkg+" ") {
 				continue
 			}
 			if e, _ := editOf(m); e.switched { // try reports the error
@@ -110,7 +114,7 @@ func (r *runner) compile(pkg string, edits ...edit) (binary string, err error) {
 
 // runTests runs a mutant's tests in their package's directory. It turns on the fault at a place, or none.
 func runTests(binary string, m mutant, place string) (output string, err error) {
-	cmd := exec.Command(binary, "-test.failfast", "-test.timeout=5m")
+	cmd := exec.Command(binary, "-test.failfast", "-test.timeout="+timeout.String())
 	for _, arg := range strings.Fields(m.test)[1:] {
 		if name, isFlag := strings.CutPrefix(arg, "-"); isFlag {
 			arg = "-test." + name
@@ -119,7 +123,7 @@ func runTests(binary string, m mutant, place string) (output string, err error) 
 	}
 	cmd.Dir = m.pkg()
 	flags := os.Getenv("GOFLAGS") + " -overlay=" + filepath.Join(filepath.Dir(binary), overlayFile)
-	cmd.Env = append(cmd.Environ(), faultEnv+"="+place, "GOFLAGS="+flags, "OVND_TIER=full")
+	cmd.Env = append(cmd.Environ(), faultEnv+"="+place, "GOFLAGS="+flags, "OVND_TIER="+cmp.Or(os.Getenv("OVND_TIER"), "full"))
 	b, err := cmd.CombinedOutput()
 	return string(b), err
 }
