@@ -21,7 +21,8 @@ func TestAwaited(t *testing.T) {
 	nodes := []*swarmapi.Node{
 		node("present", "192.0.2.1", ""), node("its earlier ID", "192.0.2.1", ""), node("asleep", "192.0.2.2", ""),
 		node("reached", "192.0.2.3", "127.0.0.1"), node("Docker", "", "192.0.2.4"), node("behind NAT", "192.168.1.2", ""),
-		node("restored", "192.0.2.5", ""), {ID: "never seen"},
+		node("restored", "192.0.2.5", ""),
+		{ID: "never seen"},
 	}
 	markRestored(nodes[6:], "manager")
 	reached := []netip.Addr{encap.NodeAddr("behind NAT")}

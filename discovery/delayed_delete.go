@@ -8,8 +8,6 @@ import (
 	"time"
 
 	"github.com/moby/moby/v2/daemon/libnetwork/networkdb"
-
-	"github.com/ovnd/ovnd/internal/util/syncs"
 )
 
 // deleteDelay is how long the records of a node are kept after it has left gossip
@@ -168,7 +166,6 @@ func (l *loop) noteNode(ev networkdb.WatchEvent) {
 			clear(l.failed)
 		}
 		l.failed[addr] = true
-		syncs.Signal(l.nodeLeft)
 	} else {
 		delete(l.failed, addr)
 	}

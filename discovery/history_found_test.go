@@ -39,15 +39,17 @@ func TestFoundHistories(t *testing.T) {
 		"a leave is forgotten":           {3, 1, "task 1 1 1; task 2 1 2 3s; sleep 1; end 0 1 2 32m"},
 		"a remembered task has ended":    {3, 1, "task 1 1 1; task 2 1 2 3s; stop 1; end 0 1 2 3s"},
 		"a node has gone in a sleep":     {8, 1, "sleep 1 6s; vanish 2; vanish 3; vanish 4; vanish 5; vanish 6"},
-		"only the sleeper knows a node":  {8, 1, "sleep 1 6s; vanish 2; restart 0; restart 3; restart 4; restart 5; restart 6; restart 7 6s"},
+		"only the sleeper knows a node":  {8, 1, "sleep 1 6s; vanish 2; vanish 3; vanish 4; vanish 5; vanish 6; restart 0; restart 7 6s"},
 		"nodes restart in a sleep":       {6, 1, "sleep 1 6s; restart 2; restart 3; restart 4 1m; restart 5 1m"},
 		"all managers restart":           {4, 3, "sleep 3 3s; stop 0; stop 1; stop 2"},
-		"managers on both sides":         {5, 3, "split 2 0 1 20m"},
+		"managers on both sides":         {5, 5, "split 2 0 1 1h"},
 		"idle nodes share a network":     {8, 1, "client 5 1 1; client 6 1 2; calm; cut 6; client 5 1 3 1300ms"},
 		"a restore undoes a removal":     {3, 1, "backup; remove 2 40s; restore"},
 		"a restore undoes a service":     {3, 1, "backup; service 0 0 1 3s; restore"},
 		"a remembered node is removed":   {4, 1, "stop 1; stop 2; stop 3 3s; return 3 5s; kill 0; kill 3; return 0; remove 3 5m"},
 		"a node returns without a task":  {3, 1, "task 1 2 1; task 2 2 2 6s; kill 2; end 0 2 2"},
+		"the manager's last run answers": {3, 1, "stop 2 40s; pause 1; remove 1 40s; return 1 7s; kill 0 12s; sleep 0 40s"},
+		"a removed node answers first":   {3, 1, "stop 2 3s; pause 1; remove 1 40s; restart 0; cut 0; return 1; return 2 1s"},
 		"a refutation is lost":           {8, 1, "loss 0 0 3 20s"},
 		"a node restarts in a partition": {3, 3, "task 0 2 1; task 2 2 2 3s; kill 0; cut 1 14s"},
 	} {
@@ -91,16 +93,6 @@ func TestManagerAloneForgets(t *testing.T) {
 			t.Fatal("it remembers nothing")
 		}
 		eventually.True(t, "it has forgotten them", func() bool { return manager.Status().Remembered == 0 })
-	})
-}
-
-// A sleeper's news of earlier runs does not make the current ones start gossip again.
-func TestEarlierRunsDisturbNobody(t *testing.T) {
-	inModelSwarm(t, 4, "sleep 1 6s; restart 2; restart 3 2m", func(t *testing.T, s *modelSwarm) {
-		name := s.machines[2].run.Name()
-		if _, err := s.calm(); err != nil || s.machines[2].run.Name() != name {
-			t.Errorf("its name was %s, and is %s: %v", name, s.machines[2].run.Name(), err)
-		}
 	})
 }
 

@@ -53,7 +53,7 @@ func (h history) GoString() string {
 // histories draws the frequent actions and the short times more often. The longest time is more than the half hour
 // for which NetworkDB remembers a deletion.
 func histories() *rapid.Generator[history] {
-	const actions = "task task task task task client end end end end drain service cut cut pause sleep sleep split loss return " +
+	const actions = "task task task task client client end end end end drain service cut cut cut pause sleep sleep split loss return " +
 		"restart stop crash kill vanish remove rotate backup restore calm calm"
 	times := slices.Repeat([]time.Duration{0, 0, 100, 300, 1000, 1000, 2000, 3000, 3000, 6000, 12_000, 40_000}, 12)
 	times = append(times, 200_000, 200_000, 1_900_000)
@@ -65,6 +65,9 @@ func histories() *rapid.Generator[history] {
 	})
 	return rapid.Custom(func(t *rapid.T) history {
 		h := history{Nodes: rapid.IntRange(3, 8).Draw(t, "nodes"), Managers: evenly(t, []int{1, 1, 3}), Talking: rapid.Bool().Draw(t, "talking")}
+		for _, e := range rapid.SliceOfN(events, 6, 8).Draw(t, "first tasks") {
+			h.Events = append(h.Events, event{"task", e.Node, e.Network, e.Host, time.Second})
+		}
 		for range 4 { // rapid's lists are short on average
 			h.Events = append(h.Events, rapid.SliceOfN(events, 0, 15).Draw(t, "events")...)
 		}
@@ -125,7 +128,7 @@ type outcome struct {
 	calms   int
 	slowest time.Duration
 	err     error
-	log     string // of all nodes, after an error
+	log     string // the end of all nodes' logs, after an error
 }
 
 // play lets a history happen in virtual time.
@@ -141,7 +144,7 @@ func (h history) play(t *testing.T) (r outcome) {
 				took, err := s.calm()
 				r.calms, r.slowest = r.calms+1, max(r.slowest, took)
 				if err != nil {
-					r.err, r.log = fmt.Errorf("event %d: %w", i, err), s.log.String()
+					r.err, r.log = fmt.Errorf("event %d: %w", i, err), lastLines(s.log.String(), 60)
 					return
 				}
 			}
@@ -150,6 +153,11 @@ func (h history) play(t *testing.T) (r outcome) {
 		}
 	})
 	return r
+}
+
+func lastLines(text string, count int) string {
+	lines := strings.Split(text, "\n")
+	return strings.Join(lines[max(len(lines)-count, 0):], "\n")
 }
 
 // calm ends all faults, and returns the time after which all tables stayed right.

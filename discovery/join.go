@@ -22,13 +22,16 @@ const (
 // keepJoined keeps this node in the same gossip cluster as the managers.
 func (l *loop) keepJoined(ctx context.Context, g *gossip) {
 	pause, reached := backoff.New(minJoinInterval, maxJoinInterval), false
-	for ctx.Err() == nil {
-		began := time.Now()
-		wait, nodeLeft := joinCheckInterval, l.nodeLeft
-		if l.joinOnce(g) {
-			pause.Reset()
-		} else {
+	for settled := false; ctx.Err() == nil; {
+		began, done := time.Now(), l.joinOnce(g)
+		// The node that has answered may be leaving, so the first success is checked once more.
+		wait, nodeLeft := maxJoinInterval, l.nodeLeft
+		switch {
+		case !done:
 			wait, nodeLeft = pause.Next()-time.Since(began), nil
+		case settled:
+			wait = joinCheckInterval
+			pause.Reset()
 		}
 		if !reached && g.answered.Load() {
 			reached = true
@@ -36,14 +39,14 @@ func (l *loop) keepJoined(ctx context.Context, g *gossip) {
 			syncs.Signal(l.reached)
 			g.joining.Go(func() { g.resync(ctx) })
 		}
+		settled = false
 		select {
 		case <-ctx.Done():
 		case <-l.joinNow:
 			pause.Reset()
 		case <-nodeLeft:
-			// Memberlist reports a leave before NetworkDB has removed the node.
-			backoff.Sleep(ctx, minJoinInterval)
 		case <-time.After(wait):
+			settled = done
 		}
 	}
 }

@@ -154,7 +154,7 @@ func TestRemovedDockerNode(t *testing.T) {
 func TestSuccessorDoesNotExcludeItself(t *testing.T) {
 	removed := newTestSwarm(t).member("removed", "ovndbbbbbbbb", ownVTEP.String())
 	v := newView(t)
-	v.opts.Encrypted = false
+	v.opts.Encrypted, v.self.name = false, "ovndaaaaaaaa"
 	v.self.trust.removed = func(id string) bool { return id == "removed" }
 	learn(t, v.network, identityTable, removed.name, removed.entry(v.cfg.ID))
 	if v.setMembers(map[netip.Addr]string{ownVTEP: v.self.name}); v.members[ownVTEP] != v.self.name {

@@ -132,7 +132,7 @@ func (l *loop) watchCluster() (usurpers []string, present bool) {
 			usurpers = append(usurpers, p.Name)
 		}
 	}
-	slices.SortFunc(nodes, func(a, b Node) int { return strings.Compare(a.Name, b.Name) })
+	slices.SortFunc(nodes, compareNames)
 	l.crowded = len(nodes) >= crowdedNodes
 	switch {
 	case !present:
@@ -147,11 +147,24 @@ func (l *loop) watchCluster() (usurpers []string, present bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if !slices.Equal(nodes, l.status.Nodes) {
+		if !containsAll(nodes, l.status.Nodes) {
+			syncs.Signal(l.nodeLeft)
+		}
 		l.status.Nodes, l.dirtyPeers = nodes, true
 	}
 	l.status.Running = l.status.Running || present
 	return usurpers, present
 }
+
+// containsAll reports whether nodes has each of some. Both are sorted by name.
+func containsAll(nodes, some []Node) bool {
+	return !slices.ContainsFunc(some, func(n Node) bool {
+		_, found := slices.BinarySearchFunc(nodes, n, compareNames)
+		return !found
+	})
+}
+
+func compareNames(a, b Node) int { return strings.Compare(a.Name, b.Name) }
 
 // watchNetworks updates the nodes on each network, and ends what has expired there.
 func (l *loop) watchNetworks() {

@@ -136,12 +136,15 @@ func (h *Holder) Mark(ids []int, _ *bool) error {
 	return nil
 }
 
-// Keep closes all other connections.
+// Keep ends all other connections, half of them by a reset.
 func (h *Holder) Keep(ids map[int]bool, _ *bool) error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	for id, end := range h.ends {
 		if !ids[id] {
+			if id%2 == 0 {
+				_ = end.conn.(*net.TCPConn).SetLinger(0)
+			}
 			end.conn.Close()
 			delete(h.ends, id)
 		}

@@ -37,7 +37,7 @@ func TestSwarmHeals(t *testing.T) {
 			s.startParties()
 			s.calm(change{text: "start"})
 			s.play(s.deck(), steps, s.calm)
-			t.Logf("slowest healing, by fault: %v", s.slowest)
+			t.Logf("slowest healing, of gossip and by fault: %v", s.slowest)
 			s.endParties()
 			s.expectUsage(began)
 		})
@@ -175,17 +175,24 @@ func (s *swarmChanges) calm(step change) {
 	s.t.Helper()
 	s.node = s.managers[0]
 	began := time.Now()
-	eventually.Within(healPatience).NoError(s.t, "the swarm has healed", func() error {
-		if err := errors.Join(s.findHolders(), s.compareTables()); err != nil {
-			return err
+	eventually.Within(healPatience).NoError(s.t, "the nodes agree on their networks", s.compareNetworks)
+	agreed := time.Since(began).Round(100 * time.Millisecond)
+	s.slowest["gossip"] = max(s.slowest["gossip"], agreed)
+	var last error
+	eventually.Within(healPatience).NoError(s.t, "the swarm has healed", func() (err error) {
+		if err = errors.Join(s.findHolders(), s.compareTables()); err == nil {
+			_, _, err = s.dialWays(false)
 		}
-		_, _, err := s.dialWays(false)
+		if err != nil && time.Since(began) > 8*time.Second && fmt.Sprintf("%.40v", err) != fmt.Sprintf("%.40v", last) {
+			s.t.Logf("after %v: %.300v", time.Since(began).Round(time.Second), err)
+			last = err
+		}
 		return err
 	})
 	kind, _, _ := strings.Cut(step.text, " ")
 	took := time.Since(began).Round(100 * time.Millisecond)
 	s.slowest[kind] = max(s.slowest[kind], took)
-	s.t.Logf("healed after %v", took)
+	s.t.Logf("gossip agreed after %v, healed after %v", agreed, took)
 	for _, p := range append(slices.Collect(maps.Keys(s.hosts)), s.visitor, s.outside) {
 		// Some connections stay open during the next fault.
 		_ = p.calls.Call("Holder.Keep", map[int]bool{s.lastID: true, s.lastID - 3: true, s.lastID - 10: true}, nil) // its task may be ending
@@ -212,27 +219,38 @@ func (s *swarmChanges) findHolders() (err error) {
 // of their networks. A dead endpoint shows here long before a client meets it.
 func (s *swarmChanges) compareTables() error {
 	var keys []uint64
-	views := make(map[string]map[*node]types.NetworkState)
 	for _, n := range s.members() {
 		status, err := n.tryStatus()
-		if err != nil || status.Sealing == nil || len(status.Warnings) > 0 {
-			return fmt.Errorf("%s: %v: %w", n.name, status.Warnings, err)
+		if err != nil {
+			return err
+		}
+		if status.Sealing == nil || len(status.Warnings) > 0 {
+			return fmt.Errorf("%s warns: %v", n.name, status.Warnings)
 		}
 		if keys != nil && !slices.Equal(keys, status.Sealing.Epochs) {
 			return fmt.Errorf("%s has the keys %v, and another node %v", n.name, status.Sealing.Epochs, keys)
 		}
 		keys = status.Sealing.Epochs
-		for _, nw := range status.Networks {
-			if views[nw.Name] == nil {
-				views[nw.Name] = make(map[*node]types.NetworkState)
-			}
-			views[nw.Name][n] = nw
-		}
 		for _, service := range status.Services {
 			i := slices.IndexFunc(s.tasks, func(p *party) bool { return p.name == service.Name })
 			if n.exe == ovndPath && (s.hosts[s.tasks[i]] == nil || len(service.Backends) != 1) {
 				return fmt.Errorf("%s has the service %+v", n.name, service)
 			}
+		}
+	}
+	return s.compareNetworks()
+}
+
+// compareNetworks is the part of compareTables that gossip alone has to mend.
+func (s *swarmChanges) compareNetworks() error {
+	views := map[string]map[*node]types.NetworkState{"ingress": {}, "plain": {}, "sealed": {}}
+	for _, n := range s.members() {
+		status, err := n.tryStatus()
+		if err != nil {
+			return err
+		}
+		for _, nw := range status.Networks {
+			views[nw.Name][n] = nw
 		}
 	}
 	return errors.Join(compareViews(views["ingress"]), compareViews(views["plain"]), compareViews(views["sealed"]))

@@ -18,12 +18,15 @@ import (
 func TestRemovedNodeGetsNoKeys(t *testing.T) {
 	tier.CI(t)
 	t.Parallel()
-	m, w := managerAndWorker(t)
+	hosts, addrs := threeMachines(t, privateLAN, 24)
+	m := newNode(t, hosts[0], "n1", addrs[0]).up()
+	w := newNode(t, hosts[1], "n2", addrs[1]).up(m.joinArgs()...)
 	before := m.status().Sealing.Epochs
 	eventually.NoError(t, "the worker has keys", func() error { return w.logged("gossip joined") })
 	w.suspend()
 	m.must("node", "rm", "--force", w.name)
 	eventually.True(t, "the manager has a new key", func() bool { return !slices.Equal(m.status().Sealing.Epochs, before) })
+	withoutManagers(t, w.host) // or the answer to a heartbeat would end it before it has read the keys
 	w.resume()
 	w.waitLog("the managers have removed this node")
 	if w.logged("gossip keys rotated") == nil {

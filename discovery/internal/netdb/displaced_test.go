@@ -28,3 +28,20 @@ func TestLateNewsOfAnEarlierRun(t *testing.T) {
 		}
 	})
 }
+
+// A node that hears of its own earlier run stays in NetworkDB, unless some node could not tell the two runs apart.
+func TestNewsOfOwnEarlierRun(t *testing.T) {
+	for _, legacy := range []bool{false, true} {
+		simulate(t, func(s *sim) {
+			n := s.start(false)
+			s.start(legacy)
+			s.await(time.Minute, "all have all entries", s.complete)
+			n.db.lib.nodeLock.Lock() // as memberlist does
+			n.db.lib.config.Events.NotifyJoin(&memberlist.Node{Name: "earlier", Addr: n.addr.Addr().AsSlice(), Port: n.addr.Port()})
+			n.db.lib.nodeLock.Unlock()
+			if stays := n.has(n.name); stays == legacy {
+				t.Errorf("beside a legacy node: %t; it stays: %t", legacy, stays)
+			}
+		})
+	}
+}

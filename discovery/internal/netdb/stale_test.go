@@ -47,3 +47,25 @@ func TestMissedRefutation(t *testing.T) {
 		})
 	})
 }
+
+// Of many idle nodes, a few share a network. One of them misses an entry there.
+func TestEntriesAreConfirmed(t *testing.T) {
+	simulate(t, func(s *sim) {
+		s.grow(30, false)
+		few := s.nodes[26:]
+		for _, n := range few {
+			s.check(n.db.JoinNetwork("small"))
+		}
+		for _, key := range []string{"a", "b", "c", "d", "e", "f"} {
+			time.Sleep(20 * time.Second)
+			few[1].cutOff.Store(true)
+			s.check(few[0].db.CreateEntry(testTable, "small", key, []byte(key)))
+			time.Sleep(4 * time.Second)
+			few[1].cutOff.Store(false)
+			s.await(8*time.Second, "the entry arrives", func() bool {
+				_, err := few[1].db.GetEntry(testTable, "small", key)
+				return err == nil
+			})
+		}
+	})
+}
