@@ -224,8 +224,11 @@ func (p *simPort) DialTimeout(addr string, timeout time.Duration) (net.Conn, err
 	ours, theirs := net.Pipe()
 	go func() {
 		p.net.awaitThaw(to.addr.Addr())
-		to.streams <- &simConn{Conn: theirs, port: to, remote: p.addr}
-		time.AfterFunc(simConnLife, func() { theirs.Close() }) // the port may have closed without accepting it
+		select {
+		case to.streams <- &simConn{Conn: theirs, port: to, remote: p.addr}:
+		default: // the backlog is full
+		}
+		time.AfterFunc(simConnLife, func() { theirs.Close() }) // nobody may accept it
 	}()
 	return &simConn{Conn: ours, port: p, remote: to.addr}, nil
 }
