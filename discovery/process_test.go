@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"flag"
 	"fmt"
+	"io"
 	"net"
 	"net/netip"
 	"os"
@@ -91,6 +92,10 @@ func loopbackUp() error {
 
 // childMain runs the node until it is killed.
 func childMain(spec string) error {
+	go func() { // the input ends if the test has crashed
+		_, _ = io.Copy(io.Discard, os.Stdin)
+		os.Exit(1)
+	}()
 	var c child
 	if err := json.Unmarshal([]byte(spec), &c); err != nil {
 		return err
@@ -145,6 +150,9 @@ func (c *child) start(t *testing.T, host *lab.Host) {
 		t.Fatal(err)
 	}
 	cmd.Stdout = w
+	if _, err := cmd.StdinPipe(); err != nil {
+		t.Fatal(err)
+	}
 	if host != nil {
 		c.kill = host.Start(cmd).Kill
 	} else {

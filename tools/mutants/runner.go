@@ -2,6 +2,7 @@ package main
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -124,6 +125,10 @@ func runTests(binary string, m mutant, place string) (output string, err error) 
 	cmd.Dir = m.pkg()
 	flags := os.Getenv("GOFLAGS") + " -overlay=" + filepath.Join(filepath.Dir(binary), overlayFile)
 	cmd.Env = append(cmd.Environ(), faultEnv+"="+place, "GOFLAGS="+flags, "OVND_TIER="+cmp.Or(os.Getenv("OVND_TIER"), "full"))
+	cmd.WaitDelay = time.Second // a test that has crashed may leave a child, which keeps the pipe open
 	b, err := cmd.CombinedOutput()
+	if errors.Is(err, exec.ErrWaitDelay) { // the tests have passed
+		err = nil
+	}
 	return string(b), err
 }
