@@ -90,3 +90,23 @@ func TestFragmentsWithDF(t *testing.T) {
 	}
 	expect(sent)
 }
+
+// A path is probed for the largest datagram that its networks send.
+func TestLargestDatagramOfAPath(t *testing.T) {
+	for encrypted, overhead := range map[bool]int{false: encap.PlainOverhead, true: encap.SealedOverhead} {
+		w := probed(t, encrypted)
+		if paths := w.n1.sw.Paths(); len(paths) != 1 || paths[0].MaxNative != w.snap.MTU+overhead {
+			t.Errorf("encrypted %t: the paths are %+v, want one for %d bytes", encrypted, paths, w.snap.MTU+overhead)
+		}
+	}
+}
+
+// A message of a session that the kernel refuses is counted as dropped.
+func TestControlMessageWithoutARoute(t *testing.T) {
+	sw := probed(t, true).n1.sw
+	sw.SendControl(netip.MustParseAddr("203.0.113.9"), make([]byte, 32))
+	checkLedger(t, sw)
+	if drops := sw.Stats().Total.Drops; len(drops) == 0 {
+		t.Error("no drop is counted")
+	}
+}

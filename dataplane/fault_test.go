@@ -233,6 +233,19 @@ func TestFaultsOnPackets(t *testing.T) {
 			t.Errorf("%d bytes after %v, %v", len(got), took, err)
 		}
 	})
+	t.Run("the last packet of a sandbox gets its delay", func(t *testing.T) {
+		slow := between
+		slow.Delay, slow.OneWay = time.Second, true
+		faults := w.setFaults(slow)
+		began := time.Now()
+		api.mustDial("udp", 0, at(db.a, 80)).Write([]byte("last"))
+		w.until("the packet meets the fault", func() bool { return faults[0].Counts().Packets > 0 })
+		w.closes()
+		w.nodes[0].AwaitDelayed(nil, time.Minute) // the ports of this test have no Sandbox
+		if took := time.Since(began); took < slow.Delay {
+			t.Errorf("the wait ends after %v", took)
+		}
+	})
 	t.Run("the end of a delay releases its packets, and each queue has its own limit", func(t *testing.T) {
 		slow := between
 		// In one direction, because the nodes end the fault one after the other.

@@ -126,7 +126,7 @@ func TestRulesEndConnections(t *testing.T) {
 	greeted(t, web.mustDial("tcp", 0, at(db.a, 50051)))
 }
 
-// An idle client learns of the end even if the network loses a reset.
+// An idle client learns of the end even if the network loses resets.
 func TestRulesRepeatResets(t *testing.T) {
 	w := newVIPWorld(t, false)
 	db, web := w.guest(0, 1), w.guest(1, 3)
@@ -139,7 +139,7 @@ func TestRulesRepeatResets(t *testing.T) {
 	asked(t, web.mustDial("udp", 0, at(db.a, 80)), 10)                                                    // so that one has arrived
 	web.protect(new(sourceRules))                                                                         // which drops the reset
 	db.protect(&sourceRules{open: []firewall.Flow{flowOf(c, true)}})
-	w.until("the reset is lost", func() bool { return drops(w.nodes[1])[dataplane.DropDenied.String()] > 0 })
+	w.until("two resets are lost", func() bool { return drops(w.nodes[1])[dataplane.DropDenied.String()] > 1 })
 	w.nodes[1].SetRules(w.snap.ID, web.a, nil)
 	wantReset(t, c)
 }

@@ -1,13 +1,18 @@
 package dataplane
 
 import (
+	"bytes"
+	"encoding/binary"
+	"net/netip"
 	"testing"
 
 	"golang.org/x/sys/unix"
 
+	"github.com/ovnd/ovnd/dataplane/internal/ether"
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/dataplane/tun"
 	"github.com/ovnd/ovnd/dataplane/uring"
+	"github.com/ovnd/ovnd/encap"
 )
 
 // Forwarding works on a kernel that refuses every super-packet with a small last
@@ -53,5 +58,27 @@ func TestSuperPacketsRefused(t *testing.T) {
 		if got := n.sw.Stats().Total.Drops[DropPortWrite.String()]; got != 0 {
 			t.Errorf("%d packets were dropped, want none", got)
 		}
+	}
+}
+
+// Of two acknowledgments that wait for the same sandbox, the later one is written, and both are counted.
+func TestLaterAcknowledgmentIsWritten(t *testing.T) {
+	w, to := newTUNWriter(nil), new(portWriter)
+	var frame []byte
+	for number := range uint32(2) {
+		frame = make([]byte, pkt.MetaLen+encap.IPv4HeaderLen+encap.TCPHeaderLen)
+		packet := frame[pkt.MetaLen:]
+		encap.PutIPv4(packet, netip.MustParseAddr("10.0.0.1"), netip.MustParseAddr("10.0.0.2"), encap.ProtocolTCP, encap.TCPHeaderLen)
+		segment := packet[encap.IPv4HeaderLen:]
+		binary.BigEndian.PutUint32(segment[8:], 1000+number)
+		segment[12], segment[13], segment[14] = 5<<4, 0x10, 1 // no options, ACK, an open window
+		ip, err := encap.ParseIP(packet)
+		if err != nil {
+			t.Fatal(err)
+		}
+		w.send(to, ether.Addrs{}, frame, &ip, 1, len(packet))
+	}
+	if len(w.queued) != 1 || w.queued[0].packets != 2 || !bytes.Equal(unsafeBytes(&w.queued[0].pieces[0]), frame) {
+		t.Errorf("the queue is %+v, want the second acknowledgment for both", w.queued)
 	}
 }

@@ -74,6 +74,9 @@ func TestTooManyIdentities(t *testing.T) {
 	if snap, _ := v.snapshot(1); snap.Identities[owner.node].Static != owner.identity().Static {
 		t.Errorf("real node is missing among %d identities", len(v.network.identities))
 	}
+	if v.network.identities[mallory.identity().Name] == nil {
+		t.Error("a member of the network has lost its identity with the strangers")
+	}
 }
 
 func quiet(t *testing.T) *Discovery {

@@ -30,6 +30,7 @@ type testNAT struct {
 	nodes map[netip.Addr]*testLink // by address in gossip
 	loss  float64                  // share of the packets
 	cut   bool
+	noTCP bool // only datagrams cross
 }
 
 // A testLink is the Link of one node.
@@ -52,6 +53,9 @@ func (l *testLink) Send(to netip.Addr, packet []byte) {
 	defer l.nat.mu.Unlock()
 	peer := l.nat.nodes[to]
 	if peer == nil || l.nat.cut || rand.Float64() < l.nat.loss {
+		return
+	}
+	if ip, err := encap.ParseIP(packet); err == nil && ip.Protocol == encap.ProtocolTCP && l.nat.noTCP {
 		return
 	}
 	select {
@@ -163,6 +167,25 @@ func TestNodesBehindNAT(t *testing.T) {
 	}
 	nat.mend()
 	seen()
+}
+
+// News crosses NAT in datagrams. Without them it would wait for the next full exchange over TCP.
+func TestDatagramsCrossNAT(t *testing.T) {
+	t.Parallel()
+	nat := &testNAT{nodes: make(map[netip.Addr]*testLink)}
+	addr := publicNet.Addr().Next().Next()
+	manager, _ := nat.start(t, addr, addr, t.TempDir())
+	alice, _ := nat.start(t, homeAddr, encap.NodeAddr("alice"), t.TempDir())
+	alice.Join([]string{addr.String()})
+	manager.join(0)
+	alice.join(0)
+	alice.add(0, 1)
+	manager.waitNamed(0, 1)
+	nat.mu.Lock()
+	nat.noTCP = true
+	nat.mu.Unlock()
+	alice.add(0, 2)
+	manager.waitNamed(0, 2)
 }
 
 // Connections that begin with a TLS handshake arrive at the Link unread. They wait for

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/ovnd/ovnd/internal/model/directory"
 )
@@ -284,5 +285,16 @@ func TestOwnBackend(t *testing.T) {
 	}
 	if x, _, _ := s.selectFor(directory.TCP, 80, netip.Addr{}).next(); x != own {
 		t.Errorf("the turn of %s went to %s", own.addr, x.addr)
+	}
+}
+
+// The first handshake gives a backend's round trip. Each later one moves it by an eighth.
+func TestRoundTripIsSmoothed(t *testing.T) {
+	var b backend
+	for _, step := range [][2]time.Duration{{0, 0}, {80, 80}, {160, 90}, {0, 90}} {
+		b.answered(step[0])
+		if got := time.Duration(b.roundTrip.Load()); got != step[1] {
+			t.Errorf("after a handshake of %v the round trip is %v, want %v", step[0], got, step[1])
+		}
 	}
 }

@@ -192,6 +192,9 @@ func TestUDPFlowsExpire(t *testing.T) {
 	if n := l.b.udp.Len(); n != 1 {
 		t.Errorf("%d flows after the timeout of unanswered flows, want 1", n)
 	}
+	if n := l.b.Stats().Services[0].Backends[0].Active; n != 1 {
+		t.Errorf("the backend has %d active flows, want 1", n)
+	}
 	l.b.udp.Expire(now.Add(181 * time.Second))
 	if n := l.b.udp.Len(); n != 0 {
 		t.Errorf("%d flows after the timeout of all flows, want none", n)

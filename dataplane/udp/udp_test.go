@@ -331,6 +331,13 @@ func TestShutdown(t *testing.T) {
 	}
 }
 
+func TestCloseFreesThePort(t *testing.T) {
+	h := lab.New(t).Host("a")
+	h.Addr("lo", "192.0.2.1/32")
+	open(t, h, "192.0.2.1:4789").Close()
+	open(t, h, "192.0.2.1:4789")
+}
+
 // Each error names the cause and the remedy.
 func TestListenErrors(t *testing.T) {
 	h := lab.New(t).Host("a")

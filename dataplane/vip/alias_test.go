@@ -3,6 +3,9 @@ package vip
 import (
 	"net/netip"
 	"testing"
+
+	"github.com/ovnd/ovnd/dataplane/pkt"
+	"github.com/ovnd/ovnd/encap"
 )
 
 // A server that listens on the alias answers at the port's address. Connections
@@ -33,6 +36,21 @@ func TestAlias(t *testing.T) {
 			if got := parse(t, frame); got.to != m.to {
 				t.Errorf("answer to the sandbox's own connection delivered as %+v, want it unchanged", got)
 			}
+		}
+	}
+}
+
+// Only the first fragment of a datagram has its ports. The others go where it went.
+func TestAliasOfFragments(t *testing.T) {
+	addr, alias := netip.MustParseAddr("10.0.0.5"), netip.MustParseAddr("10.0.1.7")
+	a := NewAlias(addr, alias)
+	for port, want := range map[uint16]netip.Addr{80: alias, 40000: addr} {
+		id := port
+		a.In(message{from: client4, to: netip.AddrPortFrom(addr, port), udp: true, data: 8, id: id}.frame())
+		later := laterFragment(client4.Addr(), addr, id)
+		a.In(later)
+		if got := encap.IPv4(later[pkt.MetaLen:]).Dst(); got != want {
+			t.Errorf("the second fragment for port %d goes to %s, want %s", port, got, want)
 		}
 	}
 }

@@ -389,3 +389,21 @@ func TestEndpointRemoved(t *testing.T) {
 		t.Errorf("client gets %+v, want a reset from the service, and no flow left", m)
 	}
 }
+
+// A backend that answers each port as if it had a connection from it is not tried for ever.
+func TestCollisionsEnd(t *testing.T) {
+	b := newRoundRobin("10.10.0.11", "10.10.0.12")
+	p := newPort(t, b)
+	sent, _ := p.send(message{from: client4, to: service4, flags: syn, seq: 7})
+	for i := range maxRemaps + 1 {
+		if sent.to.Addr() != b.backends[0].addr {
+			t.Fatalf("after %d collisions the SYN goes to %s, want the first backend", i, sent.to)
+		}
+		p.answer(message{from: sent.to, to: sent.from, flags: ack, ack: 1000})
+		frame, _ := p.job()
+		sent = parse(t, frame)
+	}
+	if sent.to.Addr() != b.backends[1].addr {
+		t.Errorf("after %d collisions the SYN goes to %s, want the second backend", maxRemaps+1, sent.to)
+	}
+}

@@ -424,8 +424,10 @@ func TestCap(t *testing.T) {
 	close(release)
 	wg.Wait()
 	eventually.Within(testTimeout).True(t, "none is in flight", func() bool { return s.Stats().InFlight == 0 })
-	if got := exchange(t, "udp", three, question("example.com", dns.TypeA)); len(got.Answer) != 1 {
-		t.Errorf("after the other queries ended: got %v", got)
+	for _, server := range []string{one, two, three} {
+		if got := exchange(t, "udp", server, question("example.com", dns.TypeA)); len(got.Answer) != 1 {
+			t.Errorf("after the other queries ended: got %v", got)
+		}
 	}
 	if st := s.Stats(); st.Refused != 6 {
 		t.Errorf("counters %+v, want 6 refused queries", st)

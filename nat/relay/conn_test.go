@@ -56,6 +56,27 @@ func TestLongPathDropsLater(t *testing.T) {
 	}
 }
 
+// The first packet after a quiet time has the connections checked. Later ones do not.
+func TestFirstPacketChecksConnections(t *testing.T) {
+	r := New(Config{Addr: server1})
+	packet := append([]byte{byte(crypto.Transport)}, make([]byte, crypto.Overhead+40)...)
+	checks := func(after time.Duration) bool {
+		r.touch(Sealed, packet, r.active.Load()+int64(after))
+		select {
+		case <-r.wake:
+			return true
+		default:
+			return false
+		}
+	}
+	if !checks(2 * activeTime) {
+		t.Error("no check after a quiet time")
+	}
+	if checks(activeTime / 2) {
+		t.Error("a check while packets flow")
+	}
+}
+
 // Each new node makes a handshake with each idle one. That must not make their connections ping as
 // if packets flowed.
 func TestUpkeepCausesNoPings(t *testing.T) {

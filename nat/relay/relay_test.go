@@ -3,7 +3,9 @@ package relay
 import (
 	"bytes"
 	"context"
+	"crypto/tls"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"io"
 	"log/slog"
@@ -11,6 +13,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"net/netip"
+	"os"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -513,3 +516,35 @@ func BenchmarkForward(b *testing.B) {
 	}
 	eventually.Within(testTimeout).True(b, "all packets arrive", func() bool { return len(window) == 0 })
 }
+
+// A relay that stops does not wait for a client that has done the TLS handshake and then says nothing.
+func TestStopEndsSilentClient(t *testing.T) {
+	s := newSwarm(t)
+	server := s.add("server", server1)
+	cred, err := s.add("client", netip.Addr{}).cfg.Credentials()
+	if err != nil {
+		t.Fatal(err)
+	}
+	ours, theirs := net.Pipe()
+	defer ours.Close()
+	server.Accept(withoutDeadline{theirs})
+	c := tls.Client(ours, tlsConfig(cred, s.isRemoved))
+	if err := c.Handshake(); err != nil {
+		t.Fatal(err)
+	}
+	for range 2 { // a pipe takes even an empty write only when the other end reads
+		if _, err := ours.Write(nil); err != nil {
+			t.Fatal(err)
+		}
+	}
+	go server.stop()
+	c.SetReadDeadline(time.Now().Add(testTimeout))
+	if _, err := io.ReadAll(c); errors.Is(err, os.ErrDeadlineExceeded) {
+		t.Error("the connection stays open")
+	}
+}
+
+// withoutDeadline is a connection that the limit for a handshake does not end.
+type withoutDeadline struct{ net.Conn }
+
+func (withoutDeadline) SetDeadline(time.Time) error { return nil }
