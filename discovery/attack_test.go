@@ -85,7 +85,7 @@ func quiet(t *testing.T) *Discovery {
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(d.keySaves.Wait)
+	t.Cleanup(func() { d.awaitKeysSaved(testTimeout) })
 	return d
 }
 

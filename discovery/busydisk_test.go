@@ -41,7 +41,7 @@ func TestKeysOnBusyDisk(t *testing.T) {
 	if _, err := unix.Read(disk, filling); err != nil { // lets the write go on
 		t.Fatal(err)
 	}
-	d.keySaves.Wait()
+	d.awaitKeysSaved(testTimeout)
 }
 
 // The next start has the latest keys.
@@ -51,7 +51,7 @@ func TestLatestKeysAreSaved(t *testing.T) {
 		if err := d.SetKeys(testKeys(first+1, first+2, first+3)); err != nil {
 			t.Fatal(err)
 		}
-		d.keySaves.Wait()
+		d.awaitKeysSaved(testTimeout)
 		if next, err := New(d.cfg); err != nil || !equalKeys(next.keys, d.keys) {
 			t.Fatalf("after %d rotations the next start has other keys: %v", first, err)
 		}

@@ -79,15 +79,32 @@ func save(path string, v any, durable bool) error {
 // keySaveTimeout is how long Run waits at its end until the keys are saved.
 const keySaveTimeout = time.Second
 
-// saveKeys writes the keys that are current when the disk is free.
-func (d *Discovery) saveKeys() {
-	d.savingKeys.Lock()
-	defer d.savingKeys.Unlock()
+// saveKeysLocked writes the keys in the background, after the earlier ones.
+func (d *Discovery) saveKeysLocked() {
+	earlier, saved, ring := d.keysSaved, make(chan struct{}), d.keys
+	d.keysSaved = saved
+	go func() {
+		defer close(saved)
+		if earlier != nil {
+			<-earlier
+		}
+		if err := save(d.path(keysFile), ring, true); err != nil {
+			d.cfg.Log.Warn("cannot save the gossip keys: after a restart this node will need a manager", "error", err)
+		}
+	}()
+}
+
+// awaitKeysSaved waits until the current keys are written, but no longer than timeout.
+func (d *Discovery) awaitKeysSaved(timeout time.Duration) {
 	d.mu.Lock()
-	ring := d.keys
+	saved := d.keysSaved
 	d.mu.Unlock()
-	if err := save(d.path(keysFile), ring, true); err != nil {
-		d.cfg.Log.Warn("cannot save the gossip keys: after a restart this node will need a manager", "error", err)
+	if saved == nil {
+		return
+	}
+	select {
+	case <-saved:
+	case <-time.After(timeout):
 	}
 }
 

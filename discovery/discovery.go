@@ -71,17 +71,15 @@ type Discovery struct {
 	unconfirmedFor time.Duration
 	saveGap        time.Duration // minSaveInterval, except in tests
 
-	savingKeys sync.Mutex     // held while keysFile is written; taken before mu
-	keySaves   sync.WaitGroup // goroutines that write it
-
 	bad    atomic.Uint64  // records refused
 	badLog rate.Sometimes // logs one of them
 
 	mu         sync.Mutex
-	name       string   // gossip name
-	firstRun   bool     // no other node has entries of an earlier run or name of this one
-	keys       []Key    // the keyring, primary first; empty: none yet
-	managers   []string // gossip addresses or host names
+	name       string        // gossip name
+	firstRun   bool          // no other node has entries of an earlier run or name of this one
+	keys       []Key         // the keyring, primary first; empty: none yet
+	keysSaved  chan struct{} // closed when keysFile has them; nil: they have not changed
+	managers   []string      // gossip addresses or host names
 	networks   map[string]*network
 	silentFor  time.Duration  // silentTimeout, except in tests
 	drainFor   time.Duration  // drainTimeout, except in tests
@@ -231,7 +229,7 @@ func (d *Discovery) SetKeys(keys []Key) error {
 	if !equalKeys(d.keys, ring) {
 		d.keys = ring
 		syncs.Signal(d.wake)
-		d.keySaves.Go(d.saveKeys)
+		d.saveKeysLocked()
 	}
 	return nil
 }

@@ -348,7 +348,7 @@ func (g *gossip) close() bool {
 	}()
 	select {
 	case <-done:
-		awaitGroup(&g.joining, exchangeTimeout)
+		g.awaitJoining()
 		return true
 	case <-time.After(closeTimeout):
 		g.log.Warn("gossip is slow to close", "after", closeTimeout)
@@ -356,15 +356,15 @@ func (g *gossip) close() bool {
 	}
 }
 
-// awaitGroup waits for a group's goroutines, but no longer than timeout.
-func awaitGroup(group *sync.WaitGroup, timeout time.Duration) {
+// awaitJoining waits up to exchangeTimeout for exchanges with other nodes to end.
+func (g *gossip) awaitJoining() {
 	ended := make(chan struct{})
 	go func() {
 		defer close(ended)
-		group.Wait()
+		g.joining.Wait()
 	}()
 	select {
 	case <-ended:
-	case <-time.After(timeout):
+	case <-time.After(exchangeTimeout):
 	}
 }

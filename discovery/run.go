@@ -336,7 +336,7 @@ func (l *loop) publishDirty() {
 func (l *loop) stop() {
 	l.delay.Stop()
 	l.ticker.timer.Stop()
-	defer awaitGroup(&l.keySaves, keySaveTimeout)
+	defer l.awaitKeysSaved(keySaveTimeout)
 	l.saveNews()
 	if l.gossip == nil {
 		return
