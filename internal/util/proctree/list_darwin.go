@@ -1,6 +1,11 @@
 package proctree
 
-import "golang.org/x/sys/unix"
+import (
+	"slices"
+	"strings"
+
+	"golang.org/x/sys/unix"
+)
 
 // zombie is SZOMB of sys/proc.h.
 const zombie = 5
@@ -14,4 +19,11 @@ func List() (all []Process, err error) {
 		}
 	}
 	return all, err
+}
+
+// HasVariable reports whether a process has started with NAME=VALUE in its environment or among its arguments, as far
+// as this one can see.
+func HasVariable(pid int, variable string) bool {
+	words, err := unix.SysctlRaw("kern.procargs2", pid)
+	return err == nil && slices.Contains(strings.Split(string(words), "\x00"), variable)
 }

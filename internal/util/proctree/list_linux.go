@@ -1,6 +1,10 @@
 package proctree
 
-import "github.com/prometheus/procfs"
+import (
+	"slices"
+
+	"github.com/prometheus/procfs"
+)
 
 // List returns the processes that this one can see.
 func List() (all []Process, err error) {
@@ -13,4 +17,14 @@ func List() (all []Process, err error) {
 		}
 	}
 	return all, err
+}
+
+// HasVariable reports whether a process has started with NAME=VALUE in its environment, as far as this one can see.
+func HasVariable(pid int, variable string) bool {
+	p, err := procfs.NewProc(pid)
+	if err != nil {
+		return false
+	}
+	environment, err := p.Environ()
+	return err == nil && slices.Contains(environment, variable)
 }

@@ -11,13 +11,28 @@ import (
 	"time"
 )
 
-// The pipe ends when the last process of the tree has.
 func TestKillEndsTheProcessTree(t *testing.T) {
+	checkKill(t, func(cmd *exec.Cmd) { _, _ = RunProcess(cmd, false) })
+}
+
+// The kill arrives before the guard has the command's PID.
+func TestEarlyKillEndsTheProcessTree(t *testing.T) {
+	checkKill(t, func(cmd *exec.Cmd) {
+		if tree, err := newProcessTree(cmd); err == nil {
+			defer tree.finish()
+			_ = cmd.Run()
+		}
+	})
+}
+
+// checkKill kills a process in which runCommand runs a tree of processes. The pipe ends when the last of them has.
+func checkKill(t *testing.T, runCommand func(*exec.Cmd)) {
+	t.Helper()
 	const inChild = "OVND_TEST_RUN"
 	if os.Getenv(inChild) != "" {
 		cmd := exec.Command("sh", "-c", `sh -c 'sleep 100 & echo started; wait'; true`)
 		cmd.Stdout = os.Stdout
-		_, _ = RunProcess(cmd, false)
+		runCommand(cmd)
 		return
 	}
 	t.Parallel()

@@ -3,6 +3,7 @@
 package connect
 
 import (
+	"crypto/rand"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -11,29 +12,40 @@ import (
 	"runtime"
 	"slices"
 	"syscall"
+	"time"
 
 	"github.com/ovnd/ovnd/internal/util/proctree"
 )
 
-// guardName is the only argument of a guard.
-const guardName = "ovnd-guard"
+const (
+	// guardName is the first argument of a guard. The second is the value of its mark.
+	guardName = "ovnd-guard"
+	// markVariable is in the environment of a guarded command, with a random value.
+	markVariable = "OVND_GUARD"
+	// markTimeout is how long a guard looks for its mark. A process shows no environment during exec.
+	markTimeout = 2 * time.Second
+)
 
 // A guard is this program in another process, which ends a command's processes if this one is killed.
 // PR_SET_PDEATHSIG would reach only the command itself, and only on Linux.
+//
+// The command runs before this process can tell the guard its PID. If this process is killed in between, the guard
+// finds the command by a mark in its environment. Later the mark does not count, because daemons inherit it.
 type guard struct {
+	mark  string // NAME=VALUE
 	cmd   *exec.Cmd
 	input io.WriteCloser // it ends with this process
 }
 
 func init() {
-	if len(os.Args) == 1 && os.Args[0] == guardName {
-		runGuard(os.Stdin)
+	if len(os.Args) == 2 && os.Args[0] == guardName {
+		runGuard(os.Stdin, markVariable+"="+os.Args[1])
 		os.Exit(0)
 	}
 }
 
 // runGuard reads lists of processes until its input ends, and then ends them with their descendants.
-func runGuard(input io.Reader) {
+func runGuard(input io.Reader, mark string) {
 	var tree processTree
 	for lists := json.NewDecoder(input); ; {
 		var more []proctree.Process
@@ -43,7 +55,19 @@ func runGuard(input io.Reader) {
 		identify(more)
 		tree.doomed = append(tree.doomed, more...)
 	}
+	if len(tree.doomed) == 0 {
+		tree.doomed = findMarked(mark)
+	}
 	tree.endDoomed()
+}
+
+// findMarked returns the processes that have a mark in their environment.
+func findMarked(mark string) (marked []proctree.Process) {
+	for end := time.Now().Add(markTimeout); len(marked) == 0 && time.Now().Before(end); time.Sleep(endInterval) {
+		all, _ := proctree.List() // without it nothing can be done
+		marked = slices.DeleteFunc(all, func(p proctree.Process) bool { return !proctree.HasVariable(p.PID, mark) })
+	}
+	return marked
 }
 
 // identify adds the start time to processes that have only a PID, which another process may get later.
@@ -64,7 +88,8 @@ func startGuard() (g *guard, err error) {
 			return nil, fmt.Errorf("start %s: %w", guardName, err)
 		}
 	}
-	g = &guard{cmd: &exec.Cmd{Path: program, Args: []string{guardName}, Dir: "/"}}
+	value := rand.Text()
+	g = &guard{mark: markVariable + "=" + value, cmd: &exec.Cmd{Path: program, Args: []string{guardName, value}, Dir: "/"}}
 	g.cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true} // beyond the signals for the job
 	if g.input, err = g.cmd.StdinPipe(); err == nil {
 		err = g.cmd.Start()

@@ -17,7 +17,7 @@ func RunProcess(cmd *exec.Cmd, onTerminal bool) (code int, err error) {
 	signals := make(chan os.Signal, 4)
 	signal.Notify(signals, cli.StopSignals...)
 	defer signal.Stop(signals)
-	tree, err := newProcessTree()
+	tree, err := newProcessTree(cmd)
 	if err != nil {
 		return cli.ExitOwnFailure, err
 	}

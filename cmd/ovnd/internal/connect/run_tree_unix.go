@@ -4,6 +4,7 @@ package connect
 
 import (
 	"os"
+	"os/exec"
 	"slices"
 	"syscall"
 	"time"
@@ -25,15 +26,17 @@ type processTree struct {
 	guard  *guard
 }
 
-func newProcessTree() (*processTree, error) {
+// newProcessTree prepares a command that is about to start.
+func newProcessTree(cmd *exec.Cmd) (*processTree, error) {
 	g, err := startGuard()
 	if err != nil {
 		return nil, err
 	}
+	cmd.Env = append(cmd.Environ(), g.mark)
 	return &processTree{guard: g}, nil
 }
 
-// started makes the command end if this process is killed.
+// started tells the guard the command's PID.
 func (t *processTree) started(command *os.Process) {
 	t.guard.watch([]proctree.Process{{PID: command.Pid}}) // at once: a list of all processes takes time
 }

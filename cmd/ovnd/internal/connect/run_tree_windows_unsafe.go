@@ -5,6 +5,7 @@ package connect
 import (
 	"fmt"
 	"os"
+	"os/exec"
 	"unsafe"
 
 	"golang.org/x/sys/windows"
@@ -17,7 +18,7 @@ type processTree struct {
 	doomed bool
 }
 
-func newProcessTree() (t *processTree, err error) {
+func newProcessTree(*exec.Cmd) (t *processTree, err error) {
 	t = new(processTree)
 	if t.job, err = windows.CreateJobObject(nil, nil); err == nil {
 		err = t.setLimits(windows.JOB_OBJECT_LIMIT_KILL_ON_JOB_CLOSE)
