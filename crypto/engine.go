@@ -339,7 +339,7 @@ func (e *Engine) Alive(nodeID string) bool {
 	}
 	for _, p := range m.peers {
 		if p != nil && slices.ContainsFunc(p.sessions, func(s *Session) bool {
-			return !s.pending.Load() && now.Sub(s.lastHeard()) < silenceTimeout
+			return !s.pending.Load() && now.Sub(p.lastAlive(s)) < silenceTimeout
 		}) {
 			return true
 		}

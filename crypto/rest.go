@@ -23,6 +23,10 @@ const (
 	restAfter    = 10 * time.Second        // without data in either direction
 	wakeTimeout  = 1500 * time.Millisecond // silence after a rest: the peer may have dropped the session
 	watchTimeout = 11 * time.Second        // silence of a watched peer; above two keepalive intervals
+
+	gapTime      = keepaliveInterval + time.Second // silence for which this node's own pause may be the reason
+	backlogTime  = time.Second                     // in which a node reads what has waited in its socket
+	proofTimeout = 3 * time.Second                 // for a handshake that shows that the backlog's sender still lives
 )
 
 // use records that a session with the peer carries data. It costs one atomic load, except for the
@@ -90,13 +94,27 @@ func (p *Peer) confirming(now time.Time) bool {
 	return s.next.Load() == 0
 }
 
+// lastAlive returns the last time at which the peer surely lived.
+//
+// Datagrams wait in the socket while this node is paused, and their sender may die meanwhile. So if a watched peer's
+// last datagrams came in one burst after a gap, they may be as old as the gap. They count as just young enough to
+// keep the peer alive for proofTimeout, and as old enough to start a handshake.
+func (p *Peer) lastAlive(s *Session) time.Time {
+	heard, gapEnd := s.lastHeard(), time.Duration(s.gapEnd.Load())
+	isBacklog := gapEnd != 0 && heard.Sub(s.created) < gapEnd+backlogTime
+	if p.upkeep() != Watch || !isBacklog {
+		return heard
+	}
+	return s.created.Add(max(time.Duration(s.gapBegin.Load()), gapEnd+proofTimeout-silenceTimeout))
+}
+
 // silenceEnd returns when the peer's silence in a session calls for a new handshake.
 func (p *Peer) silenceEnd(s *Session) time.Time {
 	heard := s.lastHeard()
 	end := heard.Add(s.silence())
 	switch {
 	case p.upkeep() == Watch:
-		return heard.Add(min(s.silence(), watchTimeout))
+		return p.lastAlive(s).Add(min(s.silence(), watchTimeout))
 	case heard.Before(p.woke.Add(-keepaliveInterval)):
 		return p.woke.Add(wakeTimeout)
 	}

@@ -95,3 +95,25 @@ func TestProveOnce(t *testing.T) {
 		}
 	}
 }
+
+// Datagrams that have waited for a paused node do not show for long that their sender lives.
+func TestBacklogIsNoSignOfLife(t *testing.T) {
+	for _, dies := range []bool{false, true} {
+		s := newSim(t, "a", "b")
+		a, b := s.nodes[0], s.nodes[1]
+		a.meetWith(ProveOnce)
+		b.meetWith(ProveOnce)
+		s.connected(Auto)
+		s.run(time.Minute)
+		_, waiting := sealText(b.engine.Peer("a", Auto), "waiting")
+		s.tap = func(_, _ netip.Addr, _ []byte) bool { return !dies }
+		a.receive(b.addr, waiting)
+		a.meetWith(Watch)
+		for passed := time.Duration(0); passed < 2*silenceTimeout; passed += 100 * time.Millisecond {
+			if want := !dies || passed < proofTimeout; a.engine.Alive("b") != want {
+				t.Fatalf("the peer dies: %t; after %v it counts as alive: %t", dies, passed, !want)
+			}
+			s.run(100 * time.Millisecond)
+		}
+	}
+}

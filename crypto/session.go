@@ -37,8 +37,11 @@ type Session struct {
 	_       cpu.CacheLinePad
 	pending atomic.Bool  // a responder's session before the first datagram has opened
 	heard   atomic.Int64 // when a datagram was last accepted, in ns after created; 0: never
-	addr    atomic.Pointer[netip.Addr]
-	failed  atomic.Uint64 // datagrams that did not open
+
+	gapBegin, gapEnd atomic.Int64 // the latest silence of more than gapTime, in ns after created
+
+	addr   atomic.Pointer[netip.Addr]
+	failed atomic.Uint64 // datagrams that did not open
 
 	// Guarded by the engine's lock.
 	quietSince time.Time // when the engine last checked whether anything was sent
@@ -236,7 +239,11 @@ func (s *Session) Accept(counters []uint64, fresh []bool) {
 // and the session as established, and datagrams go to that address from now on. Call it once for
 // each batch and sender, but never for a batch of replays.
 func (s *Session) Opened(from netip.Addr) {
-	s.heard.Store(max(1, int64(s.clock().Sub(s.created))))
+	now := max(1, int64(s.clock().Sub(s.created)))
+	if before := s.heard.Swap(now); time.Duration(now-before) > gapTime {
+		s.gapBegin.Store(before)
+		s.gapEnd.Store(now)
+	}
 	from = from.Unmap()
 	if *s.addr.Load() != from {
 		moved := from // a copy, so that only this one escapes to the heap

@@ -52,6 +52,9 @@ func TestFoundHistories(t *testing.T) {
 		"a removed node answers first":   {3, 1, "stop 2 3s; pause 1; remove 1 40s; restart 0; cut 0; return 1; return 2 1s"},
 		"a refutation is lost":           {8, 1, "loss 0 0 3 20s"},
 		"a node restarts in a partition": {3, 3, "task 0 2 1; task 2 2 2 3s; kill 0; cut 1 14s"},
+		"a dead node's packets wait": {3, 1, "task 0 2 3 1s; task 2 2 2 1s; task 0 1 2 1s; task 1 2 1 1s; task 0 1 3 1s; " +
+			"task 0 3 2 1s; task 0 3 3 1s; task 0 3 3 1s; split 1 2 1 3s; calm 1 3 3 12s; crash 1 2 3 1s; pause 0 3 2 1s; end 1 2 2 1s; " +
+			"task 1 2 3 12s; restart 0 2 2 12s; task 1 2 2; return 1 2 2 12s; end 2 3 3 3s; vanish 1 3 2"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
