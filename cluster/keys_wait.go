@@ -10,9 +10,11 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/ovnd/ovnd/cluster/internal/nodeinfo"
 	"github.com/ovnd/ovnd/cluster/spec"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/model"
+	"github.com/ovnd/ovnd/internal/util/printable"
 )
 
 /* Members for which the replacement of the keys waits
@@ -21,9 +23,11 @@ Keys come from managers alone, and a node that misses two rotations no longer un
 reaches no manager just then may still serve its applications. So each rotation of a replacement waits until such
 members have the last one, which their next heartbeat shows.
 
-It does not wait for a member that nobody reaches, such as a laptop that sleeps: that one loses nothing. Gossip tells the
-two apart, except after a restore, when the manager's gossip has not met the workers yet. The wait ends with the
-regular rotation after twelve hours, or when a user says so. */
+The replacement does not wait for a member that no other member reaches, such as a sleeping laptop, because that member
+has no connections to lose. The leader counts a member as reached while gossip lists it. Right after a restore the
+leader's gossip has not met the workers yet, so all workers of the backup count as reached until their first session.
+
+The wait ends at the latest with the regular rotation after twelve hours, or when a user forces the replacement. */
 
 const (
 	// forcedRequest is the name of the request to replace all keys without waiting. To older leaders it is
@@ -71,24 +75,17 @@ func awaited(nodes []*swarmapi.Node, present func(*swarmapi.Node) bool, reached 
 		}
 	}
 	return slices.DeleteFunc(absent, func(n *swarmapi.Node) bool {
-		return engineLabel(n, labelRestored) == "" && !unexplained[gossipAddr(n)] && !unexplained[encap.NodeAddr(n.ID)]
+		return nodeinfo.Label(n, labelRestored) == "" && !unexplained[gossipAddr(n)] && !unexplained[encap.NodeAddr(n.ID)]
 	})
 }
 
 // gossipAddr returns the address of a node that is not behind NAT. Docker's nodes do not tell theirs.
 func gossipAddr(n *swarmapi.Node) netip.Addr {
-	addr, err := netip.ParseAddr(engineLabel(n, LabelAddr))
+	addr, err := netip.ParseAddr(nodeinfo.Label(n, LabelAddr))
 	if err != nil {
 		addr, _ = netip.ParseAddr(n.Status.Addr) // else it is invalid
 	}
 	return addr
-}
-
-func engineLabel(n *swarmapi.Node, name string) string {
-	if n.Description == nil || n.Description.Engine == nil {
-		return ""
-	}
-	return n.Description.Engine.Labels[name]
 }
 
 func (l *localNode) reached() []netip.Addr {
@@ -121,7 +118,7 @@ func (c *Cluster) AwaitedNodes() map[string]string {
 	}
 	names := make(map[string]string)
 	for _, n := range awaited(nodes, func(n *swarmapi.Node) bool { return n.Status.State == swarmapi.NodeStatus_READY }, c.reached()) {
-		names[n.ID] = nodeFromAPI(n).Description.Hostname
+		names[n.ID] = printable.Text(spec.Hostname(n))
 	}
 	return names
 }
@@ -129,7 +126,7 @@ func (c *Cluster) AwaitedNodes() map[string]string {
 // leadsAndWaits reports whether a node is the leader, and of a version that waits.
 func (c *Cluster) leadsAndWaits(n *swarmapi.Node) bool {
 	raft := c.raftNode()
-	if raft == nil || engineLabel(n, model.EngineLabelKeyWait) != "true" {
+	if raft == nil || nodeinfo.Label(n, model.EngineLabelKeyWait) != "true" {
 		return false
 	}
 	member := raft.GetMemberByNodeID(n.ID)

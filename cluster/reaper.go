@@ -10,6 +10,7 @@ import (
 	"github.com/moby/swarmkit/v2/manager/controlapi"
 	"github.com/moby/swarmkit/v2/manager/state/store"
 
+	"github.com/ovnd/ovnd/cluster/internal/nodeinfo"
 	"github.com/ovnd/ovnd/cluster/spec"
 	"github.com/ovnd/ovnd/internal/util/aligned"
 )
@@ -119,7 +120,7 @@ func (d downNodes) due(nodes []*swarmapi.Node, self string, now time.Time) []*sw
 		if n.ID == self && n.ManagerStatus != nil && n.ManagerStatus.Leader {
 			leading = true
 		}
-		label := engineLabel(n, LabelEphemeral)
+		label := nodeinfo.Label(n, LabelEphemeral)
 		left, down := label == ephemeralLeft, label == "true" && n.Status.State == swarmapi.NodeStatus_DOWN
 		gone := left || down
 		if n.ManagerStatus != nil || !gone {

@@ -192,7 +192,7 @@ func (s *modelSwarm) stop(m *machine) {
 	}
 }
 
-// kill ends a node's process so that nobody learns of it, and nothing more is saved.
+// kill imitates SIGKILL: the node tells no peer that it leaves, and saves nothing more.
 func (s *modelSwarm) kill(m *machine) {
 	r := m.run
 	if r == nil || s.net.isFrozen(m.addr) {

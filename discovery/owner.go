@@ -56,7 +56,7 @@ type ownership struct {
 	waiting       int                  // claims of endpoint IDs that belong to another owner
 	unrenewed     int                  // claims in force that wait for a signature by a new key
 	orphans       int                  // claims in force without a record in gossip
-	askAt         time.Time            // when to ask their owners; zero: there are none
+	askAt         time.Time            // when to ask the owners of the orphans; zero without orphans
 
 	ownIdentity []byte // this node's record; nil: has to be made
 	work        workBudget

@@ -228,7 +228,7 @@ func (p *simPort) DialTimeout(addr string, timeout time.Duration) (net.Conn, err
 		case to.streams <- &simConn{Conn: theirs, port: to, remote: p.addr}:
 		default: // the backlog is full
 		}
-		time.AfterFunc(simConnLife, func() { theirs.Close() }) // nobody may accept it
+		time.AfterFunc(simConnLife, func() { theirs.Close() }) // in case the listener never accepts it
 	}()
 	return &simConn{Conn: ours, port: p, remote: to.addr}, nil
 }

@@ -6,6 +6,7 @@ import (
 	"github.com/moby/moby/v2/errdefs"
 	swarmapi "github.com/moby/swarmkit/v2/api"
 
+	"github.com/ovnd/ovnd/cluster/internal/nodeinfo"
 	"github.com/ovnd/ovnd/internal/model/policy"
 )
 
@@ -48,8 +49,8 @@ func warnEgress(sw *Swarm, s *swarmapi.ServiceSpec) (warnings []string) {
 	nodes, _ := sw.Nodes() // without them there is no warning
 	var unable, old []string
 	for _, n := range nodes {
-		enforces, _ := engineLabel(n, policy.LabelEgress)
-		readsAnyPublic, _ := engineLabel(n, policy.EngineLabelAnyPublic)
+		enforces := nodeinfo.Label(n, policy.LabelEgress)
+		readsAnyPublic := nodeinfo.Label(n, policy.EngineLabelAnyPublic)
 		switch {
 		case n.Description == nil:
 		case enforces != "true":

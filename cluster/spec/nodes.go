@@ -9,6 +9,8 @@ import (
 	swarmapi "github.com/moby/swarmkit/v2/api"
 	"github.com/moby/swarmkit/v2/manager/constraint"
 	"golang.org/x/sys/unix"
+
+	"github.com/ovnd/ovnd/cluster/internal/nodeinfo"
 )
 
 // Engine labels that every ovnd node has.
@@ -33,18 +35,8 @@ const (
 	LabelCgroup = "ovnd.cgroup"
 )
 
-// engineLabel returns an engine label of a node, and whether the node has it.
-func engineLabel(n *swarmapi.Node, name string) (string, bool) {
-	if n.Description == nil || n.Description.Engine == nil {
-		return "", false
-	}
-	value, ok := n.Description.Engine.Labels[name]
-	return value, ok
-}
-
 func isOvnd(n *swarmapi.Node) bool {
-	value, _ := engineLabel(n, LabelOvnd)
-	return value == "true"
+	return nodeinfo.Label(n, LabelOvnd) == "true"
 }
 
 // dockerNodes returns the swarm's nodes that do not run ovnd, up or down.
@@ -86,7 +78,7 @@ func Candidates(nodes []*swarmapi.Node, placement *swarmapi.Placement) []*swarma
 // nodeUlimit returns a node's hard limit. known is false for Docker nodes and earlier
 // versions of ovnd.
 func nodeUlimit(n *swarmapi.Node, name string) (limit uint64, known bool) {
-	label, known := engineLabel(n, LabelUlimits)
+	label, known := nodeinfo.Labels(n)[LabelUlimits]
 	if !known {
 		return 0, false
 	}
@@ -102,7 +94,7 @@ func nodeUlimit(n *swarmapi.Node, name string) (limit uint64, known bool) {
 // portStart returns the value of a node's LabelPortStart, and false for Docker nodes
 // and nodes that are down.
 func portStart(n *swarmapi.Node) (uint32, bool) {
-	label, _ := engineLabel(n, LabelPortStart)
+	label := nodeinfo.Label(n, LabelPortStart)
 	start, err := strconv.ParseUint(label, 10, 16)
 	return uint32(start), err == nil && n.Status.State == swarmapi.NodeStatus_READY
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/moby/moby/v2/errdefs"
 	swarmapi "github.com/moby/swarmkit/v2/api"
 
+	"github.com/ovnd/ovnd/cluster/internal/nodeinfo"
 	"github.com/ovnd/ovnd/internal/model/policy"
 )
 
@@ -38,7 +39,7 @@ func IsSidecar(image string) bool {
 
 // EnforcesRules reports whether a node has [LabelRules].
 func EnforcesRules(n *swarmapi.Node) bool {
-	value, _ := engineLabel(n, LabelRules)
+	value := nodeinfo.Label(n, LabelRules)
 	return value == "true"
 }
 

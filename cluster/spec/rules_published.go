@@ -7,6 +7,7 @@ import (
 
 	swarmapi "github.com/moby/swarmkit/v2/api"
 
+	"github.com/ovnd/ovnd/cluster/internal/nodeinfo"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/model/policy"
 )
@@ -110,7 +111,7 @@ func warnOpenNodes(sw *Swarm, service string, p ruledPort) (texts []string) {
 	nodes, _ := sw.Nodes() // without them there is no warning
 	var open, managers []string
 	for _, n := range nodes {
-		if version, _ := engineLabel(n, LabelRulesVersion); version != "" || n.Description == nil {
+		if version := nodeinfo.Label(n, LabelRulesVersion); version != "" || n.Description == nil {
 			continue
 		}
 		if !p.hostMode || EnforcesRules(n) { // other nodes get no task

@@ -8,6 +8,7 @@ import (
 
 	swarmapi "github.com/moby/swarmkit/v2/api"
 
+	"github.com/ovnd/ovnd/cluster/internal/nodeinfo"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/model/labelcheck"
 	"github.com/ovnd/ovnd/internal/model/policy"
@@ -118,7 +119,7 @@ func (m *Manager) warnRules(sw *Swarm, s *swarmapi.ServiceSpec) (warnings []stri
 func warnOldNodes(nodes []*swarmapi.Node, s *policy.Service) (warnings []string) {
 	var unable, old []string
 	for _, n := range nodes {
-		switch version, _ := engineLabel(n, LabelRulesVersion); {
+		switch version := nodeinfo.Label(n, LabelRulesVersion); {
 		case n.Description == nil, len(s.Labels) == 0:
 		case !EnforcesRules(n):
 			unable = append(unable, Hostname(n))

@@ -13,10 +13,10 @@ import (
 	"strings"
 )
 
-// draw returns count faults that nobody has chosen, from the packages in and below dirs. Each condition of an if can be
-// negated, and each call or assignment can be dropped, except those that only log. All are equally likely.
+// draw chooses count faults at random from the packages in and below dirs. A fault negates the condition of an if, or
+// drops a call or an assignment. Calls that only log are left out. All faults are equally likely.
 //
-// The tests of the fault's own package run first, and after them those in then.
+// The tests of the fault's own package run first. If they pass, "go test" runs again with the arguments in then.
 func draw(dirs []string, count int, seed uint64, then string) (drawn []mutant, err error) {
 	for _, root := range dirs {
 		err := filepath.WalkDir(root, func(dir string, entry fs.DirEntry, err error) error {

@@ -102,7 +102,7 @@ The other nodes stop exchanging packets with them, and the swarm's keys are repl
 		nodes, _ := d.Client().NodeList(cmd.Context(), client.NodeListOptions{}) // the command has done its work
 		var keys types.Keys
 		if api, err := d.c.API(); err == nil {
-			keys, _ = api.Keys(cmd.Context()) // an older node waits for nobody
+			keys, _ = api.Keys(cmd.Context()) // an older node lacks this route, and never delays the replacement
 		}
 		d.c.Warn(model.KeyReplacementWarnings(nodes.Items, keys.Awaited))
 	}
