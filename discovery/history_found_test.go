@@ -1,6 +1,7 @@
 package discovery
 
 import (
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -85,6 +86,22 @@ func inModelSwarm(t *testing.T, nodes int, events string, test func(*testing.T, 
 func TestPartitionEndsWithoutManager(t *testing.T) {
 	inModelSwarm(t, 5, "kill 0; split 1 0 1 1h; return 1; return 2", func(t *testing.T, s *modelSwarm) {
 		eventually.Within(3*healingLimit).True(t, "the workers are together", func() bool { return len(s.machines[1].run.Status().Nodes) == 4 })
+	})
+}
+
+// A node that was killed announces the end of its last run before it joins under a new name.
+func TestRestartEndsLastRun(t *testing.T) {
+	inModelSwarm(t, 3, "calm", func(t *testing.T, s *modelSwarm) {
+		restarted := s.machines[1]
+		former := restarted.run.Status().Name
+		s.kill(restarted)
+		s.start(restarted)
+		for end := time.Now().Add(healingLimit); !restarted.run.Status().Running && time.Now().Before(end); {
+			time.Sleep(time.Millisecond) // the join that follows would hide the fault within a round trip
+		}
+		if slices.ContainsFunc(s.machines[0].run.Status().Nodes, func(n Node) bool { return n.Name == former }) {
+			t.Error("the manager still has the last run")
+		}
 	})
 }
 

@@ -88,12 +88,16 @@ func TestIntroductionToNodeThatGetsBusy(t *testing.T) {
 	})
 }
 
-// Gossip takes over when the new node gets a task, withdraws an entry or has many.
+// Gossip takes over when the new node gets a task, withdraws an entry, leaves a network or has many entries.
 func TestIntroductionEndsEarly(t *testing.T) {
 	t.Parallel()
 	for name, change := range map[string]func(*sim, *DB){
 		"busy":   func(_ *sim, db *DB) { db.SetIdle(false) },
 		"delete": func(s *sim, db *DB) { s.check(db.DeleteEntry(testTable, testNetwork, "gone")) },
+		"leave": func(s *sim, db *DB) {
+			s.check(db.JoinNetwork("other"))
+			s.check(db.LeaveNetwork("other"))
+		},
 		"many": func(s *sim, db *DB) {
 			for i := range maxIntroduced {
 				s.check(db.CreateEntry(testTable, testNetwork, string(rune('A'+i)), nil))
