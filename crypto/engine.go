@@ -264,6 +264,7 @@ func (e *Engine) SetPeers(infos []PeerInfo) {
 	for id, m := range e.members {
 		if m.info != nil && !named[id] {
 			m.info, e.crowded = nil, false
+			m.noteLost(e.clock())
 			e.closeMemberLocked(m)
 			gone = append(gone, id)
 		}
@@ -291,6 +292,9 @@ func (e *Engine) updateInfoLocked(m *member, info PeerInfo) {
 		if policy < policies {
 			e.peer(m, policy)
 		}
+	}
+	if old == nil {
+		m.replaceLostSessions(e.clock())
 	}
 	if old == nil || old.Static == info.Static && old.Addr == info.Addr {
 		return

@@ -29,6 +29,25 @@ type member struct {
 // verify stores the statement that a handshake proved.
 func (m *member) verify(s Statement) { m.verified, m.news = &s, false }
 
+// noteLost records that gossip has lost the node, before its sessions are closed.
+func (m *member) noteLost(now time.Time) {
+	for _, p := range m.peers {
+		if p != nil && p.sending.Load() != nil {
+			p.lost = now
+		}
+	}
+}
+
+// replaceLostSessions starts handshakes with a node that is back in gossip. If it was only paused or cut off, it still
+// has the sessions that this node has closed, and would send with them until silenceTimeout.
+func (m *member) replaceLostSessions(now time.Time) {
+	for _, p := range m.peers {
+		if p != nil && now.Sub(p.lost) < rejectAfter {
+			p.Want()
+		}
+	}
+}
+
 // maxTargets is the largest number of keys that targets returns.
 const maxTargets = 2
 
@@ -65,6 +84,7 @@ type Peer struct {
 	try      *attempt   // nil: no handshake is pending
 	renew    bool       // gossip has a new key or address, so the session may be dead
 	failure  Refusal
+	lost     time.Time               // when gossip last lost the peer, if that closed a session
 	lastUsed time.Time               // when the engine last saw used set
 	woke     time.Time               // when the last rest ended
 	proved   [32]byte                // static key of the last established session

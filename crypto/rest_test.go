@@ -117,3 +117,26 @@ func TestBacklogIsNoSignOfLife(t *testing.T) {
 		}
 	}
 }
+
+// A node that gossip had lost, because it was paused, still sends with a session that its peer has closed.
+func TestSessionIsReplacedAfterAbsence(t *testing.T) {
+	s := newSim(t, "a", "b")
+	a, b := s.nodes[0], s.nodes[1]
+	a.meetWith(OnDemand)
+	b.meetWith(OnDemand)
+	a.engine.Peer("b", Auto).Want()
+	s.run(time.Second)
+	b.engine.SetPeers(nil)
+	b.meetWith(OnDemand)
+	s.run(time.Second)
+	a.send(b, Auto, "data")
+	if s.run(time.Second); b.got["data"] != 1 {
+		t.Error("the datagram is lost")
+	}
+	s.run(time.Hour)
+	b.engine.SetPeers(nil)
+	b.meetWith(OnDemand)
+	if n := s.datagramsIn(time.Hour); n != 0 {
+		t.Errorf("%d datagrams to a node that had no session", n)
+	}
+}
