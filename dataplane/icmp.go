@@ -85,6 +85,7 @@ func (t *transmitter) tooBigForUnderlay(b *batch) {
 	}
 	// The packet came from a port of this worker's table, which is still in use.
 	if r := b.net.fib.At(orig.Src()); r.port != nil {
+		b.net.undoPublished(b.to.AddrPort().Addr(), orig)
 		t.sendTooBig(b.net, r.port, orig, encap.InnerMTU(mtu, v6))
 	}
 }

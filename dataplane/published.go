@@ -43,6 +43,19 @@ func (n *network) fromPublished(to *plainPeer, ip encap.IP, frame []byte) {
 	}
 }
 
+// undoPublished gives a packet that could not be sent its source port back. The task's kernel ignores an ICMP error
+// that quotes another port than its socket's.
+func (n *network) undoPublished(to netip.Addr, ip encap.IP) {
+	port, _, ok := ip.Ports()
+	if !ok || !n.snap.Ingress || !n.vteps[to].docker {
+		return
+	}
+	published := func(p directory.Port) bool { return p.Published == port }
+	if p, ok := n.publishedPort(ip, ip.Src(), published); ok {
+		ip.SetSrcPort(p.Target, false)
+	}
+}
+
 // publishedPort returns the matching published port of the task at addr. If several
 // lead to one port of the task only the first counts: an answer does not tell which
 // one was used.

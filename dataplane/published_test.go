@@ -16,8 +16,13 @@ import (
 
 // A Docker node reaches a task at the published port, any other node at the task's
 // own port.
-func TestPublishedForDocker(t *testing.T) {
-	w := twoNodes(t, 1500, false)
+func TestPublishedForDocker(t *testing.T) { testPublishedForDocker(t, 1500) }
+
+// The task learns the MTU although its packets have had their port changed.
+func TestPublishedForDockerOnNarrowLink(t *testing.T) { testPublishedForDocker(t, 1300) }
+
+func testPublishedForDocker(t *testing.T, linkMTU int) {
+	w := twoNodes(t, linkMTU, false)
 	w.network("ingress", 4096, 1450, "10.0.0.0/24")
 	client := w.nodes[0].sandbox("client", "ingress", "10.0.0.2/24")
 	task := w.nodes[1].sandbox("task", "ingress", "10.0.0.3/24")
@@ -33,7 +38,9 @@ func TestPublishedForDocker(t *testing.T) {
 	echoes(t, task)
 
 	client.refused(t, task.addr, 8080) // not a Docker node
-	client.echoed(t, "tcp", task.addr, 80)
+	if linkMTU == 1500 { // else the task would learn the MTU here
+		client.echoed(t, "tcp", task.addr, 80)
+	}
 	w.publish("ingress", func(s *directory.Snapshot) { s.Peers[w.nodes[0].addr] = "5cd547ec3efb" })
 	client.echoed(t, "tcp", task.addr, 8080)
 	client.echoed(t, "udp", task.addr, 5353)

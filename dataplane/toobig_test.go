@@ -16,8 +16,8 @@ func TestTooBigForEach(t *testing.T) {
 	w := twoNodes(t, 9000, false)
 	w.network("net", 4097, 1450, "10.10.0.0/16")
 	w.nodes[1].sandbox("sb", "net", "10.10.0.4/16")
-	flood := sendsTooBig(t, w.nodes[0].sandbox("sf", "net", "10.10.0.2/16"))
-	other := sendsTooBig(t, w.nodes[0].sandbox("sa", "net", "10.10.0.3/16"))
+	flood := sendsTooBig(t, w.nodes[0].sandbox("sf", "net", "10.10.0.2/16"), nil)
+	other := sendsTooBig(t, w.nodes[0].sandbox("sa", "net", "10.10.0.3/16"), nil)
 	var flooding sync.WaitGroup
 	flooding.Go(func() {
 		for err := error(nil); !errors.Is(err, net.ErrClosed); {
@@ -44,21 +44,21 @@ func TestTooBigForEach(t *testing.T) {
 	}
 }
 
-// sendsTooBig returns a socket that ignores the path MTU known to the kernel.
-func sendsTooBig(t *testing.T, s *sandbox) *net.UDPConn {
+// sendsTooBig returns a socket that ignores the path MTU known to the kernel. from may be nil.
+func sendsTooBig(t *testing.T, s *sandbox, from *net.UDPAddr) *net.UDPConn {
 	t.Helper()
-	var conn net.Conn
+	var udp *net.UDPConn
+	to := &net.UDPAddr{IP: net.IPv4(10, 10, 0, 4), Port: 9}
 	link, err := s.host.Netlink().LinkByName("eth0")
 	if err == nil {
 		err = s.host.Netlink().LinkSetMTU(link, 8000)
 	}
 	if err == nil {
-		err = s.host.Do(func() (err error) { conn, err = net.Dial("udp", "10.10.0.4:9"); return err })
+		err = s.host.Do(func() (err error) { udp, err = net.DialUDP("udp", from, to); return err })
 	}
 	if err != nil {
 		t.Fatal(err)
 	}
-	udp := conn.(*net.UDPConn)
 	withFD(udp, func(fd int) error {
 		return unix.SetsockoptInt(fd, unix.IPPROTO_IP, unix.IP_MTU_DISCOVER, unix.IP_PMTUDISC_PROBE)
 	})

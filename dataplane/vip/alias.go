@@ -67,20 +67,32 @@ func (a *Alias) In(frame []byte) {
 	case p.FragmentOffset != 0:
 		toAlias = a.followsFirst(&p)
 	case p.HasPorts():
-		toAlias = a.isForAlias(&p)
+		toAlias = a.isForAlias(p.Protocol, encap.UDP(p.Payload()).DstPort()) // TCP has its ports at the same place
 		if p.MoreFragments {
 			a.noteFirst(&p, toAlias)
 		}
+	default:
+		a.errorIn(&p)
 	}
 	if toAlias {
 		a.in.applyAddr(&p, 1)
 	}
 }
 
-// isForAlias reports whether a packet with ports has to be delivered to alias.
-func (a *Alias) isForAlias(p *packet) bool {
-	port := encap.UDP(p.Payload()).DstPort() // TCP has it at the same place
-	if p.Protocol == encap.ProtocolUDP {
+// errorIn translates an ICMP error about a packet from alias. Without "fragmentation needed" a server would never
+// learn that the path to a client is narrow.
+func (a *Alias) errorIn(p *packet) {
+	q, ok := p.quoted()
+	if ok && q.Src() == a.sockets.addr && a.isForAlias(q.Protocol, encap.UDP(q.Payload()).SrcPort()) {
+		a.in.rewriteDst(p)
+		a.in.applyAddr(&q, 0)
+		p.updateICMPChecksum()
+	}
+}
+
+// isForAlias reports whether the sandbox's socket with a port is at alias.
+func (a *Alias) isForAlias(protocol uint8, port uint16) bool {
+	if protocol == encap.ProtocolUDP {
 		if b := a.sockets.bindingOf(port); b != unbound {
 			return b == aliasListening || b == aliasConnected
 		}
