@@ -98,14 +98,20 @@ func (s *swarmChanges) join(n *node) {
 	n.waitReady()
 }
 
-// insist repeats a command until the managers have a leader. The first attempt may have had its effect.
+// insist repeats a command until the managers have a leader. An attempt that has failed may have had its effect, and
+// then the next one finds nothing to do. Without such an attempt that answer is wrong: a deposed leader has given it.
 func (s *swarmChanges) insist(args ...string) (out string) {
 	s.t.Helper()
+	mayBeDone := false
 	eventually.Within(healPatience).NoError(s.t, strings.Join(args[:2], " "), func() (err error) {
-		out, err = s.try(args...)
-		if err != nil && (strings.Contains(err.Error(), "not found") || strings.Contains(err.Error(), "conflicts with")) {
+		if out, err = s.try(args...); err == nil {
 			return nil
 		}
+		nothingToDo := strings.Contains(err.Error(), "not found") || strings.Contains(err.Error(), "conflicts with")
+		if nothingToDo && mayBeDone {
+			return nil
+		}
+		mayBeDone = mayBeDone || !nothingToDo
 		return err
 	})
 	return strings.TrimSpace(out)
