@@ -94,11 +94,11 @@ func (p *Peer) confirming(now time.Time) bool {
 	return s.next.Load() == 0
 }
 
-// lastAlive returns the last time at which the peer surely lived.
+// lastAlive returns the time from which a peer's silence counts.
 //
 // Datagrams wait in the socket while this node is paused, and their sender may die meanwhile. So if a watched peer's
-// last datagrams came in one burst after a gap, they may be as old as the gap. They count as just young enough to
-// keep the peer alive for proofTimeout, and as old enough to start a handshake.
+// last datagrams came in one burst after a gap, its silence counts from the beginning of the gap. That starts a
+// handshake. A live peer must have time to answer it, so the burst always keeps the peer alive for proofTimeout.
 func (p *Peer) lastAlive(s *Session) time.Time {
 	heard, gapEnd := s.lastHeard(), time.Duration(s.gapEnd.Load())
 	isBacklog := gapEnd != 0 && heard.Sub(s.created) < gapEnd+backlogTime

@@ -45,7 +45,7 @@ func warnOldIPv6Nodes(sw *Swarm) (warnings []string) {
 	nodes, _ := sw.Nodes() // without them there is no warning
 	var old, oldManagers []string
 	for _, n := range nodes {
-		if knows := nodeinfo.Label(n, policy.EngineLabelIPv6); knows == "true" || n.Description == nil {
+		if nodeinfo.Label(n, policy.EngineLabelIPv6) == "true" || n.Description == nil {
 			continue
 		}
 		old = append(old, Hostname(n))

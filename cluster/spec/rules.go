@@ -39,8 +39,7 @@ func IsSidecar(image string) bool {
 
 // EnforcesRules reports whether a node has [LabelRules].
 func EnforcesRules(n *swarmapi.Node) bool {
-	value := nodeinfo.Label(n, LabelRules)
-	return value == "true"
+	return nodeinfo.Label(n, LabelRules) == "true"
 }
 
 // NetworksOf returns the IDs of a service's networks, without ingress. During an update tasks are still on

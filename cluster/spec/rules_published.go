@@ -111,7 +111,7 @@ func warnOpenNodes(sw *Swarm, service string, p ruledPort) (texts []string) {
 	nodes, _ := sw.Nodes() // without them there is no warning
 	var open, managers []string
 	for _, n := range nodes {
-		if version := nodeinfo.Label(n, LabelRulesVersion); version != "" || n.Description == nil {
+		if nodeinfo.Label(n, LabelRulesVersion) != "" || n.Description == nil {
 			continue
 		}
 		if !p.hostMode || EnforcesRules(n) { // other nodes get no task
