@@ -133,6 +133,7 @@ func (db *DB) takeOver(t *gatedTransport) (err error) {
 	db.lib.cancelTimers()
 	deschedule(db.lib.members)
 	conf := db.lib.config
+	startTableClock(conf.Delegate)
 	d := &delegate{Delegate: conf.Delegate, EventDelegate: conf.Events, db: db}
 	conf.Delegate, conf.Events, conf.Ping = d, d, d
 	// Memberlist's LZW allocates 64 KB for each packet, and records are mostly keys and signatures.

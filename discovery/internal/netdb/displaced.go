@@ -4,6 +4,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/memberlist"
+	"github.com/hashicorp/serf/serf"
+	"github.com/moby/moby/v2/daemon/libnetwork/networkdb"
 )
 
 /* Several runs of a node at one address
@@ -77,4 +79,16 @@ func (d *delegate) settle(answered *memberlist.Node) bool {
 		}
 	}
 	return true
+}
+
+// startTableClock sets the Lamport clock of the tables to the wall clock, in microseconds.
+//
+// Of two entries with one key, the one with the higher Lamport time wins. NetworkDB's clock starts at zero, and a node
+// announces its endpoints before it has heard from all others. So an entry of its last run could outrank the new one.
+// A sleeper may bring such an entry back much later, and it then hides the endpoint for half an hour. The wall clock
+// runs faster than a swarm makes entries, so with it a later run outranks an earlier one.
+func startTableClock(library memberlist.Delegate) {
+	// NetworkDB advances its clock to the time of any event, and then ignores one without a network.
+	ev := &networkdb.TableEvent{LTime: serf.LamportTime(max(time.Now().UnixMicro(), 0))}
+	library.NotifyMsg(encodeMessage(networkdb.MessageTypeTableEvent, ev))
 }

@@ -69,3 +69,26 @@ func TestEntriesAreConfirmed(t *testing.T) {
 		}
 	})
 }
+
+// An entry of a new run outranks that of the last run, although the new run makes it before it hears from any node.
+func TestNewRunOutranksLastOne(t *testing.T) {
+	simulate(t, func(s *sim) {
+		other, last := s.start(false), s.start(false)
+		hasValue := func(want string) func() bool {
+			return func() bool {
+				value, _ := other.db.GetEntry(testTable, testNetwork, "key")
+				return string(value) == want
+			}
+		}
+		s.check(last.db.CreateEntry(testTable, testNetwork, "key", nil))
+		for range 100 {
+			s.check(last.db.UpdateEntry(testTable, testNetwork, "key", []byte("last")))
+		}
+		s.await(time.Minute, "the last run's entry", hasValue("last"))
+		next := s.open(false)
+		s.check(next.db.JoinNetwork(testNetwork))
+		s.check(next.db.CreateEntry(testTable, testNetwork, "key", []byte("next")))
+		s.check(next.db.Join([]string{other.addr.String()}))
+		s.await(time.Minute, "the new run's entry", hasValue("next"))
+	})
+}
