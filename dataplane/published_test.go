@@ -38,7 +38,8 @@ func testPublishedForDocker(t *testing.T, linkMTU int) {
 	echoes(t, task)
 
 	client.refused(t, task.addr, 8080) // not a Docker node
-	if linkMTU == 1500 { // else the task would learn the MTU here
+	// On a narrow link the task would learn the MTU from this connection.
+	if linkMTU == 1500 {
 		client.echoed(t, "tcp", task.addr, 80)
 	}
 	w.publish("ingress", func(s *directory.Snapshot) { s.Peers[w.nodes[0].addr] = "5cd547ec3efb" })
