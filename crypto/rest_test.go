@@ -15,6 +15,18 @@ func (n *simNode) meetWith(upkeep Upkeep) {
 	n.engine.SetPeers(infos)
 }
 
+// restingPair returns two nodes whose session has rested for most of a minute.
+func restingPair(t *testing.T) (s *sim, a, b *simNode) {
+	t.Helper()
+	s = newSim(t, "a", "b")
+	a, b = s.nodes[0], s.nodes[1]
+	a.meetWith(ProveOnce)
+	b.meetWith(ProveOnce)
+	s.connected(Auto)
+	s.run(time.Minute)
+	return s, a, b
+}
+
 // datagramsIn runs the simulation and counts the datagrams.
 func (s *sim) datagramsIn(d time.Duration) (n int) {
 	s.tap = func(_, _ netip.Addr, _ []byte) bool { n++; return true }
@@ -53,12 +65,7 @@ func TestOnDemand(t *testing.T) {
 // A resting session is used again without a handshake. If the peer has lost it, a new one follows
 // soon.
 func TestWake(t *testing.T) {
-	s := newSim(t, "a", "b")
-	a, b := s.nodes[0], s.nodes[1]
-	a.meetWith(ProveOnce)
-	b.meetWith(ProveOnce)
-	s.connected(Auto)
-	s.run(time.Minute)
+	s, a, b := restingPair(t)
 	first := a.sending(b)
 	a.send(b, Auto, "after a rest")
 	s.run(time.Minute)
@@ -99,12 +106,7 @@ func TestProveOnce(t *testing.T) {
 // Datagrams that have waited for a paused node do not show for long that their sender lives.
 func TestBacklogIsNoSignOfLife(t *testing.T) {
 	for _, dies := range []bool{false, true} {
-		s := newSim(t, "a", "b")
-		a, b := s.nodes[0], s.nodes[1]
-		a.meetWith(ProveOnce)
-		b.meetWith(ProveOnce)
-		s.connected(Auto)
-		s.run(time.Minute)
+		s, a, b := restingPair(t)
 		_, waiting := sealText(b.engine.Peer("a", Auto), "waiting")
 		s.tap = func(_, _ netip.Addr, _ []byte) bool { return !dies }
 		a.receive(b.addr, waiting)
