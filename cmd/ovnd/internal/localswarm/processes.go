@@ -3,7 +3,6 @@
 package localswarm
 
 import (
-	"bytes"
 	"fmt"
 	"io"
 	"os"
@@ -33,21 +32,15 @@ func (s *Swarm) Processes() []proctree.Process { return Running(nil, s.Dir) }
 // descendants.
 func Running(known []proctree.Process, dir string) (found []proctree.Process) {
 	all, _ := proctree.List() // without /proc no node runs
-	mark := []byte("\x00" + markEnv + "=" + dir + "\x00")
+	mark := markEnv + "=" + dir
 	for _, p := range all {
 		isKnown := slices.ContainsFunc(known, func(k proctree.Process) bool { return k.PID == p.PID && k.Started == p.Started })
-		if isKnown || hasVariable(p.PID, mark) {
+		if isKnown || p.PID != os.Getpid() && proctree.HasVariable(p.PID, mark) {
 			found = append(append(found, p), proctree.Descendants(all, p.PID)...)
 		}
 	}
 	slices.SortFunc(found, func(a, b proctree.Process) int { return a.PID - b.PID })
 	return slices.Compact(found)
-}
-
-// hasVariable reports whether the environment of a process has a variable, which stands between zero bytes.
-func hasVariable(pid int, variable []byte) bool {
-	env, _ := os.ReadFile(fmt.Sprintf("/proc/%d/environ", pid)) // it may be another user's, or gone
-	return pid != os.Getpid() && bytes.Contains(append([]byte{0}, env...), variable)
 }
 
 // killMarked kills the processes of the swarm in dir, and waits for their end.
