@@ -14,7 +14,8 @@ func TestChoose(t *testing.T) {
 		{"an office that the swarm never reaches", "10.77.0.0/16", "10.0.0.0/8"},
 		{"an office at the first subnet", "10.0.0.0/24", "10.128.0.0/9"},
 		{"a VPN with all of 10.0.0.0/8", "10.0.0.0/8", "172.24.0.0/13"},
-		{"all private addresses", "10.0.0.0/8 172.16.0.0/12 192.168.0.0/16", "invalid Prefix"},
+		{"all private addresses", "10.0.0.0/8 172.16.0.0/12 192.168.0.0/16", "100.80.0.0/12"},
+		{"and the shared ones", "10.0.0.0/8 172.16.0.0/12 192.168.0.0/16 100.64.0.0/10", "invalid Prefix"},
 	} {
 		var used []netip.Prefix
 		for s := range strings.FieldsSeq(tc.used) {

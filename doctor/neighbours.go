@@ -12,6 +12,7 @@ import (
 	"github.com/vishvananda/netlink"
 
 	"github.com/ovnd/ovnd/addrpool"
+	"github.com/ovnd/ovnd/internal/netutil/subnets"
 )
 
 // neighbours checks for other overlay networks on this machine.
@@ -110,11 +111,11 @@ func addressPool() Finding {
 
 // judgePool evaluates the networks that this machine uses itself.
 func judgePool(used []netip.Prefix) Finding {
-	pool, free := addrpool.Choose(used)
+	pool, hides := subnets.ChoosePool(used)
 	switch {
-	case !free:
-		return warn("address pool", "give a new swarm a range that is free in your network: ovnd up --default-addr-pool RANGE",
-			"this machine has routes in all ranges from which swarms take their subnets: tasks may not reach these destinations")
+	case hides:
+		return warn("address pool", "if the swarm's tasks need those hosts, give a new swarm a range without any: ovnd up --default-addr-pool RANGE",
+			"this machine has routes in all ranges from which swarms take their subnets: a new swarm takes them from %s, and its tasks do not reach outside hosts in their subnets", pool)
 	case pool != addrpool.Default:
 		return ok("address pool", "a new swarm takes its subnets from %s, because this machine has routes in %s", pool, addrpool.Default)
 	}

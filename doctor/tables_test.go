@@ -214,7 +214,8 @@ func TestAddressPool(t *testing.T) {
 		{"none", "", OK, "subnets from 10.0.0.0/8", ""},
 		{"an office that the swarm never reaches", "10.77.0.0/16", OK, "subnets from 10.0.0.0/8", ""},
 		{"a cloud's", "10.0.1.0/24", OK, "subnets from 10.128.0.0/9, because this machine has routes in 10.0.0.0/8", ""},
-		{"all", "10.0.0.0/8 172.16.0.0/12 192.168.0.0/16", Warn, "in all ranges", "--default-addr-pool RANGE"},
+		{"a VPN", "10.0.0.0/8 172.16.0.0/12 192.168.0.0/16", OK, "subnets from 100.80.0.0/12", ""},
+		{"all", "10.0.0.0/8 172.16.0.0/12 192.168.0.0/16 100.64.0.0/10", Warn, "in all ranges", "--default-addr-pool RANGE"},
 	} {
 		var used []netip.Prefix
 		for s := range strings.FieldsSeq(tc.used) {

@@ -88,6 +88,8 @@ type Node struct {
 
 	gateway atomic.Pointer[gateway.Gateway] // nil: in no swarm
 
+	choosingSubnet sync.Mutex // held from the choice of a swarm network's subnet until the swarm has the network
+
 	stopOnce      sync.Once
 	stopping      chan struct{} // closed by Down
 	newRuntimeDir chan struct{} // see adoptRuntimeDir

@@ -11,6 +11,8 @@ import (
 	"os"
 	"strconv"
 	"strings"
+
+	"github.com/ovnd/ovnd/internal/netutil/subnets"
 )
 
 // A path leads from this machine's port to the router.
@@ -47,7 +49,7 @@ func findPath(cfg Config) (path, error) {
 }
 
 // Shared is the address space between customers' routers and a provider's (RFC 6598).
-var Shared = netip.MustParsePrefix("100.64.0.0/10")
+var Shared = subnets.Shared
 
 // behindNAT reports whether addr is an address that home and provider NAT use.
 func behindNAT(addr netip.Addr) bool { return addr.IsPrivate() || Shared.Contains(addr) }

@@ -1,18 +1,19 @@
 package overlay
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"log/slog"
 	"net/netip"
 
-	"github.com/ovnd/ovnd/addrpool"
 	"github.com/ovnd/ovnd/dataplane"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/netutil/ip6"
+	"github.com/ovnd/ovnd/internal/netutil/subnets"
 	"github.com/ovnd/ovnd/internal/traffic/allowlist"
 	"github.com/ovnd/ovnd/internal/util/randomid"
 	"github.com/ovnd/ovnd/netstack"
@@ -29,38 +30,30 @@ const (
 	bridgeMTU = model.GatewayMTU
 )
 
-// bridgePools returns the subnets that the bridge may have, in the order of
-// Docker's default pools. With narrow they are the last sixteenth of each. That is for the command of `ovnd test`, which
+// bridgePools returns the subnets that the bridge may have, in order of preference.
+// With narrow they are the last sixteenth of each. That is for the command of `ovnd test`, which
 // has a device on the bridge and joins the networks of containers: these may have the whole pool.
 func bridgePools(narrow bool) []netip.Prefix {
-	var pools []netip.Prefix
-	for second := byte(18); second < 32; second++ {
-		pool := netip.PrefixFrom(netip.AddrFrom4([4]byte{172, second, 0, 0}), 16)
-		if narrow {
-			pool = netip.PrefixFrom(netip.AddrFrom4([4]byte{172, second, 240, 0}), 20)
+	pools := subnets.ForGateway()
+	if narrow {
+		for i, pool := range pools {
+			pools[i] = subnets.Split(pool, pool.Bits()+4)[15]
 		}
-		pools = append(pools, pool)
 	}
 	return pools
 }
 
-// chooseBridge returns the bridge's subnet: the first one that the machine does not
-// use. The choice is saved in a file. While running sandboxes have addresses in the
+// chooseBridge returns the bridge's subnet, which overlaps none of the node's own networks and, if possible, no
+// route of the machine. The choice is saved in a file. While running sandboxes have addresses in the
 // subnet (inUse), it does not change, even if a VPN starts to use the same subnet.
-func chooseBridge(file string, pools, used []netip.Prefix, inUse bool) (netip.Prefix, error) {
+func chooseBridge(file string, pools, own, routes []netip.Prefix, inUse bool) (netip.Prefix, error) {
 	var kept netip.Prefix
 	err := jsonfile.Load(file, &kept)
-	usable := inUse || !overlapsAny(kept, used)
+	usable := inUse || !overlapsAny(kept, own) && !overlapsAny(kept, routes)
 	if err == nil && kept.IsValid() && usable {
 		return kept, nil
 	}
-	chosen := pools[0] // if the machine uses all of them
-	for _, p := range pools {
-		if !overlapsAny(p, used) {
-			chosen = p
-			break
-		}
-	}
+	chosen := cmp.Or(subnets.Choose(pools, own, routes), pools[0]) // users may have given all of them to networks
 	return chosen, jsonfile.Save(file, chosen)
 }
 
@@ -127,12 +120,7 @@ func (b *bridge) connect(name string, addr netip.Addr, queues int) sandbox.Inter
 }
 
 func (o *Overlay) openBridge(sw *dataplane.Switch, self netip.Addr, drops *netstack.Drops, keep bool) (*bridge, error) {
-	used, err := addrpool.MachineRoutes()
-	if err != nil {
-		return nil, fmt.Errorf("gateway bridge: %w", err)
-	}
-	used = append(used, o.Local.subnets()...)
-	subnet, err := chooseBridge(o.bridgeFile(), bridgePools(o.cfg.Test.Isolated), used, keep)
+	subnet, err := chooseBridge(o.bridgeFile(), bridgePools(o.cfg.Test.Isolated), o.Local.subnets(), o.machineRoutes(), keep)
 	if err != nil {
 		return nil, err
 	}

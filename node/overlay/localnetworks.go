@@ -51,7 +51,7 @@ type LocalNetworks struct {
 	store  *directory.Store
 	events *model.EventLog
 	file   string
-	taken  func() []netip.Prefix // subnets in use outside of these networks
+	taken  func() (others, routes []netip.Prefix) // the subnets of the node's other networks, and the machine's routes
 	// gateways has the IPv4 gateways that lead out, with the IDs of their networks.
 	// The switch's workers read it, and must not wait for mu.
 	gateways sync.Map
@@ -72,7 +72,7 @@ type localNetwork struct {
 func IsLocalNetwork(id string) bool { return len(id) == localIDLen }
 
 // openLocalNetworks loads the node's networks, and creates the predefined ones.
-func openLocalNetworks(log *slog.Logger, store *directory.Store, events *model.EventLog, file string, taken func() []netip.Prefix) (*LocalNetworks, error) {
+func openLocalNetworks(log *slog.Logger, store *directory.Store, events *model.EventLog, file string, taken func() (others, routes []netip.Prefix)) (*LocalNetworks, error) {
 	l := &LocalNetworks{log: log, store: store, events: events, file: file, taken: taken, byID: make(map[string]*localNetwork)}
 	var saved []network.Network
 	if err := jsonfile.Load(file, &saved); err != nil {

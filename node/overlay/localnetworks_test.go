@@ -16,8 +16,8 @@ import (
 func TestLocalNetworks(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "networks.json")
 	open := func() *LocalNetworks {
-		l, err := openLocalNetworks(slog.New(slog.DiscardHandler), directory.NewStore(), api.NewEventLog(), file, func() []netip.Prefix {
-			return []netip.Prefix{netip.MustParsePrefix("172.17.0.0/16")}
+		l, err := openLocalNetworks(slog.New(slog.DiscardHandler), directory.NewStore(), api.NewEventLog(), file, func() (_, _ []netip.Prefix) {
+			return nil, []netip.Prefix{netip.MustParsePrefix("172.17.0.0/16")}
 		})
 		if err != nil {
 			t.Fatal(err)
@@ -64,7 +64,7 @@ func TestLocalNetworks(t *testing.T) {
 // TestLocalNetworkIPv6 assigns containers IPv4 and IPv6 addresses.
 func TestLocalNetworkIPv6(t *testing.T) {
 	store := directory.NewStore()
-	l, err := openLocalNetworks(slog.New(slog.DiscardHandler), store, api.NewEventLog(), filepath.Join(t.TempDir(), "networks.json"), func() []netip.Prefix { return nil })
+	l, err := openLocalNetworks(slog.New(slog.DiscardHandler), store, api.NewEventLog(), filepath.Join(t.TempDir(), "networks.json"), func() (_, _ []netip.Prefix) { return nil, nil })
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -9,6 +9,8 @@ import (
 
 	cerrdefs "github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/network"
+
+	"github.com/ovnd/ovnd/internal/netutil/subnets"
 )
 
 // completeLocked checks the subnets and gateways of a new network, or chooses them: one for
@@ -99,33 +101,13 @@ func (l *LocalNetworks) subnets() []netip.Prefix {
 	return l.subnetsLocked()
 }
 
-// localPools are the subnets that Docker uses for bridges, in the same order. The
-// gateway bridge takes the second one if it is free.
-func localPools() []netip.Prefix {
-	pools := []netip.Prefix{netip.MustParsePrefix("172.17.0.0/16")}
-	for second := byte(19); second < 32; second++ {
-		pools = append(pools, netip.PrefixFrom(netip.AddrFrom4([4]byte{172, second, 0, 0}), 16))
-	}
-	for third := 0; third < 256; third += 16 {
-		pools = append(pools, netip.PrefixFrom(netip.AddrFrom4([4]byte{192, 168, byte(third), 0}), 20))
-	}
-	// These are all of Docker's pools. The smaller subnets that follow are for users
-	// with many networks.
-	for third := range 256 {
-		pools = append(pools, netip.PrefixFrom(netip.AddrFrom4([4]byte{172, 16, byte(third), 0}), 24))
-	}
-	return pools
-}
-
-// freeSubnetLocked returns a subnet that neither another network nor the machine uses.
+// freeSubnetLocked returns a subnet that no other network has, and if possible one that the machine does not use.
 func (l *LocalNetworks) freeSubnetLocked() (netip.Prefix, error) {
-	used := append(l.subnetsLocked(), l.taken()...)
-	for _, p := range localPools() {
-		if !overlapsAny(p, used) {
-			return p, nil
-		}
+	others, routes := l.taken()
+	if p := subnets.Choose(subnets.ForBridges(), append(l.subnetsLocked(), others...), routes); p.IsValid() {
+		return p, nil
 	}
-	return netip.Prefix{}, cerrdefs.ErrUnavailable.WithMessage("all predefined address pools have been fully subnetted: remove networks that are not needed, or name a subnet with --subnet")
+	return netip.Prefix{}, cerrdefs.ErrUnavailable.WithMessage(`all predefined address pools have been fully subnetted: remove networks with "ovnd network prune", or give this one a subnet`)
 }
 
 // addresses chooses an address in each subnet. Those in want have priority.

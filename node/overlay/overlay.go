@@ -17,7 +17,6 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/v2/daemon/server/swarmbackend"
 
-	"github.com/ovnd/ovnd/addrpool"
 	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/crypto"
 	"github.com/ovnd/ovnd/discovery/resolver"
@@ -127,13 +126,9 @@ func (o *Overlay) gossipDir() string { return filepath.Join(o.stateDir, "discove
 // bridgeFile keeps the subnet of the gateway bridge.
 func (o *Overlay) bridgeFile() string { return filepath.Join(o.stateDir, "bridge.json") }
 
-// takenSubnets returns the subnets that a new local network must not overlap: those of
-// the machine, of the gateway bridge and of the swarm's networks on this node.
-func (o *Overlay) takenSubnets() []netip.Prefix {
-	used, err := addrpool.MachineRoutes()
-	if err != nil {
-		o.log.Warn("a local network may get a subnet that this machine uses itself", "error", err)
-	}
+// takenSubnets returns the subnets of the gateway bridge and of the swarm's networks on this node, and the
+// machine's routes.
+func (o *Overlay) takenSubnets() (used, routes []netip.Prefix) {
 	var bridge netip.Prefix
 	if jsonfile.Load(o.bridgeFile(), &bridge) == nil && bridge.IsValid() {
 		used = append(used, bridge)
@@ -143,7 +138,7 @@ func (o *Overlay) takenSubnets() []netip.Prefix {
 			used = append(used, s.Prefix)
 		}
 	}
-	return used
+	return used, o.machineRoutes()
 }
 
 // gossipPort returns the port of gossip, which is the same on all nodes of a swarm.

@@ -8,6 +8,7 @@ import (
 
 	"github.com/ovnd/ovnd/addrpool"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/netutil/subnets"
 )
 
 // routesTTL is how long the routes of the machine are cached.
@@ -22,21 +23,24 @@ func (o *Overlay) NewSwarmPool(given []netip.Prefix) []netip.Prefix {
 	if len(given) > 0 {
 		return given
 	}
-	used, err := addrpool.MachineRoutes()
-	if err != nil {
-		o.log.Warn("cannot read this machine's routes: subnets of new networks may overlap with them", "error", err)
-		return nil
+	pool, hides := subnets.ChoosePool(o.machineRoutes())
+	if hides {
+		o.log.Warn("this machine has routes in all address pools: new networks hide a part of one from their tasks", "pool", pool)
 	}
-	pool, ok := addrpool.Choose(used)
-	switch {
-	case !ok:
-		o.log.Warn("the machine uses all address pools itself: subnets of new networks overlap with its routes: choose a pool with --default-addr-pool")
-		return nil
-	case pool == addrpool.Default:
+	if pool == addrpool.Default {
 		return nil
 	}
 	o.log.Info("new networks use another address pool, because this machine uses Docker's default pool itself", "pool", pool)
 	return []netip.Prefix{pool}
+}
+
+// machineRoutes returns the routes that new subnets should avoid. A node starts also if it cannot read them.
+func (o *Overlay) machineRoutes() []netip.Prefix {
+	routes, err := addrpool.MachineRoutes()
+	if err != nil {
+		o.log.Warn("cannot read this machine's routes: new subnets may overlap with them", "error", err)
+	}
+	return routes
 }
 
 // overlayAddrs knows which addresses belong only to overlay networks. It is safe for

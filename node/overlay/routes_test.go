@@ -30,7 +30,7 @@ func TestChooseBridge(t *testing.T) {
 		{prefixes("172.19.4.0/24"), true, "172.19.0.0/16"},
 		{prefixes("172.19.4.0/24"), false, "172.18.0.0/16"},
 	} {
-		got, err := chooseBridge(file, bridgePools(false), tc.used, tc.inUse)
+		got, err := chooseBridge(file, bridgePools(false), nil, tc.used, tc.inUse)
 		if err != nil || got.String() != tc.want {
 			t.Errorf("start %d: %v, %v; want %s", i+1, got, err, tc.want)
 		}

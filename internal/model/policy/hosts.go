@@ -13,6 +13,7 @@ import (
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/model/lookup"
 	"github.com/ovnd/ovnd/internal/netutil/ip6"
+	"github.com/ovnd/ovnd/internal/netutil/subnets"
 )
 
 const (
@@ -30,9 +31,6 @@ const (
 
 // defaultPorts are those of an entry without any.
 var defaultPorts = Ports{Protocol: encap.ProtocolTCP, First: 443, Last: 443}
-
-// sharedRange is that of carrier-grade NAT and of VPNs such as Tailscale (RFC 6598).
-var sharedRange = netip.MustParsePrefix("100.64.0.0/10")
 
 // Hosts is a list of allowed hosts, indexed: a decision does not take longer with more entries. It never changes.
 // Its methods take names in lower case and without the final dot.
@@ -200,5 +198,5 @@ func contain(list []Ports, protocol uint8, port uint16) bool {
 // IsPrivate reports whether an address is not that of a public host.
 func IsPrivate(a netip.Addr) bool {
 	a = ip6.Embedded(a)
-	return !a.IsGlobalUnicast() || a.IsPrivate() || sharedRange.Contains(a)
+	return !a.IsGlobalUnicast() || a.IsPrivate() || subnets.Shared.Contains(a)
 }
