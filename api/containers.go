@@ -37,6 +37,14 @@ type containerAPI struct {
 	forManager *audit
 }
 
+// withoutTestCommand hides the command of `ovnd test`. To a script it is the machine and no container, so that
+// "docker stop $(docker ps -q)" does not end the script itself.
+type withoutTestCommand struct{ ContainerBackend }
+
+func (b withoutTestCommand) Containers() []Container {
+	return slices.DeleteFunc(slices.Clone(b.ContainerBackend.Containers()), func(c Container) bool { return c.IsTestCommand })
+}
+
 func containerRoutes(cfg Config, e *execs, rm *forwarder) []router.Route {
 	if cfg.Containers == nil {
 		return nil

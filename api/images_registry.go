@@ -20,6 +20,7 @@ import (
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 
 	"github.com/ovnd/ovnd/image"
+	"github.com/ovnd/ovnd/internal/netutil/envproxy"
 )
 
 // create pulls an image, or imports one.
@@ -142,7 +143,7 @@ func download(ctx context.Context, from string) (io.ReadCloser, error) {
 	if err != nil {
 		return nil, invalid("invalid source %q: want - or a URL", from)
 	}
-	resp, err := http.DefaultClient.Do(req)
+	resp, err := (&http.Client{Transport: envproxy.NewTransport()}).Do(req)
 	if err != nil {
 		return nil, invalid("%v", err)
 	}

@@ -60,7 +60,7 @@ func inspectNetwork(n network.Network, snap *directory.Snapshot, self string, ve
 	}
 	out.Containers = map[string]network.EndpointResource{}
 	for _, ep := range snap.Endpoints.All() {
-		if ep.NodeID == self {
+		if ep.NodeID == self && !ep.IsTestCommand() {
 			key := containerKey(snap, ep)
 			out.Containers[key] = bothAddresses(endpointResource(snap, ep), out.Containers[key])
 		}

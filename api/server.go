@@ -104,13 +104,17 @@ func New(cfg Config) (*Server, error) {
 	streams, endStreams := context.WithCancel(context.Background())
 	s := &Server{log: cfg.Log, execs: newExecs(streams), endStreams: endStreams, grace: apicore.Grace}
 	rm := newForwarder(streams, cfg)
+	docker := cfg // for Docker's own routes
+	if cfg.Containers != nil {
+		docker.Containers = withoutTestCommand{cfg.Containers}
+	}
 	mux := apicore.NewMux(cfg.Log, cfg.System.System().Version,
-		routes(systemRoutes(cfg, streams.Done())),
+		routes(systemRoutes(docker, streams.Done())),
 		routes(buildRoutes(streams, cfg.Builds)),
-		routes(usageRoutes(cfg)),
-		routes(networkRoutes(cfg)),
+		routes(usageRoutes(docker)),
+		routes(networkRoutes(docker)),
 		swarmRoutes(cfg),
-		routes(containerRoutes(cfg, s.execs, rm)),
+		routes(containerRoutes(docker, s.execs, rm)),
 		routes(ovndRoutes(cfg)),
 		routes(unlistedRoutes(streams, cfg.Ovnd)),
 		routes(ipv6Routes(cfg.Ovnd)),
@@ -120,7 +124,7 @@ func New(cfg Config) (*Server, error) {
 		routes(apicore.ProxyRoutes(streams, cfg.Proxies, upgradeConn)),
 		routes(apicore.ServiceRoutes(streams, cfg.Services)),
 		routes(guestRoutes(cfg.Guests)),
-		routes(imageRoutes(cfg)),
+		routes(imageRoutes(docker)),
 		routes(volumeRoutes(cfg.Volumes, cfg.Events)),
 		routes(captureRoutes(streams, cfg.Capture, rm)),
 		routes(check.Routes(checkerConfig(cfg), rm.Client)),

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/sandbox"
+	"github.com/ovnd/ovnd/sandbox/container"
 )
 
 const tunPath = "/dev/net/tun"
@@ -117,14 +118,16 @@ func mode(path string) string {
 	return fmt.Sprintf("%04o", st.Mode().Perm())
 }
 
-// ids reports the user and group of a sandbox. A sandbox maps only those of the caller,
-// so it needs no subordinate IDs.
+// ids reports the user and group of a sandbox, and whether containers get subordinate IDs too.
 func (h *host) ids() Finding {
-	uid, gid := os.Geteuid(), os.Getegid()
-	if s := h.read("proc/self/uid_map"); s != "" && strings.Join(strings.Fields(s), " ") != "0 0 4294967295" {
-		return ok("ids", "user %d, group %d, in a user namespace that maps %q: a sandbox maps these two again", uid, gid, strings.Join(strings.Fields(s), " "))
+	found := fmt.Sprintf("user %d, group %d", os.Geteuid(), os.Getegid())
+	if s := strings.Join(strings.Fields(h.read("proc/self/uid_map")), " "); s != "" && s != "0 0 4294967295" {
+		found += fmt.Sprintf(", in a user namespace that maps %q", s)
 	}
-	return ok("ids", "user %d, group %d: a sandbox maps these two, without subordinate ids", uid, gid)
+	if _, err := container.FindIDs(); err != nil {
+		return ok("ids", "%s: a sandbox maps these two, without subordinate IDs (%v)", found, err)
+	}
+	return ok("ids", "%s: a sandbox maps these two, and a container also the user's subordinate IDs", found)
 }
 
 // namespaces checks the namespaces of a sandbox. t and err are the result of [try].

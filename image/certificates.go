@@ -1,6 +1,7 @@
 package image
 
 import (
+	"cmp"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
@@ -10,6 +11,9 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync"
+
+	"github.com/ovnd/ovnd/internal/netutil/sysroots"
 )
 
 // certificateDirs returns the directories in which Docker looks for certificates: of the
@@ -44,12 +48,35 @@ func (s *Store) transportTo(host string) (http.RoundTripper, error) {
 		}
 		found = found || more
 	}
-	if !found && !config.InsecureSkipVerify {
+	switch {
+	case !found && !config.InsecureSkipVerify && s.registries.Transport != nil:
 		return base, nil
+	case !found && !config.InsecureSkipVerify:
+		return s.trusting.current(base), nil
+	case config.RootCAs == nil && !config.InsecureSkipVerify:
+		config.RootCAs = sysroots.Current()
 	}
 	own := base.Clone()
 	own.TLSClientConfig = config
 	return own, nil
+}
+
+// A systemTransport trusts the system's CAs. Pulls share it, and its connections, until the CAs change.
+type systemTransport struct {
+	mu        sync.Mutex
+	transport *http.Transport // nil before the first pull
+}
+
+// current returns a copy of base with the system's current CAs.
+func (s *systemTransport) current(base *http.Transport) *http.Transport {
+	roots := sysroots.Current()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.transport == nil || s.transport.TLSClientConfig.RootCAs != roots {
+		s.transport = base.Clone() // the idle connections of the old one time out
+		s.transport.TLSClientConfig = &tls.Config{MinVersion: tls.VersionTLS12, RootCAs: roots}
+	}
+	return s.transport
 }
 
 // readCertificates adds a directory's certificates to a configuration. As in Docker, *.crt are
@@ -88,9 +115,7 @@ func addAuthority(config *tls.Config, path string) error {
 		return err
 	}
 	if config.RootCAs == nil {
-		if config.RootCAs, err = x509.SystemCertPool(); err != nil {
-			return err
-		}
+		config.RootCAs = cmp.Or(sysroots.Current(), x509.NewCertPool()).Clone()
 	}
 	if !config.RootCAs.AppendCertsFromPEM(b) {
 		return errors.New("it has no certificate in PEM format")

@@ -2,6 +2,7 @@ package image
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net/http"
 	"strings"
@@ -54,11 +55,11 @@ func IsUnauthorized(err error) bool {
 }
 
 // IsTemporary reports whether err means that a registry could not answer now: it limits how
-// often somebody may pull, or has an internal error.
+// often somebody may pull, or has an internal error, or the credential helper for it has failed.
 func IsTemporary(err error) bool {
 	te, ok := transportError(err)
 	if !ok {
-		return false
+		return errors.Is(err, errCredentials)
 	}
 	return te.StatusCode == http.StatusTooManyRequests || te.StatusCode >= http.StatusInternalServerError
 }

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"net/http"
@@ -16,6 +17,9 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/remote"
 	"github.com/google/go-containerregistry/pkg/v1/remote/transport"
 	"golang.org/x/sync/errgroup"
+
+	"github.com/ovnd/ovnd/internal/model"
+	"github.com/ovnd/ovnd/internal/netutil/envproxy"
 )
 
 // parallelLayers is the number of layers that are downloaded at the same time, as
@@ -79,6 +83,10 @@ func (s *Store) Pull(ctx context.Context, image string, o PullOptions) (*Image, 
 
 // fromSources calls get for each repository that may have n, until one succeeds.
 func fromSources[T any](ctx context.Context, s *Store, n Name, get func(source) (T, error)) (T, error) {
+	var none T
+	if name := Familiar(n.Repository); model.IsBuiltInImage(name) { // whoever owns that name in a registry would choose the code
+		return none, fmt.Errorf(`%s is built in, so ovnd does not pull it. Only services can run it: use "ovnd service create" or "ovnd test --compose-file", or another image`, name)
+	}
 	var failed []error
 	for _, from := range s.sources(n) {
 		v, err := get(from)
@@ -90,7 +98,6 @@ func fromSources[T any](ctx context.Context, s *Store, n Name, get func(source) 
 			break
 		}
 	}
-	var none T
 	return none, errors.Join(failed...)
 }
 
@@ -273,9 +280,11 @@ func explainPull(n Name, from source, err error) error {
 	case code == http.StatusNotFound:
 		err = fmt.Errorf("manifest for %s not found: check name and tag: %w", what, err)
 	case code == http.StatusTooManyRequests:
-		err = fmt.Errorf("registry %s limits how often you may pull: log in, wait, or start the node with --registry-mirror: %w", registry, err)
+		err = fmt.Errorf("registry %s limits how often you may pull: log in, wait, or %s: %w", registry, model.RestartWith("registry-mirror", "URL"), err)
 	case code >= http.StatusInternalServerError:
 		err = fmt.Errorf("registry %s reports an internal error: try again later: %w", registry, err)
+	case IsUnanswered(err) && !isCertificateError(err) && !isLoopback(hostOf(registry)):
+		err = fmt.Errorf("pull %s: %w. %s", what, err, proxyAdvice())
 	default:
 		err = fmt.Errorf("pull %s: %w", what, err)
 	}
@@ -287,6 +296,21 @@ func explainPull(n Name, from source, err error) error {
 	}
 	return err
 }
+
+// proxyAdvice returns the remedy for a registry that is out of reach because the machine has moved.
+func proxyAdvice() string {
+	if proxy := envproxy.Current(); proxy != "" {
+		return "The node has the proxy " + proxy + `: if that is wrong here, correct or unset HTTPS_PROXY, and run "ovnd up" again`
+	}
+	return `If this network needs a proxy, set HTTPS_PROXY and run "ovnd up" again`
+}
+
+func isCertificateError(err error) bool {
+	_, ok := errors.AsType[*tls.CertificateVerificationError](err)
+	return ok
+}
+
+func hostOf(registry string) string { return (&url.URL{Host: registry}).Hostname() }
 
 // IsUnanswered reports whether err means that a request to a registry got no response.
 func IsUnanswered(err error) bool {

@@ -18,6 +18,7 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/remote/transport"
 	"golang.org/x/sys/unix"
 
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/util/backoff"
 )
 
@@ -67,7 +68,7 @@ func ParseRegistries(mirrors, insecure []string) (r Registries, err error) {
 			return r, fmt.Errorf("registry mirror %q: want https://HOST[:PORT]", s)
 		}
 		if host := repo.RegistryStr(); scheme == "http" && !r.allowsClear(host) {
-			return r, fmt.Errorf("registry mirror %q has no TLS: allow that with --insecure-registry %s", s, host)
+			return r, fmt.Errorf("registry mirror %q has no TLS: to allow that, %s", s, model.RestartWith("insecure-registry", host))
 		}
 		r.Mirrors = append(r.Mirrors, rest)
 	}
@@ -125,10 +126,13 @@ type repository struct {
 	transport http.RoundTripper
 }
 
+// errCredentials means that the user's credential helper has failed, so the registry was not asked.
+var errCredentials = errors.New("cannot read the credentials")
+
 func (s *Store) openRepository(ctx context.Context, from source, o *PullOptions) (*repository, error) {
 	auth, err := o.authenticator(ctx, from)
 	if err != nil {
-		return nil, fmt.Errorf("credentials for %s: %w", from.repo.RegistryStr(), err)
+		return nil, fmt.Errorf(`%w for %s: %w: repair "credsStore" or "credHelpers" in Docker's config.json, or remove them`, errCredentials, from.repo.RegistryStr(), err)
 	}
 	t, _, err := s.connect(ctx, from, auth, !o.once, transport.PullScope)
 	if err != nil {

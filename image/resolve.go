@@ -17,6 +17,8 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/remote"
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 	"golang.org/x/sync/errgroup"
+
+	"github.com/ovnd/ovnd/internal/netutil/envproxy"
 )
 
 const (
@@ -54,7 +56,7 @@ func (s *Store) Resolve(ctx context.Context, image string, o PullOptions) (Resol
 // unreachableUnlessAnswered marks errors that are not answers of a registry as
 // ErrUnreachable.
 func unreachableUnlessAnswered(ctx context.Context, err error) error {
-	if _, answered := transportError(err); err == nil || answered || ctx.Err() != nil {
+	if _, answered := transportError(err); err == nil || answered || ctx.Err() != nil || errors.Is(err, errCredentials) {
 		return err
 	}
 	return fmt.Errorf("%w: %w", ErrUnreachable, err)
@@ -66,12 +68,12 @@ func unreachableUnlessAnswered(ctx context.Context, err error) error {
 func (s *Store) ResolveSoon(ctx context.Context, image string, o PullOptions) (Resolved, error) {
 	o.once = true
 	return s.resolve(ctx, image, func(from source, n Name) (Resolved, error) {
-		host := from.repo.RegistryStr()
+		host := from.repo.RegistryStr() + " " + envproxy.Current() // a new proxy may reach it
 		if s.unreachable.has(host) {
 			return Resolved{}, ErrUnreachable
 		}
 		found, err := s.askReachable(ctx, from, n, &o)
-		if err = unreachableUnlessAnswered(ctx, err); errors.Is(err, ErrUnreachable) {
+		if err = unreachableUnlessAnswered(ctx, err); errors.Is(err, ErrUnreachable) && !isCertificateError(err) {
 			s.unreachable.add(host)
 		}
 		return found, err

@@ -35,7 +35,8 @@ type Store struct {
 	dir        string
 	registries Registries
 	transport  http.RoundTripper
-	shared     *sharing // nil: no other process uses dir
+	trusting   systemTransport // made from transport
+	shared     *sharing        // nil: no other process uses dir
 
 	mu    sync.Mutex
 	refs  map[string]target // by complete name

@@ -9,12 +9,13 @@ import (
 	"net"
 	"net/http"
 	"net/netip"
-	"net/url"
 	"slices"
 	"strconv"
 	"strings"
 	"time"
 
+	"github.com/ovnd/ovnd/internal/model"
+	"github.com/ovnd/ovnd/internal/netutil/envproxy"
 	"github.com/ovnd/ovnd/internal/netutil/netmon"
 )
 
@@ -86,7 +87,7 @@ func storageServer(r *http.Request, resp *http.Response) *http.Request {
 // mayAsk reports whether a registry may lead requests to a host. It may not lead them to this
 // machine's own services, nor to link-local addresses, where clouds serve credentials.
 func (t *registryTransport) mayAsk(host string) bool {
-	registry := (&url.URL{Host: t.host}).Hostname()
+	registry := hostOf(t.host)
 	addr, err := netip.ParseAddr(host)
 	if err != nil || host == registry {
 		return true
@@ -153,11 +154,11 @@ func (t *registryTransport) send(r *http.Request) (*http.Response, error) {
 		return nil, fmt.Errorf("registry %s redirects to %s, which is refused", t.host, r.URL.Host)
 	}
 	if r.URL.Scheme != "https" && !t.registries.allowsClear(r.URL.Host) {
-		return nil, fmt.Errorf("registry %s has no TLS: start the node with --insecure-registry %s to use it anyway", r.URL.Host, r.URL.Host)
+		return nil, fmt.Errorf("registry %s has no TLS: to use it anyway, %s", r.URL.Host, model.RestartWith("insecure-registry", r.URL.Host))
 	}
 	resp, err := t.next.RoundTrip(r)
 	if _, unknown := errors.AsType[x509.UnknownAuthorityError](err); unknown {
-		return nil, fmt.Errorf("%w: put the certificate of its CA into %s", err, certificateOf(r.URL.Host))
+		return nil, fmt.Errorf("%w: add the certificate of its CA to the system's, or put it into %s", err, certificateOf(r.URL.Host))
 	}
 	return resp, err
 }
@@ -172,7 +173,7 @@ func isLoopback(host string) bool {
 
 func newTransport() *http.Transport {
 	return &http.Transport{
-		Proxy:                 http.ProxyFromEnvironment,
+		Proxy:                 envproxy.ForRequest,
 		DialContext:           dialRegistry,
 		ForceAttemptHTTP2:     true,
 		MaxIdleConnsPerHost:   parallelLayers,

@@ -33,7 +33,7 @@ func (e *PortError) reason() string {
 	case errors.Is(e.Err, syscall.EADDRINUSE):
 		return "another program or a container uses it: stop that, or choose another port"
 	case errors.Is(e.Err, syscall.EADDRNOTAVAIL):
-		return "the machine no longer has the node's address: set one of its addresses with --advertise-addr"
+		return `the machine no longer has the node's address: run "ovnd down" and "ovnd up --advertise-addr ADDR" with one of its addresses`
 	case errors.Is(e.Err, syscall.EMFILE), errors.Is(e.Err, syscall.ENFILE):
 		return "too many open files: raise the limit (ulimit -n) and restart the node"
 	}

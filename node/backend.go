@@ -124,6 +124,9 @@ func (b swarmBackend) Join(req swarm.JoinRequest) error {
 
 // Leave implements api.SwarmBackend.
 func (b swarmBackend) Leave(ctx context.Context, force bool) error {
+	if test := b.node.cfg.Test; test.Active() && b.IsManager() {
+		return cerrdefs.ErrPermissionDenied.WithMessage(`the manager of "ovnd test" stays in its swarm, because the command runs there: both end together`)
+	}
 	if err := b.Cluster.Leave(ctx, force); err != nil {
 		return err
 	}
@@ -178,7 +181,7 @@ func (b networkBackend) CreateNetwork(ctx context.Context, req network.CreateReq
 	if req.Driver == "host" || req.Driver == "null" {
 		return "", "", cerrdefs.ErrPermissionDenied.WithMessage(fmt.Sprintf("only one instance of %q network is allowed", req.Driver))
 	}
-	return b.Cluster.CreateNetwork(ctx, req)
+	return b.createInSwarm(ctx, req)
 }
 
 // RemoveNetwork implements api.NetworkBackend.

@@ -25,7 +25,7 @@ const (
 )
 
 var (
-	errRemoteAccessOff = errors.New(`it was started with --no-remote-access: run the command there`)
+	errRemoteAccessOff = errors.New(`it was started with --no-remote-access: run the command there, or restart it with "ovnd up --no-remote-access=false"`)
 	errNotOnIngress    = errors.New(`it is not on the ingress network, which carries the requests of managers: see "ovnd status" on both nodes`)
 )
 

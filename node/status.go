@@ -10,6 +10,7 @@ import (
 
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/internal/control/limits"
+	"github.com/ovnd/ovnd/internal/netutil/envproxy"
 )
 
 // Status implements api.OvndBackend.
@@ -50,7 +51,7 @@ func (n *Node) processStatus() types.Status {
 		StateDir: n.paths.StateDir, Addresses: types.Addresses{API: n.paths.APISocket},
 		Networks: []types.NetworkState{}, Peers: []types.PeerState{}, Ports: []types.PortState{},
 		Drops: map[string]uint64{}, Published: []types.PublishedPort{}, Services: []types.ServiceState{},
-		TUN: n.tun, Sidecars: n.tasks.Sidecars(),
+		TUN: n.tun, Sidecars: n.tasks.Sidecars(), UpstreamProxy: envproxy.Current(),
 	}
 }
 

@@ -93,6 +93,8 @@ type ReconnectRequest struct {
 	// Proxy and NoProxy replace the node's HTTPS_PROXY and NO_PROXY, if Proxy is set.
 	Proxy   string `json:"Proxy,omitempty"`
 	NoProxy string `json:"NoProxy,omitempty"`
+	// Upstream replaces all of the node's proxy variables, also with empty ones. Version 0.9 reads only Proxy.
+	Upstream *UpstreamProxy `json:"Upstream,omitempty"`
 	// JoinToken lets a worker replace its expired certificate.
 	JoinToken string `json:"JoinToken,omitempty"`
 }

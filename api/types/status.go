@@ -41,6 +41,8 @@ type Status struct {
 	TUN TUNState `json:"TUN"`
 	// IPv6 tells whether tasks get IPv6 if the machine has it. It is nil on macOS and Windows, and before version 0.7.
 	IPv6 *bool `json:"IPv6,omitempty"`
+	// UpstreamProxy is the host and port of the proxy that pulls and builds use, or empty.
+	UpstreamProxy string `json:"UpstreamProxy,omitempty"`
 	// Proxies are the proxies, forwarded ports and exposed programs of this node.
 	Proxies []ProxyState `json:"Proxies"`
 	// Sidecars are the applications for which this node is a sidecar.

@@ -371,3 +371,18 @@ func TestHideFromContainer(t *testing.T) {
 	t.Run("one_user", func(t *testing.T) { onSmallMachine(t, false, test) })
 	t.Run("subordinate_IDs", func(t *testing.T) { onSmallMachine(t, true, test) })
 }
+
+// TestUninstallWithSubordinateIDs: a volume has files that the user cannot remove with "rm".
+func TestUninstallWithSubordinateIDs(t *testing.T) {
+	onSmallMachine(t, true, func(t *testing.T, n *realNode) {
+		n.load(newTestImages(t).base)
+		n.must("container", "run", "--rm", "-v", "data:/data", "base:1", "sh", "-c", "busybox mkdir /data/db && echo >/data/db/file && busybox chown -R 999 /data/db")
+		if err := os.Remove(filepath.Join(n.state, "volumes/data/_data/db/file")); !errors.Is(err, os.ErrPermission) {
+			t.Fatalf("the user can remove the file: %v", err)
+		}
+		n.must("uninstall", "--force")
+		if _, err := os.Stat(n.state); !errors.Is(err, os.ErrNotExist) {
+			t.Errorf("the state directory is left: %v", err)
+		}
+	})
+}

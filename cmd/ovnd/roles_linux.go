@@ -40,6 +40,7 @@ func roles() []role {
 		{"what cleans up after a killed test or demo, ovnd-swarm-guard", localswarm.IsGuard, localswarm.RunGuard},
 		{"traffic and data planes of benchmarks", firstArgs(bench.ChildArgs...), func() int { bench.RunChild(); return notThis }},
 		{"first process of a container", func() bool { return os.Getpid() == 1 }, entry.RunAsInit},
+		{"the way to the machine's docker under ovnd test", func() bool { return named(compose.DockerName)() && compose.ForNextDocker(os.Args[1:]) }, compose.ExecNextDocker},
 		{"Docker's CLI", named(compose.DockerName), func() int { return program(compose.NewDockerCommand).run(os.Args[1:]) }},
 		{"Compose", named(compose.ComposeName), func() int { return program(compose.NewDockerCommand).run(compose.ConvertArgs(os.Args[1:])) }},
 		{"the builds of Compose", named(compose.BuildxName), func() int { return program(builds.NewBuildxCommand).run(os.Args[1:]) }},

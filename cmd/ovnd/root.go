@@ -13,11 +13,12 @@ import (
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/guests"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/observe"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/startup"
+	"github.com/ovnd/ovnd/internal/disk/statedir"
 )
 
 // systemCommands are those that differ between Linux and the systems where ovnd is only a guest.
 type systemCommands struct {
-	up, down, enable, disable, upgrade, doctor, demo, compose, test, bench, attach, plugin *cobra.Command
+	up, down, enable, disable, upgrade, uninstall, doctor, demo, compose, test, bench, attach, plugin *cobra.Command
 	// newBuild returns the command build, which has several places.
 	newBuild func() *cobra.Command
 	// startNode runs before login, because a node knows which registries have no TLS. It may be nil.
@@ -36,6 +37,7 @@ func newRootCommand(c *cli.CLI) *cobra.Command {
 		system.enable,
 		system.disable,
 		system.upgrade,
+		system.uninstall,
 		system.doctor,
 		system.demo,
 		system.compose,
@@ -72,8 +74,9 @@ func newGuestOnlyCommands(c *cli.CLI) systemCommands {
 	return systemCommands{
 		up: startup.NewGuestUpCommand(c), down: startup.NewGuestDownCommand(c), doctor: startup.NewGuestDoctorCommand(c),
 		enable: needsLinux("enable", atLogin), disable: needsLinux("disable", `"ovnd down" stops the guest`),
-		upgrade: needsLinux("upgrade", `run "ovnd down", replace the program, and run "ovnd up"`),
-		demo:    needsLinux("demo", onLinux), test: needsLinux("test", onLinux), bench: needsLinux("bench", onLinux),
+		upgrade:   needsLinux("upgrade", `run "ovnd down", replace the program, and run "ovnd up"`),
+		uninstall: needsLinux("uninstall", `run "ovnd swarm leave" and "ovnd down", then delete `+statedir.Default()),
+		demo:      needsLinux("demo", onLinux), test: needsLinux("test", onLinux), bench: needsLinux("bench", onLinux),
 		compose:  needsLinux("compose", onLinux),
 		newBuild: func() *cobra.Command { return needsLinux("build", onLinux) },
 		attach:   needsLinux("attach", reach), plugin: needsLinux("plugin", reach),

@@ -22,7 +22,7 @@ func newSystemCommands(c *cli.CLI) systemCommands {
 		up: lifecycle.NewUpCommand(c), down: lifecycle.NewDownCommand(c), enable: lifecycle.NewEnableCommand(c), disable: lifecycle.NewDisableCommand(c),
 		upgrade: lifecycle.NewUpgradeCommand(c), doctor: lifecycle.NewDoctorCommand(c), demo: democmd.NewDemoCommand(c), bench: benchmark.NewBenchCommand(c),
 		compose: compose.NewComposeCommand(c), test: test.NewTestCommand(c), attach: sandboxed.NewAttachCommand(c), plugin: sandboxed.NewPluginCommand(c),
-		startRun: sandboxed.Start, leaveStopped: lifecycle.LeaveStopped,
+		uninstall: lifecycle.NewUninstallCommand(c), startRun: sandboxed.Start, leaveStopped: lifecycle.LeaveStopped,
 		newBuild: func() *cobra.Command { return builds.NewBuildCommand(c) },
 		startNode: func(cmd *cobra.Command, _ []string) error {
 			_, err := lifecycle.Client(cmd.Context(), c)

@@ -106,7 +106,7 @@ func (u *Underlay) openReceivers() error {
 func listenError(local netip.AddrPort, err error) error {
 	switch {
 	case errors.Is(err, unix.EADDRINUSE):
-		return fmt.Errorf("underlay: UDP port %d at %s is in use: stop the program (ss -lunp) or kernel VXLAN device that uses it, or give a new swarm another port with --data-path-port: %w", local.Port(), local.Addr(), err)
+		return fmt.Errorf("underlay: UDP port %d at %s is in use: stop the program (ss -lunp) or kernel VXLAN device that uses it, or give a new swarm another port with \"ovnd up --data-path-port PORT\": %w", local.Port(), local.Addr(), err)
 	case errors.Is(err, unix.EADDRNOTAVAIL):
 		return fmt.Errorf("underlay: %s is not an address of this machine: choose one of its addresses as data path address: %w", local.Addr(), err)
 	case errors.Is(err, unix.EACCES):

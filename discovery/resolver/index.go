@@ -271,8 +271,9 @@ func appendKept[T any](list, before []*T, removed map[any]struct{}) []*T {
 
 // setAddresses derives the record's addresses.
 func (r *record) setAddresses() {
+	hasContainer := slices.ContainsFunc(r.endpoints, func(ep *directory.Endpoint) bool { return !ep.IsTestCommand() })
 	for _, ep := range r.endpoints {
-		if !ep.Disabled && !ep.Pending {
+		if yields := hasContainer && ep.IsTestCommand(); !ep.Disabled && !ep.Pending && !yields {
 			r.add(ep.Addr)
 		}
 	}

@@ -18,6 +18,8 @@ import (
 	"github.com/moby/buildkit/session/upload"
 	"github.com/moby/buildkit/solver/pb"
 	"github.com/opencontainers/go-digest"
+
+	"github.com/ovnd/ovnd/internal/netutil/envproxy"
 )
 
 // uploadHost is the host in the URL of a context that the client reads from its standard input.
@@ -56,7 +58,7 @@ func (j *Job) download(op *pb.SourceOp, v *vertex) (dir string, err error) {
 		return "", err
 	}
 	if got := digest.NewDigest(algorithm, h); want != "" && got != want {
-		return "", fmt.Errorf("digest mismatch: %s has %s, and --checksum says %s", from.Redacted(), got, want)
+		return "", fmt.Errorf("digest mismatch: %s has %s, and ADD --checksum says %s", from.Redacted(), got, want)
 	}
 	v.status(to.written, "downloading:")
 	return dir, os.Chtimes(f.Name(), modified, modified)
@@ -126,7 +128,8 @@ func (j *Job) pullUpload(from *url.URL, to io.Writer) error {
 
 // transport connects from the node, as Docker does. With a network or a list of allowed hosts it connects from a sandbox, as a step would.
 func (j *Job) transport() (t *http.Transport, done func(), err error) {
-	t = &http.Transport{Proxy: http.ProxyFromEnvironment, DisableCompression: true, DisableKeepAlives: true, ResponseHeaderTimeout: answerTimeout}
+	t = envproxy.NewTransport()
+	t.DisableCompression, t.ResponseHeaderTimeout = true, answerTimeout
 	network := j.currentNetwork()
 	if network == (Network{}) {
 		return t, func() {}, nil

@@ -36,6 +36,9 @@ type Container struct {
 	// plus the size of its image. Nil if the container has no files of its own.
 	Sizes func() (written, all int64)
 
+	// IsTestCommand is set for the command of `ovnd test`. Docker's API does not show it.
+	IsTestCommand bool
+
 	TTY, OpenStdin, ReadOnly bool
 
 	StopSignal string        // "SIGQUIT"; empty: SIGTERM

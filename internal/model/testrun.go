@@ -1,7 +1,9 @@
 package model
 
 import (
+	"fmt"
 	"net/netip"
+	"strings"
 
 	"github.com/ovnd/ovnd/internal/model/directory"
 )
@@ -46,4 +48,11 @@ type PublishedPort struct {
 type RunningTasks struct {
 	Addrs []NetworkAddr
 	Ports []PublishedPort // a port of several tasks occurs several times, that of the lowest slot first
+}
+
+// RestartWith returns the advice to give the node an option of `ovnd up`. The user may meet it under `ovnd test`,
+// which has no such flags, but passes some variables to its nodes.
+func RestartWith(option, value string) string {
+	variable := "OVND_" + strings.ToUpper(strings.ReplaceAll(option, "-", "_"))
+	return fmt.Sprintf(`run "ovnd down" and "ovnd up --%s %s", or set %s=%[2]s for "ovnd test"`, option, value, variable)
 }

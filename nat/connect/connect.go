@@ -13,9 +13,9 @@ import (
 	"net/url"
 	"time"
 
-	"golang.org/x/net/http/httpproxy"
-
+	"github.com/ovnd/ovnd/internal/netutil/envproxy"
 	"github.com/ovnd/ovnd/internal/netutil/eyeballs"
+	"github.com/ovnd/ovnd/internal/netutil/sysroots"
 )
 
 // proxyTime is how long a proxy may take.
@@ -23,7 +23,7 @@ const proxyTime = 10 * time.Second
 
 // Proxy returns the proxy that HTTPS_PROXY and NO_PROXY name for addr (host:port); nil: none.
 func Proxy(addr string) (*url.URL, error) {
-	proxy, err := httpproxy.FromEnvironment().ProxyFunc()(&url.URL{Scheme: "https", Host: addr})
+	proxy, err := envproxy.ForManager(addr)
 	if err != nil {
 		return nil, fmt.Errorf("HTTPS_PROXY: %w", err)
 	}
@@ -94,7 +94,7 @@ func DialProxy(ctx context.Context, proxy *url.URL) (net.Conn, error) {
 	case "http":
 		d = &net.Dialer{}
 	case "https":
-		d = &tls.Dialer{}
+		d = &tls.Dialer{Config: &tls.Config{RootCAs: sysroots.Current(), MinVersion: tls.VersionTLS12}}
 	default:
 		return nil, fmt.Errorf("HTTPS_PROXY: a proxy of type %s is not supported, only http and https", proxy.Scheme)
 	}

@@ -1,12 +1,14 @@
 package connect
 
 import (
+	"cmp"
 	"errors"
 	"net/url"
 	"os"
 	"sync"
 	"time"
 
+	"github.com/ovnd/ovnd/internal/netutil/envproxy"
 	"github.com/ovnd/ovnd/internal/util/backoff"
 )
 
@@ -63,8 +65,7 @@ func (r *refusal) note(proxy *url.URL, err error) {
 // proxy at once.
 func SetProxy(proxy, noProxy string) error {
 	defer ForgetRefusal()
-	// First the removal: on Windows both spellings are one variable.
-	return errors.Join(os.Unsetenv("no_proxy"), os.Setenv("HTTPS_PROXY", proxy), os.Setenv("NO_PROXY", noProxy))
+	return envproxy.Set(proxy, cmp.Or(os.Getenv("HTTP_PROXY"), os.Getenv("http_proxy")), noProxy)
 }
 
 // ForgetRefusal lets the next connection ask the proxy at once.

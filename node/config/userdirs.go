@@ -23,22 +23,7 @@ const maxUserNodes = 128
 // node runs it.
 type userDirs struct{ dir string }
 
-// nodeDirs are the private directories of one node. Images is empty unless they lie outside of
-// the state directory.
-type nodeDirs struct{ StateDir, RuntimeDir, Images string }
-
-// openUserDirs uses the same directory for all nodes of this user, whatever their
-// environment says about XDG directories.
-func openUserDirs() userDirs {
-	if os.Geteuid() == 0 {
-		return userDirs{"/var/lib/ovnd-nodes"}
-	}
-	home, err := os.UserHomeDir()
-	if err != nil {
-		return userDirs{DefaultStateDir() + "-nodes"}
-	}
-	return userDirs{filepath.Join(home, ".local", "state", "ovnd-nodes")}
-}
+func openUserDirs() userDirs { return userDirs{statedir.NodesDir()} }
 
 // add registers the directories of a node.
 func (u userDirs) add(p Paths, images string) error {
@@ -46,19 +31,13 @@ func (u userDirs) add(p Paths, images string) error {
 		return err
 	}
 	sum := sha256.Sum256([]byte(p.StateDir))
-	return jsonfile.Save(filepath.Join(u.dir, hex.EncodeToString(sum[:16])+jsonfile.Suffix), nodeDirs{p.StateDir, p.RuntimeDir, images})
+	return jsonfile.Save(filepath.Join(u.dir, hex.EncodeToString(sum[:16])+jsonfile.Suffix), statedir.NodeDirs{StateDir: p.StateDir, RuntimeDir: p.RuntimeDir, Images: images})
 }
 
 // list returns the directories of all nodes. It forgets nodes whose state directory was
 // deleted or is used for something else now.
-func (u userDirs) list() []nodeDirs {
-	files, _ := filepath.Glob(filepath.Join(u.dir, "*"+jsonfile.Suffix))
-	var list []nodeDirs
-	for _, file := range files {
-		var f nodeDirs
-		if err := jsonfile.Load(file, &f); err != nil || !filepath.IsAbs(f.StateDir) || !filepath.IsAbs(f.RuntimeDir) {
-			continue
-		}
+func (u userDirs) list() (list []statedir.NodeDirs) {
+	for file, f := range statedir.ReadNodes(u.dir) {
 		if _, err := os.Lstat(filepath.Join(f.StateDir, statedir.LockFile)); errors.Is(err, os.ErrNotExist) {
 			_ = os.Remove(file) // the next call tries again
 			continue

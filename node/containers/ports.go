@@ -1,12 +1,29 @@
 package containers
 
 import (
+	"maps"
+	"slices"
+
+	"github.com/moby/moby/api/types/network"
+
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/node/workload"
 )
 
 // isFixed reports whether a client has asked for one certain port of the machine.
 func isFixed(p workload.Port) bool { return p.First != 0 && p.First == p.Last }
+
+// warnOpenPorts says that other machines reach a port of Compose. They do not on the node that Compose starts itself,
+// so a user may not expect it after `ovnd up`. A port with an address, also 0.0.0.0, is the user's decision.
+func (s *Store) warnOpenPorts(rec *record) []string {
+	isOpen := func(b network.PortBinding) bool { return !b.HostIP.IsValid() }
+	hasOpen := slices.ContainsFunc(slices.Concat(slices.Collect(maps.Values(rec.HostConfig.PortBindings))...), isOpen)
+	if !hasOpen || !directory.ComposeServiceOf(rec.Config.Labels).IsValid() || !s.cfg.Overlay.PublishesEverywhere() {
+		return nil
+	}
+	return []string{`Its published ports are open to everybody in this machine's networks. To keep them local, write 127.0.0.1: before them, ` +
+		`or run "ovnd down" and "ovnd up --publish-addr 127.0.0.1"`}
+}
 
 // reservePorts keeps fallback ports off the numbers that a container asks for, also while it does not run.
 func (s *Store) reservePorts(rec *record) (release func()) {

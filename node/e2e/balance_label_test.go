@@ -125,5 +125,5 @@ func TestSmallSidecar(t *testing.T) {
 	crowded := newNode(t, hosts[2], "crowded", addrs[2])
 	crowded.env = []string{"GOMEMLIMIT=96MiB"}
 	crowded.up("--workers", "16")
-	crowded.wantResult(crowded.run("status", "--wait=2s"), 1, "not ready .*fewer --workers")
+	crowded.wantResult(crowded.run("status", "--wait=2s"), 1, "not ready .*fewer workers")
 }

@@ -3,6 +3,7 @@ package images
 import (
 	"cmp"
 	"context"
+	"crypto/tls"
 	"crypto/x509/pkix"
 	"errors"
 	"fmt"
@@ -14,6 +15,7 @@ import (
 	"github.com/ovnd/ovnd/api"
 	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/image"
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/node/config"
 )
 
@@ -61,7 +63,7 @@ func (im *Images) PinImage(ctx context.Context, req cluster.ImageRequest) (pinne
 	remote, registryErr := im.ofRegistry(ctx, &n)
 	if registryErr == nil {
 		if n.program != "" {
-			notice = fmt.Sprintf("%s is a container image of %s. For the program %s of this machine write %s/%s, or start the managers with --images=%s.",
+			notice = fmt.Sprintf("%s is a container image of %s. For the program %s of this machine write %s/%s, or start the managers with \"ovnd up --images=%s\".",
 				image.Familiar(n.String()), registryName(n.Repository), n.program, Host, n.program, config.ProgramsFirst)
 		}
 		return n.pinned(remote.Digest), notice, nil
@@ -184,10 +186,7 @@ func (im *Images) Digest(ctx context.Context, name, encodedAuth string) (digest 
 }
 
 // isProgram reports whether a name always means a program.
-func isProgram(n image.Name) bool {
-	name := image.Familiar(n.Repository)
-	return slices.Contains([]string{Host, Whoami, Sidecar}, name) || strings.HasPrefix(name, Host+"/")
-}
+func isProgram(n image.Name) bool { return model.IsBuiltInImage(image.Familiar(n.Repository)) }
 
 // programOf returns the program of this node that an image name may mean, or "". A name
 // with a path, such as traefik/whoami, never means a program.
@@ -210,6 +209,9 @@ func registryName(repository string) string {
 
 // registryReason returns the reason why a registry did not provide an image.
 func registryReason(repository string, err error) string {
+	if wrong, ok := errors.AsType[*tls.CertificateVerificationError](err); ok {
+		return fmt.Sprintf("the certificate of %s is not trusted (%v)", registryName(repository), wrong.Err)
+	}
 	if errors.Is(err, image.ErrUnreachable) || errors.Is(err, context.DeadlineExceeded) {
 		return registryName(repository) + " cannot be reached"
 	}

@@ -97,7 +97,7 @@ func (a *applier) apply(instruction instructions.Command) error {
 	case *instructions.HealthCheckCommand:
 		h := i.Health
 		if h.StartInterval != 0 {
-			return errors.New("--start-interval cannot be stored: set it when you create the container")
+			return errors.New("HEALTHCHECK --start-interval cannot be stored, so give the container --health-start-interval")
 		}
 		c.Healthcheck = &v1.HealthConfig{Test: h.Test, Interval: h.Interval, Timeout: h.Timeout, StartPeriod: h.StartPeriod, Retries: h.Retries}
 	default:

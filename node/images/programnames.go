@@ -5,12 +5,14 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
+
+	"github.com/ovnd/ovnd/internal/model"
 )
 
 // Images that do not name a program of the node.
 const (
-	Host   = "host"        // the command itself
-	Whoami = "ovnd/whoami" // built in
+	Host   = model.ImageHost   // the command itself
+	Whoami = model.ImageWhoami // built in
 )
 
 // extraPath has the directories of system services, which a user's PATH may lack.
@@ -36,4 +38,4 @@ func TaskPath() string {
 // container. The node starts only an idle process for it. If the node may create a TUN
 // device in that namespace, the application uses the device; otherwise the node
 // forwards the endpoint's ports to the application.
-const Sidecar = "ovnd/sidecar"
+const Sidecar = model.ImageSidecar

@@ -77,6 +77,6 @@ func (h *health) checkFlowLog() {
 	}
 	if err := h.flows.Err(); err != nil {
 		h.add(types.WarnFlowLog, types.LevelWarning, "The flow log cannot be saved: "+err.Error(),
-			`Free space in the state directory, or start the node with "--no-flow-log"`)
+			`Free space in the state directory, or run "ovnd down" and "ovnd up --no-flow-log"`)
 	}
 }

@@ -9,12 +9,15 @@ import (
 	"strings"
 	"time"
 
+	"github.com/moby/moby/api/types/network"
+
 	"github.com/ovnd/ovnd/addrpool"
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/discovery"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/netutil/netmon"
+	"github.com/ovnd/ovnd/internal/netutil/subnets"
 	"github.com/ovnd/ovnd/nat/connect"
 	"github.com/ovnd/ovnd/nat/relay"
 	"github.com/ovnd/ovnd/node/config"
@@ -191,7 +194,7 @@ func (h *health) list(peers []netip.Addr) string {
 func (h *health) checkRelay() {
 	connected := slices.DeleteFunc(slices.Clone(h.links), func(l relay.Link) bool { return !l.Connected })
 	if h.Roams() && len(connected) > 0 && !slices.ContainsFunc(connected, func(l relay.Link) bool { return l.Serves }) {
-		h.add(types.WarnNoRelay, types.LevelWarning, "No node relays for this one, so other nodes behind NAT cannot find it", "Start a manager without --no-relay")
+		h.add(types.WarnNoRelay, types.LevelWarning, "No node relays for this one, so other nodes behind NAT cannot find it", `On a manager, run "ovnd down" and "ovnd up --no-relay=false"`)
 	}
 	if h.traverse.relay.Overloaded(recentDrops) {
 		h.add(types.WarnRelayDrops, types.LevelWarning, "The relay of this node drops packets, because a TCP connection is slower than they arrive",
@@ -203,12 +206,32 @@ func (h *health) checkRelay() {
 func (h *health) checkOverlaps() {
 	routes, _ := addrpool.MachineRoutes() // without them no overlap is known
 	for _, snap := range h.store.Networks() {
-		if subnet, route, ok := overlap(snap, routes, h.vtep); ok {
-			h.add(types.WarnSubnetOverlap, types.LevelWarning,
-				fmt.Sprintf("Network %s (%s) overlaps this machine's %s: programs on that network do not reach those addresses outside", snap.Name, subnet, route),
-				"If they have to, create the network again with another --subnet")
+		subnet, route, ok := overlap(snap, routes, h.vtep)
+		if !ok {
+			continue
 		}
+		remedy := `If they have to, remove the network and create it again, with "ovnd network create --subnet" if it gets the same subnet`
+		if snap.Name == network.NetworkBridge {
+			remedy = `If they have to, put them on a network of "ovnd network create": this one cannot be removed`
+		}
+		h.add(types.WarnSubnetOverlap, types.LevelWarning,
+			fmt.Sprintf("Network %s (%s) overlaps this machine's %s: programs on that network do not reach those addresses outside", snap.Name, subnet, route), remedy)
 	}
+	h.checkBridgeOverlap(routes)
+}
+
+// checkBridgeOverlap reports a gateway bridge that hides a route of the machine. It does so from all sandboxes.
+func (h *health) checkBridgeOverlap(routes []netip.Prefix) {
+	hidden := subnets.Hidden(h.bridge.subnet, routes)
+	if len(hidden) == 0 {
+		return
+	}
+	remedy := `If they have to, restart the node, which then chooses another subnet: "ovnd down", then "ovnd up"`
+	if next := subnets.Choose(subnets.ForGateway(), h.overlay.Local.subnets(), routes); overlapsAny(next, routes) {
+		remedy = "If they have to, remove this machine's route to a range that it does not need: no other subnet is free"
+	}
+	h.add(types.WarnSubnetOverlap, types.LevelWarning,
+		fmt.Sprintf("The gateway bridge (%s) overlaps this machine's %s: tasks and containers do not reach those addresses outside", h.bridge.subnet, hidden[0]), remedy)
 }
 
 // checkNetworks reports faults of this node's networks, keys and published ports.

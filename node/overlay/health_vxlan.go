@@ -15,7 +15,7 @@ import (
 )
 
 // otherPortRemedy is the remedy for a path that drops VXLAN.
-const otherPortRemedy = `Hypervisors such as VMware's with NSX drop VXLAN at their own port: create the swarm with another --data-path-port`
+const otherPortRemedy = `Hypervisors such as VMware's with NSX drop VXLAN at their own port: create the swarm with "ovnd up --data-path-port PORT"`
 
 // checkVXLAN reports the peers with which VXLAN does not work.
 func (h *health) checkVXLAN() {
@@ -37,7 +37,7 @@ func (h *health) checkSealedInstead(paths map[netip.Addr]nat.Path) {
 	if len(sealed) > 0 {
 		h.add(types.WarnVXLANBlocked, types.LevelWarning,
 			fmt.Sprintf("The path to %s drops VXLAN, but passes other datagrams on UDP %d: plain networks are encrypted there instead", h.list(sealed), h.sw.PeerPort()),
-			otherPortRemedy+`. To keep encrypting without this warning, restart one of the nodes with "--seal all"`)
+			otherPortRemedy+`. To keep encrypting without this warning, run "ovnd down" and "ovnd up --seal all" on one of the nodes`)
 	}
 }
 
@@ -47,7 +47,7 @@ func (h *health) checkSilentNodes(paths map[netip.Addr]nat.Path, problems []dire
 	for _, p := range problems {
 		isDown := paths[p.VTEP].State == nat.None && h.addrs[0] == h.addrs[1] // nobody answers the pings of a separate VTEP
 		if !p.Unknown && !isDown && h.isNode(p.VTEP) {
-			remedy := `If the path drops only VXLAN, restart this node with "--seal all", or upgrade ovnd there. `
+			remedy := `If the path drops only VXLAN, run "ovnd down" and "ovnd up --seal all" here, or upgrade ovnd there. `
 			if h.isDocker(p.VTEP) {
 				remedy = "Docker's nodes cannot encrypt instead. Check that the node runs, and that firewalls pass that port both ways. "
 			}

@@ -213,7 +213,7 @@ func unreachable(networks []*directory.Snapshot, vtep netip.Addr) string {
 func (o *Overlay) MayManage(nodeID string) error {
 	for _, snap := range o.Store.Networks() {
 		if encap.IsNodeAddr(snap.Identities[nodeID].VTEP) {
-			return fmt.Errorf("node %s is behind NAT or a firewall, where the other managers cannot reach it: let TCP 2377, TCP and UDP 7946 and UDP 4789 through to it, and behind NAT start it with --advertise-addr and the router's address", nodeID)
+			return fmt.Errorf("node %s is behind NAT or a firewall, where the other managers cannot reach it: let TCP 2377, TCP and UDP 7946 and UDP 4789 through to it, and behind NAT start it with \"ovnd up --advertise-addr ADDR\" and the router's address", nodeID)
 		}
 	}
 	return nil

@@ -37,6 +37,12 @@ func (o *Overlay) publishAddrs() (addrs []netip.Addr, all bool) {
 	return addrs, !own.IsLoopback()
 }
 
+// PublishesEverywhere reports whether a member serves published ports at all addresses of its machine.
+func (o *Overlay) PublishesEverywhere() bool {
+	_, all := o.publishAddrs()
+	return all
+}
+
 // waitIngress returns the server of published ports, once the swarm has given
 // this node an address on the ingress network.
 func (n *networks) waitIngress(ctx context.Context) (*netstack.Ingress, error) {

@@ -20,7 +20,7 @@ func (t *Task) describe() model.Container {
 	t.mu.Lock()
 	c := model.Container{
 		ID: t.id, Name: t.Name(), Created: t.created, Hostname: cmp.Or(t.box.Hostname, t.id[:12]),
-		State: t.stateLocked(), Networks: t.networksLocked(),
+		State: t.stateLocked(), Networks: t.networksLocked(), IsTestCommand: t.isTest,
 	}
 	ports, hostNetwork, init := t.portsLocked(), t.box.HostNetwork, t.init.PID
 	t.mu.Unlock()

@@ -142,6 +142,9 @@ func (t *Task) endpointLocked(in *networkInterface) directory.Endpoint {
 	if t.box.Hostname != "" {
 		ep.TaskAliases = append(ep.TaskAliases, t.box.Hostname)
 	}
+	if t.isTest {
+		ep.TaskAliases = append(ep.TaskAliases, directory.AliasTestCommand)
+	}
 	if t.compose.IsValid() {
 		ep.TaskAliases = append(ep.TaskAliases, t.compose.Alias())
 	}

@@ -156,16 +156,17 @@ func (r *Runner) all() []*Task {
 	return slices.Collect(maps.Values(r.byID))
 }
 
-// Named returns the task that has this name, or nil.
+// Named returns the task that has this name, or nil. The command of `ovnd test` does not count.
 func (r *Runner) Named(name string) *Task {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.namedLocked(name)
+	return r.namedLocked(name, false)
 }
 
-func (r *Runner) namedLocked(name string) *Task {
+// namedLocked finds either the command of `ovnd test` or another task: the command leaves its name to containers.
+func (r *Runner) namedLocked(name string, isTest bool) *Task {
 	for _, t := range r.byID {
-		if t.Name() == name && !t.commandExited() {
+		if t.Name() == name && t.isTest == isTest && !t.commandExited() {
 			return t
 		}
 	}
@@ -182,7 +183,7 @@ func (r *Runner) reserve(id string, box sandbox.Spec, owner owner, spec *cluster
 	if r.byID[id] != nil {
 		return nil, cerrdefs.ErrConflict.WithMessage(fmt.Sprintf("sandbox %s exists already", id))
 	}
-	if other := r.namedLocked(box.Name); other != nil {
+	if other := r.namedLocked(box.Name, box.Test); other != nil {
 		return nil, cerrdefs.ErrConflict.WithMessage(fmt.Sprintf("Conflict. The name %q is already in use by sandbox %s: choose another with --name", box.Name, other.id[:12]))
 	}
 	box.ID, box.NodeSocket, box.Token = id, r.cfg.Folders.SandboxSocket, randomid.New()

@@ -9,7 +9,6 @@ import (
 
 	cerrdefs "github.com/containerd/errdefs"
 
-	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/util/backoff"
 	"github.com/ovnd/ovnd/sandbox"
 )
@@ -97,7 +96,7 @@ func (t *Task) findTestCommand() (addr netip.Addr, ok bool) {
 			continue
 		}
 		for _, ep := range snap.Endpoints.All() {
-			if ep.Name == model.TestCommand && ep.ServiceID == "" {
+			if ep.IsTestCommand() {
 				return ep.Addr, true
 			}
 		}

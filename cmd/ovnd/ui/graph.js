@@ -5,6 +5,8 @@
 const maxLabelledEdges = 16;
 // A graph that is too wide shrinks to this scale, and then scrolls.
 const minScale = .7;
+// From this share of failed connections on, an edge is not drawn as a healthy one. Below it, only its label has a mark.
+const minFailedShare = .05;
 const ways = {
   "sealed": "Packets between the two are sealed (encrypted and authenticated) wherever they cross a wire.",
   "clear": "Packets between the nodes of the two are not sealed. A network with --opt encrypted or ovnd up --seal all seals them.",
@@ -26,10 +28,16 @@ const edgeName = edge => `${graph.parties.get(edge.from).name} → ${graph.parti
 const portText = f => !f.Proto ? "-" : f.Proto === "icmp" ? "ping" : (f.Port || "*") + (f.Proto === "tcp" ? "" : "/" + f.Proto);
 const sealingClass = edge => ({ "sealed": "sealed", "clear": "clear", "partly clear": "clear" })[edge.sealing] || "";
 
-// lookOf returns the class of an edge's line.
+// failedShare returns the part of an edge's connections that were denied or have failed, from 0 to 1.
+function failedShare(edge) {
+  const all = Object.values(edge.verdicts).reduce((sum, n) => sum + n, 0);
+  return all ? 1 - (edge.verdicts.ok || 0) / all : 0;
+}
+
+// lookOf returns the classes of an edge's line.
 function lookOf(edge) {
   if (edge.wouldDeny) return "audited";
-  if ("ok" in edge.verdicts) return sealingClass(edge);
+  if ("ok" in edge.verdicts) return (sealingClass(edge) + (failedShare(edge) >= minFailedShare ? " partly" : "")).trim();
   return isDenied(edge) ? "denied" : "failed";
 }
 
@@ -214,6 +222,7 @@ function placeLabels(edges) {
 function labelText(edge) {
   if (edge.look === "denied" || edge.look === "audited") return deniedText(edge);
   if (edge.look === "failed") return "! " + Object.keys(edge.verdicts)[0];
+  if (edge.look.endsWith("partly")) return `${Math.min(Math.round(100 * failedShare(edge)), 99)} % failed`;
   return edge.byteRate ? bits(edge.byteRate) : "idle";
 }
 

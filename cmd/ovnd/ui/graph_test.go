@@ -128,8 +128,10 @@ func TestGraph(t *testing.T) {
 	b.want(texts("#lines .denied"), "web → db: 0 bit/s, sealed")
 	b.want(`getComputedStyle(document.querySelector("#lines .denied .line")).strokeDasharray`, "7px, 5px")
 	b.want(texts("#labels .denied"), "✕ denied")
-	b.want(texts("#labels .sealed"), "16 Mbit/s ✕|4.0 kbit/s")
-	b.want(`Array.from(document.querySelectorAll("#labels .lock")).filter(e => e.offsetWidth).map(e => e.parentNode.className).sort()`, "clear,sealed,sealed")
+	b.want(texts("#labels .sealed"), "4.0 kbit/s|50 % failed ✕")
+	b.want(texts("#lines .partly"), "api → db: 16 Mbit/s, sealed")
+	b.want(`new Set(Array.from(document.querySelectorAll("#lines :is(.partly, .denied) .line"), e => getComputedStyle(e).stroke)).size`, "1")
+	b.want(`Array.from(document.querySelectorAll("#labels .lock")).filter(e => e.offsetWidth).map(e => e.parentNode.className).sort()`, "clear,sealed,sealed partly")
 	b.want(texts("#edges "+keyOf("api", "cache")+" .way"), SealingLocal)
 	b.want(texts("#graph-warnings li"), "node "+nasty+" did not answer")
 	screenshot(b.ctx, t, "five")
@@ -176,6 +178,18 @@ func (b *browser) click(selector string) {
 // overlaps counts the pairs of boxes and labels that cover each other.
 const overlaps = `["#parties button", "#labels > span"].map(s => Array.from(document.querySelectorAll(s), e => e.getBoundingClientRect())).flatMap(
   list => list.flatMap((a, i) => list.slice(0, i).filter(b => a.left < b.right && b.left < a.right && a.top < b.bottom && b.top < a.bottom))).length`
+
+// The page must not say that there are no services before it knows.
+func TestNoVerdictsWhileLoading(t *testing.T) {
+	srv := httptest.NewUnstartedServer(nil)
+	s := New(func(ctx context.Context) State { <-ctx.Done(); return State{} })
+	srv.Config.Handler = s
+	srv.Start()
+	t.Cleanup(srv.Close)
+	b := newBrowser(t)
+	do(b.ctx, t, chromedp.Navigate(s.URL(srv.Listener)))
+	b.want(`["no-services", "no-guests", "no-drops"].filter(id => document.getElementById(id).offsetParent)`, "")
+}
 
 func TestAuditedEdge(t *testing.T) {
 	b := openGraph(t, func() *Graph {

@@ -8,12 +8,13 @@ import (
 	"github.com/moby/moby/v2/daemon/server/router"
 
 	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/internal/netutil/envproxy"
 )
 
 // ReconnectBackend takes news about the way to the managers.
 type ReconnectBackend interface {
 	// Reconnect applies the request, and makes the node try its managers at once. It does not wait
-	// for them.
+	// for them. The route has applied Upstream.
 	Reconnect(req types.ReconnectRequest) error
 }
 
@@ -27,9 +28,19 @@ func ReconnectRoutes(b ReconnectBackend) []router.Route {
 		if err := httputils.ReadJSON(r, &req); err != nil {
 			return err
 		}
-		if err := b.Reconnect(req); err != nil {
+		if err := reconnect(b, req); err != nil {
 			return err
 		}
 		return httputils.WriteJSON(w, http.StatusOK, struct{}{})
 	})}
+}
+
+// reconnect applies a request. One that only takes proxies away leaves the links to managers alone.
+func reconnect(b ReconnectBackend, req types.ReconnectRequest) error {
+	if to := req.Upstream; to != nil {
+		if err := envproxy.Set(to.HTTPS, to.HTTP, to.NoProxy); err != nil || req == (types.ReconnectRequest{Upstream: to}) {
+			return err
+		}
+	}
+	return b.Reconnect(req)
 }

@@ -37,8 +37,15 @@ func Resolve(stateDir string) (Paths, error) {
 	if err != nil {
 		return Paths{}, fmt.Errorf("--state-dir: %w", err)
 	}
-	runtimeDir = cmp.Or(runtimeDir, filepath.Join(stateDir, "run"))
-	p := Paths{
+	p := pathsIn(stateDir, cmp.Or(runtimeDir, filepath.Join(stateDir, "run")))
+	if err := p.checkLength(); err != nil {
+		return Paths{}, err
+	}
+	return p, nil
+}
+
+func pathsIn(stateDir, runtimeDir string) Paths {
+	return Paths{
 		StateDir:      stateDir,
 		RuntimeDir:    runtimeDir,
 		APISocket:     filepath.Join(runtimeDir, "ovnd.sock"),
@@ -46,10 +53,6 @@ func Resolve(stateDir string) (Paths, error) {
 		SwarmSocket:   filepath.Join(runtimeDir, "swarm.sock"),
 		LogFile:       filepath.Join(stateDir, "ovnd.log"),
 	}
-	if err := p.checkLength(); err != nil {
-		return Paths{}, err
-	}
-	return p, nil
 }
 
 // checkLength returns an error if the longest socket path does not fit into sun_path (unix(7)).

@@ -14,6 +14,7 @@ import (
 
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/netutil/envproxy"
 	"github.com/ovnd/ovnd/internal/netutil/eyeballs"
 	"github.com/ovnd/ovnd/internal/netutil/neterr"
 	"github.com/ovnd/ovnd/internal/util/budget"
@@ -72,18 +73,20 @@ func (d chainingDialer) dialTCP(ctx context.Context, scheme, addr string, via fu
 	return proxied(ctx)
 }
 
+// IsOwnProxy reports whether a URL, which may be nil, is one that `ovnd env` prints.
+func IsOwnProxy(u *url.URL) bool { return u != nil && u.User.Username() == ownUser }
+
 // upstreamFor returns the proxy for a URL, or nil. A proxy of ovnd, as after `ovnd env`, does not count.
 func (d chainingDialer) upstreamFor(to *url.URL) (upstream *url.URL, tryDirect bool) {
-	isOvnd := func(u *url.URL) bool { return u != nil && u.User.Username() == ownUser }
 	if s := d.settings; s != nil {
 		upstream, _ = (&httpproxy.Config{HTTPProxy: s.HTTP, HTTPSProxy: s.HTTPS, NoProxy: s.NoProxy}).ProxyFunc()(to) // it fails only for CGI
 	}
-	if d.settings == nil || isOvnd(upstream) {
-		upstream, _ = httpproxy.FromEnvironment().ProxyFunc()(to)
+	if d.settings == nil || IsOwnProxy(upstream) {
+		upstream, _ = envproxy.ForURL(to)
 		tryDirect = true
 	}
 	unsupported := upstream != nil && upstream.Scheme != "http" && upstream.Scheme != "https"
-	if isOvnd(upstream) || unsupported {
+	if IsOwnProxy(upstream) || unsupported {
 		return nil, false
 	}
 	return upstream, tryDirect

@@ -35,6 +35,13 @@ const (
 	AliasSingle = "single.ovnd"
 )
 
+// AliasTestCommand is a name of the command of `ovnd test` alone. That command leaves its other names to any
+// container that has them too.
+const AliasTestCommand = "command.ovnd"
+
+// IsTestCommand reports whether the endpoint is one of the command of `ovnd test`.
+func (e *Endpoint) IsTestCommand() bool { return slices.Contains(e.TaskAliases, AliasTestCommand) }
+
 // A Protocol is the transport protocol of a published port. The numbers are those in
 // libnetwork's and SwarmKit's records.
 type Protocol uint8

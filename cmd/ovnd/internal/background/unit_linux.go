@@ -12,6 +12,7 @@ import (
 	"regexp"
 	"strings"
 
+	"github.com/ovnd/ovnd/internal/netutil/envproxy"
 	packaged "github.com/ovnd/ovnd/packaging/systemd"
 )
 
@@ -120,10 +121,7 @@ func (u *Unit) text(program string) string {
 	start.WriteString(" up --foreground\n")
 	// Tasks run programs of the PATH, and the node must use the same directories as the shell.
 	// The proxies are for managers, relays and registries.
-	for _, name := range []string{
-		"PATH", "XDG_CONFIG_HOME", "XDG_STATE_HOME",
-		"HTTPS_PROXY", "https_proxy", "HTTP_PROXY", "http_proxy", "NO_PROXY", "no_proxy",
-	} {
+	for _, name := range append([]string{"PATH", "XDG_CONFIG_HOME", "XDG_STATE_HOME"}, envproxy.Variables...) {
 		if v := os.Getenv(name); v != "" && !strings.ContainsAny(v, "\n") {
 			start.WriteString("Environment=" + quoteUnit(name+"="+v) + "\n")
 		}

@@ -21,6 +21,7 @@ import (
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/tokenarg"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
+	"github.com/ovnd/ovnd/internal/netutil/envproxy"
 	"github.com/ovnd/ovnd/internal/netutil/handover"
 )
 
@@ -239,7 +240,7 @@ func RunsThisProgramWith(paths statedir.Paths, arg string) bool {
 
 // Restarter returns a function that replaces this process by a new one with the
 // same command line, environment, directory and join token, and with more arguments. Call it before
-// anything changes them.
+// anything changes them. Only the proxy variables are those that the process has by then.
 func Restarter(joinToken string) func(more ...string) error {
 	dir, wrong := os.Getwd()
 	env := slices.DeleteFunc(os.Environ(), func(v string) bool { return strings.HasPrefix(v, ReadyEnv+"=") })
@@ -250,6 +251,6 @@ func Restarter(joinToken string) func(more ...string) error {
 		if err := cmp.Or(wrong, os.Chdir(dir)); err != nil {
 			return err
 		}
-		return syscall.Exec(tokenarg.OwnProgram(), slices.Concat(os.Args, more), env)
+		return syscall.Exec(tokenarg.OwnProgram(), slices.Concat(os.Args, more), envproxy.Replace(env))
 	}
 }

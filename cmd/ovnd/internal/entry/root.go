@@ -21,7 +21,7 @@ var helpGroups = []struct{ title, names string }{
 	{"Build and share images", "build image builder login logout"},
 	{"Connect your own programs", "run forward expose proxy env nc attach plugin"},
 	{"Test and observe the network", "fault check ping flows top ui capture bench"},
-	{"Manage machines", "swarm node invite guest upgrade enable disable"},
+	{"Manage machines", "swarm node invite guest upgrade enable disable uninstall"},
 	{"Other commands", "events info system version completion"},
 }
 

@@ -37,8 +37,9 @@ func NewDoctorCommand(c *cli.CLI) *cobra.Command {
 		Use:   "doctor [OPTIONS]",
 		Short: "Check whether this machine can run a node, and how to fix it",
 		Long: `Check TUN devices, namespaces, ports, sockets, the clock, other overlay networks,
-and the path MTU to other nodes. Each line has the result and, where there is a
-problem, the remedy. The command needs no root and changes nothing.
+and the path MTU to other nodes. Unless a node runs, start a temporary one on
+loopback. Each line has the result and, where there is a problem, the remedy.
+The command needs no root and leaves nothing behind.
 
 It checks the paths to the peers of the running node,
 and to those of --peer. The exit code is 1 if a check fails, else 0.`,
@@ -68,7 +69,16 @@ func runDoctor(ctx context.Context, c *cli.CLI, f doctorFlags) error {
 	if cfg, err = describeNode(ctx, c, cfg); err != nil {
 		return err
 	}
-	return startup.WriteReport(c, doctor.Examine(ctx, cfg), "node", f.asJSON)
+	t, err := newTrial(c)
+	if err != nil {
+		return err
+	}
+	if own := t.address(); cfg.NodePID == 0 && !cfg.Addr.IsValid() && own.Addr().IsValid() {
+		cfg.Addr, cfg.Control = own.Addr(), own.Port()
+	}
+	report := doctor.Examine(ctx, cfg)
+	report = doctor.NewReport(append(report.Findings, t.run(ctx, cfg, report)...))
+	return startup.WriteReport(c, report, "node", f.asJSON)
 }
 
 // config reads the flags.

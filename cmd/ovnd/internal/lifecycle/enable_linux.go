@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"path/filepath"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -62,12 +61,12 @@ of the swarm: "ovnd up" starts it again.`,
 
 // unitOf returns the unit of the node that the flags name.
 func unitOf(c *cli.CLI) (*background.Unit, error) {
-	config := startup.ConfigFile()
-	if config == "" {
+	_, configHome := startup.ConfigDirs()
+	if configHome == "" {
 		return nil, errors.New("this user has no home directory for a systemd unit: set HOME")
 	}
 	stateDir, err := chosenStateDir(c)
-	return background.NewUnit(filepath.Dir(filepath.Dir(config)), stateDir), err
+	return background.NewUnit(configHome, stateDir), err
 }
 
 // chosenStateDir returns the absolute path of the state directory, or "" for the default node.

@@ -26,7 +26,12 @@ import (
 
 // NewUpCommand returns `up`.
 func NewUpCommand(c *cli.CLI) *cobra.Command {
-	f := upFlags{labels: opts.NewListOpts(opts.ValidateLabel)}
+	_, cmd := newUp(c)
+	return cmd
+}
+
+func newUp(c *cli.CLI) (*upFlags, *cobra.Command) {
+	f := &upFlags{labels: opts.NewListOpts(opts.ValidateLabel)}
 	cmd := &cobra.Command{
 		Use:   "up [OPTIONS] [HOST:PORT]",
 		Short: "Start a node, with a new swarm or in an existing one, or a guest",
@@ -56,7 +61,7 @@ and --insecure-registry; an empty value clears one. A running node applies
 		RunE: f.RunE(c, func(ctx context.Context, u *startup.Call) error { return f.up(ctx, &upCall{u}) }),
 	}
 	f.add(cmd)
-	return cmd
+	return f, cmd
 }
 
 // An upCall is a call of `up` that may start a node.
@@ -200,6 +205,7 @@ func (u *upCall) upNode(ctx context.Context, cfg *node.Config, join *cli.TokenSo
 		return err
 	}
 	if !member && status.NodeID != "" {
+		defer tellPublishing(c, cfg, status)
 		return printNew(ctx, c, cfg, host)
 	}
 	if other == "" {
@@ -264,6 +270,14 @@ func printNew(ctx context.Context, c *cli.CLI, cfg *node.Config, host string) er
 		return dockerapi.PrintJoined(ctx, c.Out, api)
 	}
 	return dockerapi.PrintInitialized(ctx, c.Out, api, host)
+}
+
+// tellPublishing says that other machines reach the ports of a new node. Users of a laptop may not expect that.
+func tellPublishing(c *cli.CLI, cfg *node.Config, s types.Status) {
+	if len(cfg.PublishAddrs) == 0 && !s.Addresses.Advertise.IsLoopback() {
+		fmt.Fprintf(c.Out, "\nPublished ports, also those of Compose, are open to everybody in this machine's networks, such as a Wi-Fi. To keep them local:\n\n"+
+			"    %s down && %[1]s up --publish-addr 127.0.0.1\n", c.Program())
+	}
 }
 
 // tellTUN prints a warning if the node's tasks have no sandboxes.

@@ -23,8 +23,8 @@ var DefaultPorts = Ports{Swarm: 2377, Gossip: 7946, DataPath: 4789}
 // maxAddresses is how many addresses Addrs tries.
 const maxAddresses = 750
 
-// maxDirLength leaves room for a node's name and its sockets in the 107 bytes of a socket's path.
-const maxDirLength = 56
+// MaxParentLength leaves room for a node's name and its sockets in the 107 bytes of a socket's path.
+const MaxParentLength = 56
 
 // Config configures a [Swarm].
 type Config struct {
@@ -76,7 +76,7 @@ func New(cfg Config) (_ *Swarm, err error) {
 
 func tempDir() string {
 	dir, err := filepath.Abs(os.TempDir())
-	if err != nil || len(dir) > maxDirLength {
+	if err != nil || len(dir) > MaxParentLength {
 		return "/tmp"
 	}
 	return dir

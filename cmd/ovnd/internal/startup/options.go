@@ -30,11 +30,12 @@ import (
 // notOptions are the flags of `up` that concern one call only, or set another flag.
 var notOptions = []string{"join", "join-token-file", "restore", "unlock-key-file", "foreground", "help", "ipv6"}
 
-// TestCacheFlag marks a node of `ovnd test`. Such a node takes only testOptions from the environment and the
+// TestCacheFlag marks a node of `ovnd test`. Such a node takes only TestOptions from the environment and the
 // file: the others are meant for the user's own node, and would make it listen or join elsewhere.
 const TestCacheFlag = "test-cache"
 
-var testOptions = []string{"registry-mirror", "insecure-registry", "images", "tun", "host-loopback", "no-ipv6", "default-addr-pool", "default-addr-pool-mask-length", "log-level"}
+// TestOptions are the options that also apply to the nodes of `ovnd test`.
+var TestOptions = []string{"registry-mirror", "insecure-registry", "images", "tun", "host-loopback", "no-ipv6", "default-addr-pool", "default-addr-pool-mask-length", "log-level"}
 
 // nodeOptions are the options that only the `up` of a node has. A program that can only be a guest skips them in
 // the environment and the file, which it may share with the full program.
@@ -83,7 +84,7 @@ type Sources map[string]string
 func (u *Call) readOptions() (Sources, error) {
 	sources := Sources{}
 	set := func(f *pflag.Flag, source string, values ...string) error {
-		if u.Flags.Changed(TestCacheFlag) && !slices.Contains(testOptions, f.Name) {
+		if u.Flags.Changed(TestCacheFlag) && !slices.Contains(TestOptions, f.Name) {
 			return nil
 		}
 		for _, v := range values {
@@ -162,18 +163,27 @@ func (s Sources) Explain(err error) error {
 	return err
 }
 
-// ConfigFile returns the path of the configuration file (XDG Base Directory
-// Specification), or "" if this user has no home directory.
+// ConfigFile returns the path of the configuration file, or "" if this user has no home directory.
 func ConfigFile() string {
-	dir := os.Getenv("XDG_CONFIG_HOME")
-	if !filepath.IsAbs(dir) {
+	dir, _ := ConfigDirs()
+	if dir == "" {
+		return ""
+	}
+	return filepath.Join(dir, "config.toml")
+}
+
+// ConfigDirs returns ovnd's directory for configuration, and the user's that contains it (XDG Base Directory
+// Specification). Both are empty if this user has no home directory.
+func ConfigDirs() (own, configHome string) {
+	configHome = os.Getenv("XDG_CONFIG_HOME")
+	if !filepath.IsAbs(configHome) {
 		home, err := os.UserHomeDir()
 		if err != nil {
-			return ""
+			return "", ""
 		}
-		dir = filepath.Join(home, ".config")
+		configHome = filepath.Join(home, ".config")
 	}
-	return filepath.Join(dir, "ovnd", "config.toml")
+	return filepath.Join(configHome, "ovnd"), configHome
 }
 
 // A configuration is the parsed configuration file.

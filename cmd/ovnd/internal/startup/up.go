@@ -7,7 +7,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net/netip"
-	"os"
+	"net/url"
 	"os/signal"
 	"slices"
 	"strings"
@@ -16,11 +16,14 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+	"golang.org/x/net/http/httpproxy"
 
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/background"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
+	"github.com/ovnd/ovnd/internal/endpoint/sessions"
+	"github.com/ovnd/ovnd/internal/netutil/envproxy"
 	"github.com/ovnd/ovnd/internal/sidecar"
 )
 
@@ -178,12 +181,12 @@ func givenFlags(cmd *cobra.Command) (given []string) {
 // member or guest that runs already.
 func (u *Call) Reconnect(ctx context.Context, manager string) {
 	u.applyProxy(ctx)
-	req := types.ReconnectRequest{
-		Manager: manager,
-		Proxy:   cmp.Or(os.Getenv("HTTPS_PROXY"), os.Getenv("https_proxy")),
-		NoProxy: cmp.Or(os.Getenv("NO_PROXY"), os.Getenv("no_proxy")),
+	before, _ := background.Status(ctx, u.Paths) // the request below reports an error
+	req := types.ReconnectRequest{Manager: manager}
+	if shell, isOwn := shellProxies(); !isOwn && (shell.HTTPS != "" || shell.HTTP != "" || before.UpstreamProxy != "") {
+		req.Upstream, req.Proxy, req.NoProxy = &shell, shell.HTTPS, shell.NoProxy
 	}
-	if req.Manager == "" && req.Proxy == "" {
+	if req == (types.ReconnectRequest{}) {
 		return
 	}
 	api, err := cli.NewClient(u.Paths.APIHost())
@@ -191,9 +194,20 @@ func (u *Call) Reconnect(ctx context.Context, manager string) {
 		defer api.Close()
 		err = api.Reconnect(ctx, req)
 	}
-	if err != nil {
+	switch {
+	case err != nil:
 		fmt.Fprintf(u.CLI.Err, "WARNING: the node keeps its manager's address and its proxy: %v. Run \"%s down\", then this command again.\n", err, u.CLI.Program())
+	case before.UpstreamProxy != "" && req.Upstream != nil && envproxy.Current() == "":
+		fmt.Fprintf(u.CLI.Err, "Pulls and builds no longer use the proxy %s, because this shell has no HTTPS_PROXY.\n", before.UpstreamProxy)
 	}
+}
+
+// shellProxies returns the proxies of the environment. isOwn reports that they are those of `ovnd env`, which cannot
+// be the node's way out.
+func shellProxies() (shell types.UpstreamProxy, isOwn bool) {
+	env := httpproxy.FromEnvironment()
+	proxy, err := url.Parse(env.HTTPSProxy)
+	return types.UpstreamProxy{HTTP: env.HTTPProxy, HTTPS: env.HTTPSProxy, NoProxy: env.NoProxy}, err == nil && sessions.IsOwnProxy(proxy)
 }
 
 // AwaitManager waits a moment for a node or guest that was given a manager's address: until it has tried

@@ -128,6 +128,9 @@ func printNode(w io.Writer, s types.Status) {
 	printPort(w, "Gossip port", s.Addresses.Gossip, "tcp+udp")
 	printPort(w, "Data port", s.Addresses.DataPath, "udp")
 	printPort(w, "DNS", s.Addresses.DNS, "tcp+udp")
+	if s.UpstreamProxy != "" {
+		line("Pulls via", s.UpstreamProxy)
+	}
 	if len(s.Managers) > 0 {
 		line("Managers", strings.Join(s.Managers, ", "))
 	}

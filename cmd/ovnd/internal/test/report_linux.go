@@ -20,7 +20,6 @@ import (
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/localswarm"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/observe"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/stack"
-	"github.com/ovnd/ovnd/internal/model"
 )
 
 const (
@@ -95,7 +94,7 @@ func (r *testRun) containerSources(ctx context.Context) (sources []logSource, er
 	containers, err := r.docker.ContainerList(ctx, client.ContainerListOptions{All: true})
 	for _, c := range containers.Items {
 		name := strings.TrimPrefix(c.Names[0], "/")
-		if _, isTask := c.Labels["com.docker.swarm.task.id"]; isTask || name == model.TestCommand {
+		if _, isTask := c.Labels["com.docker.swarm.task.id"]; isTask {
 			continue
 		}
 		res, err := r.docker.ContainerInspect(ctx, c.ID, client.ContainerInspectOptions{})
@@ -169,7 +168,7 @@ func (r *testRun) report(ctx context.Context, code int) {
 	}
 }
 
-// warnUnsupported prints the warnings of all nodes about packets that ovnd cannot carry.
+// warnUnsupported prints the warnings of all nodes about packets that ovnd cannot carry, and outside addresses that its subnets hide.
 func (r *testRun) warnUnsupported(ctx context.Context) {
 	for _, n := range r.nodes {
 		if !n.Started() {
@@ -180,7 +179,7 @@ func (r *testRun) warnUnsupported(ctx context.Context) {
 			continue // the command may have stopped the node
 		}
 		for _, w := range warnings {
-			if w.Code == types.WarnUnsupportedTraffic {
+			if w.Code == types.WarnUnsupportedTraffic || w.Code == types.WarnSubnetOverlap {
 				r.c.Warn([]string{w.String()})
 			}
 		}

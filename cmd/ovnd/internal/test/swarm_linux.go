@@ -5,11 +5,9 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"math/rand/v2"
-	"net/netip"
 	"os"
 	"path/filepath"
-	"strconv"
+	"sync"
 	"syscall"
 
 	"github.com/moby/moby/client"
@@ -37,6 +35,8 @@ type testRun struct {
 	nodes   []*localswarm.Node // the manager first
 	manager *cli.CLI           // for commands to the manager
 	docker  *client.Client     // nil until the manager runs
+
+	machineDocker machineDocker
 }
 
 // setUp starts the swarm and its services, and returns the command.
@@ -47,6 +47,9 @@ func (r *testRun) setUp(ctx context.Context) (*sandboxed.TestCommand, error) {
 	if err := r.startManager(ctx); err != nil {
 		return nil, err
 	}
+	var probing sync.WaitGroup
+	defer probing.Wait()
+	probing.Go(func() { r.machineDocker = r.probeDocker(ctx) })
 	// The scheduler spreads tasks only over the nodes that have joined, so the command waits for all.
 	group, groupCtx := errgroup.WithContext(ctx)
 	group.Go(func() error { return r.loadArchives(groupCtx) })
@@ -62,8 +65,7 @@ func (r *testRun) setUp(ctx context.Context) (*sandboxed.TestCommand, error) {
 	return r.deploy(ctx)
 }
 
-// createSwarm creates the directories, and chooses addresses and ports. Both are random: parallel runs need no
-// agreement then, and a node of the machine may have the default ports on all addresses.
+// createSwarm creates the directories, and chooses addresses and ports.
 func (r *testRun) createSwarm() error {
 	self, err := os.Executable()
 	if err != nil {
@@ -76,31 +78,15 @@ func (r *testRun) createSwarm() error {
 	if r.swarm, err = localswarm.New(localswarm.Config{Self: self, Prefix: "ovnd-test-", ImageParent: r.cache}); err != nil {
 		return err
 	}
-	addrs, err := r.chooseAddrs()
-	for i, addr := range addrs {
-		r.nodes = append(r.nodes, r.swarm.Node("node"+strconv.Itoa(i+1), netip.AddrPortFrom(addr, r.ports.Swarm)))
-	}
+	r.nodes, r.ports, err = r.swarm.RandomNodes(r.flags.nodes)
 	return err
-}
-
-func (r *testRun) chooseAddrs() (addrs []netip.Addr, err error) {
-	const attempts, firstPort, portCount = 5, 10000, 9000 // below the ports of clients and of tasks without TUN
-	for range attempts {
-		port := firstPort + rand.N[uint16](portCount)
-		r.ports = localswarm.Ports{Swarm: port, Gossip: port + 1, DataPath: port + 2}
-		first := netip.AddrFrom4([4]byte{127, 1 + rand.N[byte](250), rand.N[byte](250), 1 + rand.N[byte](200)})
-		if addrs, err = r.ports.Addrs(first, r.flags.nodes); err == nil {
-			break
-		}
-	}
-	return addrs, err
 }
 
 // openCache returns the directory of the image cache: in the user's cache directory or, without a usable one,
 // among the temporary files. It warns if it passes over a directory that exists.
 func openCache(warnings io.Writer) (string, error) {
-	if parent, err := os.UserCacheDir(); err == nil && filepath.IsAbs(parent) {
-		dir := filepath.Join(parent, "ovnd", "test")
+	dir, temporary := localswarm.CacheDirs()
+	if dir != "" {
 		makePrivate(warnings, dir)
 		if localsock.PrivateDir(dir) == nil {
 			return dir, nil
@@ -109,14 +95,10 @@ func openCache(warnings io.Writer) (string, error) {
 			fmt.Fprintf(warnings, "WARNING: the image cache %s is not used, because it is no directory that only you can write to: remove it, or make it yours with mode 700\n", dir)
 		}
 	}
-	dir, err := filepath.Abs(filepath.Join(os.TempDir(), "ovnd-cache-"+strconv.Itoa(os.Geteuid())))
-	if err == nil {
-		err = localsock.PrivateDir(dir)
+	if localsock.PrivateDir(temporary) != nil {
+		return "", fmt.Errorf("cannot create the private directory %s for the image cache: set XDG_CACHE_HOME or TMPDIR to a directory of yours", temporary)
 	}
-	if err != nil {
-		return "", fmt.Errorf("cannot create the private directory %s for the image cache: set XDG_CACHE_HOME or TMPDIR to a directory of yours", dir)
-	}
-	return dir, nil
+	return temporary, nil
 }
 
 // makePrivate closes the user's own directory to others who can only read it. CI systems restore caches that way.
@@ -133,10 +115,7 @@ func makePrivate(warnings io.Writer, dir string) {
 
 // nodeArgs returns the arguments of `up` for all nodes, and more.
 func (r *testRun) nodeArgs(more ...string) []string {
-	args := []string{
-		"--test-cache", filepath.Join(r.cache, "images"), "--test-gossip-port", strconv.Itoa(int(r.ports.Gossip)),
-		"--image-dir", r.swarm.ImageDir, "--no-port-mapping",
-	}
+	args := append(r.ports.NodeArgs(filepath.Join(r.cache, "images")), "--image-dir", r.swarm.ImageDir)
 	if list := r.flags.egress.Text(); list != nil {
 		args = append(args, "--test-egress="+*list)
 	}
@@ -160,8 +139,7 @@ func (r *testRun) startManager(ctx context.Context) (err error) {
 	if r.manager, err = r.cliFor(manager); err != nil {
 		return err
 	}
-	args := r.nodeArgs("--data-path-port", strconv.Itoa(int(r.ports.DataPath)), "--publish-addr", "127.0.0.1")
-	if err := manager.Start(ctx, "", args...); err != nil {
+	if err := manager.Start(ctx, "", r.nodeArgs(r.ports.ManagerArgs()...)...); err != nil {
 		return err
 	}
 	r.docker, err = dockerapi.Client(r.manager)

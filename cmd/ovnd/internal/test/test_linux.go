@@ -8,7 +8,6 @@ import (
 	"os"
 	"os/exec"
 	"os/signal"
-	"path/filepath"
 	"slices"
 	"strings"
 	"syscall"
@@ -17,7 +16,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
-	"github.com/ovnd/ovnd/cmd/ovnd/internal/compose"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/connect"
 )
 
@@ -51,7 +49,8 @@ everything. It neither needs nor changes your own node.
 
 The command runs as with "ovnd run", under the name "test". OVND_HOST and
 DOCKER_HOST lead to the swarm, for ovnd's commands, Compose and Testcontainers. If
-the machine has no docker or docker-compose, this program takes their commands.
+the machine has no docker, docker compose or docker-compose, this program takes
+their commands. They do not list the command as a container.
 The command finds every published port at localhost. It keeps the machine's proxy
 for the outside, and host-gateway and the network "host" lead to it. Images stay
 in a cache, which parallel runs share.
@@ -215,24 +214,6 @@ func (r *testRun) setUpAndRun(ctx context.Context, args []string) (code int, err
 		r.printAudit(ctx, command.Unlisted())
 	}
 	return code, errors.Join(err, r.saveLogs(ctx))
-}
-
-// linkNames are the names under which the command finds this program, unless the machine has others of these names.
-var linkNames = []string{compose.DockerName, compose.ComposeName, "ovnd"}
-
-// linkPrograms adds a directory with linkNames to the end of this process's PATH, which the command inherits.
-func (r *testRun) linkPrograms() error {
-	self, err := os.Executable()
-	if err != nil {
-		return err
-	}
-	dir := filepath.Join(r.swarm.Dir, "bin")
-	err = os.Mkdir(dir, 0o700)
-	for _, name := range linkNames {
-		err = errors.Join(err, os.Symlink(self, filepath.Join(dir, name)))
-	}
-	const defaultPath = "/bin:/usr/bin" // of exec(3)
-	return errors.Join(err, os.Setenv("PATH", cmp.Or(os.Getenv("PATH"), defaultPath)+":"+dir))
 }
 
 // foreignVariables would lead Docker's clients to another engine, or make them use TLS.

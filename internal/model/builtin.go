@@ -1,0 +1,18 @@
+package model
+
+import "strings"
+
+// The images that every node has built in. Only services can run them.
+const (
+	// ImageHost runs a program of the node: "host COMMAND", or "host/NAME".
+	ImageHost = "host"
+	// ImageWhoami is a small web server.
+	ImageWhoami = "ovnd/whoami"
+	// ImageSidecar stands for an application beside a node or guest.
+	ImageSidecar = "ovnd/sidecar"
+)
+
+// IsBuiltInImage reports whether a repository's short name, without "docker.io/", is that of a built-in image.
+func IsBuiltInImage(name string) bool {
+	return name == ImageHost || name == ImageWhoami || name == ImageSidecar || strings.HasPrefix(name, ImageHost+"/")
+}
