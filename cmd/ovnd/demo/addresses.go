@@ -58,9 +58,9 @@ func (w *walk) choosePort() error {
 	return errors.New("demo: no port from 8080 to 8179 is free to publish")
 }
 
-// subnets returns the candidates for the demo's network: the walk-through's
+// demoSubnets returns the candidates for the demo's network: the walk-through's
 // 10.10.0.0/16 first, then others from the private ranges of RFC 1918.
-func subnets() []netip.Prefix {
+func demoSubnets() []netip.Prefix {
 	var all []netip.Prefix
 	for second := byte(10); second < 250; second += 10 {
 		all = append(all, netip.PrefixFrom(netip.AddrFrom4([4]byte{10, second, 0, 0}), 16))
@@ -76,7 +76,7 @@ func subnets() []netip.Prefix {
 // this machine. If a VPN routes every private range, it ignores the routes: the nodes
 // communicate over loopback, and only the demo's tasks see the network.
 func chooseSubnet(ingress netip.Prefix, routes []netip.Prefix) netip.Prefix {
-	candidates := slices.DeleteFunc(subnets(), ingress.Overlaps)
+	candidates := slices.DeleteFunc(demoSubnets(), ingress.Overlaps)
 	for _, p := range candidates {
 		if !slices.ContainsFunc(routes, p.Overlaps) {
 			return p

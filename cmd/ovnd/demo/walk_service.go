@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/localswarm"
+	"github.com/ovnd/ovnd/internal/netutil/subnets"
 )
 
 func (w *walk) createService(ctx context.Context, s *stepRun) error {
@@ -118,7 +119,7 @@ func (w *walk) interfaces(ctx context.Context, s *stepRun) error {
 
 // checkInterfaces compares a task's interfaces with Docker's order: ingress, the
 // network, the gateway bridge. Each node chooses the bridge's subnet itself, among the
-// ranges that its machine does not use.
+// private and shared ranges that its machine does not use.
 func (w *walk) checkInterfaces(s *stepRun, ifaces []ifaceAnswer) {
 	for _, want := range []struct {
 		name, where string
@@ -128,7 +129,7 @@ func (w *walk) checkInterfaces(s *stepRun, ifaces []ifaceAnswer) {
 		{"eth0", "in " + w.ingress.String(), plainMTU, w.ingress.Contains},
 		{"eth1", "in " + w.subnet.String(), w.mtu(), w.subnet.Contains},
 		{"eth2", "on the gateway bridge", 1500, func(a netip.Addr) bool {
-			return a.IsGlobalUnicast() && !w.ingress.Contains(a) && !w.subnet.Contains(a)
+			return (a.IsPrivate() || subnets.Shared.Contains(a)) && !w.ingress.Contains(a) && !w.subnet.Contains(a)
 		}},
 	} {
 		seen, ok := "absent", false

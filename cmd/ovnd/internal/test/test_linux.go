@@ -49,8 +49,9 @@ everything. It neither needs nor changes your own node.
 
 The command runs as with "ovnd run", under the name "test". OVND_HOST and
 DOCKER_HOST lead to the swarm, for ovnd's commands, Compose and Testcontainers. If
-the machine has no docker, docker compose or docker-compose, this program takes
-their commands. They do not list the command as a container.
+the machine has no docker or docker-compose, this program takes their commands,
+and likewise "compose" if Docker's CLI lacks that plugin. They do not list the
+command as a container.
 The command finds every published port at localhost. It keeps the machine's proxy
 for the outside, and host-gateway and the network "host" lead to it. Images stay
 in a cache, which parallel runs share.
