@@ -23,16 +23,22 @@ const maxFailed = 1 << 12
 // departedNodes records nodes that left gossip, by VTEP, and the deletions that are
 // delayed until they return.
 type departedNodes struct {
-	deleteDelay       time.Duration            // the constant, except in tests
-	departed          map[netip.Addr]time.Time // when a node was last seen to leave gossip, or to be replaced by its next run
-	delayedDeletes    map[string]time.Time     // by endpoint ID: when to delete its records, which gossip has deleted
-	delayedIdentities map[string]time.Time     // by gossip name: when to delete the identity
+	deleteDelay       time.Duration // the constant, except in tests
+	departed          map[netip.Addr]departure
+	delayedDeletes    map[string]time.Time // by endpoint ID: when to delete its records, which gossip has deleted
+	delayedIdentities map[string]time.Time // by gossip name: when to delete the identity
+}
+
+// A departure is the last time that a run of a node was seen to leave gossip, or to be replaced by the next run.
+type departure struct {
+	name string
+	at   time.Time
 }
 
 func newDepartedNodes() departedNodes {
 	return departedNodes{
 		deleteDelay:       deleteDelay,
-		departed:          make(map[netip.Addr]time.Time),
+		departed:          make(map[netip.Addr]departure),
 		delayedDeletes:    make(map[string]time.Time),
 		delayedIdentities: make(map[string]time.Time),
 	}
@@ -44,10 +50,10 @@ func newDepartedNodes() departedNodes {
 func (n *network) noteMembers(members map[netip.Addr]string, active func(name string) bool, now time.Time) {
 	for addr, name := range n.members {
 		if members[addr] != name && !active(name) {
-			n.departed[addr] = now
+			n.departed[addr] = departure{name, now}
 		}
 	}
-	maps.DeleteFunc(n.departed, func(_ netip.Addr, at time.Time) bool { return now.Sub(at) > n.deleteDelay })
+	maps.DeleteFunc(n.departed, func(_ netip.Addr, d departure) bool { return now.Sub(d.at) > n.deleteDelay })
 }
 
 // delayDelete reports whether the deletion of a record has to wait, because its node
@@ -80,12 +86,13 @@ func (n *network) delayDelete(table, id string, active func(name string) bool, f
 	if failed[vtep] {
 		stand /= 4
 	}
-	if at, ok := n.departed[vtep]; !ok || now.Sub(at) > n.deleteDelay {
+	// A run that is back in gossip was only cut off. What it deletes now has really ended.
+	if d, ok := n.departed[vtep]; !ok || now.Sub(d.at) > n.deleteDelay || active(d.name) {
 		name, onNetwork := n.members[vtep]
 		if !onNetwork || active(name) {
 			return false
 		}
-		n.departed[vtep] = now
+		n.departed[vtep] = departure{name, now}
 	}
 	if table == identityTable {
 		n.delayedIdentities[id] = now.Add(stand)

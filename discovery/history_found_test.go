@@ -53,6 +53,8 @@ func TestFoundHistories(t *testing.T) {
 		"a removed node answers first":   {3, 1, "stop 2 3s; pause 1; remove 1 40s; restart 0; cut 0; return 1; return 2 1s"},
 		"a refutation is lost":           {8, 1, "loss 0 0 3 20s"},
 		"a node restarts in a partition": {3, 3, "task 0 2 1; task 2 2 2 3s; kill 0; cut 1 14s"},
+		"a node returns and leaves a network": {6, 3, "task 5 3 1 1s; task 3 3 3 1s; task 3 2 1 1s; task 5 2 3 1s; task 1 1 1 1s; " +
+			"task 2 2 3 2s; task 1 2 1; cut 3 3s; stop 0 100ms; end 3 3 2 300ms; task 4 1 3 2s; drain 2 3 3"},
 		"a dead node's packets wait": {3, 1, "task 0 2 3 1s; task 2 2 2 1s; task 0 1 2 1s; task 1 2 1 1s; task 0 1 3 1s; " +
 			"task 0 3 2 1s; task 0 3 3 1s; task 0 3 3 1s; split 1 2 1 3s; calm 1 3 3 12s; crash 1 2 3 1s; pause 0 3 2 1s; end 1 2 2 1s; " +
 			"task 1 2 3 12s; restart 0 2 2 12s; task 1 2 2; return 1 2 2 12s; end 2 3 3 3s; vanish 1 3 2"},
@@ -101,6 +103,23 @@ func TestRestartEndsLastRun(t *testing.T) {
 		}
 		if slices.ContainsFunc(s.machines[0].run.Status().Nodes, func(n Node) bool { return n.Name == former }) {
 			t.Error("the manager still has the last run")
+		}
+	})
+}
+
+// A node that was cut off until the others declared it dead gets no grace for what it has ended meanwhile.
+func TestReturnedNodeLeavesAtOnce(t *testing.T) {
+	inModelSwarm(t, 3, "task 1 1 1; task 2 1 2 3s; cut 2; end 0 1 2", func(t *testing.T, s *modelSwarm) {
+		other, away := s.machines[1].run, s.machines[2]
+		eventually.True(t, "it is declared dead", func() bool { return len(other.Status().Nodes) == 2 })
+		s.pass(2 * lookInterval)
+		other.mu.Lock()
+		defer other.mu.Unlock()
+		n, identity := other.networks[testNet(1).ID], away.run.Name()
+		for _, isBack := range []bool{false, true} {
+			if delays := n.delayDelete(identityTable, identity, func(string) bool { return isBack }, nil, time.Now()); delays == isBack {
+				t.Errorf("back in gossip: %t, deletion delayed: %t", isBack, delays)
+			}
 		}
 	})
 }
