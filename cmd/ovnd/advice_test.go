@@ -149,7 +149,6 @@ func (a adviceChecker) check(text, audience string) (problems []string) {
 		cmd, unknown := find(root, words)
 		if unknown != "" {
 			return []string{"its audience has no command " + unknown}
-
 		}
 		commands = append(commands, cmd)
 	}

@@ -40,7 +40,7 @@ const (
 const AliasTestCommand = "command.ovnd"
 
 // IsTestCommand reports whether the endpoint is one of the command of `ovnd test`.
-func (e *Endpoint) IsTestCommand() bool { return slices.Contains(e.TaskAliases, AliasTestCommand) }
+func (ep *Endpoint) IsTestCommand() bool { return slices.Contains(ep.TaskAliases, AliasTestCommand) }
 
 // A Protocol is the transport protocol of a published port. The numbers are those in
 // libnetwork's and SwarmKit's records.

@@ -14,7 +14,7 @@ import (
 // stateEntries are the names in the state directory of any version. A name may have a suffix after a dot, as
 // "ovnd.log.1" has. TestUninstall fails if a node writes another one.
 var stateEntries = strings.Fields(`bridge.json builds cli-plugins containers discovery ephemeral flow-log guest id identity.json images
-	localnetworks.json lock machine.json options.json ovnd.log proxy.json reserve restoring run sandboxes stored swarm volumes`)
+	localnetworks.json lock machine.json options.json ovnd.log proxy.json proxy.secret reserve restoring run sandboxes stored swarm volumes`)
 
 // A Node is a node or guest that has run.
 type Node struct {
