@@ -55,6 +55,7 @@ func TestFoundHistories(t *testing.T) {
 		"a node restarts in a partition": {3, 3, "task 0 2 1; task 2 2 2 3s; kill 0; cut 1 14s"},
 		"a node returns and leaves a network": {6, 3, "task 5 3 1 1s; task 3 3 3 1s; task 3 2 1 1s; task 5 2 3 1s; task 1 1 1 1s; " +
 			"task 2 2 3 2s; task 1 2 1; cut 3 3s; stop 0 100ms; end 3 3 2 300ms; task 4 1 3 2s; drain 2 3 3"},
+		"a sleeper knows no live node": {3, 1, "task 1 2 2 1s; task 2 1 2 3s; sleep 2 2s; loss 0 0 3 3s; kill 0 3s; vanish 1 14s"},
 		"a dead node's packets wait": {3, 1, "task 0 2 3 1s; task 2 2 2 1s; task 0 1 2 1s; task 1 2 1 1s; task 0 1 3 1s; " +
 			"task 0 3 2 1s; task 0 3 3 1s; task 0 3 3 1s; split 1 2 1 3s; calm 1 3 3 12s; crash 1 2 3 1s; pause 0 3 2 1s; end 1 2 2 1s; " +
 			"task 1 2 3 12s; restart 0 2 2 12s; task 1 2 2; return 1 2 2 12s; end 2 3 3 3s; vanish 1 3 2"},

@@ -157,9 +157,6 @@ func (d *delegate) NotifyPingComplete(n *memberlist.Node, rtt time.Duration, pay
 		answered := *n
 		goLimited(d.db.syncSlots, func() { d.db.syncAll(answered) })
 	}
-	if d.db.slept.Swap(false) {
-		go d.db.wakeUp(*n)
-	}
 	d.db.countAnswer(n.Name)
 	d.db.compare(*n, parseDigests(payload))
 }

@@ -45,6 +45,22 @@ func (db *DB) runProbes() {
 	}
 }
 
+// seekWitness pings many nodes at once after a sleep, and wakes up at the first answer. Probes would find a live node
+// too, but one after the other, and each dead node makes the next probe a second longer. A ping suspects nobody.
+func (db *DB) seekWitness() {
+	if !db.slept.Load() {
+		return
+	}
+	nodes := db.liveNodes()
+	for _, n := range nodes[:min(len(nodes), maxProbes)] {
+		go func() {
+			if db.ping(&n) && db.slept.Swap(false) {
+				db.wakeUp(n.Node)
+			}
+		}()
+	}
+}
+
 // wakeUp probes all nodes when the first one has answered after a sleep. This node believes in nodes that have ended
 // meanwhile, and the others have forgotten them, so no sync says otherwise. It cannot begin sooner: a laptop wakes
 // before its network does, and would suspect everybody.
@@ -112,7 +128,7 @@ func (p *prober) advance() (n nodeState, ok bool) {
 // isDue reports whether a node's turn is used. Suspects are always probed, because confirmations
 // shorten the suspicion. So are all nodes while this one doubts its own connectivity.
 func (p *prober) isDue(n *nodeState) bool {
-	doubtsItself := p.db.lib.members.GetHealthScore() > 0 || p.db.slept.Load()
+	doubtsItself := p.db.lib.members.GetHealthScore() > 0
 	if !n.isIdle() || n.State == memberlist.StateSuspect || doubtsItself {
 		return true
 	}
@@ -126,12 +142,13 @@ type reconnector struct {
 	failedAt map[string]time.Time // by name
 }
 
-// runFollowUps attends to failed nodes, suspects and unconfirmed entries until the DB is closed. It is apart
+// runFollowUps attends to failed nodes, sleeps, suspects and unconfirmed entries until the DB is closed. It is apart
 // from the probes, which take up to 8 s each while this node is cut off.
 func (db *DB) runFollowUps() {
 	r := reconnector{db: db}
 	for now := range aligned.Ticks(db.ctx.Done(), db.lib.config.ProbeInterval) {
 		r.tick(now)
+		db.seekWitness()
 		db.examineSuspects(now)
 		db.confirmEntries()
 	}
