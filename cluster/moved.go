@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
+	"slices"
 	"time"
 
 	swarmapi "github.com/moby/swarmkit/v2/api"
@@ -25,6 +26,9 @@ const (
 	// movedTimeout limits one attempt to correct the record. The leader tries to
 	// connect to the new address for five seconds.
 	movedTimeout = 10 * time.Second
+	// leaderPatience is how long a manager that has moved waits to hear from a leader, before it tells the others.
+	// After ten seconds it would call elections, and so depose that leader when it is back.
+	leaderPatience = time.Second
 )
 
 // follow updates the addresses of a restarting node. Addresses in cfg take precedence.
@@ -35,6 +39,7 @@ const (
 func (s *startConfig) follow(cfg *Config, towards string) error {
 	old := *s
 	listen, advertise := old.ListenAddr.Addr(), old.AdvertiseAddr.Addr()
+	bindsOwnAddr := advertise == listen && !cfg.ListenAddr.Addr().IsValid() || cfg.ListenAddr.Addr().IsUnspecified()
 	switch {
 	case cfg.AdvertiseAddr.Addr().IsValid():
 		port := cmp.Or(cfg.AdvertiseAddr.Port(), old.AdvertiseAddr.Port())
@@ -51,7 +56,7 @@ func (s *startConfig) follow(cfg *Config, towards string) error {
 		if advertise == listen && !netmon.IsLocal(advertise) {
 			return fmt.Errorf("this machine does not have the address %s, which was chosen for the node: wait until it has, or choose another one with --advertise-addr", advertise)
 		}
-	case advertise.IsValid() && advertise == listen && !cfg.ListenAddr.Addr().IsValid() && !netmon.IsLocal(advertise):
+	case advertise.IsValid() && bindsOwnAddr && !netmon.IsLocal(advertise):
 		addr, err := defaultAddr(towards)
 		if err != nil {
 			return err
@@ -148,7 +153,13 @@ func (a *addressRecord) correct(ctx context.Context) error {
 	if !a.IsManager() || sc.offline || !advertise.IsValid() || advertise.Addr().IsUnspecified() {
 		return nil
 	}
-	at, err := a.recorded(ctx)
+	asking, cancel := context.WithCancel(ctx)
+	defer cancel()
+	isOther := func(manager string) bool { return manager != sc.former.String() && manager != advertise.String() }
+	if sc.former.IsValid() && a.known != advertise && slices.ContainsFunc(a.Remotes(), isOther) {
+		defer time.AfterFunc(leaderPatience, cancel).Stop()
+	}
+	at, err := a.recorded(asking)
 	switch {
 	case err == nil && (at == "" || at == advertise.String()):
 		return nil
