@@ -9,6 +9,7 @@ import (
 	"github.com/ovnd/ovnd/bench/traffic"
 	"github.com/ovnd/ovnd/internal/guest"
 	"github.com/ovnd/ovnd/internal/guest/daemon"
+	"github.com/ovnd/ovnd/internal/sidecar"
 )
 
 // A forwardRole is the daemon of a guest without a TUN device. As for "ovnd forward", it forwards
@@ -21,7 +22,7 @@ func (r *forwardRole) run(ctx context.Context, ready func()) error {
 		return err
 	}
 	defer func() { _ = client.Close() }()
-	backend, err := daemon.NewBackend(client, "", slog.New(slog.DiscardHandler))
+	backend, err := daemon.NewBackend(client, "", sidecar.Options{}, slog.New(slog.DiscardHandler))
 	if err != nil {
 		return err
 	}

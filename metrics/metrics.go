@@ -93,7 +93,7 @@ func (c *collector) Collect(ch chan<- prometheus.Metric) {
 	}
 }
 
-// collectHealth sends the warnings, the refusals and the relay's counters.
+// collectHealth sends the verdicts, the warnings, the refusals and the relay's counters.
 func collectHealth(ch chan<- prometheus.Metric, now *types.Counters) {
 	ok := 1.0
 	kinds := make(map[[2]string]float64)
@@ -102,6 +102,19 @@ func collectHealth(ch chan<- prometheus.Metric, now *types.Counters) {
 		if w.Level == types.LevelError {
 			ok = 0
 		}
+	}
+	if h := now.Health; h != nil {
+		ready.add(ch, oneIf(h.NotReady == ""))
+		live.add(ch, oneIf(h.NotLive == ""))
+	}
+	for _, app := range now.Sidecars {
+		sidecarInstance.add(ch, oneIf(app.Task != ""), app.Service)
+		sidecarReady.add(ch, oneIf(app.Ready), app.Service)
+		ok = min(ok, oneIf(app.Ready))
+	}
+	for target, isOpen := range now.Forwards {
+		forwardOpen.add(ch, oneIf(isOpen), target)
+		ok = min(ok, oneIf(isOpen))
 	}
 	healthy.add(ch, ok)
 	for labels, n := range kinds {

@@ -24,7 +24,7 @@ import (
 
 // openAPI serves Docker's API and ovnd's own calls at the node's socket.
 func (n *Node) openAPI(ctx context.Context) (*subsystem.Subsystem, error) {
-	cfg := n.localAPI(n.Counters)
+	cfg := n.localAPI(n.Counters, n.Status)
 	cfg.Networks, cfg.Swarm = networkBackend{n.cluster, n}, swarmBackend{n.cluster, n}
 	cfg.Ovnd, cfg.Counters, cfg.Reconnect = n, n, n
 	cfg.Proxies, cfg.Backup, cfg.Leader = n.proxies, n, n.cluster
@@ -37,9 +37,9 @@ func (n *Node) openAPI(ctx context.Context) (*subsystem.Subsystem, error) {
 }
 
 // localAPI returns the backends that members and guests share.
-func (n *Node) localAPI(counters func() types.Counters) api.Config {
+func (n *Node) localAPI(counters func() types.Counters, status func(context.Context) (types.Status, error)) api.Config {
 	return api.Config{
-		Containers: n.containers, Stored: n.containers, Images: n.images, System: n, Metrics: metricsOf(counters), Capture: n,
+		Containers: n.containers, Stored: n.containers, Images: n.images, System: n, Metrics: n.metricsOf(counters, status), Capture: n,
 		Volumes: n.images.VolumeBackend(n.events, n.containers.VolumeUsers), Events: n.events, DockerDriver: n.tasks.DockerDriver(), Log: n.log,
 		Builds: n.newBuilds(),
 	}

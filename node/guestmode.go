@@ -19,10 +19,9 @@ import (
 // swarm.
 type guestNode struct {
 	*Node
-	client   *guest.Client
+	client   *guest.Client   // the first one; programs has the current one
 	networks *overlay.Guest  // of sandboxes and containers
 	programs *daemon.Backend // proxies, forwards and names for the machine's own programs
-	sidecars *daemon.Sidecars
 }
 
 // guestDir keeps a guest's identity.
@@ -33,7 +32,7 @@ func (n *Node) isGuest() bool {
 	return guest.IsToken(n.cfg.JoinToken) || guest.HasState(n.guestDir())
 }
 
-// run is [Node.Run] for a guest. See [daemon.Backend.AwaitEnd] for the end of its access.
+// run is [Node.Run] for a guest. See [daemon.Backend.Follow] for the end of its access.
 func (g *guestNode) run(ctx context.Context, ready func()) error {
 	switch {
 	case cluster.HasState(g.dirs.ClusterDir()):
@@ -48,6 +47,9 @@ func (g *guestNode) run(ctx context.Context, ready func()) error {
 		return err
 	}
 	err := g.startAndServe(ctx, ready)
+	if g.programs != nil {
+		g.client = g.programs.Client()
+	}
 	if closeErr := g.client.Close(); closeErr != nil {
 		g.log.Info("the manager releases this guest's addresses later", "error", closeErr)
 	}
@@ -59,6 +61,7 @@ func (g *guestNode) run(ctx context.Context, ready func()) error {
 func (g *guestNode) joinAndBuild(ctx context.Context) error {
 	version, _, _ := Build()
 	cfg := guest.Config{Token: g.cfg.JoinToken, Hostname: g.cfg.Hostname, Version: version, Log: g.log}
+	cfg.Moves = g.cfg.Ephemeral && len(g.cfg.Services) > 0
 	if !g.cfg.Ephemeral {
 		cfg.Dir = g.guestDir()
 	}
@@ -88,21 +91,20 @@ func (g *guestNode) joinAndBuild(ctx context.Context) error {
 
 // startAndServe starts the guest's subsystems, waits, and stops them in the reverse order.
 func (g *guestNode) startAndServe(ctx context.Context, ready func()) (err error) {
-	if g.programs, err = daemon.NewBackend(g.client, g.dirs.RunDir, g.log); err != nil {
+	if g.programs, err = daemon.NewBackend(g.client, g.dirs.RunDir, g.cfg.Sidecar, g.log); err != nil {
 		return err
 	}
 	defer g.programs.Close()
-	g.programs.SetAllUsers(g.cfg.Sidecar.AllUsers)
-	if g.sidecars, err = g.programs.StartSidecars(ctx, g.cfg.Services, &g.cfg.Sidecar); err != nil {
+	if err := g.programs.StartSidecars(ctx, g.cfg.Services); err != nil {
 		return err
 	}
-	defer g.sidecars.Stop()
 	if g.sandboxd, err = g.tasks.Listen(); err != nil {
 		return err
 	}
 	if g.networks, err = g.overlay.StartGuest(ctx, g.client, g.tasks.Expel); err != nil {
 		return err
 	}
+	g.programs.SetSandboxes(guestSandboxes{g})
 	m := g.networks.Membership()
 	g.tasks.Join(m, g.containers.Adopt)
 	if err := g.tasks.ForgetSwarm(); err != nil { // addresses end with the process that has leased them
@@ -114,7 +116,7 @@ func (g *guestNode) startAndServe(ctx context.Context, ready func()) (err error)
 		err = g.serve(ctx, s, ready)
 	}
 	g.log.Info("guest is stopping")
-	g.sidecars.Stop() // first: the last requests may need the proxy
+	g.programs.Drain() // first: the last requests may need the proxy
 	stopping, cancel := context.WithTimeout(context.Background(), clusterTimeout)
 	defer cancel()
 	g.containers.StopAll(stopping)
@@ -145,7 +147,7 @@ func (g *guestNode) serve(ctx context.Context, s *subsystems, ready func()) erro
 	defer network.Stop(apiTimeout) //nolint:errcheck // it returns none
 	access := subsystem.Start(ctx, "access", func(ctx context.Context) error {
 		// The user's own containers do not end with the invitation.
-		return g.programs.AwaitEnd(ctx, &g.cfg.Sidecar, func() bool { return g.cfg.Ephemeral && g.tasks.Running() == 0 })
+		return g.programs.Follow(ctx, func() bool { return g.cfg.Ephemeral && g.tasks.Running() == 0 })
 	})
 	select {
 	case <-ctx.Done():
@@ -159,8 +161,15 @@ func (g *guestNode) serve(ctx context.Context, s *subsystems, ready func()) erro
 
 // watchNetwork makes the client check its connection after each change of the machine's network.
 func (g *guestNode) watchNetwork(ctx context.Context) error {
-	if err := netmon.Watch(ctx, g.client.NetworkChanged); err != nil {
+	if err := netmon.Watch(ctx, func() { g.programs.Client().NetworkChanged() }); err != nil {
 		g.log.Warn("changes of the network are noticed late", "error", err)
 	}
 	return nil
+}
+
+// guestSandboxes implements [daemon.Sandboxes].
+type guestSandboxes struct{ *guestNode }
+
+func (s guestSandboxes) Release(former, current *guest.Client) bool {
+	return s.networks.ChangeClient(former, current)
 }

@@ -19,7 +19,7 @@ import (
 
 // openAPI serves a guest's part of Docker's API and of ovnd's own calls.
 func (g *guestNode) openAPI(ctx context.Context) (*subsystem.Subsystem, error) {
-	cfg := g.localAPI(g.Counters)
+	cfg := g.localAPI(g.Counters, g.Status)
 	cfg.AsGuest = &api.GuestConfig{Info: g.swarmInfo, Leave: g.leave, Refusal: daemon.NoManagement}
 	cfg.Networks, cfg.Ovnd, cfg.Counters = guestNetworks{g.overlay}, g, g
 	cfg.Proxies, cfg.Reconnect, cfg.Services = g.programs, g.programs, guestServices{g.programs, g}
@@ -42,18 +42,18 @@ func (g *guestNode) swarmInfo() swarm.Info {
 func (g *guestNode) leave() error {
 	defer g.Down()
 	// As after a member's leave: what restarts a node must not start a swarm.
-	return errors.Join(g.client.Leave(), swarmdir.MarkLeft(g.dirs.ClusterDir()))
+	return errors.Join(g.programs.Client().Leave(), swarmdir.MarkLeft(g.dirs.ClusterDir()))
 }
 
 // Status implements api.OvndBackend.
 func (g *guestNode) Status(context.Context) (types.Status, error) {
 	st := g.processStatus()
 	st.Addresses.DNS = g.cfg.DNSAddr
-	st.Sidecars = g.sidecars.States()
 	g.programs.Describe(&st)
 	g.networks.AddStatus(&st)
 	g.tasks.DescribeIPv6(&st)
 	g.addLimits(&st)
+	st.Health = g.cfg.Sidecar.Judge(&st)
 	return st, nil
 }
 

@@ -18,10 +18,16 @@ import (
 // metricsTimeout limits how long a client may take to send its request.
 const metricsTimeout = 10 * time.Second
 
-// metricsOf returns the handler that serves counters in Prometheus's format.
-func metricsOf(counters func() types.Counters) http.Handler {
+// metricsOf returns the handler that serves the counters, and the verdict of the status, in Prometheus's format.
+func (n *Node) metricsOf(counters func() types.Counters, status func(context.Context) (types.Status, error)) http.Handler {
 	version, commit, _ := Build()
-	return metrics.NewHandler(counters, metrics.Build{Version: version, Commit: commit})
+	return metrics.NewHandler(func() types.Counters {
+		c := counters()
+		if s, err := status(context.Background()); err == nil {
+			n.cfg.Sidecar.AddCounters(&c, &s)
+		}
+		return c
+	}, metrics.Build{Version: version, Commit: commit})
 }
 
 // openMetrics opens the port of `up --metrics`, if there is one. The returned function

@@ -132,7 +132,8 @@ func (n *Node) Run(ctx context.Context, ready func()) error {
 	}
 	defer dirs.Close()
 	n.dirs, n.disk = dirs, reserve.NewWatch(dirs.StateDir, dirs.ImageDir)
-	defer subsystem.Start(ctx, "memory", limits.WatchMemory).Stop(apiTimeout) //nolint:errcheck // it returns none
+	defer subsystem.Start(ctx, "refusals", func(ctx context.Context) error { limits.LogRefusals(ctx, n.log); return nil }).Stop(apiTimeout) //nolint:errcheck // it returns none
+	defer subsystem.Start(ctx, "memory", limits.WatchMemory).Stop(apiTimeout)                                                               //nolint:errcheck // it returns none
 	if n.isGuest() {
 		return (&guestNode{Node: n}).run(ctx, ready)
 	}

@@ -146,12 +146,31 @@ func (n *Node) undoJoin(swarm *subsystem.Subsystem) {
 // their errors.
 func (n *Node) stop(s *subsystems) error {
 	n.log.Info("node is stopping")
+	n.cfg.Sidecar.Life.SetStopping()
+	began := time.Now()
+	n.handOver()
 	n.endTasks()
+	if s.api != nil { // else its start has failed, and no port is open
+		time.Sleep(n.cfg.Sidecar.StopDelay - time.Since(began))
+	}
 	err := errors.Join(n.closeSockets(s), s.membership.Stop(sandboxTimeout+overlay.StopTimeout))
 	if n.cfg.Ephemeral {
 		n.undoJoin(s.swarm)
 	}
 	return errors.Join(err, s.swarm.Stop(clusterTimeout))
+}
+
+// handOver lets the other managers take over before this one stops: first the leadership, so that the swarm waits for no
+// election, and then its sidecars, whose move needs a leader.
+func (n *Node) handOver() {
+	ctx, cancel := context.WithTimeout(context.Background(), n.cfg.Sidecar.Drain())
+	defer cancel()
+	if _, err := n.cluster.HandOver(ctx); err != nil {
+		n.log.Info("the other managers will elect a leader", "error", err)
+	}
+	if g := n.gateway.Load(); g != nil {
+		g.Leave(ctx)
+	}
 }
 
 // closeSockets stops the subsystems to which clients and sandboxes connect.

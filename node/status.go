@@ -33,6 +33,7 @@ func (n *Node) Status(ctx context.Context) (types.Status, error) {
 	}
 	n.tasks.DescribeIPv6(&st)
 	n.addLimits(&st)
+	st.Health = n.cfg.Sidecar.Judge(&st)
 	return st, nil
 }
 

@@ -50,6 +50,11 @@ type Counters struct {
 	Relay    *RelayState `json:"Relay,omitempty"`
 	Warnings []Warning   `json:"Warnings,omitempty"`
 	Faults   []Fault     `json:"Faults,omitempty"`
+	// Health and Sidecars are those of [Status]. Forwards says for each target of `up --forward` whether its port is
+	// open. Only the counters for /metrics have these three.
+	Health   *Health         `json:"-"`
+	Sidecars []SidecarState  `json:"-"`
+	Forwards map[string]bool `json:"-"`
 	// Guests is set on a manager whose swarm has had an invitation.
 	Guests *GuestCounters `json:"Guests,omitempty"`
 	// Link is set on a guest: its connection to the manager. Path is empty while there is none.

@@ -32,6 +32,7 @@ const (
 	WarnKeysWaiting        = "keys-waiting"
 	WarnRemoved            = "removed"
 	WarnAccessEnded        = "access-ended"
+	WarnTokenFile          = "token-file"
 	WarnNoMulticast        = "no-multicast"
 	WarnFlowLog            = "flow-log"
 	WarnRulesOutdated      = "rules-outdated"

@@ -56,12 +56,21 @@ type Status struct {
 	Relay *RelayState `json:"Relay,omitempty"`
 	// Limits is nil on macOS and Windows, and from earlier versions.
 	Limits *Limits `json:"Limits,omitempty"`
+	// Health is the verdict of the probes. It is nil from 0.9 and earlier versions.
+	Health *Health `json:"Health,omitempty"`
 	// Warnings are what is wrong with the node now, errors first.
 	Warnings []Warning `json:"Warnings,omitempty"`
 	// Faults are the network faults that are in force.
 	Faults []Fault `json:"Faults,omitempty"`
 	// Guest is nil unless Role is "guest".
 	Guest *GuestStatus `json:"Guest,omitempty"`
+}
+
+// Health has the reasons why /startupz, /readyz and /livez fail. Each is empty if its probe passes.
+type Health struct {
+	NotStarted string `json:"NotStarted,omitempty"`
+	NotReady   string `json:"NotReady,omitempty"`
+	NotLive    string `json:"NotLive,omitempty"`
 }
 
 // SidecarState is an application that `up --service` connects to a service.

@@ -94,7 +94,7 @@ var loopback = [...]netip.Addr{netip.AddrFrom4([4]byte{127, 0, 0, 1}), netip.IPv
 // networks appends the indexes of the client's networks to list, in order.
 func (c *client) networks(list []*index) []*index {
 	if c.scope.All {
-		for _, snap := range c.s.cfg.Store.Networks() {
+		for _, snap := range c.s.indexes.store.Load().Networks() {
 			if ix := c.s.indexes.of(snap.ID); ix != nil {
 				list = append(list, ix)
 			}
@@ -119,7 +119,7 @@ func (c *client) refuse(q *query) *dns.Msg {
 		return c.limit(q)
 	}
 	for _, id := range c.scope.Networks {
-		if c.s.cfg.Store.Load(id) == nil {
+		if c.s.indexes.store.Load().Load(id) == nil {
 			// It may be a name on that network. No other server can tell that it does
 			// not exist.
 			return q.failure(dns.RcodeServerFailure)

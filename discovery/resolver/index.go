@@ -23,21 +23,22 @@ const (
 // question after a new snapshot derives an index from the previous one. Indexes are
 // immutable.
 type indexes struct {
-	store *directory.Store
+	store atomic.Pointer[directory.Store]
 	byID  atomic.Pointer[map[string]*index] // updates replace the whole map
 
 	mu sync.Mutex // one writer of byID at a time
 }
 
 func newIndexes(store *directory.Store) *indexes {
-	x := &indexes{store: store}
+	x := new(indexes)
+	x.store.Store(store)
 	x.byID.Store(&map[string]*index{})
 	return x
 }
 
 // of returns the index of the network's current snapshot, nil if there is none.
 func (x *indexes) of(networkID string) *index {
-	snap := x.store.Load(networkID)
+	snap := x.store.Load().Load(networkID)
 	if snap == nil {
 		return nil
 	}
@@ -52,7 +53,7 @@ func (x *indexes) of(networkID string) *index {
 func (x *indexes) renew(networkID string) *index {
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	snap := x.store.Load(networkID)
+	snap := x.store.Load().Load(networkID)
 	if snap == nil {
 		return nil
 	}
@@ -61,7 +62,7 @@ func (x *indexes) renew(networkID string) *index {
 		return ix // another goroutine has renewed it
 	}
 	next := maps.Clone(old)
-	maps.DeleteFunc(next, func(id string, _ *index) bool { return x.store.Load(id) == nil })
+	maps.DeleteFunc(next, func(id string, _ *index) bool { return x.store.Load().Load(id) == nil })
 	ix := newIndex(snap, old[networkID])
 	next[networkID] = ix
 	x.byID.Store(&next)

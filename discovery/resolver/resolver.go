@@ -116,6 +116,9 @@ func New(cfg Config) *Server {
 	return &Server{cfg: cfg, log: cfg.Log, indexes: newIndexes(cfg.Store), verdictTTL: ttl * time.Second}
 }
 
+// Follow makes the server answer from another store than that of its configuration.
+func (s *Server) Follow(store *directory.Store) { s.indexes.store.Store(store) }
+
 // Stats are counters since the server was created. Every query counts once in Queries
 // and once in one of the fields from Local to Malformed.
 type Stats struct {

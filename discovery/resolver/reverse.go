@@ -106,7 +106,7 @@ func (c *client) ownRange(networks []*index, p netip.Prefix) (version uint64, ok
 			return ix.snap.Version, true
 		}
 	}
-	for _, snap := range c.s.cfg.Store.Networks() {
+	for _, snap := range c.s.indexes.store.Load().Networks() {
 		if snap.Ingress && slices.ContainsFunc(snap.Subnets, func(s directory.Subnet) bool { return covers(s.Prefix) }) {
 			return snap.Version, true
 		}

@@ -44,7 +44,7 @@ func splitSRV(full string) (port, proto, name string, ok bool) {
 
 // publishedPorts returns the ports that a service of a network publishes in ingress mode.
 func (c *client) publishedPorts(svc *directory.Service, on *index) []directory.Port {
-	for _, snap := range c.s.cfg.Store.Networks() {
+	for _, snap := range c.s.indexes.store.Load().Networks() {
 		if published := snap.Services.At(svc.ID); snap.Ingress && published != nil {
 			return published.Ports
 		}

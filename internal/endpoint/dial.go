@@ -1,6 +1,7 @@
 package endpoint
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -43,6 +44,20 @@ func (e *Endpoint) Dial(ctx context.Context, network, name string, port uint16) 
 	if t.Network == nil {
 		return observe(e.dialOutside(ctx, network, t.Addrs, port))
 	}
+	c, err := e.dialTarget(ctx, network, t, port)
+	if errors.Is(err, errAddressLost) {
+		// A guest learns that it has lost its address only when it next talks to a manager. After a freeze or a long
+		// sleep, that is for this connection. The directory is as old as the address.
+		if t, err = e.Locate(ctx, name); err == nil && t.Network != nil {
+			return e.dialTarget(ctx, network, t, port)
+		}
+		return nil, cmp.Or(err, error(neterr.ErrNoName))
+	}
+	return c, err
+}
+
+// dialTarget connects to a target on a network.
+func (e *Endpoint) dialTarget(ctx context.Context, network string, t Target, port uint16) (net.Conn, error) {
 	h, err := e.Networks.Host(ctx, t.Network.ID)
 	if err != nil {
 		return nil, err

@@ -277,3 +277,13 @@ func TestLostAddressIsReplaced(t *testing.T) {
 	expect(t, "a connection of the lost address", second(c.Read(make([]byte, 1))), lost)
 	expectServer(t, e, "tcp", "web:80", "web.1")
 }
+
+// After a freeze, a guest learns of the loss only by the first packet of a connection.
+func TestDialOutlivesTheLossOfItsAddress(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, "net")
+	w.service("net", "web", true).start()
+	e := endpointOf(w.stacks())
+	w.portAt(must(e.Networks.Host(t.Context(), "net")).Addr()).expired.Store(true)
+	expectServer(t, e, "tcp", "web:80", "web.1")
+}

@@ -19,6 +19,9 @@ const (
 	idleInterval = 250 * time.Millisecond
 )
 
+// errAddressLost ends the connections of a host whose address the swarm has taken back.
+var errAddressLost = errors.New("is lost")
+
 // A host is a [Host] with a portable stack on a port.
 type host struct {
 	stacks *Stacks
@@ -86,7 +89,7 @@ func (s *Stacks) runHost(h *host) {
 	h.cancel()
 	if lost != nil {
 		s.log.Warn("address lost", "address", h.stack.Addr(), "error", lost)
-		h.stack.CloseWithError(fmt.Errorf("address %s is lost: %w", h.stack.Addr(), lost))
+		h.stack.CloseWithError(fmt.Errorf("address %s %w: %w", h.stack.Addr(), errAddressLost, lost))
 	} else if s.link.Connected() {
 		ctx, cancel := context.WithTimeout(context.Background(), drainTimeout)
 		h.stack.Drain(ctx)

@@ -118,6 +118,21 @@ func (s *Stacks) Dialed() (n int) {
 	return n
 }
 
+// Busy reports whether a TCP connection is open, or a program has an address of its own.
+func (s *Stacks) Busy() bool {
+	if s.Dialed() > 0 {
+		return true
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for h := range s.hosts {
+		if s.shared[h.port.NetworkID()] != h {
+			return true
+		}
+	}
+	return false
+}
+
 // err returns why the networks can no longer be used, or nil.
 func (s *Stacks) err() error {
 	if s.ctx.Err() != nil {

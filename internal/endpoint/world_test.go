@@ -13,6 +13,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -131,6 +132,7 @@ type port struct {
 	done    chan struct{}
 	ending  sync.Once
 	err     error
+	expired atomic.Bool // it ends at its next packet
 }
 
 func (w *world) attach(id string) *port {
@@ -168,6 +170,10 @@ func (p *port) end(reason error) {
 }
 
 func (p *port) Send(frames [][]byte) {
+	if p.expired.Load() {
+		p.end(errors.New("the lease has expired"))
+		return
+	}
 	for _, frame := range frames {
 		_, dst := wire.Addrs(frame)
 		if to := p.w.portAt(dst); to != nil && to.network == p.network {

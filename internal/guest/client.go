@@ -59,6 +59,8 @@ type Config struct {
 	Dir               string
 	Hostname, Version string // for the managers' lists; Hostname's default is the machine's
 	NoUDP             bool
+	// Moves promises to answer [Client.ManagerLeaves] with [Client.JoinElsewhere]. It needs Token, and no Dir.
+	Moves bool
 	// Dial connects to a manager, in tests. nil: by TCP, directly or via HTTPS_PROXY.
 	Dial func(ctx context.Context, addr string) (net.Conn, error)
 	Log  *slog.Logger // nil discards
@@ -80,10 +82,12 @@ type Client struct {
 	ready  atomic.Pointer[session]                  // has resumed the endpoints; nil: none
 	byAddr atomic.Pointer[map[netip.Addr]*Endpoint] // never changed once stored
 
-	retry      chan struct{} // has an element if a manager is wanted now
-	stop       context.CancelFunc
-	goroutines sync.WaitGroup
-	done       chan struct{}
+	managerLeaves chan struct{} // see ManagerLeaves
+	forgotten     atomic.Bool   // the managers answer, but have not known the invitation for forgottenAfter
+	retry         chan struct{} // has an element if a manager is wanted now
+	stop          context.CancelFunc
+	goroutines    sync.WaitGroup
+	done          chan struct{}
 
 	mu           sync.Mutex
 	changed      chan struct{}           // closed and replaced when ready or err changes
@@ -101,12 +105,16 @@ func Join(ctx context.Context, cfg Config) (*Client, error) {
 	if err != nil {
 		return nil, err
 	}
+	return join(ctx, cfg, id)
+}
+
+func join(ctx context.Context, cfg Config, id *identity) (_ *Client, err error) {
 	if cfg.Hostname == "" {
 		cfg.Hostname, _ = os.Hostname() // the manager has a default
 	}
 	c := &Client{
 		cfg: cfg, log: cmp.Or(cfg.Log, slog.New(slog.DiscardHandler)), identity: id, networks: newNetworks(),
-		retry: make(chan struct{}, 1), done: make(chan struct{}), changed: make(chan struct{}),
+		retry: make(chan struct{}, 1), managerLeaves: make(chan struct{}, 1), done: make(chan struct{}), changed: make(chan struct{}),
 		endpoints: make(map[string]*Endpoint), replacements: make(map[string]*Replacement),
 	}
 	c.polling.log = c.log
@@ -131,7 +139,7 @@ func Join(ctx context.Context, cfg Config) (*Client, error) {
 
 // Close releases the guest's addresses and ends its goroutines.
 func (c *Client) Close() error {
-	_ = c.end(c.cfg.Dir == "") // the managers notice
+	_ = c.end(!c.identity.isSaved()) // the managers notice
 	return nil
 }
 
@@ -284,6 +292,7 @@ type Status struct {
 	Manager                  string   // of the connection; empty: there is none, and Err says why
 	Err                      error
 	Ended                    bool   // for good
+	Forgotten                bool   // the managers do not know the invitation: they may have started a new swarm
 	NoLeader                 bool   // the manager is cut off, or the swarm has no quorum
 	UDP                      bool   // packets travel in datagrams
 	Cipher                   string // see [wire.Link.Cipher]
@@ -301,7 +310,7 @@ func (c *Client) Status() Status {
 	}
 	s := c.ready.Load()
 	if s == nil {
-		st.Err = c.reason()
+		st.Err, st.Forgotten = c.reason(), c.forgotten.Load()
 		return st
 	}
 	st.Manager, st.RoundTrip = s.manager, cmp.Or(s.link.RoundTrip(), s.firstRoundTrip)

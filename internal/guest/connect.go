@@ -29,6 +29,8 @@ const (
 	// unknownRounds is how often a new guest asks managers that do not know its invitation: a follower
 	// may not have it yet.
 	unknownRounds = 4
+	// forgottenAfter is how long a guest that has joined takes that answer for a manager's start.
+	forgottenAfter = 10 * time.Second
 )
 
 var errUnknown = errors.New("it does not know the invitation, which is of another swarm or ended long ago")
@@ -42,17 +44,23 @@ func noManager(cause error) error {
 func (c *Client) run(ctx context.Context) {
 	defer c.networks.clear()
 	delay, welcomed := backoff.New(minBackoff, maxBackoff), false
+	var unknownSince time.Time
 	for round := 1; ; round++ {
 		began := time.Now()
 		s, err := c.open(ctx)
 		if err == nil {
 			welcomed = true
+			c.forgotten.Store(false)
 			err = s.serve(ctx)
 		}
 		switch {
 		case ctx.Err() != nil || c.Err() != nil:
 			return
 		case errors.Is(err, ErrEnded) && !welcomed && c.identity.renew():
+			continue
+		case s == nil && welcomed && c.wasAwayTooLong(err) && c.identity.replaceKey():
+			c.log.Info("joining again: the swarm has given this guest up during its absence")
+			c.setDisconnected(noManager(err), false)
 			continue
 		case c.isFinal(err, round):
 			c.log.Error("this guest has no access", "error", err)
@@ -64,9 +72,32 @@ func (c *Client) run(ctx context.Context) {
 		if s != nil {
 			c.log.Info("lost the connection to the manager", "manager", s.manager, "error", err)
 		}
+		unknownSince = c.noteUnknown(unknownSince, err)
 		c.setDisconnected(noManager(err), false)
 		c.pause(ctx, delay.Next())
 	}
+}
+
+// wasAwayTooLong reports whether the swarm has ended an ephemeral guest only because it took it for dead, as after a
+// long freeze of its container. A guest that somebody has removed does not come back by itself.
+func (c *Client) wasAwayTooLong(err error) bool {
+	says := func(reason string) bool { return strings.Contains(err.Error(), reason) }
+	return c.cfg.Dir == "" && c.identity.hasJoined() && errors.Is(err, ErrEnded) && (says(wire.ReasonAway) || says(wire.ReasonNoRecord))
+}
+
+// noteUnknown returns since when the managers have not known the invitation, after a round that has ended with err.
+func (c *Client) noteUnknown(since time.Time, err error) time.Time {
+	if !errors.Is(err, errUnknown) {
+		c.forgotten.Store(false)
+		return time.Time{}
+	}
+	if since.IsZero() {
+		return time.Now()
+	}
+	if time.Since(since) > forgottenAfter && !c.forgotten.Swap(true) {
+		c.log.Error("the manager does not know this guest's invitation: if it has started a new swarm, the guest needs a new one", "error", err)
+	}
+	return since
 }
 
 // isFinal reports whether further attempts would fail in the same way.
@@ -135,7 +166,7 @@ func (s *session) sendHello() error {
 	}
 	hello := &wire.Hello{
 		Hostname: c.cfg.Hostname, OS: runtime.GOOS + "/" + runtime.GOARCH, Version: c.cfg.Version,
-		Ephemeral: c.cfg.Dir == "", AES: wire.HasAES(), Rekey: true, Endpoints: s.kept,
+		Ephemeral: c.cfg.Dir == "", AES: wire.HasAES(), Rekey: true, Moves: c.cfg.Moves, Endpoints: s.kept,
 	}
 	if !c.identity.hasJoined() {
 		hello.Secret = c.identity.secret

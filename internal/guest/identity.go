@@ -192,6 +192,13 @@ func (id *identity) renew() bool {
 	return id.secret != nil && !id.fresh && id.nextKeyLocked() == nil
 }
 
+// replaceKey is renew for a key that this process has made.
+func (id *identity) replaceKey() bool {
+	id.mu.Lock()
+	defer id.mu.Unlock()
+	return id.secret != nil && id.nextKeyLocked() == nil
+}
+
 func (id *identity) tlsConfig() (*tls.Config, error) {
 	id.mu.Lock()
 	defer id.mu.Unlock()

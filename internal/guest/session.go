@@ -131,6 +131,8 @@ func (s *session) read() error {
 			s.c.lose(m.Lost)
 		case m.Leader != nil:
 			s.setLeader(m.Leader.Known)
+		case m.Leaving && s.c.cfg.Moves:
+			syncs.Signal(s.c.managerLeaves)
 		}
 	}
 }

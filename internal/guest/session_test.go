@@ -154,3 +154,21 @@ func TestCancelledJoinSaysGoodbye(t *testing.T) {
 		}
 	})
 }
+
+// A container may be frozen for so long that the swarm gives its ephemeral guest up. A guest that was removed stays out.
+func TestEphemeralGuestReturnsAfterAnyAbsence(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, m *guesttest.Manager, cfg guest.Config) {
+		client := guesttest.Join(t, cfg)
+		old := guesttest.Attach(t, client, "staging")
+		m.SetUnreachable(true)
+		time.Sleep(13 * time.Hour)
+		m.SetUnreachable(false)
+		if guesttest.Attach(t, client, "staging"); old.Err() == nil {
+			t.Error("it keeps an address that the swarm has taken back")
+		}
+		guesttest.Check(t, m.RemoveGuest(t.Context(), client.Status().ID))
+		if time.Sleep(time.Minute); !client.Status().Ended {
+			t.Errorf("after its removal: %+v", client.Status())
+		}
+	})
+}

@@ -1,6 +1,6 @@
 // Package sidecar has what a guest or a member needs to run beside an application, on every system: the
-// options of `ovnd up` for that, the application's HTTP check, forwards that last as long as the process, and
-// the server for the probes of Kubernetes.
+// options of `ovnd up` for that, the application's HTTP check, forwards that last as long as the process, the verdict
+// on its health, and the server for the probes of Kubernetes.
 package sidecar
 
 import (
@@ -19,13 +19,36 @@ type Options struct {
 	Checks map[string]Check
 	// DrainTimeout replaces [DefaultDrainTimeout], unless it is 0. A negative one does not wait.
 	DrainTimeout time.Duration
+	// StopDelay is how long the ports stay open after the signal to stop, even without a connection.
+	StopDelay time.Duration
 	// Forwards are as for [OpenForwards].
 	Forwards []types.ForwardRequest
 	// AllUsers opens the proxy of `up --proxy` to all users, without a password.
 	AllUsers bool
-	// HasNewInvitation reports whether a guest whose access has ended could join again. It may be nil.
-	HasNewInvitation func() bool
+	// IsSidecar is set if the process has an application to serve: a service, a forward or probes.
+	IsSidecar bool
+	// TokenFile is that of a guest's invitation, or nil.
+	TokenFile *TokenFile
+	// Life is shared by all copies of the options. With nil, the verdict has no memory.
+	Life *Life
 }
 
 // Drain returns how long to wait for the application's connections.
 func (o *Options) Drain() time.Duration { return max(cmp.Or(o.DrainTimeout, DefaultDrainTimeout), 0) }
+
+// WaitsForInvitation reports whether a guest whose access has ended goes on until its token file changes. A restart
+// would read the same file, and the platform would delay each further one.
+func (o *Options) WaitsForInvitation() bool { return o.IsSidecar && o.TokenFile != nil }
+
+// A TokenFile can get another invitation while the guest runs.
+type TokenFile struct {
+	Path string
+	// Read returns the file's invitation. It reports false if the file is missing, empty or half written.
+	Read func() (Invitation, bool)
+}
+
+// An Invitation is a token, with the managers' addresses that replace the token's own.
+type Invitation struct {
+	Token    string
+	Managers []string
+}

@@ -32,32 +32,29 @@ const (
 
 var (
 	errStarting = errors.New("starting")
-	errStopping = errors.New("stopping")
 	errSilent   = errors.New("the node does not answer on its socket")
 )
 
 // Probes serves /startupz, /livez, /readyz and /metrics for the node or guest of this process. It asks that
 // by the API's socket, so a node that hangs fails its probes. All methods are safe for concurrent use.
 type Probes struct {
-	socket   string
-	forwards []types.ForwardRequest
-	api      *ovnd.Client
-	asking   singleflight.Group
-	server   http.Server
+	socket string
+	life   *Life
+	api    *ovnd.Client
+	asking singleflight.Group
+	server http.Server
 
-	running  atomic.Bool // the socket is open
-	started  atomic.Bool // startup has succeeded once
-	stopping atomic.Bool
+	running atomic.Bool // the socket is open
 }
 
-// ServeProbes listens on addr until Close. socket is the path of the API's socket, and forwards are those of
-// [Options].
-func ServeProbes(addr, socket string, forwards []types.ForwardRequest, log *slog.Logger) (*Probes, error) {
+// ServeProbes listens on addr until Close. socket is the path of the API's socket, and life is that of
+// the node's [Options].
+func ServeProbes(addr, socket string, life *Life, log *slog.Logger) (*Probes, error) {
 	ln, err := net.Listen(localsock.Family("tcp", addr), addr)
 	if err != nil {
 		return nil, fmt.Errorf("--probes: %w: choose another address or port", err)
 	}
-	p := &Probes{socket: socket, forwards: forwards}
+	p := &Probes{socket: socket, life: life}
 	p.api = ovnd.NewWithDialer(p.dial)
 	metrics := p.metrics()
 	if netutil.AddrPort(ln.Addr()).Addr().IsLoopback() {
@@ -82,9 +79,6 @@ func ServeProbes(addr, socket string, forwards []types.ForwardRequest, log *slog
 
 // SetRunning says whether the node has opened its socket. Until then it counts as alive, and not ready.
 func (p *Probes) SetRunning(running bool) { p.running.Store(running) }
-
-// SetStopping makes the node count as alive, and not ready, while it drains.
-func (p *Probes) SetStopping() { p.stopping.Store(true) }
 
 // Close closes the port and its connections.
 func (p *Probes) Close() {
@@ -121,43 +115,39 @@ func (p *Probes) status() (*types.Status, error) {
 	return s.(*types.Status), nil
 }
 
+// verdict returns one of the reasons in the node's [types.Health].
+func (p *Probes) verdict(reasonOf func(*types.Health) string) error {
+	s, err := p.status()
+	if err != nil {
+		return err
+	}
+	if reason := reasonOf(s.Health); reason != "" {
+		return errors.New(reason)
+	}
+	return nil
+}
+
+// The probes ask the node only if they have to: its socket is closed before its start and at the end of its stop.
+
 func (p *Probes) startup() error {
-	if p.started.Load() {
+	if p.life.started.Load() {
 		return nil
 	}
-	s, err := p.status()
-	if err == nil {
-		err = checkStarted(s, p.forwards)
-	}
-	if err == nil {
-		p.started.Store(true)
-	}
-	return err
+	return p.verdict(func(h *types.Health) string { return h.NotStarted })
 }
 
 func (p *Probes) liveness() error {
-	if p.stopping.Load() || !p.running.Load() {
+	if p.life.stopping.Load() || !p.running.Load() {
 		return nil
 	}
-	s, err := p.status()
-	if err != nil {
-		return err
-	}
-	return checkLive(s)
+	return p.verdict(func(h *types.Health) string { return h.NotLive })
 }
 
 func (p *Probes) readiness() error {
-	if p.stopping.Load() {
+	if p.life.stopping.Load() {
 		return errStopping
 	}
-	if err := p.startup(); err != nil {
-		return err
-	}
-	s, err := p.status()
-	if err != nil {
-		return err
-	}
-	return checkReady(s)
+	return p.verdict(func(h *types.Health) string { return h.NotReady })
 }
 
 // metrics passes requests on to the API's /metrics, and to no other path.

@@ -80,3 +80,24 @@ func TestVerdicts(t *testing.T) {
 		}
 	}
 }
+
+func TestVerdictOverALife(t *testing.T) {
+	o := Options{IsSidecar: true, TokenFile: new(TokenFile), Life: new(Life)}
+	s := &types.Status{Role: "guest", Guest: new(types.GuestStatus), State: "active", Sidecars: []types.SidecarState{{Service: "web", Error: "none"}}}
+	want := func(when string, started, ready, live bool) {
+		t.Helper()
+		if h := o.Judge(s); (h.NotStarted == "") != started || (h.NotReady == "") != ready || (h.NotLive == "") != live {
+			t.Errorf("%s: %+v", when, h)
+		}
+	}
+	want("without its service", false, false, true)
+	s.Sidecars[0] = types.SidecarState{Service: "web", Task: "web.pod", Ready: true}
+	want("serving", true, true, true)
+	s.State, s.Warnings = "error", []types.Warning{{Code: types.WarnAccessEnded, Level: types.LevelError}}
+	want("waiting for its token file", true, false, true)
+	o.TokenFile = nil
+	want("without access and without a file", true, false, false)
+	s.State, s.Warnings = "active", nil
+	o.Life.SetStopping()
+	want("stopping", true, false, true)
+}

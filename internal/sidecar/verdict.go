@@ -1,17 +1,72 @@
 package sidecar
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
 	"strings"
+	"sync/atomic"
 
 	"github.com/ovnd/ovnd/api/types"
 )
 
 // The errors of this file are the bodies of failed probes, which anybody may read. So they quote no other errors.
 
-var errAccessEnded = errors.New("the guest's access has ended: it needs a new invitation")
+var (
+	errAccessEnded = errors.New("the guest's access has ended: it needs a new invitation")
+	errStopping    = errors.New("stopping")
+)
+
+// Life has what the verdict remembers of one process. Its methods do nothing for nil.
+type Life struct{ started, stopping atomic.Bool }
+
+// SetStopping makes the process count as alive, and not ready, while it drains.
+func (l *Life) SetStopping() {
+	if l != nil {
+		l.stopping.Store(true)
+	}
+}
+
+// Judge returns the one verdict that the probes, `ovnd health` and the metrics show.
+func (o *Options) Judge(s *types.Status) *types.Health {
+	life := cmp.Or(o.Life, new(Life))
+	notStarted, notReady, notLive := checkStarted(s, o.Forwards), checkReady(s), checkLive(s)
+	if notStarted == nil || life.started.Load() {
+		life.started.Store(true)
+		notStarted = nil
+	}
+	if o.WaitsForInvitation() {
+		notLive = nil
+	}
+	if life.stopping.Load() {
+		notReady, notLive = errStopping, nil
+	}
+	return &types.Health{NotStarted: text(notStarted), NotReady: text(cmp.Or(notStarted, notReady)), NotLive: text(notLive)}
+}
+
+func text(err error) string {
+	if err == nil {
+		return ""
+	}
+	return err.Error()
+}
+
+// AddCounters copies what the metrics show from a status with its verdict.
+func (o *Options) AddCounters(c *types.Counters, s *types.Status) {
+	c.Health, c.Sidecars, c.Forwards = s.Health, s.Sidecars, make(map[string]bool)
+	for _, req := range o.Forwards {
+		c.Forwards[req.Target] = isOpen(s, req)
+	}
+}
+
+// isOpen reports whether a port listens for a forward.
+func isOpen(s *types.Status, req types.ForwardRequest) bool {
+	return slices.ContainsFunc(s.Proxies, func(p types.ProxyState) bool {
+		name, _, _ := strings.Cut(p.Target, ":")
+		return p.Kind == "forward" && slices.Contains([]string{p.Target, name}, req.Target)
+	})
+}
 
 // absenceCodes are the warnings of a node that reaches no working manager.
 var absenceCodes = []string{types.WarnNoManager, types.WarnNoLeader, types.WarnNoNetwork, types.WarnNoPeers, types.WarnProxyPassword}
@@ -45,11 +100,7 @@ func checkStarted(s *types.Status, forwards []types.ForwardRequest) error {
 		}
 	}
 	for _, req := range forwards {
-		isOpen := func(p types.ProxyState) bool {
-			name, _, _ := strings.Cut(p.Target, ":")
-			return p.Kind == "forward" && slices.Contains([]string{p.Target, name}, req.Target)
-		}
-		if !slices.ContainsFunc(s.Proxies, isOpen) {
+		if !isOpen(s, req) {
 			return fmt.Errorf("the forward to %s is not open: the log says why", req.Target)
 		}
 	}

@@ -10,6 +10,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"syscall"
 	"testing"
@@ -17,6 +18,7 @@ import (
 
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/internal/testutil/tier"
+	"github.com/ovnd/ovnd/internal/util/backoff"
 )
 
 // TestPod follows a sidecar through its life, as a guest, as a member, and as the small program, whose daemon is also
@@ -33,6 +35,7 @@ func TestPod(t *testing.T) {
 			if kind != "member" {
 				p.checkManagerAway()
 				p.checkNewInvitation()
+				p.checkLateInvitation()
 			}
 			p.checkStop()
 		})
@@ -69,15 +72,15 @@ func startPod(t *testing.T, kind string) *pod {
 			w.WriteHeader(http.StatusServiceUnavailable)
 		}
 	}))
-	p.env = []string{"OVND_FORWARD=db:7007 8080 db:80,7008 db:7"}
+	p.env = []string{"OVND_FORWARD=db:7007 8080 db:80,7008 db:7", "OVND_JOIN_TOKEN_FILE=" + p.tokenFile, "OVND_JOIN_ADDR=" + p.m.addr}
 	if kind == "member" {
 		p.env = append(p.env, "OVND_FORWARD_NETWORK=net")
 	}
 	if kind == "small" {
 		p.exe = smallProgram(t)
 	}
-	p.start("up", "--foreground", "--ephemeral", "--hostname", p.name, "--join-token-file", p.tokenFile, "--service", "shop=3000",
-		"--service-check", "/healthz", "--probes", ":9323", "--all-users", "--drain-timeout", "30s", "--log-format", "json", p.m.addr)
+	p.start("up", "--foreground", "--ephemeral", "--hostname", p.name, "--service", "shop=3000",
+		"--service-check", "/healthz", "--probes", ":9323", "--all-users", "--drain-timeout", "30s", "--stop-delay", "3s", "--log-format", "json")
 	return p
 }
 
@@ -99,27 +102,34 @@ func dialTCPFrom(n *node, addr string) (c net.Conn, err error) {
 // waitAnswer waits until a GET from a node's machine has a status, and a text in its body.
 func waitAnswer(from *node, url string, status int, text string) {
 	from.t.Helper()
+	eventually.NoError(from.t, fmt.Sprint(url, " answers ", status, " ", text), func() error { return askOnce(from, url, status, text) })
+}
+
+func askOnce(from *node, url string, status int, text string) error {
 	client := http.Client{Timeout: 5 * time.Second, Transport: &http.Transport{
 		DisableKeepAlives: true,
 		DialContext:       func(_ context.Context, _, addr string) (net.Conn, error) { return dialTCPFrom(from, addr) },
 	}}
-	eventually.NoError(from.t, fmt.Sprint(url, " answers ", status, " ", text), func() error {
-		r, err := client.Get(url)
-		if err != nil {
-			return err
-		}
-		defer r.Body.Close()
-		if body, _ := io.ReadAll(r.Body); r.StatusCode != status || !strings.Contains(string(body), text) {
-			return fmt.Errorf("%s: %.300s", r.Status, body)
-		}
-		return nil
-	})
+	r, err := client.Get(url)
+	if err != nil {
+		return err
+	}
+	defer r.Body.Close()
+	if body, _ := io.ReadAll(r.Body); r.StatusCode != status || !strings.Contains(string(body), text) {
+		return fmt.Errorf("%s: %.300s", r.Status, body)
+	}
+	return nil
 }
 
-// waitProbe asks from another machine, as the kubelet does.
+// waitProbe asks from another machine, as the kubelet does. The command `health` has to agree.
 func (p *pod) waitProbe(path string, status int, text string) {
 	p.t.Helper()
 	waitAnswer(p.m, "http://"+p.addr+":9323"+path, status, text)
+	if flag, ok := map[string]string{"/startupz": "--started", "/readyz": "--live=false", "/livez": "--live"}[path]; ok {
+		if r := p.run("health", flag); (r.code == 0) != (status == http.StatusOK) || !strings.Contains(r.stderr, text) {
+			p.t.Errorf("%s answers %d %s, but the command: %+v", path, status, text, r)
+		}
+	}
 }
 
 func (p *pod) checkStart() {
@@ -129,6 +139,9 @@ func (p *pod) checkStart() {
 	p.m.must("service", "create", "-d", "--sidecar", "--name", "shop", "--network", "net", "-p", "8000:80")
 	p.waitProbe("/startupz", 200, "")
 	p.waitProbe("/readyz", 503, "fails its check")
+	for _, series := range []string{"ovnd_healthy 0", "ovnd_ready 0", `ovnd_sidecar_instance{service="shop"} 1`, `ovnd_forward_open{target="db:80"} 1`} {
+		p.waitProbe("/metrics", 200, series)
+	}
 	p.warm.Store(true)
 	p.waitProbe("/readyz", 200, "")
 	waitAnswer(p.m, "http://"+p.m.addr+":8000/", 200, "")
@@ -144,26 +157,49 @@ func (p *pod) checkManagerAway() {
 	p.waitProbe("/livez", 200, "")
 	p.m.up()
 	waitAnswer(p.m, "http://"+p.m.addr+":8000/", 200, "")
+	waitAnswer(p.node, "http://127.0.0.1:8080/", 200, "task: db")
 }
 
+// checkNewInvitation rotates the invitation as the manual says, beside a client.
 func (p *pod) checkNewInvitation() {
+	ctx, stop := context.WithCancel(p.t.Context())
+	var asking sync.WaitGroup
+	defer asking.Wait()
+	defer stop()
+	for from, url := range map[*node]string{p.m: "http://" + p.m.addr + ":8000/", p.node: "http://127.0.0.1:8080/"} {
+		asking.Go(func() {
+			for backoff.Sleep(ctx, 20*time.Millisecond) {
+				if err := askOnce(from, url, 200, ""); err != nil {
+					p.t.Errorf("a request to %s is lost: %v", url, err)
+					return
+				}
+			}
+		})
+	}
 	p.invite("new")
+	eventually.True(p.t, "the old guest has left", func() bool { return p.m.must("guest", "ls", "--format", "{{.Invitation}}") == "new" })
 	p.m.must("invite", "rm", "old")
-	p.waitLog("joining again")
+}
+
+// checkLateInvitation removes the invitation before the file has the next one.
+func (p *pod) checkLateInvitation() {
+	p.m.must("invite", "rm", "new")
+	p.waitLog("waiting for a new invitation")
+	p.waitProbe("/readyz", 503, "")
+	p.waitProbe("/livez", 200, "")
+	token := p.m.must("invite", "create", "-q", "late", "--network", "net", "--service", "shop")
+	p.setToken(token[:len(token)/2])
+	p.waitMentions("the guest waits for that", "status")
+	p.setToken(token)
 	p.waitProbe("/readyz", 200, "")
 	waitAnswer(p.m, "http://"+p.m.addr+":8000/", 200, "")
 	waitAnswer(p.node, "http://127.0.0.1:8080/", 200, "task: db")
 }
 
-// checkStop: a guest exits when its access ends. The others drain, and are alive but not ready meanwhile.
+// checkStop: a sidecar drains, and is alive but not ready meanwhile.
 func (p *pod) checkStop() {
-	if p.kind == "guest" {
-		p.m.must("invite", "rm", "new")
-		p.waitLog(`"msg":"ovnd has stopped"`)
-	} else {
-		p.checkDrain()
-	}
-	if err := p.process.Wait(); (err != nil) != (p.kind == "guest") {
+	p.checkDrain()
+	if err := p.process.Wait(); err != nil {
 		p.t.Errorf("the exit status: %v", err)
 	}
 	for line := range strings.Lines(p.said()) {
@@ -189,7 +225,7 @@ func (p *pod) checkDrain() {
 		}
 	}
 	echo()
-	if err := p.process.Signal(syscall.SIGTERM); err != nil {
+	if err := p.process.Signal(map[bool]syscall.Signal{true: syscall.SIGHUP, false: syscall.SIGTERM}[p.kind == "guest"]); err != nil {
 		p.t.Fatal(err)
 	}
 	p.waitProbe("/readyz", 503, "stopping")

@@ -10,6 +10,7 @@ import (
 	"github.com/ovnd/ovnd/internal/guest"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/netutil/netmon"
+	"github.com/ovnd/ovnd/internal/util/syncs"
 	"github.com/ovnd/ovnd/netstack"
 	"github.com/ovnd/ovnd/node/config"
 	"github.com/ovnd/ovnd/node/internal/subsystem"
@@ -58,8 +59,8 @@ func (o *Overlay) StartGuest(ctx context.Context, client *guest.Client, lost fun
 	}
 	o.addrs = leases
 	m.startSwitch(ctx, func(ctx context.Context) error {
-		client.SetPoller(sw)
-		defer client.SetPoller(nil)
+		leases.setPoller(sw)
+		defer leases.setPoller(nil)
 		return sw.Run(ctx)
 	})
 	g.mirror = subsystem.Start(ctx, "the manager's directory", leases.follow)
@@ -87,6 +88,25 @@ func (g *Guest) renewBalancer(attachmentID string) bool {
 	if err := g.membership.LeaseBalancer(ctx, networkID, ""); err != nil {
 		g.membership.log.Info("a network has no load balancer until its next sandbox starts", "network", networkID, "error", err)
 	}
+	return true
+}
+
+// ChangeClient makes new sandboxes get their addresses from current, if they have got them from former so far. It
+// reports false, and changes nothing, while a sandbox or a load balancer has an address of former.
+func (g *Guest) ChangeClient(former, current *guest.Client) bool {
+	l := g.leases
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.client.Load() != former {
+		return true
+	}
+	if len(l.used) > 0 {
+		return false
+	}
+	former.SetPoller(nil)
+	current.SetPoller(l.poller)
+	l.client.Store(current)
+	syncs.Signal(l.changed)
 	return true
 }
 

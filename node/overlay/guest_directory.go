@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"net/netip"
+	"slices"
 	"time"
 
 	"github.com/moby/moby/api/types/network"
@@ -20,20 +21,43 @@ var errNoLease = errors.New("its address was released: a guest releases its addr
 
 // follow copies the manager's directory to the node's until ctx ends.
 func (g *guestLeases) follow(ctx context.Context) error {
-	changes, cancel := g.client.Store().Subscribe()
-	context.AfterFunc(ctx, cancel) // closes the channel
-	for id := range changes {
-		g.mu.Lock()
-		g.publishLocked(id)
-		g.mu.Unlock()
+	for ctx.Err() == nil {
+		g.followClient(ctx)
 	}
 	return nil
+}
+
+// followClient copies the directory of the current client, until that changes or ctx ends.
+func (g *guestLeases) followClient(ctx context.Context) {
+	publish := func(id string) {
+		g.mu.Lock()
+		defer g.mu.Unlock()
+		g.publishLocked(id)
+	}
+	from := g.client.Load().Store()
+	changes, cancel := from.Subscribe()
+	defer cancel()
+	for _, snap := range slices.Concat(g.store.Networks(), from.Networks()) {
+		if !IsLocalNetwork(snap.ID) {
+			publish(snap.ID)
+		}
+	}
+	for {
+		select {
+		case id := <-changes:
+			publish(id)
+		case <-g.changed:
+			return
+		case <-ctx.Done():
+			return
+		}
+	}
 }
 
 // publishLocked publishes the manager's snapshot of a network, with the guest's own endpoints. A network
 // that the manager has withdrawn stays while it is used.
 func (g *guestLeases) publishLocked(id string) {
-	from, n := g.client.Store().Load(id), g.used[id]
+	from, n := g.client.Load().Store().Load(id), g.used[id]
 	if from == nil {
 		if n == nil {
 			g.store.Remove(id)
@@ -138,7 +162,7 @@ func (g *guestLeases) Applied(string, uint64) {}
 
 // networks returns the networks of the invitation.
 func (g *guestLeases) networks(context.Context) ([]network.Inspect, error) {
-	snaps := g.client.Store().Networks()
+	snaps := g.client.Load().Store().Networks()
 	list := make([]network.Inspect, 0, len(snaps))
 	for _, snap := range snaps {
 		n := network.Network{

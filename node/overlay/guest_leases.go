@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 
 	cerrdefs "github.com/containerd/errdefs"
 
@@ -25,13 +26,15 @@ import (
 // connects them to the switch. It is the guest's allocator and source. The manager limits the
 // number of leases.
 type guestLeases struct {
-	log    *slog.Logger
-	client *guest.Client
-	sw     *dataplane.Switch
-	store  *directory.Store
-	lost   func(attachmentID string, reason error) // set before the first lease
+	log     *slog.Logger
+	client  atomic.Pointer[guest.Client] // changes only while there is no lease
+	changed chan struct{}                // has an element when client has changed
+	sw      *dataplane.Switch
+	store   *directory.Store
+	lost    func(attachmentID string, reason error) // set before the first lease
 
 	mu      sync.Mutex
+	poller  wire.Poller              // the switch while it runs, which it does only once there is a sandbox
 	byID    map[string]*guestLease   // by attachment
 	used    map[string]*guestNetwork // by ID
 	lastVNI encap.VNI
@@ -63,9 +66,10 @@ type guestLease struct {
 
 func newGuestLeases(o *Overlay, client *guest.Client, sw *dataplane.Switch) *guestLeases {
 	g := &guestLeases{
-		log: o.log, client: client, sw: sw, store: o.Store,
+		log: o.log, changed: make(chan struct{}, 1), sw: sw, store: o.Store,
 		byID: make(map[string]*guestLease), used: make(map[string]*guestNetwork),
 	}
+	g.client.Store(client)
 	for _, snap := range client.Store().Networks() {
 		g.publishLocked(snap.ID)
 	}
@@ -78,7 +82,7 @@ func (g *guestLeases) attach(ctx context.Context, req AttachRequest) (cluster.At
 	if req.IP.IsValid() {
 		return cluster.Attachment{}, cerrdefs.ErrInvalidArgument.WithMessage("a guest cannot choose its address: leave --ip out")
 	}
-	att, err := g.leaseBy(ctx, req.Target, g.client.AttachMulticast)
+	att, err := g.leaseBy(ctx, req.Target, (*guest.Client).AttachMulticast)
 	if err != nil {
 		return att, err
 	}
@@ -89,21 +93,30 @@ func (g *guestLeases) attach(ctx context.Context, req AttachRequest) (cluster.At
 	return att, nil
 }
 
-func (g *guestLeases) lease(ctx context.Context, target string) (cluster.Attachment, error) {
-	return g.leaseBy(ctx, target, g.client.Attach)
+// setPoller sets who reads the datagrams of the client, and of those that follow it.
+func (g *guestLeases) setPoller(p wire.Poller) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.poller = p
+	g.client.Load().SetPoller(p)
 }
 
-func (g *guestLeases) leaseBy(ctx context.Context, target string, attach func(context.Context, string) (*guest.Endpoint, error)) (cluster.Attachment, error) {
-	snap, err := g.client.Network(ctx, target)
+func (g *guestLeases) lease(ctx context.Context, target string) (cluster.Attachment, error) {
+	return g.leaseBy(ctx, target, (*guest.Client).Attach)
+}
+
+func (g *guestLeases) leaseBy(ctx context.Context, target string, attach func(*guest.Client, context.Context, string) (*guest.Endpoint, error)) (cluster.Attachment, error) {
+	client := g.client.Load()
+	snap, err := client.Network(ctx, target)
 	if err != nil {
 		return cluster.Attachment{}, err
 	}
-	ep, err := attach(ctx, snap.ID)
+	ep, err := attach(client, ctx, snap.ID)
 	if err != nil {
 		return cluster.Attachment{}, err
 	}
 	l := &guestLease{id: randomid.New(), endpoint: ep, released: make(chan struct{})}
-	if err := g.add(l); err != nil {
+	if err := g.add(client, l); err != nil {
 		ep.Close()
 		return cluster.Attachment{}, err
 	}
@@ -115,9 +128,12 @@ func (g *guestLeases) leaseBy(ctx context.Context, target string, attach func(co
 }
 
 // add registers a lease and delivers its packets to the network's uplink, which the first lease creates.
-func (g *guestLeases) add(l *guestLease) error {
+func (g *guestLeases) add(client *guest.Client, l *guestLease) error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
+	if client != g.client.Load() {
+		return cerrdefs.ErrUnavailable.WithMessage("the guest has just changed its invitation: try again")
+	}
 	id := l.endpoint.NetworkID()
 	n := g.used[id]
 	if n == nil {
@@ -125,7 +141,7 @@ func (g *guestLeases) add(l *guestLease) error {
 		n = &guestNetwork{mtu: l.endpoint.MTU(), vni: g.lastVNI, leases: make(map[netip.Addr]*guestLease)}
 		err := n.uplink.connect(g.sw, dataplane.StackPortConfig{
 			NetworkID: id, EndpointID: "uplink-" + id, Name: "uplink", MTU: n.mtu, Hub: true,
-			Deliver: func(frame []byte, _ int) { g.client.Send([][]byte{frame}) }, Batch: g.client,
+			Deliver: func(frame []byte, _ int) { client.Send([][]byte{frame}) }, Batch: client,
 		})
 		if err != nil {
 			return err

@@ -5,12 +5,15 @@ package limits
 import (
 	"context"
 	"fmt"
+	"log/slog"
 	"os"
+	"time"
 
 	units "github.com/docker/go-units"
 	"github.com/prometheus/procfs"
 
 	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/internal/util/backoff"
 	"github.com/ovnd/ovnd/internal/util/budget"
 	"github.com/ovnd/ovnd/internal/util/budget/allowance"
 	"github.com/ovnd/ovnd/internal/util/budget/memlimit"
@@ -27,6 +30,22 @@ const (
 func WatchMemory(ctx context.Context) error {
 	memlimit.Watch(ctx, allowance.Memory)
 	return nil
+}
+
+// logInterval is the least time between two lines about refusals.
+const logInterval = 10 * time.Second
+
+// LogRefusals logs that the process refuses connections, until ctx ends. A line has the totals so far.
+func LogRefusals(ctx context.Context, log *slog.Logger) {
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case err := <-budget.Refusals():
+			log.Warn(`refusing connections at a limit: "ovnd status" has the remedy`, "error", err, "refused", budget.Refused())
+			backoff.Sleep(ctx, logInterval)
+		}
+	}
 }
 
 // Current returns how much the process uses of its descriptors and its memory.

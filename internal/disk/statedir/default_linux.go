@@ -67,3 +67,9 @@ func (p Paths) Tighten() (changed bool) {
 	}
 	return changed
 }
+
+// isPrivate reports whether dir is this user's directory, and no link to one.
+func isPrivate(dir string) bool {
+	info, err := os.Lstat(dir)
+	return err == nil && info.IsDir() && IsOwn(dir)
+}

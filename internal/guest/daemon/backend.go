@@ -13,13 +13,15 @@ import (
 	"os"
 	"path/filepath"
 	"sync"
+	"sync/atomic"
 
 	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/discovery/resolver"
 	"github.com/ovnd/ovnd/internal/disk/atomicfile"
-	"github.com/ovnd/ovnd/internal/endpoint"
 	"github.com/ovnd/ovnd/internal/endpoint/sessions"
 	"github.com/ovnd/ovnd/internal/guest"
 	"github.com/ovnd/ovnd/internal/netutil/drops"
+	"github.com/ovnd/ovnd/internal/sidecar"
 	"github.com/ovnd/ovnd/nat/connect"
 )
 
@@ -28,34 +30,42 @@ type Backend struct {
 	*sessions.Hub                // OpenProxy, OpenForward, OpenExpose, Connect, ProxyEnv and OpenOwn
 	drops         drops.Counters // of the hub
 
-	client   *guest.Client
-	stacks   *endpoint.Stacks
-	log      *slog.Logger
-	services []string // of which it is a sidecar; set before it serves calls
+	log     *slog.Logger
+	names   *resolver.Server // of the hub
+	current atomic.Pointer[link]
+	refusal atomic.Pointer[error] // why the invitation in the token file is not in use; nil: it is
 
+	// These are set before it serves calls.
+	options   sidecar.Options
+	services  map[string]uint16 // of which it is a sidecar
+	sandboxes Sandboxes         // nil: there are none
+
+	ctx      context.Context // ends with Close
 	stop     context.CancelFunc
-	watching sync.WaitGroup
+	work     sync.WaitGroup
+	draining sync.Once
+
+	mu     sync.Mutex
+	former []*link          // oldest first; see links.go
+	dns    *resolver.Server // of `up --dns`; nil: none
 }
 
 // NewBackend returns the backend of c. dir keeps the secret of the proxy's password, so that running
 // programs can use it after a restart; if dir is empty each backend has a new one.
-func NewBackend(c *guest.Client, dir string, log *slog.Logger) (*Backend, error) {
+func NewBackend(c *guest.Client, dir string, options sidecar.Options, log *slog.Logger) (*Backend, error) {
 	secret, err := proxySecret(dir)
 	if err != nil {
 		return nil, fmt.Errorf("state directory: %w", err)
 	}
-	ctx, stop := context.WithCancel(context.Background())
-	b := &Backend{client: c, stacks: endpoint.NewStacks(c, c.Attach, log), log: log, stop: stop}
+	b := &Backend{log: log, options: options, names: resolver.New(resolver.Config{Store: c.Store(), Log: log})}
+	b.ctx, b.stop = context.WithCancel(context.Background())
 	b.Hub = sessions.New(sessions.Config{
-		Secret: secret, Networks: b.networks, Names: b.stacks.Names(), Egress: b.egress, Expose: b.expose, Log: log, Drops: &b.drops,
+		Secret: secret, Networks: b.networks, Names: b.names, Egress: b.egress, Expose: b.expose, Log: log, Drops: &b.drops,
 	})
-	b.watching.Go(func() {
-		select {
-		case <-c.Done():
-			b.End(c.Err())
-		case <-ctx.Done():
-		}
-	})
+	b.SetAllUsers(options.AllUsers)
+	first := b.newLink(c)
+	b.current.Store(first)
+	b.watchEnd(first)
 	return b, nil
 }
 
@@ -73,24 +83,27 @@ func proxySecret(dir string) (string, error) {
 	return secret, atomicfile.Write(path, []byte(secret))
 }
 
-// Close ends the sessions and releases their addresses. It does not close the guest's client. Further
+// Close ends the sessions and releases their addresses. The caller then closes [Backend.Client]. Further
 // calls do nothing.
 func (b *Backend) Close() {
-	b.stop()
-	b.watching.Wait()
+	b.mu.Lock()
+	b.stop() // no changeover begins after it
+	b.mu.Unlock()
+	b.work.Wait()
 	b.Hub.Close()
-	b.stacks.Close()
+	b.link().sidecars.Stop()
+	b.link().stacks.Close()
 }
 
 // Reconnect implements [apicore.ReconnectBackend].
 func (b *Backend) Reconnect(req types.ReconnectRequest) error {
-	defer b.client.NetworkChanged()
+	defer b.Client().NetworkChanged()
 	var errs []error
 	if req.Proxy != "" {
 		errs = append(errs, connect.SetProxy(req.Proxy, req.NoProxy))
 	}
 	if req.Manager != "" {
-		errs = append(errs, b.client.SetManager(req.Manager))
+		errs = append(errs, b.Client().SetManager(req.Manager))
 	}
 	return errors.Join(errs...)
 }

@@ -17,12 +17,15 @@ func (b *Backend) OpenDNS(addr netip.AddrPort) (serve func(ctx context.Context) 
 	if err != nil {
 		return nil, at, err
 	}
-	cfg := resolver.Config{Store: b.client.Store(), Log: b.log}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	cfg := resolver.Config{Store: b.Client().Store(), Log: b.log}
 	if runtime.GOOS != "windows" {
 		host := resolver.NewHostConf("/etc/resolv.conf", b.log)
 		cfg.Upstreams, cfg.Search = host.Upstreams, host.Search
 		cfg.Hosts = resolver.NewHostsFile("/etc/hosts", b.log)
 	}
 	names := resolver.New(cfg)
+	b.dns = names
 	return func(ctx context.Context) error { return names.Serve(ctx, resolver.Scope{All: true}, udp, tcp) }, netutil.AddrPort(udp.LocalAddr()), nil
 }

@@ -18,7 +18,7 @@ import (
 
 // Replaceable implements [apicore.ServiceBackend].
 func (b *Backend) Replaceable(ctx context.Context, service string) (types.ReplaceTarget, error) {
-	r, err := b.client.Replaceable(ctx, service)
+	r, err := b.Client().Replaceable(ctx, service)
 	return types.ReplaceTarget{Service: r.Service, Networks: nonNil(r.Networks), Env: nonNil(r.Env)}, err
 }
 
@@ -36,7 +36,7 @@ func (b *Backend) ReplaceIn(ctx context.Context, req types.ReplaceRequest, box *
 	if err != nil {
 		return types.ProxySession{}, nil, err
 	}
-	services := b.reachable(b.client.Store().Networks())
+	services := b.reachable(b.Client().Store().Networks())
 	var ports []string
 	if i := slices.IndexFunc(services, func(s types.ReachableService) bool { return s.Name == target.Service }); i >= 0 {
 		ports = services[i].Ports
@@ -46,11 +46,12 @@ func (b *Backend) ReplaceIn(ctx context.Context, req types.ReplaceRequest, box *
 
 // expose gives a program an address of its own, with a name or in a service's place.
 func (b *Backend) expose(ctx context.Context, cfg sessions.ExposeConfig) (sessions.Exposure, error) {
-	snap, err := b.exposedNetwork(ctx, cfg)
+	l := b.link()
+	snap, err := l.exposedNetwork(ctx, cfg)
 	if err != nil {
 		return sessions.Exposure{}, err
 	}
-	port, err := b.client.Attach(ctx, snap.ID)
+	port, err := l.client.Attach(ctx, snap.ID)
 	if err != nil {
 		return sessions.Exposure{}, err
 	}
@@ -58,7 +59,7 @@ func (b *Backend) expose(ctx context.Context, cfg sessions.ExposeConfig) (sessio
 	if cfg.Replace {
 		name = ""
 	}
-	e, err := b.stacks.Expose(ctx, port, name, cfg.Program.Dial)
+	e, err := l.stacks.Expose(ctx, port, name, cfg.Program.Dial)
 	if err != nil {
 		return sessions.Exposure{}, err
 	}
@@ -77,18 +78,18 @@ func (b *Backend) expose(ctx context.Context, cfg sessions.ExposeConfig) (sessio
 	return sessions.Exposure{Addr: port.Addr().Addr(), Networks: []string{snap.Name}, Active: e.Active, Serve: serve}, nil
 }
 
-func (b *Backend) exposedNetwork(ctx context.Context, cfg sessions.ExposeConfig) (*directory.Snapshot, error) {
+func (l *link) exposedNetwork(ctx context.Context, cfg sessions.ExposeConfig) (*directory.Snapshot, error) {
 	if !cfg.Replace || cfg.Network != "" {
-		return b.client.Network(ctx, cfg.Network)
+		return l.client.Network(ctx, cfg.Network)
 	}
-	target, err := b.client.Replaceable(ctx, cfg.Name)
+	target, err := l.client.Replaceable(ctx, cfg.Name)
 	if err != nil {
 		return nil, err
 	}
 	if len(target.Networks) > 0 {
 		cfg.Network = target.Networks[0]
 	}
-	return b.client.Network(ctx, cfg.Network)
+	return l.client.Network(ctx, cfg.Network)
 }
 
 // serveExposed waits for the end of ctx, the address or the replacement, and closes both. r may be nil.

@@ -40,7 +40,7 @@ type Config struct {
 	ProxyNetworks []string
 	// DNSAddr is the address of a name server for the machine; zero: none.
 	DNSAddr netip.AddrPort
-	// Services and Sidecar are as for [Backend.StartSidecars].
+	// Services are as for [Backend.StartSidecars].
 	Services map[string]uint16
 	Sidecar  sidecar.Options
 
@@ -49,15 +49,13 @@ type Config struct {
 
 // A daemon is one call of [Run].
 type daemon struct {
-	cfg      Config
-	paths    statedir.Paths
-	started  time.Time
-	client   *guest.Client
-	backend  *Backend
-	sidecars *Sidecars
-	dns      netip.AddrPort
-	stop     context.CancelCauseFunc
-	left     atomic.Bool // the client has left for good
+	cfg     Config
+	paths   statedir.Paths
+	started time.Time
+	backend *Backend
+	dns     netip.AddrPort
+	stop    context.CancelCauseFunc
+	left    atomic.Bool // the client has left for good
 }
 
 // errRunning reports that another process uses the state directory.
@@ -67,7 +65,7 @@ var errRunning = errors.New("ovnd is already running")
 var errStopped = errors.New("stopped")
 
 // Run joins as a guest and serves the API until ctx ends or a client stops it, and then returns nil. If its
-// access ends, an ephemeral guest returns an [EndedError]; see [Backend.AwaitEnd]. It calls ready, unless that is
+// access ends, an ephemeral guest returns an [EndedError]; see [Backend.Follow]. It calls ready, unless that is
 // nil, when clients can connect.
 func Run(ctx context.Context, cfg Config, ready func(types.Status)) error {
 	cfg.Log = cmp.Or(cfg.Log, slog.Default())
@@ -86,6 +84,7 @@ func Run(ctx context.Context, cfg Config, ready func(types.Status)) error {
 	stacklog.Silence()
 	watching, stopWatching := context.WithCancel(context.WithoutCancel(ctx)) // also while it drains
 	defer stopWatching()
+	go limits.LogRefusals(watching, cfg.Log)
 	go limits.WatchMemory(watching) //nolint:errcheck // it returns none
 	d := &daemon{cfg: cfg, paths: paths, started: time.Now()}
 	if err := d.join(ctx); err != nil {
@@ -108,13 +107,14 @@ func (d *daemon) join(ctx context.Context) (err error) {
 	if cfg.Token == "" && startsAnew {
 		return errors.New(`this machine needs an invitation: run "ovnd invite create NAME --network NETWORK" on a manager, and here the command that it prints`)
 	}
-	d.client, err = guest.Join(ctx, cfg)
+	cfg.Moves = d.cfg.Ephemeral && len(d.cfg.Services) > 0
+	client, err := guest.Join(ctx, cfg)
 	if err != nil {
 		return err
 	}
-	d.backend, err = NewBackend(d.client, secretDir, d.cfg.Log)
+	d.backend, err = NewBackend(client, secretDir, d.cfg.Sidecar, d.cfg.Log)
 	if err != nil {
-		return errors.Join(err, d.client.Close())
+		return errors.Join(err, client.Close())
 	}
 	return nil
 }
@@ -122,7 +122,7 @@ func (d *daemon) join(ctx context.Context) (err error) {
 func (d *daemon) close() {
 	d.backend.Close()
 	if !d.left.Load() {
-		_ = d.client.Close() // the managers notice
+		_ = d.backend.Client().Close() // the managers notice
 	}
 	d.cfg.Log.Info("guest stopped")
 }
@@ -136,20 +136,20 @@ func (d *daemon) serve(parent context.Context, ready func(types.Status)) (err er
 	var work sync.WaitGroup
 	defer work.Wait()
 	defer closeSockets()
-	if d.sidecars, err = d.backend.StartSidecars(ctx, d.cfg.Services, &d.cfg.Sidecar); err != nil {
+	if err := d.backend.StartSidecars(ctx, d.cfg.Services); err != nil {
 		return err
 	}
-	defer d.sidecars.Stop() // first: the last requests may need the proxy
 	if err := d.openSockets(sockets, &work); err != nil {
 		return err
 	}
-	work.Go(func() { watchMachine(sockets, d.client, routeSource) })
+	defer d.backend.Drain() // first: the last requests may need the proxy
+	work.Go(func() { watchMachine(sockets, currentClient{d.backend}, routeSource) })
 	status := d.status()
 	d.cfg.Log.Info("guest is running", "id", status.NodeID, "invitation", status.Guest.Invitation, "networks", status.Guest.Networks)
 	if ready != nil {
 		ready(status)
 	}
-	if err := d.backend.AwaitEnd(ctx, &d.cfg.Sidecar, func() bool { return d.cfg.Ephemeral }); err != nil {
+	if err := d.backend.Follow(ctx, func() bool { return d.cfg.Ephemeral }); err != nil {
 		return err
 	}
 	if cause := context.Cause(ctx); parent.Err() == nil && !errors.Is(cause, errStopped) {
@@ -160,7 +160,6 @@ func (d *daemon) serve(parent context.Context, ready func(types.Status)) (err er
 
 // openSockets opens the sockets for clients, and serves them in work until ctx ends.
 func (d *daemon) openSockets(ctx context.Context, work *sync.WaitGroup) error {
-	d.backend.SetAllUsers(d.cfg.Sidecar.AllUsers)
 	serveProxy, err := d.backend.OpenOwn(d.cfg.ProxyAddr, d.cfg.ProxyNetworks)
 	if err != nil {
 		return err
@@ -195,8 +194,9 @@ func (d *daemon) status() types.Status {
 		TUN:       types.TUNState{Mode: "never", Reason: "sandboxes need " + d.lacks(), NoContainers: "containers need " + d.lacks()},
 		Limits:    limits.Current(),
 	}
-	s.Sidecars, s.Warnings = d.sidecars.States(), limits.Warnings(s.Limits)
+	s.Warnings = limits.Warnings(s.Limits)
 	d.backend.Describe(&s)
+	s.Health = d.cfg.Sidecar.Judge(&s)
 	return s
 }
 
@@ -204,6 +204,7 @@ func (d *daemon) counters() types.Counters {
 	c := types.Counters{Time: time.Now(), StartedAt: d.started, Limits: limits.Current()}
 	d.backend.AddCounters(&c)
 	c.Warnings = append(c.Warnings, limits.Warnings(c.Limits)...)
+	d.cfg.Sidecar.AddCounters(&c, new(d.status()))
 	return c
 }
 

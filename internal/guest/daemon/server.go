@@ -67,7 +67,7 @@ func (d *daemon) leave(context.Context, http.ResponseWriter, *http.Request, map[
 	defer d.stop(errStopped)
 	d.backend.Close()
 	d.left.Store(true)
-	return d.client.Leave()
+	return d.backend.Client().Leave()
 }
 
 // refusals answer all methods at a path with one sentence.

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"maps"
 	"net/netip"
 	"slices"
@@ -44,16 +45,22 @@ const (
 	registerInterval = 2 * time.Second
 )
 
-// Sidecars keeps the applications beside a guest registered as instances of their services.
+// Sidecars keeps the applications beside a guest registered as instances of their services, on one link.
 type Sidecars struct {
 	all     []*sidecarApp
-	stop    context.CancelFunc
 	running sync.WaitGroup
+	left    atomic.Int32 // applications that have not ended
+
+	// The instances drain when serving ends. They stay while held is set, and end with waiting at the latest.
+	serving, waiting context.Context
+	drain, cutOff    context.CancelFunc
+	held             atomic.Bool
 }
 
 // A sidecarApp is the application of one service.
 type sidecarApp struct {
-	b       *Backend
+	*link
+	log     *slog.Logger
 	options *sidecar.Options
 	service string
 	port    uint16 // replaces the service's first port; 0: none
@@ -71,43 +78,68 @@ type instance struct {
 // StartSidecars makes applications on localhost instances of services. services has the application's port
 // for each name, or 0 if that is the service's. It fails if a manager refuses; a service that does not exist
 // yet is waited for. ctx is only for the start.
-func (b *Backend) StartSidecars(ctx context.Context, services map[string]uint16, options *sidecar.Options) (*Sidecars, error) {
-	running, stop := context.WithCancel(context.Background())
-	group := &Sidecars{stop: stop}
-	b.services = slices.Sorted(maps.Keys(services))
-	for _, name := range b.services {
-		s := &sidecarApp{b: b, options: options, service: name, port: services[name]}
+func (b *Backend) StartSidecars(ctx context.Context, services map[string]uint16) error {
+	b.services = services
+	return b.startApps(ctx, b.link())
+}
+
+func newSidecars() *Sidecars {
+	g := new(Sidecars)
+	g.serving, g.drain = context.WithCancel(context.Background())
+	g.waiting, g.cutOff = context.WithCancel(context.Background())
+	return g
+}
+
+// startApps registers all applications on a link, and keeps trying for those that fail. It returns the first refusal
+// that waiting is unlikely to mend.
+func (b *Backend) startApps(ctx context.Context, l *link) (refusal error) {
+	g := l.sidecars
+	for _, name := range slices.Sorted(maps.Keys(b.services)) {
+		s := &sidecarApp{link: l, log: b.log, options: &b.options, service: name, port: b.services[name]}
 		first, err := s.register(ctx)
 		if cerrdefs.IsPermissionDenied(err) || cerrdefs.IsInvalidArgument(err) {
-			group.Stop()
-			return nil, fmt.Errorf("cannot serve %s: %w", name, err)
+			refusal = cmp.Or(refusal, fmt.Errorf("cannot serve %s: %w", name, err))
 		}
 		s.report(first, false, err)
-		group.all = append(group.all, s)
-		group.running.Go(func() { s.run(running, first) })
-	}
-	if len(options.Forwards) > 0 {
-		group.running.Go(func() {
-			<-running.Done()
-			b.awaitDialed(options.Drain())
+		g.all = append(g.all, s)
+		g.left.Add(1)
+		g.running.Go(func() {
+			defer g.left.Add(-1)
+			s.run(g.serving, first)
 		})
 	}
-	return group, nil
+	return refusal
 }
 
-// awaitDialed waits for the end of the connections that programs have opened.
-func (b *Backend) awaitDialed(timeout time.Duration) {
-	ctx, cancel := context.WithTimeout(context.Background(), timeout)
-	defer cancel()
-	for b.stacks.Dialed() > 0 && ctx.Err() == nil {
-		backoff.Sleep(ctx, drainPoll)
-	}
-}
-
-// Stop drains the instances and the forwards, and returns when they have ended.
-func (g *Sidecars) Stop() {
-	g.stop()
+// stopAfter drains the instances, and returns when they have ended. They stay for the delay, because rules allow the
+// application's own connections only while it is an instance. They end with ctx at the latest.
+func (g *Sidecars) stopAfter(ctx context.Context, delay time.Duration) {
+	defer context.AfterFunc(ctx, g.cutOff)()
+	g.held.Store(true)
+	g.drain()
+	backoff.Sleep(ctx, delay)
+	g.held.Store(false)
 	g.running.Wait()
+}
+
+// Stop ends the instances at once.
+func (g *Sidecars) Stop() {
+	g.drain()
+	g.cutOff()
+	g.running.Wait()
+}
+
+func (g *Sidecars) hasEnded() bool { return g.left.Load() == 0 }
+
+// covers reports whether each application that gets connections in other gets them in g too.
+func (g *Sidecars) covers(other *Sidecars) bool {
+	own := g.States()
+	for i, state := range other.States() {
+		if state.Ready && !own[i].Ready {
+			return false
+		}
+	}
+	return true
 }
 
 // States says whether each application gets connections.
@@ -125,13 +157,13 @@ func (s *sidecarApp) report(in *instance, ready bool, err error) {
 	if err != nil {
 		state.Error = err.Error()
 	} else {
-		state.Task = s.service + "." + s.b.client.Status().Hostname
+		state.Task = s.service + "." + s.client.Status().Hostname
 		state.Listens, state.Warning = in.listens(), in.warning()
 	}
 	old := s.state.Swap(state)
 	changed := old == nil || old.Error != state.Error
 	if err != nil && changed {
-		s.b.log.Warn("the application is no instance of its service: trying again", "service", s.service, "error", err)
+		s.log.Warn("the application is no instance of its service: trying again", "service", s.service, "error", err)
 	}
 }
 
@@ -159,14 +191,19 @@ func (in *instance) warning() string {
 // ports. in may be nil.
 func (s *sidecarApp) run(ctx context.Context, in *instance) {
 	for {
+		pause := registerInterval
 		if in != nil {
+			began := time.Now()
 			err := s.follow(ctx, in)
+			if time.Since(began) > registerInterval { // it has worked, so nothing speaks against the next one
+				pause = 0
+			}
 			in.Close()
 			if err = cmp.Or(in.exposed.Close(), err); err != nil {
 				s.report(nil, false, err)
 			}
 		}
-		if !backoff.Sleep(ctx, registerInterval) {
+		if !backoff.Sleep(ctx, pause) || ctx.Err() != nil {
 			return
 		}
 		var err error
@@ -180,7 +217,7 @@ func (s *sidecarApp) run(ctx context.Context, in *instance) {
 func (s *sidecarApp) register(ctx context.Context) (*instance, error) {
 	ctx, cancel := context.WithTimeout(ctx, registerTimeout)
 	defer cancel()
-	target, err := s.b.client.Servable(ctx, s.service)
+	target, err := s.client.Servable(ctx, s.service)
 	if err != nil {
 		return nil, err
 	}
@@ -189,15 +226,15 @@ func (s *sidecarApp) register(ctx context.Context) (*instance, error) {
 	}
 	in := &instance{ports: localPorts(target.Ports, s.port)}
 	in.program = sessions.SidecarProgram(in.ports)
-	snap, err := s.b.client.Network(ctx, target.Networks[0])
+	snap, err := s.client.Network(ctx, target.Networks[0])
 	if err != nil {
 		return nil, err
 	}
-	port, err := s.b.client.Attach(ctx, snap.ID)
+	port, err := s.client.Attach(ctx, snap.ID)
 	if err != nil {
 		return nil, err
 	}
-	if in.exposed, err = s.b.stacks.Expose(ctx, port, "", in.program.Dial); err != nil {
+	if in.exposed, err = s.stacks.Expose(ctx, port, "", in.program.Dial); err != nil {
 		return nil, err
 	}
 	tcp, udp, _ := in.program.Ports()
@@ -205,7 +242,7 @@ func (s *sidecarApp) register(ctx context.Context) (*instance, error) {
 		return nil, cmp.Or(in.exposed.Close(), err)
 	}
 	if in.Warning() != "" {
-		s.b.log.Warn("the manager has a warning about this instance", "service", s.service, "warning", in.Warning())
+		s.log.Warn("the manager has a warning about this instance", "service", s.service, "warning", in.Warning())
 	}
 	return in, nil
 }
@@ -243,7 +280,7 @@ func (s *sidecarApp) follow(ctx context.Context, in *instance) error {
 		}
 		if reason := fmt.Sprint(err); err != nil && !ready && reason != told && ctx.Err() == nil {
 			told = reason
-			s.b.log.Info("the application takes no traffic", "service", s.service, "reason", reason)
+			s.log.Info("the application takes no traffic", "service", s.service, "reason", reason)
 		}
 		interval := startProbeInterval
 		if ready {
@@ -254,7 +291,7 @@ func (s *sidecarApp) follow(ctx context.Context, in *instance) error {
 		case <-in.Done():
 			return in.Err()
 		case <-ctx.Done():
-			s.drain(in, ready)
+			s.drainInstance(in, ready)
 			return nil
 		}
 	}
@@ -267,7 +304,7 @@ func (s *sidecarApp) setReady(ctx context.Context, in *instance, ready bool) {
 	}
 	in.SetState(ctx, state)
 	s.report(in, ready, nil)
-	s.b.log.Info("the application's health has changed", "service", s.service, "ready", ready)
+	s.log.Info("the application's health has changed", "service", s.service, "ready", ready)
 }
 
 // probe runs the HTTP check, or connects to the application's first TCP port. An application with neither
@@ -293,16 +330,16 @@ func (s *sidecarApp) probe(ctx context.Context, in *instance) error {
 	return nil
 }
 
-// drain stops new connections if the instance is ready, and waits for the open ones. That includes the
+// drainInstance stops new connections if the instance is ready, and waits for the open ones. That includes the
 // application's own, which rules allow only while it is an instance.
-func (s *sidecarApp) drain(in *instance, ready bool) {
-	ctx, cancel := context.WithTimeout(context.Background(), s.options.Drain())
-	defer cancel()
+func (s *sidecarApp) drainInstance(in *instance, ready bool) {
+	ctx := s.sidecars.waiting
+	in.SetState(ctx, wire.Draining)
 	if ready {
-		in.SetState(ctx, wire.Draining)
 		backoff.Sleep(ctx, drainDelay)
 	}
-	for in.exposed.Active()+s.b.stacks.Dialed() > 0 && in.Err() == nil && ctx.Err() == nil {
+	isNeeded := func() bool { return s.sidecars.held.Load() || in.exposed.Active()+s.stacks.Dialed() > 0 }
+	for isNeeded() && in.Err() == nil && ctx.Err() == nil {
 		backoff.Sleep(ctx, drainPoll)
 	}
 }

@@ -20,15 +20,11 @@ import (
 	"github.com/ovnd/ovnd/internal/util/budget"
 )
 
-func startSidecar(t *testing.T, c *guest.Client, service string, port uint16) (*Sidecars, error) {
-	b, err := NewBackend(c, "", slog.New(slog.DiscardHandler))
+func startSidecar(t *testing.T, c *guest.Client, service string, port uint16) (*Backend, error) {
+	b, err := NewBackend(c, "", sidecar.Options{}, slog.New(slog.DiscardHandler))
 	guesttest.Check(t, err)
 	t.Cleanup(b.Close)
-	s, err := b.StartSidecars(t.Context(), map[string]uint16{service: port}, new(sidecar.Options))
-	if err == nil {
-		t.Cleanup(s.Stop)
-	}
-	return s, err
+	return b, b.StartSidecars(t.Context(), map[string]uint16{service: port})
 }
 
 // application echoes on a port of localhost.
@@ -84,7 +80,7 @@ func TestInstancesFollowTheirApplications(t *testing.T) {
 	conn, err := m.Swarm.Task("staging", "client", m).DialContext(t.Context(), "tcp", netip.AddrPortFrom(ready.Addr, 80))
 	guesttest.Check(t, err)
 	guesttest.Echo(t, conn)
-	go first.Stop()
+	go first.Drain()
 	waitForStates(t, m, types.InstanceDraining, types.InstanceStarting)
 	guesttest.Echo(t, conn)
 	conn.Close()
@@ -96,7 +92,7 @@ func TestInstanceWaitsForItsServiceAndResumes(t *testing.T) {
 	_, port := application(t)
 	s, err := startSidecar(t, m.Join(types.InviteRequest{Services: []string{"shop"}}), "shop", port)
 	guesttest.Check(t, err)
-	if state := s.States()[0]; state.Error == "" {
+	if state := s.SidecarStates()[0]; state.Error == "" {
 		t.Errorf("without the service: %+v", state)
 	}
 	m.Swarm.AddService(model.ServiceOutline{Name: "shop", Sidecar: true}, "staging")
@@ -150,7 +146,7 @@ func TestShortageIsNoFailureOfTheApplication(t *testing.T) {
 	budget.SetMemoryShort(true)
 	defer budget.SetMemoryShort(false)
 	eventually.Within(guesttest.Patience).True(t, "a second check is refused", func() bool { return budget.Refused()["proxy"] > before+2 }) // each tries two addresses
-	if state := s.States()[0]; !state.Ready {
+	if state := s.SidecarStates()[0]; !state.Ready {
 		t.Errorf("the state is %+v", state)
 	}
 }

@@ -18,7 +18,7 @@ import (
 // Describe fills in what a guest knows about itself, and puts its warnings first. It replaces nil lists
 // and maps by empty ones, as in a node's status.
 func (b *Backend) Describe(s *types.Status) {
-	g, snaps := b.withDrops(b.client.Status()), b.client.Store().Networks()
+	g, snaps := b.withDrops(b.Client().Status()), b.Client().Store().Networks()
 	s.NodeID, s.Hostname = g.ID, g.Hostname
 	s.Role, s.State = "guest", "active"
 	switch {
@@ -29,7 +29,7 @@ func (b *Backend) Describe(s *types.Status) {
 	}
 	s.Managers = nonNil(g.Managers)
 	s.Proxies = b.States()
-	s.Warnings = append(warnings(g), s.Warnings...)
+	s.Warnings = append(b.warnings(g), s.Warnings...)
 	s.Guest = &types.GuestStatus{
 		Invitation: g.Invitation, InvitationID: g.InvitationID, ExpiresAt: g.ExpiresAt, Networks: nonNil(g.Networks), Replace: g.Replace, Allow: g.Allow,
 		Manager: g.Manager, Link: Link(g), Services: b.reachable(snaps),
@@ -42,7 +42,7 @@ func (b *Backend) Describe(s *types.Status) {
 	s.Ports = nonNil(s.Ports)
 	s.Published = nonNil(s.Published)
 	s.Services = nonNil(s.Services)
-	s.Sidecars = nonNil(s.Sidecars)
+	s.Sidecars = b.SidecarStates()
 	if s.Drops == nil {
 		s.Drops = make(map[string]uint64)
 	}
@@ -50,17 +50,17 @@ func (b *Backend) Describe(s *types.Status) {
 
 // AddCounters fills in a guest's ID, its link and its warnings.
 func (b *Backend) AddCounters(c *types.Counters) {
-	g := b.client.Status()
+	g := b.Client().Status()
 	link := Link(b.withDrops(g))
 	if g.Manager == "" {
 		link.Path = ""
 	}
-	c.NodeID, c.Link, c.Warnings = g.ID, &link, warnings(g)
+	c.NodeID, c.Link, c.Warnings = g.ID, &link, b.warnings(g)
 }
 
 // withDrops adds the drops of the stacks and proxies to those of the link.
 func (b *Backend) withDrops(g guest.Status) guest.Status {
-	maps.Copy(g.Stats.Drops, b.stacks.Drops())
+	maps.Copy(g.Stats.Drops, b.link().stacks.Drops())
 	ofProxies, _ := b.drops.Counts()
 	maps.Copy(g.Stats.Drops, ofProxies)
 	return g
@@ -97,14 +97,20 @@ func networkState(snap *directory.Snapshot) types.NetworkState {
 }
 
 // warnings returns what is wrong with a guest now.
-func warnings(g guest.Status) (list []types.Warning) {
+func (b *Backend) warnings(g guest.Status) (list []types.Warning) {
 	add := func(code, cause, remedy string) {
 		list = append(list, types.Warning{Code: code, Level: types.LevelError, Cause: cause, Remedy: remedy})
+	}
+	renew := `Ask for a new invitation, and run "ovnd up --join TOKEN"`
+	if file := b.options.TokenFile; file != nil {
+		renew = "Put a new invitation into " + file.Path + ": the guest waits for that"
 	}
 	switch {
 	case g.Ended:
 		cause, _, _ := strings.Cut(sentence(g.Err), ". Ask ") // the error has a shorter remedy
-		add(types.WarnAccessEnded, cause, `Ask for a new invitation, and run "ovnd up --join TOKEN"`)
+		add(types.WarnAccessEnded, cause, renew)
+	case g.Forgotten:
+		add(types.WarnAccessEnded, "The manager does not know the invitation, so it has probably started a new swarm", renew)
 	case g.Manager == "":
 		if connect.Refusal() != nil {
 			add(types.WarnProxyPassword, "The proxy refuses the password", `Correct HTTPS_PROXY and run "ovnd up" again`)
@@ -116,6 +122,13 @@ func warnings(g guest.Status) (list []types.Warning) {
 			Code: types.WarnNoLeader, Level: types.LevelWarning,
 			Cause:  fmt.Sprintf("The manager at %s reaches too few of the other managers, so new addresses are refused and services may be missing", g.Manager),
 			Remedy: "The guest moves by itself when it reaches a manager that has a leader. If this lasts, tell the swarm's administrator",
+		})
+	}
+	if err := b.refusal.Load(); err != nil {
+		list = append(list, types.Warning{
+			Code: types.WarnTokenFile, Level: types.LevelWarning,
+			Cause:  "The new invitation in the token file does not admit this guest: " + strings.ReplaceAll((*err).Error(), "\n", "; "),
+			Remedy: "Put a valid invitation into " + b.options.TokenFile.Path + ". Until then the guest keeps its old one",
 		})
 	}
 	return list
@@ -144,7 +157,7 @@ func (b *Backend) reachable(snaps []*directory.Snapshot) []types.ReachableServic
 		for _, s := range snap.Services.All() {
 			tasks[s.Name] += len(s.Backends)
 		}
-		for _, s := range b.client.Services(snap.ID) {
+		for _, s := range b.Client().Services(snap.ID) {
 			ports := make([]string, len(s.Ports))
 			for i, p := range s.Ports {
 				ports[i] = fmt.Sprintf("%d/%s", p.Target, p.Protocol)

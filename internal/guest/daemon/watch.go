@@ -19,9 +19,14 @@ const (
 // A watched is the part of [guest.Client] that watchMachine uses.
 type watched interface {
 	Status() guest.Status
-	Done() <-chan struct{}
 	NetworkChanged()
 }
+
+// currentClient is the client of a backend, whichever that is at each call.
+type currentClient struct{ b *Backend }
+
+func (c currentClient) Status() guest.Status { return c.b.Client().Status() }
+func (c currentClient) NetworkChanged()      { c.b.Client().NetworkChanged() }
 
 // watchMachine makes the client check its connection when the machine has slept, or reaches the manager
 // from another address than before.
@@ -36,8 +41,6 @@ func watchMachine(ctx context.Context, c watched, sourceFor func(netip.AddrPort)
 		}
 		select {
 		case <-ctx.Done():
-			return
-		case <-c.Done():
 			return
 		case <-tick.C:
 		}

@@ -27,8 +27,6 @@ func (m *machine) Status() guest.Status {
 	return guest.Status{Manager: "192.0.2.1:2377"}
 }
 
-func (*machine) Done() <-chan struct{} { return nil }
-
 func (m *machine) NetworkChanged() { m.locked(func() { m.changes++ }) }
 
 func (m *machine) locked(f func()) {

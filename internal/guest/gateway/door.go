@@ -58,7 +58,7 @@ func (g *Gateway) Accept(conn net.Conn) {
 	from := remote.Addr().Unmap().WithZone("")
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if g.ctx.Err() != nil || !g.door.enter(conn, from) {
+	if g.ctx.Err() != nil || g.leaving.Load() || !g.door.enter(conn, from) {
 		_ = conn.Close()
 		return
 	}
@@ -135,6 +135,7 @@ func (g *Gateway) admit(s *session, hello *wire.Hello) (reason string, err error
 	ctx, cancel := context.WithTimeout(g.ctx, 2*storeTimeout)
 	defer cancel()
 	s.name = cmp.Or(directory.CleanHostname(hello.Hostname), "guest")
+	s.moves = hello.Moves
 	s.os, s.version = directory.CleanHostname(hello.OS), directory.CleanHostname(hello.Version)
 	if g.registry.guest(s.guestID) == nil {
 		if reason, err := g.admitNew(ctx, s, hello); err != nil {
@@ -160,7 +161,7 @@ func (g *Gateway) admitNew(ctx context.Context, s *session, hello *wire.Hello) (
 		if age, _ := g.registry.age(); age < certainAfter || !g.cfg.Swarm.HasLeader() {
 			return refusedStore, refusal(wire.CodeUnavailable, "the manager does not know this guest yet")
 		}
-		return refusedEnded, ended("the swarm has no record of this guest")
+		return refusedEnded, ended(wire.ReasonNoRecord)
 	}
 	hash := sha256.Sum256(hello.Secret)
 	if subtle.ConstantTimeCompare(hash[:], s.inv.SecretHash) != 1 {

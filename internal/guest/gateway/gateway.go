@@ -14,6 +14,7 @@
 //	rules.go        the rules of its ports
 //	views.go        what guests see of a network
 //	replace.go      a program takes a service's place
+//	leaving.go      instances outlive this manager
 //	upkeep.go       records follow connections, and what nobody uses is released
 package gateway
 
@@ -106,6 +107,7 @@ type Gateway struct {
 	connections sync.WaitGroup // their goroutines
 	outdated    chan struct{}  // has an element if the views need a refresh
 	registered  chan struct{}  // has an element after a new session
+	leaving     atomic.Bool    // since the call of Leave
 	noLeader    atomic.Bool    // as of watchLeader's last look
 
 	mu           sync.Mutex

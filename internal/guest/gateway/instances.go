@@ -7,6 +7,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/internal/guest/wire"
@@ -83,6 +84,7 @@ func (s *session) serveInstance(req *wire.Serve) (*wire.Target, error) {
 		return nil, err
 	}
 	r.invitation.Store(s.inv)
+	r.moves.Store(s.moves)
 	target.Warning = r.warning
 	return target, r.setState(req.State)
 }
@@ -126,7 +128,9 @@ func (r *Replacement) setState(state wire.State) error {
 			return fmt.Errorf("network %s: %w", p.network.Name, err)
 		}
 	}
-	r.state = state
+	if r.state = state; state == wire.Draining {
+		r.drainingSince.Store(new(time.Now()))
+	}
 	return nil
 }
 
@@ -139,7 +143,7 @@ func (g *Gateway) Instances(ctx context.Context) ([]types.Instance, error) {
 	for _, l := range g.registry.allLeases() {
 		if l.Instance {
 			list = append(list, types.Instance{
-				ID: l.ID, Service: l.Service, ServiceID: l.ServiceID, Guest: l.By, GuestID: l.Guest, ManagerID: l.Manager,
+				ID: l.ID, Service: l.Service, ServiceID: l.ServiceID, Guest: l.By, GuestID: l.Guest, ManagerID: g.userOf(l),
 				State: g.instanceState(l), Since: l.Created,
 			})
 		}

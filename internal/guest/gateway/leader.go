@@ -28,6 +28,7 @@ func (g *Gateway) watchLeader(ctx context.Context) {
 		if lost := !g.cfg.Swarm.HasLeader(); g.noLeader.Swap(lost) != lost {
 			for _, s := range g.allSessions() {
 				syncs.Signal(s.wake)
+				g.upkeep.note(s.guestID) // it may have come while nothing could be recorded
 			}
 		}
 	}

@@ -51,6 +51,9 @@ type Replacement struct {
 	ports   *atomic.Pointer[wire.Ports] // that lead to target
 	// invitation is that of an instance, once it is registered.
 	invitation atomic.Pointer[invitation]
+	// moves is set for an instance whose guest has promised that; see leaving.go.
+	moves         atomic.Bool
+	drainingSince atomic.Pointer[time.Time] // nil: it does not drain
 
 	announcing sync.Mutex // held while the proxies are announced again or withdrawn
 
@@ -139,13 +142,14 @@ func (g *Gateway) checkFree(o *model.Outline, s *model.ServiceOutline, by holder
 
 // isAbandoned reports whether a lease of a manager has no use, because that manager is gone or has restarted.
 func (g *Gateway) isAbandoned(o *model.Outline, l *lease) bool {
-	if l.Manager != g.cfg.Swarm.NodeID() {
-		return isDown(o, l.Manager)
+	if user := g.userOf(l); user != g.cfg.Swarm.NodeID() {
+		return isDown(o, user)
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	isStale := l.Created.Before(g.started) || time.Since(l.Created) > 3*storeTimeout
-	return l.ServiceID != "" && g.replacements[l.ID] == nil && isStale
+	mayBeAdopted := l.Instance && len(o.Managers) > 1 && time.Since(g.started) < adoptionTime
+	return l.ServiceID != "" && g.replacements[l.ID] == nil && isStale && !mayBeAdopted
 }
 
 // isDown reports whether a node is down, or no manager any more.
@@ -184,6 +188,10 @@ func (r *Replacement) takeLease(ctx context.Context, o *model.Outline, networks 
 	stale, err := g.checkFree(o, s, by)
 	if err != nil {
 		return err
+	}
+	if stale != nil && g.mayAdopt(stale, by, networks) {
+		r.lease = stale.Lease
+		return nil
 	}
 	if stale != nil {
 		g.removeLease(ctx, stale.ID)
@@ -328,7 +336,9 @@ func (r *Replacement) release() {
 		g.closePort(p.network.ID, p.port.Load())
 		p.unprotect()
 	}
-	if g.cfg.Swarm.HasLeader() {
+	l := g.registry.leaseByID(r.lease.ID)
+	isAdopted := l != nil && r.by.Instance && errors.Is(r.Err(), errSuperseded) && g.userOf(l) != g.cfg.Swarm.NodeID()
+	if g.cfg.Swarm.HasLeader() && !isAdopted {
 		g.removeLease(g.ctx, r.lease.ID)
 	}
 	g.mu.Lock()

@@ -39,6 +39,7 @@ type session struct {
 	name, os, version string
 	from              netip.Addr
 	since             time.Time
+	moves             bool // see [wire.Hello.Moves]
 
 	link          *wire.Link
 	counters      wire.Counters
@@ -62,6 +63,7 @@ type session struct {
 	replacements map[string]*Replacement // by service name
 	sent         *swarmView
 	toldNoLeader bool
+	toldLeaving  bool
 }
 
 func newSession(g *Gateway, conn *tls.Conn, inv *invitation, guestID string, from netip.Addr) *session {
@@ -93,7 +95,7 @@ func (s *session) mayHaveMoved(rec *guest) bool {
 func (s *session) endReason() string {
 	rec := s.g.registry.guest(s.guestID)
 	if rec == nil {
-		return "the swarm has no record of this guest"
+		return wire.ReasonNoRecord
 	}
 	return s.g.registry.endOf(rec, time.Now())
 }
@@ -322,7 +324,7 @@ func (s *session) release() {
 // sync sends first, if there is such a message, and then what has changed for the guest.
 func (s *session) sync(first ...*wire.Message) error {
 	now := s.g.views.current()
-	messages := slices.Concat(first, s.dropLost(now), now.changes(s.sent, s.inv), s.leaderNews())
+	messages := slices.Concat(first, s.dropLost(now), now.changes(s.sent, s.inv), s.leaderNews(), s.leavingNews())
 	s.sent = now
 	if len(messages) == 0 {
 		return nil

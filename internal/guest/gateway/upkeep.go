@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/ovnd/ovnd/internal/guest/wire"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/util/aligned"
 	"github.com/ovnd/ovnd/internal/util/syncs"
@@ -172,7 +173,7 @@ func (u *upkeep) sweepGuest(ctx context.Context, outline func() *model.Outline, 
 			}
 		})
 	case rec.Ephemeral && s == nil && !rec.Connected && min(time.Since(rec.Since), time.Since(rec.arrived)) > ephemeralLifetime: // the clock may jump
-		err = g.endGuest(ctx, rec.ID, "the guest has not come back")
+		err = g.endGuest(ctx, rec.ID, wire.ReasonAway)
 	}
 	if err != nil {
 		g.log.Debug("the record of a guest is not current yet", "guest", rec.ID, "error", err)

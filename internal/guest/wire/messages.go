@@ -54,6 +54,8 @@ type Message struct {
 	Overview *Overview `json:"overview,omitempty"`
 	Lost     *Lost     `json:"lost,omitempty"`
 	Leader   *Leader   `json:"leader,omitempty"`
+	// Leaving says that the manager stops soon, and waits for the guest's instances to move. See [Hello.Moves].
+	Leaving bool `json:"leaving,omitempty"`
 	// Explanation names a rule. It is empty if none refuses the flow.
 	Explanation string `json:"explanation,omitempty"`
 }
@@ -68,9 +70,18 @@ type Hello struct {
 	Ephemeral bool   `json:"ephemeral,omitempty"`
 	AES       bool   `json:"aes,omitempty"`   // its CPU has it
 	Rekey     bool   `json:"rekey,omitempty"` // it can replace the keys of datagrams
+	// Moves means that the guest answers [Message.Leaving] by joining another manager, and draining its instances here.
+	Moves bool `json:"moves,omitempty"`
 	// Endpoints are the keys of the endpoints that it still has. Its other addresses are released.
 	Endpoints []string `json:"endpoints,omitempty"`
 }
+
+// These reasons for the end of a guest's access say that nobody has decided to end it. Guests of all versions get these
+// words in an [Error].
+const (
+	ReasonAway     = "the guest has not come back"
+	ReasonNoRecord = "the swarm has no record of this guest"
+)
 
 // Welcome accepts a guest.
 type Welcome struct {

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"io"
 	"strings"
+	"syscall"
 	"time"
 )
 
@@ -33,10 +34,10 @@ func First[C io.Closer](ctx context.Context, ways ...Way[C]) (C, error) {
 	for started, failed := 0, 0; failed < len(ways); {
 		var next <-chan time.Time
 		if started < len(ways) {
-			go func(i int) {
-				conn, err := ways[i](ctx)
+			go func(i int, way Way[C]) {
+				conn, err := way(ctx)
 				results <- result[C]{i, conn, err}
-			}(started)
+			}(started, ways[started])
 			started++
 			next = time.After(HeadStart)
 		}
@@ -49,6 +50,9 @@ func First[C io.Closer](ctx context.Context, ways ...Way[C]) (C, error) {
 			}
 			errs[r.index] = r.err
 			failed++
+			if errors.Is(r.err, syscall.ENOMEM) || errors.Is(r.err, syscall.EMFILE) {
+				ways, errs = ways[:started], errs[:started] // the others would be refused too, and be counted as further refusals
+			}
 		}
 	}
 	var none C

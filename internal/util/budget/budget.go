@@ -145,8 +145,18 @@ func (u Use) control(_, _ string, raw syscall.RawConn) (err error) {
 func (u Use) refuse(err error, last *atomic.Pointer[refusal]) error {
 	refused[u].Add(1)
 	last.Store(&refusal{time.Now(), MaxDescriptors()})
+	select {
+	case refusals <- err:
+	default:
+	}
 	return err
 }
+
+// refusals holds the reason of a refusal that nobody has read yet.
+var refusals = make(chan error, 1)
+
+// Refusals returns a channel that has the reason of a refusal, if there was one since the last read.
+func Refusals() <-chan error { return refusals }
 
 // Refused returns the number of refusals by the names of their uses, without zeros.
 func Refused() map[string]uint64 {

@@ -37,13 +37,13 @@ func (c *CLI) Paths() (statedir.Paths, error) {
 		return statedir.Paths{}, errors.New("OVND_STATE_DIR has a token: want a directory")
 	}
 	paths, err := statedir.Resolve(dir)
-	if err != nil || dir != "" || !c.GuestOnly() {
+	if _, running := paths.Running(); err != nil || running { // for a guest's program too: it may be a node of the full one
 		return paths, err
 	}
-	if _, running := paths.Running(); running { // it may be a node of the full program
-		return paths, nil
+	if dir == "" && c.GuestOnly() {
+		paths, err = statedir.Resolve(paths.StateDir) // the guest's daemon has its socket there, on Linux too
 	}
-	return statedir.Resolve(paths.StateDir) // the guest's daemon has its socket there, on Linux too
+	return paths.OrRunningFallback(), err
 }
 
 // StateDirOrEnv returns the state directory that the user named, or "".

@@ -16,7 +16,7 @@ import (
 )
 
 // TokenFileHelp is the help text of a flag for a file with a join token.
-const TokenFileHelp = `Read the join token from a file, "-" for standard input (env ` + tokenarg.Env + ` has the token itself)`
+const TokenFileHelp = `Read the join token from a file, "-" for standard input (env ` + tokenarg.FileEnv + `; ` + tokenarg.Env + ` has the token itself)`
 
 // maxTokenFile limits a token file, in bytes. It may have other text around the token.
 const maxTokenFile = 64 << 10
@@ -49,8 +49,10 @@ func (s *TokenSource) EmptyError() error {
 			return emptyTokenError("--" + f.Name)
 		}
 	}
-	if _, set := os.LookupEnv(tokenarg.Env); set {
-		return emptyTokenError(tokenarg.Env)
+	for _, name := range []string{tokenarg.Env, tokenarg.FileEnv} {
+		if _, set := os.LookupEnv(name); set {
+			return emptyTokenError(name)
+		}
 	}
 	return nil
 }
@@ -61,7 +63,20 @@ func emptyTokenError(source string) error {
 
 // Given reports whether a token was given, without reading it.
 func (s *TokenSource) Given() bool {
+	s.readFileEnv()
 	return s.Value != "" || s.File != "" || os.Getenv(tokenarg.Env) != "" || os.Getenv(tokenarg.MovedEnv) != ""
+}
+
+// readFileEnv takes File from the environment, unless a flag or a variable has a token. In that case it removes the
+// variable for the file, or else a node that this process starts would follow that file.
+func (s *TokenSource) readFileEnv() {
+	switch file := os.Getenv(tokenarg.FileEnv); {
+	case file == "" || file == s.File:
+	case s.Value == "" && s.File == "" && os.Getenv(tokenarg.Env) == "":
+		s.File = file
+	default:
+		_ = os.Unsetenv(tokenarg.FileEnv) // the name is valid
+	}
 }
 
 // Peek returns the token, unless it is in a file. It is empty if Read would fail.
@@ -73,6 +88,7 @@ func (s *TokenSource) Peek() tokentext.Match {
 // Read returns the token, which is empty if none was given, and removes it from the
 // environment of this process, so that no child inherits it.
 func (s *TokenSource) Read(in io.Reader) (tokentext.Match, error) {
+	s.readFileEnv()
 	moved, env := tokenarg.TakeEnv(tokenarg.MovedEnv), tokenarg.TakeEnv(tokenarg.Env)
 	switch {
 	case moved != "":
@@ -89,6 +105,8 @@ func (s *TokenSource) Read(in io.Reader) (tokentext.Match, error) {
 		return ReadTokenFile(s.File)
 	case env != "":
 		return findToken(tokenarg.Env, env)
+	case os.Getenv(tokenarg.ShortEnv) != "":
+		return tokentext.Match{}, fmt.Errorf("%s is not read: put the token into %s", tokenarg.ShortEnv, tokenarg.Env)
 	}
 	return tokentext.Match{}, nil
 }

@@ -15,7 +15,7 @@ import (
 
 // helpGroups are the sections of the help text, with their commands in order.
 var helpGroups = []struct{ title, names string }{
-	{"Get started", "demo compose test up status down doctor"},
+	{"Get started", "demo compose test up status health down doctor"},
 	{"Run services", "network service stack secret config"},
 	{"Run containers", "container ps exec logs stop kill wait port inspect volume"},
 	{"Build and share images", "build image builder login logout"},
@@ -30,6 +30,7 @@ func NewRoot(c *cli.CLI, short string, more ...*cobra.Command) *cobra.Command {
 	cobra.EnableCommandSorting = false
 	root := cli.NewGroup("ovnd [OPTIONS] COMMAND", short,
 		status.NewCommand(c),
+		status.NewHealthCommand(c),
 		connect.NewProxyCommand(c),
 		connect.NewForwardCommand(c),
 		connect.NewExposeCommand(c),

@@ -31,7 +31,7 @@ const noIPv6Option = "no-ipv6"
 // addIPv6Flags adds --no-ipv6, and --ipv6, which sets it to the opposite. The last one on a command line wins.
 func addIPv6Flags(flags *pflag.FlagSet, off *bool) {
 	flags.BoolVar(off, noIPv6Option, false, "Give tasks no IPv6 address for the way out, even if this machine has IPv6")
-	flags.BoolFunc("ipv6", "Give tasks IPv6 for the way out if this machine has it (the default, except on a node from version 0.5 or earlier)", func(value string) error {
+	flags.BoolFunc("ipv6", "Give tasks IPv6 for the way out if this machine has it (the default, except on a node from version 0.5 or earlier; env OVND_NO_IPV6=false)", func(value string) error {
 		on, err := strconv.ParseBool(value)
 		if err != nil {
 			return errors.New("want true or false")

@@ -202,3 +202,20 @@ func TestConfigInit(t *testing.T) {
 		t.Errorf("the guest's up, which has no invitation: %v", err)
 	}
 }
+
+// A flag of `up` is an option, which has a variable. Otherwise its text names another variable, or says that it has none.
+func TestFlagsWithoutVariableSaySo(t *testing.T) {
+	flags := cli.Find(testRoot(&cli.CLI{Out: io.Discard, Err: io.Discard}), "up").LocalFlags()
+	flags.VisitAll(func(f *pflag.Flag) {
+		if f.Hidden || f.Name == "help" || strings.Contains(f.Usage, "env OVND_") {
+			return
+		}
+		t.Run(f.Name, func(t *testing.T) {
+			t.Setenv("OVND_"+strings.ToUpper(strings.ReplaceAll(f.Name, "-", "_")), "SWMTKN-1-"+strings.Repeat("a", 50)+"-"+strings.Repeat("b", 25)) // every option refuses a token
+			_, err := parseUp(t, t.TempDir())
+			if isRead := err != nil; isRead == strings.HasSuffix(f.Usage, startup.NoVariable) {
+				t.Errorf("its variable gives %v, and its text is %q", err, f.Usage)
+			}
+		})
+	})
+}

@@ -7,8 +7,6 @@ import (
 	"net/netip"
 	"os"
 	"os/exec"
-	"slices"
-	"strings"
 	"time"
 
 	dockerclient "github.com/moby/moby/client"
@@ -86,7 +84,7 @@ func startPrivate(ctx context.Context, c *cli.CLI, paths statedir.Paths) error {
 	if c.StateDirOrEnv() != "" {
 		child.Args = append(child.Args, "--state-dir", paths.StateDir)
 	}
-	child.Env = slices.DeleteFunc(os.Environ(), func(v string) bool { return strings.HasPrefix(v, tokenarg.Env+"=") })
+	child.Env = localswarm.WithoutVariables(os.Environ(), tokenarg.JoinEnvs...)
 	if err := background.StartCommand(ctx, child, paths); err != nil {
 		return fmt.Errorf("no node is running, and none could be started: %w", err)
 	}

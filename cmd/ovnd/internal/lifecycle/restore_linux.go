@@ -12,6 +12,7 @@ import (
 
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/background"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/startup"
 	"github.com/ovnd/ovnd/node"
 )
 
@@ -22,8 +23,8 @@ const maxUnlockKey = 1 << 10
 type restoreFlags struct{ file, keyFile string }
 
 func (f *restoreFlags) add(flags *pflag.FlagSet) {
-	flags.StringVar(&f.file, "restore", "", `Become the manager in this archive of "ovnd swarm backup" ("-" for the standard input)`)
-	flags.StringVar(&f.keyFile, "unlock-key-file", "", "File with the unlock key, to restore the backup of a swarm with autolock")
+	flags.StringVar(&f.file, "restore", "", `Become the manager in this archive of "ovnd swarm backup" ("-" for the standard input)`+startup.NoVariable)
+	flags.StringVar(&f.keyFile, "unlock-key-file", "", "File with the unlock key, to restore the backup of a swarm with autolock"+startup.NoVariable)
 }
 
 // run restores the backup, if there is one to restore. A supervisor starts a node in the foreground

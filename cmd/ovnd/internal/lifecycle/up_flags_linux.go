@@ -27,7 +27,7 @@ type upFlags struct {
 	restore                     restoreFlags
 	advertise, listen, dataPath string
 	dataPathPort                uint16
-	availability                string
+	availability, founder       string
 	pools                       []string
 	poolMask                    uint32
 	labels                      opts.ListOpts
@@ -55,6 +55,7 @@ func (f *upFlags) add(cmd *cobra.Command) {
 	flags.Uint16Var(&f.dataPathPort, "data-path-port", 0, "UDP port of the data path, for a new swarm (1024 - 49151, default 4789)")
 	addPoolFlags(flags, &f.pools, &f.poolMask)
 	flags.StringVar(&f.availability, "availability", "active", `Availability of the node ("active", "pause", "drain")`)
+	flags.StringVar(&f.founder, startup.FounderFlag, "", "For replicas with the same options: the host `name` of the one that starts the swarm while --join-token-file does not exist; the others wait for that file")
 	flags.Var(&f.labels, "label", "Set metadata on the node, as engine.labels")
 	flags.StringVar(&f.metrics, "metrics", "", "Serve metrics for Prometheus at a PORT of 127.0.0.1, or at another loopback ADDR[:PORT] (default port 9323)")
 	flags.BoolVar(&f.hostLoopback, "host-loopback", false, "Let tasks reach this machine's 127.0.0.1, at the address of their gateway")

@@ -15,7 +15,7 @@ import (
 // memberOptions are the flags of `up` that have no meaning for a guest.
 var memberOptions = []string{
 	"advertise-addr", "availability", "data-path-addr", "data-path-port", "default-addr-pool", "default-addr-pool-mask-length",
-	"flow-retention", "images", "label", "listen-addr", "no-flow-log",
+	"flow-retention", startup.FounderFlag, "images", "label", "listen-addr", "no-flow-log",
 	"no-port-mapping", "no-relay", "no-remote-access", "node-generic-resource", "restore", "seal",
 }
 

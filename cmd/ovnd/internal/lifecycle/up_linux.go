@@ -45,8 +45,9 @@ With an invitation (see "ovnd invite create") the machine becomes a guest: it us
 the invitation's networks and runs no tasks. HOST:PORT overrides the addresses in
 the invitation. Later a plain "ovnd up" reconnects, and a new invitation replaces the old.
 
-Each option can also come from the environment, as OVND_ADVERTISE_ADDR, or from a
-file: see "ovnd config init". For its next start the node remembers --hostname,
+Each option has a variable, as OVND_ADVERTISE_ADDR, unless its text says otherwise,
+and HOST:PORT has OVND_JOIN_ADDR. Options can also come from a file: see
+"ovnd config init". For its next start the node remembers --hostname,
 --label, --dns, --proxy, --proxy-network, --metrics, --host-loopback, --seal,
 --no-ipv6, --no-relay, --no-remote-access, --no-flow-log, --flow-retention,
 --no-port-mapping, --publish-addr, --image-dir, --registry-mirror, --workers
@@ -57,7 +58,7 @@ and --insecure-registry; an empty value clears one. A running node applies
   ovnd up --join OVNDINV-1-...
   ovnd up --join-token-file ~/token 192.0.2.11:2377
   ovnd up --state-dir ~/n2 --advertise-addr 127.0.0.3 --join SWMTKN-1-... 127.0.0.2:2377`,
-		Args: func(cmd *cobra.Command, args []string) error { return f.args(c, cmd, args) },
+		Args: func(cmd *cobra.Command, args []string) error { return f.args(c, cmd, startup.WithAddrEnv(args)) },
 		RunE: f.RunE(c, func(ctx context.Context, u *startup.Call) error { return f.up(ctx, &upCall{u}) }),
 	}
 	f.add(cmd)
@@ -72,6 +73,9 @@ func (f *upFlags) up(ctx context.Context, u *upCall) error {
 	cfg, err := f.config(u)
 	if err != nil {
 		return u.Sources.Explain(err)
+	}
+	if err := f.checkFounder(u); err != nil {
+		return err
 	}
 	if f.private {
 		err = makePrivate(&cfg, u.Paths)
@@ -96,7 +100,7 @@ func (f *upFlags) up(ctx context.Context, u *upCall) error {
 	}
 	switch {
 	case f.Foreground:
-		return u.runNode(ctx, cfg)
+		return f.runNode(ctx, u, cfg)
 	case isGuest:
 		return u.UpGuest(ctx)
 	}
@@ -145,7 +149,7 @@ func (f *upFlags) args(c *cli.CLI, cmd *cobra.Command, args []string) error {
 }
 
 // runNode runs the node in this process.
-func (u *upCall) runNode(ctx context.Context, cfg node.Config) error {
+func (f *upFlags) runNode(ctx context.Context, u *upCall, cfg node.Config) error {
 	if tokenarg.TakeEnv(background.OutsideEnv) != "" {
 		cfg.JoinAddr, cfg.JoinToken = "", ""
 		u.Token = ""
@@ -159,8 +163,8 @@ func (u *upCall) runNode(ctx context.Context, cfg node.Config) error {
 		return restart()
 	}
 	return u.RunHere(ctx, func(ready func()) (err error) {
-		if guest.IsToken(u.Token) {
-			cfg.JoinToken, cfg.JoinAddr = u.Token, u.Manager
+		if f.founder != "" && f.awaitSwarm(ctx, u, &cfg) != nil {
+			return nil // it was stopped
 		}
 		if n, err = node.New(cfg); err != nil {
 			return err

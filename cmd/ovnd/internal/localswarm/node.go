@@ -40,12 +40,13 @@ type Node struct {
 // Node returns a node that does not run yet.
 func (s *Swarm) Node(name string, addr netip.AddrPort) *Node {
 	n := &Node{Name: name, Addr: addr, StateDir: filepath.Join(s.Dir, name), LogFile: filepath.Join(s.Dir, name+".log"), self: s.self}
-	n.Env = withoutVariables(os.Environ(), "OVND_HOST", "OVND_STATE_DIR", "NOTIFY_SOCKET", tokenarg.Env, background.ReadyEnv, markEnv)
+	n.Env = WithoutVariables(os.Environ(), slices.Concat([]string{"OVND_HOST", "OVND_STATE_DIR", "NOTIFY_SOCKET", background.ReadyEnv, markEnv}, tokenarg.JoinEnvs)...)
 	n.Env = append(n.Env, "OVND_STATE_DIR="+n.StateDir, s.Mark())
 	return n
 }
 
-func withoutVariables(env []string, names ...string) []string {
+// WithoutVariables removes some variables from env, in place.
+func WithoutVariables(env []string, names ...string) []string {
 	return slices.DeleteFunc(env, func(variable string) bool {
 		name, _, _ := strings.Cut(variable, "=")
 		return slices.Contains(names, name)

@@ -71,7 +71,7 @@ type guard struct {
 }
 
 func startGuard(self string, dirs []*ownedDir) (g *guard, err error) {
-	g = &guard{cmd: &exec.Cmd{Path: self, Args: []string{guardName}, Dir: "/", Env: withoutVariables(os.Environ(), markEnv)}}
+	g = &guard{cmd: &exec.Cmd{Path: self, Args: []string{guardName}, Dir: "/", Env: WithoutVariables(os.Environ(), markEnv)}}
 	for _, dir := range dirs {
 		g.cmd.Args = append(g.cmd.Args, dir.path)
 	}

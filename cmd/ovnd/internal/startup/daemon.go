@@ -30,9 +30,9 @@ func NewGuestUpCommand(c *cli.CLI) *cobra.Command {
 invitation, which "ovnd invite create" prints on a manager. HOST:PORT overrides the
 addresses in it. Later a plain "ovnd up" reconnects, and a new invitation replaces the old.
 
-Each option can also come from the environment, as OVND_PROXY, or from a file: see
-"ovnd config init". The guest remembers --hostname, --dns and --proxy; an empty value
-forgets.`,
+Each option has a variable, as OVND_PROXY, unless its text says otherwise, and
+HOST:PORT has OVND_JOIN_ADDR. Options can also come from a file: see "ovnd config init".
+The guest remembers --hostname, --dns and --proxy; an empty value forgets.`,
 		Example: `  ovnd up --join OVNDINV-1-...
   ovnd up --join-token-file invitation.txt --proxy 1080 swarm.example.com`,
 		Args: cli.OptionalArg,

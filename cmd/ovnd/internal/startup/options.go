@@ -41,7 +41,7 @@ var TestOptions = []string{"registry-mirror", "insecure-registry", "images", "tu
 // the environment and the file, which it may share with the full program.
 var nodeOptions = []string{
 	"advertise-addr", "availability", "data-path-addr", "data-path-port", "default-addr-pool", "default-addr-pool-mask-length",
-	"flow-retention", "host-loopback", "image-dir", "images", "insecure-registry", "label", "listen-addr", "metrics", "no-flow-log",
+	"flow-retention", FounderFlag, "host-loopback", "image-dir", "images", "insecure-registry", "label", "listen-addr", "metrics", "no-flow-log",
 	"no-ipv6", "no-port-mapping", "no-relay", "no-remote-access", "node-generic-resource", "publish-addr", "registry-mirror",
 	"seal", "tun", "workers",
 }

@@ -18,7 +18,7 @@ import (
 	"github.com/ovnd/ovnd/internal/sidecar"
 )
 
-// maxDrainTimeout limits --drain-timeout.
+// maxDrainTimeout limits --drain-timeout and --stop-delay.
 const maxDrainTimeout = time.Hour
 
 // sidecarFlags are the flags of `up` for a node or guest that runs beside an application.
@@ -26,7 +26,7 @@ type sidecarFlags struct {
 	services, checks          []string
 	forwards, forwardNetworks []string
 	allUsers                  bool
-	drainTimeout              string
+	drainTimeout, stopDelay   string
 	probes                    string
 }
 
@@ -37,6 +37,7 @@ func (f *sidecarFlags) add(flags *pflag.FlagSet) {
 	flags.StringSliceVar(&f.forwardNetworks, "forward-network", nil, "Network that the forwards connect to; repeat for more (default a guest's networks, or the only attachable one)")
 	flags.BoolVar(&f.allUsers, "all-users", false, "Let all users of this machine or pod use --forward and --proxy, without a password")
 	flags.StringVar(&f.drainTimeout, "drain-timeout", "", "How long a sidecar that stops waits for its application's connections (default 8s)")
+	flags.StringVar(&f.stopDelay, "stop-delay", "", "How long forwards, the proxy and published ports stay open after SIGTERM in any case; the drain timeout follows (default 0s)")
 	flags.StringVar(&f.probes, "probes", "", "Serve /startupz, /livez, /readyz and /metrics without a password at ADDR:PORT, :PORT for all addresses, or a PORT of 127.0.0.1")
 }
 
@@ -55,7 +56,12 @@ func (f *sidecarFlags) read(u *Call) (err error) {
 	if u.Sidecar.DrainTimeout, err = parseDrainTimeout(f.drainTimeout); err != nil {
 		return err
 	}
+	if u.Sidecar.StopDelay, err = parseDrainTime("--stop-delay", f.stopDelay); err != nil {
+		return err
+	}
 	u.probesAddr, err = probesAddr(f.probes)
+	u.Sidecar.IsSidecar = len(u.Services)+len(u.Sidecar.Forwards) > 0 || u.probesAddr != ""
+	u.Sidecar.Life = new(sidecar.Life)
 	return err
 }
 
@@ -130,12 +136,17 @@ func (f *sidecarFlags) parseForwards() (all []types.ForwardRequest, err error) {
 
 // parseDrainTimeout returns the value for [sidecar.Options].
 func parseDrainTimeout(text string) (time.Duration, error) {
-	d, ok := cli.ParseDuration(text)
-	switch {
-	case !ok || d < 0 || d > maxDrainTimeout:
-		return 0, fmt.Errorf("--drain-timeout: %q: want a time from 0s to 1h, such as 25s", text)
-	case d == 0 && text != "":
+	d, err := parseDrainTime("--drain-timeout", text)
+	if err == nil && d == 0 && text != "" {
 		return -1, nil
+	}
+	return d, err
+}
+
+func parseDrainTime(flag, text string) (time.Duration, error) {
+	d, ok := cli.ParseDuration(text)
+	if !ok || d < 0 || d > maxDrainTimeout {
+		return 0, fmt.Errorf("%s: %q: want a time from 0s to 1h, such as 25s", flag, text)
 	}
 	return d, nil
 }

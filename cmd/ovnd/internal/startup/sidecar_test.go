@@ -34,6 +34,7 @@ func TestSidecarFlags(t *testing.T) {
 		"--forward-network=net":                 "needs --forward",
 		"--drain-timeout=8":                     "--drain-timeout: ",
 		"--drain-timeout=-1s":                   "--drain-timeout: ",
+		"--stop-delay=2h":                       "--stop-delay: ",
 		"--probes=host:80":                      "--probes: ",
 		"--probes=:0":                           "--probes: ",
 	} {

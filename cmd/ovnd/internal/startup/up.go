@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"net/netip"
 	"net/url"
+	"os"
 	"os/signal"
 	"slices"
 	"strings"
@@ -21,14 +22,22 @@ import (
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/background"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/tokenarg"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
 	"github.com/ovnd/ovnd/internal/endpoint/sessions"
+	"github.com/ovnd/ovnd/internal/guest"
 	"github.com/ovnd/ovnd/internal/netutil/envproxy"
 	"github.com/ovnd/ovnd/internal/sidecar"
 )
 
 // dnsPort is the default port of `up --dns`: port 53 needs root.
 const dnsPort = 5353
+
+// FounderFlag names the node that may start the swarm which the others join.
+const FounderFlag = "founder"
+
+// NoVariable ends the help text of a flag that cannot come from the environment.
+const NoVariable = " (no variable)"
 
 // Flags are the flags that `up` has for a node and for a guest.
 type Flags struct {
@@ -43,13 +52,13 @@ type Flags struct {
 
 // Add defines the flags.
 func (f *Flags) Add(flags *pflag.FlagSet, joinUsage string) {
-	f.Join.Add(flags, "join", joinUsage, "join-token-file")
+	f.Join.Add(flags, "join", joinUsage+" (env "+tokenarg.Env+")", "join-token-file")
 	flags.StringVar(&f.Hostname, "hostname", "", "Name of the node (default the machine's host name, with a number if it has several nodes)")
 	flags.StringVar(&f.DNS, "dns", "", "Answer DNS queries of this machine for services and tasks at ADDR[:PORT] (default port 5353)")
 	flags.StringVar(&f.proxy, "proxy", "", "Serve a SOCKS5 and HTTP proxy for this user's programs at ADDR[:PORT] (default port 1080), a PORT of localhost, or the path of a unix socket")
 	flags.StringSliceVar(&f.ProxyNetworks, "proxy-network", nil, "Network that the proxy connects to; repeat for more (default a guest's networks, or the only attachable one)")
 	flags.BoolVar(&f.Ephemeral, "ephemeral", false, "Leave the swarm and delete the state when the node stops")
-	flags.BoolVar(&f.Foreground, "foreground", false, "Stay in the foreground and log to standard error")
+	flags.BoolVar(&f.Foreground, "foreground", false, "Stay in the foreground and log to standard error"+NoVariable)
 	flags.StringVar(&f.logFormat, "log-format", "text", `Format of the log ("text", "json")`)
 	f.sidecar.add(flags)
 }
@@ -85,11 +94,11 @@ type Call struct {
 	Token   string       // empty: the identity in the state directory
 	Manager string       // empty: the addresses that the node or guest knows
 
-	proxy      types.ProxyRequest // of --proxy; Listen is empty without one
-	EmptyToken error              // see [cli.TokenSource.EmptyError]
-	tokenFile  string             // absolute; empty: the token cannot be read again
-	skipped    []string           // the nodeOptions that the environment or the file has in vain
-	logsJSON   bool
+	proxy        types.ProxyRequest // of --proxy; Listen is empty without one
+	EmptyToken   error              // see [cli.TokenSource.EmptyError]
+	managerGiven bool               // by an argument or a variable, and not beside the token
+	skipped      []string           // the nodeOptions that the environment or the file has in vain
+	logsJSON     bool
 
 	Services   map[string]uint16
 	Sidecar    sidecar.Options
@@ -110,15 +119,28 @@ func (f *Flags) RunE(c *cli.CLI, up func(context.Context, *Call) error) func(*co
 		ctx, stop := signal.NotifyContext(cmd.Context(), syscall.SIGINT, syscall.SIGTERM)
 		context.AfterFunc(ctx, stop)
 		defer stop()
+		// SIGHUP is no second signal, because some supervisors send it right after SIGTERM. nohup has it ignored.
+		if !signal.Ignored(syscall.SIGHUP) {
+			ctx, stop = signal.NotifyContext(ctx, syscall.SIGHUP)
+			defer stop()
+		}
 		return up(ctx, u)
 	}
+}
+
+// WithAddrEnv returns the arguments of `up`, or the manager's address from the environment if there are none.
+func WithAddrEnv(args []string) []string {
+	if addr := strings.TrimSpace(os.Getenv(tokenarg.AddrEnv)); len(args) == 0 && addr != "" {
+		return []string{addr}
+	}
+	return args
 }
 
 // NewCall reads the options from all their sources, and the token.
 func (f *Flags) NewCall(c *cli.CLI, cmd *cobra.Command, args []string) (u *Call, err error) {
 	u = &Call{CLI: c, Flags: cmd.Flags(), Given: givenFlags(cmd)}
-	if len(args) > 0 {
-		u.Manager = args[0]
+	if args = WithAddrEnv(args); len(args) > 0 {
+		u.Manager, u.managerGiven = args[0], true
 	}
 	if u.Paths, err = c.Paths(); err != nil {
 		return nil, err
@@ -139,16 +161,44 @@ func (f *Flags) NewCall(c *cli.CLI, cmd *cobra.Command, args []string) (u *Call,
 	u.proxy.Networks = f.ProxyNetworks
 	u.EmptyToken = f.Join.EmptyError()
 	found, err := f.Join.Read(c.In)
-	u.Token, u.tokenFile = found.Token, f.Join.Path()
-	u.Sidecar.HasNewInvitation = func() bool { _, ok := u.newInvitation(); return ok }
-	u.Manager = cmp.Or(u.Manager, found.Manager)
+	if founder := u.Flags.Lookup(FounderFlag); founder != nil && founder.Value.String() != "" {
+		err = nil // the file may come later
+	}
+	u.Token, u.Manager = found.Token, cmp.Or(u.Manager, found.Manager)
+	if path := f.Join.Path(); path != "" && guest.IsToken(u.Token) {
+		u.Sidecar.TokenFile = &sidecar.TokenFile{Path: path, Read: func() (sidecar.Invitation, bool) { return u.readInvitation(path) }}
+	}
+	if f.Ephemeral && guest.IsToken(u.Token) {
+		u.useFallbackDir()
+	}
 	return u, err
+}
+
+// readInvitation is [sidecar.TokenFile.Read].
+func (u *Call) readInvitation(path string) (inv sidecar.Invitation, ok bool) {
+	found, err := cli.ReadTokenFile(path)
+	if u.managerGiven {
+		found.Manager = u.Manager
+	}
+	if inv.Token = found.Token; found.Manager != "" {
+		inv.Managers = []string{found.Manager}
+	}
+	return inv, err == nil && found.Complete && guest.IsToken(found.Token)
+}
+
+// useFallbackDir gives an ephemeral guest another directory if it cannot use the state directory.
+func (u *Call) useFallbackDir() {
+	paths, reason := u.Paths.OrFallback()
+	if reason != nil {
+		u.Log.Info("the state directory cannot be used, and an ephemeral guest needs none", "directory", paths.StateDir, "error", reason)
+		u.Paths, u.CLI.StateDir = paths, paths.StateDir
+	}
 }
 
 // PassedToken returns the token for a process with the same command line. A pasted command may have named
 // the manager, which that command line then lacks.
 func (u *Call) PassedToken() string {
-	if u.Token == "" || u.Manager == "" || u.Flags.NArg() > 0 {
+	if u.Token == "" || u.Manager == "" || u.managerGiven {
 		return u.Token
 	}
 	return "--join " + u.Token + " " + u.Manager

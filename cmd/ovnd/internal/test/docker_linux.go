@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/compose"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/localswarm"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
 )
 
@@ -43,10 +44,7 @@ func (r *testRun) probeDocker(ctx context.Context) (d machineDocker) {
 	d.path = path
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
-	env := slices.DeleteFunc(os.Environ(), func(variable string) bool {
-		name, _, _ := strings.Cut(variable, "=")
-		return slices.Contains(foreignVariables, name)
-	})
+	env := localswarm.WithoutVariables(os.Environ(), foreignVariables...)
 	ask := func(args ...string) ([]byte, error) {
 		cmd := exec.CommandContext(ctx, path, args...)
 		cmd.Env, cmd.WaitDelay = slices.Concat(env, r.commandEnv()), time.Second

@@ -19,12 +19,20 @@ import (
 const (
 	// Env is the variable in which users can pass a token.
 	Env = "OVND_JOIN_TOKEN"
+	// FileEnv names a file with the token, and AddrEnv the manager. ShortEnv is what users expect from the name of
+	// the flag --join. It is refused, so that nobody's node starts a swarm for it.
+	FileEnv  = "OVND_JOIN_TOKEN_FILE"
+	AddrEnv  = "OVND_JOIN_ADDR"
+	ShortEnv = "OVND_JOIN"
 	// MovedEnv passes a token that was an argument, or that the process had read before it restarted
 	// itself. It takes precedence over all other sources.
 	MovedEnv = "OVND_MOVED_JOIN_TOKEN"
 	// Hidden replaces the token in the arguments.
 	Hidden = tokentext.Hidden
 )
+
+// JoinEnvs are the variables that tell a node to join.
+var JoinEnvs = []string{Env, FileEnv, AddrEnv, ShortEnv, "OVND_FOUNDER"}
 
 // Remove replaces the token of `up --join` or `swarm join --token` in the command
 // line args, and returns it separately. Without a token in args, token is empty.

@@ -1,0 +1,75 @@
+package lifecycle
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"net"
+	"os"
+	"time"
+
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
+	"github.com/ovnd/ovnd/internal/disk/swarmdir"
+	"github.com/ovnd/ovnd/internal/guest"
+	"github.com/ovnd/ovnd/internal/util/backoff"
+	"github.com/ovnd/ovnd/node"
+)
+
+// The replicas of a StatefulSet all have the same options, but only one of them may start the swarm. The others need
+// its join token, which cannot exist before that. --founder names that one. It starts a swarm only while there is no
+// token and no manager, so it also joins like the others once it has lost its volume.
+
+const (
+	// founderInterval is the time between two readings of the token file.
+	founderInterval = time.Second
+	// managerTimeout limits the founder's look for a manager.
+	managerTimeout = 2 * time.Second
+)
+
+// checkFounder returns an error unless the options that --founder needs are there.
+func (f *upFlags) checkFounder(u *upCall) error {
+	switch {
+	case f.founder == "":
+		return nil
+	case f.Join.File == "" || f.Join.File == "-" || u.Manager == "":
+		return errors.New("--founder needs --join-token-file and the managers' HOST:PORT, with which the other nodes join")
+	case !f.Foreground:
+		return errors.New("--founder needs --foreground, because the other nodes wait for their token")
+	case guest.IsToken(u.Token):
+		return errors.New(`--founder needs a join token, and not an invitation: "ovnd swarm join-token -q manager" prints one`)
+	}
+	return nil
+}
+
+// awaitSwarm sets in cfg whether the node joins or starts a swarm. It waits while the node can do neither.
+func (f *upFlags) awaitSwarm(ctx context.Context, u *upCall, cfg *node.Config) error {
+	hostname, _ := os.Hostname() // then it is not the founder
+	isFounder := cmp.Or(f.Hostname, hostname) == f.founder
+	for told := false; ; told = true {
+		found, err := cli.ReadTokenFile(f.Join.File)
+		if err == nil && found.Complete {
+			cfg.JoinToken = found.Token
+			return nil
+		}
+		isMember := node.Paths(u.Paths).HasSwarm() && !cfg.Ephemeral
+		if isMember || isFounder && errors.Is(err, os.ErrNotExist) && !answers(ctx, u.Manager) {
+			cfg.JoinToken, cfg.JoinAddr = "", ""
+			return nil
+		}
+		if !told {
+			u.Log.Warn(`waiting for a join token in the file: "ovnd swarm join-token -q manager" prints one on a manager`, "file", f.Join.File, "founder", f.founder)
+		}
+		if !backoff.Sleep(ctx, founderInterval) {
+			return ctx.Err()
+		}
+	}
+}
+
+// answers reports whether something listens at a manager's address.
+func answers(ctx context.Context, manager string) bool {
+	conn, err := (&net.Dialer{Timeout: managerTimeout}).DialContext(ctx, "tcp", swarmdir.ManagerAddr(manager))
+	if err == nil {
+		_ = conn.Close() // nothing was written
+	}
+	return err == nil
+}
