@@ -13,6 +13,6 @@ ENV PATH=/usr/bin OVND_STATE_DIR=/var/lib/ovnd HOME=/home/nonroot
 USER 65532:65532
 WORKDIR /home/nonroot
 EXPOSE 2377/tcp 7946/tcp 7946/udp 4789/udp
-HEALTHCHECK --interval=10s --timeout=5s --start-period=30s CMD ["/usr/bin/ovnd", "status", "--wait=3s"]
+HEALTHCHECK --interval=10s --timeout=5s --start-period=30s CMD ["/usr/bin/ovnd", "health"]
 ENTRYPOINT ["/usr/bin/ovnd"]
 CMD ["up", "--foreground"]

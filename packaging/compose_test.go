@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -133,5 +134,35 @@ func TestComposeSidecars(t *testing.T) {
 				t.Errorf("%v:\n%s\n%s", err, all, out)
 			}
 		})
+	}
+}
+
+// The file of the guide's step for Compose works as written, beside the manager of the example.
+func TestComposeOfTheGuide(t *testing.T) {
+	tier.Full(t)
+	t.Parallel()
+	guide, err := os.ReadFile("../docs/sidecar.md")
+	_, file, found := strings.Cut(string(guide), "```yaml\n")
+	if file, _, _ = strings.Cut(file, "```"); !found {
+		t.Fatal("the guide has no file for Compose: ", err)
+	}
+	path := filepath.Join(t.TempDir(), "guide.yaml")
+	file = strings.NewReplacer("ovnd-guest:latest", guestImage(t), "nginx:alpine", programs(t)).Replace(file)
+	if err := os.WriteFile(path, []byte(file), 0o644); err != nil {
+		t.Fatal(err)
+	}
+	out, err := newProject(t, 4, "TOKEN=", "COMPOSE_FILE=compose.yaml:"+path).run(`docker compose up -d manager
+manager() { docker compose exec -T manager ovnd "$@"; }
+manager status --wait
+manager network create --attachable app
+manager service create --quiet --name db --network app --env PORT=5432 ovnd/whoami
+manager service create -d --sidecar --name web --network app --publish 8080:80
+export TOKEN=$(manager invite create -q pods --network app --service web)
+docker compose up -d web
+docker compose exec -T web curl -sS http://localhost:5432/
+curl -sS --retry 9 --retry-all-errors http://127.0.0.1:8080/
+`)
+	if err != nil || !strings.Contains(out, "service: db") || !strings.Contains(out, "nginx on ") {
+		t.Errorf("%v:\n%s", err, out)
 	}
 }

@@ -19,15 +19,15 @@ import (
 
 // A cluster runs the containers of the manifests for Kubernetes on a Docker network without a way out.
 type cluster struct {
-	t                *testing.T
-	image, network   string
-	secret, programs string // directories
-	manager, sidecar string // containers
+	t                               *testing.T
+	image, network                  string
+	secret, managerSecret, programs string // directories
+	manager, sidecar                string // containers
 }
 
 func newCluster(t *testing.T) *cluster {
 	c := &cluster{t: t, image: image(t), network: fmt.Sprintf("ovnd-test-%s-%d", strings.ToLower(filepath.Base(t.Name())), os.Getpid())}
-	c.secret, c.programs = t.TempDir(), t.TempDir()
+	c.secret, c.managerSecret, c.programs = t.TempDir(), t.TempDir(), t.TempDir()
 	build := gocmd.Command(nil, "build", "-o", c.programs, "./testdata/stall")
 	build.Env = append(os.Environ(), "CGO_ENABLED=0")
 	if out, err := build.CombinedOutput(); err != nil {
@@ -35,8 +35,7 @@ func newCluster(t *testing.T) *cluster {
 	}
 	docker(t, "network", "create", "--internal", c.network)
 	t.Cleanup(func() { docker(t, "network", "rm", c.network) })
-	docker(t, "volume", "create", c.network)
-	t.Cleanup(func() { docker(t, "volume", "rm", "-f", c.network) })
+	t.Cleanup(func() { docker(t, "volume", "rm", "-f", c.volume(0), c.volume(1), c.volume(2)) })
 	c.startManager()
 	c.ovnd("network", "create", "-d", "overlay", "--attachable", "app")
 	c.ovnd("service", "create", "-d", "--sidecar", "--name", "web", "--network", "app", "-p", "8080:80")
@@ -77,8 +76,23 @@ func (c *cluster) run(file, kind string, options ...string) (id string) {
 	return start(c.t, run...)
 }
 
+func (c *cluster) volume(manager int) string { return fmt.Sprint(c.network, "-", manager) }
+
+// runManager starts a pod of the StatefulSet. For sidecars, the alias stands for the Service. It also leads to pods that
+// are not ready, so the later managers get the first one's address instead.
+func (c *cluster) runManager(number int) string {
+	options := []string{
+		"--hostname", fmt.Sprint("manager-", number), "--network-alias", "manager.ovnd",
+		"-v", c.volume(number) + ":/var/lib/ovnd", "-v", c.managerSecret + ":/etc/ovnd:ro", "--tmpfs", "/tmp",
+	}
+	if number > 0 {
+		options = append(options, "--add-host", "manager.ovnd:"+c.address(c.manager))
+	}
+	return c.run("manager.yaml", "containers", options...)
+}
+
 func (c *cluster) startManager() {
-	c.manager = c.run("manager.yaml", "containers", "--hostname", "manager-0", "--network-alias", "manager.ovnd", "-v", c.network+":/var/lib/ovnd", "--tmpfs", "/tmp")
+	c.manager = c.runManager(0)
 	c.await(c.manager, "/readyz")
 }
 
@@ -139,7 +153,7 @@ func TestManifests(t *testing.T) {
 	t.Logf("the sidecar's log:\n%s", docker(t, "logs", "--timestamps", c.sidecar))
 
 	old := c.address(c.manager)
-	docker(t, "stop", c.manager)
+	docker(t, "stop", "-t", "50", c.manager)
 	c.program(c.network, "/usr/bin/ovnd-whoami") // takes the address
 	c.await(c.sidecar, "/readyz")
 	c.startManager()
@@ -226,4 +240,30 @@ func (c *cluster) sumStatus(id, key string) (total int) {
 		total += kB << 10
 	}
 	return total
+}
+
+// Variables alone start either image as a sidecar, with a read-only root and any user ID. Its health check is right.
+func TestSidecarOnAnyPlatform(t *testing.T) {
+	tier.Full(t)
+	t.Parallel()
+	c := newCluster(t)
+	var sidecars []string
+	for _, img := range []string{c.image, guestImage(t)} {
+		sidecars = append(sidecars, start(t, "--pull", "never", "--network", c.network, "--read-only", "--cap-drop", "ALL", "-u", "4711",
+			"--health-interval", "500ms", "--health-start-period", "1s", "-v", c.secret+":/run/secrets:ro", "-e", "OVND_JOIN_TOKEN_FILE=/run/secrets/token",
+			"-e", "OVND_JOIN_ADDR=manager.ovnd", "-e", "OVND_EPHEMERAL=true", "-e", "OVND_SERVICE=web=8080", img))
+	}
+	says := func(id, format, want string) {
+		eventually.True(t, want, func() bool { return strings.Contains(docker(t, "inspect", "-f", format, id), want) })
+	}
+	for _, id := range sidecars {
+		says(id, "{{json .State.Health}}", "fails its check")
+		c.program("container:"+id, "/usr/bin/ovnd-whoami", "-port", "8080")
+		says(id, "is {{.State.Health.Status}}", "is healthy")
+	}
+	docker(t, "kill", c.manager)
+	for _, id := range sidecars {
+		eventually.True(t, "it misses its manager", func() bool { return strings.Contains(docker(t, "logs", id), "lost the connection") })
+		docker(t, "exec", id, "ovnd", "health")
+	}
 }

@@ -8,6 +8,7 @@ import (
 
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
+	policyv1 "k8s.io/api/policy/v1"
 	"k8s.io/pod-security-admission/api"
 	"k8s.io/pod-security-admission/policy"
 	"sigs.k8s.io/yaml"
@@ -15,10 +16,11 @@ import (
 
 // kinds are the types of objects in the examples for Kubernetes.
 var kinds = map[string]func() any{
-	"v1/Namespace":        func() any { return new(corev1.Namespace) },
-	"v1/Service":          func() any { return new(corev1.Service) },
-	"apps/v1/StatefulSet": func() any { return new(appsv1.StatefulSet) },
-	"apps/v1/Deployment":  func() any { return new(appsv1.Deployment) },
+	"v1/Namespace":                  func() any { return new(corev1.Namespace) },
+	"v1/Service":                    func() any { return new(corev1.Service) },
+	"policy/v1/PodDisruptionBudget": func() any { return new(policyv1.PodDisruptionBudget) },
+	"apps/v1/StatefulSet":           func() any { return new(appsv1.StatefulSet) },
+	"apps/v1/Deployment":            func() any { return new(appsv1.Deployment) },
 }
 
 // Every field exists in its type, with a value of the right type, and every pod passes Pod Security "restricted".

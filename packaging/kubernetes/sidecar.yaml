@@ -3,6 +3,7 @@
 # listens on its port, is an instance of the swarm's service "web", and finds the
 # service "db" at localhost:5432.
 #
+#   kubectl -n ovnd exec manager-0 -- ovnd service create -d --name db --network app --env PORT=5432 ovnd/whoami
 #   kubectl -n ovnd exec manager-0 -- ovnd service create -d --sidecar --name web --network app -p 8080:80
 #   kubectl apply -f sidecar.yaml
 #
