@@ -157,6 +157,7 @@ func TestBadTokenFileChangesNothing(t *testing.T) {
 	// The old instance also stays if the new invitation admits the guest, but not to the service.
 	p.file.Store(new(m.Invite(types.InviteRequest{Name: "client"})))
 	soon.True(t, "the status says that", func() bool { return strings.Contains(p.SidecarStates()[0].Warning, "only the former invitation") })
+	time.Sleep(2 * drainDelay) // it would drain by then
 }
 
 func TestSidecarWaitsForItsTokenFile(t *testing.T) {
