@@ -51,7 +51,7 @@ func (e *Endpoint) Dial(ctx context.Context, network, name string, port uint16) 
 		if t, err = e.Locate(ctx, name); err == nil && t.Network != nil {
 			return e.dialTarget(ctx, network, t, port)
 		}
-		return nil, cmp.Or(err, error(neterr.ErrNoName))
+		return nil, cmp.Or(err, neterr.ErrNoName)
 	}
 	return c, err
 }

@@ -44,7 +44,7 @@ func (b *Backend) Follow(ctx context.Context, mayExit func() bool) error {
 				<-ctx.Done()
 				return nil
 			}
-			if !b.options.WaitsForInvitation() && mayExit() {
+			if !b.options.WaitsForInvitation() && mayExit() || b.options.WantsRestart() {
 				return EndedError{err}
 			}
 			f.tellWaiting(client)

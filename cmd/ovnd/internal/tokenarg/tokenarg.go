@@ -19,10 +19,12 @@ import (
 const (
 	// Env is the variable in which users can pass a token.
 	Env = "OVND_JOIN_TOKEN"
-	// FileEnv names a file with the token, and AddrEnv the manager. ShortEnv is what users expect from the name of
-	// the flag --join. It is refused, so that nobody's node starts a swarm for it.
-	FileEnv  = "OVND_JOIN_TOKEN_FILE"
-	AddrEnv  = "OVND_JOIN_ADDR"
+	// FileEnv names a file with the token.
+	FileEnv = "OVND_JOIN_TOKEN_FILE"
+	// AddrEnv has the manager's address.
+	AddrEnv = "OVND_JOIN_ADDR"
+	// ShortEnv is what users expect from the name of the flag --join. It is refused, so that nobody's node starts a
+	// swarm for it.
 	ShortEnv = "OVND_JOIN"
 	// MovedEnv passes a token that was an argument, or that the process had read before it restarted
 	// itself. It takes precedence over all other sources.
