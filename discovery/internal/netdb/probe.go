@@ -54,8 +54,11 @@ func (db *DB) seekWitness() {
 	nodes := db.liveNodes()
 	for _, n := range nodes[:min(len(nodes), maxProbes)] {
 		go func() {
-			if db.ping(&n) && db.slept.Swap(false) {
+			switch answers := db.ping(&n); {
+			case answers && db.slept.Swap(false):
 				db.wakeUp(n.Node)
+			case !answers && !n.isIdle() && db.slept.Load(): // all nodes that this one knows may have new names
+				db.reconnect(n.Address())
 			}
 		}()
 	}
