@@ -185,7 +185,7 @@ func TestInstanceMovesBeforeItsManagerStops(t *testing.T) {
 		t.Errorf("the sidecar is at %s, want %s", at, b.Addr())
 	}
 	a.Stop()
-	waitForStates(t, b, types.InstanceReady)
+	p.dial()
 }
 
 // Raft takes no new lease for many seconds after its leader was killed.

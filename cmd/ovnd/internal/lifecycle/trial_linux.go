@@ -79,7 +79,10 @@ func (t *trial) run(ctx context.Context, cfg doctor.Config, report doctor.Report
 	case running || !report.OK:
 		return found
 	default:
-		if err := cmp.Or(checkPrivate(t.paths), t.startNode(ctx, cfg.Mode)); err != nil {
+		err := cmp.Or(checkPrivate(t.paths), t.startNode(ctx, cfg.Mode))
+		if errors.Is(err, errNotTried) {
+			result.Level, result.Found, result.Remedy = doctor.Warn, err.Error(), "set TMPDIR to a writable directory"
+		} else if err != nil {
 			result.Level, result.Found = doctor.Fail, "no node starts: "+strings.ReplaceAll(err.Error(), "\n", "; ")
 		}
 	}
@@ -96,22 +99,36 @@ func checkPrivate(paths statedir.Paths) (err error) {
 	return err
 }
 
-// startNode starts and stops a node as `ovnd test` does. Its state is on the file system of the real one.
+// errNotTried says nothing about the real node, which needs no directory for temporary files.
+var errNotTried = errors.New("no temporary node could be tried")
+
+// newSwarm makes the directory of a temporary node, if possible on the file system of the real one. A container may
+// have no /tmp, or a read-only one.
+func (t *trial) newSwarm() (swarm *localswarm.Swarm, err error) {
+	self, err := os.Executable()
+	if err != nil {
+		return nil, err
+	}
+	parents := []string{"/dev/shm", ""} // "" is the directory for temporary files
+	hasSockets := filepath.Dir(t.paths.RuntimeDir) == t.paths.StateDir
+	if near := nearestDir(t.paths.StateDir); hasSockets && len(near) <= localswarm.MaxParentLength {
+		parents = append(parents, near)
+	}
+	for _, parent := range slices.Backward(parents) {
+		if swarm, err = localswarm.New(localswarm.Config{Self: self, Prefix: "ovnd-doctor-", Parent: parent}); err == nil {
+			break
+		}
+	}
+	return swarm, err
+}
+
+// startNode starts and stops a node as `ovnd test` does.
 func (t *trial) startNode(ctx context.Context, mode doctor.Mode) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, trialTimeout)
 	defer cancel()
-	self, err := os.Executable()
+	swarm, err := t.newSwarm()
 	if err != nil {
-		return err
-	}
-	cfg := localswarm.Config{Self: self, Prefix: "ovnd-doctor-"}
-	hasSockets := filepath.Dir(t.paths.RuntimeDir) == t.paths.StateDir
-	if near := nearestDir(t.paths.StateDir); hasSockets && len(near) <= localswarm.MaxParentLength {
-		cfg.Parent = near
-	}
-	swarm, err := localswarm.New(cfg)
-	if err != nil {
-		return err
+		return fmt.Errorf("%w: %w", errNotTried, err)
 	}
 	defer func() { err = errors.Join(err, swarm.Close()) }()
 	nodes, ports, err := swarm.RandomNodes(1)
