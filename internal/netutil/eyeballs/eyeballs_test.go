@@ -5,7 +5,9 @@ import (
 	"errors"
 	"io"
 	"sync/atomic"
+	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 )
 
@@ -58,4 +60,13 @@ func TestAllFail(t *testing.T) {
 	if _, err := First[*conn](t.Context()); err == nil {
 		t.Error("no ways, and no error")
 	}
+}
+
+// A second way would count as a second refusal of one connection.
+func TestShortageEndsTheAttempts(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) { // so that the head start cannot pass
+		if got, err := First(t.Context(), fails(syscall.ENOMEM), works(new(conn))); !errors.Is(err, syscall.ENOMEM) {
+			t.Errorf("got %v, %v", got, err)
+		}
+	})
 }
