@@ -50,9 +50,13 @@ type RunningTasks struct {
 	Ports []PublishedPort // a port of several tasks occurs several times, that of the lowest slot first
 }
 
+// VariableOf returns the environment variable of an option of `ovnd up`.
+func VariableOf(option string) string {
+	return "OVND_" + strings.ToUpper(strings.ReplaceAll(option, "-", "_"))
+}
+
 // RestartWith returns the advice to give the node an option of `ovnd up`. The user may meet it under `ovnd test`,
 // which has no such flags, but passes some variables to its nodes.
 func RestartWith(option, value string) string {
-	variable := "OVND_" + strings.ToUpper(strings.ReplaceAll(option, "-", "_"))
-	return fmt.Sprintf(`run "ovnd down" and "ovnd up --%s %s", or set %s=%[2]s for "ovnd test"`, option, value, variable)
+	return fmt.Sprintf(`run "ovnd down" and "ovnd up --%s %s", or set %s=%[2]s for "ovnd test"`, option, value, VariableOf(option))
 }

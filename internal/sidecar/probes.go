@@ -77,8 +77,8 @@ func ServeProbes(addr, socket string, life *Life, log *slog.Logger) (*Probes, er
 	return p, nil
 }
 
-// SetRunning says whether the node has opened its socket. Until then it counts as alive, and not ready.
-func (p *Probes) SetRunning(running bool) { p.running.Store(running) }
+// SetRunning says that the node has opened its socket. Until then it counts as alive, and not ready.
+func (p *Probes) SetRunning() { p.running.Store(true) }
 
 // Close closes the port and its connections.
 func (p *Probes) Close() {

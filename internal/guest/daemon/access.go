@@ -23,15 +23,9 @@ const (
 	moveTimeout = 5 * time.Second
 )
 
-// An EndedError stops a guest whose access has ended.
-type EndedError struct{ Cause error }
-
-func (e EndedError) Error() string { return e.Cause.Error() }
-func (e EndedError) Unwrap() error { return e.Cause }
-
 // Follow keeps the guest's access current until ctx ends, and then returns nil. It changes over to a new invitation
 // in the token file, and to another manager if its own stops. When the access has ended, a sidecar with a token file
-// waits for that file. Any other guest returns an [EndedError] once mayExit reports true. Until then it stays, so that
+// waits for that file. Any other guest returns the reason once mayExit reports true. Until then it stays, so that
 // its status can say why.
 func (b *Backend) Follow(ctx context.Context, mayExit func() bool) error {
 	f := follower{b: b}
@@ -45,7 +39,7 @@ func (b *Backend) Follow(ctx context.Context, mayExit func() bool) error {
 				return nil
 			}
 			if !b.options.WaitsForInvitation() && mayExit() || b.options.WantsRestart() {
-				return EndedError{err}
+				return err
 			}
 			f.tellWaiting(client)
 			ended = nil

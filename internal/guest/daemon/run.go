@@ -65,7 +65,7 @@ var errRunning = errors.New("ovnd is already running")
 var errStopped = errors.New("stopped")
 
 // Run joins as a guest and serves the API until ctx ends or a client stops it, and then returns nil. If its
-// access ends, an ephemeral guest returns an [EndedError]; see [Backend.Follow]. It calls ready, unless that is
+// access ends, an ephemeral guest returns the reason; see [Backend.Follow]. It calls ready, unless that is
 // nil, when clients can connect.
 func Run(ctx context.Context, cfg Config, ready func(types.Status)) error {
 	cfg.Log = cmp.Or(cfg.Log, slog.Default())

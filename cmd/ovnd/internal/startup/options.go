@@ -20,6 +20,7 @@ import (
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/background"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/tokenarg"
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/util/tokentext"
 )
 
@@ -71,11 +72,6 @@ func options(flags *pflag.FlagSet) (list []*pflag.Flag) {
 	return list
 }
 
-// envName returns the environment variable of an option.
-func envName(option string) string {
-	return "OVND_" + strings.ToUpper(strings.ReplaceAll(option, "-", "_"))
-}
-
 // Sources maps the name of an option that is not on the command line to the
 // source of its value.
 type Sources map[string]string
@@ -103,8 +99,8 @@ func (u *Call) readOptions() (Sources, error) {
 	}
 	list := options(u.Flags)
 	for _, f := range list {
-		if v := os.Getenv(envName(f.Name)); v != "" && !f.Changed {
-			if err := set(f, envName(f.Name), v); err != nil {
+		if v := os.Getenv(model.VariableOf(f.Name)); v != "" && !f.Changed {
+			if err := set(f, model.VariableOf(f.Name), v); err != nil {
 				return nil, err
 			}
 		}
@@ -115,7 +111,7 @@ func (u *Call) readOptions() (Sources, error) {
 		return nil, err
 	}
 	for _, f := range skipped {
-		if os.Getenv(envName(f.Name)) != "" || file.values[f.Name] != nil {
+		if os.Getenv(model.VariableOf(f.Name)) != "" || file.values[f.Name] != nil {
 			u.skipped = append(u.skipped, f.Name)
 		}
 	}
@@ -140,8 +136,8 @@ func (u *Call) readOptions() (Sources, error) {
 // Configured returns the value that the environment or the configuration file has for an option of `up`, and its
 // source. Both are empty if there is none.
 func Configured(upFlags *pflag.FlagSet, option string) (source, value string) {
-	if value := os.Getenv(envName(option)); value != "" {
-		return envName(option), value
+	if value := os.Getenv(model.VariableOf(option)); value != "" {
+		return model.VariableOf(option), value
 	}
 	file, err := readConfigFile(ConfigFile(), options(upFlags))
 	if err != nil || len(file.values[option]) == 0 { // the next start reports the error

@@ -41,7 +41,7 @@ func (u *Call) RunHere(ctx context.Context, run func(ready func()) error) error 
 			defer context.AfterFunc(ctx, u.Sidecar.Life.SetStopping)()
 		}
 		return run(func() {
-			probes.SetRunning(true)
+			probes.SetRunning()
 			if err := u.Remember(u.Given); err != nil {
 				u.Log.Warn("the options are not remembered", "error", err)
 			}
