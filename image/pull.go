@@ -84,7 +84,7 @@ func (s *Store) Pull(ctx context.Context, image string, o PullOptions) (*Image, 
 // fromSources calls get for each repository that may have n, until one succeeds.
 func fromSources[T any](ctx context.Context, s *Store, n Name, get func(source) (T, error)) (T, error) {
 	var none T
-	if name := Familiar(n.Repository); model.IsBuiltInImage(name) { // whoever owns that name in a registry would choose the code
+	if name := Familiar(n.Repository); model.IsBuiltInImage(name) { // a stranger may own that name in the registry
 		return none, fmt.Errorf(`%s is built in, so ovnd does not pull it. Only services can run it: use "ovnd service create" or "ovnd test --compose-file", or another image`, name)
 	}
 	var failed []error

@@ -107,7 +107,7 @@ func newAdviceChecker() adviceChecker {
 	return adviceChecker{newRootCommand(&cli.CLI{}), compose.NewDockerCommand(&cli.CLI{})}
 }
 
-// find returns the command with which words begin. unknown is a word in the place of a subcommand that is none.
+// find returns the command that the first words name. If a subcommand does not exist, unknown is its name.
 func find(root *cobra.Command, words []string) (cmd *cobra.Command, unknown string) {
 	cmd = root
 	for i := 0; i < len(words) && cmd.HasSubCommands(); i++ {

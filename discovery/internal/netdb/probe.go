@@ -45,8 +45,9 @@ func (db *DB) runProbes() {
 	}
 }
 
-// seekWitness pings many nodes at once after a sleep, and wakes up at the first answer. Probes would find a live node
-// too, but one after the other, and each dead node makes the next probe a second longer. A ping suspects nobody.
+// seekWitness pings many nodes at once after a sleep, and calls wakeUp at the first answer. Probes are too slow for
+// that: they run one at a time, and each failed probe makes the next one a second longer. Unlike a failed probe, a
+// failed ping does not make the node a suspect.
 func (db *DB) seekWitness() {
 	if !db.slept.Load() {
 		return

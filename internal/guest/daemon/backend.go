@@ -38,7 +38,7 @@ type Backend struct {
 	// These are set before it serves calls.
 	options   sidecar.Options
 	services  map[string]uint16 // of which it is a sidecar
-	sandboxes Sandboxes         // nil: there are none
+	sandboxes Sandboxes         // nil in a program without sandboxes
 
 	ctx      context.Context // ends with Close
 	stop     context.CancelFunc

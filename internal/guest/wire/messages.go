@@ -76,8 +76,8 @@ type Hello struct {
 	Endpoints []string `json:"endpoints,omitempty"`
 }
 
-// These reasons for the end of a guest's access say that nobody has decided to end it. Guests of all versions get these
-// words in an [Error].
+// A manager gives these reasons when a guest's access has lapsed, and no user has removed the guest. Guests compare the
+// text of the [Error] with them, so the words must not change.
 const (
 	ReasonAway     = "the guest has not come back"
 	ReasonNoRecord = "the swarm has no record of this guest"

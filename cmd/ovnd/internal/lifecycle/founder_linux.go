@@ -65,7 +65,7 @@ func (f *upFlags) awaitSwarm(ctx context.Context, u *upCall, cfg *node.Config) e
 	}
 }
 
-// answers reports whether something listens at a manager's address.
+// answers reports whether a manager's address accepts a TCP connection.
 func answers(ctx context.Context, manager string) bool {
 	conn, err := (&net.Dialer{Timeout: managerTimeout}).DialContext(ctx, "tcp", swarmdir.ManagerAddr(manager))
 	if err == nil {

@@ -31,8 +31,8 @@ const trialTimeout = time.Minute
 // `ovnd test` would not read them from the environment or the file.
 var trialOptions = []string{"dns", "metrics", "probes", "proxy"}
 
-// A trial has doctor's checks that do the thing itself. Checks of a node's parts cannot show that a node starts:
-// they miss each cause that nobody has thought of.
+// A trial has doctor's checks that really start a node and mount an overlay. The other checks find only the known
+// causes of a failed start.
 type trial struct {
 	paths   statedir.Paths
 	options node.Config    // as `ovnd up` would read them

@@ -128,7 +128,7 @@ func (f *Flags) RunE(c *cli.CLI, up func(context.Context, *Call) error) func(*co
 	}
 }
 
-// WithAddrEnv returns the arguments of `up`, or the manager's address from the environment if there are none.
+// WithAddrEnv returns the arguments of `up`. Without arguments, it returns the address in OVND_JOIN_ADDR.
 func WithAddrEnv(args []string) []string {
 	if addr := strings.TrimSpace(os.Getenv(tokenarg.AddrEnv)); len(args) == 0 && addr != "" {
 		return []string{addr}

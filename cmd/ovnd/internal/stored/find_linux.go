@@ -11,8 +11,8 @@ import (
 	"github.com/ovnd/ovnd/internal/disk/statedir"
 )
 
-// stateEntries are the names in the state directory of any version. A name may have a suffix after a dot, as
-// "ovnd.log.1" has. TestUninstall fails if a node writes another one.
+// stateEntries are the names in the state directory of any version. isLeftoverOf has their other forms, such as
+// "ovnd.log.1". TestUninstall fails if a node writes another one.
 var stateEntries = strings.Fields(`bridge.json builds cli-plugins containers discovery ephemeral flow-log guest id identity.json images
 	localnetworks.json lock machine.json options.json ovnd.log proxy.json proxy.secret reserve restoring run sandboxes stored swarm volumes`)
 

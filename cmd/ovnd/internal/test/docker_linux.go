@@ -27,7 +27,7 @@ var linkNames = []string{compose.DockerName, compose.ComposeName, "ovnd"}
 
 // A machineDocker is the docker on the user's PATH.
 type machineDocker struct {
-	path string // empty: there is none, or it is this program
+	path string // empty if PATH has no docker, or only a link to this program
 	// lacksCompose is set for a CLI without the Compose plugin, as Debian and Ubuntu install it.
 	lacksCompose bool
 	// ignoresSwarm is set for a wrapper of another engine, which does not obey DOCKER_HOST.

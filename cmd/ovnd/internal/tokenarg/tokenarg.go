@@ -23,8 +23,8 @@ const (
 	FileEnv = "OVND_JOIN_TOKEN_FILE"
 	// AddrEnv has the manager's address.
 	AddrEnv = "OVND_JOIN_ADDR"
-	// ShortEnv is what users expect from the name of the flag --join. It is refused, so that nobody's node starts a
-	// swarm for it.
+	// ShortEnv is the variable that users guess for --join. `up` refuses it, because a node that ignored it would
+	// start a new swarm.
 	ShortEnv = "OVND_JOIN"
 	// MovedEnv passes a token that was an argument, or that the process had read before it restarted
 	// itself. It takes precedence over all other sources.
