@@ -245,7 +245,7 @@ func (c *control) sendUDP(w way, b []byte) error {
 	if w.probe {
 		return c.sender.SendProbe(w.to, port, b)
 	}
-	_, err := c.sender.Send(w.to, port, b, len(b), encap.ECNNotECT)
+	_, err := c.sender.SendFlows(w.to, port, b, len(b), encap.ECNNotECT, 0)
 	return err
 }
 

@@ -10,6 +10,7 @@ import (
 	"github.com/ovnd/ovnd/crypto"
 	"github.com/ovnd/ovnd/dataplane/udp"
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/netutil/sendq"
 )
 
 /* Relays over UDP
@@ -187,7 +188,7 @@ func (w *inbound) relayedDatagrams(t *table, b []byte, size int) {
 		l.drop(DropQueue, count)
 		return
 	}
-	sent, err := w.tx.sender.Send(to, w.tx.sender.DataPort(), b, size, encap.ECNOuter(w.run.ecn))
+	sent, err := w.tx.sender.SendFlows(to, w.tx.sender.DataPort(), b, size, encap.ECNOuter(w.run.ecn), sendq.Flow(index))
 	l.wireOut.add(sent, min(len(b), sent*size))
 	w.sw.tapSent(to, b[:min(len(b), sent*size)], size)
 	if sent < count {

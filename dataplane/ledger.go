@@ -30,7 +30,7 @@ const (
 	DropPortDown
 	// DropPortWrite: the kernel refused the packet at the sandbox's device.
 	DropPortWrite
-	// DropNoBuffers: the kernel had no room to send (ENOBUFS, EAGAIN).
+	// DropNoBuffers: the line is full, and so is its queue, or the delay there lasts.
 	DropNoBuffers
 	// DropUnreachable: the underlay has no route to the VTEP.
 	DropUnreachable

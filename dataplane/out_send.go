@@ -2,6 +2,7 @@ package dataplane
 
 import (
 	"errors"
+	"slices"
 
 	"golang.org/x/sys/unix"
 
@@ -10,10 +11,12 @@ import (
 	"github.com/ovnd/ovnd/dataplane/udp"
 	"github.com/ovnd/ovnd/dataplane/uring"
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/netutil/sendq"
 )
 
 /* Outbound path, second part: wire packets with their outer headers are collected into
-batches (enqueue, batchFor), which flush seals and sends. */
+batches (enqueue, batchFor), which flush seals and sends. No send waits: the datagrams for
+a full line go to a queue of their destination (package sendq). */
 
 const (
 	// maxBatches limits the open batches of a transmitter: enough for packets of
@@ -47,6 +50,7 @@ type batch struct {
 	extra  int // bytes of each datagram besides the inner packet
 	size   int // bytes of each datagram but the last
 	count  int
+	flows  sendq.Flows
 	short  bool // the last datagram is shorter: no other may follow
 	n      int  // bytes in buf
 	buf    []byte
@@ -126,6 +130,7 @@ func (t *transmitter) enqueue(key *batch, prefix []byte, p *packet) {
 		b.n += p.plan.Put(b.buf[at:], prefix, key.extra-key.prefix, first, end)
 		b.pad(b.size - key.size)
 		b.count += end - first
+		b.flows |= sendq.Flow(hash)
 		b.short = b.n-at < (end-first)*b.size
 		t.bytes += b.n - at
 		if isSYN(p.ip) {
@@ -207,7 +212,7 @@ func (t *transmitter) sendAll(batches []batch) {
 			ready = append(ready, b)
 		}
 	}
-	if len(ready) < 2 || t.ring == nil || !t.keepsOrder(ready) {
+	if len(ready) < 2 || t.ring == nil || !t.haveRoom(ready) {
 		for _, b := range ready {
 			t.sendSealed(b)
 		}
@@ -225,17 +230,20 @@ func (t *transmitter) sendAll(batches []batch) {
 	}
 }
 
-// keepsOrder reports whether batches that are sent together stay in order. Those of one
-// source port may belong to one flow, so they must all fit the port's send buffer.
-func (t *transmitter) keepsOrder(batches []*batch) bool {
-	for i, b := range batches {
-		earlier := 0
-		for _, e := range batches[:i] {
-			if e.port == b.port {
-				earlier++
+// haveRoom reports whether each source port takes all of its batches at once. Otherwise some have to
+// be queued, and later ones of the same flow must not overtake them.
+func (t *transmitter) haveRoom(batches []*batch) bool {
+	for i, first := range batches {
+		if slices.ContainsFunc(batches[:i], func(b *batch) bool { return b.port == first.port }) {
+			continue
+		}
+		bytes := 0
+		for _, b := range batches[i:] {
+			if b.port == first.port {
+				bytes += b.n
 			}
 		}
-		if earlier == 1 && !t.sender.TakesAll(b.to, b.port, t.bytes) {
+		if !t.sender.TakesAll(first.to, first.port, bytes) {
 			return false
 		}
 	}
@@ -257,7 +265,7 @@ func (t *transmitter) sendSealed(b *batch) (sent int, why Drop) {
 	if b.to == nil {
 		return t.relay(b)
 	}
-	sent, err := t.sender.Send(b.to, b.port, b.buf[:b.n], b.size, b.ecn)
+	sent, err := t.sender.SendFlows(b.to, b.port, b.buf[:b.n], b.size, b.ecn, b.flows)
 	return sent, t.account(b, sent, err)
 }
 
@@ -294,6 +302,14 @@ func (t *transmitter) account(b *batch, sent int, err error) (why Drop) {
 		}
 	}
 	return why
+}
+
+// countLost counts datagrams that were sent, but could not leave the queue for a full line. Counters never
+// fall, so these come back from the wire and are dropped, as if the next hop had dropped them.
+func (s *Switch) countLost(datagrams, bytes int, err error) {
+	l := &s.strays[s.control.shard]
+	l.wireIn.add(datagrams, bytes)
+	l.drop(sendDrop(err), datagrams)
 }
 
 // release drops the batch's references, so that they do not keep closed networks

@@ -33,7 +33,7 @@ func putPlainPrefix(b []byte, n *network, dst, src encap.MAC, etherType uint16) 
 func (t *transmitter) originate(net *network, to *plainPeer, n int) {
 	l := &net.ledgers[t.shard]
 	l.originated.add(1, n-plainPrefix)
-	_, err := t.sender.Send(to.addr, 0, t.frame[:n], n, encap.ECNNotECT)
+	_, err := t.sender.SendFlows(to.addr, 0, t.frame[:n], n, encap.ECNNotECT, 0)
 	if err != nil {
 		l.drop(sendDrop(err), 1)
 		return

@@ -20,6 +20,7 @@ import (
 	"github.com/ovnd/ovnd/dataplane/uring"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/netutil/sendq"
 	"github.com/ovnd/ovnd/internal/packet/firewall"
 	"github.com/ovnd/ovnd/internal/traffic/fault"
 )
@@ -46,8 +47,8 @@ type Config struct {
 	// entropy of the outer headers. 0 means 4 per worker.
 	SourcePorts int
 	// RecvBuffer and SendBuffer are socket buffer sizes in bytes; the kernel's
-	// limits apply. 0 means 1 MiB: larger buffers make longer queues, not more
-	// throughput.
+	// limits apply. 0 means 1 MiB and 256 KiB: larger buffers make longer queues,
+	// not more throughput.
 	RecvBuffer, SendBuffer int
 	// Sessions encrypts packets between nodes on encrypted networks. nil: such
 	// networks are refused.
@@ -81,7 +82,7 @@ func (c Config) withDefaults() Config {
 	}
 	c.SourcePorts = cmp.Or(c.SourcePorts, defaultSourcePorts*c.Workers)
 	c.RecvBuffer = cmp.Or(c.RecvBuffer, defaultBuffer)
-	c.SendBuffer = cmp.Or(c.SendBuffer, defaultBuffer)
+	c.SendBuffer = cmp.Or(c.SendBuffer, sendq.SocketBuffer)
 	c.PeerPort = cmp.Or(c.PeerPort, c.Underlay.Port())
 	c.VTEP = cmp.Or(c.VTEP, c.Underlay.Addr())
 	c.Log = cmp.Or(c.Log, slog.New(slog.DiscardHandler))
@@ -161,6 +162,7 @@ func New(cfg Config) (*Switch, error) {
 		s.watcher, _ = cfg.Traversal.(PathWatcher)
 	}
 	s.control = &control{sw: s, shard: shards - 1, sender: under.NewSender()}
+	under.OnLoss(s.countLost)
 	s.table.Store(&table{})
 	for i := range cfg.Workers {
 		w, err := newWorker(s, i)

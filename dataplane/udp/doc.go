@@ -9,6 +9,7 @@
 // Datagrams are sent with UDP_SEGMENT, up to 64 KiB of them at once, from a few
 // more sockets. Their ports are the entropy by which receivers, routers and network
 // cards spread flows (RFC 7348 §5). Nothing can be sent to those sockets.
+// No send waits: datagrams for a full line are queued by destination (package sendq).
 //
 // Over IPv4 outer packets do not have DF set and are not fragmented on this
 // machine; routers may fragment them, as those of a kernel VXLAN device. Over IPv6

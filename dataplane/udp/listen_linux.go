@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/internal/netutil/gso"
+	"github.com/ovnd/ovnd/internal/netutil/sendq"
 )
 
 // Config describes an underlay. Local is required.
@@ -35,8 +36,10 @@ func (c Config) has6() bool { return c.Local.Addr().Is6() }
 type Underlay struct {
 	cfg       Config
 	receivers []*Receiver
-	ports     []int // descriptors to send from
-	guard     int   // keeps other programs out of the receivers' port, see newGuard
+	ports     []int                                 // descriptors to send from
+	senders   []*sendq.Socket                       // of ports, and then of the first receiver
+	lost      func(datagrams, bytes int, err error) // may be nil
+	guard     int                                   // keeps other programs out of the receivers' port, see newGuard
 
 	mu     sync.Mutex // guards the following fields, and replacing a descriptor of ports
 	probe  int        // a socket that is connected to ask for path MTUs
@@ -68,6 +71,8 @@ func Listen(cfg Config) (_ *Underlay, err error) {
 		}
 		u.ports = append(u.ports, fd)
 	}
+	u.sendFrom(u.ports...)
+	u.sendFrom(u.receivers[0].fd)
 	u.probe, err = sendOnly(cfg)
 	if err != nil {
 		return u, fmt.Errorf("underlay %s: probe socket: %w", cfg.Local, err)
@@ -77,7 +82,11 @@ func Listen(cfg Config) (_ *Underlay, err error) {
 
 // None returns an underlay without sockets, for a switch that has no other VTEPs. It has no
 // receivers, and every send fails.
-func None() *Underlay { return &Underlay{guard: -1, probe: -1} }
+func None() *Underlay {
+	u := &Underlay{guard: -1, probe: -1}
+	u.sendFrom(-1, -1)
+	return u
+}
 
 // openReceivers opens the receiving sockets, and sets u.cfg.Local to their address and port.
 func (u *Underlay) openReceivers() error {
@@ -415,6 +424,9 @@ func (u *Underlay) Close() {
 		return
 	}
 	u.closed = true
+	for _, s := range u.senders {
+		s.Close()
+	}
 	for _, r := range u.receivers {
 		_ = unix.Close(r.fd)
 	}

@@ -3,7 +3,6 @@ package udp
 import (
 	"errors"
 	"sync/atomic"
-	"unsafe"
 
 	"golang.org/x/sys/unix"
 
@@ -66,15 +65,6 @@ func (r *Receiver) Receive() (n int, more bool, err error) {
 // and may be changed.
 func (r *Receiver) Message(i int) Message { return r.reader.Message(i) }
 
-// Indices of SO_MEMINFO's answer (linux/sock_diag.h).
-const (
-	skMeminfoRmemAlloc = 0
-	skMeminfoWmemAlloc = 2
-	skMeminfoSndbuf    = 3
-	skMeminfoDrops     = 8
-	skMeminfoVars      = 9
-)
-
 // Queued returns about how many bytes wait behind message i of the last Receive, in
 // the receive buffer and in the messages after i.
 //
@@ -87,20 +77,11 @@ func (r *Receiver) Queued(i int) int {
 	for i++; i < r.got; i++ {
 		read += r.reader.Len(i)
 	}
-	return max(int(meminfo(r.fd)[skMeminfoRmemAlloc]), read)
+	return max(int(gso.MemInfo(r.fd)[unix.SK_MEMINFO_RMEM_ALLOC]), read)
 }
 
 // Dropped is [Underlay.Dropped] for this socket.
-func (r *Receiver) Dropped() uint64 { return uint64(meminfo(r.fd)[skMeminfoDrops]) }
-
-// meminfo returns a socket's answer to SO_MEMINFO, zeros if the kernel does not
-// support it.
-func meminfo(fd int) (info [skMeminfoVars]uint32) {
-	size := uint32(unsafe.Sizeof(info))
-	_, _, _ = unix.Syscall6(unix.SYS_GETSOCKOPT, uintptr(fd), unix.SOL_SOCKET, unix.SO_MEMINFO,
-		uintptr(unsafe.Pointer(&info)), uintptr(unsafe.Pointer(&size)), 0)
-	return info
-}
+func (r *Receiver) Dropped() uint64 { return uint64(gso.MemInfo(r.fd)[unix.SK_MEMINFO_DROPS]) }
 
 // shutdown wakes goroutines that wait for the descriptor. On an unconnected UDP socket
 // shutdown(2) does so although it returns ENOTCONN.

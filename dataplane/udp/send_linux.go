@@ -2,13 +2,12 @@ package udp
 
 import (
 	"net/netip"
-	"slices"
-	"unsafe"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/netutil/gso"
+	"github.com/ovnd/ovnd/internal/netutil/sendq"
 )
 
 const (
@@ -19,9 +18,6 @@ const (
 
 	// MaxMessages is the number of messages of [Sender.Message] that can be in use.
 	MaxMessages = gso.MaxBatch
-	// messageOverhead is more than the kernel's memory for a message besides its
-	// data, in bytes.
-	messageOverhead = 2 << 10
 )
 
 // An Addr is a destination in the form that system calls need. It must not be copied,
@@ -41,18 +37,27 @@ func (a *Addr) AddrPort() netip.AddrPort { return a.ap }
 // A Sender sends from an underlay's source ports. It is for one goroutine; several
 // senders can use the same underlay.
 type Sender struct {
-	ports    []int
+	ports    []*sendq.Socket
 	messages gso.Batch
 }
 
 // NewSender returns a sender over u's source ports and its data port.
-func (u *Underlay) NewSender() *Sender {
-	s := &Sender{ports: []int{-1, -1}} // for [None]
-	if len(u.receivers) > 0 {
-		s.ports = append(slices.Clone(u.ports), u.receivers[0].fd)
+func (u *Underlay) NewSender() *Sender { return &Sender{ports: u.senders} }
+
+// sendFrom adds sockets to those of the senders.
+func (u *Underlay) sendFrom(fds ...int) {
+	for _, fd := range fds {
+		u.senders = append(u.senders, sendq.NewSocket(fd, func(datagrams, bytes int, err error) {
+			if u.lost != nil {
+				u.lost(datagrams, bytes, err)
+			}
+		}))
 	}
-	return s
 }
+
+// OnLoss sets the function that gets the datagrams which counted as sent, but could not leave their
+// queue. Call it before the first send.
+func (u *Underlay) OnLoss(lost func(datagrams, bytes int, err error)) { u.lost = lost }
 
 // Ports returns the number of source ports.
 func (s *Sender) Ports() int { return len(s.ports) - 1 }
@@ -65,18 +70,18 @@ func (s *Sender) DataPort() int { return len(s.ports) - 1 }
 // port is the number of the source port, ecn the ECN field of the outer header. Send
 // returns how many datagrams were sent, and the [unix.Errno] of the last failure:
 // unix.EMSGSIZE if a datagram is too large for the path.
+//
+// Send never waits. If the line is full, the datagrams are queued and count as sent, or fail with unix.ENOBUFS.
 func (s *Sender) Send(to *Addr, port int, b []byte, segSize int, ecn uint8) (sent int, err error) {
-	count := (len(b) + segSize - 1) / segSize
-	if count == 1 || !to.noGSO.Active() {
-		err = s.send(to, port, b, segSize, ecn)
-		if err == nil {
-			return count, nil
-		}
-		if count == 1 || !gso.Refused(err) {
-			return 0, err
-		}
-	}
-	return to.noGSO.Send(b, segSize, func(datagram []byte) error { return s.send(to, port, datagram, len(datagram), ecn) })
+	return s.SendFlows(to, port, b, segSize, ecn, ^sendq.Flows(0))
+}
+
+// SendFlows is Send for datagrams that may pass the queued ones of other flows. Without flows they are never queued.
+func (s *Sender) SendFlows(to *Addr, port int, b []byte, segSize int, ecn uint8, flows sendq.Flows) (sent int, err error) {
+	socket := s.ports[port]
+	return socket.Send(sendq.Run{To: to.ap, Data: b, Size: segSize, ECN: ecn, Flows: flows}, func() (int, error) {
+		return s.messages.SendRun(socket.FD(), &to.raw, &to.noGSO, b, segSize, ecn)
+	})
 }
 
 // SendProbe sends one datagram that routers must not fragment, to probe the path MTU (RFC 8899).
@@ -84,35 +89,21 @@ func (s *Sender) Send(to *Addr, port int, b []byte, segSize int, ecn uint8) (sen
 // this moment get DF too.
 func (s *Sender) SendProbe(to *Addr, port int, b []byte) error {
 	if to.ap.Addr().Is4() {
-		fd := s.ports[port]
+		fd := s.ports[port].FD()
 		if err := unix.SetsockoptInt(fd, unix.SOL_IP, unix.IP_MTU_DISCOVER, unix.IP_PMTUDISC_PROBE); err != nil {
 			return err
 		}
 		defer func() { _ = unix.SetsockoptInt(fd, unix.SOL_IP, unix.IP_MTU_DISCOVER, unix.IP_PMTUDISC_INTERFACE) }()
 	}
-	return s.send(to, port, b, len(b), encap.ECNNotECT)
-}
-
-func (s *Sender) send(to *Addr, port int, b []byte, segSize int, ecn uint8) error {
-	fd, hdr := s.Message(0, to, port, b, segSize, ecn)
-	for {
-		_, _, errno := unix.Syscall(unix.SYS_SENDMSG, uintptr(fd), uintptr(unsafe.Pointer(hdr)), 0)
-		if errno == 0 {
-			return nil
-		}
-		if errno != unix.EINTR {
-			return errno
-		}
-	}
+	_, err := s.SendFlows(to, port, b, len(b), encap.ECNNotECT, 0)
+	return err
 }
 
 // TakesAll reports whether the socket of a source port has room for several messages to
 // an address: at most MaxMessages, with this number of bytes of data in total. Without
-// room it could refuse one and accept the next.
+// room it could refuse one and accept the next, and they could overtake queued datagrams.
 func (s *Sender) TakesAll(to *Addr, port, bytes int) bool {
-	info := meminfo(s.ports[port])
-	return !to.noGSO.Active() &&
-		int(info[skMeminfoWmemAlloc])+bytes+MaxMessages*messageOverhead < int(info[skMeminfoSndbuf])
+	return !to.noGSO.Active() && s.ports[port].Admits(bytes)
 }
 
 // Message returns a socket, and the header with which sendmsg(2) sends the
@@ -121,5 +112,5 @@ func (s *Sender) TakesAll(to *Addr, port, bytes int) bool {
 // [Sender.Send], which the caller uses for a message that the kernel refuses. Send
 // overwrites message 0.
 func (s *Sender) Message(i int, to *Addr, port int, b []byte, segSize int, ecn uint8) (fd int, hdr *unix.Msghdr) {
-	return s.ports[port], s.messages.Set(i, &to.raw, b, segSize, ecn)
+	return s.ports[port].FD(), s.messages.Set(i, &to.raw, b, segSize, ecn)
 }

@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/internal/netutil/gso"
+	"github.com/ovnd/ovnd/internal/netutil/sendq"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/lab"
 )
@@ -152,7 +153,7 @@ func TestSendReceive(t *testing.T) {
 func TestTakesAll(t *testing.T) {
 	a, b := pair(t, 1500, false)
 	s, to := a.NewSender(), NewAddr(b.Local())
-	room := int(meminfo(s.ports[0])[skMeminfoSndbuf]) - MaxMessages*messageOverhead - 1
+	room := int(gso.MemInfo(a.ports[0])[unix.SK_MEMINFO_SNDBUF])/4*3 + sendq.ChunkLen - 1 // the last message may cross the limit
 	if !s.TakesAll(to, 0, room) || s.TakesAll(to, 0, room+1) {
 		t.Errorf("an empty buffer does not take %d bytes exactly", room)
 	}

@@ -8,6 +8,7 @@ import (
 	"github.com/ovnd/ovnd/crypto/aead"
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/internal/netutil/gso"
+	"github.com/ovnd/ovnd/internal/netutil/sendq"
 )
 
 // Limits of a batch: runs, and their bytes. More would leave the cache before they are sent.
@@ -19,47 +20,40 @@ const (
 // A batch collects the datagrams of one path, to send them with one system call. So the woken
 // receiver interrupts the sender only once.
 type batch struct {
-	path *path // nil while it is empty
-	runs []run // in buf, one after the other
-	used int   // bytes of buf
+	path *path       // nil while it is empty
+	runs []sendq.Run // in buf, one after the other
+	used int         // bytes of buf
 	buf  [maxBatchBytes]byte
 }
 
-// A run is the datagrams of one send with UDP_SEGMENT. All but the last have size bytes.
-type run struct {
-	data []byte
-	size int
-}
-
-func (r run) count() int { return (len(r.data) + r.size - 1) / r.size }
-
-var batches = sync.Pool{New: func() any { return &batch{runs: make([]run, 0, maxBatchRuns)} }}
+var batches = sync.Pool{New: func() any { return &batch{runs: make([]sendq.Run, 0, maxBatchRuns)} }}
 
 // add adds the wire packets of a super-packet. It sends the batch whenever that is full.
-func (b *batch) add(p *path, plan *pkt.Plan) {
+func (b *batch) add(p *path, plan *pkt.Plan, flow sendq.Flows) {
 	var header [aead.HeaderLen]byte
 	size := plan.Len() + overhead
 	for first, step := 0, runLength(size); first < plan.Count(); first += step {
 		end := min(first+step, plan.Count())
 		r := b.runFor(p, size, end-first)
 		n := plan.Put(b.buf[b.used:], header[:], aead.TagLen, first, end)
-		r.data = r.data[:len(r.data)+n]
+		r.Data = r.Data[:len(r.Data)+n]
+		r.Flows |= flow
 		b.used += n
 	}
 }
 
 // runFor returns the last run if count more datagrams of size bytes can follow in it, or else a new one.
-func (b *batch) runFor(p *path, size, count int) *run {
+func (b *batch) runFor(p *path, size, count int) *sendq.Run {
 	if b.path != p || len(b.runs) == maxBatchRuns || b.used+count*size > len(b.buf) {
 		b.send()
 		b.path = p
 	}
 	if n := len(b.runs); n > 0 {
-		if r := &b.runs[n-1]; r.size == size && len(r.data)%size == 0 && r.count()+count <= runLength(size) {
+		if r := &b.runs[n-1]; r.Size == size && len(r.Data)%size == 0 && r.Count()+count <= runLength(size) {
 			return r
 		}
 	}
-	b.runs = append(b.runs, run{b.buf[b.used:b.used], size})
+	b.runs = append(b.runs, sendq.Run{Data: b.buf[b.used:b.used], Size: size})
 	return &b.runs[len(b.runs)-1]
 }
 
@@ -76,42 +70,60 @@ func (b *batch) send() {
 }
 
 // sendRuns sends or drops one or more of the runs, counts their datagrams, and returns their number.
-func (p *path) sendRuns(runs []run) (done int) {
-	udp, to, counters := &p.socket.udp, *p.to.Load(), p.link.cfg.Counters
-	first := runs[0]
-	if udp.segments && !p.noGSO.Active() {
-		sent, err := udp.write(runs, to)
-		for _, r := range runs[:sent] {
-			counters.sent(r.count(), len(r.data)-r.count()*overhead)
-		}
-		if err == nil {
-			return sent
-		}
-		singlesMayPass := gso.Refused(err) || errors.Is(err, syscall.EMSGSIZE) // as fragments
-		if first.count() == 1 || !singlesMayPass {
-			counters.Drop(DropSend, first.count())
-			return 1
+func (p *path) sendRuns(runs []sendq.Run) (done int) {
+	udp, to := &p.socket.udp, *p.to.Load()
+	if len(runs) > 1 && p.segments() && udp.admits(runs) {
+		if done, err := udp.write(runs, to); err == nil {
+			for _, r := range runs[:done] {
+				p.count(r, r.Count())
+			}
+			return done
 		}
 	}
-	_, _ = p.noGSO.Send(first.data, first.size, func(datagram []byte) error {
-		_, err := udp.write([]run{{datagram, len(datagram)}}, to)
-		if err == nil {
-			counters.sent(1, len(datagram)-overhead)
-		} else {
-			counters.Drop(DropSend, 1)
-		}
-		return err
-	})
+	first := runs[0]
+	first.To = to
+	sent, _ := udp.send(first, func() (int, error) { return p.writeRun(first) }) // all errors have one counter
+	p.count(first, sent)
 	return 1
+}
+
+// segments reports whether the kernel cuts runs into datagrams on this path.
+func (p *path) segments() bool { return p.socket.udp.segments && !p.noGSO.Active() }
+
+// writeRun gives a run to the kernel, and returns the number of datagrams that it has taken.
+func (p *path) writeRun(r sendq.Run) (sent int, err error) {
+	write := func(data []byte) error {
+		_, err := p.socket.udp.write([]sendq.Run{{Data: data, Size: r.Size}}, r.To)
+		return err
+	}
+	if p.segments() {
+		if err = write(r.Data); err == nil {
+			return r.Count(), nil
+		}
+		singlesMayPass := gso.Refused(err) || errors.Is(err, syscall.EMSGSIZE) // as fragments
+		if r.Count() == 1 || !singlesMayPass {
+			return 0, err
+		}
+	}
+	return p.noGSO.Send(r.Data, r.Size, write)
+}
+
+// count counts some datagrams of a run as sent, and the others as dropped.
+func (p *path) count(r sendq.Run, sent int) {
+	counters := p.link.cfg.Counters
+	counters.sent(sent, min(len(r.Data), sent*r.Size)-sent*overhead)
+	if sent < r.Count() {
+		counters.Drop(DropSend, r.Count()-sent)
+	}
 }
 
 // seal returns the number of runs that it has sealed. It drops the others: the key is used up.
 func (b *batch) seal() (sealed int) {
 	for _, r := range b.runs {
-		if b.path.seal(datagramPacket, r.data, r.size) {
+		if b.path.seal(datagramPacket, r.Data, r.Size) {
 			sealed++
 		} else {
-			b.path.link.cfg.Counters.Drop(DropSend, r.count())
+			b.path.link.cfg.Counters.Drop(DropSend, r.Count())
 			b.path.link.Abort()
 		}
 	}

@@ -15,7 +15,7 @@ const (
 	DropMalformed Drop = iota
 	// DropQueueFull: the TLS connection is slower than its packets; the queue is full, or its delay lasts.
 	DropQueueFull
-	// DropSend: the kernel refused a datagram.
+	// DropSend: the kernel refused a datagram, or its line is full.
 	DropSend
 	// DropBadSealed: a datagram that is damaged, forged, or of no link.
 	DropBadSealed

@@ -16,11 +16,11 @@ const (
 )
 
 // Flush makes the manager handle the packets sent so far before any later message. Otherwise a detach
-// or a goodbye could overtake an endpoint's last packets. Flush waits at most timeout for the queue,
+// or a goodbye could overtake an endpoint's last packets. Flush waits at most timeout for the queues,
 // and then blocks like Write. Only a guest may call it.
 func (l *Link) Flush(timeout time.Duration) {
 	l.Release()
-	for end := time.Now().Add(timeout); l.queue.busy() && time.Now().Before(end); {
+	for end := time.Now().Add(timeout); l.hasQueued() && time.Now().Before(end); {
 		time.Sleep(time.Millisecond)
 	}
 	p, now := l.path.Load(), l.now()
@@ -30,6 +30,12 @@ func (l *Link) Flush(timeout time.Duration) {
 	frame := binary.BigEndian.AppendUint64(appendHeader(nil, frameBarrier, barrierLen), p.counter.Load())
 	p.probe(now)
 	_ = l.write(frame) // the reader gets the error
+}
+
+// hasQueued reports whether packets wait for the TLS connection or for the UDP socket.
+func (l *Link) hasQueued() bool {
+	p := l.path.Load()
+	return l.queue.busy() || p != nil && p.socket.udp.busy()
 }
 
 // readBarrier reads a barrier's payload, and waits for its probe.

@@ -59,7 +59,7 @@ func (e *end) sendByte() { e.Send([][]byte{tcpFrame([]byte{1}, 1360)}) }
 
 // sealedByte returns a datagram that the end has not sent.
 func (e *end) sealedByte() []byte {
-	plan, _ := planOf(tcpFrame([]byte{1}, 1360))
+	plan, _, _ := planOf(tcpFrame([]byte{1}, 1360))
 	d := make([]byte, plan.Len()+overhead)
 	plan.Put(d, make([]byte, 12), 16, 0, 1)
 	e.path.Load().seal(datagramPacket, d, len(d))

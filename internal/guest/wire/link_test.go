@@ -329,14 +329,14 @@ func TestVectors(t *testing.T) {
 func checkedLink(t *testing.T) *Link {
 	return New(Config{Manager: true, Counters: new(Counters), Deliver: func(frame []byte, packets int) {
 		Addrs(frame)
-		if _, ok := planOf(frame); !ok || packets < 1 {
+		if _, _, ok := planOf(frame); !ok || packets < 1 {
 			t.Fatalf("delivered %x as %d packets", frame, packets)
 		}
 	}})
 }
 
 func wirePackets(segment int) (run []byte, size int) {
-	plan, _ := planOf(tcpFrame(count(0, 3*segment-1), segment))
+	plan, _, _ := planOf(tcpFrame(count(0, 3*segment-1), segment))
 	run = make([]byte, bufferLen)
 	return run[:plan.Put(run, nil, 0, 0, plan.Count())], plan.Len()
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/ovnd/ovnd/crypto/aead"
 	"github.com/ovnd/ovnd/internal/netutil/gso"
 	"github.com/ovnd/ovnd/internal/netutil/keylife"
+	"github.com/ovnd/ovnd/internal/netutil/sendq"
 )
 
 // Datagrams: | type 1 | index 3 | counter 8 | sealed payload | tag 16 |
@@ -160,7 +161,7 @@ func (p *path) sendProbe(kind byte, cookie uint64, to netip.AddrPort) {
 		p.link.Abort()
 		return
 	}
-	_, _ = p.socket.udp.write([]run{{d, len(d)}}, to) // a lost probe is the answer
+	_, _ = p.socket.udp.write([]sendq.Run{{Data: d, Size: len(d)}}, to) // a lost probe is the answer
 }
 
 // handleProbe takes an opened datagram that has no packet.

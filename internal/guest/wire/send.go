@@ -5,6 +5,7 @@ import (
 
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/netutil/sendq"
 )
 
 const (
@@ -60,12 +61,12 @@ func (l *Link) Release() {
 // route adds a frame to a batch of datagrams, or to the queue of the TLS connection.
 func (l *Link) route(b *batch, frame []byte) {
 	p := l.path.Load()
-	plan, ok := planOf(frame)
+	plan, flow, ok := planOf(frame)
 	switch {
 	case !ok:
 		l.cfg.Counters.Drop(DropMalformed, 1)
 	case p != nil && p.usable(l.now()) && plan.Len() <= MTU && !l.staysInOrder(frame):
-		b.add(p, &plan)
+		b.add(p, &plan, flow)
 	default:
 		l.enqueue(&plan)
 	}
@@ -81,22 +82,22 @@ func (l *Link) staysInOrder(frame []byte) bool {
 	return ip.MoreFragments() || ip.FragmentOffset() != 0
 }
 
-func planOf(frame []byte) (plan pkt.Plan, ok bool) {
+func planOf(frame []byte) (plan pkt.Plan, flow sendq.Flows, ok bool) {
 	if len(frame) < pkt.MetaLen {
-		return plan, false
+		return plan, 0, false
 	}
 	ip, err := encap.ParseIP(frame[pkt.MetaLen:])
 	if err != nil || ip.Is6() {
-		return plan, false
+		return plan, 0, false
 	}
 	plan, err = pkt.NewPlan(pkt.ParseMeta(frame), ip)
 	plan.LeavePartial() // the tag protects more
-	return plan, err == nil
+	return plan, sendq.Flow(ip.FlowHash()), err == nil
 }
 
 // CountPackets returns the number of wire packets that a frame stands for.
 func CountPackets(frame []byte) int {
-	plan, _ := planOf(frame)
+	plan, _, _ := planOf(frame)
 	return max(plan.Count(), 1)
 }
 

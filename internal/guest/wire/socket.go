@@ -12,7 +12,7 @@ import (
 )
 
 const (
-	// socketBuffer is the size of the kernel's buffers, if its limits allow that.
+	// socketBuffer is the size of the kernel's receive buffer, if its limits allow that.
 	socketBuffer = 2 << 20
 	// readErrorPause keeps a lasting error from using a whole CPU.
 	readErrorPause = time.Millisecond
@@ -39,7 +39,7 @@ type Poller interface {
 func NewSocket(conn *net.UDPConn, counters *Counters) (*Socket, error) {
 	s := &Socket{counters: counters, keys: make(map[uint32]*keys)}
 	_ = conn.SetReadBuffer(socketBuffer) // the default works too
-	_ = conn.SetWriteBuffer(socketBuffer)
+	_ = conn.SetWriteBuffer(sendBuffer)
 	if err := s.udp.open(conn, s); err != nil {
 		return nil, err
 	}

@@ -14,13 +14,17 @@ import (
 
 	"github.com/ovnd/ovnd/internal/netutil/drops"
 	"github.com/ovnd/ovnd/internal/netutil/gso"
+	"github.com/ovnd/ovnd/internal/netutil/sendq"
 )
+
+const sendBuffer = sendq.SocketBuffer
 
 // A udpSocket sends and receives runs of datagrams (UDP_SEGMENT, UDP_GRO), several with one system call.
 // Its descriptor is outside of Go's poller, where each datagram would wake a thread.
 type udpSocket struct {
 	read     func() (bytes int, more bool) // for the poller
 	readFD   int
+	queues   *sendq.Socket
 	segments bool // the kernel has UDP_SEGMENT
 
 	pollMu      sync.Mutex
@@ -39,6 +43,7 @@ func (u *udpSocket) open(conn *net.UDPConn, s *Socket) error {
 	_ = gso.EnableGRO(fd) // single datagrams work too
 	u.readFD, u.read = fd, newReader(fd, s)
 	u.segments = gso.CanSegment(fd)
+	u.queues = sendq.NewSocket(fd, func(datagrams, _ int, _ error) { s.counters.Drop(DropSend, datagrams) })
 	u.pollMu.Lock()
 	defer u.pollMu.Unlock()
 	u.fdMu.Lock()
@@ -70,6 +75,23 @@ func newReader(fd int, s *Socket) func() (bytes int, more bool) {
 	}
 }
 
+// admits reports whether the socket has room for all of the runs.
+func (u *udpSocket) admits(runs []sendq.Run) bool {
+	bytes := 0
+	for _, r := range runs {
+		bytes += len(r.Data)
+	}
+	return u.queues.Admits(bytes)
+}
+
+// send sends a run by calling write, or queues it if its line is full.
+func (u *udpSocket) send(r sendq.Run, write func() (int, error)) (int, error) {
+	return u.queues.Send(r, write)
+}
+
+// busy reports whether datagrams are queued.
+func (u *udpSocket) busy() bool { return u.queues.Busy() }
+
 // A sendCall has the arguments of one system call. They are pooled, because they escape to the heap.
 type sendCall struct {
 	batch gso.Batch
@@ -80,7 +102,7 @@ var sendCalls = sync.Pool{New: func() any { return new(sendCall) }}
 
 // write sends at most maxBatchRuns runs, in order. It returns how many it has sent, or the error of the
 // first. It never waits for room, because a worker of the switch may be the caller.
-func (u *udpSocket) write(runs []run, to netip.AddrPort) (sent int, err error) {
+func (u *udpSocket) write(runs []sendq.Run, to netip.AddrPort) (sent int, err error) {
 	c := sendCalls.Get().(*sendCall)
 	defer sendCalls.Put(c)
 	var addr *gso.Addr
@@ -89,7 +111,7 @@ func (u *udpSocket) write(runs []run, to netip.AddrPort) (sent int, err error) {
 		addr = &c.addr
 	}
 	for i, r := range runs {
-		c.batch.Set(i, addr, r.data, r.size, 0)
+		c.batch.Set(i, addr, r.Data, r.Size, 0)
 	}
 	u.fdMu.RLock()
 	defer u.fdMu.RUnlock()
@@ -150,6 +172,7 @@ func (u *udpSocket) close() {
 	}
 	u.stopPolling()
 	u.stopPolling = nil
+	u.queues.Close()
 	u.fdMu.Lock()
 	defer u.fdMu.Unlock()
 	_ = unix.Close(u.fd)

@@ -7,7 +7,11 @@ import (
 	"net"
 	"net/netip"
 	"time"
+
+	"github.com/ovnd/ovnd/internal/netutil/sendq"
 )
+
+const sendBuffer = socketBuffer
 
 // A udpSocket makes a system call for each datagram.
 type udpSocket struct {
@@ -50,12 +54,17 @@ func (u *udpSocket) read(s *Socket) {
 	}
 }
 
+// This socket has no queues: it serves one link, and no worker of a switch writes to it.
+func (u *udpSocket) admits([]sendq.Run) bool                                  { return true }
+func (u *udpSocket) send(_ sendq.Run, write func() (int, error)) (int, error) { return write() }
+func (u *udpSocket) busy() bool                                               { return false }
+
 // write sends the first of the runs, which is one datagram.
-func (u *udpSocket) write(runs []run, to netip.AddrPort) (sent int, err error) {
+func (u *udpSocket) write(runs []sendq.Run, to netip.AddrPort) (sent int, err error) {
 	if to.IsValid() {
-		_, err = u.conn.WriteToUDPAddrPort(runs[0].data, to)
+		_, err = u.conn.WriteToUDPAddrPort(runs[0].Data, to)
 	} else {
-		_, err = u.conn.Write(runs[0].data)
+		_, err = u.conn.Write(runs[0].Data)
 	}
 	if err != nil {
 		return 0, err

@@ -2,9 +2,10 @@ package drops
 
 import (
 	"syscall"
-	"unsafe"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/ovnd/ovnd/internal/netutil/gso"
 )
 
 // WatchSocket is [Counters.Watch] for the packets that the kernel drops at a socket. Call stop before
@@ -19,10 +20,4 @@ func (c *Counters) WatchSocket(why Reason, socket syscall.Conn) (stop func()) {
 }
 
 // OfSocket returns the number of packets that the kernel has dropped at a socket, or 0 if it does not tell.
-func OfSocket(fd int) uint64 {
-	var info [unix.SK_MEMINFO_VARS]uint32
-	size := uint32(unsafe.Sizeof(info))
-	_, _, _ = unix.Syscall6(unix.SYS_GETSOCKOPT, uintptr(fd), unix.SOL_SOCKET, unix.SO_MEMINFO,
-		uintptr(unsafe.Pointer(&info)), uintptr(unsafe.Pointer(&size)), 0)
-	return uint64(info[unix.SK_MEMINFO_DROPS])
-}
+func OfSocket(fd int) uint64 { return uint64(gso.MemInfo(fd)[unix.SK_MEMINFO_DROPS]) }

@@ -1,10 +1,12 @@
-// Package sendq queues packets for a TLS connection: a guest's link, or a relay's. It packs their
-// frames into chunks for large writes, limits their memory, and keeps their delay short with CoDel.
+// Package sendq queues packets for a line that is slower than they come. A [Queue] packs their
+// frames into chunks, limits their memory, and keeps their delay short with CoDel.
 //
-// The user writes the frames and counts the drops. It also calls [LimitUnsent] for the connection.
+// The TLS connection of a guest or a relay has one queue. Its user writes the frames, counts the drops,
+// and calls [LimitUnsent]. A UDP socket has a queue for each destination that fills it (socket_linux.go).
 package sendq
 
 import (
+	"cmp"
 	"errors"
 	"sync"
 	"sync/atomic"
@@ -59,6 +61,7 @@ type Chunk struct {
 	Packets, Forwarded, Bytes int
 
 	queued time.Duration // when its first frame came
+	flows  Flows         // of its runs, if it waits for a UDP socket
 	next   *Chunk
 }
 
@@ -69,6 +72,8 @@ var chunks = sync.Pool{New: func() any { return &Chunk{Frames: make([]byte, 0, C
 type Queue struct {
 	Budget *Budget // may be nil
 
+	limit      int           // of chunks; 0: maxChunks
+	slack      time.Duration // delay that CoDel ignores
 	head, tail *Chunk
 	len        int
 	codel      codel
@@ -98,7 +103,7 @@ func (q *Queue) Tail(bytes int, now time.Duration) (*Chunk, error) {
 	switch {
 	case q.tail != nil && len(q.tail.Frames)+bytes <= ChunkLen:
 		return q.tail, nil
-	case q.len == maxChunks:
+	case q.len == cmp.Or(q.limit, maxChunks):
 		return nil, ErrFull
 	case !q.Budget.take(q.Empty()):
 		return nil, ErrBudget
@@ -129,7 +134,7 @@ func (q *Queue) Pop(now time.Duration) *Chunk {
 	if q.Empty() {
 		q.tail = nil
 	}
-	if q.codel.shouldDrop(now-c.queued, now) {
+	if q.codel.shouldDrop(now-c.queued-q.slack, now) {
 		q.dropDue = true
 	}
 	return c

@@ -1,0 +1,26 @@
+package sendq
+
+import "net/netip"
+
+// SocketBuffer is the SO_SNDBUF in bytes for a UDP socket with queues. A larger buffer
+// only moves waiting packets into the network card's queue, where they delay all others.
+const SocketBuffer = 256 << 10
+
+// Flows is a set of flows. Several flows share a bit, so it may hold too many, but never too few.
+type Flows uint64
+
+// Flow returns the set with the flow of a hash.
+func Flow(hash uint32) Flows { return 1 << (hash % 64) }
+
+// A Run is the datagrams of one send with UDP_SEGMENT.
+type Run struct {
+	To   netip.AddrPort // not valid for a connected socket
+	Data []byte
+	Size int // bytes of each datagram but the last
+	ECN  uint8
+	// Flows has the flows of the inner packets. A run without any, such as a probe, is never queued.
+	Flows Flows
+}
+
+// Count returns the number of datagrams.
+func (r Run) Count() int { return (len(r.Data) + r.Size - 1) / r.Size }
