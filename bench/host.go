@@ -1,7 +1,6 @@
 package bench
 
 import (
-	"bufio"
 	"fmt"
 	"os"
 	"strings"
@@ -10,32 +9,30 @@ import (
 	"github.com/ovnd/ovnd/lab"
 )
 
-// hostBusy returns the time since boot in which CPUs were not idle, summed
-// over all CPUs. The kernel counts it in ticks of 10 ms.
+// processStart is the zero of this process's clock.
+var processStart = time.Now()
+
+// hostBusy returns a counter of the time in which CPUs were not idle, summed over all CPUs.
+// Only the difference of two readings in one process has a meaning. Its resolution is 10 ms.
 func hostBusy() (time.Duration, error) {
-	f, err := os.Open("/proc/stat")
+	stat, err := os.ReadFile("/proc/stat")
 	if err != nil {
 		return 0, err
 	}
-	defer f.Close()
-	line, err := bufio.NewReader(f).ReadString('\n')
-	if err != nil {
+	return busyTime(string(stat), time.Since(processStart))
+}
+
+// busyTime subtracts the idle time in the text of /proc/stat from the elapsed time of all CPUs.
+// A tickless kernel measures idle time with a clock. It only samples the other columns at its tick,
+// so they miss paced traffic, or count it many times over. Steal time is not subtracted, because it
+// overlaps idle time whenever a virtual CPU wakes up late.
+func busyTime(stat string, elapsed time.Duration) (time.Duration, error) {
+	var user, nice, system, idle, iowait time.Duration // in units of 10 ms, see proc_stat(5)
+	if _, err := fmt.Sscanf(stat, "cpu %d %d %d %d %d", &user, &nice, &system, &idle, &iowait); err != nil {
 		return 0, fmt.Errorf("/proc/stat: %w", err)
 	}
-	// proc_stat(5): cpu user nice system idle iowait irq softirq steal …
-	const idle, iowait, softirq = 4, 5, 7
-	var ticks int64
-	for i, field := range strings.Fields(line) {
-		if i == 0 || i == idle || i == iowait || i > softirq {
-			continue
-		}
-		var n int64
-		if _, err := fmt.Sscan(field, &n); err != nil {
-			return 0, fmt.Errorf("/proc/stat: %w", err)
-		}
-		ticks += n
-	}
-	return time.Duration(ticks) * 10 * time.Millisecond, nil
+	cpus := strings.Count(stat, "\ncpu") // also those that this process may not use
+	return time.Duration(cpus)*elapsed - (idle+iowait)*10*time.Millisecond, nil
 }
 
 // usage is what a process has used since its start, according to the kernel.

@@ -166,14 +166,15 @@ func (w *window) per(units float64) (ends [2]float64, both, host float64) {
 	for k := range ends {
 		ends[k] = (w.to.tools[k].cpu - w.from.tools[k].cpu).Seconds() / units
 		both += ends[k]
-		host += (w.to.machines[k] - w.from.machines[k]).Seconds() / units
+		host += w.cores(k) * w.seconds() / units
 	}
 	return ends, both, host
 }
 
 // cores returns how many CPUs of a machine were busy.
 func (w *window) cores(machine int) float64 {
-	return (w.to.machines[machine] - w.from.machines[machine]).Seconds() / w.seconds()
+	busy := max(w.to.machines[machine]-w.from.machines[machine], 0) // idle time is rounded
+	return busy.Seconds() / w.seconds()
 }
 
 // awaitMore waits until count returns more than before, which shows that traffic
