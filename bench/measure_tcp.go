@@ -1,0 +1,151 @@
+package bench
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/ovnd/ovnd/bench/report"
+	"github.com/ovnd/ovnd/bench/traffic"
+)
+
+// bulk returns a test with TCP flows from a to b that send as fast as possible.
+func bulk(flows int) test {
+	title := "TCP, one flow"
+	if flows > 1 {
+		title = fmt.Sprintf("TCP, %d flows", flows)
+	}
+	return test{
+		name: fmt.Sprintf("tcp%d", flows), title: title, metrics: bulkMetrics, dials: true,
+		measure: func(ctx context.Context, m *measurement) (report.Round, error) { return m.bulk(ctx, flows, 0) },
+	}
+}
+
+// both returns a test with one TCP flow in each direction at the same time.
+func both() test {
+	return test{
+		name: "tcp-both", title: "TCP, one flow in each direction", metrics: bothMetrics,
+		measure: func(ctx context.Context, m *measurement) (report.Round, error) { return m.bulk(ctx, 1, 1) },
+		skip: func(p *plane) string {
+			if p.ends[0].sink == nil {
+				return "nothing reaches the source's side"
+			}
+			return ""
+		},
+	}
+}
+
+func (m *measurement) bulk(ctx context.Context, there, back int) (round report.Round, err error) {
+	before, err := m.sinks()
+	if err != nil {
+		return round, err
+	}
+	var sources []*child
+	defer func() {
+		for _, s := range sources {
+			s.end()
+		}
+	}()
+	for end, flows := range []int{there, back} {
+		if flows == 0 {
+			continue
+		}
+		s, err := m.source(end, traffic.Spec{TCPFlows: flows})
+		if err != nil {
+			return round, err
+		}
+		sources = append(sources, s)
+		if err := m.awaitArrival(ctx, bytesAt(1-end), before); err != nil {
+			return round, err
+		}
+	}
+	if a := m.plane.ends[0]; m.plane.library != nil { // the source's CPU time is the stack's
+		a.tools = []*process{{Process: sources[0].Process, child: sources[0]}}
+		defer func() { a.tools = nil }()
+	}
+	w, err := m.observe(ctx, (*instant).bytes)
+	if err != nil {
+		return round, err
+	}
+	var sent uint64
+	for _, s := range sources {
+		c, err := s.stop()
+		if err != nil {
+			return round, err
+		}
+		sent += c.Bytes
+	}
+	bytes := w.bytes(0) + w.bytes(1)
+	if bytes == 0 {
+		return round, errors.New("no TCP data arrived")
+	}
+	round = w.bulkRound(bytes)
+	if m.plane.proxied {
+		delete(round.Values, calls)
+		delete(round.Values, copies)
+	}
+	if back == 0 {
+		m.plane.capacity = bytes * 8 / w.seconds()
+	} else {
+		round.Values[forward] = w.bytes(1) * 8 / 1e9 / w.seconds()
+		round.Values[backward] = w.bytes(0) * 8 / 1e9 / w.seconds()
+	}
+	round.Intervals = []report.Intervals{{Metric: throughput, Seconds: m.interval.Seconds(), Values: m.rates(w.intervals)}}
+	return round, m.verifyTCP(ctx, before, sent)
+}
+
+// rates converts the bytes of intervals to Gbit/s. A shorter interval at the end is
+// left out.
+func (m *measurement) rates(intervals []uint64) []float64 {
+	out := make([]float64, 0, len(intervals))
+	for _, n := range intervals[:int(m.window/m.interval)] {
+		out = append(out, float64(n)*8/1e9/m.interval.Seconds())
+	}
+	return out
+}
+
+func (w *window) bulkRound(bytes float64) report.Round {
+	ends, both, host := w.per(bytes / 1e9)
+	values := map[string]float64{
+		throughput: bytes * 8 / 1e9 / w.seconds(),
+		cpu:        both, cpuSender: ends[0], cpuReceiver: ends[1], cpuHost: host,
+	}
+	var used usage
+	for k := range w.to.tools {
+		used.add(w.to.tools[k].since(w.from.tools[k]))
+	}
+	if used.cpu > 0 { // otherwise the plane has no processes
+		values[calls] = float64(used.calls) / (bytes / 1e9)
+		values[copies] = float64(used.moved+used.octets) / bytes
+	}
+	if made := w.to.allocs - w.from.allocs; w.to.allocs > 0 {
+		values[allocs] = float64(made) / (bytes / 1e9)
+	}
+	return report.Round{Values: values}
+}
+
+// verifyTCP waits until all sent bytes have arrived, if data is verified.
+func (m *measurement) verifyTCP(ctx context.Context, before instant, sent uint64) error {
+	if !m.plane.setup.verify {
+		return nil
+	}
+	ctx, cancel := context.WithTimeoutCause(ctx, childTimeout, errors.New("data is missing"))
+	defer cancel()
+	for {
+		now, err := m.sinks()
+		if err != nil {
+			return err
+		}
+		if err := now.corruption(before); err != nil {
+			return err
+		}
+		arrived := now.bytes() - before.bytes()
+		if arrived == sent {
+			return nil
+		}
+		if err := m.wait(ctx, 10*time.Millisecond); err != nil {
+			return fmt.Errorf("%d of %d bytes arrived: %w", arrived, sent, err)
+		}
+	}
+}
