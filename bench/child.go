@@ -151,16 +151,19 @@ type reply struct {
 	Text   string `json:"text,omitempty"` // result of a command
 	Error  string `json:"error,omitempty"`
 
-	// An agent adds these: its own age, and the CPU time of the child and of the machine.
+	// Clock is the child's age when it read its counters. Rates use it, because the answer may wait in a link's queue.
 	Clock time.Duration `json:"clock,omitempty"`
-	CPU   time.Duration `json:"cpu,omitempty"`
-	Busy  time.Duration `json:"busy,omitempty"`
+
+	// An agent adds these: the CPU time of the child and of the machine.
+	CPU  time.Duration `json:"cpu,omitempty"`
+	Busy time.Duration `json:"busy,omitempty"`
 }
 
 func replyOf(c traffic.Counters) reply {
+	r := reply{Counters: c, Clock: time.Since(processStart)}
 	sample := []metrics.Sample{{Name: "/gc/heap/allocs:objects"}}
 	metrics.Read(sample)
-	r := reply{Counters: c, Allocs: sample[0].Value.Uint64()}
+	r.Allocs = sample[0].Value.Uint64()
 	r.Calls, r.Moved = uring.Usage()
 	return r
 }

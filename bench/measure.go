@@ -3,6 +3,7 @@ package bench
 import (
 	"context"
 	"fmt"
+	"math"
 	"slices"
 	"time"
 
@@ -109,11 +110,12 @@ type measurement struct {
 
 // An instant holds the values of all counters at one moment.
 type instant struct {
-	at       time.Time
+	at       time.Duration // by the clock of the receiver
 	sinks    [2]reply
 	tools    [2]usage         // of the plane's processes, by end
 	allocs   uint64           // heap objects of the planes' Go programs that are children
 	machines [2]time.Duration // CPU time of this one, and of the peer
+	clocks   [2]time.Duration // of the machines, when their CPU time was read
 }
 
 func (i *instant) bytes() uint64   { return i.sinks[0].Bytes + i.sinks[1].Bytes }
@@ -141,22 +143,35 @@ func (m *measurement) instant() (i instant, err error) {
 			i.tools[k].add(usage{cpu: r.CPU, calls: r.Calls, moved: r.Moved})
 		}
 	}
-	if i.machines[0], err = hostBusy(); m.plane.setup.real != nil {
-		i.machines[1] = i.sinks[1].Busy
-	}
+	i.clocks = [2]time.Duration{time.Since(processStart), i.sinks[1].Clock}
+	i.machines[1] = i.sinks[1].Busy // 0 without a peer
+	i.machines[0], err = hostBusy()
 	return i, err
 }
 
 // A window holds the counters at the start and the end of the measured time.
 type window struct {
-	from, to  instant
-	intervals []uint64 // bytes in each interval
+	from, to instant
+	readings []instant // of the sinks: from, to, and those between them
 }
 
-func (w *window) seconds() float64 { return w.to.at.Sub(w.from.at).Seconds() }
+func (w *window) seconds() float64 { return (w.to.at - w.from.at).Seconds() }
 
 func (w *window) bytes(end int) float64 {
 	return float64(w.to.sinks[end].Bytes - w.from.sinks[end].Bytes)
+}
+
+// gbits returns the Gbit/s that arrived at an end.
+func (w *window) gbits(end int) float64 {
+	return perSecond(w.bytes(end)*8/1e9, w.to.sinks[end].Clock-w.from.sinks[end].Clock)
+}
+
+// perSecond returns a rate, or 0 if no time has passed.
+func perSecond(amount float64, d time.Duration) float64 {
+	if d <= 0 {
+		return 0
+	}
+	return amount / d.Seconds()
 }
 
 // per divides the used CPU seconds by units: those of each end's processes,
@@ -173,7 +188,7 @@ func (w *window) per(units float64) (ends [2]float64, both, host float64) {
 // cores returns how many CPUs of a machine were busy.
 func (w *window) cores(machine int) float64 {
 	busy := max(w.to.machines[machine]-w.from.machines[machine], 0) // idle time is rounded
-	return busy.Seconds() / w.seconds()
+	return perSecond(busy.Seconds(), w.to.clocks[machine]-w.from.clocks[machine])
 }
 
 // awaitMore waits until count returns more than before, which shows that traffic
@@ -223,10 +238,26 @@ func (m *measurement) awaitArrival(ctx context.Context, count gauge, before inst
 	}, count(&before))
 }
 
+// warmUp waits until the traffic is steady. On a slow line TCP's slow start overflows the queue, and
+// the receiver gets the data behind the losses in a burst, some round trips later. A window that began
+// before the burst would count more than the line has carried in it.
+func (m *measurement) warmUp(ctx context.Context) error {
+	const roundTrips, longest = 4, 4 * time.Second
+	if err := m.wait(ctx, m.warmup); err != nil || !m.plane.setup.isLimited() {
+		return err
+	}
+	asked := time.Now()
+	if _, err := m.sinks(); err != nil { // a peer's answer crosses the loaded link
+		return err
+	}
+	line := m.plane.setup.line
+	return m.wait(ctx, min(roundTrips*max(time.Since(asked), line.Queue+2*line.Delay), longest))
+}
+
 // observe waits for the warm-up and the window, and returns the counters of the
 // window. If count has not grown in the window, the window lasts until it does.
 func (m *measurement) observe(ctx context.Context, count gauge) (w window, err error) {
-	if err = m.wait(ctx, m.warmup); err != nil {
+	if err = m.warmUp(ctx); err != nil {
 		return w, err
 	}
 	if w.from, err = m.instant(); err != nil {
@@ -250,9 +281,11 @@ func (m *measurement) observe(ctx context.Context, count gauge) (w window, err e
 		if err != nil {
 			return w, err
 		}
-		w.intervals = append(w.intervals, now.bytes()-last.bytes())
+		w.readings = append(w.readings, last)
 		if m.progress != nil {
-			m.progress(last.at.Sub(w.from.at), now.at.Sub(w.from.at), now.bytes()-last.bytes(), now.packets()-last.packets())
+			part := window{from: last, to: now}
+			bytes := (part.gbits(0) + part.gbits(1)) * 1e9 / 8 * part.seconds() // each end has its own clock
+			m.progress(last.at-w.from.at, now.at-w.from.at, uint64(math.Round(bytes)), now.packets()-last.packets())
 		}
 		last = now
 		done += step
@@ -263,6 +296,7 @@ func (m *measurement) observe(ctx context.Context, count gauge) (w window, err e
 		}
 		w.to, err = m.instant()
 	}
+	w.readings = append(w.readings, w.to)
 	m.observed = &w
 	return w, err
 }
@@ -284,9 +318,7 @@ func (m *measurement) sinks() (i instant, err error) {
 		i.sinks[1].Packets += c.Packets
 		i.sinks[1].Corrupt += c.Corrupt
 	}
-	if i.at = time.Now(); m.plane.setup.real != nil { // the peer's answer may have waited in the link's queue
-		i.at = siteEpoch.Add(i.sinks[1].Clock)
-	}
+	i.at = i.sinks[1].Clock
 	return i, nil
 }
 

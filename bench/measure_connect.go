@@ -65,7 +65,9 @@ func (m *measurement) connects(ctx context.Context, request bool) (round report.
 	if n == 0 {
 		return round, errors.New("no connections were opened")
 	}
-	_, both, host := w.per(n / 1e6)
-	round.Values = map[string]float64{opened: n / w.seconds(), cpu: both, cpuHost: host}
+	rate := perSecond(n, after.Clock-before.Clock)
+	m.observed = &w
+	_, both, host := w.per(rate * w.seconds() / 1e6)
+	round.Values = map[string]float64{opened: rate, cpu: both, cpuHost: host}
 	return round, nil
 }

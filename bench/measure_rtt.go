@@ -78,7 +78,7 @@ func (m *measurement) besideFlow(ctx context.Context, spec traffic.Spec, measure
 	if err := m.awaitArrival(ctx, bytesAt(1), before); err != nil {
 		return round, err
 	}
-	if err := m.wait(ctx, m.warmup); err != nil {
+	if err := m.warmUp(ctx); err != nil {
 		return round, err
 	}
 	if before, err = m.sinks(); err != nil {
@@ -91,8 +91,8 @@ func (m *measurement) besideFlow(ctx context.Context, spec traffic.Spec, measure
 	if err != nil {
 		return round, err
 	}
-	round.Values[throughput] = float64(after.bytes()-before.bytes()) * 8 / 1e9 / after.at.Sub(before.at).Seconds()
-	_, err = source.stop()
+	round.Values[throughput] = (&window{from: before, to: after}).gbits(1)
+	_, err = m.stopFlows(ctx, source)
 	return round, err
 }
 

@@ -62,9 +62,10 @@ func search(load datagrams, length time.Duration) test {
 
 func searchAtLimit(v map[string]float64) bool { return v[pdr] >= nearLimit*v[ceiling] }
 
-// trialLength returns the length of a search's trials.
-func trialLength(asked, window time.Duration) time.Duration {
-	return cmp.Or(asked, max(window/4, 100*time.Millisecond))
+// trialLength returns the length of a search's trials. A line's queue takes what exceeds
+// its rate, which adds up to 5 % to the result in a trial of twenty times its length.
+func trialLength(asked, window, queue time.Duration) time.Duration {
+	return cmp.Or(asked, max(window/4, 100*time.Millisecond, 20*queue))
 }
 
 func (m *measurement) search(ctx context.Context, to netip.AddrPort, load datagrams, length time.Duration) (round report.Round, err error) {
@@ -79,7 +80,8 @@ func (m *measurement) search(ctx context.Context, to netip.AddrPort, load datagr
 	if err != nil {
 		return round, err
 	}
-	found, err := searchRates(func(rate float64) (trial, error) { return m.trial(ctx, source, rate, trialLength(length, m.window)) })
+	length = trialLength(length, m.window, p.setup.line.Queue)
+	found, err := searchRates(func(rate float64) (trial, error) { return m.trial(ctx, source, rate, length) })
 	if err != nil {
 		return round, err
 	}

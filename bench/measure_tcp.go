@@ -68,13 +68,9 @@ func (m *measurement) bulk(ctx context.Context, there, back int) (round report.R
 	if err != nil {
 		return round, err
 	}
-	var sent uint64
-	for _, s := range sources {
-		c, err := s.stop()
-		if err != nil {
-			return round, err
-		}
-		sent += c.Bytes
+	sent, err := m.stopFlows(ctx, sources...)
+	if err != nil {
+		return round, err
 	}
 	bytes := w.bytes(0) + w.bytes(1)
 	if bytes == 0 {
@@ -88,27 +84,54 @@ func (m *measurement) bulk(ctx context.Context, there, back int) (round report.R
 	if back == 0 {
 		m.plane.capacity = bytes * 8 / w.seconds()
 	} else {
-		round.Values[forward] = w.bytes(1) * 8 / 1e9 / w.seconds()
-		round.Values[backward] = w.bytes(0) * 8 / 1e9 / w.seconds()
+		round.Values[forward] = w.gbits(1)
+		round.Values[backward] = w.gbits(0)
 	}
-	round.Intervals = []report.Intervals{{Metric: throughput, Seconds: m.interval.Seconds(), Values: m.rates(w.intervals)}}
+	round.Intervals = []report.Intervals{w.intervals()}
 	return round, m.verifyTCP(ctx, before, sent)
 }
 
-// rates converts the bytes of intervals to Gbit/s. A shorter interval at the end is
-// left out.
-func (m *measurement) rates(intervals []uint64) []float64 {
-	out := make([]float64, 0, len(intervals))
-	for _, n := range intervals[:int(m.window/m.interval)] {
-		out = append(out, float64(n)*8/1e9/m.interval.Seconds())
+// stopFlows ends TCP sources, and returns the bytes that they have sent. A slow line would carry their
+// send buffers for seconds, into the next measurement. So there they are killed, which resets their flows.
+func (m *measurement) stopFlows(ctx context.Context, sources ...*child) (sent uint64, err error) {
+	set, finish := m.plane.setup, (*child).stop
+	if set.isLimited() && !set.verify && m.plane.library == nil {
+		finish = (*child).counters
 	}
-	return out
+	for _, s := range sources {
+		c, err := finish(s)
+		if err != nil {
+			return 0, err
+		}
+		s.end()
+		sent += c.Bytes
+	}
+	if set.real != nil { // all subjects share its queue
+		_, err = m.waitDrained(ctx)
+	}
+	return sent, err
+}
+
+// intervals returns the Gbit/s in equal parts of the window. The readings are not evenly spaced, because each
+// may have waited for a CPU or in the link's queue. So a part gets its share of each step that overlaps it.
+func (w *window) intervals() report.Intervals {
+	values := make([]float64, len(w.readings)-1)
+	length := w.seconds() / float64(len(values))
+	for i := range values {
+		step := window{from: w.readings[i], to: w.readings[i+1]}
+		from, to := (step.from.at-w.from.at).Seconds()/length, (step.to.at-w.from.at).Seconds()/length
+		for part := int(from); part < len(values) && float64(part) < to; part++ {
+			overlap := min(to, float64(part+1)) - max(from, float64(part))
+			values[part] += overlap * (step.gbits(0) + step.gbits(1))
+		}
+	}
+	return report.Intervals{Metric: throughput, Seconds: length, Values: values}
 }
 
 func (w *window) bulkRound(bytes float64) report.Round {
 	ends, both, host := w.per(bytes / 1e9)
 	values := map[string]float64{
-		throughput: bytes * 8 / 1e9 / w.seconds(),
+		throughput: w.gbits(0) + w.gbits(1),
 		cpu:        both, cpuSender: ends[0], cpuReceiver: ends[1], cpuHost: host,
 	}
 	var used usage

@@ -74,9 +74,6 @@ func (s *setup) together(rate float64) int {
 func (m *measurement) transfer(ctx context.Context, download bool) (round report.Round, err error) {
 	p := m.plane
 	p.restLine() // while the client connects
-	if err := m.drained(ctx); err != nil {
-		return round, err
-	}
 	spec := traffic.TransferSpec{Spec: p.reach(1, traffic.Spec{}), Download: download, Window: m.window, Interval: m.interval}
 	client, err := p.startAt(p.ends[0], childSpec{Transfer: &spec, Library: p.library})
 	if err != nil {
@@ -109,9 +106,9 @@ func (m *measurement) transferRound(r traffic.TransferResult) report.Round {
 	for _, n := range r.Intervals {
 		bytes += n
 	}
-	rates := m.rates(r.Intervals)
+	rates := make([]float64, m.window/m.interval) // without a shorter interval at the end
 	for i := range rates {
-		rates[i] *= 1e9 / mbit
+		rates[i] = perSecond(float64(r.Intervals[i])*8/mbit, m.interval)
 	}
 	return report.Round{
 		Values: map[string]float64{

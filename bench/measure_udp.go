@@ -55,7 +55,6 @@ func (m *measurement) rate(ctx context.Context, load datagrams, pps int) (round 
 	if err != nil {
 		return round, err
 	}
-	start := time.Now()
 	w, err := m.observe(ctx, (*instant).packets)
 	if err != nil {
 		return round, err
@@ -64,7 +63,6 @@ func (m *measurement) rate(ctx context.Context, load datagrams, pps int) (round 
 	if err != nil {
 		return round, err
 	}
-	took := time.Since(start).Seconds()
 	sent, err := source.stop()
 	if err != nil {
 		return round, err
@@ -80,7 +78,7 @@ func (m *measurement) rate(ctx context.Context, load datagrams, pps int) (round 
 	_, both, host := w.per(packets / 1e6)
 	round.Values = map[string]float64{
 		received:   packets / 1e3 / w.seconds(),
-		offered:    float64(last.Packets-first.Packets) / 1e3 / took,
+		offered:    perSecond(float64(last.Packets-first.Packets)/1e3, last.Clock-first.Clock),
 		loss:       lost(sent.Packets, after.packets()-before.packets()),
 		disordered: 100 * float64(after.sinks[1].Disordered-before.sinks[1].Disordered) / float64(sent.Packets),
 		cpu:        both, cpuHost: host,
@@ -99,14 +97,15 @@ func lost(sent, got uint64) float64 {
 // waitDrained waits until the sinks receive nothing for a while, and returns their
 // counters.
 func (m *measurement) waitDrained(ctx context.Context) (instant, error) {
+	line := m.plane.setup.line
 	last, err := m.sinks()
-	for end := time.Now().Add(longestDrain); err == nil && time.Now().Before(end); {
-		if err = m.wait(ctx, drain); err != nil {
+	for end := time.Now().Add(longestDrain + line.Queue + line.Delay); err == nil && time.Now().Before(end); {
+		if err = m.wait(ctx, drain+line.Delay); err != nil {
 			break
 		}
 		var now instant
 		now, err = m.sinks()
-		if now.packets() == last.packets() {
+		if now.packets() == last.packets() && now.bytes() == last.bytes() {
 			break
 		}
 		last = now

@@ -396,7 +396,7 @@ func (s *series) noteSizes(cfg *PathConfig, mtu int) {
 	for _, name := range tooLarge {
 		s.note("%s bytes of UDP payload do not fit MTU %d: not measured there", name, mtu)
 	}
-	if length := trialLength(cfg.Trial, cfg.Window); slices.Contains(cfg.Tests, TestSearch) && length < time.Second {
+	if length := trialLength(cfg.Trial, cfg.Window, s.planes[0].setup.line.Queue); slices.Contains(cfg.Tests, TestSearch) && length < time.Second {
 		s.note("buffers hide losses in trials of %v: give --trial 2s, or the 60s of RFC 2544", length)
 	}
 }

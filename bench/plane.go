@@ -50,6 +50,9 @@ type setup struct {
 	real       *realLink // nil: one machine
 }
 
+// isLimited reports whether the link may limit the traffic, and not only the CPUs.
+func (s *setup) isLimited() bool { return s.real != nil || s.line.impaired() }
+
 // under returns the underlay addresses of a and b.
 func (s *setup) under() [2]netip.Addr {
 	if s.ipv6 {

@@ -65,7 +65,6 @@ type description struct {
 
 type agentRole struct {
 	spec     agentSpec
-	started  time.Time
 	silence  *time.Timer // nil in new namespaces
 	children map[int]*child
 	queues   map[int][]*os.File // by the agent that has created them
@@ -73,7 +72,7 @@ type agentRole struct {
 }
 
 func newAgentRole(spec agentSpec) *agentRole {
-	return &agentRole{spec: spec, started: time.Now(), children: make(map[int]*child), queues: make(map[int][]*os.File)}
+	return &agentRole{spec: spec, children: make(map[int]*child), queues: make(map[int][]*os.File)}
 }
 
 func (r *agentRole) run(ctx context.Context, ready func()) error {
@@ -124,13 +123,12 @@ func (r *agentRole) do(_ context.Context, args []string) (answer reply, err erro
 	return answer, err
 }
 
-// relay asks a child, and adds this machine's clocks to the answer.
+// relay asks a child, and adds CPU times to the answer.
 func (r *agentRole) relay(c *child, q agentRequest) (reply, error) {
 	answer, err := c.ask(q.Ask, q.Timeout)
 	if err != nil {
 		return answer, err
 	}
-	answer.Clock = time.Since(r.started)
 	answer.CPU, _ = c.CPU() // it may have ended with this answer
 	answer.Busy, err = hostBusy()
 	return answer, err

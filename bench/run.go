@@ -207,8 +207,12 @@ func (s *series) measureOne(ctx context.Context, t test, p *plane, n int) (repor
 	if err := context.Cause(p.lost); err != nil {
 		return report.Round{}, err
 	}
-	p.startLine(n)
 	m := &measurement{plane: p, round: n, warmup: s.timing.Warmup, window: s.timing.Window, interval: interval(s.timing.Window), progress: s.progress.Interval}
+	p.restLine()
+	if err := m.drained(ctx); err != nil {
+		return report.Round{}, err
+	}
+	p.startLine(n)
 	round, err := t.measure(ctx, m)
 	if _, hasCPU := round.Values[cpuHost]; hasCPU && p.setup.real != nil {
 		for machine, metric := range coreMetrics {

@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"sync"
 	"sync/atomic"
-	"time"
 )
 
 // A site is the benchmark's end of an agent: see role_agent.go. Its methods are safe for concurrent use.
@@ -63,6 +62,3 @@ func (p *plane) startAt(e *end, spec childSpec) (*child, error) {
 	}
 	return p.startChild(e.host, spec)
 }
-
-// siteEpoch is added to the clock of an agent. Only differences of such times have a meaning.
-var siteEpoch = time.Unix(0, 0)

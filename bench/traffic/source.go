@@ -135,6 +135,9 @@ func (s *Source) runTCP(ctx context.Context) error {
 
 // pourSocket writes to a connected TCP socket until ctx ends.
 func (s *Source) pourSocket(ctx context.Context, flow, fd int) error {
+	// If this process is killed, the kernel resets the flow and discards its unsent data.
+	_ = unix.SetsockoptLinger(fd, unix.SOL_SOCKET, unix.SO_LINGER, &unix.Linger{Onoff: 1}) // every socket has the option
+	defer func() { _ = unix.SetsockoptLinger(fd, unix.SOL_SOCKET, unix.SO_LINGER, &unix.Linger{}) }()
 	defer onEnd(ctx, func() { _ = unix.Shutdown(fd, unix.SHUT_RDWR) })()
 	defer sched.Reserve(1)()
 	var scheduler sched.Pace
@@ -205,7 +208,7 @@ func (p *tcpPace) wait(ctx context.Context) int {
 	gap := unix.NsecToTimespec(pacing.Nanoseconds())
 	for ctx.Err() == nil {
 		due := time.Since(p.since).Seconds()*p.rate - p.sent
-		if due > p.rate*tooLate.Seconds() {
+		if due > max(p.rate*tooLate.Seconds(), 2*least) {
 			// The path is too slow for the rate. The delay is not made up for.
 			p.sent += due - least
 			due = least
