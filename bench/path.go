@@ -265,13 +265,12 @@ func runPlanes(ctx context.Context, group string, cfg PathConfig) (*report.Repor
 
 // setups returns the settings of each series.
 func (c *PathConfig) setups() (out []*setup) {
-	transfers := slices.Contains(c.Tests, TestUpload) || slices.Contains(c.Tests, TestDownload)
 	for _, line := range c.lines() {
 		for _, mtu := range c.MTUs {
 			for _, workers := range c.Workers {
 				out = append(out, &setup{
 					mtu: mtu, link: c.Link, line: line, seed: c.Seed, parallel: c.Parallel, ipv6: c.IPv6, workers: workers,
-					congestion: c.Congestion, alignTCP: transfers || line.impaired(), verify: c.Verify, buffer: int(c.SocketBuffer),
+					congestion: c.Congestion, verify: c.Verify, buffer: int(c.SocketBuffer),
 				})
 			}
 		}
@@ -379,10 +378,13 @@ func (c *PathConfig) tests(noICMP bool, mtu int) (out []test) {
 
 // noteCongestion corrects the report if a host could not be given the run's congestion control.
 func (s *series) noteCongestion() {
+	if set := s.planes[0].setup; set.congestion == "bbr" && set.link != LinkVeth && !set.isLimited() {
+		s.note("BBR paces single segments on --link %s, which slows TCP outside a tunnel: use --congestion cubic", set.link)
+	}
 	for _, p := range s.planes {
 		if p.congestionErr != nil {
 			s.report.Settings.Congestion = p.setup.congestion + " in part"
-			s.note("%s: uploads, downloads and the subject's own connections may use this machine's default congestion control: %v", p.subject, p.congestionErr)
+			s.note("%s: uploads, downloads and the subject's own connections may use a machine's default congestion control: %v", p.subject, p.congestionErr)
 		}
 	}
 }

@@ -41,7 +41,6 @@ type setup struct {
 	line       Line
 	seed       uint64 // of the line's losses
 	parallel   int    // planes that transfer at the same time; 0: by the line's rate
-	alignTCP   bool   // see plane.alignTCP
 	ipv6       bool   // underlay address family
 	workers    int    // of ovnd's data planes; 0: the default number
 	buffer     int    // see PathConfig.SocketBuffer

@@ -2,6 +2,7 @@ package bench
 
 import (
 	"errors"
+	"slices"
 
 	"github.com/ovnd/ovnd/lab"
 )
@@ -51,14 +52,11 @@ func (p *plane) lineStats(download bool) lab.LinkStats {
 	return up
 }
 
-// alignTCP makes the hosts' TCP comparable in a run that needs it. All connections get the run's
+// alignTCP makes the hosts' TCP comparable. All connections get the run's
 // congestion control, also those of a subject's own programs, and none inherits the metrics of an
 // earlier one. Call it after adding addresses or routes, and before programs connect.
 func (p *plane) alignTCP() {
-	if !p.setup.alignTCP {
-		return
-	}
-	for _, h := range []*lab.Host{p.ends[0].host, p.ends[1].host, p.router} {
+	for _, h := range slices.Concat([]*lab.Host{p.ends[0].host, p.ends[1].host, p.router}, p.ends[0].others, p.ends[1].others) {
 		if h == nil {
 			continue
 		}

@@ -223,6 +223,7 @@ func (p *plane) behindA() (*lab.Host, error) {
 
 // moveSource makes sandbox the source's host. It cannot be reached from b.
 func (p *plane) moveSource(sandbox *lab.Host) {
+	p.alignTCP() // while the host of the gateway is still an end
 	p.ends[0].host = sandbox
 }
 

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
+	"slices"
 
 	"github.com/ovnd/ovnd/bench/traffic"
 	"github.com/ovnd/ovnd/encap"
@@ -18,7 +19,7 @@ func openReal(ctx context.Context, s *setup, subject string) (*plane, error) {
 	p := &plane{subject: subject, setup: s, ends: [2]*end{{}, {}}, proxied: true, noICMP: true}
 	p.lost, p.lose = context.WithCancelCause(context.Background())
 	p.close = func() {
-		for _, c := range p.remote {
+		for _, c := range slices.Backward(p.remote) { // an agent ends after its children
 			c.end()
 		}
 		p.lose(errors.New("closed"))
@@ -52,13 +53,21 @@ func (p *plane) startOn(at *site, spec childSpec, device *site) (*child, error) 
 }
 
 // buildBare measures the link itself. Only the peer has a sink, which takes packets from this machine alone.
-func (p *plane) buildBare() (err error) {
+func (p *plane) buildBare() error {
 	l := p.setup.real
 	p.mtu = l.mtu
 	a, b := p.ends[0], p.ends[1]
 	a.site, b.site, b.addr = l.sites[0], l.sites[1], netip.AddrPortFrom(l.peer, l.port)
-	sink := &traffic.SinkSpec{Listen: netip.AddrPortFrom(l.own[1], l.port), OnlyFrom: l.seen[l.port].Addr(), Verify: p.setup.verify}
-	b.sink, err = p.startOn(b.site, childSpec{Sink: sink}, nil)
+	return p.startRealSink(b, traffic.SinkSpec{Listen: netip.AddrPortFrom(l.own[1], l.port), OnlyFrom: l.seen[l.port].Addr()})
+}
+
+// startRealSink starts the sink of an end, with the run's congestion control if the machine allows it.
+func (p *plane) startRealSink(e *end, spec traffic.SinkSpec) (err error) {
+	spec.Verify, spec.Congestion = p.setup.verify, p.setup.congestion
+	if e.sink, err = p.startOn(e.site, childSpec{Sink: &spec}, nil); err != nil {
+		p.congestionErr, spec.Congestion = fmt.Errorf("%s does not allow %s", e.site.name, spec.Congestion), ""
+		e.sink, err = p.startOn(e.site, childSpec{Sink: &spec}, nil)
+	}
 	return err
 }
 
@@ -76,8 +85,7 @@ func (p *plane) startTunnel(side, queues int, dataPlane childSpec) error {
 		return err
 	}
 	e.tools = append(e.tools, &process{child: c})
-	e.sink, err = e.site.start(childSpec{Sink: &traffic.SinkSpec{Listen: e.addr, Verify: p.setup.verify}}, nil)
-	return err
+	return p.startRealSink(e, traffic.SinkSpec{Listen: e.addr})
 }
 
 func (p *plane) tunnelPort() uint16 { return p.setup.real.tunnelPort(p.subject) }

@@ -38,6 +38,8 @@ type SinkSpec struct {
 	Verify bool           `json:"verify,omitempty"` // compare every byte; the sources must have Verify too
 	// OnlyFrom, if valid, is the only address that the sink serves.
 	OnlyFrom netip.Addr `json:"only_from,omitzero"`
+	// Congestion is the TCP congestion control of downloads; "": the system's default.
+	Congestion string `json:"congestion,omitempty"`
 }
 
 // A Sink accepts TCP connections and UDP datagrams at one address and discards the
@@ -72,7 +74,7 @@ func NewSink(spec SinkSpec) (_ *Sink, err error) {
 	if addr.Addr().IsMulticast() {
 		s.udp, err = net.ListenMulticastUDP("udp", nil, net.UDPAddrFromAddrPort(addr))
 	} else {
-		err = s.listen(addr)
+		err = s.listen(addr, spec.Congestion)
 	}
 	if err != nil {
 		return nil, err
@@ -82,7 +84,7 @@ func NewSink(spec SinkSpec) (_ *Sink, err error) {
 }
 
 // listen opens all sockets at a unicast address.
-func (s *Sink) listen(addr netip.AddrPort) (err error) {
+func (s *Sink) listen(addr netip.AddrPort, congestion string) (err error) {
 	for l, at := range map[**net.TCPListener]netip.AddrPort{
 		&s.tcp: addr, &s.greet: GreetAddr(addr), &s.answer: requestAddr(addr), &s.transfers: TransferAddr(addr), &s.rr: rrAddr(addr),
 	} {
@@ -96,7 +98,8 @@ func (s *Sink) listen(addr netip.AddrPort) (err error) {
 	if s.udp, err = net.ListenUDP("udp", net.UDPAddrFromAddrPort(addr)); err != nil {
 		return err
 	}
-	return errors.Join(s.only.filter(s.echo), s.only.filter(s.udp))
+	raw, _ := s.transfers.SyscallConn() // it is open
+	return errors.Join(setCongestion(raw, congestion), s.only.filter(s.echo), s.only.filter(s.udp))
 }
 
 // close closes all open sockets.

@@ -22,7 +22,7 @@ const (
 
 // A TransferSpec configures a [Transfer].
 type TransferSpec struct {
-	// Spec says how to reach the sink: To, SOCKS, SOCKSTo and Verify apply.
+	// Spec says how to reach the sink: To, SOCKS, SOCKSTo, Congestion and Verify apply.
 	Spec
 	Download bool          `json:"download,omitempty"` // the sink sends
 	Window   time.Duration `json:"window_ns"`          // measured time
@@ -43,8 +43,7 @@ type TransferResult struct {
 }
 
 // A Transfer is an upload or a download on a new TCP connection, so that slow start counts. Beside it,
-// a second connection carries one small request after the other. Both use the congestion control
-// that their stack or route has.
+// a second connection carries one small request after the other.
 type Transfer struct {
 	spec     TransferSpec
 	dial     DialFunc
@@ -85,7 +84,7 @@ func (t *Transfer) connect(ctx context.Context) (net.Conn, error) {
 	if t.dial != nil {
 		return t.dial(ctx, "tcp", to.String())
 	}
-	return t.spec.dialTCP(ctx, new(net.Dialer), to)
+	return t.spec.dialTCP(ctx, t.spec.dialer(), to)
 }
 
 // request returns the time until the sink has answered a small request.
