@@ -194,7 +194,7 @@ func serveChild(text string, in io.Reader, out io.Writer) error {
 		ended <- err
 	}()
 	<-ready
-	if _, err := fmt.Fprintln(out, "ready"); err != nil {
+	if _, err := fmt.Fprintln(out, "\nready"); err != nil { // a login script may have left its line open
 		return err
 	}
 	replies := json.NewEncoder(out)

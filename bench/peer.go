@@ -15,6 +15,7 @@ import (
 
 	"github.com/ovnd/ovnd/bench/report"
 	"github.com/ovnd/ovnd/dataplane"
+	"github.com/ovnd/ovnd/internal/util/buildinfo"
 	"github.com/ovnd/ovnd/lab"
 )
 
@@ -57,7 +58,15 @@ type realLink struct {
 }
 
 func describeMachine() description {
-	return description{report.Version(), report.ThisMachine(lab.User()), dataplane.DefaultWorkers()}
+	number, _, _ := buildinfo.Read()
+	return description{report.Version(), number, report.ThisMachine(lab.User()), dataplane.DefaultWorkers()}
+}
+
+// isSameProgram reports whether two machines run the same source. A build in a work tree records its commit as
+// Version, and "go install" the module's version. Number is the same for both, but ignores uncommitted changes.
+func (d *description) isSameProgram(other *description) bool {
+	isClean := !strings.HasSuffix(d.Version, "dirty") && !strings.HasSuffix(other.Version, "dirty")
+	return d.Version == other.Version || isClean && d.Number == other.Number && !strings.HasSuffix(d.Number, "-dev")
 }
 
 func (c *PathConfig) checkPeer() error {
@@ -91,8 +100,8 @@ func connect(ctx context.Context, peer *Peer, mtu int, lost func(error)) (*realL
 			return nil, err
 		}
 	}
-	if here, there := l.machines[0].Version, l.machines[1].Version; here != there {
-		return nil, fmt.Errorf("%s has ovnd %s, and this machine %s: %s", peer.Name, oneLine(there), here, sameVersion)
+	if here, there := &l.machines[0], &l.machines[1]; !here.isSameProgram(there) {
+		return nil, fmt.Errorf("%s has ovnd %s, and this machine %s: %s", peer.Name, oneLine(there.Version), here.Version, sameVersion)
 	}
 	return l, l.survey(mtu)
 }
@@ -222,7 +231,7 @@ func (l *realLink) checkPorts(p *prober, spec listenSpec) (wait time.Duration, e
 // checkWayBack sets translated. The peer's probes come from another port than the one that this machine has sent to, as those of VXLAN do.
 func (l *realLink) checkWayBack(wait time.Duration) error {
 	here := l.seen[l.port].Addr()
-	if err := l.sites[1].call(agentRequest{Route: here}, &l.own[1]); err != nil {
+	if err := l.sites[1].call(agentRequest{Reached: true}, &l.own[1]); err != nil {
 		return err
 	}
 	l.translated = l.own != [2]netip.Addr{here, l.peer}

@@ -8,6 +8,7 @@ import (
 	"net"
 	"net/netip"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -45,13 +46,14 @@ type prober struct {
 	conns   map[uint16]*net.UDPConn
 	closers []io.Closer
 	answers chan probeSpec // To is the address that the other end has seen
+	reached atomic.Value   // the netip.Addr of this machine at which the last question has arrived
 }
 
 func listenForProbes(spec listenSpec) (*prober, error) {
 	p := &prober{token: spec.Token, conns: make(map[uint16]*net.UDPConn), answers: make(chan probeSpec, 64)}
-	family, level, option := "4", unix.SOL_IP, unix.IP_MTU_DISCOVER
+	family, level, option, info := "4", unix.SOL_IP, unix.IP_MTU_DISCOVER, unix.IP_PKTINFO
 	if spec.IPv6 {
-		family, level, option = "6", unix.SOL_IPV6, unix.IPV6_MTU_DISCOVER
+		family, level, option, info = "6", unix.SOL_IPV6, unix.IPV6_MTU_DISCOVER, unix.IPV6_RECVPKTINFO
 	}
 	fail := func(err error) (*prober, error) {
 		p.close()
@@ -71,7 +73,9 @@ func listenForProbes(spec listenSpec) (*prober, error) {
 		}
 		p.conns[port], p.closers = conn, append(p.closers, conn)
 		raw, _ := conn.SyscallConn() // it is open
-		if cerr := raw.Control(func(fd uintptr) { err = unix.SetsockoptInt(int(fd), level, option, unix.IP_PMTUDISC_PROBE) }); err != nil || cerr != nil {
+		if cerr := raw.Control(func(fd uintptr) {
+			err = errors.Join(unix.SetsockoptInt(int(fd), level, option, unix.IP_PMTUDISC_PROBE), unix.SetsockoptInt(int(fd), level, info, 1))
+		}); err != nil || cerr != nil {
 			return fail(errors.Join(err, cerr))
 		}
 		go p.serve(port, conn)
@@ -97,9 +101,9 @@ func (p *prober) datagram(kind byte, text string, size int) []byte {
 
 // serve runs until conn is closed. It ignores datagrams without the token.
 func (p *prober) serve(port uint16, conn *net.UDPConn) {
-	b := make([]byte, 1<<16)
+	b, info := make([]byte, 1<<16), make([]byte, unix.CmsgSpace(unix.SizeofInet6Pktinfo))
 	for {
-		n, from, err := conn.ReadFromUDPAddrPort(b)
+		n, _, _, from, err := conn.ReadMsgUDPAddrPort(b, info)
 		if err != nil {
 			return
 		}
@@ -108,7 +112,9 @@ func (p *prober) serve(port uint16, conn *net.UDPConn) {
 			continue
 		}
 		if rest[0] == probeQuestion {
-			_, _ = conn.WriteToUDPAddrPort(p.datagram(probeAnswer, from.String(), n), from) // a loss is a result too
+			own, source := answerFrom(info[unix.CmsgLen(0):], from.Addr().Is4())
+			p.reached.Store(own.WithZone(from.Addr().Zone()))
+			_, _, _ = conn.WriteMsgUDPAddrPort(p.datagram(probeAnswer, from.String(), n), source, from) // a loss is a result too
 			continue
 		}
 		seen, _ := netip.ParseAddrPort(strings.TrimRight(string(rest[1:]), "\x00")) // an invalid one is no answer
@@ -117,6 +123,17 @@ func (p *prober) serve(port uint16, conn *net.UDPConn) {
 		default:
 		}
 	}
+}
+
+// answerFrom returns the destination in a datagram's in_pktinfo or in6_pktinfo, and the control message that makes
+// it the source of the answer. A machine with several addresses would otherwise answer from its first one.
+func answerFrom(info []byte, is4 bool) (netip.Addr, []byte) {
+	if is4 {
+		addr := [4]byte(info[8:])
+		return netip.AddrFrom4(addr), unix.PktInfo4(&unix.Inet4Pktinfo{Spec_dst: addr})
+	}
+	addr := [16]byte(info)
+	return netip.AddrFrom16(addr), unix.PktInfo6(&unix.Inet6Pktinfo{Addr: addr})
 }
 
 // probe returns the address from which the other end has got a probe. It is invalid if no answer comes.

@@ -47,7 +47,7 @@ type agentRequest struct {
 	Describe bool          `json:"describe,omitempty"` // the answer is a description
 	Listen   *listenSpec   `json:"listen,omitempty"`   // replaces the ports that answer probes
 	Probe    *probeSpec    `json:"probe,omitempty"`    // the answer is the address that the other end has seen
-	Route    netip.Addr    `json:"route,omitzero"`     // the answer is this machine's address on the way there
+	Reached  bool          `json:"reached,omitempty"`  // the answer is the address of this machine at which probes arrive
 	Start    *childSpec    `json:"start,omitempty"`    // as Child, with the queues of the agent Device
 	Ask      string        `json:"ask,omitempty"`      // for Child
 	Kill     bool          `json:"kill,omitempty"`     // Child
@@ -58,7 +58,8 @@ type agentRequest struct {
 
 // A description is what an agent says about its machine.
 type description struct {
-	Version string
+	Version string // as in a report
+	Number  string // as "ovnd version" prints it
 	Machine report.Machine
 	Workers int // the default
 }
@@ -106,8 +107,8 @@ func (r *agentRole) do(_ context.Context, args []string) (answer reply, err erro
 		r.prober, err = listenForProbes(*q.Listen)
 	case q.Probe != nil && r.prober != nil:
 		result = r.prober.probe(*q.Probe)
-	case q.Route.IsValid():
-		result, err = sourceFor(q.Route)
+	case q.Reached && r.prober != nil:
+		result = r.prober.reached.Load()
 	case q.Start != nil:
 		err = r.start(q.Child, *q.Start, q.Device)
 	case q.Ask != "" && c != nil:
