@@ -1,6 +1,7 @@
 package bench
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"math"
@@ -23,11 +24,19 @@ type test struct {
 	skip func(p *plane) string
 	// dials is set if the test needs nothing but TCP connections from a to b.
 	dials bool
+	// direction is toPeer or fromPeer if the load goes one way. Titles name it in a run with a peer.
+	direction string
 	// atSourceLimit reports whether a round's result is the traffic source's and not the plane's; it may be nil.
 	atSourceLimit func(values map[string]float64) bool
 	// together returns how many planes can run the test at the same time; nil: one.
 	together func(s *setup) int
 }
+
+// Directions of tests.
+const (
+	toPeer   = ", to the peer"
+	fromPeer = ", from the peer"
+)
 
 // skipReason returns why the test cannot run on a plane, or "" if it can.
 func (t *test) skipReason(p *plane) string {
@@ -84,17 +93,24 @@ var (
 		{Name: cpu, Title: "cpu µs/p", Unit: "µs/p", Better: report.LowerIsBetter},
 		{Name: cpuHost, Title: "host µs/p", Unit: "µs/p", Better: report.LowerIsBetter},
 	}
-	// With a peer, tests with CPU time have these too.
-	coreMetrics = []report.Metric{
-		{Name: "cores_sender", Title: "busy cores here", Unit: "cores", Better: report.Informative},
-		{Name: "cores_receiver", Title: "at the peer", Unit: "cores", Better: report.Informative},
-	}
 	openMetrics = []report.Metric{
 		{Name: opened, Unit: "1/s", Better: report.HigherIsBetter},
 		{Name: cpu, Title: "cpu µs/c", Unit: "µs/c", Better: report.LowerIsBetter},
 		{Name: cpuHost, Title: "host µs/c", Unit: "µs/c", Better: report.LowerIsBetter},
 	}
 )
+
+// coreMetrics returns the further metrics of a test with CPU time in a run with a peer: this machine's, and the peer's.
+func (t *test) coreMetrics() []report.Metric {
+	here, there := "cores_sender", "cores_receiver"
+	if t.direction == fromPeer {
+		here, there = there, here
+	}
+	return []report.Metric{
+		{Name: here, Title: "busy cores here", Unit: "cores", Better: report.Informative},
+		{Name: there, Title: "at the peer", Unit: "cores", Better: report.Informative},
+	}
+}
 
 // A measurement is one test on one plane in one round.
 type measurement struct {
@@ -105,6 +121,7 @@ type measurement struct {
 	interval time.Duration // the window is divided into these for progress and report.Intervals
 	progress func(from, to time.Duration, bytes, packets uint64)
 	members  []*child // the sinks of a multicast group; they count as b's
+	receiver *child   // of flows from the peer; it counts as a's sink
 	observed *window  // the last one
 }
 
@@ -303,9 +320,9 @@ func (m *measurement) observe(ctx context.Context, count gauge) (w window, err e
 
 // sinks returns an instant with the counters of the sinks only.
 func (m *measurement) sinks() (i instant, err error) {
-	for k, e := range m.plane.ends {
-		if e.sink != nil {
-			if i.sinks[k], err = e.sink.counters(); err != nil {
+	for k, sink := range []*child{cmp.Or(m.receiver, m.plane.ends[0].sink), m.plane.ends[1].sink} {
+		if sink != nil {
+			if i.sinks[k], err = sink.counters(); err != nil {
 				return i, err
 			}
 		}
@@ -318,7 +335,9 @@ func (m *measurement) sinks() (i instant, err error) {
 		i.sinks[1].Packets += c.Packets
 		i.sinks[1].Corrupt += c.Corrupt
 	}
-	i.at = i.sinks[1].Clock
+	if i.at = i.sinks[1].Clock; m.receiver != nil {
+		i.at = i.sinks[0].Clock
+	}
 	return i, nil
 }
 

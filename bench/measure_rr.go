@@ -44,6 +44,7 @@ func rrPaced() test {
 // rrFull returns a test of requests beside a bulk flow.
 func rrFull() test {
 	t := rrTest(testRRFull, "Requests beside a TCP flow", rrFullMetrics, traffic.Spec{RR: 1})
+	t.direction = toPeer
 	alone := t.measure
 	t.measure = func(ctx context.Context, m *measurement) (report.Round, error) {
 		return m.besideFlow(ctx, traffic.Spec{TCPFlows: 1}, func() (report.Round, error) { return alone(ctx, m) })

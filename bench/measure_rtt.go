@@ -42,6 +42,9 @@ func roundTrips(beside load, udp bool) test {
 	case full:
 		t.name, t.title, t.metrics = "rtt-full", "Round trip beside a TCP flow", rttMetrics
 	}
+	if beside != idle {
+		t.direction = toPeer
+	}
 	if udp {
 		t.title += ", UDP"
 	} else {

@@ -49,7 +49,7 @@ const (
 func search(load datagrams, length time.Duration) test {
 	t := test{
 		name: "loss-search", title: fmt.Sprintf("UDP, highest rate without loss (NDR) and with at most %g %% (PDR)", pdrLoss),
-		params: load.params(), varies: "size", metrics: searchMetrics, atSourceLimit: searchAtLimit,
+		params: load.params(), varies: "size", metrics: searchMetrics, atSourceLimit: searchAtLimit, direction: toPeer,
 		measure: func(ctx context.Context, m *measurement) (report.Round, error) {
 			return m.search(ctx, m.plane.ends[1].addr, load, length)
 		},

@@ -17,9 +17,47 @@ func bulk(flows int) test {
 		title = fmt.Sprintf("TCP, %d flows", flows)
 	}
 	return test{
-		name: fmt.Sprintf("tcp%d", flows), title: title, metrics: bulkMetrics, dials: true,
+		name: fmt.Sprintf("tcp%d", flows), title: title, metrics: bulkMetrics, dials: true, direction: toPeer,
 		measure: func(ctx context.Context, m *measurement) (report.Round, error) { return m.bulk(ctx, flows, 0) },
 	}
+}
+
+// bulkTests returns bulk, and with a peer also its reverse: a real link often has two different rates.
+func (c *PathConfig) bulkTests(flows int) []test {
+	if c.Peer == nil {
+		return []test{bulk(flows)}
+	}
+	back := bulk(flows)
+	back.name, back.direction = back.name+"-reverse", fromPeer
+	back.measure = func(ctx context.Context, m *measurement) (report.Round, error) { return m.reverse(ctx, flows) }
+	return []test{bulk(flows), back}
+}
+
+// reverse measures TCP flows from b to a.
+func (m *measurement) reverse(ctx context.Context, flows int) (round report.Round, err error) {
+	source, err := m.source(0, traffic.Spec{TCPFlows: flows, Reverse: true})
+	if err != nil {
+		return round, err
+	}
+	defer source.end()
+	m.receiver = source
+	if err := m.awaitArrival(ctx, bytesAt(0), instant{}); err != nil {
+		return round, err
+	}
+	w, err := m.observe(ctx, bytesAt(0))
+	if err != nil {
+		return round, err
+	}
+	if wrong := w.to.sinks[0].Corrupt; wrong > 0 {
+		return round, &IntegrityError{wrong}
+	}
+	if round, err = m.bulkRound(&w); err != nil {
+		return round, err
+	}
+	round.Values[cpuSender], round.Values[cpuReceiver] = round.Values[cpuReceiver], round.Values[cpuSender]
+	m.receiver = nil
+	_, err = m.stopFlows(ctx, source)
+	return round, err
 }
 
 // both returns a test with one TCP flow in each direction at the same time.
@@ -72,22 +110,15 @@ func (m *measurement) bulk(ctx context.Context, there, back int) (round report.R
 	if err != nil {
 		return round, err
 	}
-	bytes := w.bytes(0) + w.bytes(1)
-	if bytes == 0 {
-		return round, errors.New("no TCP data arrived")
-	}
-	round = w.bulkRound(bytes)
-	if m.plane.proxied {
-		delete(round.Values, calls)
-		delete(round.Values, copies)
+	if round, err = m.bulkRound(&w); err != nil {
+		return round, err
 	}
 	if back == 0 {
-		m.plane.capacity = bytes * 8 / w.seconds()
+		m.plane.capacity = w.gbits(1) * 1e9
 	} else {
 		round.Values[forward] = w.gbits(1)
 		round.Values[backward] = w.gbits(0)
 	}
-	round.Intervals = []report.Intervals{w.intervals()}
 	return round, m.verifyTCP(ctx, before, sent)
 }
 
@@ -128,7 +159,11 @@ func (w *window) intervals() report.Intervals {
 	return report.Intervals{Metric: throughput, Seconds: length, Values: values}
 }
 
-func (w *window) bulkRound(bytes float64) report.Round {
+func (m *measurement) bulkRound(w *window) (report.Round, error) {
+	bytes := w.bytes(0) + w.bytes(1)
+	if bytes == 0 {
+		return report.Round{}, errors.New("no TCP data arrived")
+	}
 	ends, both, host := w.per(bytes / 1e9)
 	values := map[string]float64{
 		throughput: w.gbits(0) + w.gbits(1),
@@ -138,14 +173,14 @@ func (w *window) bulkRound(bytes float64) report.Round {
 	for k := range w.to.tools {
 		used.add(w.to.tools[k].since(w.from.tools[k]))
 	}
-	if used.cpu > 0 { // otherwise the plane has no processes
+	if used.cpu > 0 && !m.plane.proxied { // the plane has processes, and the kernel counts their calls
 		values[calls] = float64(used.calls) / (bytes / 1e9)
 		values[copies] = float64(used.moved+used.octets) / bytes
 	}
 	if made := w.to.allocs - w.from.allocs; w.to.allocs > 0 {
 		values[allocs] = float64(made) / (bytes / 1e9)
 	}
-	return report.Round{Values: values}
+	return report.Round{Values: values, Intervals: []report.Intervals{w.intervals()}}, nil
 }
 
 // verifyTCP waits until all sent bytes have arrived, if data is verified.

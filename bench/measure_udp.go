@@ -26,7 +26,8 @@ const (
 func rate(load datagrams, pps int) test {
 	return test{
 		name: "udp" + load.name, title: fmt.Sprintf("UDP, %v, %g kpps offered", load, float64(pps)/1e3),
-		metrics: rateMetrics, params: load.params(),
+		metrics: rateMetrics, params: load.params(), direction: toPeer,
+		skip:          func(p *plane) string { return p.setup.real.overload(load, pps) },
 		measure:       func(ctx context.Context, m *measurement) (report.Round, error) { return m.rate(ctx, load, pps) },
 		atSourceLimit: func(v map[string]float64) bool { return v[offered]*1e3 < nearLimit*float64(pps) },
 	}

@@ -317,7 +317,6 @@ func (s *series) measure(ctx context.Context, cfg *PathConfig, set *setup, done,
 	s.describe(cfg.Baselines)
 	s.noteCongestion()
 	s.tests = cfg.tests(s.noICMP(), set.mtu)
-	s.noteSkipped()
 	s.noteSizes(cfg, set.mtu)
 	each := len(s.tests) * len(s.planes) * s.timing.Rounds
 	s.done, s.of = done*each, all*each
@@ -326,6 +325,7 @@ func (s *series) measure(ctx context.Context, cfg *PathConfig, set *setup, done,
 		flows = cfg.Flows
 	}
 	s.warmUp(ctx, flows)
+	s.noteSkipped()
 	return s.run(ctx)
 }
 
@@ -335,9 +335,9 @@ func (c *PathConfig) tests(noICMP bool, mtu int) (out []test) {
 	for _, name := range c.Tests {
 		switch name {
 		case TestTCP:
-			out = append(out, bulk(1))
+			out = append(out, c.bulkTests(1)...)
 		case TestTCPMany:
-			out = append(out, bulk(c.Flows))
+			out = append(out, c.bulkTests(c.Flows)...)
 		case TestTCPBoth:
 			out = append(out, both())
 		case TestUDP:

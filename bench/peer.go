@@ -55,6 +55,7 @@ type realLink struct {
 	// translated is set if NAT or a firewall keeps the machines from sending to each other's own addresses.
 	translated bool
 	mtu        int
+	capacity   float64 // bits per second to the peer, by TCP in the warm-up; 0: unknown
 }
 
 func describeMachine() description {
@@ -296,4 +297,18 @@ func (l *realLink) unfit(sub subjectSpec) string {
 		return "it needs root on a real link: leave out --peer to measure it on one machine"
 	}
 	return "it needs one machine: leave out --peer"
+}
+
+// overload returns why the link, which may be nil, cannot be measured at a rate of datagrams, or "".
+// They would keep its queue full, and ssh would no longer reach the peer's counters.
+func (l *realLink) overload(load datagrams, pps int) string {
+	const headers = 42 // Ethernet, IPv4 and UDP
+	bits := 0.0
+	for _, size := range load.sizes {
+		bits += float64(8*(size+headers)) * float64(pps) / float64(len(load.sizes))
+	}
+	if l == nil || l.capacity == 0 || bits <= l.capacity {
+		return ""
+	}
+	return fmt.Sprintf("the datagrams need %.1f Mbit/s, and TCP got %.1f: lower --udp-rate", bits/mbit, l.capacity/mbit)
 }

@@ -123,6 +123,9 @@ func (s *series) warmUp(ctx context.Context, flows int) {
 		if p.line == nil && p.library == nil { // a line needs its empty queue, and a library starts anew each time
 			_, _ = (&measurement{plane: p, window: window, interval: window}).bulk(ctx, flows, 0)
 		}
+		if link := p.setup.real; link != nil {
+			link.capacity = max(link.capacity, p.capacity)
+		}
 	}
 }
 
@@ -155,11 +158,14 @@ func (s *series) benchmark(t test) *report.Benchmark {
 	for _, params := range []map[string]string{s.params, t.params} {
 		maps.Copy(b.Params, params)
 	}
+	if s.planes[0].setup.real != nil {
+		b.Title += t.direction
+	}
 	if b.Varies == "" {
 		b.Varies = s.varies
 	}
 	if s.planes[0].setup.real != nil && slices.ContainsFunc(t.metrics, func(m report.Metric) bool { return m.Name == cpuHost }) {
-		b.Metrics = slices.Concat(b.Metrics, coreMetrics)
+		b.Metrics = slices.Concat(b.Metrics, t.coreMetrics())
 	}
 	for _, p := range s.planes {
 		if t.skipReason(p) != "" {
@@ -215,7 +221,7 @@ func (s *series) measureOne(ctx context.Context, t test, p *plane, n int) (repor
 	p.startLine(n)
 	round, err := t.measure(ctx, m)
 	if _, hasCPU := round.Values[cpuHost]; hasCPU && p.setup.real != nil {
-		for machine, metric := range coreMetrics {
+		for machine, metric := range t.coreMetrics() {
 			round.Values[metric.Name] = m.observed.cores(machine)
 		}
 	}

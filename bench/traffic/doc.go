@@ -20,7 +20,7 @@ type Counters struct {
 	// Nanoseconds is the time that a Trial sent for.
 	Nanoseconds uint64 `json:"nanoseconds,omitempty"`
 
-	// Sinks only:
+	// Receivers only:
 	Disordered uint64 `json:"disordered,omitempty"` // datagrams that arrived after a later one of their flow, or twice
 	Corrupt    uint64 `json:"corrupt,omitempty"`    // bytes that differ from those sent; only with Verify
 

@@ -27,6 +27,7 @@ type Spec struct {
 	TCPFlows   int     `json:"tcp_flows,omitempty"`
 	TCPRate    float64 `json:"tcp_rate,omitempty"`   // payload bits per second, of all flows together; 0: as fast as possible
 	Congestion string  `json:"congestion,omitempty"` // TCP congestion control; "": the system's default
+	Reverse    bool    `json:"reverse,omitempty"`    // the sink sends on the flows, as fast as possible, and the source counts
 
 	Connect int  `json:"connect,omitempty"` // TCP connections at a time; each is replaced when it ends
 	Request bool `json:"request,omitempty"` // with Connect: the source sends first
@@ -55,8 +56,8 @@ type Mix []int
 type Source struct {
 	spec Spec
 
-	bytes, packets atomic.Uint64
-	echo           *echoLog // nil unless it measures round trips
+	bytes, packets, corrupt atomic.Uint64
+	echo                    *echoLog // nil unless it measures round trips
 }
 
 // NewSource returns a source. Run starts it.
@@ -73,7 +74,7 @@ func NewSource(spec Spec) *Source {
 
 // Counters returns the totals of all flows, and for echo requests the answers.
 func (s *Source) Counters() Counters {
-	c := Counters{Bytes: s.bytes.Load(), Packets: s.packets.Load()}
+	c := Counters{Bytes: s.bytes.Load(), Packets: s.packets.Load(), Corrupt: s.corrupt.Load()}
 	if s.echo != nil {
 		c.Answered, c.RTT = s.echo.export()
 	}
@@ -85,6 +86,8 @@ func (s *Source) Counters() Counters {
 func (s *Source) Run(ctx context.Context) error {
 	var err error
 	switch {
+	case s.spec.TCPFlows > 0 && s.spec.Reverse:
+		err = s.runReverse(ctx)
 	case s.spec.TCPFlows > 0:
 		err = s.runTCP(ctx)
 	case s.spec.Connect > 0:
@@ -131,6 +134,35 @@ func (s *Source) runTCP(ctx context.Context) error {
 		g.Go(func() error { return s.pourSocket(ctx, i, int(file.Fd())) })
 	}
 	return g.Wait()
+}
+
+// runReverse receives flows from the sink. The source opens them, so that they pass NAT on its side.
+func (s *Source) runReverse(ctx context.Context) error {
+	g, ctx := errgroup.WithContext(ctx)
+	for range s.spec.TCPFlows {
+		conn, err := s.spec.dialTCP(ctx, s.spec.dialer(), TransferAddr(s.spec.To))
+		g.Go(func() error {
+			if err != nil {
+				return err // it ends the other flows
+			}
+			return s.download(ctx, conn)
+		})
+	}
+	return g.Wait()
+}
+
+func (s *Source) download(ctx context.Context, conn net.Conn) error {
+	defer reset(conn)
+	defer onEnd(ctx, func() { reset(conn) })()
+	err := command{Kind: commandDownload, Verify: s.spec.Verify}.write(conn)
+	buf := make([]byte, bulkBuffer)
+	for n, offset := 0, uint64(0); err == nil; offset += uint64(n) {
+		if n, err = conn.Read(buf); s.spec.Verify {
+			s.corrupt.Add(mismatch(buf[:n], offset))
+		}
+		s.bytes.Add(uint64(n))
+	}
+	return err
 }
 
 // pourSocket writes to a connected TCP socket until ctx ends.
