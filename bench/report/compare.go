@@ -8,6 +8,8 @@ import (
 	"math"
 	"slices"
 	"strings"
+
+	"github.com/aclements/go-moremath/mathx"
 )
 
 // A Comparison compares a run with an older one.
@@ -19,6 +21,8 @@ type Comparison struct {
 	Changes     []Change
 	// Missing lists the results that only one of the runs has.
 	Missing []string
+
+	unmeasured []string // main results for which both runs have tried, and only one has a value
 }
 
 // A Change is the difference of one figure between two runs.
@@ -123,6 +127,10 @@ func (c *Comparison) benchmark(was, b *Benchmark) {
 
 func (c *Comparison) add(change Change, then, now []float64) {
 	if len(then) == 0 || len(now) == 0 {
+		if len(then)+len(now) > 0 && change.Baseline == "" && c.isMain(&change) {
+			c.unmeasured = append(c.unmeasured, fmt.Sprintf("%s: %s: cannot judge %s: only one of the runs has a value",
+				c.New.title(change.Benchmark, ""), c.New.subject(change.Subject).label(), change.Metric.label()))
+		}
 		return
 	}
 	change.Old, change.New = Summarise(then), Summarise(now)
@@ -166,24 +174,57 @@ func (m *Machine) summary() string {
 	return m.CPU + ", " + plural(m.Cores, "core")
 }
 
-// Losses describes each main result of ovnd's that is significantly worse by more than a share of its old value. Where
-// both runs have a baseline, only the ratios count, since they do not depend on the machine's speed.
-func (c *Comparison) Losses(share float64) (losses []string) {
+// Losses describes each main result of ovnd's that is significantly worse by more than a share of its old value, and each
+// that the runs cannot judge. Where both runs have a baseline, only the ratios count, since they do not depend on the machine's speed.
+func (c *Comparison) Losses(share float64) []string {
+	losses, judged := slices.Clone(c.unmeasured), 0
 	for i := range c.Changes {
 		change := &c.Changes[i]
 		hasRatio := change.Baseline == "" && slices.ContainsFunc(c.Changes, func(o Change) bool {
 			return o.Baseline != "" && o.Metric == change.Metric && o.Benchmark == change.Benchmark && o.Subject == change.Subject
 		})
-		subject := c.New.subject(change.Subject)
-		if hasRatio || subject.Kind != KindOvnd || !slices.Contains(change.Benchmark.compared(), change.Metric) {
+		if hasRatio || !c.isMain(change) {
 			continue
 		}
-		if delta, ok := change.Delta(); change.Verdict() == "worse" && (!ok || math.Abs(delta) > share) {
+		judged++
+		if remark, fails := change.judge(share); fails {
 			row := c.row(change)
-			losses = append(losses, fmt.Sprintf("%s: %s: %s %s", c.New.title(change.Benchmark, ""), subject.label(), row[1], row[4]))
+			losses = append(losses, fmt.Sprintf("%s: %s: %s %s%s", c.New.title(change.Benchmark, ""), row[0], row[1], row[4], remark))
 		}
 	}
+	switch {
+	case c.New.Run.Interrupted:
+		losses = append(losses, "cannot judge an interrupted run: repeat it")
+	case judged+len(losses) == 0:
+		losses = append(losses, "cannot judge: the two reports have no result of ovnd in common: repeat the older report's command")
+	}
 	return losses
+}
+
+// isMain reports whether a figure is a main result of ovnd's.
+func (c *Comparison) isMain(change *Change) bool {
+	return c.New.subject(change.Subject).Kind == KindOvnd && change.Metric.Better != Informative &&
+		slices.Contains(change.Benchmark.compared(), change.Metric)
+}
+
+// judge reports whether the change fails a gate for losses above a share, with a remark if it is not a proven loss.
+func (c *Change) judge(share float64) (remark string, fails bool) {
+	if c.hasTooFewRounds() {
+		return fmt.Sprintf(": cannot judge %s against %d: give both runs --rounds %d or more", plural(c.New.N, "round"), c.Old.N, fewestRounds), true
+	}
+	delta, ok := c.Delta()
+	isLoss := c.Metric.beats(c.Old.Median, c.New.Median) && (!ok || math.Abs(delta) > share)
+	if c.Significant() {
+		return "", isLoss
+	}
+	// Among few rounds one outlier makes any loss insignificant. A factor of two must not pass for that reason.
+	return ": cannot judge, because the rounds differ too much: give both runs more --rounds", isLoss && (delta <= -0.5 || delta >= 1)
+}
+
+// hasTooFewRounds reports whether even the largest difference would not be significant. Of all orders
+// of the old and the new values, two have all old ones on one side: their share is the test's lowest p.
+func (c *Change) hasTooFewRounds() bool {
+	return !c.Significant() && !c.Metric.Exact && 2/mathx.Choose(c.Old.N+c.New.N, c.Old.N) >= Alpha
 }
 
 // WriteTable writes the comparison as text for a terminal.
@@ -271,6 +312,9 @@ func (c *Comparison) summary() string {
 	text := fmt.Sprintf("Of %s: %s.", plural(len(c.Changes), "figure"), strings.Join(parts, ", "))
 	if n := float64(len(c.Changes)) * Alpha; n >= 1 {
 		text += fmt.Sprintf(" About %.0f would appear changed by chance alone (Mann–Whitney, p < %g).", n, Alpha)
+	}
+	if slices.ContainsFunc(c.Changes, func(c Change) bool { return c.hasTooFewRounds() }) {
+		text += fmt.Sprintf(" Some have too few rounds to show any change: give both runs --rounds %d or more.", fewestRounds)
 	}
 	return text + " Shown are these, and the first metric of each benchmark."
 }

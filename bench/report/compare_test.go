@@ -107,3 +107,26 @@ func TestLosses(t *testing.T) {
 		}
 	}
 }
+
+// A gate that cannot judge fails, and says why.
+func TestLossesThatCannotBeJudged(t *testing.T) {
+	four := []float64{10, 11, 12, 13}
+	interrupted, others := runOf(four...), runOf(four...)
+	interrupted.Run.Interrupted = true
+	others.subject("ovnd").Kind = KindPeer
+	for want, runs := range map[string][2]*Report{
+		"4 rounds against 3":   {runOf(10, 11, 12), runOf(1, 1.1, 1.2, 1.3)},
+		"1 round against 4":    {runOf(four...), runOf(10)},
+		"differ too much":      {runOf(0.5, 11, 12, 13), runOf(1, 1.1, 1.2, 1.3)},
+		"only one of the runs": {runOf(four...), runOf()},
+		"interrupted":          {runOf(four...), interrupted},
+		"no result of ovnd":    {others, others},
+	} {
+		if got := strings.Join(Compare(runs[0], runs[1]).Losses(0.1), "\n"); !strings.Contains(got, want) {
+			t.Errorf("losses %q, want %q", got, want)
+		}
+	}
+	if got := Compare(runOf(10, 11, 12), runOf(8, 9, 9.5, 11, 13)).Losses(0.1); len(got) > 0 {
+		t.Errorf("three rounds against five can be judged, and noise is no loss: %q", got)
+	}
+}

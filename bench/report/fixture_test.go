@@ -163,3 +163,14 @@ func exampleLookup(endpoints int) Benchmark {
 }
 
 func round3(v float64) float64 { return math.Round(v*1e3) / 1e3 }
+
+// runOf returns a report in which ovnd's rounds have these Gbit/s.
+func runOf(speeds ...float64) *Report {
+	r, res := example(), Result{Subject: "ovnd"}
+	for i, v := range speeds {
+		res.Rounds = append(res.Rounds, Round{Round: i, Values: map[string]float64{"throughput": v}})
+	}
+	r.Benchmarks = r.Benchmarks[:1]
+	r.Benchmarks[0].Results = []Result{res}
+	return r
+}

@@ -34,7 +34,7 @@ func (o *benchOutput) addFlags(cmd *cobra.Command) {
 	flags.BoolVar(&o.benchstat, "benchstat", false, "Print in the format of benchstat")
 	flags.StringVar(&o.dir, "out", "", "Also write the report into this directory: JSON, HTML, a summary picture, and plots as SVG and PNG")
 	flags.StringVar(&o.compare, "compare", "", "Compare with this older report (JSON)")
-	flags.Float64Var(&o.failOnLoss, "fail-on-loss", 0, "With --compare, fail if a main result of ovnd is significantly worse by more than this percentage")
+	flags.Float64Var(&o.failOnLoss, "fail-on-loss", 0, "With --compare, fail if a main result of ovnd is significantly worse by more than this percentage, or cannot be judged")
 	o.flags = flags
 }
 
@@ -91,11 +91,8 @@ func (o *benchOutput) write(c *cli.CLI, r *report.Report) error {
 	if err := comparison.WriteTable(to); err != nil || !o.flags.Changed("fail-on-loss") {
 		return err
 	}
-	if len(comparison.Changes) == 0 {
-		return errors.New("--fail-on-loss: the two reports have no result in common: repeat the older report's command")
-	}
 	if losses := comparison.Losses(o.failOnLoss / 100); len(losses) > 0 {
-		return fmt.Errorf("worse by more than %g %%:\n%s", o.failOnLoss, strings.Join(losses, "\n"))
+		return fmt.Errorf("worse by more than %g %%, or impossible to judge:\n%s", o.failOnLoss, strings.Join(losses, "\n"))
 	}
 	return nil
 }
