@@ -3,6 +3,7 @@ package report
 import (
 	"cmp"
 	"fmt"
+	"math"
 	"slices"
 	"strings"
 )
@@ -12,6 +13,7 @@ const (
 	aesSubject    = "ovnd-aes-256-gcm"
 	chachaSubject = "ovnd-chacha20-poly1305"
 	hostCPU       = "cpu_host"
+	ownCPU        = "cpu"
 )
 
 // headline returns the benchmark that sums a run up, or nil.
@@ -30,6 +32,9 @@ func (r *Report) named(name string) *Benchmark {
 	return nil
 }
 
+// reverse returns the benchmark with the other direction of b, or nil.
+func (r *Report) reverse(b *Benchmark) *Benchmark { return r.named(b.Name + "-reverse") }
+
 // answer returns the sentences with which a run of packets or paths ends: the cost of a packet, the faster cipher, and the
 // distance to the kernel.
 func (r *Report) answer() []string {
@@ -37,20 +42,28 @@ func (r *Report) answer() []string {
 	if b == nil || b.Group != "path" && b.Group != "encap" {
 		return nil
 	}
-	return slices.DeleteFunc([]string{r.packetCost(b), r.fasterCipher(b), r.distanceToKernel(b)}, func(s string) bool { return s == "" })
+	sentences := []string{r.packetCost(b), r.fasterCipher(b), r.distanceToKernel(b)}
+	if back := r.reverse(b); back != nil {
+		sentences = append(sentences, r.distanceToKernel(back))
+	}
+	return slices.DeleteFunc(sentences, func(s string) bool { return s == "" })
 }
 
 func (r *Report) packetCost(b *Benchmark) string {
 	const tcpHeaders = 52 // IPv4, and TCP with timestamps
-	text := "A full-size packet of a TCP flow takes this CPU time at both ends, with the kernel's and the traffic's: "
+	metric, whose := hostCPU, "with the kernel's and the traffic's"
+	if b.metricIndex(hostCPU) < 0 {
+		metric, whose = ownCPU, "in the subject's own processes"
+	}
+	text := "A full-size packet of a TCP flow takes this CPU time at both ends, " + whose + ": "
 	cost := func(s *Subject) float64 { // s/GB is ns/B
-		return b.result(s.Name).spread(hostCPU).Median * float64(max(s.MTU-tcpHeaders, 0))
+		return b.knownMedian(s, metric) * float64(max(s.MTU-tcpHeaders, 0))
 	}
 	switch in := r.named("inbound"); {
 	case b.Name == "outbound" && in != nil:
 		text = "To send and to receive a full-size packet takes this CPU time, without system calls: "
 		cost = func(s *Subject) float64 {
-			return b.result(s.Name).spread(b.Metrics[0].Name).Median + in.result(s.Name).spread(in.Metrics[0].Name).Median
+			return b.knownMedian(s, b.Metrics[0].Name) + in.knownMedian(s, in.Metrics[0].Name)
 		}
 	case b.Name != "tcp1":
 		return ""
@@ -58,13 +71,36 @@ func (r *Report) packetCost(b *Benchmark) string {
 	var parts []string
 	for i := range r.Subjects {
 		if ns := cost(&r.Subjects[i]); ns > 0 {
-			parts = append(parts, fmt.Sprintf("%s ns for %s", number(ns), r.Subjects[i].label()))
+			amount := number(ns) + " ns"
+			if ns >= 1e4 {
+				amount = number(ns/1e3) + " µs"
+			}
+			parts = append(parts, fmt.Sprintf("%s for %s", amount, r.Subjects[i].label()))
 		}
 	}
 	if len(parts) == 0 {
 		return ""
 	}
 	return text + strings.Join(parts, "; ") + "."
+}
+
+// knownMedian returns a subject's median, or NaN if it is too uncertain.
+func (b *Benchmark) knownMedian(s *Subject, metric string) float64 {
+	if spread := b.result(s.Name).spread(metric); !spread.isUnknown() {
+		return spread.Median
+	}
+	return math.NaN()
+}
+
+// cheaperCipher chooses between two ciphers by their CPU time. On a full link no number of rounds shows a faster one.
+func cheaperCipher(names [2]string, results [2]*Result) string {
+	const same = "This link does not show a faster cipher"
+	for i, name := range names {
+		if ratio, ok := results[i].ratio(results[1-i], &Metric{Name: ownCPU}); ok && ratio.Significant() && ratio.Median < 1 {
+			return fmt.Sprintf("%s, but %s takes %s × the CPU time of %s.", same, name, ratio.withInterval(), names[1-i])
+		}
+	}
+	return same + `, nor one that takes less CPU time: "ovnd bench encap" compares them.`
 }
 
 func (r *Report) fasterCipher(b *Benchmark) string {
@@ -74,6 +110,8 @@ func (r *Report) fasterCipher(b *Benchmark) string {
 	switch {
 	case !ok || m.Better == Informative:
 		return ""
+	case r.isLimited() && (!ratio.Significant() || math.Abs(ratio.Median-1) < 0.02):
+		return cheaperCipher(names, results)
 	case !ratio.Significant():
 		return fmt.Sprintf("This run cannot tell whether %s or %s is faster: give it more --rounds.", names[0], names[1])
 	case !m.beats(ratio.Median, 1):
@@ -97,11 +135,11 @@ func (r *Report) distanceToKernel(b *Benchmark) string {
 	for _, s := range slices.Backward(r.Subjects) { // VXLAN comes after the bare link
 		theirs := b.result(s.Name)
 		ratio, ok := ours.ratio(theirs, m)
-		if s.Kind != KindKernel || !ok {
+		if s.Kind != KindKernel || !ok || ratio.isUnknown() {
 			continue
 		}
 		text := fmt.Sprintf("In %q, %s has %s × the %s of %s", r.title(b, ""), r.subject(ours.Subject).label(), ratio.withInterval(), m.label(), s.label())
-		if cpu, ok := ours.ratio(theirs, &Metric{Name: hostCPU}); ok {
+		if cpu, ok := ours.ratio(theirs, &Metric{Name: hostCPU}); ok && b.metricIndex(hostCPU) >= 0 && !cpu.isUnknown() {
 			text += fmt.Sprintf(", and takes %s × its CPU time", cpu.withInterval())
 		}
 		return text + "."
@@ -111,8 +149,8 @@ func (r *Report) distanceToKernel(b *Benchmark) string {
 
 // withInterval returns the ratio for a sentence.
 func (r Ratio) withInterval() string {
-	if r.N < fewestRounds {
-		return "about " + number(r.Median)
+	if r.N < fewestRounds || r.isVague() {
+		return "about " + r.median()
 	}
 	return fmt.Sprintf("%s (%s to %s)", number(r.Median), number(min(r.Low, r.Median)), number(max(r.High, r.Median)))
 }

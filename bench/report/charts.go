@@ -45,25 +45,34 @@ func (b barChart) draw(to *canvas.Canvas, in frame) {
 	}
 }
 
-// whisker returns the part of a confidence interval that is drawn. That of a few noisy rounds would dwarf the bars.
+// whisker returns the confidence interval, or an empty one if it is too wide to mean anything.
 func whisker(s Spread) (low, high float64) {
-	return max(s.Low, min(2*s.Min, 0)), min(s.High, max(2*s.Max, 0))
+	if s.isVague() {
+		return s.Median, s.Median
+	}
+	return s.Low, s.High
 }
 
 func (p *area) drawBar(b bar, y float64) {
 	s := Summarise(b.values)
 	zero, median := p.at(0, y), p.at(s.Median, y)
 	const half = 9
-	p.to.Fill(seriesInk(b.index), canvas.Point{X: zero.X, Y: zero.Y - half}, canvas.Point{X: median.X, Y: zero.Y - half},
-		canvas.Point{X: median.X, Y: zero.Y + half}, canvas.Point{X: zero.X, Y: zero.Y + half})
+	if !s.isUnknown() {
+		p.to.Fill(seriesInk(b.index), canvas.Point{X: zero.X, Y: zero.Y - half}, canvas.Point{X: median.X, Y: zero.Y - half},
+			canvas.Point{X: median.X, Y: zero.Y + half}, canvas.Point{X: zero.X, Y: zero.Y + half})
+	}
 	low, high := whisker(s)
-	p.to.Line(inkText, 1.5, p.at(low, y), p.at(high, y))
+	text := cell(s, false)
+	if !s.isVague() {
+		text = number(s.Median)
+		p.to.Line(inkText, 1.5, p.at(low, y), p.at(high, y))
+	}
 	for _, v := range b.values {
 		p.to.Fill(inkText, canvas.Circle(p.at(v, y), 2)...)
 	}
 	const down = 4.3 // from a line's middle to its baseline
 	p.to.Text(canvas.Text{Text: b.label, Size: textSize, Ink: inkText, At: canvas.Point{X: p.in.left - tickGap, Y: zero.Y + down}, Part: 1})
-	p.to.Text(canvas.Text{Text: number(s.Median), Size: textSize, Ink: inkText, At: canvas.Point{X: p.at(max(s.Max, high, 0), y).X + 8, Y: zero.Y + down}})
+	p.to.Text(canvas.Text{Text: text, Size: textSize, Ink: inkText, At: canvas.Point{X: p.at(max(s.Max, high, 0), y).X + 8, Y: zero.Y + down}})
 }
 
 // A line is a subject in a line chart. Its parts are not connected with each other.

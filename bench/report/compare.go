@@ -273,9 +273,10 @@ func (c *Comparison) tables() []table {
 }
 
 func (c *Comparison) row(change *Change) []string {
-	what := change.Metric.label()
+	metric, factor := change.Metric.inUnitFor(change.Old.Median, change.New.Median)
+	what := metric.label()
 	if change.Baseline != "" {
-		what = "× " + c.New.subject(change.Baseline).label()
+		what, factor = "× "+c.New.subject(change.Baseline).label(), 1
 		if change.Metric.Compared {
 			what = change.Metric.label() + " " + what
 		}
@@ -290,7 +291,7 @@ func (c *Comparison) row(change *Change) []string {
 	}
 	return []string{
 		c.New.subject(change.Subject).label(), what,
-		cell(change.Old, change.Metric.Exact), cell(change.New, change.Metric.Exact), delta, p, change.Verdict(),
+		cell(change.Old.times(factor), change.Metric.Exact), cell(change.New.times(factor), change.Metric.Exact), delta, p, change.Verdict(),
 	}
 }
 
@@ -316,5 +317,9 @@ func (c *Comparison) summary() string {
 	if slices.ContainsFunc(c.Changes, func(c Change) bool { return c.hasTooFewRounds() }) {
 		text += fmt.Sprintf(" Some have too few rounds to show any change: give both runs --rounds %d or more.", fewestRounds)
 	}
-	return text + " Shown are these, and the first metric of each benchmark."
+	text += " Shown are these, and the first metric of each benchmark."
+	if slices.ContainsFunc(c.Changes, func(c Change) bool { return c.shown() && (c.Old.isVague() || c.New.isVague()) }) {
+		text += " " + unknownReason + "."
+	}
+	return text
 }

@@ -21,6 +21,7 @@ type figure struct {
 	height   float64  // without title and footer
 	footer   []string // paragraphs below the plot
 	plot     plot
+	below    *figure // a second title and plot, above the footer; may be nil
 }
 
 // A plot is a barChart or a lineChart.
@@ -79,28 +80,26 @@ func wrap(text string, size float64) (lines []string) {
 // A frame is the part of a figure that a plot may use.
 type frame struct{ left, top, right, bottom float64 }
 
-// draw draws the title and the footer, and the plot in the remaining space.
+// draw draws each title with its plot, and then the footer.
 func (f *figure) draw() *canvas.Canvas {
-	var lines []string
-	footer := make([]string, 0, len(f.footer))
-	if !f.untitled {
-		lines = wrap(f.title, titleSize)
+	c := &canvas.Canvas{Width: figureWidth}
+	for part := f; part != nil; part = part.below {
+		for _, line := range wrap(part.title, titleSize) {
+			if !part.untitled {
+				c.Text(canvas.Text{Text: line, Size: titleSize, Ink: inkText, At: canvas.Point{X: margin, Y: c.Height + margin + titleSize}})
+				c.Height += titleLine
+			}
+		}
+		top := c.Height + 2*margin
+		c.Height += part.height
+		part.plot.draw(c, frame{margin, top, c.Width - margin, c.Height - margin})
 	}
 	for _, text := range f.footer {
-		footer = append(footer, wrap(text, textSize)...)
+		for _, line := range wrap(text, textSize) {
+			c.Height += footerLine
+			c.Text(canvas.Text{Text: line, Size: textSize, Ink: inkFaint, At: canvas.Point{X: margin, Y: c.Height - margin + textSize/3}})
+		}
 	}
-	c := &canvas.Canvas{Width: figureWidth, Height: f.height + titleLine*float64(len(lines)) + footerLine*float64(len(footer))}
-	free := frame{margin, margin, c.Width - margin, c.Height - margin}
-	for _, line := range slices.Backward(footer) {
-		c.Text(canvas.Text{Text: line, Size: textSize, Ink: inkFaint, At: canvas.Point{X: free.left, Y: free.bottom + textSize/3}})
-		free.bottom -= footerLine
-	}
-	for _, line := range lines {
-		c.Text(canvas.Text{Text: line, Size: titleSize, Ink: inkText, At: canvas.Point{X: free.left, Y: free.top + titleSize}})
-		free.top += titleLine
-	}
-	free.top += margin
-	f.plot.draw(c, free)
 	return c
 }
 

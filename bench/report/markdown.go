@@ -34,7 +34,7 @@ func ReplaceSection(doc, section []byte) ([]byte, error) {
 // CPU time, if it was measured, because the kernel has no other.
 func rowMetrics(b *Benchmark) []Metric {
 	rows := slices.Clone(b.Metrics[:min(2, len(b.Metrics))])
-	if i := slices.IndexFunc(b.Metrics, func(m Metric) bool { return m.Name == hostCPU }); i > 1 && rows[1].Name == "cpu" {
+	if i := b.metricIndex(hostCPU); i > 1 && rows[1].Name == ownCPU {
 		rows[1] = b.Metrics[i]
 	}
 	return rows
@@ -44,6 +44,7 @@ func rowMetrics(b *Benchmark) []Metric {
 // the command that repeats the run, a table for each group, the cases where the
 // kernel is faster, and warnings.
 func (r *Report) WriteMarkdown(w io.Writer) error {
+	r = r.forDisplay()
 	var out bytes.Buffer
 	fmt.Fprintf(&out, "Measured on %s with\n\n    %s\n\n", r.Run.Started.UTC().Format("2006-01-02"), r.Run.Command)
 	writeWrapped(&out, "", escape(strings.Join(slices.Concat(r.machines(), r.Settings.facts()), ", "))+".")

@@ -58,7 +58,7 @@ func (r *Report) writeOverview(out *bytes.Buffer) {
 		row := []string{o.title, o.unit()}
 		for _, d := range o.data {
 			if d.spread.N > 0 {
-				d.text = number(d.spread.Median)
+				d.text = d.spread.median()
 			}
 			row = append(row, d.text)
 		}

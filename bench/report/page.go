@@ -22,8 +22,12 @@ func (r *Report) WriteHTML(w io.Writer, old *Report) error {
 	if err != nil {
 		return err
 	}
+	p := r.forDisplay().page()
+	if old != nil {
+		p.Comparison = newPageComparison(Compare(old, r))
+	}
 	var out bytes.Buffer
-	if err := tmpl.Execute(&out, r.page(old)); err != nil {
+	if err := tmpl.Execute(&out, p); err != nil {
 		return err
 	}
 	_, err = w.Write(out.Bytes())
@@ -71,7 +75,7 @@ type pageComparison struct {
 	Tables  []pageTable
 }
 
-func (r *Report) page(old *Report) *page {
+func (r *Report) page() *page {
 	figures := r.figures()
 	p := &page{
 		Title:     "ovnd: benchmarks of " + r.Run.Started.UTC().Format("2006-01-02"),
@@ -102,9 +106,6 @@ func (r *Report) page(old *Report) *page {
 		}
 		g := &p.Groups[len(p.Groups)-1]
 		g.Families = append(g.Families, f)
-	}
-	if old != nil {
-		p.Comparison = newPageComparison(Compare(old, r))
 	}
 	return p
 }
@@ -172,17 +173,22 @@ func (r *Report) pageTable(family []*Benchmark) pageTable {
 func (d *datum) pageCell() pageCell {
 	switch {
 	case d.ratio != nil:
-		return pageCell{Text: number(d.ratio.Median), Range: fmt.Sprintf("%s\np %.3f", d.ratio.between(), d.ratio.P)}
+		return pageCell{Text: d.ratio.median(), Range: fmt.Sprintf("%s\np %.3f", d.ratio.between(), d.ratio.P)}
 	case d.spread.N == 0:
 		return pageCell{Text: d.text}
 	case d.spread.Min == d.spread.Max:
 		return pageCell{Text: number(d.spread.Median)}
 	}
-	return pageCell{Text: number(d.spread.Median), Range: d.spread.between()}
+	return pageCell{Text: d.spread.median(), Range: d.spread.between()}
 }
 
 // between returns the confidence interval as text.
-func (s Spread) between() string { return number(s.Low) + "–" + number(s.High) }
+func (s Spread) between() string {
+	if s.isVague() {
+		return "±" + unknown
+	}
+	return number(s.Low) + "–" + number(s.High)
+}
 
 func (r *Report) pageSubjects() pageTable {
 	t := pageTable{

@@ -21,9 +21,11 @@ func (r *Report) WritePlots(dir string) ([]string, error) {
 	if err := os.MkdirAll(dir, 0o777); err != nil {
 		return nil, err
 	}
+	r = r.forDisplay()
+	footer := append(r.doubts(), r.origin())
 	var files []string
 	for _, f := range append(slices.Concat(r.figures()...), r.summary()...) {
-		f.footer = append(f.footer, r.origin())
+		f.footer = append(f.footer, footer...)
 		var img bytes.Buffer
 		if err := f.writePNG(&img); err != nil {
 			return files, fmt.Errorf("%s.png: %w", f.name, err)
@@ -50,7 +52,23 @@ func (r *Report) summary() []figure {
 		return nil
 	}
 	f.name, f.footer = "summary", append(r.answer(), "A bar is the median, a dot a round, and a line the 95 % confidence interval.")
+	if back := r.reverse(b); back != nil {
+		f.below = r.bars(back, &back.Metrics[0])
+	}
 	return []figure{*f}
+}
+
+// doubts returns the warnings and notes for a picture, which may be shared without the report.
+func (r *Report) doubts() []string {
+	const most = 12 // each failed round has one
+	lines := slices.Concat(r.Warnings(), r.Notes)
+	if n := len(lines); n > most {
+		lines = append(lines[:most-1], fmt.Sprintf("the report has %d more warnings", n-most+1))
+	}
+	for i := range lines {
+		lines[i] = "! " + lines[i]
+	}
+	return lines
 }
 
 // origin says when and where the run took place, for a picture that is shared by itself.
@@ -109,7 +127,7 @@ func (r *Report) bars(b *Benchmark, m *Metric) *figure {
 		values, _ := b.result(s.Name).values(m.Name)
 		if len(values) > 0 && max(slices.Max(values), -slices.Min(values)) < drawable {
 			bars = append(bars, bar{s.label(), i, values})
-			says = append(says, s.label()+" "+number(Summarise(values).Median))
+			says = append(says, s.label()+" "+Summarise(values).median())
 		}
 	}
 	if len(bars) == 0 {
@@ -147,7 +165,7 @@ func (r *Report) scaleLines(family []*Benchmark, m *Metric) *figure {
 		for _, b := range family {
 			x, err := strconv.ParseFloat(b.Params[varies], 64)
 			s := b.result(r.Subjects[i].Name).spread(m.Name)
-			if err == nil && s.N > 0 && math.Abs(x) < drawable && math.Abs(s.Median) < drawable {
+			if err == nil && s.N > 0 && !s.isUnknown() && math.Abs(x) < drawable && math.Abs(s.Median) < drawable {
 				part = append(part, canvas.Point{X: x, Y: s.Median})
 			}
 		}

@@ -125,7 +125,7 @@ func TestAnswer(t *testing.T) {
 	got := strings.Join(r.answer(), "\n") + markdown.String()
 	for _, want := range []string{
 		"699 ns for kernel VXLAN", "ChaCha20-Poly1305 is the faster cipher here: 2.00 (2.00 to 2.00) × as fast as AES-256-GCM",
-		"0.50 (0.50 to 0.50) × the Gbit/s of kernel VXLAN, and takes 2.00", "TCP, one flow: host | – | 0.50 |",
+		"0.500 (0.500 to 0.500) × the Gbit/s of kernel VXLAN, and takes 2.00", "TCP, one flow: host | – | 0.500 |",
 	} {
 		if !strings.Contains(got, want) {
 			t.Errorf("%q is missing in\n%s", want, got)

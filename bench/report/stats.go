@@ -83,6 +83,11 @@ func (s Spread) margin() float64 {
 	return max(s.High-s.Median, s.Median-s.Low) / math.Abs(s.Median)
 }
 
+// times returns the spread in another unit.
+func (s Spread) times(f float64) Spread {
+	return Spread{s.N, s.Median * f, s.Min * f, s.Max * f, s.Q1 * f, s.Q3 * f, s.Low * f, s.High * f}
+}
+
 // Noisy reports whether the confidence interval is so wide that the median says little.
 func (s Spread) Noisy() bool { return s.margin() > noisyAbove }
 
@@ -227,14 +232,16 @@ func (r *Report) ratios(b *Benchmark, res *Result, m *Metric) map[string]Ratio {
 }
 
 // Warnings returns the reasons to doubt the results: an interrupted run, a machine
-// that was not idle, too few rounds, failures, and noisy first metrics.
+// that was not idle, too few rounds, failures, noisy first metrics, and figures that are left out.
 func (r *Report) Warnings() []string {
 	var out []string
 	if r.Run.Interrupted {
 		out = append(out, "the run was interrupted: later rounds are missing")
 	}
-	if load := r.Machine.LoadBefore; load > float64(r.Machine.Cores)/2 {
-		out = append(out, fmt.Sprintf("the machine was not idle: load %.1f on %d cores at the start", load, r.Machine.Cores))
+	for i, m := range []*Machine{&r.Machine, r.Peer} {
+		if m != nil && m.LoadBefore > float64(m.Cores)/2 {
+			out = append(out, fmt.Sprintf("the %s was not idle: load %.1f on %d cores at the start", []string{"machine", "peer"}[i], m.LoadBefore, m.Cores))
+		}
 	}
 	if n := r.Settings.Rounds; n > 0 && n < fewestRounds {
 		out = append(out, fmt.Sprintf("%s: significance needs at least %d", plural(n, "round"), fewestRounds))
@@ -244,6 +251,9 @@ func (r *Report) Warnings() []string {
 	}
 	if noise := r.noise(); noise != "" {
 		out = append(out, noise)
+	}
+	if r.hasVague() {
+		out = append(out, unknownReason)
 	}
 	return out
 }

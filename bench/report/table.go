@@ -19,6 +19,7 @@ const tableWidth = 100
 // WriteTable writes the report as text for a terminal: medians with their confidence
 // intervals, the medians of the rounds' ratios to each baseline, and some sentences that sum them up.
 func (r *Report) WriteTable(w io.Writer) error {
+	r = r.forDisplay()
 	var out bytes.Buffer
 	r.writeHead(&out)
 	title := ""
@@ -345,6 +346,12 @@ func cell(s Spread, exact bool) string {
 	if exact || s.N == 1 || half < 0.5 {
 		return number(s.Median)
 	}
+	switch {
+	case s.isUnknown():
+		return unknown
+	case s.isVague():
+		return number(s.Median) + " ±" + unknown
+	}
 	return fmt.Sprintf("%s ±%.0f%%", number(s.Median), half)
 }
 
@@ -422,7 +429,7 @@ func writeWrapped(out *bytes.Buffer, prefix, text string) {
 	out.WriteString(line + "\n")
 }
 
-// number formats v with about three digits, large values as 12.4k, 1.21M or 3.02G.
+// number formats v with at least three digits, large values as 12.4k, 1.21M or 3.02G.
 func number(v float64) string {
 	a := math.Abs(v)
 	switch {
@@ -436,8 +443,8 @@ func number(v float64) string {
 		return digits(v/1e6) + "M"
 	case a >= 1e5:
 		return digits(v/1e3) + "k"
-	case a < 0.01:
-		return fmt.Sprintf("%.2g", v)
+	case a < 1:
+		return fmt.Sprintf("%#.3g", v)
 	default:
 		return digits(v)
 	}

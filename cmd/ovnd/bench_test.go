@@ -93,7 +93,7 @@ func (b *benchRunning) listen(measuring chan struct{}) {
 			break // EIO: the last process has closed its end
 		}
 		said.WriteByte(c)
-		if !begun && bytes.Contains(said.Bytes(), []byte("Gbits/sec")) {
+		if !begun && bytes.Contains(said.Bytes(), []byte("bits/sec")) {
 			begun = true
 			close(measuring)
 		}

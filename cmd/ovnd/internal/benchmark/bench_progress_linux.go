@@ -82,15 +82,24 @@ func (p *benchProgress) truncate(figures string) string {
 
 func (p *benchProgress) interval(from, to time.Duration, bytes, packets uint64) {
 	seconds := (to - from).Seconds()
-	rates := fmt.Sprintf("%5.2f Gbits/sec", float64(bytes)*8/1e9/seconds)
+	rates := withPrefix(float64(bytes)*8/seconds, 1000) + "bits/sec"
 	if packets > 0 {
-		rates += fmt.Sprintf("  %.1f kpps", float64(packets)/1e3/seconds)
+		rates += "  " + withPrefix(float64(packets)/seconds, 1000) + "pps"
 	}
 	if p.verbose { // as iperf3 does
-		fmt.Fprintf(p.w, "  %5.2f-%-5.2f sec  %6.2f GBytes  %s\n", from.Seconds(), to.Seconds(), float64(bytes)/(1<<30), rates)
+		fmt.Fprintf(p.w, "  %5.2f-%-5.2f sec  %8sBytes  %s\n", from.Seconds(), to.Seconds(), withPrefix(float64(bytes), 1024), rates)
 	} else {
 		p.draw(": " + rates)
 	}
+}
+
+// withPrefix formats v with the prefix of a unit that shows at least three digits. A prefix multiplies by step.
+func withPrefix(v, step float64) string {
+	prefixes := []string{"", "k", "M", "G"}
+	for v >= step && len(prefixes) > 1 {
+		v, prefixes = v/step, prefixes[1:]
+	}
+	return fmt.Sprintf("%5.2f %s", v, prefixes[0])
 }
 
 func (p *benchProgress) end(b *report.Benchmark, _ string, r *report.Round) {

@@ -42,10 +42,18 @@ func TestBenchProgressFits(t *testing.T) {
 				t.Errorf("%d characters on a terminal of %d: %q", n, wide, line)
 			}
 		}
-		if wide >= 80 && !strings.Contains(lines[2], "40.00 Gbits/sec  80.0 kpps") {
+		if wide >= 80 && !strings.Contains(lines[2], "40.00 Gbits/sec  80.00 kpps") {
 			t.Errorf("what was measured is not in %q", lines[2])
 		}
 		control.Close()
 		terminal.Close()
+	}
+}
+
+func TestProgressOnSlowLine(t *testing.T) {
+	var out strings.Builder
+	newBenchProgress(&out, true).interval(0, time.Second, 1_425_000, 12)
+	if want := "1.36 MBytes  11.40 Mbits/sec  12.00 pps"; !strings.Contains(out.String(), want) {
+		t.Errorf("%q lacks %q", &out, want)
 	}
 }
