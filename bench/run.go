@@ -154,6 +154,7 @@ func (s *series) together(t test) int {
 func (s *series) benchmark(t test) *report.Benchmark {
 	b := &report.Benchmark{
 		Group: s.group, Name: t.name, Title: t.title, Varies: t.varies, Metrics: t.metrics, Params: make(map[string]string),
+		Results: []report.Result{}, // not null in JSON, if all planes skip the test
 	}
 	for _, params := range []map[string]string{s.params, t.params} {
 		maps.Copy(b.Params, params)
@@ -291,10 +292,14 @@ func (s *series) openAll(ctx context.Context, set *setup, names []string) error 
 // noteSkipped adds a note for each test that a plane does not support.
 func (s *series) noteSkipped() {
 	for _, t := range s.tests {
+		subjects := make(map[string][]string) // by reason
 		for _, p := range s.planes {
-			if t.skipReason(p) != "" {
-				s.note("%s, %s: not measured: %s", p.subject, t.name, t.skipReason(p))
+			if reason := t.skipReason(p); reason != "" {
+				subjects[reason] = append(subjects[reason], p.subject)
 			}
+		}
+		for _, reason := range slices.Sorted(maps.Keys(subjects)) {
+			s.note("%s, %s: not measured: %s", strings.Join(subjects[reason], " and "), t.name, reason)
 		}
 	}
 }

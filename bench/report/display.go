@@ -124,10 +124,18 @@ func (s Spread) median() string {
 	return number(s.Median)
 }
 
+// doubts returns the notes and warnings for a view of the report, and explains "?" if the view has a vague figure.
+func (r *Report) doubts(hasVague bool) []string {
+	lines := slices.Concat(r.Notes, r.Warnings())
+	if hasVague {
+		lines = append(lines, unknownReason)
+	}
+	return lines
+}
+
 // hasVague reports whether a table leaves out a figure or its interval.
 func (r *Report) hasVague() bool {
 	return slices.ContainsFunc(r.families(), func(family []*Benchmark) bool {
-		_, rows := r.grid(family)
-		return slices.ContainsFunc(slices.Concat(rows...), func(d datum) bool { return d.spread.isVague() || d.ratio != nil && d.ratio.isVague() })
+		return strings.Contains(strings.Join(slices.Concat(r.rows(family)...), ""), unknown)
 	})
 }

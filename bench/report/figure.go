@@ -20,6 +20,7 @@ type figure struct {
 	desc     string   // description for readers who do not see the figure
 	height   float64  // without title and footer
 	footer   []string // paragraphs below the plot
+	hasVague bool     // the plot has a "?"
 	plot     plot
 	below    *figure // a second title and plot, above the footer; may be nil
 }

@@ -55,7 +55,7 @@ func (r *Report) WriteMarkdown(w io.Writer) error {
 	}
 	out.WriteByte('\n')
 	r.writeKernelFaster(&out)
-	if doubts := slices.Concat(r.Notes, r.Warnings()); len(doubts) > 0 {
+	if doubts := r.doubts(strings.Contains(out.String(), unknown)); len(doubts) > 0 {
 		out.WriteString("\nLimits of these figures:\n\n")
 		for _, s := range doubts {
 			writeWrapped(&out, "- ", escape(s))

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"html/template"
 	"io"
-	"slices"
 	"strings"
 	"time"
 )
@@ -88,7 +87,7 @@ func (r *Report) page() *page {
 		Legend:    r.pageLegend(),
 		FigureCSS: template.CSS(figureCSS()),
 		Report:    r,
-		Doubts:    slices.Concat(r.Notes, r.Warnings()),
+		Doubts:    r.doubts(r.hasVague()),
 		Overview:  r.pageOverview(),
 		Subjects:  r.pageSubjects(),
 	}

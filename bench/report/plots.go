@@ -22,10 +22,9 @@ func (r *Report) WritePlots(dir string) ([]string, error) {
 		return nil, err
 	}
 	r = r.forDisplay()
-	footer := append(r.doubts(), r.origin())
 	var files []string
 	for _, f := range append(slices.Concat(r.figures()...), r.summary()...) {
-		f.footer = append(f.footer, footer...)
+		f.footer = slices.Concat(f.footer, r.doubtsOf(&f), []string{r.origin()})
 		var img bytes.Buffer
 		if err := f.writePNG(&img); err != nil {
 			return files, fmt.Errorf("%s.png: %w", f.name, err)
@@ -58,12 +57,12 @@ func (r *Report) summary() []figure {
 	return []figure{*f}
 }
 
-// doubts returns the warnings and notes for a picture, which may be shared without the report.
-func (r *Report) doubts() []string {
+// doubtsOf returns the warnings and notes for a picture, which may be shared without the report.
+func (r *Report) doubtsOf(f *figure) []string {
 	const most = 12 // each failed round has one
-	lines := slices.Concat(r.Warnings(), r.Notes)
+	lines := r.doubts(f.hasVague || f.below != nil && f.below.hasVague)
 	if n := len(lines); n > most {
-		lines = append(lines[:most-1], fmt.Sprintf("the report has %d more warnings", n-most+1))
+		lines = slices.Replace(lines, most/2, n-most/2, "see the report for "+plural(n-most, "more warning"))
 	}
 	for i := range lines {
 		lines[i] = "! " + lines[i]
@@ -141,6 +140,7 @@ func (r *Report) bars(b *Benchmark, m *Metric) *figure {
 		name: name, title: title,
 		desc:   "Medians in " + m.caption() + ", with the 95 % confidence interval: " + strings.Join(says, ", ") + ".",
 		height: barsHeight(len(bars)), plot: barChart{m.caption(), bars},
+		hasVague: slices.ContainsFunc(bars, func(b bar) bool { return Summarise(b.values).isVague() }),
 	}
 }
 

@@ -232,7 +232,7 @@ func (r *Report) ratios(b *Benchmark, res *Result, m *Metric) map[string]Ratio {
 }
 
 // Warnings returns the reasons to doubt the results: an interrupted run, a machine
-// that was not idle, too few rounds, failures, noisy first metrics, and figures that are left out.
+// that was not idle, too few rounds, failures, and noisy first metrics.
 func (r *Report) Warnings() []string {
 	var out []string
 	if r.Run.Interrupted {
@@ -251,9 +251,6 @@ func (r *Report) Warnings() []string {
 	}
 	if noise := r.noise(); noise != "" {
 		out = append(out, noise)
-	}
-	if r.hasVague() {
-		out = append(out, unknownReason)
 	}
 	return out
 }

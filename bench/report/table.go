@@ -39,7 +39,7 @@ func (r *Report) WriteTable(w io.Writer) error {
 		out.WriteByte('\n')
 		writeWrapped(&out, "", r.legend())
 	}
-	for _, s := range slices.Concat(r.Notes, r.Warnings()) {
+	for _, s := range r.doubts(r.hasVague()) {
 		writeWrapped(&out, "! ", s)
 	}
 	for i, s := range r.answer() {
