@@ -52,7 +52,7 @@ func (r *Report) answer() []string {
 func (r *Report) packetCost(b *Benchmark) string {
 	const tcpHeaders = 52 // IPv4, and TCP with timestamps
 	metric, whose := hostCPU, "with the kernel's and the traffic's"
-	if b.metricIndex(hostCPU) < 0 {
+	if b.hostCPUIndex() < 0 {
 		metric, whose = ownCPU, "in the subject's own processes"
 	}
 	text := "A full-size packet of a TCP flow takes this CPU time at both ends, " + whose + ": "
@@ -139,7 +139,7 @@ func (r *Report) distanceToKernel(b *Benchmark) string {
 			continue
 		}
 		text := fmt.Sprintf("In %q, %s has %s × the %s of %s", r.title(b, ""), r.subject(ours.Subject).label(), ratio.withInterval(), m.label(), s.label())
-		if cpu, ok := ours.ratio(theirs, &Metric{Name: hostCPU}); ok && b.metricIndex(hostCPU) >= 0 && !cpu.isUnknown() {
+		if cpu, ok := ours.ratio(theirs, &Metric{Name: hostCPU}); ok && b.hostCPUIndex() >= 0 && !cpu.isUnknown() {
 			text += fmt.Sprintf(", and takes %s × its CPU time", cpu.withInterval())
 		}
 		return text + "."

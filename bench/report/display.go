@@ -19,7 +19,7 @@ func (r *Report) forDisplay() *Report {
 			for i, m := range b.Metrics {
 				b.Metrics[i], factors[m.Name] = m.inUnitFor(medians[m.Unit]...)
 			}
-			if i := b.metricIndex(hostCPU); i > 0 && r.isLimited() && !b.explainsHostCPU() {
+			if i := b.hostCPUIndex(); i > 0 && r.isLimited() && !b.explainsHostCPU() {
 				b.Metrics, leftOut = slices.Delete(b.Metrics, i, i+1), true
 			}
 			for i := range b.Results {
@@ -36,9 +36,9 @@ func (r *Report) forDisplay() *Report {
 // isLimited reports whether the link may have limited the traffic, and not only the CPUs.
 func (r *Report) isLimited() bool { return r.Peer != nil || r.Settings.Impairment != "" }
 
-// metricIndex returns the index of the metric with a name, or -1.
-func (b *Benchmark) metricIndex(name string) int {
-	return slices.IndexFunc(b.Metrics, func(m Metric) bool { return m.Name == name })
+// hostCPUIndex returns the index of the metric hostCPU, or -1.
+func (b *Benchmark) hostCPUIndex() int {
+	return slices.IndexFunc(b.Metrics, func(m Metric) bool { return m.Name == hostCPU })
 }
 
 // explainsHostCPU reports whether the processes of any subject took half of the machines' CPU time.

@@ -34,7 +34,7 @@ func ReplaceSection(doc, section []byte) ([]byte, error) {
 // CPU time, if it was measured, because the kernel has no other.
 func rowMetrics(b *Benchmark) []Metric {
 	rows := slices.Clone(b.Metrics[:min(2, len(b.Metrics))])
-	if i := b.metricIndex(hostCPU); i > 1 && rows[1].Name == ownCPU {
+	if i := b.hostCPUIndex(); i > 1 && rows[1].Name == ownCPU {
 		rows[1] = b.Metrics[i]
 	}
 	return rows
