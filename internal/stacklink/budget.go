@@ -3,6 +3,7 @@ package stacklink
 import (
 	"reflect"
 	"sync/atomic"
+	"time"
 
 	"gvisor.dev/gvisor/pkg/tcpip"
 	"gvisor.dev/gvisor/pkg/tcpip/transport/tcp"
@@ -125,6 +126,13 @@ func (q *endpointQueue) follow(size int64) {
 
 // Sizes implements [budget.Queue].
 func (q *endpointQueue) Sizes() (least, wanted int) { return q.least, int(q.wanted.Load()) }
+
+// RoundTrip implements [budget.Queue].
+func (q *endpointQueue) RoundTrip() time.Duration {
+	var info tcpip.TCPInfoOption
+	_ = q.ep.GetSockOpt(&info) // each TCP endpoint has this option
+	return info.RTT
+}
 
 type sendQueue struct{ endpointQueue }
 

@@ -3,6 +3,7 @@ package splice
 import (
 	"net"
 	"sync/atomic"
+	"time"
 
 	"github.com/ovnd/ovnd/internal/netutil/lazyread"
 	"github.com/ovnd/ovnd/internal/util/budget"
@@ -35,6 +36,9 @@ func (c *CopyBuffer) Hold(size int) { c.held.Store(int32(size)) }
 
 // Sizes implements [budget.Queue].
 func (c *CopyBuffer) Sizes() (least, wanted int) { return lazyread.SmallBuffer, c.wanted }
+
+// RoundTrip implements [budget.Queue].
+func (*CopyBuffer) RoundTrip() time.Duration { return 0 }
 
 // Limit implements [budget.Queue].
 func (c *CopyBuffer) Limit(size int, _ bool) { c.allowed.Store(int32(size)) }

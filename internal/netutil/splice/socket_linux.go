@@ -4,6 +4,7 @@ import (
 	"net"
 	"strings"
 	"syscall"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -27,9 +28,24 @@ func LimitSegments(network string, raw syscall.RawConn) {
 	}
 }
 
-// setOption ignores errors: the socket may be closed, or the kernel too old, and then its buffer stays as it is.
-func setOption(raw syscall.RawConn, level, option, value int) {
-	_ = raw.Control(func(fd uintptr) { _ = unix.SetsockoptInt(int(fd), level, option, value) })
+// setOption reports success. It fails if the socket is closed or the kernel is too old, and then the buffer stays as it is.
+func setOption(raw syscall.RawConn, level, option, value int) (ok bool) {
+	_ = raw.Control(func(fd uintptr) { ok = unix.SetsockoptInt(int(fd), level, option, value) == nil })
+	return ok
+}
+
+// tcpInfo returns zeros if the socket is closed.
+func tcpInfo(raw syscall.RawConn) (info unix.TCPInfo) {
+	_ = raw.Control(func(fd uintptr) {
+		if got, err := unix.GetsockoptTCPInfo(int(fd), unix.IPPROTO_TCP, unix.TCP_INFO); err == nil {
+			info = *got
+		}
+	})
+	return info
+}
+
+func roundTrip(raw syscall.RawConn) time.Duration {
+	return time.Duration(tcpInfo(raw).Min_rtt) * time.Microsecond
 }
 
 // query returns 0 if the socket is closed or get fails.
@@ -64,7 +80,8 @@ type ReceiveBuffer struct {
 	budget.Buffer
 	raw    syscall.RawConn
 	least  int
-	locked int // the size that SO_RCVBUF has fixed; 0: none
+	locked int // the size that Limit has fixed; 0: none
+	tuned  int // the size to which a locked buffer can return
 }
 
 // Init prepares b for a socket.
@@ -77,40 +94,67 @@ func (b *ReceiveBuffer) Init(raw syscall.RawConn) {
 func (b *ReceiveBuffer) Sizes() (least, wanted int) {
 	if b.least == 0 {
 		b.least = leastReceive
-		if query(b.raw, advertisedMSS) > smallMSS {
+		if tcpInfo(b.raw).Advmss > smallMSS {
 			b.least *= 2 // a sender waits for a timer if the window is smaller than a segment
 		}
 	}
 	if b.locked > 0 {
-		return b.least, 2 * b.locked
+		return b.least, max(b.tuned, 2*b.size())
 	}
-	return b.least, query(b.raw, func(fd int) (int, error) { return unix.GetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_RCVBUF) })
+	return b.least, b.size()
 }
 
-func advertisedMSS(fd int) (int, error) {
-	info, err := unix.GetsockoptTCPInfo(fd, unix.IPPROTO_TCP, unix.TCP_INFO)
-	if err != nil {
-		return 0, err
-	}
-	return int(info.Advmss), nil
+func (b *ReceiveBuffer) size() int {
+	return query(b.raw, func(fd int) (int, error) { return unix.GetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_RCVBUF) })
 }
 
-// Limit implements [budget.Queue]. Before Linux 5.14 a buffer that was limited once is not tuned again, and
-// grows only up to net.core.rmem_max.
+// RoundTrip implements [budget.Queue].
+func (b *ReceiveBuffer) RoundTrip() time.Duration { return roundTrip(b.raw) }
+
+// Limit implements [budget.Queue].
+//
+// Only SO_RCVBUF shrinks a buffer. The kernel cuts its value to net.core.rmem_max, which is often 208 KiB, and
+// locks the buffer against tuning. So Limit unlocks the buffer, and enlarges it by the part that was cut.
+// Linux before 5.14 cannot unlock: there a buffer that was limited once stays within net.core.rmem_max.
 func (b *ReceiveBuffer) Limit(size int, full bool) {
-	tuned := full && b.locked == 0
-	if tuned || size == b.locked {
+	if full && b.locked == 0 || !full && size == b.locked {
 		return
 	}
-	b.locked = size
-	setOption(b.raw, unix.SOL_SOCKET, unix.SO_RCVBUF, size/2) // the kernel doubles it
-	if full {
-		_ = b.raw.Control(func(fd uintptr) { // a closed socket needs no tuning
-			if unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_BUF_LOCK, 0) == nil {
-				b.locked = 0
-			}
-		})
+	now := b.size()
+	if b.locked == 0 {
+		b.tuned = now
 	}
+	b.locked = size
+	if size < now || !b.setLocks(0) {
+		setOption(b.raw, unix.SOL_SOCKET, unix.SO_RCVBUF, size/2) // the kernel doubles it
+	}
+	if !b.setLocks(0) {
+		b.tuned = 0
+		return
+	}
+	b.enlarge(size)
+	if full {
+		b.locked = 0
+	} else {
+		b.setLocks(unix.SOCK_RCVBUF_LOCK)
+	}
+}
+
+func (b *ReceiveBuffer) setLocks(locks int) bool {
+	return setOption(b.raw, unix.SOL_SOCKET, unix.SO_BUF_LOCK, locks)
+}
+
+// enlarge grows an unlocked buffer to nearly size. The kernel's tuning would not do that: it acts only when a
+// round trip carries more data than any earlier one, which a buffer that has shrunk prevents.
+//
+// The kernel makes room for a low-water mark, within net.ipv4.tcp_rmem, and keeps the room afterwards. The room for
+// each byte depends on the kernel and the network card, so the mark rises in steps. Restoring the mark wakes a
+// reader for any data that has arrived meanwhile.
+func (b *ReceiveBuffer) enlarge(size int) {
+	for mark := size / 8; mark < size && b.size() < size/8*7; mark += mark / 8 {
+		setOption(b.raw, unix.SOL_SOCKET, unix.SO_RCVLOWAT, mark)
+	}
+	setOption(b.raw, unix.SOL_SOCKET, unix.SO_RCVLOWAT, 1)
 }
 
 // Queued implements [budget.Queue]. The first value of SO_MEMINFO is the memory of received packets.
@@ -141,6 +185,9 @@ func (b *SendBuffer) Init(raw syscall.RawConn) {
 func (b *SendBuffer) Sizes() (least, wanted int) {
 	return leastSend, query(b.raw, func(fd int) (int, error) { return unix.GetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_SNDBUF) })
 }
+
+// RoundTrip implements [budget.Queue].
+func (b *SendBuffer) RoundTrip() time.Duration { return roundTrip(b.raw) }
 
 // Limit implements [budget.Queue].
 func (b *SendBuffer) Limit(size int, full bool) {

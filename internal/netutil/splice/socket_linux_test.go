@@ -11,8 +11,59 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/ovnd/ovnd/internal/testutil/stocklinux"
 	"github.com/ovnd/ovnd/internal/util/budget"
 )
+
+// stockSocket returns the buffers of a socket for which the limits of package stocklinux hold.
+func stockSocket(t *testing.T, bufLock bool) (*ReceiveBuffer, *SendBuffer) {
+	if err := stocklinux.Imitate(bufLock); err != nil {
+		t.Skip(err)
+	}
+	c, _ := pair(t)
+	raw, _ := c.SyscallConn()
+	return &ReceiveBuffer{raw: raw}, &SendBuffer{raw: raw}
+}
+
+func socketOption(raw syscall.RawConn, option int) int {
+	return query(raw, func(fd int) (int, error) { return unix.GetsockoptInt(fd, unix.SOL_SOCKET, option) })
+}
+
+func TestBuffersIgnoreTheMachinesLimits(t *testing.T) {
+	b, send := stockSocket(t, true)
+	if !b.setLocks(0) {
+		t.Skip("needs Linux 5.14")
+	}
+	limit := func(size int, full bool, locks int) {
+		t.Helper()
+		b.Limit(size, full)
+		send.Limit(size, full) // it must set no lock, or net.core.wmem_max would apply
+		got, gotLocks, mark := b.size(), socketOption(b.raw, unix.SO_BUF_LOCK), socketOption(b.raw, unix.SO_RCVLOWAT)
+		if got < size/8*7 || got > size || gotLocks != locks || mark != 1 {
+			t.Errorf("Limit(%d, %v): size %d, locks %d, low-water mark %d", size, full, got, gotLocks, mark)
+		}
+	}
+	limit(2<<20, false, unix.SOCK_RCVBUF_LOCK)
+	limit(1<<20, false, unix.SOCK_RCVBUF_LOCK)
+	limit(2<<20, true, 0)
+	before := b.size()
+	limit(leastReceive, false, unix.SOCK_RCVBUF_LOCK)
+	if _, wanted := b.Sizes(); wanted != before {
+		t.Errorf("after a pause the buffer wants %d bytes, and had %d", wanted, before)
+	}
+}
+
+func TestOldKernelReservesLittleBeyondItsLimit(t *testing.T) {
+	b, _ := stockSocket(t, false)
+	b.Limit(leastReceive, false)
+	for range 8 {
+		_, wanted := b.Sizes()
+		b.Limit(wanted, true)
+	}
+	if _, wanted := b.Sizes(); b.size() != 2*stocklinux.BufferMax || wanted > 2*b.size() {
+		t.Errorf("the buffer has %d bytes, and wants %d", b.size(), wanted)
+	}
+}
 
 // The kernel would let each of these connections queue megabytes.
 func TestStalledSocketsShareTheBudget(t *testing.T) {

@@ -14,6 +14,8 @@ const (
 	// provenRatio is how many times its size a buffer must have carried to grow beyond the first quarter of the pool.
 	// Connections that stall early therefore leave the rest to the others.
 	provenRatio = 16
+	// longLine is the round trip from which a connection's speed depends on large buffers.
+	longLine = 5 * time.Millisecond
 	// lingerInterval is the time between two looks at a closed buffer that still has data.
 	lingerInterval = 250 * time.Millisecond
 )
@@ -23,6 +25,8 @@ const (
 type Queue interface {
 	// Sizes returns the least size with which the queue works, and the size that it would have without a budget.
 	Sizes() (least, wanted int)
+	// RoundTrip returns the round-trip time to the peer; 0 if the queue holds no data in flight.
+	RoundTrip() time.Duration
 	// Limit sets the size. Data beyond it stays. full means that this is the wanted size.
 	Limit(size int, full bool)
 	// Queued returns the bytes that the queue holds now; 0 after the end of its connection.
@@ -36,6 +40,7 @@ type Queue interface {
 type Buffer struct {
 	queue    Queue
 	inKernel bool
+	line     line         // constant once the buffer has joined
 	moved    atomic.Int64 // bytes
 	next     atomic.Int64 // value of moved at which to update
 
@@ -77,6 +82,9 @@ func (b *Buffer) Update() error {
 			return Proxy.refuse(ErrMemory, &lastForMemory)
 		}
 		b.joined, b.least, b.size = true, least, least
+		if b.queue.RoundTrip() >= longLine {
+			b.line = long
+		}
 		buffers.add(b)
 	}
 	b.size = b.affordableLocked(wanted)
@@ -95,17 +103,32 @@ func (b *Buffer) affordableLocked(wanted int) int {
 	case wanted <= b.size:
 		return b.size
 	}
-	pool, others := poolSize(), buffers.grown.Load()-b.growthLocked()
-	unproven := (pool/4 - others) / 4
-	proven := min((pool-others)/4, b.moved.Load()/provenRatio-int64(b.least))
-	size := int(min(int64(b.least)+max(unproven, proven, 0), int64(wanted)))
+	size := int(min(int64(b.least)+b.roomLocked(), int64(wanted)))
 	if size < wanted && size < b.size+b.size/2 {
 		return b.size // small steps cost system calls, and gain nothing
 	}
 	return size
 }
 
-// growthLocked returns the part of the charge that comes from the pool.
+// roomLocked returns the bytes by which b may exceed its least size. Each buffer gets only a part of the free
+// memory, so that some is left for the next one.
+//
+// A buffer on a long line cannot prove itself first: in slow start it needs more room than all the data that it has
+// carried. So long lines have a second pool, which asks for no proof. If stalled connections have filled that pool,
+// a buffer on a long line grows from the common pool like any other.
+func (b *Buffer) roomLocked() int64 {
+	pool, others := poolSize(), buffers.growth()
+	others[b.line] -= b.growthLocked()
+	unproven := (pool/4 - others.common()) / 4
+	proven := min((pool-others.common())/4, b.moved.Load()/provenRatio-int64(b.least))
+	room := max(unproven, proven, 0)
+	if b.line == long {
+		return max(room, (pool-others[long])/2)
+	}
+	return room
+}
+
+// growthLocked returns the part of the charge that comes from a pool.
 func (b *Buffer) growthLocked() int64 { return int64(max(b.charge-b.least, 0)) }
 
 func (b *Buffer) chargeLocked(charge int) {
@@ -115,7 +138,7 @@ func (b *Buffer) chargeLocked(charge int) {
 	change, grown := int64(charge-b.charge), b.growthLocked()
 	b.charge = charge
 	buffers.total.Add(change)
-	buffers.grown.Add(b.growthLocked() - grown)
+	buffers.grown[b.line].Add(b.growthLocked() - grown)
 	if b.inKernel {
 		buffers.kernel.Add(change)
 	}
@@ -149,9 +172,8 @@ func (b *Buffer) releaseLocked() {
 	})
 }
 
-// sweep shrinks b if it is idle or has grown by more than share, and charges what it holds. It reports whether
-// b is in use.
-func (b *Buffer) sweep(now time.Time, share int64) (active bool) {
+// sweep shrinks b if it has grown by more than its share, and charges what it holds. It reports whether b is in use.
+func (b *Buffer) sweep(now time.Time, allowed shares) (active bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if !b.joined {
@@ -160,8 +182,9 @@ func (b *Buffer) sweep(now time.Time, share int64) (active bool) {
 	if moved := b.moved.Load(); moved != b.lastMoved {
 		b.lastMoved, b.lastMove = moved, now
 	}
+	share := allowed.active
 	if active = now.Sub(b.lastMove) < idleTime; !active {
-		share = 0
+		share = allowed.idle
 	}
 	if int64(b.size-b.least) > share {
 		b.size = b.least + int(share)

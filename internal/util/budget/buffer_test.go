@@ -20,10 +20,12 @@ type testQueue struct {
 	size    atomic.Int64
 	held    atomic.Int64
 	stalled bool
+	rtt     time.Duration
 }
 
-func (q *testQueue) Sizes() (int, int) { return testLeast, testWanted }
-func (q *testQueue) Queued() int       { return int(q.held.Load()) }
+func (q *testQueue) Sizes() (int, int)        { return testLeast, testWanted }
+func (q *testQueue) RoundTrip() time.Duration { return q.rtt }
+func (q *testQueue) Queued() int              { return int(q.held.Load()) }
 
 func (q *testQueue) Limit(size int, _ bool) {
 	q.size.Store(int64(size))
@@ -51,7 +53,7 @@ func inBudget(t *testing.T, test func(open func(stalled bool) *testQueue)) {
 			q.held.Store(0)
 		}
 		time.Sleep(2 * idleTime)
-		if total, grown := buffers.total.Load(), buffers.grown.Load(); total != 0 || grown != 0 || KernelBuffers() != 0 || buffers.sweeping.Load() {
+		if total, grown := buffers.total.Load(), buffers.growth(); total != 0 || grown != (growth{}) || KernelBuffers() != 0 || buffers.sweeping.Load() {
 			t.Errorf("after the last connection %d bytes are charged, %d of them to the pool", total, grown)
 		}
 	})
@@ -116,11 +118,47 @@ func TestIdleBuffersReturnTheirMemory(t *testing.T) {
 		}
 		first := all[0]
 		time.Sleep(2 * idleTime)
-		if grown := buffers.grown.Load(); grown != 0 || first.size.Load() != testLeast {
+		if grown := buffers.grown[short].Load(); grown != 0 || first.size.Load() != testLeast {
 			t.Errorf("idle buffers have reserved %d bytes", grown)
 		}
 		if first.Moved(firstUpdate); first.size.Load() != testWanted {
 			t.Errorf("after its pause a buffer has %d bytes", first.size.Load())
+		}
+	})
+}
+
+// Four flows in slow start get their sizes at once, and keep them in a pause while other buffers are swept.
+func TestLongLinesNeedNoProof(t *testing.T) {
+	inBudget(t, func(open func(bool) *testQueue) {
+		for range 100 {
+			open(true).Moved(firstUpdate)
+		}
+		for i := range 4 {
+			q := open(false)
+			q.rtt = 100 * time.Millisecond
+			q.Moved(firstUpdate)
+			time.Sleep(3 * idleTime)
+			if size := q.size.Load(); size != testWanted {
+				t.Errorf("flow %d has %d bytes", i, size)
+			}
+		}
+	})
+}
+
+func TestStalledLongLinesLeaveRoom(t *testing.T) {
+	inBudget(t, func(open func(bool) *testQueue) {
+		var q *testQueue
+		for range 1000 {
+			q = open(true)
+			q.rtt = 100 * time.Millisecond
+			q.Moved(300 << 10)
+		}
+		if grown := buffers.grown[long].Load(); grown > poolSize()/4*5 {
+			t.Errorf("stalled buffers have grown by %d bytes", grown)
+		}
+		time.Sleep(2 * idleTime)
+		if q.Moved(1 << 30); q.size.Load() != testWanted {
+			t.Errorf("a buffer that carries much has %d bytes", q.size.Load())
 		}
 	})
 }
