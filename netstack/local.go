@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/netutil/splice"
 )
 
 // LocalSockets opens a socket for a connection to a sandbox on this node. ok is false
@@ -117,6 +118,7 @@ func (d *localDialer) start(ctx context.Context, from, to netip.AddrPort) (c *lo
 	if !ok {
 		return nil, false, nil
 	}
+	_ = unix.SetsockoptInt(s.FD, unix.IPPROTO_TCP, unix.TCP_MAXSEG, splice.SmallMSS) // it only saves memory
 	socket, err := startConnect(s.FD, s.To)
 	if socket == nil {
 		return nil, true, err

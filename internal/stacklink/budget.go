@@ -74,11 +74,11 @@ func (e *budgeted) ModerateRecvBuf(copied int) {
 		return
 	}
 	now, size := options.GetReceiveBufferSize(), e.receive.allowed.Load()
-	if size == now {
-		return
+	if size < now {
+		e.receive.shrink(size)
 	}
 	// Growing a buffer with data could make gVisor miss the moment for a window update.
-	if size < now || e.Readiness(waiter.ReadableEvents) == 0 {
+	if size > now && e.Readiness(waiter.ReadableEvents) == 0 {
 		options.SetReceiveBufferSize(size, false)
 	}
 }
@@ -127,8 +127,7 @@ func (q *endpointQueue) follow(size int64) {
 // Sizes implements [budget.Queue].
 func (q *endpointQueue) Sizes() (least, wanted int) { return q.least, int(q.wanted.Load()) }
 
-// RoundTrip implements [budget.Queue].
-func (q *endpointQueue) RoundTrip() time.Duration {
+func (q *endpointQueue) rtt() time.Duration {
 	var info tcpip.TCPInfoOption
 	_ = q.ep.GetSockOpt(&info) // each TCP endpoint has this option
 	return info.RTT
@@ -136,22 +135,46 @@ func (q *endpointQueue) RoundTrip() time.Duration {
 
 type sendQueue struct{ endpointQueue }
 
-// Limit implements [budget.Queue]. The next Write applies the size.
-func (q *sendQueue) Limit(size int, _ bool) { q.allowed.Store(int64(size)) }
+// RoundTrip implements [budget.Queue].
+func (q *sendQueue) RoundTrip() (time.Duration, bool) { return q.rtt(), true }
 
-// sendBufferUsed is the index of the number of unacknowledged bytes in a [tcp.Endpoint], which has no option for
-// it. It is nil if gVisor has no such field: programs that import ovnet choose the version.
-var sendBufferUsed = func() []int {
-	info, ok := reflect.TypeFor[tcp.Endpoint]().FieldByName("sndQueueInfo")
-	if !ok || info.Type.Kind() != reflect.Struct {
+// Limit implements [budget.Queue]. The next Write applies the size. While memory is short, the queue goes below its
+// least size: unlike a receive buffer it has promised nothing to the peer, so that costs only speed.
+func (q *sendQueue) Limit(size int, _ bool) {
+	if budget.MemoryShort() {
+		size = FirstSendBuffer / 4
+	}
+	q.allowed.Store(int64(size))
+}
+
+// The indexes of two numbers in a [tcp.Endpoint], which has no options for them: the unacknowledged bytes, and the memory
+// of segments that have arrived out of order.
+var (
+	sendBufferUsed = counterIndex("sndQueueInfo", "SndBufUsed")
+	outOfOrderUsed = counterIndex("rcv", "PendingBufUsed")
+)
+
+// counterIndex returns nil if gVisor has no such field: programs that import ovnet choose the version.
+func counterIndex(path ...string) (index []int) {
+	t := reflect.TypeFor[tcp.Endpoint]()
+	for _, name := range path {
+		if t.Kind() == reflect.Pointer {
+			t = t.Elem()
+		}
+		if t.Kind() != reflect.Struct {
+			return nil
+		}
+		field, ok := t.FieldByName(name)
+		if !ok {
+			return nil
+		}
+		t, index = field.Type, append(index, field.Index...)
+	}
+	if t.Kind() != reflect.Int {
 		return nil
 	}
-	used, ok := info.Type.FieldByName("SndBufUsed")
-	if !ok || used.Type.Kind() != reflect.Int {
-		return nil
-	}
-	return append(info.Index, used.Index...)
-}()
+	return index
+}
 
 // Queued implements [budget.Queue].
 func (q *sendQueue) Queued() int {
@@ -171,12 +194,30 @@ func (q *sendQueue) Queued() int {
 
 type receiveQueue struct{ endpointQueue }
 
+// RoundTrip implements [budget.Queue].
+func (q *receiveQueue) RoundTrip() (time.Duration, bool) { return q.rtt(), false }
+
 // Limit implements [budget.Queue]. A smaller size applies at once, because data arrives without a call.
 func (q *receiveQueue) Limit(size int, _ bool) {
 	q.allowed.Store(int64(size))
-	if options := q.ep.SocketOptions(); int64(size) < options.GetReceiveBufferSize() {
-		options.SetReceiveBufferSize(int64(size), false)
+	if int64(size) < q.ep.SocketOptions().GetReceiveBufferSize() {
+		q.shrink(int64(size))
 	}
+}
+
+// shrink lowers the buffer towards size, but keeps room beside the segments that wait behind a lost one. gVisor drops
+// all data while a buffer is overfull, also the retransmission without which nobody can read those segments. The
+// connection would hang for good. The next read shrinks the buffer further.
+func (q *receiveQueue) shrink(size int64) {
+	if ep, ok := q.ep.(*tcp.Endpoint); ok && outOfOrderUsed != nil {
+		ep.LockUser()
+		defer ep.UnlockUser()
+		if used, err := reflect.ValueOf(ep).Elem().FieldByIndexErr(outOfOrderUsed); err == nil { // it fails before the handshake
+			size = max(size, used.Int()/3*4) // gVisor lets such segments fill three quarters
+		}
+	}
+	options := q.ep.SocketOptions()
+	options.SetReceiveBufferSize(min(size, options.GetReceiveBufferSize()), false)
 }
 
 // Queued implements [budget.Queue]. Packets take up to twice the memory of their data.

@@ -1,18 +1,62 @@
 package stacklink
 
 import (
+	"io"
+	"reflect"
+	"sync/atomic"
 	"testing"
+	"time"
 
 	"gvisor.dev/gvisor/pkg/tcpip"
 	"gvisor.dev/gvisor/pkg/tcpip/network/ipv4"
 	"gvisor.dev/gvisor/pkg/tcpip/stack"
 	"gvisor.dev/gvisor/pkg/tcpip/transport/tcp"
 	"gvisor.dev/gvisor/pkg/waiter"
+
+	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"github.com/ovnd/ovnd/internal/util/budget"
 )
 
 func TestGVisorCountsItsSendBuffer(t *testing.T) {
 	if sendBufferUsed == nil {
 		t.Error("tcp.Endpoint has no field sndQueueInfo.SndBufUsed: the budget takes all send buffers for full")
+	}
+}
+
+func TestReceiveBufferShrinksDuringLoss(t *testing.T) {
+	a, b := farHosts(t, "10.0.0.1", "10.0.0.2")
+	client, server := connect(a, b)
+	ep := b.endpointOf(server)
+	ep.SocketOptions().SetReceiveBufferSize(TCPBufferDefault, true)
+	var first atomic.Uint32
+	dropFirst := func(segment encap.TCP) bool {
+		first.CompareAndSwap(0, segment.Seq())
+		return segment.Seq() == first.Load()
+	}
+	a.drop.Store(&dropFirst)
+	const size, limit = 100 << 10, 4 << 10
+	upload(t, client, size)
+	eventually.Within(testTimeout).True(t, "segments wait behind the lost one", func() bool {
+		ep.LockUser()
+		defer ep.UnlockUser()
+		return reflect.ValueOf(ep).Elem().FieldByIndex(outOfOrderUsed).Int() > limit
+	})
+	Budgeted(ep).(*budgeted).receive.Limit(limit, false)
+	a.drop.Store(nil)
+	server.SetReadDeadline(time.Now().Add(testTimeout))
+	if _, err := io.CopyN(io.Discard, server, 1); err != nil {
+		t.Errorf("the lost segment does not arrive: %v", err)
+	}
+}
+
+func TestSendQueueYieldsWhileMemoryIsShort(t *testing.T) {
+	var q sendQueue
+	for _, short := range []bool{true, false} {
+		budget.SetMemoryShort(short)
+		if q.Limit(FirstSendBuffer, false); (q.allowed.Load() < FirstSendBuffer) != short {
+			t.Errorf("memory is short: %v; the queue has %d bytes", short, q.allowed.Load())
+		}
 	}
 }
 

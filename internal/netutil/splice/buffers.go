@@ -38,7 +38,7 @@ func (c *CopyBuffer) Hold(size int) { c.held.Store(int32(size)) }
 func (c *CopyBuffer) Sizes() (least, wanted int) { return lazyread.SmallBuffer, c.wanted }
 
 // RoundTrip implements [budget.Queue].
-func (*CopyBuffer) RoundTrip() time.Duration { return 0 }
+func (*CopyBuffer) RoundTrip() (time.Duration, bool) { return 0, false }
 
 // Limit implements [budget.Queue].
 func (c *CopyBuffer) Limit(size int, _ bool) { c.allowed.Store(int32(size)) }

@@ -13,8 +13,8 @@ import (
 )
 
 const (
-	// smallMSS is the segment size of [LimitSegments], in bytes. Four such segments fill a super-packet.
-	smallMSS = 16000
+	// SmallMSS is the segment size of [LimitSegments], in bytes. Four such segments fill a super-packet.
+	SmallMSS = 16000
 	// The least sizes of a socket's buffers, in bytes.
 	leastReceive = 64 << 10
 	leastSend    = 32 << 10
@@ -24,7 +24,7 @@ const (
 // Call it before the socket connects or listens. Offloads still move 64 KiB at once.
 func LimitSegments(network string, raw syscall.RawConn) {
 	if strings.HasPrefix(network, "tcp") {
-		setOption(raw, unix.IPPROTO_TCP, unix.TCP_MAXSEG, smallMSS)
+		setOption(raw, unix.IPPROTO_TCP, unix.TCP_MAXSEG, SmallMSS)
 	}
 }
 
@@ -94,7 +94,7 @@ func (b *ReceiveBuffer) Init(raw syscall.RawConn) {
 func (b *ReceiveBuffer) Sizes() (least, wanted int) {
 	if b.least == 0 {
 		b.least = leastReceive
-		if tcpInfo(b.raw).Advmss > smallMSS {
+		if tcpInfo(b.raw).Advmss > SmallMSS {
 			b.least *= 2 // a sender waits for a timer if the window is smaller than a segment
 		}
 	}
@@ -109,7 +109,7 @@ func (b *ReceiveBuffer) size() int {
 }
 
 // RoundTrip implements [budget.Queue].
-func (b *ReceiveBuffer) RoundTrip() time.Duration { return roundTrip(b.raw) }
+func (b *ReceiveBuffer) RoundTrip() (time.Duration, bool) { return roundTrip(b.raw), false }
 
 // Limit implements [budget.Queue].
 //
@@ -187,7 +187,7 @@ func (b *SendBuffer) Sizes() (least, wanted int) {
 }
 
 // RoundTrip implements [budget.Queue].
-func (b *SendBuffer) RoundTrip() time.Duration { return roundTrip(b.raw) }
+func (b *SendBuffer) RoundTrip() (time.Duration, bool) { return roundTrip(b.raw), true }
 
 // Limit implements [budget.Queue].
 func (b *SendBuffer) Limit(size int, full bool) {

@@ -25,8 +25,8 @@ const (
 type Queue interface {
 	// Sizes returns the least size with which the queue works, and the size that it would have without a budget.
 	Sizes() (least, wanted int)
-	// RoundTrip returns the round-trip time to the peer; 0 if the queue holds no data in flight.
-	RoundTrip() time.Duration
+	// RoundTrip returns the round-trip time to the peer, or 0 without one, and whether the queue sends to that peer.
+	RoundTrip() (rtt time.Duration, sends bool)
 	// Limit sets the size. Data beyond it stays. full means that this is the wanted size.
 	Limit(size int, full bool)
 	// Queued returns the bytes that the queue holds now; 0 after the end of its connection.
@@ -82,17 +82,32 @@ func (b *Buffer) Update() error {
 			return Proxy.refuse(ErrMemory, &lastForMemory)
 		}
 		b.joined, b.least, b.size = true, least, least
-		if b.queue.RoundTrip() >= longLine {
-			b.line = long
-		}
+		b.line = lineOf(b.queue)
 		buffers.add(b)
 	}
 	b.size = b.affordableLocked(wanted)
-	b.chargeLocked(max(b.charge, b.size))
 	b.queue.Limit(b.size, b.size >= wanted)
+	if b.size == b.least && buffers.full() {
+		// Beyond the limit the total decides about resets, so only data may raise it. The buffers of
+		// fast readers are nearly empty, and the sweep that finds that out can be a second away.
+		b.chargeLocked(b.queue.Queued())
+	} else {
+		b.chargeLocked(max(b.charge, b.size))
+	}
 	b.next.Store(b.moved.Load() + int64(max(b.size/8, firstUpdate)))
 	buffers.watch()
 	return nil
+}
+
+func lineOf(q Queue) line {
+	switch rtt, sends := q.RoundTrip(); {
+	case rtt < longLine:
+		return short
+	case sends:
+		return longOut
+	default:
+		return longIn
+	}
 }
 
 // affordableLocked returns the size that b may have now.
@@ -114,16 +129,16 @@ func (b *Buffer) affordableLocked(wanted int) int {
 // memory, so that some is left for the next one.
 //
 // A buffer on a long line cannot prove itself first: in slow start it needs more room than all the data that it has
-// carried. So long lines have a second pool, which asks for no proof. If stalled connections have filled that pool,
-// a buffer on a long line grows from the common pool like any other.
+// carried. So long lines have their own pools, which ask for no proof. If stalled connections have filled those,
+// or a crowd needs the memory, a buffer on a long line grows from the common pool like any other.
 func (b *Buffer) roomLocked() int64 {
 	pool, others := poolSize(), buffers.growth()
 	others[b.line] -= b.growthLocked()
 	unproven := (pool/4 - others.common()) / 4
 	proven := min((pool-others.common())/4, b.moved.Load()/provenRatio-int64(b.least))
 	room := max(unproven, proven, 0)
-	if b.line == long {
-		return max(room, (pool-others[long])/2)
+	if buffers.roomy() {
+		return max(room, (b.line.ownPool()-others[b.line])/2)
 	}
 	return room
 }
@@ -172,18 +187,19 @@ func (b *Buffer) releaseLocked() {
 	})
 }
 
-// sweep shrinks b if it has grown by more than its share, and charges what it holds. It reports whether b is in use.
-func (b *Buffer) sweep(now time.Time, allowed shares) (active bool) {
+// sweep shrinks b if it has grown by more than its share, and charges what it holds. It returns for how longIn
+// b has carried nothing, and the charge.
+func (b *Buffer) sweep(now time.Time, allowed shares) (quiet time.Duration, charge int) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if !b.joined {
-		return false
+		return idleTime, 0
 	}
 	if moved := b.moved.Load(); moved != b.lastMoved {
 		b.lastMoved, b.lastMove = moved, now
 	}
 	share := allowed.active
-	if active = now.Sub(b.lastMove) < idleTime; !active {
+	if quiet = now.Sub(b.lastMove); quiet >= idleTime {
 		share = allowed.idle
 	}
 	if int64(b.size-b.least) > share {
@@ -196,5 +212,5 @@ func (b *Buffer) sweep(now time.Time, allowed shares) (active bool) {
 		reserved = b.size
 	}
 	b.chargeLocked(max(b.queue.Queued(), reserved))
-	return active
+	return quiet, b.charge
 }

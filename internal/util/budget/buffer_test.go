@@ -20,12 +20,13 @@ type testQueue struct {
 	size    atomic.Int64
 	held    atomic.Int64
 	stalled bool
+	sends   bool
 	rtt     time.Duration
 }
 
-func (q *testQueue) Sizes() (int, int)        { return testLeast, testWanted }
-func (q *testQueue) RoundTrip() time.Duration { return q.rtt }
-func (q *testQueue) Queued() int              { return int(q.held.Load()) }
+func (q *testQueue) Sizes() (int, int)                { return testLeast, testWanted }
+func (q *testQueue) RoundTrip() (time.Duration, bool) { return q.rtt, q.sends }
+func (q *testQueue) Queued() int                      { return int(q.held.Load()) }
 
 func (q *testQueue) Limit(size int, _ bool) {
 	q.size.Store(int64(size))
@@ -91,6 +92,7 @@ func TestFullBudgetRefuses(t *testing.T) {
 		for ; admitted < 1e4 && Proxy.AdmitMemory() == nil; admitted++ {
 			open(true).Moved(firstUpdate)
 		}
+		time.Sleep(2 * stallTime)
 		late := 0 // admitted while they were idle
 		for late < 1e4 && open(true).Moved(firstUpdate) == nil {
 			late++
@@ -100,6 +102,37 @@ func TestFullBudgetRefuses(t *testing.T) {
 		}
 		if err := first.Moved(1 << 20); err != nil {
 			t.Errorf("an old connection: %v", err)
+		}
+	})
+}
+
+// A crowd that was admitted while it was idle may exceed the limit as long as it makes progress, but not the memory.
+func TestMovingCrowdIsNotReset(t *testing.T) {
+	inBudget(t, func(open func(bool) *testQueue) {
+		var crowd []*testQueue
+		for q := open(true); len(crowd) < 1e4 && q.Moved(firstUpdate) == nil; q = open(true) {
+			if crowd = append(crowd, q); len(crowd)%500 == 0 {
+				time.Sleep(2 * idleTime)
+				for _, q := range crowd {
+					q.Moved(1)
+				}
+			}
+		}
+		if got := Buffers(); got>>20 != (testMemory-ownMemory)>>20 {
+			t.Errorf("the first reset came at %d MiB", got>>20)
+		}
+	})
+}
+
+func TestEmptyBuffersResetNobody(t *testing.T) {
+	inBudget(t, func(open func(bool) *testQueue) {
+		buffers.sweeping.Store(true) // the sweep is late, as on a busy machine
+		defer buffers.sweeping.Store(false)
+		for i := range testMemory / testLeast {
+			if err := open(false).Moved(firstUpdate); err != nil {
+				t.Errorf("buffer %d: %v", i, err)
+				return
+			}
 		}
 	})
 }
@@ -150,10 +183,10 @@ func TestStalledLongLinesLeaveRoom(t *testing.T) {
 		var q *testQueue
 		for range 1000 {
 			q = open(true)
-			q.rtt = 100 * time.Millisecond
+			q.rtt, q.sends = 100*time.Millisecond, true
 			q.Moved(300 << 10)
 		}
-		if grown := buffers.grown[long].Load(); grown > poolSize()/4*5 {
+		if grown := buffers.grown[longOut].Load(); grown > poolSize()/2 {
 			t.Errorf("stalled buffers have grown by %d bytes", grown)
 		}
 		time.Sleep(2 * idleTime)
