@@ -68,7 +68,7 @@ type reply struct {
 
 // supervise makes the calls that the filter has stopped, until no thread has the filter.
 func supervise(listener uintptr) {
-	defer unix.Close(int(listener))
+	defer func() { _ = unix.Close(int(listener)) }()
 	for events := []unix.PollFd{{Fd: int32(listener), Events: unix.POLLIN}}; events[0].Revents&unix.POLLHUP == 0; {
 		if _, err := unix.Poll(events, -1); err != nil || events[0].Revents&unix.POLLIN == 0 {
 			continue
@@ -103,11 +103,11 @@ func (c *call) run() error {
 	if err != nil {
 		return err
 	}
-	defer unix.Close(process)
+	defer func() { _ = unix.Close(process) }()
 	socket, err := unix.PidfdGetfd(process, int(c.fd), 0)
 	if err != nil {
 		return err
 	}
-	defer unix.Close(socket)
+	defer func() { _ = unix.Close(socket) }()
 	return unix.SetsockoptInt(socket, unix.SOL_SOCKET, int(c.option), int(min(binary.NativeEndian.Uint32(value[:]), BufferMax)))
 }

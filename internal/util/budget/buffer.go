@@ -129,18 +129,18 @@ func (b *Buffer) affordableLocked(wanted int) int {
 // memory, so that some is left for the next one.
 //
 // A buffer on a long line cannot prove itself first: in slow start it needs more room than all the data that it has
-// carried. So long lines have their own pools, which ask for no proof. If stalled connections have filled those,
-// or a crowd needs the memory, a buffer on a long line grows from the common pool like any other.
+// carried. So long lines have their own pools, which ask for no proof. They leave the first quarter of the common
+// pool to the local side of their connections. If stalled connections have filled those pools, a buffer on a long line
+// can still grow by proof. In a crowd it is treated like any other.
 func (b *Buffer) roomLocked() int64 {
 	pool, others := poolSize(), buffers.growth()
 	others[b.line] -= b.growthLocked()
 	unproven := (pool/4 - others.common()) / 4
 	proven := min((pool-others.common())/4, b.moved.Load()/provenRatio-int64(b.least))
-	room := max(unproven, proven, 0)
-	if buffers.roomy() {
-		return max(room, (b.line.ownPool()-others[b.line])/2)
+	if b.line != short && buffers.roomy() {
+		unproven = (b.line.ownPool() - others[b.line]) / 2
 	}
-	return room
+	return max(unproven, proven, 0)
 }
 
 // growthLocked returns the part of the charge that comes from a pool.
