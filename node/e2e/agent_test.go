@@ -69,6 +69,9 @@ func agentMain() {
 	if len(os.Args) > 1 && os.Args[1] == "member" {
 		memberMain(os.Args[2])
 	}
+	if len(os.Args) > 1 && os.Args[1] == "bulk" {
+		bulkMain(os.Args[2:])
+	}
 	a := &agent{}
 	if err := a.listen(); err != nil {
 		fmt.Println("agent:", err)
