@@ -39,7 +39,7 @@ const (
 
 // ownPool returns the bytes that only these buffers may use. Senders get less: they need room for just the data in
 // flight, and a stalled sender fills all the room that it has.
-func (l line) ownPool() int64 { return [numLines]int64{longIn: poolSize(), longOut: poolSize() / 2}[l] }
+func (l line) ownPool() int64 { return [numLines]int64{longIn: poolSize(), longOut: poolSize() / 4}[l] }
 
 // A growth has the bytes by which the buffers on each kind of line exceed their least sizes.
 type growth [numLines]int64
