@@ -14,8 +14,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// wantedBuffer is the buffer size of a node's underlay sockets, in bytes.
+// wantedBuffer is the receive buffer size of a node's underlay sockets, in bytes.
 const wantedBuffer = 1 << 20
+
+// leastSendBuffer is enough for sending, because a node queues the packets that do not fit.
+const leastSendBuffer = 208 << 10
 
 // sockets checks low ports, echo sockets, buffers and UDP offloads.
 func (h *host) sockets(context.Context) []Finding {
@@ -59,7 +62,7 @@ func (h *host) buffers() Finding {
 	if receive < wantedBuffer {
 		remedies = append(remedies, "net.core.rmem_max="+strconv.Itoa(wantedBuffer))
 	}
-	if send < wantedBuffer {
+	if send < leastSendBuffer {
 		remedies = append(remedies, "net.core.wmem_max="+strconv.Itoa(wantedBuffer))
 	}
 	if remedies == nil {
