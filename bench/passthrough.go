@@ -51,7 +51,7 @@ const (
 	passStride = pkt.MaxSuper + 246
 	// passWait is the longest wait for packets in milliseconds. It delays the end.
 	passWait = 100
-	// passBulk is the size in bytes of a turn after which the baseline does not poll.
+	// passBulk is the size in bytes of a turn that counts as bulk data.
 	passBulk = 16 << 10
 )
 
@@ -127,6 +127,7 @@ func (r *passThroughRole) forward(ctx context.Context) error {
 			}
 			if turn() > passBulk {
 				poller.Reset()
+				poller.Bulk()
 			}
 		}
 	}

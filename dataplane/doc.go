@@ -20,7 +20,7 @@
 // without an allocation. Forwarding takes no lock. The flow log and a port
 // with rules take one for each super-packet, and the replay window one for each run.
 // A worker spends its life in system calls, so it has a thread of its own in effect
-// (package sched). Between small requests and answers it polls instead of sleeping, if
+// (package sched). For answers, and while bulk data keeps it busy, it polls instead of sleeping, if
 // a CPU is free (package busypoll, exchange.go). For as long as possible a packet is a super-packet,
 // which stands for many wire packets (package pkt).
 //
@@ -32,7 +32,8 @@
 // A flow has one queue, one socket and one worker, so it keeps its order. The kernel
 // moves a flow to the worker that receives its first answer; earlier datagrams may then
 // be overtaken once. Packets queue in the socket's receive buffer, which aqm.go manages,
-// and in TUN queues, where sparse flows pass bulk flows (backlog.go).
+// and in TUN queues, where sparse flows pass bulk flows (backlog.go). A worker never waits
+// for a full line: its datagrams wait in a queue of their destination (package sendq).
 //
 // A stack port (stackport.go) belongs to a network stack in this process, which has
 // the services' VIPs or is the hub of a star network. The stack's goroutines

@@ -29,6 +29,9 @@ func (w *worker) readSocket() (bytes int) {
 		n, more = w.in.receive()
 		bytes += n
 	}
+	if bytes >= bulkRun {
+		w.poller.Bulk()
+	}
 	return bytes
 }
 

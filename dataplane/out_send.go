@@ -84,14 +84,15 @@ func (b *batch) pad(n int) {
 // a packet is never added to a batch older than the one that has the flow's
 // previous packet.
 type transmitter struct {
-	sw      *Switch
-	shard   int // index of its counters
-	sender  *udp.Sender
-	batches [maxBatches]batch
-	open    int                // batches in use
-	bytes   int                // bytes in them
-	ring    *uring.Ring        // nil: one system call per batch
-	ready   [maxBatches]*batch // memory of sendAll
+	sw       *Switch
+	shard    int // index of its counters
+	sender   *udp.Sender
+	batches  [maxBatches]batch
+	open     int                // batches in use
+	bytes    int                // bytes in them
+	sentBulk bool               // since the worker's last wait
+	ring     *uring.Ring        // nil: one system call per batch
+	ready    [maxBatches]*batch // memory of sendAll
 	// flows has, by the low bits of a flow's hash, the number of the batch with the
 	// last packet plus one; 0: none.
 	flows [256]uint8
@@ -195,6 +196,7 @@ func (t *transmitter) flush() {
 	} else {
 		t.sendAll(t.batches[:t.open])
 	}
+	t.sentBulk = t.sentBulk || t.bytes >= bulkRun
 	t.open, t.bytes = 0, 0
 	clear(t.flows[:])
 }

@@ -167,6 +167,10 @@ func (w *worker) wait(events []unix.EpollEvent) (int, error) {
 		w.poller.Reset()
 		w.streaming = false
 	}
+	if w.tx.sentBulk {
+		w.poller.Bulk()
+		w.tx.sentBulk = false
+	}
 	if w.exchange.isSteady() {
 		return w.poller.WaitOr(w.tryExchange, w.epoll, events, -1)
 	}

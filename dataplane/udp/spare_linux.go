@@ -6,7 +6,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Stock Linux gives a socket room for six super-packets, which several bulk flows overflow. Only root can raise that. So
+// Debian 12 and Ubuntu 24.04 give a socket room for six super-packets, which several bulk flows overflow. Only root can raise that. So
 // a lone receiver gets spare sockets, over which it can let the kernel spread flows. Until then they get nothing,
 // because small packets are cheaper to read from one socket.
 const spareSockets = 15

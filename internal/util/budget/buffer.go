@@ -187,7 +187,7 @@ func (b *Buffer) releaseLocked() {
 	})
 }
 
-// sweep shrinks b if it has grown by more than its share, and charges what it holds. It returns for how longIn
+// sweep shrinks b if it has grown by more than its share, and charges what it holds. It returns for how long
 // b has carried nothing, and the charge.
 func (b *Buffer) sweep(now time.Time, allowed shares) (quiet time.Duration, charge int) {
 	b.mu.Lock()

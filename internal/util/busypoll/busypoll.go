@@ -1,12 +1,13 @@
-// Package busypoll waits for epoll events. It polls instead of sleeping while small requests and
-// their answers follow each other closely, and a CPU is free. It adapts like Linux's halt polling
+// Package busypoll waits for epoll events. It polls instead of sleeping if the next event is likely
+// to come soon, and a CPU is free. It adapts like Linux's halt polling
 // (Documentation/virt/guest-halt-polling.rst).
 //
 // A thread that polls needs no wake-up. It yields the CPU before each poll, so a program that it
 // has just woken runs at once, and is not preempted by each packet that it sends: the next poll
 // finds all of them.
 //
-//	busypoll.go  whether polling pays off
+//	busypoll.go  polls while small requests and their answers follow each other closely
+//	patterns.go  also for the answer to a single request, and while bulk data keeps the thread busy
 //	load.go      whether a CPU is free
 //	park.go      waits in Go's poller while traffic is light
 package busypoll
@@ -36,6 +37,8 @@ type Poller struct {
 	credit  int
 	last    unix.EpollEvent
 	repeats int // of last
+	answers answers
+	bulk    bulk
 	load    load
 	parking parking
 }
@@ -55,19 +58,30 @@ func (p *Poller) WaitOr(try func() bool, epoll int, events []unix.EpollEvent, ti
 	}
 	if !short {
 		n, err = p.parking.wait(epoll, events, timeout)
-		waited := time.Since(start)
+	}
+	end := time.Now()
+	waited := end.Sub(start)
+	if !short {
 		p.parking.record(waited)
 		short = waited <= window
 	}
+	p.answers.record(waited, short)
+	p.bulk.record(start, end)
 	p.record(events[:max(n, 0)], short)
 	return n, err
 }
 
-// Reset stops polling until it has been earned again. Call it after packets of a bulk flow, whose
-// programs need the CPU.
-func (p *Poller) Reset() { p.credit = 0 }
+// Reset stops polling for requests until it has been earned again. Call it after packets of a stream, which
+// look like requests and answers.
+func (p *Poller) Reset() { p.credit, p.answers.isNext = 0, false }
 
-func (p *Poller) paysOff() bool { return p.credit >= minCredit && p.repeats < maxRepeats }
+// Bulk records that the caller has sent or received bulk data since the last wait.
+func (p *Poller) Bulk() { p.bulk.worked = true }
+
+func (p *Poller) paysOff() bool {
+	expectsAnswer := (p.credit >= minCredit || p.answers.isDue()) && p.repeats < maxRepeats
+	return expectsAnswer || p.bulk.isBusy()
+}
 
 // poll polls until it has found something or the window is over.
 func (p *Poller) poll(try func() bool, epoll int, events []unix.EpollEvent, start time.Time) (n int, found bool, err error) {

@@ -34,6 +34,68 @@ func TestPaysOff(t *testing.T) {
 	}
 }
 
+func TestPollsForAnswers(t *testing.T) {
+	const us = time.Microsecond
+	for name, c := range map[string]struct {
+		waits []time.Duration
+		want  []bool // whether each one polls
+	}{
+		"a near server":    {[]time.Duration{900 * us, 100 * us}, []bool{false, true}},
+		"a distant server": {[]time.Duration{900 * us, 500 * us}, []bool{false, false}},
+		"an idle node":     {[]time.Duration{time.Second, 100 * us}, []bool{false, false}},
+	} {
+		var p Poller
+		for round := range 20 {
+			for i, waited := range c.waits {
+				if round > minQuick && p.paysOff() != c.want[i] {
+					t.Fatalf("%s: wait %d polls: %t", name, i, p.paysOff())
+				}
+				p.answers.record(waited, waited <= window)
+			}
+		}
+	}
+}
+
+func TestPollsWhileBusyWithBulk(t *testing.T) {
+	const us = time.Microsecond
+	var p Poller
+	now := time.Now()
+	for _, c := range []struct {
+		name         string
+		work, wait   time.Duration
+		isBulk, want bool
+	}{
+		{"a fast link", 100 * us, 100 * us, true, true},
+		{"a slower link", 30 * us, 100 * us, true, false},
+		{"a fast link again", 100 * us, 100 * us, true, true},
+		{"small packets", 100 * us, 100 * us, false, false},
+	} {
+		for range 200 {
+			if c.isBulk {
+				p.Bulk()
+			}
+			now = now.Add(c.work + c.wait)
+			p.bulk.record(now.Add(-c.wait), now)
+		}
+		if p.paysOff() != c.want {
+			t.Errorf("%s: polls: %t", c.name, p.paysOff())
+		}
+	}
+}
+
+// A thread that polls without a break still notices that it must stop.
+func TestNewQuotaEndsPolling(t *testing.T) {
+	var l load
+	start := time.Now()
+	now := start
+	isFree := func() bool { return now.Equal(start) }
+	for ; l.permits(now, isFree); now = now.Add(time.Millisecond) {
+		if l.record(now, time.Microsecond, true, isFree); now.Sub(start) > recheckInterval {
+			t.Fatal("it goes on")
+		}
+	}
+}
+
 // share returns the part of a minute that a thread spends in polls that are all alike. A CPU is
 // free at first, when polling starts, and then, while the thread polls.
 func share(first, then bool, took time.Duration, found bool) float64 {
@@ -83,7 +145,7 @@ func TestRunnable(t *testing.T) {
 
 // polling returns a Poller that polls, whatever the machine's load is.
 func polling() *Poller {
-	return &Poller{credit: maxCredit, load: load{lastPoll: time.Now().Add(time.Hour)}}
+	return &Poller{credit: maxCredit, load: load{lastPoll: time.Now().Add(time.Hour), lastPermit: time.Now().Add(time.Hour)}}
 }
 
 // A thread that polls finds an event, and sleeps if none comes.

@@ -15,9 +15,11 @@ import (
 
 const (
 	// Polling starts only if no thread of the machine waits for a CPU. That is checked at most once
-	// in checkInterval, and again after idleTimeout without a poll.
-	checkInterval = time.Millisecond
-	idleTimeout   = 20 * time.Millisecond
+	// in checkInterval, and again after idleTimeout without a poll. It is also checked after
+	// each recheckInterval, because the process may get a CPU quota while it polls.
+	checkInterval   = time.Millisecond
+	idleTimeout     = 20 * time.Millisecond
+	recheckInterval = time.Second
 
 	// A poll is lost time if its yield has run another thread that caused no event, which takes
 	// longer than threadSwitch, or has given a whole timeSlice away.
@@ -36,6 +38,7 @@ const (
 // A load tracks whether polling takes a CPU from other threads.
 type load struct {
 	lastPoll    time.Time
+	lastPermit  time.Time
 	lastCheck   time.Time
 	lost        time.Duration
 	calm        time.Duration // spent in polls that lost nothing, since the last pause
@@ -48,7 +51,10 @@ func (l *load) permits(now time.Time, isFree func() bool) bool {
 	switch {
 	case now.Before(l.pausedUntil):
 		return false
-	case now.Sub(l.lastPoll) < idleTimeout || isFree():
+	case now.Sub(l.lastPoll) < idleTimeout && now.Sub(l.lastPermit) < recheckInterval:
+		return true
+	case isFree():
+		l.lastPermit = now
 		return true
 	}
 	l.pausedUntil = now.Add(checkInterval)
