@@ -18,6 +18,9 @@ const (
 	// The least sizes of a socket's buffers, in bytes.
 	leastReceive = 64 << 10
 	leastSend    = 32 << 10
+	// nearReceive is the receive buffer that is enough for a round trip below nearPeer. Any user may set this size.
+	nearReceive = 2 * 208 << 10
+	nearPeer    = 200 * time.Microsecond
 )
 
 // LimitSegments keeps the segments of a TCP socket on loopback small, so that its receive buffer can be small too.
@@ -82,6 +85,10 @@ type ReceiveBuffer struct {
 	least  int
 	locked int // the size that Limit has fixed; 0: none
 	tuned  int // the size to which a locked buffer can return
+	// fixed keeps the kernel from tuning the buffer. For a near peer the kernel grows it to megabytes between two
+	// updates, and offers the peer that window. If a small budget then shrinks the buffer, the kernel drops data that it
+	// has invited, and the sender backs off for seconds.
+	fixed bool
 }
 
 // Init prepares b for a socket.
@@ -94,9 +101,14 @@ func (b *ReceiveBuffer) Init(raw syscall.RawConn) {
 func (b *ReceiveBuffer) Sizes() (least, wanted int) {
 	if b.least == 0 {
 		b.least = leastReceive
-		if tcpInfo(b.raw).Advmss > SmallMSS {
+		info := tcpInfo(b.raw)
+		b.fixed = budget.IsSmall() && time.Duration(info.Min_rtt)*time.Microsecond < nearPeer
+		if info.Advmss > SmallMSS {
 			b.least *= 2 // a sender waits for a timer if the window is smaller than a segment
 		}
+	}
+	if b.fixed {
+		return b.least, nearReceive
 	}
 	if b.locked > 0 {
 		return b.least, max(b.tuned, 2*b.size())
@@ -117,6 +129,7 @@ func (b *ReceiveBuffer) RoundTrip() (time.Duration, bool) { return roundTrip(b.r
 // locks the buffer against tuning. So Limit unlocks the buffer, and enlarges it by the part that was cut.
 // Linux before 5.14 cannot unlock: there a buffer that was limited once stays within net.core.rmem_max.
 func (b *ReceiveBuffer) Limit(size int, full bool) {
+	full = full && !b.fixed
 	if full && b.locked == 0 || !full && size == b.locked {
 		return
 	}
@@ -125,10 +138,10 @@ func (b *ReceiveBuffer) Limit(size int, full bool) {
 		b.tuned = now
 	}
 	b.locked = size
-	if size < now || !b.setLocks(0) {
+	if size < now || b.fixed || !b.setLocks(0) {
 		setOption(b.raw, unix.SOL_SOCKET, unix.SO_RCVBUF, size/2) // the kernel doubles it
 	}
-	if !b.setLocks(0) {
+	if b.fixed || !b.setLocks(0) {
 		b.tuned = 0
 		return
 	}

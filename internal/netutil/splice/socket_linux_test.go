@@ -65,6 +65,26 @@ func TestOldKernelReservesLittleBeyondItsLimit(t *testing.T) {
 	}
 }
 
+// With little memory the kernel must never offer a near peer a window that the budget would take back.
+func TestNearBufferIsNotTuned(t *testing.T) {
+	budget.SetAvailable(256 << 20)
+	defer budget.SetAvailable(0)
+	c, peer := pair(t)
+	raw, _ := c.SyscallConn()
+	for i := 0; roundTrip(raw) >= nearPeer && i < 1000; i++ { // a pause has hit the handshake
+		c.Write([]byte{0})
+		peer.Read([]byte{0})
+	}
+	b := &ReceiveBuffer{raw: raw}
+	_, wanted := b.Sizes()
+	b.Limit(wanted, true)
+	data := make([]byte, 16<<20)
+	go peer.Write(data)
+	if _, err := io.ReadFull(c, make([]byte, len(data))); err != nil || b.size() != nearReceive {
+		t.Errorf("the buffer has %d bytes, want %d: %v", b.size(), nearReceive, err)
+	}
+}
+
 // The kernel would let each of these connections queue megabytes.
 func TestStalledSocketsShareTheBudget(t *testing.T) {
 	const conns, available = 100, 128 << 20

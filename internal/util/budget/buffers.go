@@ -75,6 +75,9 @@ func availableMemory() int64 {
 	return available.Load()
 }
 
+// IsSmall reports whether a few buffers of the sizes that Linux chooses would already have to shrink.
+func IsSmall() bool { return availableMemory() <= 1<<30 }
+
 // poolSize returns the bytes in the common pool, from which buffers grow beyond their least sizes.
 func poolSize() int64 { return availableMemory() / 8 }
 
