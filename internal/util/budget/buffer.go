@@ -138,10 +138,7 @@ func (b *Buffer) roomLocked() int64 {
 	unproven := (pool/4 - others.common()) / 4
 	proven := min((pool-others.common())/4, b.moved.Load()/provenRatio-int64(b.least))
 	if b.line != short && buffers.roomy() {
-		free := b.line.ownPool() - others[b.line]
-		if unproven = free / 2; b.line == longOut && others[longOut] == 0 {
-			unproven = free / 4 * 3 // a lone sender has the whole line, and after a loss it holds several round trips of data
-		}
+		unproven = (b.line.ownPool() - others[b.line]) / 2
 	}
 	return max(unproven, proven, 0)
 }
