@@ -47,14 +47,19 @@ func TestStalledConnectionsShareTheBudget(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	before := liveHeap()
+	before, limit := liveHeap(), int64(available/4)
 	for range conns {
+		began := time.Now()
 		download(100 << 10)
+		// On a slow machine a round trip can reach that of a long line, and those have two more pools.
+		if time.Since(began) >= 5*time.Millisecond {
+			limit = available/4 + available/8 + available/32
+		}
 	}
 	for last := int64(-1); last != written.Load(); time.Sleep(100 * time.Millisecond) {
 		last = written.Load()
 	}
-	if used := liveHeap() - before; used > available/4 {
+	if used := liveHeap() - before; used > limit {
 		t.Errorf("%d stalled connections hold %d MiB", conns, used>>20)
 	}
 	download(16 << 20)
