@@ -129,8 +129,9 @@ func (b *Buffer) affordableLocked(wanted int) int {
 // memory, so that some is left for the next one.
 //
 // A buffer on a long line cannot prove itself first: in slow start it needs more room than all the data that it has
-// carried. So long lines have their own pools, which ask for no proof. They leave the first quarter of the common
-// pool to the local side of their connections. If stalled connections have filled those pools, a buffer on a long line
+// carried. So long lines have their own pools, which ask for no proof. Senders also share the first quarter of the common
+// pool, because theirs is small, and both legs of a connection through a proxied VIP measure the long round trip.
+// If stalled connections have filled those pools, a buffer on a long line
 // can still grow by proof. In a crowd it is treated like any other.
 func (b *Buffer) roomLocked() int64 {
 	pool, others := poolSize(), buffers.growth()
@@ -138,7 +139,11 @@ func (b *Buffer) roomLocked() int64 {
 	unproven := (pool/4 - others.common()) / 4
 	proven := min((pool-others.common())/4, b.moved.Load()/provenRatio-int64(b.least))
 	if b.line != short && buffers.roomy() {
-		unproven = (b.line.ownPool() - others[b.line]) / 2
+		own := max(b.line.ownPool()-others[b.line], 0) / 2
+		if b.line == longOut {
+			own += max(unproven, 0)
+		}
+		unproven = own
 	}
 	return max(unproven, proven, 0)
 }
