@@ -205,9 +205,12 @@ func (q *receiveQueue) Limit(size int, _ bool) {
 	}
 }
 
-// shrink lowers the buffer towards size, but keeps room beside the segments that wait behind a lost one. gVisor drops
-// all data while a buffer is overfull, also the retransmission without which nobody can read those segments. The
-// connection would hang for good. The next read shrinks the buffer further.
+// shrink lowers the buffer towards size, but always leaves room for a retransmission.
+//
+// After a loss, the later segments wait in the buffer, and the program cannot read them until the lost segment arrives.
+// gVisor drops all arriving data while a buffer is overfull. If the waiting segments alone overfilled the smaller buffer,
+// gVisor would drop every retransmission, the buffer would never drain, and the connection would hang for good. So the
+// buffer may stay larger than size for now. The next read shrinks it further.
 func (q *receiveQueue) shrink(size int64) {
 	if ep, ok := q.ep.(*tcp.Endpoint); ok && outOfOrderUsed != nil {
 		ep.LockUser()

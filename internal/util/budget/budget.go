@@ -1,11 +1,10 @@
-// Package budget decides whether this process can afford a connection on behalf of others. It keeps
-// descriptors and memory for the process's own work, and counts what it refuses.
+// Package budget is admission control: it decides whether this process can afford another connection on behalf of
+// others. It keeps descriptors and memory for the process's own work, and counts the connections that it refuses.
 //
-// The kernel gives out the lowest free descriptor, so a new descriptor's number tells that all lower
-// ones are in use. The highest numbers are the reserve: a connection that gets one is refused. So nothing
-// has to be given back, and a changed limit counts at once.
-//
-// The buffers of all connections, in the kernel, in gVisor and in proxies, share one budget for memory: see [Buffer].
+//	budget.go   admission, and the reserve of descriptors
+//	buffer.go   how one buffer of a connection grows and shrinks
+//	buffers.go  the pools and limits that all buffers share, and the sweeps that take memory back
+//	memory.go   the limit of the heap, which package memlimit watches
 //
 // The state belongs to the process, as its limits do. All functions are safe for concurrent use.
 package budget
@@ -19,6 +18,35 @@ import (
 	"syscall"
 	"time"
 )
+
+/* The reserve of descriptors
+
+Clients of a published port could use up all descriptors of the process. The node's own work would then fail: a
+message from a task's shim, for example, would lose the descriptors that it carries. So a quarter of the limit of
+open files, and at most 4,096 descriptors, is a reserve. Each use must leave a part of the reserve free, and the
+node therefore refuses outside clients first and its own API last:
+
+	use                must leave free     is refused from this descriptor on, at a limit of 1,024
+	Published, Proxy   the whole reserve   768
+	Egress, Metrics    three quarters      832
+	DNS, Swarm, Task   half                896
+	API                a quarter           960
+
+A connection with both ends on this machine takes two descriptors, so that limit serves about 300 clients.
+
+The package does not count descriptors, because a counter would have to see every open and close in the process.
+The kernel gives out the lowest free number, so a new descriptor's number proves that all lower ones are in use. The
+caller opens or accepts first, asks whether it may keep that number, and closes the descriptor if not. Nothing has
+to be given back, and a limit that prlimit(1) has changed applies at once.
+
+A use that may go further into the reserve could take every descriptor from the uses before it. So some have a
+share of the limit of open files as well:
+
+	outbound TCP connections                      half          Use.AdmitShare
+	outbound UDP flows                            a quarter     package netstack; a new flow evicts an old one
+	unauthenticated connections of one protocol   a sixteenth   package gate; a new connection evicts an old one
+
+A shortage of memory refuses only Published, Proxy and Egress, whose connections have large buffers. */
 
 // A Use is a purpose for which others make the process open descriptors.
 type Use uint8
@@ -79,10 +107,11 @@ type refusal struct {
 
 func (r *refusal) isRecent() bool { return r != nil && time.Since(r.at) < recently }
 
-// Limit returns the lowest number of a descriptor that u may not have.
+// Limit returns the lowest descriptor number that is refused for u.
 func (u Use) Limit() int {
 	limit := MaxDescriptors()
-	return limit - min(limit/4, maxReserve)*uses[u].quarters/4
+	reserve := min(limit/4, maxReserve)
+	return limit - reserve*uses[u].quarters/4
 }
 
 // AdmitFD returns [ErrDescriptors] or [ErrMemory] if the caller must close a descriptor that it
@@ -94,8 +123,9 @@ func (u Use) AdmitFD(fd int) error {
 	return u.AdmitMemory()
 }
 
-// AdmitShare returns [ErrDescriptors] if held, the number that u would have, is more than half of all. It is
-// for a use that goes further into the reserve than others, and could otherwise leave them nothing.
+// AdmitShare returns [ErrDescriptors] if held, the number of descriptors that u would have, is more than half of
+// the limit of open files. Without this check, one task that leaks outbound connections would close every published
+// port, because [Egress] may go further into the reserve than [Published].
 func (u Use) AdmitShare(held int) error {
 	if held > MaxDescriptors()/2 {
 		return u.refuse(ErrDescriptors, &lastForDescriptors)
@@ -103,7 +133,8 @@ func (u Use) AdmitShare(held int) error {
 	return nil
 }
 
-// AdmitNext is [Use.AdmitFD] for the next descriptor that the process would get.
+// AdmitNext is [Use.AdmitFD] for a caller that has no descriptor to show. It opens a file to learn the number that
+// the process would get next.
 func (u Use) AdmitNext() error {
 	next, err := os.Open(os.DevNull)
 	if IsShortage(err) {
@@ -169,15 +200,15 @@ func Refused() map[string]uint64 {
 	return counts
 }
 
-// RefusedRecently reports for the lack of what the process has refused something in the last 15 seconds.
-// A refusal at a lower limit of descriptors does not count.
+// RefusedRecently reports whether the process has refused anything in the last 15 seconds for lack of descriptors,
+// and for lack of memory. A refusal no longer counts for descriptors once the user has raised the limit of open files.
 func RefusedRecently() (descriptors, memory bool) {
 	last := lastForDescriptors.Load()
 	return last.isRecent() && last.maxDescriptors >= MaxDescriptors(), lastForMemory.Load().isRecent()
 }
 
-// IsShortage reports whether err is a lack of descriptors, memory or processes, which passes. EAGAIN is
-// what fork returns at a limit of processes. A full disk is not among them.
+// IsShortage reports whether err is a temporary lack of descriptors, memory or processes. fork returns EAGAIN at a
+// limit of processes. A full disk does not count as a shortage.
 func IsShortage(err error) bool {
 	for _, errno := range []syscall.Errno{syscall.EMFILE, syscall.ENFILE, syscall.ENOMEM, syscall.ENOBUFS, syscall.EAGAIN} {
 		if errors.Is(err, errno) {

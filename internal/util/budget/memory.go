@@ -5,6 +5,16 @@ import (
 	"sync/atomic"
 )
 
+/* The limit of the heap
+
+The budget for buffers knows only the buffers that have joined it. Idle connections, UDP flows and the daemon's own
+state take memory too, so a daemon has a second limit, for its live heap and stacks: half of the available memory, and
+at least 40 MiB, or else two thirds of GOMEMLIMIT if that is set. Reaching it has the effect of a full budget: new
+connections are refused, and buffers shrink.
+
+Package memlimit sets and watches this limit, and this file only holds the result. They are separate because programs
+that import ovnet link this package, and their garbage collector's settings must not change. */
+
 var (
 	memoryLimit atomic.Uint64 // 0: none
 	memoryShort atomic.Bool

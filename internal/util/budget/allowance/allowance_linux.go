@@ -23,7 +23,7 @@ func ReadMemory(read ReadFunc) (size uint64, byGroup bool, err error) {
 	}
 	size = info.Totalram * uint64(info.Unit)
 	for _, dir := range controlGroups(read, "memory") {
-		for _, name := range []string{"memory.max", "memory.limit_in_bytes"} {
+		for _, name := range []string{"memory.max", "memory.limit_in_bytes"} { // cgroup v2 and v1
 			if v, err := strconv.ParseUint(read(path.Join(dir, name)), 10, 64); err == nil && v < size {
 				size, byGroup = v, true
 			}
@@ -32,8 +32,8 @@ func ReadMemory(read ReadFunc) (size uint64, byGroup bool, err error) {
 	return size, byGroup, nil
 }
 
-// controlGroups returns the directories of a controller, from this process's control group
-// upwards.
+// controlGroups returns the directories of a controller, from this process's control group up to the root. The limits
+// of all these groups apply to the process, so callers take the lowest.
 func controlGroups(read ReadFunc, controller string) []string {
 	var dirs []string
 	for line := range strings.Lines(read("proc/self/cgroup")) {
@@ -44,7 +44,7 @@ func controlGroups(read ReadFunc, controller string) []string {
 		}
 		var top string
 		switch {
-		case f[1] == "":
+		case f[1] == "": // cgroup v2 has one tree for all controllers
 			top = "sys/fs/cgroup"
 		case strings.Contains(","+f[1]+",", ","+controller+","):
 			top = path.Join("sys/fs/cgroup", controller)

@@ -1,5 +1,5 @@
-// Package memlimit gives a node's process its limit of memory, and tells package budget when that is reached. It
-// changes the settings of the garbage collector, so libraries such as ovnet must not import it.
+// Package memlimit gives the daemon of a node or guest its limit of memory, and tells package budget when that is
+// reached. It changes the settings of the garbage collector, so libraries such as ovnet must not import it.
 package memlimit
 
 import (
@@ -19,12 +19,16 @@ const recheckInterval = 2 * time.Second
 // leastAvailable keeps the limit above the 25 MiB that an idle node uses.
 const leastAvailable = 80 << 20
 
-// Watch enforces the limit of memory until ctx ends. available returns the bytes that the process
-// can have at most. The limit is half of that, and the garbage collector keeps the process below three
-// quarters, or less if the kernel's buffers need the room. If the collector has a limit already (GOMEMLIMIT),
-// ours is two thirds of that one.
+// Watch enforces the limit of memory until ctx ends. available returns the bytes that the process can have at most.
+// Watch sets two limits:
+//
+//	                                                        of the available memory   if GOMEMLIMIT is set
+//	live heap and stacks at which connections are refused   half                      two thirds of it
+//	soft limit of the garbage collector                     at most three quarters    unchanged
+//
+// The gap between them is room for garbage. A live heap near the collector's limit would keep the collector running.
 func Watch(ctx context.Context, available func() uint64) {
-	given := debug.SetMemoryLimit(-1)
+	given := debug.SetMemoryLimit(-1) // a negative value only reads the limit
 	defer debug.SetMemoryLimit(given)
 	defer budget.SetMemoryShort(false)
 	defer budget.SetMemoryLimit(0)
@@ -35,7 +39,7 @@ func Watch(ctx context.Context, available func() uint64) {
 			size, asked = max(available(), leastAvailable), time.Now()
 		}
 		setLimits(size, given)
-		collected := nextCollection()
+		collected := nextCollection() // before the measurement, so that no later collection is missed
 		used, limit := budget.Memory()
 		budget.SetMemoryShort(used >= limit)
 		var recheck <-chan time.Time
@@ -51,7 +55,8 @@ func Watch(ctx context.Context, available func() uint64) {
 	}
 }
 
-// setLimits divides size bytes. given is the collector's limit at the start.
+// setLimits sets all limits for size bytes of available memory. given is the collector's limit at the start, which is
+// [math.MaxInt64] without GOMEMLIMIT.
 func setLimits(size uint64, given int64) {
 	if given != math.MaxInt64 {
 		budget.SetMemoryLimit(uint64(given / 3 * 2))
@@ -60,6 +65,8 @@ func setLimits(size uint64, given int64) {
 	}
 	budget.SetMemoryLimit(size / 2)
 	budget.SetAvailable(size)
+	// A cgroup also counts the buffers of the kernel's sockets, which the collector does not see. Keep the sum of both
+	// within seven eighths, but leave the heap at least a quarter.
 	besideKernel := max(int64(size/8*7)-budget.KernelBuffers(), int64(size/4))
 	debug.SetMemoryLimit(min(int64(size/4*3), besideKernel))
 }
@@ -68,6 +75,8 @@ func setLimits(size uint64, given int64) {
 // changes what budget.Memory returns, so an idle process need not wake to look.
 func nextCollection() <-chan struct{} {
 	done := make(chan struct{})
+	// The object is garbage at once. It has a pointer because the runtime may put tiny objects without pointers into one
+	// allocation, and then never run the cleanup.
 	runtime.AddCleanup(new(*byte), func(done chan struct{}) { close(done) }, done)
 	return done
 }
