@@ -16,6 +16,23 @@ import (
 	"github.com/ovnd/ovnd/internal/diagnose"
 )
 
+/* The part of "ovnd check" that a manager asks of other nodes
+
+"ovnd check" explains why a connection fails by trying it. A connection from the manager that the user has asked would
+prove little, because names, rules and paths depend on the source. So the attempt has to start on the node of the
+source. Likewise, only the node of the destination can see on which ports that task listens.
+
+Package check serves the user's request. This file answers the two questions that it sends to other nodes:
+
+	check.TracePath   to the source's node        try the connection, and return a trace of each step
+	check.PortsPath   to the destination's node   list the ports on which a task listens
+
+The source is a task, or an instance: a guest that runs as a sidecar of a service. The swarm runs nothing on a guest,
+so the manager to which the guest is connected tries the connection in its place.
+
+These routes exist only on the channel from managers (channel.go). There containerAPI finds only the swarm's tasks,
+never the containers of the node's own user, and each trace or list of ports is recorded in the node's log. */
+
 func checkerConfig(cfg Config) check.Config {
 	hostname := func() string { return cfg.System.System().Hostname }
 	return check.Config{Backend: cfg.Check, Containers: cfg.Containers, Networks: cfg.Networks, Hostname: hostname, Policy: cfg.Policy}
@@ -29,6 +46,8 @@ func checkRoutesForManagers(a *containerAPI, backend CheckBackend) []router.Rout
 	return []router.Route{router.NewGetRoute(check.TracePath, a.traceTask(backend)), router.NewGetRoute(check.PortsPath, a.portsOfTask(backend))}
 }
 
+// traceTask returns the handler of [check.TracePath]. A connection that fails is a normal result, which the trace
+// describes. The handler returns an error only if the request is invalid or the source could not try.
 func (a *containerAPI) traceTask(backend CheckBackend) httputils.APIFunc {
 	return func(ctx context.Context, w http.ResponseWriter, r *http.Request, _ map[string]string) error {
 		q := r.URL.Query()
@@ -49,7 +68,8 @@ func (a *containerAPI) traceTask(backend CheckBackend) httputils.APIFunc {
 	}
 }
 
-// traceHere tries for an instance of this manager, or without one from the task that req names.
+// traceHere tries the connection of req from a source on this node. If instanceID is set, the source is that sidecar
+// instance, whose guest must be connected to this manager. Otherwise the source is the running task req.From.
 func (a *containerAPI) traceHere(ctx context.Context, backend CheckBackend, instanceID string, req types.CheckRequest) (*diagnose.Trace, error) {
 	if tracer, ok := backend.(diagnose.InstanceTracer); ok && instanceID != "" {
 		return tracer.TraceInstance(ctx, instanceID, req)
@@ -61,6 +81,7 @@ func (a *containerAPI) traceHere(ctx context.Context, backend CheckBackend, inst
 	return backend.Trace(ctx, c.ID, req)
 }
 
+// portsOfTask returns the handler of [check.PortsPath].
 func (a *containerAPI) portsOfTask(backend CheckBackend) httputils.APIFunc {
 	return func(ctx context.Context, w http.ResponseWriter, r *http.Request, _ map[string]string) error {
 		c, err := a.findRunning(r.URL.Query().Get("task"))
