@@ -13,10 +13,36 @@ import (
 	"github.com/ovnd/ovnd/internal/util/backoff"
 )
 
+/* The state machine of one path
+
+The path to a peer can take several routes. Any of them may stop working without notice, as when a router forgets a
+mapping, so a route over UDP has to keep answering pings. The routes are, from the best to the worst:
+
+	native      peer.native     to the peer's data port; only between real addresses (native.go)
+	direct      peer.current    to an address that hole punching has found (search.go)
+	UDP relay   peer.udpRelay   via a node that forwards datagrams (udprelay.go)
+	TLS relay                   the switch uses it while it has no other route (package relay)
+
+Pinging every peer all the time would make the cost of an idle node grow with the swarm. So a path is either awake or
+at rest, and only an awake path is maintained:
+
+	rest  → awake   the switch reports a packet, or the path needs a check without packets (wake)
+	awake → awake   check pings the routes, chooses one, and tells the switch (maintain, apply)
+	awake → rest    no packet has passed for activeTime (rest)
+
+The switch reports only the first packet after a rest. From then on check compares the switch's packet counter with
+its previous value, so further packets cost no call. A resting path has no direct route, because nothing keeps the
+routers' mappings open. It only remembers the last one (peer.last), as a fallback for when no relay reaches the peer.
+
+Everything here runs on the goroutine of Traversal.Run, so a peer needs no lock. A peer has a single timer, peer.due.
+check clears it, and each step that waits for something calls peer.checkBy, which keeps the earliest time. An awake
+path must always leave check with a time set: the switch does not report its packets, so they would not start the
+next check. */
+
 // busyInterval is the time between the checks of a path that waits for something.
 const busyInterval = 50 * time.Millisecond
 
-// wake keeps a path awake for some time.
+// wake keeps a path awake for at least d. A path that was resting is checked at once, and begins a new search.
 func (t *Traversal) wake(p *peer, d time.Duration, now time.Time) {
 	if until := now.Add(d); until.After(p.awakeUntil) {
 		p.awakeUntil = until
@@ -24,7 +50,8 @@ func (t *Traversal) wake(p *peer, d time.Duration, now time.Time) {
 	if p.awake {
 		return
 	}
-	p.awake, p.awakeSince, p.due = true, now, now
+	p.awake, p.awakeSince = true, now
+	p.due = now
 	p.search.restart(now)
 }
 
@@ -35,7 +62,8 @@ func (t *Traversal) check(p *peer, now time.Time) {
 	switch {
 	case !p.awake: // a recheck, see rest
 		t.wake(p, checkTime, now)
-		p.packets, p.due = packets, time.Time{}
+		p.packets = packets
+		p.due = time.Time{} // wake has asked for a check, and this is that check
 	case packets != p.packets:
 		p.packets = packets
 		t.wake(p, activeTime, now)
@@ -45,7 +73,7 @@ func (t *Traversal) check(p *peer, now time.Time) {
 	if session {
 		t.maintain(p, now)
 	} else {
-		t.sw.WantSession(p.vtep)
+		t.sw.WantSession(p.vtep) // pings and candidates are sealed, so they need a session
 		// The switch repeats handshakes by itself, so a long wait needs few checks.
 		p.checkBy(now.Add(min(busyInterval+now.Sub(p.awakeSince)/8, time.Second)))
 	}
@@ -64,6 +92,7 @@ func (t *Traversal) maintain(p *peer, now time.Time) {
 	if p.current != nil {
 		t.keep(p, p.current, pingInterval, now)
 	}
+	// choose passes over a route whose MTU is unknown. Measure the best such route, so that a later check can take it.
 	if r := p.best(false, now); r != nil && r.mtu.size == 0 {
 		t.keep(p, r, pingInterval, now)
 	}
@@ -85,6 +114,7 @@ func (t *Traversal) keep(p *peer, r *route, interval time.Duration, now time.Tim
 			t.ping(p, r, size, now)
 		}
 	}
+	// A small ping follows the probes. Its answer shows that unanswered probes were too large, and not lost in an outage.
 	if probe || now.Sub(r.lastPing) >= interval {
 		t.ping(p, r, 0, now)
 	}
@@ -94,7 +124,7 @@ func (t *Traversal) keep(p *peer, r *route, interval time.Duration, now time.Tim
 	}
 }
 
-// choose selects the best direct route.
+// choose sets p.current to the best direct route that works and has a known MTU, or to nil if there is none.
 func (t *Traversal) choose(p *peer, now time.Time) {
 	best, was := p.best(true, now), p.current
 	if best == was {
@@ -124,6 +154,7 @@ func (t *Traversal) apply(p *peer, now time.Time) {
 	if r := cmp.Or(p.inUse(), p.last); r != nil && r.mtu.size < p.need(r) {
 		next.mtu = r.mtu.size
 	}
+	// A new route needs the call even with an equal MTU: it makes the switch forget the limits of the old route.
 	if next.mtu != p.applied.mtu || next.direct != p.applied.direct {
 		t.sw.SetPathMTU(p.vtep, next.mtu)
 	}
@@ -139,9 +170,11 @@ func (t *Traversal) apply(p *peer, now time.Time) {
 	}
 }
 
-// rest lets a path rest. It reports false if a packet has come meanwhile. A path that should have
-// UDP or VXLAN and has none is checked again later, so that warnings about it end.
+// rest lets a path rest. It reports false, and keeps the path awake, if a packet has come meanwhile or if the switch
+// cannot wake paths.
 func (t *Traversal) rest(p *peer, now time.Time) bool {
+	// The switch reports packets only from this call on. So read the counter again afterwards, for a packet that has
+	// passed since check read it.
 	t.sw.Rest(p.vtep)
 	if packets, _ := t.sw.Exchanged(p.vtep); packets != p.packets || t.restless {
 		p.packets = packets
@@ -151,7 +184,9 @@ func (t *Traversal) rest(p *peer, now time.Time) bool {
 	status := *p.status.Load()
 	status.Resting = true
 	p.status.Store(&status)
-	p.awake, p.current, p.pings = false, nil, nil
+	p.awake = false
+	p.current = nil
+	p.pings = nil // late pongs are ignored
 	p.routes = slices.DeleteFunc(p.routes, func(r *route) bool { return r != p.last })
 	if p.last != nil {
 		p.last.rest()
@@ -161,6 +196,9 @@ func (t *Traversal) rest(p *peer, now time.Time) bool {
 	}
 	t.stopRelaying(p)
 	t.apply(p, now)
+	// Two kinds of path are checked again without packets, with exponential backoff. An anchor reports this node's
+	// reflexive address, which it can do only on a direct route. And a warning about blocked UDP or VXLAN must end when
+	// the block does.
 	indirectAnchor := p.anchor && status.State != Direct
 	if indirectAnchor || status.UDPBlocked || status.VXLANBlocked {
 		p.due = now.Add(backoff.Delay(recheckDelay, maxRecheckDelay, p.rechecks))
@@ -181,7 +219,7 @@ func (t *Traversal) ping(p *peer, r *route, size int, now time.Time) {
 	}
 	maps.DeleteFunc(p.pings, func(_ uint64, q ping) bool { return now.Sub(q.sent) > pingLifetime })
 	p.pings[id] = ping{route: r, size: size, sent: now}
-	if size == 0 {
+	if size == 0 { // a probe may be too large, so its loss must not count as silence
 		r.lastPing = now
 		if r.unansweredSince.IsZero() {
 			r.unansweredSince = now
@@ -198,21 +236,25 @@ func (t *Traversal) ping(p *peer, r *route, size int, now time.Time) {
 	t.sw.SendVia(p.vtep, via, putPing(kind, id, size-dataplane.MessageOverhead))
 }
 
-// handle handles an event of a peer.
+// handle processes a peer's message, or the news that the peer has sent from a new address. It ignores malformed
+// messages. A pong takes the same kind of route as its ping, so that it proves that route in both directions.
 func (t *Traversal) handle(p *peer, e event, now time.Time) {
 	if e.b == nil {
 		t.heard(p, e.from, now)
 		return
 	}
-	switch kind, body := e.b[0], e.b[1:]; {
+	kind, body := e.b[0], e.b[1:]
+	hasID := len(body) >= idLen
+	mayBeNative := p.native != nil && e.from.IsValid() // a message via a relay has no source address
+	switch {
 	case e.unsealed:
 		t.handleUnsealed(p, kind, body, now)
-	case kind == kindPing && len(body) >= idLen:
+	case kind == kindPing && hasID:
 		t.sw.SendMessage(p.vtep, e.from, putPong(body, e.from))
 		t.heard(p, e.from, now)
-	case kind == kindNativePing && len(body) >= idLen && p.native != nil && e.from.IsValid():
+	case kind == kindNativePing && hasID && mayBeNative:
 		t.sw.SendVia(p.vtep, p.native.via, putPong(body, e.from))
-	case kind == kindVXLANPing && len(body) >= idLen && p.native != nil && e.from.IsValid():
+	case kind == kindVXLANPing && hasID && mayBeNative:
 		t.sw.SendVia(p.vtep, p.native.vxlan.via, putPong(body, e.from))
 	case kind == kindPong && len(body) == idLen+addrPortLen:
 		t.handlePong(p, binary.BigEndian.Uint64(body), parseAddrPort(body[idLen:]), now)
@@ -236,29 +278,37 @@ func (t *Traversal) handlePong(p *peer, id uint64, reflexive netip.AddrPort, now
 	delete(p.pings, id)
 	r := q.route
 	if r.via.Native && reflexive.Addr() != t.vtep {
-		// The peer would drop plain VXLAN from that address.
+		// NAT has changed the ping's source address, and the peer would drop plain VXLAN from that address. So this
+		// pong does not count as an answer, and the next check starts a detour.
 		p.native.translated = true
 		p.checkBy(now)
 		return
 	}
-	worked, size := r.works(now), r.mtu.size
+	worked, oldMTU := r.works(now), r.mtu.size
+	viaRelay := !r.via.To.IsValid() // only nativeRoute.viaRelay has no address
 	r.answered(q, now)
 	switch {
 	case r.via.VXLAN:
 		t.setVXLANBlocked(p, false)
 	case r.via.Native:
 		t.nativeAnswered(p)
-	case !r.via.To.IsValid():
+	case viaRelay:
 		p.native.relayAnswers++
-	case !r.via.Relayed:
+	case !r.via.Relayed: // a direct route
 		t.learnReflexive(p, reflexive, now)
 		if !p.last.works(now) {
 			t.remember(p, r)
 		}
 	}
 	if !p.awake {
-		t.apply(p, now)
-	} else if !worked || size != r.mtu.size || r.mtu.due(now) && r == p.inUse() || !r.via.To.IsValid() {
+		t.apply(p, now) // the fallback may have changed, and a check would wake the path
+		return
+	}
+	// Most pongs only confirm a route. Check at once if this one may change a decision. An answer via a relay is evidence
+	// for a detour: the peer lives, although its native route is silent.
+	routeChanged := !worked || oldMTU != r.mtu.size
+	probesDue := r.mtu.due(now) && r == p.inUse()
+	if routeChanged || probesDue || viaRelay {
 		p.checkBy(now)
 	}
 }

@@ -29,7 +29,7 @@ func (t *clients) findClonesLocked(node string) {
 	var original *conn
 	for i, c := range list {
 		older := slices.IndexFunc(list[:i], func(o *conn) bool {
-			return o.isCloneOf(c) && !o.clone.Load() && o.proven.Load() >= c.opened
+			return o.isCloneOf(c) && !o.clone.Load() && o.provenAt.Load() >= c.opened
 		})
 		c.clone.Store(older >= 0)
 		if older >= 0 {

@@ -15,10 +15,38 @@ import (
 	"github.com/ovnd/ovnd/internal/util/syncs"
 )
 
+/* One connection: its queue, and how it notices a dead peer
+
+The goroutines that send packets also serve other connections, so a slow peer must never block them. They only copy
+packets to a queue, which drops when it is full. Each connection has one goroutine that writes and one that reads.
+The reader queues its pongs too, so it keeps reading while the socket is full. The writer takes all control frames
+but only one chunk of packets at a time, so pings and pongs do not wait behind the queue.
+
+A router that forgets a connection tells neither end, and TCP takes minutes to give up. Packets have to move to
+another relay much sooner, so both ends send pings. Fast pings all the time would keep idle nodes busy, so the rate
+follows the traffic. Upkeep (gossip, handshakes and keepalives) does not count as data, because idle nodes send it too.
+
+	traffic                                    the next ping is due
+	data within the last 10 s                  0.5 s after the last ping
+	upkeep was sent, and nothing came since    1.5 s after that packet
+	none                                       25 s after the last frame received
+
+At most one ping is unanswered at a time. Silence has two stages:
+
+	suspect   after 1 s    Packets prefer other connections, and the end that dialed dials again. The connection
+	                       stays open, and any frame ends the suspicion, so a false alarm costs little.
+	dead      after 15 s   The writer closes the connection.
+
+A late pong alone is not silence: on a slow line it may wait behind data in the kernel's buffers. Any frame that
+arrives shows that the other end lives.
+
+Every packet in the queue is counted once, as sent, forwarded or dropped: by release if the writer has taken it,
+and otherwise by close. */
+
 const (
-	queueBudget  = 128 << 20 // bytes that wait for all connections
-	maxControl   = 256 << 10
-	activeTime   = 10 * time.Second // packets flow, as long as none is older
+	queueBudget  = 128 << 20        // bytes that wait for all connections
+	maxControl   = 256 << 10        // bytes of control frames that wait for one connection
+	activeTime   = 10 * time.Second // how long fast pings go on after the last data
 	activePing   = 500 * time.Millisecond
 	upkeepPing   = 1500 * time.Millisecond // after upkeep that nothing has followed
 	idlePing     = 25 * time.Second
@@ -26,7 +54,8 @@ const (
 	deadAfter    = 15 * time.Second
 )
 
-// A conn is an open connection between two nodes, after the handshake.
+// A conn is an open connection between two nodes, after the handshake. Both ends use this type. "For a client" marks
+// the fields that are set if the other end has dialed, and "for a relay" those that are set if this node has.
 type conn struct {
 	relay   *Relay
 	stream  *stream
@@ -67,16 +96,16 @@ type conn struct {
 	done    chan struct{}
 
 	// Times since the relay's start, in ns; 0: none.
-	heard   atomic.Int64 // last frame received
-	active  atomic.Int64 // last packet sent or received
-	busy    atomic.Int64 // the same, except upkeep
-	unheard atomic.Int64 // first packet sent since the last frame was received
-	pinged  atomic.Int64 // last ping
-	proven  atomic.Int64 // when the last answered ping was sent
-	waits   atomic.Int64 // since when a ping is unanswered
-	writing atomic.Int64 // since when the writer is in a system call
-	rtt     atomic.Int64
-	pingNow atomic.Bool
+	lastFrame       atomic.Int64 // last frame received
+	lastPacket      atomic.Int64 // last packet sent or received
+	lastData        atomic.Int64 // the same, except upkeep
+	silentSince     atomic.Int64 // first packet sent since the last frame was received
+	lastPing        atomic.Int64 // last ping
+	provenAt        atomic.Int64 // when the last answered ping was sent
+	unansweredSince atomic.Int64 // since when a ping is unanswered
+	writingSince    atomic.Int64 // since when the writer is in a system call
+	rtt             atomic.Int64
+	pingNow         atomic.Bool
 }
 
 func (r *Relay) newConn(s *stream, t *tls.Conn, reader *bufio.Reader) *conn {
@@ -86,19 +115,26 @@ func (r *Relay) newConn(s *stream, t *tls.Conn, reader *bufio.Reader) *conn {
 	c.manager = crypto.IsManager(t.ConnectionState().PeerCertificates[0])
 	c.opened = r.now()
 	c.expires = t.ConnectionState().PeerCertificates[0].NotAfter
-	c.heard.Store(c.opened)
-	c.pinged.Store(c.opened)
+	c.lastFrame.Store(c.opened)
+	c.lastPing.Store(c.opened)
 	return c
 }
 
-// suspect reports whether the other end has stopped answering.
+// suspect reports whether the connection is closed, or the other end has stopped answering. A blocked write counts like
+// an unanswered ping, because the writer cannot send a ping meanwhile.
 func (c *conn) suspect(now int64) bool {
 	if c.closed.Load() {
 		return true
 	}
 	late := func(since int64) bool { return since != 0 && now-since > int64(suspectAfter) }
-	stalled := late(c.waits.Load()) || late(c.writing.Load())
-	return stalled && late(c.heard.Load())
+	stalled := late(c.unansweredSince.Load()) || late(c.writingSince.Load())
+	return stalled && late(c.lastFrame.Load())
+}
+
+// dead reports whether a ping is unanswered, and no frame has arrived for deadAfter since that ping.
+func (c *conn) dead(now int64) bool {
+	pinged := c.unansweredSince.Load()
+	return pinged != 0 && now-max(pinged, c.lastFrame.Load()) >= int64(deadAfter)
 }
 
 // close ends the connection. Packets that still wait are dropped.
@@ -113,8 +149,8 @@ func (c *conn) close() {
 	c.relay.stats.closed.Add(uint64(c.queue.Discard()))
 }
 
-// enqueue copies a packet to the connection's queue. It returns the counter of the reason
-// if the packet has to be dropped.
+// enqueue copies a packet to the connection's queue, and returns nil. If it drops the packet, it returns the counter for
+// that reason, which the caller increments. forwarded says that the packet is another node's.
 func (c *conn) enqueue(kind Kind, addr netip.Addr, b []byte, forwarded bool) *atomic.Uint64 {
 	now := c.relay.now()
 	c.mu.Lock()
@@ -139,17 +175,17 @@ func (c *conn) enqueue(kind Kind, addr netip.Addr, b []byte, forwarded bool) *at
 	if forwarded {
 		last.Forwarded++
 	}
-	c.active.Store(now)
+	c.lastPacket.Store(now)
 	if !isUpkeep(kind, b) {
-		c.busy.Store(now)
+		c.lastData.Store(now)
 	}
-	c.unheard.CompareAndSwap(0, now)
+	c.silentSince.CompareAndSwap(0, now)
 	c.kick()
 	return nil
 }
 
-// sendControl queues a frame of the protocol itself, whose payload is head and b. It
-// reports false if the other end does not take them.
+// sendControl queues a frame of the protocol itself, whose payload is head and b. It reports false if the connection is
+// closed, or if more than maxControl bytes of such frames wait already.
 func (c *conn) sendControl(kind Kind, addr netip.Addr, head, b []byte) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -164,7 +200,7 @@ func (c *conn) sendControl(kind Kind, addr netip.Addr, head, b []byte) bool {
 
 func (c *conn) kick() { syncs.Signal(c.wake) }
 
-// check sends a ping at once.
+// check makes the writer send a ping at once. If a ping is still unanswered, the new one waits for that answer.
 func (c *conn) check() {
 	c.pingNow.Store(true)
 	c.kick()
@@ -177,6 +213,7 @@ func (c *conn) run(handle func(kind Kind, addr netip.Addr, b []byte)) error {
 	go func() { written <- c.write() }()
 	err := c.read(handle)
 	c.close()
+	// A writer that fails closes the connection, which makes the reader fail too. So the writer's error goes first.
 	if werr := <-written; werr != nil {
 		return werr
 	}
@@ -190,17 +227,21 @@ func (c *conn) read(handle func(kind Kind, addr netip.Addr, b []byte)) error {
 			return err
 		}
 		now := c.relay.now()
-		c.heard.Store(now)
-		c.unheard.Store(0)
+		c.lastFrame.Store(now)
+		c.silentSince.Store(0)
 		switch kind {
 		case ping:
 			c.sendControl(pong, netip.Addr{}, nil, b)
 		case pong:
 			c.answered(now, b)
 		default:
-			c.active.Store(now)
-			if kind&^attempts == Sealed && !isUpkeep(kind, b) && now-c.busy.Swap(now) > int64(activeTime) {
-				c.kick() // to ping more often
+			c.lastPacket.Store(now)
+			isData := kind&^attempts == Sealed && !isUpkeep(kind, b)
+			if isData {
+				wasIdle := now-c.lastData.Swap(now) > int64(activeTime)
+				if wasIdle {
+					c.kick() // the writer may be asleep for idlePing, and must now ping more often
+				}
 			}
 			handle(kind, addr, b)
 		}
@@ -224,22 +265,23 @@ func readFrame(r *bufio.Reader) (kind Kind, addr netip.Addr, b []byte, err error
 	return kind, addr, b, err
 }
 
+// answered handles a pong. Its payload b is the time at which this node sent the ping.
 func (c *conn) answered(now int64, b []byte) {
-	c.waits.Store(0)
+	c.unansweredSince.Store(0)
 	if len(b) != 8 {
 		return
 	}
 	sent := int64(binary.BigEndian.Uint64(b))
-	c.proven.Store(sent)
+	c.provenAt.Store(sent)
 	if c.isClient() {
-		c.relay.clients.findClones(c.node)
+		c.relay.clients.findClones(c.node) // the pong may prove that two processes run as this node
 	}
 	rtt := now - sent
 	c.observeRTT(time.Duration(rtt))
 	if old := c.rtt.Load(); old != 0 {
 		rtt = old + (rtt-old)/4
 	}
-	c.rtt.Store(max(rtt, 1))
+	c.rtt.Store(max(rtt, 1)) // 0 means not measured
 }
 
 // observeRTT adapts the queue management to the length of the path.
@@ -249,7 +291,7 @@ func (c *conn) observeRTT(rtt time.Duration) {
 	c.queue.ObserveRTT(rtt)
 }
 
-// write sends what waits, and pings, until the connection ends.
+// write sends the queued frames and the pings until the connection ends.
 func (c *conn) write() error {
 	defer c.close()
 	c.stream.batch()
@@ -263,19 +305,19 @@ func (c *conn) write() error {
 		case <-timer.C:
 		}
 		now := c.relay.now()
-		if waits := c.waits.Load(); waits != 0 && now-max(waits, c.heard.Load()) >= int64(deadAfter) {
+		if c.dead(now) {
 			return errors.New("no answer")
 		}
 		if time.Now().After(c.expires) {
 			return errors.New("the certificate has expired")
 		}
 		if c.suspect(now) {
-			c.relay.changed()
+			c.relay.changed() // so that the relay looks for a replacement
 		}
 		control, chunk := c.take(now)
-		c.writing.Store(now)
+		c.writingSince.Store(now)
 		err := c.send(control, chunk)
-		c.writing.Store(0)
+		c.writingSince.Store(0)
 		if chunk != nil {
 			c.release(chunk, err == nil)
 		}
@@ -292,23 +334,24 @@ func (c *conn) nextPing(now int64) int64 {
 	if c.pingNow.Load() {
 		return now
 	}
-	busy := c.busy.Load()
+	lastData := c.lastData.Load()
 	if !c.isClient() {
-		busy = max(busy, c.relay.active.Load())
+		// Data via any relay counts, so that the spare relays are known to work when the one in use fails.
+		lastData = max(lastData, c.relay.active.Load())
 	}
-	if busy != 0 && now-busy < int64(activeTime) {
-		return c.pinged.Load() + int64(activePing)
+	if lastData != 0 && now-lastData < int64(activeTime) {
+		return c.lastPing.Load() + int64(activePing)
 	}
-	if unheard := c.unheard.Load(); unheard != 0 {
-		return unheard + int64(upkeepPing)
+	if since := c.silentSince.Load(); since != 0 {
+		return since + int64(upkeepPing)
 	}
-	return c.heard.Load() + int64(idlePing)
+	return c.lastFrame.Load() + int64(idlePing)
 }
 
 // pause returns how long the writer may sleep.
 func (c *conn) pause(now int64) time.Duration {
-	if c.waits.Load() != 0 {
-		return time.Second
+	if c.unansweredSince.Load() != 0 {
+		return time.Second // no ping is due, but the connection may become suspect or dead
 	}
 	return time.Duration(max(0, c.nextPing(now)-now))
 }
@@ -317,11 +360,11 @@ func (c *conn) pause(now int64) time.Duration {
 func (c *conn) take(now int64) (control []byte, chunk *sendq.Chunk) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.waits.Load() == 0 && now >= c.nextPing(now) {
+	if c.unansweredSince.Load() == 0 && now >= c.nextPing(now) {
 		c.pingNow.Store(false)
 		c.control = binary.BigEndian.AppendUint64(appendHeader(c.control, ping, netip.Addr{}, 8), uint64(now))
-		c.pinged.Store(now)
-		c.waits.Store(now)
+		c.lastPing.Store(now)
+		c.unansweredSince.Store(now)
 	}
 	control, c.control = c.control, nil
 	return control, c.queue.Pop(time.Duration(now))
@@ -354,7 +397,7 @@ func (c *conn) release(chunk *sendq.Chunk, written bool) {
 	defer c.mu.Unlock()
 	c.queue.Release(chunk)
 	if !c.queue.Empty() {
-		c.kick()
+		c.kick() // the writer takes only one chunk for each wake-up
 	}
 }
 

@@ -95,7 +95,7 @@ func TestUpkeepCausesNoPings(t *testing.T) {
 		r := New(Config{Addr: server1})
 		conn := &conn{relay: r}
 		conn.enqueue(Sealed, netip.Addr{}, c.datagram, false)
-		conn.unheard.Store(0) // the answer has come
+		conn.silentSince.Store(0) // the answer has come
 		if got := time.Duration(conn.nextPing(r.now())); got != c.want {
 			t.Errorf("after a %s the next ping is due at %v, want %v", name, got, c.want)
 		}

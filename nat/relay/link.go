@@ -137,7 +137,7 @@ func (r *Relay) rankLocked() {
 func (l *link) idle(now int64) bool {
 	used := l.wanted
 	if l.conn != nil {
-		used = max(used, l.conn.active.Load())
+		used = max(used, l.conn.lastPacket.Load())
 	}
 	return now-used > int64(idleTime)
 }
