@@ -8,6 +8,37 @@ import (
 	"time"
 )
 
+/* The engine's timers
+
+Sessions expire, keys have to be replaced, lost initiations have to be repeated, and quiet sessions need keepalives.
+None of these has a timer of its own, which every change of state would have to reset or cancel. The engine has one
+timer. When it fires, or when another goroutine kicks the engine, a round derives all due work from the present state
+of every Peer. An extra round therefore does no harm.
+
+A missing round does. So each function that finds a deadline still ahead must pass it to round.by, which keeps the
+earliest one for the timer. That is why the predicates in this file take the round.
+
+A round has two phases:
+
+ 1. With the engine's lock, it closes old sessions and lists the work (checkLocked).
+ 2. Without the lock, it sends keepalives, reports ended sessions, and sends initiations.
+
+The second phase calls the functions of Config and does public-key operations. It must not hold the lock, because
+the data plane takes that lock to confirm a session. So an attempt can be cancelled while its initiation is being
+written, and initiate has to check for that.
+
+A peer with which a session is wanted gets an initiation for any of these reasons:
+
+	there is no session to send with
+	the session has sealed so many datagrams that its suite asks for a new key
+	the peer has been silent for too long, and may have lost its keys (silenceEnd)
+	gossip has announced a new key or address, and the session is at least renewAfter old
+	the session has reached its rekeyAge
+
+An initiator that gets no answer cannot tell why. The peer may have another static key or another address, or may
+lack the swarm's key of that epoch. So the initiations of one attempt go through all combinations, with exponential
+backoff. doc.go has the states of a session, and rest.go says when a peer needs none. */
+
 // A round checks every Peer once. It collects the work that must wait until the engine's lock
 // is released.
 type round struct {
@@ -48,6 +79,7 @@ func (e *Engine) round(ctx context.Context) time.Time {
 		r.by(e.initiate(p))
 		e.handleWaiting(messagesBetween)
 	}
+	// Any member can invent nodes in gossip, at the address of a victim. So strangers go last, and at a limited rate.
 	for _, p := range r.strangers {
 		if ctx.Err() != nil {
 			break
@@ -76,29 +108,30 @@ func (e *Engine) handleWaiting(n int) {
 	}
 }
 
-// checkLocked adds the tasks that are due for p to r. The caller holds the lock.
+// checkLocked adds the work that is due for p to r. Expiry and rest come first, because they decide whether p still has
+// a session, and whether it wants one.
 func (e *Engine) checkLocked(r *round, p *Peer) {
 	e.expireLocked(r, p)
 	p.updateRestLocked(r)
-	if !p.needs(r) {
+	switch {
+	case !p.needsHandshakeLocked(r):
 		e.cancelAttemptLocked(p)
-	} else if p.try == nil || !r.now.Before(p.try.again) {
-		if p.member.verified != nil {
-			r.due = append(r.due, p)
-		} else {
-			r.strangers = append(r.strangers, p)
-		}
-	} else {
+	case p.try != nil && r.now.Before(p.try.again):
 		r.by(p.try.again)
+	case p.member.verified != nil:
+		r.due = append(r.due, p)
+	default:
+		r.strangers = append(r.strangers, p)
 	}
-	if s := p.sending.Load(); s != nil && !p.resting.Load() && s.quiet(r) {
+	if s := p.sending.Load(); s != nil && !p.resting.Load() && s.keepaliveDueLocked(r) {
 		r.keepalives = append(r.keepalives, s)
 	}
 }
 
-// expireLocked closes sessions that are too old.
+// expireLocked removes the sessions that are too old, that were never confirmed in time, or that the packet path has
+// closed. It reports only the end of a confirmed session, because a pending one was never usable.
 func (e *Engine) expireLocked(r *round, p *Peer) {
-	for _, s := range slices.Clone(p.sessions) {
+	for _, s := range slices.Clone(p.sessions) { // dropLocked changes the list
 		end := s.created.Add(rejectAfter)
 		if s.pending.Load() {
 			end = s.created.Add(pendingTimeout)
@@ -115,9 +148,9 @@ func (e *Engine) expireLocked(r *round, p *Peer) {
 	}
 }
 
-// needs reports whether to initiate a new session now.
-func (p *Peer) needs(r *round) bool {
-	if !p.wants(r) {
+// needsHandshakeLocked reports whether this node should initiate a new session with p now.
+func (p *Peer) needsHandshakeLocked(r *round) bool {
+	if !p.wantsSessionLocked(r) {
 		return false
 	}
 	if s := p.pendingSession(); s != nil {
@@ -145,8 +178,9 @@ func (p *Peer) needs(r *round) bool {
 	return true
 }
 
-// wants reports whether a session with the peer is wanted and its address is known.
-func (p *Peer) wants(r *round) bool {
+// wantsSessionLocked reports whether a session with the peer is wanted and its address is known. A session is wanted
+// for wantedTTL after [Peer.Want], and as long as [Engine.SetPeers] names a peer that does not rest.
+func (p *Peer) wantsSessionLocked(r *round) bool {
 	wanted := p.wanted.Load()
 	if wanted {
 		if p.wantedAt.IsZero() {
@@ -159,9 +193,17 @@ func (p *Peer) wants(r *round) bool {
 			p.wanted.Store(false) // callers that still want it call Want again
 		}
 	}
-	return p.member.info != nil && (wanted || p.named() && !p.resting.Load())
+	if p.member.info == nil {
+		return false // no address is known
+	}
+	if wanted {
+		return true
+	}
+	return p.named() && !p.resting.Load()
 }
 
+// rekeyAge returns the age at which this end replaces the session. The responder waits longer than the initiator, so
+// that the two do not initiate at the same time.
 func (s *Session) rekeyAge() time.Duration {
 	if s.initiator {
 		return rekeyAfter
@@ -181,8 +223,12 @@ func (s *Session) silence() time.Duration {
 // lastHeard returns when the peer last authenticated itself, with a datagram or its response.
 func (s *Session) lastHeard() time.Time { return s.created.Add(time.Duration(s.heard.Load())) }
 
-// quiet reports whether a keepalive is due because nothing was sent for some time.
-func (s *Session) quiet(r *round) bool {
+// keepaliveDueLocked reports whether the session has sent nothing for a whole interval. The caller must then send a
+// keepalive.
+//
+// The packet path does not record when it sends. Instead, the engine compares the session's send counter with its value
+// one interval ago. So up to two intervals can pass between the last datagram and the first keepalive.
+func (s *Session) keepaliveDueLocked(r *round) bool {
 	each := keepaliveInterval
 	if s.initiator && s.heard.Load() == 0 {
 		each = confirmInterval // the first datagram, which confirms the session, may be lost
@@ -195,7 +241,7 @@ func (s *Session) quiet(r *round) bool {
 	quiet := sent == s.quietNext
 	s.quietSince, s.quietNext = r.now, sent
 	if quiet {
-		s.quietNext++ // counts the keepalive
+		s.quietNext++ // the keepalive takes a counter too, and must not look like traffic next time
 	}
 	r.by(r.now.Add(each))
 	return quiet
@@ -222,7 +268,7 @@ func (e *Engine) initiate(p *Peer) time.Time {
 		e.refuse(r)
 		return again
 	}
-	try := *p.try
+	try := *p.try // a copy, for use without the lock
 	marker := p.macWriterFor(try.target)
 	e.mu.Unlock()
 
@@ -236,26 +282,28 @@ func (e *Engine) initiate(p *Peer) time.Time {
 	}
 	marker.mark(datagram, e.clock())
 	e.mu.Lock()
-	ok := p.try != nil && p.try.index == try.index
-	if ok {
+	// A confirmed session, SetPeers or Revoke may have cancelled the attempt meanwhile.
+	stillCurrent := p.try != nil && p.try.index == try.index
+	if stillCurrent {
 		p.try.handshake = h
 		e.addPendingLocked(try.index, p)
 	}
 	e.mu.Unlock()
-	if ok {
+	if stillCurrent {
 		e.cfg.Send(try.addr, datagram)
 	}
 	return again
 }
 
 // prepareLocked starts or continues an attempt. It selects the epoch, and the peer's key and address,
-// for the next initiation. The caller holds the lock.
+// for the next initiation. It sets the time of the retry even if it refuses, because the engine would
+// otherwise run rounds without a pause.
 func (e *Engine) prepareLocked(p *Peer, local *local, now time.Time) (again time.Time, epoch Epoch, r Refusal) {
 	if p.try == nil {
 		p.try = &attempt{started: now}
 	}
 	t := p.try
-	e.removePendingLocked(t.index)
+	e.removePendingLocked(t.index) // only the latest initiation can be answered
 	t.handshake = nil
 	wait := min(maxRetryDelay, minRetryDelay<<min(t.tries, 8)) + rand.N(retryJitter)
 	t.sent, t.again = now, now.Add(wait)
@@ -280,10 +328,13 @@ func (e *Engine) prepareLocked(p *Peer, local *local, now time.Time) (again time
 	if s := p.sending.Load(); s != nil && s.Addr() != addrs[0] {
 		addrs = append(addrs, s.Addr()) // the peer may have moved before gossip announces it
 	}
-	// Try all combinations: each key at each address, under each epoch.
+	// Count through all combinations like an odometer: the key changes with each try, the address after all keys,
+	// and the epoch after all addresses.
 	turn := t.tries
-	t.target, turn = keys[turn%len(keys)], turn/len(keys)
-	t.addr, turn = addrs[turn%len(addrs)], turn/len(addrs)
+	t.target = keys[turn%len(keys)]
+	turn /= len(keys)
+	t.addr = addrs[turn%len(addrs)]
+	turn /= len(addrs)
 	epoch = epochs[turn%len(epochs)]
 	t.tries++
 	t.index = e.newIndexLocked()
@@ -291,9 +342,7 @@ func (e *Engine) prepareLocked(p *Peer, local *local, now time.Time) (again time
 	return t.again, epoch, refusedNot
 }
 
-// writeInitiation returns the next initiation of an attempt, without its MACs. About every third
-// has the maximum size, so that a responder with a long certificate chain can answer. The pattern
-// does not coincide with that of keys, addresses and epochs.
+// writeInitiation returns the next initiation of an attempt, without its MACs.
 func (e *Engine) writeInitiation(id *Identity, epoch Epoch, policy Policy, try attempt) (*handshake, initiation, Refusal) {
 	h, err := newHandshake(id, epoch, try.target[:], e.cfg.random)
 	if err != nil {
@@ -302,7 +351,7 @@ func (e *Engine) writeInitiation(id *Identity, epoch Epoch, policy Policy, try a
 	p := payloadOf(id, policy, try.offered|bySize)
 	p.time = e.stamps.next(e.clock())
 	size := p.fit(first)
-	if n := try.tries - 1; (n+n/3)%3 == 2 {
+	if isPaddedTry(try.tries - 1) {
 		size = MaxHandshakeLen
 	}
 	m, err := h.writeInitiation(try.index, p, size)
@@ -311,3 +360,10 @@ func (e *Engine) writeInitiation(id *Identity, epoch Epoch, policy Policy, try a
 	}
 	return h, m, refusedNot
 }
+
+// isPaddedTry reports whether initiation n of an attempt, counted from 0, is padded to the maximum size. A response is
+// never larger than its initiation, so a responder with a long certificate chain can answer only a padded one.
+//
+// One of each three initiations is padded, at a position that shifts: 2, 4, 6, 11, 13, 15 and so on. With three epochs,
+// padding every third initiation could always meet the same epoch, which the responder may lack.
+func isPaddedTry(n int) bool { return (n+n/3)%3 == 2 }
