@@ -6,6 +6,43 @@ import (
 	"github.com/ovnd/ovnd/encap"
 )
 
+/* Generic receive offload (GRO)
+
+Each write to a TUN device is a pass through the receiver's network stack, which is too slow for every wire packet
+of a bulk flow. So a Joiner collects consecutive packets of a flow, and writes them as one super-packet. It copies
+nothing. The super-packet is a list of pieces that point into the caller's buffers:
+
+	| metadata | headers | payload |    | payload |    | payload |
+	  first packet                        second         last, which may be shorter
+
+The first packet's headers are changed in place to describe the whole. Appending any payload of the same flow would
+be wrong, because three things must stay true:
+
+  - No information is lost. The receiver sees only the first headers, and may split the super-packet again. So all
+    headers must be equal except for the fields that splitting computes, and only the last payload may be shorter.
+  - Damage stays visible. The kernel does not verify the checksum of a super-packet, so the Joiner verifies each
+    packet that it joins. It passes a damaged packet on alone, for the receiver to drop. A partial checksum, which
+    covers only the pseudo-header, cannot be verified and is accepted: see PartialChecksum.
+  - A flow keeps its order. Before a packet that cannot be appended, the flow's waiting super-packet is written.
+    Different flows may overtake each other.
+
+There is no timer. A super-packet is written when it is complete, when its slot is needed, or when the caller
+flushes. A pure acknowledgment waits in a slot too, where a later one may replace it (ack.go).
+
+For speed the code reads headers by these byte offsets:
+
+	IPv4                             IPv6                                      TCP
+	0      version, header length    0:4   version, traffic class, flow label  0:4    ports, as in UDP
+	1      TOS                       4:6   payload length                      4:8    sequence number
+	2:4    total length              6     next header                         8:12   acknowledgment number
+	4:6    identification            7     hop limit                           12     data offset
+	6:8    flags, fragment offset    8:40  addresses                           13     flags
+	8      TTL                                                                 14:16  window
+	9      protocol                                                            20:    options
+	12:20  addresses
+
+A comparison of the form string(a) == string(b) does not allocate. */
+
 const (
 	// maxFlows is how many flows are joined at the same time: small packets of
 	// several flows come mixed.
@@ -26,30 +63,28 @@ type Writer interface {
 	JoinsUDP() bool
 }
 
-// A Joiner joins consecutive packets of a flow to super-packets, as Linux's GRO
-// does: TCP segments, or UDP datagrams of one size. Packets of a flow stay in
-// order. Only packets with right checksums are joined, since the kernel does not
-// check those of a super-packet; others are passed on unchanged. Of consecutive
+// A Joiner joins consecutive packets of a flow to super-packets, as Linux's GRO does: TCP segments, or UDP datagrams
+// of one size. Packets of a flow stay in order. A packet with a wrong checksum is passed on unchanged. Of consecutive
 // pure acknowledgments only the last is passed on.
 //
 // A Joiner is for one goroutine, and does not allocate.
 type Joiner struct {
 	flows [maxFlows]*flow // the first n are in use
 	n     int
-	last  int // flow of the last packet; maxFlows if that was written
+	last  int // index of the last packet's flow; n or more if that flow was written
 }
 
 // A flow is a super-packet that grows.
 type flow struct {
 	dst       Writer
-	meta      []byte   // room for the metadata, before the first packet
-	ip        encap.IP // the first packet
-	headerLen int      // of IP and transport
-	size      int      // payload bytes of the first packet
-	total     int      // bytes of the super-packet
-	wire      int      // bytes of the wire packets
-	count     int
-	next      uint32    // TCP sequence number
+	meta      []byte    // room for the metadata, before the first packet
+	ip        encap.IP  // the first packet
+	headerLen int       // of IP and transport
+	size      int       // payload bytes of the first packet
+	total     int       // bytes of the super-packet
+	wire      int       // bytes of the wire packets
+	count     int       // of the wire packets
+	next      uint32    // TCP sequence number that the next packet must have
 	lastID    uint16    // IPv4 identification of the last packet
 	pseudo    encap.Sum // of the pseudo-header without length
 	tcp       bool      // or else UDP
@@ -89,21 +124,27 @@ func (j *Joiner) Add(dst Writer, frame []byte, ip encap.IP, partial bool) {
 			}
 			return
 		}
-		j.remove(i)
+		j.remove(i) // the packet must not overtake the waiting ones of its flow
 	}
 	if j.n == maxFlows {
 		j.remove(0)
 	}
+	// The packet starts in the first free slot, but keeps that slot only if it waits for further packets.
 	f := j.flows[j.n]
 	f.start(dst, frame, &ip, headerLen)
 	f.acknowledges = ack
 	if ack {
+		// start sets these only for a joinable packet, but supersede needs them to verify checksums.
 		f.tcp, f.pseudo = true, ip.PseudoSum(0)
 		j.last = j.n
 		j.n++
 		return
 	}
-	if headerLen == 0 || f.complete() || ip.Protocol == encap.ProtocolUDP && !dst.JoinsUDP() {
+	mayGrow := headerLen != 0 && !f.complete()
+	if mayGrow && ip.Protocol == encap.ProtocolUDP {
+		mayGrow = dst.JoinsUDP()
+	}
+	if !mayGrow {
 		j.last = maxFlows
 		f.write()
 		return
@@ -133,7 +174,7 @@ func (j *Joiner) Flush() {
 	j.n = 0
 }
 
-// remove writes flow i and removes it.
+// remove writes flow i and frees its slot. Another flow may move to index i.
 func (j *Joiner) remove(i int) {
 	j.flows[i].write()
 	j.n--
@@ -171,8 +212,9 @@ func sameFlow(p, q *encap.IP) bool {
 	return string(a[12:20]) == string(b[12:20]) && string(a[at:at+4]) == string(b[at:at+4])
 }
 
-// joinable returns the length of the headers if a packet may be joined with others,
-// apart from its checksums, and otherwise 0.
+// joinable returns the length of the IP and transport headers if a packet may be joined with others, and otherwise 0.
+// Fragments, packets with IP options or extension headers, and packets without payload are not joined. It does not
+// verify checksums.
 func joinable(ip *encap.IP) (headerLen int) {
 	b, at := ip.Packet, ip.Transport
 	if b[0]>>4 == 6 {
@@ -188,7 +230,10 @@ func joinable(ip *encap.IP) (headerLen int) {
 		const plain = encap.TCPFlagACK | encap.TCPFlagPSH | encap.TCPFlagECE
 		word := binary.BigEndian.Uint16(b[at+12:])
 		flags, n := word&0x0fff, int(word>>12)*4
-		if flags&^plain != 0 || flags&encap.TCPFlagACK == 0 || n < encap.TCPHeaderLen || at+n >= len(b) {
+		if flags&^plain != 0 || flags&encap.TCPFlagACK == 0 {
+			return 0
+		}
+		if n < encap.TCPHeaderLen || at+n >= len(b) { // a malformed header, or no payload
 			return 0
 		}
 		return at + n
@@ -227,6 +272,7 @@ func (f *flow) append(b []byte, headerLen int, partial bool) bool {
 	if headerLen != f.headerLen || payload > f.size || f.total+payload > MaxIP || !f.continuedBy(b) {
 		return false
 	}
+	// The first packet is verified only when a second one joins it. If it stays alone, the receiver verifies it.
 	f.verified = f.verified || f.checksumsOK(f.ip.Packet, partial)
 	if !f.verified || !f.checksumsOK(b, partial) {
 		return false
@@ -240,8 +286,9 @@ func (f *flow) append(b []byte, headerLen int, partial bool) bool {
 	return true
 }
 
-// extend is append for an unchecked packet: it compares version, length, protocol,
-// addresses and ports first.
+// extend is append for bytes that nobody has parsed. If their length field is right, and their version, protocol,
+// addresses and ports equal those of the first packet, they belong to this flow. A joinable packet has no IP options,
+// so the ports follow the addresses directly, and one comparison covers both.
 func (f *flow) extend(b []byte, partial bool) bool {
 	a := f.ip.Packet
 	if !f.tcp || f.acknowledges || len(b) <= f.headerLen || a[0] != b[0] {
@@ -278,8 +325,9 @@ func (f *flow) continuedBy(b []byte) bool {
 		if string(a[:4]) != string(b[:4]) || a[7] != b[7] {
 			return false
 		}
-	} else if a[1] != b[1] || string(a[6:9]) != string(b[6:9]) || // TOS, DF and TTL
-		b[6]&(ipv4DontFragment>>8) == 0 && binary.BigEndian.Uint16(b[4:]) != f.lastID+1 {
+	} else if a[1] != b[1] || string(a[6:9]) != string(b[6:9]) { // TOS, DF and TTL
+		return false
+	} else if b[6]&(ipv4DontFragment>>8) == 0 && binary.BigEndian.Uint16(b[4:]) != f.lastID+1 { // identification
 		return false
 	}
 	if !f.tcp {
@@ -288,13 +336,13 @@ func (f *flow) continuedBy(b []byte) bool {
 	t, u := a[at:f.headerLen], b[at:f.headerLen]
 	return binary.BigEndian.Uint32(u[4:]) == f.next &&
 		string(t[8:13]) == string(u[8:13]) && // acknowledgment, data offset
-		(t[13]^u[13])&^uint8(encap.TCPFlagPSH) == 0 &&
+		(t[13]^u[13])&^uint8(encap.TCPFlagPSH) == 0 && // flags other than PSH
 		string(t[14:16]) == string(u[14:16]) && // window
-		string(t[encap.TCPHeaderLen:]) == string(u[encap.TCPHeaderLen:])
+		string(t[encap.TCPHeaderLen:]) == string(u[encap.TCPHeaderLen:]) // options
 }
 
-// checksumsOK reports whether the checksums of a packet of the flow are correct or
-// partial. agreed is set if the sender leaves them partial.
+// checksumsOK reports whether the checksums of a packet of the flow are correct or partial. agreed means that the sender
+// has declared its transport checksums partial. Then only a partial one is accepted, and the payload is never summed.
 func (f *flow) checksumsOK(b []byte, agreed bool) bool {
 	at := f.ip.Transport
 	if b[0]>>4 == 4 && encap.SumBytes(b[:at]).Checksum() != 0 {
@@ -302,7 +350,10 @@ func (f *flow) checksumsOK(b []byte, agreed bool) bool {
 	}
 	pseudo := f.pseudo.AddUint32(uint32(len(b) - at))
 	partial := binary.BigEndian.Uint16(b[at+f.checksumField():]) == uint16(pseudo)
-	return partial || !agreed && encap.Checksum(b[at:], pseudo) == 0
+	if partial {
+		return true
+	}
+	return !agreed && encap.Checksum(b[at:], pseudo) == 0
 }
 
 func (f *flow) checksumField() int {
@@ -350,10 +401,10 @@ func SingleMeta(ip encap.IP) Meta {
 func (f *flow) write() {
 	pieces := f.pieces[:f.count]
 	if f.count == 1 || f.acknowledges {
-		pieces = pieces[:1]
+		pieces = pieces[:1] // count includes the acknowledgments that were replaced
 		m := SingleMeta(f.ip)
 		if m == (Meta{}) && f.verified {
-			m.Flags = DataValid
+			m.Flags = DataValid // the receiver need not verify the checksum again
 		}
 		m.Put(f.meta)
 	} else {
@@ -364,7 +415,7 @@ func (f *flow) write() {
 }
 
 // finish changes the first packet's headers to those of the super-packet, and
-// returns its metadata.
+// returns its metadata. The transport checksum becomes partial, as the kernel expects of a super-packet.
 func (f *flow) finish() Meta {
 	// b ends with the first packet, so the length comes from f.total.
 	b, at := f.ip.Packet, f.ip.Transport
