@@ -17,8 +17,10 @@
 //
 // A worker is a goroutine that forwards in both directions (worker.go). It waits
 // for its TUN queues and one socket at once, and handles each packet to the end,
-// without an allocation. Forwarding takes no lock. The flow log and a port
-// with rules take one for each super-packet, and the replay window one for each run.
+// without an allocation. Looking up a packet's destination takes no lock. The flow log
+// and a port with rules take a lock for each super-packet, the replay window for each
+// run, and a socket for each send while it has send queues.
+//
 // A worker spends its life in system calls, so it has a thread of its own in effect
 // (package sched). For answers, and while bulk data keeps it busy, it polls instead of sleeping, if
 // a CPU is free (package busypoll, exchange.go). For as long as possible a packet is a super-packet,

@@ -404,9 +404,9 @@ func hasRoute(to netip.AddrPort) bool {
 	return unix.Connect(fd, sockaddr(to)) == nil
 }
 
-// Shutdown makes every further receive return [ErrClosed], wakes waiting goroutines,
-// and ends sends that wait for buffer space. Call Close when all sends and receives
-// have returned.
+// Shutdown makes every further receive return [ErrClosed], wakes the goroutines that wait
+// to receive, and shuts down the sockets of the source ports. Call Close when all sends
+// and receives have returned.
 func (u *Underlay) Shutdown() {
 	for _, r := range u.receivers {
 		r.shutdown()

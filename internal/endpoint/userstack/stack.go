@@ -2,7 +2,8 @@
 // connections and listeners behave as those of package net, errors included.
 //
 // It is gVisor's stack with segmentation offload both ways. Unlike package netstack it builds
-// for every system, uses only gVisor's exported names, and changes nothing global.
+// for every system, and changes nothing global. It needs only gVisor's exported names: package
+// stacklink uses a few unexported fields, but does without them if gVisor's version lacks them.
 package userstack
 
 import (

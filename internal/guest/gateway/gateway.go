@@ -4,6 +4,7 @@
 //
 //	registry.go     invitations, guests and leases, as raft has them
 //	invitations.go  create, list and remove
+//	guests.go       list and remove guests
 //	door.go         a stranger's connection becomes a session, or is refused
 //	session.go      one connected guest: its requests, and its end
 //	endpoints.go    its addresses, names and packets
@@ -14,6 +15,7 @@
 //	rules.go        the rules of its ports
 //	views.go        what guests see of a network
 //	replace.go      a program takes a service's place
+//	instances.go    guests that are instances of sidecar services
 //	leaving.go      instances outlive this manager
 //	upkeep.go       records follow connections, and what nobody uses is released
 package gateway

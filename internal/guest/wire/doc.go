@@ -7,6 +7,8 @@
 //	messages.go  what the messages say
 //	send.go      a super-packet leaves, in datagrams or on the connection
 //	batch.go     datagrams are sealed and sent together
+//	queue.go     frames wait for the connection
+//	copy.go      a multicast packet names the endpoint that it is for
 //	receive.go   wire packets arrive and are joined
 //	path.go      whether UDP passes
 //	keys.go      the keys of datagrams, and their replacement

@@ -1,5 +1,6 @@
 // Package netmon reports when the machine's network changes: its addresses, links or routes, or
-// because it slept. It waits for the kernel's notifications and polls nothing.
+// because it slept. It waits for the kernel's notifications and polls nothing. It also answers questions
+// about the machine's present addresses and routes.
 package netmon
 
 import (

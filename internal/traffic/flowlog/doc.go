@@ -10,6 +10,7 @@
 //	conn.go     connections that do not pass the switch
 //	summary.go  sums, and the limits that keep scans and floods small
 //	store.go    the files, their compaction and expiry
+//	age.go      the age of a file, even if the clock has jumped
 //	format.go   the contents of a file
 //	query.go    reading
 //

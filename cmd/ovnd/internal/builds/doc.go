@@ -1,2 +1,3 @@
-// Package builds has the command build. It is a client of BuildKit's API on the node, as buildx is.
+// Package builds has the commands build and bake, also as the plugin buildx that Compose runs. It is a client of
+// BuildKit's API on the node, as Docker's buildx is.
 package builds

@@ -1,2 +1,2 @@
-// Package observe has the commands that show what a node does: status, capture and ui.
+// Package observe has the commands that show what a node does: capture, flows and ui.
 package observe

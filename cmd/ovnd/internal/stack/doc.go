@@ -1,4 +1,4 @@
-// Package stack deploys the stacks of package compose, for `stack deploy` and `ovnd test`, and reads their logs.
+// Package stack deploys the stacks of package stackfile, for `stack deploy` and `ovnd test`, and reads their logs.
 //
 // [Deploy] has three steps:
 //

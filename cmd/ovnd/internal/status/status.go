@@ -1,4 +1,4 @@
-// Package status has the command status.
+// Package status has the commands status and health.
 package status
 
 import (
