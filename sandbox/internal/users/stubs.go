@@ -10,14 +10,36 @@ import (
 	"github.com/ovnd/ovnd/sandbox/internal/seccomp"
 )
 
-// In glibc and musl, getuid is a stub of two instructions: one loads the call's number, the other makes the call. The server
-// replaces both by instructions that load the ID, as a debugger sets a breakpoint: in the memory of one process, and not
-// in the file. Children inherit that, and execve(2) ends it.
-//
-// A seccomp filter cannot do this job. It applies to all of a container's processes, and a further filter for
-// one process cannot reach the server.
+/* Patching getuid in a running process
 
-// stubCalls are the calls that cannot fail, so no program checks their result.
+Programs such as sshd change their IDs, and then call getuid(2) or one of its three siblings to check the change. The
+change is only emulated, so the kernel still answers with the old ID. This file makes one process get the emulated IDs.
+show.go decides which processes need that.
+
+A seccomp filter cannot do this job. The container's filter applies to all of its processes, and a further filter for
+one process cannot reach the server. So the server changes the code that makes the call. In glibc and musl that code is
+a stub of two instructions, which the server overwrites with two instructions of the same length:
+
+	         the C library's (stubCode)   patched (constantCode)
+	amd64    MOV EAX, number; SYSCALL     MOV EAX, id; NOP
+	arm64    MOVZ X8, number; SVC 0       MOVZ W0, low half of id; MOVK W0, high half
+
+The server writes with ptrace(2), as a debugger sets a breakpoint. The process gets a private copy of the page, and the
+library's file does not change. Children inherit the patch, and execve(2) ends it. Three rules must hold:
+
+  - No other process may see the patch. So the server skips shared mappings, and the child of vfork(2), which runs in
+    its parent's memory.
+  - The server overwrites only a stub or an earlier patch. It remembers where a file's stubs are, but checks the bytes
+    before each write.
+  - The server restores the original stubs only in a process with one thread. It has stopped only the calling thread,
+    and another thread may be between the two instructions. That thread would make a system call with a wrong number,
+    which on amd64 is the ID. A process with threads gets a patch that returns the kernel's answers instead.
+
+Patching may fail, as it does for all 32-bit programs. The call that changed the IDs still succeeds, and the process is
+marked as hidden: it goes on seeing the kernel's IDs. */
+
+// stubCalls are the system calls whose stubs the server patches. They cannot fail, so no program checks them for
+// errors.
 var stubCalls = [4]string{"getuid", "geteuid", "getgid", "getegid"}
 
 const (
@@ -33,7 +55,7 @@ type stub struct {
 	call   int    // index in stubCalls
 }
 
-// stubCode returns the instructions that make a call.
+// stubCode returns the instructions with which a C library makes the system call stubCalls[call].
 func stubCode(abi seccomp.ABI, call int) []byte {
 	number, add := numbers()[stubCalls[call]][abi], binary.LittleEndian.AppendUint32
 	if abi == seccomp.ARM64 {
@@ -42,7 +64,7 @@ func stubCode(abi seccomp.ABI, call int) []byte {
 	return append(add([]byte{0xb8}, number), 0x0f, 0x05) // MOV EAX, number; SYSCALL
 }
 
-// constantCode returns instructions of the same length, which only load the result.
+// constantCode returns instructions that load id as the result, and make no system call. They are as long as stubCode.
 func constantCode(abi seccomp.ABI, id uint32) []byte {
 	add := binary.LittleEndian.AppendUint32
 	if abi == seccomp.ARM64 {
@@ -54,6 +76,7 @@ func constantCode(abi seccomp.ABI, id uint32) []byte {
 // isConstantCode reports whether code begins with a result of constantCode.
 func isConstantCode(abi seccomp.ABI, code []byte) bool {
 	word := binary.LittleEndian.Uint32
+	// Read the ID from where a patch would have it, and compare the code with the patch for that ID.
 	id := word(code[1:])
 	if abi == seccomp.ARM64 {
 		id = word(code)>>5&0xffff | word(code[4:])>>5<<16
@@ -61,29 +84,54 @@ func isConstantCode(abi seccomp.ABI, code []byte) bool {
 	return bytes.HasPrefix(code, constantCode(abi, id))
 }
 
-// patchStubs makes the stubs of the thread's process return next.answers, and notes the outcome in next. A program that is
-// starting is still in its dynamic linker; otherwise the call has come from the C library.
+// patchStubs makes getuid and its siblings return next.answers() in the thread's process. It records the outcome in
+// next.patched and next.hidden. starting means that the process has just executed a program.
 func (t *tracee) patchStubs(next *credentials, hasThreads, starting bool) {
-	if next.isShown() && !next.patched {
+	kernelSuffices := next.isShown()
+	if kernelSuffices && !next.patched {
 		return
 	}
-	// Another thread may be between the two instructions, and must not make a call with an ID as its number.
-	restore, found := next.isShown() && !hasThreads, false
-	if (t.abi == seccomp.AMD64 || t.abi == seccomp.ARM64) && (starting || !sharesMemoryWithParent(t.PID)) {
-		for _, m := range mappingsOf(t.PID) {
-			if !strings.Contains(m.permissions, "xp") || !starting && !m.has(t.At) {
-				continue
+	restore := kernelSuffices && !hasThreads // another thread may be in the middle of a stub
+	written := false
+	if t.mayPatch(starting) {
+		written = t.writeStubs(next.answers(), restore, starting)
+	}
+	if !written && !kernelSuffices {
+		next.hidden = true // so that getresuid(2), which the server answers, agrees with getuid
+	}
+	next.patched = written && !restore
+}
+
+// mayPatch reports whether the server has a patch for the process's ABI, and the patch would not reach its parent.
+func (t *tracee) mayPatch(starting bool) bool {
+	if t.abi != seccomp.AMD64 && t.abi != seccomp.ARM64 {
+		return false
+	}
+	return starting || !sharesMemoryWithParent(t.PID) // execve(2) gives a process memory of its own
+}
+
+// writeStubs patches the stubs to return answers, or restores their original code. It reports whether it has written at
+// least one stub.
+func (t *tracee) writeStubs(answers [4]uint32, restore, starting bool) (written bool) {
+	for _, m := range mappingsOf(t.PID) {
+		isPrivateCode := strings.Contains(m.permissions, "xp")
+		// A call such as setuid comes from the C library, so its address identifies the mapping. A starting program
+		// calls from its dynamic linker, so the library may be in any mapping.
+		mayBeLibc := starting || m.has(t.At)
+		if !isPrivateCode || !mayBeLibc {
+			continue
+		}
+		for _, s := range t.stubsIn(m) {
+			code := constantCode(t.abi, answers[s.call])
+			if restore {
+				code = stubCode(t.abi, s.call)
 			}
-			for _, s := range t.stubsIn(m) {
-				code := constantCode(t.abi, next.answers()[s.call])
-				if restore {
-					code = stubCode(t.abi, s.call)
-				}
-				found = t.replace(m.start+s.offset, s.call, code) || found
+			if t.replace(m.start+s.offset, s.call, code) {
+				written = true
 			}
 		}
 	}
-	next.hidden, next.patched = next.hidden || !found && !next.isShown(), found && !restore
+	return written
 }
 
 // sharesMemoryWithParent reports true for the child of vfork(2).
@@ -94,7 +142,9 @@ func sharesMemoryWithParent(pid uint32) bool {
 	return errno == 0 && order == 0
 }
 
-// stubsIn searches a file's code once, since a process that has inherited replaced stubs no longer shows where they are.
+// stubsIn returns the stubs in a mapping. It searches each file only once and remembers the offsets, because a search
+// finds nothing in a process that is patched or has inherited a patch. It returns no stubs for anonymous memory, or
+// beyond maxMapping and maxSearched.
 func (t *tracee) stubsIn(m mapping) (found []stub) {
 	s := t.server
 	s.mu.Lock()
@@ -125,12 +175,19 @@ func (t *tracee) stubsIn(m mapping) (found []stub) {
 	return found
 }
 
-// replace overwrites a stub in one step. It reports false if other code is there: the file may have been replaced.
+// replace writes code over the stub or the earlier patch at addr, and reports whether it did. It leaves any other code
+// alone: the file may have been replaced since stubsIn searched it.
 func (t *tracee) replace(addr uint64, call int, code []byte) bool {
 	var word [8]byte
-	if t.read(addr, word[:]) != nil || !bytes.HasPrefix(word[:], stubCode(t.abi, call)) && !isConstantCode(t.abi, word[:]) {
+	if t.read(addr, word[:]) != nil {
 		return false
 	}
+	isOriginal := bytes.HasPrefix(word[:], stubCode(t.abi, call))
+	if !isOriginal && !isConstantCode(t.abi, word[:]) {
+		return false
+	}
+	// One write replaces both instructions. On amd64 they have seven bytes, and the eighth keeps its value. Unlike
+	// process_vm_writev(2), PTRACE_POKETEXT can write to read-only code.
 	copy(word[:], code)
 	_, _, errno := unix.Syscall6(unix.SYS_PTRACE, unix.PTRACE_POKETEXT, uintptr(t.PID), uintptr(addr), uintptr(binary.LittleEndian.Uint64(word[:])), 0, 0)
 	return errno == 0
