@@ -10,6 +10,32 @@ import (
 	"github.com/moby/moby/v2/daemon/libnetwork/networkdb"
 )
 
+/* Keeping a node's endpoints while it restarts
+
+When a node leaves gossip, NetworkDB reports all its entries as deleted. But the node may only have been killed and
+started again, while its sandboxes keep running. Its next run announces the leave of the last one, joins under a new
+gossip name, and announces the same endpoints. If the other nodes applied the deletions at once, running tasks would
+lose their names and routes for some seconds.
+
+Delaying every deletion would be wrong too: an endpoint that a live node withdraws must vanish at once. NetworkDB's
+event is the same in both cases, so delayDelete looks at the node that has the record's VTEP:
+
+	the node                                            the deletion is applied
+	is in gossip, even if it has left the network       at once
+	has left gossip, or its next run has replaced it    after deleteDelay
+	was declared dead by memberlist                     after a quarter of deleteDelay
+	was gone, and is back under the same gossip name    at once: it was only cut off, and has not restarted
+
+A node that was declared dead is unlikely to return. It still gets a short delay, because a leave that arrives late
+looks the same.
+
+Deletions arrive as events, while the members are read at each tick, so either can show a departure first. After the
+tick, the members no longer have the run that left. So noteMembers and delayDelete both record the departure, by VTEP,
+where later deletions find it.
+
+Nothing cancels a delayed deletion. When it is due, expire looks each record up in NetworkDB, and deletes only the
+records that have not been announced again. */
+
 // deleteDelay is how long the records of a node are kept after it has left gossip
 // without withdrawing them. After a node was killed, its next run first announces the
 // leave of the last one. That takes about a second on an idle machine, and three on a
@@ -44,9 +70,9 @@ func newDepartedNodes() departedNodes {
 	}
 }
 
-// noteMembers compares the nodes that are now on the network with the stored ones,
-// before they are stored. A node that left the network but is still in gossip will not
-// return to its endpoints.
+// noteMembers records the departure of each node that is missing from the new members and has left gossip. A node that
+// has left only the network will not return to its endpoints. Call noteMembers before setMembers, which replaces the
+// old members.
 func (n *network) noteMembers(members map[netip.Addr]string, active func(name string) bool, now time.Time) {
 	for addr, name := range n.members {
 		if members[addr] != name && !active(name) {
@@ -56,11 +82,9 @@ func (n *network) noteMembers(members map[netip.Addr]string, active func(name st
 	maps.DeleteFunc(n.departed, func(_ netip.Addr, d departure) bool { return now.Sub(d.at) > n.deleteDelay })
 }
 
-// delayDelete reports whether the deletion of a record has to wait, because its node
-// has left gossip and may return. active reports whether a node is in gossip. failed
-// has the nodes that memberlist declared dead. They are unlikely to return, but a leave
-// that arrives late looks the same, so their records are kept for a quarter of the
-// delay.
+// delayDelete reports whether the deletion of a record has to wait, and if so schedules it for expire. id is the
+// record's key in the table. active reports whether a gossip name is in gossip now. failed has the addresses of the
+// nodes that memberlist has declared dead.
 func (n *network) delayDelete(table, id string, active func(name string) bool, failed map[netip.Addr]bool, now time.Time) bool {
 	var vtep netip.Addr
 	if table == partTable {
@@ -82,12 +106,15 @@ func (n *network) delayDelete(table, id string, active func(name string) bool, f
 	if !vtep.IsValid() {
 		return false
 	}
-	stand := n.deleteDelay
+	delay := n.deleteDelay
 	if failed[vtep] {
-		stand /= 4
+		delay /= 4
 	}
-	// A run that is back in gossip was only cut off. What it deletes now has really ended.
-	if d, ok := n.departed[vtep]; !ok || now.Sub(d.at) > n.deleteDelay || active(d.name) {
+	d, ok := n.departed[vtep]
+	departedRecently := ok && now.Sub(d.at) <= n.deleteDelay
+	// A run that is back in gossip was only cut off, so its departure no longer counts.
+	if !departedRecently || active(d.name) {
+		// The node may have left since the last tick. It is then still among the members.
 		name, onNetwork := n.members[vtep]
 		if !onNetwork || active(name) {
 			return false
@@ -95,9 +122,9 @@ func (n *network) delayDelete(table, id string, active func(name string) bool, f
 		n.departed[vtep] = departure{name, now}
 	}
 	if table == identityTable {
-		n.delayedIdentities[id] = now.Add(stand)
+		n.delayedIdentities[id] = now.Add(delay)
 	} else {
-		n.delayedDeletes[id] = now.Add(stand)
+		n.delayedDeletes[id] = now.Add(delay)
 	}
 	return true
 }
@@ -152,8 +179,8 @@ func (n *network) keysOf(table, id string) []string {
 	return keys
 }
 
-// noteNode records that memberlist has seen a node join or leave. A node that announces
-// its leave has left NetworkDB before.
+// noteNode updates l.failed when memberlist has seen a node join or leave. A leave counts as a failure here. A node
+// that announces its leave has left NetworkDB before this event, so its deletions already have the full delay.
 func (l *loop) noteNode(ev networkdb.WatchEvent) {
 	value := ev.Value
 	if value == nil {
@@ -192,7 +219,7 @@ func (g *gossip) active(name string) bool {
 	return slices.ContainsFunc(g.db.ClusterPeers(), func(p networkdb.PeerInfo) bool { return p.Name == name })
 }
 
-// inGossip reports whether gossip has an entry of a network now.
+// inGossip returns a function that reports whether gossip now has an entry of the network.
 func (g *gossip) inGossip(networkID string) func(table, id string) bool {
 	return func(table, id string) bool {
 		_, err := g.db.GetEntry(table, networkID, id)

@@ -10,6 +10,41 @@ import (
 	"github.com/ovnd/ovnd/internal/model/directory"
 )
 
+/* Who owns an endpoint on an encrypted network
+
+NetworkDB lets any member overwrite, delete or repeat any entry. If a node believed the latest entry, a member could
+take over another node's endpoint and receive its traffic. Signatures alone do not prevent that: a member can sign a
+claim of its own for the same endpoint, repeat an old claim of the owner, or delete the entry.
+
+So a node keeps two records for each endpoint ID. remote.location is the entry that gossip has now. remote.inForce is
+the claim that this node has accepted, and snapshots use only that one. A claim is a peer record that its owner has
+signed, with a sequence number. A release is a claim which says that the endpoint has ended. An owner is proven once a
+handshake has confirmed its key, and alive while it is on the network in gossip or has a session with this node.
+
+No other member may end or replace the claim of an owner that is alive and proven. signedClaimInForce applies these
+rules:
+
+	gossip now has                             the claim in force
+	no entry                                   stays, as an orphan (orphans.go)
+	a record that is not verified yet          stays until there is CPU time for the record (budget.go)
+	a record without a valid signature         stays
+	an older claim of the owner                stays: the record is a replay
+	a claim that was released afterwards       stays: this is a replay too
+	a newer claim of the owner                 is replaced
+	a newer release by the owner               ends, and the release is remembered
+	a claim of another owner                   stays, unless it is not protected and the other owner ranks higher
+
+A claim also ends when gossip no longer has it and its owner is not alive, and when its owner's key changes. Two
+timeouts cover the gaps around a handshake. A new claim is protected for provingTimeout, so that its owner has time to
+become proven; the limit lets a real owner win against a node that a member has invented. A restarted node proves a new
+key before it has signed its claims again, so its old claims hold for resignTimeout.
+
+The outcome thus depends on handshakes and on time, which cause no event in gossip. Each tick calls needsSnapshot to
+notice such changes.
+
+This file decides between claims of one endpoint ID. conflict.go then decides between endpoints that claim one address,
+and identity.go decides which key speaks for a node. A plain network has identities but no claims. */
+
 const (
 	// provingTimeout is how long the first claim of an address is protected before its
 	// owner has completed a handshake. After that it loses to the claim of a node that
@@ -73,13 +108,14 @@ func newOwnership() ownership {
 	}
 }
 
-// updateClaims determines the claims in force on an encrypted network. It reports
-// whether any has changed. On a plain network o is nil.
+// updateClaims determines the claims in force on an encrypted network. It returns the owners by which it has judged
+// them, and reports whether a claim or an identity has changed. On a plain network o is nil.
 func (n *network) updateClaims() (o *owners, changed bool) {
 	if !n.opts.Encrypted {
 		return nil, false
 	}
 	o = n.owners()
+	// The loop and the functions that it calls count these again.
 	n.unsigned, n.waiting, n.orphans, n.unrenewed, n.work.deferred = 0, 0, 0, 0, 0
 	n.work.spend(len(n.remote), n.self.trust.time())
 	for id, r := range n.remote {
@@ -97,12 +133,13 @@ func (n *network) updateClaims() (o *owners, changed bool) {
 	for id := range n.chosen {
 		n.lastOwners[id] = o.of(id)
 	}
+	// recentOwners may reuse o.
 	n.work.last, n.work.lastAt, n.work.changed = o, n.self.trust.time(), false
 	n.work.forget(o)
 	return o, changed
 }
 
-// setOwners stores the identities in o. It reports whether they have changed.
+// setOwners makes the identities that o has chosen those of the network. It reports whether they have changed.
 func (n *network) setOwners(o *owners) (changed bool) {
 	if !o.isUnchanged() {
 		n.chosen, n.handshakeWith, changed = o.chosen, o.handshakeWith, true
@@ -126,7 +163,8 @@ func (n *network) updateIdentities() (changed bool) {
 	return n.setOwners(n.owners())
 }
 
-// identitiesInDoubt reports whether several identities claim one node, or one lives only by its session.
+// identitiesInDoubt reports whether the choice of identities can change without a new record. That is so if several
+// identities claim one node ID, or if gossip has lost a chosen identity and only its session keeps it.
 func (n *network) identitiesInDoubt() bool {
 	for _, i := range n.chosen {
 		if n.identities[i.Name] != i {
@@ -162,14 +200,23 @@ func (n *network) examineBeforeReplace(id string, r *remote) {
 	}
 }
 
-// claimInForce returns the valid claim of an endpoint. That of a node's last run holds until the new run has signed its own.
+// claimInForce returns the claim that now counts for an endpoint, or nil. That is the result of signedClaimInForce,
+// with one exception: if a proven owner has restarted with a new key, its old claim holds until the owner signs a new
+// claim or a release, for resignTimeout at most.
 func (n *network) claimInForce(o *owners, id string, r remote) *locationRecord {
 	old, next := r.inForce, n.signedClaimInForce(o, id, r)
-	if old == nil || old.claim.provenKey == [32]byte{} || next != nil && next.claim.Owner == old.claim.Owner {
+	wasProven := old != nil && old.claim.provenKey != [32]byte{}
+	if !wasProven {
+		return next
+	}
+	sameOwner := next != nil && next.claim.Owner == old.claim.Owner
+	if sameOwner {
 		return next
 	}
 	w, now := o.of(old.claim.Owner), n.self.trust.time()
-	if !w.proven || !w.alive || w.key == old.claim.provenKey || n.releases[id].key == w.key { // a removed node has no proven key
+	restarted := w.proven && w.alive && w.key != old.claim.provenKey // a removed node has no proven key
+	releasedByNewRun := n.releases[id].key == w.key
+	if !restarted || releasedByNewRun {
 		return next
 	}
 	if old.claim.rekeyed.IsZero() {
@@ -182,8 +229,8 @@ func (n *network) claimInForce(o *owners, id string, r remote) *locationRecord {
 	return old
 }
 
-// signedClaimInForce returns the claim of an endpoint that has a valid signature: the first one, until its owner
-// replaces or releases it, or is gone. A claim that was not verified yet changes nothing.
+// signedClaimInForce chooses between an endpoint's claim in force and its record in gossip, by the table at the top of
+// this file. It returns nil if neither counts. It also remembers releases, and counts the records that it refuses.
 func (n *network) signedClaimInForce(o *owners, id string, r remote) *locationRecord {
 	inForce, p := r.inForce, r.location
 	if p != nil && n.isExcluded(p) {
@@ -192,7 +239,9 @@ func (n *network) signedClaimInForce(o *owners, id string, r remote) *locationRe
 	if inForce != nil && o.judge(inForce) == wrong {
 		inForce = nil // its owner has changed keys
 	}
-	if inForce != nil && inForce != p && !inForce.cached && !o.of(inForce.claim.Owner).alive {
+	// A claim from this node's last run is exempt: forgetUnconfirmed ends it if gossip does not confirm it.
+	orphaned := inForce != nil && inForce != p && !inForce.cached
+	if orphaned && !o.of(inForce.claim.Owner).alive {
 		inForce = nil
 	}
 	if p == nil || p == inForce {
@@ -205,23 +254,26 @@ func (n *network) signedClaimInForce(o *owners, id string, r remote) *locationRe
 		n.unsigned++
 		return inForce
 	}
+	sameOwner := inForce != nil && inForce.claim.Owner == p.claim.Owner
+	otherOwner := inForce != nil && !sameOwner
 	switch {
 	case inForce != nil && bytes.Equal(inForce.raw, p.raw):
+		// The accepted record is back in gossip. Its provingTimeout does not start again.
 		p.claim.since = inForce.claim.since
 		return p
-	case inForce != nil && inForce.claim.Owner == p.claim.Owner && inForce.claim.Sequence >= p.claim.Sequence:
+	case sameOwner && inForce.claim.Sequence >= p.claim.Sequence:
 		n.unsigned++ // a replay
 		return inForce
 	case p.claim.Released:
 		n.release(id, p)
-		if inForce != nil && inForce.claim.Owner == p.claim.Owner {
+		if sameOwner {
 			return nil
 		}
 		return inForce
 	case n.outdated(id, p):
 		n.unsigned++
 		return inForce
-	case inForce != nil && inForce.claim.Owner != p.claim.Owner && n.outranks(o, inForce, p):
+	case otherOwner && n.outranks(o, inForce, p):
 		n.waiting++
 		return inForce
 	}
@@ -252,7 +304,8 @@ func (t *trust) time() time.Time {
 	return t.now()
 }
 
-// release records that the owner of a claim has released its endpoint.
+// release remembers the release p, so that outdated recognizes replays of the claims before it. At maxReleases it
+// forgets an arbitrary other release.
 func (n *network) release(id string, p *locationRecord) {
 	if was, ok := n.releases[id]; ok && was.key == p.claim.key && was.sequence >= p.claim.Sequence {
 		return
@@ -266,7 +319,7 @@ func (n *network) release(id string, p *locationRecord) {
 	n.releases[id] = release{key: p.claim.key, sequence: p.claim.Sequence}
 }
 
-// outdated reports whether the endpoint was released after this claim.
+// outdated reports whether the key that signed the claim p has released the endpoint since.
 func (n *network) outdated(id string, p *locationRecord) bool {
 	r, ok := n.releases[id]
 	return ok && r.key == p.claim.key && r.sequence >= p.claim.Sequence
@@ -281,10 +334,12 @@ func (n *network) needsSnapshot() bool {
 	if n.isThrottled() {
 		return false
 	}
-	if n.waiting+n.unrenewed+n.disputes+n.work.deferred == 0 && !n.ownersChanged() {
+	dependsOnTime := n.waiting+n.unrenewed+n.disputes+n.work.deferred != 0
+	if !dependsOnTime && !n.ownersChanged() {
 		return false
 	}
 	o, changed := n.updateClaims()
+	// An address can go to another endpoint although all claims stay in force.
 	chosen, _ := n.elect(o)
 	for addr, c := range chosen {
 		if n.holders[addr] != (holder{c.ep.ID, c.ep.Owner}) {
@@ -311,11 +366,19 @@ func (o *owners) isUnchanged() bool {
 	return maps.Equal(o.n.chosen, o.chosen) && maps.Equal(o.n.handshakeWith, o.handshakeWith)
 }
 
-// noteReplay records an old claim of this node that another node repeats in gossip.
+// noteReplay records p if it is this node's own claim of an endpoint that has ended. Nodes that do not know the release
+// would accept the claim, so loop.reannounce contradicts it with a new release.
 func (n *network) noteReplay(id string, p *locationRecord) {
 	t := n.self.trust
-	if n.hasLocal(id) || p.claim.Released || p.claim.Owner == "" || p.claim.Owner != t.nodeID() || len(n.replayed) >= maxReplayed ||
-		t.sign == nil || !n.work.allow(n.work.own, t.time()) || !p.claim.signedBy(t.own.Record) {
+	if n.hasLocal(id) || p.claim.Released {
+		return
+	}
+	namesThisNode := p.claim.Owner != "" && p.claim.Owner == t.nodeID()
+	if !namesThisNode || len(n.replayed) >= maxReplayed || t.sign == nil {
+		return
+	}
+	// Any member can send such records, so the costly check of the signature comes last, and has a rate limit.
+	if !n.work.allow(n.work.own, t.time()) || !p.claim.signedBy(t.own.Record) {
 		return
 	}
 	n.replayed[id] = p

@@ -8,15 +8,35 @@ import (
 	"github.com/ovnd/ovnd/internal/model/directory"
 )
 
-// removedTTL is how long a removed node's VTEP stays excluded after gossip has lost the node. If it starts
-// again, its endpoints arrive before its identity. After this time it no longer has a key of gossip.
+/* Keeping removed nodes out of snapshots
+
+A node that the managers have removed still has the gossip keys. Unless it hears of its removal, it stays in gossip and
+announces its endpoints until those keys are replaced. So the other nodes cannot wait for it to leave. As soon as they
+have its revocation (revocation.go), they leave it out of a network's members, identities and endpoints.
+
+A revocation names a node ID. On an encrypted network each endpoint names its owner's node ID, so the check is direct.
+On a plain network an endpoint names only a VTEP. The removed node's identity links the two, and all endpoints at that
+VTEP are excluded. Each run of a node, from a start to its end, has its own gossip name and identity.
+
+The VTEP cannot be excluded for good, because a new node may join at the same address. Nor is the identity proof enough:
+any member can forge an identity that puts a removed node at the VTEP of a live one. So the VTEP is excluded only until
+one of these is true:
+
+  - A node that is not removed has an identity with this VTEP, and that node is on the network in gossip, or its
+    identity has arrived after the removed node's.
+  - A Docker node that is not removed is at this address. Docker's nodes have no identities.
+  - The VTEP is this node's own.
+  - The removed node has not been on the network in gossip for removedTTL.
+
+Exclusion only hides records, and they count again when it ends. So excludeRemoved also has those records deleted that
+this node keeps without gossip: the delayed ones (delayed_delete.go), and those remembered from its last run. */
+
+// removedTTL is how long a removed node's VTEP stays excluded after gossip has lost the node. The node may start again,
+// and its endpoints would then arrive before the identity that gives it away. After this time it no longer has a valid
+// gossip key.
 const removedTTL = 2 * time.Minute
 
-// removedNodes keeps nodes that the managers have removed out of a network's snapshots. Such a node stays in
-// gossip until the swarm's keys are replaced, unless it hears of its removal.
-//
-// The endpoints of a plain network name only a VTEP, so the VTEP of the removed node's identity is excluded, until
-// another node has it. On an encrypted network endpoints name their owner.
+// removedNodes is the state with which a network keeps removed nodes out of its snapshots.
 type removedNodes struct {
 	gossiped    map[netip.Addr]string  // the network's members, removed ones included
 	removedRuns map[string]*removedRun // by gossip name; at most maxNodes
@@ -59,13 +79,14 @@ func (n *network) excludeRemoved() (changed bool) {
 	for id, r := range n.remote {
 		_, delayed := n.delayedDeletes[id]
 		if p := r.location; p != nil && (delayed || p.cached) && n.isExcluded(p) {
-			n.delayedDeletes[id] = time.Time{}
+			n.delayedDeletes[id] = time.Time{} // due at the next call of expire
 		}
 	}
 	return true
 }
 
-// takeRemovedIdentities moves the identities of removed nodes to removedRuns. It reports whether there were any.
+// takeRemovedIdentities moves the identities of removed nodes to removedRuns, and reports whether there were any. It
+// also adds a run for each removed Docker node.
 func (n *network) takeRemovedIdentities() (found bool) {
 	t := n.self.trust
 	maps.DeleteFunc(n.proven, func(nodeID string, _ *identity) bool { return t.isRemoved(nodeID) })
@@ -105,7 +126,8 @@ func (n *network) excludedVTEPs() map[netip.Addr]bool {
 	for _, name := range n.gossiped {
 		inGossip[name] = true
 	}
-	lastRun := make(map[netip.Addr]uint64) // by VTEP, the order of the latest identity
+	// lastRun has the candidates for exclusion: for each VTEP, the order of arrival of its latest removed run.
+	lastRun := make(map[netip.Addr]uint64)
 	for name, run := range n.removedRuns {
 		if inGossip[name] {
 			run.seen = now
@@ -116,12 +138,14 @@ func (n *network) excludedVTEPs() map[netip.Addr]bool {
 			lastRun[run.VTEP] = max(lastRun[run.VTEP], run.order)
 		}
 	}
+	// After takeRemovedIdentities, all these identities belong to nodes that are not removed.
 	for name, i := range n.identities {
 		successor := !i.cached && i.order > lastRun[i.VTEP]
 		if successor || inGossip[name] {
 			delete(lastRun, i.VTEP)
 		}
 	}
+	// A run that has lost its VTEP is still needed while it is in gossip, to keep its name out of the members.
 	maps.DeleteFunc(n.removedRuns, func(name string, run *removedRun) bool {
 		_, current := lastRun[run.VTEP]
 		return !current && !inGossip[name]

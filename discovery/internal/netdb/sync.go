@@ -16,6 +16,34 @@ import (
 	"github.com/ovnd/ovnd/internal/util/syncs"
 )
 
+/* Syncs, and the first sync of a network
+
+Gossip carries only news. A node gets older state by a sync with one other node, which has two parts. memberlist's
+push/pull exchanges the membership (syncMembership). NetworkDB's bulk sync exchanges the entries of some networks
+(syncTables). The membership comes first, because a node cannot answer the bulk sync of a node that it does not know.
+
+A node that joins a network needs all its entries. NetworkDB's own JoinNetwork syncs with every node on the network in
+turn, which costs O(n²) bytes, and blocks for 10 s for each dead node. One live partner is enough, because digests find
+what that partner has missed (repair.go). So a join takes these steps:
+
+	JoinNetwork       hides the network's nodes while NetworkDB joins, so that NetworkDB syncs with none of them
+	startFirstSyncs   starts firstSync in the background, as soon as the network has another node
+	firstToAnswer     pings the candidates pingStagger apart, and takes the first that answers as the partner
+	tryFirstSync      syncs with the partner, and marks the network as synced
+	firstSync         starts another attempt after hedgeDelay, with exponential backoff, until one succeeds; earlier
+	                  attempts continue
+
+A network must not count as synced before an answer with its entries has been applied. Package discovery relies on
+[DB.Synced] before it drops remembered endpoints. And once NetworkDB's flag inSync is set, NetworkDB gossips each entry
+that is new to it, so the node would send the whole network's entries back to the swarm.
+
+The end of syncTables does not prove that the answer has come. NetworkDB matches answers by node and not by network, and
+a node often joins several networks at once. So noteBulkSync looks at the networks in each answer, and tryFirstSync
+waits for its own.
+
+Two locks appear here. db.Lock is NetworkDB's, and guards NetworkDB's maps in db.lib. db.mu guards this package's state,
+and is taken first where this file needs both. */
+
 const (
 	// bulkSyncTimeout is how long NetworkDB waits for the answer to a bulk sync.
 	bulkSyncTimeout = 30 * time.Second
@@ -58,6 +86,7 @@ func (db *DB) join(addr string) error {
 	db.mu.Unlock()
 	name := db.nameAt(addr)
 	now := db.knownNodes()
+	// After the first join, or one that has at least doubled the known nodes, many nodes may not know this one.
 	grown := first || now >= 2*before
 	if now >= minIntroduceNodes && grown {
 		db.introduce(name)
@@ -87,16 +116,15 @@ func (db *DB) nameAt(addr string) string {
 // JoinNetwork joins a network, and returns when entries can be created there. The first sync follows
 // in the background, as soon as the network has another node; see [DB.Synced].
 func (db *DB) JoinNetwork(id string) error {
-	// NetworkDB would sync with every node on the network in turn, which costs O(n²) bytes and
-	// 10 s for each dead node. So it must see none.
 	db.Lock()
 	if n := db.lib.networks[id]; n != nil && !n.network.leaving {
 		db.Unlock()
 		return fmt.Errorf("network %s is already joined", id)
 	}
-	delete(db.lib.networkNodes, id)
+	delete(db.lib.networkNodes, id) // NetworkDB would sync with each of these nodes
 	db.Unlock()
 	err := db.joinUnsynced(id)
+	// Put the hidden nodes back, also after an error. NetworkDB still knows which networks each node has joined.
 	peers := db.ClusterPeers()
 	db.Lock()
 	for _, p := range peers {
@@ -108,7 +136,7 @@ func (db *DB) JoinNetwork(id string) error {
 	if err != nil {
 		return err
 	}
-	db.setInSync(id, false) // or this node would gossip all entries of its first sync
+	db.setInSync(id, false) // NetworkDB has set the flag after its sync with no node
 	db.mu.Lock()
 	db.networks[id] = &joinedNetwork{answer: make(chan struct{}), answers: make(map[string]int)}
 	db.mu.Unlock()
@@ -116,8 +144,9 @@ func (db *DB) JoinNetwork(id string) error {
 	return nil
 }
 
-// joinUnsynced calls NetworkDB's JoinNetwork. If a node has appeared on the network at this very
-// moment, it does not wait for the sync with that one.
+// joinUnsynced calls NetworkDB's JoinNetwork. A node may have appeared on the network since the others were hidden, and
+// NetworkDB then blocks in a sync with it. joinUnsynced does not wait for that sync: it returns once this node is among
+// the network's peers.
 func (db *DB) joinUnsynced(id string) error {
 	done := make(chan error, 1)
 	go func() { done <- db.NetworkDB.JoinNetwork(id) }()
@@ -133,6 +162,7 @@ func (db *DB) joinUnsynced(id string) error {
 	}
 }
 
+// setInSync sets whether NetworkDB passes on the entries that it receives for a network.
 func (db *DB) setInSync(id string, inSync bool) {
 	db.Lock()
 	defer db.Unlock()
@@ -175,7 +205,7 @@ func (db *DB) syncedNetworks() (ids []string) {
 	return ids
 }
 
-// commonNetworks returns those of syncedNetworks that another node is on.
+// commonNetworks returns the IDs of the synced networks that another node is on too.
 func (db *DB) commonNetworks(node string) []string {
 	return slices.DeleteFunc(findCommonNetworks(db.NetworkDB, node), func(id string) bool { return !db.Synced(id) })
 }
@@ -185,7 +215,8 @@ func (db *DB) startFirstSyncs() {
 	db.mu.Lock()
 	defer db.mu.Unlock()
 	for id, n := range db.networks {
-		if n.synced || n.cancel != nil || len(db.Peers(id)) < 2 {
+		running := n.cancel != nil
+		if n.synced || running || len(db.Peers(id)) < 2 {
 			continue
 		}
 		ctx, cancel := context.WithCancel(db.ctx)
@@ -194,8 +225,8 @@ func (db *DB) startFirstSyncs() {
 	}
 }
 
-// firstSync syncs a network with one node, and with further ones while that has not succeeded. It
-// ends with ctx, or when this node is alone on the network.
+// firstSync starts attempts to sync a network until ctx ends, or this node is alone on the network. A successful
+// attempt cancels ctx, and so does LeaveNetwork.
 func (db *DB) firstSync(ctx context.Context, id string, n *joinedNetwork) {
 	tried := make(map[string]bool)
 	for delay := backoff.New(hedgeDelay, syncInterval); ; {
@@ -215,9 +246,11 @@ func (db *DB) firstSync(ctx context.Context, id string, n *joinedNetwork) {
 	db.mu.Lock()
 	defer db.mu.Unlock()
 	n.cancel()
-	n.cancel = nil
+	n.cancel = nil // startFirstSyncs may start again if no attempt has succeeded
 }
 
+// tryFirstSync is one attempt of firstSync. knowsUs skips the push/pull, for a partner with which Join has already
+// exchanged the membership.
 func (db *DB) tryFirstSync(id string, n *joinedNetwork, partner memberlist.Node, knowsUs bool) {
 	begin := time.Now()
 	if !knowsUs && db.syncMembership(partner) != nil {
@@ -226,7 +259,7 @@ func (db *DB) tryFirstSync(id string, n *joinedNetwork, partner memberlist.Node,
 	if db.syncTables(partner.Name, []string{id}) != nil {
 		return
 	}
-	// NetworkDB takes the partner's answer about any network for the answer to all syncs with it.
+	// syncTables may have returned because of the partner's answer about another network.
 	select {
 	case <-n.answer:
 	case <-time.After(bulkSyncTimeout):
@@ -236,7 +269,7 @@ func (db *DB) tryFirstSync(id string, n *joinedNetwork, partner memberlist.Node,
 	db.mu.Lock()
 	defer db.mu.Unlock()
 	if db.networks[id] != n {
-		return // the network was left
+		return // the network was left, and perhaps joined again
 	}
 	n.synced = true
 	if n.cancel != nil {
@@ -246,7 +279,8 @@ func (db *DB) tryFirstSync(id string, n *joinedNetwork, partner memberlist.Node,
 	db.noteChange()
 }
 
-// noteBulkSync records for which networks a bulk sync, which NetworkDB has applied, is an answer.
+// noteBulkSync wakes the first syncs of the networks that a bulk sync answers. Call it after NetworkDB has applied the
+// message.
 func (db *DB) noteBulkSync(bulk *networkdb.BulkSyncMessage) {
 	if bulk.Unsolicited {
 		return
