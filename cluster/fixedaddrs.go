@@ -19,9 +19,35 @@ import (
 	"github.com/ovnd/ovnd/internal/model/directory"
 )
 
-// A service's fixed address is the one that its name gives: its VIP, or the address of its only task if the name
-// leads there. moby's allocator takes both as requests. But it would give the address away while no task has it, so
-// the allocator holds all fixed addresses whenever it chooses an address for somebody else.
+/* Fixed addresses of services
+
+A service can ask for a fixed address on a network, as ipv4_address in a Compose file does. That is the address to which
+the service's name resolves: its VIP, or the address of its only task if the name leads there (namesTask). The spec
+carries it in the driver option [model.OptionFixedAddr], of which SwarmKit knows nothing.
+
+moby's allocator treats an address that a VIP or a task already has as a request, so requestVIPs and requestAddrs only
+fill it in. But a request is not enough. While no task has the address, as during an update, the allocator could give it
+to any other task, service or node. Nor can the address stay allocated meanwhile: the allocator would then refuse the
+owner's request too. So the wrapper in addresses.go takes three steps whenever an address is chosen:
+
+ 1. holdFixed allocates all free fixed addresses of the networks to a dummy task, except those that are being requested.
+ 2. moby's allocator chooses among the remaining addresses.
+ 3. The dummy task's addresses are released.
+
+SwarmKit calls the allocator from one goroutine, so no other allocation sees these holds. The list of fixed addresses,
+allocator.fixed, exists only in the leader's memory. IsServiceAllocated builds it from the services that SwarmKit asks
+about.
+
+Three cases need more:
+
+  - A new task waits in state NEW while its predecessor has the address. If the predecessor's node is down,
+    releaseLostAddrs ends that wait.
+  - An earlier leader that ignores the option may have given the service another VIP. The running tasks announce that
+    VIP, so it stays until an update replaces them (fixedService.inherited).
+  - A stack may create the service with the fixed address last, when its other services could have taken the address.
+    ReserveAddresses first creates a lease (leases.go), a service that only lists the addresses so that they are held.
+
+fixedaddrs_check.go checks a spec's addresses before they get here. */
 
 const (
 	// holderID is the owner of the addresses that the allocator holds for a moment.
@@ -87,15 +113,18 @@ func missingVIPs(s *swarmapi.Service) []networkAddr {
 
 // A fixedService is what the allocator knows of a service that has or had fixed addresses.
 type fixedService struct {
-	version uint64
+	version uint64 // of the newest spec that the allocator has seen
 	addrs   []networkAddr
-	// inherited is the spec of the tasks that run with another VIP, which an earlier leader has allocated. They
-	// announce that one, so it stays until an update replaces them.
+	// inherited is the service's task spec at the time when this leader found it with another VIP than its fixed
+	// address. The service keeps that VIP while its task spec is the same.
 	inherited *swarmapi.TaskSpec
 }
 
-// IsServiceAllocated implements networkallocator.NetworkAllocator. SwarmKit calls it whenever a service has changed,
-// and a new leader calls it for all services before it chooses an address for one, or for a task.
+// IsServiceAllocated implements networkallocator.NetworkAllocator. It also returns false if a fixed address has to
+// become the service's VIP, so that SwarmKit calls AllocateService.
+//
+// As a side effect it records the service's fixed addresses. That is early enough: SwarmKit calls it whenever a service
+// has changed, and a new leader calls it for all services before it chooses an address for a service or a task.
 func (a *allocator) IsServiceAllocated(s *swarmapi.Service, flags ...func(*networkallocator.ServiceAllocationOpts)) bool {
 	known, addrs := a.fixed[s.ID], fixedAddrs(&s.Spec.Task)
 	if known != nil || len(addrs) > 0 {
@@ -107,7 +136,8 @@ func (a *allocator) IsServiceAllocated(s *swarmapi.Service, flags ...func(*netwo
 			return true // SwarmKit retries an outdated spec that has failed
 		}
 		known.version, known.addrs = s.Meta.Version.Index, addrs
-		if len(missingVIPs(s)) > 0 && !reflect.DeepEqual(known.inherited, &s.Spec.Task) {
+		needsNewVIP := len(missingVIPs(s)) > 0 && !reflect.DeepEqual(known.inherited, &s.Spec.Task)
+		if needsNewVIP {
 			return false
 		}
 	}
@@ -120,11 +150,13 @@ func (a *allocator) requestVIPs(s *swarmapi.Service) error {
 	missing := missingVIPs(s)
 	for _, vip := range vipsOf(s) {
 		_, isAllocated := a.book.of(vip.network).services[s.ID]
-		if known := a.fixed[s.ID]; known != nil && len(missing) > 0 && vip.addr.IsValid() && !isAllocated {
+		fromEarlierLeader := vip.addr.IsValid() && !isAllocated // the store has the VIP, but this allocator does not
+		if known := a.fixed[s.ID]; known != nil && len(missing) > 0 && fromEarlierLeader {
 			known.inherited = s.Spec.Task.Copy()
 			return nil
 		}
 	}
+	// Check that all addresses are free before the service gives up any of its VIPs.
 	for _, f := range missing {
 		release, err := a.hold(f)
 		if err != nil {
@@ -142,7 +174,8 @@ func (a *allocator) requestVIPs(s *swarmapi.Service) error {
 			_ = a.NetworkAllocator.DeallocateService(old) // it only logs errors
 			vips = slices.Delete(vips, i, i+1)
 		}
-		s.Endpoint.VirtualIPs = append(vips, &swarmapi.Endpoint_VirtualIP{NetworkID: f.network, Addr: f.addr.String() + "/32"}) // it corrects the length
+		// moby's allocator replaces /32 with the prefix length of the subnet.
+		s.Endpoint.VirtualIPs = append(vips, &swarmapi.Endpoint_VirtualIP{NetworkID: f.network, Addr: f.addr.String() + "/32"})
 	}
 	return nil
 }
@@ -166,7 +199,8 @@ func requestAddrs(t *swarmapi.Task) []networkAddr {
 // hold allocates an address until release is called. It fails if somebody has the address.
 func (a *allocator) hold(f networkAddr) (release func(), err error) {
 	t := &swarmapi.Task{ID: holderID, Networks: []*swarmapi.NetworkAttachment{{Network: &swarmapi.Network{ID: f.network}, Addresses: []string{f.addr.String()}}}}
-	return func() { _ = a.NetworkAllocator.DeallocateTask(t) }, a.NetworkAllocator.AllocateTask(t) // the first fails only without the network
+	release = func() { _ = a.NetworkAllocator.DeallocateTask(t) } // fails only if the network is gone
+	return release, a.NetworkAllocator.AllocateTask(t)
 }
 
 // holdFixed holds the free fixed addresses of some networks, except for those in own, until release is called.
@@ -178,7 +212,7 @@ func (a *allocator) holdFixed(networks []*swarmapi.NetworkAttachmentConfig, own 
 			if !isNeeded || slices.Contains(own, f) {
 				continue
 			}
-			if release, err := a.hold(f); err == nil {
+			if release, err := a.hold(f); err == nil { // an address that is in use needs no hold
 				releases = append(releases, release)
 			}
 		}
@@ -204,6 +238,8 @@ func releaseLostAddrs(s *store.MemoryStore, nodes []*swarmapi.Node) error {
 	return nil
 }
 
+// findLostHolders returns the tasks that have an address for which a new task waits, and that cannot report their end
+// because their node is down.
 func findLostHolders(tx store.ReadTx, nodes []*swarmapi.Node) (lost []*swarmapi.Task) {
 	waiting, _ := store.FindTasks(tx, store.ByTaskState(swarmapi.TaskStateNew)) // it fails only for other selectors
 	awaited := make([]networkAddr, 0, len(waiting))
@@ -217,7 +253,8 @@ func findLostHolders(tx store.ReadTx, nodes []*swarmapi.Node) (lost []*swarmapi.
 		tasks, _ := store.FindTasks(tx, store.ByNodeID(n.ID))
 		for _, t := range tasks {
 			isAwaited := slices.ContainsFunc(attachedAddrs(t.Networks), func(f networkAddr) bool { return slices.Contains(awaited, f) })
-			if isAwaited && t.Status.State <= swarmapi.TaskStateRunning && t.DesiredState > swarmapi.TaskStateRunning {
+			isStopping := t.Status.State <= swarmapi.TaskStateRunning && t.DesiredState > swarmapi.TaskStateRunning
+			if isAwaited && isStopping {
 				lost = append(lost, t)
 			}
 		}
@@ -225,8 +262,9 @@ func findLostHolders(tx store.ReadTx, nodes []*swarmapi.Node) (lost []*swarmapi.
 	return lost
 }
 
-// ReserveAddresses keeps the allocator from choosing some addresses. Services that ask for them get them. The
-// reservation is a lease without VIPs, so it also ends with its networks.
+// ReserveAddresses keeps the allocator from choosing the addresses in r, except for services that request them. It
+// replaces the stack's earlier reservation, or only removes it if r has no addresses. The reservation is a lease
+// without VIPs, so it also ends with its networks.
 func (a *serviceAPI) ReserveAddresses(ctx context.Context, r model.Reservation) error {
 	_, err := onManager(ctx, a.localNode, func(ctx context.Context, ctl swarmapi.ControlClient) (any, error) {
 		lease, err := reservationSpec(spec.NewSwarm(ctx, ctl), r)

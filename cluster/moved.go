@@ -19,6 +19,34 @@ import (
 	"github.com/ovnd/ovnd/internal/util/aligned"
 )
 
+/* A node whose machine has another address
+
+A node saves its listen, advertised and data path addresses. At its next start the machine may no longer have them, as
+when a laptop has changed networks. Reusing the saved addresses would then fail. But always taking the machine's current
+address is wrong too: a node on a VPN would move away whenever the VPN is down, and stay away. So follow takes the
+advertised address from the first row that applies:
+
+	this start names an address                      that address
+	the node advertises a host name                  the name's address; the saved one if a known name does not resolve
+	the user chose the saved address (Fixed)         the saved one; an error if the node listens on it and it is gone
+	the node listened on an address that is gone     the machine's default address towards a manager
+	otherwise                                        the saved one
+
+A machine without a network must not move its node to loopback, where no other machine finds it. resume then keeps the
+saved addresses and marks the node as offline. A running node does not change these addresses. Moved tries resume on a
+copy of them, and package overlay decides whether the node restarts.
+
+A manager has a second problem. SwarmKit records the address with which the manager joined, and sends workers and raft
+messages there. addressRecord corrects that record:
+
+ 1. recorded asks the swarm which address it has. The answer needs a leader, but a leader on another machine cannot reach
+    this manager yet. So a manager that knows that it has moved waits only for leaderPatience, and then assumes that the
+    swarm has its former address.
+ 2. rejoin sends another raft join request, through any manager. The leader takes it as a change of address.
+ 3. persist writes a raft snapshot, so that the correction survives this manager's next start.
+
+These steps repeat every movedInterval. They end after the first one if the record is right. */
+
 const (
 	// movedInterval is the time between two comparisons of a manager's address with the
 	// one that the swarm has recorded.
@@ -26,8 +54,9 @@ const (
 	// movedTimeout limits one attempt to correct the record. The leader tries to
 	// connect to the new address for five seconds.
 	movedTimeout = 10 * time.Second
-	// leaderPatience is how long a manager that has moved waits to hear from a leader, before it tells the others.
-	// After ten seconds it would call elections, and so depose that leader when it is back.
+	// leaderPatience is how long a manager that has moved waits for a leader's answer before it reports its new address
+	// anyway. After ten seconds without a leader it would call elections, and so depose the leader as soon as the two
+	// are in touch again.
 	leaderPatience = time.Second
 )
 
@@ -39,16 +68,20 @@ const (
 func (s *startConfig) follow(cfg *Config, towards string) error {
 	old := *s
 	listen, advertise := old.ListenAddr.Addr(), old.AdvertiseAddr.Addr()
-	bindsOwnAddr := advertise == listen && !cfg.ListenAddr.Addr().IsValid() || cfg.ListenAddr.Addr().IsUnspecified()
+	// If the node listens on some other address, the advertised one may be a router's, which this machine never has.
+	listensOnAdvertised := advertise == listen && !cfg.ListenAddr.Addr().IsValid()
+	bindsOwnAddr := listensOnAdvertised || cfg.ListenAddr.Addr().IsUnspecified()
 	switch {
 	case cfg.AdvertiseAddr.Addr().IsValid():
 		port := cmp.Or(cfg.AdvertiseAddr.Port(), old.AdvertiseAddr.Port())
 		s.AdvertiseAddr = netip.AddrPortFrom(cfg.AdvertiseAddr.Addr(), port)
-		s.Fixed, s.AdvertiseName = !cfg.AdvertiseInterface, ""
+		s.Fixed = !cfg.AdvertiseInterface // a user who names an interface has not chosen its address
+		s.AdvertiseName = ""
 	case cfg.AdvertiseName != "" || s.AdvertiseName != "":
-		s.Fixed, s.AdvertiseName = true, cmp.Or(cfg.AdvertiseName, s.AdvertiseName)
+		s.Fixed = true
+		s.AdvertiseName = cmp.Or(cfg.AdvertiseName, s.AdvertiseName)
 		addr, err := lookUpSelf(s.AdvertiseName, advertise)
-		if err != nil && s.AdvertiseName != old.AdvertiseName { // else DNS is away, and the address stays
+		if err != nil && s.AdvertiseName != old.AdvertiseName { // a known name keeps its saved address while DNS fails
 			return err
 		}
 		s.AdvertiseAddr = netip.AddrPortFrom(addr, cmp.Or(cfg.AdvertiseAddr.Port(), old.AdvertiseAddr.Port()))
@@ -93,7 +126,11 @@ func (c *Cluster) Moved() (now netip.Addr, moved bool) {
 	r, _ := c.current()
 	had := r.config()
 	addr := had.AdvertiseAddr.Addr()
-	if !addr.IsValid() || netmon.IsLocal(addr) && had.AdvertiseName == "" && !had.offline {
+	if !addr.IsValid() {
+		return addr, false
+	}
+	stillFits := netmon.IsLocal(addr) && had.AdvertiseName == "" && !had.offline
+	if stillFits {
 		return addr, false
 	}
 	sc := had
@@ -101,7 +138,8 @@ func (c *Cluster) Moved() (now netip.Addr, moved bool) {
 		return addr, false
 	}
 	now = sc.AdvertiseAddr.Addr()
-	return now, had.offline || now != addr && !now.IsLoopback()
+	hasNewAddr := now != addr && !now.IsLoopback()
+	return now, had.offline || hasNewAddr // an offline node listens on loopback, so even its saved address is a move
 }
 
 // checkLocal returns an error if this machine does not have an address. The error names
@@ -122,19 +160,19 @@ func (s *startConfig) checkLocal() error {
 // workers would still be sent to the old address.
 type addressRecord struct {
 	*localNode
-	known netip.AddrPort // what the managers know, as far as they told this one
+	known netip.AddrPort // the address that the leader has last accepted from rejoin
 }
 
 // run corrects the record while this node is a manager, until ctx ends.
 func (a *addressRecord) run(ctx context.Context) {
 	tick := aligned.NewTicker(movedInterval)
 	defer tick.Stop()
-	told := ""
+	lastLogged := ""
 	for {
 		_, changed := a.current()
 		err := a.correct(ctx)
-		if err != nil && err.Error() != told && ctx.Err() == nil {
-			told = err.Error()
+		if err != nil && err.Error() != lastLogged && ctx.Err() == nil {
+			lastLogged = err.Error()
 			a.log.Warn("the managers do not know this manager's new address yet", "error", err)
 		}
 		select {
@@ -146,6 +184,8 @@ func (a *addressRecord) run(ctx context.Context) {
 	}
 }
 
+// correct reports this manager's address to the leader if the swarm has recorded another one, or probably has. It
+// returns an error if no manager accepts the report.
 func (a *addressRecord) correct(ctx context.Context) error {
 	r, _ := a.current()
 	sc := r.snapshot().config
@@ -156,21 +196,24 @@ func (a *addressRecord) correct(ctx context.Context) error {
 	asking, cancel := context.WithCancel(ctx)
 	defer cancel()
 	isOther := func(manager string) bool { return manager != sc.former.String() && manager != advertise.String() }
-	if sc.former.IsValid() && a.known != advertise && slices.ContainsFunc(a.Remotes(), isOther) {
+	moveUnreported := sc.former.IsValid() && a.known != advertise
+	// The only manager of a swarm waits longer: it becomes the leader itself.
+	if moveUnreported && slices.ContainsFunc(a.Remotes(), isOther) {
 		defer time.AfterFunc(leaderPatience, cancel).Stop()
 	}
 	at, err := a.recorded(asking)
 	switch {
 	case err == nil && (at == "" || at == advertise.String()):
 		return nil
-	case err == nil:
-	case !sc.former.IsValid() || a.known == advertise:
-		return nil // there is no leader
+	case err == nil: // the record is outdated
+	case !moveUnreported:
+		return nil // no leader answers, but a move is not the cause
 	default:
 		// The leader cannot reach this manager before it knows the new address.
 		at = sc.former.String()
 	}
 	var errs []error
+	// Remotes lacks this manager, which may be the only one.
 	for _, manager := range append(a.Remotes(), advertise.String()) {
 		if manager == at {
 			continue // the former address of this node
@@ -256,18 +299,21 @@ var loopback = netip.AddrFrom4([4]byte{127, 0, 0, 1})
 
 var errNoRoute = errors.New("no route to the manager")
 
-// resume updates the addresses of a member that starts again, as follow does. If the machine has no
-// network yet, the member keeps its addresses and is marked offline.
+// resume updates the addresses of a member that starts again, as follow does. If the machine has no network yet, or no
+// route that gives the member an address, the member keeps its addresses and is marked offline.
 func (s *startConfig) resume(cfg *Config, towards string) error {
 	had := s.AdvertiseAddr.Addr()
-	next := *s
+	next := *s // follow works on a copy, because an offline node keeps its addresses
 	next.offline = false
-	if had.IsValid() && !netmon.IsLocal(had) && len(netmon.Addrs()) == 0 && !cfg.AdvertiseAddr.Addr().IsLoopback() {
+	noNetwork := had.IsValid() && !netmon.IsLocal(had) && len(netmon.Addrs()) == 0
+	if noNetwork && !cfg.AdvertiseAddr.Addr().IsLoopback() {
 		s.offline = true
 		return nil
 	}
 	err := next.follow(cfg, towards)
-	noDefaultRoute := err == nil && had.IsValid() && !had.IsLoopback() && next.AdvertiseAddr.Addr().IsLoopback() && !cfg.AdvertiseAddr.Addr().IsValid()
+	// Without a default route, defaultAddr returns loopback and no error.
+	movedToLoopback := had.IsValid() && !had.IsLoopback() && next.AdvertiseAddr.Addr().IsLoopback()
+	noDefaultRoute := err == nil && movedToLoopback && !cfg.AdvertiseAddr.Addr().IsValid()
 	if noDefaultRoute || errors.Is(err, errNoRoute) {
 		s.offline = true
 		return nil
