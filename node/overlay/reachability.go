@@ -19,11 +19,26 @@ import (
 
 /* A node's address in gossip
 
-A reachable node has its real address in gossip, and listens on the swarm's ports there. Any other
-node has the address that is made from its node ID. It listens on no TCP port, and roams: its data
-socket is bound to no address. A membership keeps its kind of address, so a node whose verdict changes
-restarts in its process, as for an upgrade. Blocked ports between two reachable nodes need no restart:
-gossip and data take detours. */
+A reachable node has its real address in gossip, and listens on the swarm's ports there. Any other node roams: it has an
+address that is made from its node ID, listens on no TCP port, and binds its data socket to no address. A node cannot
+tell from its own address which kind it is, because NAT, a proxy or a firewall may lie on the way. So a worker asks a
+manager to dial back (package reach), and saves the verdict in nat.json. A manager needs a reachable address for raft
+anyway, and roams only if it has started offline.
+
+roams chooses the kind of address when a membership begins, and the membership keeps it. If the address no longer fits,
+watchReachability asks the node to restart in its process, as for an upgrade:
+
+	the node                        restarts when
+	a manager, a reachable worker   the machine has had another address for moveDelay
+	a reachable worker              its connections to managers all show that it cannot be reached (ruledOut)
+	a roaming worker                a new measurement finds it reachable
+
+A roaming worker needs no restart when its machine's address changes. Nor do blocked ports between two reachable nodes:
+gossip and data take detours.
+
+The node must not restart in a loop. The next membership takes the saved verdict without a measurement, so a new verdict
+causes a restart only if it could be saved. And managers may disagree about a worker, so a worker that has just been
+ruled out is not measured at the same address for maxRemeasure. */
 
 const (
 	// A node that might be reachable is measured again with exponential backoff between these delays.
@@ -91,17 +106,18 @@ func (o *Overlay) roams(ctx context.Context, advertise netip.Addr) bool {
 		return saved.Behind // watchReachability checks it
 	}
 	_, err := os.Stat(o.gossipDir())
+	// Gossip has run here but left no verdict, as under an earlier version that had none and did not roam.
 	unmeasured := err == nil && saved == natState{}
 	verdict := o.measure(ctx, advertise)
 	if verdict == reach.Unknown {
-		// Roaming works everywhere. Earlier versions saved no verdict if they had none, and did not roam.
+		// Roaming works everywhere, so the node roams unless something speaks for its real address.
 		return !unmeasured && !o.Swarm.ChoseAddr() && !advertise.IsLoopback()
 	}
 	_ = o.editNATState(func(s *natState) { s.Local, s.Behind = advertise, verdict == reach.Unreachable }) // logged
 	return verdict == reach.Unreachable
 }
 
-// probe describes this node at an address.
+// probe returns what package reach needs to know to measure this node at addr. It sends nothing.
 func (o *Overlay) probe(addr netip.Addr) reach.Node {
 	_, advertise, dataPath := o.Swarm.Addrs()
 	return reach.Node{
@@ -147,7 +163,7 @@ func (m *Membership) watchReachability(ctx context.Context) {
 		select {
 		case <-ctx.Done():
 			return
-		case <-m.traverse.networkNews:
+		case <-m.traverse.networkNews: // the last measurement may be outdated, so the next one is due at once
 			r.delay.Reset()
 			r.next = time.Time{}
 		case <-m.traverse.linkNews:
@@ -156,7 +172,8 @@ func (m *Membership) watchReachability(ctx context.Context) {
 	}
 }
 
-// check returns why the node has to restart, or how long nothing is due.
+// check returns the reason why the node has to restart, or "" if its address still fits. wait is the time until the
+// next check.
 func (r *reachability) check(ctx context.Context) (reason string, wait time.Duration) {
 	o := r.overlay
 	addr, moved := o.Control.Moved()
@@ -168,8 +185,9 @@ func (r *reachability) check(ctx context.Context) (reason string, wait time.Dura
 	if o.Control.AdvertisedName() != "" {
 		wait = nameInterval
 	}
+	addrChanged := moved || r.lostBindAddr()
 	switch {
-	case !moved && !r.lostBindAddr():
+	case !addrChanged:
 		r.moved = time.Time{}
 	case r.moved.IsZero():
 		r.moved = time.Now()
@@ -179,36 +197,41 @@ func (r *reachability) check(ctx context.Context) (reason string, wait time.Dura
 	default:
 		return "this machine has another address, " + addr.String(), minRemeasure
 	}
-	if !r.Roams() && o.Control.HasWorkerRole() && r.ruledOut(addr) &&
-		o.editNATState(func(s *natState) { s.Local, s.Behind, s.Lost = addr, true, time.Now() }) == nil {
-		return "NAT or a proxy lies between this node and the managers now", minRemeasure
+	isReachableWorker := !r.Roams() && o.Control.HasWorkerRole()
+	if !isReachableWorker || !r.ruledOut(addr) {
+		return "", wait
 	}
-	return "", wait
+	if err := o.editNATState(func(s *natState) { s.Local, s.Behind, s.Lost = addr, true, time.Now() }); err != nil {
+		return "", wait // a restart would find the old verdict
+	}
+	return "NAT or a proxy lies between this node and the managers now", minRemeasure
 }
 
 // lostBindAddr reports whether a node behind a forwarding router has another local address now.
 func (r *reachability) lostBindAddr() bool {
 	bind := cluster.BindAddr(r.addrs[1])
-	return !r.Roams() && bind != r.addrs[1] && bind != r.sw.UnderlayAddr().Addr()
+	forwarded := bind != r.addrs[1] // the address that others use is the router's
+	return !r.Roams() && forwarded && bind != r.sw.UnderlayAddr().Addr()
 }
 
-// ruledOut reports whether the node has connections to managers, and each shows that addr cannot be
-// reached.
+// ruledOut reports whether the node has connections to managers, and each shows that addr cannot be reached: the
+// address is translated on the way, or is of another family than the manager's. That needs no dial-back. An address
+// that the user chose is never ruled out.
 func (r *reachability) ruledOut(addr netip.Addr) bool {
 	probe := r.overlay.probe(addr)
 	links := slices.DeleteFunc(r.traverse.relay.Links(), func(l relay.Link) bool { return !l.Manager || !l.Connected })
 	return len(links) > 0 && !slices.ContainsFunc(links, func(l relay.Link) bool { return probe.Possible(l.Observation) })
 }
 
-// checkRoaming measures a worker that roams, if that is due and may change the verdict.
+// checkRoaming is check for a worker that roams. It measures the worker if that is due and may change the verdict.
 func (r *reachability) checkRoaming(ctx context.Context, addr netip.Addr, moved bool) (reason string, wait time.Duration) {
 	o := r.overlay
-	answers := slices.ContainsFunc(r.traverse.relay.Links(), func(l relay.Link) bool {
+	managerAnswers := slices.ContainsFunc(r.traverse.relay.Links(), func(l relay.Link) bool {
 		answered := l.Connected || l.Unsupported()
 		return l.Manager && answered
 	})
 	staysOffline := o.Control.Offline() && !moved
-	if !answers || r.ruledOut(addr) || staysOffline {
+	if !managerAnswers || r.ruledOut(addr) || staysOffline {
 		return "", maxRemeasure
 	}
 	if saved := o.loadNATState(); saved.Local == addr && time.Since(saved.Lost) < maxRemeasure {

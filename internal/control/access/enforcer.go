@@ -24,6 +24,33 @@ import (
 	"github.com/ovnd/ovnd/internal/util/syncs"
 )
 
+/* From a manager's messages to a node's decisions
+
+A manager sends the whole policy once, then its changes, and empty messages as heartbeats. The switch asks for decisions
+while it forwards packets, so a decision must not wait for a manager, for the disk or for the indexing of a new policy.
+The enforcer therefore has the policy in three forms:
+
+	state   the sum of all messages; receive updates it under the lock, and wakes Run
+	view    an immutable, indexed copy; Run replaces it, and decisions load it without a lock
+	file    a copy on disk, which Run writes last; a restarted node enforces it until a manager answers
+
+Run builds one view for all messages that have arrived since its last pass. Two times say how far it is. heard is the
+arrival of the last message, and applied is the arrival of the last message that the view includes. They are equal if
+the view is current.
+
+A service without rules accepts every connection. So simply enforcing the last message would open a protected service
+whenever the node's knowledge has a gap. The enforcer must fail closed in each such case:
+
+	a task arrives before its service's rules     Await delays the task
+	a service is removed while its tasks run      view.removed keeps the service's last policy
+	the node connects to a manager that lags      checkVersion refuses the older state
+	no manager answers                            the last view stays in force
+	the file cannot be read at the start          view.damaged blocks connections to tasks until a manager answers
+	the file cannot be replaced                   save empties it, so that the next start finds it damaged
+
+New rules also apply to open connections: Run makes the switch review its flows, and calls Changed for the connections
+that bypass the switch. */
+
 // deliveryTime is how long a change of the store takes at most to reach a node that follows a manager.
 const deliveryTime = 2 * time.Second
 
@@ -50,10 +77,10 @@ type Enforcer struct {
 	mu      sync.Mutex
 	state   policy.Change // all changes so far
 	heard   time.Time     // when a manager last confirmed state
-	applied time.Time     // the same for view
+	applied time.Time     // the value of heard up to which view is current
 	news    chan struct{} // closed and replaced when applied changes
 	lost    error         // why no manager sends changes; nil: one does
-	saved   bool          // the file exists
+	saved   bool          // the file is needed: it existed at the start, or there have been rules since
 	saveErr error
 	ports   map[portAddr]*port
 }
@@ -80,21 +107,24 @@ func (v *view) policyOf(serviceID string) *policy.Policy {
 	return v.removed[serviceID]
 }
 
-// NewEnforcer returns an enforcer with the policy that an earlier one has saved in file, which may be empty.
+// NewEnforcer returns an enforcer with the policy that an earlier run has saved in file. If file is "", the policy is
+// neither loaded nor saved.
 func NewEnforcer(sw Switch, networks *directory.Store, file string, log *slog.Logger) *Enforcer {
 	state, err := load(file)
 	if err != nil {
 		log.Error("cannot load the rules of services: their tasks accept no connections until a manager answers", "error", err)
 	}
+	hasFile := err != nil || state.Reset
 	e := &Enforcer{
 		Changed: func() {},
 		sw:      sw, networks: networks, file: file, log: log, outdated: make(chan struct{}, 1), news: make(chan struct{}),
-		started: time.Now(), state: state, saved: err != nil || state.Reset, ports: make(map[portAddr]*port),
+		started: time.Now(), state: state, saved: hasFile, ports: make(map[portAddr]*port),
 	}
 	e.view.Store(&view{policy: policy.New(state.State), hasRules: err != nil || state.HasRules(), damaged: err != nil, replaced: make(chan struct{})})
 	return e
 }
 
+// load returns the saved state, with Reset set. If the file does not exist, it returns the zero state and no error.
 func load(file string) (policy.Change, error) {
 	var saved, state policy.Change
 	data, err := os.ReadFile(file)
@@ -126,7 +156,8 @@ func (e *Enforcer) checkVersion(c *policy.Change) error {
 	return nil
 }
 
-// receive takes a manager's message.
+// receive adds a manager's message to the state, and wakes Run if there is work. It returns an error if the manager
+// lags.
 func (e *Enforcer) receive(c *policy.Change) error {
 	if err := e.checkVersion(c); err != nil {
 		return err
@@ -137,9 +168,11 @@ func (e *Enforcer) receive(c *policy.Change) error {
 		e.state = policy.Change{Reset: true}
 	}
 	e.state.Apply(c.State)
-	current := e.applied.Equal(e.heard) && !c.Reset && c.Empty() && e.saveErr == nil
+	viewWasCurrent := e.applied.Equal(e.heard)
+	isHeartbeat := !c.Reset && c.Empty()
 	e.state.Version, e.heard, e.lost = c.Version, time.Now(), nil
-	if current {
+	// A heartbeat needs no new view. But after a failed save it wakes Run, which tries again.
+	if viewWasCurrent && isHeartbeat && e.saveErr == nil {
 		e.confirmLocked(e.heard)
 	} else {
 		syncs.Signal(e.outdated)
@@ -147,19 +180,21 @@ func (e *Enforcer) receive(c *policy.Change) error {
 	return nil
 }
 
+// lose records why no manager sends changes. The rules stay in force.
 func (e *Enforcer) lose(why error) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.lost = why
 }
 
+// confirmLocked records that the view has all messages up to the time heard, and wakes the callers of Await.
 func (e *Enforcer) confirmLocked(heard time.Time) {
 	e.applied = heard
 	close(e.news)
 	e.news = make(chan struct{})
 }
 
-// Run applies changes until ctx ends. Constant changes take at most a fifth of a CPU.
+// Run applies and saves changes until ctx ends.
 func (e *Enforcer) Run(ctx context.Context) {
 	for {
 		select {
@@ -171,6 +206,8 @@ func (e *Enforcer) Run(ctx context.Context) {
 		state := e.apply()
 		e.Changed()
 		e.save(state)
+		// The pause keeps constant changes to a fifth of a CPU. It has a limit, because changes have to take effect
+		// within deliveryTime.
 		backoff.Sleep(ctx, min(4*time.Since(began), deliveryTime/4))
 	}
 }
@@ -190,7 +227,9 @@ func (e *Enforcer) apply() policy.Change {
 	next := &view{policy: policy.New(e.state.State), hasRules: e.state.HasRules(), heard: true, ports: old.ports, replaced: make(chan struct{})}
 	next.policy.Succeed(old.policy, time.Now())
 	next.removed = e.removedLocked(old, next.policy)
-	next.hasRules = next.hasRules || slices.ContainsFunc(slices.Collect(maps.Keys(next.removed)), func(id string) bool { return next.removed[id].HasRules(id) })
+	for id, last := range next.removed {
+		next.hasRules = next.hasRules || last.HasRules(id)
+	}
 	e.publishLocked(next, slices.Collect(maps.Keys(e.ports))...)
 	close(old.replaced)
 	if len(e.view.Load().ports) > 0 {
@@ -221,7 +260,8 @@ func (e *Enforcer) removedLocked(old *view, next *policy.Policy) map[string]*pol
 	return removed
 }
 
-// save writes the state to the file. A swarm that never had rules needs none.
+// save writes the state to the file. A swarm that never had rules needs no file. Once there is a file, a state without
+// rules is written too, or the next start would bring the old rules back.
 func (e *Enforcer) save(state policy.Change) {
 	e.mu.Lock()
 	e.saved = e.saved || state.HasRules()
@@ -242,7 +282,8 @@ func (e *Enforcer) save(state policy.Change) {
 	e.saveErr = err
 }
 
-// Egress returns which hosts outside a service may reach, or nil unless a manager has said so to this process.
+// Egress returns the outside hosts that a service may reach. It returns nil if no manager has sent them since this
+// process started.
 func (e *Enforcer) Egress(serviceID string) *policy.Egress {
 	v := e.view.Load()
 	if s := v.policy.Service(serviceID); s != nil && v.heard {
@@ -266,10 +307,14 @@ func (e *Enforcer) current(serviceID string) policy.Service {
 	return policy.Service{}
 }
 
-// Await returns when the node has a service's rules and allowed hosts as they were when a task got these labels, or
-// later ones. It returns at once if the labels have neither.
+// Await waits until the node's rules and allowed hosts for a service are at least as new as labels, which are the
+// service's labels as a task has got them. It returns at once if the labels enforce neither, and returns an error if
+// ctx ends first.
 func (e *Enforcer) Await(ctx context.Context, serviceID string, labels map[string]string) error {
-	rules, egress, since := policy.Enforced(labels), policy.EgressOf(labels), time.Now().Add(deliveryTime)
+	rules, egress := policy.Enforced(labels), policy.EgressOf(labels)
+	// The service may have changed again, so that its rules never equal the labels. But the labels were in the store
+	// before this call, so a view that a manager has confirmed after deliveredBy cannot be older.
+	deliveredBy := time.Now().Add(deliveryTime)
 	for len(rules) > 0 || egress.Enforced() {
 		e.mu.Lock()
 		s, applied, news := e.Policy().Service(serviceID), e.applied, e.news
@@ -277,7 +322,7 @@ func (e *Enforcer) Await(ctx context.Context, serviceID string, labels map[strin
 		if s != nil {
 			sameEgress := s.Egress == nil || *s.Egress == egress
 			same := sameEgress && maps.Equal(s.Labels, rules)
-			if same || applied.After(since) {
+			if same || applied.After(deliveredBy) {
 				break
 			}
 		}
