@@ -50,7 +50,8 @@
 // # Goroutines
 //
 // [Cluster.Run] owns all of them. One supervises the SwarmKit node and restarts it
-// with growing delays after a failure, one releases addresses until a manager has
-// confirmed it, and the others watch what the hooks are told. SwarmKit ends its own
-// goroutines when its node stops.
+// with exponential backoff after a failure, and one releases addresses until a manager has
+// confirmed it. Others watch the machine's network, the node's certificate and the state that
+// the hooks report, or do a manager's work in the background (reaper.go, heartbeat.go, moved.go,
+// volumes.go). SwarmKit ends its own goroutines when its node stops.
 package cluster

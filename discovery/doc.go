@@ -80,8 +80,8 @@
 // The gossip keys and what was known of the other nodes are saved in the state
 // directory. A worker that restarts while no manager answers starts gossip with those
 // keys, joins the nodes that it knew and forwards by the remembered endpoints. Gossip
-// replaces a remembered record, or confirms it; one that it has not confirmed within
-// five seconds is dropped.
+// replaces a remembered record, or confirms it. An unconfirmed record is dropped after
+// five seconds in gossip if all nodes of its network have been heard, and otherwise after 30 s.
 //
 // # Restarts
 //

@@ -19,6 +19,8 @@
 //   - netdev: interfaces, routes and resolver sockets, created inside the namespace;
 //   - protocol: the configuration and the messages between shim and node;
 //   - logs: the output of tasks, which the shim writes and the node reads;
+//   - users: the emulation of user IDs in a container, which the shim serves;
+//   - seccomp: the assembler of seccomp filters;
 //   - sys: helpers for all processes.
 //
 // # The shim

@@ -1,5 +1,5 @@
-// Package task has types for the output and the end of tasks, which the control
-// plane, the API and the node share.
+// Package task has the released names of the types for the output and the end of tasks.
+// They are aliases of the types in internal/model.
 package task
 
 import "github.com/ovnd/ovnd/internal/model"

@@ -1,6 +1,5 @@
-// Package records has the messages that discovery gossips about endpoints,
-// generated from records.proto. Package discovery checks whether their contents are
-// valid.
+// Package records has the messages that discovery gossips about endpoints, nodes and services, generated from
+// records.proto. Package discovery checks whether their contents are valid.
 package records
 
 //go:generate go build -o protoc-gen-go google.golang.org/protobuf/cmd/protoc-gen-go

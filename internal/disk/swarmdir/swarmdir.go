@@ -1,5 +1,5 @@
-// Package swarmdir answers questions about the directory with a node's swarm state, without linking
-// SwarmKit. Package cluster owns the files.
+// Package swarmdir inspects, marks and clears the directory with a node's swarm state, without linking SwarmKit.
+// Package cluster owns the files.
 package swarmdir
 
 import (

@@ -3,5 +3,6 @@
 //
 // [Run] runs in `ovnd attach`, or in the process `ovnd-init attached` that
 // [RunInBackground] starts. The short-lived process `ovnd-init devices` joins the namespace
-// and creates the devices. The node calls [AddInterface], [RemoveInterface] and [OwnNames].
+// and creates the devices. The node calls [AddInterface], [RemoveInterface], [UpdateAddrs],
+// [MoveDefaultRoute] and [OwnNames].
 package attach
