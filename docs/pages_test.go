@@ -86,6 +86,43 @@ func TestLinks(t *testing.T) {
 	}
 }
 
+func TestIndexListsEachPage(t *testing.T) {
+	all := pages(t)
+	for file := range all {
+		if file != "README.md" && filepath.IsLocal(file) && !strings.Contains(all["README.md"], "]("+file+")") {
+			t.Errorf("docs/README.md does not link to %s", file)
+		}
+	}
+}
+
+// Users have copies of released alerts, dashboards, stack files and scripts, which send them to these pages.
+func TestPagesThatReleasesName(t *testing.T) {
+	all := pages(t)
+	for file, topic := range map[string]string{
+		"drops.md": "remedy", "troubleshooting.md": "(drops.md)", "team.md": "Caddy", "install.md": "## Uninstall",
+	} {
+		if !strings.Contains(all[file], topic) {
+			t.Errorf("docs/%s is missing, or lacks %q", file, topic)
+		}
+	}
+}
+
+// Go's own message names go.mod's version, so the pages have to name the same.
+func TestGoVersion(t *testing.T) {
+	module, err := os.ReadFile("../go.mod")
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, version, _ := strings.Cut(string(module), "\ngo ")
+	version, _, _ = strings.Cut(version, "\n")
+	all := pages(t)
+	for _, file := range []string{"../README.md", "install.md"} {
+		if !strings.Contains(all[file], "Go "+version) {
+			t.Errorf("%s does not ask for Go %s", file, version)
+		}
+	}
+}
+
 // names returns what String returns for 0, 1, 2 and so on, to the last one that has
 // a name.
 func names[T ~uint8](first T, name func(T) string) (all []string) {

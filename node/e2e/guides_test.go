@@ -3,6 +3,7 @@ package e2e
 import (
 	"fmt"
 	"net/netip"
+	"strings"
 	"testing"
 
 	"github.com/ovnd/ovnd/internal/testutil/tier"
@@ -18,12 +19,11 @@ func TestGuides(t *testing.T) {
 		page     string
 		programs []string
 		machines func(*testing.T) []*node
-		swarm    bool // it begins with the two nodes of overlay.md
+		swarm    bool // it begins with the quickstart's two machines
 	}{
-		{page: "overlay", programs: []string{"curl", "getent"}, machines: machinesInLAN("n1", "n2")},
 		{page: "sidecar", programs: []string{"curl", "python3"}, machines: machinesInLAN("manager", "pod1", "pod2")},
 		{page: "vxlan-device", programs: []string{"curl", "ping", "ip", "bridge"}, machines: machinesInLAN("n1", "n2", "lab"), swarm: true},
-		{page: "check-encryption", programs: []string{"curl", "tcpdump"}, machines: machinesInLAN("n1", "n2"), swarm: true},
+		{page: "encryption", programs: []string{"curl", "tcpdump"}, machines: machinesInLAN("n1", "n2"), swarm: true},
 		{page: "behind-nat", programs: []string{"curl", "python3"}, machines: machinesAcrossNAT},
 		{page: "benchmark", machines: machinesWithSSH},
 	} {
@@ -34,11 +34,44 @@ func TestGuides(t *testing.T) {
 			}
 			r := newReader(t, guide.machines(t)...)
 			if guide.swarm {
-				r.follow(pageSteps(t, "../../docs/overlay.md")[:2])
+				_, twoMachines := quickstartSteps(t)
+				r.follow(twoMachines)
 			}
 			r.follow(pageSteps(t, "../../docs/"+guide.page+".md"))
 		})
 	}
+}
+
+// quickstartSteps returns the steps of the tour on one machine, and those that start two machines instead.
+func quickstartSteps(t *testing.T) (tour, twoMachines []pageStep) {
+	t.Helper()
+	for _, step := range pageSteps(t, "../../docs/quickstart.md") {
+		if step.section == "On two machines" {
+			twoMachines = append(twoMachines, step)
+		} else {
+			tour = append(tour, step)
+		}
+	}
+	return tour, twoMachines
+}
+
+// TestQuickstartOnTwoMachines changes the tour as the quickstart's last section says.
+func TestQuickstartOnTwoMachines(t *testing.T) {
+	tier.Full(t)
+	t.Parallel()
+	needsOrdinaryUser(t, "the default node of each machine would be the same")
+	lab.Program(t, "curl")
+	lab.Program(t, "getent")
+	tour, steps := quickstartSteps(t)
+	for _, step := range tour {
+		if !strings.HasPrefix(step.section, "1. ") {
+			step.commands = strings.ReplaceAll(step.commands, "127.0.0.3", "192.168.1.12")
+			steps = append(steps, step)
+		}
+	}
+	r := newReader(t, machinesInLAN("n1", "n2")(t)...)
+	r.follow(steps)
+	r.terminal("n2", false).must("ovnd swarm leave; ovnd down")
 }
 
 // machinesInLAN returns a function that makes machines with the addresses 192.168.1.11 and following, on eth0.

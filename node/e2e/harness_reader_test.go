@@ -22,6 +22,7 @@ import (
 
 // A pageStep is a block of shell commands in a page of the manual.
 type pageStep struct {
+	section  string   // the last heading of the second level above it
 	machines []string // from a first line such as "# on n1 and n2, as root"; empty if there is none
 	root     bool
 	commands string
@@ -45,12 +46,15 @@ func pageSteps(t *testing.T, path string) (steps []pageStep) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, block := range stepBlock.FindAllStringSubmatch(string(text), -1) {
-		step := pageStep{commands: block[1], sample: block[2]}
-		if on := stepComment.FindStringSubmatch(step.commands); on != nil {
-			step.machines, step.root = strings.Split(on[1], " and "), on[2] != ""
+	for section := range strings.SplitSeq(string(text), "\n## ") {
+		heading, _, _ := strings.Cut(section, "\n")
+		for _, block := range stepBlock.FindAllStringSubmatch(section, -1) {
+			step := pageStep{section: heading, commands: block[1], sample: block[2]}
+			if on := stepComment.FindStringSubmatch(step.commands); on != nil {
+				step.machines, step.root = strings.Split(on[1], " and "), on[2] != ""
+			}
+			steps = append(steps, step)
 		}
-		steps = append(steps, step)
 	}
 	if len(steps) == 0 {
 		t.Fatalf("%s has no commands", path)
@@ -266,7 +270,8 @@ func (term *terminal) runStep(step pageStep) (output string) {
 	}
 	eventually.NoError(term.machine.t, check+" prints the page's sample", func() error {
 		after, err := attempt()
-		if output = before + after; err != nil {
+		showsFailure := strings.Contains(step.sample, "\nfail ") // of `ovnd check`, which then exits with 1
+		if output = before + after; err != nil && !showsFailure {
 			return err
 		}
 		return matchSample(step.sample, output)

@@ -3,7 +3,9 @@ package e2e
 import (
 	"io"
 	"net/netip"
+	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/google/go-containerregistry/pkg/v1/mutate"
@@ -42,10 +44,30 @@ func TestReadmeCommands(t *testing.T) {
 		lab.End{Host: h, Name: "eth0", Addrs: []string{"192.0.2.11/24"}},
 		lab.End{Host: router, Name: "eth0", Addrs: []string{"192.0.2.1/24"}})
 	h.Route("0.0.0.0/0", "eth0", netip.MustParseAddr("192.0.2.1"))
-	n := newNode(t, h, "machine", "192.0.2.11")
+	n := newNode(t, h, "laptop", "192.0.2.11")
 	writeProject(t, filepath.Join(n.home(), "ovnd")) // the clone
 	r := newReader(t, n)
 	r.follow(pageSteps(t, "../../README.md"))
 	r.terminal(n.name, false).must("ovnd --state-dir ~/sidecar down; ovnd status; ovnd down")
-	r.follow(pageSteps(t, "../../docs/quickstart.md"))
+	tour, _ := quickstartSteps(t)
+	r.follow(tour)
+}
+
+// TestReadmeDemo compares README's first sample with the output of the demo.
+func TestReadmeDemo(t *testing.T) {
+	tier.Full(t)
+	t.Parallel()
+	readme, err := os.ReadFile("../../README.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, sample, _ := strings.Cut(string(readme), "```text\n")
+	sample, _, _ = strings.Cut(sample, "```")
+	if !strings.Contains(sample, "checks passed") {
+		t.Fatalf("README's first sample lacks the demo's last line:\n%s", sample)
+	}
+	output := openTerminal(machinesInLAN("laptop")(t)[0], false).must("ovnd demo")
+	if err := matchSample(sample, output); err != nil {
+		t.Error(err)
+	}
 }

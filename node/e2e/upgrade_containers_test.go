@@ -17,21 +17,32 @@ func TestUpgradeContainers(t *testing.T) {
 	tier.Full(t)
 	t.Parallel()
 	fromEarlier(t, secondRelease, func(t *testing.T, earlier string) {
-		n := nodeWithContainers(t, earlier)
-		before := describeContainers(n)
-		n.upgrade()
-		n.waitAsBefore(before, func() string { return describeContainers(n) })
-		n.runSubtests(
-			subtest{"server", testKeptServer},
-			subtest{"logs and signals", testKeptTalker},
-			subtest{"paused", testKeptPaused},
-			subtest{"stopped", testKeptStopped},
-			subtest{"restart policy", testKeptRestartPolicy},
-			subtest{"automatic removal", testKeptAutoRemove},
-			subtest{"services", testKeptServices},
-			subtest{"removal", testKeptRemoval},
-		)
+		replaceWithContainers(t, earlier, ovndPath)
 	})
+}
+
+// TestGoBackWithContainers lets the newest release take over the containers of this version.
+func TestGoBackWithContainers(t *testing.T) {
+	tier.Full(t)
+	t.Parallel()
+	replaceWithContainers(t, ovndPath, newestRelease(t))
+}
+
+func replaceWithContainers(t *testing.T, from, to string) {
+	n := nodeWithContainers(t, from)
+	before := describeContainers(n)
+	n.replaceBy(to)
+	n.waitAsBefore(before, func() string { return describeContainers(n) })
+	n.runSubtests(
+		subtest{"server", testKeptServer},
+		subtest{"logs and signals", testKeptTalker},
+		subtest{"paused", testKeptPaused},
+		subtest{"stopped", testKeptStopped},
+		subtest{"restart policy", testKeptRestartPolicy},
+		subtest{"automatic removal", testKeptAutoRemove},
+		subtest{"services", testKeptServices},
+		subtest{"removal", testKeptRemoval},
+	)
 }
 
 // TestUpgradeStateDir starts the new version in the state directory of an earlier one that

@@ -87,6 +87,37 @@ func testUpgradeKeepsServiceConnections(client, other *node) {
 	client.waitFlows([]string{fmt.Sprint("container:pool web 7 ok 2 ", before+4*len("after\nagain\n"))}, "--from", "pool", "--to", "web")
 }
 
+// TestGoBack takes a swarm and its guest back to the newest release, as docs/upgrade.md describes.
+func TestGoBack(t *testing.T) {
+	tier.Full(t)
+	t.Parallel()
+	lab.Program(t, "curl")
+	old := newestRelease(t)
+	hosts, addrs := threeMachines(t, "192.0.2.%d", 24)
+	m := newNode(t, hosts[0], "n1", addrs[0]).upInBackground(ovndPath).tolerateAbsence()
+	w := newNode(t, hosts[1], "n2", addrs[1]).upInBackground(ovndPath, "--join", m.token("worker"), hostPort(m.addr, 2377))
+	m.must("network", "create", "--attachable", "--opt", "encrypted", "net")
+	m.serve("web", "--replicas", "2", "--network", "net", "ovnd/whoami")
+	guest := newNode(t, hosts[2], "laptop", "")
+	guest.byOwner(ovndPath, "up", "--hostname", guest.name, "--join", m.must("invite", "create", "-q", "team", "--network", "net", "--uses", "1"))
+	t.Cleanup(guest.killByPID)
+	client := w.startAgent("--network", "net")
+	client.waitFetch("http://web/", 2)
+
+	for _, n := range []*node{m, w} {
+		before := taskPIDs(n)
+		n.replaceBy(old)
+		client.waitFetch("http://web/", 2)
+		if after := taskPIDs(n); after != before {
+			t.Errorf("the tasks of %s were\n%s\nand are\n%s", n.name, before, after)
+		}
+	}
+	guest.replaceBy(old)
+	m.must("service", "update", "-q", "--force", "web")
+	client.waitFetch("http://web/", 2)
+	guest.waitPage("web")
+}
+
 // TestUpgradeOutside upgrades a node that has left its swarm. It stays outside, although its
 // command line tells it to join.
 func TestUpgradeOutside(t *testing.T) {
@@ -122,9 +153,15 @@ func (n *node) upInBackground(program string, args ...string) *node {
 // upgrade replaces a node in the background by the program under test.
 func (n *node) upgrade() {
 	n.t.Helper()
-	n.exe = ovndPath
-	n.byOwner(ovndPath, "upgrade")
-	if path, err := os.Readlink(fmt.Sprintf("/proc/%d/exe", n.status().PID)); path != ovndPath {
+	n.replaceBy(ovndPath)
+}
+
+// replaceBy replaces a node in the background by a program, which may be an older one.
+func (n *node) replaceBy(program string) {
+	n.t.Helper()
+	n.exe = program
+	n.byOwner(program, "upgrade")
+	if path, err := os.Readlink(fmt.Sprintf("/proc/%d/exe", n.status().PID)); path != program {
 		n.t.Fatalf("after the upgrade %s runs %q: %v", n.name, path, err)
 	}
 }
