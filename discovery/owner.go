@@ -39,7 +39,10 @@ timeouts cover the gaps around a handshake. A new claim is protected for proving
 become proven; the limit lets a real owner win against a node that a member has invented. A restarted node proves a new
 key before it has signed its claims again, so its old claims hold for resignTimeout.
 
-The outcome thus depends on handshakes and on time, which cause no event in gossip. Each tick calls needsSnapshot to
+These rules do not protect an address that has no live owner. A member can claim such an address and keep it, either as
+itself, or as an invented node that signs a new claim within each provingTimeout.
+
+The outcome depends on handshakes and on time, which cause no event in gossip. Each tick calls needsSnapshot to
 notice such changes.
 
 This file decides between claims of one endpoint ID. conflict.go then decides between endpoints that claim one address,
@@ -305,7 +308,8 @@ func (t *trust) time() time.Time {
 }
 
 // release remembers the release p, so that outdated recognizes replays of the claims before it. At maxReleases it
-// forgets an arbitrary other release.
+// forgets an arbitrary other release. An endpoint has one entry, so another member's release can displace the owner's.
+// In both cases a replay counts until the owner contradicts it (noteReplay).
 func (n *network) release(id string, p *locationRecord) {
 	if was, ok := n.releases[id]; ok && was.key == p.claim.key && was.sequence >= p.claim.Sequence {
 		return
