@@ -23,13 +23,14 @@ import (
 
 A node saves its listen, advertised and data path addresses. At its next start the machine may no longer have them, as
 when a laptop has changed networks. Reusing the saved addresses would then fail. But always taking the machine's current
-address is wrong too: a node on a VPN would move away whenever the VPN is down, and stay away. So follow takes the
-advertised address from the first row that applies:
+address is wrong too: a node that the user has put on a VPN would move away whenever the VPN is down. So follow takes
+the advertised address from the first row that applies:
 
 	this start names an address                      that address
 	the node advertises a host name                  the name's address; the saved one if a known name does not resolve
 	the user chose the saved address (Fixed)         the saved one; an error if the node listens on it and it is gone
 	the node listened on an address that is gone     the machine's default address towards a manager
+	this start asks to listen on all addresses       the same, if the machine does not have the saved one
 	otherwise                                        the saved one
 
 A machine without a network must not move its node to loopback, where no other machine finds it. resume then keeps the
@@ -45,7 +46,7 @@ messages there. addressRecord corrects that record:
  2. rejoin sends another raft join request, through any manager. The leader takes it as a change of address.
  3. persist writes a raft snapshot, so that the correction survives this manager's next start.
 
-These steps repeat every movedInterval. They end after the first one if the record is right. */
+Step 1 runs every movedInterval. Steps 2 and 3 follow only if the record is wrong, or is assumed to be. */
 
 const (
 	// movedInterval is the time between two comparisons of a manager's address with the
@@ -69,6 +70,7 @@ func (s *startConfig) follow(cfg *Config, towards string) error {
 	old := *s
 	listen, advertise := old.ListenAddr.Addr(), old.AdvertiseAddr.Addr()
 	// If the node listens on some other address, the advertised one may be a router's, which this machine never has.
+	// Its absence then shows no move. But if this start asks to listen on all addresses, a router's must be Fixed.
 	listensOnAdvertised := advertise == listen && !cfg.ListenAddr.Addr().IsValid()
 	bindsOwnAddr := listensOnAdvertised || cfg.ListenAddr.Addr().IsUnspecified()
 	switch {
@@ -197,7 +199,7 @@ func (a *addressRecord) correct(ctx context.Context) error {
 	defer cancel()
 	isOther := func(manager string) bool { return manager != sc.former.String() && manager != advertise.String() }
 	moveUnreported := sc.former.IsValid() && a.known != advertise
-	// The only manager of a swarm waits longer: it becomes the leader itself.
+	// leaderPatience applies only if another manager is known. A lone manager has no leader to tell but itself.
 	if moveUnreported && slices.ContainsFunc(a.Remotes(), isOther) {
 		defer time.AfterFunc(leaderPatience, cancel).Stop()
 	}

@@ -11,12 +11,12 @@ import (
 /* The engine's timers
 
 Sessions expire, keys have to be replaced, lost initiations have to be repeated, and quiet sessions need keepalives.
-None of these has a timer of its own, which every change of state would have to reset or cancel. The engine has one
-timer. When it fires, or when another goroutine kicks the engine, a round derives all due work from the present state
-of every Peer. An extra round therefore does no harm.
+The engine has one timer for all of these. When it fires, or when a kick wakes the engine, a round derives all due work
+from the present state of every Peer. So no change of state has to cancel a timer, and an extra round does no harm.
 
 A missing round does. So each function that finds a deadline still ahead must pass it to round.by, which keeps the
-earliest one for the timer. That is why the predicates in this file take the round.
+earliest one for the timer. That is why the predicates in this file take the round. And a change outside a round that
+brings a deadline forward needs a kick: Run starts no round just because a message has arrived.
 
 A round has two phases:
 

@@ -188,15 +188,22 @@ type vipAnnouncer struct {
 	left   int           // announcements to send
 }
 
-// isDue reports whether to announce the VIPs now. The lowest node does that if one of the two lowest has left, because
-// hosts stay with the second if the first has come later. It also does if it has come to an empty network.
+// isDue reports whether to announce the VIPs now. Call it once for each check: it counts the announcements.
+//
+// Only the node with the lowest address announces, and it does not know which node's MAC the hosts have. That may be
+// the second lowest node's, if the lowest has joined later. So it announces when either of the two lowest nodes of the
+// last check has left. It also announces if it is the only ovnd node at its first check. If any other node leaves, its
+// hosts get no announcement, and have to ask again.
 func (a *vipAnnouncer) isDue(n *network) bool {
 	if n.from.balancer == nil || n.snap.Young() {
 		return false
 	}
-	changed := !a.lowest[0].IsValid() && !n.lowest[1].IsValid()
+	firstCheck, alone := !a.lowest[0].IsValid(), !n.lowest[1].IsValid()
+	changed := firstCheck && alone
 	for _, addr := range a.lowest {
-		if _, stays := n.snap.Peers[addr]; addr.IsValid() && !stays && addr != n.lowest[0] {
+		_, isPeer := n.snap.Peers[addr]
+		stays := isPeer || addr == n.lowest[0] // the lowest may be this node
+		if addr.IsValid() && !stays {
 			changed = true
 		}
 	}

@@ -61,7 +61,11 @@ func (p *sealedPeer) addrFor(session *crypto.Session, port uint16) *udp.Addr {
 }
 
 // addSealedPeersLocked adds the nodes with which sealed packets are exchanged: all nodes of an
-// encrypted network, and on a plain one those that have a path or seal.
+// encrypted network, and on a plain one those that have a path or seal (sealed_public.go).
+//
+// A node has a path, which package nat maintains, if NAT lies between or if the node answers path probes. Probes are
+// sealed, so even a node that gets plain VXLAN needs a sealedPeer for them. Paths are keyed by VTEP, and several
+// identities may name one VTEP. Without NAT, an identity gets no path if gossip has another name at its VTEP.
 func (n *network) addSealedPeersLocked(s *Switch) {
 	n.sealedPeers = make(map[*crypto.Peer]*sealedPeer)
 	n.from.owners = make(map[string]*sealedPeer)
@@ -77,7 +81,8 @@ func (n *network) addSealedPeersLocked(s *Switch) {
 		mayBeCurrent := !member || name == identity.Name || unnamed
 		probed := probes && mayBeCurrent
 		hasPath := crosses || probed
-		if !s.foreign(identity.VTEP) || !n.snap.Encrypted && !hasPath && !n.sealsWith(identity) {
+		needsSession := n.snap.Encrypted || hasPath || n.sealsWith(identity)
+		if !s.foreign(identity.VTEP) || !needsSession {
 			continue
 		}
 		p := s.sealedPeerLocked(id, policy)

@@ -179,8 +179,9 @@ func (n *network) keysOf(table, id string) []string {
 	return keys
 }
 
-// noteNode updates l.failed when memberlist has seen a node join or leave. A leave counts as a failure here. A node
-// that announces its leave has left NetworkDB before this event, so its deletions already have the full delay.
+// noteNode updates l.failed when memberlist has seen a node join or leave. The event does not say why a node has
+// left, so every leave counts as a failure. The order of events makes the difference. If NetworkDB has heard the node
+// announce its leave, the deletions come before this event, and get the full delay. Otherwise they come after it.
 func (l *loop) noteNode(ev networkdb.WatchEvent) {
 	value := ev.Value
 	if value == nil {

@@ -10,6 +10,21 @@ import (
 	"github.com/ovnd/ovnd/internal/util/syncs"
 )
 
+/* Draining an endpoint
+
+Each node balances connections by its own snapshot. If a task stopped as soon as its endpoint is marked Disabled, nodes
+that have not heard of that would still send it new connections. So the task's node waits for acknowledgements:
+
+ 1. Drain announces the endpoint as Disabled.
+ 2. Each node publishes a snapshot with that change, and calls Applied when the snapshot is in use.
+ 3. That node then lists the endpoint in its entry of appliedTable (acks.go).
+ 4. Drain returns when it has seen the endpoint in the entry of every other node, and this node has applied it too.
+
+Docker's nodes have no such entry, and an ovnd node may hang, so the wait needs timeouts. They cannot count from the
+call: if many endpoints drain at once, the record waits in gossip's queue for seconds. They count from drain.sent, an
+estimate of when that queue is empty. Acknowledgements can be late too, because an entry lists only maxListed endpoints
+at a time. So drainTimeout starts again for a node whenever it acknowledges any of this node's drains. */
+
 const (
 	// silentTimeout is how long Drain waits for nodes without an entry in appliedTable,
 	// which are Docker's nodes. It is long enough for gossip to reach them.

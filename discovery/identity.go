@@ -19,6 +19,25 @@ import (
 	"github.com/ovnd/ovnd/internal/util/syncs"
 )
 
+/* Which keys speak for a node
+
+An identity is an entry in gossip that links a gossip name to a node ID, a VTEP and two public keys. The static key is
+for handshakes, and the record key signs claims of endpoints (owner.go). Certificates do not fit into gossip, so
+parseIdentity can check only that the entry is signed with its own record key. Any member can therefore publish an
+identity with another node's ID. Only a handshake proves that the keys are that node's.
+
+Several identities may thus have one node ID: forged ones, and those of the node's earlier runs. If the newest counted,
+a forger could displace a node at any time. If only the oldest counted, a forger who came first could keep the real node
+from ever proving itself. So owners.consider makes two choices for each node ID:
+
+	                is used for      prefers, in this order
+	chosen          judging claims   proven keys; a gossip name that is on the network; the oldest
+	handshakeWith   handshakes       the keys of a live session; a gossip name that is on the network; a random lot
+
+The lots are drawn again every lotInterval, so each identity gets its chance. Once a handshake has proven a record key,
+owners.of uses that key, whatever gossip says. Any member can also delete an entry, so network.proven keeps a copy of
+each proven identity, which can take the entry's place while the session lasts. */
+
 // identityTable is the NetworkDB table of records.IdentityRecord. On each network each
 // ovnd node has one entry, under its gossip name. On plain networks it is for nodes
 // behind NAT or on public paths, whose packets are encrypted on the way.

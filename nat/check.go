@@ -31,8 +31,10 @@ at rest, and only an awake path is maintained:
 	awake → rest    no packet has passed for activeTime (rest)
 
 The switch reports only the first packet after a rest. From then on check compares the switch's packet counter with
-its previous value, so further packets cost no call. A resting path has no direct route, because nothing keeps the
-routers' mappings open. It only remembers the last one (peer.last), as a fallback for when no relay reaches the peer.
+its previous value, so further packets cost no call. A resting path sends no pings, so nothing shows that its direct
+route or UDP relay still works, and it gives up both. Unless the native route is in use, the next packet takes the TLS
+relay. The path remembers its last direct route (peer.last), where the switch repeats a handshake that gets no answer
+via a relay.
 
 Everything here runs on the goroutine of Traversal.Run, so a peer needs no lock. A peer has a single timer, peer.due.
 check clears it, and each step that waits for something calls peer.checkBy, which keeps the earliest time. An awake

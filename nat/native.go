@@ -2,6 +2,21 @@ package nat
 
 import "time"
 
+/* Leaving the native route, and returning to it
+
+A firewall may block UDP between two nodes with real addresses. The pair then takes a detour: its packets are sealed,
+and take a direct route or a relay as if NAT lay between. Silence alone does not show a block, because the peer may be
+down. So the peer also has to answer in another way.
+
+	state     begins when                                  effect
+	working   a native ping is answered                    other routes are forgotten
+	suspect   pings are unanswered for half of patience    pings go via the relay too, and hole punching begins
+	detour    they are unanswered for all of patience,     packets leave the native route, but pings go on there
+	          and the peer answers on another route
+
+A pong which shows that NAT has changed the ping's source address starts a detour at once. The pings here are sealed;
+vxlan.go deals with a route that passes them and drops only VXLAN. */
+
 // Between real addresses a detour costs much speed, so it needs more evidence than leaving a route
 // through NAT.
 const (
@@ -79,12 +94,15 @@ func (t *Traversal) maintainNative(p *peer, now time.Time) {
 	}
 	defer t.probeVXLAN(p, now)
 	interval := nativeInterval
-	if silence := n.silence(now); silence > 2*n.rtt && (silence < 2*pingLifetime || p.current != nil) {
+	silence := n.silence(now)
+	pongOverdue := silence > 2*n.rtt
+	peerMayBeUp := silence < 2*pingLifetime || p.current != nil
+	if pongOverdue && peerMayBeUp {
 		interval = nativeRetry
 	}
 	t.keep(p, &n.route, interval, now)
 	if !n.lastPing.Equal(now) {
-		return
+		return // keep has sent no ping
 	}
 	p.checkBy(now.Add(nativeRetry + 2*n.rtt)) // for the answer
 	if n.suspect(now) {

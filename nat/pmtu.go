@@ -5,6 +5,22 @@ import (
 	"time"
 )
 
+/* The MTU of one route
+
+A path may drop large datagrams without any ICMP error, so the node measures the MTU with probes: padded pings that
+must not be fragmented. Traversal.keep sends them in rounds. The state decides which sizes a round probes:
+
+	unknown     size == 0   the limit: the largest size that is of use
+	confirmed   size != 0   that size, every confirmInterval
+	searching   high != 0   up to searchWidth sizes above low, up to high; size keeps its earlier value
+
+In the first two states an answer confirms the size, and maxProbes losses in a row start a search between minDatagram
+and that size. A confirmed size below the limit starts a search upwards every raiseInterval.
+
+Each round of a search raises low to the largest size that was answered, and lowers high below the next size that it
+has probed. When the two meet, that is the new size. A search repeats no lost probe, so random loss can leave the size
+too small until the next search upwards. */
+
 // Datagram packetization layer path MTU discovery (RFC 8899). Sizes are bytes of UDP payload.
 const (
 	// minDatagram is MIN_PLPMTU. It is used without proof, and routers may fragment it.
@@ -52,7 +68,8 @@ func (m *pmtu) begin(limit int, now time.Time) []int {
 	if m.high > limit {
 		m.low, m.high = 0, 0
 	}
-	if m.high == 0 && m.size != 0 && m.size < limit && m.losses == 0 && !now.Before(m.raiseAt) {
+	confirmed := m.high == 0 && m.size != 0 && m.losses == 0
+	if confirmed && m.size < limit && !now.Before(m.raiseAt) {
 		m.low, m.high = m.size, limit
 	}
 	switch {

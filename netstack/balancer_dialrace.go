@@ -49,7 +49,8 @@ type race struct {
 	last      error         // of a backend that did not accept the connection
 }
 
-// A try is the handshake with one backend.
+// A try is the handshake with one backend. It takes the first of three ways that is possible: from the client's own
+// address (own; see balancer_outsider.go), without packets into a sandbox of this node (local), or through the stack.
 type try struct {
 	*side            // nil if local or own is set
 	local *localConn // connection to a backend in a sandbox of this node
@@ -169,6 +170,7 @@ func (r *race) started(t *try, err error) {
 		return
 	}
 	r.tries = append(r.tries, t)
+	// The delay is two fifths of the dial timeout, and halves with each further try that is under way.
 	r.due = t.begun.Add(max(r.b.cfg.DialTimeout*2/5>>(len(r.tries)-1), minTryDelay))
 }
 
@@ -223,6 +225,8 @@ func (r *race) reap(now time.Time) (won *try) {
 			t.extend(now.Add(r.b.cfg.DialTimeout))
 			return false
 		case t.own != nil && errors.Is(err, syscall.ECONNREFUSED):
+			// The server may listen only on its overlay address, so dial it again from the balancer's address.
+			// picked has room for one try.
 			if r.picked != nil {
 				r.notify() // its turn comes next
 				return false

@@ -24,7 +24,7 @@ be wrong, because three things must stay true:
     packet that it joins. It passes a damaged packet on alone, for the receiver to drop. A partial checksum, which
     covers only the pseudo-header, cannot be verified and is accepted: see PartialChecksum.
   - A flow keeps its order. Before a packet that cannot be appended, the flow's waiting super-packet is written.
-    Different flows may overtake each other.
+    Different flows may overtake each other. A packet with another length of IP headers counts as a different flow.
 
 There is no timer. A super-packet is written when it is complete, when its slot is needed, or when the caller
 flushes. A pure acknowledgment waits in a slot too, where a later one may replace it (ack.go).

@@ -22,6 +22,19 @@ const livenessInterval = time.Minute
 // in slow start and hands over data one window ahead of need. The sender transmits that data
 // as [congestion.Control] decides. gVisor keeps everything else: the state machine, flow control,
 // receiving, and the retransmission timeout.
+//
+// The sender sits between gVisor and the link: take gets gVisor's segments, and received gets the peer's before gVisor
+// does. So gVisor counts more data as sent than the peer can have seen. Three sequence numbers divide that data:
+//
+//	control.Unacked().Start   the peer has acknowledged everything before it
+//	control.Unacked().End     the sender has transmitted everything before it
+//	data.end                  gVisor has handed over everything before it
+//
+// The sender closes if it can no longer follow gVisor: at a gap in gVisor's data, or an ACK of data that still waits
+// here. Segments then pass unchanged, and gVisor has to retransmit the data that the sender has dropped.
+//
+// take runs with gVisor's lock of the connection held. So changes to gVisor's endpoint wait in tuning, and expire
+// applies them on the timer's goroutine.
 type sender struct {
 	table *senders
 	conn  connection
@@ -62,14 +75,18 @@ func (s *sender) take(p *stack.PacketBuffer) bool {
 	if s.closed {
 		return false
 	}
-	if r.Start == r.End && r.Start == s.data.end && p.GSOOptions.NeedsCsum {
+	isEmpty := r.Start == r.End
+	if isEmpty && r.Start == s.data.end && p.GSOOptions.NeedsCsum {
 		segment.SetSeq(unacked.End) // the peer has seen no more
 	}
-	if segment.Flags()&encap.TCPFlagRST != 0 || congestion.Before(s.data.end, r.Start) || !s.header.update(p, now) {
+	isReset := segment.Flags()&encap.TCPFlagRST != 0
+	leavesGap := congestion.Before(s.data.end, r.Start)
+	if isReset || leavesGap || !s.header.update(p, now) {
 		s.closeLocked()
 		return false
 	}
-	if r.Start == r.End || !congestion.Before(unacked.Start, r.End) {
+	alreadyAcked := !congestion.Before(unacked.Start, r.End)
+	if isEmpty || alreadyAcked {
 		s.header.unsent = false
 		return false
 	}

@@ -31,7 +31,10 @@ follows the traffic. Upkeep (gossip, handshakes and keepalives) does not count a
 	upkeep was sent, and nothing came since    1.5 s after that packet
 	none                                       25 s after the last frame received
 
-At most one ping is unanswered at a time. Silence has two stages:
+At most one ping is unanswered at a time. After a ping the writer sleeps for 1 s, and the pong does not wake it. So
+fast pings are 0.5 s apart only while the writer has other frames to send, and otherwise up to 1 s.
+
+Silence has two stages:
 
 	suspect   after 1 s    Packets prefer other connections, and the end that dialed dials again. The connection
 	                       stays open, and any frame ends the suspicion, so a false alarm costs little.
@@ -200,7 +203,8 @@ func (c *conn) sendControl(kind Kind, addr netip.Addr, head, b []byte) bool {
 
 func (c *conn) kick() { syncs.Signal(c.wake) }
 
-// check makes the writer send a ping at once. If a ping is still unanswered, the new one waits for that answer.
+// check makes the writer send a ping at once. If a ping is still unanswered, the new one waits for that answer,
+// and then for the writer's next wake-up.
 func (c *conn) check() {
 	c.pingNow.Store(true)
 	c.kick()

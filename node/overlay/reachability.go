@@ -36,9 +36,9 @@ watchReachability asks the node to restart in its process, as for an upgrade:
 A roaming worker needs no restart when its machine's address changes. Nor do blocked ports between two reachable nodes:
 gossip and data take detours.
 
-The node must not restart in a loop. The next membership takes the saved verdict without a measurement, so a new verdict
-causes a restart only if it could be saved. And managers may disagree about a worker, so a worker that has just been
-ruled out is not measured at the same address for maxRemeasure. */
+The node must not restart in a loop. At the same address the next membership takes the saved verdict without a
+measurement, so a new verdict causes a restart only if it could be saved. And managers may disagree about a worker, so a
+worker that has just been ruled out is not measured at the same address for maxRemeasure. */
 
 const (
 	// A node that might be reachable is measured again with exponential backoff between these delays.

@@ -18,10 +18,25 @@ import (
 	"github.com/ovnd/ovnd/sandbox"
 )
 
-// A task reaches the outside through the gateway bridge. As under Docker, it has a device there only if none of its
-// networks leads out itself, as bridges and overlays with the option ovnd.default-route do. Otherwise its interface on
-// the gateway bridge is hidden: it has addresses and a NAT port, but no device.
-// A task has both if it keeps the default route of its device after `network connect`.
+/* A task's default route
+
+All traffic from a task to the outside passes NAT at the task's port on the gateway bridge. But as under Docker, a task
+does not always see that bridge. Some networks lead out through their own gateway: bridges, and overlays with the option
+ovnd.default-route. A task on such a network has a hidden interface on the gateway bridge, with addresses and a NAT port
+but no device. The switch passes outbound packets from the network's port to that NAT port (exitOf). For a task
+without Task.directRoute, no network leads out.
+
+	the task's networks              on the gateway bridge   the default route is on
+	all are internal                 nothing                 no interface
+	none leads out                   a device                that device
+	one or more lead out             a hidden interface      one of these networks: the exit
+	one that leads out came later    both                    still the device, until interfaceList.exit returns an exit
+
+At most one interface has the default route. The other interfaces that lead out are on standby. Choosing afresh after
+each `network connect` would break open connections, so at equal priority the route stays where it is.
+
+assignRoutesLocked only records the decision. For a running task, fitBridge adds and removes the interfaces on the
+gateway bridge, and moveDefaultRoute changes the routes in the sandbox. */
 
 // minMTU6 is the lowest MTU with which a device has IPv6 (RFC 8200 §5).
 const minMTU6 = 1280
@@ -57,10 +72,12 @@ func (l interfaceList) exit() *networkInterface {
 	best := slices.MinFunc(exits, func(a, b *networkInterface) int {
 		return cmp.Or(
 			cmp.Compare(b.attachment.GwPriority, a.attachment.GwPriority),
-			cmp.Compare(slices.Index(active, b), slices.Index(active, a)),
+			cmp.Compare(slices.Index(active, b), slices.Index(active, a)), // the present exit first
 			cmp.Compare(len(b.attachment.Addrs), len(a.attachment.Addrs)),
 			cmp.Compare(a.NetworkName, b.NetworkName))
 	})
+	// The device stands for the networks that reach the outside only through it, and has their priority. It loses the
+	// route anyway if its subnet overlaps that of a network that leads out.
 	device := l.onBridge(false)
 	usesDevice := func(in *networkInterface) bool {
 		return !in.LeadsOut && !in.attachment.Network.Internal && in.attachment.GwPriority >= best.attachment.GwPriority

@@ -87,6 +87,7 @@ func (db *DB) join(addr string) error {
 	name := db.nameAt(addr)
 	now := db.knownNodes()
 	// After the first join, or one that has at least doubled the known nodes, many nodes may not know this one.
+	// An introduction tells them directly, with fewer messages than gossip (introduce.go).
 	grown := first || now >= 2*before
 	if now >= minIntroduceNodes && grown {
 		db.introduce(name)

@@ -46,7 +46,7 @@ whenever the node's knowledge has a gap. The enforcer must fail closed in each s
 	the node connects to a manager that lags      checkVersion refuses the older state
 	no manager answers                            the last view stays in force
 	the file cannot be read at the start          view.damaged blocks connections to tasks until a manager answers
-	the file cannot be replaced                   save empties it, so that the next start finds it damaged
+	the file cannot be replaced                   save tries to empty it, so that the next start finds it damaged
 
 New rules also apply to open connections: Run makes the switch review its flows, and calls Changed for the connections
 that bypass the switch. */
@@ -206,8 +206,8 @@ func (e *Enforcer) Run(ctx context.Context) {
 		state := e.apply()
 		e.Changed()
 		e.save(state)
-		// The pause keeps constant changes to a fifth of a CPU. It has a limit, because changes have to take effect
-		// within deliveryTime.
+		// The pause keeps constant changes to a fifth of a CPU, as long as a pass takes at most 125 ms. It delays the
+		// next change by no more than a quarter of deliveryTime.
 		backoff.Sleep(ctx, min(4*time.Since(began), deliveryTime/4))
 	}
 }

@@ -32,6 +32,9 @@ the empty line (rttStats.base) by 8 to 16 ms (rttStats.queueDelay).
 	a whole round of delayed ones    the window is fitted to the line: it loses the part that waits in the queue
 	a packet that is not delayed     slow start goes on, at a quarter of its growth for up to three rounds
 
+A fit takes at most 30 % of the window. From then until slow start goes on, a quarter of those 8 to 16 ms already counts
+as delay.
+
 Delay must not starve the sender: another connection that reacts only to loss keeps the queue full, whatever this one
 does. So the window is fitted only once after each growth by slow start, and never below the result of the previous
 fit. After a loss these rules no longer apply, and the window follows CUBIC (cubic.go, loss.go).

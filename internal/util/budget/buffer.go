@@ -21,8 +21,11 @@ A buffer has four numbers, all in bytes:
 	size     the size that the budget allows; the part above least is the buffer's growth
 	charge   the memory that the budget counts for the buffer: its reservation, or the data that it holds
 
-The charge can exceed the size, because a queue that shrinks keeps its data. It can also be below the size: a sweep
-charges a buffer of the least size only for its data, so an idle connection reserves nothing.
+The charge can exceed the size, because a queue that shrinks keeps its data. It can also be below the size. While
+memory is scarce, a goroutine visits all buffers at intervals. Such a sweep charges a buffer of the least size only for
+its data, so an idle connection reserves nothing.
+
+A buffer goes through these steps:
 
 	Init     The buffer is outside the budget, and costs one atomic addition for each read or write.
 	Update   After 8 KiB the buffer joins the budget. Only at this step can the budget reset a connection.
@@ -96,7 +99,8 @@ func (b *Buffer) Moved(n int) error {
 }
 
 // Update gives the queue as much of its wanted size as the budget allows. It returns [ErrMemory] if b has not joined
-// the budget yet and the budget is overdrawn. The caller must then reset the connection.
+// the budget yet and the budget is overdrawn. The caller must then reset the connection. A buffer does not know its
+// [Use], so [Refused] counts every such reset under [Proxy].
 func (b *Buffer) Update() error {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -28,17 +28,17 @@ If a pool went to the first buffers that ask, stalled clients would fill it and 
 of the common pool is open to all. For the rest a buffer needs proof: it must have carried 16 times its size. A
 buffer on a long line cannot prove itself first, because in slow start it needs more room than all the data that it
 has carried. That is why long lines have their own pools, which ask for no proof. A receiver on a long line is
-limited only if it wants more than half of the free part of its pool, if three quarters of that pool are in use, or
-if the budget is no longer roomy.
+limited only if it wants more than half of the free part of its pool, if three quarters of that pool are in use, if
+the budget is no longer roomy (see below), or if the heap is at its limit (memory.go).
 
 Thousands of buffers fill the memory even at their least sizes, so the total of all charges has a limit too. The
 limit is three quarters of the memory that is left after 32 MiB for the process itself: 168 of 256 MiB.
 
 	total, of the limit   state       effect
-	from 1/4              scarce      sweeps take growth back from idle buffers
+	from 1/4              scarce      sweeps take growth back from idle buffers; a filling pool starts them too
 	from 1/2              not roomy   long lines grow by the rules of short ones
 	from 1                full        new connections are refused, and all buffers shrink to their least sizes
-	from 17/16            overdrawn   only if half of the limit has not moved for 5 s: as in the next row
+	from 17/16            overdrawn   as in the next row, but only if buffers stalled for 5 s hold half of the limit
 	from 4/3              overdrawn   each connection that now carries its first 8 KiB is reset
 
 The total can pass the limit because an idle connection reserves nothing: any number of them are admitted, and they
@@ -156,7 +156,7 @@ func (s *bufferSet) growth() growth {
 }
 
 // scarce reports whether sweeps are needed, because a pool or the total is filling up. Short lines and long senders
-// share the first quarter of the common pool, so sweeps begin when they have a fifth: before that quarter is used up.
+// count together, as both draw on the first quarter of the common pool. Their sum includes the senders' own pool.
 func (s *bufferSet) scarce() bool {
 	firstQuarterLow := s.grown[short].Load()+s.grown[longOut].Load() >= poolSize()/5
 	return firstQuarterLow || s.crowded(longIn) || s.total.Load() >= bufferLimit()/4

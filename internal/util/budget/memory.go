@@ -9,8 +9,8 @@ import (
 
 The budget for buffers knows only the buffers that have joined it. Idle connections, UDP flows and the daemon's own
 state take memory too, so a daemon has a second limit, for its live heap and stacks: half of the available memory, and
-at least 40 MiB, or else two thirds of GOMEMLIMIT if that is set. Reaching it has the effect of a full budget: new
-connections are refused, and buffers shrink.
+at least 40 MiB, or else two thirds of GOMEMLIMIT if that is set. At this limit new connections are refused, and each
+buffer shrinks at its next update. Unlike a full budget, it starts no sweeps, so it does not shrink idle buffers.
 
 Package memlimit sets and watches this limit, and this file only holds the result. They are separate because programs
 that import ovnet link this package, and their garbage collector's settings must not change. */

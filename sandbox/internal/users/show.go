@@ -40,6 +40,9 @@ SO_PEERCRED have to agree with getuid. Three fields do that:
 	patched   the C library returns constants, and does not ask the kernel
 	hidden    the process sees shown in place of its emulated IDs
 
+These fields are wrong in one case: a process has a patch, and the server cannot change it, as under a debugger or in
+the child of vfork(2). getuid then returns the IDs of the old patch, while the server answers with shown.
+
 The server decides again at each change of IDs, and each time the process executes a program. */
 
 // show records next as the caller's credentials, and makes the caller see them where that is possible. It returns the
@@ -73,8 +76,8 @@ func (c *call) show(next credentials, r result) result {
 	}
 	starting, hasThreads := r.byKernel, threads > 1
 	// Without a namespace, a patched getuid disagrees with the owner of the process's files. After a final change that
-	// is worthwhile only if the process may verify the change. A starting program has made no change, and a process
-	// that already has threads is assumed not to check.
+	// is worthwhile only if the process may verify the change. A starting program has made no change. A process that
+	// already has threads, as Node.js and Go do, gets no new IDs either: if it does verify, it finds the kernel's.
 	lacksNamespace := next.isFinal() && next.user.effective != next.shown.UID
 	mayVerify := !starting && !hasThreads
 	next.hidden = lacksNamespace && !mayVerify

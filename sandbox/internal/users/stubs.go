@@ -28,15 +28,18 @@ The server writes with ptrace(2), as a debugger sets a breakpoint. The process g
 library's file does not change. Children inherit the patch, and execve(2) ends it. Three rules must hold:
 
   - No other process may see the patch. So the server skips shared mappings, and the child of vfork(2), which runs in
-    its parent's memory.
+    its parent's memory. It recognizes such a child only where kcmp(2) works.
   - The server overwrites only a stub or an earlier patch. It remembers where a file's stubs are, but checks the bytes
     before each write.
   - The server restores the original stubs only in a process with one thread. It has stopped only the calling thread,
     and another thread may be between the two instructions. That thread would make a system call with a wrong number,
     which on amd64 is the ID. A process with threads gets a patch that returns the kernel's answers instead.
 
+Writing a patch has the same race, and nothing guards against it. A thread that is between the two instructions makes no
+system call, but may get a wrong ID once. At the first patch on amd64, it gets the number of the call.
+
 Patching may fail, as it does for all 32-bit programs. The call that changed the IDs still succeeds, and the process is
-marked as hidden: it goes on seeing the kernel's IDs. */
+marked as hidden: it goes on seeing the kernel's IDs. But an earlier patch stays, and still returns the earlier IDs. */
 
 // stubCalls are the system calls whose stubs the server patches. They cannot fail, so no program checks them for
 // errors.
