@@ -32,12 +32,17 @@ rules:
 	a claim that was released afterwards       stays: this is a replay too
 	a newer claim of the owner                 is replaced
 	a newer release by the owner               ends, and the release is remembered
+	a release by another owner                 stays
 	a claim of another owner                   stays, unless it is not protected and the other owner ranks higher
 
-A claim also ends when gossip no longer has it and its owner is not alive, and when its owner's key changes. Two
-timeouts cover the gaps around a handshake. A new claim is protected for provingTimeout, so that its owner has time to
-become proven; the limit lets a real owner win against a node that a member has invented. A restarted node proves a new
-key before it has signed its claims again, so its old claims hold for resignTimeout.
+A claim is protected while its owner is alive and proven. A new claim of a live owner is also protected for
+provingTimeout, so that a handshake has time to prove that owner. After that a real owner wins against a node that a
+member has invented: an owner that is alive and proven ranks highest, and one that is only alive comes next.
+
+A claim also ends when gossip no longer has it and its owner is not alive, when the managers remove its owner
+(removed.go), and when its owner's key changes. Restarts need two exceptions. A restarted owner proves a new key before
+it has signed its claims again, so its old claims hold for resignTimeout. And the claims that this node remembers from
+its own last run are protected until gossip confirms them, or forgetUnconfirmed drops them.
 
 These rules do not protect an address that has no live owner. A member can claim such an address and keep it, either as
 itself, or as an invented node that signs a new claim within each provingTimeout.
@@ -49,7 +54,7 @@ This file decides between claims of one endpoint ID. conflict.go then decides be
 and identity.go decides which key speaks for a node. A plain network has identities but no claims. */
 
 const (
-	// provingTimeout is how long the first claim of an address is protected before its
+	// provingTimeout is how long a newly accepted claim is protected before its
 	// owner has completed a handshake. After that it loses to the claim of a node that
 	// has. It is longer than a handshake takes.
 	provingTimeout = 15 * time.Second
@@ -88,7 +93,7 @@ type ownership struct {
 	chosen        map[string]*identity // by node ID
 	handshakeWith map[string]*identity // by node ID, for the snapshot: the next identity to try
 	lastOwners    map[string]owner     // by node ID, as of the last update
-	unsigned      int                  // records without a valid signature
+	unsigned      int                  // replays, and records without a valid signature
 	unsignedSince time.Time            // since when unsigned is not 0; zero: it is 0
 	disputes      int                  // endpoints whose address belongs to another one
 	waiting       int                  // claims of endpoint IDs that belong to another owner
