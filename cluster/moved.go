@@ -70,7 +70,8 @@ func (s *startConfig) follow(cfg *Config, towards string) error {
 	old := *s
 	listen, advertise := old.ListenAddr.Addr(), old.AdvertiseAddr.Addr()
 	// If the node listens on some other address, the advertised one may be a router's, which this machine never has.
-	// Its absence then shows no move. But if this start asks to listen on all addresses, a router's must be Fixed.
+	// So its absence does not mean a move. A start that asks to listen on all addresses is the exception: it keeps a
+	// router's address only if the user chose that address (Fixed).
 	listensOnAdvertised := advertise == listen && !cfg.ListenAddr.Addr().IsValid()
 	bindsOwnAddr := listensOnAdvertised || cfg.ListenAddr.Addr().IsUnspecified()
 	switch {

@@ -32,9 +32,9 @@ from ever proving itself. So owners.consider makes two choices for each node ID:
 
 	                is used for      prefers, in this order
 	chosen          judging claims   proven keys; a gossip name that is on the network; the oldest
-	handshakeWith   handshakes       the keys of a live session; a gossip name that is on the network; a random lot
+	handshakeWith   handshakes       the keys of a live session; a gossip name that is on the network; a random order
 
-The lots are drawn again every lotInterval, so each identity gets its chance. Once a handshake has proven a record key,
+The random order changes every lotInterval, so each identity gets its chance. Once a handshake has proven a record key,
 owners.of uses that key, whatever gossip says. Any member can also delete an entry, so network.proven keeps a copy of
 each proven identity, which can take the entry's place while the session lasts. */
 

@@ -286,7 +286,7 @@ func (f *flow) append(b []byte, headerLen int, partial bool) bool {
 	return true
 }
 
-// extend is append for bytes that nobody has parsed. If their length field is right, and their version, protocol,
+// extend is append for bytes that have not been parsed. If their length field is right, and their version, protocol,
 // addresses and ports equal those of the first packet, they belong to this flow. A joinable packet has no IP options,
 // so the ports follow the addresses directly, and one comparison covers both.
 func (f *flow) extend(b []byte, partial bool) bool {

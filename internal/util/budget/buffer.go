@@ -214,7 +214,7 @@ func (b *Buffer) Close() {
 	}
 }
 
-// releaseLocked charges a closed buffer only for its remaining data, and removes it from the budget when there is none.
+// releaseLocked charges a closed buffer only for its remaining data, and removes it from the budget once it is empty.
 // A [Queue] does not report that it has drained, so a timer polls it.
 func (b *Buffer) releaseLocked() {
 	if !b.joined {
