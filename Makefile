@@ -59,6 +59,7 @@ $(BIN)/gotestsum: tools/go.mod
 
 test-modules: ## downloads what tests build: the lab has no way out
 	$(GO) -C node/e2e/testdata/testcontainers list -deps . >/dev/null
+	GOOS=windows $(GO) list -deps ./cmd/ovnd >/dev/null
 
 race: race-packages race-flow race-nodes ## the race detector
 
