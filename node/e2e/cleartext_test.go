@@ -145,12 +145,29 @@ func occupy(n *node, proto string, port int) (release func(), err error) {
 // until restore is called.
 func withoutManagers(t *testing.T, h *lab.Host) (restore func()) {
 	t.Helper()
+	rule := netlink.NewRule()
+	rule.Dport = netlink.NewRulePortRange(2377, 2377)
+	return blockTCP(t, h, rule)
+}
+
+// cutOffFrom blocks the swarm's port in both directions. With withoutManagers alone, the node
+// would still hear of its removal on its open session.
+func (n *node) cutOffFrom(manager *node) {
+	n.t.Helper()
+	withoutManagers(n.t, n.host)
+	rule := netlink.NewRule()
+	rule.Sport, rule.Dst = netlink.NewRulePortRange(2377, 2377), netlink.NewIPNet(net.ParseIP(n.addr).To4())
+	blockTCP(n.t, manager.host, rule)
+}
+
+// blockTCP blocks a machine's outgoing TCP packets that match rule, until restore is called.
+func blockTCP(t *testing.T, h *lab.Host, rule *netlink.Rule) (restore func()) {
+	t.Helper()
 	const table = 2377
 	everything := &net.IPNet{IP: net.IPv4zero, Mask: net.CIDRMask(0, 32)}
 	nowhere := &netlink.Route{Dst: everything, Table: table, Type: unix.RTN_UNREACHABLE}
-	rule := netlink.NewRule()
 	rule.Family, rule.Priority, rule.Table = netlink.FAMILY_V4, 100, table
-	rule.IPProto, rule.Dport = unix.IPPROTO_TCP, netlink.NewRulePortRange(2377, 2377)
+	rule.IPProto = unix.IPPROTO_TCP
 	if err := errors.Join(h.Netlink().RouteReplace(nowhere), h.Netlink().RuleAdd(rule)); err != nil {
 		t.Fatal(err)
 	}

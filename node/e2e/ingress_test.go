@@ -82,7 +82,7 @@ func TestRemovedWithoutIngress(t *testing.T) {
 	removed.startAgent("--network", "sealed")
 	stays.waitSession(removed, "auto")
 	id := removed.status().NodeID
-	withoutManagers(t, removed.host)
+	removed.cutOffFrom(m)
 	m.must("node", "rm", "--force", id)
 	eventually.Within(removalLimit()).NoError(stays.t, "the session is closed", func() error { return closed(stays, removed, id) })
 }

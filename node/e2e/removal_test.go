@@ -47,7 +47,7 @@ func TestRemovedNode(t *testing.T) {
 	}
 	id := removed.status().NodeID
 
-	withoutManagers(t, removed.host)
+	removed.cutOffFrom(m)
 	away.host.Down("ens3")
 	began := time.Now()
 	m.must("node", "rm", "--force", id)
