@@ -103,9 +103,6 @@ func tryOverlay(k Kind, dir string) error {
 			return err
 		}
 	}
-	if err := unix.Mknod(filepath.Join(lower, "whiteout"), unix.S_IFCHR, 0); err != nil {
-		return fmt.Errorf("mark a deleted file: %w", err)
-	}
 	if err := unix.Setxattr(lower, "user.overlay.opaque", []byte("y"), 0); err != nil {
 		return fmt.Errorf("mark a directory: %w", err)
 	}
@@ -117,6 +114,11 @@ func tryOverlay(k Kind, dir string) error {
 	}
 	if err := os.WriteFile("root/file", nil, 0o600); err != nil {
 		return err
+	}
+	// The whiteout comes after the mount, which fails on fuse-overlayfs, the root of many rootless containers. That
+	// file system would take the whiteout for one of its own, and the removal of dir could then fail.
+	if err := unix.Mknod("whiteout", unix.S_IFCHR, 0); err != nil {
+		return fmt.Errorf("mark a deleted file: %w", err)
 	}
 	if k == ManyUsers {
 		return os.Chown("root/file", 1, 1)
