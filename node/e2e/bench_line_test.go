@@ -70,9 +70,13 @@ func (k knownLine) toPeer(t *testing.T) (*node, string) {
 func (k knownLine) measure(t *testing.T, n *node, options string) *results.Report {
 	t.Helper()
 	for range 8 {
-		r, err := results.Read(strings.NewReader(n.must(strings.Fields("bench path --json --rounds 1 --congestion reno " + options)...)))
+		run := n.run(strings.Fields("bench path --json --rounds 1 --congestion reno " + options)...)
+		r, err := results.Read(strings.NewReader(run.stdout))
 		if err != nil {
-			t.Fatal(err)
+			t.Fatalf("%v: %+v", err, run)
+		}
+		if run.code != 0 { // a round has failed, as the search for a rate without loss can on a busy machine
+			err = fmt.Errorf("exit %d: %s", run.code, run.stderr)
 		}
 		for _, b := range r.Benchmarks {
 			for _, res := range b.Results {
