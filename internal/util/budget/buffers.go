@@ -43,7 +43,7 @@ limit is three quarters of the memory that is left after 32 MiB for the process 
 
 The total can pass the limit because an idle connection reserves nothing: any number of them are admitted, and they
 may all begin a transfer at once. Connections that make progress will end and return their memory, so the process
-serves them until the data fills all memory but those 32 MiB. In this way a node with 192 MiB serves 1,000 downloads
+serves them until the data fills all memory but those 32 MiB. With 192 MiB that is barely enough for 1,000 downloads
 that begin at once. Stalled connections return nothing, so they get an excess of only a sixteenth.
 
 The sums are atomic counters, and no lock covers a decision and its charge together. Buffers that grow at the same
