@@ -68,7 +68,7 @@ func beside(id string) []string { return []string{"--network", "container:" + id
 // reaches nginx by its service's name: first without privileges, then with sidecars that
 // may add a device.
 func TestSidecarsInContainers(t *testing.T) {
-	tier.Full(t)
+	tier.CI(t)
 	t.Parallel()
 	s, apps := newSwarm(t), programs(t)
 	unprivileged := s.member("web1", nil, "--service", "web")

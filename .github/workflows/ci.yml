@@ -1,22 +1,24 @@
-# Runs .ci/run, which has to pass before a change lands.
+# Runs .ci/run, which has to pass before a change lands, and its full tier each night.
 name: ci
 
 on:
   push:
     branches: [main]
   pull_request:
+  schedule:
+    - cron: "17 2 * * *"
 
 permissions:
   contents: read
 
 concurrency:
-  group: ci-${{ github.ref }}
+  group: ci-${{ github.event_name }}-${{ github.ref }} # a push does not cancel the night's run
   cancel-in-progress: true
 
 jobs:
   run:
     runs-on: ubuntu-24.04
-    timeout-minutes: 90
+    timeout-minutes: 150
     steps:
       - uses: actions/checkout@v4
         with:
@@ -34,7 +36,7 @@ jobs:
       - name: Copy the checkout for root
         run: sudo cp -r . /srv/ovnd
       - name: Run .ci/run
-        run: sudo -H env "PATH=$PATH" CI=true bash /srv/ovnd/.ci/run
+        run: sudo -H env "PATH=$PATH" CI=true bash /srv/ovnd/.ci/run ${{ github.event_name == 'schedule' && 'full' || '' }}
 
   # .ci/run needs amd64 for Wine, so this job runs README's two commands, as an ordinary user.
   arm64:

@@ -189,7 +189,7 @@ type row struct {
 // other nodes. The processes on the network exchange data all the time. In no case may
 // this data be on the wire in plaintext, or plaintext be accepted.
 func TestNeverClear(t *testing.T) {
-	tier.Full(t)
+	tier.CI(t)
 	t.Parallel()
 	var rows []row
 	for _, keys := range []keyState{keysMissing, keysWrong, keysRotating} {

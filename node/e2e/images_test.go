@@ -72,7 +72,7 @@ func saveImage(t *testing.T, ref, arch string) (path string) {
 
 // TestImages runs services from a container image, as an ordinary user with one user ID.
 func TestImages(t *testing.T) {
-	tier.Full(t)
+	tier.CI(t)
 	t.Parallel()
 	n, worker := managerAndWorker(t)
 	archive := saveImage(t, "team/app:1", runtime.GOARCH)

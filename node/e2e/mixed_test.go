@@ -37,7 +37,7 @@ func newMixed(t *testing.T) *mixed {
 // them as the manager. It uses a new engine each time: Docker 20.10 may continue its
 // gossip for a swarm that it has managed when it joins the next one at once.
 func TestDockerNode(t *testing.T) {
-	tier.Full(t)
+	tier.CI(t)
 	t.Parallel()
 	t.Run("Docker manages", func(t *testing.T) {
 		m := newMixed(t)

@@ -10,7 +10,7 @@ import (
 // TestNodesBehindNAT connects a server with machines that nobody can reach: two homes with the
 // same private address, a CI runner whose router takes random ports, and an office without UDP.
 func TestNodesBehindNAT(t *testing.T) {
-	tier.Full(t)
+	tier.CI(t)
 	t.Parallel()
 	net := newInternet(t, "198.51.100",
 		site{name: "server"},

@@ -65,7 +65,7 @@ func firewall(t *testing.T, host *lab.Host, rule string) {
 // A cloud server is started with plain "ovnd up", so it advertises its private address, and only the
 // port of the join command leads to it. A home and a public server work all the same.
 func TestOnePort(t *testing.T) {
-	tier.Full(t)
+	tier.CI(t)
 	t.Parallel()
 	cloud := site{name: "cloud", lan: "172.31.0", nat: lab.NAT{Forward: []uint16{2377}, Server: netip.MustParseAddr("172.31.0.2"), TCPOnly: true}}
 	net := newInternet(t, "198.51.100", cloud, site{name: "alice", lan: "192.168.1"}, site{name: "public"})

@@ -27,7 +27,7 @@ func removalLimit() time.Duration {
 // the removed node cannot open any, not even with a node that was disconnected during
 // the removal.
 func TestRemovedNode(t *testing.T) {
-	tier.Full(t)
+	tier.CI(t)
 	t.Parallel()
 	hosts, addrs := threeMachines(t, "192.0.2.%d", 24)
 	nodes := threeNodes(t, hosts, addrs)

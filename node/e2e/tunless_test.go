@@ -23,7 +23,7 @@ var noTUN = []string{"--tun", "never"}
 // TestWithoutTUN tests services and proxies on nodes without TUN devices and
 // namespaces.
 func TestWithoutTUN(t *testing.T) {
-	tier.Full(t)
+	tier.CI(t)
 	t.Parallel()
 	p := newProxied(t, [3][]string{noTUN, noTUN, noTUN})
 	run := subtests(t, p.nodes[:]...)
