@@ -138,7 +138,7 @@ func (s volumeServer) prune(ctx context.Context, w http.ResponseWriter, r *http.
 	out := volume.PruneReport{VolumesDeleted: []string{}}
 	for _, v := range all {
 		_, anonymous := v.Labels[anonymousVolume]
-		spared := !withNames && !anonymous
+		spared := !withNames && !anonymous || v.Status != nil // a damaged one may have lost the label that protects it
 		if len(users[v.Name]) > 0 || spared || !f.wantsLabels(v.Labels) {
 			continue
 		}

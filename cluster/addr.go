@@ -8,6 +8,7 @@ import (
 	"regexp"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/moby/moby/v2/errdefs"
@@ -87,6 +88,18 @@ func interfaceAddr(name string) (netip.Addr, error) {
 		return netip.Addr{}, fmt.Errorf("interface %s has only the link-local address %s, which other nodes cannot use: give it another one, or name another interface", name, linkLocal)
 	}
 	return netip.Addr{}, fmt.Errorf("interface %s has no usable IPv4 or IPv6 address", name)
+}
+
+// interfaceOf returns the name of the interface that has an address, or "".
+func interfaceOf(addr netip.Addr) string {
+	all, _ := net.Interfaces() // then none has it
+	for _, ifc := range all {
+		addrs, _ := ifc.Addrs() // likewise
+		if slices.ContainsFunc(addrs, func(a net.Addr) bool { return strings.HasPrefix(a.String(), addr.String()+"/") }) {
+			return ifc.Name
+		}
+	}
+	return ""
 }
 
 // defaultAddr returns the address that a node advertises by default: its local address
@@ -189,6 +202,9 @@ func (c *Cluster) overrideAddrs(sc *startConfig) {
 	}
 	if c.cfg.AdvertiseAddr.Addr().IsValid() {
 		sc.AdvertiseAddr, sc.Fixed = c.cfg.AdvertiseAddr, !c.cfg.AdvertiseInterface
+	}
+	if c.cfg.AdvertiseInterface {
+		sc.Interface = interfaceOf(sc.AdvertiseAddr.Addr())
 	}
 	if c.cfg.AdvertiseName != "" {
 		sc.AdvertiseName, sc.AdvertiseAddr = c.cfg.AdvertiseName, c.cfg.AdvertiseAddr

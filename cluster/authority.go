@@ -117,31 +117,43 @@ func (d *stateDir) issueManagerCert(keys *ca.KeyReadWriter, cl *swarmapi.Cluster
 // demoted or removed it meanwhile, they tell it so as they would without a rest.
 func (d *stateDir) renewOwn(ctx context.Context) error {
 	keys := d.nodeKeys()
-	certPEM, keyPEM, err := keys.Read()
-	if errors.As(err, new(ca.ErrInvalidKEK)) {
-		return errSwarmLocked
-	}
+	cl, nodeID, err := d.readRaftLog(ctx, keys)
 	if err != nil {
 		return err
 	}
-	pair, err := tls.X509KeyPair(certPEM, keyPEM)
+	return d.issueManagerCert(keys, cl, nodeID)
+}
+
+// readRaftLog returns the swarm's object and this node's ID. It needs the node's key, but no certificate.
+func (d *stateDir) readRaftLog(ctx context.Context, keys *ca.KeyReadWriter) (cl *swarmapi.Cluster, nodeID string, err error) {
+	if _, _, err = keys.Read(); errors.As(err, new(ca.ErrInvalidKEK)) {
+		return nil, "", errSwarmLocked
+	}
+	if err != nil { // this loads the key's headers too
+		err = keys.ViewAndUpdateHeaders(func(h ca.PEMKeyHeaders) (ca.PEMKeyHeaders, error) { return h, nil })
+	}
 	if err != nil {
-		return err
+		return nil, "", err
 	}
 	headers, _ := keys.GetCurrentState()
 	deks, _ := headers.(manager.RaftDEKData)
 	log := &storage.EncryptedRaftLogger{StateDir: d.file("raft"), EncryptionKey: deks.CurrentDEK}
 	defer log.Close(ctx)
 	snapshot, wal, err := log.BootstrapFromDisk(ctx, deks.PendingDEK)
-	if err != nil {
-		return fmt.Errorf("the raft log: %w", err)
+	var self swarmapi.RaftMember
+	if err == nil {
+		err = self.Unmarshal(wal.Metadata)
 	}
-	cl, err := lastCluster(snapshot, wal)
-	if err != nil {
-		return fmt.Errorf("the raft log: %w", err)
+	if err == nil {
+		cl, err = lastCluster(snapshot, wal)
 	}
-	return d.issueManagerCert(keys, cl, pair.Leaf.Subject.CommonName)
+	if err != nil {
+		return nil, "", fmt.Errorf("the raft log: %w", err)
+	}
+	return cl, self.NodeID, nil
 }
+
+var errNoCluster = errors.New("it lacks the swarm's CA")
 
 // lastCluster returns the last committed version of the swarm's object in a raft log. snapshot may be nil.
 func lastCluster(snapshot *raftpb.Snapshot, wal storage.WALData) (cl *swarmapi.Cluster, err error) {
@@ -169,7 +181,7 @@ func lastCluster(snapshot *raftpb.Snapshot, wal storage.WALData) (cl *swarmapi.C
 		}
 	}
 	if cl == nil {
-		return nil, errors.New("it lacks the swarm's CA")
+		return nil, errNoCluster
 	}
 	return cl, nil
 }

@@ -143,6 +143,12 @@ func (r *runner) prepareCertificate(ctx context.Context, sc startConfig) error {
 	switch {
 	case sc.joinAddr == "" && !HasState(d.path):
 		return d.createCA()
+	case d.needsReissue():
+		r.c.log.Warn("this manager issues its certificate again: it is damaged", "directory", d.path)
+		if err := d.renewOwn(ctx); err != nil {
+			return errors.Join(err, d.checkCredentials())
+		}
+		return nil
 	case !v.excludes(time.Now()):
 		return nil
 	case !d.holdsCA():
@@ -241,7 +247,7 @@ func (d *stateDir) keepSpare() error {
 	if old := d.spares(); len(old) >= maxSpares {
 		err = os.Remove(old[0])
 	}
-	return errors.Join(err, atomicfile.WriteSynced(d.file(fmt.Sprintf(spareFile, v.until.Unix())), slices.Concat(cert, key)))
+	return errors.Join(err, atomicfile.Write(d.file(fmt.Sprintf(spareFile, v.until.Unix())), slices.Concat(cert, key)))
 }
 
 // useSpare makes a spare certificate the node's own, and reports whether one is valid now.

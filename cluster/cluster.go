@@ -276,6 +276,10 @@ func newCluster(cfg Config) (*Cluster, error) {
 		return nil, err
 	}
 	replaceGlobals()
+	if err := state.repair(cfg.Log); err != nil {
+		state.close()
+		return nil, err
+	}
 	c := compose(&localNode{cfg: cfg, log: cfg.Log, state: state, changed: make(chan struct{})})
 	routeLogs(cfg.Log, c.sessionFailed)
 	active.Store(c)

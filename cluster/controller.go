@@ -365,7 +365,7 @@ func (tc *taskController) untilRoom(ctx context.Context, step func(context.Conte
 
 func isShortage(err error) bool { return errors.As(err, new(model.ShortageError)) }
 
-var errUnrecorded = model.ShortageError{Err: errors.New("the node's disk is full, or was recently full")}
+var errUnrecorded = model.ShortageError{Err: errors.New("the node's disk is full or failing, or was so recently")}
 
 // checkRecorded returns a shortage if the agent may be unable to report the states of a task that has not run yet.
 func (tc *taskController) checkRecorded(context.Context) error {

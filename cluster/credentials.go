@@ -56,7 +56,7 @@ func (d *stateDir) credentials() (keptCredentials, error) {
 	paths := d.certPaths()
 	pair, certPEM, err := readKeyPair(paths.Node, d.unlockKey())
 	if err != nil {
-		return keptCredentials{}, fmt.Errorf("the node's certificate: %w", err)
+		return keptCredentials{}, fmt.Errorf("the node's certificate %s, or its key %s: %w", paths.Node.Cert, paths.Node.Key, err)
 	}
 	rootPEM, err := os.ReadFile(paths.RootCA.Cert)
 	if err != nil {
@@ -81,18 +81,6 @@ func (d *stateDir) credentials() (keptCredentials, error) {
 		certPEM: certPEM,
 		rootPEM: rootPEM,
 	}, nil
-}
-
-// checkCredentials returns an error if the files of a member's credentials are damaged.
-func (d *stateDir) checkCredentials() error {
-	_, err := d.credentials()
-	switch {
-	case err == nil || errors.Is(err, errKeyLocked):
-		return nil
-	case errors.Is(err, fs.ErrPermission):
-		return fmt.Errorf("%w: make this user the owner of %s", err, d.path)
-	}
-	return damaged(err)
 }
 
 // errKeyLocked means that a manager's TLS key is encrypted with another unlock key than

@@ -16,6 +16,8 @@ import (
 	swarmnode "github.com/moby/swarmkit/v2/node"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+
+	"github.com/ovnd/ovnd/internal/disk/reserve"
 )
 
 // These messages are Docker's, so that users and scripts recognise them. The error's
@@ -64,19 +66,19 @@ func explain(err error, sc startConfig) error {
 		return fmt.Errorf("%s is in use: stop what listens there (another ovnd, or dockerd in swarm mode) or give this node another address with --advertise-addr, or another port with --listen-addr: %w", sc.ListenAddr, err)
 	case errors.Is(err, syscall.EADDRNOTAVAIL):
 		return fmt.Errorf("%s is not an address of this machine: correct --advertise-addr or --listen-addr: %w", sc.ListenAddr, err)
-	case errors.Is(err, syscall.ENOSPC):
+	case reserve.IsDiskFull(err):
 		return fmt.Errorf("the state directory's disk is full: free space there: %w", err)
-	case isDamage(err):
-		return damaged(err)
+	case isDamage(err) && reserve.Blame("", err) == nil:
+		return damaged(fmt.Errorf("swarm/raft in the state directory: %w", err))
 	case managerAway(err) && ProxyError() != nil:
 		return fmt.Errorf("%w; %w", err, ProxyError())
 	}
 	return err
 }
 
-// isDamage reports whether SwarmKit cannot read its raft log or its list of tasks. It has no types for that.
+// isDamage reports whether SwarmKit cannot read its raft log. It has no types for that.
 func isDamage(err error) bool {
-	return slices.ContainsFunc([]string{"irreparable WAL error", "WAL error cannot be repaired", "failed to decrypt WAL", "invalid database"},
+	return slices.ContainsFunc([]string{"irreparable WAL error", "WAL error cannot be repaired", "failed to decrypt WAL", "failed to open WAL"},
 		func(text string) bool { return strings.Contains(err.Error(), text) })
 }
 

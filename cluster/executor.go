@@ -72,6 +72,9 @@ func (e *executor) Describe(context.Context) (*swarmapi.NodeDescription, error) 
 			{Type: "Network", Name: spec.OverlayDriver},
 		},
 	}
+	if diskWarning(labels) != "" && e.c.state.isWorker() {
+		d.Engine.Plugins = nil // see disks.go
+	}
 	d.Resources = &swarmapi.Resources{
 		NanoCPUs:    int64(runtime.NumCPU()) * 1e9,
 		MemoryBytes: totalMemory(),

@@ -24,6 +24,7 @@ type localNode struct {
 	state *stateDir
 
 	behindEntry atomic.Pointer[netip.Addr]  // see EntryLeadsTo
+	awaited     atomic.Pointer[string]      // see AwaitedAddr
 	raftFailure atomic.Pointer[raftFailure] // nil: none
 	session     atomic.Pointer[sessionConn] // of the agent's latest session; nil: none, or a local one
 	renewals    gate.Gate                   // limits the connections of renewProtocol

@@ -3,11 +3,9 @@ package cluster
 import (
 	"context"
 	"errors"
-	"fmt"
 	"io"
 	"log/slog"
 	"strings"
-	"syscall"
 
 	"github.com/sirupsen/logrus"
 
@@ -77,16 +75,16 @@ func (l logHook) Fire(e *logrus.Entry) error {
 
 // noticeFailure reacts to failed writes, which SwarmKit only logs.
 func (c *Cluster) noticeFailure(e *logrus.Entry) {
+	err, _ := e.Data[logrus.ErrorKey].(error)
+	fault := reserve.Blame(c.cfg.StateDir, err)
+	if fault == nil {
+		return
+	}
 	switch e.Message {
 	case "raft node stopped":
-		if err, _ := e.Data[logrus.ErrorKey].(error); reserve.IsDiskFull(err) {
-			c.raftStopped()
-		}
+		c.raftStopped(fault)
 	case "failed to synchronize worker assignments", "failed to update worker assignments":
-		// The agent's database passes on only the text of some errors.
-		if text := fmt.Sprint(e.Data[logrus.ErrorKey]); strings.Contains(text, syscall.ENOSPC.Error()) || strings.Contains(text, syscall.EDQUOT.Error()) {
-			c.assignmentsFailed()
-		}
+		c.assignmentsFailed()
 	}
 }
 

@@ -26,16 +26,22 @@ when a laptop has changed networks. Reusing the saved addresses would then fail.
 address is wrong too: a node that the user has put on a VPN would move away whenever the VPN is down. So follow takes
 the advertised address from the first row that applies:
 
+	the user chose an interface, now or earlier      its address
 	this start names an address                      that address
 	the node advertises a host name                  the name's address; the saved one if a known name does not resolve
-	the user chose the saved address (Fixed)         the saved one; an error if the node listens on it and it is gone
+	the user chose the saved address (Fixed)         the saved one
+	a manager's Home is back                         that address
 	the node listened on an address that is gone     the machine's default address towards a manager
 	this start asks to listen on all addresses       the same, if the machine does not have the saved one
 	otherwise                                        the saved one
 
-A machine without a network must not move its node to loopback, where no other machine finds it. resume then keeps the
-saved addresses and marks the node as offline. A running node does not change these addresses. Moved tries resume on a
-copy of them, and package overlay decides whether the node restarts.
+A machine that boots gets its addresses one by one, and that is no move. So resume keeps the saved addresses, and marks
+the node as offline, while the machine lacks a network, a chosen address or interface, or an address of the node's IP
+family. If Wi-Fi comes before Ethernet, nothing tells that from a move. A manager then moves, but remembers its Home, where
+its workers go on looking for it.
+
+A running node does not change these addresses. Moved tries resume on a copy of them, and package overlay decides
+whether the node restarts.
 
 A manager has a second problem. SwarmKit records the address with which the manager joined, and sends workers and raft
 messages there. addressRecord corrects that record:
@@ -75,6 +81,19 @@ func (s *startConfig) follow(cfg *Config, towards string) error {
 	listensOnAdvertised := advertise == listen && !cfg.ListenAddr.Addr().IsValid()
 	bindsOwnAddr := listensOnAdvertised || cfg.ListenAddr.Addr().IsUnspecified()
 	switch {
+	case cfg.AdvertiseInterface:
+		s.Interface = cmp.Or(interfaceOf(cfg.AdvertiseAddr.Addr()), s.Interface)
+	case cfg.AdvertiseAddr.Addr().IsValid() || cfg.AdvertiseName != "":
+		s.Interface = ""
+	}
+	switch {
+	case s.Interface != "":
+		addr, err := addrOn(s.Interface, advertise, cmp.Or(old.Interface, interfaceOf(advertise), s.Interface) == s.Interface)
+		if err != nil {
+			return err
+		}
+		s.AdvertiseAddr = netip.AddrPortFrom(addr, cmp.Or(cfg.AdvertiseAddr.Port(), old.AdvertiseAddr.Port()))
+		s.Fixed, s.AdvertiseName = false, ""
 	case cfg.AdvertiseAddr.Addr().IsValid():
 		port := cmp.Or(cfg.AdvertiseAddr.Port(), old.AdvertiseAddr.Port())
 		s.AdvertiseAddr = netip.AddrPortFrom(cfg.AdvertiseAddr.Addr(), port)
@@ -90,15 +109,27 @@ func (s *startConfig) follow(cfg *Config, towards string) error {
 		s.AdvertiseAddr = netip.AddrPortFrom(addr, cmp.Or(cfg.AdvertiseAddr.Port(), old.AdvertiseAddr.Port()))
 	case s.Fixed:
 		if advertise == listen && !netmon.IsLocal(advertise) {
-			return fmt.Errorf("this machine does not have the address %s, which was chosen for the node: wait until it has, or choose another one with --advertise-addr", advertise)
+			return lateError(fmt.Sprintf("the address %s, which was chosen for the node", advertise))
 		}
+	case s.isHomeBack():
+		s.AdvertiseAddr, s.Home = netip.AddrPortFrom(s.Home, old.AdvertiseAddr.Port()), netip.Addr{}
 	case advertise.IsValid() && bindsOwnAddr && !netmon.IsLocal(advertise):
 		addr, err := defaultAddr(towards)
 		if err != nil {
 			return err
 		}
-		s.AdvertiseAddr = netip.AddrPortFrom(addr, old.AdvertiseAddr.Port())
+		if towards == "" && addr.Is4() != advertise.Is4() { // otherwise the family is that of a manager
+			return lateError(fmt.Sprintf("the node's address %s, or another one of that IP version", advertise))
+		}
+		s.AdvertiseAddr, s.Home = netip.AddrPortFrom(addr, old.AdvertiseAddr.Port()), cmp.Or(s.Home, advertise)
 	}
+	s.moveAlong(cfg, old)
+	return s.checkLocal(listen, old.DataPathAddr)
+}
+
+// moveAlong updates the listen and data path addresses after the advertised one.
+func (s *startConfig) moveAlong(cfg *Config, old startConfig) {
+	listen, advertise := old.ListenAddr.Addr(), old.AdvertiseAddr.Addr()
 	if s.AdvertiseAddr != old.AdvertiseAddr {
 		s.former = old.AdvertiseAddr
 	}
@@ -118,7 +149,26 @@ func (s *startConfig) follow(cfg *Config, towards string) error {
 	case old.DataPathAddr == advertise:
 		s.DataPathAddr = s.AdvertiseAddr.Addr()
 	}
-	return s.checkLocal()
+}
+
+// A lateError names an address or interface that the node has had, and that the machine may still get.
+type lateError string
+
+func (e lateError) Error() string { return "this machine does not have " + string(e) }
+
+func (s *startConfig) isHomeBack() bool { return s.Home.IsValid() && netmon.IsLocal(s.Home) }
+
+// addrOn returns the address of a chosen interface for a node that had some address. With sameFamily it waits
+// for an address of that family: a router's advertisement often comes before DHCP's answer.
+func addrOn(name string, had netip.Addr, sameFamily bool) (netip.Addr, error) {
+	if interfaceOf(had) == name {
+		return had, nil
+	}
+	addr, err := interfaceAddr(name)
+	if err != nil || sameFamily && had.IsValid() && addr.Is4() != had.Is4() {
+		return addr, lateError(fmt.Sprintf("an address like %s on the interface %s, which was chosen for the node", had, name))
+	}
+	return addr, nil
 }
 
 // Moved reports whether the node would get another address if it restarted now, and
@@ -132,12 +182,15 @@ func (c *Cluster) Moved() (now netip.Addr, moved bool) {
 	if !addr.IsValid() {
 		return addr, false
 	}
-	stillFits := netmon.IsLocal(addr) && had.AdvertiseName == "" && !had.offline
+	stillFits := netmon.IsLocal(addr) && had.AdvertiseName == "" && !had.offline && !had.isHomeBack()
 	if stillFits {
+		c.awaited.Store(nil)
 		return addr, false
 	}
 	sc := had
-	if err := sc.resume(&c.cfg, c.towards(sc)); err != nil || sc.offline {
+	err := sc.resume(&c.cfg, c.towards(sc))
+	c.awaited.Store(&sc.awaited)
+	if err != nil || sc.offline {
 		return addr, false
 	}
 	now = sc.AdvertiseAddr.Addr()
@@ -146,13 +199,19 @@ func (c *Cluster) Moved() (now netip.Addr, moved bool) {
 }
 
 // checkLocal returns an error if this machine does not have an address. The error names
-// the flag to use.
-func (s *startConfig) checkLocal() error {
+// the flag to use. It is a lateError if the node has had that address.
+func (s *startConfig) checkLocal(had ...netip.Addr) error {
 	if a := s.ListenAddr.Addr(); a.IsValid() && !netmon.IsLocal(a) {
+		if slices.Contains(had, a) {
+			return lateError(fmt.Sprintf("the address %s, on which the node listens (--listen-addr)", a))
+		}
 		return fmt.Errorf("this machine does not have the address %s, on which the node listened: choose another one with --advertise-addr, or with --listen-addr if the advertised address is not this machine's", a)
 	}
 	forwarded := s.ListenAddr.Addr().IsUnspecified() && s.DataPathAddr == s.AdvertiseAddr.Addr() // by a router
 	if a := s.DataPathAddr; a.IsValid() && !forwarded && !netmon.IsLocal(a) {
+		if slices.Contains(had, a) {
+			return lateError(fmt.Sprintf("the address %s of the data path (--data-path-addr)", a))
+		}
 		return fmt.Errorf("this machine does not have the address %s of the data path: choose another one with --data-path-addr", a)
 	}
 	return nil
@@ -173,7 +232,7 @@ func (a *addressRecord) run(ctx context.Context) {
 	lastLogged := ""
 	for {
 		_, changed := a.current()
-		err := a.correct(ctx)
+		err := cmp.Or(a.correct(ctx), a.forgetHome(ctx))
 		if err != nil && err.Error() != lastLogged && ctx.Err() == nil {
 			lastLogged = err.Error()
 			a.log.Warn("the managers do not know this manager's new address yet", "error", err)
@@ -231,6 +290,30 @@ func (a *addressRecord) correct(ctx context.Context) error {
 		errs = append(errs, fmt.Errorf("manager %s: %w", manager, err))
 	}
 	return errors.Join(errs...)
+}
+
+// forgetHome makes a move final once another node is connected, or if no node or guest can be looking for this one.
+func (a *addressRecord) forgetHome(ctx context.Context) error {
+	r, _ := a.current()
+	if st := r.snapshot(); !st.config.Home.IsValid() || !st.ready || st.config.offline {
+		return nil
+	}
+	if !a.state.isWorker() {
+		isFinal, _ := onManager(ctx, a.localNode, func(ctx context.Context, ctl swarmapi.ControlClient) (bool, error) { // false without a leader
+			resp, err := ctl.ListNodes(ctx, &swarmapi.ListNodesRequest{})
+			if err != nil {
+				return false, err
+			}
+			isConnected := func(n *swarmapi.Node) bool { return n.ID != a.NodeID() && n.Status.State == swarmapi.NodeStatus_READY }
+			hasGuests := a.cfg.Invitations != nil && len(a.cfg.Invitations()) > 0
+			return slices.ContainsFunc(resp.Nodes, isConnected) || len(resp.Nodes) == 1 && !hasGuests, nil
+		})
+		if !isFinal {
+			return nil
+		}
+	}
+	r.update(func(s *runnerState) { s.config.Home = netip.Addr{} })
+	return a.state.save(r.config)
 }
 
 // persist writes the corrected address into a snapshot. SwarmKit skips a manager's own new address
@@ -302,10 +385,11 @@ var loopback = netip.AddrFrom4([4]byte{127, 0, 0, 1})
 
 var errNoRoute = errors.New("no route to the manager")
 
-// resume updates the addresses of a member that starts again, as follow does. If the machine has no network yet, or no
-// route that gives the member an address, the member keeps its addresses and is marked offline.
+// resume updates the addresses of a member that starts again, as follow does. If the machine has no network yet, or lacks
+// the route or the address that the member needs, the member keeps its addresses and is marked offline.
 func (s *startConfig) resume(cfg *Config, towards string) error {
 	had := s.AdvertiseAddr.Addr()
+	s.awaited = ""
 	next := *s // follow works on a copy, because an offline node keeps its addresses
 	next.offline = false
 	noNetwork := had.IsValid() && !netmon.IsLocal(had) && len(netmon.Addrs()) == 0
@@ -317,8 +401,9 @@ func (s *startConfig) resume(cfg *Config, towards string) error {
 	// Without a default route, defaultAddr returns loopback and no error.
 	movedToLoopback := had.IsValid() && !had.IsLoopback() && next.AdvertiseAddr.Addr().IsLoopback()
 	noDefaultRoute := err == nil && movedToLoopback && !cfg.AdvertiseAddr.Addr().IsValid()
-	if noDefaultRoute || errors.Is(err, errNoRoute) {
-		s.offline = true
+	late, isLate := errors.AsType[lateError](err)
+	if noDefaultRoute || errors.Is(err, errNoRoute) || isLate {
+		s.offline, s.awaited = true, string(late)
 		return nil
 	}
 	*s = next
@@ -339,4 +424,14 @@ func (s startConfig) bound() startConfig {
 func (l *localNode) Offline() bool {
 	r, _ := l.current()
 	return r.config().offline
+}
+
+// AwaitedAddr describes the address or interface that the node waits for, as of the last call of [Cluster.Moved]. It is
+// empty if there is none.
+func (l *localNode) AwaitedAddr() string {
+	r, _ := l.current()
+	if awaited := l.awaited.Load(); awaited != nil && r != nil {
+		return *awaited
+	}
+	return ""
 }

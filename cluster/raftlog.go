@@ -3,6 +3,7 @@ package cluster
 import (
 	"context"
 	"fmt"
+	"os"
 	"strings"
 	"time"
 
@@ -15,6 +16,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/ovnd/ovnd/cluster/spec"
+	"github.com/ovnd/ovnd/internal/disk/atomicfile"
 	"github.com/ovnd/ovnd/internal/disk/reserve"
 	"github.com/ovnd/ovnd/internal/util/syncs"
 )
@@ -77,7 +79,7 @@ func compact(ctx context.Context, ctl swarmapi.ControlClient, wanted bool) error
 	return nil
 }
 
-/* A manager whose disk is full
+/* A manager whose disk is full, or fails
 
 Raft stops when its log cannot grow. SwarmKit then waits 16 s in case the node was demoted, and starts the
 manager again, which fails until there is room. All that time the node would look like a worker, or like
@@ -89,30 +91,45 @@ const raftStopTime = 500 * time.Millisecond
 var errRaftDiskFull = errdefs.Unavailable(fmt.Errorf("this manager has stopped, because its disk is full and raft's log cannot grow: "+
 	"free %d MiB in its state directory. It then starts again by itself. Running tasks go on", raftSpace>>20))
 
-// A raftFailure is a run of the manager that the full disk has ended.
+// A raftFailure is a run of the manager that its disk has ended.
 type raftFailure struct {
 	runner *runner
 	conn   *grpc.ClientConn // to that run
+	fault  error            // of the disk
 }
 
-// RaftError returns an error while this node is a manager that a full disk keeps from running.
+// RaftError returns an error while this node is a manager that its disk keeps from running.
 func (l *localNode) RaftError() error {
 	r, _ := l.current()
 	st, f := r.snapshot(), l.raftFailure.Load()
-	stopped := st.conn == nil && reserve.IsDiskFull(st.err)
+	fault := reserve.Blame(l.cfg.StateDir, st.err)
+	stopped := st.conn == nil && fault != nil
 	if f != nil && f.runner == r {
-		stopped = st.conn == nil || st.conn == f.conn
+		stopped, fault = st.conn == nil || st.conn == f.conn, f.fault
 	}
-	if stopped && !l.state.isWorker() {
+	switch {
+	case !stopped || l.state.isWorker():
+		return nil
+	case reserve.IsDiskFull(fault):
 		return errRaftDiskFull
 	}
-	return nil
+	return errdefs.Unavailable(fmt.Errorf("this manager has stopped, because %w. It starts again when it can write there. Running tasks go on", fault))
 }
 
-// raftStopped records that the full disk has stopped raft, and starts SwarmKit again as soon as there is room.
-func (l *localNode) raftStopped() {
+// holdSegment keeps the space of the raft log's next segment while SwarmKit does not run. etcd frees that file when it
+// stops. When it starts, it frees the unused part of the current segment for a moment, and on a full disk the next
+// segment would take that space.
+func (d *stateDir) holdSegment() {
+	if d.has(walDir) && !atomicfile.IsTemporary(d.path) {
+		_ = os.Remove(d.file(walDir + "/1.tmp")) // etcd's other name for it, after a crash
+		reserve.Hold(d.file(walDir+"/0.tmp"), walSegment)
+	}
+}
+
+// raftStopped records that the disk has stopped raft, and starts SwarmKit again as soon as there is room.
+func (l *localNode) raftStopped(fault error) {
 	if r, _ := l.current(); r != nil {
-		f := &raftFailure{runner: r, conn: r.snapshot().conn}
+		f := &raftFailure{runner: r, conn: r.snapshot().conn, fault: fault}
 		l.raftFailure.Store(f)
 		l.wake()
 		go l.restartWithRoom(f)

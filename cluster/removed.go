@@ -49,11 +49,7 @@ func (c *Cluster) forgetMembership() error {
 	c.mu.Lock()
 	c.nodeState = NodeState{}
 	c.mu.Unlock()
-	err := c.state.clear()
-	if err == nil {
-		err = c.state.save(func() startConfig { return startConfig{Expelled: true} })
-	}
-	if err != nil {
+	if err := c.state.clear(startConfig{Expelled: true}); err != nil {
 		return fmt.Errorf("%w (state directory: %w)", errRemoved, err)
 	}
 	return errRemoved

@@ -181,8 +181,10 @@ func (l *localNode) renewAt(ctx context.Context, addr, token string) error {
 	return l.renewWith(ctx, addr, &pair)
 }
 
+const setClock = "Set the clock that is wrong"
+
 func wrongClock(other string) *certificateError {
-	return &certificateError{fmt.Sprintf("This machine's clock shows %s, but %s", showTime(time.Now()), other), "Set the clock that is wrong"}
+	return &certificateError{fmt.Sprintf("This machine's clock shows %s, but %s", showTime(time.Now()), other), setClock}
 }
 
 // refusal returns why a manager's response is of no use, or nil.

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"maps"
 	"net"
-	"os"
 	"slices"
 	"strings"
 	"sync"
@@ -18,6 +17,8 @@ import (
 	swarmnode "github.com/moby/swarmkit/v2/node"
 	"google.golang.org/grpc"
 
+	"github.com/ovnd/ovnd/internal/disk/atomicfile"
+	"github.com/ovnd/ovnd/internal/disk/reserve"
 	"github.com/ovnd/ovnd/internal/util/backoff"
 )
 
@@ -34,10 +35,11 @@ const (
 // A runner keeps a SwarmKit node running, from the node's start in a swarm until it
 // stops or leaves the swarm.
 type runner struct {
-	c       *Cluster
-	stopped chan struct{} // closed to ask supervise to end
-	done    chan struct{} // closed when supervise has ended
-	ready   chan struct{} // closed at the first time that the node is ready
+	c         *Cluster
+	wasMember bool          // before its first run
+	stopped   chan struct{} // closed to ask supervise to end
+	done      chan struct{} // closed when supervise has ended
+	ready     chan struct{} // closed at the first time that the node is ready
 	// membership ends when the managers have removed this node; see endMembership.
 	membership    context.Context
 	endMembership context.CancelFunc
@@ -70,13 +72,14 @@ type runnerState struct {
 
 func newRunner(c *Cluster, sc startConfig) *runner {
 	r := &runner{
-		c:        c,
-		stopped:  make(chan struct{}),
-		done:     make(chan struct{}),
-		ready:    make(chan struct{}),
-		unlocked: make(chan struct{}),
-		renewed:  make(chan struct{}, 1),
-		st:       runnerState{config: sc},
+		c:         c,
+		wasMember: HasState(c.state.path),
+		stopped:   make(chan struct{}),
+		done:      make(chan struct{}),
+		ready:     make(chan struct{}),
+		unlocked:  make(chan struct{}),
+		renewed:   make(chan struct{}, 1),
+		st:        runnerState{config: sc},
 	}
 	r.membership, r.endMembership = context.WithCancel(context.Background())
 	return r
@@ -211,7 +214,9 @@ func (r *runner) supervise(ctx context.Context) {
 		r.mu.RLock()
 		retry := r.retry
 		r.mu.RUnlock()
-		if !retry && !managerAway(err) {
+		// A member starts without SwarmKit if its disk is full, so that its owner can remove data.
+		waitsForDisk := reserve.Blame(r.c.state.path, err) != nil && r.wasMember
+		if !retry && !managerAway(err) && !waitsForDisk {
 			return
 		}
 		if time.Since(started) > maxRestartDelay {
@@ -220,7 +225,7 @@ func (r *runner) supervise(ctx context.Context) {
 		delay := delays.Next()
 		switch {
 		case err == nil: // see restart
-		case retry:
+		case retry || waitsForDisk:
 			r.c.log.Warn("restarting the swarm node", "error", err, "delay", delay)
 		case delay == minRestartDelay:
 			r.c.log.Warn("no manager answers yet: waiting", "manager", r.config().joinAddr, "error", err)
@@ -264,6 +269,7 @@ func (r *runner) runOnce(ctx context.Context) error {
 	if err := r.prepareCertificate(ctx, sc); err != nil {
 		return explain(err, sc)
 	}
+	r.c.state.holdSegment()
 	// Stop ends the node, not a context: cancelling would lose a manager's last raft
 	// messages.
 	running, abort := context.WithCancel(context.WithoutCancel(ctx))
@@ -273,6 +279,7 @@ func (r *runner) runOnce(ctx context.Context) error {
 	}
 	r.update(func(s *runnerState) { s.abort = abort })
 	err = r.follow(ctx, node)
+	r.c.state.holdSegment()
 	if err != nil && HasState(r.c.state.path) && !r.c.state.isWorker() {
 		err = cmp.Or(port.end(), err) // the cause, if the leader did not reach this manager
 	}
@@ -427,7 +434,11 @@ func (r *runner) setReady(id string) {
 	if err := r.c.state.save(r.config); err != nil {
 		r.c.log.Warn("cannot save this node's addresses: name them on the command line after a restart", "error", err)
 	}
-	_ = os.Remove(r.c.state.certPaths().RootCA.Key) // only a new swarm has the file: see createCA
+	// Only a new swarm has this key: see createCA. The sync of its directory also keeps the names of the
+	// certificates, which SwarmKit does not sync.
+	if err := atomicfile.Remove(r.c.state.certPaths().RootCA.Key); err != nil {
+		r.c.log.Warn("a power cut may lose this node's certificate", "error", err)
+	}
 	r.readyOnce.Do(func() { close(r.ready) })
 	r.c.wake()
 }

@@ -209,7 +209,7 @@ func (a *serviceAPI) GetTasks(opts swarmbackend.TaskListOptions) ([]swarm.Task, 
 		if err != nil {
 			return nil, err
 		}
-		if err := explainWaiting(ctx, ctl, resp.Tasks); err != nil {
+		if err := cmp.Or(explainWaiting(ctx, ctl, resp.Tasks), explainDisks(ctx, ctl, resp.Tasks)); err != nil {
 			return nil, err
 		}
 		volumes.ExplainMoved(resp.Tasks)

@@ -10,6 +10,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/ovnd/ovnd/internal/netutil/netmon"
+	"github.com/ovnd/ovnd/internal/util/backoff"
 )
 
 // startFirst starts the node from its state directory, or else as configured.
@@ -34,7 +35,7 @@ func (c *Cluster) startFirst(ctx context.Context) error {
 			return err
 		}
 	}
-	ctx, cancel := context.WithTimeoutCause(ctx, joinTimeout, joinTimeoutError(sc.joinAddr))
+	ctx, cancel := c.withStartTimeout(ctx, joinTimeoutError(sc.joinAddr))
 	defer cancel()
 	r, err := c.startLocked(ctx, sc)
 	if err != nil {
@@ -79,6 +80,9 @@ func (c *Cluster) firstConfigLocked() (sc startConfig, restored bool, err error)
 		sc.joinAddr, sc.Joining = sc.Joining, ""
 		if err = sc.resume(&c.cfg, c.towards(sc)); err != nil {
 			return sc, true, err
+		}
+		if c.awaited.Store(new(sc.awaited)); sc.awaited != "" {
+			c.log.Warn("the node waits for an address", "address", sc.awaited)
 		}
 		if sc.former.IsValid() {
 			c.log.Info("the node's address has changed since its last run", "address", sc.AdvertiseAddr, "former", sc.former)
@@ -142,13 +146,15 @@ func (c *Cluster) renewAtStart(ctx context.Context, sc startConfig) error {
 		c.cfg.Hooks.Left()
 		return c.forgetMembership()
 	}
+	// The certificate may only seem expired. Without a network, NTP cannot have set the clock yet.
+	if e, ok := errors.AsType[*certificateError](err); ok && (e.remedy == setClock || sc.offline) {
+		c.log.Warn("the node waits for its clock to be set", "error", err)
+		return nil
+	}
 	return err
 }
 
 func (c *Cluster) startRestoredLocked(ctx context.Context, sc startConfig) error {
-	if err := c.state.checkCredentials(); err != nil {
-		return err
-	}
 	if err := c.renewAtStart(ctx, sc); err != nil {
 		return err
 	}
@@ -182,7 +188,25 @@ func (c *Cluster) startContext(timeout error) (context.Context, context.CancelFu
 	if parent == nil {
 		parent = context.Background() // startLocked returns an error then
 	}
-	return context.WithTimeoutCause(parent, joinTimeout, timeout)
+	return c.withStartTimeout(parent, timeout)
+}
+
+// withStartTimeout returns a context that ends after joinTimeout. If the disk turns out to be slow then, the start
+// gets the time for its syncs too.
+func (c *Cluster) withStartTimeout(parent context.Context, timeout error) (context.Context, context.CancelFunc) {
+	const slowSync, syncsOfStart = 200 * time.Millisecond, 60
+	ctx, cancel := context.WithCancelCause(parent)
+	timer := time.AfterFunc(joinTimeout, func() {
+		began := time.Now()
+		_ = c.state.syncLock() // the start reports an error
+		if took := time.Since(began).Round(time.Millisecond); took > slowSync {
+			c.log.Warn("the disk is slow: the start takes longer", "directory", c.state.path, "sync", took)
+			backoff.Sleep(ctx, syncsOfStart*took)
+			timeout = errors.Join(timeout, fmt.Errorf("the disk of %s needs %v for each sync: choose a faster one with --state-dir", c.state.path, took))
+		}
+		cancel(cmp.Or(timeout, context.DeadlineExceeded))
+	})
+	return ctx, func() { timer.Stop(); cancel(nil) }
 }
 
 // startLocked starts a SwarmKit node with the given configuration.
@@ -227,11 +251,7 @@ func (c *Cluster) abandonLocked(r *runner) error {
 // clearStateLocked deletes the membership from the state directory. It keeps that this node has left
 // a swarm.
 func (c *Cluster) clearStateLocked() error {
-	err := c.state.clear()
-	if c.left.Left {
-		err = errors.Join(err, c.state.save(func() startConfig { return c.left }))
-	}
-	return err
+	return c.state.clear(c.left)
 }
 
 // stopRunner stops the tasks and then r. Afterwards the node is in no swarm.

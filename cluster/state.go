@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"crypto/x509"
 	"encoding/json"
 	"encoding/pem"
@@ -27,6 +28,7 @@ import (
 const (
 	startFile = swarmdir.StartFile
 	lockFile  = "lock"
+	lockText  = "ovnd\n"
 	// nodeCert exists once this node is a member of a swarm.
 	nodeCert = swarmdir.NodeCert
 
@@ -49,6 +51,10 @@ type startConfig struct {
 	// Fixed marks an AdvertiseAddr that the user chose. The node keeps it even while
 	// the machine does not have it, for example before a VPN is up.
 	Fixed bool `json:",omitempty"`
+	// Interface is the network interface that the user chose for AdvertiseAddr.
+	Interface string `json:",omitempty"`
+	// Home is the address from which a manager has moved by itself, while no other node has followed it.
+	Home netip.Addr `json:",omitzero"`
 	// Joining is the manager of an unfinished join.
 	Joining string `json:",omitempty"`
 	// JoinedBy is the entry: the host and port by which this node joined. Earlier versions
@@ -73,6 +79,7 @@ type startConfig struct {
 	subnetSize          uint32
 	forceNewCluster     bool
 	offline             bool           // see resume
+	awaited             string         // the address or interface that an offline node lacks, unless it has no network at all
 	former              netip.AddrPort // AdvertiseAddr of the last run, if it has changed
 }
 
@@ -90,13 +97,13 @@ type stateDir struct {
 // openState creates the directory if necessary, locks it against a second node and checks
 // that it is writable.
 func openState(path string) (*stateDir, error) {
-	if err := os.MkdirAll(path, 0o700); err != nil {
+	if err := atomicfile.MkdirAll(path, 0o700); err != nil {
 		return nil, fmt.Errorf("state directory: %w: choose another with --state-dir", err)
 	}
 	if err := os.Chmod(path, 0o700); err != nil { // it may have existed
 		return nil, fmt.Errorf("state directory: %w: choose another with --state-dir", err)
 	}
-	f, err := os.OpenFile(filepath.Join(path, lockFile), os.O_RDWR|os.O_CREATE|syscall.O_CLOEXEC, 0o600)
+	f, err := os.OpenFile(filepath.Join(path, lockFile), os.O_RDWR|os.O_CREATE|syscall.O_CLOEXEC, 0o600) //nolint:forbidigo // a lock
 	if err != nil {
 		return nil, fmt.Errorf("state directory %s cannot be written: %w: repair it or choose another with --state-dir", path, err)
 	}
@@ -106,7 +113,7 @@ func openState(path string) (*stateDir, error) {
 	}
 	d := &stateDir{path: path, lock: f}
 	// On a full disk a file can be opened but not written.
-	if _, err := f.WriteAt([]byte("ovnd\n"), 0); err != nil {
+	if _, err := f.WriteAt([]byte(lockText), 0); err != nil {
 		d.close()
 		return nil, fmt.Errorf("state directory %s cannot be written: %w: free space there or choose another with --state-dir", path, err)
 	}
@@ -115,7 +122,7 @@ func openState(path string) (*stateDir, error) {
 
 // privateDir creates a directory that only this user can enter, or checks an existing one.
 func privateDir(path string) error {
-	if err := os.MkdirAll(path, 0o700); err != nil {
+	if err := atomicfile.MkdirAll(path, 0o700); err != nil {
 		return err
 	}
 	fi, err := os.Stat(path)
@@ -128,6 +135,12 @@ func privateDir(path string) error {
 	return nil
 }
 
+// syncLock writes the lock file to the disk.
+func (d *stateDir) syncLock() error {
+	_, err := d.lock.WriteAt([]byte(lockText), 0)
+	return cmp.Or(err, atomicfile.Sync(d.file(lockFile)))
+}
+
 func (d *stateDir) close() { d.lock.Close() }
 
 func (d *stateDir) file(name string) string { return filepath.Join(d.path, name) }
@@ -136,7 +149,7 @@ func (d *stateDir) file(name string) string { return filepath.Join(d.path, name)
 func (d *stateDir) hasMembership() (bool, error) {
 	_, err := os.Stat(d.file(nodeCert))
 	if errors.Is(err, fs.ErrNotExist) {
-		return false, nil
+		return HasState(d.path), nil
 	}
 	return err == nil, err
 }
@@ -173,7 +186,7 @@ func (d *stateDir) load() (startConfig, error) {
 		return s, err
 	}
 	if err := json.Unmarshal(data, &s); err != nil {
-		return s, fmt.Errorf("%s: %w: the file is damaged; remove it to start with the addresses from the command line", d.file(startFile), err)
+		return s, fmt.Errorf("%s: %w: the file is damaged; remove it, and start the node with --advertise-addr unless it has used the default address", d.file(startFile), err)
 	}
 	return s, nil
 }
@@ -199,11 +212,11 @@ func (d *stateDir) peers() (peers []swarmapi.Peer, err error) {
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}
-	if err == nil {
-		err = json.Unmarshal(data, &peers)
-	}
 	if err != nil {
-		return nil, fmt.Errorf("%s: %w: the file is damaged; remove it, and the node learns its managers again", d.file(peersFile), err)
+		return nil, err
+	}
+	if err := json.Unmarshal(data, &peers); err != nil {
+		return nil, fmt.Errorf("%s: %w", d.file(peersFile), err)
 	}
 	return peers, nil
 }
@@ -249,10 +262,22 @@ func (d *stateDir) editPeers(edit func([]swarmapi.Peer) []swarmapi.Peer) error {
 	return atomicfile.Write(d.file(peersFile), data)
 }
 
-// clear deletes the membership, but no other files in the directory.
-func (d *stateDir) clear() error {
+// clear deletes the membership, but no other files in the directory. If next says that the node has left or was
+// removed, it replaces the saved configuration.
+func (d *stateDir) clear(next startConfig) error {
 	d.key.Store(nil)
-	return swarmdir.Clear(d.path)
+	if !next.Left && !next.Expelled {
+		return cmp.Or(swarmdir.Clear(d.path), atomicfile.RemoveCache(d.file(startFile)))
+	}
+	// The mark comes first, or a power cut would leave a node that starts a new swarm. A member ignores the mark.
+	if last, err := d.load(); err == nil && HasState(d.path) {
+		last.Left, last.Expelled = next.Left, next.Expelled
+		_ = d.save(func() startConfig { return last }) // a full disk has room after Clear
+	}
+	if err := swarmdir.Clear(d.path); err != nil {
+		return err
+	}
+	return d.save(func() startConfig { return next })
 }
 
 // checkSpace returns an error if the disk has no room for a manager's raft log. etcd would

@@ -148,7 +148,9 @@ func (c *Cluster) requestAddrsLocked(listen, advertise, dataPath, joinAddr strin
 	if nowhere {
 		sc.Fixed = c.left.Fixed
 	} else if advertise != "" {
-		sc.Fixed = IsAddress(advertise)
+		if sc.Fixed, sc.Interface = IsAddress(advertise), ""; !sc.Fixed {
+			sc.Interface = interfaceOf(sc.AdvertiseAddr.Addr())
+		}
 	}
 	if err := sc.completeAddrs(); err != nil {
 		return sc, err

@@ -121,7 +121,7 @@ func TestState(t *testing.T) {
 	if data, _ := os.ReadFile(d.file("state.json")); strings.Contains(string(data), "127.0.0.2") || !strings.Contains(string(data), "127.0.0.3:99") {
 		t.Errorf("peers: %s", data)
 	}
-	if err := d.clear(); err != nil {
+	if err := d.clear(startConfig{}); err != nil {
 		t.Fatal(err)
 	}
 	if d.has("state.json") || d.has(startFile) || !d.has("mine") || !d.has(lockFile) {

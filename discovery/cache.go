@@ -13,6 +13,7 @@ import (
 
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/disk/atomicfile"
+	"github.com/ovnd/ovnd/internal/disk/stall"
 )
 
 // The files of discovery in the state directory, which only the user can read.
@@ -62,18 +63,22 @@ func load(path string, v any) error {
 }
 
 // save writes v as JSON with mode 0600. After a crash of this program the file has the
-// old or the new content. With durable that also holds after a crash of the machine,
-// but the call can take half a minute on a busy disk. A file must have only one writer
+// old or the new content. With durable that also holds after a crash of the machine.
+// On a slow disk the write goes on after save has returned. A file must have only one writer
 // at a time.
 func save(path string, v any, durable bool) error {
 	data, err := json.Marshal(v)
 	if err != nil {
 		return err
 	}
+	write := atomicfile.WriteCache
 	if durable {
-		return atomicfile.Update(path, data, atomicfile.WriteSynced)
+		write = atomicfile.Write
 	}
-	return atomicfile.Update(path, data, atomicfile.Write)
+	if err := atomicfile.Update(path, data, write, stall.Patience); !errors.Is(err, stall.ErrStalled) {
+		return err
+	}
+	return nil
 }
 
 // keySaveTimeout is how long Run waits at its end until the keys are saved.

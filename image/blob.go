@@ -11,6 +11,8 @@ import (
 	"os"
 
 	v1 "github.com/google/go-containerregistry/pkg/v1"
+
+	"github.com/ovnd/ovnd/internal/disk/atomicfile"
 )
 
 func (s *Store) hasBlob(d v1.Hash) bool { return exists(s.blobPath(d)) }
@@ -28,7 +30,7 @@ const newIngestPattern = "new.*"
 
 // newIngest starts a blob with an unknown digest.
 func (s *Store) newIngest() (*ingest, error) {
-	f, err := os.CreateTemp(s.path(dirIngest), newIngestPattern)
+	f, err := os.CreateTemp(s.path(dirIngest), newIngestPattern) //nolint:forbidigo // commit syncs it
 	if err != nil {
 		return nil, err
 	}
@@ -38,7 +40,7 @@ func (s *Store) newIngest() (*ingest, error) {
 // resumeIngest starts the download of a blob, or continues one that was
 // interrupted.
 func (s *Store) resumeIngest(d v1.Hash) (*ingest, error) {
-	f, err := os.OpenFile(s.path(dirIngest, s.shared.ingestName(d.Hex)), os.O_RDWR|os.O_CREATE, 0o600)
+	f, err := os.OpenFile(s.path(dirIngest, s.shared.ingestName(d.Hex)), os.O_RDWR|os.O_CREATE, 0o600) //nolint:forbidigo // commit checks and syncs it
 	if err != nil {
 		return nil, err
 	}
@@ -86,11 +88,11 @@ func (in *ingest) commit(want v1.Hash) error {
 		in.abort()
 		return wrongDigest(got, want)
 	}
-	if err := errors.Join(in.file.Sync(), in.file.Close()); err != nil {
+	if err := in.file.Close(); err != nil {
 		os.Remove(in.file.Name())
 		return fmt.Errorf("store blob %s: %w", got, err)
 	}
-	if err := os.Rename(in.file.Name(), in.store.blobPath(got)); err != nil {
+	if err := atomicfile.Commit(in.file.Name(), in.store.blobPath(got)); err != nil {
 		os.Remove(in.file.Name())
 		return err
 	}

@@ -56,7 +56,7 @@ func receiveLayer(layer io.Reader, kind Kind, to stagingDir) (unpacked, error) {
 	if err != nil || !u.Irregular {
 		return u, err
 	}
-	f, err := os.OpenFile(to.archive(), os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+	f, err := os.OpenFile(to.archive(), os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600) //nolint:forbidigo // the layer's commit syncs it
 	if err != nil {
 		return u, err
 	}

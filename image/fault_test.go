@@ -370,7 +370,10 @@ func FuzzParseName(f *testing.F) {
 func TestLeftovers(t *testing.T) {
 	s := open(t)
 	download := filepath.Join(dirIngest, strings.Repeat("0", 64))
-	leftovers := []string{"ingest/new.1", "references.json.1", "try1/lower/a", "layers/.1.partial/files/a", "layers-users/.1.partial/files/a"}
+	leftovers := []string{
+		"ingest/new.942148656", "references.json.942148656", "references.json.tmp", "try942148656/lower/a",
+		"layers/.942148656.partial/files/a", "layers-users/.942148656.partial/files/a",
+	}
 	for _, name := range append(leftovers, download) {
 		if err := errors.Join(os.MkdirAll(filepath.Dir(s.path(name)), 0o700), os.WriteFile(s.path(name), nil, 0o600)); err != nil {
 			t.Fatal(err)

@@ -112,7 +112,7 @@ func tryOverlay(k Kind, dir string) error {
 	if err := unix.Mount("overlay", "root", "overlay", 0, "userxattr,lowerdir=lower,upperdir=upper,workdir=work"); err != nil {
 		return fmt.Errorf("mount an overlay: %w", err)
 	}
-	if err := os.WriteFile("root/file", nil, 0o600); err != nil {
+	if err := os.WriteFile("root/file", nil, 0o600); err != nil { //nolint:forbidigo // temporary
 		return err
 	}
 	// The whiteout comes after the mount, which fails on fuse-overlayfs, the root of many rootless containers. That

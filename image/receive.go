@@ -122,7 +122,7 @@ func (r *receiver) pause() {
 	switch l := r.layer; { // after an error the download begins anew
 	case !r.only || l.finish() != nil:
 	case l.Irregular:
-		_ = os.Rename(l.dir.archive(), r.blob.file.Name())
+		_ = os.Rename(l.dir.archive(), r.blob.file.Name()) //nolint:forbidigo // one temporary name for another
 	default: // it was interrupted between two entries
 		_ = l.source(l.dir.files()).writeTo(r.blob.file, 0)
 	}

@@ -36,7 +36,7 @@ type recipeWriter struct {
 }
 
 func createRecipe(path string) (*recipeWriter, error) {
-	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600) //nolint:forbidigo // the layer's commit syncs it
 	if err != nil {
 		return nil, err
 	}

@@ -14,6 +14,7 @@ import (
 
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 
+	"github.com/ovnd/ovnd/internal/disk/atomicfile"
 	"github.com/ovnd/ovnd/internal/disk/reserve"
 )
 
@@ -257,7 +258,7 @@ func (s *Store) sweepLayers(used map[string]bool) (freed int64, err error) {
 		freed += size
 		s.checked.Delete(diff)
 		// After a crash no part of a layer may have the layer's name.
-		if err := errors.Join(s.RemoveTree(dir+partialSuffix), renameDurably(dir, dir+partialSuffix)); err != nil {
+		if err := errors.Join(s.RemoveTree(dir+partialSuffix), atomicfile.Rename(dir, dir+partialSuffix)); err != nil {
 			return err
 		}
 		return s.RemoveTree(dir + partialSuffix)
@@ -275,7 +276,7 @@ func (s *Store) sweepDir(dir string, unused func(fs.DirEntry) bool) (freed int64
 		return 0, err
 	}
 	for _, e := range entries {
-		if !unused(e) {
+		if !unused(e) || !s.owns(s.path(dir, e.Name())) {
 			continue
 		}
 		if info, ierr := e.Info(); ierr == nil && !e.IsDir() {

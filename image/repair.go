@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"os"
+	"path/filepath"
 	"runtime"
 	"strconv"
 	"time"
@@ -11,6 +12,9 @@ import (
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/sys/unix"
+
+	"github.com/ovnd/ovnd/internal/disk/atomicfile"
+	"github.com/ovnd/ovnd/internal/disk/statedir"
 )
 
 const (
@@ -83,12 +87,12 @@ func (s *Store) repairWithoutRecipes(ctx context.Context, img *Image) (err error
 // containers keep the earlier one.
 func (l *stagedLayer) replaceFiles(dir string) error {
 	earlier := dir + "." + strconv.FormatInt(time.Now().UnixNano(), 10) + replacedSuffix
-	err := os.Rename(l.dir.files(), earlier)
-	if err == nil && unix.Renameat2(unix.AT_FDCWD, earlier, unix.AT_FDCWD, dir, unix.RENAME_EXCHANGE) != nil {
+	err := atomicfile.Rename(l.dir.files(), earlier)
+	if err == nil && unix.Renameat2(unix.AT_FDCWD, earlier, unix.AT_FDCWD, dir, unix.RENAME_EXCHANGE) != nil { //nolint:forbidigo // synced below
 		err = exchangeInSteps(earlier, dir, l.dir.files())
 	}
 	if err == nil {
-		err = syncParent(dir)
+		err = atomicfile.Sync(filepath.Dir(dir))
 	}
 	if !l.store.isLayerHeld(l.DiffID) { // later containers mount the new directory
 		_ = l.store.RemoveTree(earlier) // the next sweep removes the rest
@@ -99,9 +103,37 @@ func (l *stagedLayer) replaceFiles(dir string) error {
 // exchangeInSteps exchanges the names a and b through a third one, for file systems such as NFS.
 func exchangeInSteps(a, b, spare string) error {
 	for _, step := range [][2]string{{a, spare}, {b, a}, {spare, b}} {
-		if err := os.Rename(step[0], step[1]); err != nil {
+		if err := atomicfile.Rename(step[0], step[1]); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// recoverReferences replaces a damaged file of references. The images stay without their names: containers need them,
+// and those of builds exist nowhere else.
+func (s *Store) recoverReferences() (map[string]target, error) {
+	unlock, err := s.shared.exclude(lockNames)
+	if err != nil {
+		return nil, err
+	}
+	defer unlock()
+	if refs, err := s.readReferences(); err == nil { // another process was first
+		return refs, nil
+	}
+	blobs, err := os.ReadDir(s.path(dirBlobs))
+	if err != nil {
+		return nil, err
+	}
+	refs := make(map[string]target)
+	for _, blob := range blobs {
+		if img, err := s.byDigest("sha256:" + blob.Name()); err == nil { // the other blobs are no manifests
+			t := target{Manifest: img.Manifest, Since: time.Now().UTC()}
+			refs[t.unnamed()] = t
+		}
+	}
+	if err := statedir.SetAside(s.path(fileReferences)); err != nil {
+		return nil, err
+	}
+	return refs, s.writeReferences(refs)
 }

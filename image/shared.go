@@ -45,7 +45,7 @@ func OpenShared(dir string, registries Registries) (*Store, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, fmt.Errorf("make the image cache: %w", err)
 	}
-	locks, err := os.OpenFile(filepath.Join(dir, fileLock), os.O_RDWR|os.O_CREATE, 0o600)
+	locks, err := os.OpenFile(filepath.Join(dir, fileLock), os.O_RDWR|os.O_CREATE, 0o600) //nolint:forbidigo // a lock
 	if err != nil {
 		return nil, fmt.Errorf("open the image cache: %w", err)
 	}

@@ -11,6 +11,8 @@ import (
 
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 	"golang.org/x/sys/unix"
+
+	"github.com/ovnd/ovnd/internal/disk/atomicfile"
 )
 
 // pipeSize is the size of the pipe to the process that unpacks a layer.
@@ -99,12 +101,12 @@ func (l *stagedLayer) diff() v1.Hash { return v1.Hash{Algorithm: "sha256", Hex: 
 func (l *stagedLayer) commit() error {
 	s, diff := l.store, l.diff()
 	if l.Irregular {
-		return s.keepArchive(l.dir.archive(), diff)
+		return atomicfile.Commit(l.dir.archive(), s.blobPath(diff))
 	}
 	if !s.hasBlob(diff) && s.hasIntactFiles(l.kind, diff) {
 		return nil
 	}
-	if err := withFile(s.dir, func(f *os.File) error { return unix.Syncfs(int(f.Fd())) }); err != nil {
+	if err := atomicfile.SyncFileSystem(s.dir); err != nil {
 		return fmt.Errorf("write the layer to the disk: %w", err)
 	}
 	s.naming.Lock()
@@ -122,7 +124,7 @@ func (l *stagedLayer) commit() error {
 		return l.installFiles(dir)
 	}
 	intact := exists(dir) && l.source(dir).isIntact() // containers may use these files
-	err = renameDurably(l.dir.recipe(), recipe)
+	err = atomicfile.Rename(l.dir.recipe(), recipe)
 	if err == nil && !intact {
 		err = l.installFiles(dir)
 	}
@@ -137,7 +139,7 @@ func (l *stagedLayer) installFiles(dir string) error {
 	if exists(dir) {
 		return l.replaceFiles(dir)
 	}
-	return renameDurably(l.dir.files(), dir)
+	return atomicfile.Rename(l.dir.files(), dir)
 }
 
 // removeBlob removes a blob if it exists.
@@ -151,39 +153,6 @@ func (s *Store) removeBlob(d v1.Hash) error {
 // source returns the layer's new recipe with the files in dir.
 func (l *stagedLayer) source(dir string) recipeSource {
 	return recipeSource{users: l.store.users, kind: l.kind, recipe: l.dir.recipe(), dir: dir, diff: l.diff(), size: l.Size}
-}
-
-// keepArchive makes a file with the digest d a blob.
-func (s *Store) keepArchive(path string, d v1.Hash) error {
-	if err := withFile(path, (*os.File).Sync); err != nil {
-		return err
-	}
-	return renameDurably(path, s.blobPath(d))
-}
-
-// renameDurably returns when the new name is on the disk.
-func renameDurably(from, to string) error {
-	if err := os.Rename(from, to); err != nil {
-		return err
-	}
-	return syncParent(to)
-}
-
-// syncParent writes the directory that has path to the disk.
-func syncParent(path string) error {
-	if err := withFile(filepath.Dir(path), (*os.File).Sync); !errors.Is(err, unix.EINVAL) { // not all file systems sync directories
-		return err
-	}
-	return nil
-}
-
-func withFile(path string, use func(*os.File) error) error {
-	f, err := os.Open(path)
-	if err != nil {
-		return err
-	}
-	defer f.Close()
-	return use(f)
 }
 
 func exists(path string) bool {

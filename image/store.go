@@ -16,7 +16,9 @@ import (
 
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 
+	"github.com/ovnd/ovnd/internal/disk/atomicfile"
 	"github.com/ovnd/ovnd/internal/disk/reserve"
+	"github.com/ovnd/ovnd/internal/disk/statedir"
 )
 
 const (
@@ -83,7 +85,10 @@ func openStore(dir string, registries Registries, shared *sharing) (_ *Store, er
 	if s.transport == nil {
 		s.transport = newTransport()
 	}
-	if s.refs, err = s.readReferences(); err != nil {
+	if s.refs, err = s.readReferences(); errors.As(err, new(*json.SyntaxError)) {
+		s.refs, err = s.recoverReferences()
+	}
+	if err != nil {
 		return nil, err
 	}
 	_ = s.removeTemporary() // files of subordinate IDs need SetUsers first
@@ -94,6 +99,9 @@ func openStore(dir string, registries Registries, shared *sharing) (_ *Store, er
 func (s *Store) path(elem ...string) string {
 	return filepath.Join(append([]string{s.dir}, elem...)...)
 }
+
+// owns reports whether the store may delete one of its paths.
+func (s *Store) owns(path string) bool { return statedir.Images.Owns(s.dir, path) }
 
 func (s *Store) blobPath(d v1.Hash) string { return s.path(dirBlobs, d.Hex) }
 
@@ -140,31 +148,16 @@ func (s *Store) writeReferences(refs map[string]target) error {
 	if err != nil {
 		return err
 	}
-	err = replaceFile(s.path(fileReferences), b)
+	err = atomicfile.Write(s.path(fileReferences), b)
 	if reserve.IsDiskFull(err) { // else no image could be removed
 		reserve.Release(s.dir)
-		err = replaceFile(s.path(fileReferences), b)
+		err = atomicfile.Write(s.path(fileReferences), b)
 		reserve.Fill(s.dir)
 	}
 	if err != nil {
 		return fmt.Errorf("store the names of images: %w", err)
 	}
 	return nil
-}
-
-// replaceFile writes a file atomically: after a crash it has either the old or the
-// new contents.
-func replaceFile(path string, b []byte) error {
-	f, err := os.CreateTemp(filepath.Dir(path), filepath.Base(path)+".*")
-	if err != nil {
-		return err
-	}
-	defer os.Remove(f.Name())
-	_, err = f.Write(b)
-	if err = errors.Join(err, f.Sync(), f.Close()); err != nil {
-		return err
-	}
-	return renameDurably(f.Name(), path)
 }
 
 // A use counts the users of an image.

@@ -15,6 +15,8 @@ import (
 
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 	"golang.org/x/sync/errgroup"
+
+	"github.com/ovnd/ovnd/internal/disk/statedir"
 )
 
 // partialSuffix ends the names of layers that are being unpacked or removed.
@@ -135,7 +137,9 @@ func (s *Store) removeTemporary() (err error) {
 	for _, pattern := range slices.Concat(patterns, []string{tryPrefix + "*", fileReferences + ".*", filepath.Join(dirIngest, newIngestPattern)}) {
 		names, _ := fs.Glob(os.DirFS(s.dir), pattern) // the pattern is valid
 		for _, name := range names {
-			err = errors.Join(err, s.RemoveTree(s.path(name)))
+			if s.owns(s.path(name)) && name != fileReferences+statedir.DamagedSuffix {
+				err = errors.Join(err, s.RemoveTree(s.path(name)))
+			}
 		}
 	}
 	return err
@@ -149,7 +153,9 @@ func (s *Store) eachLayer(f func(k Kind, dir string) error) (err error) {
 			err = errors.Join(err, rerr)
 		}
 		for _, e := range entries {
-			err = errors.Join(err, f(k, s.path(k.dirPath(), e.Name())))
+			if dir := s.path(k.dirPath(), e.Name()); s.owns(dir) {
+				err = errors.Join(err, f(k, dir))
+			}
 		}
 	}
 	return err

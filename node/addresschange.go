@@ -1,6 +1,10 @@
 package node
 
-import "context"
+import (
+	"context"
+
+	"github.com/ovnd/ovnd/api/types"
+)
 
 // watchAddress restarts the node in its process when its membership needs another address: a
 // reachable machine has moved, or the verdict on its reachability has changed. It returns when ctx
@@ -31,4 +35,19 @@ func (n *Node) watchAddress(ctx context.Context) error {
 			}
 		}
 	}
+}
+
+// addressWarnings says which address the node waits for. A worker works meanwhile, as one behind NAT does.
+func (n *Node) addressWarnings() []types.Warning {
+	if n.cluster == nil || n.cluster.AwaitedAddr() == "" { // a guest has none
+		return nil
+	}
+	level := types.LevelError
+	if n.cluster.HasWorkerRole() {
+		level = types.LevelWarning
+	}
+	return []types.Warning{{
+		Code: types.WarnNoAddress, Level: level, Cause: "This machine does not have " + n.cluster.AwaitedAddr(),
+		Remedy: `The node waits for it. If it is gone for good, run "ovnd down", and "ovnd up" with another address, such as --advertise-addr ADDR`,
+	}}
 }

@@ -2,13 +2,13 @@ package node
 
 import (
 	"maps"
-	"path/filepath"
 
 	"github.com/moby/moby/api/types/events"
 
 	"github.com/ovnd/ovnd/image"
 	"github.com/ovnd/ovnd/internal/build"
 	"github.com/ovnd/ovnd/internal/build/server"
+	"github.com/ovnd/ovnd/internal/disk/statedir"
 	"github.com/ovnd/ovnd/internal/util/nschild"
 	"github.com/ovnd/ovnd/node/internal/buildsteps"
 )
@@ -16,7 +16,7 @@ import (
 // newBuilds returns the server of the node's builds.
 func (n *Node) newBuilds() *server.Server {
 	return server.New(build.New(build.Config{
-		Dir: filepath.Join(n.dirs.ImageDir, "builds"), Store: n.images.Store, Pull: n.images.Pull, Log: n.log,
+		Dir: statedir.Builds.In(n.dirs.ImageDir), Store: n.images.Store, Pull: n.images.Pull, Log: n.log,
 		Users:  func() nschild.Users { return n.images.FileWorker().Users },
 		Steps:  buildsteps.Steps{Runner: n.tasks, Images: n.images, NeedSwarm: n.containers.NeedSwarm},
 		Tagged: n.publishTag, NoContainers: n.tun.NoContainers,

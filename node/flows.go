@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/internal/disk/statedir"
 	"github.com/ovnd/ovnd/internal/model/policy"
 	"github.com/ovnd/ovnd/internal/traffic/flowlog"
 	"github.com/ovnd/ovnd/internal/traffic/flowlog/flowrows"
@@ -19,7 +20,7 @@ const flowSaveTimeout = 2 * time.Second
 
 // openFlowLog prepares the flow log. One that is switched off counts nothing, but still answers and expires.
 func (n *Node) openFlowLog() {
-	n.flows = flowlog.New(filepath.Join(n.dirs.RunDir, "flow-log"), n.cfg.FlowRetention)
+	n.flows = flowlog.New(statedir.FlowLog.In(n.dirs.RunDir), n.cfg.FlowRetention)
 	if !n.cfg.NoFlowLog {
 		n.overlay.Flows = n.flows
 		n.overlay.Meters = meter.NewRegistry(n.flows, filepath.Join(n.paths.RuntimeDir, "openers.json"))

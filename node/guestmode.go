@@ -3,10 +3,10 @@ package node
 import (
 	"context"
 	"errors"
-	"path/filepath"
 	"time"
 
 	"github.com/ovnd/ovnd/cluster"
+	"github.com/ovnd/ovnd/internal/disk/statedir"
 	"github.com/ovnd/ovnd/internal/guest"
 	"github.com/ovnd/ovnd/internal/guest/daemon"
 	"github.com/ovnd/ovnd/internal/netutil/netmon"
@@ -25,7 +25,7 @@ type guestNode struct {
 }
 
 // guestDir keeps a guest's identity.
-func (n *Node) guestDir() string { return filepath.Join(n.dirs.RunDir, "guest") }
+func (n *Node) guestDir() string { return statedir.Guest.In(n.dirs.RunDir) }
 
 // isGuest reports whether the node has an invitation, or has joined by one.
 func (n *Node) isGuest() bool {

@@ -21,7 +21,6 @@ import (
 	"context"
 	"log/slog"
 	"net"
-	"path/filepath"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -34,7 +33,7 @@ import (
 	"github.com/ovnd/ovnd/internal/control/access"
 	"github.com/ovnd/ovnd/internal/control/channel"
 	"github.com/ovnd/ovnd/internal/control/limits"
-	"github.com/ovnd/ovnd/internal/disk/reserve"
+	"github.com/ovnd/ovnd/internal/disk/statedir"
 	"github.com/ovnd/ovnd/internal/guest/gateway"
 	"github.com/ovnd/ovnd/internal/guest/wire"
 	"github.com/ovnd/ovnd/internal/model"
@@ -70,7 +69,7 @@ type Node struct {
 
 	// Run creates these.
 	dirs       *config.Folders
-	disk       *reserve.Watch // of dirs
+	damage     []statedir.Damage // in dirs, at the start
 	tun        types.TUNState
 	cgroup     *cgroup.Group
 	overlay    *overlay.Overlay
@@ -131,7 +130,8 @@ func (n *Node) Run(ctx context.Context, ready func()) error {
 		return err
 	}
 	defer dirs.Close()
-	n.dirs, n.disk = dirs, reserve.NewWatch(dirs.StateDir, dirs.ImageDir)
+	n.dirs = dirs
+	defer statedir.RemoveFlowFiles(n.paths.RuntimeDir)
 	defer subsystem.Start(ctx, "refusals", func(ctx context.Context) error { limits.LogRefusals(ctx, n.log); return nil }).Stop(apiTimeout) //nolint:errcheck // it returns none
 	defer subsystem.Start(ctx, "memory", limits.WatchMemory).Stop(apiTimeout)                                                               //nolint:errcheck // it returns none
 	if n.isGuest() {
@@ -155,6 +155,7 @@ func (n *Node) buildLocal() (err error) {
 	}
 	n.checkContainers(sandbox.CheckContainers)
 	n.cfg.Test.Isolated = n.cfg.Test.Active() && n.tun.NoContainers == ""
+	defer n.findDamage()
 	return n.buildParts()
 }
 
@@ -205,7 +206,7 @@ func (n *Node) buildParts() (err error) {
 	if n.overlay, err = overlay.Open(&n.cfg, n.dirs.RunDir, n.events); err != nil {
 		return err
 	}
-	n.overlay.FlowFile = filepath.Join(n.paths.RuntimeDir, "flows")
+	n.overlay.FlowFile = statedir.FlowFile(n.paths.RuntimeDir)
 	if n.proxies, err = proxies.Open(&n.cfg, n.overlay, n.dirs.RunDir); err != nil {
 		return err
 	}
@@ -223,7 +224,7 @@ func (n *Node) buildParts() (err error) {
 	}
 	n.proxies.TaskHosts = n.tasks.ProxyHosts
 	n.containers, err = containers.Open(containers.Config{
-		Dir: filepath.Join(n.dirs.RunDir, "stored"), Runner: n.tasks, Overlay: n.overlay, Images: n.images,
+		Dir: statedir.Stored.In(n.dirs.RunDir), Runner: n.tasks, Overlay: n.overlay, Images: n.images,
 		Cgroup: n.cgroup, Events: n.events, Log: n.log,
 		NewSwarm: func() error {
 			_, err := swarmBackend{n.cluster, n}.Init(swarm.InitRequest{})

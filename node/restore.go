@@ -12,12 +12,12 @@ import (
 	"slices"
 	"time"
 
-	"golang.org/x/sys/unix"
-
 	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/containerfs"
 	"github.com/ovnd/ovnd/internal/control/backup"
+	"github.com/ovnd/ovnd/internal/disk/atomicfile"
 	"github.com/ovnd/ovnd/internal/disk/inode"
+	"github.com/ovnd/ovnd/internal/disk/statedir"
 	"github.com/ovnd/ovnd/node/config"
 	"github.com/ovnd/ovnd/node/images"
 )
@@ -73,7 +73,7 @@ func Restore(ctx context.Context, cfg Config, archive io.Reader, unlockKey strin
 	if err != nil {
 		return Restored{}, err
 	}
-	job := restoreJob{cfg: &cfg, archive: r, images: im, clusterDir: dirs.ClusterDir(), staging: filepath.Join(dirs.RunDir, "restoring")}
+	job := restoreJob{cfg: &cfg, archive: r, images: im, clusterDir: dirs.ClusterDir(), staging: statedir.Restoring.In(dirs.RunDir)}
 	if err := job.run(ctx, unlockKey); err != nil {
 		return Restored{}, err
 	}
@@ -149,10 +149,10 @@ func (j *restoreJob) run(ctx context.Context, unlockKey string) (err error) {
 			return fmt.Errorf("this node has a volume %s already: restore with another --state-dir, or remove %s", name, filepath.Join(j.images.Volumes.Dir(), name))
 		}
 	}
-	if err := j.images.RemoveTree(j.staging); err != nil { // of an interrupted restore
+	if err := statedir.Restoring.Clear(j.staging, j.images.RemoveTree); err != nil { // of an interrupted restore
 		return err
 	}
-	defer func() { err = errors.Join(err, j.images.RemoveTree(j.staging)) }()
+	defer func() { err = errors.Join(err, statedir.Restoring.Clear(j.staging, j.images.RemoveTree)) }()
 	volumes, state := filepath.Join(j.staging, "volumes"), filepath.Join(j.staging, "swarm")
 	if err := os.MkdirAll(volumes, 0o700); err != nil {
 		return err
@@ -181,26 +181,24 @@ func (j *restoreJob) extract(ctx context.Context, dir string, in io.Reader) erro
 
 // commit moves the swarm last, so that no service starts without its volumes.
 func (j *restoreJob) commit(volumes, state string) error {
-	dir, err := os.Open(j.staging)
-	if err != nil {
+	if err := statedir.Swarm.Clear(j.clusterDir, os.RemoveAll); err != nil { // it may say that the node has left a swarm
 		return err
 	}
-	defer dir.Close()
-	if err := errors.Join(unix.Syncfs(int(dir.Fd())), inode.MkdirAll(j.images.Volumes.Dir())); err != nil {
+	if _, foreign := statedir.Swarm.Split(j.clusterDir); len(foreign) > 0 {
+		return fmt.Errorf("%s is not a file of ovnd: move it away, or restore with another --state-dir", foreign[0])
+	}
+	if err := errors.Join(inode.MkdirAll(j.images.Volumes.Dir()), atomicfile.SyncFileSystem(j.staging)); err != nil {
 		return err
 	}
 	for _, name := range j.archive.Manifest.Volumes {
-		if err := os.Rename(filepath.Join(volumes, name), filepath.Join(j.images.Volumes.Dir(), name)); err != nil {
+		if err := atomicfile.Rename(filepath.Join(volumes, name), filepath.Join(j.images.Volumes.Dir(), name)); err != nil {
 			return err
 		}
 	}
 	for i, c := range j.archive.Manifest.Copies {
-		if err := os.Rename(filepath.Join(volumes, c.As), filepath.Join(j.images.Volumes.Dir(), j.copies[i].As)); err != nil {
+		if err := atomicfile.Rename(filepath.Join(volumes, c.As), filepath.Join(j.images.Volumes.Dir(), j.copies[i].As)); err != nil {
 			return err
 		}
 	}
-	if err := os.RemoveAll(j.clusterDir); err != nil { // it may say that the node has left a swarm
-		return err
-	}
-	return os.Rename(state, j.clusterDir)
+	return atomicfile.Rename(state, j.clusterDir)
 }

@@ -39,7 +39,6 @@ func (n *Node) Status(ctx context.Context) (types.Status, error) {
 
 // addLimits adds to a status what can run out, and the warnings about it.
 func (n *Node) addLimits(st *types.Status) {
-	_ = n.disk.Check() // so that the warnings know of a used-up quota
 	st.Limits = limits.Current()
 	st.Warnings = n.withShortages(st.Warnings, st.Limits)
 }

@@ -3,8 +3,8 @@ package node
 import (
 	"errors"
 	"log/slog"
-	"path/filepath"
 
+	"github.com/ovnd/ovnd/internal/disk/statedir"
 	"github.com/ovnd/ovnd/internal/disk/swarmdir"
 	"github.com/ovnd/ovnd/internal/guest"
 	"github.com/ovnd/ovnd/node/config"
@@ -28,7 +28,7 @@ func CleanUp(paths Paths, leave bool) (found Leftovers, err error) {
 		if err != nil || !leave {
 			return err
 		}
-		if dir := filepath.Join(dirs.RunDir, "guest"); guest.HasState(dir) {
+		if dir := statedir.Guest.In(dirs.RunDir); guest.HasState(dir) {
 			return guest.Forget(dir)
 		}
 		return errors.Join(swarmdir.Clear(dirs.ClusterDir()), swarmdir.MarkLeft(dirs.ClusterDir()))

@@ -1,6 +1,7 @@
 package plugin
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -9,6 +10,8 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+
+	"github.com/ovnd/ovnd/internal/disk/atomicfile"
 )
 
 const (
@@ -232,16 +235,16 @@ func systemPlugins(dir string) (links []file) {
 }
 
 func (f file) write() error {
-	if err := os.MkdirAll(filepath.Dir(f.path), 0o755); err != nil { //nolint:gosec // as the engines create it
+	if err := atomicfile.MkdirAll(filepath.Dir(f.path), 0o755); err != nil { // as the engines create it
 		return err
 	}
 	if err := os.Remove(f.path); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 	if f.link != "" {
-		return os.Symlink(f.link, f.path)
+		return cmp.Or(os.Symlink(f.link, f.path), atomicfile.Sync(filepath.Dir(f.path)))
 	}
-	return os.WriteFile(f.path, []byte(f.text), f.mode)
+	return atomicfile.WriteMode(f.path, []byte(f.text), f.mode)
 }
 
 // listPath returns the path of the list of files that were written for an engine.
@@ -259,10 +262,10 @@ func readList(path string) ([]string, error) {
 }
 
 func writeList(path string, files []string) error {
-	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil { //nolint:gosec // nothing secret
+	if err := atomicfile.MkdirAll(filepath.Dir(path), 0o755); err != nil { // nothing secret
 		return err
 	}
-	return os.WriteFile(path, []byte(strings.Join(files, "\n")+"\n"), 0o644) //nolint:gosec // nothing secret
+	return atomicfile.WriteMode(path, []byte(strings.Join(files, "\n")+"\n"), 0o644) // nothing secret
 }
 
 func removeFiles(paths []string) (removed []string, err error) {

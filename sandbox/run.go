@@ -228,5 +228,5 @@ func startShimWith(ids *container.IDs, cfg protocol.Config, cmd Command, more []
 // forwards packets. The task's command has another session, with an ordinary share.
 func yieldCPU(pid int) {
 	const nice = "5"
-	_ = os.WriteFile(fmt.Sprintf("/proc/%d/autogroup", pid), []byte(nice), 0) // fails on kernels without autogroups
+	_ = os.WriteFile(fmt.Sprintf("/proc/%d/autogroup", pid), []byte(nice), 0) //nolint:forbidigo // in /proc; fails on kernels without autogroups
 }

@@ -11,6 +11,7 @@ const (
 // Codes of a [Warning]. docs/health.md describes them.
 const (
 	WarnNoNetwork          = "no-network"
+	WarnNoAddress          = "no-address"
 	WarnNoManager          = "no-manager"
 	WarnCertificate        = "certificate"
 	WarnNoLeader           = "no-leader"
@@ -41,6 +42,8 @@ const (
 	WarnDescriptors        = "descriptors-short"
 	WarnMemory             = "memory-short"
 	WarnDiskFull           = "disk-full"
+	WarnDiskFailed         = "disk-failed"
+	WarnDamagedFile        = "damaged-file"
 	WarnStandIn            = "stand-in-address"
 	WarnUnsupportedTraffic = "unsupported-traffic"
 )

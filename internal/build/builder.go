@@ -13,6 +13,7 @@ import (
 	cerrdefs "github.com/containerd/errdefs"
 
 	"github.com/ovnd/ovnd/image"
+	"github.com/ovnd/ovnd/internal/disk/statedir"
 	"github.com/ovnd/ovnd/internal/imagefs/buildcache"
 	"github.com/ovnd/ovnd/internal/imagefs/layers"
 	"github.com/ovnd/ovnd/internal/model"
@@ -72,7 +73,7 @@ type Builder struct {
 
 // New returns a builder, and removes the files of builds that a killed node has left.
 func New(cfg Config) *Builder {
-	if err := cfg.Store.RemoveTree(cfg.Dir); err != nil {
+	if err := statedir.Builds.Clear(cfg.Dir, cfg.Store.RemoveTree); err != nil {
 		cfg.Log.Warn("cannot remove the files of interrupted builds: they only take disk space", "error", err)
 	}
 	return &Builder{cfg: cfg, cache: cfg.Store.BuildCache()}
@@ -90,7 +91,7 @@ func (b *Builder) Begin(ctx context.Context, c Client) (*Job, error) {
 	if err := os.MkdirAll(b.cfg.Dir, 0o700); err != nil {
 		return nil, err
 	}
-	dir, err := os.MkdirTemp(b.cfg.Dir, "")
+	dir, err := os.MkdirTemp(b.cfg.Dir, statedir.BuildPrefix)
 	if err != nil {
 		return nil, err
 	}

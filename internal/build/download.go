@@ -42,7 +42,7 @@ func (j *Job) download(op *pb.SourceOp, v *vertex) (dir string, err error) {
 	if name == "/" {
 		name = "download"
 	}
-	f, err := os.OpenFile(filepath.Join(dir, name), os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+	f, err := os.OpenFile(filepath.Join(dir, name), os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600) //nolint:forbidigo // temporary
 	if err != nil {
 		return "", err
 	}

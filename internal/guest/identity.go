@@ -52,10 +52,22 @@ func HasState(dir string) bool {
 	return err == nil
 }
 
+// CheckState returns an error if a directory has an identity that cannot be used.
+func CheckState(dir string) error {
+	if err := (&identity{dir: dir}).load(); err != nil && HasState(dir) {
+		return unreadable(dir, err)
+	}
+	return nil
+}
+
+func unreadable(dir string, err error) error {
+	return fmt.Errorf("%s: %w: join again with an invitation", filepath.Join(dir, stateFile), err)
+}
+
 // Forget removes the identity in a directory, if it has one.
 func Forget(dir string) error {
 	for _, file := range []string{joinFile, stateFile} {
-		if err := os.Remove(filepath.Join(dir, file)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		if err := atomicfile.Remove(filepath.Join(dir, file)); err != nil {
 			return err
 		}
 	}
@@ -91,7 +103,7 @@ func openIdentity(cfg *Config) (*identity, error) {
 	case errors.Is(err, fs.ErrNotExist):
 		return nil, invalid(errors.New(`a guest needs an invitation: "ovnd invite create" prints one on a manager`))
 	case err != nil:
-		return nil, fmt.Errorf("%s: %w: join again with an invitation", filepath.Join(cfg.Dir, stateFile), err)
+		return nil, unreadable(cfg.Dir, err)
 	}
 	if len(cfg.Managers) > 0 {
 		id.state.Entries = nil
@@ -115,6 +127,8 @@ func (id *identity) load() (err error) {
 	if id.state, err = id.read(stateFile); err == nil {
 		id.saved = id.state.encode()
 		id.state.Entries = slices.DeleteFunc(id.state.Entries, tokentext.Contains) // older versions took a token for an address
+	} else if last, joinErr := id.read(joinFile); joinErr == nil && errors.As(err, new(*json.SyntaxError)) {
+		id.state, err = last, nil // the managers know its key, and send the rest again
 	}
 	return err
 }
@@ -137,14 +151,13 @@ func (id *identity) read(file string) (state, error) {
 	return s, nil
 }
 
-// write stores a file with one of package atomicfile's functions.
-func (id *identity) write(file string, b []byte, write func(string, []byte) error) error {
+func (id *identity) write(file string, b []byte) error {
 	if id.dir == "" {
 		return nil
 	}
-	err := localsock.MkdirPrivate(id.dir)
+	err := atomicfile.MkdirWith(id.dir, localsock.MkdirPrivate)
 	if err == nil {
-		err = write(filepath.Join(id.dir, file), b)
+		err = atomicfile.Write(filepath.Join(id.dir, file), b)
 	}
 	if err != nil {
 		return fmt.Errorf("save the guest's identity: %w", err)
@@ -182,7 +195,7 @@ func (id *identity) nextKeyLocked() error {
 	}
 	id.state.Key, id.fresh = make([]byte, ed25519.SeedSize), true
 	rand.Read(id.state.Key)
-	return id.write(joinFile, id.state.encode(), atomicfile.WriteSynced)
+	return id.write(joinFile, id.state.encode())
 }
 
 // renew replaces a saved key whose access has ended, if there is a token to join with.
@@ -286,7 +299,7 @@ func (id *identity) saveLocked() error {
 	if slices.Equal(b, id.saved) {
 		return nil
 	}
-	if err := id.write(stateFile, b, atomicfile.Write); err != nil {
+	if err := id.write(stateFile, b); err != nil {
 		return err
 	}
 	id.saved = b

@@ -29,3 +29,6 @@ func NodeWarnings(node swarm.Node) []string {
 	}
 	return lines
 }
+
+// DiskWarning begins the warning of a node that cannot start tasks because of its disk. Managers look for it.
+const DiskWarning = "The disk of "

@@ -64,7 +64,7 @@ func (k *keeper) save() {
 	}
 	b, err := json.Marshal(savedState{Nonce: k.nonce[:], Records: k.records})
 	if err == nil {
-		err = atomicfile.Write(k.cfg.StateFile, b)
+		err = atomicfile.WriteCache(k.cfg.StateFile, b)
 	}
 	if err != nil {
 		k.log.Warn("cannot save the port mappings: after a crash the router may keep them", "error", err)

@@ -3,7 +3,6 @@ package config
 import (
 	"log/slog"
 	"net/netip"
-	"path/filepath"
 	"time"
 
 	"github.com/moby/moby/api/types/swarm"
@@ -150,7 +149,7 @@ const (
 type Paths statedir.Paths
 
 // clusterDir returns the subdirectory that belongs to package cluster.
-func clusterDir(stateDir string) string { return filepath.Join(stateDir, "swarm") }
+func clusterDir(stateDir string) string { return statedir.Swarm.In(stateDir) }
 
 // HasSwarm reports whether the node is in a swarm according to its state directory. It
 // then stays in that swarm when it starts.
@@ -164,14 +163,19 @@ func (p Paths) ForgetLeft() error { return swarmdir.ForgetLeft(clusterDir(p.Stat
 // tells it to join, ephemeral or not.
 func (p Paths) Joined(cfg *Config) bool {
 	dir := p.StateDir
-	if ephemeral := p.ephemeralDir(); statedir.IsOwn(ephemeral) {
-		dir = ephemeral
+	if p.hasEphemeral() {
+		dir = p.ephemeralDir()
 	}
 	return swarmdir.HasJoined(clusterDir(dir), cfg.JoinToken, cfg.JoinAddr)
 }
 
 // ephemeralDir holds the state of an ephemeral node while it runs.
-func (p Paths) ephemeralDir() string { return filepath.Join(p.StateDir, "ephemeral") }
+func (p Paths) ephemeralDir() string { return statedir.Ephemeral.In(p.StateDir) }
+
+func (p Paths) hasEphemeral() bool {
+	own, _ := statedir.Root.Split(p.ephemeralDir())
+	return len(own) > 0
+}
 
 // runDir returns the directory for the state of one run.
 func (cfg *Config) runDir(p Paths) string {

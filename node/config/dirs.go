@@ -1,6 +1,7 @@
 package config
 
 import (
+	"encoding/hex"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -11,6 +12,7 @@ import (
 	"syscall"
 
 	"github.com/ovnd/ovnd/image"
+	"github.com/ovnd/ovnd/internal/disk/atomicfile"
 	"github.com/ovnd/ovnd/internal/disk/inode"
 	"github.com/ovnd/ovnd/internal/disk/reserve"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
@@ -29,6 +31,8 @@ type Folders struct {
 	ImageDir string
 	// Installation is an ID that is the same for all runs over one state directory.
 	Installation string
+	// Disk watches the disks of these directories. It is for the node: its type is internal.
+	Disk *reserve.Watch
 
 	cfg    *Config
 	lock   *statedir.Lock
@@ -66,16 +70,23 @@ func (f *Folders) prepare() (err error) {
 	if err := f.discard(f.ephemeralDir()); err != nil {
 		return err
 	}
-	if f.Installation, err = installationID(filepath.Join(f.StateDir, "id")); err != nil {
+	if f.cfg.Ephemeral {
+		atomicfile.SkipSyncs(f.StateDir)
+	}
+	if f.Installation, err = installationID(statedir.ID.In(f.StateDir), f.user.imageDirID(f.Paths)); err != nil {
 		return err
 	}
 	if err := f.openImageDir(); err != nil {
 		return err
 	}
+	f.Disk = reserve.NewWatch(f.StateDir, f.ImageDir)
 	inode.StopInheritance(f.StateDir)
 	inode.StopInheritance(f.ImageDir)
 	if !reserve.Fill(f.StateDir) {
 		f.cfg.Log.Warn(`the disk is full: free space, for example with "ovnd image prune"`, "directory", f.StateDir)
+	}
+	if !atomicfile.IsTemporary(f.StateDir) {
+		reserve.HoldInodes(f.StateDir)
 	}
 	f.Protect()
 	f.preventCleanup()
@@ -87,7 +98,7 @@ func (f *Folders) openImageDir() error {
 	if f.cfg.ImageDir == "" {
 		return nil
 	}
-	dir := filepath.Join(f.cfg.ImageDir, imageDirPrefix+f.Installation[:12])
+	dir := filepath.Join(f.cfg.ImageDir, imageDirPrefix+f.Installation[:min(len(f.Installation), 12)])
 	ephemeral := dir + "-ephemeral"
 	if statedir.IsOwn(ephemeral) {
 		if err := f.discard(ephemeral); err != nil {
@@ -97,7 +108,10 @@ func (f *Folders) openImageDir() error {
 	if f.cfg.Ephemeral {
 		dir = ephemeral
 	}
-	if err := ownImageDir(dir); err != nil {
+	if atomicfile.IsTemporary(f.StateDir) {
+		atomicfile.SkipSyncs(dir)
+	}
+	if err := atomicfile.MkdirWith(dir, ownImageDir); err != nil {
 		return err
 	}
 	f.ImageDir = dir
@@ -113,7 +127,7 @@ func (f *Folders) discard(dir string) error {
 	}
 	aside := dir + ".old-" + randomid.New()[:8]
 	f.cfg.Log.Warn("cannot remove the files of an ephemeral node: they only take disk space", "directory", aside, "error", err)
-	return os.Rename(dir, aside)
+	return atomicfile.Rename(dir, aside)
 }
 
 // Close unlocks the directories. It removes the state of an ephemeral node.
@@ -124,6 +138,8 @@ func (f *Folders) Close() {
 	for _, dir := range f.locked {
 		dir.Close() // nil only returns an error
 	}
+	atomicfile.ResumeSyncs(f.StateDir) // this process may run a lasting node here next
+	atomicfile.ResumeSyncs(f.ImageDir)
 	f.lock.Close()
 }
 
@@ -133,26 +149,30 @@ func (f *Folders) ClusterDir() string { return clusterDir(f.RunDir) }
 // Private returns the directories that tasks must not see, inner ones first.
 func (f *Folders) Private() []string { return f.user.private(f.Paths) }
 
-// removeTrees removes directories, including files that belong to other users of containers.
+// removeTrees removes the directories of an ephemeral node, including files that belong to other users of containers.
 func removeTrees(dirs ...string) (err error) {
 	var users image.Users
 	if ids, err := container.FindIDs(); err == nil {
 		users = ids
 	}
 	for _, dir := range slices.Compact(dirs) {
-		err = errors.Join(err, image.RemoveTreeOf(users, dir))
+		err = errors.Join(err, statedir.Root.Clear(dir, func(path string) error { return image.RemoveTreeOf(users, path) }))
 	}
 	return err
 }
 
-// installationID reads the ID in a file, or generates one and writes it.
-func installationID(path string) (string, error) {
-	data, err := os.ReadFile(path)
-	if err == nil && len(data) > 0 {
-		return strings.TrimSpace(string(data)), nil
+// installationID reads the ID in a file. If that is missing or damaged, it generates one that begins with prefix.
+func installationID(path, prefix string) (string, error) {
+	const digits = 32
+	data, _ := os.ReadFile(path) // Write reports a file that cannot be used
+	id := strings.TrimSpace(string(data))
+	if statedir.HasForeignText(path) {
+		return id, nil // as earlier releases have taken it
 	}
-	id := randomid.New()[:32]
-	if err := os.WriteFile(path, []byte(id+"\n"), 0o600); err != nil {
+	if _, err := hex.DecodeString(id); err != nil || len(id) < digits {
+		id = (prefix + randomid.New())[:digits]
+	}
+	if err := atomicfile.Write(path, []byte(id+"\n")); err != nil {
 		return "", fmt.Errorf("state directory: %w", err)
 	}
 	return id, nil

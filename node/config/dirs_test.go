@@ -85,7 +85,7 @@ func TestHolder(t *testing.T) {
 	f.Close()
 	// A killed node leaves a file with its process ID, which another process may now
 	// have.
-	if err := os.WriteFile(filepath.Join(p.StateDir, statedir.LockFile), []byte("1\n/run\n"), 0o600); err != nil {
+	if err := os.WriteFile(statedir.LockFile.In(p.StateDir), []byte("1\n/run\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := p.Holder(); !errors.Is(err, os.ErrNotExist) {
@@ -155,11 +155,11 @@ func TestPrivateDir(t *testing.T) {
 
 func TestInstallationID(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "id")
-	first, err := installationID(path)
+	first, err := installationID(path, "")
 	if err != nil || len(first) != 32 {
 		t.Fatalf("%q, %v", first, err)
 	}
-	if second, err := installationID(path); err != nil || second != first {
+	if second, err := installationID(path, ""); err != nil || second != first {
 		t.Errorf("second run: %q, %v, want %q", second, err, first)
 	}
 }

@@ -4,9 +4,9 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"path/filepath"
 	"slices"
 
+	"github.com/ovnd/ovnd/internal/disk/statedir"
 	"github.com/ovnd/ovnd/node/internal/jsonfile"
 )
 
@@ -17,9 +17,6 @@ type identity struct {
 	Labels   map[string]string
 }
 
-// identityFile is in a node's state directory.
-const identityFile = "identity.json"
-
 // hostnames returns the host names of this user's other nodes.
 func (u userDirs) hostnames(own Paths) (names []string) {
 	for _, f := range u.list() {
@@ -28,7 +25,7 @@ func (u userDirs) hostnames(own Paths) (names []string) {
 		}
 		for _, dir := range []string{f.StateDir, (Paths{StateDir: f.StateDir}).ephemeralDir()} {
 			var other identity
-			if err := jsonfile.Load(filepath.Join(dir, identityFile), &other); err == nil && other.Hostname != "" {
+			if err := jsonfile.Load(statedir.Identity.In(dir), &other); err == nil && other.Hostname != "" {
 				names = append(names, other.Hostname)
 			}
 		}
@@ -49,9 +46,9 @@ func freeName(host string, taken []string) string {
 // loadIdentity sets the host name and labels of the last run if the configuration has
 // none.
 func (f *Folders) loadIdentity() error {
-	file := filepath.Join(f.RunDir, identityFile)
-	var last identity
-	if err := jsonfile.Load(file, &last); err != nil {
+	file := statedir.Identity.In(f.RunDir)
+	last, err := jsonfile.LoadOrSetAside[identity](file)
+	if err != nil {
 		f.cfg.Log.Warn("cannot load the host name and labels of the last run", "error", err)
 	}
 	if f.cfg.Hostname == "" {

@@ -4,7 +4,6 @@ import (
 	"log/slog"
 	"maps"
 	"os"
-	"path/filepath"
 	"testing"
 
 	"github.com/ovnd/ovnd/internal/disk/statedir"
@@ -20,7 +19,7 @@ func TestNamesOnOneMachine(t *testing.T) {
 	for i, want := range []string{host, host + "-2", host + "-3"} {
 		dir := t.TempDir()
 		n := &Folders{cfg: &Config{Log: slog.New(slog.DiscardHandler)}, RunDir: dir, Paths: Paths{StateDir: dir, RuntimeDir: dir}, user: directories}
-		if err := os.WriteFile(filepath.Join(dir, statedir.LockFile), nil, 0o600); err != nil {
+		if err := os.WriteFile(statedir.LockFile.In(dir), nil, 0o600); err != nil {
 			t.Fatal(err)
 		}
 		if err := directories.add(n.Paths, ""); err != nil {

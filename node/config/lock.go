@@ -13,6 +13,7 @@ var ErrRunning = errors.New("a node is already running")
 
 // lockDirs creates the node's directories, locks them, and records this machine there.
 func lockDirs(p Paths) (*statedir.Lock, error) {
+	reserve.ReleaseInodes(p.StateDir)
 	lock, err := statedir.Paths(p).Lock(ErrRunning)
 	if other := p.OtherMachine(); other != "" && errors.Is(err, ErrRunning) {
 		return nil, fmt.Errorf("%w on another machine, %s, with the same state directory %s: give this machine a directory of its own with --state-dir", ErrRunning, other, p.StateDir)

@@ -2,9 +2,9 @@ package config
 
 import (
 	"os"
-	"path/filepath"
 	"strings"
 
+	"github.com/ovnd/ovnd/internal/disk/statedir"
 	"github.com/ovnd/ovnd/node/internal/jsonfile"
 )
 
@@ -32,9 +32,9 @@ func (m machine) same(o machine) bool {
 	return m.ID == o.ID && sameSystem
 }
 
-func machineFile(stateDir string) string { return filepath.Join(stateDir, "machine.json") }
+func machineFile(stateDir string) string { return statedir.Machine.In(stateDir) }
 
-func saveMachine(p Paths) error { return jsonfile.Save(machineFile(p.StateDir), thisMachine()) }
+func saveMachine(p Paths) error { return jsonfile.SaveCache(machineFile(p.StateDir), thisMachine()) }
 
 // OtherMachine returns the host name of the machine on which the node of these
 // directories runs, or ran last, if that is not this machine; otherwise "".

@@ -1,9 +1,6 @@
 package config
 
 import (
-	"os"
-	"path/filepath"
-
 	"github.com/ovnd/ovnd/internal/disk/statedir"
 )
 
@@ -11,15 +8,15 @@ import (
 // a killed ephemeral node has left, if there are any. It then removes these, and reports that. It does
 // nothing if no node has ever run here. The error wraps [ErrRunning] if one runs.
 func (p Paths) Reclaim(clean func(*Folders) error) (ephemeral bool, err error) {
-	if _, err := os.Stat(filepath.Join(p.StateDir, statedir.LockFile)); err != nil {
-		return false, nil //nolint:nilerr // no node has run here
+	if !statedir.IsNode(p.StateDir) {
+		return false, nil
 	}
 	lock, err := statedir.Paths(p).Lock(ErrRunning)
 	if err != nil {
 		return false, err
 	}
 	defer lock.Close()
-	if ephemeral = statedir.IsOwn(p.ephemeralDir()); ephemeral {
+	if ephemeral = p.hasEphemeral(); ephemeral {
 		if err := clean(&Folders{Paths: p, RunDir: p.ephemeralDir()}); err != nil {
 			return false, err
 		}

@@ -30,15 +30,14 @@ func (u userDirs) add(p Paths, images string) error {
 	if err := os.MkdirAll(u.dir, 0o700); err != nil {
 		return err
 	}
-	sum := sha256.Sum256([]byte(p.StateDir))
-	return jsonfile.Save(filepath.Join(u.dir, hex.EncodeToString(sum[:16])+jsonfile.Suffix), statedir.NodeDirs{StateDir: p.StateDir, RuntimeDir: p.RuntimeDir, Images: images})
+	return jsonfile.SaveCache(u.file(p), statedir.NodeDirs{StateDir: p.StateDir, RuntimeDir: p.RuntimeDir, Images: images})
 }
 
 // list returns the directories of all nodes. It forgets nodes whose state directory was
 // deleted or is used for something else now.
 func (u userDirs) list() (list []statedir.NodeDirs) {
 	for file, f := range statedir.ReadNodes(u.dir) {
-		if _, err := os.Lstat(filepath.Join(f.StateDir, statedir.LockFile)); errors.Is(err, os.ErrNotExist) {
+		if _, err := os.Lstat(statedir.LockFile.In(f.StateDir)); errors.Is(err, os.ErrNotExist) {
 			_ = os.Remove(file) // the next call tries again
 			continue
 		}
@@ -48,6 +47,22 @@ func (u userDirs) list() (list []statedir.NodeDirs) {
 		}
 	}
 	return list
+}
+
+// imageDirID returns the part of a node's ID that its directory below Config.ImageDir was last named after, or "". With
+// it a node that has lost its ID keeps its images.
+func (u userDirs) imageDirID(p Paths) string {
+	var last statedir.NodeDirs
+	if jsonfile.Load(u.file(p), &last) != nil || last.Images == "" {
+		return ""
+	}
+	id, _, _ := strings.Cut(strings.TrimPrefix(filepath.Base(last.Images), imageDirPrefix), "-")
+	return id
+}
+
+func (u userDirs) file(p Paths) string {
+	sum := sha256.Sum256([]byte(p.StateDir))
+	return filepath.Join(u.dir, hex.EncodeToString(sum[:16])+jsonfile.Suffix)
 }
 
 // private returns the directories that tasks must not see, inner ones first: those of

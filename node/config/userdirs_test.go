@@ -55,7 +55,7 @@ func TestUserDirs(t *testing.T) {
 	if err := os.RemoveAll(removed.StateDir); err != nil {
 		t.Fatal(err)
 	}
-	if err := os.Remove(filepath.Join(reused.StateDir, statedir.LockFile)); err != nil {
+	if err := os.Remove(statedir.LockFile.In(reused.StateDir)); err != nil {
 		t.Fatal(err)
 	}
 	want := []string{own.RuntimeDir, other.RuntimeDir, images, own.StateDir, other.StateDir, u.dir}

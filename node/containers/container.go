@@ -2,6 +2,7 @@ package containers
 
 import (
 	"context"
+	"fmt"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -109,13 +110,22 @@ func (c *Container) record() *record {
 	return rec
 }
 
+// saveLocked writes the record for a change of state, which goes on if the disk fails.
 func (c *Container) saveLocked() {
-	if c.removal == removalDone {
-		return
-	}
-	if err := jsonfile.Update(c.store.recordFile(c.id), &c.rec); err != nil {
+	if err := c.commitLocked(); err != nil {
 		c.store.log.Warn("cannot save the record of a container", "container", c.rec.Name, "error", err)
 	}
+}
+
+// commitLocked writes the record for a client's change of the settings.
+func (c *Container) commitLocked() error {
+	if c.removal == removalDone {
+		return nil
+	}
+	if err := jsonfile.Update(c.store.recordFile(c.id), &c.rec); err != nil {
+		return fmt.Errorf("container %s has changed, but a restart of the node would undo that: %w", c.rec.Name, err)
+	}
+	return nil
 }
 
 func (c *Container) publish(action events.Action, attributes map[string]string) {

@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/containerfs"
+	"github.com/ovnd/ovnd/internal/disk/atomicfile"
 	"github.com/ovnd/ovnd/internal/util/syncs"
 	"github.com/ovnd/ovnd/node/images"
 	"github.com/ovnd/ovnd/node/workload"
@@ -146,7 +147,15 @@ func (s *Store) ExtractFiles(ctx context.Context, id, path string, r io.Reader, 
 		return err
 	}
 	defer done()
-	return s.fileError(s.cfg.Images.FileWorker().Extract(ctx, root, path, r, keepKind), id, path)
+	if err := s.cfg.Images.FileWorker().Extract(ctx, root, path, r, keepKind); err != nil {
+		return s.fileError(err, id, path)
+	}
+	for _, dir := range []string{s.cfg.Images.FilesDir(id), s.cfg.Images.Volumes.Dir()} {
+		if err := atomicfile.SyncFileSystem(dir); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+	}
+	return nil
 }
 
 // readOnly reports whether a path is in a read-only root, and on no writable mount.

@@ -140,11 +140,12 @@ func (s *Store) UpdateContainer(id string, req container.UpdateConfig) ([]string
 		return nil, err
 	}
 	c.rec.HostConfig = &hc
-	c.saveLocked()
+	unsaved := c.commitLocked()
 	if !changed || c.task == nil {
-		return warnings, nil
+		return warnings, unsaved
 	}
 	applied, err := c.task.SetLimits(limitsOf(&hc.Resources))
+	err = cmp.Or(err, unsaved)
 	if !applied || req.CpusetCpus != "" {
 		warnings = append(warnings, "The new limits apply from the container's next start.")
 	}

@@ -28,8 +28,7 @@ func (s *Store) RemoveLink(id, alias string) error {
 	}
 	hc.Links = slices.Delete(slices.Clone(hc.Links), i, i+1)
 	c.rec.HostConfig = &hc
-	c.saveLocked()
-	return nil
+	return c.commitLocked()
 }
 
 // linkNames returns the names in links, with the containers that they refer to.

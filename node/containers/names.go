@@ -55,17 +55,17 @@ func (s *Store) RenameContainer(id, name string) error {
 		return err
 	}
 	old, err := s.rename(c, name)
-	if err != nil {
+	if old == "" {
 		return err
 	}
 	if _, t := c.snapshot(); t != nil {
 		c.warn("announce its new name", t.Rename(name))
 	}
 	c.publish(events.ActionRename, map[string]string{"oldName": "/" + old})
-	return nil
+	return err
 }
 
-// rename changes the name in the table and the record.
+// rename changes the name in the table and the record. old is empty if the name has stayed.
 func (s *Store) rename(c *Container, name string) (old string, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -80,8 +80,7 @@ func (s *Store) rename(c *Container, name string) (old string, err error) {
 	old, c.rec.Name = c.rec.Name, name
 	delete(s.byName, old)
 	s.byName[name] = c
-	c.saveLocked()
-	return old, nil
+	return old, c.commitLocked()
 }
 
 // Words for generated container names.

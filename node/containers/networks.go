@@ -128,8 +128,7 @@ func (s *Store) ConnectContainer(ctx context.Context, nw network.Network, id str
 		hc.NetworkMode = "" // from now on it has networks
 	}
 	c.rec.Networks, c.rec.HostConfig = networks, &hc
-	c.saveLocked()
-	return nil
+	return c.commitLocked()
 }
 
 // DisconnectContainer implements api.StoredContainers.
@@ -151,10 +150,10 @@ func (s *Store) DisconnectContainer(ctx context.Context, nw network.Network, id 
 	delete(networks, nw.Name)
 	c.mu.Lock()
 	c.rec.Networks = networks
-	c.saveLocked()
+	err = c.commitLocked()
 	c.mu.Unlock()
 	if t == nil {
-		return nil
+		return err
 	}
-	return t.Disconnect(ctx, nw.ID)
+	return cmp.Or(t.Disconnect(ctx, nw.ID), err)
 }

@@ -2,10 +2,7 @@ package containers
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"io/fs"
-	"os"
 	"slices"
 
 	cerrdefs "github.com/containerd/errdefs"
@@ -13,6 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/cluster"
+	"github.com/ovnd/ovnd/internal/disk/atomicfile"
 )
 
 // RemoveContainer implements api.StoredContainers.
@@ -30,8 +28,7 @@ func (s *Store) RemoveContainer(ctx context.Context, id string, force, volumes b
 		c.removal = removalNone
 		return fmt.Errorf("cannot remove container %q: could not kill container: %w", "/"+c.rec.Name, err)
 	}
-	c.delete(volumes)
-	return nil
+	return c.delete(volumes)
 }
 
 // beginRemoval returns an error if a client may not remove the container now.
@@ -52,13 +49,14 @@ func (c *Container) beginRemoval(force bool) error {
 }
 
 // delete removes a stopped container. Only the caller that has begun its removal may call it.
-func (c *Container) delete(volumes bool) {
+func (c *Container) delete(volumes bool) error {
 	c.op.Lock() // wait for a start that has just failed, or a copy of its files
 	defer c.op.Unlock()
 	s, rec := c.store, c.record()
 	c.console.end()
-	if err := c.removeRecord(); !errors.Is(err, fs.ErrNotExist) { // first: after a crash it is complete or gone
-		c.warn("remove its record", err)
+	err := c.removeRecord() // first: after a crash it is complete or gone
+	if err != nil {
+		err = fmt.Errorf("container %s may be back after a restart of the node: %w", rec.Name, err)
 	}
 	c.warn("remove its log", s.cfg.Runner.RemoveFiles(c.id, logLimits(rec.HostConfig.LogConfig)))
 	s.forget(c)
@@ -68,6 +66,7 @@ func (c *Container) delete(volumes bool) {
 	}
 	c.publish(events.ActionDestroy, nil)
 	close(c.removed)
+	return err
 }
 
 // removeRecord deletes the container's record for good.
@@ -75,7 +74,7 @@ func (c *Container) removeRecord() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.removal = removalDone
-	return os.Remove(c.store.recordFile(c.id))
+	return atomicfile.Remove(c.store.recordFile(c.id))
 }
 
 // forget takes a container out of the table.

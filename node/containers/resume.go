@@ -137,6 +137,7 @@ func (s *Store) Resume(ctx context.Context) {
 	for _, c := range s.all() {
 		c.awaitAdoption(waiting)
 		c.mu.Lock()
+		c.recordLostRunLocked()
 		remove := c.state == stateStopped && c.rec.HostConfig.AutoRemove && !c.rec.StartedAt.IsZero() && c.beginRemovalLocked()
 		wasPlanned := c.timer != nil && c.timer.Stop() // it has ended while no node ran
 		if wasPlanned || c.becomeResumedLocked() {
@@ -144,12 +145,23 @@ func (s *Store) Resume(ctx context.Context) {
 		}
 		c.mu.Unlock()
 		if remove {
-			c.delete(true)
+			c.warn("remove it", c.delete(true))
 		}
 	}
 	slices.SortFunc(start, func(a, b *Container) int { return a.record().StartedAt.Compare(b.record().StartedAt) })
 	for _, c := range start {
 		c.restart()
+	}
+}
+
+// recordLostRunLocked gives an exit status to a container that was running when the power failed, if the record of its
+// task is lost too. Status 0 would keep the restart policy on-failure from starting it.
+func (c *Container) recordLostRunLocked() {
+	const exitUnknown = 255 // as in Docker
+	if rec := &c.rec; c.state == stateStopped && rec.Up && rec.Exit == (api.ExitStatus{}) {
+		rec.FinishedAt, rec.Ports, rec.Stopping = time.Now(), nil, nil
+		rec.Exit = api.ExitStatus{Code: exitUnknown, FinishedAt: rec.FinishedAt}
+		c.saveLocked()
 	}
 }
 

@@ -82,7 +82,7 @@ func (c *Container) start(ctx context.Context) error {
 	remove := c.exited(exit)
 	c.op.Unlock()
 	if remove {
-		c.delete(true)
+		c.warn("remove it", c.delete(true))
 	}
 	return err
 }
@@ -174,7 +174,7 @@ func (c *Container) supervise(t *workload.Task, output <-chan struct{}) {
 	exit := t.Exit()
 	c.warn("remove its task", t.Remove())
 	if c.exited(exit) {
-		c.delete(true)
+		c.warn("remove it", c.delete(true))
 	}
 }
 

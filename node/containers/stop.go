@@ -51,7 +51,7 @@ func (c *Container) finishRestart() {
 	remove := ended && c.rec.HostConfig.AutoRemove && c.beginRemovalLocked()
 	c.mu.Unlock()
 	if remove {
-		c.delete(true)
+		c.warn("remove it", c.delete(true))
 	}
 }
 
@@ -162,6 +162,7 @@ func (s *Store) ContainerWait(id string, condition container.WaitCondition) (fun
 				return api.ExitStatus{}, ctx.Err()
 			}
 		case active || condition != container.WaitConditionNotRunning:
+			defer c.record()     // it waits for the mutex, and so until the exit status is on the disk
 			return run.wait(ctx) // as in Docker, this is the end even if it restarts
 		}
 		exit := c.record().Exit

@@ -17,6 +17,7 @@ import (
 	cerrdefs "github.com/containerd/errdefs"
 
 	"github.com/ovnd/ovnd/api"
+	"github.com/ovnd/ovnd/internal/disk/atomicfile"
 	"github.com/ovnd/ovnd/node/images"
 	"github.com/ovnd/ovnd/node/internal/jsonfile"
 	"github.com/ovnd/ovnd/node/overlay"
@@ -68,7 +69,7 @@ var (
 // Open loads the containers of earlier runs of the node.
 func Open(cfg Config) (*Store, error) {
 	s := &Store{cfg: cfg, log: cfg.Log, tasks: cfg.Runner.Backend(), byID: make(map[string]*Container), byName: make(map[string]*Container)}
-	if err := os.MkdirAll(cfg.Dir, 0o700); err != nil {
+	if err := atomicfile.MkdirAll(cfg.Dir, 0o700); err != nil {
 		return nil, fmt.Errorf("state directory: %w", err)
 	}
 	entries, err := os.ReadDir(cfg.Dir)

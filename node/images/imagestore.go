@@ -8,6 +8,8 @@ import (
 
 	"github.com/ovnd/ovnd/containerfs"
 	"github.com/ovnd/ovnd/image"
+	"github.com/ovnd/ovnd/internal/disk/atomicfile"
+	"github.com/ovnd/ovnd/internal/disk/statedir"
 	"github.com/ovnd/ovnd/node/config"
 	"github.com/ovnd/ovnd/sandbox"
 	"github.com/ovnd/ovnd/sandbox/container"
@@ -27,7 +29,7 @@ func Open(cfg *config.Config, f *config.Folders) (*Images, error) {
 		return nil, err
 	}
 	im := &Images{
-		Store: store, programsFirst: first, log: cfg.Log, dir: filepath.Join(f.ImageDir, "containers"),
+		Store: store, programsFirst: first, log: cfg.Log, dir: statedir.Containers.In(f.ImageDir),
 		api: sharedSocketDir(f.APISocket), held: make(map[string]heldImage),
 	}
 	if im.ids, err = container.FindIDs(); err == nil {
@@ -35,7 +37,7 @@ func Open(cfg *config.Config, f *config.Folders) (*Images, error) {
 	} else {
 		im.log.Debug("containers have one user ID", "error", err)
 	}
-	im.Volumes = Volumes{dir: filepath.Join(f.RunDir, "volumes"), sharedDir: filepath.Join(f.RuntimeDir, "tmpfs"), removeTree: store.RemoveTree}
+	im.Volumes = Volumes{dir: statedir.Volumes.In(f.RunDir), sharedDir: filepath.Join(f.RuntimeDir, "tmpfs"), removeTree: store.RemoveTree}
 	if err := errors.Join(store.RemoveLeftovers(), im.Volumes.removeLeftovers()); err != nil {
 		im.log.Warn("cannot remove the leftovers of an interrupted operation: they only take disk space", "error", err)
 	}
@@ -57,7 +59,7 @@ func openStore(cfg *config.Config, f *config.Folders) (*image.Store, error) {
 	if cfg.Test.Active() {
 		return image.OpenShared(cfg.Test.ImageCache, cfg.Registries)
 	}
-	return image.Open(filepath.Join(f.ImageDir, "images"), cfg.Registries)
+	return image.Open(statedir.Images.In(f.ImageDir), cfg.Registries)
 }
 
 // Adapt adapts a container to the way in which the store has unpacked its layers.
@@ -68,6 +70,7 @@ func (im *Images) Adapt(c *sandbox.Container) {
 			im.log.Warn("containers start slowly or have one user ID", "layers", kind, "error", err)
 		}
 	})
+	c.Root.NoSync = atomicfile.IsTemporary(im.dir)
 	switch kind {
 	case image.ManyUsers:
 		c.IDs = im.ids

@@ -20,7 +20,10 @@ import (
 
 	"github.com/ovnd/ovnd/api"
 	"github.com/ovnd/ovnd/cluster"
+	"github.com/ovnd/ovnd/internal/disk/atomicfile"
 	"github.com/ovnd/ovnd/internal/disk/inode"
+	"github.com/ovnd/ovnd/internal/disk/reserve"
+	"github.com/ovnd/ovnd/internal/disk/statedir"
 	"github.com/ovnd/ovnd/internal/util/randomid"
 	"github.com/ovnd/ovnd/node/internal/jsonfile"
 )
@@ -50,7 +53,13 @@ func (b volumeBackend) CreateVolume(req volume.CreateRequest) (*volume.Volume, e
 		return nil, cerrdefs.ErrNotFound.WithMessage(err.Error())
 	}
 	if v, err := b.Get(req.Name); err == nil {
-		return v, CheckSameOptions(v, req.DriverOpts)
+		if v.Status == nil {
+			return v, CheckSameOptions(v, req.DriverOpts)
+		}
+		if err := b.repair(req.Name, req.Labels, req.DriverOpts); err != nil {
+			return nil, err
+		}
+		return b.Get(req.Name)
 	}
 	name := cmp.Or(req.Name, randomid.New())
 	labels := maps.Clone(req.Labels)
@@ -105,7 +114,7 @@ type Volumes struct {
 
 // Each volume is a directory with these entries.
 const (
-	volumeData    = "_data" // its files, or a link to the directory that is mounted
+	volumeData    = statedir.VolumeData // its files, or a link to the directory that is mounted
 	volumeLabels  = "labels.json"
 	volumeOptions = "options.json"
 )
@@ -124,13 +133,16 @@ func (v Volumes) create(name string, labels, options map[string]string) error {
 		return cerrdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf("create %s: %v", name, err))
 	}
 	dir := filepath.Join(v.dir, name)
-	if _, err := os.Stat(dir); err == nil {
+	if _, err := os.Lstat(dir); err == nil {
+		if !v.Has(name) {
+			return cerrdefs.ErrConflict.WithMessage(fmt.Sprintf("create %s: %s exists, and is not a volume: move it away, or choose another name", name, dir))
+		}
 		return nil
 	}
 	// The volume appears complete, because other containers may use it at once.
 	draft := v.hiddenPath()
 	defer os.RemoveAll(draft) //nolint:errcheck // it has been renamed
-	if err := inode.MkdirAll(draft); err != nil {
+	if err := cmp.Or(atomicfile.MkdirWith(v.dir, inode.MkdirAll), inode.MkdirAll(draft)); err != nil {
 		return fmt.Errorf("volume %s: %w", name, err)
 	}
 	if content.Type == cluster.MountBind {
@@ -145,10 +157,30 @@ func (v Volumes) create(name string, labels, options map[string]string) error {
 		err = jsonfile.Save(filepath.Join(draft, volumeOptions), options)
 	}
 	if err == nil {
-		err = os.Rename(draft, dir)
+		err = atomicfile.Commit(draft, dir)
 	}
 	if err != nil && !errors.Is(err, fs.ErrExist) { // another container created it meanwhile
 		return fmt.Errorf("volume %s: %w", name, err)
+	}
+	return nil
+}
+
+// repair replaces those of a volume's labels and options that are damaged.
+func (v Volumes) repair(name string, labels, options map[string]string) error {
+	if _, err := cluster.LocalVolume(options); err != nil {
+		return cerrdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf("create %s: %v", name, err))
+	}
+	for file, values := range map[string]map[string]string{volumeLabels: labels, volumeOptions: options} {
+		path := filepath.Join(v.dir, name, file)
+		if !errors.Is(jsonfile.Load(path, new(map[string]string)), jsonfile.ErrDamaged) {
+			continue
+		}
+		if file == volumeOptions && len(values) == 0 { // a tmpfs would end up on the disk, or a read-only bind writable
+			return cerrdefs.ErrConflict.WithMessage(fmt.Sprintf(`volume %s: %s is damaged: run "ovnd volume create %[1]s", with --opt for each option`, name, path))
+		}
+		if err := jsonfile.Save(path, values); err != nil {
+			return err
+		}
 	}
 	return nil
 }
@@ -163,6 +195,12 @@ func (v Volumes) Mount(m cluster.TaskMount) (cluster.TaskMount, error) {
 		return m, err
 	}
 	vol, err := v.Get(m.Source)
+	// Lost labels do not stop a mount, and stay lost unless it has some.
+	if err == nil && (vol.Status[volumeOptions] != nil || vol.Status != nil && len(m.New.Labels) > 0) {
+		if err = v.repair(m.Source, m.New.Labels, m.New.Options); err == nil {
+			vol, err = v.Get(m.Source)
+		}
+	}
 	if err != nil {
 		return m, err
 	}
@@ -210,7 +248,7 @@ func mountContent(m cluster.TaskMount, dir string, options map[string]string) (c
 // CheckSameOptions returns an error if a client wants an existing volume with other
 // options.
 func CheckSameOptions(v *volume.Volume, options map[string]string) error {
-	if len(options) == 0 || maps.Equal(options, v.Options) {
+	if len(options) == 0 || maps.Equal(options, v.Options) || v.Status[volumeOptions] != nil {
 		return nil
 	}
 	return cerrdefs.ErrConflict.WithMessage(fmt.Sprintf("volume %s exists with other options: remove it with 'docker volume rm %s', which deletes its files, or choose another name", v.Name, v.Name))
@@ -224,27 +262,35 @@ func (v Volumes) hiddenPath() string { return filepath.Join(v.dir, hiddenVolumeP
 // Remove deletes a volume with its files. After a crash it is complete or gone.
 func (v Volumes) Remove(name string) error {
 	dir, hidden := filepath.Join(v.dir, name), v.hiddenPath()
-	if os.Rename(dir, hidden) != nil { // on a full disk
-		return v.removeTree(dir)
+	switch err := atomicfile.Rename(dir, hidden); {
+	case reserve.IsDiskFull(err):
+		return cmp.Or(v.removeTree(dir), atomicfile.Sync(v.dir))
+	case err != nil && !errors.Is(err, fs.ErrNotExist):
+		return err
 	}
 	return v.removeTree(hidden)
 }
 
-// Get describes a volume.
+// Get describes a volume. Its Status is nil, unless it names the damaged ones of the files with labels and options.
 func (v Volumes) Get(name string) (*volume.Volume, error) {
-	dir := filepath.Join(v.dir, name, volumeData)
-	st, err := os.Stat(filepath.Dir(dir)) // new files in the volume do not change its time
-	if !VolumeName.MatchString(name) || err != nil {
+	dir := filepath.Join(v.dir, name)
+	st, err := os.Stat(dir) // new files in the volume do not change its time
+	if !v.Has(name) || err != nil {
 		return nil, cerrdefs.ErrNotFound.WithMessage(fmt.Sprintf("get %s: no such volume", name))
 	}
-	labels, options := map[string]string{}, map[string]string{}
-	if err := errors.Join(jsonfile.Load(filepath.Join(v.dir, name, volumeLabels), &labels), jsonfile.Load(filepath.Join(v.dir, name, volumeOptions), &options)); err != nil {
-		return nil, fmt.Errorf("volume %s: %w", name, err)
+	vol := &volume.Volume{
+		Name: name, Driver: "local", Mountpoint: filepath.Join(dir, volumeData), Scope: "local", CreatedAt: st.ModTime().Format(time.RFC3339),
+		Labels: map[string]string{}, Options: map[string]string{},
 	}
-	return &volume.Volume{
-		Name: name, Driver: "local", Mountpoint: dir, Scope: "local", CreatedAt: st.ModTime().Format(time.RFC3339),
-		Labels: labels, Options: options,
-	}, nil
+	damaged := make(map[string]any)
+	for file, values := range map[string]map[string]string{volumeLabels: vol.Labels, volumeOptions: vol.Options} {
+		if err := jsonfile.Load(filepath.Join(dir, file), &values); errors.Is(err, jsonfile.ErrDamaged) {
+			damaged[file], vol.Status = "damaged", damaged
+		} else if err != nil {
+			return nil, fmt.Errorf("volume %s: %w", name, err)
+		}
+	}
+	return vol, nil
 }
 
 func (v Volumes) list() ([]volume.Volume, error) {

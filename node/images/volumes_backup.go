@@ -6,6 +6,9 @@ import (
 	"os"
 	"path/filepath"
 	"time"
+
+	"github.com/ovnd/ovnd/internal/disk/atomicfile"
+	"github.com/ovnd/ovnd/internal/disk/statedir"
 )
 
 // volumeService is an empty file in the directory of a volume that a task of a service has used.
@@ -19,21 +22,21 @@ func (v Volumes) Named() (names []string, err error) {
 	return v.namesIf(func(name string) bool {
 		vol, err := v.Get(name)
 		if err != nil {
-			return true // its labels are damaged, but not its files
+			return true // its labels cannot be read, but perhaps its files
 		}
 		_, anonymous := vol.Labels[anonymousLabel]
 		return !anonymous
 	})
 }
 
-// namesIf returns the sorted names of some volumes. Unlike list, it includes damaged ones.
+// namesIf returns the sorted names of some volumes. Unlike list, it includes unreadable ones.
 func (v Volumes) namesIf(wanted func(name string) bool) (names []string, err error) {
 	entries, err := os.ReadDir(v.dir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}
 	for _, e := range entries {
-		if VolumeName.MatchString(e.Name()) && wanted(e.Name()) {
+		if v.Has(e.Name()) && wanted(e.Name()) {
 			names = append(names, e.Name())
 		}
 	}
@@ -48,8 +51,7 @@ func (v Volumes) HasOptions(name string) bool {
 
 // Has reports whether a volume exists, even if it is damaged.
 func (v Volumes) Has(name string) bool {
-	_, err := os.Lstat(filepath.Join(v.dir, name))
-	return VolumeName.MatchString(name) && !errors.Is(err, fs.ErrNotExist)
+	return VolumeName.MatchString(name) && statedir.IsVolume(filepath.Join(v.dir, name))
 }
 
 // MarkService records that a task of a service uses a volume, if that exists. The managers may then back it up.
@@ -62,7 +64,7 @@ func (v Volumes) MarkService(name string) error {
 	if err != nil {
 		return err
 	}
-	if err := os.WriteFile(filepath.Join(dir, volumeService), nil, 0o600); err != nil {
+	if err := atomicfile.Write(filepath.Join(dir, volumeService), nil); err != nil {
 		return err
 	}
 	return os.Chtimes(dir, time.Time{}, info.ModTime()) // the time of the volume's creation

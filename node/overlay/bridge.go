@@ -54,7 +54,7 @@ func chooseBridge(file string, pools, own, routes []netip.Prefix, inUse bool) (n
 		return kept, nil
 	}
 	chosen := cmp.Or(subnets.Choose(pools, own, routes), pools[0]) // users may have given all of them to networks
-	return chosen, jsonfile.Save(file, chosen)
+	return chosen, jsonfile.SaveCache(file, chosen)
 }
 
 // A bridge is the gateway bridge of this node.

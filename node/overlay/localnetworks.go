@@ -74,8 +74,8 @@ func IsLocalNetwork(id string) bool { return len(id) == localIDLen }
 // openLocalNetworks loads the node's networks, and creates the predefined ones.
 func openLocalNetworks(log *slog.Logger, store *directory.Store, events *model.EventLog, file string, taken func() (others, routes []netip.Prefix)) (*LocalNetworks, error) {
 	l := &LocalNetworks{log: log, store: store, events: events, file: file, taken: taken, byID: make(map[string]*localNetwork)}
-	var saved []network.Network
-	if err := jsonfile.Load(file, &saved); err != nil {
+	saved, err := jsonfile.LoadOrSetAside[[]network.Network](file)
+	if err != nil {
 		return nil, fmt.Errorf("this node's own networks: %w", err)
 	}
 	for _, n := range saved {

@@ -5,7 +5,6 @@ import (
 	"crypto/tls"
 	"errors"
 	"net/netip"
-	"os"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -16,6 +15,7 @@ import (
 	"github.com/ovnd/ovnd/discovery"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/control/access"
+	"github.com/ovnd/ovnd/internal/disk/atomicfile"
 	"github.com/ovnd/ovnd/netstack"
 	"github.com/ovnd/ovnd/node/internal/subsystem"
 )
@@ -287,7 +287,7 @@ func (m *Membership) Apply(d Decisions) {
 }
 
 func (o *Overlay) openDiscovery(at memberAddrs, link discovery.Link) (*discovery.Discovery, error) {
-	if err := os.MkdirAll(o.gossipDir(), 0o700); err != nil {
+	if err := atomicfile.MkdirAll(o.gossipDir(), 0o700); err != nil {
 		return nil, err
 	}
 	return discovery.New(discovery.Config{

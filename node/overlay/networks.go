@@ -239,7 +239,7 @@ func (n *networks) setLoadBalancers(list []cluster.LoadBalancer) {
 	for id, j := range n.joined {
 		n.publishLBLocked(id, j)
 	}
-	if err := jsonfile.Update(n.file, slices.Collect(maps.Values(lbs))); err != nil {
+	if err := jsonfile.UpdateCache(n.file, slices.Collect(maps.Values(lbs))); err != nil {
 		n.log.Warn("cannot save the addresses of this node's load balancers: after its next start, the node needs a manager", "error", err)
 	}
 }

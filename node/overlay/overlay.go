@@ -7,8 +7,6 @@ import (
 	"fmt"
 	"log/slog"
 	"net/netip"
-	"os"
-	"path/filepath"
 	"sync/atomic"
 	"time"
 
@@ -21,6 +19,8 @@ import (
 	"github.com/ovnd/ovnd/crypto"
 	"github.com/ovnd/ovnd/discovery/resolver"
 	"github.com/ovnd/ovnd/internal/control/access"
+	"github.com/ovnd/ovnd/internal/disk/atomicfile"
+	"github.com/ovnd/ovnd/internal/disk/statedir"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/netutil/drops"
@@ -106,7 +106,7 @@ func Open(cfg *config.Config, stateDir string, events *model.EventLog) (*Overlay
 		Store: o.Store, Upstreams: o.HostConf.Upstreams, Search: o.HostConf.Search,
 		Hosts: resolver.NewHostsFile("/etc/hosts", o.log), Log: o.log,
 	})
-	o.Local, err = openLocalNetworks(o.log, o.Store, events, filepath.Join(stateDir, "localnetworks.json"), o.takenSubnets)
+	o.Local, err = openLocalNetworks(o.log, o.Store, events, statedir.LocalNetworks.In(stateDir), o.takenSubnets)
 	return o, err
 }
 
@@ -118,13 +118,15 @@ func (o *Overlay) ReleaseAddress(taskID string) error {
 }
 
 // ForgetSwarm removes the keys and peers of a swarm that the node has left.
-func (o *Overlay) ForgetSwarm() error { return os.RemoveAll(o.gossipDir()) }
+func (o *Overlay) ForgetSwarm() error {
+	return statedir.Discovery.Clear(o.gossipDir(), atomicfile.Remove)
+}
 
 // gossipDir is the directory for the keys and the last peers of the node's swarm.
-func (o *Overlay) gossipDir() string { return filepath.Join(o.stateDir, "discovery") }
+func (o *Overlay) gossipDir() string { return statedir.Discovery.In(o.stateDir) }
 
 // bridgeFile keeps the subnet of the gateway bridge.
-func (o *Overlay) bridgeFile() string { return filepath.Join(o.stateDir, "bridge.json") }
+func (o *Overlay) bridgeFile() string { return statedir.Bridge.In(o.stateDir) }
 
 // takenSubnets returns the subnets of the gateway bridge and of the swarm's networks on this node, and the
 // machine's routes.

@@ -11,6 +11,7 @@ import (
 
 	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/disk/atomicfile"
 	"github.com/ovnd/ovnd/internal/util/backoff"
 	"github.com/ovnd/ovnd/nat/relay"
 	"github.com/ovnd/ovnd/node/internal/jsonfile"
@@ -84,7 +85,7 @@ func (o *Overlay) loadNATState() (s natState) {
 func (o *Overlay) editNATState(edit func(*natState)) error {
 	s := o.loadNATState()
 	edit(&s)
-	err := errors.Join(os.MkdirAll(o.gossipDir(), 0o700), jsonfile.Save(filepath.Join(o.gossipDir(), "nat.json"), s))
+	err := errors.Join(atomicfile.MkdirAll(o.gossipDir(), 0o700), jsonfile.SaveCache(filepath.Join(o.gossipDir(), "nat.json"), s))
 	if err != nil {
 		o.log.Warn("cannot save whether this node is reachable", "error", err)
 	}

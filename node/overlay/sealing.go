@@ -115,7 +115,7 @@ func (s *sealing) setKeys(keys []cluster.Key) {
 	if !s.useEpochs(epochs) {
 		return
 	}
-	if err := jsonfile.Update(s.file, epochs); err != nil {
+	if err := jsonfile.UpdateCache(s.file, epochs); err != nil {
 		s.log.Warn("cannot save the swarm's data-plane keys: after its next start, the node needs a manager", "error", err)
 	}
 }
@@ -168,7 +168,10 @@ func (s *sealing) setCredentials(cred crypto.Credentials) {
 		return
 	}
 	s.disc.OnRevocations(func(r crypto.Revocation) (signer string, err error) {
-		return r.Verify(cred.ClusterID, cred.Roots, s.engine.Today())
+		if signer, err = r.Verify(cred.ClusterID, cred.Roots, s.engine.Today()); err != nil {
+			return r.Verify(cred.ClusterID, cred.Roots, time.Now()) // the clock may have been corrected, as for a handshake
+		}
+		return signer, nil
 	}, s.revoke)
 	s.signRemovals() // this node may have become a manager
 }

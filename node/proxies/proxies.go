@@ -7,13 +7,13 @@ import (
 	"maps"
 	"net"
 	"net/netip"
-	"path/filepath"
 	"slices"
 	"sync"
 	"time"
 
 	"github.com/ovnd/ovnd/api"
 	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/internal/disk/statedir"
 	"github.com/ovnd/ovnd/internal/endpoint/sessions"
 	"github.com/ovnd/ovnd/internal/util/randomid"
 	"github.com/ovnd/ovnd/netstack"
@@ -57,7 +57,7 @@ type savedProxy struct {
 func Open(cfg *config.Config, o *overlay.Overlay, stateDir string) (*Proxies, error) {
 	p := &Proxies{
 		log: cfg.Log, endpoints: newNodeEndpoints(cfg.Log, o, cfg.Hostname, slices.Sorted(maps.Keys(cfg.Services))),
-		file: filepath.Join(stateDir, "proxy.json"), drops: &o.ProxyDrops,
+		file: statedir.Proxy.In(stateDir), drops: &o.ProxyDrops,
 	}
 	if err := jsonfile.Load(p.file, &p.savedProxy); err != nil || p.Secret == "" {
 		p.savedProxy = savedProxy{Secret: randomid.New()}

@@ -4,11 +4,11 @@ import (
 	"context"
 	"errors"
 	"log/slog"
-	"path/filepath"
 	"slices"
 	"sync"
 	"time"
 
+	"github.com/ovnd/ovnd/internal/disk/statedir"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/util/syncs"
 	"github.com/ovnd/ovnd/node/config"
@@ -28,7 +28,7 @@ const (
 // grace period. It returns their number, and the IDs of the services' tasks among them. The caller
 // holds the lock of the directories.
 func EndLeftovers(dirs *config.Folders, log *slog.Logger) (count int, tasks []string, err error) {
-	files := recordFiles{dir: filepath.Join(dirs.RunDir, "sandboxes")}
+	files := recordFiles{dir: statedir.Sandboxes.In(dirs.RunDir)}
 	running := slices.DeleteFunc(files.load(log), func(rec *record) bool { return !rec.Init.isInit() })
 	if len(running) == 0 {
 		return 0, nil, nil

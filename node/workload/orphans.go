@@ -6,6 +6,8 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+
+	"github.com/ovnd/ovnd/internal/disk/statedir"
 )
 
 // RemoveOrphans removes the logs and files of tasks without a record, which a node leaves if it
@@ -19,8 +21,9 @@ func (r *Runner) RemoveOrphans(isContainer func(id string) bool) error {
 	err := r.cfg.Images.RemoveOrphans(exists)
 	logs, _ := os.ReadDir(r.files.logDir()) // a new node has none
 	for _, e := range logs {
-		if id, _, ok := strings.Cut(e.Name(), ".log."); ok && !exists(id) {
-			err = errors.Join(err, os.Remove(filepath.Join(r.files.logDir(), e.Name())))
+		path := filepath.Join(r.files.logDir(), e.Name())
+		if id, _, ok := strings.Cut(e.Name(), ".log."); ok && !exists(id) && statedir.Sandboxes.Owns(r.files.dir, path) {
+			err = errors.Join(err, os.Remove(path))
 		}
 	}
 	return err

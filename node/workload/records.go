@@ -14,6 +14,7 @@ import (
 
 	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/internal/disk/atomicfile"
+	"github.com/ovnd/ovnd/internal/disk/statedir"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/model/policy"
 	"github.com/ovnd/ovnd/internal/util/budget"
@@ -197,16 +198,10 @@ func (f recordFiles) save(rec *record) error {
 	if err := os.MkdirAll(f.dir, 0o700); err != nil {
 		return fmt.Errorf("state directory: %w", err)
 	}
-	return jsonfile.Update(f.path(rec.Spec.ID), rec)
+	return jsonfile.UpdateCache(f.path(rec.Spec.ID), rec)
 }
 
-func (f recordFiles) remove(id string) error {
-	err := os.Remove(f.path(id))
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil // never saved
-	}
-	return err
-}
+func (f recordFiles) remove(id string) error { return atomicfile.RemoveCache(f.path(id)) }
 
 // load reads all records. It logs and removes unreadable ones; their addresses
 // can still be released, because the swarm has a record of them too.
@@ -227,6 +222,9 @@ func (f recordFiles) load(log *slog.Logger) []*record {
 		rec, err := readRecord(path)
 		if budget.IsShortage(err) {
 			log.Warn("cannot read the record of a sandbox now", "file", path, "error", err)
+			continue
+		}
+		if err != nil && !statedir.Sandboxes.Owns(f.dir, path) {
 			continue
 		}
 		if err != nil {

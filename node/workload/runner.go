@@ -6,7 +6,6 @@ import (
 	"log/slog"
 	"maps"
 	"os"
-	"path/filepath"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -17,7 +16,7 @@ import (
 
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cluster"
-	"github.com/ovnd/ovnd/internal/disk/reserve"
+	"github.com/ovnd/ovnd/internal/disk/statedir"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/util/randomid"
 	"github.com/ovnd/ovnd/internal/util/syncs"
@@ -53,7 +52,6 @@ type Runner struct {
 	cfg     Config
 	log     *slog.Logger
 	files   recordFiles
-	disk    *reserve.Watch
 	server  *sandbox.Server // nil before Listen
 	claims  claims
 	dropped dropWarnings
@@ -74,10 +72,9 @@ type Runner struct {
 // New returns a runner without tasks. Join restores those of an earlier run.
 func New(cfg Config) (*Runner, error) {
 	r := &Runner{
-		cfg: cfg, log: cfg.Node.Log, files: recordFiles{dir: filepath.Join(cfg.Folders.RunDir, "sandboxes")},
+		cfg: cfg, log: cfg.Node.Log, files: recordFiles{dir: statedir.Sandboxes.In(cfg.Folders.RunDir)},
 		starting: semaphore.NewWeighted(startSlots()), joined: make(chan struct{}),
 		byID: make(map[string]*Task), byTaskID: make(map[string]*Task),
-		disk: reserve.NewWatch(cfg.Folders.RunDir, cfg.Folders.ImageDir),
 	}
 	r.noIPv6.Store(cfg.Node.NoIPv6)
 	if cfg.Node.Test.Isolated {

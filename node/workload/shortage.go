@@ -11,7 +11,7 @@ import (
 
 // checkRoom returns a [model.ShortageError] if the node lacks the descriptors or the disk space for another task.
 func (r *Runner) checkRoom() error {
-	if err := cmp.Or(budget.Task.AdmitNext(), r.disk.Check()); err != nil {
+	if err := cmp.Or(budget.Task.AdmitNext(), r.cfg.Folders.Disk.Check()); err != nil {
 		return model.ShortageError{Err: err}
 	}
 	return nil

@@ -10,6 +10,8 @@ import (
 	"strings"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/ovnd/ovnd/internal/disk/atomicfile"
 )
 
 // Names that mark deleted files in a layer of an image: a prefix for the file's name,
@@ -46,7 +48,13 @@ func (r *Root) copyOnce(dir string) error {
 	if err := r.copyTo(partial); err != nil {
 		return err
 	}
-	return os.Rename(partial, dir)
+	if r.NoSync || r.SingleUse {
+		return os.Rename(partial, dir) //nolint:forbidigo // no start after a reboot uses this copy
+	}
+	if err := atomicfile.SyncFileSystem(r.Dir); err != nil {
+		return err
+	}
+	return atomicfile.Rename(partial, dir)
 }
 
 // copyTo copies the layers to a directory, the lowest first.

@@ -12,13 +12,14 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/ovnd/ovnd/internal/disk/atomicfile"
 	"github.com/ovnd/ovnd/internal/disk/inode"
 	"github.com/ovnd/ovnd/internal/imagefs/owners"
 )
 
 // copyUp copies an open directory of the image into an open, empty directory, or completes
 // a copy that was interrupted. It omits sockets and devices. It leaves this process in the root directory.
-func copyUp(from, to int, owners bool) error {
+func copyUp(from, to int, owners, sync bool) error {
 	source, err := openRoot(from)
 	if err != nil {
 		return err
@@ -32,7 +33,7 @@ func copyUp(from, to int, owners bool) error {
 	if wanted, err := needsCopy(target); err != nil || !wanted {
 		return err
 	}
-	c := copier{from: source, to: target, owners: owners, replace: true, links: make(map[fileID]string)}
+	c := copier{from: source, to: target, owners: owners, sync: sync, replace: true, links: make(map[fileID]string)}
 	if entries, err := readDir(source, "."); err != nil || len(entries) == 0 {
 		return cmp.Or(err, c.copyAttributes("."))
 	}
@@ -59,16 +60,32 @@ func (c *copier) fillVolume() error {
 	if wanted, err := needsCopy(c.to); err != nil || !wanted {
 		return err
 	}
-	if err := c.to.WriteFile(copyMarker, nil, 0o600); err != nil {
+	syncDir, syncTree := func() error { return atomicfile.SyncIn(c.to, ".") }, func() error { return atomicfile.SyncTree(c.to) }
+	if !c.sync {
+		syncDir = func() error { return nil }
+		syncTree = syncDir
+	}
+	// Each step is on the disk before the next one begins. Files without the marker would pass for a complete copy. And a
+	// marker that came back after a power cut would make the next start overwrite what the container has written.
+	for _, step := range []func() error{
+		func() error { return c.to.WriteFile(copyMarker, nil, 0o600) }, syncDir, //nolint:forbidigo // the next step syncs it
+		func() error { return cmp.Or(c.contents("."), c.copyRights(".")) }, syncTree,
+		func() error { return cmp.Or(c.to.Remove(copyMarker), c.copyAttributes(".")) }, syncDir,
+	} {
+		if err := step(); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// copyRights gives a directory the owner and the mode of its original, but leaves it writable.
+func (c *copier) copyRights(dir string) error {
+	st, err := c.from.Stat(dir)
+	if err != nil {
 		return err
 	}
-	if err := c.contents("."); err != nil {
-		return err
-	}
-	if err := c.to.Remove(copyMarker); err != nil {
-		return err
-	}
-	return c.copyAttributes(".")
+	return errors.Join(c.owner(dir, st), c.to.Chmod(dir, mode(st)|0o700))
 }
 
 // openRoot opens a directory without its path: /proc may be missing.
@@ -95,6 +112,7 @@ func readDir(root *os.Root, dir string) ([]fs.DirEntry, error) {
 type copier struct {
 	from, to *os.Root
 	owners   bool // keep them
+	sync     bool // fillVolume waits for the disk
 	replace  bool // entries of the source replace those of the target
 	layers   bool // the source has whiteouts: see copyLayers
 	links    map[fileID]string
@@ -200,7 +218,7 @@ func (c *copier) file(name string, st fs.FileInfo) error {
 		return err
 	}
 	defer in.Close()
-	out, err := c.to.OpenFile(name, os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o600)
+	out, err := c.to.OpenFile(name, os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o600) //nolint:forbidigo // callers sync the whole tree
 	if err != nil {
 		return err
 	}

@@ -50,7 +50,7 @@ func (r *Root) writeFiles() (mounts []int, err error) {
 }
 
 func (r *Root) writeFile(path string, f File) (mount int, err error) {
-	err = errors.Join(os.WriteFile(path, f.Data, f.Mode), os.Chmod(path, f.Mode)) // regardless of the umask
+	err = errors.Join(os.WriteFile(path, f.Data, f.Mode), os.Chmod(path, f.Mode)) //nolint:forbidigo // in memory; regardless of the umask
 	if err == nil && r.RealIDs {
 		err = os.Chown(path, f.UID, f.GID)
 	}

@@ -92,7 +92,7 @@ func openOrMake(dir int, path string, isDir bool, links *int) (int, error) {
 	}
 	if isDir {
 		err = unix.Mkdirat(parent, name, 0o755)
-	} else if fd, err = unix.Openat(parent, name, unix.O_CREAT|unix.O_EXCL|unix.O_WRONLY|unix.O_NOFOLLOW|unix.O_CLOEXEC, 0o644); err == nil {
+	} else if fd, err = unix.Openat(parent, name, unix.O_CREAT|unix.O_EXCL|unix.O_WRONLY|unix.O_NOFOLLOW|unix.O_CLOEXEC, 0o644); err == nil { //nolint:forbidigo // an empty mount point
 		err = unix.Close(fd)
 	}
 	if err != nil && !errors.Is(err, fs.ErrExist) {

@@ -110,7 +110,7 @@ func copyProgram(from, to string) error {
 		return err
 	}
 	defer in.Close()
-	out, err := os.OpenFile(to, os.O_CREATE|os.O_WRONLY|os.O_TRUNC, 0o755)
+	out, err := os.OpenFile(to, os.O_CREATE|os.O_WRONLY|os.O_TRUNC, 0o755) //nolint:forbidigo // each start writes it
 	if err != nil {
 		return err
 	}
@@ -262,7 +262,7 @@ func configureAPT() error {
 	); err != nil || st.Mnt_id != root.Mnt_id {
 		return err
 	}
-	fd, err := openPath(int(dir.Fd()), "90one-user", unix.O_CREAT|unix.O_TRUNC|unix.O_WRONLY|unix.O_NONBLOCK, 0o644)
+	fd, err := openPath(int(dir.Fd()), "90one-user", unix.O_CREAT|unix.O_TRUNC|unix.O_WRONLY|unix.O_NONBLOCK, 0o644) //nolint:forbidigo // each start writes it
 	if err != nil {
 		return err
 	}

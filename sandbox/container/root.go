@@ -39,8 +39,11 @@ type Root struct {
 	// Copy copies the layers instead of mounting them, for kernels and file systems
 	// without overlay mounts for users. In the layers, names with ".wh." mark deleted
 	// files.
-	Copy   bool
-	NoProc bool // there is no PID namespace, so no /proc is mounted
+	Copy bool
+	// NoSync leaves the copies of layers and of a volume's first files in the page cache, for a node that does not
+	// outlive a reboot. SingleUse does that only for the layers, if the container never starts again.
+	NoSync, SingleUse bool `json:",omitempty"`
+	NoProc            bool // there is no PID namespace, so no /proc is mounted
 	// OwnCgroup gives a command that starts in its own cgroup a cgroup namespace, so that /sys/fs/cgroup has its limits.
 	OwnCgroup bool
 	// Step is not nil for a step of a build, whose root gets none of ovnd's files, and is mounted only once.
@@ -78,6 +81,7 @@ type Mount struct {
 	Lender model.Lender
 
 	owners bool // CopyUp keeps them
+	sync   bool // CopyUp waits for the disk
 }
 
 const (
@@ -302,7 +306,7 @@ func closeAll(fds []int) {
 // attachMounts mounts the sources of r.Mounts at their targets.
 func (r *Root) attachMounts(sources []int, private [][]string) error {
 	for i, m := range r.Mounts {
-		m.owners = r.RealIDs
+		m.owners, m.sync = r.RealIDs, !r.NoSync
 		if err := m.attach(sources[i], private[i]); err != nil {
 			return fmt.Errorf("mount on %s: %w", m.Target, err)
 		}
@@ -330,7 +334,7 @@ func (m *Mount) attach(source int, private []string) error {
 		return errors.Join(err, otherKind(m.Source))
 	}
 	if m.CopyUp && isDir {
-		if err := copyUp(target, source, m.owners); err != nil {
+		if err := copyUp(target, source, m.owners, m.sync); err != nil {
 			return fmt.Errorf("copy the image's files: %w", err)
 		}
 	}

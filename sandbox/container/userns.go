@@ -38,7 +38,7 @@ func mapOneID(uid, gid syscall.SysProcIDMap) func(pid int) error {
 // writeIDFiles writes files to a process's directory in /proc.
 func writeIDFiles(dir string, files []idFile) error {
 	for _, f := range files {
-		if err := os.WriteFile(dir+"/"+f.name, []byte(f.text), 0); err != nil {
+		if err := os.WriteFile(dir+"/"+f.name, []byte(f.text), 0); err != nil { //nolint:forbidigo // in /proc
 			return err
 		}
 	}

@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/containerfs"
+	"github.com/ovnd/ovnd/internal/disk/atomicfile"
 	"github.com/ovnd/ovnd/internal/imagefs/layers"
 )
 
@@ -147,5 +148,8 @@ func (c *child) seed(s *Seed) error {
 	if err := fscopy.Copy(context.Background(), root, s.Path, filepath.Dir(partial), filepath.Base(partial), fscopy.AllowXAttrErrors); err != nil {
 		return err
 	}
-	return os.Rename(partial, s.To)
+	if err := atomicfile.SyncFileSystem(filepath.Dir(partial)); err != nil {
+		return err
+	}
+	return atomicfile.Rename(partial, s.To)
 }

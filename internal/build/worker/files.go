@@ -141,7 +141,7 @@ func (e *editor) mkfile(a *pb.FileActionMkFile) error {
 	if owner != nil {
 		e.give(at, *owner)
 	}
-	return errors.Join(os.WriteFile(at, a.Data, fs.FileMode(a.Mode).Perm()), fscopy.Utimes(at, timeOf(a.Timestamp)))
+	return errors.Join(os.WriteFile(at, a.Data, fs.FileMode(a.Mode).Perm()), fscopy.Utimes(at, timeOf(a.Timestamp))) //nolint:forbidigo // temporary
 }
 
 // SelectorOf returns the files that a copy takes.

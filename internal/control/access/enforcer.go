@@ -17,6 +17,7 @@ import (
 
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/disk/atomicfile"
+	"github.com/ovnd/ovnd/internal/disk/stall"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/model/policy"
 	"github.com/ovnd/ovnd/internal/packet/firewall"
@@ -272,7 +273,10 @@ func (e *Enforcer) save(state policy.Change) {
 	}
 	data, err := json.Marshal(state)
 	if err == nil {
-		err = atomicfile.Write(e.file, data)
+		err = atomicfile.Update(e.file, data, atomicfile.Write, stall.Patience)
+	}
+	if errors.Is(err, stall.ErrStalled) {
+		err = nil // the write goes on, and new rules must not wait for it
 	}
 	if err != nil {
 		_ = os.Truncate(e.file, 0) // the next run must not take older rules for the current ones

@@ -1,36 +1,133 @@
-// Package atomicfile replaces private files by write and rename.
+// Package atomicfile is the one way to write files and directories that outlive the process. The linter forbids the
+// functions of package os that it replaces.
+//
+// When a function returns nil, its change survives a power cut. A change that the cut interrupts is complete or
+// absent. That takes two syncs: the content has to be on the disk before it gets its name, or the name leads to an
+// empty file, and then the directory has to be, or the name is lost. The exceptions are [WriteCache] and [SkipSyncs].
 package atomicfile
 
 import (
+	"bytes"
+	"cmp"
 	"errors"
+	"io/fs"
 	"os"
+	"path/filepath"
 )
 
 // TempSuffix ends the name of a file while it is written. The name is always the same, so crashes
 // leave at most one such file behind, and a file must have only one writer at a time.
 const TempSuffix = ".tmp"
 
-// Write replaces the file at path, with mode 0600 or a private ACL. After a crash of the program the
-// file has the old or the new content.
-func Write(path string, data []byte) error { return replace(path, data, false) }
+// Write replaces the file at path, with mode 0600 or a private ACL. It can take half a minute on a busy disk.
+// A file that has the content already needs no disk space.
+func Write(path string, data []byte) error { return WriteMode(path, data, 0) }
 
-// WriteSynced is like [Write], and the promise also holds after a crash of the machine. It can take
-// half a minute on a busy disk.
-func WriteSynced(path string, data []byte) error { return replace(path, data, true) }
+// WriteMode is [Write] for a file that gets another mode, unless mode is 0.
+func WriteMode(path string, data []byte, mode fs.FileMode) error {
+	if mode == 0 && hasContent(path, data) {
+		return cmp.Or(Sync(path), Sync(filepath.Dir(path))) // its writer may not have got that far
+	}
+	if err := writeTemp(path, data, mode, !IsTemporary(path)); err != nil {
+		return err
+	}
+	return Rename(path+TempSuffix, path)
+}
 
-func replace(path string, data []byte, sync bool) error {
-	temp := path + TempSuffix
-	f, err := createPrivate(temp)
+// WriteCache is [Write] without a sync, for a file that the node can make again. A crash of the program does the file
+// no harm, but after a power cut it may be old, empty or damaged.
+func WriteCache(path string, data []byte) error {
+	if hasContent(path, data) {
+		return nil
+	}
+	if err := writeTemp(path, data, 0, false); err != nil {
+		return err
+	}
+	return rename(path+TempSuffix, path)
+}
+
+func hasContent(path string, data []byte) bool {
+	if info, err := os.Stat(path); err != nil || info.Size() != int64(len(data)) {
+		return false
+	}
+	old, err := os.ReadFile(path)
+	return err == nil && bytes.Equal(old, data)
+}
+
+func writeTemp(path string, data []byte, mode fs.FileMode, sync bool) error {
+	f, err := createPrivate(path + TempSuffix)
 	if err != nil {
 		return err
 	}
 	_, err = f.Write(data)
+	if err == nil && mode != 0 {
+		err = f.Chmod(mode)
+	}
 	if err == nil && sync {
 		err = f.Sync()
 	}
-	if err := errors.Join(err, f.Close()); err != nil {
-		os.Remove(temp)
+	if err = errors.Join(err, f.Close()); err != nil {
+		os.Remove(f.Name())
+	}
+	return err
+}
+
+// Commit gives a complete file its name, or a directory whose files are on the disk already.
+func Commit(draft, path string) error {
+	if err := Sync(draft); err != nil {
 		return err
 	}
-	return rename(temp, path)
+	return Rename(draft, path)
+}
+
+// Rename moves a file or directory whose content is on the disk already.
+func Rename(from, to string) error {
+	if err := rename(from, to); err != nil {
+		return err
+	}
+	return Sync(filepath.Dir(to))
+}
+
+// Remove removes a file, if it exists.
+func Remove(path string) error {
+	if err := RemoveCache(path); err != nil {
+		return err
+	}
+	return ignoreMissing(Sync(filepath.Dir(path)))
+}
+
+// RemoveCache is [Remove] without a sync.
+func RemoveCache(path string) error {
+	postponed.cancel(path)
+	return ignoreMissing(os.Remove(path))
+}
+
+func ignoreMissing(err error) error {
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	return err
+}
+
+// MkdirAll creates a directory and its missing parents.
+func MkdirAll(dir string, mode fs.FileMode) error {
+	return MkdirWith(dir, func(dir string) error { return os.MkdirAll(dir, mode) })
+}
+
+// MkdirWith is [MkdirAll] with another function that creates the directories.
+func MkdirWith(dir string, mkdirAll func(string) error) error {
+	var parents []string // of the missing directories
+	for at := dir; !IsTemporary(dir) && !exists(at) && at != filepath.Dir(at); at = filepath.Dir(at) {
+		parents = append(parents, filepath.Dir(at))
+	}
+	err := mkdirAll(dir)
+	for _, parent := range parents {
+		err = cmp.Or(err, Sync(parent))
+	}
+	return err
+}
+
+func exists(path string) bool {
+	_, err := os.Lstat(path)
+	return err == nil
 }

@@ -66,14 +66,7 @@ func (d *Draft) Commit() error {
 	if err := errors.Join(err, d.file.Close()); err != nil {
 		return err
 	}
-	if err := rename(d.temp, d.path); err != nil {
-		return err
-	}
-	if dir, err := os.Open(filepath.Dir(d.path)); err == nil {
-		_ = dir.Sync() // not all systems can
-		dir.Close()
-	}
-	return nil
+	return Rename(d.temp, d.path)
 }
 
 // Close discards the draft, unless it was committed.

@@ -14,7 +14,7 @@ func TestFileIsPrivate(t *testing.T) {
 	if err := os.WriteFile(path+TempSuffix, []byte("from a crash"), 0o666); err != nil {
 		t.Fatal(err)
 	}
-	if err := WriteSynced(path, []byte("x")); err != nil {
+	if err := Write(path, []byte("x")); err != nil {
 		t.Fatal(err)
 	}
 	sd, err := windows.GetNamedSecurityInfo(path, windows.SE_FILE_OBJECT, windows.DACL_SECURITY_INFORMATION)

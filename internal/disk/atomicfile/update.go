@@ -3,70 +3,102 @@ package atomicfile
 import (
 	"errors"
 	"fmt"
-	"os"
+	"math"
 	"sync"
 	"time"
+
+	"github.com/ovnd/ovnd/internal/disk/stall"
 )
 
-// retryInterval is the time between two attempts to write a postponed file.
-const retryInterval = time.Second
+const (
+	// retryInterval is the time between two attempts to write a postponed file.
+	retryInterval = time.Second
+	// Forever is the patience of a writer whose client waits for an acknowledgement.
+	Forever = time.Duration(math.MaxInt64)
+)
 
 // ErrPostponed is wrapped by an error of [Update] after which it goes on trying.
 var ErrPostponed = errors.New("the file will be written when that is possible")
 
-var postponed = retries{data: make(map[string][]byte)}
+var postponed = updates{byPath: make(map[string]*update)}
 
-// retries are the files that could not be written.
-type retries struct {
-	mu    sync.Mutex
-	data  map[string][]byte // by path
-	timer *time.Timer       // nil: data is empty
+// updates has the latest content of each file that is not written yet.
+type updates struct {
+	mu     sync.Mutex
+	byPath map[string]*update
 }
 
-// Update calls write, which is [Write] or [WriteSynced], for state that the process has in memory and goes on with.
-// If that fails for an existing file, as on a full disk, Update keeps data and tries again each second: until it
-// succeeds, the file is removed, or Update is called for it again.
-func Update(path string, data []byte, write func(string, []byte) error) error {
-	postponed.cancel(path)
-	err := write(path, data)
-	if err == nil || !exists(path) {
+// An update is one content of a file.
+type update struct {
+	path  string
+	write func() error
+	guard *stall.Guard // shared with the updates that it has replaced, which may still be writing
+}
+
+// Update calls write, which is [Write] or [WriteCache], for state that the process has in memory and goes on with.
+// If that takes longer than patience, or fails for an existing file as on a full disk, Update keeps data and tries again
+// each second: until it succeeds, the file is removed, or Update is called for it again.
+func Update(path string, data []byte, write func(string, []byte) error, patience time.Duration) error {
+	u := &update{path: path, write: func() error { return write(path, data) }, guard: new(stall.Guard)}
+	postponed.add(u)
+	return u.try(patience, false)
+}
+
+func (u *update) try(patience time.Duration, isRetry bool) error {
+	err := u.guard.Do(patience, func() (err error) {
+		wasRemoved := isRetry && !exists(u.path)
+		if postponed.latest(u.path) == u && !wasRemoved {
+			err = u.write()
+		}
+		if err == nil || !exists(u.path) {
+			postponed.forget(u)
+		}
+		return err
+	})
+	if err == nil || postponed.latest(u.path) != u && !errors.Is(err, stall.ErrStalled) {
 		return err
 	}
-	postponed.add(path, data)
+	time.AfterFunc(retryInterval, func() {
+		if postponed.latest(u.path) == u {
+			_ = u.try(stall.Patience, true) // the first error was reported
+		}
+	})
 	return fmt.Errorf("%w; %w", err, ErrPostponed)
 }
 
-func exists(path string) bool {
-	_, err := os.Lstat(path)
-	return err == nil
+func (us *updates) add(u *update) {
+	us.mu.Lock()
+	defer us.mu.Unlock()
+	if earlier := us.byPath[u.path]; earlier != nil {
+		u.guard = earlier.guard
+	}
+	us.byPath[u.path] = u
 }
 
-func (r *retries) cancel(path string) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	delete(r.data, path)
+func (us *updates) latest(path string) *update {
+	us.mu.Lock()
+	defer us.mu.Unlock()
+	return us.byPath[path]
 }
 
-func (r *retries) add(path string, data []byte) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.data[path] = data
-	if r.timer == nil {
-		r.timer = time.AfterFunc(retryInterval, r.retry)
+func (us *updates) forget(u *update) {
+	us.mu.Lock()
+	defer us.mu.Unlock()
+	if us.byPath[u.path] == u {
+		delete(us.byPath, u.path)
 	}
 }
 
-func (r *retries) retry() {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	for path, data := range r.data {
-		if !exists(path) || Write(path, data) == nil {
-			delete(r.data, path)
-		}
+// cancel returns when no update can bring a file back any more.
+func (us *updates) cancel(path string) {
+	if u := us.latest(path); u != nil {
+		_ = u.guard.Do(Forever, func() error { us.forget(u); return nil })
 	}
-	if len(r.data) > 0 {
-		r.timer.Reset(retryInterval)
-	} else {
-		r.timer = nil
-	}
+}
+
+// HasPostponed reports whether the content of some [Update] is not written yet.
+func HasPostponed() bool {
+	postponed.mu.Lock()
+	defer postponed.mu.Unlock()
+	return len(postponed.byPath) > 0
 }

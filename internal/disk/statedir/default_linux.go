@@ -52,7 +52,7 @@ func IsOwn(dir string) bool {
 // Tighten gives mode 0700 back to directories in which this user's daemon has run, and reports whether it has changed
 // one. Kubernetes opens them to the fsGroup of each new pod.
 func (p Paths) Tighten() (changed bool) {
-	if _, err := os.Lstat(filepath.Join(p.StateDir, LockFile)); err != nil {
+	if !IsNode(p.StateDir) {
 		return false
 	}
 	for _, dir := range []string{p.StateDir, p.RuntimeDir} {

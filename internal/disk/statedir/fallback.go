@@ -43,7 +43,7 @@ func (p Paths) checkUsable() error {
 	if err := p.Prepare(); err != nil {
 		return err
 	}
-	probe, err := os.CreateTemp(p.StateDir, "")
+	probe, err := os.CreateTemp(p.StateDir, ".probe-")
 	if err != nil {
 		return err
 	}

@@ -2,18 +2,16 @@ package statedir
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
-	"path/filepath"
 	"strconv"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/ovnd/ovnd/internal/util/backoff"
 )
-
-// LockFile in the state directory is locked while a daemon runs there.
-const LockFile = "lock"
 
 const (
 	// lockInterval is the time between two attempts to get the lock.
@@ -22,7 +20,7 @@ const (
 	lockAttempts = 10
 )
 
-func (p Paths) lockPath() string { return filepath.Join(p.StateDir, LockFile) }
+func (p Paths) lockPath() string { return LockFile.In(p.StateDir) }
 
 // A Lock keeps a second daemon out of a state directory. The system releases it when the process ends.
 type Lock struct {
@@ -36,9 +34,9 @@ func (p Paths) Lock(errRunning error) (*Lock, error) {
 	if err := p.Prepare(); err != nil {
 		return nil, err
 	}
-	f, err := os.OpenFile(p.lockPath(), os.O_RDWR|os.O_CREATE, 0o600)
+	f, err := p.openLock()
 	if err != nil {
-		return nil, fmt.Errorf("state directory %s: %w: choose another with --state-dir", p.StateDir, err)
+		return nil, err
 	}
 	locked, err := tryLock(f, true)
 	for i := 1; i < lockAttempts && !locked && err == nil; i++ {
@@ -54,6 +52,18 @@ func (p Paths) Lock(errRunning error) (*Lock, error) {
 	}
 	pid, _ := p.readLock()
 	return nil, fmt.Errorf(`%w in state directory %s (pid %d): stop it with "ovnd down", or choose another directory with --state-dir`, errRunning, p.StateDir, pid)
+}
+
+// openLock creates the lock file if there is none.
+func (p Paths) openLock() (*os.File, error) {
+	f, err := os.OpenFile(p.lockPath(), os.O_RDWR|os.O_CREATE, 0o600)
+	if errors.Is(err, syscall.EROFS) {
+		return nil, fmt.Errorf("state directory %s: %w: check its file system and mount it for writing, or choose another with --state-dir", p.StateDir, err)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("state directory %s: %w: choose another with --state-dir", p.StateDir, err)
+	}
+	return f, nil
 }
 
 // Sign writes the process ID and the directory of the sockets into the lock file. It needs disk space.
@@ -77,7 +87,10 @@ func (p Paths) readLock() (pid int, runtimeDir string) {
 	data, _ := os.ReadFile(p.lockPath()) // none: no daemon has run here
 	first, rest, _ := strings.Cut(string(data), "\n")
 	pid, _ = strconv.Atoi(first)
-	return pid, strings.TrimSpace(rest)
+	if dir, isWhole := strings.CutSuffix(rest, "\n"); isWhole { // a part of the path may be a directory of the user
+		runtimeDir = dir
+	}
+	return pid, runtimeDir
 }
 
 // Running reports whether a daemon has locked the state directory. pid is 0 if it is unknown.

@@ -1,5 +1,6 @@
-// Package statedir finds and locks the directories of a daemon: a node, or the guest of macOS and
-// Windows. Names and the kind of lock are the same in all versions, so these find and exclude each other.
+// Package statedir finds and locks the directories of a daemon: a node, or the guest of macOS and Windows. It
+// owns their layout, and so decides what ovnd may delete.
+// Names and the kind of lock are the same in all versions, so these find and exclude each other.
 package statedir
 
 import (
@@ -9,6 +10,7 @@ import (
 	"path/filepath"
 	"runtime"
 
+	"github.com/ovnd/ovnd/internal/disk/atomicfile"
 	"github.com/ovnd/ovnd/internal/netutil/localsock"
 )
 
@@ -37,7 +39,7 @@ func Resolve(stateDir string) (Paths, error) {
 	if err != nil {
 		return Paths{}, fmt.Errorf("--state-dir: %w", err)
 	}
-	p := pathsIn(stateDir, cmp.Or(runtimeDir, filepath.Join(stateDir, "run")))
+	p := pathsIn(stateDir, cmp.Or(runtimeDir, Run.In(stateDir)))
 	if err := p.checkLength(); err != nil {
 		return Paths{}, err
 	}
@@ -51,7 +53,7 @@ func pathsIn(stateDir, runtimeDir string) Paths {
 		APISocket:     filepath.Join(runtimeDir, "ovnd.sock"),
 		SandboxSocket: filepath.Join(runtimeDir, "sandbox.sock"),
 		SwarmSocket:   filepath.Join(runtimeDir, "swarm.sock"),
-		LogFile:       filepath.Join(stateDir, "ovnd.log"),
+		LogFile:       Log.In(stateDir),
 	}
 }
 
@@ -68,20 +70,28 @@ func (p Paths) checkLength() error {
 }
 
 // GuestDir returns the directory of a guest's identity.
-func (p Paths) GuestDir() string { return filepath.Join(p.StateDir, "guest") }
+func (p Paths) GuestDir() string { return Guest.In(p.StateDir) }
 
 // SwarmDir returns the directory of a node's membership.
-func (p Paths) SwarmDir() string { return filepath.Join(p.StateDir, "swarm") }
+func (p Paths) SwarmDir() string { return Swarm.In(p.StateDir) }
 
 // APIHost returns the address of the API, as --host takes it.
 func (p Paths) APIHost() string { return "unix://" + p.APISocket }
 
 // Prepare creates the directories with mode 0700. It returns an error if one exists and
-// other users own or may enter it, because it will hold keys. But see [Paths.Tighten].
+// other users own or may enter it, because it will hold keys. But see [Paths.Tighten] and [CheckFree].
 func (p Paths) Prepare() error {
-	p.Tighten()
-	if err := localsock.PrivateDir(p.StateDir); err != nil {
+	if err := CheckFree(p.StateDir); err != nil {
 		return err
 	}
+	p.Tighten()
+	if err := atomicfile.MkdirWith(p.StateDir, localsock.PrivateDir); err != nil {
+		return err
+	}
+	lock, err := p.openLock() // before any other file: see IsNode
+	if err != nil {
+		return err
+	}
+	lock.Close()
 	return localsock.PrivateDir(p.RuntimeDir)
 }

@@ -15,13 +15,13 @@ func TestOwnDirectoryIsTightened(t *testing.T) {
 		}
 		return p.Prepare()
 	}
-	if err := p.Prepare(); err != nil {
+	if err := os.Mkdir(p.RuntimeDir, 0o700); err != nil {
 		t.Fatal(err)
 	}
 	if open(0o770) == nil {
 		t.Error("a directory in which no daemon has run was taken")
 	}
-	if err := os.WriteFile(p.StateDir+"/"+LockFile, nil, 0o600); err != nil {
+	if err := os.WriteFile(LockFile.In(p.StateDir), nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
 	if open(0o777) == nil {

@@ -5,7 +5,6 @@ package swarmdir
 import (
 	"crypto/sha256"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"io/fs"
 	"math/big"
@@ -18,6 +17,7 @@ import (
 	"strings"
 
 	"github.com/ovnd/ovnd/internal/disk/atomicfile"
+	"github.com/ovnd/ovnd/internal/disk/statedir"
 )
 
 // Files in the directory.
@@ -25,23 +25,25 @@ const (
 	StartFile = "ovnd-node.json"
 	PeersFile = "state.json" // SwarmKit's list of managers
 	// NodeCert exists once the node is a member of a swarm.
-	NodeCert = "certificates/swarm-node.crt"
-	RootCert = "certificates/swarm-root-ca.crt"
+	NodeCert  = "certificates/swarm-node.crt"
+	NodeKey   = "certificates/swarm-node.key"
+	TasksFile = "worker/tasks.db" // the agent's database
+	RootCert  = "certificates/swarm-root-ca.crt"
 	// StoppedTasksFile has a line with the ID of each task that the node has stopped at the end of its
 	// last run. The managers still take these for running.
 	StoppedTasksFile = "ovnd-stopped-tasks"
 )
 
-// membership lists the files and directories of a membership. The certificates come first: without them
-// the next start removes the rest.
-var membership = []string{"certificates", "raft", "worker", PeersFile, PeersFile + atomicfile.TempSuffix, StartFile, StartFile + atomicfile.TempSuffix}
-
-// Clear deletes the membership, but no other files in the directory.
-func Clear(dir string) (err error) {
-	for _, name := range membership {
-		err = errors.Join(err, os.RemoveAll(filepath.Join(dir, name)))
+// Clear deletes the membership, but no other files in the directory. StartFile stays.
+func Clear(dir string) error {
+	// The agent's database can be made again, so the membership ends in one step, with the certificate: see HasState.
+	// After an interruption, the next start removes the rest.
+	for _, name := range []string{TasksFile, NodeCert} {
+		if err := atomicfile.Remove(filepath.Join(dir, name)); err != nil {
+			return err
+		}
 	}
-	return err
+	return statedir.Swarm.Clear(dir, os.RemoveAll, "certificates", "raft", "worker", PeersFile)
 }
 
 // HasRaftLog reports whether the directory is a manager's. A demoted node has raft's directory, but no log.
@@ -53,7 +55,7 @@ func HasRaftLog(dir string) bool {
 // SaveStoppedTasks writes StoppedTasksFile, unless there are no IDs.
 func SaveStoppedTasks(dir string, ids []string) {
 	if len(ids) > 0 {
-		_ = os.WriteFile(filepath.Join(dir, StoppedTasksFile), []byte(strings.Join(ids, "\n")+"\n"), 0o600) // else they count as failed
+		_ = atomicfile.WriteCache(filepath.Join(dir, StoppedTasksFile), []byte(strings.Join(ids, "\n")+"\n")) // else they count as failed
 	}
 }
 
@@ -68,24 +70,38 @@ func ManagerAddr(hostport string) string {
 	return net.JoinHostPort(strings.Trim(hostport, "[]"), strconv.Itoa(DefaultPort))
 }
 
-// HasState reports whether the directory contains a membership of a swarm.
+// HasState reports whether the directory contains a membership of a swarm. One that has lost only its certificate
+// counts too, or the next start would delete the raft log: SwarmKit creates its database after the certificate.
 func HasState(dir string) bool {
-	_, err := os.Stat(filepath.Join(dir, NodeCert))
-	return err == nil
+	has := func(name string) bool {
+		_, err := os.Stat(filepath.Join(dir, name))
+		return err == nil
+	}
+	return has(NodeCert) || has(NodeKey) && has(TasksFile)
+}
+
+// Addrs are the addresses of a member's last run.
+type Addrs struct {
+	AdvertiseAddr, ListenAddr netip.AddrPort
+	DataPathAddr              netip.Addr
+	Interface                 string // that the user chose for AdvertiseAddr
+}
+
+// LastAddrs returns zero values for a node that is in no swarm.
+func LastAddrs(dir string) (last Addrs) {
+	if !HasState(dir) || !read(dir, StartFile, &last) {
+		return Addrs{}
+	}
+	return last
 }
 
 // ReachableAddr returns an address other than loopback on which the node listens when it returns to its swarm, or
 // the zero Addr.
 func ReachableAddr(dir string) netip.Addr {
-	var last struct {
-		AdvertiseAddr, ListenAddr netip.AddrPort
-		DataPathAddr              netip.Addr
-	}
-	if HasState(dir) && read(dir, StartFile, &last) {
-		for _, addr := range []netip.Addr{last.AdvertiseAddr.Addr(), last.ListenAddr.Addr(), last.DataPathAddr} {
-			if addr.IsValid() && !addr.IsLoopback() {
-				return addr
-			}
+	last := LastAddrs(dir)
+	for _, addr := range []netip.Addr{last.AdvertiseAddr.Addr(), last.ListenAddr.Addr(), last.DataPathAddr} {
+		if addr.IsValid() && !addr.IsLoopback() {
+			return addr
 		}
 	}
 	return netip.Addr{}
@@ -93,10 +109,10 @@ func ReachableAddr(dir string) netip.Addr {
 
 // MarkLeft makes a node without state stay outside of any swarm the next time it starts.
 func MarkLeft(dir string) error {
-	if err := os.MkdirAll(dir, 0o700); err != nil {
+	if err := atomicfile.MkdirAll(dir, 0o700); err != nil {
 		return err
 	}
-	return os.WriteFile(filepath.Join(dir, StartFile), []byte(`{"Left":true}`), 0o600)
+	return atomicfile.Write(filepath.Join(dir, StartFile), []byte(`{"Left":true}`))
 }
 
 // ForgetLeft makes a node that has left its swarm start a new one the next time it starts.
@@ -105,7 +121,7 @@ func ForgetLeft(dir string) error {
 	if !read(dir, StartFile, &last) || !last.Left || HasState(dir) {
 		return nil // an error comes again when the node starts
 	}
-	return os.Remove(filepath.Join(dir, StartFile))
+	return atomicfile.Remove(filepath.Join(dir, StartFile))
 }
 
 // HasJoined reports whether the directory belongs to the swarm of a join token and a manager's

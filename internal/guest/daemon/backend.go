@@ -4,6 +4,7 @@
 package daemon
 
 import (
+	"bytes"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -11,13 +12,13 @@ import (
 	"io/fs"
 	"log/slog"
 	"os"
-	"path/filepath"
 	"sync"
 	"sync/atomic"
 
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/discovery/resolver"
 	"github.com/ovnd/ovnd/internal/disk/atomicfile"
+	"github.com/ovnd/ovnd/internal/disk/statedir"
 	"github.com/ovnd/ovnd/internal/endpoint/sessions"
 	"github.com/ovnd/ovnd/internal/guest"
 	"github.com/ovnd/ovnd/internal/netutil/drops"
@@ -73,10 +74,11 @@ func proxySecret(dir string) (string, error) {
 	if dir == "" {
 		return rand.Text(), nil
 	}
-	path := filepath.Join(dir, "proxy.secret")
+	path := statedir.ProxySecret.In(dir)
 	saved, err := os.ReadFile(path)
 	unreadable := err != nil && !errors.Is(err, fs.ErrNotExist)
-	if len(saved) > 0 || unreadable {
+	const minLength = 26 // of rand.Text. Others could guess a part of a secret, or zeros
+	if len(bytes.Trim(saved, "\x00")) >= minLength || statedir.HasForeignText(path) && len(saved) > 0 || unreadable {
 		return string(saved), err
 	}
 	secret := rand.Text()

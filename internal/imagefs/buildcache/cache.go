@@ -16,6 +16,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/ovnd/ovnd/internal/disk/statedir"
 )
 
 // The limits of the cache. Beyond them, the entries that were used longest ago are removed.
@@ -84,7 +86,7 @@ func (c Cache) write(e Entry) error {
 	if err := os.MkdirAll(string(c), 0o700); err != nil {
 		return err
 	}
-	f, err := os.CreateTemp(string(c), "new.*"+suffix) // List shows a leftover, so that it is removed
+	f, err := os.CreateTemp(string(c), "new.*"+suffix) //nolint:forbidigo // a damaged entry counts as missing; List shows a leftover, so that it is removed
 	if err != nil {
 		return err
 	}
@@ -93,7 +95,7 @@ func (c Cache) write(e Entry) error {
 	if err := errors.Join(err, f.Close()); err != nil {
 		return err
 	}
-	return os.Rename(f.Name(), c.path(e.Key))
+	return os.Rename(f.Name(), c.path(e.Key)) //nolint:forbidigo // a cache with several writers
 }
 
 // List returns all entries, the one that was used last first. A damaged entry has only its key and time.
@@ -105,7 +107,7 @@ func (c Cache) List() (list []Entry, err error) {
 	for _, f := range files {
 		key, ok := strings.CutSuffix(f.Name(), suffix)
 		info, err := f.Info()
-		if !ok || err != nil {
+		if !ok || err != nil || !statedir.BuildCache.Owns(string(c), c.path(key)) {
 			continue
 		}
 		e, _ := c.read(key)
@@ -127,7 +129,7 @@ func (c Cache) Remove(e Entry, removeTree func(dir string) error) (removed bool,
 		// By another name, so that no step gets a part of the files.
 		dir := c.MountDir(e.Key)
 		_ = removeTree(dir + ".removed")   // a leftover
-		_ = os.Rename(dir, dir+".removed") // it may be missing
+		_ = os.Rename(dir, dir+".removed") //nolint:forbidigo // a cache; it may be missing
 		if err := removeTree(dir + ".removed"); err != nil {
 			return false, err
 		}

@@ -3,6 +3,7 @@ package buildcache
 import (
 	"errors"
 	"os"
+	"strings"
 	"testing"
 	"time"
 )
@@ -10,22 +11,24 @@ import (
 // TestExcess: the entries that were used longest ago go first, and a damaged one is a miss.
 func TestExcess(t *testing.T) {
 	c := In(t.TempDir())
-	for i, key := range []string{"a", "b", "c", "damaged"} {
+	keyOf := func(digit string) string { return strings.Repeat(digit, 64) }
+	damaged := keyOf("d")
+	for i, key := range []string{keyOf("a"), keyOf("b"), keyOf("c"), damaged} {
 		used := time.Now().Add(-time.Duration(i+1) * time.Hour)
 		if err := errors.Join(c.Put(Entry{Key: key, Size: 10}), os.Chtimes(c.path(key), used, used)); err != nil {
 			t.Fatal(err)
 		}
 	}
 	old := time.Unix(0, 0)
-	if err := errors.Join(os.Truncate(c.path("damaged"), 5), os.Chtimes(c.path("damaged"), old, old)); err != nil {
+	if err := errors.Join(os.Truncate(c.path(damaged), 5), os.Chtimes(c.path(damaged), old, old)); err != nil {
 		t.Fatal(err)
 	}
-	_, hasC := c.Get("c")
-	if _, hasDamaged := c.Get("damaged"); !hasC || hasDamaged {
+	_, hasC := c.Get(keyOf("c"))
+	if _, hasDamaged := c.Get(damaged); !hasC || hasDamaged {
 		t.Errorf("c is found: %v; the damaged entry is found: %v", hasC, hasDamaged)
 	}
 	list, err := c.List()
-	if excess := Excess(list, 25); err != nil || len(excess) != 2 || excess[0].Key != "b" {
+	if excess := Excess(list, 25); err != nil || len(excess) != 2 || excess[0].Key != keyOf("b") {
 		t.Errorf("beyond 25 bytes are %+v: %v", excess, err)
 	}
 }

@@ -75,7 +75,7 @@ func (x *Extractor) Create(dir int, base string, h *tar.Header, fill func(*os.Fi
 }
 
 func (x *Extractor) file(dir int, base string, h *tar.Header, fill func(*os.File) error) error {
-	fd, err := unix.Openat(dir, base, unix.O_WRONLY|unix.O_CREAT|unix.O_EXCL|unix.O_CLOEXEC, 0o600)
+	fd, err := unix.Openat(dir, base, unix.O_WRONLY|unix.O_CREAT|unix.O_EXCL|unix.O_CLOEXEC, 0o600) //nolint:forbidigo // callers sync the whole tree
 	if err != nil {
 		return err
 	}

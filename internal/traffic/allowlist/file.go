@@ -1,6 +1,7 @@
 package allowlist
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -10,6 +11,8 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/ovnd/ovnd/internal/disk/atomicfile"
+	"github.com/ovnd/ovnd/internal/disk/stall"
 	"github.com/ovnd/ovnd/internal/model/policy"
 	"github.com/ovnd/ovnd/internal/traffic/flowlog/naming"
 )
@@ -23,6 +26,7 @@ type lookupFile struct {
 	path    string // empty if nothing is saved
 	lookups *naming.Lookups
 	warn    func(error)
+	disk    stall.Guard // an answer must not wait for a stalled disk
 
 	mu      sync.Mutex
 	active  bool // answers go to the file
@@ -67,15 +71,17 @@ func (f *lookupFile) rewriteLocked() error {
 	for _, l := range all {
 		lines = appendLine(lines, l.Name, l.Addr)
 	}
-	next := f.path + ".new"
-	err := os.MkdirAll(filepath.Dir(f.path), 0o700)
-	if err == nil {
-		err = os.WriteFile(next, lines, 0o600)
-	}
-	if err == nil {
-		err = os.Rename(next, f.path)
-	}
 	f.appends = max(len(all), minAppends)
+	return f.writeLocked(func() error {
+		return cmp.Or(os.MkdirAll(filepath.Dir(f.path), 0o700), atomicfile.WriteCache(f.path, lines))
+	})
+}
+
+func (f *lookupFile) writeLocked(write func() error) error {
+	err := f.disk.Do(stall.Patience, write)
+	if errors.Is(err, stall.ErrStalled) {
+		f.appends = 0 // the file may lack lines, so the next answer writes it anew
+	}
 	return err
 }
 
@@ -97,12 +103,14 @@ func (f *lookupFile) appendLocked(name string, addrs []netip.Addr) error {
 	for _, addr := range addrs {
 		lines = appendLine(lines, name, addr)
 	}
-	file, err := os.OpenFile(f.path, os.O_WRONLY|os.O_APPEND|os.O_CREATE, 0o600)
-	if err != nil {
-		return err
-	}
-	_, err = file.Write(lines)
-	return errors.Join(err, file.Close())
+	return f.writeLocked(func() error {
+		file, err := os.OpenFile(f.path, os.O_WRONLY|os.O_APPEND|os.O_CREATE, 0o600) //nolint:forbidigo // tasks end with their machine
+		if err != nil {
+			return err
+		}
+		_, err = file.Write(lines)
+		return errors.Join(err, file.Close())
+	})
 }
 
 // appendLine leaves out names that no list can have.
@@ -127,7 +135,7 @@ func (f *lookupFile) remove() {
 	if f.path == "" {
 		return
 	}
-	for _, path := range []string{f.path, f.path + ".new"} {
+	for _, path := range []string{f.path, f.path + atomicfile.TempSuffix} {
 		if err := os.Remove(path); !errors.Is(err, fs.ErrNotExist) {
 			f.checkLocked(err)
 		}

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/internal/disk/atomicfile"
+	"github.com/ovnd/ovnd/internal/disk/statedir"
 )
 
 const (
@@ -71,7 +72,7 @@ func (s *store) periods() (list []period, leftovers []string, err error) {
 	for _, e := range entries {
 		if p, ok := periodOf(e.Name()); ok {
 			list = append(list, p)
-		} else if strings.HasSuffix(e.Name(), atomicfile.TempSuffix) {
+		} else if strings.HasSuffix(e.Name(), atomicfile.TempSuffix) && statedir.FlowLog.Owns(s.dir, filepath.Join(s.dir, e.Name())) {
 			leftovers = append(leftovers, e.Name())
 		}
 	}
@@ -121,7 +122,7 @@ func (s *store) add(p period, more *summary) error {
 		return err
 	}
 	all.merge(more)
-	return atomicfile.Write(s.path(p), encode(all.rows, p.start))
+	return atomicfile.WriteCache(s.path(p), encode(all.rows, p.start))
 }
 
 // tidy sums up minutes, and removes old files. It changes nothing if there is nothing to do.
@@ -176,5 +177,5 @@ func (s *store) compact(hour period, minutes []period) error {
 			return err
 		}
 	}
-	return atomicfile.WriteSynced(s.path(hour), encode(all.rows, hour.start))
+	return atomicfile.Write(s.path(hour), encode(all.rows, hour.start))
 }

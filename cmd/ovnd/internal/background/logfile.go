@@ -19,11 +19,11 @@ func openLog(paths statedir.Paths) (*os.File, error) {
 		return nil, err
 	}
 	if info, err := os.Stat(paths.LogFile); err == nil && info.Size() > maxLog {
-		if err := os.Rename(paths.LogFile, paths.LogFile+".1"); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		if err := os.Rename(paths.LogFile, paths.LogFile+".1"); err != nil && !errors.Is(err, fs.ErrNotExist) { //nolint:forbidigo // a log
 			return nil, fmt.Errorf("log: %w", err)
 		}
 	}
-	f, err := os.OpenFile(paths.LogFile, os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o600)
+	f, err := os.OpenFile(paths.LogFile, os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o600) //nolint:forbidigo // a log
 	if err != nil {
 		return nil, fmt.Errorf("log: %w", err)
 	}

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
-	"path/filepath"
 
 	"github.com/ovnd/ovnd/internal/disk/atomicfile"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
@@ -15,14 +14,16 @@ import (
 // Options are the values of flags, by name, that a daemon remembers for its next start.
 type Options map[string][]string
 
-func optionsFile(paths statedir.Paths) string { return filepath.Join(paths.StateDir, "options.json") }
+func optionsFile(paths statedir.Paths) string { return statedir.Options.In(paths.StateDir) }
 
 // LoadOptions returns the saved options. The map is not nil, also with an error.
 func LoadOptions(paths statedir.Paths) (Options, error) {
 	options := Options{}
 	text, err := os.ReadFile(optionsFile(paths))
 	if err == nil {
-		err = json.Unmarshal(text, &options)
+		if json.Unmarshal(text, &options) != nil || options == nil {
+			err = errors.New(`the file is damaged: remove it, and give "ovnd up" the options again that it has remembered, such as --seal or --publish-addr`)
+		}
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return Options{}, fmt.Errorf("%s: %w", optionsFile(paths), err)

@@ -1,7 +1,9 @@
 package background
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"net"
 	"os"
 	"strconv"
@@ -10,8 +12,15 @@ import (
 
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/tokenarg"
+	"github.com/ovnd/ovnd/internal/disk/atomicfile"
+	"github.com/ovnd/ovnd/internal/disk/stall"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
+	"github.com/ovnd/ovnd/internal/util/backoff"
+	"github.com/ovnd/ovnd/internal/util/tokentext"
 )
+
+// failurePause is how long a node that cannot start waits before it exits.
+const failurePause = 5 * time.Second
 
 // A systemd is the connection to the service manager for a unit of Type=notify
 // (sd_notify(3)). It is nil if systemd did not start the node.
@@ -24,6 +33,15 @@ type systemd struct {
 // environment, so that child processes do not inherit them.
 func openSystemd() *systemd {
 	socket, usec, pid := tokenarg.TakeEnv("NOTIFY_SOCKET"), tokenarg.TakeEnv("WATCHDOG_USEC"), tokenarg.TakeEnv("WATCHDOG_PID")
+	s := dialSystemd(socket)
+	forUs := pid == "" || pid == strconv.Itoa(os.Getpid())
+	if n, err := strconv.ParseInt(usec, 10, 64); s != nil && err == nil && n > 0 && forUs {
+		s.watchdog = time.Duration(n) * time.Microsecond
+	}
+	return s
+}
+
+func dialSystemd(socket string) *systemd {
 	if socket == "" {
 		return nil
 	}
@@ -34,12 +52,7 @@ func openSystemd() *systemd {
 	if err != nil {
 		return nil // systemd reports the missing READY=1
 	}
-	s := &systemd{conn: conn}
-	forUs := pid == "" || pid == strconv.Itoa(os.Getpid())
-	if n, err := strconv.ParseInt(usec, 10, 64); err == nil && n > 0 && forUs {
-		s.watchdog = time.Duration(n) * time.Microsecond
-	}
-	return s
+	return &systemd{conn: conn}
 }
 
 // send sends lines in one datagram. It ignores errors, since there is nothing to do
@@ -59,18 +72,37 @@ func (s *systemd) ready(ctx context.Context, paths statedir.Paths, describe func
 	}
 }
 
-// watch notifies the watchdog twice per period, as sd_watchdog_enabled(3) recommends.
+// watch notifies the watchdog while the node answers. A node that waits for its disk may not answer, but it
+// forwards packets, and its successor could not start. So that counts too.
 func (s *systemd) watch(ctx context.Context, paths statedir.Paths, describe func(types.Status) string) {
+	var disk stall.Guard
+	useDisk := func() error {
+		return cmp.Or(os.Chtimes(paths.StateDir, time.Now(), time.Time{}), atomicfile.Sync(paths.StateDir))
+	}
 	for {
-		asked, cancel := context.WithTimeout(ctx, s.watchdog/2)
+		asked, cancel := context.WithTimeout(ctx, s.watchdog/3)
 		if status, err := Status(asked, paths); err == nil {
 			s.send("WATCHDOG=1", "STATUS="+describe(status))
+		} else if errors.Is(disk.Do(stall.Patience, useDisk), stall.ErrStalled) {
+			s.send("WATCHDOG=1", "STATUS=the disk of the state directory has stalled")
 		}
 		cancel()
-		select {
-		case <-time.After(s.watchdog / 2):
-		case <-ctx.Done():
+		if !backoff.Sleep(ctx, s.watchdog/3) { // with the request, well within one period
 			return
+		}
+	}
+}
+
+// PauseAfterFailure returns a function that shows systemd why the node has failed, and then pauses. systemd gives a
+// unit up after five starts in ten seconds, but what the node lacks may come later in the boot: an address, a disk, or
+// the time. Call it before [Run], which hides systemd.
+func PauseAfterFailure() func(error) {
+	socket := os.Getenv("NOTIFY_SOCKET")
+	return func(err error) {
+		if s := dialSystemd(socket); s != nil {
+			reason, _, _ := strings.Cut(tokentext.Redact(err.Error()), "\n")
+			s.send("STATUS=cannot start yet: " + reason)
+			time.Sleep(failurePause)
 		}
 	}
 }

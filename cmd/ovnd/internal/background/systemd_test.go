@@ -4,6 +4,7 @@ package background
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net"
 	"net/http"
@@ -11,6 +12,7 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/ovnd/ovnd/api/types"
@@ -98,6 +100,22 @@ func TestSystemdWatchdog(t *testing.T) {
 		if got := manager.next(t, 10*time.Second); got != "WATCHDOG=1\nSTATUS=node x" {
 			t.Errorf("%q", got)
 		}
+	}
+}
+
+// A node that fails at once must not use up systemd's five starts in ten seconds.
+func TestPauseAfterFailure(t *testing.T) {
+	socket := t.TempDir() + "/notify"
+	manager := newServiceManager(t, socket)
+	t.Setenv("NOTIFY_SOCKET", socket)
+	synctest.Test(t, func(t *testing.T) {
+		began := time.Now()
+		if PauseAfterFailure()(errors.New("no interface\nREADY=1")); time.Since(began) <= 2*time.Second {
+			t.Errorf("the pause takes %v", time.Since(began))
+		}
+	})
+	if got := manager.next(t, 10*time.Second); got != "STATUS=cannot start yet: no interface" {
+		t.Errorf("%q", got)
 	}
 }
 

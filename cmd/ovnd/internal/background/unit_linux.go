@@ -2,6 +2,7 @@ package background
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -12,6 +13,7 @@ import (
 	"regexp"
 	"strings"
 
+	"github.com/ovnd/ovnd/internal/disk/atomicfile"
 	"github.com/ovnd/ovnd/internal/netutil/envproxy"
 	packaged "github.com/ovnd/ovnd/packaging/systemd"
 )
@@ -44,7 +46,7 @@ func CheckSystemd(ctx context.Context) error { return systemctl(ctx, "show-envir
 // whether it starts with the machine. If systemd refuses, the error includes hint and a new unit is removed.
 func (u *Unit) Enable(ctx context.Context, program string, start bool, hint string) (lingers bool, err error) {
 	lingers = u.lingers(ctx)
-	if err := os.MkdirAll(filepath.Dir(u.Path), 0o755); err != nil { //nolint:gosec // as systemctl makes it
+	if err := atomicfile.MkdirAll(filepath.Dir(u.Path), 0o755); err != nil { // as systemctl makes it
 		return false, err
 	}
 	text := u.text(program)
@@ -55,10 +57,8 @@ func (u *Unit) Enable(ctx context.Context, program string, start bool, hint stri
 	if !lingers && output(ctx, "loginctl", "enable-linger") == nil {
 		lingers, text = true, lingerMark+text
 	}
-	if oldErr == nil {
-		_ = os.Chmod(u.Path, 0o600)
-	}
-	if err := os.WriteFile(u.Path, []byte(text), 0o600); err != nil { // proxy variables may have a password
+	target, _ := filepath.EvalSymlinks(u.Path)                                                // a user may keep the unit with other dotfiles
+	if err := atomicfile.WriteMode(cmp.Or(target, u.Path), []byte(text), 0o600); err != nil { // proxy variables may have a password
 		return false, err
 	}
 	args := []string{"enable", u.Name}
@@ -72,7 +72,7 @@ func (u *Unit) Enable(ctx context.Context, program string, start bool, hint stri
 		}
 		return false, errors.Join(err, u.remove(ctx, text))
 	}
-	return lingers, nil
+	return lingers, atomicfile.SyncFileSystem(filepath.Dir(u.Path)) // systemctl does not sync its link
 }
 
 // Disable stops the node and removes its unit. found is false if there is none.
@@ -93,7 +93,7 @@ func (u *Unit) remove(ctx context.Context, text string) error {
 	if err := systemctl(ctx, "disable", "--now", u.Name); err != nil {
 		return err
 	}
-	if err := os.Remove(u.Path); err != nil {
+	if err := atomicfile.Remove(u.Path); err != nil {
 		return err
 	}
 	var err error

@@ -21,6 +21,7 @@ import (
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/dockerapi"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/lifecycle"
+	"github.com/ovnd/ovnd/internal/disk/statedir"
 )
 
 // The names under which this program takes the commands of Docker's programs.
@@ -105,10 +106,10 @@ func (s *dockerCLI) linkBuildx() error {
 	if err != nil {
 		return err
 	}
-	dir := filepath.Join(paths.StateDir, "cli-plugins")
+	dir := statedir.CLIPlugins.In(paths.StateDir)
 	if err = os.MkdirAll(dir, 0o700); err == nil {
 		// A child has its parent's program until it calls exec. So the link is right for each version of ovnd.
-		err = os.Symlink("/proc/self/exe", filepath.Join(dir, BuildxName))
+		err = os.Symlink(statedir.ProgramLink, filepath.Join(dir, BuildxName))
 	}
 	if err != nil && !errors.Is(err, fs.ErrExist) {
 		return fmt.Errorf("builds need a link in the state directory: %w: set OVND_STATE_DIR to another one", err)

@@ -15,6 +15,7 @@ import (
 
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
+	"github.com/ovnd/ovnd/internal/disk/atomicfile"
 	"github.com/ovnd/ovnd/internal/model"
 )
 
@@ -154,6 +155,6 @@ func keepOutputOnError(cmd *cobra.Command) {
 		if err := run(cmd, args); err != nil {
 			return err
 		}
-		return os.Rename(partial, path)
+		return atomicfile.Commit(partial, path)
 	}
 }

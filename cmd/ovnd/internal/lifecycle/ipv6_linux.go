@@ -80,7 +80,7 @@ func keepIPv6(c *cli.CLI, paths statedir.Paths, old types.Status) {
 
 // rememberDefaultIPv6 remembers a setting unless the node has one, and reports whether it had none.
 func rememberDefaultIPv6(c *cli.CLI, paths statedir.Paths, on bool) (isNew bool) {
-	if last, _ := background.LoadOptions(paths); last[noIPv6Option] != nil { // recall reports a damaged file
+	if last, err := background.LoadOptions(paths); err != nil || last[noIPv6Option] != nil { // recall reports a damaged file
 		return false
 	}
 	if paths.Prepare() != nil {
@@ -93,7 +93,10 @@ func rememberDefaultIPv6(c *cli.CLI, paths statedir.Paths, on bool) (isNew bool)
 }
 
 func rememberIPv6(paths statedir.Paths, on bool) error {
-	values, _ := background.LoadOptions(paths) // recall reports a damaged file
+	values, err := background.LoadOptions(paths)
+	if err != nil {
+		return err
+	}
 	values[noIPv6Option] = []string{strconv.FormatBool(!on)}
 	if err := values.Save(paths); err != nil {
 		return fmt.Errorf("the setting for IPv6 is not remembered for the node's next start: %w", err)
@@ -151,16 +154,16 @@ func hasIPv6Version(s types.Status) bool { return s.Limits != nil }
 
 // hasRun reports whether a node or guest that was not ephemeral has run in a state directory. All versions
 // save the subnet of the gateway bridge.
-func hasRun(paths statedir.Paths) bool { return exists(filepath.Join(paths.StateDir, "bridge.json")) }
+func hasRun(paths statedir.Paths) bool { return exists(statedir.Bridge.In(paths.StateDir)) }
 
 // ranWithIPv6 reports whether version 0.6 has run in a state directory. No version writes its number there, so this
 // looks for a file that 0.6 brought to all members of a swarm, and for a sandbox with a ULA. A guest that was
 // stopped has neither.
 func ranWithIPv6(paths statedir.Paths) bool {
-	if exists(filepath.Join(paths.StateDir, "discovery", "claim-sequence.json")) {
+	if exists(filepath.Join(statedir.Discovery.In(paths.StateDir), "claim-sequence.json")) {
 		return true
 	}
-	dir := filepath.Join(paths.StateDir, "sandboxes")
+	dir := statedir.Sandboxes.In(paths.StateDir)
 	records, _ := os.ReadDir(dir) // a node without tasks has none
 	return slices.ContainsFunc(records, func(e os.DirEntry) bool {
 		record, _ := os.ReadFile(filepath.Join(dir, e.Name())) // it may be a directory

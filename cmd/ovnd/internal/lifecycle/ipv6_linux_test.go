@@ -39,6 +39,9 @@ func startsWithIPv6(t *testing.T, stateDir string, args ...string) bool {
 func stateDirWith(t *testing.T, files map[string]string) string {
 	t.Helper()
 	dir := shortDir(t)
+	if files != nil { // as each node has them
+		files["lock"], files["machine.json"] = "", ""
+	}
 	for name, text := range files {
 		path := filepath.Join(dir, name)
 		if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {

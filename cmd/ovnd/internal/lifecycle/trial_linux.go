@@ -14,11 +14,13 @@ import (
 
 	"github.com/spf13/pflag"
 
+	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/localswarm"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/startup"
 	"github.com/ovnd/ovnd/doctor"
 	"github.com/ovnd/ovnd/image"
+	"github.com/ovnd/ovnd/internal/disk/reserve"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
 	"github.com/ovnd/ovnd/internal/netutil/localsock"
 	"github.com/ovnd/ovnd/node"
@@ -72,11 +74,12 @@ func (t *trial) run(ctx context.Context, cfg doctor.Config, report doctor.Report
 	if slices.ContainsFunc(report.Findings, runsContainers) {
 		found = t.overlays()
 	}
+	found = append(found, t.files()...)
 	result := doctor.Finding{Check: "start", Level: doctor.OK, Found: "a temporary node with this user's options has started on loopback"}
 	switch _, running := t.paths.Running(); {
 	case t.invalid != nil:
 		result.Level, result.Found, result.Remedy = doctor.Fail, `"ovnd up" refuses its options: `+t.invalid.Error(), "correct that option"
-	case running || !report.OK:
+	case running || !report.OK || !doctor.NewReport(found).OK:
 		return found
 	default:
 		err := cmp.Or(checkPrivate(t.paths), t.startNode(ctx, cfg.Mode))
@@ -87,6 +90,19 @@ func (t *trial) run(ctx context.Context, cfg doctor.Config, report doctor.Report
 		}
 	}
 	return append(found, result)
+}
+
+// files returns the findings about the files of the real node, which the temporary one does not read.
+func (t *trial) files() (found []doctor.Finding) {
+	dir := t.paths.StateDir
+	errs := []error{reserve.NewWatch(nearestDir(dir)).Check()} // it writes, so it finds a used-up quota too
+	if _, running := t.paths.Running(); !running {             // a running node has warnings for the rest
+		errs = append(errs, startup.CheckFiles(t.paths), cluster.CheckState(t.paths.SwarmDir()))
+		for _, d := range statedir.FindDamage(dir) {
+			found = append(found, doctor.Finding{Check: "files", Level: doctor.Warn, Found: d.Cause, Remedy: d.Remedy})
+		}
+	}
+	return append(found, startup.FileFindings(errs...)...)
 }
 
 // checkPrivate returns the error of a node's start for those of its directories that exist.

@@ -17,8 +17,11 @@ import (
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/background"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/dockerapi"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/localswarm"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/startup"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/tokenarg"
+	"github.com/ovnd/ovnd/internal/disk/atomicfile"
+	"github.com/ovnd/ovnd/internal/disk/reserve"
 	"github.com/ovnd/ovnd/internal/guest"
 	"github.com/ovnd/ovnd/internal/util/startmem"
 	"github.com/ovnd/ovnd/node"
@@ -91,6 +94,12 @@ func (f *upFlags) up(ctx context.Context, u *upCall) error {
 	}
 	if err != nil {
 		return err
+	}
+	if _, running := u.Paths.Running(); !running {
+		reserve.ReleaseInodes(u.Paths.StateDir) // the log may be a new file
+	}
+	if dir := localswarm.Current(); dir != "" {
+		atomicfile.SkipSyncs(dir)
 	}
 	if err := f.restore.run(ctx, u, &cfg, f.Foreground); err != nil {
 		return err

@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"strconv"
 	"strings"
 
 	"golang.org/x/sys/unix"
@@ -80,7 +81,8 @@ func removeAbandoned(parent, prefix string) {
 	entries, _ := os.ReadDir(parent) // the caller reports a missing directory
 	for _, e := range entries {
 		path := filepath.Join(parent, e.Name())
-		if e.IsDir() && strings.HasPrefix(e.Name(), prefix) && statedir.IsOwn(path) {
+		number, hasPrefix := strings.CutPrefix(e.Name(), prefix)
+		if _, err := strconv.ParseUint(number, 10, 32); err == nil && hasPrefix && e.IsDir() && statedir.IsOwn(path) {
 			removeIfAbandoned(path, unix.LOCK_NB)
 		}
 	}

@@ -96,6 +96,9 @@ func (s *Swarm) addDir(parent, prefix string) (string, error) {
 // descendants end with it too.
 func (s *Swarm) Mark() string { return markEnv + "=" + s.Dir }
 
+// Current returns the directory of the swarm whose Mark this process has, or "".
+func Current() string { return os.Getenv(markEnv) }
+
 // Close kills the swarm's processes, waits for their end and removes its files.
 func (s *Swarm) Close() (err error) {
 	if s.Dir != "" {

@@ -3,7 +3,6 @@ package startup
 import (
 	"errors"
 	"fmt"
-	"io/fs"
 	"os"
 	"path/filepath"
 	"slices"
@@ -13,6 +12,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
+	"github.com/ovnd/ovnd/internal/disk/atomicfile"
 )
 
 // AddConfigInit adds `config init`, which writes the node's configuration file. The
@@ -48,18 +48,13 @@ command line win over the environment, and that wins over the file.`,
 
 // writeNew writes a new file. It returns an error if the file exists.
 func writeNew(path, text string) error {
-	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
-		return err
-	}
-	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
-	if errors.Is(err, fs.ErrExist) {
+	if _, err := os.Lstat(path); err == nil {
 		return fmt.Errorf("%s exists: edit it, or remove it first", path)
 	}
-	if err != nil {
+	if err := atomicfile.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 		return err
 	}
-	_, err = f.WriteString(text)
-	return errors.Join(err, f.Close())
+	return atomicfile.Write(path, []byte(text))
 }
 
 // configTemplate returns a configuration file in which every option is commented out.

@@ -1,6 +1,7 @@
 package startup
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -8,6 +9,7 @@ import (
 	"net"
 	"os/exec"
 	"runtime"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -17,7 +19,9 @@ import (
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/background"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 	"github.com/ovnd/ovnd/internal/diagnose/checkup"
+	"github.com/ovnd/ovnd/internal/disk/statedir"
 	"github.com/ovnd/ovnd/internal/disk/swarmdir"
+	"github.com/ovnd/ovnd/internal/guest"
 	"github.com/ovnd/ovnd/nat/connect"
 	"github.com/ovnd/ovnd/netstack/proxy"
 )
@@ -46,6 +50,21 @@ func HealthFindings(warnings []types.Warning) []checkup.Finding {
 		findings[i] = checkup.Finding{Check: "health", Level: checkup.Warn, Found: w.Cause, Remedy: w.Remedy}
 		if w.Level == types.LevelError {
 			findings[i].Level = checkup.Fail
+		}
+	}
+	return findings
+}
+
+// CheckFiles returns the error with which a guest would refuse its state directory.
+func CheckFiles(paths statedir.Paths) error {
+	return cmp.Or(statedir.CheckFree(paths.StateDir), guest.CheckState(paths.GuestDir()))
+}
+
+// FileFindings converts the errors about a state directory that are not nil. They include their remedies.
+func FileFindings(errs ...error) (findings []checkup.Finding) {
+	for _, err := range errs {
+		if err != nil {
+			findings = append(findings, checkup.Finding{Check: "files", Level: checkup.Fail, Found: strings.ReplaceAll(err.Error(), "\n", "; ")})
 		}
 	}
 	return findings
@@ -102,6 +121,8 @@ remedy. The command changes nothing. The exit code is 1 if a check fails, else 0
 			switch s, err := background.Status(cmd.Context(), paths); {
 			case errors.Is(err, ovnd.ErrNoNode):
 				found = append(found, passed("guest", "none is running"))
+				_, optionsErr := background.LoadOptions(paths)
+				found = append(found, FileFindings(cmp.Or(CheckFiles(paths), optionsErr))...)
 			case err != nil || s.Guest == nil:
 				found = append(found, checkup.Finding{Check: "guest", Level: checkup.Fail, Found: fmt.Sprint("it does not answer: ", err), Remedy: "see " + paths.LogFile})
 			default:

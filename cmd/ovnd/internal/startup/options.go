@@ -20,6 +20,7 @@ import (
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/background"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/tokenarg"
+	"github.com/ovnd/ovnd/internal/disk/statedir"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/util/tokentext"
 )
@@ -122,7 +123,10 @@ func (u *Call) readOptions() (Sources, error) {
 			}
 		}
 	}
-	last := u.recall()
+	last, err := u.recall()
+	if err != nil {
+		return nil, err
+	}
 	for _, f := range list {
 		if values := last[f.Name]; values != nil && !f.Changed {
 			if err := set(f, "--"+f.Name+" of the last start", values...); err != nil {
@@ -342,16 +346,21 @@ var rememberedOptions = []string{
 	"no-relay", "no-remote-access", "proxy", "proxy-network", "publish-addr", "registry-mirror", "seal", "workers",
 }
 
-// recall returns the remembered options of the node's last start.
-func (u *Call) recall() background.Options {
+// recall returns the remembered options of the node's last start. A node must not start without them: it could
+// send clear text, or open its ports to others.
+func (u *Call) recall() (background.Options, error) {
 	values, err := background.LoadOptions(u.Paths)
-	if err != nil {
-		fmt.Fprintf(u.CLI.Err, "WARNING: the options of the last start cannot be read: %v\n", err)
+	if err != nil && !statedir.IsNode(u.Paths.StateDir) {
+		return values, nil // the file is the user's, and the start refuses its directory
 	}
 	if u.Flags.Changed("proxy") {
 		delete(values, "proxy-network") // it was for the other proxy
 	}
-	return values
+	if errors.Is(err, fs.ErrPermission) { // the start reports another user's directory, or avoids it
+		fmt.Fprintf(u.CLI.Err, "WARNING: the options of the last start cannot be read: %v\n", err)
+		return values, nil
+	}
+	return values, err
 }
 
 // Remember stores those of the named options that are remembered.
@@ -359,7 +368,10 @@ func (u *Call) Remember(names []string) error {
 	if ephemeral, err := u.Flags.GetBool("ephemeral"); err != nil || ephemeral {
 		return err
 	}
-	values := u.recall()
+	values, err := u.recall()
+	if err != nil {
+		return err
+	}
 	changed := false
 	for _, name := range names {
 		isGuestName := name == "hostname" && (HasGuest(u.Paths) || values[name] != nil)

@@ -7,6 +7,7 @@ import (
 
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/background"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
+	"github.com/ovnd/ovnd/internal/disk/stall"
 	"github.com/ovnd/ovnd/internal/sidecar"
 	"github.com/ovnd/ovnd/internal/util/tokentext"
 )
@@ -17,7 +18,7 @@ func (u *Call) openLog(format string) error {
 	if err := level.UnmarshalText([]byte(u.CLI.LogLevel)); err != nil {
 		return fmt.Errorf(`--log-level: %q is not "debug", "info", "warn" or "error"`, u.CLI.LogLevel)
 	}
-	out, options := background.StandardError(u.Paths), &slog.HandlerOptions{Level: level}
+	out, options := &stall.Writer{W: background.StandardError(u.Paths)}, &slog.HandlerOptions{Level: level}
 	switch format {
 	case "text", "":
 		u.Log = slog.New(slog.NewTextHandler(out, options))

@@ -23,6 +23,7 @@ import (
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/background"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/tokenarg"
+	"github.com/ovnd/ovnd/internal/disk/atomicfile"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
 	"github.com/ovnd/ovnd/internal/endpoint/sessions"
 	"github.com/ovnd/ovnd/internal/guest"
@@ -107,10 +108,16 @@ type Call struct {
 
 // RunE returns the body of `up`. It reads what is the same for a node and a guest, and calls up.
 func (f *Flags) RunE(c *cli.CLI, up func(context.Context, *Call) error) func(*cobra.Command, []string) error {
-	return func(cmd *cobra.Command, args []string) error {
+	return func(cmd *cobra.Command, args []string) (err error) {
 		if cli.IsSSH(c.Host) {
 			return c.NeedLocal("up")
 		}
+		pause := background.PauseAfterFailure()
+		defer func() {
+			if err != nil && f.Foreground {
+				pause(err)
+			}
+		}()
 		u, err := f.NewCall(c, cmd, args)
 		if err != nil {
 			return err
@@ -167,6 +174,9 @@ func (f *Flags) NewCall(c *cli.CLI, cmd *cobra.Command, args []string) (u *Call,
 	u.Token, u.Manager = found.Token, cmp.Or(u.Manager, found.Manager)
 	if path := f.Join.Path(); path != "" && guest.IsToken(u.Token) {
 		u.Sidecar.TokenFile = &sidecar.TokenFile{Path: path, Read: func() (sidecar.Invitation, bool) { return u.readInvitation(path) }}
+	}
+	if f.Ephemeral {
+		atomicfile.SkipSyncs(u.Paths.StateDir)
 	}
 	if f.Ephemeral && guest.IsToken(u.Token) {
 		u.useFallbackDir()

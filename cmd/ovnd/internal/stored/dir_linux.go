@@ -19,7 +19,7 @@ import (
 // A Dir is a directory with files of ovnd, or a link in the place of one.
 type Dir struct {
 	Path, Purpose string
-	only          []string // the entries that are ovnd's; nil: all
+	kinds         []statedir.Entry // tell which files are ovnd's
 }
 
 // String says what Remove deletes.
@@ -28,29 +28,19 @@ func (d Dir) String() string {
 		return d.Path + ": only this link"
 	}
 	text := d.Path + ": " + d.Purpose
-	if _, foreign, _ := d.entries(); len(foreign) > 0 { // Remove reports an error
-		text += fmt.Sprintf(", but not %s and other files of yours", foreign[0])
+	if _, foreign := d.split(d.Path); len(foreign) > 0 {
+		text += fmt.Sprintf(", but not %s and other files of yours", strings.TrimPrefix(foreign[0], d.Path+"/"))
 	}
 	return text
 }
 
-// entries returns the names in the directory that are ovnd's, and the others.
-func (d Dir) entries() (own, foreign []string, err error) {
-	all, err := os.ReadDir(d.Path)
-	for _, e := range all {
-		isMatch := func(name string) bool { return e.Name() == name || isLeftoverOf(name, e.Name()) }
-		if d.only == nil || slices.ContainsFunc(d.only, isMatch) {
-			own = append(own, e.Name())
-		} else {
-			foreign = append(foreign, e.Name())
-		}
+// split returns the paths below root that are ovnd's, and the others. root is a path of the directory.
+func (d Dir) split(root string) (own, foreign []string) {
+	for _, kind := range d.kinds {
+		ownPart, foreignPart := kind.Split(root)
+		own, foreign = append(own, ownPart...), append(foreign, foreignPart...)
 	}
-	return own, foreign, err
-}
-
-// isLeftoverOf reports whether an entry is an unfinished, rotated or discarded form of the entry with that name.
-func isLeftoverOf(name, entry string) bool {
-	return entry == name+".tmp" || entry == name+".1" || strings.HasPrefix(entry, name+".old-")
+	return own, slices.DeleteFunc(foreign, func(path string) bool { return slices.Contains(own, path) })
 }
 
 // Remove deletes ovnd's files, and the directory if it is empty then. It keeps what is mounted below the
@@ -70,17 +60,20 @@ func (d Dir) Remove() error {
 	if err != nil {
 		return err
 	}
-	own, foreign, err := d.entries()
-	for _, name := range own {
-		if name != statedir.LockFile {
-			err = errors.Join(err, r.remove(filepath.Join(root, name)))
+	own, foreign := d.split(root)
+	// These go last: by them the next call recognizes a state directory whose removal has failed.
+	marks := []string{statedir.Machine.In(root), statedir.LockFile.In(root)}
+	for _, path := range own {
+		if !slices.Contains(marks, path) {
+			err = errors.Join(err, r.remove(path))
 		}
 	}
-	if err != nil {
-		return err
+	for _, path := range marks {
+		if err == nil && slices.Contains(own, path) {
+			err = r.remove(path)
+		}
 	}
-	// The lock file goes last: by it the next call recognizes a state directory whose removal has failed.
-	if err := r.remove(filepath.Join(root, statedir.LockFile)); err != nil || len(foreign) > 0 || slices.Contains(r.mounts, root) {
+	if err != nil || len(foreign) > 0 || slices.Contains(r.mounts, root) {
 		return err
 	}
 	return os.Remove(root)

@@ -11,11 +11,6 @@ import (
 	"github.com/ovnd/ovnd/internal/disk/statedir"
 )
 
-// stateEntries are the names in the state directory of any version. isLeftoverOf has their other forms, such as
-// "ovnd.log.1". TestUninstall fails if a node writes another one.
-var stateEntries = strings.Fields(`bridge.json builds cli-plugins containers discovery ephemeral flow-log guest id identity.json images
-	localnetworks.json lock machine.json options.json ovnd.log proxy.json proxy.secret reserve restoring run sandboxes stored swarm volumes`)
-
 // A Node is a node or guest that has run.
 type Node struct {
 	Paths statedir.Paths
@@ -45,30 +40,31 @@ func newNode(dirs statedir.NodeDirs, entry string) Node {
 	n := Node{Paths: dirs.Paths(), entry: entry}
 	if strings.HasPrefix(filepath.Base(dirs.Images), "ovnd-") {
 		lasting := strings.TrimSuffix(dirs.Images, "-ephemeral")
-		n.Dirs = existing("images and containers", lasting, lasting+"-ephemeral")
+		n.Dirs = existing(statedir.Root, "images and containers", lasting, lasting+"-ephemeral")
 	}
-	if filepath.Base(dirs.RuntimeDir) == "ovnd" {
-		n.Dirs = append(n.Dirs, existing("sockets", dirs.RuntimeDir)...)
-	}
-	const purpose = "keys, settings, images, containers and volumes"
 	target, _ := filepath.EvalSymlinks(dirs.StateDir) // empty if it is gone
-	isDefault := dirs.StateDir == statedir.Default()
-	isWhollyOurs := isDefault && !isLink(dirs.StateDir)
-	// Only the lock file shows that a directory is still a node's.
-	if _, err := os.Lstat(filepath.Join(target, statedir.LockFile)); target != "" && err == nil && !isWhollyOurs && statedir.IsOwn(target) {
-		n.Dirs = append(n.Dirs, Dir{Path: target, Purpose: purpose, only: stateEntries})
+	isNode := target != "" && statedir.IsOwn(target) && statedir.IsNode(target)
+	state := Dir{Path: target, Purpose: "keys, settings, images, containers and volumes", kinds: []statedir.Entry{statedir.Root}}
+	switch hasRun := isNode || entry != ""; {
+	case dirs.RuntimeDir == dirs.StateDir:
+		state.kinds = append(state.kinds, statedir.Run)
+	case hasRun && filepath.Base(dirs.RuntimeDir) == "ovnd":
+		n.Dirs = append(n.Dirs, existing(statedir.Run, "sockets", dirs.RuntimeDir)...)
 	}
-	if isDefault {
-		n.Dirs = append(n.Dirs, existing(purpose, dirs.StateDir)...)
+	if isNode {
+		n.Dirs = append(n.Dirs, state)
+	}
+	if isNode && dirs.StateDir == statedir.Default() && isLink(dirs.StateDir) {
+		n.Dirs = append(n.Dirs, Dir{Path: dirs.StateDir})
 	}
 	return n
 }
 
 // Volumes returns the names of the node's volumes.
 func (n Node) Volumes() (names []string) {
-	entries, _ := os.ReadDir(filepath.Join(n.Paths.StateDir, "volumes")) // a guest has none
+	entries, _ := os.ReadDir(statedir.Volumes.In(n.Paths.StateDir)) // a guest has none
 	for _, e := range entries {
-		if !strings.HasPrefix(e.Name(), ".") { // being created or removed
+		if statedir.IsVolume(filepath.Join(statedir.Volumes.In(n.Paths.StateDir), e.Name())) && !strings.HasPrefix(e.Name(), ".") { // being created or removed
 			names = append(names, e.Name())
 		}
 	}
@@ -80,6 +76,7 @@ func (n Node) Remove() (err error) {
 	for _, dir := range n.Dirs {
 		err = errors.Join(err, dir.Remove())
 	}
+	statedir.RemoveFlowFiles(n.Paths.RuntimeDir)
 	if err != nil || n.entry == "" {
 		return err
 	}
@@ -92,15 +89,20 @@ func Shared(configDir string) []Dir {
 	if own != "" {
 		own = filepath.Dir(own)
 	}
-	return slices.Concat(existing(`the image cache of "ovnd test"`, own, temporary), existing("the configuration", configDir),
-		existing("the list of nodes", statedir.NodesDir()))
+	const cache = `the image cache of "ovnd test"`
+	return slices.Concat(existing(statedir.Cache, cache, own), existing(statedir.TestCache, cache, temporary),
+		existing(statedir.Config, "the configuration", configDir), existing(statedir.NodeList, "the list of nodes", statedir.NodesDir()))
 }
 
-// existing returns those of the paths that are this user's directories, or links.
-func existing(purpose string, paths ...string) (dirs []Dir) {
+// existing returns those of the paths that are this user's directories, or links. It leaves out those that have only
+// the user's files.
+func existing(kind statedir.Entry, purpose string, paths ...string) (dirs []Dir) {
 	for _, path := range paths {
-		if filepath.IsAbs(path) && (isLink(path) || statedir.IsOwn(path)) {
-			dirs = append(dirs, Dir{Path: path, Purpose: purpose})
+		if !filepath.IsAbs(path) || !isLink(path) && !statedir.IsOwn(path) {
+			continue
+		}
+		if own, foreign := kind.Split(path); len(own) > 0 || len(foreign) == 0 {
+			dirs = append(dirs, Dir{Path: path, Purpose: purpose, kinds: []statedir.Entry{kind}})
 		}
 	}
 	return dirs

@@ -150,5 +150,5 @@ func (r *Registry) HandOver() error {
 		}
 	}
 	data, _ := json.Marshal(h) // it has only plain fields
-	return atomicfile.Write(r.file, data)
+	return atomicfile.WriteCache(r.file, data)
 }
