@@ -142,6 +142,9 @@ func (a *attachments) requestAttachment(ctx context.Context, ag *agent.Agent, w 
 	case <-ctx.Done():
 	}
 	a.releaseLater(taskID)
+	if warning := a.disk.refusal(); warning != "" {
+		return Attachment{}, errdefs.Unavailable(fmt.Errorf("this node gets no new address. %s", warning))
+	}
 	if len(addrs) > 0 {
 		return Attachment{}, errdefs.Conflict(fmt.Errorf("the swarm allocated no address: %s is taken or outside the network's range (attaching to network failed, make sure your network options are correct and check manager logs)", strings.Join(addrs, ", ")))
 	}

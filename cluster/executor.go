@@ -35,6 +35,19 @@ type executor struct {
 // Describe returns this node's description for the managers. The agent calls it every
 // 20 s and opens a new session if the result has changed.
 func (e *executor) Describe(context.Context) (*swarmapi.NodeDescription, error) {
+	d := e.c.nodeDescription()
+	d.Engine = e.engine()
+	d.Resources = &swarmapi.Resources{
+		NanoCPUs:    int64(runtime.NumCPU()) * 1e9,
+		MemoryBytes: totalMemory(),
+	}
+	d.Resources.Generic, _ = genericresource.Parse(e.c.cfg.Resources) // checked by New
+	slices.SortFunc(d.Resources.Generic, func(a, b *swarmapi.GenericResource) int { return strings.Compare(a.String(), b.String()) })
+	return d, nil
+}
+
+// engine returns the part of the description that has the node's features and warnings.
+func (e *executor) engine() *swarmapi.EngineDescription {
 	labels := maps.Clone(e.c.cfg.Labels)
 	if labels == nil {
 		labels = make(map[string]string)
@@ -59,8 +72,7 @@ func (e *executor) Describe(context.Context) (*swarmapi.NodeDescription, error) 
 	if e.c.cfg.Warnings != nil {
 		setWarnings(labels, e.c.cfg.Warnings())
 	}
-	d := e.c.nodeDescription()
-	d.Engine = &swarmapi.EngineDescription{
+	engine := &swarmapi.EngineDescription{
 		EngineVersion: e.c.cfg.EngineVersion,
 		Labels:        labels,
 		// The scheduler requires the plugins of a task's networks and log driver.
@@ -72,16 +84,10 @@ func (e *executor) Describe(context.Context) (*swarmapi.NodeDescription, error) 
 			{Type: "Network", Name: spec.OverlayDriver},
 		},
 	}
-	if diskWarning(labels) != "" && e.c.state.isWorker() {
-		d.Engine.Plugins = nil // see disks.go
+	if diskWarning(labels) != "" && !e.c.isOnlyNode() {
+		engine.Plugins = nil // see disks.go
 	}
-	d.Resources = &swarmapi.Resources{
-		NanoCPUs:    int64(runtime.NumCPU()) * 1e9,
-		MemoryBytes: totalMemory(),
-	}
-	d.Resources.Generic, _ = genericresource.Parse(e.c.cfg.Resources) // checked by New
-	slices.SortFunc(d.Resources.Generic, func(a, b *swarmapi.GenericResource) int { return strings.Compare(a.String(), b.String()) })
-	return d, nil
+	return engine
 }
 
 // nodeDescription returns the node properties that a task's templates can use.
@@ -95,6 +101,8 @@ func (l *localNode) nodeDescription() *swarmapi.NodeDescription {
 // Configure applies the addresses that the managers allocated to this node.
 func (e *executor) Configure(_ context.Context, node *swarmapi.Node) error {
 	e.drained.Store(node.Spec.Availability == swarmapi.NodeAvailabilityDrain)
+	e.c.disk.executor.Store(e)
+	e.c.disk.recorded.Store(node.Description.Copy())
 	st := NodeState{NodeID: node.ID, DataPathPort: defaultDataPathPort}
 	if p := node.VXLANUDPPort; p > 0 && p <= 0xffff {
 		st.DataPathPort = uint16(p)

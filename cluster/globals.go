@@ -32,7 +32,7 @@ var replaceGlobals = sync.OnceFunc(func() {
 	ca.GetCertRetryInterval = certRetryInterval
 	resolver.Register(managerResolver{resolver.Get("passthrough")})
 	// All of SwarmKit's client connections use these interceptors.
-	prometheus.UnaryClientInterceptor = interceptHealth(prometheus.UnaryClientInterceptor)
+	prometheus.UnaryClientInterceptor = interceptOwnHeartbeats(interceptHealth(prometheus.UnaryClientInterceptor))
 	prometheus.StreamClientInterceptor = interceptSession(prometheus.StreamClientInterceptor)
 	// And its servers use these.
 	prometheus.UnaryServerInterceptor = interceptHeartbeats(prometheus.UnaryServerInterceptor)

@@ -27,8 +27,9 @@ type localNode struct {
 	awaited     atomic.Pointer[string]      // see AwaitedAddr
 	raftFailure atomic.Pointer[raftFailure] // nil: none
 	session     atomic.Pointer[sessionConn] // of the agent's latest session; nil: none, or a local one
-	renewals    gate.Gate                   // limits the connections of renewProtocol
-	heartbeats  sync.Map                    // has the IDs of the nodes that have sent one since this leader last rotated the keys
+	disk        diskReporter
+	renewals    gate.Gate // limits the connections of renewProtocol
+	heartbeats  sync.Map  // has the IDs of the nodes that have sent one since this leader last rotated the keys
 
 	// trust is held during calls of TrustHooks and ServiceHooks.
 	trust sync.Mutex
