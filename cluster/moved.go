@@ -305,8 +305,7 @@ func (a *addressRecord) forgetHome(ctx context.Context) error {
 				return false, err
 			}
 			isConnected := func(n *swarmapi.Node) bool { return n.ID != a.NodeID() && n.Status.State == swarmapi.NodeStatus_READY }
-			hasGuests := a.cfg.Invitations != nil && len(a.cfg.Invitations()) > 0
-			return slices.ContainsFunc(resp.Nodes, isConnected) || len(resp.Nodes) == 1 && !hasGuests, nil
+			return slices.ContainsFunc(resp.Nodes, isConnected) || len(resp.Nodes) == 1 && !a.hasGuests(), nil
 		})
 		if !isFinal {
 			return nil
@@ -400,9 +399,10 @@ func (s *startConfig) resume(cfg *Config, towards string) error {
 	err := next.follow(cfg, towards)
 	// Without a default route, defaultAddr returns loopback and no error.
 	movedToLoopback := had.IsValid() && !had.IsLoopback() && next.AdvertiseAddr.Addr().IsLoopback()
-	noDefaultRoute := err == nil && movedToLoopback && !cfg.AdvertiseAddr.Addr().IsValid()
-	late, isLate := errors.AsType[lateError](err)
-	if noDefaultRoute || errors.Is(err, errNoRoute) || isLate {
+	if err == nil && movedToLoopback && !cfg.AdvertiseAddr.Addr().IsValid() {
+		err = lateError(fmt.Sprintf("the node's address %s, or another one with a default route", had))
+	}
+	if late, isLate := errors.AsType[lateError](err); isLate || errors.Is(err, errNoRoute) {
 		s.offline, s.awaited = true, string(late)
 		return nil
 	}
@@ -427,11 +427,14 @@ func (l *localNode) Offline() bool {
 }
 
 // AwaitedAddr describes the address or interface that the node waits for, as of the last call of [Cluster.Moved]. It is
-// empty if there is none.
-func (l *localNode) AwaitedAddr() string {
+// empty if there is none. isNeeded reports whether other nodes or guests connect to this node there.
+func (l *localNode) AwaitedAddr() (what string, isNeeded bool) {
 	r, _ := l.current()
-	if awaited := l.awaited.Load(); awaited != nil && r != nil {
-		return *awaited
+	awaited := l.awaited.Load()
+	if awaited == nil || *awaited == "" || r == nil {
+		return "", false
 	}
-	return ""
+	return *awaited, !l.state.isWorker() && (l.hasGuests() || !l.isOnlyNode())
 }
+
+func (l *localNode) hasGuests() bool { return l.cfg.Invitations != nil && len(l.cfg.Invitations()) > 0 }

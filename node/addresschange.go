@@ -37,17 +37,22 @@ func (n *Node) watchAddress(ctx context.Context) error {
 	}
 }
 
-// addressWarnings says which address the node waits for. A worker works meanwhile, as one behind NAT does.
+// addressWarnings says which address the node waits for. A worker works meanwhile, as one behind NAT does, and so
+// does a laptop that is a swarm by itself.
 func (n *Node) addressWarnings() []types.Warning {
-	if n.cluster == nil || n.cluster.AwaitedAddr() == "" { // a guest has none
+	if n.cluster == nil { // a guest has none
 		return nil
 	}
-	level := types.LevelError
-	if n.cluster.HasWorkerRole() {
-		level = types.LevelWarning
+	awaited, isNeeded := n.cluster.AwaitedAddr()
+	if awaited == "" {
+		return nil
+	}
+	level := types.LevelWarning
+	if isNeeded {
+		level = types.LevelError
 	}
 	return []types.Warning{{
-		Code: types.WarnNoAddress, Level: level, Cause: "This machine does not have " + n.cluster.AwaitedAddr(),
+		Code: types.WarnNoAddress, Level: level, Cause: "This machine does not have " + awaited,
 		Remedy: `The node waits for it. If it is gone for good, run "ovnd down", and "ovnd up" with another address, such as --advertise-addr ADDR`,
 	}}
 }
