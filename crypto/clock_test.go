@@ -1,6 +1,7 @@
 package crypto
 
 import (
+	"crypto/x509"
 	"testing"
 	"time"
 	"unsafe"
@@ -62,6 +63,24 @@ func TestClockSetRight(t *testing.T) {
 	}
 	a.engine.clock = func() time.Time { return s.now }
 	s.until(10*time.Second, "a session", func() bool { return a.sending(s.nodes[1]) != nil })
+}
+
+// TestClockSetRightByDays is like TestClockSetRight, but only the peer's certificate seems expired.
+func TestClockSetRightByDays(t *testing.T) {
+	const day = 24 * time.Hour
+	s := newSim(t, "a", "b")
+	a, b := s.nodes[0], s.nodes[1]
+	b.cred = s.ca.credentials(t, "b", roleWorker, func(c *x509.Certificate) { c.NotAfter = s.now.Add(30 * day) })
+	b.start()
+	a.engine.clock = func() time.Time { return setBack(s.now, -40*day) }
+	a.engine.gate.init(a.engine.clock())
+	s.meet()
+	s.run(10 * time.Second)
+	if a.sending(b) != nil {
+		t.Fatal("an expired certificate was accepted")
+	}
+	a.engine.clock = func() time.Time { return s.now }
+	s.until(10*time.Second, "a session", func() bool { return a.sending(b) != nil })
 }
 
 // TestSuspended suspends a node for an hour, in which its monotonic clock does not

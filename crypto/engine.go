@@ -186,6 +186,17 @@ func (e *Engine) Today() time.Time {
 	return run
 }
 
+// sender verifies the sender of a payload by [Engine.Today], or else by the wall clock. After a step back nothing tells
+// which of the two is right, and a restart would make the node believe the wall clock anyway.
+func (e *Engine) sender(p payload, id *Identity, static [32]byte) (Statement, error) {
+	today, wall := e.Today(), e.clock().Round(0)
+	who, err := p.sender(id, static, today)
+	if err != nil && today.Sub(wall) > time.Second {
+		return p.sender(id, static, wall)
+	}
+	return who, err
+}
+
 func (e *Engine) kick() { syncs.Signal(e.kicks) }
 
 func (e *Engine) changed(node string) {

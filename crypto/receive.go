@@ -130,7 +130,7 @@ func (e *Engine) takeInitiation(from netip.Addr, m initiation) Refusal {
 	if !fresh {
 		return RefusedReplay
 	}
-	who, err := p.sender(local.id, h.remote(), e.Today())
+	who, err := e.sender(p, local.id, h.remote())
 	if err != nil {
 		e.log.Debug("handshake refused", "from", from, "error", err)
 		return RefusedIdentity
@@ -269,7 +269,7 @@ func (e *Engine) takeResponse(from netip.Addr, m response) Refusal {
 
 // checkResponse checks the contents of a response against the initiation.
 func (e *Engine) checkResponse(local *local, peer *Peer, try attempt, p payload) (Statement, Refusal) {
-	who, err := p.sender(local.id, try.target, e.Today())
+	who, err := e.sender(p, local.id, try.target)
 	switch {
 	case err != nil:
 		e.log.Debug("handshake refused", "peer", peer.node, "error", err)

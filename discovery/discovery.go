@@ -52,6 +52,7 @@ type Config struct {
 	listen func(*Config) (memberlist.NodeAwareTransport, error) // nil: sockets; set by tests
 
 	detours    *detours                    // set by New; nil: none
+	tableTime  uint64                      // the content of tableTimeFile; only the loop uses it
 	roundTrips *roundTrips                 // set by New
 	linkStack  *atomic.Pointer[link.Stack] // set by New; nil while gossip does not run
 }
@@ -169,6 +170,7 @@ func New(cfg Config) (*Discovery, error) {
 	}
 	d.trust.removed = d.revoked.has
 	d.trust.sequence = d.firstSequence()
+	_ = load(d.path(tableTimeFile), &d.cfg.tableTime) // the clock remains
 	d.restoreLocked()
 	return d, nil
 }

@@ -138,7 +138,7 @@ func openOnce(cfg *Config, conf *networkdb.Config) (*netdb.DB, error) {
 	t := limitStreams(base, linked, cfg.Log)
 	t.roundTrips = cfg.roundTrips
 	db, err := netdb.Open(netdb.Config{
-		NetworkDB: conf, Transport: t, Tables: tableNames(), RoundTrip: cfg.roundTrips.set, Log: cfg.Log,
+		NetworkDB: conf, Transport: t, Tables: tableNames(), TableTime: cfg.tableTime, RoundTrip: cfg.roundTrips.set, Log: cfg.Log,
 	})
 	if err != nil {
 		return nil, err

@@ -39,6 +39,7 @@ type revocations struct {
 	verify  func(crypto.Revocation) (signer string, err error) // nil: there are no roots yet
 	revoked func(nodeIDs []string)
 
+	readAt  time.Time         // when gossip's entries were last read
 	reread  bool              // verify has changed: gossip's entries have to be read again
 	known   map[string][]byte // encoded and verified, by removed node
 	pending map[string][]byte // encoded and not verified yet, by key of the table
@@ -214,7 +215,7 @@ func parseRevocation(key string, b []byte) (crypto.Revocation, error) {
 
 // saveRevocationsLocked writes the known revocations to disk.
 func (d *Discovery) saveRevocationsLocked() {
-	if err := save(d.path(revocationsFile), d.revoked.known, false); err != nil {
+	if err := save(d.path(revocationsFile), d.revoked.known, len(d.revoked.known) > 0); err != nil {
 		d.cfg.Log.Warn("cannot save the list of removed nodes for the next start", "error", err)
 	}
 }
@@ -256,11 +257,13 @@ func (l *loop) tellRevoked(ids ...string) {
 // some of the entries that could not be verified were kept.
 func (l *loop) rereadRevocations() {
 	l.mu.Lock()
-	if !l.revoked.reread {
+	// A wrong clock may have made a signer's certificate seem invalid. Round(0) leaves only the wall clock.
+	mayVerifyNow := len(l.revoked.pending) > 0 && time.Since(l.revoked.readAt.Round(0)).Abs() > time.Hour
+	if !l.revoked.reread && !mayVerifyNow {
 		l.mu.Unlock()
 		return
 	}
-	l.revoked.reread = false
+	l.revoked.reread, l.revoked.readAt = false, time.Now()
 	var ids []string
 	_ = l.gossip.db.WalkTable(revocationTable, func(network, key string, value []byte, _ bool) bool {
 		if network == swarmNetwork {

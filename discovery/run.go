@@ -341,6 +341,7 @@ func (l *loop) stop() {
 	if l.gossip == nil {
 		return
 	}
+	l.saveTableTime()
 	l.gossip.releaseAll()
 	left := l.gossip.close()
 	l.mu.Lock()

@@ -1,12 +1,20 @@
 package discovery
 
-import "time"
+import (
+	"math"
+	"time"
+)
 
 const (
 	// sequenceFile has the first sequence number of the last run's claims.
 	sequenceFile = "claim-sequence.json"
 	// claimsOfRun is more than the number of claims that one run signs.
 	claimsOfRun = 1 << 32
+
+	// tableTimeFile has a Lamport time above those of all entries that this node has made.
+	tableTimeFile = "gossip-time.json"
+	// tableTimeLead is more than the number of entries that a swarm makes between two ticks.
+	tableTimeLead = 1 << 18
 )
 
 // firstSequence returns a number above those of all earlier runs, whose claims other nodes may still have.
@@ -19,4 +27,17 @@ func (d *Discovery) firstSequence() uint64 {
 		d.cfg.Log.Debug("the next run numbers its claims by the clock alone", "error", err)
 	}
 	return first
+}
+
+// saveTableTime keeps tableTimeFile ahead of gossip's time. It rarely writes: that time jumps only when a node starts.
+func (l *loop) saveTableTime() {
+	now := min(l.gossip.db.TableTime(), math.MaxInt64) // any member can claim any time
+	if now+tableTimeLead <= l.cfg.tableTime {
+		return
+	}
+	l.cfg.tableTime = now + 2*tableTimeLead
+	clockSuffices := int64(now) <= time.Now().Add(time.Minute).UnixMicro() // after a power cut and a boot
+	if err := save(l.path(tableTimeFile), l.cfg.tableTime, !clockSuffices); err != nil {
+		l.cfg.Log.Debug("the next run ranks its entries by the clock alone", "error", err)
+	}
 }

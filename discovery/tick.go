@@ -97,6 +97,7 @@ func (l *loop) tick() {
 	l.updateServiceNames()
 	l.reportUnsigned()
 	if l.gossip != nil {
+		l.saveTableTime()
 		l.gossip.repeatForNewcomers()
 		if usurpers, present := l.watchCluster(); !present {
 			l.saveNews() // before closing, which takes seconds

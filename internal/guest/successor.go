@@ -2,7 +2,11 @@ package guest
 
 import (
 	"context"
+	"errors"
 	"slices"
+	"strings"
+
+	"github.com/ovnd/ovnd/internal/guest/wire"
 )
 
 // This file lets a new client take the place of a running one. Both are guests of their own, with their own
@@ -28,6 +32,22 @@ func (c *Client) JoinWith(ctx context.Context, token string, managers []string) 
 		c.log.Warn("the new invitation is not remembered", "error", err)
 	}
 	return next, nil
+}
+
+// Resume connects again with the saved identity of a guest whose invitation has expired. That succeeds if the
+// manager's clock was ahead, and has been corrected. Otherwise it returns nil.
+func (c *Client) Resume(ctx context.Context) *Client {
+	if err := c.Err(); c.cfg.Dir == "" || !errors.Is(err, ErrEnded) || !strings.Contains(err.Error(), wire.ReasonExpired) {
+		return nil
+	}
+	cfg := c.cfg
+	cfg.Token, cfg.Managers = "", nil
+	next, err := Join(ctx, cfg)
+	if err == nil && !next.Connected() {
+		_ = next.Close() // it has nothing to release
+		return nil
+	}
+	return next
 }
 
 // ManagerLeaves returns a channel that has an element when the guest's manager has announced its stop. Only a guest

@@ -26,6 +26,8 @@ type Config struct {
 	// Tables are the tables that digests cover. Nodes with different lists never agree, and
 	// then sync as often as legacy nodes.
 	Tables []string
+	// TableTime is above the Lamport times of the entries of this node's earlier runs, if they are known.
+	TableTime uint64
 
 	// RoundTrip receives the round-trip time of each answered probe. It may be nil.
 	RoundTrip func(node netip.Addr, rtt time.Duration)
@@ -133,7 +135,7 @@ func (db *DB) takeOver(t *gatedTransport) (err error) {
 	db.lib.cancelTimers()
 	deschedule(db.lib.members)
 	conf := db.lib.config
-	startTableClock(conf.Delegate)
+	db.startTableClock()
 	d := &delegate{Delegate: conf.Delegate, EventDelegate: conf.Events, db: db}
 	conf.Delegate, conf.Events, conf.Ping = d, d, d
 	// Memberlist's LZW allocates 64 KB for each packet, and records are mostly keys and signatures.

@@ -5,7 +5,6 @@ import (
 
 	"github.com/hashicorp/memberlist"
 	"github.com/hashicorp/serf/serf"
-	"github.com/moby/moby/v2/daemon/libnetwork/networkdb"
 )
 
 /* Several runs of a node at one address
@@ -87,8 +86,11 @@ func (d *delegate) settle(answered *memberlist.Node) bool {
 // announces its endpoints before it has heard from all others. So an entry of its last run could outrank the new one.
 // A sleeper may bring such an entry back much later, and it then hides the endpoint for half an hour. The wall clock
 // runs faster than a swarm makes entries, so with it a later run outranks an earlier one.
-func startTableClock(library memberlist.Delegate) {
-	// NetworkDB advances its clock to the time of any event, and then ignores one without a network.
-	ev := &networkdb.TableEvent{LTime: serf.LamportTime(max(time.Now().UnixMicro(), 0))}
-	library.NotifyMsg(encodeMessage(networkdb.MessageTypeTableEvent, ev))
+//
+// But a member whose clock is ahead gives its time to the whole swarm, for good. So Config.TableTime counts too.
+func (db *DB) startTableClock() {
+	db.lib.tableClock.Witness(serf.LamportTime(max(uint64(max(time.Now().UnixMicro(), 0)), db.cfg.TableTime)))
 }
+
+// TableTime returns the Lamport time of the tables.
+func (db *DB) TableTime() uint64 { return uint64(db.lib.tableClock.Time()) }

@@ -10,6 +10,7 @@ import (
 	_ "unsafe" // for go:linkname
 
 	"github.com/hashicorp/memberlist"
+	"github.com/hashicorp/serf/serf"
 	"github.com/moby/moby/v2/daemon/libnetwork/networkdb"
 
 	"github.com/ovnd/ovnd/internal/util/private"
@@ -62,6 +63,7 @@ type internals struct {
 	members      *memberlist.Memberlist
 	config       *memberlist.Config
 	cancelTimers context.CancelFunc // NetworkDB's
+	tableClock   *serf.LamportClock
 
 	// The queues of memberlist's gossip rounds.
 	broadcasts, networkBroadcasts, nodeBroadcasts *memberlist.TransmitLimitedQueue
@@ -83,6 +85,7 @@ func internalsOf(db *networkdb.NetworkDB) (*internals, error) {
 	err := errors.Join(
 		private.Read(&lib.members, db, "memberlist"),
 		private.Read(&lib.cancelTimers, db, "cancelCtx"),
+		private.Locate(&lib.tableClock, db, "tableClock"),
 		private.Read(&lib.networkBroadcasts, db, "networkBroadcasts"),
 		private.Read(&lib.nodeBroadcasts, db, "nodeBroadcasts"),
 		private.Read(&lib.failedNodes, db, "failedNodes"),

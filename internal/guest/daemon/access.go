@@ -42,6 +42,7 @@ func (b *Backend) Follow(ctx context.Context, mayExit func() bool) error {
 				return err
 			}
 			f.tellWaiting(client)
+			f.resume(ctx, client)
 			ended = nil
 		}
 		if ended == nil || b.options.TokenFile != nil {
@@ -60,11 +61,13 @@ func (b *Backend) Follow(ctx context.Context, mayExit func() bool) error {
 
 // A follower has the state of one call of [Backend.Follow].
 type follower struct {
-	b       *Backend
-	failed  string // the last token that has not admitted the guest
-	delay   *backoff.Backoff
-	retryAt time.Time
-	told    *guest.Client // whose end is in the log
+	b        *Backend
+	failed   string // the last token that has not admitted the guest
+	delay    *backoff.Backoff
+	retryAt  time.Time
+	told     *guest.Client // whose end is in the log
+	resumes  int           // attempts since then
+	resumeAt time.Time
 }
 
 // readFile changes over if the token file has another invitation than the current client's.
@@ -102,7 +105,23 @@ func (f *follower) tellWaiting(client *guest.Client) {
 	if f.told != client && f.b.options.WaitsForInvitation() {
 		f.b.log.Warn("waiting for a new invitation in the token file", "file", f.b.options.TokenFile.Path)
 	}
-	f.told = client
+	if f.told != client {
+		f.told, f.resumes, f.resumeAt = client, 0, time.Now().Add(minRetryDelay)
+	}
+}
+
+// resume asks for about an hour whether an invitation has really expired. A manager may have booted with a wrong clock.
+func (f *follower) resume(ctx context.Context, client *guest.Client) {
+	const maxResumes = 64
+	if f.resumes == maxResumes || time.Now().Before(f.resumeAt) {
+		return
+	}
+	f.resumes++
+	f.resumeAt = time.Now().Add(backoff.Delay(minRetryDelay, time.Minute, f.resumes))
+	if next := client.Resume(ctx); next != nil {
+		f.b.log.Info("this guest has access again")
+		f.b.changeOver(ctx, next)
+	}
 }
 
 // otherInvitation returns the invitation in the token file, unless the guest uses that already.

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/ovnd/ovnd/internal/guest/wire"
 	"github.com/ovnd/ovnd/internal/model"
 )
 
@@ -50,7 +51,7 @@ func (i *invitation) end(now time.Time) (at time.Time, reason string) {
 	case !i.Removed.IsZero() && (!expired || i.Removed.Before(i.Expires)):
 		return i.Removed, fmt.Sprintf("invitation %s was removed", i.Name)
 	case expired:
-		return i.Expires, fmt.Sprintf("invitation %s has expired", i.Name)
+		return i.Expires, fmt.Sprintf("invitation %s %s", i.Name, wire.ReasonExpired)
 	}
 	return time.Time{}, ""
 }

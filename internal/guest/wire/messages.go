@@ -81,6 +81,7 @@ type Hello struct {
 const (
 	ReasonAway     = "the guest has not come back"
 	ReasonNoRecord = "the swarm has no record of this guest"
+	ReasonExpired  = "has expired" // after the invitation's name
 )
 
 // Welcome accepts a guest.
