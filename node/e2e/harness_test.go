@@ -13,6 +13,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"runtime"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -248,6 +249,7 @@ func (n *node) command(ctx context.Context, args ...string) *exec.Cmd {
 	cmd.Env = append(os.Environ(), "OVND_STATE_DIR="+n.stateDir, "HOME="+home, "XDG_RUNTIME_DIR=", "OVND_HOST=")
 	cmd.Env = append(cmd.Env, n.raceEnv()...)
 	cmd.Env = append(cmd.Env, n.env...)
+	cmd.Env = slices.DeleteFunc(cmd.Environ(), func(v string) bool { return v == "OVND_STATE_DIR=" }) // by which a test unsets it
 	ordinaryUser(cmd)
 	return cmd
 }

@@ -35,6 +35,7 @@ func (p Program) Execute(ctx context.Context, c *cli.CLI, args []string) int {
 	c.Out = out
 	c.Err = printable.Writer{W: c.Err} // errors and warnings quote other nodes, registries and images
 	root := p.Root(c)
+	refuseEmptyOptions(root, c)
 	root.SetArgs(args)
 	root.SetIn(c.In)
 	root.SetOut(c.Out)

@@ -1,0 +1,59 @@
+package entry
+
+import (
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
+)
+
+// A script's unset variable makes an option empty, and an empty option means its default: the user's own node, the
+// project of this directory, or no filter. A destructive command would then hit more than the script meant.
+var (
+	// sweeping are the commands that delete without naming what, and destructive all that delete or stop.
+	sweeping    = []string{"uninstall", "prune", "leave"}
+	destructive = append([]string{"rm", "rmi", "remove", "down", "stop", "kill", "disable"}, sweeping...)
+	// narrowing are the options that choose what they hit.
+	narrowing = []string{"--state-dir", "--host", "-H", "--context", "--filter", "--project-name", "-p", "--project-directory"}
+)
+
+// refuseEmptyOptions adds that check to the destructive commands.
+func refuseEmptyOptions(root *cobra.Command, c *cli.CLI) {
+	cli.EachCommand(root, func(cmd *cobra.Command) {
+		if checkArgs := cmd.Args; slices.Contains(destructive, cmd.Name()) {
+			cmd.Args = func(cmd *cobra.Command, args []string) error {
+				if name := emptyOption(cmd, c); name != "" {
+					return fmt.Errorf("%s is empty, so %q could hit more than you mean: give it a value, or leave it out", name, cmd.CommandPath())
+				}
+				if checkArgs == nil {
+					return nil
+				}
+				return checkArgs(cmd, args)
+			}
+		}
+	})
+}
+
+// emptyOption returns the name of an empty option or variable, or "". It reads the command line itself, because the
+// flag --filter forgets an empty value.
+func emptyOption(cmd *cobra.Command, c *cli.CLI) string {
+	for i, arg := range c.Args {
+		name, value, hasValue := strings.Cut(arg, "=")
+		if !hasValue && i+1 < len(c.Args) {
+			value = c.Args[i+1]
+		}
+		if value = strings.TrimSpace(value); slices.Contains(narrowing, name) && (value == "" || value == "label!=") {
+			return strings.TrimSpace(name + " " + value)
+		}
+	}
+	// For other commands an empty variable stays a way to choose the default node.
+	const variable = "OVND_STATE_DIR"
+	if _, isSet := os.LookupEnv(variable); isSet && c.StateDirOrEnv() == "" && !c.HostGiven() && slices.Contains(sweeping, cmd.Name()) {
+		return variable
+	}
+	return ""
+}
