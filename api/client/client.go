@@ -119,38 +119,44 @@ func (c *Client) ReserveAddresses(ctx context.Context, r types.Reservation) erro
 // call makes one request and decodes its answer. Errors that the node answers
 // with have their class of containerd/errdefs and the node's own words.
 func call[T any](ctx context.Context, c *Client, method, path string, body any) (answer T, err error) {
+	err = c.decodeCall(ctx, method, path, body, &answer)
+	return answer, err
+}
+
+// decodeCall is the body of call. It is not generic, so the program has it once, and not for each type of answer.
+func (c *Client) decodeCall(ctx context.Context, method, path string, body, answer any) error {
 	var reader io.Reader
 	if body != nil {
 		b, err := json.Marshal(body)
 		if err != nil {
-			return answer, fmt.Errorf("%s: %w", path, err)
+			return fmt.Errorf("%s: %w", path, err)
 		}
 		reader = bytes.NewReader(b)
 	}
 	req, err := http.NewRequestWithContext(ctx, method, "http://ovnd"+path, reader)
 	if err != nil {
-		return answer, err
+		return err
 	}
 	if body != nil {
 		req.Header.Set("Content-Type", "application/json")
 	}
 	resp, err := c.http.Do(req)
 	if err != nil {
-		return answer, c.dialError(err)
+		return c.dialError(err)
 	}
 	defer func() { _ = resp.Body.Close() }() // nothing was written to it
 	content := io.LimitReader(resp.Body, maxAnswer)
 	if resp.StatusCode >= http.StatusBadRequest {
-		return answer, answerError(resp, content)
+		return answerError(resp, content)
 	}
-	_, wantsNothing := any(answer).(struct{})
+	_, wantsNothing := answer.(*struct{})
 	if resp.StatusCode == http.StatusNoContent || method == http.MethodDelete && wantsNothing {
-		return answer, nil
+		return nil
 	}
-	if err := json.NewDecoder(content).Decode(&answer); err != nil {
-		return answer, fmt.Errorf("answer to %s %s: %w", method, path, err)
+	if err := json.NewDecoder(content).Decode(answer); err != nil {
+		return fmt.Errorf("answer to %s %s: %w", method, path, err)
 	}
-	return answer, nil
+	return nil
 }
 
 // report is call for an answer that people read. Other nodes and guests choose some of its texts, so it

@@ -12,3 +12,9 @@ func (c *Client) Reconnect(ctx context.Context, req types.ReconnectRequest) erro
 	_, err := call[struct{}](ctx, c, http.MethodPost, "/ovnd/reconnect", req)
 	return err
 }
+
+// UpstreamProxies returns the node's proxies to the outside, with their passwords. The last element is the current
+// one. The node may still reach its managers by an earlier one. Versions before 0.11 answer "not found".
+func (c *Client) UpstreamProxies(ctx context.Context) ([]types.UpstreamProxy, error) {
+	return call[[]types.UpstreamProxy](ctx, c, http.MethodGet, "/ovnd/upstream", nil)
+}

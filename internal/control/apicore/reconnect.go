@@ -18,7 +18,7 @@ type ReconnectBackend interface {
 	Reconnect(req types.ReconnectRequest) error
 }
 
-// ReconnectRoutes serves /ovnd/reconnect, unless b is nil.
+// ReconnectRoutes serves /ovnd/reconnect and /ovnd/upstream, unless b is nil.
 func ReconnectRoutes(b ReconnectBackend) []router.Route {
 	if b == nil {
 		return nil
@@ -32,6 +32,13 @@ func ReconnectRoutes(b ReconnectBackend) []router.Route {
 			return err
 		}
 		return httputils.WriteJSON(w, http.StatusOK, struct{}{})
+	}), router.NewGetRoute("/ovnd/upstream", func(_ context.Context, w http.ResponseWriter, _ *http.Request, _ map[string]string) error {
+		history := envproxy.History()
+		list := make([]types.UpstreamProxy, len(history))
+		for i, s := range history {
+			list[i] = types.UpstreamProxy{HTTP: s.HTTPProxy, HTTPS: s.HTTPSProxy, NoProxy: s.NoProxy}
+		}
+		return httputils.WriteJSON(w, http.StatusOK, list)
 	})}
 }
 

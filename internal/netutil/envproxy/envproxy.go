@@ -64,6 +64,14 @@ func Set(forHTTPS, forHTTP, noProxy string) (err error) {
 	return err
 }
 
+// History returns the settings whose calls of Set, in this order, give another process the state of this one.
+func History() (list []httpproxy.Config) {
+	if old := former.Load(); old != nil {
+		list = append(list, *old)
+	}
+	return append(list, *httpproxy.FromEnvironment())
+}
+
 // Replace returns an environment with the current settings in place of its own.
 func Replace(env []string) []string {
 	isSetting := func(variable string) bool {

@@ -7,20 +7,22 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"net/netip"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"slices"
 	"strings"
 	"syscall"
 	"time"
 
 	"github.com/moby/moby/api/types/swarm"
+	"github.com/spf13/pflag"
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/tokenarg"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
+	"github.com/ovnd/ovnd/internal/disk/swarmdir"
 	"github.com/ovnd/ovnd/internal/netutil/envproxy"
 	"github.com/ovnd/ovnd/internal/netutil/handover"
 )
@@ -60,6 +62,7 @@ func Upgrade(ctx context.Context, paths statedir.Paths, prepare func(types.Statu
 	if before.IPv6 != nil && n.setsIPv6() { // it may have been switched since
 		n.args = append(n.args, IPv6Flag(*before.IPv6))
 	}
+	n.dropOutdatedAddrs(swarmdir.LastAddrs(paths.SwarmDir()))
 	prepare(before)
 	if n.sockets, err = handover.Fetch(ctx, paths.RuntimeDir); err != nil {
 		slog.Warn("published ports may refuse clients for a moment", "error", err)
@@ -145,6 +148,23 @@ func (n *runningNode) setsIPv6() bool {
 	})
 }
 
+// dropOutdatedAddrs cancels the addresses on the node's command line that `swarm init` or `swarm join` has replaced.
+func (n *runningNode) dropOutdatedAddrs(now swarmdir.Addrs) {
+	flags := pflag.NewFlagSet("", pflag.ContinueOnError)
+	flags.ParseErrorsAllowlist.UnknownFlags = true
+	has := map[string]netip.Addr{"advertise-addr": now.AdvertiseAddr.Addr(), "listen-addr": now.ListenAddr.Addr(), "data-path-addr": now.DataPathAddr}
+	for name := range has {
+		flags.String(name, "", "")
+	}
+	_ = flags.Parse(n.args) // the node has accepted them
+	flags.Visit(func(f *pflag.Flag) {
+		given, err := netip.ParseAddrPort(swarmdir.ManagerAddr(f.Value.String()))
+		if err == nil && has[f.Name].IsValid() && given.Addr() != has[f.Name] {
+			n.args = append(n.args, "--"+f.Name+"=")
+		}
+	})
+}
+
 // IPv6Flag returns the argument of `up` that turns IPv6 on or off, whatever the arguments before it say.
 func IPv6Flag(on bool) string { return fmt.Sprint("--no-ipv6=", !on) }
 
@@ -170,7 +190,7 @@ func (n *runningNode) reStartCommand(program string, paths statedir.Paths, outsi
 	args := slices.Clone(n.args[1:])
 	// The directory may be relative to a working directory that this process does not
 	// know.
-	if paths.RuntimeDir == filepath.Join(paths.StateDir, "run") {
+	if paths.RuntimeDir == statedir.Run.In(paths.StateDir) {
 		args = append(args, "--state-dir="+paths.StateDir)
 	}
 	cmd := exec.Command(program, args...)

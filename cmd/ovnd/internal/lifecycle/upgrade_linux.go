@@ -59,13 +59,23 @@ func upgrade(ctx context.Context, c *cli.CLI, paths statedir.Paths, switchesIPv6
 	if s, err := background.Status(ctx, paths); err == nil && s.Guest != nil && !startup.HasGuest(paths) {
 		return fmt.Errorf("an ephemeral guest cannot be upgraded, because it keeps no identity: run \"%[1]s down\", and \"%[1]s up --join TOKEN\" with this version", c.Program())
 	}
+	if _, err := background.LoadOptions(paths); err != nil { // the new node would not start
+		return err
+	}
+	var settings *startup.LiveSettings
 	before, err := background.Upgrade(ctx, paths, func(s types.Status) {
+		settings = startup.ReadLiveSettings(ctx, paths, s)
 		if s.Role == "manager" && len(s.Managers) > 1 {
 			handOver(ctx, c, paths)
 		}
 		saveFlows(ctx, paths)
 		keepIPv6(c, paths, s)
 	})
+	if _, running := paths.Running(); running && settings != nil { // also the previous version, after a failure
+		if err := settings.Apply(ctx, paths); err != nil {
+			fmt.Fprintf(c.Err, "WARNING: the node may lack a setting of its last \"%s up\", so repeat that command: %s\n", c.Program(), cli.WithoutDaemon(err))
+		}
+	}
 	if errors.Is(err, background.ErrNotRunning) {
 		return fmt.Errorf("%w in %s: \"%s up\" starts this version", err, paths.StateDir, c.Program())
 	}
