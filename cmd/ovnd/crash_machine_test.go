@@ -26,6 +26,9 @@ import (
 // smallDiskEnv has the directory of the small disk, in a test that onSmallMachine runs.
 const smallDiskEnv = "OVND_TEST_SMALL_DISK"
 
+// mutant passes the fault of "make mutants" on to processes that get their own environment.
+var mutant = "OVND_MUTANT=" + os.Getenv("OVND_MUTANT")
+
 // smallMachineScript prepares the namespaces. $0 is an empty directory, and the arguments are
 // the test's program and the command that runs it as an ordinary user.
 const smallMachineScript = `ip link set lo up
@@ -46,10 +49,6 @@ func onSmallMachine(t *testing.T, subordinateIDs bool, test func(*testing.T, *re
 	}
 	t.Parallel()
 	lab.Program(t, "busybox")
-	self, err := os.Executable()
-	if err != nil {
-		t.Fatal(err)
-	}
 	dir := shortDir(t)
 	namespaces, user, idFiles := "-Urnmpf", "unshare -U --map-user=1000 --map-group=1000", ""
 	if subordinateIDs {
@@ -58,13 +57,18 @@ func onSmallMachine(t *testing.T, subordinateIDs bool, test func(*testing.T, *re
 		}
 		namespaces, user, idFiles = "-nmpf", "setpriv --reuid 65534 --regid 65534 --clear-groups", "/etc/subuid /etc/subgid"
 	}
-	args := append([]string{namespaces, "--kill-child", "--mount-proc", "sh", "-ec", smallMachineScript, dir, self}, strings.Fields(user)...)
-	cmd := exec.CommandContext(t.Context(), "unshare", append(args, "./test", "-test.v", "-test.run=^"+t.Name()+"$")...)
 	disk := filepath.Join(dir, "disk")
-	cmd.Env = []string{
-		"PATH=/usr/sbin:/usr/bin:/sbin:/bin", "HOME=" + disk, "TMPDIR=" + disk, smallDiskEnv + "=" + disk,
-		"OVND_TEST_ID_FILES=" + idFiles, tier.Env + "=" + os.Getenv(tier.Env),
-	}
+	runAgain(t, namespaces, smallMachineScript, dir, strings.Fields(user), "HOME="+disk, "TMPDIR="+disk, smallDiskEnv+"="+disk, "OVND_TEST_ID_FILES="+idFiles)
+}
+
+// runAgain runs the test in new namespaces, by a script like smallMachineScript. The command has a prefix.
+func runAgain(t *testing.T, namespaces, script, dir string, prefix []string, env ...string) {
+	t.Helper()
+	self, err := os.Executable()
+	noError(t, err)
+	args := append([]string{namespaces, "--kill-child", "--mount-proc", "sh", "-ec", script, dir, self}, prefix...)
+	cmd := exec.CommandContext(t.Context(), "unshare", append(args, "./test", "-test.v", "-test.run=^"+t.Name()+"$")...)
+	cmd.Env = append(env, "PATH=/usr/sbin:/usr/bin:/sbin:/bin", tier.Env+"="+os.Getenv(tier.Env), mutant)
 	runtime.LockOSThread() // Pdeathsig is sent when this thread ends
 	defer runtime.UnlockOSThread()
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}

@@ -60,6 +60,7 @@ func newTestImages(t *testing.T) *testImages {
 	noError(t, err)
 	base = withLayer(t, base, func(add func(tar.Header, []byte)) {
 		add(tar.Header{Name: "bin/busybox", Mode: 0o755}, busybox)
+		add(tar.Header{Name: "conf/setting", Mode: 0o644}, []byte("image"))
 		for _, applet := range []string{"sh", "cat", "wc", "cp", "sleep"} {
 			add(tar.Header{Name: "bin/" + applet, Typeflag: tar.TypeSymlink, Linkname: "busybox"}, nil)
 		}
