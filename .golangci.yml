@@ -1,7 +1,7 @@
 version: "2"
 linters:
   default: none
-  enable: [asciicheck, bidichk, copyloopvar, depguard, errcheck, errorlint, govet, ineffassign, misspell, modernize, nolintlint, prealloc, revive, sloglint, staticcheck, unconvert, unparam, unused, usestdlibvars, usetesting]
+  enable: [asciicheck, bidichk, copyloopvar, depguard, errcheck, errorlint, forbidigo, govet, ineffassign, misspell, modernize, nolintlint, prealloc, revive, sloglint, staticcheck, unconvert, unparam, unused, usestdlibvars, usetesting]
   settings:
     depguard:
       rules:
@@ -29,6 +29,11 @@ linters:
         - (*net.UDPConn).Close
         - (*net.UnixConn).Close
         - (*net.UnixListener).Close
+    forbidigo:
+      analyze-types: true
+      forbid:
+        - pattern: ^(os\.(Root\.)?(WriteFile|Create|CreateTemp|O_CREATE|Rename)|os\.File\.Sync|(unix|syscall)\.(O_CREAT|Rename(at2?)?|Fsync|Fdatasync|Syncfs))$
+          msg: write with internal/disk/atomicfile, or say why a power cut may damage this file
     misspell: {ignore-rules: [ect]} # ECN-capable transport, RFC 3168
     govet: {enable: [nilness, unusedwrite]}
     nolintlint: {require-explanation: true, require-specific: true}
@@ -37,7 +42,12 @@ linters:
     generated: strict
     rules:
       # A test fails by what it checks; how its helpers clean up is no result.
-      - {path: _test\.go, linters: [errcheck, errorlint, prealloc, unparam]}
+      - {path: _test\.go, linters: [errcheck, errorlint, forbidigo, prealloc, unparam]}
+      # The one way to write files, and the locks and reserves, whose content does not count.
+      - {path: ^internal/disk/, linters: [forbidigo]}
+      # These write to /proc, to memory, to temporary directories, or the output of a command.
+      - path: ^(bench|lab|doctor|packaging|dataplane|sandbox/(cgroup|internal|sockets)|cmd/ovnd/internal/(benchmark|builds|localswarm|observe|test))/
+        linters: [forbidigo]
       - {path: ^ovnet/examples/, linters: [errcheck], text: Close}
       - {path: _test\.go, linters: [revive], text: unused-parameter}
 formatters: {enable: [gofumpt, goimports]}
