@@ -100,17 +100,17 @@ func TestRemediesOfUp(t *testing.T) {
 		before  []string    // arguments of an earlier `up`; nil: none
 		prepare func(*node) // after that
 		args    []string    // of the `up` that fails
-		remedy  remedy
-		long    bool // only in the long form
+		remedy  remedy      // nil: the node repairs itself, so that `up` succeeds
+		long    bool        // only in the long form
 	}{
 		{name: "swarm port in use", args: []string{"--advertise-addr", m.addr}, remedy: option("--advertise-addr", ownAddr)},
 		{name: "foreign address", args: []string{"--listen-addr", "192.0.2.99"}, remedy: option("--listen-addr", ownAddr), long: true},
 		{name: "metrics port in use", args: []string{"--metrics", m.addr + ":2377"}, remedy: option("--metrics", ownAddr), long: true},
 		{name: "no manager named", args: []string{"--join", token}, remedy: func(_ *node, _ string, args []string) []string { return append(args, m.addr+":2377") }, long: true},
-		{name: "open directory", before: []string{}, prepare: func(n *node) { stop(n); n.program(nil, "chmod", "755", n.stateDir) }, remedy: chmod, long: true},
+		{name: "open directory", before: []string{}, prepare: func(n *node) { stop(n); n.program(nil, "chmod", "777", n.stateDir) }, remedy: chmod, long: true},
 		{name: "damaged addresses", before: []string{}, prepare: damage("ovnd-node.json", 0), remedy: removeFile, long: true},
-		{name: "damaged list of managers", before: joins, prepare: damage("state.json", 0), remedy: removeFile},
-		{name: "damaged list of tasks", before: joins, prepare: damage("worker/tasks.db", 0, int64(os.Getpagesize())), remedy: typed("swarm leave --force"), long: true},
+		{name: "damaged list of managers", before: joins, prepare: damage("state.json", 0)},
+		{name: "damaged list of tasks", before: joins, prepare: damage("worker/tasks.db", 0, int64(os.Getpagesize())), long: true},
 		{name: "damaged key", before: []string{}, prepare: damage("certificates/swarm-node.key", 0), remedy: typed("swarm leave --force")},
 		{name: "damaged log", before: []string{}, prepare: damage("raft/wal-v3-encrypted/0000000000000000-0000000000000000.wal", 1000), remedy: typed("swarm leave --force"), long: true},
 		{name: "restore over a swarm", before: []string{}, prepare: stop, args: []string{"--restore", backup}, remedy: typed("swarm leave --force", "down")},
@@ -142,11 +142,13 @@ func TestRemediesOfUp(t *testing.T) {
 				c.prepare(&own)
 			}
 			failed := up(c.args)
-			if failed.code == 0 {
-				t.Fatalf("no error: %+v", failed)
+			if (failed.code == 0) != (c.remedy == nil) {
+				t.Fatalf("the start: %+v", failed)
 			}
-			if r := up(c.remedy(n, failed.stderr, c.args)); r.code != 0 {
-				t.Fatalf("%s\nand after the remedy: %+v", failed.stderr, r)
+			if c.remedy != nil {
+				if r := up(c.remedy(n, failed.stderr, c.args)); r.code != 0 {
+					t.Fatalf("%s\nand after the remedy: %+v", failed.stderr, r)
+				}
 			}
 			n.waitPrints("active", "--state-dir", n.stateDir, "status", "--format", "{{.State}}")
 		})
