@@ -427,7 +427,7 @@ func (l *localNode) Offline() bool {
 }
 
 // AwaitedAddr describes the address or interface that the node waits for, as of the last call of [Cluster.Moved]. It is
-// empty if there is none. isNeeded reports whether other nodes or guests connect to this node there.
+// empty if the node does not wait. isNeeded reports whether other nodes or guests connect to this node there.
 func (l *localNode) AwaitedAddr() (what string, isNeeded bool) {
 	r, _ := l.current()
 	awaited := l.awaited.Load()

@@ -54,7 +54,7 @@ func (p Paths) Lock(errRunning error) (*Lock, error) {
 	return nil, fmt.Errorf(`%w in state directory %s (pid %d): stop it with "ovnd down", or choose another directory with --state-dir`, errRunning, p.StateDir, pid)
 }
 
-// openLock creates the lock file if there is none.
+// openLock opens or creates the lock file.
 func (p Paths) openLock() (*os.File, error) {
 	f, err := os.OpenFile(p.lockPath(), os.O_RDWR|os.O_CREATE, 0o600)
 	if errors.Is(err, syscall.EROFS) {
