@@ -45,22 +45,6 @@ func (b *Balancer) usedVIPs() map[netip.Addr]bool {
 	return used
 }
 
-// resetGone resets the connections to endpoints that were removed from the network
-// goneGrace ago.
-func (b *Balancer) resetGone(now time.Time) {
-	snap := b.snap.Load()
-	b.conns.reset(func(c *backendConn) bool {
-		if ep := snap.Endpoints.At(c.backend.addr); ep != nil && ep.ID == c.backend.id {
-			c.gone = time.Time{}
-			return false
-		}
-		if c.gone.IsZero() {
-			c.gone = now
-		}
-		return now.Sub(c.gone) >= b.cfg.GoneGrace
-	})
-}
-
 // endFlowsOfGone ends the UDP flows of backends that have stopped serving.
 func (b *Balancer) endFlowsOfGone() {
 	b.udp.CloseFunc(func(f *flow) bool { return !f.ended.Load() && !f.backend.serving.Load() })

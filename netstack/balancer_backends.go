@@ -11,6 +11,7 @@ import (
 
 	"github.com/ovnd/ovnd/internal/model/balance"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/netutil/udpflow"
 )
 
 // minSilence is the time without an accepted connection after which a backend that
@@ -25,6 +26,8 @@ type backend struct {
 	addr     netip.Addr
 	endpoint *directory.Endpoint // of the latest snapshot; guarded by backendSet.mu
 	serving  atomic.Bool         // accepts connections or drains
+	// replaced is set while it drains and another backend is ready. affinity is set with ovnd.balance=client.
+	replaced, affinity atomic.Bool
 
 	unresponsive atomic.Int64 // skip it until this Unix time in nanoseconds; 0: it answers
 	lastAnswer   atomic.Int64 // Unix time in nanoseconds
@@ -39,6 +42,11 @@ func newBackend(ep *directory.Endpoint) *backend {
 	b := &backend{id: ep.ID, addr: ep.Addr, endpoint: ep}
 	b.serving.Store(true)
 	return b
+}
+
+// releases reports whether a UDP flow has to move to another backend.
+func (b *backend) releases(flow *udpflow.Exchange) bool {
+	return b.replaced.Load() && !flow.IsSession(b.affinity.Load())
 }
 
 // opened, closed and failed count connections. A connection that reached the backend is
@@ -139,10 +147,10 @@ func (s *backendSet) update(info *directory.Service) {
 	if info != nil {
 		s.mode = balance.Mode(info.Backends)
 		for _, ep := range info.Backends {
-			s.ready = append(s.ready, s.keepLocked(before, ep))
+			s.ready = append(s.ready, s.keepLocked(before, ep, false))
 		}
 		for _, ep := range info.Draining {
-			s.keepLocked(before, ep)
+			s.keepLocked(before, ep, len(s.ready) > 0)
 		}
 	}
 	for id, b := range before {
@@ -156,12 +164,14 @@ func (s *backendSet) update(info *directory.Service) {
 
 // keepLocked returns the backend for ep. It reuses the previous one if the endpoint's address
 // has not changed.
-func (s *backendSet) keepLocked(before map[string]*backend, ep *directory.Endpoint) *backend {
+func (s *backendSet) keepLocked(before map[string]*backend, ep *directory.Endpoint, replaced bool) *backend {
 	b := before[ep.ID]
 	if b == nil || b.addr != ep.Addr {
 		b = newBackend(ep)
 	}
 	b.endpoint = ep
+	b.replaced.Store(replaced)
+	b.affinity.Store(s.mode == directory.BalanceClient)
 	s.known[ep.ID] = b
 	return b
 }

@@ -114,6 +114,13 @@ func (u Use) Limit() int {
 	return limit - reserve*uses[u].quarters/4
 }
 
+// MaxPortSockets returns how many sockets the published ports of a node may have at a limit of open files: two
+// thirds of the descriptors that [Published] may use, so that a third remains for the ports' clients.
+func MaxPortSockets(descriptors int) int {
+	const most = 32 << 10 // any node of the swarm can announce any number of ports
+	return min((descriptors-min(descriptors/4, maxReserve))*2/3, most)
+}
+
 // AdmitFD returns [ErrDescriptors] or [ErrMemory] if the caller must close a descriptor that it
 // has just opened for u. It counts the refusal.
 func (u Use) AdmitFD(fd int) error {

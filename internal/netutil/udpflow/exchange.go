@@ -1,0 +1,31 @@
+package udpflow
+
+import "sync/atomic"
+
+// maxInFlight is the number of questions that may wait for their answers in a flow that is not a session.
+const maxInFlight = 64
+
+// An Exchange counts the datagrams of a flow, to tell a session from independent datagrams. When a task drains,
+// another one can take the datagrams of a sender of metrics or of a DNS client. A download or a call has its
+// state in the first task, which may finish it during its grace period. The methods are safe for concurrent use.
+type Exchange struct {
+	sent, received atomic.Uint64
+	unasked        atomic.Bool // the server has once sent more datagrams than it had got
+}
+
+// CountSent records datagrams from the client.
+func (e *Exchange) CountSent(datagrams int) { e.sent.Add(uint64(datagrams)) }
+
+// CountReceived records datagrams for the client.
+func (e *Exchange) CountReceived(datagrams int) {
+	if e.received.Add(uint64(datagrams)) > e.sent.Load() && !e.unasked.Load() {
+		e.unasked.Store(true)
+	}
+}
+
+// IsSession reports whether the flow stays with a task that drains. That is so unless the task has never answered,
+// or gives about one answer to each datagram. With affinity (ovnd.balance=client) any answer makes a session.
+func (e *Exchange) IsSession(affinity bool) bool {
+	received := e.received.Load()
+	return received > 0 && (affinity || e.unasked.Load() || e.sent.Load() > 2*received+maxInFlight)
+}
