@@ -1,12 +1,10 @@
-// Package udpflow provides the flow table of all UDP relays. A flow is the datagrams
-// between one port of a client and one destination.
+// Package udpflow is the table of a process's UDP flows. A flow is the datagrams between one port of a client and
+// one destination.
 //
-// A table has a limit, and one client gets at most two thirds of it, so that it cannot
-// exclude others. When the table is full, a new flow evicts an old one. The table
-// compares a few random flows and chooses the one that was silent for longest, as
-// netfilter does. So a client can send each DNS query from a new port. Streams, in
-// which the client has sent more after an answer, are evicted last, and only if they
-// are silent. If there is none, the new flow is refused with [ErrFull].
+// Each published port, gateway, load balancer and forward has a [Table], which is its part of the whole. Three
+// limits apply: that of the whole (shared.go), that of a part, and two thirds of a part for one client. At a limit, a
+// new flow evicts one of whoever has the most: see evict.go. So a client can send each DNS query from a new port,
+// and no port can exclude another.
 package udpflow
 
 import (
@@ -26,20 +24,15 @@ type Config[K comparable] struct {
 	// ClientOf returns the client of a flow, which gets at most two thirds of the
 	// table. If nil, there is only one client, which may fill the table.
 	ClientOf func(K) netip.Addr
+	// PortOf returns the destination of a flow, if the table has several. The clients of one cannot then
+	// exclude those of another. It may be nil.
+	PortOf func(K) netip.AddrPort
 
 	// UnansweredTimeout ends a flow without an answer after this silence of the client;
 	// 0: 30 s. IdleTimeout ends any other silent flow; 0: 3 min, where RFC 4787 REQ-5
-	// requires at least two.
+	// requires at least two. [NewShared] has its own default for the first.
 	UnansweredTimeout, IdleTimeout time.Duration
 }
-
-const (
-	// sampleSize is the number of flows to compare when one must be evicted. Neighbours in a map can
-	// all be new, so the search goes on to maxSampleSize while its choice still waits for an answer.
-	sampleSize, maxSampleSize = 32, 128
-	// minStreamIdle is how long a stream must be silent before it can be evicted.
-	minStreamIdle = 10 * time.Second
-)
 
 var (
 	// ErrFull means that there are too many flows, and none can be evicted.
@@ -57,43 +50,37 @@ type Flow interface {
 	Close()
 }
 
-// Activity records the last use and the phase of a flow. Its methods are safe for
-// concurrent use.
+// Activity records the use of a flow. Its methods are safe for concurrent use.
 type Activity struct {
-	last  atomic.Int64 // Unix time of the latest datagram in nanoseconds
-	phase atomic.Uint32
+	Exchange
+	first, last atomic.Int64 // Unix times of the first and the latest datagram, in nanoseconds
 }
-
-// Phases of a flow.
-const (
-	unanswered uint32 = iota
-	answered
-	stream // the client has sent more after an answer
-)
 
 func (a *Activity) activity() *Activity { return a }
 
 // Sent records a datagram from the client.
-func (a *Activity) Sent() {
-	a.last.Store(time.Now().UnixNano())
-	if a.phase.Load() == answered {
-		a.phase.Store(stream)
-	}
-}
+func (a *Activity) Sent() { a.SentRun(1) }
 
 // Received records a datagram for the client.
-func (a *Activity) Received() {
+func (a *Activity) Received() { a.ReceivedRun(1) }
+
+// SentRun is Sent for several datagrams.
+func (a *Activity) SentRun(datagrams int) {
 	a.last.Store(time.Now().UnixNano())
-	if a.phase.Load() == unanswered {
-		a.phase.Store(answered)
-	}
+	a.CountSent(datagrams)
+}
+
+// ReceivedRun is Received for several datagrams.
+func (a *Activity) ReceivedRun(datagrams int) {
+	a.last.Store(time.Now().UnixNano())
+	a.CountReceived(datagrams)
 }
 
 // Last returns the time of the last datagram.
 func (a *Activity) Last() time.Time { return time.Unix(0, a.last.Load()) }
 
 // Answered reports whether the client has received an answer.
-func (a *Activity) Answered() bool { return a.phase.Load() != unanswered }
+func (a *Activity) Answered() bool { return a.received.Load() > 0 }
 
 // A Table holds flows by their key. All methods are safe for concurrent use.
 type Table[K comparable, F Flow] struct {
@@ -103,10 +90,11 @@ type Table[K comparable, F Flow] struct {
 	closed    bool
 	flows     map[K]F
 	perClient map[netip.Addr]int
+	pool      *pool // nil: the table is no part of the process's
 	evicted   atomic.Uint64
 }
 
-// NewTable returns an empty table.
+// NewTable returns an empty table that stands alone. The caller has to expire its flows.
 func NewTable[K comparable, F Flow](cfg Config[K]) *Table[K, F] {
 	cfg.UnansweredTimeout = cmp.Or(cfg.UnansweredTimeout, 30*time.Second)
 	cfg.IdleTimeout = cmp.Or(cfg.IdleTimeout, 3*time.Minute)
@@ -126,7 +114,16 @@ func (t *Table[K, F]) Get(key K) (f F, ok bool) {
 // the table. Besides open's errors there are [ErrFull] and [ErrClosed].
 func (t *Table[K, F]) GetOrOpen(key K, open func() (F, error)) (f F, isNew bool, err error) {
 	t.mu.Lock()
-	if f, ok := t.flows[key]; ok {
+	f, ok := t.flows[key]
+	if shared, own := t.pool, len(t.flows); !ok && shared.isFull() {
+		t.mu.Unlock() // the victim may be in any table
+		if !shared.makeRoom(own) {
+			return f, false, ErrFull
+		}
+		t.mu.Lock()
+		f, ok = t.flows[key]
+	}
+	if ok {
 		t.mu.Unlock()
 		return f, false, nil
 	}
@@ -144,55 +141,17 @@ func (t *Table[K, F]) GetOrOpen(key K, open func() (F, error)) (f F, isNew bool,
 		t.removeLocked(victim)
 		t.evicted.Add(1)
 	}
-	f.activity().last.CompareAndSwap(0, time.Now().UnixNano())
+	now := time.Now().UnixNano()
+	f.activity().first.Store(now)
+	f.activity().last.CompareAndSwap(0, now)
 	t.flows[key] = f
+	t.pool.resize(t, len(t.flows))
 	t.perClient[t.client(key)]++
 	t.mu.Unlock()
 	if evict {
 		old.Close()
 	}
 	return f, true, nil
-}
-
-// makeRoomLocked chooses the flow to evict for a new flow with key, if the table is full.
-func (t *Table[K, F]) makeRoomLocked(key K) (victim K, evict bool, err error) {
-	if t.closed {
-		return victim, false, ErrClosed
-	}
-	client := t.client(key)
-	ownFull := t.cfg.ClientOf != nil && t.perClient[client] >= Share(t.cfg.Limit)
-	if !ownFull && len(t.flows) < t.cfg.Limit {
-		return victim, false, nil
-	}
-	var (
-		chosen *Activity
-		seen   int
-	)
-	for k, f := range t.flows { // Go iterates in random order
-		if ownFull && t.client(k) != client {
-			continue // at most a third of the table
-		}
-		if a := f.activity(); chosen == nil || a.before(chosen) {
-			victim, chosen = k, a
-		}
-		seen++
-		goodEnough := seen >= sampleSize && chosen.Answered()
-		if goodEnough || seen == maxSampleSize {
-			break
-		}
-	}
-	if chosen.phase.Load() == stream && time.Since(chosen.Last()) < minStreamIdle {
-		return victim, false, ErrFull
-	}
-	return victim, true, nil
-}
-
-// before reports whether to evict a instead of b.
-func (a *Activity) before(b *Activity) bool {
-	if is, other := a.phase.Load() == stream, b.phase.Load() == stream; is != other {
-		return other
-	}
-	return a.last.Load() < b.last.Load()
 }
 
 // Replace replaces f by next, if f is still in the table.
@@ -202,6 +161,7 @@ func (t *Table[K, F]) Replace(key K, f, next F) bool {
 	if now, ok := t.flows[key]; !ok || now != f {
 		return false
 	}
+	next.activity().first.Store(f.activity().first.Load())
 	t.flows[key] = next
 	return true
 }
@@ -220,6 +180,7 @@ func (t *Table[K, F]) Remove(key K, f F) bool {
 // removeLocked removes the flow of key.
 func (t *Table[K, F]) removeLocked(key K) {
 	delete(t.flows, key)
+	t.pool.resize(t, len(t.flows))
 	client := t.client(key)
 	t.perClient[client]--
 	if t.perClient[client] == 0 {

@@ -66,44 +66,137 @@ func TestQuestionsFromNewPorts(t *testing.T) {
 	})
 }
 
-// TestStreamsStay: queries do not evict streams. When all flows are streams in use,
-// new ones are refused.
-func TestStreamsStay(t *testing.T) {
+// streams opens flows of a client that have lasted, and were in use just now.
+func (t testTable) streams(client netip.Addr, n int) (flows []*testFlow) {
+	for port := range n {
+		flows = append(flows, t.ask(client, 40000+port))
+	}
+	time.Sleep(streamAge)
+	for _, f := range flows {
+		f.SentRun(streamDatagrams)
+		f.Received()
+	}
+	return flows
+}
+
+func (t testTable) try(client netip.Addr, port uint16) error {
+	_, _, err := t.GetOrOpen(netip.AddrPortFrom(client, port), func() (*testFlow, error) { return &testFlow{}, nil })
+	return err
+}
+
+func countClosed(flows []*testFlow) (n int) {
+	for _, f := range flows {
+		if f.closed {
+			n++
+		}
+	}
+	return n
+}
+
+// Only streams in use refuse a new flow.
+func TestStreamsInUseStay(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		table := newTable(t, 9)
-		open := func() (err error) {
-			_, _, err = table.GetOrOpen(netip.AddrPortFrom(clientA, 999), func() (*testFlow, error) { return &testFlow{}, nil })
-			return err
-		}
-		var streams []*testFlow
-		for port := range 5 {
-			f := table.ask(clientA, port+1)
-			f.Received()
-			f.Sent()
-			streams = append(streams, f)
-		}
-		time.Sleep(5 * time.Second)
-		for port := range 50 {
-			table.ask(clientA, 100+port).Received()
-		}
-		last := table.ask(clientA, 200)
-		last.Received()
-		last.Sent()
-		for i, f := range append(streams, last) {
-			if f.closed {
-				t.Errorf("stream %d was evicted by a query", i)
-			}
-		}
-		if err := open(); !errors.Is(err, ErrFull) {
+		streams := table.streams(clientA, Share(9))
+		if err := table.try(clientA, 1); !errors.Is(err, ErrFull) {
 			t.Errorf("new flow beside streams in use: %v, want ErrFull", err)
 		}
 		table.ask(clientB, 1) // another client has its own share
-		time.Sleep(6 * time.Second)
-		if err := open(); err != nil {
-			t.Errorf("new flow beside an idle stream: %v", err)
+		time.Sleep(minStreamIdle)
+		for _, f := range streams[1:] {
+			f.Sent()
 		}
-		if last.closed {
-			t.Error("the most recently used stream was evicted")
+		if err := table.try(clientA, 1); err != nil || !streams[0].closed || countClosed(streams) != 1 {
+			t.Errorf("new flow beside an idle stream: %v, and %d streams were evicted", err, countClosed(streams))
+		}
+	})
+}
+
+// Whichever kind of flow fills a table, the others keep their flows.
+func TestCrowdEvictsItsOwnKind(t *testing.T) {
+	const limit = 1500
+	crowds := map[string]func(*testFlow){
+		"is never answered": func(*testFlow) {},
+		"asks once":         (*testFlow).Received,
+		"asks for A and AAAA": func(f *testFlow) {
+			f.Received()
+			f.Sent()
+			f.Received()
+		},
+	}
+	for name, goOn := range crowds {
+		synctest.Test(t, func(t *testing.T) {
+			table := newTable(t, limit)
+			others := table.streams(clientA, limit/5)
+			time.Sleep(20 * time.Second) // as between the keepalives of WireGuard
+			for port := range 50 {
+				if f := table.ask(clientA, 50000+port); name != "is never answered" {
+					others = append(others, f) // it waits for its answer
+				}
+			}
+			for port := range 5 * limit {
+				goOn(table.ask(clientA, port+1))
+				time.Sleep(100 * time.Microsecond)
+			}
+			if n := countClosed(others); n > 0 {
+				t.Errorf("a crowd that %s has evicted %d other flows", name, n)
+			}
+		})
+	}
+}
+
+// Sessions that have ended do not keep new ones from growing up.
+func TestDeadStreamsMakeRoom(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		table := newTable(t, 1500)
+		table.streams(clientA, Share(1500))
+		time.Sleep(time.Minute)
+		var young []*testFlow
+		for port := range 50 {
+			young = append(young, table.ask(clientA, port+1))
+		}
+		if n := countClosed(young); n > 0 {
+			t.Errorf("%d of 50 new flows were evicted", n)
+		}
+	})
+}
+
+// Streams to one port of a table leave room for another port.
+func TestPortsOfOneTable(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		portOf := func(k netip.AddrPort) netip.AddrPort { return netip.AddrPortFrom(k.Addr(), 1) }
+		table := testTable{t, NewTable[netip.AddrPort, *testFlow](Config[netip.AddrPort]{Limit: 200, PortOf: portOf})}
+		table.streams(clientA, 200)
+		if a, b := table.try(clientA, 1), table.try(clientB, 1); !errors.Is(a, ErrFull) || b != nil {
+			t.Errorf("a new flow to the full port: %v; to another one: %v", a, b)
+		}
+	})
+}
+
+// When the process's table is full, the largest part pays, even with streams in use.
+func TestSharedTable(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		part := func() testTable {
+			table := testTable{t, NewShared[netip.AddrPort, *testFlow](Config[netip.AddrPort]{})}
+			table.pool = &pool{limit: func() int { return 100 }}
+			t.Cleanup(table.Close)
+			return table
+		}
+		large, small := part(), part()
+		small.pool = large.pool
+		large.streams(clientA, 100)
+		if err := large.try(clientA, 1); !errors.Is(err, ErrFull) {
+			t.Errorf("a new flow of the part that fills the table: %v", err)
+		}
+		for port := range 10 {
+			small.ask(clientB, port+1)
+		}
+		if large.Len() != 90 || small.Len() != 10 {
+			t.Errorf("the parts have %d and %d flows, want 90 and 10", large.Len(), small.Len())
+		}
+		time.Sleep(unansweredTimeout + 2*time.Second)
+		if large.Len() != 90 || small.Len() != 0 {
+			t.Errorf("after the timeout of unanswered flows the parts have %d and %d flows, want 90 and 0", large.Len(), small.Len())
 		}
 	})
 }
