@@ -22,6 +22,7 @@ import (
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/netutil/sendq"
 	"github.com/ovnd/ovnd/internal/packet/firewall"
+	"github.com/ovnd/ovnd/internal/packet/flowfile"
 	"github.com/ovnd/ovnd/internal/traffic/fault"
 )
 
@@ -264,6 +265,9 @@ func (s *Switch) UnderlayAddr() netip.AddrPort { return s.local }
 
 // PeerPort returns the data port of the other VTEPs.
 func (s *Switch) PeerPort() uint16 { return s.cfg.PeerPort }
+
+// FlowFile returns the open [Config.FlowFile], or nil. It is for the node: its type is internal.
+func (s *Switch) FlowFile() *flowfile.File { return s.vips.tables.File() }
 
 // ReleaseUDPPort releases a local UDP port that the switch sends from, so that another
 // socket can use it. Call it when a port that a user has requested is in use

@@ -1,9 +1,10 @@
 package vip
 
 import (
-	"hash/fnv"
 	"net/netip"
 	"sync/atomic"
+
+	"github.com/ovnd/ovnd/internal/packet/flowfile"
 )
 
 // Seconds after the start of the process, or after a flow was restored.
@@ -18,52 +19,45 @@ const (
 // before [Tables.Restore], and [Tables.Close] at the end. If the file cannot be written
 // later, failed is called once, on the packet path, and flows are no longer saved.
 func (a *Tables) Persist(path string, failed func(error)) (err error) {
-	a.store, err = openStore(path, failed)
+	a.store.File, err = flowfile.Open(path, failed)
 	return err
 }
 
 // Close closes the file of [Tables.Persist]. Close all tables first.
-func (a *Tables) Close() error { return a.store.close() }
+func (a *Tables) Close() error { return a.store.Close() }
 
 // Restore is like New, but the table starts with the flows that the endpoint with this ID had
 // in the previous process.
 func (a *Tables) Restore(owner any, endpointID string) *Table {
 	t := a.New(owner)
-	h := fnv.New64a()
-	h.Write([]byte(endpointID))
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.endpoint = h.Sum64()
-	for _, saved := range a.store.take(t.endpoint) {
+	t.endpoint = flowfile.OwnerOf(endpointID)
+	for _, saved := range a.store.Take(t.endpoint) {
 		t.restoreLocked(saved)
 	}
 	return t
 }
 
-// saved returns the content of f's slot.
-func (f *flow) saved() savedFlow {
-	return savedFlow{
-		owner: f.table.endpoint, protocol: f.outKey.Protocol, state: f.state.Load(), isn: f.isn, toVIP: f.backend != nil,
-		client: f.outKey.Local(), service: f.outKey.Remote(), backend: f.inKey.Remote().Addr(), sourcePort: f.inKey.LocalPort,
-	}
-}
-
 // restoreLocked adds a saved flow. It counts as established even if its SYN had no answer yet:
 // the client repeats the SYN, which goes to the same backend.
-func (t *Table) restoreLocked(s savedFlow) {
-	f := &flow{table: t, outKey: outKeyOf(s.protocol, s.client, s.service), isn: s.isn, restored: true}
-	if s.state&exact != 0 || t.find(&f.outKey) != nil || !t.tables.reserve(t, f.outKey.IsTCP()) {
+func (t *Table) restoreLocked(s flowfile.Flow) {
+	f := &flow{table: t, outKey: outKeyOf(s.Protocol, s.Client, s.Service), isn: s.ISN, restored: true}
+	if s.Client.Addr().Is4() != s.Backend.Is4() || s.Service.Addr().Is4() != s.Backend.Is4() {
+		return // a damaged slot
+	}
+	if uint32(s.State)&exact != 0 || t.find(&f.outKey) != nil || !t.tables.reserve(t, f.outKey.IsTCP()) {
 		return
 	}
-	f.setNAT(s.client, s.service, netip.AddrPortFrom(s.client.Addr(), s.sourcePort), netip.AddrPortFrom(s.backend, s.service.Port()))
+	f.setNAT(s.Client, s.Service, netip.AddrPortFrom(s.Client.Addr(), s.SourcePort), netip.AddrPortFrom(s.Backend, s.Service.Port()))
 	now := t.tables.clock.Load()
-	if s.toVIP {
-		f.backend = &restoredBackend{addr: s.backend, since: now}
+	if s.ToVIP {
+		f.backend = &restoredBackend{addr: s.Backend, since: now}
 	}
 	// Acknowledgments are not saved, so an earlier FIN never counts as acknowledged.
 	f.inEnd.Store(1)
 	f.outEnd.Store(1)
-	f.state.Store(s.state | open)
+	f.state.Store(uint32(s.State)&savedStates | open)
 	f.lastSeen.Store(now)
 	t.insert(f)
 }

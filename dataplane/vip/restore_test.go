@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"testing"
 
+	"github.com/ovnd/ovnd/internal/packet/flowfile"
 	"github.com/ovnd/ovnd/internal/packet/flowtrack"
 )
 
@@ -171,10 +172,19 @@ func TestFlowFileFails(t *testing.T) {
 }
 
 func FuzzFlowFile(f *testing.F) {
-	slot := make([]byte, slotSize)
-	(&savedFlow{protocol: 6, toVIP: true, client: client4, service: service4, backend: service4.Addr().Next()}).put(slot)
-	f.Add(append([]byte(storeMagic+"\x00\x00\x00\x01"), slot...))
-	f.Add([]byte(storeMagic + "\xff\xff\xff\xff\x11"))
+	const magic = "ovnd flows 1"
+	seed := filepath.Join(f.TempDir(), "flows")
+	file, err := flowfile.Open(seed, func(err error) { f.Error(err) })
+	if err != nil {
+		f.Fatal(err)
+	}
+	file.Add(f, flowfile.Flow{Protocol: 6, ToVIP: true, Client: client4, Service: service4, Backend: service4.Addr().Next()})
+	content, err := os.ReadFile(seed)
+	if err != nil {
+		f.Fatal(err)
+	}
+	f.Add(content[:128])
+	f.Add([]byte(magic + "\xff\xff\xff\xff\x11"))
 	f.Add([]byte("ovnd flows 9"))
 	f.Fuzz(func(t *testing.T, content []byte) {
 		file := flowFile(t)
@@ -183,7 +193,7 @@ func FuzzFlowFile(f *testing.F) {
 		}
 		p := startProcess(t, file, "ep", "10.10.0.11")
 		p.mu.Lock()
-		for _, saved := range p.all.store.take(0) {
+		for _, saved := range p.all.store.Take(0) {
 			p.restoreLocked(saved)
 		}
 		p.mu.Unlock()

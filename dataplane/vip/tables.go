@@ -26,7 +26,7 @@ type Tables struct {
 	full          atomic.Uint64
 	begun         atomic.Uint64
 	jobs          chan Job
-	store         *store                                               // see Persist; may be nil
+	store         store                                                // see Persist
 	awaitsSession func(owner any, backend netip.Addr) bool             // see Hold; may be nil
 	hasFault      func(owner any, client, backend netip.AddrPort) bool // see Excuse; may be nil
 
@@ -132,7 +132,7 @@ type Owner interface {
 // one goroutine at a time.
 func (a *Tables) Look(now uint32, o Owner) {
 	if was := a.clock.Swap(max(now, 1)); was <= claimTimeout && now > claimTimeout {
-		a.store.dropPrevious()
+		a.store.DropPrevious()
 	}
 	a.mu.Lock()
 	all := make([]*Table, 0, len(a.tables))
