@@ -20,6 +20,7 @@ import (
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/netutil/udpflow"
 	"github.com/ovnd/ovnd/internal/packet/firewall"
+	"github.com/ovnd/ovnd/internal/packet/flowfile"
 	"github.com/ovnd/ovnd/internal/stacklink"
 	"github.com/ovnd/ovnd/internal/util/aligned"
 	"github.com/ovnd/ovnd/internal/util/syncs"
@@ -37,6 +38,8 @@ type BalancerConfig struct {
 	Drops *Drops       // counts dropped packets; may be nil
 	// Local connects to backends on this node without packets. It may be nil.
 	Local LocalSockets
+	// FlowFile keeps UDP flows for the next process. It may be nil, and is for the node: its type is internal.
+	FlowFile *flowfile.File
 
 	// The following fields still work, but their defaults suit every network.
 
@@ -71,7 +74,7 @@ type BalancerConfig struct {
 	GoneGrace time.Duration
 	// FlowTimeout is the idle time that ends a UDP flow without an answer.
 	//
-	// Deprecated: Use the default of 30 s, by leaving the field zero.
+	// Deprecated: Use the default of 2 min, by leaving the field zero.
 	FlowTimeout time.Duration
 	// FlowIdleTimeout is the idle time that ends any other UDP flow.
 	//
@@ -83,7 +86,6 @@ func (c *BalancerConfig) setDefaults() {
 	c.Log = cmp.Or(c.Log, slog.Default())
 	c.MaxConnections = cmp.Or(c.MaxConnections, 32<<10)
 	c.MaxHandshakes = cmp.Or(c.MaxHandshakes, 8<<10)
-	c.MaxFlows = cmp.Or(c.MaxFlows, 16<<10)
 	c.DialTimeout = cmp.Or(c.DialTimeout, 1500*time.Millisecond)
 	c.HandshakeTimeout = cmp.Or(c.HandshakeTimeout, 10*time.Second)
 	c.KeepAlive = cmp.Or(c.KeepAlive, time.Minute)
@@ -107,6 +109,8 @@ type Balancer struct {
 	loop       *eventLoop
 	conns      *connTable[*backendConn]
 	udp        udpNAT
+	dialed     dialedFlows
+	saved      savedFlows
 	vips       vipTable
 	background backgroundDials
 	clients    clientTable
@@ -172,11 +176,12 @@ func NewBalancer(cfg BalancerConfig) (*Balancer, error) {
 	b.snap.Store(&directory.Snapshot{})
 	b.conns = newConnTable[*backendConn](cfg.MaxHandshakes, cfg.MaxConnections)
 	b.local.open = cfg.Local
+	b.saved.load(cfg.FlowFile, cfg.Name)
 	b.udp.init(&b.cfg)
 	b.pins = udpflow.NewTable[pinKey, *pin](udpflow.Config[pinKey]{Limit: cfg.MaxConnections, UnansweredTimeout: pinTimeout})
 	b.vips.init()
 	var err error
-	if b.loop, err = startLoop(cfg.MTU, b.send); err != nil {
+	if b.loop, err = startLoop(cfg.MTU, b.send, nil); err != nil {
 		return nil, err
 	}
 	b.stack, b.link = b.loop.stack, b.loop.out.link
@@ -186,7 +191,7 @@ func NewBalancer(cfg BalancerConfig) (*Balancer, error) {
 		b.loop.stop()
 		return nil, err
 	}
-	if err := b.stack.SetPortRange(firstStackPort, 65535); err != nil {
+	if err := b.stack.SetPortRange(stacklink.FirstPort, 65535); err != nil {
 		b.loop.stop()
 		return nil, stacklink.ToError(err)
 	}
@@ -217,7 +222,7 @@ func (b *Balancer) Enqueue(frame []byte, packets int) (flush bool) {
 }
 
 // Flush is like [Egress.Flush].
-func (b *Balancer) Flush() { b.loop.flush() }
+func (b *Balancer) Flush() { b.loop.endBatch() }
 
 // Update applies the VIPs and backends of snap; it ignores a snapshot older than the
 // latest. UDP flows of a removed backend end at once. TCP connections are reset some
@@ -235,16 +240,17 @@ func (b *Balancer) Update(snap *directory.Snapshot) {
 	b.backends.update(snap)
 	b.updateVIPs(snap)
 	b.endFlowsOfGone()
+	b.resumeProxied()
 }
 
 // Run enforces timeouts until ctx ends. Then it resets all connections and ends every
 // goroutine of the balancer. Call it once.
 func (b *Balancer) Run(ctx context.Context) error {
-	defer watchStack(b.cfg.Drops, b.stack, b.link)()
+	defer watchStack(b.cfg.Drops, b.loop)()
 	for now := range aligned.Ticks(ctx.Done(), time.Second) {
 		b.expireHandshakes(now)
 		b.resetGone(now)
-		b.udp.Expire(now)
+		b.saved.expire(now)
 		b.pins.Expire(now)
 		b.background.reap(now)
 		b.removeVIPs()
@@ -262,6 +268,7 @@ func (b *Balancer) shutdown() {
 	b.conns.close()
 	b.local.close()
 	b.udp.Close()
+	b.dialed.closeFunc(func(*backend) bool { return true })
 	b.loop.interrupt()
 	b.pool.close()
 	b.work.Done()
@@ -279,7 +286,7 @@ func (b *Balancer) Stats() BalancerStats {
 	c := &b.counters
 	active, handshakes := b.conns.count()
 	return BalancerStats{
-		Connections: c.connections.Load(), Active: active, Handshakes: handshakes,
+		Connections: c.connections.Load(), Active: active + b.dialed.len(), Handshakes: handshakes,
 		NoBackend: c.noBackend.Load(), Abandoned: c.abandoned.Load(), OverCap: c.overCap.Load(),
 		Flows: c.flows.Load(), ActiveFlows: b.udp.Len(),
 		FlowsNoBackend: c.flowsNoBackend.Load(), FlowsOverCap: c.flowsOverCap.Load(),

@@ -5,23 +5,17 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
-	"sync/atomic"
 	"syscall"
 	"time"
-
-	"gvisor.dev/gvisor/pkg/tcpip"
-	"gvisor.dev/gvisor/pkg/waiter"
 
 	"github.com/ovnd/ovnd/internal/model/directory"
 )
 
-// A backendConn is an open connection to a backend, or a UDP flow to one by a
-// published port.
+// A backendConn is an open TCP connection to a backend.
 type backendConn struct {
 	backend     *backend
 	client, vip netip.AddrPort       // zero for a connection from outside the network
 	owner       interface{ reset() } // the connection; reset removes it from the table
-	datagrams   bool                 // a UDP flow: it ends when its backend stops serving
 	gone        time.Time            // when the endpoint was removed; guarded by connTable.mu
 }
 
@@ -45,12 +39,6 @@ func (b *Balancer) usedVIPs() map[netip.Addr]bool {
 	return used
 }
 
-// endFlowsOfGone ends the UDP flows of backends that have stopped serving.
-func (b *Balancer) endFlowsOfGone() {
-	b.udp.CloseFunc(func(f *flow) bool { return !f.ended.Load() && !f.backend.serving.Load() })
-	b.conns.reset(func(c *backendConn) bool { return c.datagrams && !c.backend.serving.Load() })
-}
-
 // DialService connects, from the balancer's own address, to the next backend of a
 // service that publishes port, at the backend's target port. It skips backends that
 // cannot be reached. The balancer resets the connection some seconds after its endpoint
@@ -65,7 +53,7 @@ func (b *Balancer) dialPublished(ctx context.Context, serviceID string, port dir
 	if s == nil {
 		return nil, errNoBackend
 	}
-	if b.conns.full() {
+	if port.Protocol == directory.TCP && b.conns.full() {
 		b.counters.overCap.Add(1)
 		return nil, fmt.Errorf("network %s has reached its limit of %d connections", b.cfg.Name, b.cfg.MaxConnections)
 	}
@@ -107,12 +95,11 @@ func (b *Balancer) DialContext(ctx context.Context, network string, to netip.Add
 		}
 		return b.streamConn(s, bk)
 	case "udp":
-		queue := &waiter.Queue{}
-		c, err := b.dialer.dialUDP(queue, b.own(), to)
+		c, err := b.loop.udp.Dial(b.own(), to)
 		if err != nil {
 			return nil, fmt.Errorf("dial %s on network %s: %w", to, b.cfg.Name, err)
 		}
-		return b.datagramConn(c, queue, bk)
+		return b.trackFlow(c, bk), nil
 	}
 	return nil, net.UnknownNetworkError(network)
 }
@@ -150,44 +137,17 @@ func (b *Balancer) localConn(c *localConn, bk *backend) (net.Conn, error) {
 
 // streamConn adds a connection to bk to the balancer's table, and returns it.
 func (b *Balancer) streamConn(s *side, bk *backend) (net.Conn, error) {
-	return b.track(newStreamConn(s.ep, &s.queue, nil), &backendConn{backend: bk}, &b.counters.connections)
-}
-
-func (b *Balancer) dialDatagrams(ctx context.Context, a *selection, client outsider) (net.Conn, error) {
-	for {
-		bk, addr, ok := a.next()
-		if !ok {
-			b.counters.flowsNoBackend.Add(1)
-			return nil, errNoBackend
-		}
-		if dial := client.dialerOf(bk); dial != nil {
-			if c, err := dial(ctx, directory.UDP, addr.Port(), client.addr); err == nil {
-				return b.track(c.(*stackConn), &backendConn{backend: bk, datagrams: true}, &b.counters.flows)
-			}
-		}
-		queue := &waiter.Queue{}
-		ep, err := b.dialer.dialUDP(queue, b.own(), addr)
-		if err != nil {
-			bk.failed(false)
-			continue
-		}
-		return b.datagramConn(ep, queue, bk)
-	}
-}
-
-// datagramConn is streamConn for UDP.
-func (b *Balancer) datagramConn(ep tcpip.Endpoint, queue *waiter.Queue, bk *backend) (net.Conn, error) {
-	return b.track(newDatagramConn(ep, queue, nil), &backendConn{backend: bk, datagrams: true}, &b.counters.flows)
+	return b.track(newStreamConn(s.ep, &s.queue, nil), bk)
 }
 
 // track keeps c in the balancer's table until it is closed, and counts it.
-func (b *Balancer) track(c *stackConn, entry *backendConn, count *atomic.Uint64) (net.Conn, error) {
-	entry.owner = c
+func (b *Balancer) track(c *stackConn, bk *backend) (net.Conn, error) {
+	entry := &backendConn{backend: bk, owner: c}
 	c.closed = func() { b.conns.remove(entry) }
 	if !b.conns.add(entry) {
 		c.reset()
 		return nil, net.ErrClosed
 	}
-	count.Add(1)
+	b.counters.connections.Add(1)
 	return c, nil
 }

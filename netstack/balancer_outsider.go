@@ -19,6 +19,7 @@ type TaskDialer func(ctx context.Context, protocol directory.Protocol, port uint
 // An outsider is the client of a published port. The zero value is an unknown one.
 type outsider struct {
 	addr   netip.AddrPort
+	to     netip.Addr                         // of UDP: the address of the machine to which it sends, if known
 	dialer func(endpointID string) TaskDialer // nil: all backends see the balancer's address
 }
 
@@ -75,5 +76,5 @@ func (b *Balancer) adopt(c net.Conn, bk *backend) (net.Conn, error) {
 	if local, ok := c.(*localConn); ok {
 		return b.localConn(local, bk)
 	}
-	return b.track(c.(*stackConn), &backendConn{backend: bk}, &b.counters.connections)
+	return b.track(c.(*stackConn), bk)
 }

@@ -65,7 +65,7 @@ type selection struct {
 	client    netip.Addr
 	key       portKind
 	published directory.Port // if key.published
-	first     *backend       // has had its turn, see Balancer.BackendOf; may be nil
+	first     *backend       // has had its turn, see Balancer.BackendOf and savedFlows; may be nil
 	tried     []*backend
 }
 
@@ -87,8 +87,10 @@ func (a *selection) nextFor(client netip.Addr) (b *backend, addr netip.AddrPort,
 		return nil, netip.AddrPort{}, false
 	}
 	if a.first != nil && len(a.tried) == 0 && slices.Contains(s.ready, a.first) {
-		a.tried = append(a.tried, a.first)
-		return a.first, netip.AddrPortFrom(a.first.addr, a.key.port), false
+		if port, ok := a.port(a.first); ok {
+			a.tried = append(a.tried, a.first)
+			return a.first, netip.AddrPortFrom(a.first.addr, port), false
+		}
 	}
 	now := time.Now()
 	cursor := s.ports.Cursor(a.key)

@@ -1,7 +1,6 @@
 package netstack
 
 import (
-	"bytes"
 	"encoding/binary"
 	"errors"
 	"math/rand/v2"
@@ -9,14 +8,15 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"gvisor.dev/gvisor/pkg/tcpip/header"
 	"gvisor.dev/gvisor/pkg/tcpip/stack"
 
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/netutil/datagram"
 	"github.com/ovnd/ovnd/internal/netutil/drops"
 	"github.com/ovnd/ovnd/internal/netutil/udpflow"
+	"github.com/ovnd/ovnd/internal/packet/flowfile"
 	"github.com/ovnd/ovnd/internal/stacklink"
 )
 
@@ -29,13 +29,14 @@ import (
 // endpoints use the range above.
 const (
 	firstNATPort = 1024
-	lastNATPort  = firstStackPort - 1
+	lastNATPort  = stacklink.FirstPort - 1
 )
 
 // A flowKey identifies a UDP flow by the addresses that its client sees.
 type flowKey struct{ client, vip netip.AddrPort }
 
-func (k flowKey) sender() netip.Addr { return k.client.Addr() }
+func (k flowKey) sender() netip.Addr     { return k.client.Addr() }
+func (k flowKey) server() netip.AddrPort { return k.vip }
 
 // A backendKey identifies a UDP flow by the backend's address and the port of the
 // balancer.
@@ -51,8 +52,9 @@ type flow struct {
 	key       flowKey
 	far       backendKey
 	backend   *backend
-	selection *selection  // knows the backends that were tried before
-	ended     atomic.Bool // closed, or refused by the backend
+	selection *selection           // knows the backends that were tried before
+	ended     atomic.Bool          // closed, or refused by the backend
+	previous  atomic.Pointer[flow] // to a backend that drains, whose late answers still pass; may be nil
 
 	toBackend, toClient translation
 }
@@ -61,37 +63,45 @@ type flow struct {
 func (f *flow) Close() {
 	if !f.ended.Swap(true) {
 		f.nat.release(f.far)
+		f.nat.file.Remove(f)
 		f.backend.closed()
+	}
+	if previous := f.previous.Swap(nil); previous != nil {
+		previous.Close()
 	}
 }
 
 // udpNAT contains the UDP flows of a balancer.
 type udpNAT struct {
 	*udpflow.Table[flowKey, *flow]
-	own netip.Addr // the balancer's address
+	own  netip.Addr     // the balancer's address
+	file *flowfile.File // may be nil
 
 	mu        sync.RWMutex
 	byBackend map[backendKey]*flow
 }
 
 func (n *udpNAT) init(cfg *BalancerConfig) {
-	n.own = cfg.Addr.Addr()
+	n.own, n.file = cfg.Addr.Addr(), cfg.FlowFile
 	n.mu.Lock()
 	n.byBackend = make(map[backendKey]*flow)
 	n.mu.Unlock()
-	n.Table = udpflow.NewTable[flowKey, *flow](udpflow.Config[flowKey]{
-		Limit: cfg.MaxFlows, ClientOf: flowKey.sender,
+	n.Table = udpflow.NewShared[flowKey, *flow](udpflow.Config[flowKey]{
+		Limit: cfg.MaxFlows, ClientOf: flowKey.sender, PortOf: flowKey.server,
 		UnansweredTimeout: cfg.FlowTimeout, IdleTimeout: cfg.FlowIdleTimeout,
 	})
 }
 
 // connect assigns f a port of the balancer that no other flow to the same backend uses.
-// It returns false if there is none.
-func (n *udpNAT) connect(f *flow, backend netip.AddrPort) bool {
+// It tries wanted first, unless that is 0. It returns false if there is none.
+func (n *udpNAT) connect(f *flow, backend netip.AddrPort, wanted uint16) bool {
 	const ports = lastNATPort - firstNATPort + 1
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	first := rand.IntN(ports)
+	if wanted >= firstNATPort {
+		first = int(wanted - firstNATPort)
+	}
 	for i := range ports {
 		key := backendKey{uint16(firstNATPort + (first+i)%ports), backend}
 		if _, taken := n.byBackend[key]; taken {
@@ -123,7 +133,7 @@ func (n *udpNAT) answered(key backendKey) *flow {
 // translateUDP forwards a super-packet of an open flow. It returns false for any other
 // packet, which the stack must handle. It does not keep frame.
 func (b *Balancer) translateUDP(frame []byte, packets int) bool {
-	change, at := b.translationOf(frame)
+	change, at := b.translationOf(frame, packets)
 	if change == nil {
 		return false
 	}
@@ -140,7 +150,7 @@ func (b *Balancer) translateUDP(frame []byte, packets int) bool {
 // sent on as a packet of the balancer. Rewrite returns false for any other packet; pass
 // that to [Balancer.Deliver].
 func (b *Balancer) Rewrite(frame []byte, packets int) bool {
-	change, at := b.translationOf(frame)
+	change, at := b.translationOf(frame, packets)
 	if change == nil {
 		return false
 	}
@@ -151,11 +161,9 @@ func (b *Balancer) Rewrite(frame []byte, packets int) bool {
 
 // translationOf returns the translation for a super-packet of an open UDP flow, and the
 // offset of its UDP header. It returns nil for any other packet.
-func (b *Balancer) translationOf(frame []byte) (change *translation, at int) {
-	const protocolAt4, nextAt6 = 9, 6 // bytes into the header
+func (b *Balancer) translationOf(frame []byte, packets int) (change *translation, at int) {
 	packet := frame[pkt.MetaLen:]
-	if len(packet) < encap.IPv4HeaderLen+encap.UDPHeaderLen ||
-		packet[0]>>4 == 4 && packet[protocolAt4] != encap.ProtocolUDP || packet[0]>>4 == 6 && packet[nextAt6] != encap.ProtocolUDP {
+	if len(packet) < encap.IPv4HeaderLen+encap.UDPHeaderLen || !stacklink.IsUDP(packet) {
 		return nil, 0
 	}
 	ip, err := encap.ParseIP(packet)
@@ -172,14 +180,14 @@ func (b *Balancer) translationOf(frame []byte) (change *translation, at int) {
 		if f == nil {
 			return nil, 0
 		}
-		f.Received()
+		f.ReceivedRun(packets)
 		return &f.toClient, ip.Transport
 	}
 	f, ok := b.udp.Get(flowKey{from, to})
-	if !ok || f.ended.Load() {
+	if !ok || f.ended.Load() || f.backend.releases(&f.Exchange) {
 		return nil, 0
 	}
-	f.Sent()
+	f.SentRun(packets)
 	return &f.toBackend, ip.Transport
 }
 
@@ -251,12 +259,11 @@ func adjust(sum uint16, delta encap.Sum) uint16 { return encap.Sum(^sum).Add(del
 // flow, and those that need fragments. It returns false to make gVisor answer
 // with "port unreachable".
 func (b *Balancer) handleUDP(id stack.TransportEndpointID, p *stack.PacketBuffer) bool {
-	from, to := clientOf(id)
-	payload, ok := payloadUDP(p)
-	if !ok {
-		b.cfg.Drops.Add(drops.StackMalformed, 1)
+	d, done := b.loop.udp.Handle(id, p)
+	if done {
 		return true
 	}
+	from, to, payload := d.From, d.To, d.Run
 	if to.Addr() == b.udp.own {
 		f := b.udp.answered(backendKey{to.Port(), from})
 		if f == nil {
@@ -287,53 +294,73 @@ func (b *Balancer) handleUDP(id stack.TransportEndpointID, p *stack.PacketBuffer
 }
 
 // sendUDP sends a datagram from an address of the balancer, fragmented if necessary.
-func (b *Balancer) sendUDP(from, to netip.AddrPort, payload []byte) {
-	r, err := b.stack.FindRoute(nic, stacklink.ToAddr(from.Addr()), stacklink.ToAddr(to.Addr()), stacklink.ProtocolOf(to.Addr()), false)
-	if err != nil {
+func (b *Balancer) sendUDP(from, to netip.AddrPort, payload datagram.Run) {
+	if b.loop.udp.SendFragments(from, to, payload) != nil {
 		b.cfg.Drops.Add(drops.PortClosed, 1) // the stack no longer has the VIP
-		return
 	}
-	defer r.Release()
-	writeUDP(r, from.Port(), to.Port(), payload)
 }
 
-// openFlow returns the flow for key. If there is none, or its backend has refused it,
+// openFlow returns the flow for key. If there is none, or its backend has refused or released it,
 // openFlow opens one to the next backend.
 func (b *Balancer) openFlow(key flowKey) (*flow, error) {
 	var a *selection
-	if f, ok := b.udp.Get(key); ok && f.ended.Load() && b.udp.Remove(key, f) {
-		a = f.selection // only this goroutine uses it now
+	old, ok := b.udp.Get(key)
+	if ok = ok && (old.ended.Load() || old.backend.releases(&old.Exchange)) && b.udp.Remove(key, old); ok && old.ended.Load() {
+		a = old.selection // only this goroutine uses it now
 	}
-	f, isNew, err := b.udp.GetOrOpen(key, func() (*flow, error) {
-		if a == nil {
-			s := b.backends.byVIP(key.vip.Addr())
-			if s == nil {
-				return nil, errNoBackend
-			}
-			a = b.selectPinned(s, pinKey{directory.UDP, key})
-		}
-		bk, addr, ok := a.next()
-		if !ok {
-			return nil, errNoBackend
-		}
-		f := &flow{nat: &b.udp, key: key, backend: bk, selection: a}
-		if !b.udp.connect(f, addr) {
-			return nil, udpflow.ErrFull
-		}
-		bk.opened()
-		return f, nil
-	})
+	f, isNew, err := b.udp.GetOrOpen(key, func() (*flow, error) { return b.newFlow(key, a) })
 	if isNew {
 		b.counters.flows.Add(1)
 	}
+	if ok {
+		b.retire(old, f)
+	}
 	return f, err
+}
+
+// newFlow returns a flow to the next backend of a selection. If a is nil, it begins one.
+func (b *Balancer) newFlow(key flowKey, a *selection) (*flow, error) {
+	var port uint16
+	if a == nil {
+		s := b.backends.byVIP(key.vip.Addr())
+		if s == nil {
+			return nil, errNoBackend
+		}
+		a = b.selectPinned(s, pinKey{directory.UDP, key})
+		var ok bool
+		if port, ok = b.saved.resume(key, a); !ok {
+			return nil, errNoBackend
+		}
+	}
+	bk, addr, ok := a.next()
+	if !ok {
+		return nil, errNoBackend
+	}
+	f := &flow{nat: &b.udp, key: key, backend: bk, selection: a}
+	if !b.udp.connect(f, addr, port) {
+		return nil, udpflow.ErrFull
+	}
+	bk.opened()
+	b.saved.add(f, key, true, bk.addr, f.far.port)
+	return f, nil
+}
+
+// retire keeps a flow that has left the table for its late answers, as long as its successor lives. next may be nil.
+func (b *Balancer) retire(old, next *flow) {
+	b.udp.file.Remove(old)
+	if older := old.previous.Swap(nil); older != nil {
+		older.Close()
+	}
+	if next == nil || !next.previous.CompareAndSwap(nil, old) || next.ended.Load() {
+		old.Close()
+	}
 }
 
 // refusedUDP handles the ICMP error "port unreachable" for a translated datagram. If
 // the error comes from the backend, the client's next datagram goes to the next
 // backend.
 func (b *Balancer) refusedUDP(packet []byte) {
-	from, to, ok := refusedDatagram(packet)
+	from, to, ok := stacklink.RefusedDatagram(packet)
 	if !ok {
 		return
 	}
@@ -347,46 +374,4 @@ func (b *Balancer) refusedUDP(packet []byte) {
 	if f, ok := b.udp.Get(flowKey{to, from}); ok && b.udp.Remove(f.key, f) {
 		f.Close()
 	}
-}
-
-// refusedDatagram returns the source and destination of the datagram that the ICMP
-// error "port unreachable" quotes. It returns false for any other packet.
-func refusedDatagram(packet []byte) (from, to netip.AddrPort, ok bool) {
-	if len(packet) < encap.IPv4HeaderLen || !isICMP(packet) {
-		return from, to, false
-	}
-	ip, err := encap.ParseIP(packet)
-	if err != nil || ip.IsFragment() || len(ip.Payload()) < icmpHeaderLen+encap.IPv4HeaderLen {
-		return from, to, false
-	}
-	message, unreachable, port := ip.Payload(), uint8(header.ICMPv4DstUnreachable), uint8(header.ICMPv4PortUnreachable)
-	if ip.Is6() {
-		unreachable, port = uint8(header.ICMPv6DstUnreachable), uint8(header.ICMPv6PortUnreachable)
-	}
-	if message[0] != unreachable || message[1] != port {
-		return from, to, false
-	}
-	// The quoted datagram is truncated, so set its length to that of the quote.
-	quote := bytes.Clone(message[icmpHeaderLen:])
-	switch {
-	case !ip.Is6():
-		encap.IPv4(quote).SetTotalLen(len(quote))
-	case len(quote) >= encap.IPv6HeaderLen:
-		encap.IPv6(quote).SetPayloadLen(len(quote) - encap.IPv6HeaderLen)
-	}
-	about, err := encap.ParseIP(quote)
-	if err != nil || about.Protocol != encap.ProtocolUDP || len(about.Payload()) < encap.UDPHeaderLen {
-		return from, to, false
-	}
-	udp := encap.UDP(about.Payload())
-	return netip.AddrPortFrom(about.Src(), udp.SrcPort()), netip.AddrPortFrom(about.Dst(), udp.DstPort()), true
-}
-
-// isICMP reports whether ICMP of the same IP version follows the IP header.
-func isICMP(packet []byte) bool {
-	const protocolAt4, nextAt6 = 9, 6 // bytes into the header
-	if packet[0]>>4 == 6 {
-		return packet[nextAt6] == encap.ProtocolICMPv6
-	}
-	return packet[protocolAt4] == encap.ProtocolICMP
 }

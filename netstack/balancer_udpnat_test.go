@@ -141,7 +141,7 @@ func TestUDPRefused(t *testing.T) {
 	})
 }
 
-// TestUDPFlowsEnd: flows end at once when their backend is removed, but not while
+// TestUDPFlowsEnd: flows end at once when their backend is removed, but a session does not while
 // it drains.
 func TestUDPFlowsEnd(t *testing.T) {
 	l := newLAN(t)
@@ -151,12 +151,13 @@ func TestUDPFlowsEnd(t *testing.T) {
 	l.publish()
 	c := dialUDP(t, client, 53)
 	exchange(t, c, []byte("a"), testTimeout)
+	l.b.udp.CloseFunc(func(f *flow) bool { f.Received(); return false }) // an answer too many makes a session
 	fresh := l.addBackend("10.10.0.12")
 	serveUDP(t, fresh, 53, named(fresh))
 	l.drain(old)
 	l.publish()
 	if got := exchange(t, c, []byte("b"), testTimeout); got != "11 b" {
-		t.Errorf("flow to a draining backend: answer %q, want \"11 b\"", got)
+		t.Errorf("session with a draining backend: answer %q, want \"11 b\"", got)
 	}
 	if got := exchange(t, dialUDP(t, client, 53), []byte("b"), testTimeout); got != "12 b" {
 		t.Errorf("new flow: answer %q, want \"12 b\"", got)
@@ -184,11 +185,11 @@ func TestUDPFlowsExpire(t *testing.T) {
 	exchange(t, dialUDP(t, client, 53), []byte("a"), time.Millisecond)
 	eventually.Within(testTimeout).True(t, "both flows are there", func() bool { return l.b.udp.Len() == 2 })
 	now := time.Now()
-	l.b.udp.Expire(now.Add(25 * time.Second))
+	l.b.udp.Expire(now.Add(115 * time.Second))
 	if n := l.b.udp.Len(); n != 2 {
 		t.Errorf("%d flows before any timeout, want 2", n)
 	}
-	l.b.udp.Expire(now.Add(31 * time.Second))
+	l.b.udp.Expire(now.Add(121 * time.Second))
 	if n := l.b.udp.Len(); n != 1 {
 		t.Errorf("%d flows after the timeout of unanswered flows, want 1", n)
 	}
@@ -204,6 +205,7 @@ func TestUDPFlowsExpire(t *testing.T) {
 // TestUDPFlowsAreLimited: a client's new queries evict its older ones, but not its
 // streams.
 func TestUDPFlowsAreLimited(t *testing.T) {
+	t.Parallel()
 	drops := &Drops{}
 	l := newLAN(t, func(c *BalancerConfig) { c.MaxFlows, c.Drops = 6, drops })
 	h := l.addBackend("10.10.0.11")
@@ -218,18 +220,24 @@ func TestUDPFlowsAreLimited(t *testing.T) {
 	if st := l.b.Stats(); st.ActiveFlows != 4 || st.Flows != 10 {
 		t.Errorf("balancer counters %+v, want 4 of 10 flows active", st)
 	}
-	for range 4 {
-		c := dialUDP(t, greedy, 53)
-		for range 2 { // a second exchange makes it a stream
+	var streams []net.Conn
+	useStreams := func() {
+		for _, c := range streams {
 			exchange(t, c, []byte("a"), testTimeout)
 		}
 	}
-	if got := exchange(t, dialUDP(t, greedy, 53), []byte("a"), 20*time.Millisecond); got != "" {
-		t.Errorf("query beside four streams of the client: answer %q, want none", got)
+	for range 4 {
+		c := dialUDP(t, greedy, 53)
+		streams = append(streams, c)
 	}
-	eventually.Within(testTimeout).True(t, "one refused flow is counted", func() bool {
+	for began := time.Now(); time.Since(began) < 5500*time.Millisecond; time.Sleep(100 * time.Millisecond) { // the age of a stream
+		useStreams()
+	}
+	eventually.Within(testTimeout).True(t, "a query beside four streams in use is refused, and counted", func() bool {
+		useStreams()
+		exchange(t, dialUDP(t, greedy, 53), []byte("a"), 20*time.Millisecond)
 		by, _ := drops.Counts()
-		return by["udp_flows_full"] == 1 && l.b.Stats().FlowsOverCap == 1
+		return by["udp_flows_full"] > 0 && l.b.Stats().FlowsOverCap == by["udp_flows_full"]
 	})
 	if got := exchange(t, dialUDP(t, other, 53), []byte("a"), testTimeout); got != "a" {
 		t.Errorf("another client: answer %q, want \"a\"", got)

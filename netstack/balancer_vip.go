@@ -32,7 +32,7 @@ func (t *vipTable) init() {
 // ignores reports whether packet must not be answered: an echo request for a VIP
 // without a backend.
 func (t *vipTable) ignores(packet []byte) bool {
-	if len(packet) < encap.IPv4HeaderLen || !isICMP(packet) {
+	if len(packet) < encap.IPv4HeaderLen || !stacklink.IsICMP(packet) {
 		return false // most packets
 	}
 	ip, err := encap.ParseIP(packet)

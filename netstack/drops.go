@@ -1,8 +1,6 @@
 package netstack
 
 import (
-	"gvisor.dev/gvisor/pkg/tcpip/stack"
-
 	"github.com/ovnd/ovnd/internal/netutil/drops"
 )
 
@@ -12,10 +10,10 @@ import (
 type Drops = drops.Counters
 
 // watchStack adds the packets that gVisor and its link drop to d, until stop is called.
-func watchStack(d *Drops, s *stack.Stack, link *Link) (stop func()) {
-	stats := s.Stats()
+func watchStack(d *Drops, l *eventLoop) (stop func()) {
+	stats, link := l.stack.Stats(), l.out.link
 	stops := []func(){
-		d.Watch(drops.StackBufferFull, stats.UDP.ReceiveBufferErrors.Value),
+		d.Watch(drops.StackBufferFull, l.udp.Overflows),
 		d.Watch(drops.StackReassembly, link.Incomplete),
 		d.Watch(drops.StackMalformed, func() uint64 {
 			l := link.Stats()

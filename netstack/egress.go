@@ -62,10 +62,12 @@ type EgressConfig struct {
 	Local LocalSockets
 	// Guards limit sandboxes to their allowed hosts. It may be nil, and is for the node: its type is internal.
 	Guards *allowlist.Table
+	// HostPorts has the ports in host mode, from which the datagrams of their servers leave. It may be nil.
+	HostPorts *HostPorts
 
 	MaxConnections int           // TCP connections; 0: 8,192
 	MaxDials       int           // TCP connections that are not established yet; 0: 1,024
-	MaxFlows       int           // UDP and ping flows; a new one beyond the limit ends an old one; 0: 4,096, or a quarter of the descriptors
+	MaxFlows       int           // UDP and ping flows; a new one beyond the limit ends an old one; 0: 16,384, or a quarter of the descriptors
 	DialTimeout    time.Duration // for connections to the outside; 0: 30 s
 	FlowTimeout    time.Duration // end a UDP flow that had an answer after this silence; 0: 3 min
 }
@@ -84,7 +86,7 @@ const (
 func (c *EgressConfig) setDefaults() {
 	c.MaxConnections = cmp.Or(c.MaxConnections, 8<<10)
 	c.MaxDials = cmp.Or(c.MaxDials, 1<<10)
-	c.MaxFlows = cmp.Or(c.MaxFlows, min(4<<10, budget.MaxDescriptors()/4)) // idle flows keep theirs for minutes
+	c.MaxFlows = cmp.Or(c.MaxFlows, min(udpflow.MaxPartFlows, budget.MaxDescriptors()/4)) // idle flows keep theirs for minutes
 	c.VXLANPort = cmp.Or(c.VXLANPort, encap.VXLANPort)
 	c.DialTimeout = cmp.Or(c.DialTimeout, 30*time.Second)
 	c.FlowTimeout = cmp.Or(c.FlowTimeout, 3*time.Minute)
@@ -121,6 +123,7 @@ type Egress struct {
 	local   localDialer // to sandboxes that support it
 	conns   *connTable[*egressConn]
 	flows   *udprelay.Relay[egressFlowKey, *egressFlow] // UDP and ping
+	calls   *udprelay.Relay[egressFlowKey, *egressFlow] // UDP from published ports, which needs no socket
 	open    func(protocol uint8, from *clientaddr.Source, to netip.AddrPort) (*datagramSocket, error)
 	source  *clientaddr.Source // of a [Host]; else nil
 	// isRouter is false for a [Host], which traceroute does not see as a hop.
@@ -192,7 +195,9 @@ func NewEgress(cfg EgressConfig) (*Egress, error) {
 // review ends the connections and flows that the lists of their sandboxes no longer allow.
 func (e *Egress) review() {
 	e.conns.reset(func(c *egressConn) bool { return !c.pass.Valid() })
-	e.flows.CloseFunc(func(f *egressFlow) bool { return !f.pass.Valid() || e.cfg.Guards.IsInherited(&f.pass) })
+	isForbidden := func(f *egressFlow) bool { return !f.pass.Valid() || e.cfg.Guards.IsInherited(&f.pass) }
+	e.flows.CloseFunc(isForbidden)
+	e.calls.CloseFunc(isForbidden)
 }
 
 // newEgress returns an egress that handles no packets until handle is called.
@@ -213,11 +218,12 @@ func newEgress(cfg EgressConfig) (*Egress, error) {
 	e.local.open = cfg.Local
 	e.inward = stackDialer{timeout: inwardDialTimeout, keepAlive: keepAliveIdle, done: e.ctx.Done()}
 	e.conns = newConnTable[*egressConn](cfg.MaxDials, cfg.MaxConnections)
-	e.flows = udprelay.New[egressFlowKey, *egressFlow](e.ctx, udpflow.Config[egressFlowKey]{
-		Limit: cfg.MaxFlows, ClientOf: egressFlowKey.sandbox, IdleTimeout: cfg.FlowTimeout,
-	}, cfg.Drops)
+	limits := udpflow.Config[egressFlowKey]{ClientOf: egressFlowKey.sandbox, PortOf: egressFlowKey.server, IdleTimeout: cfg.FlowTimeout}
+	e.calls = udprelay.New[egressFlowKey, *egressFlow](e.ctx, limits, cfg.Drops)
+	limits.Limit = cfg.MaxFlows
+	e.flows = udprelay.New[egressFlowKey, *egressFlow](e.ctx, limits, cfg.Drops)
 	var err error
-	if e.loop, err = startLoop(cfg.MTU, cfg.Send); err != nil {
+	if e.loop, err = startLoop(cfg.MTU, cfg.Send, e.openFlowOf); err != nil {
 		return nil, fmt.Errorf("egress: %w", err)
 	}
 	e.stack, e.link, e.inward.stack = e.loop.stack, e.loop.out.link, e.loop.stack
@@ -263,12 +269,12 @@ func (e *Egress) Enqueue(frame []byte, packets int) (flush bool) {
 }
 
 // Flush processes the frames of Enqueue. Call it once each time that Enqueue has returned true.
-func (e *Egress) Flush() { e.loop.flush() }
+func (e *Egress) Flush() { e.loop.endBatch() }
 
 // Run enforces timeouts until ctx ends. Then it resets all connections and ends every
 // goroutine of the egress. Call it once.
 func (e *Egress) Run(ctx context.Context) error {
-	defer watchStack(e.cfg.Drops, e.stack, e.link)()
+	defer watchStack(e.cfg.Drops, e.loop)()
 	for range aligned.Ticks(ctx.Done(), time.Second) {
 		e.local.count()
 		e.probe()
@@ -284,6 +290,7 @@ func (e *Egress) shutdown() {
 	e.conns.close()
 	e.local.close()
 	e.flows.Close()
+	e.calls.Close()
 	e.loop.interrupt()
 	e.work.Wait()
 	e.loop.stop()
@@ -297,7 +304,7 @@ func (e *Egress) Stats() EgressStats {
 		Connections: c.connections.Load(), Active: active, Dialing: dialing,
 		Refused: c.refused.Load(), Unreachable: c.unreachable.Load(), Timeouts: c.timeouts.Load(),
 		Failed: c.failed.Load(), OverCap: c.overCap.Load(),
-		Flows: c.flows.Load(), ActiveFlows: e.flows.Len(), Evicted: e.flows.Evicted(),
+		Flows: c.flows.Load(), ActiveFlows: e.flows.Len() + e.calls.Len(), Evicted: e.flows.Evicted() + e.calls.Evicted(),
 		Pings: c.pings.Load(), PingsDenied: c.pingsDenied.Load(), DatagramsLost: c.datagramsLost.Load(),
 		Link: e.link.Stats(),
 	}
@@ -325,6 +332,9 @@ func (e *Egress) DialFrom(ctx context.Context, network string, client, to netip.
 		return nil, fmt.Errorf("egress: dial %s: not a sandbox's address in %s", to, e.cfg.Gateway.Masked())
 	}
 	for _, way := range e.inwardConnections(client, to) {
+		if network == "udp" { // so the client is the same at all ports of the sandbox, and after an upgrade
+			way.local = netip.AddrPortFrom(way.local.Addr(), client.Port())
+		}
 		if c, err = e.dialInward(ctx, network, way.local, way.remote); !errors.Is(err, syscall.ECONNREFUSED) {
 			break
 		}
@@ -349,11 +359,11 @@ func (e *Egress) dialInward(ctx context.Context, network string, from, to netip.
 		}
 		return newStreamConn(ep, queue, nil), nil
 	case "udp":
-		ep, err := e.inward.dialUDP(queue, from, to)
+		c, err := e.loop.udp.Dial(from, to)
 		if err != nil {
 			return nil, err
 		}
-		return newDatagramConn(ep, queue, nil), nil
+		return c, nil
 	}
 	return nil, net.UnknownNetworkError(network)
 }

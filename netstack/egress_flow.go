@@ -2,13 +2,14 @@ package netstack
 
 import (
 	"errors"
+	"net"
 	"net/netip"
-	"os"
 
 	"golang.org/x/sys/unix"
 	"gvisor.dev/gvisor/pkg/tcpip/stack"
 
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/netutil/datagram"
 	"github.com/ovnd/ovnd/internal/netutil/drops"
 	"github.com/ovnd/ovnd/internal/netutil/ip6"
 	"github.com/ovnd/ovnd/internal/netutil/udpflow"
@@ -26,6 +27,8 @@ type egressFlowKey struct {
 
 func (k egressFlowKey) sandbox() netip.Addr { return ip6.BridgeAddr(k.client.Addr()) }
 
+func (k egressFlowKey) server() netip.AddrPort { return k.to }
+
 // An egressFlow forwards datagrams between a port of a sandbox and one outside, through
 // a socket of the host.
 type egressFlow struct {
@@ -33,46 +36,60 @@ type egressFlow struct {
 	e      *Egress
 	key    egressFlowKey
 	pass   allowlist.Pass
-	socket *datagramSocket
-	route  *stack.Route // to the client, from the far end's address
+	socket *datagramSocket // nil if it uses that of a published port
 }
 
 var errEgressRefused = errors.New("egress: sandboxes may not reach this address")
 
-// handleUDP handles each datagram. It returns false to make gVisor answer with "port
+// openFlowOf returns the flow of a datagram if that can take it without further ado, and otherwise nil.
+func (e *Egress) openFlowOf(d stacklink.Datagram) datagram.Receiver {
+	key := egressFlowKey{encap.ProtocolUDP, d.From, d.To}
+	ttl := e.probeTTL(d.TTL, d.To.Addr())
+	if f, ok := e.flows.Get(key); ok && f.socket.df.Load() == d.InsistsOnDF && int(f.socket.ttl.Load()) == ttl {
+		return f
+	}
+	if f, ok := e.calls.Get(key); ok && ttl != 1 {
+		return f
+	}
+	return nil
+}
+
+// handleUDP handles the datagrams that openFlowOf leaves to gVisor. It returns false to make gVisor answer with "port
 // unreachable".
 func (e *Egress) handleUDP(id stack.TransportEndpointID, p *stack.PacketBuffer) bool {
-	from, to := clientOf(id)
-	payload, ok := payloadUDP(p)
-	if !ok {
-		e.counters.datagramsLost.Add(1)
-		e.cfg.Drops.Add(drops.StackMalformed, 1)
+	d, done := e.loop.udp.Handle(id, p)
+	if done {
 		return true
 	}
-	key := egressFlowKey{encap.ProtocolUDP, from, to}
-	f, err := e.send(key, p, payload)
-	if errors.Is(err, errEgressRefused) && e.isMachine(to.Addr()) {
+	key := egressFlowKey{encap.ProtocolUDP, d.From, d.To}
+	_, err := e.send(key, d.Header, d.Run)
+	if errors.Is(err, errEgressRefused) && e.isMachine(d.To.Addr()) {
 		e.cfg.Drops.Add(drops.PortClosed, 1)
 		return false
 	}
-	if f != nil && errors.Is(err, unix.EMSGSIZE) {
-		f.tooBig()
-	} else {
-		e.flowFailed(key, 0, err)
-	}
+	e.flowFailed(key, 0, 1, err)
 	return true
 }
 
-// followDF makes the flow's socket send with DF if the sender of p insists on it. Linux sets DF by default
-// too, but then with a counter as the ID.
-func (f *egressFlow) followDF(p *stack.PacketBuffer) {
-	if !f.key.to.Addr().Is4() {
-		return
+// lost counts datagrams that the flow's socket has refused.
+func (f *egressFlow) lost(r datagram.Run, err error) {
+	switch {
+	case f.key.protocol != encap.ProtocolUDP:
+		f.e.flowFailed(f.key, seqOf(r.Data), 1, err)
+	case errors.Is(err, unix.EMSGSIZE) && f.socket != nil:
+		f.tooBig()
+	default:
+		f.e.flowFailed(f.key, 0, r.Count(), err)
 	}
-	ip := encap.IPv4(p.NetworkHeader().Slice())
-	if df := ip.DontFragment() && ip.ID() == 0; f.socket.df.Swap(df) != df {
-		setDF(f.socket.raw, df)
+}
+
+// answerLost counts answers that the stack could not send.
+func (f *egressFlow) answerLost(r datagram.Run, err error) {
+	why := drops.PortClosed
+	if errors.Is(err, unix.EMSGSIZE) {
+		why = drops.Oversize
 	}
+	f.e.cfg.Drops.Add(why, r.Count())
 }
 
 // tooBig counts a datagram that did not fit the host's path, and tells the client the path's MTU.
@@ -84,17 +101,17 @@ func (f *egressFlow) tooBig() {
 	}
 }
 
-// flowFailed counts a datagram that could not be sent, and sends the client the
+// flowFailed counts datagrams that could not be sent, and sends the client the
 // matching ICMP error, if there is one. seq is the sequence number of a ping.
-func (e *Egress) flowFailed(key egressFlowKey, seq uint16, err error) {
+func (e *Egress) flowFailed(key egressFlowKey, seq uint16, datagrams int, err error) {
 	if err == nil {
 		return
 	}
 	why := egressDrop(err)
-	e.cfg.Drops.Add(why, 1)
+	e.cfg.Drops.Add(why, datagrams)
 	switch why {
 	case drops.SocketFull, drops.TooBig:
-		e.counters.datagramsLost.Add(1)
+		e.counters.datagramsLost.Add(uint64(datagrams))
 	case drops.NoSocket:
 		e.shortage(key.to, err)
 	default:
@@ -106,13 +123,13 @@ func (e *Egress) flowFailed(key egressFlowKey, seq uint16, err error) {
 func egressDrop(err error) drops.Reason {
 	_, unreachable := unreachableBy(err)
 	switch {
-	case errors.Is(err, udpflow.ErrClosed), errors.Is(err, os.ErrClosed):
+	case errors.Is(err, udpflow.ErrClosed), errors.Is(err, net.ErrClosed):
 		return drops.PortClosed
 	case errors.Is(err, udpflow.ErrFull):
 		return drops.FlowsFull
 	case errors.Is(err, errEgressRefused):
 		return drops.EgressRefused
-	case errors.Is(err, unix.EAGAIN), errors.Is(err, unix.ENOBUFS):
+	case errors.Is(err, unix.EAGAIN), errors.Is(err, unix.ENOBUFS), errors.Is(err, udprelay.ErrQueueFull):
 		return drops.SocketFull
 	case errors.Is(err, unix.EMSGSIZE):
 		return drops.TooBig
@@ -146,37 +163,43 @@ func (e *Egress) reportError(key egressFlowKey, seq uint16, err error) {
 
 // flow returns the flow for key, and opens one if there is none.
 func (e *Egress) flow(key egressFlowKey) (*egressFlow, error) {
-	return e.flows.Flow(key, func() (*egressFlow, error) { return e.openFlow(key) })
-}
-
-// openFlow opens a socket and returns a flow that uses it.
-func (e *Egress) openFlow(key egressFlowKey) (*egressFlow, error) {
+	for _, open := range []*udprelay.Relay[egressFlowKey, *egressFlow]{e.flows, e.calls} {
+		if f, ok := open.Get(key); ok {
+			return f, nil
+		}
+	}
 	target, ok := e.target(key.protocol, key.to)
 	if !ok {
 		e.refuse(key.to)
 		return nil, errEgressRefused
 	}
 	f := &egressFlow{e: e, key: key}
+	f.Client, f.Lost, f.AnswerLost = e.loop.udp.To(key.to, key.client), f.lost, f.answerLost
+	relay := e.flows
+	if key.protocol != encap.ProtocolUDP {
+		f.Client, f.Brief = pingSender{f}, true
+	} else if f.End = e.cfg.HostPorts.call(key.sandbox(), key.client.Port(), target); f.End != nil {
+		relay = e.calls
+	}
+	return relay.Flow(key, func() (*egressFlow, error) { return f, f.open(target) })
+}
+
+// open checks the sandbox's list of allowed hosts, and opens a socket unless the flow has that of a published port.
+// Its table is locked, so a change of the list finds the flow.
+func (f *egressFlow) open(target netip.AddrPort) (err error) {
+	e, key := f.e, f.key
 	if !e.cfg.Guards.Admit(&f.pass, key.protocol, key.client, key.to) {
 		e.counters.refused.Add(1)
-		return nil, errEgressRefused
+		return errEgressRefused
 	}
-	route, terr := e.stack.FindRoute(nic, stacklink.ToAddr(key.to.Addr()), stacklink.ToAddr(key.client.Addr()), stacklink.ProtocolOf(key.client.Addr()), false)
-	if terr != nil {
-		return nil, stacklink.ToError(terr)
-	}
-	socket, err := e.open(key.protocol, e.sourceFor(target), target)
-	if err != nil {
-		route.Release()
-		return nil, err
+	if f.End == nil {
+		if f.socket, err = e.open(key.protocol, e.sourceFor(target), target); err != nil {
+			return err
+		}
+		f.End, f.Report = f.socket, f.report
 	}
 	e.counters.flows.Add(1)
-	f.socket, f.route = socket, route
-	f.Flow = udprelay.Flow{Conn: socket, Answer: f.deliverUDP, Report: f.report, Ended: route.Release}
-	if key.protocol != encap.ProtocolUDP {
-		f.Answer, f.Brief = f.deliverPing, true
-	}
-	return f, nil
+	return nil
 }
 
 // report passes an ICMP error of the outside on to the client.
@@ -190,13 +213,4 @@ func (f *egressFlow) report(err error) {
 		return
 	}
 	f.e.reportError(f.key, 0, err)
-}
-
-// deliverUDP sends a datagram to the client.
-func (f *egressFlow) deliverUDP(b []byte) {
-	if len(b) > udprelay.MaxDatagram4 && f.key.client.Addr().Is4() {
-		f.e.cfg.Drops.Add(drops.Oversize, 1)
-		return
-	}
-	writeUDP(f.route, f.key.to.Port(), f.key.client.Port(), b)
 }

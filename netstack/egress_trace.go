@@ -6,10 +6,11 @@ import (
 
 	"golang.org/x/sys/unix"
 	"gvisor.dev/gvisor/pkg/tcpip/header"
-	"gvisor.dev/gvisor/pkg/tcpip/stack"
 
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/netutil/datagram"
 	"github.com/ovnd/ovnd/internal/netutil/drops"
+	"github.com/ovnd/ovnd/internal/stacklink"
 )
 
 // To traceroute, the gateway is a router. It answers a datagram or ping whose TTL is 1. It passes other low TTLs on to
@@ -22,36 +23,34 @@ const (
 	maxQuoted = 64
 )
 
-// probeTTL returns the TTL or hop limit of a packet that probes the path to an address, or 0 for other packets.
-func (e *Egress) probeTTL(p *stack.PacketBuffer, to netip.Addr) int {
-	ip := p.NetworkHeader().Slice()
-	ttl := header.IPv4(ip).TTL()
-	if to.Is6() {
-		ttl = header.IPv6(ip).HopLimit()
-	}
+// probeTTL returns the TTL or hop limit of a packet if that probes the path to an address, and otherwise 0.
+func (e *Egress) probeTTL(ttl uint8, to netip.Addr) int {
 	if ttl >= usualTTL || !e.isRouter || e.isGateway(to) {
 		return 0
 	}
 	return max(int(ttl), 1)
 }
 
-// send sends the payload of a client's packet p on the flow for key. The flow is nil if none was opened.
-func (e *Egress) send(key egressFlowKey, p *stack.PacketBuffer, payload []byte) (*egressFlow, error) {
-	ttl := e.probeTTL(p, key.to.Addr())
+// send sends the payload of a client's packet on the flow for key. The flow is nil if none was opened.
+func (e *Egress) send(key egressFlowKey, h stacklink.Header, payload datagram.Run) (*egressFlow, error) {
+	ttl := e.probeTTL(h.TTL, key.to.Addr())
 	if ttl == 1 {
 		e.cfg.Drops.Add(drops.TTLExpired, 1)
-		e.timeExceeded(key, payload, e.gatewayOf(key.client.Addr()))
+		e.timeExceeded(key, payload.Data, e.gatewayOf(key.client.Addr()))
 		return nil, nil
 	}
 	f, err := e.flow(key)
 	if err != nil {
 		return nil, err
 	}
-	if key.protocol == encap.ProtocolUDP {
-		f.followDF(p)
+	if s := f.socket; s != nil {
+		if key.protocol == encap.ProtocolUDP && s.df.Swap(h.InsistsOnDF) != h.InsistsOnDF {
+			s.SetDF(h.InsistsOnDF)
+		}
+		f.followTTL(ttl)
 	}
-	f.followTTL(ttl)
-	return f, f.Send(payload)
+	datagram.Deliver(f, payload)
+	return f, nil
 }
 
 // followTTL makes the flow's socket send with one less than the TTL of a probe, or for 0 with the host's default.
@@ -65,9 +64,9 @@ func (f *egressFlow) followTTL(ttl int) {
 	}
 	f.Patient.Store(true)
 	// These calls fail only for a closed socket.
-	_ = f.socket.raw.Control(func(fd uintptr) {
-		_ = unix.SetsockoptInt(int(fd), level, queue, 1)
-		_ = unix.SetsockoptInt(int(fd), level, limit, ttl-1)
+	f.socket.Control(func(fd int) {
+		_ = unix.SetsockoptInt(fd, level, queue, 1)
+		_ = unix.SetsockoptInt(fd, level, limit, ttl-1)
 	})
 }
 
@@ -102,8 +101,8 @@ func (s *datagramSocket) nextError() (q queuedError, ok bool) {
 	const extendedErrLen = 16 // struct sock_extended_err, which the sender's address follows
 	sent, control := make([]byte, maxQuoted), make([]byte, unix.CmsgSpace(extendedErrLen+unix.SizeofSockaddrInet6))
 	var size, n int
-	_ = s.raw.Control(func(fd uintptr) { // n stays 0 after any error
-		size, n, _, _, _ = unix.Recvmsg(int(fd), sent, control, unix.MSG_ERRQUEUE|unix.MSG_DONTWAIT)
+	s.Control(func(fd int) { // n stays 0 after any error
+		size, n, _, _, _ = unix.Recvmsg(fd, sent, control, unix.MSG_ERRQUEUE|unix.MSG_DONTWAIT)
 	})
 	if n < unix.CmsgLen(extendedErrLen+unix.SizeofSockaddrInet4) {
 		return q, false

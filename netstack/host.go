@@ -170,11 +170,11 @@ func (h *Host) dialTCP(ctx context.Context, to netip.AddrPort) (net.Conn, error)
 }
 
 func (h *Host) dialUDP(to netip.AddrPort) (net.Conn, error) {
-	queue := &waiter.Queue{}
-	ep, err := h.dialer.dialUDP(queue, netip.AddrPortFrom(h.addr, 0), to)
+	c, err := h.e.loop.udp.Dial(netip.AddrPortFrom(h.addr, 0), to)
 	if err != nil {
 		return nil, err
 	}
 	h.dialed.Add(1)
-	return newDatagramConn(ep, queue, h.closed), nil
+	c.WhenClosed(h.closed)
+	return c, nil
 }

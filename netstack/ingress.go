@@ -14,19 +14,11 @@ import (
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/packet/firewall"
 	"github.com/ovnd/ovnd/internal/traffic/flowlog"
-	"github.com/ovnd/ovnd/internal/util/budget"
 	"github.com/ovnd/ovnd/internal/util/syncs"
 )
 
-const (
-	// portRetryInterval is the time between two attempts to open a port.
-	portRetryInterval = 5 * time.Second
-	// maxIngressPorts bounds the published ports that a node opens: any node of the
-	// swarm can announce services with any number of ports.
-	maxIngressPorts = 1 << 12
-)
-
-var errTooManyPorts = errors.New("the node has too many published ports open: publish fewer, or raise its limit of open files")
+// portRetryInterval is the time between two attempts to open a port.
+const portRetryInterval = 5 * time.Second
 
 // IngressConfig describes an [Ingress].
 type IngressConfig struct {
@@ -64,7 +56,6 @@ type Ingress struct {
 	mu        sync.Mutex
 	closed    bool
 	ports     map[portKey]*ingressPort
-	maxOpen   int         // ports
 	overLimit bool        // more ports are published than may be open
 	closing   []*hostPort // closed ports that still have connections
 }
@@ -104,15 +95,7 @@ func NewIngress(cfg IngressConfig) *Ingress {
 	if cfg.HostPorts == nil {
 		cfg.HostPorts = new(HostPorts)
 	}
-	return &Ingress{
-		cfg: cfg, woke: make(chan struct{}, 1), ports: make(map[portKey]*ingressPort), maxOpen: maxOpenPorts(max(len(cfg.Addrs), 2)),
-	}
-}
-
-// maxOpenPorts returns how many ports may be open if each listens on addrs addresses.
-// Their sockets use at most a quarter of this process's file descriptors.
-func maxOpenPorts(addrs int) int {
-	return min(maxIngressPorts, budget.MaxDescriptors()/4/max(addrs, 1))
+	return &Ingress{cfg: cfg, woke: make(chan struct{}, 1), ports: make(map[portKey]*ingressPort)}
 }
 
 // Update opens the ports that the services of snap publish, and closes others.
@@ -144,11 +127,16 @@ func (i *Ingress) Update(snap *directory.Snapshot) {
 			i.releaseLocked(p)
 		}
 	}
-	i.openAllLocked(slices.DeleteFunc(inOrder, func(p *ingressPort) bool {
+	i.openAllLocked(slices.DeleteFunc(slices.Clone(inOrder), func(p *ingressPort) bool {
 		i.dropDisplacedLocked(p)
 		failed := p.err != nil && !errors.Is(p.err, errTooManyPorts)
 		return p.open != nil || failed
 	}))
+	for _, p := range inOrder {
+		if p.open != nil && p.port.Protocol == directory.UDP {
+			p.open.resume(i.cfg.Balancer.saved.routes(p.port.Published))
+		}
+	}
 }
 
 // dropDisplacedLocked removes the fallback port of p if another service needs its port.
@@ -161,25 +149,23 @@ func (i *Ingress) dropDisplacedLocked(p *ingressPort) {
 
 // openAllLocked opens published ports in their order, up to the limit.
 func (i *Ingress) openAllLocked(ports []*ingressPort) {
-	room := i.maxOpen
-	for _, p := range i.ports {
-		if p.open != nil {
-			room--
-		}
-	}
+	var full error
 	beyond := 0
 	for _, p := range ports {
-		if room <= 0 {
-			p.err = &PortError{Node: i.cfg.Node, Port: p.port, Err: errTooManyPorts}
+		if full == nil {
+			if err := i.openLocked(p); errors.Is(err, errTooManyPorts) {
+				full = errors.Unwrap(err)
+			} else if err != nil {
+				i.cfg.Log.Error("published port not open", "service", p.service.Name, "error", err)
+			}
+		}
+		if full != nil {
+			p.err = &PortError{Node: i.cfg.Node, Port: p.port, Err: full}
 			beyond++
-		} else if err := i.openLocked(p); err != nil {
-			i.cfg.Log.Error("published port not open", "service", p.service.Name, "error", err)
-		} else {
-			room--
 		}
 	}
 	if beyond > 0 && !i.overLimit {
-		i.cfg.Log.Error("too many published ports: not all are open", "limit", i.maxOpen, "closed", beyond)
+		i.cfg.Log.Error("too many published ports: not all are open", "closed", beyond, "error", full)
 	}
 	i.overLimit = beyond > 0
 }
@@ -240,7 +226,7 @@ func (i *Ingress) portLocked(port directory.Port) *ingressPort {
 func (i *Ingress) openLocked(p *ingressPort) error {
 	open, err := i.cfg.HostPorts.open(hostPortConfig{
 		listenAddrs: listenAddrs{addrs: i.cfg.Addrs, all: i.cfg.AllAddrs}, port: p.port, log: i.cfg.Log, drops: i.cfg.Drops, releaseUDP: i.cfg.ReleaseUDPPort,
-		dial: func(ctx context.Context, client netip.AddrPort) (net.Conn, error) { return i.dial(ctx, p, client) },
+		dial: func(ctx context.Context, client outsider) (net.Conn, error) { return i.dial(ctx, p, client) },
 		wake: i.wake, flows: i.cfg.Flows, server: func() (flowlog.Party, uint16) { return i.serverOf(p) },
 		rules: i.cfg.Rules, service: func() (string, uint16) { return i.serviceOf(p) },
 	}, p.open)
@@ -269,14 +255,15 @@ func (i *Ingress) openLocked(p *ingressPort) error {
 func (i *Ingress) wake() { syncs.Signal(i.woke) }
 
 // dial connects to the next backend of the service that publishes p.
-func (i *Ingress) dial(ctx context.Context, p *ingressPort, client netip.AddrPort) (net.Conn, error) {
+func (i *Ingress) dial(ctx context.Context, p *ingressPort, client outsider) (net.Conn, error) {
 	i.mu.Lock()
 	port, service := p.port, p.service
 	i.mu.Unlock()
 	if service == nil {
 		return nil, errNoBackend
 	}
-	return i.cfg.Balancer.dialPublished(ctx, service.ID, port, outsider{client, i.cfg.TaskDialer})
+	client.dialer = i.cfg.TaskDialer
+	return i.cfg.Balancer.dialPublished(ctx, service.ID, port, client)
 }
 
 // serverOf returns the service of a port for the flow log. Until there is one, the node is the server.
@@ -325,13 +312,15 @@ func (i *Ingress) Run(ctx context.Context) error {
 // connections.
 func (i *Ingress) retry() {
 	i.mu.Lock()
+	full := false
 	for _, p := range i.ports {
 		i.dropDisplacedLocked(p)
-		if errors.Is(p.err, errTooManyPorts) {
+		if p.open != nil && p.open.number == p.port.Published || full && errors.Is(p.err, errTooManyPorts) {
 			continue
 		}
 		failed := p.err != nil
-		if err := i.openLocked(p); err == nil && failed {
+		err := i.openLocked(p)
+		if full = full || errors.Is(err, errTooManyPorts); err == nil && failed {
 			i.cfg.Log.Info("published port open now", "port", p.port.Published, "protocol", p.port.Protocol.String())
 		} else if err != nil && !failed {
 			i.cfg.Log.Error("published port not open any more", "error", err)

@@ -16,6 +16,7 @@ import (
 
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/netutil"
+	"github.com/ovnd/ovnd/internal/netutil/datagram"
 	"github.com/ovnd/ovnd/internal/netutil/drops"
 	"github.com/ovnd/ovnd/internal/netutil/handover"
 	"github.com/ovnd/ovnd/internal/netutil/splice"
@@ -35,7 +36,8 @@ const resumeInterval = 50 * time.Millisecond
 // A hostPortConfig describes a [hostPort].
 type hostPortConfig struct {
 	listenAddrs
-	port directory.Port
+	owner *HostPorts // set by its open
+	port  directory.Port
 	// number is the port to open: Published, or a fallback port for it; 0: Published.
 	number uint16
 	// wake is called when a fallback port was closed, see [HostPorts]. It must not block.
@@ -46,7 +48,9 @@ type hostPortConfig struct {
 	// them had used it. It may be nil.
 	releaseUDP func(port uint16) bool
 	// dial connects a client to the service or task behind the port.
-	dial func(ctx context.Context, client netip.AddrPort) (net.Conn, error)
+	dial func(ctx context.Context, client outsider) (net.Conn, error)
+	// sandbox returns the address on the gateway bridge of the task behind a port in host mode. It may be nil.
+	sandbox func() netip.Addr
 	// flows may be nil. server returns that service or task for it, and the port there.
 	flows  *flowlog.Log
 	server func() (flowlog.Party, uint16)
@@ -57,7 +61,7 @@ type hostPortConfig struct {
 
 // connect dials for a client, and counts that in the flow log. The caller must close both results, unless
 // there is an error.
-func (c *hostPortConfig) connect(ctx context.Context, client netip.AddrPort) (net.Conn, *flowlog.Conn, error) {
+func (c *hostPortConfig) connect(ctx context.Context, client outsider) (net.Conn, *flowlog.Conn, error) {
 	far, err := c.dialAllowed(ctx, client)
 	for errors.Is(err, errNoBackend) && handover.Resuming() && backoff.Sleep(ctx, resumeInterval) {
 		far, err = c.dialAllowed(ctx, client)
@@ -65,7 +69,7 @@ func (c *hostPortConfig) connect(ctx context.Context, client netip.AddrPort) (ne
 	if c.flows == nil {
 		return far, nil, err
 	}
-	e := flowlog.Edge{From: flowlog.Party{Name: client.Addr().Unmap().String()}, Protocol: c.port.Protocol.Number()}
+	e := flowlog.Edge{From: flowlog.Party{Name: client.addr.Addr().Unmap().String()}, Protocol: c.port.Protocol.Number()}
 	e.To, e.Port = c.server()
 	verdict := flowlog.VerdictOf(err)
 	if errors.Is(err, errDenied) {
@@ -113,10 +117,10 @@ type hostPort struct {
 
 	at        []netip.Addr // where it listens
 	listeners []*net.TCPListener
-	packets   []*net.UDPConn
-	unwatch   []func() // end the counting of their drops
+	relays    []*udpRelay
+	closing   sync.Once
 
-	ctx    context.Context // for connections and flows
+	ctx    context.Context // for connections
 	cancel context.CancelFunc
 	work   sync.WaitGroup
 
@@ -130,8 +134,10 @@ func newHostPort(cfg hostPortConfig) (*hostPort, error) {
 		return nil, errors.New("port 0 cannot be published: name one")
 	}
 	cfg.number = cmp.Or(cfg.number, cfg.port.Published)
-	cfg.log = cfg.log.With("port", cfg.port.Published, "protocol", cfg.port.Protocol.String())
-	h := &hostPort{hostPortConfig: cfg, slots: make(chan struct{}, maxHostConns), conns: make(map[*net.TCPConn]struct{})}
+	h := &hostPort{hostPortConfig: cfg}
+	if cfg.port.Protocol == directory.TCP {
+		h.slots, h.conns = make(chan struct{}, maxHostConns), make(map[*net.TCPConn]struct{})
+	}
 	h.ctx, h.cancel = context.WithCancel(context.Background())
 	if err := h.listenAll(); err != nil {
 		h.cancel()
@@ -141,63 +147,103 @@ func newHostPort(cfg hostPortConfig) (*hostPort, error) {
 	return h, nil
 }
 
+func (h *hostPort) logger() *slog.Logger {
+	return h.log.With("port", h.port.Published, "protocol", h.port.Protocol.String())
+}
+
 // listenAll opens the port at its addresses. It fails if the first one fails.
 func (h *hostPort) listenAll() error {
 	if _, err := h.first(); err != nil {
 		return err
 	}
 	if h.all {
-		for _, every := range []netip.Addr{netip.IPv4Unspecified(), netip.IPv6Unspecified()} {
-			if err := h.listen(every); err != nil {
-				h.log.Debug("published port not open at every address", "family", every, "error", err)
+		for _, every := range []netip.Addr{netip.IPv6Unspecified(), netip.IPv4Unspecified()} {
+			if slices.Contains(h.at, every) { // the UDP socket of IPv6 has both
+				continue
+			}
+			if err := h.listen(every); errors.Is(err, errTooManyPorts) {
+				return err
+			} else if err != nil {
+				h.logger().Debug("published port not open at every address", "family", every, "error", err)
 			}
 		}
+		slices.SortFunc(h.at, netip.Addr.Compare)
 	}
 	for i, addr := range h.addrs {
 		if slices.Contains(h.at, unspecified(addr)) {
 			continue
 		}
 		err := h.listen(addr)
-		if err != nil && i == 0 {
+		if err != nil && i == 0 || errors.Is(err, errTooManyPorts) {
 			return err
 		}
 		if err != nil {
-			h.log.Debug("published port not open at a further address", "addr", addr, "error", err)
+			h.logger().Debug("published port not open at a further address", "addr", addr, "error", err)
 		}
 	}
 	return nil
 }
 
 // listen listens on one address.
-func (h *hostPort) listen(addr netip.Addr) error {
-	at, family := netip.AddrPortFrom(addr, h.number), "4"
-	if addr.Is6() {
-		family = "6" // without IPv4's connections
+func (h *hostPort) listen(addr netip.Addr) (err error) {
+	if err := h.owner.takeSocket(); err != nil {
+		return err
 	}
+	at := netip.AddrPortFrom(addr, h.number)
 	switch h.port.Protocol {
 	case directory.TCP:
-		l, err := ListenTCP("tcp"+family, at)
-		if err != nil {
-			return err
-		}
-		h.listeners = append(h.listeners, l)
+		err = h.listenTCP(at)
 	case directory.UDP:
-		c, err := handover.ListenUDP("udp"+family, at)
-		if errors.Is(err, syscall.EADDRINUSE) && h.releaseUDP != nil && h.releaseUDP(at.Port()) {
-			c, err = handover.ListenUDP("udp"+family, at)
-		}
-		if err != nil {
-			return err
-		}
-		if err := enablePacketInfo(c, addr.Is6()); err != nil {
-			return errors.Join(err, c.Close())
-		}
-		h.packets = append(h.packets, c)
+		err = h.listenUDP(at)
 	default:
-		return fmt.Errorf("protocol %s is not supported: publish tcp or udp", h.port.Protocol)
+		err = fmt.Errorf("protocol %s is not supported: publish tcp or udp", h.port.Protocol)
 	}
-	h.at = append(h.at, addr)
+	if err != nil {
+		h.owner.sockets.Add(-1)
+	}
+	return err
+}
+
+func (h *hostPort) listenTCP(at netip.AddrPort) error {
+	network := "tcp4"
+	if at.Addr().Is6() {
+		network = "tcp6" // without IPv4's connections
+	}
+	l, err := ListenTCP(network, at)
+	if err == nil {
+		h.listeners, h.at = append(h.listeners, l), append(h.at, at.Addr())
+	}
+	return err
+}
+
+// listenUDP opens one socket for both families if it can, because ranges of UDP have thousands of ports.
+func (h *hostPort) listenUDP(at netip.AddrPort) error {
+	dual := h.all && at.Addr() == netip.IPv6Unspecified()
+	s, err := handover.ListenUDP(at, dual)
+	if errors.Is(err, syscall.EADDRINUSE) && h.releaseOwnSockets() {
+		s, err = handover.ListenUDP(at, dual)
+	}
+	if dual && errors.Is(err, syscall.EADDRINUSE) {
+		s, err = handover.ListenUDP(at, false)
+	}
+	if err != nil {
+		return err
+	}
+	addrs := []netip.Addr{at.Addr()}
+	if dual && s.IsDualStack() {
+		addrs = append(addrs, netip.IPv4Unspecified())
+	}
+	h.relays, h.at = append(h.relays, newUDPRelay(h, s, addrs...)), append(h.at, addrs...)
 	return nil
+}
+
+// releaseOwnSockets makes the node's flows and its data plane give up the port's number. It reports whether one had it.
+func (h *hostPort) releaseOwnSockets() bool {
+	if h.number != h.port.Published { // a fallback port is not worth it
+		return false
+	}
+	released := datagram.ReleasePort(h.number)
+	return h.releaseUDP != nil && h.releaseUDP(h.number) || released
 }
 
 // ListenTCP listens on an address of the machine; network is "tcp4" or "tcp6". Connections of
@@ -216,34 +262,39 @@ func ListenTCP(network string, at netip.AddrPort) (*net.TCPListener, error) {
 
 // start serves the port. Its goroutines end after close and reset.
 func (h *hostPort) start() {
-	relays := make([]*udpRelay, len(h.packets))
-	for i, c := range h.packets {
-		relays[i] = newUDPRelay(h, c)
-	}
-	if h.rules != nil {
-		changed := h.rules.NextChange() // before the first client
-		h.work.Go(func() { h.followRules(changed, relays) })
-	}
+	h.owner.served.add(h)
 	for _, l := range h.listeners {
 		h.work.Go(func() { h.accept(l) })
 	}
-	for _, r := range relays {
-		h.unwatch = append(h.unwatch, h.drops.WatchSocket(drops.SocketOverflow, r.conn))
-		h.work.Go(r.run)
+	for _, r := range h.relays {
+		r.start()
 	}
 }
 
-// close stops listening. Connections continue; UDP flows end.
+// resume opens the UDP flows from before an upgrade, because their servers may send first.
+func (h *hostPort) resume(clients []datagram.Route) {
+	for _, client := range clients {
+		local := client.Local.Addr
+		for _, r := range h.relays {
+			if slices.Contains(r.at, local) || slices.Contains(r.at, unspecified(local)) {
+				_, _ = r.open(client) // the client's next datagram tries again
+			}
+		}
+	}
+}
+
+// close stops listening. Connections continue; UDP flows end. Further calls do nothing.
 func (h *hostPort) close() {
-	for _, l := range h.listeners {
-		_ = l.Close()
-	}
-	for _, unwatch := range h.unwatch {
-		unwatch()
-	}
-	for _, c := range h.packets {
-		_ = c.Close()
-	}
+	h.closing.Do(func() {
+		for _, l := range h.listeners {
+			_ = l.Close()
+		}
+		for _, r := range h.relays {
+			r.close()
+		}
+		h.owner.sockets.Add(-int64(len(h.listeners) + len(h.relays)))
+		h.owner.served.closed(h)
+	})
 }
 
 // reset resets the connections and waits for all goroutines. Call close first.
@@ -255,6 +306,10 @@ func (h *hostPort) reset() {
 	}
 	h.mu.Unlock()
 	h.work.Wait()
+	for _, r := range h.relays {
+		r.flows.Close()
+	}
+	h.owner.served.remove(h)
 }
 
 // idle reports whether no connection is open.
@@ -266,13 +321,14 @@ func (h *hostPort) idle() bool {
 
 // accept accepts connections until the listener is closed.
 func (h *hostPort) accept(l *net.TCPListener) {
+	log := h.logger()
 	for {
 		select {
 		case h.slots <- struct{}{}:
 		case <-h.ctx.Done():
 			return
 		}
-		c, err := netutil.Accept(h.ctx, budget.Published, l.AcceptTCP, h.log)
+		c, err := netutil.Accept(h.ctx, budget.Published, l.AcceptTCP, log)
 		if err != nil {
 			<-h.slots
 			return
@@ -291,14 +347,14 @@ func (h *hostPort) serve(c *net.TCPConn) {
 		return
 	}
 	defer h.leave(c)
-	far, flow, err := h.connect(h.ctx, c.RemoteAddr().(*net.TCPAddr).AddrPort())
+	far, flow, err := h.connect(h.ctx, outsider{addr: c.RemoteAddr().(*net.TCPAddr).AddrPort()})
 	if err != nil {
 		why := drops.PublishedUnserved
 		if errors.Is(err, errDenied) {
 			why = drops.PublishedDenied
 		}
 		h.drops.Add(why, 1)
-		h.log.Debug("connection to a published port refused", "client", c.RemoteAddr(), "error", err)
+		h.logger().Debug("connection to a published port refused", "client", c.RemoteAddr(), "error", err)
 		splice.Reset(c)
 		return
 	}

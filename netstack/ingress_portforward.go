@@ -8,6 +8,7 @@ import (
 	"net/netip"
 	"slices"
 	"sync"
+	"sync/atomic"
 
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/packet/firewall"
@@ -17,9 +18,10 @@ import (
 
 // A PortForward serves one port of one task at its node, as published in host mode.
 type PortForward struct {
-	cfg  hostPortConfig
-	all  *HostPorts
-	woke chan struct{} // has an element if the port must be opened at another number
+	cfg     hostPortConfig
+	all     *HostPorts
+	woke    chan struct{} // has an element if the port must be opened at another number
+	sandbox atomic.Pointer[func() netip.Addr]
 
 	mu      sync.Mutex
 	running bool
@@ -76,8 +78,14 @@ func NewPortForward(cfg PortForwardConfig) (*PortForward, error) {
 	f := &PortForward{all: cfg.HostPorts, woke: make(chan struct{}, 1)}
 	f.cfg = hostPortConfig{
 		listenAddrs: at, port: cfg.Port, log: cmp.Or(cfg.Log, slog.Default()), drops: cfg.Drops, releaseUDP: cfg.ReleaseUDPPort,
-		dial: func(ctx context.Context, client netip.AddrPort) (net.Conn, error) {
-			return cfg.DialFrom(ctx, network, client)
+		dial: func(ctx context.Context, client outsider) (net.Conn, error) {
+			return cfg.DialFrom(ctx, network, client.addr)
+		},
+		sandbox: func() (addr netip.Addr) {
+			if get := f.sandbox.Load(); get != nil {
+				addr = (*get)()
+			}
+			return addr
 		},
 		wake: func() {
 			syncs.Signal(f.woke)
@@ -101,13 +109,13 @@ func anyFreePort(at listenAddrs, p directory.Protocol) (uint16, error) {
 	if err != nil {
 		return 0, err
 	}
-	h := &hostPort{hostPortConfig: hostPortConfig{port: directory.Port{Protocol: p}}}
+	h := &hostPort{hostPortConfig: hostPortConfig{owner: new(HostPorts), port: directory.Port{Protocol: p}}}
 	defer h.close()
 	if err := h.listen(addr); err != nil {
 		return 0, err
 	}
 	if p == directory.UDP {
-		return h.packets[0].LocalAddr().(*net.UDPAddr).AddrPort().Port(), nil
+		return h.relays[0].socket.LocalAddr().Port(), nil
 	}
 	return h.listeners[0].Addr().(*net.TCPAddr).AddrPort().Port(), nil
 }
@@ -134,15 +142,34 @@ func (f *PortForward) Addrs() []netip.Addr {
 	return slices.Clone(f.open.at)
 }
 
+// SetSandbox names the task's address on the network of an [Egress] that has the same HostPorts. What the task sends from
+// the target port of UDP then leaves from the published port. addr must not block, and may return the zero Addr.
+func (f *PortForward) SetSandbox(addr func() netip.Addr) { f.sandbox.Store(&addr) }
+
 // Run serves until ctx ends. Then it closes the port and resets its connections.
 func (f *PortForward) Run(ctx context.Context) error {
+	defer f.Start()()
+	<-ctx.Done()
+	return nil
+}
+
+// Start is Run until stop is called. A UDP port at its own number then needs no goroutine.
+func (f *PortForward) Start() (stop func()) {
 	f.mu.Lock()
+	defer f.mu.Unlock()
 	f.running = true
 	f.open.start()
-	f.mu.Unlock()
-	retryPorts(ctx, f.woke, f.improve)
-	f.shutdown()
-	return nil
+	if f.open.number == f.cfg.port.Published {
+		return f.shutdown
+	}
+	ctx, cancel := context.WithCancel(context.Background())
+	var retrying sync.WaitGroup
+	retrying.Go(func() { retryPorts(ctx, f.woke, f.improve) })
+	return func() {
+		cancel()
+		retrying.Wait()
+		f.shutdown()
+	}
 }
 
 // improve opens the port's own number, or a better fallback port, if that has become

@@ -1,16 +1,20 @@
 package netstack
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"io/fs"
 	"maps"
 	"net/netip"
 	"slices"
 	"sync"
+	"sync/atomic"
 
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/util/aligned"
+	"github.com/ovnd/ovnd/internal/util/budget"
 )
 
 // HostPorts manages the ports of the machine that a node's services need. If the node
@@ -22,6 +26,22 @@ type HostPorts struct {
 	wanted        map[portKey]int
 	fallbackPorts map[portKey]*hostPort // by their own port
 	listening     sync.Map              // *hostPort, by its listenKey
+	served        servedPorts
+	sockets       atomic.Int64 // of all ports
+	maxSockets    int          // 0: as the limit of open files allows
+}
+
+var errTooManyPorts = errors.New("the node has too many published ports open")
+
+// takeSocket counts a socket that is about to be opened, unless the ports have all that they may.
+func (t *HostPorts) takeSocket() error {
+	files := budget.MaxDescriptors()
+	limit := cmp.Or(t.maxSockets, budget.MaxPortSockets(files))
+	if t.sockets.Add(1) <= int64(limit) {
+		return nil
+	}
+	t.sockets.Add(-1)
+	return fmt.Errorf("%w: its limit of %d open files allows them %d sockets: publish fewer, or raise that limit (ulimit -Hn)", errTooManyPorts, files, limit)
 }
 
 // A listenKey is an open port with the first of its addresses.
@@ -48,6 +68,7 @@ func (t *HostPorts) Serves(protocol directory.Protocol, number uint16, addrs []n
 
 // listen opens a port at cfg.number.
 func (t *HostPorts) listen(cfg hostPortConfig) (*hostPort, error) {
+	cfg.owner = t
 	h, err := newHostPort(cfg)
 	if err == nil && !cfg.machineOnly {
 		t.listening.Store(h.listenKey(), h)
@@ -107,7 +128,6 @@ func (t *HostPorts) open(cfg hostPortConfig, current *hostPort) (*hostPort, erro
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	cfg.releaseUDP = nil // only the own number is worth it
 	for _, number := range directory.StandIns(cfg.port.Published) {
 		if current != nil && current.number == number {
 			return nil, nil

@@ -28,7 +28,7 @@ func (c *hostPortConfig) query(client netip.AddrPort, target uint16) firewall.Qu
 }
 
 // dialAllowed dials for a client, or returns errDenied.
-func (c *hostPortConfig) dialAllowed(ctx context.Context, client netip.AddrPort) (net.Conn, error) {
+func (c *hostPortConfig) dialAllowed(ctx context.Context, client outsider) (net.Conn, error) {
 	if c.rules == nil {
 		return c.dial(ctx, client)
 	}
@@ -36,7 +36,7 @@ func (c *hostPortConfig) dialAllowed(ctx context.Context, client netip.AddrPort)
 	if serviceID == "" {
 		return nil, errNoBackend
 	}
-	if !c.allows(ctx, serviceID, c.query(client, target)) {
+	if !c.allows(ctx, serviceID, c.query(client.addr, target)) {
 		return nil, errDenied
 	}
 	return c.dial(ctx, client)
@@ -63,27 +63,20 @@ func (c *hostPortConfig) allows(ctx context.Context, serviceID string, q firewal
 	}
 }
 
-// followRules ends the connections and flows that changed rules forbid, until the port is reset. changed is the
-// first change to wait for.
-func (h *hostPort) followRules(changed <-chan struct{}, relays []*udpRelay) {
-	for {
-		select {
-		case <-h.ctx.Done():
-			return
-		case <-changed:
-		}
-		changed = h.rules.NextChange()
-		h.review(relays)
+// forbidden returns a function that reports whether the rules deny a client. That takes no lock of the port's owner.
+func (c *hostPortConfig) forbidden() func(client netip.AddrPort) bool {
+	serviceID, target := c.service()
+	return func(client netip.AddrPort) bool {
+		return c.rules != nil && c.rules.DecidePublished(serviceID, c.query(client, target)) == firewall.Deny
 	}
 }
 
-func (h *hostPort) review(relays []*udpRelay) {
-	serviceID, target := h.service()
-	forbidden := func(client netip.AddrPort) bool {
-		return h.rules.DecidePublished(serviceID, h.query(client, target)) == firewall.Deny
-	}
-	for _, r := range relays {
-		r.flows.CloseFunc(func(f *relayFlow) bool { return forbidden(f.client) })
+// review ends the connections and flows that the rules forbid.
+func (h *hostPort) review() {
+	forbidden := h.forbidden()
+	for _, r := range h.relays {
+		r.flows.CloseFunc(func(f *relayFlow) bool { return forbidden(f.route.Peer) })
+		r.endCalls(forbidden)
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -304,7 +304,7 @@ func TestIngressTooManyPorts(t *testing.T) {
 	l := newLAN(t)
 	l.addBackend("10.10.0.11")
 	i, _ := newIngress(t, l)
-	i.maxOpen = 3
+	i.cfg.HostPorts.maxSockets, i.cfg.Addrs = 3, i.cfg.Addrs[:1]
 	first := freePort(t)
 	l.publishAt(first)
 	i.Update(l.publish())
@@ -400,9 +400,9 @@ func TestPortForward(t *testing.T) {
 // connections wait until it has.
 func TestHostPortWithoutDescriptors(t *testing.T) {
 	port := directory.Port{Protocol: directory.TCP, Published: freePort(t)}
-	h, err := newHostPort(hostPortConfig{
+	h, err := new(HostPorts).listen(hostPortConfig{
 		listenAddrs: listenAddrs{addrs: []netip.Addr{loopback}}, port: port, log: slog.New(slog.DiscardHandler),
-		dial: func(context.Context, netip.AddrPort) (net.Conn, error) {
+		dial: func(context.Context, outsider) (net.Conn, error) {
 			near, far := net.Pipe()
 			go echo(far)
 			return near, nil

@@ -3,11 +3,13 @@ package netstack
 import (
 	"context"
 	"errors"
-	"net"
 	"net/netip"
-	"os"
+	"sync"
+	"sync/atomic"
+	"syscall"
 	"time"
 
+	"github.com/ovnd/ovnd/internal/netutil/datagram"
 	"github.com/ovnd/ovnd/internal/netutil/drops"
 	"github.com/ovnd/ovnd/internal/netutil/udpflow"
 	"github.com/ovnd/ovnd/internal/netutil/udprelay"
@@ -15,120 +17,105 @@ import (
 	"github.com/ovnd/ovnd/internal/util/budget"
 )
 
-const (
-	maxRelayFlows    = 4096 // per published port and address
-	relayDialTimeout = time.Second
-	// handoverPause is the time between reads while a deadline has stopped them for an upgrade.
-	handoverPause = 10 * time.Millisecond
-	// relayBuffer is the receive buffer of a published port in bytes, if net.core.rmem_max allows it.
-	// Linux's default holds three of the largest datagrams.
-	relayBuffer = 1 << 20
-)
+const relayDialTimeout = time.Second
 
 // A udpRelay forwards the datagrams that arrive at one UDP socket of the host. It has
 // one flow per client port.
 type udpRelay struct {
-	port  *hostPort
-	conn  *net.UDPConn
-	flows *udprelay.Relay[relayKey, *relayFlow]
-}
+	port    *hostPort
+	socket  *datagram.Socket
+	at      []netip.Addr // where it listens: two addresses for both families
+	flows   *udprelay.Relay[datagram.Route, *relayFlow]
+	unwatch func() // ends the counting of the socket's drops
 
-// A relayKey identifies a flow by the client's address and the address of the machine
-// that it sends to.
-type relayKey struct {
-	client netip.AddrPort
-	local  localAddr
+	mu    sync.RWMutex
+	calls map[netip.AddrPort]*call // by peer
 }
 
 // A relayFlow is one flow, with its counter in the flow log.
 type relayFlow struct {
 	udprelay.Flow
-	client  netip.AddrPort
-	counter *flowlog.Conn // may be nil
+	relay   *udpRelay
+	route   datagram.Route
+	counter atomic.Pointer[flowlog.Conn] // may be nil
 }
 
-func newUDPRelay(h *hostPort, c *net.UDPConn) *udpRelay {
-	_ = c.SetReadBuffer(relayBuffer) // it fails if the port is closed already
-	if raw, err := c.SyscallConn(); err == nil {
-		setDF(raw, false)
-	}
-	limits := udpflow.Config[relayKey]{Limit: maxRelayFlows, ClientOf: func(k relayKey) netip.Addr { return k.client.Addr() }}
-	return &udpRelay{port: h, conn: c, flows: udprelay.New[relayKey, *relayFlow](h.ctx, limits, h.drops)}
-}
-
-// run forwards datagrams until the socket is closed.
-func (r *udpRelay) run() {
-	defer r.flows.Close()
-	buf, oob := new([maxDatagram]byte), new([maxPacketInfo]byte)
-	for {
-		n, info, _, client, err := r.conn.ReadMsgUDPAddrPort(buf[:], oob[:])
-		if errors.Is(err, net.ErrClosed) {
-			return
-		}
-		if errors.Is(err, os.ErrDeadlineExceeded) {
-			time.Sleep(handoverPause)
-			continue
-		}
-		if err != nil {
-			continue // an ICMP error for an earlier answer
-		}
-		r.forward(relayKey{client, parsePacketInfo(oob[:info])}, buf[:n])
+func newUDPRelay(h *hostPort, socket *datagram.Socket, at ...netip.Addr) *udpRelay {
+	limits := udpflow.Config[datagram.Route]{ClientOf: func(r datagram.Route) netip.Addr { return r.Peer.Addr() }}
+	return &udpRelay{
+		port: h, socket: socket, at: at, flows: udprelay.New[datagram.Route, *relayFlow](context.Background(), limits, h.drops),
+		unwatch: h.drops.WatchSocket(drops.SocketOverflow, socket),
 	}
 }
 
-// forward sends a client's datagram. If its flow has just ended, or its backend has refused an earlier
-// datagram, a new flow takes it.
-func (r *udpRelay) forward(key relayKey, datagram []byte) {
-	if len(datagram) > udprelay.MaxDatagram4 {
-		r.port.drops.Add(drops.Oversize, 1)
+// start forwards datagrams until close.
+func (r *udpRelay) start() {
+	if err := r.socket.Poll(r.forward); err != nil {
+		r.port.logger().Error("published port cannot receive", "error", err)
+	}
+}
+
+// close closes the socket, and ends its flows. It does not wait for their dials.
+func (r *udpRelay) close() {
+	r.unwatch()
+	_ = r.socket.Close()
+	r.flows.Stop()
+	r.endCalls(func(netip.AddrPort) bool { return true })
+}
+
+// forward passes on a client's datagrams.
+func (r *udpRelay) forward(out *datagram.Batch, from datagram.Route, run datagram.Run) {
+	if run.Size > datagram.MaxSize4 {
+		r.port.drops.Add(drops.Oversize, run.Count())
 		return
 	}
-	for range 2 {
-		f, err := r.flows.Flow(key, func() (*relayFlow, error) { return r.open(key) })
-		if err != nil {
-			r.refuse(key, err)
-			return
-		}
-		f.counter.Count(len(datagram))
-		if f.Send(datagram) == nil {
-			return
-		}
+	if f, ok := r.flows.Get(from); ok {
+		f.Receive(out, run)
+	} else if c := r.callTo(from.Peer); c != nil {
+		c.receive(out, from, run)
+	} else if f, err := r.open(from); err == nil {
+		f.Receive(out, run)
+	} else {
+		r.lost(from, run, err)
 	}
-	r.port.drops.Add(drops.PublishedUnserved, 1)
 }
 
-// refuse counts a datagram for which no flow could be opened.
-func (r *udpRelay) refuse(key relayKey, err error) {
+// open returns the flow of a client, and starts one if there is none.
+func (r *udpRelay) open(client datagram.Route) (*relayFlow, error) {
+	return r.flows.Flow(client, func() (*relayFlow, error) {
+		f := &relayFlow{relay: r, route: client}
+		f.Dial, f.Client, f.Fragile = f.dial, r.socket.To(client), true
+		f.Lost = func(run datagram.Run, err error) { r.lost(client, run, err) }
+		f.AnswerLost = func(run datagram.Run, _ error) { r.port.drops.Add(drops.PublishedAnswer, run.Count()) }
+		if r.port.flows != nil {
+			f.Count = func(bytes int) { f.counter.Load().Count(bytes) }
+			f.Ended = func() { f.counter.Load().Close() }
+		}
+		return f, budget.Published.AdmitMemory()
+	})
+}
+
+// dial connects the client to a backend. That waits only just after an upgrade, when no client has one.
+func (f *relayFlow) dial(ctx context.Context) (udprelay.Conn, error) {
+	ctx, cancel := context.WithTimeout(ctx, relayDialTimeout)
+	defer cancel()
+	far, counter, err := f.relay.port.connect(ctx, outsider{addr: f.route.Peer, to: f.route.Local.Addr})
+	f.counter.Swap(counter).Close()
+	return far, err
+}
+
+// lost counts a client's datagrams that have reached no backend.
+func (r *udpRelay) lost(client datagram.Route, run datagram.Run, err error) {
+	why := drops.PublishedUnserved
 	switch {
 	case errors.Is(err, errDenied):
-		r.port.drops.Add(drops.PublishedDenied, 1)
+		why = drops.PublishedDenied
 	case errors.Is(err, udpflow.ErrFull):
-		r.port.drops.Add(drops.PublishedFlowsFull, 1)
-	case budget.IsShortage(err):
-		r.port.drops.Add(drops.PublishedShortage, 1)
+		why = drops.PublishedFlowsFull
+	case budget.IsShortage(err), errors.Is(err, udprelay.ErrQueueFull), errors.Is(err, syscall.EAGAIN):
+		why = drops.PublishedShortage
 	default:
-		r.port.drops.Add(drops.PublishedUnserved, 1)
-		r.port.log.Debug("datagram to a published port dropped", "client", key.client, "error", err)
+		r.port.log.Debug("datagram to a published port dropped", "port", r.port.port.Published, "client", client.Peer, "error", err)
 	}
-}
-
-// open connects a client to a backend. That waits only just after an upgrade, when no client has one.
-func (r *udpRelay) open(key relayKey) (*relayFlow, error) {
-	if err := budget.Published.AdmitMemory(); err != nil {
-		return nil, err
-	}
-	ctx, cancel := context.WithTimeout(r.port.ctx, relayDialTimeout)
-	defer cancel()
-	far, counter, err := r.port.connect(ctx, key.client)
-	if err != nil {
-		return nil, err
-	}
-	source := key.local.packetInfo()
-	answer := func(datagram []byte) {
-		counter.Count(len(datagram))
-		if _, _, err := r.conn.WriteMsgUDPAddrPort(datagram, source, key.client); err != nil {
-			r.port.drops.Add(drops.PublishedAnswer, 1)
-		}
-	}
-	return &relayFlow{udprelay.Flow{Conn: far, Answer: answer, Ended: counter.Close, Fragile: true}, key.client, counter}, nil
+	r.port.drops.Add(why, run.Count())
 }

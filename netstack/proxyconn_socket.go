@@ -55,6 +55,7 @@ func dialHost(from *clientaddr.Source, to netip.AddrPort) (*hostSocket, error) {
 		_ = unix.Close(fd)
 		return nil, os.NewSyscallError("setsockopt", err)
 	}
+	_ = unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_REUSEADDR, 1) // so that its port can still be published
 	return startConnect(fd, to)
 }
 

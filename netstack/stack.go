@@ -1,6 +1,8 @@
 package netstack
 
 import (
+	"net/netip"
+
 	"gvisor.dev/gvisor/pkg/tcpip"
 	"gvisor.dev/gvisor/pkg/tcpip/network/ipv4"
 	"gvisor.dev/gvisor/pkg/tcpip/network/ipv6"
@@ -13,13 +15,7 @@ import (
 	"github.com/ovnd/ovnd/internal/stacklink/stacklog"
 )
 
-const (
-	nic = stacklink.NIC
-
-	// firstStackPort is the first port for the balancer's own endpoints. Lower ports
-	// are for UDP flows.
-	firstStackPort = 18000
-)
+const nic = stacklink.NIC
 
 // SilenceLog turns off gVisor's logger, which is global and would log single packets to standard
 // error. They are counted instead. Each stack of this package calls it.
@@ -51,4 +47,10 @@ func newStack(link stack.LinkEndpoint, clock tcpip.Clock) (*stack.Stack, error) 
 		return nil, err
 	}
 	return s, nil
+}
+
+// clientOf returns the source and the destination of a packet that the stack received.
+func clientOf(id stack.TransportEndpointID) (from, to netip.AddrPort) {
+	port := func(a tcpip.Address, p uint16) netip.AddrPort { return netip.AddrPortFrom(stacklink.FromAddr(a), p) }
+	return port(id.RemoteAddress, id.RemotePort), port(id.LocalAddress, id.LocalPort)
 }

@@ -15,7 +15,7 @@ import (
 	"github.com/ovnd/ovnd/internal/stacklink"
 )
 
-// A stackConn is one end of a connection or UDP flow in a stack, as a net.Conn.
+// A stackConn is one end of a TCP connection in a stack, as a net.Conn.
 type stackConn struct {
 	net.Conn // uses ep and queue
 	ep       tcpip.Endpoint
@@ -26,10 +26,6 @@ type stackConn struct {
 
 func newStreamConn(ep tcpip.Endpoint, queue *waiter.Queue, closed func()) *stackConn {
 	return &stackConn{Conn: gonet.NewTCPConn(queue, ep), ep: ep, queue: queue, closed: closed}
-}
-
-func newDatagramConn(ep tcpip.Endpoint, queue *waiter.Queue, closed func()) *stackConn {
-	return &stackConn{Conn: gonet.NewUDPConn(queue, ep), ep: ep, queue: queue, closed: closed}
 }
 
 var _ lazyread.Waiter = (*stackConn)(nil)

@@ -11,7 +11,6 @@ import (
 	"gvisor.dev/gvisor/pkg/tcpip"
 	"gvisor.dev/gvisor/pkg/tcpip/stack"
 	"gvisor.dev/gvisor/pkg/tcpip/transport/tcp"
-	"gvisor.dev/gvisor/pkg/tcpip/transport/udp"
 	"gvisor.dev/gvisor/pkg/waiter"
 
 	"github.com/ovnd/ovnd/internal/stacklink"
@@ -82,25 +81,6 @@ func (d *stackDialer) wait(ctx context.Context, ep tcpip.Endpoint, ready <-chan 
 	case <-d.done:
 		return net.ErrClosed
 	}
-}
-
-// dialUDP returns an endpoint that exchanges datagrams between two addresses. Port 0 in
-// from means any port.
-func (d *stackDialer) dialUDP(queue *waiter.Queue, from, to netip.AddrPort) (tcpip.Endpoint, error) {
-	ep, terr := d.stack.NewEndpoint(udp.ProtocolNumber, stacklink.ProtocolOf(to.Addr()), queue)
-	if terr != nil {
-		return nil, stacklink.ToError(terr)
-	}
-	stacklink.AllowFragments(ep)
-	terr = bind(ep, from)
-	if terr == nil {
-		terr = ep.Connect(stacklink.ToFull(to))
-	}
-	if terr != nil {
-		ep.Close()
-		return nil, stacklink.ToError(terr)
-	}
-	return ep, nil
 }
 
 // bind gives ep a local address. If the port is taken it chooses another one.

@@ -14,6 +14,8 @@ import (
 
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/netutil/datagram"
+	"github.com/ovnd/ovnd/internal/netutil/drops"
 	"github.com/ovnd/ovnd/internal/stacklink"
 )
 
@@ -67,14 +69,26 @@ func (e *Egress) handlePing(id stack.TransportEndpointID, p *stack.PacketBuffer)
 	if to.Is6() {
 		key.protocol = encap.ProtocolICMPv6
 	}
-	f, err := e.send(key, p, req.message)
+	h, tos := stacklink.HeaderOf(p.NetworkHeader().Slice())
+	f, err := e.send(key, h, datagram.Run{Data: req.message, Size: len(req.message), TOS: tos})
 	if f != nil && err == nil {
 		e.counters.pings.Add(1)
 	} else if f == nil && (errors.Is(err, unix.EACCES) || errors.Is(err, unix.EPERM)) {
 		e.counters.pingsDenied.Add(1)
 	}
-	e.flowFailed(key, req.seq, err)
+	e.flowFailed(key, req.seq, 1, err)
 	return true
+}
+
+// A pingSender sends the answers of a ping socket.
+type pingSender struct{ flow *egressFlow }
+
+// SendRuns implements [datagram.Sender].
+func (s pingSender) SendRuns(list []datagram.Queued) int {
+	for r := range list[0].Split(1) {
+		s.flow.deliverPing(r.Data)
+	}
+	return 1
 }
 
 // deliverPing sends the client a message from a ping socket, with the client's
@@ -83,8 +97,15 @@ func (f *egressFlow) deliverPing(message []byte) {
 	if len(message) < icmpHeaderLen {
 		return
 	}
+	from, to := f.key.to.Addr(), f.key.client.Addr()
+	route, err := f.e.stack.FindRoute(nic, stacklink.ToAddr(from), stacklink.ToAddr(to), stacklink.ProtocolOf(to), false)
+	if err != nil {
+		f.e.cfg.Drops.Add(drops.PortClosed, 1) // the stack has ended
+		return
+	}
+	defer route.Release()
 	p := stack.NewPacketBuffer(stack.PacketBufferOptions{
-		ReserveHeaderBytes: int(f.route.MaxHeaderLength()) + icmpHeaderLen,
+		ReserveHeaderBytes: int(route.MaxHeaderLength()) + icmpHeaderLen,
 		Payload:            buffer.MakeWithData(message[icmpHeaderLen:]),
 	})
 	defer p.DecRef()
@@ -95,10 +116,10 @@ func (f *egressFlow) deliverPing(message []byte) {
 	h[2], h[3] = 0, 0
 	sum := encap.SumBytes(h).Add(encap.SumBytes(message[icmpHeaderLen:]))
 	if f.key.protocol == encap.ProtocolICMPv6 {
-		sum = sum.Add(encap.Sum(f.route.PseudoHeaderChecksum(p.TransportProtocolNumber, uint16(len(message)))))
+		sum = sum.Add(encap.Sum(route.PseudoHeaderChecksum(p.TransportProtocolNumber, uint16(len(message)))))
 	}
 	binary.BigEndian.PutUint16(h[2:], sum.Checksum())
-	writePacket(f.route, p)
+	_ = route.WritePacket(stack.NetworkHeaderParams{Protocol: p.TransportProtocolNumber, TTL: route.DefaultTTL()}, p) // the stack counts errors
 }
 
 // unreachableTCP sends a client the ICMP error for its SYN with the sequence number seq.

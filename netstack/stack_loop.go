@@ -3,12 +3,14 @@ package netstack
 import (
 	"net/netip"
 	"sync"
+	"sync/atomic"
 
 	"gvisor.dev/gvisor/pkg/tcpip"
 	"gvisor.dev/gvisor/pkg/tcpip/stack"
 
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/netutil/datagram"
 	"github.com/ovnd/ovnd/internal/stacklink"
 	"github.com/ovnd/ovnd/netstack/internal/inline"
 )
@@ -36,12 +38,14 @@ const (
 type eventLoop struct {
 	stack    *stack.Stack
 	out      *sendQueue
+	udp      *stacklink.UDP
 	listener *inline.Listener
 	waits    timeWaits
 	sockets  *poller
 	handOver chan struct{} // passes a claim to the loop's goroutine
 	done     chan struct{} // closed by stop
 	running  sync.WaitGroup
+	owed     atomic.Bool // enqueue has claimed the loop for the next call of endBatch
 
 	// Only the goroutine with the claim uses these:
 	closing   bool // connections that are not established must end
@@ -69,9 +73,9 @@ type loopFrame struct {
 	conn    *clientConn // nil for the SYN of a new connection
 }
 
-// startLoop creates a stack with its link and its loop. The parameters are those of [NewLink].
-// The caller calls stop.
-func startLoop(mtu int, send func(frames [][]byte)) (*eventLoop, error) {
+// startLoop creates a stack with its link and its loop. The parameters are those of [NewLink] and
+// [stacklink.NewUDP]. The caller calls stop.
+func startLoop(mtu int, send func(frames [][]byte), flows func(stacklink.Datagram) datagram.Receiver) (*eventLoop, error) {
 	l := &eventLoop{
 		out: newSendQueue(mtu, send), handOver: make(chan struct{}, 1), done: make(chan struct{}),
 		conns: make(map[connection]*clientConn),
@@ -90,7 +94,7 @@ func startLoop(mtu int, send func(frames [][]byte)) (*eventLoop, error) {
 		l.sockets.close()
 		return nil, err
 	}
-	l.waits.stack = l.stack
+	l.waits.stack, l.udp = l.stack, stacklink.NewUDP(l.stack, l.out.link, flows)
 	l.running.Go(l.run)
 	l.running.Go(func() { l.out.run(l.done) })
 	l.running.Go(l.sockets.run)
@@ -98,18 +102,34 @@ func startLoop(mtu int, send func(frames [][]byte)) (*eventLoop, error) {
 }
 
 // enqueue passes a frame to the stack, through the loop if it is a SYN or belongs to one of
-// the loop's connections. It does not keep frame. If it returns true, the caller has claimed
-// the loop, and must call flush.
-func (l *eventLoop) enqueue(frame []byte, packets int) (claimed bool) {
+// the loop's connections. It does not keep frame. If it returns true, the caller must call
+// endBatch after its last frame.
+func (l *eventLoop) enqueue(frame []byte, packets int) (endBatch bool) {
+	if taken, flush := l.udp.Enqueue(frame, packets); taken {
+		return flush
+	}
 	if ip, segment, ok := parseSegment(frame[min(pkt.MetaLen, len(frame)):]); ok {
 		key := connection{netip.AddrPortFrom(ip.Dst(), segment.DstPort()), netip.AddrPortFrom(ip.Src(), segment.SrcPort())}
 		if l.addFrame(frame, packets, key, isSYN(segment)) {
-			return l.claim()
+			claimed := l.claim()
+			if claimed {
+				l.owed.Store(true)
+			}
+			return claimed
 		}
 		l.waits.received(ip, segment)
 	}
 	l.out.link.Deliver(frame, packets)
 	return false
+}
+
+// endBatch sends the datagrams that enqueue has collected, and runs the loop if enqueue has claimed it. The claim may
+// be that of another worker, which then finds nothing left to do.
+func (l *eventLoop) endBatch() {
+	l.udp.Flush()
+	if l.owed.Swap(false) {
+		l.flush()
+	}
 }
 
 // isSYN reports whether a segment opens a connection.
@@ -282,6 +302,7 @@ func (l *eventLoop) interrupt() {
 // waiting frames and jobs.
 func (l *eventLoop) stop() {
 	close(l.done)
+	l.udp.Close()
 	l.stack.Destroy()
 	l.mu.Lock()
 	l.stopped = true

@@ -180,7 +180,7 @@ func TestEnqueue(t *testing.T) {
 // TestTurnSendsTogether: the small segments of a turn leave in one batch, also those with data.
 func TestTurnSendsTogether(t *testing.T) {
 	batches := make(chan int, 2)
-	l, err := startLoop(1500, func(frames [][]byte) { batches <- len(frames) })
+	l, err := startLoop(1500, func(frames [][]byte) { batches <- len(frames) }, nil)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -12,7 +12,9 @@ import (
 
 	"github.com/ovnd/ovnd/internal/endpoint/userstack"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/netutil/datagram"
 	"github.com/ovnd/ovnd/internal/netutil/neterr"
+	"github.com/ovnd/ovnd/internal/netutil/udpflow"
 	"github.com/ovnd/ovnd/internal/util/backoff"
 )
 
@@ -90,13 +92,16 @@ func (s *Stacks) datagramBackend(t vipPort, current netip.AddrPort) (netip.AddrP
 		}
 		return current, err
 	}
-	_, found := slices.BinarySearchFunc(backends, current.Addr(), func(ep *directory.Endpoint, a netip.Addr) int {
-		return ep.Addr.Compare(a)
-	})
-	if found {
+	if hasBackend(backends, current.Addr()) {
 		return current, nil
 	}
 	return netip.AddrPortFrom(s.balancer.order(t, backends, 1, time.Now())[0], t.vip.Port()), nil
+}
+
+// hasBackend reports whether one of the sorted backends has an address.
+func hasBackend(backends []*directory.Endpoint, addr netip.Addr) bool {
+	_, found := slices.BinarySearchFunc(backends, addr, func(ep *directory.Endpoint, a netip.Addr) int { return ep.Addr.Compare(a) })
+	return found
 }
 
 func (h *host) dialVIPDatagrams(ctx context.Context, t vipPort, backends []*directory.Endpoint) (net.Conn, error) {
@@ -128,6 +133,20 @@ func (c *vipConn) Write(b []byte) (int, error) {
 		return 0, err
 	}
 	return c.UDPConn.Write(b)
+}
+
+// End is [userstack.UDPConn.End] for a flow that moves when its backend drains. The relay then dials again.
+func (c *vipConn) End() datagram.End {
+	flow := c.Flow()
+	if flow == nil {
+		return nil
+	}
+	backend := flow.RemoteAddr().(*net.UDPAddr).AddrPort().Addr()
+	flow.Moves = func(*udpflow.Exchange) bool {
+		ready, err := c.stacks.backends(c.target)
+		return err == nil && !hasBackend(ready, backend)
+	}
+	return flow
 }
 
 func (c *vipConn) follow() error {

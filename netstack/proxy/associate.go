@@ -12,23 +12,21 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/internal/netutil"
+	"github.com/ovnd/ovnd/internal/netutil/datagram"
 	"github.com/ovnd/ovnd/internal/netutil/drops"
 	"github.com/ovnd/ovnd/internal/netutil/udpflow"
 	"github.com/ovnd/ovnd/internal/netutil/udprelay"
 	"github.com/ovnd/ovnd/internal/util/budget"
 )
 
-const (
-	maxFlows    = 256   // destinations of an association
-	maxDatagram = 65535 // bytes
-)
+const maxFlows = 256 // destinations of an association
 
 // An association forwards datagrams for one client, for as long as its TCP
 // connection lasts (RFC 1928 §7).
 type association struct {
 	s      *Server
 	dialer Dialer
-	relay  *net.UDPConn
+	socket *datagram.Socket
 	sender sender
 	client atomic.Pointer[netip.AddrPort]          // the client's source address; nil: not known yet
 	flows  *udprelay.Relay[string, *udprelay.Flow] // by destination
@@ -61,7 +59,7 @@ func (s *Server) associate(ctx context.Context, c *client, dialer Dialer, want s
 		return
 	}
 	a := &association{
-		s: s, dialer: dialer, relay: relay, sender: sender,
+		s: s, dialer: dialer, socket: datagram.Adopt(relay), sender: sender,
 		flows: udprelay.New[string, *udprelay.Flow](ctx, udpflow.Config[string]{Limit: maxFlows}, s.cfg.Drops),
 	}
 	unwatch := s.cfg.Drops.WatchSocket(drops.SocketOverflow, relay)
@@ -79,71 +77,84 @@ func (s *Server) associate(ctx context.Context, c *client, dialer Dialer, want s
 // receive forwards the client's datagrams until the socket is closed.
 func (a *association) receive() {
 	defer a.flows.Close()
-	buf := make([]byte, maxDatagram)
-	for {
-		n, from, err := a.relay.ReadFromUDPAddrPort(buf)
-		if errors.Is(err, net.ErrClosed) {
-			return
+	_ = a.socket.Serve(func(out *datagram.Batch, from datagram.Route, run datagram.Run) { // it fails when the socket is closed
+		for r := range run.Split(1) {
+			a.forward(out, netip.AddrPortFrom(from.Peer.Addr().Unmap(), from.Peer.Port()), r)
 		}
-		from = netip.AddrPortFrom(from.Addr().Unmap(), from.Port())
-		if err != nil {
-			continue
-		}
-		if !a.sender.sent(from) {
-			a.s.cfg.Drops.Add(drops.ProxyForeignSender, 1)
-			continue
-		}
-		if a.client.Load() == nil {
-			a.client.Store(&from)
-		}
-		addr, payload, err := parseDatagram(buf[:n])
-		if err != nil {
-			a.s.cfg.Drops.Add(drops.ProxyMalformed, 1)
-			continue
-		}
-		f, err := a.flows.Flow(addr, func() (*udprelay.Flow, error) { return a.newFlow(addr), nil })
-		if err == nil {
-			err = f.Send(payload)
-		}
-		if err != nil {
-			a.lost(payload, err)
-		}
+	})
+}
+
+func (a *association) forward(out *datagram.Batch, from netip.AddrPort, r datagram.Run) {
+	if !a.sender.sent(from) {
+		a.s.cfg.Drops.Add(drops.ProxyForeignSender, 1)
+		return
+	}
+	if a.client.Load() == nil {
+		a.client.Store(new(from))
+	}
+	addr, payload, err := parseDatagram(r.Data)
+	if err != nil {
+		a.s.cfg.Drops.Add(drops.ProxyMalformed, 1)
+		return
+	}
+	r.Data, r.Size = payload, len(payload)
+	if f, err := a.flows.Flow(addr, func() (*udprelay.Flow, error) { return a.newFlow(addr), nil }); err == nil {
+		f.Receive(out, r)
+	} else {
+		a.lost(r, err)
 	}
 }
 
 // newFlow returns a flow to a destination.
 func (a *association) newFlow(addr string) *udprelay.Flow {
-	var head []byte // of each answer
+	answers := &socksAnswers{association: a}
 	dial := func(ctx context.Context) (udprelay.Conn, error) {
 		far, err := a.dialer.DialContext(ctx, "udp", addr)
 		if err != nil {
 			a.s.cfg.Log.Debug("proxy forwards no datagrams", "to", addr, "error", err) // SOCKS has no message for this
 			return nil, err
 		}
-		head = appendDatagramHead(make([]byte, 0, datagramHead), netutil.AddrPort(far.RemoteAddr()))
+		answers.head = appendDatagramHead(make([]byte, 0, datagramHead), netutil.AddrPort(far.RemoteAddr()))
 		return far, nil
 	}
-	answer := func(datagram []byte) {
-		client := *a.client.Load() // the flow's first datagram has set it
-		if _, err := a.relay.WriteToUDPAddrPort(slices.Concat(head, datagram), client); err != nil {
-			a.s.cfg.Drops.Add(drops.ProxyAnswer, 1)
-		}
+	return &udprelay.Flow{
+		Dial: dial, Client: answers, Lost: a.lost,
+		AnswerLost: func(r datagram.Run, _ error) { a.s.cfg.Drops.Add(drops.ProxyAnswer, r.Count()) },
 	}
-	return &udprelay.Flow{Dial: dial, Answer: answer, Lost: a.lost}
 }
 
-func (a *association) lost(datagram []byte, err error) {
-	a.s.cfg.Drops.Add(dropReason(datagram, err), 1)
+// socksAnswers sends the answers of one destination to the client.
+type socksAnswers struct {
+	*association
+	head []byte // of each answer
 }
 
-// dropReason returns the reason to count for a datagram that a relay could not send.
-func dropReason(datagram []byte, err error) drops.Reason {
+// SendRuns implements [datagram.Sender].
+func (s *socksAnswers) SendRuns(list []datagram.Queued) int {
+	client := datagram.Route{Peer: *s.client.Load()} // the flow's first datagram has set it
+	var out datagram.Batch
+	to := s.socket.To(client)
+	for r := range list[0].Split(1) {
+		r.Data = slices.Concat(s.head, r.Data)
+		r.Size = len(r.Data)
+		out.Add(to, r, list[0].Lost)
+	}
+	out.Flush()
+	return 1
+}
+
+func (a *association) lost(r datagram.Run, err error) {
+	a.s.cfg.Drops.Add(dropReason(r, err), r.Count())
+}
+
+// dropReason returns the reason to count for datagrams that a relay could not send.
+func dropReason(r datagram.Run, err error) drops.Reason {
 	switch {
 	case errors.Is(err, udpflow.ErrFull):
 		return drops.ProxyFlowsFull
 	case errors.Is(err, udprelay.ErrQueueFull):
 		return drops.ProxyQueueFull
-	case len(datagram) > udprelay.MaxDatagram4:
+	case r.Size > datagram.MaxSize4:
 		return drops.Oversize
 	}
 	return drops.ProxyUnreachable

@@ -11,14 +11,13 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/ovnd/ovnd/internal/netutil/datagram"
 	"github.com/ovnd/ovnd/internal/netutil/drops"
 	"github.com/ovnd/ovnd/internal/netutil/udpflow"
 	"github.com/ovnd/ovnd/internal/netutil/udprelay"
 )
 
 const (
-	// maxForwardFlows is the number of client ports that one forwarded UDP port serves at a time.
-	maxForwardFlows = 1024
 	// userCheckInterval is how long a flow relies on the last lookup of its client's user. Another user
 	// may get the port after the client has closed its socket.
 	userCheckInterval = 250 * time.Millisecond
@@ -39,6 +38,7 @@ type forwardFlow struct {
 type udpForward struct {
 	*Forward
 	socket *net.UDPConn
+	relay  *datagram.Socket                              // of socket
 	flows  *udprelay.Relay[netip.AddrPort, *forwardFlow] // by client
 
 	mu       sync.Mutex
@@ -51,8 +51,8 @@ type udpForward struct {
 // Refused learns of dropped datagrams, at most once in five seconds for each reason.
 func (f *Forward) ServeUDP(ctx context.Context, socket *net.UDPConn) error {
 	f.init()
-	u := &udpForward{Forward: f, socket: socket, dropped: make(map[string]uint64), reported: make(map[string]time.Time)}
-	u.flows = udprelay.New[netip.AddrPort, *forwardFlow](ctx, udpflow.Config[netip.AddrPort]{Limit: maxForwardFlows}, f.Drops)
+	u := &udpForward{Forward: f, socket: socket, relay: datagram.Adopt(socket), dropped: make(map[string]uint64), reported: make(map[string]time.Time)}
+	u.flows = udprelay.New[netip.AddrPort, *forwardFlow](ctx, udpflow.Config[netip.AddrPort]{}, f.Drops)
 	defer u.logDrops()
 	defer u.flows.Close()
 	unwatch := f.Drops.WatchSocket(drops.SocketOverflow, socket)
@@ -62,38 +62,29 @@ func (f *Forward) ServeUDP(ctx context.Context, socket *net.UDPConn) error {
 	}
 	defer closeSocket()
 	defer context.AfterFunc(ctx, closeSocket)()
-	buf := make([]byte, maxDatagram)
-	for {
-		n, from, err := socket.ReadFromUDPAddrPort(buf)
-		switch {
-		case ctx.Err() != nil:
-			return nil
-		case errors.Is(err, net.ErrClosed):
-			return err
-		case err == nil:
-			u.forward(from, buf[:n])
-		}
+	if err := u.relay.Serve(u.forward); ctx.Err() == nil {
+		return err
 	}
+	return nil
 }
 
-func (u *udpForward) forward(from netip.AddrPort, payload []byte) {
+func (u *udpForward) forward(out *datagram.Batch, from datagram.Route, r datagram.Run) {
 	now := time.Now().UnixNano()
-	f, known := u.flows.Get(from)
+	f, known := u.flows.Get(from.Peer)
 	check := !known || time.Duration(now-f.checked.Load()).Abs() > userCheckInterval
-	if check && !u.admits(from) {
-		u.drop(drops.ProxyForeignSender, errors.New(dropUser))
+	if check && !u.admits(from.Peer) {
+		u.drop(drops.ProxyForeignSender, r.Count(), errors.New(dropUser))
 		return
 	}
-	f, err := u.flows.Flow(from, func() (*forwardFlow, error) { return u.newFlow(from), nil })
-	if err == nil {
-		if check {
-			f.checked.Store(now)
-		}
-		err = f.Send(payload)
-	}
+	f, err := u.flows.Flow(from.Peer, func() (*forwardFlow, error) { return u.newFlow(from), nil })
 	if err != nil {
-		u.lost(payload, err)
+		u.lost(r, err)
+		return
 	}
+	if check {
+		f.checked.Store(now)
+	}
+	f.Receive(out, r)
 }
 
 func (u *udpForward) admits(from netip.AddrPort) bool {
@@ -104,28 +95,24 @@ func (u *udpForward) admits(from netip.AddrPort) bool {
 }
 
 // newFlow returns the flow of one client port.
-func (u *udpForward) newFlow(client netip.AddrPort) *forwardFlow {
+func (u *udpForward) newFlow(client datagram.Route) *forwardFlow {
 	u.conns.active.Add(1)
 	return &forwardFlow{Flow: udprelay.Flow{
-		Dial: func(ctx context.Context) (udprelay.Conn, error) { return u.Dial(ctx) },
-		Lost: u.lost,
-		Answer: func(datagram []byte) {
-			if _, err := u.socket.WriteToUDPAddrPort(datagram, client); err != nil {
-				u.Drops.Add(drops.ProxyAnswer, 1)
-			}
-		},
+		Dial:   func(ctx context.Context) (udprelay.Conn, error) { return u.Dial(ctx) },
+		Lost:   u.lost,
+		Client: u.relay.To(client), AnswerLost: func(r datagram.Run, _ error) { u.Drops.Add(drops.ProxyAnswer, r.Count()) },
 		Ended: func() { u.conns.active.Add(-1) },
 	}}
 }
 
-func (u *udpForward) lost(datagram []byte, err error) { u.drop(dropReason(datagram, err), err) }
+func (u *udpForward) lost(r datagram.Run, err error) { u.drop(dropReason(r, err), r.Count(), err) }
 
-// drop counts a dropped datagram, and now and then tells the user its cause.
-func (u *udpForward) drop(why drops.Reason, cause error) {
-	u.Drops.Add(why, 1)
+// drop counts dropped datagrams, and now and then tells the user their cause.
+func (u *udpForward) drop(why drops.Reason, datagrams int, cause error) {
+	u.Drops.Add(why, datagrams)
 	reason := why.String()
 	u.mu.Lock()
-	u.dropped[reason]++
+	u.dropped[reason] += uint64(datagrams)
 	total := u.dropped[reason]
 	due := time.Since(u.reported[reason]) >= reportInterval
 	if due {

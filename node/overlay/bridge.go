@@ -68,13 +68,13 @@ type bridge struct {
 	isMachine    func(netip.Addr) bool // for addresses outside the subnet
 }
 
-func newBridge(log *slog.Logger, sw *dataplane.Switch, overlays *overlayAddrs, subnet netip.Prefix, hostLoopback bool, drops *netstack.Drops, sockets *localSockets) (*bridge, error) {
+func newBridge(log *slog.Logger, sw *dataplane.Switch, overlays *overlayAddrs, subnet netip.Prefix, hostLoopback bool, drops *netstack.Drops, sockets *localSockets, ports *netstack.HostPorts) (*bridge, error) {
 	b := &bridge{subnet: subnet, hostLoopback: hostLoopback, isMachine: overlays.isBridgeGateway}
 	var err error
 	b.Egress, err = netstack.NewEgress(netstack.EgressConfig{
 		Gateway: netip.PrefixFrom(b.gateway(), subnet.Bits()), MTU: bridgeMTU, Send: b.wire.send,
 		HostLoopback: hostLoopback, Machine: b.machine.addrFor, IsMachine: b.isMachine,
-		VXLANPort: sw.PeerPort(), IsVTEP: sw.IsDevicePort, Log: log, Drops: drops,
+		VXLANPort: sw.PeerPort(), IsVTEP: sw.IsDevicePort, Log: log, Drops: drops, HostPorts: ports,
 		Local: sockets.from(log, &bypassSource{networkID: BridgeID, sw: sw, wire: &b.wire}), Refuse: overlays.contains, Guards: &b.guards,
 	})
 	if err != nil {
@@ -124,7 +124,7 @@ func (o *Overlay) openBridge(sw *dataplane.Switch, self netip.Addr, drops *netst
 	if err != nil {
 		return nil, err
 	}
-	return newBridge(o.log, sw, &overlayAddrs{store: o.Store, local: o.Local, self: self}, subnet, o.cfg.HostLoopback, drops, &o.sockets)
+	return newBridge(o.log, sw, &overlayAddrs{store: o.Store, local: o.Local, self: self}, subnet, o.cfg.HostLoopback, drops, &o.sockets, &o.HostPorts)
 }
 
 // BridgeInterface returns a sandbox's interface on the gateway bridge, with an address that

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
+	"sync"
 	"time"
 
 	"github.com/ovnd/ovnd/internal/model/directory"
@@ -109,8 +110,8 @@ func (n *networks) taskDialer(endpointID string) netstack.TaskDialer {
 // A Forward is a port of the machine that leads to one task.
 type Forward struct {
 	*netstack.PortForward
-	OnlyAt  netip.Addr // the first of its addresses; zero if it has all of the machine
-	serving *subsystem.Subsystem
+	OnlyAt netip.Addr // the first of its addresses; zero if it has all of the machine
+	stop   *func()    // a pointer, so that Forward stays comparable
 }
 
 // A DialFunc connects a client outside to a task.
@@ -153,11 +154,16 @@ func (m *Membership) ForwardToTask(task *naming.Owner, serviceID string, p direc
 	if !all && len(addrs) > 0 {
 		onlyAt = addrs[0]
 	}
-	return &Forward{f, onlyAt, subsystem.Start(context.Background(), fmt.Sprintf("port %d", f.Number()), f.Run)}, nil
+	return &Forward{f, onlyAt, new(sync.OnceFunc(f.Start()))}, nil
 }
 
 // Close closes the port and its connections.
-func (f *Forward) Close() error { return f.serving.Stop(stackTimeout) }
+func (f *Forward) Close() error {
+	return subsystem.Start(context.Background(), fmt.Sprintf("port %d", f.Port().Published), func(context.Context) error {
+		(*f.stop)()
+		return nil
+	}).Stop(stackTimeout)
+}
 
 // ErrNotConnected reports that a task has no interface for a connection.
 var ErrNotConnected = errors.New("the task is not on its networks")

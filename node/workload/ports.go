@@ -127,8 +127,17 @@ func (t *Task) forwardLocked(p *hostPort) (err error) {
 	})
 	if err == nil {
 		p.Port = p.forward.Port()
+		p.forward.SetSandbox(t.bridgeAddr)
 	}
 	return err
+}
+
+// bridgeAddr returns the address that the gateway sees for the task, or the zero Addr.
+func (t *Task) bridgeAddr() (addr netip.Addr) {
+	if to := t.hostAddr.Load(); to != nil && to.networkID == overlay.BridgeID {
+		addr = to.addr
+	}
+	return addr
 }
 
 // dialServer connects a client of a published port to the task, which sees the client's address.

@@ -9,12 +9,11 @@ import (
 
 	"gvisor.dev/gvisor/pkg/tcpip/stack"
 	"gvisor.dev/gvisor/pkg/tcpip/transport/tcp"
-	"gvisor.dev/gvisor/pkg/tcpip/transport/udp"
 	"gvisor.dev/gvisor/pkg/waiter"
 
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/netutil/drops"
 	"github.com/ovnd/ovnd/internal/netutil/splice"
-	"github.com/ovnd/ovnd/internal/netutil/udpflow"
 	"github.com/ovnd/ovnd/internal/netutil/udprelay"
 	"github.com/ovnd/ovnd/internal/stacklink"
 )
@@ -34,12 +33,12 @@ type forwarder struct {
 	stack *Stack
 	dial  func(ctx context.Context, network string, port uint16) (net.Conn, error)
 	tcp   *tcp.Forwarder
-	udp   *udp.Forwarder
-	flows *udprelay.Relay[flowKey, *flow]
+	flows *udprelay.Relay[flowKey, *udprelay.Flow]
 
 	conns     atomic.Int64
-	overLimit atomic.Uint64 // SYNs and datagrams refused by a limit
-	failed    atomic.Uint64 // SYNs and datagrams that the target did not take
+	overLimit atomic.Uint64  // SYNs and datagrams refused by a limit
+	failed    atomic.Uint64  // SYNs and datagrams that the target did not take
+	overflow  drops.Counters // answers that the kernel has dropped at the sockets of flows
 }
 
 // Forward serves all ports that have no listener. For each TCP connection and UDP flow it calls
@@ -47,8 +46,7 @@ type forwarder struct {
 // before its handshake completes. ctx is only for the dial. Call Forward at most once.
 func (s *Stack) Forward(dial func(ctx context.Context, network string, port uint16) (net.Conn, error)) {
 	f := &forwarder{stack: s, dial: dial}
-	f.flows = udprelay.New[flowKey, *flow](s.ctx, udpflow.Config[flowKey]{Limit: maxFlows}, nil)
-	f.udp = udp.NewForwarder(s.stack, f.handleUDP)
+	f.flows = udprelay.New[flowKey, *udprelay.Flow](s.ctx, flowLimits, &f.overflow)
 	f.tcp = tcp.NewForwarder(s.stack, stacklink.FirstReceiveBuffer, maxHandshakes, func(r *tcp.ForwarderRequest) {
 		if !s.start(func() { f.serveTCP(r) }) {
 			r.Complete(false)
@@ -92,11 +90,7 @@ func (s *Stack) stopForwarding() {
 func (f *forwarder) dialPort(ctx context.Context, network string, port uint16) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, forwardDialTimeout)
 	defer cancel()
-	c, err := f.dial(ctx, network, port)
-	if err != nil {
-		f.failed.Add(1)
-	}
-	return c, err
+	return f.dial(ctx, network, port)
 }
 
 func (f *forwarder) serveTCP(r *tcp.ForwarderRequest) {
@@ -108,6 +102,7 @@ func (f *forwarder) serveTCP(r *tcp.ForwarderRequest) {
 	}
 	target, err := f.dialPort(f.stack.ctx, "tcp", r.ID().LocalPort)
 	if err != nil {
+		f.failed.Add(1)
 		r.Complete(true)
 		return
 	}

@@ -64,6 +64,7 @@ type Stack struct {
 	addr      netip.Addr
 	link      *stacklink.Link
 	stack     *stack.Stack
+	udp       *stacklink.UDP
 	forwarder atomic.Pointer[forwarder]
 	foreign   atomic.Uint64 // dropped packets that were not for addr
 	unserved  atomic.Uint64 // datagrams for a port without a socket
@@ -92,6 +93,7 @@ func New(cfg Config) (*Stack, error) {
 		TransportProtocols: []stack.TransportProtocolFactory{tcp.NewProtocolCUBIC, udp.NewProtocol, icmp.NewProtocol4},
 		HandleLocal:        true,
 	})
+	s.udp = stacklink.NewUDP(s.stack, s.link, s.openFlowOf)
 	s.ctx, s.cancel = context.WithCancelCause(context.Background())
 	if err := s.configure(); err != nil {
 		s.Close()
@@ -107,12 +109,16 @@ func (s *Stack) configure() error {
 		return f != nil && f.tcp.HandlePacket(id, p)
 	})
 	s.stack.SetTransportProtocolHandler(udp.ProtocolNumber, func(id stack.TransportEndpointID, p *stack.PacketBuffer) bool {
-		f := s.forwarder.Load()
-		if f == nil {
+		d, done := s.udp.Handle(id, p)
+		switch f := s.forwarder.Load(); {
+		case done:
+		case f != nil:
+			f.handleUDP(d)
+		default:
 			s.unserved.Add(1)
 			return false
 		}
-		return f.udp.HandlePacket(id, p)
+		return true
 	})
 	if err := stacklink.ConfigureWith(s.stack, s.link, tcpBuffers); err != nil {
 		return err
@@ -144,6 +150,10 @@ func (s *Stack) Deliver(frame []byte, packets int) {
 			s.reopen(ip)
 		}
 	}
+	if taken, _ := s.udp.Enqueue(frame, packets); taken {
+		s.udp.Flush()
+		return
+	}
 	s.link.Deliver(frame, packets)
 }
 
@@ -162,6 +172,8 @@ func (s *Stack) Drops() map[string]uint64 {
 	if f := s.forwarder.Load(); f != nil {
 		drops["too_many_connections"] = f.overLimit.Load()
 		drops["forward_failed"] = f.failed.Load()
+		_, overflows := f.overflow.Counts()
+		drops["receive_buffer_full"] += overflows
 	}
 	maps.DeleteFunc(drops, func(_ string, n uint64) bool { return n == 0 })
 	return drops
@@ -190,7 +202,7 @@ func (s *Stack) Idle() bool {
 	s.mu.Lock()
 	open := len(s.sockets)
 	s.mu.Unlock()
-	return open == 0 && !slices.ContainsFunc(s.stack.RegisteredEndpoints(), awaitsFINAck)
+	return open == 0 && s.Forwarded() == 0 && !slices.ContainsFunc(s.stack.RegisteredEndpoints(), awaitsFINAck)
 }
 
 // Drain waits until the peers have acknowledged all that was written to connections which are
@@ -228,6 +240,7 @@ func (s *Stack) CloseWithError(cause error) {
 		for _, k := range sockets {
 			k.end(cause, k.ep.Abort)
 		}
+		s.udp.Close()
 		s.stopForwarding()
 		s.stack.Destroy()
 	})

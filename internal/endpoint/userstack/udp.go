@@ -9,6 +9,7 @@ import (
 	"gvisor.dev/gvisor/pkg/tcpip"
 	"gvisor.dev/gvisor/pkg/tcpip/transport/udp"
 
+	"github.com/ovnd/ovnd/internal/netutil/datagram"
 	"github.com/ovnd/ovnd/internal/stacklink"
 )
 
@@ -49,6 +50,31 @@ func (c *UDPConn) Redirect(to netip.AddrPort) error {
 	}
 	_ = c.ep.LastError() // discards ICMP errors of the previous peer
 	return nil
+}
+
+// End hands the flow of a connected socket over to a relay, which then moves its datagrams in batches and with their
+// marks. The End owns c, which only keeps the port. End returns nil if the relay has to use c itself.
+func (c *UDPConn) End() datagram.End {
+	if end := c.Flow(); end != nil {
+		return end
+	}
+	return nil
+}
+
+// Flow is End with the type of its result.
+func (c *UDPConn) Flow() *stacklink.UDPConn {
+	remote, terr := c.ep.GetRemoteAddress()
+	if terr != nil || addrPortOf(remote).Addr() == c.stack.addr { // only gVisor has a loopback
+		return nil
+	}
+	flow, err := c.stack.udp.Dial(c.local.(*net.UDPAddr).AddrPort(), addrPortOf(remote))
+	if err != nil {
+		return nil
+	}
+	const discardPort = 9
+	_ = c.Redirect(netip.AddrPortFrom(c.stack.addr, discardPort)) // or gVisor would keep the peer's reassembled datagrams for c
+	flow.WhenClosed(func() { _ = c.Close() })
+	return flow
 }
 
 // Read implements [net.Conn].

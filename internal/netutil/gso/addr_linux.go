@@ -12,6 +12,14 @@ import (
 // families takes IPv4 as it is.
 type Addr struct {
 	raw unix.RawSockaddrInet6 // holds a RawSockaddrInet4 for IPv4
+	// source is the local address to send from. The zero value leaves the choice to the system.
+	source Source
+}
+
+// From returns the address with a source, which has to be of the same family.
+func (a Addr) From(source Source) Addr {
+	a.source = source
+	return a
 }
 
 // AddrOf converts an address.

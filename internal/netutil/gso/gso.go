@@ -5,10 +5,17 @@ package gso
 
 import (
 	"errors"
+	"net/netip"
 	"slices"
 	"sync/atomic"
 	"syscall"
 )
+
+// A Source is an address of the machine and, for link-local addresses, the index of its interface.
+type Source struct {
+	Addr netip.Addr
+	Zone uint32
+}
 
 // MaxBatch is the number of runs that one system call sends.
 const MaxBatch = 16

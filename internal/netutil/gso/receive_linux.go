@@ -20,7 +20,7 @@ const (
 	messageRoom   = 1 << 16
 	messageStride = messageRoom + 192
 
-	controlRoom = 64 // for UDP_GRO and the ECN field
+	controlRoom = 128 // for UDP_GRO, the TOS byte, and the packet information of both families
 )
 
 // EnableGRO makes a socket receive runs. Before Linux 5.0 datagrams arrive one at a time.
@@ -37,8 +37,10 @@ type Message struct {
 	Port      uint16 // of From
 	Data      []byte
 	SegSize   int
+	TOS       uint8 // DSCP and ECN
 	ECN       uint8
-	Truncated bool // Data is incomplete
+	To        Source // if the socket asks for packet information
+	Truncated bool   // Data is incomplete
 }
 
 // mmsghdr is struct mmsghdr of recvmmsg(2) and sendmmsg(2).
@@ -85,6 +87,9 @@ func (r *Reader) For(fd int) *Reader {
 	return &other
 }
 
+// SetFD makes r read another socket.
+func (r *Reader) SetFD(fd int) { r.fd = fd }
+
 // Read receives at most limit messages without waiting, and returns their number. The error is
 // [unix.EAGAIN] if none are waiting. Others are temporary, for example an ICMP error.
 func (r *Reader) Read(limit int) (int, error) {
@@ -115,6 +120,7 @@ func (r *Reader) Message(i int) Message {
 	m := Message{Data: r.buf[i*messageStride:][:h.len], SegSize: int(h.len), Truncated: h.hdr.Flags&unix.MSG_TRUNC != 0}
 	m.From, m.Port = s.from.get()
 	m.readControl(s.control[:h.hdr.Controllen])
+	m.ECN = m.TOS & 3
 	return m
 }
 
@@ -134,9 +140,16 @@ func (m *Message) readControl(b []byte) {
 				m.SegSize = size
 			}
 		case h.Level == unix.SOL_IP && h.Type == unix.IP_TOS && len(data) >= 1:
-			m.ECN = data[0] & 3
+			m.TOS = data[0]
 		case h.Level == unix.SOL_IPV6 && h.Type == unix.IPV6_TCLASS && len(data) >= 4:
-			m.ECN = uint8(binary.NativeEndian.Uint32(data)) & 3
+			m.TOS = uint8(binary.NativeEndian.Uint32(data))
+		case h.Level == unix.SOL_IP && h.Type == unix.IP_PKTINFO && len(data) >= unix.SizeofInet4Pktinfo:
+			m.To.Addr = netip.AddrFrom4([4]byte(data[4:])) // ipi_spec_dst, which is no broadcast address
+		case h.Level == unix.SOL_IPV6 && h.Type == unix.IPV6_PKTINFO && len(data) >= unix.SizeofInet6Pktinfo && m.From.Is6():
+			m.To.Addr = netip.AddrFrom16([16]byte(data))
+			if m.To.Addr.IsLinkLocalUnicast() || m.From.IsLinkLocalUnicast() {
+				m.To.Zone = binary.NativeEndian.Uint32(data[16:])
+			}
 		}
 		b = b[min(unix.CmsgSpace(len(data)), len(b)):]
 	}

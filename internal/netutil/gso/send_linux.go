@@ -19,11 +19,11 @@ type Batch struct {
 	slots   [MaxBatch]slot
 }
 
-// Set makes header i send a run, and returns it for sendmsg(2). to is nil for a connected socket. ecn
-// is the ECN field of the IP header, and needs to. The header refers to run and to.
-func (b *Batch) Set(i int, to *Addr, run []byte, segSize int, ecn uint8) *unix.Msghdr {
+// Set makes header i send a run, and returns it for sendmsg(2). to is nil for a connected socket. tos
+// has DSCP and ECN for the IP header, and needs to. The header refers to run and to.
+func (b *Batch) Set(i int, to *Addr, run []byte, segSize int, tos uint8) *unix.Msghdr {
 	h, s := &b.headers[i].hdr, &b.slots[i]
-	s.iov.Base = &run[0]
+	s.iov.Base = unsafe.SliceData(run)
 	s.iov.SetLen(len(run))
 	*h = unix.Msghdr{Iov: &s.iov, Iovlen: 1}
 	if to != nil {
@@ -32,14 +32,28 @@ func (b *Batch) Set(i int, to *Addr, run []byte, segSize int, ecn uint8) *unix.M
 	if segSize < len(run) {
 		binary.NativeEndian.PutUint16(s.addControl(h, unix.IPPROTO_UDP, unix.UDP_SEGMENT, 2), uint16(segSize))
 	}
-	if ecn != 0 {
+	if tos != 0 {
 		level, kind := int32(unix.SOL_IPV6), int32(unix.IPV6_TCLASS)
 		if to.is4() {
 			level, kind = unix.SOL_IP, unix.IP_TOS
 		}
-		binary.NativeEndian.PutUint32(s.addControl(h, level, kind, 4), uint32(ecn))
+		binary.NativeEndian.PutUint32(s.addControl(h, level, kind, 4), uint32(tos))
+	}
+	if to != nil && to.source.Addr.IsValid() {
+		s.addSource(h, to.source)
 	}
 	return h
+}
+
+// addSource appends the packet information that sets a datagram's source: see ip(7) and RFC 3542 §6.1.
+func (s *slot) addSource(h *unix.Msghdr, from Source) {
+	if from.Addr.Is4() {
+		info := s.addControl(h, unix.SOL_IP, unix.IP_PKTINFO, unix.SizeofInet4Pktinfo)
+		*(*unix.Inet4Pktinfo)(unsafe.Pointer(&info[0])) = unix.Inet4Pktinfo{Spec_dst: from.Addr.As4()}
+		return
+	}
+	info := s.addControl(h, unix.SOL_IPV6, unix.IPV6_PKTINFO, unix.SizeofInet6Pktinfo)
+	*(*unix.Inet6Pktinfo)(unsafe.Pointer(&info[0])) = unix.Inet6Pktinfo{Addr: from.Addr.As16(), Ifindex: from.Zone}
 }
 
 // addControl appends a control message to h, and returns its size bytes of data.

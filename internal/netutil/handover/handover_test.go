@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/ovnd/ovnd/internal/netutil/datagram"
 )
 
 func must[T any](v T, err error) T {
@@ -31,7 +33,7 @@ func freePort() netip.AddrPort {
 func TestHandover(t *testing.T) {
 	dir, lc := t.TempDir(), net.ListenConfig{KeepAlive: -1}
 	at := freePort()
-	tcp, udp := must(ListenTCP(lc, "tcp4", at)), must(ListenUDP("udp4", at))
+	tcp, udp := must(ListenTCP(lc, "tcp4", at)), must(ListenUDP(at, false))
 	gone := freePort()
 	unclaimed := must(ListenTCP(lc, "tcp4", gone))
 	stop := must(Serve(dir))
@@ -58,13 +60,17 @@ func TestHandover(t *testing.T) {
 			}
 		})
 	}
-	tcp, udp = must(ListenTCP(lc, "tcp4", at)), must(ListenUDP("udp4", at))
+	tcp, udp = must(ListenTCP(lc, "tcp4", at)), must(ListenUDP(at, false))
 	defer tcp.Close()
 	defer udp.Close()
-	_ = errors.Join(tcp.SetDeadline(time.Now().Add(time.Minute)), udp.SetDeadline(time.Now().Add(time.Minute)))
+	_ = tcp.SetDeadline(time.Now().Add(time.Minute))
 	conn := must(tcp.AcceptTCP())
 	defer conn.Close()
-	if n := must(udp.Read(make([]byte, 10))); n != len("early") {
+	sizes := make(chan int, 1)
+	if err := udp.Poll(func(_ *datagram.Batch, _ datagram.Route, r datagram.Run) { sizes <- len(r.Data) }); err != nil {
+		t.Fatal(err)
+	}
+	if n := <-sizes; n != len("early") {
 		t.Errorf("a datagram of %d bytes", n)
 	}
 	release()

@@ -1,6 +1,7 @@
 package handover
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -15,6 +16,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/ovnd/ovnd/internal/netutil/datagram"
 )
 
 const (
@@ -33,7 +36,7 @@ type address struct {
 	at  netip.AddrPort
 }
 
-// A socket is a [net.TCPListener] or a [net.UDPConn].
+// A socket is a [net.TCPListener] or a [datagram.Socket].
 type socket interface {
 	syscall.Conn
 	SetDeadline(time.Time) error
@@ -118,13 +121,15 @@ func ListenTCP(lc net.ListenConfig, network string, at netip.AddrPort) (*net.TCP
 	})
 }
 
-// ListenUDP is ListenTCP for UDP. While the socket is handed over, reads fail with [os.ErrDeadlineExceeded].
-func ListenUDP(network string, at netip.AddrPort) (*net.UDPConn, error) {
-	return listen[*net.UDPConn](address{udp: true, at: at}, func(inherited *os.File) (net.PacketConn, error) {
+// ListenUDP is ListenTCP for UDP, with the parameters of [datagram.Listen]. An inherited socket keeps its own
+// choice of dualStack. While the socket is handed over, it is not read.
+func ListenUDP(at netip.AddrPort, dualStack bool) (*datagram.Socket, error) {
+	return listen[*datagram.Socket](address{udp: true, at: at}, func(inherited *os.File) (s *datagram.Socket, err error) {
 		if inherited == nil {
-			return net.ListenUDP(network, net.UDPAddrFromAddrPort(at))
+			return datagram.Listen(at, dualStack)
 		}
-		return net.FilePacketConn(inherited)
+		closed := control(inherited, func(fd int) { s, err = datagram.Inherit(fd, at.Addr().Is6()) })
+		return s, cmp.Or(closed, err)
 	})
 }
 
@@ -152,9 +157,10 @@ func listen[S socket, Opened any](a address, open func(inherited *os.File) (Open
 // closePortLocked closes an inherited socket that has the port of a at all addresses, which keeps a from being
 // bound. It reports whether there was one.
 func (t *table) closePortLocked(a address) (found bool) {
-	for other, f := range t.inherited {
-		samePort := other.udp == a.udp && other.at.Port() == a.at.Port() && other.at.Addr().Is4() == a.at.Addr().Is4()
-		if samePort && other.at.Addr().IsUnspecified() {
+	for _, every := range []netip.Addr{netip.IPv4Unspecified(), netip.IPv6Unspecified()} {
+		other := address{a.udp, netip.AddrPortFrom(every, a.at.Port())}
+		f, ok := t.inherited[other]
+		if ok && (every.Is4() == a.at.Addr().Is4() || a.udp && every.Is6()) { // that of UDP may have both families
 			_ = f.Close()
 			delete(t.inherited, other)
 			found = true
@@ -189,8 +195,8 @@ func (t *table) handOver(conn *net.UnixConn) {
 		send(conn, f)
 	}
 	for _, s := range open {
-		setReadDeadline(s, time.Unix(1, 0))
-		defer setReadDeadline(s, time.Time{})
+		_ = s.SetDeadline(time.Unix(1, 0)) // it may be closed; the last answers of UDP still leave
+		defer s.SetDeadline(time.Time{})   //nolint:errcheck // likewise
 		send(conn, s)
 	}
 	if len(open) > 0 {
@@ -199,13 +205,4 @@ func (t *table) handOver(conn *net.UnixConn) {
 	finish(conn)
 	_ = conn.SetReadDeadline(time.Now().Add(maxPause))
 	_, _ = io.Copy(io.Discard, conn)
-}
-
-// setReadDeadline ignores a closed socket.
-func setReadDeadline(s socket, t time.Time) {
-	if udp, ok := s.(*net.UDPConn); ok {
-		_ = udp.SetReadDeadline(t) // the last answers still leave
-	} else {
-		_ = s.SetDeadline(t)
-	}
 }

@@ -2,7 +2,6 @@ package udprelay
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -10,14 +9,15 @@ import (
 	"sync/atomic"
 	"syscall"
 
-	"github.com/ovnd/ovnd/internal/netutil/drops"
-	"github.com/ovnd/ovnd/internal/netutil/lazyread"
+	"github.com/ovnd/ovnd/internal/netutil/datagram"
 	"github.com/ovnd/ovnd/internal/netutil/neterr"
 	"github.com/ovnd/ovnd/internal/netutil/udpflow"
 )
 
-// maxQueued is the number of datagrams that may wait while their destination is dialed.
-const maxQueued = 64
+// Limits of the bytes that wait for dials: of one flow, and of the process. A run counts as queueOverhead more.
+const maxQueued, maxAllQueued, queueOverhead = 1 << 20, 8 << 20, 256
+
+var allQueued atomic.Int64
 
 // ErrQueueFull means that too many datagrams wait for a dial.
 var ErrQueueFull = errors.New("the flow's queue is full")
@@ -25,231 +25,254 @@ var ErrQueueFull = errors.New("the flow's queue is full")
 // A Conn is a connected datagram socket. Write must not wait for long: the caller has other flows.
 type Conn = io.ReadWriteCloser
 
-// A Flow carries the datagrams between one port of a client and one destination. Its creator sets
-// Answer, and either Conn or both Dial and Lost. The flow owns the connection.
+// A mover is an End whose peer may ask for the flow to go elsewhere, as a task does that drains. Its Listen
+// may be called again.
+type mover interface{ ShouldMove(*udpflow.Exchange) bool }
+
+// A Flow carries the datagrams between one port of a client and one destination. Its creator sets Client, Lost and
+// AnswerLost, and either End or Dial. The flow owns the connection.
 type Flow struct {
 	udpflow.Activity
 
-	// Conn is the connection to the destination, if opening it takes no waiting.
-	Conn Conn
-	// Dial opens the connection on the flow's goroutine. Datagrams wait in a queue meanwhile.
+	// End is the connection to the destination, if opening it takes no waiting.
+	End datagram.End
+	// Dial opens the connection in a goroutine, and again if the flow moves. Datagrams wait in a queue meanwhile.
 	Dial func(context.Context) (Conn, error)
-	// Lost gets each queued datagram that could not be sent.
-	Lost func(datagram []byte, why error)
-	// Answer sends a datagram of the destination to the client. It must not keep the datagram.
-	Answer func(datagram []byte)
+	// Client sends the answers.
+	Client datagram.Sender
+	// Lost and AnswerLost get the datagrams that could not be sent to the destination and to the client.
+	Lost, AnswerLost func(r datagram.Run, why error)
+	// Count gets the size in bytes of the datagrams of both directions. It may be nil.
+	Count func(bytes int)
 	// Report gets the errors that are about no datagram at hand, such as ICMP errors. It may be nil.
 	Report func(error)
-	// Ended is called once, after the last Answer. It may be nil.
+	// Ended is called once, after the last dial has returned. It may be nil.
 	Ended func()
 	// Fragile ends the flow at its first error, so that the next one can choose another backend. Other
 	// flows keep their source port after "port unreachable" and "too big", as a NAT does.
 	Fragile bool
-	// Brief keeps the short timeout of an unanswered flow, which suits pings.
+	// Brief keeps the shorter timeout of an unanswered flow, which suits pings.
 	Brief bool
 	// Patient keeps the flow after all ICMP errors, as the probes of traceroute need. It may be set at any time.
 	Patient atomic.Bool
 
-	drops     *drops.Counters
-	remove    func()         // from the table
-	cancel    func()         // ends the dial; nil without one
-	dialing   sync.WaitGroup // until the queue is empty
-	connected atomic.Bool    // Conn is set, and the queue is empty
+	relay interface {
+		background(dial func())
+		watchSocket(syscall.Conn) (stop func())
+	}
+	remove func()          // from the table
+	ctx    context.Context // of dials; nil with End
+	cancel context.CancelFunc
 
-	mu      sync.Mutex
-	queue   [][]byte
-	unwatch func() // ends the counting of Conn's drops; nil: there is no Conn to close
-	err     error  // why the flow has ended
+	mu       sync.Mutex
+	end      datagram.End // nil until the first dial has returned, and while a later one runs
+	previous datagram.End // from before a move; its late answers still pass
+	unwatch  func()       // ends the counting of end's drops; may be nil
+	ready    bool         // end is set, and the queue is empty
+	dialing  bool
+	queue    []datagram.Run
+	queued   int   // its bytes
+	err      error // why the flow has ended
 }
 
 func (f *Flow) flow() *Flow { return f }
 
-// init returns the context for run.
-func (f *Flow) init(ctx context.Context, overflow *drops.Counters, remove func()) context.Context {
-	f.drops, f.remove = overflow, remove
-	if f.Conn != nil {
-		f.adopt(f.Conn)
-		f.connected.Store(true)
-		return ctx
+// start connects a new flow.
+func (f *Flow) start() {
+	if f.End != nil {
+		f.connected(f.End, nil)
+		return
 	}
-	f.dialing.Add(1)
-	ctx, f.cancel = context.WithCancel(ctx)
-	return ctx
-}
-
-// adopt makes c the flow's connection, or closes it if the flow has ended.
-func (f *Flow) adopt(c Conn) {
 	f.mu.Lock()
-	defer f.mu.Unlock()
-	f.Conn = c
-	if f.err != nil {
-		_ = c.Close()
-		return
+	ended := f.err
+	if ended == nil {
+		f.dialLocked()
 	}
-	f.unwatch = func() {}
-	if socket, ok := c.(syscall.Conn); ok {
-		f.unwatch = f.drops.WatchSocket(drops.SocketOverflow, socket)
+	f.mu.Unlock()
+	if ended != nil {
+		f.connected(nil, ended)
 	}
 }
 
-// Send sends or queues a client's datagram, and does not keep it. After an error the caller must count
-// it as dropped.
-func (f *Flow) Send(datagram []byte) error {
-	f.Sent()
-	if !f.connected.Load() {
-		if queued, err := f.enqueue(datagram); queued || err != nil {
-			return err
-		}
-	}
-	return f.write(datagram)
-}
-
-// SendFrom sends the datagrams of a client that has a socket of its own, until that is closed. They wait
-// there during the dial. Lost gets those that cannot be sent.
-func (f *Flow) SendFrom(client io.Reader) {
-	f.dialing.Wait()
-	if !f.connected.Load() {
-		return
-	}
-	in := lazyread.Datagrams(client)
-	defer in.Release()
-	for {
-		datagram, err := in.Next()
-		if isICMP(err) {
-			continue
-		}
+func (f *Flow) dialLocked() {
+	f.dialing = true
+	f.relay.background(func() {
+		c, err := f.Dial(f.ctx)
 		if err != nil {
+			f.connected(nil, err)
 			return
 		}
-		if err := f.Send(datagram); err != nil {
-			f.Lost(datagram, err)
-		}
-	}
+		f.connected(datagram.EndOf(c), nil)
+	})
 }
 
-// enqueue returns false and no error if the flow has just connected.
-func (f *Flow) enqueue(datagram []byte) (queued bool, err error) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	switch {
-	case f.err != nil, f.connected.Load():
-		return false, f.err
-	case len(f.queue) == maxQueued:
-		return false, ErrQueueFull
+// connected takes the result of a dial, and empties the queue.
+func (f *Flow) connected(end datagram.End, err error) {
+	if err != nil {
+		f.finish(err)
+	} else if f.adopt(end) {
+		end.Listen(answers{f})
 	}
-	f.queue = append(f.queue, bytes.Clone(datagram))
-	return true, nil
-}
-
-// write tries twice, because a socket reports an ICMP error about an earlier datagram instead of
-// sending the next one.
-func (f *Flow) write(datagram []byte) error {
-	_, earlier := f.Conn.Write(datagram)
-	if earlier == nil {
-		return nil
-	}
-	if f.Fragile {
-		f.Close()
-		return earlier
-	}
-	_, err := f.Conn.Write(datagram)
-	if err == nil {
-		f.report(earlier)
-	}
-	return err
-}
-
-func (f *Flow) report(err error) {
-	if f.Report != nil {
-		f.Report(err)
-	}
-}
-
-// run forwards answers until the flow is closed or fails.
-func (f *Flow) run(ctx context.Context) {
-	if !f.connected.Load() && !f.connect(ctx) {
-		return
-	}
-	in := lazyread.Datagrams(f.Conn)
-	defer in.Release()
-	for {
-		datagram, err := in.Next()
-		if err != nil {
-			f.report(err)
-			if f.Fragile || !isICMP(err) && !f.isPatientWith(err) {
-				return
-			}
-			continue
-		}
-		if f.Brief {
-			f.Sent()
-		} else {
-			f.Received()
-		}
-		f.Answer(datagram)
-	}
-}
-
-func (f *Flow) isPatientWith(err error) bool {
-	return f.Patient.Load() && (neterr.Is(err, syscall.EHOSTUNREACH) || neterr.Is(err, syscall.ENETUNREACH))
-}
-
-// isICMP reports whether err is an ICMP error about one datagram, after which others may pass.
-func isICMP(err error) bool {
-	if err == nil {
-		return false
-	}
-	return neterr.Is(err, syscall.ECONNREFUSED) || neterr.Is(err, syscall.EMSGSIZE)
-}
-
-// connect dials, and empties the queue. It reports whether the flow goes on.
-func (f *Flow) connect(ctx context.Context) bool {
-	defer f.dialing.Done()
-	if c, err := f.Dial(ctx); err == nil {
-		f.adopt(c)
-	} else {
-		f.end(err)
-	}
+	var out datagram.Batch
 	for {
 		queue, ended := f.takeQueue()
 		if len(queue) == 0 {
-			return ended == nil
+			return
 		}
-		for _, datagram := range queue {
-			err := ended
-			if err == nil {
-				err = f.write(datagram)
-			}
-			if err != nil {
-				f.Lost(datagram, err)
+		for _, r := range queue {
+			if ended != nil {
+				f.Lost(r, ended)
+			} else {
+				out.Add(end, r, f.Lost)
 			}
 		}
+		out.Flush()
 	}
 }
 
-// takeQueue empties the queue. If it was empty, later datagrams pass it by.
-func (f *Flow) takeQueue() (queue [][]byte, ended error) {
+// adopt makes end the flow's connection. If the flow has ended, it closes end and returns false.
+func (f *Flow) adopt(end datagram.End) bool {
+	var unwatch func()
+	if socket, ok := end.(syscall.Conn); ok {
+		unwatch = f.relay.watchSocket(socket)
+	}
 	f.mu.Lock()
-	defer f.mu.Unlock()
-	queue, f.queue = f.queue, nil
-	f.connected.Store(len(queue) == 0 && f.err == nil)
-	return queue, f.err
+	isOpen := f.err == nil
+	if isOpen {
+		f.end, f.unwatch = end, unwatch
+	}
+	f.mu.Unlock()
+	if !isOpen {
+		closeEnd(end, unwatch)
+	}
+	return isOpen
 }
 
-// Close ends the flow, and removes it from its table. It implements [udpflow.Flow].
-func (f *Flow) Close() { f.end(udpflow.ErrClosed) }
+// takeQueue empties the queue. If it was empty, the dial is over, and later datagrams pass it by.
+func (f *Flow) takeQueue() (queue []datagram.Run, ended error) {
+	f.mu.Lock()
+	queue, ended = f.queue, f.err
+	allQueued.Add(-int64(f.queued))
+	f.queue, f.queued = nil, 0
+	isLast := len(queue) == 0 && f.dialing && ended != nil
+	if len(queue) == 0 {
+		f.ready, f.dialing = ended == nil, false
+	}
+	f.mu.Unlock()
+	if isLast && f.Ended != nil {
+		f.Ended()
+	}
+	return queue, ended
+}
 
-func (f *Flow) end(why error) {
+// Receive implements [datagram.Receiver], for the client's datagrams.
+func (f *Flow) Receive(out *datagram.Batch, r datagram.Run) {
+	f.SentRun(r.Count())
+	if f.Count != nil {
+		f.Count(len(r.Data))
+	}
+	switch end, err := f.endFor(r); {
+	case err != nil:
+		f.Lost(r, err)
+	case end != nil:
+		out.Add(end, r, f.Lost)
+	}
+}
+
+// endFor returns the connection for a client's run, or queues the run and returns nil.
+func (f *Flow) endFor(r datagram.Run) (datagram.End, error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.err != nil {
+		return nil, f.err
+	}
+	if f.ready {
+		if m, ok := f.end.(mover); !ok || !m.ShouldMove(&f.Exchange) {
+			return f.end, nil
+		}
+		f.moveLocked()
+	}
+	size := len(r.Data) + queueOverhead
+	if f.queued+size > maxQueued || allQueued.Load()+int64(size) > maxAllQueued {
+		return nil, ErrQueueFull
+	}
+	allQueued.Add(int64(size))
+	r.Data = bytes.Clone(r.Data)
+	f.queue, f.queued = append(f.queue, r), f.queued+size
+	return nil, nil
+}
+
+// moveLocked dials again. The present connection stays open for late answers, until its peer or the flow ends.
+func (f *Flow) moveLocked() {
+	f.end.Listen(lateAnswers{answers{f}})
+	if f.previous != nil {
+		_ = f.previous.Close()
+	}
+	f.previous, f.end, f.ready = f.end, nil, false
+	f.dialLocked()
+}
+
+// answers is the listener of a flow's connection.
+type answers struct{ f *Flow }
+
+func (a answers) Receive(out *datagram.Batch, r datagram.Run) {
+	f := a.f
+	if f.Brief {
+		f.Sent()
+	} else {
+		f.ReceivedRun(r.Count())
+	}
+	if f.Count != nil {
+		f.Count(len(r.Data))
+	}
+	out.Add(f.Client, r, f.AnswerLost)
+}
+
+func (a answers) Fail(err error) {
+	f := a.f
+	if f.Report != nil {
+		f.Report(err)
+	}
+	isTolerated := f.Patient.Load() && (neterr.Is(err, syscall.EHOSTUNREACH) || neterr.Is(err, syscall.ENETUNREACH))
+	if f.Fragile || !datagram.IsICMP(err) && !isTolerated {
+		f.finish(err)
+	}
+}
+
+// lateAnswers is the listener of the connection from before a move, whose errors are of no concern.
+type lateAnswers struct{ answers }
+
+func (lateAnswers) Fail(error) {}
+
+// Close ends the flow, and removes it from its table. It implements [udpflow.Flow].
+func (f *Flow) Close() { f.finish(udpflow.ErrClosed) }
+
+func (f *Flow) finish(why error) {
 	f.remove()
+	f.mu.Lock()
+	if f.err != nil {
+		f.mu.Unlock()
+		return
+	}
+	f.err = why
+	end, previous, unwatch, dialing := f.end, f.previous, f.unwatch, f.dialing
+	f.mu.Unlock()
 	if f.cancel != nil {
 		f.cancel()
 	}
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	f.err = cmp.Or(f.err, why)
-	if f.unwatch != nil {
-		f.unwatch()
-		f.unwatch = nil
-		_ = f.Conn.Close()
+	closeEnd(end, unwatch)
+	closeEnd(previous, nil)
+	if !dialing && f.Ended != nil { // else takeQueue calls it
+		f.Ended()
+	}
+}
+
+// closeEnd calls unwatch, and closes end. Both may be nil.
+func closeEnd(end datagram.End, unwatch func()) {
+	if unwatch != nil {
+		unwatch()
+	}
+	if end != nil {
+		_ = end.Close()
 	}
 }

@@ -1,6 +1,7 @@
 package udprelay
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"net"
@@ -9,6 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/ovnd/ovnd/internal/netutil/datagram"
 	"github.com/ovnd/ovnd/internal/netutil/udpflow"
 )
 
@@ -60,15 +62,22 @@ func TestQueue(t *testing.T) {
 			c, dialed, lost := newFakeConn(), make(chan error), 0
 			f := &Flow{
 				Dial: func(context.Context) (Conn, error) { return c, <-dialed },
-				Lost: func([]byte, error) { lost++ },
+				Lost: func(r datagram.Run, _ error) { lost += r.Count() },
 			}
 			r := start(t, f)
-			for i := range maxQueued + 1 {
-				if err := f.Send([]byte{byte(i)}); errors.Is(err, ErrQueueFull) != (i == maxQueued) {
-					t.Errorf("datagram %d: %v", i, err)
+			const size, room = maxQueued/64 - queueOverhead, 64
+			send := func(i byte) (isLost bool) {
+				before := lost
+				datagram.Deliver(f, datagram.One(bytes.Repeat([]byte{i}, size)))
+				isLost, lost = lost > before, before
+				return isLost
+			}
+			for i := range byte(room + 1) {
+				if send(i) != (i == room) {
+					t.Errorf("datagram %d is lost: %t", i, i != room)
 				}
 			}
-			wantLost, wantFlows := maxQueued, 0
+			wantLost, wantFlows := room, 0
 			switch outcome {
 			case "connects":
 				wantLost, wantFlows = 0, 1
@@ -79,11 +88,11 @@ func TestQueue(t *testing.T) {
 			}
 			close(dialed)
 			synctest.Wait()
-			if lost != wantLost || len(c.got) != maxQueued-wantLost || r.Len() != wantFlows {
+			if lost != wantLost || len(c.got) != room-wantLost || r.Len() != wantFlows || allQueued.Load() != 0 {
 				t.Errorf("the dial %s: %d datagrams lost, %d arrived, %d flows", outcome, lost, len(c.got), r.Len())
 			}
-			if err := f.Send([]byte{maxQueued}); (err == nil) != (wantFlows == 1) {
-				t.Errorf("the dial %s: a later datagram: %v", outcome, err)
+			if send(room) != (wantFlows == 0) {
+				t.Errorf("the dial %s: a later datagram is lost: %t", outcome, wantFlows != 0)
 			}
 			for i, b := range c.got {
 				if int(b) != i {
@@ -100,12 +109,12 @@ func TestICMPErrors(t *testing.T) {
 		for _, test := range []struct{ fragile, byWrite bool }{{false, false}, {false, true}, {true, false}, {true, true}} {
 			synctest.Test(t, func(t *testing.T) {
 				c, reports := newFakeConn(), make(chan error, 2)
-				f := &Flow{Conn: c, Fragile: test.fragile, Report: func(err error) { reports <- err }}
+				f := &Flow{End: datagram.EndOf(c), Fragile: test.fragile, Report: func(err error) { reports <- err }}
 				r := start(t, f)
 				if test.byWrite {
 					c.writeErr = icmp
-					if err := f.Send([]byte{1}); (err != nil) != test.fragile {
-						t.Errorf("%v, %+v: Send returned %v", icmp, test, err)
+					if datagram.Deliver(f, datagram.One([]byte{1})); len(c.got) != 1 {
+						t.Errorf("%v, %+v: the datagram after the error was not sent", icmp, test)
 					}
 				} else {
 					c.reads <- icmp
@@ -124,10 +133,10 @@ func TestICMPErrors(t *testing.T) {
 
 // The relay expires its flows: an answered one later than a brief one.
 func TestExpiry(t *testing.T) {
-	for brief, want := range map[bool]time.Duration{true: 30 * time.Second, false: 3 * time.Minute} {
+	for brief, want := range map[bool]time.Duration{true: 2 * time.Minute, false: 3 * time.Minute} {
 		synctest.Test(t, func(t *testing.T) {
 			c, ended, begin := newFakeConn(), make(chan struct{}), time.Now()
-			start(t, &Flow{Conn: c, Brief: brief, Answer: func([]byte) {}, Ended: func() { close(ended) }})
+			start(t, &Flow{End: datagram.EndOf(c), Brief: brief, Client: datagram.EndOf(newFakeConn()), Ended: func() { close(ended) }})
 			c.reads <- nil
 			<-ended
 			if took := time.Since(begin); took < want || took > want+2*time.Second {

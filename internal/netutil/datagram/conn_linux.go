@@ -1,0 +1,116 @@
+package datagram
+
+import (
+	"io"
+	"net"
+	"net/netip"
+	"slices"
+	"sync"
+	"unsafe"
+
+	"golang.org/x/sys/unix"
+)
+
+// A Conn is the socket of one flow. It implements [End].
+type Conn struct {
+	*Socket
+	*peer
+	local netip.AddrPort
+	// loose means that the socket is not connected, and takes answers from two addresses.
+	loose bool
+}
+
+// conns has the open Conns of UDP by their local port.
+var conns = struct {
+	sync.Mutex
+	byPort map[uint16][]*Conn
+}{byPort: make(map[uint16][]*Conn)}
+
+// NewConn returns the Conn that owns fd, which is a blocking UDP or ping socket, connected to an address.
+func NewConn(fd int, to netip.AddrPort, isUDP bool) *Conn { return newConn(fileOf(fd), to, isUDP) }
+
+func socketEnd(c io.ReadWriteCloser) End {
+	if udp, ok := c.(*net.UDPConn); ok {
+		if to, ok := udp.RemoteAddr().(*net.UDPAddr); ok && to.Zone == "" {
+			return newConn(udp, to.AddrPort(), true)
+		}
+	}
+	return nil
+}
+
+func newConn(f file, to netip.AddrPort, isUDP bool) *Conn {
+	to = netip.AddrPortFrom(to.Addr().Unmap(), to.Port())
+	s := newSocket(f, to.Addr().Is6(), isUDP)
+	c := &Conn{Socket: s, peer: s.peer(Route{Peer: to})}
+	if !isUDP {
+		return c
+	}
+	if c.local = s.LocalAddr(); to.Addr().IsLoopback() && !c.local.Addr().IsLoopback() {
+		c.loosen()
+	}
+	conns.Lock()
+	defer conns.Unlock()
+	conns.byPort[c.local.Port()] = append(conns.byPort[c.local.Port()], c)
+	return c
+}
+
+// loosen disconnects a socket that leads from another address of the machine to loopback, as a sidecar's does. A server
+// that listens on all addresses answers from the client's address then, and a connected socket would drop that.
+func (c *Conn) loosen() {
+	c.loose = true
+	c.Control(func(fd int) { // if one of these fails, so does the first send
+		disconnect(fd)
+		_, addr := Sockaddr(netip.AddrPortFrom(c.local.Addr(), 0)) // the socket has lost its port
+		_ = unix.Bind(fd, addr)
+		_ = unix.SetsockoptInt(fd, unix.IPPROTO_IP, unix.IP_RECVERR, 1) // ICMP errors, although it is not connected
+		_ = unix.SetsockoptInt(fd, unix.IPPROTO_IPV6, unix.IPV6_RECVERR, 1)
+	})
+	c.local = c.LocalAddr()
+}
+
+func disconnect(fd int) {
+	unspecified := unix.RawSockaddr{Family: unix.AF_UNSPEC}
+	_, _, _ = unix.Syscall(unix.SYS_CONNECT, uintptr(fd), uintptr(unsafe.Pointer(&unspecified)), unsafe.Sizeof(unspecified))
+}
+
+// Listen implements [End].
+func (c *Conn) Listen(l Listener) {
+	c.listener = l
+	err := c.Poll(func(out *Batch, from Route, r Run) {
+		if !c.loose || from.Peer == c.route.Peer || from.Peer == netip.AddrPortFrom(c.local.Addr(), c.route.Peer.Port()) {
+			l.Receive(out, r)
+		}
+	})
+	if err != nil {
+		l.Fail(err)
+	}
+}
+
+// Close implements [End].
+func (c *Conn) Close() error {
+	conns.Lock()
+	port := c.local.Port()
+	if conns.byPort[port] = slices.DeleteFunc(conns.byPort[port], func(o *Conn) bool { return o == c }); len(conns.byPort[port]) == 0 {
+		delete(conns.byPort, port)
+	}
+	conns.Unlock()
+	return c.Socket.Close()
+}
+
+// ReleasePort ends the flows whose sockets have a local port, so that it can be published. Their next datagrams get
+// other ports. It reports whether there was such a flow.
+func ReleasePort(port uint16) bool {
+	conns.Lock()
+	found := slices.Clone(conns.byPort[port])
+	conns.Unlock()
+	for _, c := range found {
+		c.mu.RLock()
+		isListening := c.handle != nil
+		c.mu.RUnlock()
+		if isListening {
+			c.listener.Fail(net.ErrClosed)
+		}
+		_ = c.Close()
+	}
+	return len(found) > 0
+}

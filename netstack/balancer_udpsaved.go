@@ -1,0 +1,119 @@
+package netstack
+
+import (
+	"net/netip"
+	"sync"
+	"time"
+
+	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/netutil/datagram"
+	"github.com/ovnd/ovnd/internal/packet/flowfile"
+)
+
+const (
+	// backendWait is how long a saved flow waits for gossip to announce its backend. Then it takes another one.
+	backendWait = 10 * time.Second
+	// savedLife is how long a saved flow waits for its client, as long as an idle flow lives.
+	savedLife = 3 * time.Minute
+)
+
+// savedFlows keeps a balancer's UDP flows in the flow file, and has those of the previous process. A game or a call
+// has its state in one task, which knows the client by its source port. And UDP has no reset to tell the client.
+type savedFlows struct {
+	file   *flowfile.File // may be nil
+	owner  uint64
+	loaded time.Time
+
+	mu       sync.Mutex
+	previous map[uint16]map[flowKey]flowfile.Flow // by the port to which the client sends; until they are resumed
+}
+
+func (s *savedFlows) load(file *flowfile.File, network string) {
+	s.file, s.owner, s.loaded = file, flowfile.OwnerOf("balancer of "+network), time.Now()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.previous = make(map[uint16]map[flowKey]flowfile.Flow)
+	for _, f := range file.Take(s.owner) {
+		port := f.Service.Port()
+		if s.previous[port] == nil {
+			s.previous[port] = make(map[flowKey]flowfile.Flow)
+		}
+		s.previous[port][flowKey{f.Client, f.Service}] = f
+	}
+}
+
+// add saves a flow until the file's Remove is called with id.
+func (s *savedFlows) add(id any, key flowKey, toVIP bool, backend netip.Addr, sourcePort uint16) {
+	s.file.Add(id, flowfile.Flow{
+		Owner: s.owner, Protocol: encap.ProtocolUDP, ToVIP: toVIP, Client: key.client, Service: key.vip, Backend: backend, SourcePort: sourcePort,
+	})
+}
+
+// resume makes a selection begin with the backend that a flow had in the previous process, and returns its source
+// port, or 0 for a new flow. ok is false if the flow has to wait for its backend.
+func (s *savedFlows) resume(key flowKey, a *selection) (sourcePort uint16, ok bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	f, found := s.previous[key.vip.Port()][key]
+	if !found {
+		return 0, true
+	}
+	bk := a.from.at(f.Backend)
+	if bk == nil && time.Since(s.loaded) < backendWait {
+		return 0, false
+	}
+	delete(s.previous[key.vip.Port()], key)
+	a.first = bk
+	return f.SourcePort, true
+}
+
+// routes returns the clients that a published port had in the previous process.
+func (s *savedFlows) routes(port uint16) (routes []datagram.Route) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, f := range s.previous[port] {
+		if !f.ToVIP && !f.Client.Addr().IsLinkLocalUnicast() { // the file lacks the zone
+			r := datagram.Route{Peer: f.Client}
+			r.Local.Addr = f.Service.Addr()
+			routes = append(routes, r)
+		}
+	}
+	return routes
+}
+
+func (s *savedFlows) expire(now time.Time) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if now.Sub(s.loaded) > savedLife {
+		s.previous = nil
+	}
+}
+
+// resumeProxied opens the saved flows to proxied VIPs whose backends are known, because these may send first.
+func (b *Balancer) resumeProxied() {
+	var keys []flowKey
+	b.saved.mu.Lock()
+	for _, flows := range b.saved.previous {
+		for key, f := range flows {
+			if f.ToVIP {
+				keys = append(keys, key)
+			}
+		}
+	}
+	b.saved.mu.Unlock()
+	for _, key := range keys {
+		_, _ = b.openFlow(key) // the next update or datagram tries again
+	}
+}
+
+// at returns the backend with an address, or nil.
+func (s *backendSet) at(addr netip.Addr) *backend {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, bk := range s.known {
+		if bk.addr == addr {
+			return bk
+		}
+	}
+	return nil
+}
