@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/internal/endpoint/userstack"
+	"github.com/ovnd/ovnd/internal/model/balance"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/netutil/datagram"
 	"github.com/ovnd/ovnd/internal/netutil/neterr"
@@ -135,18 +136,28 @@ func (c *vipConn) Write(b []byte) (int, error) {
 	return c.UDPConn.Write(b)
 }
 
-// End is [userstack.UDPConn.End] for a flow that moves when its backend drains. The relay then dials again.
+// End is [userstack.UDPConn.End] for a flow that moves as on a node: the relay then dials again.
 func (c *vipConn) End() datagram.End {
 	flow := c.Flow()
 	if flow == nil {
 		return nil
 	}
 	backend := flow.RemoteAddr().(*net.UDPAddr).AddrPort().Addr()
-	flow.Moves = func(*udpflow.Exchange) bool {
-		ready, err := c.stacks.backends(c.target)
-		return err == nil && !hasBackend(ready, backend)
-	}
+	flow.Moves = func(e *udpflow.Exchange) bool { return c.stacks.releases(c.target, backend, e) }
 	return flow
+}
+
+// releases reports whether a flow to t has to leave its backend for another one. A session stays while that drains.
+func (s *Stacks) releases(t vipPort, backend netip.Addr, flow *udpflow.Exchange) bool {
+	snap := s.link.Store().Load(t.networkID)
+	if snap == nil {
+		return false
+	}
+	service := snap.VIPs.At(t.vip.Addr())
+	if service == nil || len(service.Backends) == 0 || hasBackend(service.Backends, backend) {
+		return false
+	}
+	return !hasBackend(service.Draining, backend) || !flow.IsSession(balance.Mode(service.Backends) == directory.BalanceClient)
 }
 
 func (c *vipConn) follow() error {

@@ -6,7 +6,6 @@ import (
 	"net/netip"
 	"slices"
 	"sync"
-	"unsafe"
 
 	"golang.org/x/sys/unix"
 )
@@ -54,23 +53,20 @@ func newConn(f file, to netip.AddrPort, isUDP bool) *Conn {
 	return c
 }
 
-// loosen disconnects a socket that leads from another address of the machine to loopback, as a sidecar's does. A server
-// that listens on all addresses answers from the client's address then, and a connected socket would drop that.
+// loosen replaces a socket that leads from another address of the machine to loopback, as a sidecar's does, by one that
+// is not connected. A server that listens on all addresses answers from the client's address then, and a connected
+// socket would drop that. Disconnecting is not enough, because IPv6 keeps the peer's address.
 func (c *Conn) loosen() {
-	c.loose = true
-	c.Control(func(fd int) { // if one of these fails, so does the first send
-		disconnect(fd)
-		_, addr := Sockaddr(netip.AddrPortFrom(c.local.Addr(), 0)) // the socket has lost its port
-		_ = unix.Bind(fd, addr)
-		_ = unix.SetsockoptInt(fd, unix.IPPROTO_IP, unix.IP_RECVERR, 1) // ICMP errors, although it is not connected
+	s, err := Listen(netip.AddrPortFrom(c.local.Addr(), 0), false)
+	if err != nil {
+		return // other servers' answers still pass
+	}
+	s.Control(func(fd int) { // for ICMP errors, although it is not connected; one of the two fails
+		_ = unix.SetsockoptInt(fd, unix.IPPROTO_IP, unix.IP_RECVERR, 1)
 		_ = unix.SetsockoptInt(fd, unix.IPPROTO_IPV6, unix.IPV6_RECVERR, 1)
 	})
-	c.local = c.LocalAddr()
-}
-
-func disconnect(fd int) {
-	unspecified := unix.RawSockaddr{Family: unix.AF_UNSPEC}
-	_, _, _ = unix.Syscall(unix.SYS_CONNECT, uintptr(fd), uintptr(unsafe.Pointer(&unspecified)), unsafe.Sizeof(unspecified))
+	_ = c.Socket.Close()
+	c.Socket, c.peer, c.local, c.loose = s, s.peer(c.route), s.LocalAddr(), true
 }
 
 // Listen implements [End].

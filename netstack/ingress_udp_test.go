@@ -1,0 +1,248 @@
+package netstack
+
+import (
+	"fmt"
+	"log/slog"
+	"net"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/vishvananda/netlink"
+	"gvisor.dev/gvisor/pkg/tcpip/adapters/gonet"
+
+	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/packet/flowfile"
+	"github.com/ovnd/ovnd/internal/stacklink"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
+)
+
+// listenUDP opens a socket that the test reads and writes itself.
+func listenUDP(t *testing.T, h *host, port uint16) *gonet.UDPConn {
+	t.Helper()
+	c, err := gonet.DialUDP(h.Stack, new(h.full(port)), nil, h.protocol())
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { c.Close() })
+	return c
+}
+
+// expectFrom reads a datagram, and returns its sender.
+func expectFrom(t *testing.T, c net.PacketConn, want string) net.Addr {
+	t.Helper()
+	b := make([]byte, 100)
+	_ = c.SetReadDeadline(time.Now().Add(testTimeout))
+	n, from, err := c.ReadFrom(b)
+	if err != nil || string(b[:n]) != want {
+		t.Fatalf("got %q, %v; want %q", b[:n], err, want)
+	}
+	return from
+}
+
+// balancedWays open a flow to port 53 of the backends, after the next call of update.
+var balancedWays = map[string]func(t *testing.T, l *lan, port uint16) (dial func() net.Conn, update func()){
+	"proxied VIP": func(t *testing.T, l *lan, port uint16) (func() net.Conn, func()) {
+		client := l.addHost("10.10.0.20")
+		return func() net.Conn {
+			c, err := gonet.DialUDP(client.Stack, new(client.full(port)), new(stacklink.ToFull(netip.AddrPortFrom(vipA, 53))), client.protocol())
+			if err != nil {
+				t.Fatal(err)
+			}
+			return c
+		}, func() { l.publish() }
+	},
+	"published port": func(t *testing.T, l *lan, port uint16) (func() net.Conn, func()) {
+		i, _ := newIngress(t, l)
+		return func() net.Conn {
+				c, err := net.DialUDP("udp4", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 2), Port: int(port)}, net.UDPAddrFromAddrPort(netip.AddrPortFrom(loopback, port)))
+				if err != nil {
+					t.Fatal(err)
+				}
+				return c
+			}, func() {
+				l.publishAt(port)
+				i.Update(l.publish())
+			}
+	},
+}
+
+// Independent datagrams leave a backend that drains, whose late answer still arrives. A session stays.
+func TestUDPLeavesDrainingBackend(t *testing.T) {
+	for way, open := range balancedWays {
+		for _, isSession := range []bool{false, true} {
+			t.Run(fmt.Sprint(way, ", session ", isSession), func(t *testing.T) {
+				l := newLAN(t)
+				old := l.addBackend("10.10.0.11")
+				first := listenUDP(t, old, 53)
+				dial, update := open(t, l, freePort(t))
+				update()
+				c := dial()
+				defer c.Close()
+				c.Write([]byte("1"))
+				client := expectFrom(t, first, "1")
+				next := listenUDP(t, l.addBackend("10.10.0.12"), 53)
+				if isSession {
+					for range 2 {
+						first.WriteTo([]byte("tick"), client)
+						expectFrom(t, c.(net.PacketConn), "tick")
+					}
+					next = first
+				}
+				l.drain(old)
+				update()
+				c.Write([]byte("2"))
+				expectFrom(t, next, "2")
+				first.WriteTo([]byte("late"), client)
+				expectFrom(t, c.(net.PacketConn), "late")
+				l.remove(old)
+				update()
+				want := map[bool]int{false: 1, true: 0}[isSession]
+				if st := l.b.Stats(); st.Active+st.ActiveFlows != want {
+					t.Errorf("after the backend has ended: %+v, want %d flows", st, want)
+				}
+			})
+		}
+	}
+}
+
+// The next process gives a flow its backend and its source port, even before the client sends again.
+func TestUDPOutlivesTheProcess(t *testing.T) {
+	for way, open := range balancedWays {
+		t.Run(way, func(t *testing.T) {
+			port, path := freePort(t), filepath.Join(t.TempDir(), "flows")
+			process := func(t *testing.T, backends ...string) (net.Conn, *gonet.UDPConn) {
+				file, err := flowfile.Open(path, func(err error) { t.Error(err) })
+				if err != nil {
+					t.Fatal(err)
+				}
+				l := newLAN(t, func(c *BalancerConfig) { c.FlowFile = file })
+				dial, update := open(t, l, port)
+				c := dial()
+				t.Cleanup(func() { c.Close() })
+				var last *gonet.UDPConn
+				for _, addr := range backends { // gossip announces them one by one
+					last = listenUDP(t, l.addBackend(addr), 53)
+					update()
+				}
+				return c, last
+			}
+			var client net.Addr
+			var killed []byte
+			t.Run("before", func(t *testing.T) {
+				c, server := process(t, "10.10.0.12")
+				c.Write([]byte("1"))
+				client = expectFrom(t, server, "1")
+				killed, _ = os.ReadFile(path)
+			})
+			path += ".next"
+			if err := os.WriteFile(path, killed, 0o600); err != nil {
+				t.Fatal(err)
+			}
+			c, server := process(t, "10.10.0.11", "10.10.0.12")
+			eventually.Within(testTimeout).True(t, "the server speaks first", func() bool {
+				server.WriteTo([]byte("tick"), client)
+				c.SetReadDeadline(time.Now().Add(50 * time.Millisecond))
+				_, err := c.Read(make([]byte, 10))
+				return err == nil
+			})
+			c.Write([]byte("2"))
+			if from := expectFrom(t, server, "2"); from.String() != client.String() {
+				t.Errorf("the server knew the client as %s, and now as %s", client, from)
+			}
+		})
+	}
+}
+
+// The flows of a published port take no room from TCP connections.
+func TestPublishedUDPLeavesRoomForTCP(t *testing.T) {
+	l := newLAN(t, func(c *BalancerConfig) { c.MaxConnections = 3 })
+	h := l.addBackend("10.10.0.11")
+	serveUDP(t, h, 53, named(h))
+	serveTCP(t, h, 80, nameOf(h))
+	i, _ := newIngress(t, l)
+	port := freePort(t)
+	l.publishAt(port)
+	i.Update(l.publish())
+	for range 5 {
+		if got := askUDP(t, netJoin("127.0.0.1", port)); got != "11 question" {
+			t.Fatalf("UDP: %q", got)
+		}
+	}
+	if got, err := askHost(t, port); got != "10.10.0.11" {
+		t.Errorf("TCP: %q, %v", got, err)
+	}
+}
+
+// What the server of a port in host mode sends first leaves from that port, unless the port's rules deny the peer.
+func TestServerSpeaksFirst(t *testing.T) {
+	outside := netip.MustParseAddr("198.51.100.77")
+	lo, _ := netlink.LinkByName("lo")
+	addr := &netlink.Addr{IPNet: &net.IPNet{IP: outside.AsSlice(), Mask: net.CIDRMask(32, 32)}}
+	if err := netlink.AddrAdd(lo, addr); err != nil {
+		t.Fatal(err)
+	}
+	defer netlink.AddrDel(lo, addr) //nolint:errcheck // the namespace is the tests' own
+	ports, rules := new(HostPorts), &oneClient{client: outside, changed: make(chan struct{})}
+	o := newOutlet(t, EgressConfig{HostPorts: ports})
+	o.open = openDatagram
+	f, err := NewPortForward(PortForwardConfig{
+		Addrs: []netip.Addr{loopback}, AllAddrs: true, Port: directory.Port{Protocol: directory.UDP, Target: 5060, Published: freePort(t)},
+		HostPorts: ports, Rules: rules, ServiceID: "pbx", Log: slog.New(slog.DiscardHandler),
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	f.SetSandbox(func() netip.Addr { return o.sandbox.addr })
+	defer f.Start()()
+	phone, err := net.ListenUDP("udp4", &net.UDPAddr{IP: outside.AsSlice()})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer phone.Close()
+	leavesByPort := func(s *gonet.UDPConn) bool {
+		s.WriteTo([]byte("ring"), phone.LocalAddr())
+		return strings.HasSuffix(expectFrom(t, phone, "ring").String(), fmt.Sprint(":", f.Number()))
+	}
+	server := listenUDP(t, o.sandbox, 5060)
+	if !leavesByPort(server) || leavesByPort(listenUDP(t, o.sandbox, 5061)) {
+		t.Fatal("the published port is not the source of exactly the server's datagrams")
+	}
+	phone.WriteToUDPAddrPort([]byte("hello"), netip.AddrPortFrom(outside, f.Number()))
+	if from := expectFrom(t, server, "hello"); from.String() != phone.LocalAddr().String() {
+		t.Errorf("the answer comes from %s", from)
+	}
+	rules.set(netip.Addr{})
+	eventually.Within(testTimeout).True(t, "the call ends", func() bool { return o.calls.Len() == 0 })
+	if leavesByPort(server) {
+		t.Error("the server opens its port to a peer that the rules deny")
+	}
+}
+
+// The gateway's sockets do not keep a port from being published.
+func TestPublishPortOfOutboundFlow(t *testing.T) {
+	o := newOutlet(t, EgressConfig{HostLoopback: true})
+	server, err := net.ListenUDP("udp4", &net.UDPAddr{IP: loopback.AsSlice()})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer server.Close()
+	c := o.datagrams(netip.AddrPortFrom(gateway.Addr(), server.LocalAddr().(*net.UDPAddr).AddrPort().Port()))
+	c.Write([]byte("1"))
+	taken := map[directory.Protocol]uint16{directory.UDP: expectFrom(t, server, "1").(*net.UDPAddr).AddrPort().Port()}
+	accepted := make(chan *net.TCPConn, 1)
+	if _, err := o.dial(serve(t, func(c *net.TCPConn) { accepted <- c })); err != nil {
+		t.Fatal(err)
+	}
+	conn := <-accepted
+	defer conn.Close()
+	taken[directory.TCP] = conn.RemoteAddr().(*net.TCPAddr).AddrPort().Port()
+	for protocol, port := range taken {
+		forwardTo(t, protocol, server.LocalAddr(), func(cfg *PortForwardConfig) { cfg.Port.Published = port })
+	}
+	c.Write([]byte("2"))
+	expectFrom(t, server, "2")
+}
