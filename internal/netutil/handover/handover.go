@@ -6,6 +6,9 @@
 // Both steps use one Unix socket in the runtime directory. Its owner sends a byte with each socket, and a byte
 // without one at the end. No socket is inherited through exec, so it does not matter who starts the new
 // node, and no socket leaks into a task. Earlier versions lack the Unix socket, and hand nothing over.
+//
+// The receiver begins with a byte that asks for dual-stack sockets too. Up to 0.10 it sends none: such a node opens a socket
+// for each family, and could not while it has inherited one for both.
 package handover
 
 import (
@@ -16,6 +19,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"sync"
 	"syscall"
 	"time"
 
@@ -30,6 +34,8 @@ const (
 	socketName = "ports.sock"
 	// transferTimeout limits one transfer, at both ends.
 	transferTimeout = 5 * time.Second
+	// requestTimeout is how long the sender waits for the receiver's first byte.
+	requestTimeout = 2 * time.Second
 )
 
 // Sockets are copies of a node's listening sockets.
@@ -59,6 +65,7 @@ func Fetch(ctx context.Context, dir string) (*Sockets, error) {
 
 func (s *Sockets) receive(conn *net.UnixConn) error {
 	_ = conn.SetDeadline(time.Now().Add(transferTimeout)) // the read fails too
+	_, _ = conn.Write([]byte{0})                          // an earlier version may have finished already
 	oob := make([]byte, unix.CmsgSpace(4))
 	for {
 		_, n, flags, _, err := conn.ReadMsgUnix(make([]byte, 1), oob) // descriptors are close-on-exec
@@ -90,8 +97,9 @@ func (s *Sockets) Offer(dir string) (stop func(), err error) {
 		return func() {}, nil
 	}
 	return serve(dir, func(conn *net.UnixConn) {
+		send := sender(conn)
 		for _, f := range s.files {
-			send(conn, f)
+			send(f)
 		}
 		finish(conn)
 	})
@@ -139,9 +147,21 @@ func serve(dir string, handle func(*net.UnixConn)) (stop func(), err error) {
 	}, nil
 }
 
-// send sends a socket, unless that is closed. The receiver notices a broken connection.
-func send(conn *net.UnixConn, socket syscall.Conn) {
-	_ = control(socket, func(fd int) { _, _, _ = conn.WriteMsgUnix([]byte{0}, unix.UnixRights(fd), nil) })
+// sender returns a function that sends a socket, unless that is closed or of no use to the receiver. The receiver notices a
+// broken connection.
+func sender(conn *net.UnixConn) func(syscall.Conn) {
+	takesDualStack := sync.OnceValue(func() bool {
+		_ = conn.SetReadDeadline(time.Now().Add(requestTimeout)) // the read fails too
+		n, _ := conn.Read(make([]byte, 1))
+		return n == 1
+	})
+	return func(socket syscall.Conn) {
+		_ = control(socket, func(fd int) {
+			if only, err := unix.GetsockoptInt(fd, unix.IPPROTO_IPV6, unix.IPV6_V6ONLY); err != nil || only == 1 || takesDualStack() {
+				_, _, _ = conn.WriteMsgUnix([]byte{0}, unix.UnixRights(fd), nil)
+			}
+		})
+	}
 }
 
 // finish ends a transfer.

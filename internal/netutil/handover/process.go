@@ -191,13 +191,14 @@ func (t *table) handOver(conn *net.UnixConn) {
 	t.mu.Lock()
 	open, unclaimed := slices.Collect(maps.Values(t.open)), slices.Collect(maps.Values(t.inherited))
 	t.mu.Unlock()
+	send := sender(conn)
 	for _, f := range unclaimed {
-		send(conn, f)
+		send(f)
 	}
 	for _, s := range open {
 		_ = s.SetDeadline(time.Unix(1, 0)) // it may be closed; the last answers of UDP still leave
 		defer s.SetDeadline(time.Time{})   //nolint:errcheck // likewise
-		send(conn, s)
+		send(s)
 	}
 	if len(open) > 0 {
 		time.Sleep(lastAnswers)
