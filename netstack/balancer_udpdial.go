@@ -7,6 +7,7 @@ import (
 	"sync"
 
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/netutil/udpflow"
 	"github.com/ovnd/ovnd/internal/stacklink"
 )
 
@@ -52,7 +53,13 @@ func (b *Balancer) dialDatagrams(ctx context.Context, a *selection, client outsi
 			bk.failed(false)
 			continue
 		}
-		c.Moves = bk.releases
+		c.Moves = func(e *udpflow.Exchange) bool {
+			moves := bk.releases(e)
+			if moves {
+				b.cfg.FlowFile.Remove(c) // the next process needs only the new backend
+			}
+			return moves
+		}
 		if client.to.IsValid() {
 			b.saved.add(c, key, false, bk.addr, c.LocalAddr().(*net.UDPAddr).AddrPort().Port())
 		}

@@ -42,7 +42,7 @@ func (r *udpRoute) SendRuns(list []datagram.Queued) int {
 	for i := range list {
 		q := &list[i]
 		to, ok := q.To.(interface{ route() *udpRoute })
-		if !ok || to.route().udp != r.udp || to.route().headerLen()+q.Size > int(link.MTU()) {
+		if !ok || to.route().udp != r.udp || to.route().needsStack(q.Size) {
 			break
 		}
 		*frames = append(*frames, to.route().frame(q))
@@ -59,6 +59,11 @@ func (r *udpRoute) SendRuns(list []datagram.Queued) int {
 	link.stats.out.Add(uint64(packets))
 	link.send(*frames)
 	return len(*frames)
+}
+
+// needsStack reports whether gVisor has to send a datagram of a size: in fragments, or by its loopback.
+func (r *udpRoute) needsStack(size int) bool {
+	return r.headerLen()+size > int(r.udp.link.MTU()) || r.local.Addr() == r.remote.Addr()
 }
 
 func (e ends) headerLen() int {

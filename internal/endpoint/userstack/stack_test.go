@@ -281,6 +281,13 @@ func TestForward(t *testing.T) {
 		}
 	}
 
+	own := must(c.b.DialContext(t.Context(), "udp", netip.AddrPortFrom(c.b.Addr(), 80))) // a sidecar that is its own backend
+	must(own.Write([]byte("x")))
+	n, from, _ := datagrams.ReadFrom(buf)
+	must(datagrams.WriteTo(buf[:n], from))
+	_ = own.SetReadDeadline(time.Now().Add(time.Minute))
+	must(own.Read(buf))
+
 	client, server = must(c.dial("tcp", 80)), must(streams.Accept())
 	defer server.Close()
 	_ = write(client)

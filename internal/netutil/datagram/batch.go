@@ -23,16 +23,19 @@ type Queued struct {
 }
 
 // sendEach sends the datagrams one by one. It tries twice, because a socket reports an ICMP error about an earlier
-// datagram instead of sending the next one. l gets such errors, and may be nil.
-func (q *Queued) sendEach(l Listener, send func(Run) error) {
+// datagram instead of sending the next one. l gets such errors, and may be nil. failed is the error of the caller's own
+// try for the first datagram, or nil.
+func (q *Queued) sendEach(l Listener, failed error, send func(Run) error) {
 	for r := range q.Split(1) {
-		earlier := send(r)
-		if earlier == nil {
-			continue
+		earlier := failed
+		if failed = nil; earlier == nil {
+			if earlier = send(r); earlier == nil {
+				continue
+			}
 		}
 		if err := send(r); err != nil {
 			q.Lost(r, err)
-		} else if l != nil && IsICMP(earlier) {
+		} else if l != nil && (IsICMP(earlier) || IsUnreachable(earlier)) {
 			l.Fail(earlier)
 		}
 	}

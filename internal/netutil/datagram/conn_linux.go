@@ -69,9 +69,26 @@ func (c *Conn) loosen() {
 	c.Socket, c.peer, c.local, c.loose = s, s.peer(c.route), s.LocalAddr(), true
 }
 
+// An errorQueue is the listener of a socket with IP_RECVERR. It empties the queue, which would fill the receive buffer.
+type errorQueue struct {
+	Listener
+	socket *Socket
+}
+
+func (q errorQueue) Fail(err error) {
+	q.socket.Control(func(fd int) {
+		for empty := error(nil); empty == nil; {
+			_, _, _, _, empty = unix.Recvmsg(fd, nil, nil, unix.MSG_ERRQUEUE|unix.MSG_DONTWAIT)
+		}
+	})
+	q.Listener.Fail(err)
+}
+
 // Listen implements [End].
 func (c *Conn) Listen(l Listener) {
-	c.listener = l
+	if c.listener = l; c.loose {
+		c.listener = errorQueue{l, c.Socket}
+	}
 	err := c.Poll(func(out *Batch, from Route, r Run) {
 		if !c.loose || from.Peer == c.route.Peer || from.Peer == netip.AddrPortFrom(c.local.Addr(), c.route.Peer.Port()) {
 			l.Receive(out, r)

@@ -110,6 +110,11 @@ func IsICMP(err error) bool {
 	return err != nil && (neterr.Is(err, syscall.ECONNREFUSED) || neterr.Is(err, syscall.EMSGSIZE))
 }
 
+// IsUnreachable reports whether err says that there is no way to the peer.
+func IsUnreachable(err error) bool {
+	return neterr.Is(err, syscall.EHOSTUNREACH) || neterr.Is(err, syscall.ENETUNREACH)
+}
+
 // A plainEnd reads and writes one datagram at a time.
 type plainEnd struct {
 	io.ReadWriteCloser
@@ -133,7 +138,7 @@ func (e *plainEnd) Listen(l Listener) {
 }
 
 func (e *plainEnd) SendRuns(list []Queued) int {
-	list[0].sendEach(e.listener, func(r Run) error {
+	list[0].sendEach(e.listener, nil, func(r Run) error {
 		_, err := e.Write(r.Data)
 		return err
 	})

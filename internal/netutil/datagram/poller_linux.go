@@ -132,12 +132,5 @@ func (p *poller) turn(ev unix.EpollEvent, in *gso.Reader, out *Batch) (more bool
 			break
 		}
 	}
-	if ev.Events&unix.EPOLLERR != 0 { // the listener has had its chance to read the queue of errors
-		s.Control(func(fd int) {
-			for err := error(nil); err == nil; {
-				_, _, _, _, err = unix.Recvmsg(fd, nil, nil, unix.MSG_ERRQUEUE|unix.MSG_DONTWAIT)
-			}
-		})
-	}
 	return more
 }

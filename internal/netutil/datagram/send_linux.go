@@ -40,17 +40,17 @@ func (p *peer) SendRuns(list []Queued) int {
 		}
 		b.Set(n, &to.self().addr, q.Data, q.Size, q.TOS)
 	}
+	var failed error
 	if n > 0 {
-		sent, err := s.send(b, n)
-		if err == nil {
+		var sent int
+		if sent, failed = s.send(b, n); failed == nil {
 			return sent
 		}
-		// For a run, EMSGSIZE may mean only that the kernel does not fragment its datagrams.
-		if s.listener != nil && (errors.Is(err, unix.ECONNREFUSED) || IsICMP(err) && list[0].Count() == 1) {
-			defer s.listener.Fail(err)
+		if list[0].Count() > 1 && errors.Is(failed, unix.EMSGSIZE) { // the kernel fragments no datagram of a run
+			failed = nil
 		}
 	}
-	list[0].sendEach(s.listener, func(r Run) error {
+	list[0].sendEach(s.listener, failed, func(r Run) error {
 		b.Set(0, &p.addr, r.Data, r.Size, r.TOS)
 		_, err := s.send(b, 1)
 		return err

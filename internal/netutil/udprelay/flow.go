@@ -10,7 +10,6 @@ import (
 	"syscall"
 
 	"github.com/ovnd/ovnd/internal/netutil/datagram"
-	"github.com/ovnd/ovnd/internal/netutil/neterr"
 	"github.com/ovnd/ovnd/internal/netutil/udpflow"
 )
 
@@ -123,7 +122,7 @@ func (f *Flow) connected(end datagram.End, err error) {
 			if ended != nil {
 				f.Lost(r, ended)
 			} else {
-				out.Add(end, r, f.Lost)
+				f.pass(&out, end, r, f.Lost)
 			}
 		}
 		out.Flush()
@@ -168,15 +167,20 @@ func (f *Flow) takeQueue() (queue []datagram.Run, ended error) {
 // Receive implements [datagram.Receiver], for the client's datagrams.
 func (f *Flow) Receive(out *datagram.Batch, r datagram.Run) {
 	f.SentRun(r.Count())
-	if f.Count != nil {
-		f.Count(len(r.Data))
-	}
 	switch end, err := f.endFor(r); {
 	case err != nil:
 		f.Lost(r, err)
 	case end != nil:
-		out.Add(end, r, f.Lost)
+		f.pass(out, end, r, f.Lost)
 	}
+}
+
+// pass counts a run of either direction, and adds it to a batch.
+func (f *Flow) pass(out *datagram.Batch, to datagram.Sender, r datagram.Run, lost func(datagram.Run, error)) {
+	if f.Count != nil {
+		f.Count(len(r.Data))
+	}
+	out.Add(to, r, lost)
 }
 
 // endFor returns the connection for a client's run, or queues the run and returns nil.
@@ -222,10 +226,7 @@ func (a answers) Receive(out *datagram.Batch, r datagram.Run) {
 	} else {
 		f.ReceivedRun(r.Count())
 	}
-	if f.Count != nil {
-		f.Count(len(r.Data))
-	}
-	out.Add(f.Client, r, f.AnswerLost)
+	f.pass(out, f.Client, r, f.AnswerLost)
 }
 
 func (a answers) Fail(err error) {
@@ -233,8 +234,8 @@ func (a answers) Fail(err error) {
 	if f.Report != nil {
 		f.Report(err)
 	}
-	isTolerated := f.Patient.Load() && (neterr.Is(err, syscall.EHOSTUNREACH) || neterr.Is(err, syscall.ENETUNREACH))
-	if f.Fragile || !datagram.IsICMP(err) && !isTolerated {
+	isTolerated := datagram.IsICMP(err) || f.Patient.Load() && datagram.IsUnreachable(err)
+	if f.Fragile || !isTolerated {
 		f.finish(err)
 	}
 }
