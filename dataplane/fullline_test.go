@@ -5,10 +5,40 @@ import (
 	"net/netip"
 	"testing"
 
+	"golang.org/x/sys/unix"
+
+	"github.com/ovnd/ovnd/dataplane/udp"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/lab"
 )
+
+// Batches are not submitted together if the kernel may refuse one of them, whichever it is.
+func TestBatchesNeedRoomAndGSO(t *testing.T) {
+	w := &world{t: t, Lab: lab.New(t), snaps: make(map[string]*directory.Snapshot)}
+	near, far := w.Host("near"), w.Host("far")
+	w.Veth(1500, lab.End{Host: near, Name: "eth0", Addrs: []string{"192.0.2.1/24"}}, lab.End{Host: far, Name: "eth0", Addrs: []string{"192.0.2.2/24"}})
+	tx := newTransmitter(w.node(near, "192.0.2.1", Config{SourcePorts: 2, SendBuffer: 208 << 10}).sw, 0, nil)
+	to, noGSO := udp.NewAddr(netip.MustParseAddrPort("192.0.2.2:9")), udp.NewAddr(netip.MustParseAddrPort("192.0.2.2:10"))
+	buf := make([]byte, 64*300)
+	// With SO_NO_CHECK the kernel refuses UDP_SEGMENT.
+	fd, _ := tx.sender.Message(0, noGSO, 1, buf, 300, 0)
+	if err := unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_NO_CHECK, 1); err != nil {
+		t.Fatal(err)
+	}
+	tx.sender.Send(noGSO, 1, buf[:600], 300, 0)
+
+	b := &batch{to: to, buf: buf, n: len(buf), size: 300}
+	if !tx.haveRoom([]*batch{b, b}) {
+		t.Error("no room for two batches")
+	}
+	if tx.haveRoom([]*batch{b, {to: noGSO, buf: buf, n: len(buf), size: 300}}) {
+		t.Error("room for a second batch whose path refuses UDP_SEGMENT")
+	}
+	if tx.haveRoom([]*batch{b, b, b, b, b, b, b, b}) {
+		t.Error("room for more small datagrams than the buffer holds")
+	}
+}
 
 // A sandbox floods a network card that has all but stopped. The only worker goes on serving local sandboxes,
 // and a node behind another card by the same socket.

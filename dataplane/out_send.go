@@ -232,20 +232,24 @@ func (t *transmitter) sendAll(batches []batch) {
 	}
 }
 
-// haveRoom reports whether each source port takes all of its batches at once. Otherwise some have to
-// be queued, and later ones of the same flow must not overtake them.
+// haveRoom reports whether the kernel will accept all batches. sendAll repeats a refused batch only after
+// the others, so a later batch of the same flow would overtake it. That remains possible if another
+// worker fills the socket meanwhile, or when a path first refuses UDP_SEGMENT.
 func (t *transmitter) haveRoom(batches []*batch) bool {
 	for i, first := range batches {
-		if slices.ContainsFunc(batches[:i], func(b *batch) bool { return b.port == first.port }) {
-			continue
+		if !first.to.Segments() {
+			return false
 		}
-		bytes := 0
+		if slices.ContainsFunc(batches[:i], func(b *batch) bool { return b.port == first.port }) {
+			continue // a second question would count the same room again
+		}
+		cost := 0
 		for _, b := range batches[i:] {
 			if b.port == first.port {
-				bytes += b.n
+				cost += sendq.Run{Data: b.buf[:b.n], Size: b.size}.Cost()
 			}
 		}
-		if !t.sender.TakesAll(first.to, first.port, bytes) {
+		if !t.sender.TakesAll(first.to, first.port, cost) {
 			return false
 		}
 	}

@@ -34,6 +34,9 @@ func NewAddr(ap netip.AddrPort) *Addr { return &Addr{ap: ap, raw: gso.AddrOf(ap)
 // AddrPort returns the destination.
 func (a *Addr) AddrPort() netip.AddrPort { return a.ap }
 
+// Segments reports whether sends to the destination use UDP_SEGMENT. Some paths refuse it.
+func (a *Addr) Segments() bool { return !a.noGSO.Active() }
+
 // A Sender sends from an underlay's source ports. It is for one goroutine; several
 // senders can use the same underlay.
 type Sender struct {
@@ -100,10 +103,10 @@ func (s *Sender) SendProbe(to *Addr, port int, b []byte) error {
 }
 
 // TakesAll reports whether the socket of a source port has room for several messages to
-// an address: at most MaxMessages, with this number of bytes of data in total. Without
+// an address: at most MaxMessages, whose [sendq.Run.Cost] adds up to cost. Without
 // room it could refuse one and accept the next, and they could overtake queued datagrams.
-func (s *Sender) TakesAll(to *Addr, port, bytes int) bool {
-	return !to.noGSO.Active() && s.ports[port].Admits(bytes)
+func (s *Sender) TakesAll(to *Addr, port, cost int) bool {
+	return to.Segments() && s.ports[port].Admits(cost)
 }
 
 // Message returns a socket, and the header with which sendmsg(2) sends the

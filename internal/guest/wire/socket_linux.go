@@ -77,11 +77,11 @@ func newReader(fd int, s *Socket) func() (bytes int, more bool) {
 
 // admits reports whether the socket has room for all of the runs.
 func (u *udpSocket) admits(runs []sendq.Run) bool {
-	bytes := 0
+	cost := 0
 	for _, r := range runs {
-		bytes += len(r.Data)
+		cost += r.Cost()
 	}
-	return u.queues.Admits(bytes)
+	return u.queues.Admits(cost)
 }
 
 // send sends a run by calling write, or queues it if its line is full.

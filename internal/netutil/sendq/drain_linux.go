@@ -26,7 +26,7 @@ func (s *Socket) drain() {
 	var batch gso.Batch
 	for d, c := s.nextTurn(); d != nil; d, c = s.nextTurn() {
 		deadline := c.queued + maxWait
-		err := s.awaitRoom(deadline)
+		err := s.awaitRoom(0, deadline)
 		began := s.now()
 		for frames := c.Frames; len(frames) > 0; {
 			var r Run
@@ -35,7 +35,7 @@ func (s *Socket) drain() {
 				continue
 			}
 			s.sendQueued(&batch, d, r)
-			err = s.awaitRoom(deadline) // also after the last run, so that d pays for it
+			err = s.awaitRoom(0, deadline) // also after the last run, so that d pays for it
 		}
 		s.endTurn(d, c, s.now()-began)
 	}
@@ -64,8 +64,8 @@ func (s *Socket) nextTurn() (*destination, *Chunk) {
 	return nil, nil
 }
 
-// awaitRoom waits until a queue may send a run. It returns an error if the run has to be dropped.
-func (s *Socket) awaitRoom(deadline time.Duration) error {
+// awaitRoom waits until a queue may send a run of this cost. It returns an error if the run has to be dropped.
+func (s *Socket) awaitRoom(cost int, deadline time.Duration) error {
 	for before := 0; !s.closed.Load(); {
 		if s.now() > deadline {
 			return unix.ENOBUFS
@@ -80,7 +80,7 @@ func (s *Socket) awaitRoom(deadline time.Duration) error {
 		// Destinations without a queue may keep the buffer more than half full for ever. So if it
 		// does not drain, this run takes from their room, until they get a queue too.
 		room := s.room()
-		if room > 0 && room <= before {
+		if fits(cost, room) && room <= before {
 			return nil
 		}
 		before = room

@@ -22,5 +22,9 @@ type Run struct {
 	Flows Flows
 }
 
+// Cost returns about how many bytes of a send buffer the run takes. The kernel may split the
+// run before the card's queue, and then charges the socket for an sk_buff for each datagram.
+func (r Run) Cost() int { return len(r.Data) + r.Count()<<10 }
+
 // Count returns the number of datagrams.
 func (r Run) Count() int { return (len(r.Data) + r.Size - 1) / r.Size }

@@ -46,8 +46,9 @@ const (
 	// sparseBytes of other flows may pass a queue for each chunk that it sends, like the new flows of
 	// fq_codel (RFC 8290). A flow that needs more is a bulk flow too, and joins the queue.
 	sparseBytes = 16 << 10
-	// runOverhead is more than the kernel's memory for a run besides its data, in bytes.
-	runOverhead = 2 << 10
+	// maxOvershoot is how many bytes bulk data may take beyond three quarters of the buffer. It is less than
+	// the last quarter, which has 104 KiB with Linux's default limit: a full buffer refuses small packets too.
+	maxOvershoot = 80 << 10
 	// A run in a chunk follows its length (2 bytes), its datagrams' size (2) and its ECN field (1).
 	runHeaderLen = 5
 )
@@ -97,22 +98,28 @@ func (s *Socket) FD() int { return s.fd }
 // Busy reports whether datagrams are queued.
 func (s *Socket) Busy() bool { return s.busy.Load() }
 
-// Admits reports whether the caller may give runs with this many bytes to the kernel itself.
+// Admits reports whether the caller may give runs to the kernel itself; cost is the sum of their [Run.Cost].
 // If not, or if the kernel refuses one, the caller passes them to Send.
-func (s *Socket) Admits(bytes int) bool { return !s.Busy() && s.hasRoom(bytes) }
+func (s *Socket) Admits(cost int) bool { return !s.Busy() && s.hasRoom(cost) }
 
-// hasRoom reports whether the last of some runs would still find the buffer below three quarters.
-func (s *Socket) hasRoom(bytes int) bool {
-	if s.credit.Add(-int64(bytes+runOverhead)) >= 0 {
+// hasRoom reports whether bulk data of this cost may go to the kernel at once.
+func (s *Socket) hasRoom(cost int) bool {
+	// Asking the kernel takes a system call, so each answer grants a credit for the next sends.
+	// It is only half of the room, because costs are estimates, and queues and small packets do not pay.
+	if s.credit.Add(-int64(cost)) >= 0 {
 		return true
 	}
 	room := s.room()
-	s.credit.Store(int64(room/2 - bytes)) // half, because a run takes more memory once it is segmented
-	// A slow line takes long to bring the buffer back below the limit. But if the buffer has not
-	// grown, then the destinations that still send at once are not the ones that fill it.
+	s.credit.Store(int64(room/2 - cost))
+	// Without room, a destination that has no queue may still send while another has one: the slow line may
+	// need seconds to make room. A fast card frees the memory at once. If this destination is slow
+	// too, its next run finds that the buffer has grown, and starts a queue.
 	hasGrown := s.lastRoom.Swap(int64(room)) > int64(room)
-	return room > max(bytes-ChunkLen, 0) || s.Busy() && !hasGrown
+	return fits(cost, room) || s.Busy() && !hasGrown
 }
+
+// fits reports whether bulk data starts below three quarters of the buffer, and leaves space for small packets.
+func fits(cost, room int) bool { return room > max(cost-maxOvershoot, 0) }
 
 // room returns the bytes that are free below three quarters of the buffer.
 func (s *Socket) room() int {
@@ -129,7 +136,7 @@ func (s *Socket) Send(r Run, write func() (sent int, err error)) (sent int, err 
 	if r.Flows == 0 || max(len(r.Data), r.Size) > math.MaxUint16 {
 		return write()
 	}
-	if s.mayPass(r) && (r.isSmall() || s.hasRoom(len(r.Data))) {
+	if s.mayPass(r) && (r.isSmall() || s.hasRoom(r.Cost())) {
 		if sent, err = write(); sent > 0 || !errors.Is(err, unix.EAGAIN) {
 			return sent, err
 		}

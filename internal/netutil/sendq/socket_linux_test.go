@@ -99,6 +99,24 @@ func (c *twoCards) fill(t *testing.T) (queued int) {
 	return 0
 }
 
+// Admitted runs never fill the buffer, although the kernel charges much more than their bytes.
+func TestBulkLeavesRoomForSmallPackets(t *testing.T) {
+	for _, batch := range []struct{ runs, count, size int }{{4, 45, 1400}, {3, 45, 1400}, {1, 45, 1400}, {8, 64, 300}} {
+		t.Run(fmt.Sprint(batch), func(t *testing.T) {
+			c := newTwoCards(t, stopped)
+			r := Run{Data: make([]byte, batch.count*batch.size), Size: batch.size}
+			for c.Admits(batch.runs * r.Cost()) {
+				for range batch.runs {
+					new(gso.Batch).SendRun(c.fd, new(gso.AddrOf(c.slow.addr)), new(gso.Fallback), r.Data, r.Size, 0)
+				}
+			}
+			if _, atOnce, err := c.send(c.fast, 1, 1, 100); !atOnce {
+				t.Errorf("a small packet for the other card waits (%v): %d bytes beyond three quarters", err, -c.room())
+			}
+		})
+	}
+}
+
 func TestOthersPassFullLine(t *testing.T) {
 	c := newTwoCards(t, stopped)
 	// A second attempt is for a pause of this process, in which the queue expires.
