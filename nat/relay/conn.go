@@ -370,6 +370,10 @@ func (c *conn) take(now int64) (control []byte, chunk *sendq.Chunk) {
 		c.lastPing.Store(now)
 		c.unansweredSince.Store(now)
 	}
+	if expired := c.queue.Expire(time.Duration(now)); expired > 0 {
+		c.relay.overloaded.Store(now)
+		c.relay.stats.queueFull.Add(uint64(expired))
+	}
 	control, c.control = c.control, nil
 	return control, c.queue.Pop(time.Duration(now))
 }

@@ -33,6 +33,22 @@ func TestStandingQueueDrops(t *testing.T) {
 	}
 }
 
+// Packets that are still too old after CoDel's first drop expire, and are counted.
+func TestOldPacketsExpire(t *testing.T) {
+	r := New(Config{Addr: server1})
+	c := &conn{relay: r}
+	for range 6 * 7 { // six chunks
+		c.enqueue(Sealed, netip.Addr{}, make([]byte, maxPayload), false)
+	}
+	for _, after := range []time.Duration{time.Second, 2 * time.Second, 3 * time.Second} {
+		_, chunk := c.take(r.now() + int64(after))
+		c.release(chunk, true)
+	}
+	if s := r.Stats(); s.Dropped != (Dropped{QueueFull: 3 * 7}) || s.Sent != 3*7 {
+		t.Errorf("%+v; want three chunks sent and three dropped", s)
+	}
+}
+
 // On a long path a delay has to last four of the shortest round trips before a packet is dropped.
 func TestLongPathDropsLater(t *testing.T) {
 	const ms = time.Millisecond

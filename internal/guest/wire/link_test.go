@@ -298,6 +298,23 @@ func TestGuestThatDoesNotRead(t *testing.T) {
 	}
 }
 
+// Packets that are still too old after CoDel's first drop expire, and are counted.
+func TestOldPacketsExpire(t *testing.T) {
+	l := &Link{cfg: Config{Counters: new(Counters)}, born: time.Now()}
+	for range 6 {
+		c, _ := l.queue.frames.Tail(sendq.ChunkLen, 0)
+		c.Frames, c.Packets = c.Frames[:sendq.ChunkLen], 1
+	}
+	var c *sendq.Chunk
+	for range 3 {
+		l.born = l.born.Add(-time.Second)
+		c = l.nextChunk(c)
+	}
+	if drops := l.cfg.Counters.Stats().Drops; drops["guest_queue_full"] != 3 || !l.queue.frames.Empty() {
+		t.Errorf("drops: %v; want 3, and an empty queue", drops)
+	}
+}
+
 // TestVectors holds docs/protocol.md against the code.
 func TestVectors(t *testing.T) {
 	page, err := os.ReadFile("../../../docs/protocol.md")

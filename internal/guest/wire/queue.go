@@ -79,8 +79,12 @@ func (l *Link) nextChunk(last *sendq.Chunk) *sendq.Chunk {
 	if last != nil {
 		q.frames.Release(last)
 	}
+	now := time.Duration(l.now())
+	if expired := q.frames.Expire(now); expired > 0 {
+		l.cfg.Counters.Drop(DropQueueFull, expired)
+	}
 	q.writing = !q.frames.Empty()
-	return q.frames.Pop(time.Duration(l.now()))
+	return q.frames.Pop(now)
 }
 
 // close waits for the writer. The connection is closed, so it does not block.

@@ -10,10 +10,6 @@ import (
 	"github.com/ovnd/ovnd/internal/netutil/gso"
 )
 
-// maxWait is how long a datagram waits for room before it is dropped. It is for a line that has stopped. On
-// a slow one TCP's start can queue some seconds of data, and losing all of that would cost throughput.
-var maxWait = 10 * time.Second // tests shorten it
-
 const (
 	// stallCheck is how often a waiting queue checks that the buffer drains, in milliseconds.
 	stallCheck = 50
@@ -26,17 +22,18 @@ func (s *Socket) drain() {
 	var batch gso.Batch
 	for d, c := s.nextTurn(); d != nil; d, c = s.nextTurn() {
 		deadline := c.queued + maxWait
-		err := s.awaitRoom(0, deadline)
+		_ = s.awaitRoom(0, deadline) // d does not pay for the previous turn
 		began := s.now()
 		for frames := c.Frames; len(frames) > 0; {
-			var r Run
-			if r, frames = cutRun(frames); err != nil {
+			r, offset, rest := cutRun(frames)
+			frames, deadline = rest, c.queued+offset+maxWait
+			if err := s.awaitRoom(r.Cost(), deadline); err != nil {
 				s.lost(r.Count(), len(r.Data), err)
 				continue
 			}
 			s.sendQueued(&batch, d, r)
-			err = s.awaitRoom(0, deadline) // also after the last run, so that d pays for it
 		}
+		_ = s.awaitRoom(0, deadline) // d pays for its last run too
 		s.endTurn(d, c, s.now()-began)
 	}
 }

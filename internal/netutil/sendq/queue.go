@@ -1,5 +1,5 @@
 // Package sendq queues packets for a line that is slower than they come. A [Queue] packs their
-// frames into chunks, limits their memory, and keeps their delay short with CoDel.
+// frames into chunks, limits their memory, and keeps their delay short with CoDel and a deadline.
 //
 // The TLS connection of a guest or a relay has one queue. Its user writes the frames, counts the drops,
 // and calls [LimitUnsent]. A UDP socket has a queue for each destination that fills it (socket_linux.go).
@@ -22,6 +22,11 @@ const (
 	// acknowledgements and requests, whose loss would slow no sender down.
 	minBulkPacket = 1000
 )
+
+// maxWait is how long a packet may wait in a queue. CoDel's single drops only signal congestion. A sender that
+// ignores them, such as a camera, keeps the queue full, and a full queue holds many seconds of a slow line.
+// The oldest packets are dropped, not the newest: only that bounds the delay for any overload.
+var maxWait = 300 * time.Millisecond // tests change it
 
 // Errors of [Queue.Tail].
 var (
@@ -122,6 +127,18 @@ func (q *Queue) Tail(bytes int, now time.Duration) (*Chunk, error) {
 
 // Empty reports whether no chunk waits.
 func (q *Queue) Empty() bool { return q.len == 0 }
+
+// Expire drops the chunks that have waited too long, and returns the sum of their Packets. Call it before Pop.
+func (q *Queue) Expire(now time.Duration) (packets int) {
+	// CoDel goes first, so that a connection loses nothing by its own slow start or by a single stall.
+	// All frames of a chunk came before the next chunk's first. The last chunk stays, so the line is never idle.
+	for q.codel.count > 0 && q.len > 1 && now-q.head.next.queued > maxWait {
+		c := q.Pop(now)
+		packets += c.Packets
+		q.Release(c)
+	}
+	return packets
+}
 
 // Pop removes the first chunk, or returns nil. The caller writes it, and then calls [Queue.Release].
 func (q *Queue) Pop(now time.Duration) *Chunk {

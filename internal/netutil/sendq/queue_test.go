@@ -73,6 +73,44 @@ func TestDrainedQueueDropsNothing(t *testing.T) {
 	}
 }
 
+// A sender that ignores drops keeps a line of 4 Mbit/s busy, and its packets stay fresh.
+func TestOverloadKeepsDelayShort(t *testing.T) {
+	const perByte = 2 * time.Microsecond
+	for _, size := range []int{100, 1250} {
+		for _, overload := range []float64{1.1, 2, 10} {
+			var q Queue
+			var free, busy, worst time.Duration // of the line
+			var offered, accounted int
+			const end = 30 * time.Second
+			for now := time.Duration(0); now < end; now += time.Duration(float64(size) * float64(perByte) / overload) {
+				offered++
+				if q.ShouldDrop(size) {
+					accounted++
+				} else if c, err := q.Tail(size, now); err != nil {
+					accounted++
+				} else {
+					c.Frames = c.Frames[:len(c.Frames)+size]
+					c.Packets++
+				}
+				if now < free || q.Empty() {
+					continue
+				}
+				accounted += q.Expire(now)
+				c := q.Pop(now)
+				took := time.Duration(len(c.Frames)) * perByte
+				free = max(free, c.queued) + took
+				busy, worst = busy+took, max(worst, free-c.queued)
+				accounted += c.Packets
+				q.Release(c)
+			}
+			if accounted += q.Discard(); worst > 700*time.Millisecond || busy < end*99/100 || accounted != offered {
+				t.Errorf("%d bytes, %g times the rate: delay %v, line busy for %v, %d of %d packets counted",
+					size, overload, worst, busy, accounted, offered)
+			}
+		}
+	}
+}
+
 func TestLimits(t *testing.T) {
 	const chunks = maxChunks + 2
 	budget := NewBudget(chunks * ChunkLen)

@@ -49,8 +49,9 @@ const (
 	// maxOvershoot is how many bytes bulk data may take beyond three quarters of the buffer. It is less than
 	// the last quarter, which has 104 KiB with Linux's default limit: a full buffer refuses small packets too.
 	maxOvershoot = 80 << 10
-	// A run in a chunk follows its length (2 bytes), its datagrams' size (2) and its ECN field (1).
-	runHeaderLen = 5
+	// A run in a chunk follows its length (2 bytes), its datagrams' size (2), the milliseconds
+	// between the chunk's first run and this one (2), and its ECN field (1).
+	runHeaderLen = 7
 )
 
 var (
@@ -193,21 +194,24 @@ func (s *Socket) enqueue(r Run) int {
 			return 0
 		}
 	}
-	c, err := d.Tail(runHeaderLen+len(r.Data), s.now())
+	now := s.now()
+	c, err := d.Tail(runHeaderLen+len(r.Data), now)
 	if err != nil {
 		return 0
 	}
 	c.Frames = binary.BigEndian.AppendUint16(c.Frames, uint16(len(r.Data)))
 	c.Frames = binary.BigEndian.AppendUint16(c.Frames, uint16(r.Size))
+	c.Frames = binary.BigEndian.AppendUint16(c.Frames, uint16((now - c.queued).Milliseconds()))
 	c.Frames = append(append(c.Frames, r.ECN), r.Data...)
 	c.flows |= r.Flows
 	return r.Count()
 }
 
-// cutRun returns the first run that enqueue has written to a chunk, and the rest.
-func cutRun(frames []byte) (r Run, rest []byte) {
+// cutRun returns the first run that enqueue has written to a chunk, how long after the chunk it was queued, and the rest.
+func cutRun(frames []byte) (r Run, offset time.Duration, rest []byte) {
 	end := runHeaderLen + int(binary.BigEndian.Uint16(frames))
-	return Run{Data: frames[runHeaderLen:end], Size: int(binary.BigEndian.Uint16(frames[2:])), ECN: frames[4]}, frames[end:]
+	r = Run{Data: frames[runHeaderLen:end], Size: int(binary.BigEndian.Uint16(frames[2:])), ECN: frames[6]}
+	return r, time.Duration(binary.BigEndian.Uint16(frames[4:])) * time.Millisecond, frames[end:]
 }
 
 // destinationLocked returns the queue for an address, or nil if it cannot get one.

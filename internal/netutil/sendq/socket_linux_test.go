@@ -99,6 +99,28 @@ func (c *twoCards) fill(t *testing.T) (queued int) {
 	return 0
 }
 
+// setMaxWait must precede the test's Socket.
+func setMaxWait(t *testing.T, d time.Duration) {
+	was := maxWait
+	maxWait = d
+	t.Cleanup(func() { maxWait = was })
+}
+
+// Each run has its own deadline, also within a chunk.
+func TestOldRunsExpire(t *testing.T) {
+	setMaxWait(t, 30*time.Second)
+	c := newTwoCards(t, stopped)
+	c.busy.Store(true) // the test drains the queue itself
+	c.enqueue(Run{To: c.fast.addr, Data: make([]byte, 3*1400), Size: 1400})
+	c.opened = c.opened.Add(-maxWait - time.Second)
+	c.enqueue(Run{To: c.fast.addr, Data: make([]byte, 5*1400), Size: 1400})
+	c.drain()
+	if lost := c.lost.Load(); lost != 3 {
+		t.Errorf("%d datagrams are lost, want the 3 old ones", lost)
+	}
+	eventually.True(t, "the fresh datagrams arrive", func() bool { return c.fast.arrived() == 5 })
+}
+
 // Admitted runs never fill the buffer, although the kernel charges much more than their bytes.
 func TestBulkLeavesRoomForSmallPackets(t *testing.T) {
 	for _, batch := range []struct{ runs, count, size int }{{4, 45, 1400}, {3, 45, 1400}, {1, 45, 1400}, {8, 64, 300}} {
@@ -118,6 +140,7 @@ func TestBulkLeavesRoomForSmallPackets(t *testing.T) {
 }
 
 func TestOthersPassFullLine(t *testing.T) {
+	setMaxWait(t, 10*time.Second)
 	c := newTwoCards(t, stopped)
 	// A second attempt is for a pause of this process, in which the queue expires.
 	eventually.NoError(t, "only the flows that fill the line wait", func() error {
@@ -146,8 +169,6 @@ func TestOthersPassFullLine(t *testing.T) {
 
 // Queued datagrams that cannot leave are reported, whatever the reason is.
 func TestLossesAreReported(t *testing.T) {
-	defer func(was time.Duration) { maxWait = was }(maxWait)
-	maxWait = time.Second
 	for name, end := range map[string]func(*twoCards){
 		"they wait too long":   func(*twoCards) {},
 		"the card goes down":   func(c *twoCards) { c.host.Down("slow") },
