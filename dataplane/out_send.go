@@ -131,7 +131,7 @@ func (t *transmitter) enqueue(key *batch, prefix []byte, p *packet) {
 		b.n += p.plan.Put(b.buf[at:], prefix, key.extra-key.prefix, first, end)
 		b.pad(b.size - key.size)
 		b.count += end - first
-		b.flows |= sendq.Flow(hash)
+		b.flows |= sendq.IPFlow(hash, p.ip.Protocol)
 		b.short = b.n-at < (end-first)*b.size
 		t.bytes += b.n - at
 		if isSYN(p.ip) {

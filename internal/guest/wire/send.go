@@ -92,7 +92,7 @@ func planOf(frame []byte) (plan pkt.Plan, flow sendq.Flows, ok bool) {
 	}
 	plan, err = pkt.NewPlan(pkt.ParseMeta(frame), ip)
 	plan.LeavePartial() // the tag protects more
-	return plan, sendq.Flow(ip.FlowHash()), err == nil
+	return plan, sendq.IPFlow(ip.FlowHash(), ip.Protocol), err == nil
 }
 
 // CountPackets returns the number of wire packets that a frame stands for.

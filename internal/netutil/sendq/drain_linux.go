@@ -21,12 +21,13 @@ const (
 func (s *Socket) drain() {
 	var batch gso.Batch
 	for d, c := s.nextTurn(); d != nil; d, c = s.nextTurn() {
-		deadline := c.queued + maxWait
+		_, wait, _ := cutRun(c.Frames)
+		deadline := c.queued + wait
 		_ = s.awaitRoom(0, deadline) // d does not pay for the previous turn
 		began := s.now()
 		for frames := c.Frames; len(frames) > 0; {
-			r, offset, rest := cutRun(frames)
-			frames, deadline = rest, c.queued+offset+maxWait
+			r, wait, rest := cutRun(frames)
+			frames, deadline = rest, c.queued+wait
 			if err := s.awaitRoom(r.Cost(), deadline); err != nil {
 				s.lost(r.Count(), len(r.Data), err)
 				continue

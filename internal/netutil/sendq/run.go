@@ -1,16 +1,28 @@
 package sendq
 
-import "net/netip"
+import (
+	"net/netip"
+	"syscall"
+)
 
 // SocketBuffer is the SO_SNDBUF in bytes for a UDP socket with queues. A larger buffer
 // only moves waiting packets into the network card's queue, where they delay all others.
 const SocketBuffer = 256 << 10
 
 // Flows is a set of flows. Several flows share a bit, so it may hold too many, but never too few.
+// The upper 32 bits are for TCP.
 type Flows uint64
 
 // Flow returns the set with the flow of a hash.
-func Flow(hash uint32) Flows { return 1 << (hash % 64) }
+func Flow(hash uint32) Flows { return 1 << (hash % 32) }
+
+// IPFlow is Flow for a packet whose IP protocol is known. TCP may wait longer in a [Socket].
+func IPFlow(hash uint32, protocol uint8) Flows {
+	if protocol == syscall.IPPROTO_TCP {
+		return Flow(hash) << 32
+	}
+	return Flow(hash)
+}
 
 // A Run is the datagrams of one send with UDP_SEGMENT.
 type Run struct {

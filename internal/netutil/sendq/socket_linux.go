@@ -43,14 +43,17 @@ const (
 	// standingDelay is the delay that CoDel accepts beyond its target. After a loss CUBIC sends 30 % less,
 	// and this reserve keeps a line with a round trip of 100 ms busy meanwhile.
 	standingDelay = 45 * time.Millisecond
+	// maxTCPWait replaces maxWait for TCP, which CoDel slows down. It is for a line that has stopped. On a
+	// slow one TCP's start can queue some seconds of data, and losing all of that would cost throughput.
+	maxTCPWait = 10 * time.Second
 	// sparseBytes of other flows may pass a queue for each chunk that it sends, like the new flows of
 	// fq_codel (RFC 8290). A flow that needs more is a bulk flow too, and joins the queue.
 	sparseBytes = 16 << 10
 	// maxOvershoot is how many bytes bulk data may take beyond three quarters of the buffer. It is less than
 	// the last quarter, which has 104 KiB with Linux's default limit: a full buffer refuses small packets too.
 	maxOvershoot = 80 << 10
-	// A run in a chunk follows its length (2 bytes), its datagrams' size (2), the milliseconds
-	// between the chunk's first run and this one (2), and its ECN field (1).
+	// A run in a chunk follows its length (2 bytes), its datagrams' size (2), its deadline
+	// in milliseconds after the chunk's first run (2), and its ECN field (1).
 	runHeaderLen = 7
 )
 
@@ -150,6 +153,13 @@ func (s *Socket) Send(r Run, write func() (sent int, err error)) (sent int, err 
 
 func (r Run) isSmall() bool { return len(r.Data) < minBulkPacket }
 
+func (r Run) maxWait() time.Duration {
+	if onlyTCP := uint32(r.Flows) == 0; onlyTCP {
+		return maxTCPWait
+	}
+	return maxWait
+}
+
 // mayPass reports whether a run need not follow those that wait for its destination.
 func (s *Socket) mayPass(r Run) bool {
 	if !s.Busy() {
@@ -201,14 +211,14 @@ func (s *Socket) enqueue(r Run) int {
 	}
 	c.Frames = binary.BigEndian.AppendUint16(c.Frames, uint16(len(r.Data)))
 	c.Frames = binary.BigEndian.AppendUint16(c.Frames, uint16(r.Size))
-	c.Frames = binary.BigEndian.AppendUint16(c.Frames, uint16((now - c.queued).Milliseconds()))
+	c.Frames = binary.BigEndian.AppendUint16(c.Frames, uint16((now + r.maxWait() - c.queued).Milliseconds()))
 	c.Frames = append(append(c.Frames, r.ECN), r.Data...)
 	c.flows |= r.Flows
 	return r.Count()
 }
 
-// cutRun returns the first run that enqueue has written to a chunk, how long after the chunk it was queued, and the rest.
-func cutRun(frames []byte) (r Run, offset time.Duration, rest []byte) {
+// cutRun returns the first run that enqueue has written to a chunk, its deadline after the chunk's time, and the rest.
+func cutRun(frames []byte) (r Run, wait time.Duration, rest []byte) {
 	end := runHeaderLen + int(binary.BigEndian.Uint16(frames))
 	r = Run{Data: frames[runHeaderLen:end], Size: int(binary.BigEndian.Uint16(frames[2:])), ECN: frames[6]}
 	return r, time.Duration(binary.BigEndian.Uint16(frames[4:])) * time.Millisecond, frames[end:]

@@ -106,19 +106,20 @@ func setMaxWait(t *testing.T, d time.Duration) {
 	t.Cleanup(func() { maxWait = was })
 }
 
-// Each run has its own deadline, also within a chunk.
+// Each run has its own deadline, also within a chunk. TCP's is later.
 func TestOldRunsExpire(t *testing.T) {
-	setMaxWait(t, 30*time.Second)
+	setMaxWait(t, maxTCPWait/2)
 	c := newTwoCards(t, stopped)
 	c.busy.Store(true) // the test drains the queue itself
-	c.enqueue(Run{To: c.fast.addr, Data: make([]byte, 3*1400), Size: 1400})
-	c.opened = c.opened.Add(-maxWait - time.Second)
-	c.enqueue(Run{To: c.fast.addr, Data: make([]byte, 5*1400), Size: 1400})
+	c.enqueue(Run{To: c.fast.addr, Data: make([]byte, 3*1400), Size: 1400, Flows: IPFlow(1, unix.IPPROTO_UDP)})
+	c.enqueue(Run{To: c.fast.addr, Data: make([]byte, 2*1400), Size: 1400, Flows: IPFlow(1, unix.IPPROTO_TCP)})
+	c.opened = c.opened.Add(-maxWait - time.Millisecond)
+	c.enqueue(Run{To: c.fast.addr, Data: make([]byte, 5*1400), Size: 1400, Flows: Flow(1)})
 	c.drain()
 	if lost := c.lost.Load(); lost != 3 {
-		t.Errorf("%d datagrams are lost, want the 3 old ones", lost)
+		t.Errorf("%d datagrams are lost, want the 3 old ones of UDP", lost)
 	}
-	eventually.True(t, "the fresh datagrams arrive", func() bool { return c.fast.arrived() == 5 })
+	eventually.True(t, "the others arrive", func() bool { return c.fast.arrived() == 2+5 })
 }
 
 // Admitted runs never fill the buffer, although the kernel charges much more than their bytes.
@@ -246,7 +247,7 @@ func TestTurnsShareTime(t *testing.T) {
 
 func TestDestinationsAreLimited(t *testing.T) {
 	const size = ChunkLen &^ 1023
-	claimtest.Documented(t, "full-line", claimtest.Bytes(maxWaiting*size), maxWait, maxDestinations, claimtest.Bytes(2*size),
+	claimtest.Documented(t, "full-line", claimtest.Bytes(maxWaiting*size), maxWait, maxTCPWait, maxDestinations, claimtest.Bytes(2*size),
 		claimtest.Bytes(waitingBytes), codelTarget+standingDelay)
 	c := newTwoCards(t, stopped)
 	for port := range uint16(10 * maxDestinations) {
