@@ -117,7 +117,7 @@ func TestOldRunsExpire(t *testing.T) {
 	c.enqueue(Run{To: c.fast.addr, Data: make([]byte, 5*1400), Size: 1400, Flows: Flow(1)})
 	c.drain()
 	if lost := c.lost.Load(); lost != 3 {
-		t.Errorf("%d datagrams are lost, want the 3 old ones of UDP", lost)
+		t.Fatalf("%d datagrams are lost, want the 3 old ones of UDP", lost)
 	}
 	eventually.True(t, "the others arrive", func() bool { return c.fast.arrived() == 2+5 })
 }
