@@ -7,12 +7,14 @@ import (
 	"net/netip"
 	"os"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/internal/netutil/gso"
+	"github.com/ovnd/ovnd/internal/netutil/sendq"
 )
 
 const (
@@ -27,7 +29,8 @@ const (
 type Socket struct {
 	file     io.Closer
 	raw      syscall.RawConn
-	segments bool // it can send a run in one piece
+	segments bool                         // it can send a run in one piece
+	queue    atomic.Pointer[sendq.Socket] // nil until its line is full
 
 	// Both are set before the first read.
 	handle   func(out *Batch, from Route, r Run)
@@ -230,11 +233,17 @@ func (s *Socket) read(in *gso.Reader, out *Batch) (more bool) {
 // Close closes the socket. Further calls do nothing.
 func (s *Socket) Close() error {
 	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.closed {
-		return nil
-	}
+	closed := s.closed
 	s.closed = true
 	_ = s.rewatchLocked() // only adding fails
+	s.mu.Unlock()
+	if queue := s.queue.Load(); queue != nil {
+		queue.Close() // without the lock, which the owner of its last drops may need
+	}
+	if closed {
+		return nil
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
 	return s.file.Close()
 }

@@ -2,10 +2,13 @@ package datagram
 
 import (
 	"bytes"
+	"encoding/binary"
 	"errors"
+	"fmt"
 	"log"
 	"net"
 	"net/netip"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -13,6 +16,8 @@ import (
 	"github.com/vishvananda/netlink"
 	"go.uber.org/goleak"
 
+	"github.com/ovnd/ovnd/internal/netutil/drops"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/lab"
 )
 
@@ -151,4 +156,50 @@ func TestReleasePort(t *testing.T) {
 		t.Fatal(err)
 	}
 	s.Close()
+}
+
+// A burst that exceeds the send buffer waits for a slow line. Each datagram arrives in order, from the right address, or
+// is reported as lost.
+func TestBurstOnSlowLine(t *testing.T) {
+	const burst, size = 500, 1200
+	lo, _ := netlink.LinkByName("lo")
+	slow := &netlink.Tbf{
+		QdiscAttrs: netlink.QdiscAttrs{LinkIndex: lo.Attrs().Index, Parent: netlink.HANDLE_ROOT},
+		Rate:       10e6, Limit: 8 << 20, Buffer: netlink.Xmittime(10e6, 4000),
+	}
+	if err := netlink.QdiscAdd(slow); err != nil {
+		t.Skip("the kernel has no tbf:", err)
+	}
+	defer netlink.QdiscDel(slow) //nolint:errcheck // the namespace is the tests' own
+	s, err := Listen(netip.AddrPortFrom(netip.IPv6Unspecified(), 0), true)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer s.Close()
+	var lost atomic.Int64
+	_ = s.Poll(func(out *Batch, from Route, _ Run) {
+		to := s.To(from)
+		for i := range burst {
+			data := binary.BigEndian.AppendUint16(nil, uint16(i))
+			out.Add(to, Run{append(data, make([]byte, size-2)...), size, 0xba}, func(r Run, _ error) { lost.Add(int64(r.Count())) })
+		}
+	})
+	end, in := dial(t, netip.Addr{}, netip.MustParseAddrPort(fmt.Sprint("127.0.0.9:", s.LocalAddr().Port())))
+	send(t, end, One(nil))
+	eventually.True(t, "each datagram has arrived or is lost", func() (all bool) {
+		end.(*Conn).Control(func(fd int) { all = len(in.runs)+int(lost.Load())+int(drops.OfSocket(fd)) == burst })
+		return all
+	})
+	if s.queue.Load() == nil {
+		t.Error("the burst has started no queue")
+	}
+	for last := -1; len(in.runs) > 0; {
+		r := <-in.runs
+		i := int(binary.BigEndian.Uint16(r.Data))
+		if i <= last || r.TOS != 0xba {
+			t.Fatalf("datagram %d with TOS %d follows %d", i, r.TOS, last)
+		}
+		last = i
+	}
+	t.Logf("%d of %d datagrams are lost", lost.Load(), burst)
 }

@@ -90,7 +90,7 @@ func (s *Socket) awaitRoom(cost int, deadline time.Duration) error {
 func (s *Socket) sendQueued(batch *gso.Batch, d *destination, r Run) {
 	var to *gso.Addr
 	if d.to.IsValid() {
-		to = new(gso.AddrOf(d.to))
+		to = new(gso.AddrOf(d.to).From(d.from))
 	}
 	sent, err := batch.SendRun(s.fd, to, &d.noGSO, r.Data, r.Size, r.ECN)
 	if err == nil {

@@ -3,6 +3,8 @@ package sendq
 import (
 	"net/netip"
 	"syscall"
+
+	"github.com/ovnd/ovnd/internal/netutil/gso"
 )
 
 // SocketBuffer is the SO_SNDBUF in bytes for a UDP socket with queues. A larger buffer
@@ -27,9 +29,10 @@ func IPFlow(hash uint32, protocol uint8) Flows {
 // A Run is the datagrams of one send with UDP_SEGMENT.
 type Run struct {
 	To   netip.AddrPort // not valid for a connected socket
+	From gso.Source     // the zero value leaves the choice to the system; a queue keeps that of its first run
 	Data []byte
-	Size int // bytes of each datagram but the last
-	ECN  uint8
+	Size int   // bytes of each datagram but the last
+	ECN  uint8 // may have DSCP too
 	// Flows has the flows of the inner packets. A run without any, such as a probe, is never queued.
 	Flows Flows
 }

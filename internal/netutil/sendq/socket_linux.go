@@ -83,6 +83,7 @@ type Socket struct {
 type destination struct {
 	Queue
 	to      netip.AddrPort
+	from    gso.Source
 	noGSO   gso.Fallback
 	sending Flows         // of the chunk that has left the queue, but is not sent yet
 	passed  int           // bytes that have passed the queue since then
@@ -195,7 +196,7 @@ func (d *destination) flows() Flows {
 func (s *Socket) enqueue(r Run) int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	d := s.destinationLocked(r.To)
+	d := s.destinationLocked(r.To, r.From)
 	if d == nil {
 		return 0
 	}
@@ -225,7 +226,7 @@ func cutRun(frames []byte) (r Run, wait time.Duration, rest []byte) {
 }
 
 // destinationLocked returns the queue for an address, or nil if it cannot get one.
-func (s *Socket) destinationLocked(to netip.AddrPort) *destination {
+func (s *Socket) destinationLocked(to netip.AddrPort, from gso.Source) *destination {
 	if s.closed.Load() {
 		return nil
 	}
@@ -236,7 +237,7 @@ func (s *Socket) destinationLocked(to netip.AddrPort) *destination {
 		destinations.Add(-1)
 		return nil
 	}
-	d := &destination{Queue: Queue{Budget: waitingBudget, limit: maxWaiting, slack: standingDelay}, to: to}
+	d := &destination{Queue: Queue{Budget: waitingBudget, limit: maxWaiting, slack: standingDelay}, to: to, from: from}
 	s.queues[to], s.turns = d, append(s.turns, d)
 	if !s.busy.Swap(true) {
 		s.drainer.Go(s.drain)
