@@ -207,12 +207,16 @@ func (l *loop) noteNode(ev networkdb.WatchEvent) {
 }
 
 // delaysDeleteLocked reports whether an event is a deletion that has to wait; see
-// [network.delayDelete].
+// [network.delayDelete]. It also records lost endpoints (lost.go).
 func (l *loop) delaysDeleteLocked(n *network, ev networkdb.WatchEvent) bool {
 	if ev.Value != nil {
 		return false
 	}
-	return n.delayDelete(ev.Table, ev.Key, l.gossip.active, l.failed, time.Now())
+	delayed := n.delayDelete(ev.Table, ev.Key, l.gossip.active, l.failed, time.Now())
+	if ev.Table == peerTable {
+		n.noteIfLost(ev.Key, delayed, l.gossip.active)
+	}
+	return delayed
 }
 
 // active reports whether a node is in gossip now.

@@ -277,7 +277,7 @@ func (d *Discovery) JoinNetwork(cfg NetworkConfig) error {
 	if old, ok := d.networks[cfg.ID]; ok {
 		n.local, n.entries, n.remote, n.members, n.acks = old.local, old.entries, old.remote, old.members, old.acks
 		n.ownership, n.departedNodes, n.caughtUp, n.learningUntil = old.ownership, old.departedNodes, old.caughtUp, old.learningUntil
-		n.groups, n.removedNodes, n.remembers = old.groups, old.removedNodes, old.remembers
+		n.groups, n.removedNodes, n.remembers, n.lostEndpoints = old.groups, old.removedNodes, old.remembers, old.lostEndpoints
 	} else {
 		n.learningUntil = time.Now().Add(learningTimeout)
 		n.remembers = len(d.saved.Identities[cfg.ID])+len(d.saved.Networks[cfg.ID]) > 0

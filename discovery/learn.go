@@ -171,6 +171,9 @@ func (n *network) remember(id string, rawLocation, rawNaming []byte) {
 func (n *network) forgetUnconfirmed() (changed bool) {
 	n.remembers = false
 	for id, r := range n.remote {
+		if p := n.locationInForce(r); p != nil && p.cached && n.members[p.vtep] == "" {
+			n.noteLost(id, p)
+		}
 		stale := r
 		if r.location != nil && r.location.cached {
 			r.location = nil

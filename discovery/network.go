@@ -57,6 +57,7 @@ type network struct {
 	caughtUp      bool      // the entries that gossip had when the network was joined have been read
 	learningUntil time.Time // when the endpoints of other nodes should be known
 	departedNodes
+	lostEndpoints
 	removedNodes
 	snapshotState
 	ownership
@@ -78,6 +79,7 @@ func newNetwork(cfg NetworkConfig, s self) (*network, error) {
 		ownership:     newOwnership(),
 
 		departedNodes: newDepartedNodes(),
+		lostEndpoints: lostEndpoints{lost: make(map[netip.Addr]*lostEndpoint)},
 	}, nil
 }
 

@@ -64,6 +64,7 @@ func (n *network) snapshot(version uint64) (snap *directory.Snapshot, conflicts 
 		Options:     n.cfg.Options,
 		Groups:      n.groups.others,
 		StaticVTEPs: n.opts.StaticVTEPs,
+		Lost:        n.lostIDs,
 		YoungUntil:  n.learningUntil,
 
 		ServiceNames: n.serviceNames,

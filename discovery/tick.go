@@ -89,7 +89,7 @@ func (l *loop) pendingWork(now time.Time) (pending, learning bool) {
 func (n *network) hasPendingWork() bool {
 	return len(n.delayedDeletes)+len(n.delayedIdentities) > 0 ||
 		n.waiting+n.disputes+n.orphans+n.unsigned+n.work.deferred > 0 ||
-		n.identitiesInDoubt() ||
+		n.identitiesInDoubt() || n.returning ||
 		len(n.acks.applied) > maxListed
 }
 
@@ -194,6 +194,7 @@ func (l *loop) watchNetworkLocked(m *membership, n *network, searching bool) (ch
 	if n.expire(now, l.gossip.inGossip(id)) {
 		l.dirtyPeers, changed = true, true
 	}
+	changed = n.expireLost(l.status.Nodes, now) || changed
 	synced := m.synced || len(members) < 2
 	if synced && n.remembers && l.overdueLocked(m, n) && n.forgetUnconfirmed() {
 		l.cfg.Log.Info("removed endpoints of the last run that gossip did not confirm", "network", n.cfg.Name)

@@ -40,6 +40,10 @@ type Snapshot struct {
 	// announced for other nodes.
 	Endpoints Map[netip.Addr, *Endpoint]
 
+	// Lost has the IDs of the endpoints whose node gossip has lost, by inner address. Nobody knows whether their tasks
+	// still run. An entry counts only while Endpoints lacks its address: see [Snapshot.IsLost].
+	Lost Map[netip.Addr, string]
+
 	// Services by ID, and those with a VIP also by VIP. They are derived from the
 	// endpoints; see [Services].
 	Services Map[string, *Service]
@@ -188,6 +192,12 @@ type StaticVTEP struct {
 // Lookup returns the endpoint with the inner address a.
 func (s *Snapshot) Lookup(a netip.Addr) (*Endpoint, bool) {
 	return s.Endpoints.Get(a)
+}
+
+// IsLost reports whether an endpoint is missing only because its node is silent. The ID "" matches any endpoint.
+func (s *Snapshot) IsLost(a netip.Addr, endpointID string) bool {
+	id, ok := s.Lost.Get(a)
+	return ok && (id == endpointID || endpointID == "") && s.Endpoints.At(a) == nil
 }
 
 // IsGroup reports whether a is a multicast or broadcast address, and the network has multicast. s may be nil.
