@@ -266,6 +266,9 @@ func (f *forwarder) nextHop(p *packet) {
 		f.dropUnrouted(p)
 	case p.net.hub != nil:
 		f.sendToHub(p)
+	case p.net.keepsVIP(p.ip.Dst()):
+		p.to.port = p.net.from.balancer
+		f.nextHop(p)
 	default:
 		f.sendToNeighbour(p)
 	}

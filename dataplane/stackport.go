@@ -227,8 +227,8 @@ func (p *Port) mayBorrow(n *network, src netip.Addr) bool {
 	if p.stack == nil {
 		return false
 	}
-	r := n.fib.At(src)
-	return p.stack.vips && r.vip && r.port == p ||
+	r, known := n.fib.Get(src)
+	return p.stack.vips && (r.vip && r.port == p || !known && n.keepsVIP(src)) ||
 		p.stack.hub && (r.port == nil || r.port == p) && !r.group && !isGroup(src)
 }
 

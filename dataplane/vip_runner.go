@@ -165,6 +165,21 @@ func (v *vipRunner) Has(owner any, addr netip.Addr, endpointID string) (has, kno
 	return ep != nil && ep.ID == endpointID, true
 }
 
+// IsLost tells the tables whether an endpoint is missing only because its node is silent.
+func (v *vipRunner) IsLost(owner any, addr netip.Addr, endpointID string) bool {
+	n := v.network(owner.(*Port))
+	return n != nil && n.snap.IsLost(addr, endpointID)
+}
+
+// keepsVIP reports whether addr, which has no route, is a former VIP at which the balancer still has connections.
+func (n *network) keepsVIP(addr netip.Addr) bool {
+	if n.from.balancer == nil {
+		return false
+	}
+	b, ok := n.from.balancer.stack.balancer.(interface{ HasVIP(addr netip.Addr) bool })
+	return ok && b.HasVIP(addr)
+}
+
 // Reset implements [vip.Owner].
 func (v *vipRunner) Reset(owner any, frame []byte) {
 	p := owner.(*Port)

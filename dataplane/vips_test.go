@@ -165,7 +165,7 @@ func TestVIPDirectRefusedDatagrams(t *testing.T) {
 	})
 }
 
-// Connections to a removed endpoint are reset. Those to a draining one continue.
+// Connections to a removed endpoint are reset. Those to a draining one continue, and its UDP flows move.
 func TestVIPDirectEnds(t *testing.T) {
 	tier.CI(t)
 	t.Parallel()
@@ -182,8 +182,8 @@ func TestVIPDirectEnds(t *testing.T) {
 	fresh.serves()
 	old.change(func(ep *directory.Endpoint) { ep.Disabled = true })
 	echoes(t, c, "draining")
-	if who, _ := asked(t, u, 10); who != old.Name() {
-		t.Errorf("answer from %s, want the flow's backend", who)
+	if who, _ := asked(t, u, 10); who != fresh.Name() {
+		t.Errorf("answer from %s, want the ready backend", who)
 	}
 	for range 4 {
 		if who, _ := greeted(t, client.mustDial("tcp", 0, at(webVIP, 80))); who != fresh.Name() {
@@ -194,12 +194,7 @@ func TestVIPDirectEnds(t *testing.T) {
 		t.Errorf("counters of the draining backend %+v, want its two flows", st)
 	}
 	old.leave()
-	w.until("a flow has another backend", func() bool {
-		_, _ = u.Write([]byte("?")) // lost until then
-		_ = u.SetReadDeadline(time.Now().Add(20 * time.Millisecond))
-		n, _ := u.Read(make([]byte, 100))
-		return n > 0
-	})
+	w.until("the old backend's UDP flow has ended", func() bool { return w.nodes[0].Stats().VIPs.UDP == 1 })
 	_ = c.SetDeadline(time.Now().Add(testTimeout))
 	if _, err := c.Read(make([]byte, 1)); !errors.Is(err, syscall.ECONNRESET) {
 		t.Errorf("connection to a removed endpoint: %v, want ECONNRESET", err)

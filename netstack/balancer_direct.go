@@ -10,6 +10,7 @@ import (
 	"github.com/ovnd/ovnd/dataplane/vip"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/netutil/udpflow"
 	"github.com/ovnd/ovnd/internal/stacklink"
 )
 
@@ -91,6 +92,9 @@ func (d *directBackend) EndpointID() string { return d.id }
 
 // Serving implements [vip.Backend].
 func (d *directBackend) Serving() bool { return d.serving.Load() }
+
+// Releases tells the data plane whether a UDP flow has to move to another backend.
+func (d *directBackend) Releases(flow *udpflow.Exchange) bool { return d.releases(flow) }
 
 // Opened implements [vip.Backend].
 func (d *directBackend) Opened() {

@@ -1,13 +1,22 @@
 package netstack
 
-import "time"
+import (
+	"net/netip"
+	"time"
 
-// resetGone resets the connections to endpoints that were removed from the network
-// goneGrace ago.
+	"github.com/ovnd/ovnd/internal/stacklink"
+)
+
+// resetGone resets the connections to endpoints that were removed from the network GoneGrace ago. If the endpoint is
+// only lost, its task may still run, so that time counts only while the connection has unacknowledged data.
 func (b *Balancer) resetGone(now time.Time) {
 	snap := b.snap.Load()
+	idle := make(map[*backendConn]bool) // a pass of its own, because isIdle takes a lock of gVisor
+	b.conns.each(
+		func(c *backendConn) bool { return snap.IsLost(c.backend.addr, c.backend.id) },
+		func(c *backendConn) { idle[c] = c.isIdle() })
 	b.conns.reset(func(c *backendConn) bool {
-		if ep := snap.Endpoints.At(c.backend.addr); ep != nil && ep.ID == c.backend.id {
+		if ep := snap.Endpoints.At(c.backend.addr); ep != nil && ep.ID == c.backend.id || idle[c] {
 			c.gone = time.Time{}
 			return false
 		}
@@ -16,4 +25,22 @@ func (b *Balancer) resetGone(now time.Time) {
 		}
 		return now.Sub(c.gone) >= b.cfg.GoneGrace
 	})
+}
+
+// isIdle reports whether c is a TCP connection through the stack whose backend has acknowledged all data.
+func (c *backendConn) isIdle() bool {
+	switch conn := c.owner.(type) {
+	case *stackPair:
+		return stacklink.IsIdle(conn.up.to.ep)
+	case *stackConn:
+		return stacklink.IsIdle(conn.ep)
+	}
+	return false
+}
+
+// HasVIP reports whether the balancer has a VIP. It keeps the VIP of a service without endpoints while connections use
+// it, and the data plane then goes on passing their packets.
+func (b *Balancer) HasVIP(addr netip.Addr) bool {
+	_, ok := (*b.vips.ready.Load())[addr]
+	return ok
 }

@@ -72,6 +72,11 @@ func (b *Balancer) updateVIPs(snap *directory.Snapshot) {
 		b.vips.owned[vip] = true
 	}
 	b.removeUnused()
+	b.publishVIPs()
+}
+
+// publishVIPs updates b.vips.ready. b.updating is held.
+func (b *Balancer) publishVIPs() {
 	ready := maps.Clone(b.vips.owned)
 	for vip := range ready {
 		ready[vip] = b.backends.byVIP(vip).isReady()
@@ -84,6 +89,9 @@ func (b *Balancer) updateVIPs(snap *directory.Snapshot) {
 func (b *Balancer) removeVIPs() {
 	b.updating.Lock()
 	defer b.updating.Unlock()
+	if len(b.vips.owned) != len(*b.vips.ready.Load()) {
+		b.publishVIPs() // one call late, so that the last reset from a VIP still passes the data plane
+	}
 	b.removeUnused()
 }
 

@@ -15,9 +15,13 @@
 // with the packet that they quote. Fragments follow the first one; up to 128 of UDP that
 // overtake it wait 2 s for it.
 //
+// A UDP flow that is not a session leaves a draining backend with its next datagram, if another
+// backend is ready. The old backend's late answers still reach the client.
+//
 // A node has up to 65,536 flows, of which UDP may use half and one sandbox two thirds.
 // None is evicted: further clients use the proxy. A connection to an endpoint that is gone
-// is reset after 5 s. After a restart, gossip has 60 s to announce the backends of the
+// is reset after 5 s; if only its node is silent, after 5 s with unacknowledged data.
+// After a restart, gossip has 60 s to announce the backends of the
 // restored flows. Package flowtrack has the other timeouts.
 //
 // Each port of the switch has a [Table]. Packets find their flow without a lock and

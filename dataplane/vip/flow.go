@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/netutil/udpflow"
 	"github.com/ovnd/ovnd/internal/packet/flowtrack"
 )
 
@@ -74,6 +75,9 @@ type flow struct {
 	inEnd     atomic.Uint32 // the sequence number after the backend's FIN
 	reported  atomic.Bool   // a job about the flow is queued
 	rejected  atomic.Bool   // a fault has refused it: see Table.Refuse
+	unacked   atomic.Bool   // the client has sent data or FIN since the backend's last segment
+
+	exchange udpflow.Exchange // of UDP
 
 	// Guarded by Table.mu.
 	asked     time.Time // when the backend got its SYN
@@ -84,7 +88,7 @@ type flow struct {
 	failed    bool      // Backend.Failed was called
 	syn       []byte    // a copy of the SYN behind its metadata; nil: too long
 	dropped   bool      // the flow no longer counts towards the limit
-	goneSince uint32    // when Table.expire found the backend's endpoint removed; 0: it exists
+	goneSince uint32    // when Table.expire found the backend's endpoint removed; 0: see endpointGone
 }
 
 // touch records that a packet came.

@@ -103,7 +103,7 @@ func (x *index) each(f func(*flow)) {
 	}
 	for i := range x.buckets {
 		for e := x.buckets[i].Load(); e != nil; e = e.next.Load() {
-			if e.key.Tag == outward {
+			if e.key.Tag == inward { // a retired flow has no other key
 				f(e.flow)
 			}
 		}

@@ -32,6 +32,7 @@ type backend struct {
 	opened, closed, failed int
 	silent                 int
 	gone                   bool
+	replaced               bool   // drains while another backend is ready
 	onFailed               func() // may be nil
 }
 
@@ -158,6 +159,7 @@ type port struct {
 	b       *roundRobin
 	removed map[netip.Addr]bool // removed endpoints
 	resets  [][]byte            // resets sent to the client
+	lost    bool                // the removed endpoints are only lost
 }
 
 func newPort(t *testing.T, b *roundRobin) *port {

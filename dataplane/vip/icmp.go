@@ -117,7 +117,7 @@ func (c *rewrite) address(p *packet, which int) {
 func (t *Table) backendUnreachable(f *flow) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if f.dropped {
+	if t.find(&f.outKey) != f { // removed, replaced or retired
 		return true
 	}
 	next, selected := t.nextBackend(f, false)

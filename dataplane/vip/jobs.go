@@ -1,6 +1,7 @@
 package vip
 
 import (
+	"net/netip"
 	"time"
 
 	"github.com/ovnd/ovnd/dataplane/pkt"
@@ -170,17 +171,30 @@ func (t *Table) removeAll(over, orphans []*flow) (resets [][]byte) {
 }
 
 // endpointGone reports whether an established connection has had no endpoint for
-// goneDelay. Only expire calls it.
+// goneDelay. While the endpoint is only lost, an idle connection does not count. Only expire calls it.
 func (f *flow) endpointGone(now uint32, owner any, o Owner) bool {
 	if f.backend == nil || !f.outKey.IsTCP() || f.state.Load()&(open|reset) != open {
 		return false
 	}
 	has, known := o.Has(owner, f.backend.Addr(), f.backend.EndpointID())
 	switch {
-	case has || !known:
+	case has || !known || f.idlesAtLost(owner, o):
 		f.goneSince = 0
 	case f.goneSince == 0:
 		f.goneSince = now
 	}
 	return f.goneSince != 0 && now-f.goneSince >= goneDelay
+}
+
+// A lossReporter is an [Owner] that tells endpoints of silent nodes from those that have ended.
+type lossReporter interface {
+	// IsLost reports whether an endpoint is missing only because its node is silent. The ID of a restored flow's
+	// endpoint may be "".
+	IsLost(owner any, addr netip.Addr, endpointID string) bool
+}
+
+// idlesAtLost reports whether a connection has no unacknowledged data, and its backend may still run.
+func (f *flow) idlesAtLost(owner any, o Owner) bool {
+	r, ok := o.(lossReporter)
+	return ok && !f.unacked.Load() && r.IsLost(owner, f.backend.Addr(), f.backend.EndpointID())
 }

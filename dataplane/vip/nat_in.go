@@ -31,6 +31,7 @@ func (t *Table) In(frame []byte) Verdict {
 		if f.state.Load()&replied == 0 {
 			f.setAndSave(replied)
 		}
+		f.exchange.CountReceived(p.datagrams(frame))
 	} else {
 		if f.state.Load()&open == 0 {
 			if v := f.synAnswer(&p); v != Translated {
@@ -41,6 +42,9 @@ func (t *Table) In(frame []byte) Verdict {
 		}
 		if tcp := p.TCP(); tcp.Flags()&encap.TCPFlagRST == 0 && f.acked.Load() != tcp.Ack() {
 			f.acked.Store(tcp.Ack())
+		}
+		if f.unacked.Load() { // if this segment does not acknowledge everything, a retransmission sets it again
+			f.unacked.Store(false)
 		}
 	}
 	f.touch()

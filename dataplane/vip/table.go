@@ -73,6 +73,8 @@ func (t *Table) Out(frame []byte, ip encap.IP, b Balancer, known bool) Verdict {
 	}
 	f := t.find(&k)
 	switch {
+	case f != nil && b != nil && !k.IsTCP() && releases(f.backend, &f.exchange):
+		t.retire(f)
 	case f != nil:
 		return t.outFlow(f, frame, &p, b)
 	case b == nil:
@@ -94,6 +96,11 @@ func (t *Table) outFlow(f *flow, frame []byte, p *packet, b Balancer) Verdict {
 		if ack := p.TCP().Ack(); f.ack.Load() != ack {
 			f.ack.Store(ack)
 		}
+		if !f.unacked.Load() && (p.DataLen() > 0 || p.TCP().Flags()&encap.TCPFlagFIN != 0) { // not a keepalive
+			f.unacked.Store(true)
+		}
+	} else {
+		f.exchange.CountSent(p.datagrams(frame))
 	}
 	f.touch()
 	f.translate(p, &f.toBackend, true)
@@ -141,6 +148,9 @@ func (t *Table) newFlow(frame []byte, p *packet, k *key, b Balancer) Verdict {
 			return Pass
 		}
 		t.insert(f)
+	}
+	if !tcp {
+		f.exchange.CountSent(p.datagrams(frame))
 	}
 	f.translate(p, &f.toBackend, true)
 	return Translated

@@ -40,6 +40,16 @@ func ExpectLateReads(ep tcpip.Endpoint) {
 	}
 }
 
+// IsIdle reports whether a [Budgeted] endpoint is connected, and its peer has acknowledged all data and any FIN.
+func IsIdle(ep tcpip.Endpoint) bool {
+	e, ok := ep.(*budgeted)
+	if !ok {
+		return false
+	}
+	state := tcp.EndpointState(e.State())
+	return (state == tcp.StateEstablished || state == tcp.StateCloseWait || state == tcp.StateFinWait2) && e.send.Queued() == 0
+}
+
 type budgeted struct {
 	tcpip.Endpoint
 	send    sendQueue

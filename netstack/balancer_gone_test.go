@@ -1,0 +1,69 @@
+package netstack
+
+import (
+	"errors"
+	"io"
+	"net"
+	"net/netip"
+	"testing"
+	"time"
+
+	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
+)
+
+// An idle connection outlives the silence of its backend's node. One that sends meanwhile is reset.
+func TestLostBackend(t *testing.T) {
+	port := directory.Port{Protocol: directory.TCP, Target: 80, Published: 8080}
+	for name, dial := range map[string]func(l *lan, client, backend *host) (net.Conn, error){
+		"VIP": func(_ *lan, client, _ *host) (net.Conn, error) { return dialVIP(t, client, 80) },
+		"mesh": func(l *lan, _, backend *host) (net.Conn, error) {
+			return l.b.DialService(t.Context(), l.eps[backend.addr].ServiceID, port)
+		},
+		"DialContext": func(l *lan, _, backend *host) (net.Conn, error) {
+			return l.b.DialContext(t.Context(), "tcp", netip.AddrPortFrom(backend.addr, 80))
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			l := newLAN(t)
+			backend, client := l.addBackend("10.10.0.11"), l.addHost("10.10.0.20")
+			serveTCP(t, backend, 80, func(c net.Conn) { _, _ = io.Copy(c, c) })
+			l.publishAt(port.Published)
+			l.publish()
+			var idle, sending net.Conn
+			for _, c := range []*net.Conn{&idle, &sending} {
+				var err error
+				if *c, err = dial(l, client, backend); err != nil {
+					t.Fatal(err)
+				}
+				defer (*c).Close()
+				request(t, *c, "before")
+			}
+
+			ep := l.eps[backend.addr]
+			l.cut(backend.addr)
+			l.remove(backend)
+			snap := l.snapshot()
+			snap.Lost = snap.Lost.With(ep.Addr, ep.ID)
+			l.b.Update(snap)
+			if _, err := sending.Write([]byte("?")); err != nil {
+				t.Fatal(err)
+			}
+			eventually.Within(testTimeout).True(t, "a connection is reset", func() bool {
+				l.b.resetGone(time.Now())
+				l.b.resetGone(time.Now().Add(time.Hour))
+				return l.b.Stats().Active < 2
+			})
+			if _, err := sending.Read(make([]byte, 1)); err == nil || errors.Is(err, io.EOF) {
+				t.Errorf("the connection that sends: %v, want a reset", err)
+			}
+
+			l.mend(backend.addr)
+			l.eps[ep.Addr] = ep
+			l.publish()
+			if got := request(t, idle, "after"); got != "after" {
+				t.Errorf("the idle connection got %q, want \"after\"", got)
+			}
+		})
+	}
+}
