@@ -226,7 +226,7 @@ func (b *Balancer) Flush() { b.loop.endBatch() }
 
 // Update applies the VIPs and backends of snap; it ignores a snapshot older than the
 // latest. UDP flows of a removed backend end at once. TCP connections are reset some
-// seconds after their endpoint was removed.
+// seconds after their endpoint was removed or, if only its node is silent, after they have sent.
 func (b *Balancer) Update(snap *directory.Snapshot) {
 	b.updating.Lock()
 	defer b.updating.Unlock()

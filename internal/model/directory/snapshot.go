@@ -40,7 +40,7 @@ type Snapshot struct {
 	// announced for other nodes.
 	Endpoints Map[netip.Addr, *Endpoint]
 
-	// Lost has the IDs of the endpoints whose node gossip has lost, by inner address. Nobody knows whether their tasks
+	// Lost has the IDs of the endpoints whose node gossip has lost, by inner address. Their tasks may
 	// still run. An entry counts only while Endpoints lacks its address: see [Snapshot.IsLost].
 	Lost Map[netip.Addr, string]
 

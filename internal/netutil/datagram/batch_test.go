@@ -2,6 +2,9 @@ package datagram
 
 import (
 	"bytes"
+	"cmp"
+	"flag"
+	"os"
 	"slices"
 	"testing"
 
@@ -31,6 +34,11 @@ func (r *recorder) SendRuns(list []Queued) int {
 
 // However a batch joins and cuts runs, each flow gets its own datagrams, in their order and with their marks.
 func TestBatchKeepsDatagrams(t *testing.T) {
+	for name, value := range map[string]string{"seed": cmp.Or(os.Getenv("OVND_SEED"), "1"), "nofailfile": "true"} {
+		if err := flag.Set("rapid."+name, value); err != nil {
+			t.Fatal(err)
+		}
+	}
 	rapid.Check(t, func(t *rapid.T) {
 		var b Batch
 		flows, want := []*recorder{{t: t}, {t: t}}, make([][]Run, 2)
