@@ -8,8 +8,12 @@ import (
 	"net"
 	"net/http"
 	"net/url"
+	"os"
 	"strconv"
 	"strings"
+	"time"
+
+	"github.com/ovnd/ovnd/internal/netutil/listeners"
 )
 
 // A Check asks an application on localhost for an HTTP status, as an httpGet probe of Kubernetes does.
@@ -79,4 +83,43 @@ func (c Check) get(ctx context.Context, host string, port uint16) error {
 		return fmt.Errorf("GET %s: status %d", req.URL.Path, answer.StatusCode)
 	}
 	return nil
+}
+
+var errNotBound = errors.New("the application listens on none of its UDP ports")
+
+// A UDPCheck is the default check of an application's UDP ports. It sends nothing, because no datagram is harmless to
+// every server. It is not safe for concurrent use.
+type UDPCheck struct {
+	HasTCP bool // a TCP port shows when the application has ended
+
+	ports map[uint16]bool
+	began time.Time
+	bound bool // once
+}
+
+// Add adds a port of the machine.
+func (c *UDPCheck) Add(port uint16) {
+	if c.ports == nil {
+		c.ports = make(map[uint16]bool)
+	}
+	c.ports[port] = true
+}
+
+// Run returns an error until the application binds one of the ports, for at most [listeners.Patience] from the first
+// call. Without HasTCP it also returns one after the application has closed them all.
+func (c *UDPCheck) Run(now time.Time) error {
+	if c.began.IsZero() {
+		c.began = now
+	}
+	overdue := !c.bound && now.Sub(c.began) >= listeners.Patience
+	if started := c.bound || overdue; len(c.ports) == 0 || c.HasTCP && started {
+		return nil
+	}
+	sockets, err := listeners.Below(os.Getpid())
+	bound := listeners.AnyAt(sockets, "udp", c.ports)
+	c.bound = c.bound || bound
+	if unknown := err != nil; bound || overdue || unknown {
+		return nil
+	}
+	return errNotBound
 }

@@ -4,32 +4,28 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"net"
+	"os"
 	"slices"
 	"strconv"
 	"time"
 
-	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/netutil/listeners"
 	"github.com/ovnd/ovnd/internal/util/backoff"
 )
 
 const (
 	// listenTimeout is how long a program without TUN may take until it listens on its
-	// port. No client can reach it before.
+	// TCP port. No client can reach it before.
 	listenTimeout = time.Minute
-	// sandboxListenTimeout is the same for a program in a sandbox. It is shorter because
-	// the program may listen on other ports than those that the node knows.
-	sandboxListenTimeout = 5 * time.Second
 	// listenInterval is the time between two checks, and listenFirst the first one. It
 	// doubles up to listenInterval.
 	listenInterval = 50 * time.Millisecond
 	listenFirst    = 2 * time.Millisecond
 )
-
-// tcpListen is TCP_LISTEN of the kernel's include/net/tcp_states.h.
-const tcpListen = 10
 
 // waitListening waits until a task's program listens, so that the first connection to a
 // new task is not refused. It does nothing for a service with a health check or with
@@ -40,9 +36,8 @@ func (t *Task) waitListening(ctx context.Context) error {
 	}
 	if !t.bare {
 		if pid, _ := t.initSession().Command(); pid != 0 {
-			patience, cancel := context.WithTimeout(ctx, sandboxListenTimeout)
-			defer cancel()
-			untilSandboxListens(patience, pid, t.spec, t.ended)
+			ports, _ := targetPorts(t.spec) // an error concerns nodes without TUN only
+			untilBound(ctx, pid, ports, t.ended)
 		}
 		return ctx.Err()
 	}
@@ -51,6 +46,9 @@ func (t *Task) waitListening(ctx context.Context) error {
 	t.mu.Unlock()
 	patience, cancel := context.WithTimeout(ctx, listenTimeout)
 	defer cancel()
+	if slices.ContainsFunc(local, func(p localPort) bool { return p.Protocol == directory.UDP }) {
+		untilBound(patience, os.Getpid(), local.ofMachine(), t.ended)
+	}
 	err := untilListening(patience, local, t.ended)
 	if err == nil || ctx.Err() != nil {
 		return ctx.Err()
@@ -58,16 +56,25 @@ func (t *Task) waitListening(ctx context.Context) error {
 	return errors.Join(err, t.shutDown(ctx, model.StopOptions{}))
 }
 
-// untilSandboxListens returns when a process in the network namespace of pid listens on one
-// of the task's TCP ports, gone is closed, or ctx ends. It opens
-// no connection, which the program would notice.
-func untilSandboxListens(ctx context.Context, pid int, task *cluster.Task, gone <-chan struct{}) {
-	ports, _ := targetPorts(task) // an error concerns nodes without TUN only
-	ports = slices.DeleteFunc(ports, func(p directory.Port) bool { return p.Protocol != directory.TCP })
-	if len(ports) == 0 {
-		return
+// untilBound returns when the network namespace of pid has a listener on one of the target ports of each protocol,
+// gone is closed, or ctx ends; after [listeners.Patience] at the latest. It opens no connection, which the program
+// would notice.
+func untilBound(ctx context.Context, pid int, ports []directory.Port, gone <-chan struct{}) {
+	ctx, cancel := context.WithTimeout(ctx, listeners.Patience)
+	defer cancel()
+	missing := map[string]map[uint16]bool{} // by protocol
+	for _, p := range ports {
+		if missing[p.Protocol.String()] == nil {
+			missing[p.Protocol.String()] = make(map[uint16]bool)
+		}
+		missing[p.Protocol.String()][p.Target] = true
 	}
-	for wait := backoff.New(listenFirst, listenInterval); !listens(pid, ports); {
+	for wait := backoff.New(listenFirst, listenInterval); len(missing) > 0; {
+		sockets, err := listeners.InNamespace(pid)
+		maps.DeleteFunc(missing, func(protocol string, ports map[uint16]bool) bool { return listeners.AnyAt(sockets, protocol, ports) })
+		if err != nil || len(missing) == 0 {
+			return
+		}
 		select {
 		case <-time.After(wait.Next()):
 		case <-gone:
@@ -78,24 +85,17 @@ func untilSandboxListens(ctx context.Context, pid int, task *cluster.Task, gone 
 	}
 }
 
-// listens reports whether a process listens on one of the ports, or whether that cannot
-// be known.
-func listens(pid int, ports []directory.Port) bool {
-	sockets, err := tcpSockets(pid)
-	if err != nil {
-		return true
+// ofMachine returns the ports with the machine's numbers as their targets.
+func (l localPorts) ofMachine() (ports []directory.Port) {
+	for _, p := range l {
+		ports = append(ports, directory.Port{Protocol: p.Protocol, Target: p.Local})
 	}
-	for _, s := range sockets {
-		if s.St == tcpListen && slices.ContainsFunc(ports, func(p directory.Port) bool { return uint64(p.Target) == s.LocalPort }) {
-			return true
-		}
-	}
-	return false
+	return ports
 }
 
 // untilListening returns nil when the port that PORT stands for accepts connections or
-// gone is closed, and an error for the user if ctx ends first. It cannot check a task
-// that has only UDP ports.
+// gone is closed, and an error for the user if ctx ends first. It returns nil at once if
+// that is a UDP port.
 func untilListening(ctx context.Context, ports []localPort, gone <-chan struct{}) error {
 	i := slices.IndexFunc(ports, func(p localPort) bool { return p.Protocol == directory.TCP && p.Local == ports[0].Local })
 	if i < 0 {

@@ -9,8 +9,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/netutil/listeners"
 	"github.com/ovnd/ovnd/node/proxies"
 )
 
@@ -57,44 +57,71 @@ func TestUntilListening(t *testing.T) {
 	}
 }
 
-// TestUntilSandboxListens checks that a task in a sandbox counts as started once its
-// program listens on one of its ports, without a connection to the program.
-func TestUntilSandboxListens(t *testing.T) {
+// TestUntilBound checks that a task counts as started once its program listens on one of
+// its ports of each protocol, without a connection to the program.
+func TestUntilBound(t *testing.T) {
 	port, err := proxies.FreeLocalPort(nil)
 	if err != nil {
 		t.Fatal(err)
 	}
-	task := &cluster.Task{Env: []string{"PORT=1"}, Ports: []cluster.TaskPort{{Port: directory.Port{Protocol: directory.TCP, Target: port}}}}
-	wait := func(task *cluster.Task, gone <-chan struct{}) <-chan struct{} {
+	task := []directory.Port{{Protocol: directory.TCP, Target: 1}, {Protocol: directory.TCP, Target: port}, {Protocol: directory.UDP, Target: port}}
+	wait := func(ports []directory.Port, gone <-chan struct{}) <-chan struct{} {
 		done := make(chan struct{})
 		go func() {
 			defer close(done)
-			untilSandboxListens(t.Context(), os.Getpid(), task, gone)
+			untilBound(t.Context(), os.Getpid(), ports, gone)
 		}()
 		return done
 	}
-	<-wait(&cluster.Task{}, nil) // no port is known
+	<-wait(nil, nil) // no port is known
 	gone := make(chan struct{})
 	early := wait(task, gone)
 	close(gone)
 	<-early
 
-	done := wait(task, nil)
-	select {
-	case <-done:
-		t.Fatal("the wait ended before anything listened")
-	case <-time.After(2 * listenInterval):
-	}
+	began := time.Now()
+	both, udp := wait(task, nil), wait(task[2:], nil)
 	ln, err := net.Listen("tcp", fmt.Sprintf("127.0.0.1:%d", port))
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer ln.Close()
-	<-done // or the test times out
+	select {
+	case <-both:
+		t.Fatal("the wait for both protocols ended before the UDP port was bound")
+	case <-udp:
+		t.Fatal("the wait for UDP ended before the port was bound")
+	case <-time.After(2 * listenInterval):
+	}
+	socket, err := net.ListenPacket("udp", ln.Addr().String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer socket.Close()
+	<-both
+	<-udp
+	if time.Since(began) >= listeners.Patience {
+		t.Error("the wait did not notice the sockets")
+	}
 	if err := ln.(*net.TCPListener).SetDeadline(time.Now()); err != nil {
 		t.Fatal(err)
 	}
 	if c, err := ln.Accept(); err == nil {
 		t.Errorf("a connection from %s reached the program", c.RemoteAddr())
+	}
+}
+
+// TestProbeOfUDP checks that a sidecar's application with only a UDP port is healthy while it listens.
+func TestProbeOfUDP(t *testing.T) {
+	socket, err := net.ListenUDP("udp", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1)})
+	if err != nil {
+		t.Fatal(err)
+	}
+	check := localPorts{{directory.UDP, 53, socket.LocalAddr().(*net.UDPAddr).AddrPort().Port()}}.probe()
+	for _, want := range []int{0, 1} {
+		if code, output, err := check(t.Context()); code != want || err != nil {
+			t.Errorf("status %d, want %d: %s, %v", code, want, output, err)
+		}
+		socket.Close()
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"net"
 	"net/netip"
 	"os"
 	"slices"
@@ -19,6 +20,7 @@ import (
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/netutil/clientaddr"
 	"github.com/ovnd/ovnd/internal/packet/firewall"
+	"github.com/ovnd/ovnd/internal/sidecar"
 	"github.com/ovnd/ovnd/internal/util/backoff"
 	"github.com/ovnd/ovnd/internal/util/budget"
 	"github.com/ovnd/ovnd/node/config"
@@ -32,7 +34,7 @@ import (
 const sidecarDrainPoll = 50 * time.Millisecond
 
 // sidecarHealth is the health check for an application whose service has none: the
-// application must accept connections. There is no limit on when it starts.
+// application must listen. There is no limit on when it starts.
 var sidecarHealth = health.Config{
 	Interval: 2 * time.Second, Timeout: 2 * time.Second, Retries: 3,
 	StartPeriod: 365 * 24 * time.Hour, StartInterval: 250 * time.Millisecond,
@@ -180,7 +182,7 @@ func (t *Task) hasConnections() bool {
 func (t *Task) sidecarCheckLocked() checkFunc {
 	check, ok := t.runner.cfg.Node.Sidecar.Checks[t.spec.ServiceName]
 	if !ok {
-		return t.local.probe
+		return t.local.probe()
 	}
 	var first uint16
 	if i := slices.IndexFunc(t.local, func(p localPort) bool { return p.Protocol == directory.TCP }); i >= 0 {
@@ -194,22 +196,32 @@ func (t *Task) sidecarCheckLocked() checkFunc {
 	}
 }
 
-// probe is a health check that connects to a sidecar's application.
-func (l localPorts) probe(ctx context.Context) (code int, output string, err error) {
+// probe returns a health check that connects to the first TCP port of a sidecar's application, and looks for its
+// UDP sockets.
+func (l localPorts) probe() checkFunc {
+	first := slices.IndexFunc(l, func(p localPort) bool { return p.Protocol == directory.TCP })
+	udp := sidecar.UDPCheck{HasTCP: first >= 0}
 	for _, p := range l {
-		if p.Protocol != directory.TCP {
-			continue
+		if p.Protocol == directory.UDP {
+			udp.Add(p.Local)
 		}
-		c, err := l.dial(ctx, "tcp", directory.Port{Protocol: p.Protocol, Target: p.Target}, clientaddr.Find())
-		if budget.IsShortage(err) {
-			return 0, "", err
-		}
-		if err != nil {
-			return 1, err.Error(), nil //nolint:nilerr // the result of the check, not a failure of it
-		}
-		return 0, "port " + strconv.Itoa(int(p.Local)) + " is open", c.Close()
 	}
-	return 0, "no TCP port to check", nil
+	return func(ctx context.Context) (code int, output string, err error) {
+		output = "no TCP port to check"
+		if first >= 0 {
+			var c net.Conn
+			if c, err = l.dial(ctx, "tcp", directory.Port{Protocol: directory.TCP, Target: l[first].Target}, clientaddr.Find()); err == nil {
+				output, err = "port "+strconv.Itoa(int(l[first].Local))+" is open", c.Close()
+			}
+		}
+		if err == nil {
+			err = udp.Run(time.Now())
+		}
+		if err != nil && !budget.IsShortage(err) {
+			return 1, err.Error(), nil
+		}
+		return 0, output, err
+	}
 }
 
 // withOwnNdots returns conf with the ndots option of a resolv.conf, unless the service has one.

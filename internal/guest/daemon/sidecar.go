@@ -73,6 +73,7 @@ type instance struct {
 	exposed *endpoint.Exposed
 	program *sessions.Program
 	ports   []types.ExposedPort
+	udp     sidecar.UDPCheck
 }
 
 // StartSidecars makes applications on localhost instances of services. services has the application's port
@@ -226,6 +227,13 @@ func (s *sidecarApp) register(ctx context.Context) (*instance, error) {
 	}
 	in := &instance{ports: localPorts(target.Ports, s.port)}
 	in.program = sessions.SidecarProgram(in.ports)
+	for _, p := range in.ports {
+		if p.Protocol == "udp" {
+			in.udp.Add(p.Target.Port())
+		} else {
+			in.udp.HasTCP = true
+		}
+	}
 	snap, err := s.client.Network(ctx, target.Networks[0])
 	if err != nil {
 		return nil, err
@@ -307,8 +315,8 @@ func (s *sidecarApp) setReady(ctx context.Context, in *instance, ready bool) {
 	s.log.Info("the application's health has changed", "service", s.service, "ready", ready)
 }
 
-// probe runs the HTTP check, or connects to the application's first TCP port. An application with neither
-// counts as healthy.
+// probe runs the HTTP check, or connects to the application's first TCP port and looks for its UDP sockets.
+// An application without ports counts as healthy.
 func (s *sidecarApp) probe(ctx context.Context, in *instance) error {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
@@ -319,15 +327,14 @@ func (s *sidecarApp) probe(ctx context.Context, in *instance) error {
 	if check, ok := s.options.Checks[s.service]; ok {
 		return check.Run(ctx, first.Target.Port())
 	}
-	if first.Port == 0 {
-		return nil
+	if first.Port != 0 {
+		conn, err := in.program.Dial(ctx, "tcp", first.Port)
+		if err != nil {
+			return cmp.Or(ctx.Err(), err)
+		}
+		_ = conn.Close() // nothing was written
 	}
-	conn, err := in.program.Dial(ctx, "tcp", first.Port)
-	if err != nil {
-		return cmp.Or(ctx.Err(), err)
-	}
-	_ = conn.Close() // nothing was written
-	return nil
+	return in.udp.Run(time.Now())
 }
 
 // drainInstance stops new connections if the instance is ready, and waits for the open ones. That includes the

@@ -5,9 +5,13 @@ package listeners
 import (
 	"net/netip"
 	"slices"
+	"time"
 
 	"github.com/ovnd/ovnd/internal/util/proctree"
 )
+
+// Patience is how long traffic waits for a program to bind a port. The program may bind it only on demand, or never.
+const Patience = 5 * time.Second
 
 // A Socket is a listening TCP socket, or a UDP socket that is not connected.
 type Socket struct {
@@ -35,6 +39,15 @@ func Below(root int) ([]Socket, error) {
 // At returns the sockets that have a port.
 func At(sockets []Socket, protocol string, port uint16) []Socket {
 	return slices.DeleteFunc(slices.Clone(sockets), func(s Socket) bool { return s.Protocol != protocol || s.Addr.Port() != port })
+}
+
+// AnyAt reports whether a socket has one of the ports. It ignores loopback addresses other than [Localhost]: local
+// resolvers listen there.
+func AnyAt(sockets []Socket, protocol string, ports map[uint16]bool) bool {
+	return slices.ContainsFunc(sockets, func(s Socket) bool {
+		isResolver := s.Addr.Addr().IsLoopback() && !slices.Contains(Localhost, s.Addr.Addr())
+		return s.Protocol == protocol && ports[s.Addr.Port()] && !isResolver
+	})
 }
 
 // OwnAddrs returns the addresses at which a client of this machine reaches own sockets only, the best
