@@ -62,6 +62,7 @@ func tableNames() (names []string) {
 // changes failed.
 func (g *gossip) publish(id string, m *membership, want map[string]entry) (ok bool) {
 	ok = true
+	sync := false
 	for ep, old := range m.entries {
 		if _, ok := want[ep]; !ok {
 			g.replace(id, ep, old, entry{})
@@ -69,10 +70,17 @@ func (g *gossip) publish(id string, m *membership, want map[string]entry) (ok bo
 		}
 	}
 	for ep, e := range want {
+		sync = sync || needsSync(e.naming) && !bytes.Equal(e.naming, m.entries[ep].naming)
 		if g.replace(id, ep, m.entries[ep], e) {
 			m.entries[ep] = e
 		} else {
 			ok = false
+		}
+	}
+	if sync {
+		// Only a few syncs run at once. The other nodes notice by their digests that they lack the record.
+		for _, node := range m.nodes {
+			g.db.SyncWith(node, id)
 		}
 	}
 	return ok
@@ -87,6 +95,12 @@ func (g *gossip) replace(id, ep string, old, e entry) (ok bool) {
 		ok = g.set(peerTable, id, ep, old.location, old.released)
 	}
 	for i, now := range e.tables() {
+		if now.value == nil && needsSync(was[i].value) {
+			// A tombstone has the last value. It has to fit into gossip, and is part of each sync for half an hour.
+			short := withoutPorts(was[i].value)
+			ok = g.set(now.table, id, ep, was[i].value, short) && ok
+			was[i].value = short
+		}
 		ok = g.set(now.table, id, ep, was[i].value, now.value) && ok
 	}
 	return ok
@@ -114,7 +128,7 @@ func (g *gossip) set(table, id, ep string, old, value []byte) bool {
 	}
 	// A deletion carries the old value. This node's own record replaces itself in the queue.
 	if m := g.networks[id]; m != nil && table != appliedTable {
-		m.queued += max(len(old), len(value)) + recordOverhead
+		m.queued += min(max(len(old), len(value)), maxRecord) + recordOverhead
 	}
 	return true
 }

@@ -49,7 +49,7 @@ func TestLongNamesInParts(t *testing.T) {
 	} {
 		owner := ingressNetwork(t, "aaaaaaaaaaaa", netip.MustParseAddr("192.0.2.11"))
 		reader := ingressNetwork(t, "bbbbbbbbbbbb", ownVTEP)
-		ep := publishedTask(maxPorts, target)
+		ep := publishedTask(directory.MaxLegacyPorts, target)
 		if err := owner.add(ep); err != nil {
 			t.Fatal(err)
 		}
@@ -72,7 +72,7 @@ func TestLongNamesInParts(t *testing.T) {
 		}
 		learn(t, reader, endpointTable, ep.ID, e.naming) // arrives late, by bulk sync
 		for i, part := range owner.entries[ep.ID].parts {
-			if got, _ := lookup(reader); got.Disabled || len(got.Ports) != maxPorts {
+			if got, _ := lookup(reader); got.Disabled || len(got.Ports) != len(ep.Ports) {
 				t.Errorf("%s: %d new parts of %d result in %+v", what, i, len(e.parts), got)
 			}
 			learn(t, reader, partTable, partKey(ep.ID, i), part)

@@ -36,10 +36,14 @@ func recordDigest(record []byte) uint64 {
 	return binary.BigEndian.Uint64(sum[:8])
 }
 
+// needsSync reports whether an endpoint record is too long for parts, as with 1,400 ports or more. The parts of
+// 10,000 ports would occupy a network's gossip for 7 s, so such a record travels by bulk syncs only.
+func needsSync(record []byte) bool { return len(record) > maxRecord }
+
 // splitRecord returns the parts of an endpoint record, or nil if it is short enough for
-// gossip.
+// gossip or needs a sync.
 func splitRecord(record []byte) (parts [][]byte, err error) {
-	if len(record) <= maxGossiped {
+	if len(record) <= maxGossiped || needsSync(record) {
 		return nil, nil
 	}
 	var compressed bytes.Buffer

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math"
 	"net/netip"
+	"slices"
 	"strings"
 	"unicode"
 
@@ -29,10 +30,11 @@ const startingTable = "ovnd_starting_table"
 // Limits for one record. Gossip sends records of up to 1,400 bytes, a bulk sync also
 // longer ones.
 const (
-	maxRecord  = 16 << 10 // bytes
-	maxString  = 255      // bytes in one name or ID
-	maxAliases = 128      // names in one list
-	maxPorts   = 1024     // published by one service
+	maxRecord     = 16 << 10                // bytes
+	maxNameRecord = maxRecord + 16*maxPorts // bytes of an endpoint record, which has the ports
+	maxString     = 255                     // bytes in one name or ID
+	maxAliases    = 128                     // names in one list
+	maxPorts      = directory.MaxPorts      // published by one service
 )
 
 // A locationRecord is an entry of the peer table: where an endpoint is.
@@ -110,7 +112,7 @@ func prefixOf(addr netip.Addr, bits int) string { return netip.PrefixFrom(addr, 
 // parseNameRecord parses and checks an entry of the endpoint table. The result refers
 // to b.
 func parseNameRecord(b []byte) (*nameRecord, error) {
-	if len(b) > maxRecord {
+	if len(b) > maxNameRecord {
 		return nil, fmt.Errorf("endpoint record of %d bytes", len(b))
 	}
 	var r records.EndpointRecord
@@ -166,6 +168,7 @@ func parsePorts(in []*records.PortConfig) (ports []directory.Port, err error) {
 	if len(in) > maxPorts {
 		return nil, fmt.Errorf("endpoint record with %d ports", len(in))
 	}
+	ports = slices.Grow(ports, len(in))
 	for _, p := range in {
 		if err := checkNames(p.Name); err != nil {
 			return nil, err
@@ -235,4 +238,13 @@ func marshalNames(ep *directory.Endpoint) ([]byte, error) {
 		})
 	}
 	return proto.Marshal(r)
+}
+
+// withoutPorts returns an endpoint record of this node as that of a draining endpoint without ports.
+func withoutPorts(record []byte) []byte {
+	var r records.EndpointRecord
+	_ = proto.Unmarshal(record, &r) // marshalNames has encoded it
+	r.IngressPorts, r.ServiceDisabled = nil, true
+	short, _ := proto.Marshal(&r) // the same
+	return short
 }

@@ -154,7 +154,7 @@ func TestBadEndpointRecords(t *testing.T) {
 		"unknown protocol":     {Name: "a", EndpointIp: "10.10.0.9", IngressPorts: []*records.PortConfig{{Protocol: 3, TargetPort: 80, PublishedPort: 80}}},
 		"too many ports":       {Name: "a", EndpointIp: "10.10.0.9", IngressPorts: slices.Repeat([]*records.PortConfig{{TargetPort: 80, PublishedPort: 80}}, maxPorts+1)},
 		"newline in port":      {Name: "a", EndpointIp: "10.10.0.9", IngressPorts: []*records.PortConfig{{Name: "a\nb", TargetPort: 80, PublishedPort: 80}}},
-		"too long as a record": {Name: "a", EndpointIp: "10.10.0.9", IngressPorts: []*records.PortConfig{{Name: strings.Repeat("x", maxRecord)}}},
+		"too long as a record": {Name: "a", EndpointIp: "10.10.0.9", IngressPorts: []*records.PortConfig{{Name: strings.Repeat("x", maxNameRecord)}}},
 	} {
 		if n, err := parseNameRecord(endpointRecord(t, r)); err == nil {
 			t.Errorf("%s: accepted as %+v", name, n.ep)

@@ -226,7 +226,7 @@ func (g *Gateway) servicesOn(o *model.Outline, networkID string) []wire.Service 
 			continue
 		}
 		out := wire.Service{Name: s.Name, HasRules: s.HasRules, Aliases: on.Aliases, VIP: on.VIP, Ingress: []wire.IngressPort{}}
-		for _, p := range s.Ports {
+		for _, p := range s.Ports[:min(len(s.Ports), directory.MaxLegacyPorts)] { // a view has to fit into one message
 			out.Ingress = append(out.Ingress, wire.IngressPort{Name: p.Name, Protocol: uint8(p.Protocol), Target: p.Target})
 		}
 		for _, p := range g.declaredPorts(s) {

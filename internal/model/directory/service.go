@@ -86,6 +86,13 @@ type Port struct {
 	Published uint16 // port on the nodes
 }
 
+// Limits of the ports that one service publishes in ingress mode.
+const (
+	MaxPorts = 1 << 14
+	// MaxLegacyPorts is the limit of releases up to 0.10. They reject the endpoints of a larger service.
+	MaxLegacyPorts = 1 << 10
+)
+
 // Services returns the services of a network's endpoints by ID, and those with a VIP
 // also by VIP. Pending endpoints and load balancers belong to no service. [Builder]
 // does the same incrementally.
@@ -115,13 +122,16 @@ func (s *Service) fillIn(endpoints *Editor[netip.Addr, *Endpoint]) {
 		says = s.Draining
 	}
 	s.Name, s.Way = says[0].ServiceName, says[0].Way
-	for _, ep := range says {
+	for i, ep := range says {
 		s.Aliases = append(s.Aliases, ep.Aliases...)
-		s.addPorts(ep.Ports)
+		if i == 0 || !slices.Equal(ep.Ports, says[0].Ports) {
+			s.Ports = append(s.Ports, ep.Ports...)
+		}
 	}
 	slices.Sort(s.Aliases)
 	s.Aliases = slices.Compact(s.Aliases)
-	slices.SortFunc(s.Ports, comparePorts)
+	SortPorts(s.Ports)
+	s.Ports = slices.CompactFunc(s.Ports, func(a, b Port) bool { return comparePorts(a, b) == 0 })
 
 	// The VIP stays while a draining endpoint has it in its record: connections still
 	// use it.
@@ -176,14 +186,8 @@ func (s *Service) namedVIPs() (vips []netip.Addr) {
 	return slices.Compact(vips)
 }
 
-// addPorts adds ports that s does not have yet.
-func (s *Service) addPorts(ports []Port) {
-	for _, p := range ports {
-		if !slices.ContainsFunc(s.Ports, func(q Port) bool { return comparePorts(p, q) == 0 }) {
-			s.Ports = append(s.Ports, p)
-		}
-	}
-}
+// SortPorts sorts ports by published port and protocol. Equal ones keep their order.
+func SortPorts(ports []Port) { slices.SortStableFunc(ports, comparePorts) }
 
 // comparePorts orders ports by published port and protocol.
 func comparePorts(a, b Port) int {
@@ -191,8 +195,11 @@ func comparePorts(a, b Port) int {
 }
 
 // Target returns the port on which the endpoint listens for the published port p. ok
-// is false if it does not publish p.
+// is false if it does not publish p. It is fastest after [SortPorts].
 func (ep *Endpoint) Target(p Port) (target uint16, ok bool) {
+	if i, found := slices.BinarySearchFunc(ep.Ports, p, comparePorts); found {
+		return ep.Ports[i].Target, true
+	}
 	for _, own := range ep.Ports {
 		if comparePorts(own, p) == 0 {
 			return own.Target, true
