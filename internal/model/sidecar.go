@@ -2,7 +2,6 @@ package model
 
 import (
 	"fmt"
-	"slices"
 	"strconv"
 	"strings"
 
@@ -16,10 +15,11 @@ const maxSidecarPorts = 1024
 // variable PORT, the targets of the published ports, and those of PORTS, such as "9090,8125/udp".
 // After an error it still returns the valid ones.
 func SidecarPorts(env []string, published []directory.Port) (ports []directory.Port, err error) {
+	seen := make(map[directory.Port]bool)
 	add := func(protocol directory.Protocol, number uint16) {
 		p := directory.Port{Protocol: protocol, Target: number}
-		if number != 0 && protocol != directory.SCTP && !slices.Contains(ports, p) {
-			ports = append(ports, p)
+		if number != 0 && protocol != directory.SCTP && !seen[p] {
+			ports, seen[p] = append(ports, p), true
 		}
 	}
 	addAll := func(name string) {

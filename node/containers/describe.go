@@ -41,9 +41,13 @@ func (c *Container) describe() api.Container {
 		out.State.Health.Status = container.Starting
 	}
 	out.State.Health = cmp.Or(state.Health, out.State.Health)
+	published := make(map[api.ContainerPort]bool, len(out.Ports))
+	for _, p := range out.Ports {
+		published[api.ContainerPort{Protocol: p.Protocol, Target: p.Target}] = true
+	}
 	for port := range rec.Config.ExposedPorts {
-		if !slices.ContainsFunc(out.Ports, func(p api.ContainerPort) bool { return p.Target == port.Num() && p.Protocol == string(port.Proto()) }) {
-			out.Ports = append(out.Ports, api.ContainerPort{Protocol: string(port.Proto()), Target: port.Num()})
+		if exposed := (api.ContainerPort{Protocol: string(port.Proto()), Target: port.Num()}); !published[exposed] {
+			out.Ports = append(out.Ports, exposed)
 		}
 	}
 	slices.SortStableFunc(out.Ports, func(a, b api.ContainerPort) int { return cmp.Compare(a.Target, b.Target) })

@@ -107,7 +107,7 @@ func (t *Task) announceLocked(in *networkInterface, port io.Closer) error {
 		return nil // the gateway bridge: other nodes do not know it
 	}
 	if b := in.attachment.Service; b != nil && len(b.Ports) > 0 && !t.bare && t.interfaces.bridge() != nil {
-		t.membership.SetTaskDialer(in.EndpointID, t.dialerFor(t.membership, b.Ports))
+		t.membership.SetTaskDialer(in.EndpointID, t.dialerFor(t.membership))
 	}
 	if err := t.membership.AddEndpoint(in.NetworkID, t.endpointLocked(in)); err != nil {
 		return fmt.Errorf("interface %s: announce %s: %w", in.Name, in.addr(), err)

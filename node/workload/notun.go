@@ -86,10 +86,11 @@ func checkWithoutTUN(task *cluster.Task, reason string) error {
 // server.
 func targetPorts(task *cluster.Task) ([]directory.Port, error) {
 	var ports []directory.Port
+	seen := make(map[directory.Port]bool)
 	add := func(p directory.Port) {
 		p = directory.Port{Protocol: p.Protocol, Target: p.Target}
-		if p.Target != 0 && !slices.Contains(ports, p) {
-			ports = append(ports, p)
+		if p.Target != 0 && !seen[p] {
+			ports, seen[p] = append(ports, p), true
 		}
 	}
 	for _, kv := range task.Env {
@@ -119,12 +120,13 @@ func targetPorts(task *cluster.Task) ([]directory.Port, error) {
 // to its networks. Proxy variables that the service sets stay.
 func envWithoutTUN(env []string, whoami bool, ports []localPort, proxy []string) []string {
 	env = slices.DeleteFunc(env, func(kv string) bool { return strings.HasPrefix(kv, "PORT=") })
+	named := make(map[uint16]bool)
 	for i, p := range ports {
 		if i == 0 {
 			env = append(env, fmt.Sprintf("PORT=%d", p.Local))
 		}
-		if kv := fmt.Sprintf("PORT_%d=%d", p.Target, p.Local); !slices.Contains(env, kv) {
-			env = append(env, kv)
+		if !named[p.Target] {
+			env, named[p.Target] = append(env, fmt.Sprintf("PORT_%d=%d", p.Target, p.Local)), true
 		}
 		if whoami && p.Target == whoamiPorts[1].Target && i > 0 && p.Protocol == directory.TCP {
 			env = append(env, fmt.Sprintf("ECHO_PORT=%d", p.Local))

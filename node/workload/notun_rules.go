@@ -68,11 +68,14 @@ func bindToLoopback(ports localPorts, processes func() []int, earlier map[uint64
 	if err != nil {
 		return earlier, err
 	}
+	own := make(map[uint64]bool, len(ports))
+	for _, p := range ports {
+		own[uint64(p.Local)] = true
+	}
 	bound, open := make(map[uint64]bool), make(map[string]uint64)
 	for _, s := range slices.Concat(procfs.NetIPSocket(tcp), udpSockets(os.Getpid())) {
-		own := slices.ContainsFunc(ports, func(p localPort) bool { return uint64(p.Local) == s.LocalPort })
 		switch {
-		case !own, s.Inode == 0, s.LocalAddr.IsLoopback():
+		case !own[s.LocalPort], s.Inode == 0, s.LocalAddr.IsLoopback():
 		case earlier[s.Inode]:
 			bound[s.Inode] = true
 		default:

@@ -110,7 +110,6 @@ func (t *Task) forwardLocked(p *hostPort) (err error) {
 	if t.spec != nil {
 		serviceID = t.spec.ServiceID
 	}
-	server := &ipv6Server{port: port}
 	launched := t.state != statePreparing
 	p.forward, err = m.ForwardToTask(t.flows, serviceID, port, p.hostIP, func(ctx context.Context, network string, client netip.AddrPort) (net.Conn, error) {
 		if t.bare {
@@ -123,7 +122,7 @@ func (t *Task) forwardLocked(p *hostPort) (err error) {
 				return nil, ctx.Err()
 			}
 		}
-		return t.dialServer(ctx, m, server, client)
+		return t.dialServer(ctx, m, port, client)
 	})
 	if err == nil {
 		p.Port = p.forward.Port()
@@ -141,13 +140,12 @@ func (t *Task) bridgeAddr() (addr netip.Addr) {
 }
 
 // dialServer connects a client of a published port to the task, which sees the client's address.
-func (t *Task) dialServer(ctx context.Context, m *overlay.Membership, server *ipv6Server, client netip.AddrPort) (net.Conn, error) {
-	port := server.port
+func (t *Task) dialServer(ctx context.Context, m *overlay.Membership, port directory.Port, client netip.AddrPort) (net.Conn, error) {
 	to := t.hostAddr.Load()
 	if to == nil {
 		return nil, overlay.ErrNotConnected
 	}
-	addr := server.addrFor(client.Addr(), to, int(t.netPID.Load()))
+	addr := t.addrFor(client.Addr(), to, port)
 	conn, err := m.DialTask(ctx, port.Protocol.String(), client, to.networkID, netip.AddrPortFrom(addr, port.Target))
 	if err == nil && client.Addr().Unmap().Is6() {
 		t.noteStandIn(conn, port.Target)
@@ -156,21 +154,13 @@ func (t *Task) dialServer(ctx context.Context, m *overlay.Membership, server *ip
 }
 
 // dialerFor returns dialServer for the ports of the routing mesh. The caller holds t.mu.
-func (t *Task) dialerFor(m *overlay.Membership, ports []directory.Port) netstack.TaskDialer {
-	servers, udp := make(map[directory.Port]*ipv6Server), make(map[uint16]*udpServer)
-	for _, p := range ports {
-		udp[p.Target] = t.interfaces.udpServerAt(p.Target) //lockcheck:ignore announceLocked is the only caller
-		servers[directory.Port{Protocol: p.Protocol, Target: p.Target}] = &ipv6Server{port: p}
-	}
+func (t *Task) dialerFor(m *overlay.Membership) netstack.TaskDialer {
+	exit := cmp.Or(t.interfaces.exit(), t.interfaces.bridge()).addr() //lockcheck:ignore announceLocked is the only caller
 	return func(ctx context.Context, protocol directory.Protocol, target uint16, client netip.AddrPort) (net.Conn, error) {
-		server := servers[directory.Port{Protocol: protocol, Target: target}]
-		if server == nil {
-			return nil, overlay.ErrNotConnected
-		}
-		if protocol == directory.UDP && udp[target].isMissed(int(t.netPID.Load())) {
+		if protocol == directory.UDP && t.missesUDP(netip.AddrPortFrom(exit, target)) {
 			return nil, errBoundToOverlay
 		}
-		return t.dialServer(ctx, m, server, client)
+		return t.dialServer(ctx, m, directory.Port{Protocol: protocol, Target: target}, client)
 	}
 }
 
@@ -231,6 +221,9 @@ func ingressPorts(task *cluster.Task) []directory.Port {
 		if !p.HostMode {
 			ports = append(ports, p.Port)
 		}
+	}
+	if len(ports) > directory.MaxLegacyPorts { // in a smaller service the order decides which port Docker's nodes reach
+		directory.SortPorts(ports)
 	}
 	return ports
 }

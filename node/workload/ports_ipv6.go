@@ -7,49 +7,25 @@ import (
 	"net"
 	"net/netip"
 	"os"
-	"sync"
-	"time"
-
-	"github.com/prometheus/procfs"
+	"slices"
 
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/netutil/ip6"
 )
 
-// rereadFactor keeps a flood of clients from making the node read /proc all the time: an answer is used this many
-// times as long as it took to get.
-const rereadFactor = 20
-
-// An ipv6Server finds out whether the server behind a port in host mode may have IPv6. It is safe for concurrent use.
-type ipv6Server struct {
-	port directory.Port
-
-	mu       sync.Mutex
-	possible bool
-	expires  time.Time
-}
-
-// addrFor returns the task's address for a client. pid is a process in the task's network namespace.
-func (s *ipv6Server) addrFor(client netip.Addr, to *taskAddr, pid int) netip.Addr {
+// addrFor returns the task's address for a client of a port: its ULA if both the client and the server have IPv6.
+func (t *Task) addrFor(client netip.Addr, to *taskAddr, port directory.Port) netip.Addr {
 	canAnswer := to.reaches6(client) || client.IsLoopback() && to.ula.IsValid() // that one appears as the gateway
-	if !client.Unmap().Is6() || !canAnswer {
+	if !client.Unmap().Is6() || !canAnswer || !t.hasOwn6.get(func() bool { return hasAddr6(int(t.netPID.Load()), to.own6) }) {
 		return to.addr
 	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if began := time.Now(); began.After(s.expires) {
-		// A TCP server on IPv4 alone resets the connection. ICMP is no such signal for UDP: the kernel limits its rate.
-		s.possible = hasAddr6(pid, to.own6)
-		if s.possible && s.port.Protocol == directory.UDP {
-			s.possible = bindsUDP6(pid, netip.AddrPortFrom(to.own6, s.port.Target))
-		}
-		s.expires = time.Now().Add(min(rereadFactor*time.Since(began), time.Second))
+	// A TCP server on IPv4 alone resets the connection. ICMP is no such signal for UDP: the kernel limits its rate.
+	receives := func(a netip.Addr) bool { return a == to.own6 || a == netip.IPv6Unspecified() }
+	if port.Protocol == directory.UDP && !slices.ContainsFunc(t.boundUDP(port.Target), receives) {
+		return to.addr
 	}
-	if s.possible {
-		return to.ula
-	}
-	return to.addr
+	return to.ula
 }
 
 // noteStandIn warns when a server of the task first sees a stand-in, as the source of conn.
@@ -87,20 +63,4 @@ func (t *Task) standInWarnings() []types.Warning {
 func hasAddr6(pid int, a netip.Addr) bool {
 	list, _ := os.ReadFile(fmt.Sprintf("/proc/%d/net/if_inet6", pid)) // the task may have ended
 	return bytes.Contains(list, hex.AppendEncode(nil, a.AsSlice()))
-}
-
-// bindsUDP6 reports whether a UDP socket in the network namespace of a process receives at an IPv6 address.
-func bindsUDP6(pid int, at netip.AddrPort) bool {
-	fs, err := procfs.NewFS(fmt.Sprint("/proc/", pid))
-	if err != nil {
-		return false
-	}
-	sockets, _ := fs.NetUDP6() // the task may have ended
-	for _, s := range sockets {
-		local := addrPortOf(s.LocalAddr, s.LocalPort)
-		if local == at || local == netip.AddrPortFrom(netip.IPv6Unspecified(), at.Port()) {
-			return true
-		}
-	}
-	return false
 }

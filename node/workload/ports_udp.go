@@ -2,60 +2,51 @@ package workload
 
 import (
 	"errors"
-	"fmt"
 	"net/netip"
 	"slices"
 	"sync"
 	"time"
-
-	"github.com/prometheus/procfs"
 )
 
 var errBoundToOverlay = errors.New("the server does not listen on the address of the default route")
 
-// A udpServer finds out whether datagrams through the gateway would miss a server of a task. Unlike TCP, no reset
-// tells that. It is safe for concurrent use.
-type udpServer struct {
-	at netip.AddrPort // the task's address of its default route, and the server's port
+// rereadFactor keeps a flood of clients from making the node read /proc all the time: an answer is used this many
+// times as long as it took to get, up to a second.
+const rereadFactor = 20
 
+// A procCache has an answer from /proc that all ports of a task share. It is safe for concurrent use.
+type procCache[T any] struct {
 	mu      sync.Mutex
-	missed  bool
+	value   T
 	expires time.Time
 }
 
-// isMissed reports whether the port is bound only at other addresses. pid is a process in the task's network namespace.
-func (s *udpServer) isMissed(pid int) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if began := time.Now(); began.After(s.expires) {
-		bound := boundUDP(pid, s.at.Port())
-		s.missed = len(bound) > 0 && !slices.ContainsFunc(bound, func(a netip.Addr) bool { return a.IsUnspecified() || a == s.at.Addr() })
-		s.expires = time.Now().Add(min(rereadFactor*time.Since(began), time.Second))
+func (c *procCache[T]) get(read func() T) T {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if began := time.Now(); began.After(c.expires) {
+		c.value = read()
+		c.expires = time.Now().Add(min(rereadFactor*time.Since(began), time.Second))
 	}
-	return s.missed
+	return c.value
 }
 
-// boundUDP returns the addresses at which a UDP port is bound in the network namespace of a process.
-func boundUDP(pid int, port uint16) (addrs []netip.Addr) {
-	fs, err := procfs.NewFS(fmt.Sprint("/proc/", pid))
-	if err != nil {
-		return nil
-	}
-	ipv4, _ := fs.NetUDP() // the task may have ended
-	ipv6, _ := fs.NetUDP6()
-	for _, s := range append(ipv4, ipv6...) {
-		if local := addrPortOf(s.LocalAddr, s.LocalPort); local.Port() == port && s.RemPort == 0 {
-			addrs = append(addrs, local.Addr().Unmap())
+// missesUDP reports whether datagrams to an address of the task would miss its server, which has bound the port only
+// at other addresses. Unlike TCP, no reset tells that.
+func (t *Task) missesUDP(at netip.AddrPort) bool {
+	bound := t.boundUDP(at.Port())
+	return len(bound) > 0 && !slices.ContainsFunc(bound, func(a netip.Addr) bool { return a.IsUnspecified() || a == at.Addr() })
+}
+
+// boundUDP returns the addresses at which the task has bound a UDP port. It does not take the mutex.
+func (t *Task) boundUDP(port uint16) []netip.Addr {
+	return t.udpAddrs.get(func() map[uint16][]netip.Addr {
+		addrs := make(map[uint16][]netip.Addr)
+		for _, s := range udpSockets(int(t.netPID.Load())) {
+			if local := addrPortOf(s.LocalAddr, s.LocalPort); s.RemPort == 0 {
+				addrs[local.Port()] = append(addrs[local.Port()], local.Addr())
+			}
 		}
-	}
-	return addrs
-}
-
-// udpServerAt returns the server at a port of a task that has a gateway.
-func (l interfaceList) udpServerAt(port uint16) *udpServer {
-	exit := l.exit()
-	if exit == nil {
-		exit = l.bridge()
-	}
-	return &udpServer{at: netip.AddrPortFrom(exit.addr(), port)}
+		return addrs
+	})[port]
 }

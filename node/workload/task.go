@@ -1,6 +1,7 @@
 package workload
 
 import (
+	"net/netip"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -61,6 +62,8 @@ type Task struct {
 	netPID   atomic.Int32                 // a process in its network namespace; 0 before the init has connected
 	// standInPort is the port of its first server that has seen a stand-in for an IPv6 client; 0: none.
 	standInPort atomic.Uint32
+	hasOwn6     procCache[bool]
+	udpAddrs    procCache[map[uint16][]netip.Addr] // of its UDP servers, by port
 
 	pause       taskPause
 	markPlugged func()
