@@ -22,6 +22,7 @@ import (
 	"github.com/ovnd/ovnd/cluster/spec"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/policy"
+	"github.com/ovnd/ovnd/internal/netutil/listeners"
 )
 
 // An executor implements SwarmKit's exec.Executor: the agent describes and configures
@@ -59,6 +60,13 @@ func (e *executor) engine() *swarmapi.EngineDescription {
 	labels[policy.EngineLabelAnyPublic] = "true"
 	labels[policy.EngineLabelIPv6] = "true"
 	labels[model.EngineLabelHostIP] = "true"
+	labels[model.EngineLabelPortRanges] = "true"
+	if e.advertise.IsLoopback() && labels[model.EngineLabelPublishAddrs] == "" {
+		labels[model.EngineLabelPublishAddrs] = "2" // 127.0.0.1 and ::1
+		if !slices.Contains(listeners.Localhost, e.advertise) {
+			labels[model.EngineLabelPublishAddrs] = "3"
+		}
+	}
 	labels[model.EngineLabelFixedAddr] = "true"
 	labels[model.EngineLabelKeyRotation] = "true"
 	labels[model.EngineLabelKeyWait] = "true"

@@ -447,10 +447,14 @@ func checkStackPorts(req model.StackCheck, existing []*swarmapi.Service) error {
 		if s.Spec.EndpointSpec == nil {
 			continue
 		}
+		own := make(map[uint32][]swarm.PortConfig) // by published port
 		for _, p := range s.Spec.EndpointSpec.Ports {
-			for other, taken := range ports {
-				if slices.ContainsFunc(taken, func(t swarm.PortConfig) bool { return portsCollide(p, t) }) {
-					return fmt.Errorf("service %s: port %d is already in use by service %s: publish another one", s.Spec.Name, p.PublishedPort, other)
+			own[p.PublishedPort] = append(own[p.PublishedPort], p)
+		}
+		for other, taken := range ports {
+			for _, t := range taken {
+				if slices.ContainsFunc(own[t.PublishedPort], func(p swarm.PortConfig) bool { return portsCollide(p, t) }) {
+					return fmt.Errorf("service %s: port %d is already in use by service %s: publish another one", s.Spec.Name, t.PublishedPort, other)
 				}
 			}
 		}

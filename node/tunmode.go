@@ -11,6 +11,7 @@ import (
 
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cluster"
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/node/config"
 )
 
@@ -96,6 +97,9 @@ func (n *Node) engineLabels() map[string]string {
 	}
 	if n.cfg.Ephemeral {
 		labels[config.LabelEphemeral] = "true"
+	}
+	if count := len(n.cfg.PublishAddrs); count > 0 {
+		labels[model.EngineLabelPublishAddrs] = strconv.Itoa(count)
 	}
 	labels[cluster.LabelCgroup] = strings.Join(n.cgroup.Controllers(), ",")
 	labels[config.LabelTUN] = strconv.FormatBool(n.tun.Sandboxes)

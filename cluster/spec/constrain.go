@@ -19,6 +19,7 @@ var protections = []struct {
 	{egressConstraint, limitsEgress},
 	{anyPublicConstraint, limitsEgressToPublic},
 	{model.ConstraintHostIP, hasHostIPs},
+	{portRangesConstraint, hasLargeRange},
 }
 
 // constrain adds the constraints of the protections that a service uses, and removes those that it uses no longer.

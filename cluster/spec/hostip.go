@@ -51,20 +51,21 @@ func checkHostIPs(s *swarmapi.ServiceSpec) error {
 	for _, key := range hostIPLabels(s.Annotations.Labels) {
 		p.add(invalid("label %s is on the service, where it has no effect: give it to the containers, by --container-label", key))
 	}
-	var ports []*swarmapi.PortConfig
-	if s.Endpoint != nil {
-		ports = s.Endpoint.Ports
+	ports := make(map[string]*swarmapi.PortConfig) // by label
+	if s.Endpoint != nil && hasHostIPs(s) {
+		for _, port := range s.Endpoint.Ports {
+			if port.PublishMode == swarmapi.PublishModeHost {
+				ports[hostIPLabel(port)] = port
+			}
+		}
 	}
 	labels := s.Task.GetContainer().Labels
 	for _, key := range hostIPLabels(labels) {
-		i := slices.IndexFunc(ports, func(port *swarmapi.PortConfig) bool {
-			return port.PublishMode == swarmapi.PublishModeHost && hostIPLabel(port) == key
-		})
-		if i < 0 {
+		if ports[key] == nil {
 			p.add(invalid("label %s: the service publishes no such port in host mode: publish it with mode=host, or remove the label", key))
 			continue
 		}
-		_, err := hostIPs(ports[i], labels)
+		_, err := hostIPs(ports[key], labels)
 		p.add(err)
 	}
 	return p.err()

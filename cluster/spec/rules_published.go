@@ -68,23 +68,28 @@ func portsOf(p *swarmapi.PortConfig, number uint32) policy.Ports {
 // warnPublished names the published ports at which rules do not do what they seem to. current is nil for a new
 // service.
 func warnPublished(sw *Swarm, s, current *swarmapi.ServiceSpec) (texts []string) {
-	var before []ruledPort
+	wasLimited := make(map[policy.Ports]bool)
 	if current != nil {
-		before = ruledPorts(sw, current)
+		for _, p := range ruledPorts(sw, current) {
+			wasLimited[p.target] = p.limited
+		}
 	}
 	ports, name := ruledPorts(sw, s), s.Annotations.Name
 	for _, p := range ports {
-		wasLimited := slices.ContainsFunc(before, func(old ruledPort) bool { return old.target == p.target && old.limited })
 		switch {
 		case p.limited && hasRules(s):
 			texts = append(texts, warnOpenNodes(sw, name, p)...)
-		case wasLimited && hasRules(current):
+		case wasLimited[p.target] && hasRules(current):
 			texts = append(texts, fmt.Sprintf("the published port %s of service %s is no longer limited to some addresses: everybody gets in", p.target, name))
 		case !p.limited:
 			texts = append(texts, warnUnlimited(s, p)...)
 		}
 	}
-	return slices.Compact(texts)
+	const most = 10 // a range has a warning for each of its ports
+	if texts = slices.Compact(texts); len(texts) > most {
+		return append(texts[:most], fmt.Sprintf("%d more warnings about the published ports of service %s", len(texts)-most, name))
+	}
+	return texts
 }
 
 // warnUnlimited names the rules that seem to limit a published port.

@@ -59,9 +59,11 @@ func (m *Manager) Service(ctx context.Context, sw *Swarm, req Request) (s *swarm
 		if notice != "" {
 			warnings = append(warnings, notice)
 		}
-		if err := m.check(sw, s, req); err != nil {
+		more, err := m.check(sw, s, req)
+		if err != nil {
 			return nil, nil, inUsersWords(err, s.Annotations.Labels)
 		}
+		warnings = append(warnings, more...)
 	}
 	if err := chooseDynamicPorts(sw, s.Endpoint, req.Current); err != nil {
 		return nil, nil, err
@@ -106,8 +108,8 @@ func (m *Manager) convert(sw *Swarm, req Request) (*swarmapi.ServiceSpec, error)
 	return &s, p.err()
 }
 
-// check returns all reasons why this swarm cannot run s.
-func (m *Manager) check(sw *Swarm, s *swarmapi.ServiceSpec, req Request) error {
+// check returns all reasons why this swarm cannot run s, and warnings about the nodes that cannot open its ports.
+func (m *Manager) check(sw *Swarm, s *swarmapi.ServiceSpec, req Request) (warnings []string, err error) {
 	unsupported := checkTaskSpec(&s.Task)
 	var p problems
 	p.add(errdefs.InvalidParameter(errors.Join(checkOptions(&req.Spec), unsupported, checkServiceSpec(s))))
@@ -115,8 +117,12 @@ func (m *Manager) check(sw *Swarm, s *swarmapi.ServiceSpec, req Request) error {
 	if unsupported == nil {
 		p.add(m.checkNodes(sw, s, req.Current))
 	}
-	p.add(m.checkPublished(sw, s.Endpoint))
-	return p.err()
+	warnings, short, err := checkPortLimits(sw, s, req.Current)
+	p.add(err)
+	if err == nil && !short[m.NodeID] {
+		p.add(m.checkPublished(sw, s.Endpoint))
+	}
+	return warnings, p.err()
 }
 
 // warn returns the warnings for a new service, or for the parts of current that change.

@@ -23,7 +23,7 @@ import (
 const (
 	// maxServicePorts and maxAliases limit a task's record in discovery, maxName the
 	// length of a name in it, in bytes.
-	maxServicePorts = 1024
+	maxServicePorts = directory.MaxPorts
 	maxAliases      = 128
 	maxName         = 255
 	maxHostname     = 64 // __NEW_UTS_LEN in the kernel

@@ -29,7 +29,8 @@ func containerService(edit func(*swarmapi.ServiceSpec, *swarmapi.ContainerSpec))
 
 // check returns a manager's objections to a new service in an empty swarm.
 func check(s *swarmapi.ServiceSpec) error {
-	return new(Manager).check(NewSwarm(context.Background(), &fakeControl{}), s, Request{})
+	_, err := new(Manager).check(NewSwarm(context.Background(), &fakeControl{}), s, Request{})
+	return err
 }
 
 // Settings that no node can ever accept are refused when the service is created.
@@ -162,14 +163,14 @@ func TestCheckEndpointSpec(t *testing.T) {
 		}
 		return e
 	}
-	if err := checkEndpointSpec(ports(1024, swarmapi.PublishModeIngress)); err != nil {
-		t.Errorf("1024 ports: %v", err)
+	if err := checkEndpointSpec(ports(16384, swarmapi.PublishModeIngress)); err != nil {
+		t.Errorf("16384 ports: %v", err)
 	}
-	if err := checkEndpointSpec(ports(1025, swarmapi.PublishModeIngress)); err == nil || !strings.Contains(err.Error(), "-p names 1025 ports") {
-		t.Errorf("1025 ports: %v", err)
+	if err := checkEndpointSpec(ports(16385, swarmapi.PublishModeIngress)); err == nil || !strings.Contains(err.Error(), "-p names 16385 ports") {
+		t.Errorf("16385 ports: %v", err)
 	}
-	if err := checkEndpointSpec(ports(1025, swarmapi.PublishModeHost)); err != nil {
-		t.Errorf("1025 ports of the task's node: %v", err)
+	if err := checkEndpointSpec(ports(16385, swarmapi.PublishModeHost)); err != nil {
+		t.Errorf("16385 ports of the task's node: %v", err)
 	}
 }
 
