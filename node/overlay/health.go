@@ -245,11 +245,22 @@ func (h *health) checkNetworks() {
 	}
 	var st types.Status
 	addPublished(&st, h.ingress())
+	closed := make(map[string]int) // by service: a range gets no warning for each of its ports
 	for _, p := range st.Published {
 		if p.Error != "" {
-			h.add(types.WarnPortNotOpen, types.LevelWarning, fmt.Sprintf("Port %d/%s of service %s is not open on this node: %s", p.Port, p.Protocol, p.Service, p.Error),
-				"Free the port, or publish another one")
+			closed[p.Service]++
 		}
+	}
+	for _, p := range st.Published {
+		if p.Error == "" || closed[p.Service] == 0 {
+			continue
+		}
+		cause := fmt.Sprintf("Port %d/%s of service %s is not open on this node: %s", p.Port, p.Protocol, p.Service, p.Error)
+		if more := closed[p.Service] - 1; more > 0 {
+			cause += fmt.Sprintf(". %d more of its ports are not open", more)
+		}
+		delete(closed, p.Service)
+		h.add(types.WarnPortNotOpen, types.LevelWarning, cause, "Free the port, or publish another one")
 	}
 }
 

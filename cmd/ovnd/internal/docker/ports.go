@@ -19,7 +19,7 @@ import (
 // ranges in the long form.
 type portFlag struct {
 	pflag.Value
-	addrs map[string][]string // by the label that stands for them
+	addrs map[string][]string // by the label that stands for them; nil: the flag takes no addresses
 	given map[string]bool
 }
 
@@ -28,6 +28,14 @@ func (d *dockerCLI) extendPorts(cmd *cobra.Command, suffix string) {
 	flag := cmd.Flags().Lookup("publish" + suffix)
 	ports := &portFlag{flag.Value, make(map[string][]string), make(map[string]bool)}
 	flag.Value = ports
+	if remove := cmd.Flags().Lookup("publish-rm"); remove != nil {
+		own := remove.Value
+		remove.Value = &portFlag{Value: own, given: make(map[string]bool)}
+		before(cmd, func(*cobra.Command, []string) error {
+			remove.Value = own
+			return nil
+		})
+	}
 	before(cmd, func(cmd *cobra.Command, _ []string) (err error) {
 		flag.Value = ports.Value // Docker's code asserts its type
 		if len(ports.addrs) == 0 {
@@ -47,7 +55,11 @@ func (f *portFlag) Set(text string) error {
 		return f.setLong(text)
 	}
 	mappings, err := nat.ParsePortSpec(text)
-	if err != nil || mappings[0].Binding.HostIP == "" {
+	if err != nil {
+		return f.Value.Set(text)
+	}
+	// Docker's code shuffles a range, and needs quadratic time for it.
+	if hasAddr := mappings[0].Binding.HostIP != ""; hasAddr && f.addrs == nil || !hasAddr && len(mappings) == 1 {
 		return f.Value.Set(text)
 	}
 	for _, m := range mappings {
@@ -56,7 +68,7 @@ func (f *portFlag) Set(text string) error {
 			return fmt.Errorf("%s is a range of published ports for one target: choose one", m.Binding.HostPort)
 		}
 		long := fmt.Sprintf("published=%d,target=%d,protocol=%s", published, m.Port.Int(), m.Port.Proto())
-		if addr := net.ParseIP(m.Binding.HostIP); !addr.IsUnspecified() {
+		if addr := net.ParseIP(m.Binding.HostIP); addr != nil && !addr.IsUnspecified() {
 			label := model.HostIPLabel(uint16(published), m.Port.Proto())
 			long, f.addrs[label] = long+",mode=host", append(f.addrs[label], addr.String())
 		}

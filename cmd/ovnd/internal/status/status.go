@@ -203,7 +203,13 @@ func printPortStates(w io.Writer, ports []types.PortState) {
 
 func printPublished(w io.Writer, ports []types.PublishedPort) {
 	printHeader(w, len(ports), "PUBLISHED\tSERVICE\tSTATE")
-	for _, p := range ports {
+	for len(ports) > 0 {
+		p, count := ports[0], rangeLength(ports)
+		numbers := fmt.Sprint(p.Port)
+		if count > 1 {
+			numbers += fmt.Sprint("-", ports[count-1].Port)
+		}
+		ports = ports[count:]
 		state := "open at " + cli.Join(p.Addrs, ", ")
 		if p.At != 0 {
 			state = fmt.Sprintf("open as port %d at %s, until this node may open port %d (see ovnd doctor)", p.At, cli.Join(p.Addrs, ", "), p.Port)
@@ -211,8 +217,22 @@ func printPublished(w io.Writer, ports []types.PublishedPort) {
 		if p.Error != "" {
 			state = "not open: " + p.Error
 		}
-		fmt.Fprintf(w, "%d/%s\t%s\t%s\n", p.Port, p.Protocol, p.Service, state)
+		fmt.Fprintf(w, "%s/%s\t%s\t%s\n", numbers, p.Protocol, p.Service, state)
 	}
+}
+
+// rangeLength returns how many of the first ports share a row: those with consecutive numbers and the same state.
+func rangeLength(ports []types.PublishedPort) (n int) {
+	reason := func(p types.PublishedPort) string { return strings.ReplaceAll(p.Error, fmt.Sprint(p.Port), "") }
+	first := ports[0]
+	for n = 1; n < len(ports); n++ {
+		p := ports[n]
+		same := p.Protocol == first.Protocol && p.Service == first.Service && p.At == first.At && slices.Equal(p.Addrs, first.Addrs)
+		if !same || int(p.Port) != int(first.Port)+n || reason(p) != reason(first) {
+			break
+		}
+	}
+	return n
 }
 
 func traffic(t types.Traffic) string {
