@@ -200,6 +200,7 @@ func (h *hostPort) listen(addr netip.Addr) (err error) {
 	}
 	if err != nil {
 		h.owner.sockets.Add(-1)
+		budget.PortSockets.Add(-1)
 	}
 	return err
 }
@@ -293,6 +294,7 @@ func (h *hostPort) close() {
 			r.close()
 		}
 		h.owner.sockets.Add(-int64(len(h.listeners) + len(h.relays)))
+		budget.PortSockets.Add(-int64(len(h.listeners) + len(h.relays)))
 		h.owner.served.closed(h)
 	})
 }

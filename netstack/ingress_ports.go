@@ -38,6 +38,7 @@ func (t *HostPorts) takeSocket() error {
 	files := budget.MaxDescriptors()
 	limit := cmp.Or(t.maxSockets, budget.MaxPortSockets(files))
 	if t.sockets.Add(1) <= int64(limit) {
+		budget.PortSockets.Add(1)
 		return nil
 	}
 	t.sockets.Add(-1)

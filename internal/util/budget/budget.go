@@ -114,6 +114,9 @@ func (u Use) Limit() int {
 	return limit - reserve*uses[u].quarters/4
 }
 
+// PortSockets counts the sockets of the published ports of this process.
+var PortSockets atomic.Int64
+
 // MaxPortSockets returns how many sockets the published ports of a node may have at a limit of open files: two
 // thirds of the descriptors that [Published] may use, so that a third remains for the ports' clients.
 func MaxPortSockets(descriptors int) int {

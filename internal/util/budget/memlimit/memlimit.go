@@ -19,6 +19,10 @@ const recheckInterval = 2 * time.Second
 // leastAvailable keeps the limit above the 25 MiB that an idle node uses.
 const leastAvailable = 80 << 20
 
+// With more than manySockets sockets of published ports the collector runs at portsGCPercent. A range of ports makes
+// most of the live heap and no garbage, so the usual headroom would only double its cost.
+const manySockets, portsGCPercent = 2048, 20
+
 // Watch enforces the limit of memory until ctx ends. available returns the bytes that the process can have at most.
 // Watch sets two limits:
 //
@@ -33,12 +37,19 @@ func Watch(ctx context.Context, available func() uint64) {
 	defer budget.SetMemoryShort(false)
 	defer budget.SetMemoryLimit(0)
 	defer budget.SetAvailable(0)
+	percent := debug.SetGCPercent(100) // there is no call that only reads it
+	defer debug.SetGCPercent(percent)
+	current := 100
 	var size uint64
 	for asked := (time.Time{}); ctx.Err() == nil; {
 		if time.Since(asked) >= recheckInterval {
 			size, asked = max(available(), leastAvailable), time.Now()
 		}
 		setLimits(size, given)
+		if wanted := gcPercent(percent); wanted != current {
+			current = wanted
+			debug.SetGCPercent(wanted) // it stops the world
+		}
 		collected := nextCollection() // before the measurement, so that no later collection is missed
 		used, limit := budget.Memory()
 		budget.SetMemoryShort(used >= limit)
@@ -69,6 +80,14 @@ func setLimits(size uint64, given int64) {
 	// within seven eighths, but leave the heap at least a quarter.
 	besideKernel := max(int64(size/8*7)-budget.KernelBuffers(), int64(size/4))
 	debug.SetMemoryLimit(min(int64(size/4*3), besideKernel))
+}
+
+// gcPercent returns the collector's headroom. given is that at the start.
+func gcPercent(given int) int {
+	if budget.PortSockets.Load() > manySockets {
+		return min(given, portsGCPercent)
+	}
+	return given
 }
 
 // nextCollection returns a channel that is closed after the next garbage collection. Only a collection
