@@ -3,6 +3,7 @@ package netstack
 import (
 	"encoding/binary"
 	"net/netip"
+	"slices"
 
 	"golang.org/x/sys/unix"
 	"gvisor.dev/gvisor/pkg/tcpip/header"
@@ -99,15 +100,21 @@ type queuedError struct {
 // nextError takes an error from the socket's queue. ok is false if the queue is empty.
 func (s *datagramSocket) nextError() (q queuedError, ok bool) {
 	const extendedErrLen = 16 // struct sock_extended_err, which the sender's address follows
-	sent, control := make([]byte, maxQuoted), make([]byte, unix.CmsgSpace(extendedErrLen+unix.SizeofSockaddrInet6))
+	const controlRoom = 256   // the socket's other control messages come too
+	sent, control := make([]byte, maxQuoted), make([]byte, controlRoom)
 	var size, n int
 	s.Control(func(fd int) { // n stays 0 after any error
 		size, n, _, _, _ = unix.Recvmsg(fd, sent, control, unix.MSG_ERRQUEUE|unix.MSG_DONTWAIT)
 	})
-	if n < unix.CmsgLen(extendedErrLen+unix.SizeofSockaddrInet4) {
+	messages, _ := unix.ParseSocketControlMessage(control[:n]) // the kernel has written them
+	i := slices.IndexFunc(messages, func(m unix.SocketControlMessage) bool {
+		h := m.Header
+		return h.Level == unix.SOL_IP && h.Type == unix.IP_RECVERR || h.Level == unix.SOL_IPV6 && h.Type == unix.IPV6_RECVERR
+	})
+	if i < 0 || len(messages[i].Data) < extendedErrLen+unix.SizeofSockaddrInet4 {
 		return q, false
 	}
-	b := control[unix.CmsgLen(0):]
+	b := messages[i].Data
 	q.errno, q.sent = unix.Errno(binary.NativeEndian.Uint32(b)), sent[:size]
 	origin, kind, sender := b[4], b[5], b[extendedErrLen:]
 	switch {
