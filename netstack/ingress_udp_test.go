@@ -185,7 +185,7 @@ func TestServerSpeaksFirst(t *testing.T) {
 	if err := netlink.AddrAdd(lo, addr); err != nil {
 		t.Fatal(err)
 	}
-	defer netlink.AddrDel(lo, addr) //nolint:errcheck // the namespace is the tests' own
+	defer netlink.AddrDel(lo, addr)
 	ports, rules := new(HostPorts), &oneClient{client: outside, changed: make(chan struct{})}
 	o := newOutlet(t, EgressConfig{HostPorts: ports})
 	o.open = openDatagram

@@ -1,6 +1,7 @@
 package datagram
 
 import (
+	"errors"
 	"net"
 	"os"
 	"runtime"
@@ -110,7 +111,7 @@ func (p *poller) run() {
 		// Each later datagram wakes Go's poller again, so the loop can end without finding epoll empty.
 		for more := true; more; out.Flush() {
 			n, err := unix.EpollWait(int(fd), events[:], 0)
-			more = n == len(events) || err == unix.EINTR //nolint:errorlint // an Errno
+			more = n == len(events) || errors.Is(err, unix.EINTR)
 			for _, ev := range events[:max(n, 0)] {
 				more = p.turn(ev, in, &out) || more
 			}

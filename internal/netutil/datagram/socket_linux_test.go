@@ -170,7 +170,7 @@ func TestBurstOnSlowLine(t *testing.T) {
 	if err := netlink.QdiscAdd(slow); err != nil {
 		t.Skip("the kernel has no tbf:", err)
 	}
-	defer netlink.QdiscDel(slow) //nolint:errcheck // the namespace is the tests' own
+	defer netlink.QdiscDel(slow)
 	s, err := Listen(netip.AddrPortFrom(netip.IPv6Unspecified(), 0), true)
 	if err != nil {
 		t.Fatal(err)

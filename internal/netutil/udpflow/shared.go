@@ -12,8 +12,10 @@ import (
 )
 
 const (
-	// MaxFlows limits the flows of the process that need no socket, and MaxPartFlows those of one [Table].
-	MaxFlows, MaxPartFlows = 32 << 10, 16 << 10
+	// MaxFlows limits the flows of the process that need no socket.
+	MaxFlows = 32 << 10
+	// MaxPartFlows limits the flows of one [Table], and all flows that have a socket.
+	MaxPartFlows = 16 << 10
 	// unansweredTimeout ends a flow that has had no answer. RFC 4787 REQ-5 requires two minutes.
 	unansweredTimeout = 2 * time.Minute
 )

@@ -126,7 +126,7 @@ type File struct {
 
 // Open opens or creates a flow file. It discards a file of another format.
 func Open(path string, failed func(error)) (*File, error) {
-	file, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE, 0o600)
+	file, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE, 0o600) //nolint:forbidigo // no flow outlives a power cut
 	if err != nil {
 		return nil, err
 	}
