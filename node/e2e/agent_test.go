@@ -51,26 +51,8 @@ type answer struct {
 
 // agentMain executes commands from standard input until that is closed.
 func agentMain() {
-	if len(os.Args) > 1 && os.Args[1] == "cni" {
-		cniMain(os.Args[2:])
-	}
-	if len(os.Args) > 1 && os.Args[1] == "probe" {
-		proberMain(os.Args[2], os.Args[3])
-	}
-	if len(os.Args) > 1 && os.Args[1] == "hold" {
-		holderMain(os.Args[2], os.Args[3])
-	}
-	if len(os.Args) > 1 && os.Args[1] == "datagrams" {
-		datagramServerMain()
-	}
-	if len(os.Args) > 1 && os.Args[1] == "client-addrs" {
-		clientAddrServerMain()
-	}
-	if len(os.Args) > 1 && os.Args[1] == "member" {
-		memberMain(os.Args[2])
-	}
-	if len(os.Args) > 1 && os.Args[1] == "bulk" {
-		bulkMain(os.Args[2:])
+	if len(os.Args) > 1 {
+		runRole(os.Args[1], os.Args[2:])
 	}
 	a := &agent{}
 	if err := a.listen(); err != nil {
@@ -93,6 +75,28 @@ func agentMain() {
 		fmt.Printf("answer %s\n", line)
 	}
 	os.Exit(0)
+}
+
+// runRole runs the program that an agent's first argument names. It returns only if there is none of that name.
+func runRole(name string, args []string) {
+	switch name {
+	case "cni":
+		cniMain(args)
+	case "probe":
+		proberMain(args[0], args[1])
+	case "hold":
+		holderMain(args[0], args[1])
+	case "datagrams":
+		datagramServerMain()
+	case "ways":
+		wayServerMain(args)
+	case "client-addrs":
+		clientAddrServerMain()
+	case "member":
+		memberMain(args[0])
+	case "bulk":
+		bulkMain(args)
+	}
 }
 
 type agent struct {

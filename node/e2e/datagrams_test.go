@@ -279,8 +279,8 @@ func (s *datagramSwarm) checkRefusals(a *sandbox) {
 
 // whileStopped runs an action while the node's process is suspended.
 func (n *node) whileStopped(action func() error) error {
-	n.suspend()
-	return errors.Join(action(), n.process.Signal(syscall.SIGCONT))
+	pid := n.suspend()
+	return errors.Join(action(), syscall.Kill(pid, syscall.SIGCONT))
 }
 
 // checkOverflows needs an agent on the server.

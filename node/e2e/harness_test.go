@@ -350,13 +350,18 @@ func (n *node) serve(name string, args ...string) {
 func (n *node) kill() { n.process.Kill() }
 
 // suspend stops the node's process. It waits for all threads, which go on for a moment after SIGSTOP.
-func (n *node) suspend() {
+func (n *node) suspend() (pid int) {
 	n.t.Helper()
-	if err := n.process.Signal(syscall.SIGSTOP); err != nil {
+	if n.process != nil {
+		pid = n.process.Pid()
+	} else { // the node is in the background
+		pid = n.status().PID
+	}
+	if err := syscall.Kill(pid, syscall.SIGSTOP); err != nil {
 		n.t.Fatal(err)
 	}
 	eventually.NoError(n.t, n.name+" has stopped", func() error {
-		threads, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/status", n.process.Pid())) // the pattern is valid
+		threads, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/status", pid)) // the pattern is valid
 		for _, file := range threads {
 			status, err := os.ReadFile(file)
 			if err == nil && !bytes.Contains(status, []byte("State:\tT")) {
@@ -365,6 +370,7 @@ func (n *node) suspend() {
 		}
 		return nil
 	})
+	return pid
 }
 
 // waitLog waits until the node has logged text since its last start.

@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"errors"
 	"fmt"
 	"net/netip"
 	"strings"
@@ -21,6 +22,7 @@ type site struct {
 // An internet has a machine for each site, by its name.
 type internet struct {
 	lab      *lab.Lab
+	core     *lab.Host // has the bridge br0
 	machines map[string]*machine
 }
 
@@ -28,6 +30,7 @@ type machine struct {
 	host   *lab.Host
 	router *lab.Host // nil: a public machine
 	public string    // its address, or that of its router
+	line   string    // its port of the bridge
 }
 
 // newInternet connects sites. prefix has the first three bytes of public addresses: the last is 1
@@ -36,7 +39,7 @@ func newInternet(t *testing.T, prefix string, sites ...site) *internet {
 	t.Helper()
 	l := lab.New(t)
 	core := l.Host("internet")
-	net := &internet{lab: l, machines: make(map[string]*machine)}
+	net := &internet{lab: l, core: core, machines: make(map[string]*machine)}
 	lines := make([]string, 0, len(sites))
 	for i, s := range sites {
 		m := &machine{host: l.Host(s.name), public: fmt.Sprintf("%s.%d", prefix, i+1)}
@@ -48,9 +51,9 @@ func newInternet(t *testing.T, prefix string, sites ...site) *internet {
 			m.host.Route("0.0.0.0/0", "eth0", netip.MustParseAddr(s.lan+".1"))
 			outer.Host, outer.Name = m.router, "wan"
 		}
-		line := fmt.Sprintf("line%d", i+1)
-		l.Veth(1500, outer, lab.End{Host: core, Name: line})
-		lines = append(lines, line)
+		m.line = fmt.Sprintf("line%d", i+1)
+		l.Veth(1500, outer, lab.End{Host: core, Name: m.line})
+		lines = append(lines, m.line)
 		if s.lan != "" {
 			s.nat.WAN = "wan"
 			m.router.NAT(s.nat)
@@ -66,14 +69,37 @@ func newInternet(t *testing.T, prefix string, sites ...site) *internet {
 	return net
 }
 
-// first starts the swarm's first node, on a public machine, and creates the networks plain and
-// sealed, with 10.10.0.0/16 and 10.20.0.0/16.
+// unplug makes a machine's line lose all packets, without a change that the machine could notice.
+func (i *internet) unplug(t *testing.T, name string) (plugIn func()) {
+	t.Helper()
+	nl := i.core.Netlink()
+	line, lineErr := nl.LinkByName(i.machines[name].line)
+	bridge, bridgeErr := nl.LinkByName("br0")
+	if err := errors.Join(lineErr, bridgeErr); err != nil {
+		t.Fatal(err)
+	}
+	attach := func(index int) {
+		if err := nl.LinkSetMasterByIndex(line, index); err != nil {
+			t.Fatal(err)
+		}
+	}
+	attach(0)
+	return func() { attach(bridge.Attrs().Index) }
+}
+
+// first starts the swarm's first node, on a public machine, and creates the networks plain and sealed.
 func (i *internet) first(t *testing.T, name string, args ...string) *node {
 	t.Helper()
 	m := newNode(t, i.machines[name].host, name, i.machines[name].public).up(args...)
-	m.must("network", "create", "--attachable", "--subnet", "10.10.0.0/16", "plain")
-	m.must("network", "create", "--attachable", "--subnet", "10.20.0.0/16", "--opt", "encrypted", "sealed")
+	m.createPlainAndSealed()
 	return m
+}
+
+// createPlainAndSealed creates the networks plain and sealed, with 10.10.0.0/16 and 10.20.0.0/16.
+func (n *node) createPlainAndSealed() {
+	n.t.Helper()
+	n.must("network", "create", "--attachable", "--subnet", "10.10.0.0/16", "plain")
+	n.must("network", "create", "--attachable", "--subnet", "10.20.0.0/16", "--opt", "encrypted", "sealed")
 }
 
 // join starts workers at once, as users do: without an address.

@@ -1,0 +1,176 @@
+package e2e
+
+import (
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
+)
+
+// The checks of TestWays that go through an update, an outage or an upgrade.
+
+// repeatUntil calls fn ten times a second until done is closed, and returns the number of calls.
+func repeatUntil(done <-chan struct{}, fn func(i int)) int {
+	for i := 0; ; i++ {
+		select {
+		case <-done:
+			return i
+		case <-time.After(100 * time.Millisecond):
+			fn(i)
+		}
+	}
+}
+
+// checkReady: each new flow gets an answer while tasks start. One flow at a time cannot overload a busy machine.
+func checkReady(c wayCell) (err error) {
+	repeatUntil(c.disrupt(), func(int) {
+		if err == nil {
+			err = c.checkNewFlow()
+		}
+	})
+	return err
+}
+
+func (c wayCell) checkNewFlow() error {
+	return c.withFlow(func(conn net.Conn) error {
+		_, err := c.describe(conn)
+		return err
+	})
+}
+
+// checkDraining: a session ends in good order with its old task, and other UDP flows lose no datagram.
+func checkDraining(c wayCell) error {
+	clients := []func(wayCell, net.Conn) error{drainSession}
+	if c.proto == "udp" {
+		clients = append(clients, drainQuestions, drainMetrics)
+	}
+	var opened, finished sync.WaitGroup
+	errs := make([]error, len(clients))
+	for i, client := range clients {
+		opened.Add(1)
+		isOpen, own := sync.OnceFunc(opened.Done), c
+		own.disrupt = func() <-chan struct{} { isOpen(); opened.Wait(); return c.disrupt() }
+		finished.Go(func() {
+			defer isOpen()
+			errs[i] = c.withFlow(func(conn net.Conn) error { return client(own, conn) })
+		})
+	}
+	finished.Wait()
+	return errors.Join(errs...)
+}
+
+// openSession returns the name of the session's task.
+func (c wayCell) openSession(conn net.Conn) (string, error) {
+	if _, err := c.ask(conn, "session"); err != nil {
+		return "", err
+	}
+	return c.receive(conn)
+}
+
+// drainSession talks to its task until that says goodbye, as a call or a download does.
+func drainSession(c wayCell, conn net.Conn) error {
+	task, err := c.openSession(conn)
+	if err != nil {
+		return err
+	}
+	over := c.disrupt()
+	go repeatUntil(over, func(int) { sendCommand(conn, "describe") })
+	for {
+		switch answer, err := c.receive(conn); {
+		case err != nil:
+			return fmt.Errorf("a session: %w", err)
+		case answer == goodbye:
+			return nil
+		case !strings.HasPrefix(answer, task):
+			return fmt.Errorf("a session: %w", errOtherTask)
+		}
+	}
+}
+
+// drainQuestions keeps its socket and always has questions in flight, as a DNS resolver does.
+func drainQuestions(c wayCell, conn net.Conn) error {
+	var answers lockedBuffer
+	go func() {
+		for buf := make([]byte, 64); ; {
+			if n, err := conn.Read(buf); err == nil {
+				fmt.Fprintf(&answers, "%s\n", buf[:n])
+			} else if errors.Is(err, net.ErrClosed) {
+				return
+			}
+		}
+	}()
+	return c.sendNumbered(conn, "late", answers.String)
+}
+
+// drainMetrics keeps its socket and gets no answers, as a client of StatsD does.
+func drainMetrics(c wayCell, conn net.Conn) error {
+	return c.sendNumbered(conn, "record", func() string {
+		journal, _ := os.ReadFile(c.swarm.journal) // without it all count as lost
+		return string(journal)
+	})
+}
+
+// sendNumbered repeats a command during the disruption. The argument of each has to appear as a line of arrived.
+func (c wayCell) sendNumbered(conn net.Conn, command string, arrived func() string) error {
+	tag := rand.Text()[:8] + "-"
+	total := repeatUntil(c.disrupt(), func(i int) { sendCommand(conn, command+" "+tag+strconv.Itoa(i)) })
+	return eventually.Within(c.patience).Poll(func() error {
+		if n := strings.Count(arrived(), tag); n != total {
+			return fmt.Errorf("%w: %d of %d commands %q have arrived", errLost, n, total, command)
+		}
+		return nil
+	})
+}
+
+// An idleFlow is a session, and the server's view of it before the disruption.
+type idleFlow struct {
+	conn net.Conn
+	view flowView
+}
+
+// checkIdleFlows: sessions that are silent during the disruption keep their tasks and source ports.
+func checkIdleFlows(c wayCell) error {
+	flows := make([]idleFlow, 8)
+	for i := range flows {
+		f := &flows[i]
+		err := f.open(c)
+		if f.conn != nil {
+			defer f.conn.Close() //nolint:gocritic // all stay open
+		}
+		if err != nil {
+			return errors.New(err.Error()) // no limit excuses a failure before the disruption
+		}
+	}
+	<-c.disrupt()
+	// In this order round robin cannot give forgotten flows their tasks again.
+	slices.SortFunc(flows, func(a, b idleFlow) int { return strings.Compare(a.view.task, b.view.task) })
+	var worst error
+	for _, f := range flows {
+		switch err := c.expectView(f.conn, f.view); {
+		case errors.Is(err, errLost):
+			return err
+		case errors.Is(err, errOtherTask) || worst == nil:
+			worst = err
+		}
+	}
+	return worst
+}
+
+func (f *idleFlow) open(c wayCell) (err error) {
+	if f.conn, err = c.dial(); err != nil {
+		return err
+	}
+	if _, err = c.openSession(f.conn); err != nil {
+		return err
+	}
+	f.view, err = c.describe(f.conn)
+	return err
+}
