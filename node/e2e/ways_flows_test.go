@@ -181,7 +181,7 @@ func checkDropsCounted(c wayCell) error {
 				sum += now[key]
 			}
 			if sum < floodLen {
-				return fmt.Errorf("%d of %d datagrams are missing from the counters %v", floodLen-sum, floodLen, now)
+				return fmt.Errorf("%w: %d of %d datagrams are missing from %v", errUncounted, floodLen-sum, floodLen, now)
 			}
 			return nil
 		})

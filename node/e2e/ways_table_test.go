@@ -34,6 +34,7 @@ var (
 	errOtherTask = errors.New("another task answers")
 	errOtherPort = errors.New("the source port differs")
 	errUnmarked  = errors.New("the marks differ")
+	errUncounted = errors.New("drops are not counted")
 )
 
 // A verdict is the content of a cell. All verdicts but yes and na are limits.
@@ -56,6 +57,9 @@ var (
 	noCall = limit("On the other ways a server can send only to clients that have a flow.", errLost, errOtherPort)
 	snat   = limit("On the other ways the server sees a port that the node has chosen.", errOtherPort)
 	perDst = limit("Each destination outside gets another source port from the gateway.", errOtherPort)
+	silent = limit("A sidecar that is silent for 6 s loses its connections.", errLost)
+	pauses = limit("A flow whose sidecar returns with another address loses its datagrams for 5 s.", errOtherTask, errOtherPort, errLost)
+	asOne  = limit("If a node's data port overflows, the kernel counts a run of joined datagrams as one.", errUncounted)
 	noMark = limit("Proxied TCP connections do not pass the marks.", errUnmarked)
 )
 
@@ -110,13 +114,13 @@ var wayTable = []wayRow{
 		promises{stops, stops, yes, yes, yes, yes, yes, yes, yes, yes, yes}},
 	{"a VIP without TUN", wayRoute{from: "sandbox", to: "bare-PROTO.plain:7100", bottleneck: "bare"},
 		promises{yes, yes, yes, resets, yes, snat, noMark, yes, yes, yes, na},
-		promises{yes, yes, moves, rebind, noCall, snat, yes, yes, yes, yes, yes}},
+		promises{yes, yes, moves, rebind, noCall, snat, yes, yes, yes, yes, asOne}},
 	{"the mesh without TUN", wayRoute{from: "outside", to: "bare:8104", bottleneck: "bare"},
 		promises{yes, yes, yes, resets, yes, snat, noMark, yes, yes, yes, na},
 		promises{yes, yes, yes, rebind, noCall, snat, yes, yes, yes, yes, yes}},
 	{"a sidecar", wayRoute{from: "sandbox", to: "sidecar-PROTO.plain:7100"},
-		promises{yes, yes, yes, resets, yes, snat, noMark, yes, yes, yes, na},
-		promises{yes, yes, moves, forget, noCall, snat, yes, yes, yes, yes, yes}},
+		promises{yes, yes, silent, resets, yes, snat, noMark, yes, yes, yes, na},
+		promises{yes, yes, moves, pauses, noCall, snat, yes, yes, yes, yes, yes}},
 	{"a node's forward", wayRoute{from: "front", to: "127.0.0.1:6100"},
 		promises{yes, yes, yes, resets, yes, snat, noMark, yes, yes, yes, na},
 		promises{yes, yes, moves, forget, noCall, snat, yes, yes, yes, yes, yes}},
