@@ -110,8 +110,10 @@ func (b *Balancer) trackFlow(c *stacklink.UDPConn, bk *backend) net.Conn {
 // endFlowsOfGone ends the UDP flows of backends that have stopped serving.
 func (b *Balancer) endFlowsOfGone() {
 	b.udp.CloseFunc(func(f *flow) bool {
-		if previous := f.previous.Load(); previous != nil && !previous.backend.serving.Load() {
-			previous.Close()
+		for previous := f.previous.Load(); previous != nil; previous = previous.previous.Load() {
+			if !previous.backend.serving.Load() {
+				previous.end()
+			}
 		}
 		return !f.ended.Load() && !f.backend.serving.Load()
 	})

@@ -16,6 +16,7 @@ import (
 	"github.com/ovnd/ovnd/internal/netutil/datagram"
 	"github.com/ovnd/ovnd/internal/netutil/drops"
 	"github.com/ovnd/ovnd/internal/netutil/udpflow"
+	"github.com/ovnd/ovnd/internal/netutil/udprelay"
 	"github.com/ovnd/ovnd/internal/packet/flowfile"
 	"github.com/ovnd/ovnd/internal/stacklink"
 )
@@ -61,13 +62,17 @@ type flow struct {
 
 // Close implements [udpflow.Flow].
 func (f *flow) Close() {
+	for ; f != nil; f = f.previous.Load() {
+		f.end()
+	}
+}
+
+// end is Close without the previous flows.
+func (f *flow) end() {
 	if !f.ended.Swap(true) {
 		f.nat.release(f.far)
 		f.nat.file.Remove(f)
 		f.backend.closed()
-	}
-	if previous := f.previous.Swap(nil); previous != nil {
-		previous.Close()
 	}
 }
 
@@ -348,8 +353,10 @@ func (b *Balancer) newFlow(key flowKey, a *selection) (*flow, error) {
 // retire keeps a flow that has left the table for its late answers, as long as its successor lives. next may be nil.
 func (b *Balancer) retire(old, next *flow) {
 	b.udp.file.Remove(old)
-	if older := old.previous.Swap(nil); older != nil {
-		older.Close()
+	for f, n := old, 1; f != nil; f, n = f.previous.Load(), n+1 {
+		if n == udprelay.MaxPrevious {
+			f.previous.Swap(nil).Close()
+		}
 	}
 	if next == nil || !next.previous.CompareAndSwap(nil, old) || next.ended.Load() {
 		old.Close()
@@ -366,7 +373,7 @@ func (b *Balancer) refusedUDP(packet []byte) {
 	}
 	if from.Addr() == b.udp.own {
 		if f := b.udp.answered(backendKey{from.Port(), to}); f != nil {
-			f.Close()
+			f.end()
 			f.backend.failed(false)
 		}
 		return

@@ -12,7 +12,7 @@ import (
 
 const (
 	// backendWait is how long a saved flow waits for gossip to announce its backend. Then it takes another one.
-	backendWait = 10 * time.Second
+	backendWait = 5 * time.Second
 	// savedLife is how long a saved flow waits for its client, as long as an idle flow lives.
 	savedLife = 3 * time.Minute
 )

@@ -84,7 +84,8 @@ func TestUDPLeavesDrainingBackend(t *testing.T) {
 				defer c.Close()
 				c.Write([]byte("1"))
 				client := expectFrom(t, first, "1")
-				next := listenUDP(t, l.addBackend("10.10.0.12"), 53)
+				second := l.addBackend("10.10.0.12")
+				next := listenUDP(t, second, 53)
 				if isSession {
 					for range 2 {
 						first.WriteTo([]byte("tick"), client)
@@ -96,9 +97,17 @@ func TestUDPLeavesDrainingBackend(t *testing.T) {
 				update()
 				c.Write([]byte("2"))
 				expectFrom(t, next, "2")
+				if !isSession { // it moves once more
+					third := listenUDP(t, l.addBackend("10.10.0.13"), 53)
+					l.drain(second)
+					update()
+					c.Write([]byte("3"))
+					expectFrom(t, third, "3")
+				}
 				first.WriteTo([]byte("late"), client)
 				expectFrom(t, c.(net.PacketConn), "late")
 				l.remove(old)
+				l.remove(second)
 				update()
 				want := map[bool]int{false: 1, true: 0}[isSession]
 				if st := l.b.Stats(); st.Active+st.ActiveFlows != want {

@@ -22,7 +22,7 @@
 // None is evicted: further clients use the proxy. A connection to an endpoint that is gone
 // is reset after 5 s; if only its node is silent, after 5 s with unacknowledged data.
 // After a restart, gossip has 60 s to announce the backends of the
-// restored flows. Package flowtrack has the other timeouts.
+// restored connections, and 5 s for UDP. Package flowtrack has the other timeouts.
 //
 // Each port of the switch has a [Table]. Packets find their flow without a lock and
 // without an allocation. Only the first packet of a flow, and the end of one, take

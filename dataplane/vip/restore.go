@@ -13,6 +13,8 @@ const (
 	claimTimeout = 300
 	// backendTimeout is how long a restored flow waits for gossip to announce its backend.
 	backendTimeout = 60
+	// datagramTimeout is the same for UDP, whose client gets no error meanwhile, and may be served by another backend.
+	datagramTimeout = 5
 )
 
 // Persist keeps the flows in a file, so that they outlive a process that is killed. Call it
@@ -115,6 +117,9 @@ func (f *flow) awaitsBackend(now uint32, o Owner) bool {
 			f.resume(r, b)
 			return false
 		}
+	}
+	if !f.outKey.IsTCP() {
+		return now-r.since < datagramTimeout
 	}
 	return now-r.since < backendTimeout
 }

@@ -58,7 +58,7 @@ func newSocket(f file, is6, isUDP bool) *Socket {
 		if isUDP {
 			_ = unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_RCVBUF, receiveBuffer)
 			s.segments = gso.CanSegment(fd)
-			_ = gso.EnableGRO(fd)
+			// UDP_GRO stays off, because the kernel would count a dropped run as one datagram.
 		}
 	})
 	return s

@@ -16,6 +16,9 @@ import (
 // Limits of the bytes that wait for dials: of one flow, and of the process. A run counts as queueOverhead more.
 const maxQueued, maxAllQueued, queueOverhead = 1 << 20, 8 << 20, 256
 
+// MaxPrevious is the number of former destinations whose late answers pass. Several tasks may drain one soon after the other.
+const MaxPrevious = 4
+
 var allQueued atomic.Int64
 
 // ErrQueueFull means that too many datagrams wait for a dial.
@@ -64,10 +67,10 @@ type Flow struct {
 	cancel context.CancelFunc
 
 	mu       sync.Mutex
-	end      datagram.End // nil until the first dial has returned, and while a later one runs
-	previous datagram.End // from before a move; its late answers still pass
-	unwatch  func()       // ends the counting of end's drops; may be nil
-	ready    bool         // end is set, and the queue is empty
+	end      datagram.End   // nil until the first dial has returned, and while a later one runs
+	previous []datagram.End // from before the last moves; their late answers still pass
+	unwatch  func()         // ends the counting of end's drops; may be nil
+	ready    bool           // end is set, and the queue is empty
 	dialing  bool
 	queue    []datagram.Run
 	queued   int   // its bytes
@@ -209,10 +212,11 @@ func (f *Flow) endFor(r datagram.Run) (datagram.End, error) {
 // moveLocked dials again. The present connection stays open for late answers, until its peer or the flow ends.
 func (f *Flow) moveLocked() {
 	f.end.Listen(lateAnswers{answers{f}})
-	if f.previous != nil {
-		_ = f.previous.Close()
+	if len(f.previous) == MaxPrevious {
+		_ = f.previous[0].Close()
+		f.previous = f.previous[1:]
 	}
-	f.previous, f.end, f.ready = f.end, nil, false
+	f.previous, f.end, f.ready = append(f.previous, f.end), nil, false
 	f.dialLocked()
 }
 
@@ -262,7 +266,9 @@ func (f *Flow) finish(why error) {
 		f.cancel()
 	}
 	closeEnd(end, unwatch)
-	closeEnd(previous, nil)
+	for _, end := range previous {
+		_ = end.Close()
+	}
 	if !dialing && f.Ended != nil { // else takeQueue calls it
 		f.Ended()
 	}
