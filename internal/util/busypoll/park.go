@@ -26,7 +26,9 @@ type parking struct {
 	remaining int
 	hasParked bool
 	isArmed   bool
-	arm       func(outer uintptr) (done bool) // armOnce; a method value allocates
+	// holdsPoller means that the goroutine runs on the thread that had waited in Go's poller.
+	holdsPoller bool
+	arm         func(outer uintptr) (done bool) // armOnce; a method value allocates
 }
 
 // AllowParking lets waits without a timeout for an epoll instance park the goroutine. The caller must call Close.
@@ -53,6 +55,7 @@ func (p *Poller) HasParked() (parked bool) {
 
 func (k *parking) wait(epoll int, events []unix.EpollEvent, timeout int) (n int, err error) {
 	if k.remaining == 0 || k.file == nil || timeout >= 0 {
+		k.leavePoller()
 		return unix.EpollWait(epoll, events, timeout)
 	}
 	if n, err = unix.EpollWait(epoll, events, 0); n != 0 {
@@ -60,7 +63,18 @@ func (k *parking) wait(epoll int, events []unix.EpollEvent, timeout int) (n int,
 	}
 	k.isArmed = false
 	k.hasParked = k.conn.Read(k.arm) == nil // if Go's poller has not accepted the file, the next call waits
+	k.holdsPoller = true
 	return unix.EpollWait(epoll, events, timeout)
+}
+
+// leavePoller wakes another thread to wait in Go's poller, before this one blocks in a system call. The runtime does not
+// replace a thread that has left the poller with a goroutine. All sockets of the process would go unnoticed until the
+// monitor thread looks at them, 10 ms later. That long wait would make this goroutine park again, and so repeat the stall.
+func (k *parking) leavePoller() {
+	if k.holdsPoller {
+		k.holdsPoller = false
+		go func() {}()
+	}
 }
 
 // armOnce is called before the goroutine parks, and again when it has woken.
