@@ -176,8 +176,10 @@ func TestVIPDirectEnds(t *testing.T) {
 	old.serves()
 	c, u := client.mustDial("tcp", 0, at(webVIP, 80)), client.mustDial("udp", 0, at(webVIP, 80))
 	greeted(t, c)
-	if who, _ := asked(t, u, 10); who != old.Name() {
-		t.Fatalf("answer from %s, want the only backend", who)
+	for range 10 { // more than a handshake
+		if who, _ := asked(t, u, 10); who != old.Name() {
+			t.Fatalf("answer from %s, want the only backend", who)
+		}
 	}
 	fresh.serves()
 	old.change(func(ep *directory.Endpoint) { ep.Disabled = true })

@@ -2,8 +2,12 @@ package udpflow
 
 import "sync/atomic"
 
-// maxInFlight is the number of questions that may wait for their answers in a flow that is not a session.
-const maxInFlight = 64
+const (
+	// maxInFlight is the number of questions that may wait for their answers in a flow that is not a session.
+	maxInFlight = 64
+	// maxHandshake is more than the datagrams that a client of QUIC or DTLS sends before its session shows.
+	maxHandshake = 8
+)
 
 // An Exchange counts the datagrams of a flow, to tell a session from independent datagrams. When a task drains,
 // another one can take the datagrams of a sender of metrics or of a DNS client. A download or a call has its
@@ -24,8 +28,9 @@ func (e *Exchange) CountReceived(datagrams int) {
 }
 
 // IsSession reports whether the flow stays with a task that drains. That is so unless the task has never answered,
-// or gives about one answer to each datagram. With affinity (ovnd.balance=client) any answer makes a session.
+// or has given about one answer to each of more datagrams than a handshake has. With affinity (ovnd.balance=client) any
+// answer makes a session.
 func (e *Exchange) IsSession(affinity bool) bool {
-	received := e.received.Load()
-	return received > 0 && (affinity || e.unasked.Load() || e.sent.Load() > 2*received+maxInFlight)
+	sent, received := e.sent.Load(), e.received.Load()
+	return received > 0 && (affinity || e.unasked.Load() || sent <= maxHandshake || sent > 2*received+maxInFlight)
 }
