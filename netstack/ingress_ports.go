@@ -22,13 +22,14 @@ import (
 // is closed as soon as a service needs its number. The zero value is ready to use; all
 // methods are safe for concurrent use.
 type HostPorts struct {
+	served     servedPorts
+	sockets    atomic.Int64 // of all ports
+	maxSockets int          // 0: as the limit of open files allows
+
 	mu            sync.Mutex
 	wanted        map[portKey]int
 	fallbackPorts map[portKey]*hostPort // by their own port
 	listening     sync.Map              // *hostPort, by its listenKey
-	served        servedPorts
-	sockets       atomic.Int64 // of all ports
-	maxSockets    int          // 0: as the limit of open files allows
 }
 
 var errTooManyPorts = errors.New("the node has too many published ports open")

@@ -52,9 +52,9 @@ func (s *Socket) rewatchLocked() (err error) {
 		if s.watch, err = newWatchLocked(s); err != nil {
 			return err
 		}
-		err = s.epollCtl(unix.EPOLL_CTL_ADD)
+		err = s.epollCtlLocked(unix.EPOLL_CTL_ADD)
 	} else {
-		_ = s.epollCtl(unix.EPOLL_CTL_DEL) // closing is not enough while another process has a copy
+		_ = s.epollCtlLocked(unix.EPOLL_CTL_DEL) // closing is not enough while another process has a copy
 	}
 	if !wanted || err != nil {
 		s.watch.endLocked()
@@ -62,7 +62,7 @@ func (s *Socket) rewatchLocked() (err error) {
 	return err
 }
 
-func (s *Socket) epollCtl(op int) error {
+func (s *Socket) epollCtlLocked(op int) error {
 	err := net.ErrClosed
 	_ = s.raw.Control(func(fd uintptr) {
 		err = os.NewSyscallError("epoll_ctl", unix.EpollCtl(s.watch.poller.fd, op, int(fd), &unix.EpollEvent{Events: unix.EPOLLIN, Fd: s.watch.id}))
