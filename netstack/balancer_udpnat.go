@@ -98,7 +98,7 @@ func (n *udpNAT) init(cfg *BalancerConfig) {
 }
 
 // connect assigns f a port of the balancer that no other flow to the same backend uses.
-// It tries wanted first, unless that is 0. It returns false if there is none.
+// It tries wanted first, unless that is 0. It returns false if no port is free.
 func (n *udpNAT) connect(f *flow, backend netip.AddrPort, wanted uint16) bool {
 	const ports = lastNATPort - firstNATPort + 1
 	n.mu.Lock()

@@ -80,7 +80,7 @@ func (r *udpRelay) forward(out *datagram.Batch, from datagram.Route, run datagra
 	}
 }
 
-// open returns the flow of a client, and starts one if there is none.
+// open returns the flow of a client. It starts a missing one.
 func (r *udpRelay) open(client datagram.Route) (*relayFlow, error) {
 	return r.flows.Flow(client, func() (*relayFlow, error) {
 		f := &relayFlow{relay: r, route: client}

@@ -74,7 +74,7 @@ func agentMain() {
 	os.Exit(0)
 }
 
-// runRole runs the program that an agent's first argument names. It returns only if there is none of that name.
+// runRole runs the program that an agent's first argument names. It returns only if no program has that name.
 func runRole(name string, args []string) {
 	switch name {
 	case "cni":

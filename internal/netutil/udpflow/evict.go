@@ -67,7 +67,7 @@ func (s *sample[K]) add(key K, a *Activity) {
 	s.size++
 }
 
-// heaviest returns the kind that loses a flow. With force that may be a stream in use. ok is false if there is none.
+// heaviest returns the kind that loses a flow. With force that may be a stream in use. ok is false if no flow may go.
 func (s *sample[K]) heaviest(force bool) (chosen kind, ok bool) {
 	for k := range kinds {
 		of := &s.kinds[k]

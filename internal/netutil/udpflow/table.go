@@ -3,7 +3,7 @@
 //
 // Each published port, gateway, load balancer and forward has a [Table], which is its part of the whole. Three
 // limits apply: that of the whole (shared.go), that of a part, and two thirds of a part for one client. At a limit, a
-// new flow evicts one of whoever has the most: see evict.go. So a client can send each DNS query from a new port,
+// new flow evicts one of the largest part: see evict.go. So a client can send each DNS query from a new port,
 // and no port can exclude another.
 package udpflow
 
