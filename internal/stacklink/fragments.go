@@ -5,11 +5,13 @@ import (
 	"time"
 
 	"gvisor.dev/gvisor/pkg/tcpip/network/ipv4"
-	"gvisor.dev/gvisor/pkg/tcpip/network/ipv6"
 
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/packet/flowtrack"
 )
+
+// reassembleTimeout6 is gVisor's ipv6.ReassembleTimeout. Importing that package would link IPv6 into the small program.
+const reassembleTimeout6 = time.Minute
 
 // maxPartial limits the datagrams whose fragments are followed. Beyond it gVisor's 4 MiB for
 // reassembly are used up too, unless the fragments are tiny.
@@ -75,7 +77,7 @@ func (f *fragments) makeRoomLocked() {
 func (f *fragments) expireLocked(id datagramID, now time.Time) bool {
 	timeout := ipv4.ReassembleTimeout
 	if id.Local().Addr().Is6() {
-		timeout = ipv6.ReassembleTimeout
+		timeout = reassembleTimeout6
 	}
 	expired := now.Sub(f.partial[id].since) >= timeout
 	if expired {

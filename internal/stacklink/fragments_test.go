@@ -5,6 +5,8 @@ import (
 	"testing"
 	"time"
 
+	"gvisor.dev/gvisor/pkg/tcpip/network/ipv6"
+
 	"github.com/ovnd/ovnd/encap"
 )
 
@@ -56,5 +58,11 @@ func TestIncompleteDatagrams(t *testing.T) {
 	}
 	if lost := f.count(now); lost != 2+5 || len(f.partial) != maxPartial {
 		t.Errorf("%d fragments count and %d wait", lost, len(f.partial))
+	}
+}
+
+func TestReassembleTimeout6(t *testing.T) {
+	if reassembleTimeout6 != ipv6.ReassembleTimeout {
+		t.Errorf("gVisor waits %v for fragments, and the link %v", ipv6.ReassembleTimeout, reassembleTimeout6)
 	}
 }
