@@ -176,6 +176,18 @@ func (s *backendSet) keepLocked(before map[string]*backend, ep *directory.Endpoi
 	return b
 }
 
+// at returns the backend with an address, or nil.
+func (s *backendSet) at(addr netip.Addr) *backend {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, bk := range s.known {
+		if bk.addr == addr {
+			return bk
+		}
+	}
+	return nil
+}
+
 // ServiceStats are a balancer's counters for one service.
 type ServiceStats struct {
 	ID, Name string

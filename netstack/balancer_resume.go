@@ -13,14 +13,11 @@ func (b *Balancer) Resume(service, addr netip.Addr) vip.Backend {
 	if s == nil {
 		return nil
 	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for _, bk := range s.known {
-		if bk.addr == addr {
-			return resumedBackend{&directBackend{backend: bk, b: b}}
-		}
+	bk := s.at(addr)
+	if bk == nil {
+		return nil
 	}
-	return nil
+	return resumedBackend{&directBackend{backend: bk, b: b}}
 }
 
 // A resumedBackend counts its flow as active, but not as a new one.

@@ -305,19 +305,20 @@ func (b *Balancer) sendUDP(from, to netip.AddrPort, payload datagram.Run) {
 	}
 }
 
-// openFlow returns the flow for key. If there is none, or its backend has refused or released it,
-// openFlow opens one to the next backend.
+// openFlow returns the flow for key. It opens a flow to the next backend if the key is new, or if
+// the present backend has refused or released its flow.
 func (b *Balancer) openFlow(key flowKey) (*flow, error) {
 	var a *selection
-	old, ok := b.udp.Get(key)
-	if ok = ok && (old.ended.Load() || old.backend.releases(&old.Exchange)) && b.udp.Remove(key, old); ok && old.ended.Load() {
+	old, found := b.udp.Get(key)
+	moves := found && (old.ended.Load() || old.backend.releases(&old.Exchange)) && b.udp.Remove(key, old)
+	if moves && old.ended.Load() {
 		a = old.selection // only this goroutine uses it now
 	}
 	f, isNew, err := b.udp.GetOrOpen(key, func() (*flow, error) { return b.newFlow(key, a) })
 	if isNew {
 		b.counters.flows.Add(1)
 	}
-	if ok {
+	if moves {
 		b.retire(old, f)
 	}
 	return f, err

@@ -105,15 +105,3 @@ func (b *Balancer) resumeProxied() {
 		_, _ = b.openFlow(key) // the next update or datagram tries again
 	}
 }
-
-// at returns the backend with an address, or nil.
-func (s *backendSet) at(addr netip.Addr) *backend {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for _, bk := range s.known {
-		if bk.addr == addr {
-			return bk
-		}
-	}
-	return nil
-}
