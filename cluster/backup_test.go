@@ -46,6 +46,7 @@ func TestRestoreLockedFollower(t *testing.T) {
 	}
 	m := startChild(t, cfg).ready()
 	eventually.True(t, "it leads", func() bool { return m.call(request{Op: "swarm"}, &after) == "" })
+	m.awaitPreVote()
 	if after.ID != before.ID || after.JoinTokens != before.JoinTokens {
 		t.Errorf("the swarm was %+v, and is %+v", before, after)
 	}

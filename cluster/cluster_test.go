@@ -361,6 +361,9 @@ func TestManagers(t *testing.T) {
 	var a Attachment
 	w.must(request{Op: "attach", Container: "c1", Target: "net"}, &a)
 	role(swarm.NodeRoleManager, "active/manager")
+	for _, m := range []*child{m1, m2, w} { // after init, join and promotion
+		m.awaitPreVote()
+	}
 	w.must(request{Op: "nodes"}, &nodes)
 	for _, n := range nodes {
 		if n.ManagerStatus == nil || n.ManagerStatus.Addr != n.Status.Addr+":"+m1.portText() {

@@ -62,8 +62,7 @@ const (
 	// connect to the new address for five seconds.
 	movedTimeout = 10 * time.Second
 	// leaderPatience is how long a manager that has moved waits for a leader's answer before it reports its new address
-	// anyway. After ten seconds without a leader it would call elections, and so depose the leader as soon as the two
-	// are in touch again.
+	// anyway. The leader cannot reach it before that report.
 	leaderPatience = time.Second
 )
 

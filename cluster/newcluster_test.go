@@ -30,6 +30,7 @@ func TestForceNewCluster(t *testing.T) {
 		m.must(request{Op: "status"}, &status)
 		return status == "active/manager"
 	})
+	m.awaitPreVote()
 	force := func(advertise string) string {
 		t.Helper()
 		return m.call(request{Op: "init", Init: swarm.InitRequest{ForceNewCluster: true, ListenAddr: dockerListenAddr, AdvertiseAddr: advertise}}, nil)
@@ -50,6 +51,7 @@ func TestForceNewCluster(t *testing.T) {
 		t.Fatal(err)
 	}
 	m.expectAt("127.0.0.2")
+	m.awaitPreVote()
 	w.must(request{Op: "attach", Container: "c1", Target: "precious"}, nil)
 
 	// It cannot get this address, because the port is in use.

@@ -62,8 +62,9 @@ type runnerState struct {
 	node    *swarmnode.Node  // nil between two runs
 	conn    *grpc.ClientConn // to the local manager; nil on a worker
 	control swarmapi.ControlClient
-	ready   bool  // node has been ready
-	err     error // why the last node ended
+	raft    *raftMember // of the manager behind conn; may be nil
+	ready   bool        // node has been ready
+	err     error       // why the last node ended
 
 	port       *swarmPort // of the current run
 	abort      func()     // ends the current run, but not the tasks
@@ -290,7 +291,7 @@ func (r *runner) runOnce(ctx context.Context) error {
 			// other managers.
 			s.config.joinAddr, s.config.joinToken, s.config.forceNewCluster = "", "", false
 		}
-		s.node, s.conn, s.control, s.ready = nil, nil, nil, false
+		s.node, s.conn, s.control, s.raft, s.ready = nil, nil, nil, nil, false
 	})
 	return explain(err, sc)
 }
@@ -445,8 +446,15 @@ func (r *runner) setReady(id string) {
 
 // setConn records the connection to the local manager; nil on a worker.
 func (r *runner) setConn(conn *grpc.ClientConn) {
+	var member *raftMember
+	if node := r.snapshot().node; node != nil && conn != nil {
+		var err error
+		if member, err = adoptRaft(node); err != nil {
+			r.c.log.Error("raft runs without PreVote: this manager may cause an election after it was cut off", "error", err)
+		}
+	}
 	r.update(func(s *runnerState) {
-		s.conn, s.control = conn, nil
+		s.conn, s.control, s.raft = conn, nil, member
 		if conn != nil {
 			s.control = swarmapi.NewControlClient(conn)
 		}

@@ -26,8 +26,14 @@ func TestFields(t *testing.T) {
 	if err := errors.Join(Read(&list, owner, "list"), Locate(&count, owner, "count")); err != nil || list[0].a != 7 || count != &owner.count {
 		t.Fatalf("%v, %p, %v", list, count, err)
 	}
+	var nested *int
+	if err := Locate(&nested, owner, "moved.a"); err != nil || nested != &owner.moved.a {
+		t.Errorf("by a path: %p, %v", nested, err)
+	}
 	for field, err := range map[string]error{
 		"renamed": Read(new(int), owner, "renamed"),
+		"gone.a":  Read(new(int), owner, "gone.a"),
+		"count.a": Read(new(int), owner, "count.a"),
 		"list":    Read(&list, owner, "list", reflect.TypeFor[head]()),
 		"moved":   Read(new(*head), owner, "moved"),
 		"byID":    Read(new(map[string]*head), owner, "byID"),

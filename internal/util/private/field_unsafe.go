@@ -6,18 +6,31 @@ import (
 	"fmt"
 	"reflect"
 	"slices"
+	"strings"
 	"unsafe"
 )
 
 // Locate sets *to to the address of a field of the struct that owner points to. T is the field's type
 // or mirrors it: a struct of ours may lack fields at its end, unless it is one of whole.
+// name may be a path through structs and their pointers, as in "a.b".
 func Locate[T any](to **T, owner any, name string, whole ...reflect.Type) error {
-	field := reflect.ValueOf(owner).Elem().FieldByName(name)
+	field := fieldAt(reflect.ValueOf(owner), name)
 	if !field.IsValid() || !mirrors(reflect.TypeFor[T](), field.Type(), whole) {
 		return fmt.Errorf("this version of %T has no field %s of type %v", owner, name, reflect.TypeFor[T]())
 	}
 	*to = (*T)(unsafe.Pointer(field.UnsafeAddr()))
 	return nil
+}
+
+// fieldAt returns the field at a path, or the zero Value.
+func fieldAt(v reflect.Value, path string) reflect.Value {
+	for name := range strings.SplitSeq(path, ".") {
+		if v = reflect.Indirect(v); v.Kind() != reflect.Struct {
+			return reflect.Value{}
+		}
+		v = v.FieldByName(name)
+	}
+	return v
 }
 
 // Read is [Locate], but copies the field.
