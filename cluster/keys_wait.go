@@ -29,14 +29,9 @@ leader's gossip has not met the workers yet, so all workers of the backup count 
 
 The wait ends at the latest with the regular rotation after twelve hours, or when a user forces the replacement. */
 
-const (
-	// forcedRequest is the name of the request to replace all keys without waiting. To older leaders it is
-	// the request for a node that has been removed.
-	forcedRequest = requestPrefix + "now"
-	// labelRestored marks the nodes of a restored backup. It vanishes with their first session, which replaces
-	// their description.
-	labelRestored = "ovnd.restored"
-)
+// forcedRequest is the name of the request to replace all keys without waiting. To older leaders it is
+// the request for a node that has been removed.
+const forcedRequest = requestPrefix + "now"
 
 // gossipHooks are [TrustHooks] that tell what this node knows from gossip.
 type gossipHooks interface {
@@ -46,7 +41,7 @@ type gossipHooks interface {
 	IsRevoked(nodeID string) bool
 }
 
-// markRestored gives labelRestored to all nodes of a backup but its manager.
+// markRestored gives nodeinfo.LabelRestored to all nodes of a backup but its manager.
 func markRestored(nodes []*swarmapi.Node, manager string) {
 	for _, n := range nodes {
 		if n.ID == manager || n.Description == nil || n.Description.Engine == nil {
@@ -55,7 +50,7 @@ func markRestored(nodes []*swarmapi.Node, manager string) {
 		if n.Description.Engine.Labels == nil {
 			n.Description.Engine.Labels = make(map[string]string)
 		}
-		n.Description.Engine.Labels[labelRestored] = "true"
+		n.Description.Engine.Labels[nodeinfo.LabelRestored] = "true"
 	}
 }
 
@@ -75,7 +70,7 @@ func awaited(nodes []*swarmapi.Node, present func(*swarmapi.Node) bool, reached 
 		}
 	}
 	return slices.DeleteFunc(absent, func(n *swarmapi.Node) bool {
-		return nodeinfo.Label(n, labelRestored) == "" && !unexplained[gossipAddr(n)] && !unexplained[encap.NodeAddr(n.ID)]
+		return nodeinfo.Label(n, nodeinfo.LabelRestored) == "" && !unexplained[gossipAddr(n)] && !unexplained[encap.NodeAddr(n.ID)]
 	})
 }
 
@@ -117,7 +112,7 @@ func (c *Cluster) AwaitedNodes() map[string]string {
 		return nil
 	}
 	names := make(map[string]string)
-	for _, n := range awaited(nodes, func(n *swarmapi.Node) bool { return n.Status.State == swarmapi.NodeStatus_READY }, c.reached()) {
+	for _, n := range awaited(nodes, nodeinfo.IsPresumedUp, c.reached()) {
 		names[n.ID] = printable.Text(spec.Hostname(n))
 	}
 	return names

@@ -10,6 +10,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 	swarmapi "github.com/moby/swarmkit/v2/api"
 
+	"github.com/ovnd/ovnd/cluster/internal/nodeinfo"
 	"github.com/ovnd/ovnd/internal/model/directory"
 )
 
@@ -84,7 +85,7 @@ func (s *fallbackPorts) of(p portKey) (port uint32, nodes []string, all bool) {
 	for _, n := range s.nodes {
 		if start, ok := portStart(n); ok && p.number < start {
 			nodes = append(nodes, n.Description.Hostname)
-		} else if n.Status.State == swarmapi.NodeStatus_READY {
+		} else if nodeinfo.IsPresumedUp(n) {
 			able++
 		}
 	}

@@ -96,7 +96,7 @@ func nodeUlimit(n *swarmapi.Node, name string) (limit uint64, known bool) {
 func portStart(n *swarmapi.Node) (uint32, bool) {
 	label := nodeinfo.Label(n, LabelPortStart)
 	start, err := strconv.ParseUint(label, 10, 16)
-	return uint32(start), err == nil && n.Status.State == swarmapi.NodeStatus_READY
+	return uint32(start), err == nil && nodeinfo.IsPresumedUp(n)
 }
 
 // Hostname returns a node's host name, or "" if it has not described itself yet.

@@ -231,7 +231,8 @@ func TestFallbackPorts(t *testing.T) {
 		all       bool
 	}{
 		{port: 80, nodes: []*swarmapi.Node{root, user, down, node("docker", "", ready)}, want: 8080},
-		{port: 80, nodes: []*swarmapi.Node{user, down, {Description: user.Description}}, want: 8080, all: true},
+		{port: 80, nodes: []*swarmapi.Node{user, down, {}}, want: 8080, all: true},
+		{port: 80, nodes: []*swarmapi.Node{{Description: user.Description}, {Description: root.Description}}, want: 8080}, // Unknown after an election
 		{port: 80, published: 8080, nodes: []*swarmapi.Node{user}, want: 18080, all: true},
 		{port: 80, nodes: []*swarmapi.Node{root}},
 		{port: 1024, nodes: []*swarmapi.Node{user}},

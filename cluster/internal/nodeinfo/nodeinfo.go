@@ -13,3 +13,17 @@ func Labels(n *swarmapi.Node) map[string]string {
 	}
 	return n.Description.Engine.Labels
 }
+
+// LabelRestored marks the nodes of a restored backup. It vanishes with their first session, which replaces
+// their description.
+const LabelRestored = "ovnd.restored"
+
+// IsPresumedUp reports whether a node is ready, or was so until the last election. A new leader sets all nodes that are
+// not down to Unknown, until they open a session or time out. Nodes that never had a session, and those of a
+// restored backup, are Unknown too, but nothing suggests that they are up.
+func IsPresumedUp(n *swarmapi.Node) bool {
+	if n.Status.State == swarmapi.NodeStatus_UNKNOWN {
+		return n.Description != nil && Label(n, LabelRestored) == ""
+	}
+	return n.Status.State == swarmapi.NodeStatus_READY
+}

@@ -9,6 +9,7 @@ import (
 	gogotypes "github.com/gogo/protobuf/types"
 	swarmapi "github.com/moby/swarmkit/v2/api"
 
+	"github.com/ovnd/ovnd/cluster/internal/nodeinfo"
 	"github.com/ovnd/ovnd/cluster/spec"
 )
 
@@ -86,6 +87,16 @@ func TestCopyWaitsForTheRemovalOfItsNode(t *testing.T) {
 	if _, notice := movedFrom(task); notice != "" || len(s.spares()) > 0 {
 		t.Errorf("the task says %q, and the spares are %v", notice, s.spares())
 	}
+}
+
+func TestNoRemovalIsAdvisedAfterAnElection(t *testing.T) {
+	s := restoreWith(t, "data")
+	s.Nodes[1].Status.State = swarmapi.NodeStatus_UNKNOWN
+	if task := s.expect("", "has not reported to the new leader"); strings.Contains(task.Status.Err, "node rm") {
+		t.Errorf("the task says %q", task.Status.Err)
+	}
+	s.Nodes[1].Description.Engine = &swarmapi.EngineDescription{Labels: map[string]string{nodeinfo.LabelRestored: "true"}}
+	s.expect("", "node rm --force w")
 }
 
 func TestCopyYieldsToARejoinedNode(t *testing.T) {

@@ -11,6 +11,7 @@ import (
 	"github.com/moby/swarmkit/v2/api/naming"
 	"github.com/moby/swarmkit/v2/protobuf/ptypes"
 
+	"github.com/ovnd/ovnd/cluster/internal/nodeinfo"
 	"github.com/ovnd/ovnd/cluster/spec"
 )
 
@@ -297,8 +298,10 @@ func (p *volumePlan) siblingsOn(n *swarmapi.Node, t *swarmapi.Task) (count int) 
 // obstacle returns why a node cannot take a task now, or "".
 func obstacle(n *swarmapi.Node, placement *swarmapi.Placement) string {
 	switch {
-	case n.Status.State != swarmapi.NodeStatus_READY:
+	case !nodeinfo.IsPresumedUp(n):
 		return "it is down"
+	case n.Status.State != swarmapi.NodeStatus_READY:
+		return "it has not reported to the new leader yet"
 	case n.Spec.Availability != swarmapi.NodeAvailabilityActive:
 		return "its availability is " + strings.ToLower(n.Spec.Availability.String())
 	case len(spec.Candidates([]*swarmapi.Node{n}, placement)) == 0:

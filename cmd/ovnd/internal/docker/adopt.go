@@ -105,8 +105,22 @@ The other nodes stop exchanging packets with them, and the swarm's keys are repl
 		if api, err := d.c.API(); err == nil {
 			keys, _ = api.Keys(cmd.Context()) // an older node lacks this route, and never delays the replacement
 		}
-		d.c.Warn(model.KeyReplacementWarnings(nodes.Items, keys.Awaited))
+		d.c.Warn(keyWarnings(nodes.Items, keys.Awaited))
 	}
+}
+
+// keyWarnings returns the warnings about a replacement of the keys. It blames no node for being Unknown, which all
+// healthy nodes are for some seconds after an election.
+func keyWarnings(nodes []swarm.Node, awaited map[string]string) []string {
+	var caveat []string
+	nodes = slices.Clone(nodes)
+	for i, n := range nodes {
+		if n.Status.State == swarm.NodeStateUnknown && n.Description.Hostname != "" && awaited[n.ID] == "" {
+			nodes[i].Status.State = swarm.NodeStateReady
+			caveat = []string{`some nodes have not reported to the new leader yet, and get the new keys when they do. Check "ovnd node ls" in a minute`}
+		}
+	}
+	return append(model.KeyReplacementWarnings(nodes, awaited), caveat...)
 }
 
 // warnOfTwoManagers prints a warning if the swarm has two managers, which fail more often than one.

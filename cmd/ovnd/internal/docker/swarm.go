@@ -15,7 +15,6 @@ import (
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/dockerapi"
 	"github.com/ovnd/ovnd/internal/guest"
-	"github.com/ovnd/ovnd/internal/model"
 )
 
 // adoptSwarm gives Docker's `swarm` commands ovnd's defaults, sources of join tokens
@@ -49,7 +48,7 @@ func (d *dockerCLI) adoptSwarmUpdate(cmd *cobra.Command) {
 				return err
 			}
 			nodes, _ := d.Client().NodeList(ctx, client.NodeListOptions{}) // the command has done its work
-			d.c.Warn(model.KeyReplacementWarnings(nodes.Items, nil))
+			d.c.Warn(keyWarnings(nodes.Items, nil))
 			return nil
 		})(cmd, args)
 	}
