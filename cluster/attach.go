@@ -78,12 +78,13 @@ func newAttachments(l *localNode) *attachments {
 // one of addrs ("10.0.1.7") if there are any. It waits for the address for ten seconds
 // at most. After an error no address remains allocated.
 func (a *attachments) AttachNetwork(ctx context.Context, containerID, target string, addrs []string) (Attachment, error) {
+	explainLeader := a.leaderExplainer(ctx)
 	att, err := a.attachNetwork(ctx, containerID, target, addrs)
 	if isNotFound(err) && a.isHostNetwork(target) {
 		err = errdefs.Forbidden(errors.New("it is a local network, only for the containers that \"docker container run\" starts. \"docker network create -d overlay --attachable NAME\" creates one for all programs"))
 	}
 	if err != nil {
-		return Attachment{}, fmt.Errorf("Could not attach to network %s: %w", target, err) //nolint:staticcheck // Docker's words
+		return Attachment{}, fmt.Errorf("Could not attach to network %s: %w", target, explainLeader(err)) //nolint:staticcheck // Docker's words
 	}
 	return att, nil
 }

@@ -22,9 +22,10 @@ func (a *swarmAPI) GetUnlockKey() (string, error) {
 	if _, err := a.controlClient(); err != nil {
 		return "", err
 	}
+	explainLeader := a.leaderExplainer(context.Background())
 	key, err := a.askUnlockKey(requestTimeout)
 	if err != nil || len(key) == 0 {
-		return "", err
+		return "", explainLeader(err)
 	}
 	return encryption.HumanReadableKey(key), nil
 }

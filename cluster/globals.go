@@ -36,7 +36,7 @@ var replaceGlobals = sync.OnceFunc(func() {
 	prometheus.StreamClientInterceptor = interceptSession(prometheus.StreamClientInterceptor)
 	// And its servers use these.
 	prometheus.UnaryServerInterceptor = interceptHeartbeats(prometheus.UnaryServerInterceptor)
-	prometheus.StreamServerInterceptor = interceptRemoved(prometheus.StreamServerInterceptor)
+	prometheus.StreamServerInterceptor = interceptElection(interceptRemoved(prometheus.StreamServerInterceptor))
 	grpclog.SetLoggerV2(grpclog.NewLoggerV2(io.Discard, io.Discard, grpcLog{}))
 })
 

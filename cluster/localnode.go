@@ -209,6 +209,7 @@ func onManager[T any](ctx context.Context, l *localNode, f func(context.Context,
 		var zero T
 		return zero, err
 	}
+	explainLeader := l.leaderExplainer(ctx)
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	out, err := f(ctx, ctl)
@@ -218,7 +219,7 @@ func onManager[T any](ctx context.Context, l *localNode, f func(context.Context,
 	if err != nil && ctx.Err() == nil {
 		err = l.explainRaftError(err)
 	}
-	return out, err
+	return out, explainLeader(err)
 }
 
 // labelFilters parses the key=value terms of a label filter.

@@ -351,9 +351,10 @@ func (a *serviceAPI) CheckStack(ctx context.Context, req model.StackCheck) error
 		return err
 	}
 	sw := spec.NewSwarm(ctx, ctl)
+	explainLeader := a.leaderExplainer(ctx)
 	existing, err := sw.Services()
 	if err != nil {
-		return err
+		return explainLeader(err)
 	}
 	if err := assumeNetworks(sw, req.Networks); err != nil {
 		return invalid("%v", err)

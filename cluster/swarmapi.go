@@ -155,7 +155,11 @@ func (a *swarmAPI) Info(ctx context.Context) swarm.Info {
 		info.Error = err.Error()
 	} else if st.control != nil {
 		info.ControlAvailable = true
-		err := addManagerInfo(ctx, st.control, &info)
+		explainLeader := a.leaderExplainer(ctx)
+		err := explainLeader(addManagerInfo(ctx, st.control, &info))
+		if errors.Is(err, errElection) {
+			r.update(blameElection)
+		}
 		if status.Code(err) == codes.DeadlineExceeded {
 			err = errNoLeader
 		}

@@ -80,7 +80,9 @@ func (h *health) checkConnection() {
 		h.add(types.WarnNoManager, level, "The managers do not accept this node: "+control.ManagerError().Error(),
 			`If they were restored from a backup that is older than this node or the swarm's CA, or have removed the node: `+
 				`"ovnd swarm leave --force", then "ovnd swarm join --token TOKEN HOST:PORT". The volumes stay`)
-	case lacksQuorum(control):
+	case managerSays(control, "electing a leader"):
+		h.add(types.WarnNoManager, level, "The managers are electing a leader", "Wait: that usually takes up to 20 s, and running tasks go on")
+	case managerSays(control, "does not have a leader"):
 		h.add(types.WarnNoManager, level, "The swarm has no leader, because half of its managers or more do not answer",
 			`Start those managers, or repair the network between them. If they are lost for good, run "ovnd swarm init --force-new-cluster" on one of the others`)
 	case control.ManagerError() != nil && len(managers) > 0:
@@ -91,10 +93,10 @@ func (h *health) checkConnection() {
 	}
 }
 
-// lacksQuorum reports whether a manager has answered that it has no leader. gRPC passes on only the text.
-func lacksQuorum(control Control) bool {
+// managerSays reports whether a manager has refused the session with a text. gRPC does not pass on the error's type.
+func managerSays(control Control, text string) bool {
 	err := control.ManagerError()
-	return err != nil && strings.Contains(err.Error(), "does not have a leader")
+	return err != nil && strings.Contains(err.Error(), text)
 }
 
 // needsRejoin reports whether a session has failed because the node and the managers do not know each other.
