@@ -45,7 +45,10 @@ var replaceGlobals = sync.OnceFunc(func() {
 func interceptSession(next grpc.StreamClientInterceptor) grpc.StreamClientInterceptor {
 	return func(ctx context.Context, desc *grpc.StreamDesc, cc *grpc.ClientConn, method string, streamer grpc.Streamer, opts ...grpc.CallOption) (grpc.ClientStream, error) {
 		c := active.Load()
-		if c == nil || method != "/docker.swarmkit.v1.Dispatcher/Assignments" {
+		// A follower forwards sessions to the leader on raft's connection. That is not the agent's: if watchNetwork
+		// closed it, raft would never open another.
+		_, isForwarded := grpc.Method(ctx)
+		if c == nil || isForwarded || method != "/docker.swarmkit.v1.Dispatcher/Assignments" {
 			return next(ctx, desc, cc, method, streamer, opts...)
 		}
 		ctx, cancel := context.WithCancel(ctx)

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ovnd/ovnd/api/client"
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/internal/testutil/tier"
@@ -52,6 +53,29 @@ func TestReturningFollowerKeepsLeader(t *testing.T) {
 			t.Fatalf("a follower has deposed the leader after a %s", c.name)
 		}
 	}
+}
+
+// The follower's network changes while the leader is silent. A worker would close its connection then.
+func TestFollowerKeepsRaftConnection(t *testing.T) {
+	tier.Full(t)
+	t.Parallel()
+	// The agent of a manager that has joined may still have a connection of its own. The first manager's never has.
+	a, b, c := leaderAndFollowers(t)
+	handed, err := askNode(a, (*client.Client).HandOver)
+	if err != nil {
+		t.Fatal(err)
+	}
+	leader := map[string]*node{b.name: b, c.name: c}[handed.Leader]
+	a.waitSucceeds("network", "create", "-d", "overlay", "--attachable", "net")
+	a.waitSucceeds("run", "--network", "net", "--", "true") // so it has a session with the new leader
+	leader.suspend()
+	a.host.Addr("ens3", "192.0.2.99/24")
+	isClosed := func() bool { return a.logged("client connection is closing") == nil }
+	if eventually.Within(5 * time.Second).Holds(isClosed) {
+		t.Fatal("the follower has closed its connection to the leader")
+	}
+	leader.resume()
+	a.waitSucceeds("node", "ls")
 }
 
 // TestLostLeader follows managers.md: it replaces the leader, right after the election.
