@@ -10,6 +10,9 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 	etcdraft "go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/quorum"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
@@ -67,4 +70,27 @@ func TestInfoNamesElectionOrLostQuorum(t *testing.T) {
 	expect(errElection)
 	other.kill()
 	expect(errNoLeader)
+}
+
+// An unelected raft node is the only voter, and does not lead yet.
+type unelected struct{ etcdraft.Node }
+
+func (unelected) Status() (st etcdraft.Status) {
+	st.ID, st.Config.Voters[0] = 1, quorum.MajorityConfig{1: {}}
+	return st
+}
+
+type openStream struct{ grpc.ServerStream }
+
+func (openStream) Context() context.Context { return context.Background() }
+
+func TestAgentsHearOfElection(t *testing.T) {
+	defer active.Store(active.Swap(compose(&localNode{runner: &runner{st: runnerState{raft: &raftMember{node: unelected{}}}}})))
+	refusal := status.Error(codes.PermissionDenied, "removed")
+	for given, want := range map[error]error{errNoLeader: status.Error(codes.Unavailable, errElection.Error()), refusal: refusal} {
+		intercept := interceptElection(func(any, grpc.ServerStream, *grpc.StreamServerInfo, grpc.StreamHandler) error { return given })
+		if got := intercept(nil, openStream{}, &grpc.StreamServerInfo{FullMethod: "/docker.swarmkit.v1.Dispatcher/Session"}, nil); !errors.Is(got, want) {
+			t.Errorf("%v becomes %v, want %v", given, got, want)
+		}
+	}
 }
