@@ -162,7 +162,7 @@ func (v *vipRunner) Has(owner any, addr netip.Addr, endpointID string) (has, kno
 		return false, false
 	}
 	ep := n.snap.Endpoints.At(addr)
-	return ep != nil && ep.ID == endpointID, true
+	return ep != nil && directory.StableID(ep.ID) == endpointID, true
 }
 
 // IsLost tells the tables whether an endpoint is missing only because its node is silent.

@@ -22,7 +22,7 @@ const minSilence = 900 * time.Millisecond
 // A backend is one endpoint of a service. It exists until the endpoint leaves the
 // service.
 type backend struct {
-	id       string // of the endpoint
+	id       string // the [directory.StableID] of the endpoint
 	addr     netip.Addr
 	endpoint *directory.Endpoint // of the latest snapshot; guarded by backendSet.mu
 	serving  atomic.Bool         // accepts connections or drains
@@ -39,9 +39,15 @@ type backend struct {
 }
 
 func newBackend(ep *directory.Endpoint) *backend {
-	b := &backend{id: ep.ID, addr: ep.Addr, endpoint: ep}
+	b := &backend{id: directory.StableID(ep.ID), addr: ep.Addr, endpoint: ep}
 	b.serving.Store(true)
 	return b
+}
+
+// isIn reports whether a snapshot still has the backend's endpoint, on any node.
+func (b *backend) isIn(snap *directory.Snapshot) bool {
+	ep := snap.Endpoints.At(b.addr)
+	return ep != nil && directory.StableID(ep.ID) == b.id
 }
 
 // releases reports whether a UDP flow has to move to another backend.
@@ -165,14 +171,14 @@ func (s *backendSet) update(info *directory.Service) {
 // keepLocked returns the backend for ep. It reuses the previous one if the endpoint's address
 // has not changed.
 func (s *backendSet) keepLocked(before map[string]*backend, ep *directory.Endpoint, replaced bool) *backend {
-	b := before[ep.ID]
+	b := before[directory.StableID(ep.ID)]
 	if b == nil || b.addr != ep.Addr {
 		b = newBackend(ep)
 	}
 	b.endpoint = ep
 	b.replaced.Store(replaced)
 	b.affinity.Store(s.mode == directory.BalanceClient)
-	s.known[ep.ID] = b
+	s.known[b.id] = b
 	return b
 }
 
@@ -233,7 +239,7 @@ func (s *backendSet) stats() ServiceStats {
 		st.Connections += b.connections.Load()
 		st.Failures += b.failures.Load()
 		st.Backends = append(st.Backends, BackendStats{
-			EndpointID: b.id, Name: b.endpoint.Name, Addr: b.addr,
+			EndpointID: b.endpoint.ID, Name: b.endpoint.Name, Addr: b.addr,
 			Draining:    !slices.Contains(s.ready, b),
 			Connections: b.connections.Load(), Active: int(b.active.Load()), Direct: int(b.direct.Load()), Failures: b.failures.Load(),
 			RoundTrip: time.Duration(b.roundTrip.Load()),

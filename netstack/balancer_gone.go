@@ -16,7 +16,7 @@ func (b *Balancer) resetGone(now time.Time) {
 		func(c *backendConn) bool { return snap.IsLost(c.backend.addr, c.backend.id) },
 		func(c *backendConn) { idle[c] = c.isIdle() })
 	b.conns.reset(func(c *backendConn) bool {
-		if ep := snap.Endpoints.At(c.backend.addr); ep != nil && ep.ID == c.backend.id || idle[c] {
+		if c.backend.isIn(snap) || idle[c] {
 			c.gone = time.Time{}
 			return false
 		}

@@ -119,7 +119,6 @@ func (b *Balancer) endFlowsOfGone() {
 	})
 	snap := b.snap.Load()
 	b.dialed.closeFunc(func(bk *backend) bool {
-		ep := snap.Endpoints.At(bk.addr) // the backend of DialContext belongs to no service
-		return !bk.serving.Load() || ep == nil || ep.ID != bk.id
+		return !bk.serving.Load() || !bk.isIn(snap) // the backend of DialContext belongs to no service
 	})
 }

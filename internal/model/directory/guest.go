@@ -1,6 +1,11 @@
 package directory
 
-import "strings"
+import (
+	"fmt"
+	"math"
+	"strings"
+	"time"
+)
 
 // GuestSuffix ends the name of each endpoint that a manager opens for a guest: HOST.KEY.guest, or
 // SERVICE.HOST.guest in a service's place.
@@ -10,4 +15,17 @@ const GuestSuffix = ".guest"
 func (ep *Endpoint) IsGuest() bool {
 	rest, ok := strings.CutSuffix(ep.Name, GuestSuffix)
 	return ok && strings.Contains(rest, ".")
+}
+
+// MovingID returns a new ID for an endpoint that moves between nodes with its connections, as a guest's does between
+// managers. Each node needs an ID of its own, because the ID is the key of its gossip records. Later IDs are smaller,
+// so on a plain network the latest node gets the address, even while gossip still has the records of a dead one.
+func MovingID(stable string, now time.Time) string {
+	return fmt.Sprintf("%s@%016x", stable, math.MaxInt64-now.UnixNano())
+}
+
+// StableID returns the part of an endpoint's ID that stays when the endpoint moves. Load balancers know a backend by it.
+func StableID(id string) string {
+	stable, _, _ := strings.Cut(id, "@")
+	return stable
 }

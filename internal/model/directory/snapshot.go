@@ -197,7 +197,7 @@ func (s *Snapshot) Lookup(a netip.Addr) (*Endpoint, bool) {
 // IsLost reports whether an endpoint is missing only because its node is silent. The ID "" matches any endpoint.
 func (s *Snapshot) IsLost(a netip.Addr, endpointID string) bool {
 	id, ok := s.Lost.Get(a)
-	return ok && (id == endpointID || endpointID == "") && s.Endpoints.At(a) == nil
+	return ok && (StableID(id) == StableID(endpointID) || endpointID == "") && s.Endpoints.At(a) == nil
 }
 
 // IsGroup reports whether a is a multicast or broadcast address, and the network has multicast. s may be nil.

@@ -1,0 +1,157 @@
+package guest
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"time"
+
+	cerrdefs "github.com/containerd/errdefs"
+
+	"github.com/ovnd/ovnd/internal/guest/wire"
+	"github.com/ovnd/ovnd/internal/util/backoff"
+)
+
+// This file gives a running guest another invitation. Within its swarm it stays the same guest. Otherwise a second
+// client joins, and takes its place.
+
+// renewalLag is how long the guest's own manager may take to learn of a renewal.
+const renewalLag = 10 * time.Second
+
+// ErrJoinAnew means that only a second guest can use an invitation: it is one of another swarm or for other networks,
+// the guest's access has ended, or a manager has an older version.
+var ErrJoinAnew = errors.New("the invitation needs a new guest")
+
+// HasInvitation reports whether a token is one of the guest's own invitation.
+func (c *Client) HasInvitation(token string) bool {
+	id, err := InvitationID(token)
+	return err == nil && id == c.identity.invitationID()
+}
+
+// Renew replaces the guest's invitation. The guest keeps its addresses and connections, as far as the new invitation
+// allows them. Renew fails if that does not allow one of some services. managers are as in [Config].
+func (c *Client) Renew(ctx context.Context, token string, managers, services []string) error {
+	t, err := wire.ParseToken(token)
+	if err != nil {
+		return invalid(err)
+	}
+	if len(managers) > 0 {
+		if t.Managers, err = managerAddrs(managers); err != nil {
+			return err
+		}
+	}
+	w, err := c.askToRenew(ctx, t, services)
+	if errors.Is(err, io.EOF) { // the manager is old, or has just stopped
+		w, err = c.askToRenew(ctx, t, services)
+	}
+	switch {
+	case errors.Is(err, io.EOF), cerrdefs.IsNotFound(err):
+		return ErrJoinAnew
+	case err != nil:
+		return err
+	}
+	if err := c.identity.setInvitation(t); err != nil {
+		c.log.Warn("the new invitation is not remembered", "error", err)
+	}
+	c.awaitWelcome(ctx, w)
+	return nil
+}
+
+func (c *Client) askToRenew(ctx context.Context, t *wire.Token, services []string) (*wire.Welcome, error) {
+	config, err := c.identity.tlsConfig(t)
+	if err != nil || c.Err() != nil {
+		return nil, cmp.Or(err, ErrJoinAnew)
+	}
+	addrs := slices.Clone(t.Managers)
+	if s := c.ready.Load(); s != nil && !s.noLeader.Load() {
+		addrs = slices.Insert(slices.DeleteFunc(addrs, func(addr string) bool { return addr == s.manager }), 0, s.manager)
+	}
+	conn, err := firstOf(ctx, addrs, func(ctx context.Context, addr string) (*managerConn, error) { return c.dialWith(ctx, addr, config) })
+	if err != nil {
+		return nil, noManager(err)
+	}
+	m, err := conn.ask(ctx, &wire.Message{Renew: &wire.Renew{Secret: t.Secret[:], Former: c.identity.invitationID(), Services: services}})
+	switch {
+	case err != nil:
+		return nil, err
+	case m.Welcome == nil:
+		return nil, fmt.Errorf("%w: no welcome", wire.ErrProtocol)
+	}
+	return cleanWelcome(m.Welcome), nil
+}
+
+// awaitWelcome returns when the guest's link has the invitation of w. If its manager does not follow, the guest connects
+// again.
+func (c *Client) awaitWelcome(ctx context.Context, w *wire.Welcome) {
+	const interval = 20 * time.Millisecond
+	for end := time.Now().Add(renewalLag); c.identity.welcome().Invitation != w.Invitation && backoff.Sleep(ctx, interval); {
+		if time.Now().After(end) {
+			c.latest.Load().link.Abort()
+			return
+		}
+	}
+}
+
+// setInvitation makes the next connections use the invitation of a token.
+func (id *identity) setInvitation(t *wire.Token) error {
+	id.mu.Lock()
+	defer id.mu.Unlock()
+	id.secret, id.state.InvitationID, id.state.Pin, id.state.Entries = t.Secret[:], t.InvitationID(), t.Pin[:], t.Managers
+	return errors.Join(id.write(joinFile, id.state.encode()), id.saveLocked())
+}
+
+// JoinWith joins as a second guest. managers are as in [Config]. Both clients use the state directory until the caller
+// has chosen one, with [Client.Displace].
+func (c *Client) JoinWith(ctx context.Context, token string, managers []string) (*Client, error) {
+	cfg := c.cfg
+	cfg.Token, cfg.Managers = token, managers
+	return Join(ctx, cfg)
+}
+
+// Displace makes the state directory that of c alone. The access of the other client then ends with its Close.
+func (c *Client) Displace(other *Client) {
+	other.identity.giveUpDir()
+	if err := c.identity.saveAgain(); err != nil {
+		c.log.Warn("the guest's invitation is not remembered", "error", err)
+	}
+}
+
+// Resume connects again with the saved identity of a guest whose invitation has expired. That succeeds if the
+// manager's clock was ahead, and has been corrected. Otherwise it returns nil.
+func (c *Client) Resume(ctx context.Context) *Client {
+	if err := c.Err(); c.cfg.Dir == "" || !errors.Is(err, ErrEnded) || !strings.Contains(err.Error(), wire.ReasonExpired) {
+		return nil
+	}
+	cfg := c.cfg
+	cfg.Token, cfg.Managers = "", nil
+	next, err := Join(ctx, cfg)
+	if err == nil && !next.Connected() {
+		_ = next.Close() // it has nothing to release
+		return nil
+	}
+	return next
+}
+
+// giveUpDir ends the saving of the identity.
+func (id *identity) giveUpDir() {
+	id.mu.Lock()
+	defer id.mu.Unlock()
+	id.dir = ""
+}
+
+func (id *identity) isSaved() bool {
+	id.mu.Lock()
+	defer id.mu.Unlock()
+	return id.dir != ""
+}
+
+func (id *identity) saveAgain() error {
+	id.mu.Lock()
+	defer id.mu.Unlock()
+	id.saved = nil
+	return id.saveLocked()
+}
