@@ -232,21 +232,25 @@ func (b *addressBook) check(t *swarmapi.Task, n *swarmapi.Network) error {
 	if n == nil || n.IPAM == nil || len(n.IPAM.Configs) == 0 {
 		return nil // a host's own network, or one that is not allocated yet
 	}
-	pool, size := addressPool(n.IPAM.Configs[0])
-	use := b.of(n.ID)
-	used := 1 // this task
-	for _, holders := range []map[string]netip.Addr{use.tasks, use.nodes, use.services} {
-		for _, addr := range holders {
-			if pool.Contains(addr) {
-				used++
-			}
-		}
-	}
-	if used+len(b.nodes) <= size || used+b.nodesToCome(t, use) <= size {
+	if free := b.free(n) - 1; free >= len(b.nodes) || free >= b.nodesToCome(t, b.of(n.ID)) {
 		return nil
 	}
 	return fmt.Errorf("waiting for an address: subnet %s of network %s has no more room for tasks; remove some, or use a network with a larger --subnet",
 		n.IPAM.Configs[0].Subnet, n.Spec.Annotations.Name)
+}
+
+// free returns the number of free addresses of a network that has a subnet.
+func (b *addressBook) free(n *swarmapi.Network) int {
+	pool, free := addressPool(n.IPAM.Configs[0])
+	use := b.of(n.ID)
+	for _, holders := range []map[string]netip.Addr{use.tasks, use.nodes, use.services} {
+		for _, addr := range holders {
+			if pool.Contains(addr) {
+				free--
+			}
+		}
+	}
+	return free
 }
 
 // nodesToCome returns how many more nodes may need an address on a network, if task t

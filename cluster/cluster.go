@@ -223,7 +223,7 @@ func compose(l *localNode) *Cluster {
 		objectAPI:   &objectAPI{l},
 		eventAPI:    &eventAPI{l},
 		attachments: a,
-		guestStore:  &guestStore{l, a},
+		guestStore:  &guestStore{localNode: l, attachments: a},
 		ready:       make(chan struct{}),
 		secrets:     secrets.NewManager(),
 		configs:     configs.NewManager(),

@@ -69,6 +69,7 @@ func (e *executor) engine() *swarmapi.EngineDescription {
 	}
 	labels[model.EngineLabelFixedAddr] = "true"
 	labels[model.EngineLabelKeyRotation] = "true"
+	labels[model.EngineLabelGuestMoves] = "true"
 	labels[model.EngineLabelKeyWait] = "true"
 	labels[spec.LabelChannel] = "true"
 	labels[LabelAddr] = e.advertise.String()

@@ -18,6 +18,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/ovnd/ovnd/cluster/internal/nodeinfo"
 	"github.com/ovnd/ovnd/cluster/spec"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
@@ -36,6 +37,7 @@ const storeDelay = 20 * time.Millisecond
 type guestStore struct {
 	*localNode
 	attachments *attachments
+	full        fullSubnets
 }
 
 // CheckManager returns Docker's error message if this node is not a manager.
@@ -229,7 +231,7 @@ func storeError(err error) error {
 	case isNotFound(err):
 		return cerrdefs.ErrNotFound.WithMessage(text)
 	case status.Code(err) == codes.DeadlineExceeded, errors.Is(err, context.DeadlineExceeded):
-		return errNoLeader
+		return unavailable("No leader has answered in time: the managers may be electing one. \"ovnd status\" says whether enough of them are online.")
 	}
 	return unavailable(text)
 }
@@ -258,13 +260,25 @@ func (g *guestStore) Outline() *model.Outline {
 		for _, s := range services {
 			o.Services = append(o.Services, outlineOf(s, self))
 		}
-		managers, _ := store.FindNodes(tx, store.ByRole(swarmapi.NodeRoleManager))
-		for _, n := range managers {
-			o.Managers = append(o.Managers, model.ManagerOutline{ID: n.ID, Hostname: spec.Hostname(n), Addr: addrs[n.ID], Down: isDown(n), Old: !spec.EnforcesRules(n)})
+		nodes, _ := store.FindNodes(tx, store.All)
+		for _, n := range nodes {
+			outlineNode(o, n, addrs[n.ID])
 		}
 	})
 	slices.SortFunc(o.Services, func(a, b model.ServiceOutline) int { return cmp.Compare(a.Name, b.Name) })
 	return o
+}
+
+// outlineNode adds a node to an outline. addr is that of a manager.
+func outlineNode(o *model.Outline, n *swarmapi.Node, addr string) {
+	old := nodeinfo.Label(n, model.EngineLabelGuestMoves) != "true"
+	o.HasOldNodes = o.HasOldNodes || old && isUp(n)
+	if n.Role == swarmapi.NodeRoleManager {
+		o.Managers = append(o.Managers, model.ManagerOutline{
+			ID: n.ID, Hostname: spec.Hostname(n), Addr: addr, Down: isDown(n),
+			Old: !spec.EnforcesRules(n), NoRenewals: old && nodeinfo.Label(n, LabelOvnd) == "true",
+		})
+	}
 }
 
 // filledEnv returns a service's variables as a task in slot 1 on node would have them. The service's ID

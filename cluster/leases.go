@@ -82,30 +82,59 @@ func leaseSpec(l model.Lease) *swarmapi.ServiceSpec {
 	return s
 }
 
-var errNoAddress = cerrdefs.ErrResourceExhausted.WithMessage("the swarm allocated no address: the subnet has none left, or the leading manager is overloaded")
+var errSlowAllocation = cerrdefs.ErrUnavailable.WithMessage("the leading manager is busy, and has allocated no address yet: try again")
 
 // CreateLease returns a lease when this manager's copy of the store has its addresses. Of several managers
-// that create one name, all but one get an error of class "already exists".
+// that create one name, all but one get an error of class "already exists". A full subnet is a [model.FullError].
+//
+// If the allocation takes too long, the lease stays and the result has its ID. Removing and creating it again would
+// give a busy leader more work.
 func (g *guestStore) CreateLease(ctx context.Context, l model.Lease) (model.Lease, error) {
+	if g.full.known(l) != nil {
+		if err := g.checkRoom(ctx, l); err != nil {
+			return l, err
+		}
+	}
 	resp, err := onManager(ctx, g.localNode, func(ctx context.Context, ctl swarmapi.ControlClient) (*swarmapi.CreateServiceResponse, error) {
 		return ctl.CreateService(ctx, &swarmapi.CreateServiceRequest{Spec: leaseSpec(l)})
 	})
 	if err != nil {
 		return l, storeError(err)
 	}
-	for end, pause := time.Now().Add(allocateTimeout), leasePoll; time.Now().Before(end) && ctx.Err() == nil; pause += pause / 8 {
+	l.ID = resp.Service.ID
+	var full error
+	for range allocateTimeout / allocationTime {
+		if allocated, ok := g.awaitAddrs(ctx, l.ID); ok { // also after a check: this lease may have taken the last address
+			return allocated, nil
+		}
+		if full != nil {
+			return l, errors.Join(full, g.abandonLease(ctx, l.ID))
+		}
+		full = g.checkRoom(ctx, l)
+	}
+	return l, errSlowAllocation
+}
+
+// awaitAddrs waits up to allocationTime for the addresses of a lease.
+func (g *guestStore) awaitAddrs(ctx context.Context, id string) (l model.Lease, ok bool) {
+	for end, pause := time.Now().Add(allocationTime), leasePoll; time.Now().Before(end) && ctx.Err() == nil; pause += pause / 8 {
 		var s *swarmapi.Service
 		if node := g.raftNode(); node != nil {
-			node.MemoryStore().View(func(tx store.ReadTx) { s = store.GetService(tx, resp.Service.ID) })
+			node.MemoryStore().View(func(tx store.ReadTx) { s = store.GetService(tx, id) })
 		}
 		if s != nil && s.Endpoint != nil {
-			return leaseOf(s), nil
+			return leaseOf(s), true
 		}
 		time.Sleep(pause)
 	}
-	removing, cancel := context.WithTimeout(context.WithoutCancel(ctx), detachTimeout)
+	return l, false
+}
+
+// abandonLease removes a lease, even if ctx has ended.
+func (g *guestStore) abandonLease(ctx context.Context, id string) error {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), detachTimeout)
 	defer cancel()
-	return l, errors.Join(errNoAddress, g.RemoveLease(removing, resp.Service.ID))
+	return g.RemoveLease(ctx, id)
 }
 
 // RemoveLease releases the addresses of a lease, if it exists.
@@ -141,6 +170,9 @@ func (g *guestStore) LeaseOwn(ctx context.Context, network string) (Attachment, 
 	l, err := g.CreateLease(ctx, model.Lease{
 		Name: ownLeasePrefix + g.NodeID() + "-" + identity.NewID(), Networks: []string{nw.ID}, Data: fmt.Appendf(nil, `{"Manager":%q}`, g.NodeID()),
 	})
+	if err != nil && l.ID != "" { // the next attempt has another name
+		err = errors.Join(err, g.abandonLease(ctx, l.ID))
+	}
 	if err != nil {
 		return Attachment{}, fmt.Errorf("network %s: %w", nw.Name, err)
 	}

@@ -4,8 +4,25 @@ import (
 	"net/netip"
 	"time"
 
+	cerrdefs "github.com/containerd/errdefs"
+
 	"github.com/ovnd/ovnd/internal/model/directory"
 )
+
+// EngineLabelGuestMoves is "true" on nodes whose load balancers keep connections to an instance that changes managers,
+// and that as managers know guests that have changed their invitation.
+const EngineLabelGuestMoves = "ovnd.guest-moves"
+
+// A FullError says that a limit of addresses or guests is reached. Its texts have no figures that change.
+type FullError struct {
+	NetworkID     string // of a subnet without a free address, or ""
+	Cause, Remedy string
+}
+
+func (e FullError) Error() string { return e.Cause + ": " + e.Remedy }
+
+// Unwrap returns the error's class.
+func (FullError) Unwrap() error { return cerrdefs.ErrResourceExhausted }
 
 // A Record is a value that ovnd keeps in the swarm's store. Names are unique, in any case.
 type Record struct {
@@ -43,6 +60,8 @@ type Outline struct {
 	Networks []Network        // allocated, with the ingress network
 	Services []ServiceOutline // by name
 	Managers []ManagerOutline // by ID
+	// HasOldNodes means that a node that is up lacks [EngineLabelGuestMoves].
+	HasOldNodes bool
 }
 
 // A ServiceOutline describes a service.
@@ -72,4 +91,5 @@ type ManagerOutline struct {
 	Addr         string // HOST:PORT; empty while it joins
 	Down         bool
 	Old          bool // it is Docker's, or runs a version without rules
+	NoRenewals   bool // it runs a version of ovnd without [EngineLabelGuestMoves]
 }
