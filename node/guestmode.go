@@ -61,7 +61,7 @@ func (g *guestNode) run(ctx context.Context, ready func()) error {
 func (g *guestNode) joinAndBuild(ctx context.Context) error {
 	version, _, _ := Build()
 	cfg := guest.Config{Token: g.cfg.JoinToken, Hostname: g.cfg.Hostname, Version: version, Log: g.log}
-	cfg.Moves = g.cfg.Ephemeral && len(g.cfg.Services) > 0
+	cfg.Moves = g.cfg.Sidecar.IsSidecar || len(g.cfg.Services) > 0
 	if !g.cfg.Ephemeral {
 		cfg.Dir = g.guestDir()
 	}

@@ -21,6 +21,9 @@ func (n *Node) withShortages(warnings []types.Warning, l *types.Limits) []types.
 	warnings = append(warnings, n.addressWarnings()...)
 	warnings = append(warnings, n.damageWarnings()...)
 	warnings = append(warnings, n.keyWarnings()...)
+	if g := n.gateway.Load(); g != nil {
+		warnings = append(warnings, g.Warnings()...)
+	}
 	if n.tasks != nil {
 		warnings = append(warnings, n.tasks.Warnings()...)
 	}

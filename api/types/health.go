@@ -34,6 +34,8 @@ const (
 	WarnRemoved            = "removed"
 	WarnAccessEnded        = "access-ended"
 	WarnTokenFile          = "token-file"
+	WarnNoRoom             = "no-room"
+	WarnForward            = "forward-fails"
 	WarnNoMulticast        = "no-multicast"
 	WarnFlowLog            = "flow-log"
 	WarnRulesOutdated      = "rules-outdated"

@@ -2,8 +2,9 @@
 // managers, follows the directories of its networks, and carries the packets of its endpoints. It knows
 // neither TCP/IP stacks nor devices.
 //
-// One goroutine connects and reads (connect.go, dial.go), one for each connection watches it (session.go), and
-// the UDP socket has one. Endpoints and replacements outlive connections: each new one resumes them.
+// One goroutine connects (connect.go, dial.go) and moves between managers (move.go). Each connection has goroutines that
+// read and watch it (session.go, keepalive.go). Endpoints and replacements outlive connections: each new one resumes
+// them.
 package guest
 
 import (
@@ -59,7 +60,7 @@ type Config struct {
 	Dir               string
 	Hostname, Version string // for the managers' lists; Hostname's default is the machine's
 	NoUDP             bool
-	// Moves promises to answer [Client.ManagerLeaves] with [Client.JoinElsewhere]. It needs Token, and no Dir.
+	// Moves is for sidecars. They spread over the managers, and leave one that stops.
 	Moves bool
 	// Dial connects to a manager, in tests. nil: by TCP, directly or via HTTPS_PROXY.
 	Dial func(ctx context.Context, addr string) (net.Conn, error)
@@ -82,12 +83,11 @@ type Client struct {
 	ready  atomic.Pointer[session]                  // has resumed the endpoints; nil: none
 	byAddr atomic.Pointer[map[netip.Addr]*Endpoint] // never changed once stored
 
-	managerLeaves chan struct{} // see ManagerLeaves
-	forgotten     atomic.Bool   // the managers answer, but have not known the invitation for forgottenAfter
-	retry         chan struct{} // has an element if a manager is wanted now
-	stop          context.CancelFunc
-	goroutines    sync.WaitGroup
-	done          chan struct{}
+	forgotten  atomic.Bool   // the managers answer, but have not known the invitation for forgottenAfter
+	retry      chan struct{} // has an element if a manager is wanted now
+	stop       context.CancelFunc
+	goroutines sync.WaitGroup
+	done       chan struct{}
 
 	mu           sync.Mutex
 	changed      chan struct{}           // closed and replaced when ready or err changes
@@ -105,16 +105,12 @@ func Join(ctx context.Context, cfg Config) (*Client, error) {
 	if err != nil {
 		return nil, err
 	}
-	return join(ctx, cfg, id)
-}
-
-func join(ctx context.Context, cfg Config, id *identity) (_ *Client, err error) {
 	if cfg.Hostname == "" {
 		cfg.Hostname, _ = os.Hostname() // the manager has a default
 	}
 	c := &Client{
 		cfg: cfg, log: cmp.Or(cfg.Log, slog.New(slog.DiscardHandler)), identity: id, networks: newNetworks(),
-		retry: make(chan struct{}, 1), managerLeaves: make(chan struct{}, 1), done: make(chan struct{}), changed: make(chan struct{}),
+		retry: make(chan struct{}, 1), done: make(chan struct{}), changed: make(chan struct{}),
 		endpoints: make(map[string]*Endpoint), replacements: make(map[string]*Replacement),
 	}
 	c.polling.log = c.log
@@ -198,7 +194,7 @@ func (c *Client) waitReady(ctx context.Context) (*session, error) {
 		switch {
 		case final:
 			return nil, c.reason()
-		case s != nil && !s.hasEnded():
+		case s != nil && !s.hasEnded() && s == c.latest.Load(): // requests wait for the end of a move
 			return s, nil
 		}
 		syncs.Signal(c.retry)
@@ -247,6 +243,9 @@ func (c *Client) setDisconnected(err error, final bool) {
 	}
 	for _, e := range c.endpoints {
 		c.dropEndpointLocked(e, err)
+	}
+	for _, r := range c.replacements {
+		c.dropReplacementLocked(r, err)
 	}
 	close(c.done)
 }

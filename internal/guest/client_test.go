@@ -279,6 +279,7 @@ func TestLostWelcomeSpendsNoUse(t *testing.T) {
 	guesttest.Ended(t, c)
 	m.Stop() // so the next write is that of the join
 	m.Resume()
+	m.CatchUp()
 	second := loseWelcome()
 	if got := guesttest.Join(t, cfg).Status().ID; got != second {
 		t.Errorf("the second try after a removal has joined as %s, want %s", got, second)

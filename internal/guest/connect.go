@@ -24,6 +24,8 @@ const (
 	minBackoff    = 100 * time.Millisecond
 	wantedBackoff = time.Second
 	maxBackoff    = 30 * time.Second
+	// maxSidecarBackoff replaces maxBackoff for a sidecar, whose clients wait for it.
+	maxSidecarBackoff = 4 * time.Second
 	// stableAfter is the age from which a connection's end resets the backoff.
 	stableAfter = 5 * time.Second
 	// unknownRounds is how often a new guest asks managers that do not know its invitation: a follower
@@ -44,14 +46,17 @@ func noManager(cause error) error {
 func (c *Client) run(ctx context.Context) {
 	defer c.networks.clear()
 	delay, welcomed := backoff.New(minBackoff, maxBackoff), false
+	if c.cfg.Moves {
+		delay = backoff.New(minBackoff, maxSidecarBackoff)
+	}
 	var unknownSince time.Time
 	for round := 1; ; round++ {
 		began := time.Now()
-		s, err := c.open(ctx)
+		s, err := c.open(ctx, c.identity.managers(), false)
 		if err == nil {
 			welcomed = true
 			c.forgotten.Store(false)
-			err = s.serve(ctx)
+			s, err = c.roam(ctx, s)
 		}
 		switch {
 		case ctx.Err() != nil || c.Err() != nil:
@@ -103,7 +108,9 @@ func (c *Client) noteUnknown(since time.Time, err error) time.Time {
 // isFinal reports whether further attempts would fail in the same way.
 func (c *Client) isFinal(err error, round int) bool {
 	if refusal, ok := errors.AsType[*wire.Error](err); ok {
-		return !cerrdefs.IsUnavailable(refusal)
+		// No other program has the key of an ephemeral sidecar: a manager has recorded an old connection late.
+		isMistaken := refusal.Code == wire.CodeSuperseded && c.cfg.Moves && c.cfg.Dir == ""
+		return !cerrdefs.IsUnavailable(refusal) && !isMistaken
 	}
 	wrong := errors.Is(err, errUnknown) || errors.Is(err, wire.ErrWrongManager)
 	if errors.Is(err, errNotSaved) {
@@ -129,21 +136,22 @@ func (c *Client) pause(ctx context.Context, delay time.Duration) {
 // errNotSaved ends a guest that could not come back as itself.
 var errNotSaved = errors.New("choose another state directory")
 
-// open returns a connection on which a manager has welcomed the guest.
-func (c *Client) open(ctx context.Context) (*session, error) {
-	conn, err := firstOf(ctx, c.identity.managers(), c.dial)
+// open returns a connection on which one of some managers has welcomed the guest. hasLink is as in [wire.Hello].
+func (c *Client) open(ctx context.Context, managers []string, hasLink bool) (*session, error) {
+	conn, err := firstOf(ctx, managers, c.dial)
 	if err != nil {
 		return nil, err
 	}
 	s, first := newSession(c, conn), !c.identity.hasJoined()
-	s.kept = c.endpointKeys()
 	c.latest.Store(s)
+	s.kept, s.hasLink = c.endpointKeys(), hasLink
 	w, err := s.greet(ctx)
 	if err != nil {
 		s.abandon()
 		c.identity.postpone(conn.manager)
 		return nil, err
 	}
+	s.revision = w.Revision
 	if err := c.identity.setWelcome(conn.manager, *w); err != nil && first {
 		s.abandon()
 		return nil, fmt.Errorf("%w: %w", err, errNotSaved)
@@ -167,9 +175,7 @@ func (s *session) sendHello() error {
 	hello := &wire.Hello{
 		Hostname: c.cfg.Hostname, OS: runtime.GOOS + "/" + runtime.GOARCH, Version: c.cfg.Version,
 		Ephemeral: c.cfg.Dir == "", AES: wire.HasAES(), Rekey: true, Moves: c.cfg.Moves, Endpoints: s.kept,
-	}
-	if !c.identity.hasJoined() {
-		hello.Secret = c.identity.secret
+		Revision: wire.Revision, HasLink: s.hasLink, Secret: c.identity.secretToJoin(),
 	}
 	return s.link.Write(&wire.Message{Hello: hello})
 }
@@ -193,11 +199,15 @@ func (s *session) greet(ctx context.Context) (*wire.Welcome, error) {
 	case m.Welcome == nil || m.Welcome.GuestID == "":
 		return nil, fmt.Errorf("%w: no welcome", wire.ErrProtocol)
 	}
-	w := m.Welcome
+	return cleanWelcome(m.Welcome), nil
+}
+
+// cleanWelcome makes the texts of w printable, in place.
+func cleanWelcome(w *wire.Welcome) *wire.Welcome {
 	w.GuestID, w.Invitation = wire.Printable(w.GuestID), wire.Printable(w.Invitation)
 	w.Networks, w.Replace = printable(w.Networks), printable(w.Replace)
 	w.Allow = printable(w.Allow)
-	return w, nil
+	return w
 }
 
 // printable applies [wire.Printable] to a list, in place.

@@ -1,6 +1,7 @@
 package guest
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"fmt"
@@ -12,6 +13,7 @@ import (
 
 	"github.com/ovnd/ovnd/internal/guest/wire"
 	"github.com/ovnd/ovnd/internal/netutil/eyeballs"
+	"github.com/ovnd/ovnd/internal/netutil/sendq"
 	"github.com/ovnd/ovnd/nat/connect"
 )
 
@@ -31,6 +33,7 @@ type managerConn struct {
 	manager   string
 	direct    bool // not via a proxy
 	handshake time.Duration
+	distance  time.Duration // the round trip, without the manager's load if the kernel knows it
 }
 
 // firstOf returns the first connection that dial makes to one of the addresses, which it tries in order.
@@ -44,10 +47,14 @@ func firstOf[A any, C io.Closer](ctx context.Context, addrs []A, dial func(conte
 
 // dial connects to a manager that proves the invitation's key.
 func (c *Client) dial(ctx context.Context, addr string) (*managerConn, error) {
-	config, err := c.identity.tlsConfig()
+	config, err := c.identity.tlsConfig(nil)
 	if err != nil {
 		return nil, err
 	}
+	return c.dialWith(ctx, addr, config)
+}
+
+func (c *Client) dialWith(ctx context.Context, addr string, config *tls.Config) (*managerConn, error) {
 	if c.cfg.Dial != nil {
 		raw, err := c.cfg.Dial(ctx, addr)
 		if err != nil {
@@ -101,10 +108,31 @@ func handshake(ctx context.Context, raw net.Conn, addr string, config *tls.Confi
 	ctx, cancel := context.WithTimeout(ctx, handshakeTimeout)
 	defer cancel()
 	conn, began := &managerConn{Conn: tls.Client(raw, config), manager: addr}, time.Now()
+	if _, conn.direct = raw.(directConn); conn.direct {
+		conn.distance = sendq.SocketRTT(raw)
+	}
 	err := conn.HandshakeContext(ctx)
-	_, conn.direct = raw.(directConn)
 	conn.handshake = time.Since(began)
+	conn.distance = cmp.Or(conn.distance, conn.handshake)
 	return conn, explainAlert(err)
+}
+
+// ask sends a message in place of a hello, and closes the connection after the answer. The guest's link stays. A
+// manager that does not know the message answers with [io.EOF].
+func (conn *managerConn) ask(ctx context.Context, m *wire.Message) (*wire.Message, error) {
+	link := wire.New(wire.Config{Conn: conn.Conn, Deliver: func([]byte, int) {}, Counters: new(wire.Counters)})
+	defer link.Close()
+	ctx, cancel := context.WithTimeout(ctx, welcomeTimeout)
+	defer cancel()
+	defer context.AfterFunc(ctx, link.Abort)()
+	if err := link.Write(m); err != nil {
+		return nil, err
+	}
+	answer, err := link.Read()
+	if err == nil && answer.Error != nil {
+		return nil, answer.Error
+	}
+	return answer, err
 }
 
 // explainAlert translates the TLS alerts of managers. crypto/tls has no type for them.

@@ -28,7 +28,7 @@ var ErrUnnamed = cerrdefs.ErrPermissionDenied.WithMessage("the guests of an invi
 // An Endpoint is an address of the guest on a network. It outlives connections and managers.
 type Endpoint struct {
 	c         *Client
-	key       string
+	key       string // "" for the address of a direct instance
 	networkID string
 	mtu       int
 	multicast bool
@@ -101,6 +101,11 @@ func (c *Client) indexLocked() {
 	byAddr := make(map[netip.Addr]*Endpoint, len(c.endpoints))
 	for _, e := range c.endpoints {
 		byAddr[e.addr.Addr()] = e
+	}
+	for _, r := range c.replacements {
+		for _, e := range r.direct {
+			byAddr[e.addr.Addr()] = e
+		}
 	}
 	c.byAddr.Store(&byAddr)
 }
@@ -190,8 +195,8 @@ func (e *Endpoint) end(reason error) {
 	}
 	c.dropEndpointLocked(e, reason)
 	s := c.ready.Load()
-	if s == nil {
-		return // the next connection releases it
+	if s == nil || e.key == "" {
+		return // the next connection releases it, or the end of its instance
 	}
 	c.goroutines.Go(func() {
 		s.link.Flush(goodbyeTimeout) // its resets and last datagrams
@@ -247,7 +252,11 @@ func (c *Client) resume(ctx context.Context, s *session) error {
 	case <-waiting.Done():
 		return fmt.Errorf("waiting for the networks of the manager at %s: %w", s.manager, waiting.Err())
 	}
+	if err := c.resumeInstances(waiting, s); err != nil {
+		return err
+	}
 	c.setReady(s)
+	close(s.resumed)
 	s.link.Send(c.held.take())
 	now := c.endpointKeys()
 	for _, key := range s.kept {

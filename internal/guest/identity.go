@@ -76,15 +76,16 @@ func Forget(dir string) error {
 
 // An identity is a guest's key, and what it remembers. It is safe for concurrent use.
 type identity struct {
-	dir    string // empty: nothing is saved
-	secret []byte // of the token; nil without one
+	dir     string   // empty: nothing is saved
+	ranking *ranking // nil: the managers keep their order
 
-	mu    sync.Mutex
-	state state
-	saved []byte // the file's content
-	fresh bool   // this process has made the key
-	first string // the manager to try first
-	last  string // and last
+	mu     sync.Mutex
+	secret []byte // of the token; nil without one
+	state  state
+	saved  []byte // the file's content
+	fresh  bool   // this process has made the key
+	first  string // the manager to try first
+	last   string // and last
 }
 
 func invalid(err error) error { return cerrdefs.ErrInvalidArgument.WithMessage(err.Error()) }
@@ -105,20 +106,32 @@ func openIdentity(cfg *Config) (*identity, error) {
 	case err != nil:
 		return nil, unreadable(cfg.Dir, err)
 	}
-	if len(cfg.Managers) > 0 {
-		id.state.Entries = nil
+	given, err := managerAddrs(cfg.Managers)
+	if err != nil {
+		return nil, err
 	}
-	for _, s := range cfg.Managers {
-		addr, err := wire.ManagerAddr(s)
-		if err != nil {
-			return nil, invalid(err)
-		}
-		id.state.Entries = append(id.state.Entries, addr)
+	if len(given) > 0 {
+		id.state.Entries = slices.Clone(given)
+	}
+	if cfg.Moves {
+		id.ranking = newRanking(given)
 	}
 	if len(id.managers()) == 0 {
 		return nil, invalid(errors.New("the invitation has no address of a manager: give one as HOST:PORT"))
 	}
 	return id, nil
+}
+
+// managerAddrs checks and completes the addresses that a user has given.
+func managerAddrs(given []string) (addrs []string, err error) {
+	for _, s := range given {
+		addr, err := wire.ManagerAddr(s)
+		if err != nil {
+			return nil, invalid(err)
+		}
+		addrs = append(addrs, addr)
+	}
+	return addrs, nil
 }
 
 func (id *identity) load() (err error) {
@@ -212,12 +225,26 @@ func (id *identity) replaceKey() bool {
 	return id.secret != nil && id.nextKeyLocked() == nil
 }
 
-func (id *identity) tlsConfig() (*tls.Config, error) {
+// secretToJoin returns the token's secret, or nil once the guest has joined.
+func (id *identity) secretToJoin() []byte {
+	id.mu.Lock()
+	defer id.mu.Unlock()
+	if id.state.Welcome.GuestID != "" {
+		return nil
+	}
+	return id.secret
+}
+
+// tlsConfig shows the guest's key under the invitation of t, or under its own if t is nil.
+func (id *identity) tlsConfig(t *wire.Token) (*tls.Config, error) {
 	id.mu.Lock()
 	defer id.mu.Unlock()
 	cert, err := wire.Certificate(ed25519.NewKeyFromSeed(id.state.Key))
-	if err != nil {
+	switch {
+	case err != nil:
 		return nil, err
+	case t != nil:
+		return wire.ClientTLS(t.InvitationID(), t.Pin, cert), nil
 	}
 	return wire.ClientTLS(id.state.InvitationID, wire.Pin(id.state.Pin), cert), nil
 }
@@ -240,7 +267,7 @@ func (id *identity) hasJoined() bool { return id.welcome().GuestID != "" }
 func (id *identity) managers() (list []string) {
 	id.mu.Lock()
 	defer id.mu.Unlock()
-	for _, addr := range slices.Concat([]string{id.first}, id.state.Entries, id.state.Learned) {
+	for _, addr := range slices.Concat([]string{id.first}, id.ranking.sorted(id.state.Entries), id.ranking.sorted(id.state.Learned)) {
 		if addr != "" && addr != id.last && !slices.Contains(list, addr) {
 			list = append(list, addr)
 		}
@@ -258,17 +285,10 @@ func (id *identity) postpone(addr string) {
 	id.last = addr
 }
 
-// prefer moves one manager to the front, and another one to the end.
-func (id *identity) prefer(first, last string) {
-	id.mu.Lock()
-	defer id.mu.Unlock()
-	id.first, id.last = first, last
-}
-
 func (id *identity) setWelcome(manager string, w wire.Welcome) error {
 	id.mu.Lock()
 	defer id.mu.Unlock()
-	w.Index, w.AES = 0, false
+	w.Index, w.AES, w.Revision = 0, false, 0
 	id.state.Welcome, id.first, id.last = w, manager, ""
 	return id.saveLocked()
 }

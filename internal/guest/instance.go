@@ -3,6 +3,7 @@ package guest
 import (
 	"context"
 	"errors"
+	"fmt"
 
 	"github.com/ovnd/ovnd/internal/guest/wire"
 )
@@ -12,22 +13,75 @@ func (c *Client) Servable(ctx context.Context, service string) (*wire.Target, er
 	return targetOf(c.request(ctx, &wire.Message{Serve: &wire.Serve{Replace: wire.Replace{Service: service}}}))
 }
 
-// Serve makes the endpoint an instance of a sidecar service, at some ports. The instance gets connections once
-// [Replacement.SetState] has made it ready.
-func (e *Endpoint) Serve(ctx context.Context, service string, ports wire.Ports) (*Replacement, error) {
-	return e.start(ctx, &Replacement{endpoint: e, service: service, instance: true, ports: &ports, done: make(chan struct{})})
+// Serve makes the guest an instance of a service that [Client.Servable] has described, at some ports. The instance gets
+// connections once [Replacement.SetState] has made it ready. They arrive at the endpoints, which the caller closes first.
+func (c *Client) Serve(ctx context.Context, t *wire.Target, ports wire.Ports) (*Replacement, []*Endpoint, error) {
+	s, err := c.waitReady(ctx)
+	if err != nil {
+		return nil, nil, err
+	}
+	r := &Replacement{service: t.Service, instance: true, ports: &ports}
+	if s.revision > 0 {
+		_, err := c.start(ctx, r)
+		return r, r.direct, err
+	}
+	if len(t.Networks) == 0 {
+		return nil, nil, fmt.Errorf("%w: no network", wire.ErrProtocol)
+	}
+	if r.endpoint, err = c.Attach(ctx, t.Networks[0]); err != nil { // an older manager proxies the connections
+		return nil, nil, err
+	}
+	if _, err = c.start(ctx, r); err != nil {
+		r.endpoint.Close()
+	}
+	return r, []*Endpoint{r.endpoint}, err
+}
+
+// addDirectEndpoints gives a direct instance an endpoint for each of its addresses.
+func (r *Replacement) addDirectEndpoints() error {
+	if r.endpoint != nil {
+		return nil
+	}
+	if n := len(r.target.Addrs); n == 0 || n > wire.MaxEndpoints {
+		return fmt.Errorf("the manager has given the instance %d addresses: a sidecar's service can have 1 to %d networks", n, wire.MaxEndpoints)
+	}
+	for _, a := range r.target.Addrs {
+		r.direct = append(r.direct, &Endpoint{c: r.c, addr: a.Addr, mtu: min(max(a.MTU, minMTU), wire.MTU), done: make(chan struct{})})
+	}
+	return nil
+}
+
+// resumeInstances resumes the instances before a session carries packets, so that a connected guest serves. It returns
+// an error if the guest should keep the link that it has. Otherwise an instance that the manager refuses ends.
+func (c *Client) resumeInstances(ctx context.Context, s *session) error {
+	for _, r := range c.allReplacements() {
+		if !r.instance {
+			continue
+		}
+		if isDirect := r.endpoint == nil; isDirect != (s.revision > 0) {
+			r.end(errors.New("the manager has another version"))
+			continue
+		}
+		err := r.resume(ctx, s)
+		if refusal, ok := errors.AsType[*wire.Error](err); ok && !s.hasLink {
+			r.end(refusal)
+		} else if err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // SetState says whether an instance gets new connections. The instance ends if the manager refuses.
 func (r *Replacement) SetState(ctx context.Context, state wire.State) {
 	r.requesting.Lock()
-	r.state = state
+	r.state, r.told = state, nil
 	r.requesting.Unlock()
-	s := r.endpoint.c.ready.Load()
+	s := r.c.ready.Load()
 	if s == nil || r.Err() != nil {
 		return // the next connection sends the state
 	}
-	if refusal, ok := errors.AsType[*wire.Error](r.resume(ctx, s)); ok {
+	if refusal, ok := errors.AsType[*wire.Error](r.resume(ctx, s)); ok && s == r.c.latest.Load() {
 		r.end(refusal)
 		_ = s.link.Write(&wire.Message{Restore: &wire.Replace{Service: r.service}}) // a dead connection ends it too
 	}

@@ -3,6 +3,7 @@ package guest
 import (
 	"context"
 	"fmt"
+	"maps"
 	"net/netip"
 	"slices"
 	"strings"
@@ -129,8 +130,9 @@ type network struct {
 	endpoints *directory.Builder
 	addrs     map[netip.Addr]bool // of the endpoints; false if only an earlier connection has named it
 	services  []Service
-	stale     bool        // addrs may have unconfirmed ones
-	expiry    *time.Timer // removes them; may be nil
+	described map[string]wire.Service // the same, as the manager has sent them
+	stale     bool                    // addrs may have unconfirmed ones
+	expiry    *time.Timer             // removes them; may be nil
 }
 
 func newNetworks() *networks {
@@ -154,8 +156,8 @@ func (ns *networks) apply(d *wire.Directory) {
 	for i := range d.Set {
 		n.set(&d.Set[i])
 	}
-	if d.Services != nil {
-		n.setServices(d.Services)
+	if d.Services != nil || len(d.SetServices)+len(d.DeleteServices) > 0 {
+		n.changeServices(d)
 	}
 	if d.More {
 		return
@@ -175,7 +177,7 @@ func (ns *networks) beginLocked(id string, info *wire.Network) {
 		if len(ns.byID) >= 2*wire.MaxNetworks { // the old ones go with the next overview
 			return
 		}
-		n = &network{endpoints: directory.NewBuilder(0), addrs: make(map[netip.Addr]bool)}
+		n = &network{endpoints: directory.NewBuilder(0), addrs: make(map[netip.Addr]bool), described: make(map[string]wire.Service)}
 		ns.byID[id] = n
 	}
 	n.base = directory.Snapshot{
@@ -250,6 +252,21 @@ func (n *network) set(e *wire.Endpoint) {
 func (n *network) delete(addr netip.Addr) {
 	delete(n.addrs, addr)
 	n.endpoints.Delete(addr)
+}
+
+func (n *network) changeServices(d *wire.Directory) {
+	if d.Services != nil {
+		clear(n.described)
+	}
+	for _, name := range d.DeleteServices {
+		delete(n.described, name)
+	}
+	for _, s := range slices.Concat(d.Services, d.SetServices) {
+		if len(n.described) < maxNetworkEndpoints {
+			n.described[s.Name] = s
+		}
+	}
+	n.setServices(slices.SortedFunc(maps.Values(n.described), func(a, b wire.Service) int { return strings.Compare(a.Name, b.Name) }))
 }
 
 func (n *network) setServices(list []wire.Service) {

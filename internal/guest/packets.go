@@ -49,9 +49,9 @@ func (c *Client) Enqueue(frame []byte, _ int) (flush bool) {
 	return s.link.Hold(frame)
 }
 
-// Flush sends the packets of Enqueue. An earlier session has sent them when it ended.
+// Flush sends the packets of Enqueue. An earlier session sends them when it ends.
 func (c *Client) Flush() {
-	if s := c.latest.Load(); s != nil {
+	if s := c.ready.Load(); s != nil {
 		s.link.Release()
 	}
 }

@@ -48,7 +48,10 @@ func targetOf(m *wire.Message, err error) (*wire.Target, error) {
 // A Replacement makes connections to a service arrive at an endpoint, at the ports that their clients
 // ask for. The tasks serve while the guest is silent, and the next connection takes their place again.
 type Replacement struct {
-	endpoint *Endpoint
+	c        *Client
+	endpoint *Endpoint    // nil for a direct instance
+	direct   []*Endpoint  // its addresses
+	target   *wire.Target // the first answer
 	service  string
 	instance bool // it serves beside the tasks
 	warning  string
@@ -58,6 +61,7 @@ type Replacement struct {
 	requesting sync.Mutex // held during a request, so that the manager gets the latest ports last
 	ports      *wire.Ports
 	state      wire.State // of an instance
+	told       *session   // has these ports and this state; nil: none
 }
 
 const oldManagerWarning = "the manager has an older version of ovnd, so the ports that this program does not serve are closed: upgrade it to leave them with the tasks"
@@ -70,12 +74,12 @@ func (e *Endpoint) Replace(ctx context.Context, service string) (*Replacement, e
 // ReplacePorts takes a service's place at some ports. The tasks keep the other ports, and get the TCP
 // connections that the endpoint refuses.
 func (e *Endpoint) ReplacePorts(ctx context.Context, service string, ports wire.Ports) (*Replacement, error) {
-	return e.start(ctx, &Replacement{endpoint: e, service: service, ports: &ports, done: make(chan struct{})})
+	return e.c.start(ctx, &Replacement{endpoint: e, service: service, ports: &ports})
 }
 
 // start asks the manager for r, and makes later connections resume it.
-func (e *Endpoint) start(ctx context.Context, r *Replacement) (*Replacement, error) {
-	c := e.c
+func (c *Client) start(ctx context.Context, r *Replacement) (*Replacement, error) {
+	r.c, r.done = c, make(chan struct{})
 	r.requesting.Lock()
 	t, err := targetOf(c.request(ctx, r.messageLocked()))
 	r.requesting.Unlock()
@@ -85,16 +89,22 @@ func (e *Endpoint) start(ctx context.Context, r *Replacement) (*Replacement, err
 	if !t.Partial && !r.instance {
 		t.Warning = strings.TrimPrefix(t.Warning+"; "+oldManagerWarning, "; ")
 	}
-	r.service, r.warning = t.Service, wire.Printable(t.Warning)
+	r.target, r.service, r.warning = t, t.Service, wire.Printable(t.Warning)
+	if err := r.addDirectEndpoints(); err != nil {
+		return nil, err
+	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	switch {
-	case e.err != nil:
-		return nil, e.err
+	case c.final:
+		return nil, c.err
+	case r.endpoint != nil && r.endpoint.err != nil:
+		return nil, r.endpoint.err
 	case c.replacements[r.service] != nil:
 		return nil, cerrdefs.ErrConflict.WithMessage(fmt.Sprintf("this guest has replaced service %s already: stop that program first", r.service))
 	}
 	c.replacements[r.service] = r
+	c.indexLocked()
 	if s := c.ready.Load(); s != nil {
 		syncs.Signal(s.suspect) // the keep-alives get more frequent
 	}
@@ -103,9 +113,12 @@ func (e *Endpoint) start(ctx context.Context, r *Replacement) (*Replacement, err
 
 // messageLocked returns the request that starts or updates r.
 func (r *Replacement) messageLocked() *wire.Message {
-	req := wire.Replace{Service: r.service, Endpoint: r.endpoint.key, Ports: *r.ports}
+	req := wire.Replace{Service: r.service, Ports: *r.ports}
+	if r.endpoint != nil {
+		req.Endpoint = r.endpoint.key
+	}
 	if r.instance {
-		return &wire.Message{Serve: &wire.Serve{Replace: req, State: r.state}}
+		return &wire.Message{Serve: &wire.Serve{Replace: req, State: r.state, Direct: r.endpoint == nil}}
 	}
 	return &wire.Message{Replace: &req}
 }
@@ -113,9 +126,9 @@ func (r *Replacement) messageLocked() *wire.Message {
 // SetPorts changes the ports that lead to the endpoint.
 func (r *Replacement) SetPorts(ctx context.Context, ports wire.Ports) {
 	r.requesting.Lock()
-	r.ports = &ports
+	r.ports, r.told = &ports, nil
 	r.requesting.Unlock()
-	if s := r.endpoint.c.ready.Load(); s != nil && r.Err() == nil {
+	if s := r.c.ready.Load(); s != nil && r.Err() == nil {
 		_ = r.resume(ctx, s) // if it fails, the replacement ends or the next connection repeats it
 	}
 }
@@ -128,7 +141,7 @@ func (r *Replacement) Done() <-chan struct{} { return r.done }
 
 // Err returns why Done is closed, or nil.
 func (r *Replacement) Err() error {
-	c := r.endpoint.c
+	c := r.c
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return r.err
@@ -136,19 +149,20 @@ func (r *Replacement) Err() error {
 
 // Close lets the service's tasks serve again.
 func (r *Replacement) Close() {
-	s := r.endpoint.c.ready.Load()
+	s := r.c.ready.Load()
 	if !r.end(net.ErrClosed) || s == nil {
 		return
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), goodbyeTimeout)
 	defer cancel()
+	s.link.Flush(goodbyeTimeout / 2) // the last packets of a direct instance
 	// If it fails the connection is dead, and that ends the replacement too.
 	_, _ = s.request(ctx, &wire.Message{Restore: &wire.Replace{Service: r.service}})
 }
 
 // end reports whether the replacement had not ended before.
 func (r *Replacement) end(reason error) bool {
-	c := r.endpoint.c
+	c := r.c
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if r.err != nil {
@@ -162,6 +176,12 @@ func (c *Client) dropReplacementLocked(r *Replacement, reason error) {
 	r.err = reason
 	close(r.done)
 	delete(c.replacements, r.service)
+	for _, e := range r.direct {
+		if e.err == nil {
+			c.dropEndpointLocked(e, reason)
+		}
+	}
+	c.indexLocked()
 }
 
 // keepAlive returns the time between two pings.
@@ -177,10 +197,7 @@ func (c *Client) keepAlive() time.Duration {
 // resumeReplacements takes the services' places on a new connection. One that somebody else has taken
 // meanwhile is lost.
 func (c *Client) resumeReplacements(ctx context.Context, s *session) {
-	c.mu.Lock()
-	all := slices.Collect(maps.Values(c.replacements))
-	c.mu.Unlock()
-	for _, r := range all {
+	for _, r := range c.allReplacements() {
 		err := r.resume(ctx, s)
 		for cerrdefs.IsUnavailable(err) && r.Err() == nil && backoff.Sleep(ctx, wantedBackoff) { // raft elects a leader
 			err = r.resume(ctx, s)
@@ -191,12 +208,28 @@ func (c *Client) resumeReplacements(ctx context.Context, s *session) {
 	}
 }
 
+func (c *Client) allReplacements() []*Replacement {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return slices.Collect(maps.Values(c.replacements))
+}
+
+// resume sends the ports and the state, unless the session has them already.
 func (r *Replacement) resume(ctx context.Context, s *session) error {
 	r.requesting.Lock()
 	defer r.requesting.Unlock()
-	_, err := s.request(ctx, r.messageLocked())
-	if err == nil && r.Err() != nil { // closed meanwhile
-		return s.link.Write(&wire.Message{Restore: &wire.Replace{Service: r.service}})
+	if r.told == s {
+		return nil
 	}
-	return err
+	t, err := targetOf(s.request(ctx, r.messageLocked()))
+	switch {
+	case err != nil:
+		return err
+	case r.Err() != nil: // closed meanwhile
+		return s.link.Write(&wire.Message{Restore: &wire.Replace{Service: r.service}})
+	case !slices.Equal(t.Addrs, r.target.Addrs) || !slices.Equal(t.Ports, r.target.Ports):
+		r.end(errors.New("its addresses or ports have changed while the sidecar had no manager"))
+	}
+	r.told = s
+	return nil
 }

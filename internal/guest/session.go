@@ -5,13 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/ovnd/ovnd/internal/guest/wire"
-	"github.com/ovnd/ovnd/internal/util/backoff"
 	"github.com/ovnd/ovnd/internal/util/syncs"
 )
 
@@ -37,17 +35,34 @@ type session struct {
 	manager        string
 	local          net.Addr
 	firstRoundTrip time.Duration
+	distance       time.Duration // see [managerConn]
+	revision       int           // of its welcome
+	hasLink        bool          // see [wire.Hello.HasLink]
 	kept           []string      // keys of the endpoints in its hello
 	greeted        chan struct{} // closed when its hello is sent, or will not be
 	synced         chan struct{} // closed when the first directories have arrived
+	resumed        chan struct{} // closed when it carries the guest's packets
 	ended          chan struct{}
+
+	// Set by start.
+	ctx     context.Context
+	end     context.CancelCauseFunc
+	serving sync.WaitGroup
 
 	busy     atomic.Bool   // something was sent since the watcher last looked
 	activity chan struct{} // has an element when busy was set
 	suspect  chan struct{} // has an element when the connection should be checked now
 
-	noLeader   atomic.Bool   // the manager has said so
-	leaderLost chan struct{} // has an element when noLeader was set
+	noLeader, leaving atomic.Bool // the manager has said so
+	overview          atomic.Pointer[wire.Overview]
+	managerNews       chan struct{} // has an element when one of those three was set
+
+	// Owned by the client's goroutine.
+	looks    int                 // for a better manager, since the last news
+	contacts map[string]*contact // by the managers' names
+
+	applying sync.Mutex // held while a message changes the client
+	muted    bool
 
 	mu      sync.Mutex
 	lastID  uint64
@@ -59,7 +74,8 @@ func newSession(c *Client, conn *managerConn) *session {
 		c: c, manager: conn.manager, local: conn.LocalAddr(), firstRoundTrip: conn.handshake,
 		link:    wire.New(wire.Config{Conn: conn.Conn, Deliver: c.deliver, Counters: &c.counters, RoundTrip: conn.handshake}),
 		greeted: make(chan struct{}), synced: make(chan struct{}), ended: make(chan struct{}),
-		activity: make(chan struct{}, 1), suspect: make(chan struct{}, 1), leaderLost: make(chan struct{}, 1),
+		activity: make(chan struct{}, 1), suspect: make(chan struct{}, 1), managerNews: make(chan struct{}, 1),
+		distance: conn.distance, resumed: make(chan struct{}), contacts: make(map[string]*contact),
 		waiting: make(map[uint64]chan<- *wire.Message),
 	}
 }
@@ -82,13 +98,23 @@ func (s *session) openUDP(manager net.Addr, w *wire.Welcome) error {
 
 func (s *session) hasEnded() bool { return syncs.Closed(s.ended) }
 
-// serve reads until the connection fails, and then releases everything of the session.
-func (s *session) serve(ctx context.Context) error {
-	ctx, cancel := context.WithCancelCause(ctx)
+// start serves the session until ctx ends, its connection fails, or end is called. The caller must call wait.
+func (s *session) start(ctx context.Context) {
+	s.ctx, s.end = context.WithCancelCause(ctx)
+	s.serving.Go(s.serve)
+}
+
+// wait returns why the session has ended, once it has released everything.
+func (s *session) wait() error {
+	s.serving.Wait()
+	return context.Cause(s.ctx)
+}
+
+func (s *session) serve() {
+	ctx, cancel := s.ctx, s.end
 	defer context.AfterFunc(ctx, s.link.Abort)()
 	var helpers sync.WaitGroup
 	helpers.Go(func() { s.watch(ctx, cancel) })
-	helpers.Go(func() { s.followLeader(ctx, cancel) })
 	helpers.Go(func() {
 		switch err := s.c.resume(ctx, s); {
 		case err == nil:
@@ -105,11 +131,9 @@ func (s *session) serve(ctx context.Context) error {
 	if s.socket != nil {
 		s.socket.Close()
 	}
-	return context.Cause(ctx)
 }
 
 func (s *session) read() error {
-	synced := sync.OnceFunc(func() { close(s.synced) })
 	for {
 		m, err := s.link.Read()
 		switch {
@@ -119,22 +143,49 @@ func (s *session) read() error {
 			s.answer(m)
 		case m.Error != nil:
 			return m.Error
-		case m.Directory != nil:
-			s.c.networks.apply(m.Directory)
-		case m.Overview != nil:
-			s.c.networks.keep(m.Overview.Networks)
-			if err := s.c.identity.setLearned(m.Overview.Managers); err != nil {
-				s.c.log.Warn("the managers' addresses are not remembered", "error", err)
-			}
-			synced()
-		case m.Lost != nil:
-			s.c.lose(m.Lost)
-		case m.Leader != nil:
-			s.setLeader(m.Leader.Known)
-		case m.Leaving && s.c.cfg.Moves:
-			syncs.Signal(s.c.managerLeaves)
+		default:
+			s.apply(m)
 		}
 	}
+}
+
+// apply handles a message that the guest has not asked for.
+func (s *session) apply(m *wire.Message) {
+	s.applying.Lock()
+	defer s.applying.Unlock()
+	var notSaved error
+	switch {
+	case s.muted:
+	case m.Directory != nil:
+		s.c.networks.apply(m.Directory)
+	case m.Overview != nil:
+		s.c.networks.keep(m.Overview.Networks)
+		notSaved = s.c.identity.setLearned(m.Overview.Managers)
+		if s.overview.Swap(m.Overview) == nil {
+			close(s.synced)
+		}
+		syncs.Signal(s.managerNews)
+	case m.Welcome != nil && m.Welcome.GuestID != "":
+		notSaved = s.c.identity.setWelcome(s.manager, *cleanWelcome(m.Welcome))
+	case m.Lost != nil:
+		s.c.lose(m.Lost)
+	case m.Leader != nil:
+		s.noLeader.Store(!m.Leader.Known)
+		syncs.Signal(s.managerNews)
+	case m.Leaving && s.c.cfg.Moves:
+		s.leaving.Store(true)
+		syncs.Signal(s.managerNews)
+	}
+	if notSaved != nil {
+		s.c.log.Warn("the manager's news are not remembered", "error", notSaved)
+	}
+}
+
+// mute makes apply ignore all further messages. Changes from two managers do not add up to a directory.
+func (s *session) mute() {
+	s.applying.Lock()
+	defer s.applying.Unlock()
+	s.muted = true
 }
 
 // request sends a message and returns its answer, or the manager's refusal.
@@ -207,78 +258,8 @@ func (c *Client) request(ctx context.Context, m *wire.Message) (*wire.Message, e
 		if err != nil {
 			return nil, err
 		}
-		if answer, err := s.request(ctx, m); !errors.Is(err, errLinkLost) {
+		if answer, err := s.request(ctx, m); !errors.Is(err, errLinkLost) && s == c.latest.Load() {
 			return answer, err
 		}
-	}
-}
-
-func (s *session) noteActivity() {
-	if !s.busy.Load() && s.busy.CompareAndSwap(false, true) {
-		syncs.Signal(s.activity)
-	}
-}
-
-// pingInterval returns the longest time between two pings. It is short while others wait for this guest's
-// names or a service's place if it vanishes.
-func (c *Client) pingInterval() time.Duration {
-	if c.hasNames() {
-		return min(c.keepAlive(), wire.NamedKeepAlive)
-	}
-	return c.keepAlive()
-}
-
-// watch sends the keep-alives, and calls fail when the connection is dead. An idle guest wakes only for
-// a keep-alive.
-func (s *session) watch(ctx context.Context, fail func(error)) {
-	keepAlive := time.NewTimer(s.c.pingInterval())
-	defer keepAlive.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-keepAlive.C:
-		case <-s.suspect:
-			s.checkAddress(fail)
-		case <-s.activity:
-			if !backoff.Sleep(ctx, suspectAfter) {
-				return
-			}
-			s.busy.Store(false)
-			if s.link.Silence() < suspectAfter && s.c.pingInterval() == wire.KeepAlive {
-				continue
-			}
-		}
-		s.ping(fail)
-		keepAlive.Reset(s.c.pingInterval())
-	}
-}
-
-// ping sends a ping, and calls fail later unless something has come from the manager. Timers look,
-// because the write blocks on a dead connection that is full.
-func (s *session) ping(fail func(error)) {
-	heard, received := s.link.Heard(), s.c.counters.Stats().RxPackets
-	ifSilent := func(f func()) func() {
-		return func() {
-			if !s.hasEnded() && s.link.Heard() == heard && s.c.counters.Stats().RxPackets == received {
-				f()
-			}
-		}
-	}
-	slack := 4 * max(s.link.RoundTrip(), s.firstRoundTrip, clockStep)
-	time.AfterFunc(slack, ifSilent(func() { s.checkAddress(fail) }))
-	time.AfterFunc(pingTimeout+slack, ifSilent(func() { fail(errors.New(s.manager + " does not answer pings")) }))
-	_ = s.link.Ping() // the reader gets the error
-}
-
-// checkAddress calls fail if the machine no longer has the connection's address.
-func (s *session) checkAddress(fail func(error)) {
-	local, ok := s.local.(*net.TCPAddr)
-	addrs, err := net.InterfaceAddrs()
-	if !ok || err != nil || local.IP.IsLoopback() {
-		return
-	}
-	if !slices.ContainsFunc(addrs, func(a net.Addr) bool { n, ok := a.(*net.IPNet); return ok && n.IP.Equal(local.IP) }) {
-		fail(fmt.Errorf("this machine no longer has the address %s", local.IP))
 	}
 }

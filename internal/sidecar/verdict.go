@@ -15,6 +15,7 @@ import (
 
 var (
 	errAccessEnded = errors.New("the guest's access has ended: it needs a new invitation")
+	errNoRoom      = errors.New(`the sidecar gets no address: "ovnd status" says what is full`)
 	errStopping    = errors.New("stopping")
 )
 
@@ -93,6 +94,9 @@ func checkStarted(s *types.Status, forwards []types.ForwardRequest) error {
 	}
 	if s.State != "active" || s.Role == "" {
 		return fmt.Errorf("not in a swarm yet: the state is %s", s.State)
+	}
+	if s.Guest != nil && slices.ContainsFunc(s.Warnings, func(w types.Warning) bool { return w.Code == types.WarnNoRoom }) {
+		return errNoRoom
 	}
 	for _, app := range s.Sidecars {
 		if app.Task == "" {

@@ -35,8 +35,13 @@ type Service struct {
 
 func (s *Service) serves(f firewall.Flow) bool { return s.Serves != nil && s.Serves(f) }
 
-// A Limit reports whether a port may open a flow. It must not block.
-type Limit func(firewall.Query) bool
+// A Limit lets a port open only some flows.
+type Limit struct {
+	// Allows reports whether the port may open a flow. It must not block.
+	Allows func(firewall.Query) bool
+	// Connections is as in [firewall.Rules]. It may be nil.
+	Connections func() []firewall.Flow
+}
 
 // A balancer is the port that has a network's VIPs.
 type balancer struct{ connections func() []firewall.Flow }

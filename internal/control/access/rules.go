@@ -23,7 +23,7 @@ func (r *portRules) Decide(q firewall.Query) firewall.Verdict {
 		return firewall.Unknown
 	case r.balancer != nil:
 		return v.decideVIP(snap, q)
-	case !q.Inbound && slices.ContainsFunc(r.limits, func(l *Limit) bool { return !(*l)(q) }):
+	case !q.Inbound && slices.ContainsFunc(r.limits, func(l *Limit) bool { return !l.Allows(q) }):
 		return firewall.Deny
 	case !q.Inbound, len(r.services) == 0, v.isOwnBalancer(snap.ID, q.Remote.Addr()):
 		return firewall.Allow
@@ -113,6 +113,11 @@ func (r *portRules) Connections() (flows []firewall.Flow) {
 	}
 	if r.balancer != nil {
 		return slices.DeleteFunc(r.balancer.connections(), func(f firewall.Flow) bool { return f.Local.Addr() == r.at.addr })
+	}
+	for _, l := range r.limits {
+		if l.Connections != nil {
+			flows = append(flows, l.Connections()...)
+		}
 	}
 	for _, s := range r.services {
 		if s.Connections != nil {

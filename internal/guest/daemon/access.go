@@ -3,13 +3,15 @@ package daemon
 import (
 	"context"
 	"errors"
+	"maps"
 	"net"
+	"slices"
+	"sync"
 	"time"
 
 	"github.com/ovnd/ovnd/internal/guest"
 	"github.com/ovnd/ovnd/internal/sidecar"
 	"github.com/ovnd/ovnd/internal/util/backoff"
-	"github.com/ovnd/ovnd/internal/util/syncs"
 )
 
 const (
@@ -19,16 +21,22 @@ const (
 	// An invitation that fails is tried again with exponential backoff between these delays.
 	minRetryDelay = time.Second
 	maxRetryDelay = 10 * time.Second
-	// moveTimeout limits the join at another manager. The manager that stops waits only for some seconds.
-	moveTimeout = 5 * time.Second
 )
 
 // Follow keeps the guest's access current until ctx ends, and then returns nil. It changes over to a new invitation
-// in the token file, and to another manager if its own stops. When the access has ended, a sidecar with a token file
+// in the token file. When the access has ended, a sidecar with a token file
 // waits for that file. Any other guest returns the reason once mayExit reports true. Until then it stays, so that
 // its status can say why.
 func (b *Backend) Follow(ctx context.Context, mayExit func() bool) error {
 	f := follower{b: b}
+	defer f.dropCandidate()
+	if b.options.IsSidecar {
+		var watching sync.WaitGroup
+		defer watching.Wait()
+		ctx, stop := context.WithCancel(ctx)
+		defer stop()
+		watching.Go(func() { b.watchForwards(ctx) })
+	}
 	for {
 		f.readFile(ctx)
 		client := b.Client()
@@ -53,52 +61,91 @@ func (b *Backend) Follow(ctx context.Context, mayExit func() bool) error {
 			return nil
 		case <-ended:
 		case <-again:
-		case <-client.ManagerLeaves():
-			b.moveToAnotherManager(ctx)
 		}
 	}
 }
 
 // A follower has the state of one call of [Backend.Follow].
 type follower struct {
-	b        *Backend
-	failed   string // the last token that has not admitted the guest
-	delay    *backoff.Backoff
-	retryAt  time.Time
-	told     *guest.Client // whose end is in the log
-	resumes  int           // attempts since then
-	resumeAt time.Time
+	b         *Backend
+	token     string    // in the file, if the guest does not use it yet
+	candidate *link     // has joined by it as a second guest; may be nil
+	connected time.Time // when the current client last had a manager
+	delay     *backoff.Backoff
+	retryAt   time.Time
+	told      *guest.Client // whose end is in the log
+	resumes   int           // attempts since then
+	resumeAt  time.Time
 }
 
 // readFile changes over if the token file has another invitation than the current client's.
 func (f *follower) readFile(ctx context.Context) {
 	b := f.b
-	inv, ok := b.otherInvitation()
-	if !ok {
-		b.refusal.Store(nil)
-		return
+	if b.Client().Connected() {
+		f.connected = time.Now()
 	}
-	if inv.Token == f.failed && time.Now().Before(f.retryAt) {
+	inv, ok := b.otherInvitation()
+	if !ok || inv.Token != f.token {
+		f.dropCandidate()
+		b.refusal.Store(nil)
+		f.token, f.delay, f.retryAt = inv.Token, backoff.New(minRetryDelay, maxRetryDelay), time.Time{}
+	}
+	if !ok || time.Now().Before(f.retryAt) {
 		return
 	}
 	attempt, cancel := b.whileInFile(ctx, inv.Token)
 	defer cancel()
-	next, err := b.Client().JoinWith(attempt, inv.Token, inv.Managers)
-	if err == nil {
-		b.log.Info("joined with the new invitation in the token file", "file", b.options.TokenFile.Path, "invitation", next.Status().Invitation)
+	switch err := f.adopt(attempt, inv); {
+	case err == nil:
+		b.log.Info("joined with the new invitation in the token file", "file", b.options.TokenFile.Path, "invitation", b.Client().Status().Invitation)
 		b.refusal.Store(nil)
-		b.changeOver(ctx, next)
-		return
+	case attempt.Err() == nil:
+		if b.refusal.Swap(&err) == nil {
+			b.log.Warn("cannot use the new invitation in the token file: trying again", "file", b.options.TokenFile.Path, "error", err)
+		}
+		f.retryAt = time.Now().Add(f.delay.Next())
 	}
-	if attempt.Err() != nil {
-		return
+}
+
+// adopt makes the guest use an invitation, as the same guest if that is possible.
+func (f *follower) adopt(ctx context.Context, inv sidecar.Invitation) error {
+	b := f.b
+	current, working := b.Client(), b.workingForwards(ctx)
+	if f.candidate == nil {
+		err := current.Renew(ctx, inv.Token, inv.Managers, slices.Sorted(maps.Keys(b.services)))
+		if err == nil {
+			b.forwards.suspect(working)
+		}
+		if !errors.Is(err, guest.ErrJoinAnew) {
+			return err
+		}
+		next, err := current.JoinWith(ctx, inv.Token, inv.Managers)
+		if err != nil {
+			return err
+		}
+		f.candidate = b.newLink(next)
 	}
-	if inv.Token != f.failed {
-		b.log.Warn("cannot join with the new invitation in the token file: trying again", "file", b.options.TokenFile.Path, "error", err)
-		f.failed, f.delay = inv.Token, backoff.New(minRetryDelay, maxRetryDelay)
+	if err := f.candidate.client.Err(); err != nil {
+		f.dropCandidate()
+		return err
 	}
-	b.refusal.Store(&err)
-	f.retryAt = time.Now().Add(f.delay.Next())
+	if current.Err() == nil && time.Since(f.connected) < deadAbsence {
+		if err := b.tryLink(ctx, f.candidate, working); err != nil {
+			return err // the candidate stays, because each join would use the invitation once more
+		}
+	}
+	f.candidate.client.Displace(current)
+	b.changeOver(ctx, f.candidate)
+	f.candidate = nil
+	return nil
+}
+
+func (f *follower) dropCandidate() {
+	if l := f.candidate; l != nil {
+		f.candidate = nil
+		f.b.Client().Displace(l.client)
+		l.discard()
+	}
 }
 
 func (f *follower) tellWaiting(client *guest.Client) {
@@ -107,6 +154,7 @@ func (f *follower) tellWaiting(client *guest.Client) {
 	}
 	if f.told != client {
 		f.told, f.resumes, f.resumeAt = client, 0, time.Now().Add(minRetryDelay)
+		f.retryAt = time.Time{} // now any invitation is better
 	}
 }
 
@@ -120,7 +168,7 @@ func (f *follower) resume(ctx context.Context, client *guest.Client) {
 	f.resumeAt = time.Now().Add(backoff.Delay(minRetryDelay, time.Minute, f.resumes))
 	if next := client.Resume(ctx); next != nil {
 		f.b.log.Info("this guest has access again")
-		f.b.changeOver(ctx, next)
+		f.b.changeOver(ctx, f.b.newLink(next))
 	}
 }
 
@@ -145,22 +193,6 @@ func (b *Backend) whileInFile(ctx context.Context, token string) (context.Contex
 		}
 	}()
 	return ctx, cancel
-}
-
-// moveToAnotherManager joins a second time, so that the application is an instance at another manager before its
-// present one stops. If that fails, the guest moves after the stop, as every guest does.
-func (b *Backend) moveToAnotherManager(ctx context.Context) {
-	attempt, cancel := context.WithTimeout(ctx, moveTimeout)
-	defer cancel()
-	next, err := b.Client().JoinElsewhere(attempt)
-	if err != nil {
-		if !syncs.Closed(ctx.Done()) {
-			b.log.Warn("the manager stops, and no other one admits this sidecar before that", "error", err)
-		}
-		return
-	}
-	b.log.Info("the manager stops: moving to another one", "manager", next.Status().Manager)
-	b.changeOver(ctx, next)
 }
 
 // Forwarder returns what opens the forwards of `up --forward`.

@@ -2,6 +2,8 @@ package daemon
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"log/slog"
 	"net"
 	"net/netip"
@@ -9,6 +11,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
@@ -36,7 +39,7 @@ type pod struct {
 func withShop(managers ...*guesttest.Manager) *guesttest.Manager {
 	m := managers[0]
 	m.Swarm.AddService(model.ServiceOutline{Name: "shop", Sidecar: true, Env: []string{"PORT=80"}}, "staging")
-	m.Swarm.Task("staging", "db", managers...)
+	m.Swarm.TaskOf(m.Swarm.AddService(model.ServiceOutline{Name: "database"}, "staging"), "staging", "db", managers...)
 	return m
 }
 
@@ -119,25 +122,102 @@ func neverWithoutBackend(t *testing.T, s *guesttest.Swarm) (stop func()) {
 	return func() { cancel(); watching.Wait() }
 }
 
+// call returns a working connection to the service "shop", from a task at some managers.
+func call(t *testing.T, managers ...*guesttest.Manager) net.Conn {
+	t.Helper()
+	s := managers[0].Swarm
+	conn, err := s.Task("staging", "client", managers...).DialContext(t.Context(), "tcp", netip.AddrPortFrom(backendsOf(s)[0].Addr, 80))
+	guesttest.Check(t, err)
+	guesttest.Echo(t, conn)
+	return conn
+}
+
+// staysItself opens a connection in each direction. check fails the test unless they work, and the pod is still the
+// only guest, with the same leases.
+func (p *pod) staysItself(managers ...*guesttest.Manager) (check func()) {
+	m := managers[len(managers)-1]
+	outgoing, incoming := p.dial(), call(p.t, managers...)
+	id, leases := p.Client().Status().ID, m.Swarm.Leases()
+	return func() {
+		p.t.Helper()
+		guesttest.Echo(p.t, outgoing)
+		guesttest.Echo(p.t, incoming)
+		guests, _ := m.Guests(p.t.Context())
+		if now := m.Swarm.Leases(); len(guests) != 1 || p.Client().Status().ID != id || !slices.Equal(now, leases) {
+			p.t.Errorf("guests %v with the leases %v, want %s with %v", guests, now, id, leases)
+		}
+		p.dial()
+	}
+}
+
+func wantReset(t *testing.T, conn net.Conn) {
+	t.Helper()
+	guesttest.Check(t, conn.SetDeadline(time.Now().Add(guesttest.Patience)))
+	if _, err := conn.Read(make([]byte, 1)); !errors.Is(err, syscall.ECONNRESET) {
+		t.Errorf("reading has ended with %v, want a reset", err)
+	}
+}
+
 func TestNewInvitationLosesNoConnection(t *testing.T) {
 	m := withShop(guesttest.Start(t))
 	p := startPod(t, m, sidecar.Options{})
-	old, outgoing := p.Client(), p.dial()
-	incoming, err := m.Swarm.Task("staging", "client", m).DialContext(t.Context(), "tcp", netip.AddrPortFrom(backendsOf(m.Swarm)[0].Addr, 80))
-	guesttest.Check(t, err)
-	defer neverWithoutBackend(t, m.Swarm)()
-
-	p.file.Store(inviteShop(m, "new"))
-	waitForStates(t, m, types.InstanceDraining, types.InstanceReady)
-	p.waitInvitation("new")
-	later := p.dial()
-	for _, conn := range []net.Conn{incoming, outgoing} {
-		guesttest.Echo(t, conn)
-		conn.Close()
+	check, stop := p.staysItself(m), neverWithoutBackend(t, m.Swarm)
+	former := "old"
+	for _, name := range []string{"b", "c", "d", "e", "f"} {
+		p.file.Store(inviteShop(m, name))
+		p.waitInvitation(name)
+		guesttest.Check(t, m.RemoveInvitation(t.Context(), former))
+		former = name
+		check()
 	}
-	soon.True(t, "the old guest has left", func() bool { return old.Err() != nil })
-	waitForStates(t, m, types.InstanceReady)
-	guesttest.Echo(t, later)
+	stop()
+	m.Stop()
+	m.Resume()
+	check()
+}
+
+func TestNarrowerInvitationEndsWhatItForbids(t *testing.T) {
+	a := guesttest.Start(t)
+	b := a.Swarm.Manager("b")
+	p := startPod(t, withShop(a, b), sidecar.Options{})
+	outgoing, incoming := p.dial(), call(t, a, b)
+	a.Leave(t.Context()) // so b has not seen who has opened them
+	narrow := func(name, allow string) {
+		p.file.Store(new(b.Invite(types.InviteRequest{Name: name, Services: []string{"shop"}, Allow: []string{allow}})))
+		p.waitInvitation(name)
+	}
+	narrow("echo", "database:7")
+	guesttest.Echo(t, outgoing)
+	narrow("web", "database:80")
+	wantReset(t, outgoing)
+	guesttest.Echo(t, incoming)
+	p.waitWarning(types.WarnForward, "invitation web allows only database:80")
+	narrow("again", "database:7")
+	soon.True(t, "the warning has gone", func() bool { return len(p.sidecarWarnings()) == 0 })
+	p.dial()
+}
+
+func TestSidecarChangesSwarmsOnceTheOtherWorks(t *testing.T) {
+	m, other := withShop(guesttest.Start(t)), guesttest.NewSwarm(t).Manager("a")
+	p := startPod(t, m, sidecar.Options{})
+	old, outgoing := p.Client(), p.dial()
+	p.file.Store(inviteShop(other, "far"))
+	p.waitWarning(types.WarnTokenFile, "the forward to db:7")
+	other.Swarm.Task("staging", "db", other)
+	p.waitWarning(types.WarnTokenFile, "service shop does not exist")
+	p.dial().Close()
+	if p.Client() != old {
+		t.Fatal("it has left the link that works")
+	}
+	other.Swarm.AddService(model.ServiceOutline{Name: "shop", Sidecar: true, Env: []string{"PORT=80"}}, "staging")
+	p.waitInvitation("far")
+	if inv, _ := other.Invitation(t.Context(), "far"); inv.Used != 1 {
+		t.Errorf("it has joined %d times", inv.Used)
+	}
+	guesttest.Echo(t, outgoing)
+	outgoing.Close()
+	guesttest.Ended(t, old)
+	p.dial()
 }
 
 func TestBadTokenFileChangesNothing(t *testing.T) {
@@ -154,10 +234,11 @@ func TestBadTokenFileChangesNothing(t *testing.T) {
 		t.Error("it has changed over")
 	}
 
-	// The old instance also stays if the new invitation admits the guest, but not to the service.
 	p.file.Store(new(m.Invite(types.InviteRequest{Name: "client"})))
-	soon.True(t, "the status says that", func() bool { return strings.Contains(p.SidecarStates()[0].Warning, "only the former invitation") })
-	time.Sleep(2 * drainDelay) // it would drain by then
+	p.waitWarning(types.WarnTokenFile, "--service shop")
+	if p.dial(); p.Client().Status().Invitation != "old" {
+		t.Error("it has taken an invitation that is not for its service")
+	}
 }
 
 func TestSidecarWaitsForItsTokenFile(t *testing.T) {
@@ -180,12 +261,13 @@ func TestInstanceMovesBeforeItsManagerStops(t *testing.T) {
 	b := a.Swarm.Manager("b")
 	p := startPod(t, withShop(a, b), sidecar.Options{})
 	defer neverWithoutBackend(t, a.Swarm)()
+	check := p.staysItself(a, b)
 	a.Leave(t.Context())
 	if at := p.Client().Status().Manager; at != b.Addr() {
 		t.Errorf("the sidecar is at %s, want %s", at, b.Addr())
 	}
 	a.Stop()
-	p.dial()
+	check()
 }
 
 // Raft takes no new lease for many seconds after its leader was killed.
@@ -194,6 +276,8 @@ func TestInstanceOutlivesItsManagerWithoutRaft(t *testing.T) {
 	b := a.Swarm.Manager("b")
 	p := startPod(t, withShop(a, b), sidecar.Options{})
 	before := backendsOf(a.Swarm)[0]
+	defer p.staysItself(a, b)()
+	b.CatchUp()
 	a.SetCutOff(true) // it removes no lease
 	b.SetCutOff(true)
 	a.SetUnreachable(true)
@@ -202,6 +286,45 @@ func TestInstanceOutlivesItsManagerWithoutRaft(t *testing.T) {
 			return ep.Addr == before.Addr && ep.ID != before.ID
 		})
 	})
+}
+
+func TestClientsLearnThatAPodIsGone(t *testing.T) {
+	m := withShop(guesttest.Start(t))
+	startPod(t, m, sidecar.Options{})
+	incoming := call(t, m)
+	m.SetUnreachable(true)
+	wantReset(t, incoming)
+	waitForStates(t, m)
+}
+
+func TestSidecarWithoutRoomIsNotReady(t *testing.T) {
+	m := guesttest.Start(t)
+	m.Swarm.RemoveNetwork("staging")
+	m.Swarm.AddNetwork(model.Network{Name: "staging", IPRange: netip.MustParsePrefix("10.3.0.0/30")}, "10.3.0.0/24")
+	p := startPod(t, withShop(m), sidecar.Options{})
+	_, port := application(t)
+	second, err := startSidecar(t, guesttest.Join(t, guest.Config{Token: *p.file.Load(), Moves: true}), "shop", port)
+	guesttest.Check(t, err)
+	(&pod{Backend: second, t: t}).waitWarning(types.WarnNoRoom, "network staging")
+	if got := m.Warnings(); len(got) != 1 || !strings.Contains(got[0].String(), "larger --subnet") {
+		t.Errorf("the manager's warnings are %v", got)
+	}
+
+	// The first pod loses the address of its forward to another guest.
+	isReady := func() bool {
+		var s types.Status
+		p.Describe(&s)
+		return p.options.Judge(&s).NotReady == ""
+	}
+	soon.True(t, "the first pod is ready", isReady)
+	second.Close()
+	own := m.Swarm.Leases()[0]
+	m.PutLease("other", fmt.Sprintf(`{"Guest":%q,"Endpoint":"a"}`, second.Client().Status().ID))
+	m.Swarm.RemoveLease(own)
+	soon.True(t, "it is not ready, and gets no clients", func() bool { return !isReady() && len(backendsOf(m.Swarm)) == 0 })
+	m.Swarm.RemoveLease("other")
+	soon.True(t, "it is ready again", isReady)
+	p.dial()
 }
 
 func TestStopDelayKeepsIdleInstance(t *testing.T) {

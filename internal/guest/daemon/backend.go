@@ -31,10 +31,11 @@ type Backend struct {
 	*sessions.Hub                // OpenProxy, OpenForward, OpenExpose, Connect, ProxyEnv and OpenOwn
 	drops         drops.Counters // of the hub
 
-	log     *slog.Logger
-	names   *resolver.Server // of the hub
-	current atomic.Pointer[link]
-	refusal atomic.Pointer[error] // why the invitation in the token file is not in use; nil: it is
+	log      *slog.Logger
+	names    *resolver.Server // of the hub
+	current  atomic.Pointer[link]
+	refusal  atomic.Pointer[error] // why the invitation in the token file is not in use; nil: it is
+	forwards forwardHealth
 
 	// These are set before it serves calls.
 	options   sidecar.Options

@@ -12,7 +12,9 @@ import (
 // node/e2e tests the daemon with a manager: TestGuestDaemon and TestWine.
 
 func TestWarnings(t *testing.T) {
-	warnings := new(Backend).warnings
+	b := new(Backend)
+	b.current.Store(&link{sidecars: new(Sidecars)})
+	warnings := b.warnings
 	if got := warnings(guest.Status{Manager: "server:2377"}); len(got) > 0 {
 		t.Errorf("connected: %v", got)
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/ovnd/ovnd/api/types"
@@ -12,23 +13,25 @@ import (
 	"github.com/ovnd/ovnd/internal/util/backoff"
 )
 
-// A guest changes over to a new invitation or manager without losing a request, because for a while it is two guests.
-// Stopping one and starting the other would close the forwards' ports, and leave the service without this instance.
+// A guest changes over to another swarm without losing a request, because for a while it is two guests. Stopping one
+// and starting the other would close the forwards' ports. See [guest.ErrJoinAnew] for the other cases that need this.
 //
 //  1. The new client joins, while the old one serves.
-//  2. The new link becomes the current one. Listeners belong to the hub and stay open, and each of their new
-//     connections takes the current link.
-//  3. The application becomes an instance on the new link. A second after that is ready, the old instance drains.
+//  2. The new link shows that it can do what the old one does: the forwards work, and the applications are instances.
+//  3. It becomes the current one. Listeners belong to the hub and stay open, and each of their new connections takes
+//     the current link. The old instances drain.
 //  4. The old link closes after its last connection, or with its access.
 
 const (
 	// maxFormerLinks limits the links in step 4. One more closes the oldest, with its connections.
-	maxFormerLinks = 4
+	maxFormerLinks = 64
 	// formerInterval is the time between two looks at such a link.
 	formerInterval = 100 * time.Millisecond
-	// formerAbsence is how long it may be without a manager. Its swarm may be gone for good, and then the application
-	// has to learn that its connections are dead.
-	formerAbsence = 10 * time.Second
+	// formerAbsence is how long it may be without a manager: as long as a swarm keeps an ephemeral guest's addresses.
+	formerAbsence = 2 * time.Minute
+	// deadAbsence is the same if it has had no manager since the changeover. Its swarm is probably gone, and the
+	// application has to learn that its connections are dead.
+	deadAbsence = 10 * time.Second
 )
 
 // A link is one client with all that depends on its addresses.
@@ -36,6 +39,7 @@ type link struct {
 	client   *guest.Client
 	stacks   *endpoint.Stacks
 	sidecars *Sidecars
+	noRoom   atomic.Pointer[error] // why the forwards have no address; nil: they have
 
 	ctx   context.Context // ends when the link has to close
 	close context.CancelFunc
@@ -81,16 +85,39 @@ func (b *Backend) allLinks() []*link {
 	return append([]*link{b.link()}, b.former...)
 }
 
-// changeOver makes next the current client. Only the goroutine of Follow calls it.
-func (b *Backend) changeOver(ctx context.Context, next *guest.Client) {
-	old, l := b.link(), b.newLink(next)
-	_ = b.startApps(ctx, l) // the status shows an error, and the old instance stays
+// discard closes a link that has never been the current one.
+func (l *link) discard() {
+	l.sidecars.Stop()
+	l.stacks.Close()
+	_ = l.client.Close() // the managers notice
+	l.close()
+}
+
+// tryLink does step 2 for the forwards that work on the current link.
+func (b *Backend) tryLink(ctx context.Context, l *link, forwards []types.ProxyState) error {
+	for _, p := range forwards {
+		if err := l.checkForward(ctx, p); err != nil {
+			return err
+		}
+	}
+	_ = b.startApps(ctx, l) // their states have the errors
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+	defer cancel()
+	for {
+		if err := l.sidecars.covers(b.link().sidecars); err == nil || !backoff.Sleep(ctx, drainPoll) {
+			return err
+		}
+	}
+}
+
+// changeOver makes l the current link. Only the goroutine of Follow calls it.
+func (b *Backend) changeOver(ctx context.Context, l *link) {
+	old, next := b.link(), l.client
+	_ = b.startApps(ctx, l) // the status shows an error
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.ctx.Err() != nil { // Close has the old link only
-		l.sidecars.Stop()
-		l.stacks.Close()
-		_ = next.Close() // the managers notice
+		l.discard()
 		return
 	}
 	b.current.Store(l)
@@ -107,18 +134,17 @@ func (b *Backend) changeOver(ctx context.Context, next *guest.Client) {
 
 // retire does the steps 3 and 4 for a former link.
 func (b *Backend) retire(l *link) {
-	connected := time.Now()
+	deadline := time.Now().Add(deadAbsence)
 	keepWhile := func(needed func() bool) {
-		for needed() && l.client.Err() == nil && time.Since(connected) < formerAbsence && backoff.Sleep(l.ctx, formerInterval) {
+		for needed() && l.client.Err() == nil && time.Now().Before(deadline) && backoff.Sleep(l.ctx, formerInterval) {
 			if l.client.Connected() {
-				connected = time.Now()
+				deadline = time.Now().Add(formerAbsence)
 			}
 		}
 	}
-	keepWhile(func() bool { return !b.link().sidecars.covers(l.sidecars) })
 	// Gossip has to bring the new instance to all nodes first. And a connection may just have chosen this link.
-	covered := time.Now()
-	keepWhile(func() bool { return time.Since(covered) < drainDelay })
+	began := time.Now()
+	keepWhile(func() bool { return time.Since(began) < drainDelay })
 	l.sidecars.drain()
 	keepWhile(func() bool { return !l.sidecars.hasEnded() || l.stacks.Busy() })
 	l.sidecars.Stop()
@@ -132,22 +158,8 @@ func (b *Backend) retire(l *link) {
 	b.former = slices.DeleteFunc(b.former, func(other *link) bool { return other == l })
 }
 
-// SidecarStates says whether each application gets connections. During a changeover a former link may still serve it.
-func (b *Backend) SidecarStates() []types.SidecarState {
-	links := b.allLinks()
-	states := links[0].sidecars.States()
-	for _, l := range links[1:] {
-		for i, former := range l.sidecars.States() {
-			if !states[i].Ready && former.Ready && l.client.Connected() {
-				if states[i].Error != "" {
-					former.Warning = "only the former invitation still serves it: " + states[i].Error
-				}
-				states[i] = former
-			}
-		}
-	}
-	return states
-}
+// SidecarStates says whether each application gets connections.
+func (b *Backend) SidecarStates() []types.SidecarState { return b.link().sidecars.States() }
 
 // Drain stops the traffic to the applications, and returns when their connections have ended or the drain timeout has
 // passed. Forwards and the proxy work meanwhile, and for the stop delay in any case. Further calls do nothing.

@@ -107,7 +107,7 @@ func (d *daemon) join(ctx context.Context) (err error) {
 	if cfg.Token == "" && startsAnew {
 		return errors.New(`this machine needs an invitation: run "ovnd invite create NAME --network NETWORK" on a manager, and here the command that it prints`)
 	}
-	cfg.Moves = d.cfg.Ephemeral && len(d.cfg.Services) > 0
+	cfg.Moves = d.cfg.Sidecar.IsSidecar || len(d.cfg.Services) > 0
 	client, err := guest.Join(ctx, cfg)
 	if err != nil {
 		return err

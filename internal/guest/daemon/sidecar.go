@@ -65,12 +65,13 @@ type sidecarApp struct {
 	service string
 	port    uint16 // replaces the service's first port; 0: none
 	state   atomic.Pointer[types.SidecarState]
+	noRoom  atomic.Pointer[error] // the error of state, if something is full
 }
 
 // An instance is one registration of a sidecar.
 type instance struct {
 	*guest.Replacement
-	exposed *endpoint.Exposed
+	exposed []*endpoint.Exposed
 	program *sessions.Program
 	ports   []types.ExposedPort
 	udp     sidecar.UDPCheck
@@ -92,13 +93,13 @@ func newSidecars() *Sidecars {
 }
 
 // startApps registers all applications on a link, and keeps trying for those that fail. It returns the first refusal
-// that waiting is unlikely to mend.
+// that waiting is unlikely to mend. Further calls do nothing.
 func (b *Backend) startApps(ctx context.Context, l *link) (refusal error) {
 	g := l.sidecars
-	for _, name := range slices.Sorted(maps.Keys(b.services)) {
+	for _, name := range slices.Sorted(maps.Keys(b.services))[len(g.all):] {
 		s := &sidecarApp{link: l, log: b.log, options: &b.options, service: name, port: b.services[name]}
 		first, err := s.register(ctx)
-		if cerrdefs.IsPermissionDenied(err) || cerrdefs.IsInvalidArgument(err) {
+		if cerrdefs.IsPermissionDenied(err) && !cerrdefs.IsResourceExhausted(err) || cerrdefs.IsInvalidArgument(err) {
 			refusal = cmp.Or(refusal, fmt.Errorf("cannot serve %s: %w", name, err))
 		}
 		s.report(first, false, err)
@@ -132,15 +133,15 @@ func (g *Sidecars) Stop() {
 
 func (g *Sidecars) hasEnded() bool { return g.left.Load() == 0 }
 
-// covers reports whether each application that gets connections in other gets them in g too.
-func (g *Sidecars) covers(other *Sidecars) bool {
+// covers returns an error unless each application is as far in g as in other: an instance, or one that gets connections.
+func (g *Sidecars) covers(other *Sidecars) error {
 	own := g.States()
 	for i, state := range other.States() {
-		if state.Ready && !own[i].Ready {
-			return false
+		if state.Ready && !own[i].Ready || state.Error == "" && own[i].Error != "" {
+			return fmt.Errorf("cannot serve %s: %s", state.Service, cmp.Or(own[i].Error, "the instance is not ready yet"))
 		}
 	}
-	return true
+	return nil
 }
 
 // States says whether each application gets connections.
@@ -161,11 +162,33 @@ func (s *sidecarApp) report(in *instance, ready bool, err error) {
 		state.Task = s.service + "." + s.client.Status().Hostname
 		state.Listens, state.Warning = in.listens(), in.warning()
 	}
+	if cerrdefs.IsResourceExhausted(err) {
+		s.noRoom.Store(&err)
+	} else {
+		s.noRoom.Store(nil)
+	}
 	old := s.state.Swap(state)
 	changed := old == nil || old.Error != state.Error
 	if err != nil && changed {
 		s.log.Warn("the application is no instance of its service: trying again", "service", s.service, "error", err)
 	}
+}
+
+// close ends an instance. If one of its addresses was lost before, it returns why.
+func (in *instance) close() (lost error) {
+	for _, e := range in.exposed {
+		lost = cmp.Or(lost, e.Close())
+	}
+	in.Close()
+	return lost
+}
+
+// active returns the number of incoming connections and UDP flows.
+func (in *instance) active() (n int) {
+	for _, e := range in.exposed {
+		n += e.Active()
+	}
+	return n
 }
 
 func (in *instance) listens() string {
@@ -199,8 +222,7 @@ func (s *sidecarApp) run(ctx context.Context, in *instance) {
 			if time.Since(began) > registerInterval { // it has worked, so nothing speaks against the next one
 				pause = 0
 			}
-			in.Close()
-			if err = cmp.Or(in.exposed.Close(), err); err != nil {
+			if err = cmp.Or(in.close(), err); err != nil {
 				s.report(nil, false, err)
 			}
 		}
@@ -214,16 +236,13 @@ func (s *sidecarApp) run(ctx context.Context, in *instance) {
 	}
 }
 
-// register takes an address, and makes it an instance that is not ready yet.
+// register makes the application an instance that is not ready yet.
 func (s *sidecarApp) register(ctx context.Context) (*instance, error) {
 	ctx, cancel := context.WithTimeout(ctx, registerTimeout)
 	defer cancel()
 	target, err := s.client.Servable(ctx, s.service)
 	if err != nil {
 		return nil, err
-	}
-	if len(target.Networks) == 0 {
-		return nil, fmt.Errorf("%w: no network", wire.ErrProtocol)
 	}
 	in := &instance{ports: localPorts(target.Ports, s.port)}
 	in.program = sessions.SidecarProgram(in.ports)
@@ -234,20 +253,17 @@ func (s *sidecarApp) register(ctx context.Context) (*instance, error) {
 			in.udp.HasTCP = true
 		}
 	}
-	snap, err := s.client.Network(ctx, target.Networks[0])
-	if err != nil {
-		return nil, err
-	}
-	port, err := s.client.Attach(ctx, snap.ID)
-	if err != nil {
-		return nil, err
-	}
-	if in.exposed, err = s.stacks.Expose(ctx, port, "", in.program.Dial); err != nil {
-		return nil, err
-	}
 	tcp, udp, _ := in.program.Ports()
-	if in.Replacement, err = port.Serve(ctx, target.Service, wire.Ports{TCP: tcp, UDP: udp}); err != nil {
-		return nil, cmp.Or(in.exposed.Close(), err)
+	var addrs []*guest.Endpoint
+	if in.Replacement, addrs, err = s.client.Serve(ctx, target, wire.Ports{TCP: tcp, UDP: udp}); err != nil {
+		return nil, err
+	}
+	for _, addr := range addrs {
+		exposed, err := s.stacks.Expose(ctx, addr, "", in.program.Dial)
+		if err != nil {
+			return nil, cmp.Or(in.close(), err)
+		}
+		in.exposed = append(in.exposed, exposed)
 	}
 	if in.Warning() != "" {
 		s.log.Warn("the manager has a warning about this instance", "service", s.service, "warning", in.Warning())
@@ -316,8 +332,11 @@ func (s *sidecarApp) setReady(ctx context.Context, in *instance, ready bool) {
 }
 
 // probe runs the HTTP check, or connects to the application's first TCP port and looks for its UDP sockets.
-// An application without ports counts as healthy.
+// An application without ports counts as healthy, and one whose forwards have no address does not.
 func (s *sidecarApp) probe(ctx context.Context, in *instance) error {
+	if err := s.link.noRoom.Load(); err != nil {
+		return *err
+	}
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	var first types.ExposedPort
@@ -345,7 +364,7 @@ func (s *sidecarApp) drainInstance(in *instance, ready bool) {
 	if ready {
 		backoff.Sleep(ctx, drainDelay)
 	}
-	isNeeded := func() bool { return s.sidecars.held.Load() || in.exposed.Active()+s.stacks.Dialed() > 0 }
+	isNeeded := func() bool { return s.sidecars.held.Load() || in.active()+s.stacks.Dialed() > 0 }
 	for isNeeded() && in.Err() == nil && ctx.Err() == nil {
 		backoff.Sleep(ctx, drainPoll)
 	}

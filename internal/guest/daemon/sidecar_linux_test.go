@@ -98,10 +98,12 @@ func TestInstanceWaitsForItsServiceAndResumes(t *testing.T) {
 	m.Swarm.AddService(model.ServiceOutline{Name: "shop", Sidecar: true}, "staging")
 	waitForStates(t, m, types.InstanceReady)
 	before, _ := m.Instances(t.Context())
+	announced := backendsOf(m.Swarm)[0].ID
 	m.Disconnect()
 	eventually.Within(guesttest.Patience).True(t, "the next connection resumes the instance", func() bool {
 		now, _ := m.Instances(t.Context())
-		return len(now) == 1 && now[0].ID != before[0].ID && now[0].State == types.InstanceReady
+		backends := backendsOf(m.Swarm)
+		return len(now) == 1 && now[0].ID == before[0].ID && len(backends) == 1 && backends[0].ID != announced
 	})
 	m.Swarm.Edit(func(o *model.Outline) { o.Services[0].Sidecar = false }) // it gets an ordinary image
 	waitForStates(t, m)

@@ -120,14 +120,15 @@ func (b *Backend) warnings(g guest.Status) (list []types.Warning) {
 	case g.NoLeader:
 		list = append(list, types.Warning{
 			Code: types.WarnNoLeader, Level: types.LevelWarning,
-			Cause:  fmt.Sprintf("The manager at %s reaches too few of the other managers, so new addresses are refused and services may be missing", g.Manager),
+			Cause:  fmt.Sprintf("The manager at %s has no leader: the managers elect one, or too few of them answer. So new addresses are refused and services may be missing", g.Manager),
 			Remedy: "The guest moves by itself when it reaches a manager that has a leader. If this lasts, tell the swarm's administrator",
 		})
 	}
+	list = append(list, b.sidecarWarnings()...)
 	if err := b.refusal.Load(); err != nil {
 		list = append(list, types.Warning{
 			Code: types.WarnTokenFile, Level: types.LevelWarning,
-			Cause:  "The new invitation in the token file does not admit this guest: " + strings.ReplaceAll((*err).Error(), "\n", "; "),
+			Cause:  "The new invitation in the token file does not work for this guest: " + strings.ReplaceAll((*err).Error(), "\n", "; "),
 			Remedy: "Put a valid invitation into " + b.options.TokenFile.Path + ". Until then the guest keeps its old one",
 		})
 	}

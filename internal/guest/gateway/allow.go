@@ -138,26 +138,20 @@ func (i *invitation) seenOutline(o *model.Outline) *model.Outline {
 	return &seen
 }
 
-// seenServices returns those of a network's services that the invitation's guests may learn of, with the ports
-// that they may reach.
-func (i *invitation) seenServices(all []wire.Service) []wire.Service {
-	if !i.limited() || all == nil {
-		return all
+// seesSameAs reports whether the guests of two invitations see and reach the same.
+func (i *invitation) seesSameAs(o *invitation) bool {
+	return slices.Equal(i.Networks, o.Networks) && slices.Equal(i.Allow, o.Allow) && slices.Equal(i.Replace, o.Replace) && slices.Equal(i.Services, o.Services)
+}
+
+// seenService returns a service that the invitation's guests may learn of, with the ports that they may reach.
+func (i *invitation) seenService(s wire.Service) wire.Service {
+	if i.limited() && !containsFold(i.Replace, s.Name) {
+		s.TCP, s.UDP = i.seenPorts(s.Name, directory.TCP, s.TCP), i.seenPorts(s.Name, directory.UDP, s.UDP)
+		s.Ingress = slices.DeleteFunc(slices.Clone(s.Ingress), func(p wire.IngressPort) bool {
+			return !slices.Contains(i.seenPorts(s.Name, directory.Protocol(p.Protocol), []uint16{p.Target}), p.Target)
+		})
 	}
-	seen := []wire.Service{}
-	for _, s := range all {
-		if !i.sees(s.Name) {
-			continue
-		}
-		if !containsFold(i.Replace, s.Name) {
-			s.TCP, s.UDP = i.seenPorts(s.Name, directory.TCP, s.TCP), i.seenPorts(s.Name, directory.UDP, s.UDP)
-			s.Ingress = slices.DeleteFunc(slices.Clone(s.Ingress), func(p wire.IngressPort) bool {
-				return !slices.Contains(i.seenPorts(s.Name, directory.Protocol(p.Protocol), []uint16{p.Target}), p.Target)
-			})
-		}
-		seen = append(seen, s)
-	}
-	return seen
+	return s
 }
 
 // seenPorts returns the single ports that the invitation names, and those declared ones that lie in its ranges.

@@ -1,7 +1,6 @@
 package gateway
 
 import (
-	"context"
 	"crypto/sha256"
 	"net"
 	"net/netip"
@@ -9,7 +8,6 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"github.com/ovnd/ovnd/internal/guest/wire"
 	"github.com/ovnd/ovnd/internal/testutil/claimtest"
 )
 
@@ -50,13 +48,10 @@ func TestRateOfNewGuests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		secret := []byte("secret")
 		hash := sha256.Sum256(secret)
-		g, s := &Gateway{door: newDoor()}, &session{inv: &invitation{ID: "i", SecretHash: hash[:]}}
-		g.door.enrolling <- struct{}{} // so that an admitted guest waits, and needs no swarm
-		ctx, cancel := context.WithCancel(t.Context())
-		cancel()
+		g, inv := &Gateway{door: newDoor()}, &invitation{ID: "i", SecretHash: hash[:]}
 		for i := range joinRate.burst + 1 {
-			_, err := g.admitNew(ctx, s, &wire.Hello{Secret: secret})
-			if limited := strings.Contains(err.Error(), "join by invitation"); limited != (i == joinRate.burst) {
+			_, err := g.checkSecret(inv, secret)
+			if limited := err != nil && strings.Contains(err.Error(), "join by invitation"); limited != (i == joinRate.burst) {
 				t.Fatalf("guest %d: %v", i, err)
 			}
 		}

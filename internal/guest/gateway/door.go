@@ -16,12 +16,12 @@ import (
 	cerrdefs "github.com/containerd/errdefs"
 
 	"github.com/ovnd/ovnd/internal/guest/wire"
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/util/syncs"
 )
 
-// certainAfter is how long a manager must have followed raft before it tells a guest that the swarm has no
-// record of it.
+// certainAfter is how long a manager may take to apply its log, or a snapshot of raft.
 const certainAfter = 10 * time.Second
 
 func refusal(code, format string, args ...any) *wire.Error {
@@ -34,6 +34,10 @@ func (g *Gateway) refusalOf(err error) *wire.Error {
 	if e, ok := errors.AsType[*wire.Error](err); ok {
 		return e
 	}
+	if full, ok := errors.AsType[model.FullError](err); ok {
+		g.shortages.note(full)
+		return refusal(wire.CodeFull, "%v", full)
+	}
 	switch {
 	case cerrdefs.IsInvalidArgument(err):
 		return refusal(wire.CodeInvalid, "%v", err)
@@ -42,7 +46,7 @@ func (g *Gateway) refusalOf(err error) *wire.Error {
 	case cerrdefs.IsConflict(err):
 		return refusal(wire.CodeConflict, "%v", err)
 	case cerrdefs.IsUnavailable(err) && !g.cfg.Swarm.HasLeader():
-		return refusal(wire.CodeUnavailable, "the swarm has no leader, because too few of its managers are online: try again later")
+		return refusal(wire.CodeUnavailable, "the swarm has no leader, because its managers elect one or too few are online: try again later")
 	}
 	g.log.Warn("cannot serve a guest", "error", err)
 	return refusal(wire.CodeUnavailable, "manager %s cannot do that now: try again, or see its log", g.cfg.Hostname)
@@ -82,22 +86,31 @@ func (g *Gateway) serve(conn net.Conn, from netip.Addr) {
 		return
 	}
 	defer s.link.Close()
-	if first.Hello == nil {
+	var reason string
+	var err error
+	switch {
+	case first.Hello != nil:
+		reason, err = g.admit(s, first.Hello)
+	case first.Renew != nil:
+		reason, err = g.renew(s, first.Renew)
+	default:
 		s.tellLeader()
 		return
 	}
-	reason, err := g.admit(s, first.Hello)
 	g.door.count(reason)
-	if err != nil {
+	switch {
+	case err != nil:
 		g.log.Debug("refused a guest", "from", from, "error", err)
 		_ = s.link.Write(&wire.Message{Error: g.refusalOf(err)}) // the connection ends anyway
-		return
+	case first.Hello != nil:
+		s.run(first.Hello)
+	default:
+		_ = s.link.Write(&wire.Message{Welcome: s.describeInvitation()}) // or else the guest asks again
 	}
-	s.run(first.Hello)
 }
 
 // handshake returns a session whose key is proved but not admitted yet, or nil. Its first message has
-// Hello or AskLeader.
+// Hello, Renew or AskLeader.
 func (g *Gateway) handshake(conn net.Conn, from netip.Addr) (*session, *wire.Message) {
 	ctx, cancel := context.WithTimeout(g.ctx, helloTimeout)
 	defer cancel()
@@ -114,16 +127,14 @@ func (g *Gateway) handshake(conn net.Conn, from netip.Addr) (*session, *wire.Mes
 	if secure.Handshake() != nil {
 		return nil, nil
 	}
-	invitationID, guestID, ok := wire.Identify(secure.ConnectionState())
+	invitationID, key, ok := wire.Identify(secure.ConnectionState())
 	inv := g.registry.invitation(invitationID)
 	if !ok || inv == nil {
 		return nil, nil
 	}
-	s := newSession(g, secure, inv, guestID, from)
+	s := newSession(g, secure, inv, key, from)
 	m, err := s.link.Read()
-	greeted := err == nil && m.Hello != nil
-	asksLeader := err == nil && m.AskLeader
-	if !greeted && !asksLeader {
+	if err != nil || m.Hello == nil && m.Renew == nil && !m.AskLeader {
 		s.link.Close()
 		return nil, nil
 	}
@@ -135,12 +146,10 @@ func (g *Gateway) admit(s *session, hello *wire.Hello) (reason string, err error
 	ctx, cancel := context.WithTimeout(g.ctx, 2*storeTimeout)
 	defer cancel()
 	s.name = cmp.Or(directory.CleanHostname(hello.Hostname), "guest")
-	s.moves = hello.Moves
+	s.moves, s.revision = hello.Moves, hello.Revision
 	s.os, s.version = directory.CleanHostname(hello.OS), directory.CleanHostname(hello.Version)
-	if g.registry.guest(s.guestID) == nil {
-		if reason, err := g.admitNew(ctx, s, hello); err != nil {
-			return reason, err
-		}
+	if reason, err := g.identify(ctx, s, hello); err != nil {
+		return reason, err
 	}
 	if why := s.endReason(); why != "" {
 		return refusedEnded, ended(why)
@@ -148,58 +157,96 @@ func (g *Gateway) admit(s *session, hello *wire.Hello) (reason string, err error
 	if !g.door.connects.of(s.guestID).Allow() {
 		return refusedBusy, refusal(wire.CodeUnavailable, "this guest connects too often")
 	}
+	if hello.HasLink && !g.isInTouch(s.guestID) {
+		return refusedStore, refusal(wire.CodeUnavailable, "manager %s is not in touch with the swarm yet", g.cfg.Hostname)
+	}
 	if err := g.register(ctx, s); err != nil {
 		return refusedBusy, err
 	}
 	return "", nil
 }
 
-// admitNew decides about a key that the registry does not have. Without the secret the other end learns
-// nothing about the invitation.
-func (g *Gateway) admitNew(ctx context.Context, s *session, hello *wire.Hello) (reason string, err error) {
-	if hello.Secret == nil {
-		if age, _ := g.registry.age(); age < certainAfter || !g.cfg.Swarm.HasLeader() {
-			return refusedStore, refusal(wire.CodeUnavailable, "the manager does not know this guest yet")
+// identify gives a session the ID and the invitation of its key's guest. It stores a new guest for an unknown key.
+func (g *Gateway) identify(ctx context.Context, s *session, hello *wire.Hello) (reason string, err error) {
+	keyID := s.admission.Load().keyID
+	switch {
+	case g.registry.record(keyID) != nil:
+		err = g.awaitStart(ctx)
+	case hello.Secret == nil:
+		err = g.checkKnowsAll(ctx)
+	default:
+		rec := guest{KeyID: keyID, ID: keyID, InvitationID: s.inv().ID, Ephemeral: hello.Ephemeral, Joined: s.since, JoinedFrom: s.from}
+		s.describe(&rec)
+		if reason, err = g.checkSecret(s.inv(), hello.Secret); err == nil {
+			reason, err = g.enrol(ctx, s.inv(), rec)
 		}
+	}
+	if err != nil {
+		return cmp.Or(reason, refusedStore), err
+	}
+	rec := g.registry.guestOfKey(keyID)
+	if rec == nil {
 		return refusedEnded, ended(wire.ReasonNoRecord)
 	}
-	hash := sha256.Sum256(hello.Secret)
-	if subtle.ConstantTimeCompare(hash[:], s.inv.SecretHash) != 1 {
+	s.guestID = rec.ID
+	s.admitBy(s.latestInvitation())
+	return "", nil
+}
+
+// checkKnowsAll returns an error if the swarm may have a guest that the registry lacks.
+func (g *Gateway) checkKnowsAll(ctx context.Context) error {
+	if age, _ := g.registry.age(); age < certainAfter || g.catchUp(ctx) != nil {
+		return refusal(wire.CodeUnavailable, "the manager does not know this guest yet")
+	}
+	return nil
+}
+
+// checkSecret returns an error unless a secret lets one more guest use an invitation now. Without the secret the other
+// end learns nothing about the invitation.
+func (g *Gateway) checkSecret(inv *invitation, secret []byte) (reason string, err error) {
+	hash := sha256.Sum256(secret)
+	if subtle.ConstantTimeCompare(hash[:], inv.SecretHash) != 1 {
 		return refusedSecret, refusal(wire.CodeDenied, "the invitation's secret is wrong: copy it again")
 	}
-	if _, why := s.inv.end(time.Now()); why != "" {
+	if _, why := inv.end(time.Now()); why != "" {
 		return refusedEnded, refusal(wire.CodeEnded, "%s: ask for a new one", why)
 	}
-	if !g.door.joins.of(s.inv.ID).Allow() {
-		return refusedBusy, refusal(wire.CodeUnavailable, "too many machines join by invitation %s at once", s.inv.Name)
+	if !g.door.joins.of(inv.ID).Allow() {
+		return refusedBusy, refusal(wire.CodeUnavailable, "too many machines join by invitation %s at once", inv.Name)
 	}
+	return "", nil
+}
+
+// enrol stores a guest's record, as the next use of its invitation.
+func (g *Gateway) enrol(ctx context.Context, inv *invitation, rec guest) (reason string, err error) {
 	select {
 	case g.door.enrolling <- struct{}{}:
 		defer func() { <-g.door.enrolling }()
 	case <-ctx.Done():
 		return refusedBusy, refusal(wire.CodeUnavailable, "too many machines join at once")
 	}
-	return g.enrol(ctx, s, hello.Ephemeral)
-}
-
-// enrol stores a new guest, as the next use of its invitation.
-func (g *Gateway) enrol(ctx context.Context, s *session, ephemeral bool) (reason string, err error) {
-	for g.registry.guest(s.guestID) == nil {
-		rec := &guest{ID: s.guestID, InvitationID: s.inv.ID, Number: g.registry.uses(s.inv.ID) + 1, Ephemeral: ephemeral, Joined: s.since, JoinedFrom: s.from}
-		if s.inv.Uses > 0 && rec.Number > s.inv.Uses {
-			return refusedUsedUp, refusal(wire.CodeDenied, "invitation %s is used up: other machines have joined by it. Ask for a new one", s.inv.Name)
+	for g.registry.record(rec.KeyID) == nil {
+		rec.Number = g.registry.uses(inv.ID) + 1
+		if inv.Uses > 0 && rec.Number > inv.Uses {
+			g.shortages.note(model.FullError{Cause: "invitation " + inv.Name + " is used up", Remedy: "create one with more --uses"})
+			return refusedUsedUp, refusal(wire.CodeDenied, "invitation %s is used up: other machines have joined by it. Ask for a new one", inv.Name)
 		}
-		if err := g.makeRoomForGuest(ctx, s.inv); err != nil {
-			return refusedBusy, err
+		if rec.Renewals == 0 {
+			if err := g.makeRoomForGuest(ctx, inv); err != nil {
+				return refusedBusy, err
+			}
 		}
-		s.describe(rec)
 		data, _ := json.Marshal(rec) // it has only plain fields
+		began := time.Now()
 		_, err := g.cfg.Swarm.CreateRecord(ctx, rec.recordName(), data)
 		if err != nil && !cerrdefs.IsAlreadyExists(err) { // or else another manager has given the number away
 			return refusedStore, err
 		}
-		if err := g.registry.waitFor(ctx, func() bool { return g.registry.uses(s.inv.ID) >= rec.Number }); err != nil {
+		if err := g.registry.waitFor(ctx, func() bool { return g.registry.uses(inv.ID) >= rec.Number }); err != nil {
 			return refusedStore, err
+		}
+		if err == nil {
+			g.barrier.passed.Store(&began) // any own write that has come back is one
 		}
 	}
 	return "", nil
@@ -232,7 +279,7 @@ func (g *Gateway) tryRegister(s *session) (old *session, err error) {
 	case g.ctx.Err() != nil:
 		return nil, refusal(wire.CodeUnavailable, "manager %s stops", g.cfg.Hostname)
 	}
-	if err := g.checkSessionsLocked(s.inv); err != nil {
+	if err := g.checkSessionsLocked(s.inv()); err != nil {
 		return nil, err
 	}
 	g.sessions[s.guestID] = s

@@ -2,7 +2,6 @@ package gateway
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"net/netip"
 	"regexp"
@@ -15,7 +14,6 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/ovnd/ovnd/dataplane"
-	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/guest/conntrack"
 	"github.com/ovnd/ovnd/internal/guest/wire"
@@ -24,7 +22,6 @@ import (
 	"github.com/ovnd/ovnd/internal/traffic/flowlog"
 	"github.com/ovnd/ovnd/internal/traffic/flowlog/meter"
 	"github.com/ovnd/ovnd/internal/traffic/flowlog/naming"
-	"github.com/ovnd/ovnd/internal/util/randomid"
 )
 
 const (
@@ -45,16 +42,18 @@ var (
 
 // An endpoint is a guest's port of the switch.
 type endpoint struct {
-	guestID string
-	key     string
-	leaseID string
-	addr    netip.Prefix
-	network model.Network
-	record  directory.Endpoint
-	port    *dataplane.StackPort
-	meter   *meter.Meter     // of port; may be nil
-	conns   *conntrack.Table // of all the guest's endpoints
-	pings   bool             // the guest pings every wire.NamedKeepAlive
+	guestID   string
+	key       string
+	leaseID   string
+	addr      netip.Prefix
+	network   model.Network
+	record    directory.Endpoint
+	port      *dataplane.StackPort
+	meter     *meter.Meter     // of port; may be nil
+	conns     *conntrack.Table // of all the guest's endpoints
+	pings     bool             // the guest pings every wire.NamedKeepAlive
+	multicast bool
+	serves    *servedPorts // of a direct instance, which may use no others; nil: it is none
 
 	unlimit   func()                  // lifts the limits of its invitation; nil: it has none
 	unprotect map[string]func()       // lift the rules of replaced services, by their IDs
@@ -66,9 +65,9 @@ type endpoint struct {
 func (s *session) fromGuest(frame []byte, packets int) {
 	src, _ := wire.Addrs(frame)
 	switch ep := (*s.ports.Load())[src]; {
-	case ep == nil || s.closed.Load():
+	case ep == nil || s.closed.Load() || ep.serves != nil && !ep.serves.isAnswer(frame):
 		s.counters.Drop(wire.DropNoEndpoint, packets)
-	case !allow(s.upload, frame):
+	case !allow(s.admission.Load().upload, frame):
 		s.counters.Drop(wire.DropBandwidth, packets)
 	default:
 		s.conns.Sent(frame)
@@ -97,23 +96,12 @@ func (s *session) passesToGuest(frame []byte, packets int) bool {
 	switch {
 	case s.closed.Load():
 		s.counters.Drop(wire.DropDisconnected, packets)
-	case !allow(s.download, frame):
+	case !allow(s.admission.Load().download, frame):
 		s.counters.Drop(wire.DropBandwidth, packets)
 	default:
 		return true
 	}
 	return false
-}
-
-// limitBandwidth gives the session its guest's limiters, which outlive it. Otherwise each connection would
-// have a new burst.
-func (s *session) limitBandwidth() {
-	if s.inv.Bandwidth == 0 {
-		return
-	}
-	l := limit{rate.Limit(s.inv.Bandwidth), int(min(max(s.inv.Bandwidth/4, 2*pkt.MaxSuper), 1<<30))}
-	s.upload = s.g.door.uploads.ofLimit(s.guestID, l)
-	s.download = s.g.door.downloads.ofLimit(s.guestID, l)
 }
 
 func allow(l *rate.Limiter, frame []byte) bool { return l == nil || l.AllowN(time.Now(), len(frame)) }
@@ -122,14 +110,14 @@ func allow(l *rate.Limiter, frame []byte) bool { return l == nil || l.AllowN(tim
 func (s *session) attach(req *wire.Attach) (*wire.Attached, error) {
 	now := s.g.views.current()
 	view := now.networks[req.Network]
-	if view == nil || !slices.Contains(s.inv.Networks, view.network.Name) {
-		return nil, notFound("the network does not exist, or invitation %s does not have it", s.inv.Name)
+	if view == nil || !slices.Contains(s.inv().Networks, view.network.Name) {
+		return nil, notFound("the network does not exist, or invitation %s does not have it", s.inv().Name)
 	}
 	if len(req.Endpoint) > maxKey || !keyRE.MatchString(req.Endpoint) {
 		return nil, invalid("invalid key of an endpoint")
 	}
 	// A refusal would tell which names exist.
-	unnamed := s.inv.limited() && len(req.Names) > 0
+	unnamed := s.inv().limited() && len(req.Names) > 0
 	if unnamed {
 		req.Names = nil
 	}
@@ -196,11 +184,14 @@ func (s *session) lease(req *wire.Attach, view *view) (model.Lease, error) {
 		ctx, cancel := context.WithTimeout(s.ctx, followerLag)
 		defer cancel()
 		if err := registry.waitFor(ctx, allocated); err != nil {
-			return model.Lease{}, s.leaseGone(view)
+			return model.Lease{}, notFound("the guest was away for so long that its address on network %s was released: start the program again", view.network.Name)
 		}
 	}
 	if !allocated() {
-		if err := s.createLease(name, req, view, allocated); err != nil {
+		if len(registry.leasesOf(s.guestID)) >= wire.MaxEndpoints {
+			return model.Lease{}, refusal(wire.CodeDenied, "a guest can have %d addresses", wire.MaxEndpoints)
+		}
+		if _, err := s.g.createLease(s.ctx, name, holder{Guest: s.guestID, Endpoint: req.Endpoint}, []model.Network{view.network}, s); err != nil {
 			return model.Lease{}, err
 		}
 	}
@@ -211,51 +202,15 @@ func (s *session) lease(req *wire.Attach, view *view) (model.Lease, error) {
 	return l.Lease, nil
 }
 
-// createLease asks raft for an endpoint's address, and waits until it is allocated.
-func (s *session) createLease(name string, req *wire.Attach, view *view, allocated func() bool) error {
-	evict, err := s.g.addresses.reserve(s, name, view)
-	if err != nil {
-		return err
-	}
-	defer s.g.addresses.endReservation(name)
-	ctx, cancel := context.WithTimeout(s.ctx, 2*storeTimeout)
-	defer cancel()
-	if evict != "" {
-		s.g.log.Info("releasing an address of a disconnected guest: a new one needs it", "network", view.network.Name, "lease", evict)
-		s.g.removeLease(ctx, evict)
-	}
-	data, _ := json.Marshal(holder{Guest: s.guestID, Endpoint: req.Endpoint}) // it has only plain fields
-	_, err = s.g.cfg.Swarm.CreateLease(ctx, model.Lease{Name: name, Networks: []string{req.Network}, Data: data})
-	if err != nil && !cerrdefs.IsAlreadyExists(err) {
-		return leaseError(err)
-	}
-	return s.g.registry.waitFor(ctx, allocated)
-}
-
-// leaseError lets a guest read that a subnet is full.
-func leaseError(err error) error {
-	if cerrdefs.IsResourceExhausted(err) {
-		return refusal(wire.CodeDenied, "%v", err)
-	}
-	return err
-}
-
-func (s *session) leaseGone(view *view) error {
-	if age, _ := s.g.registry.age(); age < certainAfter {
-		return refusal(wire.CodeUnavailable, "manager %s has just started", s.g.cfg.Hostname)
-	}
-	return notFound("the guest was away for so long that its address on network %s was released: start the program again", view.network.Name)
-}
-
 func (s *session) openEndpoint(req *wire.Attach, l model.Lease, view *view) (ep *endpoint, err error) {
 	key, addr := req.Endpoint, l.Addrs[view.network.ID]
 	ep = &endpoint{guestID: s.guestID, conns: s.conns, key: key, standsFor: new(atomic.Pointer[string]), leaseID: l.ID, addr: addr, network: view.network, record: directory.Endpoint{
-		ID: randomid.New(), Name: hostLabel(s.name) + "." + key + directory.GuestSuffix, Addr: addr.Addr(), MAC: encap.EndpointMAC(addr.Addr()),
+		ID: directory.MovingID(l.ID, time.Now()), Name: hostLabel(s.name) + "." + key + directory.GuestSuffix, Addr: addr.Addr(), MAC: encap.EndpointMAC(addr.Addr()),
 	}}
 	s.guard(ep)
 	ep.meter = s.g.cfg.Networks.Meter(view.network.ID, addr.Addr(), s.ownerOf(ep))
 	cfg := dataplane.StackPortConfig{Meter: ep.meter, Deliver: s.toGuest, Batch: s}
-	if req.Multicast && !s.inv.limited() { // groups would let it hear services that its invitation does not name
+	if ep.multicast = req.Multicast && !s.inv().limited(); ep.multicast { // groups would let it hear services that its invitation does not name
 		m := groupMember{s, addr.Addr()}
 		cfg.Multicast, cfg.Deliver, cfg.Batch = true, m.deliver, m
 	}
@@ -263,7 +218,7 @@ func (s *session) openEndpoint(req *wire.Attach, l model.Lease, view *view) (ep 
 		ep.unguard()
 		return nil, err
 	}
-	s.g.parking.remove(l.ID)
+	s.g.parking.remove(ep.place())
 	s.endpoints[key] = ep
 	s.indexPorts()
 	return ep, nil
@@ -271,12 +226,12 @@ func (s *session) openEndpoint(req *wire.Attach, l model.Lease, view *view) (ep 
 
 // ownerOf returns how the flow log names an endpoint.
 func (s *session) ownerOf(ep *endpoint) *naming.Owner {
-	guest := naming.Identity{Party: flowlog.Party{Kind: flowlog.Guest, Name: hostLabel(s.name)}, Source: "invite:" + s.inv.Name}
+	party := flowlog.Party{Kind: flowlog.Guest, Name: hostLabel(s.name)}
 	return &naming.Owner{Probes: &s.probes, Identity: func() naming.Identity {
 		if service := ep.standsFor.Load(); service != nil {
-			return naming.Identity{Party: guest.Party, Source: naming.OfService(*service).Source}
+			return naming.Identity{Party: party, Source: naming.OfService(*service).Source}
 		}
-		return guest
+		return naming.Identity{Party: party, Source: "invite:" + s.inv().Name}
 	}}
 }
 
@@ -325,6 +280,11 @@ func (s *session) indexPorts() {
 	for _, ep := range s.endpoints {
 		ports[ep.addr.Addr()] = ep
 	}
+	for _, r := range s.replacements {
+		for _, ep := range r.directEndpoints() {
+			ports[ep.addr.Addr()] = ep
+		}
+	}
 	s.ports.Store(&ports)
 }
 
@@ -357,6 +317,12 @@ func (s *session) detach(key string) {
 func (s *session) whyLost(ep *endpoint, now *swarmView) string {
 	if now.networks[ep.network.ID] == nil || s.g.registry.leaseByID(ep.leaseID) == nil {
 		return fmt.Sprintf("network %s was removed, or the guest's address there", ep.network.Name)
+	}
+	switch inv := s.inv(); {
+	case !slices.Contains(inv.Networks, ep.network.Name):
+		return fmt.Sprintf("invitation %s is not for network %s", inv.Name, ep.network.Name)
+	case inv.limited() && (ep.multicast || len(ep.record.TaskAliases) > 0):
+		return fmt.Sprintf("invitation %s has --allow, so its guests can have no names and no multicast", inv.Name)
 	}
 	for _, name := range ep.record.TaskAliases {
 		if now.isServiceName(name) {

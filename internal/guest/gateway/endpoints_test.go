@@ -8,7 +8,6 @@ import (
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
-	"time"
 
 	cerrdefs "github.com/containerd/errdefs"
 
@@ -74,8 +73,9 @@ func TestBadAttach(t *testing.T) {
 
 		// The key of another guest's endpoint does not lead to its address.
 		resume := wire.Attach{Endpoint: "a", Network: staging, Resume: true}
-		guesttest.WantError(t, g.attach(resume), cerrdefs.ErrUnavailable, "has just started")
-		time.Sleep(time.Minute)
+		m.SetCutOff(true)
+		guesttest.WantError(t, g.attach(resume), cerrdefs.ErrUnavailable, "no leader")
+		m.SetCutOff(false)
 		guesttest.WantError(t, g.attach(resume), cerrdefs.ErrNotFound, "was released")
 	})
 }

@@ -46,6 +46,8 @@ func guestEvents(old, g *guest, inv *invitation) []events.Message {
 		action = "join"
 	case old.EndReason == "" && g.EndReason != "":
 		action, attributes["reason"] = "end", g.EndReason
+	case old.InvitationID != g.InvitationID:
+		action = events.ActionUpdate
 	case g.Connected && !old.Since.Equal(g.Since):
 		action = events.ActionConnect
 	case old.Connected && !g.Connected:

@@ -3,12 +3,17 @@
 // trusts a guest.
 //
 //	registry.go     invitations, guests and leases, as raft has them
+//	barrier.go      the registry is current before anything is taken from a guest
 //	invitations.go  create, list and remove
 //	guests.go       list and remove guests
 //	door.go         a stranger's connection becomes a session, or is refused
-//	session.go      one connected guest: its requests, and its end
+//	session.go      one connected guest, from its welcome to its end
+//	requests.go     its requests
+//	renew.go        it changes its invitation
 //	endpoints.go    its addresses, names and packets
+//	leases.go       raft gives it addresses
 //	shares.go       no invitation or guest uses up what others need
+//	shortages.go    the manager's status names what is full
 //	resets.go       the peers of its TCP connections learn of its end
 //	leader.go       guests learn that this manager is cut off
 //	allow.go        invitations for single ports
@@ -16,6 +21,8 @@
 //	views.go        what guests see of a network
 //	replace.go      a program takes a service's place
 //	instances.go    guests that are instances of sidecar services
+//	proxy.go        the ports of replacements and instances
+//	direct.go       an instance's packets pass to its guest
 //	leaving.go      instances outlive this manager
 //	upkeep.go       records follow connections, and what nobody uses is released
 package gateway
@@ -100,17 +107,20 @@ type Gateway struct {
 	upkeep    *upkeep
 	parking   *parking
 	addresses *addressPool
+	barrier   barrier
+	shortages shortages
 	budget    *sendq.Budget
 	past      wire.Counters // of sessions that have ended, and of datagrams for none
 	started   time.Time
 
-	ctx         context.Context // ends with Run
-	stop        context.CancelFunc
-	connections sync.WaitGroup // their goroutines
-	outdated    chan struct{}  // has an element if the views need a refresh
-	registered  chan struct{}  // has an element after a new session
-	leaving     atomic.Bool    // since the call of Leave
-	noLeader    atomic.Bool    // as of watchLeader's last look
+	ctx             context.Context // ends with Run
+	stop            context.CancelFunc
+	connections     sync.WaitGroup // their goroutines
+	outdated        chan struct{}  // has an element if the views need a refresh
+	registered      chan struct{}  // has an element after a new session
+	leaving         atomic.Bool    // since the call of Leave
+	hasRoomToDouble atomic.Bool    // set by Leave; see [addressPool.canDouble]
+	noLeader        atomic.Bool    // as of watchLeader's last look
 
 	mu           sync.Mutex
 	sessions     map[string]*session     // by guest ID
@@ -129,7 +139,8 @@ func New(cfg Config) *Gateway {
 	g.ctx, g.stop = context.WithCancel(context.Background())
 	g.views, g.upkeep = newViews(g), newUpkeep(g)
 	g.parking = newParking(g)
-	g.addresses = &addressPool{g: g, requests: make(map[string]claim)}
+	g.addresses = newAddressPool(g)
+	g.barrier.writing = make(chan struct{}, 1)
 	return g
 }
 
@@ -139,6 +150,8 @@ func (g *Gateway) Run(ctx context.Context) error {
 	parts.Go(func() { g.cfg.Swarm.FollowStore(ctx, g.storeChanged) })
 	parts.Go(func() { g.upkeep.run(ctx) })
 	parts.Go(func() { g.watchLeader(ctx) })
+	parts.Go(func() { g.parking.run(ctx) })
+	parts.Go(func() { g.views.wakeSessions(ctx) })
 	g.follow(ctx)
 	g.mu.Lock()
 	g.stop() // no connection or replacement begins after it
@@ -193,7 +206,7 @@ func (g *Gateway) storeChanged(change model.StoreChange) {
 			syncs.Signal(s.wake)
 		}
 	}
-	if len(news.guests) > 0 {
+	if news.all || len(news.guests) > 0 {
 		g.parking.changed()
 	}
 	if change.Removed && len(change.Leases) > 0 {
@@ -262,17 +275,4 @@ func (g *Gateway) listenUDP(addr netip.AddrPort) (*wire.Socket, error) {
 		return nil, err
 	}
 	return socket, nil
-}
-
-// removeLease releases addresses. If that fails, upkeep or the guest's next hello tries again.
-func (g *Gateway) removeLease(ctx context.Context, id string) {
-	ctx, cancel := context.WithTimeout(ctx, storeTimeout)
-	defer cancel()
-	err := g.cfg.Swarm.RemoveLease(ctx, id)
-	if err == nil {
-		err = g.registry.waitFor(ctx, func() bool { return g.registry.leaseByID(id) == nil })
-	}
-	if err != nil {
-		g.log.Debug("addresses are not released yet", "lease", id, "error", err)
-	}
 }

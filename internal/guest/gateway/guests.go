@@ -59,10 +59,21 @@ func (g *guest) disconnect() {
 	}
 }
 
-// updateGuest stores what change makes of a copy of a guest's record.
+// updateGuest stores what change makes of a copy of a guest's latest record.
 func (g *Gateway) updateGuest(ctx context.Context, id string, change func(*guest)) error {
+	for rec, done := g.registry.guest(id), ""; rec != nil && rec.KeyID != done; rec = g.registry.guest(id) { // again after a renewal
+		if err := g.updateRecord(ctx, rec.KeyID, change); err != nil {
+			return err
+		}
+		done = rec.KeyID
+	}
+	return nil
+}
+
+// updateRecord is like updateGuest for one of its records.
+func (g *Gateway) updateRecord(ctx context.Context, keyID string, change func(*guest)) error {
 	return g.update(ctx, func() (model.Record, any) {
-		rec := g.registry.guest(id)
+		rec := g.registry.record(keyID)
 		if rec == nil {
 			return model.Record{}, nil
 		}
@@ -93,10 +104,15 @@ func (g *Gateway) describeGuest(rec *guest) types.Guest {
 		if s.link.UDP() {
 			out.Link.Path = "udp"
 		}
-	case rec.Connected && rec.Manager != g.cfg.Swarm.NodeID():
+	case g.isAtAnotherManager(rec):
 		out.State = types.GuestConnected
 	}
 	return out
+}
+
+// isAtAnotherManager reports whether a record, which may be nil, has its guest connected to another manager.
+func (g *Gateway) isAtAnotherManager(rec *guest) bool {
+	return rec != nil && rec.Connected && rec.Manager != g.cfg.Swarm.NodeID()
 }
 
 // linkOf turns a manager's counters to the guest's direction.

@@ -51,40 +51,44 @@ func (i *invitation) checkSidecar(o *model.Outline, s *model.ServiceOutline) err
 	return nil
 }
 
-// servable returns a service of which the guest may be an instance.
-func (s *session) servable(name string) (*model.Outline, *model.ServiceOutline, error) {
-	if !containsFold(s.inv.Services, name) {
+// servable returns a service of which the invitation's guests may be instances.
+func (i *invitation) servable(o *model.Outline, name string) (*model.ServiceOutline, error) {
+	if !containsFold(i.Services, name) {
 		allowed := "no service"
-		if len(s.inv.Services) > 0 {
-			allowed = "only " + strings.Join(s.inv.Services, ", ")
+		if len(i.Services) > 0 {
+			allowed = "only " + strings.Join(i.Services, ", ")
 		}
-		return nil, nil, refusal(wire.CodeDenied, "invitation %s lets its guests serve %s: ask for one with --service %s", s.inv.Name, allowed, name)
+		return nil, refusal(wire.CodeDenied, "invitation %s lets its guests serve %s: ask for one with --service %s", i.Name, allowed, name)
 	}
-	s.g.views.refresh()
-	o := s.g.views.current().outline
 	service := findService(o, name)
 	if service == nil {
-		return nil, nil, notFound(`service %s does not exist: create it with "ovnd service create --sidecar --name %[1]s" on a manager`, name)
+		return nil, notFound(`service %s does not exist: create it with "ovnd service create --sidecar --name %[1]s" on a manager`, name)
 	}
-	return o, service, s.inv.checkSidecar(o, service)
+	return service, i.checkSidecar(o, service)
 }
 
-// serveInstance makes one of the guest's endpoints an instance of a service, or changes the instance's state.
+func isInquiry(req *wire.Serve) bool { return req.Endpoint == "" && !req.Direct }
+
+// serveInstance makes the guest an instance of a service, or changes the instance's state.
 func (s *session) serveInstance(req *wire.Serve) (*wire.Target, error) {
-	o, service, err := s.servable(req.Service)
+	o := s.g.views.outline()
+	service, err := s.inv().servable(o, req.Service)
 	if err != nil {
 		return nil, err
 	}
-	target := &wire.Target{Service: service.Name, Networks: sharedNetworks(o, service, s.inv.Networks), Ports: sidecarPorts(service)}
-	if req.Endpoint == "" {
+	target := &wire.Target{Service: service.Name, Networks: sharedNetworks(o, service, s.inv().Networks), Ports: sidecarPorts(service)}
+	if isInquiry(req) || req.Direct && s.revision == 0 { // see [holder.countsFor]
 		return target, nil
 	}
 	r, err := s.route(o, service, &req.Replace, true)
 	if err != nil {
 		return nil, err
 	}
-	r.invitation.Store(s.inv)
-	r.moves.Store(s.moves)
+	for _, p := range r.proxies {
+		if p.direct != nil {
+			target.Addrs = append(target.Addrs, wire.InstanceAddr{Addr: p.addr, MTU: p.mtu})
+		}
+	}
 	target.Warning = r.warning
 	return target, r.setState(req.State)
 }
@@ -110,9 +114,9 @@ func instanceCaveats(s *model.ServiceOutline) string {
 	return strings.Join(texts, "; ")
 }
 
-// setState announces whether an instance gets new connections.
+// setState announces the proxies, and whether they get new connections.
 func (r *Replacement) setState(state wire.State) error {
-	if state == r.state {
+	if r.state != nil && *r.state == state {
 		return nil
 	}
 	r.announcing.Lock()
@@ -128,7 +132,7 @@ func (r *Replacement) setState(state wire.State) error {
 			return fmt.Errorf("network %s: %w", p.network.Name, err)
 		}
 	}
-	if r.state = state; state == wire.Draining {
+	if r.state = &state; state == wire.Draining {
 		r.drainingSince.Store(new(time.Now()))
 	}
 	return nil
@@ -141,7 +145,7 @@ func (g *Gateway) Instances(ctx context.Context) ([]types.Instance, error) {
 	}
 	list := []types.Instance{}
 	for _, l := range g.registry.allLeases() {
-		if l.Instance {
+		if l.Instance && g.isServed(l) {
 			list = append(list, types.Instance{
 				ID: l.ID, Service: l.Service, ServiceID: l.ServiceID, Guest: l.By, GuestID: l.Guest, ManagerID: g.userOf(l),
 				State: g.instanceState(l), Since: l.Created,
@@ -152,6 +156,11 @@ func (g *Gateway) Instances(ctx context.Context) ([]types.Instance, error) {
 		return cmp.Or(cmp.Compare(a.Service, b.Service), cmp.Compare(a.Guest, b.Guest), cmp.Compare(a.ID, b.ID))
 	})
 	return list, nil
+}
+
+// isServed reports whether the guest of an instance's lease is connected. Without a leader only gossip shows a move.
+func (g *Gateway) isServed(l *lease) bool {
+	return g.replacement(l.ID) != nil || g.isAtAnotherManager(g.registry.guest(l.Guest)) || g.instanceState(l) == types.InstanceReady
 }
 
 // instanceState reads an instance's state from gossip. Every manager is on the networks of live invitations.

@@ -20,14 +20,12 @@ import (
 
 // InstanceNetworks returns the networks of one of this manager's instances, as its invitation limits them.
 func (g *Gateway) InstanceNetworks(id string) (hosts.Networks, error) {
-	g.mu.Lock()
-	r := g.replacements[id]
-	g.mu.Unlock()
-	if r == nil || r.invitation.Load() == nil {
+	r := g.replacement(id)
+	if r == nil || !r.by.Instance {
 		return nil, cerrdefs.ErrNotFound.WithMessage("it has just ended")
 	}
 	var networks instanceNetworks
-	for _, name := range r.invitation.Load().Networks {
+	for _, name := range r.guest.inv().Networks {
 		if i := slices.IndexFunc(r.proxies, func(p *proxy) bool { return p.network.Name == name }); i >= 0 {
 			networks = append(networks, instanceHost{r, r.proxies[i]})
 		}
@@ -53,7 +51,7 @@ func (n instanceNetworks) Snapshots(context.Context) ([]*directory.Snapshot, err
 func (n instanceNetworks) Host(_ context.Context, networkID string) (hosts.Host, error) {
 	for _, h := range n {
 		if h.proxy.network.ID == networkID {
-			return h, nil
+			return h, h.proxy.openStack()
 		}
 	}
 	return nil, errNetworkGone
@@ -71,10 +69,10 @@ func (h instanceHost) snapshot() *directory.Snapshot {
 	return h.instance.g.cfg.Store.Load(h.proxy.network.ID)
 }
 
-func (h instanceHost) Addr() netip.Addr { return h.proxy.stack.Addr() }
+func (h instanceHost) Addr() netip.Addr { return h.proxy.addr.Addr() }
 
 func (h instanceHost) Ping(ctx context.Context, to netip.Addr, size int) (time.Duration, error) {
-	return h.proxy.stack.Ping(ctx, to, size)
+	return h.proxy.stack.Load().Ping(ctx, to, size)
 }
 
 func (h instanceHost) DialContext(ctx context.Context, network string, to netip.AddrPort) (net.Conn, error) {
@@ -83,10 +81,10 @@ func (h instanceHost) DialContext(ctx context.Context, network string, to netip.
 		protocol = encap.ProtocolUDP
 	}
 	to = h.balance(to)
-	if h.instance.invitation.Load().explain(h.snapshot(), protocol, to) != "" {
+	if h.instance.guest.inv().explain(h.snapshot(), protocol, to) != "" {
 		return nil, syscall.ECONNREFUSED
 	}
-	return h.proxy.stack.DialContext(ctx, network, to)
+	return h.proxy.stack.Load().DialContext(ctx, network, to)
 }
 
 // balance replaces a VIP by one of its tasks, as a guest does.
@@ -100,7 +98,7 @@ func (h instanceHost) balance(to netip.AddrPort) netip.AddrPort {
 }
 
 func (h instanceHost) Explain(_ context.Context, protocol uint8, to netip.AddrPort) string {
-	if why := h.instance.invitation.Load().explain(h.snapshot(), protocol, to); why != "" {
+	if why := h.instance.guest.inv().explain(h.snapshot(), protocol, to); why != "" {
 		return why
 	}
 	return h.instance.g.cfg.Networks.Rules().Explain(h.proxy.network.ID, protocol, h.Addr(), to)

@@ -50,8 +50,34 @@ func (s *session) leaderNews() []*wire.Message {
 	return []*wire.Message{{Leader: &wire.Leader{Known: !lost}}}
 }
 
-// tellLeader answers a guest that looks for a better manager. Strangers always hear of no leader.
+// tellLeader answers a guest that looks for a better manager. Strangers always hear of no leader. Only a write shows
+// that there is one: a follower believes in a dead leader for up to 20 s.
 func (s *session) tellLeader() {
-	known := s.g.registry.guest(s.guestID) != nil && s.g.cfg.Swarm.HasLeader()
-	_ = s.link.Write(&wire.Message{Leader: &wire.Leader{Known: known}}) // the connection ends anyway
+	g, answer := s.g, new(wire.Leader)
+	if g.registry.record(s.admission.Load().keyID) != nil && g.catchUp(g.ctx) == nil {
+		answer.Known, answer.Manager = true, g.views.current().self
+	}
+	_ = s.link.Write(&wire.Message{Leader: answer}) // the connection ends anyway
+}
+
+// isInTouch reports whether this manager has a leader, and gossip has brought it the addresses that a guest uses at
+// another manager. Gossip heals some seconds later than raft.
+func (g *Gateway) isInTouch(guestID string) bool {
+	g.views.refresh()
+	announced, missing := g.addrsInGossip(guestID)
+	return (announced > 0 || missing == 0) && g.cfg.Swarm.HasLeader()
+}
+
+// addrsInGossip counts the addresses of a guest that this manager's gossip has and lacks.
+func (g *Gateway) addrsInGossip(guestID string) (announced, missing int) {
+	for _, l := range g.leasesOfGuest(guestID) {
+		for networkID, addr := range l.Addrs {
+			if snap := g.cfg.Store.Load(networkID); snap != nil && snap.Endpoints.At(addr.Addr()) != nil {
+				announced++
+			} else {
+				missing++
+			}
+		}
+	}
+	return announced, missing
 }

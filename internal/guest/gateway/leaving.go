@@ -14,21 +14,21 @@ import (
 // An instance of a service is reached through the manager of its guest. This file keeps it in service when that
 // manager goes, if the swarm has others.
 //
-// A manager that stops asks its sidecars to move first, and waits for them. Each joins another manager as a second
-// guest, and drains its instance here only when the new one is ready.
+// A manager that stops asks its sidecars to move first, and waits for them. Each connects to another manager, resumes
+// its addresses there, and then closes its link here. A sidecar of revision 0 joins there as a second guest instead, and
+// drains its instance here.
 //
-// A manager that is killed cannot ask. Its guests notice, and connect to another one. If the dead manager was the
-// leader, raft accepts no new lease for ten seconds or more. So the new manager adopts the lease that the instance had:
-// it holds nothing but addresses, and its name ties it to this guest. From then on the lease's field Manager is out of
-// date, and the guest's record says which manager uses it.
+// A manager that is killed cannot ask. Its guests notice, and connect to another one. That needs no write to raft, which
+// may have no leader then: an instance's lease belongs to its guest, and any manager goes on with it. The lease's field
+// Manager only says who has created it.
 
 const (
 	// leaveInterval is the time between two looks at the instances that are to move.
 	leaveInterval = 50 * time.Millisecond
 	// announceTime is how long the other nodes may still send connections to an instance that has begun to drain.
 	announceTime = time.Second
-	// adoptionTime is how long a guest's record may lag behind an adoption: an election, and a sweep.
-	adoptionTime = 3 * sweepInterval
+	// moveTime is how long a sidecar keeps its link after another manager has welcomed it, at most.
+	moveTime = 5 * time.Second
 )
 
 // Leave refuses new guests, and returns when the sidecars that can move have done so, or ctx has ended. It does
@@ -38,17 +38,28 @@ func (g *Gateway) Leave(ctx context.Context) {
 	if !g.hasSessions() || !g.cfg.Swarm.HasLeader() || !slices.ContainsFunc(g.cfg.Swarm.Outline().Managers, isOther) {
 		return
 	}
+	g.hasRoomToDouble.Store(g.addresses.canDouble(g.allSessions()))
 	g.leaving.Store(true)
 	for _, s := range g.allSessions() {
 		syncs.Signal(s.wake)
 	}
-	for slices.ContainsFunc(g.allReplacements(), (*Replacement).hasToMove) && backoff.Sleep(ctx, leaveInterval) { //nolint:revive // it only waits
+	waits := func() bool {
+		return slices.ContainsFunc(g.allSessions(), (*session).roams) || slices.ContainsFunc(g.allReplacements(), (*Replacement).hasToMove)
+	}
+	for waits() && backoff.Sleep(ctx, leaveInterval) { //nolint:revive // it only waits
 	}
 }
 
+// roams reports whether the guest changes managers by itself, and keeps its identity.
+func (s *session) roams() bool { return s.moves && s.revision > 0 }
+
+// mayMove reports whether a manager that stops asks the guest to move. A sidecar of revision 0 would move even if it got
+// no second addresses, and lose its forwards.
+func (s *session) mayMove() bool { return s.roams() || s.moves && s.g.hasRoomToDouble.Load() }
+
 // hasToMove reports whether r is an instance that will move, and may still get or have connections.
 func (r *Replacement) hasToMove() bool {
-	if !r.moves.Load() {
+	if !r.by.Instance || !r.guest.mayMove() {
 		return false
 	}
 	since := r.drainingSince.Load()
@@ -57,18 +68,11 @@ func (r *Replacement) hasToMove() bool {
 
 // leavingNews returns the message that asks the guest to move, or none.
 func (s *session) leavingNews() []*wire.Message {
-	if !s.moves || s.toldLeaving || !s.g.leaving.Load() {
+	if s.toldLeaving || !s.g.leaving.Load() || !s.mayMove() {
 		return nil
 	}
 	s.toldLeaving = true
 	return []*wire.Message{{Leaving: true}}
-}
-
-// mayAdopt reports whether an instance of a guest can go on with the lease that it had at another manager.
-func (g *Gateway) mayAdopt(l *lease, by holder, networks []model.Network) bool {
-	lacks := func(n model.Network) bool { return !l.Addrs[n.ID].IsValid() }
-	return by.Instance && l.Instance && l.Guest == by.Guest && l.Manager != g.cfg.Swarm.NodeID() &&
-		len(l.Addrs) == len(networks) && !slices.ContainsFunc(networks, lacks)
 }
 
 // userOf returns the ID of the manager that uses a lease of a replacement or an instance.

@@ -20,6 +20,7 @@ const (
 	endpointPrefix    = "ovnd-guest-"      // GUEST-ID-KEY
 	replacementPrefix = "ovnd-replace-"    // SERVICE-ID
 	instancePrefix    = "ovnd-instance-"   // a hash of the IDs of service and guest
+	barrierName       = "ovnd/barrier"     // see barrier.go
 )
 
 // An invitation is stored as JSON. Values in the registry never change: a new one replaces them.
@@ -61,9 +62,12 @@ func (i *invitation) live(now time.Time) bool {
 	return reason == ""
 }
 
-// A guest is stored like an invitation.
+// A guest is stored like an invitation. It has a record for each invitation that it has had: see renew.go.
 type guest struct {
-	ID, InvitationID  string
+	KeyID             string `json:"ID"`
+	ID                string `json:"GuestID,omitempty"` // missing: KeyID
+	Renewals          int    `json:",omitempty"`        // before this record
+	InvitationID      string
 	Number            int // among the invitation's guests, from 1
 	Name, OS, Version string
 	Ephemeral         bool `json:",omitempty"`
@@ -75,6 +79,8 @@ type guest struct {
 	Since                time.Time
 	From                 netip.Addr
 	Manager, ManagerName string
+	Revision             int  `json:",omitempty"`
+	Sidecar              bool `json:",omitempty"`
 
 	Ended     time.Time `json:",omitzero"`
 	EndReason string    `json:",omitempty"`

@@ -27,7 +27,9 @@ type registry struct {
 	changed     chan struct{} // closed and replaced with each change
 	since       time.Time     // of the mirror; zero: this node is not a manager
 	invitations map[string]*invitation
-	guests      map[string]*guest
+	records     map[string]*guest // by KeyID
+	guests      map[string]*guest // the latest record of each, by ID
+	barrier     model.Record
 	used        map[string]int // the highest number of each invitation's guests
 	leases      map[string]*lease
 	byName      map[string]*lease
@@ -48,7 +50,7 @@ func newRegistry() *registry {
 }
 
 func (r *registry) resetLocked() {
-	r.since = time.Time{}
+	r.since, r.barrier, r.records = time.Time{}, model.Record{}, make(map[string]*guest)
 	r.invitations, r.guests, r.used = make(map[string]*invitation), make(map[string]*guest), make(map[string]int)
 	r.leases, r.byName = make(map[string]*lease), make(map[string]*lease)
 	r.byGuest = make(map[string]map[string]*lease)
@@ -69,6 +71,10 @@ func (r *registry) apply(c model.StoreChange) (n news) {
 			r.setInvitationLocked(rec, c.Removed, &n)
 		case strings.HasPrefix(rec.Name, guestPrefix):
 			r.setGuestLocked(rec, c.Removed, &n)
+		case rec.Name == barrierName && c.Removed:
+			r.barrier = model.Record{}
+		case rec.Name == barrierName:
+			r.barrier = rec
 		}
 	}
 	for _, l := range c.Leases {
@@ -106,14 +112,23 @@ func (r *registry) setGuestLocked(rec model.Record, removed bool, n *news) {
 	if json.Unmarshal(rec.Data, g) != nil {
 		return
 	}
+	g.ID = cmp.Or(g.ID, g.KeyID)
 	n.guests = append(n.guests, g.ID)
+	if old := r.records[g.KeyID]; old != nil && r.guests[old.ID] == old && (removed || old.ID != g.ID) {
+		delete(r.guests, old.ID)
+		n.guests = append(n.guests, old.ID)
+	}
 	if removed {
-		delete(r.guests, g.ID)
+		delete(r.records, g.KeyID)
 		return
 	}
-	n.events = append(n.events, guestEvents(r.guests[g.ID], g, r.invitations[g.InvitationID])...)
-	r.guests[g.ID] = g
+	r.records[g.KeyID] = g
 	r.used[g.InvitationID] = max(r.used[g.InvitationID], g.Number)
+	// KeyID decides between simultaneous renewals, in the same way on all managers.
+	if old := r.guests[g.ID]; old == nil || old.KeyID == g.KeyID || cmp.Or(cmp.Compare(g.Renewals, old.Renewals), cmp.Compare(g.KeyID, old.KeyID)) > 0 {
+		n.events = append(n.events, guestEvents(old, g, r.invitations[g.InvitationID])...)
+		r.guests[g.ID] = g
+	}
 }
 
 func (r *registry) setLeaseLocked(from model.Lease, removed bool, n *news) {
@@ -128,7 +143,7 @@ func (r *registry) setLeaseLocked(from model.Lease, removed bool, n *news) {
 	if !removed {
 		r.indexLocked(l)
 	}
-	if removed && l.Endpoint != "" {
+	if removed && l.Guest != "" {
 		n.guests = append(n.guests, l.Guest)
 	}
 	if l.ServiceID != "" && removed == (old != nil) {
@@ -201,6 +216,27 @@ func (r *registry) guest(id string) *guest {
 	return r.guests[id]
 }
 
+// record returns the record of a key under one invitation, or nil.
+func (r *registry) record(keyID string) *guest {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.records[keyID]
+}
+
+// guestOfKey returns the latest record of the guest that has or had a KeyID, or nil.
+func (r *registry) guestOfKey(keyID string) *guest {
+	if rec := r.record(keyID); rec != nil {
+		return r.guest(rec.ID)
+	}
+	return nil
+}
+
+func (r *registry) lastBarrier() model.Record {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.barrier
+}
+
 // uses returns the number of guests that have joined by an invitation.
 func (r *registry) uses(invitationID string) int {
 	r.mu.Lock()
@@ -243,11 +279,10 @@ func (r *registry) claimsOn(networkID string) map[string]claim {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	claims, gone := make(map[string]claim), new(guest)
-	for guestID, leases := range r.byGuest {
-		for _, l := range leases {
-			if l.Networks[0] == networkID {
-				claims[l.Name] = claim{networkID: networkID, guest: cmp.Or(r.guests[guestID], gone), leaseID: l.ID}
-			}
+	for _, l := range r.leases {
+		rec := cmp.Or(r.guests[l.Guest], gone)
+		if l.countsFor(rec.Revision) && slices.Contains(l.Networks, networkID) {
+			claims[l.Name] = claim{guest: rec, lease: l}
 		}
 	}
 	return claims
@@ -286,6 +321,13 @@ func (r *registry) allGuests() []*guest {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return slices.Collect(maps.Values(r.guests))
+}
+
+// allRecords is like allGuests, with the records of the guests' former invitations.
+func (r *registry) allRecords() []*guest {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return slices.Collect(maps.Values(r.records))
 }
 
 func (r *registry) allLeases() []*lease {

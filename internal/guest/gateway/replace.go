@@ -3,7 +3,6 @@ package gateway
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
@@ -18,15 +17,8 @@ import (
 
 	cerrdefs "github.com/containerd/errdefs"
 
-	"github.com/ovnd/ovnd/dataplane"
-	"github.com/ovnd/ovnd/encap"
-	"github.com/ovnd/ovnd/internal/control/access"
-	"github.com/ovnd/ovnd/internal/endpoint/userstack"
 	"github.com/ovnd/ovnd/internal/guest/wire"
 	"github.com/ovnd/ovnd/internal/model"
-	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/internal/traffic/flowlog/naming"
-	"github.com/ovnd/ovnd/internal/util/randomid"
 )
 
 // A Dial connects to the program that has taken a service's place. network is "tcp" or "udp". If the
@@ -38,38 +30,27 @@ type Dial = func(ctx context.Context, network string, port uint16) (net.Conn, er
 // open no connection there. Its lease has the proxies' addresses, and keeps others from taking the place.
 //
 // An instance of a sidecar service is a replacement that displaces nobody: its proxies are backends among others.
+// A direct instance needs no proxying: see direct.go.
 type Replacement struct {
-	g       *Gateway
-	service model.ServiceOutline
-	by      holder
-	state   wire.State // of an instance; owned by its session
-	lease   model.Lease
-	proxies []*proxy
-	warning string
-	notices chan string
-	target  netip.Addr                  // of a guest's endpoint
-	ports   *atomic.Pointer[wire.Ports] // that lead to target
-	// invitation is that of an instance, once it is registered.
-	invitation atomic.Pointer[invitation]
-	// moves is set for an instance whose guest has promised that; see leaving.go.
-	moves         atomic.Bool
-	drainingSince atomic.Pointer[time.Time] // nil: it does not drain
+	g             *Gateway
+	service       model.ServiceOutline
+	by            holder
+	guest         *session     // nil for a program of the manager
+	direct        *servedPorts // nil: it is no direct instance
+	state         *wire.State  // that gossip has, or nil; owned by its session
+	lease         model.Lease
+	proxies       []*proxy
+	warning       string
+	notices       chan string
+	target        netip.Addr                 // of a guest's endpoint
+	ports         atomic.Pointer[wire.Ports] // that lead to target
+	drainingSince atomic.Pointer[time.Time]  // nil: it does not drain
 
 	announcing sync.Mutex // held while the proxies are announced again or withdrawn
 
 	ctx  context.Context // its cause is Err
 	end  context.CancelCauseFunc
 	done chan struct{} // closed when the tasks serve again
-}
-
-// A proxy is a replacement's endpoint on one network.
-type proxy struct {
-	network   model.Network
-	record    directory.Endpoint
-	stack     *userstack.Stack
-	port      atomic.Pointer[dataplane.StackPort]
-	turn      atomic.Uint64 // of the round robin over the tasks
-	unprotect func()
 }
 
 func findService(o *model.Outline, term string) *model.ServiceOutline {
@@ -142,14 +123,11 @@ func (g *Gateway) checkFree(o *model.Outline, s *model.ServiceOutline, by holder
 
 // isAbandoned reports whether a lease of a manager has no use, because that manager is gone or has restarted.
 func (g *Gateway) isAbandoned(o *model.Outline, l *lease) bool {
-	if user := g.userOf(l); user != g.cfg.Swarm.NodeID() {
-		return isDown(o, user)
+	if l.Manager != g.cfg.Swarm.NodeID() {
+		return isDown(o, l.Manager)
 	}
-	g.mu.Lock()
-	defer g.mu.Unlock()
 	isStale := l.Created.Before(g.started) || time.Since(l.Created) > 3*storeTimeout
-	mayBeAdopted := l.Instance && len(o.Managers) > 1 && time.Since(g.started) < adoptionTime
-	return l.ServiceID != "" && g.replacements[l.ID] == nil && isStale && !mayBeAdopted
+	return l.ServiceID != "" && g.replacement(l.ID) == nil && isStale
 }
 
 // isDown reports whether a node is down, or no manager any more.
@@ -157,18 +135,25 @@ func isDown(o *model.Outline, nodeID string) bool {
 	return len(o.Managers) > 0 && !slices.ContainsFunc(o.Managers, func(m model.ManagerOutline) bool { return m.ID == nodeID && !m.Down })
 }
 
-// replace takes a service's place. dial gets the replacement for which it connects.
-func (g *Gateway) replace(ctx context.Context, o *model.Outline, s *model.ServiceOutline, by holder, dial func(*Replacement) Dial) (*Replacement, error) {
-	r := &Replacement{g: g, service: *s, by: by, notices: make(chan string, 1), done: make(chan struct{})}
+func (g *Gateway) newReplacement(s *model.ServiceOutline, by holder) *Replacement {
+	return &Replacement{g: g, service: *s, by: by, notices: make(chan string, 1), done: make(chan struct{})}
+}
+
+// start takes the service's place. dial is nil for a direct instance. An instance is announced with its first state.
+func (r *Replacement) start(ctx context.Context, o *model.Outline, dial Dial) (*Replacement, error) {
+	g, s, by := r.g, &r.service, r.by
 	networks := networksOf(o, s)
 	if len(networks) == 0 {
 		return nil, invalid("service %s is on no network and publishes no port in ingress mode, so nothing can lead to another program", s.Name)
 	}
-	if err := r.takeLease(ctx, o, networks); err != nil {
+	if err := r.takeLease(ctx, networks); err != nil {
 		return nil, err
 	}
 	r.ctx, r.end = context.WithCancelCause(context.Background())
 	err := r.openProxies(networks, dial)
+	if err == nil && !by.Instance {
+		err = r.setState(wire.Ready)
+	}
 	if err == nil {
 		err = g.addReplacement(r)
 	}
@@ -177,106 +162,60 @@ func (g *Gateway) replace(ctx context.Context, o *model.Outline, s *model.Servic
 		r.release()
 		return nil, err
 	}
+	if r.warning = r.caveats(); r.warning != "" {
+		r.notices <- "warning: " + r.warning
+	}
 	g.log.Info("a program serves a service", "service", s.Name, "by", by.By, "instance", by.Instance)
 	return r, nil
 }
 
-func (r *Replacement) takeLease(ctx context.Context, o *model.Outline, networks []model.Network) error {
+// takeLease gets the addresses of the proxies. An instance goes on with the lease that it has had at any manager.
+func (r *Replacement) takeLease(ctx context.Context, networks []model.Network) (err error) {
 	g, s, by := r.g, &r.service, r.by
-	ctx, cancel := context.WithTimeout(ctx, 2*storeTimeout)
-	defer cancel()
-	stale, err := g.checkFree(o, s, by)
-	if err != nil {
+	by.Manager, by.ServiceID, by.Service = g.cfg.Swarm.NodeID(), s.ID, s.Name
+	name := by.leaseName(s.ID)
+	if l := g.registry.leaseByName(name); l != nil && (!by.Instance || !l.isFor(networks)) {
+		if err := r.removeStaleLease(ctx); err != nil {
+			return err
+		}
+	}
+	l := g.registry.leaseByName(name)
+	if l == nil || l.Addrs == nil {
+		if l, err = g.createLease(ctx, name, by, networks, r.guest); err != nil {
+			return err
+		}
+	}
+	if isOwn := by.Instance || l.holder == by; !isOwn || !l.isFor(networks) || g.replacement(l.ID) != nil {
+		_, taken := g.checkFree(g.views.outline(), s, by) // somebody else was quicker
+		return cmp.Or(taken, errBehind)
+	}
+	r.lease = l.Lease
+	return nil
+}
+
+// removeStaleLease removes the lease that is in the way, or returns why that has to stay.
+func (r *Replacement) removeStaleLease(ctx context.Context) error {
+	g := r.g
+	if err := g.catchUp(ctx); err != nil {
 		return err
 	}
-	if stale != nil && g.mayAdopt(stale, by, networks) {
-		r.lease = stale.Lease
-		return nil
+	o := g.cfg.Swarm.Outline()
+	if now := findService(o, r.service.ID); now == nil || !reflect.DeepEqual(now.Networks, r.service.Networks) {
+		return errBehind // the lease may be right
 	}
+	stale, err := g.checkFree(o, &r.service, r.by)
 	if stale != nil {
 		g.removeLease(ctx, stale.ID)
 	}
-	by.Manager, by.ServiceID, by.Service = g.cfg.Swarm.NodeID(), s.ID, s.Name
-	want := model.Lease{Name: by.leaseName(s.ID)}
-	want.Data, _ = json.Marshal(by) // it has only plain fields
-	for _, n := range networks {
-		if n.Ingress {
-			want.Ingress = true
-		} else {
-			want.Networks = append(want.Networks, n.ID)
-		}
-	}
-	r.lease, err = g.cfg.Swarm.CreateLease(ctx, want)
-	if cerrdefs.IsAlreadyExists(err) && g.registry.waitFor(ctx, func() bool { return g.registry.leaseByName(want.Name) != nil }) == nil {
-		_, taken := g.checkFree(o, s, by) // another manager was quicker
-		return cmp.Or(taken, errBehind)
-	}
-	return leaseError(err)
+	return err
 }
 
-// openProxies opens all proxies, and then announces them.
-func (r *Replacement) openProxies(networks []model.Network, dial func(*Replacement) Dial) error {
-	for _, n := range networks {
-		addr, on := r.lease.Addrs[n.ID], r.service.Networks[n.ID]
-		p := &proxy{network: n, record: directory.Endpoint{
-			ID: randomid.New(), Name: r.service.Name + "." + hostLabel(r.by.By) + directory.GuestSuffix, Addr: addr.Addr(), MAC: encap.EndpointMAC(addr.Addr()),
-			ServiceID: r.service.ID, ServiceName: r.service.Name, VIP: on.VIP, Aliases: on.Aliases, Way: r.service.Way, Balance: r.service.Balance,
-			Replaces: !r.by.Instance, Pending: r.by.Instance,
-		}}
-		if n.Ingress {
-			p.record.Ports = r.service.Ports
-		}
-		if err := p.open(r.g, addr, &r.service); err != nil {
-			return fmt.Errorf("network %s: %w", n.Name, err)
-		}
-		r.proxies = append(r.proxies, p)
+// isFor reports whether a lease has an address on exactly these networks, or has just been asked for.
+func (l *lease) isFor(networks []model.Network) bool {
+	if l.Addrs == nil {
+		return time.Since(l.Created) < returnTime
 	}
-	forward := dial(r)
-	for _, p := range r.proxies {
-		if r.by.Instance { // instances that passed refused connections on would pass them in a circle
-			p.stack.Forward(forward)
-		} else {
-			p.stack.Forward(p.orTasks(forward, r.g.cfg.Store))
-		}
-		if err := r.g.cfg.Networks.AddEndpoint(p.network.ID, p.record); err != nil {
-			return fmt.Errorf("network %s: %w", p.network.Name, err)
-		}
-	}
-	r.warning = r.caveats()
-	if r.warning != "" {
-		r.notices <- "warning: " + r.warning
-	}
-	return nil
-}
-
-func (p *proxy) open(g *Gateway, addr netip.Prefix, service *model.ServiceOutline) error {
-	snap, err := g.cfg.Networks.Acquire(p.network)
-	if err != nil {
-		return err
-	}
-	defer g.cfg.Networks.Release(p.network.ID)
-	p.stack, err = userstack.New(userstack.Config{Addr: addr, MTU: snap.MTU, Send: func(frames [][]byte) {
-		if port := p.port.Load(); port != nil { // it sends nothing before
-			port.Inject(frames)
-		}
-	}})
-	if err != nil {
-		return err
-	}
-	p.unprotect = g.cfg.Networks.Rules().Protect(p.network.ID, addr.Addr(), access.Service{
-		ID: service.ID, HadRules: service.HasRules, Published: p.record.Ports, Connections: p.stack.Connections,
-	})
-	owner := &naming.Owner{Identity: func() naming.Identity { return naming.OfService(service.Name) }, Forwards: true}
-	port, err := g.openPort(p.network, &p.record, dataplane.StackPortConfig{
-		Meter: g.cfg.Networks.Meter(p.network.ID, addr.Addr(), owner), Deliver: p.stack.Deliver,
-	})
-	if err != nil {
-		p.unprotect()
-		p.stack.Close()
-		return err
-	}
-	p.port.Store(port)
-	return nil
+	return len(l.Addrs) == len(networks) && !slices.ContainsFunc(networks, func(n model.Network) bool { return !l.Addrs[n.ID].IsValid() })
 }
 
 // addReplacement starts the goroutine that releases a replacement when it ends.
@@ -294,6 +233,13 @@ func (g *Gateway) addReplacement(r *Replacement) error {
 	return nil
 }
 
+// replacement returns the replacement or instance that uses a lease at this manager, or nil.
+func (g *Gateway) replacement(leaseID string) *Replacement {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.replacements[leaseID]
+}
+
 func (g *Gateway) allReplacements() []*Replacement {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -302,10 +248,7 @@ func (g *Gateway) allReplacements() []*Replacement {
 
 // leaseRemoved ends the replacement of a lease, if this manager has it.
 func (g *Gateway) leaseRemoved(id string) {
-	g.mu.Lock()
-	r := g.replacements[id]
-	g.mu.Unlock()
-	if r != nil {
+	if r := g.replacement(id); r != nil {
 		r.end(fmt.Errorf("another manager has given service %s back to its tasks", r.service.Name))
 	}
 }
@@ -324,21 +267,27 @@ func (r *Replacement) checkService(o *model.Outline) {
 	}
 }
 
+// checkInvitation ends a guest's replacement if its invitation does not allow it.
+func (r *Replacement) checkInvitation(inv *invitation) {
+	allowed := inv.Replace
+	if r.by.Instance {
+		allowed = inv.Services
+	}
+	isInvited := func(p *proxy) bool { return slices.Contains(inv.Networks, p.network.Name) }
+	if !containsFold(allowed, r.service.Name) || !slices.ContainsFunc(r.proxies, isInvited) {
+		r.end(fmt.Errorf("invitation %s is not for service %s", inv.Name, r.service.Name))
+	}
+}
+
+// release closes the proxies. An instance keeps its lease: by that, rules know the guest's own connections as the
+// service's, and its next session or manager finds its addresses.
 func (r *Replacement) release() {
 	g := r.g
-	r.announcing.Lock()
-	for _, p := range r.proxies {
-		g.withdraw(p.network.ID, &p.record)
-	}
-	r.announcing.Unlock()
-	for _, p := range r.proxies {
-		p.stack.Close() // first: its resets leave through the port
-		g.closePort(p.network.ID, p.port.Load())
-		p.unprotect()
-	}
-	l := g.registry.leaseByID(r.lease.ID)
-	isAdopted := l != nil && r.by.Instance && errors.Is(r.Err(), errSuperseded) && g.userOf(l) != g.cfg.Swarm.NodeID()
-	if g.cfg.Swarm.HasLeader() && !isAdopted {
+	r.closeProxies()
+	if r.by.Instance {
+		r.guest.instancesChanged.Store(new(time.Now()))
+		g.upkeep.wake() // it may have ended for good
+	} else if g.cfg.Swarm.HasLeader() {
 		g.removeLease(g.ctx, r.lease.ID)
 	}
 	g.mu.Lock()
@@ -348,10 +297,12 @@ func (r *Replacement) release() {
 	g.log.Info("a program no longer serves a service", "service", r.service.Name, "by", r.by.By, "error", r.Err())
 }
 
-// Active returns the number of open connections and UDP flows.
+// Active returns the number of connections and UDP flows that the manager proxies.
 func (r *Replacement) Active() (n int) {
 	for _, p := range r.proxies {
-		n += p.stack.Forwarded()
+		if stack := p.stack.Load(); stack != nil {
+			n += stack.Forwarded()
+		}
 	}
 	return n
 }

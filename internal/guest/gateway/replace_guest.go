@@ -4,9 +4,9 @@ import (
 	"context"
 	"net"
 	"net/netip"
+	"reflect"
 	"slices"
 	"strings"
-	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -20,28 +20,27 @@ const replacingSilence = 4 * wire.ReplacingKeepAlive
 
 // replaceable returns a service whose place the guest may take. Other services are all alike to it.
 func (s *session) replaceable(name string) (*model.Outline, *model.ServiceOutline, *wire.Target, error) {
-	s.g.views.refresh()
-	o := s.g.views.current().outline
-	service, err := findReplaceable(s.inv.seenOutline(o), name, s.inv.Networks)
-	if containsFold(s.inv.Replace, name) {
+	o := s.g.views.outline()
+	service, err := findReplaceable(s.inv().seenOutline(o), name, s.inv().Networks)
+	if containsFold(s.inv().Replace, name) {
 		service, err = findService(o, name), nil
-	} else if err == nil && (service == nil || !containsFold(s.inv.Replace, service.Name)) {
+	} else if err == nil && (service == nil || !containsFold(s.inv().Replace, service.Name)) {
 		allowed := "no service"
-		if len(s.inv.Replace) > 0 {
-			allowed = "only " + strings.Join(s.inv.Replace, ", ")
+		if len(s.inv().Replace) > 0 {
+			allowed = "only " + strings.Join(s.inv().Replace, ", ")
 		}
-		return nil, nil, nil, refusal(wire.CodeDenied, "invitation %s allows to replace %s: ask for one with --replace %s", s.inv.Name, allowed, name)
+		return nil, nil, nil, refusal(wire.CodeDenied, "invitation %s allows to replace %s: ask for one with --replace %s", s.inv().Name, allowed, name)
 	}
 	if err != nil {
 		return nil, nil, nil, err
 	}
-	if service == nil || len(sharedNetworks(o, service, s.inv.Networks)) == 0 {
-		return nil, nil, nil, notFound("service %s does not exist on the networks of invitation %s now", name, s.inv.Name)
+	if service == nil || len(sharedNetworks(o, service, s.inv().Networks)) == 0 {
+		return nil, nil, nil, notFound("service %s does not exist on the networks of invitation %s now", name, s.inv().Name)
 	}
 	if _, err := s.g.checkFree(o, service, holder{Guest: s.guestID}); err != nil {
 		return nil, nil, nil, err
 	}
-	return o, service, &wire.Target{Service: service.Name, Networks: sharedNetworks(o, service, s.inv.Networks), Partial: true}, nil
+	return o, service, &wire.Target{Service: service.Name, Networks: sharedNetworks(o, service, s.inv().Networks), Partial: true}, nil
 }
 
 func (s *session) inquire(name string) (*wire.Target, error) {
@@ -68,33 +67,47 @@ func (s *session) replace(req *wire.Replace) (*wire.Target, error) {
 }
 
 // route returns the guest's replacement or instance of a service, with the request's ports. It starts one if
-// there is none.
+// there is none. A direct instance has no endpoint, and starts again if its ports change.
 func (s *session) route(o *model.Outline, service *model.ServiceOutline, req *wire.Replace, instance bool) (*Replacement, error) {
-	ep := s.endpoints[req.Endpoint]
+	ep, direct, target := s.endpoints[req.Endpoint], instance && req.Endpoint == "", netip.Addr{}
 	// By ID: a network of the same name may have been created since the endpoint's was removed.
-	if ep == nil || !slices.ContainsFunc(networksOf(o, service), func(n model.Network) bool { return n.ID == ep.network.ID }) {
+	if ep != nil && slices.ContainsFunc(networksOf(o, service), func(n model.Network) bool { return n.ID == ep.network.ID }) {
+		target = ep.addr.Addr()
+	} else if !direct {
 		return nil, invalid("a program that replaces service %s has to be on one of its networks: %s", service.Name,
-			strings.Join(sharedNetworks(o, service, s.inv.Networks), ", "))
+			strings.Join(sharedNetworks(o, service, s.inv().Networks), ", "))
 	}
 	if old := s.replacements[service.Name]; old != nil && old.Err() == nil {
 		if old.by.Instance != instance {
 			return nil, refusal(wire.CodeConflict, "a guest cannot both replace service %s and be an instance of it: use another guest", service.Name)
 		}
-		if old.target != ep.addr.Addr() {
+		if old.target != target {
 			return nil, refusal(wire.CodeConflict, "this guest has replaced service %s already: stop that program first, or give all ports to one command", service.Name)
 		}
-		old.ports.Store(&req.Ports)
-		return old, nil
+		if !direct || reflect.DeepEqual(old.direct, newServedPorts(req.Ports)) {
+			old.ports.Store(&req.Ports)
+			return old, nil
+		}
 	}
 	s.restore(service.Name)
-	ports := new(atomic.Pointer[wire.Ports])
-	ports.Store(&req.Ports)
-	r, err := s.g.replace(s.ctx, o, service, holder{Guest: s.guestID, By: s.name, Instance: instance}, func(r *Replacement) Dial { return ep.dialer(r, ports) })
-	if err != nil {
+	r := s.g.newReplacement(service, holder{Guest: s.guestID, By: s.name, Instance: instance})
+	r.guest, r.target = s, target
+	s.instancesChanged.Store(new(time.Now()))
+	r.ports.Store(&req.Ports)
+	if direct {
+		r.direct = newServedPorts(req.Ports)
+		return s.start(r, o, nil)
+	}
+	return s.start(r, o, ep.dialer(r))
+}
+
+// start is [Replacement.start] for a replacement of the guest.
+func (s *session) start(r *Replacement, o *model.Outline, dial Dial) (*Replacement, error) {
+	if _, err := r.start(s.ctx, o, dial); err != nil {
 		return nil, err
 	}
-	r.target, r.ports = ep.addr.Addr(), ports
-	s.replacements[service.Name] = r
+	s.replacements[r.service.Name] = r
+	s.indexPorts()
 	for _, own := range s.endpoints {
 		s.protect(own, r)
 	}
@@ -103,17 +116,17 @@ func (s *session) route(o *model.Outline, service *model.ServiceOutline, req *wi
 }
 
 // dialer connects to some ports of the endpoint, from the replacement's proxy on its network.
-func (ep *endpoint) dialer(r *Replacement, ports *atomic.Pointer[wire.Ports]) Dial {
-	from := r.proxies[slices.IndexFunc(r.proxies, func(p *proxy) bool { return p.network.ID == ep.network.ID })]
+func (ep *endpoint) dialer(r *Replacement) Dial {
 	return func(ctx context.Context, network string, port uint16) (net.Conn, error) {
-		taken := ports.Load().TCP
+		taken := r.ports.Load().TCP
 		if network == "udp" {
-			taken = ports.Load().UDP
+			taken = r.ports.Load().UDP
 		}
 		if taken != nil && !slices.Contains(taken, port) {
 			return nil, syscall.ECONNREFUSED
 		}
-		return from.stack.DialContext(ctx, network, netip.AddrPortFrom(ep.addr.Addr(), port))
+		from := r.proxies[slices.IndexFunc(r.proxies, func(p *proxy) bool { return p.network.ID == ep.network.ID })]
+		return from.stack.Load().DialContext(ctx, network, netip.AddrPortFrom(ep.addr.Addr(), port))
 	}
 }
 
@@ -141,9 +154,19 @@ func (s *session) watchReplacement(r *Replacement) {
 func (s *session) restore(service string) {
 	if r := s.replacements[service]; r != nil {
 		delete(s.replacements, service)
+		s.indexPorts()
 		r.Close()
 		for _, ep := range s.endpoints {
 			ep.liftRules(r.service.ID)
 		}
+	}
+}
+
+// giveUp is restore at the guest's request, which also releases the lease of an instance.
+func (s *session) giveUp(service string) {
+	r := s.replacements[service]
+	s.restore(service)
+	if r != nil && r.by.Instance {
+		s.releaseOwn(r.lease.ID)
 	}
 }

@@ -36,7 +36,7 @@ func (p *proxy) orTasks(program Dial, store *directory.Store) Dial {
 		ways := make([]eyeballs.Way[net.Conn], min(len(tasks), maxTaskTries))
 		for i := range ways {
 			to := netip.AddrPortFrom(tasks[(first+i)%len(tasks)].Addr, port)
-			ways[i] = func(ctx context.Context) (net.Conn, error) { return p.stack.DialContext(ctx, network, to) }
+			ways[i] = func(ctx context.Context) (net.Conn, error) { return p.stack.Load().DialContext(ctx, network, to) }
 		}
 		return eyeballs.First(ctx, ways...)
 	}

@@ -8,8 +8,10 @@ import (
 
 	"github.com/ovnd/ovnd/dataplane"
 	"github.com/ovnd/ovnd/internal/guest/conntrack"
+	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/util/backoff"
 	"github.com/ovnd/ovnd/internal/util/randomid"
+	"github.com/ovnd/ovnd/internal/util/syncs"
 )
 
 const (
@@ -20,6 +22,8 @@ const (
 	resetInterval = 50 * time.Millisecond
 	// lateResetInterval is the same for an endpoint that gossip has to announce again.
 	lateResetInterval = 500 * time.Millisecond
+	// parkingInterval is the time between two looks at parked instances.
+	parkingInterval = 250 * time.Millisecond
 )
 
 // resetConnections ends the TCP connections of open endpoints at their peers, which would otherwise keep
@@ -54,87 +58,142 @@ func (ep *endpoint) resetLeftovers() {
 }
 
 // A parking keeps the closed endpoints of disconnected guests that have TCP connections. If a guest does not
-// come back before its access or its address ends, the parking resets them. It has at most one endpoint for
-// each lease, and holds its network. It is safe for concurrent use.
+// come back before its access or its address ends, the parking resets them. It holds their networks, and is safe for
+// concurrent use.
 type parking struct {
 	g         *Gateway
 	resetting sync.WaitGroup
+	wake      chan struct{}
 
 	mu      sync.Mutex
-	byLease map[string]*endpoint
+	byPlace map[place]parked
 }
 
-func newParking(g *Gateway) *parking { return &parking{g: g, byLease: make(map[string]*endpoint)} }
+// A place is one address of a lease.
+type place struct{ leaseID, networkID string }
 
-// add keeps an endpoint that is about to be closed, if it has connections.
-func (p *parking) add(ep *endpoint) {
+func (ep *endpoint) place() place { return place{ep.leaseID, ep.network.ID} }
+
+// A parked is an endpoint in the parking.
+type parked struct {
+	*endpoint
+	// until is when the clients of an instance have waited long enough. It is zero for other endpoints.
+	until time.Time
+	// held keeps the endpoint in gossip, as draining. Load balancers reset their connections to one that is gone.
+	held bool
+}
+
+func newParking(g *Gateway) *parking {
+	return &parking{g: g, wake: make(chan struct{}, 1), byPlace: make(map[place]parked)}
+}
+
+// add keeps an endpoint that is about to be closed if it has connections, and reports whether it does.
+func (p *parking) add(ep *endpoint, how parked) bool {
 	if !ep.conns.HasOpen(ep.addr.Addr()) {
-		return
+		return false
 	}
 	if _, err := p.g.cfg.Networks.Acquire(ep.network); err != nil {
 		p.g.log.Debug("cannot keep a guest's connections for a reset", "endpoint", ep.record.Name, "error", err)
-		return
+		return false
+	}
+	if how.endpoint = ep; how.held {
+		ep.record.Disabled = true
+		_ = p.g.cfg.Networks.AddEndpoint(ep.network.ID, ep.record) // gossip has taken this record before
 	}
 	defer p.changed() // the end may have come already
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.byLease[ep.leaseID] = ep
+	p.byPlace[ep.place()] = how
+	return true
 }
 
-// take removes and returns the endpoint of a lease, or nil. The caller must release its network.
-func (p *parking) take(leaseID string) *endpoint {
+// take removes and returns the endpoint of a place, or nil. The caller must release its network.
+func (p *parking) take(at place) *endpoint {
+	p.unhold(at)
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	ep := p.byLease[leaseID]
-	delete(p.byLease, leaseID)
+	ep := p.byPlace[at].endpoint
+	delete(p.byPlace, at)
 	return ep
 }
 
-// remove removes the endpoint of a lease, if there is one, without a reset.
-func (p *parking) remove(leaseID string) {
-	if ep := p.take(leaseID); ep != nil {
+// unhold takes a parked endpoint out of gossip.
+func (p *parking) unhold(at place) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if ep := p.byPlace[at]; ep.held {
+		p.g.withdraw(ep.network.ID, &ep.record)
+		ep.held = false
+		p.byPlace[at] = ep
+	}
+}
+
+// remove removes the endpoint of a place, if there is one, without a reset.
+func (p *parking) remove(at place) {
+	if ep := p.take(at); ep != nil {
 		p.g.cfg.Networks.Release(ep.network.ID)
 	}
 }
 
-func (p *parking) all() map[string]*endpoint {
+func (p *parking) all() map[place]parked {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return maps.Clone(p.byLease)
+	return maps.Clone(p.byPlace)
 }
 
 // connsOf returns the connections that a guest has left here, or a new table.
 func (p *parking) connsOf(guestID string) *conntrack.Table {
-	leases := p.g.registry.leasesOf(guestID)
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for _, l := range leases {
-		if ep := p.byLease[l.ID]; ep != nil {
+	for _, ep := range p.byPlace {
+		if ep.guestID == guestID {
 			return ep.conns
 		}
 	}
 	return new(conntrack.Table)
 }
 
-// changed asks for a sweep, if there is an endpoint to look after.
-func (p *parking) changed() {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if len(p.byLease) > 0 {
-		p.g.upkeep.wake()
+// changed asks for a sweep.
+func (p *parking) changed() { syncs.Signal(p.wake) }
+
+// run sweeps after each change, and while an instance is parked, until ctx ends.
+func (p *parking) run(ctx context.Context) {
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-p.wake:
+		}
+		if all := p.all(); len(all) > 0 {
+			p.sweep(ctx, all)
+			backoff.Sleep(ctx, parkingInterval)
+		}
 	}
 }
 
 // sweep starts to reset the connections of the endpoints that cannot come back.
-func (p *parking) sweep() {
-	registry := p.g.registry
-	for id, ep := range p.all() {
-		switch rec := registry.guest(ep.guestID); {
-		case rec == nil: // this node is no longer a manager
-			p.remove(id)
-		case registry.endOf(rec, time.Now()) == "" && registry.leaseByID(id) != nil:
-		case p.take(id) != nil:
-			p.resetting.Go(func() { p.reset(*ep) })
+func (p *parking) sweep(ctx context.Context, all map[place]parked) {
+	g := p.g
+	isCurrent := sync.OnceValue(func() bool {
+		ctx, cancel := context.WithTimeout(ctx, currentFor)
+		defer cancel()
+		return g.catchUp(ctx) == nil
+	})
+	for at, ep := range all {
+		isInstance := !ep.until.IsZero()
+		overdue := isInstance && time.Now().After(ep.until) && isCurrent()
+		if ep.held && !isCurrent() { // this manager would not learn of a move, and keep the address from the next one
+			p.unhold(at)
+		}
+		switch rec := g.registry.guest(ep.guestID); {
+		case rec == nil, isInstance && g.isAtAnotherManager(rec): // without a record, this node is no longer a manager
+			p.remove(at)
+		case overdue && g.session(rec.ID) == nil, g.registry.endOf(rec, time.Now()) != "", g.registry.leaseByID(at.leaseID) == nil:
+			if ep := p.take(at); ep != nil {
+				p.resetting.Go(func() { p.reset(*ep) })
+			}
+		case isInstance:
+			p.changed()
 		}
 	}
 }
@@ -144,7 +203,10 @@ func (p *parking) sweep() {
 func (p *parking) reset(ep endpoint) {
 	g := p.g
 	defer g.cfg.Networks.Release(ep.network.ID)
-	ep.record.ID, ep.record.TaskAliases = randomid.New(), nil
+	if snap := g.cfg.Store.Load(ep.network.ID); snap != nil && snap.Endpoints.At(ep.addr.Addr()) != nil {
+		return // the guest is at another manager, or somebody else has the address now
+	}
+	ep.record = directory.Endpoint{ID: randomid.New(), Name: ep.record.Name, Addr: ep.record.Addr, MAC: ep.record.MAC}
 	var err error
 	ep.port, err = g.openPort(ep.network, &ep.record, dataplane.StackPortConfig{Deliver: func(frame []byte, _ int) { ep.conns.Received(frame) }})
 	if err == nil {
@@ -162,7 +224,7 @@ func (p *parking) reset(ep endpoint) {
 // close releases all networks. No session or sweep may run.
 func (p *parking) close() {
 	p.resetting.Wait()
-	for id := range p.all() {
-		p.remove(id)
+	for at := range p.all() {
+		p.remove(at)
 	}
 }

@@ -20,13 +20,21 @@ import (
 // exists. The caller must call unguard.
 func (s *session) guard(ep *endpoint) {
 	ep.unprotect = make(map[string]func())
-	if s.inv.limited() {
-		ep.unlimit = s.g.cfg.Networks.Rules().Limit(ep.network.ID, ep.addr.Addr(), func(q firewall.Query) bool {
-			return s.inv.allows(s.g.cfg.Store.Load(ep.network.ID), q)
-		})
-	}
+	s.limit(ep, nil)
 	for _, r := range s.replacements {
 		s.protect(ep, r)
+	}
+}
+
+// limit replaces an endpoint's limits by those of the session's invitation. connections is as in [access.Limit].
+func (s *session) limit(ep *endpoint, connections func() []firewall.Flow) {
+	if ep.unlimit != nil {
+		defer ep.unlimit() // last, so that the port is never without limits
+		ep.unlimit = nil
+	}
+	if inv := s.inv(); inv.limited() {
+		allows := func(q firewall.Query) bool { return inv.allows(s.g.cfg.Store.Load(ep.network.ID), q) }
+		ep.unlimit = s.g.cfg.Networks.Rules().Limit(ep.network.ID, ep.addr.Addr(), access.Limit{Allows: allows, Connections: connections})
 	}
 }
 
@@ -66,6 +74,16 @@ func (ep *endpoint) connections() []firewall.Flow {
 	return slices.DeleteFunc(ep.conns.Flows(), func(f firewall.Flow) bool { return f.Local.Addr() != ep.addr.Addr() })
 }
 
+// ownConnections is like connections, but takes the guest for the opener if that is unknown, as after a move. Otherwise
+// no limit would end such a connection.
+func (ep *endpoint) ownConnections() []firewall.Flow {
+	flows := ep.connections()
+	for i := range flows {
+		flows[i].OpenerUnknown = false
+	}
+	return flows
+}
+
 // expectOpened tells the flow log which connections the guest opened before this session.
 func (s *session) expectOpened(list []wire.Connection) {
 	for _, c := range list {
@@ -91,7 +109,7 @@ func (s *session) explain(req *wire.Explain) string {
 	if ep == nil || !req.To.Addr().Is4() {
 		return ""
 	}
-	if why := s.inv.explain(s.g.cfg.Store.Load(ep.network.ID), req.Protocol, req.To); why != "" {
+	if why := s.inv().explain(s.g.cfg.Store.Load(ep.network.ID), req.Protocol, req.To); why != "" {
 		return why
 	}
 	return s.g.cfg.Networks.Rules().Explain(ep.network.ID, req.Protocol, ep.addr.Addr(), req.To)

@@ -38,7 +38,7 @@ func (g *Gateway) Replaceable(ctx context.Context, service string) (target types
 			target.Networks = append(target.Networks, n.Name)
 		}
 	}
-	return target, portNames(g.declaredPorts(s)), nil
+	return target, portNames(declaredPorts(s, g.cfg.ImagePorts(s.Image))), nil
 }
 
 // Replace makes a program of this manager take a service's place.
@@ -47,7 +47,7 @@ func (g *Gateway) Replace(ctx context.Context, service string, dial Dial) (*Repl
 	if err != nil {
 		return nil, err
 	}
-	return g.replace(ctx, o, s, holder{By: g.cfg.Hostname}, func(*Replacement) Dial { return dial })
+	return g.newReplacement(s, holder{By: g.cfg.Hostname}).start(ctx, o, dial)
 }
 
 // Replacements says who has taken the place of which service, on any manager.
@@ -93,7 +93,7 @@ func (g *Gateway) Services(networks []string) ([]types.ReachableService, error) 
 
 func (g *Gateway) reachable(s *model.ServiceOutline, n model.Network) types.ReachableService {
 	on := s.Networks[n.ID]
-	out := types.ReachableService{Name: s.Name, Network: n.Name, Aliases: on.Aliases, VIP: on.VIP, Ports: portNames(g.declaredPorts(s))}
+	out := types.ReachableService{Name: s.Name, Network: n.Name, Aliases: on.Aliases, VIP: on.VIP, Ports: portNames(declaredPorts(s, g.cfg.ImagePorts(s.Image)))}
 	if snap := g.cfg.Store.Load(n.ID); snap != nil && snap.Services.At(s.ID) != nil {
 		out.Tasks = len(snap.Services.At(s.ID).Backends)
 	}

@@ -2,6 +2,7 @@ package gateway
 
 import (
 	"context"
+	"crypto/ed25519"
 	"crypto/tls"
 	"errors"
 	"maps"
@@ -11,8 +12,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
-
-	"golang.org/x/time/rate"
 
 	"github.com/ovnd/ovnd/internal/guest/conntrack"
 	"github.com/ovnd/ovnd/internal/guest/wire"
@@ -34,21 +33,23 @@ const (
 // requests in their order, sends the directories, and owns the fields that say so.
 type session struct {
 	g                 *Gateway
-	inv               *invitation // as it was at the start: only its end can change
-	guestID           string
+	admission         atomic.Pointer[admission]
+	key               ed25519.PublicKey
+	guestID           string // set when it is admitted
 	name, os, version string
 	from              netip.Addr
 	since             time.Time
 	moves             bool // see [wire.Hello.Moves]
+	revision          int
 
 	link          *wire.Link
 	counters      wire.Counters
 	probes        naming.Probes
-	upload        *rate.Limiter                            // nil: no limit
-	download      *rate.Limiter                            // likewise
 	ports         atomic.Pointer[map[netip.Addr]*endpoint] // never changed once stored
 	conns         *conntrack.Table                         // set before the first port
 	recordVersion atomic.Uint64                            // of the record that names this session; 0: none yet
+	// instancesChanged is when the session began, or an instance was last asked for or ended.
+	instancesChanged atomic.Pointer[time.Time]
 
 	ctx    context.Context // its cause is what the guest is told
 	cancel context.CancelCauseFunc
@@ -61,18 +62,21 @@ type session struct {
 	// Owned by run.
 	endpoints    map[string]*endpoint    // by key
 	replacements map[string]*Replacement // by service name
+	expiry       *time.Timer
 	sent         *swarmView
 	toldNoLeader bool
 	toldLeaving  bool
 }
 
-func newSession(g *Gateway, conn *tls.Conn, inv *invitation, guestID string, from netip.Addr) *session {
+func newSession(g *Gateway, conn *tls.Conn, inv *invitation, key ed25519.PublicKey, from netip.Addr) *session {
 	s := &session{
-		g: g, inv: inv, guestID: guestID, from: from, since: time.Now(),
+		g: g, key: key, from: from, since: time.Now(),
 		wake: make(chan struct{}, 1), done: make(chan struct{}),
 		endpoints: make(map[string]*endpoint), replacements: make(map[string]*Replacement),
 	}
 	s.ctx, s.cancel = context.WithCancelCause(context.Background())
+	s.admission.Store(&admission{inv: inv, keyID: wire.KeyID(inv.ID, key)})
+	s.instancesChanged.Store(&s.since)
 	s.ports.Store(new(map[netip.Addr]*endpoint))
 	s.link = wire.New(wire.Config{Conn: conn, Manager: true, Deliver: s.fromGuest, Counters: &s.counters, Budget: g.budget})
 	return s
@@ -82,6 +86,7 @@ func newSession(g *Gateway, conn *tls.Conn, inv *invitation, guestID string, fro
 func (s *session) describe(rec *guest) {
 	rec.Name, rec.OS, rec.Version = s.name, s.os, s.version
 	rec.Connected, rec.Since, rec.From = true, s.since, s.from
+	rec.Revision, rec.Sidecar = s.revision, s.moves
 	rec.Manager, rec.ManagerName = s.g.cfg.Swarm.NodeID(), s.g.cfg.Hostname
 }
 
@@ -107,14 +112,37 @@ func (s *session) checkAccess() {
 		s.end(refusal(wire.CodeUnavailable, "node %s is no longer a manager", s.g.cfg.Hostname))
 		return
 	}
-	if why := s.endReason(); why != "" {
+	a := s.admission.Load()
+	own, inv := s.g.registry.record(a.keyID), s.g.registry.invitation(a.inv.ID)
+	switch why := s.endReason(); {
+	case own != nil && own.ID != s.guestID:
+		s.end(refusal(wire.CodeUnavailable, "the guest has a new ID, because a manager runs an older version"))
+	case why != "":
 		s.end(ended(why))
-		return
-	}
-	rec, own := s.g.registry.guest(s.guestID), s.recordVersion.Load()
-	if rec != nil && own != 0 && rec.record.Version > own && rec.Connected && rec.Manager != s.g.cfg.Swarm.NodeID() {
+	case inv == nil || !inv.live(time.Now()): // a guest that reads nothing can delay followRenewal
+		s.end(refusal(wire.CodeUnavailable, "the guest has another invitation now"))
+	case !s.hasMoved():
+	case s.roams():
+		time.AfterFunc(moveTime, func() {
+			if s.hasMoved() { // or else the move has failed
+				s.end(errSuperseded)
+			}
+		})
+	default:
 		s.end(errSuperseded)
 	}
+}
+
+// hasMoved reports whether another manager has recorded the guest after this session was recorded.
+func (s *session) hasMoved() bool {
+	rec, own := s.g.registry.record(s.admission.Load().keyID), s.recordVersion.Load()
+	return s.g.isAtAnotherManager(rec) && own != 0 && rec.record.Version > own
+}
+
+// mayReturn reports whether the session has ended, and its guest may resume its addresses in another one.
+func (s *session) mayReturn() bool {
+	why := context.Cause(s.ctx)
+	return why != nil && !errors.Is(why, wire.ErrEnded) && !errors.Is(why, errGoodbye)
 }
 
 // end stops the guest's packets at once, and the session soon, even if the guest reads nothing. Any
@@ -130,11 +158,10 @@ func (s *session) end(why error) {
 func (s *session) run(hello *wire.Hello) {
 	defer close(s.done)
 	s.conns = s.g.parking.connsOf(s.guestID)
-	s.limitBandwidth()
 	s.checkAccess() // it may have ended before the session was registered
-	if !s.inv.Expires.IsZero() {
-		defer time.AfterFunc(time.Until(s.inv.Expires)+time.Millisecond, s.checkAccess).Stop()
-	}
+	s.expiry = time.AfterFunc(maxLifetime, s.checkAccess)
+	defer s.expiry.Stop()
+	s.watchExpiry()
 	requests := make(chan *wire.Message, maxRequests)
 	var reader sync.WaitGroup
 	reader.Go(func() { s.end(s.read(requests)) })
@@ -184,7 +211,7 @@ func (s *session) serve(hello *wire.Hello, requests <-chan *wire.Message) error 
 	if err := s.sync(&wire.Message{Welcome: s.welcome(hello)}); err != nil {
 		return err
 	}
-	s.releaseLeases(s.ctx, hello.Endpoints)
+	s.releaseUnused(hello.Endpoints)
 	limiter := s.g.door.requests.of(s.guestID)
 	silence := time.NewTimer(silenceLimit)
 	defer silence.Stop()
@@ -220,12 +247,19 @@ func (s *session) silenceLeft() time.Duration {
 	return silenceLimit - s.link.Silence()
 }
 
+// describeInvitation returns the part of a welcome that does not concern the link.
+func (s *session) describeInvitation() *wire.Welcome {
+	inv := s.inv()
+	return &wire.Welcome{
+		GuestID: s.guestID, Invitation: inv.Name, Expires: inv.Expires, Networks: inv.Networks, Replace: inv.Replace,
+		Allow: inv.grantTexts(), Revision: wire.Revision,
+	}
+}
+
 // welcome also lets the link use UDP, if the manager has a socket.
 func (s *session) welcome(hello *wire.Hello) *wire.Welcome {
-	w := &wire.Welcome{
-		GuestID: s.guestID, Invitation: s.inv.Name, Expires: s.inv.Expires, Networks: s.inv.Networks, Replace: s.inv.Replace,
-		Allow: s.inv.grantTexts(), AES: hello.AES && wire.HasAES(), Rekey: hello.Rekey,
-	}
+	w := s.describeInvitation()
+	w.AES, w.Rekey = hello.AES && wire.HasAES(), hello.Rekey
 	if w.Rekey {
 		s.link.EnableRekey()
 	}
@@ -238,69 +272,6 @@ func (s *session) welcome(hello *wire.Hello) *wire.Welcome {
 		}
 	}
 	return w
-}
-
-// answer handles a request. It returns an error only if the session is over.
-func (s *session) answer(m *wire.Message) error {
-	var err error
-	answer := &wire.Message{ID: m.ID}
-	switch {
-	case m.Attach != nil:
-		answer.Attached, err = s.attach(m.Attach)
-	case m.Detach != nil:
-		s.detach(m.Detach.Endpoint)
-	case m.Inquire != nil:
-		answer.Target, err = s.inquire(m.Inquire.Service)
-	case m.Replace != nil:
-		answer.Target, err = s.replace(m.Replace)
-	case m.Serve != nil:
-		answer.Target, err = s.serveInstance(m.Serve)
-	case m.Explain != nil:
-		answer.Explanation = s.explain(m.Explain)
-	case m.Probe != nil:
-		s.probes.Expect(m.Probe.Protocol, m.Probe.To)
-	case m.Opened != nil:
-		s.expectOpened(m.Opened)
-	case m.Restore != nil:
-		s.restore(m.Restore.Service)
-	default:
-		err = invalid("manager %s does not know this request: it may run an older version", s.g.cfg.Hostname)
-	}
-	if m.ID == 0 {
-		return nil
-	}
-	if err != nil {
-		answer = &wire.Message{ID: m.ID, Error: s.g.refusalOf(err)}
-	}
-	addsNames := m.Attach != nil && len(m.Attach.Names) > 0
-	if addsNames || m.Replace != nil || m.Serve != nil { // so that the guest sees its own change
-		for _, id := range s.g.views.current().idsOf(s.inv.Networks) {
-			s.g.views.update(id)
-		}
-		if err := s.sync(); err != nil {
-			return err
-		}
-	}
-	return s.link.Write(answer)
-}
-
-// goodbye releases all addresses of a guest that has said goodbye.
-func (s *session) goodbye(m *wire.Goodbye) {
-	if m.Leave {
-		if err := s.g.endGuest(s.g.ctx, s.guestID, "the guest has left"); err != nil {
-			s.g.log.Info("cannot record that a guest has left", "guest", s.name, "error", err)
-		}
-	}
-	s.releaseLeases(s.g.ctx, nil)
-}
-
-// releaseLeases releases the guest's addresses, except those of some endpoints.
-func (s *session) releaseLeases(ctx context.Context, keep []string) {
-	for _, l := range s.g.registry.leasesOf(s.guestID) {
-		if !slices.Contains(keep, l.Endpoint) && s.g.cfg.Swarm.HasLeader() {
-			s.g.removeLease(ctx, l.ID)
-		}
-	}
 }
 
 // release takes the guest off the networks. It keeps its addresses, and its TCP connections if it may come back.
@@ -316,15 +287,16 @@ func (s *session) release() {
 		if errors.Is(why, errGoodbye) {
 			ep.resetLeftovers()
 		}
-		s.g.parking.add(ep)
+		s.g.parking.add(ep, parked{})
 		s.closeEndpoint(ep)
 	}
 }
 
 // sync sends first, if there is such a message, and then what has changed for the guest.
 func (s *session) sync(first ...*wire.Message) error {
+	renewal := s.followRenewal()
 	now := s.g.views.current()
-	messages := slices.Concat(first, s.dropLost(now), now.changes(s.sent, s.inv), s.leaderNews(), s.leavingNews())
+	messages := slices.Concat(first, renewal, s.dropLost(now), now.changes(s.sent, s.inv(), s.revision), s.leaderNews(), s.leavingNews())
 	s.sent = now
 	if len(messages) == 0 {
 		return nil
@@ -335,6 +307,7 @@ func (s *session) sync(first ...*wire.Message) error {
 // dropLost closes the endpoints and replacements that cannot stay, and returns the messages that say so.
 func (s *session) dropLost(now *swarmView) (messages []*wire.Message) {
 	for service, r := range s.replacements {
+		r.checkInvitation(s.inv())
 		// A replacement that ends with its session is not lost: the guest resumes it in the next one.
 		if err := r.Err(); err != nil && !s.closed.Load() {
 			s.restore(service)

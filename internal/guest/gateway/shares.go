@@ -3,16 +3,25 @@ package gateway
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"maps"
 	"slices"
 	"sync"
 	"time"
 
 	"github.com/ovnd/ovnd/internal/guest/wire"
+	"github.com/ovnd/ovnd/internal/model"
 )
 
-// idleAfter is how long a guest must have been disconnected before it makes room for another one.
-const idleAfter = ephemeralLeaseTime
+const (
+	// idleAfter is how long a guest must have been disconnected before it makes room for another one.
+	idleAfter = ephemeralLeaseTime
+	// sidecarIdleAfter is the same for a sidecar. One that lives connects again within seconds, and the successor of a
+	// killed one waits for its addresses.
+	sidecarIdleAfter = 10 * time.Second
+	// maxAllocations limits the leases for which one manager waits. Further requests time out before they give the leader work.
+	maxAllocations = 4
+)
 
 // share returns how much of a limit one invitation or guest may have, beside what others have. An eighth of
 // the rest stays free for them.
@@ -21,9 +30,25 @@ func share(limit, others int) int {
 	return rest - rest/8
 }
 
-// isIdle reports whether a guest has been disconnected for idleAfter.
+// isIdle reports whether a guest has been disconnected for so long that it has to make room.
 func (g *Gateway) isIdle(rec *guest) bool {
-	return !rec.Connected && time.Since(rec.Since) > idleAfter && g.session(rec.ID) == nil
+	if rec.Connected || g.session(rec.ID) != nil {
+		return false
+	}
+	return time.Since(rec.Since) > idleAfter || g.isSidecar(rec) && time.Since(rec.arrived) > sidecarIdleAfter
+}
+
+// isSidecar also knows the sidecars of old versions, by their invitation.
+func (g *Gateway) isSidecar(rec *guest) bool {
+	return rec.Sidecar || rec.Revision == 0 && len(g.servicesOf(rec)) > 0
+}
+
+// servicesOf returns the services that a guest may serve.
+func (g *Gateway) servicesOf(rec *guest) []string {
+	if inv := g.registry.invitation(rec.InvitationID); inv != nil {
+		return inv.Services
+	}
+	return nil
 }
 
 // makeRoomForGuest returns an error unless the swarm can have one more guest of an invitation. At the limit
@@ -33,38 +58,51 @@ func (g *Gateway) makeRoomForGuest(ctx context.Context, inv *invitation) error {
 	if len(own) < share(maxGuests, others) {
 		return nil
 	}
+	if err := g.catchUp(ctx); err != nil {
+		return err
+	}
+	own, others = g.registry.liveGuests(inv.ID)
 	count := len(own)
-	idle := slices.DeleteFunc(own, func(rec *guest) bool { return !rec.Ephemeral || !g.isIdle(rec) })
+	idle := slices.DeleteFunc(own, func(rec *guest) bool { return !rec.Ephemeral || !g.isIdle(rec) || time.Since(rec.Since) <= idleAfter })
+	full := model.FullError{Remedy: `a manager has to remove some, with "ovnd guest rm"`}
 	switch {
 	case len(idle) > 0:
 		oldest := slices.MinFunc(idle, func(a, b *guest) int { return a.Since.Compare(b.Since) })
 		return g.endGuest(ctx, oldest.ID, "the guest was not connected, and a new one needed its place")
 	case count+others >= maxGuests:
-		return refusal(wire.CodeDenied, "the swarm has %d guests, which is its limit: a manager has to remove some", maxGuests)
+		full.Cause = fmt.Sprintf("the swarm has %d guests, which is its limit", maxGuests)
+	default:
+		full.Cause = fmt.Sprintf("invitation %s has its share of the swarm's %d guests, and the rest is for other invitations", inv.Name, maxGuests)
 	}
-	return refusal(wire.CodeDenied, "invitation %s has %d of the swarm's %d guests, and the rest is for other invitations: a manager has to remove some", inv.Name, count, maxGuests)
+	return full
 }
 
 // checkSessionsLocked returns an error unless this manager can have one more session of an invitation.
 func (g *Gateway) checkSessionsLocked(inv *invitation) error {
 	own := 0
 	for _, s := range g.sessions {
-		if s.inv.ID == inv.ID {
+		if s.inv().ID == inv.ID {
 			own++
 		}
 	}
 	if own < share(maxSessions, len(g.sessions)-own) {
 		return nil
 	}
+	g.shortages.note(model.FullError{Cause: "this manager has as many guests of invitation " + inv.Name + " as it can serve", Remedy: "add managers"})
 	return refusal(wire.CodeUnavailable, "manager %s has %d guests, %d of them of invitation %s, which is its limit", g.cfg.Hostname, len(g.sessions), own, inv.Name)
+}
+
+// countsFor reports whether a holder's lease counts as the addresses of a guest with a revision. A sidecar of revision 0
+// has an endpoint for each instance, and only that counts: otherwise fewer of those sidecars would fit after an upgrade.
+func (h holder) countsFor(revision int) bool {
+	return h.Endpoint != "" || h.Guest != "" && revision > 0
 }
 
 // A claim is a guest's address on a network, or its request for one.
 type claim struct {
-	networkID string
-	guest     *guest // empty if its record is gone
-	leaseID   string // "" for a request
-	evicts    string // of a request: the ID of the lease that makes room, or ""
+	guest  *guest // empty if its record is gone
+	lease  *lease // nil for a request
+	evicts *lease // of a request: the lease that makes room, or nil
 }
 
 // A usage counts the claims on a network: all, those of one invitation, and those of one of its guests.
@@ -73,7 +111,7 @@ type usage struct{ all, invitation, guest int }
 func usageOf(claims []claim, s *session) (u usage) {
 	u.all = len(claims)
 	for _, c := range claims {
-		if c.guest.InvitationID == s.inv.ID {
+		if c.guest.InvitationID == s.inv().ID {
 			u.invitation++
 		}
 		if c.guest.ID == s.guestID {
@@ -86,77 +124,148 @@ func usageOf(claims []claim, s *session) (u usage) {
 // An addressPool leaves half of each network to its tasks, and shares the other half between invitations
 // and guests. It is safe for concurrent use.
 type addressPool struct {
-	g *Gateway
+	g           *Gateway
+	allocations chan struct{} // has an element for each reservation
 
 	mu       sync.Mutex
-	requests map[string]claim // that wait for raft, by the lease's name; at most one for each session
+	requests map[request]claim // that wait for raft
 }
 
-// reserve makes room for a session's new lease. It returns the ID of an idle guest's lease that the caller
-// must remove, or "". Unless it fails, the caller must call endReservation when the registry has the new lease.
-func (p *addressPool) reserve(s *session, name string, view *view) (evict string, err error) {
-	if len(p.g.registry.leasesOf(s.guestID)) >= wire.MaxEndpoints {
-		return "", refusal(wire.CodeDenied, "a guest can have %d addresses", wire.MaxEndpoints)
+// A request names one address of a new lease.
+type request struct{ lease, networkID string }
+
+func newAddressPool(g *Gateway) *addressPool {
+	return &addressPool{g: g, allocations: make(chan struct{}, maxAllocations), requests: make(map[request]claim)}
+}
+
+// halfOf returns the number of a network's addresses that all guests together may have.
+func halfOf(n model.Network) int {
+	subnet := cmp.Or(n.IPRange, n.Subnets[0].Prefix) // a swarm's network has one subnet
+	return 1 << min(subnet.Addr().BitLen()-subnet.Bits(), 24) / 2
+}
+
+// reserve makes room on some networks for a session's new lease. Unless it fails, the caller must call done when the
+// registry has the lease. s may be nil if there are no networks.
+func (p *addressPool) reserve(ctx context.Context, s *session, name string, networks []model.Network) (done func(), err error) {
+	select {
+	case p.allocations <- struct{}{}:
+	case <-ctx.Done():
+		return nil, refusal(wire.CodeUnavailable, "many guests ask manager %s for addresses at once: try again", p.g.cfg.Hostname)
 	}
-	subnet := cmp.Or(view.network.IPRange, view.network.Subnets[0].Prefix) // a swarm's network has one subnet
-	half := 1 << min(subnet.Addr().BitLen()-subnet.Bits(), 24) / 2
+	done = func() {
+		<-p.allocations
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		maps.DeleteFunc(p.requests, func(r request, _ claim) bool { return r.lease == name })
+	}
+	for _, n := range networks {
+		idle, err := p.claim(s, name, n)
+		if idle != nil && !p.g.evict(ctx, idle) {
+			err = errBehind
+		}
+		if err != nil {
+			done()
+			return nil, err
+		}
+	}
+	return done, nil
+}
+
+// claim records a request for an address. It returns the lease of an idle guest that has to make room, or nil.
+func (p *addressPool) claim(s *session, name string, n model.Network) (evict *lease, err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	claims := p.claimsLocked(view.network.ID)
+	claims := p.claimsLocked(n.ID)
 	u := usageOf(claims, s)
-	room := share(half, u.all-u.invitation)
+	room := share(halfOf(n), u.all-u.invitation)
 	if u.invitation >= room {
-		evict = p.idlest(claims, s.inv.ID, u)
+		evict = p.idlest(claims, s.inv(), u)
 	}
-	if evict == "" && u.guest >= share(room, u.invitation-u.guest) {
-		return "", u.refusal(s.inv, half, room)
+	if evict == nil && u.guest >= share(room, u.invitation-u.guest) {
+		return nil, u.refusal(s.inv(), n, room)
 	}
-	p.requests[name] = claim{networkID: view.network.ID, guest: &guest{ID: s.guestID, InvitationID: s.inv.ID}, evicts: evict}
+	p.requests[request{name, n.ID}] = claim{guest: &guest{ID: s.guestID, InvitationID: s.inv().ID}, evicts: evict}
 	return evict, nil
 }
 
-// endReservation undoes reserve.
-func (p *addressPool) endReservation(name string) {
+// confirm returns an error if a new lease lies beyond the guests' half of a network. Managers do not know each other's
+// requests, so several can give the last address away. But all see the same earlier leases.
+func (p *addressPool) confirm(l *lease, networks []model.Network) error {
+	for _, n := range networks {
+		earlier := p.g.registry.claimsOn(n.ID)
+		maps.DeleteFunc(earlier, func(_ string, c claim) bool { return !c.lease.Created.Before(l.Created) })
+		if len(earlier) >= halfOf(n) {
+			return halfIsFull(n)
+		}
+	}
+	return nil
+}
+
+// canDouble reports whether the sidecars of revision 0 among some sessions could all have their addresses twice.
+func (p *addressPool) canDouble(sessions []*session) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	delete(p.requests, name)
+	needed, networks := make(map[string]int), p.g.views.current().networks
+	for _, s := range sessions {
+		if s.moves && !s.roams() {
+			for _, ep := range *s.ports.Load() {
+				needed[ep.network.ID]++
+			}
+		}
+	}
+	for id, v := range networks {
+		if needed[id] > 0 && len(p.claimsLocked(id))+needed[id] > share(halfOf(v.network), 0) {
+			return false
+		}
+	}
+	return true
 }
 
 // claimsLocked returns the claims on a network as they are once all requests have succeeded.
 func (p *addressPool) claimsLocked(networkID string) []claim {
-	byName, evicted := p.g.registry.claimsOn(networkID), make(map[string]bool)
-	for name, request := range p.requests {
-		if request.networkID == networkID {
-			byName[name] = request
+	byName := p.g.registry.claimsOn(networkID)
+	for r, c := range p.requests {
+		if r.networkID == networkID {
+			byName[r.lease] = c
 		}
-		if request.evicts != "" {
-			evicted[request.evicts] = true
+		if c.evicts != nil {
+			delete(byName, c.evicts.Name)
 		}
 	}
-	return slices.DeleteFunc(slices.Collect(maps.Values(byName)), func(c claim) bool { return evicted[c.leaseID] })
+	return slices.Collect(maps.Values(byName))
 }
 
-// idlest returns the ID of the lease whose guest has been idle longest, or "". An invitation evicts only its
-// own guests, except for its first address.
-func (p *addressPool) idlest(claims []claim, invitationID string, u usage) string {
+// idlest returns the lease whose guest has been idle longest, or nil. An invitation evicts only its own guests and other
+// sidecars of its services, except for its first address.
+func (p *addressPool) idlest(claims []claim, inv *invitation, u usage) *lease {
 	var oldest claim
 	for _, c := range claims {
-		mayEvict := c.leaseID != "" && (c.guest.InvitationID == invitationID || u.invitation == 0)
-		if mayEvict && (oldest.guest == nil || c.guest.Since.Before(oldest.guest.Since)) && p.g.isIdle(c.guest) {
+		isOlder := oldest.guest == nil || c.guest.Since.Before(oldest.guest.Since)
+		if c.lease == nil || !isOlder || !p.g.isIdle(c.guest) {
+			continue
+		}
+		if c.guest.InvitationID == inv.ID || u.invitation == 0 || overlap(inv.Services, p.g.servicesOf(c.guest)) {
 			oldest = c
 		}
 	}
-	return oldest.leaseID
+	return oldest.lease
+}
+
+const largerSubnet = "a manager has to remove guests, or create the network with a larger --subnet"
+
+func halfIsFull(n model.Network) error {
+	cause := fmt.Sprintf("guests have %d addresses of network %s, half of the subnet or its --ip-range, and the rest is for tasks", halfOf(n), n.Name)
+	return model.FullError{Cause: cause, Remedy: largerSubnet}
 }
 
 // refusal names the limit that a guest has reached: the guests' half, or the invitation's room, or its own.
-func (u usage) refusal(inv *invitation, half, room int) error {
-	const remedy = "a manager has to remove guests, or create the network with a larger --subnet"
+func (u usage) refusal(inv *invitation, n model.Network, room int) error {
 	switch {
-	case u.all >= half:
-		return refusal(wire.CodeDenied, "guests have %d addresses, half of the subnet or its --ip-range, and the rest is for tasks: %s", half, remedy)
+	case u.all >= halfOf(n):
+		return halfIsFull(n)
 	case u.invitation >= room:
-		return refusal(wire.CodeDenied, "invitation %s has %d of the %d addresses for guests, and the rest is for other invitations: %s", inv.Name, u.invitation, half, remedy)
+		cause := fmt.Sprintf("invitation %s has its share of the %d addresses for guests on network %s, and the rest is for other invitations", inv.Name, halfOf(n), n.Name)
+		return model.FullError{Cause: cause, Remedy: largerSubnet}
 	}
-	return refusal(wire.CodeDenied, "this guest has %d of the %d addresses for guests, and the rest is for other guests: stop a container, a command or an exposed program", u.guest, half)
+	return refusal(wire.CodeFull, "this guest has %d of the %d addresses for guests, and the rest is for other guests: stop a container, a command or an exposed program", u.guest, halfOf(n))
 }

@@ -22,6 +22,9 @@ const (
 	// An ephemeral one has mostly been killed with its CI job.
 	leaseTime          = 24 * time.Hour
 	ephemeralLeaseTime = 2 * time.Minute
+	// returnTime is how long the guests of a manager that has started may take to come back, and a connected guest to
+	// resume its instances.
+	returnTime = 30 * time.Second
 	// ephemeralLifetime ends the access of an ephemeral guest that does not come back.
 	ephemeralLifetime = 12 * time.Hour
 
@@ -72,7 +75,10 @@ func (u *upkeep) run(ctx context.Context) {
 			return
 		case <-u.noted:
 			for _, id := range u.takePending() {
-				u.record(ctx, id)
+				if u.record(ctx, id) != nil { // each of the others would wait for its own timeout
+					u.wake()
+					break
+				}
 			}
 			continue
 		case <-u.woken:
@@ -92,11 +98,11 @@ func (u *upkeep) run(ctx context.Context) {
 
 // record makes a guest's record say whether it is connected to this manager. After a failure the next sweep
 // tries again.
-func (u *upkeep) record(ctx context.Context, id string) {
+func (u *upkeep) record(ctx context.Context, id string) error {
 	g, s := u.g, u.g.session(id)
 	closed := s != nil && s.closed.Load()
 	if !g.cfg.Swarm.HasLeader() || closed { // its end is noted too
-		return
+		return nil
 	}
 	self := g.cfg.Swarm.NodeID()
 	err := g.updateGuest(ctx, id, func(rec *guest) {
@@ -105,7 +111,7 @@ func (u *upkeep) record(ctx context.Context, id string) {
 		switch {
 		case reason != "":
 			rec.disconnect()
-		case s != nil && (rec.Manager == self || s.recordVersion.Load() == 0 && !s.mayHaveMoved(rec)):
+		case s != nil && (rec.Manager == self || !rec.Connected || s.recordVersion.Load() == 0 && !s.mayHaveMoved(rec)):
 			s.describe(rec)
 		case rec.Manager == self:
 			rec.disconnect()
@@ -116,95 +122,154 @@ func (u *upkeep) record(ctx context.Context, id string) {
 	} else if rec := g.registry.guest(id); s != nil && rec != nil && rec.Manager == self {
 		s.recordVersion.Store(rec.record.Version)
 	}
+	return err
 }
+
+// A chore is a write that a sweep has found necessary.
+type chore func(context.Context) error
 
 // sweep mends records, and releases what nobody uses. It reports whether there is anything to look after.
 func (u *upkeep) sweep(ctx context.Context) bool {
 	g := u.g
-	g.parking.sweep()
-	invitations, leases := g.registry.allInvitations(), g.registry.allLeases()
-	if len(invitations)+len(leases) == 0 {
+	g.parking.changed() // invitations expire
+	if len(g.registry.allInvitations())+len(g.registry.allLeases()) == 0 {
 		return false
 	}
-	g.views.invalidate() // invitations expire, and images arrive
-	g.views.refresh()
+	g.views.expire()
 	for _, s := range g.allSessions() {
 		s.checkAccess() // timers stand still while a machine sleeps
 	}
-	if !g.cfg.Swarm.HasLeader() {
+	if g.awaitStart(ctx) != nil || len(u.chores()) == 0 || g.catchUp(ctx) != nil { // an idle swarm writes nothing
 		return true
 	}
-	outline := sync.OnceValue(g.cfg.Swarm.Outline)
-	var past []*guest
-	guests := g.registry.allGuests()
-	// A snapshot of raft arrives record by record, so a guest may be here before its invitation.
-	if slices.ContainsFunc(guests, func(rec *guest) bool {
-		return time.Since(rec.arrived) < certainAfter && g.registry.invitation(rec.InvitationID) == nil
-	}) {
-		return true
-	}
-	for _, rec := range guests {
-		u.sweepGuest(ctx, outline, rec)
-		if g.registry.endOf(rec, time.Now()) != "" {
-			past = append(past, rec)
+	began := time.Now()
+	for i, do := range u.chores() {
+		if i > 0 && time.Since(began) > currentFor { // the rest may be wrong by now
+			u.wake()
+			break
+		}
+		if err := do(ctx); err != nil {
+			g.log.Debug("the records of guests are not current yet", "error", err)
 		}
 	}
-	for _, l := range leases {
-		if u.isUnused(outline, l) {
-			g.removeLease(ctx, l.ID)
-		}
-	}
-	u.prune(ctx, invitations, past)
 	return true
 }
 
-func (u *upkeep) sweepGuest(ctx context.Context, outline func() *model.Outline, rec *guest) {
+// chores returns what has to be written, by the registry as it is now.
+func (u *upkeep) chores() (list []chore) {
+	g := u.g
+	records, o := g.registry.allRecords(), g.views.outline()
+	if len(o.Managers) == 0 { // no invitation is live
+		o = g.cfg.Swarm.Outline()
+	}
+	// A snapshot of raft arrives record by record, so a guest may be here before its invitation.
+	if slices.ContainsFunc(records, func(rec *guest) bool {
+		return time.Since(rec.arrived) < certainAfter && g.registry.invitation(rec.InvitationID) == nil
+	}) {
+		return nil
+	}
+	for _, rec := range records {
+		if do := u.choreFor(o, rec); do != nil {
+			list = append(list, do)
+		}
+	}
+	for _, l := range g.registry.allLeases() {
+		if u.isUnused(o, l) {
+			list = append(list, func(ctx context.Context) error { g.removeLease(ctx, l.ID); return nil })
+		}
+	}
+	past := slices.DeleteFunc(records, func(rec *guest) bool { return g.registry.endOf(rec, time.Now()) == "" })
+	for _, rec := range u.surplus(g.registry.allInvitations(), past) {
+		list = append(list, func(ctx context.Context) error { return g.cfg.Swarm.RemoveRecord(ctx, rec.ID) })
+	}
+	return list
+}
+
+// choreFor returns the write that a guest's record needs, or nil.
+func (u *upkeep) choreFor(o *model.Outline, rec *guest) chore {
 	g := u.g
 	s, here := g.session(rec.ID), rec.Manager == g.cfg.Swarm.NodeID()
-	var err error
-	switch {
+	switch latest := g.registry.guest(rec.ID); {
 	case rec.EndReason != "":
-	case s != nil && (s.recordVersion.Load() == 0 || !rec.Connected), s == nil && here && rec.Connected:
-		u.record(ctx, rec.ID)
-	case rec.Connected && !here && isDown(outline(), rec.Manager):
-		err = g.updateGuest(ctx, rec.ID, func(now *guest) {
-			if now.Manager == rec.Manager {
-				now.disconnect()
+	case latest != nil && latest.KeyID != rec.KeyID:
+		return u.change(rec, func(rec *guest) {
+			rec.Ended, rec.EndReason, rec.Final = time.Now(), "the guest has another invitation", true
+			rec.disconnect()
+		})
+	case rec.Renewals > 0 && !allRenew(o): // it becomes the new guest that an older manager takes it for
+		return u.change(rec, func(rec *guest) { rec.ID, rec.Renewals = rec.KeyID, 0 })
+	case s != nil && (s.recordVersion.Load() == 0 || !rec.Connected), s == nil && here && rec.Connected && !u.expectsBack(rec):
+		return func(ctx context.Context) error { return u.record(ctx, rec.ID) }
+	case rec.Connected && !here && isDown(o, rec.Manager) && !g.isAnnounced(rec.ID):
+		return u.change(rec, (*guest).disconnect)
+	case rec.Ephemeral && s == nil && !rec.Connected && min(time.Since(rec.Since), time.Since(rec.arrived)) > ephemeralLifetime: // the clock may jump
+		return func(ctx context.Context) error { return g.endGuest(ctx, rec.ID, wire.ReasonAway) }
+	}
+	return nil
+}
+
+// expectsBack reports whether a guest of this manager's last run may still be connecting.
+func (u *upkeep) expectsBack(rec *guest) bool {
+	return rec.Since.Before(u.g.started) && time.Since(u.g.started) < returnTime
+}
+
+// isAnnounced reports whether gossip has an address of a guest. A manager without a leader counts as down, and may still
+// serve its guests.
+func (g *Gateway) isAnnounced(guestID string) bool {
+	announced, _ := g.addrsInGossip(guestID)
+	return announced > 0
+}
+
+// change returns the chore that edits a record, unless somebody else has changed it first.
+func (u *upkeep) change(seen *guest, edit func(*guest)) chore {
+	return func(ctx context.Context) error {
+		return u.g.updateRecord(ctx, seen.KeyID, func(rec *guest) {
+			if rec.record.Version == seen.record.Version {
+				edit(rec)
 			}
 		})
-	case rec.Ephemeral && s == nil && !rec.Connected && min(time.Since(rec.Since), time.Since(rec.arrived)) > ephemeralLifetime: // the clock may jump
-		err = g.endGuest(ctx, rec.ID, wire.ReasonAway)
-	}
-	if err != nil {
-		g.log.Debug("the record of a guest is not current yet", "guest", rec.ID, "error", err)
 	}
 }
 
-func (u *upkeep) isUnused(outline func() *model.Outline, l *lease) bool {
+func (u *upkeep) isUnused(o *model.Outline, l *lease) bool {
 	g := u.g
-	if l.Endpoint == "" {
+	if l.Endpoint == "" && !l.Instance {
 		// A manager that is down may come back with its sandboxes, but not with its replacements.
-		known := slices.ContainsFunc(outline().Managers, func(m model.ManagerOutline) bool { return m.ID == l.Manager })
+		known := slices.ContainsFunc(o.Managers, func(m model.ManagerOutline) bool { return m.ID == l.Manager })
 		orphaned := l.ServiceID != "" || !known
-		return g.isAbandoned(outline(), l) && orphaned
+		return g.isAbandoned(o, l) && orphaned
 	}
 	rec := g.registry.guest(l.Guest)
 	switch {
-	case rec == nil || g.registry.endOf(rec, time.Now()) != "":
+	case rec == nil || g.registry.endOf(rec, time.Now()) != "", l.Instance && u.isGivenUp(o, l, rec):
 		return true
 	case rec.Connected || g.session(rec.ID) != nil || time.Since(l.Created) < ephemeralLeaseTime:
 		return false
-	case rec.Ephemeral:
+	case rec.Ephemeral || l.Instance:
 		return time.Since(rec.Since) > ephemeralLeaseTime
 	}
 	return time.Since(rec.Since) > leaseTime
 }
 
-// prune removes the oldest records that have ended, beyond their limits. Of a live invitation it keeps the
+// isGivenUp reports whether a guest may not use the lease of an instance any more, or is connected here without using it.
+func (u *upkeep) isGivenUp(o *model.Outline, l *lease, rec *guest) bool {
+	g := u.g
+	if g.replacement(l.ID) != nil {
+		return false
+	}
+	if inv := g.registry.invitation(rec.InvitationID); inv != nil {
+		if s, err := inv.servable(o, l.Service); err != nil || s.ID != l.ServiceID {
+			return time.Since(l.Created) > currentFor // or else the outline may be older than the lease
+		}
+	}
+	s := g.session(rec.ID)
+	return s != nil && !s.closed.Load() && !s.hasMoved() && time.Since(*s.instancesChanged.Load()) > returnTime
+}
+
+// surplus returns the oldest records that have ended, beyond their limits. Of a live invitation it keeps the
 // last guest, whose number counts its uses, and all if it limits them.
-func (u *upkeep) prune(ctx context.Context, invitations []*invitation, past []*guest) {
+func (u *upkeep) surplus(invitations []*invitation, past []*guest) (doomed []model.Record) {
 	g, now := u.g, time.Now()
-	var doomed []model.Record
 	invitations = slices.DeleteFunc(invitations, func(inv *invitation) bool { return inv.live(now) })
 	for _, inv := range invitations[:max(0, len(invitations)-maxEndedInvitations)] {
 		doomed = append(doomed, inv.record)
@@ -226,10 +291,5 @@ func (u *upkeep) prune(ctx context.Context, invitations []*invitation, past []*g
 			excess--
 		}
 	}
-	for _, rec := range doomed {
-		if err := g.cfg.Swarm.RemoveRecord(ctx, rec.ID); err != nil {
-			g.log.Debug("an old record is not removed yet", "record", rec.Name, "error", err)
-			return
-		}
-	}
+	return doomed
 }

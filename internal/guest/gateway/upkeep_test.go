@@ -96,6 +96,7 @@ func TestPruningKeepsUses(t *testing.T) {
 		wantInvitation(t, m, "open", types.InvitationActive, 2)
 		wantInvitation(t, m, "busy", types.InvitationActive, kept)
 		records := m.Swarm.Records()
+		delete(records, "ovnd/barrier")
 		if len(records) != len(counts)+kept || records["ovnd/guest/open/1"].Data != nil || records["ovnd/guest/busy/4"].Data != nil {
 			t.Errorf("%d records remain, or not the latest", len(records))
 		}

@@ -2,6 +2,7 @@ package gateway
 
 import (
 	"cmp"
+	"context"
 	"maps"
 	"net/netip"
 	"reflect"
@@ -15,11 +16,18 @@ import (
 	"github.com/ovnd/ovnd/internal/guest/wire"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/util/backoff"
 	"github.com/ovnd/ovnd/internal/util/syncs"
 )
 
-// endpointsPerMessage keeps a directory's messages far below their limit.
-const endpointsPerMessage = 100
+const (
+	// endpointsPerMessage keeps a directory's messages far below their limit.
+	endpointsPerMessage = 100
+	// After the sessions were woken, further changes add up for pausePerSession for each session, and at most for
+	// maxWakePause. Otherwise n sidecars that return at once would cause n² messages. It is less than announceTime.
+	pausePerSession = 2 * time.Millisecond
+	maxWakePause    = 500 * time.Millisecond
+)
 
 // A swarmView is all that guests may see, at one moment. It never changes, so that each session can compare
 // it with the one that it has sent.
@@ -28,6 +36,8 @@ type swarmView struct {
 	networks     map[string]*view // those of live invitations, by ID
 	serviceNames map[string]bool  // on any network, in lower case
 	managers     []string
+	self         string   // one of managers
+	spread       []string // see [wire.Overview.Spread]
 }
 
 // A view is one network of a swarmView. It has no nodes, and no endpoints without names: a guest that joins
@@ -35,7 +45,7 @@ type swarmView struct {
 type view struct {
 	network    model.Network
 	info       *wire.Network
-	services   []wire.Service
+	services   directory.Map[string, *wire.Service] // by name
 	endpoints  directory.Map[netip.Addr, *wire.Endpoint]
 	youngUntil time.Time
 }
@@ -45,14 +55,16 @@ type view struct {
 type views struct {
 	g         *Gateway
 	swarmView atomic.Pointer[swarmView]
-	valid     atomic.Bool // the swarmView has the latest outline and invitations
+	valid     atomic.Bool   // the swarmView has the latest outline and invitations
+	news      chan struct{} // has an element if the sessions have not been woken for the swarmView
+	images    sync.Map      // has the []directory.Port of each image's name, until the next sweep
 
 	mu   sync.Mutex
 	seen map[string]*directory.Snapshot // the last of each network that is acquired
 }
 
 func newViews(g *Gateway) *views {
-	v := &views{g: g, seen: make(map[string]*directory.Snapshot)}
+	v := &views{g: g, news: make(chan struct{}, 1), seen: make(map[string]*directory.Snapshot)}
 	v.swarmView.Store(&swarmView{outline: new(model.Outline)})
 	return v
 }
@@ -60,6 +72,29 @@ func newViews(g *Gateway) *views {
 func (v *views) current() *swarmView { return v.swarmView.Load() }
 
 func (v *views) invalidate() { v.valid.Store(false) }
+
+// expire follows what raft does not report: invitations expire, and images arrive.
+func (v *views) expire() {
+	v.images.Clear()
+	v.invalidate()
+	v.refresh()
+}
+
+// outline returns the latest outline. It is empty while no invitation is live.
+func (v *views) outline() *model.Outline {
+	v.refresh()
+	return v.current().outline
+}
+
+// imagePorts is [Config.ImagePorts], which reads the disk, with a cache.
+func (v *views) imagePorts(image string) []directory.Port {
+	ports, ok := v.images.Load(image)
+	if !ok {
+		ports = v.g.cfg.ImagePorts(image)
+		v.images.Store(image, ports)
+	}
+	return ports.([]directory.Port)
+}
 
 // refresh follows the outline and the invitations, if they have changed. A swarm without invitations and
 // replacements pays nothing for it.
@@ -95,6 +130,12 @@ func (v *views) buildLocked(outline *model.Outline, invited map[string]bool) *sw
 		if m.Addr != "" {
 			next.managers = append(next.managers, m.Addr)
 		}
+		if m.ID == v.g.cfg.Swarm.NodeID() {
+			next.self = m.Addr
+		}
+		if m.Addr != "" && !m.Down && !outline.HasOldNodes {
+			next.spread = append(next.spread, m.Addr)
+		}
 	}
 	for _, n := range outline.Networks {
 		if !invited[n.Name] || n.Ingress {
@@ -105,7 +146,7 @@ func (v *views) buildLocked(outline *model.Outline, invited map[string]bool) *sw
 			one = v.joinLocked(n)
 		}
 		if one != nil {
-			next.networks[n.ID] = one.withServices(v.g.servicesOn(outline, n.ID))
+			next.networks[n.ID] = one.withServices(v.servicesOn(outline, n.ID))
 		}
 	}
 	for id := range old.networks {
@@ -136,11 +177,29 @@ func (v *views) joinLocked(n model.Network) *view {
 // publishLocked wakes the sessions if the swarmView is new to them.
 func (v *views) publishLocked(next *swarmView) {
 	old := v.swarmView.Swap(next)
-	if maps.Equal(old.networks, next.networks) && maps.Equal(old.serviceNames, next.serviceNames) && slices.Equal(old.managers, next.managers) {
-		return
+	sameNames := old.outline == next.outline || maps.Equal(old.serviceNames, next.serviceNames)
+	if !sameNames || !maps.Equal(old.networks, next.networks) || !next.hasManagersOf(old) {
+		syncs.Signal(v.news)
 	}
-	for _, s := range v.g.allSessions() {
-		syncs.Signal(s.wake)
+}
+
+func (p *swarmView) hasManagersOf(o *swarmView) bool {
+	return slices.Equal(p.managers, o.managers) && slices.Equal(p.spread, o.spread)
+}
+
+// wakeSessions makes the sessions send what publishLocked has published, until ctx ends.
+func (v *views) wakeSessions(ctx context.Context) {
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-v.news:
+		}
+		sessions := v.g.allSessions()
+		for _, s := range sessions {
+			syncs.Signal(s.wake)
+		}
+		backoff.Sleep(ctx, min(time.Duration(len(sessions))*pausePerSession, maxWakePause))
 	}
 }
 
@@ -207,18 +266,33 @@ func visible(ep *directory.Endpoint) *wire.Endpoint {
 	}
 }
 
-func (v *view) withServices(services []wire.Service) *view {
-	if reflect.DeepEqual(services, v.services) {
+// withServices returns the view with other services; itself if they are the same. Unchanged services keep their
+// pointers, so each session finds the changes without reading the others.
+func (v *view) withServices(services map[string]*wire.Service) *view {
+	edit, changed := v.services.Edit(), false
+	for name := range v.services.All() {
+		if services[name] == nil {
+			edit.Delete(name)
+			changed = true
+		}
+	}
+	for name, s := range services {
+		if !reflect.DeepEqual(s, v.services.At(name)) {
+			edit.Set(name, s)
+			changed = true
+		}
+	}
+	if !changed {
 		return v
 	}
 	next := *v
-	next.services = services
+	next.services = edit.Map()
 	return &next
 }
 
-// servicesOn returns the services of a network. The result is never nil.
-func (g *Gateway) servicesOn(o *model.Outline, networkID string) []wire.Service {
-	list := []wire.Service{}
+// servicesOn returns the services of a network, by name.
+func (v *views) servicesOn(o *model.Outline, networkID string) map[string]*wire.Service {
+	byName := make(map[string]*wire.Service)
 	for i := range o.Services {
 		s := &o.Services[i]
 		on, ok := s.Networks[networkID]
@@ -229,21 +303,21 @@ func (g *Gateway) servicesOn(o *model.Outline, networkID string) []wire.Service 
 		for _, p := range s.Ports[:min(len(s.Ports), directory.MaxLegacyPorts)] { // a view has to fit into one message
 			out.Ingress = append(out.Ingress, wire.IngressPort{Name: p.Name, Protocol: uint8(p.Protocol), Target: p.Target})
 		}
-		for _, p := range g.declaredPorts(s) {
+		for _, p := range declaredPorts(s, v.imagePorts(s.Image)) {
 			if p.Protocol == directory.TCP {
 				out.TCP = append(out.TCP, p.Target)
 			} else {
 				out.UDP = append(out.UDP, p.Target)
 			}
 		}
-		list = append(list, out)
+		byName[s.Name] = &out
 	}
-	return list
+	return byName
 }
 
 // declaredPorts returns the TCP and UDP ports on which a service says that it listens, sorted.
-func (g *Gateway) declaredPorts(s *model.ServiceOutline) (ports []directory.Port) {
-	for _, p := range slices.Concat(s.Ports, s.HostPorts, g.cfg.ImagePorts(s.Image)) {
+func declaredPorts(s *model.ServiceOutline, ofImage []directory.Port) (ports []directory.Port) {
+	for _, p := range slices.Concat(s.Ports, s.HostPorts, ofImage) {
 		if p.Protocol == directory.TCP || p.Protocol == directory.UDP {
 			ports = append(ports, directory.Port{Protocol: p.Protocol, Target: p.Target})
 		}
@@ -292,63 +366,4 @@ func serviceNames(o *model.Outline) map[string]bool {
 		}
 	}
 	return names
-}
-
-// changes returns the messages that bring a guest of an invitation from an older swarmView, or from nil,
-// to this one.
-func (p *swarmView) changes(old *swarmView, inv *invitation) (messages []*wire.Message) {
-	first, names := old == nil, inv.Networks
-	if first {
-		old = new(swarmView)
-	}
-	ids := p.idsOf(names)
-	for _, id := range ids {
-		if p.networks[id] != old.networks[id] {
-			messages = append(messages, p.networks[id].changes(old.networks[id], inv)...)
-		}
-	}
-	if first || !slices.Equal(ids, old.idsOf(names)) || !slices.Equal(p.managers, old.managers) {
-		messages = append(messages, &wire.Message{Overview: &wire.Overview{Managers: inv.managersFor(p.outline), Networks: ids}})
-	}
-	return messages
-}
-
-func (p *swarmView) idsOf(names []string) (ids []string) {
-	for id, v := range p.networks {
-		if slices.Contains(names, v.network.Name) {
-			ids = append(ids, id)
-		}
-	}
-	slices.Sort(ids)
-	return ids
-}
-
-// changes is like [swarmView.changes] for one network.
-func (v *view) changes(old *view, inv *invitation) (messages []*wire.Message) {
-	d := &wire.Directory{ID: v.network.ID}
-	if old == nil {
-		old, d.Network = new(view), v.info
-	}
-	if services := inv.seenServices(v.services); !reflect.DeepEqual(services, inv.seenServices(old.services)) {
-		d.Services = services
-	}
-	seen := func(ep *wire.Endpoint) bool { return ep != nil && inv.sees(ep.ServiceName) }
-	for addr := range v.endpoints.Changes(&old.endpoints, func(a, b *wire.Endpoint) bool { return a == b }) {
-		ep := v.endpoints.At(addr)
-		if !seen(ep) && !seen(old.endpoints.At(addr)) {
-			continue
-		}
-		if len(d.Set)+len(d.Delete) == endpointsPerMessage {
-			d.More = true
-			messages = append(messages, &wire.Message{Directory: d})
-			d = &wire.Directory{ID: d.ID}
-		}
-		if seen(ep) {
-			d.Set = append(d.Set, *ep)
-		} else {
-			d.Delete = append(d.Delete, addr)
-		}
-	}
-	d.Young = max(0, time.Until(v.youngUntil).Milliseconds())
-	return append(messages, &wire.Message{Directory: d})
 }

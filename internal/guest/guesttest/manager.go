@@ -127,6 +127,7 @@ func (m *Manager) runSwitch() {
 
 // Resume starts a stopped manager again, with a new gateway. Each image exposes port 8080/tcp.
 func (m *Manager) Resume() {
+	m.member.hasWritten.Store(false)
 	g := gateway.New(gateway.Config{
 		Swarm: m.member, Networks: m.member, Store: m.member.store, Hostname: m.member.name, Events: m.Events,
 		ImagePorts: func(string) []directory.Port { return []directory.Port{{Target: 8080}} },
@@ -152,6 +153,20 @@ func (m *Manager) Stop() {
 		if len(m.member.acquired) > 0 {
 			s.t.Errorf("manager %s has stopped, and still has the networks %v", m.member.name, m.member.acquired)
 		}
+	})
+}
+
+// CatchUp returns after the write with which a manager that has started checks its copy of raft.
+func (m *Manager) CatchUp() {
+	m.Swarm.t.Helper()
+	eventually.Within(Patience).True(m.Swarm.t, "the manager has written", m.member.hasWritten.Load)
+}
+
+// SetLagging keeps changes of records and leases from the manager, which still has a leader. That is so after a pause.
+func (m *Manager) SetLagging(lagging bool) {
+	m.member.locked(func(s *Swarm) {
+		m.member.lagging = lagging
+		s.changed.Broadcast()
 	})
 }
 

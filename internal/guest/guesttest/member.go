@@ -7,6 +7,7 @@ import (
 	"maps"
 	"net/netip"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	cerrdefs "github.com/containerd/errdefs"
@@ -31,11 +32,13 @@ type member struct {
 	store *directory.Store
 	rules *access.Enforcer
 
+	hasWritten atomic.Bool // since its last start
+
 	// The swarm's mutex guards these.
-	cutOff      bool
-	beforeWrite func()
-	networks    map[string]model.Network // that it has ever acquired
-	acquired    map[string]int
+	cutOff, lagging bool
+	beforeWrite     func()
+	networks        map[string]model.Network // that it has ever acquired
+	acquired        map[string]int
 }
 
 func (m *member) NodeID() string            { return m.name }
@@ -85,7 +88,7 @@ func (m *member) FollowStore(ctx context.Context, report func(model.StoreChange)
 	for ; ctx.Err() == nil; next++ {
 		report(change)
 		m.locked(func(s *Swarm) {
-			for ctx.Err() == nil && (m.cutOff || next == len(s.log)) {
+			for ctx.Err() == nil && (m.cutOff || m.lagging || next == len(s.log)) {
 				s.changed.Wait()
 			}
 			if ctx.Err() == nil {
@@ -107,6 +110,7 @@ func (m *member) write(ctx context.Context, change func(s *Swarm) error) error {
 	if m.cutOff || ctx.Err() != nil {
 		return cerrdefs.ErrUnavailable
 	}
+	m.hasWritten.Store(true)
 	return change(m.swarm)
 }
 

@@ -322,9 +322,9 @@ func TestVectors(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, manager, _, _ := handshake(t, 0x20)
-	invitationID, guestID, _ := Identify(manager.ConnectionState())
+	invitationID, key, _ := Identify(manager.ConnectionState())
 	token := exampleToken()
-	vectors := []string{token.Encode(), hex.EncodeToString(token.Pin[:]), invitationID + serverSuffix, guestID}
+	vectors := []string{token.Encode(), hex.EncodeToString(token.Pin[:]), invitationID + serverSuffix, KeyID(invitationID, key)}
 	for _, aes := range []bool{false, true} {
 		p, err := newPath(new(Link), count(0, 64), 7, aes)
 		if err != nil {

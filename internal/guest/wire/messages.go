@@ -22,6 +22,10 @@ const (
 	MaxOpened = 100
 )
 
+// Revision is in the hello and the welcome of this version. Revision 1 has [Renew], [Serve.Direct], changes of single
+// services, and guests that keep their identity when they move. Versions up to 0.10 omit it.
+const Revision = 1
+
 // A Message is one JSON object on the connection. Besides ID it has at most one field. Receivers
 // ignore fields that they do not know.
 type Message struct {
@@ -43,6 +47,8 @@ type Message struct {
 	Opened []Connection `json:"opened,omitempty"`
 	// AskLeader takes the place of Hello. Leader answers it, and then the connection ends.
 	AskLeader bool `json:"askLeader,omitempty"`
+	// Renew takes the place of Hello. Welcome or Error answers it, and then the connection ends.
+	Renew *Renew `json:"renew,omitempty"`
 
 	// From the manager. An Error without an ID is the last message.
 	Error     *Error     `json:"error,omitempty"`
@@ -70,10 +76,23 @@ type Hello struct {
 	Ephemeral bool   `json:"ephemeral,omitempty"`
 	AES       bool   `json:"aes,omitempty"`   // its CPU has it
 	Rekey     bool   `json:"rekey,omitempty"` // it can replace the keys of datagrams
-	// Moves means that the guest answers [Message.Leaving] by joining another manager, and draining its instances here.
+	Revision  int    `json:"revision,omitempty"`
+	// Moves means that the guest is a sidecar, and answers [Message.Leaving] by moving to another manager. In revision 0
+	// it joins there as a second guest, and drains its instances here.
 	Moves bool `json:"moves,omitempty"`
+	// HasLink means that the guest has a link that works. A manager that is not in touch with the swarm refuses it.
+	HasLink bool `json:"hasLink,omitempty"`
 	// Endpoints are the keys of the endpoints that it still has. Its other addresses are released.
 	Endpoints []string `json:"endpoints,omitempty"`
+}
+
+// Renew gives a guest the invitation of this connection, in place of the one that the same key has now. The guest's
+// link then gets another [Welcome]. [CodeNotFound] means that the guest has to join as a new one.
+type Renew struct {
+	Secret []byte `json:"secret"`
+	Former string `json:"former"` // ID of the present invitation
+	// Services are those that the guest serves. The manager refuses an invitation that does not allow one of them.
+	Services []string `json:"services,omitempty"`
 }
 
 // A manager gives these reasons when a guest's access has lapsed, and no user has removed the guest. Guests compare the
@@ -94,9 +113,10 @@ type Welcome struct {
 	// Allow are the SERVICE:PORT to which the invitation is limited; empty: it has none.
 	Allow []string `json:"allow,omitempty"`
 	// Index is in the header of the link's datagrams. 0: the manager has no UDP socket.
-	Index uint32 `json:"index,omitempty"`
-	AES   bool   `json:"aes,omitempty"`   // or else ChaCha20-Poly1305
-	Rekey bool   `json:"rekey,omitempty"` // the manager will replace the keys of datagrams
+	Index    uint32 `json:"index,omitempty"`
+	AES      bool   `json:"aes,omitempty"`   // or else ChaCha20-Poly1305
+	Rekey    bool   `json:"rekey,omitempty"` // the manager will replace the keys of datagrams
+	Revision int    `json:"revision,omitempty"`
 }
 
 // Attach makes an endpoint a port of the manager's switch, or changes its names.
@@ -147,10 +167,12 @@ type Replace struct {
 }
 
 // Serve makes an endpoint one instance of a sidecar service. The same request with another state changes the
-// state. Without an endpoint it only asks whether that would work.
+// state. Without an endpoint and Direct it only asks whether that would work.
 type Serve struct {
 	Replace
 	State State `json:"state,omitempty"`
+	// Direct asks for the packets of [Target.Addrs], instead of proxied connections to an endpoint.
+	Direct bool `json:"direct,omitempty"`
 }
 
 // A State says whether an instance gets new connections. Only a ready one does.
@@ -179,6 +201,14 @@ type Target struct {
 	Partial bool `json:"partial,omitempty"`
 	// Ports are those of a sidecar service, the main one first.
 	Ports []ServicePort `json:"ports,omitempty"`
+	// Addrs answer [Serve.Direct].
+	Addrs []InstanceAddr `json:"addrs,omitempty"`
+}
+
+// An InstanceAddr is the address of an instance on one of its service's networks.
+type InstanceAddr struct {
+	Addr netip.Prefix `json:"addr"`
+	MTU  int          `json:"mtu"`
 }
 
 // A ServicePort is a port on which a service's application listens.
@@ -203,11 +233,17 @@ type Lost struct {
 // Leader reports whether the manager has a leader of raft. A guest assumes one until it is told otherwise.
 type Leader struct {
 	Known bool `json:"known"`
+	// Manager is [Overview.Self], in the answer to AskLeader.
+	Manager string `json:"manager,omitempty"`
 }
 
 // Overview has what a guest knows of the swarm besides directories.
 type Overview struct {
 	Managers []string `json:"managers"` // HOST:PORT
+	// Self is the sender's own entry of Managers.
+	Self string `json:"self,omitempty"`
+	// Spread are the managers over which sidecars spread. It is empty if a move could cut connections.
+	Spread []string `json:"spread,omitempty"`
 	// Networks are the IDs of the invitation's networks that exist.
 	Networks []string `json:"networks"`
 }
@@ -223,6 +259,9 @@ type Directory struct {
 	Delete []netip.Addr `json:"delete,omitempty"`
 	// Services replace the earlier ones, if the field is there.
 	Services []Service `json:"services,omitzero"`
+	// SetServices and DeleteServices change single services, by name.
+	SetServices    []Service `json:"setServices,omitempty"`
+	DeleteServices []string  `json:"deleteServices,omitempty"`
 	// More means that the next message has more changes of the same version.
 	More bool `json:"more,omitempty"`
 }
@@ -280,6 +319,7 @@ const (
 	CodeEnded       = "ended"      // the guest's access has ended for good
 	CodeSuperseded  = "superseded" // another connection has the guest's key
 	CodeDenied      = "denied"
+	CodeFull        = "full" // try again when addresses or places are free
 	CodeNotFound    = "not-found"
 	CodeConflict    = "conflict"
 	CodeInvalid     = "invalid"
@@ -304,6 +344,8 @@ func (e *Error) Unwrap() []error {
 		return []error{ErrEnded, cerrdefs.ErrPermissionDenied}
 	case CodeDenied:
 		return []error{cerrdefs.ErrPermissionDenied}
+	case CodeFull: // releases have reported it as denied
+		return []error{cerrdefs.ErrPermissionDenied, cerrdefs.ErrResourceExhausted}
 	case CodeNotFound:
 		return []error{cerrdefs.ErrNotFound}
 	case CodeConflict, CodeSuperseded:

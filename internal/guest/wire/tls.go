@@ -79,13 +79,17 @@ func ServerTLS(keyOf func(invitationID string) *tls.Certificate) *tls.Config {
 	}
 }
 
-// Identify returns the IDs of the invitation and the guest of a manager's connection. A guest's ID is
-// a digest of its key, so nobody else can have it.
-func Identify(state tls.ConnectionState) (invitationID, guestID string, ok bool) {
-	key, ok := peerKey(state)
-	invitationID = strings.TrimSuffix(state.ServerName, serverSuffix)
+// Identify returns the ID of the invitation and the guest's key of a manager's connection.
+func Identify(state tls.ConnectionState) (invitationID string, key ed25519.PublicKey, ok bool) {
+	key, ok = peerKey(state)
+	return strings.TrimSuffix(state.ServerName, serverSuffix), key, ok
+}
+
+// KeyID names a guest's key under one invitation. It is a digest, so nobody else can have it. A guest's ID is the
+// KeyID under its first invitation.
+func KeyID(invitationID string, key ed25519.PublicKey) string {
 	sum := sha256.Sum256(append([]byte(invitationID), key...))
-	return invitationID, lowerBase32.EncodeToString(sum[:])[:guestIDLen], ok
+	return lowerBase32.EncodeToString(sum[:])[:guestIDLen]
 }
 
 func peerKey(state tls.ConnectionState) (ed25519.PublicKey, bool) {
