@@ -372,6 +372,12 @@ func (e *Engine) Verified(nodeID string) (Statement, bool) {
 	return Statement{}, false
 }
 
+// IsManager reports whether the node showed a manager's certificate in its last handshake.
+func (e *Engine) IsManager(nodeID string) bool {
+	s, _ := e.Verified(nodeID)
+	return s.manager
+}
+
 // Peer returns the handle for a node and policy. It stays the same, unless the table of
 // members overflowed and this node never authenticated.
 func (e *Engine) Peer(nodeID string, policy Policy) *Peer {

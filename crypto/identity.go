@@ -79,6 +79,8 @@ type Statement struct {
 	Static    [32]byte // X25519 public key of the handshakes
 	Record    [32]byte // Ed25519 public key of the endpoint records
 	Signature []byte   // by the key of the node's swarm certificate
+
+	manager bool // that certificate is a manager's; set only by a handshake
 }
 
 // signed returns the bytes that the signature covers.

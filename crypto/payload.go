@@ -77,7 +77,7 @@ func (p payload) sender(id *Identity, static [32]byte, now time.Time) (Statement
 	}
 	s := p.statement
 	s.Static = static
-	s.NodeID = certs[0].Subject.CommonName
+	s.NodeID, s.manager = certs[0].Subject.CommonName, IsManager(certs[0])
 	s.Signature = slices.Clone(s.Signature) // aliases the message
 	return s, VerifyIdentity(s, p.chain, id.cred.ClusterID, id.cred.Roots, now)
 }

@@ -57,6 +57,18 @@ func (n *network) elect(o *owners) (chosen map[netip.Addr]claim, conflicts int) 
 	return chosen, conflicts
 }
 
+// moves counts the conflicts that are only a guest's endpoint at two managers.
+func (n *network) moves() (count int) {
+	for id, r := range n.remote {
+		if p := n.locationInForce(r); p != nil {
+			if ep := n.builder.Get(p.addr); ep != nil && ep.ID != id && directory.StableID(ep.ID) == directory.StableID(id) {
+				count++
+			}
+		}
+	}
+	return count
+}
+
 // own sets the fields of a claim that only encrypted networks have.
 func (n *network) own(o *owners, c *claim, p *locationRecord) {
 	c.ep.Owner = p.claim.Owner
@@ -64,7 +76,11 @@ func (n *network) own(o *owners, c *claim, p *locationRecord) {
 		c.ep.NodeID = i.Name
 	}
 	c.rank = o.of(c.ep.Owner).rank()
-	c.holder = n.holders[p.addr] == holder{c.ep.ID, c.ep.Owner}
+	// A guest's endpoint holds its address at every manager, so the latest one gets it, by its ID. Otherwise a manager that
+	// was killed would keep its guests from the network until its sessions time out.
+	was := n.holders[p.addr]
+	isSameEndpoint := o.of(c.ep.Owner).manager && directory.StableID(was.id) == directory.StableID(c.ep.ID)
+	c.holder = was == holder{c.ep.ID, c.ep.Owner} || isSameEndpoint
 	c.protected = c.holder && n.protected(o, p)
 }
 

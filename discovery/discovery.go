@@ -362,7 +362,7 @@ func (d *Discovery) Status() Status {
 func (d *Discovery) publishLocked(n *network) {
 	d.version++
 	snap, conflicts := n.snapshot(d.version)
-	if conflicts > 0 && conflicts != d.conflicts[n.cfg.ID] {
+	if conflicts > 0 && conflicts != d.conflicts[n.cfg.ID] && conflicts > n.moves() {
 		d.conflictLog.Do(func() {
 			d.cfg.Log.Warn("several endpoints claim the same address: using one of them", "network", n.cfg.Name, "addresses", conflicts)
 		})

@@ -45,7 +45,8 @@
 // nothing, and the owner announces it again. Only an owner that has not completed a
 // handshake within 15 s loses to one that has. A new node, which hears of several
 // claims at once, takes that of the owner that has completed a handshake, and else
-// the one that comes first in the order below.
+// the one that comes first in the order below. The one exception is the address of a
+// guest: it moves to the latest proven manager that announces the same endpoint.
 //
 // An owner that withdraws an endpoint signs its release, then deletes the entry.
 // NetworkDB keeps the value of a deleted entry for half an hour and passes it on.

@@ -50,11 +50,12 @@ type trust struct {
 	sign     func(crypto.EndpointClaim) []byte // nil: this node has no identity yet
 	sequence uint64                            // of the last claim signed
 
-	// alive and verified are called with another node's ID in the swarm. They are nil
+	// alive, isManager and verified are called with another node's ID in the swarm. They are nil
 	// while there are no handshakes.
-	alive    func(nodeID string) bool
-	verified func(nodeID string) (static, record [32]byte, ok bool)
-	removed  func(nodeID string) bool // nil: no node was removed
+	alive     func(nodeID string) bool
+	isManager func(nodeID string) bool
+	verified  func(nodeID string) (static, record [32]byte, ok bool)
+	removed   func(nodeID string) bool // nil: no node was removed
 
 	now func() time.Time
 }
@@ -197,10 +198,11 @@ func (n *network) addIdentity(i *identity) {
 
 // An owner describes a node that signs endpoint records.
 type owner struct {
-	key    [32]byte // its record key
-	known  bool     // there is one
-	proven bool     // by a handshake
-	alive  bool     // on the network in gossip, or in session with this node
+	key     [32]byte // its record key
+	known   bool     // there is one
+	proven  bool     // by a handshake
+	manager bool     // in that handshake
+	alive   bool     // on the network in gossip, or in session with this node
 }
 
 // rank orders owners by the priority of their claims.
@@ -332,6 +334,7 @@ func (o *owners) of(nodeID string) owner {
 	if t != nil && t.verified != nil {
 		if _, record, ok := t.verified(nodeID); ok {
 			w.key, w.known, w.proven = record, true, true
+			w.manager = t.isManager != nil && t.isManager(nodeID)
 		}
 	}
 	inGossip := i != nil && i.Record == w.key && o.members[i.Name]
@@ -441,4 +444,12 @@ func (d *Discovery) SetVerified(verified func(nodeID string) (static, record [32
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.trust.verified = verified
+}
+
+// SetIsManager sets the function that reports whether another node has proven in a handshake that it is a manager. Only
+// such a node can take over the address of a guest. isManager is called like the function of SetVerified.
+func (d *Discovery) SetIsManager(isManager func(nodeID string) bool) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.trust.isManager = isManager
 }

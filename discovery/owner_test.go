@@ -197,6 +197,28 @@ func TestClaimAddress(t *testing.T) {
 	v.wantOwner("the owner back", mallory, "a")
 }
 
+func TestOnlyAManagerTakesOverAGuest(t *testing.T) {
+	first, mallory, second := trio(t)
+	v := newView(t)
+	v.self.trust.isManager = func(id string) bool { return id != mallory.node }
+	v.join(first, mallory, second)
+	v.handshake(first, mallory, second)
+	announce := func(by *member, stable, previous string) string {
+		v.now = v.now.Add(-time.Minute) // each clock is behind the last one
+		id := directory.MovingID(stable, previous, v.now)
+		v.announce(id, by.claim(id, ownedIP))
+		return id
+	}
+	before := announce(first, "lease", "")
+	v.wantOwner("at first", first, before)
+	announce(mallory, "lease", directory.MovingID("lease", "", v.now.Add(time.Hour)))
+	announce(second, "another", before)
+	v.wantOwner("claimed by a worker, and for another guest", first, before)
+	after := announce(second, "lease", before)
+	v.wantOwner("after the move", second, after)
+	v.wantOwner("and later", second, after)
+}
+
 // The owner releases its endpoint with an update, or in the value of the deleted
 // entry. The next claim of the address is valid at once.
 func TestRelease(t *testing.T) {

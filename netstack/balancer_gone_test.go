@@ -67,3 +67,30 @@ func TestLostBackend(t *testing.T) {
 		})
 	}
 }
+
+func TestConnectionFollowsAnEndpointThatMoves(t *testing.T) {
+	l := newLAN(t)
+	backend, client := l.addBackend("10.10.0.11"), l.addHost("10.10.0.20")
+	serveTCP(t, backend, 80, func(c net.Conn) { _, _ = io.Copy(c, c) })
+	announce := func(lease string, at int64) {
+		ep := *l.eps[backend.addr]
+		ep.ID = directory.MovingID(lease, "", time.Unix(at, 0))
+		l.eps[ep.Addr] = &ep
+		l.publish()
+		l.b.resetGone(time.Now())
+		l.b.resetGone(time.Now().Add(time.Hour))
+	}
+	announce("lease", 1)
+	c, err := dialVIP(t, client, 80)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	request(t, c, "before")
+	announce("lease", 2)
+	if got := request(t, c, "after"); got != "after" {
+		t.Errorf("after a move the connection got %q", got)
+	}
+	announce("successor", 3)
+	eventually.Within(testTimeout).True(t, "another endpoint at the address ends it", func() bool { return l.b.Stats().Active == 0 })
+}

@@ -84,6 +84,7 @@ func (s *sealing) connect(sw *dataplane.Switch, disc *discovery.Discovery, crede
 	s.sw, s.disc = sw, disc
 	disc.SetLiveness(s.roster.Alive)
 	disc.SetVerified(s.roster.Verified)
+	disc.SetIsManager(s.engine.IsManager)
 	s.restore()
 	cred, err := credentials()
 	if err != nil {

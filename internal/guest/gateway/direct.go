@@ -3,7 +3,6 @@ package gateway
 import (
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 	"time"
 
@@ -89,7 +88,7 @@ type directPort struct {
 
 func newDirectPort(r *Replacement, p *proxy) directPort {
 	s := r.guest
-	p.record.ID = directory.MovingID(fmt.Sprint(r.lease.ID, "-", p.network.VNI), time.Now())
+	p.record.ID = r.g.endpointID(r.lease, p.network)
 	p.direct = &endpoint{guestID: s.guestID, leaseID: r.lease.ID, addr: p.addr, network: p.network, record: p.record, conns: s.conns, serves: r.direct}
 	d := directPort{s, p}
 	if len(r.direct.udp) > 0 {

@@ -205,7 +205,7 @@ func (s *session) lease(req *wire.Attach, view *view) (model.Lease, error) {
 func (s *session) openEndpoint(req *wire.Attach, l model.Lease, view *view) (ep *endpoint, err error) {
 	key, addr := req.Endpoint, l.Addrs[view.network.ID]
 	ep = &endpoint{guestID: s.guestID, conns: s.conns, key: key, standsFor: new(atomic.Pointer[string]), leaseID: l.ID, addr: addr, network: view.network, record: directory.Endpoint{
-		ID: directory.MovingID(l.ID, time.Now()), Name: hostLabel(s.name) + "." + key + directory.GuestSuffix, Addr: addr.Addr(), MAC: encap.EndpointMAC(addr.Addr()),
+		ID: s.g.endpointID(l, view.network), Name: hostLabel(s.name) + "." + key + directory.GuestSuffix, Addr: addr.Addr(), MAC: encap.EndpointMAC(addr.Addr()),
 	}}
 	s.guard(ep)
 	ep.meter = s.g.cfg.Networks.Meter(view.network.ID, addr.Addr(), s.ownerOf(ep))
@@ -222,6 +222,23 @@ func (s *session) openEndpoint(req *wire.Attach, l model.Lease, view *view) (ep 
 	s.endpoints[key] = ep
 	s.indexPorts()
 	return ep, nil
+}
+
+// endpointID returns a new ID for a lease's endpoint on a network. It takes the address over from any other manager.
+func (g *Gateway) endpointID(l model.Lease, n model.Network) string {
+	previous := ""
+	if ep := g.announcedAt(n.ID, l.Addrs[n.ID].Addr()); ep != nil {
+		previous = ep.ID
+	}
+	return directory.MovingID(fmt.Sprint(l.ID, "-", n.VNI), previous, time.Now())
+}
+
+// announcedAt returns the endpoint that gossip has at an address, or nil.
+func (g *Gateway) announcedAt(networkID string, addr netip.Addr) *directory.Endpoint {
+	if snap := g.cfg.Store.Load(networkID); snap != nil {
+		return snap.Endpoints.At(addr)
+	}
+	return nil
 }
 
 // ownerOf returns how the flow log names an endpoint.

@@ -166,11 +166,7 @@ func (g *Gateway) isServed(l *lease) bool {
 // instanceState reads an instance's state from gossip. Every manager is on the networks of live invitations.
 func (g *Gateway) instanceState(l *lease) string {
 	for networkID, addr := range l.Addrs {
-		snap := g.cfg.Store.Load(networkID)
-		if snap == nil {
-			continue
-		}
-		switch ep := snap.Endpoints.At(addr.Addr()); {
+		switch ep := g.announcedAt(networkID, addr.Addr()); {
 		case ep == nil || ep.Pending:
 		case ep.Disabled:
 			return types.InstanceDraining

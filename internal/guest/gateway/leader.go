@@ -72,7 +72,7 @@ func (g *Gateway) isInTouch(guestID string) bool {
 func (g *Gateway) addrsInGossip(guestID string) (announced, missing int) {
 	for _, l := range g.leasesOfGuest(guestID) {
 		for networkID, addr := range l.Addrs {
-			if snap := g.cfg.Store.Load(networkID); snap != nil && snap.Endpoints.At(addr.Addr()) != nil {
+			if g.announcedAt(networkID, addr.Addr()) != nil {
 				announced++
 			} else {
 				missing++

@@ -46,8 +46,12 @@ func (g *Gateway) Leave(ctx context.Context) {
 	waits := func() bool {
 		return slices.ContainsFunc(g.allSessions(), (*session).roams) || slices.ContainsFunc(g.allReplacements(), (*Replacement).hasToMove)
 	}
+	if !waits() {
+		return
+	}
 	for waits() && backoff.Sleep(ctx, leaveInterval) { //nolint:revive // it only waits
 	}
+	backoff.Sleep(ctx, announceTime) // older nodes give an address to the next manager only when they have its withdrawal
 }
 
 // roams reports whether the guest changes managers by itself, and keeps its identity.

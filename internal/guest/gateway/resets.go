@@ -203,7 +203,7 @@ func (p *parking) sweep(ctx context.Context, all map[place]parked) {
 func (p *parking) reset(ep endpoint) {
 	g := p.g
 	defer g.cfg.Networks.Release(ep.network.ID)
-	if snap := g.cfg.Store.Load(ep.network.ID); snap != nil && snap.Endpoints.At(ep.addr.Addr()) != nil {
+	if g.announcedAt(ep.network.ID, ep.addr.Addr()) != nil {
 		return // the guest is at another manager, or somebody else has the address now
 	}
 	ep.record = directory.Endpoint{ID: randomid.New(), Name: ep.record.Name, Addr: ep.record.Addr, MAC: ep.record.MAC}

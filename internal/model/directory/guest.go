@@ -3,6 +3,7 @@ package directory
 import (
 	"fmt"
 	"math"
+	"strconv"
 	"strings"
 	"time"
 )
@@ -19,9 +20,14 @@ func (ep *Endpoint) IsGuest() bool {
 
 // MovingID returns a new ID for an endpoint that moves between nodes with its connections, as a guest's does between
 // managers. Each node needs an ID of its own, because the ID is the key of its gossip records. Later IDs are smaller,
-// so on a plain network the latest node gets the address, even while gossip still has the records of a dead one.
-func MovingID(stable string, now time.Time) string {
-	return fmt.Sprintf("%s@%016x", stable, math.MaxInt64-now.UnixNano())
+// so the latest node gets the address, even while gossip still has the records of a dead one. previous is the ID that has
+// the address now, or "": its node's clock may be ahead.
+func MovingID(stable, previous string, now time.Time) string {
+	order := uint64(math.MaxInt64 - max(now.UnixNano(), 0))
+	if last, err := strconv.ParseUint(strings.TrimPrefix(previous, stable+"@"), 16, 64); err == nil {
+		order = min(order, last-1)
+	}
+	return fmt.Sprintf("%s@%016x", stable, order)
 }
 
 // StableID returns the part of an endpoint's ID that stays when the endpoint moves. Load balancers know a backend by it.
