@@ -24,6 +24,7 @@ const minSilence = 900 * time.Millisecond
 type backend struct {
 	id       string // the [directory.StableID] of the endpoint
 	addr     netip.Addr
+	isGuest  bool
 	endpoint *directory.Endpoint // of the latest snapshot; guarded by backendSet.mu
 	serving  atomic.Bool         // accepts connections or drains
 	// replaced is set while it drains and another backend is ready. affinity is set with ovnd.balance=client.
@@ -39,7 +40,7 @@ type backend struct {
 }
 
 func newBackend(ep *directory.Endpoint) *backend {
-	b := &backend{id: directory.StableID(ep.ID), addr: ep.Addr, endpoint: ep}
+	b := &backend{id: directory.StableID(ep.ID), addr: ep.Addr, isGuest: ep.IsGuest(), endpoint: ep}
 	b.serving.Store(true)
 	return b
 }
@@ -48,6 +49,11 @@ func newBackend(ep *directory.Endpoint) *backend {
 func (b *backend) isIn(snap *directory.Snapshot) bool {
 	ep := snap.Endpoints.At(b.addr)
 	return ep != nil && directory.StableID(ep.ID) == b.id
+}
+
+// sharesManager reports whether b is a guest of the same manager as another one. backendSet.mu is held.
+func (b *backend) sharesManager(guest *backend) bool {
+	return b.isGuest && b.endpoint.VTEP == guest.endpoint.VTEP
 }
 
 // releases reports whether a UDP flow has to move to another backend.

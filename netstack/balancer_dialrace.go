@@ -36,6 +36,9 @@ var errSilent = fmt.Errorf("no answer: %w", syscall.ETIMEDOUT)
 //
 // When no backend is left, the race goes on waiting for the silent ones. A busy node answers
 // late, and a reset would tell the client that nothing listens.
+//
+// The guests of one manager do not race each other. If one is silent, the manager is probably paused or busy, and would
+// later pass all SYNs on. Each would become a connection to an application.
 type race struct {
 	b         *Balancer
 	selection *selection
@@ -155,9 +158,16 @@ func (r *race) pick(now time.Time) *try {
 		r.picked = nil
 		return t
 	}
+	r.selection.awaited = nil
+	var until time.Time
+	for _, t := range slices.Backward(r.tries) {
+		if t.backend.isGuest && now.Before(t.deadline) {
+			r.selection.awaited, until = append(r.selection.awaited, t.backend), t.deadline
+		}
+	}
 	bk, addr, ok := r.selection.next()
 	if !ok {
-		r.done = true
+		r.done, r.due = until.IsZero(), until
 		return nil
 	}
 	return &try{backend: bk, to: addr, client: r.client, begun: now, deadline: now.Add(r.b.cfg.DialTimeout)}

@@ -1,12 +1,15 @@
 package netstack
 
 import (
+	"fmt"
+	"net/netip"
 	"sync/atomic"
 	"testing"
 	"time"
 
 	"gvisor.dev/gvisor/pkg/tcpip/stack"
 
+	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/stacklink"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/internal/testutil/tier"
@@ -125,4 +128,28 @@ func runningTime(t *testing.T) func() time.Duration {
 		}
 	}()
 	return func() time.Duration { return time.Duration(ticks.Load()) * step }
+}
+
+// A paused manager would pass each SYN to an application when it goes on.
+func TestGuestsOfOneManagerDoNotRace(t *testing.T) {
+	l := newLAN(t, func(c *BalancerConfig) { c.DialTimeout = time.Hour })
+	var serviceID string
+	for i := range 6 {
+		h := l.addBackend(fmt.Sprint("10.10.0.", 11+i))
+		ep := l.eps[h.addr]
+		ep.Name, ep.VTEP, serviceID = "web.pod"+directory.GuestSuffix, netip.AddrFrom4([4]byte{192, 0, 2, byte(i / 4)}), ep.ServiceID
+		l.cut(h.addr)
+	}
+	l.publish()
+	r, began := l.b.newRace(l.b.backends.byID(serviceID).selectFor(directory.TCP, 80, netip.Addr{})), time.Now()
+	defer func() { l.b.background.add(r.tries) }()
+	for minute := range time.Duration(60) {
+		r.ask(t.Context(), began.Add(minute*time.Minute))
+	}
+	if len(r.tries) != 2 {
+		t.Errorf("%d guests of two managers were dialed within the timeout", len(r.tries))
+	}
+	if r.ask(t.Context(), began.Add(time.Hour)); len(r.tries) != 3 {
+		t.Errorf("%d were dialed after it, want 3", len(r.tries))
+	}
 }

@@ -96,6 +96,9 @@ func (d *directBackend) Serving() bool { return d.serving.Load() }
 // Releases tells the data plane whether a UDP flow has to move to another backend.
 func (d *directBackend) Releases(flow *udpflow.Exchange) bool { return d.releases(flow) }
 
+// IsGuest tells the data plane whether the backend is reached through a manager.
+func (d *directBackend) IsGuest() bool { return d.isGuest }
+
 // Opened implements [vip.Backend].
 func (d *directBackend) Opened() {
 	c := &d.b.counters

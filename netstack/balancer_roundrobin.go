@@ -67,6 +67,8 @@ type selection struct {
 	published directory.Port // if key.published
 	first     *backend       // has had its turn, see Balancer.BackendOf and savedFlows; may be nil
 	tried     []*backend
+	// awaited are the guests among those whose answer may still come. The other guests of their managers have to wait.
+	awaited []*backend
 }
 
 // next returns the next backend and the address to connect to. It skips backends that
@@ -115,7 +117,7 @@ func (a *selection) nextFor(client netip.Addr) (b *backend, addr netip.AddrPort,
 // state says whether b may get the connection.
 func (a *selection) state(b *backend, now time.Time) balance.State {
 	switch _, serves := a.port(b); {
-	case !serves || slices.Contains(a.tried, b):
+	case !serves || slices.Contains(a.tried, b) || slices.ContainsFunc(a.awaited, b.sharesManager):
 		return balance.Excluded
 	case b.unresponsive.Load() > now.UnixNano():
 		return balance.Unresponsive

@@ -161,8 +161,11 @@ func (t *Table) retriesUnderFault(f *flow) bool {
 
 // answerTimeout returns how long f's backend may take to answer a SYN.
 func (t *Table) answerTimeout(f *flow) time.Duration {
+	guest, ok := f.backend.(interface{ IsGuest() bool })
 	switch awaits := t.tables.awaitsSession; {
 	case awaits != nil && awaits(t.owner, f.backend.Addr()):
+		return sessionWait
+	case f.silent > 0 && ok && guest.IsGuest(): // its manager may be paused, and would pass each SYN to an application later
 		return sessionWait
 	case f.silent > 0:
 		return max(retryWait>>(f.silent-1), minRetryWait)

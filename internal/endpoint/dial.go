@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strconv"
 	"syscall"
+	"time"
 
 	"github.com/ovnd/ovnd/internal/endpoint/userstack"
 	"github.com/ovnd/ovnd/internal/netutil/eyeballs"
@@ -71,7 +72,7 @@ func (e *Endpoint) dialTarget(ctx context.Context, network string, t Target, por
 
 // dialInside connects from a host to the first of some addresses that answers, and names the rule that refuses it.
 func dialInside(ctx context.Context, h Host, network string, addrs []netip.Addr, port uint16) (net.Conn, error) {
-	c, _, err := dialFirst(ctx, h.DialContext, network, addrs, port)
+	c, _, err := dialFirst(ctx, eyeballs.HeadStart, h.DialContext, network, addrs, port)
 	mayBeDenied := err == nil && network == "udp"
 	if mayBeDenied || neterr.Is(err, syscall.ECONNREFUSED) { // UDP would fail at its first read
 		if denied := Denial(ctx, h, network, netip.AddrPortFrom(addrs[0], port)); denied != nil {
@@ -146,7 +147,7 @@ type dialFunc func(ctx context.Context, network string, to netip.AddrPort) (net.
 
 // dialFirst dials the addresses in order, each after the one before has failed or has had a head
 // start, and returns the first connection with the index of its address.
-func dialFirst(ctx context.Context, dial dialFunc, network string, addrs []netip.Addr, port uint16) (c net.Conn, index int, err error) {
+func dialFirst(ctx context.Context, headStart time.Duration, dial dialFunc, network string, addrs []netip.Addr, port uint16) (c net.Conn, index int, err error) {
 	if len(addrs) == 1 {
 		c, err = dial(ctx, network, netip.AddrPortFrom(addrs[0], port))
 		return c, 0, err
@@ -162,7 +163,7 @@ func dialFirst(ctx context.Context, dial dialFunc, network string, addrs []netip
 			return try{c, i}, err
 		}
 	}
-	first, err := eyeballs.First(ctx, ways...)
+	first, err := eyeballs.FirstAfter(ctx, headStart, ways...)
 	return first.Conn, first.index, err
 }
 

@@ -14,6 +14,7 @@ import (
 	"github.com/ovnd/ovnd/internal/model/balance"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/netutil/datagram"
+	"github.com/ovnd/ovnd/internal/netutil/eyeballs"
 	"github.com/ovnd/ovnd/internal/netutil/neterr"
 	"github.com/ovnd/ovnd/internal/netutil/udpflow"
 	"github.com/ovnd/ovnd/internal/util/backoff"
@@ -22,6 +23,9 @@ import (
 const (
 	// maxTries is the number of backends to dial for one connection.
 	maxTries = 8
+	// guestHeadStart is how long a sidecar has before the next one is dialed. Its manager may be paused, and would pass
+	// each SYN to an application later.
+	guestHeadStart = 1500 * time.Millisecond
 	// maxVIPFlows limits the ports of VIPs for which one PacketConn remembers the backend.
 	maxVIPFlows = 1024
 )
@@ -42,7 +46,11 @@ func (h *host) DialContext(ctx context.Context, network string, to netip.AddrPor
 		return h.dialVIPDatagrams(ctx, t, backends)
 	}
 	order := s.balancer.order(t, backends, maxTries, time.Now())
-	c, index, err := dialFirst(ctx, h.stack.DialContext, network, order, to.Port())
+	headStart := eyeballs.HeadStart
+	if backends[0].IsGuest() {
+		headStart = guestHeadStart
+	}
+	c, index, err := dialFirst(ctx, headStart, h.stack.DialContext, network, order, to.Port())
 	if err == nil {
 		s.balancer.connected(t, order, index, time.Now())
 	}

@@ -27,6 +27,11 @@ type result[C io.Closer] struct {
 // starts when the previous one has failed or has run for HeadStart. If all fail, the error joins
 // theirs in the order of the ways.
 func First[C io.Closer](ctx context.Context, ways ...Way[C]) (C, error) {
+	return FirstAfter(ctx, HeadStart, ways...)
+}
+
+// FirstAfter is like First with another head start.
+func FirstAfter[C io.Closer](ctx context.Context, headStart time.Duration, ways ...Way[C]) (C, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	results := make(chan result[C], len(ways))
@@ -39,7 +44,7 @@ func First[C io.Closer](ctx context.Context, ways ...Way[C]) (C, error) {
 				results <- result[C]{i, conn, err}
 			}(started, ways[started])
 			started++
-			next = time.After(HeadStart)
+			next = time.After(headStart)
 		}
 		select {
 		case <-next:
