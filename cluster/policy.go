@@ -14,6 +14,7 @@ import (
 	"github.com/moby/swarmkit/v2/manager/state/store"
 
 	"github.com/ovnd/ovnd/cluster/spec"
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/policy"
 	"github.com/ovnd/ovnd/internal/util/backoff"
 )
@@ -102,11 +103,11 @@ type policyReader struct {
 
 	protected map[string][]string // the networks of each service that has rules, by its ID
 	networks  map[string]bool     // all of those
-	leases    map[string]*policy.Owner
+	guests    guestOwners
 
 	// Objects that events have named since the last read.
 	services, tasks, nodes []string
-	guests                 bool
+	guestEvents            []any // of records and leases
 }
 
 func (r *policyReader) take() policy.State {
@@ -118,11 +119,11 @@ func (r *policyReader) take() policy.State {
 func (r *policyReader) note(ev any) {
 	switch ev := ev.(type) {
 	case swarmapi.EventCreateService:
-		r.noteService(ev.Service)
+		r.noteService(ev, ev.Service)
 	case swarmapi.EventUpdateService:
-		r.noteService(ev.Service)
+		r.noteService(ev, ev.Service)
 	case swarmapi.EventDeleteService:
-		r.noteService(ev.Service)
+		r.noteService(ev, ev.Service)
 	case swarmapi.EventCreateTask:
 		r.tasks = append(r.tasks, ev.Task.ID)
 	case swarmapi.EventUpdateTask:
@@ -138,13 +139,13 @@ func (r *policyReader) note(ev any) {
 	case swarmapi.EventUpdateNetwork: // it has got its subnets
 		r.services = slices.AppendSeq(r.services, maps.Keys(r.protected))
 	default:
-		r.guests = true
+		r.guestEvents = append(r.guestEvents, ev)
 	}
 }
 
-func (r *policyReader) noteService(s *swarmapi.Service) {
+func (r *policyReader) noteService(ev any, s *swarmapi.Service) {
 	if isLease(s) {
-		r.guests = true
+		r.guestEvents = append(r.guestEvents, ev)
 	} else {
 		r.services = append(r.services, s.ID)
 	}
@@ -170,7 +171,7 @@ func (r *policyReader) readNoted(tx store.ReadTx) {
 	if len(r.networks)+len(r.state.Owners) > 0 {
 		r.readOwners(tx)
 	}
-	r.services, r.tasks, r.nodes, r.guests = nil, nil, nil, false
+	r.services, r.tasks, r.nodes, r.guestEvents = nil, nil, nil, nil
 }
 
 func (r *policyReader) setService(tx store.ReadTx, id string) {
@@ -213,7 +214,7 @@ func (r *policyReader) noteAllOwners(tx store.ReadTx) {
 	for _, n := range nodes {
 		r.nodes = append(r.nodes, n.ID)
 	}
-	r.guests = true
+	r.guests.records = nil
 }
 
 func (r *policyReader) readOwners(tx store.ReadTx) {
@@ -223,18 +224,58 @@ func (r *policyReader) readOwners(tx store.ReadTx) {
 	for _, id := range r.nodes {
 		r.setOwner(id, spec.OwnerOfNode(store.GetNode(tx, id)))
 	}
-	if !r.guests || r.cfg.LeaseOwners == nil {
-		return
+	if r.cfg.LeaseOwners != nil && (r.guests.records == nil || len(r.guestEvents) > 0) {
+		r.readGuests(tx)
 	}
-	was := r.leases
-	r.leases = r.cfg.LeaseOwners(readRecords(tx), readLeases(tx))
-	maps.DeleteFunc(was, func(id string, _ *policy.Owner) bool { return r.leases[id] != nil })
+}
+
+// guestOwners has a copy of the records and leases, because the store makes a deep copy of each object that is read.
+type guestOwners struct {
+	records map[string]model.Record // nil: all have to be read again
+	leases  map[string]model.Lease
+	owners  map[string]*policy.Owner // of the leases
+}
+
+func (g *guestOwners) apply(c model.StoreChange) {
+	for _, rec := range c.Records {
+		if g.records[rec.ID] = rec; c.Removed {
+			delete(g.records, rec.ID)
+		}
+	}
+	for _, l := range c.Leases {
+		if g.leases[l.ID] = l; c.Removed {
+			delete(g.leases, l.ID)
+		}
+	}
+}
+
+func (r *policyReader) readGuests(tx store.ReadTx) {
+	g, all := &r.guests, r.guests.records == nil
+	if all {
+		g.records, g.leases = make(map[string]model.Record), make(map[string]model.Lease)
+		g.apply(model.StoreChange{Records: readRecords(tx), Leases: readLeases(tx)})
+	}
+	for _, ev := range r.guestEvents {
+		g.apply(changeOf(tx, ev))
+	}
+	was := g.owners
+	g.owners = r.cfg.LeaseOwners(valuesOf(g.records), valuesOf(g.leases))
 	for id := range was {
-		r.setOwner(id, nil)
+		if g.owners[id] == nil {
+			r.setOwner(id, nil)
+		}
 	}
-	for id, o := range r.leases {
-		r.setOwner(id, o)
+	for id, o := range g.owners {
+		if o != nil && (all || o != was[id]) {
+			own := *o
+			own.Addrs = maps.Clone(o.Addrs)
+			r.setOwner(id, &own)
+		}
 	}
+}
+
+func valuesOf[V any](m map[string]V) []V {
+	return slices.AppendSeq(make([]V, 0, len(m)), maps.Values(m))
 }
 
 // setOwner records those addresses of an owner that are on networks with rules. o may be nil.

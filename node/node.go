@@ -179,7 +179,7 @@ func (n *Node) build() (err error) {
 		Protocols: map[string]func(net.Conn){
 			overlay.RelayProtocol: n.overlay.AcceptRelay, wire.Protocol: n.acceptGuest, access.Protocol: n.overlay.AcceptRules,
 		},
-		LeaseOwners: gateway.LeaseOwners, Invitations: n.invitationNames,
+		LeaseOwners: gateway.NewLeaseOwners().Of, Invitations: n.invitationNames,
 		Warnings:     n.warningsForManagers,
 		HasVolume:    n.images.Volumes.Has,
 		DataPathAddr: n.cfg.DataPathAddr, DataPathPort: n.cfg.DataPathPort,
