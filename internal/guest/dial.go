@@ -20,8 +20,10 @@ import (
 const (
 	// lookupTimeout outlasts two dead name servers, for each of which resolvers wait 5 s.
 	lookupTimeout = 15 * time.Second
-	// handshakeTimeout limits a TCP handshake, and a TLS handshake.
+	// handshakeTimeout limits a TCP handshake.
 	handshakeTimeout = 5 * time.Second
+	// tlsTimeout limits a TLS handshake. It is the manager's own limit: giving up earlier would waste the work of a busy one.
+	tlsTimeout = 10 * time.Second
 )
 
 // lookupIP is replaced by tests.
@@ -105,7 +107,7 @@ func lookup(ctx context.Context, host string) ([]netip.Addr, error) {
 }
 
 func handshake(ctx context.Context, raw net.Conn, addr string, config *tls.Config) (*managerConn, error) {
-	ctx, cancel := context.WithTimeout(ctx, handshakeTimeout)
+	ctx, cancel := context.WithTimeout(ctx, tlsTimeout)
 	defer cancel()
 	conn, began := &managerConn{Conn: tls.Client(raw, config), manager: addr}, time.Now()
 	if _, conn.direct = raw.(directConn); conn.direct {

@@ -82,10 +82,11 @@ type identity struct {
 	mu     sync.Mutex
 	secret []byte // of the token; nil without one
 	state  state
-	saved  []byte // the file's content
-	fresh  bool   // this process has made the key
-	first  string // the manager to try first
-	last   string // and last
+	saved  []byte           // the file's content
+	cert   *tls.Certificate // of the key; nil: not made yet
+	fresh  bool             // this process has made the key
+	first  string           // the manager to try first
+	last   string           // and last
 }
 
 func invalid(err error) error { return cerrdefs.ErrInvalidArgument.WithMessage(err.Error()) }
@@ -200,7 +201,7 @@ func (id *identity) useToken(text string) error {
 // nextKeyLocked takes the key of the last join by this invitation, unless that is the present one. Otherwise
 // it makes a key, and saves it before any manager sees it.
 func (id *identity) nextKeyLocked() error {
-	id.state.Welcome = wire.Welcome{}
+	id.state.Welcome, id.cert = wire.Welcome{}, nil
 	last, err := id.read(joinFile)
 	if err == nil && last.InvitationID == id.state.InvitationID && !slices.Equal(last.Key, id.state.Key) {
 		id.state.Key = last.Key
@@ -236,17 +237,19 @@ func (id *identity) secretToJoin() []byte {
 }
 
 // tlsConfig shows the guest's key under the invitation of t, or under its own if t is nil.
-func (id *identity) tlsConfig(t *wire.Token) (*tls.Config, error) {
+func (id *identity) tlsConfig(t *wire.Token) (_ *tls.Config, err error) {
 	id.mu.Lock()
 	defer id.mu.Unlock()
-	cert, err := wire.Certificate(ed25519.NewKeyFromSeed(id.state.Key))
+	if id.cert == nil {
+		id.cert, err = wire.Certificate(ed25519.NewKeyFromSeed(id.state.Key))
+	}
 	switch {
 	case err != nil:
 		return nil, err
 	case t != nil:
-		return wire.ClientTLS(t.InvitationID(), t.Pin, cert), nil
+		return wire.ClientTLS(t.InvitationID(), t.Pin, id.cert), nil
 	}
-	return wire.ClientTLS(id.state.InvitationID, wire.Pin(id.state.Pin), cert), nil
+	return wire.ClientTLS(id.state.InvitationID, wire.Pin(id.state.Pin), id.cert), nil
 }
 
 func (id *identity) welcome() wire.Welcome {

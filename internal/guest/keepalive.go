@@ -69,7 +69,11 @@ func (s *session) ping(fail func(error)) {
 	}
 	slack := 4 * max(s.link.RoundTrip(), s.firstRoundTrip, clockStep)
 	time.AfterFunc(slack, ifSilent(func() { s.checkAddress(fail) }))
-	time.AfterFunc(pingTimeout+slack, ifSilent(func() { fail(errors.New(s.manager + " does not answer pings")) }))
+	timeout := pingTimeout
+	if o := s.overview.Load(); s.c.cfg.Moves && o != nil && len(o.Managers) == 1 {
+		timeout = lonePingTimeout
+	}
+	time.AfterFunc(timeout+slack, ifSilent(func() { fail(errors.New(s.manager + " does not answer pings")) }))
 	_ = s.link.Ping() // the reader gets the error
 }
 

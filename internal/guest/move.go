@@ -31,8 +31,8 @@ const (
 	// leavePause is the time between two attempts to leave a manager that stops.
 	leavePause = 300 * time.Millisecond
 	// overlapTime is the time between the steps 2 and 3. If the old manager withdrew an instance before the new one's
-	// announcement has arrived, a service could be without backends. It is short, because on an encrypted network the
-	// address stays with the old manager until then.
+	// announcement has arrived, a service could be without backends. It is short, because the old manager's own tasks
+	// know of the move only afterwards.
 	overlapTime = 500 * time.Millisecond
 )
 
@@ -93,8 +93,7 @@ func (s *session) awaitBetter() (managers []string, why string) {
 	}
 	for settled := false; s.ctx.Err() == nil; {
 		if s.leaving.Load() {
-			s.c.identity.postpone(s.manager) // as a name, it may lead to other managers too
-			return s.c.identity.managers(), "its manager stops"
+			return append(s.otherManagers(), s.manager), "its manager stops" // as a name, its own may lead to others too
 		}
 		select {
 		case <-s.ctx.Done():
@@ -116,6 +115,10 @@ func (s *session) awaitBetter() (managers []string, why string) {
 	return nil, ""
 }
 
+func (s *session) otherManagers() []string {
+	return slices.DeleteFunc(s.c.identity.managers(), func(addr string) bool { return addr == s.manager })
+}
+
 // nextLook returns a channel for the next look for a better manager, with jitter. It is nil if none is needed.
 func (s *session) nextLook(settled bool) <-chan time.Time {
 	limit := maxLookPause
@@ -131,8 +134,7 @@ func (s *session) nextLook(settled bool) <-chan time.Time {
 // findLeader returns another manager that has a leader while the session's own has none, or "". So an election moves
 // nobody: it ends on all managers at about the same time.
 func (s *session) findLeader() string {
-	others := slices.DeleteFunc(s.c.identity.managers(), func(addr string) bool { return addr == s.manager })
-	found, err := firstOf(s.ctx, others, s.c.askForLeader)
+	found, err := firstOf(s.ctx, s.otherManagers(), s.c.askForLeader)
 	if err != nil || !backoff.Sleep(s.ctx, leaderLag) || !s.noLeader.Load() {
 		return ""
 	}

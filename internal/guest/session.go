@@ -18,6 +18,9 @@ const (
 	// pings, and gives the connection up after pingTimeout and four round trips.
 	suspectAfter = time.Second
 	pingTimeout  = 2500 * time.Millisecond
+	// lonePingTimeout replaces pingTimeout for a sidecar whose swarm has one manager. If that is only busy, a new
+	// connection would add to its work.
+	lonePingTimeout = 10 * time.Second
 	// clockStep is how long a round trip may take that Windows' clock measures as 0.
 	clockStep = 16 * time.Millisecond
 	// requestTimeout limits a request, with the wait for a manager.

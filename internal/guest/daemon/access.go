@@ -11,6 +11,7 @@ import (
 
 	"github.com/ovnd/ovnd/internal/guest"
 	"github.com/ovnd/ovnd/internal/sidecar"
+	"github.com/ovnd/ovnd/internal/util/aligned"
 	"github.com/ovnd/ovnd/internal/util/backoff"
 )
 
@@ -54,7 +55,7 @@ func (b *Backend) Follow(ctx context.Context, mayExit func() bool) error {
 			ended = nil
 		}
 		if ended == nil || b.options.TokenFile != nil {
-			again = time.After(fileInterval)
+			again = aligned.After(fileInterval)
 		}
 		select {
 		case <-ctx.Done():

@@ -3,7 +3,6 @@ package daemon
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"net"
@@ -16,9 +15,8 @@ import (
 	cerrdefs "github.com/containerd/errdefs"
 
 	"github.com/ovnd/ovnd/api/types"
-	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/endpoint"
-	"github.com/ovnd/ovnd/internal/util/backoff"
+	"github.com/ovnd/ovnd/internal/util/aligned"
 )
 
 // A forward's port stays open whatever happens to its way. This file finds out whether the way works, for the probes, the
@@ -85,15 +83,11 @@ func (l *link) checkForward(ctx context.Context, p types.ProxyState) error {
 	if err == nil {
 		host, err = networks.Host(ctx, found.Network.ID)
 	}
-	if explainer, ok := host.(endpoint.Explainer); ok && err == nil && len(l.client.Status().Allow) > 0 {
-		protocol := encap.ProtocolTCP
-		if p.Protocol == "udp" {
-			protocol = encap.ProtocolUDP
-		}
+	if err == nil && len(l.client.Status().Allow) > 0 {
 		to, _ := netip.ParseAddrPort(net.JoinHostPort(found.Addrs[0].String(), port))
 		// Rules of services are another matter: they may allow the guest only once it is an instance.
-		if why := explainer.Explain(ctx, protocol, to); strings.HasPrefix(why, "invitation ") {
-			err = errors.New(why)
+		if denial := endpoint.Denial(ctx, host, cmp.Or(p.Protocol, "tcp"), to); denial != nil && strings.Contains(denial.Error(), "--allow") {
+			err = denial
 		}
 	}
 	if err != nil {
@@ -104,10 +98,15 @@ func (l *link) checkForward(ctx context.Context, p types.ProxyState) error {
 
 // watchForwards keeps addresses for a sidecar's forwards, and checks the suspects, until ctx ends.
 func (b *Backend) watchForwards(ctx context.Context) {
-	for ok := true; ok; ok = backoff.Sleep(ctx, forwardInterval) {
+	for {
 		if l := b.link(); l.client.Connected() {
 			b.attachForwards(ctx, l)
 			b.checkSuspects(ctx, l)
+		}
+		select {
+		case <-ctx.Done():
+			return
+		case <-aligned.After(forwardInterval):
 		}
 	}
 }

@@ -57,6 +57,11 @@ func (g *rawGuest) join(m *guesttest.Manager) error {
 
 // connect returns the manager's refusal, or nil. An earlier connection stays open.
 func (g *rawGuest) connect(m *guesttest.Manager, hello wire.Hello) error {
+	return g.open(m, &wire.Message{Hello: &hello})
+}
+
+// open is like connect for any first message.
+func (g *rawGuest) open(m *guesttest.Manager, first *wire.Message) error {
 	near, far := net.Pipe()
 	m.Accept(far)
 	conn := tls.Client(near, wire.ClientTLS(g.token.InvitationID(), g.token.Pin, g.cert))
@@ -77,7 +82,7 @@ func (g *rawGuest) connect(m *guesttest.Manager, hello wire.Hello) error {
 		reader.Wait()
 	})
 	g.link, g.messages = link, messages
-	link.Write(&wire.Message{Hello: &hello})
+	link.Write(first)
 	answer, err := g.await(func(m *wire.Message) bool { return m.Welcome != nil })
 	if err == nil {
 		g.id = answer.Welcome.GuestID

@@ -12,6 +12,7 @@ import (
 
 	"github.com/ovnd/ovnd/internal/guest/wire"
 	"github.com/ovnd/ovnd/internal/model"
+	"github.com/ovnd/ovnd/internal/util/backoff"
 	"github.com/ovnd/ovnd/internal/util/syncs"
 )
 
@@ -139,8 +140,12 @@ func (s *session) watchReplacement(r *Replacement) {
 		if silence >= replacingSilence {
 			s.end(errSilent)
 		}
+		due := time.Now().Add(replacingSilence - silence)
 		select {
-		case <-time.After(replacingSilence - silence):
+		case <-time.After(time.Until(due)):
+			if time.Since(due) > wire.ReplacingKeepAlive/10 { // this manager has stood still, so pings may wait unread
+				backoff.Sleep(s.ctx, wire.ReplacingKeepAlive)
+			}
 		case <-s.ctx.Done():
 			r.end(context.Cause(s.ctx))
 			return

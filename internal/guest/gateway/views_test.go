@@ -1,11 +1,13 @@
 package gateway_test
 
 import (
+	"fmt"
 	"slices"
 	"testing"
 
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/internal/guest/guesttest"
+	"github.com/ovnd/ovnd/internal/guest/wire"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
 )
@@ -19,4 +21,32 @@ func TestGuestsGetPortsForSRV(t *testing.T) {
 	if !slices.Equal(got["dns"], []directory.Port{{Name: "domain", Protocol: directory.UDP, Target: 53}}) || len(got["agent"]) > 0 {
 		t.Errorf("the guest has %+v", got)
 	}
+}
+
+func TestGuestsAreSentWhatHasChanged(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, m *guesttest.Manager) {
+		const services = 1000
+		for i := range services {
+			m.Swarm.AddService(model.ServiceOutline{Name: fmt.Sprint("s", i)}, "staging")
+		}
+		old := joinRaw(t, m, types.InviteRequest{})
+		g := newRawGuest(t, old.token.Encode())
+		guesttest.Check(t, g.connect(m, wire.Hello{Secret: g.token.Secret[:], Revision: wire.Revision}))
+		next := func(g *rawGuest) *wire.Directory {
+			m, err := g.await(func(m *wire.Message) bool { return m.Directory != nil && m.Directory.Network == nil })
+			guesttest.Check(t, err)
+			return m.Directory
+		}
+		m.Swarm.AddService(model.ServiceOutline{Name: "new"}, "staging")
+		if d := next(g); len(d.SetServices) != 1 || d.Services != nil {
+			t.Errorf("a guest gets %d changes and a list of %d", len(d.SetServices), len(d.Services))
+		}
+		if d := next(old); len(d.Services) != services+1 {
+			t.Errorf("a guest of 0.10 gets a list of %d", len(d.Services))
+		}
+		m.Swarm.RemoveService("s1")
+		if d := next(g); !slices.Equal(d.DeleteServices, []string{"s1"}) || len(d.SetServices)+len(d.Services) > 0 {
+			t.Errorf("after a removal a guest gets %+v", d)
+		}
+	})
 }
