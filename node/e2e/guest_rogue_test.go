@@ -192,7 +192,7 @@ func (c *confinement) testReplaces(t *testing.T) {
 	dev := joinAsRogue(t, c.laptop, c.m.addr, invitation)
 	own := dev.attach("a", c.staging)
 	dev.refused("only web", replace("database"))
-	if target := dev.ask(&wire.Message{Inquire: &wire.Replace{Service: "web"}}).Target; fmt.Sprint(target) != "&{web [staging] [MODE=webmode]  true []}" {
+	if target := dev.ask(&wire.Message{Inquire: &wire.Replace{Service: "web"}}).Target; fmt.Sprint(target) != "&{web [staging] [MODE=webmode]  true [] []}" {
 		t.Errorf("of the service it learns %+v", target)
 	}
 	if answer := dev.ask(replace("web")); answer.Error != nil {

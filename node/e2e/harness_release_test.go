@@ -21,6 +21,7 @@ const (
 	sixthRelease   = "2993e20d" // faults, allowed hosts, IPv6 for tasks
 	seventhRelease = "e057da1c" // builds, multicast, fixed addresses
 	eighthRelease  = "2223e8f5" // containers' routes and users
+	ninthRelease   = "c510f8b8" // sidecars' forwards and checks
 )
 
 // releasesSince returns the commit of a release, and those of all later ones.

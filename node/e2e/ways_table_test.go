@@ -57,7 +57,6 @@ var (
 	noCall = limit("On the other ways a server can send only to clients that have a flow.", errLost, errOtherPort)
 	snat   = limit("On the other ways the server sees a port that the node has chosen.", errOtherPort)
 	perDst = limit("Each destination outside gets another source port from the gateway.", errOtherPort)
-	silent = limit("A sidecar that is silent for 6 s loses its connections.", errLost)
 	pauses = limit("A flow whose sidecar returns with another address loses its datagrams for 5 s.", errOtherTask, errOtherPort, errLost)
 	asOne  = limit("If a node's data port overflows, the kernel counts a run of joined datagrams as one.", errUncounted)
 	noMark = limit("Proxied TCP connections do not pass the marks.", errUnmarked)
@@ -157,7 +156,7 @@ var wayTable = []wayRow{
 	{
 		"a sidecar",
 		wayRoute{from: "sandbox", to: "sidecar-PROTO.plain:7100"},
-		promises{yes, yes, silent, resets, yes, snat, noMark, yes, yes, yes, na},
+		promises{yes, yes, yes, resets, yes, snat, noMark, yes, yes, yes, na},
 		promises{yes, yes, moves, pauses, noCall, snat, yes, yes, yes, yes, yes},
 	},
 	{
