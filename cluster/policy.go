@@ -234,6 +234,10 @@ type guestOwners struct {
 	records map[string]model.Record // nil: all have to be read again
 	leases  map[string]model.Lease
 	owners  map[string]*policy.Owner // of the leases
+
+	// Buffers for the values of those maps.
+	recordList []model.Record
+	leaseList  []model.Lease
 }
 
 func (g *guestOwners) apply(c model.StoreChange) {
@@ -259,7 +263,9 @@ func (r *policyReader) readGuests(tx store.ReadTx) {
 		g.apply(changeOf(tx, ev))
 	}
 	was := g.owners
-	g.owners = r.cfg.LeaseOwners(valuesOf(g.records), valuesOf(g.leases))
+	g.recordList = slices.AppendSeq(g.recordList[:0], maps.Values(g.records))
+	g.leaseList = slices.AppendSeq(g.leaseList[:0], maps.Values(g.leases))
+	g.owners = r.cfg.LeaseOwners(g.recordList, g.leaseList)
 	for id := range was {
 		if g.owners[id] == nil {
 			r.setOwner(id, nil)
@@ -272,10 +278,6 @@ func (r *policyReader) readGuests(tx store.ReadTx) {
 			r.setOwner(id, &own)
 		}
 	}
-}
-
-func valuesOf[V any](m map[string]V) []V {
-	return slices.AppendSeq(make([]V, 0, len(m)), maps.Values(m))
 }
 
 // setOwner records those addresses of an owner that are on networks with rules. o may be nil.

@@ -37,6 +37,18 @@ func TestSessionBothWays(t *testing.T) {
 	}
 }
 
+func TestHandshakeProvesTheRole(t *testing.T) {
+	s := newSim(t, "a", "b")
+	a, b := s.nodes[0], s.nodes[1]
+	b.cred = s.ca.credentials(t, "b", roleManager)
+	b.start()
+	s.meet(Auto)
+	s.connected(Auto)
+	if !a.engine.IsManager("b") || b.engine.IsManager("a") || a.engine.IsManager("c") {
+		t.Error("only b is a manager")
+	}
+}
+
 // traffic sends a number of different texts per second between all nodes.
 type traffic struct {
 	sim  *sim

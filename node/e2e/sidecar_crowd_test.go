@@ -145,16 +145,25 @@ func requestAt(host *lab.Host, port int) (greeting string, err error) {
 	return greeting, err
 }
 
-// waitServing returns when each pod has answered a client, and has reached its database.
-func (d *deployment) waitServing() {
+// waitBackends returns when the worker's load balancer has a backend for each pod.
+func (d *deployment) waitBackends() {
 	d.t.Helper()
-	silent := maps.Clone(d.pods)
-	eventually.Within(3*time.Minute).NoError(d.t, "all pods serve", func() error {
-		for _, pod := range silent {
+	eventually.Within(5*time.Minute).True(d.t, "all pods are backends", func() bool {
+		for _, pod := range d.pods {
 			if syncs.Closed(pod.process.Done()) {
 				d.t.Fatalf("%s has exited", pod.name)
 			}
 		}
+		return slices.ContainsFunc(d.worker.status().Services, func(s types.ServiceState) bool { return s.Name == "web" && len(s.Backends) >= len(d.pods) })
+	})
+}
+
+// waitServing returns when each pod has answered a client, and has reached its database.
+func (d *deployment) waitServing() {
+	d.t.Helper()
+	d.waitBackends()
+	silent := maps.Clone(d.pods)
+	eventually.Within(3*time.Minute).NoError(d.t, "all pods serve", func() error {
 		for range min(len(d.pods), 25) {
 			greeting, err := requestAt(d.worker.host, 8080)
 			if n, _ := strconv.Atoi(greeting); err == nil && silent[n] != nil {

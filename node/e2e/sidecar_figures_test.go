@@ -5,23 +5,25 @@ import (
 	"io"
 	"net"
 	"os"
+	"path/filepath"
+	"slices"
 	"sync"
 	"sync/atomic"
-	"syscall"
 	"testing"
 	"time"
 
+	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/internal/testutil/tier"
-	"github.com/ovnd/ovnd/internal/util/backoff"
-	"github.com/ovnd/ovnd/lab"
 )
 
-// TestSidecarFigures measures large deployments. It needs an idle machine. With OVND_PROGRAM the pods run that program too.
+// TestSidecarFigures measures large deployments. It needs an idle machine. OVND_SIDECAR=FILE names the pods' program.
+// OVND_CGROUP=DIR names a cgroup with a limit of CPU for the restarted manager, whose cgroup.procs all users may write.
 func TestSidecarFigures(t *testing.T) {
 	tier.Soak(t)
 	start := func(t *testing.T, managers, pods int, network ...string) *deployment {
 		d := newDeployment(t, ovndPath, managers, network...)
-		if os.Getenv("OVND_PROGRAM") == "" {
+		if d.program = os.Getenv("OVND_SIDECAR"); d.program == "" {
 			d.program = smallProgram(t)
 		}
 		t.Logf("%d new pods serve after %v", pods, timed(func() { d.startPods(pods); d.waitServing() }))
@@ -39,33 +41,20 @@ func TestSidecarFigures(t *testing.T) {
 	t.Run("rollout/encrypted", func(t *testing.T) { start(t, 3, 200, large, "--opt=encrypted").measureRollout() })
 }
 
-// limitCPU stops a process whenever it has used more than a share of one CPU, until the test ends. Unlike a cgroup that
-// needs no privilege. Like one, it saves at most 100 ms of its share.
-func limitCPU(t *testing.T, p *lab.Process, share float64) {
-	var limiting sync.WaitGroup
-	t.Cleanup(limiting.Wait)
-	limiting.Go(func() {
-		for paidUntil, used := time.Now(), time.Duration(0); backoff.Sleep(t.Context(), 5*time.Millisecond); {
-			now, err := p.CPU()
-			if err != nil {
-				return
-			}
-			paidUntil = time.Now().Add(max(time.Until(paidUntil), -100*time.Millisecond) + time.Duration(float64(now-used)/share))
-			if used = now; time.Until(paidUntil) > 0 {
-				_ = p.Signal(syscall.SIGSTOP) // it may have ended
-				time.Sleep(time.Until(paidUntil))
-				_ = p.Signal(syscall.SIGCONT)
-			}
-		}
-	})
-}
-
 func (d *deployment) measureRestart() {
 	m, cut := d.managers[0], d.pool()
 	m.down()
+	eventually.True(d.t, "the instances are gone", func() bool {
+		return !slices.ContainsFunc(d.worker.status().Services, func(s types.ServiceState) bool { return s.Name == "web" && len(s.Backends) > 0 })
+	})
 	m.start("up", "--foreground")
-	limitCPU(d.t, m.process, 0.1)
-	d.t.Logf("at 0.1 core all serve %v after the restart, for which the manager has used %v", timed(d.waitServing), m.cpu())
+	if dir := os.Getenv("OVND_CGROUP"); dir != "" {
+		if err := os.WriteFile(filepath.Join(dir, "cgroup.procs"), fmt.Append(nil, m.process.Pid()), 0o600); err != nil {
+			d.t.Fatal(err)
+		}
+	}
+	d.t.Logf("all are backends %v after the restart, for which the manager has used %v", timed(d.waitBackends), m.cpu())
+	d.t.Logf("a request to each pod and from each, one after another, takes %v more", timed(d.waitServing))
 	if _, outgoing := cut(); outgoing > 0 {
 		d.t.Errorf("%d connections to the database are cut", outgoing)
 	}

@@ -111,6 +111,7 @@ func (u *upkeep) record(ctx context.Context, id string) error {
 		switch {
 		case reason != "":
 			rec.disconnect()
+		case s != nil && s.roams() && rec.Manager == self && rec.Connected && u.expectsBack(rec): // only its time is old: serving the others comes first
 		case s != nil && (rec.Manager == self || !rec.Connected || s.recordVersion.Load() == 0 && !s.mayHaveMoved(rec)):
 			s.describe(rec)
 		case rec.Manager == self:
@@ -198,7 +199,8 @@ func (u *upkeep) choreFor(o *model.Outline, rec *guest) chore {
 		})
 	case rec.Renewals > 0 && !allRenew(o): // it becomes the new guest that an older manager takes it for
 		return u.change(rec, func(rec *guest) { rec.ID, rec.Renewals = rec.KeyID, 0 })
-	case s != nil && (s.recordVersion.Load() == 0 || !rec.Connected), s == nil && here && rec.Connected && !u.expectsBack(rec):
+	case s != nil && (s.recordVersion.Load() == 0 || !rec.Connected),
+		here && rec.Connected && (s == nil || !rec.Since.Equal(s.since)) && !u.expectsBack(rec):
 		return func(ctx context.Context) error { return u.record(ctx, rec.ID) }
 	case rec.Connected && !here && isDown(o, rec.Manager) && !g.isAnnounced(rec.ID):
 		return u.change(rec, (*guest).disconnect)

@@ -27,6 +27,8 @@ const (
 	// maxWakePause. Otherwise n sidecars that return at once would cause n² messages. It is less than announceTime.
 	pausePerSession = 2 * time.Millisecond
 	maxWakePause    = 500 * time.Millisecond
+	// maxPauses is how many such pauses the news may wait if it is only that of new instances.
+	maxPauses = 8
 )
 
 // A swarmView is all that guests may see, at one moment. It never changes, so that each session can compare
@@ -57,6 +59,7 @@ type views struct {
 	swarmView atomic.Pointer[swarmView]
 	valid     atomic.Bool   // the swarmView has the latest outline and invitations
 	news      chan struct{} // has an element if the sessions have not been woken for the swarmView
+	urgent    atomic.Bool   // for more than new instances
 	images    sync.Map      // has the []directory.Port of each image's name, until the next sweep
 
 	mu   sync.Mutex
@@ -116,7 +119,7 @@ func (v *views) refresh() {
 		outline = v.g.cfg.Swarm.Outline()
 	}
 	v.g.setSocket(len(invited) > 0)
-	v.publishLocked(v.buildLocked(outline, invited))
+	v.publishLocked(v.buildLocked(outline, invited), true)
 	for _, r := range replacements {
 		r.checkService(outline)
 	}
@@ -175,10 +178,11 @@ func (v *views) joinLocked(n model.Network) *view {
 }
 
 // publishLocked wakes the sessions if the swarmView is new to them.
-func (v *views) publishLocked(next *swarmView) {
+func (v *views) publishLocked(next *swarmView, urgent bool) {
 	old := v.swarmView.Swap(next)
 	sameNames := old.outline == next.outline || maps.Equal(old.serviceNames, next.serviceNames)
 	if !sameNames || !maps.Equal(old.networks, next.networks) || !next.hasManagersOf(old) {
+		v.urgent.CompareAndSwap(false, urgent)
 		syncs.Signal(v.news)
 	}
 }
@@ -195,11 +199,16 @@ func (v *views) wakeSessions(ctx context.Context) {
 			return
 		case <-v.news:
 		}
+		v.urgent.Store(false)
 		sessions := v.g.allSessions()
 		for _, s := range sessions {
 			syncs.Signal(s.wake)
 		}
-		backoff.Sleep(ctx, min(time.Duration(len(sessions))*pausePerSession, maxWakePause))
+		for range maxPauses {
+			if !backoff.Sleep(ctx, min(time.Duration(len(sessions))*pausePerSession, maxWakePause)) || v.urgent.Load() || len(v.news) == 0 {
+				break
+			}
+		}
 	}
 }
 
@@ -218,7 +227,7 @@ func (v *views) update(networkID string) {
 		next := *now
 		next.networks = maps.Clone(now.networks)
 		next.networks[networkID] = one
-		v.publishLocked(&next)
+		v.publishLocked(&next, !one.onlyAddsInstances(old))
 	}
 }
 
@@ -251,6 +260,18 @@ func (v *view) withEndpoints(snap, old *directory.Snapshot) *view {
 	return &next
 }
 
+// onlyAddsInstances reports whether all changes since an older view are instances that start or get ready.
+func (v *view) onlyAddsInstances(old *view) bool {
+	for addr := range v.endpoints.Changes(&old.endpoints, func(a, b *wire.Endpoint) bool { return a == b }) {
+		was, is := old.endpoints.At(addr), v.endpoints.At(addr)
+		isInstance := is != nil && is.ServiceID != "" && !is.Replaces && strings.HasSuffix(is.Name, directory.GuestSuffix)
+		if !isInstance || was != nil && !was.Pending {
+			return false
+		}
+	}
+	return true
+}
+
 // visible returns what guests see of an endpoint, or nil. ep may be nil.
 func visible(ep *directory.Endpoint) *wire.Endpoint {
 	if ep == nil || ep.Kind != directory.Task {
@@ -260,7 +281,7 @@ func visible(ep *directory.Endpoint) *wire.Endpoint {
 		return nil
 	}
 	return &wire.Endpoint{
-		Addr: ep.Addr, ID: ep.ID, Name: ep.Name, TaskAliases: ep.TaskAliases,
+		Addr: ep.Addr, ID: directory.StableID(ep.ID), Name: ep.Name, TaskAliases: ep.TaskAliases,
 		ServiceID: ep.ServiceID, ServiceName: ep.ServiceName, Aliases: ep.Aliases, VIP: ep.VIP,
 		Proxied: !ep.Way.IsDirect(), Draining: ep.Disabled, Pending: ep.Pending, Replaces: ep.Replaces, Balance: uint32(ep.Balance),
 	}
