@@ -35,7 +35,6 @@ func TestSidecarFigures(t *testing.T) {
 		t.Run(fmt.Sprint("services/", pods), func(t *testing.T) { start(t, 1, pods, large).measureChanges() })
 	}
 	t.Run("successors", func(t *testing.T) { start(t, 1, 50).measureSuccessors() })
-	t.Run("pause", func(t *testing.T) { start(t, 1, 40).measurePause() })
 	t.Run("core", func(t *testing.T) { start(t, 1, 200, large).measureCore() })
 	t.Run("rollout/plain", func(t *testing.T) { start(t, 3, 200, large).measureRollout() })
 	t.Run("rollout/encrypted", func(t *testing.T) { start(t, 3, 200, large, "--opt=encrypted").measureRollout() })
@@ -106,25 +105,6 @@ func (d *deployment) measureSuccessors() {
 	}
 	clear(d.pods)
 	d.t.Logf("the successors of killed pods serve after %v", timed(func() { d.startPods(count); d.waitServing() }))
-}
-
-func (d *deployment) measurePause() {
-	const clients = 5
-	before, m := d.accepted.Load(), d.managers[0]
-	m.suspend()
-	var all sync.WaitGroup
-	for range clients {
-		all.Go(func() {
-			if _, err := requestAt(d.worker.host, 8080); err != nil {
-				d.t.Error(err)
-			}
-		})
-	}
-	time.Sleep(1400 * time.Millisecond)
-	m.resume()
-	all.Wait()
-	time.Sleep(3 * time.Second)
-	d.t.Logf("%d clients during a pause of the manager make %d connections at the applications", clients, d.accepted.Load()-before)
 }
 
 // measureCore relates the manager's CPU time to the work of 16 clients.

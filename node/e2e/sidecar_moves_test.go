@@ -7,6 +7,7 @@ import (
 
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/internal/testutil/tier"
+	"github.com/ovnd/ovnd/lab"
 )
 
 func TestSidecarsKeepTheirConnections(t *testing.T) {
@@ -94,4 +95,33 @@ func TestSidecarsAcrossReleases(t *testing.T) {
 			restart(m, earlier)
 		}
 	})
+}
+
+// A load balancer that tried one sidecar after another would queue a SYN for each at the paused manager.
+func TestPausedManagerMultipliesNoClient(t *testing.T) {
+	tier.Full(t)
+	t.Parallel()
+	d := newDeployment(t, ovndPath, 1, "--attachable")
+	d.program = smallProgram(t)
+	d.startPods(8)
+	d.waitServing()
+	m, pod := d.managers[0], d.pods[0]
+	for _, n := range []*node{d.worker, pod} {
+		n.attend(n.command(t.Context(), "forward", "--all-users", "--network", "net", "7100", "web:80")).waitOutput("leads to")
+	}
+	for way, client := range map[string]struct {
+		host *lab.Host
+		port int
+	}{"a published port": {d.worker.host, 8080}, "a node's VIP": {d.worker.host, 7100}, "a guest's VIP": {d.host, 7100}} {
+		before, began := d.accepted.Load(), time.Now()
+		m.suspend()
+		time.AfterFunc(2*time.Second, m.resume)
+		if _, err := requestAt(client.host, client.port); err != nil {
+			t.Fatalf("%s: %v", way, err)
+		}
+		most := 1 + int64(time.Since(began)/time.Second)
+		if eventually.Within(2 * time.Second).Holds(func() bool { return d.accepted.Load()-before > most }) {
+			t.Errorf("one client of %s makes %d connections, want at most %d", way, d.accepted.Load()-before, most)
+		}
+	}
 }

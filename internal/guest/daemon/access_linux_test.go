@@ -214,6 +214,7 @@ func TestSidecarChangesSwarmsOnceTheOtherWorks(t *testing.T) {
 	if inv, _ := other.Invitation(t.Context(), "far"); inv.Used != 1 {
 		t.Errorf("it has joined %d times", inv.Used)
 	}
+	waitForStates(t, m, types.InstanceDraining)
 	guesttest.Echo(t, outgoing)
 	outgoing.Close()
 	guesttest.Ended(t, old)
