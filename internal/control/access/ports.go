@@ -35,12 +35,12 @@ type Service struct {
 
 func (s *Service) serves(f firewall.Flow) bool { return s.Serves != nil && s.Serves(f) }
 
-// A Limit lets a port open only some flows.
-type Limit struct {
-	// Allows reports whether the port may open a flow. It must not block.
-	Allows func(firewall.Query) bool
-	// Connections is as in [firewall.Rules]. It may be nil.
-	Connections func() []firewall.Flow
+// A Limit reports whether a port may open a flow. It must not block.
+type Limit func(firewall.Query) bool
+
+type portLimit struct {
+	allows      Limit
+	connections func() []firewall.Flow // may be nil
 }
 
 // A balancer is the port that has a network's VIPs.
@@ -49,7 +49,7 @@ type balancer struct{ connections func() []firewall.Flow }
 // A port has the reasons why an address may need rules. Its slices are replaced, never changed.
 type port struct {
 	services []*Service
-	limits   []*Limit
+	limits   []*portLimit
 	balancer *balancer
 	// labels are those that its current rules came from, by service ID.
 	labels map[string]map[string]string
@@ -65,6 +65,13 @@ func (e *Enforcer) Protect(networkID string, addr netip.Addr, s Service) (releas
 
 // Limit lets the port at an address open only some flows, until release is called.
 func (e *Enforcer) Limit(networkID string, addr netip.Addr, limit Limit) (release func()) {
+	return e.LimitOpen(networkID, addr, limit, nil)
+}
+
+// LimitOpen is like Limit, and also ends the open connections that the limit forbids. connections is as in
+// [firewall.Rules], and may be nil.
+func (e *Enforcer) LimitOpen(networkID string, addr netip.Addr, allows Limit, connections func() []firewall.Flow) (release func()) {
+	limit := portLimit{allows, connections}
 	return e.register(portAddr{networkID, addr},
 		func(p *port) { p.limits = with(p.limits, &limit) },
 		func(p *port) { p.limits = without(p.limits, &limit) })

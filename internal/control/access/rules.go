@@ -23,7 +23,7 @@ func (r *portRules) Decide(q firewall.Query) firewall.Verdict {
 		return firewall.Unknown
 	case r.balancer != nil:
 		return v.decideVIP(snap, q)
-	case !q.Inbound && slices.ContainsFunc(r.limits, func(l *Limit) bool { return !l.Allows(q) }):
+	case !q.Inbound && slices.ContainsFunc(r.limits, func(l *portLimit) bool { return !l.allows(q) }):
 		return firewall.Deny
 	case !q.Inbound, len(r.services) == 0, v.isOwnBalancer(snap.ID, q.Remote.Addr()):
 		return firewall.Allow
@@ -115,8 +115,8 @@ func (r *portRules) Connections() (flows []firewall.Flow) {
 		return slices.DeleteFunc(r.balancer.connections(), func(f firewall.Flow) bool { return f.Local.Addr() == r.at.addr })
 	}
 	for _, l := range r.limits {
-		if l.Connections != nil {
-			flows = append(flows, l.Connections()...)
+		if l.connections != nil {
+			flows = append(flows, l.connections()...)
 		}
 	}
 	for _, s := range r.services {

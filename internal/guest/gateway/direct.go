@@ -8,7 +8,6 @@ import (
 
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/encap"
-	"github.com/ovnd/ovnd/internal/control/access"
 	"github.com/ovnd/ovnd/internal/guest/wire"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/packet/firewall"
@@ -92,7 +91,7 @@ func newDirectPort(r *Replacement, p *proxy) directPort {
 	p.direct = &endpoint{guestID: s.guestID, leaseID: r.lease.ID, addr: p.addr, network: p.network, record: p.record, conns: s.conns, serves: r.direct}
 	d := directPort{s, p}
 	if len(r.direct.udp) > 0 {
-		p.direct.unlimit = r.g.cfg.Networks.Rules().Limit(p.network.ID, p.addr.Addr(), access.Limit{Allows: d.mayOpen})
+		p.direct.unlimit = r.g.cfg.Networks.Rules().Limit(p.network.ID, p.addr.Addr(), d.mayOpen)
 	}
 	return d
 }

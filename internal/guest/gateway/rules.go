@@ -26,7 +26,7 @@ func (s *session) guard(ep *endpoint) {
 	}
 }
 
-// limit replaces an endpoint's limits by those of the session's invitation. connections is as in [access.Limit].
+// limit replaces an endpoint's limits by those of the session's invitation. connections is as for [access.Enforcer.LimitOpen].
 func (s *session) limit(ep *endpoint, connections func() []firewall.Flow) {
 	if ep.unlimit != nil {
 		defer ep.unlimit() // last, so that the port is never without limits
@@ -34,7 +34,7 @@ func (s *session) limit(ep *endpoint, connections func() []firewall.Flow) {
 	}
 	if inv := s.inv(); inv.limited() {
 		allows := func(q firewall.Query) bool { return inv.allows(s.g.cfg.Store.Load(ep.network.ID), q) }
-		ep.unlimit = s.g.cfg.Networks.Rules().Limit(ep.network.ID, ep.addr.Addr(), access.Limit{Allows: allows, Connections: connections})
+		ep.unlimit = s.g.cfg.Networks.Rules().LimitOpen(ep.network.ID, ep.addr.Addr(), allows, connections)
 	}
 }
 
