@@ -32,8 +32,8 @@ var replaceGlobals = sync.OnceFunc(func() {
 	ca.GetCertRetryInterval = certRetryInterval
 	resolver.Register(managerResolver{resolver.Get("passthrough")})
 	// All of SwarmKit's client connections use these interceptors.
-	prometheus.UnaryClientInterceptor = interceptOwnHeartbeats(interceptHealth(prometheus.UnaryClientInterceptor))
-	prometheus.StreamClientInterceptor = interceptSession(prometheus.StreamClientInterceptor)
+	prometheus.UnaryClientInterceptor = forwardCallsOnce(interceptOwnHeartbeats(interceptHealth(prometheus.UnaryClientInterceptor)))
+	prometheus.StreamClientInterceptor = forwardStreamsOnce(interceptSession(prometheus.StreamClientInterceptor))
 	// And its servers use these.
 	prometheus.UnaryServerInterceptor = interceptHeartbeats(prometheus.UnaryServerInterceptor)
 	prometheus.StreamServerInterceptor = interceptElection(interceptRemoved(prometheus.StreamServerInterceptor))
