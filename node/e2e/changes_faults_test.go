@@ -18,9 +18,10 @@ import (
 func (s *swarmChanges) deck() []func() change {
 	deck := []func() change{s.pause, s.cut, s.sleep, s.crash}
 	if tier.Soaking() {
-		deck = append(slices.Repeat(deck, 4), s.lose, s.lose, s.partition, s.partition, s.restart, s.restart, s.remove, s.remove, s.rotate, s.restore)
+		deck = append(slices.Repeat(deck, 4), s.lose, s.lose, s.partition, s.partition, s.restart, s.restart, s.remove, s.remove, s.rotate, s.restore,
+			s.pauseManager, s.pauseManager, s.killManager, s.killManager, s.restartManager, s.restartManager, s.invite, s.freezePod, s.killPods)
 	}
-	return deck
+	return append(deck, s.invite)
 }
 
 func (s *swarmChanges) anyNode() *node {
@@ -36,6 +37,9 @@ func (s *swarmChanges) during(fault string, absent ...*node) change {
 	}
 	text := s.changeService(absent...)
 	time.Sleep(lasts)
+	if slices.Contains(absent, s.web.worker) { // it has the other end of each pooled connection
+		s.web.giveUp(func(pooled) bool { return true })
+	}
 	for _, n := range absent {
 		fault += " " + n.name
 	}
@@ -149,6 +153,7 @@ func (s *swarmChanges) restore() change {
 	for _, m := range s.managers {
 		s.wipe(m)
 	}
+	s.web.giveUp(func(pooled) bool { return true })
 	first.up("--restore", file)
 	for i, id := range lost {
 		s.insist("node", "rm", "--force", id)

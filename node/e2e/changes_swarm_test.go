@@ -18,14 +18,14 @@ import (
 	"github.com/ovnd/ovnd/lab"
 )
 
-// TestSwarmHeals takes random steps in a swarm of three managers, three workers and a guest. One worker is behind NAT,
-// and one runs the newest release. Each step is a fault, during which a service comes, goes or moves. After it, all
-// tables have to agree, and everybody has to reach exactly whom the model says. At the end no node may have kept
-// anything. OVND_SEED chooses other steps.
+// TestSwarmHeals takes random steps in a swarm of three managers, three workers, a guest and sidecars. One worker is
+// behind NAT, and one runs the newest release. Each step is a fault, during which a service comes, goes or moves. After
+// it, all tables have to agree, everybody has to reach exactly whom the model says, and the pods' pooled connections have
+// to work. At the end no node may have kept anything. OVND_SEED chooses other steps.
 func TestSwarmHeals(t *testing.T) {
 	tier.CI(t)
 	t.Parallel()
-	swarms, steps := 1, 4
+	swarms, steps := 1, 5
 	if tier.Soaking() {
 		swarms, steps = 4, 125
 	}
@@ -47,6 +47,9 @@ func TestSwarmHeals(t *testing.T) {
 // healPatience is the time after which a swarm counts as broken. It includes elections, and tasks that start again.
 const healPatience = 2 * time.Minute
 
+// slowHealing is the time after which a step is reported.
+const slowHealing = 10 * time.Second
+
 // swarmChanges are changes in a swarm. Their node is the manager that takes the commands.
 type swarmChanges struct {
 	*changes
@@ -56,13 +59,14 @@ type swarmChanges struct {
 	visitor           *party           // a command on the guest
 	visit             *sandbox         // its process
 	hosts             map[*party]*node // of the services that exist
+	web               *podChanges      // nil until the parties start
 	slowest           map[string]time.Duration
 }
 
 func newSwarmChanges(t *testing.T, seed uint64) *swarmChanges {
 	lab.Program(t, "nft")
 	net := newInternet(t, "198.51.100", site{name: "m1"}, site{name: "m2"}, site{name: "m3"}, site{name: "worker"}, site{name: "old"},
-		home, site{name: "guest", lan: "192.168.2"}, site{name: "outside"})
+		home, site{name: "guest", lan: "192.168.2"}, site{name: "outside"}, site{name: "pods"})
 	first := net.first(t, "m1")
 	s := &swarmChanges{
 		changes: newChanges(first, seed), net: net, managers: []*node{first},
@@ -124,6 +128,7 @@ func (s *swarmChanges) startParties() {
 		s.tasks = append(s.tasks, p)
 		s.create(p, s.members())
 	}
+	s.startPods()
 }
 
 // create gives a party a service with one task, on one of some nodes. Most are on the encrypted network.
@@ -184,25 +189,53 @@ func (s *swarmChanges) calm(step change) {
 	eventually.Within(healPatience).NoError(s.t, "the nodes agree on their networks", s.compareNetworks)
 	agreed := time.Since(began).Round(100 * time.Millisecond)
 	s.slowest["gossip"] = max(s.slowest["gossip"], agreed)
-	var last error
-	eventually.Within(healPatience).NoError(s.t, "the swarm has healed", func() (err error) {
+	healed := s.heal("the swarm has healed", began, func() (err error) {
 		if err = errors.Join(s.findHolders(), s.compareTables()); err == nil {
 			_, _, err = s.dialWays(false)
 		}
+		return err
+	})
+	pool := maps.Clone(s.web.conns)
+	took := s.heal("all pods serve", began, s.web.tryPods)
+	s.web.checkPool(pool)
+	kind, _, _ := strings.Cut(step.text, " ")
+	s.slowest[kind] = max(s.slowest[kind], took)
+	s.t.Logf("gossip agreed after %v, healed after %v, pods serve after %v", agreed, healed, took)
+	if took > slowHealing {
+		s.t.Logf("slow: %v (%v without the pods) for %s", took, healed, step.text)
+	}
+	for _, p := range append(slices.Collect(maps.Keys(s.hosts)), s.visitor, s.outside) {
+		// Some connections stay open during the next fault.
+		_ = p.calls.Call("Holder.Keep", map[int]bool{s.lastID: true, s.lastID - 3: true, s.lastID - 10: true}, nil) // its task may be ending
+	}
+}
+
+// heal waits until a check passes, and returns the time since began. It logs what takes long.
+func (s *swarmChanges) heal(what string, began time.Time, check func() error) time.Duration {
+	s.t.Helper()
+	var last error
+	eventually.Within(healPatience).NoError(s.t, what, func() error {
+		err := check()
 		if err != nil && time.Since(began) > 8*time.Second && fmt.Sprintf("%.40v", err) != fmt.Sprintf("%.40v", last) {
 			s.t.Logf("after %v: %.300v", time.Since(began).Round(time.Second), err)
 			last = err
 		}
 		return err
 	})
-	kind, _, _ := strings.Cut(step.text, " ")
-	took := time.Since(began).Round(100 * time.Millisecond)
-	s.slowest[kind] = max(s.slowest[kind], took)
-	s.t.Logf("gossip agreed after %v, healed after %v", agreed, took)
-	for _, p := range append(slices.Collect(maps.Keys(s.hosts)), s.visitor, s.outside) {
-		// Some connections stay open during the next fault.
-		_ = p.calls.Call("Holder.Keep", map[int]bool{s.lastID: true, s.lastID - 3: true, s.lastID - 10: true}, nil) // its task may be ending
+	return time.Since(began).Round(100 * time.Millisecond)
+}
+
+// backendsOf returns how many backends the model has for a service.
+func (s *swarmChanges) backendsOf(service string) int {
+	switch {
+	case service == "web":
+		return len(s.web.pods)
+	case service == "db":
+		return min(1, len(s.web.pods))
+	case slices.ContainsFunc(s.tasks, func(p *party) bool { return p.name == service && s.hosts[p] != nil }):
+		return 1
 	}
+	return 0
 }
 
 // findHolders connects to the current run of each holder.
@@ -238,8 +271,7 @@ func (s *swarmChanges) compareTables() error {
 		}
 		keys = status.Sealing.Epochs
 		for _, service := range status.Services {
-			i := slices.IndexFunc(s.tasks, func(p *party) bool { return p.name == service.Name })
-			if n.exe == ovndPath && (s.hosts[s.tasks[i]] == nil || len(service.Backends) != 1) {
+			if want := s.backendsOf(service.Name); n.exe == ovndPath && (want == 0 || len(service.Backends) != want) {
 				return fmt.Errorf("%s has the service %+v", n.name, service)
 			}
 		}
@@ -249,7 +281,7 @@ func (s *swarmChanges) compareTables() error {
 
 // compareNetworks is the part of compareTables that gossip alone has to mend.
 func (s *swarmChanges) compareNetworks() error {
-	views := map[string]map[*node]types.NetworkState{"ingress": {}, "plain": {}, "sealed": {}}
+	views := map[string]map[*node]types.NetworkState{"ingress": {}, "plain": {}, "sealed": {}, "net": {}}
 	for _, n := range s.members() {
 		status, err := n.tryStatus()
 		if err != nil {
@@ -259,7 +291,7 @@ func (s *swarmChanges) compareNetworks() error {
 			views[nw.Name][n] = nw
 		}
 	}
-	return errors.Join(compareViews(views["ingress"]), compareViews(views["plain"]), compareViews(views["sealed"]))
+	return errors.Join(compareViews(views["ingress"]), compareViews(views["plain"]), compareViews(views["sealed"]), compareViews(views["net"]))
 }
 
 // compareViews compares what the nodes of a network know of it. Each has its tasks there, and may have a load balancer.
@@ -287,6 +319,7 @@ func (s *swarmChanges) endParties() {
 		s.insist("service", "rm", p.name)
 	}
 	clear(s.hosts)
+	s.endPods()
 	s.visit.process.Kill()
 	s.call(s.outside, "Keep", map[int]bool{}, nil)
 }

@@ -55,7 +55,7 @@ func newDeployment(t *testing.T, program string, managers int, network ...string
 		n.exe = program
 		return n
 	}
-	d := &deployment{t: t, worker: machine("worker"), host: machine("pods").host, program: program, pods: make(map[int]*node)}
+	d := &deployment{t: t, worker: machine("worker"), host: machine("pods").host, program: program}
 	for i := range managers {
 		d.managers = append(d.managers, machine(fmt.Sprint("manager", i+1)))
 	}
@@ -65,17 +65,23 @@ func newDeployment(t *testing.T, program string, managers int, network ...string
 		other.up(m.managerArgs()...)
 	}
 	d.worker.up(m.joinArgs()...)
+	d.createServices(network...)
+	return d
+}
+
+// createServices prepares a swarm for the first pod. network has the options of the pods' network.
+func (d *deployment) createServices(network ...string) {
+	m := d.managers[0]
 	m.must(append([]string{"network", "create", "net"}, network...)...)
-	m.serve("db", "--network", "net", "--constraint", "node.hostname==worker", "--label", "ovnd.allow.7=web", "ovnd/whoami")
+	m.serve("db", "--network", "net", "--constraint", "node.hostname==worker", "--restart-delay", brief, "--label", "ovnd.allow.7=web", "ovnd/whoami")
 	m.must("service", "create", "-d", "--sidecar", "--name", "web", "--network", "net", "-p", "8080:80")
-	d.tokenFile = filepath.Join(t.TempDir(), "token")
+	d.pods, d.tokenFile = make(map[int]*node), filepath.Join(d.t.TempDir(), "token")
 	d.invite("first")
 	serve := func(c net.Conn) {
 		_, _ = c.Read(make([]byte, 1<<10))
 		_, _ = io.WriteString(c, "HTTP/1.0 200 OK\r\n\r\n")
 	}
 	d.listen(firstAppPort-1, serve)
-	return d
 }
 
 // invite puts a new invitation into the pods' token file.
