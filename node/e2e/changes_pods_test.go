@@ -148,8 +148,12 @@ func (s *swarmChanges) anyPod() int {
 
 // anyPodsManager returns a manager that has pods.
 func (s *swarmChanges) anyPodsManager() *node {
-	name := s.web.pods[s.anyPod()].status().Guest.Manager
-	return s.managers[max(0, slices.IndexFunc(s.managers, func(m *node) bool { return m.name == name }))]
+	addr := s.web.pods[s.anyPod()].status().Guest.Manager
+	i := slices.IndexFunc(s.managers, func(m *node) bool { return hostPort(m.addr, 2377) == addr })
+	if i < 0 {
+		s.t.Fatalf("a pod has the manager %q", addr)
+	}
+	return s.managers[i]
 }
 
 func (s *swarmChanges) pauseManager() change {
