@@ -246,7 +246,7 @@ func TestLostWelcomeSpendsNoUse(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), guesttest.Patience)
 		defer cancel()
 		before, _ := m.Guests(t.Context())
-		m.BeforeWrite(func() {
+		m.BeforeEnrol(func() {
 			m.Mute()
 			cancel()
 		})
@@ -254,7 +254,7 @@ func TestLostWelcomeSpendsNoUse(t *testing.T) {
 			defer c.Close()
 		}
 		<-ctx.Done()
-		m.BeforeWrite(nil)
+		m.BeforeEnrol(nil)
 		eventually.Within(guesttest.Patience).True(t, "the manager has one more guest", func() bool {
 			now, _ := m.Guests(t.Context())
 			if len(now) > len(before) {
@@ -277,9 +277,6 @@ func TestLostWelcomeSpendsNoUse(t *testing.T) {
 	// The same holds when it joins anew after its removal.
 	guesttest.Check(t, m.RemoveGuest(t.Context(), first))
 	guesttest.Ended(t, c)
-	m.Stop() // so the next write is that of the join
-	m.Resume()
-	m.CatchUp()
 	second := loseWelcome()
 	if got := guesttest.Join(t, cfg).Status().ID; got != second {
 		t.Errorf("the second try after a removal has joined as %s, want %s", got, second)

@@ -187,6 +187,11 @@ func (m *Manager) BeforeWrite(f func()) {
 	m.member.locked(func(*Swarm) { m.member.beforeWrite = f })
 }
 
+// BeforeEnrol is [Manager.BeforeWrite] for the records of new guests alone.
+func (m *Manager) BeforeEnrol(f func()) {
+	m.member.locked(func(*Swarm) { m.member.beforeEnrol = f })
+}
+
 // PutLease stores a lease on the network "staging", as the gateway would.
 func (m *Manager) PutLease(name, data string) {
 	l := model.Lease{Name: name, Networks: []string{m.Swarm.Network("staging").ID}, Data: []byte(data)}

@@ -7,6 +7,7 @@ import (
 	"maps"
 	"net/netip"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -37,6 +38,7 @@ type member struct {
 	// The swarm's mutex guards these.
 	cutOff, lagging bool
 	beforeWrite     func()
+	beforeEnrol     func()
 	networks        map[string]model.Network // that it has ever acquired
 	acquired        map[string]int
 }
@@ -116,6 +118,11 @@ func (m *member) write(ctx context.Context, change func(s *Swarm) error) error {
 }
 
 func (m *member) CreateRecord(ctx context.Context, name string, data []byte) (version uint64, err error) {
+	var before func()
+	m.locked(func(*Swarm) { before = m.beforeEnrol })
+	if before != nil && strings.HasPrefix(name, "ovnd/guest/") {
+		before()
+	}
 	err = m.write(ctx, func(s *Swarm) error {
 		if _, ok := s.records[name]; ok {
 			return cerrdefs.ErrAlreadyExists
