@@ -104,11 +104,12 @@ func (n *node) upAgain() {
 	n.waitReady()
 }
 
-func (s *swarmChanges) crash() change {
-	n := s.anyNode()
+func (s *swarmChanges) crash() change { return s.crashNode("crash", s.anyNode()) }
+
+func (s *swarmChanges) crashNode(fault string, n *node) change {
 	n.kill()
 	defer n.upAgain()
-	return s.during("crash", n)
+	return s.during(fault, n)
 }
 
 func (s *swarmChanges) restart() change {

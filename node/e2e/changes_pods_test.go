@@ -164,12 +164,7 @@ func (s *swarmChanges) pauseManager() change {
 	return s.during("pause-manager", m)
 }
 
-func (s *swarmChanges) killManager() change {
-	m := s.anyPodsManager()
-	m.kill()
-	defer m.upAgain()
-	return s.during("kill-manager", m)
-}
+func (s *swarmChanges) killManager() change { return s.crashNode("kill-manager", s.anyPodsManager()) }
 
 func (s *swarmChanges) restartManager() change {
 	m := s.anyPodsManager()
