@@ -30,8 +30,20 @@ func TestResolvePaths(t *testing.T) {
 			t.Errorf("default: %+v, %v", p, err)
 		}
 	}
-	if _, err := ResolvePaths("/" + strings.Repeat("long/", 30)); err == nil || !strings.Contains(err.Error(), "--state-dir") {
-		t.Errorf("a socket path that is too long: %v", err)
+}
+
+func TestSocketsOfLongPath(t *testing.T) {
+	dir := t.TempDir() + strings.Repeat("/long", 30)
+	p, err := ResolvePaths(dir)
+	if other, _ := ResolvePaths(dir + "2"); err != nil || len(p.SandboxSocket) > 107 || other.RuntimeDir == p.RuntimeDir {
+		t.Fatalf("%+v, %v", p, err)
+	}
+	if err := os.Symlink(t.TempDir(), p.RuntimeDir); err != nil {
+		t.Fatal(err)
+	}
+	defer os.Remove(p.RuntimeDir)
+	if _, err := ResolvePaths(dir); err == nil {
+		t.Error("a link, which anybody may have put there, is accepted for the sockets")
 	}
 }
 

@@ -118,7 +118,7 @@ start_node() {
 	fi
 	ovnd status --wait
 	echo "OVND_STATE_DIR=$OVND_STATE_DIR" >>"$GITHUB_ENV"
-	echo "host=unix://$OVND_STATE_DIR/run/ovnd.sock" >>"$GITHUB_OUTPUT"
+	echo "host=unix://$(ovnd status --format '{{.Addresses.API}}')" >>"$GITHUB_OUTPUT"
 }
 
 case $1 in

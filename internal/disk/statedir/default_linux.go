@@ -3,12 +3,10 @@ package statedir
 import (
 	"os"
 	"path/filepath"
-	"strconv"
-	"syscall"
 )
 
 // Default returns the state directory of this user's default node (XDG Base
-// Directory Specification; root: /var/lib/ovnd).
+// Directory Specification; root: /var/lib/ovnd). A user who cannot create it in the home directory gets a temporary one.
 func Default() string {
 	if os.Geteuid() == 0 {
 		return "/var/lib/ovnd"
@@ -17,10 +15,19 @@ func Default() string {
 		return filepath.Join(dir, "ovnd")
 	}
 	home, err := os.UserHomeDir()
-	if err != nil {
-		return filepath.Join(os.TempDir(), "ovnd-state-"+strconv.Itoa(os.Getuid()))
+	dir := filepath.Join(home, ".local", "state", "ovnd")
+	if near := NearestDir(dir); err != nil || near != dir && !isWritable(near) {
+		return TemporaryDefault()
 	}
-	return filepath.Join(home, ".local", "state", "ovnd")
+	return dir
+}
+
+// NearestDir returns dir, or the last directory on the way to it that exists.
+func NearestDir(dir string) string {
+	if _, err := os.Lstat(dir); err == nil || dir == filepath.Dir(dir) {
+		return dir
+	}
+	return NearestDir(filepath.Dir(dir))
 }
 
 // defaultRuntimeDir returns the directory of the default node's sockets, or "" if the system has
@@ -37,16 +44,6 @@ func defaultRuntimeDir(stateDir string) string {
 		return filepath.Join(dir, "ovnd")
 	}
 	return ""
-}
-
-// IsOwn reports whether dir is a directory of this user.
-func IsOwn(dir string) bool {
-	info, err := os.Stat(dir)
-	if err != nil || !info.IsDir() {
-		return false
-	}
-	st, ok := info.Sys().(*syscall.Stat_t)
-	return ok && int(st.Uid) == os.Geteuid()
 }
 
 // Tighten gives mode 0700 back to directories in which this user's daemon has run, and reports whether it has changed
@@ -66,10 +63,4 @@ func (p Paths) Tighten() (changed bool) {
 		}
 	}
 	return changed
-}
-
-// isPrivate reports whether dir is this user's directory, and no link to one.
-func isPrivate(dir string) bool {
-	info, err := os.Lstat(dir)
-	return err == nil && info.IsDir() && IsOwn(dir)
 }

@@ -27,6 +27,3 @@ func defaultRuntimeDir(string) string { return "" }
 
 // Tighten changes nothing: only the volumes of Kubernetes need it.
 func (Paths) Tighten() (changed bool) { return false }
-
-// isPrivate is true, because each user has a directory for temporary files of their own.
-func isPrivate(string) bool { return true }

@@ -7,8 +7,8 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"os"
 	"path/filepath"
-	"runtime"
 
 	"github.com/ovnd/ovnd/internal/disk/atomicfile"
 	"github.com/ovnd/ovnd/internal/netutil/localsock"
@@ -25,7 +25,7 @@ type Paths struct {
 }
 
 // Resolve returns the paths of the daemon whose state is in stateDir; empty: [Default]. The sockets
-// are below the state directory, except those of Linux's default node.
+// are below the state directory, except those of Linux's default node, and those whose paths would not work there.
 func Resolve(stateDir string) (Paths, error) {
 	runtimeDir := ""
 	if stateDir == "" {
@@ -40,8 +40,14 @@ func Resolve(stateDir string) (Paths, error) {
 		return Paths{}, fmt.Errorf("--state-dir: %w", err)
 	}
 	p := pathsIn(stateDir, cmp.Or(runtimeDir, Run.In(stateDir)))
-	if err := p.checkLength(); err != nil {
-		return Paths{}, err
+	if !p.socketsFit() {
+		p = pathsIn(stateDir, p.shortRuntimeDir())
+	}
+	// Anybody can take a name in /tmp, and would then get this user's commands.
+	for _, dir := range []string{p.StateDir, p.RuntimeDir} {
+		if _, err := os.Lstat(dir); err == nil && (dir == TemporaryDefault() || IsShortRuntimeDir(dir)) && !isPrivate(dir) {
+			return Paths{}, fmt.Errorf("%s is not a directory of this user: set OVND_STATE_DIR to another directory", dir)
+		}
 	}
 	return p, nil
 }
@@ -55,18 +61,6 @@ func pathsIn(stateDir, runtimeDir string) Paths {
 		SwarmSocket:   filepath.Join(runtimeDir, "swarm.sock"),
 		LogFile:       Log.In(stateDir),
 	}
-}
-
-// checkLength returns an error if the longest socket path does not fit into sun_path (unix(7)).
-func (p Paths) checkLength() error {
-	socket, limit := p.APISocket, 103 // macOS
-	if runtime.GOOS == "linux" {
-		socket, limit = p.SandboxSocket, 107
-	}
-	if len(socket) > limit && runtime.GOOS != "windows" {
-		return fmt.Errorf("--state-dir: socket path %s has %d bytes, a unix socket's may have %d: choose a shorter directory", socket, len(socket), limit)
-	}
-	return nil
 }
 
 // GuestDir returns the directory of a guest's identity.

@@ -190,7 +190,7 @@ func (n *runningNode) reStartCommand(program string, paths statedir.Paths, outsi
 	args := slices.Clone(n.args[1:])
 	// The directory may be relative to a working directory that this process does not
 	// know.
-	if paths.RuntimeDir == statedir.Run.In(paths.StateDir) {
+	if paths.RuntimeDir == statedir.Run.In(paths.StateDir) || statedir.IsShortRuntimeDir(paths.RuntimeDir) {
 		args = append(args, "--state-dir="+paths.StateDir)
 	}
 	cmd := exec.Command(program, args...)

@@ -34,9 +34,13 @@ running, and removes the state of an ephemeral node.`,
 			if err != nil {
 				return err
 			}
+			var paths statedir.Paths
+			if !c.HostGiven() {
+				paths, _ = c.Paths() // host is made from them
+				defer paths.RemoveShortRuntimeDir()
+			}
 			err = background.StopAt(cmd.Context(), host)
 			if errors.Is(err, ovnd.ErrNoNode) && !c.HostGiven() {
-				paths, _ := c.Paths() // host is made from them
 				err = background.StopBySignal(paths)
 				if errors.Is(err, os.ErrNotExist) {
 					return downKilled(c, node.Paths(paths))

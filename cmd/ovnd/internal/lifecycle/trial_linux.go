@@ -95,8 +95,8 @@ func (t *trial) run(ctx context.Context, cfg doctor.Config, report doctor.Report
 // files returns the findings about the files of the real node, which the temporary one does not read.
 func (t *trial) files() (found []doctor.Finding) {
 	dir := t.paths.StateDir
-	errs := []error{reserve.NewWatch(nearestDir(dir)).Check()} // it writes, so it finds a used-up quota too
-	if _, running := t.paths.Running(); !running {             // a running node has warnings for the rest
+	errs := []error{reserve.NewWatch(statedir.NearestDir(dir)).Check()} // it writes, so it finds a used-up quota too
+	if _, running := t.paths.Running(); !running {                      // a running node has warnings for the rest
 		errs = append(errs, startup.CheckFiles(t.paths), cluster.CheckState(t.paths.SwarmDir()))
 		for _, d := range statedir.FindDamage(dir) {
 			found = append(found, doctor.Finding{Check: "files", Level: doctor.Warn, Found: d.Cause, Remedy: d.Remedy})
@@ -127,7 +127,7 @@ func (t *trial) newSwarm() (swarm *localswarm.Swarm, err error) {
 	}
 	parents := []string{"/dev/shm", ""} // "" is the directory for temporary files
 	hasSockets := filepath.Dir(t.paths.RuntimeDir) == t.paths.StateDir
-	if near := nearestDir(t.paths.StateDir); hasSockets && len(near) <= localswarm.MaxParentLength {
+	if near := statedir.NearestDir(t.paths.StateDir); hasSockets && localswarm.FitsSockets(near) {
 		parents = append(parents, near)
 	}
 	for _, parent := range slices.Backward(parents) {
@@ -177,7 +177,7 @@ func (t *trial) overlays() (found []doctor.Finding) {
 		{"images of tests", cmp.Or(cache, fallback), `set XDG_CACHE_HOME=DIR for "ovnd test"`},
 	} {
 		f := doctor.Finding{Check: place.check, Level: doctor.OK, Found: "overlay mounts work in " + place.dir}
-		switch kind, err := tryOverlay(nearestDir(place.dir)); {
+		switch kind, err := tryOverlay(statedir.NearestDir(place.dir)); {
 		case kind == image.Copied:
 			f.Level, f.Remedy = doctor.Warn, "with Linux 5.11 or later, choose a directory on a local disk or a volume: "+place.remedy
 			f.Found = fmt.Sprintf("no overlay mounts in %s (%v): each container copies its image, and builds are refused", place.dir, err)
@@ -201,12 +201,4 @@ func tryOverlay(parent string) (image.Kind, error) {
 		return image.OneUser, err
 	}
 	return store.Kind()
-}
-
-// nearestDir returns dir, or the last directory on the way to it that exists.
-func nearestDir(dir string) string {
-	for !exists(dir) && dir != filepath.Dir(dir) {
-		dir = filepath.Dir(dir)
-	}
-	return dir
 }

@@ -12,6 +12,9 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
+	"strings"
+
+	"github.com/ovnd/ovnd/internal/disk/statedir"
 )
 
 // Ports are the ports that each node binds on its own address.
@@ -74,9 +77,14 @@ func New(cfg Config) (_ *Swarm, err error) {
 	return s, err
 }
 
+// FitsSockets reports whether a swarm below parent has its sockets in its own directory, and so removes them.
+func FitsSockets(parent string) bool {
+	return len(parent) <= MaxParentLength && !strings.ContainsAny(parent, statedir.NotInSockets)
+}
+
 func tempDir() string {
 	dir, err := filepath.Abs(os.TempDir())
-	if err != nil || len(dir) > MaxParentLength {
+	if err != nil || !FitsSockets(dir) {
 		return "/tmp"
 	}
 	return dir

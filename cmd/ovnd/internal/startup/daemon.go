@@ -131,6 +131,7 @@ again. "ovnd swarm leave" ends the access.`,
 			if err != nil {
 				return err
 			}
+			defer paths.RemoveShortRuntimeDir()
 			if _, running := paths.Running(); !running {
 				fmt.Fprintf(c.Out, "No guest is running in %s.\n", paths.StateDir)
 				return nil

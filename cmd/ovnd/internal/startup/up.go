@@ -164,6 +164,9 @@ func (f *Flags) NewCall(c *cli.CLI, cmd *cobra.Command, args []string) (u *Call,
 	if u.Paths.Tighten() {
 		u.Log.Info("the state directory was open to other users, as by a pod's fsGroup: its mode is 0700 again", "directory", u.Paths.StateDir)
 	}
+	if c.StateDirOrEnv() == "" && u.Paths.StateDir == statedir.TemporaryDefault() && !f.Ephemeral {
+		u.warnOfHome(f.Foreground)
+	}
 	u.proxy.Listen, _ = f.ProxyAddr() // the configuration reports an error
 	u.proxy.Networks = f.ProxyNetworks
 	u.EmptyToken = f.Join.EmptyError()
@@ -182,6 +185,16 @@ func (f *Flags) NewCall(c *cli.CLI, cmd *cobra.Command, args []string) (u *Call,
 		u.useFallbackDir()
 	}
 	return u, err
+}
+
+// warnOfHome says that the state is in a temporary directory.
+func (u *Call) warnOfHome(inLog bool) {
+	text := "HOME is not a writable directory, so the state is in " + u.Paths.StateDir + ", which a reboot may delete. OVND_STATE_DIR chooses another directory."
+	if inLog {
+		u.Log.Warn(text)
+	} else {
+		u.CLI.Warn([]string{text})
+	}
 }
 
 // readInvitation is [sidecar.TokenFile.Read].

@@ -48,7 +48,7 @@ func newNode(dirs statedir.NodeDirs, entry string) Node {
 	switch hasRun := isNode || entry != ""; {
 	case dirs.RuntimeDir == dirs.StateDir:
 		state.kinds = append(state.kinds, statedir.Run)
-	case hasRun && filepath.Base(dirs.RuntimeDir) == "ovnd":
+	case hasRun && filepath.Base(dirs.RuntimeDir) == "ovnd", statedir.IsShortRuntimeDir(dirs.RuntimeDir):
 		n.Dirs = append(n.Dirs, existing(statedir.Run, "sockets", dirs.RuntimeDir)...)
 	}
 	if isNode {
