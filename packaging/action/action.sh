@@ -87,6 +87,14 @@ run_test() {
 	ovnd test "${options[@]}" -- bash -eo pipefail -c "$TEST"
 }
 
+# On a shared machine another job's node may have the swarm's ports. Without a passphrase no other job joins, so loopback will do.
+start_swarm() {
+	ovnd up --ephemeral "$@" 2>&1 | tee "$RUNNER_TEMP/ovnd/up.log" && return
+	[ -z "$PASSPHRASE" ] && grep -q ' is in use' "$RUNNER_TEMP/ovnd/up.log" || exit 1
+	echo "::notice::another node of this machine has the swarm's ports: this job's node listens only on loopback"
+	ovnd up --ephemeral --advertise-addr "127.$((RANDOM % 250 + 1)).$((RANDOM % 250)).1" --publish-addr 127.0.0.1 "$@"
+}
+
 start_node() {
 	read -rd '' -a options <<<"$ARGS" || true # all lines; it fails at their end
 	[ -z "$NETWORK" ] || options+=(--proxy 0 --proxy-network "$NETWORK") # at a free port
@@ -110,7 +118,7 @@ start_node() {
 	if [ -n "$JOIN$TOKEN" ]; then
 		OVND_JOIN_TOKEN=$TOKEN ovnd up --ephemeral "${options[@]}" ${JOIN:+"$JOIN"}
 	else
-		ovnd up --ephemeral "${options[@]}"
+		start_swarm "${options[@]}"
 		token=$(ovnd swarm join-token -q worker)
 		echo "::add-mask::$token"
 		[ -z "$PASSPHRASE" ] || token=encrypted:$(PASSPHRASE=$PASSPHRASE "${cipher[@]}" <<<"$token")

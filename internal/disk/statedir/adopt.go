@@ -68,7 +68,7 @@ func conflict(dir string) string {
 
 func isEarlyFile(dir string, entry Entry) bool {
 	// Whatever was written after the lock file may have any content: an error, or a part that a power cut has left.
-	followsLock := entry == Log || entry == Options || filepath.Ext(string(entry)) == atomicfile.TempSuffix
+	followsLock := entry == Log || entry == Options || entry == Job || filepath.Ext(string(entry)) == atomicfile.TempSuffix
 	if followsLock && beginsWith(LockFile.In(dir), marks[LockFile]) {
 		return true
 	}

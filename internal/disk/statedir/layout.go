@@ -29,6 +29,7 @@ const (
 	ID            Entry = "id"
 	Identity      Entry = "identity.json"
 	Images        Entry = "images"
+	Job           Entry = "ci-job.json" // see Owner
 	LocalNetworks Entry = "localnetworks.json"
 	LockFile      Entry = "lock" // locked while a daemon runs
 	Log           Entry = "ovnd.log"
@@ -72,7 +73,7 @@ const BuildPrefix = "ovnd-build-"
 // NAME is a pattern of [path.Match], in which # stands for 64 hexadecimal digits, % for the 25 characters of an ID of
 // SwarmKit, and + for a random number. TestDamagedFiles and TestUninstall fail if a node writes a file without a form.
 var layout = map[Entry]string{
-	Root: `bridge.json id identity.json localnetworks.json lock machine.json options.json ovnd.log ovnd.log.1 proxy.json proxy.secret
+	Root: `bridge.json ci-job.json id identity.json localnetworks.json lock machine.json options.json ovnd.log ovnd.log.1 proxy.json proxy.secret
 		reserve .probe-+ builds/builds cli-plugins/cli-plugins containers/containers discovery/discovery flow-log/flow-log guest/guest
 		images/images reserve-inodes/reserve-inodes run/run sandboxes/sandboxes stored/stored swarm/swarm volumes/volumes
 		ephemeral/<state> ephemeral.old-????????/<state> restoring/restoring`,

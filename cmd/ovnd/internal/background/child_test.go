@@ -104,7 +104,7 @@ func startChild(t *testing.T, kind string) (paths statedir.Paths, err error) {
 	}
 	defer unix.Close(shellFD)
 	t.Setenv(kindEnv, kind)
-	return paths, Start(t.Context(), []string{"up", "--hostname", "h"}, "", paths)
+	return paths, Start(t.Context(), []string{"up", "--hostname", "h"}, os.Environ(), "", paths)
 }
 
 // childPID reads the child's process ID from the log.
@@ -178,7 +178,7 @@ func TestStartInBackgroundInterrupted(t *testing.T) {
 			time.Sleep(time.Millisecond)
 		}
 	}()
-	if err := Start(ctx, []string{"up", "--hostname", "h"}, "", paths); err == nil || err.Error() != "interrupted: the node was stopped" {
+	if err := Start(ctx, []string{"up", "--hostname", "h"}, os.Environ(), "", paths); err == nil || err.Error() != "interrupted: the node was stopped" {
 		t.Error(err)
 	}
 	if pid := childPID(t, paths, "hang"); !gone(pid) {

@@ -60,10 +60,10 @@ func (r *reporter) send(report Report) {
 // Start runs the command line args again with --foreground in a
 // session of its own, and returns when that node is ready. If the node fails to
 // start, or if ctx ends, nothing is left running.
-func Start(ctx context.Context, args []string, joinToken string, paths statedir.Paths) error {
+func Start(ctx context.Context, args, env []string, joinToken string, paths statedir.Paths) error {
 	child := exec.Command(tokenarg.OwnProgram())
 	child.Args, _ = tokenarg.Remove(append(append([]string{os.Args[0]}, args...), "--foreground"))
-	child.Env = os.Environ()
+	child.Env = env
 	if joinToken != "" {
 		child.Env = append(child.Env, tokenarg.MovedEnv+"="+joinToken)
 	}

@@ -30,14 +30,16 @@ running, and removes the state of an ephemeral node.`,
 			if err := c.NeedLocal("down"); err != nil {
 				return err
 			}
+			paths, err := c.Paths()
+			if err == nil && !c.HostGiven() {
+				if c.SkipsDown(paths) {
+					return nil
+				}
+				defer paths.RemoveShortRuntimeDir()
+			}
 			host, err := c.APIHost()
 			if err != nil {
 				return err
-			}
-			var paths statedir.Paths
-			if !c.HostGiven() {
-				paths, _ = c.Paths() // host is made from them
-				defer paths.RemoveShortRuntimeDir()
 			}
 			err = background.StopAt(cmd.Context(), host)
 			if errors.Is(err, ovnd.ErrNoNode) && !c.HostGiven() {

@@ -1,12 +1,14 @@
 package lifecycle
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"net/netip"
 	"os"
 	"os/exec"
+	"strings"
 	"time"
 
 	dockerclient "github.com/moby/moby/client"
@@ -14,6 +16,7 @@ import (
 	ovnd "github.com/ovnd/ovnd/api/client"
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/background"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/cijob"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/dockerapi"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/localswarm"
@@ -25,9 +28,6 @@ import (
 	"github.com/ovnd/ovnd/node"
 	"github.com/ovnd/ovnd/sandbox"
 )
-
-// privateFlag marks a node that a command has started for itself. It listens on loopback alone, whatever its options say.
-const privateFlag = "private"
 
 const (
 	// otherStartTimeout limits the wait for a node that another command is starting.
@@ -64,7 +64,7 @@ func needNode(ctx context.Context, c *cli.CLI) error {
 // restartIfFixed restarts a private node that cannot run containers, if this machine allows them by now. A node cannot
 // find that out itself, because an AppArmor profile applies only to new processes. Other nodes ask for a restart in their errors.
 func restartIfFixed(ctx context.Context, c *cli.CLI, paths statedir.Paths, s types.Status) error {
-	if s.TUN.NoContainers == "" || !background.RunsThisProgramWith(paths, "--"+privateFlag) || sandbox.CheckContainers(ctx) != nil {
+	if s.TUN.NoContainers == "" || !background.RunsThisProgramWith(paths, "--"+startup.PrivateFlag) || sandbox.CheckContainers(ctx) != nil {
 		return nil
 	}
 	fmt.Fprintln(c.Err, "Restarting the node, because this machine allows containers now.")
@@ -79,19 +79,19 @@ func startPrivate(ctx context.Context, c *cli.CLI, paths statedir.Paths) error {
 	if startup.HasGuest(paths) {
 		return fmt.Errorf("%s belongs to a guest, which runs no containers: set OVND_STATE_DIR to another directory", paths.StateDir)
 	}
-	child := exec.Command(tokenarg.OwnProgram(), "up", "--foreground", "--"+privateFlag)
+	// The node must not be a child of this command: Jenkins kills the children of a cancelled job's processes.
+	child := exec.CommandContext(ctx, tokenarg.OwnProgram(), "up", "--"+startup.PrivateFlag)
+	child.Cancel = func() error { return child.Process.Signal(os.Interrupt) }
 	child.Args[0] = "ovnd" // this process may be called docker
 	if c.StateDirOrEnv() != "" {
 		child.Args = append(child.Args, "--state-dir", paths.StateDir)
 	}
 	child.Env = localswarm.WithoutVariables(os.Environ(), tokenarg.JoinEnvs...)
-	if err := background.StartCommand(ctx, child, paths); err != nil {
-		return fmt.Errorf("no node is running, and none could be started: %w", err)
+	output, err := child.CombinedOutput()
+	if err != nil {
+		return fmt.Errorf("no node is running, and none could be started: %s", cmp.Or(strings.TrimSpace(string(output)), err.Error()))
 	}
-	fmt.Fprintf(c.Err, "Started a node that listens on loopback alone. \"%s down\" stops it.\n", c.Program())
-	if warning := background.LifetimeWarning(); warning != "" {
-		c.Warn([]string{warning})
-	}
+	fmt.Fprintf(c.Err, "Started a node that listens on loopback alone. \"%s down\" stops it.\n%s", c.Program(), output)
 	c.TellHealth(ctx, paths.APIHost())
 	return nil
 }
@@ -114,14 +114,21 @@ func awaitOtherStart(ctx context.Context, paths statedir.Paths) types.Status {
 // passes over the addresses of other users' nodes.
 func makePrivate(cfg *node.Config, paths statedir.Paths) error {
 	cfg.AdvertiseAddr, cfg.AdvertiseName, cfg.AdvertiseInterface = netip.AddrPort{}, "", false
+	first := netip.AddrFrom4([4]byte{127, 0, 0, 1})
+	cfg.PublishAddrs = nil
+	if cijob.Current() != "" {
+		// Jobs that start together would all find the same address free. And a job must get an error if another has its
+		// port on localhost, or its tests would reach that job's server.
+		first, cfg.PublishAddrs = localswarm.RandomLoopback(), []netip.Addr{first, netip.IPv6Loopback()}
+	}
 	if cfg.Ephemeral || !node.Paths(paths).HasSwarm() {
-		free, err := localswarm.DefaultPorts.Addrs(netip.AddrFrom4([4]byte{127, 0, 0, 1}), 1)
+		free, err := localswarm.DefaultPorts.Addrs(first, 1)
 		if err != nil {
 			return fmt.Errorf(`%w. "ovnd test" needs none of them`, err)
 		}
 		cfg.AdvertiseAddr = netip.AddrPortFrom(free[0], 0)
 	}
-	cfg.ListenAddr, cfg.DataPathAddr, cfg.PublishAddrs, cfg.NoPortMapping = netip.AddrPort{}, netip.Addr{}, nil, true
+	cfg.ListenAddr, cfg.DataPathAddr, cfg.NoPortMapping = netip.AddrPort{}, netip.Addr{}, true
 	cfg.DNSAddr, cfg.ProxyAddr, cfg.ProxyNetworks = netip.AddrPort{}, "", nil
 	return nil
 }

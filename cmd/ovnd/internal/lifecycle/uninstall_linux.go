@@ -76,6 +76,9 @@ func planUninstall(c *cli.CLI) (*uninstall, error) {
 	configDir, configHome := startup.ConfigDirs()
 	stateDirs := []string{chosen} // a unit may be older than its node
 	for _, n := range u.nodes {
+		if err := cli.CheckStop(n.Paths); err != nil {
+			return nil, err
+		}
 		if n.Paths.StateDir != chosen {
 			stateDirs = append(stateDirs, n.Paths.StateDir)
 		}

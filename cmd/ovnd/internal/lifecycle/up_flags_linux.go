@@ -84,8 +84,8 @@ func (f *upFlags) add(cmd *cobra.Command) {
 		f.test.Egress = &list
 		return nil
 	})
-	flags.BoolVar(&f.private, privateFlag, false, `Listen on loopback alone, as the node that "ovnd compose" starts`)
-	for _, name := range []string{privateFlag, startup.TestCacheFlag, "test-gossip-port", "test-egress"} {
+	flags.BoolVar(&f.private, startup.PrivateFlag, false, `Listen on loopback alone, as the node that "ovnd compose" starts`)
+	for _, name := range []string{startup.PrivateFlag, startup.TestCacheFlag, "test-gossip-port", "test-egress"} {
 		flags.Lookup(name).Hidden = true
 	}
 	cli.CompleteValues(cmd, "availability", "active", "pause", "drain")

@@ -73,6 +73,9 @@ type upCall struct{ *startup.Call }
 
 // up is `up` for a program that can be a node.
 func (f *upFlags) up(ctx context.Context, u *upCall) error {
+	if f.private && !f.Foreground {
+		return u.Start(ctx, false) // for startPrivate, which tells the user
+	}
 	cfg, err := f.config(u)
 	if err != nil {
 		return u.Sources.Explain(err)

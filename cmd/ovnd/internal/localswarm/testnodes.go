@@ -18,8 +18,7 @@ func (s *Swarm) RandomNodes(count int) (nodes []*Node, ports Ports, err error) {
 	for range attempts {
 		port := firstPort + rand.N[uint16](portCount)
 		ports = Ports{Swarm: port, Gossip: port + 1, DataPath: port + 2}
-		first := netip.AddrFrom4([4]byte{127, 1 + rand.N[byte](250), rand.N[byte](250), 1 + rand.N[byte](200)})
-		if addrs, err = ports.Addrs(first, count); err == nil {
+		if addrs, err = ports.Addrs(RandomLoopback(), count); err == nil {
 			break
 		}
 	}
@@ -27,6 +26,11 @@ func (s *Swarm) RandomNodes(count int) (nodes []*Node, ports Ports, err error) {
 		nodes = append(nodes, s.Node("node"+strconv.Itoa(i+1), netip.AddrPortFrom(addr, ports.Swarm)))
 	}
 	return nodes, ports, err
+}
+
+// RandomLoopback returns a loopback address that other nodes are unlikely to choose.
+func RandomLoopback() netip.Addr {
+	return netip.AddrFrom4([4]byte{127, 1 + rand.N[byte](250), rand.N[byte](250), 1 + rand.N[byte](200)})
 }
 
 // NodeArgs returns the arguments of `up` for each of RandomNodes. imageCache is the directory of their images.

@@ -128,7 +128,7 @@ again. "ovnd swarm leave" ends the access.`,
 				return err
 			}
 			paths, err := c.Paths()
-			if err != nil {
+			if err != nil || c.SkipsDown(paths) {
 				return err
 			}
 			defer paths.RemoveShortRuntimeDir()

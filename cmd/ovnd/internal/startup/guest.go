@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -64,6 +65,8 @@ func (u *Call) stopGuest(ctx context.Context, s types.Status) error {
 	why := "to use the new one"
 	if cli.AccessEnded(s) {
 		why = "whose access has ended"
+	} else if err := cli.CheckStop(u.Paths); err != nil {
+		return err
 	}
 	fmt.Fprintf(u.CLI.Err, "Stopping the guest of invitation %s, %s.\n", s.Guest.Invitation, why)
 	return background.Stop(ctx, u.Paths)
@@ -81,6 +84,9 @@ func (u *Call) MemberError() error {
 
 // AlreadyGuest is `up` for a guest that runs with the wanted invitation.
 func (u *Call) AlreadyGuest(ctx context.Context, s types.Status) error {
+	if err := cli.Share(u.Paths); err != nil {
+		return err
+	}
 	if !cli.AccessEnded(s) {
 		u.Reconnect(ctx, u.Manager)
 		if u.Manager != "" {
@@ -93,8 +99,9 @@ func (u *Call) AlreadyGuest(ctx context.Context, s types.Status) error {
 
 // TellIgnored names the options that a running node has not got.
 func (u *Call) TellIgnored() {
-	if len(u.Given) > 0 {
-		fmt.Fprintf(u.CLI.Err, "Ignored: --%s. A node reads its options when it starts: run \"%s down\", then this command again.\n", strings.Join(u.Given, " --"), u.CLI.Program())
+	given := slices.DeleteFunc(slices.Clone(u.Given), func(name string) bool { return name == "ephemeral" && u.Paths.Owner().Exclusive })
+	if len(given) > 0 {
+		fmt.Fprintf(u.CLI.Err, "Ignored: --%s. A node reads its options when it starts: run \"%s down\", then this command again.\n", strings.Join(given, " --"), u.CLI.Program())
 	}
 }
 

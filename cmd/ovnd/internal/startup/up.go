@@ -21,6 +21,7 @@ import (
 
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/background"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/cijob"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/tokenarg"
 	"github.com/ovnd/ovnd/internal/disk/atomicfile"
@@ -100,6 +101,8 @@ type Call struct {
 	managerGiven bool               // by an argument or a variable, and not beside the token
 	skipped      []string           // the nodeOptions that the environment or the file has in vain
 	logsJSON     bool
+	owner        statedir.Owner // of a new daemon
+	isShared     bool           // see [cijob.DaemonEnv]
 
 	Services   map[string]uint16
 	Sidecar    sidecar.Options
@@ -122,6 +125,9 @@ func (f *Flags) RunE(c *cli.CLI, up func(context.Context, *Call) error) func(*co
 		if err != nil {
 			return err
 		}
+		if err := u.claim(f.Ephemeral); err != nil {
+			return err
+		}
 		// A second signal ends the program at once.
 		ctx, stop := signal.NotifyContext(cmd.Context(), syscall.SIGINT, syscall.SIGTERM)
 		context.AfterFunc(ctx, stop)
@@ -130,6 +136,9 @@ func (f *Flags) RunE(c *cli.CLI, up func(context.Context, *Call) error) func(*co
 		if !signal.Ignored(syscall.SIGHUP) {
 			ctx, stop = signal.NotifyContext(ctx, syscall.SIGHUP)
 			defer stop()
+		}
+		if f.Foreground && u.owner.Job != "" {
+			return u.runForJob(ctx, up)
 		}
 		return up(ctx, u)
 	}
@@ -232,7 +241,13 @@ func (u *Call) Start(ctx context.Context, joining bool) error {
 	if warning := background.LifetimeWarning(); warning != "" {
 		fmt.Fprintln(u.CLI.Err, "WARNING:", warning)
 	}
-	start := func() error { return background.Start(ctx, u.CLI.Args, u.PassedToken(), u.Paths) }
+	start := func() error {
+		err := background.Start(ctx, u.CLI.Args, cijob.DaemonEnv(u.isShared), u.PassedToken(), u.Paths)
+		if err != nil {
+			return cmp.Or(cli.CheckStop(u.Paths), err) // another job may have been faster
+		}
+		return nil
+	}
 	if joining {
 		return u.CLI.WhileJoining(ctx, u.Manager, start)
 	}
