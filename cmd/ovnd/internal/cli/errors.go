@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"regexp"
 	"slices"
 	"strings"
@@ -64,6 +65,8 @@ func (c *CLI) Explain(err error) string {
 	switch {
 	case IsSSH(host):
 		return fmt.Sprintf("Cannot connect to the ovnd node at %s: %v", host, err)
+	case c.AsDocker && host == os.Getenv("DOCKER_HOST"):
+		return fmt.Sprintf("Cannot connect to %s, which DOCKER_HOST names. This docker is ovnd: unset DOCKER_HOST, and it starts a node of its own.", host)
 	case c.Small:
 		return fmt.Sprintf(`No guest is running here. Start one with "%s up".`, c.Program())
 	case c.GuestOnly():

@@ -209,9 +209,7 @@ func (d *dockerCLI) adopt(cmd *cobra.Command) {
 	if own != nil {
 		before(cmd, own)
 	}
-	if cmd.Flags().Lookup("with-registry-auth") != nil {
-		before(cmd, d.loadCredentials)
-	}
+	before(cmd, d.loadCredentials)
 	if cmd.Name() == "inspect" {
 		before(cmd, d.protectTerminal)
 	}

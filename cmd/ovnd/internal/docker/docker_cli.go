@@ -22,7 +22,7 @@ import (
 
 // A dockerCLI provides streams and a client to Docker's commands. Docker's own
 // implementation also reads a configuration file and has contexts and credential
-// helpers. This one reads only the credentials for login and --with-registry-auth: settings for
+// helpers. This one reads only the credentials for registries: settings for
 // Docker must not change what ovnd prints or which engine it uses.
 type dockerCLI struct {
 	command.Cli // the rest of the interface, for commands that ovnd lacks
@@ -114,12 +114,18 @@ func (d *dockerCLI) loadConfig(*cobra.Command, []string) error {
 }
 
 // loadCredentials reads the user's registry credentials if a command is going to send
-// them.
+// them. The node may have been started with another DOCKER_CONFIG. A node on another machine uses its own for pulls.
 func (d *dockerCLI) loadCredentials(cmd *cobra.Command, _ []string) error {
-	if send, err := cmd.Flags().GetBool("with-registry-auth"); err != nil || !send {
-		return err
+	asked, _ := cmd.Flags().GetBool("with-registry-auth") // false without that flag
+	usesRegistry := cmd.Name() == "pull" || cmd.Name() == "push" || cmd.Flags().Lookup("pull") != nil
+	if !asked && (!usesRegistry || d.c.Remote()) {
+		return nil
 	}
 	users, err := config.Load("")
+	if err != nil && !asked { // the node may have the image
+		d.c.Warn([]string{"your registry logins are not used: " + err.Error()})
+		return nil
+	}
 	if err != nil {
 		return err
 	}
