@@ -23,7 +23,7 @@ func TestBudget(t *testing.T) {
 		t.Fatal(err)
 	}
 	for b, fits := range map[budget]bool{{size: 200, files: 2}: true, {size: 199, files: 2}: false, {size: 200, files: 1}: false} {
-		if err := adapt(io.Discard, bytes.NewReader(layer.Bytes()), OneUser, &b); (err == nil) != fits {
+		if err := adapt(io.Discard, bytes.NewReader(layer.Bytes()), OneUser, &b, whiteoutEscaper(OneUser, "")); (err == nil) != fits {
 			t.Errorf("a layer of 200 bytes in 2 files, with %+v left: %v", b, err)
 		}
 	}

@@ -105,7 +105,8 @@ func unpackAny(layer io.Reader, kind Kind, to stagingDir) (unpacked, error) {
 		return unpacked{}, err
 	}
 	pr, pw := io.Pipe()
-	go func() { pw.CloseWithError(adapt(pw, in, kind, left)) }()
+	escape := whiteoutEscaper(kind, to.files())
+	go func() { pw.CloseWithError(adapt(pw, in, kind, left, escape)) }()
 	if err := archive.Unpack(pr, to.files(), options); err != nil {
 		return unpacked{}, err
 	}
@@ -115,8 +116,8 @@ func unpackAny(layer io.Reader, kind Kind, to stagingDir) (unpacked, error) {
 	return unpacked{DiffID: in.sum()}, nil
 }
 
-// adapt copies a tar archive with the changes of adaptHeader.
-func adapt(w io.Writer, r io.Reader, kind Kind, left *budget) error {
+// adapt copies a tar archive with the changes of adaptHeader and escape.
+func adapt(w io.Writer, r io.Reader, kind Kind, left *budget, escape func(*tar.Header)) error {
 	in, out := tar.NewReader(r), tar.NewWriter(w)
 	for {
 		h, err := in.Next()
@@ -132,6 +133,7 @@ func adapt(w io.Writer, r io.Reader, kind Kind, left *budget) error {
 		if !adaptHeader(h, kind) {
 			continue
 		}
+		escape(h)
 		h.Format = tar.FormatPAX // others round times
 		if h.Typeflag == tar.TypeGNUSparse {
 			h.Typeflag = tar.TypeReg // the reader has filled the holes

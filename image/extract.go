@@ -15,6 +15,7 @@ import (
 	"github.com/moby/go-archive"
 	"golang.org/x/sys/unix"
 
+	"github.com/ovnd/ovnd/internal/imagefs/layers"
 	"github.com/ovnd/ovnd/internal/imagefs/untar"
 )
 
@@ -44,6 +45,7 @@ type extractor struct {
 	dirs    *dirPath
 	targets *dirPath // of earlier entries
 	buffer  []byte
+	escape  func(*tar.Header)
 
 	inFile bool  // the source is at the contents of a file
 	lost   error // why bytes of the source are neither in a file nor in the recipe
@@ -52,6 +54,7 @@ type extractor struct {
 // extract unpacks a tar archive in root, and adds it to a recipe.
 func extract(source io.Reader, kind Kind, root string, recipe *recipeWriter) (err error) {
 	e := &extractor{kind: kind, root: root, source: source, recipe: recipe, buffer: make([]byte, copyBuffer)}
+	e.escape = whiteoutEscaper(kind, root)
 	e.files = untar.Extractor{
 		Find: e.find, KeepOwner: kind != ManyUsers, LinkMetadata: true,
 		OwnerFailed: func(_ *tar.Header, err error) error { return err }, AttributeFailed: attributeFailed,
@@ -117,6 +120,7 @@ func (e *extractor) entry(h *tar.Header, contents io.Reader) error {
 	if !prepareEntry(h, e.kind) {
 		return nil
 	}
+	e.escape(h)
 	dir, base, err := e.dirs.parent(h.Name)
 	if err != nil {
 		return err
@@ -160,6 +164,25 @@ func (e *extractor) whiteout(dir int, base string, h *tar.Header) error {
 		return err
 	}
 	return e.files.SetOwner(dir, base, h)
+}
+
+// whiteoutEscaper returns a function that renames whiteouts if the empty directory root refuses their names.
+// fuse-overlayfs keeps those for its own. Elsewhere the names stay, because earlier versions know no others.
+func whiteoutEscaper(kind Kind, root string) func(*tar.Header) {
+	probe := path.Join(root, archive.WhiteoutPrefix+"probe")
+	if kind != Copied || os.Mkdir(probe, 0o700) == nil && os.Remove(probe) == nil {
+		return func(*tar.Header) {}
+	}
+	return func(h *tar.Header) {
+		h.Name = escapeWhiteouts(h.Name)
+		if h.Typeflag == tar.TypeLink {
+			h.Linkname = escapeWhiteouts(h.Linkname)
+		}
+	}
+}
+
+func escapeWhiteouts(name string) string {
+	return strings.ReplaceAll("/"+name, "/"+archive.WhiteoutPrefix, "/"+layers.WhiteoutEscape+archive.WhiteoutPrefix)[1:]
 }
 
 // fill writes the contents of a file, and adds the file to the recipe.

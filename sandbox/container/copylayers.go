@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/internal/disk/atomicfile"
+	"github.com/ovnd/ovnd/internal/imagefs/layers"
 )
 
 // Names that mark deleted files in a layer of an image: a prefix for the file's name,
@@ -81,9 +82,10 @@ func (r *Root) copyTo(dir string) error {
 // in entries, and returns the other entries.
 func (c *copier) applyWhiteouts(entries []fs.DirEntry, dir string) (others []fs.DirEntry, err error) {
 	for _, e := range entries {
-		name, marked := strings.CutPrefix(e.Name(), whiteoutPrefix)
+		unescaped := strings.TrimPrefix(e.Name(), layers.WhiteoutEscape)
+		name, marked := strings.CutPrefix(unescaped, whiteoutPrefix)
 		switch {
-		case e.Name() == opaqueDir:
+		case unescaped == opaqueDir:
 			err = errors.Join(err, c.removeContents(dir))
 		case marked && name != "" && name != "." && name != "..":
 			err = errors.Join(err, c.to.RemoveAll(filepath.Join(dir, name)))

@@ -20,6 +20,9 @@ const opaque = "user.overlay.opaque"
 // Replacement is the attribute of a file that ovnd has put in place of a program of the image.
 const Replacement = "user.ovnd.replacement"
 
+// WhiteoutEscape precedes ".wh." in the layers that containers copy, on a file system that reserves such names.
+const WhiteoutEscape = ".ovnd"
+
 // A Stack is layers with a directory for their changes.
 type Stack struct {
 	Layers []string // the top one first
