@@ -23,7 +23,7 @@ const (
 	taskUnpackAny  = "unpack"
 	taskAssemble   = "assemble"    // also has the recipe and an offset
 	taskFindDamage = "find-damage" // also has the recipe
-	taskAddOwners  = "add-owners"  // also has the recipe, unless it reads the layer
+	taskAddOwners  = "add-owners"  // also has the recipe
 	taskRemove     = "remove"
 	taskTry        = "try"
 )
@@ -95,15 +95,15 @@ func runTask(task string, kind Kind, dir string, args []string) error {
 	case unpack != nil:
 		syscall.Umask(0)
 		u, err := unpack(os.Stdin, kind, stagingDir(dir))
-		if err == nil && kind == OneUser && !u.Irregular {
+		if err == nil && !u.Irregular {
 			err = markOwners(stagingDir(dir).files())
 		}
 		if err != nil {
 			return err
 		}
 		return json.NewEncoder(os.Stdout).Encode(u)
-	case task == taskAddOwners:
-		return addOwners(dir, args)
+	case task == taskAddOwners && len(args) == 1:
+		return addOwners(dir, args[0])
 	case task == taskAssemble && len(args) == 2:
 		offset, err := strconv.ParseInt(args[1], 10, 64)
 		if err != nil {

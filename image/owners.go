@@ -30,46 +30,36 @@ func markOwners(dir string) error {
 	return nil
 }
 
-// restoreOwners records the owners of a layer that an earlier version has unpacked. Containers may be using it.
-// It ignores failures, as of a full disk: the layer's files then count as root's until the next attempt.
+// restoreOwners records the owners of a layer that an earlier version has unpacked, or that a copy has stripped of its
+// attributes. Containers may be using it. After a failure, as of a full disk, its files count as root's until the next
+// attempt. A layer without a recipe is unpacked again, because Check cannot tell what else it has lost.
 func (s *Store) restoreOwners(ctx context.Context, blob, diff v1.Hash) error {
 	kind, _ := s.Kind()
 	dir := s.layerPath(kind, diff)
-	if _, err := unix.Getxattr(dir, ownersMark, nil); kind != OneUser || !errors.Is(err, unix.ENODATA) {
+	switch _, err := unix.Getxattr(dir, ownersMark, nil); {
+	case !errors.Is(err, unix.ENODATA):
 		return nil
-	}
-	if s.hasRecipe(kind, diff) {
+	case !s.hasRecipe(kind, diff):
+		return s.unpackAgain(ctx, blob, diff)
+	case kind == OneUser:
 		_ = child{kind: kind}.run(ctx, taskAddOwners, dir, s.recipePath(kind, diff))
-	} else if layer, _, err := s.openBlob(blob); err == nil {
-		defer layer.Close() //nolint:errcheck // it was only read
-		_ = child{kind: kind, input: layer}.run(ctx, taskAddOwners, dir)
 	}
 	return ctx.Err()
 }
 
-// addOwners records the owners of the files in dir. It takes them from a recipe if there is one, or else from the
-// layer on standard input.
-func addOwners(dir string, recipe []string) error {
-	var entries io.Reader
-	if len(recipe) > 0 {
-		records, file, err := openRecipe(recipe[0])
-		if err != nil {
-			return err
-		}
-		defer file.Close()
-		entries = &headerReader{records: records}
-	} else {
-		var err error
-		if entries, err = decompress(os.Stdin); err != nil {
-			return err
-		}
+// addOwners records the owners of the files in dir, which it takes from a recipe.
+func addOwners(dir, recipe string) error {
+	records, file, err := openRecipe(recipe)
+	if err != nil {
+		return err
 	}
+	defer file.Close()
 	dirs, err := openDirPath(dir, false)
 	if err != nil {
 		return err
 	}
 	defer dirs.close()
-	for in := tar.NewReader(entries); ; {
+	for in := tar.NewReader(&headerReader{records: records}); ; {
 		h, err := in.Next()
 		if errors.Is(err, io.EOF) {
 			return markOwners(dir)

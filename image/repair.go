@@ -3,6 +3,7 @@ package image
 import (
 	"context"
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"runtime"
@@ -25,8 +26,8 @@ const (
 	checkInterval = time.Hour
 )
 
-// Check returns an error if a file of an image's unpacked layers is missing or has another
-// size. It repairs such a layer instead if the store has its blob. Check reads no contents,
+// Check returns an error if a file of an image's unpacked layers is missing or has other metadata.
+// It repairs such a layer instead if the store has its blob, or the contents of its files. Check reads no contents,
 // and looks at each layer once an hour at most. The caller must hold the image.
 func (s *Store) Check(ctx context.Context, img *Image) error {
 	var group errgroup.Group
@@ -47,12 +48,15 @@ func (s *Store) Check(ctx context.Context, img *Image) error {
 func (s *Store) checkUnpacked(ctx context.Context, blob, diff v1.Hash) error {
 	kind, _ := s.Kind()
 	var damage string
-	if from, err := s.recipeSource(kind, diff); err == nil {
+	if s.hasRecipe(kind, diff) {
+		from, _ := s.recipeSource(kind, diff) // findDamage reports a damaged recipe
 		damage, _ = from.findDamage(ctx)
 	}
 	if damage != "" {
-		if !s.hasBlob(blob) || s.unpackAgain(ctx, blob, diff) != nil {
+		if err := s.unpackAgain(ctx, blob, diff); errors.Is(err, errDamaged) || errors.Is(err, errBroken) {
 			return damaged(diff, errors.New(damage))
+		} else if err != nil {
+			return fmt.Errorf("%s, and the repair failed: %w", damage, err)
 		}
 	}
 	if ctx.Err() == nil {
@@ -94,7 +98,7 @@ func (l *stagedLayer) replaceFiles(dir string) error {
 	if err == nil {
 		err = atomicfile.Sync(filepath.Dir(dir))
 	}
-	if !l.store.isLayerHeld(l.DiffID) { // later containers mount the new directory
+	if l.store.shared == nil && !l.store.isLayerHeld(l.DiffID) { // other processes may have it mounted
 		_ = l.store.RemoveTree(earlier) // the next sweep removes the rest
 	}
 	return err

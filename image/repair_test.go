@@ -10,10 +10,12 @@ import (
 	"runtime"
 	"strings"
 	"testing"
+	"time"
 
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 	"github.com/google/go-containerregistry/pkg/v1/static"
 	"github.com/google/go-containerregistry/pkg/v1/types"
+	"golang.org/x/sys/unix"
 )
 
 func smallLayer(t *testing.T) []byte {
@@ -174,5 +176,37 @@ func TestRepairWithoutRecipe(t *testing.T) {
 			}
 			wantRepaired(t, s, get(t, s))
 		})
+	}
+}
+
+// TestCopiedStore: Check notices each thing that tar, zip or cp loses, and repairs it without a blob.
+func TestCopiedStore(t *testing.T) {
+	t.Parallel()
+	layer := tarOf(t, file{name: "d/", kind: tar.TypeDir, mode: 0o700}, file{name: "d/", kind: tar.TypeDir, mode: 0o1777}, file{name: "d/.wh..wh..opq"},
+		file{name: ".wh.old"}, file{name: "a", text: "a", pax: map[string]string{xattrPrefix + "user.a": "a"}},
+		file{name: "b"}, file{name: "hard", kind: tar.TypeLink, link: "b", mode: 0o600}, file{name: "soft", kind: tar.TypeSymlink, link: "b"})
+	flatten := func(path string) error { return errors.Join(os.Remove(path), os.WriteFile(path, nil, 0o600)) }
+	s := openEarly(t)
+	s.SetKind(OneUser)
+	img := load(t, s, savedArchive(t, layer, layer))
+	dir, from := unpack(t, s, img), must(s.recipeSource(OneUser, digestOf(layer)))
+	for want, lose := range map[string]func() error{
+		"/d has another mode":              func() error { return os.Chmod(dir+"/d", 0o777) },
+		"/d/.wh..wh..opq is missing":       func() error { return unix.Removexattr(dir+"/d", "user.overlay.opaque") },
+		"/.wh.old is missing":              func() error { return os.Remove(dir + "/old") },
+		"/a has lost the attribute user.a": func() error { return unix.Removexattr(dir+"/a", "user.a") },
+		"/a has another time":              func() error { return os.Chtimes(dir+"/a", time.Time{}, time.Unix(77, 0)) },
+		"/soft has another type":           func() error { return flatten(dir + "/soft") },
+		"/hard has another type":           func() error { return errors.Join(flatten(dir+"/hard"), os.Chmod(dir+"/b", 0o644)) },
+	} {
+		if err := lose(); err != nil {
+			t.Fatal(err)
+		}
+		before := must(from.findDamage(t.Context()))
+		s.checked.Clear()
+		err := s.Check(t.Context(), img)
+		if after := must(from.findDamage(t.Context())); before != want || err != nil || after != "" {
+			t.Errorf("found %q, want %q; Check returns %v and leaves %q", before, want, err, after)
+		}
 	}
 }

@@ -3,18 +3,27 @@ package image
 import (
 	"archive/tar"
 	"bufio"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"io/fs"
+	"maps"
+	"math"
+	"os"
 	"path"
 	"slices"
 	"strings"
+	"sync"
+	"time"
 
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 	"github.com/moby/go-archive"
 	"golang.org/x/sys/unix"
+
+	"github.com/ovnd/ovnd/internal/disk/inode"
+	"github.com/ovnd/ovnd/internal/imagefs/owners"
 )
 
 // errDamaged means that a layer on the disk differs from its digest.
@@ -95,7 +104,7 @@ func (from recipeSource) isIntact() bool {
 	return damage == ""
 }
 
-// findDamage describes the first entry of the layer that is missing or has another size, and
+// findDamage describes an entry of the layer that is missing or has other metadata, and
 // returns "" if there is none. It reads no contents. An error means that it cannot tell.
 func (from recipeSource) findDamage(ctx context.Context) (string, error) {
 	damage, err := findDamage(from.kind, from.recipe, from.dir)
@@ -113,7 +122,7 @@ func (from recipeSource) findDamage(ctx context.Context) (string, error) {
 func findDamage(kind Kind, recipe, dir string) (damage string, err error) {
 	records, file, err := openRecipe(recipe)
 	if err != nil {
-		return "", err
+		return err.Error(), nil
 	}
 	defer file.Close()
 	dirs, err := openDirPath(dir, false)
@@ -121,35 +130,95 @@ func findDamage(kind Kind, recipe, dir string) (damage string, err error) {
 		return "", err
 	}
 	defer dirs.close()
-	for in := tar.NewReader(&headerReader{records: records}); damage == "" && err == nil; {
+	found := make(map[string]string) // by name: of two entries for a directory, the later one counts
+	for in := tar.NewReader(&headerReader{records: records}); err == nil; {
 		var h *tar.Header
-		if h, err = in.Next(); err == nil {
-			damage, err = entryDamage(dirs, h, kind)
+		if h, err = in.Next(); err == nil && prepareEntry(h, kind) {
+			delete(found, h.Name)
+			if damage, err = entryDamage(dirs, h, kind); damage != "" {
+				found[h.Name] = "/" + h.Name + " " + damage
+			}
 		}
 	}
-	if errors.Is(err, io.EOF) {
+	switch {
+	case errors.Is(err, io.ErrUnexpectedEOF):
+		return "its recipe is truncated", nil
+	case !errors.Is(err, io.EOF):
+		return "", err
+	case len(found) == 0:
 		return "", nil
 	}
-	return damage, err
+	return slices.Min(slices.Collect(maps.Values(found))), nil
 }
 
 // entryDamage compares an entry of a layer's archive with its unpacked file.
 func entryDamage(dirs *dirPath, h *tar.Header, kind Kind) (damage string, err error) {
-	if !prepareEntry(h, kind) || strings.HasPrefix(path.Base(h.Name), archive.WhiteoutPrefix) {
-		return "", nil
-	}
 	var st unix.Stat_t
 	dir, base, err := dirs.parent(h.Name)
-	if err == nil {
-		err = unix.Fstatat(dir, base, &st, unix.AT_SYMLINK_NOFOLLOW)
-	}
+	deleted, isWhiteout := strings.CutPrefix(base, archive.WhiteoutPrefix)
 	switch {
-	case errors.Is(err, unix.ENOENT), errors.Is(err, unix.ENOTDIR):
-		return fmt.Sprintf("/%s is missing", h.Name), nil
-	case err == nil && h.Typeflag == tar.TypeReg && st.Size != h.Size:
-		return fmt.Sprintf("/%s has %d bytes instead of %d", h.Name, st.Size, h.Size), nil
+	case err != nil:
+	case kind != Copied && base == archive.WhiteoutOpaqueDir:
+		_, err = unix.Getxattr(inode.Path(dir), "user.overlay.opaque", nil)
+	case kind != Copied && isWhiteout:
+		if err = unix.Fstatat(dir, deleted, &st, unix.AT_SYMLINK_NOFOLLOW); err == nil && st.Mode&unix.S_IFMT != unix.S_IFCHR {
+			damage = "has another type"
+		}
+	default:
+		if err = unix.Fstatat(dir, base, &st, unix.AT_SYMLINK_NOFOLLOW); err == nil {
+			damage = cmp.Or(statDamage(&st, h), attributeDamage(dir, base, h))
+		}
 	}
-	return "", err
+	if !errors.Is(err, unix.ENOENT) && !errors.Is(err, unix.ENOTDIR) && !errors.Is(err, unix.ENODATA) {
+		return damage, err
+	}
+	escaped := *h
+	if escaped.Name = escapeWhiteouts(h.Name); kind == Copied && escaped.Name != h.Name {
+		return entryDamage(dirs, &escaped, kind)
+	}
+	return "is missing", nil
+}
+
+var (
+	fileTypes      = map[byte]uint32{tar.TypeReg: unix.S_IFREG, tar.TypeDir: unix.S_IFDIR, tar.TypeSymlink: unix.S_IFLNK, tar.TypeFifo: unix.S_IFIFO}
+	ownUID, ownGID = sync.OnceValue(os.Geteuid), sync.OnceValue(os.Getegid)
+)
+
+// statDamage finds the changes that a copy by tar, zip or cp makes to a file.
+func statDamage(st *unix.Stat_t, h *tar.Header) string {
+	modeChanges := (int64(st.Mode) ^ h.Mode) & 0o7777
+	if h.Gid == 0 && int(st.Gid) != ownGID() {
+		modeChanges &^= unix.S_ISGID // Linux clears it in a group that the file has inherited
+	}
+	isFile, modified := h.Typeflag == tar.TypeReg, h.ModTime.Unix()
+	switch {
+	case h.Typeflag == tar.TypeLink && st.Nlink == 1, h.Typeflag != tar.TypeLink && st.Mode&unix.S_IFMT != fileTypes[h.Typeflag]:
+		return "has another type"
+	case isFile && st.Size != h.Size:
+		return fmt.Sprintf("has %d bytes instead of %d", st.Size, h.Size)
+	case isFile && st.Nlink > 1, st.Mode&unix.S_IFMT == unix.S_IFLNK: // the entry of the hard link has set the rest
+	case modeChanges != 0:
+		return "has another mode"
+	case h.Uid != 0 && int(st.Uid) == ownUID(), h.Gid != 0 && int(st.Gid) == ownGID():
+		return "has lost its owner"
+	case isFile && modified >= 0 && modified < math.MaxInt32 && time.Unix(st.Mtim.Unix()).Unix() != modified:
+		return "has another time"
+	}
+	return ""
+}
+
+// attributeDamage finds a lost capability or user attribute. [Store.restoreOwners] covers those with owners.
+func attributeDamage(dir int, base string, h *tar.Header) string {
+	for key := range h.PAXRecords {
+		name := strings.TrimPrefix(key, xattrPrefix)
+		if h.Typeflag != tar.TypeReg || name == owners.Attribute || name != inode.Capabilities && !strings.HasPrefix(name, "user.") {
+			continue
+		}
+		if _, err := unix.Lgetxattr(path.Join(inode.Path(dir), base), name, nil); errors.Is(err, unix.ENODATA) {
+			return "has lost the attribute " + name
+		}
+	}
+	return ""
 }
 
 // A headerReader reads a layer's archive from its recipe alone. The contents of files are
