@@ -88,6 +88,11 @@ func (in *ingest) commit(want v1.Hash) error {
 		in.abort()
 		return wrongDigest(got, want)
 	}
+	return in.install(got)
+}
+
+// install adds the blob to the store, after the caller has checked its digest.
+func (in *ingest) install(got v1.Hash) error {
 	if err := in.file.Close(); err != nil {
 		os.Remove(in.file.Name())
 		return fmt.Errorf("store blob %s: %w", got, err)

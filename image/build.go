@@ -21,7 +21,7 @@ func (s *Store) BeginBuild() Build {
 }
 
 // BuildCache returns the store's build cache, whose layers the store keeps.
-func (s *Store) BuildCache() buildcache.Cache { return buildcache.In(s.dir) }
+func (s *Store) BuildCache() buildcache.Cache { return buildcache.In(s.dir, s.unpacked) }
 
 // End ends the build. Layers that neither an image nor the cache has go with the next removal.
 func (b Build) End() { b.store.loading.RUnlock() }
@@ -56,6 +56,9 @@ func (b Build) AddLayer(write func(layer io.Writer) error) (d v1.Descriptor, err
 	d = v1.Descriptor{MediaType: types.OCIUncompressedLayer, Size: r.size}
 	if d.Digest, err = r.finish(); err == nil {
 		err = r.commit()
+	}
+	if err == nil {
+		err = b.store.keepArchive(d.Digest)
 	}
 	if err != nil {
 		return d, fmt.Errorf("store the layer: %w", err)

@@ -20,7 +20,8 @@
 //
 // A layer with a recipe needs no blob for its tar archive: the store writes that again
 // for other nodes, [Store.Save] and [Store.Push]. The blob of a compressed layer stays
-// if a manifest names it, because nodes check it by that digest.
+// if a manifest names it, because nodes check it by that digest. A store of [OpenCache] keeps all
+// blobs, and has its layers and recipes in a second directory.
 //
 // A blob or layer gets its name when it is on the disk and its digest was verified.
 // [Store.Check] and [Store.Save] report later damage; [Store.Load] and [Store.Pull] repair it.

@@ -46,7 +46,7 @@ func ParseKind(name string) (Kind, error) {
 func (k Kind) dirPath() string { return []string{dirLayers, "layers-users", "layers-copy"}[k] }
 
 // recipes returns the directory for the recipes of these layers.
-func (k Kind) recipes() string { return filepath.Join("recipes", k.String()) }
+func (k Kind) recipes() string { return filepath.Join(dirRecipes, k.String()) }
 
 // Users start processes as root of a user namespace with many IDs.
 type Users interface {
@@ -86,7 +86,7 @@ const tryPrefix = "try"
 
 // try mounts an overlay in the store's directory, in a child process.
 func (s *Store) try(k Kind) error {
-	dir, err := os.MkdirTemp(s.dir, tryPrefix)
+	dir, err := os.MkdirTemp(s.unpacked, tryPrefix)
 	if err != nil {
 		return nil // a full disk does not mean that the machine forbids overlays
 	}

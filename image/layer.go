@@ -29,7 +29,7 @@ func (s *Store) hasRecipe(k Kind, diff v1.Hash) bool {
 func (s *Store) hasLayer(d v1.Hash) bool {
 	return s.hasBlob(d) || slices.ContainsFunc(kinds, func(k Kind) bool {
 		usable := k != ManyUsers || s.users != nil
-		return usable && s.hasRecipe(k, d)
+		return usable && (s.hasRecipe(k, d) || s.earlier().hasRecipe(k, d))
 	})
 }
 
@@ -58,6 +58,9 @@ func (s *Store) openBlob(d v1.Hash) (r io.ReadSeekCloser, size int64, err error)
 // are none with a recipe.
 func (s *Store) recipeSourceOf(diff v1.Hash) (recipeSource, error) {
 	have := slices.DeleteFunc([]Kind{OneUser, Copied, ManyUsers}, func(k Kind) bool { return !s.hasRecipe(k, diff) }) // the last may need other users
+	if len(have) == 0 && s.keepsArchives() {
+		return s.earlier().recipeSourceOf(diff)
+	}
 	if len(have) == 0 {
 		return recipeSource{}, fmt.Errorf("%w: blob %s is missing", errBroken, diff)
 	}

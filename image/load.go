@@ -398,6 +398,9 @@ func (a *imageArchive) name(manifest v1.Hash, names []string) ([]string, error) 
 		if !a.store.hasLayer(l.Digest) {
 			return nil, fmt.Errorf("the archive lacks layer %s: it is not complete", l.Digest)
 		}
+		if err := a.store.keepArchive(l.Digest); err != nil {
+			return nil, err
+		}
 	}
 	a.named = append(a.named, img)
 	if len(names) == 0 {

@@ -198,6 +198,9 @@ func (s *Store) fetchImage(ctx context.Context, r *repository, img v1.Image, o *
 			want := wantedLayer{Descriptor: l, diff: checked.Config.RootFS.DiffIDs[i], unpack: s.early && checked.Runnable() == nil}
 			want.existed = want.unpack && s.isUnpacked(want.diff)
 			err := s.fetchLayer(downloading, r, want, o)
+			if err == nil {
+				err = s.keepArchive(l.Digest)
+			}
 			if err == nil && want.unpack {
 				unpacking.Go(func() error { return s.unpackFetched(ctx, want, o) })
 			}

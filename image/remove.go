@@ -199,7 +199,7 @@ func (s *Store) Prune(selected func(*Image) bool) (removed []Removed, freed int6
 // recipe, and returns the number of bytes freed. It needs the space of one more layer. A
 // blob stays after an error.
 func (s *Store) addRecipes() (freed int64) {
-	if !s.early {
+	if !s.early || s.keepsArchives() {
 		return 0
 	}
 	s.loading.RLock()
@@ -272,9 +272,10 @@ func (s *Store) sweepLayers(used map[string]bool) (freed int64, err error) {
 
 func (s *Store) sweepDir(dir string, unused func(fs.DirEntry) bool) (freed int64, err error) {
 	entries, err := os.ReadDir(s.path(dir))
-	if err != nil {
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return 0, err
 	}
+	err = nil
 	for _, e := range entries {
 		if !unused(e) || !s.owns(s.path(dir, e.Name())) {
 			continue

@@ -53,7 +53,7 @@ func (s *Store) checkUnpacked(ctx context.Context, blob, diff v1.Hash) error {
 		damage, _ = from.findDamage(ctx)
 	}
 	if damage != "" {
-		if err := s.unpackAgain(ctx, blob, diff); errors.Is(err, errDamaged) || errors.Is(err, errBroken) {
+		if err := s.unpackAgain(ctx, blob, diff); isLost(err) {
 			return damaged(diff, errors.New(damage))
 		} else if err != nil {
 			return fmt.Errorf("%s, and the repair failed: %w", damage, err)
@@ -139,5 +139,6 @@ func (s *Store) recoverReferences() (map[string]target, error) {
 	if err := statedir.SetAside(s.path(fileReferences)); err != nil {
 		return nil, err
 	}
+	s.lostNames = true
 	return refs, s.writeReferences(refs)
 }

@@ -42,6 +42,13 @@ type sharing struct {
 // load, tag or remove meanwhile does not affect it. Later processes get the changes of all. Files are removed
 // only while one process has the store open. Images without a name last no longer than their process.
 func OpenShared(dir string, registries Registries) (*Store, error) {
+	return OpenCache(dir, dir, registries)
+}
+
+// OpenCache is like [OpenShared] for a cache that other programs copy and delete. dir has only plain files, among them
+// the archive of each layer. Unpacked layers, which no archiver keeps intact, go to another directory of the same
+// file system.
+func OpenCache(dir, unpacked string, registries Registries) (*Store, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, fmt.Errorf("make the image cache: %w", err)
 	}
@@ -53,7 +60,7 @@ func OpenShared(dir string, registries Registries) (*Store, error) {
 	if err := shared.lock(unix.F_OFD_SETLKW, lockUsers, unix.F_RDLCK); err != nil {
 		return nil, errors.Join(fmt.Errorf("lock the image cache %s: %w", dir, err), locks.Close())
 	}
-	s, err := openStore(dir, registries, shared)
+	s, err := openStore(dir, unpacked, registries, shared)
 	if err != nil {
 		return nil, errors.Join(err, locks.Close())
 	}

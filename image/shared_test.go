@@ -2,7 +2,9 @@ package image
 
 import (
 	"errors"
+	"os"
 	"path/filepath"
+	"strings"
 	"sync"
 	"testing"
 )
@@ -65,5 +67,36 @@ func TestSharedStoreLoadsInParallel(t *testing.T) {
 	wantOnce(t, openCache(t, dir), "app:1", layer)
 	if layers := must(filepath.Glob(filepath.Join(dir, "layers*", "*"))); len(layers) != 1 {
 		t.Errorf("layers %q, want one", layers)
+	}
+}
+
+// TestCacheNeedsNoUnpackedLayers: however an image has arrived, the cache's own directory has all of it, or names the loss.
+func TestCacheNeedsNoUnpackedLayers(t *testing.T) {
+	t.Parallel()
+	for way, get := range testSources(t, smallLayer(t)) {
+		t.Run(way, func(t *testing.T) {
+			dir, losses := t.TempDir(), ""
+			restore := func() *Store {
+				unpacked := t.TempDir()
+				if err := RecoverCache(dir, unpacked, nil, func(loss string) { losses += loss }); err != nil {
+					t.Fatal(err)
+				}
+				s := must(OpenCache(dir, unpacked, Registries{Transport: thisMachine()}))
+				t.Cleanup(func() { _ = errors.Join(s.shared.locks.Close(), RemoveTree(unpacked)) })
+				s.UnpackEarly()
+				return s
+			}
+			name := get(t, restore())
+			s := restore()
+			wantRepaired(t, s, name)
+			if err := os.Truncate(s.blobPath(must(s.Get(name)).Layers[0].Digest), 9); err != nil || losses != "" {
+				t.Fatal(err, losses)
+			}
+			s = restore()
+			if _, err := s.Get(name); !errors.Is(err, ErrNotFound) || !strings.Contains(losses, "truncated") {
+				t.Errorf("Get returns %v after the losses %q", err, losses)
+			}
+			wantRepaired(t, s, get(t, s))
+		})
 	}
 }

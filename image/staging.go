@@ -103,10 +103,10 @@ func (l *stagedLayer) commit() error {
 	if l.Irregular {
 		return atomicfile.Commit(l.dir.archive(), s.blobPath(diff))
 	}
-	if !s.hasBlob(diff) && s.hasIntactFiles(l.kind, diff) {
+	if (s.keepsArchives() || !s.hasBlob(diff)) && s.hasIntactFiles(l.kind, diff) {
 		return nil
 	}
-	if err := atomicfile.SyncFileSystem(s.dir); err != nil {
+	if err := atomicfile.SyncFileSystem(s.unpacked); err != nil {
 		return fmt.Errorf("write the layer to the disk: %w", err)
 	}
 	s.naming.Lock()
@@ -128,7 +128,7 @@ func (l *stagedLayer) commit() error {
 	if err == nil && !intact {
 		err = l.installFiles(dir)
 	}
-	if err != nil {
+	if err != nil || s.keepsArchives() && s.hasBlob(diff) && s.hasIntact(diff) {
 		return err
 	}
 	return s.removeBlob(diff)

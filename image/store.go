@@ -24,6 +24,7 @@ import (
 const (
 	dirBlobs       = "blobs/sha256"
 	dirLayers      = "layers"
+	dirRecipes     = "recipes"
 	dirIngest      = "ingest"
 	fileReferences = "references.json"
 
@@ -35,10 +36,12 @@ const (
 // A Store is a directory with images.
 type Store struct {
 	dir        string
+	unpacked   string // has the layers, their recipes and the cache mounts; dir, except after OpenCache
 	registries Registries
 	transport  http.RoundTripper
 	trusting   systemTransport // made from transport
 	shared     *sharing        // nil: no other process uses dir
+	lostNames  bool            // the references were damaged when the store was opened
 
 	mu    sync.Mutex
 	refs  map[string]target // by complete name
@@ -69,17 +72,19 @@ type target struct {
 
 // Open opens the store in dir and creates it if necessary. It tries
 // [Store.RemoveLeftovers], and ignores its error.
-func Open(dir string, registries Registries) (*Store, error) { return openStore(dir, registries, nil) }
+func Open(dir string, registries Registries) (*Store, error) {
+	return openStore(dir, dir, registries, nil)
+}
 
-func openStore(dir string, registries Registries, shared *sharing) (_ *Store, err error) {
+func openStore(dir, unpacked string, registries Registries, shared *sharing) (_ *Store, err error) {
+	s := &Store{
+		dir: dir, unpacked: unpacked, registries: registries, transport: registries.Transport,
+		shared: shared, inUse: make(map[string]*use),
+	}
 	for _, d := range []string{dirBlobs, dirLayers, dirIngest, OneUser.recipes(), ManyUsers.recipes(), Copied.recipes()} {
-		if err := os.MkdirAll(filepath.Join(dir, d), 0o700); err != nil {
+		if err := os.MkdirAll(s.path(d), 0o700); err != nil {
 			return nil, fmt.Errorf("make the image store: %w", err)
 		}
-	}
-	s := &Store{
-		dir: dir, registries: registries, transport: registries.Transport,
-		shared: shared, inUse: make(map[string]*use),
 	}
 	s.kind = sync.OnceValues(s.tryKinds)
 	if s.transport == nil {
@@ -97,11 +102,17 @@ func openStore(dir string, registries Registries, shared *sharing) (_ *Store, er
 }
 
 func (s *Store) path(elem ...string) string {
-	return filepath.Join(append([]string{s.dir}, elem...)...)
+	name := filepath.Join(elem...)
+	if strings.HasPrefix(name, dirLayers) || strings.HasPrefix(name, dirRecipes) || strings.HasPrefix(name, tryPrefix) {
+		return filepath.Join(s.unpacked, name)
+	}
+	return filepath.Join(s.dir, name)
 }
 
 // owns reports whether the store may delete one of its paths.
-func (s *Store) owns(path string) bool { return statedir.Images.Owns(s.dir, path) }
+func (s *Store) owns(path string) bool {
+	return statedir.Images.Owns(s.dir, path) || statedir.Images.Owns(s.unpacked, path)
+}
 
 func (s *Store) blobPath(d v1.Hash) string { return s.path(dirBlobs, d.Hex) }
 

@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"runtime"
 	"slices"
+	"strings"
 	"syscall"
 
 	v1 "github.com/google/go-containerregistry/pkg/v1"
@@ -73,6 +74,9 @@ func (s *Store) unpackAgain(ctx context.Context, blob, diff v1.Hash) error {
 		return nil
 	}
 	if cause := s.writeBlobTo(contextWriter{ctx, io.Discard}, blob); errors.Is(cause, errDamaged) {
+		if s.keepsArchives() {
+			_ = s.removeBlob(blob) // so that the next run fetches or builds the layer again
+		}
 		return cause
 	}
 	return fmt.Errorf("unpack layer %s: %w", short(blob), err)
@@ -135,7 +139,8 @@ func (s *Store) removeTemporary() (err error) {
 		patterns[i] = filepath.Join(k.dirPath(), "*"+partialSuffix)
 	}
 	for _, pattern := range slices.Concat(patterns, []string{tryPrefix + "*", fileReferences + ".*", filepath.Join(dirIngest, newIngestPattern)}) {
-		names, _ := fs.Glob(os.DirFS(s.dir), pattern) // the pattern is valid
+		root := strings.TrimSuffix(s.path(pattern), pattern)
+		names, _ := fs.Glob(os.DirFS(cmp.Or(root, ".")), pattern) // the pattern is valid
 		for _, name := range names {
 			if s.owns(s.path(name)) && name != fileReferences+statedir.DamagedSuffix {
 				err = errors.Join(err, s.RemoveTree(s.path(name)))

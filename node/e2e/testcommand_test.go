@@ -37,7 +37,7 @@ func (n *node) home() string { return filepath.Dir(n.stateDir) }
 // testLeftovers returns an error if a run of `ovnd test` has left a directory, or a process in the machine's network namespace.
 func (n *node) testLeftovers() error {
 	left, _ := filepath.Glob(filepath.Join(n.home(), "ovnd-test-*")) // the patterns are valid
-	cached, _ := filepath.Glob(filepath.Join(n.home(), ".cache/ovnd/test/ovnd-test-*"))
+	cached, _ := filepath.Glob(filepath.Join(n.home(), ".ovnd-unpacked-*/*/ovnd-test-*"))
 	left = append(left, cached...)
 	processes, _ := filepath.Glob("/proc/[0-9]*")
 	for _, dir := range processes {

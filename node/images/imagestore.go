@@ -56,6 +56,9 @@ func Open(cfg *config.Config, f *config.Folders) (*Images, error) {
 }
 
 func openStore(cfg *config.Config, f *config.Folders) (*image.Store, error) {
+	if cfg.Test.Active() && cfg.ImageDir != "" { // each run has that directory beside the unpacked layers of all runs
+		return image.OpenCache(cfg.Test.ImageCache, statedir.Images.In(filepath.Dir(cfg.ImageDir)), cfg.Registries)
+	}
 	if cfg.Test.Active() {
 		return image.OpenShared(cfg.Test.ImageCache, cfg.Registries)
 	}

@@ -53,6 +53,7 @@ const (
 	BuildCache Entry = "<build-cache>" // in Images
 	Cache      Entry = "<cache>"
 	TestCache  Entry = "<test-cache>"
+	Unpacked   Entry = "<unpacked>" // the layers of each TestCache
 	Config     Entry = "<config>"
 	NodeList   Entry = "<nodes>"
 )
@@ -108,6 +109,7 @@ var layout = map[Entry]string{
 
 	Cache:       `test/<test-cache>`,
 	TestCache:   `images/images ovnd-test-+/`,
+	Unpacked:    `#/ #.removed/`,
 	Config:      `config.toml plugins/<plugins>`,
 	"<plugins>": `docker podman cni`,
 	NodeList:    strings.Repeat("[0-9a-f]", 32) + `.json`,

@@ -17,6 +17,8 @@ import (
 	"strings"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/ovnd/ovnd/internal/disk/statedir"
 )
 
@@ -28,11 +30,13 @@ const (
 
 const suffix = ".json"
 
-// A Cache is a directory with entries.
-type Cache string
+// A Cache is a directory with entries, and one with the files of cache mounts.
+type Cache struct{ dir, mounts string }
 
-// In returns the cache of the image store in a directory.
-func In(store string) Cache { return Cache(filepath.Join(store, "build-cache")) }
+// In returns the cache of an image store, which may have another directory for unpacked files.
+func In(store, unpacked string) Cache {
+	return Cache{filepath.Join(store, "build-cache"), filepath.Join(unpacked, "build-cache", "mounts")}
+}
 
 // An Entry is the result of a step, the digest of some files of a stage, or a cache mount.
 type Entry struct {
@@ -47,10 +51,10 @@ type Entry struct {
 	Mount       bool   `json:",omitempty"`
 }
 
-func (c Cache) path(key string) string { return filepath.Join(string(c), key+suffix) }
+func (c Cache) path(key string) string { return filepath.Join(c.dir, key+suffix) }
 
 // MountDir returns the directory of a cache mount. It may be missing.
-func (c Cache) MountDir(key string) string { return filepath.Join(string(c), "mounts", key) }
+func (c Cache) MountDir(key string) string { return filepath.Join(c.mounts, key) }
 
 // Get returns an entry, and marks it as used.
 func (c Cache) Get(key string) (Entry, bool) {
@@ -83,10 +87,10 @@ func (c Cache) write(e Entry) error {
 	if err != nil {
 		return err
 	}
-	if err := os.MkdirAll(string(c), 0o700); err != nil {
+	if err := os.MkdirAll(c.dir, 0o700); err != nil {
 		return err
 	}
-	f, err := os.CreateTemp(string(c), "new.*"+suffix) //nolint:forbidigo // a damaged entry counts as missing; List shows a leftover, so that it is removed
+	f, err := os.CreateTemp(c.dir, "new.*"+suffix) //nolint:forbidigo // a damaged entry counts as missing; List shows a leftover, so that it is removed
 	if err != nil {
 		return err
 	}
@@ -100,14 +104,14 @@ func (c Cache) write(e Entry) error {
 
 // List returns all entries, the one that was used last first. A damaged entry has only its key and time.
 func (c Cache) List() (list []Entry, err error) {
-	files, err := os.ReadDir(string(c))
+	files, err := os.ReadDir(c.dir)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}
 	for _, f := range files {
 		key, ok := strings.CutSuffix(f.Name(), suffix)
 		info, err := f.Info()
-		if !ok || err != nil || !statedir.BuildCache.Owns(string(c), c.path(key)) {
+		if !ok || err != nil || !statedir.BuildCache.Owns(c.dir, c.path(key)) {
 			continue
 		}
 		e, _ := c.read(key)
@@ -138,6 +142,35 @@ func (c Cache) Remove(e Entry, removeTree func(dir string) error) (removed bool,
 		return false, err
 	}
 	return true, nil
+}
+
+// RecoverMounts takes over the cache mounts that 0.10 and earlier have kept beside the entries, and removes those whose
+// entry is lost. It returns the number of mounts that it has dropped as copies. No build may run meanwhile.
+func (c Cache) RecoverMounts(removeTree func(dir string) error) (dropped int, err error) {
+	earlier := filepath.Join(c.dir, "mounts")
+	files, _ := os.ReadDir(earlier) // it is usually missing
+	for _, f := range files {
+		e, err := c.read(f.Name())
+		if err != nil {
+			continue
+		}
+		// Nothing changes a lock file, which is older than its entry. A copy or chmod -R gives it a later ctime.
+		var lock unix.Stat_t
+		dir := filepath.Join(earlier, e.Key)
+		inPlace := unix.Stat(dir+".lock", &lock) == nil && !time.Unix(lock.Ctim.Unix()).After(e.Created)
+		if !inPlace || os.MkdirAll(c.mounts, 0o700) != nil || os.Rename(dir, c.MountDir(e.Key)) != nil { //nolint:forbidigo // a cache
+			dropped++
+		}
+	}
+	err = statedir.BuildCache.Clear(c.dir, removeTree, "mounts")
+	files, _ = os.ReadDir(c.mounts)
+	for _, f := range files {
+		if e, _ := c.read(f.Name()); f.IsDir() && !e.Mount {
+			_, removeErr := c.Remove(Entry{Key: f.Name(), Mount: true}, removeTree)
+			err = errors.Join(err, removeErr)
+		}
+	}
+	return dropped, err
 }
 
 // Excess returns the entries of List that are beyond a number of bytes, or beyond MaxEntries.

@@ -10,7 +10,7 @@ import (
 
 // TestExcess: the entries that were used longest ago go first, and a damaged one is a miss.
 func TestExcess(t *testing.T) {
-	c := In(t.TempDir())
+	c := In(t.TempDir(), t.TempDir())
 	keyOf := func(digit string) string { return strings.Repeat(digit, 64) }
 	damaged := keyOf("d")
 	for i, key := range []string{keyOf("a"), keyOf("b"), keyOf("c"), damaged} {
@@ -34,7 +34,7 @@ func TestExcess(t *testing.T) {
 }
 
 func TestMountInUseStays(t *testing.T) {
-	c, e := In(t.TempDir()), Entry{Key: "a", Mount: true}
+	c, e := In(t.TempDir(), t.TempDir()), Entry{Key: "a", Mount: true}
 	unlock, err := c.LockMount(t.Context(), e.Key, false)
 	if err := errors.Join(err, c.Put(e), os.Mkdir(c.MountDir(e.Key), 0o755)); err != nil {
 		t.Fatal(err)

@@ -54,10 +54,7 @@ func (d *ownedDir) remove() error {
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
-	var users image.Users
-	if ids, err := container.FindIDs(); err == nil {
-		users = ids
-	}
+	users := Users()
 	for _, e := range entries {
 		if e.Name() != ownerFile {
 			err = errors.Join(err, image.RemoveTreeOf(users, filepath.Join(d.path, e.Name())))
@@ -67,6 +64,14 @@ func (d *ownedDir) remove() error {
 		return err
 	}
 	return os.RemoveAll(d.path)
+}
+
+// Users returns this user's subordinate IDs, or nil.
+func Users() image.Users {
+	if ids, err := container.FindIDs(); err == nil {
+		return ids
+	}
+	return nil
 }
 
 // disown makes the directory an ordinary one.

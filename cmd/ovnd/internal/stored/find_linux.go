@@ -86,11 +86,12 @@ func (n Node) Remove() (err error) {
 // Shared returns the directories that belong to no single node. configDir may be empty.
 func Shared(configDir string) []Dir {
 	own, temporary := localswarm.CacheDirs()
+	unpacked := existing(statedir.Unpacked, `the unpacked images of "ovnd test"`, localswarm.UnpackedParents(own)...)
 	if own != "" {
 		own = filepath.Dir(own)
 	}
 	const cache = `the image cache of "ovnd test"`
-	return slices.Concat(existing(statedir.Cache, cache, own), existing(statedir.TestCache, cache, temporary),
+	return slices.Concat(existing(statedir.Cache, cache, own), existing(statedir.TestCache, cache, temporary), unpacked,
 		existing(statedir.Config, "the configuration", configDir), existing(statedir.NodeList, "the list of nodes", statedir.NodesDir()))
 }
 

@@ -8,7 +8,6 @@ import (
 	"os"
 	"path/filepath"
 	"sync"
-	"syscall"
 
 	"github.com/moby/moby/client"
 	"github.com/moby/moby/client/pkg/jsonmessage"
@@ -20,7 +19,6 @@ import (
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/sandboxed"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/stackfile"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
-	"github.com/ovnd/ovnd/internal/netutil/localsock"
 )
 
 // A testRun is one call of `ovnd test`.
@@ -74,43 +72,16 @@ func (r *testRun) createSwarm() error {
 	if r.cache, err = openCache(r.c.Err); err != nil {
 		return err
 	}
+	unpacked, err := recoverCache(r.c.Err, r.cache)
+	if err != nil {
+		return err
+	}
 	// The files of containers lie beside the layers, because the node tries overlay mounts on that file system.
-	if r.swarm, err = localswarm.New(localswarm.Config{Self: self, Prefix: "ovnd-test-", ImageParent: r.cache}); err != nil {
+	if r.swarm, err = localswarm.New(localswarm.Config{Self: self, Prefix: localswarm.TestPrefix, ImageParent: unpacked}); err != nil {
 		return err
 	}
 	r.nodes, r.ports, err = r.swarm.RandomNodes(r.flags.nodes)
 	return err
-}
-
-// openCache returns the directory of the image cache: in the user's cache directory or, without a usable one,
-// among the temporary files. It warns if it passes over a directory that exists.
-func openCache(warnings io.Writer) (string, error) {
-	dir, temporary := localswarm.CacheDirs()
-	if dir != "" {
-		makePrivate(warnings, dir)
-		if localsock.PrivateDir(dir) == nil {
-			return dir, nil
-		}
-		if _, err := os.Lstat(dir); err == nil {
-			fmt.Fprintf(warnings, "WARNING: the image cache %s is not used, because it is no directory that only you can write to: remove it, or make it yours with mode 700\n", dir)
-		}
-	}
-	if localsock.PrivateDir(temporary) != nil {
-		return "", fmt.Errorf("cannot create the private directory %s for the image cache: set XDG_CACHE_HOME or TMPDIR to a directory of yours", temporary)
-	}
-	return temporary, nil
-}
-
-// makePrivate closes the user's own directory to others who can only read it. CI systems restore caches that way.
-func makePrivate(warnings io.Writer, dir string) {
-	info, err := os.Lstat(dir)
-	if err != nil || !info.IsDir() {
-		return
-	}
-	mode, isOwn := info.Mode().Perm(), int(info.Sys().(*syscall.Stat_t).Uid) == os.Geteuid()
-	if isOwn && mode&0o055 != 0 && mode&0o022 == 0 && os.Chmod(dir, 0o700) == nil {
-		fmt.Fprintf(warnings, "ovnd test: changed the mode of the image cache %s from %o to 700, so that other users cannot read it\n", dir, mode)
-	}
 }
 
 // nodeArgs returns the arguments of `up` for all nodes, and more.

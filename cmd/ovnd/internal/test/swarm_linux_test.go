@@ -4,15 +4,22 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
 )
 
 func TestCacheIsNotPassedOverInSilence(t *testing.T) {
+	defer syscall.Umask(syscall.Umask(0o022))
 	for mode, want := range map[os.FileMode]struct {
 		used bool
 		text string
 	}{0o700: {used: true}, 0o755: {true, "from 755 to 700"}, 0o777: {false, "is not used"}} {
-		t.Setenv("XDG_CACHE_HOME", t.TempDir())
+		top, err := os.MkdirTemp("/tmp", "") // TMPDIR may be closed to others
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { os.RemoveAll(top) })
+		t.Setenv("XDG_CACHE_HOME", top)
 		t.Setenv("TMPDIR", t.TempDir())
 		cache := filepath.Join(os.Getenv("XDG_CACHE_HOME"), "ovnd", "test")
 		if err := os.MkdirAll(filepath.Join(cache, "images"), 0o700); err != nil {
@@ -20,6 +27,11 @@ func TestCacheIsNotPassedOverInSilence(t *testing.T) {
 		}
 		if err := os.Chmod(cache, mode); err != nil {
 			t.Fatal(err)
+		}
+		for dir := filepath.Dir(cache); len(dir) >= len(top); dir = filepath.Dir(dir) {
+			if err := os.Chmod(dir, 0o755); err != nil {
+				t.Fatal(err)
+			}
 		}
 		var out strings.Builder
 		dir, err := openCache(&out)

@@ -1,0 +1,114 @@
+//go:build linux
+
+package localswarm
+
+import (
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/ovnd/ovnd/image"
+	"github.com/ovnd/ovnd/internal/disk/inode"
+	"github.com/ovnd/ovnd/internal/disk/statedir"
+	"github.com/ovnd/ovnd/internal/netutil/localsock"
+)
+
+const (
+	// TestPrefix begins the names of the directories of a run of `ovnd test`.
+	TestPrefix = "ovnd-test-"
+	// cacheLink leads from a directory of UnpackedDir to its cache.
+	cacheLink = "cache"
+)
+
+// UnpackedParents returns the directories in which [UnpackedDir] may be, the best first. That is the one farthest above
+// the cache, because runners archive and delete whole workspaces. The default cache's stay in the home.
+func UnpackedParents(cache string) (parents []string) {
+	name, home := ".ovnd-unpacked-"+strconv.Itoa(os.Geteuid()), resolve(os.Getenv("HOME"))
+	aboveHome := false
+	for dir := filepath.Dir(resolve(cache)); dir != filepath.Dir(dir); dir = filepath.Dir(dir) {
+		if git := filepath.Join(dir, ".git"); statedir.IsOwn(git) { // git clean would fail on them in the work tree
+			parents = append([]string{filepath.Join(git, name), filepath.Join(dir, name)}, parents...)
+		} else if !aboveHome {
+			parents = append([]string{filepath.Join(dir, name)}, parents...)
+		}
+		aboveHome = aboveHome || dir == home && os.Getenv("XDG_CACHE_HOME") == ""
+	}
+	return parents
+}
+
+// resolve follows the symbolic links in the existing part of a path.
+func resolve(path string) string {
+	resolved, err := filepath.EvalSymlinks(path)
+	if err == nil || path == filepath.Dir(path) {
+		return resolved
+	}
+	return filepath.Join(resolve(filepath.Dir(path)), filepath.Base(path))
+}
+
+// UnpackedDir returns the directory for the unpacked layers of an image cache, and for the files of containers, on which
+// tar and rm would fail. It is on the cache's file system, which the user has chosen for its space or its overlay
+// mounts. If the user can write nowhere else there, it is the cache itself.
+func UnpackedDir(cache string) (string, error) {
+	removeAbandoned(cache, TestPrefix) // of 0.10 and earlier
+	for _, parent := range UnpackedParents(cache) {
+		if device(filepath.Dir(parent)) != device(cache) {
+			continue
+		}
+		_ = os.Mkdir(parent, 0o700) // it may exist, or be forbidden
+		if info, err := os.Lstat(parent); err == nil && info.IsDir() && localsock.PrivateDir(parent) == nil {
+			return openUnpacked(parent, resolve(cache))
+		}
+	}
+	return cache, nil
+}
+
+func device(path string) uint64 {
+	var st unix.Stat_t
+	_ = unix.Stat(path, &st) // no device has the number 0
+	return st.Dev
+}
+
+func openUnpacked(parent, cache string) (string, error) {
+	lock, err := os.Open(parent)
+	if err != nil {
+		return "", err
+	}
+	defer lock.Close()
+	_ = unix.Flock(int(lock.Fd()), unix.LOCK_EX) // against another run's removeOrphans; NFS may refuse it
+	inode.StopInheritance(parent)
+	removeOrphans(parent)
+	relative, _ := filepath.Rel(parent, cache) // containers may mount one volume at different paths
+	dir := filepath.Join(parent, fmt.Sprintf("%x", sha256.Sum256([]byte(relative))))
+	if err = os.MkdirAll(dir, 0o700); err == nil {
+		err = os.Symlink(filepath.Join("..", relative), filepath.Join(dir, cacheLink))
+	}
+	if err != nil && !errors.Is(err, fs.ErrExist) {
+		return "", fmt.Errorf("create a directory for unpacked images: %w", err)
+	}
+	return dir, nil
+}
+
+// removeOrphans removes the layers of deleted caches, unless a run still uses them. The next call repeats what fails.
+func removeOrphans(parent string) {
+	const suffix = ".removed" // so that no run gets a part of a layer
+	entries, _ := os.ReadDir(parent)
+	for _, e := range entries {
+		dir := filepath.Join(parent, e.Name())
+		removed := strings.TrimSuffix(dir, suffix) + suffix
+		if _, err := os.Stat(filepath.Join(dir, cacheLink)); dir != removed && !errors.Is(err, fs.ErrNotExist) || !statedir.Unpacked.Owns(parent, dir) {
+			continue
+		}
+		removeAbandoned(dir, TestPrefix)
+		if runs, _ := fs.Glob(os.DirFS(dir), TestPrefix+"*/"+ownerFile); len(runs) == 0 {
+			_ = os.Rename(dir, removed)
+			_ = image.RemoveTreeOf(Users(), removed)
+		}
+	}
+}
