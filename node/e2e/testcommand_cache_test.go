@@ -60,6 +60,8 @@ func TestCacheSurvivesRunners(t *testing.T) {
 		`(umask 000; cp -rL --no-preserve=all cache copy; rm -rf cache; mv copy cache; forget; same)`,
 		`chmod -R a=rX cache`,
 		`tar -xf ~/saved`,
+		`ovnd test -- sh -ec 'ovnd container run -d --name idle app sleep 99
+			env -u OVND_HOST -u OVND_STATE_DIR -u OVND_SWARM_DIR HOME=$HOME/app XDG_CACHE_HOME=$HOME/other ovnd uninstall --force; ovnd exec idle cat /id'`,
 		`find cache -path '*/blobs/*' -type f -size +99k -exec truncate -s 512 {} +; same; forget`, // the unpacked layer repairs it
 		`ovnd test -- sh -c 'ovnd container run app chmod 0 /x; tar -cf ~/during cache; git clean -qffdx'; tar -xf ~/during`,
 	} {

@@ -53,7 +53,7 @@ const (
 	BuildCache Entry = "<build-cache>" // in Images
 	Cache      Entry = "<cache>"
 	TestCache  Entry = "<test-cache>"
-	Unpacked   Entry = "<unpacked>" // the layers of each TestCache
+	Unpacked   Entry = "<unpacked>" // has the layers of a TestCache, or such a directory for each
 	Config     Entry = "<config>"
 	NodeList   Entry = "<nodes>"
 )
@@ -109,7 +109,7 @@ var layout = map[Entry]string{
 
 	Cache:       `test/<test-cache>`,
 	TestCache:   `images/images ovnd-test-+/`,
-	Unpacked:    `#/ #.removed/`,
+	Unpacked:    `#/ #.removed/ cache images/images ovnd-test-+/`,
 	Config:      `config.toml plugins/<plugins>`,
 	"<plugins>": `docker podman cni`,
 	NodeList:    strings.Repeat("[0-9a-f]", 32) + `.json`,

@@ -9,6 +9,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -27,9 +28,9 @@ const (
 	cacheLink = "cache"
 )
 
-// UnpackedParents returns the directories in which [UnpackedDir] may be, the best first. That is the one farthest above
+// unpackedParents returns the directories in which [UnpackedDir] may be, the best first. That is the one farthest above
 // the cache, because runners archive and delete whole workspaces. The default cache's stay in the home.
-func UnpackedParents(cache string) (parents []string) {
+func unpackedParents(cache string) (parents []string) {
 	name, home := ".ovnd-unpacked-"+strconv.Itoa(os.Geteuid()), resolve(os.Getenv("HOME"))
 	aboveHome := false
 	for dir := filepath.Dir(resolve(cache)); dir != filepath.Dir(dir); dir = filepath.Dir(dir) {
@@ -57,13 +58,13 @@ func resolve(path string) string {
 // mounts. If the user can write nowhere else there, it is the cache itself.
 func UnpackedDir(cache string) (string, error) {
 	removeAbandoned(cache, TestPrefix) // of 0.10 and earlier
-	for _, parent := range UnpackedParents(cache) {
+	for _, parent := range unpackedParents(cache) {
 		if device(filepath.Dir(parent)) != device(cache) {
 			continue
 		}
 		_ = os.Mkdir(parent, 0o700) // it may exist, or be forbidden
 		if info, err := os.Lstat(parent); err == nil && info.IsDir() && localsock.PrivateDir(parent) == nil {
-			return openUnpacked(parent, resolve(cache))
+			return openUnpacked(parent, cache)
 		}
 	}
 	return cache, nil
@@ -84,15 +85,41 @@ func openUnpacked(parent, cache string) (string, error) {
 	_ = unix.Flock(int(lock.Fd()), unix.LOCK_EX) // against another run's removeOrphans; NFS may refuse it
 	inode.StopInheritance(parent)
 	removeOrphans(parent)
-	relative, _ := filepath.Rel(parent, cache) // containers may mount one volume at different paths
-	dir := filepath.Join(parent, fmt.Sprintf("%x", sha256.Sum256([]byte(relative))))
+	dir, link := unpackedIn(parent, cache)
 	if err = os.MkdirAll(dir, 0o700); err == nil {
-		err = os.Symlink(filepath.Join("..", relative), filepath.Join(dir, cacheLink))
+		err = os.Symlink(link, filepath.Join(dir, cacheLink))
 	}
 	if err != nil && !errors.Is(err, fs.ErrExist) {
 		return "", fmt.Errorf("create a directory for unpacked images: %w", err)
 	}
 	return dir, nil
+}
+
+// unpackedIn returns a cache's directory in parent, and the target of its link. Both use the relative path, because
+// containers may mount one volume at different paths.
+func unpackedIn(parent, cache string) (dir, link string) {
+	relative, _ := filepath.Rel(parent, resolve(cache)) // both are absolute
+	return filepath.Join(parent, fmt.Sprintf("%x", sha256.Sum256([]byte(relative)))), filepath.Join("..", relative)
+}
+
+func hasCache(dir string) bool {
+	_, err := os.Stat(filepath.Join(dir, cacheLink))
+	return !errors.Is(err, fs.ErrNotExist)
+}
+
+// StoredUnpacked returns the directories that `ovnd uninstall` removes with a cache; some may be missing. A whole
+// parent is among them only if no other job's cache needs it.
+func StoredUnpacked(cache string) (dirs []string) {
+	for _, parent := range unpackedParents(cache) {
+		dir, _ := unpackedIn(parent, cache)
+		all, _ := statedir.Unpacked.Split(parent)
+		isShared := slices.ContainsFunc(all, func(other string) bool { return other != dir && hasCache(other) })
+		if !isShared && (slices.Contains(all, dir) || filepath.Dir(parent) == resolve(os.Getenv("HOME"))) {
+			dir = parent
+		}
+		dirs = append(dirs, dir)
+	}
+	return dirs
 }
 
 // removeOrphans removes the layers of deleted caches, unless a run still uses them. The next call repeats what fails.
@@ -102,7 +129,7 @@ func removeOrphans(parent string) {
 	for _, e := range entries {
 		dir := filepath.Join(parent, e.Name())
 		removed := strings.TrimSuffix(dir, suffix) + suffix
-		if _, err := os.Stat(filepath.Join(dir, cacheLink)); dir != removed && !errors.Is(err, fs.ErrNotExist) || !statedir.Unpacked.Owns(parent, dir) {
+		if dir != removed && hasCache(dir) || !statedir.Unpacked.Owns(parent, dir) {
 			continue
 		}
 		removeAbandoned(dir, TestPrefix)

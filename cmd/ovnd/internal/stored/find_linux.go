@@ -86,7 +86,7 @@ func (n Node) Remove() (err error) {
 // Shared returns the directories that belong to no single node. configDir may be empty.
 func Shared(configDir string) []Dir {
 	own, temporary := localswarm.CacheDirs()
-	unpacked := existing(statedir.Unpacked, `the unpacked images of "ovnd test"`, localswarm.UnpackedParents(own)...)
+	unpacked := existing(statedir.Unpacked, `the unpacked images of "ovnd test"`, localswarm.StoredUnpacked(own)...)
 	if own != "" {
 		own = filepath.Dir(own)
 	}
