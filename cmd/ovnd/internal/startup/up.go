@@ -198,11 +198,10 @@ func (f *Flags) NewCall(c *cli.CLI, cmd *cobra.Command, args []string) (u *Call,
 
 // warnOfHome says that the state is in a temporary directory.
 func (u *Call) warnOfHome(inLog bool) {
-	text := "HOME is not a writable directory, so the state is in " + u.Paths.StateDir + ", which a reboot may delete. OVND_STATE_DIR chooses another directory."
 	if inLog {
-		u.Log.Warn(text)
+		u.Log.Warn("HOME is not a writable directory, so the state is in a temporary one", "directory", u.Paths.StateDir)
 	} else {
-		u.CLI.Warn([]string{text})
+		u.CLI.Warn([]string{"HOME is not a writable directory, so the state is in " + u.Paths.StateDir + ", which a reboot may delete. OVND_STATE_DIR chooses another directory."})
 	}
 }
 
