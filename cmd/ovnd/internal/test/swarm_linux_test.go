@@ -14,7 +14,7 @@ func TestCacheIsNotPassedOverInSilence(t *testing.T) {
 		used bool
 		text string
 	}{0o700: {used: true}, 0o755: {true, "from 755 to 700"}, 0o777: {false, "is not used"}} {
-		top, err := os.MkdirTemp("/tmp", "") // TMPDIR may be closed to others
+		top, err := os.MkdirTemp("/tmp", "") //nolint:usetesting // TMPDIR may be closed to others
 		if err != nil {
 			t.Fatal(err)
 		}
