@@ -156,6 +156,25 @@ func TestSignalsReachTheCommand(t *testing.T) {
 	}
 }
 
+// A CI runner cancels a job with a signal to its process group.
+func TestGroupSignalsReachTheCommandsGroup(t *testing.T) {
+	const child = `trap "echo child" USR1; trap "echo cleaning; sleep 0.2 && echo cleaned; exit" TERM; echo ready; while :; do sleep 0.02; done`
+	const parent = `trap "echo parent" USR2; trap : USR1; sh -c "$0" & while :; do wait; done`
+	c := startCLI(t, testRun{Spec: newFakeNode(t).spec(3), Args: []string{"sh", "-c", parent, child}})
+	defer time.AfterFunc(patience, func() { _ = c.cmd.Process.Kill() }).Stop()
+	c.expect("ready")
+	for range 3 {
+		c.signal(unix.SIGUSR2) // it would kill the child
+		c.expect("parent")
+		_ = unix.Kill(-c.cmd.Process.Pid, unix.SIGUSR1)
+		c.expect("child")
+	}
+	_ = unix.Kill(-c.cmd.Process.Pid, unix.SIGTERM)
+	c.expect("cleaning")
+	c.expect("cleaned") // although the parent has ended at once
+	prompt(t, func() { c.exits(128 + int(unix.SIGTERM)) })
+}
+
 func TestCommandDiesOfSignal(t *testing.T) {
 	n := newFakeNode(t)
 	c := startCLI(t, testRun{Spec: n.spec(3), Args: []string{"sh", "-c", "echo ready; exec sleep 1000"}})
@@ -235,7 +254,7 @@ func TestInterruptEndsBackground(t *testing.T) {
 	n := newFakeNode(t)
 	c := startCLI(t, testRun{Spec: n.spec(3), Args: []string{"sh", "-c", "setsid sleep 1000 & exit 5"}})
 	c.waitFor("sleep")
-	for len(Descendants(c.cmd.Process.Pid)) > 2 { // the shim and the sleep
+	for len(Descendants(c.cmd.Process.Pid)) > 3 { // the witness, the shim and the sleep
 		time.Sleep(5 * time.Millisecond)
 	}
 	c.signal(unix.SIGINT)

@@ -13,6 +13,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/ovnd/ovnd/internal/util/proctree"
 	"github.com/ovnd/ovnd/sandbox/internal/protocol"
 	"github.com/ovnd/ovnd/sandbox/internal/sys"
 )
@@ -35,6 +36,7 @@ type runClient struct {
 	messages chan protocol.ControlMessage // from the shim; closed with its socket
 	signals  chan os.Signal
 	cont     chan os.Signal
+	witness  proctree.Witness
 
 	handed bool // the command has had the terminal
 	exited bool // the command; others may still run
@@ -61,6 +63,8 @@ func (c *runClient) run(ctx context.Context, cfg protocol.Config, cmd Command) (
 	defer signal.Stop(c.signals)
 	signal.Notify(c.cont, unix.SIGCONT)
 	defer signal.Stop(c.cont)
+	c.witness.Start()
+	defer c.witness.Stop()
 	c.handed = cfg.Foreground
 	if c.proc, c.control, err = startShim(cfg, cmd); err != nil {
 		return ExitFailure, err
@@ -156,9 +160,14 @@ func (c *runClient) message(m protocol.ControlMessage) {
 	}
 }
 
-// signal forwards a signal to the command.
+// signal forwards a signal to the command. The command has its own process group, so a signal for this process's whole
+// group, as from a CI runner or timeout(1), goes to that group.
 func (c *runClient) signal(s syscall.Signal) {
-	c.callShim(protocol.ControlMessage{Kind: protocol.ControlSignal, Signal: int(s)})
+	kind := protocol.ControlSignal
+	if sys.IsFatal(s) && c.witness.Saw(s) {
+		kind = protocol.ControlGroup
+	}
+	c.callShim(protocol.ControlMessage{Kind: kind, Signal: int(s)})
 	if s == unix.SIGHUP && c.tty.HungUp() {
 		c.end()
 	}

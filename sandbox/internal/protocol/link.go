@@ -26,12 +26,13 @@ const (
 // A Link is a shim's connection to its node, or to the next node at the same
 // socket. Its goroutine connects and receives; the shim's main goroutine sends.
 type Link struct {
-	spec      *model.Spec
-	Resolver  []int // UDP, TCP and, if Inside is not empty, the socket for its servers; or none
-	Inside    []netip.Addr
-	Sockets   bool // the shim provides sockets
-	AnySocket bool // and answers NodeSocket
-	HoldsMore bool // it takes NodeHold
+	spec       *model.Spec
+	Resolver   []int // UDP, TCP and, if Inside is not empty, the socket for its servers; or none
+	Inside     []netip.Addr
+	Sockets    bool // the shim provides sockets
+	AnySocket  bool // and answers NodeSocket
+	HoldsMore  bool // it takes NodeHold
+	SharesPIDs bool // see AttachMessage
 	// Dir is the descriptor through which spec.NodeSocket leads; 0: that is an ordinary path.
 	Dir int
 
@@ -148,7 +149,7 @@ func (l *Link) introduce(conn *Conn) (CommandState, error) {
 		fds = append(fds, l.pidfd)
 	}
 	return state, conn.Send(AttachMessage{
-		Version: Version, ID: l.spec.ID, Token: l.spec.Token, Interfaces: l.interfaces, HoldsMore: l.HoldsMore,
+		Version: Version, ID: l.spec.ID, Token: l.spec.Token, Interfaces: l.interfaces, HoldsMore: l.HoldsMore, SharesPIDs: l.SharesPIDs,
 		Resolver: len(l.Resolver) > 0, Inside: l.Inside, Sockets: l.Sockets, AnySocket: l.AnySocket, HoldsDir: l.Dir != 0, State: state,
 	}, fds...)
 }

@@ -26,12 +26,13 @@ type AttachMessage struct {
 	ID         string            `json:"id"`
 	Token      string            `json:"token"`
 	Interfaces []model.Interface `json:"interfaces"`
-	Resolver   bool              `json:"resolver,omitempty"`   // has the resolver's two sockets
-	Inside     []netip.Addr      `json:"inside,omitempty"`     // see Resolver.Servers
-	Sockets    bool              `json:"sockets,omitempty"`    // the shim answers NodeSockets
-	AnySocket  bool              `json:"any_socket,omitempty"` // the shim answers NodeSocket
-	HoldsDir   bool              `json:"holds_dir,omitempty"`  // the shim takes NodeDir
-	HoldsMore  bool              `json:"holds_more,omitempty"` // the shim takes NodeHold
+	Resolver   bool              `json:"resolver,omitempty"`    // has the resolver's two sockets
+	Inside     []netip.Addr      `json:"inside,omitempty"`      // see Resolver.Servers
+	Sockets    bool              `json:"sockets,omitempty"`     // the shim answers NodeSockets
+	AnySocket  bool              `json:"any_socket,omitempty"`  // the shim answers NodeSocket
+	HoldsDir   bool              `json:"holds_dir,omitempty"`   // the shim takes NodeDir
+	HoldsMore  bool              `json:"holds_more,omitempty"`  // the shim takes NodeHold
+	SharesPIDs bool              `json:"shares_pids,omitempty"` // the sandbox has namespaces, but no PID namespace
 	State      CommandState      `json:"state"`
 }
 
@@ -259,6 +260,7 @@ const (
 // Kinds of messages from a Run to its shim.
 const (
 	ControlSignal ControlKind = "signal" // send Signal to the command
+	ControlGroup  ControlKind = "group"  // send Signal to the command's process group
 	ControlResume ControlKind = "resume" // continue the command, with the Terminal if set
 	ControlEnd    ControlKind = "end"    // end the command
 	ControlMounts ControlKind = "mounts" // the descriptors are the mounts that other containers lend, in order

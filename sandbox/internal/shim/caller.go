@@ -40,3 +40,24 @@ func (r *shim) endWithoutCaller() {
 		r.killAfter(testGrace)
 	}
 }
+
+// signalGroup sends a fatal signal to the command's process group.
+func (r *shim) signalGroup(s unix.Signal) {
+	if !r.running {
+		r.end()
+		return
+	}
+	r.cancelled = r.cancelled || s == unix.SIGTERM || s == unix.SIGHUP
+	_ = unix.Kill(-r.pid, s) // it may end at any time
+}
+
+// awaitCleanup is end for a command that has ended after signalGroup. make and sh end at once, while their children still
+// clean up. Those have had their signal, and many programs take a second one as an order to stop cleaning up.
+func (r *shim) awaitCleanup() {
+	r.killAfter(protocol.EndGrace)
+	for _, pid := range Descendants(unix.Getpid()) {
+		if group, _ := unix.Getpgid(pid); group != r.pid {
+			_ = unix.Kill(pid, unix.SIGTERM) // it may end at any time
+		}
+	}
+}

@@ -32,17 +32,18 @@ type shim struct {
 	node    *protocol.Conn // nil: not attached
 	log     *logs.Writer   // of a task
 
-	pid     int // of the command
-	pidfd   int
-	started time.Time
-	status  protocol.ExitStatus // of the command, after its end
-	running bool                // the command, not its descendants
-	ending  bool
-	asked   bool             // `ovnd run` was told to end
-	gone    bool             // the node has removed the networks
-	kill    <-chan time.Time // fires when the remaining processes are killed
-	killAt  time.Time        // that time
-	orphan  <-chan time.Time // when a task without a node is killed
+	pid       int // of the command
+	pidfd     int
+	started   time.Time
+	status    protocol.ExitStatus // of the command, after its end
+	running   bool                // the command, not its descendants
+	ending    bool
+	asked     bool             // `ovnd run` was told to end
+	cancelled bool             // the whole process group of `ovnd run` was told to end
+	gone      bool             // the node has removed the networks
+	kill      <-chan time.Time // fires when the remaining processes are killed
+	killAt    time.Time        // that time
+	orphan    <-chan time.Time // when a task without a node is killed
 	// daemonCheck fires when it is time to look for daemons; daemonDeadline is the latest time
 	// for that.
 	daemonCheck    <-chan time.Time
@@ -78,6 +79,7 @@ func run(control *protocol.Conn, cfg config, fds []int) error {
 	r.link.Resolver = fds[split:]
 	r.link.Sockets = providesSockets(&r.cfg.Spec)
 	r.link.AnySocket, r.link.HoldsMore, r.link.Dir = true, true, nodeDir
+	r.link.SharesPIDs = !cfg.PIDNS && !cfg.Spec.Bare
 	if cfg.Task != nil {
 		return r.runTask()
 	}
@@ -160,7 +162,7 @@ func (r *shim) awaitNode(events <-chan protocol.LinkEvent, requests <-chan proto
 				return errors.New("ovnd run has ended")
 			case m.Kind == protocol.ControlEnd:
 				return &protocol.ExitError{Code: protocol.ExitSignal + int(unix.SIGTERM), Err: errors.New("ended before the command started")}
-			case m.Kind == protocol.ControlSignal && sys.IsFatal(unix.Signal(m.Signal)):
+			case m.Kind == protocol.ControlGroup, m.Kind == protocol.ControlSignal && sys.IsFatal(unix.Signal(m.Signal)):
 				return &protocol.ExitError{Code: protocol.ExitSignal + m.Signal, Err: errors.New("ended before the command started")}
 			}
 		}
@@ -254,6 +256,8 @@ func (r *shim) handleChild(c childEvent) {
 	}
 	r.sendControl(protocol.ControlMessage{Kind: protocol.ControlExited, Code: r.status.Code, Signal: r.status.Signal, Terminal: r.holdsTerminal()})
 	switch {
+	case r.cancelled && !r.ending:
+		r.awaitCleanup()
 	case r.ending, r.cfg.Spec.Test, r.cfg.Task != nil && (r.status.Code != 0 || r.cfg.Task.Single || r.cfg.first != nil):
 		r.killAll() // the grace period is over, or the caller has ended
 	case r.asked:
@@ -287,6 +291,8 @@ func (r *shim) handleControl(m protocol.ControlMessage) {
 	switch m.Kind {
 	case protocol.ControlSignal:
 		r.signal(unix.Signal(m.Signal))
+	case protocol.ControlGroup:
+		r.signalGroup(unix.Signal(m.Signal))
 	case protocol.ControlResume:
 		// A command that needs the terminal would stop again at once without it.
 		if m.Terminal && r.tty.SetForeground(r.pid) != nil {

@@ -7,6 +7,8 @@ import (
 	"io"
 	"os"
 	"os/exec"
+	"strings"
+	"syscall"
 	"testing"
 	"time"
 )
@@ -25,12 +27,24 @@ func TestEarlyKillEndsTheProcessTree(t *testing.T) {
 	})
 }
 
-// checkKill kills a process in which runCommand runs a tree of processes. The pipe ends when the last of them has.
+// A second SIGTERM would interrupt the child's clean-up. Its SIGHUP comes back once RunProcess forwards signals.
+func TestGroupSignalArrivesOnce(t *testing.T) {
+	const script = `trap : HUP; sh -c 'trap "sleep 0.5 && echo cleaned; exit" TERM; trap "echo started" HUP; kill -HUP $0; while :; do sleep 0.02; done' $PPID; true`
+	checkEnd(t, script, "cleaned\n", func(cmd *exec.Cmd) { _, _ = RunProcess(cmd, false) }, func(pid int) error { return syscall.Kill(-pid, syscall.SIGTERM) })
+}
+
 func checkKill(t *testing.T, runCommand func(*exec.Cmd)) {
+	t.Helper()
+	checkEnd(t, `sh -c 'sleep 100 & echo started; wait'; true`, "", runCommand, func(pid int) error { return syscall.Kill(pid, syscall.SIGKILL) })
+}
+
+// checkEnd ends a process in which runCommand runs a script, and checks the script's last words. The pipe ends with the
+// last of its processes.
+func checkEnd(t *testing.T, script, want string, runCommand func(*exec.Cmd), end func(pid int) error) {
 	t.Helper()
 	const inChild = "OVND_TEST_RUN"
 	if os.Getenv(inChild) != "" {
-		cmd := exec.Command("sh", "-c", `sh -c 'sleep 100 & echo started; wait'; true`)
+		cmd := exec.Command("sh", "-c", script)
 		cmd.Stdout = os.Stdout
 		runCommand(cmd)
 		return
@@ -43,15 +57,16 @@ func checkKill(t *testing.T, runCommand func(*exec.Cmd)) {
 	defer r.Close()
 	run := exec.Command(os.Args[0], "-test.run=^"+t.Name()+"$")
 	run.Env, run.Stdout = append(os.Environ(), inChild+"=1"), w
+	run.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	if err := run.Start(); err != nil {
 		t.Fatal(err)
 	}
 	w.Close()
 	_ = r.SetReadDeadline(time.Now().Add(time.Minute))
 	line, err := bufio.NewReader(r).ReadString('\n')
-	_ = run.Process.Kill()
+	_ = end(run.Process.Pid)
 	_ = run.Wait()
-	if _, end := io.ReadAll(r); line != "started\n" || err != nil || end != nil {
-		t.Errorf("the command says %q, %v, and after SIGKILL of run: %v", line, err, end)
+	if rest, restErr := io.ReadAll(r); line != "started\n" || err != nil || restErr != nil || !strings.HasPrefix(string(rest), want) {
+		t.Errorf("the command says %q, %v, and after the signal %q, %v", line, err, rest, restErr)
 	}
 }

@@ -22,8 +22,11 @@ const (
 // A processTree is a command with its descendants. They stay in the caller's process group, so that job
 // control works as without ovnd.
 type processTree struct {
-	doomed []proctree.Process // they end with the command
-	guard  *guard
+	doomed  []proctree.Process // they end with the command
+	guard   *guard
+	witness proctree.Witness
+	// groupHasSignal is set if the last signal went to the whole process group, so that its members need no second one.
+	groupHasSignal bool
 }
 
 // newProcessTree prepares a command that is about to start.
@@ -33,12 +36,15 @@ func newProcessTree(cmd *exec.Cmd) (*processTree, error) {
 		return nil, err
 	}
 	cmd.Env = append(cmd.Environ(), g.mark)
-	return &processTree{guard: g}, nil
+	t := &processTree{guard: g}
+	t.witness.Start()
+	return t, nil
 }
 
 // started tells the guard the command's PID.
 func (t *processTree) started(command *os.Process) {
 	t.guard.watch([]proctree.Process{{PID: command.Pid}}) // at once: a list of all processes takes time
+	t.witness.Forget()                                    // the command may have missed a signal until now
 }
 
 // signal passes a signal on as a sandbox does: SIGTERM to the command, which may want to stop its children
@@ -50,14 +56,18 @@ func (t *processTree) signal(command *os.Process, s os.Signal) {
 		t.doomed = withDescendants(all, slices.Concat(t.doomed, below))
 		t.guard.watch(t.doomed)
 	}
-	_ = command.Signal(s) // it may have ended
+	t.groupHasSignal = t.witness.Saw(s.(syscall.Signal))
+	if !t.hasSignal(command.Pid) {
+		_ = command.Signal(s) // it may have ended
+	}
 	if s != syscall.SIGTERM {
-		signalAll(below, s.(syscall.Signal))
+		t.signalAll(below, s.(syscall.Signal))
 	}
 }
 
 // finish ends the processes that the command has left behind after it was told to end.
 func (t *processTree) finish() {
+	t.witness.Stop()
 	t.endDoomed()
 	t.guard.dismiss()
 }
@@ -69,9 +79,9 @@ func (t *processTree) endDoomed() {
 		t.doomed = withDescendants(all, t.doomed)
 		switch {
 		case first:
-			signalAll(t.doomed, syscall.SIGTERM)
+			t.signalAll(t.doomed, syscall.SIGTERM)
 		case time.Now().After(deadline):
-			signalAll(t.doomed, syscall.SIGKILL)
+			t.signalAll(t.doomed, syscall.SIGKILL)
 			return
 		}
 		time.Sleep(endInterval)
@@ -90,8 +100,15 @@ func withDescendants(all, some []proctree.Process) (tree []proctree.Process) {
 	return slices.Compact(tree)
 }
 
-func signalAll(processes []proctree.Process, s syscall.Signal) {
+func (t *processTree) hasSignal(pid int) bool {
+	group, _ := syscall.Getpgid(pid) // it may have ended
+	return t.groupHasSignal && group == syscall.Getpgrp()
+}
+
+func (t *processTree) signalAll(processes []proctree.Process, s syscall.Signal) {
 	for _, p := range processes {
-		_ = syscall.Kill(p.PID, s) // it may have ended
+		if s == syscall.SIGKILL || !t.hasSignal(p.PID) {
+			_ = syscall.Kill(p.PID, s) // it may have ended
+		}
 	}
 }
