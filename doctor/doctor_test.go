@@ -66,7 +66,7 @@ func TestNothingAllowed(t *testing.T) {
 	h := alone(t)
 	cfg := Config{Addr: netip.MustParseAddr("192.0.2.1")}
 	r := examineIn(t, h, cfg, strictEnv+"=1")
-	wantFinding(t, findingOf(t, r, "namespaces"), Warn, "forbids user namespaces", "--security-opt seccomp=unconfined")
+	wantFinding(t, findingOf(t, r, "namespaces"), Warn, "denied by a seccomp profile", "--security-opt seccomp=unconfined")
 	wantFinding(t, findingOf(t, r, "sandboxes"), Warn, "cannot be created", "ovnd up --tun never")
 	if !r.OK {
 		t.Errorf("a lack of sandboxes is a failure without being required: %+v", r)

@@ -12,6 +12,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/ovnd/ovnd/internal/util/outer"
 	"github.com/ovnd/ovnd/sandbox"
 	"github.com/ovnd/ovnd/sandbox/container"
 )
@@ -57,17 +58,18 @@ func (h *host) containers(ctx context.Context, t trial, err error) Finding {
 		return warn("containers", tryAgain, "unknown: %v", err)
 	case err != nil:
 		found, remedy := h.whyNoNamespaces(err)
-		return warn("containers", remedy, cannot+"%s", found)
-	case t.Proc != 0:
-		return warn("containers", h.unmask(), cannot+"/proc cannot be mounted inside (%v)", t.Proc)
+		return warn("containers", remedy, cannot+"%s. %s", found, outer.StillWorks)
 	case t.Veth != "" && t.TUN.Create|t.TUN.Open != 0:
 		return warn("containers", h.onHost("sudo modprobe veth"), cannot+"there is no TUN device, and no veth pair in its place: %s", t.Veth)
 	}
 	switch err := sandbox.CheckContainersWith(ctx, h.cfg.Mode != Never && t.TUN.Create|t.TUN.Open == 0); {
 	case err != nil && ctx.Err() != nil:
 		return warn("containers", tryAgain, "unknown: %v", errLate)
+	case errors.Is(err, outer.ErrMaskedProc):
+		return warn("containers", "to hide those processes: "+h.unmask(),
+			`container images run under "ovnd test", "ovnd compose" and "ovnd up --shared-pids", but %s`, outer.SharedPIDs)
 	case err != nil:
-		return warn("containers", "", cannot+"%s", strings.ReplaceAll(err.Error(), "\n", "; "))
+		return warn("containers", "", cannot+"%s. %s", strings.ReplaceAll(err.Error(), "\n", "; "), outer.StillWorks)
 	}
 	return ok("containers", "container images run")
 }
@@ -171,7 +173,7 @@ func (h *host) inside(t trial, pid bool) []Finding {
 		findings = append(findings, warn("proc", h.unmask(), "/proc cannot be mounted inside (%v): commands share the host's process ids", t.Proc))
 	}
 	if t.Sys != 0 {
-		findings = append(findings, warn("low ports inside", h.unmask(), "/proc/sys/net cannot be written to (%v): commands inside cannot listen on ports below 1024, and cannot ping", t.Sys))
+		findings = append(findings, warn("low ports inside", h.unmask(), "/proc/sys/net cannot be written to (%v): commands of \"ovnd run\" and \"ovnd test\" cannot listen on ports below 1024 or ping, and containers cannot set sysctls", t.Sys))
 	}
 	return append(findings, h.dnsPort(t), h.offloads("tun inside", t.TUN))
 }
@@ -191,7 +193,7 @@ func (h *host) unmask() string {
 	if h.container == "Kubernetes" {
 		return "securityContext: {procMount: Unmasked} with hostUsers: false"
 	}
-	return "start the container with --security-opt systempaths=unconfined"
+	return "start the container with --security-opt systempaths=unconfined (GitLab has no such setting short of privileged = true)"
 }
 
 // offloads evaluates the abilities of a TUN device.
@@ -239,6 +241,7 @@ func (h *host) ownNamespace() Finding {
 func (h *host) whyNoNamespaces(err error) (found, remedy string) {
 	e, isErrno := errors.AsType[unix.Errno](err)
 	denied := e == unix.EPERM || e == unix.EACCES
+	cause, settings := outer.WhyDenied(os.DirFS(filepath.Join(h.root, "proc")))
 	switch {
 	case !isErrno:
 		return fmt.Sprintf("unknown: %v", err), ""
@@ -248,14 +251,15 @@ func (h *host) whyNoNamespaces(err error) (found, remedy string) {
 		return fmt.Sprintf("there are too many namespaces (%v)", e), h.sysctl("user.max_user_namespaces", "15000")
 	case denied && h.read("proc/sys/kernel/unprivileged_userns_clone") == "0":
 		return "only root may create user namespaces: kernel.unprivileged_userns_clone is 0", h.sysctl("kernel.unprivileged_userns_clone", "1")
-	case denied && h.read("proc/sys/kernel/apparmor_restrict_unprivileged_userns") == "1" && h.container == "":
+	case denied && cause != "":
+		return fmt.Sprintf("%s (%v)", cause, e), settings
+	case denied && h.read("proc/sys/kernel/apparmor_restrict_unprivileged_userns") == "1":
+		found = "AppArmor restricts user namespaces: kernel.apparmor_restrict_unprivileged_userns is 1"
+		if h.container != "" {
+			return found, h.sysctl("kernel.apparmor_restrict_unprivileged_userns", "0")
+		}
 		program, _ := os.Executable() // the trial has executed it
-		return "AppArmor restricts user namespaces: kernel.apparmor_restrict_unprivileged_userns is 1", appArmorRemedy(program)
-	case denied && h.container == "Kubernetes":
-		return fmt.Sprintf("the container may not create user namespaces (%v)", e), "securityContext: {seccompProfile: {type: Unconfined}, appArmorProfile: {type: Unconfined}}"
-	case denied && h.container != "", denied && h.field("proc/self/status", "Seccomp") == "2":
-		return fmt.Sprintf("the container's seccomp or AppArmor profile forbids user namespaces (%v)", e),
-			"start the container with --security-opt seccomp=unconfined --security-opt apparmor=unconfined"
+		return found, appArmorRemedy(program)
 	case e == unix.EINVAL || e == unix.ENOSYS:
 		return "the kernel was built without user, network, mount or UTS namespaces", ""
 	}

@@ -206,7 +206,7 @@ func (b networkBackend) Snapshot(id string) (*directory.Snapshot, string) {
 
 // Attach implements api.OvndBackend.
 func (n *Node) Attach(ctx context.Context, req types.AttachRequest) (types.AttachResponse, error) {
-	if n.tun.NoContainers != "" && !req.Elsewhere {
+	if !n.hasNamespaces() && !req.Elsewhere {
 		return types.AttachResponse{}, cerrdefs.ErrFailedPrecondition.WithMessage(fmt.Sprintf("this node has no sandboxes (%s). Programs of this machine can connect to its networks with \"ovnd proxy\", \"ovnd forward\" and \"ovnd nc\", and accept connections with \"ovnd expose\"", n.tun.NoContainers))
 	}
 	spec, err := n.tasks.PrepareCommand(ctx, req)

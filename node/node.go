@@ -153,8 +153,8 @@ func (n *Node) buildLocal() (err error) {
 	if n.tun, err = n.chooseTUN(sandbox.Check); err != nil {
 		return err
 	}
-	n.checkContainers(sandbox.CheckContainers)
-	n.cfg.Test.Isolated = n.cfg.Test.Active() && n.tun.NoContainers == ""
+	n.checkContainers(sandbox.CheckContainersWith)
+	n.cfg.Test.Isolated = n.cfg.Test.Active() && n.hasNamespaces()
 	defer n.findDamage()
 	return n.buildParts()
 }

@@ -3,8 +3,10 @@ package node
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"maps"
+	"os"
 	"strconv"
 	"strings"
 	"time"
@@ -12,6 +14,7 @@ import (
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/internal/model"
+	"github.com/ovnd/ovnd/internal/util/outer"
 	"github.com/ovnd/ovnd/node/config"
 )
 
@@ -67,24 +70,40 @@ func (n *Node) checkTUN(check func(context.Context) error) (types.TUNState, erro
 	return st, nil
 }
 
-// checkContainers determines whether a node without TUN can run container images. check
-// returns an error if this machine does not allow any.
-func (n *Node) checkContainers(check func(context.Context) error) {
-	if n.tun.Sandboxes {
+// checkContainers determines whether the node can run container images, and whether they share its PID namespace. check
+// runs a container, with or without a TUN device.
+func (n *Node) checkContainers(check func(ctx context.Context, tun bool) error) {
+	if n.tun.Sandboxes && !outer.HasProcMounts(os.DirFS("/proc")) {
 		return
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), checkTimeout)
 	defer cancel()
-	if err := check(ctx); err != nil {
+	err := check(ctx, n.tun.Sandboxes)
+	isMasked := errors.Is(err, outer.ErrMaskedProc)
+	switch {
+	case err == nil:
+		return
+	case isMasked && n.cfg.SharedPIDs != outer.ForNone:
+		n.tun.SharedPIDs = true
+		n.log.Warn("containers have no PID namespaces", "effect", outer.SharedPIDs)
+		return
+	case isMasked && n.cfg.Test.Active():
+		n.tun.NoContainers = err.Error() + ", and the option shared-pids is turned off"
+	case isMasked:
+		n.tun.NoContainers = outer.NeedsConsent
+	case n.cfg.Test.Active(): // each test has a new node
 		n.tun.NoContainers = err.Error()
-		if !n.cfg.Test.Active() { // each test has a new node
-			n.tun.NoContainers += `. After that is fixed, restart the node with "ovnd down" and "ovnd up"`
-		}
-		if n.needsSandboxes() {
-			n.log.Warn("this node cannot run container images", "reason", err)
-		}
+	default:
+		n.tun.NoContainers = err.Error() + `. After that is fixed, restart the node with "ovnd down" and "ovnd up"`
+	}
+	n.tun.NoContainers += ". " + outer.StillWorks
+	if n.needsSandboxes() {
+		n.log.Warn("this node cannot run container images", "reason", n.tun.NoContainers)
 	}
 }
+
+// hasNamespaces reports whether the commands of `ovnd run` get sandboxes, with TUN devices or veth pairs.
+func (n *Node) hasNamespaces() bool { return n.tun.Sandboxes || n.tun.NoContainers == "" }
 
 // engineLabels returns the user's labels for this node and its own.
 func (n *Node) engineLabels() map[string]string {
@@ -103,6 +122,6 @@ func (n *Node) engineLabels() map[string]string {
 	}
 	labels[cluster.LabelCgroup] = strings.Join(n.cgroup.Controllers(), ",")
 	labels[config.LabelTUN] = strconv.FormatBool(n.tun.Sandboxes)
-	labels[config.LabelContainers] = strconv.FormatBool(n.tun.NoContainers == "")
+	labels[config.LabelContainers] = strconv.FormatBool(n.tun.NoContainers == "" && !n.cfg.SharedPIDs.RefusesTasks(n.tun.SharedPIDs))
 	return labels
 }

@@ -1,9 +1,9 @@
 package sandbox
 
 import (
+	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"io"
 	"net/netip"
 	"os"
@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/util/outer"
 	"github.com/ovnd/ovnd/sandbox/container"
 	"github.com/ovnd/ovnd/sandbox/container/confine"
 	"github.com/ovnd/ovnd/sandbox/container/launch"
@@ -37,7 +38,8 @@ func Check(ctx context.Context) error {
 func CheckContainers(ctx context.Context) error { return CheckContainersWith(ctx, false) }
 
 // CheckContainersWith runs a container with Docker's seccomp profile and a read-only root, whose program examines a file.
-// Its interface is a TUN device if tun is set, and a veth pair otherwise.
+// Its interface is a TUN device if tun is set, and a veth pair otherwise. It also returns an error if the container
+// runs only with [container.Root.NoProc].
 func CheckContainersWith(ctx context.Context, tun bool) error {
 	program, err := checkProgram()
 	if err != nil {
@@ -47,11 +49,12 @@ func CheckContainersWith(ctx context.Context, tun bool) error {
 	if c.Confinement, err = confine.Docker(nil, nil); err != nil {
 		return err
 	}
-	err = checkOnce(ctx, protocol.Config{PIDNS: true, Args: []string{"/check"}, Task: &Task{Container: c}}, !tun)
-	if errors.Is(err, protocol.ErrNoProc) {
-		return fmt.Errorf("parts of /proc are masked: if this is a container, start it with --security-opt systempaths=unconfined: %w", err)
+	cfg := protocol.Config{PIDNS: true, Args: []string{"/check"}, Task: &Task{Container: c}}
+	if err = checkOnce(ctx, cfg, !tun); !errors.Is(err, protocol.ErrNoProc) {
+		return err
 	}
-	return err
+	cfg.PIDNS, c.Root.NoProc = false, true
+	return cmp.Or(checkOnce(ctx, cfg, !tun), outer.ErrMaskedProc)
 }
 
 // checkProgram returns the program of CheckContainersWith.

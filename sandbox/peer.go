@@ -12,6 +12,7 @@ import (
 
 	"github.com/ovnd/ovnd/dataplane/veth"
 	"github.com/ovnd/ovnd/internal/netutil/peercred"
+	"github.com/ovnd/ovnd/internal/util/proctree"
 	"github.com/ovnd/ovnd/sandbox/internal/netdev"
 	"github.com/ovnd/ovnd/sandbox/internal/protocol"
 	"github.com/ovnd/ovnd/sandbox/internal/sys"
@@ -57,11 +58,23 @@ func (s *Server) serve(ctx context.Context, c *net.UnixConn) {
 		return
 	}
 	defer s.handler.Detach(m.ID)
+	if m.SharesPIDs {
+		defer p.killOrphans(proctree.MembersOf(p.pid))
+	}
 	s.log.Info("sandbox attached", "sandbox", m.ID, "pid", p.pid, "interfaces", len(m.Interfaces))
 	_ = p.conn.SetReadDeadline(time.Time{})
 	s.confirm(p)
 	p.session.listen()
 	s.log.Info("sandbox detached", "sandbox", m.ID)
+}
+
+// killOrphans ends the processes that a killed shim has left, as the kernel does in a PID namespace. A dying process loses
+// its command line before its sockets close, so a shim that still has one has only lost its connection.
+func (p *peer) killOrphans(members proctree.Members) {
+	defer members.Close()
+	if !IsInit(p.pid) {
+		members.Kill()
+	}
 }
 
 // admit accepts connections of processes of this user and of root. Root has every

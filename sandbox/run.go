@@ -46,7 +46,9 @@ func Run(ctx context.Context, spec Spec, cmd Command) (exitCode int, err error) 
 	}
 	code, err := runOnce(ctx, spec, cmd, true)
 	if errors.Is(err, protocol.ErrNoProc) {
-		fmt.Fprintln(cmd.Stderr, "ovnd run: /proc cannot be mounted here (it is masked in a container): the command shares the host's process ids")
+		if !spec.Test { // `ovnd test` has its own warning
+			fmt.Fprintln(cmd.Stderr, "ovnd run: /proc cannot be mounted here (it is masked in a container): the command shares the host's process ids")
+		}
 		code, err = runOnce(ctx, spec, cmd, false)
 	}
 	return code, err

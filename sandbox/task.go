@@ -70,6 +70,9 @@ func StartWith(ctx context.Context, spec Spec, t Task, c *Console) (*Child, erro
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
+	if t.Container != nil { // only its node's owner may decide that a container sees other processes
+		return startTask(ctx, spec, t, c, !t.Container.Root.NoProc)
+	}
 	child, err := startTask(ctx, spec, t, c, !spec.Bare)
 	if errors.Is(err, protocol.ErrNoProc) {
 		child, err = startTask(ctx, spec, t, c, false)

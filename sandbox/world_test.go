@@ -213,10 +213,15 @@ func TestExplainNamespaces(t *testing.T) {
 		{"user/max_user_namespaces", "100\n", unix.ENOSPC, "too many namespaces"},
 		{"kernel/unprivileged_userns_clone", "0\n", unix.EPERM, "kernel.unprivileged_userns_clone=1"},
 		{"kernel/apparmor_restrict_unprivileged_userns", "1\n", unix.EACCES, "AppArmor"},
-		{"kernel/apparmor_restrict_unprivileged_userns", "0\n", unix.EPERM, "--security-opt"},
+		{"kernel/apparmor_restrict_unprivileged_userns", "0\n", unix.EPERM, "as in a chroot"},
+		{"../self/status", "Seccomp:\t2\n", unix.EPERM, "--security-opt seccomp=unconfined;"},
+		{"../self/attr/current", "docker-default (enforce)\n", unix.EACCES, `GitLab: security_opt = ["apparmor:unconfined"]`},
+		{"../self/attr/current", "system_u:system_r:container_t:s0", unix.EACCES, "label=disable"},
+		{"../self/status", "Uid:\t0\t0\nCapEff:\t00000000280425fb\n", unix.EPERM, "SETFCAP"},
+		{"../self/status", "Uid:\t0\t0\nCapEff:\t00000000a80425fb\n", unix.EPERM, "as in a chroot"},
 		{"kernel/none", "", unix.EINVAL, "kernel was built without"},
 	} {
-		dir := t.TempDir()
+		dir := filepath.Join(t.TempDir(), "sys")
 		file := filepath.Join(dir, c.sysctl)
 		if err := errors.Join(os.MkdirAll(filepath.Dir(file), 0o755), os.WriteFile(file, []byte(c.value), 0o644)); err != nil {
 			t.Fatal(err)

@@ -150,4 +150,6 @@ type TUNState struct {
 	// NoContainers says why this node cannot run container images, which also works
 	// without TUN devices. It is empty if the node can.
 	NoContainers string `json:"NoContainers,omitempty"`
+	// SharedPIDs is true if containers have no PID namespaces, and so see the processes around the node.
+	SharedPIDs bool `json:"SharedPIDs,omitempty"`
 }

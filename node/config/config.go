@@ -12,6 +12,7 @@ import (
 	"github.com/ovnd/ovnd/internal/disk/swarmdir"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/sidecar"
+	"github.com/ovnd/ovnd/internal/util/outer"
 )
 
 // Default ports, those of Docker's swarm mode.
@@ -120,6 +121,8 @@ type Config struct {
 	// TUN selects the behaviour on a machine that allows no sandboxes: TUNAuto (the
 	// default), TUNRequire or TUNNever.
 	TUN string
+	// SharedPIDs is for `ovnd up --shared-pids`: its type is internal.
+	SharedPIDs outer.Consent
 
 	// Moved, if not nil, is called when the machine no longer has the node's address.
 	// It must start the node again without stopping it first; the sandboxes then

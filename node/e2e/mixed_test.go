@@ -42,7 +42,6 @@ func TestDockerNode(t *testing.T) {
 	t.Run("Docker manages", func(t *testing.T) {
 		m := newMixed(t)
 		m.manage = m.docker.must
-		m.inContainer()
 		m.manage("swarm", "init", "--advertise-addr", m.docker.addr)
 		m.ovnd.up("--join", m.manage("swarm", "join-token", "-q", "worker"), m.docker.addr+":2377")
 		m.check()
@@ -65,19 +64,6 @@ func TestDockerNode(t *testing.T) {
 		m.docker.leave()
 		m.gone("docker1", m.ovnd.addr)
 	})
-}
-
-// inContainer: a node in a container of Docker, without a TUN device, reports the
-// missing permission for container images.
-func (m *mixed) inContainer() {
-	m.Helper()
-	for option, missing := range map[string]string{"no-new-privileges": "seccomp=unconfined", "seccomp=unconfined": "systempaths=unconfined"} {
-		r := m.docker.docker("run", "--rm", "--network", "none", "--security-opt", option, "-v", ovndPath+":/ovnd:ro", "--entrypoint", "/ovnd", engineImage,
-			"up", "--state-dir", "/tmp/s", "--advertise-addr", "127.0.0.1")
-		if _, reason, _ := strings.Cut(r.stderr, "Container images cannot run: "); !strings.Contains(reason, "--security-opt "+missing) {
-			m.Errorf("with %s: %+v, want %s", option, r, missing)
-		}
-	}
 }
 
 // check tests the features that do not depend on which node is the manager.

@@ -11,6 +11,7 @@ import (
 	cerrdefs "github.com/containerd/errdefs"
 
 	"github.com/ovnd/ovnd/cluster"
+	"github.com/ovnd/ovnd/internal/util/outer"
 	"github.com/ovnd/ovnd/node/config"
 	"github.com/ovnd/ovnd/node/images"
 	"github.com/ovnd/ovnd/sandbox"
@@ -19,7 +20,7 @@ import (
 // checkRequest returns an error if this node cannot run a task.
 func (r *Runner) checkRequest(req *Request) error {
 	if req.runsImage() {
-		if err := r.checkContainers(); err != nil {
+		if err := r.checkContainers(req.Container == nil); err != nil {
 			return cerrdefs.ErrUnavailable.WithMessage(err.Error())
 		}
 		return nil
@@ -49,7 +50,7 @@ func (r *Runner) CheckNew(spec *cluster.Task) error {
 func (r *Runner) checkOptions(spec *cluster.Task) error {
 	errs := []error{sandbox.CheckUlimits(taskUlimits(spec))}
 	if images.RunsImage(spec) { // an image has its own users and directories
-		errs = append(errs, r.checkContainers())
+		errs = append(errs, r.checkContainers(true))
 	} else {
 		errs = append(errs, checkUser(spec.User), r.checkDir(spec))
 	}
@@ -100,12 +101,19 @@ func (r *Runner) checkProgram(name string) error {
 	return fmt.Errorf("No such image: %s, and node %s has no program %q on its PATH. For the image: ovnd image pull %s, then create the service again. For the program: install it there, or constrain the service to nodes that have it, Docker's with engine.labels.ovnd!=true", name, r.cfg.Node.Hostname, name, name) //nolint:staticcheck // Docker's words
 }
 
-// checkContainers returns an error if this node cannot run container images.
-func (r *Runner) checkContainers() error {
-	if r.cfg.TUN.NoContainers == "" {
+// checkContainers returns an error if this node cannot run container images, for a service or for its own user.
+func (r *Runner) checkContainers(forService bool) error {
+	reason := r.cfg.TUN.NoContainers
+	if forService && r.cfg.Node.SharedPIDs.RefusesTasks(r.cfg.TUN.SharedPIDs) {
+		reason = outer.NeedsConsent
+	}
+	if reason == "" {
 		return nil
 	}
-	return fmt.Errorf("node %s cannot run container images: %s. To use other nodes: --constraint engine.labels.%s==true", r.cfg.Node.Hostname, r.cfg.TUN.NoContainers, config.LabelContainers)
+	if forService && !r.cfg.Node.Test.Active() {
+		reason += ". To use other nodes: --constraint engine.labels." + config.LabelContainers + "==true"
+	}
+	return fmt.Errorf("node %s cannot run container images: %s", r.cfg.Node.Hostname, reason)
 }
 
 // checkUser returns an error if a task wants another user than the node's.

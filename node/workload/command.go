@@ -109,7 +109,7 @@ func (r *Runner) useImage(ctx context.Context, cmd *sandbox.Task, req *Request, 
 		return err
 	}
 	cmd.Container.User, cmd.Container.Groups, cmd.Container.Confinement = spec.User, spec.Groups, rights
-	cmd.Container.Root.OwnCgroup = true
+	cmd.Container.Root.OwnCgroup, cmd.Container.Root.NoProc = true, r.cfg.TUN.SharedPIDs
 	cmd.Container.Root.SingleUse = req.Container == nil // a task of a service
 	cmd.Container.Root.Users, err = emulationFor(req, cmd.Container, img)
 	return err

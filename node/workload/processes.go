@@ -2,6 +2,7 @@ package workload
 
 import (
 	"os"
+	"syscall"
 
 	"github.com/prometheus/procfs"
 
@@ -35,7 +36,13 @@ func (p process) killIfInit() bool {
 		return false
 	}
 	defer func() { _ = handle.Release() }()
-	return p.Start != 0 && processOf(p.PID) == p && sandbox.IsInit(p.PID) && handle.Kill() == nil
+	if p.Start == 0 || processOf(p.PID) != p || !sandbox.IsInit(p.PID) {
+		return false
+	}
+	for _, pid := range sandbox.Descendants(p.PID) { // without a PID namespace they would outlive it
+		_ = syscall.Kill(pid, syscall.SIGKILL) // it may have ended
+	}
+	return handle.Kill() == nil
 }
 
 func processStat(pid int) (procfs.ProcStat, error) {

@@ -55,7 +55,7 @@ func (c *Confinement) program(id Identity, limits []Limit, path string, attr *sy
 				return nil, fmt.Errorf("%s: %w", console, err)
 			}
 		}
-		c.mountProc(l, attr.Sys.UseCgroupFD && isCgroupDirFree())
+		c.mountProc(l, id.NoProc, attr.Sys.UseCgroupFD && isCgroupDirFree())
 	}
 	id.awaitShim(l, terminal)
 	// Do this while the process has all capabilities, because the directory may belong to
@@ -74,7 +74,10 @@ func (c *Confinement) program(id Identity, limits []Limit, path string, attr *sy
 	if id.Namespace != 0 {
 		id.become(l)
 	}
-	if c.Init && id.Beside == nil {
+	switch {
+	case id.NoProc: // the shim is the init. This comes last, because a change of IDs clears it
+		l.Call("end with the init", unix.SYS_PRCTL, unix.PR_SET_PDEATHSIG, int(unix.SIGKILL))
+	case c.Init && id.Beside == nil:
 		l.Supervise(terminal)
 	}
 	return l.File()
@@ -133,12 +136,14 @@ func StartLimited(limits []Limit, path string, argv []string, attr *syscall.Proc
 // Start starts path as id, confined, and returns its process ID. attr.Files are the
 // standard files. The process has a session of its own.
 func (c *Confinement) Start(id Identity, limits []Limit, path string, argv []string, attr *syscall.ProcAttr) (pid int, err error) {
+	id.command = id.Beside
 	return c.start(id, limits, path, argv, attr, func(int) error { return nil })
 }
 
 // StartFirst is like Start, for the container's command: others can be started beside it.
 func (c *Confinement) StartFirst(id Identity, limits []Limit, path string, argv []string, attr *syscall.ProcAttr) (*Command, error) {
 	first := &Command{UID: id.UID, GID: id.GID}
+	id.command = first
 	_, err := c.start(id, limits, path, argv, attr, func(pid int) error {
 		first.PID = pid
 		return first.openNamespaces()

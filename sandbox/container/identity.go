@@ -35,10 +35,13 @@ type Identity struct {
 	HasVolumes bool
 	// Warnings gets lines for the user if the emulation is incomplete. It may be nil.
 	Warnings io.Writer
+	// NoProc is that of the container's Root.
+	NoProc bool
 
 	// joined are the namespaces that the launcher enters, in order. They are its descriptors from joinFD on.
 	joined      []namespace
 	confinement *Confinement
+	command     *Command // the container's; its PID is set before any of its programs runs
 }
 
 // LookupUser finds USER[:GROUP] in the container's own /etc/passwd and /etc/group. An

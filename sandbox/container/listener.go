@@ -23,7 +23,7 @@ var errNoListener = errors.New("this machine allows no further seccomp listener,
 	"Build steps and ovnd.users=all need one, or subordinate IDs: see \"ovnd doctor\"")
 
 func (id *Identity) mode() users.Mode {
-	return users.Mode{Listener: true, Groups: len(id.Groups) > 0, IDs: !id.FixedIDs, Owners: id.Inodes != nil}
+	return users.Mode{Listener: true, Groups: len(id.Groups) > 0, IDs: !id.FixedIDs, Owners: id.Inodes != nil, SharedProc: id.NoProc && id.command != nil}
 }
 
 // CanEmulate reports whether this machine lets a container with one user ID have more emulated users.
@@ -64,6 +64,7 @@ func (id *Identity) takeListener(rights []byte) error {
 		Mode: id.mode(), User: owners.Owner{UID: uint32(id.UID), GID: uint32(id.GID)}, Groups: id.allGroups(),
 		Inodes: id.Inodes, Warnings: id.Warnings, HasVolumes: id.HasVolumes, NoNewPrivileges: id.confinement.Attributes.NoNewPrivileges,
 		Filters: len(id.confinement.Filters), RawSockets: !id.isNested() && slices.Contains(id.confinement.Capabilities, "NET_RAW"),
+		Command: func() int { return id.command.PID },
 	}
 	if !id.KeepsCapabilities {
 		cfg.NewNamespace = newUserNamespace

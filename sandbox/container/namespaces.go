@@ -25,6 +25,9 @@ import (
 //
 // The mount and PID namespaces belong to the user namespace of the container's root, as the network does. With one user
 // ID, any other user gets a user namespace inside that one, and so has no capability in these.
+//
+// With Root.NoProc there is no PID namespace, and the shim ends the command's other processes. The kernel would allow
+// that namespace, but the IDs in /proc would not be those of getpid(2), so ps and pkill would find the wrong processes.
 
 // Descriptors of a launcher beside standard input and output.
 const (
@@ -90,8 +93,9 @@ func (id *Identity) findNamespaces() (done func(), err error) {
 	var owner *os.File
 	switch first := id.Beside; {
 	case first != nil:
-		id.joined = []namespace{
-			user(first.rootUser.Fd()), {"mount", unix.CLONE_NEWNS, first.mounts.Fd()}, {"PID", unix.CLONE_NEWPID, first.processes.Fd()},
+		id.joined = []namespace{user(first.rootUser.Fd()), {"mount", unix.CLONE_NEWNS, first.mounts.Fd()}}
+		if !id.NoProc {
+			id.joined = append(id.joined, namespace{"PID", unix.CLONE_NEWPID, first.processes.Fd()})
 		}
 		if first.cgroups != nil {
 			id.joined = append(id.joined, namespace{"cgroup", unix.CLONE_NEWCGROUP, first.cgroups.Fd()})
@@ -127,7 +131,11 @@ func (id *Identity) enterNamespaces(l *launch.Launcher) {
 		l.Call("close a descriptor", unix.SYS_CLOSE, joinFD+i)
 	}
 	if id.Beside == nil {
-		l.Call("make the container's namespaces", unix.SYS_UNSHARE, unix.CLONE_NEWNS|unix.CLONE_NEWPID)
+		flags := unix.CLONE_NEWNS | unix.CLONE_NEWPID
+		if id.NoProc {
+			flags = unix.CLONE_NEWNS
+		}
+		l.Call("make the container's namespaces", unix.SYS_UNSHARE, flags)
 	}
 	l.Fork("start a process", unix.CLONE_PARENT|int(unix.SIGCHLD), reportFD)
 }

@@ -37,13 +37,18 @@ func (r *Root) stageProcMounts() error {
 	return nil
 }
 
-// mountProc makes a launcher mount the /proc of its PID namespace over that of the shim. With ownCgroup it also
-// enters a new cgroup namespace, and mounts that.
-func (c *Confinement) mountProc(l *launch.Launcher, ownCgroup bool) {
+// mountProc makes a launcher mount the /proc of its PID namespace over that of the shim, unless it shares that. With
+// ownCgroup it also enters a new cgroup namespace, and mounts that.
+func (c *Confinement) mountProc(l *launch.Launcher, shared, ownCgroup bool) {
 	mount := func(what, source, target, kind string, flags uintptr) {
 		l.Call(what, unix.SYS_MOUNT, []byte(source+"\x00"), []byte(target+"\x00"), []byte(kind+"\x00"), int(flags), 0)
 	}
-	mount("mount /proc", "proc", "/proc", "proc", defaultNoExec|inode.AtimeFlags("/proc"))
+	switch {
+	case !shared:
+		mount("mount /proc", "proc", "/proc", "proc", defaultNoExec|inode.AtimeFlags("/proc"))
+	case exists("/proc/1/fd"): // images write to /proc/1/fd/1 to reach the container's log
+		mount("mount /proc/1/fd", "/proc/self/fd", "/proc/1/fd", "", unix.MS_BIND)
+	}
 	if ownCgroup {
 		l.Call("make a cgroup namespace", unix.SYS_UNSHARE, unix.CLONE_NEWCGROUP)
 		mount("mount "+cgroupDir, "cgroup", cgroupDir, "cgroup2", defaultNoExec|unix.MS_RDONLY)

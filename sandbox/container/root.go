@@ -43,7 +43,9 @@ type Root struct {
 	// NoSync leaves the copies of layers and of a volume's first files in the page cache, for a node that does not
 	// outlive a reboot. SingleUse does that only for the layers, if the container never starts again.
 	NoSync, SingleUse bool `json:",omitempty"`
-	NoProc            bool // there is no PID namespace, so no /proc is mounted
+	// NoProc gives the container no PID namespace, and the machine's /proc instead of a new one. It is for machines that
+	// mask parts of /proc, where the kernel refuses a new one.
+	NoProc bool
 	// OwnCgroup gives a command that starts in its own cgroup a cgroup namespace, so that /sys/fs/cgroup has its limits.
 	OwnCgroup bool
 	// Step is not nil for a step of a build, whose root gets none of ovnd's files, and is mounted only once.
@@ -238,9 +240,11 @@ func (r *Root) mountProc(root string) error {
 		return err
 	}
 	if r.NoProc {
-		return errors.New("an image needs /proc, which cannot be mounted here: it is masked in a container (docker run --security-opt systempaths=unconfined)")
+		err = unix.Mount("/proc", dir, "", unix.MS_BIND|unix.MS_REC, "") // with the mounts that mask it
+	} else {
+		err = unix.Mount("proc", dir, "proc", defaultNoExec|inode.AtimeFlags("/proc"), "")
 	}
-	if err := unix.Mount("proc", dir, "proc", defaultNoExec|inode.AtimeFlags("/proc"), ""); err != nil {
+	if err != nil {
 		return fmt.Errorf("mount /proc: %w", err)
 	}
 	return nil
@@ -253,7 +257,10 @@ func pivot(dir string) error {
 	}
 	// The old root is mounted on top of the new one, and then unmounted.
 	if err := unix.PivotRoot(".", "."); err != nil {
-		return fmt.Errorf("pivot_root: %w", err)
+		if err = fmt.Errorf("pivot_root: %w", err); errors.Is(err, fs.ErrPermission) { // Docker's profile denies it even with CAP_SYS_ADMIN
+			return sys.ExplainNamespaces(err, sys.ProcSys)
+		}
+		return err
 	}
 	if err := unix.Unmount(".", unix.MNT_DETACH); err != nil {
 		return fmt.Errorf("unmount the machine's files: %w", err)

@@ -1,4 +1,4 @@
-// Package proctree lists the processes of this machine, and finds the descendants of one.
+// Package proctree lists the processes of this machine, and finds those that belong together.
 package proctree
 
 // A Process is a process that has not exited.

@@ -69,9 +69,20 @@ func setSysctls(t *protocol.Task) error {
 		if errors.Is(err, fs.ErrPermission) && model.IsIPCSysctl(name) {
 			err = checkIPCLimit(path, t.Sysctls[name])
 		}
+		if errors.Is(err, unix.EROFS) {
+			err = checkReadOnly(path, t.Sysctls[name])
+		}
 		if err != nil {
 			return fmt.Errorf("--sysctl %s=%s: %w", name, t.Sysctls[name], err)
 		}
+	}
+	return nil
+}
+
+// checkReadOnly accepts a sysctl that nobody can set, if it has the value already.
+func checkReadOnly(path, value string) error {
+	if text, _ := os.ReadFile(path); !slices.Equal(strings.Fields(string(text)), strings.Fields(value)) {
+		return errors.New(`the container around ovnd has made /proc/sys read-only: see "ovnd doctor", or leave it out`)
 	}
 	return nil
 }

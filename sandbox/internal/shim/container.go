@@ -89,7 +89,7 @@ func (cfg *config) keptCapabilities() uint32 {
 func containerRoot(c *protocol.Container, cfg *config) container.Root {
 	root := c.Root
 	root.ID = cfg.Spec.ID
-	root.NoProc, root.Private, root.RealIDs = !cfg.PIDNS, cfg.Task.Private, c.IDs != nil
+	root.Private, root.RealIDs = cfg.Task.Private, c.IDs != nil
 	root.OwnCgroup = root.OwnCgroup && cfg.Task.Cgroup != ""
 	root.Mounts = slices.Clone(root.Mounts)
 	for _, m := range cfg.Task.Mounts {
@@ -136,7 +136,7 @@ func (cfg *config) forkExec(user, path string, args []string, attr *syscall.Proc
 	if err != nil {
 		return 0, &protocol.ExitError{Code: protocol.ExitFailure, Err: err}
 	}
-	id.Inodes, id.Warnings = cfg.inodes, cfg.warnings
+	id.Inodes, id.Warnings, id.NoProc = cfg.inodes, cfg.warnings, c.Root.NoProc
 	id.FixedIDs, id.HasVolumes = c.Root.Users == owners.EmulateNone, c.Root.Step == nil
 	id.KeepsCapabilities = c.Root.Users == owners.EmulateIDsInPlace
 	if c.IDs != nil {

@@ -125,6 +125,11 @@ func setup() (cfg config, fds []int, err error) {
 	if cfg.Spec.Test {
 		cfg.raw = openRawSockets()
 	}
+	if cfg.Container() != nil && !cfg.PIDNS {
+		if err := scopeSignals(); err != nil {
+			return cfg, nil, err
+		}
+	}
 	err = dropCapabilities(cfg.RealIDs(), cfg.keptCapabilities())
 	if err == nil && cfg.Check {
 		err = finishCheck(&cfg)

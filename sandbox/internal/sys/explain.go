@@ -9,6 +9,8 @@ import (
 	"strings"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/ovnd/ovnd/internal/util/outer"
 )
 
 // ProcSys is the directory of the kernel's parameters.
@@ -25,6 +27,7 @@ func ExplainNamespaces(err error, sys string) error {
 		return strings.TrimSpace(string(b))
 	}
 	denied := errors.Is(err, unix.EPERM) || errors.Is(err, unix.EACCES)
+	cause, remedy := outer.WhyDenied(os.DirFS(filepath.Dir(sys)))
 	switch {
 	case read("user/max_user_namespaces") == "0":
 		return fmt.Errorf("user namespaces are switched off here: as root, sysctl -w user.max_user_namespaces=15000: %w", err)
@@ -32,11 +35,12 @@ func ExplainNamespaces(err error, sys string) error {
 		return fmt.Errorf("too many namespaces: as root, raise the limits in %s/user, or nest fewer: %w", sys, err)
 	case denied && read("kernel/unprivileged_userns_clone") == "0":
 		return fmt.Errorf("only root may create user namespaces here: as root, sysctl -w kernel.unprivileged_userns_clone=1: %w", err)
+	case denied && cause != "":
+		return fmt.Errorf("%s (%w). To allow them: %s", cause, err, remedy)
 	case denied && read("kernel/apparmor_restrict_unprivileged_userns") == "1":
 		return fmt.Errorf("AppArmor restricts user namespaces here: \"ovnd doctor\" prints a profile that allows them for ovnd: %w", err)
 	case denied:
-		return fmt.Errorf("user namespaces are not permitted here: in a container, start it with "+
-			"--security-opt seccomp=unconfined --security-opt apparmor=unconfined: %w", err)
+		return fmt.Errorf("user namespaces are not permitted here, as in a chroot or under a security module: %w", err)
 	case errors.Is(err, unix.EINVAL) || errors.Is(err, unix.ENOSYS):
 		return fmt.Errorf("this kernel was built without user, network, mount, pid or UTS namespaces: %w", err)
 	}

@@ -17,6 +17,7 @@ const none = ^uint32(0)
 var numbers = sync.OnceValue(func() map[string][seccomp.NumABIs]uint32 {
 	return map[string][seccomp.NumABIs]uint32{
 		"access":            {21, 21, 33, none, 33},
+		"bind":              {49, 49, 361, 200, 282},
 		"chmod":             {90, 90, 15, none, 15},
 		"chown":             {92, 92, 212, none, 212},
 		"close":             {3, 3, 6, 57, 6},
@@ -41,6 +42,7 @@ var numbers = sync.OnceValue(func() map[string][seccomp.NumABIs]uint32 {
 		"getresuid":         {118, 118, 209, 148, 209},
 		"getsockopt":        {55, 542, 365, 209, 295},
 		"getuid":            {102, 102, 199, 174, 199},
+		"kill":              {62, 62, 37, 129, 37},
 		"lchown":            {94, 94, 198, none, 198},
 		"lremovexattr":      {198, 198, 236, 15, 236},
 		"lsetxattr":         {189, 189, 227, 6, 227},

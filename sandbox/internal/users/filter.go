@@ -13,10 +13,11 @@ import (
 
 // A Mode says how much is emulated. The zero value needs no listener.
 type Mode struct {
-	Listener bool // a Server answers
-	Groups   bool // the user has further groups
-	IDs      bool // processes have IDs
-	Owners   bool // files show their owners; it needs IDs
+	Listener   bool // a Server answers
+	Groups     bool // the user has further groups
+	IDs        bool // processes have IDs
+	Owners     bool // files show their owners; it needs IDs
+	SharedProc bool // see sharedproc.go; it needs Listener
 }
 
 // anyBit limits a rule to calls whose argument has one of some bits.
@@ -66,6 +67,8 @@ func (m Mode) action(c class) uint32 {
 		notify = m.IDs && !m.Owners
 	case ofOwners:
 		notify = m.Owners
+	case ofSharedProc:
+		notify = m.SharedProc
 	}
 	switch {
 	case notify:

@@ -1,6 +1,7 @@
 package users
 
 import (
+	"math"
 	"sync"
 
 	"golang.org/x/sys/unix"
@@ -20,6 +21,7 @@ const (
 	ofNamespaces
 	ofIDs
 	ofOwners
+	ofSharedProc
 )
 
 // A rule selects system calls, and says how the server answers them.
@@ -110,6 +112,10 @@ var rules = sync.OnceValue(func() []rule {
 		{"setrlimit", ofIDs, equals(0, unix.RLIMIT_LOCKS), func(*call, arguments) result { return success }},
 		{"prlimit64", ofIDs, equals(1, unix.RLIMIT_LOCKS), (*call).keepLimit},
 		{"socketcall", ofIDs, equals(0, socketcallGetsockopt), (*call).multiplexedPeerCredentials},
+
+		{"kill", ofSharedProc, equals(0, 1), (*call).kill},
+		{"kill", ofSharedProc, equals(0, math.MaxUint32), (*call).kill},
+		{"bind", ofSharedProc, nil, (*call).bindLowPort},
 
 		// arm64 lacks the calls without a directory's descriptor.
 		{"stat", ofOwners, nil, func(c *call, a arguments) result { return c.stat(at(cwd, a[0], 0), a[1]) }},

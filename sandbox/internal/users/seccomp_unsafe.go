@@ -54,3 +54,11 @@ func ptrace[T any](request uintptr, thread uint32, addr uintptr, data *T) error 
 	}
 	return nil
 }
+
+// bind is bind(2) with an address as the kernel reads it.
+func bind(socket int, addr []byte) error {
+	if _, _, errno := unix.Syscall(unix.SYS_BIND, uintptr(socket), uintptr(unsafe.Pointer(&addr[0])), uintptr(len(addr))); errno != 0 {
+		return errno
+	}
+	return nil
+}

@@ -34,6 +34,8 @@ type Config struct {
 	Filters int
 	// RawSockets is set if the process has NET_RAW.
 	RawSockets bool
+	// Command returns the process ID of the container's command, with SharedProc.
+	Command func() int
 	// NewNamespace returns a new user namespace inside parent, in which the user outside is the user inside. If it is nil,
 	// processes stay in their namespace, and so keep their capabilities.
 	NewNamespace func(parent int, inside, outside owners.Owner) (fd int, err error)

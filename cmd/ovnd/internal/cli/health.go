@@ -13,6 +13,7 @@ import (
 
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/background"
+	"github.com/ovnd/ovnd/internal/util/outer"
 )
 
 const (
@@ -56,6 +57,7 @@ func (c *CLI) TellHealth(ctx context.Context, host string) {
 			return // the next command reports it
 		}
 		if w, _ := FirstError(s); w.Code != types.WarnNoPeers || time.Now().After(end) {
+			c.TellSharedPIDs(s)
 			PrintWarnings(c.Err, c.OwnWarnings(s.Warnings))
 			return
 		}
@@ -141,4 +143,11 @@ func (c *CLI) WatchSilence(ctx context.Context) (end func()) {
 		}
 	}()
 	return cancel
+}
+
+// TellSharedPIDs warns if the node's containers see other processes.
+func (c *CLI) TellSharedPIDs(s types.Status) {
+	if s.TUN.SharedPIDs {
+		c.Warn([]string{outer.SharedPIDs})
+	}
 }

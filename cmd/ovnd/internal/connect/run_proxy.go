@@ -58,8 +58,16 @@ func RunWithProxy(ctx context.Context, c *cli.CLI, api *ovnd.Client, f *RunFlags
 	cmd.Env = slices.Concat(os.Environ(), job.ServiceEnv, WithCallersNoProxy(proxy.Env), job.Env)
 	cmd.Dir = f.Workdir
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = c.In, cli.Underlying(c.Out), cli.Underlying(c.Err)
-	return RunProcess(cmd, cli.TerminalFile(c.In) != nil)
+	code, err = RunProcess(cmd, cli.TerminalFile(c.In) != nil)
+	if code > 0 && code < cli.ExitOwnFailure {
+		fmt.Fprintln(c.Err, proxyHint)
+	}
+	return code, err
 }
+
+// proxyHint follows a failed command, whose own message says only that a name is unknown.
+const proxyHint = `ovnd: here only programs that use HTTP_PROXY or ALL_PROXY find services by name. For others, such as database clients, ` +
+	`run "ovnd forward SERVICE:PORT" and connect to localhost.`
 
 // ReplaceService takes a service's place until stop is called.
 func ReplaceService(ctx context.Context, c *cli.CLI, api *ovnd.Client, req types.ReplaceRequest) (stop func(), err error) {

@@ -21,6 +21,7 @@ import (
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/netutil/netmon"
+	"github.com/ovnd/ovnd/internal/util/outer"
 	"github.com/ovnd/ovnd/node"
 )
 
@@ -37,7 +38,7 @@ type upFlags struct {
 	labels                      opts.ListOpts
 	metrics                     string
 	noPortMapping, private      bool
-	noRemoteAccess              bool
+	noRemoteAccess, sharedPIDs  bool
 	workers                     string
 	noFlowLog, noIPv6           bool
 	flowRetention               string
@@ -73,6 +74,7 @@ func (f *upFlags) add(cmd *cobra.Command) {
 	flags.StringVar(&f.flowRetention, "flow-retention", "", "How long the flow log is kept, such as 12h or 90d (default 30d)")
 	flags.StringSliceVar(&f.publish, "publish-addr", nil, "Address of this machine on which published ports listen; repeat for more (default all addresses)")
 	flags.StringVar(&f.tun, "tun", node.TUNAuto, `If namespaces or TUN devices are missing, run tasks as ordinary processes ("auto") or refuse to start ("require"); "never" always runs ordinary processes`)
+	flags.BoolVar(&f.sharedPIDs, "shared-pids", false, "If parts of /proc are masked, as in a pod, run containers without PID namespaces; they then see the processes around the node")
 	flags.StringVar(&f.imageDir, "image-dir", "", "Directory on a local disk for container images and the files of containers, if the state directory is on NFS (default the state directory)")
 	flags.StringVar(&f.images, "images", node.ImagesFirst, `Meaning of a name that both a registry's image and a program of this machine have: the image ("images-first") or the program ("programs-first"); for managers`)
 	flags.StringSliceVar(&f.mirrors, "registry-mirror", nil, "Registry to ask for Docker Hub's images first; repeat for more")
@@ -111,6 +113,7 @@ func (f *upFlags) config(u *upCall) (cfg node.Config, err error) {
 		NoFlowLog:      f.noFlowLog,
 		NoPortMapping:  f.noPortMapping,
 		TUN:            f.tun,
+		SharedPIDs:     f.consentToSharedPIDs(u),
 		Images:         f.images,
 		ProxyNetworks:  f.ProxyNetworks,
 		Resources:      f.resources,
@@ -159,6 +162,19 @@ func (f *upFlags) config(u *upCall) (cfg node.Config, err error) {
 	err = f.addresses(&cfg)
 	cfg.AdvertiseInterface = cfg.AdvertiseInterface || isLate
 	return cfg, err
+}
+
+// consentToSharedPIDs returns the meaning of --shared-pids. A node needs no flag for the containers that its own user
+// starts with `ovnd test` or `ovnd compose`. The tasks of a lasting swarm come from other people.
+func (f *upFlags) consentToSharedPIDs(u *upCall) outer.Consent {
+	isDefault := !u.Flags.Changed("shared-pids")
+	switch {
+	case f.sharedPIDs, isDefault && f.test.Active():
+		return outer.ForAll
+	case isDefault && f.private:
+		return outer.ForOwn
+	}
+	return outer.ForNone
 }
 
 // replaceLateInterfaces puts a member's last addresses in the place of interfaces that are missing or have no address

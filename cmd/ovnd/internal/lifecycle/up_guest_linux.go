@@ -60,7 +60,7 @@ func (u *upCall) limitToGuest(cfg *node.Config) error {
 	*cfg = node.Config{
 		StateDir: cfg.StateDir, ImageDir: cfg.ImageDir, Ephemeral: cfg.Ephemeral, Hostname: cfg.Hostname,
 		JoinAddr: cfg.JoinAddr, JoinToken: cfg.JoinToken, PublishAddrs: cfg.PublishAddrs, Services: cfg.Services, Sidecar: cfg.Sidecar,
-		DNSAddr: cfg.DNSAddr, MetricsAddr: cfg.MetricsAddr, HostLoopback: cfg.HostLoopback, NoIPv6: cfg.NoIPv6,
+		DNSAddr: cfg.DNSAddr, MetricsAddr: cfg.MetricsAddr, HostLoopback: cfg.HostLoopback, NoIPv6: cfg.NoIPv6, SharedPIDs: cfg.SharedPIDs,
 		ProxyAddr: cfg.ProxyAddr, ProxyNetworks: cfg.ProxyNetworks, TUN: cfg.TUN, Registries: cfg.Registries, Workers: cfg.Workers, Log: cfg.Log,
 	}
 	return nil

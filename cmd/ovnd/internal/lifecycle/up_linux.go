@@ -53,9 +53,9 @@ and HOST:PORT has OVND_JOIN_ADDR. Options can also come from a file: see
 "ovnd config init". For its next start the node remembers --hostname,
 --label, --dns, --proxy, --proxy-network, --metrics, --host-loopback, --seal,
 --no-ipv6, --no-relay, --no-remote-access, --no-flow-log, --flow-retention,
---no-port-mapping, --publish-addr, --image-dir, --registry-mirror, --workers
-and --insecure-registry; an empty value clears one. A running node applies
---ipv6 and --no-ipv6 at once, and its tasks go on.`,
+--no-port-mapping, --publish-addr, --image-dir, --registry-mirror, --workers,
+--shared-pids and --insecure-registry; an empty value clears one. A running node
+applies --ipv6 and --no-ipv6 at once, and its tasks go on.`,
 		Example: `  ovnd up
   ovnd up --join SWMTKN-1-... 192.0.2.11:2377
   ovnd up --join OVNDINV-1-...
@@ -296,17 +296,20 @@ func tellPublishing(c *cli.CLI, cfg *node.Config, s types.Status) {
 	}
 }
 
-// tellTUN prints a warning if the node's tasks have no sandboxes.
+// tellTUN prints a warning if the node's tasks have no sandboxes, or its containers cannot run.
 func tellTUN(ctx context.Context, c *cli.CLI, host string) {
 	s, err := cli.Status(ctx, host)
-	if err != nil || s.TUN.Sandboxes {
+	if err != nil {
 		return
 	}
-	fmt.Fprintf(c.Err, "\nThis node has no namespaces or TUN devices for tasks (%s).\nPrograms are ordinary processes: each listens on the port in its variable PORT and reaches networks through a proxy.\n", s.TUN.Reason)
-	if s.TUN.NoContainers == "" {
+	if !s.TUN.Sandboxes {
+		fmt.Fprintf(c.Err, "\nThis node has no namespaces or TUN devices for tasks (%s).\nPrograms are ordinary processes: each listens on the port in its variable PORT and reaches networks through a proxy.\n", s.TUN.Reason)
+	}
+	switch {
+	case s.TUN.NoContainers != "":
+		fmt.Fprintf(c.Err, "Container images cannot run: %s.\n", s.TUN.NoContainers)
+	case !s.TUN.Sandboxes && !s.TUN.SharedPIDs:
 		fmt.Fprintln(c.Err, "Container images run as on other nodes.")
-	} else {
-		fmt.Fprintf(c.Err, "Container images cannot run: %s\n", s.TUN.NoContainers)
 	}
 }
 

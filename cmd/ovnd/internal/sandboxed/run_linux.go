@@ -138,11 +138,12 @@ func AttachTest(ctx context.Context, c *cli.CLI, networks []string, egress conne
 	if err != nil {
 		return nil, err
 	}
-	if status.TUN.NoContainers != "" {
+	c.TellSharedPIDs(status)
+	if !status.TUN.Sandboxes && status.TUN.NoContainers != "" {
 		if egress.Text() != nil {
 			return nil, connect.ErrEgressWithoutSandbox
 		}
-		fmt.Fprintf(c.Err, "WARNING: this machine allows no namespaces (%s). The command has no name and reaches services through a proxy, and published ports are ports of 127.0.0.1 of the machine.\n", status.TUN.NoContainers)
+		fmt.Fprintf(c.Err, "WARNING: container images cannot run: %s.\nThe command has no name and reaches services through a proxy, and published ports are ports of 127.0.0.1 of the machine.\n", status.TUN.NoContainers)
 		return t, nil
 	}
 	t.job.Attach.Name = model.TestCommand

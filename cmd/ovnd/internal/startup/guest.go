@@ -54,6 +54,7 @@ func (u *Call) UpGuest(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
+	u.CLI.TellSharedPIDs(s)
 	if u.Token == "" {
 		return u.tellGuest("ovnd is up again, as a guest", s)
 	}

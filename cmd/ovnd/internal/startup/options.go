@@ -37,7 +37,7 @@ var notOptions = []string{"join", "join-token-file", "restore", "unlock-key-file
 const TestCacheFlag = "test-cache"
 
 // TestOptions are the options that also apply to the nodes of `ovnd test`.
-var TestOptions = []string{"registry-mirror", "insecure-registry", "images", "tun", "host-loopback", "no-ipv6", "default-addr-pool", "default-addr-pool-mask-length", "log-level"}
+var TestOptions = []string{"registry-mirror", "insecure-registry", "images", "tun", "shared-pids", "host-loopback", "no-ipv6", "default-addr-pool", "default-addr-pool-mask-length", "log-level"}
 
 // nodeOptions are the options that only the `up` of a node has. A program that can only be a guest skips them in
 // the environment and the file, which it may share with the full program.
@@ -45,7 +45,7 @@ var nodeOptions = []string{
 	"advertise-addr", "availability", "data-path-addr", "data-path-port", "default-addr-pool", "default-addr-pool-mask-length",
 	"flow-retention", FounderFlag, "host-loopback", "image-dir", "images", "insecure-registry", "label", "listen-addr", "metrics", "no-flow-log",
 	"no-ipv6", "no-port-mapping", "no-relay", "no-remote-access", "node-generic-resource", "publish-addr", "registry-mirror",
-	"seal", "tun", "workers",
+	"seal", "shared-pids", "tun", "workers",
 }
 
 // skippedOptions returns placeholders for the nodeOptions that flags lacks.
@@ -343,7 +343,7 @@ func plainValue(f *pflag.Flag) string {
 // itself stores its name, labels and addresses; a guest's name is stored here too, for a program that has no node.
 var rememberedOptions = []string{
 	"dns", "flow-retention", "host-loopback", "image-dir", "insecure-registry", "metrics", "no-flow-log", "no-ipv6", "no-port-mapping",
-	"no-relay", "no-remote-access", "proxy", "proxy-network", "publish-addr", "registry-mirror", "seal", "workers",
+	"no-relay", "no-remote-access", "proxy", "proxy-network", "publish-addr", "registry-mirror", "seal", "shared-pids", "workers",
 }
 
 // recall returns the remembered options of the node's last start. A node must not start without them: it could

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/internal/util/outer"
 )
 
 // printTUN prints whether tasks have namespaces and TUN devices.
@@ -16,11 +17,14 @@ func printTUN(w io.Writer, t types.TUNState) {
 		fmt.Fprintln(w, "Tasks:\tin namespaces of their own")
 	case t.Reason != "":
 		fmt.Fprintf(w, "Programs:\twithout namespaces: %s\n", t.Reason)
-		if t.NoContainers == "" {
-			fmt.Fprintln(w, "Containers:\tin namespaces of their own")
-		} else {
-			fmt.Fprintf(w, "Containers:\tnone: %s\n", t.NoContainers)
-		}
+	}
+	switch {
+	case t.NoContainers != "":
+		fmt.Fprintf(w, "Containers:\tnone: %s\n", t.NoContainers)
+	case t.SharedPIDs:
+		fmt.Fprintf(w, "Containers:\twithout PID namespaces: %s\n", outer.SharedPIDs)
+	case t.Reason != "":
+		fmt.Fprintln(w, "Containers:\tin namespaces of their own")
 	}
 }
 

@@ -1,0 +1,114 @@
+// Package outer explains what the container around ovnd forbids, and names the least setting that allows it.
+package outer
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"strconv"
+	"strings"
+)
+
+// ErrMaskedProc means that containers run here, but only without PID namespaces. The kernel refuses a new /proc while
+// mounts cover parts of the current one, because the new one would show those parts.
+var ErrMaskedProc = errors.New(maskedProc)
+
+// Texts for the messages about such containers.
+const (
+	maskedProc = "parts of /proc are masked here, so containers cannot have their own PID namespaces"
+	// SharedPIDs is the consequence of ErrMaskedProc.
+	SharedPIDs = "containers can see all processes of this job or pod, because parts of /proc are masked"
+	// NeedsConsent is ErrMaskedProc with its remedy.
+	NeedsConsent = maskedProc + `. If they may see all processes of this job or pod, restart the node with "ovnd down" and "ovnd up --shared-pids"`
+	// StillWorks says what needs no namespaces.
+	StillWorks = "Guests, forwards, proxies and programs of this machine still work"
+)
+
+// A Consent says which containers a node may run in spite of ErrMaskedProc.
+type Consent int
+
+// The values of Consent.
+const (
+	ForNone Consent = iota
+	ForOwn          // the containers and builds of the node's user, but no tasks of a swarm
+	ForAll
+)
+
+// RefusesTasks reports whether a node has to refuse a swarm's containers, given whether they would share its PIDs.
+func (c Consent) RefusesTasks(sharedPIDs bool) bool { return sharedPIDs && c != ForAll }
+
+// HasProcMounts reports whether mounts may cover parts of /proc. It is much faster than trying a container.
+func HasProcMounts(proc fs.FS) bool {
+	const pathField = 4 // proc_pid_mountinfo(5)
+	for line := range strings.Lines(read(proc, "self/mountinfo")) {
+		fields := strings.Fields(line)
+		// Most machines have binfmt_misc, whose directory is empty.
+		if len(fields) > pathField && strings.HasPrefix(fields[pathField], "/proc/") && fields[pathField] != "/proc/sys/fs/binfmt_misc" {
+			return true
+		}
+	}
+	return false
+}
+
+// An obstacle is a property of the container, with the settings that remove it.
+type obstacle struct {
+	cause              string
+	docker, kubernetes string // a value of --security-opt, and a field of securityContext
+}
+
+// WhyDenied returns the restrictions of this process that can deny user namespaces or mounts in them, and the
+// settings that lift those. Both are empty if it has none. proc is /proc.
+func WhyDenied(proc fs.FS) (cause, remedy string) {
+	var causes, options, fields []string
+	for _, o := range obstacles(proc) {
+		causes, options, fields = append(causes, o.cause), append(options, o.docker), append(fields, o.kubernetes)
+	}
+	switch {
+	case len(causes) > 0:
+		return "user namespaces, or mounts in them, are denied by " + strings.Join(causes, " and "), settings(
+			"--security-opt "+strings.Join(options, " --security-opt "), strings.Join(fields, ", "),
+			`security_opt = ["`+strings.ReplaceAll(strings.Join(options, `", "`), "=", ":")+`"]`)
+	case isRootWithoutSetfcap(proc):
+		return "root needs the capability SETFCAP to create a user namespace",
+			"run as another user, or add it. " + settings("--cap-add SETFCAP", "capabilities: {add: [SETFCAP]}", `cap_add = ["SETFCAP"]`)
+	}
+	return "", ""
+}
+
+func settings(docker, kubernetes, gitlab string) string {
+	return fmt.Sprintf("Docker: %s; Kubernetes: securityContext: {%s}; GitLab: %s under [runners.docker]", docker, kubernetes, gitlab)
+}
+
+func obstacles(proc fs.FS) (found []obstacle) {
+	if status(proc, "Seccomp") == "2" {
+		found = append(found, obstacle{"a seccomp profile", "seccomp=unconfined", "seccompProfile: {type: Unconfined}"})
+	}
+	label := read(proc, "self/attr/current")
+	// Ubuntu moves a process to unprivileged_userns when it creates a user namespace. That is no container's profile.
+	if name, _, ok := strings.Cut(label, " (enforce)"); ok && name != "unprivileged_userns" {
+		found = append(found, obstacle{"the AppArmor profile " + name, "apparmor=unconfined", "appArmorProfile: {type: Unconfined}"})
+	}
+	if strings.Contains(label, ":container_t:") {
+		found = append(found, obstacle{"the SELinux type container_t", "label=disable", "seLinuxOptions: {type: spc_t}"})
+	}
+	return found
+}
+
+// isRootWithoutSetfcap reports whether Linux 5.12 and later refuse to map this process's user: see user_namespaces(7).
+func isRootWithoutSetfcap(proc fs.FS) bool {
+	const setfcap = 1 << 31
+	caps, err := strconv.ParseUint(status(proc, "CapEff"), 16, 64)
+	return status(proc, "Uid") == "0" && err == nil && caps&setfcap == 0
+}
+
+// status returns the first value of a line of /proc/self/status.
+func status(proc fs.FS, name string) (value string) {
+	_, rest, _ := strings.Cut("\n"+read(proc, "self/status"), "\n"+name+":")
+	_, _ = fmt.Sscan(rest, &value) // empty if the line is missing
+	return value
+}
+
+func read(proc fs.FS, name string) string {
+	text, _ := fs.ReadFile(proc, name) // a kernel without the feature lacks its file
+	return string(text)
+}
