@@ -42,6 +42,8 @@ type Overlay struct {
 	Own []string
 	// Owners gives the owners of a layer's files. If it is nil, stat(2) does.
 	Owners *owners.Table
+	// Before is not nil if Upper began as a copy of the layers. It is for builds: its type is internal.
+	Before layers.Index
 }
 
 // Changes returns the container's changes, sorted by path. A directory counts as modified
@@ -59,6 +61,7 @@ func (o *Overlay) dirPath(dir string, hidden bool) (list []Change, changed bool,
 	if err != nil {
 		return nil, false, err
 	}
+	list = o.deletedFromCopy(dir, entries)
 	for _, e := range entries {
 		name := path.Join(dir, e.Name())
 		if slices.Contains(o.Own, name) {
@@ -77,7 +80,10 @@ func (o *Overlay) dirPath(dir string, hidden bool) (list []Change, changed bool,
 				return nil, false, err
 			}
 		}
-		wasAt, was := layers.Find(o.Layers, name)
+		if stamp, existed := o.Before.Find(name); existed && !inside && stamp == layers.StampOf(info) {
+			continue
+		}
+		wasAt, was := o.original(name)
 		switch {
 		case layers.IsWhiteout(info):
 			if was != nil {
@@ -92,6 +98,24 @@ func (o *Overlay) dirPath(dir string, hidden bool) (list []Change, changed bool,
 		list = append(list, below...)
 	}
 	return list, len(list) > 0, nil
+}
+
+// deletedFromCopy returns the files of Before that are missing in the sorted entries of a directory.
+func (o *Overlay) deletedFromCopy(dir string, entries []fs.DirEntry) (list []Change) {
+	for name := range o.Before[dir] {
+		if _, found := slices.BinarySearchFunc(entries, name, func(e fs.DirEntry, name string) int { return strings.Compare(e.Name(), name) }); !found {
+			list = append(list, Change{path.Join(dir, name), Deleted})
+		}
+	}
+	return list
+}
+
+// original returns the image's file at a path, as [layers.Find] does. That function misses the whiteouts of copied layers.
+func (o *Overlay) original(name string) (at string, info fs.FileInfo) {
+	if _, existed := o.Before.Find(name); o.Before != nil && !existed {
+		return "", nil
+	}
+	return layers.Find(o.Layers, name)
 }
 
 // dirChanged reports whether a directory differs from the image's, apart from its contents.

@@ -7,7 +7,6 @@ import (
 	"path/filepath"
 	"syscall"
 
-	"github.com/ovnd/ovnd/internal/imagefs/layers"
 	"github.com/ovnd/ovnd/internal/imagefs/owners"
 )
 
@@ -41,7 +40,7 @@ func (o *Overlay) owner(name string, info fs.FileInfo) owners.Owner {
 		return owner
 	}
 	if t.NewDirs != nil && info.IsDir() {
-		if _, was := layers.Find(o.Layers, name); was == nil {
+		if _, was := o.original(name); was == nil {
 			return *t.NewDirs
 		}
 	}
@@ -75,7 +74,7 @@ func (o *Overlay) dirOwner(name string) owners.Owner {
 
 // guessOwner returns the owner of a file without the attribute, in a container whose new files get none.
 func (o *Overlay) guessOwner(name string, info fs.FileInfo) owners.Owner {
-	if wasAt, was := layers.Find(o.Layers, name); was != nil && was.Mode().Type() == info.Mode().Type() {
+	if wasAt, was := o.original(name); was != nil && was.Mode().Type() == info.Mode().Type() {
 		// Another user than root can change a file of root's only by replacing it, unless its mode allows more.
 		if owner := o.storedOwner(wasAt, was); owner != owners.Root || was.IsDir() || was.Mode()&0o022 != 0 {
 			return owner

@@ -50,7 +50,7 @@ func kernel(release string) Finding {
 	case older(major, minor, 5, 10):
 		return warn("kernel", "install a kernel from 6.2 on", "%s is older than any kernel that ovnd has run on (5.10)", name)
 	case older(major, minor, 5, 11):
-		return warn("kernel", "install a kernel from 6.2 on", "%s has no overlay mounts for users (5.11): each container copies its image, and builds are refused", name)
+		return warn("kernel", "install a kernel from 6.2 on", "%s has no overlay mounts for users (5.11): each container and each step of a build copies its image", name)
 	case older(major, minor, 6, 2):
 		return warn("kernel", "install a kernel from 6.2 on", "%s has no UDP segmentation offload on TUN (6.2): UDP goes packet by packet", name)
 	}

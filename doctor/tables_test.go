@@ -26,7 +26,7 @@ func TestKernel(t *testing.T) {
 		{"6.18.44-generic", OK, "Linux 6.18.44-generic", ""},
 		{"6.2", OK, "Linux 6.2", ""},
 		{"6.1.0-31-amd64", Warn, "(6.2)", "6.2"},
-		{"5.10.0", Warn, "builds are refused", "6.2"},
+		{"5.10.0", Warn, "copies its image", "6.2"},
 		{"5.4.0", Warn, "older than", "6.2"},
 		{"4.15.0", Fail, "UDP_SEGMENT", "5.10"},
 		{"", Warn, "cannot read the version", ""},

@@ -168,11 +168,8 @@ func adaptHeader(h *tar.Header, kind Kind) (keep bool) {
 	// Only the entry's fields give its owner.
 	delete(h.PAXRecords, untar.OwnerRecord)
 	delete(h.Xattrs, owners.Attribute) //nolint:staticcheck // a tar.Writer would add the record again
-	switch kind {
-	case OneUser:
+	if kind != ManyUsers {
 		untar.RecordOwner(h)
-	case Copied:
-		h.Uid, h.Gid = 0, 0
 	}
 	return true
 }

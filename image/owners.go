@@ -19,7 +19,7 @@ import (
 )
 
 // ownersMark is an attribute of a layer's directory. It says that the files have their recorded owners, which
-// 0.6 and earlier did not record.
+// 0.6 and earlier did not record, nor 0.10 for Copied.
 const ownersMark = "user.ovnd.has-owners"
 
 // markOwners ignores a file system without attributes, which mounts no overlays either.
@@ -41,7 +41,7 @@ func (s *Store) restoreOwners(ctx context.Context, blob, diff v1.Hash) error {
 		return nil
 	case !s.hasRecipe(kind, diff):
 		return s.unpackAgain(ctx, blob, diff)
-	case kind == OneUser:
+	case kind != ManyUsers:
 		_ = child{kind: kind}.run(ctx, taskAddOwners, dir, s.recipePath(kind, diff))
 	}
 	return ctx.Err()

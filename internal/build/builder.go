@@ -84,10 +84,6 @@ func (b *Builder) Begin(ctx context.Context, c Client) (*Job, error) {
 	if b.cfg.NoContainers != "" {
 		return nil, refuse("this node cannot run containers, which builds need: %s", b.cfg.NoContainers)
 	}
-	if kind, why := b.cfg.Store.Kind(); kind == image.Copied {
-		return nil, refuse("this node cannot mount overlays, which builds need (%v): they need Linux 5.11 or later, and a directory on a local disk. "+
-			`Run "ovnd down" and "ovnd up --image-dir DIR", or set XDG_CACHE_HOME=DIR for "ovnd test"`, why)
-	}
 	if err := os.MkdirAll(b.cfg.Dir, 0o700); err != nil {
 		return nil, err
 	}

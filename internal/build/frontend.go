@@ -127,6 +127,9 @@ func (j *Job) takeOptions(options map[string]string) error {
 			delete(options, key)
 		}
 	}
+	if j.copiesLayers() {
+		j.Warn(`each step copies its image, because the node has no overlay mounts: see "ovnd doctor"`)
+	}
 	if from := options["cache-from"] + options["cache-imports"]; from != "" && from != "[]" {
 		j.Warn("--cache-from has no effect: ovnd uses only its own cache")
 	}

@@ -99,6 +99,7 @@ func (j *Job) newDir() (string, error) {
 
 // work lets an idle worker execute a request, or a new one.
 func (j *Job) work(req worker.Request, output io.Writer) error {
+	req.Copy = j.copiesLayers()
 	w, err := j.takeWorker()
 	if err != nil {
 		return err
@@ -109,6 +110,12 @@ func (j *Job) work(req worker.Request, output io.Writer) error {
 	}
 	j.putWorker(w)
 	return nil
+}
+
+// copiesLayers reports whether the node has no overlay mounts.
+func (j *Job) copiesLayers() bool {
+	kind, _ := j.builder.cfg.Store.Kind() // doctor shows why
+	return kind == image.Copied
 }
 
 func (j *Job) takeWorker() (w *worker.Worker, err error) {

@@ -88,7 +88,7 @@ func (j *Job) addSource(step *Step, s snapshot) (root string, err error) {
 	if err != nil {
 		return "", err
 	}
-	stack := layers.Stack{Layers: tree.Layers, Volatile: true}
+	stack := layers.Stack{Layers: tree.Layers, Volatile: true, Copy: j.copiesLayers()}
 	if tree.Dir != "" {
 		stack.Layers = []string{tree.Dir}
 	}

@@ -180,7 +180,7 @@ func (j *Job) runStep(step *Step, base snapshot, op *pb.ExecOp, layer io.Writer)
 		targets = append(targets, m.Dest)
 	}
 	status, err := j.builder.cfg.Steps.Run(j.ctx, *step, func(dir string) error {
-		return j.work(worker.Request{Layer: &worker.Layer{Stack: layers.Stack{Layers: tree.Layers, Dir: dir}, Targets: targets}}, layer)
+		return j.work(worker.Request{Layer: &worker.Layer{Stack: layers.Stack{Layers: tree.Layers, Dir: dir, Copy: j.copiesLayers()}, Targets: targets}}, layer)
 	})
 	exit := &ExitError{Command: strings.Join(op.Meta.Args, " "), Status: status}
 	switch {

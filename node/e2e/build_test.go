@@ -28,11 +28,12 @@ import (
 const buildImage = "ovnd-test-base:1"
 
 // builderNode starts a single node that has the image of buildBase.
-func builderNode(t *testing.T) *node {
+func builderNode(t *testing.T, env ...string) *node {
 	t.Helper()
 	hosts, addrs := threeMachines(t, "192.0.2.%d", 24) // steps cannot reach a loopback address
-	n := newNode(t, hosts[0], "n1", addrs[0]).up()
-	n.must("image", "load", "-i", buildBase(t, buildImage))
+	n := newNode(t, hosts[0], "n1", addrs[0])
+	n.env = append(n.env, env...)
+	n.up().must("image", "load", "-i", buildBase(t, buildImage))
 	return n
 }
 
@@ -107,6 +108,17 @@ func TestBuild(t *testing.T) {
 		subtest{"killed node", testBuildKilled},
 		subtest{"prune", testBuilderPrune},
 	)...)
+}
+
+// TestBuildWithoutOverlays: builds give the same images on a file system without overlay mounts, such as a pod's root.
+func TestBuildWithoutOverlays(t *testing.T) {
+	tier.Full(t)
+	t.Parallel()
+	tests := []subtest{{"cache", testBuildCache}, {"secrets", testBuildSecrets}, {"cache mounts", testCacheMounts}, {"outputs", testBuildOutputs}}
+	for _, c := range buildCases {
+		tests = append(tests, subtest{c.name, func(t *testing.T, n *node) { c.check(t, n, "app") }})
+	}
+	builderNode(t, "OVND_IMAGE_KIND=copy").runSubtests(tests...)
 }
 
 func testBuildCache(t *testing.T, n *node) {

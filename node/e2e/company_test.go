@@ -287,8 +287,8 @@ func TestHomeOnOverlay(t *testing.T) {
 	t.Cleanup(func() { _ = unix.Unmount(cache, unix.MNT_DETACH) })
 	l.writeFile("app/Dockerfile", "FROM scratch\nCOPY Dockerfile /", 0o600)
 	const advice = `set XDG_CACHE_HOME=DIR for "ovnd test"`
-	l.wantResult(l.run("doctor"), 0, `^warn +images of tests .*builds are refused\n.*`+advice)
-	l.wantResult(l.run("test", "--", "ovnd", "build", "-q", "app"), 1, advice)
+	l.wantResult(l.run("doctor"), 0, `^warn +images of tests .*copies its image\n.*`+advice)
+	l.wantResult(l.run("test", "--", "ovnd", "build", "app"), 0, "WARNING: each step copies its image")
 	l.env = append(l.env, "XDG_CACHE_HOME="+disk)
 	l.must("test", "--", "ovnd", "build", "-q", "app")
 }

@@ -6,20 +6,11 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"slices"
-	"strings"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/internal/disk/atomicfile"
 	"github.com/ovnd/ovnd/internal/imagefs/layers"
-)
-
-// Names that mark deleted files in a layer of an image: a prefix for the file's name,
-// and a name for all files that lower layers have in the directory.
-const (
-	whiteoutPrefix = ".wh."
-	opaqueDir      = ".wh..wh..opq"
 )
 
 // copyLayers returns a copy of the layers as the root file system. A container that is
@@ -46,7 +37,7 @@ func (r *Root) copyOnce(dir string) error {
 	if err := os.MkdirAll(partial, 0o755); err != nil {
 		return err
 	}
-	if err := r.copyTo(partial); err != nil {
+	if err := layers.CopyTo(partial, r.Layers, r.RealIDs); err != nil {
 		return err
 	}
 	if r.NoSync || r.SingleUse {
@@ -56,63 +47,4 @@ func (r *Root) copyOnce(dir string) error {
 		return err
 	}
 	return atomicfile.Rename(partial, dir)
-}
-
-// copyTo copies the layers to a directory, the lowest first.
-func (r *Root) copyTo(dir string) error {
-	target, err := os.OpenRoot(dir)
-	if err != nil {
-		return err
-	}
-	defer target.Close() //nolint:errcheck // a directory
-	for _, layer := range slices.Backward(r.Layers) {
-		source, err := os.OpenRoot(layer)
-		if err != nil {
-			return err
-		}
-		c := copier{from: source, to: target, owners: r.RealIDs, replace: true, layers: true, links: make(map[fileID]string)}
-		if err := errors.Join(c.copyDir("."), source.Close()); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// applyWhiteouts removes the files of the target's directory dir that are marked as deleted
-// in entries, and returns the other entries.
-func (c *copier) applyWhiteouts(entries []fs.DirEntry, dir string) (others []fs.DirEntry, err error) {
-	for _, e := range entries {
-		unescaped := strings.TrimPrefix(e.Name(), layers.WhiteoutEscape)
-		name, marked := strings.CutPrefix(unescaped, whiteoutPrefix)
-		switch {
-		case unescaped == opaqueDir:
-			err = errors.Join(err, c.removeContents(dir))
-		case marked && name != "" && name != "." && name != "..":
-			err = errors.Join(err, c.to.RemoveAll(filepath.Join(dir, name)))
-		case !marked:
-			others = append(others, e)
-		}
-	}
-	return others, err
-}
-
-func (c *copier) removeContents(dir string) error {
-	entries, err := readDir(c.to, dir)
-	for _, e := range entries {
-		err = errors.Join(err, c.to.RemoveAll(filepath.Join(dir, e.Name())))
-	}
-	return err
-}
-
-// makeRoom removes a file that an upper layer replaces. Directories are merged.
-func (c *copier) makeRoom(name string, isDir bool) error {
-	st, err := c.to.Lstat(name)
-	merges := err == nil && isDir && st.IsDir()
-	if errors.Is(err, fs.ErrNotExist) || merges {
-		return nil
-	}
-	if err != nil {
-		return err
-	}
-	return c.to.RemoveAll(name)
 }

@@ -200,7 +200,7 @@ func mirrorDir(stack []string, dir, root string) error {
 			return err
 		}
 	}
-	return os.Chmod(to, mode(info))
+	return os.Chmod(to, info.Mode())
 }
 
 // writeLauncher replaces the file at path. That may be a link to BusyBox.

@@ -221,13 +221,13 @@ func (r *Root) makeReadOnly() error {
 
 // mountLayers mounts the layers as one file system and returns its path. programs may be nil.
 func (r *Root) mountLayers(programs *replacements) (root string, err error) {
-	if r.Copy {
+	if r.Copy && r.Step == nil {
 		if root, err = r.copyLayers(); err != nil {
 			return "", err
 		}
 		return root, programs.write([]string{root}, root)
 	}
-	stack := layers.Stack{Layers: r.Layers, Dir: r.Dir, Volatile: r.Step != nil}
+	stack := layers.Stack{Layers: r.Layers, Dir: r.Dir, Volatile: r.Step != nil, Copy: r.Copy}
 	if err := programs.addLayer(&stack); err != nil {
 		return "", fmt.Errorf("replacements for su and gosu: %w", err)
 	}
@@ -341,7 +341,7 @@ func (m *Mount) attach(source int, private []string) error {
 		return errors.Join(err, otherKind(m.Source))
 	}
 	if m.CopyUp && isDir {
-		if err := copyUp(target, source, m.owners, m.sync); err != nil {
+		if err := layers.CopyUp(target, source, m.owners, m.sync); err != nil {
 			return fmt.Errorf("copy the image's files: %w", err)
 		}
 	}

@@ -26,6 +26,7 @@ const replySize = 256 << 10
 type child struct {
 	dir     string
 	realIDs bool
+	copies  bool           // see Request
 	mounted []layers.Stack // for the current request
 	roots   []string       // of its trees, which errors must not name
 }
@@ -63,6 +64,7 @@ func withoutRoots(err error, roots ...string) error {
 }
 
 func (c *child) do(req Request, output io.Writer) error {
+	c.copies = req.Copy
 	switch {
 	case req.Digest != nil:
 		root, err := c.open(req.Digest.Tree)
@@ -99,7 +101,7 @@ func (c *child) open(t Tree) (root string, err error) {
 // mount mounts layers until the end of the request.
 func (c *child) mount(dirs []string) (layers.Stack, error) {
 	dir, err := os.MkdirTemp(c.dir, "mount")
-	stack := layers.Stack{Layers: dirs, Dir: dir, Volatile: true}
+	stack := layers.Stack{Layers: dirs, Dir: dir, Volatile: true, Copy: c.copies}
 	if err == nil {
 		err = stack.Mount()
 	}

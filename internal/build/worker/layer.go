@@ -23,11 +23,11 @@ type Layer struct {
 }
 
 func (c *child) layer(l *Layer, output io.Writer) error {
-	before, err := c.open(Tree{Layers: l.Stack.Layers})
+	created, err := c.stubs(l)
 	if err != nil {
 		return err
 	}
-	for _, stub := range stubs(before, l.Targets) {
+	for _, stub := range created {
 		// Find follows no link that the step has left. A directory stays if the step has written to it.
 		if at, info := layers.Find([]string{l.Stack.Upper()}, stub); info != nil {
 			_ = os.Remove(at)
@@ -47,22 +47,35 @@ func (c *child) layer(l *Layer, output io.Writer) error {
 	return writeLayer(l.Stack, table, output)
 }
 
-// stubs returns the files and directories that mounts at targets create below root, the deepest first.
-func stubs(root string, targets []string) (missing []string) {
-	for _, target := range targets {
+// stubs returns the files and directories that the mounts of a step have created, the deepest first.
+func (c *child) stubs(l *Layer) (missing []string, err error) {
+	root := l.Stack.Root()
+	index, err := l.Stack.Index() // it saves a second copy
+	if !l.Stack.Copy {
+		root, err = c.open(Tree{Layers: l.Stack.Layers})
+	}
+	if err != nil {
+		return nil, err
+	}
+	for _, target := range l.Targets {
 		at, err := resolve(root, target, true)
 		for ; err == nil && at != root; at = filepath.Dir(at) {
-			if _, err := os.Lstat(at); !errors.Is(err, fs.ErrNotExist) {
+			_, existed := index.Find(strings.TrimPrefix(at, root))
+			if _, err := os.Lstat(at); existed || !l.Stack.Copy && !errors.Is(err, fs.ErrNotExist) {
 				break
 			}
 			missing = append(missing, strings.TrimPrefix(at, root))
 		}
 	}
 	slices.SortFunc(missing, func(a, b string) int { return cmp.Compare(len(b), len(a)) })
-	return missing
+	return missing, nil
 }
 
 func writeLayer(stack layers.Stack, table *owners.Table, output io.Writer) error {
-	o := containerfs.Overlay{Upper: stack.Upper(), Layers: stack.Layers, Owners: table}
+	index, err := stack.Index()
+	if err != nil {
+		return err
+	}
+	o := containerfs.Overlay{Upper: stack.Upper(), Layers: stack.Layers, Owners: table, Before: index}
 	return o.WriteLayer(output)
 }

@@ -31,6 +31,7 @@ type Request struct {
 	Layer  *Layer
 	Seed   *Seed
 	Export *Tree // writes all files as a tar archive
+	Copy   bool  // as in a [layers.Stack], for all its trees
 }
 
 // A reply is a piece of a request's output, or its end.

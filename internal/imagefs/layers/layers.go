@@ -1,4 +1,4 @@
-// Package layers mounts the unpacked layers of an image as an overlay, and finds files in them without a mount.
+// Package layers mounts the unpacked layers of an image as an overlay or copies them, and finds files in them without a mount.
 package layers
 
 import (
@@ -29,16 +29,27 @@ type Stack struct {
 	Dir    string   // has the mount point and the changes
 	// Volatile skips each fsync(2) of the changes. Dir cannot be mounted a second time.
 	Volatile bool
+	// Copy makes Root a copy of the layers, for a build on a file system without overlay mounts, such as the root of a
+	// container. Upper then has all files, and Index tells which have changed.
+	Copy bool
 }
 
 // Root returns the mount point.
 func (s Stack) Root() string { return filepath.Join(s.Dir, "root") }
 
 // Upper returns the directory with the changes.
-func (s Stack) Upper() string { return filepath.Join(s.Dir, "upper") }
+func (s Stack) Upper() string {
+	if s.Copy {
+		return s.Root()
+	}
+	return filepath.Join(s.Dir, "upper")
+}
 
 // Mount mounts the overlay at Root. The caller must be root of its user and mount namespaces.
 func (s Stack) Mount() error {
+	if s.Copy {
+		return s.mountCopy()
+	}
 	work, empty := filepath.Join(s.Dir, "work"), filepath.Join(s.Dir, "empty")
 	for _, dir := range []string{s.Root(), s.Upper(), work, empty} {
 		if err := os.MkdirAll(dir, 0o755); err != nil {

@@ -1,7 +1,8 @@
 # A job in a container with a masked /proc: see TestImagesInMaskedContainer. It runs under `ovnd test`.
 set -eux
 await() { for _ in $(seq 600); do if "$@"; then return; fi; sleep 0.1; done; false; }
-gone() { ! pgrep -fx "$1"; }
+runs() { ps -o args | grep "$1$"; }
+gone() { ! runs "$1"; }
 logged() { docker logs "$1" | grep -x "$2"; }
 is() { [ "$(docker inspect -f "{{.State.$2}}" "$1")" = "$3" ]; }
 SECRET=word sleep 1000 &
@@ -10,6 +11,7 @@ job=$!
 # A build with owners, whose step leaves a daemon.
 printf '%s\n' 'FROM busybox' 'RUN echo page >/srv/f && chown app /srv/f; setsid sleep 1001 &' \
 	'USER app' 'RUN [ $(stat -c %U /srv/f) = app ] && [ $(id -u) = 1000 ]' | docker build -q -t built -
+runs 'sleep 1000'
 gone 'sleep 1001'
 
 # A user other than root listens on a low port, and passes a health check.
@@ -20,7 +22,7 @@ wget -qO- 127.0.0.1/f | grep page
 docker run --rm --network container:web busybox wget -qO- 127.0.0.1/f | grep page
 
 # The container sees the job's process, but neither its variables nor its files. /proc agrees with getpid.
-docker exec -u 0 web sh -c "grep sleep /proc/$job/cmdline && ! cat /proc/$job/environ && ! ls /proc/$job/root/ && grep environ /proc/\$\$/cmdline"
+docker exec -u 0 web sh -c "grep -q sleep /proc/$job/cmdline && ! cat /proc/$job/environ && ! ls /proc/$job/root/ && grep -q environ /proc/\$\$/cmdline"
 if [ "$SCOPED_SIGNALS" = true ]; then docker exec -u 0 web sh -c "! kill $job"; fi
 
 # Process 1 is the command, and process -1 the rest of the container.
@@ -32,7 +34,7 @@ docker exec traps sh -c 'echo aside >/proc/1/fd/1; kill -HUP 1'
 await logged traps aside
 await logged traps hup
 docker exec -d traps sleep 1002
-await pgrep -fx 'sleep 1002'
+await runs 'sleep 1002'
 docker exec traps sh -c 'kill -KILL -1'
 await gone 'sleep 1002'
 docker pause traps
@@ -45,7 +47,7 @@ killShim() { kill -KILL "$(cut -d ' ' -f 4 "/proc/$(docker inspect -f '{{.State.
 for end in 'docker stop' 'docker rm -f' killShim; do
 	id=$(docker run -d busybox sh -c '(trap "" TERM; setsid su app -c "sleep 1003" &); exec sleep 1000')
 	docker exec -d "$id" sleep 1004
-	await pgrep -fx 'sleep 1003'
+	await runs 'sleep 1003'
 	$end "$id"
 	await gone 'sleep 100[34]'
 done

@@ -38,10 +38,12 @@ func (c *call) ownerOf(f *file) owners.Owner {
 	return o
 }
 
-// isOwn reports whether a file is in the container's overlay, and not in a volume or another mount.
+// isOwn reports whether a file is in the container's overlay, and not in a volume or another mount. The root of a
+// build step may be a copy instead. Its whole file system then counts, because a step mounts no files of the user.
 func (s *Server) isOwn(f *file) bool {
 	var system unix.Statfs_t
-	return unix.Fstatfs(f.fd, &system) == nil && system.Type == unix.OVERLAYFS_SUPER_MAGIC && system.Fsid == s.root.Fsid
+	isOnRoot := unix.Fstatfs(f.fd, &system) == nil && system.Type == s.root.Type && system.Fsid == s.root.Fsid
+	return isOnRoot && (system.Type == unix.OVERLAYFS_SUPER_MAGIC || s.cfg.isStep())
 }
 
 // isOnVolume reports whether a file is in a volume or a bind mount of a container that shows owners. Other containers and

@@ -18,11 +18,7 @@ check "compose: read-only mounts" 'ovnd exec project-app-1 sh -c "! touch /f && 
 check "compose down" 'cd project; ovnd compose down -v'
 check "stat and su in a container" 'ovnd container run --rm box /bin/su app -c "stat /etc && id -u" | grep -x 1234'
 check "a 32-bit program in a container" 'ovnd container run --rm box probe32 limits 2>&1 | grep "keyctl: operation not permitted"'
-if kernel_since 5.11; then
-	check "a build with owners" 'ovnd build -t app project; ovnd container run --rm app cat /home/app/id | grep -x 1234'
-else
-	check "a build is refused, with the remedy" '{ ! ovnd build project 2>&1; } | grep "Linux 5.11"'
-fi
+check "a build with owners" 'ovnd build -t app project; ovnd container run --rm app cat /home/app/id | grep -x 1234'
 check "down" 'ovnd down'
 check "README: ovnd test" 'ovnd test -- docker ps'
 check "README: the benchmark" "$(readme 'ovnd bench')"

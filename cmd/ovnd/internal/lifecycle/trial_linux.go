@@ -180,7 +180,7 @@ func (t *trial) overlays() (found []doctor.Finding) {
 		switch kind, err := tryOverlay(statedir.NearestDir(place.dir)); {
 		case kind == image.Copied:
 			f.Level, f.Remedy = doctor.Warn, "with Linux 5.11 or later, choose a directory on a local disk or a volume: "+place.remedy
-			f.Found = fmt.Sprintf("no overlay mounts in %s (%v): each container copies its image, and builds are refused", place.dir, err)
+			f.Found = fmt.Sprintf("no overlay mounts in %s (%v): each container and each step of a build copies its image", place.dir, err)
 		case err != nil:
 			continue // other checks report a state directory that is not writable, and tests then use another
 		}

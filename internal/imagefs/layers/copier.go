@@ -1,4 +1,4 @@
-package container
+package layers
 
 import (
 	"cmp"
@@ -17,9 +17,9 @@ import (
 	"github.com/ovnd/ovnd/internal/imagefs/owners"
 )
 
-// copyUp copies an open directory of the image into an open, empty directory, or completes
+// CopyUp copies an open directory of the image into an open, empty directory, or completes
 // a copy that was interrupted. It omits sockets and devices. It leaves this process in the root directory.
-func copyUp(from, to int, owners, sync bool) error {
+func CopyUp(from, to int, owners, sync bool) error {
 	source, err := openRoot(from)
 	if err != nil {
 		return err
@@ -112,9 +112,10 @@ func readDir(root *os.Root, dir string) ([]fs.DirEntry, error) {
 type copier struct {
 	from, to *os.Root
 	owners   bool // keep them
+	recorded bool // keep the attribute with the owner
 	sync     bool // fillVolume waits for the disk
 	replace  bool // entries of the source replace those of the target
-	layers   bool // the source has whiteouts: see copyLayers
+	layers   bool // the source has whiteouts: see CopyTo
 	links    map[fileID]string
 }
 
@@ -250,7 +251,8 @@ func (c *copier) extendedAttributes(name string, st fs.FileInfo) error {
 	}
 	defer in.Close()
 	attributes, err := inode.Attributes(int(in.Fd()))
-	if err != nil || len(attributes) == 0 {
+	mayHaveOwner := c.recorded && st.IsDir() // from a lower layer
+	if err != nil || len(attributes) == 0 && !mayHaveOwner {
 		return err
 	}
 	out, err := c.to.OpenFile(name, os.O_RDONLY|unix.O_NONBLOCK, 0)
@@ -258,8 +260,11 @@ func (c *copier) extendedAttributes(name string, st fs.FileInfo) error {
 		return err
 	}
 	defer out.Close()
+	if mayHaveOwner {
+		_ = unix.Fremovexattr(int(out.Fd()), owners.Attribute)
+	}
 	for key, value := range attributes {
-		if !strings.HasPrefix(key, "user.overlay.") && key != owners.Attribute {
+		if !strings.HasPrefix(key, "user.overlay.") && (key != owners.Attribute || c.recorded) {
 			_ = unix.Fsetxattr(int(out.Fd()), key, []byte(value), 0)
 		}
 	}
