@@ -12,6 +12,7 @@ import (
 	"runtime"
 	"slices"
 
+	"github.com/docker/cli/cli/config/configfile"
 	"github.com/google/go-containerregistry/pkg/authn"
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 	"github.com/google/go-containerregistry/pkg/v1/remote"
@@ -67,6 +68,10 @@ func (o *PullOptions) tell(p Progress) {
 func (o *PullOptions) authenticator(ctx context.Context, from source) (authn.Authenticator, error) {
 	if o.Auth != nil && !from.mirror {
 		return authn.FromConfig(*o.Auth), nil
+	}
+	// The keychain reads DOCKER_AUTH_CONFIG only if the user has a configuration file too, which CI jobs lack.
+	if login, _ := configfile.New("").GetAuthConfig(from.repo.RegistryStr()); login.Username != "" {
+		return &authn.Basic{Username: login.Username, Password: login.Password}, nil
 	}
 	return authn.Resolve(ctx, authn.DefaultKeychain, from.repo)
 }

@@ -12,6 +12,7 @@ import (
 
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 
+	"github.com/ovnd/ovnd/api"
 	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/image"
 	"github.com/ovnd/ovnd/internal/model"
@@ -47,7 +48,7 @@ func (im *Images) PinImage(ctx context.Context, req cluster.ImageRequest) (pinne
 		return req.Image, "", nil
 	}
 	n := namedImage{Name: name, program: programOf(name)}
-	if n.auth.Auth, err = loginFor(req.Image, req.EncodedRegistryAuth); err != nil {
+	if n.auth.Auth, err = api.RegistryAuth(req.EncodedRegistryAuth); err != nil {
 		return "", "", err
 	}
 	if digest := im.ofManagers(ctx, &n); digest != "" {
@@ -167,7 +168,7 @@ func (im *Images) Digest(ctx context.Context, name, encodedAuth string) (digest 
 	if n.program != "" && im.programsFirst {
 		return "", nil, nil
 	}
-	if n.auth.Auth, err = loginFor(name, encodedAuth); err != nil {
+	if n.auth.Auth, err = api.RegistryAuth(encodedAuth); err != nil {
 		return "", nil, err
 	}
 	if n.program == "" {

@@ -12,6 +12,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/ovnd/ovnd/api"
 	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/image"
 	"github.com/ovnd/ovnd/sandbox"
@@ -127,7 +128,7 @@ func (im *Images) Fetch(ctx context.Context, task *cluster.Task) (*image.Image, 
 		return img, err
 	}
 	im.log.Info("pulling image", "image", task.Image, "task", task.Name)
-	auth, err := loginFor(task.Image, task.RegistryAuth)
+	auth, err := api.RegistryAuth(task.RegistryAuth)
 	if err != nil {
 		return nil, err
 	}
