@@ -193,7 +193,7 @@ func (h *host) unmask() string {
 	if h.container == "Kubernetes" {
 		return "securityContext: {procMount: Unmasked} with hostUsers: false"
 	}
-	return "start the container with --security-opt systempaths=unconfined (GitLab has no such setting short of privileged = true)"
+	return "start the container with --security-opt systempaths=unconfined (GitLab: only privileged = true)"
 }
 
 // offloads evaluates the abilities of a TUN device.

@@ -83,7 +83,7 @@ func TestNodesInMaskedContainer(t *testing.T) {
 	r.wantResult(r.job(podOptions, "cd /src/examples/app; ovnd compose ps"+load+"; ovnd image load -i /redis.tar; sh test.sh"+service), 1,
 		"^WARNING: "+seesProcesses, "^visit 2$", advice)
 	r.wantResult(r.job(podOptions, "OVND_SHARED_PIDS=false ovnd test -- env"), 0, "shared-pids is turned off", "^HTTP_PROXY=")
-	r.wantResult(r.job(podOptions, "ovnd doctor --json || true"), 0, "container images run under .*"+seesProcesses)
+	r.wantResult(r.job(podOptions, "ovnd doctor --json || true"), 0, "container images run under .*"+seesProcesses, "overlay mounts")
 }
 
 // Each message names the one setting that is missing. The other tests show that it is enough.
@@ -96,7 +96,7 @@ func TestAdviceWhereNoImageRuns(t *testing.T) {
 		"": seccomp, "--cap-add SYS_ADMIN": seccomp, "--security-opt seccomp=unconfined --cap-drop ALL": "Docker: --cap-add SETFCAP",
 	} {
 		options += " --security-opt apparmor=unconfined"
-		for _, command := range []string{"up --advertise-addr 127.0.0.1", "doctor --json || true", "test -- true"} {
+		for _, command := range []string{"up --advertise-addr 127.0.0.1", "doctor --json || true", "test -- true", "compose ls"} {
 			r.wantResult(r.job(options, "ovnd "+command), 0, advice, "Guests, .* still work")
 		}
 	}

@@ -92,6 +92,9 @@ func startPrivate(ctx context.Context, c *cli.CLI, paths statedir.Paths) error {
 		return fmt.Errorf("no node is running, and none could be started: %s", cmp.Or(strings.TrimSpace(string(output)), err.Error()))
 	}
 	fmt.Fprintf(c.Err, "Started a node that listens on loopback alone. \"%s down\" stops it.\n%s", c.Program(), output)
+	if s, _ := background.Status(ctx, paths); s.TUN.NoContainers != "" { // before Compose pulls images in vain
+		c.Warn([]string{"container images cannot run: " + s.TUN.NoContainers})
+	}
 	c.TellHealth(ctx, paths.APIHost())
 	return nil
 }

@@ -23,6 +23,7 @@ import (
 	"github.com/ovnd/ovnd/internal/disk/reserve"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
 	"github.com/ovnd/ovnd/internal/netutil/localsock"
+	"github.com/ovnd/ovnd/internal/util/outer"
 	"github.com/ovnd/ovnd/node"
 )
 
@@ -70,7 +71,9 @@ func (t *trial) address() netip.AddrPort {
 
 // run returns the findings. It starts a node unless one runs, or report has a failure already.
 func (t *trial) run(ctx context.Context, cfg doctor.Config, report doctor.Report) (found []doctor.Finding) {
-	runsContainers := func(f doctor.Finding) bool { return f.Check == "containers" && f.Level == doctor.OK }
+	runsContainers := func(f doctor.Finding) bool {
+		return f.Check == "containers" && (f.Level == doctor.OK || strings.HasSuffix(f.Found, outer.SharedPIDs))
+	}
 	if slices.ContainsFunc(report.Findings, runsContainers) {
 		found = t.overlays()
 	}
