@@ -50,19 +50,10 @@ func HasProcMounts(proc fs.FS) bool {
 	return false
 }
 
-// An obstacle is a property of the container, with the settings that remove it.
-type obstacle struct {
-	cause              string
-	docker, kubernetes string // a value of --security-opt, and a field of securityContext
-}
-
 // WhyDenied returns the restrictions of this process that can deny user namespaces or mounts in them, and the
 // settings that lift those. Both are empty if it has none. proc is /proc.
 func WhyDenied(proc fs.FS) (cause, remedy string) {
-	var causes, options, fields []string
-	for _, o := range obstacles(proc) {
-		causes, options, fields = append(causes, o.cause), append(options, o.docker), append(fields, o.kubernetes)
-	}
+	causes, options, fields := profiles(proc)
 	switch {
 	case len(causes) > 0:
 		return "user namespaces, or mounts in them, are denied by " + strings.Join(causes, " and "), settings(
@@ -79,19 +70,24 @@ func settings(docker, kubernetes, gitlab string) string {
 	return fmt.Sprintf("Docker: %s; Kubernetes: securityContext: {%s}; GitLab: %s under [runners.docker]", docker, kubernetes, gitlab)
 }
 
-func obstacles(proc fs.FS) (found []obstacle) {
+// profiles names the security profiles of this process. For each it returns the value of --security-opt and the field
+// of securityContext that remove it.
+func profiles(proc fs.FS) (names, options, fields []string) {
+	add := func(name, option, field string) {
+		names, options, fields = append(names, name), append(options, option), append(fields, field)
+	}
 	if status(proc, "Seccomp") == "2" {
-		found = append(found, obstacle{"a seccomp profile", "seccomp=unconfined", "seccompProfile: {type: Unconfined}"})
+		add("a seccomp profile", "seccomp=unconfined", "seccompProfile: {type: Unconfined}")
 	}
 	label := read(proc, "self/attr/current")
 	// Ubuntu moves a process to unprivileged_userns when it creates a user namespace. That is no container's profile.
 	if name, _, ok := strings.Cut(label, " (enforce)"); ok && name != "unprivileged_userns" {
-		found = append(found, obstacle{"the AppArmor profile " + name, "apparmor=unconfined", "appArmorProfile: {type: Unconfined}"})
+		add("the AppArmor profile " + name, "apparmor=unconfined", "appArmorProfile: {type: Unconfined}")
 	}
 	if strings.Contains(label, ":container_t:") {
-		found = append(found, obstacle{"the SELinux type container_t", "label=disable", "seLinuxOptions: {type: spc_t}"})
+		add("the SELinux type container_t", "label=disable", "seLinuxOptions: {type: spc_t}")
 	}
-	return found
+	return names, options, fields
 }
 
 // isRootWithoutSetfcap reports whether Linux 5.12 and later refuse to map this process's user: see user_namespaces(7).
