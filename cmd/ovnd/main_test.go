@@ -37,6 +37,7 @@ func TestMain(m *testing.M) {
 	for _, name := range []string{"OVND_HOST", "OVND_STATE_DIR"} {
 		_ = os.Unsetenv(name)
 	}
+	_ = os.Setenv("OVND_JOB", "") // nor make the tests a CI job
 	os.Exit(m.Run())
 }
 

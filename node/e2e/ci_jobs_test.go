@@ -20,10 +20,10 @@ import (
 // longWorkspace is the name of a workspace of Jenkins, with more bytes than a socket's path may have.
 var longWorkspace = strings.Repeat("payments ", 12) + "feature%2FPAY-1234@2"
 
-// job returns the user in a CI job with these variables. It has none of a runner that runs this test.
+// job returns the user in a CI job with these variables.
 func (n *node) job(env ...string) *node {
 	job := n.of(n.t)
-	job.env = slices.Concat(n.env, []string{"OVND_STATE_DIR=", "XDG_STATE_HOME=", "CI=", "CI_JOB_ID=", "GITHUB_RUN_ID=", "EXECUTOR_NUMBER=", "RUNNER_TRACKING_ID="}, env)
+	job.env = slices.Concat(n.env, []string{"OVND_STATE_DIR=", "XDG_STATE_HOME="}, env)
 	n.t.Cleanup(func() {
 		job.env, job.exe = append(job.env, "OVND_JOB="), ovndPath
 		job.run("down")

@@ -41,6 +41,9 @@ func TestMain(m *testing.M) {
 	if what := os.Getenv(breakEnv); what != "" {
 		breakMain(what)
 	}
+	for _, name := range []string{"CI", "CI_JOB_ID", "GITHUB_RUN_ID", "EXECUTOR_NUMBER", "JENKINS_NODE_COOKIE", "RUNNER_TRACKING_ID"} {
+		_ = os.Unsetenv(name) // the tests' users are in no CI job, even if the tests are
+	}
 	relaxTimers()
 	lab.Enter()
 	lab.Shared()

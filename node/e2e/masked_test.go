@@ -48,7 +48,7 @@ func newDockerRunner(t *testing.T) dockerRunner {
 }
 
 func (r dockerRunner) job(options, script string) result {
-	return r.docker(slices.Concat(strings.Fields("run --rm --pull never --network none -v /work -e HOME=/home/job "+options), r.mounts,
+	return r.docker(slices.Concat(strings.Fields("run --rm --pull never --network none -v /work -e OVND_MUTANT -e HOME=/home/job "+options), r.mounts,
 		[]string{"job:1", "/usr/bin/busybox", "sh", "-ec", "busybox mkdir -p /bin /tmp $HOME; busybox --install -s /bin; " + script})...)
 }
 

@@ -29,7 +29,9 @@ func TestEarlyKillEndsTheProcessTree(t *testing.T) {
 
 // A second SIGTERM would interrupt the child's clean-up. Its SIGHUP comes back once RunProcess forwards signals.
 func TestGroupSignalArrivesOnce(t *testing.T) {
-	const script = `trap : HUP; sh -c 'trap "sleep 0.5 && echo cleaned; exit" TERM; trap "echo started" HUP; kill -HUP $0; while :; do sleep 0.02; done' $PPID; true`
+	const script = `trap : HUP; trap "sleep 0.2; exit" TERM
+sh -c 'trap "trap - TERM; sleep 1 && echo cleaned; exit" TERM; trap "echo started" HUP; kill -HUP $0; while :; do sleep 0.02; done' $PPID &
+while :; do wait; done`
 	checkEnd(t, script, "cleaned\n", func(cmd *exec.Cmd) { _, _ = RunProcess(cmd, false) }, func(pid int) error { return syscall.Kill(-pid, syscall.SIGTERM) })
 }
 
