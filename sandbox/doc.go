@@ -49,7 +49,8 @@
 // If a task's command fails, its other processes are killed. If it succeeds and leaves a
 // daemon, as nginx does, the daemon takes its place. The command of a container is process
 // 1 of a PID namespace of its own, so that the kernel ends all others there with it: see
-// package container.
+// package container. Where /proc is masked it has none: the shim then ends the others, and
+// the node does if the shim is killed.
 //
 // The node speaks to shims of both kinds through a Session. Node and shim each send the
 // other what it has to know, with descriptors: see package protocol. Processes that
