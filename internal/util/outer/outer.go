@@ -82,7 +82,7 @@ func profiles(proc fs.FS) (names, options, fields []string) {
 	label := read(proc, "self/attr/current")
 	// Ubuntu moves a process to unprivileged_userns when it creates a user namespace. That is no container's profile.
 	if name, _, ok := strings.Cut(label, " (enforce)"); ok && name != "unprivileged_userns" {
-		add("the AppArmor profile " + name, "apparmor=unconfined", "appArmorProfile: {type: Unconfined}")
+		add("the AppArmor profile "+name, "apparmor=unconfined", "appArmorProfile: {type: Unconfined}")
 	}
 	if strings.Contains(label, ":container_t:") {
 		add("the SELinux type container_t", "label=disable", "seLinuxOptions: {type: spc_t}")

@@ -54,8 +54,8 @@ and HOST:PORT has OVND_JOIN_ADDR. Options can also come from a file: see
 --label, --dns, --proxy, --proxy-network, --metrics, --host-loopback, --seal,
 --no-ipv6, --no-relay, --no-remote-access, --no-flow-log, --flow-retention,
 --no-port-mapping, --publish-addr, --image-dir, --registry-mirror, --workers,
---shared-pids and --insecure-registry; an empty value clears one. A running node
-applies --ipv6 and --no-ipv6 at once, and its tasks go on.`,
+--shared-pids and --insecure-registry; an empty value clears one. A running
+node applies --ipv6 and --no-ipv6 at once, and its tasks go on.`,
 		Example: `  ovnd up
   ovnd up --join SWMTKN-1-... 192.0.2.11:2377
   ovnd up --join OVNDINV-1-...
