@@ -6,10 +6,12 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"os"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/moby/sys/mountinfo"
 
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cluster"
@@ -73,7 +75,7 @@ func (n *Node) checkTUN(check func(context.Context) error) (types.TUNState, erro
 // checkContainers determines whether the node can run container images, and whether they share its PID namespace. check
 // runs a container, with or without a TUN device.
 func (n *Node) checkContainers(check func(ctx context.Context, tun bool) error) {
-	if n.tun.Sandboxes && !outer.HasProcMounts(os.DirFS("/proc")) {
+	if n.tun.Sandboxes && !hasProcMounts() {
 		return
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), checkTimeout)
@@ -100,6 +102,15 @@ func (n *Node) checkContainers(check func(ctx context.Context, tun bool) error) 
 	if n.needsSandboxes() {
 		n.log.Warn("this node cannot run container images", "reason", n.tun.NoContainers)
 	}
+}
+
+// hasProcMounts reports whether mounts may cover parts of /proc. It is much faster than trying a container.
+func hasProcMounts() bool {
+	mounts, _ := mountinfo.GetMounts(nil) // none without /proc
+	return slices.ContainsFunc(mounts, func(m *mountinfo.Info) bool {
+		// Most machines have binfmt_misc, whose directory is empty.
+		return strings.HasPrefix(m.Mountpoint, "/proc/") && m.Mountpoint != "/proc/sys/fs/binfmt_misc"
+	})
 }
 
 // hasNamespaces reports whether the commands of `ovnd run` get sandboxes, with TUN devices or veth pairs.

@@ -37,19 +37,6 @@ const (
 // RefusesTasks reports whether a node has to refuse a swarm's containers, given whether they would share its PIDs.
 func (c Consent) RefusesTasks(sharedPIDs bool) bool { return sharedPIDs && c != ForAll }
 
-// HasProcMounts reports whether mounts may cover parts of /proc. It is much faster than trying a container.
-func HasProcMounts(proc fs.FS) bool {
-	const pathField = 4 // proc_pid_mountinfo(5)
-	for line := range strings.Lines(read(proc, "self/mountinfo")) {
-		fields := strings.Fields(line)
-		// Most machines have binfmt_misc, whose directory is empty.
-		if len(fields) > pathField && strings.HasPrefix(fields[pathField], "/proc/") && fields[pathField] != "/proc/sys/fs/binfmt_misc" {
-			return true
-		}
-	}
-	return false
-}
-
 // WhyDenied returns the restrictions of this process that can deny user namespaces or mounts in them, and the
 // settings that lift those. Both are empty if it has none. proc is /proc.
 func WhyDenied(proc fs.FS) (cause, remedy string) {

@@ -5,8 +5,8 @@ import (
 	"os"
 )
 
-// Members are the processes of a sandbox without a PID namespace. They outlive a killed shim, and then descend from
-// nobody. But they still share its UTS namespace, which each sandbox has for itself.
+// Members are the processes of a sandbox without a PID namespace. If the shim is killed, the kernel reparents them.
+// Their UTS namespace still identifies them, because each sandbox has its own.
 type Members struct {
 	namespace *os.File // stays open, so that the kernel does not reuse its inode
 }

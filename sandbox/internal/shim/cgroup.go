@@ -79,7 +79,7 @@ func setSysctls(t *protocol.Task) error {
 	return nil
 }
 
-// checkReadOnly accepts a sysctl that nobody can set, if it has the value already.
+// checkReadOnly accepts a read-only sysctl if it already has the requested value.
 func checkReadOnly(path, value string) error {
 	if text, _ := os.ReadFile(path); !slices.Equal(strings.Fields(string(text)), strings.Fields(value)) {
 		return errors.New(`the container around ovnd has made /proc/sys read-only: see "ovnd doctor", or leave it out`)
