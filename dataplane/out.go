@@ -4,6 +4,7 @@ import (
 	"math/rand/v2"
 	"net/netip"
 
+	"github.com/ovnd/ovnd/dataplane/internal/clientnat"
 	"github.com/ovnd/ovnd/dataplane/internal/ether"
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/dataplane/uring"
@@ -19,7 +20,8 @@ Functions stand in the order in which a packet passes them:
 
  1. out_read.go reads super-packets from a port's queue, and unframe removes Ethernet
     headers (ethernet.go). A stack in this process hands its own to [StackPort.Inject].
- 2. forward moves one that is for the outside to the gateway bridge (masquerade.go).
+ 2. forward moves one that is for the outside to the gateway bridge (masquerade.go),
+    or to the ingress network if it answers a client of a published port (clients.go).
     forwardPacket parses it and checks source, destination and size (bridge.go).
     Multicast and broadcast go on in multicast.go.
  3. accept counts it for the flow log, and translate applies NAT to flows to service
@@ -45,6 +47,8 @@ type packet struct {
 	to     route       // of its destination
 	known  bool        // the network has a route to the destination
 	lane   uint8       // tells the copies of a packet apart, so that each next hop has its own batch
+
+	client *clientnat.Flow // the flow of a published port that it answers, or nil
 }
 
 // parse reads p.frame, which may come from a raw socket.
@@ -105,7 +109,9 @@ func (f *forwarder) flush() {
 // or until tunWriter is empty.
 func (f *forwarder) forward(e *entry, frame []byte, macs ether.Addrs) {
 	p := packet{net: e.net, port: e.port, src: e.port.cfg.MAC, macs: macs, frame: frame}
-	p.divert()
+	if p.port.clients == nil || !p.divertAnswer() {
+		p.divert()
+	}
 	if taps := f.sw.taps.Load(); taps != nil {
 		f.forwardTapped(*taps, &p)
 		return
@@ -133,6 +139,9 @@ func (f *forwarder) countIn(p *packet) bool {
 
 // forwardPacket checks a packet. Each check counts the packets that it drops.
 func (f *forwarder) forwardPacket(p *packet) {
+	if p.client != nil {
+		p.frame = p.client.Out(p.frame)
+	}
 	if !f.countIn(p) {
 		return
 	}
@@ -148,7 +157,7 @@ func (f *forwarder) forwardPacket(p *packet) {
 		f.forwardToGroup(p)
 	case !f.checkSource(p):
 	case p.to.byMAC && !f.checkRouter(p):
-	case p.plan.Len() > p.net.mtu && !p.net.isUplink(p.port):
+	case p.plan.Len() > p.net.mtu && !p.net.isUplink(p.port) && p.client == nil:
 		f.drop(p.port, DropTooBig, p.plan.Count())
 		f.tx.sendTooBig(p.net, p.port, p.ip, p.net.mtu)
 	default:
@@ -329,7 +338,7 @@ func (f *forwarder) sendToStack(p *packet) {
 func (f *forwarder) sendToVTEP(p *packet) {
 	path := p.to.via.vtep.path.Load()
 	if path == nil {
-		f.tx.addPlain(p)
+		f.sendPlain(p, p.net.mtu) // an answer to a client has left by a device with a larger MTU
 		return
 	}
 	if path.mode.Load() == modeDetour || path.unproven.Load() {
@@ -340,7 +349,12 @@ func (f *forwarder) sendToVTEP(p *packet) {
 		}
 	}
 	path.use()
-	if mtu := path.innerMTU(p.net.mtu, encap.PlainOverhead); p.plan.Len() > mtu {
+	f.sendPlain(p, path.innerMTU(p.net.mtu, encap.PlainOverhead))
+}
+
+// sendPlain sends a packet as VXLAN, on a path for inner packets of mtu bytes.
+func (f *forwarder) sendPlain(p *packet, mtu int) {
+	if p.plan.Len() > mtu {
 		f.tooBigForPath(p, mtu)
 		return
 	}

@@ -13,6 +13,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/ovnd/ovnd/dataplane/internal/clientnat"
 	"github.com/ovnd/ovnd/dataplane/internal/ether"
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/dataplane/tun"
@@ -70,6 +71,7 @@ type Port struct {
 	groups  igmp.Host
 
 	masquerade *masquerade // nil unless it is a NAT port: masquerade.go
+	clients    *clientNAT  // nil unless its sandbox has published ports: clients.go
 
 	ethernet  bool                      // the device has frames: ethernet.go
 	deviceMAC atomic.Pointer[encap.MAC] // of such a device
@@ -174,6 +176,7 @@ func (s *Switch) insertLocked(p *Port) {
 		p.writers = append(p.writers, writer)
 	}
 	s.guardNewPortLocked(p)
+	s.shareClientNATLocked(p)
 }
 
 // receiver returns the forwarder of the goroutine with a shard, if it receives datagrams of other
@@ -251,6 +254,9 @@ func (p *Port) closeFlows() {
 	if p.flows != nil {
 		p.flows.Close()
 	}
+	if p.servesClients() {
+		p.clients.Close()
+	}
 }
 
 func (p *Port) closeQueues() error {
@@ -292,8 +298,8 @@ func (w *portWriter) write(frame []byte, packets, size int) {
 		w.deliverToStack(frame, packets)
 		return
 	}
-	to, ok := w.deviceFor(frame, ether.Addrs{}, packets, size)
-	if !ok {
+	to, frame := w.deviceFor(frame, ether.Addrs{}, packets, size)
+	if frame == nil {
 		return
 	}
 	err := to.writeWhole(frame)
@@ -310,19 +316,30 @@ type device struct {
 	macs ether.Addrs
 }
 
-// deviceFor applies NAT to a packet for the port's sandbox, and returns the device to write it to. ok is false if the
-// packet was consumed or dropped.
-func (w *portWriter) deviceFor(frame []byte, macs ether.Addrs, packets, size int) (to device, ok bool) {
-	if !w.translate(frame, packets, size) {
-		return to, false
+// deviceFor applies NAT to a packet for the port's sandbox. It returns the device to write it to, and the bytes that take
+// the place of frame. Those are nil if the packet was consumed or dropped.
+func (w *portWriter) deviceFor(frame []byte, macs ether.Addrs, packets, size int) (to device, _ []byte) {
+	switch {
+	case !w.translate(frame, packets, size):
+		return to, nil
+	case w.masquerade != nil:
+		if to = w.unmasquerade(frame); to.portWriter == nil {
+			w.count(unix.ENETDOWN, packets, size)
+			return to, nil
+		}
+		return to, frame
+	case w.servesClients():
+		shown, err := w.clients.In(frame, w.namesClients)
+		if err != nil {
+			w.count(err, packets, size)
+			w.tap(err, frame)
+			return to, nil
+		}
+		if shown != nil {
+			return w.defaultDevice(), shown
+		}
 	}
-	if w.masquerade == nil {
-		return device{w, macs}, true
-	}
-	if to = w.unmasquerade(frame); to.portWriter == nil {
-		w.count(unix.ENETDOWN, packets, size)
-	}
-	return to, to.portWriter != nil
+	return device{w, macs}, frame
 }
 
 // translate applies NAT to a packet for the port's sandbox, whose headers are in
@@ -362,7 +379,9 @@ func writeDrop(err error) Drop {
 		return DropDenied
 	case errors.Is(err, errUnknownSource):
 		return DropUnknownSource
-	case errors.Is(err, errFlowsFull):
+	case errors.Is(err, clientnat.ErrForged):
+		return DropSpoofed
+	case errors.Is(err, errFlowsFull), errors.Is(err, clientnat.ErrFull):
 		return DropFlowsFull
 	case errors.Is(err, unix.EIO), errors.Is(err, unix.EBADFD), errors.Is(err, unix.ENXIO), errors.Is(err, unix.ENETDOWN):
 		return DropPortDown

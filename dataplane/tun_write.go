@@ -46,9 +46,13 @@ type tunWrite struct {
 }
 
 // translate applies NAT and finds the device. It returns false if nothing is left to write.
-func (w *tunWrite) translate() (ok bool) {
-	w.device, ok = w.to.deviceFor(unsafeBytes(&w.pieces[0]), w.device.macs, w.packets, w.size)
-	return ok
+func (w *tunWrite) translate() bool {
+	var first []byte
+	if w.device, first = w.to.deviceFor(unsafeBytes(&w.pieces[0]), w.device.macs, w.packets, w.size); first == nil {
+		return false
+	}
+	w.pieces[0] = pkt.Piece(first)
+	return true
 }
 
 func newTUNWriter(ring *uring.Ring) *tunWriter {

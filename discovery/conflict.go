@@ -105,7 +105,7 @@ func (n *network) claim(id string, p *locationRecord, r *remote) claim {
 	name, live := n.members[p.vtep]
 	ep.ID = id
 	ep.Addr, ep.MAC, ep.VTEP = p.addr, p.mac, p.vtep
-	ep.NodeID = name
+	ep.NodeID, ep.NamesClients = name, p.namesClients
 	return claim{ep: ep, confirmed: !p.cached, live: live}
 }
 

@@ -45,6 +45,8 @@ type locationRecord struct {
 	mac    encap.MAC
 	vtep   netip.Addr
 	claim  *signedClaim // on an encrypted network: its owner and signature
+
+	namesClients bool
 }
 
 // A nameRecord is an entry of the endpoint table: names and service of an endpoint.
@@ -73,7 +75,7 @@ func parseLocationRecord(r *records.PeerRecord, b []byte) (*locationRecord, erro
 	if err != nil {
 		return nil, fmt.Errorf("peer record: endpoint address: %w", err)
 	}
-	p := &locationRecord{raw: b, addr: prefix.Addr().Unmap()}
+	p := &locationRecord{raw: b, addr: prefix.Addr().Unmap(), namesClients: r.NamesClients}
 	if !isHost(p.addr) {
 		return nil, fmt.Errorf("peer record: %s is not the address of one endpoint", p.addr)
 	}
@@ -103,6 +105,7 @@ func marshalLocation(ep *directory.Endpoint, bits int) ([]byte, error) {
 		EndpointIp:       prefixOf(ep.Addr, bits),
 		EndpointMac:      ep.MAC.String(),
 		TunnelEndpointIp: ep.VTEP.String(),
+		NamesClients:     ep.NamesClients,
 	})
 }
 
@@ -160,6 +163,8 @@ func parseNameRecord(b []byte) (*nameRecord, error) {
 		Replaces:    r.Replaces,
 		Balance:     directory.Balance(r.Balance),
 		Ports:       ports,
+
+		ClientAddress: directory.ClientAddress(r.ClientAddress),
 	}}, nil
 }
 
@@ -225,6 +230,7 @@ func marshalNames(ep *directory.Endpoint) ([]byte, error) {
 		VipWay:          records.EndpointRecord_VIPWay(ep.Way),
 		Replaces:        ep.Replaces,
 		Balance:         uint32(ep.Balance),
+		ClientAddress:   uint32(ep.ClientAddress),
 	}
 	if ep.VIP.IsValid() {
 		r.VirtualIp = ep.VIP.String()

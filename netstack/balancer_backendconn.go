@@ -58,9 +58,7 @@ func (b *Balancer) dialPublished(ctx context.Context, serviceID string, port dir
 		return nil, fmt.Errorf("network %s has reached its limit of %d connections", b.cfg.Name, b.cfg.MaxConnections)
 	}
 	a := s.selectPublished(port, client.addr.Addr())
-	if !s.prefersLocal() {
-		client.dialer = nil
-	}
+	client.local = s.prefersLocal()
 	switch port.Protocol {
 	case directory.TCP:
 		return b.dialStream(ctx, a, client)

@@ -29,6 +29,7 @@ type backend struct {
 	serving  atomic.Bool         // accepts connections or drains
 	// replaced is set while it drains and another backend is ready. affinity is set with ovnd.balance=client.
 	replaced, affinity atomic.Bool
+	seesClients        atomic.Bool // its node applies ovnd.client-address=keep
 
 	unresponsive atomic.Int64 // skip it until this Unix time in nanoseconds; 0: it answers
 	lastAnswer   atomic.Int64 // Unix time in nanoseconds
@@ -183,6 +184,7 @@ func (s *backendSet) keepLocked(before map[string]*backend, ep *directory.Endpoi
 	}
 	b.endpoint = ep
 	b.replaced.Store(replaced)
+	b.seesClients.Store(ep.ClientAddress == directory.ClientAddressKeep)
 	b.affinity.Store(s.mode == directory.BalanceClient)
 	s.known[b.id] = b
 	return b

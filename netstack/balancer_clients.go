@@ -7,11 +7,12 @@ import (
 
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/packet/clientopt"
 	"github.com/ovnd/ovnd/internal/packet/firewall"
 )
 
 // A clientTable has the clients of the balancer's handshakes with backends. Each SYN names its client, so that
-// the backend's node can apply rules that this node may not have.
+// the backend's node can apply rules that this node may not have, or show the client to the backend.
 type clientTable struct {
 	mu     sync.Mutex
 	byPort map[uint16]*try // by the balancer's port
@@ -34,35 +35,37 @@ func (c *clientTable) remove(t *try) {
 	}
 }
 
-// clientOf returns the client if a packet is the SYN of a handshake in the table, or else the zero value.
-func (c *clientTable) clientOf(ip encap.IPv4) netip.Addr {
+// clientOf returns the client if a packet is the SYN of a handshake in the table, or else zero values.
+// The first result is for a VIP, and the second for a published port.
+func (c *clientTable) clientOf(ip encap.IPv4) (client netip.Addr, shown netip.AddrPort) {
 	if len(ip) < encap.IPv4HeaderLen+encap.TCPHeaderLen || ip[0]>>4 != 4 || ip.Protocol() != encap.ProtocolTCP {
-		return netip.Addr{}
+		return client, shown
 	}
 	tcp := encap.TCP(ip.Payload())
 	if len(tcp) < encap.TCPHeaderLen || tcp.Flags()&(encap.TCPFlagSYN|encap.TCPFlagACK) != encap.TCPFlagSYN {
-		return netip.Addr{}
+		return client, shown
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if t := c.byPort[tcp.SrcPort()]; t != nil {
-		return t.client
+		return t.client, t.shown
 	}
-	return netip.Addr{}
+	return client, shown
 }
 
 // send sends the stack's frames, with the client in each SYN. It does not change frames.
 func (b *Balancer) send(frames [][]byte) {
 	var named [][]byte // a copy of frames, if one is replaced
 	for i, frame := range frames {
-		client := b.clients.clientOf(frame[pkt.MetaLen:])
-		if !client.IsValid() {
+		client, shown := b.clients.clientOf(frame[pkt.MetaLen:])
+		if !client.IsValid() && !shown.IsValid() {
 			continue
 		}
 		if named == nil {
 			named = slices.Clone(frames)
 		}
-		named[i] = slices.Concat(make([]byte, pkt.MetaLen), firewall.WithClient(frame[pkt.MetaLen:], client))
+		syn := firewall.WithClient(frame[pkt.MetaLen:], client) // it completes the checksum also without a client
+		named[i] = clientopt.Append(make([]byte, pkt.MetaLen, 2*len(frame)), syn, clientopt.New(shown))
 	}
 	if named != nil {
 		frames = named

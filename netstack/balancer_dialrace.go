@@ -69,7 +69,8 @@ type try struct {
 	event    waiter.Entry
 
 	client  netip.Addr
-	clients *clientTable // has the try by its port; may be nil
+	shown   netip.AddrPort // the client of a published port that its SYN names, or zero
+	clients *clientTable   // has the try by its port; may be nil
 	port    uint16
 }
 
@@ -170,7 +171,7 @@ func (r *race) pick(now time.Time) *try {
 		r.done, r.due = until.IsZero(), until
 		return nil
 	}
-	return &try{backend: bk, to: addr, client: r.client, begun: now, deadline: now.Add(r.b.cfg.DialTimeout)}
+	return &try{backend: bk, to: addr, client: r.client, shown: r.outsider.shownTo(bk), begun: now, deadline: now.Add(r.b.cfg.DialTimeout)}
 }
 
 // started records a try whose start returned err.
@@ -187,6 +188,9 @@ func (r *race) started(t *try, err error) {
 // startLocal is start for a backend in a sandbox of this node. ok is false if the connection
 // must use packets.
 func (t *try) startLocal(ctx context.Context, r *race) (ok bool, err error) {
+	if t.shown.IsValid() {
+		return false, nil
+	}
 	t.local, ok, err = r.b.local.race(ctx, r.b.own(), t.to, lastTryTimeouts*r.b.cfg.DialTimeout, r.notify)
 	return ok, err
 }
@@ -234,14 +238,13 @@ func (r *race) reap(now time.Time) (won *try) {
 		case errors.Is(err, errSilent) && r.waitsFor(t, now):
 			t.extend(now.Add(r.b.cfg.DialTimeout))
 			return false
-		case t.own != nil && errors.Is(err, syscall.ECONNREFUSED):
-			// The server may listen only on its overlay address, so dial it again from the balancer's address.
+		case errors.Is(err, syscall.ECONNREFUSED) && t.hasOtherWay():
 			// picked has room for one try.
 			if r.picked != nil {
 				r.notify() // its turn comes next
 				return false
 			}
-			t.own, t.ownRefused = nil, true
+			t.takeOtherWay()
 			r.picked, r.due = t, now
 		case err != nil:
 			r.failed(t, err)

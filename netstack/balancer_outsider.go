@@ -6,12 +6,17 @@ import (
 	"net/netip"
 
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/netutil/ip6"
 	"github.com/ovnd/ovnd/internal/util/syncs"
 )
 
 // With ovnd.balance=local a published port reaches the tasks of its own node through their gateway, as a port in
 // host mode does. So they see the client's address. A server that listens on its address of an overlay refuses
 // that, and is dialed from the balancer's address, as under round robin.
+//
+// With ovnd.client-address=keep the balancer names the client in the packets from its own address, and the backend's
+// node shows the client by NAT (dataplane/clients.go). That works for any backend. The gateway is still tried first,
+// because it needs no packets.
 
 // A TaskDialer connects a client to a port of one task. It returns the result of [Egress.DialFrom].
 type TaskDialer func(ctx context.Context, protocol directory.Protocol, port uint16, client netip.AddrPort) (net.Conn, error)
@@ -20,15 +25,40 @@ type TaskDialer func(ctx context.Context, protocol directory.Protocol, port uint
 type outsider struct {
 	addr   netip.AddrPort
 	to     netip.Addr                         // of UDP: the address of the machine to which it sends, if known
-	dialer func(endpointID string) TaskDialer // nil: all backends see the balancer's address
+	dialer func(endpointID string) TaskDialer // nil: no backend is dialed through its gateway
+	local  bool                               // the service has ovnd.balance=local
 }
 
 // dialerOf returns nil if a backend has to be dialed from the balancer's address.
 func (o outsider) dialerOf(bk *backend) TaskDialer {
-	if o.dialer == nil {
+	if o.dialer == nil || !o.local && !bk.seesClients.Load() {
 		return nil
 	}
 	return o.dialer(bk.id)
+}
+
+// shownTo returns the client to name to a backend, or the zero value.
+func (o outsider) shownTo(bk *backend) netip.AddrPort {
+	if !bk.seesClients.Load() {
+		return netip.AddrPort{}
+	}
+	return netip.AddrPortFrom(o.addr.Addr().Unmap(), o.addr.Port())
+}
+
+// hasOtherWay reports whether a backend that has refused t may accept the client in another way. A server that refuses
+// the gateway may listen only on its overlay address, and one that refuses an IPv6 client only on IPv4.
+func (t *try) hasOtherWay() bool {
+	return t.own != nil || t.shown.Addr().Is6() && !t.shown.Addr().IsLoopback()
+}
+
+// takeOtherWay prepares a refused try for its next start.
+func (t *try) takeOtherWay() {
+	t.unregister()
+	t.abort()
+	if t.own == nil {
+		t.shown = netip.AddrPortFrom(ip6.StandIn(t.shown.Addr()), t.shown.Port())
+	}
+	t.own, t.side, t.ownRefused = nil, nil, true
 }
 
 func (s *backendSet) prefersLocal() bool {

@@ -80,7 +80,11 @@ func (b *Balancer) dialBackendUDP(ctx context.Context, bk *backend, addr netip.A
 	if port < stacklink.FirstPort { // NAT has these
 		port = 0
 	}
-	return b.loop.udp.Dial(netip.AddrPortFrom(b.cfg.Addr.Addr(), port), addr)
+	c, err := b.loop.udp.Dial(netip.AddrPortFrom(b.cfg.Addr.Addr(), port), addr)
+	if err == nil {
+		c.NameClient(client.shownTo(bk))
+	}
+	return c, err
 }
 
 // trackFlow counts c until it is closed, and closes it when its backend has ended.

@@ -349,6 +349,7 @@ func (h *hostPort) serve(c *net.TCPConn) {
 		return
 	}
 	defer h.leave(c)
+	header := h.proxyHeader(c) // the port may lose its service during the dial
 	far, flow, err := h.connect(h.ctx, outsider{addr: c.RemoteAddr().(*net.TCPAddr).AddrPort()})
 	if err != nil {
 		why := drops.PublishedUnserved
@@ -360,7 +361,24 @@ func (h *hostPort) serve(c *net.TCPConn) {
 		splice.Reset(c)
 		return
 	}
+	if header == nil {
+		header = h.proxyHeader(c) // or the dial has waited for the service
+	}
+	if header != nil {
+		if _, err := far.Write(header); err != nil {
+			splice.Reset(c) // the client's bytes must not take the header's place
+		}
+	}
 	Splice(Counted(c, flow), far)
+}
+
+// proxyHeader returns the bytes that the server gets before those of a client, or nil.
+func (h *hostPort) proxyHeader(c *net.TCPConn) []byte {
+	if h.rules == nil {
+		return nil
+	}
+	serviceID, _ := h.service()
+	return h.rules.ProxyHeader(serviceID, c.RemoteAddr().(*net.TCPAddr).AddrPort(), c.LocalAddr().(*net.TCPAddr).AddrPort())
 }
 
 func (h *hostPort) enter(c *net.TCPConn) bool {

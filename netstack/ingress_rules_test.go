@@ -20,6 +20,8 @@ type oneClient struct {
 	changed chan struct{}
 }
 
+func (*oneClient) ProxyHeader(_ string, _, _ netip.AddrPort) []byte { return nil }
+
 func (r *oneClient) DecidePublished(_ string, q firewall.Query) firewall.Verdict {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -47,6 +47,7 @@ const (
 	WarnDiskFailed         = "disk-failed"
 	WarnDamagedFile        = "damaged-file"
 	WarnStandIn            = "stand-in-address"
+	WarnClientAddress      = "client-address"
 	WarnUnsupportedTraffic = "unsupported-traffic"
 )
 

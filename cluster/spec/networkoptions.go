@@ -51,17 +51,29 @@ func (sw *Swarm) WarnOptions(options map[string]string) (warnings []string) {
 
 // warnOlderThan says what the tasks do on Docker's nodes, and on those before version 0.minor.
 func (sw *Swarm) warnOlderThan(minor int, effect string) []string {
-	nodes, _ := sw.Nodes() // the network works without the warning
-	var names []string
-	for _, n := range nodes {
-		if n.Description != nil && (!isOvnd(n) || buildinfo.IsBefore(n.Description.Engine.EngineVersion, minor)) {
-			names = append(names, Hostname(n))
-		}
-	}
+	names := sw.nodesBefore(minor)
 	if len(names) == 0 {
 		return nil
 	}
 	return []string{fmt.Sprintf("tasks on %s %s: that needs ovnd 0.%d or later", someNodes(names), effect, minor)}
+}
+
+// nodesBefore names the nodes of Docker, and those of ovnd before version 0.minor.
+func (sw *Swarm) nodesBefore(minor int) []string {
+	return sw.nodesWhere(func(n *swarmapi.Node) bool {
+		return !isOvnd(n) || buildinfo.IsBefore(n.Description.Engine.EngineVersion, minor)
+	})
+}
+
+// nodesWhere names the nodes that have described themselves, and match.
+func (sw *Swarm) nodesWhere(match func(*swarmapi.Node) bool) (names []string) {
+	nodes, _ := sw.Nodes() // without them there is no warning
+	for _, n := range nodes {
+		if n.Description != nil && match(n) {
+			names = append(names, Hostname(n))
+		}
+	}
+	return names
 }
 
 // HideMulticast is the earlier name of [HideOptions].

@@ -15,11 +15,15 @@ import (
 // PolicyOf returns a service as rules see it. networks are all of the swarm.
 func PolicyOf(s *swarmapi.Service, networks func() ([]*swarmapi.Network, error)) *policy.Service {
 	own := policyOf(&s.Spec)
-	ipv6, _ := policy.AllowsIPv6(s.Spec.Annotations.Labels)      // an older manager may have accepted an invalid value
-	balance, _ := directory.BalanceOf(s.Spec.Annotations.Labels) // the same
-	own.IPv6, own.Balance = &ipv6, &balance
+	ipv6, _ := policy.AllowsIPv6(s.Spec.Annotations.Labels)            // an older manager may have accepted an invalid value
+	balance, _ := directory.BalanceOf(s.Spec.Annotations.Labels)       // the same
+	clients, _ := directory.ClientAddressOf(s.Spec.Annotations.Labels) // the same
+	own.IPv6, own.Balance, own.ClientAddress = &ipv6, &balance, &clients
+	if clients == directory.ClientAddressProxy {
+		own.ProxyPorts = targetPorts(&s.Spec, swarmapi.ProtocolTCP)
+	}
 	rules, _ := policy.ParseRules(own.Rules()) // an invalid rule lists nothing
-	if !slices.ContainsFunc(rules, func(r policy.Rule) bool { return len(r.Prefixes) > 0 }) {
+	if own.ProxyPorts == nil && !slices.ContainsFunc(rules, func(r policy.Rule) bool { return len(r.Prefixes) > 0 }) {
 		return own
 	}
 	all, _ := networks() // without them all addresses count as outside

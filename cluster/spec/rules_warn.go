@@ -21,14 +21,15 @@ func policyOf(s *swarmapi.ServiceSpec) *policy.Service {
 // warnLabels returns the warnings about the labels that a request adds, changes or removes.
 func (m *Manager) warnLabels(sw *Swarm, s *swarmapi.ServiceSpec, req Request) (warnings []string) {
 	if req.Current == nil {
-		return slices.Concat(ineffectiveLabels(s), warnIPv6(sw, s, nil), warnBalance(sw, s, nil), warnPublished(sw, s, nil), m.warnRules(sw, s), warnEgress(sw, s))
+		return slices.Concat(ineffectiveLabels(s), warnIPv6(sw, s, nil), warnBalance(sw, s, nil), warnClientAddress(sw, s),
+			warnPublished(sw, s, nil), m.warnRules(sw, s), warnEgress(sw, s))
 	}
 	current := &req.Current.Spec
 	if req.Rollback && req.Current.PreviousSpec != nil {
 		s = req.Current.PreviousSpec
 	}
-	known := ineffectiveLabels(current)
-	warnings = slices.DeleteFunc(ineffectiveLabels(s), func(text string) bool { return slices.Contains(known, text) })
+	known := append(ineffectiveLabels(current), warnClientAddress(sw, current)...)
+	warnings = slices.DeleteFunc(append(ineffectiveLabels(s), warnClientAddress(sw, s)...), func(text string) bool { return slices.Contains(known, text) })
 	warnings = slices.Concat(warnings, warnIPv6(sw, s, current), warnBalance(sw, s, current))
 	before, after := policyOf(current), policyOf(s)
 	sameRules := reflect.DeepEqual(before, after)

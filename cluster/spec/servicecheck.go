@@ -49,6 +49,7 @@ func checkServiceSpec(s *swarmapi.ServiceSpec) error {
 		p.add(checkUsers(c.Labels))
 	}
 	p.add(checkBalance(s))
+	p.add(checkClientAddress(s))
 	p.add(checkWay(s.Annotations.Labels))
 	p.add(checkVolumePolicy(s))
 	if s.Task.Placement != nil {

@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/packet/clientopt"
 )
 
 /* Generic receive offload (GRO)
@@ -213,15 +214,17 @@ func sameFlow(p, q *encap.IP) bool {
 }
 
 // joinable returns the length of the IP and transport headers if a packet may be joined with others, and otherwise 0.
-// Fragments, packets with IP options or extension headers, and packets without payload are not joined. It does not
-// verify checksums.
+// Fragments, packets with IP options or extension headers, and packets without payload are not joined. The exception
+// is the option that names the client of a datagram. joinable does not verify checksums.
 func joinable(ip *encap.IP) (headerLen int) {
 	b, at := ip.Packet, ip.Transport
 	if b[0]>>4 == 6 {
 		if at != encap.IPv6HeaderLen {
 			return 0
 		}
-	} else if at != encap.IPv4HeaderLen || binary.BigEndian.Uint16(b[6:])&^ipv4DontFragment != 0 {
+	} else if at != encap.IPv4HeaderLen && (ip.Protocol != encap.ProtocolUDP || !clientopt.IsIn(b)) {
+		return 0
+	} else if binary.BigEndian.Uint16(b[6:])&^ipv4DontFragment != 0 {
 		return 0
 	}
 	switch {
@@ -287,7 +290,7 @@ func (f *flow) append(b []byte, headerLen int, partial bool) bool {
 }
 
 // extend is append for bytes that have not been parsed. If their length field is right, and their version, protocol,
-// addresses and ports equal those of the first packet, they belong to this flow. A joinable packet has no IP options,
+// addresses and ports equal those of the first packet, they belong to this flow. A joinable segment has no IP options,
 // so the ports follow the addresses directly, and one comparison covers both.
 func (f *flow) extend(b []byte, partial bool) bool {
 	a := f.ip.Packet
@@ -331,7 +334,7 @@ func (f *flow) continuedBy(b []byte) bool {
 		return false
 	}
 	if !f.tcp {
-		return true
+		return string(a[encap.IPv4HeaderLen:at]) == string(b[encap.IPv4HeaderLen:at]) // options; in IPv6, addresses
 	}
 	t, u := a[at:f.headerLen], b[at:f.headerLen]
 	return binary.BigEndian.Uint32(u[4:]) == f.next &&

@@ -5,6 +5,7 @@ import (
 	"sync"
 
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/packet/flowtrack"
 )
 
 // firstClientPort is where Linux's range of ports for clients begins
@@ -20,7 +21,7 @@ type Alias struct {
 	sockets *udpSockets // a pointer, so that Alias stays comparable
 
 	mu         sync.Mutex
-	fragmented fragmentRing[bool] // whether the first fragment went to alias
+	fragmented flowtrack.Fragments[bool] // whether the first fragment went to alias
 }
 
 // NewAlias returns the NAT that makes servers at alias reachable at addr. Both must be
@@ -105,7 +106,7 @@ func (a *Alias) noteFirst(p *packet, toAlias bool) {
 	id, _ := p.DatagramKey() // without one, later fragments follow the newest datagram
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.fragmented.add(id, toAlias)
+	a.fragmented.Add(id, toAlias)
 }
 
 // followsFirst reports whether a later fragment of TCP or UDP goes to alias. One that has overtaken
@@ -117,7 +118,7 @@ func (a *Alias) followsFirst(p *packet) bool {
 	id, _ := p.DatagramKey()
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	toAlias, _ := a.fragmented.find(id)
+	toAlias, _ := a.fragmented.Find(id)
 	return toAlias
 }
 

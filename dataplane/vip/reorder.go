@@ -75,7 +75,7 @@ func (s *fragments) takeOverdue(now uint32) []byte {
 	s.early = slices.Delete(s.early, 0, 1)
 	s.earlyBytes -= len(e.frame)
 	if _, known := s.findLocked(e.id, now); !known {
-		s.ring.add(e.id, datagram{noted: now})
+		s.ring.Add(e.id, datagram{noted: now})
 	}
 	return e.frame
 }

@@ -146,7 +146,10 @@ type EndpointRecord struct {
 	Replaces bool `protobuf:"varint,22,opt,name=replaces,proto3" json:"replaces,omitempty"`
 	// Which endpoint of the service gets a connection. 1: one of the client's node.
 	// 2: one for each client. Others: the next in turn.
-	Balance       uint32 `protobuf:"varint,23,opt,name=balance,proto3" json:"balance,omitempty"`
+	Balance uint32 `protobuf:"varint,23,opt,name=balance,proto3" json:"balance,omitempty"`
+	// How the endpoint learns the clients of published ports. 1: its node takes them
+	// from an IPv4 option. 2: it expects the PROXY protocol.
+	ClientAddress uint32 `protobuf:"varint,24,opt,name=client_address,json=clientAddress,proto3" json:"client_address,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -265,6 +268,13 @@ func (x *EndpointRecord) GetBalance() uint32 {
 	return 0
 }
 
+func (x *EndpointRecord) GetClientAddress() uint32 {
+	if x != nil {
+		return x.ClientAddress
+	}
+	return 0
+}
+
 // PortConfig is one published port.
 type PortConfig struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -353,7 +363,10 @@ type PeerRecord struct {
 	// deletes the entry.
 	Released bool `protobuf:"varint,13,opt,name=released,proto3" json:"released,omitempty"`
 	// Of two records with one owner's signature the greater one is the newer.
-	Sequence      uint64 `protobuf:"varint,14,opt,name=sequence,proto3" json:"sequence,omitempty"`
+	Sequence uint64 `protobuf:"varint,14,opt,name=sequence,proto3" json:"sequence,omitempty"`
+	// On the ingress network, encrypted or not: the endpoint is a load balancer that
+	// names its clients to the tasks that want them. No signature covers this.
+	NamesClients  bool `protobuf:"varint,15,opt,name=names_clients,json=namesClients,proto3" json:"names_clients,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -435,6 +448,13 @@ func (x *PeerRecord) GetSequence() uint64 {
 		return x.Sequence
 	}
 	return 0
+}
+
+func (x *PeerRecord) GetNamesClients() bool {
+	if x != nil {
+		return x.NamesClients
+	}
+	return false
 }
 
 // IdentityRecord is an entry of the table "ovnd_identity_table", keyed by the
@@ -825,7 +845,7 @@ var File_discovery_records_records_proto protoreflect.FileDescriptor
 
 const file_discovery_records_records_proto_rawDesc = "" +
 	"\n" +
-	"\x1fdiscovery/records/records.proto\x12\x16ovnd.discovery.records\"\x83\x04\n" +
+	"\x1fdiscovery/records/records.proto\x12\x16ovnd.discovery.records\"\xaa\x04\n" +
 	"\x0eEndpointRecord\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12!\n" +
 	"\fservice_name\x18\x02 \x01(\tR\vserviceName\x12\x1d\n" +
@@ -841,7 +861,8 @@ const file_discovery_records_records_proto_rawDesc = "" +
 	"\x10service_disabled\x18\t \x01(\bR\x0fserviceDisabled\x12F\n" +
 	"\avip_way\x18\x15 \x01(\x0e2-.ovnd.discovery.records.EndpointRecord.VIPWayR\x06vipWay\x12\x1a\n" +
 	"\breplaces\x18\x16 \x01(\bR\breplaces\x12\x18\n" +
-	"\abalance\x18\x17 \x01(\rR\abalance\",\n" +
+	"\abalance\x18\x17 \x01(\rR\abalance\x12%\n" +
+	"\x0eclient_address\x18\x18 \x01(\rR\rclientAddress\",\n" +
 	"\x06VIPWay\x12\v\n" +
 	"\aDEFAULT\x10\x00\x12\t\n" +
 	"\x05PROXY\x10\x01\x12\n" +
@@ -857,7 +878,7 @@ const file_discovery_records_records_proto_rawDesc = "" +
 	"\bProtocol\x12\a\n" +
 	"\x03TCP\x10\x00\x12\a\n" +
 	"\x03UDP\x10\x01\x12\b\n" +
-	"\x04SCTP\x10\x02\"\xea\x01\n" +
+	"\x04SCTP\x10\x02\"\x8f\x02\n" +
 	"\n" +
 	"PeerRecord\x12\x1f\n" +
 	"\vendpoint_ip\x18\x01 \x01(\tR\n" +
@@ -867,7 +888,8 @@ const file_discovery_records_records_proto_rawDesc = "" +
 	"\x05owner\x18\v \x01(\tR\x05owner\x12\x1c\n" +
 	"\tsignature\x18\f \x01(\fR\tsignature\x12\x1a\n" +
 	"\breleased\x18\r \x01(\bR\breleased\x12\x1a\n" +
-	"\bsequence\x18\x0e \x01(\x04R\bsequence\"\x82\x02\n" +
+	"\bsequence\x18\x0e \x01(\x04R\bsequence\x12#\n" +
+	"\rnames_clients\x18\x0f \x01(\bR\fnamesClients\"\x82\x02\n" +
 	"\x0eIdentityRecord\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x1d\n" +
 	"\n" +

@@ -12,11 +12,12 @@ import (
 
 	"github.com/ovnd/ovnd/internal/netutil/datagram"
 	"github.com/ovnd/ovnd/internal/netutil/udpflow"
+	"github.com/ovnd/ovnd/internal/packet/clientopt"
 )
 
 const (
 	// FirstPort is the first port that a stack chooses for its own connections. A balancer's NAT has the lower ones.
-	FirstPort = 18000
+	FirstPort = clientopt.FirstPort
 	// maxUnread limits the bytes that wait for Read. A datagram counts as at least minUnread.
 	maxUnread, minUnread = 256 << 10, 256
 )
@@ -52,13 +53,17 @@ func (u *UDP) Dial(local, remote netip.AddrPort) (*UDPConn, error) {
 	}
 	for range tries {
 		if key := (ends{local, remote}); local.Port() != 0 && u.conns[key] == nil {
-			u.conns[key] = &UDPConn{udpRoute: udpRoute{u, key}}
+			u.conns[key] = &UDPConn{udpRoute: udpRoute{udp: u, ends: key}}
 			return u.conns[key], nil
 		}
 		local = netip.AddrPortFrom(local.Addr(), uint16(FirstPort+rand.IntN(1<<16-FirstPort)))
 	}
 	return nil, syscall.EADDRINUSE
 }
+
+// NameClient makes each datagram name the client of a published port, unless that is zero. Call it before the first
+// datagram. The connection must be one of IPv4.
+func (c *UDPConn) NameClient(client netip.AddrPort) { c.option = clientopt.New(client) }
 
 // End returns c, for [datagram.EndOf].
 func (c *UDPConn) End() datagram.End { return c }
@@ -165,7 +170,7 @@ func (c *UDPConn) Write(b []byte) (int, error) {
 	}
 	c.mu.Unlock()
 	if err == nil {
-		err = c.udp.SendFragments(c.local, c.remote, datagram.One(b))
+		err = c.sendOne(datagram.One(b))
 	}
 	if err != nil {
 		return 0, c.opError("write", err)

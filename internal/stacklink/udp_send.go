@@ -13,6 +13,7 @@ import (
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/netutil/datagram"
+	"github.com/ovnd/ovnd/internal/packet/clientopt"
 )
 
 const hopLimit = 64
@@ -21,11 +22,12 @@ const hopLimit = 64
 type udpRoute struct {
 	udp *UDP
 	ends
+	option []byte // of package clientopt, or nil
 }
 
 // To returns the sender of datagrams between two addresses.
 func (u *UDP) To(local, remote netip.AddrPort) datagram.Sender {
-	return &udpRoute{u, ends{local, remote}}
+	return &udpRoute{udp: u, ends: ends{local, remote}}
 }
 
 // Embedding a route makes a type a sender that can share its writes to the switch.
@@ -50,7 +52,7 @@ func (r *udpRoute) SendRuns(list []datagram.Queued) int {
 	}
 	if packets == 0 {
 		for one := range list[0].Split(1) {
-			if err := r.udp.SendFragments(r.local, r.remote, one); err != nil {
+			if err := r.sendOne(one); err != nil {
 				list[0].Lost(one, err)
 			}
 		}
@@ -61,16 +63,16 @@ func (r *udpRoute) SendRuns(list []datagram.Queued) int {
 	return len(*frames)
 }
 
-// needsStack reports whether gVisor has to send a datagram of a size: in fragments, or by its loopback.
+// needsStack reports whether a datagram of a size needs sendOne: for fragments, or for gVisor's loopback.
 func (r *udpRoute) needsStack(size int) bool {
 	return r.headerLen()+size > int(r.udp.link.MTU()) || r.local.Addr() == r.remote.Addr()
 }
 
-func (e ends) headerLen() int {
-	if e.remote.Addr().Is6() {
+func (r *udpRoute) headerLen() int {
+	if r.remote.Addr().Is6() {
 		return encap.IPv6HeaderLen + encap.UDPHeaderLen
 	}
-	return encap.IPv4HeaderLen + encap.UDPHeaderLen
+	return encap.IPv4HeaderLen + len(r.option) + encap.UDPHeaderLen
 }
 
 // frame writes the metadata and the headers of a super-packet before its data, and returns all of it.
@@ -86,7 +88,7 @@ func (r *udpRoute) frame(q *datagram.Queued) []byte {
 		header.IPv4(h).SetTOS(q.TOS, 0)
 		header.IPv4(h).SetFlagsFragmentOffset(0, 0) // without DF, so that a narrow path fragments the datagrams
 		h.SetID(uint16(r.udp.lastID.Add(count) - count))
-		h.UpdateChecksum()
+		clientopt.Put(ip.Packet, r.option)
 	}
 	udp := ip.Payload()
 	header.UDP(udp).Encode(&header.UDPFields{SrcPort: r.local.Port(), DstPort: r.remote.Port(), Length: uint16(length)})
@@ -97,6 +99,26 @@ func (r *udpRoute) frame(q *datagram.Queued) []byte {
 	}
 	meta.Put(frame)
 	return frame
+}
+
+// sendOne sends a datagram of any size. gVisor cannot add an option, so datagrams that need one are fragmented here.
+func (r *udpRoute) sendOne(d datagram.Run) error {
+	if r.option == nil || len(d.Data) > datagram.MaxSize4 {
+		return r.udp.SendFragments(r.local, r.remote, d)
+	}
+	// The option is added after the split: the largest datagram has no room for it.
+	plain, link := udpRoute{udp: r.udp, ends: r.ends}, r.udp.link
+	whole := plain.frame(&datagram.Queued{Run: d, Frame: append(make([]byte, datagram.Headroom), d.Data...)})[pkt.MetaLen:]
+	_ = encap.CompleteChecksum(whole, encap.IPv4HeaderLen, encap.UDPChecksumOffset) // the offsets are right
+	const growth = 28                                                               // each fragment may get the headers of IPv6 before it reaches the task's device
+	option, mtu := r.option, int(link.MTU())-growth
+	var frames [][]byte
+	for fragment := range encap.IPv4(whole).Fragments(make([]byte, mtu), mtu) {
+		frames, option = append(frames, clientopt.Append(make([]byte, pkt.MetaLen), fragment, option)), nil
+	}
+	link.stats.out.Add(uint64(len(frames)))
+	link.send(frames)
+	return nil
 }
 
 // SendFragments sends one datagram through gVisor, which fragments it if it exceeds the MTU.

@@ -1,10 +1,12 @@
 package config
 
+import "github.com/ovnd/ovnd/internal/model"
+
 // Engine labels. LabelTUN says whether a node's tasks run in sandboxes, LabelContainers
 // whether the node runs container images, and LabelEphemeral marks nodes that do not
 // return.
 const (
-	LabelTUN        = "ovnd.tun"
+	LabelTUN        = model.EngineLabelTUN
 	LabelContainers = "ovnd.containers"
 	LabelEphemeral  = "ovnd.ephemeral"
 )

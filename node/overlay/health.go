@@ -240,6 +240,7 @@ func (h *health) checkBridgeOverlap(routes []netip.Prefix) {
 func (h *health) checkNetworks() {
 	h.checkOverlaps()
 	h.checkMulticast()
+	h.checkClientAddresses()
 	encrypted := slices.ContainsFunc(h.store.Networks(), func(snap *directory.Snapshot) bool { return snap.Encrypted })
 	needsKeys := encrypted || h.Roams() || h.sealsPlain()
 	if s := h.sealing.status(h.sealing.engine.Stats()); s.Error != "" && needsKeys {

@@ -302,7 +302,7 @@ func (n *networks) publishLBLocked(id string, j *joinedNetwork) {
 	}
 	ep := directory.Endpoint{
 		ID: lb.EndpointID, Name: "lb-" + snap.Name, Addr: lb.Addr.Addr(), MAC: encap.EndpointMAC(lb.Addr.Addr()),
-		VTEP: n.vtep, Kind: directory.LoadBalancer,
+		VTEP: n.vtep, Kind: directory.LoadBalancer, NamesClients: snap.Ingress,
 	}
 	if err := n.source.AddEndpoint(id, ep); err != nil {
 		n.log.Warn("cannot publish the endpoint of a load balancer", "network", id, "error", err)

@@ -92,7 +92,7 @@ func (m *Membership) PublishAddr() netip.Addr {
 	return m.publish[0]
 }
 
-// SetTaskDialer lets published ports with ovnd.balance=local show their clients to the task with an endpoint. nil ends that.
+// SetTaskDialer lets published ports show their clients to the task with an endpoint. nil ends that.
 func (m *Membership) SetTaskDialer(endpointID string, dial netstack.TaskDialer) {
 	if dial == nil {
 		m.taskDialers.Delete(endpointID)

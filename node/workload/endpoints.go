@@ -106,7 +106,7 @@ func (t *Task) announceLocked(in *networkInterface, port io.Closer) error {
 	if in.attachment == nil {
 		return nil // the gateway bridge: other nodes do not know it
 	}
-	if b := in.attachment.Service; b != nil && len(b.Ports) > 0 && !t.bare && t.interfaces.bridge() != nil {
+	if b := in.attachment.Service; b != nil && len(b.Ports) > 0 && t.canSeeClientsLocked() {
 		t.membership.SetTaskDialer(in.EndpointID, t.dialerFor(t.membership))
 	}
 	if err := t.membership.AddEndpoint(in.NetworkID, t.endpointLocked(in)); err != nil {
@@ -151,22 +151,30 @@ func (t *Task) endpointLocked(in *networkInterface) directory.Endpoint {
 	if b := in.attachment.Service; b != nil {
 		ep.ServiceID, ep.ServiceName, ep.VIP, ep.Way, ep.Aliases, ep.Ports = b.ID, b.Name, b.VIP, b.Way, b.Aliases, b.Ports
 		ep.Balance = b.Balance
+		if b.ClientAddress != directory.ClientAddressKeep || t.canSeeClientsLocked() {
+			ep.ClientAddress = b.ClientAddress
+		}
+		t.keepsClients.Store(ep.ClientAddress == directory.ClientAddressKeep)
 	}
 	return ep
 }
 
-// applyBalance announces a change of the label ovnd.balance. It does nothing for nil.
-func (t *Task) applyBalance(balance *directory.Balance) {
+// applyBalancing announces a change of the labels ovnd.balance and ovnd.client-address. nil changes nothing.
+func (t *Task) applyBalancing(balance *directory.Balance, clients *directory.ClientAddress) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	changed := false
 	for _, in := range t.interfaces.attached() {
-		if b := in.attachment.Service; b != nil && balance != nil && b.Balance != *balance {
+		b := in.attachment.Service
+		if b != nil && balance != nil && b.Balance != *balance {
 			b.Balance, changed = *balance, true
+		}
+		if b != nil && clients != nil && b.ClientAddress != *clients {
+			b.ClientAddress, changed = *clients, true
 		}
 	}
 	if changed && t.state.live() && t.state != statePreparing {
-		t.warn("announce its balance", t.reannounceLocked())
+		t.warn("announce its balancing", t.reannounceLocked())
 	}
 }
 

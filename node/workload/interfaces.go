@@ -34,6 +34,8 @@ type serviceBinding struct {
 	Balance  directory.Balance `json:",omitempty"`
 	Aliases  []string
 	Ports    []directory.Port // on the ingress network
+
+	ClientAddress directory.ClientAddress `json:",omitempty"`
 }
 
 // A networkInterface is one network interface of a task. Only the task's methods use it.

@@ -30,6 +30,9 @@ func (t *Task) setProfileLocked() {
 		if !overlay.IsLocalNetwork(in.NetworkID) {
 			p.Overlays = append(p.Overlays, in.Addrs...)
 		}
+		if bridge := t.interfaces.bridge(); in.onIngress() && t.canSeeClientsLocked() {
+			p.Ingress, p.ShowClient = in.addr(), t.showClient(netip.PrefixFrom(bridge.Gateway, bridge.Addrs[0].Bits()))
+		}
 	}
 	t.host.SetProfile(p)
 }

@@ -43,7 +43,7 @@ func (t *Task) confine(ports localPorts) {
 		var again <-chan time.Time
 		var err error
 		changed := rules.NextChange()
-		if rules.Policy().HasRules(t.spec.ServiceID) {
+		if rules.Policy().IsGuarded(t.spec.ServiceID) {
 			began := time.Now()
 			bound, err = bindToLoopback(ports, t.processes, bound)
 			rest := min(confineRest*time.Since(began), maxConfineInterval)
@@ -145,7 +145,7 @@ func (r *Runner) Warnings() (warnings []types.Warning) {
 		if t.hasEnded() {
 			continue
 		}
-		warnings = append(warnings, t.standInWarnings()...)
+		warnings = append(append(warnings, t.standInWarnings()...), t.hiddenClientWarnings()...)
 		if !t.bare {
 			continue
 		}

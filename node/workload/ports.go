@@ -5,10 +5,12 @@ import (
 	"context"
 	"net"
 	"net/netip"
+	"syscall"
 
 	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/netutil/ip6"
 	"github.com/ovnd/ovnd/netstack"
 	"github.com/ovnd/ovnd/node/internal/localhost"
 	"github.com/ovnd/ovnd/node/overlay"
@@ -145,10 +147,15 @@ func (t *Task) dialServer(ctx context.Context, m *overlay.Membership, port direc
 	if to == nil {
 		return nil, overlay.ErrNotConnected
 	}
+	if t.keepsClients.Load() && t.host.Profile().OnLink(client.Addr().Unmap()) {
+		client = netip.AddrPortFrom(netip.IPv4Unspecified(), client.Port()) // it appears as the gateway
+	}
 	addr := t.addrFor(client.Addr(), to, port)
 	conn, err := m.DialTask(ctx, port.Protocol.String(), client, to.networkID, netip.AddrPortFrom(addr, port.Target))
-	if err == nil && client.Addr().Unmap().Is6() {
-		t.noteStandIn(conn, port.Target)
+	if err == nil && client.Addr().Unmap().Is6() && t.standInPort.Load() == 0 {
+		if from, _ := netip.ParseAddrPort(conn.LocalAddr().String()); ip6.IsStandIn(from.Addr()) { // both kinds of address have this form
+			t.noteStandIn(port.Target)
+		}
 	}
 	return conn, err
 }
@@ -157,11 +164,23 @@ func (t *Task) dialServer(ctx context.Context, m *overlay.Membership, port direc
 func (t *Task) dialerFor(m *overlay.Membership) netstack.TaskDialer {
 	exit := cmp.Or(t.interfaces.exit(), t.interfaces.bridge()).addr() //lockcheck:ignore announceLocked is the only caller
 	return func(ctx context.Context, protocol directory.Protocol, target uint16, client netip.AddrPort) (net.Conn, error) {
+		if t.keepsClients.Load() && (protocol != directory.TCP || !t.mayBypassNAT(m, exit, client)) {
+			return nil, syscall.ECONNREFUSED // the balancer then names the client in its packets
+		}
 		if protocol == directory.UDP && t.missesUDP(netip.AddrPortFrom(exit, target)) {
 			return nil, errBoundToOverlay
 		}
 		return t.dialServer(ctx, m, directory.Port{Protocol: protocol, Target: target}, client)
 	}
+}
+
+// mayBypassNAT reports whether the gateway shows a TCP client as the NAT of ovnd.client-address=keep would. The task's end
+// has to differ, because the client may use the same port for a connection via another node. So exit must not be the
+// task's address on an overlay.
+func (t *Task) mayBypassNAT(m *overlay.Membership, exit netip.Addr, client netip.AddrPort) bool {
+	host, addr := t.host.Profile(), client.Addr().Unmap()
+	shown, ok := m.Permits(directory.TCP.Number(), client)
+	return ok && shown.Addr() == addr && addr.Is4() && !host.OnLink(addr) && !host.OnLink(exit)
 }
 
 // reopenPorts serves the recorded ports of a restored task again, with the same numbers.

@@ -4,14 +4,12 @@ import (
 	"bytes"
 	"encoding/hex"
 	"fmt"
-	"net"
 	"net/netip"
 	"os"
 	"slices"
 
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/internal/netutil/ip6"
 )
 
 // addrFor returns the task's address for a client of a port: its ULA if both the client and the server have IPv6.
@@ -28,13 +26,9 @@ func (t *Task) addrFor(client netip.Addr, to *taskAddr, port directory.Port) net
 	return to.ula
 }
 
-// noteStandIn warns when a server of the task first sees a stand-in, as the source of conn.
-func (t *Task) noteStandIn(conn net.Conn, target uint16) {
-	if t.standInPort.Load() != 0 {
-		return
-	}
-	from, _ := netip.ParseAddrPort(conn.LocalAddr().String()) // both kinds of address have this form
-	if ip6.IsStandIn(from.Addr()) && t.standInPort.CompareAndSwap(0, uint32(target)) {
+// noteStandIn warns when a server of the task first sees a stand-in.
+func (t *Task) noteStandIn(target uint16) {
+	if t.standInPort.CompareAndSwap(0, uint32(target)) {
 		w := t.standInWarnings()[0]
 		t.runner.log.Warn("a server sees stand-in addresses for IPv6 clients", "task", t.Name(), "cause", w.Cause, "remedy", w.Remedy)
 	}

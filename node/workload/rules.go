@@ -14,6 +14,7 @@ import (
 	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/control/access"
+	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/model/policy"
 	"github.com/ovnd/ovnd/internal/packet/firewall"
 )
@@ -38,13 +39,13 @@ func (r *Runner) awaitRules(ctx context.Context, spec *cluster.Task) error {
 	return m.Rules().Await(patience, spec.ServiceID, spec.ServiceLabels)
 }
 
-// followLabels keeps the allowed hosts, the balance and the IPv6 of a service's task current, until the task ends.
+// followLabels keeps the allowed hosts, the balancing and the IPv6 of a service's task current, until the task ends.
 func (t *Task) followLabels() {
 	rules := t.currentMembership().Rules()
 	update := func() (changed, retry <-chan struct{}) {
 		changed = rules.NextChange()
 		t.applyEgress(rules.Egress(t.spec.ServiceID))
-		t.applyBalance(rules.Balance(t.spec.ServiceID))
+		t.applyBalancing(rules.Balance(t.spec.ServiceID), rules.ClientAddressLabel(t.spec.ServiceID))
 		return changed, t.applyIPv6Label(rules.IPv6(t.spec.ServiceID))
 	}
 	changed, retry := update()
@@ -70,7 +71,8 @@ func (t *Task) protectLocked(in *networkInterface, connections func() []firewall
 		return
 	case in.attachment.Service != nil:
 		b := in.attachment.Service
-		service = access.Service{ID: b.ID, HadRules: len(policy.Enforced(t.spec.ServiceLabels)) > 0, Published: b.Ports}
+		hadRules := len(policy.Enforced(t.spec.ServiceLabels)) > 0 || b.ClientAddress == directory.ClientAddressProxy
+		service = access.Service{ID: b.ID, HadRules: hadRules, Published: b.Ports}
 	case t.standsFor != nil:
 		service = *t.standsFor
 	default:

@@ -70,7 +70,8 @@ func serviceRequest(spec *cluster.Task) Request {
 	}
 	for _, nw := range networks {
 		b := &serviceBinding{ID: spec.ServiceID, Name: spec.ServiceName, VIP: nw.VIP, Aliases: nw.Aliases, Way: spec.Way}
-		b.Balance, _ = directory.BalanceOf(spec.ServiceLabels) // an older manager may have accepted an invalid value
+		b.Balance, _ = directory.BalanceOf(spec.ServiceLabels)             // an older manager may have accepted an invalid value
+		b.ClientAddress, _ = directory.ClientAddressOf(spec.ServiceLabels) // the same
 		if nw.Network.Ingress {
 			b.Ports = ingressPorts(spec)
 		}

@@ -61,9 +61,11 @@ type Task struct {
 	hostAddr atomic.Pointer[taskAddr]     // where its ports in host mode lead
 	netPID   atomic.Int32                 // a process in its network namespace; 0 before the init has connected
 	// standInPort is the port of its first server that has seen a stand-in for an IPv6 client; 0: none.
-	standInPort atomic.Uint32
-	hasOwn6     procCache[bool]
-	udpAddrs    procCache[map[uint16][]netip.Addr] // of its UDP servers, by port
+	standInPort  atomic.Uint32
+	keepsClients atomic.Bool                // it has announced ovnd.client-address=keep
+	hiddenClient atomic.Pointer[netip.Addr] // the last client that it could not be shown in spite of that
+	hasOwn6      procCache[bool]
+	udpAddrs     procCache[map[uint16][]netip.Addr] // of its UDP servers, by port
 
 	pause       taskPause
 	markPlugged func()

@@ -106,20 +106,38 @@ func (c *testCommand) RawSocket(ctx context.Context, family int) (fd int, err er
 }
 
 // Dial implements localhost.Namespace. The connection is the command's own, so faults and rules apply to it. Only if
-// the command cannot join any network of the server, the node connects instead.
+// the command cannot join any network of the server, or the server expects the PROXY protocol, the node connects instead.
 func (c *testCommand) Dial(ctx, port context.Context, p model.PublishedPort) (net.Conn, error) {
-	if server, ok := c.reach(port, p.Servers); ok {
+	server, ok := c.reach(port, p.Servers)
+	header := c.proxyHeader(p)
+	if ok && header == nil {
 		return c.DialInside(ctx, p.Protocol.String(), netip.AddrPortFrom(server.Addr, p.Target))
 	}
 	errs := []error{overlay.ErrNotConnected}
 	for _, server := range p.Servers {
 		conn, err := c.dialAsNode(ctx, server, p.Port)
+		if err == nil && header != nil {
+			if _, err = conn.Write(header); err != nil {
+				_ = conn.Close() // the write's error says more
+			}
+		}
 		if err == nil {
 			return conn, nil
 		}
 		errs = append(errs, err)
 	}
 	return nil, errors.Join(errs...)
+}
+
+// proxyHeader returns the header of the PROXY protocol for a connection from localhost to a published port, or nil.
+func (c *testCommand) proxyHeader(p model.PublishedPort) []byte {
+	rules, loopback := c.currentMembership().Rules(), netip.AddrFrom4([4]byte{127, 0, 0, 1})
+	for _, server := range p.Servers {
+		if id := rules.ServiceAt(server.NetworkID, server.Addr); id != "" && p.Protocol == directory.TCP {
+			return rules.ProxyHeader(id, netip.AddrPortFrom(loopback, 0), netip.AddrPortFrom(loopback, p.Published))
+		}
+	}
+	return nil
 }
 
 // dialAsNode connects from the node's own address on the server's network.

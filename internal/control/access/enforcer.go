@@ -229,7 +229,7 @@ func (e *Enforcer) apply() policy.Change {
 	next.policy.Succeed(old.policy, time.Now())
 	next.removed = e.removedLocked(old, next.policy)
 	for id, last := range next.removed {
-		next.hasRules = next.hasRules || last.HasRules(id)
+		next.hasRules = next.hasRules || last.IsGuarded(id)
 	}
 	e.publishLocked(next, slices.Collect(maps.Keys(e.ports))...)
 	close(old.replaced)
@@ -301,6 +301,11 @@ func (e *Enforcer) IPv6(serviceID string) *bool { return e.current(serviceID).IP
 
 // Balance returns the balance of a service, or nil if it is unknown.
 func (e *Enforcer) Balance(serviceID string) *directory.Balance { return e.current(serviceID).Balance }
+
+// ClientAddressLabel returns a service's label ovnd.client-address, or nil if it is unknown.
+func (e *Enforcer) ClientAddressLabel(serviceID string) *directory.ClientAddress {
+	return e.current(serviceID).ClientAddress
+}
 
 // current returns what a manager has said about a service, or the zero value if no manager is sending changes.
 func (e *Enforcer) current(serviceID string) policy.Service {

@@ -34,6 +34,14 @@ func (e *Enforcer) Denies(networkID string, f firewall.Flow) bool {
 	return v.policy.Decide(snap, serviceAt(snap, f.Local.Addr()), firewall.Query{Flow: f, Late: true}) == firewall.Deny
 }
 
+// ServiceAt returns the ID of the service that has a VIP or an endpoint on a network, or "".
+func (e *Enforcer) ServiceAt(networkID string, addr netip.Addr) string {
+	if snap := e.networks.Load(networkID); snap != nil {
+		return serviceAt(snap, addr)
+	}
+	return ""
+}
+
 // serviceAt returns the ID of the service that has a VIP or an endpoint, or "".
 func serviceAt(snap *directory.Snapshot, addr netip.Addr) string {
 	if s := snap.VIPs.At(addr); s != nil {

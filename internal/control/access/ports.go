@@ -147,7 +147,7 @@ func (p *port) needsRules(v *view) bool {
 // protects reports whether a service has rules, or may have some.
 func (v *view) protects(s *Service) bool {
 	if p := v.policyOf(s.ID); p != nil {
-		return p.HasRules(s.ID)
+		return p.IsGuarded(s.ID)
 	}
 	return s.HadRules || v.damaged
 }
@@ -156,7 +156,7 @@ func (v *view) protects(s *Service) bool {
 func (p *port) labelsIn(v *view, snap *directory.Snapshot) map[string]map[string]string {
 	labels := make(map[string]map[string]string)
 	add := func(id string) {
-		if known := v.policyOf(id); known != nil && known.HasRules(id) {
+		if known := v.policyOf(id); known != nil && known.IsGuarded(id) {
 			labels[id] = known.Service(id).Labels
 		}
 	}

@@ -65,7 +65,9 @@ func (v *view) decideService(snap *directory.Snapshot, s *Service, q firewall.Qu
 	switch p := v.policyOf(s.ID); {
 	case !v.protects(s):
 		return firewall.Ignore
-	case snap.Ingress:
+	case snap.Ingress && p != nil && p.TakesProxyHeader(s.ID, q.Flow):
+		return decideProxyPort(snap, q)
+	case snap.Ingress && (p == nil || p.HasRules(s.ID)):
 		return decideIngress(snap, s, q)
 	case p == nil:
 		return firewall.Unknown
@@ -85,6 +87,18 @@ func decideIngress(snap *directory.Snapshot, s *Service, q firewall.Query) firew
 		if q.AnyPort || published {
 			return firewall.Allow
 		}
+	}
+	return firewall.Deny
+}
+
+// decideProxyPort accepts only the load balancers that write the header of the PROXY protocol. Others would pass on a
+// header that their client has written. So would any balancer for a client of the VIP.
+func decideProxyPort(snap *directory.Snapshot, q firewall.Query) firewall.Verdict {
+	switch ep := snap.Endpoints.At(q.Remote.Addr()); {
+	case ep == nil:
+		return firewall.Unknown
+	case ep.NamesClients && !q.Client.IsValid():
+		return firewall.Allow
 	}
 	return firewall.Deny
 }

@@ -124,7 +124,8 @@ func (ep *Endpoint) equal(o *Endpoint) bool {
 		ep.ServiceID == o.ServiceID && ep.ServiceName == o.ServiceName && ep.VIP == o.VIP &&
 		slices.Equal(ep.Aliases, o.Aliases) && slices.Equal(ep.TaskAliases, o.TaskAliases) && ep.Way == o.Way &&
 		ep.Disabled == o.Disabled && slices.Equal(ep.Ports, o.Ports) && ep.Pending == o.Pending &&
-		ep.Replaces == o.Replaces && ep.Balance == o.Balance && ep.ClientOnly == o.ClientOnly
+		ep.Replaces == o.Replaces && ep.Balance == o.Balance && ep.ClientOnly == o.ClientOnly &&
+		ep.ClientAddress == o.ClientAddress && ep.NamesClients == o.NamesClients
 }
 
 // Fill sets a snapshot's endpoints, services and virtual addresses.

@@ -154,6 +154,13 @@ type Endpoint struct {
 	// then count as draining.
 	Replaces bool
 
+	// ClientAddress is the value of the service's label, if the endpoint's node applies it to this endpoint.
+	ClientAddress ClientAddress
+
+	// NamesClients is set on a load balancer of the ingress network that obeys that label. Kind does not prove that an
+	// endpoint is a load balancer: a task looks like one until gossip has brought its names.
+	NamesClients bool
+
 	// ClientOnly is set on a local endpoint that accepts no connections, such as the proxy's.
 	// Gossip does not carry it.
 	ClientOnly bool

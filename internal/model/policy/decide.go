@@ -15,6 +15,9 @@ import (
 // query's direction.
 func (p *Policy) Decide(snap *directory.Snapshot, serviceID string, q firewall.Query) firewall.Verdict {
 	if !p.HasRules(serviceID) {
+		if p.TakesProxyHeader(serviceID, q.Flow) {
+			return firewall.Deny
+		}
 		return firewall.Ignore
 	}
 	s, from := p.services[serviceID], q.Remote.Addr()
@@ -86,6 +89,10 @@ func (p *Policy) Explain(snap *directory.Snapshot, serviceID string, f firewall.
 		return ""
 	}
 	s := p.services[serviceID]
+	if !p.HasRules(serviceID) {
+		return fmt.Sprintf("port %d of service %s expects the PROXY protocol: connect to its published port, or list trusted clients in the label %s%[1]d",
+			f.Local.Port(), s.Name, LabelPrefix)
+	}
 	source := p.nameOf(p.sourceOf(snap, f.Remote.Addr()), f.Remote.Addr())
 	if spelled := p.Spell(s.Stack, source); strings.HasPrefix(spelled, servicePrefix) {
 		source = spelled

@@ -4,6 +4,9 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
+
+	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/packet/firewall"
 )
 
 // Outside returns the addresses of one of the service's rules that do not lie within its networks. It returns
@@ -52,4 +55,18 @@ func (p *Policy) listsPublished(s *service, client netip.Addr, protocol uint8, t
 	p.rulesOf(s) // it sets s.parsed
 	clients, addr := s.PublishedTo(s.parsed, protocol, target), client.Unmap().WithZone("")
 	return clients == nil || slices.ContainsFunc(clients, func(prefix netip.Prefix) bool { return prefix.Contains(addr) })
+}
+
+// IsGuarded reports whether a service has rules, or ports that expect the PROXY protocol.
+func (p *Policy) IsGuarded(serviceID string) bool { return p.Service(serviceID).isGuarded() }
+
+// TakesProxyHeader reports whether the local end of a flow expects the PROXY protocol. Any client of such a port could
+// claim an address, so only published ports and the sources in the service's rules may reach it.
+func (p *Policy) TakesProxyHeader(serviceID string, f firewall.Flow) bool {
+	s := p.Service(serviceID)
+	if s == nil || f.Protocol != encap.ProtocolTCP {
+		return false
+	}
+	_, found := slices.BinarySearch(s.ProxyPorts, f.Local.Port())
+	return found
 }

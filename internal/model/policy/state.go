@@ -27,8 +27,8 @@ type Service struct {
 	Labels map[string]string `json:",omitempty"` // only its enforced rules
 	// Audited are its rules while it has [LabelAudit]. Version 0.5 ignores them, and so lets everything pass too.
 	Audited map[string]string `json:",omitempty"`
-	// Subnets are those of its networks and the ingress network, if its rules list addresses. A manager of
-	// version 0.5 leaves them nil.
+	// Subnets are those of its networks and the ingress network, if its rules list addresses or it has ProxyPorts.
+	// A manager of version 0.5 leaves them nil.
 	Subnets []netip.Prefix `json:",omitzero"`
 	// Egress is nil if it is unknown: a manager of version 0.5 does not send it.
 	Egress *Egress `json:",omitempty"`
@@ -36,7 +36,14 @@ type Service struct {
 	IPv6 *bool `json:",omitempty"`
 	// Balance is nil if it is unknown: a manager of version 0.7 does not send it.
 	Balance *directory.Balance `json:",omitempty"`
+	// ClientAddress is nil if it is unknown: a manager of version 0.10 does not send it.
+	ClientAddress *directory.ClientAddress `json:",omitempty"`
+	// ProxyPorts are the TCP ports of its tasks that expect the PROXY protocol, in ascending order.
+	ProxyPorts []uint16 `json:",omitempty"`
 }
+
+// isGuarded reports whether the service refuses some connections. s may be nil.
+func (s *Service) isGuarded() bool { return s != nil && len(s.Labels)+len(s.ProxyPorts) > 0 }
 
 // Rules returns the service's rules, whether they are enforced or audited.
 func (s *Service) Rules() map[string]string {
@@ -126,10 +133,10 @@ func dropRemoved[V any](from, change map[string]*V) {
 	}
 }
 
-// HasRules reports whether any service has rules.
+// HasRules reports whether any service has rules, or ports that expect the PROXY protocol.
 func (s *State) HasRules() bool {
 	for _, service := range s.Services {
-		if len(service.Labels) > 0 {
+		if service.isGuarded() {
 			return true
 		}
 	}

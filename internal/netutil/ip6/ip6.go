@@ -39,11 +39,14 @@ func BridgeAddr(a netip.Addr) netip.Addr {
 func IsOnBridge(a netip.Addr) bool { return bridge.Contains(a) }
 
 // StandIn returns the address in 240.0.0.0/4 that stands for an IPv6 client at a server without IPv6. It is a hash
-// of the client's /64, so a client cannot evade a ban by changing its interface ID.
+// of the client's /64, so a client cannot evade a ban by changing its interface ID. An IPv4 client keeps its last 28 bits.
 func StandIn(client netip.Addr) netip.Addr {
 	const first, broadcast = 240 << 24, 1<<32 - 1
 	b := client.As16()
 	sum := sha256.Sum256(b[:8])
+	if client.Is4() {
+		copy(sum[:], b[12:])
+	}
 	var v4 [4]byte
 	binary.BigEndian.PutUint32(v4[:], min(first|binary.BigEndian.Uint32(sum[:]), broadcast-1))
 	return netip.AddrFrom4(v4)

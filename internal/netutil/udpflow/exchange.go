@@ -27,6 +27,12 @@ func (e *Exchange) CountReceived(datagrams int) {
 	}
 }
 
+// IsFinished reports whether each datagram has had one answer, and the server has sent no others.
+func (e *Exchange) IsFinished() bool {
+	sent := e.sent.Load()
+	return sent > 0 && sent == e.received.Load() && !e.unasked.Load()
+}
+
 // IsSession reports whether the flow stays with a task that drains. That is so unless the task has never answered,
 // or has given about one answer to each of more datagrams than a handshake has. With affinity (ovnd.balance=client) any
 // answer makes a session.

@@ -66,6 +66,8 @@ type PublishedRules interface {
 	// DecidePublished returns Allow, Deny, or Unknown if it does not know the service yet. The query's local
 	// port is that of the tasks.
 	DecidePublished(serviceID string, q Query) Verdict
+	// ProxyHeader returns the header of the PROXY protocol for a client's TCP connection, or nil if the service takes none.
+	ProxyHeader(serviceID string, client, server netip.AddrPort) []byte
 	// NextChange returns a channel that is closed when a verdict may have changed.
 	NextChange() <-chan struct{}
 }

@@ -47,7 +47,15 @@ type Profile struct {
 	Multicast bool
 	// Addrs are the addresses that it was given, with their subnets. Overlays has those that are not on a bridge.
 	Addrs, Overlays []netip.Prefix
+	// ShowClient is set if the host can answer the clients of published ports, which reach it at the address Ingress.
+	// Both are read when its first port is added.
+	ShowClient ShowClient
+	Ingress    netip.Addr
 }
+
+// ShowClient returns the source and the destination that a host sees of a client's new flow to a server. Both are of one IP
+// version. The switch's workers call it.
+type ShowClient func(protocol uint8, client netip.Addr, server netip.AddrPort) (src, dst netip.Addr)
 
 var unprivileged Profile
 

@@ -1,0 +1,141 @@
+package clientnat
+
+import (
+	"errors"
+	"net/netip"
+
+	"github.com/ovnd/ovnd/dataplane/pkt"
+	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/packet/clientopt"
+	"github.com/ovnd/ovnd/internal/packet/flowtrack"
+)
+
+// ErrForged means that a packet names a client, and its sender may not do so.
+var ErrForged = errors.New("only a load balancer may name a client")
+
+// In translates a super-packet for the task, behind its metadata. frame may lack the packet's end, and is changed. The
+// result takes its place, and is nil if the packet needs no NAT. mayName reports whether a source may name clients.
+func (t *Table) In(frame []byte, mayName func(netip.AddrPort) bool) ([]byte, error) {
+	var p flowtrack.Parsed
+	named := clientopt.IsIn(frame[pkt.MetaLen:])
+	if !named && !t.live.Load() || !p.Parse(frame[pkt.MetaLen:]) {
+		return nil, nil
+	}
+	if named {
+		if err := t.open(&p, mayName); err != nil {
+			return nil, err
+		}
+	}
+	f := t.find(frame, &p, flowtrack.In)
+	switch {
+	case f == nil && named: // evicted meanwhile
+		return nil, ErrFull
+	case f == nil:
+		return nil, nil
+	case f.server.Addr().Is4(): // the alias chooses the address for each packet
+		return t.translate(frame, &p, f.shown, netip.AddrPortFrom(p.Dst(), f.server.Port())), nil
+	}
+	return t.translate(frame, &p, f.shown, f.server), nil
+}
+
+// Answered returns the flow of a super-packet from the task, or nil.
+func (t *Table) Answered(frame []byte) *Flow {
+	var p flowtrack.Parsed
+	if !t.live.Load() || !p.Parse(frame[min(pkt.MetaLen, len(frame)):]) {
+		return nil
+	}
+	return t.find(frame, &p, flowtrack.Out)
+}
+
+// Out translates the super-packet for which Answered has returned f. It changes frame, and the result takes its place.
+func (f *Flow) Out(frame []byte) []byte {
+	var p flowtrack.Parsed
+	p.Parse(frame[pkt.MetaLen:]) // Answered has parsed it
+	return f.table.translate(frame, &p, f.task(), f.balancer)
+}
+
+// open adds the flow of a packet that names its client, unless the table has it.
+func (t *Table) open(p *flowtrack.Parsed, mayName func(netip.AddrPort) bool) error {
+	var key flowtrack.Key
+	key.SetPacket(p, flowtrack.In)
+	client, ok := clientopt.Parse(p.Packet)
+	if !ok || !opens(p) || !mayName(key.Remote()) {
+		return ErrForged
+	}
+	t.mu.Lock()
+	f := t.flows[flowtrack.In][tableKey(key, flowtrack.In)]
+	isOpen := f != nil && f.client == client && !f.closed
+	t.mu.Unlock()
+	if isOpen {
+		return nil
+	}
+	shown, server := t.show(p.Protocol, client.Addr(), key.Local())
+	return t.add(&Flow{
+		table: t, protocol: p.Protocol, balancer: key.Remote(), client: client,
+		shown: netip.AddrPortFrom(shown, client.Port()), server: netip.AddrPortFrom(server, key.LocalPort),
+	})
+}
+
+// opens reports whether a packet may be the first of a flow.
+func opens(p *flowtrack.Parsed) bool {
+	return p.HasPorts() && (p.Protocol == encap.ProtocolUDP || p.IsSYN())
+}
+
+// find returns the flow of a packet or nil, and records the packet.
+func (t *Table) find(frame []byte, p *flowtrack.Parsed, dir flowtrack.Direction) *Flow {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if !p.IsFragment() {
+		return t.findLocked(frame, p, dir)
+	}
+	id, ok := p.DatagramKey()
+	if ok && p.FragmentOffset == 0 {
+		t.fragments.Add(id, t.findLocked(frame, p, dir))
+	}
+	if f, found := t.fragments.Find(id); ok && found {
+		return f
+	}
+	return nil
+}
+
+// findLocked is find for a packet with a transport header.
+func (t *Table) findLocked(frame []byte, p *flowtrack.Parsed, dir flowtrack.Direction) *Flow {
+	var key flowtrack.Key
+	if !p.HasPorts() {
+		quoted, ok := p.Quoted()
+		if !ok || p.IsFragment() {
+			return nil
+		}
+		key.SetPacket(&quoted, dir.Reverse())
+		f := t.flows[dir][tableKey(key, dir)]
+		if !key.IsTCP() && dir == flowtrack.Out && p.IsUnreachable() { // the load balancer ends the flow too
+			t.removeLocked(f)
+		}
+		return f
+	}
+	key.SetPacket(p, dir)
+	f := t.flows[dir][tableKey(key, dir)]
+	switch {
+	case f == nil:
+		return nil
+	case dir == flowtrack.In && opens(p) && !clientopt.IsIn(p.Packet):
+		t.removeLocked(f) // the label is gone, and another client has the load balancer's port
+		return nil
+	case key.IsTCP():
+		t.trackLocked(f, p, dir)
+	case dir == flowtrack.In:
+		f.SentRun(wirePackets(frame, p))
+	default:
+		f.ReceivedRun(wirePackets(frame, p))
+	}
+	f.idleSweeps = 0
+	return f
+}
+
+// wirePackets returns the number of wire packets of a super-packet.
+func wirePackets(frame []byte, p *flowtrack.Parsed) int {
+	if meta := pkt.ParseMeta(frame); meta.GSO != pkt.GSONone && meta.GSOSize > 0 && p.HasPorts() {
+		return 1 + max(p.DataLen()-1, 0)/int(meta.GSOSize)
+	}
+	return 1
+}
