@@ -129,7 +129,7 @@ func TestRunPath(t *testing.T) {
 }
 
 // streams are the subjects whose programs use stream sockets.
-var streams = []string{bench.OvndEgress, "ovnd-egress-ipv6", "ovnd-egress-list", bench.OvndProxy, bench.OvndPort, bench.OvndPublished, bench.OvndFarProxy, bench.OvndFarPort, bench.OvndFarPublished, bench.OvndForward}
+var streams = []string{bench.OvndEgress, "ovnd-egress-ipv6", "ovnd-egress-list", bench.OvndProxy, bench.OvndPort, bench.OvndPublished, bench.OvndFarProxy, bench.OvndFarPort, "ovnd-published-keep", bench.OvndFarPublished, bench.OvndForward}
 
 // The tests of requests that no default run has.
 func TestRunPathRR(t *testing.T) {

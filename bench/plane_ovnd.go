@@ -128,14 +128,19 @@ func (p *plane) buildPublished() error {
 
 // buildFarPublished lets programs on host a reach a task of the node on b, through published ports
 // of the node on a.
-func (p *plane) buildFarPublished() error {
+func (p *plane) buildFarPublished() error { return p.publishFar(false) }
+
+// buildKeptClients is buildFarPublished for a service with ovnd.client-address=keep.
+func (p *plane) buildKeptClients() error { return p.publishFar(true) }
+
+func (p *plane) publishFar(keepClients bool) error {
 	if p.setup.ipv6 {
 		return errIPv4Only
 	}
 	p.proxied = true
 	node := p.setup.under()[0]
 	err := p.startSwitches(encap.InnerMTU(p.setup.mtu, false), func(side int, spec *switchSpec) {
-		spec.Endpoints[0] = switchEndpoint{Addr: innerLB, VTEP: node}
+		spec.Endpoints[0], spec.KeepClients = switchEndpoint{Addr: innerLB, VTEP: node}, keepClients
 		if side == 0 {
 			spec.VIP = &vipSpec{VIP: innerVIP, Balancer: innerLB, VTEP: node, Backend: inner[1], Way: directory.Proxied, Published: true}
 		}

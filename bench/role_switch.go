@@ -12,6 +12,7 @@ import (
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/netutil/ip6"
+	"github.com/ovnd/ovnd/internal/packet/lan"
 	"github.com/ovnd/ovnd/internal/traffic/flowlog"
 	"github.com/ovnd/ovnd/netstack"
 )
@@ -39,6 +40,8 @@ type switchSpec struct {
 	Rules      *rulesSpec `json:"rules,omitempty"` // nil: no port has rules
 	// Multicast gives the network multicast. The other nodes get the datagrams of all groups.
 	Multicast bool `json:"multicast,omitempty"`
+	// KeepClients shows the clients of published ports to the endpoints.
+	KeepClients bool `json:"keep_clients,omitempty"`
 	// Flows, if not empty, is the directory of the flow log.
 	Flows string `json:"flows,omitempty"`
 	// Sealed, if not nil, makes the network encrypted.
@@ -165,7 +168,7 @@ func (r *switchRole) addPorts(sw *dataplane.Switch, snap *directory.Snapshot) er
 		_, err := sw.AddPort(dataplane.PortConfig{
 			NetworkID: snap.ID, EndpointID: e.Addr.String(), Name: e.Addr.String(),
 			Addrs: addrs, MAC: encap.EndpointMAC(e.Addr),
-			Queues: queues, MTU: r.spec.MTU, Meter: r.meter(snap, e),
+			Queues: queues, MTU: r.spec.MTU, Meter: r.meter(snap, e), Host: r.spec.hostOf(e),
 		})
 		if err != nil {
 			return fmt.Errorf("port %s: %w", e.Addr, err)
@@ -179,6 +182,17 @@ func (r *switchRole) addPorts(sw *dataplane.Switch, snap *directory.Snapshot) er
 		r.local = localTo(r.spec.Sockets, pool)
 	}
 	return nil
+}
+
+// hostOf returns nil unless the endpoint sees the clients of published ports. Those are on loopback, so they appear as
+// the gateway, as on a node.
+func (s switchSpec) hostOf(e switchEndpoint) *lan.Host {
+	if !s.KeepClients {
+		return nil
+	}
+	host := new(lan.Host)
+	host.SetProfile(lan.Profile{Ingress: e.Addr, ShowClient: func(uint8, netip.Addr, netip.AddrPort) (_, _ netip.Addr) { return innerGateway, e.Addr }})
+	return host
 }
 
 func (*switchRole) counters() traffic.Counters { return traffic.Counters{} }
@@ -207,6 +221,10 @@ func (s switchSpec) snapshot() *directory.Snapshot {
 		snap.Endpoints = snap.Endpoints.With(e.Addr, &directory.Endpoint{
 			ID: e.Addr.String(), Addr: e.Addr, MAC: encap.EndpointMAC(e.Addr), VTEP: e.VTEP,
 		})
+	}
+	if s.KeepClients {
+		snap.Endpoints.At(innerLB).NamesClients = true
+		snap.Endpoints.At(inner[1]).ClientAddress = directory.ClientAddressKeep
 	}
 	if s.Multicast {
 		snap.Multicast, snap.Identities = true, make(map[string]directory.Identity)

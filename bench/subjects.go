@@ -114,6 +114,7 @@ var subjects = []subjectSpec{
 	{OvndFarProxy, "ovnd, proxy, two nodes", report.KindOvnd, false, "", (*plane).buildFarProxy},
 	{OvndFarPort, "ovnd, port without TUN, two nodes", report.KindOvnd, false, "", (*plane).buildFarPort},
 	{OvndFarPublished, "ovnd, published port, two nodes", report.KindOvnd, false, "", (*plane).buildFarPublished},
+	{"ovnd-published-keep", "ovnd, published port, two nodes, client's address", report.KindOvnd, false, "", (*plane).buildKeptClients},
 	{OvndGuest, "ovnd, guest", report.KindOvnd, true, "", (*plane).buildGuest},
 	{OvndForward, "ovnd, guest, forward", report.KindOvnd, true, "", (*plane).buildForward},
 	{Ovnet, "ovnet", report.KindOvnd, true, "", (*plane).buildOvnet},
