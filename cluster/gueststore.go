@@ -306,7 +306,7 @@ func outlineOf(s *swarmapi.Service, self *swarmapi.Node) model.ServiceOutline {
 		ID: s.ID, Name: s.Spec.Annotations.Name, Image: c.Image, Hostname: c.Hostname, Env: filledEnv(s, self),
 		Labels: s.Spec.Annotations.Labels, Networks: make(map[string]model.ServiceNetwork),
 	}
-	o.HasRules = len(policy.Enforced(s.Spec.Annotations.Labels)) > 0
+	o.HasRules = policy.Guards(s.Spec.Annotations.Labels)
 	o.Sidecar = spec.IsSidecar(c.Image)
 	o.HasHealthCmd = c.Healthcheck != nil && len(c.Healthcheck.Test) > 1
 	o.Balance, _ = directory.BalanceOf(s.Spec.Annotations.Labels)                // checked at creation

@@ -3,7 +3,6 @@ package spec
 import (
 	"fmt"
 	"slices"
-	"strings"
 
 	swarmapi "github.com/moby/swarmkit/v2/api"
 
@@ -46,11 +45,11 @@ func warnClientAddress(sw *Swarm, s *swarmapi.ServiceSpec) (texts []string) {
 		if len(targetPorts(s, swarmapi.ProtocolUDP)) > 0 {
 			texts = append(texts, label+"=proxy-protocol has no effect on UDP ports: the value keep has")
 		}
-	case c != nil && strings.Split(c.Image, ":")[0] == model.ImageSidecar:
+	case c != nil && IsSidecar(c.Image):
 		return []string{label + "=keep has no effect on sidecars" + useProxy}
 	case isInternal(sw, s):
 		return []string{label + "=keep has no effect, because all networks of the service are internal" + useProxy}
-	default:
+	case c != nil && !isPinned(c.Image): // containers get veth pairs instead
 		if bare := sw.nodesWhere(func(n *swarmapi.Node) bool { return nodeinfo.Label(n, model.EngineLabelTUN) == "false" }); len(bare) > 0 {
 			texts = append(texts, fmt.Sprintf("%s=keep has no effect on tasks on %s, which have no TUN device%s", label, someNodes(bare), useProxy))
 		}

@@ -89,6 +89,8 @@ func runRole(name string, args []string) {
 		wayServerMain(args)
 	case "client-addrs":
 		clientAddrServerMain()
+	case "client-echo":
+		clientEchoMain()
 	case "member":
 		memberMain(args[0])
 	case "bulk":

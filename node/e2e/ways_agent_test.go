@@ -161,7 +161,7 @@ func (s *wayServer) handle(r wayRequest) {
 func (s *wayServer) execute(r wayRequest, verb, arg string) {
 	switch verb {
 	case "describe":
-		r.reply(fmt.Appendf(nil, "%s %d %d", s.name, r.client.Port(), r.marks))
+		r.reply(fmt.Appendf(nil, "%s %s %d %d", s.name, r.client.Addr().Unmap(), r.client.Port(), r.marks))
 	case "session": // a second answer makes a UDP flow a session
 		s.sessions[r.client] = true
 		r.reply([]byte(s.name))

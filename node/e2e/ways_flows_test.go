@@ -53,6 +53,17 @@ func checkServerFirst(c wayCell) error {
 	})
 }
 
+// checkSourceAddr: the server sees the client's own address. On loopback that would be the server's own machine.
+func checkSourceAddr(c wayCell) error {
+	return c.withFlow(func(conn net.Conn) error {
+		seen, err := c.describe(conn)
+		if own := localAddr(conn).Addr(); err == nil && (seen.addr != own.String() || own.IsLoopback()) {
+			err = fmt.Errorf("%w: the server sees %s instead of %s", errOtherAddr, seen.addr, own)
+		}
+		return err
+	})
+}
+
 // checkSourcePort: the server sees the client's own port, also if one UDP socket asks two ports of the server.
 func checkSourcePort(c wayCell) error {
 	dialer := net.Dialer{Control: reuseAddr}

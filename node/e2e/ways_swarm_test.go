@@ -99,6 +99,7 @@ func (s *waySwarm) createServices() {
 		s.createService("far", proto, "back", port("8101"), "--network=sealed")
 		s.createService("proxied", proto, "back", port("8102"), "--label=ovnd.vip=proxy")
 		s.createService("local", proto, "front", port("8103"), "--label=ovnd.balance=local")
+		s.createService("keep", proto, "back", port("8106"), "--label="+keepLabel)
 		s.createService("bare", proto, "bare", port("8104"))
 		s.createService("host", proto, "front", hostMode+"8200,target="+wayPort, hostMode+"8201,target="+secondWayPort, "--replicas=1", "--update-order=stop-first")
 		s.front.must("service", "create", "-d", "--sidecar", "--name", "sidecar-"+proto, "--network", "plain", port("8105"))
@@ -157,8 +158,13 @@ func (s *waySwarm) inside(place string, fn func() error) error {
 	if m := s.net.machines[place]; m != nil {
 		return m.host.Do(fn)
 	}
-	return s.front.host.Do(func() error { // which returns to the former namespace
-		if err := unix.Setns(int(s.netns.Fd()), unix.CLONE_NEWNET); err != nil {
+	return inNetns(s.front.host, s.netns, fn)
+}
+
+// inNetns runs fn in the network namespace of a sandbox on a host.
+func inNetns(host *lab.Host, netns *os.File, fn func() error) error {
+	return host.Do(func() error { // which returns to the former namespace
+		if err := unix.Setns(int(netns.Fd()), unix.CLONE_NEWNET); err != nil {
 			return err
 		}
 		return fn()

@@ -17,6 +17,7 @@ const (
 	outlivesOutage
 	outlivesUpgrade
 	serverSpeaksFirst
+	keepsSourceAddr
 	keepsSourcePort
 	passesMarks
 	passesAllSizes
@@ -26,12 +27,13 @@ const (
 	promiseCount
 )
 
-var promiseNames = [promiseCount]string{"ready", "drain", "outage", "upgrade", "first", "port", "marks", "sizes", "bursts", "full", "drops"}
+var promiseNames = [promiseCount]string{"ready", "drain", "outage", "upgrade", "first", "address", "port", "marks", "sizes", "bursts", "full", "drops"}
 
 // The deviations from a promise that a limit can excuse.
 var (
 	errLost      = errors.New("traffic was lost")
 	errOtherTask = errors.New("another task answers")
+	errOtherAddr = errors.New("the source address differs")
 	errOtherPort = errors.New("the source port differs")
 	errUnmarked  = errors.New("the marks differ")
 	errUncounted = errors.New("drops are not counted")
@@ -55,7 +57,7 @@ var (
 	rebind = limit("Flows to the outside and to programs without TUN get a new source port.", errOtherPort)
 	forget = limit("Flows of forwards and sidecars start again, and may reach another task.", errOtherTask, errOtherPort)
 	noCall = limit("On the other ways a server can send only to clients that have a flow.", errLost, errOtherPort)
-	snat   = limit("On the other ways the server sees a port that the node has chosen.", errOtherPort)
+	snat   = limit("On the other ways the server sees an address and a port that the node has chosen.", errOtherAddr, errOtherPort)
 	perDst = limit("Each destination outside gets another source port from the gateway.", errOtherPort)
 	pauses = limit("A flow whose sidecar returns with another address loses its datagrams for 5 s.", errOtherTask, errOtherPort, errLost)
 	asOne  = limit("If a node's data port overflows, the kernel counts a run of joined datagrams as one.", errUncounted)
@@ -79,103 +81,109 @@ type wayRow struct {
 	tcp, udp promises
 }
 
-// The columns are: ready, drain, outage, upgrade, first, port, marks, sizes, bursts, full, drops.
+// The columns are: ready, drain, outage, upgrade, first, address, port, marks, sizes, bursts, full, drops.
 var wayTable = []wayRow{
 	{
 		"the kernel's DNAT",
 		wayRoute{from: "outside", to: "kernel:7100", secondPort: 7101, tasks: 1},
-		promises{na, na, yes, na, yes, yes, yes, yes, yes, yes, na},
-		promises{na, na, yes, na, yes, yes, yes, yes, yes, yes, na},
+		promises{na, na, yes, na, yes, yes, yes, yes, yes, yes, yes, na},
+		promises{na, na, yes, na, yes, yes, yes, yes, yes, yes, yes, na},
 	},
 	{
 		"a task's address",
 		wayRoute{from: "sandbox", to: "tasks.far-PROTO.plain:7100", tasks: 1},
-		promises{na, na, yes, yes, yes, yes, yes, yes, yes, na, na},
-		promises{na, na, yes, yes, yes, yes, yes, yes, yes, na, yes},
+		promises{na, na, yes, yes, yes, yes, yes, yes, yes, yes, na, na},
+		promises{na, na, yes, yes, yes, yes, yes, yes, yes, yes, na, yes},
 	},
 	{
 		"a VIP on one node",
 		wayRoute{from: "sandbox", to: "near-PROTO.plain:7100"},
-		promises{yes, yes, yes, yes, yes, yes, yes, yes, yes, yes, na},
-		promises{yes, yes, yes, yes, noCall, yes, yes, yes, yes, yes, yes},
+		promises{yes, yes, yes, yes, yes, yes, yes, yes, yes, yes, yes, na},
+		promises{yes, yes, yes, yes, noCall, yes, yes, yes, yes, yes, yes, yes},
 	},
 	{
 		"a VIP on two nodes",
 		wayRoute{from: "sandbox", to: "far-PROTO.plain:7100"},
-		promises{yes, yes, yes, yes, yes, yes, yes, yes, yes, yes, na},
-		promises{yes, yes, moves, yes, noCall, yes, yes, yes, yes, yes, yes},
+		promises{yes, yes, yes, yes, yes, yes, yes, yes, yes, yes, yes, na},
+		promises{yes, yes, moves, yes, noCall, yes, yes, yes, yes, yes, yes, yes},
 	},
 	{
 		"an encrypted VIP",
 		wayRoute{from: "sandbox", to: "far-PROTO.sealed:7100"},
-		promises{yes, yes, yes, yes, yes, yes, yes, yes, yes, yes, na},
-		promises{yes, yes, moves, yes, noCall, yes, yes, yes, yes, yes, yes},
+		promises{yes, yes, yes, yes, yes, yes, yes, yes, yes, yes, yes, na},
+		promises{yes, yes, moves, yes, noCall, yes, yes, yes, yes, yes, yes, yes},
 	},
 	{
 		"a proxied VIP",
 		wayRoute{from: "sandbox", to: "proxied-PROTO.plain:7100"},
-		promises{yes, yes, yes, resets, yes, snat, noMark, yes, yes, yes, na},
-		promises{yes, yes, moves, yes, noCall, snat, yes, yes, yes, yes, yes},
+		promises{yes, yes, yes, resets, yes, snat, snat, noMark, yes, yes, yes, na},
+		promises{yes, yes, moves, yes, noCall, snat, snat, yes, yes, yes, yes, yes},
 	},
 	{
 		"the mesh with a local task",
 		wayRoute{from: "outside", to: "front:8100"},
-		promises{yes, yes, yes, resets, yes, snat, noMark, yes, yes, yes, na},
-		promises{yes, yes, yes, yes, noCall, snat, yes, yes, yes, yes, yes},
+		promises{yes, yes, yes, resets, yes, snat, snat, noMark, yes, yes, yes, na},
+		promises{yes, yes, yes, yes, noCall, snat, snat, yes, yes, yes, yes, yes},
 	},
 	{
 		"the mesh without a local task",
 		wayRoute{from: "outside", to: "front:8101"},
-		promises{yes, yes, yes, resets, yes, snat, noMark, yes, yes, yes, na},
-		promises{yes, yes, moves, yes, noCall, snat, yes, yes, yes, yes, yes},
+		promises{yes, yes, yes, resets, yes, snat, snat, noMark, yes, yes, yes, na},
+		promises{yes, yes, moves, yes, noCall, snat, snat, yes, yes, yes, yes, yes},
 	},
 	{
 		"the mesh with `ovnd.balance=local`",
 		wayRoute{from: "outside", to: "front:8103"},
-		promises{yes, yes, yes, resets, yes, yes, noMark, yes, yes, yes, na},
-		promises{yes, yes, yes, yes, noCall, yes, yes, yes, yes, yes, yes},
+		promises{yes, yes, yes, resets, yes, yes, yes, noMark, yes, yes, yes, na},
+		promises{yes, yes, yes, yes, noCall, yes, yes, yes, yes, yes, yes, yes},
+	},
+	{
+		"the mesh with `ovnd.client-address=keep`",
+		wayRoute{from: "outside", to: "front:8106"},
+		promises{yes, yes, yes, resets, yes, yes, yes, noMark, yes, yes, yes, na},
+		promises{yes, yes, moves, yes, noCall, yes, yes, yes, yes, yes, yes, yes},
 	},
 	{
 		"host mode",
 		wayRoute{from: "outside", to: "front:8200", secondPort: 8201, tasks: 1},
-		promises{stops, stops, yes, resets, yes, yes, noMark, yes, yes, yes, na},
-		promises{stops, stops, yes, yes, yes, yes, yes, yes, yes, yes, yes},
+		promises{stops, stops, yes, resets, yes, yes, yes, noMark, yes, yes, yes, na},
+		promises{stops, stops, yes, yes, yes, yes, yes, yes, yes, yes, yes, yes},
 	},
 	{
 		"a VIP without TUN",
 		wayRoute{from: "sandbox", to: "bare-PROTO.plain:7100", bottleneck: "bare"},
-		promises{yes, yes, yes, resets, yes, snat, noMark, yes, yes, yes, na},
-		promises{yes, yes, moves, rebind, noCall, snat, yes, yes, yes, yes, asOne},
+		promises{yes, yes, yes, resets, yes, snat, snat, noMark, yes, yes, yes, na},
+		promises{yes, yes, moves, rebind, noCall, snat, snat, yes, yes, yes, yes, asOne},
 	},
 	{
 		"the mesh without TUN",
 		wayRoute{from: "outside", to: "bare:8104", bottleneck: "bare"},
-		promises{yes, yes, yes, resets, yes, snat, noMark, yes, yes, yes, na},
-		promises{yes, yes, yes, rebind, noCall, snat, yes, yes, yes, yes, yes},
+		promises{yes, yes, yes, resets, yes, snat, snat, noMark, yes, yes, yes, na},
+		promises{yes, yes, yes, rebind, noCall, snat, snat, yes, yes, yes, yes, yes},
 	},
 	{
 		"a sidecar",
 		wayRoute{from: "sandbox", to: "sidecar-PROTO.plain:7100"},
-		promises{yes, yes, yes, resets, yes, snat, noMark, yes, yes, yes, na},
-		promises{yes, yes, moves, pauses, noCall, snat, yes, yes, yes, yes, yes},
+		promises{yes, yes, yes, resets, yes, snat, snat, noMark, yes, yes, yes, na},
+		promises{yes, yes, moves, pauses, noCall, snat, snat, yes, yes, yes, yes, yes},
 	},
 	{
 		"a node's forward",
 		wayRoute{from: "front", to: "127.0.0.1:6100"},
-		promises{yes, yes, yes, resets, yes, snat, noMark, yes, yes, yes, na},
-		promises{yes, yes, moves, forget, noCall, snat, yes, yes, yes, yes, yes},
+		promises{yes, yes, yes, resets, yes, snat, snat, noMark, yes, yes, yes, na},
+		promises{yes, yes, moves, forget, noCall, snat, snat, yes, yes, yes, yes, yes},
 	},
 	{
 		"a guest's forward",
 		wayRoute{from: "laptop", to: "127.0.0.1:6100", bottleneck: "laptop"},
-		promises{yes, yes, yes, resets, yes, snat, noMark, yes, yes, yes, na},
-		promises{yes, yes, moves, forget, noCall, snat, yes, yes, yes, yes, yes},
+		promises{yes, yes, yes, resets, yes, snat, snat, noMark, yes, yes, yes, na},
+		promises{yes, yes, moves, forget, noCall, snat, snat, yes, yes, yes, yes, yes},
 	},
 	{
 		"the gateway",
 		wayRoute{from: "sandbox", to: "outside:7100", secondPort: 7101, tasks: 1},
-		promises{na, na, yes, resets, yes, perDst, noMark, yes, yes, yes, na},
-		promises{na, na, yes, rebind, noCall, perDst, yes, yes, yes, yes, yes},
+		promises{na, na, yes, resets, yes, snat, perDst, noMark, yes, yes, yes, na},
+		promises{na, na, yes, rebind, noCall, snat, perDst, yes, yes, yes, yes, yes},
 	},
 }
 

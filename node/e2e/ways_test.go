@@ -27,7 +27,8 @@ func TestWays(t *testing.T) {
 
 	m.during("update", m.update, columns{readyBeforeTraffic: checkReady, drainsWithoutLoss: checkDraining})
 	m.during("single flows", nil, columns{
-		serverSpeaksFirst: checkServerFirst, keepsSourcePort: checkSourcePort, passesMarks: checkMarks, passesAllSizes: checkAllSizes,
+		serverSpeaksFirst: checkServerFirst, keepsSourceAddr: checkSourceAddr, keepsSourcePort: checkSourcePort,
+		passesMarks: checkMarks, passesAllSizes: checkAllSizes,
 	})
 	if hasLargeBuffers(t) {
 		m.inTurn(passesBursts, checkBurst)
@@ -237,14 +238,14 @@ func (c wayCell) ask(conn net.Conn, command string) (string, error) {
 
 // A flowView is a flow as its server sees it.
 type flowView struct {
-	task        string
+	task, addr  string
 	port, marks int
 }
 
 func (c wayCell) describe(conn net.Conn) (v flowView, err error) {
 	answer, err := c.ask(conn, "describe")
 	if err == nil {
-		_, err = fmt.Sscan(answer, &v.task, &v.port, &v.marks)
+		_, err = fmt.Sscan(answer, &v.task, &v.addr, &v.port, &v.marks)
 	}
 	return v, err
 }

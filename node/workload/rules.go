@@ -14,7 +14,6 @@ import (
 	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/control/access"
-	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/model/policy"
 	"github.com/ovnd/ovnd/internal/packet/firewall"
 )
@@ -71,8 +70,7 @@ func (t *Task) protectLocked(in *networkInterface, connections func() []firewall
 		return
 	case in.attachment.Service != nil:
 		b := in.attachment.Service
-		hadRules := len(policy.Enforced(t.spec.ServiceLabels)) > 0 || b.ClientAddress == directory.ClientAddressProxy
-		service = access.Service{ID: b.ID, HadRules: hadRules, Published: b.Ports}
+		service = access.Service{ID: b.ID, HadRules: policy.Guards(t.spec.ServiceLabels), Published: b.Ports}
 	case t.standsFor != nil:
 		service = *t.standsFor
 	default:
@@ -87,7 +85,7 @@ func (t *Task) ObeyRulesOf(serviceID, name string, labels map[string]string) {
 	t.replaces.Store(&name)
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.standsFor = &access.Service{ID: serviceID, HadRules: len(policy.Enforced(labels)) > 0}
+	t.standsFor = &access.Service{ID: serviceID, HadRules: policy.Guards(labels)}
 	for _, in := range t.interfaces {
 		if in.port != nil && in.unprotect == nil {
 			t.protectLocked(in, t.connections)

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/packet/firewall"
 )
 
@@ -55,6 +56,12 @@ func (p *Policy) listsPublished(s *service, client netip.Addr, protocol uint8, t
 	p.rulesOf(s) // it sets s.parsed
 	clients, addr := s.PublishedTo(s.parsed, protocol, target), client.Unmap().WithZone("")
 	return clients == nil || slices.ContainsFunc(clients, func(prefix netip.Prefix) bool { return prefix.Contains(addr) })
+}
+
+// Guards reports whether a service's labels may make it refuse connections.
+func Guards(labels map[string]string) bool {
+	clients, _ := directory.ClientAddressOf(labels) // an invalid value has no effect
+	return len(Enforced(labels)) > 0 || clients == directory.ClientAddressProxy
 }
 
 // IsGuarded reports whether a service has rules, or ports that expect the PROXY protocol.
