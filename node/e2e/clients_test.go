@@ -125,7 +125,7 @@ func TestClientAddress(t *testing.T) {
 	tier.CI(t)
 	t.Parallel()
 	s := newClientSwarm(t, site{})
-	s.front.serve("echo", s.echoArgs("back", "--network=net", "--sysctl=net.ipv4.conf.all.rp_filter=1")...)
+	s.front.serve("echo", s.echoArgs("back", "--network=net", "--label=ovnd.vip=proxy", "--sysctl=net.ipv4.conf.all.rp_filter=1")...)
 	task := s.front.must("service", "ps", "-q", "echo")
 	s.waitSeesNode(front4)
 	before := s.open(s.client, "tcp", front4)
@@ -243,22 +243,29 @@ func (s *clientSwarm) testForgedOption(neighbour meshClient) {
 	s.waitSeen(neighbour, "", bothFamiliesPort, task)
 	forger := forging(neighbour)
 	forger.Timeout = 100 * time.Millisecond
-	// The VIP is proxied. Its NAT passes on the options of all datagrams but the first.
-	for _, way := range [][2]string{{"tcp", task}, {"udp", task}, {"udp", vip}} {
+	waitDropped := func(way string, send func()) {
 		before := s.back.status().Drops["spoofed_source"]
+		send()
 		eventually.NoError(s.t, "the forged packet is dropped", func() error {
-			if c, err := forger.dial(way[0], echoAt(way[1])); err == nil {
-				defer c.Close()
-				for range 2 {
-					if seen, _ := roundTrip(c, []byte(whoQuestion), forger.Timeout); strings.Contains(string(seen), forgedClient) {
-						s.t.Fatalf("%s: the server sees %s", way, seen)
-					}
-				}
-			}
 			if s.back.status().Drops["spoofed_source"] == before {
 				return fmt.Errorf("%s is not counted", way)
 			}
 			return nil
+		})
+	}
+	waitDropped("TCP", func() {
+		if f, err := forger.open("tcp", echoAt(task)); err == nil {
+			s.t.Fatalf("the server sees %s", f.seen)
+		}
+	})
+	for _, to := range []string{task, vip} { // the NAT of a proxied VIP passes on the options of an open flow
+		f := s.open(neighbour, "udp", to)
+		raw, err := f.Conn.(syscall.Conn).SyscallConn()
+		s.check(errors.Join(err, forger.Control("", "", raw)))
+		waitDropped("UDP to "+to, func() {
+			if seen, err := roundTrip(f, []byte(whoQuestion), forger.Timeout); err == nil {
+				s.t.Fatalf("via %s the server sees %s", to, seen)
+			}
 		})
 	}
 }
@@ -309,6 +316,6 @@ func (s *clientSwarm) testProxyProtocol(neighbour meshClient) {
 	s.front.wantResult(s.front.run("check", "neighbour", "echo:"+bothFamiliesPort), 1, `expects the PROXY protocol`)
 	s.back.refuses("expects the PROXY protocol", "nc", "--network", "net", "echo", bothFamiliesPort)
 	s.label("ovnd.allow." + bothFamiliesPort + "=neighbour")
-	eventually.NoError(s.t, "a listed client gets in", func() error { return neighbour.expectSeen("tcp", echoAt(vip), "") })
+	eventually.NoError(s.t, "a listed client gets in", func() error { return neighbour.expectSeen("tcp", echoAt(task), "") })
 	s.waitRefused(neighbour, onIngress)
 }

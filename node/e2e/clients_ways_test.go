@@ -3,6 +3,8 @@ package e2e
 import (
 	"errors"
 	"fmt"
+	"io"
+	"net"
 	"net/netip"
 	"os"
 	"os/exec"
@@ -149,6 +151,34 @@ func TestClientAddressIsNamedAlike(t *testing.T) {
 	_ = open.SetDeadline(time.Now().Add(exchangePatience))
 	if _, err := open.rest.Read(make([]byte, 1)); err == nil || errors.Is(err, os.ErrDeadlineExceeded) {
 		t.Errorf("the client does not notice the end of its task: %v", err)
+	}
+}
+
+// TestClientAddressInTimeWait asks two nodes in turn from one port. The task still has the last connection in TIME-WAIT,
+// so the balancer repeats its SYN many times, and the last copies leave after the handshake.
+func TestClientAddressInTimeWait(t *testing.T) {
+	tier.Full(t)
+	t.Parallel()
+	s := newClientSwarm(t, site{})
+	newNode(t, s.host("third"), "third", third4).up(s.front.joinArgs()...)
+	s.front.serve("web", "-p", "8080:80", "--label", keepLabel, "--constraint=node.hostname==back", "ovnd/whoami")
+	get := func(node string) error {
+		var c net.Conn
+		eventually.NoError(t, "the client's port is free", func() (err error) {
+			c, err = s.client.from(client4+":5555").dial("tcp", node+":8080")
+			return err
+		})
+		defer c.Close()
+		_ = c.SetDeadline(time.Now().Add(dialPatience))
+		_, _ = io.WriteString(c, "GET / HTTP/1.0\r\n\r\n") // the read fails too
+		if page, err := io.ReadAll(c); !strings.Contains(string(page), "client: "+client4+":") {
+			return fmt.Errorf("via %s: %q: %w", node, page, err)
+		}
+		return nil
+	}
+	eventually.NoError(t, "both nodes answer", func() error { return errors.Join(get(front4), get(third4)) })
+	for range 500 {
+		s.check(errors.Join(get(front4), get(third4)))
 	}
 }
 

@@ -115,6 +115,8 @@ func TestBothDirections(t *testing.T) {
 		x.want(x.in(named(datagram(balancer, task), client)), client, server)
 		x.want(x.out(datagram(server, client)), task, balancer)
 	}
+	x.in(named(encap.NewTCPSegment(balancer, task, syn, 7, 0, 0), client))
+	x.want(x.in(encap.NewTCPSegment(balancer, task, syn, 7, 0, 0)), client, task)
 	if x.in(segment(balancer, task, syn)) != nil || x.in(datagram(balancer, task)) != nil || len(x.flows[flowtrack.Out]) > 0 {
 		t.Error("a flow without a name has inherited the client of its port")
 	}

@@ -68,6 +68,7 @@ type Flow struct {
 	shown, server    netip.AddrPort // the ends that the task sees
 
 	// Of TCP; guarded by Table.mu. The arrays are by direction.
+	isn               uint32 // the sequence number of its SYN
 	finSent, finAcked [2]bool
 	afterFIN          [2]uint32 // the number that acknowledges the FIN
 	closed            bool
@@ -198,6 +199,9 @@ func (t *Table) sweepLocked() {
 // trackLocked follows a connection to its end. Two FINs are not the end: the data before them may still be resent.
 func (t *Table) trackLocked(f *Flow, p *flowtrack.Parsed, dir flowtrack.Direction) {
 	tcp, other := p.TCP(), dir.Reverse()
+	if p.IsSYN() {
+		f.isn = tcp.Seq()
+	}
 	if tcp.Flags()&encap.TCPFlagFIN != 0 {
 		f.finSent[dir], f.afterFIN[dir] = true, tcp.Seq()+uint32(p.DataLen())+1
 	}

@@ -118,6 +118,8 @@ func (t *Table) findLocked(frame []byte, p *flowtrack.Parsed, dir flowtrack.Dire
 	switch {
 	case f == nil:
 		return nil
+	case key.IsTCP() && p.IsSYN() && p.TCP().Seq() == f.isn:
+		// A repeated SYN. It has no name if the handshake has ended while it was in the load balancer's queue.
 	case dir == flowtrack.In && opens(p) && !clientopt.IsIn(p.Packet):
 		t.removeLocked(f) // the label is gone, and another client has the load balancer's port
 		return nil
