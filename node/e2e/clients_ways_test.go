@@ -232,6 +232,18 @@ func TestProxyProtocolWithoutTUN(t *testing.T) {
 	guest.refuses("expects the PROXY protocol", "nc", "--network", "net", "echo", bothFamiliesPort)
 }
 
+// TestClientAddressWithoutEffect: a task without a default route still gets its clients.
+func TestClientAddressWithoutEffect(t *testing.T) {
+	tier.Full(t)
+	t.Parallel()
+	s := newClientSwarm(t, site{})
+	s.front.wantResult(s.front.run("service", "create", "-d", "--label", keepLabel, "ovnd/whoami"), 0, "without a published port")
+	s.front.must("network", "create", "--internal", "closed")
+	s.front.wantResult(s.front.run(s.echoArgs("back", "service", "create", "-d", "--name=echo", "--network=closed", "--label", keepLabel)...), 0, "are internal")
+	s.waitSeesNode(front4)
+	s.waitWarns(s.front, "of service echo on back see")
+}
+
 // TestProxyProtocolUnderTest: the ports at the command's localhost send the header too.
 func TestProxyProtocolUnderTest(t *testing.T) {
 	tier.Full(t)
