@@ -55,6 +55,19 @@ func (p *Port) namesClients(src netip.AddrPort) bool {
 	return ep != nil && ep.NamesClients
 }
 
+// showClient is the end of deviceFor at the port that serves clients. Packets without NAT go to the device own.
+func (w *portWriter) showClient(own device, frame []byte, packets int) (device, []byte) {
+	switch shown, err := w.clients.In(frame, w.namesClients); {
+	case err != nil:
+		w.count(err, packets, 0)
+		w.tap(err, frame)
+		return own, nil
+	case shown != nil:
+		return w.defaultDevice(), shown
+	}
+	return own, frame
+}
+
 // defaultDevice returns the device that has the default route of the port's sandbox.
 func (w *portWriter) defaultDevice() device {
 	p := cmp.Or(w.clients.gateway.Load(), w.Port)

@@ -319,27 +319,22 @@ type device struct {
 // deviceFor applies NAT to a packet for the port's sandbox. It returns the device to write it to, and the bytes that take
 // the place of frame. Those are nil if the packet was consumed or dropped.
 func (w *portWriter) deviceFor(frame []byte, macs ether.Addrs, packets, size int) (to device, _ []byte) {
-	switch {
-	case !w.translate(frame, packets, size):
+	if !w.translate(frame, packets, size) {
 		return to, nil
-	case w.masquerade != nil:
-		if to = w.unmasquerade(frame); to.portWriter == nil {
-			w.count(unix.ENETDOWN, packets, size)
-			return to, nil
-		}
-		return to, frame
-	case w.servesClients():
-		shown, err := w.clients.In(frame, w.namesClients)
-		if err != nil {
-			w.count(err, packets, size)
-			w.tap(err, frame)
-			return to, nil
-		}
-		if shown != nil {
-			return w.defaultDevice(), shown
-		}
 	}
-	return device{w, macs}, frame
+	if to = (device{w, macs}); w.masquerade != nil {
+		to = w.unmasquerade(frame)
+	}
+	switch {
+	case to.portWriter == nil:
+		w.count(unix.ENETDOWN, packets, size)
+		return to, nil
+	case w.servesClients():
+		return w.showClient(to, frame, packets)
+	case w.clients != nil && w.clients.gateway.Load() == w.Port:
+		w.clients.Yield(frame)
+	}
+	return to, frame
 }
 
 // translate applies NAT to a packet for the port's sandbox, whose headers are in

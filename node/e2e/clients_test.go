@@ -125,7 +125,8 @@ func TestClientAddress(t *testing.T) {
 	tier.CI(t)
 	t.Parallel()
 	s := newClientSwarm(t, site{})
-	s.front.serve("echo", s.echoArgs("back", "--network=net", "--label=ovnd.vip=proxy", "--sysctl=net.ipv4.conf.all.rp_filter=1")...)
+	s.front.serve("echo", s.echoArgs("back", "--network=net", "--label=ovnd.vip=proxy",
+		"-p", "mode=host,published=7400,target=7200", "-p", "mode=host,published=7400,target=7200,protocol=udp", "--sysctl=net.ipv4.conf.all.rp_filter=1")...)
 	task := s.front.must("service", "ps", "-q", "echo")
 	s.waitSeesNode(front4)
 	before := s.open(s.client, "tcp", front4)
@@ -158,6 +159,10 @@ func (s *clientSwarm) testOnePortForTwoNodes() {
 	first, second := s.open(c, "tcp", front6), s.open(c, "tcp", back6)
 	s.check(errors.Join(first.echoToEnd(nil, 1000), second.echoToEnd(nil, 1000)))
 	s.waitSeen(s.client.from(client4+":5555"), "", bothFamiliesPort, front4, back4)
+
+	for _, port := range []string{bothFamiliesPort, "7400"} { // host mode takes over from the mesh
+		s.waitSeen(s.client.from("["+client6+"]:5556"), "", port, back6)
+	}
 
 	asked := []seenFlow{s.open(c, "udp", front6), s.open(c, "udp", back6)}
 	var answers errgroup.Group

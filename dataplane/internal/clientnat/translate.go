@@ -54,6 +54,22 @@ func (f *Flow) Out(frame []byte) []byte {
 	return f.table.translate(frame, &p, f.task(), f.balancer)
 }
 
+// Yield looks at a super-packet from the task's gateway. If a client now uses its port for host mode, its answers must
+// no longer go to a load balancer.
+func (t *Table) Yield(frame []byte) {
+	var p flowtrack.Parsed
+	if !t.live.Load() || !p.Parse(frame[pkt.MetaLen:]) || !opens(&p) {
+		return
+	}
+	var key flowtrack.Key
+	key.SetPacket(&p, flowtrack.In)
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if f := t.flows[flowtrack.Out][tableKey(key, flowtrack.Out)]; f != nil && (f.closed || !key.IsTCP()) {
+		t.removeLocked(f)
+	}
+}
+
 // open adds the flow of a packet that names its client, unless the table has it.
 func (t *Table) open(p *flowtrack.Parsed, mayName func(netip.AddrPort) bool) error {
 	var key flowtrack.Key

@@ -30,7 +30,7 @@ func TestWarnings(t *testing.T) {
 		{Service, "ovnd.ipv6", ""},
 		{Service, "ovnd.vip", ""},
 		{Service, "ovnd.client-address", ""},
-		{Service, "ovnd.client_adress", "mean ovnd.client-address?"},
+		{Service, "ovnd.client_address", "mean ovnd.client-address?"},
 		{Task, "ovnd.client-address", "deploy.labels"},
 		{Service, "ovnd.IPv6", "mean ovnd.ipv6?"},
 		{Service, "ovnd.ip6", "mean ovnd.ipv6?"},
