@@ -59,7 +59,8 @@ type try struct {
 	local *localConn // connection to a backend in a sandbox of this node
 	own   *ownDial
 
-	ownRefused bool // the backend has refused a handshake from the client's address
+	ownRefused bool  // the backend has refused a handshake from the client's address
+	err        error // of a handshake through the stack; gVisor clears it when it is read
 
 	backend  *backend
 	to       netip.AddrPort
@@ -324,7 +325,10 @@ func (t *try) result(now time.Time) (ended bool, err error) {
 	case t.local != nil:
 		ended, err = t.local.result()
 	case t.ep.Readiness(connectEvents) != 0:
-		ended, err = true, stacklink.ToError(t.ep.LastError())
+		if t.err == nil {
+			t.err = stacklink.ToError(t.ep.LastError())
+		}
+		ended, err = true, t.err
 	}
 	if ended || now.Before(t.deadline) {
 		return ended, err

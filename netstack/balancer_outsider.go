@@ -58,7 +58,7 @@ func (t *try) takeOtherWay() {
 	if t.own == nil {
 		t.shown = netip.AddrPortFrom(ip6.StandIn(t.shown.Addr()), t.shown.Port())
 	}
-	t.own, t.side, t.ownRefused = nil, nil, true
+	t.own, t.side, t.err, t.ownRefused = nil, nil, nil, true
 }
 
 func (s *backendSet) prefersLocal() bool {
