@@ -22,12 +22,17 @@ const (
 
 // BalanceOf returns the value of [LabelBalance] among the labels of a service.
 func BalanceOf(labels map[string]string) (Balance, error) {
-	text, isSet := labels[LabelBalance]
-	i := slices.Index([]string{"round-robin", "local", "client"}, strings.ToLower(strings.TrimSpace(text)))
+	return choiceOf[Balance](labels, LabelBalance, "round-robin", "local", "client")
+}
+
+// choiceOf returns the index of a label's value among values. The first one is the default.
+func choiceOf[T ~uint32](labels map[string]string, key string, values ...string) (T, error) {
+	text, isSet := labels[key]
+	i := slices.Index(values, strings.ToLower(strings.TrimSpace(text)))
 	if isSet && i < 0 {
-		return BalanceRoundRobin, fmt.Errorf("label %s=%q: want local, client or round-robin", LabelBalance, text)
+		return 0, fmt.Errorf("label %s=%q: want %s or %s", key, text, strings.Join(values[1:], ", "), values[0])
 	}
-	return Balance(max(i, 0)), nil
+	return T(max(i, 0)), nil
 }
 
 // SlotName returns the name that a task shares with those that replace it: web.1 for web.1.TASK-ID, and in a global

@@ -1,11 +1,5 @@
 package directory
 
-import (
-	"fmt"
-	"slices"
-	"strings"
-)
-
 // LabelClientAddress is the label of a service that selects its [ClientAddress].
 const LabelClientAddress = "ovnd.client-address"
 
@@ -22,10 +16,5 @@ const (
 
 // ClientAddressOf returns the value of [LabelClientAddress] among the labels of a service.
 func ClientAddressOf(labels map[string]string) (ClientAddress, error) {
-	text, isSet := labels[LabelClientAddress]
-	i := slices.Index([]string{"node", "keep", "proxy-protocol"}, strings.ToLower(strings.TrimSpace(text)))
-	if isSet && i < 0 {
-		return ClientAddressNode, fmt.Errorf("label %s=%q: want keep, proxy-protocol or node", LabelClientAddress, text)
-	}
-	return ClientAddress(max(i, 0)), nil
+	return choiceOf[ClientAddress](labels, LabelClientAddress, "node", "keep", "proxy-protocol")
 }
