@@ -54,7 +54,7 @@ type Table struct {
 
 	mu        sync.Mutex
 	flows     [2]map[flowtrack.Key]*Flow // by the direction of a packet, and its key before NAT
-	fragments *flowtrack.Fragments[*Flow]
+	fragments flowtrack.Fragments[*Flow]
 	closed    []*Flow // the oldest first
 	lastSweep time.Time
 }
@@ -81,7 +81,7 @@ func New(addr netip.Addr, show lan.ShowClient, file *flowfile.File) *Table {
 	t := &Table{
 		addr: addr, show: show, file: file, owner: flowfile.OwnerOf("clients of " + addr.String()),
 		udp:   udpflow.NewShared[*Flow, *Flow](udpflow.Config[*Flow]{Limit: udpflow.MaxFlows, PortOf: func(f *Flow) netip.AddrPort { return f.server }}),
-		flows: [2]map[flowtrack.Key]*Flow{{}, {}}, fragments: new(flowtrack.Fragments[*Flow]),
+		flows: [2]map[flowtrack.Key]*Flow{{}, {}},
 	}
 	for _, s := range file.Take(t.owner) {
 		f := &Flow{table: t, protocol: s.Protocol, balancer: netip.AddrPortFrom(s.Backend, s.SourcePort), shown: s.Client, server: s.Service}
