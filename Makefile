@@ -120,13 +120,13 @@ fuzz: ## every fuzz target, FUZZTIME each
 bench: ## the data path beside kernel VXLAN and wireguard-go, five minutes
 	$(GO) run ./cmd/ovnd bench path --link wire --baseline veth,kernel,wireguard
 
-performance: ## the table of docs/performance.md and README's picture, from a run on this machine; with Nebula if it is installed
+performance: ## the table of docs/reference/performance.md and README's picture, from a run on this machine; with Nebula if it is installed
 	@mkdir -p $(BIN)
 	$(GO) run ./cmd/ovnd bench path --link wire --baseline kernel,wireguard,nebula,pass-through --socket-buffer 208k --test tcp,tcp-many,rr,rr-paced --flows 8 --rounds 6 --time 2s --out $(BIN)/performance
-	$(GO) run ./bench/report/readme $(BIN)/performance/report.json docs/performance.md
+	$(GO) run ./bench/report/readme $(BIN)/performance/report.json docs/reference/performance.md
 	cp $(BIN)/performance/summary.png docs/media/benchmark.png
 
-goals: ## the further figures of docs/performance.md, to bin/goals: a quarter of an hour on an idle machine
+goals: ## the further figures of docs/reference/performance.md, to bin/goals: a quarter of an hour on an idle machine
 	@mkdir -p $(BIN)/goals
 	$(GO) build -buildvcs=auto -o $(BIN)/goals/ovnd ./cmd/ovnd
 	cd $(BIN)/goals && ./ovnd bench path --baseline veth,kernel,wireguard --test tcp,tcp-many,udp,rtt-idle,rtt-full --rounds 10 --time 1s --out path

@@ -32,7 +32,7 @@
 //	how an image is built                 internal/build/doc.go
 //	how a task starts                     node/workload/start.go
 //
-// docs/architecture.md tells each of these stories.
+// docs/contributing/architecture.md tells each of these stories.
 //
 // # Packages for other programs
 //
@@ -43,7 +43,7 @@
 //   - [github.com/ovnd/ovnd/node] runs a node in the caller's process, one at a time.
 //   - [github.com/ovnd/ovnd/encap] reads and writes VXLAN and the packets in it.
 //   - [github.com/ovnd/ovnd/crypto] and [github.com/ovnd/ovnd/crypto/aead] implement the sealed wire
-//     format of docs/protocol.md.
+//     format of docs/contributing/protocol.md.
 //   - [github.com/ovnd/ovnd/bench/report] reads the results of ovnd bench.
 //
 // # Other packages

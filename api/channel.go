@@ -18,7 +18,7 @@ import (
 	"github.com/ovnd/ovnd/internal/control/channel"
 )
 
-// channelRoutes are all that a manager may call on another node. docs/security.md lists them.
+// channelRoutes are all that a manager may call on another node. docs/reference/security.md lists them.
 func channelRoutes(streams context.Context, cfg Config, e *execs) []router.Route {
 	if cfg.Containers == nil || cfg.Nodes == nil {
 		return nil

@@ -18,9 +18,9 @@ var (
 	routeSyntax = regexp.MustCompile(`:\.[*+]`)
 )
 
-// TestRoutesPage compares the table in docs/switch-from-docker.md with the calls that are served.
+// TestRoutesPage compares the table in docs/guides/switch-from-docker.md with the calls that are served.
 func TestRoutesPage(t *testing.T) {
-	page, err := os.ReadFile("../docs/switch-from-docker.md")
+	page, err := os.ReadFile("../docs/guides/switch-from-docker.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -48,13 +48,13 @@ func TestRoutesPage(t *testing.T) {
 			call := r.Method() + " " + strings.TrimSuffix(routeSyntax.ReplaceAllString(r.Path(), ""), "/")
 			served[call] = true
 			if s := documented[call]; r.Method() != http.MethodOptions && s != "works" && s != "differs" {
-				t.Errorf("%s is served; docs/switch-from-docker.md says %q", call, s)
+				t.Errorf("%s is served; docs/guides/switch-from-docker.md says %q", call, s)
 			}
 		}
 	}
 	for call, s := range documented {
 		if served[call] == (s == "refused") {
-			t.Errorf("docs/switch-from-docker.md says that %s %s; served: %t", call, s, served[call])
+			t.Errorf("docs/guides/switch-from-docker.md says that %s %s; served: %t", call, s, served[call])
 		}
 	}
 }

@@ -1,7 +1,7 @@
 // Package crypto encrypts and authenticates the traffic of encrypted networks between nodes. It
 // does the handshakes, which prove membership of the swarm, and the sessions: separate keys for
-// each pair of nodes and direction, protection against replay, and rekeying. docs/protocol.md has
-// the wire format, docs/security.md the guarantees, testdata test vectors.
+// each pair of nodes and direction, protection against replay, and rekeying. docs/contributing/protocol.md has
+// the wire format, docs/reference/security.md the guarantees, testdata test vectors.
 //
 // # Parts
 //

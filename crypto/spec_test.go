@@ -24,7 +24,7 @@ import (
 	"golang.org/x/crypto/chacha20poly1305"
 )
 
-// The following code is written from docs/protocol.md and the specifications that
+// The following code is written from docs/contributing/protocol.md and the specifications that
 // it refers to. It uses cryptographic primitives only, and none of package crypto,
 // so it reads the published vectors like another implementation.
 

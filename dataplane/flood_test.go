@@ -213,7 +213,7 @@ func TestFlood(t *testing.T) {
 
 // holdsOff sends forged messages to a node until established traffic has arrived
 // and many messages were refused. A node without load handles 128 initiations per
-// second and a burst of the same size (docs/protocol.md section 1.5), so its engine
+// second and a burst of the same size (docs/contributing/protocol.md section 1.5), so its engine
 // must not have received more since began. Unlike rates, this can be checked on a
 // busy machine.
 func (w *sealedWorld) holdsOff(n *sealedNode, f *forger, arrived *atomic.Int64, began time.Time) {

@@ -170,7 +170,7 @@ func TestSealedForm(t *testing.T) {
 	session, conn := w.session(n2, n1), speaker(w.t, n2.host, n2.addr)
 	before := n1.sw.Stats().Total.PortOut.Packets
 	flagged := w.inner("10.0.0.2", "10.0.0.1")
-	flagged[3] |= 0x02 // docs/protocol.md section 1.1 has no such flag
+	flagged[3] |= 0x02 // docs/contributing/protocol.md section 1.1 has no such flag
 	w.send(conn, n1, w.seal(session, flagged))
 	w.dropped(n1, dataplane.DropBadSealed, 1)
 	w.send(conn, n1, w.seal(session, append(w.inner("10.0.0.2", "10.0.0.1"), 0)))

@@ -8,7 +8,7 @@ import (
 )
 
 // This file writes and reads what is sealed on encrypted networks; the protocol is
-// described in docs/protocol.md. Datagrams begin with a clear header (package
+// described in docs/contributing/protocol.md. Datagrams begin with a clear header (package
 // crypto), followed by the sealed part:
 //
 //	| VNI 3 | flags 1 | Ethernet 14 | inner IP packet | tag 16 |

@@ -7,7 +7,7 @@ import (
 	"strings"
 )
 
-//go:embed drops.md
+//go:embed reference/drops.md
 var dropsPage string
 
 // A DropReason explains why packets were dropped.

@@ -22,16 +22,27 @@ var (
 	notInURL = regexp.MustCompile(`[^\p{L}\p{N} _-]`)
 )
 
-// pages returns the files of the documentation by path, without code blocks.
-func pages(t *testing.T) map[string]string {
+// manual returns the paths of all pages below docs.
+func manual(t *testing.T) (files []string) {
 	t.Helper()
-	files, err := filepath.Glob("*.md")
+	err := filepath.WalkDir(".", func(path string, _ os.DirEntry, err error) error {
+		if filepath.Ext(path) == ".md" {
+			files = append(files, path)
+		}
+		return err
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
+	return files
+}
+
+// pages returns the files of the documentation by path, without code blocks.
+func pages(t *testing.T) map[string]string {
+	t.Helper()
 	code := regexp.MustCompile("(?s)```.*?```")
 	text := make(map[string]string)
-	for _, file := range append(files, "../README.md", "../SECURITY.md") {
+	for _, file := range append(manual(t), "../README.md", "../SECURITY.md", "../CONTRIBUTING.md", "../examples/README.md") {
 		data, err := os.ReadFile(file)
 		if err != nil {
 			t.Fatal(err)
@@ -89,20 +100,30 @@ func TestLinks(t *testing.T) {
 func TestIndexListsEachPage(t *testing.T) {
 	all := pages(t)
 	for file := range all {
-		if file != "README.md" && filepath.IsLocal(file) && !strings.Contains(all["README.md"], "]("+file+")") {
+		if filepath.Dir(file) != "." && filepath.IsLocal(file) && !strings.Contains(all["README.md"], "]("+file+")") {
 			t.Errorf("docs/README.md does not link to %s", file)
 		}
 	}
 }
 
-// Users have copies of released alerts, dashboards, stack files and scripts, which send them to these pages.
+// Users have copies of released alerts, dashboards, stack files and scripts, which name pages at the top of docs.
+// Each of these pages points to its topic. All other pages are in the directory of their part.
 func TestPagesThatReleasesName(t *testing.T) {
+	moved := map[string]struct{ to, topic string }{
+		"drops.md":           {"reference/drops.md", "remedy"},      // alerts.yaml, dashboard.json
+		"troubleshooting.md": {"reference/drops.md", "remedy"},      // the same files, in older releases
+		"team.md":            {"guides/team.md", "Caddy"},           // stacks/https.yaml
+		"install.md":         {"guides/install.md", "## Uninstall"}, // firsthour.sh
+	}
 	all := pages(t)
-	for file, topic := range map[string]string{
-		"drops.md": "remedy", "troubleshooting.md": "(drops.md)", "team.md": "Caddy", "install.md": "## Uninstall",
-	} {
-		if !strings.Contains(all[file], topic) {
-			t.Errorf("docs/%s is missing, or lacks %q", file, topic)
+	for file, m := range moved {
+		if !strings.Contains(all[file], "]("+m.to+")") || !strings.Contains(all[m.to], m.topic) {
+			t.Errorf("docs/%s does not lead to %q in %s", file, m.topic, m.to)
+		}
+	}
+	for file := range all {
+		if _, ok := moved[file]; !ok && file != "README.md" && filepath.Dir(file) == "." {
+			t.Errorf("docs/%s belongs in guides, reference or contributing", file)
 		}
 	}
 }
@@ -116,7 +137,7 @@ func TestGoVersion(t *testing.T) {
 	_, version, _ := strings.Cut(string(module), "\ngo ")
 	version, _, _ = strings.Cut(version, "\n")
 	all := pages(t)
-	for _, file := range []string{"../README.md", "install.md"} {
+	for _, file := range []string{"../README.md", "guides/install.md"} {
 		if !strings.Contains(all[file], "Go "+version) {
 			t.Errorf("%s does not ask for Go %s", file, version)
 		}
@@ -134,7 +155,7 @@ func names[T ~uint8](first T, name func(T) string) (all []string) {
 
 // TestReasons makes sure that users find every reason that `ovnd status` can show.
 func TestReasons(t *testing.T) {
-	text := pages(t)["drops.md"]
+	text := pages(t)["reference/drops.md"]
 	reasons := append(names(0, dataplane.Drop.String), names(1, crypto.Refusal.String)...)
 	reasons = append(reasons, names(0, drops.Reason.String)...)
 	if len(reasons) < 60 {
@@ -152,7 +173,7 @@ func TestReasons(t *testing.T) {
 func TestExamplesPublishNoHome(t *testing.T) {
 	server := regexp.MustCompile(`http\.server.*`)
 	found := 0
-	for _, pattern := range []string{"*.md", "../README.md", "../packaging/*/*"} {
+	for _, pattern := range []string{"*/*.md", "../README.md", "../packaging/*/*"} {
 		files, err := filepath.Glob(pattern)
 		if err != nil {
 			t.Fatal(err)

@@ -5,7 +5,7 @@ import (
 	"net/netip"
 )
 
-// Messages about paths. They are sealed with VNI 0; docs/protocol.md has their format.
+// Messages about paths. They are sealed with VNI 0; docs/contributing/protocol.md has their format.
 const (
 	kindPing   = 1 // ID 8, zeros: answer to where this came from
 	kindPong   = 2 // ID 8, address and port 18 from which the ping came; zeros: via a relay

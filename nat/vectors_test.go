@@ -10,7 +10,7 @@ import (
 	"github.com/ovnd/ovnd/encap"
 )
 
-// The messages have the format of docs/protocol.md, section 8.1.
+// The messages have the format of docs/contributing/protocol.md, section 8.1.
 func TestVectors(t *testing.T) {
 	data, err := os.ReadFile("testdata/vectors.json")
 	if err != nil {

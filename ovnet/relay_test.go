@@ -41,7 +41,7 @@ func relayStream(l net.Listener) {
 }
 
 func (r *slowRelay) relayDatagrams(near net.PacketConn, far net.Conn) {
-	const typePacket = 1 // docs/protocol.md, 9.4
+	const typePacket = 1 // docs/contributing/protocol.md, 9.4
 	b := make([]byte, 2000)
 	for first := true; ; first = false {
 		n, guest, err := near.ReadFrom(b)

@@ -141,7 +141,7 @@ func TestComposeSidecars(t *testing.T) {
 func TestComposeOfTheGuide(t *testing.T) {
 	tier.Full(t)
 	t.Parallel()
-	guide, err := os.ReadFile("../docs/sidecar.md")
+	guide, err := os.ReadFile("../docs/guides/sidecar.md")
 	_, file, found := strings.Cut(string(guide), "```yaml\n")
 	if file, _, _ = strings.Cut(file, "```"); !found {
 		t.Fatal("the guide has no file for Compose: ", err)

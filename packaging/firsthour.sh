@@ -64,7 +64,7 @@ ovnd --state-dir ~/n1 upgrade
 curl -sSf http://127.0.0.3:8080/ >/dev/null
 ovnd --state-dir ~/n2 down
 ovnd --state-dir ~/n1 down
-rm -r ~/n1 ~/n2 ~/.local/state/ovnd-nodes # as docs/install.md says
+rm -r ~/n1 ~/n2 ~/.local/state/ovnd-nodes # as docs/guides/install.md says
 rmdir ~/.local/state ~/.local'
 dpkg --purge ovnd
 if grep -l ovnd /proc/[0-9]*/comm 2>/dev/null || ! diff <(grep -v '^/tmp/before$' /tmp/before) <(files | grep -v '^/tmp/before$'); then

@@ -8,7 +8,7 @@ const (
 	LevelWarning = "warning"
 )
 
-// Codes of a [Warning]. docs/health.md describes them.
+// Codes of a [Warning]. docs/reference/health.md describes them.
 const (
 	WarnNoNetwork          = "no-network"
 	WarnNoAddress          = "no-address"

@@ -255,7 +255,7 @@ func TestRepairAfterOldPowerCut(t *testing.T) {
 		empty(caKey + " id machine.json identity.json localnetworks.json proxy.json bridge.json swarm/state.json swarm/raft/wal-v3-encrypted/0.wal.broken " +
 			"volumes/kept/labels.json volumes/kept/_data/setting")
 		up()
-		// The command of docs/versions.md.
+		// The command of docs/reference/versions.md.
 		n.must("container", "run", "--rm", "-v", "kept:/volume", "-w", "/volume", "base:1", "busybox", "find", ".", "-type", "f", "-size", "0", "-exec", "cp", "-p", "/conf/{}", "{}", ";")
 		d.wantFacts([]string{"bridge", "label"})
 		n.must("container", "rm", "old")

@@ -13,9 +13,9 @@ import (
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 )
 
-const commandsPage = "../../docs/cli.md"
+const commandsPage = "../../docs/reference/cli.md"
 
-// docs/cli.md contains the help text of every command.
+// docs/reference/cli.md contains the help text of every command.
 func TestCommandsPage(t *testing.T) {
 	want := page(newRootCommand(&cli.CLI{}))
 	if os.Getenv("OVND_UPDATE") != "" {
@@ -28,7 +28,7 @@ func TestCommandsPage(t *testing.T) {
 		t.Fatal(err)
 	}
 	if string(got) != want {
-		t.Errorf("docs/cli.md differs from the commands: OVND_UPDATE=1 go test -run TestCommandsPage ./cmd/ovnd writes it")
+		t.Errorf("docs/reference/cli.md differs from the commands: OVND_UPDATE=1 go test -run TestCommandsPage ./cmd/ovnd writes it")
 	}
 }
 

@@ -14,7 +14,7 @@ import (
 	"github.com/ovnd/ovnd/lab"
 )
 
-// TestBridgeFigures is the benchmark of "Bridges" in docs/performance.md. It measures the newest release too.
+// TestBridgeFigures is the benchmark of "Bridges" in docs/reference/performance.md. It measures the newest release too.
 func TestBridgeFigures(t *testing.T) {
 	tier.Soak(t) // it measures, on an idle machine
 	const rounds = 41

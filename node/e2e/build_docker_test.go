@@ -101,7 +101,7 @@ USER root
 	}
 }
 
-// TestBuildFigures is the benchmark of builds: it prints the figures of docs/builds.md, beside Docker's BuildKit.
+// TestBuildFigures is the benchmark of builds: it prints the figures of docs/guides/builds.md, beside Docker's BuildKit.
 func TestBuildFigures(t *testing.T) {
 	tier.Soak(t)
 	n := builderNode(t)

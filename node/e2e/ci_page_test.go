@@ -17,20 +17,20 @@ import (
 	"github.com/ovnd/ovnd/lab"
 )
 
-// A pageJob is a job of docs/ci.md, as scripts. $WORK is its workspace, and $RUN counts its runs.
+// A pageJob is a job of docs/guides/ci.md, as scripts. $WORK is its workspace, and $RUN counts its runs.
 type pageJob struct {
 	setup string   // begins each step
 	steps []string // each has its own shell
 }
 
-// TestCIPage runs each job of docs/ci.md twice. The second run finds its image in the cache.
+// TestCIPage runs each job of docs/guides/ci.md twice. The second run finds its image in the cache.
 func TestCIPage(t *testing.T) {
 	tier.Full(t)
 	t.Parallel()
 	for _, program := range []string{"curl", "make", "python3", "git"} {
 		lab.Program(t, program)
 	}
-	page, err := os.ReadFile("../../docs/ci.md")
+	page, err := os.ReadFile("../../docs/guides/ci.md")
 	if err != nil {
 		t.Fatal(err)
 	}

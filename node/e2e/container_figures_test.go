@@ -18,7 +18,7 @@ import (
 	"github.com/ovnd/ovnd/lab"
 )
 
-// TestContainerFigures is the benchmark of "Containers" in docs/performance.md. Each round measures all engines in turn:
+// TestContainerFigures is the benchmark of "Containers" in docs/reference/performance.md. Each round measures all engines in turn:
 // a node, a node of `ovnd test`, the newest release, and Docker if dockerEnv is set.
 func TestContainerFigures(t *testing.T) {
 	tier.Soak(t) // it measures, on an idle machine

@@ -37,7 +37,7 @@ func TestGuides(t *testing.T) {
 				_, twoMachines := quickstartSteps(t)
 				r.follow(twoMachines)
 			}
-			r.follow(pageSteps(t, "../../docs/"+guide.page+".md"))
+			r.follow(pageSteps(t, "../../docs/guides/"+guide.page+".md"))
 		})
 	}
 }
@@ -45,7 +45,7 @@ func TestGuides(t *testing.T) {
 // quickstartSteps returns the steps of the tour on one machine, and those that start two machines instead.
 func quickstartSteps(t *testing.T) (tour, twoMachines []pageStep) {
 	t.Helper()
-	for _, step := range pageSteps(t, "../../docs/quickstart.md") {
+	for _, step := range pageSteps(t, "../../docs/guides/quickstart.md") {
 		if step.section == "On two machines" {
 			twoMachines = append(twoMachines, step)
 		} else {

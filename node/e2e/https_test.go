@@ -101,7 +101,7 @@ var (
 // guideFiles returns the files that the team's guide writes, by name.
 func guideFiles(t *testing.T) map[string]string {
 	t.Helper()
-	guide, err := os.ReadFile("../../docs/team.md")
+	guide, err := os.ReadFile("../../docs/guides/team.md")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -151,16 +151,16 @@ func readTables(t *testing.T, pid int, abroad bool, byInode map[string]socket) {
 	}
 }
 
-// securityTable returns the first column of the table of sockets in docs/security.md.
+// securityTable returns the first column of the table of sockets in docs/reference/security.md.
 func securityTable(t *testing.T) (rows []string) {
 	t.Helper()
-	text, err := os.ReadFile("../../docs/security.md")
+	text, err := os.ReadFile("../../docs/reference/security.md")
 	if err != nil {
 		t.Fatal(err)
 	}
 	_, section, ok := strings.Cut(string(text), "\n## Sockets\n")
 	if !ok {
-		t.Fatal("docs/security.md has no section on sockets")
+		t.Fatal("docs/reference/security.md has no section on sockets")
 	}
 	section, _, _ = strings.Cut(section, "\n## ")
 	for line := range strings.Lines(section) {
@@ -176,7 +176,7 @@ func securityTable(t *testing.T) (rows []string) {
 		rows = append(rows, strings.TrimSpace(cells[1]))
 	}
 	if len(rows) < 5 {
-		t.Fatalf("docs/security.md has a table of %d sockets", len(rows))
+		t.Fatalf("docs/reference/security.md has a table of %d sockets", len(rows))
 	}
 	return rows
 }
@@ -256,7 +256,7 @@ func (s socket) couldBeSwarmKits() bool {
 	return s.listens && !s.abroad && s.local.Addr().String() == "127.0.0.1" && s.local.Port() >= 32768
 }
 
-// TestSocketTable compares the table of sockets in docs/security.md with the open
+// TestSocketTable compares the table of sockets in docs/reference/security.md with the open
 // sockets of nodes that use every feature. Each socket must have a row, and each row a
 // socket.
 func TestSocketTable(t *testing.T) {
@@ -302,7 +302,7 @@ func TestSocketTable(t *testing.T) {
 			case row == "":
 				t.Errorf("%s has a socket that no row is about: %v", n.name, s)
 			case !slices.Contains(rows, row):
-				t.Errorf("%s has a socket of the kind %q, which is not in docs/security.md: %v", n.name, row, s)
+				t.Errorf("%s has a socket of the kind %q, which is not in docs/reference/security.md: %v", n.name, row, s)
 			}
 			seen = append(seen, row)
 		}
@@ -310,7 +310,7 @@ func TestSocketTable(t *testing.T) {
 	}
 	for _, row := range rows {
 		if !slices.Contains(seen, row) {
-			t.Errorf("docs/security.md tells of sockets %q, and no node has one", row)
+			t.Errorf("docs/reference/security.md tells of sockets %q, and no node has one", row)
 		}
 	}
 }

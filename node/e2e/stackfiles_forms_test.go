@@ -2,7 +2,7 @@ package e2e
 
 import "slices"
 
-// The reasons for differences that several forms have. docs/upgrade.md has those that change a service.
+// The reasons for differences that several forms have. docs/guides/upgrade.md has those that change a service.
 const (
 	isComposeOnly = "0.5 refuses what only Compose has"
 	wasRefused    = "0.6 refuses what Docker's stacks ignore"

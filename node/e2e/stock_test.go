@@ -212,7 +212,7 @@ func TestDockerUnderTest(t *testing.T) {
 	}
 }
 
-// TestComposeFigures is the benchmark of docs/compose.md: ten services on a node that has to start, and on Docker.
+// TestComposeFigures is the benchmark of docs/guides/compose.md: ten services on a node that has to start, and on Docker.
 func TestComposeFigures(t *testing.T) {
 	tier.Soak(t)
 	n := testUser(t)

@@ -228,12 +228,12 @@ trap '' TERM HUP; exec 3<>/dev/tcp/localhost/8080; printf 'GET / HTTP/1.0\r\n\r\
 	eventually.Within(removalLimit()).NoError(n.t, "the killed run is gone", n.testLeftovers)
 }
 
-// TestTestingPage writes the files of docs/testing.md, and runs its commands. Those before the tutorial are README's.
+// TestTestingPage writes the files of docs/guides/testing.md, and runs its commands. Those before the tutorial are README's.
 func TestTestingPage(t *testing.T) {
 	tier.CI(t)
 	t.Parallel()
 	lab.Program(t, "curl")
-	page, err := os.ReadFile("../../docs/testing.md")
+	page, err := os.ReadFile("../../docs/guides/testing.md")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -87,7 +87,7 @@ func testUpgradeKeepsServiceConnections(client, other *node) {
 	client.waitFlows([]string{fmt.Sprint("container:pool web 7 ok 2 ", before+4*len("after\nagain\n"))}, "--from", "pool", "--to", "web")
 }
 
-// TestGoBack takes a swarm and its guest back to the newest release, as docs/upgrade.md describes.
+// TestGoBack takes a swarm and its guest back to the newest release, as docs/guides/upgrade.md describes.
 func TestGoBack(t *testing.T) {
 	tier.Full(t)
 	t.Parallel()

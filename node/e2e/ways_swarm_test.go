@@ -202,7 +202,7 @@ func (s *waySwarm) update() {
 	})
 }
 
-// replacePod stops the sidecar before its application, as docs/sidecar.md asks.
+// replacePod stops the sidecar before its application, as docs/guides/sidecar.md asks.
 func (s *waySwarm) replacePod() {
 	s.startPod("pod2", slowStart)
 	s.startPod("pod3", slowStart)

@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// The table of ways and promises. TestWays checks each cell, and docs/udp.md describes it.
+// The table of ways and promises. TestWays checks each cell, and docs/reference/udp.md describes it.
 
 // The columns.
 const (
@@ -41,7 +41,7 @@ var (
 
 // A verdict is the content of a cell. All verdicts but yes and na are limits.
 type verdict struct {
-	sentence string  // of docs/udp.md, which states the limit
+	sentence string  // of docs/reference/udp.md, which states the limit
 	excuses  []error // any other failure of the check still fails the test
 }
 
@@ -76,7 +76,7 @@ type wayRoute struct {
 }
 
 type wayRow struct {
-	name     string // as in docs/udp.md
+	name     string // as in docs/reference/udp.md
 	route    wayRoute
 	tcp, udp promises
 }
@@ -190,7 +190,7 @@ var wayTable = []wayRow{
 // TestWaysAreDocumented checks that the table and the manual have the same ways, that each cell has a verdict,
 // and that the manual states each limit.
 func TestWaysAreDocumented(t *testing.T) {
-	text, err := os.ReadFile("../../docs/udp.md")
+	text, err := os.ReadFile("../../docs/reference/udp.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -202,13 +202,13 @@ func TestWaysAreDocumented(t *testing.T) {
 			if v == nil {
 				t.Errorf("%s has no verdict for %q", row.name, promiseNames[i%promiseCount])
 			} else if !strings.Contains(page, v.sentence) {
-				t.Errorf("docs/udp.md lacks a limit of %s: %s", row.name, v.sentence)
+				t.Errorf("docs/reference/udp.md lacks a limit of %s: %s", row.name, v.sentence)
 			}
 		}
 	}
 	tested = tested[1:] // without the reference
 	if listed := listedWays(page); !slices.Equal(slices.Sorted(slices.Values(listed)), slices.Sorted(slices.Values(tested))) {
-		t.Errorf("docs/udp.md has the ways %q, and the table has %q", listed, tested)
+		t.Errorf("docs/reference/udp.md has the ways %q, and the table has %q", listed, tested)
 	}
 }
 

@@ -17,7 +17,7 @@ import (
 	"github.com/ovnd/ovnd/internal/testutil/tier"
 )
 
-// TestWays checks each promise of docs/udp.md on each way, for TCP and UDP. With -v it prints the table.
+// TestWays checks each promise of docs/reference/udp.md on each way, for TCP and UDP. With -v it prints the table.
 func TestWays(t *testing.T) {
 	tier.Full(t)
 	needsOrdinaryUser(t, "its sidecars must not be allowed to add devices")

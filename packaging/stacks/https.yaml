@@ -1,4 +1,4 @@
-# Two sites on port 443, with certificates that Caddy gets and renews. See docs/team.md.
+# Two sites on port 443, with certificates that Caddy gets and renews. See docs/guides/team.md.
 #
 #   ovnd stack deploy -c https.yaml edge
 services:

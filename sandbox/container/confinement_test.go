@@ -59,7 +59,7 @@ func TestSystemDirectoriesAreNoLinks(t *testing.T) {
 }
 
 func TestOnlyTheStartOfPasswdIsRead(t *testing.T) {
-	const limit, entry = 16 << 20, "late:x:7:7::/:/bin/sh\n" // as in docs/security.md
+	const limit, entry = 16 << 20, "late:x:7:7::/:/bin/sh\n" // as in docs/reference/security.md
 	base := rootOf(t, "sh")
 	comment := "#" + strings.Repeat("x", 1<<10-2) + "\n"
 	for size, want := range map[int]int{limit - len(comment): 0, limit: 125} {

@@ -1,7 +1,7 @@
 // Readme writes the results of a run into the generated section of a document:
 //
 //	ovnd bench path --baseline kernel,wireguard --json >run.json
-//	go run ./bench/report/readme run.json docs/performance.md
+//	go run ./bench/report/readme run.json docs/reference/performance.md
 package main
 
 import (

@@ -13,7 +13,7 @@ import (
 	"github.com/ovnd/ovnd/internal/netutil/gate"
 )
 
-// Limits of what strangers and guests can make a manager do. docs/security.md lists them.
+// Limits of what strangers and guests can make a manager do. docs/reference/security.md lists them.
 const (
 	// Connections that have not said hello yet: in all, from one address, and for how long.
 	maxPending       = 256

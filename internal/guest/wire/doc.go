@@ -1,5 +1,5 @@
 // Package wire is the wire between a guest and a manager, for both ends and all systems.
-// docs/protocol.md has the formats.
+// docs/contributing/protocol.md has the formats.
 //
 //	token.go     the invitation that a user passes on
 //	tls.go       who is who: the manager proves the invitation's key, the guest its own

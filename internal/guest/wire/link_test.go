@@ -315,9 +315,9 @@ func TestOldPacketsExpire(t *testing.T) {
 	}
 }
 
-// TestVectors holds docs/protocol.md against the code.
+// TestVectors holds docs/contributing/protocol.md against the code.
 func TestVectors(t *testing.T) {
-	page, err := os.ReadFile("../../../docs/protocol.md")
+	page, err := os.ReadFile("../../../docs/contributing/protocol.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -337,7 +337,7 @@ func TestVectors(t *testing.T) {
 	}
 	for _, v := range vectors {
 		if !strings.Contains(string(page), v) {
-			t.Errorf("docs/protocol.md lacks %s", v)
+			t.Errorf("docs/contributing/protocol.md lacks %s", v)
 		}
 	}
 }

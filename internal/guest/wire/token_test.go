@@ -16,7 +16,7 @@ func count(first byte, n int) []byte {
 	return b
 }
 
-// exampleToken is that of docs/protocol.md.
+// exampleToken is that of docs/contributing/protocol.md.
 func exampleToken() *Token {
 	key := ed25519.NewKeyFromSeed(count(0x20, ed25519.SeedSize))
 	return &Token{

@@ -1,4 +1,4 @@
-// Package clientopt reads and writes the IPv4 option that names the client of a published port (docs/protocol.md).
+// Package clientopt reads and writes the IPv4 option that names the client of a published port (docs/contributing/protocol.md).
 // A load balancer adds it to each SYN and each datagram for a service with ovnd.client-address=keep. A TCP option would
 // not serve UDP, and a SYN has no room for an IPv6 address and a port.
 package clientopt

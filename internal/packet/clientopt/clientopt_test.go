@@ -8,7 +8,7 @@ import (
 	"github.com/ovnd/ovnd/encap"
 )
 
-// The bytes are a wire format: see docs/protocol.md.
+// The bytes are a wire format: see docs/contributing/protocol.md.
 func TestFormat(t *testing.T) {
 	end := netip.MustParseAddrPort("10.0.0.2:80")
 	for text, want := range map[string]string{

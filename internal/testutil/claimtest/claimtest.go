@@ -25,7 +25,7 @@ type Bytes int64
 // The words and the order of the values do not matter. A value is a number, a [time.Duration], [Bytes] or a name.
 func Documented(t *testing.T, limit string, values ...any) {
 	t.Helper()
-	pages, _ := filepath.Glob(filepath.Join(moduleRoot(t), "docs", "*.md")) // the pattern is valid
+	pages, _ := filepath.Glob(filepath.Join(moduleRoot(t), "docs", "*", "*.md")) // the pattern is valid
 	marker, found := "<!-- limit: "+limit+" -->", false
 	for _, page := range pages {
 		text, err := os.ReadFile(page)
@@ -35,7 +35,7 @@ func Documented(t *testing.T, limit string, values ...any) {
 		for _, passage := range marked(string(text), marker) {
 			found = true
 			if lacks := missing(passage, values); len(lacks) > 0 {
-				t.Errorf("docs/%s lacks %v in: %s", filepath.Base(page), lacks, passage)
+				t.Errorf("the page %s lacks %v in: %s", filepath.Base(page), lacks, passage)
 			}
 		}
 	}

@@ -54,7 +54,7 @@ func TestReleases(t *testing.T) {
 	if want := fmt.Sprintf("0.%d.0", len(commits)+1); len(commits) != len(releases) || next != want {
 		t.Errorf("the Makefile has %d releases, this package %d, and the next is %s", len(commits), len(releases), next)
 	}
-	page := read("../../../docs/upgrade.md")
+	page := read("../../../docs/guides/upgrade.md")
 	for i, commit := range commits {
 		row := fmt.Sprintf("| 0.%d | %s |", i+1, commit)
 		if releases[commit] != fmt.Sprintf("0.%d.0", i+1) || !strings.Contains(page, row) {
