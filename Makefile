@@ -11,6 +11,8 @@ RACEPKGS ?= ./api/... ./cluster ./crypto/... ./dataplane/... ./discovery/... ./i
 RACEMORE ?= ./ovnet ./sandbox/...
 RACEGUESTS := TestGuestNode|TestGuestDaemon|TestOvnet$$
 RACENODES ?= OnOneMachine|Crash|RoundRobin|TasksOutlive
+# The directories that carry packets, whose tests draw and cover measure.
+CORE := dataplane encap crypto netstack discovery nat node/overlay
 # For the drawn faults that survive the tests of their own package.
 DRAWNODES ?= ./node/e2e
 # The released commits, oldest first. node/e2e reads this line.
@@ -18,7 +20,7 @@ RELEASES := 5a7e056 a5526c0 69bd0b2 3d3029a eb41d1d 2993e20d e057da1c 2223e8f5 c
 # Their exported names may change.
 TESTHELPERS := lab,bench/lab,crypto/swarmtest,node/workload/workloadtest
 
-.PHONY: build build-guest cross packages packages-guest check test stress test-modules api race race-packages race-flow race-nodes lint golangci-lint locks deadcode test-tools test-packaging mutants draw darwin-types vulncheck fuzz bench performance goals soak vm first-hour clean
+.PHONY: build build-guest cross packages packages-guest check test stress test-modules api race race-packages race-flow race-nodes lint golangci-lint locks deadcode test-tools test-packaging mutants draw cover darwin-types vulncheck fuzz bench performance goals soak vm first-hour clean
 
 build: ## the binary, static and stripped
 	CGO_ENABLED=0 $(GO) build -buildvcs=auto -trimpath -ldflags '$(LDFLAGS)' -o $(BIN)/ovnd ./cmd/ovnd
@@ -51,7 +53,7 @@ stress: $(BIN)/stress ## the tests that a change touches, many times and with pa
 api: $(BIN)/apicheck ## every exported Go name of the released versions is still there, and no new package or name is public by accident
 	$(BIN)/apicheck -exempt $(TESTHELPERS) -accept tools/apicheck/accepted.txt $(RELEASES)
 
-$(BIN)/apicheck $(BIN)/lockcheck $(BIN)/mutants $(BIN)/stress $(BIN)/testreport: tools/go.mod $(wildcard tools/*/*.go)
+$(BIN)/apicheck $(BIN)/cover $(BIN)/lockcheck $(BIN)/mutants $(BIN)/stress $(BIN)/testreport: tools/go.mod $(wildcard tools/*/*.go)
 	$(GO) -C tools build -o ../$@ ./$(@F)
 
 $(BIN)/gotestsum: tools/go.mod
@@ -95,8 +97,11 @@ mutants: $(BIN)/mutants ## a test finds each planted fault; MUTANTS=REGEXP selec
 	CGO_ENABLED=0 $(BIN)/mutants -run '$(MUTANTS)' tools/mutants/faults/*.txt
 
 draw: $(BIN)/mutants ## the share of 100 random faults that the tests find; SEED=N draws others
-	CGO_ENABLED=0 OVND_TIER=$(or $(OVND_TIER),ci) $(BIN)/mutants -draw 100 -seed $(or $(SEED),1) -run '$(MUTANTS)' -then '$(DRAWNODES)' \
-		dataplane encap crypto netstack discovery nat node/overlay
+	CGO_ENABLED=0 OVND_TIER=$(or $(OVND_TIER),ci) $(BIN)/mutants -draw 100 -seed $(or $(SEED),1) -run '$(MUTANTS)' -then '$(DRAWNODES)' $(CORE)
+
+cover: $(BIN)/cover ## the functions and blocks that no test of the full tier runs, to bin/cover.txt
+	CGO_ENABLED=0 $(BIN)/cover -in '$(CORE) .' $(MAKE) test OVND_TIER=$(or $(OVND_TIER),full) GOTEST='$(GOTEST) -count=1' >$(BIN)/cover.txt; \
+		status=$$?; sed -n '/^directory/,$$p' $(BIN)/cover.txt; exit $$status
 
 # It loads all source with its types, in a tenth of the time that compiling takes.
 darwin-types: $(BIN)/deadcode ## the program for macOS has no type errors
