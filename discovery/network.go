@@ -128,6 +128,7 @@ func checkID(id string) error {
 // that were learned under the old name count as remembered.
 func (n *network) rename(name string) {
 	n.self.name, n.ownIdentity, n.remembers = name, nil, true
+	clear(n.acks.others) // nothing deletes those of nodes that leave before gossip is back, and Drain would wait for them
 	n.noteAll()
 	for id, ep := range n.local {
 		ep.NodeID = name
