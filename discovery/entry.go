@@ -114,7 +114,7 @@ func (g *gossip) set(table, id, ep string, old, value []byte) bool {
 	case bytes.Equal(old, value):
 		return true
 	case value == nil:
-		err = g.db.DeleteEntry(table, id, ep)
+		_ = g.db.DeleteEntry(table, id, ep) // fails only if another node has deleted it already
 	default:
 		// The entry may exist although this run has not created it: other nodes may not
 		// have noticed yet that this one was restarted.
