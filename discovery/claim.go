@@ -118,10 +118,8 @@ func (n *network) signEntry(ep *directory.Endpoint, bits int, e, old entry) (ent
 	if e.location, err = t.putSigned(claim); err != nil {
 		return entry{}, err
 	}
-	// Protocol Buffers merge concatenated messages.
-	if e.location, err = (proto.MarshalOptions{}).MarshalAppend(e.location, &records.PeerRecord{NamesClients: ep.NamesClients}); err != nil {
-		return entry{}, err
-	}
+	// The flag is no part of the signed claim. Protocol Buffers merge concatenated messages, and only text can fail.
+	e.location, _ = proto.MarshalOptions{}.MarshalAppend(e.location, &records.PeerRecord{NamesClients: ep.NamesClients})
 	// Sign the release now, so that the endpoint can be withdrawn without the key.
 	claim.Released = true
 	e.released, err = t.putSigned(claim)

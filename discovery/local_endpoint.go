@@ -71,9 +71,8 @@ func newEntry(ep *directory.Endpoint, bits int) (e entry, err error) {
 		e.starting = record
 		return e, nil
 	}
-	e.naming = record
-	e.parts, err = splitRecord(record)
-	return e, err
+	e.naming, e.parts = record, splitRecord(record)
+	return e, nil
 }
 
 // remove removes a local endpoint. It reports whether the endpoint existed.

@@ -42,33 +42,24 @@ func needsSync(record []byte) bool { return len(record) > maxRecord }
 
 // splitRecord returns the parts of an endpoint record, or nil if it is short enough for
 // gossip or needs a sync.
-func splitRecord(record []byte) (parts [][]byte, err error) {
+func splitRecord(record []byte) (parts [][]byte) {
 	if len(record) <= maxGossiped || needsSync(record) {
-		return nil, nil
+		return nil
 	}
 	var compressed bytes.Buffer
-	w, err := flate.NewWriter(&compressed, flate.BestCompression)
-	if err != nil {
-		return nil, err
-	}
-	if _, err := w.Write(record); err != nil {
-		return nil, err
-	}
-	if err := w.Close(); err != nil {
-		return nil, err
-	}
+	// Nothing here can fail: the level is valid, the writes go to memory, and a part has no text.
+	w, _ := flate.NewWriter(&compressed, flate.BestCompression)
+	_, _ = w.Write(record)
+	_ = w.Close()
 	digest, rest := recordDigest(record), compressed.Bytes()
 	count := (len(rest) + maxPartData - 1) / maxPartData
 	for i := range count {
 		data := rest[:min(len(rest), maxPartData)]
 		rest = rest[len(data):]
-		part, err := proto.Marshal(&records.EndpointPart{Digest: digest, Index: uint32(i), Count: uint32(count), Data: data})
-		if err != nil {
-			return nil, err
-		}
+		part, _ := proto.Marshal(&records.EndpointPart{Digest: digest, Index: uint32(i), Count: uint32(count), Data: data})
 		parts = append(parts, part)
 	}
-	return parts, nil
+	return parts
 }
 
 func partKey(endpointID string, index int) string { return endpointID + "." + strconv.Itoa(index) }

@@ -58,9 +58,7 @@ func (d *Discovery) PublishServices(list []ServiceNames) error {
 	var own map[string][]byte
 	if list != nil {
 		own = make(map[string][]byte, len(list)+1)
-		if err := marshalService(own, "", &records.ServiceRecord{}); err != nil {
-			return err
-		}
+		_ = marshalService(own, "", &records.ServiceRecord{}) // only names can be refused
 	}
 	for _, s := range list {
 		r := &records.ServiceRecord{Name: s.Name}

@@ -89,9 +89,7 @@ func (i *insideClient) exchange(ctx context.Context, s *Server, server netip.Add
 	}
 	// The server is on this machine, so answers up to this size do not need TCP.
 	ask.msg.IsEdns0().SetUDPSize(maxUDPSize)
-	if ask.wire, err = ask.msg.Pack(); err != nil {
-		return nil, err
-	}
+	ask.wire, _ = ask.msg.Pack() // forUpstream has packed it with another size
 	received, done, err := i.expect(insideQuestion{server, ask.msg.Id})
 	if err != nil {
 		return nil, err

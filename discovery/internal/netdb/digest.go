@@ -154,9 +154,7 @@ func (db *DB) membershipDigest() (sum uint64) {
 		sum += hashOf(nil, p.Name)
 	}
 	var state networkdb.NetworkPushPull
-	if !decodeMessage(db.lib.config.Delegate.LocalState(false), networkdb.MessageTypePushPull, &state) {
-		return sum // cannot happen: NetworkDB has just encoded it
-	}
+	decodeMessage(db.lib.config.Delegate.LocalState(false), networkdb.MessageTypePushPull, &state) // NetworkDB has just encoded it
 	for _, n := range state.Networks {
 		if live[n.NodeName] && !n.Leaving {
 			sum += hashOf(nil, n.NodeName, n.NetworkID)
