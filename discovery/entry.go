@@ -127,6 +127,7 @@ func (g *gossip) set(table, id, ep string, old, value []byte) bool {
 		return false
 	}
 	// A deletion carries the old value. This node's own record replaces itself in the queue.
+	// A record above maxRecord travels by syncs, so its whole length would make drains wait for nothing.
 	if m := g.networks[id]; m != nil && table != appliedTable {
 		m.queued += min(max(len(old), len(value)), maxRecord) + recordOverhead
 	}

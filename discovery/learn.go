@@ -172,7 +172,7 @@ func (n *network) forgetUnconfirmed() (changed bool) {
 	n.remembers = false
 	for id, r := range n.remote {
 		if p := n.locationInForce(r); p != nil && p.cached && n.members[p.vtep] == "" {
-			n.noteLost(id, p)
+			n.noteLost(id, p) // its node is not there to confirm it, so the task may still run
 		}
 		stale := r
 		if r.location != nil && r.location.cached {

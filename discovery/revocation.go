@@ -215,6 +215,7 @@ func parseRevocation(key string, b []byte) (crypto.Revocation, error) {
 
 // saveRevocationsLocked writes the known revocations to disk.
 func (d *Discovery) saveRevocationsLocked() {
+	// A power cut must not let a removed node back in. An empty list has nothing to lose, and needs no fsync.
 	if err := save(d.path(revocationsFile), d.revoked.known, len(d.revoked.known) > 0); err != nil {
 		d.cfg.Log.Warn("cannot save the list of removed nodes for the next start", "error", err)
 	}

@@ -35,8 +35,9 @@ func (l *loop) saveTableTime() {
 	if now+tableTimeLead <= l.cfg.tableTime {
 		return
 	}
-	l.cfg.tableTime = now + 2*tableTimeLead
-	clockSuffices := int64(now) <= time.Now().Add(time.Minute).UnixMicro() // after a power cut and a boot
+	l.cfg.tableTime = now + 2*tableTimeLead // twice, so that the next write is a whole lead away
+	// A boot after a power cut starts from the wall clock. Only a time far ahead of that needs a durable file.
+	clockSuffices := int64(now) <= time.Now().Add(time.Minute).UnixMicro()
 	if err := save(l.path(tableTimeFile), l.cfg.tableTime, !clockSuffices); err != nil {
 		l.cfg.Log.Debug("the next run ranks its entries by the clock alone", "error", err)
 	}
