@@ -1,10 +1,21 @@
 package relay
 
 import (
+	"bytes"
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"io"
 	"net"
 	"net/netip"
+	"os"
+	"runtime/debug"
 	"slices"
+	"strings"
+	"sync"
 	"testing"
+	"time"
 
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
@@ -167,4 +178,107 @@ func FuzzHello(f *testing.F) {
 			t.Errorf("%x is written as %x", b, again)
 		}
 	})
+}
+
+func TestDialBack(t *testing.T) {
+	s := newSwarm(t)
+	server := s.add("server", server2)
+	cred, _ := s.ca.Worker("alice")
+	var tcp *net.TCPListener
+	var udp [2]*net.UDPConn
+	eventually.NoError(t, "a port for TCP and UDP, and one for UDP", func() (err error) {
+		if tcp, err = net.ListenTCP("tcp", &net.TCPAddr{IP: server1.AsSlice()}); err != nil {
+			return err
+		}
+		t.Cleanup(closer(tcp))
+		for i, port := range []uint16{addrPort(tcp.Addr()).Port(), 0} {
+			if udp[i], err = net.ListenUDP("udp", &net.UDPAddr{IP: server1.AsSlice(), Port: int(port)}); err != nil {
+				return err
+			}
+			t.Cleanup(closer(udp[i]))
+		}
+		return nil
+	})
+	d := &DialBack{Addr: server1, GossipPort: addrPort(tcp.Addr()).Port(), DataPort: addrPort(udp[1].LocalAddr()).Port(), Nonce: [NonceLen]byte{1, 2}}
+	eventually.Within(testTimeout).True(t, "the nonce comes by TCP", func() bool { // the relay gives up after a second
+		Ask(t.Context(), []string{server.port.String()}, cred, d)
+		tcp.SetDeadline(time.Now().Add(time.Second))
+		c, err := tcp.Accept()
+		if err != nil {
+			return false
+		}
+		defer c.Close()
+		c.SetDeadline(time.Now().Add(testTimeout))
+		b, err := io.ReadAll(c)
+		return err == nil && bytes.Equal(b, d.Nonce[:]) && addrPort(c.RemoteAddr()).Addr() == server2
+	})
+	for i, port := range udp {
+		var nonce [NonceLen]byte
+		port.SetDeadline(time.Now().Add(testTimeout))
+		if _, from, err := port.ReadFromUDPAddrPort(nonce[:]); nonce != d.Nonce || from.Addr() != server2 {
+			t.Errorf("UDP port %d: %x from %v, %v", i, nonce, from, err)
+		}
+	}
+}
+
+func closer(c io.Closer) func() { return func() { c.Close() } }
+
+// A server of the swarm that is no relay gives an error, and its connection is closed.
+func TestAskOtherServers(t *testing.T) {
+	defer debug.SetGCPercent(debug.SetGCPercent(-1)) // a finalizer would close the connection
+	s := newSwarm(t)
+	cred, _ := s.ca.Manager("manager")
+	for _, c := range []struct {
+		protocols []string
+		answer    []byte // nil: the caller gives up
+		want      string
+	}{
+		{[]string{"h2"}, nil, ErrUnsupported.Error()},
+		{nil, nil, ErrUnsupported.Error()},
+		{[]string{Protocol}, appendFrame(nil, welcome, server1, nil), "malformed"},
+		{[]string{Protocol}, nil, context.Canceled.Error()},
+		{[]string{Protocol}, appendFrame(nil, welcome, server1, make([]byte, welcomeLen)), "<nil>"}, // the first version
+	} {
+		cfg := cred.TLS(s.isRemoved)
+		cfg.NextProtos = c.protocols
+		ln, err := tls.Listen("tcp", "127.0.0.1:0", cfg)
+		if err != nil {
+			t.Fatal(err)
+		}
+		ctx, cancel := context.WithCancel(t.Context())
+		var server sync.WaitGroup
+		server.Go(func() {
+			defer ln.Close()
+			conn, _ := ln.Accept()
+			defer conn.Close()
+			conn.SetDeadline(time.Now().Add(testTimeout))
+			if _, err := conn.Read(make([]byte, 1)); err == nil && c.answer == nil {
+				cancel()
+			}
+			conn.Write(c.answer)
+			if _, err := io.ReadAll(conn); errors.Is(err, os.ErrDeadlineExceeded) {
+				t.Errorf("%s: the connection stays open", c.want)
+			}
+		})
+		if _, err := Ask(ctx, []string{ln.Addr().String()}, cred, nil); !strings.Contains(fmt.Sprint(err), c.want) {
+			t.Errorf("error %v, want %s", err, c.want)
+		}
+		server.Wait()
+		cancel()
+	}
+}
+
+func TestWays(t *testing.T) {
+	if got := fmt.Sprint(Ways("manager:2377"), Ways("")); got != "[manager:2377 manager:7946] []" {
+		t.Error(got)
+	}
+}
+
+func TestUnknownFrameOfARelayIsCounted(t *testing.T) {
+	s := newSwarm(t)
+	server := s.add("server", server1)
+	bob := s.add("bob", netip.Addr{}, server.port)
+	bob.connected(t, 1)
+	server.clients.find(bobAddr).sendControl(onward, aliceAddr, nil, nil) // only managers may
+	eventually.Within(testTimeout).True(t, "the frame is dropped", func() bool { return bob.Stats().Dropped.Invalid == 1 })
 }

@@ -42,6 +42,7 @@ type node struct {
 	id       string
 	port     netip.AddrPort
 	received chan packet
+	changes  atomic.Int32 // calls of Config.Changed
 	stop     func()
 }
 
@@ -84,10 +85,11 @@ func (s *swarm) start(issue func(string) (crypto.Credentials, error), id string,
 	if err != nil {
 		s.Fatal(err)
 	}
-	n := &node{id: id, received: make(chan packet, 1<<16)}
+	n := &node{id: id, received: make(chan packet, 1<<12)}
 	cfg := Config{
 		Addr: addr, Credentials: func() (crypto.Credentials, error) { return cred, nil }, Removed: s.isRemoved, Serve: addr.IsValid(),
 		Receive: func(from netip.Addr, kind Kind, b []byte) { n.received <- packet{from, kind, bytes.Clone(b)} },
+		Changed: func() { n.changes.Add(1) },
 		Log:     slog.New(slog.NewTextHandler(s.Output(), &slog.HandlerOptions{Level: slog.LevelDebug})).With("node", id),
 	}
 	if !addr.IsValid() {
@@ -123,6 +125,9 @@ func (s *swarm) start(issue func(string) (crypto.Credentials, error), id string,
 			c.Close()
 		}
 		tasks.Wait()
+		if c := &n.clients; c.count+len(c.nodes)+len(c.addrs)+len(c.meshed)+len(n.links)+len(n.order)+len(n.waiting) > 0 {
+			s.Errorf("%s has stopped with the clients %+v, the links %v and %v, and %d packets", id, c, n.links, n.order, len(n.waiting))
+		}
 	})
 	s.Cleanup(n.stop)
 	return n
@@ -548,3 +553,21 @@ func TestStopEndsSilentClient(t *testing.T) {
 type withoutDeadline struct{ net.Conn }
 
 func (withoutDeadline) SetDeadline(time.Time) error { return nil }
+
+func TestRunsOnce(t *testing.T) {
+	r := New(Config{Addr: server1})
+	r.Send(bobAddr, Sealed, nil)
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	if first, second := r.Run(ctx), r.Run(ctx); first != nil || second == nil {
+		t.Errorf("the first run returns %v, the second %v", first, second)
+	}
+	near, far := net.Pipe()
+	if r.Accept(near); far.SetDeadline(time.Time{}) == nil {
+		t.Error("a connection stays open after the end")
+	}
+	// The first packet has no route either if a round has come before the end.
+	if r.Send(bobAddr, Sealed, nil) || r.Stats().Dropped.Closed+r.Stats().Dropped.NoRoute != 2 || len(r.waiting) > 0 {
+		t.Errorf("%+v; want both packets dropped", r.Stats())
+	}
+}
