@@ -1,6 +1,7 @@
 package portmap
 
 import (
+	"net"
 	"net/netip"
 	"testing"
 	"testing/synctest"
@@ -22,4 +23,18 @@ func TestAnnouncementsInARow(t *testing.T) {
 			}
 		}
 	})
+}
+
+func TestAnnouncementIsHeard(t *testing.T) {
+	r := newRouter(t, 90, "PCP")
+	events, _ := start(t, r, func(k *keeper) { k.check = time.Hour })
+	expect(t, events, "+198.51.100.7:4789 PCP")
+	r.restart("198.51.100.8")
+	conn, err := net.DialUDP("udp4", &net.UDPAddr{IP: r.addr.AsSlice()}, net.UDPAddrFromAddrPort(announcements))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer conn.Close()
+	conn.Write([]byte{0})
+	expect(t, events, "+198.51.100.8:4789 PCP")
 }

@@ -1,15 +1,22 @@
 package portmap
 
 import (
+	"errors"
 	"fmt"
 	"net"
 	"net/http"
 	"net/netip"
+	"net/url"
 	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
+
+	"github.com/ovnd/ovnd/lab"
 )
 
 // TestUPnPStaysAtGateway checks that a router cannot make this machine send requests to others,
@@ -98,4 +105,96 @@ eth0	0002A8C0	00000000	0001	0	0	100	00FFFFFF	0	0	0
 	if got := parseRoutes(strings.NewReader(table)); !slices.Equal(got, want) {
 		t.Errorf("%+v, want %+v", got, want)
 	}
+}
+
+func TestGatewayOfAnInterface(t *testing.T) {
+	gateway := netip.MustParseAddr
+	routes := []defaultRoute{{"lo", gateway("10.0.0.3"), 3}, {"gone", gateway("10.0.0.1"), 1}, {"lo", gateway("10.0.0.2"), 2}}
+	for local, want := range map[string]netip.Addr{"0.0.0.0": gateway("10.0.0.1"), "127.0.0.1": gateway("10.0.0.2"), "10.0.0.9": {}} {
+		if got, err := gatewayFor(netip.MustParseAddr(local), routes); got != want || (err == nil) != want.IsValid() {
+			t.Errorf("%s: gateway %v, want %v; %v", local, got, want, err)
+		}
+	}
+}
+
+// A router is asked only behind NAT. The test changes the routes of the lab's first namespace, and sends nothing.
+func TestFindPath(t *testing.T) {
+	lo, _ := netlink.LinkByName("lo")
+	cfg := Config{Internal: netip.MustParseAddrPort("0.0.0.0:4789")}
+	for subnet, nat := range map[string]bool{"192.168.1": true, "100.64.0": true, "198.51.100": false} {
+		addr, _ := netlink.ParseAddr(subnet + ".2/24")
+		route := &netlink.Route{Gw: net.ParseIP(subnet + ".1")}
+		if err := errors.Join(netlink.AddrAdd(lo, addr), netlink.RouteAdd(route)); err != nil {
+			t.Fatal(err)
+		}
+		if p, err := findPath(cfg); !nat {
+			wantError(t, err, "no NAT")
+		} else if p.gateway.String() != subnet+".1" || p.internal().String() != subnet+".2:4789" {
+			t.Errorf("%s: %v, %v", subnet, p, err)
+		}
+		netlink.RouteDel(route)
+		netlink.AddrDel(lo, addr)
+	}
+	cfg.Gateway = netip.MustParseAddr("192.168.1.1")
+	_, err := findPath(cfg)
+	wantError(t, err, "unreachable")
+}
+
+func TestMalformedUPnP(t *testing.T) {
+	_, err := parseSearchAnswer([]byte("HTTP/1.1 404 Not Found\r\nLOCATION: http://127.0.0.1/\r\n\r\n"))
+	wantError(t, err, "404")
+	_, err = parseDescription(strings.NewReader("<root><URLBase>:</URLBase></root>"), nil)
+	wantError(t, err, "scheme")
+	_, err = gatewayTransport{}.RoundTrip(&http.Request{URL: &url.URL{Scheme: "http", Host: here.String()}})
+	wantError(t, err, "another host")
+}
+
+// Each kind of service is asked in its own name. A router that is offline, or has no free port, maps nothing.
+func TestUPnPServices(t *testing.T) {
+	t.Parallel()
+	for i, c := range []struct {
+		kind   string
+		change func(*fakeRouter)
+		want   string
+	}{
+		{"WANIPConnection:2", func(r *fakeRouter) { r.leaseFault = errConflict }, "718"},
+		{"WANPPPConnection:1", func(r *fakeRouter) { r.external = netip.Addr{} }, "no external address"},
+		{"", func(r *fakeRouter) { r.page = func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) } }, "EOF"},
+	} {
+		r := newRouter(t, byte(80+i), "UPnP")
+		r.mu.Lock()
+		r.page = func(w http.ResponseWriter, q *http.Request) {
+			if strings.Contains(q.Header.Get("SOAPAction"), c.kind) {
+				r.igd(w, q)
+			} else {
+				fmt.Fprintf(w, strings.Replace(igdDescription, "WANIPConnection:1", c.kind, 1), "/control")
+			}
+		}
+		c.change(r)
+		r.mu.Unlock()
+		_, _, err := mapFirst(t.Context(), []mapper{&upnp{path: path{r.addr, here.Addr(), here.Port()}}}, 0, 5000)
+		wantError(t, err, c.want)
+	}
+}
+
+func TestSearchStaysOnLink(t *testing.T) {
+	conn, err := net.ListenUDP("udp4", &net.UDPAddr{IP: here.Addr().AsSlice()})
+	if err != nil {
+		t.Fatal(err)
+	}
+	wantError(t, keepOnLink(conn, netip.MustParseAddr("192.0.2.1")), "cannot assign")
+	conn.Close()
+	wantError(t, sendSearch(conn, here.Addr()), "closed")
+}
+
+func TestRoutesWithoutDescriptors(t *testing.T) {
+	lab.FailCall(t, unix.SYS_OPENAT, 0, unix.EMFILE)
+	_, err := findPath(Config{Internal: here})
+	wantError(t, err, "too many open files")
+}
+
+func TestSearchEndsAtAnErrorOfItsSocket(t *testing.T) {
+	lab.FailCall(t, unix.SYS_SENDTO, 0, unix.EPERM) // as a firewall does
+	_, err := searchGateway(t.Context(), path{gateway: here.Addr(), local: here.Addr()})
+	wantError(t, err, "not permitted")
 }

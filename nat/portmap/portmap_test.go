@@ -3,8 +3,12 @@ package portmap
 import (
 	"context"
 	"fmt"
+	"net"
 	"net/netip"
 	"os"
+	"path/filepath"
+	"runtime/debug"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -12,6 +16,7 @@ import (
 
 	"github.com/vishvananda/netlink"
 
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/lab"
 )
 
@@ -34,7 +39,26 @@ func (m loopback) Run() int {
 	if err != nil {
 		panic(err)
 	}
-	return m.M.Run()
+	// Finalizers would close forgotten sockets, so only fuzzing should reach a collection.
+	debug.SetGCPercent(-1)
+	debug.SetMemoryLimit(256 << 20)
+	before := openSockets()
+	code := m.M.Run()
+	if code == 0 && !eventually.Within(time.Minute).Holds(func() bool { return openSockets() <= before }) {
+		fmt.Println("the tests leave", openSockets()-before, "sockets open")
+		return 1
+	}
+	return code
+}
+
+func openSockets() (n int) {
+	fds, _ := filepath.Glob("/proc/self/fd/*")
+	for _, fd := range fds {
+		if to, _ := os.Readlink(fd); strings.HasPrefix(to, "socket:") {
+			n++
+		}
+	}
+	return n
 }
 
 var here = netip.MustParseAddrPort("127.0.0.1:4789")
@@ -180,5 +204,106 @@ func TestBadConfig(t *testing.T) {
 	}
 	if err := Run(t.Context(), Config{}); err == nil {
 		t.Error("no error for an empty Config")
+	}
+}
+
+func TestProbeAndRun(t *testing.T) {
+	t.Parallel()
+	r := newRouter(t, 41, "NAT-PMP UPnP")
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	var events []bool
+	cfg := Config{Internal: here, Gateway: r.addr, Changed: func(_ Mapping, ok bool) { events = append(events, ok); cancel() }}
+	if gateway, by, err := Probe(ctx, cfg); gateway != r.addr || fmt.Sprint(by) != "[NAT-PMP UPnP]" || r.mapped() != "" {
+		t.Errorf("%v speaks %v and maps %q; %v", gateway, by, r.mapped(), err)
+	}
+	if err := Run(ctx, cfg); err != nil || !slices.Equal(events, []bool{true, false}) {
+		t.Errorf("the events are %v; %v", events, err)
+	}
+	if _, _, err := Probe(ctx, Config{}); err == nil || Release(ctx, Config{}) == nil {
+		t.Error("no error for an empty Config")
+	}
+	if _, _, err := Probe(ctx, Config{Internal: here}); fmt.Sprint(err) != "no default gateway" {
+		t.Errorf("without routes: %v", err)
+	}
+}
+
+func wantError(t *testing.T, err error, text string) {
+	t.Helper()
+	if !strings.Contains(fmt.Sprint(err), text) {
+		t.Errorf("error %v, want one with %q", err, text)
+	}
+}
+
+// A check passes until the router changes, and each request fails if the router cannot be asked.
+func TestChecks(t *testing.T) {
+	t.Parallel()
+	for i, by := range []string{"PCP", "NAT-PMP", "UPnP"} {
+		r := newRouter(t, byte(42+i), by)
+		k := newKeeper(Config{})
+		m := k.mappers(path{r.addr, here.Addr(), here.Port()})[i]
+		_, l, err := mapFirst(t.Context(), []mapper{m}, 0, 5000)
+		if err != nil || l != (lease{netip.MustParseAddrPort("198.51.100.7:5000"), wantedLease}) {
+			t.Fatalf("%s: %+v, %v", by, l, err)
+		}
+		if err := m.check(t.Context(), l.external); err != nil {
+			t.Errorf("%s: %v", by, err)
+		}
+		if by != "PCP" {
+			wantError(t, m.check(t.Context(), netip.MustParseAddrPort("198.51.100.8:5000")), errOtherAddress.Error())
+		}
+		r.restart("198.51.100.7")
+		r.mu.Lock()
+		r.ports[5000] = "UPnP 127.0.0.2:1"
+		r.mu.Unlock()
+		wantError(t, m.check(t.Context(), l.external), []string{"restarted", "restarted", "leads to 127.0.0.2:1"}[i])
+
+		ended, cancel := context.WithCancel(t.Context())
+		cancel()
+		_, err = m.mapPort(ended, 5000)
+		wantError(t, err, "canceled")
+		wantError(t, m.check(ended, l.external), "canceled")
+		lost := path{r.addr, netip.MustParseAddr("192.0.2.1"), here.Port()} // the machine no longer has this address
+		wantError(t, k.mappers(lost)[i].probe(t.Context()), "bind")
+	}
+}
+
+// Answers to other requests are skipped, and refusals are put into words.
+func TestControlAnswers(t *testing.T) {
+	t.Parallel()
+	pcpAnswer := func(op, result byte, size int) []byte {
+		b := new(pcp).mapRequest(0, 0)
+		b[1], b[3] = op|pcpAnswerFlag, result
+		return b[:size]
+	}
+	for i, c := range []struct {
+		mapper  int
+		answers [][]byte
+		want    string
+	}{
+		{0, [][]byte{{2}, pcpAnswer(pcpAnnounce, 2, pcpHeader), pcpAnswer(pcpMap, 8, pcpMapMessage)}, "refused: no resources"},
+		{0, [][]byte{pcpAnswer(pcpMap, 99, pcpMapMessage)}, "refused: result code 99"},
+		{1, [][]byte{{0}, {0, 0x81, 0, 0, 0, 0, 0, 0}, {0, 0x80, 0, 2, 0, 0, 0, 0}, {0, 0x81, 0, 4, 0, 0, 0, 0}}, "refused: no resources"},
+		{1, [][]byte{{0, 0x81, 0, 99, 0, 0, 0, 0}}, "refused: result code 99"},
+		{1, [][]byte{pcpAnswer(pcpMap, 1, pcpHeader)}, "does not speak NAT-PMP"},
+		{0, nil, "connection refused"},
+	} {
+		p := path{gateway: netip.AddrFrom4([4]byte{127, 53, 0, byte(70 + i)}), local: here.Addr()}
+		conn, err := net.ListenPacket("udp4", netip.AddrPortFrom(p.gateway, controlPort).String())
+		if err != nil {
+			t.Fatal(err)
+		}
+		go func() {
+			_, from, _ := conn.ReadFrom(make([]byte, maxAnswer))
+			for _, b := range c.answers {
+				conn.WriteTo(b, from)
+			}
+		}()
+		if c.answers == nil {
+			conn.Close()
+		}
+		_, err = []mapper{&pcp{path: p}, &natPMP{path: p}}[c.mapper].mapPort(t.Context(), 0)
+		wantError(t, err, c.want)
+		conn.Close()
 	}
 }

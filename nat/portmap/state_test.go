@@ -1,7 +1,9 @@
 package portmap
 
 import (
+	"context"
 	"fmt"
+	"log/slog"
 	"net/http"
 	"net/netip"
 	"path/filepath"
@@ -108,4 +110,52 @@ func TestNetworkChanged(t *testing.T) {
 	r.restart("198.51.100.8")
 	changed <- struct{}{}
 	expect(t, events, "+198.51.100.8:4789 PCP")
+}
+
+func TestStateFile(t *testing.T) {
+	var log strings.Builder
+	cfg := Config{StateFile: filepath.Join(t.TempDir(), "portmap.json"), Log: slog.New(slog.NewTextHandler(&log, nil))}
+	k, p := newKeeper(cfg), path{here.Addr(), here.Addr(), here.Port()}
+	for port := range uint16(2 * maxRecords) {
+		for _, by := range []string{"PCP", "NAT-PMP"} { // the second replaces the first
+			k.addRecord(p.record(Mapping{netip.AddrPortFrom(here.Addr(), port), by}))
+		}
+	}
+	next := newKeeper(cfg)
+	if next.records[0].External.Port() != maxRecords || next.preferredPort(p) != 2*maxRecords-1 || log.Len() > 0 {
+		t.Errorf("the next run has %v; log: %s", next.records, &log)
+	}
+	p.local = p.local.Next() // which cannot name these mappings
+	if next.removeLeftovers(t.Context(), p); len(newKeeper(cfg).records) > 0 {
+		t.Error("useless records stay")
+	}
+
+	cfg.StateFile = filepath.Join(cfg.StateFile, "below a file")
+	broken := newKeeper(cfg)
+	broken.save()
+	if text := log.String(); !strings.Contains(text, "cannot load") || !strings.Contains(text, "cannot save") || broken.nonceSaved || broken.nonce == k.nonce {
+		t.Errorf("nonce %x, saved: %t; log: %s", broken.nonce, broken.nonceSaved, text)
+	}
+}
+
+// A UPnP mapping may last for ever, so its record stays until the same router is known not to have it.
+func TestUPnPRecordOutlastsDoubt(t *testing.T) {
+	t.Parallel()
+	r := newRouter(t, 106, "UPnP")
+	r.mu.Lock()
+	r.leaseFault = 501 // the answer leaves open whether the port is mapped
+	r.mu.Unlock()
+	k, p := newKeeper(Config{}), path{r.addr, here.Addr(), here.Port()}
+	mapFirst(t.Context(), k.mappers(p)[2:], 0, 5000)
+	ended, cancel := context.WithCancel(t.Context())
+	cancel()
+	k.removeLeftovers(ended, p)
+	r.restart("198.51.100.8")
+	if k.removeLeftovers(t.Context(), p); len(k.records) != 1 {
+		t.Errorf("after silence and at another router the records are %v", k.records)
+	}
+	r.restart("198.51.100.7")
+	if k.removeLeftovers(t.Context(), p); len(k.records) != 0 {
+		t.Errorf("at the same router the records are %v", k.records)
+	}
 }
