@@ -2,7 +2,9 @@ package nat
 
 import (
 	"net/netip"
+	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/ovnd/ovnd/nat/relay"
@@ -264,4 +266,184 @@ func FuzzMessage(f *testing.F) {
 			w.quiet(time.Minute)
 		})
 	})
+}
+
+func TestPathWaitsForSession(t *testing.T) {
+	simulate(t, func(w *world, _ *simNode) {
+		alice, bob := w.homes()
+		w.do(func() { alice.noSession = true })
+		alice.sends(kindCall, 0, 0, func() {
+			alice.packet(bob)
+			time.Sleep(5 * time.Second)
+		})
+		if n := alice.told(bob).wanted; n < 10 || n > 30 {
+			w.t.Errorf("a session was asked for %d times", n)
+		}
+		w.do(func() { alice.noSession = false })
+		time.Sleep(time.Second)
+		alice.expect(bob, Direct)
+	})
+}
+
+func TestPathNamesItsRelay(t *testing.T) {
+	simulate(t, func(w *world, server *simNode) {
+		alice, bob := w.homes()
+		w.do(func() { bob.noUDP = true })
+		w.talk(alice, bob, time.Second)
+		if path := alice.expect(bob, TCPRelay); path.Relay != server.self || path.RTT != 2*oneWay || path.State.String() != "via TCP relay" {
+			w.t.Errorf("the path is %+v", path)
+		}
+		w.do(func() { alice.noRelay = true })
+		alice.expect(bob, None)
+		time.Sleep(time.Minute)
+		alice.expect(bob, Idle)
+	})
+}
+
+// A resting path keeps its last address as the fallback, until the peer names others.
+func TestFallback(t *testing.T) {
+	simulate(t, func(w *world, server *simNode) {
+		alice, bob := w.homes()
+		w.talk(alice, bob, time.Second)
+		direct := alice.told(bob).direct
+		time.Sleep(time.Minute)
+		if got := alice.told(bob).fallback; got != direct {
+			w.t.Errorf("the fallback is %v, want %v", got, direct)
+		}
+		w.do(func() { server.offline = true })
+		w.talk(alice, bob, 2*time.Second)
+		alice.expect(bob, Direct)
+
+		time.Sleep(time.Minute)
+		alice.Message(bob.self, netip.AddrPort{}, putCandidates(kindCandidates, nil))
+		synctest.Wait()
+		if got := alice.told(bob).fallback; got.IsValid() {
+			w.t.Errorf("the fallback is still %v", got)
+		}
+
+		w.do(func() { server.offline = false })
+		bob.packet(alice) // alice only assists
+		time.Sleep(time.Second)
+		if told := alice.told(bob); told.fallback != direct || told.direct.IsValid() {
+			w.t.Errorf("after the peer's search the switch has %+v", told)
+		}
+	})
+}
+
+func TestSearchBacksOff(t *testing.T) {
+	simulate(t, func(w *world, _ *simNode) {
+		alice, bob := w.homes()
+		talk := func() { w.talk(alice, bob, time.Minute) }
+		changed := func() { alice.NetworkChanged(); talk() }
+		alice.sends(kindCall, 1, 3, talk) // also to the server
+		alice.sends(kindCall, 2, 2, changed)
+		w.do(func() { bob.offline, alice.noRelay = true, true })
+		// At 0, 1, 2, 3, 4, 6, 10, 18 and 34 s, and now and then to the server for a fresh reflexive address.
+		alice.sends(kindCall, 9, 12, talk)
+		alice.sends(kindCall, 9, 12, changed)
+		time.Sleep(15 * time.Second)
+		alice.sends(kindCall, 9, 12, talk)
+	})
+}
+
+func TestRateOfPings(t *testing.T) {
+	simulate(t, func(w *world, a *simNode) {
+		alice, bob := w.homes()
+		w.talk(alice, bob, 5*time.Second)
+		alice.sends(kindPing, 75, 85, func() { w.talk(alice, bob, 20*time.Second) })
+
+		b := w.add("198.51.100.2", "")
+		expect := func(native, vxlan int) { // in 20 s, with the probes of the MTU
+			w.t.Helper()
+			talk := func() { w.talk(a, b, 20*time.Second) }
+			talk()
+			a.sends(kindNativePing, native*4/5, native*6/5, talk)
+			a.sends(kindVXLANPing, vxlan*4/5, vxlan*6/5, talk)
+		}
+		expect(36, 20)
+		w.do(func() { b.noVXLAN = true })
+		expect(36, 20)
+		w.do(func() { b.offline = true })
+		expect(20, 20)
+		w.do(func() { b.offline, b.noUDP = false, true })
+		expect(10, 0)
+	})
+}
+
+// Pings that were unanswered before a rest are no evidence after it.
+func TestRestEndsSuspicion(t *testing.T) {
+	simulate(t, func(w *world, a *simNode) {
+		b := w.add("198.51.100.2", "")
+		w.talk(a, b, time.Second)
+		w.do(func() { b.offline = true })
+		time.Sleep(time.Minute)
+		w.do(func() { b.offline = false })
+		a.sends(kindCall, 0, 0, func() { w.talk(a, b, time.Second) })
+		wantSealed(a, b, false)
+	})
+}
+
+func TestRechecksBackOff(t *testing.T) {
+	simulate(t, func(w *world, server *simNode) {
+		w.do(func() { server.noUDP = true })
+		alice := w.add("198.51.100.11", home)
+		alice.sends(kindCall, 50, 100, func() { time.Sleep(time.Hour) })
+		alice.NetworkChanged()
+		time.Sleep(2 * checkTime)
+		w.do(func() { server.noUDP = false })
+		time.Sleep(15 * time.Second)
+		alice.expect(server, Direct)
+	})
+}
+
+// NAT between two real addresses passes pings, but the peer would drop VXLAN from its address.
+func TestTranslatedSourceTakesDetour(t *testing.T) {
+	simulate(t, func(w *world, server *simNode) {
+		a := w.add("198.51.100.2", "")
+		w.do(func() { server.offline = true }) // the test answers in its place
+		a.packet(server)
+		synctest.Wait()
+		a.Message(server.self, server.local, putPong(a.told(server).pingID, netip.MustParseAddrPort("192.0.2.1:4000")))
+		synctest.Wait()
+		if !a.told(server).detour {
+			w.t.Error("no detour")
+		}
+		w.do(func() { server.offline = false })
+		w.talk(a, server, 5*time.Second)
+		if told := a.told(server); told.detour || told.direct.IsValid() || told.fallback.IsValid() {
+			w.t.Errorf("without NAT the switch has %+v", told)
+		}
+	})
+}
+
+func TestMTUFollowsInterfaceAndNetworks(t *testing.T) {
+	simulate(t, func(w *world, a *simNode) {
+		b := w.add("198.51.100.2", "")
+		for _, step := range []struct {
+			linkMTU, slack, want int
+			tell                 func()
+		}{
+			{1300, 0, 1300, a.NetworkChanged},
+			{1200, 0, 1200, a.NetworkChanged},
+			{1300, 0, 1300, a.NetworkChanged},
+			{0, 100, 1372, a.PathsChanged},
+			{0, 0, 1472, a.PathsChanged},
+			{1250, 0, 1250, a.NetworkChanged},
+			{0, 0, 1472, a.NetworkChanged},
+		} {
+			w.do(func() { a.linkMTU, a.slack = step.linkMTU, step.slack })
+			step.tell()
+			w.talk(a, b, 2*confirmInterval)
+			if got := a.expect(b, Direct).datagram; got != step.want {
+				w.t.Errorf("%+v: datagrams have %d bytes", step, got)
+			}
+		}
+	})
+}
+
+func TestProbesStayBelowANewLimit(t *testing.T) {
+	m := pmtu{low: 1300, high: 1400}
+	if got := m.begin(1200, time.Now()); !slices.Equal(got, []int{1200}) {
+		t.Errorf("probes of %v", got)
+	}
 }

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ovnd/ovnd/dataplane"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/nat/relay"
@@ -151,4 +152,80 @@ func FuzzCall(f *testing.F) {
 			t.Errorf("%v becomes %v", list, again)
 		}
 	})
+}
+
+func TestSwitchAndRelayAreConnected(t *testing.T) {
+	simulate(t, func(w *world, _ *simNode) {
+		alice, bob := w.homes()
+		alice.Relay(bob.self, []byte("sealed"))
+		bob.Message(alice.self, alice.local, nil)
+		w.quiet(time.Second)
+		w.do(func() {
+			if !slices.Equal(bob.relayed, []string{"sealed"}) {
+				w.t.Errorf("the switch got %q", bob.relayed)
+			}
+		})
+		near, far := net.Pipe()
+		if alice.AcceptTLS(near); far.SetDeadline(time.Time{}) == nil {
+			w.t.Error("the relay did not get the connection")
+		}
+	})
+}
+
+func TestNewSourceIsPingedAtOnce(t *testing.T) {
+	simulate(t, func(w *world, _ *simNode) {
+		alice, bob := w.homes()
+		heard := func() { alice.Heard(bob.self, netip.AddrPortFrom(bob.public, 5000)) }
+		alice.sends(kindPing, 0, 0, heard) // at rest
+		w.talk(alice, bob, time.Second)
+		time.Sleep(time.Millisecond) // between two checks
+		alice.sends(kindPing, 1, 1, heard)
+		alice.sends(kindPing, 0, 0, heard)
+	})
+}
+
+// A recorder is a basic switch that notes where packets and messages go.
+type recorder struct {
+	testNode
+	direct, messages []netip.AddrPort
+}
+
+func (r *recorder) SetDirect(_ netip.Addr, to netip.AddrPort) { r.direct = append(r.direct, to) }
+
+func (r *recorder) SendMessage(_ netip.Addr, to netip.AddrPort, _ []byte) bool {
+	r.messages = append(r.messages, to)
+	return true
+}
+
+func TestBasicSwitch(t *testing.T) {
+	n, sw, bob, now := New(Config{}), new(recorder), encap.NodeAddr("bob"), time.Now()
+	n.Connect(sw, sw)
+	none := []netip.AddrPort{{}}
+	n.sw.SendVia(bob, dataplane.Via{To: netip.MustParseAddrPort(home), Relayed: true}, nil)
+	if !slices.Equal(sw.messages, none) {
+		t.Errorf("a message for a UDP relay goes to %v, want TLS", sw.messages)
+	}
+	n.SetPeers([]netip.Addr{bob})
+	n.handleRequests(now)
+	for range 3 {
+		now = now.Add(time.Hour)
+		if next := n.checkDue(now); next.IsZero() || n.Paths()[bob].Resting {
+			t.Error("a path rests that the switch cannot wake")
+		}
+	}
+	n.SetPeers(nil)
+	n.handleRequests(now)
+	if len(n.Paths()) != 0 || !slices.Equal(sw.direct, none) {
+		t.Errorf("without peers the paths are %v, and the switch was told %v", n.Paths(), sw.direct)
+	}
+}
+
+func TestFloodOfMessagesIsBounded(t *testing.T) {
+	n := New(Config{})
+	for range 2 * maxEvents {
+		n.Message(encap.NodeAddr("bob"), netip.AddrPort{}, putPing(kindPing, 1, 1400))
+	}
+	if waiting, e := len(n.events), <-n.events; waiting != maxEvents || len(e.b) != 1+idLen {
+		t.Errorf("%d messages of %d bytes wait", waiting, len(e.b))
+	}
 }

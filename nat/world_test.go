@@ -49,6 +49,15 @@ type simNode struct {
 	gossip    int                          // packets received
 	paths     map[netip.Addr]*simPath
 	forwards  map[netip.Addr]bool // VTEPs to which it forwards
+
+	legacy    bool         // it probes no paths
+	noSession bool         // its handshakes fail
+	noRelay   bool         // it knows that no relay reaches the others
+	linkMTU   int          // of its interface, as UDP payload; 0: unknown
+	slack     int          // bytes by which its networks need less than usual
+	index     uint32       // of its sessions
+	sent      map[byte]int // messages, by kind
+	relayed   []string     // sealed datagrams that came via the relay
 }
 
 // A simPath is what a switch was told.
@@ -59,6 +68,10 @@ type simPath struct {
 	noVXLAN       bool
 	packets       uint64
 	detours       int // begun
+	fallback      netip.AddrPort
+	indexes       []uint32 // for the relay
+	pingID        []byte   // of the last native ping
+	wanted        int      // sessions
 }
 
 // simulate runs a test in a world with a server.
@@ -74,7 +87,7 @@ func simulate(t *testing.T, test func(w *world, server *simNode)) {
 func (w *world) add(public, private string) *simNode {
 	n := &simNode{
 		w: w, public: netip.MustParseAddr(public), mtu: 1472, flows: make(map[netip.AddrPort]time.Time),
-		paths: make(map[netip.Addr]*simPath), forwards: make(map[netip.Addr]bool),
+		paths: make(map[netip.Addr]*simPath), forwards: make(map[netip.Addr]bool), sent: make(map[byte]int),
 	}
 	n.self, n.local = n.public, netip.AddrPortFrom(n.public, dataPort)
 	if private != "" {
@@ -140,6 +153,26 @@ func (n *simNode) expect(peer *simNode, want State) Path {
 	return path
 }
 
+// sends checks how many messages of a kind the node sends while f runs.
+func (n *simNode) sends(kind byte, least, most int, f func()) {
+	n.w.t.Helper()
+	var before, after int
+	n.w.do(func() { before = n.sent[kind] })
+	f()
+	synctest.Wait()
+	n.w.do(func() { after = n.sent[kind] })
+	if got := after - before; got < least || got > most {
+		n.w.t.Errorf("%s sends %d messages of kind %d, want %d to %d", n.local, got, kind, least, most)
+	}
+}
+
+// homes adds two nodes behind different routers, and waits until their paths rest.
+func (w *world) homes() (alice, bob *simNode) {
+	alice, bob = w.add("198.51.100.11", home), w.add("198.51.100.12", home)
+	time.Sleep(time.Minute)
+	return alice, bob
+}
+
 // quiet checks that no node sends anything for some time.
 func (w *world) quiet(d time.Duration) {
 	w.t.Helper()
@@ -189,6 +222,13 @@ func (s simSwitch) SendVia(vtep netip.Addr, via dataplane.Via, b []byte) bool {
 	s.w.mu.Lock()
 	defer s.w.mu.Unlock()
 	s.w.messages++
+	s.sent[b[0]]++
+	if b[0] == kindNativePing {
+		s.paths[vtep].pingID = b[1:]
+	}
+	if probe := len(b) > minDatagram/2 && b[0] != kindGossip; probe != via.DontFragment {
+		s.w.t.Errorf("a message of %d bytes goes via %+v; only probes must not be fragmented", len(b), via)
+	}
 	peer, server, size := s.w.node(vtep), s.w.nodes[0], len(b)+dataplane.MessageOverhead
 	var from netip.AddrPort
 	var ok bool
@@ -220,15 +260,15 @@ func (s simSwitch) SendMessage(vtep netip.Addr, to netip.AddrPort, b []byte) boo
 func (s simSwitch) Paths() (list []dataplane.PathInfo) {
 	s.w.do(func() {
 		for vtep := range s.paths {
-			list = append(list, dataplane.PathInfo{VTEP: vtep, Probes: true, VXLANProbes: !s.Crosses(vtep) && !s.w.node(vtep).older, MaxNative: 1472, MaxSealed: 1470})
+			list = append(list, dataplane.PathInfo{VTEP: vtep, Probes: !s.w.node(vtep).legacy, VXLANProbes: !s.Crosses(vtep) && !s.w.node(vtep).older, MaxNative: 1472 - s.slack, MaxSealed: 1470 - s.slack})
 		}
 	})
 	return list
 }
 
 func (s simSwitch) Exchanged(vtep netip.Addr) (packets uint64, session bool) {
-	s.w.do(func() { packets = s.paths[vtep].packets })
-	return packets, true
+	s.w.do(func() { packets, session = s.paths[vtep].packets, !s.noSession })
+	return packets, session
 }
 
 func (s simSwitch) Forward(_ netip.AddrPort, _ uint32, to netip.Addr) (ok bool) {
@@ -256,19 +296,33 @@ func (s simSwitch) SetVXLANBlocked(vtep netip.Addr, blocked bool) {
 	s.w.do(func() { s.paths[vtep].noVXLAN = blocked })
 }
 
-func (s simSwitch) SetRelay(vtep netip.Addr, to netip.AddrPort, _ []uint32) {
-	s.w.do(func() { s.paths[vtep].relay = to })
+func (s simSwitch) SetRelay(vtep netip.Addr, to netip.AddrPort, indexes []uint32) {
+	s.w.do(func() { s.paths[vtep].relay, s.paths[vtep].indexes = to, indexes })
 }
 
-func (s simSwitch) Rest(vtep netip.Addr)                 { s.w.do(func() { s.paths[vtep].awake = false }) }
-func (s simSwitch) SetPathMTU(vtep netip.Addr, mtu int)  { s.w.do(func() { s.paths[vtep].mtu = mtu }) }
-func (s simSwitch) UnderlayAddr() netip.AddrPort         { return s.local }
-func (s simSwitch) VTEP() netip.Addr                     { return s.self }
-func (simSwitch) Indexes(netip.Addr) []uint32            { return []uint32{1} }
-func (simSwitch) MaxDatagram(netip.AddrPort) int         { return 0 }
-func (simSwitch) WantSession(netip.Addr)                 {}
-func (simSwitch) SetFallback(netip.Addr, netip.AddrPort) {}
-func (simSwitch) ReceiveRelayed(netip.Addr, []byte)      {}
+func (s simSwitch) Rest(vtep netip.Addr)                { s.w.do(func() { s.paths[vtep].awake = false }) }
+func (s simSwitch) SetPathMTU(vtep netip.Addr, mtu int) { s.w.do(func() { s.paths[vtep].mtu = mtu }) }
+func (s simSwitch) UnderlayAddr() netip.AddrPort        { return s.local }
+func (s simSwitch) VTEP() netip.Addr                    { return s.self }
+func (s simSwitch) WantSession(vtep netip.Addr)         { s.w.do(func() { s.paths[vtep].wanted++ }) }
+
+func (s simSwitch) Indexes(netip.Addr) (list []uint32) {
+	s.w.do(func() { list = []uint32{s.index} })
+	return list
+}
+
+func (s simSwitch) MaxDatagram(netip.AddrPort) (size int) {
+	s.w.do(func() { size = s.linkMTU })
+	return size
+}
+
+func (s simSwitch) SetFallback(vtep netip.Addr, to netip.AddrPort) {
+	s.w.do(func() { s.paths[vtep].fallback = to })
+}
+
+func (s simSwitch) ReceiveRelayed(_ netip.Addr, b []byte) {
+	s.w.do(func() { s.relayed = append(s.relayed, string(b)) })
+}
 
 // A simRelay does not notice that it is cut off, as a TCP connection at first.
 type simRelay struct{ *simNode }
@@ -276,6 +330,9 @@ type simRelay struct{ *simNode }
 func (r simRelay) Send(to netip.Addr, kind relay.Kind, b []byte) bool {
 	r.w.do(func() {
 		r.w.messages++
+		if kind == relay.Path {
+			r.sent[b[0]]++
+		}
 		if peer := r.w.node(to); !r.offline && !peer.offline && !r.w.nodes[0].offline {
 			time.AfterFunc(2*oneWay, func() { peer.Receive(r.self, kind, b) })
 		}
@@ -284,8 +341,8 @@ func (r simRelay) Send(to netip.Addr, kind relay.Kind, b []byte) bool {
 }
 
 func (r simRelay) Reaches(netip.Addr) (by netip.Addr, rtt time.Duration, ok bool) {
-	r.w.do(func() { by = r.w.nodes[0].self })
-	return by, 2 * oneWay, true
+	r.w.do(func() { by, ok = r.w.nodes[0].self, !r.noRelay })
+	return by, 2 * oneWay, ok
 }
 
-func (simRelay) Accept(net.Conn) {}
+func (simRelay) Accept(conn net.Conn) { conn.Close() }
