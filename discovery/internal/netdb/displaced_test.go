@@ -45,3 +45,39 @@ func TestNewsOfOwnEarlierRun(t *testing.T) {
 		})
 	}
 }
+
+// A node restarts before the others have missed it. They bury its last run without a suspicion, and so does it.
+func TestRestartAtTheSameAddress(t *testing.T) {
+	simulate(t, func(s *sim) {
+		s.grow(3, false)
+		last := s.nodes[2]
+		last.cutOff.Store(true)
+		s.join(s.openAt(last.addr, false))
+		s.await(3*time.Second, "only the new run is known", func() bool {
+			return s.all(func(n *simNode) bool { return len(n.db.liveNodes()) == 2 && len(n.db.failedNodes()) == 0 })
+		})
+		s.await(20*time.Second, "all entries everywhere", s.complete)
+		db := s.nodes[0].db
+		db.lib.nodeLock.Lock()
+		defer db.lib.nodeLock.Unlock()
+		if len(db.displaced) > 0 {
+			s.t.Errorf("%v stay in doubt", db.displaced)
+		}
+	})
+}
+
+// The only other node has a new name, and does not know this one. It is found at its address before it counts as dead.
+func TestRenamedNodeIsFound(t *testing.T) {
+	for slept, limit := range map[bool]time.Duration{true: 2 * time.Second, false: 5500 * time.Millisecond} {
+		simulate(t, func(s *sim) {
+			s.grow(2, false)
+			n, last := s.nodes[0], s.nodes[1]
+			last.db.SetIdle(false)
+			time.Sleep(5 * time.Second)
+			last.cutOff.Store(true)
+			next := s.openAt(last.addr, false)
+			n.db.slept.Store(slept)
+			s.await(limit, "the new run knows this node", func() bool { return len(next.db.liveNodes()) == 1 })
+		})
+	}
+}

@@ -187,3 +187,37 @@ func TestIntroductionPackets(t *testing.T) {
 		}
 	})
 }
+
+func TestPassesSlowDownInLargeSwarms(t *testing.T) {
+	for nodes, want := range map[int]time.Duration{31: time.Second, 32: 2 * time.Second, 64: 4 * time.Second, 1000: 4 * time.Second} {
+		if got := passInterval(nodes); got != want {
+			t.Errorf("%d nodes: %v, want %v", nodes, got, want)
+		}
+	}
+}
+
+// A busy node gets news at once and in the next pass, an idle one only in that pass. Then nothing is repeated.
+func TestIntroductionRepeatsOnce(t *testing.T) {
+	simulate(t, func(s *sim) {
+		s.start(false).db.SetIdle(false)
+		s.grow(2, false)
+		busy, idle, db := s.nodes[0], s.nodes[1], s.nodes[2].db
+		db.introduce(busy.name)
+		time.Sleep(3 * minPassInterval)
+		sleepUntilPass()
+		time.Sleep(100 * time.Millisecond)
+		s.check(db.CreateEntry(testTable, testNetwork, "key", large()))
+		for _, want := range [][2]int64{{1, 0}, {2, 1}, {2, 1}, {2, 1}} {
+			time.Sleep(600 * time.Millisecond)
+			if got := [2]int64{busy.copies.Load(), idle.copies.Load()}; got != want {
+				s.t.Errorf("the busy and the idle node have %v copies, want %v", got, want)
+			}
+		}
+		if idle.db.currentDigests() != nil {
+			s.t.Error("digests before all nodes can have had the pass")
+		}
+		time.Sleep(introductionTime)
+		s.check(db.CreateEntry(testTable, testNetwork, "later", nil))
+		s.await(time.Second, "later entries are passed on", func() bool { return idle.db.queuedForTables() > 0 })
+	})
+}

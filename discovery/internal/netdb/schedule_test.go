@@ -4,8 +4,13 @@ package netdb
 
 import (
 	"crypto/rand"
+	"fmt"
+	"maps"
 	"testing"
 	"time"
+
+	"github.com/hashicorp/memberlist"
+	"golang.org/x/time/rate"
 
 	"github.com/ovnd/ovnd/internal/testutil/tier"
 )
@@ -209,4 +214,126 @@ func TestLegacyNodes(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestRoundsAreEarlyOnlyForNews(t *testing.T) {
+	const ms = time.Millisecond
+	queued, rounds, now := 0, 0, time.Now()
+	g := gossiper{queued: func() int { return queued }, send: func() { rounds++; queued-- }, interval: 200 * ms, early: rate.NewLimiter(earlyRate, earlyBurst)}
+	for i, step := range []struct {
+		after         time.Duration
+		added, rounds int
+		wait          time.Duration
+	}{
+		{0, 3, 1, 200 * ms},
+		{10 * ms, 0, 1, 190 * ms},
+		{10 * ms, -1, 1, 180 * ms}, // it has gone with a ping
+		{10 * ms, 1, 2, 200 * ms},
+		{10 * ms, 1, 3, 200 * ms},
+		{10 * ms, 1, 3, 190 * ms}, // too many early rounds
+		{190 * ms, 0, 4, 200 * ms},
+		{200 * ms, 0, 5, 0},
+	} {
+		queued, now = queued+step.added, now.Add(step.after)
+		if news, wait := g.hasNews(), g.run(now); news != (step.added > 0) || rounds != step.rounds || wait != step.wait {
+			t.Errorf("step %d: news: %t, %d rounds, the next in %v", i, news, rounds, wait)
+		}
+	}
+}
+
+// Rounds go on without any packet that could wake them.
+func TestQueuesDrainInSilence(t *testing.T) {
+	simulate(t, func(s *sim) {
+		s.grow(2, false)
+		db := s.nodes[0].db
+		s.nodes[1].cutOff.Store(true)
+		s.check(db.CreateEntry(testTable, testNetwork, "key", nil))
+		s.await(time.Second, "the last round", func() bool { return db.queuedForTables() == 0 })
+	})
+}
+
+func TestOwnPackets(t *testing.T) {
+	simulate(t, func(s *sim) {
+		db := s.open(false).db
+		for id, c := range map[string]struct{ entries, size, packets int }{"one": {1, 1, 1}, "many": {9, 500, maxDirectPackets}, "huge": {1, 2000, 0}} {
+			if db.ownPackets(id) != nil {
+				s.t.Error("packets for a network that is not joined")
+			}
+			s.check(db.JoinNetwork(id))
+			for i := range c.entries {
+				s.check(db.CreateEntry(testTable, id, fmt.Sprint(i), make([]byte, c.size)))
+			}
+			if got := len(db.ownPackets(id)); got != c.packets {
+				s.t.Errorf("%s: %d packets, want %d", id, got, c.packets)
+			}
+		}
+	})
+}
+
+func TestWhoseTurnsAreUsed(t *testing.T) {
+	simulate(t, func(s *sim) {
+		s.grow(3, false)
+		s.nodes[1].db.SetIdle(false)
+		time.Sleep(5 * time.Second)
+		p, probes := prober{db: s.nodes[0].db}, make(map[string]int)
+		for range 4 * idleTurns {
+			if n, ok := p.next(); ok && p.isDue(&n) {
+				probes[n.Name]++
+			}
+		}
+		if want := map[string]int{"node2": 2 * idleTurns, "node3": 2}; !maps.Equal(probes, want) {
+			s.t.Errorf("probes: %v, want %v", probes, want)
+		}
+	})
+}
+
+func TestSleepIsNoticed(t *testing.T) {
+	simulate(t, func(s *sim) {
+		s.grow(2, false)
+		n := s.nodes[0]
+		if time.Sleep(10*time.Second + latency/2); n.db.slept.Load() {
+			s.t.Error("a node that runs believes that it has slept")
+		}
+		n.cutOff.Store(true)
+		n.asleepUntil.Store(time.Now().Unix() + 20)
+		s.await(30*time.Second, "the sleep is noticed", n.db.slept.Load)
+		n.cutOff.Store(false)
+		s.await(2*time.Minute, "a witness", func() bool { return !n.db.slept.Load() })
+	})
+}
+
+// After a sleep a node probes all others at once, and buries the dead ones although nobody confirms its suspicions.
+func TestWakingNodeFindsTheDead(t *testing.T) {
+	simulate(t, func(s *sim) {
+		s.grow(8, false)
+		db := s.nodes[0].db
+		for _, n := range s.nodes[2:] {
+			n.cutOff.Store(true)
+		}
+		db.slept.Store(true)
+		s.await(4*time.Second, "all are suspects", func() bool {
+			return len(db.liveNodesWith(func(n *nodeState) bool { return n.State == memberlist.StateAlive })) == 1
+		})
+		s.await(7*time.Second, "all are dead", func() bool { return len(db.liveNodes()) == 1 })
+	})
+}
+
+func TestReconnectOnRequest(t *testing.T) {
+	simulate(t, func(s *sim) {
+		s.grow(2, false)
+		db, gone := s.nodes[0].db, s.nodes[1]
+		gone.cutOff.Store(true)
+		time.Sleep(10 * time.Minute)
+		if db.nameAt(gone.addr.String()) != gone.name || db.nameAt("192.0.2.99:7946") != "" || db.Join([]string{gone.addr.String()}) == nil {
+			s.t.Error("the failed node is unknown, or can be joined")
+		}
+		db.mu.Lock()
+		if answers := db.networks[testNetwork].answers; len(answers) > 0 {
+			s.t.Errorf("a failed node needs no confirmation: %v", answers)
+		}
+		db.mu.Unlock()
+		gone.cutOff.Store(false)
+		db.Reconnect()
+		s.await(time.Second, "the node is back", s.complete)
+	})
 }

@@ -6,6 +6,7 @@
 package netdb
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"io"
@@ -59,7 +60,14 @@ type simNode struct {
 	cutOff  atomic.Bool
 	lossy   atomic.Bool // it receives no packets that are larger than a probe
 
-	slowStreams atomic.Bool // its connections take a second for more than slowStream bytes
+	slowStreams atomic.Bool  // its connections take a second for more than slowStream bytes
+	noUDP       atomic.Bool  // it receives no packets
+	noDial      atomic.Bool  // it opens no connections
+	asleepUntil atomic.Int64 // Unix time until which its packets block
+
+	rtt      atomic.Int64 // of its last probe
+	copies   atomic.Int64 // packets for it with the key "key"
+	shutDown atomic.Bool
 }
 
 func simulate(t *testing.T, f func(*sim)) {
@@ -75,6 +83,9 @@ func (s *sim) close() {
 	var closing sync.WaitGroup
 	for _, n := range s.nodes {
 		n.cutOff.Store(true)
+		if n.shutDown.Load() {
+			continue
+		}
 		if n.db != nil {
 			closing.Go(n.db.Close)
 		} else {
@@ -83,6 +94,11 @@ func (s *sim) close() {
 	}
 	closing.Wait()
 	time.Sleep(time.Hour) // until all syncs have timed out
+	for _, n := range s.nodes {
+		if !n.shutDown.Load() || n.db != nil && len(n.db.syncSlots)+len(n.db.reconnectSlots) > 0 {
+			s.t.Errorf("%s keeps its transport or a slot", n.name)
+		}
+	}
 }
 
 // start starts a node, which joins the first one and the network, and has an entry under its name.
@@ -96,9 +112,13 @@ func (s *sim) start(legacy bool) *simNode {
 // open starts a node that is alone.
 func (s *sim) open(legacy bool) *simNode {
 	s.t.Helper()
-	i := len(s.nodes) + 1
+	return s.openAt(netip.AddrPortFrom(netip.AddrFrom4([4]byte{192, 0, 2, byte(len(s.nodes) + 1)}), 7946), legacy)
+}
+
+func (s *sim) openAt(addr netip.AddrPort, legacy bool) *simNode {
+	s.t.Helper()
 	n := &simNode{
-		sim: s, name: fmt.Sprint("node", i), addr: netip.AddrPortFrom(netip.AddrFrom4([4]byte{192, 0, 2, byte(i)}), 7946),
+		sim: s, name: fmt.Sprint("node", len(s.nodes)+1), addr: addr,
 		in: make(chan *memberlist.Packet, 1024), streams: make(chan net.Conn, 1024),
 	}
 	s.hosts.Store(n.addr.String(), n)
@@ -110,7 +130,10 @@ func (s *sim) open(legacy bool) *simNode {
 		n.lib, err = networkdb.New(conf)
 		s.check(err)
 	} else {
-		n.db, err = Open(Config{NetworkDB: conf, Transport: n, Tables: []string{testTable}, Log: slog.New(slog.DiscardHandler)})
+		n.db, err = Open(Config{
+			NetworkDB: conf, Transport: n, Tables: []string{testTable}, Log: slog.New(slog.DiscardHandler),
+			RoundTrip: func(_ netip.Addr, rtt time.Duration) { n.rtt.Store(int64(rtt)) },
+		})
 		s.check(err)
 		n.lib = n.db.NetworkDB
 	}
@@ -191,7 +214,7 @@ func (n *simNode) FinalAdvertiseAddr(string, int) (net.IP, int, error) {
 
 func (n *simNode) PacketCh() <-chan *memberlist.Packet { return n.in }
 func (n *simNode) StreamCh() <-chan net.Conn           { return n.streams }
-func (n *simNode) Shutdown() error                     { return nil }
+func (n *simNode) Shutdown() error                     { n.shutDown.Store(true); return nil }
 
 func (n *simNode) WriteToAddress(b []byte, a memberlist.Address) (time.Time, error) {
 	return n.WriteTo(b, a.Addr)
@@ -200,8 +223,12 @@ func (n *simNode) WriteToAddress(b []byte, a memberlist.Address) (time.Time, err
 func (n *simNode) WriteTo(b []byte, addr string) (time.Time, error) {
 	const maxProbe = 200
 	n.sim.packets.Add(1)
-	if to := n.reach(addr); to != nil && (len(b) <= maxProbe || !to.lossy.Load()) {
+	time.Sleep(time.Until(time.Unix(n.asleepUntil.Load(), 0)))
+	if to := n.reach(addr); to != nil && !to.noUDP.Load() && (len(b) <= maxProbe || !to.lossy.Load()) {
 		b = slices.Clone(b)
+		if bytes.Contains(b, []byte("\x03key")) {
+			to.copies.Add(1)
+		}
 		time.AfterFunc(latency, func() {
 			select {
 			case to.in <- &memberlist.Packet{Buf: b, From: net.UDPAddrFromAddrPort(n.addr), Timestamp: time.Now()}:
@@ -219,12 +246,13 @@ func (n *simNode) DialAddressTimeout(a memberlist.Address, timeout time.Duration
 func (n *simNode) DialTimeout(addr string, timeout time.Duration) (net.Conn, error) {
 	n.sim.dials.Add(1)
 	to := n.reach(addr)
-	if to == nil {
+	if to == nil || n.noDial.Load() {
 		time.Sleep(timeout)
 		return nil, errors.New("timeout")
 	}
 	time.Sleep(2 * latency)
 	ours, theirs := net.Pipe()
+	ours.SetDeadline(time.Now().Add(time.Minute)) // the other node may stop before it accepts
 	to.streams <- theirs
 	if n.slowStreams.Load() {
 		return slowConn{ours}, nil
@@ -242,4 +270,23 @@ func (c slowConn) Write(b []byte) (int, error) {
 		time.Sleep(time.Second)
 	}
 	return c.Conn.Write(b)
+}
+
+// clearSignal takes the signal from a channel, if it has one.
+func clearSignal(ch <-chan struct{}) {
+	select {
+	case <-ch:
+	default:
+	}
+}
+
+// local returns the node as memberlist describes it.
+func (n *simNode) local() memberlist.Node { return *n.db.lib.members.LocalNode() }
+
+// dialsDuring returns the number of connections that are opened within half a second from a call of f.
+func (s *sim) dialsDuring(f func()) int64 {
+	before := s.dials.Load()
+	f()
+	time.Sleep(500 * time.Millisecond)
+	return s.dials.Load() - before
 }

@@ -3,10 +3,14 @@
 package netdb
 
 import (
+	"reflect"
+	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/memberlist"
+	"github.com/moby/moby/v2/daemon/libnetwork/networkdb"
 )
 
 // Docker's nodes and earlier releases answer a question with their deleted entries, also after they have left the network.
@@ -90,5 +94,76 @@ func TestNewRunOutranksLastOne(t *testing.T) {
 		s.check(next.db.CreateEntry(testTable, testNetwork, "key", []byte("next")))
 		s.check(next.db.Join([]string{other.addr.String()}))
 		s.await(time.Minute, "the new run's entry", hasValue("next"))
+	})
+}
+
+// report returns the node's next report, or an empty one.
+func (n *simNode) report() (r Report) {
+	select {
+	case r = <-n.db.Reports():
+	case <-time.After(time.Second):
+	}
+	return r
+}
+
+func TestStaleEntryIsDeniedAndBuried(t *testing.T) {
+	simulate(t, func(s *sim) {
+		s.grow(2, false)
+		asker, owner := s.nodes[0], s.nodes[1]
+		entries := []Entry{{testTable, testNetwork, "stale", []byte("x")}, {testTable, testNetwork, owner.name, []byte("x")}}
+		asker.db.Ask("nobody", testNetwork, entries)
+		asker.db.Ask(owner.name, testNetwork, entries)
+		if r := owner.report(); r.From != asker.name || !reflect.DeepEqual(r.Stale, entries[:1]) {
+			s.t.Errorf("the question is reported as %+v", r)
+		}
+		owner.db.Deny(asker.name, entries[:1])
+		if r := asker.report(); r.From != owner.name || !reflect.DeepEqual(r.Deleted, entries[:1]) {
+			s.t.Errorf("the denial is reported as %+v", r)
+		}
+		time.Sleep(2 * reapPeriod)
+		owner.db.Bury([]Entry{{testTable, "not joined", "other", nil}})
+		owner.db.Bury(entries)
+		buried := owner.db.TableTime()
+		owner.db.Bury(entries)
+		time.Sleep(time.Second)
+		deleted := make(map[string]bool)
+		asker.db.WalkTable(testTable, func(_, key string, _ []byte, is bool) bool { deleted[key] = is; return false })
+		if !deleted["stale"] || deleted[owner.name] || owner.db.TableTime() != buried {
+			s.t.Errorf("deleted: %v; %d changes by the second call", deleted, owner.db.TableTime()-buried)
+		}
+	})
+}
+
+func TestForgottenNetworkIsLeftAgain(t *testing.T) {
+	simulate(t, func(s *sim) {
+		s.grow(2, false)
+		sleeper, n := s.nodes[0], s.nodes[1]
+		old := &networkdb.NetworkPushPull{Networks: []*networkdb.NetworkEntry{{NetworkID: "old", NodeName: n.name, LTime: 1}}}
+		sleeper.db.lib.config.Delegate.MergeRemoteState(encodeMessage(networkdb.MessageTypePushPull, old), false)
+		sleeper.db.SyncWith(n.name)
+		if r := n.report(); !slices.Equal(r.Networks, []string{"old"}) {
+			s.t.Errorf("the report is %+v", r)
+		}
+		n.db.LeaveAgain("old")
+		n.db.LeaveAgain(testNetwork)
+		if time.Sleep(2 * time.Second); len(sleeper.db.Peers("old")) != 0 || !s.complete() {
+			s.t.Errorf("the networks have %v and %v", sleeper.db.Peers("old"), sleeper.db.Peers(testNetwork))
+		}
+	})
+}
+
+// A node without digests is probed only a few times for each change.
+func TestConfirmationEndsWithoutDigests(t *testing.T) {
+	simulate(t, func(s *sim) {
+		s.grow(2, false)
+		synctest.Wait() // no real answer arrives meanwhile
+		db, other := s.nodes[0].db, s.nodes[1].local()
+		s.check(db.CreateEntry(testTable, testNetwork, "key", nil))
+		for answers := range confirmed + 2 {
+			if got := db.networks[testNetwork].answers[other.Name]; got != min(answers, confirmed) {
+				s.t.Errorf("%d answers count as %d", answers, got)
+			}
+			db.lib.config.Ping.NotifyPingComplete(&other, 0, nil)
+		}
 	})
 }
