@@ -1,12 +1,16 @@
 package resolver
 
 import (
+	"bytes"
+	"fmt"
+	"log/slog"
 	"net/netip"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 )
 
@@ -144,5 +148,33 @@ func FuzzParseConf(f *testing.F) {
 		if len(again.Servers) != 1 || again.Servers[0].String() != Addr || !again.NdotsSet() || !slices.Equal(again.Search, c.Search) {
 			t.Errorf("the sandbox's file is parsed as %+v", again)
 		}
+	})
+}
+
+func TestFilesOfTheHostComeAndGo(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var logged strings.Builder
+		log, file, reads := slog.New(slog.NewTextHandler(&logged, nil)), filepath.Join(t.TempDir(), "file"), 0
+		conf, hosts := NewHostConf(file, log), NewHostsFile(file, log)
+		conf.Original = func(b []byte) []byte { reads++; return bytes.ReplaceAll(b, []byte("ours"), []byte("corp")) }
+		expect := func(want string, wantReads, warnings int) {
+			t.Helper()
+			reads = 0
+			for range 2 {
+				time.Sleep(pollInterval)
+				if got := fmt.Sprint(conf.Search(), conf.Upstreams(), hosts.Name(addr(outside))); got != want {
+					t.Errorf("the files say %s, want %s", got, want)
+				}
+			}
+			if reads != wantReads || strings.Count(logged.String(), "WARN") != warnings {
+				t.Errorf("%d reads, want %d; want %d warnings: %s", reads, wantReads, warnings, &logged)
+			}
+		}
+		expect("[] []", 2, 2)
+		os.WriteFile(file, []byte("search ours\nnameserver 192.0.2.1\n::ffff:"+outside+" db\n"), 0o600)
+		expect("[corp] [192.0.2.1:53]db", 1, 2)
+		os.Remove(file)
+		os.Mkdir(file, 0o700)
+		expect("[] []", 2, 4)
 	})
 }

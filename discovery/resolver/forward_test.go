@@ -2,9 +2,12 @@ package resolver
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"io"
 	"net"
 	"net/netip"
+	"runtime/debug"
 	"slices"
 	"strings"
 	"sync"
@@ -14,6 +17,7 @@ import (
 	"github.com/miekg/dns"
 
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/netutil"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
@@ -476,5 +480,152 @@ func TestServeReportsBrokenSocket(t *testing.T) {
 	udp.Close()
 	if err := New(Config{Store: directory.NewStore()}).Serve(t.Context(), both, udp, tcp); err == nil {
 		t.Error("Serve returned no error for a closed socket")
+	}
+}
+
+func TestFlagsAndSectionsAreRelayed(t *testing.T) {
+	up := upstream(t, func(q *dns.Msg) *dns.Msg {
+		m := answerA(q, outside)
+		m.Ns, m.Extra = m.Answer, m.Answer
+		m.AuthenticatedData = q.AuthenticatedData && q.CheckingDisabled && q.RecursionDesired && q.IsEdns0() != nil && q.IsEdns0().Do()
+		return m.SetEdns0(4000, false)
+	})
+	answered := make(chan string, 2)
+	server := serve(t, New(Config{Store: world(), Upstreams: up.list}), Scope{
+		Answered: func(name string, addrs []netip.Addr) { answered <- fmt.Sprint(name, addrs) },
+	})
+	q := question("A.test", dns.TypeA).SetEdns0(4000, true)
+	q.AuthenticatedData, q.CheckingDisabled = true, true
+	for _, network := range []string{"udp", "tcp"} {
+		m := exchange(t, network, server, q)
+		if opt := m.IsEdns0(); !m.AuthenticatedData || !m.RecursionAvailable || len(m.Ns) != 1 || len(m.Extra) != 2 || !opt.Do() || opt.UDPSize() != ednsSize {
+			t.Errorf("%s: %v", network, m)
+		}
+		if len(answered) != 1 || <-answered != "a.test["+outside+"]" {
+			t.Errorf("%s: the scope is not told the answer", network)
+		}
+	}
+}
+
+func TestUpstreamsAreRedirected(t *testing.T) {
+	at := func(port uint16) netip.AddrPort { return netip.AddrPortFrom(addr(outside), port) }
+	c := New(Config{}).client(Scope{
+		Upstreams: []netip.AddrPort{at(1), at(2)},
+		Redirect:  func(a netip.AddrPort) (netip.AddrPort, bool) { return at(a.Port() + 10), a == at(2) },
+	})
+	if got := c.upstreams(); !slices.Equal(got, []netip.AddrPort{at(12)}) {
+		t.Errorf("the upstreams are %v", got)
+	}
+}
+
+func TestWildcardOwnsAllAddressesOfTheMachine(t *testing.T) {
+	c := &client{own: netip.MustParseAddrPort("0.0.0.0:53")}
+	want := map[netip.Addr]bool{addr("127.0.0.53"): true, addr("0.0.0.0"): true, addr(outside): false}
+	addrs, _ := net.InterfaceAddrs()
+	for _, a := range addrs {
+		want[netip.MustParsePrefix(a.String()).Addr()] = true
+	}
+	for a, own := range want {
+		if c.isOwn(netip.AddrPortFrom(a, 53)) != own {
+			t.Errorf("%v is its own: %t", a, !own)
+		}
+	}
+}
+
+func TestUnhealthyUpstreams(t *testing.T) {
+	s, now := New(Config{}), time.Now()
+	h, at := &s.health, func(port uint16) netip.AddrPort { return netip.AddrPortFrom(addr(outside), port) }
+	for port := range uint16(maxUnhealthy + 1) {
+		if noted := h.markDown(at(port), now); noted != (port < maxUnhealthy) {
+			t.Errorf("server %d is noted: %t", port, noted)
+		}
+	}
+	for _, response := range []error{nil, errNoAnswer} {
+		noted := h.markDown(at(100), now.Add(unhealthyTTL))
+		_, silent := h.ask(t.Context(), s, []netip.AddrPort{at(100)}, false, func(netip.AddrPort) (*dns.Msg, error) { return nil, response })
+		if !noted || silent || len(h.unhealthy) > 0 {
+			t.Errorf("after the response %v: noted: %t, silent: %t, unhealthy: %v", response, noted, silent, h.unhealthy)
+		}
+	}
+}
+
+func TestBadAnswersOverTCP(t *testing.T) {
+	defer debug.SetGCPercent(debug.SetGCPercent(-1)) // a finalizer would close the connection
+	s := New(Config{})
+	ask, _ := parsed(t, s.client(both), question("a.test", dns.TypeA)).forUpstream(false)
+	udp, tcp := sockets(t)
+	defer udp.Close()
+	defer tcp.Close()
+	for answer, want := range map[string]error{"\x00\x02x": io.ErrUnexpectedEOF, "\x00\x01x": errBogus, "": net.ErrClosed} {
+		ctx, cancel := context.WithCancel(t.Context())
+		var server sync.WaitGroup
+		server.Go(func() {
+			conn, _ := tcp.Accept()
+			defer conn.Close()
+			conn.SetDeadline(time.Now().Add(testTimeout))
+			if readFrame(conn, make([]byte, maxQuery)); answer == "" {
+				cancel()
+			} else {
+				io.WriteString(conn, answer)
+				conn.(*net.TCPConn).CloseWrite()
+			}
+			if _, err := io.ReadAll(conn); err != nil {
+				t.Errorf("%q: the connection is not closed: %v", answer, err)
+			}
+		})
+		if _, err := s.overTCP(ctx, netutil.AddrPort(tcp.Addr()), ask); !errors.Is(err, want) {
+			t.Errorf("%q: %v, want %v", answer, err, want)
+		}
+		server.Wait()
+		cancel()
+		if _, err := s.overTCP(ctx, netutil.AddrPort(tcp.Addr()), ask); !errors.Is(err, context.Canceled) {
+			t.Errorf("after the end: %v", err)
+		}
+	}
+	if n := s.Stats().Bogus; n != 1 {
+		t.Errorf("%d bogus answers", n)
+	}
+}
+
+// A short name is not asked as it is if the name servers are silent, or if it is listed only in a search domain.
+func TestSearchEndsEarly(t *testing.T) {
+	dead, up := deadUpstream(t), zone(t)
+	scope := Scope{Search: []string{"a.test", "b.test"}}
+	s := New(Config{Store: world(), Upstreams: func() []netip.AddrPort { return []netip.AddrPort{dead} }})
+	if got := brief(exchange(t, "tcp", serve(t, s, scope), question("db", dns.TypeA))); got != "SERVFAIL" || s.Stats() != (Stats{Queries: 1, TCP: 1, Forwarded: 1, Failed: 1, Silent: 1}) {
+		t.Errorf("%s, %+v", got, s.Stats())
+	}
+	scope.Guard = &listGuard{names: []string{"db.b.test"}}
+	got := brief(exchange(t, "udp", serve(t, New(Config{Store: world(), Upstreams: up.list}), scope), question("db", dns.TypeA)))
+	if got != "NXDOMAIN" || slices.ContainsFunc(up.queries(), func(a asked) bool { return a.msg.Question[0].Name != "db.b.test." }) {
+		t.Errorf("%s after %v", got, up.queries())
+	}
+}
+
+// A question that has waited for a young network meets the same rules as others.
+func TestRulesAfterWaiting(t *testing.T) {
+	for want, scope := range map[string]Scope{"SERVFAIL": {Internal: true}, "NOERROR": {NdotsSet: true}} {
+		up := zone(t, "db.")
+		c := New(Config{Store: world(), Upstreams: up.list}).client(scope)
+		if got := brief(c.resolve(t.Context(), parsed(t, c, question("db", dns.TypeA)))); got != want {
+			t.Errorf("%s, want %s", got, want)
+		}
+	}
+}
+
+func TestSecondTryWithoutEDNSIsLost(t *testing.T) {
+	up := upstream(t, func(q *dns.Msg) *dns.Msg {
+		if q.IsEdns0() == nil {
+			return nil
+		}
+		return new(dns.Msg).SetRcode(q, dns.RcodeFormatError)
+	})
+	s := New(Config{Timeout: 60 * time.Millisecond})
+	q := parsed(t, s.client(both), question("a.test", dns.TypeA).SetEdns0(ednsSize, false))
+	if answer, err := s.exchange(t.Context(), up.addr, q); err == nil || errors.Is(err, errNoAnswer) {
+		t.Errorf("%v, %v; want the server to count as silent", answer, err)
+	}
+	if _, err := s.exchangeOnce(t.Context(), up.addr, q, false); err != context.DeadlineExceeded {
+		t.Errorf("after the last repeat: %v", err)
 	}
 }

@@ -1,12 +1,17 @@
 package resolver
 
 import (
+	"context"
+	"fmt"
+	"io"
+	"net"
 	"net/netip"
 	"os"
 	"path/filepath"
 	"slices"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/miekg/dns"
@@ -139,6 +144,82 @@ func TestSRVOnGuests(t *testing.T) {
 	for name, want := range map[string]int{"_9092._tcp.kafka": 1, "_broker._tcp.tasks.queue": 1, "_9092._udp.kafka": 0} {
 		if got := exchange(t, "udp", server, question(name, dns.TypeSRV)); len(got.Answer) != want {
 			t.Errorf("%s: got %v, want %d records", name, got, want)
+		}
+	}
+}
+
+func TestOutranked(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := New(Config{})
+		for i, step := range []struct {
+			name, addr string
+			err        error
+			want       bool
+			lasts      time.Duration // in TTLs
+		}{
+			{"db", "", io.EOF, false, 1},
+			{"DB.", outside, nil, true, 1},
+			{"db", "", io.EOF, true, 1}, // the last verdict
+			{"db", "", &net.DNSError{IsTimeout: true}, true, silentFactor},
+			{"db", "127.0.1.1", nil, false, 1},
+			{"db.corp", "", io.EOF, true, 1},
+			{"db.corp", "", &net.DNSError{IsNotFound: true}, false, 1},
+		} {
+			asked := 0
+			for range 2 {
+				got := s.Outranked(t.Context(), step.name, func(context.Context, string, string) (addrs []netip.Addr, _ error) {
+					if asked++; step.addr != "" {
+						addrs = append(addrs, addr(step.addr))
+					}
+					return addrs, step.err
+				})
+				if got != step.want || asked != 1 {
+					t.Errorf("step %d: %t after %d lookups", i, got, asked)
+				}
+				time.Sleep(step.lasts * s.verdictTTL / 2)
+			}
+		}
+	})
+}
+
+func TestVerdictsAreLimited(t *testing.T) {
+	var v verdicts
+	ended, cancel := context.WithCancel(t.Context())
+	cancel()
+	if !v.outside(ended, "db", time.Hour, func(context.Context) finding { return absent }) || len(v.byName) > 0 {
+		t.Error("a search that was given up counts")
+	}
+	for i := range 2 * maxVerdicts {
+		v.store(fmt.Sprint(i), verdict{})
+	}
+	if len(v.byName) != maxVerdicts {
+		t.Errorf("%d verdicts", len(v.byName))
+	}
+}
+
+func TestGuestBesideAnEngine(t *testing.T) {
+	store, scope := guestWorld("db", "app")
+	if got := addressOf(t, serve(t, New(Config{Store: store}), scope), "db"); got != guestAddr {
+		t.Errorf("without name servers db is %q", got)
+	}
+	engine := upstream(t, func(q *dns.Msg) *dns.Msg {
+		m := answerA(q, outside)
+		if q.Question[0].Qtype == dns.TypeNS {
+			rr, _ := dns.NewRR("app. NS ns.test.")
+			m.Answer = []dns.RR{rr}
+		} else if q.Question[0].Name != "db." {
+			m.Answer = nil
+		}
+		return m
+	})
+	udp, tcp := sockets(t)
+	tcp.Close()
+	scope.Inside = &Inside{Conn: udp, Servers: engine.list()}
+	server := serve(t, New(Config{Store: store}), scope)
+	for range 2 { // the second time with verdicts
+		ns := brief(exchange(t, "udp", server, question("app", dns.TypeNS)))
+		if db, app := addressOf(t, server, "db"), addressOf(t, server, "app"); db != outside || app != guestAddr || ns != "NOERROR ns.test." {
+			t.Errorf("db is %q; app is %q, and its name server %q", db, app, ns)
 		}
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"net"
 	"net/netip"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -13,6 +14,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -107,6 +109,10 @@ func serveOn(t testing.TB, s *Server, scope Scope, udp net.PacketConn, tcp net.L
 			if err != nil {
 				t.Errorf("Serve: %v", err)
 			}
+			eventually.Within(testTimeout).True(t, "each query is counted once", func() bool { // other scopes may go on
+				st := s.Stats()
+				return st.Queries == st.Local+st.Forwarded+st.Refused+st.Malformed
+			})
 		case <-time.After(testTimeout):
 			t.Error("Serve did not return")
 		}
@@ -163,4 +169,23 @@ func addresses(m *dns.Msg) []string {
 	}
 	slices.Sort(out)
 	return out
+}
+
+// parsed returns a question as a client of the server has read it.
+func parsed(t *testing.T, c *client, m *dns.Msg) *query {
+	t.Helper()
+	q, refusal := c.read(mustPack(t, m), false)
+	if q == nil {
+		t.Fatal(refusal)
+	}
+	return q
+}
+
+// brief returns the code of an answer, and the last field of each of its records.
+func brief(m *dns.Msg) string {
+	words := []string{dns.RcodeToString[m.Rcode]}
+	for _, rr := range m.Answer {
+		words = append(words, dns.Field(rr, dns.NumField(rr)))
+	}
+	return strings.Join(words, " ")
 }

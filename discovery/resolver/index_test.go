@@ -77,3 +77,15 @@ func names(ix *index) (list []string) {
 	slices.Sort(list)
 	return list
 }
+
+func TestIndexesAreKeptWhileTheirNetworksAre(t *testing.T) {
+	store := world()
+	x := newIndexes(store)
+	if first := x.of("id-ngx_net"); x.renew("id-ngx_net") != first {
+		t.Error("one snapshot is indexed twice")
+	}
+	store.Remove("id-ngx_net")
+	if x.of("id-other.net"); x.renew("id-ngx_net") != nil || len(*x.byID.Load()) != 1 {
+		t.Errorf("the indexes are %v", *x.byID.Load())
+	}
+}

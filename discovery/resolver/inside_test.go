@@ -1,10 +1,13 @@
 package resolver
 
 import (
+	"context"
+	"errors"
 	"net"
 	"net/netip"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -74,5 +77,31 @@ func TestInside(t *testing.T) {
 	}
 	if slices.ContainsFunc(engine.queries(), func(a asked) bool { return a.msg.Question[0].Name == "my-test." }) {
 		t.Error("the engine got a query for a name of the swarm")
+	}
+}
+
+func TestInsideCountsBogusAnswers(t *testing.T) {
+	s := New(Config{})
+	script := []any{syscall.ECONNREFUSED, []byte("short"), mustPack(t, answerA(question("unasked", dns.TypeA), outside))}
+	if newInsideClient(&Inside{Conn: &scriptedSocket{script: script}}).receive(s); s.Stats().Bogus != 2 {
+		t.Errorf("%+v", s.Stats())
+	}
+}
+
+func TestInsideQuestionsEnd(t *testing.T) {
+	udp, tcp := sockets(t)
+	tcp.Close()
+	c := New(Config{Timeout: time.Hour}).client(Scope{Inside: &Inside{Conn: udp}})
+	ended, cancel := context.WithCancel(t.Context())
+	cancel()
+	for _, want := range []error{context.Canceled, net.ErrClosed} {
+		if _, err := c.inside.exchange(ended, c.s, deadUpstream(t), parsed(t, c, question("db", dns.TypeA))); !errors.Is(err, want) || len(c.inside.waiting) > 0 {
+			t.Errorf("%v, want %v; waiting: %v", err, want, c.inside.waiting)
+		}
+		udp.Close()
+	}
+	c.inside.expect(insideQuestion{})
+	if _, _, err := c.inside.expect(insideQuestion{}); err == nil {
+		t.Error("two questions share an ID")
 	}
 }

@@ -1,11 +1,18 @@
 package resolver
 
 import (
+	"context"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"net"
+	"slices"
+	"strings"
+	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/miekg/dns"
@@ -314,5 +321,83 @@ func TestReadFrame(t *testing.T) {
 	}
 	if _, err := readFrame(r, buf); err != io.ErrUnexpectedEOF {
 		t.Errorf("truncated frame: %v, want io.ErrUnexpectedEOF", err)
+	}
+}
+
+// A scriptedSocket returns these errors and datagrams, and then is closed.
+type scriptedSocket struct {
+	net.PacketConn
+	script []any
+}
+
+func (s *scriptedSocket) ReadFrom(b []byte) (int, net.Addr, error) {
+	if len(s.script) == 0 {
+		return 0, nil, net.ErrClosed
+	}
+	datagram, _ := s.script[0].([]byte)
+	err, _ := s.script[0].(error)
+	s.script = s.script[1:]
+	return copy(b, datagram), new(net.UDPAddr), err
+}
+
+func TestErrorsOfTheSocket(t *testing.T) {
+	most := slices.Repeat([]any{syscall.EIO}, maxRetries)
+	for name, c := range map[string]struct {
+		script            []any
+		want              error
+		retries, warnings int
+	}{
+		"lasting":    {slices.Concat(most, most), syscall.EIO, maxRetries, 1},
+		"passing":    {slices.Concat(most, []any{[]byte{}}, most), net.ErrClosed, 2 * maxRetries, 2},
+		"a shortage": {slices.Repeat([]any{syscall.ENOMEM}, 9*maxRetries), syscall.ENOMEM, 3 * maxRetries, 1}, // until the server ends
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			var logged strings.Builder
+			client, began := New(Config{Log: slog.New(slog.NewTextHandler(&logged, nil))}).client(both), time.Now()
+			client.udp = &scriptedSocket{script: c.script}
+			ctx, cancel := context.WithTimeout(t.Context(), 3*maxRetries*retryDelay+1)
+			defer cancel()
+			err := client.serveUDP(ctx, nil)
+			if retries := int(time.Since(began) / retryDelay); !errors.Is(err, c.want) || retries != c.retries || strings.Count(logged.String(), "WARN") != c.warnings {
+				t.Errorf("%s: %v after %d retries; log: %s", name, err, retries, &logged)
+			}
+		})
+	}
+}
+
+func TestStalledConnectionEnds(t *testing.T) {
+	for _, asksAfter := range []time.Duration{0, time.Second} {
+		synctest.Test(t, func(t *testing.T) {
+			near, far := net.Pipe()
+			if asksAfter > 0 { // and does not read the answer
+				time.AfterFunc(asksAfter, func() { (&dns.Conn{Conn: far}).WriteMsg(question("box", dns.TypeA)) })
+			}
+			began := time.Now()
+			New(Config{Store: world()}).client(both).serveConn(t.Context(), near)
+			if _, err := far.Read(nil); err != io.EOF || time.Since(began) != asksAfter+idleTimeout {
+				t.Errorf("%v after %v", err, time.Since(began))
+			}
+		})
+	}
+}
+
+func TestAnswerThatCannotBeEncoded(t *testing.T) {
+	m, got := answerA(question("a.test", dns.TypeA), outside), new(dns.Msg)
+	m.Rcode = dns.RcodeBadCookie // needs EDNS
+	if err := got.Unpack(pack(m, dns.MinMsgSize, nil)); err != nil || brief(got) != "SERVFAIL" || got.Id != m.Id {
+		t.Errorf("%v, %v", got, err)
+	}
+	m.Question[0].Name = "no final dot"
+	if b := pack(m, dns.MinMsgSize, nil); b != nil {
+		t.Errorf("%x", b)
+	}
+}
+
+func TestRefusalRepeatsTheHeader(t *testing.T) {
+	m := question("a.test", dns.TypeA)
+	m.Opcode = dns.OpcodeUpdate
+	want := dns.MsgHdr{Id: m.Id, Response: true, Opcode: m.Opcode, RecursionDesired: true, Rcode: dns.RcodeNotImplemented}
+	if _, got := New(Config{}).client(both).read(mustPack(t, m), false); got.MsgHdr != want {
+		t.Errorf("%v", got)
 	}
 }
