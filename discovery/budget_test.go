@@ -123,3 +123,15 @@ func TestDisputesAreBounded(t *testing.T) {
 	}
 	v.wantOwner("meanwhile", owner, "ep")
 }
+
+func TestNothingIsKeptOfAFormerOwner(t *testing.T) {
+	v, owner, _, _ := established(t)
+	v.announce("ep", nil)
+	v.leave(owner)
+	delete(v.proven, owner.node)
+	delete(v.alive, owner.node)
+	v.wantOwner("without entry and session", nil, "")
+	if len(v.work.owners)+len(v.remote)+len(v.holders) > 0 || v.network.proven[owner.node] != nil || v.hasPendingWork() || v.ownersChanged() {
+		t.Errorf("%+v is left", v.ownership)
+	}
+}

@@ -3,15 +3,20 @@ package discovery
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"maps"
 	"net"
 	"net/netip"
+	"runtime/debug"
 	"strings"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
+
+	"github.com/hashicorp/memberlist"
 
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/model/directory"
@@ -113,6 +118,9 @@ func startConfig(t *testing.T, cfg Config, tune ...func(*Discovery)) *testNode {
 		case err := <-done:
 			if err != nil {
 				t.Errorf("Run: %v", err)
+			}
+			if s := d.Status(); s.Running || len(s.Nodes) > 0 || d.cfg.linkStack.Load() != nil {
+				t.Errorf("after Run the status is %+v, and the link's stack %p", s, d.cfg.linkStack.Load())
 			}
 		case <-time.After(testTimeout):
 			t.Error("Run did not return")
@@ -347,4 +355,83 @@ func TestPortTaken(t *testing.T) {
 			t.Errorf("error %q lacks %q", err, want)
 		}
 	}
+}
+
+func TestAddressCannotBeUsed(t *testing.T) {
+	const port = 7000 // no other test uses it
+	taken, err := net.ListenUDP("udp4", &net.UDPAddr{Port: port})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for want, addr := range map[string]netip.Addr{
+		"--advertise-addr":               {},
+		"needs a link":                   encap.NodeAddr("laptop"),
+		"not an address of this machine": netip.MustParseAddr("203.0.113.77"),
+		"docker swarm leave":             freshAddr(),
+	} {
+		_, err := New(Config{AdvertiseAddr: addr, Port: port})
+		wantError(t, err, want)
+	}
+	wantError(t, portError("TCP", netip.AddrPortFrom(freshAddr(), 80), syscall.EACCES), "TCP port 80")
+	taken.Close()
+
+	defer debug.SetGCPercent(debug.SetGCPercent(-1)) // a finalizer would close a forgotten socket
+	for range 2 {
+		if takenEverywhere(port) {
+			t.Error("a free port counts as taken")
+		}
+	}
+}
+
+// A port may be taken between New and Run. Only that error is worth a retry.
+func TestRunCannotListen(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T) {
+		for failure, want := range map[error]time.Duration{syscall.EADDRINUSE: (openAttempts - 1) * openInterval, syscall.EMFILE: 0} {
+			d, began := quiet(t), time.Now()
+			d.cfg.listen = func(*Config) (memberlist.NodeAwareTransport, error) { return nil, failure }
+			d.SetKeys(testKeys(1))
+			d.saved = savedPeers{Name: "killed", Nodes: []string{freshAddr().String()}} // its leave fails first
+			if err := d.Run(t.Context()); !errors.Is(err, failure) || time.Since(began) != 2*want {
+				t.Errorf("%v after %v, want %v after %v", err, time.Since(began), failure, 2*want)
+			}
+		}
+	})
+}
+
+func TestRunCannotStartNetworkDB(t *testing.T) {
+	d := quiet(t)
+	d.cfg.listen, d.keys, d.saved.Name = openNoSockets, []Key{{Key: []byte("short")}}, "killed"
+	wantError(t, d.Run(t.Context()), "key size")
+}
+
+func TestStopDoesNotWaitForABlockedSocket(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T) {
+		n := startNodes(t, 2)[0]
+		sim, _ := simNets.Load(t)
+		sim.(*simNet).freeze(n.addr())
+		defer sim.(*simNet).mend(n.addr())
+		began := time.Now()
+		if n.stop(); time.Since(began) != closeTimeout || n.saved.Name != n.Name() {
+			t.Errorf("stopped after %v; the next run announces the leave of %q", time.Since(began), n.saved.Name)
+		}
+	})
+}
+
+func TestStatusCountsConflictsAndUnsignedRecords(t *testing.T) {
+	atRest(t, func(t *testing.T, n *restingNode) {
+		location := peerRecord(t, "10.11.0.9/16", "02:42:0a:0b:00:09", "127.2.0.1")
+		for i, id := range []string{"guest@1", "guest@2", "task"} { // a guest that moves is no reason for a warning
+			n.hear(n.plain.cfg.ID, peerTable, id, location)
+			if n.rest(); n.Status().Conflicts != i || strings.Contains(n.log.String(), "same address") != (id == "task") {
+				t.Errorf("with %s: %+v, log: %s", id, n.Status(), n.log.String())
+			}
+		}
+		n.hear(n.sealed.cfg.ID, peerTable, "ep", peerRecord(t, "10.10.0.9/16", "02:42:0a:0a:00:09", "127.2.0.1"))
+		for _, warns := range []bool{false, true} {
+			if n.rest(); n.Status().Unproven != 1 || strings.Contains(n.log.String(), "valid signature") != warns {
+				t.Errorf("%+v, log: %s", n.Status(), n.log.String())
+			}
+			time.Sleep(unsignedDelay)
+		}
+	})
 }

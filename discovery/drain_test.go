@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ovnd/ovnd/discovery/records"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
@@ -363,6 +364,43 @@ func FuzzAppliedRecord(f *testing.F) {
 		}
 		if m, err := parseApplied(again); err != nil || !reflect.DeepEqual(m.Draining, set) {
 			t.Fatalf("%x became %x, %v", set, m, err)
+		}
+	})
+}
+
+func TestDrainWaitsForItsOwnNode(t *testing.T) {
+	atRest(t, func(t *testing.T, n *restingNode) {
+		id, began := n.plain.cfg.ID, time.Now()
+		n.Applied(id, 1)
+		wantError(t, n.Drain(t.Context(), id, testEP(1, 1).ID), "no acknowledgement from "+n.Name())
+		if time.Since(began) != drainTimeout || len(n.plain.acks.drains) > 0 {
+			t.Errorf("after %v, %d drains are left", time.Since(began), len(n.plain.acks.drains))
+		}
+		time.AfterFunc(time.Second, func() { n.LeaveNetwork(id) })
+		if err := n.Drain(t.Context(), id, testEP(1, 1).ID); err != nil {
+			t.Errorf("on a network that is left: %v", err)
+		}
+	})
+}
+
+func TestDrainCountsFromAnEmptyQueue(t *testing.T) {
+	atRest(t, func(t *testing.T, n *restingNode) {
+		for host := 2; host < 20; host++ {
+			n.add(1, host)
+		}
+		n.reconcile()
+		w, _ := n.beginDrain(n.plain.cfg.ID, testEP(1, 1).ID)
+		earlier := time.Until(w.sent)
+		n.reconcile()
+		n.reconcile()
+		if own := time.Until(w.sent) - earlier; earlier < time.Second || earlier > 2*time.Second || own <= 0 || own > earlier/20 {
+			t.Errorf("some 40 earlier records take %v, and that of the drain %v", earlier, own)
+		}
+		n.plain.acks.learn("node", &records.AppliedRecord{Draining: []uint64{w.id}})
+		progress := n.plain.acks.progress["node"]
+		second, _ := n.beginDrain(n.plain.cfg.ID, testEP(1, 1).ID)
+		if n.plain.acks.learn("node", nil); progress.IsZero() || !second.acked["node"] || len(n.plain.acks.progress) > 0 {
+			t.Errorf("progress at %v, left %v; a second call has %v", progress, n.plain.acks.progress, second.acked)
 		}
 	})
 }

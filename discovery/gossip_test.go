@@ -2,6 +2,7 @@ package discovery
 
 import (
 	"bytes"
+	"encoding/json"
 	"fmt"
 	"log/slog"
 	"net/netip"
@@ -11,6 +12,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/moby/moby/v2/daemon/libnetwork/networkdb"
 
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
@@ -319,4 +322,110 @@ func goroutines() (n int) {
 		}
 	}
 	return n
+}
+
+func TestFailedChangeIsRepeated(t *testing.T) {
+	atRest(t, func(t *testing.T, n *restingNode) {
+		g := n.loop.gossip
+		g.db.JoinNetwork(testNet(2).ID) // so that the loop's join fails
+		n.join(2)
+		if n.rest(); !n.loop.incomplete {
+			t.Error("a failed join counts as done")
+		}
+		g.db.LeaveNetwork(testNet(2).ID)
+		if n.rest(); n.loop.incomplete || g.networks[testNet(2).ID] == nil {
+			t.Error("the join is not repeated")
+		}
+	})
+}
+
+// Any member can delete an entry. That must not keep its owner from going on.
+func TestWithdrawingADeletedRecord(t *testing.T) {
+	atRest(t, func(t *testing.T, n *restingNode) {
+		ep := testEP(1, 1)
+		n.loop.gossip.db.DeleteEntry(endpointTable, n.plain.cfg.ID, ep.ID)
+		ep.Pending = true
+		n.AddEndpoint(n.plain.cfg.ID, ep)
+		n.rest()
+		if n.rest(); n.loop.incomplete {
+			t.Errorf("the change is repeated without end: %s", n.log.String())
+		}
+		ep.Pending = false
+		n.AddEndpoint(n.plain.cfg.ID, ep)
+		n.rest()
+		if has := n.loop.gossip.inGossip(n.plain.cfg.ID); !has(endpointTable, ep.ID) || has(startingTable, ep.ID) {
+			t.Error("the endpoint does not become ready")
+		}
+	})
+}
+
+func TestFailedNodesAreRemembered(t *testing.T) {
+	l := newLoop(nil)
+	l.noteNode(networkdb.WatchEvent{Prev: []byte("junk")})
+	l.noteNode(networkdb.WatchEvent{Prev: []byte("{}")})
+	addr, value := netip.MustParseAddr("10.0.0.0"), []byte(nil)
+	for range maxFailed + 1 {
+		addr = addr.Next()
+		value, _ = json.Marshal(networkdb.NodeAddr{Addr: addr.AsSlice()})
+		l.noteNode(networkdb.WatchEvent{Prev: value})
+	}
+	if len(l.failed) != 1 || !l.failed[addr] {
+		t.Errorf("%d nodes have failed, want only the one beyond the limit", len(l.failed))
+	}
+	if l.noteNode(networkdb.WatchEvent{Value: value}); l.failed[addr] {
+		t.Error("a node that is back counts as failed")
+	}
+}
+
+func TestWhenEntriesAreRepeated(t *testing.T) {
+	atRest(t, func(t *testing.T, n *restingNode) {
+		g, began := n.loop.gossip, time.Now()
+		g.networks[n.plain.cfg.ID].repeatAt = afterResyncs(began)
+		var at []time.Duration
+		for range 10 {
+			before := g.db.TableTime()
+			if n.loop.tick(); g.db.TableTime() != before {
+				at = append(at, time.Since(began))
+			}
+			time.Sleep(time.Second)
+		}
+		if fmt.Sprint(at) != "[2s 5s]" {
+			t.Errorf("repeats after %v", at)
+		}
+	})
+}
+
+// Only a node that may have entries of an earlier run repeats its own after the first sync.
+func TestRepeatAfterFirstSync(t *testing.T) {
+	atRest(t, func(t *testing.T, n *restingNode) {
+		other, g := startNodes(t, 1)[0], n.loop.gossip
+		other.join(2)
+		other.join(3)
+		n.Join([]string{other.addr().String()})
+		for i, repeats := range []bool{false, true} {
+			time.Sleep(10 * time.Second)
+			n.rest()
+			n.join(2 + i)
+			n.reconcile()
+			time.Sleep(10 * time.Second)
+			before := g.db.TableTime()
+			if g.repeatForNewcomers(); (g.db.TableTime() != before) != repeats {
+				t.Errorf("first run: %t; %d entries are repeated", g.firstRun, g.db.TableTime()-before)
+			}
+			g.firstRun = false
+		}
+		if rtt := n.RoundTrips()[other.addr()]; rtt != 2*simLatency || len(n.loop.reached) != 1 {
+			t.Errorf("the round trip is %v; the loop got %d signals of the first answer", rtt, len(n.loop.reached))
+		}
+	})
+}
+
+func TestKeysAreRotatedOnce(t *testing.T) {
+	atRest(t, func(t *testing.T, n *restingNode) {
+		n.SetKeys(testKeys(2, 3, 4))
+		n.rest()
+		if n.rest(); strings.Count(n.log.String(), "keys rotated") != 1 {
+			t.Errorf("log: %s", n.log.String())
+		}
+	})
 }

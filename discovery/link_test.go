@@ -3,7 +3,9 @@ package discovery
 import (
 	"bytes"
 	"crypto/tls"
+	"errors"
 	"io"
+	"log/slog"
 	"math/rand/v2"
 	"net"
 	"net/netip"
@@ -11,6 +13,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/hashicorp/memberlist"
 
@@ -215,5 +218,71 @@ func TestGossipPortTLS(t *testing.T) {
 	header := make([]byte, 3)
 	if _, err := io.ReadFull(conn, header); err != nil || header[0] != tlsHandshake || header[1] != 3 {
 		t.Errorf("the connection begins with %x, error %v: want a TLS handshake", header, err)
+	}
+}
+
+func TestNodeBehindNATHasNoSockets(t *testing.T) {
+	t.Parallel()
+	laptop, server := wiredPair(t, new(simNet), encap.NodeAddr("laptop"))
+	laptop.ping(t, server)
+	server.ping(t, laptop)
+	for _, c := range []struct {
+		from     memberlist.Transport
+		to, want string
+	}{
+		{laptop.transport, "name:7946", errNoSockets.Error()},
+		{laptop.NodeAwareTransport, server.port, errNoSockets.Error()},
+		{new(transport), laptop.port, "no link"},
+	} {
+		_, err := c.from.WriteTo(nil, c.to)
+		wantError(t, err, c.want)
+		_, err = c.from.DialTimeout(c.to, time.Second)
+		wantError(t, err, c.want)
+	}
+}
+
+// A connection no longer counts when it has gone to the relay, and ends with the transport while it is silent or waits.
+func TestSortedConnectionsAreReleased(t *testing.T) {
+	t.Parallel()
+	ln, err := net.Listen("tcp", netip.AddrPortFrom(freshAddr(), 0).String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer ln.Close()
+	for _, first := range []string{"", "\x01", "\x16"} {
+		relay := &testLink{tls: make(chan net.Conn)}
+		tr := limitStreams(noSockets{}, nil, slog.New(slog.DiscardHandler))
+		tr.linked = &linked{Link: relay}
+		tr.limits.setMembers(func(netip.Addr) bool { return true })
+		client, _ := net.Dial("tcp", ln.Addr().String())
+		conn, _ := ln.Accept()
+		io.WriteString(client, first)
+		s := tr.limits.admit(conn)
+		tr.done.Go(func() { tr.sort(s) })
+		if first == "\x16" {
+			(<-relay.tls).Close()
+		}
+		tr.close()
+		tr.done.Wait()
+		if _, err := tr.peek(conn); !errors.Is(err, net.ErrClosed) || len(tr.limits.open) > 0 {
+			t.Errorf("%q: %v; %v still count", first, err, tr.limits.open)
+		}
+		client.Close()
+	}
+}
+
+func TestLinkHasTheLimitsOfThePort(t *testing.T) {
+	t.Parallel()
+	laptop, server := wiredPair(t, new(simNet), encap.NodeAddr("laptop"))
+	server.limits.open[laptop.cfg.AdvertiseAddr] = maxMemberStreams
+	server.limits.setMembers(func(netip.Addr) bool { return true })
+	conn, err := laptop.DialTimeout(server.port, testTimeout)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer conn.Close()
+	conn.SetDeadline(time.Now().Add(testTimeout))
+	if _, err := conn.Read(make([]byte, 1)); err != io.EOF || server.limits.refused.Load() == 0 {
+		t.Errorf("%v; %d refusals", err, server.limits.refused.Load())
 	}
 }

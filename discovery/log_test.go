@@ -11,6 +11,9 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/sirupsen/logrus"
+	"golang.org/x/time/rate"
+
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
@@ -108,5 +111,21 @@ func TestUnsignedRecordsThatLast(t *testing.T) {
 	v.announce("x", other.claim("x", addrOf(1)))
 	if warns() {
 		t.Error("warning although all records have an identity")
+	}
+}
+
+func TestMessagesOfTheLibraries(t *testing.T) {
+	var log testLog
+	b := logBridge{limit: rate.NewLimiter(0, 2)}
+	b.to.Store(slog.New(slog.NewTextHandler(&log, nil)))
+	for _, level := range []logrus.Level{logrus.InfoLevel, logrus.WarnLevel, logrus.ErrorLevel, logrus.ErrorLevel} {
+		b.Fire(&logrus.Entry{Level: level, Message: level.String(), Data: logrus.Fields{"node": "a"}})
+	}
+	b.limit = rate.NewLimiter(0, 1)
+	b.Fire(&logrus.Entry{Message: "later"})
+	for _, want := range []string{"INFO msg=warning node=a", "WARN msg=error", `suppressed" count=1`, "later"} {
+		if strings.Count(log.String(), want) != 1 {
+			t.Errorf("want %q once in %s", want, log.String())
+		}
 	}
 }

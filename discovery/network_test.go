@@ -1,6 +1,7 @@
 package discovery
 
 import (
+	"maps"
 	"net/netip"
 	"slices"
 	"testing"
@@ -423,5 +424,40 @@ func TestNetworkLearned(t *testing.T) {
 	learn(t, n, appliedTable, "ovndbbbbbbbb", nil)
 	if n.isLearned() {
 		t.Error("learned without the record of ovnd's node")
+	}
+}
+
+func TestOptionsInLabels(t *testing.T) {
+	cfg := testNet(0)
+	cfg.Options = map[string]string{directory.OptionMTU: "1300"}
+	cfg.Labels = map[string]string{directory.LabelMulticast: "true", "ovnd.option.vtep.a": "192.0.2.99,learn"}
+	n, err := newNetwork(cfg, self{vtep: ownVTEP})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if snap, _ := n.snapshot(1); snap.MTU != 1300 || !snap.Multicast || len(snap.StaticVTEPs) != 1 {
+		t.Errorf("unexpected snapshot %+v", snap)
+	}
+}
+
+func TestLegacyMembers(t *testing.T) {
+	n := newTestNetwork(t)
+	n.setMembers(map[netip.Addr]string{homeAddr: "old", ownVTEP: "new"})
+	nodes := []Node{{"old", homeAddr, true}, {"new", ownVTEP, false}, {"elsewhere", homeAddr.Next(), true}}
+	first, second := n.setLegacy(nodes), n.setLegacy(nodes)
+	if snap, _ := n.snapshot(1); !first || second || !maps.Equal(snap.Legacy, map[string]bool{"old": true}) {
+		t.Errorf("legacy nodes %v; changed: %t, then %t", snap.Legacy, first, second)
+	}
+}
+
+func TestNamesInPartsAreRememberedAfterRename(t *testing.T) {
+	n := newTestNetwork(t)
+	learn(t, n, peerTable, "ep", peerRecord(t, "10.10.0.9/16", "02:42:0a:0a:00:09", "192.0.2.11"))
+	r := n.remote["ep"]
+	r.parts, r.joined = new(partSet), &nameRecord{ep: testEP(0, 9)}
+	n.keep("ep", r)
+	n.rename("next")
+	if ep, _ := lookup(n); ep.Name != "ep9" || !n.forgetUnconfirmed() || len(n.remote) > 0 {
+		t.Errorf("the endpoint is %+v, and unconfirmed it leaves %v", ep, n.remote)
 	}
 }

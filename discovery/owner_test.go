@@ -469,3 +469,14 @@ func TestFirstClaimStands(t *testing.T) {
 	v.announce("ep", mallory.claim("ep", ownedIP))
 	v.wantOwner("over the first", owner, "ep")
 }
+
+// The name in gossip comes from the identity, because a VTEP need not be a gossip address.
+func TestOwnerWithSeparateVTEP(t *testing.T) {
+	v, owner, _, _ := established(t)
+	for want, members := range map[string]map[netip.Addr]string{owner.name: {homeAddr: owner.name}, "": nil} {
+		v.setMembers(members)
+		if ep, _ := lookup(v.network); ep.NodeID != want {
+			t.Errorf("among %v the endpoint is on node %q", members, ep.NodeID)
+		}
+	}
+}

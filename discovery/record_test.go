@@ -5,6 +5,7 @@ import (
 	"net/netip"
 	"reflect"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -238,4 +239,52 @@ func TestWayRecord(t *testing.T) {
 	if err != nil || n.ep.Way != directory.DefaultWay {
 		t.Errorf("unknown way: %+v, error %v, want the default", n, err)
 	}
+}
+
+func TestMalformedRecordsOfEachTable(t *testing.T) {
+	junk, long := []byte{0xff}, make([]byte, maxRecord+1)
+	claimOf := func(owner string) []byte {
+		return append(peerRecord(t, "10.10.0.9/16", "02:42:0a:0a:00:09", "192.0.2.11"), marshal(t, &records.PeerRecord{Owner: owner})...)
+	}
+	v := newView(t)
+	for _, c := range []struct {
+		table string
+		value []byte
+		want  string
+	}{
+		{appliedTable, junk, "applied record: "},
+		{appliedTable, long, "16385 bytes"},
+		{appliedTable, []byte{}, "present false"},
+		{endpointTable, junk, "wire-format"},
+		{partTable, junk, "endpoint part: "},
+		{peerTable, long, "16385 bytes"},
+		{peerTable, claimOf("a b"), "owner"},
+		{peerTable, claimOf("node"), "signature of 0 bytes"},
+	} {
+		_, err := v.learn(c.table, "key.0", c.value)
+		wantError(t, err, c.want)
+	}
+	if len(v.remote)+len(v.acks.others) > 0 {
+		t.Errorf("%v and %v are kept", v.remote, v.acks.others)
+	}
+}
+
+// fullMap returns a map with count entries.
+func fullMap[V any](count int, value V) map[string]V {
+	m := make(map[string]V, count)
+	for i := range count {
+		m[strconv.Itoa(i)] = value
+	}
+	return m
+}
+
+func TestFullTablesRefuseNewKeys(t *testing.T) {
+	v, s := newView(t), newServices()
+	v.remote, v.acks.others, v.network.identities = fullMap(maxEndpoints, remote{}), fullMap(maxNodes, []uint64{}), fullMap(maxNodes, new(identity))
+	v.roomSought, s.heard = v.now, fullMap(maxServices, new(records.ServiceRecord))
+	for _, table := range []string{peerTable, appliedTable, identityTable} {
+		_, err := v.learn(table, "new", []byte{})
+		wantError(t, err, "more than")
+	}
+	wantError(t, s.learn("new", "manager", []byte{}, true, v.now), "more than")
 }

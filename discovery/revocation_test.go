@@ -210,3 +210,24 @@ func FuzzRevocationEntry(f *testing.F) {
 		}
 	})
 }
+
+func TestRevocationsAreSavedOnEachWay(t *testing.T) {
+	atRest(t, func(t *testing.T, n *restingNode) {
+		hear := func(id string) {
+			b, _ := n.swarm.revocation("manager", id).AppendBinary(nil)
+			n.hear(swarmNetwork, revocationTable, id+".manager", b)
+		}
+		for i, way := range []func(){
+			func() { n.PublishRevocations([]crypto.Revocation{n.swarm.revocation("own", "published")}) },
+			func() { hear("early"); n.OnRevocations(n.swarm.verify, func([]string) {}) },
+			func() { hear("late") },
+		} {
+			way()
+			n.rest()
+			var saved map[string][]byte
+			if load(n.path(revocationsFile), &saved); len(saved) != i+1 || len(n.revoked.pending) > 0 || n.revoked.reread {
+				t.Errorf("way %d: %d are saved, %d pending; they will be read again: %t", i, len(saved), len(n.revoked.pending), n.revoked.reread)
+			}
+		}
+	})
+}

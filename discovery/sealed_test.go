@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/crypto"
+	"github.com/ovnd/ovnd/discovery/internal/netdb"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
@@ -344,4 +345,86 @@ func TestSetIdentityRefuses(t *testing.T) {
 			t.Errorf("%s: SetIdentity accepted it", what)
 		}
 	}
+}
+
+// The owner is no longer on the network, so only its direct answer can end the claim.
+func TestOwnerAnswersAboutAnOrphan(t *testing.T) {
+	atRest(t, func(t *testing.T, n *restingNode) {
+		owner := startNodes(t, 1)[0]
+		owner.SetIdentity(n.other.identity(), n.other.id.SignEndpoint)
+		owner.join(1)
+		n.Join([]string{owner.addr().String()})
+		n.until("the owner's name", func() bool { return n.plain.chosen["other"] != nil })
+		n.orphan()
+		n.rest()
+		time.Sleep(askDelay)
+		for range 3 {
+			n.rest()
+			time.Sleep(lookInterval)
+		}
+		if len(n.loop.reports) != 1 || n.find(0, 9) == nil {
+			t.Fatalf("%d answers, want one; the endpoint is %v", len(n.loop.reports), n.find(0, 9))
+		}
+		n.loop.learnReport(<-n.loop.reports)
+		n.hear(n.sealed.cfg.ID, peerTable, "ep", n.other.claim("ep", ownedIP)) // older than the release
+		n.rest()
+		if n.rest(); n.find(0, 9) != nil || !n.sealed.askAt.IsZero() {
+			t.Errorf("the endpoint is %v, and the next question due at %v", n.find(0, 9), n.sealed.askAt)
+		}
+	})
+}
+
+func TestOldClaimIsReleasedOnce(t *testing.T) {
+	atRest(t, func(t *testing.T, n *restingNode) {
+		g, id := n.loop.gossip, n.sealed.cfg.ID
+		n.hear(id, peerTable, "replayed", n.own.claim("replayed", ownedIP))
+		n.rest()
+		n.loop.learnReport(netdb.Report{Stale: []netdb.Entry{{Table: peerTable, Network: id, Key: "stale", Value: n.own.claim("stale", ownedIP)}}})
+		before := g.db.TableTime()
+		g.retract(id, testEP(0, 1).ID, []byte("of an endpoint that is announced"))
+		g.retract("left", "ep", []byte("on a network that was left"))
+		n.rest()
+		var keys []string
+		g.db.WalkTable(peerTable, func(_, key string, value []byte, deleted bool) bool {
+			if r, _ := unmarshalPeer(value); deleted && r.GetReleased() {
+				keys = append(keys, key)
+			}
+			return false
+		})
+		if !slices.Equal(keys, []string{"replayed", "stale"}) || g.db.TableTime() != before {
+			t.Errorf("%v are released, and %d changes follow", keys, g.db.TableTime()-before)
+		}
+	})
+}
+
+func TestDefenceIsPaced(t *testing.T) {
+	atRest(t, func(t *testing.T, n *restingNode) {
+		for host := 1; host <= maxReannounced+1; host++ {
+			n.add(0, host)
+			n.reconcile()
+			n.hear(n.sealed.cfg.ID, peerTable, testEP(0, host).ID, nil)
+		}
+		n.loop.tick()
+		if left := n.loop.gossip.networks[n.sealed.cfg.ID].contested; len(left) != 1 {
+			t.Errorf("%d entries wait for the next tick, want 1", len(left))
+		}
+	})
+}
+
+func TestRenewedIdentityIsAnnounced(t *testing.T) {
+	atRest(t, func(t *testing.T, n *restingNode) {
+		n.SetIsManager(func(id string) bool { return id == "other" })
+		if !n.sealed.owners().of("other").manager {
+			t.Error("a proven manager is none")
+		}
+		n.loop.cfg.FlowLog = true
+		renewed := n.identify(n.swarm, "own", new(sessions))
+		n.rest()
+		for id := range n.networks {
+			b, _ := n.loop.gossip.db.GetEntry(identityTable, id, n.Name())
+			if i, err := parseIdentity(id, n.Name(), b); err != nil || i.Record != renewed.identity().Record || i.Features&directory.FeatureFlowLog == 0 {
+				t.Errorf("%s has %+v, %v", id, i, err)
+			}
+		}
+	})
 }

@@ -114,3 +114,57 @@ func testUntoldNodeIsAsked(t *testing.T) {
 		}
 	}
 }
+
+func TestTimeOfTheNextTick(t *testing.T) {
+	atRest(t, func(t *testing.T, n *restingNode) {
+		l := n.loop
+		expect := func(what string, want time.Duration) {
+			t.Helper()
+			began := time.Now()
+			select {
+			case <-l.ticker.timer.C:
+			case <-time.After(time.Minute):
+			}
+			if time.Since(began) != want {
+				t.Errorf("%s: a tick after %v, want %v", what, time.Since(began), want)
+			}
+			l.tickNow()
+		}
+		expect("at rest", idleLookInterval)
+		if l.tickSoon(); l.changes != nil {
+			t.Error("further changes wake the loop")
+		}
+		expect("a change right after a tick", lookInterval)
+		if l.changes == nil {
+			t.Error("changes no longer wake the loop")
+		}
+		time.Sleep(time.Second)
+		l.tickSoon()
+		expect("a later change", publishDelay)
+		time.Sleep(time.Second)
+		l.idle, l.crowded = true, true
+		l.tickSoon()
+		expect("at an idle node in a crowd", crowdedPublishDelay)
+
+		n.join(2)
+		n.reconcile()
+		l.tickSoon()
+		expect("on a young network", learningLookInterval)
+		l.tickSoon()
+		expect("after its youth", lookInterval)
+		n.orphan()
+		expect("with pending work", lookInterval)
+	})
+}
+
+func TestDepartureWakesTheSearchForManagers(t *testing.T) {
+	atRest(t, func(t *testing.T, n *restingNode) {
+		n.loop.gossip.cancel() // so that the signal stays
+		n.loop.gossip.joining.Wait()
+		n.loop.gossip.cancel = func() {}
+		n.status.Nodes, n.loop.clustered = []Node{{Name: "gone"}}, time.Now()
+		if n.loop.watchCluster(); len(n.nodeLeft) == 0 || !n.loop.clustered.IsZero() || !n.Status().Running {
+			t.Errorf("%d signals, in a cluster since %v, status %+v", len(n.nodeLeft), n.loop.clustered, n.Status())
+		}
+	})
+}

@@ -3,9 +3,11 @@ package discovery
 import (
 	"io"
 	"log/slog"
+	"math"
 	"net"
 	"net/netip"
 	"slices"
+	"syscall"
 	"testing"
 	"time"
 
@@ -111,5 +113,37 @@ func TestStreamLimits(t *testing.T) {
 	}
 	if l := limited.limits; len(l.open) != 0 || l.bytes != 0 {
 		t.Errorf("after all connections ended: %v, %d bytes", l.open, l.bytes)
+	}
+}
+
+func TestStreamIsRefusedWithoutDescriptors(t *testing.T) {
+	base := &pipes{streams: make(chan net.Conn)}
+	defer limitStreams(base, nil, slog.New(slog.DiscardHandler)).Shutdown()
+	ours, theirs := net.Pipe()
+	theirs.SetDeadline(time.Now().Add(testTimeout))
+	base.streams <- lastDescriptor{Conn: ours}
+	if _, err := theirs.Read(make([]byte, 1)); err != io.EOF {
+		t.Errorf("the connection is not closed: %v", err)
+	}
+}
+
+// A lastDescriptor is a connection whose descriptor is above any limit.
+type lastDescriptor struct{ net.Conn }
+
+func (lastDescriptor) SyscallConn() (syscall.RawConn, error) { return lastRaw{}, nil }
+
+type lastRaw struct{ syscall.RawConn }
+
+func (lastRaw) Control(f func(uintptr)) error { f(math.MaxInt32); return nil }
+
+// A stranger's connection may be evicted during a read.
+func TestReleasedStreamCountsNoBytes(t *testing.T) {
+	var limits streamLimits
+	ours, theirs := net.Pipe()
+	s := limits.admit(ours)
+	s.release()
+	go theirs.Write([]byte("late"))
+	if n, _ := s.Read(make([]byte, 4)); n != 4 || limits.bytes != 0 {
+		t.Errorf("%d of %d bytes count for good", limits.bytes, n)
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"crypto/rand"
+	"errors"
 	"io"
 	mathrand "math/rand/v2"
 	"net"
@@ -13,7 +14,10 @@ import (
 	"testing"
 	"time"
 
+	"go.uber.org/goleak"
+	"gvisor.dev/gvisor/pkg/tcpip/adapters/gonet"
 	"gvisor.dev/gvisor/pkg/tcpip/header"
+	"gvisor.dev/gvisor/pkg/tcpip/network/ipv6"
 )
 
 var (
@@ -141,5 +145,56 @@ func TestClose(t *testing.T) {
 		case <-time.After(time.Minute):
 			t.Fatal("a call did not end")
 		}
+	}
+}
+
+func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+
+func TestDialGivesUp(t *testing.T) {
+	t.Parallel()
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	ports, repeats := make(map[uint16]bool), 0
+	a, _ := pair(t, func(packet []byte) bool {
+		port := header.TCP(header.IPv6(packet).Payload()).SourcePort()
+		if ports[port] {
+			repeats++
+		}
+		if ports[port] = true; len(ports) > dialAttempts {
+			t.Errorf("%d attempts", len(ports))
+		}
+		if repeats == 2 { // a further attempt would have begun by now
+			cancel()
+		}
+		return true
+	})
+	if _, err := a.Dial(ctx, laptop); !errors.Is(err, context.Canceled) {
+		t.Errorf("the attempts end with %v", err)
+	}
+}
+
+func TestStreamsAreLimited(t *testing.T) {
+	t.Parallel()
+	a, b := pair(t, func([]byte) bool { return false })
+	a.streams = make(chan struct{}, 1)
+	dial := func() net.Conn { // Dial may open several
+		c, err := gonet.DialTCP(b.stack, toFull(server), ipv6.ProtocolNumber)
+		if err != nil {
+			t.Fatal(err)
+		}
+		c.SetDeadline(time.Now().Add(time.Minute))
+		return c
+	}
+	dial()
+	first, err := a.Accept()
+	if err != nil || first.LocalAddr().String() != server.String() {
+		t.Fatal(first, err)
+	}
+	go a.Accept()
+	if _, err := dial().Read(make([]byte, 1)); err != io.EOF {
+		t.Errorf("a connection beyond the limit: %v", err)
+	}
+	if first.Close(); len(a.streams) > 0 {
+		t.Error("a closed connection still counts")
 	}
 }

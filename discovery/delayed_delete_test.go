@@ -1,0 +1,55 @@
+package discovery
+
+import (
+	"net/netip"
+	"testing"
+	"time"
+
+	"github.com/ovnd/ovnd/encap"
+)
+
+// The table at the top of delayed_delete.go, for each kind of record, and whether or not a tick comes first.
+func TestDelayOfDeletions(t *testing.T) {
+	owner, _, _ := trio(t)
+	ep := publishedTask(300, func(i int) uint16 { return uint16(1 + i) })
+	ep.VTEP, ep.MAC = owner.vtep, encap.EndpointMAC(ep.Addr)
+	e, _ := newEntry(&ep, 16)
+	all := map[[2]string][]byte{{peerTable, ep.ID}: e.location, {endpointTable, ep.ID}: e.naming, {identityTable, owner.name}: owner.entry(testNet(0).ID)}
+	for i, part := range e.parts {
+		all[[2]string{partTable, partKey(ep.ID, i)}] = part
+	}
+	for name, c := range map[string]struct {
+		tick, active, failed, announced bool
+		delay                           time.Duration
+	}{
+		"withdrawn":           {active: true},
+		"left":                {delay: deleteDelay},
+		"left before a tick":  {tick: true, delay: deleteDelay},
+		"dead":                {failed: true, delay: deleteDelay / 4},
+		"back under its name": {tick: true, active: true},
+		"announced again":     {announced: true, delay: deleteDelay},
+	} {
+		n, now := newTestNetwork(t), time.Now()
+		n.setMembers(map[netip.Addr]string{owner.vtep: owner.name})
+		for at, value := range all {
+			learn(t, n, at[0], at[1], value)
+		}
+		if c.tick {
+			n.noteMembers(nil, func(string) bool { return false }, now)
+			n.setMembers(nil)
+		}
+		for at := range all {
+			if delayed := n.delayDelete(at[0], at[1], func(string) bool { return c.active }, map[netip.Addr]bool{owner.vtep: c.failed}, now); delayed != (c.delay > 0) {
+				t.Errorf("%s: %s is delayed: %t", name, at[0], delayed)
+			}
+			n.setMembers(nil)
+		}
+		confirmed, ends := func(_, _ string) bool { return c.announced }, c.delay > 0 && !c.announced
+		if n.expire(now.Add(c.delay-1), confirmed) || n.expire(now.Add(c.delay), confirmed) != ends || (len(n.remote)+len(n.identities) == 0) != ends {
+			t.Errorf("%s: after %v, %d endpoints and %d identities are left", name, c.delay, len(n.remote), len(n.identities))
+		}
+		if n.noteMembers(nil, nil, now.Add(2*deleteDelay)); len(n.departed)+len(n.delayedDeletes)+len(n.delayedIdentities) > 0 {
+			t.Errorf("%s: %+v is left", name, n.departedNodes)
+		}
+	}
+}
