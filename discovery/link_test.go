@@ -286,3 +286,21 @@ func TestLinkHasTheLimitsOfThePort(t *testing.T) {
 		t.Errorf("%v; %d refusals", err, server.limits.refused.Load())
 	}
 }
+
+func TestConnectionWithoutAFirstByte(t *testing.T) {
+	t.Parallel()
+	ln, err := net.Listen("tcp", netip.AddrPortFrom(freshAddr(), 0).String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer ln.Close()
+	client, _ := net.Dial("tcp", ln.Addr().String())
+	client.Close()
+	socket, _ := ln.Accept()
+	defer socket.Close()
+	pipe, _ := net.Pipe()
+	for conn, want := range map[net.Conn]string{socket: "closed", pipe: "not a socket"} {
+		_, err := (&transport{closing: t.Context()}).peek(conn)
+		wantError(t, err, want)
+	}
+}

@@ -223,3 +223,15 @@ func TestGuestBesideAnEngine(t *testing.T) {
 		}
 	}
 }
+
+func TestSearchAmongSilentNameServers(t *testing.T) {
+	dead := deadUpstream(t)
+	c := New(Config{Upstreams: func() []netip.AddrPort { return []netip.AddrPort{dead} }}).client(Scope{})
+	ended, cancel := context.WithCancel(t.Context())
+	cancel()
+	for want, ctx := range []context.Context{ended, t.Context()} { // a search that was given up blames no server
+		if got := c.searchOutside(ctx, "db"); got != silent || len(c.s.health.unhealthy) != want {
+			t.Errorf("finding %d, unhealthy servers %v", got, c.s.health.unhealthy)
+		}
+	}
+}

@@ -105,7 +105,7 @@ func TestFailedHandshakeCloses(t *testing.T) {
 		func(context.Context) (net.Conn, error) { return near, nil },
 		func(context.Context, net.Conn) (net.Conn, error) { return nil, io.EOF })
 	if open := far.SetDeadline(time.Time{}) == nil; err != io.EOF || open || asked.Load() != 0 {
-		t.Errorf("error %v; the connection is open: %t; the proxy was asked %d times", err, open, asked.Load())
+		t.Fatalf("error %v; the connection is open: %t; the proxy was asked %d times", err, open, asked.Load())
 	}
 	if err := request(near, target, nil); err != io.ErrClosedPipe {
 		t.Errorf("a request on a closed connection: %v", err)

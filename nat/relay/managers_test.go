@@ -282,3 +282,21 @@ func TestUnknownFrameOfARelayIsCounted(t *testing.T) {
 	server.clients.find(bobAddr).sendControl(onward, aliceAddr, nil, nil) // only managers may
 	eventually.Within(testTimeout).True(t, "the frame is dropped", func() bool { return bob.Stats().Dropped.Invalid == 1 })
 }
+
+func TestNoDialBackToLoopbackForARemoteNode(t *testing.T) {
+	udp, err := net.ListenUDP("udp", &net.UDPAddr{IP: server1.AsSlice()})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer udp.Close()
+	port := addrPort(udp.LocalAddr()).Port()
+	d := &DialBack{Addr: server1, GossipPort: port, DataPort: port}
+	d.run(t.Context(), netip.MustParseAddr("198.51.100.7"), server1)
+	ended, cancel := context.WithCancel(t.Context())
+	cancel()
+	d.run(ended, server1, server1) // nor while the relay stops
+	udp.WriteTo([]byte("last"), udp.LocalAddr())
+	if n, _ := udp.Read(make([]byte, NonceLen)); n == NonceLen {
+		t.Error("a nonce has arrived")
+	}
+}

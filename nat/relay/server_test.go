@@ -2,6 +2,7 @@ package relay
 
 import (
 	"bufio"
+	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -187,6 +188,16 @@ func TestServerWithoutCredentials(t *testing.T) {
 		r.ctx = t.Context()
 		if r.serve(near); far.SetDeadline(time.Time{}) == nil {
 			t.Error("the connection stays open")
+		}
+	})
+}
+
+func TestWritesToAClosedConnectionFail(t *testing.T) {
+	piped(t, func(t *testing.T, _ *node, client *opened) {
+		client.Close()
+		c := &conn{stream: client.stream, tls: client.tls}
+		if greeting, sending := (dialer{}).greet(client), c.send([]byte{1}, nil); !errors.Is(greeting, io.ErrClosedPipe) || !errors.Is(sending, io.ErrClosedPipe) {
+			t.Errorf("hello: %v; a frame: %v", greeting, sending)
 		}
 	})
 }

@@ -2,10 +2,13 @@ package relay
 
 import (
 	"bytes"
+	"context"
 	"io"
 	"net"
 	"slices"
 	"testing"
+
+	"golang.org/x/time/rate"
 )
 
 // A countedConn has a buffer in place of a socket, and counts the system calls.
@@ -33,5 +36,15 @@ func TestStreamMakesFewCalls(t *testing.T) {
 			t.Errorf("%d of %d bytes in %d calls, want one write and four reads; it keeps the large buffer: %t", len(got), len(want), c.calls, s.large != nil)
 		}
 		c.calls = 0
+	}
+}
+
+func TestLimitedStreamEndsWithTheRelay(t *testing.T) {
+	ended, cancel := context.WithCancel(t.Context())
+	cancel()
+	s := &stream{Conn: new(countedConn), ctx: ended, limit: rate.NewLimiter(1, 1)}
+	s.Write([]byte{1})
+	if _, err := s.Read(make([]byte, 1)); err != context.Canceled {
+		t.Errorf("error %v", err)
 	}
 }
