@@ -16,9 +16,9 @@
 //	tasks          sandbox, image, containerfs, plugin, task, internal/imagefs
 //	packets        dataplane, netstack, internal/stacklink, nat, crypto
 //	policy         internal/traffic
-//	model          api/types, internal/model, options
+//	model          api/types, internal/model, options, docs
 //	protocols      encap, internal/packet
-//	helpers        internal/disk, internal/netutil, internal/util, addrpool, docs, packaging, lab
+//	helpers        internal/disk, internal/netutil, internal/util, addrpool, packaging, lab
 //	for tests      internal/testutil
 //
 // # Where to start reading

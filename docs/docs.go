@@ -2,13 +2,11 @@
 package docs
 
 import (
-	_ "embed"
-	"regexp"
+	"slices"
 	"strings"
-)
 
-//go:embed reference/drops.md
-var dropsPage string
+	"github.com/ovnd/ovnd/internal/util/drophelp"
+)
 
 // A DropReason explains why packets were dropped.
 type DropReason struct {
@@ -16,26 +14,14 @@ type DropReason struct {
 	Remedy string `json:"remedy"`
 }
 
-// linkText matches a Markdown link, whose text it captures.
-var linkText = regexp.MustCompile(`\[([^\]]*)\]\([^)]*\)`)
-
-// DropReasons returns the tables of drop reasons, by reason, as plain text.
+// DropReasons explains dropped packets and refused handshakes, by reason, as plain text.
+// If both have a reason of the same name, it has the packets' meaning.
 func DropReasons() map[string]DropReason {
 	reasons := make(map[string]DropReason)
-	for line := range strings.Lines(dropsPage) {
-		cells := strings.Split(strings.Trim(strings.TrimSpace(line), "|"), "|")
-		if len(cells) != 3 || !strings.HasPrefix(strings.TrimSpace(cells[0]), "`") {
-			continue
-		}
-		r := DropReason{Cause: plain(cells[1]), Remedy: plain(cells[2])}
-		for name := range strings.SplitSeq(cells[0], ",") {
-			reasons[strings.Trim(name, " `")] = r
+	for _, e := range slices.Concat(drophelp.Handshakes, drophelp.Packets) {
+		for name := range strings.FieldsSeq(e.Reasons) {
+			reasons[name] = DropReason{Cause: e.Cause, Remedy: e.Remedy}
 		}
 	}
 	return reasons
-}
-
-// plain removes Markdown from a table's cell.
-func plain(cell string) string {
-	return strings.ReplaceAll(linkText.ReplaceAllString(strings.TrimSpace(cell), "$1"), "`", "")
 }

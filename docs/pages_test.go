@@ -12,7 +12,9 @@ import (
 
 	"github.com/ovnd/ovnd/crypto"
 	"github.com/ovnd/ovnd/dataplane"
+	"github.com/ovnd/ovnd/docs"
 	"github.com/ovnd/ovnd/internal/netutil/drops"
+	"github.com/ovnd/ovnd/internal/util/drophelp"
 )
 
 var (
@@ -153,17 +155,22 @@ func names[T ~uint8](first T, name func(T) string) (all []string) {
 	}
 }
 
-// TestReasons makes sure that users find every reason that `ovnd status` can show.
+// TestReasons makes sure that `ovnd status` and `ovnd ui` can explain every reason that they show.
 func TestReasons(t *testing.T) {
-	text := pages(t)["reference/drops.md"]
-	reasons := append(names(0, dataplane.Drop.String), names(1, crypto.Refusal.String)...)
-	reasons = append(reasons, names(0, drops.Reason.String)...)
-	if len(reasons) < 60 {
-		t.Fatalf("only %d reasons", len(reasons))
+	packets := append(names(0, dataplane.Drop.String), names(0, drops.Reason.String)...)
+	handshakes := names(1, crypto.Refusal.String)
+	if len(packets)+len(handshakes) < 60 {
+		t.Fatalf("the only reasons are %q and %q", packets, handshakes)
 	}
-	for _, reason := range reasons {
-		if !strings.Contains(text, "`"+reason+"`") {
-			t.Errorf("drops.md does not explain %s", reason)
+	exported := docs.DropReasons()
+	for _, reason := range packets {
+		if e, ok := drophelp.Packets.Lookup(reason); !ok || exported[reason] != (docs.DropReason{Cause: e.Cause, Remedy: e.Remedy}) {
+			t.Errorf("the drop reason %s has the entry %q, and DropReasons has %q", reason, e, exported[reason])
+		}
+	}
+	for _, reason := range handshakes {
+		if _, ok := drophelp.Handshakes.Lookup(reason); !ok || exported[reason].Remedy == "" {
+			t.Errorf("the refusal %s is not explained", reason)
 		}
 	}
 }

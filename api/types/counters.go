@@ -37,7 +37,7 @@ type Counters struct {
 	Tasks    []TaskCounters    `json:"Tasks"`    // by name
 	Peers    []PeerCounters    `json:"Peers"`    // by address
 	// Drops counts the packets of all networks, and of none, by reason; reasons that
-	// never occurred are absent. docs/reference/drops.md has their remedies.
+	// never occurred are absent. `ovnd status` prints their remedies.
 	Drops map[string]uint64 `json:"Drops"`
 	// ReceiveOverflow counts datagrams that the kernel dropped because the node's receive
 	// buffer was full.

@@ -31,7 +31,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: '{{ $labels.instance }} drops {{ $value | printf "%.0f" }} packets a second: {{ $labels.reason }}'
-          description: "docs/reference/drops.md has the cause and the remedy of each reason."
+          description: "On that node, ovnd status prints the cause and the remedy of each reason."
       - alert: OvndServiceFails
         expr: |
           sum by (service, network) (rate(ovnd_service_failed_connections_total[5m]))

@@ -17,6 +17,7 @@ import (
 
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
+	"github.com/ovnd/ovnd/internal/util/drophelp"
 )
 
 // NewCommand returns `status`.
@@ -242,10 +243,10 @@ func traffic(t types.Traffic) string {
 // printDrops prints what follows the tables: packet totals, and the warnings at the end.
 func printDrops(w io.Writer, s types.Status) {
 	if s.Sealing != nil && len(s.Sealing.Refusals) > 0 {
-		fmt.Fprintf(w, "\nRefused handshakes:\n%s", counts(s.Sealing.Refusals))
+		fmt.Fprintf(w, "\nRefused handshakes:\n%s", counts(s.Sealing.Refusals, drophelp.Handshakes))
 	}
 	if s.Limits != nil && len(s.Limits.Refused) > 0 {
-		fmt.Fprintf(w, "\nRefused for lack of descriptors or memory:\n%s", counts(s.Limits.Refused))
+		fmt.Fprintf(w, "\nRefused for lack of descriptors or memory:\n%s", counts(s.Limits.Refused, nil))
 	}
 	if s.Guest != nil {
 		printGuestTotals(w, s)
@@ -263,7 +264,7 @@ func dropped(byReason map[string]uint64) string {
 	if len(byReason) == 0 {
 		return "Dropped: none\n"
 	}
-	return "Dropped:\n" + counts(byReason)
+	return "Dropped:\n" + counts(byReason, drophelp.Packets)
 }
 
 // printRelay prints the packets that went over TLS, gossip included.
@@ -271,17 +272,20 @@ func printRelay(w io.Writer, r *types.RelayState) {
 	if r == nil || r.Sent+r.Received+r.Forwarded+sum(r.Drops) == 0 {
 		return
 	}
-	fmt.Fprintf(w, "Relay: %d sent, %d received, %d forwarded, %d dropped\n%s", r.Sent, r.Received, r.Forwarded, sum(r.Drops), counts(r.Drops))
+	fmt.Fprintf(w, "Relay: %d sent, %d received, %d forwarded, %d dropped\n%s", r.Sent, r.Received, r.Forwarded, sum(r.Drops), counts(r.Drops, drophelp.Relay))
 }
 
-// counts returns a line for each reason, most frequent first.
-func counts(byReason map[string]uint64) string {
+// counts returns a line for each reason, most frequent first, and below it the cause and the remedy.
+func counts(byReason map[string]uint64, help drophelp.Table) string {
 	mostFirst := func(a, b string) int {
 		return cmp.Or(cmp.Compare(byReason[b], byReason[a]), cmp.Compare(a, b))
 	}
 	var list strings.Builder
 	for _, reason := range slices.SortedFunc(maps.Keys(byReason), mostFirst) {
 		fmt.Fprintf(&list, "%12d  %s\n", byReason[reason], reason)
+		if e, ok := help.Lookup(reason); ok {
+			fmt.Fprintf(&list, "%14sCause: %s.\n%14sRemedy: %s.\n", "", e.Cause, "", e.Remedy)
+		}
 	}
 	return list.String()
 }
