@@ -14,6 +14,17 @@ import (
 	"github.com/ovnd/ovnd/lab"
 )
 
+// exampleImages returns an archive with stand-ins for the images of Redis and netshoot, which have these programs.
+func exampleImages(t *testing.T, programs string) string {
+	t.Helper()
+	l, tools := newLayer(t), filepath.Join(t.TempDir(), "tools.tar")
+	for name := range strings.FieldsSeq(programs) {
+		l.programs(lab.Program(t, name))
+	}
+	l.save(tools, runtime.GOARCH, map[string]v1.Config{"redis:7": {}, "nicolaka/netshoot:latest": {}})
+	return tools
+}
+
 // TestExamples runs the commands of examples/README.md, with images of this machine's programs.
 func TestExamples(t *testing.T) {
 	tier.Full(t)
@@ -24,11 +35,7 @@ func TestExamples(t *testing.T) {
 	if len(rows) != len(wanted) {
 		t.Fatalf("the page has the examples %q", rows)
 	}
-	l, tools := newLayer(t), filepath.Join(t.TempDir(), "tools.tar")
-	for name := range strings.FieldsSeq("sh sleep ip nft socat redis-server redis-cli") {
-		l.programs(lab.Program(t, name))
-	}
-	l.save(tools, runtime.GOARCH, map[string]v1.Config{"redis:7": {}, "nicolaka/netshoot:latest": {}})
+	tools := exampleImages(t, "sh sleep ip nft socat redis-server redis-cli")
 	for _, row := range rows {
 		t.Run(row[1], func(t *testing.T) {
 			n := testUser(t)

@@ -1,56 +1,63 @@
 package e2e
 
 import (
-	"io"
-	"net/netip"
+	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 
-	"github.com/google/go-containerregistry/pkg/v1/mutate"
-	"github.com/google/go-containerregistry/pkg/v1/tarball"
-
 	"github.com/ovnd/ovnd/internal/testutil/tier"
 	"github.com/ovnd/ovnd/lab"
 )
 
-// writeProject writes a project such as README expects its reader to have.
-func writeProject(t *testing.T, dir string) {
+// followReadme runs steps of README on a new machine, and then stops the nodes.
+func followReadme(t *testing.T, steps ...pageStep) *reader {
 	t.Helper()
-	lab.Program(t, "make")
-	base, err := tarball.ImageFromPath(buildBase(t, buildImage), nil)
-	if err != nil {
+	lab.Program(t, "curl")
+	n := machinesInLAN("laptop")(t)[0]
+	if err := os.CopyFS(filepath.Join(n.home(), "ovnd", "examples"), os.DirFS("../../examples")); err != nil { // the clone
 		t.Fatal(err)
 	}
-	files, err := io.ReadAll(mutate.Extract(base))
-	if err != nil {
-		t.Fatal(err)
+	r := newReader(t, n)
+	term := r.terminal(n.name, false)
+	for _, step := range steps {
+		if strings.Contains(step.commands, "ovnd compose") {
+			// The lab has no registry. Under the name docker, ovnd starts the same private node as Compose does.
+			term.must(fmt.Sprintf("ln -s %s ~/docker; ~/docker load -i %s; ~/docker load -i %s; ovnd down",
+				ovndPath, exampleImages(t, "redis-server redis-cli"), buildBase(t, "busybox:latest")))
+		}
+		r.follow([]pageStep{step})
 	}
-	writeContext(t, dir, map[string]string{
-		"files.tar": string(files), "Dockerfile": "FROM scratch\nADD files.tar /\n", "Makefile": "integration:\n\tovnd compose run --rm db true\n",
-		"compose.yml": "services: {db: {build: ., command: sleep 600, stop_grace_period: 0s}}",
-	})
+	term.must("ovnd --state-dir ~/sidecar down; ovnd down")
+	return r
 }
 
-// TestReadmeCommands follows README and the quickstart like a new user.
+// TestReadmeCommands follows README and the quickstart like a new user. The quickstart leaves no files.
 func TestReadmeCommands(t *testing.T) {
 	tier.CI(t)
 	t.Parallel()
-	lab.Program(t, "curl")
-	l := lab.New(t)
-	h, router := l.Host("machine"), l.Host("router")
-	l.Veth(1500,
-		lab.End{Host: h, Name: "eth0", Addrs: []string{"192.0.2.11/24"}},
-		lab.End{Host: router, Name: "eth0", Addrs: []string{"192.0.2.1/24"}})
-	h.Route("0.0.0.0/0", "eth0", netip.MustParseAddr("192.0.2.1"))
-	n := newNode(t, h, "laptop", "192.0.2.11")
-	writeProject(t, filepath.Join(n.home(), "ovnd")) // the clone
-	r := newReader(t, n)
-	r.follow(pageSteps(t, "../../README.md"))
-	r.terminal(n.name, false).must("ovnd --state-dir ~/sidecar down; ovnd status; ovnd down")
+	r := followReadme(t, pageSteps(t, "../../README.md")...)
+	const listFiles = `find ~ -name '.output-*' -o -print | sort`
+	term := r.terminal("laptop", false)
+	before := term.must(listFiles)
 	tour, _ := quickstartSteps(t)
 	r.follow(tour)
+	for file := range strings.Lines(term.must(listFiles)) {
+		if !strings.Contains(before, file) {
+			t.Errorf("the quickstart has left %s", file)
+		}
+	}
+}
+
+// TestReadmeExamplesAlone runs each example of README right after the clone.
+func TestReadmeExamplesAlone(t *testing.T) {
+	tier.Full(t)
+	t.Parallel()
+	steps := pageSteps(t, "../../README.md")
+	for _, step := range steps[1:] {
+		t.Run(step.section, func(t *testing.T) { followReadme(t, steps[0], step) })
+	}
 }
 
 // TestReadmeDemo compares README's first sample with the output of the demo.
