@@ -19,12 +19,20 @@ var (
 )
 
 // TestRoutesPage compares the table in docs/guides/switch-from-docker.md with the calls that are served.
+// The table has only the exceptions; testdata/calls.txt has the calls that work as in Docker.
 func TestRoutesPage(t *testing.T) {
 	page, err := os.ReadFile("../docs/guides/switch-from-docker.md")
 	if err != nil {
 		t.Fatal(err)
 	}
 	documented := make(map[string]string) // works, differs or refused, by call
+	working, err := os.ReadFile("testdata/calls.txt")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for call := range strings.Lines(string(working)) {
+		documented[strings.TrimSpace(call)] = "works"
+	}
 	for line := range strings.Lines(string(page)) {
 		cells := strings.Split(line, " | ")
 		for _, m := range pageCall.FindAllStringSubmatch(cells[0], -1) {

@@ -25,4 +25,15 @@
 // No process outlives a run. Children exit when their standard input closes, when
 // the thread that started them exits (PR_SET_PDEATHSIG), and when the lab is
 // closed.
+//
+// # Subjects
+//
+// The inner MTU is 1450 on plain networks, 1424 on encrypted ones, 1400 for guests, 1420 for wireguard-go and 1440 for
+// Nebula.
+//
+// Nodes keep their flow log, except in ovnd-no-flows. ovnd-ethernet has the TAP devices of containers. The kernel's TCP
+// uses --congestion, by default CUBIC, also in gateways and proxies. For guests, fixed answers replace the manager's
+// control plane. If a subject is a library, such as ovnet, its cpu includes the traffic generator.
+//
+// A single interval can exceed the line's rate: after a loss, TCP holds data back and then delivers it in a burst.
 package bench

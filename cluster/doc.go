@@ -55,4 +55,9 @@
 // confirmed it. Others watch the machine's network, the node's certificate and the state that
 // the hooks report, or do a manager's work in the background (reaper.go, heartbeat.go, moved.go,
 // volumes.go). SwarmKit ends its own goroutines when its node stops.
+//
+// # Addresses at boot
+//
+// A manager that boots with Wi-Fi before Ethernet takes the Wi-Fi's address. It returns to the old address when that is
+// back, unless another node has connected meanwhile.
 package cluster

@@ -48,4 +48,10 @@
 // 180 s old, so a change of keys loses no datagrams. Only an established session sends. A responder's
 // session stays pending, and silent, until the initiator's first datagram proves that it has the
 // keys. So a replayed initiation has no effect.
+//
+// # Defences
+//
+// A node stores nothing about a handshake before it has verified the certificate, and no answer is larger than its
+// request. Every byte is authenticated, so cipher, policy and version cannot be downgraded. False records in gossip
+// cannot end a session. A thief of the swarm's data-plane keys cannot make a session without a certificate.
 package crypto

@@ -60,4 +60,16 @@
 // Every wire packet is accounted for once (ledger.go):
 //
 //	port in + wire in + originated = port out + wire out + consumed + Σ drops + held
+//
+// # Cost
+//
+// One plain TCP flow on the benchmark's link "wire" spends its CPU time as follows, without polling (perf record -a,
+// two cores). Work that kernel VXLAN does too takes 43 %: TCP 21 %, GRO 14 %, and segmentation and the link 8 %. Four
+// copies take 28 %, because TUN devices and UDP sockets pass data only by copying. Entering and leaving system calls
+// takes 10 %, ovnd's own code 10 %, and waking up and the rest 9 %. AES-256-GCM adds 0.16 s for each GB, because both
+// ends run the cipher at 12.8 GB/s.
+//
+// A request and its answer take six system calls and two wake-ups on each node. UDP datagrams of mixed sizes, from 48
+// to 80 bytes, take 1.3 × the CPU time of datagrams that all have 64 bytes, on a plain network with buffers of 208 KiB
+// (--test udp --sizes 64,48-80, 6 rounds).
 package dataplane

@@ -122,4 +122,11 @@
 // Run's own goroutine is the only one that changes NetworkDB and takes its events.
 // Another one looks for managers. The methods of Discovery change what this node wants to
 // announce, publish the snapshot that follows from it, and wake Run.
+//
+// # Slow recoveries
+//
+// A node that was away is usually current within 10 s. It takes 12 s if the node was cut off and slept, and the only
+// manager restarts after a kill just as it wakes. It takes 30 s if no manager runs, and two groups of workers have to
+// find each other. It takes a minute if tasks start and end all the time, so that the node notices a missed update
+// late.
 package discovery

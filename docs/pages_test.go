@@ -99,6 +99,22 @@ func TestLinks(t *testing.T) {
 	}
 }
 
+// If this fails, leave out what a user does not need. Do not make the sentences denser.
+func TestLength(t *testing.T) {
+	const limit = 75_000
+	words := 0
+	for _, file := range manual(t) {
+		data, err := os.ReadFile(file)
+		if err != nil {
+			t.Fatal(err)
+		}
+		words += len(bytes.Fields(data))
+	}
+	if words > limit {
+		t.Errorf("the manual has %d words, and may have %d", words, limit)
+	}
+}
+
 func TestIndexListsEachPage(t *testing.T) {
 	all := pages(t)
 	for file := range all {

@@ -29,4 +29,13 @@
 //
 // Only one process may use a store at a time, unless all use [OpenShared]. Its methods are safe for
 // concurrent use. Concurrent pulls of the same blob share one download.
+//
+// # Recipes and damage
+//
+// A layer has no recipe if it contains the same path twice, a path through a symbolic link, or a sparse file. A layer
+// from import or commit keeps its blob until a container has used it.
+//
+// When a container starts, the sizes and metadata of each layer's files are checked, at most once an hour. A damaged
+// layer is unpacked again if its archive exists, or if only metadata is lost, as after a copy by tar or zip. A layer
+// without a recipe is not checked, but it is unpacked again after a copy that drops extended attributes.
 package image

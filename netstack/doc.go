@@ -26,4 +26,10 @@
 // A [Link] carries super-packets of up to 64 KiB with their offload metadata both ways, as
 // a TUN device does. Between two ports of a node TCP data is neither segmented nor
 // summed up.
+//
+// # Cost
+//
+// Of a node's CPU time for a new connection to the outside, kernel sockets take 45 %, gVisor 21 to 24 % and the TUN
+// device 13 to 16 %. Neither IPv6 nor an allowlist of 1,000 hosts changes the speed by more than 4 % (the benchmark's
+// subjects ovnd-egress-ipv6 and ovnd-egress-list).
 package netstack

@@ -74,4 +74,11 @@
 // capabilities: it cannot use root's rights over other users' files. A task of root's has
 // another UID, under which it still owns root's files: daemons that run as root try to
 // change to another user, which is impossible in a sandbox.
+//
+// # The machine's /etc
+//
+// Programs and commands have their own /etc, so the networks' names keep resolving when the machine's DNS settings
+// change. All entries but hosts, resolv.conf and nsswitch.conf lead to the machine's. A command of root shares the
+// machine's /etc, so that it can write there. It stops resolving the networks' names if a program of the machine
+// replaces one of those three files; systemd-resolved does not do that.
 package sandbox

@@ -19,4 +19,9 @@
 // below it document the meaning and the unit of each field. Times are in RFC 3339
 // format, durations in seconds. [SchemaV1] names the version. Under the same name
 // fields may be added, and nothing else may change.
+//
+// # Sensitivity
+//
+// Two subjects are compared by a paired t-test. In a simulation with 3 % of noise, about 5 % of runs are false
+// positives, and twelve rounds detect a 5 % loss in more than 80 % of runs.
 package report

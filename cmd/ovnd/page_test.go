@@ -77,6 +77,8 @@ func page(root *cobra.Command, originals map[string]*cobra.Command) string {
 		path, help := cmd.CommandPath(), ""
 		if original := originals[path]; original != nil {
 			help = changedHelp(cmd, original)
+		} else if cmd.HasParent() && cmd.HasAvailableSubCommands() {
+			help = changedHelp(cmd, cmd) // only the subcommands: the overview has the description
 		} else if first := firstWith[description(cmd)]; first != "" {
 			help = "The same as " + first + "."
 		} else if cmd.Parent() == benchPath.Parent() && cmd != benchPath {

@@ -15,4 +15,11 @@
 // machine; routers may fragment them, as those of a kernel VXLAN device. Over IPv6
 // the kernel's path MTU discovery applies. In both cases a datagram that is too big
 // fails with EMSGSIZE.
+//
+// # A full line
+//
+// Behind a destination's send queue, up to about 250 KB of each source port wait in the card's own queue. A UDP stream
+// through a card of 4 Mbit/s thus arrives within 0.8 s, four streams within 1.4 s, and one at 1 Mbit/s within 1.8 s.
+// When an upload first saturates a slow card, a bulk transfer to another destination can pause, because destinations
+// share sockets. The pause lasts until the card has sent a quarter of the socket's buffer.
 package udp

@@ -5,6 +5,12 @@
 // One goroutine connects (connect.go, dial.go) and moves between managers (move.go). Each connection has goroutines that
 // read and watch it (session.go, keepalive.go). Endpoints and replacements outlive connections: each new one resumes
 // them.
+//
+// If its manager has no leader, the guest asks the other managers after 2 s, and then at least every 10 s. It moves if
+// one of them has had a leader for 3 s.
+//
+// A sidecar chooses at random among the near managers. A manager is near if its round trip is at most 1.5 times the
+// shortest one, plus 3 ms.
 package guest
 
 import (

@@ -6,6 +6,9 @@
 // addresses: a machine with a public address needs no mapping. The one packet that others may
 // see is the multicast search of UPnP. It stays on the gateway's link, and is sent only if
 // the gateway did not answer directly.
+//
+// The mapped port accepts only encrypted packets and handshakes. If the node is killed, its next start removes the
+// mappings, even with --no-port-mapping.
 package portmap
 
 import (

@@ -52,4 +52,11 @@
 //	| a connection's age                 | until the other end's certificate expires  |
 //	| clients that a manager announces   | 8,192 addresses                            |
 //	| connections opened by this node    | 1,024                                      |
+//
+// # Trust
+//
+// A relay identifies a node by its ID, or by the source address of its connection. Only managers may claim another
+// address, and only managers forward packets between relays.
+//
+// If two processes show the same certificate, the first process keeps the node's address.
 package relay

@@ -10,4 +10,15 @@
 //	restore.go  [Runner.Join] takes over the tasks that survived the node's last run
 //
 // state.go has the states between these steps.
+//
+// Draining begins one second after the manager orders a stop, or at once on a drained node. The node waits for the
+// others to confirm, or 3 s for a silent one, and drains about 25 tasks a second on each network. It then waits up to
+// 5 s until the task has accepted its pending connections, and each new connection has had a second to send its
+// request.
+//
+// These changes reset a container's TCP connections: "network connect", for outside hosts in the new subnet; "network
+// disconnect" and "up --no-ipv6", for the lost addresses; and a move of the default route, for the IPv6 address, which
+// changes with the route, and on an overlay for all connections with the outside. An idle connection gets no reset if
+// its peer exits while the node is down and the node stays down for four more seconds, or if it belongs to a container
+// with --network container:NAME, and NAME ends.
 package workload

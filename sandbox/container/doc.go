@@ -14,4 +14,8 @@
 // Programs that expect more users are answered as they expect: see package users. Where a program
 // looks at its own uid afterwards, as the entrypoints of many images do after su, gosu or setpriv, a
 // replacement for these gives it a further user namespace that shows the uid it asked for: see replacement.go.
+//
+// A container's umask, signals and personality do not depend on the shell that started the node. Its soft limits for
+// open files (up to 1,048,576), processes, memory, file size and CPU time are raised to the node's hard limits, and the
+// stack has at least 8 MiB. Other limits, the nice value, the CPU affinity and the OOM score are the node's.
 package container

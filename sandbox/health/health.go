@@ -8,6 +8,9 @@
 // The first probe comes one interval after the start; each interval is counted
 // from the end of the probe before. While a task is starting and its start
 // period lasts, the start interval holds instead.
+//
+// A check that cannot start for lack of resources does not count as failed, unless the task has used up its
+// --limit-pids.
 package health
 
 import (

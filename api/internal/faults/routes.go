@@ -1,5 +1,10 @@
 // Package faults serves "ovnd fault": a manager resolves the two ends of a fault, and lends the fault to all
 // nodes while the request lasts.
+//
+// A gap ends the fault. There is one if a node that runs an end has restarted, has not answered for 5 s, or does not
+// answer when the fault ends; if a node started a task of an end before it got the fault; if a node got the fault
+// within 30 s after one of its tasks ended, because that task may have been an end; and if a new node does not accept
+// the fault within 30 s.
 package faults
 
 import (

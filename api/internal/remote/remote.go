@@ -1,4 +1,8 @@
 // Package remote sends a manager's requests to the other nodes of its swarm, and limits their answers.
+//
+// A manager distrusts the answers: it limits their size, and refuses a path that leads out of a volume. ovnd's commands
+// replace control characters in texts that come from workers, tasks, guests and images. They leave a task's own output
+// unchanged.
 package remote
 
 import (

@@ -8,4 +8,6 @@
 //	marks.go    what the leader records in tasks, and tells users about moved ones
 //	copies.go   a restored manager's copies of other nodes' volumes
 //	restore.go  the changes to a backup's store
+//
+// Once a node has 1,000 labels, only the volumes of pinned services get a label.
 package volumes

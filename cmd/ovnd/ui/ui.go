@@ -1,4 +1,9 @@
 // Package ui serves a page that shows a node and its swarm.
+//
+// Rates are payload in both directions over 5 s. If the graph has more than 16 edges, only the edges of the highlighted
+// service show rates. Counts include the hour before ovnd ui started. The page keeps up to 10,000 flows, and drops a
+// flow after an idle hour. More than 3 outside addresses or unresolved names become one box, and so do more than 6
+// outside names, guests, containers or nodes.
 package ui
 
 import (

@@ -9,6 +9,9 @@
 //	table.go      the flows, their limits and their ends
 //	translate.go  what happens to a packet
 //	rewrite.go    new headers, also of the other IP version
+//
+// If a client has two flows from one port at the same time, via two nodes, the task sees another port for the second
+// flow.
 package clientnat
 
 import (

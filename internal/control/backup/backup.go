@@ -7,6 +7,8 @@
 // in this order. The volumes of the manager come first, then the copies of other nodes' volumes.
 // Entries have PAX records for extended attributes, nanoseconds and holes, which older programs skip.
 // The checksum at the end of the gzip stream shows that an archive is complete.
+//
+// The archive's format number is 2 if it has volumes of other nodes, and 1 otherwise.
 package backup
 
 import (

@@ -1,6 +1,9 @@
 // Package statedir finds and locks the directories of a daemon: a node, or the guest of macOS and Windows. It
 // owns their layout, and so decides what ovnd may delete.
 // Names and the kind of lock are the same in all versions, so these find and exclude each other.
+//
+// A node cannot tell a deleted file of settings from one that it never had. A raft log that has lost its end looks like
+// an older one.
 package statedir
 
 import (

@@ -3,6 +3,9 @@
 // The manager uses its table to send resets when the guest is gone, so that servers close the guest's sessions.
 // The guest uses its table after it reconnects: it sends a keep-alive on each connection, which fills the table of
 // the new manager.
+//
+// After a guest changes managers, the new manager can reset only connections whose other end has answered since. The
+// guest sends TCP keep-alives to get those answers.
 package conntrack
 
 import (

@@ -1,6 +1,13 @@
 // Package daemon serves a guest's calls for programs without an interface: proxies, forwards, exposed
 // programs, ping, status and DNS. [Backend] has them for every system; a Linux node in guest mode uses it
 // too. [Run] is the whole daemon of ovnd-guest, macOS and Windows, with its state directory, lock and socket.
+//
+// If a new invitation makes a second guest, containers and sandboxes keep the old invitation while any of them runs.
+// The old connections end when that invitation is removed, or when their swarm has not answered for 2 minutes, or for
+// 10 s if it was already away. A guest keeps up to 64 former invitations.
+//
+// On Windows run/ovnd.sock is an ordinary file, with the daemon's port on 127.0.0.1 and two secrets. Commands and the
+// daemon authenticate each other with these secrets, which are new at each start.
 package daemon
 
 import (

@@ -25,6 +25,14 @@
 //	direct.go       an instance's packets pass to its guest
 //	leaving.go      instances outlive this manager
 //	upkeep.go       records follow connections, and what nobody uses is released
+//
+// An invitation leaves an eighth of the available addresses and guest slots for other invitations. In a /24, the first
+// invitation can take 112 of the guests' 128 addresses, and a second one 14 of the remaining 16. The guests of one
+// invitation share its addresses in the same way. When an invitation is at its limit, a new guest evicts the
+// invitation's guest that has been disconnected longest, and for at least 2 minutes. If addresses are short, the
+// evicted guest loses an address. A sidecar can lose its addresses after 10 s, also to another invitation for one of
+// its services. If the swarm has too many guests, only an ephemeral guest is evicted, and loses its access. An
+// invitation that has no address on the network yet can take one from another invitation's disconnected guest.
 package gateway
 
 import (

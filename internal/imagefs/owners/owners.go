@@ -3,6 +3,9 @@
 // A regular file or directory has its owner in an extended attribute, which an overlay's copy-up keeps. Without
 // the attribute it is root's. Linux allows no such attribute on symbolic links and FIFOs: they count as
 // files of their directory's owner, unless a [Table] knows better.
+//
+// In the image that commit makes, a new file belongs to the container's user. But if the last su or gosu switched to
+// another user, new files in that user's directories belong to that user.
 package owners
 
 import (

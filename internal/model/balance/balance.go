@@ -1,5 +1,9 @@
 // Package balance chooses the backend of a service for a connection. Nodes and
 // guests share it.
+//
+// A client waits about a second for a silent task, or two to three seconds if there is no encrypted session with the
+// task's node yet. Each silent sidecar of one manager takes up to two seconds. The node then skips that task for five
+// seconds. Each further silent task takes up to 250 ms.
 package balance
 
 import (

@@ -16,4 +16,12 @@
 // Package policy parses the list, and package access brings that of a service from the managers. Each task has a guard,
 // also without a list: the flow log gets what a list would need, and a later list applies to its lookups and open
 // connections.
+//
+// For each task the node remembers 16,384 pairs of a name and an address, and then evicts the least recently used pair.
+// It also keeps only the newest 1,024 addresses of one name, and the newest 64 names of one address. After an eviction,
+// open connections stay, but the task has to look the name up again before it opens another. The node keeps the lookups
+// of every task in its state directory until the task ends.
+//
+// With the search domain corp.example and the entry github.com, a query for github.com.corp.example gets NXDOMAIN, but
+// is not reported as denied.
 package allowlist

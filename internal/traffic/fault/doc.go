@@ -17,4 +17,6 @@
 //
 // Faults are stored nowhere. The manager that has the client's request lends the fault to each node, and renews that
 // lease while the request lasts (api/internal/faults).
+//
+// When a task ends, its delayed packets are sent within 3 s, and the task keeps its addresses until then.
 package fault

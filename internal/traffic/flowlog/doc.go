@@ -17,4 +17,11 @@
 // A connection is counted at its client's node, as the client sees it: once, whichever way it takes and
 // however many backends are tried. If it crosses nodes, the server's node counts it too, and marks it with its
 // [Edge.Origin]. That copy is for queries which the client's node does not answer.
+//
+// On a full disk the node keeps up to 131,072 rows in memory, and has a health warning. If a file is damaged, only its
+// minute or hour is lost, and flows says so.
+//
+// In a minute or hour the log has, for each verdict, up to 64 ports between two ends, 1,024 outside clients of a
+// server's port, and 128 outside hosts of a client (512 with "ok"). The rest becomes a row with "*". A node has up to
+// 65,536 rows in that time, and 100,000 in an answer. Above 512 MiB the log keeps a resolution of one hour.
 package flowlog

@@ -3,6 +3,9 @@
 // A helper process, which is this program again, holds each thread in a stop of ptrace(2). Unlike
 // SIGSTOP that sends no signal, tells no parent, and leaves a stopped job stopped. The kernel lets the
 // threads continue when the helper ends, however that happens.
+//
+// As with Docker's pause, a write may return early, and on other CPUs than amd64 a system call may fail with EINTR. A
+// program gets SIGSTOP instead if it runs under a debugger, or if ptrace is forbidden.
 package freezer
 
 import (

@@ -1,5 +1,9 @@
 // Package reach measures whether other nodes reach this one at its address. A node is reachable if
 // a manager did reach it: the node asks for a dial-back, and looks which nonces arrive.
+//
+// A worker is reachable if the probes of TCP 7946, UDP 7946 and UDP 4789 all arrive; with --advertise-addr one is
+// enough. The test is repeated after sleep and when the network changes. If the probes fail although the manager sees
+// no NAT, a firewall may be blocking them, so the worker retries after 10 s, with exponential backoff up to 10 minutes.
 package reach
 
 import (

@@ -3,4 +3,7 @@
 // configuration file. If no node runs, they start a private one.
 //
 // Compose builds images by running the CLI's plugin buildx. It finds this program under that name (see package builds).
+//
+// After the node was stopped or killed, the next command waits for up to 30 s. In that time the node completes the
+// starts and stops that were interrupted, and starts the containers that have a restart policy.
 package compose

@@ -1,5 +1,8 @@
 // Package entry has what the main packages of ovnd and ovnd-guest share: how a command line runs, the commands of
 // both, the sections of the help text, and the first process of a container.
+//
+// Both programs have the packages entry, cli, status, check, startup and connect. Only the full program has Docker's
+// client (dockerapi), nodes (lifecycle), network devices (sandboxed) and the other commands.
 package entry
 
 import (

@@ -2,6 +2,11 @@
 
 // Package localswarm runs the nodes of a temporary swarm as processes on loopback addresses of this machine, for
 // `ovnd test` and `ovnd demo`. No process and no file of a swarm outlives its owner, even after SIGKILL.
+//
+// Unpacked layers would survive neither an archiver nor git clean, so they are outside the image cache (unpacked.go).
+// After a cache is deleted, the next run that uses the same directory removes its layers. A restored cache gets the
+// mode 700. A temporary cache replaces it, with a warning, if it is another user's, or if users whom the umask excludes
+// could write to it.
 package localswarm
 
 import (

@@ -1,2 +1,8 @@
 // Package observe has the commands that show what a node does: capture, flows and ui.
+//
+// "flows --suggest" gives a client with changing ports a range. That takes five ports close together, or three from
+// 16384 upwards. The range is slightly wider than the ports seen, but excludes the ports that other clients use.
+//
+// A container gets its allowlist in a comment, if it belongs to Compose, if --from selects it, or if its audit has
+// reported a flow.
 package observe

@@ -9,4 +9,6 @@
 //     the services whose dependencies have reached their conditions.
 //
 // The start order is the client's: the swarm stores none, and restarts tasks in any order.
+//
+// Waiting fails if a service keeps restarting, or cannot be scheduled, for 15 s while no other service is starting.
 package stack

@@ -9,6 +9,10 @@
 //
 // A meter sees packets as the port does, so a flow to a VIP is one flow, whichever backends are tried. The port's
 // filter (package firewall) sees them as the wire does, and exists only with rules.
+//
+// After a crash, a node infers the direction of open connections from the task's sockets, or asks the guest. That fails
+// for unconnected UDP sockets, and for a server that has closed its listener. If that server's port is above 32767, the
+// node takes the server for the client, and the row has no remark.
 package meter
 
 import (
