@@ -5,7 +5,7 @@
 // engine itself, with and without a version prefix such as /v1.50. Tasks and the processes
 // of `ovnd run` are containers too, beside those that clients create. What a node does not
 // have (plugins, checkpoints) is refused with status 501 and a message that says
-// so; docs/guides/switch-from-docker.md lists all calls. Errors are Docker's: {"message": "…"}.
+// so; docs/guides/switch-from-docker.md lists them. Errors are Docker's: {"message": "…"}.
 //
 // ovnd's own calls lie under /ovnd/: for the node's status and life cycle, addresses of
 // sandboxes, proxies, counters and captures. Their bodies are in api/types, and the methods of
