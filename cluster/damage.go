@@ -143,6 +143,7 @@ func checkTasks(path string) (err error) {
 		if info, err := os.Stat(path); err == nil && info.Size() < tx.Size() {
 			return errors.New("its end is missing")
 		}
+		// Stats is called only because it visits each page of a bucket.
 		return tx.ForEach(func(_ []byte, b *bolt.Bucket) error { b.Stats(); return nil })
 	})
 }

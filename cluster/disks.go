@@ -111,6 +111,7 @@ func diskWarning(labels map[string]string) string {
 func explainDisks(ctx context.Context, ctl swarmapi.ControlClient, tasks []*swarmapi.Task) error {
 	waiting := slices.DeleteFunc(slices.Clone(tasks), func(t *swarmapi.Task) bool {
 		isOnNode := t.NodeID != "" && t.Status.State <= swarmapi.TaskStateAccepted && t.Status.Err == ""
+		// "missing plugin" is the scheduler's reason for passing over a node that lists no network drivers.
 		return t.DesiredState > swarmapi.TaskStateRunning || !isOnNode && !strings.Contains(t.Status.Err, "missing plugin")
 	})
 	if len(waiting) == 0 {

@@ -110,6 +110,7 @@ func (l *localNode) nodeDescription() *swarmapi.NodeDescription {
 // Configure applies the addresses that the managers allocated to this node.
 func (e *executor) Configure(_ context.Context, node *swarmapi.Node) error {
 	e.drained.Store(node.Spec.Availability == swarmapi.NodeAvailabilityDrain)
+	// In this order: diskReporter.report takes no lock, and uses the executor as soon as it sees a description.
 	e.c.disk.executor.Store(e)
 	e.c.disk.recorded.Store(node.Description.Copy())
 	st := NodeState{NodeID: node.ID, DataPathPort: defaultDataPathPort}

@@ -90,6 +90,7 @@ var errSlowAllocation = cerrdefs.ErrUnavailable.WithMessage("the leading manager
 // If the allocation takes too long, the lease stays and the result has its ID. Removing and creating it again would
 // give a busy leader more work.
 func (g *guestStore) CreateLease(ctx context.Context, l model.Lease) (model.Lease, error) {
+	// A count reads the whole swarm, so it comes first only if the last one found a subnet of this lease full.
 	if g.full.known(l) != nil {
 		if err := g.checkRoom(ctx, l); err != nil {
 			return l, err

@@ -87,6 +87,7 @@ func (s *startConfig) follow(cfg *Config, towards string) error {
 	}
 	switch {
 	case s.Interface != "":
+		// The node waits for its IP family only on the interface that it had. A newly chosen one may have only the other.
 		addr, err := addrOn(s.Interface, advertise, cmp.Or(old.Interface, interfaceOf(advertise), s.Interface) == s.Interface)
 		if err != nil {
 			return err

@@ -148,6 +148,7 @@ func findDamage(kind Kind, recipe, dir string) (damage string, err error) {
 	case len(found) == 0:
 		return "", nil
 	}
+	// Any entry would do. The least one gives the same message at each check.
 	return slices.Min(slices.Collect(maps.Values(found))), nil
 }
 
@@ -201,6 +202,7 @@ func statDamage(st *unix.Stat_t, h *tar.Header) string {
 		return "has another mode"
 	case h.Uid != 0 && int(st.Uid) == ownUID(), h.Gid != 0 && int(st.Gid) == ownGID():
 		return "has lost its owner"
+	// A file system may clamp a time that does not fit into 32 bits, and that is no damage.
 	case isFile && modified >= 0 && modified < math.MaxInt32 && time.Unix(st.Mtim.Unix()).Unix() != modified:
 		return "has another time"
 	}

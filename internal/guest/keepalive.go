@@ -47,6 +47,7 @@ func (s *session) watch(ctx context.Context, fail func(error)) {
 				return
 			}
 			s.busy.Store(false)
+			// A manager that was just heard needs no ping. But a shorter interval may be new, and the timer has to get it.
 			if s.link.Silence() < suspectAfter && s.c.pingInterval() == wire.KeepAlive {
 				continue
 			}

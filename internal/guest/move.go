@@ -56,6 +56,7 @@ func (c *Client) roam(ctx context.Context, s *session) (*session, error) {
 			s = next
 		case s.ctx.Err() != nil: // if the manager has called it superseded, that was by this attempt
 			_ = s.wait()
+			// Only the text is passed on: isFinal would end the guest for a wrapped refusal, and it has to reconnect.
 			return s, errors.New(err.Error())
 		default:
 			c.log.Debug("cannot move to another manager", "reason", why, "error", err)
@@ -66,6 +67,7 @@ func (c *Client) roam(ctx context.Context, s *session) (*session, error) {
 
 // move returns a session at one of some managers that has taken over from old.
 func (c *Client) move(ctx context.Context, old *session, managers []string) (*session, error) {
+	// A link without a leader does not count as working, so the next manager need not have the guest in its gossip.
 	next, err := c.open(ctx, managers, !old.noLeader.Load())
 	if err != nil {
 		c.latest.Store(old)

@@ -261,6 +261,7 @@ func (c *Client) request(ctx context.Context, m *wire.Message) (*wire.Message, e
 		if err != nil {
 			return nil, err
 		}
+		// If a move has begun meanwhile, the next manager may not know of this request, so it is sent again.
 		if answer, err := s.request(ctx, m); !errors.Is(err, errLinkLost) && s == c.latest.Load() {
 			return answer, err
 		}

@@ -50,11 +50,14 @@ func (u *update) try(patience time.Duration, isRetry bool) error {
 		if postponed.latest(u.path) == u && !wasRemoved {
 			err = u.write()
 		}
+		// A retry could not tell a file that was never created from a removed one, which must not come back.
 		if err == nil || !exists(u.path) {
 			postponed.forget(u)
 		}
 		return err
 	})
+	// No retry follows if u was forgotten or replaced. But after a stall the file may still be written, by the
+	// running call or by a later update, so the caller gets ErrPostponed.
 	if err == nil || postponed.latest(u.path) != u && !errors.Is(err, stall.ErrStalled) {
 		return err
 	}

@@ -130,6 +130,7 @@ func (f *follower) adopt(ctx context.Context, inv sidecar.Invitation) error {
 		f.dropCandidate()
 		return err
 	}
+	// The candidate is tested only while the current link works. Any link is better than a dead one.
 	if current.Err() == nil && time.Since(f.connected) < deadAbsence {
 		if err := b.tryLink(ctx, f.candidate, working); err != nil {
 			return err // the candidate stays, because each join would use the invitation once more

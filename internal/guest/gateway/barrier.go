@@ -57,6 +57,7 @@ func (g *Gateway) writeBarrier(ctx context.Context) error {
 		if err != nil && !cerrdefs.IsAlreadyExists(err) {
 			return err
 		}
+		// Creating the record is a barrier too. If another manager was first, this one still needs a write of its own.
 		if behind := g.registry.waitFor(ctx, exists); err == nil || behind != nil {
 			return behind
 		}

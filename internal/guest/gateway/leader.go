@@ -65,6 +65,7 @@ func (s *session) tellLeader() {
 func (g *Gateway) isInTouch(guestID string) bool {
 	g.views.refresh()
 	announced, missing := g.addrsInGossip(guestID)
+	// One address shows that gossip arrives. Others may never come, because a lease can outlive its endpoint.
 	return (announced > 0 || missing == 0) && g.cfg.Swarm.HasLeader()
 }
 

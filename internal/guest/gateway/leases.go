@@ -70,6 +70,7 @@ func (g *Gateway) storeLease(ctx context.Context, want model.Lease) error {
 // evict removes a lease if its guest is idle, and reports whether the lease is gone.
 func (g *Gateway) evict(ctx context.Context, l *lease) bool {
 	isIdle := func() bool { rec := g.registry.guest(l.Guest); return rec == nil || g.isIdle(rec) }
+	// The first check only saves the barrier's write. The second decides: the guest may be at another manager by now.
 	if isIdle() && g.catchUp(ctx) == nil && isIdle() && g.registry.leaseByID(l.ID) != nil {
 		g.log.Info("releasing an address of a disconnected guest: a new one needs it", "lease", l.Name)
 		g.removeLease(ctx, l.ID)

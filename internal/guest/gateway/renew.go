@@ -38,6 +38,7 @@ func (s *session) inv() *invitation { return s.admission.Load().inv }
 func (s *session) admitBy(inv *invitation) {
 	a := &admission{inv: inv, keyID: wire.KeyID(inv.ID, s.key)}
 	if inv.Bandwidth > 0 {
+		// The burst is a quarter of a second. It has to hold a super-packet, or the limiter would never pass one.
 		l := limit{rate.Limit(inv.Bandwidth), int(min(max(inv.Bandwidth/4, 2*pkt.MaxSuper), 1<<30))}
 		a.upload, a.download = s.g.door.uploads.ofLimit(a.keyID, l), s.g.door.downloads.ofLimit(a.keyID, l)
 	}

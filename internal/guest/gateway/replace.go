@@ -126,6 +126,7 @@ func (g *Gateway) isAbandoned(o *model.Outline, l *lease) bool {
 	if l.Manager != g.cfg.Swarm.NodeID() {
 		return isDown(o, l.Manager)
 	}
+	// A new lease has no replacement until createLease returns, which may take 2*storeTimeout.
 	isStale := l.Created.Before(g.started) || time.Since(l.Created) > 3*storeTimeout
 	return l.ServiceID != "" && g.replacement(l.ID) == nil && isStale
 }

@@ -63,6 +63,7 @@ func (g *Gateway) makeRoomForGuest(ctx context.Context, inv *invitation) error {
 	}
 	own, others = g.registry.liveGuests(inv.ID)
 	count := len(own)
+	// A sidecar is idle within seconds, but that only costs it its addresses. Ending its access takes all of idleAfter.
 	idle := slices.DeleteFunc(own, func(rec *guest) bool { return !rec.Ephemeral || !g.isIdle(rec) || time.Since(rec.Since) <= idleAfter })
 	full := model.FullError{Remedy: `a manager has to remove some, with "ovnd guest rm"`}
 	switch {

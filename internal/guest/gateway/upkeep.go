@@ -112,6 +112,7 @@ func (u *upkeep) record(ctx context.Context, id string) error {
 		case reason != "":
 			rec.disconnect()
 		case s != nil && s.roams() && rec.Manager == self && rec.Connected && u.expectsBack(rec): // only its time is old: serving the others comes first
+		// A session takes the record from another manager only once. If that manager writes later, the guest has moved there.
 		case s != nil && (rec.Manager == self || !rec.Connected || s.recordVersion.Load() == 0 && !s.mayHaveMoved(rec)):
 			s.describe(rec)
 		case rec.Manager == self:
@@ -144,6 +145,7 @@ func (u *upkeep) sweep(ctx context.Context) bool {
 		return true
 	}
 	began := time.Now()
+	// The list is made again, because the first one came from before the barrier.
 	for i, do := range u.chores() {
 		if i > 0 && time.Since(began) > currentFor { // the rest may be wrong by now
 			u.wake()

@@ -182,6 +182,7 @@ func (v *views) publishLocked(next *swarmView, urgent bool) {
 	old := v.swarmView.Swap(next)
 	sameNames := old.outline == next.outline || maps.Equal(old.serviceNames, next.serviceNames)
 	if !sameNames || !maps.Equal(old.networks, next.networks) || !next.hasManagersOf(old) {
+		// Store would clear the mark of an urgent change that the sessions have not sent yet.
 		v.urgent.CompareAndSwap(false, urgent)
 		syncs.Signal(v.news)
 	}

@@ -81,12 +81,14 @@ func (b *Batch) add(to Sender, r Run, lost func(Run, error)) {
 	}
 	m.buf = append(m.buf, r.Data...)
 	last := &m.queued[len(m.queued)-1]
+	// The flush above keeps buf within its capacity, so append has not moved it, and Frame grows over the new bytes.
 	last.Frame = last.Frame[:len(last.Frame)+len(r.Data)]
 	last.Data = last.Frame[Headroom:]
 }
 
 // isContinuedBy reports whether the receiver would cut the joined run into the same datagrams.
 func (q *Queued) isContinuedBy(to Sender, r Run) bool {
+	// The receiver cuts after every q.Size bytes. So only the last datagram may be shorter, and an empty one would vanish.
 	if q.To != to || q.TOS != r.TOS || r.Size == 0 || r.Size > q.Size || len(q.Data)%q.Size != 0 {
 		return false
 	}
@@ -138,6 +140,7 @@ func (b *Batches) Pass(flow uint16, to Receiver, r Run) (flush bool) {
 // Flush sends the queued runs of all callers.
 func (b *Batches) Flush() {
 	for i := range b.shards {
+		// This check needs no lock: a Pass that sets used afterwards tells its own caller to flush.
 		if s := &b.shards[i]; s.used.Load() {
 			s.mu.Lock()
 			s.batch.Flush()

@@ -81,6 +81,7 @@ func (s *Socket) startQueue(lost func(Run, error)) bool {
 
 // sendBehind sends q after the datagrams that wait for its peer.
 func (p *peer) sendBehind(queue *sendq.Socket, b *gso.Batch, q *Queued) {
+	// Ethernet's MTU less the IPv6 and UDP headers. Larger datagrams go singly, because the kernel fragments no run.
 	const maxUnfragmented = 1452
 	count := maxRunCount
 	if q.Size > maxUnfragmented {

@@ -217,6 +217,7 @@ func (s *Socket) read(in *gso.Reader, out *Batch) (more bool) {
 		in.SetFD(fd)
 		n, err = in.Read(readMessages)
 	})
+	// The kernel reports an ICMP error before the datagrams that wait, so the caller has to read again.
 	if err != nil && !errors.Is(err, unix.EAGAIN) {
 		if s.listener != nil {
 			s.listener.Fail(err)

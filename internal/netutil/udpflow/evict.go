@@ -124,6 +124,7 @@ func (t *Table[K, F]) isMinorPortLocked(key K) bool {
 	ports, seen := make(map[netip.AddrPort]int), 0
 	for k := range t.flows {
 		port := t.cfg.PortOf(k)
+		// The margin keeps the first few flows of the sample from deciding by chance.
 		if ports[port]++; port != t.cfg.PortOf(key) && ports[port] > 2*ports[t.cfg.PortOf(key)]+sampleSize/2 {
 			return true
 		}

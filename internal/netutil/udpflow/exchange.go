@@ -38,5 +38,6 @@ func (e *Exchange) IsFinished() bool {
 // answer makes a session.
 func (e *Exchange) IsSession(affinity bool) bool {
 	sent, received := e.sent.Load(), e.received.Load()
+	// The last term finds an upload, whose server acknowledges many datagrams with one answer.
 	return received > 0 && (affinity || e.unasked.Load() || sent <= maxHandshake || sent > 2*received+maxInFlight)
 }

@@ -115,6 +115,7 @@ func (f *Flow) connected(end datagram.End, err error) {
 	} else if f.adopt(end) {
 		end.Listen(answers{f})
 	}
+	// New datagrams join the queue until takeQueue finds it empty, so none overtakes the ones that are sent here.
 	var out datagram.Batch
 	for {
 		queue, ended := f.takeQueue()

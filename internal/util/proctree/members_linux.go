@@ -15,6 +15,7 @@ type Members struct {
 func MembersOf(shim int) Members {
 	namespace, _ := os.Open(utsPath(shim)) // nil if it has ended
 	m := Members{namespace}
+	// Such a shim shares this process's namespace, so Kill would hit all of the user's processes there.
 	if m.has(os.Getpid()) {
 		m.Close()
 	}

@@ -46,6 +46,7 @@ func emptyOption(cmd *cobra.Command, c *cli.CLI) string {
 		if !hasValue && i+1 < len(c.Args) {
 			value = c.Args[i+1]
 		}
+		// An unset variable turns "label!=$KEEP" into a filter that spares nothing.
 		if value = strings.TrimSpace(value); slices.Contains(narrowing, name) && (value == "" || value == "label!=") {
 			return strings.TrimSpace(name + " " + value)
 		}

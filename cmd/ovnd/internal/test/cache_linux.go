@@ -65,6 +65,7 @@ func hasUntrustedWriters(dir string, mode fs.FileMode) bool {
 	syscall.Umask(umask)
 	dir, _ = filepath.EvalSymlinks(dir) // it exists
 	for ; dir != filepath.Dir(dir); dir = filepath.Dir(dir) {
+		// No other user gets through a directory that only its owner may search, whatever the modes below it are.
 		if info, err := os.Stat(dir); err == nil && info.Mode()&0o011 == 0 && statedir.IsOwn(dir) {
 			return false
 		}
