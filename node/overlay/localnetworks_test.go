@@ -4,12 +4,14 @@ import (
 	"log/slog"
 	"net/netip"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"testing"
 
 	"github.com/moby/moby/api/types/network"
 
 	"github.com/ovnd/ovnd/api"
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
 )
 
@@ -104,4 +106,69 @@ func TestLocalNetworkIPv6(t *testing.T) {
 	if err := l.removeEndpoint(id, "e"); err != nil || store.Load(id).Endpoints.Len() != 0 {
 		t.Errorf("after the end there are %d endpoints, %v", store.Load(id).Endpoints.Len(), err)
 	}
+}
+
+func withSubnets(name string, list ...string) network.CreateRequest {
+	req := network.CreateRequest{Name: name, IPAM: &network.IPAM{Options: map[string]string{"k": "v"}}}
+	for _, p := range prefixes(list...) {
+		req.IPAM.Config = append(req.IPAM.Config, network.IPAMConfig{Subnet: p})
+	}
+	return req
+}
+
+func TestRefusedLocalNetworks(t *testing.T) {
+	l := newNode(t, "a").o.Local
+	must(l.Create(network.CreateRequest{Name: "own"}))
+	l.taken = func() (_, _ []netip.Prefix) { return prefixes("0.0.0.0/0"), nil }
+	obstruct(t, l.file)
+	for want, req := range map[string]network.CreateRequest{
+		"predefined host network": {Name: "host"},
+		"already exists":          {Name: "own"},
+		"belongs to the swarm":    {Ingress: true},
+		"want 68 to 65535":        {Options: map[string]string{optionMTU: "67"}},
+		"one IPv4 and one IPv6":   withSubnets("two", "10.1.0.0/24", "10.2.0.0/24"),
+		"fully subnetted":         {Name: "any"},
+		filepath.Base(l.file):     withSubnets("unsaved", "10.1.0.0/24"),
+	} {
+		wantError(t, errorOf(l.Create(req)), want)
+	}
+	var names []string
+	for _, n := range l.List() {
+		names = append(names, n.Name)
+	}
+	_, found := l.Find("unsaved")
+	prints(t, "networks", "[bridge host none own] false false", names, found, l.isGateway(ip("10.1.0.1")))
+	wantError(t, errorOf(openLocalNetworks(l.log, l.store, l.events, l.file, l.taken)), "this node's own networks")
+	wantError(t, errorOf(openLocalNetworks(l.log, l.store, l.events, l.file+".new", l.taken)), "fully subnetted")
+	for i := len(l.byID); i < maxLocalNetworks; i++ {
+		l.byID[strconv.Itoa(i)] = new(localNetwork)
+	}
+	wantError(t, errorOf(l.Create(network.CreateRequest{Name: "last"})), "already has 1024")
+	wantError(t, errorOf(CheckLocalNetwork(&network.CreateRequest{Options: map[string]string{"com.docker.network.bridge.enable_icc": "false"}})), "enable_icc=false")
+	wantError(t, errorOf(CheckLocalNetwork(&network.CreateRequest{ConfigOnly: true})), "config")
+}
+
+func TestLocalAddressesAreGivenInTurn(t *testing.T) {
+	l := newNode(t, "a").o.Local
+	for subnet, want := range map[string]string{
+		"10.1.0.9/24": "[{10.1.0.0/24 10.1.0.1}] [10.1.0.2/24] [10.1.0.3/24]",
+		"10.2.0.0/31": "[{10.2.0.0/31 10.2.0.0}] [10.2.0.1/31] [10.2.0.1/31]",
+	} {
+		id := must(l.Create(withSubnets(subnet, subnet, "2001:db8::/64"))) // IPv6 is off
+		first := must(l.Acquire(id, "box"))
+		l.Release(id, "box")
+		prints(t, subnet, want, first.Network.Subnets, first.Addrs, must(l.Acquire(id, "box")).Addrs)
+		n, _ := l.Find(id)
+		equal(t, "maps", []map[string]string{n.Options, n.Labels, n.IPAM.Options}, []map[string]string{{}, {}, {"k": "v"}})
+	}
+	equal(t, "IPv6 subnet", uniqueLocalSubnet("0123456789abcdef"), prefix("fd01:2345:6789:abcd::/64"))
+}
+
+func TestEventsOfLocalNetwork(t *testing.T) {
+	l := newNode(t, "a").o.Local
+	check(t, l.Remove(must(l.Create(network.CreateRequest{Name: "own"}))))
+	past, _, cancel, err := model.Subscribe(l.events)
+	check(t, err)
+	defer cancel()
+	prints(t, "events", "create destroy map[name:own type:bridge]", past[0].Action, past[1].Action, past[1].Actor.Attributes)
 }

@@ -1,11 +1,16 @@
 package overlay
 
 import (
+	"fmt"
 	"net/netip"
+	"slices"
 	"testing"
 	"time"
 
+	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"github.com/ovnd/ovnd/internal/util/syncs"
 	"github.com/ovnd/ovnd/nat"
 )
 
@@ -42,4 +47,36 @@ func TestLongestRoundTrip(t *testing.T) {
 			t.Errorf("peers %v: %v, want %v", peers, got, want)
 		}
 	}
+}
+
+// A worker that listens on no known port joins through a forwarded port of its manager.
+func TestRoamingWorker(t *testing.T) {
+	t.Parallel()
+	giveMachine(t, "192.0.2.1/24") // other nodes ignore a VTEP on loopback
+	a := newNode(t, "a")
+	a.addr, a.control.state.addr = ip("192.0.2.1"), ip("192.0.2.1")
+	web := a.start().withKeys().web(plainNet, 11)
+	entry := serve(t, netip.AddrPortFrom(a.addr, 0), a.o.AcceptRelay).String()
+	b := a.newWorker("b")
+	b.control.state.offline, b.control.state.remotes = true, nil
+	client := b.start().withKeys().client(plainNet, 10)
+	b.control.set(func(s *controlState) { s.entry = entry })
+	syncs.Signal(b.control.changed)
+	a.awaitEndpoint(plainNet, client.Addr(), true)
+	b.awaitEndpoint(plainNet, web.Addr(), true)
+	echo(t, client.DialContext, web.Addr(), 80)
+
+	eventually.True(t, "the manager behind the entry", func() bool { return b.control.get().behindEntry == a.addr })
+	eventually.True(t, "the relay", func() bool { return slices.Contains(b.status().Relay.Via, "a ("+entry+")") })
+	eventually.NoError(t, "a path", func() error {
+		var c types.Counters
+		b.AddCounters(&c, noTasks)
+		if p := b.status().Peers[0]; p.Path != "direct" || c.Peers[0].Path != p.Path {
+			return fmt.Errorf("peer %+v", p)
+		}
+		return nil
+	})
+	equal(t, "packets", b.Packets("", a.addr), types.PacketsSealed)
+	wantError(t, a.o.MayManage("b"), "node b is behind NAT")
+	check(t, b.o.MayManage("a"))
 }

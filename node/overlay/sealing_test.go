@@ -2,6 +2,7 @@ package overlay
 
 import (
 	"bytes"
+	"errors"
 	"log/slog"
 	"net"
 	"net/netip"
@@ -12,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/crypto"
 	"github.com/ovnd/ovnd/crypto/swarmtest"
@@ -19,6 +21,7 @@ import (
 	"github.com/ovnd/ovnd/discovery"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 // testSealing returns the sealing of a membership whose subsystems are not running.
@@ -285,4 +288,43 @@ func TestRemovalDisconnects(t *testing.T) {
 	if !slices.Equal(disconnected, []string{"n2", "n3"}) {
 		t.Errorf("disconnected: %q", disconnected)
 	}
+}
+
+func TestDockerNodeOnEncryptedNetwork(t *testing.T) {
+	n := newNode(t, "a").start()
+	check(t, n.directory.Stop(dataplaneTimeout)) // the test takes its place
+	for want := 1; want <= 2; want++ {
+		n.store.Publish(&directory.Snapshot{ID: "n", Encrypted: true, Peers: map[netip.Addr]string{peerAt(1): dockerName}})
+		n.nodesChanged()
+		n.nodesChanged()
+		equal(t, "log entries", n.logged.count("cannot exchange packets with a Docker node"), want)
+		wantError(t, errors.New(n.status().Peers[0].Sessions[0].Reason), "a Docker node")
+		n.store.Remove("n")
+		n.nodesChanged()
+	}
+}
+
+func TestRevocationOfDockerNodeExpires(t *testing.T) {
+	n := newNode(t, "a").start().withKeys()
+	eventually.True(t, "gossip", func() bool { return len(n.Reached()) == 1 })
+	n.RevokeDockerNodes([]netip.Addr{n.addr}) // not one of Docker's
+	n.sealing.dockerNames[dockerName], n.sealing.dockerNames["expired"] = time.Now().Add(time.Hour), time.Now().Add(-time.Hour)
+	n.RevokeDockerNodes([]netip.Addr{peerAt(1)})
+	n.Apply(Decisions{Removed: map[string]time.Time{"b": {}}})
+	equal(t, "revoked", n.status().Sealing.Revoked, []string{dockerName, "b"})
+}
+
+func TestSessionsInStatus(t *testing.T) {
+	s := testSealing(t, t.TempDir(), worker(t, testCA(t), "n1"))
+	s.setKeys(swarmKeys(11))
+	stats := crypto.Stats{Refused: map[crypto.Refusal]uint64{crypto.RefusedNode: 2}, Peers: []crypto.PeerStats{
+		{Node: "unknown", Wanted: true},
+		{Node: "caller", Sessions: []crypto.SessionStats{{Established: true, Addr: peerAt(1), Received: 3, Sent: 4}}},
+	}}
+	peers := map[netip.Addr]*types.PeerState{peerAt(1): {}}
+	s.addSessions(func(a netip.Addr) *types.PeerState { return peers[a] }, stats)
+	got := peers[peerAt(1)].Sessions[0]
+	prints(t, "session with a node that gossip lacks", "caller 3 4", got.NodeID, got.RxPackets, got.TxPackets)
+	prints(t, "refusals", "map[node:2]", s.status(stats).Refusals)
+	prints(t, "idle", "true true", s.sessionOf(crypto.PeerStats{Resting: true, Tries: 2}).Idle, s.sessionWith(nil, "new", 0).Idle)
 }

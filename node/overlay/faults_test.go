@@ -1,0 +1,58 @@
+package overlay
+
+import (
+	"io"
+	"net/netip"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/model/faultspec"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"github.com/ovnd/ovnd/internal/traffic/fault"
+)
+
+func newFault(req faultspec.FaultRequest) *fault.Fault {
+	return must(fault.New(faultspec.Fault{ID: "f", FaultRequest: req}))
+}
+
+func TestFaults(t *testing.T) {
+	n := newNode(t, "a").start()
+	client, db := n.client(plainNet, 10), netip.AddrPortFrom(on(plainNet, 11), 80)
+	n.endpoint(plainNet, directory.Endpoint{Name: "db", Addr: db.Addr()})
+	c := echo(t, client.DialContext, db.Addr(), 80)
+	b := &bypass{bypassSource: &bypassSource{networkID: plainNet.ID, sw: n.sw}, from: client.Addr(), to: db}
+	var resets atomic.Int32
+	watch := func() (closed func()) { return n.sockets.watch(b, func() { resets.Add(1) }) }
+
+	closed, delay := watch(), newFault(faultspec.FaultRequest{From: "client", To: "db", Delay: time.Millisecond})
+	wantError(t, errorOf(n.PutFault(delay)), "open connection from client to port 80 of db")
+	equal(t, "name of a free address", n.nameAt(plainNet.ID, on(plainNet, 99)), "10.0.1.99")
+	equal(t, "bypass without a fault", n.sockets.decide(b), bypassAllowed)
+	closed()
+	applied := must(n.PutFault(delay))
+	prints(t, "applied", "true [true true] false true", applied.New, applied.Known, applied.Idle, applied.Counts != nil)
+	equal(t, "new when renewed", must(n.PutFault(delay)).New, false)
+	equal(t, "bypass with a delay", n.sockets.decide(b), bypassNotNew)
+	equal(t, "networks of a party", n.FaultParties(delay)[0].Networks, []string{plainNet.ID})
+	equal(t, "faults of the client", n.FaultsOf("client", plainNet.ID, encap.ProtocolTCP, db), []types.FaultRequest{delay.FaultRequest})
+	equal(t, "faults on another network", n.FaultsOf("client", secretNet.ID, encap.ProtocolTCP, db), nil)
+	var counters types.Counters
+	n.AddCounters(&counters, noTasks)
+	prints(t, "listed faults", "1 1", len(n.status().Faults), len(counters.Faults))
+	n.RemoveFault("f")
+
+	watch()
+	must(n.PutFault(newFault(faultspec.FaultRequest{From: "client", To: "db", Reset: true})))
+	wantReset(t, c)
+	n.ReviewConnections()
+	watch() // it has opened during the review
+	eventually.True(t, "three resets", func() bool { return resets.Load() == 3 })
+	n.RemoveFault("f")
+
+	n.WatchFaults(func([]*fault.Fault) error { return io.EOF })
+	equal(t, "error of a watcher", errorOf(n.PutFault(delay)), io.EOF)
+}
