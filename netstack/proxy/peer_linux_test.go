@@ -2,6 +2,7 @@ package proxy
 
 import (
 	"context"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
@@ -15,8 +16,11 @@ import (
 	"testing"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/ovnd/ovnd/internal/netutil"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"github.com/ovnd/ovnd/lab"
 )
 
 // TestStrangers: a client without credentials is served if it is a process of this user.
@@ -182,4 +186,50 @@ func visit(t *testing.T) string {
 		_, err = io.ReadFull(c, make([]byte, 1))
 	}
 	return fmt.Sprintf("SOCKS %t, HTTP %t, forward %t", method == methodNone, web.StatusCode == http.StatusOK, err == nil)
+}
+
+// A client whose user the kernel does not tell counts as a stranger.
+func TestLookupOfUserFails(t *testing.T) {
+	_, ours := connected(t, closing(net.Listen("tcp", "127.0.0.1:0"))(t))
+	for name, call := range map[string]uint32{"socket": unix.SYS_SOCKET, "setsockopt": unix.SYS_SETSOCKOPT, "sendto": unix.SYS_SENDTO, "recvfrom": unix.SYS_RECVFROM} {
+		t.Run(name, func(t *testing.T) {
+			for len(diagSockets) > 0 {
+				unix.Close(<-diagSockets)
+			}
+			before, _ := os.ReadDir("/proc/self/fd")
+			lab.FailCall(t, call, 0, unix.EPERM)
+			_, err := peerSocket(ours.LocalAddr(), ours.RemoteAddr())
+			if _, known := userOf(ours, nil); known || OwnProcess(ours) || !strings.Contains(fmt.Sprint(err), name) {
+				t.Errorf("the user is known, or the error is wrong: %v", err)
+			}
+			if after, _ := os.ReadDir("/proc/self/fd"); len(after) > len(before) {
+				t.Errorf("%d descriptors are left", len(after)-len(before))
+			}
+		})
+	}
+	if !OwnProcess(ours) || !OwnProcess(ours) || len(diagSockets) != 1 {
+		t.Errorf("two lookups have failed, or have left %d sockets for the next", len(diagSockets))
+	}
+}
+
+func TestUnusableDiagAnswers(t *testing.T) {
+	answer := func(kind uint16, first int32) []byte {
+		b := make([]byte, unix.NLMSG_HDRLEN+diagMessageLen)
+		binary.NativeEndian.PutUint16(b[4:], kind)
+		binary.NativeEndian.PutUint32(b[unix.NLMSG_HDRLEN:], uint32(first))
+		return b
+	}
+	for want, b := range map[error][]byte{errShort: nil, unix.EPERM: answer(unix.NLMSG_ERROR, -int32(unix.EPERM)), errNoSocket: answer(sockDiagByFamily, 0)} {
+		if _, err := parseDiag(b, netip.MustParseAddrPort("127.0.0.1:1")); !errors.Is(err, want) {
+			t.Errorf("%v, want %v", err, want)
+		}
+	}
+}
+
+func TestAssociationWithoutSocket(t *testing.T) {
+	theirs, ours := connected(t, closing(net.Listen("tcp", "127.0.0.1:0"))(t))
+	lab.FailCall(t, unix.SYS_SOCKET, 0, unix.EMFILE)
+	New(Config{}).associate(t.Context(), &client{Conn: ours}, nil, "")
+	ours.Close()
+	expect(t, theirs, "\x05\x01")
 }
