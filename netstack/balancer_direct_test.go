@@ -10,6 +10,7 @@ import (
 
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/netutil/udpflow"
 	"github.com/ovnd/ovnd/internal/stacklink"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
@@ -91,6 +92,7 @@ func TestDirectCounts(t *testing.T) {
 	if st := l.b.Stats(); st.Connections != 1 || st.Flows != 1 || st.DirectConnections != 1 || st.DirectFlows != 1 || st.DirectActive != 2 || st.Active != 0 {
 		t.Errorf("balancer counters %+v, want 1 direct connection and 1 direct flow", st)
 	}
+	prints(t, "measured, guest, releases", "true false false", backendStats(t, l, h).RoundTrip > 0, b.(*directBackend).IsGuest(), u.(*directBackend).Releases(new(udpflow.Exchange)))
 	b.Closed()
 	u.Closed()
 	if st := l.b.Stats(); st.DirectActive != 0 || backendStats(t, l, h).Active != 0 {
@@ -104,4 +106,28 @@ func TestDirectCounts(t *testing.T) {
 	if b.Serving() {
 		t.Error("Serving = true for a removed backend")
 	}
+}
+
+func TestDirectAttemptRunsOutOfBackends(t *testing.T) {
+	l := newLAN(t)
+	l.addBackend("10.10.0.11")
+	l.publish()
+	for _, protocol := range []uint8{encap.ProtocolTCP, encap.ProtocolUDP, encap.ProtocolUDP} {
+		a := l.b.Begin(protocol, netip.MustParseAddrPort("10.10.0.20:1"), netip.AddrPortFrom(vipA, 80))
+		a.Next()
+		next, own := a.Next()
+		prints(t, "second backend", "<nil> false", next, own)
+		a.Exhausted()
+	}
+	prints(t, "counters", "1 2", l.b.Stats().NoBackend, l.b.Stats().FlowsNoBackend)
+}
+
+func TestResumedFlowIsActiveButNotNew(t *testing.T) {
+	l := newLAN(t)
+	h := l.addBackend("10.10.0.11")
+	l.publish()
+	prints(t, "unknown service and backend", "<nil> <nil>", l.b.Resume(h.addr, h.addr), l.b.Resume(vipA, vipA))
+	l.b.Resume(vipA, h.addr).Opened()
+	st := backendStats(t, l, h)
+	prints(t, "counters", "1 1 1 0", l.b.Stats().DirectActive, st.Active, st.Direct, st.Connections)
 }

@@ -3,6 +3,7 @@ package netstack
 import (
 	"bufio"
 	"errors"
+	"fmt"
 	"io"
 	"net"
 	"net/netip"
@@ -13,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"golang.org/x/sys/unix"
 	"gvisor.dev/gvisor/pkg/tcpip"
 	"gvisor.dev/gvisor/pkg/tcpip/adapters/gonet"
 	"gvisor.dev/gvisor/pkg/tcpip/header"
@@ -20,6 +22,8 @@ import (
 	"gvisor.dev/gvisor/pkg/tcpip/transport/icmp"
 	"gvisor.dev/gvisor/pkg/waiter"
 
+	"github.com/ovnd/ovnd/dataplane/pkt"
+	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/stacklink"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
@@ -477,4 +481,122 @@ func TestErrors(t *testing.T) {
 			t.Errorf("stacklink.ToError(%v) = %v", test.err, got)
 		}
 	}
+}
+
+func TestStacksReportFailedStart(t *testing.T) {
+	wantError(t, second(NewBalancer(BalancerConfig{MTU: 1450})), "BalancerConfig.Addr")
+	wantError(t, second(NewBalancer(BalancerConfig{Addr: lbAddr})), "BalancerConfig.MTU")
+	for call, errno := range map[uint32]unix.Errno{unix.SYS_EPOLL_CREATE1: unix.EMFILE, unix.SYS_EPOLL_CTL: unix.ENOSPC} {
+		want := map[unix.Errno]string{unix.EMFILE: "too many open files", unix.ENOSPC: "wait for sockets"}[errno]
+		failing(t, call, errno, func(t *testing.T) {
+			wantError(t, second(NewBalancer(BalancerConfig{Addr: lbAddr, MTU: 1450})), want)
+			wantError(t, second(NewHost(HostConfig{Addr: lbAddr, MTU: 1450, Send: func([][]byte) {}})), want)
+		})
+	}
+}
+
+func TestBalancerEndsItsDials(t *testing.T) {
+	l, servers := newLocalLAN(t, func(c *BalancerConfig) { c.MaxConnections = 2 })
+	h := l.addBackend("10.10.0.11")
+	serveTCP(t, h, 80, echo)
+	servers.serve(h, 81, echoAndClose)
+	l.publish()
+	dial := func(network string, port uint16) (net.Conn, error) {
+		return l.b.DialContext(t.Context(), network, h.at(port))
+	}
+	wantError(t, second(dial("sctp", 80)), "unknown network")
+	wantError(t, second(dial("tcp", 82)), "refused")
+	wantError(t, second(l.b.DialService(t.Context(), "id-web", directory.Port{Protocol: directory.SCTP})), "not supported")
+	wantError(t, second(l.b.Listen("udp", 80)), "unknown network")
+	prints(t, "ping", "10.10.0.2 <nil>", l.b.Addr(), second(l.b.Ping(t.Context(), h.addr, 100)))
+
+	conns := []net.Conn{must(dial("tcp", 80)), must(dial("tcp", 81)), must(dial("udp", 53))}
+	wantError(t, second(l.b.DialService(t.Context(), "id-web", webTCP)), "limit of 2 connections")
+	st := l.b.Stats()
+	prints(t, "counters", "3 2 1 1 10.10.0.11:80", st.Active, st.Connections, st.Flows, st.OverCap, l.b.Connections()[0].Remote)
+
+	l.b.conns.close() // these two dials end during the shutdown
+	wantError(t, second(dial("tcp", 80)), "closed")
+	wantError(t, second(dial("tcp", 81)), "closed")
+	wantNoConnections(t, l.b.conns, &l.b.local)
+	awaitText(t, "connections of the stack", "[]", func() any { return l.b.Connections() })
+	l.stop()
+	for _, c := range conns {
+		if second(c.Write([]byte("x"))) == nil {
+			t.Errorf("a %T outlives the balancer", c)
+		}
+	}
+	wantError(t, second(dial("tcp", 80)), "dial 10.10.0.11:80")
+	wantError(t, second(dial("tcp", 81)), "closed")
+	wantError(t, second(dial("udp", 53)), "closed")
+	wantError(t, second(l.b.Listen("tcp", 80)), "closed")
+	wantError(t, second(l.b.DialService(t.Context(), "id-web", webUDP)), "no backend")
+	l.remove(h)
+	l.publish() // too late
+	prints(t, "failures", "1 1", l.b.Stats().FlowsNoBackend, backendStats(t, l, h).Failures)
+}
+
+func TestEndpointTakesAddressOfVIP(t *testing.T) {
+	t.Parallel() // waits for Run
+	l := newLAN(t)
+	h := l.addBackend("10.10.0.11")
+	serveTCP(t, h, 80, echo)
+	old := l.publish()
+	c := must(dialVIP(t, l.addHost("10.10.0.20"), 80))
+	request(t, c, "hello")
+	l.eps[h.addr] = &directory.Endpoint{ID: l.eps[h.addr].ID, Addr: h.addr}
+	l.publish()
+	prints(t, "VIP while a connection uses it", "true", l.b.HasVIP(vipA))
+	l.eps[vipA] = &directory.Endpoint{ID: "new", Addr: vipA}
+	l.publish()
+	wantError(t, readError(c), "reset")
+	l.b.Update(old)
+	awaitText(t, "VIP", "false", func() any { return l.b.HasVIP(vipA) })
+}
+
+// Run ends handshakes and counts the packets of local connections by itself.
+func TestBalancerTidiesUpEverySecond(t *testing.T) {
+	t.Parallel() // mostly waiting
+	l, servers := newLocalLAN(t, func(c *BalancerConfig) { c.HandshakeTimeout = time.Millisecond })
+	h := l.addBackend("10.10.0.11")
+	servers.serve(h, 80, echoAndClose)
+	serveTCP(t, h, 81, echo)
+	l.publish()
+	must(l.b.DialService(t.Context(), "id-web", webTCP))
+	l.b.Deliver(synFrom(netip.MustParseAddrPort("10.10.0.99:1"), netip.AddrPortFrom(vipA, 81)), 1)
+	awaitText(t, "packets are counted", "true", func() any {
+		servers.mu.Lock()
+		defer servers.mu.Unlock()
+		return servers.sent.Packets > 0
+	})
+	awaitText(t, "a handshake is abandoned", "true", func() any { return l.b.Stats().Abandoned > 0 })
+}
+
+func TestServicesInStats(t *testing.T) {
+	l := newLAN(t)
+	h := l.addBackend("10.10.0.11")
+	l.addBackend("10.10.0.12")
+	for i, name := range []string{"d", "c", "b", "a"} {
+		addr := netip.AddrFrom4([4]byte{10, 10, 0, byte(30 + i)})
+		l.eps[addr] = &directory.Endpoint{ID: name, Addr: addr, ServiceID: fmt.Sprint(i), ServiceName: name}
+	}
+	l.publish()
+	must(l.b.DialService(t.Context(), "id-web", webUDP))
+	must(l.b.DialService(t.Context(), "id-web", webUDP))
+	wantError(t, second(l.b.DialService(t.Context(), "id-web", webTCP)), "refused")
+	l.remove(h) // its counts stay
+	l.publish()
+	var got []any
+	for _, s := range l.b.Stats().Services {
+		got = append(got, []any{s.Name, s.Connections, s.Failures})
+	}
+	prints(t, "services", "[[a 0 0] [b 0 0] [c 0 0] [d 0 0] [web 2 2]] 1", got, l.b.Stats().NoBackend)
+}
+
+func TestPingToEmptyIPv6VIPIsIgnored(t *testing.T) {
+	var vips vipTable
+	addr := netip.MustParseAddr("2001:db8::3")
+	vips.ready.Store(&map[netip.Addr]bool{addr: false})
+	packet := probe("ping", addr.Next(), addr, 64, 0)[pkt.MetaLen:]
+	prints(t, "whole and truncated", "true false", vips.ignores(packet), vips.ignores(packet[:encap.IPv6HeaderLen]))
 }

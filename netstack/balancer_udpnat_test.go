@@ -2,8 +2,10 @@ package netstack
 
 import (
 	"bytes"
+	"context"
 	"encoding/binary"
 	"fmt"
+	"io"
 	"net"
 	"net/netip"
 	"slices"
@@ -14,10 +16,15 @@ import (
 
 	"gvisor.dev/gvisor/pkg/tcpip"
 	"gvisor.dev/gvisor/pkg/tcpip/adapters/gonet"
+	"gvisor.dev/gvisor/pkg/tcpip/stack"
 
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/netutil/datagram"
+	"github.com/ovnd/ovnd/internal/netutil/drops"
+	"github.com/ovnd/ovnd/internal/netutil/udprelay"
+	"github.com/ovnd/ovnd/internal/packet/flowfile"
 	"github.com/ovnd/ovnd/internal/stacklink"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
@@ -324,4 +331,96 @@ func TestUDPDialService(t *testing.T) {
 	if st := l.b.Stats(); st.Active != 0 {
 		t.Errorf("balancer counters %+v, want none active", st)
 	}
+}
+
+func TestRewriteInPlace(t *testing.T) {
+	l := newLAN(t)
+	h := l.addBackend("10.10.0.11")
+	server := listenUDP(t, h, 53)
+	l.publish()
+	from, to := netip.MustParseAddrPort("10.10.0.20:4000"), netip.AddrPortFrom(vipA, 53)
+	frame, large := datagramFrame(from, to, "complete", []byte("x")), datagramFrame(from, to, "partial", make([]byte, 2000))
+	prints(t, "without a flow", "false", l.b.Rewrite(frame, 1))
+	l.b.Deliver(frame, 1)
+	own, before := netip.MustParseAddrPort(expectFrom(t, server, "x").String()), l.b.Stats().Link.In
+	if !l.b.Rewrite(frame, 1) || !bytes.Equal(frame, datagramFrame(own, h.at(53), "complete", []byte("x"))) {
+		t.Errorf("translated to %x", frame)
+	}
+	prints(t, "larger than the MTU", "false", l.b.Rewrite(large, 1))
+	meta := pkt.ParseMeta(large)
+	meta.GSO, meta.GSOSize = pkt.GSOUDP, 1000
+	meta.Put(large)
+	prints(t, "as two datagrams", "true 3", l.b.Rewrite(large, 2), l.b.Stats().Link.In-before)
+
+	l.addHost("10.10.0.20") // whose port is closed
+	server.WriteTo([]byte("answer"), net.UDPAddrFromAddrPort(own))
+	awaitText(t, "flows after the client's refusal", "0", func() any { return l.b.Stats().ActiveFlows + backendStats(t, l, h).Active })
+}
+
+func TestUDPWithoutFreePort(t *testing.T) {
+	counted := new(Drops)
+	l := newLAN(t, func(c *BalancerConfig) { c.Drops = counted })
+	h := l.addBackend("10.10.0.11")
+	l.publish()
+	for port := uint16(firstNATPort); port <= lastNATPort; port++ {
+		l.b.udp.byBackend[backendKey{port, h.at(53)}] = nil
+	}
+	frame := datagramFrame(h.at(4000), netip.AddrPortFrom(vipA, 53), "complete", nil)
+	l.b.Deliver(frame, 1)
+	clear(l.b.udp.byBackend)
+	l.b.udp.Close() // as during the shutdown
+	l.b.Deliver(frame, 1)
+	l.b.sendUDP(netip.AddrPortFrom(vipA.Next(), 53), h.at(4000), datagram.One([]byte("from a VIP that was removed")))
+	prints(t, "drops", "1 1 2", l.b.Stats().FlowsOverCap, counted.Count(drops.FlowsFull), counted.Count(drops.PortClosed))
+}
+
+func TestUDPFlowKeepsFewPreviousBackends(t *testing.T) {
+	l := newLAN(t)
+	var hosts []*host
+	for i := range udprelay.MaxPrevious + 2 {
+		hosts = append(hosts, l.addBackend(fmt.Sprint("10.10.0.", 11+i)))
+		l.publish()
+		must(l.b.openFlow(flowKey{hosts[0].at(1), netip.AddrPortFrom(vipA, 53)}))
+		l.drain(hosts[i])
+	}
+	prints(t, "flows of the two oldest", "0 1", backendStats(t, l, hosts[0]).Active, backendStats(t, l, hosts[1]).Active)
+}
+
+func TestSavedFlowsExpire(t *testing.T) {
+	s := savedFlows{previous: map[uint16]map[flowKey]flowfile.Flow{53: {{}: {}}}}
+	s.expire(s.loaded.Add(savedLife))
+	prints(t, "in time", "1", len(s.routes(53)))
+	s.expire(s.loaded.Add(savedLife + 1))
+	prints(t, "later", "0", len(s.routes(53)))
+}
+
+func TestDialedFlowsGetFragments(t *testing.T) {
+	l, o := newLAN(t), newOutlet(t, EgressConfig{})
+	h := l.addBackend("10.10.0.11")
+	l.publish()
+	for server, c := range map[*host]net.Conn{
+		h: must(l.b.DialService(t.Context(), "id-web", webUDP)), o.sandbox: must(o.DialContext(t.Context(), "udp", "172.18.0.2:53")),
+	} {
+		serveUDP(t, server, 53, func([]byte) []byte { return make([]byte, 4000) })
+		prints(t, "size", "4000", len(exchange(t, c, []byte("?"), testTimeout)))
+	}
+	o.stop()
+	wantError(t, second(o.DialContext(t.Context(), "udp", "172.18.0.2:53")), "closed")
+}
+
+func TestServiceIsRemovedDuringDial(t *testing.T) {
+	l := newLAN(t)
+	h := l.addBackend("10.10.0.11")
+	l.eps[h.addr].Balance = directory.BalanceLocal
+	l.publish()
+	c := must(l.b.dialPublished(t.Context(), "id-web", webUDP, viaGateway("198.51.100.9:1",
+		func(context.Context, directory.Protocol, uint16, netip.AddrPort) (net.Conn, error) {
+			l.remove(h)
+			l.publish()
+			return nil, io.EOF
+		})))
+	wantError(t, readError(c), "closed")
+	wantError(t, second(l.b.openFlow(flowKey{h.at(1), netip.AddrPortFrom(vipA, 53)})), "no backend")
+	r := l.b.newRace(l.b.selectionFor(stack.TransportEndpointID{LocalAddress: stacklink.ToAddr(vipA)}))
+	prints(t, "connection", "<nil> "+errNoBackend.Error(), r.dialLocal(), second(r.run(t.Context())))
 }

@@ -3,21 +3,26 @@ package netstack
 import (
 	"bytes"
 	"fmt"
+	"log/slog"
 	"net"
 	"net/netip"
 	"os"
+	"strings"
 	"syscall"
 	"testing"
 	"time"
 
+	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
 	"gvisor.dev/gvisor/pkg/tcpip/adapters/gonet"
 
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/netutil/clientaddr"
-	"github.com/ovnd/ovnd/internal/testutil/eventually"
-
+	"github.com/ovnd/ovnd/internal/netutil/datagram"
+	"github.com/ovnd/ovnd/internal/netutil/drops"
 	"github.com/ovnd/ovnd/internal/netutil/udpflow"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 // echoUDP starts a server on the host's loopback that echoes datagrams.
@@ -159,4 +164,61 @@ func pingFrom(from, to netip.Addr) []byte {
 	sum := encap.Checksum(msg, 0)
 	msg[2], msg[3] = byte(sum>>8), byte(sum)
 	return b
+}
+
+// The test's namespace has no route, so no packet leaves it.
+func TestEgressWithoutRoute(t *testing.T) {
+	e := newRawEgress(t, EgressConfig{})
+	far4, far6 := netip.MustParseAddr("203.0.113.1"), netip.MustParseAddr("2001:db8::1")
+	syn, six := synFrom(netip.AddrPortFrom(sandbox4, 7), netip.AddrPortFrom(far4, 9)), probe("udp", sandbox6, far6, 64, 0)
+	syn[pkt.MetaLen+encap.IPv4HeaderLen+4] = 42 // the sequence number
+	e.ask(probe("udp", sandbox4, far4, 64, 0), "3/0 gateway")
+	e.ask(probe("ping", sandbox4, far4, 64, 0), "3/0 gateway")
+	e.ask(six, "1/0 gateway")
+	e.expect(six, "1/4 2001:db8::1")
+	e.ask(syn, "3/0 gateway")
+	e.expect(syn, "reset")
+	wantError(t, second(dialHost(nil, netip.AddrPortFrom(far6, 9))), "network is unreachable")
+	for kind, want := range map[int]string{unix.RTN_UNREACHABLE: "3/1 gateway", unix.RTN_PROHIBIT: "3/13 gateway"} {
+		route := &netlink.Route{Dst: netlink.NewIPNet(far4.AsSlice()), Type: kind}
+		prints(t, "new route", "<nil>", netlink.RouteAdd(route))
+		e.ask(syn, want)
+		netlink.RouteDel(route)
+	}
+	prints(t, "counters", "3 3 0", e.Stats().Unreachable, e.cfg.Drops.Count(drops.SendFailed), e.Stats().Dialing)
+}
+
+func TestEgressCountsLostDatagrams(t *testing.T) {
+	var logged strings.Builder
+	e := newRawEgress(t, EgressConfig{Log: slog.New(slog.NewTextHandler(&logged, nil))})
+	f, two := &egressFlow{e: e.Egress, key: egressFlowKey{protocol: encap.ProtocolUDP}}, datagram.Run{Data: []byte("ab"), Size: 1}
+	for err, why := range map[error]drops.Reason{
+		net.ErrClosed: drops.PortClosed, udpflow.ErrFull: drops.FlowsFull, unix.EAGAIN: drops.SocketFull, unix.EMSGSIZE: drops.TooBig, unix.EMFILE: drops.NoSocket,
+	} {
+		f.lost(two, err)
+		prints(t, why.String(), "2", e.cfg.Drops.Count(why))
+	}
+	f.answerLost(two, unix.EMSGSIZE)
+	f.answerLost(two, net.ErrClosed)
+	prints(t, "answers", "2 4", e.cfg.Drops.Count(drops.Oversize), e.cfg.Drops.Count(drops.PortClosed))
+	f.key.protocol = encap.ProtocolICMP
+	f.lost(two, unix.EAGAIN)
+	prints(t, "lost, failed and logged", "5 1 1", e.Stats().DatagramsLost, e.Stats().Failed, strings.Count(logged.String(), "cannot open a socket"))
+}
+
+func TestSocketsOfHostFail(t *testing.T) {
+	to := netip.AddrPortFrom(loopback, freePort(t))
+	for call, errno := range map[uint32]unix.Errno{unix.SYS_SOCKET: unix.EMFILE, unix.SYS_BIND: unix.EADDRINUSE} {
+		failing(t, call, errno, func(t *testing.T) {
+			wantError(t, second(dialHost(clientaddr.Gateway, to)), errno.Error())
+			wantError(t, second(openDatagram(encap.ProtocolUDP, clientaddr.Gateway, to)), errno.Error())
+		})
+	}
+	failing(t, unix.SYS_SETSOCKOPT, unix.EPERM, func(t *testing.T) { wantError(t, second(dialHost(nil, to)), "setsockopt") })
+	six := netip.AddrPortFrom(netip.IPv6Loopback(), to.Port())
+	failing(t, unix.SYS_CONNECT, unix.EADDRNOTAVAIL, func(t *testing.T) { // IPv6 is turned off
+		wantError(t, second(dialHost(nil, six)), "network is unreachable")
+		wantError(t, second(openDatagram(encap.ProtocolUDP, nil, six)), "network is unreachable")
+	})
+	prints(t, "no source while all ports are in use", "false", noSource6(-1, six, unix.EADDRNOTAVAIL))
 }

@@ -3,15 +3,23 @@ package netstack
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
+	"log/slog"
 	"net"
 	"net/netip"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
+	"golang.org/x/sys/unix"
 	"gvisor.dev/gvisor/pkg/tcpip/adapters/gonet"
 
+	"github.com/ovnd/ovnd/dataplane/pkt"
+	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/netutil/clientaddr"
+	"github.com/ovnd/ovnd/internal/stacklink"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
@@ -121,4 +129,79 @@ func TestEgressEndsWhileDialing(t *testing.T) {
 	if st := e.Stats(); errors.Is(err, context.DeadlineExceeded) || st.Dialing != 0 {
 		t.Errorf("Run returned %v with the counters %+v, want no dial", err, st)
 	}
+}
+
+func TestGatewayLeadsToMachine(t *testing.T) {
+	server := serve(t, func(c *net.TCPConn) {
+		defer c.Close()
+		fmt.Fprintln(c, c.RemoteAddr().(*net.TCPAddr).IP)
+		io.Copy(io.Discard, c)
+	})
+	o := newOutlet(t, EgressConfig{
+		Machine: func(uint8, uint16) netip.Addr { return loopback }, IsVTEP: func(to netip.AddrPort) bool { return to == server },
+	})
+	var logged strings.Builder
+	o.log = slog.New(slog.NewTextHandler(&logged, nil))
+	wantError(t, second(o.dial(closedPort(t))), "refused")
+	_, permitted := o.Permits(encap.ProtocolUDP, server)
+	prints(t, "UDP to a VTEP", "false", permitted)
+	prints(t, "source", clientaddr.GatewayAddr.String(), request(t, must(o.dial(server)), "?"))
+	o.stop()
+	prints(t, "hints in the log", "1", strings.Count(logged.String(), "--host-loopback"))
+}
+
+func TestEgressProbesLastingConnections(t *testing.T) {
+	t.Parallel() // waits for Run
+	o := newOutlet(t, EgressConfig{HostLoopback: true})
+	must(o.dial(serve(t, echoAndClose)))
+	awaitText(t, "keepalives of both ends", fmt.Sprint([]any{true, 1, 120, 30, stacklink.KeepAliveProbes}), func() any {
+		var got []any
+		o.conns.each(func(*egressConn) bool { return true }, func(c *egressConn) {
+			option := func(level, name int) int { return must(unix.GetsockoptInt(c.socket.raw.fd, level, name)) }
+			got = []any{
+				c.ep.SocketOptions().GetKeepAlive(), option(unix.SOL_SOCKET, unix.SO_KEEPALIVE),
+				option(unix.SOL_TCP, unix.TCP_KEEPIDLE), option(unix.SOL_TCP, unix.TCP_KEEPINTVL), option(unix.SOL_TCP, unix.TCP_KEEPCNT),
+			}
+		})
+		return got
+	})
+}
+
+// heldClient returns a host whose handshakes stay incomplete until release is called.
+func heldClient(t *testing.T, addr string, deliver func([]byte, int)) (h *host, release func()) {
+	var released atomic.Bool
+	return newHost(t, addr, 1450, func(frames [][]byte) {
+		if _, segment, _ := parseSegment(frames[0][pkt.MetaLen:]); released.Load() || isSYN(segment) {
+			carryTo(deliver, frames)
+		}
+	}), func() { released.Store(true) }
+}
+
+func TestConnectionIsForbiddenDuringHandshake(t *testing.T) {
+	completeAndFail := func(c net.Conn, release func()) {
+		release()
+		eventually.Within(testTimeout).True(t, "a reset", func() bool { return second(c.Write([]byte("x"))) != nil })
+	}
+	for want, byList := range map[string]bool{"[1 0 0]": true, "[0 1 0]": false} {
+		o, limit := newLimitedOutlet(t)
+		var release func()
+		o.sandbox, release = heldClient(t, "172.18.0.2", o.Deliver)
+		c := must(o.dial(serve(t, echoAndClose)))
+		if byList {
+			limit("a.test")
+		} else {
+			o.conns.close()
+		}
+		completeAndFail(c, release)
+		st := o.Stats()
+		prints(t, "refused, beyond the limit and established", want, []uint64{st.Refused, st.OverCap, st.Connections})
+	}
+	l := newLAN(t)
+	serveTCP(t, l.addBackend("10.10.0.11"), 80, echo)
+	l.publish()
+	client, release := heldClient(t, "10.10.0.20", func(frame []byte, _ int) { l.forward([][]byte{frame}) })
+	l.plug(client.link.Deliver, client.addr)
+	c := must(dialVIP(t, client, 80))
+	l.b.conns.close()
+	completeAndFail(c, release)
 }

@@ -32,6 +32,7 @@ type outlet struct {
 	*Egress
 	t       testing.TB
 	sandbox *host
+	stop    func() // ends the egress before the test ends
 }
 
 func newOutlet(t testing.TB, cfg EgressConfig) *outlet {
@@ -48,15 +49,11 @@ func newOutlet(t testing.TB, cfg EgressConfig) *outlet {
 	}
 	o.stayOnLoopback()
 	o.sandbox = newHost(t, "172.18.0.2", 1500, func(frames [][]byte) { carryTo(o.Deliver, frames) })
-	ctx, cancel := context.WithCancel(context.Background())
-	done := make(chan error, 1)
-	go func() { done <- o.Run(ctx) }()
 	t.Cleanup(func() {
-		cancel()
-		if err := <-done; err != nil {
-			t.Errorf("Run: %v", err)
-		}
+		prints(t, "flows after the end", "0", o.Stats().ActiveFlows)
+		wantNoConnections(t, o.conns, &o.local)
 	})
+	o.stop = run(t, o.Run)
 	return o
 }
 

@@ -9,7 +9,9 @@ import (
 	"io"
 	"net"
 	"net/netip"
+	"slices"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -17,7 +19,9 @@ import (
 	"gvisor.dev/gvisor/pkg/tcpip/stack"
 
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/netutil/splice"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"github.com/ovnd/ovnd/internal/traffic/flowlog"
 )
 
 // newTestHost adds a Host to the network. target returns the local address for each
@@ -268,4 +272,81 @@ func echoFar(t *testing.T) error {
 		return err
 	}
 	return nil
+}
+
+// loggedFlows returns the rows of a flow log, sorted.
+func loggedFlows(l *flowlog.Log) (rows []string) {
+	for k, c := range must(l.Query(context.Background(), flowlog.Filter{})).Rows {
+		rows = append(rows, fmt.Sprintf("%s>%s:%d %v %d", k.From.Name, k.To.Name, k.Port, k.Verdict, c.Bytes))
+	}
+	slices.Sort(rows)
+	return rows
+}
+
+func TestHostDialsThroughKernel(t *testing.T) {
+	flows := flowlog.New(t.TempDir(), 0)
+	var reset func()
+	var unwatched atomic.Int32
+	h := must(NewHost(HostConfig{
+		Addr: lbAddr, MTU: 1450, Send: func([][]byte) {},
+		Local: kernelSockets(echoServer(t), func(f func()) func() { reset = f; return func() { unwatched.Add(1) } }),
+		DialedLocal: func(to netip.AddrPort, err error) *flowlog.Conn {
+			return flows.Dialed(flowlog.Edge{Port: to.Port()}, flowlog.VerdictOf(err))
+		},
+	}))
+	stop, to := run(t, h.Run), netip.AddrPortFrom(vipA, 80)
+	c := must(h.DialContext(t.Context(), "tcp", to))
+	sayHello(t, c)
+	splice.CloseWrite(c)
+	prints(t, "answer and open connections", "hello 1", string(must(io.ReadAll(c))), h.Dialed())
+	c.Close()
+	prints(t, "after Close", "0 1 [>:80 ok 10]", h.Dialed(), unwatched.Load(), loggedFlows(flows))
+
+	splice.Reset(must(h.DialContext(t.Context(), "tcp", to)))
+	c, _ = uncounted(must(h.DialContext(t.Context(), "tcp", to)))
+	reset()
+	c.(*localConn).whenClosed(func() { unwatched.Add(10) })
+	prints(t, "after two resets", "0 13", h.Dialed(), unwatched.Load())
+	stop()
+	for _, network := range []string{"tcp", "udp"} {
+		err := second(h.DialContext(t.Context(), network, to)).(*net.OpError)
+		prints(t, "after the end", network+" true", err.Addr.Network(), errors.Is(err, net.ErrClosed))
+	}
+}
+
+func TestHostReportsItsConnections(t *testing.T) {
+	l, refused := newLAN(t), make(chan uint16, 8)
+	targets := map[uint16]netip.AddrPort{80: local(t), 81: netip.AddrPortFrom(loopback, freePort(t))}
+	server := must(NewHost(HostConfig{
+		Addr: netip.MustParsePrefix("10.10.0.30/24"), MTU: 1450, Send: l.forward, Refused: func(port uint16) { refused <- port }, DialTimeout: time.Millisecond,
+		Target: func(_ directory.Protocol, port uint16) (netip.AddrPort, bool) {
+			return targets[port], targets[port].IsValid()
+		},
+	}))
+	run(t, server.Run)
+	l.plug(func(frame []byte, packets int) {
+		if server.Enqueue(frame, packets) {
+			server.Flush()
+		}
+	}, server.Addr())
+	client := newTestHost(t, l, "10.10.0.31", nil)
+	prints(t, "ping", "<nil>", second(client.Ping(t.Context(), server.Addr(), 100)))
+	wantError(t, second(server.DialContext(t.Context(), "tcp", netip.MustParseAddrPort("10.10.0.99:80"))), "timed out")
+	wantError(t, second(client.DialContext(t.Context(), "tcp", netip.AddrPortFrom(server.Addr(), 81))), "refused")
+	close(refused)
+	prints(t, "refused port", "81", <-refused)
+
+	c := must(client.DialContext(t.Context(), "tcp", netip.AddrPortFrom(server.Addr(), 80))).(*stackConn)
+	l.far.Store(true)
+	sayHello(t, c)
+	for range 2 {
+		c.WaitRead()
+		prints(t, "readable", "true", c.ep.Readiness(readEvents) != 0)
+	}
+	prints(t, "inbound", "true false", server.Connections()[0].Inbound, client.Connections()[0].Inbound)
+	must(c.Read(make([]byte, 5)))
+	server.e.conns.close()
+	for range 2 { // gVisor reports a reset only once
+		wantError(t, readError(c), "reset")
+	}
 }

@@ -1,13 +1,17 @@
 package netstack
 
 import (
+	"context"
+	"fmt"
 	"log/slog"
+	"net"
 	"net/netip"
 	"os"
 	"runtime"
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -133,4 +137,124 @@ func TestReleaseAfterShutdown(t *testing.T) {
 	if n := all.wanted[keyOf(ports[0])]; n != 1 {
 		t.Errorf("the port is wanted %d times, want 1", n)
 	}
+}
+
+// wantNoPorts checks the tables after all ports have ended.
+func wantNoPorts(t testing.TB, all *HostPorts) {
+	t.Helper()
+	all.served.mu.Lock()
+	defer all.served.mu.Unlock()
+	prints(t, "sockets and tables of ports", "0 map[] map[] map[] 0", all.sockets.Load(), all.wanted, all.fallbackPorts, all.served.byTarget, len(all.served.byRules))
+	for key := range all.listening.Range {
+		t.Errorf("%v is still listed", key)
+	}
+}
+
+func echoForward(t *testing.T, port directory.Port, all *HostPorts) PortForwardConfig {
+	server := local(t)
+	return PortForwardConfig{
+		Addrs: []netip.Addr{loopback}, Port: port, HostPorts: all, Log: slog.New(slog.DiscardHandler),
+		Dial: func(_ context.Context, network string) (net.Conn, error) { return net.Dial(network, server.String()) },
+	}
+}
+
+func dialPort(t *testing.T, network string, port uint16) net.Conn {
+	c := must(net.Dial(network, netJoin("127.0.0.1", port)))
+	t.Cleanup(func() { c.Close() })
+	c.SetDeadline(time.Now().Add(testTimeout))
+	return c
+}
+
+func published(numbers ...uint16) (ports []directory.Port) {
+	for _, n := range numbers {
+		ports = append(ports, directory.Port{Protocol: directory.TCP, Published: n})
+	}
+	return ports
+}
+
+func TestForwardLeavesFallbackPort(t *testing.T) {
+	withoutLowPorts(t) // other threads may bind them
+	const low = 908
+	all, fallback := new(HostPorts), directory.StandIns(low)
+	cfg := echoForward(t, published(low)[0], all)
+	release := all.Reserve(published(fallback...))
+	wantError(t, second(NewPortForward(cfg)), "the alternative ports are in use")
+	release()
+
+	f := must(NewPortForward(cfg))
+	f.improve()
+	prints(t, "at first", fmt.Sprint(fallback[0], true), f.Number(), all.Serves(directory.TCP, fallback[0], cfg.Addrs))
+	release = all.Reserve(published(fallback...))
+	f.improve()
+	prints(t, "served and woken when displaced", "false 1", all.Serves(directory.TCP, fallback[0], cfg.Addrs), len(f.woke))
+	release()
+	f.running = true // but its goroutine is late
+	c := dialPort(t, "tcp", f.Number())
+	request(t, c, "before")
+
+	stop := f.Start()
+	awaitText(t, "number", "908", func() any { return f.Number() })
+	f.improve()
+	prints(t, "both connections", "old new", request(t, c, "old"), request(t, dialPort(t, "tcp", low), "new"))
+	stop()
+	wantError(t, readError(c), "reset")
+	wantNoPorts(t, all)
+}
+
+func TestIngressLogsFallbackPorts(t *testing.T) {
+	allow := withoutLowPorts(t)
+	var logged strings.Builder
+	i := NewIngress(IngressConfig{Addrs: []netip.Addr{loopback}, Log: slog.New(slog.NewTextHandler(&logged, nil))})
+	defer i.shutdown()
+	retry := func(want string) {
+		t.Helper()
+		i.retry()
+		prints(t, "entries with "+want, "1", strings.Count(logged.String(), want))
+		logged.Reset()
+	}
+	must(i.Reserve(published(909)))
+	retry("opened another one instead")
+	release := i.cfg.HostPorts.Reserve(published(directory.StandIns(909)...))
+	prints(t, "woken", "1", len(i.woke))
+	retry("not open any more")
+	release()
+	retry("open now")
+	allow()
+	retry("open at its own number now")
+}
+
+func TestForwardChoosesPort(t *testing.T) {
+	all := new(HostPorts)
+	defer wantNoPorts(t, all)
+	for i, p := range []directory.Protocol{directory.TCP, directory.UDP, directory.UDP} {
+		cfg := echoForward(t, directory.Port{Protocol: p}, all)
+		cfg.MachineOnly = i == 2
+		f := must(NewPortForward(cfg))
+		defer f.Start()()
+		prints(t, "answer", "hello [127.0.0.1]", request(t, dialPort(t, p.String(), f.Port().Published), "hello"), f.Addrs())
+		prints(t, "served to tasks", fmt.Sprint(!cfg.MachineOnly), all.Serves(p, f.Number(), cfg.Addrs))
+	}
+}
+
+func TestForwardFails(t *testing.T) {
+	all := &HostPorts{maxSockets: 1}
+	for want, cfg := range map[string]PortForwardConfig{
+		"0/tcp: no address to listen on":   {},
+		"80/tcp: no address to listen on":  {Port: published(80)[0]},
+		"no longer has the node's address": {Addrs: []netip.Addr{netip.MustParseAddr("192.0.2.1")}},
+		"too many published ports":         {Addrs: []netip.Addr{netip.IPv6Loopback()}, AllAddrs: true},
+	} {
+		cfg.HostPorts = all
+		wantError(t, second(NewPortForward(cfg)), want)
+		wantNoPorts(t, all)
+	}
+}
+
+func TestUDPPortInUseForIPv4Only(t *testing.T) {
+	cfg := echoForward(t, directory.Port{Protocol: directory.UDP, Published: freePort(t)}, nil)
+	defer must(net.ListenPacket("udp4", netJoin("127.0.0.2", cfg.Port.Published))).Close()
+	cfg.AllAddrs = true
+	f := must(NewPortForward(cfg))
+	defer f.Start()()
+	prints(t, "addresses", "[:: 127.0.0.1]", f.Addrs())
 }

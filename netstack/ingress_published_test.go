@@ -33,6 +33,7 @@ func forwardTo(t *testing.T, p directory.Protocol, to net.Addr, change func(*Por
 	if err != nil {
 		t.Fatal(err)
 	}
+	t.Cleanup(func() { wantNoPorts(t, f.all) })
 	run(t, f.Run)
 	return f.Port().Published, drops
 }

@@ -1,16 +1,23 @@
 package netstack
 
 import (
+	"context"
+	"fmt"
 	"io"
 	"log/slog"
 	"net"
 	"net/netip"
+	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
+	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/netutil/clientaddr"
 	"github.com/ovnd/ovnd/internal/netutil/drops"
 	"github.com/ovnd/ovnd/internal/packet/firewall"
+	"github.com/ovnd/ovnd/internal/traffic/flowlog"
 )
 
 // oneClient are rules that allow one address.
@@ -79,4 +86,61 @@ func TestRulesAtPublishedPort(t *testing.T) {
 		}
 		c.Close()
 	}
+}
+
+type withHeader struct{ *oneClient }
+
+func (withHeader) ProxyHeader(id string, _, _ netip.AddrPort) []byte { return []byte(id + " ") }
+
+func TestPublishedPortsInFlowLog(t *testing.T) {
+	l, flows, port := newLAN(t), flowlog.New(t.TempDir(), 0), freePort(t)
+	h := l.addBackend("10.10.0.11")
+	serveTCP(t, h, 80, echo)
+	serveUDP(t, h, 53, named(h))
+	rules := withHeader{&oneClient{client: loopback, changed: make(chan struct{})}}
+	i := NewIngress(IngressConfig{Addrs: []netip.Addr{loopback}, Balancer: l.b, Node: "n1", Rules: rules, Flows: flows})
+	stop := run(t, i.Run)
+	must(i.Reserve(published(port)))
+	askHost(t, port)
+	l.publishAt(port)
+	i.Update(l.publish())
+	c := dialPort(t, "tcp", port)
+	prints(t, "the server gets", "id-web hello", request(t, c, "hello"))
+	request(t, dialPort(t, "udp", port), "hello")
+	rules.set(netip.Addr{})
+	wantError(t, readError(c), "reset")
+	askHost(t, port)
+	task, _ := forwardTo(t, directory.UDP, echoUDPServer(t), func(c *PortForwardConfig) {
+		c.Port.Target, c.Flows, c.Task = 7, flows, func() flowlog.Party { return flowlog.Party{Name: "task"} }
+	})
+	request(t, dialPort(t, "udp", task), "hello")
+	stop()
+	wantNoPorts(t, i.cfg.HostPorts)
+	want := fmt.Sprintf("[n1:%d %v 0 task:7 ok 12 web:53 ok 15 web:80 denied 0 web:80 ok 19]", port, flowlog.VerdictOf(errNoBackend))
+	awaitText(t, "flows", want, func() any { return strings.ReplaceAll(fmt.Sprint(loggedFlows(flows)), "127.0.0.1>", "") })
+}
+
+// lateRules know only the client that they allow.
+type lateRules struct{ *oneClient }
+
+func (r lateRules) DecidePublished(id string, q firewall.Query) firewall.Verdict {
+	if r.oneClient.DecidePublished(id, q) == firewall.Allow {
+		return firewall.Allow
+	}
+	return firewall.Unknown
+}
+
+func TestClientWaitsForRules(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		rules := lateRules{&oneClient{changed: make(chan struct{})}}
+		c := hostPortConfig{rules: rules}
+		try := func(ctx context.Context, client netip.Addr, want string) {
+			began := time.Now()
+			defer time.AfterFunc(100*time.Millisecond, func() { rules.set(client) }).Stop()
+			prints(t, client.String(), want, c.allows(ctx, "web", c.query(netip.AddrPortFrom(client, 1), 80)), time.Since(began))
+		}
+		try(noWait, loopback, "false 0s")
+		try(t.Context(), loopback, "true 100ms")
+		try(t.Context(), clientaddr.GatewayAddr, "false 900ms") // a task is no client on loopback
+	})
 }

@@ -79,6 +79,7 @@ func newIngress(t testing.TB, l *lan) (i *Ingress, stop func()) {
 		Addrs:    []netip.Addr{loopback, netip.MustParseAddr("192.0.2.1")}, // the second address does not exist on this machine
 		Balancer: l.b, Node: "n1", Log: slog.New(slog.DiscardHandler),
 	})
+	t.Cleanup(func() { wantNoPorts(t, i.cfg.HostPorts) })
 	return i, run(t, i.Run)
 }
 
@@ -456,4 +457,32 @@ func FuzzIgnores(f *testing.F) {
 			t.Errorf("packet %x is ignored", b)
 		}
 	})
+}
+
+func TestConnectionOutlivesItsPort(t *testing.T) {
+	l := newLAN(t)
+	serveTCP(t, l.addBackend("10.10.0.11"), 80, echo)
+	rival := l.eps[l.addBackend("10.10.0.12").addr] // it publishes the same port
+	rival.ServiceID, rival.ServiceName, rival.VIP = "id-zoo", "zoo", netip.Addr{}
+	i, stop := newIngress(t, l)
+	wantError(t, second(i.Reserve(published(0))), "port 0 cannot be published")
+	port := freePort(t)
+	l.publishAt(port)
+	i.Update(l.publish())
+	kept, closed := dialPort(t, "tcp", port), dialPort(t, "tcp", port)
+	request(t, kept, "open")
+	closed.Close()
+	i.Update(new(directory.Snapshot))
+	i.retry()
+	prints(t, "answer", "closed", request(t, kept, "closed"))
+	kept.Close()
+	awaitText(t, "closed ports", "0", func() any {
+		i.retry()
+		i.mu.Lock()
+		defer i.mu.Unlock()
+		return len(i.closing)
+	})
+	stop()
+	i.Update(l.publish())
+	prints(t, "after the end", "[] "+net.ErrClosed.Error(), i.Ports(), second(i.Reserve(published(port))))
 }

@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -15,6 +16,10 @@ import (
 	"gvisor.dev/gvisor/pkg/tcpip/adapters/gonet"
 
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/netutil/datagram"
+	"github.com/ovnd/ovnd/internal/netutil/drops"
+	"github.com/ovnd/ovnd/internal/netutil/udpflow"
+	"github.com/ovnd/ovnd/internal/netutil/udprelay"
 	"github.com/ovnd/ovnd/internal/packet/flowfile"
 	"github.com/ovnd/ovnd/internal/stacklink"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
@@ -224,6 +229,9 @@ func TestServerSpeaksFirst(t *testing.T) {
 	if from := expectFrom(t, server, "hello"); from.String() != phone.LocalAddr().String() {
 		t.Errorf("the answer comes from %s", from)
 	}
+	if !leavesByPort(server) || ports.call(o.sandbox.addr.Next(), 5060, netip.AddrPortFrom(outside, 1)) != nil {
+		t.Error("the call does not go on, or another sandbox may use the port")
+	}
 	rules.set(netip.Addr{})
 	eventually.Within(testTimeout).True(t, "the call ends", func() bool { return o.calls.Len() == 0 })
 	if leavesByPort(server) {
@@ -254,4 +262,49 @@ func TestPublishPortOfOutboundFlow(t *testing.T) {
 	}
 	c.Write([]byte("2"))
 	expectFrom(t, server, "2")
+}
+
+func TestPublishedUDPNamesItsDrops(t *testing.T) {
+	cfg := echoForward(t, directory.Port{Protocol: directory.UDP}, nil)
+	cfg.Drops = new(Drops)
+	f := must(NewPortForward(cfg))
+	r, one, client := f.open.relays[0], datagram.One([]byte("x")), datagram.Route{Peer: netip.AddrPortFrom(loopback, freePort(t))}
+	must(r.open(client)).AnswerLost(one, syscall.EAGAIN)
+	r.lost(client, one, udpflow.ErrFull)
+	r.lost(client, one, udprelay.ErrQueueFull)
+	r.forward(nil, client, datagram.One(make([]byte, datagram.MaxSize4+1)))
+	f.shutdown()
+	r.forward(nil, client, one)
+	for _, why := range []drops.Reason{drops.PublishedAnswer, drops.PublishedFlowsFull, drops.PublishedShortage, drops.Oversize, drops.PublishedUnserved} {
+		prints(t, why.String(), "1", cfg.Drops.Count(why))
+	}
+}
+
+type failureCounter struct {
+	datagram.Listener
+	failures int
+}
+
+func (c *failureCounter) Fail(error) { c.failures++ }
+
+func TestCallsEndWithTheirPort(t *testing.T) {
+	all, peer := new(HostPorts), netip.MustParseAddrPort("198.51.100.9:5060") // nothing is sent
+	start := func(everywhere bool) (stop func()) {
+		cfg := echoForward(t, directory.Port{Protocol: directory.UDP, Target: 5060}, all)
+		cfg.AllAddrs = everywhere
+		f := must(NewPortForward(cfg))
+		f.SetSandbox(func() netip.Addr { return sandbox4 })
+		return f.Start()
+	}
+	defer start(false)()
+	stop := start(true)
+	var open, closed, late failureCounter
+	all.call(sandbox4, 5060, peer).Listen(&open)
+	ended, lateCall := all.call(sandbox4, 5060, netip.AddrPortFrom(peer.Addr(), 1)), all.call(sandbox4, 5060, peer)
+	ended.Listen(&closed)
+	ended.Close()
+	stop()
+	lateCall.Listen(&late)
+	prints(t, "failures", "1 0 1", open.failures, closed.failures, late.failures)
+	prints(t, "a call from the port on loopback", "<nil>", all.call(sandbox4, 5060, peer))
 }

@@ -1,7 +1,6 @@
 package netstack
 
 import (
-	"context"
 	"log/slog"
 	"net/netip"
 	"slices"
@@ -24,6 +23,7 @@ const farDelay = 5 * time.Millisecond
 type lan struct {
 	t       testing.TB
 	b       *Balancer
+	stop    func()      // ends the balancer before the test ends
 	far     atomic.Bool // frames take farDelay, and some large ones are lost
 	large   atomic.Uint64
 	mu      sync.Mutex
@@ -61,20 +61,8 @@ func newLAN(t testing.TB, change ...func(*BalancerConfig)) *lan {
 	}
 	l.b = b
 	l.plug(b.Deliver, lbAddr.Addr(), vipA)
-	ctx, cancel := context.WithCancel(context.Background())
-	ended := make(chan error, 1)
-	go func() { ended <- b.Run(ctx) }()
-	t.Cleanup(func() {
-		cancel()
-		select {
-		case err := <-ended:
-			if err != nil {
-				t.Errorf("Run: %v", err)
-			}
-		case <-time.After(testTimeout):
-			t.Error("Run did not return")
-		}
-	})
+	t.Cleanup(l.wantNothingLeft)
+	l.stop = run(t, b.Run)
 	return l
 }
 
@@ -183,3 +171,40 @@ func (l *lan) snapshot() *directory.Snapshot {
 	snap.Services, snap.VIPs = directory.Services(snap.Endpoints)
 	return snap
 }
+
+// wantNothingLeft checks the tables and counters of a balancer that has ended.
+func (l *lan) wantNothingLeft() {
+	wantNoConnections(l.t, l.b.conns, &l.b.local)
+	awaitText(l.t, "flows, connections of backends and ports of NAT after the end", "[0 0 0]", func() any {
+		st, proxied := l.b.Stats(), 0
+		for _, s := range st.Services {
+			for _, b := range s.Backends {
+				proxied += b.Active - b.Direct
+			}
+		}
+		l.b.udp.mu.Lock()
+		defer l.b.udp.mu.Unlock()
+		return []int{st.Active + st.ActiveFlows, proxied, len(l.b.udp.byBackend)}
+	})
+}
+
+func wantNoConnections[C tcpConn](t testing.TB, conns *connTable[C], local *localDialer) {
+	awaitText(t, "open and pending connections and their clients after the end", "[0 0 0]", func() any {
+		conns.mu.Lock()
+		defer conns.mu.Unlock()
+		return []int{len(conns.open), len(conns.pending), len(conns.perClient)}
+	})
+	awaitText(t, "local connections after the end", "0", func() any {
+		local.mu.Lock()
+		defer local.mu.Unlock()
+		return len(local.conns)
+	})
+}
+
+// The published ports of the service web.
+var (
+	webTCP = directory.Port{Protocol: directory.TCP, Target: 80, Published: 8080}
+	webUDP = directory.Port{Protocol: directory.UDP, Target: 53, Published: 5353}
+)
+
+func (h *host) at(port uint16) netip.AddrPort { return netip.AddrPortFrom(h.addr, port) }

@@ -8,6 +8,7 @@ import (
 	"net"
 	"net/netip"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -294,4 +295,37 @@ func TestLocalBackendWithoutSocket(t *testing.T) {
 	if answers["10.10.0.11"] != 2 || answers["10.10.0.12"] != 2 {
 		t.Errorf("answers %v, want two of each backend", answers)
 	}
+}
+
+// kernelSockets leads all connections to one server.
+func kernelSockets(server net.Addr, watch func(reset func()) (closed func())) LocalSockets {
+	return func(context.Context, netip.AddrPort, netip.AddrPort) (LocalSocket, bool) {
+		fd := must(unix.Socket(unix.AF_INET, unix.SOCK_STREAM|unix.SOCK_NONBLOCK|unix.SOCK_CLOEXEC, 0))
+		return LocalSocket{FD: fd, To: netip.MustParseAddrPort(server.String()), Carried: func(_, _ Carried) {}, Watch: watch}, true
+	}
+}
+
+func TestLocalDialWaitsForServer(t *testing.T) {
+	t.Parallel() // waits for a repeated SYN
+	l, at := slowServer(t)
+	d := localDialer{open: kernelSockets(l.Addr(), nil)}
+	defer d.close()
+	_, _, err := d.dial(t.Context(), at, at, time.Millisecond)
+	wantError(t, err, "timed out")
+	_, _, err = d.dial(noWait, at, at, time.Hour)
+	wantError(t, err, "canceled")
+	prints(t, "connections", "0", len(d.conns))
+
+	result := func(change func()) (c *localConn, err error) {
+		var answered atomic.Bool
+		c, _, _ = d.race(t.Context(), at, at, testTimeout, func() { answered.Store(true) })
+		change()
+		eventually.Within(testTimeout).True(t, "an answer", answered.Load)
+		_, err = c.result()
+		return c, err
+	}
+	c, err := result(func() { must(l.Accept()).Close() }) // it takes the free place in the backlog
+	prints(t, "a late answer", "<nil> <nil>", err, second(c.Write([]byte("x"))))
+	_, err = result(func() { l.Close() })
+	wantError(t, err, "refused")
 }

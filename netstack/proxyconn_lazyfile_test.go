@@ -2,8 +2,10 @@ package netstack
 
 import (
 	"errors"
+	"fmt"
 	"io"
 	"net"
+	"net/netip"
 	"os"
 	"testing"
 	"time"
@@ -85,6 +87,22 @@ func TestLazyFileClosesAfterUse(t *testing.T) {
 		}
 		if err := s.raw.Control(func(uintptr) { t.Error("Control used a closed descriptor") }); err == nil {
 			t.Error("Control succeeded after Close")
+		}
+	}
+}
+
+func TestHostSocketIsConn(t *testing.T) {
+	for _, at := range []string{"127.0.0.1:0", "[::1]:0"} {
+		l := must(net.Listen("tcp", at))
+		defer l.Close()
+		s, _ := dialHost(nil, netip.MustParseAddrPort(l.Addr().String()))
+		prints(t, "handshake", "<nil>", s.wait(t.Context(), testTimeout))
+		far := must(l.Accept())
+		defer far.Close()
+		prints(t, "addresses", fmt.Sprint(far.RemoteAddr(), far.LocalAddr()), s.LocalAddr(), s.RemoteAddr())
+		s.Close()
+		for _, err := range []error{second(s.Read(nil)), second(s.Write(nil)), s.CloseWrite(), s.SetDeadline(time.Time{})} {
+			wantError(t, err, "closed")
 		}
 	}
 }
