@@ -99,3 +99,11 @@ func TestFullDeviceQueueIsCounted(t *testing.T) {
 		equal(t, "drops after the end", dropped(), last)
 	}
 }
+
+func TestDeviceOfEndedSandboxCountsNothing(t *testing.T) {
+	counted, closed := new(drops.Counters), must(os.Open(os.DevNull))
+	closed.Close()
+	watchTUN(counted, closed, -1)()
+	watchVeth(counted, closed)()
+	equal(t, "drops", counted.Count(drops.TaskQueueFull), 0)
+}

@@ -8,11 +8,13 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/dataplane"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/model/faultspec"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/internal/traffic/fault"
+	"github.com/ovnd/ovnd/sandbox"
 )
 
 func newFault(req faultspec.FaultRequest) *fault.Fault {
@@ -20,7 +22,7 @@ func newFault(req faultspec.FaultRequest) *fault.Fault {
 }
 
 func TestFaults(t *testing.T) {
-	n := newNode(t, "a").start()
+	n := newNode(t, "a").start().balance(2, plainNet)
 	client, db := n.client(plainNet, 10), netip.AddrPortFrom(on(plainNet, 11), 80)
 	n.endpoint(plainNet, directory.Endpoint{Name: "db", Addr: db.Addr()})
 	c := echo(t, client.DialContext, db.Addr(), 80)
@@ -37,12 +39,20 @@ func TestFaults(t *testing.T) {
 	prints(t, "applied", "true [true true] false true", applied.New, applied.Known, applied.Idle, applied.Counts != nil)
 	equal(t, "new when renewed", must(n.PutFault(delay)).New, false)
 	equal(t, "bypass with a delay", n.sockets.decide(b), bypassNotNew)
-	equal(t, "networks of a party", n.FaultParties(delay)[0].Networks, []string{plainNet.ID})
+	parties := n.FaultParties(delay)
+	prints(t, "parties", "2 [id1]", len(parties), parties[0].Networks)
 	equal(t, "faults of the client", n.FaultsOf("client", plainNet.ID, encap.ProtocolTCP, db), []types.FaultRequest{delay.FaultRequest})
 	equal(t, "faults on another network", n.FaultsOf("client", secretNet.ID, encap.ProtocolTCP, db), nil)
 	var counters types.Counters
 	n.AddCounters(&counters, noTasks)
 	prints(t, "listed faults", "1 1", len(n.status().Faults), len(counters.Faults))
+	// Neither a fault nor IPv6 gets a socket of the kernel.
+	for _, ends := range [][2]netip.AddrPort{{netip.AddrPortFrom(client.Addr(), 0), db}, {addrPort("[fd00::1]:0"), addrPort("[fd00::2]:80")}} {
+		remove := n.sockets.add(plainNet.ID, []netip.Addr{ends[1].Addr()}, localEnd{session: new(sandbox.Session), port: new(dataplane.Port)})
+		_, ok := n.sockets.from(n.log, b.bypassSource)(t.Context(), ends[0], ends[1])
+		equal(t, "socket to "+ends[1].String(), ok, false)
+		remove()
+	}
 	n.RemoveFault("f")
 
 	watch()

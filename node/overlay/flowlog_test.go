@@ -48,3 +48,10 @@ func TestNoFlowLog(t *testing.T) {
 	c, _ := net.Pipe()
 	equal(t, "connection", n.client(plainNet, 10).CountOutside(encap.ProtocolTCP, "example.org", 443, c, flowlog.OK), c)
 }
+
+func TestBalancerHasMeterOnlyForDevices(t *testing.T) {
+	n := newNode(t, "a").withFlowLog().start()
+	must(n.Acquire(plainNet))
+	n.store.Publish(mixedNetwork())
+	prints(t, "meters", "false true", n.balancerMeter(plainNet.ID, loopback) != nil, n.balancerMeter("mixed", loopback) != nil)
+}

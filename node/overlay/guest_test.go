@@ -3,17 +3,22 @@ package overlay
 import (
 	"context"
 	"fmt"
+	"io"
 	"slices"
 	"testing"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cluster"
+	"github.com/ovnd/ovnd/dataplane"
 	"github.com/ovnd/ovnd/internal/guest"
 	"github.com/ovnd/ovnd/internal/guest/guesttest"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/internal/util/syncs"
+	"github.com/ovnd/ovnd/lab"
 )
 
 // A testGuest is the overlay of a real guest, whose manager has the network "staging".
@@ -121,6 +126,10 @@ func TestNamesOfGuestSandbox(t *testing.T) {
 	wantError(t, g.AddEndpoint(att.Network.ID, directory.Endpoint{Name: "db-alias", Addr: ep.Addr}), "db-alias")
 	g.manager.SetUnreachable(true)
 	check(t, g.AddEndpoint(att.Network.ID, ep)) // the same names need no manager
+
+	record := must(g.Acquire(att.Network)).Endpoints.At(ep.Addr)
+	g.Release(att.Network.ID)
+	equal(t, "the record outlives the network's use", g.store.Load(att.Network.ID).Endpoints.At(ep.Addr) == record, false)
 }
 
 func TestGuestLosesAddresses(t *testing.T) {
@@ -163,4 +172,28 @@ func TestGuestChangesInvitation(t *testing.T) {
 	wantError(t, err, "has just changed its invitation")
 	guesttest.Ended(t, late)
 	eventually.True(t, "only the new network", func() bool { all := g.store.Networks(); return len(all) == 1 && all[0].Name == "prod" })
+}
+
+func TestGuestFailsToStart(t *testing.T) {
+	o := newNode(t, "laptop").o
+	obstruct(t, o.bridgeFile())
+	wantError(t, errorOf(o.StartGuest(t.Context(), nil, nil)), "bridge")
+	lab.FailCall(t, unix.SYS_EPOLL_CREATE1, 0, unix.EMFILE)
+	wantError(t, errorOf(o.StartGuest(t.Context(), nil, nil)), "too many open files")
+}
+
+func TestGuestGetsCopiesOfMulticast(t *testing.T) {
+	g := startGuest(t)
+	att := must(g.attach(""))
+	must(g.Acquire(att.Network))
+	g.guest.leases.used[att.Network.ID].uplink.sendCopy(att.Addrs[0].Addr(), guesttest.Datagram(ip("10.1.0.99"), ip("239.1.1.1"), 100))
+	equal(t, "drops on a network without multicast", g.sw.Stats().Total.Drops[dataplane.DropMulticast.String()], 1)
+}
+
+func TestStoppedGuestLeasesNothing(t *testing.T) {
+	g := startGuest(t)
+	check(t, g.guest.Stop())
+	wantError(t, errorOf(g.attach("")), "data plane")
+	refuse := func(*guest.Client, context.Context, string) (*guest.Endpoint, error) { return nil, io.EOF }
+	equal(t, "the manager's refusal", errorOf(g.guest.leases.leaseBy(t.Context(), "staging", refuse)), io.EOF)
 }

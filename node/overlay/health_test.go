@@ -5,6 +5,8 @@ import (
 	"io"
 	"net"
 	"net/netip"
+	"slices"
+	"strings"
 	"testing"
 
 	"github.com/moby/moby/api/types/network"
@@ -51,11 +53,20 @@ func TestWarningsAboutManagers(t *testing.T) {
 	wantWarnings(t, n.Warnings(), "^error: It has expired / Renew it$")
 }
 
-func TestWarningsAboutIdentity(t *testing.T) {
+func TestWarningsAboutClone(t *testing.T) {
+	t.Parallel()
+	a := newNode(t, "a").withRelay().start()
+	a.newWorker("b").withVerdict(true).start().awaitRelay()
+	clone := a.newWorker("b").withVerdict(true).start()
+	for n, want := range map[*testNode]string{a: "Two machines use the identity of node b", clone: "one of the two is a clone"} {
+		eventually.True(t, want, func() bool {
+			return slices.ContainsFunc(n.Warnings(), func(w types.Warning) bool { return strings.Contains(w.Cause, want) })
+		})
+	}
+}
+
+func TestWarningAboutRemovedManager(t *testing.T) {
 	n := newNode(t, "a").start()
-	h := health{Membership: n.Membership, links: []relay.Link{{Duplicate: true}}}
-	h.checkIdentity()
-	wantWarnings(t, h.found, "one of the two is a clone")
 	n.sealing.revoke([]string{"a"})
 	n.control.set(func(s *controlState) { s.managerErr = errors.New("electing a leader") })
 	wantWarnings(t, n.Warnings(), "^error: .*it was removed from the swarm", "^warning: ")
@@ -91,7 +102,8 @@ func TestWarningsAboutMixedNetwork(t *testing.T) {
 }
 
 func TestWarningsAboutVXLAN(t *testing.T) {
-	n := newNode(t, "a").start()
+	n := newNode(t, "a").start().withKeys()
+	eventually.True(t, "a node that only gossip knows", func() bool { return (&health{Membership: n.Membership}).isNode(n.addr) })
 	snap := mixedNetwork()
 	n.store.Publish(snap)
 	paths := map[netip.Addr]nat.Path{}
@@ -126,10 +138,12 @@ func TestWarningAboutUnknownSender(t *testing.T) {
 	c := must(net.Dial("udp", n.dataPort()))
 	defer c.Close()
 	eventually.True(t, "a warning", func() bool {
-		c.Write([]byte{0: 8, 6: 77, 20: 8, 80: 0}) // VXLAN with the ID 77
-		return len(n.Warnings()) > 0
+		for _, id := range []byte{78, 77} {
+			c.Write([]byte{0: 8, 6: id, 20: 8, 80: 0})
+		}
+		return len(n.sw.VTEPProblems()) == 2
 	})
-	wantWarnings(t, n.Warnings(), `VXLAN from 127.0.0.1 \(VXLAN ID 77\) is dropped`)
+	wantWarnings(t, n.Warnings(), `VXLAN from 127.0.0.1 \(VXLAN ID 77\), 127.0.0.1 \(VXLAN ID 78\) is dropped`)
 }
 
 func TestWarningsBehindNAT(t *testing.T) {
@@ -140,6 +154,10 @@ func TestWarningsBehindNAT(t *testing.T) {
 	wantWarnings(t, n.warningsOf(types.WarnVXLANDevice))
 	path, _ := n.PathTo(peerAt(5), nil)
 	equal(t, "path", path, "unreachable: external device")
+	n.withKeys().store.Publish(mixedNetwork())
+	eventually.True(t, "gossip", func() bool { return len(n.Reached()) == 1 })
+	path, _ = n.PathTo(peerAt(2), nil) // gossip does not call it old, so its identity may still come
+	equal(t, "path", path, "idle")
 }
 
 func TestWarningsAboutClientAddresses(t *testing.T) {

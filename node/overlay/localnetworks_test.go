@@ -13,6 +13,7 @@ import (
 	"github.com/ovnd/ovnd/api"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/node/internal/jsonfile"
 )
 
 func TestLocalNetworks(t *testing.T) {
@@ -171,4 +172,12 @@ func TestEventsOfLocalNetwork(t *testing.T) {
 	check(t, err)
 	defer cancel()
 	prints(t, "events", "create destroy map[name:own type:bridge]", past[0].Action, past[1].Action, past[1].Actor.Attributes)
+}
+
+func TestSavedNetworkWithInvalidMTU(t *testing.T) {
+	l := newNode(t, "a").o.Local
+	check(t, jsonfile.Save(l.file, []network.Network{{ID: "n", Options: map[string]string{optionMTU: "big"}}}))
+	l = must(openLocalNetworks(l.log, l.store, l.events, l.file, l.taken))
+	wantError(t, errorOf(l.Acquire("n", "box")), "want 68 to 65535")
+	wantError(t, errorOf(l.restore("n", "box", nil)), "want 68 to 65535")
 }

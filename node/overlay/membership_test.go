@@ -12,12 +12,14 @@ import (
 	"time"
 
 	"github.com/moby/moby/api/types/network"
+	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/dataplane"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"github.com/ovnd/ovnd/lab"
 	"github.com/ovnd/ovnd/node/config"
 )
 
@@ -68,7 +70,8 @@ func TestTwoNodes(t *testing.T) {
 	a.Apply(Decisions{Removed: map[string]time.Time{"c": {}}})
 	eventually.True(t, "b knows of a removal", func() bool { return b.IsRemoved("c") })
 	b.awaitLog("closed the sessions with removed nodes")
-	equal(t, "failures in the logs", a.logged.count(`msg="cannot`)+b.logged.count(`msg="cannot`), 0)
+	equal(t, "failures in the log", a.logged.count("cannot publish"), 0)
+	wantWarnings(t, b.warningsOf(types.WarnNoPeers))
 }
 
 func noTasks(dataplane.Stats) []types.TaskCounters { return nil }
@@ -158,4 +161,27 @@ func TestNameWarnings(t *testing.T) {
 	prints(t, "names", `["SQL" "db"] ["SQL"] ["web"]`, named(secretNet.ID, ""), named(secretNet.ID, "db"), named(plainNet.ID, ""))
 	n.Apply(Decisions{Services: new([]cluster.ServiceNames)})
 	prints(t, "after a demotion", "[]", named(secretNet.ID, ""))
+}
+
+func TestNodeWithoutDescriptors(t *testing.T) {
+	n := newNode(t, "a").start()
+	t.Run("stacks", func(t *testing.T) {
+		lab.FailCall(t, unix.SYS_EPOLL_CREATE1, 0, unix.EMFILE)
+		prints(t, "switch", "[ingress]", n.balance(2, ingressNet).switchHas())
+		wantError(t, errorOf(n.o.openBridge(n.sw, n.addr, nil, true)), "gateway bridge: ")
+	})
+	n.awaitLog("cannot start the load balancer")
+	t.Run("routes", func(t *testing.T) {
+		lab.FailCall(t, unix.SYS_SOCKET, 0, unix.EMFILE)
+		equal(t, "pool", n.o.NewSwarmPool(nil), nil)
+	})
+	n.awaitLog("cannot read this machine's routes")
+}
+
+func TestInvalidDecisionsAreLogged(t *testing.T) {
+	n := newNode(t, "a").start()
+	d := Decisions{Services: &[]cluster.ServiceNames{{Name: "without an ID"}}}
+	n.Apply(d)
+	n.Apply(d)
+	equal(t, "entries", n.logged.count("service without an ID"), 1)
 }

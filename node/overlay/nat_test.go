@@ -7,11 +7,15 @@ import (
 	"testing"
 	"time"
 
+	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
+
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/internal/util/syncs"
 	"github.com/ovnd/ovnd/nat"
+	"github.com/ovnd/ovnd/node/config"
 )
 
 // Peers that cannot send through NAT are named as such, instead of being searched for.
@@ -52,10 +56,38 @@ func TestLongestRoundTrip(t *testing.T) {
 // A worker that listens on no known port joins through a forwarded port of its manager.
 func TestRoamingWorker(t *testing.T) {
 	t.Parallel()
-	giveMachine(t, "192.0.2.1/24") // other nodes ignore a VTEP on loopback
+	giveMachine(t, "192.0.2.1/24", "192.0.2.2/24") // other nodes ignore a VTEP on loopback
+	t.Run("direct", func(t *testing.T) { joinRoaming(t, ip("192.0.2.1"), "direct") })
+	t.Run("blocked", func(t *testing.T) {
+		b := joinRoaming(t, ip("192.0.2.2"), "by a")
+		eventually.True(t, "a warning", func() bool { return len(b.warningsOf(types.WarnDataBlocked)) == 1 })
+	})
+}
+
+// blockDataPort adds a routing rule before the one for local addresses.
+func blockDataPort(t *testing.T, addr netip.Addr) {
+	block, local := netlink.NewRule(), netlink.NewRule()
+	block.Priority, block.Type, block.Dst = 1, unix.RTN_BLACKHOLE, netlink.NewIPNet(addr.AsSlice())
+	block.Dport = netlink.NewRulePortRange(config.DefaultDataPathPort, config.DefaultDataPathPort)
+	if err := netlink.RuleAdd(block); err != nil {
+		t.Skipf("no policy routing: %v", err)
+	}
+	t.Cleanup(func() { netlink.RuleDel(block) })
+	local.Priority, local.Table = 2, unix.RT_TABLE_LOCAL
+	if netlink.RuleAdd(local) == nil { // an earlier run may have moved it
+		local.Priority = 0
+		check(t, netlink.RuleDel(local))
+	}
+}
+
+func joinRoaming(t *testing.T, manager netip.Addr, path string) *testNode {
+	t.Parallel()
 	a := newNode(t, "a")
-	a.addr, a.control.state.addr = ip("192.0.2.1"), ip("192.0.2.1")
+	a.addr, a.control.state.addr = manager, manager
 	web := a.start().withKeys().web(plainNet, 11)
+	if path != "direct" {
+		blockDataPort(t, manager)
+	}
 	entry := serve(t, netip.AddrPortFrom(a.addr, 0), a.o.AcceptRelay).String()
 	b := a.newWorker("b")
 	b.control.state.offline, b.control.state.remotes = true, nil
@@ -71,7 +103,7 @@ func TestRoamingWorker(t *testing.T) {
 	eventually.NoError(t, "a path", func() error {
 		var c types.Counters
 		b.AddCounters(&c, noTasks)
-		if p := b.status().Peers[0]; p.Path != "direct" || c.Peers[0].Path != p.Path {
+		if p := b.status().Peers[0]; p.Path != path || c.Peers[0].Path != p.Path {
 			return fmt.Errorf("peer %+v", p)
 		}
 		return nil
@@ -79,4 +111,5 @@ func TestRoamingWorker(t *testing.T) {
 	equal(t, "packets", b.Packets("", a.addr), types.PacketsSealed)
 	wantError(t, a.o.MayManage("b"), "node b is behind NAT")
 	check(t, b.o.MayManage("a"))
+	return b
 }

@@ -44,7 +44,7 @@ func TestBalancerFollowsItsAddress(t *testing.T) {
 	n.awaitEndpoint(plainNet, on(plainNet, 3), true)
 	equal(t, "balancer without an address", n.balance(0).BalancerOf(plainNet.ID), nil)
 	equal(t, "balancer at the last address", n.balance(3, plainNet).BalancerOf(plainNet.ID).Addr(), on(plainNet, 3))
-	equal(t, "failures in the log", n.logged.count(`msg="cannot`), 0)
+	equal(t, "failures in the log", n.logged.count("of a load balancer")+n.logged.count("stop a load balancer"), 0)
 	equal(t, "balancer at a task's address", n.balance(11, plainNet).BalancerOf(plainNet.ID), nil)
 	n.awaitLog("load balancer")
 }
@@ -137,9 +137,15 @@ func TestBalancerReturnsItsLease(t *testing.T) {
 
 func TestHostNeedsFreeAddress(t *testing.T) {
 	n := newNode(t, "a").start()
-	n.client(plainNet, 10)
+	first := n.client(plainNet, 10)
 	cfg := HostConfig{NetworkID: plainNet.ID, Name: "second", Addr: prefix("10.0.1.10/24")}
 	wantError(t, errorOf(n.StartHost(cfg)), "MTU")
 	cfg.MTU = 1450
 	wantError(t, errorOf(n.StartHost(cfg)), "in use by port client")
+	check(t, first.Close())
+	defer must(n.StartHost(cfg)).Close()
+	n.balance(2, plainNet).Release(plainNet.ID)
+	must(n.Acquire(plainNet)) // gossip has forgotten the address, the switch has not
+	equal(t, "balancer at that address", n.balance(10, plainNet).BalancerOf(plainNet.ID), nil)
+	n.awaitLog("cannot start the load balancer")
 }

@@ -180,6 +180,9 @@ func (n *testNode) endpoint(nw cluster.Network, ep directory.Endpoint) *StackHos
 	ep.ID, ep.SandboxID, ep.MAC, ep.VTEP = ep.Name, ep.Name, encap.EndpointMAC(ep.Addr), n.VTEP()
 	check(n.t, n.AddEndpoint(nw.ID, ep))
 	n.awaitEndpoint(nw, ep.Addr, true)
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.syncLocked(nw.ID) // the switch may lag behind the directory
 	return h
 }
 

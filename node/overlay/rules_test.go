@@ -9,7 +9,9 @@ import (
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/control/access"
+	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/model/policy"
+	"github.com/ovnd/ovnd/internal/netutil/drops"
 	"github.com/ovnd/ovnd/internal/packet/firewall"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
@@ -52,6 +54,12 @@ func TestRulesReachWorker(t *testing.T) {
 	wantError(t, errors.New(client.Explain(t.Context(), encap.ProtocolTCP, web)), "service web does not allow port 80")
 	equal(t, "denied in the flow log", b.forbids(plainNet.ID, firewall.Flow{Protocol: encap.ProtocolTCP, Local: netip.AddrPortFrom(client.Addr(), 1), Remote: web}), true)
 	wantWarnings(t, b.warningsOf(types.WarnRuleUnmatched))
+
+	b.stop()
+	a.stop()
+	b.start()
+	eventually.True(t, "no manager", func() bool { return b.rules.Health().Lost != nil })
+	wantWarnings(t, b.warningsOf(types.WarnRulesOutdated), "applies the last rules that it got")
 }
 
 func TestWarningsAboutSavedRules(t *testing.T) {
@@ -61,4 +69,18 @@ func TestWarningsAboutSavedRules(t *testing.T) {
 	n.control.policies <- onlyNobody()
 	eventually.True(t, "a failure to save", func() bool { return n.rules.Health().NotSaved != nil })
 	wantWarnings(t, n.warningsOf(types.WarnRulesOutdated), "cannot be saved")
+}
+
+func TestRulesApplyToPortInHostMode(t *testing.T) {
+	n := newNode(t, "a").withRules().start()
+	n.control.policies <- policy.State{Services: map[string]*policy.Service{
+		"web": {Name: "web", Labels: map[string]string{"ovnd.allow.80": "198.51.100.0/24"}, Subnets: prefixes("10.0.1.0/24")},
+	}}
+	eventually.True(t, "rules", func() bool { return n.rules.Health().HasRules })
+	f := must(n.ForwardToTask(nil, "web", directory.Port{Target: 80}, netip.Addr{}, nil))
+	defer f.Close()
+	if c, err := fromMachine(t.Context(), "tcp", netip.AddrPortFrom(n.addr, f.Number())); err == nil {
+		defer c.Close()
+	}
+	eventually.True(t, "a denial", func() bool { return n.drops.Count(drops.PublishedDenied) == 1 })
 }

@@ -307,6 +307,7 @@ func TestDockerNodeOnEncryptedNetwork(t *testing.T) {
 func TestRevocationOfDockerNodeExpires(t *testing.T) {
 	n := newNode(t, "a").start().withKeys()
 	eventually.True(t, "gossip", func() bool { return len(n.Reached()) == 1 })
+	n.RevokeDockerNodes(nil)
 	n.RevokeDockerNodes([]netip.Addr{n.addr}) // not one of Docker's
 	n.sealing.dockerNames[dockerName], n.sealing.dockerNames["expired"] = time.Now().Add(time.Hour), time.Now().Add(-time.Hour)
 	n.RevokeDockerNodes([]netip.Addr{peerAt(1)})
