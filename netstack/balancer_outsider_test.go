@@ -115,3 +115,15 @@ func TestTwoHandshakesEndAtOnce(t *testing.T) {
 		prints(t, "won, picked, left and woken", want, won != nil, r.picked != nil, len(r.tries), len(r.wake))
 	}
 }
+
+func TestRaceGoesOnAfterImmediateRefusal(t *testing.T) {
+	l := newLAN(t)
+	h := l.addBackend("10.10.0.11")
+	serveTCP(t, h, 80, echo)
+	r, refused := l.b.newRace(nil), &ownDial{cancel: func() {}, done: make(chan struct{}), err: syscall.ECONNREFUSED}
+	close(refused.done)
+	r.tries = []*try{{backend: new(backend), own: refused, to: h.at(80), deadline: time.Now().Add(testTimeout)}}
+	won := must(r.run(t.Context()))
+	defer won.abort()
+	prints(t, "answer through the stack", "hello", request(t, newStreamConn(won.ep, &won.queue, nil), "hello"))
+}

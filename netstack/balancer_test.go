@@ -25,6 +25,7 @@ import (
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/netutil/drops"
 	"github.com/ovnd/ovnd/internal/stacklink"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
@@ -268,7 +269,7 @@ func TestVIPDrains(t *testing.T) {
 func TestVIPCapsHandshakes(t *testing.T) {
 	t.Parallel() // mostly waiting
 	l := newLAN(t, func(c *BalancerConfig) {
-		c.MaxHandshakes, c.DialTimeout = 6, 50*time.Millisecond
+		c.MaxHandshakes, c.DialTimeout, c.Drops = 6, 50*time.Millisecond, new(Drops)
 	})
 	h := l.addBackend("10.10.0.11")
 	flooder, other := l.addHost("10.10.0.20"), l.addHost("10.10.0.21")
@@ -286,7 +287,10 @@ func TestVIPCapsHandshakes(t *testing.T) {
 	for range 12 {
 		dial(flooder)
 	}
-	eventually.Within(testTimeout).True(t, "the flooder has its share", func() bool { st := l.b.Stats(); return st.Handshakes == 4 && st.OverCap >= 8 })
+	eventually.Within(testTimeout).True(t, "the flooder has its share", func() bool {
+		st := l.b.Stats()
+		return st.Handshakes == 4 && st.OverCap >= 8 && l.b.cfg.Drops.Count(drops.ConnectionsFull) >= 8
+	})
 	dial(other)
 	eventually.Within(testTimeout).True(t, "another client has a place", func() bool { return l.b.Stats().Handshakes == 5 || l.b.Stats().NoBackend > 0 })
 	dials.Wait()
@@ -599,4 +603,10 @@ func TestPingToEmptyIPv6VIPIsIgnored(t *testing.T) {
 	vips.ready.Store(&map[netip.Addr]bool{addr: false})
 	packet := probe("ping", addr.Next(), addr, 64, 0)[pkt.MetaLen:]
 	prints(t, "whole and truncated", "true false", vips.ignores(packet), vips.ignores(packet[:encap.IPv6HeaderLen]))
+}
+
+func TestDocumentedDefaults(t *testing.T) {
+	b, e := newLAN(t, func(c *BalancerConfig) { c.Log, c.DialTimeout = nil, 0 }).b.cfg, newOutlet(t, EgressConfig{}).cfg
+	prints(t, "balancer", "32768 8192 1.5s 10s 1m0s 5s", b.MaxConnections, b.MaxHandshakes, b.DialTimeout, b.HandshakeTimeout, b.KeepAlive, b.GoneGrace)
+	prints(t, "egress", "8192 1024 30s 3m0s true", e.MaxConnections, e.MaxDials, e.DialTimeout, e.FlowTimeout, e.MaxFlows > 0)
 }

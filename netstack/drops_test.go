@@ -5,6 +5,9 @@ import (
 	"net/netip"
 	"testing"
 
+	"github.com/ovnd/ovnd/dataplane/pkt"
+	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/netutil/drops"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
@@ -35,4 +38,22 @@ func TestBalancerCountsDrops(t *testing.T) {
 		got, _ := dropped.Counts()
 		return maps.Equal(got, want)
 	})
+}
+
+func TestEgressCountsDrops(t *testing.T) {
+	e := newRawEgress(t, EgressConfig{})
+	far := netip.MustParseAddr("203.0.113.1")
+	e.ask(probe("udp", sandbox4, gateway.Addr(), 64, 0), "3/3 gateway")
+	e.Deliver(make([]byte, 30), 1)
+	awaitText(t, "malformed packets", "1", func() any { return e.cfg.Drops.Count(drops.StackMalformed) })
+
+	odd := probe("ping", sandbox4, far, 64, 0)
+	message := odd[pkt.MetaLen+encap.IPv4HeaderLen:]
+	message[1], message[3] = 1, message[3]-1 // another code, and its checksum
+	e.Deliver(odd, 1)
+	f := &egressFlow{e: e.Egress, key: egressFlowKey{encap.ProtocolICMP, netip.AddrPortFrom(sandbox4, 7), netip.AddrPortFrom(far, 0)}}
+	f.deliverPing(message[:4])
+	e.stack.RemoveNIC(nic) // as during the shutdown
+	f.deliverPing(message)
+	prints(t, "closed, and sent outside", "2 0", e.cfg.Drops.Count(drops.PortClosed), e.cfg.Drops.Count(drops.SendFailed))
 }

@@ -3,6 +3,7 @@ package netstack
 import (
 	"bytes"
 	"crypto/tls"
+	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -11,7 +12,10 @@ import (
 	"testing"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/ovnd/ovnd/internal/model/policy"
+	"github.com/ovnd/ovnd/internal/netutil/splice"
 	"github.com/ovnd/ovnd/internal/traffic/allowlist"
 	"github.com/ovnd/ovnd/internal/traffic/flowlog/naming"
 )
@@ -111,4 +115,16 @@ func TestEgressListEndsFlows(t *testing.T) {
 	if _, err := o.dial(dropped); err == nil || o.Stats().Refused == 0 {
 		t.Errorf("a new connection: %v, %+v", err, o.Stats())
 	}
+}
+
+func TestHeldHelloWaitsForSocket(t *testing.T) {
+	fds := must(unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_NONBLOCK, 0))
+	defer unix.Close(fds[0])
+	unix.SetsockoptInt(fds[0], unix.SOL_SOCKET, unix.SO_SNDBUF, 0)
+	p := hostPair{hello: &helloCheck{decided: true, pending: make([]byte, 60000)}}
+	n, err := p.uploadHello(fds[0])
+	prints(t, "at a full socket", "60000 true", n+len(p.hello.pending), errors.Is(err, errSocketWaits))
+	unix.Close(fds[1])
+	_, isWriteError := errors.AsType[splice.WriteError](second(p.uploadHello(fds[0])))
+	prints(t, "at a closed socket", "true", isWriteError)
 }

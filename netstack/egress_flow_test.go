@@ -222,3 +222,11 @@ func TestSocketsOfHostFail(t *testing.T) {
 	})
 	prints(t, "no source while all ports are in use", "false", noSource6(-1, six, unix.EADDRNOTAVAIL))
 }
+
+func TestFullEgressEvictsForAnotherSandbox(t *testing.T) {
+	e, to := newRawEgress(t, EgressConfig{HostLoopback: true, MaxFlows: 3}), echoUDP(t)
+	for i, from := 0, sandbox4; i < 5; i, from = i+1, from.Next() {
+		must(e.flow(egressFlowKey{encap.ProtocolUDP, netip.AddrPortFrom(from, 7), to}))
+	}
+	prints(t, "open and evicted", "3 2", e.Stats().ActiveFlows, e.Stats().Evicted)
+}

@@ -154,12 +154,12 @@ func TestEgressProbesLastingConnections(t *testing.T) {
 	t.Parallel() // waits for Run
 	o := newOutlet(t, EgressConfig{HostLoopback: true})
 	must(o.dial(serve(t, echoAndClose)))
-	awaitText(t, "keepalives of both ends", fmt.Sprint([]any{true, 1, 120, 30, stacklink.KeepAliveProbes}), func() any {
+	awaitText(t, "options of both ends", fmt.Sprint([]any{true, 1, 1, 120, 30, stacklink.KeepAliveProbes}), func() any {
 		var got []any
 		o.conns.each(func(*egressConn) bool { return true }, func(c *egressConn) {
 			option := func(level, name int) int { return must(unix.GetsockoptInt(c.socket.raw.fd, level, name)) }
 			got = []any{
-				c.ep.SocketOptions().GetKeepAlive(), option(unix.SOL_SOCKET, unix.SO_KEEPALIVE),
+				c.ep.SocketOptions().GetKeepAlive(), option(unix.SOL_SOCKET, unix.SO_KEEPALIVE), option(unix.SOL_SOCKET, unix.SO_REUSEADDR),
 				option(unix.SOL_TCP, unix.TCP_KEEPIDLE), option(unix.SOL_TCP, unix.TCP_KEEPINTVL), option(unix.SOL_TCP, unix.TCP_KEEPCNT),
 			}
 		})
@@ -204,4 +204,13 @@ func TestConnectionIsForbiddenDuringHandshake(t *testing.T) {
 	c := must(dialVIP(t, client, 80))
 	l.b.conns.close()
 	completeAndFail(c, release)
+}
+
+// A client gets no answer after an unknown error, so that it repeats its SYN.
+func TestEgressDialFailsOddly(t *testing.T) {
+	e, to := newRawEgress(t, EgressConfig{HostLoopback: true}), closedPort(t)
+	failing(t, unix.SYS_CONNECT, unix.EIO, func(t *testing.T) {
+		e.Deliver(synFrom(netip.AddrPortFrom(sandbox4, 7), to), 1) // an idle loop runs on its caller's thread
+		prints(t, "failed, dialing and answers", "1 0 0", e.Stats().Failed, e.Stats().Dialing, len(e.answers))
+	})
 }

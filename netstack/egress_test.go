@@ -21,6 +21,7 @@ import (
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/netutil/clientaddr"
+	"github.com/ovnd/ovnd/internal/netutil/drops"
 	"github.com/ovnd/ovnd/internal/stacklink"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
@@ -329,7 +330,7 @@ func TestEgressReset(t *testing.T) {
 
 // TestEgressConnCap: a connection beyond the limit waits until another one ends.
 func TestEgressConnCap(t *testing.T) {
-	o := newOutlet(t, EgressConfig{HostLoopback: true, MaxConnections: 3})
+	o := newOutlet(t, EgressConfig{HostLoopback: true, MaxConnections: 3, Drops: new(Drops)})
 	at := serve(t, func(c *net.TCPConn) {
 		_, _ = io.Copy(io.Discard, c)
 		c.Close()
@@ -346,9 +347,7 @@ func TestEgressConnCap(t *testing.T) {
 		_, err := o.dial(at)
 		waits <- err
 	}()
-	for o.Stats().OverCap == 0 {
-		time.Sleep(time.Millisecond)
-	}
+	eventually.Within(testTimeout).True(t, "a dropped SYN", func() bool { return o.Stats().OverCap > 0 && o.cfg.Drops.Count(drops.ConnectionsFull) > 0 })
 	first.Close()
 	if err := <-waits; err != nil {
 		t.Errorf("waiting connection after another one ended: %v", err)

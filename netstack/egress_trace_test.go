@@ -159,5 +159,10 @@ func TestTraceroute(t *testing.T) {
 	for range 2 { // first the router refuses the datagram, then the machine
 		prints(t, "MTU of IPv4", "1300", e.ask(probe("udp", sandbox4.Next(), server4, 64, 1400), "3/4 gateway"))
 	}
+	fragmentable := probe("udp", sandbox4.Next().Next(), server4, 64, 1400)
+	ip := encap.IPv4(fragmentable[pkt.MetaLen:])
+	ip.SetID(1)
+	ip.UpdateChecksum()
+	e.ask(fragmentable, "3/3 198.51.100.3")
 	prints(t, "counters", "5 3 3 6", e.cfg.Drops.Count(drops.TTLExpired), e.cfg.Drops.Count(drops.TooBig), e.Stats().DatagramsLost, e.Stats().Pings)
 }

@@ -19,6 +19,7 @@ import (
 	"gvisor.dev/gvisor/pkg/tcpip/stack"
 
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/netutil/clientaddr"
 	"github.com/ovnd/ovnd/internal/netutil/splice"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/internal/traffic/flowlog"
@@ -349,4 +350,32 @@ func TestHostReportsItsConnections(t *testing.T) {
 	for range 2 { // gVisor reports a reset only once
 		wantError(t, readError(c), "reset")
 	}
+}
+
+func TestHostBindsItsClients(t *testing.T) {
+	l := newLAN(t)
+	server := serve(t, func(c *net.TCPConn) {
+		defer c.Close()
+		fmt.Fprint(c, c.RemoteAddr().(*net.TCPAddr).IP)
+	})
+	h := must(NewHost(HostConfig{
+		Addr: netip.MustParsePrefix("10.10.0.30/24"), MTU: 1450, Send: l.forward, Clients: clientaddr.Gateway,
+		Target: func(directory.Protocol, uint16) (netip.AddrPort, bool) {
+			return netip.AddrPortFrom(loopback, server.Port()), true
+		},
+	}))
+	run(t, h.Run)
+	l.plug(h.Deliver, h.Addr())
+	client, flows := newTestHost(t, l, "10.10.0.31", nil), flowlog.New(t.TempDir(), 0)
+	for _, flow := range []*flowlog.Conn{nil, flows.Dialed(flowlog.Edge{}, flowlog.OK)} {
+		near, far := hostPairOf(t)
+		near.CloseWrite()
+		c := Counted(must(client.DialContext(t.Context(), "tcp", netip.AddrPortFrom(h.Addr(), 80))), flow)
+		c.(interface{ Splice(a, b net.Conn) }).Splice(far, c) // as package proxy does
+		far.Close()
+		prints(t, "source", clientaddr.GatewayAddr.String(), string(must(io.ReadAll(near))))
+	}
+	prints(t, "flows", fmt.Sprintf("[>:0 ok %d]", len(clientaddr.GatewayAddr.String())), loggedFlows(flows))
+	client.e.cancel() // the shutdown begins
+	wantError(t, second(client.DialContext(t.Context(), "tcp", netip.MustParseAddrPort("10.10.0.99:80"))), "closed")
 }

@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -257,4 +258,25 @@ func TestUDPPortInUseForIPv4Only(t *testing.T) {
 	f := must(NewPortForward(cfg))
 	defer f.Start()()
 	prints(t, "addresses", "[:: 127.0.0.1]", f.Addrs())
+}
+
+func TestPortsAreRetried(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx, cancel := context.WithTimeout(t.Context(), 3*portRetryInterval+time.Second)
+		defer cancel()
+		tries := 0
+		retryPorts(ctx, nil, func() { tries++ })
+		prints(t, "tries", "3", tries)
+	})
+}
+
+func TestFallbackPortDisplacesNoSocket(t *testing.T) {
+	withoutLowPorts(t)
+	fallback := directory.StandIns(910)
+	defer must(net.ListenPacket("udp", netJoin("127.0.0.1", fallback[0]))).Close()
+	cfg := echoForward(t, directory.Port{Protocol: directory.UDP, Published: 910}, nil)
+	cfg.ReleaseUDPPort = func(port uint16) bool { t.Errorf("port %d is taken from the node", port); return false }
+	f := must(NewPortForward(cfg))
+	defer f.shutdown()
+	prints(t, "number", fmt.Sprint(fallback[1]), f.Number())
 }

@@ -144,3 +144,22 @@ func TestClientWaitsForRules(t *testing.T) {
 		try(t.Context(), clientaddr.GatewayAddr, "false 900ms") // a task is no client on loopback
 	})
 }
+
+func TestClientIsResetWithoutProxyHeader(t *testing.T) {
+	cfg := echoForward(t, directory.Port{}, nil)
+	cfg.Rules, cfg.ServiceID = withHeader{&oneClient{client: loopback}}, "web"
+	cfg.Dial = func(context.Context, string) (net.Conn, error) {
+		near, far := net.Pipe()
+		return near, far.Close()
+	}
+	f := must(NewPortForward(cfg))
+	stop := sync.OnceFunc(f.Start())
+	askHost(t, f.Number())
+	for range 2 { // the second client was accepted during the shutdown
+		near, far := hostPairOf(t)
+		f.open.serve(far)
+		wantError(t, readError(near), "reset")
+		stop()
+	}
+	prints(t, "slots in use", "0", len(f.open.slots))
+}

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"net"
 	"net/netip"
@@ -328,4 +329,23 @@ func TestLocalDialWaitsForServer(t *testing.T) {
 	prints(t, "a late answer", "<nil> <nil>", err, second(c.Write([]byte("x"))))
 	_, err = result(func() { l.Close() })
 	wantError(t, err, "refused")
+}
+
+func TestLocalConnectionsAreSampled(t *testing.T) {
+	d := localDialer{open: kernelSockets(echoServer(t), nil)}
+	defer d.close()
+	c, _, _ := d.dial(t.Context(), netip.AddrPort{}, netip.AddrPort{}, testTimeout)
+	many, reports := localDialer{conns: make(map[*localConn]struct{})}, 0
+	count := func(_, _ Carried) { reports++ }
+	for range maxSamples + 1 {
+		many.conns[&localConn{hostSocket: c.hostSocket, carried: count}] = struct{}{}
+	}
+	many.count()
+	prints(t, "reports", fmt.Sprint(maxSamples), reports)
+	c.carried, reports = count, 0
+	c.count()
+	c.count() // nothing is new
+	c.sent.Packets++
+	c.count() // another goroutine has seen more
+	prints(t, "reports of one connection", "1", reports)
 }

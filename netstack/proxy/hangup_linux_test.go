@@ -3,8 +3,10 @@ package proxy
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"net"
+	"os"
 	"path/filepath"
 	"testing"
 	"time"
@@ -115,4 +117,13 @@ func leaves(t *testing.T, at net.Addr, ask string, dialer silent, active func() 
 		t.Fatal("dial did not end")
 	}
 	eventually.Within(testTimeout).True(t, "the slot is free", func() bool { return active() == 0 })
+}
+
+func TestHangUpOfOtherConnections(t *testing.T) {
+	pipe, _ := net.Pipe()
+	_, ours := connected(t, closing(net.Listen("unix", fmt.Sprint("@ovnd-test-", os.Getpid())))(t))
+	ours.Close()
+	if hasClosed(pipe) || hasUnread(pipe) || !hasClosed(ours) {
+		t.Error("a pipe must count as open and empty, and a socket that the proxy has closed as closed")
+	}
 }

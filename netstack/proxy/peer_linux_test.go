@@ -233,3 +233,15 @@ func TestAssociationWithoutSocket(t *testing.T) {
 	ours.Close()
 	expect(t, theirs, "\x05\x01")
 }
+
+func TestNoWayToFindUDPSockets(t *testing.T) {
+	own := loopbackUDP(t).LocalAddr()
+	lab.FailCall(t, unix.SYS_SENDTO, 0, unix.EPERM)
+	if !isOwnSocket(own, own) {
+		t.Error("/proc does not replace sock_diag")
+	}
+	lab.FailCall(t, unix.SYS_OPENAT, 0, unix.EACCES)
+	if isOwnSocket(own, own) {
+		t.Error("a socket of an unknown user is accepted")
+	}
+}

@@ -8,6 +8,7 @@ import (
 	"io"
 	"log/slog"
 	"net"
+	"net/netip"
 	"regexp"
 	"strings"
 	"sync"
@@ -341,5 +342,27 @@ func TestSpliceTakesFasterWay(t *testing.T) {
 	Splice(nil, c)
 	if c.spliced != 2 {
 		t.Errorf("%d calls, want 2", c.spliced)
+	}
+}
+
+func TestRelaysCountDropsWhileTheyEnd(t *testing.T) {
+	counted, socket := new(drops.Counters), datagram.Adopt(loopbackUDP(t))
+	from, one := netip.MustParseAddrPort("127.0.0.1:1"), datagram.One([]byte("\x00\x00\x00\x03\x01x\x00\x01"))
+	a := &association{
+		s: New(Config{Drops: counted}), sender: sender{host: from.Addr()}, flows: udprelay.New[string, *udprelay.Flow](t.Context(), udpflow.Config[string]{}, nil),
+	}
+	u := &udpForward{
+		Forward: &Forward{Anybody: true, Drops: counted}, socket: loopbackUDP(t), relay: socket, dropped: map[string]uint64{}, reported: map[string]time.Time{},
+		flows: udprelay.New[netip.AddrPort, *forwardFlow](t.Context(), udpflow.Config[netip.AddrPort]{}, nil),
+	}
+	u.init()
+	a.flows.Close()
+	u.flows.Close()
+	a.forward(nil, from, one)
+	u.forward(nil, datagram.Route{Peer: from}, one)
+	a.newFlow("x:1").AnswerLost(one, net.ErrClosed)
+	u.newFlow(datagram.Route{Peer: from}).AnswerLost(one, net.ErrClosed)
+	if sent, answers := counted.Count(drops.ProxyUnreachable), counted.Count(drops.ProxyAnswer); sent != 2 || answers != 2 {
+		t.Errorf("%d datagrams and %d answers, want two of each", sent, answers)
 	}
 }
