@@ -191,10 +191,7 @@ func NewBalancer(cfg BalancerConfig) (*Balancer, error) {
 		b.loop.stop()
 		return nil, err
 	}
-	if err := b.stack.SetPortRange(stacklink.FirstPort, 65535); err != nil {
-		b.loop.stop()
-		return nil, stacklink.ToError(err)
-	}
+	_ = b.stack.SetPortRange(stacklink.FirstPort, 65535) // fails only for an empty range
 	b.stack.SetTransportProtocolHandler(tcp.ProtocolNumber, b.handleTCP)
 	b.stack.SetTransportProtocolHandler(udp.ProtocolNumber, b.handleUDP)
 	return b, nil

@@ -61,10 +61,7 @@ func dialHost(from *clientaddr.Source, to netip.AddrPort) (*hostSocket, error) {
 
 // setHostKeepAlive is [stacklink.SetKeepAlive] for a socket of the kernel.
 func setHostKeepAlive(c hostEnd, idle time.Duration) {
-	raw, err := c.SyscallConn()
-	if err != nil {
-		return
-	}
+	raw, _ := c.SyscallConn()                                   // fails only for a nil connection
 	_ = raw.Control(func(fd uintptr) { probeSilent(fd, idle) }) // fails only for a closed socket
 }
 

@@ -202,10 +202,7 @@ func (e *Egress) sendError(client, to netip.Addr, protocol uint8, head []byte, p
 		packet = encap.PutIPv4(orig, client, to, protocol, len(head))
 	}
 	copy(packet[len(packet)-len(head):], head)
-	ip, err := encap.ParseIP(packet)
-	if err != nil {
-		return // cannot happen: the packet was built above
-	}
+	ip, _ := encap.ParseIP(packet) // it was built above
 	frame := make([]byte, pkt.MetaLen+encap.IPv6HeaderLen+icmpHeaderLen+len(packet))
 	pkt.Meta{}.Put(frame)
 	if n := put(frame[pkt.MetaLen:], ip); n > 0 {

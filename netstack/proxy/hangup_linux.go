@@ -59,10 +59,7 @@ func hasUnread(c net.Conn) bool {
 	if !ok {
 		return false
 	}
-	raw, err := socket.SyscallConn()
-	if err != nil {
-		return false
-	}
+	raw, _ := socket.SyscallConn() // fails only for a nil connection
 	var n int
 	_ = raw.Control(func(fd uintptr) { n, _ = unix.IoctlGetInt(int(fd), unix.SIOCINQ) }) // n stays 0 after a close
 	return n > 0
@@ -70,16 +67,14 @@ func hasUnread(c net.Conn) bool {
 
 // hungUp reports whether the other end of a unix socket was closed (POLLHUP, poll(2)).
 func hungUp(c syscall.Conn) bool {
-	raw, err := c.SyscallConn()
-	if err != nil {
-		return true // this end has closed it
-	}
+	raw, _ := c.SyscallConn() // fails only for a nil connection
+	var err error
 	var p [1]unix.PollFd
 	if err := raw.Control(func(fd uintptr) {
 		p[0].Fd = int32(fd)
 		_, err = unix.Poll(p[:], 0)
 	}); err != nil {
-		return true
+		return true // this end has closed it
 	}
 	return err == nil && p[0].Revents&unix.POLLHUP != 0
 }

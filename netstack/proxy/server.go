@@ -81,12 +81,9 @@ func (s *Server) Serve(ctx context.Context, ln net.Listener) error {
 // A client is the connection of one client.
 type client struct {
 	net.Conn
-	in     *bufio.Reader
+	in     *bufio.Reader // read from this, not from Conn
 	splice func(client, far net.Conn)
 }
-
-// Read implements [net.Conn].
-func (c *client) Read(b []byte) (int, error) { return c.in.Read(b) }
 
 // serve serves one client to its end.
 func (s *Server) serve(ctx context.Context, conn net.Conn) {

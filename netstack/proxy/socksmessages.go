@@ -116,10 +116,7 @@ func readRequest(r io.Reader) (request, error) {
 func joinAddress(kind byte, host, port []byte) (string, error) {
 	name := string(host)
 	if kind != addressName {
-		a, ok := netip.AddrFromSlice(host)
-		if !ok {
-			return "", errShort
-		}
+		a, _ := netip.AddrFromSlice(host) // the kind has set its length
 		name = a.Unmap().String()
 	}
 	if name == "" {

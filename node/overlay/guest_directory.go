@@ -99,10 +99,7 @@ func (g *guestLeases) JoinNetwork(cfg discovery.NetworkConfig) error {
 func (g *guestLeases) LeaveNetwork(id string) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	n := g.used[id]
-	if n == nil {
-		return
-	}
+	n := g.used[id] // a joined network stays there
 	n.joined = false
 	for _, l := range n.leases {
 		l.record = nil

@@ -85,12 +85,7 @@ func (m *Membership) ReservePorts(ctx context.Context, ports []directory.Port) (
 }
 
 // PublishAddr returns the first address at which this node serves published ports.
-func (m *Membership) PublishAddr() netip.Addr {
-	if len(m.publish) == 0 {
-		return netip.Addr{}
-	}
-	return m.publish[0]
-}
+func (m *Membership) PublishAddr() netip.Addr { return m.publish[0] }
 
 // SetTaskDialer lets published ports show their clients to the task with an endpoint. nil ends that.
 func (m *Membership) SetTaskDialer(endpointID string, dial netstack.TaskDialer) {

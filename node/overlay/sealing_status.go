@@ -38,8 +38,6 @@ func (s *sealing) unavailable() string {
 	switch {
 	case s.identityErr != nil:
 		return s.identityErr.Error()
-	case s.identity.Load() == nil:
-		return "this node has no certificate yet"
 	case len(s.epochs) == 0:
 		return "this node has no data-plane key of the swarm: it needs to reach a manager once"
 	}
