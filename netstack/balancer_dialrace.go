@@ -189,7 +189,7 @@ func (r *race) started(t *try, err error) {
 // startLocal is start for a backend in a sandbox of this node. ok is false if the connection
 // must use packets.
 func (t *try) startLocal(ctx context.Context, r *race) (ok bool, err error) {
-	if t.shown.IsValid() {
+	if t.shown.IsValid() { // only a packet can name the client
 		return false, nil
 	}
 	t.local, ok, err = r.b.local.race(ctx, r.b.own(), t.to, lastTryTimeouts*r.b.cfg.DialTimeout, r.notify)

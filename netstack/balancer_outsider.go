@@ -55,7 +55,7 @@ func (t *try) hasOtherWay() bool {
 func (t *try) takeOtherWay() {
 	t.unregister()
 	t.abort()
-	if t.own == nil {
+	if t.own == nil { // the IPv6 address was refused, not the gateway
 		t.shown = netip.AddrPortFrom(ip6.StandIn(t.shown.Addr()), t.shown.Port())
 	}
 	t.own, t.side, t.err, t.ownRefused = nil, nil, nil, true

@@ -353,13 +353,13 @@ func (b *Balancer) newFlow(key flowKey, a *selection) (*flow, error) {
 
 // retire keeps a flow that has left the table for its late answers, as long as its successor lives. next may be nil.
 func (b *Balancer) retire(old, next *flow) {
-	b.udp.file.Remove(old)
+	b.udp.file.Remove(old) // the next process needs only the new backend
 	for f, n := old, 1; f != nil; f, n = f.previous.Load(), n+1 {
 		if n == udprelay.MaxPrevious {
 			f.previous.Swap(nil).Close()
 		}
 	}
-	if next == nil || !next.previous.CompareAndSwap(nil, old) || next.ended.Load() {
+	if next == nil || !next.previous.CompareAndSwap(nil, old) || next.ended.Load() { // no successor will close it
 		old.Close()
 	}
 }

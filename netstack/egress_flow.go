@@ -48,7 +48,7 @@ func (e *Egress) openFlowOf(d stacklink.Datagram) datagram.Receiver {
 	if f, ok := e.flows.Get(key); ok && f.socket.df.Load() == d.InsistsOnDF && int(f.socket.ttl.Load()) == ttl {
 		return f
 	}
-	if f, ok := e.calls.Get(key); ok && ttl != 1 {
+	if f, ok := e.calls.Get(key); ok && ttl != 1 { // send answers a TTL of 1; a shared socket cannot follow other TTLs
 		return f
 	}
 	return nil
@@ -204,7 +204,7 @@ func (f *egressFlow) open(target netip.AddrPort) (err error) {
 
 // report passes an ICMP error of the outside on to the client.
 func (f *egressFlow) report(err error) {
-	if f.Patient.Load() {
+	if f.Patient.Load() { // followTTL has turned on the socket's error queue
 		f.reportQueued()
 		return
 	}

@@ -224,7 +224,7 @@ func (h *hostPort) listenUDP(at netip.AddrPort) error {
 	if errors.Is(err, syscall.EADDRINUSE) && h.releaseOwnSockets() {
 		s, err = handover.ListenUDP(at, dual)
 	}
-	if dual && errors.Is(err, syscall.EADDRINUSE) {
+	if dual && errors.Is(err, syscall.EADDRINUSE) { // another program may have the port only for IPv4
 		s, err = handover.ListenUDP(at, false)
 	}
 	if err != nil {

@@ -80,7 +80,7 @@ func (s *servedPorts) follow(rules firewall.PublishedRules, r *ruledPorts, chang
 			return
 		case <-changed:
 		}
-		changed = rules.NextChange()
+		changed = rules.NextChange() // before the review, so that no change is missed
 		s.mu.Lock()
 		ports := slices.Collect(maps.Keys(r.ports))
 		s.mu.Unlock()

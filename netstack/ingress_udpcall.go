@@ -102,7 +102,7 @@ func (c *call) SendRuns(list []datagram.Queued) int {
 func (c *call) Close() error {
 	c.relay.mu.Lock()
 	defer c.relay.mu.Unlock()
-	if c.closed = true; c.relay.calls[c.peer] == c {
+	if c.closed = true; c.relay.calls[c.peer] == c { // a newer call may have the same peer
 		delete(c.relay.calls, c.peer)
 	}
 	return nil
