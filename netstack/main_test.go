@@ -29,7 +29,7 @@ func TestMain(m *testing.M) {
 	lab.Enter()
 	lab.Shared()
 	if err := openLoopback(); err != nil {
-		log.Fatal(err)
+		log.Panic(err)
 	}
 	// Parallel tests mostly wait, so more of them than CPUs run at a time. A value on
 	// the command line has priority.
@@ -46,7 +46,7 @@ func TestMain(m *testing.M) {
 		return goleak.Find()
 	})
 	if err != nil {
-		log.Fatal(err)
+		log.Panic(err)
 	}
 }
 

@@ -35,13 +35,13 @@ func TestMain(m *testing.M) {
 	lab.Enter()
 	lab.Shared()
 	if err := netlink.LinkSetUp(&netlink.Device{LinkAttrs: netlink.LinkAttrs{Name: "lo"}}); err != nil {
-		log.Fatal(err)
+		log.Panic(err)
 	}
 	_ = flag.Set("test.parallel", "16") // parallel tests mostly wait for gossip
 	if m.Run() == 0 {
 		// Gossip's last probes outlast it.
 		if err := eventually.Within(time.Minute).Poll(func() error { return goleak.Find() }); err != nil {
-			log.Fatal(err)
+			log.Panic(err)
 		}
 	}
 }
