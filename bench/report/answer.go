@@ -10,6 +10,7 @@ import (
 
 // Names that package bench gives to subjects and metrics, and on which the answer depends.
 const (
+	plainSubject  = "ovnd"
 	aesSubject    = "ovnd-aes-256-gcm"
 	chachaSubject = "ovnd-chacha20-poly1305"
 	hostCPU       = "cpu_host"
@@ -35,14 +36,14 @@ func (r *Report) named(name string) *Benchmark {
 // reverse returns the benchmark with the other direction of b, or nil.
 func (r *Report) reverse(b *Benchmark) *Benchmark { return r.named(b.Name + "-reverse") }
 
-// answer returns the sentences with which a run of packets or paths ends: the cost of a packet, the faster cipher, and the
-// distance to the kernel.
+// answer returns the sentences with which a run of packets or paths ends: the cost of a packet and of encryption, the
+// faster cipher, and the distance to the kernel.
 func (r *Report) answer() []string {
 	b := r.headline()
 	if b == nil || b.Group != "path" && b.Group != "encap" {
 		return nil
 	}
-	sentences := []string{r.packetCost(b), r.fasterCipher(b), r.distanceToKernel(b)}
+	sentences := []string{r.packetCost(b), r.encryptionCost(b), r.fasterCipher(b), r.distanceToKernel(b)}
 	if back := r.reverse(b); back != nil {
 		sentences = append(sentences, r.distanceToKernel(back))
 	}
@@ -90,6 +91,28 @@ func (b *Benchmark) knownMedian(s *Subject, metric string) float64 {
 		return spread.Median
 	}
 	return math.NaN()
+}
+
+// encryptionCost compares each cipher with plain ovnd. On a full link it adds the CPU time, since only that differs.
+func (r *Report) encryptionCost(b *Benchmark) string {
+	var parts []string
+	m, plain := &b.Metrics[0], b.result(plainSubject)
+	for _, cipher := range [][2]string{{"AES-256-GCM", aesSubject}, {"ChaCha20-Poly1305", chachaSubject}} {
+		sealed := b.result(cipher[1])
+		ratio, ok := sealed.ratio(plain, m)
+		if !ok || ratio.isUnknown() {
+			continue
+		}
+		text := fmt.Sprintf("%s has %s × the %s", cipher[0], ratio.withInterval(), m.label())
+		if cpu, ok := sealed.ratio(plain, &Metric{Name: ownCPU}); ok && r.isLimited() && !cpu.isUnknown() {
+			text += fmt.Sprintf(", and takes %s × the CPU time", cpu.withInterval())
+		}
+		parts = append(parts, text)
+	}
+	if len(parts) == 0 {
+		return ""
+	}
+	return fmt.Sprintf("The cost of encryption in %q: compared with plain ovnd, %s.", r.title(b, ""), strings.Join(parts, "; "))
 }
 
 // cheaperCipher chooses between two ciphers by their CPU time. On a full link no number of rounds shows a faster one.

@@ -58,7 +58,8 @@ func TestFullLinkToBusyPeer(t *testing.T) {
 	r.Subjects = append(r.Subjects, Subject{Name: chachaSubject, Kind: KindOvnd})
 	b := &r.Benchmarks[0]
 	b.Metrics = []Metric{b.Metrics[0], {Name: ownCPU, Unit: "s/GB"}, {Name: hostCPU, Title: "host s/GB", Unit: "s/GB"}}
-	for subject, cpu := range map[string]float64{aesSubject: 30, chachaSubject: 40} {
+	b.Results = nil
+	for subject, cpu := range map[string]float64{plainSubject: 20, aesSubject: 30, chachaSubject: 40} {
 		res := Result{Subject: subject}
 		for i := range 4 {
 			res.Rounds = append(res.Rounds, Round{Round: i, Values: map[string]float64{"throughput": 0.01, ownCPU: cpu, hostCPU: 3456}})
@@ -69,11 +70,19 @@ func TestFullLinkToBusyPeer(t *testing.T) {
 	back.Name, back.Title = "tcp1-reverse", "from the peer"
 	r.Benchmarks = append(r.Benchmarks, back)
 	all := views(t, r)
-	for _, name := range []string{"table", "picture"} {
-		for _, want := range []string{"! the peer was not idle", "! pasta", "own processes: 41.2 µs", "AES-256-GCM takes 0.750", "is left out", "from the peer"} {
+	for name, wants := range map[string][]string{
+		"table": {
+			"! the peer was not idle", "! pasta", "41.2 µs", "own processes", "AES-256-GCM takes 0.750", "and takes 1.50", "is left out", "from the peer",
+		},
+		"picture": {"warnings in the report: the peer was not idle", "from the peer"},
+	} {
+		for _, want := range wants {
 			if text := all[name]; !strings.Contains(text, want) || strings.Contains(text, "3456") {
 				t.Errorf("the %s must have %q, and no CPU time of the machines:\n%s", name, want, text)
 			}
 		}
+	}
+	if _, footer, _ := strings.Cut(all["picture"], "A bar is the median"); strings.Count(footer, "</text>") != 3 {
+		t.Errorf("the picture does not end with three lines: %s", footer)
 	}
 }

@@ -19,7 +19,7 @@ type figure struct {
 	untitled bool     // do not draw the title
 	desc     string   // description for readers who do not see the figure
 	height   float64  // without title and footer
-	footer   []string // paragraphs below the plot
+	footer   []string // lines below the plot; a long one is cut
 	hasVague bool     // the plot has a "?"
 	plot     plot
 	below    *figure // a second title and plot, above the footer; may be nil
@@ -96,10 +96,11 @@ func (f *figure) draw() *canvas.Canvas {
 		part.plot.draw(c, frame{margin, top, c.Width - margin, c.Height - margin})
 	}
 	for _, text := range f.footer {
-		for _, line := range wrap(text, textSize) {
-			c.Height += footerLine
-			c.Text(canvas.Text{Text: line, Size: textSize, Ink: inkFaint, At: canvas.Point{X: margin, Y: c.Height - margin + textSize/3}})
+		if lines := wrap(text, textSize); len(lines) > 1 {
+			text = lines[0] + "…" // in the margin
 		}
+		c.Height += footerLine
+		c.Text(canvas.Text{Text: text, Size: textSize, Ink: inkFaint, At: canvas.Point{X: margin, Y: c.Height - margin + textSize/3}})
 	}
 	return c
 }

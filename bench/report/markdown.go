@@ -54,6 +54,9 @@ func (r *Report) WriteMarkdown(w io.Writer) error {
 		r.writeMarkdownTable(&out, group)
 	}
 	out.WriteByte('\n')
+	if b := r.headline(); b != nil && r.encryptionCost(b) != "" {
+		out.WriteString(escape(r.encryptionCost(b)) + "\n\n")
+	}
 	r.writeKernelFaster(&out)
 	if doubts := r.doubts(strings.Contains(out.String(), unknown)); len(doubts) > 0 {
 		out.WriteString("\nLimits of these figures:\n\n")

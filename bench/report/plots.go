@@ -40,7 +40,7 @@ func (r *Report) WritePlots(dir string) ([]string, error) {
 	return files, nil
 }
 
-// summary returns the figure of the main result with the answer, if it can be drawn.
+// summary returns the figure of the main result, if it can be drawn.
 func (r *Report) summary() []figure {
 	b := r.headline()
 	if b == nil {
@@ -50,24 +50,26 @@ func (r *Report) summary() []figure {
 	if f == nil {
 		return nil
 	}
-	f.name, f.footer = "summary", append(r.answer(), "A bar is the median, a dot a round, and a line the 95 % confidence interval.")
+	f.name, f.footer = "summary", []string{"A bar is the median, a dot a round, and a line the 95 % confidence interval."}
 	if back := r.reverse(b); back != nil {
 		f.below = r.bars(back, &back.Metrics[0])
 	}
 	return []figure{*f}
 }
 
-// doubtsOf returns the warnings and notes for a picture, which may be shared without the report.
+// doubtsOf returns a line with the first warning or note, if there is one: a picture may be shared without the report.
 func (r *Report) doubtsOf(f *figure) []string {
-	const most = 12 // each failed round has one
-	lines := r.doubts(f.hasVague || f.below != nil && f.below.hasVague)
-	if n := len(lines); n > most {
-		lines = slices.Replace(lines, most/2, n-most/2, "see the report for "+plural(n-most, "more warning"))
+	all := slices.Concat(r.Warnings(), r.Notes)
+	if f.hasVague || f.below != nil && f.below.hasVague {
+		all = slices.Insert(all, 0, unknownReason)
 	}
-	for i := range lines {
-		lines[i] = "! " + lines[i]
+	switch len(all) {
+	case 0:
+		return nil
+	case 1:
+		return []string{"! " + all[0]}
 	}
-	return lines
+	return []string{fmt.Sprintf("! 1 of %d warnings in the report: %s", len(all), all[0])}
 }
 
 // origin says when and where the run took place, for a picture that is shared by itself.

@@ -113,7 +113,7 @@ func TestAnswer(t *testing.T) {
 	b := &r.Benchmarks[0]
 	b.Metrics = []Metric{b.Metrics[0], {Name: "cpu", Unit: "s/GB", Better: LowerIsBetter}, {Name: hostCPU, Title: "host", Unit: "s/GB", Better: LowerIsBetter}}
 	b.Results = nil
-	for subject, speed := range map[string]float64{"kernel": 16, aesSubject: 4, chachaSubject: 8} {
+	for subject, speed := range map[string]float64{"kernel": 16, plainSubject: 8, aesSubject: 4, chachaSubject: 8} {
 		res := Result{Subject: subject}
 		for i := range 4 {
 			res.Rounds = append(res.Rounds, Round{Round: i, Values: map[string]float64{"throughput": speed, "cpu": 0, hostCPU: 8 / speed}})
@@ -125,6 +125,7 @@ func TestAnswer(t *testing.T) {
 	got := strings.Join(r.answer(), "\n") + markdown.String()
 	for _, want := range []string{
 		"699 ns for kernel VXLAN", "ChaCha20-Poly1305 is the faster cipher here: 2.00 (2.00 to 2.00) × as fast as AES-256-GCM",
+		"with plain ovnd, AES-256-GCM has 0.500 (0.500 to 0.500) × the Gbit/s; ChaCha20-Poly1305 has 1.00",
 		"0.500 (0.500 to 0.500) × the Gbit/s of kernel VXLAN, and takes 2.00", "TCP, one flow: host | – | 0.500 |",
 	} {
 		if !strings.Contains(got, want) {
