@@ -142,7 +142,9 @@ func (l *eventLoop) addFrame(frame []byte, packets int, key connection, syn bool
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	in, c := &l.input, l.conns[key]
-	stray := c == nil && !syn
+	stray := c == nil && !syn // its connection has left the loop, or was never there
+	// The loop only saves wake-ups: gVisor's own goroutines process any segment that the stack gets directly. So a
+	// full input neither blocks the worker nor drops. The segment may then overtake waiting ones, which TCP sorts out.
 	if stray || l.stopped || len(in.frames) == maxLoopFrames || len(in.buf)+len(frame) > maxLoopBytes {
 		return false
 	}
@@ -161,6 +163,8 @@ func (l *eventLoop) post(j job) {
 	defer l.mu.Unlock()
 	l.jobs = append(l.jobs, j)
 	if l.claimLocked() {
+		// The caller cannot run the loop itself, because a job may need a lock that the caller holds. The send never
+		// blocks: there is one claim at a time, and the channel has room for it.
 		l.handOver <- struct{}{}
 	}
 }

@@ -117,6 +117,9 @@ func newPath(l *Link, material []byte, index uint32, aes bool) (*path, error) {
 }
 
 // UDP reports whether the last probes have passed, so that packets travel in datagrams or soon will.
+//
+// It is for reports, and measures the proof's age at the last probe. An idle link sends no probes, so by the clock
+// it would seem to have lost UDP. Packets go by [path.proved] instead.
 func (l *Link) UDP() bool {
 	p := l.path.Load()
 	return p != nil && p.lastProof.Load() != never && p.lastProbe.Load()-p.lastProof.Load() < pathLifetime
@@ -136,6 +139,8 @@ func (p *path) usable(now int64) bool {
 	return p.proved(now)
 }
 
+// proved reports whether UDP has passed just now. An older proof is not enough for a packet: a NAT may have
+// forgotten the mapping while the link was idle.
 func (p *path) proved(now int64) bool { return now-p.lastProof.Load() < pathLifetime }
 
 // probeIfDue is called for packets in both directions. A manager only notes the time, for [Link.UDP].

@@ -116,11 +116,13 @@ func (s *Socket) hasRoom(cost int) bool {
 	}
 	room := s.room()
 	s.credit.Store(int64(room/2 - cost))
-	// Without room, a destination that has no queue may still send while another has one: the slow line may
-	// need seconds to make room. A fast card frees the memory at once. If this destination is slow
-	// too, its next run finds that the buffer has grown, and starts a queue.
-	hasGrown := s.lastRoom.Swap(int64(room)) > int64(room)
-	return fits(cost, room) || s.Busy() && !hasGrown
+	// If there are queues, a slow line has filled the buffer, and may need seconds to make room. Other destinations
+	// must not wait for that, but the kernel does not tell which card a datagram takes. So they try: a fast card
+	// frees the memory at once, and the buffer is no fuller at the next call. If it is fuller, the last run went
+	// to a slow line too, and this one starts a queue.
+	isFuller := s.lastRoom.Swap(int64(room)) > int64(room)
+	mayTry := s.Busy() && !isFuller
+	return fits(cost, room) || mayTry
 }
 
 // fits reports whether bulk data starts below three quarters of the buffer, and leaves space for small packets.

@@ -69,6 +69,9 @@ func (c *Control) detectLoss(now time.Duration) {
 		}
 	}
 	if found && c.recovery.state == fastRecovery {
+		// Lost packets no longer count as in flight. After a large loss the reduced window would have room for all
+		// their retransmissions, and that burst would overflow the same queue again. So the window falls to just
+		// above the packets in flight, and ACKs raise it to ssthresh, much as in PRR (RFC 6937).
 		c.window.cwnd = min(c.window.ssthresh, float64(c.board.count[inFlight]+minWindow))
 	}
 }
