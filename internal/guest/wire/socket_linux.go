@@ -43,7 +43,7 @@ func (u *udpSocket) open(conn *net.UDPConn, s *Socket) error {
 	_ = gso.EnableGRO(fd) // single datagrams work too
 	u.readFD, u.read = fd, newReader(fd, s)
 	u.segments = gso.CanSegment(fd)
-	u.queues = sendq.NewSocket(fd, func(datagrams, _ int, _ error) { s.counters.Drop(DropSend, datagrams) })
+	u.queues = sendq.NewSocket(fd, s.counters.lostInQueue)
 	u.pollMu.Lock()
 	defer u.pollMu.Unlock()
 	u.fdMu.Lock()
@@ -209,4 +209,11 @@ func (ownGoroutine) Poll(fd int, read func() (bytes int, more bool)) (stop func(
 		_ = file.Close()
 		reading.Wait()
 	}, nil
+}
+
+// lostInQueue counts datagrams that already count as sent. Counters never fall, so as in the switch these come back
+// from the wire and are dropped. Otherwise more packets would leave this end than have entered it.
+func (c *Counters) lostInQueue(datagrams, bytes int, _ error) {
+	c.received(datagrams, bytes-datagrams*overhead)
+	c.Drop(DropSend, datagrams)
 }
