@@ -6,6 +6,7 @@ import (
 	"io"
 	"os"
 	"syscall"
+	"time"
 
 	"golang.org/x/sys/unix"
 	"gvisor.dev/gvisor/pkg/tcpip"
@@ -13,6 +14,7 @@ import (
 	"gvisor.dev/gvisor/pkg/waiter"
 
 	"github.com/ovnd/ovnd/internal/netutil/splice"
+	"github.com/ovnd/ovnd/internal/util/budget"
 )
 
 // Events of an endpoint. After readEvents a Read would not block, after writeEvents a Write.
@@ -27,7 +29,8 @@ var (
 	errSocketWaits = errors.New("the socket is not ready")
 	errStackWaits  = errors.New("the stack's end is not ready")
 
-	errReset = errors.New("the stack's end reset the connection")
+	errGateWaits = errors.New("the request waits for memory")
+	errReset     = errors.New("the stack's end reset the connection")
 )
 
 // A hostPair copies between an endpoint of a stack (A) and a socket of the host (B). Data goes
@@ -53,7 +56,7 @@ func (p *hostPair) join(ep tcpip.Endpoint, queue *waiter.Queue, far hostEnd) {
 	p.ep, p.queue = ep, queue
 	p.far, p.B = far, far
 	p.raw, _ = far.SyscallConn() // fails only for a nil connection
-	p.sent.Init(p.raw)
+	p.sent.Init(p.raw, &p.Pair)
 	p.received.Init(p.raw)
 }
 
@@ -64,7 +67,7 @@ func (p *hostPair) release() {
 }
 
 // A mover copies some data of one direction of a [hostPair] without blocking. fd is the socket.
-// Its error is errSocketWaits, errStackWaits, or one for [splice.Pair.Finish].
+// Its error is errSocketWaits, errStackWaits, errGateWaits, or one for [splice.Pair.Finish].
 type mover func(fd int) (n int, err error)
 
 // upload is the [mover] from the endpoint to the socket.
@@ -73,14 +76,15 @@ func (p *hostPair) upload(fd int) (int, error) {
 		return p.uploadHello(fd)
 	}
 	w := &p.writer
-	*w = fdWriter{fd: fd}
+	*w = fdWriter{fd: fd, gate: &p.Gate}
 	n, err := readEndpoint(p.ep, w)
 	p.Copied(n)
-	switch refused := p.sent.Moved(n); {
-	case refused != nil:
-		return n, refused
+	p.sent.Moved(n)
+	switch {
 	case w.err != nil:
 		return n, splice.WriteError{Err: w.err}
+	case w.held:
+		return n, errGateWaits
 	case w.full:
 		return n, errSocketWaits
 	}
@@ -97,11 +101,14 @@ func (p *hostPair) download(fd int) (int, error) {
 		return 0, io.EOF
 	case pending == 0:
 		return 0, errSocketWaits
+	case !p.Gate.Admits(false, pending):
+		return 0, errGateWaits
 	}
 	p.reader = fdReader{fd: fd, left: pending}
 	n, err := writeEndpoint(p.ep, &p.reader)
 	p.Copied(n)
-	return n, cmp.Or(p.reader.err, p.received.Moved(n), err)
+	p.received.Moved(n)
+	return n, cmp.Or(p.reader.err, err)
 }
 
 // copyUp runs upload to the end of its direction.
@@ -139,6 +146,8 @@ func (p *hostPair) repeat(move mover, withSocket func(func(fd uintptr) bool) err
 			return closed
 		case errors.Is(err, errStackWaits):
 			<-ready
+		case errors.Is(err, errGateWaits):
+			time.Sleep(splice.GateInterval)
 		case err != nil:
 			return err
 		}
@@ -181,12 +190,17 @@ func broken(ep tcpip.Endpoint) bool { return tcp.EndpointState(ep.State()) == tc
 // An fdWriter writes to a non-blocking socket.
 type fdWriter struct {
 	fd   int
-	full bool  // the socket's buffer is full
-	err  error // the connection is broken
+	gate *budget.Gate // may be nil
+	held bool         // by the gate
+	full bool         // the socket's buffer is full
+	err  error        // the connection is broken
 }
 
 // Write implements [io.Writer].
 func (w *fdWriter) Write(b []byte) (n int, err error) {
+	if w.held = w.gate != nil && !w.gate.Admits(true, len(b)); w.held {
+		return 0, errGateWaits
+	}
 	for n < len(b) {
 		m, err := unix.Write(w.fd, b[n:])
 		switch {

@@ -2,7 +2,6 @@ package netstack
 
 import (
 	"bytes"
-	"cmp"
 	"errors"
 	"sync/atomic"
 
@@ -149,6 +148,7 @@ func (p *copier) copy() error {
 			if err := p.read(); err != nil {
 				return err
 			}
+			p.conn.AwaitGate(p == &p.conn.up, len(p.rest))
 		}
 		n, err := writeEndpoint(p.to.ep, bytes.NewReader(p.rest))
 		p.rest = p.rest[n:]
@@ -169,7 +169,8 @@ func (p *copier) read() error {
 	w := tcpip.SliceWriter(*p.buf)
 	n, err := readEndpoint(p.from.ep, &w)
 	p.rest = (*p.buf)[:n]
-	if err = cmp.Or(err, p.budget.Moved(n)); err != nil {
+	p.budget.Moved(n)
+	if err != nil {
 		p.release()
 	}
 	return err

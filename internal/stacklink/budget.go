@@ -1,7 +1,6 @@
 package stacklink
 
 import (
-	"reflect"
 	"sync/atomic"
 	"time"
 
@@ -10,6 +9,7 @@ import (
 	"gvisor.dev/gvisor/pkg/waiter"
 
 	"github.com/ovnd/ovnd/internal/util/budget"
+	"github.com/ovnd/ovnd/internal/util/private"
 )
 
 // The sizes in bytes of a [Budgeted] endpoint's buffers. Half of a receive buffer is its window. They stay below
@@ -23,7 +23,7 @@ const (
 
 // Budgeted returns a TCP endpoint whose buffers grow within the process's budget for memory. gVisor and the
 // [sender] still decide which sizes would be best. The caller must call Close or Abort, and ModerateRecvBuf
-// after each read. If the budget is overdrawn, the endpoint resets its connection.
+// after each read.
 func Budgeted(ep tcpip.Endpoint) tcpip.Endpoint {
 	e := &budgeted{Endpoint: ep}
 	e.send.init(ep, &e.send, FirstSendBuffer)
@@ -35,7 +35,8 @@ func Budgeted(ep tcpip.Endpoint) tcpip.Endpoint {
 // ExpectLateReads gives a connected [Budgeted] endpoint its usual receive buffer now, if the budget has room. Otherwise the
 // buffer grows only by reads, and a peer that writes before the program reads would have to wait.
 func ExpectLateReads(ep tcpip.Endpoint) {
-	if e, ok := ep.(*budgeted); ok && e.receive.buffer.Update() == nil {
+	if e, ok := ep.(*budgeted); ok {
+		e.receive.buffer.Update()
 		e.SocketOptions().SetReceiveBufferSize(max(e.receive.allowed.Load(), FirstReceiveBuffer), false)
 	}
 }
@@ -65,9 +66,7 @@ func (e *budgeted) Write(p tcpip.Payloader, opts tcpip.WriteOptions) (int64, tcp
 		options.SetSendBufferSize(size, false) // true would end gVisor's tuning
 	}
 	n, err := e.Endpoint.Write(p, opts)
-	if e.send.buffer.Moved(int(n)) != nil {
-		e.Abort()
-	}
+	e.send.buffer.Moved(int(n))
 	return n, err
 }
 
@@ -79,10 +78,7 @@ func (e *budgeted) ModerateRecvBuf(copied int) {
 	}
 	options := e.SocketOptions()
 	e.receive.follow(options.GetReceiveBufferSize()) // before Moved, which would apply the old size
-	if e.receive.buffer.Moved(copied) != nil {
-		e.Abort()
-		return
-	}
+	e.receive.buffer.Moved(copied)
 	now, size := options.GetReceiveBufferSize(), e.receive.allowed.Load()
 	if size < now {
 		e.receive.shrink(size)
@@ -130,14 +126,15 @@ func (q *endpointQueue) init(ep tcpip.Endpoint, whole budget.Queue, least int) {
 func (q *endpointQueue) follow(size int64) {
 	if size > q.wanted.Load() {
 		q.wanted.Store(size)
-		_ = q.buffer.Update() // Moved gets the same error
+		q.buffer.Update()
 	}
 }
 
 // Sizes implements [budget.Queue].
 func (q *endpointQueue) Sizes() (least, wanted int) { return q.least, int(q.wanted.Load()) }
 
-func (q *endpointQueue) rtt() time.Duration {
+// RoundTrip implements [budget.Queue].
+func (q *endpointQueue) RoundTrip() time.Duration {
 	var info tcpip.TCPInfoOption
 	_ = q.ep.GetSockOpt(&info) // each TCP endpoint has this option
 	return info.RTT
@@ -145,8 +142,8 @@ func (q *endpointQueue) rtt() time.Duration {
 
 type sendQueue struct{ endpointQueue }
 
-// RoundTrip implements [budget.Queue].
-func (q *sendQueue) RoundTrip() (time.Duration, bool) { return q.rtt(), true }
+// Reset ends a stalled connection for the budget.
+func (q *sendQueue) Reset() { q.ep.Abort() }
 
 // Limit implements [budget.Queue]. The next Write applies the size. While memory is short, the queue goes below its
 // least size: unlike a receive buffer it has promised nothing to the peer, so that costs only speed.
@@ -157,34 +154,9 @@ func (q *sendQueue) Limit(size int, _ bool) {
 	q.allowed.Store(int64(size))
 }
 
-// The indexes of two numbers in a [tcp.Endpoint], which has no options for them: the unacknowledged bytes, and the memory
-// of segments that have arrived out of order.
-var (
-	sendBufferUsed = counterIndex("sndQueueInfo", "SndBufUsed")
-	outOfOrderUsed = counterIndex("rcv", "PendingBufUsed")
-)
-
-// counterIndex returns nil if gVisor has no such field: programs that import ovnet choose the version.
-func counterIndex(path ...string) (index []int) {
-	t := reflect.TypeFor[tcp.Endpoint]()
-	for _, name := range path {
-		if t.Kind() == reflect.Pointer {
-			t = t.Elem()
-		}
-		if t.Kind() != reflect.Struct {
-			return nil
-		}
-		field, ok := t.FieldByName(name)
-		if !ok {
-			return nil
-		}
-		t, index = field.Type, append(index, field.Index...)
-	}
-	if t.Kind() != reflect.Int {
-		return nil
-	}
-	return index
-}
+// gVisor has no options for the unacknowledged bytes, and for the memory of segments that have arrived out of order.
+// Programs that import ovnet choose its version, so these fields of a [tcp.Endpoint] may be missing.
+const sendBufferUsed, outOfOrderUsed = "sndQueueInfo.TCPSndBufState.SndBufUsed", "rcv.TCPReceiverState.PendingBufUsed"
 
 // Queued implements [budget.Queue].
 func (q *sendQueue) Queued() int {
@@ -194,18 +166,14 @@ func (q *sendQueue) Queued() int {
 	default:
 		return 0
 	}
-	if sendBufferUsed == nil {
-		return int(q.allowed.Load())
-	}
 	ep.LockUser()
 	defer ep.UnlockUser()
-	return int(reflect.ValueOf(ep).Elem().FieldByIndex(sendBufferUsed).Int())
+	used := int(q.allowed.Load())
+	_ = private.Read(&used, ep, sendBufferUsed)
+	return used
 }
 
 type receiveQueue struct{ endpointQueue }
-
-// RoundTrip implements [budget.Queue].
-func (q *receiveQueue) RoundTrip() (time.Duration, bool) { return q.rtt(), false }
 
 // Limit implements [budget.Queue]. A smaller size applies at once, because data arrives without a call.
 func (q *receiveQueue) Limit(size int, _ bool) {
@@ -222,12 +190,12 @@ func (q *receiveQueue) Limit(size int, _ bool) {
 // gVisor would drop every retransmission, the buffer would never drain, and the connection would hang for good. So the
 // buffer may stay larger than size for now. The next read shrinks it further.
 func (q *receiveQueue) shrink(size int64) {
-	if ep, ok := q.ep.(*tcp.Endpoint); ok && outOfOrderUsed != nil {
+	if ep, ok := q.ep.(*tcp.Endpoint); ok {
 		ep.LockUser()
 		defer ep.UnlockUser()
-		if used, err := reflect.ValueOf(ep).Elem().FieldByIndexErr(outOfOrderUsed); err == nil { // it fails before the handshake
-			size = max(size, used.Int()/3*4) // gVisor lets such segments fill three quarters
-		}
+		var used int
+		_ = private.Read(&used, ep, outOfOrderUsed)
+		size = max(size, int64(used)/3*4) // gVisor lets such segments fill three quarters
 	}
 	options := q.ep.SocketOptions()
 	options.SetReceiveBufferSize(min(size, options.GetReceiveBufferSize()), false)

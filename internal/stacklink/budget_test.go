@@ -2,7 +2,7 @@ package stacklink
 
 import (
 	"io"
-	"reflect"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -16,11 +16,12 @@ import (
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/internal/util/budget"
+	"github.com/ovnd/ovnd/internal/util/private"
 )
 
 func TestGVisorCountsItsSendBuffer(t *testing.T) {
-	if sendBufferUsed == nil {
-		t.Error("tcp.Endpoint has no field sndQueueInfo.SndBufUsed: the budget takes all send buffers for full")
+	if err := private.Read(new(int), new(tcp.Endpoint), sendBufferUsed); err != nil {
+		t.Errorf("the budget takes all send buffers for full: %v", err)
 	}
 }
 
@@ -40,13 +41,25 @@ func TestReceiveBufferShrinksDuringLoss(t *testing.T) {
 	eventually.Within(testTimeout).True(t, "segments wait behind the lost one", func() bool {
 		ep.LockUser()
 		defer ep.UnlockUser()
-		return reflect.ValueOf(ep).Elem().FieldByIndex(outOfOrderUsed).Int() > limit
+		var used int
+		return private.Read(&used, ep, outOfOrderUsed) == nil && used > limit
 	})
 	Budgeted(ep).(*budgeted).receive.Limit(limit, false)
 	a.drop.Store(nil)
 	server.SetReadDeadline(time.Now().Add(testTimeout))
 	if _, err := io.CopyN(io.Discard, server, 1); err != nil {
 		t.Errorf("the lost segment does not arrive: %v", err)
+	}
+}
+
+func TestStalledEndpointResetsBothEnds(t *testing.T) {
+	a, b := farHosts(t, "10.0.0.1", "10.0.0.2")
+	client, server := connect(a, b)
+	Budgeted(b.endpointOf(server)).(*budgeted).send.Reset()
+	for want, end := range map[string]io.Reader{"reset": client, "aborted": server} {
+		if _, err := end.Read(make([]byte, 1)); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("an end reads %v, want %s", err, want)
+		}
 	}
 }
 

@@ -115,9 +115,9 @@ func (b *budgetLab) speed(way string, kind byte, flows, size int) (float64, erro
 	return float64(size) * 8 / 1e6 / time.Since(start).Seconds(), err
 }
 
-// openCrowd opens 1,000 connections, and calls use with each. They end with the test.
-func (b *budgetLab) openCrowd(t *testing.T, way string, use func(net.Conn)) []net.Conn {
-	conns := make([]net.Conn, 1000)
+// openCrowd opens connections, and calls use with each. They end with the test.
+func (b *budgetLab) openCrowd(t *testing.T, way string, count int, use func(net.Conn)) []net.Conn {
+	conns := make([]net.Conn, count)
 	var all errgroup.Group
 	all.SetLimit(8)
 	for i := range conns {
@@ -138,21 +138,23 @@ func (b *budgetLab) openCrowd(t *testing.T, way string, use func(net.Conn)) []ne
 	return conns
 }
 
-// TestBudgetServesCrowd: 1,000 clients were admitted while they were idle. Then all of them download at once, and
-// more slowly than the server sends.
+// TestBudgetServesCrowd: 1,500 clients were admitted while they were idle. Then all of them download at once, and
+// more slowly than the server sends. The memory has room for about 1,000 downloads.
 func TestBudgetServesCrowd(t *testing.T) {
 	tier.Full(t)
 	const pieces, piece = 16, 32 << 10
 	for _, way := range budgetWays {
 		t.Run(way, func(t *testing.T) {
+			count := 1500
 			if way == "proxy" || way == "forward" {
 				tier.Soak(t) // the crowd overflows the node's UDP socket, and TCP backs off for a minute
+				count = 1000 // each has three endpoints in the heap
 			}
 			b := (&budgetLab{program: ovndPath, mebibytes: 192}).start(t)
 			var all errgroup.Group
 			var failed atomic.Int32
 			// After heavy loss BBR paces a few connections at some kbit/s, for minutes.
-			for _, c := range b.openCrowd(t, way, func(c net.Conn) { _ = requestBulk(c, bulkReno, 0) }) {
+			for _, c := range b.openCrowd(t, way, count, func(c net.Conn) { _ = requestBulk(c, bulkReno, 0) }) {
 				all.Go(func() error {
 					err := requestBulk(c, bulkDown, pieces*piece)
 					for i := 0; i < pieces && err == nil; i++ {
@@ -172,7 +174,7 @@ func TestBudgetServesCrowd(t *testing.T) {
 	}
 }
 
-// TestBudgetHoldsStalled: 1,000 stalled connections leave room for the next client, also if they could use the pool of
+// TestBudgetHoldsStalled: 1,000 stalled connections leave room for the next client, also if they could use the credit of
 // long lines.
 func TestBudgetHoldsStalled(t *testing.T) {
 	tier.Soak(t)
@@ -184,7 +186,7 @@ func TestBudgetHoldsStalled(t *testing.T) {
 				if way == "guest" {
 					n = b.startGuest(t)
 				}
-				b.openCrowd(t, way, func(c net.Conn) { go requestBulk(c, kind, 2<<20) })
+				b.openCrowd(t, way, 1000, func(c net.Conn) { go requestBulk(c, kind, 2<<20) })
 				for range 2 { // the stalled connections fill their buffers during the first transfer
 					speed, err := b.speed(way, bulkDown, 1, 2<<20)
 					limits := n.status().Limits

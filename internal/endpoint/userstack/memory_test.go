@@ -51,7 +51,7 @@ func TestStalledConnectionsShareTheBudget(t *testing.T) {
 	for range conns {
 		began := time.Now()
 		download(100 << 10)
-		// On a slow machine a round trip can reach that of a long line, and those have two more pools.
+		// On a slow machine a round trip can reach that of a long line, and those have more credit.
 		if time.Since(began) >= 5*time.Millisecond {
 			limit = available/4 + available/8 + available/32
 		}

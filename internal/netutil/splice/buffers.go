@@ -38,7 +38,7 @@ func (c *CopyBuffer) Hold(size int) { c.held.Store(int32(size)) }
 func (c *CopyBuffer) Sizes() (least, wanted int) { return lazyread.SmallBuffer, c.wanted }
 
 // RoundTrip implements [budget.Queue].
-func (*CopyBuffer) RoundTrip() (time.Duration, bool) { return 0, false }
+func (*CopyBuffer) RoundTrip() time.Duration { return 0 }
 
 // Limit implements [budget.Queue].
 func (c *CopyBuffer) Limit(size int, _ bool) { c.allowed.Store(int32(size)) }
@@ -58,8 +58,8 @@ type streamBuffers struct {
 	sockets []*budget.Buffer
 }
 
-func newStreamBuffers(dst, src net.Conn) *streamBuffers {
-	b := &streamBuffers{sockets: socketBuffers(dst, src)}
+func (p *Pair) newStreamBuffers(dst, src net.Conn) *streamBuffers {
+	b := &streamBuffers{sockets: p.socketBuffers(dst, src)}
 	if len(b.sockets) == 2 {
 		b.own.init(pipeSize)
 	} else {
@@ -68,13 +68,11 @@ func newStreamBuffers(dst, src net.Conn) *streamBuffers {
 	return b
 }
 
-func (b *streamBuffers) moved(n int) error {
+func (b *streamBuffers) moved(n int) {
 	for _, socket := range b.sockets {
-		if err := socket.Moved(n); err != nil {
-			return err
-		}
+		socket.Moved(n)
 	}
-	return b.own.Moved(n)
+	b.own.Moved(n)
 }
 
 func (b *streamBuffers) close() {

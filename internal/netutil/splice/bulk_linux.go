@@ -78,7 +78,7 @@ func (c *bulkCopy) fill(fd uintptr) bool {
 	default:
 		c.left, c.bulk = int(n), n >= minBulk
 		c.buffers.own.Hold(c.left)
-		c.err = c.buffers.moved(c.left)
+		c.buffers.moved(c.left)
 	}
 	return true
 }

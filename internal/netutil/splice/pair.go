@@ -9,10 +9,14 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/internal/netutil/neterr"
+	"github.com/ovnd/ovnd/internal/util/budget"
 )
 
 // drainTime is how long an end may take to accept the data that a failed end has sent.
 const drainTime = 2 * time.Second
+
+// GateInterval is the time between two questions to a [budget.Gate] that holds data back.
+const GateInterval = 100 * time.Millisecond
 
 // A WriteError is the failure of the end to which a direction writes.
 type WriteError struct{ Err error }
@@ -26,6 +30,8 @@ type Pair struct {
 	A, B io.Closer
 	// Count gets the number of bytes of each write to either end. It may be nil.
 	Count func(n int)
+	// Gate holds back requests while memory is short.
+	Gate budget.Gate
 
 	finished  atomic.Int32 // directions
 	truncated atomic.Bool  // a write has taken an end's error, so reads from it see a false end
@@ -40,6 +46,13 @@ func (p *Pair) Run(toA, toB func() error) {
 	other.Go(func() { p.Finish(p.A, toA()) })
 	p.Finish(p.B, toB())
 	other.Wait()
+}
+
+// AwaitGate waits until n bytes from one end may pass, or the pair is closed.
+func (p *Pair) AwaitGate(fromA bool, n int) {
+	for !p.Gate.Admits(fromA, n) && !p.Closed() {
+		time.Sleep(GateInterval)
+	}
 }
 
 // Copied counts n bytes that an end has accepted.
@@ -68,6 +81,7 @@ func (p *Pair) Finish(dst io.Closer, why error) (last bool) {
 	if p.finished.Add(1) < 2 {
 		return false
 	}
+	p.Gate.Release()
 	if p.truncated.Load() {
 		p.Reset()
 	} else if !p.closed.Swap(true) {

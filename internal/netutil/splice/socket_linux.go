@@ -62,7 +62,7 @@ func query(raw syscall.RawConn, get func(fd int) (int, error)) (value int) {
 }
 
 // socketBuffers returns the kernel's buffers on the way from src to dst.
-func socketBuffers(dst, src net.Conn) (list []*budget.Buffer) {
+func (p *Pair) socketBuffers(dst, src net.Conn) (list []*budget.Buffer) {
 	if socket, ok := src.(lazyread.TCPSocket); ok {
 		raw, _ := socket.SyscallConn() // fails only for a nil connection
 		b := new(ReceiveBuffer)
@@ -72,7 +72,7 @@ func socketBuffers(dst, src net.Conn) (list []*budget.Buffer) {
 	if socket, ok := dst.(lazyread.TCPSocket); ok {
 		raw, _ := socket.SyscallConn()
 		b := new(SendBuffer)
-		b.Init(raw)
+		b.Init(raw, p)
 		list = append(list, &b.Buffer)
 	}
 	return list
@@ -102,7 +102,7 @@ func (b *ReceiveBuffer) Sizes() (least, wanted int) {
 	if b.least == 0 {
 		b.least = leastReceive
 		info := tcpInfo(b.raw)
-		b.fixed = budget.IsSmall() && time.Duration(info.Min_rtt)*time.Microsecond < nearPeer
+		b.fixed = budget.Available() <= 1<<30 && time.Duration(info.Min_rtt)*time.Microsecond < nearPeer
 		if info.Advmss > SmallMSS {
 			b.least *= 2 // a sender waits for a timer if the window is smaller than a segment
 		}
@@ -121,7 +121,7 @@ func (b *ReceiveBuffer) size() int {
 }
 
 // RoundTrip implements [budget.Queue].
-func (b *ReceiveBuffer) RoundTrip() (time.Duration, bool) { return roundTrip(b.raw), false }
+func (b *ReceiveBuffer) RoundTrip() time.Duration { return roundTrip(b.raw) }
 
 // Limit implements [budget.Queue].
 //
@@ -185,12 +185,13 @@ func (b *ReceiveBuffer) Queued() int {
 type SendBuffer struct {
 	budget.Buffer
 	raw    syscall.RawConn
+	pair   *Pair
 	unsent int // TCP_NOTSENT_LOWAT; 0: the system's default
 }
 
-// Init prepares b for a socket.
-func (b *SendBuffer) Init(raw syscall.RawConn) {
-	b.raw = raw
+// Init prepares b for a socket, which is an end of pair.
+func (b *SendBuffer) Init(raw syscall.RawConn, pair *Pair) {
+	b.raw, b.pair = raw, pair
 	b.Buffer.Init(b, true)
 }
 
@@ -200,7 +201,10 @@ func (b *SendBuffer) Sizes() (least, wanted int) {
 }
 
 // RoundTrip implements [budget.Queue].
-func (b *SendBuffer) RoundTrip() (time.Duration, bool) { return roundTrip(b.raw), true }
+func (b *SendBuffer) RoundTrip() time.Duration { return roundTrip(b.raw) }
+
+// Reset ends a stalled connection for the budget.
+func (b *SendBuffer) Reset() { b.pair.Reset() }
 
 // Limit implements [budget.Queue].
 func (b *SendBuffer) Limit(size int, full bool) {

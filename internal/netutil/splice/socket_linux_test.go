@@ -1,6 +1,7 @@
 package splice
 
 import (
+	"errors"
 	"io"
 	"net"
 	"sync"
@@ -150,4 +151,18 @@ func TestStalledSocketsShareTheBudget(t *testing.T) {
 		t.Errorf("the sockets of %d stalled connections hold %d MiB", conns, queued>>20)
 	}
 	download(32 << 20)
+}
+
+func TestStalledSocketResetsBothEnds(t *testing.T) {
+	client, front := pair(t)
+	server, back := pair(t)
+	raw, _ := front.SyscallConn()
+	var b SendBuffer
+	b.Init(raw, &Pair{A: front, B: back})
+	b.Reset()
+	for _, end := range []net.Conn{client, server} {
+		if _, err := end.Read(make([]byte, 1)); !errors.Is(err, syscall.ECONNRESET) {
+			t.Errorf("an end reads %v", err)
+		}
+	}
 }

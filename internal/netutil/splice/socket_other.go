@@ -12,4 +12,4 @@ import (
 // LimitSegments does nothing: only Linux counts the buffers of sockets as a process's memory.
 func LimitSegments(string, syscall.RawConn) {}
 
-func socketBuffers(_, _ net.Conn) []*budget.Buffer { return nil }
+func (*Pair) socketBuffers(_, _ net.Conn) []*budget.Buffer { return nil }

@@ -12,6 +12,7 @@
 package splice
 
 import (
+	"bytes"
 	"io"
 	"net"
 
@@ -25,18 +26,23 @@ func Conns(a, b net.Conn) { CountConns(a, b, nil) }
 // CountConns is [Conns] with a function for [Pair.Count].
 func CountConns(a, b net.Conn, count func(n int)) {
 	p := &Pair{A: a, B: b, Count: count}
-	p.Run(func() error { return p.copyStream(a, b) }, func() error { return p.copyStream(b, a) })
+	p.Run(func() error { return p.copyStream(a, b, false) }, func() error { return p.copyStream(b, a, true) })
 }
 
 // copyStream copies one direction, and returns an error for [Pair.Finish].
-func (p *Pair) copyStream(dst, src net.Conn) error {
-	in, buffers := lazyread.Stream(src), newStreamBuffers(dst, src)
+func (p *Pair) copyStream(dst, src net.Conn, fromA bool) error {
+	in, buffers := lazyread.Stream(src), p.newStreamBuffers(dst, src)
 	defer in.Release()
 	defer buffers.close()
 	for {
 		in.SetLarge(buffers.own.Large())
 		data, err := in.Next()
 		if len(data) > 0 {
+			if !p.Gate.Admits(fromA, len(data)) {
+				data = bytes.Clone(data) // thousands may wait, and a request is much smaller than its buffer
+				in.Release()
+				p.AwaitGate(fromA, len(data))
+			}
 			if err := p.write(dst, data, buffers); err != nil {
 				return err
 			}
@@ -53,9 +59,7 @@ func (p *Pair) copyStream(dst, src net.Conn) error {
 
 // write passes on the data of one read, and returns an error for [Pair.Finish].
 func (p *Pair) write(dst net.Conn, data []byte, buffers *streamBuffers) error {
-	if err := buffers.moved(len(data)); err != nil {
-		return err
-	}
+	buffers.moved(len(data))
 	buffers.own.Hold(cap(data))
 	n, err := dst.Write(data)
 	buffers.own.Hold(0)

@@ -2,9 +2,9 @@
 // others. It keeps descriptors and memory for the process's own work, and counts the connections that it refuses.
 //
 //	budget.go   admission, and the reserve of descriptors
-//	buffer.go   how one buffer of a connection grows and shrinks
-//	buffers.go  the pools and limits that all buffers share, and the sweeps that take memory back
-//	memory.go   the limit of the heap, which package memlimit watches
+//	memory.go   the rules by which connections share the memory
+//	buffer.go   the account of one buffer
+//	gate.go     how a request waits for memory
 //
 // The state belongs to the process, as its limits do. All functions are safe for concurrent use.
 package budget

@@ -1,7 +1,6 @@
 package budget
 
 import (
-	"errors"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -17,22 +16,36 @@ const (
 // A testQueue is always full if it is stalled, and otherwise empty.
 type testQueue struct {
 	Buffer
-	size    atomic.Int64
-	held    atomic.Int64
-	stalled bool
-	sends   bool
-	rtt     time.Duration
+	size     atomic.Int64
+	held     atomic.Int64
+	stalled  bool
+	wasReset atomic.Bool
+	rtt      time.Duration
 }
 
-func (q *testQueue) Sizes() (int, int)                { return testLeast, testWanted }
-func (q *testQueue) RoundTrip() (time.Duration, bool) { return q.rtt, q.sends }
-func (q *testQueue) Queued() int                      { return int(q.held.Load()) }
+func (q *testQueue) Sizes() (int, int)        { return testLeast, testWanted }
+func (q *testQueue) RoundTrip() time.Duration { return q.rtt }
+func (q *testQueue) Queued() int              { return int(q.held.Load()) }
 
 func (q *testQueue) Limit(size int, _ bool) {
 	q.size.Store(int64(size))
 	if q.stalled {
 		q.held.Store(max(q.held.Load(), int64(size)))
 	}
+}
+
+// A testSender is a queue that sends to its peer.
+type testSender struct{ *testQueue }
+
+func sending(q *testQueue) *testQueue {
+	q.Init(testSender{q}, true)
+	return q
+}
+
+func (q testSender) Reset() {
+	q.wasReset.Store(true)
+	q.held.Store(0)
+	q.Close()
 }
 
 // inBudget runs test in virtual time, and checks that all memory is returned afterwards.
@@ -54,8 +67,12 @@ func inBudget(t *testing.T, test func(open func(stalled bool) *testQueue)) {
 			q.held.Store(0)
 		}
 		time.Sleep(2 * idleTime)
-		if total, grown := buffers.total.Load(), buffers.growth(); total != 0 || grown != (growth{}) || KernelBuffers() != 0 || buffers.sweeping.Load() {
-			t.Errorf("after the last connection %d bytes are charged, %d of them to the pool", total, grown)
+		grown := [...]int64{short.grown.Load(), longIn.grown.Load(), longOut.grown.Load()}
+		if Buffers() != 0 || grown != [3]int64{} || KernelBuffers() != 0 || sweeping.Load() {
+			t.Errorf("after the last connection %d bytes are charged, %d of them to the pool", Buffers(), grown)
+		}
+		for range buffers.Range {
+			t.Fatal("a closed buffer is still listed")
 		}
 	})
 }
@@ -65,13 +82,14 @@ func TestStalledBuffersLeaveRoom(t *testing.T) {
 		var held int64
 		for range 3000 {
 			q := open(true)
-			if err := errors.Join(Proxy.AdmitMemory(), q.Moved(300<<10)); err != nil {
+			if err := Proxy.AdmitMemory(); err != nil {
 				t.Error(err)
 				return
 			}
+			q.Moved(300 << 10)
 			held += q.held.Load()
 		}
-		if want := 3000*testLeast + poolSize()/4; held > want {
+		if want := int64(3000*testLeast + testMemory/32); held > want {
 			t.Errorf("stalled buffers hold %d bytes, want at most %d", held, want)
 		}
 		next := open(false)
@@ -84,54 +102,63 @@ func TestStalledBuffersLeaveRoom(t *testing.T) {
 	})
 }
 
+// Stalled connections stay up to the limit. Beyond it just enough of them are reset.
 func TestFullBudgetRefuses(t *testing.T) {
 	inBudget(t, func(open func(bool) *testQueue) {
-		first := open(true)
-		first.Moved(firstUpdate)
-		admitted := 0
-		for ; admitted < 1e4 && Proxy.AdmitMemory() == nil; admitted++ {
-			open(true).Moved(firstUpdate)
+		for admitted := 0; admitted < 1e4 && Proxy.AdmitMemory() == nil; admitted++ {
+			sending(open(true)).Moved(firstUpdate)
 		}
-		time.Sleep(2 * stallTime)
-		late := 0 // admitted while they were idle
-		for late < 1e4 && open(true).Moved(firstUpdate) == nil {
-			late++
+		before := Refused()["proxy"]
+		if time.Sleep(2 * stallTime); Buffers()>>20 != 168 || Refused()["proxy"] != before {
+			t.Errorf("the admitted connections hold %d MiB; refused: %v", Buffers()>>20, Refused())
 		}
-		if (admitted+late)*(testLeast+bufferOverhead) > testMemory/4*3 {
-			t.Errorf("%d connections were admitted, and %d more could fill their buffers", admitted, late)
+		for range 3000 { // admitted while they were idle
+			sending(open(true)).Moved(firstUpdate)
 		}
-		if err := first.Moved(1 << 20); err != nil {
-			t.Errorf("an old connection: %v", err)
+		if time.Sleep(idleTime); Buffers() > testMemory/4*3 || !MemoryShort() || Refused()["proxy"] == before {
+			t.Errorf("with more stalled connections all hold %d MiB; refused: %v", Buffers()>>20, Refused())
 		}
 	})
 }
 
-// A crowd that was admitted while it was idle may exceed the limit as long as it makes progress, but not the memory.
+// Far beyond the limit, no connection is reset that carries data, drains it, or has none.
 func TestMovingCrowdIsNotReset(t *testing.T) {
 	inBudget(t, func(open func(bool) *testQueue) {
-		var crowd []*testQueue
-		for q := open(true); len(crowd) < 1e4 && q.Moved(firstUpdate) == nil; q = open(true) {
-			if crowd = append(crowd, q); len(crowd)%500 == 0 {
-				time.Sleep(2 * idleTime)
-				for _, q := range crowd {
-					q.Moved(1)
-				}
-			}
+		moving, draining, idle, stalled := sending(open(true)), sending(open(true)), sending(open(false)), sending(open(true))
+		crowd := open(true)
+		crowd.held.Store(10 * testMemory)
+		for _, q := range []*testQueue{crowd, moving, draining, idle, stalled} {
+			q.Moved(firstUpdate)
 		}
-		if got := Buffers(); got>>20 != (testMemory-ownMemory)>>20 {
-			t.Errorf("the first reset came at %d MiB", got>>20)
+		for range 5 {
+			time.Sleep(stallTime - idleTime)
+			moving.Moved(1)
+			draining.held.Add(-1)
+		}
+		for name, q := range map[string]*testQueue{"moving": moving, "draining": draining, "idle": idle, "stalled": stalled} {
+			if q.wasReset.Load() != (q == stalled) || q.size.Load() != testLeast {
+				t.Errorf("%s: reset %v, size %d", name, q.wasReset.Load(), q.size.Load())
+			}
 		}
 	})
 }
 
-func TestEmptyBuffersResetNobody(t *testing.T) {
+func TestBusyBuffersShareThePool(t *testing.T) {
 	inBudget(t, func(open func(bool) *testQueue) {
-		buffers.sweeping.Store(true) // the sweep is late, as on a busy machine
-		defer buffers.sweeping.Store(false)
-		for i := range testMemory / testLeast {
-			if err := open(false).Moved(firstUpdate); err != nil {
-				t.Errorf("buffer %d: %v", i, err)
-				return
+		var all []*testQueue
+		for range 100 {
+			if len(all) < 40 {
+				all = append(all, open(false))
+			}
+			for _, q := range all {
+				q.Moved(16 << 20)
+			}
+			time.Sleep(idleTime / 4)
+		}
+		const share = testMemory / 6 / 40
+		for i, q := range all {
+			if size := q.size.Load(); size < share/4 || size > 4*share {
+				t.Errorf("buffer %d has %d KiB, and an equal share is %d KiB", i, size>>10, share>>10)
 			}
 		}
 	})
@@ -151,7 +178,7 @@ func TestIdleBuffersReturnTheirMemory(t *testing.T) {
 		}
 		first := all[0]
 		time.Sleep(2 * idleTime)
-		if grown := buffers.grown[short].Load(); grown != 0 || first.size.Load() != testLeast {
+		if grown := short.grown.Load(); grown != 0 || first.size.Load() != testLeast {
 			t.Errorf("idle buffers have reserved %d bytes", grown)
 		}
 		if first.Moved(firstUpdate); first.size.Load() != testWanted {
@@ -182,11 +209,11 @@ func TestStalledLongLinesLeaveRoom(t *testing.T) {
 	inBudget(t, func(open func(bool) *testQueue) {
 		var q *testQueue
 		for range 1000 {
-			q = open(true)
-			q.rtt, q.sends = 100*time.Millisecond, true
+			q = sending(open(true))
+			q.rtt = 100 * time.Millisecond
 			q.Moved(300 << 10)
 		}
-		if grown := buffers.grown[longOut].Load(); grown > poolSize()/2 {
+		if grown := longOut.grown.Load(); grown > testMemory/16 {
 			t.Errorf("stalled buffers have grown by %d bytes", grown)
 		}
 		time.Sleep(2 * idleTime)
