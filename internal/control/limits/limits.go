@@ -1,9 +1,5 @@
 // Package limits enforces the memory limit of a node's or guest's process, and reports its use of memory and
 // descriptors in the types of the API.
-//
-// Refusals begin at 75 % of the limit of open files, but never while more than 4,096 descriptors are free. With a limit
-// of 1,024, the node refuses "published" and "proxy" from 768 open files on, "egress" and "metrics" from 832, "dns",
-// "swarm" and "task" from 896, and "api" from 960. It then allows 64 unauthenticated connections for each protocol.
 package limits
 
 import (
