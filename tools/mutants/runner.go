@@ -32,7 +32,7 @@ func (o *onces) do(key string, f func() (string, error)) (string, error) {
 	return once.(func() (string, error))()
 }
 
-var failedTest = regexp.MustCompile(`--- FAIL: \S+|(?m)^(panic|fatal error): .*`)
+var failedTest = regexp.MustCompile(`--- FAIL: \S+|(?m)^(panic|fatal error|goleak): .*`)
 
 // try says which test finds a fault, and how long that takes.
 func (r *runner) try(m mutant) (result string, err error) {
