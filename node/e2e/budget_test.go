@@ -168,7 +168,7 @@ func TestBudgetServesCrowd(t *testing.T) {
 				})
 			}
 			if err := all.Wait(); err != nil {
-				t.Errorf("%d clients have failed, the first with: %v", failed.Load(), err)
+				t.Errorf("%d clients have failed, the first with: %v; limits: %+v", failed.Load(), err, b.near.status().Limits)
 			}
 		})
 	}
