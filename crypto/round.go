@@ -2,6 +2,7 @@ package crypto
 
 import (
 	"context"
+	"errors"
 	"math/rand/v2"
 	"net/netip"
 	"slices"
@@ -355,8 +356,11 @@ func (e *Engine) writeInitiation(id *Identity, epoch Epoch, policy Policy, try a
 		size = MaxHandshakeLen
 	}
 	m, err := h.writeInitiation(try.index, p, size)
-	if err != nil {
+	switch {
+	case errors.Is(err, errTooLong):
 		return nil, nil, RefusedChain
+	case err != nil: // gossip may announce any key, and X25519 refuses one of low order
+		return nil, nil, RefusedNoStaticKey
 	}
 	return h, m, refusedNot
 }
