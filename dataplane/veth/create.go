@@ -27,6 +27,7 @@ func Create(name string, mac encap.MAC, mtu int) (*os.File, error) {
 	runtime.LockOSThread()
 	inside, err := currentNamespace()
 	if err != nil {
+		runtime.UnlockOSThread()
 		return nil, fmt.Errorf("device %s: %w", name, err)
 	}
 	defer unix.Close(inside) //nolint:errcheck // nothing was written
