@@ -11,12 +11,8 @@ import (
 // are the nodes "b" and "a", whose Sending returns the session; the index of each is 1.
 func Pair(suite Suite) (a, b *Session, err error) {
 	var there, back [keyLen]byte
-	if _, err = rand.Read(there[:]); err != nil {
-		return nil, nil, err
-	}
-	if _, err = rand.Read(back[:]); err != nil {
-		return nil, nil, err
-	}
+	_, _ = rand.Read(there[:]) // never fails
+	_, _ = rand.Read(back[:])
 	if a, err = end("b", suite, transportKeys{send: there, receive: back}); err != nil {
 		return nil, nil, err
 	}

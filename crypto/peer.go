@@ -162,10 +162,7 @@ func (p *Peer) named() bool {
 // confirm makes a pending session the one to send with. Its initiator has proven to have the
 // keys.
 func (p *Peer) confirm(s *Session) {
-	e := p.engine
-	if e == nil {
-		return
-	}
+	e := p.engine // a Pair has none, but is never pending
 	e.mu.Lock()
 	ok := !s.closed.Load() && s.pending.CompareAndSwap(true, false)
 	if ok {

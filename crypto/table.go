@@ -23,14 +23,11 @@ func (e *Engine) addLocked(s *Session) {
 	}
 }
 
-// dropLocked closes and removes a session. The caller holds the lock.
+// dropLocked closes and removes one of a peer's sessions. The caller holds the lock.
 func (e *Engine) dropLocked(s *Session) {
 	s.close()
 	p := s.peer
 	i := slices.Index(p.sessions, s)
-	if i < 0 {
-		return
-	}
 	p.sessions = slices.Delete(p.sessions, i, i+1)
 	if s.pending.Load() {
 		e.halfOpen--

@@ -93,10 +93,7 @@ func (s *Switch) resetProbes(attempt int) (probes []probe) {
 
 // resets reports whether a fault refuses the segments of a connection. Its addresses are those after NAT.
 func (n *network) resets(from, to netip.AddrPort) bool {
-	segment, err := encap.ParseIP(encap.NewTCPSegment(from, to, encap.TCPFlagACK, 0, 0, 0))
-	if err != nil {
-		return false
-	}
+	segment, _ := encap.ParseIP(encap.NewTCPSegment(from, to, encap.TCPFlagACK, 0, 0, 0)) // it is well-formed
 	line, ok := n.lineOf(segment)
 	return ok && line.Resets()
 }

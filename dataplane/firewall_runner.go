@@ -216,9 +216,7 @@ func (r *guardRunner) toPort(p *Port, packets ...[]byte) {
 // fromPort sends an IP packet in a port's name, past its rules.
 func (r *guardRunner) fromPort(n *network, port *Port, macs ether.Addrs, b []byte) {
 	p := packet{net: n, port: port, src: port.cfg.MAC, macs: macs, frame: withMeta(b)}
-	if p.parse() != nil {
-		return // the switch made it
-	}
+	_ = p.parse() // the switch made it
 	n.ledgers[r.shard].originated.add(1, len(b))
 	port.cfg.Meter.Out(b)
 	p.lookup()

@@ -197,9 +197,6 @@ func (s *Switch) removePendingLocked(id string) (packets int) {
 
 // sourceOf returns the inner source address of a packet behind its metadata.
 func sourceOf(frame []byte) netip.Addr {
-	ip, err := encap.ParseIP(frame[pkt.MetaLen:])
-	if err != nil {
-		return netip.Addr{}
-	}
+	ip, _ := encap.ParseIP(frame[pkt.MetaLen:]) // parsed before
 	return ip.Src()
 }

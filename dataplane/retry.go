@@ -181,10 +181,7 @@ func (r *retrier) retryUnclaimed(n *network, now time.Time) {
 
 // deliverClaimed delivers a packet whose source was announced, or drops it.
 func (r *retrier) deliverClaimed(n *network, f *sessionFrame) {
-	ip, err := encap.ParseIP(f.frame[pkt.MetaLen:])
-	if err != nil {
-		return // parsed before
-	}
+	ip, _ := encap.ParseIP(f.frame[pkt.MetaLen:]) // parsed before
 	v := verdict{net: n, why: DropUnclaimed}
 	from, why, member := f.from.hop(n)
 	_, known := n.fib.Get(ip.Src())

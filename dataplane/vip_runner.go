@@ -94,9 +94,7 @@ func (v *vipRunner) runJob(j vip.Job) {
 		return
 	}
 	p := packet{net: n, port: port, src: port.cfg.MAC, frame: frame}
-	if p.parse() != nil {
-		return // parsed before
-	}
+	_ = p.parse() // parsed before
 	n.ledgers[v.shard].originated.add(1, len(p.ip.Packet))
 	p.lookup()
 	v.route(&p)
