@@ -191,7 +191,7 @@ func (e *Engine) Today() time.Time {
 func (e *Engine) sender(p payload, id *Identity, static [32]byte) (Statement, error) {
 	today, wall := e.Today(), e.clock().Round(0)
 	who, err := p.sender(id, static, today)
-	if err != nil && today.Sub(wall) > time.Second {
+	if err != nil && today.Sub(wall) > time.Second { // without a step back, a second try would only double the cost
 		return p.sender(id, static, wall)
 	}
 	return who, err

@@ -48,7 +48,7 @@ func (p *Port) servesClients() bool { return p.clients != nil && p.clients.ingre
 // Docker's nodes and the NAT of proxied VIPs pass on the options that clients have written.
 func (p *Port) namesClients(src netip.AddrPort) bool {
 	e := p.sw.entryOf(p)
-	if e == nil || e.net == nil || src.Port() < clientopt.FirstPort {
+	if e == nil || e.net == nil || src.Port() < clientopt.FirstPort { // the NAT of proxied VIPs has the lower ports
 		return false
 	}
 	ep := e.net.snap.Endpoints.At(src.Addr())

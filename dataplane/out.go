@@ -158,6 +158,7 @@ func (f *forwarder) forwardPacket(p *packet) {
 	case !f.checkSource(p):
 	case p.to.byMAC && !f.checkRouter(p):
 	case p.plan.Len() > p.net.mtu && !p.net.isUplink(p.port) && p.client == nil:
+		// An answer to a client is exempt: it has obeyed the MTU of the default route, and meets tooBigForPath later.
 		f.drop(p.port, DropTooBig, p.plan.Count())
 		f.tx.sendTooBig(p.net, p.port, p.ip, p.net.mtu)
 	default:
@@ -275,7 +276,7 @@ func (f *forwarder) nextHop(p *packet) {
 		f.dropUnrouted(p)
 	case p.net.hub != nil:
 		f.sendToHub(p)
-	case p.net.keepsVIP(p.ip.Dst()):
+	case p.net.keepsVIP(p.ip.Dst()): // a VIP's route goes with its last backend, which gossip may only have lost
 		p.to.port = p.net.from.balancer
 		f.nextHop(p)
 	default:

@@ -73,7 +73,7 @@ func (t *Table) Out(frame []byte, ip encap.IP, b Balancer, known bool) Verdict {
 	}
 	f := t.find(&k)
 	switch {
-	case f != nil && b != nil && !k.IsTCP() && releases(f.backend, &f.exchange):
+	case f != nil && b != nil && !k.IsTCP() && releases(f.backend, &f.exchange): // without b, no new flow could follow
 		t.retire(f)
 	case f != nil:
 		return t.outFlow(f, frame, &p, b)

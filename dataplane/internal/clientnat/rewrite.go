@@ -74,7 +74,7 @@ func (t *Table) rewrite(frame []byte, p *flowtrack.Parsed, src, dst netip.AddrPo
 		meta.HeaderLen += uint16(more)
 	}
 	if more > 0 {
-		frame = slices.Concat(buf[:more], frame)
+		frame = slices.Concat(buf[:more], frame) // any bytes make room: they are overwritten below
 	} else {
 		frame = frame[-more:]
 	}
@@ -118,7 +118,7 @@ func (t *Table) fragmentFields(frame []byte, p *flowtrack.Parsed) (id, flags uin
 	if p.Protocol == encap.ProtocolTCP && size > encap.MinMTU6 {
 		flags = dontFragment
 	}
-	return uint16(t.lastID.Add(packets) - packets), flags
+	return uint16(t.lastID.Add(packets) - packets), flags // each wire packet takes an identification
 }
 
 // header6 writes to b the IPv6 header for the payload of an IPv4 packet.

@@ -158,6 +158,7 @@ func (t *Table) add(f *Flow) error {
 func (t *Table) takePortLocked(f *Flow) bool {
 	for try := range portTries {
 		key := f.key(flowtrack.Out)
+		// Only the client's own port is worth the end of another flow.
 		if other := t.flows[flowtrack.Out][key]; other == nil || try == 0 && other.isOver() {
 			t.removeLocked(other)
 			t.flows[flowtrack.Out][key] = f
@@ -180,7 +181,7 @@ func (t *Table) removeLocked(f *Flow) {
 	}
 	delete(t.flows[flowtrack.In], f.key(flowtrack.In))
 	delete(t.flows[flowtrack.Out], f.key(flowtrack.Out))
-	if !f.closed {
+	if !f.closed { // else it is TCP, and trackLocked has removed it from the file
 		t.udp.Remove(f, f)
 		t.file.Remove(f)
 	}
