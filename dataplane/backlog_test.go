@@ -165,3 +165,15 @@ func TestBacklogOfClosedPort(t *testing.T) {
 	l.node.waitDrops(DropPortDown, uint64(30-forwarded))
 	l.node.w.checkLedgers()
 }
+
+func TestBacklogPassesOtherFrames(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		w, a := r.workers[0], r.port("a", "10.0.0.2", PortConfig{})
+		w.classify(a, withMeta(build(udpOut)))
+		w.startBacklog(a, 0)
+		equal(t, "the queue is read ahead", w.backlog.isOf(a, 0), true)
+		must(unix.Write(r.taps["a"], withMeta(buildFrame(udpOut)[:30])))
+		r.send(a, "ask 10.0.0.2 > 10.0.0.20")
+		r.expect("drop malformed 1", "a: answer 10.0.0.20 > 10.0.0.2")
+	})
+}

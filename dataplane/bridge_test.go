@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 	"unicode"
 
 	"github.com/ovnd/ovnd/api/types"
@@ -319,4 +320,44 @@ func addGateway(w *world, hidden netip.Addr) *Port {
 		w.t.Fatal(err)
 	}
 	return nat
+}
+
+func TestBridgeCarriesRouterDiscovery(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		r.change(func(s *directory.Snapshot) { s.Bridge, s.Peers = true, nil })
+		a, router := r.port("a", "fd00::2", PortConfig{}), r.port("router", "fd00::3", PortConfig{Host: r.host(lan.Profile{NetAdmin: true})})
+		r.send(router, "icmp6/134 fd00::3 > ff02::1", "icmp6/143 fd00::3 > ff02::16") // an advertisement, and MLD
+		r.expect("a: icmp6/134 fd00::3 > ff02::1")
+		r.send(a, "ask fd00::2 > fd00::3")
+		r.send(router, "ask fd00::3 > fd00::2")
+		r.expect("a: answer fd00::3 > fd00::2", "router: answer fd00::2 > fd00::3")
+		const flagsAt = encap.EthernetHeaderLen + encap.IPv6HeaderLen + 4
+		equal(t, "the router's flag", r.last["a"][flagsAt]>>7, 1)
+		equal(t, "the host's flag", r.last["router"][flagsAt]>>7, 0)
+	})
+}
+
+func TestBridgeLimitsARP(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		const ask = "ask 10.0.0.2 > 10.0.0.9"
+		r.change(func(s *directory.Snapshot) { s.Bridge = true })
+		a := r.port("a", "10.0.0.2", PortConfig{})
+		r.port("b", "10.0.0.3", PortConfig{})
+		a.account.copyLimits.allow(ipOf("10.0.0.2"), copiesPerSecond)
+		r.send(a, ask)
+		r.expect("drop multicast_rate 1")
+		r.after(time.Second).send(a, ask)
+		r.expect("b: " + ask)
+	})
+}
+
+func TestBridgeForgetsMACsOfClosedPort(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		r.change(func(s *directory.Snapshot) { s.Bridge = true })
+		router, floating := r.port("router", "10.0.0.3", PortConfig{Host: r.host(lan.Profile{NetAdmin: true})}), encap.EndpointMAC(ipOf("10.0.0.9"))
+		r.send(router, "ask 10.0.0.9 > 10.0.0.9")
+		equal(t, "the MAC in ARP is learned", router.account.learnedMACs.Port(floating) == router, true)
+		router.Close()
+		equal(t, "it is forgotten", router.account.learnedMACs.Port(floating) == nil, true)
+	})
 }

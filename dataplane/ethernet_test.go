@@ -218,3 +218,22 @@ func writeDamaged(from *Port, frame []byte, random *rand.Rand) {
 	f.epoch.leave()
 	f.mu.Unlock()
 }
+
+func TestMACsAtDevices(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		hub := r.star()
+		g := r.port("g", "172.18.0.5", PortConfig{NetworkID: "star"})
+		r.send(hub, "udp 203.0.113.7:53 > 172.18.0.5:1000")
+		r.collect()
+		equal(t, "MACs from outside", r.macsAt("g"), ether.Addrs{Dst: g.cfg.MAC, Src: hub.cfg.MAC})
+
+		a := r.port("a", "10.0.0.2", PortConfig{Addrs: []netip.Addr{ipOf("fd00::2")}})
+		for i, addr := range a.cfg.Addrs {
+			changed := encap.MAC{2, 0, 0, 0, 0, byte(i)}
+			r.sendSuper(a, withMeta(neighbourPacket(false, changed, addr, addr)))
+			r.receive("n2", udpIn)
+			r.expect("a: " + udpIn)
+			equal(t, "MACs after a change", r.macsAt("a"), ether.Addrs{Dst: changed, Src: encap.EndpointMAC(ipOf("10.0.0.20"))})
+		}
+	})
+}

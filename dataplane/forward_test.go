@@ -6,6 +6,7 @@ import (
 	"io"
 	"math/rand/v2"
 	"net"
+	"net/netip"
 	"testing"
 	"time"
 
@@ -81,4 +82,49 @@ func transfer(t *testing.T, from, to *sandbox, n int64) {
 	if sum := <-got; sum != [32]byte(h.Sum(nil)) {
 		t.Errorf("%d bytes from %s to %s arrived changed", n, from.addr, to.addr)
 	}
+}
+
+func TestRelayForwardsWithinLimits(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		const forwarded = "n2*: relayed unreadable"
+		from, b := rigPeers["nat"], append([]byte{relayedTransport, 0, 0, 7}, make([]byte, 60)...)
+		equal(t, "forwards without a path", r.Forward(from, 7, n2), false)
+		r.change(withIdentity)
+		wire := r.tap(TapConfig{Underlay: true, Wire: true})
+		for range 2 {
+			equal(t, "forwards", r.Forward(from, 7, n2), true)
+			r.after(forwardTTL-2*time.Second).arrive("nat", b)
+			r.expect(forwarded)
+			wire("127.9.0.9:4789 in 64 bytes", "n2 out 64 bytes")
+		}
+		f := r.forwardTable()[forwardKey{from, 7}]
+		f.bytes.Store(forwardRate)
+		r.arrive("nat", b)
+		r.expect("drop queue 1")
+		r.after(time.Second).arrive("nat", b)
+		r.expect(forwarded)
+
+		for index := range uint32(maxForwards) {
+			r.forwardTable()[forwardKey{from, index}] = f
+		}
+		equal(t, "forwards with a full table", r.Forward(rigPeers["n7"], 7, n2), false)
+		r.after(2*time.Second).arrive("nat", b)
+		r.expect("drop no_relay 1")
+		equal(t, "forwards after the others have expired", r.Forward(rigPeers["n7"], 7, n2), true)
+
+		r.SetDetour(n2, true)
+		r.SetDirect(n2, netip.AddrPortFrom(n2, 0)) // the kernel refuses this port
+		r.arrive("n7", b)
+		r.expect("drop send_error 1")
+	}, withSessions)
+}
+
+func TestQueueFromRelaysIsLimited(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		r.stop()
+		for range maxRelayed + 2 {
+			r.ReceiveRelayed(n2, []byte("datagram"))
+		}
+		r.expect("drop queue 2")
+	})
 }

@@ -234,3 +234,52 @@ func TestNeighbourTable(t *testing.T) {
 		t.Error("entry still exists after its TTL")
 	}
 }
+
+func TestSilentNeighbourIsForgotten(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		const text, ask = "udp 10.0.0.2:1000 > 10.0.0.50:80", "ext: ask 10.0.0.2 > 10.0.0.50"
+		r.change(withLearningVTEP)
+		a := r.port("a", "10.0.0.2", PortConfig{})
+		r.receive("ext", "answer 10.0.0.50 > 10.0.0.2")
+		r.after(2*reachableTime).receive("ext", "answer 10.0.0.51 > 10.0.0.2") // the VTEP itself is not silent
+		r.send(a, "ask 10.0.0.2 > 10.0.0.50", text, text)
+		r.expect("a: answer 10.0.0.50 > 10.0.0.2", ask, "ext: "+text, "ext: "+text)
+		r.after(maxARPRequests*arpInterval).expect(ask, ask)
+		r.send(a, text)
+		r.expect(ask)
+	})
+}
+
+func TestUnresolvedPacketsAreRefused(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		const ask = "ext: ask 10.0.0.2 > 10.0.0.50"
+		r.change(withLearningVTEP)
+		a := r.stack("a", "10.0.0.2", StackPortConfig{})
+		r.send(a, times(maxFramesPerARP+1, "udp 10.0.0.2:1000 > 10.0.0.50:80")...)
+		r.expect(ask, "drop hold_full 1")
+		r.after(arpInterval).expect(ask)
+		r.after(arpInterval).expect(ask)
+		r.wantProblems()
+		r.after(arpInterval).expect(append(times(maxFramesPerARP, "a: icmp/3/1 10.0.0.1 > 10.0.0.2"), "drop no_neighbour 48")...)
+		r.wantProblems(directory.VTEPProblem{VTEP: ext, VNI: rigVNI})
+		r.after(problemTTL).wantProblems()
+	})
+}
+
+func TestLimitsOfPendingARP(t *testing.T) {
+	var table neighbours
+	dst := ipOf("10.1.0.0")
+	accepted := func(src string, size int) (n int) {
+		for range maxPendingARP {
+			dst = dst.Next()
+			if queued, _ := table.enqueue(dst, ipOf(src), encap.MAC{}, make([]byte, size), 1); queued {
+				n++
+			}
+		}
+		return n
+	}
+	equal(t, "large packets", accepted("10.0.0.2", maxPendingBytes/4), 4)
+	equal(t, "cleared packets", table.clear(), 4)
+	equal(t, "addresses of one source", accepted("10.0.0.2", 100), maxPendingOfSource)
+	equal(t, "addresses of another source", accepted("10.0.0.3", 100), maxPendingOfSource)
+}

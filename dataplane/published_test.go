@@ -127,3 +127,12 @@ func (sb *sandbox) refused(t *testing.T, addr netip.Addr, port uint16) {
 		c.Close()
 	}
 }
+
+func TestDockersOtherPacketsAreUnchanged(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		r.change(func(s *directory.Snapshot) { s.Ingress, s.Peers[n2] = true, "0123456789ab" })
+		r.port("a", "10.0.0.2", PortConfig{}) // the directory does not have it yet
+		r.receive("n2", udpIn, "gre 10.0.0.20 > 10.0.0.2")
+		r.expect("a: "+udpIn, "a: gre 10.0.0.20 > 10.0.0.2")
+	})
+}

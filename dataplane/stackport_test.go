@@ -3,7 +3,9 @@ package dataplane
 import (
 	"bytes"
 	"encoding/binary"
+	"fmt"
 	"net/netip"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -13,6 +15,8 @@ import (
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"github.com/ovnd/ovnd/internal/traffic/flowlog"
+	"github.com/ovnd/ovnd/internal/traffic/flowlog/meter"
 	"github.com/ovnd/ovnd/lab"
 )
 
@@ -529,4 +533,50 @@ func TestStackRewrites(t *testing.T) {
 		t.Errorf("%d packets were delivered, %d rewritten; want none and 2 at least", n, rewritten.Load())
 	}
 	w.checkLedgers()
+}
+
+func TestStackGetsWhatItDoesNotRewrite(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		r.stack("a", "10.0.0.2", StackPortConfig{Rewrite: func([]byte, int) bool { return false }})
+		r.receive("n2", udpIn)
+		r.expect("a: " + udpIn)
+	})
+}
+
+func TestMeterOfStackSeesAllWays(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		r.change(func(s *directory.Snapshot) { s.Multicast = true })
+		log := flowlog.New(t.TempDir(), 0)
+		a := r.stack("a", "10.0.0.2", StackPortConfig{Multicast: true, Meter: meter.New(log, portNamer{})})
+		r.receive("n2", "SYN 10.0.0.20:40000 > 10.0.0.2:1")
+		r.send(r.stack("b", "10.0.0.3", StackPortConfig{}), "SYN 10.0.0.3:40000 > 10.0.0.2:2")
+		r.send(a, "udp 10.0.0.2:40000 > 10.0.0.20:3", "udp 10.0.0.2:40000 > 239.1.1.1:4")
+		r.collect()
+		r.stop()
+		r.Close() // it ends the flows
+		var ports []uint16
+		for k := range must(log.Query(t.Context(), flowlog.Filter{})).Rows {
+			ports = append(ports, k.Port)
+		}
+		slices.Sort(ports)
+		equal(t, "ports in the log", fmt.Sprint(ports), "[1 2 3 4]")
+	})
+}
+
+func TestMoreSendersThanInjectors(t *testing.T) {
+	sw := must(New(Config{NoUnderlay: true, Workers: 1}))
+	defer sw.Close()
+	p := must(sw.AddStackPort(StackPortConfig{Hub: true, Deliver: func([]byte, int) {}}))
+	var senders sync.WaitGroup
+	var inside atomic.Int32
+	for range 4 * minInjectors {
+		senders.Go(func() {
+			p.inject(func(*forwarder, *entry) {
+				equal(t, "two senders share an injector", inside.Add(1) > minInjectors, false)
+				time.Sleep(5 * time.Millisecond) // makes them overlap
+				inside.Add(-1)
+			})
+		})
+	}
+	senders.Wait()
 }

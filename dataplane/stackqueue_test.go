@@ -1,9 +1,11 @@
 package dataplane
 
 import (
+	"bytes"
 	"net/netip"
 	"sync"
 	"testing"
+	"testing/synctest"
 
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/encap"
@@ -65,4 +67,22 @@ func TestStackQueueFull(t *testing.T) {
 	w.nodes[0].waitDrops(DropStackFull, more)
 	slow.mu.Unlock()
 	w.checkLedgers()
+}
+
+func TestStackQueueLimitsBytes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const fitting = 128
+		frame, intact := bytes.Repeat([]byte{7}, maxStackBytes/fitting), make(chan bool)
+		q := newStackQueue(func(got []byte, _ int) { intact <- bytes.Equal(got, frame) })
+		defer q.close()
+		for range 2 {
+			for i := range fitting + 1 {
+				equal(t, "there is room", q.put(frame, 1), i < fitting)
+			}
+			for range fitting {
+				equal(t, "the frame is intact", <-intact, true)
+			}
+			synctest.Wait()
+		}
+	})
 }

@@ -8,6 +8,9 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/lab"
 )
 
 // A sandbox that sends only too large packets does not use up the ICMP errors of
@@ -84,4 +87,40 @@ func withFD(c *net.UDPConn, do func(fd int) error) {
 	if err != nil {
 		panic(err)
 	}
+}
+
+func TestTooBigWithoutKnownMTU(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		a := r.port("a", "10.0.0.2", PortConfig{})
+		lab.FailCall(t, unix.SYS_SENDMSG, 0, unix.EMSGSIZE)
+		lab.FailCall(t, unix.SYS_CONNECT, 0, unix.ENETUNREACH)
+		r.send(a, udpOut)
+		r.expect("drop too_big 1")
+	})
+}
+
+// Only a sender whose datagrams with DF all have the ID 0 gets an error. Those of others are fragmented.
+func TestDatagramsWithDFOnNarrowPath(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		r.change(withIdentity)
+		a := r.port("a", "10.0.0.2", PortConfig{})
+		r.send(a, udpOut)
+		r.collect()
+		r.SetPathMTU(n2, 1020+encap.PlainOverhead)
+		sendWithID := func(id uint16) {
+			ip := encap.IPv4(build(udpOut + " 1400"))
+			ip.SetID(id)
+			ip.UpdateChecksum()
+			r.sendSuper(a, withMeta(ip))
+		}
+		ids := map[uint16]bool{}
+		for _, id := range []uint16{7, 7, 0} {
+			sendWithID(id)
+			r.expect("n2: fragment 0+1000 10.0.0.2 > 10.0.0.20", "n2: fragment 1000+380 10.0.0.2 > 10.0.0.20")
+			ids[encap.IPv4(r.last["n2"][encap.EthernetHeaderLen:]).ID()] = true
+		}
+		equal(t, "IDs of three datagrams", len(ids), 3)
+		sendWithID(0)
+		r.expect("drop too_big 1", "a: icmp/3/4 10.0.0.1 > 10.0.0.2")
+	}, withSessions)
 }

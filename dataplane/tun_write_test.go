@@ -8,11 +8,14 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/ovnd/ovnd/dataplane/internal/clientnat"
 	"github.com/ovnd/ovnd/dataplane/internal/ether"
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/dataplane/tun"
 	"github.com/ovnd/ovnd/dataplane/uring"
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/packet/firewall"
+	"github.com/ovnd/ovnd/lab"
 )
 
 // Forwarding works on a kernel that refuses every super-packet with a small last
@@ -81,4 +84,20 @@ func TestLaterAcknowledgmentIsWritten(t *testing.T) {
 	if len(w.queued) != 1 || w.queued[0].packets != 2 || !bytes.Equal(unsafeBytes(&w.queued[0].pieces[0]), frame) {
 		t.Errorf("the queue is %+v, want the second acknowledgment for both", w.queued)
 	}
+}
+
+func TestDeviceRefusesWirePacketsToo(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		a := r.port("a", "10.0.0.2", PortConfig{})
+		r.port("b", "10.0.0.3", PortConfig{})
+		lab.FailCall(t, unix.SYS_WRITEV, 0, unix.EINVAL)
+		r.receive("n2", udpIn)
+		r.sendSuper(a, tcpSuper(ipOf("10.0.0.2"), ipOf("10.0.0.3"), 3*1400))
+		r.expect("drop port_write 4")
+	})
+}
+
+func TestFullTablesHaveOneDropReason(t *testing.T) {
+	equal(t, "rules", writeDrop(actionError(firewall.Full)), DropFlowsFull)
+	equal(t, "clients", writeDrop(clientnat.ErrFull), DropFlowsFull)
 }

@@ -35,3 +35,20 @@ func TestUplink(t *testing.T) {
 	}
 	w.checkLedgers()
 }
+
+func TestMulticastViaUplink(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		const out, in = "udp 10.0.0.2:1 > 239.1.1.1:2", "udp 10.0.0.20:1 > 239.1.1.1:2"
+		uplink := &StackPort{r.stack("uplink", "10.0.0.1", StackPortConfig{Hub: true})}
+		r.change(func(s *directory.Snapshot) { s.Multicast = true })
+		a := r.stack("a", "10.0.0.2", StackPortConfig{Multicast: true})
+		r.stack("b", "10.0.0.3", StackPortConfig{})
+		r.send(a, out, out+" 2000")
+		r.expect("uplink: "+out, "drop too_big 1")
+		uplink.InjectCopy(ipOf("10.0.0.2"), withMeta(build(in)))
+		uplink.InjectCopy(ipOf("10.0.0.3"), withMeta(build(in)))
+		uplink.InjectCopy(ipOf("10.0.0.2"), withMeta(build(udpIn)))
+		uplink.InjectCopy(ipOf("10.0.0.2"), nil)
+		r.expect("a: "+in, "drop no_member 1", "drop multicast 1", "drop malformed 1")
+	})
+}

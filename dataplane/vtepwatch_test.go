@@ -81,3 +81,75 @@ func TestStrangersAreLimited(t *testing.T) {
 		t.Errorf("the problems are %+v, want at most %d with %+v", list, maxStrangerAddrs, want)
 	}
 }
+
+func (r *rig) wantProblems(want ...directory.VTEPProblem) {
+	r.t.Helper()
+	if got := r.VTEPProblems(); !slices.Equal(got, want) {
+		r.t.Errorf("the problems are %+v, want %+v", got, want)
+	}
+}
+
+func TestQuietVTEPIsAskedAndReported(t *testing.T) {
+	const out, in, arp = "udp 10.0.0.2:1000 > 10.0.0.50:80", "udp 10.0.0.50:80 > 10.0.0.2:1000", "ext: ask 10.0.0.2 > 10.0.0.50"
+	host := directory.Endpoint{Addr: ipOf("10.0.0.50"), MAC: encap.EndpointMAC(ipOf("10.0.0.50")), VTEP: ext}
+	nodeNamed := func(name string) func(*directory.Snapshot) {
+		return func(s *directory.Snapshot) { s.Peers[ext], s.Endpoints = name, s.Endpoints.With(host.Addr, &host) }
+	}
+	for name, c := range map[string]struct {
+		add      func(*directory.Snapshot)
+		question string
+	}{
+		"Docker":        {nodeNamed("0123456789ab"), "ext: icmp/8/0 10.0.0.99 > 10.0.0.50"},
+		"older node":    {nodeNamed("ovnd8"), arp},
+		"learning VTEP": {withLearningVTEP, arp},
+		"static VTEP": {func(s *directory.Snapshot) {
+			s.StaticVTEPs = []directory.StaticVTEP{{VTEP: ext, Addr: host.Addr, MAC: host.MAC}}
+		}, arp},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withRig(t, func(t *testing.T, r *rig) {
+				r.change(c.add)
+				a := r.port("a", "10.0.0.2", PortConfig{})
+				lb := r.stack("lb", "10.0.0.99", StackPortConfig{})
+				r.receive("ext", in)
+				r.after(time.Second).send(a, out)
+				r.after(quietTime).expect("a: "+in, "ext: "+out)
+
+				r.send(a, out)
+				r.after(3*time.Second).expect("ext: "+out, c.question, c.question, c.question)
+				r.wantProblems()
+				r.after(3 * time.Second).change(c.add) // the next version keeps the state
+				r.expect()
+				r.wantProblems(directory.VTEPProblem{VTEP: ext, VNI: rigVNI})
+				r.receive("ext", in)
+				r.after(time.Second + quietTime).expect("a: " + in)
+				r.wantProblems()
+
+				r.send(a, out)
+				a.Close()
+				lb.Close()
+				r.after(quietTime).expect("ext: " + out) // no address is left to ask from
+				r.wantProblems()
+			}, withSessions)
+		})
+	}
+}
+
+func TestStrangersAreReported(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		r.receive("ext", udpIn, udpIn)
+		r.wantProblems()
+		r.receive("ext", udpIn)
+		r.wantProblems(directory.VTEPProblem{VTEP: ext, VNI: rigVNI, Unknown: true})
+		r.change(withLearningVTEP)
+		r.wantProblems()
+
+		r.after(problemTTL).RemoveNetwork("net")
+		r.receive("n2", udpIn, udpIn, udpIn)
+		r.wantProblems(directory.VTEPProblem{VTEP: n2, VNI: rigVNI, Unknown: true})
+		r.strangers.mu.Lock() // a worker does not wait for a report
+		r.receive("n2", udpIn)
+		r.strangers.mu.Unlock()
+		r.expect("drop unknown_vtep 3", "drop unknown_vni 4")
+	})
+}

@@ -2,13 +2,18 @@ package dataplane
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"net"
 	"net/netip"
+	"os"
 	"slices"
+	"sync"
 	"testing"
 
 	"golang.org/x/sys/unix"
 
+	"github.com/ovnd/ovnd/dataplane/internal/calltest"
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/dataplane/tun"
 	"github.com/ovnd/ovnd/encap"
@@ -211,4 +216,84 @@ func TestQueueOfWorker(t *testing.T) {
 			}
 		}
 	}
+}
+
+func TestRunReportsBrokenWorker(t *testing.T) {
+	calltest.ChecksDescriptors(t)
+	sw, null := must(New(Config{NoUnderlay: true, Workers: 1})), must(os.Open(os.DevNull))
+	defer null.Close()
+	equal(t, "replace epoll", unix.Dup3(int(null.Fd()), sw.workers[0].epoll, unix.O_CLOEXEC), nil)
+	if err := sw.Run(t.Context()); !errors.Is(err, unix.EINVAL) {
+		t.Errorf("Run: %v", err)
+	}
+}
+
+// epoll reports a descriptor as long as any process has it open, so the worker has to stop watching it.
+func TestWorkerForgetsDescriptors(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		w := r.workers[0]
+		ready := func() int { return must(unix.EpollWait(w.epoll, make([]unix.EpollEvent, 8), 0)) }
+		closed, broken := r.port("closed", "10.0.0.2", PortConfig{}), r.port("broken", "10.0.0.3", PortConfig{})
+		kept := must(unix.Dup(closed.queues[0].FD()))
+		defer unix.Close(kept)
+		must(unix.Write(r.taps["closed"], []byte("frame")))
+		closed.Close()
+		equal(t, "events of a closed port", ready(), 0)
+		must(r.Poll(kept, func() (int, bool) { r.note("read after stop"); return 0, false }))()
+		w.readPolled(kept)
+		equal(t, "events after the end of Poll", ready(), 0)
+
+		failing := func(errno unix.Errno, call func()) {
+			var thread sync.WaitGroup
+			thread.Go(func() { lab.FailCall(t, unix.SYS_READ, 0, errno); call() })
+			thread.Wait()
+		}
+		must(unix.Write(r.taps["broken"], []byte("frame")))
+		failing(unix.EINVAL, func() { w.readQueue(r.entryOf(broken), 0, 1, true) })
+		r.expect("drop bad_frame 1")
+		equal(t, "events after a frame without metadata", ready(), 1)
+		failing(unix.EBADFD, func() { w.readPort(broken.slot, 0) })
+		equal(t, "events of a device that is gone", ready(), 0)
+	})
+}
+
+// The worker polls for the answer to a request, and sleeps during a stream.
+func TestWorkerTellsRequestsFromStreams(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		w, a, b := r.workers[0], r.port("a", "10.0.0.2", PortConfig{}), r.port("b", "10.0.0.3", PortConfig{})
+		for text, want := range map[string]bool{udpOut: false, udpOut + " 1400": true, "ACK 10.0.0.2:1 > 10.0.0.20:2": true} {
+			w.streaming = false
+			r.send(a, text)
+			equal(t, text+" is of a stream", w.streaming, want)
+		}
+		for _, interrupt := range []func(){func() { r.receive("n2", udpIn) }, func() { w.readPolled(-1) }} {
+			for range steadyFrames {
+				r.send(a, "udp 10.0.0.2:1 > 10.0.0.3:2")
+				r.send(b, "udp 10.0.0.3:2 > 10.0.0.2:1")
+			}
+			equal(t, "an exchange is steady", w.exchange.isSteady(), true)
+			equal(t, "one frame is expected", a.writers[0].history.expectsOne(w.turn+1), true)
+			interrupt()
+			equal(t, "the same after other traffic", w.exchange.isSteady(), false)
+		}
+		r.collect()
+	})
+}
+
+func TestTurnOfQueueIsLimited(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		a := r.port("a", "10.0.0.2", PortConfig{})
+		r.port("b", "10.0.0.3", PortConfig{})
+		var want []string
+		for port := range readSlots + 1 {
+			text := fmt.Sprintf("udp 10.0.0.2:%d > 10.0.0.3:80", port)
+			must(unix.Write(r.taps["a"], withMeta(buildFrame(text))))
+			want = append(want, "b: "+text)
+		}
+		r.turn()
+		r.expect(want[:readSlots]...)
+		equal(t, "frames of the next read", a.writers[0].history.firstBatch(), maxBatch)
+		r.turn()
+		r.expect(want[readSlots])
+	})
 }
