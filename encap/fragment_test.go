@@ -34,3 +34,11 @@ func FuzzFragments(f *testing.F) {
 		}
 	})
 }
+
+func TestFragmentsStopEarly(t *testing.T) {
+	addr, calls := netip.MustParseAddr("10.0.0.1"), 0
+	PutIPv4(make([]byte, 300), addr, addr, ProtocolUDP, 280).Fragments(make([]byte, 100), 100)(func(IPv4) bool { calls++; return false })
+	if calls != 1 {
+		t.Errorf("%d fragments, want 1", calls)
+	}
+}

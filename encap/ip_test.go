@@ -3,6 +3,7 @@ package encap
 import (
 	"bytes"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"testing"
 )
@@ -308,5 +309,11 @@ func BenchmarkParseIP(b *testing.B) {
 				}
 			}
 		})
+	}
+}
+
+func TestParseIPv6RefusesIPv4(t *testing.T) {
+	if _, err := ParseIPv6([]byte{0x45, IPv6HeaderLen: 0}); !errors.Is(err, ErrVersion) {
+		t.Errorf("error %v, want %v", err, ErrVersion)
 	}
 }

@@ -1,6 +1,8 @@
 package encap
 
-import "testing"
+import (
+	"testing"
+)
 
 func TestMTU(t *testing.T) {
 	for _, tt := range []struct {
@@ -35,5 +37,11 @@ func TestMTU(t *testing.T) {
 	}
 	if extra := SealedOverhead - PlainOverhead; extra > encryptedExtra {
 		t.Errorf("an encrypted packet needs %d more bytes than a plain one, but has %d", extra, encryptedExtra)
+	}
+}
+
+func TestUDPOverhead(t *testing.T) {
+	if v4, v6 := 1500-UDPOverhead(false), 1500-UDPOverhead(true); v4 != 1472 || v6 != 1452 {
+		t.Errorf("Ethernet carries datagrams of %d and %d bytes", v4, v6)
 	}
 }

@@ -3,6 +3,7 @@ package encap
 import (
 	"bytes"
 	"encoding/binary"
+	"net/netip"
 	"testing"
 )
 
@@ -181,4 +182,18 @@ func FuzzUDP(f *testing.F) {
 			t.Fatalf("writing the parsed fields changed %x to %x", was, b)
 		}
 	})
+}
+
+func TestNewSegmentAndItsTimeExceeded(t *testing.T) {
+	for addr, kind := range map[netip.Addr]byte{netip.MustParseAddr("10.0.0.1"): 11, netip.MustParseAddr("fd00::1"): 3} {
+		ip := mustIP(t, NewTCPSegment(netip.AddrPortFrom(addr, 1), netip.AddrPortFrom(addr.Next(), 2), TCPFlagRST, 3, 5, 6))
+		const want = "\x00\x01\x00\x02" + "\x00\x00\x00\x03" + "\x00\x00\x00\x05" + "\x50\x04\x00\x06"
+		if ip.Src() != addr || ip.Dst() != addr.Next() || ip.Protocol != ProtocolTCP || string(ip.Payload()[:16]) != want || !ip.TransportChecksumOK() {
+			t.Errorf("segment %x", ip.Packet)
+		}
+		b := make([]byte, 200)
+		if message := mustIP(t, b[:PutTimeExceeded(b, ip, addr.Next())]).Payload(); message[0] != kind || string(message[icmpHeaderLen:]) != string(ip.Packet) {
+			t.Errorf("error %x", message)
+		}
+	}
 }

@@ -3,6 +3,8 @@ package capture
 import (
 	"bytes"
 	"encoding/binary"
+	"errors"
+	"fmt"
 	"io"
 	"net/netip"
 	"os"
@@ -58,7 +60,7 @@ var filters = []string{
 	"net 10.0.0.0/24", "net 10.0.1", "src net 10.0.0.0/24 and not icmp", "dst net 2001:db8:1::/48", "less 100", "greater 500", // tcpdump adds 16 bytes of link header
 	"tcp or udp and port 53", "(tcp or udp) and port 53", "tcp port 80 or icmp", "host 10.0.0.2 && (port 80 || port 53)",
 	"tcp[tcpflags] & tcp-syn != 0", "tcp[tcpflags] & (tcp-syn|tcp-fin) != 0", "tcp[13] & 2 = 0", "src and dst net 10.0.0.0/16",
-	"src or dst port 53", "ip proto 17", "ip host 10.0.0.3", "tcp src port 80",
+	"src or dst port 53", "ip proto 17", "ip host 10.0.0.3", "tcp src port 80", "proto 17", "net 10.0.0.2",
 	// A value without a keyword has those of the one before.
 	"src 10.0.0.2 or 10.0.1.9", "port 80 or 443", "tcp port 80 or 53", "src port 80 or 8080 or icmp", "host 10.0.0.2 and 10.0.0.3", "not port 80 and 53",
 	"port (80 or 53)", "src host (10.0.0.2 or 10.0.1.9) and udp", "port 80 or tcp[tcpflags] & tcp-fin != 0", "dst net 10.0.1.0/24 or 192.0.2.0/24",
@@ -119,6 +121,9 @@ func TestFilterErrors(t *testing.T) {
 		"tcp port":                 `"" is not a number`,
 		"port http":                `"http" is not a number`,
 		"host web":                 `"web" is not an IP address`,
+		"port 80 or":               "unexpected end",
+		"tcp[13] & 2 = x":          "not a TCP flag",
+		"port 80 or icmp or 53":    "not an IP address",
 		"(tcp":                     "parenthesis",
 		"tcp)":                     "unexpected",
 		"vlan 3":                   `unknown keyword "vlan"`,
@@ -188,4 +193,61 @@ func FuzzParseFilter(f *testing.F) {
 			filter.Match(p[:len(p)/2])
 		}
 	})
+}
+
+func TestFiltersSkipExtensionHeaders(t *testing.T) {
+	const hopByHop, ports = "\x2c\x00\x00\x00\x00\x00\x00\x00", "\x00\x07\x00\x35"
+	from, to := netip.MustParseAddr("2001:db8::1"), netip.MustParseAddr("2001:db8::2")
+	for text, fragment := range map[string]string{"udp dst port 53": "\x11\x00\x00\x01iden", "udp and not port 53": "\x11\x00\x00\x08iden"} {
+		p := encap.PutIPv6(make([]byte, 60), from, to, 0, 64, 20)
+		copy(p.Payload(), hopByHop+fragment+ports)
+		if f, err := ParseFilter(text); err != nil || !f.Match(p) {
+			t.Errorf("%q does not select %x: %v", text, p, err)
+		}
+		if src, dst, ok := Addrs(p); !ok || src != from || dst != to {
+			t.Errorf("the packet is from %s to %s", src, dst)
+		}
+	}
+}
+
+// tcpdump does not show the options, which Wireshark reads.
+func TestBlocksOfCapture(t *testing.T) {
+	var out bytes.Buffer
+	w, _ := NewWriter(&out, "p")
+	check := func(blocks string) {
+		t.Helper()
+		if got, want := fmt.Sprintf("%x", out.Next(out.Len())), strings.ReplaceAll(blocks, " ", ""); got != want {
+			t.Errorf("\n got %s\nwant %s", got, want)
+		}
+	}
+	check("0a0d0d0a 28000000 4d3c2b1a 01000000 ffffffffffffffff 0400010070000000 00000000 28000000")
+	at := time.Unix(0, 1<<32|2)
+	w.WriteLost(at, 7)
+	check("01000000 28000000 71000000 00000000 020004006f766e64 0900010009000000 00000000 28000000" +
+		"05000000 28000000 00000000 0100000002000000 050008000700000000000000 00000000 28000000")
+	w.WritePacket(Packet{Interface: "ovnd", Time: at, Data: []byte{0x60}, Length: 48, Sent: true, Comment: "c"})
+	check("06000000 48000000 00000000 0100000002000000 11000000 40000000 0004fffe0000000000000000000086dd 60000000" +
+		"0200040002000000 0100010063000000 00000000 48000000")
+
+	w.WriteLost(at, 7)
+	_, closed := io.Pipe()
+	closed.Close()
+	if _, _, err := Copy(closed, &out, 0); !errors.Is(err, io.ErrClosedPipe) {
+		t.Errorf("Copy to a closed pipe: %v", err)
+	}
+}
+
+func TestHeadersOfUnderlay(t *testing.T) {
+	v4, v6 := netip.MustParseAddrPort("192.0.2.1:7"), netip.MustParseAddrPort("[2001:db8::1]:7")
+	payload := VXLAN([]byte("old"), 0x123456, []byte("frame"))
+	var buf []byte
+	for _, ends := range [][2]netip.AddrPort{{v4, v6}, {v6, v4}, {v4, v4}} {
+		src, dst := ends[0], netip.AddrPortFrom(ends[1].Addr().Next(), 9)
+		buf = Datagram(buf, src, dst, payload, len(payload)+3) // its end was not captured
+		ip, err := encap.ParseIP(append(buf, "end"...))
+		const want = "\x00\x07\x00\x09\x00\x18\x00\x00" + "\x08\x00\x00\x00\x12\x34\x56\x00" + "frameend"
+		if err != nil || ip.Src().Unmap() != src.Addr() || ip.Dst().Unmap() != dst.Addr() || string(ip.Payload()) != want {
+			t.Errorf("from %s to %s: %x, %v", src, dst, buf, err)
+		}
+	}
 }

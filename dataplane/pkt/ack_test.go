@@ -3,9 +3,11 @@ package pkt
 import (
 	"bytes"
 	"encoding/binary"
+	"slices"
 	"testing"
 
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/packet/clientopt"
 )
 
 // acks returns n acknowledgments of a flow, each for 1000 more bytes.
@@ -136,6 +138,60 @@ func delivers(t *testing.T, in [][]byte, want ...int) {
 	for i, w := range want {
 		if got := s.frames[i][MetaLen:]; !bytes.Equal(got, in[w]) {
 			t.Errorf("delivered number %d is\n%x, want that numbered %d\n%x", i, got, w, in[w])
+		}
+	}
+}
+
+func TestSupersedes(t *testing.T) {
+	for _, v6 := range []bool{false, true} {
+		two := acks(v6, 2)
+		earlier, _ := encap.ParseIP(two[0])
+		later, _ := encap.ParseIP(two[1])
+		if !Supersedes(&later, &earlier) || Supersedes(&earlier, &later) || Supersedes(&later, &later) {
+			t.Errorf("v6=%t: only a higher acknowledgment may supersede", v6)
+		}
+		if later.SetECN(encap.ECNCE); Supersedes(&later, &earlier) {
+			t.Errorf("v6=%t: the congestion marks differ", v6)
+		}
+	}
+}
+
+// withIPOptions returns a packet with eight bytes of padding as IPv4 options or as an extension header.
+func withIPOptions(p []byte) []byte {
+	if p[0]>>4 == 6 {
+		p = slices.Concat(p[:encap.IPv6HeaderLen], []byte{p[6], 7: 0}, p[encap.IPv6HeaderLen:])
+		p[6] = 60
+		encap.IPv6(p).SetPayloadLen(len(p) - encap.IPv6HeaderLen)
+		return p
+	}
+	return clientopt.Append(nil, p, make([]byte, 8))
+}
+
+func TestOddIPHeadersAreNotJoined(t *testing.T) {
+	segments := func(v6 bool, change func(second []byte)) [][]byte {
+		_, frame := super(v6, true, make([]byte, 200), 100)
+		two := split(t, frame, nil)
+		change(two[1])
+		return two
+	}
+	withOptions := func(two [][]byte) [][]byte { return [][]byte{withIPOptions(two[0]), withIPOptions(two[1])} }
+	mayFragment := segments(false, func(p []byte) { p[5] += 7 })
+	for _, p := range mayFragment {
+		p[6] = 0
+		encap.IPv4(p).UpdateChecksum()
+	}
+	for name, two := range map[string][][]byte{
+		"options":                      withOptions(segments(false, func([]byte) {})),
+		"extension headers":            withOptions(segments(true, func([]byte) {})),
+		"acknowledgments with options": withOptions(acks(false, 2)),
+		"another hop limit":            segments(true, func(p []byte) { p[7]-- }),
+		"another protocol":             segments(true, func(p []byte) { p[6] = 47 }),
+		"a wrong header checksum":      segments(false, func(p []byte) { p[10]++ }),
+		"a gap in the identification":  mayFragment,
+	} {
+		var s sink
+		if join(t, &s, two); len(s.frames) != 2 {
+			t.Errorf("packets with %s were joined", name)
 		}
 	}
 }

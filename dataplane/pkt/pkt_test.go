@@ -493,3 +493,13 @@ func FuzzJoin(f *testing.F) {
 		}
 	})
 }
+
+func TestHeaderLenIsCorrected(t *testing.T) {
+	want, frame := super(true, true, make([]byte, 200), 100)
+	ip, _ := encap.ParseIP(frame[MetaLen:])
+	plan, _ := NewPlan(want, ip)
+	plan.PutHeaderLen(Bytes(new(Piece(frame))))
+	if want.HeaderLen = uint16(len(ip.Packet) - 200); ParseMeta(frame) != want {
+		t.Errorf("got %+v, want %+v", ParseMeta(frame), want)
+	}
+}

@@ -2,7 +2,10 @@ package tun
 
 import (
 	"errors"
+	"fmt"
+	"net/netip"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -11,7 +14,10 @@ import (
 	"golang.org/x/sys/unix"
 	wgtun "golang.zx2c4.com/wireguard/tun"
 
+	"github.com/ovnd/ovnd/dataplane/internal/calltest"
+	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/lab"
 )
 
@@ -202,5 +208,143 @@ func TestRefusesSuperPackets(t *testing.T) {
 		return err
 	}); err != nil {
 		t.Error(err)
+	}
+}
+
+func TestTAPAnswersARP(t *testing.T) {
+	h, mac := lab.New(t).Host("a"), encap.MAC{2, 1, 2, 3, 4, 5}
+	var files []*os.File
+	if err := h.Do(func() (err error) {
+		files, err = CreateTAP("eth0", mac, 1400, 2)
+		if _, err := CreateTAP("eth0", mac, 1400, 2); !errors.Is(err, unix.EBUSY) {
+			t.Errorf("a second device with the name: %v", err)
+		}
+		return err
+	}); err != nil {
+		t.Fatal(err)
+	}
+	files[1].Close()
+	offloads, _ := h.Offloads("eth0")
+	if link, _ := h.Netlink().LinkByName("eth0"); link.Attrs().MTU != 1400 || link.Attrs().TxQLen != queueLen || !slices.Contains(offloads, "tso") {
+		t.Errorf("attributes %+v, offloads %q", link.Attrs(), offloads)
+	}
+	q, err := Adopt(files[0])
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer q.Close()
+	if !q.Ethernet() || q.MAC() != mac || lab.KernelSince(6, 2) && !q.USO() {
+		t.Errorf("queue %+v", q)
+	}
+
+	header, request := make([]byte, pkt.MetaLen+encap.EthernetHeaderLen), make([]byte, encap.ARPLen)
+	encap.PutEthernet(header[pkt.MetaLen:], encap.BroadcastMAC, encap.MAC{2}, encap.EtherTypeARP)
+	encap.PutARPRequest(request, encap.MAC{2}, netip.MustParseAddr("10.0.0.3"), netip.MustParseAddr("10.0.0.2"))
+	pieces := []unix.Iovec{pkt.Piece(header), pkt.Piece(request)}
+	if err := q.Writev(pieces); !errors.Is(err, unix.EIO) {
+		t.Errorf("Writev to a device that is down: %v, want EIO", err)
+	}
+	h.Addr("eth0", "10.0.0.2/24")
+	h.Up("eth0")
+	eventually.True(t, "the kernel answers", func() bool {
+		buf := make([]byte, 2000)
+		n, _ := q.Read(buf)
+		answer, _ := encap.ParseARP(buf[min(n, len(header)):n])
+		return q.Writev(pieces) == nil && answer.SenderMAC == mac
+	})
+}
+
+func TestCreateNamesTheRemedy(t *testing.T) {
+	calltest.ChecksDescriptors(t)
+	for _, c := range []struct {
+		call, flag uint32
+		errno      unix.Errno
+		want       string
+	}{
+		{unix.SYS_OPENAT, 0, unix.ENOENT, "modprobe tun"},
+		{unix.SYS_OPENAT, 0, unix.EACCES, "mode 0666"},
+		{unix.SYS_IOCTL, 0, unix.EPERM, "CAP_NET_ADMIN"},
+		{unix.SYS_IOCTL, unix.TUNSETOFFLOAD, unix.EINVAL, "offloads"},
+	} {
+		t.Run(c.want, func(t *testing.T) {
+			lab.FailCall(t, c.call, c.flag, c.errno)
+			_, tunErr := RefusesSuperPackets()
+			_, tapErr := CreateTAP("tap0", encap.MAC{2}, 1400, 1)
+			if strings.Count(fmt.Sprint(tunErr, tapErr), c.want) != 2 {
+				t.Errorf("errors: %v; %v", tunErr, tapErr)
+			}
+		})
+	}
+}
+
+func TestErrorsLeaveNoDescriptor(t *testing.T) {
+	calltest.WithFewDescriptors(t, func() error {
+		files, err := CreateTAP("tap0", encap.MAC{2}, 1400, 2)
+		closeAll(files)
+		return err
+	})
+	for _, call := range []uint32{unix.SYS_FCNTL, unix.SYS_SENDTO} {
+		calltest.Fails(t, call, func() error { _, _, err := Create("tun0", 1400, 1); return err })
+	}
+	for _, call := range []uint32{unix.SYS_FCNTL, unix.SYS_IOCTL} {
+		calltest.Fails(t, call, func() error {
+			f, _ := os.Open(os.DevNull)
+			defer f.Close()
+			_, err := Adopt(f)
+			return err
+		})
+	}
+	calltest.ChecksDescriptors(t)
+	if _, err := CreateTAP("a-name-that-is-too-long", encap.MAC{2}, 1400, 1); err == nil {
+		t.Error("a long name was accepted")
+	}
+	if _, err := RefusesSuperPackets(); err != nil {
+		t.Error(err)
+	}
+}
+
+func TestAdoptNeedsMetadata(t *testing.T) {
+	socket, _ := unix.Socket(unix.AF_PACKET, unix.SOCK_RAW|unix.SOCK_CLOEXEC, 0)
+	unix.SetsockoptInt(socket, unix.SOL_PACKET, unix.PACKET_VNET_HDR, 1)
+	q, err := Adopt(os.NewFile(uintptr(socket), "socket"))
+	if err != nil || !q.Ethernet() || q.USO() {
+		t.Fatalf("a packet socket: %+v, %v", q, err)
+	}
+	q.Close()
+
+	fd, _ := unix.Open(clonePath, unix.O_RDWR|unix.O_CLOEXEC, 0)
+	request, _ := unix.NewIfreq("plain0")
+	request.SetUint16(unix.IFF_TUN)
+	unix.IoctlIfreq(fd, unix.TUNSETIFF, request)
+	if _, err := Adopt(os.NewFile(uintptr(fd), "device")); !strings.Contains(fmt.Sprint(err), "without IFF_VNET_HDR") {
+		t.Errorf("a device without metadata: %v", err)
+	}
+}
+
+// This kernel accepts nearly anything, so it does not show that the probe is the packet that others refuse.
+func TestProbeIsAValidSuperPacket(t *testing.T) {
+	frame := smallLastSegment()
+	ip, _ := encap.ParseIP(frame[pkt.MetaLen:])
+	if plan, err := pkt.NewPlan(pkt.ParseMeta(frame), ip); err != nil || plan.Count() != 2 || plan.LastLen() >= plan.Len() {
+		t.Errorf("plan %+v, error %v", plan, err)
+	}
+}
+
+func (*racedDevice) MTU() (int, error) { return 1400, nil }
+
+func TestWatcherReportsEvents(t *testing.T) {
+	dev := &racedDevice{events: make(chan wgtun.Event)}
+	w := newWatcher(dev)
+	for _, e := range []wgtun.Event{wgtun.EventUp, wgtun.EventDown, wgtun.EventMTUUpdate} {
+		dev.events <- e
+	}
+	mtu, _ := w.MTU()
+	w.Close()
+	var got []Event
+	for e := range w.Events() {
+		got = append(got, e)
+	}
+	if !slices.Equal(got, []Event{Up, Down, MTUChanged}) || mtu != 1400 {
+		t.Errorf("events %v, MTU %d", got, mtu)
 	}
 }

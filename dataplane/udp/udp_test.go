@@ -2,6 +2,7 @@ package udp
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"net/netip"
 	"slices"
@@ -11,6 +12,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/netutil/gso"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/lab"
@@ -560,4 +562,21 @@ func TestAllocations(t *testing.T) {
 	if n != 0 {
 		t.Errorf("%v allocations for each send and receive, want none", n)
 	}
+}
+
+func TestOnlyProbesHaveDF(t *testing.T) {
+	a, b := pair(t, 1500, false)
+	wire, s, to := hostOf[b].Wire("eth0"), a.NewSender(), NewAddr(b.Local())
+	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
+	defer cancel()
+	check := func(text string, err error) {
+		t.Helper()
+		f, findErr := wire.Find(ctx, func(f lab.Frame) bool { return bytes.Contains(f.Data, []byte(text)) })
+		if err != nil || findErr != nil || encap.IPv4(f.Data[encap.EthernetHeaderLen:]).DontFragment() != (text == "probe") {
+			t.Errorf("%s to %s: frame %x, errors %v and %v", text, to.AddrPort(), f.Data, err, findErr)
+		}
+	}
+	check("probe", s.SendProbe(to, 0, []byte("probe")))
+	_, err := s.Send(to, 0, []byte("other"), 5, 0)
+	check("other", err)
 }

@@ -3,11 +3,14 @@ package uring
 import (
 	"errors"
 	"os"
+	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 
 	"golang.org/x/sys/unix"
 
+	"github.com/ovnd/ovnd/dataplane/internal/calltest"
 	"github.com/ovnd/ovnd/lab"
 )
 
@@ -147,5 +150,39 @@ func TestMessages(t *testing.T) {
 	}
 	if _, now := Usage(); now != before {
 		t.Errorf("%d bytes of messages count as written, want none", now-before)
+	}
+}
+
+func TestForbiddenRingLeavesNothing(t *testing.T) {
+	newRing(t)
+	mappings := func() int {
+		list, _ := os.ReadFile("/proc/self/maps")
+		return strings.Count(string(list), "io_uring")
+	}
+	before := mappings()
+	for _, call := range []uint32{unix.SYS_IO_URING_SETUP, unix.SYS_IO_URING_ENTER} {
+		calltest.Fails(t, call, func() error { _, err := New(); return err })
+	}
+	if after := mappings(); after != before {
+		t.Errorf("%d mappings, want %d", after, before)
+	}
+}
+
+func TestRefusedOperationsDoNotRunLater(t *testing.T) {
+	r := newRing(t)
+	r.Flags = 0
+	file, err := os.Create(filepath.Join(t.TempDir(), "file"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer file.Close()
+	write := func(text string) error {
+		r.PrepWritev(int(file.Fd()), pieces(text))
+		return r.Submit()[0].Err()
+	}
+	calltest.Fails(t, unix.SYS_IO_URING_ENTER, func() error { return write("refused") })
+	err = write("next")
+	if got, _ := os.ReadFile(file.Name()); err != nil || string(got) != "next" {
+		t.Errorf("the file has %q, error %v", got, err)
 	}
 }

@@ -3,17 +3,21 @@ package veth
 import (
 	"crypto/sha256"
 	"errors"
+	"fmt"
 	"io"
 	"math/rand/v2"
 	"net"
 	"net/netip"
 	"os"
 	"strconv"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
 
+	"github.com/ovnd/ovnd/dataplane/internal/calltest"
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/lab"
@@ -157,5 +161,78 @@ func TestDevices(t *testing.T) {
 	}
 	if largest < 10*mtu {
 		t.Errorf("the largest packet has %d bytes: no super-packets", largest)
+	}
+}
+
+func TestCreateCleansUpAfterErrors(t *testing.T) {
+	create := func() error {
+		socket, err := Create(fmt.Sprint("v", rand.Uint32()), encap.MAC{2}, 1450) // the kernel removes old devices late
+		return errors.Join(err, closeSocket(socket))
+	}
+	calltest.WithFewDescriptors(t, create)
+	for _, call := range []uint32{unix.SYS_UNSHARE, unix.SYS_SETNS, unix.SYS_SETSOCKOPT} {
+		calltest.Fails(t, call, create)
+	}
+	calltest.Fails(t, unix.SYS_BIND, func() error { _, err := openSocket(1); return err })
+	lab.FailCall(t, unix.SYS_SENDTO, 0, unix.EOPNOTSUPP)
+	if err := create(); !strings.Contains(fmt.Sprint(err), "modprobe veth") {
+		t.Errorf("on a kernel without veth: %v", err)
+	}
+}
+
+func TestOtherDescriptorsAreRefused(t *testing.T) {
+	calltest.ChecksDescriptors(t)
+	null, _ := os.Open(os.DevNull)
+	socket, _ := unix.Socket(unix.AF_INET, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
+	for name, f := range map[string]*os.File{"nil": nil, "a file": null, "a socket of another family": os.NewFile(uintptr(socket), "udp")} {
+		carrierErr := AwaitCarrier(f, name)
+		if _, err := Adopt(f, Config{}); err == nil || carrierErr == nil {
+			t.Errorf("%s: Adopt returns %v, AwaitCarrier %v", name, err, carrierErr)
+		}
+	}
+}
+
+func TestAliasAndEndOfDevice(t *testing.T) {
+	client, server := netip.MustParseAddrPort("10.1.0.2:40000"), netip.MustParseAddrPort("10.2.0.1:80")
+	h, first := newDevice(t, lab.New(t), "a", "10.1.0.1/24", 1450)
+	unix.Close(first.writer)
+	dropped := 0
+	d, err := Adopt(first.socket, Config{MAC: first.mac, Addr: server.Addr(), Alias: netip.MustParseAddr("10.1.0.1"), Dropped: func(n int) { dropped += n }})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer d.Close()
+	syn := append(make([]byte, pkt.MetaLen), encap.NewTCPSegment(client, server, encap.TCPFlagSYN, 0, 0, 0)...)
+	d.Deliver(syn, 1)
+	d.socket.SetReadDeadline(time.Now().Add(time.Minute))
+	err = d.Run(func(frames [][]byte) {
+		for _, f := range frames {
+			if ip, err := encap.ParseIP(f[pkt.MetaLen:]); err == nil && ip.Src() == server.Addr() { // the kernel's reset
+				link, _ := h.Netlink().LinkByName("eth0")
+				h.Netlink().LinkDel(link)
+			}
+		}
+	})
+	if d.Deliver(syn, 3); !errors.Is(err, unix.ENETDOWN) || dropped != 3 {
+		t.Errorf("after the removal Run returns %v, and %d packets are dropped", err, dropped)
+	}
+}
+
+func TestRefusedSuperPacketIsSplit(t *testing.T) {
+	h, d := newDevice(t, lab.New(t), "a", "10.1.0.1/24", 1450)
+	defer d.Close()
+	const length = encap.UDPHeaderLen + 300
+	frame := make([]byte, pkt.MetaLen+encap.IPv4HeaderLen+length)
+	noIP := d.writeSplit(frame)
+	ip := encap.PutIPv4(frame[pkt.MetaLen:], netip.MustParseAddr("10.1.0.2"), netip.MustParseAddr("10.1.0.1"), encap.ProtocolUDP, length)
+	encap.UDP(ip.Payload()).SetLength(length)
+	if single := d.writeSplit(frame); noIP == nil || single == nil {
+		t.Errorf("errors for what cannot be split: %v, %v", noIP, single)
+	}
+	pkt.Meta{ // no kernel accepts this header length
+		Flags: pkt.NeedsChecksum, GSO: pkt.GSOUDP, GSOSize: 100, HeaderLen: 1000, CsumStart: encap.IPv4HeaderLen, CsumOffset: encap.UDPChecksumOffset,
+	}.Put(frame)
+	if d.Deliver(frame, 3); h.Stats("eth0").RxPackets != 3 {
+		t.Errorf("the device received %d packets, want 3", h.Stats("eth0").RxPackets)
 	}
 }

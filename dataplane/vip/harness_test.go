@@ -32,7 +32,8 @@ type backend struct {
 	opened, closed, failed int
 	silent                 int
 	gone                   bool
-	replaced               bool   // drains while another backend is ready
+	replaced               bool // drains while another backend is ready
+	guest                  bool
 	onFailed               func() // may be nil
 }
 
@@ -41,6 +42,7 @@ func (b *backend) EndpointID() string { return b.addr.String() }
 func (b *backend) Opened()            { b.opened++ }
 func (b *backend) Closed()            { b.closed++ }
 func (b *backend) Serving() bool      { return !b.gone }
+func (b *backend) IsGuest() bool      { return b.guest }
 func (b *backend) Failed(silent bool) {
 	b.failed++
 	if silent {
@@ -166,7 +168,15 @@ func newPort(t *testing.T, b *roundRobin) *port {
 	all := NewTables()
 	p := &port{t: t, Table: all.New("port"), all: all, b: b, removed: make(map[netip.Addr]bool)}
 	t.Cleanup(func() {
+		p.checkAccounts()
 		p.Close()
+		p.checkAccounts()
+		if _, v := p.send(message{from: client4, to: service4, udp: true}); v != Pass {
+			t.Errorf("a closed table gives the verdict %v, want Pass", v)
+		}
+		if _, listed := all.tables[p.Table]; listed {
+			t.Error("a closed table is still listed")
+		}
 		if st := all.Stats(); st.Flows != 0 || st.UDP != 0 {
 			t.Errorf("Stats after Close: %+v, want no flows", st)
 		}
@@ -177,6 +187,37 @@ func newPort(t *testing.T, b *roundRobin) *port {
 		}
 	})
 	return p
+}
+
+// checkAccounts compares the table's counters with its contents.
+func (p *port) checkAccounts() {
+	type accounts struct{ live, udp, moved, entries, earlyBytes int }
+	var found accounts
+	counted := accounts{live: int(p.live.Load()), udp: int(p.udp.Load()), moved: int(p.moved.Load()), earlyBytes: p.fragments.earlyBytes}
+	x := p.index.Load()
+	x.each(func(f *flow) {
+		counted.entries = x.entries
+		found.live++
+		found.entries++
+		if p.find(&f.outKey) == f {
+			found.entries++
+		}
+		if !f.outKey.IsTCP() {
+			found.udp++
+		}
+		if f.backend == nil {
+			found.moved++
+		}
+		if f.lastSeen.Load() == 0 {
+			p.t.Errorf("the flow from %s has no time", f.outKey.Local())
+		}
+	})
+	for _, e := range p.fragments.early {
+		found.earlyBytes += len(e.frame)
+	}
+	if found != counted {
+		p.t.Errorf("the table has %+v, and counts %+v", found, counted)
+	}
 }
 
 func (p *port) Has(_ any, addr netip.Addr, _ string) (has, known bool) { return !p.removed[addr], true }
@@ -254,6 +295,9 @@ func (p *port) job() (frame []byte, toClient bool) {
 	p.t.Helper()
 	select {
 	case j := <-p.all.Jobs():
+		if j.Owner() != "port" {
+			p.t.Errorf("the job is for %v", j.Owner())
+		}
 		return j.Run()
 	default:
 		p.t.Fatal("no job is pending")

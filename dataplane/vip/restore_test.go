@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"testing"
 
+	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/packet/flowfile"
 	"github.com/ovnd/ovnd/internal/packet/flowtrack"
 )
@@ -218,4 +219,16 @@ func BenchmarkSave(b *testing.B) {
 		all.store.update(f)
 		all.store.remove(f)
 	}
+}
+
+func TestRestoredDatagramsWaitBriefly(t *testing.T) {
+	file := flowFile(t)
+	p := startProcess(t, file, "ep", "10.10.0.11")
+	p.send(message{from: client4, to: service4, udp: true})
+	p.all.File().Add(new(flow), flowfile.Flow{ // a damaged slot
+		Owner: p.endpoint, Protocol: encap.ProtocolTCP, Client: client4, Service: service4, Backend: service6.Addr(),
+	})
+	p = startProcess(t, file, "ep")
+	p.expectFlows(datagramTimeout, 1)
+	p.expectFlows(datagramTimeout+1, 0)
 }

@@ -42,7 +42,12 @@ func newFixture(tb testing.TB, file *flowfile.File) fixture {
 		}
 		return client, server.Addr()
 	}, file)
-	tb.Cleanup(table.Close)
+	tb.Cleanup(func() {
+		table.Close()
+		if left := len(table.flows[flowtrack.In]) + len(table.flows[flowtrack.Out]) + table.udp.Len(); left > 0 {
+			tb.Errorf("%d entries are left after Close", left)
+		}
+	})
 	return fixture{table, tb}
 }
 
@@ -264,5 +269,118 @@ func TestDamagedPackets(t *testing.T) {
 		} else if ip, err := encap.ParseIP(f.Out(frame)[pkt.MetaLen:]); err == nil && (ip.Src() != task.Addr() || ip.Dst() != balancer.Addr()) {
 			t.Fatalf("packet %d leaves from %s to %s", i, ip.Src(), ip.Dst())
 		}
+	}
+}
+
+// fragmentsOf splits a datagram in two, with the identification 7.
+func fragmentsOf(packet []byte) (list [][]byte) {
+	const first = 64
+	ip, _ := encap.ParseIP(packet)
+	if !ip.Is6() {
+		encap.IPv4(packet).SetID(7)
+		for f := range encap.IPv4(packet).Fragments(make([]byte, 200), ip.Transport+first) {
+			list = append(list, slices.Clone(f))
+		}
+		return list
+	}
+	for i, part := range [][]byte{ip.Payload()[:first], ip.Payload()[first:]} {
+		f := encap.PutIPv6(make([]byte, 200), ip.Src(), ip.Dst(), fragmentHeader, hopLimit, fragmentHeaderLen+len(part))
+		copy(f.Payload(), append([]byte{ip.Protocol, 0, 0, []byte{1, first}[i], 0, 0, 0, 7}, part...))
+		list = append(list, f)
+	}
+	return list
+}
+
+// Translated fragments equal the fragments of the translated datagram.
+func TestFragments(t *testing.T) {
+	for client, server := range serverOf {
+		x := newFixture(t, nil)
+		for i, f := range fragmentsOf(named(datagram(balancer, task), client)) {
+			if got, want := x.in(f), fragmentsOf(datagram(client, server))[i]; !bytes.Equal(got, want) {
+				t.Errorf("fragment %d from %s:\n got %x\nwant %x", i, client, got, want)
+			}
+		}
+		for i, f := range fragmentsOf(datagram(server, client)) {
+			if got, want := x.out(f), fragmentsOf(datagram(task, balancer))[i]; !bytes.Equal(got, want) {
+				t.Errorf("fragment %d to %s:\n got %x\nwant %x", i, client, got, want)
+			}
+		}
+	}
+}
+
+// superPacket returns three segments of a size, with a partial checksum and a congestion mark.
+func superPacket(from, to netip.AddrPort, size int) []byte {
+	ip, _ := encap.ParseIP(segment(from, to, ack))
+	ip.Packet = append(ip.Packet, make([]byte, 3*size)...)
+	m := pkt.Meta{
+		Flags: pkt.NeedsChecksum, GSO: pkt.GSOTCPv4, GSOSize: uint16(size),
+		HeaderLen: uint16(ip.Transport + encap.TCPHeaderLen), CsumStart: uint16(ip.Transport), CsumOffset: encap.TCPChecksumOffset,
+	}
+	if ip.SetECN(encap.ECNCE); ip.Is6() {
+		m.GSO = pkt.GSOTCPv6
+		encap.IPv6(ip.Packet).SetPayloadLen(len(ip.Payload()))
+	} else {
+		encap.IPv4(ip.Packet).SetTotalLen(len(ip.Packet))
+	}
+	encap.TCP(ip.Payload()).SetChecksum(uint16(ip.PseudoSum(len(ip.Payload()))))
+	frame := framed(ip.Packet)
+	m.Put(frame)
+	return frame
+}
+
+func TestSuperPacketsChangeTheirVersion(t *testing.T) {
+	x := newFixture(t, nil)
+	x.in(named(segment(balancer, task, syn), client6))
+	if got, _ := x.In(superPacket(balancer, task, 1000), anybody); !bytes.Equal(got, superPacket(client6, task6, 1000)) {
+		t.Errorf("the task gets %.70x", got)
+	}
+	for _, c := range []struct{ size, id, flags int }{{1220, 0, 0}, {1221, 3, dontFragment}} {
+		frame, want := superPacket(task6, client6, c.size), superPacket(task, balancer, c.size)
+		binary.BigEndian.PutUint32(want[pkt.MetaLen+4:], uint32(c.id<<16|c.flags))
+		encap.IPv4(want[pkt.MetaLen:]).UpdateChecksum()
+		if got := x.Answered(frame).Out(frame); !bytes.Equal(got, want) {
+			t.Errorf("segments of %d bytes:\n got %.50x\nwant %.50x", c.size, got, want)
+		}
+	}
+}
+
+func TestYieldSparesOpenConnections(t *testing.T) {
+	x := newFixture(t, nil)
+	x.in(named(segment(balancer, task, syn), client))
+	x.in(named(datagram(balancer, task), client))
+	x.Yield(framed(segment(client, task, syn)))
+	x.Yield(framed(datagram(client, task)))
+	x.want(x.out(segment(task, client, rst)), task, balancer)
+	x.Yield(framed(segment(client, task, ack)))
+	x.want(x.out(segment(task, client, rst)), task, balancer)
+	x.Yield(framed(segment(client, task, syn)))
+	if x.out(segment(task, client, syn|ack)) != nil || x.out(datagram(task, client)) != nil {
+		t.Error("answers in host mode go to the load balancer")
+	}
+}
+
+func TestEndedFlowsAreNotRestored(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "flows")
+	for range 2 {
+		file, err := flowfile.Open(path, func(err error) { t.Error(err) })
+		if err != nil {
+			t.Fatal(err)
+		}
+		x := newFixture(t, file)
+		if n := len(x.flows[flowtrack.In]); n > 0 {
+			t.Errorf("%d flows were restored", n)
+		}
+		x.in(named(segment(balancer, task, syn), client))
+		x.in(segment(balancer, task, rst))
+		x.in(named(datagram(balancer, task), client))
+		x.in(datagram(balancer, task))
+	}
+}
+
+func TestClosedTableTakesNoDatagram(t *testing.T) {
+	x := newFixture(t, nil)
+	x.Close()
+	if _, err := x.In(framed(named(datagram(balancer, task), client)), anybody); !errors.Is(err, ErrFull) {
+		t.Errorf("error %v, want %v", err, ErrFull)
 	}
 }

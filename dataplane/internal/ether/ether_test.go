@@ -78,3 +78,40 @@ func FuzzStrip(f *testing.F) {
 		}
 	})
 }
+
+func TestStripRefuses(t *testing.T) {
+	frameWith := func(m pkt.Meta) []byte {
+		frame := frameOf(superPacket(pkt.Meta{}))
+		m.Put(frame)
+		return frame
+	}
+	for name, frame := range map[string][]byte{
+		"no packet":                  frameWith(pkt.Meta{})[:ether.HeaderLen],
+		"a cut packet":               frameOf(superPacket(partial))[:60],
+		"a checksum over the header": frameWith(pkt.Meta{Flags: pkt.NeedsChecksum, CsumStart: 13}),
+		"a checksum after the end":   frameWith(pkt.Meta{Flags: pkt.NeedsChecksum, CsumStart: 200}),
+		"too many segments":          append(frameWith(pkt.Meta{GSO: pkt.GSOUDP, GSOSize: 1}), make([]byte, 1000)...),
+	} {
+		if ether.Strip(frame) != nil {
+			t.Errorf("a frame with %s passes", name)
+		}
+	}
+}
+
+func TestStripCompletesChecksumOfTunnel(t *testing.T) {
+	const start = 60
+	super := ether.Strip(frameOf(superPacket(pkt.Meta{Flags: pkt.NeedsChecksum, CsumStart: start})))
+	if pkt.ParseMeta(super) != (pkt.Meta{}) || encap.Checksum(super[pkt.MetaLen+start:], 0) != 0 {
+		t.Errorf("got %x", super)
+	}
+}
+
+func TestHeaderOfIPv6(t *testing.T) {
+	frame := frameOf(append(make([]byte, pkt.MetaLen), 6<<4))
+	if want := (ether.Addrs{Dst: encap.BroadcastMAC, Src: encap.MAC{2}}); ether.Type(frame) != encap.EtherTypeIPv6 || ether.AddrsOf(frame) != want {
+		t.Errorf("got %x", frame)
+	}
+	if got := ether.AddrsOf(frame[:ether.HeaderLen-1]); got != (ether.Addrs{}) {
+		t.Errorf("a cut header has the MACs %v", got)
+	}
+}
