@@ -234,6 +234,7 @@ func TestHalfOpen(t *testing.T) {
 	const extra = 8
 	room := size(maxHalfOpen, 64, 16)
 	a.engine.halfOpen = maxHalfOpen - room
+	defer func() { a.engine.halfOpen -= maxHalfOpen - room }()
 	for i := range room + extra {
 		begin(i)
 	}

@@ -1,9 +1,14 @@
 package crypto
 
 import (
+	"bytes"
+	"context"
+	"crypto/tls"
 	"fmt"
 	"net/netip"
+	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 )
 
@@ -340,4 +345,76 @@ func TestWant(t *testing.T) {
 	if b.got["wanted"] != 1 {
 		t.Error("text did not arrive")
 	}
+}
+
+func TestStoppingEngineInitiatesNothing(t *testing.T) {
+	s, a, b := restingPair(t)
+	a.engine.SetPeers(append(s.infos(a, []Policy{OnlyAES256GCM}), PeerInfo{NodeID: "c", Static: b.identity.state.Static, Addr: b.addr, Policies: []Policy{Auto}}))
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	sent := s.record()
+	if a.engine.round(ctx); len(a.engine.initiated) > 0 {
+		t.Errorf("%d datagrams, %d of them initiations", len(*sent), len(a.engine.initiated))
+	}
+}
+
+func TestPeersInStats(t *testing.T) {
+	e := newSim(t, "a").nodes[0].engine
+	for _, node := range []string{"c", "b"} {
+		for policy := range Policy(policies + 1) {
+			if p := e.Peer(node, policy); p.NodeID() != node || p.Policy() != policy {
+				t.Errorf("the peer %s with %s is %s with %s", node, policy, p.NodeID(), p.Policy())
+			}
+		}
+	}
+	var got []string
+	for _, p := range e.Stats().Peers {
+		got = append(got, fmt.Sprintf("%s %s", p.Node, p.Policy))
+	}
+	if want := []string{"b auto", "b chacha20-poly1305", "b aes-256-gcm", "c auto", "c chacha20-poly1305", "c aes-256-gcm"}; !slices.Equal(got, want) {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
+func TestInvalidArguments(t *testing.T) {
+	if _, err := New(Config{}); err == nil {
+		t.Error("an engine was made without Identity and Send")
+	}
+	if _, _, err := Pair(9); fmt.Sprint(err, Policy(9)) != "crypto: unknown suite 9 policy 9" {
+		t.Errorf("unknown values: %v, %v", err, Policy(9))
+	}
+	if (Credentials{}).TLS(nil).VerifyConnection(tls.ConnectionState{}) == nil {
+		t.Error("a peer without a certificate was accepted")
+	}
+}
+
+// Run repeats a lost initiation by its timer, takes a cookie, and closes the session at its end.
+func TestRunInVirtualTime(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, sent := newSim(t, "a", "b"), make(chan []byte, 16)
+		a, b := s.nodes[0], s.nodes[1]
+		a.engine, _ = New(Config{Identity: func() *Identity { return a.identity }, Send: func(_ netip.Addr, d []byte) { sent <- bytes.Clone(d) }})
+		b.engine.cfg.Send = func(_ netip.Addr, d []byte) { a.receive(b.addr, d) }
+		ctx, cancel := context.WithCancel(t.Context())
+		go a.engine.Run(ctx)
+		synctest.Wait()
+		a.meetWith(Always)
+		synctest.Wait()
+		a.engine.SetEpochs(testEpochs(2))
+		if <-sent; time.Since(s.now) != 0 {
+			t.Errorf("the first initiation leaves %v after the swarm's key has come", time.Since(s.now))
+		}
+		b.engine.gate.load(0)
+		for range 2 {
+			b.receive(a.addr, <-sent)
+			synctest.Wait()
+			b.engine.handleWaiting(1)
+		}
+		synctest.Wait()
+		session := a.sending(b)
+		cancel()
+		if synctest.Wait(); session == nil || a.sending(b) != nil {
+			t.Errorf("the session is %p, and %p after the end", session, a.sending(b))
+		}
+	})
 }

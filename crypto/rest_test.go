@@ -142,3 +142,20 @@ func TestSessionIsReplacedAfterAbsence(t *testing.T) {
 		t.Errorf("%d datagrams to a node that had no session", n)
 	}
 }
+
+func TestRestingSessionEndsWithPeersRun(t *testing.T) {
+	_, a, b := restingPair(t)
+	b.start()
+	if a.meetWith(ProveOnce); a.sending(b) != nil {
+		t.Error("the next packet would be sealed for the peer's former run")
+	}
+}
+
+func TestKeepalivesAreRegular(t *testing.T) {
+	s := newSim(t, "a", "b")
+	s.meet()
+	s.run(30*time.Second + time.Second/2)
+	if n, want := s.datagramsIn(time.Minute), 2*int(time.Minute/keepaliveInterval); n != want {
+		t.Errorf("%d datagrams in a minute, want %d", n, want)
+	}
+}

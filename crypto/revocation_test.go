@@ -119,3 +119,19 @@ func FuzzParseRevocation(f *testing.F) {
 		}
 	})
 }
+
+func TestMalformedRevocationsAreNotWritten(t *testing.T) {
+	good := newTestCA(t).credentials(t, "manager1", roleManager)
+	keyless, renamed := good, good
+	keyless.Key, renamed.NodeID = nil, "other"
+	for nodeID, c := range map[string]Credentials{"": good, "node2": keyless, "node3": renamed} {
+		if _, err := SignRevocation(c, nodeID, time.Now()); !errors.Is(err, ErrIdentity) {
+			t.Errorf("revocation of %q: %v", nodeID, err)
+		}
+	}
+	for _, r := range []Revocation{{Chain: good.Chain}, {Chain: good.Chain, NodeID: "node2", Signature: make([]byte, MaxSignatureLen+1)}} {
+		if _, err := r.AppendBinary(nil); !errors.Is(err, ErrIdentity) {
+			t.Errorf("encoding for %q: %v", r.NodeID, err)
+		}
+	}
+}

@@ -63,8 +63,28 @@ func newSim(tb testing.TB, ids ...string) *sim {
 		n := &simNode{sim: s, id: id, addr: addr, cred: s.ca.credentials(tb, id, roleWorker), got: map[string]int{}}
 		n.start()
 		s.nodes = append(s.nodes, n)
+		tb.Cleanup(n.checkEnd)
 	}
 	return s
+}
+
+// checkEnd ends the node's engine, which must then have no session and no handshake left.
+func (n *simNode) checkEnd() {
+	e, tb := n.engine, n.sim.tb
+	sessions := *e.receiving.Load()
+	e.end()
+	for _, s := range sessions {
+		if _, ok := s.Reserve(1); ok || s.peer.Sending() != nil {
+			tb.Errorf("%s can send to %s after its end", n.id, s.peer.NodeID())
+		}
+	}
+	pending := len(e.initiated)
+	for range e.pendingByIndex.Range {
+		pending++
+	}
+	if left := len(*e.receiving.Load()); left != 0 || pending != 0 || e.halfOpen != 0 || e.identity() != nil {
+		tb.Errorf("%s ends with %d sessions, %d half-open ones, %d handshakes and the identity %v", n.id, left, e.halfOpen, pending, e.identity())
+	}
 }
 
 // size returns the amount of work for a test: soak for `make soak`, small with
@@ -98,7 +118,9 @@ func (n *simNode) startWith(cfg Config) {
 	cfg.Send = func(to netip.Addr, b []byte) { s.transmit(n.addr, to, b) }
 	cfg.Changed = func(string) { n.changed++ }
 	cfg.Clock = func() time.Time { return s.now.Add(n.skew) }
-	cfg.ciphers = s.keys.aead
+	if cfg.ciphers == nil {
+		cfg.ciphers = s.keys.aead
+	}
 	e, err := New(cfg)
 	if err != nil {
 		s.tb.Fatal(err)
