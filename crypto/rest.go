@@ -49,16 +49,9 @@ func (p *Peer) upkeep() Upkeep {
 	return p.member.info.Upkeep
 }
 
-// eager reports whether the peer needs a session even without data.
-func (p *Peer) eager() bool {
-	switch p.upkeep() {
-	case OnDemand:
-		return false
-	case ProveOnce:
-		return p.named() && p.proved != p.member.info.Static
-	default:
-		return p.named()
-	}
+// needsProof reports whether a peer that could rest needs a handshake for its present key first.
+func (p *Peer) needsProof() bool {
+	return p.upkeep() == ProveOnce && p.named() && p.proved != p.member.info.Static
 }
 
 // updateRestLocked lets an unused peer rest, and wakes a used one.
@@ -70,7 +63,7 @@ func (p *Peer) updateRestLocked(r *round) {
 	}
 	end := p.lastUsed.Add(restAfter)
 	lazy := p.upkeep() == OnDemand || p.upkeep() == ProveOnce
-	if lazy && !r.now.Before(end) && !p.eager() && !p.confirming(r.now) {
+	if lazy && !r.now.Before(end) && !p.needsProof() && !p.confirming(r.now) {
 		return
 	}
 	p.resting.Store(false)
