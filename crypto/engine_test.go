@@ -418,3 +418,22 @@ func TestRunInVirtualTime(t *testing.T) {
 		}
 	})
 }
+
+func TestStatsFromFailureToEnd(t *testing.T) {
+	s := newSim(t, "a", "b")
+	a, b := s.nodes[0], s.nodes[1]
+	stats := func() PeerStats { s.run(2 * time.Second); return a.engine.Stats().Peers[0] }
+	a.engine.SetEpochs(nil)
+	a.meetWith(OnDemand)
+	a.engine.Peer("b", Auto).Want()
+	if got := stats(); got.Failure != RefusedNoKey || got.Resting || a.refusals(RefusedNoKey) == 0 {
+		t.Errorf("without a key: %+v", got)
+	}
+	a.engine.SetEpochs(testEpochs(2))
+	if got := stats(); got.Failure != refusedNot || got.Tries != 0 || !got.Resting || len(got.Sessions) != 1 || got.Sessions[0].Received == 0 {
+		t.Errorf("with a session: %+v", got)
+	}
+	if a.engine.SetPeers(nil); len(stats().Sessions) > 0 || a.changed != 2 || a.sending(b) != nil {
+		t.Errorf("without the peer: %+v, %d calls of Changed", stats(), a.changed)
+	}
+}

@@ -257,8 +257,10 @@ func (r *rig) note(words ...any) {
 
 // after lets time pass.
 func (r *rig) after(d time.Duration) *rig {
+	r.t.Helper()
 	time.Sleep(d)
 	synctest.Wait()
+	r.checkIdle(r.Stats().Total)
 	return r
 }
 
@@ -303,7 +305,10 @@ func (r *rig) checkIdle(total Ledger) {
 		r.t.Errorf("the counters do not account for every packet: %+v", total)
 	}
 	for i := range r.epochs {
-		equal(r.t, "a reader is in its epoch", r.epochs[i].seq.Load()%2 == 1, false)
+		if r.epochs[i].seq.Load()%2 == 1 {
+			r.epochs[i].leave() // or Close would wait for ever
+			r.t.Fatalf("reader %d has not left its epoch", i)
+		}
 	}
 	w := r.workers[0]
 	equal(r.t, "the worker keeps a network or a port alive", w.tx.batches[0].net != nil || w.tunWriter.queued[:1][0].to != nil, false)

@@ -19,6 +19,7 @@ import (
 
 	"github.com/ovnd/ovnd/dataplane/internal/calltest"
 	"github.com/ovnd/ovnd/dataplane/pkt"
+	"github.com/ovnd/ovnd/dataplane/tun"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/lab"
 )
@@ -235,4 +236,19 @@ func TestRefusedSuperPacketIsSplit(t *testing.T) {
 	if d.Deliver(frame, 3); h.Stats("eth0").RxPackets != 3 {
 		t.Errorf("the device received %d packets, want 3", h.Stats("eth0").RxPackets)
 	}
+}
+
+func TestLimitsAndNameOfDevice(t *testing.T) {
+	socket, err := Create("down0", encap.MAC{2}, 1450)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer socket.Close()
+	if _, err := Create("down0", encap.MAC{2}, 1450); !errors.Is(err, unix.EEXIST) {
+		t.Errorf("a second device with the name: %v", err)
+	}
+	if link, _ := netlink.LinkByName("down0"); int(link.Attrs().GSOMaxSize) != tun.GSOMaxSize(1450) || link.Attrs().MTU != 1450 {
+		t.Errorf("attributes %+v", link.Attrs())
+	}
+	netlink.LinkDel(&netlink.Device{LinkAttrs: netlink.LinkAttrs{Name: "down0"}})
 }

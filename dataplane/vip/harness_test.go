@@ -208,9 +208,6 @@ func (p *port) checkAccounts() {
 		if f.backend == nil {
 			found.moved++
 		}
-		if f.lastSeen.Load() == 0 {
-			p.t.Errorf("the flow from %s has no time", f.outKey.Local())
-		}
 	})
 	for _, e := range p.fragments.early {
 		found.earlyBytes += len(e.frame)

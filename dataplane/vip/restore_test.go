@@ -232,3 +232,18 @@ func TestRestoredDatagramsWaitBriefly(t *testing.T) {
 	p.expectFlows(datagramTimeout, 1)
 	p.expectFlows(datagramTimeout+1, 0)
 }
+
+// The next process gets a flow as it was last: at its second backend, and alive after a reset that was ignored.
+func TestFileFollowsChanges(t *testing.T) {
+	file := flowFile(t)
+	p := startProcess(t, file, "ep", "10.10.0.11", "10.10.0.12")
+	p.answer(refusalBy(p.wantBackend(0, firstSYN, 0).to))
+	frame, _ := p.job()
+	for _, flags := range []uint16{synAck, rst, ack} {
+		p.answer(message{from: parse(t, frame).to, to: client4, flags: flags, ack: firstSYN.seq + 1})
+	}
+	p = startProcess(t, file, "ep", "10.10.0.11", "10.10.0.12")
+	p.wantBackend(0, message{from: client4, to: service4, flags: ack}, 1)
+	p.Close()
+	startProcess(t, file, "ep").expectFlows(1, 0)
+}

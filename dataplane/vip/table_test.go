@@ -2,12 +2,14 @@ package vip
 
 import (
 	"net/netip"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/packet/flowtrack"
 )
 
 // Each connection takes one turn and is counted once.
@@ -405,5 +407,50 @@ func TestCollisionsEnd(t *testing.T) {
 	}
 	if sent.to.Addr() != b.backends[1].addr {
 		t.Errorf("after %d collisions the SYN goes to %s, want the second backend", maxRemaps+1, sent.to)
+	}
+}
+
+func TestEachPacketRestartsTimeout(t *testing.T) {
+	p, now := newPort(t, newRoundRobin("10.10.0.11")), uint32(100_000)
+	wait := func(seconds uint32, want int) {
+		t.Helper()
+		now += seconds
+		if p.all.Look(now, p); p.all.Stats().Flows != want {
+			t.Fatalf("%d flows, want %d", p.all.Stats().Flows, want)
+		}
+	}
+	wait(0, 0)
+	var toVIP, direct message // the second gets another port
+	for range 2 {
+		toVIP, _ = p.send(message{from: client4, to: service4, udp: true})
+		direct, _ = p.sendDirect(toVIP)
+		wait(flowtrack.BriefTimeout, 2)
+	}
+	p.answer(answerTo(toVIP))
+	p.answer(answerTo(direct))
+	wait(flowtrack.AnsweredTimeout, 2)
+	if wait(1, 0); p.index.Load() != nil {
+		t.Error("an empty table keeps its index")
+	}
+}
+
+func TestExtensionHeadersGetNoNAT(t *testing.T) {
+	p := newPort(t, newRoundRobin("fd00::11"))
+	with := func(m message, headers ...byte) []byte {
+		frame := slices.Insert(m.frame(), pkt.MetaLen+encap.IPv6HeaderLen, headers...)
+		ip := encap.IPv6(frame[pkt.MetaLen:])
+		ip[6] = 60 // destination options
+		ip.SetPayloadLen(len(ip) - encap.IPv6HeaderLen)
+		return frame
+	}
+	frame := with(message{from: client6, to: service6, flags: syn}, encap.ProtocolTCP, 0, 0, 0, 0, 0, 0, 0)
+	if ip, _ := encap.ParseIP(frame[pkt.MetaLen:]); p.Out(frame, ip, p.b, false) != Pass {
+		t.Error("a SYN was translated")
+	}
+	p.send(message{from: client6, to: service6, udp: true})
+	for _, offset := range []byte{8, 1} { // the last fragment, then the first
+		if v := p.In(with(message{from: service6, to: client6, udp: true}, 44, 0, 0, 0, 0, 0, 0, 0, encap.ProtocolUDP, 0, 0, offset, 0, 0, 0, 7)); v != Pass {
+			t.Errorf("a fragment has the verdict %v", v)
+		}
 	}
 }

@@ -384,3 +384,17 @@ func TestClosedTableTakesNoDatagram(t *testing.T) {
 		t.Errorf("error %v, want %v", err, ErrFull)
 	}
 }
+
+func TestClientWithoutFreePort(t *testing.T) {
+	x := newFixture(t, nil)
+	x.in(named(datagram(balancer, task), client))
+	key := (&Flow{protocol: encap.ProtocolUDP, server: task, shown: client}).key(flowtrack.Out)
+	for port := range 1 << 16 {
+		key.RemotePort = uint16(port)
+		x.flows[flowtrack.Out][key] = &Flow{}
+	}
+	if _, err := x.In(framed(named(datagram(otherBalancer, task), client)), anybody); !errors.Is(err, ErrFull) || x.udp.Len() != 1 {
+		t.Errorf("error %v, %d flows", err, x.udp.Len())
+	}
+	clear(x.flows[flowtrack.Out])
+}
