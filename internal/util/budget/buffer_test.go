@@ -223,6 +223,20 @@ func TestStalledLongLinesLeaveRoom(t *testing.T) {
 	})
 }
 
+// Otherwise the reservations of new connections would get the last clients refused.
+func TestNoCreditBeyondHalfOfTheLimit(t *testing.T) {
+	inBudget(t, func(open func(bool) *testQueue) {
+		for Buffers() <= limit()/2 {
+			open(true).Moved(firstUpdate)
+		}
+		q := open(false)
+		q.rtt = 100 * time.Millisecond
+		if q.Moved(firstUpdate); q.size.Load() != testLeast {
+			t.Errorf("a new buffer has %d bytes", q.size.Load())
+		}
+	})
+}
+
 func TestClosedBufferCountsUntilItIsEmpty(t *testing.T) {
 	inBudget(t, func(open func(bool) *testQueue) {
 		q := open(true)

@@ -15,7 +15,7 @@ The kernel and gVisor grow a connection's buffers to megabytes. If the reader st
 data that it has acknowledged. So a buffer is charged before it grows. As with Linux's tcp_mem, marks on the sum of
 all charges decide the rest:
 
-	half of the limit   idle buffers shrink to their least sizes, and are charged only for their data
+	half of the limit   idle buffers shrink and are charged only for their data, and there is no credit (see below)
 	the limit           all buffers shrink, and new connections are refused
 	17/16 of it         connections are reset if their peer has accepted nothing for stallTime
 	9/8 of it           requests on open connections wait at their [Gate]
@@ -29,8 +29,9 @@ pool, which buffers may use before they have earned it. */
 
 const (
 	idleTime = time.Second
-	// stallTime is long because a slow reader opens its window only when it has read most of its own buffer.
-	stallTime = 30 * time.Second
+	// stallTime is long because a slow reader opens its window only when it has read most of its own buffer,
+	// and because TCP backs off after a crowd has caused losses. nginx's send_timeout is the same.
+	stallTime = time.Minute
 )
 
 // No lock covers a decision and its charge together, so buffers that grow at once may be offered the same memory.
@@ -80,6 +81,9 @@ func (b *Buffer) allowedLocked() int64 {
 	halfOf := func(free int64) int64 { return b.least + max(free+own, 0)/2 }
 	inPool := Available()/6 - short.grown.Load() - longOut.grown.Load() - longIn.grown.Load()
 	earned, onCredit := b.moved.Load()/16, halfOf(b.line.credit()-b.line.grown.Load())
+	if total.Load() > limit()/2 {
+		onCredit = 0
+	}
 	return min(max(b.size, earned, onCredit), halfOf(min(inPool, limit()-total.Load())))
 }
 
