@@ -207,7 +207,7 @@ func TestLookupOfUserFails(t *testing.T) {
 			}
 		})
 	}
-	if !OwnProcess(ours) || !OwnProcess(ours) || len(diagSockets) != 1 {
+	if first, again := OwnProcess(ours), OwnProcess(ours); !first || !again || len(diagSockets) != 1 {
 		t.Errorf("two lookups have failed, or have left %d sockets for the next", len(diagSockets))
 	}
 }

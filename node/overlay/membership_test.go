@@ -47,7 +47,7 @@ func TestTwoNodes(t *testing.T) {
 	eventually.True(t, "b is on all networks", func() bool { return len(a.status().Peers[0].Networks) == 3 })
 
 	p := a.status().Peers[0]
-	equal(t, "peer", []any{p.IP, p.Name, p.Hostname, p.NodeID, p.Packets, p.Traffic.RxBytes > 0}, []any{b.addr, b.GossipName(), "b", "b", types.PacketsMixed, true})
+	equal(t, "peer", []any{p.IP, p.Name, p.Hostname, p.NodeID, p.Packets, p.RxBytes > 0}, []any{b.addr, b.GossipName(), "b", "b", types.PacketsMixed, true})
 	equal(t, "packets", []string{a.Packets(plainNet.ID, b.addr), a.Packets(secretNet.ID, b.addr), a.Packets("", a.addr)}, []string{types.PacketsClear, types.PacketsSealed, ""})
 	key := b.sealing.identity.Load().Statement().Static
 	for _, s := range []types.Session{p.Sessions[0], a.Session(a.store.Load(secretNet.ID), "b"), a.NetworkSealing(secretNet.ID).Sessions[0]} {
