@@ -99,8 +99,10 @@ mutants: $(BIN)/mutants ## a test finds each planted fault; MUTANTS=REGEXP selec
 draw: $(BIN)/mutants ## the share of 100 random faults that the tests find; SEED=N draws others
 	CGO_ENABLED=0 OVND_TIER=$(or $(OVND_TIER),ci) $(BIN)/mutants -draw 100 -seed $(or $(SEED),1) -run '$(MUTANTS)' -then '$(DRAWNODES)' $(CORE)
 
+# It skips the two tests that would find the counters in the program.
 cover: $(BIN)/cover ## the functions and blocks that no test of the full tier runs, to bin/cover.txt
-	CGO_ENABLED=0 $(BIN)/cover -in '$(CORE) .' $(MAKE) test OVND_TIER=$(or $(OVND_TIER),full) GOTEST='$(GOTEST) -count=1' >$(BIN)/cover.txt; \
+	CGO_ENABLED=0 $(BIN)/cover -in '$(CORE) .' $(MAKE) test OVND_TIER=$(or $(OVND_TIER),full) \
+		GOTEST='$(GOTEST) -count=1 -skip "^Test(Imports|SmallProgramSize)\b"' >$(BIN)/cover.txt; \
 		status=$$?; sed -n '/^directory/,$$p' $(BIN)/cover.txt; exit $$status
 
 # It loads all source with its types, in a tenth of the time that compiling takes.

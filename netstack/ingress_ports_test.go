@@ -262,7 +262,7 @@ func TestUDPPortInUseForIPv4Only(t *testing.T) {
 
 func TestPortsAreRetried(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		ctx, cancel := context.WithTimeout(t.Context(), 3*portRetryInterval+time.Second)
+		ctx, cancel := context.WithTimeout(t.Context(), 3*portRetryInterval) // three ticks, whatever their phase
 		defer cancel()
 		tries := 0
 		retryPorts(ctx, nil, func() { tries++ })

@@ -136,7 +136,8 @@ func TestIgnoredSignals(t *testing.T) {
 	}
 	signal.Ignore(unix.SIGHUP, unix.SIGQUIT)
 	n := newFakeNode(t)
-	s := startTestTask(t, n, n.spec(3), Task{Args: []string{"grep", "-q", "SigIgn:.0000000000000000", "/proc/self/status"}})
+	// Signals 32 and 33 belong to glibc, which ignores them in the children of make.
+	s := startTestTask(t, n, n.spec(3), Task{Args: []string{"grep", "-q", "SigIgn:.0000000[01][08]0000000", "/proc/self/status"}})
 	waitFor(t, "the task ends", s.Exited())
 	if st := s.ExitStatus(); st.Code != 0 {
 		t.Errorf("exit status %+v", st)

@@ -60,7 +60,7 @@ func TestWorkerAfterRest(t *testing.T) {
 		return nil
 	})
 	jumpClock(300, m, w)
-	w.must(commandIn(t, w.waitWarning(types.WarnCertificate).Remedy, "up --join", token)...)
+	w.waitSucceeds(commandIn(t, w.waitWarning(types.WarnCertificate).Remedy, "up --join", token)...) // once the manager has renewed its own
 	w.waitHealthy()
 	isBack()
 	if now := m.must("ps", "-q", "--filter", "name=web"); now != web {
