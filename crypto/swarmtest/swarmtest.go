@@ -10,6 +10,7 @@ import (
 	"crypto/x509/pkix"
 	"fmt"
 	"math/big"
+	"sync/atomic"
 	"time"
 
 	"github.com/ovnd/ovnd/crypto"
@@ -22,10 +23,10 @@ type CA struct {
 
 	cert   *x509.Certificate
 	key    *ecdsa.PrivateKey
-	serial int64
+	issued atomic.Int64
 }
 
-// New creates the CA of a swarm. It is not safe for concurrent use.
+// New creates the CA of a swarm. It is safe for concurrent use.
 func New(clusterID string) (*CA, error) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
@@ -44,7 +45,7 @@ func New(clusterID string) (*CA, error) {
 	if err != nil {
 		return nil, fmt.Errorf("swarmtest: %w", err)
 	}
-	ca := &CA{ClusterID: clusterID, Roots: x509.NewCertPool(), cert: cert, key: key, serial: 1}
+	ca := &CA{ClusterID: clusterID, Roots: x509.NewCertPool(), cert: cert, key: key}
 	ca.Roots.AddCert(cert)
 	return ca, nil
 }
@@ -64,9 +65,8 @@ func (ca *CA) issue(nodeID, role string) (crypto.Credentials, error) {
 	if err != nil {
 		return crypto.Credentials{}, fmt.Errorf("swarmtest: %w", err)
 	}
-	ca.serial++
 	template := &x509.Certificate{
-		SerialNumber: big.NewInt(ca.serial),
+		SerialNumber: big.NewInt(1 + ca.issued.Add(1)), // the CA itself has 1
 		Subject:      pkix.Name{CommonName: nodeID, OrganizationalUnit: []string{role}, Organization: []string{ca.ClusterID}},
 		DNSNames:     []string{role, nodeID},
 		NotBefore:    time.Now().Add(-time.Hour), NotAfter: time.Now().AddDate(0, 0, 90),
