@@ -246,7 +246,7 @@ func (r *rig) await(fds ...int) {
 	}
 }
 
-// note records an event. IGMP queries and keepalives are none.
+// note records an event. It ignores IGMP queries and keepalives.
 func (r *rig) note(words ...any) {
 	r.eventsMu.Lock()
 	defer r.eventsMu.Unlock()

@@ -287,7 +287,7 @@ func TestJoinsBackOff(t *testing.T) {
 	})
 }
 
-// A refusingPort is a transport that reaches nobody.
+// A refusingPort is a transport that cannot reach any node.
 type refusingPort struct {
 	noSockets
 	dials *atomic.Int32

@@ -71,7 +71,7 @@ func TestNodeRestartsAtLastingAddress(t *testing.T) {
 		began := time.Now()
 		equal(t, "reason", <-m.Restart(), "this machine has another address, 127.0.0.2")
 		equal(t, "delay", time.Since(began), nameInterval+moveDelay)
-		time.Sleep(3 * minRemeasure) // the watcher must not block if nobody takes its reasons
+		time.Sleep(3 * minRemeasure) // the watcher must not block while the channel of Restart has no reader
 	})
 }
 

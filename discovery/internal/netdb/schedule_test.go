@@ -302,7 +302,7 @@ func TestSleepIsNoticed(t *testing.T) {
 	})
 }
 
-// After a sleep a node probes all others at once, and buries the dead ones although nobody confirms its suspicions.
+// After a sleep a node probes all peers at once, and declares silent peers dead without confirmation from other nodes.
 func TestWakingNodeFindsTheDead(t *testing.T) {
 	simulate(t, func(s *sim) {
 		s.grow(8, false)

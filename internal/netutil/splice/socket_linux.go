@@ -87,7 +87,7 @@ type ReceiveBuffer struct {
 	tuned  int // the size to which a locked buffer can return
 	// fixed keeps the kernel from tuning the buffer. For a near peer the kernel grows it to megabytes between two
 	// updates, and offers the peer that window. If a small budget then shrinks the buffer, the kernel drops data that it
-	// has invited, and the sender backs off for seconds.
+	// has invited, and the sender backs off for seconds. With 1 GiB or less, a few such buffers would have to shrink.
 	fixed bool
 }
 

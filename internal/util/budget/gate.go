@@ -14,7 +14,7 @@ type Gate struct {
 	mu       sync.Mutex
 	client   bool        // the value of fromA for the end that has sent first
 	sent     int         // bytes from the client, until they reach firstUpdate
-	reserved *time.Timer // ends the reservation if no answer comes; nil: there is none
+	reserved *time.Timer // ends the reservation if no answer comes; nil without a reservation
 }
 
 // Admits reports whether n bytes from one end, A or B, may pass now. If not, the caller asks again later.
