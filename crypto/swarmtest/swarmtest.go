@@ -10,7 +10,6 @@ import (
 	"crypto/x509/pkix"
 	"fmt"
 	"math/big"
-	"sync/atomic"
 	"time"
 
 	"github.com/ovnd/ovnd/crypto"
@@ -21,9 +20,8 @@ type CA struct {
 	ClusterID string
 	Roots     *x509.CertPool
 
-	cert   *x509.Certificate
-	key    *ecdsa.PrivateKey
-	issued atomic.Int64
+	cert *x509.Certificate
+	key  *ecdsa.PrivateKey
 }
 
 // New creates the CA of a swarm. It is safe for concurrent use.
@@ -66,10 +64,9 @@ func (ca *CA) issue(nodeID, role string) (crypto.Credentials, error) {
 		return crypto.Credentials{}, fmt.Errorf("swarmtest: %w", err)
 	}
 	template := &x509.Certificate{
-		SerialNumber: big.NewInt(1 + ca.issued.Add(1)), // the CA itself has 1
-		Subject:      pkix.Name{CommonName: nodeID, OrganizationalUnit: []string{role}, Organization: []string{ca.ClusterID}},
-		DNSNames:     []string{role, nodeID},
-		NotBefore:    time.Now().Add(-time.Hour), NotAfter: time.Now().AddDate(0, 0, 90),
+		Subject:   pkix.Name{CommonName: nodeID, OrganizationalUnit: []string{role}, Organization: []string{ca.ClusterID}},
+		DNSNames:  []string{role, nodeID},
+		NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().AddDate(0, 0, 90),
 		KeyUsage:              x509.KeyUsageDigitalSignature | x509.KeyUsageKeyEncipherment,
 		ExtKeyUsage:           []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},
 		BasicConstraintsValid: true,
