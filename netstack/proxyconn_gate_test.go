@@ -43,6 +43,12 @@ func TestRequestWaitsForMemory(t *testing.T) {
 		"endpoint and socket": func(t *testing.T) (net.Conn, error) {
 			return newOutlet(t, EgressConfig{HostLoopback: true}).dial(serve(t, func(c *net.TCPConn) { keep(t, c) }))
 		},
+		"with an allowlist": func(t *testing.T) (net.Conn, error) {
+			o, limit := newLimitedOutlet(t)
+			server := serve(t, func(c *net.TCPConn) { keep(t, c) })
+			limit("%s, a.test:%d", server, server.Port())
+			return o.dial(server)
+		},
 		"two endpoints": func(t *testing.T) (net.Conn, error) {
 			l := newLAN(t)
 			serveTCP(t, l.addBackend("10.10.0.11"), 80, func(c net.Conn) { keep(t, c) })

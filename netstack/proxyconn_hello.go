@@ -1,6 +1,7 @@
 package netstack
 
 import (
+	"cmp"
 	"errors"
 	"io"
 	"sync/atomic"
@@ -54,7 +55,7 @@ func (h *helloCheck) holds() bool { return !h.decided && h.pass.HoldsHello() }
 // uploadHello is upload while there is a helloCheck.
 func (p *hostPair) uploadHello(fd int) (n int, err error) {
 	h, w := p.hello, &p.writer
-	*w = fdWriter{fd: fd}
+	*w = fdWriter{fd: fd, gate: &p.Gate}
 	if len(h.pending) > 0 && !h.holds() {
 		n, _ = w.Write(h.pending) // w has the error
 		h.pending = h.pending[n:]
@@ -71,8 +72,5 @@ func (p *hostPair) uploadHello(fd int) (n int, err error) {
 	case h.decided && len(h.pending) == 0:
 		p.hello = nil
 	}
-	if w.full {
-		return n, errSocketWaits
-	}
-	return n, err
+	return n, cmp.Or(w.waits, err)
 }

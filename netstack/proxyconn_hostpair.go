@@ -80,15 +80,10 @@ func (p *hostPair) upload(fd int) (int, error) {
 	n, err := readEndpoint(p.ep, w)
 	p.Copied(n)
 	p.sent.Moved(n)
-	switch {
-	case w.err != nil:
+	if w.err != nil {
 		return n, splice.WriteError{Err: w.err}
-	case w.held:
-		return n, errGateWaits
-	case w.full:
-		return n, errSocketWaits
 	}
-	return n, err
+	return n, cmp.Or(w.waits, err)
 }
 
 // download is the [mover] from the socket to the endpoint.
@@ -189,17 +184,17 @@ func broken(ep tcpip.Endpoint) bool { return tcp.EndpointState(ep.State()) == tc
 
 // An fdWriter writes to a non-blocking socket.
 type fdWriter struct {
-	fd   int
-	gate *budget.Gate // may be nil
-	held bool         // by the gate
-	full bool         // the socket's buffer is full
-	err  error        // the connection is broken
+	fd    int
+	gate  *budget.Gate
+	waits error // errGateWaits or errSocketWaits, if a write has stopped for that reason
+	err   error // the connection is broken
 }
 
 // Write implements [io.Writer].
 func (w *fdWriter) Write(b []byte) (n int, err error) {
-	if w.held = w.gate != nil && !w.gate.Admits(true, len(b)); w.held {
-		return 0, errGateWaits
+	if !w.gate.Admits(true, len(b)) {
+		w.waits = errGateWaits
+		return 0, w.waits
 	}
 	for n < len(b) {
 		m, err := unix.Write(w.fd, b[n:])
@@ -208,7 +203,7 @@ func (w *fdWriter) Write(b []byte) (n int, err error) {
 			n += m
 		case errors.Is(err, unix.EINTR):
 		case errors.Is(err, unix.EAGAIN):
-			w.full = true
+			w.waits = errSocketWaits
 			return n, err
 		default:
 			w.err = os.NewSyscallError("write", err)
