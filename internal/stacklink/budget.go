@@ -142,7 +142,9 @@ func (q *endpointQueue) RoundTrip() time.Duration {
 
 type sendQueue struct{ endpointQueue }
 
-// Reset ends a stalled connection for the budget.
+var _ budget.Sender = (*sendQueue)(nil)
+
+// Reset implements [budget.Sender].
 func (q *sendQueue) Reset() { q.ep.Abort() }
 
 // Limit implements [budget.Queue]. The next Write applies the size. While memory is short, the queue goes below its

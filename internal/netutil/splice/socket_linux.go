@@ -203,7 +203,9 @@ func (b *SendBuffer) Sizes() (least, wanted int) {
 // RoundTrip implements [budget.Queue].
 func (b *SendBuffer) RoundTrip() time.Duration { return roundTrip(b.raw) }
 
-// Reset ends a stalled connection for the budget.
+var _ budget.Sender = (*SendBuffer)(nil)
+
+// Reset implements [budget.Sender].
 func (b *SendBuffer) Reset() { b.pair.Reset() }
 
 // Limit implements [budget.Queue].

@@ -26,8 +26,8 @@ type Queue interface {
 	Queued() int
 }
 
-// A sender is a [Queue] that sends to the peer. Reset ends its connection, and may call [Buffer.Close].
-type sender interface{ Reset() }
+// A Sender is a [Queue] that sends to the peer. Reset ends its connection, and may call [Buffer.Close].
+type Sender interface{ Reset() }
 
 // A Buffer sizes a [Queue] by the rules in memory.go. One goroutine at a time calls Moved and Update.
 type Buffer struct {

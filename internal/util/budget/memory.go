@@ -55,7 +55,7 @@ type line struct {
 var short, longOut, longIn = line{divisor: 32}, line{divisor: 16}, line{divisor: 8}
 
 func lineOf(q Queue) *line {
-	switch _, sends := q.(sender); {
+	switch _, sends := q.(Sender); {
 	case q.RoundTrip() < 5*time.Millisecond:
 		return &short
 	case sends:
@@ -97,7 +97,7 @@ func startSweeps() {
 		for key := range buffers.Range {
 			b := key.(*Buffer)
 			// Only a sender can tell: the queues before it also stand still while its data drains to a slow reader.
-			if s, sends := b.queue.(sender); b.sweep(now, scarce) && sends && total.Load() > limit()/16*17 {
+			if s, sends := b.queue.(Sender); b.sweep(now, scarce) && sends && total.Load() > limit()/16*17 {
 				_ = Proxy.refuse(ErrMemory, &lastForMemory)
 				s.Reset()
 			}
