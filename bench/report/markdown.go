@@ -54,8 +54,10 @@ func (r *Report) WriteMarkdown(w io.Writer) error {
 		r.writeMarkdownTable(&out, group)
 	}
 	out.WriteByte('\n')
-	if b := r.headline(); b != nil && r.encryptionCost(b) != "" {
-		out.WriteString(escape(r.encryptionCost(b)) + "\n\n")
+	if b := r.headline(); b != nil {
+		if cost := r.encryptionCost(b); cost != "" {
+			out.WriteString(escape(cost) + "\n\n")
+		}
 	}
 	r.writeKernelFaster(&out)
 	if doubts := r.doubts(strings.Contains(out.String(), unknown)); len(doubts) > 0 {
