@@ -32,6 +32,7 @@ func TestFailingDisk(t *testing.T) {
 		m.must("manager", "network create --attachable --opt encrypted net")
 		m.must("manager", "service create -q --update-monitor 10ms --name web --network net -p 8080:80 --constraint node.role==worker ovnd/whoami")
 		client := m.command("manager", "run --network net -- sh -c", "while read x; do busybox wget -qO /dev/null http://web/; echo $?; done")
+		client.Stderr = os.Stderr
 		ask, _ := client.StdinPipe()
 		answers, _ := client.StdoutPipe()
 		noError(t, client.Start())
@@ -45,6 +46,7 @@ func TestFailingDisk(t *testing.T) {
 			return exec.Command("timeout", "20", "busybox", "wget", "-qO", "/dev/null", "http://127.0.0.2:8080/").Run()
 		}
 		wantWarning := func(text string) {
+			t.Logf("waiting for the warning %q", text)
 			for _, node := range []string{"manager", "worker"} {
 				eventually.True(t, node+" says "+text, func() bool {
 					noError(t, forwards())
