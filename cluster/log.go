@@ -70,7 +70,10 @@ func (l logHook) Fire(e *logrus.Entry) error {
 	for k, v := range e.Data {
 		r.AddAttrs(slog.Any(k, v))
 	}
-	return l.h.Handle(ctx, r)
+	// logrus would print an error to standard error, which is the same log. On a stalled disk that blocks the caller,
+	// so heartbeats would stop, and the leader would replace the node's tasks.
+	_ = l.h.Handle(ctx, r)
+	return nil
 }
 
 // noticeFailure reacts to failed writes, which SwarmKit only logs.

@@ -23,7 +23,7 @@ import (
 )
 
 // TestFailingDisk: the disk of a manager and a worker stalls, and later fails. Both say so, and go on forwarding by
-// published ports, names and VIPs. systemd's watchdog gets its messages all the time.
+// published ports, names and VIPs. systemd's watchdog gets its messages all the time, and no task is replaced.
 func TestFailingDisk(t *testing.T) {
 	tier.CI(t)
 	onDiskMachine(t, "ext4", func(m *diskMachine) {
@@ -68,6 +68,9 @@ func TestFailingDisk(t *testing.T) {
 		thaw()
 		wantWarning("[]")
 		m.must("manager", "service create -q --update-monitor 10ms --name after --network net --mode global ovnd/whoami")
+		if out := m.must("manager", "service ps web"); strings.Contains(out, "Shutdown") {
+			t.Errorf("the stall has replaced a task:\n%s", out)
+		}
 
 		m.control(fsShutdown)
 		wantWarning("has failed")
