@@ -29,6 +29,9 @@ func (s *Stacks) Expose(ctx context.Context, port Port, name string, dial func(c
 // Active returns the number of open connections and UDP flows.
 func (e *Exposed) Active() int { return e.host.stack.Forwarded() }
 
+// HasConnections reports whether a TCP connection is open.
+func (e *Exposed) HasConnections() bool { return e.host.stack.ForwardsTCP() }
+
 // Done is closed when the address is lost or closed.
 func (e *Exposed) Done() <-chan struct{} { return e.host.ctx.Done() }
 

@@ -123,3 +123,9 @@ func (c *UDPCheck) Run(now time.Time) error {
 	}
 	return errNotBound
 }
+
+// IsClosed reports whether the application is known to listen on none of the ports.
+func (c *UDPCheck) IsClosed() bool {
+	sockets, err := listeners.Below(os.Getpid())
+	return err == nil && !listeners.AnyAt(sockets, "udp", c.ports)
+}

@@ -64,6 +64,12 @@ func (s *Stack) Forwarded() int {
 	return int(f.conns.Load()) + f.flows.Len()
 }
 
+// ForwardsTCP reports whether Forward serves a TCP connection now.
+func (s *Stack) ForwardsTCP() bool {
+	f := s.forwarder.Load()
+	return f != nil && f.conns.Load() > 0
+}
+
 // stopForwarding waits for the forwarder's goroutines. The stack's context has ended.
 func (s *Stack) stopForwarding() {
 	if f := s.forwarder.Load(); f != nil {

@@ -183,12 +183,12 @@ func (in *instance) close() (lost error) {
 	return lost
 }
 
-// active returns the number of incoming connections and UDP flows.
-func (in *instance) active() (n int) {
-	for _, e := range in.exposed {
-		n += e.Active()
-	}
-	return n
+// hasClients reports whether the application still serves a connection or a UDP flow. A flow has no end of its own, and
+// load balancers keep a session here as long as the instance exists. So flows do not count once their ports are closed.
+func (in *instance) hasClients() bool {
+	return slices.ContainsFunc(in.exposed, func(e *endpoint.Exposed) bool {
+		return e.HasConnections() || e.Active() > 0 && !in.udp.IsClosed()
+	})
 }
 
 func (in *instance) listens() string {
@@ -364,7 +364,7 @@ func (s *sidecarApp) drainInstance(in *instance, ready bool) {
 	if ready {
 		backoff.Sleep(ctx, drainDelay)
 	}
-	isNeeded := func() bool { return s.sidecars.held.Load() || in.active()+s.stacks.Dialed() > 0 }
+	isNeeded := func() bool { return s.sidecars.held.Load() || s.stacks.Dialed() > 0 || in.hasClients() }
 	for isNeeded() && in.Err() == nil && ctx.Err() == nil {
 		backoff.Sleep(ctx, drainPoll)
 	}

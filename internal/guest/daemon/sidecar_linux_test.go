@@ -7,6 +7,7 @@ import (
 	"net/netip"
 	"slices"
 	"testing"
+	"time"
 
 	cerrdefs "github.com/containerd/errdefs"
 
@@ -85,6 +86,39 @@ func TestInstancesFollowTheirApplications(t *testing.T) {
 	guesttest.Echo(t, conn)
 	conn.Close()
 	waitForStates(t, m, types.InstanceStarting)
+}
+
+// Load balancers keep a session with a draining instance, so its datagrams are lost until the instance ends.
+func TestDrainEndsWithUDPPort(t *testing.T) {
+	m := guesttest.Start(t)
+	m.Swarm.AddService(model.ServiceOutline{Name: "shop", Sidecar: true, Ports: []directory.Port{{Protocol: directory.UDP, Target: 80}}}, "staging")
+	app, err := net.ListenUDP("udp", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1)})
+	guesttest.Check(t, err)
+	defer app.Close()
+	go func() {
+		buf := make([]byte, 1<<16)
+		for n, from, err := app.ReadFrom(buf); err == nil; n, from, err = app.ReadFrom(buf) {
+			app.WriteTo(buf[:n], from)
+		}
+	}()
+	b, err := NewBackend(m.Join(types.InviteRequest{Services: []string{"shop"}}), "", sidecar.Options{DrainTimeout: 2 * guesttest.Patience}, slog.New(slog.DiscardHandler))
+	guesttest.Check(t, err)
+	t.Cleanup(b.Close)
+	guesttest.Check(t, b.StartSidecars(t.Context(), map[string]uint16{"shop": app.LocalAddr().(*net.UDPAddr).AddrPort().Port()}))
+	waitForStates(t, m, types.InstanceReady)
+	client, instance := m.Swarm.Task("staging", "client", m), netip.AddrPortFrom(backendsOf(m.Swarm)[0].Addr, 80)
+	conn, err := client.DialContext(t.Context(), "udp", instance)
+	guesttest.Check(t, err)
+	defer conn.Close()
+	guesttest.Echo(t, conn)
+
+	go b.Drain()
+	waitForStates(t, m, types.InstanceDraining)
+	for began := time.Now(); time.Since(began) < drainDelay+4*drainPoll; time.Sleep(drainPoll) {
+		guesttest.Echo(t, conn)
+	}
+	app.Close()
+	waitForStates(t, m)
 }
 
 func TestInstanceWaitsForItsServiceAndResumes(t *testing.T) {
