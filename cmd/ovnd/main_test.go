@@ -33,6 +33,9 @@ func TestMain(m *testing.M) {
 	if kind := os.Getenv(childEnv); kind != "" {
 		runChild(kind)
 	}
+	if len(os.Args) > 1 && !strings.HasPrefix(os.Args[1], "-") { // a command has started its own program, as doctor does
+		os.Exit(dispatch())
+	}
 	// The user's environment must not select a node.
 	for _, name := range []string{"OVND_HOST", "OVND_STATE_DIR"} {
 		_ = os.Unsetenv(name)

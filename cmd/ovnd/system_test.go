@@ -178,6 +178,11 @@ func TestDoctor(t *testing.T) {
 	if report.OK != (r.code == 0) || r.err != "" || len(report.Findings) < 15 {
 		t.Errorf("%+v", r)
 	}
+	for _, f := range report.Findings {
+		if f.Check == "start" && f.Level != doctor.OK { // the check runs only if all others have passed
+			t.Errorf("%+v", f)
+		}
+	}
 	if text.code != r.code || !strings.Contains(text.out, "port 4789/udp") || !strings.Contains(text.out, "127.0.0.78") {
 		t.Errorf("%+v", text)
 	}
