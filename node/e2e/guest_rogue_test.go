@@ -12,6 +12,7 @@ import (
 	"os"
 	"regexp"
 	"strings"
+	"sync"
 	"syscall"
 	"testing"
 	"time"
@@ -288,16 +289,18 @@ func (c *confinement) testStrangers(t *testing.T) {
 	}
 
 	// One address gets only so many handshakes, and others still join.
-	before := c.counters().Refused["limit"]
+	before, failed := c.counters().Refused["limit"], c.counters().Refused["handshake"]
 	var silent []net.Conn
+	// All at once: one after the other, the first would time out on a busy machine before the last has begun.
+	var handshakes sync.WaitGroup
 	for range 70 {
 		conn := tls.Client(dialFrom(t, c.laptop, hostPort(c.m.addr, 2377)), wire.ClientTLS(token.InvitationID(), token.Pin, newGuestKey(t)))
-		conn.Handshake()
+		handshakes.Go(func() { conn.Handshake() })
 		silent = append(silent, conn)
 	}
+	handshakes.Wait()
 	c.waitCount("handshakes are refused", before+1, func() uint64 { return c.counters().Refused["limit"] })
 	joinAsRogue(t, c.m.host, c.m.addr, c.invitation)
-	failed := c.counters().Refused["handshake"]
 	for _, conn := range silent {
 		conn.Close()
 	}
