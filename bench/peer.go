@@ -198,7 +198,7 @@ func (l *realLink) punch(subject string) error {
 	}
 	return l.probing(listenSpec{UDP: ports}, func(p *prober) error {
 		for _, port := range ports {
-			l.seen[port] = cmp.Or(p.probe(probeSpec{port, netip.AddrPortFrom(l.peer, port), leastProbe, time.Second}), l.seen[port])
+			l.seen[port] = cmp.Or(p.probe(probeSpec{port, netip.AddrPortFrom(l.peer, port), leastProbe, probePatience}), l.seen[port])
 		}
 		return nil
 	})
@@ -206,22 +206,21 @@ func (l *realLink) punch(subject string) error {
 
 // checkPorts tries each of the peer's ports, and returns how long to wait for an answer on this link.
 func (l *realLink) checkPorts(p *prober, spec listenSpec) (wait time.Duration, err error) {
-	const patience = time.Second
 	closed := func(protocol string, port uint16) error {
 		return fmt.Errorf("%s port %d of %s does not answer: open TCP %d-%d and UDP %[4]d-%[6]d in its firewall, or choose others with --peer-port, or another address with --peer-addr",
 			protocol, port, l.peer, l.port, slices.Max(spec.TCP), slices.Max(spec.UDP))
 	}
 	for _, port := range spec.TCP {
-		conn, err := net.DialTimeout("tcp", netip.AddrPortFrom(l.peer, port).String(), probeTries*patience)
+		conn, err := net.DialTimeout("tcp", netip.AddrPortFrom(l.peer, port).String(), probeTries*probePatience)
 		if err != nil {
 			return 0, closed("TCP", port)
 		}
 		conn.Close()
 	}
-	wait = patience
+	wait = probePatience
 	for _, port := range spec.UDP {
 		began := time.Now()
-		if l.seen[port] = p.probe(probeSpec{port, netip.AddrPortFrom(l.peer, port), leastProbe, patience}); !l.seen[port].IsValid() {
+		if l.seen[port] = p.probe(probeSpec{port, netip.AddrPortFrom(l.peer, port), leastProbe, probePatience}); !l.seen[port].IsValid() {
 			return 0, closed("UDP", port)
 		}
 		wait = min(wait, 2*time.Since(began)+100*time.Millisecond)
@@ -256,8 +255,12 @@ func (l *realLink) findMTU(p *prober, largest int, wait time.Duration) error {
 	if l.peer.Is6() {
 		headers = 48
 	}
+	answers := func(size int, wait time.Duration) bool {
+		return p.probe(probeSpec{l.port, netip.AddrPortFrom(l.peer, l.port), size, wait}).IsValid()
+	}
+	// A peer that pauses is silent too. So a size gets a second attempt as soon as a small probe is answered.
 	passes := func(mtu int) bool {
-		return p.probe(probeSpec{l.port, netip.AddrPortFrom(l.peer, l.port), mtu - headers, wait}).IsValid()
+		return answers(mtu-headers, wait) || answers(leastProbe, probePatience) && answers(mtu-headers, wait)
 	}
 	if l.mtu = largest; passes(largest) {
 		return nil

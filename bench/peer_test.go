@@ -33,19 +33,38 @@ func TestProbeOfSecondAddress(t *testing.T) {
 		to := netip.MustParseAddrPort(text)
 		var probers [2]*prober
 		for i, h := range hosts {
-			if err := h.Do(func() (err error) {
-				probers[i], err = listenForProbes(listenSpec{Token: "token", IPv6: to.Addr().Is6(), UDP: []uint16{to.Port()}})
-				return err
-			}); err != nil {
-				t.Fatal(err)
-			}
-			t.Cleanup(probers[i].close)
+			probers[i] = startProber(t, h, listenSpec{Token: "token", IPv6: to.Addr().Is6(), UDP: []uint16{to.Port()}})
 		}
 		seen := probers[0].probe(probeSpec{to.Port(), to, leastProbe, 5 * time.Second})
 		if reached := probers[1].reached.Load(); !seen.IsValid() || reached != to.Addr() {
 			t.Errorf("a probe to %v came from %v and reached %v", to, seen, reached)
 		}
 	}
+}
+
+// A busy peer answers no probe for a while. That says nothing about the MTU.
+func TestMTUAfterPauseOfPeer(t *testing.T) {
+	l := lab.New(t)
+	near, far := l.Host("near"), l.Host("far")
+	l.Veth(1400, lab.End{Host: near, Name: "eth0", Addrs: []string{"192.0.2.1/24"}}, lab.End{Host: far, Name: "eth0", Addrs: []string{"192.0.2.2/24"}})
+	spec := listenSpec{Token: "token", UDP: []uint16{sinkPort}}
+	link, p := &realLink{peer: netip.MustParseAddr("192.0.2.2"), port: sinkPort}, startProber(t, near, spec)
+	const wait = 100 * time.Millisecond
+	found := make(chan error)
+	go func() { found <- link.findMTU(p, 1500, wait) }()
+	time.Sleep(2 * probeTries * wait) // the pause
+	startProber(t, far, spec)
+	if err := <-found; err != nil || link.mtu != 1400 {
+		t.Errorf("the MTU is %d: %v", link.mtu, err)
+	}
+}
+
+func startProber(t *testing.T, h *lab.Host, spec listenSpec) (p *prober) {
+	if err := h.Do(func() (err error) { p, err = listenForProbes(spec); return err }); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(p.close)
+	return p
 }
 
 func TestSameProgram(t *testing.T) {

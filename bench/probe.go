@@ -22,6 +22,8 @@ const (
 	// leastProbe is the size of a probe that only asks for that address.
 	leastProbe = 128
 	probeTries = 4
+	// probePatience is the wait for each try of a probe that should get an answer.
+	probePatience = time.Second
 )
 
 // A listenSpec names the ports of a prober.
