@@ -85,6 +85,19 @@ func TestSidecarsSpreadAfterARollingRestart(t *testing.T) {
 	})
 }
 
+// A manager can take seconds to stop, as with --stop-delay. A sidecar that came then would lose its connections.
+func TestNoSidecarComesToAManagerThatStops(t *testing.T) {
+	withSidecars(t, func(t *testing.T, managers []*guesttest.Manager, cfg guest.Config) {
+		stopping := managers[2]
+		stopping.Leave(t.Context()) // it has no guest yet
+		at := startSidecars(t, cfg, 20)
+		time.Sleep(40 * time.Second)
+		if n := at(stopping); n > 0 {
+			t.Errorf("%d sidecars have come", n)
+		}
+	})
+}
+
 // A farLine delays the first write, and so the handshake.
 type farLine struct {
 	net.Conn

@@ -35,11 +35,11 @@ const (
 // nothing if there is no other manager to move to.
 func (g *Gateway) Leave(ctx context.Context) {
 	isOther := func(m model.ManagerOutline) bool { return m.ID != g.cfg.Swarm.NodeID() && !m.Down }
-	if !g.hasSessions() || !g.cfg.Swarm.HasLeader() || !slices.ContainsFunc(g.cfg.Swarm.Outline().Managers, isOther) {
+	if !g.cfg.Swarm.HasLeader() || !slices.ContainsFunc(g.cfg.Swarm.Outline().Managers, isOther) {
 		return
 	}
-	g.hasRoomToDouble.Store(g.addresses.canDouble(g.allSessions()))
-	g.leaving.Store(true)
+	g.hasRoomToDouble.Store(g.hasSessions() && g.addresses.canDouble(g.allSessions()))
+	g.leaving.Store(true) // also without guests, or sidecars would spread to this manager while it stops
 	for _, s := range g.allSessions() {
 		syncs.Signal(s.wake)
 	}
