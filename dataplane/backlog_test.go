@@ -147,6 +147,39 @@ func TestBacklogLimit(t *testing.T) {
 	}
 }
 
+// After a sparse flow's packet the backlog leaves frame by frame, and then in batches again.
+func TestShortTurnsEnd(t *testing.T) {
+	l := newBacklogLab(t)
+	l.sandbox.port.writers[0].history.sparseAt = time.Now().Add(time.Hour)
+	l.flow()(bulkDatagram, 30)
+	for len(l.worker.backlog.frames) == 0 {
+		l.turn()
+	}
+	l.worker.backlog.shortTurns = 2
+	for i, want := range []int{1, 1, bulkBatch} {
+		before := len(l.forwarded)
+		l.worker.serveBacklog()
+		if got := len(l.forwarded) - before; got != want {
+			t.Errorf("turn %d has forwarded %d frames, want %d", i, got, want)
+		}
+	}
+	l.finish()
+}
+
+// Frames that pass the backlog count against the turn, so that other ports get theirs.
+func TestReadAheadEndsWithItsTurn(t *testing.T) {
+	const size = sparseFrame / 2
+	l := newBacklogLab(t)
+	l.sandbox.port.writers[0].history.sparseAt = time.Now().Add(time.Hour)
+	l.flow()(size, 2*turnBytes/size)
+	l.worker.startBacklog(l.sandbox.port, 0)
+	l.worker.serveBacklog()
+	if n := len(l.forwarded); n == 0 || n > turnBytes/size+bulkBatch {
+		t.Errorf("one turn has forwarded %d of %d frames", n, l.sent)
+	}
+	l.finish()
+}
+
 // The backlog of a port that is closed counts as dropped, and no later port gets it.
 func TestBacklogOfClosedPort(t *testing.T) {
 	l := newBacklogLab(t)

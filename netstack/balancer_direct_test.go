@@ -83,6 +83,7 @@ func TestDirectCounts(t *testing.T) {
 	from, to := netip.MustParseAddrPort("10.10.0.20:4000"), netip.AddrPortFrom(vipA, 80)
 	b, _ := l.b.Begin(encap.ProtocolTCP, from, to).Next()
 	b.Opened()
+	prints(t, "connections and flows", "1 0", l.b.Stats().DirectConnections, l.b.Stats().DirectFlows)
 	u, _ := l.b.Begin(encap.ProtocolUDP, from, to).Next()
 	u.Opened()
 	u.Failed(false)

@@ -328,9 +328,9 @@ func TestIngressTooManyPorts(t *testing.T) {
 		}
 		return open
 	}
-	for range 2 {
-		i.Update(l.publish())
-		i.retry()
+	update := func() { i.Update(l.publish()) }
+	for _, step := range []func(){update, func() { i.retry() }, update} {
+		step()
 		if got, want := open(), []uint16{first, first, ports[0].Published}; !slices.Equal(got, want) {
 			t.Errorf("open ports %v, want %v", got, want)
 		}
