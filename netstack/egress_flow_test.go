@@ -2,6 +2,7 @@ package netstack
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"log/slog"
 	"net"
@@ -229,4 +230,25 @@ func TestFullEgressEvictsForAnotherSandbox(t *testing.T) {
 		must(e.flow(egressFlowKey{encap.ProtocolUDP, netip.AddrPortFrom(from, 7), to}))
 	}
 	prints(t, "open and evicted", "3 2", e.Stats().ActiveFlows, e.Stats().Evicted)
+}
+
+// Streams to one server cannot keep a sandbox from another, such as its resolver.
+func TestStreamsLeaveRoomForAnotherServer(t *testing.T) {
+	t.Parallel()
+	const maxFlows = 60
+	e, busy := newRawEgress(t, EgressConfig{HostLoopback: true, MaxFlows: maxFlows}), echoUDP(t)
+	open := func(port int, to netip.AddrPort) (*egressFlow, error) {
+		return e.flow(egressFlowKey{encap.ProtocolUDP, netip.AddrPortFrom(sandbox4, uint16(1000+port)), to})
+	}
+	var streams []*egressFlow
+	for port := range udpflow.Share(maxFlows) {
+		streams = append(streams, must(open(port, busy)))
+	}
+	for _, pause := range []time.Duration{0, 5500 * time.Millisecond} { // a stream has lasted for 5 s
+		time.Sleep(pause)
+		for _, f := range streams {
+			f.SentRun(10)
+		}
+	}
+	prints(t, "the same server is refused, and another", "true <nil>", errors.Is(second(open(maxFlows, busy)), udpflow.ErrFull), second(open(maxFlows, echoUDP(t))))
 }
