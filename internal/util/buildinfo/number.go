@@ -6,7 +6,7 @@ import (
 )
 
 // next is the number of the version that this source will be released as.
-const next = "0.11.0"
+const next = "0.12.0"
 
 // releases has the numbers of the released commits. Their programs know only their commit, or call themselves a preview.
 var releases = map[string]string{
@@ -20,6 +20,7 @@ var releases = map[string]string{
 	"2223e8f5": "0.8.0",
 	"c510f8b8": "0.9.0",
 	"61ba51c1": "0.10.0",
+	"47bbf25c": "0.11.0",
 }
 
 // shortCommit is the number of digits by which a version names its commit.
