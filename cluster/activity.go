@@ -62,6 +62,16 @@ func (tc *taskController) reportActivities(ctx context.Context) (_ context.Conte
 	}
 }
 
+// reportStarting withdraws the reason why a task has waited in the state "starting". SwarmKit would show it until the
+// task is healthy.
+func (tc *taskController) reportStarting() error {
+	status := &swarmapi.TaskStatus{State: swarmapi.TaskStateStarting, Message: "starting", Timestamp: ptypes.MustTimestampProto(time.Now())}
+	if container, _ := tc.ContainerStatus(tc.ctx); container != nil { // it never fails
+		status.RuntimeStatus = &swarmapi.TaskStatus_Container{Container: container}
+	}
+	return tc.sendStatus(status)
+}
+
 // sendStatus reports the task's status to a manager. Only the timeout cancels it, because the
 // agent ends its session after a cancelled report.
 func (tc *taskController) sendStatus(status *swarmapi.TaskStatus) error {

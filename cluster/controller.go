@@ -23,10 +23,10 @@ const (
 	removeTimeout = 11 * time.Second
 	// killTimeout limits the time for killing a task and removing it.
 	killTimeout = 3 * time.Second
-	// roomInterval is the time between two checks whether a shortage has ended.
+	// roomInterval is the time between two checks whether a task that waits can start.
 	roomInterval = time.Second
-	// shortageReportInterval is the time between two reports of a waiting task. Each is a write to the managers' store.
-	shortageReportInterval = 15 * time.Second
+	// waitReportInterval is the time between two reports of a waiting task. Each is a write to the managers' store.
+	waitReportInterval = 15 * time.Second
 )
 
 // A taskController runs one task of a service. It implements SwarmKit's exec.Controller
@@ -42,10 +42,11 @@ type taskController struct {
 	cancel context.CancelFunc // cancels ctx, and with it the current call
 
 	// Guarded by busy.
-	adopt            bool      // the task was started before a restart, and the runner may not know it yet
-	prepared         bool      // the runner has the task from this controller
-	gone             bool      // the runner has removed the task
-	shortageReported time.Time // see untilRoom
+	adopt        bool      // the task was started before a restart, and the runner may not know it yet
+	prepared     bool      // the runner has the task from this controller
+	gone         bool      // the runner has removed the task
+	waitReported time.Time // see untilAdmitted
+	showsWait    bool      // the managers have the reason why Start has waited
 
 	// known is closed when the runner has the task, which can then have logs.
 	known     chan struct{}
@@ -116,7 +117,7 @@ func (tc *taskController) Prepare(ctx context.Context) error {
 	return tc.do(ctx, func(ctx context.Context) error {
 		ctx, stop := tc.reportActivities(ctx)
 		defer stop()
-		return tc.untilRoom(ctx, tc.prepare)
+		return tc.untilAdmitted(ctx, tc.prepare)
 	})
 }
 
@@ -167,19 +168,25 @@ func (tc *taskController) Start(ctx context.Context) error {
 		if err := tc.takeOver(ctx); err != nil {
 			return err
 		}
-		return tc.untilRoom(ctx, tc.start)
+		err := tc.untilAdmitted(ctx, tc.start)
+		tc.showsWait = tc.showsWait || mustWait(err)
+		return err
 	})
 }
 
-// start starts the task. After a shortage it removes the task, so that the next call begins anew.
+// start starts the task. After a shortage it removes the task, so that the next call begins anew. While a predecessor
+// runs, the next calls ask PrepareTask, which does not block for a health check.
 func (tc *taskController) start(ctx context.Context) error {
 	if !tc.prepared {
 		if err := tc.prepare(ctx); err != nil {
 			return err
 		}
 	}
+	if tc.showsWait {
+		tc.showsWait = tc.reportStarting() != nil
+	}
 	err := tc.runner.StartTask(ctx, tc.task.ID)
-	if isShortage(err) && tc.runner.RemoveTask(ctx, tc.task.ID) == nil {
+	if awaitsPredecessor(err) || isShortage(err) && tc.runner.RemoveTask(ctx, tc.task.ID) == nil {
 		tc.prepared = false
 		return err
 	}
@@ -256,7 +263,7 @@ func (tc *taskController) failed(ctx context.Context, err error) error {
 // Shutdown implements exec.Controller.
 func (tc *taskController) Shutdown(ctx context.Context) error {
 	return tc.do(ctx, func(ctx context.Context) error {
-		if err := tc.untilRoom(ctx, tc.checkRecorded); err != nil {
+		if err := tc.untilAdmitted(ctx, tc.checkRecorded); err != nil {
 			return err
 		}
 		tc.tryTakeOver(ctx)
@@ -345,16 +352,16 @@ func (tc *taskController) PortStatus(context.Context) (*swarmapi.PortStatus, err
 	return ps, nil
 }
 
-// untilRoom repeats a step of a task's start while the node is short of something. Now and then it returns the
-// reason as a temporary error: SwarmKit shows that, and calls again.
-func (tc *taskController) untilRoom(ctx context.Context, step func(context.Context) error) error {
+// untilAdmitted repeats a step of a task's start while the node is short of something, or the task's predecessor runs.
+// Now and then it returns the reason as a temporary error: SwarmKit shows that, and calls again.
+func (tc *taskController) untilAdmitted(ctx context.Context, step func(context.Context) error) error {
 	for {
 		err := step(ctx)
-		if !isShortage(err) {
+		if !mustWait(err) {
 			return err
 		}
-		if time.Since(tc.shortageReported) >= shortageReportInterval {
-			tc.shortageReported = time.Now()
+		if time.Since(tc.waitReported) >= waitReportInterval {
+			tc.waitReported = time.Now()
 			return exec.MakeTemporary(err)
 		}
 		if !backoff.Sleep(ctx, roomInterval) {
@@ -362,6 +369,10 @@ func (tc *taskController) untilRoom(ctx context.Context, step func(context.Conte
 		}
 	}
 }
+
+func mustWait(err error) bool { return isShortage(err) || awaitsPredecessor(err) }
+
+func awaitsPredecessor(err error) bool { return errors.As(err, new(model.PredecessorError)) }
 
 func isShortage(err error) bool { return errors.As(err, new(model.ShortageError)) }
 

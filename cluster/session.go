@@ -85,6 +85,7 @@ type assignmentStream struct {
 	grpc.ClientStream
 	cancel   context.CancelFunc // ends the session
 	received bool               // RecvMsg has been called
+	table    assignmentTable
 
 	failed    atomic.Bool // the agent could not record some of these assignments
 	repairing atomic.Bool // it could not in an earlier session, and has not got all of them again yet
@@ -99,6 +100,8 @@ func (s *assignmentStream) RecvMsg(m any) error {
 	err := s.ClientStream.RecvMsg(m)
 	if err != nil {
 		s.cancel()
+	} else if assignments, ok := m.(*swarmapi.AssignmentsMessage); ok {
+		s.table.apply(assignments)
 	}
 	return err
 }

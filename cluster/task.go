@@ -17,7 +17,8 @@ import (
 // A new task gets PrepareTask, StartTask and WaitTask, in this order. A task that ran
 // before the node restarted gets PrepareTask, with Task.Restored set, and WaitTask. An
 // error of StartTask, WaitTask or ShutdownTask fails the task, and TerminateTask
-// follows.
+// follows. If PrepareTask or StartTask returns an error that says that the task has to wait, for
+// resources or for its predecessor, the calls begin again with PrepareTask.
 type TaskRunner interface {
 	// PrepareTask makes a task ready to start: it finds the program and reserves
 	// addresses and ports. The callee owns t. It does nothing for a task that the

@@ -83,6 +83,8 @@ func runRole(name string, args []string) {
 		proberMain(args[0], args[1])
 	case "hold":
 		holderMain(args[0], args[1])
+	case "write":
+		writerMain(args[0])
 	case "datagrams":
 		datagramServerMain()
 	case "ways":

@@ -19,9 +19,10 @@ func (s *swarmChanges) deck() []func() change {
 	deck := []func() change{s.pause, s.cut, s.sleep, s.crash}
 	if tier.Soaking() {
 		deck = append(slices.Repeat(deck, 4), s.lose, s.lose, s.partition, s.partition, s.restart, s.restart, s.remove, s.remove, s.rotate, s.restore,
-			s.pauseManager, s.pauseManager, s.killManager, s.killManager, s.restartManager, s.restartManager, s.invite, s.freezePod, s.killPods)
+			s.pauseManager, s.pauseManager, s.killManager, s.killManager, s.restartManager, s.restartManager, s.invite, s.freezePod, s.killPods,
+			s.outage, s.redeploy, s.updateAndCrash, s.updateAndCrash)
 	}
-	return append(deck, s.invite)
+	return append(deck, s.invite, s.outage)
 }
 
 func (s *swarmChanges) anyNode() *node {
@@ -143,6 +144,7 @@ func (s *swarmChanges) wipe(n *node) {
 		n.killTasks()
 		return os.RemoveAll(n.stateDir)
 	})
+	s.forgetRows(n)
 }
 
 // restore loses all managers, and follows the manual to get them back.

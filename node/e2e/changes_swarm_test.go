@@ -21,11 +21,12 @@ import (
 // TestSwarmHeals takes random steps in a swarm of three managers, three workers, a guest and sidecars. One worker is
 // behind NAT, and one runs the newest release. Each step is a fault, during which a service comes, goes or moves. After
 // it, all tables have to agree, everybody has to reach exactly whom the model says, and the pods' pooled connections have
-// to work. At the end no node may have kept anything. OVND_SEED chooses other steps.
+// to work. No two tasks of a pinned writer may have run at once, or lost a row. At the end no node may have kept anything.
+// OVND_SEED chooses other steps.
 func TestSwarmHeals(t *testing.T) {
 	tier.CI(t)
 	t.Parallel()
-	swarms, steps := 1, 5
+	swarms, steps := 1, 6
 	if tier.Soaking() {
 		swarms, steps = 4, 125
 	}
@@ -60,6 +61,8 @@ type swarmChanges struct {
 	visit             *sandbox         // its process
 	hosts             map[*party]*node // of the services that exist
 	web               *podChanges      // nil until the parties start
+	writers           []*writer
+	writerImage       string // an archive; empty until the parties start
 	slowest           map[string]time.Duration
 }
 
@@ -100,6 +103,9 @@ func (s *swarmChanges) join(n *node) {
 	}
 	n.start("up", "--foreground", "--hostname", n.name, "--join", s.insist("swarm", "join-token", "-q", role), hostPort(s.addr, 2377))
 	n.waitReady()
+	if s.writerImage != "" { // the other nodes may have lost their disks too
+		n.must("image", "load", "-i", s.writerImage)
+	}
 }
 
 // insist repeats a command until the managers have a leader. An attempt that has failed may have had its effect, and
@@ -128,6 +134,7 @@ func (s *swarmChanges) startParties() {
 		s.tasks = append(s.tasks, p)
 		s.create(p, s.members())
 	}
+	s.startWriters()
 	s.startPods()
 }
 
@@ -198,6 +205,8 @@ func (s *swarmChanges) calm(step change) {
 	pool := maps.Clone(s.web.conns)
 	took := s.heal("all pods serve", began, s.web.tryPods)
 	s.web.checkPool(pool)
+	s.heal("the writers write", began, s.tryWriters)
+	s.auditWriters()
 	kind, _, _ := strings.Cut(step.text, " ")
 	s.slowest[kind] = max(s.slowest[kind], took)
 	s.t.Logf("gossip agreed after %v, healed after %v, pods serve after %v", agreed, healed, took)
@@ -319,6 +328,7 @@ func (s *swarmChanges) endParties() {
 		s.insist("service", "rm", p.name)
 	}
 	clear(s.hosts)
+	s.endWriters()
 	s.endPods()
 	s.visit.process.Kill()
 	s.call(s.outside, "Keep", map[int]bool{}, nil)

@@ -3,6 +3,7 @@
 // clients or `ovnd run` owns them:
 //
 //	prepare.go  [Runner.Prepare]: image (command.go), ports (ports.go), addresses (attach.go)
+//	slots.go    a service's task with volumes waits until its predecessor has ended
 //	start.go    [Task.Start]: the init connects its devices (endpoints.go), the command runs
 //	health.go   the health check, which a service's traffic waits for
 //	stop.go     [Task.Stop]: drain, stop signal, SIGKILL

@@ -28,6 +28,11 @@ func (p process) ended() bool {
 	return p.Start != 0 && stat.Starttime != p.Start && !budget.IsShortage(err)
 }
 
+// hasChildren reports whether the process runs and has children. An init adopts all orphans of its sandbox.
+func (p process) hasChildren() bool {
+	return p.Start != 0 && !p.ended() && len(sandbox.Descendants(p.PID)) > 0
+}
+
 // killIfInit kills the process if it still runs and is the init of a sandbox: a record may be
 // older than the last boot. It reports whether it did.
 func (p process) killIfInit() bool {

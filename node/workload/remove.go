@@ -10,7 +10,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/cluster"
-	"github.com/ovnd/ovnd/internal/util/syncs"
 	"github.com/ovnd/ovnd/sandbox"
 )
 
@@ -66,8 +65,10 @@ func (t *Task) endLocked() {
 	t.runner.claims.release(t.interfaces.hiddenAddr(), nil, false)
 	t.runner.claims.release(t.interfaces.bridgeAddr(), t.claimedPortsLocked(), t.ownDevice)
 	exit := sandbox.ExitStatus{Error: cmp.Or(t.expelled, "its init has gone"), FinishedAt: time.Now(), Code: sandbox.ExitFailure}
-	if t.session != nil && syncs.Closed(t.session.Exited()) {
+	if t.exitedLocked() {
 		exit = t.session.ExitStatus()
+	} else if t.owner == ownerService && (t.session != nil || t.init.isInit()) { // a record may be older than the last boot
+		t.runner.remnants.add(t.init, t.spec)
 	}
 	if t.owner == ownerCommand {
 		t.publish(events.ActionDie, nil)

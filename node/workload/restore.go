@@ -58,7 +58,11 @@ func (r *Runner) restoreAll(m *overlay.Membership) (list []*Task) {
 		t := rec.task(r, m)
 		if err := t.rejoinNetworks(); err != nil {
 			r.log.Warn("cannot restore a sandbox", "sandbox", t.Name(), "error", err)
+			r.remnants.addRecord(rec)
 			continue
+		}
+		if t.hasEnded() {
+			r.remnants.addRecord(rec)
 		}
 		r.addLocked(t)
 		list = append(list, t)
@@ -147,6 +151,7 @@ func (r *Runner) ForgetSwarm() error {
 	var errs []error
 	for _, rec := range r.files.load(r.log) {
 		if id := rec.Spec.ID; r.byID[id] == nil {
+			r.remnants.addRecord(rec)
 			errs = append(errs, r.files.remove(id), os.RemoveAll(r.files.lookupFile(id)), sandbox.RemoveLogs(r.files.logConfig(id, cluster.LogLimits{})))
 		}
 	}

@@ -41,13 +41,15 @@ type Config struct {
 	Events  *model.EventLog
 	// Assigned reports whether the swarm has assigned a task to this node.
 	Assigned func(taskID string) bool
+	// Assignment is that of package cluster. If it is nil, no task overlaps with its predecessor.
+	Assignment func(taskID string) model.Assignment
 	// WatchRunning is that of package cluster. Only a node of `ovnd test` needs it.
 	WatchRunning func(context.Context, func(model.RunningTasks))
 }
 
 // A Runner holds the tasks of this node. It implements sandbox.Handler.
 //
-// Lock order: Runner.mu, then Task.mu, then claims.mu.
+// Lock order: slotMu, then Runner.mu, then Task.mu, then claims.mu or remnants.mu.
 type Runner struct {
 	cfg     Config
 	log     *slog.Logger
@@ -61,6 +63,9 @@ type Runner struct {
 	starting *semaphore.Weighted
 	backup   atomic.Pointer[backupRun] // nil: none pauses tasks
 	noIPv6   atomic.Bool
+	remnants remnants
+
+	slotMu sync.Mutex // held while a task takes its slot
 
 	mu         sync.Mutex
 	membership *overlay.Membership // nil: in no swarm
@@ -211,6 +216,7 @@ func (r *Runner) forget(t *Task) {
 func (r *Runner) Attach(_ context.Context, a sandbox.Attachment) error {
 	t := r.Task(a.ID)
 	if t == nil {
+		r.remnants.addUnknown(processOf(a.PID))
 		return errReleased
 	}
 	err := t.connectInit(a)

@@ -43,9 +43,9 @@ func (s Services) PrepareTask(ctx context.Context, spec *cluster.Task) error {
 	if err := s.runner.WaitJoined(ctx); err != nil {
 		return err
 	}
-	switch {
-	case s.find(spec.ID) != nil:
-		return nil
+	switch t := s.find(spec.ID); {
+	case t != nil:
+		return t.checkSlot()
 	case spec.Restored:
 		return errUnknownTask
 	}
@@ -53,11 +53,13 @@ func (s Services) PrepareTask(ctx context.Context, spec *cluster.Task) error {
 		return err
 	}
 	t, err := s.runner.Prepare(ctx, serviceRequest(spec))
-	if err == nil {
-		t.followLabels()
-		t.publish(events.ActionCreate, nil)
+	if err != nil {
+		return s.runner.blameShortage(ctx, err)
 	}
-	return s.runner.blameShortage(ctx, err)
+	t.followLabels()
+	t.publish(events.ActionCreate, nil)
+	// A task that waits here outlives a restart of the node. One that waits in StartTask counts as lost, and is replaced.
+	return t.checkSlot()
 }
 
 // serviceRequest returns the request for a service's task, whose addresses the swarm has
@@ -91,6 +93,9 @@ func (s Services) StartTask(ctx context.Context, taskID string) error {
 	t := s.find(taskID)
 	if t == nil {
 		return errUnknownTask
+	}
+	if err := t.takeSlot(); err != nil {
+		return err
 	}
 	if err := t.Start(ctx, nil); err != nil {
 		if failed, ok := errors.AsType[*StartError](err); ok {

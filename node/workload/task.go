@@ -86,6 +86,7 @@ type Task struct {
 	foreign     bool
 	directRoute bool // its networks may lead to the outside themselves: see defaultroute.go
 	hasCgroup   bool
+	hasSlot     bool // see takeSlot
 	interfaces  interfaceList
 	strays      []string // devices that a restored init has, but not its record; Replug removes them
 	ports       []hostPort

@@ -273,6 +273,8 @@ func (r *rollout) judgeTask(t *swarm.Task, now time.Time, monitor time.Duration)
 		return s
 	case state == swarm.TaskStatePending && t.Status.Err != "" && t.DesiredState != swarm.TaskStateReady:
 		return status{phase: phaseTroubled, text: t.Status.Err, started: true} // waiting would not help its dependents
+	case state == swarm.TaskStateStarting && t.Status.Err != "": // its command has not run yet
+		return status{text: t.Status.Err, task: t}
 	case state == swarm.TaskStateStarting && r.isChecked[t.ID]:
 		return status{text: "waiting for its health check", task: t, started: true}
 	case state == swarm.TaskStateStarting && r.hasHealthCheck():

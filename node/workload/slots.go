@@ -1,0 +1,187 @@
+package workload
+
+import (
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/ovnd/ovnd/cluster"
+	"github.com/ovnd/ovnd/internal/model"
+	"github.com/ovnd/ovnd/internal/util/syncs"
+)
+
+/* One task at a time in a slot with volumes
+
+SwarmKit starts a successor without waiting for its predecessor if the node was down, if the leader has changed, if
+the stop takes over a minute, and if the service was removed and created again. Two databases then write to one
+directory. Only the node knows when the old processes have ended, so the node keeps the successor waiting.
+
+A task does not carry its service's update order. But start-first is the only case in which the managers want two
+versions of a slot to run at once, so that fact permits the overlap. */
+
+// remnantInterval is the time between two looks at the processes of a remnant.
+const remnantInterval = 100 * time.Millisecond
+
+// checkSlot returns a [model.PredecessorError] if a service's task that the managers want to run would have to wait.
+// A task whose start they still delay is left alone: it usually follows a predecessor that they wait for themselves.
+func (t *Task) checkSlot() error {
+	if !t.needsSlot() || !t.runner.assignment(t).Run {
+		return nil
+	}
+	return t.runner.findPredecessor(t)
+}
+
+// takeSlot makes a service's task the one that its successors wait for. It returns a [model.PredecessorError] if the
+// task has to wait itself.
+func (t *Task) takeSlot() error {
+	if !t.needsSlot() {
+		return nil
+	}
+	t.runner.slotMu.Lock()
+	defer t.runner.slotMu.Unlock()
+	if err := t.runner.findPredecessor(t); err != nil {
+		return err
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.hasSlot = true
+	return nil
+}
+
+// needsSlot reports whether a service's task has lasting mounts, and has yet to take its slot.
+func (t *Task) needsSlot() bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.state == statePreparing && !t.hasSlot && len(lastingMounts(t.spec)) > 0
+}
+
+// occupiesSlot reports whether a task has processes or is about to, and whether it has begun to stop.
+func (t *Task) occupiesSlot() (occupies, stopping bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	launched := t.hasSlot || t.state != statePreparing
+	return launched && t.state.live() && !t.exitedLocked(), t.state.stopping()
+}
+
+// exitedLocked reports whether the task's init has said that all processes have ended.
+func (t *Task) exitedLocked() bool { return t.session != nil && syncs.Closed(t.session.Exited()) }
+
+func (r *Runner) assignment(t *Task) model.Assignment {
+	if r.cfg.Assignment == nil {
+		return model.Assignment{}
+	}
+	return r.cfg.Assignment(t.spec.ID)
+}
+
+// findPredecessor returns a [model.PredecessorError] for a task that t has to wait for, or nil.
+func (r *Runner) findPredecessor(t *Task) (err error) {
+	own := r.assignment(t)
+	for _, other := range r.all() {
+		if other == t || other.owner != ownerService {
+			continue
+		}
+		conflict := slotConflict(other.spec, t.spec)
+		if conflict == nil {
+			continue
+		}
+		occupies, stopping := other.occupiesSlot()
+		if !occupies {
+			continue
+		}
+		theirs := r.assignment(other)
+		isUpdate := other.spec.ServiceID == t.spec.ServiceID && own.SpecVersion != theirs.SpecVersion
+		if isUpdate && own.Run && theirs.Run && !stopping {
+			return nil // start-first: tasks of earlier updates that still stop do not delay it either
+		}
+		err = conflict
+	}
+	if err != nil {
+		return err
+	}
+	return r.remnants.conflict(t.spec) // last, because a task that ends meanwhile becomes a remnant
+}
+
+// slotConflict returns a [model.PredecessorError] if next takes the place of old, and both have lasting mounts. A service
+// that was created again under its name may number its slots differently, so there a common mount is enough.
+func slotConflict(old, next *cluster.Task) error {
+	if old.ServiceName != next.ServiceName {
+		return nil
+	}
+	mounts, wanted := lastingMounts(old), lastingMounts(next)
+	common := slices.IndexFunc(mounts, func(m cluster.TaskMount) bool {
+		return !m.ReadOnly && slices.ContainsFunc(wanted, func(w cluster.TaskMount) bool { return w.Source == m.Source })
+	})
+	sameSlot := old.Slot == next.Slot && len(mounts) > 0
+	if recreated := old.ServiceID != next.ServiceID && common >= 0; !sameSlot && !recreated {
+		return nil
+	}
+	return model.PredecessorError{Task: old.Name, Mount: mounts[max(common, 0)].Source}
+}
+
+// lastingMounts returns a task's named volumes and bind mounts. Anonymous volumes and tmpfs have no source.
+func lastingMounts(spec *cluster.Task) []cluster.TaskMount {
+	return slices.DeleteFunc(slices.Clone(spec.Mounts), func(m cluster.TaskMount) bool { return m.Source == "" })
+}
+
+// remnants are the sandboxes that the node has given up while they had processes, as when it changed its address or
+// its swarm. Their inits stop these processes by themselves, and report to nobody.
+type remnants struct {
+	mu     sync.Mutex
+	byInit map[process]*cluster.Task // nil: the node has no record of the task
+}
+
+// add keeps a sandbox in the list until its processes have ended. spec is nil if the task is unknown.
+func (r *remnants) add(init process, spec *cluster.Task) {
+	if spec != nil && len(lastingMounts(spec)) == 0 || !init.hasChildren() {
+		return
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if _, listed := r.byInit[init]; listed {
+		return
+	}
+	if r.byInit == nil {
+		r.byInit = make(map[process]*cluster.Task)
+	}
+	r.byInit[init] = spec
+	go r.watch(init)
+}
+
+// addRecord adds the task of a record that the node does not take over.
+func (r *remnants) addRecord(rec *record) {
+	if rec.Task != nil && !rec.Task.Stored && rec.Init.isInit() {
+		r.add(rec.Init, &rec.Task.Task)
+	}
+}
+
+// addUnknown adds a sandbox without a record. The devices of another engine's container have no init.
+func (r *remnants) addUnknown(init process) {
+	if init.isInit() {
+		r.add(init, nil)
+	}
+}
+
+// watch waits for the init's children, and not for the init: that may stay for minutes with an exit status.
+func (r *remnants) watch(init process) {
+	for init.hasChildren() {
+		time.Sleep(remnantInterval)
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	delete(r.byInit, init)
+}
+
+// conflict returns a [model.PredecessorError] for a remnant that next has to wait for, or nil.
+func (r *remnants) conflict(next *cluster.Task) error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, old := range r.byInit {
+		if old == nil {
+			return model.PredecessorError{}
+		}
+		if err := slotConflict(old, next); err != nil {
+			return err
+		}
+	}
+	return nil
+}
