@@ -7,6 +7,7 @@ import (
 
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/netutil/ip6"
+	"github.com/ovnd/ovnd/internal/netutil/splice"
 	"github.com/ovnd/ovnd/internal/util/syncs"
 )
 
@@ -97,7 +98,7 @@ func (d *ownDial) result() (ended bool, err error) {
 func (d *ownDial) abort() {
 	d.cancel()
 	if <-d.done; d.err == nil {
-		_ = d.conn.Close() // nothing was written
+		splice.Reset(d.conn)
 	}
 }
 

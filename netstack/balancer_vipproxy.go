@@ -11,6 +11,7 @@ import (
 
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/netutil/drops"
+	"github.com/ovnd/ovnd/internal/netutil/splice"
 	"github.com/ovnd/ovnd/internal/stacklink"
 	"github.com/ovnd/ovnd/internal/util/budget"
 )
@@ -80,6 +81,9 @@ func (c *vipConn) dialed(won *try) {
 		return
 	}
 	c.back = won
+	if won.local != nil {
+		splice.SetAbortive(won.local, true)
+	}
 	c.b.repin(pinKey{directory.TCP, flowKey{c.client.key.remote, c.client.key.local}}, won.backend)
 	c.b.conns.answer(c.client.id)
 	c.client.accept(c.established)

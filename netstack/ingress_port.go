@@ -299,12 +299,12 @@ func (h *hostPort) close() {
 	})
 }
 
-// reset resets the connections and waits for all goroutines. Call close first.
+// reset cuts the connections and waits for all goroutines. Call close first.
 func (h *hostPort) reset() {
 	h.cancel()
 	h.mu.Lock()
 	for c := range h.conns {
-		splice.Reset(c)
+		splice.Cut(c)
 	}
 	h.mu.Unlock()
 	h.work.Wait()
@@ -335,6 +335,9 @@ func (h *hostPort) accept(l *net.TCPListener) {
 			<-h.slots
 			return
 		}
+		// An option of the listener would save this call. But the listener may go to an earlier version, which would then
+		// reset every connection.
+		splice.SetAbortive(c, true)
 		h.work.Go(func() {
 			defer func() { <-h.slots }()
 			h.serve(c)
@@ -361,6 +364,7 @@ func (h *hostPort) serve(c *net.TCPConn) {
 		splice.Reset(c)
 		return
 	}
+	splice.SetAbortive(far, true)
 	if header == nil {
 		header = h.proxyHeader(c) // or the dial has waited for the service
 	}
@@ -369,7 +373,7 @@ func (h *hostPort) serve(c *net.TCPConn) {
 			splice.Reset(c) // the client's bytes must not take the header's place
 		}
 	}
-	Splice(Counted(c, flow), far)
+	spliceAbortive(Counted(c, flow), far)
 }
 
 // proxyHeader returns the bytes that the server gets before those of a client, or nil.

@@ -25,7 +25,7 @@ type proxyConn struct {
 	uploaded, downloaded bool // the direction has ended on the loop
 }
 
-// join sets the two ends. The client's handshake is complete.
+// join sets the two ends. The client's handshake is complete, and far is abortive.
 func (c *proxyConn) join(far hostEnd) {
 	c.A = &c.client.side
 	c.hostPair.join(c.client.ep, &c.client.queue, far)

@@ -37,7 +37,7 @@ type hostSocket struct {
 	to  netip.AddrPort
 }
 
-// dialHost begins to connect from the machine, like [startConnect].
+// dialHost begins to connect from the machine, like [startConnect]. The socket is abortive: see [splice.SetAbortive].
 func dialHost(from *clientaddr.Source, to netip.AddrPort) (*hostSocket, error) {
 	family := unix.AF_INET
 	if to.Addr().Is6() {
@@ -56,6 +56,7 @@ func dialHost(from *clientaddr.Source, to netip.AddrPort) (*hostSocket, error) {
 		return nil, os.NewSyscallError("setsockopt", err)
 	}
 	_ = unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_REUSEADDR, 1) // so that its port can still be published
+	_ = setLinger(fd, 0)                                              // before the server can accept it
 	return startConnect(fd, to)
 }
 
@@ -187,15 +188,21 @@ func (s *hostSocket) CloseWrite() error {
 	return os.NewSyscallError("shutdown", err)
 }
 
-// SetLinger implements hostEnd: with 0, Close resets the connection.
+// SetLinger implements hostEnd: with 0, Close resets the connection. With other values it does not, and never blocks.
 func (s *hostSocket) SetLinger(seconds int) error {
 	var err error
-	if closed := s.raw.Control(func(fd uintptr) {
-		err = unix.SetsockoptLinger(int(fd), unix.SOL_SOCKET, unix.SO_LINGER, &unix.Linger{Onoff: 1, Linger: int32(seconds)})
-	}); closed != nil {
+	if closed := s.raw.Control(func(fd uintptr) { err = setLinger(int(fd), seconds) }); closed != nil {
 		return closed
 	}
-	return os.NewSyscallError("setsockopt", err)
+	return err
+}
+
+func setLinger(fd, seconds int) error {
+	var linger unix.Linger
+	if seconds == 0 {
+		linger.Onoff = 1
+	}
+	return os.NewSyscallError("setsockopt", unix.SetsockoptLinger(fd, unix.SOL_SOCKET, unix.SO_LINGER, &linger))
 }
 
 // RemoteAddr implements [net.Conn].

@@ -9,8 +9,15 @@ import (
 
 // Splice copies between a and b until both directions have ended or one fails, and closes both. It
 // passes half-closes and resets on. Idle connections hold no buffer if they are TCP sockets or from
-// [Host.DialContext]. Closing either connection ends Splice.
+// [Host.DialContext]. Closing either connection ends Splice. Its peer then gets a reset, unless its data was complete.
 func Splice(a, b net.Conn) {
+	splice.SetAbortive(a, true)
+	splice.SetAbortive(b, true)
+	spliceAbortive(a, b)
+}
+
+// spliceAbortive is [Splice] for connections that are abortive already.
+func spliceAbortive(a, b net.Conn) {
 	a, flowA := uncounted(a)
 	b, flowB := uncounted(b)
 	defer flowA.Close()
@@ -31,7 +38,7 @@ func Splice(a, b net.Conn) {
 	p := &hostPair{Pair: splice.Pair{A: near, Count: count}}
 	p.join(near.ep, near.queue, far)
 	defer p.release()
-	p.Run(p.copyDown, p.copyUp)
+	p.Run(p.copyDown, func() error { return near.readError(p.copyUp()) })
 }
 
 // Splice lets package proxy call [Splice] without importing this package. The receiver is a or b.
@@ -82,8 +89,9 @@ func (c *countedConn) CloseWrite() error {
 	return nil
 }
 
-// Reset resets the connection, for package splice.
-func (c *countedConn) Reset() { splice.Reset(c.Conn) }
+// Reset and NetConn are for package splice.
+func (c *countedConn) Reset()            { splice.Reset(c.Conn) }
+func (c *countedConn) NetConn() net.Conn { return c.Conn }
 
 // Close implements [net.Conn].
 func (c *countedConn) Close() error {

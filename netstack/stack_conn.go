@@ -5,7 +5,9 @@ import (
 	"io"
 	"net"
 	"sync"
+	"sync/atomic"
 	"syscall"
+	"time"
 
 	"gvisor.dev/gvisor/pkg/tcpip"
 	"gvisor.dev/gvisor/pkg/tcpip/adapters/gonet"
@@ -21,7 +23,8 @@ type stackConn struct {
 	ep       tcpip.Endpoint
 	queue    *waiter.Queue
 	closing  sync.Once
-	closed   func() // called once, after Close or Reset; may be nil
+	ended    atomic.Bool // by Close or Reset
+	closed   func()      // called once, after Close or Reset; may be nil
 }
 
 func newStreamConn(ep tcpip.Endpoint, queue *waiter.Queue, closed func()) *stackConn {
@@ -30,13 +33,29 @@ func newStreamConn(ep tcpip.Endpoint, queue *waiter.Queue, closed func()) *stack
 
 var _ lazyread.Waiter = (*stackConn)(nil)
 
-// Read implements [net.Conn]. It returns io.EOF only for an orderly end; see readEndpoint.
+// Read implements [net.Conn].
 func (c *stackConn) Read(b []byte) (int, error) {
 	n, err := c.Conn.Read(b)
-	if errors.Is(err, io.EOF) && broken(c.ep) {
-		err = syscall.ECONNRESET
+	return n, c.readError(err)
+}
+
+// readError returns io.EOF only for an orderly end. gVisor reports one also after a reset (see readEndpoint), and after
+// it has discarded the unread data of a closed endpoint.
+func (c *stackConn) readError(err error) error {
+	switch {
+	case !errors.Is(err, io.EOF):
+	case c.ended.Load():
+		return net.ErrClosed
+	case broken(c.ep):
+		return syscall.ECONNRESET
 	}
-	return n, err
+	return err
+}
+
+// SetLinger with 0 makes Close reset the connection.
+func (c *stackConn) SetLinger(seconds int) error {
+	c.ep.SocketOptions().SetLinger(tcpip.LingerOption{Enabled: seconds >= 0, Timeout: time.Duration(seconds) * time.Second})
+	return nil
 }
 
 // WaitRead implements [lazyread.Waiter].
@@ -68,6 +87,7 @@ func (c *stackConn) reset() { c.end(c.ep.Abort) }
 
 func (c *stackConn) end(how func()) {
 	c.closing.Do(func() {
+		c.ended.Store(true)
 		how()
 		if c.closed != nil {
 			c.closed()

@@ -27,8 +27,9 @@ type Forward struct {
 	// Drops is as in [Config].
 	Drops *drops.Counters
 
-	once  sync.Once
-	conns connections
+	once   sync.Once
+	splice func(client, far net.Conn)
+	conns  connections
 }
 
 func (f *Forward) init() {
@@ -37,9 +38,7 @@ func (f *Forward) init() {
 		if f.Refused == nil {
 			f.Refused = func(error) {}
 		}
-		if f.Splice == nil {
-			f.Splice = Splice
-		}
+		f.splice = spliceOr(f.Splice)
 		f.conns.init()
 	})
 }
@@ -50,12 +49,13 @@ func (f *Forward) Active() int {
 	return f.conns.count()
 }
 
-// Serve accepts clients from ln until ctx ends. Then it closes ln and every connection, and
+// Serve accepts clients from ln until ctx ends. Then it closes ln, cuts every connection, and
 // returns nil when their goroutines have ended. It resets the connections of clients that
 // it refuses or cannot connect.
 func (f *Forward) Serve(ctx context.Context, ln net.Listener) error {
 	f.init()
 	return accept(ctx, ln, &f.conns, f.Log, func(ctx context.Context, c net.Conn) {
+		splice.SetAbortive(c, true) // the client cannot tell that the dial is still under way
 		if !f.Anybody && !OwnProcess(c) {
 			f.refuse(c, errors.New(cmp.Or(UserCheckLimit(), "it does not belong to a process of this user, or was closed before that was known")))
 			return
@@ -65,9 +65,8 @@ func (f *Forward) Serve(ctx context.Context, ln net.Listener) error {
 			f.refuse(c, err)
 			return
 		}
-		stop := context.AfterFunc(ctx, func() { _ = far.Close() })
-		defer stop()
-		f.Splice(c, far)
+		defer cutWith(ctx, far)()
+		f.splice(c, far)
 	})
 }
 
@@ -88,7 +87,7 @@ func (c *connections) init() { c.slots = make(chan struct{}, maxConnections) }
 func (c *connections) count() int { return int(c.active.Load()) }
 
 // accept calls serve for each connection on a goroutine of its own, until ctx ends. Then it
-// closes the listener and all connections, and returns after all calls of serve.
+// closes the listener, cuts all connections, and returns after all calls of serve.
 func accept(ctx context.Context, ln net.Listener, conns *connections, log *slog.Logger, serve func(context.Context, net.Conn)) error {
 	ctx, cancel := context.WithCancel(ctx)
 	var work sync.WaitGroup
@@ -120,9 +119,8 @@ func accept(ctx context.Context, ln net.Listener, conns *connections, log *slog.
 				conns.active.Add(-1)
 				<-slots
 			}()
-			defer func() { _ = c.Close() }()
-			stop := context.AfterFunc(ctx, func() { _ = c.Close() })
-			defer stop()
+			defer splice.Cut(c)
+			defer context.AfterFunc(ctx, func() { splice.Cut(c) })()
 			serve(ctx, c)
 		})
 	}

@@ -135,10 +135,8 @@ func (s *Server) tunnel(c *client, r *http.Request, dialer Dialer) {
 		s.fail(c, r, err)
 		return
 	}
-	stop := context.AfterFunc(r.Context(), func() { _ = far.Close() })
-	defer stop()
-	_, _ = io.WriteString(c, "HTTP/1.1 200 Connection established\r\n\r\n") // a client that has closed may have left data
-	c.carry(far)
+	defer cutWith(r.Context(), far)()
+	c.carry([]byte("HTTP/1.1 200 Connection established\r\n\r\n"), far)
 }
 
 // forward serves a request in absolute form, and reports whether another may follow. Each has a
@@ -148,9 +146,9 @@ func (s *Server) forward(c *client, req *httpRequest, dialer Dialer) (keep bool)
 	if err != nil {
 		return s.fail(c, req.Request, err)
 	}
-	defer func() { _ = far.Close() }()
-	stop := context.AfterFunc(req.Context(), func() { _ = far.Close() })
-	defer stop()
+	defer splice.Close(far)
+	defer cutWith(req.Context(), far)()
+	splice.SetAbortive(c.Conn, true) // until the response is complete
 	r := startRelay(c, req, far)
 	resp, err := r.respond()
 	switch {
@@ -159,11 +157,10 @@ func (s *Server) forward(c *client, req *httpRequest, dialer Dialer) (keep bool)
 		s.fail(c, req.Request, err)
 		splice.CloseWrite(c.Conn)
 	case err == nil && resp.StatusCode == http.StatusSwitchingProtocols:
-		if r.finish() {
-			r.tunnel()
-		}
+		r.tunnel()
 		return false
 	case err == nil && !resp.Close:
+		splice.SetAbortive(c.Conn, false)
 		return r.finish()
 	case err == nil, errors.Is(err, io.EOF), resp == nil:
 		splice.CloseWrite(c.Conn)

@@ -26,7 +26,7 @@ type relay struct {
 	uploading chan struct{} // closed when upload has returned
 }
 
-// startRelay starts to send a request. The caller must call respond and then finish.
+// startRelay starts to send a request. The caller must call respond and then finish or tunnel.
 func startRelay(c *client, req *httpRequest, far net.Conn) *relay {
 	r := &relay{client: c, req: req, far: far, in: bufio.NewReader(far), sent: make(chan struct{}), uploading: make(chan struct{})}
 	go r.upload()
@@ -106,10 +106,14 @@ func (r *relay) finish() bool {
 	return r.sendErr == nil
 }
 
-// tunnel carries the protocol that follows status 101.
+// tunnel is finish for status 101: it also carries the protocol that follows.
 func (r *relay) tunnel() {
+	if !r.finish() {
+		splice.Reset(r.client.Conn)
+		splice.Reset(r.far)
+		return
+	}
 	_ = r.far.SetWriteDeadline(time.Time{})
 	early, _ := r.in.Peek(r.in.Buffered())
-	_, _ = r.client.Write(early) // carry notices a failure
-	r.client.carry(r.far)
+	r.client.carry(early, r.far)
 }

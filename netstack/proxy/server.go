@@ -10,6 +10,7 @@ import (
 
 	"github.com/ovnd/ovnd/internal/netutil"
 	"github.com/ovnd/ovnd/internal/netutil/drops"
+	"github.com/ovnd/ovnd/internal/netutil/splice"
 )
 
 const (
@@ -60,9 +61,7 @@ type Server struct {
 // New returns a server without listeners. Serve adds them.
 func New(cfg Config) *Server {
 	cfg.Log = cmp.Or(cfg.Log, slog.New(slog.DiscardHandler))
-	if cfg.Splice == nil {
-		cfg.Splice = Splice
-	}
+	cfg.Splice = spliceOr(cfg.Splice)
 	s := &Server{cfg: cfg}
 	s.conns.init()
 	return s
@@ -71,7 +70,7 @@ func New(cfg Config) *Server {
 // Active returns how many clients are connected.
 func (s *Server) Active() int { return s.conns.count() }
 
-// Serve accepts clients from ln until ctx ends. Then it closes ln and every connection, and
+// Serve accepts clients from ln until ctx ends. Then it closes ln, cuts every connection, and
 // returns nil when their goroutines have ended. ln is a TCP or a unix socket; the file mode
 // of a unix socket decides who may connect. Serve may be called for several listeners.
 func (s *Server) Serve(ctx context.Context, ln net.Listener) error {
@@ -100,13 +99,18 @@ func (s *Server) serve(ctx context.Context, conn net.Conn) {
 	s.serveHTTP(ctx, c)
 }
 
-// carry copies between a client and the far end until both directions have ended. Data
-// that the client sent before it got an answer is in its buffer.
-func (c *client) carry(far net.Conn) {
+// carry sends the last answer of the handshake, and copies between a client and the far end until both directions have
+// ended. Data that the client sent before it got an answer is in its buffer.
+func (c *client) carry(answer []byte, far net.Conn) {
 	_ = c.SetDeadline(time.Time{})
+	splice.SetAbortive(c.Conn, true) // from now on an EOF would pass for the server's
+	if len(answer) > 0 {
+		c.answer(answer...)
+	}
 	if early, _ := c.in.Peek(c.in.Buffered()); len(early) > 0 {
 		if _, err := far.Write(early); err != nil {
-			_ = far.Close()
+			splice.Reset(c.Conn)
+			splice.Reset(far)
 			return
 		}
 	}

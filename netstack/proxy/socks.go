@@ -113,8 +113,6 @@ func (s *Server) connect(ctx context.Context, c *client, dialer Dialer, addr str
 		c.reply(failureOf(err).reply)
 		return
 	}
-	c.answer(appendReply(nil, replySucceeded, netutil.AddrPort(far.LocalAddr()))...)
-	stop := context.AfterFunc(ctx, func() { _ = far.Close() })
-	defer stop()
-	c.carry(far)
+	defer cutWith(ctx, far)()
+	c.carry(appendReply(nil, replySucceeded, netutil.AddrPort(far.LocalAddr())), far)
 }

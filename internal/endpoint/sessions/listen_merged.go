@@ -4,6 +4,8 @@ import (
 	"errors"
 	"net"
 	"sync"
+
+	"github.com/ovnd/ovnd/internal/netutil/splice"
 )
 
 // A mergedListener accepts the connections of several listeners.
@@ -41,7 +43,7 @@ func (m *mergedListener) acceptFrom(ln net.Listener) {
 		case m.accepted <- accepted{conn, err}:
 		case <-m.closed:
 			if err == nil {
-				_ = conn.Close() // as the kernel ends those in its backlog
+				splice.Reset(conn) // as the kernel ends those in its backlog
 			}
 			return
 		}

@@ -112,13 +112,14 @@ func (f *forwarder) serveTCP(r *tcp.ForwarderRequest) {
 		r.Complete(true)
 		return
 	}
+	splice.SetAbortive(target, true) // the client's handshake takes a round trip
 	client, err := f.accept(r)
 	if err != nil {
 		splice.Reset(target)
 		return
 	}
 	// Closing the client does not end a copy that waits for the target.
-	defer context.AfterFunc(f.stack.ctx, func() { splice.Reset(target) })()
+	defer context.AfterFunc(f.stack.ctx, func() { splice.Cut(target) })()
 	splice.Conns(client, target)
 }
 

@@ -26,7 +26,7 @@ func (e WriteError) Error() string { return "write: " + e.Err.Error() }
 // A Pair is two joined connections. It applies the package's rules for their end, whatever moves
 // their bytes. All methods are safe for concurrent use.
 type Pair struct {
-	// A and B are the ends, for [CloseWrite] and [Reset].
+	// A and B are the ends, for [CloseWrite] and [Reset]. Their owner has made them abortive.
 	A, B io.Closer
 	// Count gets the number of bytes of each write to either end. It may be nil.
 	Count func(n int)
@@ -75,8 +75,10 @@ func (p *Pair) Finish(dst io.Closer, why error) (last bool) {
 		p.Drain()
 	case !errors.Is(why, io.EOF), p.truncated.Load():
 		p.Reset()
-	case p.finished.Load() == 0: // the second direction needs no half-close
+	case p.finished.Load() == 0:
 		CloseWrite(dst)
+	default: // the second direction needs no half-close
+		SetAbortive(dst, false)
 	}
 	if p.finished.Add(1) < 2 {
 		return false

@@ -6,6 +6,8 @@
 //   - A failure is passed on as a reset, so that truncated data does not look complete.
 //   - The data that an end has sent before it failed is passed on first, for at most two seconds.
 //     So a client gets the answer of a server that has not read the whole request.
+//   - A cut is a failure too, also if this process is killed: an end is abortive (see [SetAbortive]) until the
+//     direction that writes to it has ended in good order.
 //
 // [Conns] moves the bytes of any two connections. Package netstack moves those of gVisor's endpoints
 // itself, without a buffer or a goroutine.
@@ -13,7 +15,6 @@ package splice
 
 import (
 	"bytes"
-	"io"
 	"net"
 
 	"github.com/ovnd/ovnd/internal/netutil/lazyread"
@@ -21,9 +22,13 @@ import (
 
 // Conns copies between a and b until both directions have ended, and closes both. See [lazyread.Reader]
 // for the connections that need no buffer while they are idle.
-func Conns(a, b net.Conn) { CountConns(a, b, nil) }
+func Conns(a, b net.Conn) {
+	SetAbortive(a, true)
+	SetAbortive(b, true)
+	CountConns(a, b, nil)
+}
 
-// CountConns is [Conns] with a function for [Pair.Count].
+// CountConns is [Conns] for connections that are abortive already, with a function for [Pair.Count].
 func CountConns(a, b net.Conn, count func(n int)) {
 	p := &Pair{A: a, B: b, Count: count}
 	p.Run(func() error { return p.copyStream(a, b, false) }, func() error { return p.copyStream(b, a, true) })
@@ -68,24 +73,4 @@ func (p *Pair) write(dst net.Conn, data []byte, buffers *streamBuffers) error {
 		return WriteError{err}
 	}
 	return nil
-}
-
-// CloseWrite closes c for writing (half-close), or completely if it has no method CloseWrite.
-func CloseWrite(c io.Closer) {
-	if half, ok := c.(interface{ CloseWrite() error }); ok {
-		_ = half.CloseWrite() // the other direction sees a broken connection too
-		return
-	}
-	_ = c.Close()
-}
-
-// Reset closes c so that its peer sees a failure, if c has a method Reset or SetLinger.
-func Reset(c io.Closer) {
-	switch c := c.(type) {
-	case interface{ Reset() }:
-		c.Reset()
-	case interface{ SetLinger(seconds int) error }:
-		_ = c.SetLinger(0) // fails only if c is closed
-	}
-	_ = c.Close()
 }

@@ -66,7 +66,7 @@ func (l *listener) Accept() (net.Conn, error) {
 			return client, nil
 		}
 		go func() {
-			defer context.AfterFunc(l.ctx, func() { client.Close(); server.Close() })()
+			defer context.AfterFunc(l.ctx, func() { splice.Cut(client); splice.Cut(server) })()
 			splice.Conns(client, server)
 		}()
 	}
@@ -124,6 +124,7 @@ func (l *listener) dialed(h *handshake, server net.Conn, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if err == nil {
+		splice.SetAbortive(server, true)
 		h.server = server
 	}
 	switch {
