@@ -3,11 +3,9 @@ package lifecycle
 import (
 	"cmp"
 	"fmt"
-	"net"
 	"net/netip"
 	"path/filepath"
 	"strconv"
-	"strings"
 	"time"
 
 	"github.com/docker/cli/opts"
@@ -17,10 +15,8 @@ import (
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/startup"
 	"github.com/ovnd/ovnd/image"
-	"github.com/ovnd/ovnd/internal/disk/swarmdir"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/internal/netutil/netmon"
 	"github.com/ovnd/ovnd/internal/util/outer"
 	"github.com/ovnd/ovnd/node"
 )
@@ -158,9 +154,9 @@ func (f *upFlags) config(u *upCall) (cfg node.Config, err error) {
 		}
 		cfg.PublishAddrs = append(cfg.PublishAddrs, addr)
 	}
-	isLate := !f.Ephemeral && f.replaceLateInterfaces(swarmdir.LastAddrs(u.Paths.SwarmDir()))
+	wasInterface := f.replaceInterfaces(u.Paths)
 	err = f.addresses(&cfg)
-	cfg.AdvertiseInterface = cfg.AdvertiseInterface || isLate
+	cfg.AdvertiseInterface = cfg.AdvertiseInterface || wasInterface
 	return cfg, err
 }
 
@@ -175,28 +171,6 @@ func (f *upFlags) consentToSharedPIDs(u *upCall) outer.Consent {
 		return outer.ForOwn
 	}
 	return outer.ForNone
-}
-
-// replaceLateInterfaces puts a member's last addresses in the place of interfaces that are missing or have no address
-// yet. The node then starts offline, and waits. It reports whether that concerns --advertise-addr.
-func (f *upFlags) replaceLateInterfaces(last swarmdir.Addrs) (advertise bool) {
-	isLate := func(value string, had netip.Addr) bool {
-		_, err := node.ParseAddr("", value)
-		return value != "" && err != nil && had.IsValid() && !netmon.IsLocal(had)
-	}
-	if isLate(f.listen, last.ListenAddr.Addr()) {
-		f.listen = last.ListenAddr.String()
-	}
-	if isLate(f.dataPath, last.DataPathAddr) {
-		f.dataPath = last.DataPathAddr.String()
-	}
-	name, _, _ := strings.Cut(f.advertise, ":")
-	_, err := net.InterfaceByName(name)
-	isInterface := err == nil || name == last.Interface // and no host name
-	if advertise = isInterface && isLate(f.advertise, last.AdvertiseAddr.Addr()); advertise {
-		f.advertise = last.AdvertiseAddr.String()
-	}
-	return advertise
 }
 
 // parseRetention returns 0 for an empty text.
