@@ -43,7 +43,7 @@ func RecoverCache(dir, unpacked string, users Users, report func(loss string)) e
 	if err != nil {
 		return err
 	}
-	defer s.shared.locks.Close()
+	defer s.shared.close()
 	s.SetUsers(users)
 	done, alone := s.shared.alone()
 	if alone {

@@ -7,34 +7,10 @@ import (
 	"io/fs"
 	"maps"
 	"os"
-	"path/filepath"
+	"runtime"
 	"slices"
 	"strings"
-	"sync"
-
-	"golang.org/x/sys/unix"
-
-	"github.com/ovnd/ovnd/internal/util/randomid"
 )
-
-// fileLock is the file whose bytes the processes of a shared store lock.
-const fileLock = "lock"
-
-// The locks of a shared store.
-const (
-	lockUsers  = iota // shared by all processes; exclusive while one removes files
-	lockNames         // of fileReferences
-	lockLayers        // held while a layer and its recipe get their names
-)
-
-// A sharing is a process's part in a shared store. A nil sharing is that of a store with one process.
-type sharing struct {
-	locks *os.File
-	id    string            // tells this process's downloads from those of others
-	saved map[string]target // the references at the last save; Store.mu guards it
-
-	removing sync.Mutex // held with the exclusive lockUsers, which does not exclude this process's goroutines
-}
 
 // OpenShared is like [Open] for a cache that several processes use at the same time.
 //
@@ -49,68 +25,20 @@ func OpenShared(dir string, registries Registries) (*Store, error) {
 // the archive of each layer. Unpacked layers, which no archiver keeps intact, go to another directory of the same
 // file system.
 func OpenCache(dir, unpacked string, registries Registries) (*Store, error) {
-	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return nil, fmt.Errorf("make the image cache: %w", err)
-	}
-	locks, err := os.OpenFile(filepath.Join(dir, fileLock), os.O_RDWR|os.O_CREATE, 0o600) //nolint:forbidigo // a lock
+	shared, err := openSharing(dir, unpacked)
 	if err != nil {
-		return nil, fmt.Errorf("open the image cache: %w", err)
-	}
-	shared := &sharing{locks: locks, id: randomid.New()[:12]}
-	if err := shared.lock(unix.F_OFD_SETLKW, lockUsers, unix.F_RDLCK); err != nil {
-		return nil, errors.Join(fmt.Errorf("lock the image cache %s: %w", dir, err), locks.Close())
+		return nil, err
 	}
 	s, err := openStore(dir, unpacked, registries, shared)
 	if err != nil {
-		return nil, errors.Join(err, locks.Close())
+		shared.close()
+		return nil, err
 	}
+	runtime.AddCleanup(s, (*sharing).close, shared) // a Store has no Close
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	shared.saved = maps.Clone(s.refs)
 	return s, nil
-}
-
-// lock changes one lock. Unlike flock(2), these keep a shared lock that cannot become exclusive.
-func (sh *sharing) lock(command int, which int64, kind int16) error {
-	for {
-		err := unix.FcntlFlock(sh.locks.Fd(), command, &unix.Flock_t{Type: kind, Start: which, Len: 1})
-		if !errors.Is(err, unix.EINTR) {
-			return err
-		}
-	}
-}
-
-// exclude takes a lock against other processes. The caller excludes its own goroutines.
-func (sh *sharing) exclude(which int64) (unlock func(), err error) {
-	if sh == nil {
-		return func() {}, nil
-	}
-	err = sh.lock(unix.F_OFD_SETLKW, which, unix.F_WRLCK)
-	return func() { _ = sh.lock(unix.F_OFD_SETLK, which, unix.F_UNLCK) }, err
-}
-
-// alone reports whether no other process has the store open. If so, none opens it before done is called.
-func (sh *sharing) alone() (done func(), ok bool) {
-	if sh == nil {
-		return func() {}, true
-	}
-	sh.removing.Lock()
-	if sh.lock(unix.F_OFD_SETLK, lockUsers, unix.F_WRLCK) != nil {
-		sh.removing.Unlock()
-		return nil, false
-	}
-	return func() {
-		_ = sh.lock(unix.F_OFD_SETLK, lockUsers, unix.F_RDLCK) // a downgrade does not fail
-		sh.removing.Unlock()
-	}, true
-}
-
-// ingestName returns the name of a blob's incomplete download.
-func (sh *sharing) ingestName(hex string) string {
-	if sh == nil {
-		return hex
-	}
-	return "new." + sh.id + "." + hex // a leftover, if this process is killed
 }
 
 // readReferences returns the references on the disk.

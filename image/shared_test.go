@@ -7,6 +7,8 @@ import (
 	"strings"
 	"sync"
 	"testing"
+
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 // openCache opens a shared store. Its locks belong to the open file, so it stands for a process.
@@ -14,7 +16,7 @@ func openCache(t *testing.T, dir string) *Store {
 	t.Helper()
 	t.Cleanup(func() { _ = RemoveTree(dir) })
 	s := must(OpenShared(dir, Registries{Transport: thisMachine()}))
-	t.Cleanup(func() { s.shared.locks.Close() })
+	t.Cleanup(func() { s.shared.close() })
 	s.UnpackEarly()
 	if err := s.RemoveLeftovers(); err != nil {
 		t.Fatal(err)
@@ -43,7 +45,7 @@ func TestSharedStoreKeepsNamesApart(t *testing.T) {
 	wantSaved(t, a, "app:1", older)
 
 	for _, s := range []*Store{a, b, later} {
-		s.shared.locks.Close()
+		s.shared.close()
 	}
 	last := openCache(t, dir)
 	wantSaved(t, last, "app:1", newer)
@@ -82,7 +84,7 @@ func TestCacheNeedsNoUnpackedLayers(t *testing.T) {
 					t.Fatal(err)
 				}
 				s := must(OpenCache(dir, unpacked, Registries{Transport: thisMachine()}))
-				t.Cleanup(func() { _ = errors.Join(s.shared.locks.Close(), RemoveTree(unpacked)) })
+				t.Cleanup(func() { s.shared.close(); _ = RemoveTree(unpacked) })
 				s.UnpackEarly()
 				return s
 			}
@@ -97,6 +99,55 @@ func TestCacheNeedsNoUnpackedLayers(t *testing.T) {
 				t.Errorf("Get returns %v after the losses %q", err, losses)
 			}
 			wantRepaired(t, s, get(t, s))
+		})
+	}
+}
+
+// TestRestoreKeepsFilesInUse replaces the lock file under a store whose image has lost its name, as a restore does.
+// The first store does not get to lock the new file, so only its marks protect it.
+func TestRestoreKeepsFilesInUse(t *testing.T) {
+	t.Parallel()
+	replace := func(dir string) error {
+		return errors.Join(os.Remove(filepath.Join(dir, fileLock)), os.Remove(filepath.Join(dir, fileReferences)))
+	}
+	for name, c := range map[string]struct {
+		restore       func(dir string) error
+		first, second string // the directories of their layers
+	}{
+		"over the cache":      {replace, "unpacked", "unpacked"},
+		"after its deletion":  {os.RemoveAll, "unpacked", "unpacked"},
+		"with layers inside":  {replace, "cache", "cache"},
+		"in other containers": {replace, "one", "other"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			root, layer := t.TempDir(), smallLayer(t)
+			t.Cleanup(func() { _ = RemoveTree(root) })
+			open := func(unpacked string) *Store {
+				s := must(OpenCache(filepath.Join(root, "cache"), filepath.Join(root, unpacked), Registries{}))
+				t.Cleanup(s.shared.close)
+				return s
+			}
+			first := open(c.first)
+			first.shared.stopFollowing()
+			img := load(t, first, savedArchive(t, layer, layer))
+			used := unpack(t, first, img)
+			if c.first != c.second {
+				used = first.blobPath(img.Layers[0].Digest)
+			}
+			if err := c.restore(first.dir); err != nil {
+				t.Fatal(err)
+			}
+			second := open(c.second)
+			if err := second.RemoveLeftovers(); err != nil || !exists(used) {
+				t.Fatalf("%s is gone while it is in use: %v", used, err)
+			}
+			first.shared.close()
+			eventually.NoError(t, "the last user removes it", func() error { // a child of another test may have the locks until its exec
+				if err := second.RemoveLeftovers(); err != nil || !exists(used) {
+					return err
+				}
+				return errors.New("it is left")
+			})
 		})
 	}
 }

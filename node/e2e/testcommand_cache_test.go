@@ -48,6 +48,40 @@ func TestCacheIsRestored(t *testing.T) {
 		mkdir ../second; cd ../second; tar -xf ~/saved; XDG_CACHE_HOME=$PWD/cache; build; same; rm -rf cache`)
 }
 
+// besideContainer runs a script while a job of the program $first has a container. Nothing on the disk names that one's
+// image after the script's restore of the cache, whose archive is older.
+const besideContainer = `beside() {
+	rm -f ~/started ~/ended; ${first:-ovnd} test -- true; tar -cf ~/saved cache
+	${first:-ovnd} test --load $base -- sh -ec '$0 container run -d --init --name idle ` + buildImage + ` sleep 999; touch ~/started
+		until [ -e ~/ended ]; do sleep 0.1; done; $0 exec idle ls /bin/sh; $0 container rm -f idle; $0 image prune -af' ${first:-ovnd} & job=$!
+	until [ -e ~/started ]; do kill -0 $job; sleep 0.1; done
+	status=0; sh -ec "$1" || status=$?; touch ~/ended; wait $job; return $status
+}
+${first:-ovnd} test --load $base -- ${first:-ovnd} image prune -af
+`
+
+// TestRestoreBesideContainer restores and cleans the cache in one job, while another one's container runs.
+func TestRestoreBesideContainer(t *testing.T) {
+	tier.CI(t)
+	t.Parallel()
+	const clean = `$second test -- sh -c "$second image prune -af; $second builder prune -f"`
+	try := func(t *testing.T, first, second, script string, patterns ...string) {
+		n, job := cacheRunner(t)
+		n.env = append(n.env, "first="+first, "second="+second)
+		job(besideContainer+`beside '`+script+`'`, append(patterns, "^/bin/sh$")...)
+	}
+	t.Run("tar", func(t *testing.T) { try(t, ovndPath, ovndPath, `tar -xf ~/saved; `+clean) })
+	t.Run("more", func(t *testing.T) {
+		tier.Full(t)
+		try(t, ovndPath, ovndPath, `for i in 1 2 3; do rm -rf cache; `+clean+`; tar -xf ~/saved; `+clean+`; done`)
+		try(t, ovndPath, ovndPath, `unset OVND_STATE_DIR; ! ovnd uninstall --force && ! HOME=~/app ovnd uninstall --force`, `"ovnd test" is running`)
+		fromEarlier(t, ninthRelease, func(t *testing.T, earlier string) {
+			try(t, earlier, ovndPath, `tar -xf ~/saved; `+clean)
+			try(t, ovndPath, earlier, `tar -xf ~/saved; `+clean)
+		})
+	})
+}
+
 func TestCacheSurvivesRunners(t *testing.T) {
 	tier.Full(t)
 	t.Parallel()

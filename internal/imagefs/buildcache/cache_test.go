@@ -42,6 +42,12 @@ func TestMountInUseStays(t *testing.T) {
 	if removed, err := c.Remove(e, os.RemoveAll); removed || err != nil {
 		t.Errorf("in use: removed %v, %v", removed, err)
 	}
+	if err := os.Remove(c.MountDir(e.Key) + ".lock"); err != nil { // as a restore by tar does first
+		t.Fatal(err)
+	}
+	if removed, err := c.Remove(e, os.RemoveAll); removed || err != nil {
+		t.Errorf("in use, with a new lock file: removed %v, %v", removed, err)
+	}
 	unlock()
 	removed, err := c.Remove(e, os.RemoveAll)
 	if _, statErr := os.Stat(c.MountDir(e.Key)); !removed || err != nil || statErr == nil {

@@ -3,11 +3,14 @@ package buildcache
 import (
 	"context"
 	"errors"
+	"hash/crc32"
 	"os"
 	"path/filepath"
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/ovnd/ovnd/internal/imagefs/inuse"
 )
 
 // lockInterval is the time between two attempts to lock a cache mount. A blocking flock(2) could not be cancelled.
@@ -42,7 +45,8 @@ func (c Cache) tryLock(key string, alone bool) (unlock func(), err error) {
 		how = unix.LOCK_EX
 	}
 	if err = unix.Flock(int(f.Fd()), how|unix.LOCK_NB); err == nil {
-		return func() { f.Close() }, nil
+		mark, _ := inuse.Set(c.mounts, markOf(key)) // the lock file was just opened there
+		return func() { mark.Close(); f.Close() }, nil
 	}
 	f.Close()
 	if errors.Is(err, unix.EWOULDBLOCK) {
@@ -50,3 +54,6 @@ func (c Cache) tryLock(key string, alone bool) (unlock func(), err error) {
 	}
 	return nil, os.NewSyscallError("flock", err)
 }
+
+// markOf returns the part of the directory of mounts that stands for one of them.
+func markOf(key string) int64 { return int64(crc32.ChecksumIEEE([]byte(key))) }

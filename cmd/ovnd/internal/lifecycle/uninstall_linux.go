@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"slices"
 	"strings"
 	"time"
 
@@ -13,6 +14,7 @@ import (
 
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/background"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/localswarm"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/startup"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/stored"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
@@ -34,7 +36,8 @@ func NewUninstallCommand(c *cli.CLI) *cobra.Command {
 		Long: `List what ovnd has stored for this user, ask, and delete it: the nodes with their
 keys, images, containers and volumes, their systemd units, the image cache of
 "ovnd test", the configuration, and the files of "ovnd plugin install". Running
-nodes are stopped. The program itself stays.
+nodes are stopped, but the command refuses while "ovnd test" runs. The program
+itself stays.
 
 With --state-dir or OVND_STATE_DIR it deletes only that node, and it refuses an
 empty value. Files that are not ovnd's stay. The command follows no link, and
@@ -90,6 +93,9 @@ func planUninstall(c *cli.CLI) (*uninstall, error) {
 	}
 	if chosen != "" {
 		return u, nil
+	}
+	if localswarm.IsCacheInUse() || slices.ContainsFunc(stateDirs, localswarm.IsTestNode) {
+		return nil, errors.New(`nothing was deleted, because "ovnd test" is running, and its containers need the image cache: wait for its end, or delete only one node with --state-dir`)
 	}
 	for _, engine := range plugin.Engines() {
 		if configDir != "" && exists(configDir+"/plugins/"+engine) {

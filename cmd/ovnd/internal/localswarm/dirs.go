@@ -3,6 +3,7 @@
 package localswarm
 
 import (
+	"cmp"
 	"errors"
 	"io/fs"
 	"os"
@@ -14,16 +15,18 @@ import (
 
 	"github.com/ovnd/ovnd/image"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
+	"github.com/ovnd/ovnd/internal/imagefs/inuse"
 	"github.com/ovnd/ovnd/sandbox/container"
 )
 
 // ownerFile is locked by the owner of its directory. A directory whose file is not locked is abandoned.
-const ownerFile = "owner"
+const ownerFile = inuse.OwnerFile
 
 // An ownedDir is a temporary directory that others remove if its owner was killed.
 type ownedDir struct {
 	path string
 	lock *os.File
+	mark *inuse.Mark // nil in a process that is not the owner
 }
 
 func newOwnedDir(parent, prefix string) (*ownedDir, error) {
@@ -37,7 +40,8 @@ func newOwnedDir(parent, prefix string) (*ownedDir, error) {
 		return nil, errors.Join(err, os.RemoveAll(path))
 	}
 	d := &ownedDir{path: path, lock: lock}
-	if err = unix.Flock(int(lock.Fd()), unix.LOCK_EX); err == nil {
+	d.mark, err = inuse.Set(path, 0)
+	if err = cmp.Or(err, unix.Flock(int(lock.Fd()), unix.LOCK_EX)); err == nil {
 		err = os.Rename(lock.Name(), filepath.Join(path, ownerFile))
 	}
 	if err != nil {
@@ -49,6 +53,7 @@ func newOwnedDir(parent, prefix string) (*ownedDir, error) {
 // remove removes the directory, including files that belong to other users of containers. The owner's file goes
 // last, so that the next swarm finishes an interrupted removal.
 func (d *ownedDir) remove() error {
+	defer d.mark.Close()
 	defer d.lock.Close()
 	entries, err := os.ReadDir(d.path)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -76,6 +81,7 @@ func Users() image.Users {
 
 // disown makes the directory an ordinary one.
 func (d *ownedDir) disown() error {
+	defer d.mark.Close()
 	defer d.lock.Close()
 	return os.Remove(filepath.Join(d.path, ownerFile))
 }
@@ -87,7 +93,7 @@ func removeAbandoned(parent, prefix string) {
 	for _, e := range entries {
 		path := filepath.Join(parent, e.Name())
 		number, hasPrefix := strings.CutPrefix(e.Name(), prefix)
-		if _, err := strconv.ParseUint(number, 10, 32); err == nil && hasPrefix && e.IsDir() && statedir.IsOwn(path) {
+		if _, err := strconv.ParseUint(number, 10, 32); err == nil && hasPrefix && e.IsDir() && statedir.IsOwn(path) && !inuse.IsSet(path, 0) {
 			removeIfAbandoned(path, unix.LOCK_NB)
 		}
 	}

@@ -18,12 +18,13 @@ import (
 	"github.com/ovnd/ovnd/image"
 	"github.com/ovnd/ovnd/internal/disk/inode"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
+	"github.com/ovnd/ovnd/internal/imagefs/inuse"
 	"github.com/ovnd/ovnd/internal/netutil/localsock"
 )
 
 const (
 	// TestPrefix begins the names of the directories of a run of `ovnd test`.
-	TestPrefix = "ovnd-test-"
+	TestPrefix = inuse.RunPrefix
 	// cacheLink leads from a directory of UnpackedDir to its cache.
 	cacheLink = "cache"
 )
@@ -113,13 +114,35 @@ func StoredUnpacked(cache string) (dirs []string) {
 	for _, parent := range unpackedParents(cache) {
 		dir, _ := unpackedIn(parent, cache)
 		all, _ := statedir.Unpacked.Split(parent)
-		isShared := slices.ContainsFunc(all, func(other string) bool { return other != dir && hasCache(other) })
+		isShared := slices.ContainsFunc(all, func(other string) bool { return other != dir && (hasCache(other) || inuse.HasRun(other)) })
 		if !isShared && (slices.Contains(all, dir) || filepath.Dir(parent) == resolve(os.Getenv("HOME"))) {
 			dir = parent
 		}
 		dirs = append(dirs, dir)
 	}
 	return dirs
+}
+
+// IsCacheInUse reports whether a run of `ovnd test` uses one of [CacheDirs].
+func IsCacheInUse() bool {
+	own, temporary := CacheDirs()
+	for _, cache := range []string{own, temporary} {
+		hasRun := func(parent string) bool {
+			dir, _ := unpackedIn(parent, cache)
+			return inuse.HasRun(dir)
+		}
+		// The mark is all that shows of a run in another container.
+		if cache != "" && (inuse.IsSet(statedir.Images.In(cache), 0) || inuse.HasRun(cache) || slices.ContainsFunc(unpackedParents(cache), hasRun)) {
+			return true
+		}
+	}
+	return false
+}
+
+// IsTestNode reports whether a state directory is that of a node of `ovnd test`, whose run lasts.
+func IsTestNode(stateDir string) bool {
+	run := filepath.Dir(stateDir)
+	return strings.HasPrefix(filepath.Base(run), TestPrefix) && inuse.IsRun(run)
 }
 
 // removeOrphans removes the layers of deleted caches, unless a run still uses them. The next call repeats what fails.
