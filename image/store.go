@@ -76,6 +76,15 @@ func Open(dir string, registries Registries) (*Store, error) {
 	return openStore(dir, dir, registries, nil)
 }
 
+// CheckOpen returns the error with which [Open] would refuse the names of a store's images. It changes nothing.
+func CheckOpen(dir string) error {
+	_, err := (&Store{dir: dir}).readReferences()
+	if errors.As(err, new(*json.SyntaxError)) { // Open repairs that
+		return nil
+	}
+	return err
+}
+
 func openStore(dir, unpacked string, registries Registries, shared *sharing) (_ *Store, err error) {
 	s := &Store{
 		dir: dir, unpacked: unpacked, registries: registries, transport: registries.Transport,

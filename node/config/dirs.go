@@ -11,6 +11,8 @@ import (
 	"strings"
 	"syscall"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/ovnd/ovnd/image"
 	"github.com/ovnd/ovnd/internal/disk/atomicfile"
 	"github.com/ovnd/ovnd/internal/disk/inode"
@@ -40,8 +42,9 @@ type Folders struct {
 	locked [2]*os.File // directories that systemd-tmpfiles must skip; nil: not locked
 }
 
-// imageDirPrefix begins the name of a node's directory below Config.ImageDir.
-const imageDirPrefix = "ovnd-"
+// imageDirPrefix begins the name of a node's directory below Config.ImageDir, and ephemeralSuffix ends that of an
+// ephemeral node.
+const imageDirPrefix, ephemeralSuffix = "ovnd-", "-ephemeral"
 
 // OpenFolders creates and locks the node's directories, and hides them from tasks. If cfg has
 // no host name or labels, it sets those of the last run. The caller must call Close.
@@ -93,13 +96,46 @@ func (f *Folders) prepare() (err error) {
 	return f.loadIdentity()
 }
 
+// CheckFolders returns the error with which [OpenFolders] would fail once the running node has ended, or else that
+// call's directories. They are not locked, and must not be closed. A full disk is no error: a node starts on it.
+func CheckFolders(cfg *Config, p Paths) (*Folders, error) {
+	if err := reserve.NewWatch(p.StateDir).Check(); err != nil && !reserve.IsDiskFull(err) { // first, because it may have stalled
+		return nil, err
+	}
+	if err := p.Prepare(); err != nil {
+		return nil, err
+	}
+	f := &Folders{Paths: p, RunDir: cfg.runDir(p), ImageDir: cfg.runDir(p), cfg: cfg}
+	for _, dir := range []string{p.StateDir, p.RuntimeDir} {
+		if err := unix.Access(dir, unix.W_OK); err != nil {
+			return nil, fmt.Errorf("directory %s cannot be written: %w", dir, err)
+		}
+	}
+	if cfg.ImageDir == "" {
+		return f, nil
+	}
+	id, _ := os.ReadFile(statedir.ID.In(p.StateDir)) // the start makes a new one
+	if f.Installation = strings.TrimSpace(string(id)); f.Installation == "" {
+		return f, nil
+	}
+	if f.ImageDir = f.lastingImageDir(); cfg.Ephemeral {
+		f.ImageDir += ephemeralSuffix
+	}
+	return f, ownImageDir(f.ImageDir)
+}
+
+// lastingImageDir returns the directory below Config.ImageDir of a node that is not ephemeral.
+func (f *Folders) lastingImageDir() string {
+	return filepath.Join(f.cfg.ImageDir, imageDirPrefix+f.Installation[:min(len(f.Installation), 12)])
+}
+
 // openImageDir creates the node's directory below Config.ImageDir, if that is set.
 func (f *Folders) openImageDir() error {
 	if f.cfg.ImageDir == "" {
 		return nil
 	}
-	dir := filepath.Join(f.cfg.ImageDir, imageDirPrefix+f.Installation[:min(len(f.Installation), 12)])
-	ephemeral := dir + "-ephemeral"
+	dir := f.lastingImageDir()
+	ephemeral := dir + ephemeralSuffix
 	if statedir.IsOwn(ephemeral) {
 		if err := f.discard(ephemeral); err != nil {
 			return err

@@ -182,6 +182,14 @@ func (n *node) killByPID() {
 // processes.
 func (n *node) byOwner(program string, args ...string) {
 	n.t.Helper()
+	if text, err := n.tryByOwner(program, args...); err != nil {
+		n.t.Fatalf("%s %s: %v: %s", program, args, err, text)
+	}
+}
+
+// ownerCommand returns the command of byOwner.
+func (n *node) ownerCommand(program string, args ...string) *exec.Cmd {
+	n.t.Helper()
 	cmd := n.command(n.t.Context(), args...)
 	cmd.Path, cmd.SysProcAttr = program, nil
 	if !lab.AsRoot() {
@@ -193,6 +201,13 @@ func (n *node) byOwner(program string, args ...string) {
 		cmd.Path = lab.Program(n.t, "nsenter")
 		cmd.Args = append([]string{"nsenter", "--user", "--preserve-credentials", "--target", strconv.Itoa(n.owner.Pid()), program}, args...)
 	}
+	return cmd
+}
+
+// tryByOwner is byOwner for a program that may fail. It returns the output.
+func (n *node) tryByOwner(program string, args ...string) (string, error) {
+	n.t.Helper()
+	cmd := n.ownerCommand(program, args...)
 	out, err := os.Create(n.log)
 	if err != nil {
 		n.t.Fatal(err)
@@ -202,8 +217,6 @@ func (n *node) byOwner(program string, args ...string) {
 	if err = n.host.Do(cmd.Start); err == nil {
 		err = cmd.Wait()
 	}
-	if err != nil {
-		text, _ := os.ReadFile(n.log)
-		n.t.Fatalf("%s %s: %v: %s", program, args, err, text)
-	}
+	text, _ := os.ReadFile(n.log)
+	return string(text), err
 }

@@ -20,9 +20,9 @@ const imagesEnv = "OVND_IMAGE_KIND"
 
 // Open opens the node's images and volumes.
 func Open(cfg *config.Config, f *config.Folders) (*Images, error) {
-	first := cfg.Images == config.ProgramsFirst
-	if !first && cfg.Images != "" && cfg.Images != config.ImagesFirst {
-		return nil, fmt.Errorf("--images: %q is neither %q nor %q", cfg.Images, config.ImagesFirst, config.ProgramsFirst)
+	first, err := programsFirst(cfg)
+	if err != nil {
+		return nil, err
 	}
 	store, err := openStore(cfg, f)
 	if err != nil {
@@ -53,6 +53,22 @@ func Open(cfg *config.Config, f *config.Folders) (*Images, error) {
 		go func() { _, _ = store.Kind() }()
 	}
 	return im, nil
+}
+
+// CheckOpen returns the error with which Open would refuse its options or the stored images. It changes nothing.
+func CheckOpen(cfg *config.Config, f *config.Folders) error {
+	if _, err := programsFirst(cfg); err != nil || cfg.Ephemeral || cfg.Test.Active() { // these have no store from the last run
+		return err
+	}
+	return image.CheckOpen(statedir.Images.In(f.ImageDir))
+}
+
+func programsFirst(cfg *config.Config) (bool, error) {
+	first := cfg.Images == config.ProgramsFirst
+	if !first && cfg.Images != "" && cfg.Images != config.ImagesFirst {
+		return false, fmt.Errorf("--images: %q is neither %q nor %q", cfg.Images, config.ImagesFirst, config.ProgramsFirst)
+	}
+	return first, nil
 }
 
 func openStore(cfg *config.Config, f *config.Folders) (*image.Store, error) {

@@ -21,6 +21,13 @@ import (
 // file without one means that the process died.
 const ReadyEnv = "OVND_READY_FD"
 
+const (
+	// CheckFlag makes `up --foreground` only check that it could replace the running node. It then prints CheckPassed,
+	// or fails as the start would. Programs of different versions use both with each other.
+	CheckFlag   = "check-start"
+	CheckPassed = "The node can start."
+)
+
 // A Report is the result of a node's start.
 type Report struct {
 	Ready bool   `json:",omitempty"`

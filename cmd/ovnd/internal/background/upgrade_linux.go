@@ -23,8 +23,10 @@ import (
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/tokenarg"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
 	"github.com/ovnd/ovnd/internal/disk/swarmdir"
+	"github.com/ovnd/ovnd/internal/guest"
 	"github.com/ovnd/ovnd/internal/netutil/envproxy"
 	"github.com/ovnd/ovnd/internal/netutil/handover"
+	"github.com/ovnd/ovnd/internal/util/tokentext"
 )
 
 const (
@@ -42,8 +44,8 @@ var ErrNotRunning = errors.New("no node is running")
 
 // Upgrade replaces the running node by this program. The tasks keep running, and the other nodes do not
 // notice if it is back within ten seconds. Clients of published ports wait meanwhile. before is the old node's status. The error is [ErrNotRunning]
-// if there is no node. prepare is called just before the node ends.
-func Upgrade(ctx context.Context, paths statedir.Paths, prepare func(types.Status)) (before types.Status, err error) {
+// if there is no node. With check it may wrap [ErrWouldNotStart]. prepare is called just before the node ends.
+func Upgrade(ctx context.Context, paths statedir.Paths, check bool, prepare func(types.Status)) (before types.Status, err error) {
 	n, err := findNode(paths)
 	if errors.Is(err, os.ErrNotExist) {
 		return before, ErrNotRunning
@@ -55,14 +57,22 @@ func Upgrade(ctx context.Context, paths statedir.Paths, prepare func(types.Statu
 	if before, err = Status(ctx, paths); err != nil {
 		return before, err
 	}
-	startedByUp := statedir.SameFile(paths.LogFile, n.file("fd/2"))
+	startedByUp, outside := statedir.SameFile(paths.LogFile, n.file("fd/2")), before.State == string(swarm.LocalNodeStateInactive)
 	if !startedByUp && n.variable("NOTIFY_SOCKET") == "" {
-		return before, fmt.Errorf("process %d is a node in the foreground: replace the program %s, kill the node with SIGKILL, and start it again within 10 seconds", n.pid, programOf(n.pid))
+		return before, n.foregroundError(ctx)
 	}
-	if before.IPv6 != nil && n.setsIPv6() { // it may have been switched since
-		n.args = append(n.args, IPv6Flag(*before.IPv6))
+	if startedByUp {
+		n.updateCommandLine(before, paths)
 	}
-	n.dropOutdatedAddrs(swarmdir.LastAddrs(paths.SwarmDir()))
+	if check && startedByUp {
+		err = n.checkReplace(ctx, paths, outside)
+	} else if check {
+		name, unit := n.showUnit(ctx)
+		err = n.checkUnit(ctx, name, unit)
+	}
+	if err != nil {
+		return before, fmt.Errorf("%w: %w", ErrWouldNotStart, err)
+	}
 	prepare(before)
 	if n.sockets, err = handover.Fetch(ctx, paths.RuntimeDir); err != nil {
 		slog.Warn("published ports may refuse clients for a moment", "error", err)
@@ -75,7 +85,16 @@ func Upgrade(ctx context.Context, paths statedir.Paths, prepare func(types.Statu
 		defer n.offerSockets(paths)()
 		return before, awaitRestart(ctx, paths)
 	}
-	return before, n.replace(ctx, paths, before.State == string(swarm.LocalNodeStateInactive))
+	return before, n.replace(ctx, paths, outside)
+}
+
+// foregroundError tells the user how to upgrade a node that an unknown supervisor runs.
+func (n *runningNode) foregroundError(ctx context.Context) error {
+	err := fmt.Errorf("process %d is a node in the foreground: replace the program %s, kill the node with SIGKILL, and start it again within 10 seconds", n.pid, programOf(n.pid))
+	if wrong := n.checkAsStarted(ctx, tokenarg.OwnProgram()); wrong != nil {
+		return fmt.Errorf("%w\nBut first correct this, or this version does not start: %w", err, wrong)
+	}
+	return err
 }
 
 // A runningNode is the process of a running node, with the information that is needed
@@ -139,6 +158,26 @@ func (n *runningNode) variable(name string) string {
 		}
 	}
 	return ""
+}
+
+// updateCommandLine adds what has changed since the node's start.
+func (n *runningNode) updateCommandLine(now types.Status, paths statedir.Paths) {
+	if now.IPv6 != nil && n.setsIPv6() {
+		n.args = append(n.args, IPv6Flag(*now.IPv6))
+	}
+	n.dropOutdatedAddrs(swarmdir.LastAddrs(paths.SwarmDir()))
+	if now.Guest != nil {
+		n.dropOutdatedToken(now.Guest.InvitationID)
+	}
+}
+
+// dropOutdatedToken cancels the token of a guest's start if the guest has got another invitation since, from its token
+// file. The first one may have expired.
+func (n *runningNode) dropOutdatedToken(current string) {
+	found, _ := tokentext.Find(n.variable(tokenarg.MovedEnv)) // then it has no ID
+	if first, err := guest.InvitationID(found.Token); err == nil && current != "" && first != current {
+		n.env = slices.DeleteFunc(n.env, func(v string) bool { return strings.HasPrefix(v, tokenarg.MovedEnv+"=") })
+	}
 }
 
 // setsIPv6 reports whether the node's command line or environment overrides the remembered IPv6 setting.
@@ -260,7 +299,8 @@ func RunsThisProgramWith(paths statedir.Paths, arg string) bool {
 
 // Restarter returns a function that replaces this process by a new one with the
 // same command line, environment, directory and join token, and with more arguments. Call it before
-// anything changes them. Only the proxy variables are those that the process has by then.
+// anything changes them. Only the proxy variables are those that the process has by then. The function returns an error
+// instead if the new process would not start.
 func Restarter(joinToken string) func(more ...string) error {
 	dir, wrong := os.Getwd()
 	env := slices.DeleteFunc(os.Environ(), func(v string) bool { return strings.HasPrefix(v, ReadyEnv+"=") })
@@ -268,9 +308,13 @@ func Restarter(joinToken string) func(more ...string) error {
 		env = append(env, tokenarg.MovedEnv+"="+joinToken)
 	}
 	return func(more ...string) error {
-		if err := cmp.Or(wrong, os.Chdir(dir)); err != nil {
+		next := &exec.Cmd{Path: tokenarg.OwnProgram(), Args: slices.Concat(os.Args, more), Env: envproxy.Replace(env), Dir: dir}
+		if err := cmp.Or(wrong, checkStart(context.Background(), next)); err != nil {
 			return err
 		}
-		return syscall.Exec(tokenarg.OwnProgram(), slices.Concat(os.Args, more), envproxy.Replace(env))
+		if err := os.Chdir(dir); err != nil {
+			return err
+		}
+		return syscall.Exec(next.Path, next.Args, next.Env)
 	}
 }

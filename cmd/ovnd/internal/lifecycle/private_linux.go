@@ -68,7 +68,7 @@ func restartIfFixed(ctx context.Context, c *cli.CLI, paths statedir.Paths, s typ
 		return nil
 	}
 	fmt.Fprintln(c.Err, "Restarting the node, because this machine allows containers now.")
-	_, err := background.Upgrade(ctx, paths, func(types.Status) { saveFlows(ctx, paths) })
+	_, err := background.Upgrade(ctx, paths, true, func(types.Status) { saveFlows(ctx, paths) })
 	return err
 }
 

@@ -1,6 +1,7 @@
 package lifecycle
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -98,6 +99,9 @@ func (f *upFlags) up(ctx context.Context, u *upCall) error {
 	if err != nil {
 		return err
 	}
+	if f.CheckOnly {
+		return u.checkStart(ctx, cfg, isGuest)
+	}
 	if _, running := u.Paths.Running(); !running {
 		reserve.ReleaseInodes(u.Paths.StateDir) // the log may be a new file
 	}
@@ -160,12 +164,30 @@ func (f *upFlags) args(c *cli.CLI, cmd *cobra.Command, args []string) error {
 	return errNoAddress
 }
 
-// runNode runs the node in this process.
-func (f *upFlags) runNode(ctx context.Context, u *upCall, cfg node.Config) error {
+// stayOutside cancels the join of a node that has left its swarm before an upgrade.
+func (u *upCall) stayOutside(cfg *node.Config) {
 	if tokenarg.TakeEnv(background.OutsideEnv) != "" {
 		cfg.JoinAddr, cfg.JoinToken = "", ""
 		u.Token = ""
 	}
+}
+
+// checkStart returns the error with which runNode would fail in the place of the running node.
+func (u *upCall) checkStart(ctx context.Context, cfg node.Config, isGuest bool) error {
+	u.stayOutside(&cfg)
+	n, err := node.New(cfg)
+	if err == nil && isGuest {
+		err = u.CheckGuest(ctx)
+	}
+	if err != nil {
+		return err
+	}
+	return cmp.Or(n.CheckStart(), u.CheckListeners(cfg.ProxyAddr, cfg.DNSAddr, cfg.MetricsAddr))
+}
+
+// runNode runs the node in this process.
+func (f *upFlags) runNode(ctx context.Context, u *upCall, cfg node.Config) error {
+	u.stayOutside(&cfg)
 	var n *node.Node
 	restart := background.Restarter(u.PassedToken())
 	cfg.Moved = func() error {

@@ -19,15 +19,18 @@ import (
 
 // NewUpgradeCommand returns `upgrade`.
 func NewUpgradeCommand(c *cli.CLI) *cobra.Command {
-	var noIPv6 bool
+	var noIPv6, noCheck bool
 	cmd := &cobra.Command{
 		Use:   "upgrade [OPTIONS]",
 		Short: "Replace the running node by this version and keep its tasks running",
 		Long: `Replace the running node by this program, with the same options. Tasks and commands
 of "ovnd run" go on. Their connections to each other and to services pause for
 about a second. Connections to the outside, and those through proxies and published
-ports, end. New clients of published ports wait. If this version does not start,
-the previous version is started again.
+ports, end. New clients of published ports wait.
+
+The command first checks that this version can start with the node's options,
+addresses and files, and otherwise leaves the node running. If the start fails
+all the same, the previous version is started again.
 
 Upgrade one node after the other, managers last. A leader first hands the leadership
 over to another manager. On a guest, commands and connections end, and containers
@@ -47,26 +50,24 @@ you give --ipv6, here or to "ovnd up".`,
 				return err
 			}
 			switches := cmd.Flags().Changed(noIPv6Option)
-			if err := upgrade(cmd.Context(), c, paths, switches); err != nil || !switches {
+			if err := upgrade(cmd.Context(), c, paths, switches, !noCheck); err != nil || !switches {
 				return err
 			}
 			return switchIPv6(cmd.Context(), c, paths, cli.Find(cmd.Root(), "up").Flags(), !noIPv6)
 		},
 	}
 	addIPv6Flags(cmd.Flags(), &noIPv6)
+	cmd.Flags().BoolVar(&noCheck, "no-check", false, "Stop the node without checking that this version can start")
 	return cmd
 }
 
 // upgrade replaces the node. switchesIPv6 is set if the user has chosen a setting for IPv6.
-func upgrade(ctx context.Context, c *cli.CLI, paths statedir.Paths, switchesIPv6 bool) error {
+func upgrade(ctx context.Context, c *cli.CLI, paths statedir.Paths, switchesIPv6, check bool) error {
 	if s, err := background.Status(ctx, paths); err == nil && s.Guest != nil && !startup.HasGuest(paths) {
 		return fmt.Errorf("an ephemeral guest cannot be upgraded, because it keeps no identity: run \"%[1]s down\", and \"%[1]s up --join TOKEN\" with this version", c.Program())
 	}
-	if _, err := background.LoadOptions(paths); err != nil { // the new node would not start
-		return err
-	}
 	var settings *startup.LiveSettings
-	before, err := background.Upgrade(ctx, paths, func(s types.Status) {
+	before, err := background.Upgrade(ctx, paths, check, func(s types.Status) {
 		settings = startup.ReadLiveSettings(ctx, paths, s)
 		if s.Role == "manager" && len(s.Managers) > 1 {
 			handOver(ctx, c, paths)
@@ -81,6 +82,9 @@ func upgrade(ctx context.Context, c *cli.CLI, paths statedir.Paths, switchesIPv6
 	}
 	if errors.Is(err, background.ErrNotRunning) {
 		return fmt.Errorf("%w in %s: \"%s up\" starts this version", err, paths.StateDir, c.Program())
+	}
+	if errors.Is(err, background.ErrWouldNotStart) {
+		return fmt.Errorf("%w\nCorrect that, and upgrade again. An option of the node's command line changes only with \"%s down\", which stops its tasks, and \"%[2]s up\"", err, c.Program())
 	}
 	if err != nil {
 		return err

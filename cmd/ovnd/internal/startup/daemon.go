@@ -48,6 +48,9 @@ func (f *Flags) up(ctx context.Context, u *Call) error {
 	if err != nil {
 		return u.Sources.Explain(err)
 	}
+	if f.CheckOnly {
+		return cmp.Or(u.CheckGuest(ctx), u.CheckListeners(cfg.ProxyAddr, cfg.DNSAddr, netip.AddrPort{}))
+	}
 	if !f.Foreground {
 		return u.UpGuest(ctx)
 	}

@@ -47,6 +47,7 @@ type Flags struct {
 	Hostname, DNS         string
 	ProxyNetworks         []string
 	Ephemeral, Foreground bool
+	CheckOnly             bool // see [background.CheckFlag]
 
 	proxy, logFormat string
 	sidecar          sidecarFlags
@@ -62,6 +63,8 @@ func (f *Flags) Add(flags *pflag.FlagSet, joinUsage string) {
 	flags.BoolVar(&f.Ephemeral, "ephemeral", false, "Leave the swarm and delete the state when the node stops")
 	flags.BoolVar(&f.Foreground, "foreground", false, "Stay in the foreground and log to standard error"+NoVariable)
 	flags.StringVar(&f.logFormat, "log-format", "text", `Format of the log ("text", "json")`)
+	flags.BoolVar(&f.CheckOnly, background.CheckFlag, false, "Only check that this command line can replace the running node")
+	flags.Lookup(background.CheckFlag).Hidden = true
 	f.sidecar.add(flags)
 }
 
@@ -117,13 +120,16 @@ func (f *Flags) RunE(c *cli.CLI, up func(context.Context, *Call) error) func(*co
 		}
 		pause := background.PauseAfterFailure()
 		defer func() {
-			if err != nil && f.Foreground {
+			if err != nil && f.Foreground && !f.CheckOnly {
 				pause(err)
 			}
 		}()
 		u, err := f.NewCall(c, cmd, args)
 		if err != nil {
 			return err
+		}
+		if f.CheckOnly {
+			return u.checkStart(cmd.Context(), up)
 		}
 		if err := u.claim(f.Ephemeral); err != nil {
 			return err
