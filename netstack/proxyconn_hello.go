@@ -55,7 +55,7 @@ func (h *helloCheck) holds() bool { return !h.decided && h.pass.HoldsHello() }
 // uploadHello is upload while there is a helloCheck.
 func (p *hostPair) uploadHello(fd int) (n int, err error) {
 	h, w := p.hello, &p.writer
-	*w = fdWriter{fd: fd, gate: &p.Gate}
+	*w = fdWriter{fd: fd, pair: &p.Pair}
 	if len(h.pending) > 0 && !h.holds() {
 		n, _ = w.Write(h.pending) // w has the error
 		h.pending = h.pending[n:]

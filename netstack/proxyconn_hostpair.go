@@ -14,7 +14,6 @@ import (
 	"gvisor.dev/gvisor/pkg/waiter"
 
 	"github.com/ovnd/ovnd/internal/netutil/splice"
-	"github.com/ovnd/ovnd/internal/util/budget"
 )
 
 // Events of an endpoint. After readEvents a Read would not block, after writeEvents a Write.
@@ -76,7 +75,7 @@ func (p *hostPair) upload(fd int) (int, error) {
 		return p.uploadHello(fd)
 	}
 	w := &p.writer
-	*w = fdWriter{fd: fd, gate: &p.Gate}
+	*w = fdWriter{fd: fd, pair: &p.Pair}
 	n, err := readEndpoint(p.ep, w)
 	p.Copied(n)
 	p.sent.Moved(n)
@@ -93,7 +92,7 @@ func (p *hostPair) download(fd int) (int, error) {
 	case err != nil:
 		return 0, err
 	case ended:
-		return 0, io.EOF
+		return 0, p.WritesB.Check(p.B, io.EOF)
 	case pending == 0:
 		return 0, errSocketWaits
 	case !p.Gate.Admits(false, pending):
@@ -185,19 +184,21 @@ func broken(ep tcpip.Endpoint) bool { return tcp.EndpointState(ep.State()) == tc
 // An fdWriter writes to a non-blocking socket.
 type fdWriter struct {
 	fd    int
-	gate  *budget.Gate
-	waits error // errGateWaits or errSocketWaits, if a write has stopped for that reason
-	err   error // the connection is broken
+	pair  *splice.Pair // whose end B is the socket
+	waits error        // errGateWaits or errSocketWaits, if a write has stopped for that reason
+	err   error        // the connection is broken
 }
 
 // Write implements [io.Writer].
 func (w *fdWriter) Write(b []byte) (n int, err error) {
-	if !w.gate.Admits(true, len(b)) {
+	if !w.pair.Gate.Admits(true, len(b)) {
 		w.waits = errGateWaits
 		return 0, w.waits
 	}
 	for n < len(b) {
+		w.pair.WritesB.Begin()
 		m, err := unix.Write(w.fd, b[n:])
+		w.pair.WritesB.End(err)
 		switch {
 		case err == nil:
 			n += m

@@ -74,6 +74,11 @@ type ConnectRequest struct {
 	Networks []string `json:"Networks,omitempty"`
 	// Target is NAME:PORT.
 	Target string `json:"Target"`
+	// Chunked asks for HTTP's chunks in both directions, so that a cut connection differs from one that has ended: only
+	// the chunk of size 0 ends a direction in good order. A node that agrees answers with the header Ovnd-Chunked.
+	// The methods Read, Write and CloseWrite of package client's Stream hide the chunks. Its Close then resets the
+	// connection unless CloseWrite came first.
+	Chunked bool `json:"Chunked,omitempty"`
 }
 
 // WarningHeader is a header of the answer to a [ConnectRequest], with a warning for the user.

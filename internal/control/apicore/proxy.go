@@ -13,6 +13,7 @@ import (
 	"github.com/moby/moby/v2/daemon/server/router"
 
 	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/internal/netutil/chunked"
 )
 
 // MaxProxyNetworks bounds the networks of one proxy.
@@ -149,12 +150,18 @@ func (a *proxyAPI) connect(ctx context.Context, w http.ResponseWriter, r *http.R
 	if err != nil {
 		return err
 	}
+	if req.Chunked {
+		w.Header().Set(chunked.Header, "1")
+	}
 	conn, err := a.upgrade(ctx, w, r)
 	if err != nil {
-		ours, theirs := net.Pipe()
-		_ = ours.Close()
-		carry(theirs) // it returns at once
+		_, closed := net.Pipe()
+		_ = closed.Close()
+		carry(closed) // it resets the connection at once
 		return err
+	}
+	if req.Chunked {
+		conn = chunked.New(conn, conn)
 	}
 	stop := context.AfterFunc(a.stop, func() { _ = conn.Close() })
 	defer stop()

@@ -22,6 +22,7 @@ const (
 type bulkCopy struct {
 	pair    *Pair
 	buffers *streamBuffers
+	writes  *Writes
 	pipe    *pipe
 	left    int   // bytes in pipe
 	bulk    bool  // the pipe is still worth its cost
@@ -30,7 +31,7 @@ type bulkCopy struct {
 
 // copyBulk is the fast case of copyStream for two TCP sockets. It returns nil when the caller has to
 // go on with a buffer.
-func (p *Pair) copyBulk(dst, src net.Conn, buffers *streamBuffers) error {
+func (p *Pair) copyBulk(dst, src net.Conn, buffers *streamBuffers, writes *Writes) error {
 	from, isSocket := src.(lazyread.TCPSocket)
 	to, toSocket := dst.(lazyread.TCPSocket)
 	if !isSocket || !toSocket {
@@ -38,7 +39,7 @@ func (p *Pair) copyBulk(dst, src net.Conn, buffers *streamBuffers) error {
 	}
 	in, _ := from.SyscallConn() // fails only for a nil connection
 	out, _ := to.SyscallConn()
-	c := &bulkCopy{pair: p, buffers: buffers, bulk: true}
+	c := &bulkCopy{pair: p, buffers: buffers, writes: writes, bulk: true}
 	defer c.release()
 	fill, drain := c.fill, c.drain // once, because each method value allocates
 	for c.bulk && c.err == nil {
@@ -85,7 +86,9 @@ func (c *bulkCopy) fill(fd uintptr) bool {
 
 // drain writes once. It returns false if there is no room yet.
 func (c *bulkCopy) drain(fd uintptr) bool {
+	c.writes.Begin()
 	n, err := unix.Splice(c.pipe.read, nil, int(fd), nil, c.left, spliceFlags)
+	c.writes.End(err)
 	switch {
 	case errors.Is(err, unix.EINTR):
 	case errors.Is(err, unix.EAGAIN):

@@ -3,6 +3,8 @@ package splice
 import (
 	"io"
 	"net"
+
+	"github.com/ovnd/ovnd/internal/netutil/chunked"
 )
 
 // A wrapper adds something to another connection, as [crypto/tls.Conn] does.
@@ -39,8 +41,16 @@ func CloseWrite(c io.Closer) {
 
 // Close closes c in good order: its queued data still arrives.
 func Close(c io.Closer) {
-	SetAbortive(c, false)
+	complete(c)
 	_ = c.Close()
+}
+
+// complete prepares c for a Close in good order. A socket needs no half-close for that, which saves a system call.
+func complete(c io.Closer) {
+	if framed, ok := c.(*chunked.Conn); ok {
+		_ = framed.CloseWrite() // the peer may have gone
+	}
+	SetAbortive(c, false)
 }
 
 // Cut closes c as the end of this process would: with a reset while c is abortive, and otherwise in good order.

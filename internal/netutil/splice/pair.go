@@ -37,6 +37,43 @@ type Pair struct {
 	truncated atomic.Bool  // a write has taken an end's error, so reads from it see a false end
 	draining  atomic.Bool  // a timer will reset the pair
 	closed    atomic.Bool
+
+	// WritesA and WritesB watch the writes to an end that is a socket.
+	WritesA, WritesB Writes
+}
+
+// Writes tells an orderly end of a socket's data from a reset. The kernel reports a reset to only one call. If that is a
+// write, a read at the same time sees an EOF, before the writer can report its error.
+type Writes struct {
+	mu      sync.Mutex // held during a write
+	aborted bool
+}
+
+// Begin precedes a write. The caller must call End.
+func (w *Writes) Begin() { w.mu.Lock() }
+
+// End follows a write.
+func (w *Writes) End(err error) {
+	w.aborted = w.aborted || err != nil && isAbort(err) //lockcheck:ignore Begin has locked the mutex
+	w.mu.Unlock()
+}
+
+// Check returns the error of a read from c, or ECONNRESET in place of a false [io.EOF].
+func (w *Writes) Check(c io.Closer, err error) error {
+	if !errors.Is(err, io.EOF) {
+		return err
+	}
+	if !w.mu.TryLock() {
+		if !isDisconnected(c) { // the write may wait for long
+			return err
+		}
+		w.mu.Lock()
+	}
+	defer w.mu.Unlock()
+	if w.aborted { //lockcheck:ignore both branches lock the mutex
+		return syscall.ECONNRESET
+	}
+	return err
 }
 
 // Run copies both directions, and returns when both ends are closed. Each function copies one
@@ -77,8 +114,8 @@ func (p *Pair) Finish(dst io.Closer, why error) (last bool) {
 		p.Reset()
 	case p.finished.Load() == 0:
 		CloseWrite(dst)
-	default: // the second direction needs no half-close
-		SetAbortive(dst, false)
+	default: // the second direction
+		complete(dst)
 	}
 	if p.finished.Add(1) < 2 {
 		return false

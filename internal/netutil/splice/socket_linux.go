@@ -1,6 +1,7 @@
 package splice
 
 import (
+	"io"
 	"net"
 	"strings"
 	"syscall"
@@ -45,6 +46,16 @@ func tcpInfo(raw syscall.RawConn) (info unix.TCPInfo) {
 		}
 	})
 	return info
+}
+
+// isDisconnected reports whether c is a TCP socket whose connection has ended, so that no write waits.
+func isDisconnected(c io.Closer) bool {
+	socket, ok := c.(lazyread.TCPSocket)
+	if !ok {
+		return false
+	}
+	raw, _ := socket.SyscallConn() // fails only for a nil connection
+	return tcpInfo(raw).State == unix.BPF_TCP_CLOSE
 }
 
 func roundTrip(raw syscall.RawConn) time.Duration {

@@ -3,6 +3,7 @@
 package splice
 
 import (
+	"io"
 	"net"
 	"syscall"
 
@@ -13,3 +14,5 @@ import (
 func LimitSegments(string, syscall.RawConn) {}
 
 func (*Pair) socketBuffers(_, _ net.Conn) []*budget.Buffer { return nil }
+
+func isDisconnected(io.Closer) bool { return false }

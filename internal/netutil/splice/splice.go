@@ -31,12 +31,18 @@ func Conns(a, b net.Conn) {
 // CountConns is [Conns] for connections that are abortive already, with a function for [Pair.Count].
 func CountConns(a, b net.Conn, count func(n int)) {
 	p := &Pair{A: a, B: b, Count: count}
-	p.Run(func() error { return p.copyStream(a, b, false) }, func() error { return p.copyStream(b, a, true) })
+	p.Run(
+		func() error { return p.WritesB.Check(b, p.copyStream(a, b, false)) },
+		func() error { return p.WritesA.Check(a, p.copyStream(b, a, true)) })
 }
 
 // copyStream copies one direction, and returns an error for [Pair.Finish].
 func (p *Pair) copyStream(dst, src net.Conn, fromA bool) error {
 	in, buffers := lazyread.Stream(src), p.newStreamBuffers(dst, src)
+	writes := &p.WritesA
+	if fromA {
+		writes = &p.WritesB
+	}
 	defer in.Release()
 	defer buffers.close()
 	for {
@@ -48,13 +54,13 @@ func (p *Pair) copyStream(dst, src net.Conn, fromA bool) error {
 				in.Release()
 				p.AwaitGate(fromA, len(data))
 			}
-			if err := p.write(dst, data, buffers); err != nil {
+			if err := p.write(dst, data, buffers, writes); err != nil {
 				return err
 			}
 		}
 		if err == nil && len(data) == lazyread.StreamBuffer {
 			in.Release()
-			err = p.copyBulk(dst, src, buffers)
+			err = p.copyBulk(dst, src, buffers, writes)
 		}
 		if err != nil {
 			return err
@@ -63,10 +69,12 @@ func (p *Pair) copyStream(dst, src net.Conn, fromA bool) error {
 }
 
 // write passes on the data of one read, and returns an error for [Pair.Finish].
-func (p *Pair) write(dst net.Conn, data []byte, buffers *streamBuffers) error {
+func (p *Pair) write(dst net.Conn, data []byte, buffers *streamBuffers, writes *Writes) error {
 	buffers.moved(len(data))
 	buffers.own.Hold(cap(data))
+	writes.Begin()
 	n, err := dst.Write(data)
+	writes.End(err)
 	buffers.own.Hold(0)
 	p.Copied(n)
 	if err != nil {

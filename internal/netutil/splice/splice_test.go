@@ -5,6 +5,7 @@ import (
 	"crypto/rand"
 	"io"
 	"net"
+	"sync"
 	"syscall"
 	"testing"
 	"time"
@@ -85,4 +86,28 @@ func TestResetIsPassedOn(t *testing.T) {
 			t.Errorf("the client got %v, want a reset", err)
 		}
 	})
+}
+
+// TestResetDuringUpload: the client gets no EOF if the server's reset meets a write of the other direction.
+func TestResetDuringUpload(t *testing.T) {
+	for i := range 300 {
+		client, near := pair(t)
+		server, far := pair(t)
+		go Conns(near, far)
+		var upload sync.WaitGroup
+		var writeErr error
+		upload.Go(func() {
+			for writeErr == nil {
+				_, writeErr = client.Write(make([]byte, 1000))
+			}
+		})
+		io.CopyN(io.Discard, server, 20_000)
+		Reset(server)
+		_, readErr := client.Read(make([]byte, 1))
+		upload.Wait()
+		if !neterr.Is(readErr, syscall.ECONNRESET) && !neterr.Is(writeErr, syscall.ECONNRESET) {
+			t.Fatalf("in round %d the client got %v and %v, want a reset", i, readErr, writeErr)
+		}
+		client.Close()
+	}
 }

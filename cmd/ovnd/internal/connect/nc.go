@@ -18,7 +18,7 @@ import (
 
 // NewNcCommand returns `nc`.
 func NewNcCommand(c *cli.CLI) *cobra.Command {
-	req := types.ConnectRequest{}
+	req := types.ConnectRequest{Chunked: true}
 	cmd := &cobra.Command{
 		Use:   "nc [OPTIONS] NAME PORT",
 		Short: "Connect standard input and output to a port on a network",
@@ -51,6 +51,7 @@ is no node.`,
 			if err := pipe(c, s); err != nil {
 				return cli.Exit(cli.ExitFailed, "ovnd nc: "+err.Error())
 			}
+			_ = s.CloseWrite() // the input may be idle instead of ended, which is no reason for a reset
 			return nil
 		},
 	}
