@@ -9,6 +9,8 @@
 //
 // The receiver begins with a byte that asks for dual-stack sockets too. Up to 0.10 it sends none: such a node opens a socket
 // for each family, and could not while it has inherited one for both.
+//
+// The sender's last byte is resetsItself. Up to 0.11 it is 0.
 package handover
 
 import (
@@ -16,6 +18,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"log/slog"
 	"net"
 	"os"
 	"path/filepath"
@@ -36,18 +39,31 @@ const (
 	transferTimeout = 5 * time.Second
 	// requestTimeout is how long the sender waits for the receiver's first byte.
 	requestTimeout = 2 * time.Second
+	// resetsItself says that the sender's connections end with a reset if it is killed.
+	resetsItself = 1
 )
 
 // Sockets are copies of a node's listening sockets.
 type Sockets struct {
 	files []*os.File
 	owner net.Conn // nil: the directory had no listener
+	last  byte     // of the transfer
 }
 
 // Fetch gets the sockets of the node that has the runtime directory dir. That node accepts no clients
 // until Close is called, and has had a moment to answer its last ones. After an error the result has the
-// sockets that have arrived. The caller must call Close.
+// sockets that have arrived. The caller must kill the node, whose connections then end with a reset, and call Close.
 func Fetch(ctx context.Context, dir string) (*Sockets, error) {
+	s, err := fetch(ctx, dir)
+	if s.owner != nil && s.last != resetsItself {
+		if err := makeAbortive(s.owner); err != nil {
+			slog.Warn("the old version ends its connections without a reset, so a download that is running now may look complete", "error", err)
+		}
+	}
+	return s, err
+}
+
+func fetch(ctx context.Context, dir string) (*Sockets, error) {
 	s := new(Sockets)
 	conn, err := localsock.Dial(ctx, filepath.Join(dir, socketName))
 	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ECONNREFUSED) {
@@ -66,15 +82,16 @@ func Fetch(ctx context.Context, dir string) (*Sockets, error) {
 func (s *Sockets) receive(conn *net.UnixConn) error {
 	_ = conn.SetDeadline(time.Now().Add(transferTimeout)) // the read fails too
 	_, _ = conn.Write([]byte{0})                          // an earlier version may have finished already
-	oob := make([]byte, unix.CmsgSpace(4))
+	data, oob := make([]byte, 1), make([]byte, unix.CmsgSpace(4))
 	for {
-		_, n, flags, _, err := conn.ReadMsgUnix(make([]byte, 1), oob) // descriptors are close-on-exec
+		_, n, flags, _, err := conn.ReadMsgUnix(data, oob) // descriptors are close-on-exec
 		switch {
 		case err != nil:
 			return err
 		case flags&unix.MSG_CTRUNC != 0:
 			return syscall.EMFILE
 		case n == 0:
+			s.last = data[0]
 			return nil
 		}
 		messages, err := unix.ParseSocketControlMessage(oob[:n])
@@ -165,7 +182,7 @@ func sender(conn *net.UnixConn) func(syscall.Conn) {
 }
 
 // finish ends a transfer.
-func finish(conn *net.UnixConn) { _, _ = conn.Write([]byte{0}) }
+func finish(conn *net.UnixConn) { _, _ = conn.Write([]byte{resetsItself}) }
 
 // control calls f with the descriptor of a socket. It returns an error if that is closed.
 func control(socket syscall.Conn, f func(fd int)) error {

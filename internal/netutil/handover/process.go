@@ -56,7 +56,7 @@ var own = table{inherited: make(map[address]*os.File), open: make(map[address]so
 // Inherit takes the sockets that `ovnd upgrade` offers in dir, for ListenTCP and ListenUDP. The caller must
 // hold the directory's lock, and call release in the end.
 func Inherit(ctx context.Context, dir string) (release func(), err error) {
-	s, err := Fetch(ctx, dir)
+	s, err := fetch(ctx, dir)
 	if s.owner != nil {
 		_ = s.owner.Close()
 	}
