@@ -9,13 +9,15 @@ import (
 
 // resetGone resets the connections to endpoints that were removed from the network GoneGrace ago. If the endpoint is
 // only lost, its task may still run, so that time counts only while the connection has unacknowledged data.
+// A connection that has all of its backend's data gets lastDataTime instead.
 func (b *Balancer) resetGone(now time.Time) {
 	snap := b.snap.Load()
 	idle := make(map[*backendConn]bool) // a pass of its own, because isIdle takes a lock of gVisor
 	b.conns.each(
 		func(c *backendConn) bool { return snap.IsLost(c.backend.addr, c.backend.id) },
 		func(c *backendConn) { idle[c] = c.isIdle() })
-	b.conns.reset(func(c *backendConn) bool {
+	goneFor := make(map[*backendConn]time.Duration)
+	b.conns.each(func(c *backendConn) bool {
 		if c.backend.isIn(snap) || idle[c] {
 			c.gone = time.Time{}
 			return false
@@ -23,7 +25,12 @@ func (b *Balancer) resetGone(now time.Time) {
 		if c.gone.IsZero() {
 			c.gone = now
 		}
-		return now.Sub(c.gone) >= b.cfg.GoneGrace
+		goneFor[c] = now.Sub(c.gone)
+		return goneFor[c] >= b.cfg.GoneGrace
+	}, func(c *backendConn) {
+		if goneFor[c] >= lastDataTime || !serverHasEnded(c.owner) {
+			c.reset()
+		}
 	})
 }
 

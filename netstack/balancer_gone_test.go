@@ -94,3 +94,28 @@ func TestConnectionFollowsAnEndpointThatMoves(t *testing.T) {
 	announce("successor", 3)
 	eventually.Within(testTimeout).True(t, "another endpoint at the address ends it", func() bool { return l.b.Stats().Active == 0 })
 }
+
+// A backend has sent all its data and has ended. Its client may take longer than GoneGrace to read it.
+func TestGoneBackendDeliversLastData(t *testing.T) {
+	port := directory.Port{Protocol: directory.TCP, Target: 80, Published: 8080}
+	for delay, want := range map[time.Duration]string{lastDataTime / 2: "all", 2 * lastDataTime: ""} {
+		l := newLAN(t)
+		backend := l.addBackend("10.10.0.11")
+		serveTCP(t, backend, 80, func(c net.Conn) { _, _ = io.WriteString(c, "all"); _ = c.Close() })
+		l.publishAt(port.Published)
+		l.publish()
+		c, err := l.b.DialService(t.Context(), l.eps[backend.addr].ServiceID, port)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer c.Close()
+		eventually.Within(testTimeout).True(t, "the FIN has arrived", func() bool { return serverHasEnded(c) })
+		l.remove(backend)
+		l.publish()
+		l.b.resetGone(time.Now())
+		l.b.resetGone(time.Now().Add(delay))
+		if got, err := io.ReadAll(c); string(got) != want || (err == nil) != (want != "") {
+			t.Errorf("after %v the client got %q and %v, want %q", delay, got, err, want)
+		}
+	}
+}

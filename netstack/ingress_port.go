@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"net"
 	"net/netip"
 	"slices"
@@ -125,7 +126,7 @@ type hostPort struct {
 	work   sync.WaitGroup
 
 	mu    sync.Mutex
-	conns map[*net.TCPConn]struct{}
+	conns map[*net.TCPConn]net.Conn // each client with its server, which is nil during the dial
 }
 
 // newHostPort opens a port. It accepts no connections before start is called.
@@ -136,7 +137,7 @@ func newHostPort(cfg hostPortConfig) (*hostPort, error) {
 	cfg.number = cmp.Or(cfg.number, cfg.port.Published)
 	h := &hostPort{hostPortConfig: cfg}
 	if cfg.port.Protocol == directory.TCP {
-		h.slots, h.conns = make(chan struct{}, maxHostConns), make(map[*net.TCPConn]struct{})
+		h.slots, h.conns = make(chan struct{}, maxHostConns), make(map[*net.TCPConn]net.Conn)
 	}
 	h.ctx, h.cancel = context.WithCancel(context.Background())
 	if err := h.listenAll(); err != nil {
@@ -302,16 +303,48 @@ func (h *hostPort) close() {
 // reset cuts the connections and waits for all goroutines. Call close first.
 func (h *hostPort) reset() {
 	h.cancel()
-	h.mu.Lock()
-	for c := range h.conns {
-		splice.Cut(c)
-	}
-	h.mu.Unlock()
+	h.cut(func(net.Conn) bool { return true })
 	h.work.Wait()
 	for _, r := range h.relays {
 		r.flows.Close()
 	}
 	h.owner.served.remove(h)
+}
+
+// resetUnfinished is reset for a port whose task has ended. Connections that have all of the task's data get
+// lastDataTime to deliver it, in the background.
+func (h *hostPort) resetUnfinished() {
+	h.cancel()
+	if spared := h.cut(func(server net.Conn) bool { return !serverHasEnded(server) }); spared == 0 {
+		h.reset()
+		return
+	}
+	limit := time.AfterFunc(lastDataTime, h.reset)
+	go func() {
+		h.work.Wait()
+		if limit.Stop() {
+			h.reset()
+		}
+	}()
+}
+
+// cut cuts the connections whose server which selects, and counts the others. It closes both ends, because after a
+// half-close nothing reads from one of them.
+func (h *hostPort) cut(which func(server net.Conn) bool) (spared int) {
+	h.mu.Lock()
+	conns := maps.Clone(h.conns)
+	h.mu.Unlock()
+	for client, server := range conns {
+		if !which(server) {
+			spared++
+			continue
+		}
+		splice.Cut(client)
+		if server != nil {
+			splice.Cut(server)
+		}
+	}
+	return spared
 }
 
 // idle reports whether no connection is open.
@@ -347,7 +380,7 @@ func (h *hostPort) accept(l *net.TCPListener) {
 
 // serve connects one client, or resets its connection if the service cannot be reached.
 func (h *hostPort) serve(c *net.TCPConn) {
-	if !h.enter(c) {
+	if !h.enter(c, nil) {
 		splice.Reset(c)
 		return
 	}
@@ -365,6 +398,9 @@ func (h *hostPort) serve(c *net.TCPConn) {
 		return
 	}
 	splice.SetAbortive(far, true)
+	if !h.enter(c, far) {
+		splice.Reset(c) // which ends the copying at once
+	}
 	if header == nil {
 		header = h.proxyHeader(c) // or the dial has waited for the service
 	}
@@ -385,13 +421,14 @@ func (h *hostPort) proxyHeader(c *net.TCPConn) []byte {
 	return h.rules.ProxyHeader(serviceID, c.RemoteAddr().(*net.TCPAddr).AddrPort(), c.LocalAddr().(*net.TCPAddr).AddrPort())
 }
 
-func (h *hostPort) enter(c *net.TCPConn) bool {
+// enter records a client, and later its server. It returns false if the port has been reset.
+func (h *hostPort) enter(c *net.TCPConn, server net.Conn) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.ctx.Err() != nil {
 		return false
 	}
-	h.conns[c] = struct{}{}
+	h.conns[c] = server
 	return true
 }
 

@@ -146,7 +146,8 @@ func (f *PortForward) Addrs() []netip.Addr {
 // the target port of UDP then leaves from the published port. addr must not block, and may return the zero Addr.
 func (f *PortForward) SetSandbox(addr func() netip.Addr) { f.sandbox.Store(&addr) }
 
-// Run serves until ctx ends. Then it closes the port and resets its connections.
+// Run serves until ctx ends. Then it closes the port and resets its connections. Those whose server has closed its
+// direction get a minute to deliver their last data.
 func (f *PortForward) Run(ctx context.Context) error {
 	defer f.Start()()
 	<-ctx.Done()
@@ -207,6 +208,6 @@ func (f *PortForward) shutdown() {
 	f.all.close(open)
 	f.all.unwant(keyOf(f.cfg.port))
 	for _, h := range all {
-		h.reset()
+		h.resetUnfinished()
 	}
 }

@@ -80,9 +80,13 @@ func (h *hostPort) review() {
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	for c := range h.conns {
-		if forbidden(c.RemoteAddr().(*net.TCPAddr).AddrPort()) {
-			splice.Reset(c)
+	for c, server := range h.conns {
+		if !forbidden(c.RemoteAddr().(*net.TCPAddr).AddrPort()) {
+			continue
+		}
+		splice.Reset(c)
+		if server != nil {
+			splice.Reset(server)
 		}
 	}
 }
