@@ -202,12 +202,12 @@ func (m *Membership) wake() { m.wakeOnce.Do(func() { close(m.woken) }) }
 // Ended returns a channel that is closed when an essential subsystem has ended.
 func (m *Membership) Ended() <-chan struct{} { return m.ended }
 
-// Stop stops the subsystems and returns their errors. Gossip stops first, so that
+// Stop stops the subsystems and returns their errors. Gossip stops early, so that
 // the other nodes stop sending while the data plane still delivers.
 func (m *Membership) Stop() error {
+	m.close() // first: the balancers' resets reach other nodes only while this one is in gossip
 	err := m.gossip.Stop(discoveryTimeout)
 	m.overlay.relay.Store(nil)
-	m.close()
 	defer m.forget()
 	return errors.Join(
 		err,

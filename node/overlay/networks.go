@@ -53,13 +53,14 @@ type networks struct {
 	flows    *flowlog.Log // may be nil
 	// publish are the machine's addresses at which published ports are served. With
 	// publishAll they are served at all other addresses too.
-	publish      []netip.Addr
-	publishAll   bool
-	noIngress    bool     // ports in ingress mode do not listen on the machine: see model.TestRun
-	taskDialers  sync.Map // netstack.TaskDialer, by the ID of an endpoint on the ingress network
-	hostPorts    *netstack.HostPorts
-	file         string // keeps lbs for a start without managers
-	nodesChanged func() // is called when the nodes on a network changed
+	publish       []netip.Addr
+	publishAll    bool
+	noIngress     bool     // ports in ingress mode do not listen on the machine: see model.TestRun
+	taskDialers   sync.Map // netstack.TaskDialer, by the ID of an endpoint on the ingress network
+	hostPorts     *netstack.HostPorts
+	file          string                                            // keeps lbs for a start without managers
+	nodesChanged  func()                                            // is called when the nodes on a network changed
+	peerRestarted func(before *directory.Snapshot, vtep netip.Addr) // see Overlay
 
 	mu     sync.Mutex
 	joined map[string]*joinedNetwork
@@ -83,6 +84,7 @@ type joinedNetwork struct {
 	// ingressUse says that the node itself holds one of refs.
 	ingressUse bool
 	nodes      map[string]directory.Identity // at the last call of nodesChanged
+	runs       peerRuns
 }
 
 // sameNode reports whether a node has the same key and address.
@@ -93,7 +95,8 @@ func newNetworks(o *Overlay, from source, sw *dataplane.Switch, vtep netip.Addr,
 	rules.Changed = o.sockets.review
 	return &networks{
 		log: o.log, store: o.Store, source: from, local: o.Local, sw: sw, vtep: vtep, hostname: o.cfg.Hostname, nodesChanged: nodesChanged,
-		drops: drops, flows: o.Flows, sockets: &o.sockets, hostPorts: &o.HostPorts, file: filepath.Join(o.gossipDir(), "networks.json"),
+		peerRestarted: o.PeerRestarted,
+		drops:         drops, flows: o.Flows, sockets: &o.sockets, hostPorts: &o.HostPorts, file: filepath.Join(o.gossipDir(), "networks.json"),
 		rules: rules, faults: fault.NewSet(sw.SetFaults), joined: make(map[string]*joinedNetwork), lbs: make(map[string]ownBalancer),
 	}
 }
@@ -406,6 +409,9 @@ func (n *networks) syncLocked(id string) {
 	}
 	n.sw.SetNetwork(snap)
 	n.source.Applied(id, snap.Version)
+	if n.peerRestarted != nil {
+		j.runs.update(snap, n.peerRestarted)
+	}
 }
 
 func networkConfig(net cluster.Network) discovery.NetworkConfig {

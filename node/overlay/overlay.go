@@ -76,6 +76,9 @@ type Overlay struct {
 	FlowFile    string          // see [dataplane.Config]; likewise
 	Flows       *flowlog.Log    // likewise; nil: connections are not logged
 	Meters      *meter.Registry // set it with Flows
+	// PeerRestarted is called when the node with a VTEP runs in a new process, for each network that it is on. before is
+	// the last snapshot without that process. It must not block. Set it before the first membership, or leave it nil.
+	PeerRestarted func(before *directory.Snapshot, vtep netip.Addr)
 	// ProxyDrops counts the datagrams that the node's proxies and forwards drop.
 	ProxyDrops drops.Counters
 	// HostPorts are the ports of the machine that services and containers have asked for.

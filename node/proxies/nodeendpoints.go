@@ -293,7 +293,7 @@ func (e *nodeEndpoints) share(ctx context.Context, network string) (*nodeEndpoin
 	}
 	ctx, cancel := context.WithTimeout(ctx, attachTimeout)
 	defer cancel()
-	ep, err := e.open(ctx, endpointConfig{network: network, name: "proxy-" + e.hostname})
+	ep, err := e.open(ctx, endpointConfig{network: network, name: directory.ProxyPrefix + e.hostname})
 	if err != nil {
 		return nil, err
 	}

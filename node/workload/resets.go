@@ -5,8 +5,10 @@ import (
 	"context"
 	"net/netip"
 	"slices"
+	"strings"
 	"time"
 
+	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/netutil/ip6"
 	"github.com/ovnd/ovnd/internal/packet/flowtrack"
 	"github.com/ovnd/ovnd/internal/util/backoff"
@@ -25,6 +27,10 @@ const (
 	// probePause precedes the second probe after a change. By then the other tasks of a restarted node are back.
 	probePause = 3 * time.Second
 )
+
+// restartRounds are the times of the probes after another node's restart. That node may need some seconds to answer at
+// its addresses, and gossip keeps those that it has given up for five.
+var restartRounds = [...]time.Duration{time.Second, 3 * time.Second, 7 * time.Second, 15 * time.Second}
 
 // tcpSynReceived is TCP_SYN_RECV of the kernel's include/net/tcp_states.h.
 const tcpSynReceived = 3
@@ -82,6 +88,50 @@ func (t *Task) probeConnections() {
 	}
 	if probe(0) > 0 && backoff.Sleep(ctx, probePause) && !t.hasEnded() {
 		probe(1)
+	}
+}
+
+// resetForgotten gets resets for the idle connections that another node's process held before its restart: those of its
+// balancers, proxies and programs without TUN. It does not block.
+func (r *Runner) resetForgotten(before *directory.Snapshot, vtep netip.Addr) {
+	for _, delay := range restartRounds {
+		time.AfterFunc(delay, func() {
+			now := r.cfg.Overlay.Store.Load(before.ID)
+			for _, t := range r.all() {
+				if now != nil && t.hasDeviceOn(now.ID) {
+					t.resetForgotten(before, now, vtep)
+				}
+			}
+		})
+	}
+}
+
+func (t *Task) hasDeviceOn(networkID string) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	isOn := func(in *networkInterface) bool { return in.NetworkID == networkID }
+	return t.state.live() && !t.bare && slices.ContainsFunc(t.interfaces.attached(), isOn)
+}
+
+// resetForgotten is one round for one task. A probe does no harm to a connection that is alive.
+func (t *Task) resetForgotten(before, now *directory.Snapshot, vtep netip.Addr) {
+	m := t.currentMembership()
+	flows := slices.DeleteFunc(t.openConnections(tcpTimeWait, tcpSynSent, tcpSynReceived), func(f flowtrack.Flow) bool {
+		ep := now.Endpoints.At(f.Remote.Addr()) // a VIP or a client of a published port may stand for any node
+		return ep != nil && ep.VTEP != vtep
+	})
+	ctx, cancel := context.WithTimeout(context.Background(), abortTimeout)
+	defer cancel()
+	m.Switch().ProbeConnections(ctx, t.host, flows, 0)
+
+	// The new process has another address for its proxy, so nobody answers at the old one.
+	isOldProxy := func(_, remote netip.Addr) bool {
+		ep := before.Endpoints.At(remote)
+		return ep != nil && ep.VTEP == vtep && ep.ServiceID == "" && strings.HasPrefix(ep.Name, directory.ProxyPrefix) &&
+			now.Endpoints.At(remote) == nil
+	}
+	if slices.ContainsFunc(flows, func(f flowtrack.Flow) bool { return isOldProxy(f.Local.Addr(), f.Remote.Addr()) }) {
+		t.abortConnections(m, isOldProxy)()
 	}
 }
 

@@ -82,6 +82,7 @@ func New(cfg Config) (*Runner, error) {
 		byID: make(map[string]*Task), byTaskID: make(map[string]*Task),
 	}
 	r.noIPv6.Store(cfg.Node.NoIPv6)
+	cfg.Overlay.PeerRestarted = r.resetForgotten
 	if cfg.Node.Test.Isolated {
 		r.localhost = localhost.New(r.log)
 	}

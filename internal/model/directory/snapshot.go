@@ -220,3 +220,6 @@ func (s *Snapshot) IsGroup(a netip.Addr) bool {
 func (s *Snapshot) Contains(a netip.Addr) bool {
 	return slices.ContainsFunc(s.Subnets, func(n Subnet) bool { return n.Prefix.Contains(a) })
 }
+
+// ProxyPrefix and a node's host name are the name of the endpoint from which that node's proxies and forwards connect.
+const ProxyPrefix = "proxy-"
