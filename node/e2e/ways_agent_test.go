@@ -28,7 +28,7 @@ import (
 const (
 	commandPrefix = "command "
 	startDelayEnv = "START_DELAY" // the time until the server listens
-	journalEnv    = "JOURNAL"     // the file for the command "record"
+	journalEnv    = "JOURNAL"     // the file for the commands "record" and "watch"
 
 	greeting, goodbye = "hello", "goodbye"
 	serverMarks       = 0x69 // AF31 and ECT(1)
@@ -112,11 +112,25 @@ func (s *wayServer) listenTCP(addr string) error {
 			if err != nil {
 				return
 			}
+			if tag, ok := bytes.CutPrefix(buf[:n], []byte(commandPrefix+"watch ")); ok {
+				s.watch(framed, string(tag))
+				return
+			}
 			r.message = buf[:n]
 			s.handle(r)
 		}
 	})
 	return nil
+}
+
+// watch records in the journal how the client's data ends. After a half-close it keeps its own direction open.
+func (s *wayServer) watch(c net.Conn, tag string) {
+	_, _ = c.Write([]byte(tag))
+	_, err := c.Read(nil)
+	fmt.Fprintf(s.journal, "%s: %v\n", tag, err)
+	if errors.Is(err, io.EOF) {
+		select {}
+	}
 }
 
 func (s *wayServer) listenUDP(addr string) error {

@@ -4,18 +4,20 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"os"
 	"slices"
 	"strconv"
 	"strings"
 	"sync"
+	"syscall"
 	"time"
 
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
-// The checks of TestWays that go through an update, an outage or an upgrade.
+// The checks of TestWays that go through an update, an outage, an upgrade or a stop.
 
 // repeatUntil calls fn ten times a second until done is closed, and returns the number of calls.
 func repeatUntil(done <-chan struct{}, fn func(i int)) int {
@@ -182,5 +184,60 @@ func (f *idleFlow) open(c wayCell) (err error) {
 		return err
 	}
 	f.view, err = c.describe(f.conn)
+	return err
+}
+
+func (l *wayLine) endsInSidecar() bool { return strings.HasPrefix(l.to, "sidecar-") }
+
+// checkCutByUpgrade leaves the sidecars out, which are not upgraded.
+func checkCutByUpgrade(c wayCell) error {
+	if c.endsInSidecar() {
+		return nil
+	}
+	return checkCut(c)
+}
+
+// checkCut: both ends of a silent connection get a reset, because an EOF would make half of a download or upload look
+// complete. So does a client that has sent all of its request, and has closed its direction.
+func checkCut(c wayCell) error {
+	return c.withFlow(func(open net.Conn) error {
+		return c.withFlow(func(halfClosed net.Conn) error {
+			openTag, halfTag := rand.Text(), rand.Text()
+			_, err1 := c.ask(open, "watch "+openTag)
+			_, err2 := c.ask(halfClosed, "watch "+halfTag)
+			err3 := halfClosed.(framedConn).Conn.(*net.TCPConn).CloseWrite()
+			if err := errors.Join(err1, err2, err3, c.expectServerEnd(halfTag, io.EOF)); err != nil {
+				return fmt.Errorf("before the cut: %w", err)
+			}
+			<-c.disrupt()
+			c.patience = dialPatience // the last round of probes after a restart begins after 15 s
+			return errors.Join(c.expectReset("the client", open), c.expectReset("the half-closed client", halfClosed),
+				c.expectServerEnd(openTag, syscall.ECONNRESET))
+		})
+	})
+}
+
+func (c wayCell) expectReset(who string, conn net.Conn) error {
+	if _, err := c.receive(conn); !errors.Is(err, syscall.ECONNRESET) {
+		return fmt.Errorf("%s got %v, want a reset", who, err)
+	}
+	return nil
+}
+
+// expectServerEnd checks the error that has ended the server's read, after the command "watch".
+func (c wayCell) expectServerEnd(tag string, want error) error {
+	var got string
+	err := eventually.Within(c.patience).Poll(func() error {
+		journal, _ := os.ReadFile(c.swarm.journal) // without it the line is missing
+		_, rest, _ := strings.Cut(string(journal), tag+": ")
+		var complete bool
+		if got, _, complete = strings.Cut(rest, "\n"); !complete {
+			return fmt.Errorf("the server still waits, want %v", want)
+		}
+		return nil
+	})
+	if err == nil && !strings.HasSuffix(got, want.Error()) {
+		err = fmt.Errorf("the server got %s, want %v", got, want)
+	}
 	return err
 }

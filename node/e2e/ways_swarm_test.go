@@ -147,10 +147,13 @@ func (s *waySwarm) startClient() {
 func (s *waySwarm) startForwards() {
 	s.client.waitNames("tasks.far-tcp.plain", 2)
 	s.client.waitNames("tasks.far-udp.plain", 2)
-	for _, n := range []*node{s.front, s.nodes["laptop"]} {
-		const local = "127.0.0.1:6100"
-		n.attend(n.command(s.t.Context(), "forward", "--network", "plain", local, "far-tcp:"+wayPort, local, "far-udp:"+wayPort+"/udp")).waitOutput("Ctrl-C")
-	}
+	s.startForward(s.front)
+	s.startForward(s.nodes["laptop"])
+}
+
+func (s *waySwarm) startForward(n *node) {
+	const local = "127.0.0.1:6100"
+	n.attend(n.command(s.t.Context(), "forward", "--network", "plain", local, "far-tcp:"+wayPort, local, "far-udp:"+wayPort+"/udp")).waitOutput("Ctrl-C")
 }
 
 // inside runs fn in the network namespace of a machine, or of the sandbox.
@@ -247,6 +250,25 @@ func (s *waySwarm) upgrade() {
 		s.nodes[name].upgrade()
 	}
 	s.startForwards()
+}
+
+func (s *waySwarm) upgradeFront() {
+	s.front.upgrade()
+	s.client.waitNames("tasks.far-tcp.plain", 2)
+	s.startForward(s.front)
+}
+
+// killPods kills the sidecars, and leaves their applications running.
+func (s *waySwarm) killPods() {
+	for _, name := range []string{"pod2", "pod3"} {
+		_ = s.nodes[name].process.Signal(syscall.SIGKILL) // the checks fail if it has no effect
+	}
+}
+
+// stopClientsNodes stops the guest, and then its manager.
+func (s *waySwarm) stopClientsNodes() {
+	s.nodes["laptop"].must("down")
+	s.front.must("down")
 }
 
 // drops returns the dropped packets of all nodes, by node and reason.

@@ -24,10 +24,11 @@ const (
 	passesBursts
 	survivesFullTables
 	countsDrops
+	cutsWithReset
 	promiseCount
 )
 
-var promiseNames = [promiseCount]string{"ready", "drain", "outage", "upgrade", "first", "address", "port", "marks", "sizes", "bursts", "full", "drops"}
+var promiseNames = [promiseCount]string{"ready", "drain", "outage", "upgrade", "first", "address", "port", "marks", "sizes", "bursts", "full", "drops", "cut"}
 
 // The deviations from a promise that a limit can excuse.
 var (
@@ -49,7 +50,7 @@ func limit(sentence string, excuses ...error) *verdict { return &verdict{sentenc
 
 var (
 	yes = &verdict{} // the promise holds
-	na  = &verdict{} // not applicable: the way has no tasks to choose from, no table, or no node; or TCP resends what is lost
+	na  = &verdict{} // not applicable: the way has no tasks to choose from, no table, or no node; TCP resends what is lost; or nothing is cut
 
 	stops  = limit("In host mode the old task has to stop before the new one starts, so an update loses traffic.", errLost)
 	moves  = limit("If gossip loses a task's node, its UDP flows move to another task.", errOtherTask, errOtherPort)
@@ -73,6 +74,7 @@ type wayRoute struct {
 	secondPort uint16 // another port of the same server, if there is one
 	tasks      int    // that answer after the update; 0: two
 	bottleneck string // the node that the column "drops" suspends; empty: front
+	viaFront   bool   // front carries the connections, and runs neither the client nor the server
 }
 
 type wayRow struct {
@@ -81,109 +83,109 @@ type wayRow struct {
 	tcp, udp promises
 }
 
-// The columns are: ready, drain, outage, upgrade, first, address, port, marks, sizes, bursts, full, drops.
+// The columns are: ready, drain, outage, upgrade, first, address, port, marks, sizes, bursts, full, drops, cut.
 var wayTable = []wayRow{
 	{
 		"the kernel's DNAT",
 		wayRoute{from: "outside", to: "kernel:7100", secondPort: 7101, tasks: 1},
-		promises{na, na, yes, na, yes, yes, yes, yes, yes, yes, yes, na},
-		promises{na, na, yes, na, yes, yes, yes, yes, yes, yes, yes, na},
+		promises{na, na, yes, na, yes, yes, yes, yes, yes, yes, yes, na, na},
+		promises{na, na, yes, na, yes, yes, yes, yes, yes, yes, yes, na, na},
 	},
 	{
 		"a task's address",
 		wayRoute{from: "sandbox", to: "tasks.far-PROTO.plain:7100", tasks: 1},
-		promises{na, na, yes, yes, yes, yes, yes, yes, yes, yes, na, na},
-		promises{na, na, yes, yes, yes, yes, yes, yes, yes, yes, na, yes},
+		promises{na, na, yes, yes, yes, yes, yes, yes, yes, yes, na, na, na},
+		promises{na, na, yes, yes, yes, yes, yes, yes, yes, yes, na, yes, na},
 	},
 	{
 		"a VIP on one node",
 		wayRoute{from: "sandbox", to: "near-PROTO.plain:7100"},
-		promises{yes, yes, yes, yes, yes, yes, yes, yes, yes, yes, yes, na},
-		promises{yes, yes, yes, yes, noCall, yes, yes, yes, yes, yes, yes, yes},
+		promises{yes, yes, yes, yes, yes, yes, yes, yes, yes, yes, yes, na, na},
+		promises{yes, yes, yes, yes, noCall, yes, yes, yes, yes, yes, yes, yes, na},
 	},
 	{
 		"a VIP on two nodes",
 		wayRoute{from: "sandbox", to: "far-PROTO.plain:7100"},
-		promises{yes, yes, yes, yes, yes, yes, yes, yes, yes, yes, yes, na},
-		promises{yes, yes, moves, yes, noCall, yes, yes, yes, yes, yes, yes, yes},
+		promises{yes, yes, yes, yes, yes, yes, yes, yes, yes, yes, yes, na, na},
+		promises{yes, yes, moves, yes, noCall, yes, yes, yes, yes, yes, yes, yes, na},
 	},
 	{
 		"an encrypted VIP",
 		wayRoute{from: "sandbox", to: "far-PROTO.sealed:7100"},
-		promises{yes, yes, yes, yes, yes, yes, yes, yes, yes, yes, yes, na},
-		promises{yes, yes, moves, yes, noCall, yes, yes, yes, yes, yes, yes, yes},
+		promises{yes, yes, yes, yes, yes, yes, yes, yes, yes, yes, yes, na, na},
+		promises{yes, yes, moves, yes, noCall, yes, yes, yes, yes, yes, yes, yes, na},
 	},
 	{
 		"a proxied VIP",
 		wayRoute{from: "sandbox", to: "proxied-PROTO.plain:7100"},
-		promises{yes, yes, yes, resets, yes, snat, snat, noMark, yes, yes, yes, na},
-		promises{yes, yes, moves, yes, noCall, snat, snat, yes, yes, yes, yes, yes},
+		promises{yes, yes, yes, resets, yes, snat, snat, noMark, yes, yes, yes, na, yes},
+		promises{yes, yes, moves, yes, noCall, snat, snat, yes, yes, yes, yes, yes, na},
 	},
 	{
 		"the mesh with a local task",
 		wayRoute{from: "outside", to: "front:8100"},
-		promises{yes, yes, yes, resets, yes, snat, snat, noMark, yes, yes, yes, na},
-		promises{yes, yes, yes, yes, noCall, snat, snat, yes, yes, yes, yes, yes},
+		promises{yes, yes, yes, resets, yes, snat, snat, noMark, yes, yes, yes, na, yes},
+		promises{yes, yes, yes, yes, noCall, snat, snat, yes, yes, yes, yes, yes, na},
 	},
 	{
 		"the mesh without a local task",
-		wayRoute{from: "outside", to: "front:8101"},
-		promises{yes, yes, yes, resets, yes, snat, snat, noMark, yes, yes, yes, na},
-		promises{yes, yes, moves, yes, noCall, snat, snat, yes, yes, yes, yes, yes},
+		wayRoute{from: "outside", to: "front:8101", viaFront: true},
+		promises{yes, yes, yes, resets, yes, snat, snat, noMark, yes, yes, yes, na, yes},
+		promises{yes, yes, moves, yes, noCall, snat, snat, yes, yes, yes, yes, yes, na},
 	},
 	{
 		"the mesh with `ovnd.balance=local`",
 		wayRoute{from: "outside", to: "front:8103"},
-		promises{yes, yes, yes, resets, yes, yes, yes, noMark, yes, yes, yes, na},
-		promises{yes, yes, yes, yes, noCall, yes, yes, yes, yes, yes, yes, yes},
+		promises{yes, yes, yes, resets, yes, yes, yes, noMark, yes, yes, yes, na, yes},
+		promises{yes, yes, yes, yes, noCall, yes, yes, yes, yes, yes, yes, yes, na},
 	},
 	{
 		"the mesh with `ovnd.client-address=keep`",
-		wayRoute{from: "outside", to: "front:8106"},
-		promises{yes, yes, yes, resets, yes, yes, yes, noMark, yes, yes, yes, na},
-		promises{yes, yes, moves, yes, noCall, yes, yes, yes, yes, yes, yes, yes},
+		wayRoute{from: "outside", to: "front:8106", viaFront: true},
+		promises{yes, yes, yes, resets, yes, yes, yes, noMark, yes, yes, yes, na, yes},
+		promises{yes, yes, moves, yes, noCall, yes, yes, yes, yes, yes, yes, yes, na},
 	},
 	{
 		"host mode",
 		wayRoute{from: "outside", to: "front:8200", secondPort: 8201, tasks: 1},
-		promises{stops, stops, yes, resets, yes, yes, yes, noMark, yes, yes, yes, na},
-		promises{stops, stops, yes, yes, yes, yes, yes, yes, yes, yes, yes, yes},
+		promises{stops, stops, yes, resets, yes, yes, yes, noMark, yes, yes, yes, na, yes},
+		promises{stops, stops, yes, yes, yes, yes, yes, yes, yes, yes, yes, yes, na},
 	},
 	{
 		"a VIP without TUN",
 		wayRoute{from: "sandbox", to: "bare-PROTO.plain:7100", bottleneck: "bare"},
-		promises{yes, yes, yes, resets, yes, snat, snat, noMark, yes, yes, yes, na},
-		promises{yes, yes, moves, rebind, noCall, snat, snat, yes, yes, yes, yes, asOne},
+		promises{yes, yes, yes, resets, yes, snat, snat, noMark, yes, yes, yes, na, yes},
+		promises{yes, yes, moves, rebind, noCall, snat, snat, yes, yes, yes, yes, asOne, na},
 	},
 	{
 		"the mesh without TUN",
 		wayRoute{from: "outside", to: "bare:8104", bottleneck: "bare"},
-		promises{yes, yes, yes, resets, yes, snat, snat, noMark, yes, yes, yes, na},
-		promises{yes, yes, yes, rebind, noCall, snat, snat, yes, yes, yes, yes, yes},
+		promises{yes, yes, yes, resets, yes, snat, snat, noMark, yes, yes, yes, na, yes},
+		promises{yes, yes, yes, rebind, noCall, snat, snat, yes, yes, yes, yes, yes, na},
 	},
 	{
 		"a sidecar",
 		wayRoute{from: "sandbox", to: "sidecar-PROTO.plain:7100"},
-		promises{yes, yes, yes, resets, yes, snat, snat, noMark, yes, yes, yes, na},
-		promises{yes, yes, moves, pauses, noCall, snat, snat, yes, yes, yes, yes, yes},
+		promises{yes, yes, yes, resets, yes, snat, snat, noMark, yes, yes, yes, na, yes},
+		promises{yes, yes, moves, pauses, noCall, snat, snat, yes, yes, yes, yes, yes, na},
 	},
 	{
 		"a node's forward",
-		wayRoute{from: "front", to: "127.0.0.1:6100"},
-		promises{yes, yes, yes, resets, yes, snat, snat, noMark, yes, yes, yes, na},
-		promises{yes, yes, moves, forget, noCall, snat, snat, yes, yes, yes, yes, yes},
+		wayRoute{from: "front", to: "127.0.0.1:6100", viaFront: true},
+		promises{yes, yes, yes, resets, yes, snat, snat, noMark, yes, yes, yes, na, yes},
+		promises{yes, yes, moves, forget, noCall, snat, snat, yes, yes, yes, yes, yes, na},
 	},
 	{
 		"a guest's forward",
-		wayRoute{from: "laptop", to: "127.0.0.1:6100", bottleneck: "laptop"},
-		promises{yes, yes, yes, resets, yes, snat, snat, noMark, yes, yes, yes, na},
-		promises{yes, yes, moves, forget, noCall, snat, snat, yes, yes, yes, yes, yes},
+		wayRoute{from: "laptop", to: "127.0.0.1:6100", bottleneck: "laptop", viaFront: true},
+		promises{yes, yes, yes, resets, yes, snat, snat, noMark, yes, yes, yes, na, yes},
+		promises{yes, yes, moves, forget, noCall, snat, snat, yes, yes, yes, yes, yes, na},
 	},
 	{
 		"the gateway",
 		wayRoute{from: "sandbox", to: "outside:7100", secondPort: 7101, tasks: 1},
-		promises{na, na, yes, resets, yes, snat, perDst, noMark, yes, yes, yes, na},
-		promises{na, na, yes, rebind, noCall, snat, perDst, yes, yes, yes, yes, yes},
+		promises{na, na, yes, resets, yes, snat, perDst, noMark, yes, yes, yes, na, yes},
+		promises{na, na, yes, rebind, noCall, snat, perDst, yes, yes, yes, yes, yes, na},
 	},
 }
 

@@ -37,8 +37,19 @@ func TestWays(t *testing.T) {
 	}
 	m.inTurn(countsDrops, checkDropsCounted)
 	m.during("outage", m.cutLinks, columns{outlivesOutage: checkIdleFlows})
-	m.during("upgrade", m.upgrade, columns{outlivesUpgrade: checkIdleFlows})
+	m.during("upgrade", m.upgrade, columns{outlivesUpgrade: checkIdleFlows, cutsWithReset: checkCutByUpgrade})
 	m.during("full tables", nil, columns{survivesFullTables: checkFullTables})
+	m.cutOneByOne()
+}
+
+// cutOneByOne ends the processes that carry connections. Afterwards the swarm has no manager.
+func (m *wayMatrix) cutOneByOne() {
+	cut := columns{cutsWithReset: checkCut}
+	m.only((*wayLine).endsInSidecar).disrupted(m.killPods, cut)
+	// A node that restarts also probes its own tasks' connections, so these steps leave the other end's node alone.
+	m.only(func(l *wayLine) bool { return l.bottleneck == "bare" }).disrupted(m.nodes["bare"].upgrade, cut)
+	m.only(func(l *wayLine) bool { return l.viaFront && l.from != "laptop" }).during("front's upgrade", m.upgradeFront, cut)
+	m.only(func(l *wayLine) bool { return l.viaFront }).disrupted(m.stopClientsNodes, cut)
 }
 
 // A wayMatrix runs the checks of the table, and collects their results.
@@ -105,6 +116,21 @@ func (m *wayMatrix) awaitWays(after string, maxTasks int) {
 // during runs columns on all ways at once, with one disruption for all. That may be nil.
 func (m *wayMatrix) during(name string, disruption func(), checks columns) {
 	defer m.logTime(name, time.Now())
+	m.disrupted(func() {
+		if disruption != nil {
+			disruption()
+			m.awaitWays(name, 2)
+		}
+	}, checks)
+}
+
+// only returns some lines of the matrix.
+func (m *wayMatrix) only(wanted func(*wayLine) bool) *wayMatrix {
+	return &wayMatrix{m.waySwarm, slices.DeleteFunc(slices.Clone(m.lines), func(l *wayLine) bool { return !wanted(l) })}
+}
+
+// disrupted is during for a disruption after which the ways need not work.
+func (m *wayMatrix) disrupted(disruption func(), checks columns) {
 	var prepared, finished sync.WaitGroup
 	over := make(chan struct{})
 	defer finished.Wait()
@@ -120,10 +146,7 @@ func (m *wayMatrix) during(name string, disruption func(), checks columns) {
 		}
 	}
 	prepared.Wait()
-	if disruption != nil {
-		disruption()
-		m.awaitWays(name, 2)
-	}
+	disruption()
 }
 
 // inTurn runs a column on one way after the other.
@@ -154,7 +177,7 @@ func (l *wayLine) run(column int, check func(wayCell) error, disrupt func() <-ch
 	}
 	switch err := check(cell); {
 	case err == nil && v == yes:
-		*result = "ok"
+		*result = cmp.Or(*result, "ok") // a column may run again after it has failed
 	case err == nil:
 		*result = "(limit)"
 	case slices.ContainsFunc(v.excuses, func(excused error) bool { return errors.Is(err, excused) }):
