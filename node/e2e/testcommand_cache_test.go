@@ -122,7 +122,8 @@ func TestCacheOfRelease(t *testing.T) {
 		job(`(program=$earlier; build --load $base; look >~/first); unshare -r tar -cf ~/saved cache; build; same
 			printf 'FROM app\nRUN --mount=type=cache,target=/c ls /c/d/e' | ovnd test -- ovnd build -q -`)
 		job(`(program=$earlier; look | diff ~/first -) & same; wait $!; forget; same; rm -rf cache`)
-		job(`tar -xf ~/saved; forget; build; same; rm -rf cache`, "has lost cache mounts")
+		job(`tar -xf ~/saved; forget; build 2>~/said; same; rm -rf cache
+			if tar -tf ~/saved | grep -q /mounts/; then grep 'has lost cache mounts' ~/said; fi`) // 0.11 keeps them outside
 	})
 }
 

@@ -9,6 +9,7 @@ import (
 	"net/netip"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -135,6 +136,11 @@ func TestNextSwarmRemovesAbandoned(t *testing.T) {
 	}
 	killed.guard.dismiss()
 	killed.dirs[0].lock.Close()
+	killed.dirs[0].mark.Close()
+	owner := filepath.Join(running.Dir, ownerFile)
+	if os.Remove(owner) != nil || os.WriteFile(owner, nil, 0o600) != nil { // as a restore by tar does
+		t.Fatal("cannot replace", owner)
+	}
 	newSwarm(t, parent)
 	wantGone(t, killed)
 	for _, s := range []*Swarm{running, kept} {
