@@ -228,8 +228,11 @@ func TestUpgradeChecksUnit(t *testing.T) {
 	install("ln -s " + ovndPath + " program")
 	withFile("token", newNode(t, hosts[1], "m", addrs[1]).up().token("worker"))(n)
 	n.env = []string{"NOTIFY_SOCKET=" + serviceManager(t, n)}
-	n.process = n.host.Start(n.ownerCommand(program, "up", "--foreground", "--advertise-addr", n.addr, "--join-token-file", token, addrs[1]))
-	n.waitReady()
+	start := func() {
+		n.process = n.host.Start(n.ownerCommand(program, "up", "--foreground", "--advertise-addr", n.addr, "--join-token-file", token, addrs[1]))
+		n.waitReady()
+	}
+	start()
 	for script, want := range map[string]string{
 		"echo >program":                      "permission denied",
 		"echo text >program; chmod +x prog*": "exec format error",
@@ -238,8 +241,20 @@ func TestUpgradeChecksUnit(t *testing.T) {
 		install(script)
 		n.mustStay(want)
 	}
-	install("ln -s " + ovndPath + " program; rm token")
-	n.mustStay(token)
+	for _, next := range []string{ovndPath, newestRelease(t)} {
+		install("ln -s " + next + " program; mv token gone")
+		n.mustStay(token)
+		install("ln -s " + next + " program; mv gone token")
+		upgrade := n.host.Start(n.ownerCommand(ovndPath, "upgrade"))
+		select {
+		case <-n.process.Done():
+			start() // as systemd does
+		case <-upgrade.Done():
+		}
+		if err := upgrade.Wait(); err != nil {
+			t.Errorf("the upgrade to %s: %v", next, err)
+		}
+	}
 }
 
 // TestUpgradeChecksGuest: a guest starts with its current invitation, unless that has ended.

@@ -29,16 +29,18 @@ var ErrWouldNotStart = errors.New("the node was left running, because it would n
 func checkStart(ctx context.Context, start *exec.Cmd) error {
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
-	cmd := exec.CommandContext(ctx, start.Path)
-	cmd.Args, cmd.Dir, cmd.WaitDelay = append(slices.Clone(start.Args), "--"+CheckFlag), start.Dir, time.Second
-	cmd.Env = slices.DeleteFunc(slices.Clone(start.Env), func(v string) bool { return strings.HasPrefix(v, "NOTIFY_SOCKET=") })
-	out, err := cmd.CombinedOutput()
-	said := string(bytes.TrimSpace(out))
+	said, err := outputOf(ctx, start, "--"+CheckFlag)
+	isEarlier := strings.Contains(said, "unknown flag: --"+CheckFlag)
+	if isEarlier {
+		// 0.11 and earlier cannot check. But their start reads all options and interfaces before it gets to the
+		// running node's port for probes, and to the lock of its state directory.
+		said, err = outputOf(ctx, start)
+	}
 	switch {
 	case err == nil && strings.HasSuffix(said, CheckPassed):
 		return nil
-	case strings.Contains(said, "unknown flag: --"+CheckFlag):
-		return nil // 0.11 or earlier. It reports the first unknown flag, so it knows all the others
+	case isEarlier && (strings.Contains(said, "is already running") || strings.Contains(said, "address already in use")):
+		return nil
 	case ctx.Err() != nil:
 		return fmt.Errorf("the check of its start has not ended: %w", ctx.Err())
 	case err == nil:
@@ -47,6 +49,15 @@ func checkStart(ctx context.Context, start *exec.Cmd) error {
 		return fmt.Errorf("cannot run %s: %w", start.Path, err)
 	}
 	return errors.New(said)
+}
+
+// outputOf runs the command line of a node with more arguments, and hides systemd from it.
+func outputOf(ctx context.Context, start *exec.Cmd, more ...string) (string, error) {
+	cmd := exec.CommandContext(ctx, start.Path)
+	cmd.Args, cmd.Dir, cmd.WaitDelay = slices.Concat(start.Args, more), start.Dir, time.Second
+	cmd.Env = slices.DeleteFunc(slices.Clone(start.Env), func(v string) bool { return strings.HasPrefix(v, "NOTIFY_SOCKET=") })
+	out, err := cmd.CombinedOutput()
+	return string(bytes.TrimSpace(out)), err
 }
 
 // checkReplace returns why [runningNode.replace] would not start this program.

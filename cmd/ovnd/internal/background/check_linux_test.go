@@ -21,7 +21,7 @@ func TestCheckUnit(t *testing.T) {
 		return path
 	}
 	good, failing := script("good", "echo "+CheckPassed), script("failing", "echo no address; exit 1")
-	earlier := script("earlier", "echo unknown flag: $3; exit 125")
+	earlier := script("earlier", `if [ -n "$3" ]; then echo unknown flag: $3; else echo a node is already running; fi; exit 1`)
 	n := &runningNode{pid: os.Getpid(), args: []string{"/gone/ovnd", "up", "--foreground"}}
 	for _, c := range []struct{ program, args, restart, want string }{
 		{good, "up --foreground", "on-failure", ""},
