@@ -124,19 +124,25 @@ func (d *stateDir) renewOwn(ctx context.Context) error {
 	return d.issueManagerCert(keys, cl, nodeID)
 }
 
-// readRaftLog returns the swarm's object and this node's ID. It needs the node's key, but no certificate.
-func (d *stateDir) readRaftLog(ctx context.Context, keys *ca.KeyReadWriter) (cl *swarmapi.Cluster, nodeID string, err error) {
+// raftKeys returns the keys of the raft log. It needs the node's key, but no certificate.
+func raftKeys(keys *ca.KeyReadWriter) (deks manager.RaftDEKData, err error) {
 	if _, _, err = keys.Read(); errors.As(err, new(ca.ErrInvalidKEK)) {
-		return nil, "", errSwarmLocked
+		return deks, errSwarmLocked
 	}
 	if err != nil { // this loads the key's headers too
 		err = keys.ViewAndUpdateHeaders(func(h ca.PEMKeyHeaders) (ca.PEMKeyHeaders, error) { return h, nil })
 	}
+	headers, _ := keys.GetCurrentState()
+	deks, _ = headers.(manager.RaftDEKData)
+	return deks, err
+}
+
+// readRaftLog returns the swarm's object and this node's ID.
+func (d *stateDir) readRaftLog(ctx context.Context, keys *ca.KeyReadWriter) (cl *swarmapi.Cluster, nodeID string, err error) {
+	deks, err := raftKeys(keys)
 	if err != nil {
 		return nil, "", err
 	}
-	headers, _ := keys.GetCurrentState()
-	deks, _ := headers.(manager.RaftDEKData)
 	log := &storage.EncryptedRaftLogger{StateDir: d.file("raft"), EncryptionKey: deks.CurrentDEK}
 	defer log.Close(ctx)
 	snapshot, wal, err := log.BootstrapFromDisk(ctx, deks.PendingDEK)

@@ -2,9 +2,8 @@ package cluster
 
 import (
 	"context"
-	"encoding/pem"
 	"errors"
-	"os"
+	"fmt"
 	"time"
 
 	"github.com/moby/moby/api/types/swarm"
@@ -23,7 +22,7 @@ func (a *swarmAPI) GetUnlockKey() (string, error) {
 		return "", err
 	}
 	explainLeader := a.leaderExplainer(context.Background())
-	key, err := a.askUnlockKey(requestTimeout)
+	key, err := a.handOutKey()
 	if err != nil || len(key) == 0 {
 		return "", explainLeader(err)
 	}
@@ -32,7 +31,7 @@ func (a *swarmAPI) GetUnlockKey() (string, error) {
 
 // askUnlockKey requests the key that encrypts this manager's TLS key from the managers.
 // It is nil without autolock.
-func (l *localNode) askUnlockKey(timeout time.Duration) ([]byte, error) {
+func (l *localNode) askUnlockKey(timeout time.Duration) (*swarmapi.GetUnlockKeyResponse, error) {
 	r, _ := l.current()
 	conn := r.snapshot().conn
 	if conn == nil {
@@ -40,11 +39,7 @@ func (l *localNode) askUnlockKey(timeout time.Duration) ([]byte, error) {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
-	resp, err := swarmapi.NewCAClient(conn).GetUnlockKey(ctx, &swarmapi.GetUnlockKeyRequest{})
-	if err != nil {
-		return nil, err
-	}
-	return resp.UnlockKey, nil
+	return swarmapi.NewCAClient(conn).GetUnlockKey(ctx, &swarmapi.GetUnlockKeyRequest{})
 }
 
 // UnlockSwarm starts a manager whose TLS key is encrypted. The unlock key is kept only
@@ -75,7 +70,7 @@ func (a *swarmAPI) UnlockSwarm(req swarm.UnlockRequest) error {
 	if err := r.waitReady(ctx); !errors.Is(err, errSwarmLocked) {
 		return err
 	}
-	return errWrongUnlockKey
+	return fmt.Errorf("%w: a manager that was down when the key changed needs the former key", errWrongUnlockKey)
 }
 
 // waitUnlocked waits for the next attempt to unlock the node. It returns false if the
@@ -105,11 +100,7 @@ func (d *stateDir) unlockKey() []byte {
 // startKey returns the unlock key for a start of SwarmKit. It is nil if the node's TLS key
 // is not encrypted, as after the end of autolock: SwarmKit would call any key invalid.
 func (d *stateDir) startKey() []byte {
-	data, err := os.ReadFile(d.certPaths().Node.Key)
-	if err != nil {
-		return d.unlockKey()
-	}
-	if block, _ := pem.Decode(data); block != nil && !keyutils.IsEncryptedPEMBlock(block) {
+	if block := readPEM(d.certPaths().Node.Key); block != nil && !keyutils.IsEncryptedPEMBlock(block) {
 		return nil
 	}
 	return d.unlockKey()

@@ -63,13 +63,10 @@ func (c *Cluster) Backup() (*Backup, error) {
 	if b.Store, err = snapshot.Marshal(); err != nil {
 		return nil, err
 	}
-	for _, key := range snapshot.Clusters[0].UnlockKeys {
-		if key.Subsystem == ca.ManagerRole {
-			encrypter, _ := encryption.Defaults(key.Key, false)
-			b.Locked = true
-			b.Store, err = encryption.Encrypt(b.Store, encrypter)
-			break
-		}
+	if key := unlockKeyOf(snapshot.Clusters[0]); key != nil {
+		encrypter, _ := encryption.Defaults(key, false)
+		b.Locked = true
+		b.Store, err = encryption.Encrypt(b.Store, encrypter)
 	}
 	return b, err
 }

@@ -124,11 +124,18 @@ func readKeyPair(paths ca.CertPaths, unlockKey []byte) (pair tls.Certificate, ce
 func (d *stateDir) stamp() (s certStamp) {
 	paths := d.certPaths()
 	for i, path := range []string{paths.Node.Cert, paths.Node.Key, paths.RootCA.Cert} {
-		if fi, err := os.Stat(path); err == nil {
-			s[i] = fileStamp{fi.ModTime(), fi.Size()}
-		}
+		s[i] = stampOf(path)
 	}
 	return s
+}
+
+// stampOf returns the zero value for a missing file.
+func stampOf(path string) fileStamp {
+	fi, err := os.Stat(path)
+	if err != nil {
+		return fileStamp{}
+	}
+	return fileStamp{fi.ModTime(), fi.Size()}
 }
 
 type (
@@ -152,6 +159,7 @@ func (w *credentialsWatcher) run(ctx context.Context) {
 	for {
 		_, changed := w.current()
 		w.whileMember(func() { w.refresh() })
+		w.syncChangedFiles()
 		select {
 		case <-changed:
 		case <-aligned.After(credentialsInterval):
@@ -168,8 +176,8 @@ func (w *credentialsWatcher) refresh() {
 	}
 	fresh, err := w.state.credentials()
 	if errors.Is(err, errKeyLocked) { // autolock was enabled, or its key has changed
-		if key, asked := w.askUnlockKey(keyTimeout); asked == nil {
-			w.state.setUnlockKey(key)
+		if resp, asked := w.askUnlockKey(keyTimeout); asked == nil {
+			w.state.setUnlockKey(resp.UnlockKey)
 			fresh, err = w.state.credentials()
 		}
 	}

@@ -2,7 +2,6 @@ package cluster
 
 import (
 	"context"
-	"encoding/pem"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -46,6 +45,9 @@ func CheckState(dir string) error {
 
 // repair makes the damaged files of a member again, or returns why it cannot.
 func (d *stateDir) repair(log *slog.Logger) error {
+	if err := d.finishKeyDrafts(); err != nil {
+		return err
+	}
 	if err := d.finishFounding(); err != nil || !HasState(d.path) {
 		return err
 	}
@@ -97,9 +99,7 @@ func (d *stateDir) checkCredentials() error {
 
 // canReissue reports whether this is a manager with its key, whose file also has the key of the raft log.
 func (d *stateDir) canReissue() bool {
-	text, _ := os.ReadFile(d.file(swarmdir.NodeKey)) // then it has no block
-	block, _ := pem.Decode(text)
-	return block != nil && d.holdsCA()
+	return readPEM(d.file(swarmdir.NodeKey)) != nil && d.holdsCA()
 }
 
 // needsReissue reports whether a manager's certificates are damaged. With autolock, checkCredentials does not get that
@@ -111,7 +111,7 @@ func (d *stateDir) needsReissue() bool {
 // checkRaftLog returns an error if a manager's log is lost or has a wrong checksum. A node that is just
 // becoming a manager has no log yet, but it knows another manager.
 func (d *stateDir) checkRaftLog(sc startConfig) error {
-	mayJoin := !d.has(walDir) && (sc.JoinedBy != "" || sc.Joining != "" || d.otherPeer(sc.AdvertiseAddr) != "")
+	mayJoin := !d.hasLogDir() && (sc.JoinedBy != "" || sc.Joining != "" || d.otherPeer(sc.AdvertiseAddr) != "")
 	if d.isWorker() || mayJoin {
 		return nil
 	}

@@ -99,6 +99,13 @@ func blameElection(s *runnerState) {
 	}
 }
 
+// setLeaderless records whether a request has found no leader. The agent of such a manager only sees timeouts.
+func (r *runner) setLeaderless(is bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.st.leaderless = is
+}
+
 // interceptElection tells an agent if its session has failed because of an election. Its node would otherwise warn
 // of a lost quorum.
 func interceptElection(next grpc.StreamServerInterceptor) grpc.StreamServerInterceptor {

@@ -1,6 +1,10 @@
 package cluster
 
-import "net/netip"
+import (
+	"net/netip"
+
+	etcdraft "go.etcd.io/raft/v3"
+)
 
 /* The entry
 
@@ -50,7 +54,11 @@ func (l *localNode) addrsOf(manager string, asManager bool) []string {
 // not failed yet.
 func (l *localNode) ManagerError() error {
 	r, _ := l.current()
-	return r.snapshot().sessionErr
+	st := r.snapshot()
+	if st.leaderless && st.raft != nil && st.raft.node.Status().Lead == etcdraft.None {
+		return errNoLeader
+	}
+	return st.sessionErr
 }
 
 func (l *localNode) setSessionError(err error) {

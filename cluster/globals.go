@@ -10,6 +10,7 @@ import (
 	prometheus "github.com/grpc-ecosystem/go-grpc-prometheus"
 	swarmapi "github.com/moby/swarmkit/v2/api"
 	"github.com/moby/swarmkit/v2/ca"
+	"github.com/moby/swarmkit/v2/ca/keyutils"
 	"go.etcd.io/etcd/server/v3/storage/wal"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/grpclog"
@@ -30,12 +31,13 @@ var replaceGlobals = sync.OnceFunc(func() {
 	// Its default interval of two seconds is too long for a user with a wrong token. If
 	// the manager is absent, the runner retries anyway.
 	ca.GetCertRetryInterval = certRetryInterval
+	keyutils.Default = keyFormatter{keyutils.Default}
 	resolver.Register(managerResolver{resolver.Get("passthrough")})
 	// All of SwarmKit's client connections use these interceptors.
-	prometheus.UnaryClientInterceptor = forwardCallsOnce(interceptOwnHeartbeats(interceptHealth(prometheus.UnaryClientInterceptor)))
+	prometheus.UnaryClientInterceptor = forwardCallsOnce(interceptOwnHeartbeats(interceptHealth(interceptOwnJoin(prometheus.UnaryClientInterceptor))))
 	prometheus.StreamClientInterceptor = forwardStreamsOnce(interceptSession(prometheus.StreamClientInterceptor))
 	// And its servers use these.
-	prometheus.UnaryServerInterceptor = interceptHeartbeats(prometheus.UnaryServerInterceptor)
+	prometheus.UnaryServerInterceptor = interceptHeartbeats(interceptJoins(interceptKeyFileChecks(prometheus.UnaryServerInterceptor)))
 	prometheus.StreamServerInterceptor = interceptElection(interceptRemoved(prometheus.StreamServerInterceptor))
 	grpclog.SetLoggerV2(grpclog.NewLoggerV2(io.Discard, io.Discard, grpcLog{}))
 })
@@ -48,6 +50,9 @@ func interceptSession(next grpc.StreamClientInterceptor) grpc.StreamClientInterc
 		// A follower forwards sessions to the leader on raft's connection. That is not the agent's: if watchNetwork
 		// closed it, raft would never open another.
 		_, isForwarded := grpc.Method(ctx)
+		if c != nil && !isForwarded && method == "/docker.swarmkit.v1.Dispatcher/Session" {
+			c.syncChangedFiles() // a rotation of the CA ends when all sessions report new certificates
+		}
 		if c == nil || isForwarded || method != "/docker.swarmkit.v1.Dispatcher/Assignments" {
 			return next(ctx, desc, cc, method, streamer, opts...)
 		}

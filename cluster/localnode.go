@@ -31,6 +31,8 @@ type localNode struct {
 	renewals    gate.Gate // limits the connections of renewProtocol
 	heartbeats  sync.Map  // has the IDs of the nodes that have sent one since this leader last rotated the keys
 
+	// keyChange is held while a request changes or fetches the unlock key.
+	keyChange sync.Mutex
 	// trust is held during calls of TrustHooks and ServiceHooks.
 	trust sync.Mutex
 

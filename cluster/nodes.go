@@ -83,7 +83,7 @@ func nodeFromAPI(n *swarmapi.Node) swarm.Node {
 }
 
 // UpdateNode changes a node's labels, role and availability. version is the version of
-// the node that the caller read.
+// the node that the caller read. A demotion returns when the quorum no longer counts on the node.
 func (a *nodeAPI) UpdateNode(input string, version uint64, spec swarm.NodeSpec) error {
 	s, err := convert.NodeSpecToGRPC(spec)
 	if err != nil {
@@ -95,11 +95,16 @@ func (a *nodeAPI) UpdateNode(input string, version uint64, spec swarm.NodeSpec) 
 				return nil, errdefs.InvalidParameter(err)
 			}
 		}
-		return ctl.UpdateNode(ctx, &swarmapi.UpdateNodeRequest{
+		raftNode := a.raftNode() // before this node may stop being a manager
+		_, err := ctl.UpdateNode(ctx, &swarmapi.UpdateNodeRequest{
 			NodeID:      n.ID,
 			Spec:        &s,
 			NodeVersion: &swarmapi.Version{Index: version},
 		})
+		if err == nil && s.DesiredRole == swarmapi.NodeRoleWorker {
+			err = a.awaitDemotion(raftNode, n)
+		}
+		return nil, err
 	})
 }
 
@@ -112,6 +117,11 @@ func (a *nodeAPI) RemoveNode(input string, force bool) error {
 	return downFirst.change(a.localNode, input, func(ctx context.Context, ctl swarmapi.ControlClient, found *swarmapi.Node) (any, error) {
 		if !force {
 			if err := volumes.CheckNonePinned(ctx, ctl, found); err != nil {
+				return nil, err
+			}
+		}
+		if found.Spec.DesiredRole == swarmapi.NodeRoleWorker { // the managers refuse the vote of a removed node
+			if err := a.awaitDemotion(a.raftNode(), found); err != nil {
 				return nil, err
 			}
 		}

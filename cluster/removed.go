@@ -10,6 +10,7 @@ import (
 
 	swarmapi "github.com/moby/swarmkit/v2/api"
 	"github.com/moby/swarmkit/v2/ca"
+	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
@@ -117,13 +118,18 @@ func (d *departure) report(ctx context.Context) error {
 	return err
 }
 
-func (d *departure) send(ctx context.Context, addr string) error {
-	pair := tls.Certificate{Certificate: d.credentials.Chain, PrivateKey: d.credentials.Key}
-	cfg, err := ca.NewClientTLSConfig([]tls.Certificate{pair}, d.credentials.Roots, ca.ManagerRole)
+// dialWith connects to a manager as the node of some credentials.
+func dialWith(cred crypto.Credentials, addr string) (*grpc.ClientConn, error) {
+	pair := tls.Certificate{Certificate: cred.Chain, PrivateKey: cred.Key}
+	cfg, err := ca.NewClientTLSConfig([]tls.Certificate{pair}, cred.Roots, ca.ManagerRole)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	conn, err := dialManager(addr, cfg)
+	return dialManager(addr, cfg)
+}
+
+func (d *departure) send(ctx context.Context, addr string) error {
+	conn, err := dialWith(d.credentials, addr)
 	if err != nil {
 		return err
 	}

@@ -69,6 +69,7 @@ type runnerState struct {
 	port       *swarmPort // of the current run
 	abort      func()     // ends the current run, but not the tasks
 	sessionErr error      // why the agent's last session failed; nil once it has a new one
+	leaderless bool       // see setLeaderless
 }
 
 func newRunner(c *Cluster, sc startConfig) *runner {
@@ -248,9 +249,9 @@ func (r *runner) runOnce(ctx context.Context) error {
 	if err := cmp.Or(r.c.state.forgetSelf(sc.AdvertiseAddr, sc.former), r.c.state.knowEntry(sc.JoinedBy)); err != nil {
 		return err
 	}
-	conf, err := r.nodeConfig(sc)
+	conf, err := r.prepareRun(ctx, sc)
 	if err != nil {
-		return err
+		return explain(err, sc)
 	}
 	node, err := swarmnode.New(conf)
 	if err != nil {
@@ -294,6 +295,20 @@ func (r *runner) runOnce(ctx context.Context) error {
 		s.node, s.conn, s.control, s.raft, s.ready = nil, nil, nil, nil, false
 	})
 	return explain(err, sc)
+}
+
+// prepareRun finishes what a crash has interrupted, and returns SwarmKit's configuration.
+func (r *runner) prepareRun(ctx context.Context, sc startConfig) (*swarmnode.Config, error) {
+	d := r.c.state
+	d.followUnprinted()
+	joinAgain, err := d.prepareRaftLog(ctx, sc.forceNewCluster)
+	if err != nil {
+		return nil, err
+	}
+	if joinAgain {
+		sc.joinAddr = cmp.Or(sc.joinAddr, d.otherPeer(sc.AdvertiseAddr), sc.JoinedBy)
+	}
+	return r.nodeConfig(sc)
 }
 
 // openPort opens the swarm port unless the node is known to be a worker. A node that joins may
@@ -435,8 +450,7 @@ func (r *runner) setReady(id string) {
 	if err := r.c.state.save(r.config); err != nil {
 		r.c.log.Warn("cannot save this node's addresses: name them on the command line after a restart", "error", err)
 	}
-	// Only a new swarm has this key: see createCA. The sync of its directory also keeps the names of the
-	// certificates, which SwarmKit does not sync.
+	// Only a new swarm has this key: see createCA. Its removal also syncs the directory of the certificates.
 	if err := atomicfile.Remove(r.c.state.certPaths().RootCA.Key); err != nil {
 		r.c.log.Warn("a power cut may lose this node's certificate", "error", err)
 	}
@@ -454,7 +468,7 @@ func (r *runner) setConn(conn *grpc.ClientConn) {
 		}
 	}
 	r.update(func(s *runnerState) {
-		s.conn, s.control, s.raft = conn, nil, member
+		s.conn, s.control, s.raft, s.leaderless = conn, nil, member, false
 		if conn != nil {
 			s.control = swarmapi.NewControlClient(conn)
 		}

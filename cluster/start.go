@@ -176,6 +176,7 @@ func (c *Cluster) startRestoredLocked(ctx context.Context, sc startConfig) error
 	if err != nil {
 		return errors.Join(err, c.stopRunner(r))
 	}
+	c.awaitFirstLock(ctx)
 	return nil
 }
 

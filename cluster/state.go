@@ -92,6 +92,8 @@ type stateDir struct {
 
 	// key is the swarm's unlock key. It is not stored in the directory.
 	key atomic.Pointer[[]byte]
+	// synced has SwarmKit's files as of the last syncFiles; nil: none yet.
+	synced atomic.Pointer[filesStamp]
 }
 
 // openState creates the directory if necessary, locks it against a second node and checks
@@ -232,10 +234,11 @@ func (d *stateDir) forgetSelf(own ...netip.AddrPort) error {
 	})
 }
 
-// knowEntry adds a worker's entry to SwarmKit's list of managers if that is empty. It would wait for ever.
+// knowEntry adds the entry to SwarmKit's list of managers if that is empty. A worker would wait for ever, and a
+// manager without a raft log would start a second swarm.
 func (d *stateDir) knowEntry(entry string) error {
 	return d.editPeers(func(peers []swarmapi.Peer) []swarmapi.Peer {
-		if len(peers) == 0 && entry != "" && d.isWorker() {
+		if len(peers) == 0 && entry != "" && HasState(d.path) && !d.holdsCA() {
 			return []swarmapi.Peer{{Addr: entry}}
 		}
 		return peers

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/moby/moby/api/types/swarm"
@@ -26,7 +27,7 @@ type swarmAPI struct{ *localNode }
 // applySpec merges the user's spec into the spec of the new swarm.
 func (a *swarmAPI) applySpec(ctx context.Context, spec swarm.Spec) error {
 	_, err := onManager(ctx, a.localNode, func(ctx context.Context, ctl swarmapi.ControlClient) (*swarmapi.UpdateClusterResponse, error) {
-		return mergeSpec(ctx, ctl, spec)
+		return a.mergeSpec(ctx, ctl, spec)
 	})
 	if err != nil {
 		return fmt.Errorf("error updating cluster settings: %w", err)
@@ -35,7 +36,7 @@ func (a *swarmAPI) applySpec(ctx context.Context, spec swarm.Spec) error {
 }
 
 // mergeSpec tries again after a conflict, since a new leader writes its keys to the same object.
-func mergeSpec(ctx context.Context, ctl swarmapi.ControlClient, spec swarm.Spec) (*swarmapi.UpdateClusterResponse, error) {
+func (l *localNode) mergeSpec(ctx context.Context, ctl swarmapi.ControlClient, spec swarm.Spec) (*swarmapi.UpdateClusterResponse, error) {
 	for {
 		cl, err := waitSwarm(ctx, ctl)
 		if err != nil {
@@ -45,7 +46,7 @@ func mergeSpec(ctx context.Context, ctl swarmapi.ControlClient, spec swarm.Spec)
 		if err != nil {
 			return nil, errdefs.InvalidParameter(err)
 		}
-		resp, err := ctl.UpdateCluster(ctx, &swarmapi.UpdateClusterRequest{
+		resp, err := l.updateCluster(ctx, ctl, cl, &swarmapi.UpdateClusterRequest{
 			ClusterID:      cl.ID,
 			ClusterVersion: &cl.Meta.Version,
 			Spec:           &merged,
@@ -117,7 +118,7 @@ func (a *swarmAPI) Update(version uint64, spec swarm.Spec, flags swarmbackend.Up
 		if err != nil {
 			return nil, err
 		}
-		return ctl.UpdateCluster(ctx, &swarmapi.UpdateClusterRequest{
+		return a.updateCluster(ctx, ctl, cl, &swarmapi.UpdateClusterRequest{
 			ClusterID:      cl.ID,
 			Spec:           &s,
 			ClusterVersion: &swarmapi.Version{Index: version},
@@ -163,6 +164,7 @@ func (a *swarmAPI) Info(ctx context.Context) swarm.Info {
 		if status.Code(err) == codes.DeadlineExceeded {
 			err = errNoLeader
 		}
+		r.setLeaderless(err != nil && strings.Contains(err.Error(), errNoLeader.Error()))
 		if err != nil {
 			info.Error = status.Convert(err).Message()
 		}

@@ -36,7 +36,7 @@ func (l *busyLeader) UpdateCluster(_ context.Context, req *swarmapi.UpdateCluste
 func TestInitWhileLeaderWritesKeys(t *testing.T) {
 	var leader busyLeader
 	spec := swarm.Spec{Dispatcher: swarm.DispatcherConfig{HeartbeatPeriod: 7 * time.Second}}
-	if _, err := mergeSpec(t.Context(), &leader, spec); err != nil {
+	if _, err := new(localNode).mergeSpec(t.Context(), &leader, spec); err != nil {
 		t.Fatal(err)
 	}
 	if got := leader.cluster.Spec.Dispatcher.HeartbeatPeriod; got.GetSeconds() != 7 {

@@ -5,6 +5,7 @@ import (
 	"net/netip"
 
 	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/internal/disk/swarmdir"
 	"github.com/ovnd/ovnd/internal/model"
 )
 
@@ -19,12 +20,19 @@ func (n *Node) keyWarnings() []types.Warning {
 	if n.cluster == nil { // a guest has none
 		return nil
 	}
-	awaited := n.cluster.AwaitedNodes()
-	if len(awaited) == 0 {
-		return nil
+	var warnings []types.Warning
+	if awaited := n.cluster.AwaitedNodes(); len(awaited) > 0 {
+		cause, remedy := model.KeyWait(awaited)
+		warnings = append(warnings, types.Warning{Code: types.WarnKeysWaiting, Level: types.LevelWarning, Cause: "A " + cause, Remedy: remedy})
 	}
-	cause, remedy := model.KeyWait(awaited)
-	return []types.Warning{{Code: types.WarnKeysWaiting, Level: types.LevelWarning, Cause: "A " + cause, Remedy: remedy}}
+	if swarmdir.HasUnprintedKey(n.dirs.ClusterDir()) {
+		warnings = append(warnings, types.Warning{
+			Code: types.WarnUnlockKey, Level: types.LevelWarning,
+			Cause:  "The swarm has a new unlock key that no command has printed here, so this manager still starts without that key",
+			Remedy: `Run "ovnd swarm unlock-key" on this manager, and store the key`,
+		})
+	}
+	return warnings
 }
 
 // Reached extends cluster.TrustHooks.

@@ -31,6 +31,7 @@ const (
 	WarnClearText          = "clear-text"
 	WarnNoKeys             = "no-keys"
 	WarnKeysWaiting        = "keys-waiting"
+	WarnUnlockKey          = "unlock-key"
 	WarnRemoved            = "removed"
 	WarnAccessEnded        = "access-ended"
 	WarnTokenFile          = "token-file"

@@ -81,7 +81,8 @@ func (h *health) checkConnection() {
 			`If they were restored from a backup that is older than this node or the swarm's CA, or have removed the node: `+
 				`"ovnd swarm leave --force", then "ovnd swarm join --token TOKEN HOST:PORT". The volumes stay`)
 	case managerSays(control, "electing a leader"):
-		h.add(types.WarnNoManager, level, "The managers are electing a leader", "Wait: that usually takes up to 20 s, and running tasks go on")
+		h.add(types.WarnNoManager, level, "The managers are electing a leader",
+			`Wait: that usually takes up to 20 s, and running tasks go on. If it lasts for minutes on all managers, run "ovnd swarm init --force-new-cluster" on one of them`)
 	case managerSays(control, "does not have a leader"):
 		h.add(types.WarnNoManager, level, "The swarm has no leader, because half of its managers or more do not answer",
 			`Start those managers, or repair the network between them. If they are lost for good, run "ovnd swarm init --force-new-cluster" on one of the others`)

@@ -29,6 +29,8 @@ const (
 	NodeKey   = "certificates/swarm-node.key"
 	TasksFile = "worker/tasks.db" // the agent's database
 	RootCert  = "certificates/swarm-root-ca.crt"
+	// UnprintedKeys exists while a command changes the unlock key, until one has printed the new key.
+	UnprintedKeys = "certificates/.unprinted-swarm-keys"
 	// StoppedTasksFile has a line with the ID of each task that the node has stopped at the end of its
 	// last run. The managers still take these for running.
 	StoppedTasksFile = "ovnd-stopped-tasks"
@@ -50,6 +52,12 @@ func Clear(dir string) error {
 func HasRaftLog(dir string) bool {
 	segments, _ := fs.Glob(os.DirFS(dir), "raft/wal*/*.wal") // the pattern is valid
 	return len(segments) > 0
+}
+
+// HasUnprintedKey reports whether the unlock key has changed, and the former one, or none, still unlocks the manager.
+func HasUnprintedKey(dir string) bool {
+	info, err := os.Stat(filepath.Join(dir, UnprintedKeys))
+	return err == nil && info.Size() > 0
 }
 
 // SaveStoppedTasks writes StoppedTasksFile, unless there are no IDs.

@@ -62,8 +62,22 @@ func (d *dockerCLI) adoptInit(cmd *cobra.Command) {
 		if err := d.silently(run, cmd, args); err != nil {
 			return err
 		}
+		if locks, _ := cmd.Flags().GetBool("autolock"); locks { // Docker's command has the flag
+			if err := d.printUnlockKey(cmd.Context()); err != nil {
+				return err
+			}
+		}
 		return dockerapi.PrintInitialized(cmd.Context(), d.out, d.Client(), d.host)
 	}
+}
+
+func (d *dockerCLI) printUnlockKey(ctx context.Context) error {
+	res, err := d.Client().SwarmGetUnlockKey(ctx)
+	if err != nil {
+		return fmt.Errorf(`the swarm has started, but its unlock key is unknown: run "%s swarm unlock-key": %w`, d.c.Program(), err)
+	}
+	fmt.Fprintf(d.out, "After each start a manager needs \"%s swarm unlock\" with this key. Store it now:\n\n    %s\n\n", d.c.Program(), res.Key)
+	return nil
 }
 
 func (d *dockerCLI) adoptJoin(cmd *cobra.Command) {
