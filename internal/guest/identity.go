@@ -23,7 +23,7 @@ import (
 
 const (
 	stateFile = "guest.json"
-	// joinFile has the state from before the latest join, successful or not. If the welcome or stateFile is
+	// joinFile has the state from before the latest join or renewal, successful or not. If the welcome or stateFile is
 	// lost, the next join has the same key, and is no further use of the invitation.
 	joinFile     = "join.json"
 	stateVersion = 1

@@ -44,12 +44,18 @@ func (c *Client) Renew(ctx context.Context, token string, managers, services []s
 			return err
 		}
 	}
+	if err := c.identity.announce(t); err != nil {
+		c.log.Warn("a crash during this renewal may cost a use of the new invitation", "error", err)
+	}
 	w, err := c.askToRenew(ctx, t, services)
 	if errors.Is(err, io.EOF) { // the manager is old, or has just stopped
 		w, err = c.askToRenew(ctx, t, services)
 	}
 	switch {
-	case errors.Is(err, io.EOF), cerrdefs.IsNotFound(err):
+	case cerrdefs.IsNotFound(err):
+		c.identity.withdraw(t)
+		return ErrJoinAnew
+	case errors.Is(err, io.EOF): // the manager may have counted the use, so the second guest takes this key
 		return ErrJoinAnew
 	case err != nil:
 		return err
@@ -93,6 +99,27 @@ func (c *Client) awaitWelcome(ctx context.Context, w *wire.Welcome) {
 			c.latest.Load().link.Abort()
 			return
 		}
+	}
+}
+
+// announce saves that the guest's key is about to use an invitation, before a manager counts that use. After a crash
+// a join with the token then takes the same key.
+func (id *identity) announce(t *wire.Token) error {
+	id.mu.Lock()
+	defer id.mu.Unlock()
+	if last, err := id.read(joinFile); err == nil && last.InvitationID == t.InvitationID() {
+		return nil // a second guest may have used the invitation with the key in there
+	}
+	next := state{Version: stateVersion, InvitationID: t.InvitationID(), Pin: t.Pin[:], Key: id.state.Key, Entries: t.Managers}
+	return id.write(joinFile, next.encode())
+}
+
+// withdraw undoes announce after a refusal, so that a second guest gets a key of its own.
+func (id *identity) withdraw(t *wire.Token) {
+	id.mu.Lock()
+	defer id.mu.Unlock()
+	if last, err := id.read(joinFile); err == nil && last.InvitationID == t.InvitationID() && slices.Equal(last.Key, id.state.Key) {
+		_ = id.write(joinFile, id.state.encode()) // the second guest reports a failing disk
 	}
 }
 
