@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"log/slog"
 	"os"
 	"path/filepath"
@@ -20,6 +21,7 @@ import (
 	"github.com/ovnd/ovnd/internal/disk/statedir"
 	"github.com/ovnd/ovnd/node/config"
 	"github.com/ovnd/ovnd/node/images"
+	"github.com/ovnd/ovnd/node/internal/jsonfile"
 )
 
 // ErrHasSwarm reports that [Restore] would overwrite a node's membership of a swarm.
@@ -143,16 +145,15 @@ func (j *restoreJob) restoreSwarm(dir, unlockKey string) (err error) {
 }
 
 func (j *restoreJob) run(ctx context.Context, unlockKey string) (err error) {
-	m := &j.archive.Manifest
-	for _, name := range m.Volumes {
+	if err := j.clearStaging(); err != nil { // of an interrupted restore
+		return err
+	}
+	for _, name := range j.archive.Manifest.Volumes {
 		if _, err := j.images.Volumes.Get(name); err == nil {
 			return fmt.Errorf("this node has a volume %s already: restore with another --state-dir, or remove %s", name, filepath.Join(j.images.Volumes.Dir(), name))
 		}
 	}
-	if err := statedir.Restoring.Clear(j.staging, j.images.RemoveTree); err != nil { // of an interrupted restore
-		return err
-	}
-	defer func() { err = errors.Join(err, statedir.Restoring.Clear(j.staging, j.images.RemoveTree)) }()
+	defer func() { err = errors.Join(err, j.clearStaging()) }()
 	volumes, state := filepath.Join(j.staging, "volumes"), filepath.Join(j.staging, "swarm")
 	if err := os.MkdirAll(volumes, 0o700); err != nil {
 		return err
@@ -190,15 +191,50 @@ func (j *restoreJob) commit(volumes, state string) error {
 	if err := errors.Join(inode.MkdirAll(j.images.Volumes.Dir()), atomicfile.SyncFileSystem(j.staging)); err != nil {
 		return err
 	}
+	moves := make(map[string]string)
 	for _, name := range j.archive.Manifest.Volumes {
-		if err := atomicfile.Rename(filepath.Join(volumes, name), filepath.Join(j.images.Volumes.Dir(), name)); err != nil {
-			return err
-		}
+		moves[name] = name
 	}
 	for i, c := range j.archive.Manifest.Copies {
-		if err := atomicfile.Rename(filepath.Join(volumes, c.As), filepath.Join(j.images.Volumes.Dir(), j.copies[i].As)); err != nil {
+		moves[c.As] = j.copies[i].As
+	}
+	if err := jsonfile.Save(filepath.Join(volumes, movesFile), moves); err != nil {
+		return err
+	}
+	for from, to := range moves {
+		if err := atomicfile.Rename(filepath.Join(volumes, from), filepath.Join(j.images.Volumes.Dir(), to)); err != nil {
 			return err
 		}
 	}
 	return atomicfile.Rename(state, j.clusterDir)
+}
+
+// movesFile is among the staged volumes while they move. It maps their names there to those on this node.
+const movesFile = ".moves.json"
+
+// clearStaging removes the staging directory. If a restore has moved only its volumes, it takes those back first, unless
+// a node or guest has run since and may have written to them.
+func (j *restoreJob) clearStaging() error {
+	isMissing := func(path string) bool {
+		_, err := os.Lstat(path)
+		return errors.Is(err, fs.ErrNotExist)
+	}
+	volumes := filepath.Join(j.staging, "volumes")
+	ofNode, _ := statedir.Swarm.Split(j.clusterDir) // commit has cleared it
+	var moves map[string]string
+	if len(ofNode) == 0 && isMissing(statedir.Guest.In(filepath.Dir(j.staging))) && !isMissing(filepath.Join(j.staging, "swarm")) {
+		_ = jsonfile.Load(filepath.Join(volumes, movesFile), &moves) // then the restore names the volumes that are in its way
+	}
+	for from, to := range moves {
+		staged, moved := filepath.Join(volumes, from), filepath.Join(j.images.Volumes.Dir(), to)
+		if isMissing(staged) && !isMissing(moved) {
+			if err := atomicfile.Rename(moved, staged); err != nil {
+				return err
+			}
+		}
+	}
+	if err := atomicfile.Remove(filepath.Join(volumes, movesFile)); err != nil {
+		return err
+	}
+	return statedir.Restoring.Clear(j.staging, j.images.RemoveTree)
 }

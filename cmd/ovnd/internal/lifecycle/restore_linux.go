@@ -1,18 +1,21 @@
 package lifecycle
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"os"
+	"slices"
+	"time"
 
 	"github.com/spf13/pflag"
 	"golang.org/x/term"
 
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/background"
-	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/startup"
+	"github.com/ovnd/ovnd/internal/control/backup"
 	"github.com/ovnd/ovnd/node"
 )
 
@@ -39,48 +42,101 @@ func (f *restoreFlags) run(ctx context.Context, u *upCall, cfg *node.Config, for
 	if cfg.JoinToken != "" || cfg.Ephemeral {
 		return errors.New("--restore starts the swarm of the backup: leave out --join and --ephemeral")
 	}
-	c, paths := u.CLI, node.Paths(u.Paths)
-	hasState := paths.HasSwarm() || os.Getenv(background.OutsideEnv) != ""
-	switch {
-	case foreground && hasState:
-		cfg.Log.Warn("ignoring --restore: this node has a state of its own", "state", paths.StateDir)
+	if foreground && (node.Paths(u.Paths).HasSwarm() || os.Getenv(background.OutsideEnv) != "") {
+		cfg.Log.Warn("ignoring --restore: this node has a state of its own", "state", u.Paths.StateDir)
 		return nil
-	case paths.HasSwarm():
-		return fmt.Errorf("--restore: %w: restore with another --state-dir, or run \"%[2]s swarm leave --force\" and \"%[2]s down\" first", node.ErrHasSwarm, c.Program())
 	}
-	restored, err := f.restore(ctx, c, cfg)
-	if err != nil {
+	switch err := f.restore(ctx, u, cfg); {
+	case errors.Is(err, node.ErrHasSwarm):
+		return fmt.Errorf(`--restore: %w: "%[2]s up" starts it. To restore, choose another --state-dir, or run "%[2]s swarm leave --force" and "%[2]s down" first`, err, u.CLI.Program())
+	case err != nil:
 		return fmt.Errorf("--restore %s: %w", f.file, err)
 	}
-	tellRestored(c, restored)
-	u.setDefaultIPv6(cfg, !restored.NoIPv6)
-	c.Args = append(c.Args, "--restore=", "--unlock-key-file=") // for the node in the background, and its upgrades
+	u.CLI.Args = append(u.CLI.Args, "--restore=", "--unlock-key-file=") // for the node in the background, and its upgrades
 	return nil
 }
 
-func (f *restoreFlags) restore(ctx context.Context, c *cli.CLI, cfg *node.Config) (none node.Restored, err error) {
-	var key []byte
-	if f.keyFile != "" {
-		file, err := os.Open(f.keyFile)
-		if err != nil {
-			return none, fmt.Errorf("--unlock-key-file: %w", err)
-		}
-		defer file.Close()
-		if key, err = io.ReadAll(io.LimitReader(file, maxUnlockKey)); err != nil {
-			return none, fmt.Errorf("--unlock-key-file: %w", err)
-		}
+func (f *restoreFlags) restore(ctx context.Context, u *upCall, cfg *node.Config) error {
+	options, _ := background.LoadOptions(u.Paths) // the call has read them before
+	if node.Paths(u.Paths).HasSwarm() && options[startup.RestoreMark] == nil {
+		return node.ErrHasSwarm
 	}
-	archive := c.In
+	key, err := f.readKey()
+	if err != nil {
+		return fmt.Errorf("--unlock-key-file: %w", err)
+	}
+	archive := u.CLI.In
 	if f.file != "-" {
 		file, err := os.Open(f.file)
 		if err != nil {
-			return none, errors.Unwrap(err)
+			return errors.Unwrap(err)
 		}
 		defer file.Close()
 		archive = file
 	}
 	if file, ok := archive.(*os.File); ok && term.IsTerminal(int(file.Fd())) {
-		return none, errors.New("this is a terminal: name a file, or redirect the input")
+		return errors.New("this is a terminal: name a file, or redirect the input")
 	}
-	return node.Restore(ctx, *cfg, archive, string(key))
+	var head bytes.Buffer
+	r, err := backup.NewReader(io.TeeReader(archive, &head))
+	if err != nil {
+		return err
+	}
+	if node.Paths(u.Paths).HasSwarm() && slices.Equal(options[startup.RestoreMark], markOf(&r.Manifest)) {
+		fmt.Fprintf(u.CLI.Out, "An interrupted command has restored the swarm as of %s already.\n", r.Manifest.Created.Local().Format(time.DateTime))
+		return nil
+	}
+	return u.restore(ctx, cfg, &r.Manifest, io.MultiReader(&head, archive), key)
+}
+
+func (f *restoreFlags) readKey() (string, error) {
+	if f.keyFile == "" {
+		return "", nil
+	}
+	file, err := os.Open(f.keyFile)
+	if err != nil {
+		return "", err
+	}
+	defer file.Close()
+	key, err := io.ReadAll(io.LimitReader(file, maxUnlockKey))
+	return string(key), err
+}
+
+// markOf returns the value of startup.RestoreMark for a backup.
+func markOf(m *backup.Manifest) []string {
+	return []string{m.NodeID, m.Created.UTC().Format(time.RFC3339Nano)}
+}
+
+// restore stores the options before the swarm, so that a power cut leaves no swarm without them.
+func (u *upCall) restore(ctx context.Context, cfg *node.Config, m *backup.Manifest, archive io.Reader, unlockKey string) error {
+	if node.Paths(u.Paths).HasSwarm() {
+		return node.ErrHasSwarm
+	}
+	undo := u.RememberFirst()
+	if _, running := u.Paths.Running(); !running {
+		u.setDefaultIPv6(cfg, !m.LacksIPv6())
+	}
+	err := u.markRestore(m)
+	var restored node.Restored
+	if err == nil {
+		restored, err = node.Restore(ctx, *cfg, archive, unlockKey)
+	}
+	if err != nil {
+		undo()
+		return err
+	}
+	tellRestored(u.CLI, restored)
+	return nil
+}
+
+func (u *upCall) markRestore(m *backup.Manifest) error {
+	if _, running := u.Paths.Running(); running || u.Paths.Prepare() != nil {
+		return nil // the restore says what is wrong
+	}
+	options, err := background.LoadOptions(u.Paths)
+	if err != nil {
+		return err
+	}
+	options[startup.RestoreMark] = markOf(m)
+	return options.Save(u.Paths)
 }

@@ -21,6 +21,8 @@ import (
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/tokenarg"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
+	"github.com/ovnd/ovnd/internal/disk/swarmdir"
+	"github.com/ovnd/ovnd/internal/guest"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/util/tokentext"
 )
@@ -363,8 +365,37 @@ func (u *Call) recall() (background.Options, error) {
 	return values, err
 }
 
-// Remember stores those of the named options that are remembered.
-func (u *Call) Remember(names []string) error {
+// RestoreMark is an entry among the remembered options that names a backup, from its restore until the node's start.
+const RestoreMark = "restore"
+
+// RememberFirst stores the options of the command line before a start creates a membership. After a crash the node would
+// otherwise return to its swarm without them, and might open ports or send clear text. The caller calls undo if the
+// start fails, so that a wrong option does not fail the next start too.
+func (u *Call) RememberFirst() (undo func()) {
+	isMember := func() bool { return swarmdir.HasState(u.Paths.SwarmDir()) || HasGuest(u.Paths) }
+	ephemeral, _ := u.Flags.GetBool("ephemeral") // Remember reports an error
+	if _, running := u.Paths.Running(); running || ephemeral || isMember() || u.Paths.Prepare() != nil {
+		return func() {} // the start reports what is wrong
+	}
+	former, err := background.LoadOptions(u.Paths)
+	if err != nil {
+		return func() {}
+	}
+	_ = u.remember(u.Given, false) // the start needs the disk too, and tries again
+	return func() {
+		if _, running := u.Paths.Running(); running || isMember() {
+			return
+		}
+		if err := former.Save(u.Paths); err != nil {
+			u.Log.Warn("the options of this failed start are remembered", "error", err)
+		}
+	}
+}
+
+// Remember stores those of the named options that are remembered, for a node or guest that has started.
+func (u *Call) Remember(names []string) error { return u.remember(names, true) }
+
+func (u *Call) remember(names []string, hasStarted bool) error {
 	if ephemeral, err := u.Flags.GetBool("ephemeral"); err != nil || ephemeral {
 		return err
 	}
@@ -372,9 +403,12 @@ func (u *Call) Remember(names []string) error {
 	if err != nil {
 		return err
 	}
-	changed := false
+	changed := hasStarted && values[RestoreMark] != nil
+	if changed {
+		delete(values, RestoreMark)
+	}
 	for _, name := range names {
-		isGuestName := name == "hostname" && (HasGuest(u.Paths) || values[name] != nil)
+		isGuestName := name == "hostname" && (HasGuest(u.Paths) || guest.IsToken(u.Token) || values[name] != nil)
 		if !slices.Contains(rememberedOptions, name) && !isGuestName {
 			continue
 		}

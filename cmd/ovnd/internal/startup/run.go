@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"sync/atomic"
 
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/background"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
@@ -31,6 +32,7 @@ func (u *Call) openLog(format string) error {
 }
 
 // RunHere runs a node or guest in this process, with its probes, and remembers its options when it calls ready.
+// A new node or guest remembers them first: see RememberFirst.
 func (u *Call) RunHere(ctx context.Context, run func(ready func()) error) error {
 	err := background.Run(ctx, u.Paths, cli.Describe, func(ready func()) (err error) {
 		probes := new(sidecar.Probes) // not served, unless probesAddr is set
@@ -41,7 +43,14 @@ func (u *Call) RunHere(ctx context.Context, run func(ready func()) error) error 
 			defer probes.Close()
 			defer context.AfterFunc(ctx, u.Sidecar.Life.SetStopping)()
 		}
+		undo, isReady := u.RememberFirst(), new(atomic.Bool)
+		defer func() {
+			if !isReady.Load() {
+				undo()
+			}
+		}()
 		return run(func() {
+			isReady.Store(true)
 			probes.SetRunning()
 			if err := u.Remember(u.Given); err != nil {
 				u.Log.Warn("the options are not remembered", "error", err)
