@@ -128,6 +128,8 @@ func (req *request) do(ctx context.Context, c *Cluster) (any, error) {
 		return nil, c.UnlockSwarm(swarm.UnlockRequest{UnlockKey: req.Target})
 	case "info":
 		return c.Info(ctx), nil
+	case "manager-error":
+		return nil, c.ManagerError()
 	case "status":
 		return c.Status(), nil
 	case "init":

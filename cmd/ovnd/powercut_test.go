@@ -20,14 +20,16 @@ import (
 
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/background"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/startup"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
+	"github.com/ovnd/ovnd/internal/disk/swarmdir"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/internal/testutil/tier"
 )
 
 // TestPowerCuts runs random commands on a manager, a worker and a guest, cuts their power at a random moment, boots, and
 // compares with a model. What was acknowledged has to be there, and the interrupted command has to be complete or
-// absent. OVND_SEED chooses other commands and moments.
+// absent. OVND_SEED chooses other commands and moments. The searches of powercut_swarm_test.go have fewer kinds of commands.
 func TestPowerCuts(t *testing.T) {
 	tier.CI(t)
 	t.Parallel()
@@ -50,6 +52,7 @@ func TestPowerCuts(t *testing.T) {
 				}
 			})
 		})
+		searchSwarm(t, kind, rand.NewPCG(seed, uint64(i)))
 	}
 }
 
@@ -65,6 +68,9 @@ type step struct {
 	script     string // its last argument, if any
 	changes    facts
 	halfway    facts // the states in between, if it is several requests
+
+	await   func() error // waits for a change that has no command; then line only describes it
+	moments []string     // patterns of files in the home, whose changes are good moments for a cut
 }
 
 type cutSearch struct {
@@ -74,34 +80,49 @@ type cutSearch struct {
 	model              facts
 	names              int
 	took               map[string]time.Duration // by the first words of a command
+
+	only   []func(name string) step // the makers of all steps, taken in turn for the cuts; nil: the usual ones
+	keys   map[string]string        // the last unlock keys that the user has seen, of "manager" and "restored"
+	output func() string            // waits a moment for the last command, and returns what it has printed
+
+	asksForKey bool // a change of the unlock key was interrupted
 }
 
 func (s *cutSearch) round(cut int) {
 	if cut%cutsOfDisk == 0 {
 		s.powerOff()
 		s.format()
-		s.model = facts{}
+		s.model, s.keys = facts{}, map[string]string{}
 	} else {
 		for range 1 + s.rand.IntN(6) {
-			s.run(s.choose(), time.Hour)
+			s.run(s.choose(), nil)
 		}
 	}
-	last, delay := s.choose(), time.Hour
+	last := s.choose()
+	var moment <-chan time.Time
 	if s.rand.IntN(3) > 0 { // otherwise right after its acknowledgement
-		delay = time.Duration((0.3 + 0.7*s.rand.Float64()) * float64(cmp.Or(s.took[last.kind()], 300*time.Millisecond)))
+		moment = time.After(time.Duration((0.3 + 0.7*s.rand.Float64()) * float64(cmp.Or(s.took[last.kind()], 300*time.Millisecond))))
 	}
-	isDone := s.run(last, delay)
-	if s.rand.IntN(2) == 0 {
+	s.cutAndCompare(cut, last, s.run(last, moment), s.rand.IntN(2) == 0)
+}
+
+// cutAndCompare cuts the power now, during or after a step.
+func (s *cutSearch) cutAndCompare(cut int, last step, isDone, commitsJournal bool) {
+	if commitsJournal {
 		s.commitJournal()
 	}
 	s.control(fsShutdown)
 	s.t.Logf("cut %d; the command was acknowledged: %v", cut+1, isDone)
+	lateKey := ""
+	if s.only != nil {
+		lateKey = unlockKeyText.FindString(s.output())
+	}
 	s.powerOff()
 	s.mount()
 	if isDone {
 		last = step{}
 	}
-	s.boot(last)
+	s.boot(last, lateKey)
 	if err := eventually.Within(time.Minute).Poll(func() error { return s.compare(last) }); err != nil {
 		s.fail("manager", err)
 	}
@@ -109,24 +130,40 @@ func (s *cutSearch) round(cut int) {
 
 func (st step) kind() string { return st.node + fmt.Sprint(strings.Fields(st.line + " -")[:2]) }
 
-// run starts a step, and reports whether it has succeeded within some time. Then the model has its changes.
-func (s *cutSearch) run(st step, limit time.Duration) bool {
+// run starts a step, and reports whether it has succeeded before a moment, which may be nil. Then the model has its changes.
+func (s *cutSearch) run(st step, moment <-chan time.Time) bool {
 	s.t.Logf("%s: %.100s %s", st.node, st.line, st.script)
-	cmd, began, done := s.command(st.node, st.line), time.Now(), make(chan error, 1)
+	cmd, began, done := s.command(st.node, st.line), time.Now(), make(chan struct{})
 	if st.script != "" {
 		cmd.Args = append(cmd.Args, st.script)
 	}
 	var out bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &out, &out
-	noError(s.t, cmd.Start())
-	go func() { done <- cmd.Wait() }()
+	wait := st.await
+	if wait == nil {
+		noError(s.t, cmd.Start())
+		wait = cmd.Wait
+	}
+	var err error
+	go func() { err = wait(); close(done) }()
+	s.output = func() string {
+		select {
+		case <-done:
+			return out.String()
+		case <-time.After(300 * time.Millisecond):
+			return ""
+		}
+	}
 	select {
-	case <-time.After(limit):
+	case <-moment:
 		return false
-	case err := <-done:
+	case <-done:
 		if err != nil {
 			s.fail(st.node, fmt.Errorf("%w: %s", err, &out))
 		}
+	}
+	if key := unlockKeyText.FindString(out.String()); key != "" {
+		s.keys["manager"] = key
 	}
 	s.took[st.kind()] = time.Since(began)
 	maps.Copy(s.model, st.changes)
@@ -134,20 +171,49 @@ func (s *cutSearch) run(st step, limit time.Duration) bool {
 }
 
 // boot starts the nodes without options. A user repeats an interrupted first start.
-func (s *cutSearch) boot(interrupted step) {
-	for _, node := range []string{"manager", "worker", "guest"} {
-		switch {
-		case s.model["name "+node] != "" && node == "worker":
-			s.startAsUnit(node) // a plain "up" would give it a new swarm if it has left
-		case s.model["name "+node] != "":
-			s.must(node, "up")
-		case interrupted.changes["name "+node] != "":
-			s.run(interrupted, time.Hour)
-		}
-		if node == "manager" {
-			eventually.NoError(s.t, "the manager leads", func() error { _, err := s.try(node, "node ls"); return err })
+// lateKey is an unlock key that a command has printed during the cut, or "".
+func (s *cutSearch) boot(interrupted step, lateKey string) {
+	awaitLeader := func() {
+		if err := eventually.Within(2 * time.Minute).Poll(func() error { _, err := s.try("manager", "node ls"); return err }); err != nil {
+			s.fail("manager", err)
 		}
 	}
+	for _, node := range []string{"manager", "worker", "restored", "guest"} {
+		isNew := s.model["name "+node] == "" && interrupted.changes["name "+node] != ""
+		if node == "guest" || isNew && node == "worker" && !swarmdir.HasState(filepath.Join(s.home, node, "swarm")) {
+			awaitLeader()
+		}
+		switch {
+		case isNew:
+			s.repeatStart(interrupted)
+		case s.model["name "+node] == "":
+			continue
+		case node == "worker":
+			s.startAsUnit(node) // a plain "up" would give it a new swarm if it has left
+		case node == "guest" && s.model["invitation guest"] != "":
+			s.resumeGuest(interrupted)
+		default:
+			s.must(node, "up")
+		}
+		if s.only != nil && node != "guest" {
+			s.unlock(node, interrupted, lateKey)
+		}
+	}
+}
+
+// repeatStart repeats an interrupted first start. If that has left a membership, it must have left its options too,
+// because a boot starts the node without them.
+func (s *cutSearch) repeatStart(st step) {
+	paths := statedir.Paths{StateDir: filepath.Join(s.home, st.node)}
+	options, _ := background.LoadOptions(paths)
+	isMember := swarmdir.HasState(paths.SwarmDir())
+	if got, want := strings.Join(options["insecure-registry"], ""), st.changes["option "+st.node]; isMember && got != want {
+		s.fail(st.node, fmt.Errorf("the node is in a swarm with option %q, want %q", got, want))
+	}
+	if wasReady := isMember && options[startup.RestoreMark] == nil; st.node == "restored" && wasReady {
+		st.line = "up"
+	}
+	s.run(st, nil)
 }
 
 func (s *cutSearch) startAsUnit(node string) {
@@ -334,7 +400,15 @@ func (s *cutSearch) swarmStep(name string) step {
 // compare returns how the nodes differ from the model. If they do not, the model learns the interrupted step's outcome.
 func (s *cutSearch) compare(interrupted step) (err error) {
 	found := facts{}
-	if err := cmp.Or(s.readNodes(found), s.readLists(found), s.readFiles(found, interrupted)); err != nil {
+	if err := s.readNodes(found); err != nil {
+		return err
+	}
+	if s.only != nil {
+		err = s.readSwarm(found)
+	} else {
+		err = cmp.Or(s.readLists(found), s.readFiles(found, interrupted))
+	}
+	if err != nil {
 		return err
 	}
 	all := maps.Clone(s.model)
@@ -367,6 +441,9 @@ func (s *cutSearch) readNodes(found facts) error {
 		}
 		found["name "+node], found["id "+node] = status.Hostname, status.NodeID
 		if node == "guest" {
+			if s.only != nil && status.Guest != nil {
+				found["invitation guest"] = status.Guest.Invitation
+			}
 			continue
 		}
 		options, _ := background.LoadOptions(statedir.Paths{StateDir: status.StateDir})

@@ -43,6 +43,23 @@ func TestStatus(t *testing.T) {
 	}
 }
 
+// The guest crashes while the manager stores its renewal, and starts with the new token.
+func TestCrashDuringRenewal(t *testing.T) {
+	m := guesttest.Start(t)
+	dir, disk := filepath.Join(t.TempDir(), "guest"), filepath.Join(t.TempDir(), "guest")
+	c := guesttest.Join(t, guest.Config{Token: m.Invite(types.InviteRequest{}), Dir: dir})
+	token, copied := m.Invite(types.InviteRequest{Name: "next", Uses: 1}), make(chan error, 1)
+	m.BeforeEnrol(func() { copied <- os.CopyFS(disk, os.DirFS(dir)) })
+	guesttest.Check(t, c.Renew(t.Context(), token, nil, nil))
+	guesttest.Check(t, <-copied)
+	id := c.Status().ID
+	guesttest.Check(t, c.Close())
+	guesttest.Check(t, os.Chmod(disk, 0o700))
+	if st := guesttest.Join(t, guest.Config{Token: token, Dir: disk}).Status(); st.ID != id || st.Invitation != "next" {
+		t.Errorf("guest %s is %+v", id, st)
+	}
+}
+
 func TestBadConfig(t *testing.T) {
 	t.Parallel()
 	homeless := new(wire.Token).Encode()
