@@ -140,7 +140,7 @@ func (j *restoreJob) restoreSwarm(dir, unlockKey string) (err error) {
 	}
 	return swarm.Restore(cluster.Config{
 		StateDir: dir, ListenAddr: j.cfg.ListenAddr, AdvertiseAddr: j.cfg.AdvertiseAddr,
-		AdvertiseInterface: j.cfg.AdvertiseInterface, DataPathAddr: j.cfg.DataPathAddr,
+		AdvertiseInterface: j.cfg.AdvertiseInterface, AdvertiseName: j.cfg.AdvertiseName, DataPathAddr: j.cfg.DataPathAddr,
 	}, unlockKey)
 }
 
