@@ -55,6 +55,13 @@ func (s *succession) expectWait(replace func()) {
 		return err
 	})
 	release()
+	s.expectNext()
+}
+
+// expectNext waits until new tasks write, and checks the book.
+func (s *succession) expectNext() {
+	s.t.Helper()
+	eventually.Within(healPatience).True(s.t, "a successor starts", func() bool { return s.count("start") > s.starts })
 	s.waitWriting()
 	if err := s.audit(); err != nil {
 		s.t.Error(err)
@@ -108,10 +115,10 @@ func TestSuccessorWaitsAfterFaults(t *testing.T) {
 		options  []string
 		replace  func(*succession)
 	}{
-		"outage":                  {1, []string{pinned}, outage},
-		"outage, global":          {1, []string{"--mode=global"}, outage},
-		"outage, start-first":     {1, []string{pinned, "--update-order=start-first"}, outage},
-		"outage, twenty replicas": {20, []string{"--replicas=20"}, outage},
+		"outage":                     {1, []string{pinned}, outage},
+		"outage of a global service": {1, []string{"--mode=global"}, outage},
+		"outage with start-first":    {1, []string{pinned, "--update-order=start-first"}, outage},
+		"outage of twenty replicas":  {20, []string{"--replicas=20"}, outage},
 		"crash": {1, nil, func(s *succession) {
 			s.host.kill()
 			s.waitGivenUp()
@@ -166,9 +173,21 @@ func TestSuccessorWaitsAfterRestore(t *testing.T) {
 		t.Fatal(err)
 	}
 	m.up("--restore", file)
-	eventually.Within(healPatience).True(t, "a third task has started", func() bool { return s.count("start") == 3 })
-	s.waitWriting()
-	if err := s.audit(); err != nil {
-		t.Error(err)
+	s.expectNext()
+}
+
+// TestSuccessorWaitsForUnknownTask: the node has lost its records, so the old task's init kills it after ten seconds.
+func TestSuccessorWaitsForUnknownTask(t *testing.T) {
+	tier.Full(t)
+	t.Parallel()
+	n := singleNode(t)
+	s := startSuccession(t, n, n, 1, "--restart-delay=5s")
+	defer s.hold()()
+	n.kill()
+	records, _ := filepath.Glob(filepath.Join(n.stateDir, "sandboxes", "*.json")) // the pattern is valid
+	if len(records) != 1 || os.Remove(records[0]) != nil {
+		t.Fatalf("cannot remove the task's record among %v", records)
 	}
+	n.upAgain()
+	s.expectNext()
 }

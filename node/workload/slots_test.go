@@ -1,0 +1,81 @@
+package workload_test
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/ovnd/ovnd/cluster"
+	"github.com/ovnd/ovnd/internal/model"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"github.com/ovnd/ovnd/node/workload/workloadtest"
+)
+
+// slotTask returns a task of slot 1 that mounts dir, ignores SIGTERM, and ends when dir has the file "end".
+func slotTask(t *testing.T, n *workloadtest.Node, id, dir string) *cluster.Task {
+	spec := serviceTask(t, n, `trap : TERM; touch /data/up; until test -e /data/end; do sleep 0.02; done`)
+	spec.ID, spec.Name, spec.Slot, spec.Networks = id, "web.1."+id, 1, nil
+	spec.Mounts = []cluster.TaskMount{{Source: dir, Target: "/data"}}
+	return spec
+}
+
+func startFirstTask(t *testing.T, n *workloadtest.Node) (dir string, end func()) {
+	dir, s := t.TempDir(), n.Runner.Services()
+	if err := errors.Join(s.PrepareTask(t.Context(), slotTask(t, n, "first", dir)), s.StartTask(t.Context(), "first")); err != nil {
+		t.Fatal(err)
+	}
+	eventually.True(t, "the first task runs", func() bool { _, err := os.Stat(filepath.Join(dir, "up")); return err == nil })
+	end = func() { os.WriteFile(filepath.Join(dir, "end"), nil, 0o600) }
+	t.Cleanup(end)
+	return dir, end
+}
+
+func TestWhichTasksWait(t *testing.T) {
+	n := workloadtest.Start(t)
+	s := n.Runner.Services()
+	dir, _ := startFirstTask(t, n)
+	other := t.TempDir()
+	for i, c := range []struct {
+		name   string
+		change func(*cluster.Task)
+		waits  bool
+	}{
+		{"same slot", func(*cluster.Task) {}, true},
+		{"same slot, other directory", func(s *cluster.Task) { s.Mounts[0].Source = other }, true},
+		{"service created again, other slot", func(s *cluster.Task) { s.ServiceID, s.Slot = "s2", 2 }, true},
+		{"the same with its own directory", func(s *cluster.Task) { s.ServiceID, s.Slot, s.Mounts[0].Source = "s2", 3, other }, false},
+		{"other slot", func(s *cluster.Task) { s.Slot = 4 }, false},
+		{"other service", func(s *cluster.Task) { s.ServiceID, s.ServiceName = "s3", "db" }, false},
+		{"anonymous volume", func(s *cluster.Task) { s.Mounts[0] = cluster.TaskMount{Type: cluster.MountVolume, Target: "/data"} }, false},
+	} {
+		spec := slotTask(t, n, fmt.Sprint("t", i), dir)
+		c.change(spec)
+		err := errors.Join(s.PrepareTask(t.Context(), spec), s.StartTask(t.Context(), spec.ID))
+		got, waits := errors.AsType[model.PredecessorError](err)
+		if waits != c.waits || !waits && err != nil || waits && got != (model.PredecessorError{Task: "web.1.first", Mount: dir}) {
+			t.Errorf("%s: %v", c.name, err)
+		}
+		if err := s.RemoveTask(t.Context(), spec.ID); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+// A node that changes its address or its swarm gives its tasks up at once, but their processes have ten seconds to end.
+func TestSuccessorWaitsForEvictedTask(t *testing.T) {
+	n := workloadtest.Start(t)
+	s := n.Runner.Services()
+	dir, end := startFirstTask(t, n)
+	n.Runner.Leave()
+	n.Runner.Join(n.Membership, nil)
+	if err := errors.Join(s.RemoveTask(t.Context(), "first"), s.PrepareTask(t.Context(), slotTask(t, n, "next", dir))); err != nil {
+		t.Fatal(err)
+	}
+	if err := s.StartTask(t.Context(), "next"); !errors.As(err, new(model.PredecessorError)) {
+		t.Fatalf("a start beside the old processes: %v", err)
+	}
+	end()
+	eventually.NoError(t, "the successor starts", func() error { return s.StartTask(t.Context(), "next") })
+}
