@@ -86,7 +86,8 @@ func evenly[T any](t *rapid.T, values []T) T {
 	return values[i%len(values)]
 }
 
-// TestHistories searches for a history after which some node's tables stay wrong. OVND_SEED chooses other histories.
+// TestHistories searches for a history after which some node's tables stay wrong. It has 3 to 8 nodes, and compares
+// all tables with a model after each quiet period. OVND_SEED chooses other histories.
 func TestHistories(t *testing.T) {
 	searchHistories(t, "15")
 }

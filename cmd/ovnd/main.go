@@ -1,6 +1,13 @@
 // Command ovnd runs a node of a rootless Docker Swarm and talks to it. It parses
 // command lines and prints answers. Package node does the work, behind the Docker
 // Engine API on the node's socket, and package sandbox runs programs on networks.
+//
+// # Size
+//
+// On amd64 the stripped program has 86 MB and about 1,580 packages, most of them from SwarmKit, docker/cli, Compose,
+// moby, BuildKit and gVisor. "go install …@VERSION" allows no replace directive, so ovnd cannot drop the dependencies
+// of these modules: cfssl, etcd's API, OpenTelemetry and libnetwork's bridge driver. text/template makes the linker
+// keep unused methods. Package api has its own mux, because moby's server would link dockerd's configuration.
 package main
 
 import (

@@ -4,13 +4,17 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"runtime"
+	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/internal/testutil/tier"
 )
 
@@ -18,11 +22,7 @@ import (
 // a backup and a restore on another machine.
 func TestPostgreSQL(t *testing.T) {
 	tier.Soak(t)
-	found, _ := filepath.Glob("/usr/lib/postgresql/*/bin/postgres") // the pattern is valid
-	if len(found) == 0 {
-		t.Skip("needs Debian's package postgresql")
-	}
-	bin := filepath.Dir(found[0])
+	bin := postgresDir(t)
 	psql := []string{bin + "/psql", "-XqAt", "-v", "ON_ERROR_STOP=1", "-h", "db", "-U", "postgres"}
 	query := func(sql string) []string {
 		return append([]string{"run", "--network", "net", "--"}, append(psql, "-c", sql)...)
@@ -57,6 +57,72 @@ func TestPostgreSQL(t *testing.T) {
 	m.waitPrints(rows, query(sum)...)
 	m.waitPrints("t", query("select count(*) > 100 and count(*) = max(id) from log")...)
 	t.Logf("rows and their MD5, before and after: %s", rows)
+}
+
+// TestPostgreSQLThroughOutages cuts a pinned server's node off five times. A pooled connection keeps each old server
+// busy for its whole grace period, while another client connects for each row.
+func TestPostgreSQLThroughOutages(t *testing.T) {
+	tier.Soak(t)
+	t.Parallel()
+	bin, sockets := postgresDir(t), t.TempDir()
+	net := newInternet(t, "198.51.100", site{name: "m"}, site{name: "w"})
+	m := net.first(t, "m")
+	w := newNode(t, net.machines["w"].host, "w", net.machines["w"].public).up(m.joinArgs()...)
+	m.must("image", "load", "-i", savePostgres(t, bin))
+	m.serve("db", pinned, "--constraint", "node.hostname==w", "--stop-signal", "SIGTERM", "--stop-grace-period", "20s",
+		"--mount", "src=pgdata,dst=/data", "--mount", "type=bind,dst=/sockets,src="+sockets,
+		"postgres:debian", "/bin/sh", "-c", "[ -d /data/pg ] || initdb -A trust /data/pg; exec postgres -D /data/pg -k /sockets")
+	psql := fmt.Sprintf("%s/psql -XqAt -v ON_ERROR_STOP=1 -h %s -U postgres", bin, sockets)
+	query := func(sql string) (rows []string) {
+		eventually.Within(healPatience).NoError(t, sql, func() error {
+			out, err := exec.Command("sh", "-c", psql+` -c "$0"`, sql).Output()
+			rows = strings.Fields(string(out))
+			return err
+		})
+		return rows
+	}
+	query("create table rows (id uuid default gen_random_uuid())")
+	const insert = "insert into rows default values returning id"
+	clients := []*sandbox{
+		w.attend(exec.Command("sh", "-c", fmt.Sprintf(`while :; do printf '%%s\n' '%s \watch 0.02' | %s 2>/dev/null; sleep 0.2; done`, insert, psql))),
+		w.attend(exec.Command("sh", "-c", fmt.Sprintf(`while :; do %s -c '%s' 2>/dev/null; sleep 0.2; done`, psql, insert))),
+	}
+	for _, seconds := range []time.Duration{20, 30, 45, 60, 90} {
+		plugIn := net.unplug(t, "w")
+		time.Sleep(seconds * time.Second)
+		plugIn()
+		eventually.Within(healPatience).NoError(t, "one task runs", func() error {
+			out, err := m.try("service", "ps", "--format", "{{.DesiredState}}/{{.CurrentState}}", "db")
+			if err == nil && (!strings.Contains(out, "Running/Running") || strings.Contains(out, "Shutdown/Running")) {
+				err = fmt.Errorf("the tasks are %q", out)
+			}
+			return err
+		})
+		query("select 1")
+	}
+	acknowledged := make([]string, len(clients))
+	for i, c := range clients {
+		c.process.Kill()
+		acknowledged[i] = c.out.String()
+	}
+	ids := strings.Fields(strings.Join(acknowledged, "\n"))
+	m.must("service", "update", "--force", "db") // so that the rows come from the disk
+	stored := query("select id from rows order by id")
+	total := len(ids)
+	lost := slices.DeleteFunc(ids, func(id string) bool { _, found := slices.BinarySearch(stored, id); return found })
+	t.Logf("%d of %d acknowledged rows are lost", len(lost), total)
+	if len(lost) > 0 || total < 1000 {
+		t.Fail()
+	}
+}
+
+// postgresDir returns the directory with PostgreSQL's programs.
+func postgresDir(t *testing.T) string {
+	found, _ := filepath.Glob("/usr/lib/postgresql/*/bin/postgres") // the pattern is valid
+	if len(found) == 0 {
+		t.Skip("needs Debian's package postgresql")
+	}
+	return filepath.Dir(found[0])
 }
 
 // savePostgres returns an archive with the image postgres:debian, made of this machine's files.
