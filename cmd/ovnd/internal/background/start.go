@@ -24,7 +24,8 @@ const ReadyEnv = "OVND_READY_FD"
 const (
 	// CheckFlag makes `up --foreground` only check that it could replace the running node. It then prints CheckPassed,
 	// or fails as the start would. Programs of different versions use both with each other.
-	CheckFlag   = "check-start"
+	CheckFlag = "check-start"
+	// CheckPassed is the output of a check that has found no obstacle.
 	CheckPassed = "The node can start."
 )
 
