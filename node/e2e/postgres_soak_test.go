@@ -83,9 +83,15 @@ func TestPostgreSQLThroughOutages(t *testing.T) {
 	}
 	query("create table rows (id uuid default gen_random_uuid())")
 	const insert = "insert into rows default values returning id"
+	stop := filepath.Join(sockets, "stop")
+	repeat := func(command string) *sandbox {
+		cmd := exec.Command("sh", "-c", fmt.Sprintf("until [ -e %s ]; do %s 2>/dev/null; sleep 0.2; done", stop, command))
+		cmd.WaitDelay = time.Second // after a failure psql outlives the shell
+		return w.attend(cmd)
+	}
 	clients := []*sandbox{
-		w.attend(exec.Command("sh", "-c", fmt.Sprintf(`while :; do printf '%%s\n' '%s \watch 0.02' | %s 2>/dev/null; sleep 0.2; done`, insert, psql))),
-		w.attend(exec.Command("sh", "-c", fmt.Sprintf(`while :; do %s -c '%s' 2>/dev/null; sleep 0.2; done`, psql, insert))),
+		repeat(fmt.Sprintf(`printf '%%s\n' '%s \watch 0.02' | %s`, insert, psql)),
+		repeat(fmt.Sprintf("%s -c '%s'", psql, insert)),
 	}
 	for _, seconds := range []time.Duration{20, 30, 45, 60, 90} {
 		plugIn := net.unplug(t, "w")
@@ -100,13 +106,13 @@ func TestPostgreSQLThroughOutages(t *testing.T) {
 		})
 		query("select 1")
 	}
-	acknowledged := make([]string, len(clients))
-	for i, c := range clients {
-		c.process.Kill()
-		acknowledged[i] = c.out.String()
+	writeFile(t, stop)
+	m.must("service", "update", "--force", "db") // that ends the pooled connection, and the rows come from the disk
+	var ids []string
+	for _, c := range clients {
+		<-c.process.Done()
+		ids = append(ids, strings.Fields(c.out.String())...)
 	}
-	ids := strings.Fields(strings.Join(acknowledged, "\n"))
-	m.must("service", "update", "--force", "db") // so that the rows come from the disk
 	stored := query("select id from rows order by id")
 	total := len(ids)
 	lost := slices.DeleteFunc(ids, func(id string) bool { _, found := slices.BinarySearch(stored, id); return found })
