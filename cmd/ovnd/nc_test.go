@@ -15,9 +15,11 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/ovnd/ovnd/internal/netutil/chunked"
 )
 
-// TestNcIsInterrupted: Ctrl-C ends a connection on which no data arrives.
+// TestNcIsInterrupted: Ctrl-C ends a connection on which no data arrives, and the server sees an orderly end.
 func TestNcIsInterrupted(t *testing.T) {
 	socket := filepath.Join(shortDir(t), "ovnd.sock")
 	listener, err := net.Listen("unix", socket)
@@ -25,6 +27,7 @@ func TestNcIsInterrupted(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer listener.Close()
+	upload := make(chan error, 1)
 	go func() {
 		conn, err := listener.Accept()
 		if err != nil {
@@ -32,8 +35,9 @@ func TestNcIsInterrupted(t *testing.T) {
 		}
 		defer conn.Close()
 		if _, err := http.ReadRequest(bufio.NewReader(conn)); err == nil {
-			_, _ = io.WriteString(conn, "HTTP/1.1 101 UPGRADED\r\nConnection: Upgrade\r\nUpgrade: tcp\r\n\r\nhello")
-			_, _ = io.Copy(io.Discard, conn) // until the other end is closed
+			_, _ = io.WriteString(conn, "HTTP/1.1 101 UPGRADED\r\nConnection: Upgrade\r\nUpgrade: tcp\r\n"+chunked.Header+": 1\r\n\r\n5\r\nhello\r\n")
+			_, err = io.Copy(io.Discard, chunked.New(conn, conn))
+			upload <- err
 		}
 	}()
 	// The child would inherit a signal that a script's & ignores. A handled one is not inherited.
@@ -60,5 +64,8 @@ func TestNcIsInterrupted(t *testing.T) {
 	_ = child.Wait() // the signal's exit code
 	if status := child.ProcessState.Sys().(syscall.WaitStatus); status.Signal() != unix.SIGINT {
 		t.Errorf("ended with %v, want the interrupt", child.ProcessState)
+	}
+	if err := <-upload; err != nil {
+		t.Errorf("the upload has ended with %v", err)
 	}
 }

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"os"
+	"os/signal"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -48,6 +50,7 @@ is no node.`,
 			for _, warning := range s.Warnings() {
 				fmt.Fprintln(c.Err, "WARNING:", warning)
 			}
+			defer closeAtSignal(s)()
 			if err := pipe(c, s); err != nil {
 				return cli.Exit(cli.ExitFailed, "ovnd nc: "+err.Error())
 			}
@@ -57,6 +60,43 @@ is no node.`,
 	}
 	addProxyNetworks(c, cmd, &req.Networks)
 	return cmd
+}
+
+// lastWriteTime is how long a signal waits for a write that is under way. After that the connection counts as cut.
+const lastWriteTime = time.Second
+
+// closeAtSignal makes a stop signal end the upload in good order, until stop is called. The server then gets the data
+// that nc has sent, as from any other program. ssh ends its ProxyCommand in this way.
+func closeAtSignal(conn halfCloser) (stop func()) {
+	signals := make(chan os.Signal, 1)
+	for _, s := range cli.StopSignals {
+		if !signal.Ignored(s) { // as by nohup
+			signal.Notify(signals, s)
+		}
+	}
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		if s, ok := <-signals; ok {
+			signal.Stop(signals)
+			time.AfterFunc(lastWriteTime, func() { dieOf(s) })
+			_ = conn.CloseWrite() // the node may have gone
+			dieOf(s)
+		}
+	}()
+	return func() {
+		signal.Stop(signals)
+		close(signals)
+		<-done
+	}
+}
+
+// dieOf ends this process by a signal that it no longer handles, so that a shell sees the cause.
+func dieOf(s os.Signal) {
+	if self, err := os.FindProcess(os.Getpid()); err == nil && self.Signal(s) == nil { // Windows has no signals to send
+		time.Sleep(lastWriteTime) // another thread may take the signal
+	}
+	os.Exit(cli.ExitFailed)
 }
 
 // inputIdle is how long nc waits for more input after the far end has finished sending.
