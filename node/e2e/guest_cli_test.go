@@ -146,3 +146,18 @@ func changeInvitation(m, g *node) {
 	g.must("swarm", "leave")
 	m.waitPrints("", "guest", "ls", "-q", "--filter", "invitation="+g.name+"-2")
 }
+
+// TestGuestForgetsFailedOption: the guest has joined when it finds that it cannot open a port.
+func TestGuestForgetsFailedOption(t *testing.T) {
+	tier.CI(t)
+	t.Parallel()
+	m := singleNode(t)
+	m.must("network", "create", "-d", "overlay", "net")
+	invitation := m.must("invite", "create", "-q", "--network", "net", "carol")
+	g := newNode(t, m.host, "guest", "127.0.0.1")
+	if r := g.run("up", "--foreground", "--join", invitation, "--dns", "192.0.2.53"); r.code == 0 || !strings.Contains(r.stderr, "--dns") {
+		t.Fatalf("a start with another machine's address: %+v", r)
+	}
+	g.start("up", "--foreground", "--join", invitation)
+	g.waitLog("guest is ready")
+}

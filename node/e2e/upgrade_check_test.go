@@ -70,6 +70,9 @@ func secondAddress(t *testing.T, earlier string) {
 	n.byOwner(ovndPath, "down")
 	n.upInBackground(ovndPath, options...)
 	wantSame("down and up", false)
+	if remembered, err := os.ReadFile(filepath.Join(n.stateDir, "options.json")); !strings.Contains(string(remembered), `"ens3"`) {
+		t.Errorf("the node has not remembered --dns as an interface: %s, %v", remembered, err)
+	}
 }
 
 // A startFault keeps a node from starting, although the running one goes on.

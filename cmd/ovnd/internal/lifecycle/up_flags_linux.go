@@ -154,8 +154,9 @@ func (f *upFlags) config(u *upCall) (cfg node.Config, err error) {
 		}
 		cfg.PublishAddrs = append(cfg.PublishAddrs, addr)
 	}
-	wasInterface := f.replaceInterfaces(u.Paths)
-	err = f.addresses(&cfg)
+	resolved := *f // the options are remembered as the user has given them
+	wasInterface := resolved.replaceInterfaces(u.Paths)
+	err = resolved.addresses(&cfg)
 	cfg.AdvertiseInterface = cfg.AdvertiseInterface || wasInterface
 	return cfg, err
 }

@@ -372,9 +372,9 @@ const RestoreMark = "restore"
 // otherwise return to its swarm without them, and might open ports or send clear text. The caller calls undo if the
 // start fails, so that a wrong option does not fail the next start too.
 func (u *Call) RememberFirst() (undo func()) {
-	isMember := func() bool { return swarmdir.HasState(u.Paths.SwarmDir()) || HasGuest(u.Paths) }
+	isMember := func() bool { return swarmdir.HasState(u.Paths.SwarmDir()) }
 	ephemeral, _ := u.Flags.GetBool("ephemeral") // Remember reports an error
-	if _, running := u.Paths.Running(); running || ephemeral || isMember() || u.Paths.Prepare() != nil {
+	if _, running := u.Paths.Running(); running || ephemeral || isMember() || HasGuest(u.Paths) || u.Paths.Prepare() != nil {
 		return func() {} // the start reports what is wrong
 	}
 	former, err := background.LoadOptions(u.Paths)
@@ -383,6 +383,7 @@ func (u *Call) RememberFirst() (undo func()) {
 	}
 	_ = u.remember(u.Given, false) // the start needs the disk too, and tries again
 	return func() {
+		// A guest joins before it opens its ports, so its membership does not show that the options work.
 		if _, running := u.Paths.Running(); running || isMember() {
 			return
 		}
