@@ -217,7 +217,7 @@ func (n *Node) buildParts() (err error) {
 	n.tasks, err = workload.New(workload.Config{
 		Node: &n.cfg, Folders: n.dirs, TUN: n.tun, Overlay: n.overlay, Images: n.images, Proxies: n.proxies,
 		Cgroup: n.cgroup, Events: n.events, Assigned: func(id string) bool { return n.cluster.HasTask(id) },
-		Assignment:   func(id string) model.Assignment { return n.cluster.Assignment(id) },
+		WantsRunning: func(id string) bool { return n.cluster.WantsRunning(id) },
 		WatchRunning: func(ctx context.Context, changed func(model.RunningTasks)) { n.cluster.WatchRunning(ctx, changed) },
 	})
 	if err != nil {

@@ -2,14 +2,6 @@ package model
 
 import "fmt"
 
-// An Assignment is what the managers want of a task on this node. It is zero for a task that they have not assigned.
-type Assignment struct {
-	// Run is set if the task is to run now. It is not set while the managers delay the start, or after they order a stop.
-	Run bool
-	// SpecVersion is the version of the service from which the task was created.
-	SpecVersion uint64
-}
-
 // A PredecessorError reports that a task cannot start now, because an earlier task of its slot still has processes.
 // The task's command has not run.
 type PredecessorError struct {

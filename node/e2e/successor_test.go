@@ -191,3 +191,17 @@ func TestSuccessorWaitsForUnknownTask(t *testing.T) {
 	n.upAgain()
 	s.expectNext()
 }
+
+// TestStartFirstBesideReplacement: if the old task fails during an update, SwarmKit replaces it from the new spec. The
+// update goes on only when its own task runs, so neither of the two may wait for the other.
+func TestStartFirstBesideReplacement(t *testing.T) {
+	tier.CI(t)
+	t.Parallel()
+	n := singleNode(t)
+	s := startSuccession(t, n, n, 1, "--update-order=start-first")
+	old := s.entries()[0].task
+	n.must("service", "update", "-d", "--health-cmd", "false", "--health-start-period", "1h", s.name)
+	eventually.True(t, "the update's task starts", func() bool { return s.count("start") == 2 })
+	n.must("kill", "db.1."+old)
+	eventually.True(t, "the replacement starts too", func() bool { return s.count("start") == 3 })
+}

@@ -41,8 +41,8 @@ type Config struct {
 	Events  *model.EventLog
 	// Assigned reports whether the swarm has assigned a task to this node.
 	Assigned func(taskID string) bool
-	// Assignment is that of package cluster. If it is nil, no task overlaps with its predecessor.
-	Assignment func(taskID string) model.Assignment
+	// WantsRunning is that of package cluster. If it is nil, no task overlaps with its predecessor.
+	WantsRunning func(taskID string) bool
 	// WatchRunning is that of package cluster. Only a node of `ovnd test` needs it.
 	WatchRunning func(context.Context, func(model.RunningTasks))
 }

@@ -17,7 +17,8 @@ the stop takes over a minute, and if the service was removed and created again. 
 directory. Only the node knows when the old processes have ended, so the node keeps the successor waiting.
 
 A task does not carry its service's update order. But start-first is the only case in which the managers want two
-versions of a slot to run at once, so that fact permits the overlap. */
+tasks of a slot to run at once, so that fact permits the overlap. The two may have the same spec: if the old task fails
+during the update, its replacement gets the new one. */
 
 // remnantInterval is the time between two looks at the processes of a remnant.
 const remnantInterval = 100 * time.Millisecond
@@ -25,7 +26,7 @@ const remnantInterval = 100 * time.Millisecond
 // checkSlot returns a [model.PredecessorError] if a service's task that the managers want to run would have to wait.
 // A task whose start they still delay is left alone: it usually follows a predecessor that they wait for themselves.
 func (t *Task) checkSlot() error {
-	if !t.needsSlot() || !t.runner.assignment(t).Run {
+	if !t.needsSlot() || !t.isWanted() {
 		return nil
 	}
 	return t.runner.findPredecessor(t)
@@ -66,16 +67,14 @@ func (t *Task) occupiesSlot() (occupies, stopping bool) {
 // exitedLocked reports whether the task's init has said that all processes have ended.
 func (t *Task) exitedLocked() bool { return t.session != nil && syncs.Closed(t.session.Exited()) }
 
-func (r *Runner) assignment(t *Task) model.Assignment {
-	if r.cfg.Assignment == nil {
-		return model.Assignment{}
-	}
-	return r.cfg.Assignment(t.spec.ID)
+// isWanted reports whether the managers want a service's task to run.
+func (t *Task) isWanted() bool {
+	wants := t.runner.cfg.WantsRunning
+	return wants != nil && wants(t.spec.ID)
 }
 
 // findPredecessor returns a [model.PredecessorError] for a task that t has to wait for, or nil.
 func (r *Runner) findPredecessor(t *Task) (err error) {
-	own := r.assignment(t)
 	for _, other := range r.all() {
 		if other == t || other.owner != ownerService {
 			continue
@@ -88,9 +87,7 @@ func (r *Runner) findPredecessor(t *Task) (err error) {
 		if !occupies {
 			continue
 		}
-		theirs := r.assignment(other)
-		isUpdate := other.spec.ServiceID == t.spec.ServiceID && own.SpecVersion != theirs.SpecVersion
-		if isUpdate && own.Run && theirs.Run && !stopping {
+		if other.spec.ServiceID == t.spec.ServiceID && !stopping && other.isWanted() && t.isWanted() {
 			return nil // start-first: tasks of earlier updates that still stop do not delay it either
 		}
 		err = conflict
