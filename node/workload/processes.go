@@ -28,9 +28,11 @@ func (p process) ended() bool {
 	return p.Start != 0 && stat.Starttime != p.Start && !budget.IsShortage(err)
 }
 
-// hasChildren reports whether the process runs and has children. An init adopts all orphans of its sandbox.
+// hasChildren reports whether the process runs and has children. An init adopts all orphans of its sandbox. It reports
+// true if the node lacks the descriptors to find out.
 func (p process) hasChildren() bool {
-	return p.Start != 0 && !p.ended() && len(sandbox.Descendants(p.PID)) > 0
+	stat, err := processStat(p.PID)
+	return p.Start != 0 && (budget.IsShortage(err) || stat.Starttime == p.Start && len(sandbox.Descendants(p.PID)) > 0)
 }
 
 // killIfInit kills the process if it still runs and is the init of a sandbox: a record may be

@@ -70,7 +70,7 @@ func TestSuccessorWaitsForEvictedTask(t *testing.T) {
 	dir, end := startFirstTask(t, n)
 	n.Runner.Leave()
 	n.Runner.Join(n.Membership, nil)
-	if err := errors.Join(s.RemoveTask(t.Context(), "first"), s.PrepareTask(t.Context(), slotTask(t, n, "next", dir))); err != nil {
+	if err := s.PrepareTask(t.Context(), slotTask(t, n, "next", dir)); err != nil {
 		t.Fatal(err)
 	}
 	if err := s.StartTask(t.Context(), "next"); !errors.As(err, new(model.PredecessorError)) {
