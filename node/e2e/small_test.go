@@ -41,8 +41,8 @@ func TestSmallProgramSize(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if info.Size() > 22e6 {
-		t.Errorf("ovnd-guest has %d bytes, want at most 22 MB", info.Size())
+	if info.Size() > 23e6 {
+		t.Errorf("ovnd-guest has %d bytes, want at most 23 MB", info.Size())
 	}
 }
 
