@@ -74,6 +74,9 @@ func (s *apiClient) listenAddr(addr string) string {
 func (s *apiClient) ServiceCreate(ctx context.Context, o client.ServiceCreateOptions) (client.ServiceCreateResult, error) {
 	if spec := o.Spec.TaskTemplate.ContainerSpec; spec != nil {
 		programImage(spec, nil)
+		if o.EncodedRegistryAuth == "" {
+			spec.Image = s.pullAsCaller(ctx, spec.Image)
+		}
 	}
 	return s.APIClient.ServiceCreate(ctx, o)
 }
@@ -112,6 +115,9 @@ func (s *apiClient) ServiceUpdate(ctx context.Context, id string, o client.Servi
 			return client.ServiceUpdateResult{}, err
 		}
 		programImage(spec, old.Service.Spec.TaskTemplate.ContainerSpec)
+	}
+	if spec := o.Spec.TaskTemplate.ContainerSpec; spec != nil && o.EncodedRegistryAuth == "" && s.cmd.Flags().Changed("image") {
+		spec.Image = s.pullAsCaller(ctx, spec.Image)
 	}
 	tasks, err := s.APIClient.TaskList(ctx, client.TaskListOptions{Filters: make(client.Filters).Add("service", id)})
 	if err != nil {

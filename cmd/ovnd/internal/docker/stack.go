@@ -92,6 +92,8 @@ func (d *dockerCLI) deployOptions(cmd *cobra.Command) (stack.Options, error) {
 	}
 	if isSet("with-registry-auth") {
 		o.RegistryAuth = func(image string) (string, error) { return command.RetrieveAuthTokenFromImage(&d.config, image) }
+	} else {
+		o.Pull = d.client.pullAsCaller
 	}
 	switch {
 	case o.Timeout < 0:

@@ -42,6 +42,8 @@ type Options struct {
 	ResolveImage string
 	// RegistryAuth returns the encoded credentials for an image. It may be nil.
 	RegistryAuth func(image string) (string, error)
+	// Pull may bring an image to the manager, and returns the name under which services find it. It may be nil.
+	Pull func(ctx context.Context, image string) string
 
 	// NetworksExist is called when they do, before the first service is created. It may be nil.
 	NetworksExist func()

@@ -1,6 +1,7 @@
 package stack
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -61,6 +62,9 @@ func (d *deployment) planServices(ctx context.Context) error {
 			if r.auth, err = d.RegistryAuth(r.image()); err != nil {
 				return err
 			}
+		}
+		if d.Pull != nil && r.Build == nil && (!r.keepsImage() || d.ResolveImage == ResolveAlways) {
+			r.pulled = d.Pull(ctx, r.image())
 		}
 		d.rollouts = append(d.rollouts, r)
 	}
@@ -174,6 +178,7 @@ func (d *deployment) checkOnManager(ctx context.Context) error {
 func (d *deployment) specOf(r *rollout) (swarm.ServiceSpec, error) {
 	spec := r.Spec
 	container := *spec.TaskTemplate.ContainerSpec
+	container.Image = cmp.Or(r.pulled, container.Image)
 	spec.TaskTemplate.ContainerSpec = &container
 	if err := d.referToFiles(&container); err != nil {
 		return spec, fmt.Errorf("service %s: %w", r.name(), err)

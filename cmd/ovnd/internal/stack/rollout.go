@@ -53,6 +53,7 @@ type rollout struct {
 	before     *swarm.Service // nil for a new service
 	hasGivenUp bool           // before the deployment its last task had failed, and was not restarted
 	auth       string
+	pulled     string // see Options.Pull
 
 	id        string
 	submitted time.Time // zero until the service has been created or updated
