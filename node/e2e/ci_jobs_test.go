@@ -11,6 +11,7 @@ import (
 	"sync"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/internal/testutil/tier"
@@ -25,10 +26,16 @@ func (n *node) job(env ...string) *node {
 	job := n.of(n.t)
 	job.env = slices.Concat(n.env, []string{"OVND_STATE_DIR=", "XDG_STATE_HOME="}, env)
 	n.t.Cleanup(func() {
-		job.env, job.exe = append(job.env, "OVND_JOB="), ovndPath
+		job.exe = ovndPath
 		job.run("down")
 	})
 	return job
+}
+
+// jobDirs returns the state directories that the user's CI jobs have got.
+func (n *node) jobDirs() []string {
+	dirs, _ := filepath.Glob(filepath.Join(n.home(), ".local/state/ovnd/job-*")) // the pattern is valid
+	return dirs
 }
 
 // shell runs a script as one step of a job.
@@ -96,24 +103,30 @@ func testJobsKeepTheirGuests(t *testing.T, program string) {
 	_, tokens := n.invitations("staging", "prod")
 	secret := "DEPLOY_KEY=" + n.home()
 	first, second := n.job("CI_JOB_ID=1", secret), n.job("CI_JOB_ID=2")
-	first.must("up", "--ephemeral", "--join", tokens[0])
+	first.must("up", "--ephemeral", "--join", tokens[0], "--proxy", "1080")
 	if pids := processesWith(secret); pids != nil {
 		t.Errorf("processes %v keep the job's secret", pids)
 	}
-	for args, code := range map[string]int{
-		"up --ephemeral --join " + tokens[0]: 1, "up --join " + tokens[1]: 1, "run -- true": 125, "swarm leave": 1, "down": 0,
-	} {
-		n.wantResult(second.run(strings.Fields(args)...), code, `another CI job \(CI_JOB_ID=1\): set OVND_STATE_DIR`)
-	}
+	hint := `run: ovnd --state-dir \S+/job-\S+ down`
+	n.wantResult(second.run("run", "--", "true"), 125)
+	n.wantResult(second.run("up", "--ephemeral", "--join", tokens[1], "--proxy", "1080"), 1, hint)
+	n.wantResult(second.run("up", "--ephemeral", "--join", tokens[1]), 0, "Networks: prod")
+	second.must("run", "--", "true")
+	n.wantResult(second.run("down"), 0, "stopped\\.")
+	n.wantResult(second.run("down"), 0, "is running in", hint)
 	workspace := filepath.Join(n.home(), longWorkspace)
 	own := n.job("CI_JOB_ID=2", "HOME=/", "OVND_STATE_DIR="+workspace)
 	n.wantResult(own.run("up", "--ephemeral", "--join", tokens[1]), 0, "Networks: prod")
 	own.must("run", "--", "true")
 	sockets := filepath.Dir(own.must("status", "--format", "{{.Addresses.API}}"))
-	if r := first.run("up", "--ephemeral", "--join", tokens[0]); !strings.Contains(r.stdout, "already up") || strings.Contains(r.stderr, "Ignored") {
+	if r := first.run("up", "--ephemeral", "--join", tokens[0]); !strings.Contains(r.stdout, "already up, as a guest") ||
+		!strings.Contains(r.stdout, "Networks: staging") || strings.Contains(r.stderr, "Ignored") {
 		t.Errorf("the first job's second up: %+v", r)
 	}
 	n.wantResult(first.run("down"), 0, "stopped\\.")
+	if left := n.jobDirs(); left != nil {
+		t.Errorf("%q are left", left)
+	}
 
 	if err := os.RemoveAll(workspace); err != nil {
 		t.Fatal(err)
@@ -124,21 +137,75 @@ func testJobsKeepTheirGuests(t *testing.T, program string) {
 	}
 }
 
-// Jobs may share a lasting guest, but none takes it from the others. A person still can.
+// Any job may use, replace and stop a lasting guest, but only its own ephemeral one.
 func TestJobsShareLastingGuest(t *testing.T) {
 	tier.Full(t)
 	t.Parallel()
 	needsOrdinaryUser(t, "root has one default node")
 	n := testUser(t)
 	_, tokens := n.invitations("staging", "prod")
-	first, second := n.job("GITHUB_RUN_ID=1", "RUNNER_NAME=a"), n.job("GITHUB_RUN_ID=1", "RUNNER_NAME=b")
-	n.wantResult(first.shell("ovnd up --join "+tokens[0]+"; ovnd upgrade"), 0)
-	n.wantResult(second.run("up", "--join", tokens[1]), 1, "RUNNER_NAME=a")
-	n.wantResult(second.run("uninstall", "--force"), 1, "RUNNER_NAME=a")
-	n.wantResult(second.run("up", "--join", tokens[0]), 0, "already up")
-	n.wantResult(first.run("down"), 0, "used by other CI jobs")
-	n.wantResult(n.job().run("up", "--ephemeral", "--join", tokens[1]), 0, "Networks: prod")
-	n.wantResult(n.job().run("up", "--ephemeral", "--join", tokens[0]), 0, "Networks: staging")
+	cookie := "RUNNER_TRACKING_ID=" + n.home()
+	first, second := n.job("GITHUB_RUN_ID=1", "RUNNER_NAME=a", cookie), n.job("GITHUB_RUN_ID=1", "RUNNER_NAME=b")
+	networks := func(job *node) string { return job.must("status", "--format", "{{.Guest.Networks}}") }
+	// The shared guest stays in its directory when it restarts. An upgrade needs the guest's user namespace.
+	n.wantResult(first.shell("ovnd up --join "+tokens[0]+"; ovnd up --ephemeral --join "+tokens[1]+"; OVND_JOB= ovnd upgrade"), 0)
+	if own, shared := networks(first), networks(second); own != "[prod]" || shared != "[staging]" {
+		t.Errorf("the first job has %s, and the second %s", own, shared)
+	}
+	n.wantResult(first.run("up", "--join", tokens[0]), 0, "Stopping the guest", "already up")
+	killAsJenkins(t, cookie)
+	n.wantResult(second.run("up", "--join", tokens[1]), 0, "Stopping the guest", "Networks: prod")
+
+	// A job whose own guest has failed neither uses nor stops the shared one, until it asks for that.
+	failing := []string{"up", "--ephemeral", "--join", tokens[0], "--dns", "192.0.2.1"}
+	n.wantResult(first.run(failing...), 1)
+	n.wantResult(first.run("run", "--", "true"), 125)
+	n.wantResult(first.run("down"), 0, "No node is running")
+	n.wantResult(first.run(failing...), 1)
+	n.wantResult(first.run("up"), 0, "already up")
+	n.wantResult(first.run("down"), 0, "Node stopped")
+	n.wantResult(second.run("status"), 1, "Cannot connect")
+}
+
+// The node that a failed job has left behind blocks no later job, and ends.
+func TestJobsLeaveNodesBehind(t *testing.T) {
+	tier.Full(t)
+	t.Parallel()
+	needsOrdinaryUser(t, "root has one default node")
+	n := testUser(t)
+	n.host = machinesInLAN("runner")(t)[0].host
+	inSlot := func(job, slot string) *node {
+		return n.job("CI_JOB_ID="+job, "CI_SERVER_URL=https://gitlab.example", "CI_RUNNER_ID=7", "CI_CONCURRENT_ID="+slot)
+	}
+	const deploy = "ovnd up --ephemeral; ovnd service create -q --name web -p %d:80 ovnd/whoami"
+	failed, beside, retry := inSlot("1", "0"), inSlot("2", "1"), inSlot("3", "0")
+	n.wantResult(failed.shell(fmt.Sprintf(deploy, 8080)), 0)
+	n.wantResult(beside.shell(fmt.Sprintf(deploy, 8081)), 0, "listens on loopback alone")
+	n.waitAnswer("http://127.0.0.1:8081/")
+	failed.must("service", "inspect", "web")
+	n.wantResult(retry.shell(fmt.Sprintf(deploy, 8080)), 0)
+	n.wantResult(failed.run("status"), 1, "Cannot connect")
+	n.wantResult(retry.shell("ovnd service inspect web; ovnd uninstall --force"), 0, "stays, because another CI job uses it")
+
+	dir := beside.must("status", "--format", "{{.StateDir}}")
+	if left := n.jobDirs(); !slices.Equal(left, []string{dir}) {
+		t.Errorf("%q are left, want %s", left, dir)
+	}
+	letDayPass := func() {
+		if err := os.Chtimes(filepath.Join(dir, "lock"), time.Time{}, time.Now().Add(-25*time.Hour)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	letDayPass()
+	eventually.True(t, "the unused node has stopped", func() bool { return processesWith("OVND_STATE_DIR="+dir) == nil })
+	letDayPass()
+	n.job("CI_JOB_ID=4").must("up", "--ephemeral")
+	if slices.Contains(n.jobDirs(), dir) {
+		t.Errorf("%s is left", dir)
+	}
+	if r := n.job().run("uninstall", "--force"); r.code != 0 || strings.Contains(r.stdout, "files of yours") || n.jobDirs() != nil {
+		t.Errorf("a person's uninstall leaves %q: %+v", n.jobDirs(), r)
+	}
 }
 
 // The node of Compose survives the job that has started it, also if that is cancelled while Compose runs.
@@ -153,12 +220,12 @@ func TestJobsShareComposeNode(t *testing.T) {
 	first.attend(first.command(t.Context(), "compose", "events")).waitOutput("HOME is not a writable directory")
 	second.must("image", "load", "-i", saveImage(t, "team/app:1", runtime.GOARCH))
 	second.must("compose", "up", "-d")
-	n.wantResult(first.run("down"), 0, "Nothing was stopped")
 	killAsJenkins(t, cookie)
 	second.must("compose", "exec", "-T", "web", "id")
 	if pids := processesWith(login); pids != nil {
 		t.Errorf("processes %v keep the first job's logins", pids)
 	}
+	n.wantResult(second.shell("ovnd compose down; ovnd down"), 0, "Node stopped")
 }
 
 // Jobs start their own nodes at once, with the state in the context of their builds.
@@ -216,6 +283,38 @@ func TestEveryPullFindsTheLogins(t *testing.T) {
 			if r := job.shell(script); r.code != 0 {
 				t.Errorf("%s, with %s: %+v", script, login, r)
 			}
+		}
+	}
+}
+
+// cloudHelper is a credential helper that needs a variable of the job.
+const cloudHelper = `#!/bin/sh
+[ "$1" = get ] && [ "$CLOUD_KEY" ] || { echo credentials not found in native keychain; exit 1; }
+echo '{"Username":"me","Secret":"'$CLOUD_KEY'"}'`
+
+// A shared node and its worker run the images of a job that has a login, and the next job cannot use that login.
+func TestDeployPullsWithItsLogins(t *testing.T) {
+	tier.Full(t)
+	t.Parallel()
+	needsOrdinaryUser(t, "root has one default node")
+	n := testUser(t, "compose.yml", `services: {web: {image: $REF, deploy: {mode: global}}}`, "docker-credential-cloud", cloudHelper)
+	ref, _ := privateRegistry(t, n.host, saveImage(t, "team/app:1", runtime.GOARCH))
+	n.env = append(n.env, "REF="+ref, "PATH="+n.home()+":"+filepath.Dir(ovndPath)+":"+os.Getenv("PATH"))
+	first, without := n.job("CI_JOB_ID=1", "CLOUD_KEY=secret"), n.job("CI_JOB_ID=2")
+	worker := n.job("CI_JOB_ID=1", "OVND_STATE_DIR="+n.stateDir)
+	n.wantResult(first.shell(`chmod +x docker-credential-cloud; mkdir .docker; echo '{"credHelpers":{"127.0.0.9:5001":"cloud"}}' >.docker/config.json
+		ovnd up --advertise-addr 127.0.0.2`), 0)
+	worker.must("up", "--advertise-addr", "127.0.0.3", "--join", first.must("swarm", "join-token", "-q", "worker"), "127.0.0.2:2377")
+	for script, job := range map[string]*node{
+		"ovnd stack deploy --detach=false -c compose.yml app":                                            first,
+		"ovnd service create -q --name app_web $REF":                                                     n.job("CI_JOB_ID=3", "DOCKER_AUTH_CONFIG="+registryLogin),
+		"ovnd service create -q --name app_web ovnd/whoami; ovnd service update -q --image $REF app_web": first,
+	} {
+		n.wantResult(job.shell(script), 0, "with your login")
+		n.wantResult(without.run("service", "update", "-d", "--image", ref+"-other", "app_web"), 1, "(?i)unauthorized|login")
+		job.must("service", "rm", "app_web")
+		for _, holder := range []*node{job, worker} {
+			eventually.True(t, "the image is removed", func() bool { return holder.shell(`ovnd image prune -af; test -z "$(ovnd image ls -aq)"`).code == 0 })
 		}
 	}
 }

@@ -29,7 +29,7 @@ const (
 	ID            Entry = "id"
 	Identity      Entry = "identity.json"
 	Images        Entry = "images"
-	Job           Entry = "ci-job.json" // see Owner
+	Job           Entry = "ci-job.json" // of 0.11
 	LocalNetworks Entry = "localnetworks.json"
 	LockFile      Entry = "lock" // locked while a daemon runs
 	Log           Entry = "ovnd.log"

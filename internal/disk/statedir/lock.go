@@ -24,8 +24,8 @@ func (p Paths) lockPath() string { return LockFile.In(p.StateDir) }
 
 // A Lock keeps a second daemon out of a state directory. The system releases it when the process ends.
 type Lock struct {
-	file  *os.File
-	paths Paths
+	file       *os.File
+	runtimeDir string
 }
 
 // Lock creates the directories and locks them. If another process has the lock, the error wraps
@@ -44,7 +44,7 @@ func (p Paths) Lock(errRunning error) (*Lock, error) {
 		locked, err = tryLock(f, true)
 	}
 	if locked {
-		return &Lock{file: f, paths: p}, nil
+		return &Lock{file: f, runtimeDir: p.RuntimeDir}, nil
 	}
 	release(f)
 	if err != nil {
@@ -66,19 +66,18 @@ func (p Paths) openLock() (*os.File, error) {
 	return f, nil
 }
 
-// Sign writes the process ID and the directory of the sockets into the lock file, and records [ProcessOwner]. It needs disk space.
+// Sign writes the process ID and the directory of the sockets into the lock file. It needs disk space.
 func (l *Lock) Sign() error {
 	if err := l.file.Truncate(0); err != nil {
 		return err
 	}
-	_, err := fmt.Fprintf(l.file, "%d\n%s\n", os.Getpid(), l.paths.RuntimeDir)
-	return errors.Join(err, l.paths.SetOwner(ProcessOwner))
+	_, err := fmt.Fprintf(l.file, "%d\n%s\n", os.Getpid(), l.runtimeDir)
+	return err
 }
 
 // Close empties the lock file and unlocks it.
 func (l *Lock) Close() {
-	_ = l.file.Truncate(0)        // then it looks as after a crash
-	_ = l.paths.SetOwner(Owner{}) // it returns no error
+	_ = l.file.Truncate(0) // then it looks as after a crash
 	release(l.file)
 }
 

@@ -1,10 +1,13 @@
-// Package cijob tells the CI jobs of one user apart, by the variables of their runners.
+// Package cijob tells the CI jobs of one user apart, by the variables of their runners. A job has a state directory of
+// its own from `up --ephemeral` until `down`. Everything else is shared.
 package cijob
 
 import (
+	"cmp"
 	"os"
 	"path"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/ovnd/ovnd/internal/util/tokentext"
@@ -13,37 +16,71 @@ import (
 // Env overrides the name of the job. An empty value means that this is no job.
 const Env = "OVND_JOB"
 
-// identities lists, for each runner, the variables that are the same in all steps of a job and tell it from other jobs.
-// The first one has to be set: a Makefile on a laptop may have a BUILD_TAG too.
-var identities = []string{
-	"CI_JOB_ID", // GitLab
-	"GITHUB_RUN_ID GITHUB_RUN_ATTEMPT GITHUB_JOB RUNNER_NAME", // the jobs of a matrix differ only in their runners
-	"EXECUTOR_NUMBER BUILD_TAG",                               // Jenkins; scripts change its cookie for single commands
-	"BUILDKITE_JOB_ID", "CIRCLE_WORKFLOW_JOB_ID", "SYSTEM_JOBID BUILD_BUILDID", "JENKINS_NODE_COOKIE", "RUNNER_TRACKING_ID",
+// nameless is the name of all jobs on a runner whose variables ovnd does not know.
+const nameless = "CI"
+
+// A runner is a CI system. Its fields are lists of variables.
+type runner struct {
+	sign string // set in each of its jobs
+	name string // the same in all steps of a job, and different in other jobs
+	slot string // the same only in jobs that run one after the other
 }
 
-// Current returns the name of this process's job, such as "CI_JOB_ID=17", or "" outside of a job.
-func Current() string {
-	if job, isSet := os.LookupEnv(Env); isSet {
-		return job
+// runners lists the known CI systems. Those without a slot kill a job's processes when the job ends.
+var runners = []runner{
+	{"CI_JOB_ID", "CI_JOB_ID", "CI_SERVER_URL CI_RUNNER_ID CI_CONCURRENT_ID"}, // GitLab
+	// The jobs of a matrix differ only in their runners.
+	{"GITHUB_RUN_ID", "GITHUB_RUN_ID GITHUB_RUN_ATTEMPT GITHUB_JOB RUNNER_NAME", ""},
+	// Jenkins. The stages of a build may have different executors, and a Makefile on a laptop may have a BUILD_TAG too.
+	{"EXECUTOR_NUMBER", "BUILD_TAG", ""},
+	{"BUILDKITE_JOB_ID", "BUILDKITE_JOB_ID", "BUILDKITE_AGENT_ID"},
+	{"CIRCLE_WORKFLOW_JOB_ID", "CIRCLE_WORKFLOW_JOB_ID", ""},
+	{"SYSTEM_JOBID", "SYSTEM_JOBID BUILD_BUILDID", ""}, // Azure Pipelines
+	{"JENKINS_NODE_COOKIE", "JENKINS_NODE_COOKIE", ""},
+	{"RUNNER_TRACKING_ID", "RUNNER_TRACKING_ID", ""},
+}
+
+// IsJob reports whether this process is part of a CI job.
+func IsJob() bool {
+	name, _ := current()
+	return name != ""
+}
+
+// current returns the name of this process's job, or "" outside of a job. slot is empty if the runner does not tell it.
+func current() (name, slot string) {
+	if name, isSet := os.LookupEnv(Env); isSet {
+		return name, ""
 	}
-	for _, names := range identities {
-		var found []string
-		for name := range strings.FieldsSeq(names) {
-			if value := os.Getenv(name); value != "" {
-				found = append(found, name+"="+value)
-			} else if found == nil {
-				break
+	for _, r := range runners {
+		if name, _ = values(r.name); name != "" && os.Getenv(r.sign) != "" {
+			if slot, isWhole := values(r.slot); isWhole {
+				return name, slot
 			}
-		}
-		if found != nil {
-			return strings.Join(found, " ")
+			return name, ""
 		}
 	}
-	if os.Getenv("CI") != "" {
-		return "CI" // another runner, whose jobs all look the same
+	if isCI, err := strconv.ParseBool(cmp.Or(os.Getenv("CI"), "false")); isCI || err != nil { // some runners put their name there
+		return nameless, ""
 	}
-	return ""
+	return "", ""
+}
+
+// values returns those of the named variables that are set, as NAME=VALUE, and whether all are set.
+func values(names string) (text string, isWhole bool) {
+	var found []string
+	for name := range strings.FieldsSeq(names) {
+		if value := os.Getenv(name); value != "" {
+			found = append(found, name+"="+value)
+		}
+	}
+	return strings.Join(found, " "), len(found) == len(strings.Fields(names))
+}
+
+// ForgetName makes this process, and those that it starts, no longer select the directory of their job.
+func ForgetName() {
+	if IsJob() {
+		_ = os.Setenv(Env, nameless) // the name is valid
+	}
 }
 
 // These are patterns of [path.Match] for the names of variables, in upper case.
@@ -60,10 +97,10 @@ const (
 // DaemonEnv returns the environment for a daemon in the background. In a job, whose variables have secrets, that is
 // only the part that the daemon needs. isShared says that other jobs use the daemon too, so that it must survive this one.
 func DaemonEnv(isShared bool) []string {
-	job, patterns := Current(), strings.Fields(needed)
-	if job == "" {
+	if !IsJob() {
 		return os.Environ()
 	}
+	patterns := strings.Fields(needed)
 	if !isShared {
 		patterns = append(patterns, strings.Fields(ofOwner)...)
 	}
@@ -74,5 +111,5 @@ func DaemonEnv(isShared bool) []string {
 			return matches
 		})
 	})
-	return append(env, Env+"="+job)
+	return append(env, Env+"="+nameless)
 }

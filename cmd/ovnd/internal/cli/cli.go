@@ -30,13 +30,18 @@ type CLI struct {
 	LogLevel string
 }
 
-// Paths returns the files of the node that the flags select.
+// Paths returns the files of the node that the flags select, or else of the CI job's own node, or else of the default one.
 func (c *CLI) Paths() (statedir.Paths, error) {
 	dir := c.StateDirOrEnv()
 	if tokentext.Contains(dir) {
 		return statedir.Paths{}, errors.New("OVND_STATE_DIR has a token: want a directory")
 	}
 	paths, err := statedir.Resolve(dir)
+	if dir == "" && err == nil { // the default directory is this user's
+		if own, ok := jobPaths(); ok {
+			return own, nil
+		}
+	}
 	if _, running := paths.Running(); err != nil || running { // for a guest's program too: it may be a node of the full one
 		return paths, err
 	}

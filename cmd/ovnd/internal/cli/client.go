@@ -15,7 +15,7 @@ import (
 func (c *CLI) HostGiven() bool { return c.Host != "" || os.Getenv("OVND_HOST") != "" }
 
 // APIHost returns the address of the node's API. It ignores DOCKER_HOST, which names a
-// Docker engine: a command for one must not reach the other. In a CI job it calls [Share].
+// Docker engine: a command for one must not reach the other.
 func (c *CLI) APIHost() (string, error) {
 	c.asks.Store(true)
 	if host := cmp.Or(c.Host, os.Getenv("OVND_HOST")); host != "" {
@@ -25,7 +25,7 @@ func (c *CLI) APIHost() (string, error) {
 	if err != nil {
 		return "", err
 	}
-	return paths.APIHost(), Share(paths)
+	return paths.APIHost(), nil
 }
 
 // A Dialer opens a connection to a node's API.

@@ -10,6 +10,7 @@ import (
 	ovnd "github.com/ovnd/ovnd/api/client"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/background"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/startup"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
 	"github.com/ovnd/ovnd/node"
 )
@@ -32,10 +33,7 @@ running, and removes the state of an ephemeral node.`,
 			}
 			paths, err := c.Paths()
 			if err == nil && !c.HostGiven() {
-				if c.SkipsDown(paths) {
-					return nil
-				}
-				defer paths.RemoveShortRuntimeDir()
+				defer startup.RemoveAfterDown(paths)
 			}
 			host, err := c.APIHost()
 			if err != nil {
@@ -63,7 +61,7 @@ func downKilled(c *cli.CLI, paths node.Paths) (err error) {
 		found, err = node.CleanUp(paths, false)
 	}
 	if err == nil && found == (node.Leftovers{}) {
-		fmt.Fprintf(c.Out, "No node is running in %s.\n", paths.StateDir)
+		fmt.Fprintf(c.Out, "No node is running in %s.%s\n", paths.StateDir, cli.OtherJobs(statedir.Paths(paths)))
 	}
 	tellLeftovers(c, found)
 	return err

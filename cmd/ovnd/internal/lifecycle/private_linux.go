@@ -8,6 +8,7 @@ import (
 	"net/netip"
 	"os"
 	"os/exec"
+	"slices"
 	"strings"
 	"time"
 
@@ -54,6 +55,7 @@ func needNode(ctx context.Context, c *cli.CLI) error {
 	}
 	if _, running := paths.Running(); !running {
 		err = startPrivate(ctx, c, paths)
+		paths, _ = c.Paths() // `up` may have entered or left the directory of a CI job
 		if _, running := paths.Running(); err == nil || !running {
 			return err
 		}
@@ -92,6 +94,9 @@ func startPrivate(ctx context.Context, c *cli.CLI, paths statedir.Paths) error {
 		return fmt.Errorf("no node is running, and none could be started: %s", cmp.Or(strings.TrimSpace(string(output)), err.Error()))
 	}
 	fmt.Fprintf(c.Err, "Started a node that listens on loopback alone. \"%s down\" stops it.\n%s", c.Program(), output)
+	if paths, err = c.Paths(); err != nil {
+		return err
+	}
 	if s, _ := background.Status(ctx, paths); s.TUN.NoContainers != "" { // before Compose pulls images in vain
 		c.Warn([]string{"container images cannot run: " + s.TUN.NoContainers})
 	}
@@ -119,7 +124,7 @@ func makePrivate(cfg *node.Config, paths statedir.Paths) error {
 	cfg.AdvertiseAddr, cfg.AdvertiseName, cfg.AdvertiseInterface = netip.AddrPort{}, "", false
 	first := netip.AddrFrom4([4]byte{127, 0, 0, 1})
 	cfg.PublishAddrs = nil
-	if cijob.Current() != "" {
+	if cijob.IsJob() {
 		// Jobs that start together would all find the same address free. And a job must get an error if another has its
 		// port on localhost, or its tests would reach that job's server.
 		first, cfg.PublishAddrs = localswarm.RandomLoopback(), []netip.Addr{first, netip.IPv6Loopback()}
@@ -134,4 +139,21 @@ func makePrivate(cfg *node.Config, paths statedir.Paths) error {
 	cfg.ListenAddr, cfg.DataPathAddr, cfg.NoPortMapping = netip.AddrPort{}, netip.Addr{}, true
 	cfg.DNSAddr, cfg.ProxyAddr, cfg.ProxyNetworks = netip.AddrPort{}, "", nil
 	return nil
+}
+
+// startOnLoopback starts the new swarm of a CI job again, after another node had the default ports. If the user has chosen
+// an address, or the node joins a swarm, it returns inUse.
+func (u *upCall) startOnLoopback(ctx context.Context, cfg *node.Config, inUse error) error {
+	if !cijob.IsDir(u.Paths.StateDir) || cfg.JoinToken != "" || slices.ContainsFunc([]string{"advertise-addr", "listen-addr", "data-path-addr"}, u.Flags.Changed) {
+		return inUse
+	}
+	u.CLI.Args = append(u.CLI.Args, "--advertise-addr="+localswarm.RandomLoopback().String())
+	if len(cfg.PublishAddrs) == 0 {
+		u.CLI.Args = append(u.CLI.Args, "--publish-addr=127.0.0.1", "--publish-addr=::1") // see makePrivate
+	}
+	err := u.Start(ctx, false)
+	if err == nil {
+		u.CLI.Warn([]string{"another node of this machine has the swarm's ports, so this job's node listens on loopback alone"})
+	}
+	return err
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/background"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/cijob"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/localswarm"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/startup"
@@ -75,13 +76,10 @@ func planUninstall(c *cli.CLI) (*uninstall, error) {
 	if err != nil {
 		return nil, err
 	}
-	u.nodes = stored.Nodes(chosen)
+	u.nodes = slices.DeleteFunc(stored.Nodes(chosen), func(n stored.Node) bool { return chosen == "" && staysForOtherJob(c, n.Paths) })
 	configDir, configHome := startup.ConfigDirs()
 	stateDirs := []string{chosen} // a unit may be older than its node
 	for _, n := range u.nodes {
-		if err := cli.CheckStop(n.Paths); err != nil {
-			return nil, err
-		}
 		if n.Paths.StateDir != chosen {
 			stateDirs = append(stateDirs, n.Paths.StateDir)
 		}
@@ -104,6 +102,16 @@ func planUninstall(c *cli.CLI) (*uninstall, error) {
 	}
 	u.shared = stored.Shared(configDir)
 	return u, nil
+}
+
+// staysForOtherJob reports whether this CI job has to leave a guest or node to the job that owns it, and says so.
+func staysForOtherJob(c *cli.CLI, paths statedir.Paths) bool {
+	_, running := paths.Running()
+	stays := running && cijob.IsJob() && cijob.IsDir(paths.StateDir) && paths.StateDir != cijob.Dir() && !cijob.IsLeftBehind(paths.StateDir)
+	if stays {
+		fmt.Fprintf(c.Err, "%s stays, because another CI job uses it.\n", paths.StateDir)
+	}
+	return stays
 }
 
 func (u *uninstall) run(ctx context.Context, force bool) error {

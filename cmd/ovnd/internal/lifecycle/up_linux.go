@@ -228,7 +228,10 @@ func (u *upCall) upNode(ctx context.Context, cfg *node.Config, join *cli.TokenSo
 		return err
 	}
 	member, other := paths.HasSwarm() && !cfg.Ephemeral, paths.OtherMachine()
-	if err := u.Start(ctx, cfg.JoinToken != "" && !member); err != nil {
+	if err = u.Start(ctx, cfg.JoinToken != "" && !member); startup.IsAddrInUse(err) {
+		err = u.startOnLoopback(ctx, cfg, err)
+	}
+	if err != nil {
 		return err
 	}
 	defer c.TellHealth(ctx, host)

@@ -46,9 +46,6 @@ you give --ipv6, here or to "ovnd up".`,
 			if err != nil {
 				return err
 			}
-			if err := cli.CheckUse(paths); err != nil {
-				return err
-			}
 			switches := cmd.Flags().Changed(noIPv6Option)
 			if err := upgrade(cmd.Context(), c, paths, switches, !noCheck); err != nil || !switches {
 				return err

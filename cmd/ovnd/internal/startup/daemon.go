@@ -131,12 +131,12 @@ again. "ovnd swarm leave" ends the access.`,
 				return err
 			}
 			paths, err := c.Paths()
-			if err != nil || c.SkipsDown(paths) {
+			if err != nil {
 				return err
 			}
-			defer paths.RemoveShortRuntimeDir()
+			defer RemoveAfterDown(paths)
 			if _, running := paths.Running(); !running {
-				fmt.Fprintf(c.Out, "No guest is running in %s.\n", paths.StateDir)
+				fmt.Fprintf(c.Out, "No guest is running in %s.%s\n", paths.StateDir, cli.OtherJobs(paths))
 				return nil
 			}
 			if err := background.Stop(cmd.Context(), paths); err != nil {

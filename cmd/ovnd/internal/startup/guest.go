@@ -11,6 +11,7 @@ import (
 	ovnd "github.com/ovnd/ovnd/api/client"
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/background"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/cijob"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
 	"github.com/ovnd/ovnd/internal/disk/swarmdir"
@@ -42,6 +43,14 @@ func (u *Call) UpGuest(ctx context.Context) (err error) {
 		if err := u.stopGuest(ctx, old); err != nil {
 			return err
 		}
+		if cijob.IsDir(u.Paths.StateDir) && u.CLI.StateDirOrEnv() == "" { // a lasting guest takes the place of a job's own
+			u.downJob(u.Paths.StateDir)
+			cijob.ForgetName() // also if the directory could not be removed
+			if u.Paths, err = u.CLI.Paths(); err != nil {
+				return err
+			}
+			return u.UpGuest(ctx)
+		}
 	}
 	err = u.Start(ctx, true)
 	if err != nil && old.Guest != nil && !cli.AccessEnded(old) && HasGuest(u.Paths) {
@@ -66,8 +75,6 @@ func (u *Call) stopGuest(ctx context.Context, s types.Status) error {
 	why := "to use the new one"
 	if cli.AccessEnded(s) {
 		why = "whose access has ended"
-	} else if err := cli.CheckStop(u.Paths); err != nil {
-		return err
 	}
 	fmt.Fprintf(u.CLI.Err, "Stopping the guest of invitation %s, %s.\n", s.Guest.Invitation, why)
 	return background.Stop(ctx, u.Paths)
@@ -85,9 +92,6 @@ func (u *Call) MemberError() error {
 
 // AlreadyGuest is `up` for a guest that runs with the wanted invitation.
 func (u *Call) AlreadyGuest(ctx context.Context, s types.Status) error {
-	if err := cli.Share(u.Paths); err != nil {
-		return err
-	}
 	if !cli.AccessEnded(s) {
 		u.Reconnect(ctx, u.Manager)
 		if u.Manager != "" {
@@ -100,7 +104,7 @@ func (u *Call) AlreadyGuest(ctx context.Context, s types.Status) error {
 
 // TellIgnored names the options that a running node has not got.
 func (u *Call) TellIgnored() {
-	given := slices.DeleteFunc(slices.Clone(u.Given), func(name string) bool { return name == "ephemeral" && u.Paths.Owner().Exclusive })
+	given := slices.DeleteFunc(slices.Clone(u.Given), func(name string) bool { return name == "ephemeral" && cijob.IsDir(u.Paths.StateDir) })
 	if len(given) > 0 {
 		fmt.Fprintf(u.CLI.Err, "Ignored: --%s. A node reads its options when it starts: run \"%s down\", then this command again.\n", strings.Join(given, " --"), u.CLI.Program())
 	}

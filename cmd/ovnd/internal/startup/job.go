@@ -2,42 +2,78 @@ package startup
 
 import (
 	"context"
+	"fmt"
 	"os"
+	"os/exec"
+	"strings"
 	"time"
 
+	ovnd "github.com/ovnd/ovnd/api/client"
+	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cijob"
-	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/tokenarg"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
-	"github.com/ovnd/ovnd/internal/guest"
 	"github.com/ovnd/ovnd/internal/util/backoff"
 )
 
 // PrivateFlag marks a node that a command has started for itself. It listens on loopback alone, whatever its options say.
 const PrivateFlag = "private"
 
-// removalInterval is the time between two checks whether the state directory of a job's daemon is still there.
-const removalInterval = 250 * time.Millisecond
+const (
+	// watchInterval is the time between two looks at the state directory of a job's daemon.
+	watchInterval = 250 * time.Millisecond
+	// trafficInterval is the time between two readings of that daemon's counters.
+	trafficInterval = time.Hour
+)
 
-// claim refuses the daemon of another CI job, and decides whose a new daemon is. A lasting node is no job's, because
-// one deployment restarts the node of the last.
-func (u *Call) claim(ephemeral bool) error {
-	isGuest := guest.IsToken(u.Token) || HasGuest(u.Paths)
-	u.isShared = !ephemeral && !isGuest && u.CLI.StateDirOrEnv() == ""
-	if ephemeral || isGuest || u.Flags.Changed(PrivateFlag) {
-		u.owner = statedir.Owner{Job: cijob.Current(), Exclusive: ephemeral}
+// chooseJobDir gives an ephemeral guest or node the directory of its CI job, unless the user has named one. It first
+// removes what ended jobs have left behind, which may hold ports.
+func (u *Call) chooseJobDir(ephemeral bool) (err error) {
+	own := cijob.Dir()
+	if own == "" || u.CLI.StateDirOrEnv() != "" {
+		return nil
+	}
+	for _, paths := range cijob.Dirs() {
+		_, running := paths.Running()
+		// A lasting node after a failed ephemeral one is shared, so the job's commands have to return to the default directory.
+		if isOwn := paths.StateDir == own; isOwn && !running && !ephemeral || !isOwn && cijob.IsLeftBehind(paths.StateDir) {
+			u.downJob(paths.StateDir)
+		}
 	}
 	if ephemeral {
-		return cli.CheckStop(u.Paths)
+		_ = os.Setenv("OVND_STATE_DIR", own) // for the daemon too; the name is valid
 	}
-	return cli.CheckUse(u.Paths)
+	u.Paths, err = u.CLI.Paths()
+	return err
+}
+
+// downJob runs `down` in a job's directory. That command also ends the tasks of a killed node.
+func (u *Call) downJob(dir string) {
+	down := exec.Command(tokenarg.OwnProgram(), "--state-dir", dir, "down")
+	down.Args[0], down.Env = "ovnd", append(os.Environ(), "OVND_HOST=")
+	if output, err := down.CombinedOutput(); err != nil {
+		u.CLI.Warn([]string{fmt.Sprintf("cannot remove what a CI job has left in %s: %v: %s", dir, err, strings.TrimSpace(string(output)))})
+	}
+}
+
+// RemoveAfterDown removes the directories that only a running daemon needs.
+func RemoveAfterDown(paths statedir.Paths) {
+	paths.RemoveShortRuntimeDir()
+	if _, running := paths.Running(); !running && cijob.IsDir(paths.StateDir) {
+		_ = statedir.Root.Clear(paths.StateDir, os.RemoveAll) // a later job tries again
+	}
 }
 
 // runForJob calls up for a job's daemon in this process.
 func (u *Call) runForJob(ctx context.Context, up func(context.Context, *Call) error) error {
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
-	statedir.ProcessOwner = u.owner
-	go u.stopAfterRemoval(ctx, stop)
+	go func() {
+		if why := awaitAbandonment(ctx, u.Paths.StateDir, func() uint64 { return u.packets(ctx) }); why != "" {
+			u.Log.Warn("stopping, because "+why, "directory", u.Paths.StateDir)
+			stop()
+		}
+	}()
 	err := up(ctx, u)
 	if ctx.Err() != nil { // no `down` follows
 		u.Paths.RemoveShortRuntimeDir()
@@ -45,17 +81,51 @@ func (u *Call) runForJob(ctx context.Context, up func(context.Context, *Call) er
 	return err
 }
 
-// stopAfterRemoval calls stop when the lock file is deleted, as when a runner cleans the workspace of a killed job. The
-// daemon would otherwise create its socket again, and serve the next job there.
-func (u *Call) stopAfterRemoval(ctx context.Context, stop func()) {
-	var first os.FileInfo
-	for ; ctx.Err() == nil; backoff.Sleep(ctx, removalInterval) {
-		now, err := os.Stat(statedir.LockFile.In(u.Paths.StateDir))
+// awaitAbandonment returns the reason why a job's daemon has to stop, or "" when ctx ends. A runner may delete the
+// workspace of a killed job: the daemon would then create its socket again, and serve the next job there.
+func awaitAbandonment(ctx context.Context, dir string, packets func() uint64) string {
+	var (
+		first    os.FileInfo
+		count    uint64
+		lastRead = time.Now()
+	)
+	for backoff.Sleep(ctx, watchInterval) {
+		now, err := os.Stat(statedir.LockFile.In(dir))
 		if first == nil {
 			first = now
 		} else if os.IsNotExist(err) || err == nil && !os.SameFile(first, now) {
-			u.Log.Warn("stopping, because the state directory was deleted", "directory", u.Paths.StateDir)
-			stop()
+			return "the state directory was deleted"
+		}
+		if !cijob.IsDir(dir) {
+			continue
+		}
+		if time.Since(lastRead) >= trafficInterval {
+			before := count
+			if count, lastRead = packets(), time.Now(); count != before {
+				cijob.Touch(dir)
+			}
+		}
+		if cijob.IsUnused(dir) {
+			return "it has had no command of its CI job and no traffic for a day"
 		}
 	}
+	return ""
+}
+
+// packets returns the number of packets that the daemon's networks have carried, or 0 if it does not answer.
+func (u *Call) packets(ctx context.Context) (sum uint64) {
+	api, err := ovnd.New(u.Paths.APIHost())
+	if err != nil {
+		return 0
+	}
+	defer api.Close()
+	counters, _ := api.Counters(ctx) // then they are empty
+	add := func(t types.Traffic) { sum += t.RxPackets + t.TxPackets }
+	for _, network := range counters.Networks {
+		add(network.Traffic)
+	}
+	if counters.Link != nil {
+		add(counters.Link.Traffic)
+	}
+	return sum
 }

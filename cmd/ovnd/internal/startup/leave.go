@@ -26,9 +26,6 @@ If the node does not run, this deletes its membership from the state directory.`
 		if err != nil || c.HostGiven() {
 			return ofRunning(cmd, args)
 		}
-		if err := cli.CheckStop(paths); err != nil {
-			return err
-		}
 		if _, running := paths.Running(); running || !hasMembership(paths) {
 			return ofRunning(cmd, args)
 		}

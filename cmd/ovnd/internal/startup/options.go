@@ -79,39 +79,40 @@ func options(flags *pflag.FlagSet) (list []*pflag.Flag) {
 // source of its value.
 type Sources map[string]string
 
-// readOptions sets the flags that are not on the command line from the other sources.
-func (u *Call) readOptions() (Sources, error) {
-	sources := Sources{}
-	set := func(f *pflag.Flag, source string, values ...string) error {
-		if u.Flags.Changed(TestCacheFlag) && !slices.Contains(TestOptions, f.Name) {
-			return nil
-		}
-		for _, v := range values {
-			if tokentext.Contains(v) {
-				return fmt.Errorf("%s: this is a token: give it with --join, --join-token-file or %s", source, tokenarg.Env)
-			}
-			if err := u.Flags.Set(f.Name, v); err != nil {
-				if want := plainValue(f); want != "" {
-					return fmt.Errorf("%s: %q: %s", source, v, want)
-				}
-				return fmt.Errorf("%s: %q is not a valid value: %w", source, v, errors.Unwrap(err))
-			}
-		}
-		f.Changed, sources[f.Name] = true, source // also for an empty list
+// setOption gives an option the values of a source other than the command line.
+func (u *Call) setOption(f *pflag.Flag, source string, values ...string) error {
+	if u.Flags.Changed(TestCacheFlag) && !slices.Contains(TestOptions, f.Name) {
 		return nil
 	}
+	for _, v := range values {
+		if tokentext.Contains(v) {
+			return fmt.Errorf("%s: this is a token: give it with --join, --join-token-file or %s", source, tokenarg.Env)
+		}
+		if err := u.Flags.Set(f.Name, v); err != nil {
+			if want := plainValue(f); want != "" {
+				return fmt.Errorf("%s: %q: %s", source, v, want)
+			}
+			return fmt.Errorf("%s: %q is not a valid value: %w", source, v, errors.Unwrap(err))
+		}
+	}
+	f.Changed, u.Sources[f.Name] = true, source // also for an empty list
+	return nil
+}
+
+// readOptions sets the flags that are not on the command line from the environment and the configuration file.
+func (u *Call) readOptions() error {
 	list := options(u.Flags)
 	for _, f := range list {
 		if v := os.Getenv(model.VariableOf(f.Name)); v != "" && !f.Changed {
-			if err := set(f, model.VariableOf(f.Name), v); err != nil {
-				return nil, err
+			if err := u.setOption(f, model.VariableOf(f.Name), v); err != nil {
+				return err
 			}
 		}
 	}
 	skipped := skippedOptions(u.Flags)
 	file, err := readConfigFile(ConfigFile(), slices.Concat(list, skipped))
 	if err != nil {
-		return nil, err
+		return err
 	}
 	for _, f := range skipped {
 		if os.Getenv(model.VariableOf(f.Name)) != "" || file.values[f.Name] != nil {
@@ -120,23 +121,28 @@ func (u *Call) readOptions() (Sources, error) {
 	}
 	for _, f := range list {
 		if values := file.values[f.Name]; values != nil && !f.Changed {
-			if err := set(f, file.source(f.Name), values...); err != nil {
-				return nil, err
+			if err := u.setOption(f, file.source(f.Name), values...); err != nil {
+				return err
 			}
 		}
 	}
+	return nil
+}
+
+// recallOptions sets the remaining flags from the last start in the state directory.
+func (u *Call) recallOptions() error {
 	last, err := u.recall()
 	if err != nil {
-		return nil, err
+		return err
 	}
-	for _, f := range list {
+	for _, f := range options(u.Flags) {
 		if values := last[f.Name]; values != nil && !f.Changed {
-			if err := set(f, "--"+f.Name+" of the last start", values...); err != nil {
-				return nil, err
+			if err := u.setOption(f, "--"+f.Name+" of the last start", values...); err != nil {
+				return err
 			}
 		}
 	}
-	return sources, nil
+	return nil
 }
 
 // Configured returns the value that the environment or the configuration file has for an option of `up`, and its

@@ -104,8 +104,6 @@ type Call struct {
 	managerGiven bool               // by an argument or a variable, and not beside the token
 	skipped      []string           // the nodeOptions that the environment or the file has in vain
 	logsJSON     bool
-	owner        statedir.Owner // of a new daemon
-	isShared     bool           // see [cijob.DaemonEnv]
 
 	Services   map[string]uint16
 	Sidecar    sidecar.Options
@@ -124,15 +122,15 @@ func (f *Flags) RunE(c *cli.CLI, up func(context.Context, *Call) error) func(*co
 				pause(err)
 			}
 		}()
-		u, err := f.NewCall(c, cmd, args)
+		if f.CheckOnly || os.Getenv(background.ReadyEnv) != "" {
+			cijob.ForgetName() // another command has chosen the directory, perhaps in an earlier job
+		}
+		u, err := f.newCall(c, cmd, args, true)
 		if err != nil {
 			return err
 		}
 		if f.CheckOnly {
 			return u.checkStart(cmd.Context(), up)
-		}
-		if err := u.claim(f.Ephemeral); err != nil {
-			return err
 		}
 		// A second signal ends the program at once.
 		ctx, stop := signal.NotifyContext(cmd.Context(), syscall.SIGINT, syscall.SIGTERM)
@@ -143,7 +141,11 @@ func (f *Flags) RunE(c *cli.CLI, up func(context.Context, *Call) error) func(*co
 			ctx, stop = signal.NotifyContext(ctx, syscall.SIGHUP)
 			defer stop()
 		}
-		if f.Foreground && u.owner.Job != "" {
+		isLastingNode := !f.Ephemeral && !guest.IsToken(u.Token) && !HasGuest(u.Paths) && !u.Flags.Changed(PrivateFlag)
+		if f.Foreground {
+			cijob.ForgetName() // a restart stays in this directory
+		}
+		if f.Foreground && cijob.IsJob() && !isLastingNode {
 			return u.runForJob(ctx, up)
 		}
 		return up(ctx, u)
@@ -159,15 +161,26 @@ func WithAddrEnv(args []string) []string {
 }
 
 // NewCall reads the options from all their sources, and the token.
-func (f *Flags) NewCall(c *cli.CLI, cmd *cobra.Command, args []string) (u *Call, err error) {
-	u = &Call{CLI: c, Flags: cmd.Flags(), Given: givenFlags(cmd)}
+func (f *Flags) NewCall(c *cli.CLI, cmd *cobra.Command, args []string) (*Call, error) {
+	return f.newCall(c, cmd, args, false)
+}
+
+// newCall is NewCall. If the call starts a daemon, it also chooses the directory of a CI job.
+func (f *Flags) newCall(c *cli.CLI, cmd *cobra.Command, args []string, starts bool) (u *Call, err error) {
+	u = &Call{CLI: c, Flags: cmd.Flags(), Given: givenFlags(cmd), Sources: Sources{}}
 	if args = WithAddrEnv(args); len(args) > 0 {
 		u.Manager, u.managerGiven = args[0], true
 	}
 	if u.Paths, err = c.Paths(); err != nil {
 		return nil, err
 	}
-	if u.Sources, err = u.readOptions(); err != nil {
+	if err = u.readOptions(); err == nil && starts {
+		err = u.chooseJobDir(f.Ephemeral)
+	}
+	if err != nil {
+		return nil, err
+	}
+	if err := u.recallOptions(); err != nil {
 		return nil, err
 	}
 	if err := cmp.Or(u.openLog(f.logFormat), f.sidecar.read(u)); err != nil {
@@ -246,18 +259,23 @@ func (u *Call) Start(ctx context.Context, joining bool) error {
 	if warning := background.LifetimeWarning(); warning != "" {
 		fmt.Fprintln(u.CLI.Err, "WARNING:", warning)
 	}
+	ephemeral, _ := u.Flags.GetBool("ephemeral") // the flag exists
+	isShared := !ephemeral && u.CLI.StateDirOrEnv() == ""
 	start := func() error {
-		err := background.Start(ctx, u.CLI.Args, cijob.DaemonEnv(u.isShared), u.PassedToken(), u.Paths)
-		if err != nil {
-			return cmp.Or(cli.CheckStop(u.Paths), err) // another job may have been faster
+		err := background.Start(ctx, u.CLI.Args, cijob.DaemonEnv(isShared), u.PassedToken(), u.Paths)
+		if IsAddrInUse(err) {
+			return fmt.Errorf("%w%s", err, cli.OtherJobs(u.Paths))
 		}
-		return nil
+		return err
 	}
 	if joining {
 		return u.CLI.WhileJoining(ctx, u.Manager, start)
 	}
 	return start()
 }
+
+// IsAddrInUse reports whether an error of [Call.Start], which is only a text, is about a port that another process has.
+func IsAddrInUse(err error) bool { return err != nil && strings.Contains(err.Error(), " in use") }
 
 // givenFlags returns the names of the options on the command line, except those that
 // only matter when a node joins.

@@ -11,6 +11,7 @@ import (
 
 	"github.com/moby/sys/mountinfo"
 
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/cijob"
 	"github.com/ovnd/ovnd/image"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
 	"github.com/ovnd/ovnd/sandbox/container"
@@ -28,7 +29,8 @@ func (d Dir) String() string {
 		return d.Path + ": only this link"
 	}
 	text := d.Path + ": " + d.Purpose
-	if _, foreign := d.split(d.Path); len(foreign) > 0 {
+	_, foreign := d.split(d.Path)
+	if foreign = slices.DeleteFunc(foreign, cijob.IsDir); len(foreign) > 0 { // these are listed as nodes
 		text += fmt.Sprintf(", but not %s and other files of yours", strings.TrimPrefix(foreign[0], d.Path+"/"))
 	}
 	return text

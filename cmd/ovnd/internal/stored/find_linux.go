@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/cijob"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/localswarm"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
 )
@@ -18,18 +19,27 @@ type Node struct {
 	entry string // its file in the list of nodes, or ""
 }
 
-// Nodes returns the node of a state directory or, for "", all nodes of this user.
+// Nodes returns the node of a state directory or, for "", all nodes of this user. Those of CI jobs come before the
+// default node, whose directory contains theirs.
 func Nodes(stateDir string) (nodes []Node) {
 	paths, err := statedir.Resolve(stateDir)
-	isListed := false
+	isChosen := func(dir string) bool { return dir == paths.StateDir || statedir.SameFile(dir, paths.StateDir) }
 	for file, dirs := range statedir.ReadNodes(statedir.NodesDir()) {
-		isChosen := dirs.StateDir == paths.StateDir || statedir.SameFile(dirs.StateDir, paths.StateDir)
-		if stateDir == "" || isChosen {
-			nodes, isListed = append(nodes, newNode(dirs, file)), isListed || isChosen
+		if stateDir == "" || isChosen(dirs.StateDir) {
+			nodes = append(nodes, newNode(dirs, file))
 		}
 	}
-	if err == nil && !isListed { // a guest of the small program, or a node with another home directory
+	// The list lacks the guests of the small program, and nodes with another home directory.
+	if err == nil && !slices.ContainsFunc(nodes, func(n Node) bool { return isChosen(n.Paths.StateDir) }) {
 		nodes = append(nodes, newNode(statedir.NodeDirs{StateDir: paths.StateDir, RuntimeDir: paths.RuntimeDir}, ""))
+	}
+	if stateDir == "" {
+		nodes = slices.DeleteFunc(nodes, func(n Node) bool {
+			return filepath.Dir(n.Paths.StateDir) == paths.StateDir && cijob.IsDir(n.Paths.StateDir)
+		})
+		for _, job := range cijob.Dirs() {
+			nodes = slices.Insert(nodes, 0, Nodes(job.StateDir)...)
+		}
 	}
 	return slices.DeleteFunc(nodes, func(n Node) bool { return len(n.Dirs) == 0 })
 }

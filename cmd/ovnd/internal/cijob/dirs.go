@@ -1,0 +1,63 @@
+package cijob
+
+import (
+	"crypto/sha256"
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"time"
+
+	"github.com/ovnd/ovnd/internal/disk/statedir"
+)
+
+// maxUnused is the time without use after which a job's guest or node counts as left behind.
+const maxUnused = 24 * time.Hour
+
+// dirName matches the name of a job's directory: hashes of the runner's slot, and of the job's name.
+var dirName = regexp.MustCompile(`^job-[0-9a-f]{8}-[0-9a-f]{12}$`)
+
+// Dir returns the state directory of this process's job, which need not exist, or "" if the job has no name. It is
+// inside the default directory, which may be the only writable one, or a link to a larger disk.
+func Dir() string {
+	name, slot := current()
+	if name == "" || name == nameless || statedir.Default() == "" {
+		return ""
+	}
+	return filepath.Join(statedir.Default(), fmt.Sprintf("%s%.6x", slotPrefix(slot), sha256.Sum256([]byte(name))))
+}
+
+func slotPrefix(slot string) string { return fmt.Sprintf("job-%.4x-", sha256.Sum256([]byte(slot))) }
+
+// IsDir reports whether a state directory is that of any job.
+func IsDir(dir string) bool { return dirName.MatchString(filepath.Base(dir)) }
+
+// Dirs returns the directories of all jobs of this user.
+func Dirs() (all []statedir.Paths) {
+	entries, _ := os.ReadDir(statedir.Default()) // none: nothing has run
+	for _, e := range entries {
+		if paths, err := statedir.Resolve(filepath.Join(statedir.Default(), e.Name())); err == nil && IsDir(e.Name()) {
+			all = append(all, paths)
+		}
+	}
+	return all
+}
+
+// IsLeftBehind reports whether the directory of another job is no longer needed. That job has ended if this one has
+// its slot of the runner.
+func IsLeftBehind(dir string) bool {
+	_, slot := current()
+	return slot != "" && strings.HasPrefix(filepath.Base(dir), slotPrefix(slot)) || IsUnused(dir)
+}
+
+// Touch records a use of a job's directory, as the time of its lock file.
+func Touch(dir string) {
+	_ = os.Chtimes(statedir.LockFile.In(dir), time.Time{}, time.Now()) // commands have to work on a read-only disk
+}
+
+// IsUnused reports whether the last use of a job's directory was more than a day ago.
+func IsUnused(dir string) bool {
+	info, err := os.Stat(statedir.LockFile.In(dir))
+	return err == nil && time.Since(info.ModTime()) > maxUnused
+}

@@ -1,0 +1,31 @@
+package startup
+
+import (
+	"os"
+	"path/filepath"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/cijob"
+	"github.com/ovnd/ovnd/internal/disk/statedir"
+)
+
+func TestJobsDaemonEndsADayAfterItsLastTraffic(t *testing.T) {
+	dir := filepath.Join(t.TempDir(), "job-01234567-0123456789ab")
+	if err := os.Mkdir(dir, 0o700); err != nil {
+		t.Fatal(err)
+	}
+	if err := os.WriteFile(statedir.LockFile.In(dir), nil, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	synctest.Test(t, func(t *testing.T) {
+		const busy = 2 * time.Hour
+		began := time.Now()
+		cijob.Touch(dir)
+		why := awaitAbandonment(t.Context(), dir, func() uint64 { return uint64(min(time.Since(began), busy)) })
+		if took := time.Since(began).Round(time.Minute); why == "" || took != busy+24*time.Hour {
+			t.Errorf("the daemon stops after %v, because %q", took, why)
+		}
+	})
+}
