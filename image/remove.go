@@ -257,11 +257,7 @@ func (s *Store) sweepLayers(used map[string]bool) (freed int64, err error) {
 		size, _ := recipeSize(s.path(k.recipes(), diff)) // there may be none
 		freed += size
 		s.checked.Delete(diff)
-		// After a crash no part of a layer may have the layer's name.
-		if err := errors.Join(s.RemoveTree(dir+partialSuffix), atomicfile.Rename(dir, dir+partialSuffix)); err != nil {
-			return err
-		}
-		return s.RemoveTree(dir + partialSuffix)
+		return atomicfile.RemoveDir(dir, dir+partialSuffix, s.RemoveTree)
 	})
 	for _, k := range kinds {
 		_, rerr := s.sweepDir(k.recipes(), func(e fs.DirEntry) bool { return !used[e.Name()] })

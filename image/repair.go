@@ -93,7 +93,7 @@ func (l *stagedLayer) replaceFiles(dir string) error {
 	earlier := dir + "." + strconv.FormatInt(time.Now().UnixNano(), 10) + replacedSuffix
 	err := atomicfile.Rename(l.dir.files(), earlier)
 	if err == nil && unix.Renameat2(unix.AT_FDCWD, earlier, unix.AT_FDCWD, dir, unix.RENAME_EXCHANGE) != nil { //nolint:forbidigo // synced below
-		err = exchangeInSteps(earlier, dir, l.dir.files())
+		err = l.exchangeInSteps(earlier, dir)
 	}
 	if err == nil {
 		err = atomicfile.Sync(filepath.Dir(dir))
@@ -104,14 +104,20 @@ func (l *stagedLayer) replaceFiles(dir string) error {
 	return err
 }
 
-// exchangeInSteps exchanges the names a and b through a third one, for file systems such as NFS.
-func exchangeInSteps(a, b, spare string) error {
-	for _, step := range [][2]string{{a, spare}, {b, a}, {spare, b}} {
-		if err := atomicfile.Rename(step[0], step[1]); err != nil {
-			return err
-		}
+// exchangeInSteps exchanges the names of the new files and the layer's directory, for file systems such as NFS.
+func (l *stagedLayer) exchangeInSteps(files, dir string) error {
+	spare := l.dir.files()
+	if err := atomicfile.Rename(files, spare); err != nil {
+		return err
 	}
-	return nil
+	err := atomicfile.Rename(dir, files)
+	if errors.Is(err, unix.EXDEV) { // overlayfs renames no directory of a lower layer
+		err = l.store.RemoveTree(dir)
+	}
+	if err != nil {
+		return err
+	}
+	return atomicfile.Rename(spare, dir)
 }
 
 // recoverReferences replaces a damaged file of references. The images stay without their names: containers need them,

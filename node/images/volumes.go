@@ -22,7 +22,6 @@ import (
 	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/internal/disk/atomicfile"
 	"github.com/ovnd/ovnd/internal/disk/inode"
-	"github.com/ovnd/ovnd/internal/disk/reserve"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
 	"github.com/ovnd/ovnd/internal/util/randomid"
 	"github.com/ovnd/ovnd/node/internal/jsonfile"
@@ -259,16 +258,9 @@ const hiddenVolumePrefix = "."
 
 func (v Volumes) hiddenPath() string { return filepath.Join(v.dir, hiddenVolumePrefix+randomid.New()) }
 
-// Remove deletes a volume with its files. After a crash it is complete or gone.
+// Remove deletes a volume with its files.
 func (v Volumes) Remove(name string) error {
-	dir, hidden := filepath.Join(v.dir, name), v.hiddenPath()
-	switch err := atomicfile.Rename(dir, hidden); {
-	case reserve.IsDiskFull(err):
-		return cmp.Or(v.removeTree(dir), atomicfile.Sync(v.dir))
-	case err != nil && !errors.Is(err, fs.ErrNotExist):
-		return err
-	}
-	return v.removeTree(hidden)
+	return atomicfile.RemoveDir(filepath.Join(v.dir, name), v.hiddenPath(), v.removeTree)
 }
 
 // Get describes a volume. Its Status is nil, unless it names the damaged ones of the files with labels and options.

@@ -13,6 +13,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"syscall"
 )
 
 // TempSuffix ends the name of a file while it is written. The name is always the same, so crashes
@@ -86,6 +87,20 @@ func Rename(from, to string) error {
 		return err
 	}
 	return Sync(filepath.Dir(to))
+}
+
+// RemoveDir removes a directory, if it exists. It first renames it to aside, so that a crash leaves no part of it under
+// its name. A full disk may refuse that, and overlayfs does for a directory of a lower layer: it is then removed in place.
+func RemoveDir(dir, aside string, removeTree func(string) error) error {
+	_ = removeTree(aside) // a leftover, for which the rename reports an error
+	err := Rename(dir, aside)
+	if errors.Is(err, syscall.EXDEV) || errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) {
+		return cmp.Or(removeTree(dir), Sync(filepath.Dir(dir)))
+	}
+	if ignoreMissing(err) != nil {
+		return err
+	}
+	return removeTree(aside)
 }
 
 // Remove removes a file, if it exists.

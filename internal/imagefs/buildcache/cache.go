@@ -19,6 +19,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/ovnd/ovnd/internal/disk/atomicfile"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
 	"github.com/ovnd/ovnd/internal/imagefs/inuse"
 )
@@ -134,11 +135,8 @@ func (c Cache) Remove(e Entry, removeTree func(dir string) error) (removed bool,
 			return false, err
 		}
 		defer unlock()
-		// By another name, so that no step gets a part of the files.
 		dir := c.MountDir(e.Key)
-		_ = removeTree(dir + ".removed")   // a leftover
-		_ = os.Rename(dir, dir+".removed") //nolint:forbidigo // a cache; it may be missing
-		if err := removeTree(dir + ".removed"); err != nil {
+		if err := atomicfile.RemoveDir(dir, dir+".removed", removeTree); err != nil {
 			return false, err
 		}
 	}
