@@ -154,8 +154,8 @@ func (j *restoreJob) run(ctx context.Context, unlockKey string) (err error) {
 		}
 	}
 	defer func() { err = errors.Join(err, j.clearStaging()) }()
-	volumes, state := filepath.Join(j.staging, "volumes"), filepath.Join(j.staging, "swarm")
-	if err := os.MkdirAll(volumes, 0o700); err != nil {
+	volumes, state := j.stagedVolumes(), filepath.Join(j.staging, "swarm")
+	if err := cmp.Or(os.MkdirAll(j.staging, 0o700), atomicfile.MkdirWith(volumes, inode.MkdirAll)); err != nil {
 		return err
 	}
 	j.nameCopies()
@@ -166,6 +166,11 @@ func (j *restoreJob) run(ctx context.Context, unlockKey string) (err error) {
 		return err
 	}
 	return j.commit(volumes, state)
+}
+
+// stagedVolumes returns the staging directory of the volumes. It is among the node's volumes, which may be on another disk.
+func (j *restoreJob) stagedVolumes() string {
+	return filepath.Join(j.images.Volumes.Dir(), statedir.RestoredVolumes)
 }
 
 func (j *restoreJob) extract(ctx context.Context, dir string, in io.Reader) error {
@@ -188,7 +193,7 @@ func (j *restoreJob) commit(volumes, state string) error {
 	if _, foreign := statedir.Swarm.Split(j.clusterDir); len(foreign) > 0 {
 		return fmt.Errorf("%s is not a file of ovnd: move it away, or restore with another --state-dir", foreign[0])
 	}
-	if err := errors.Join(inode.MkdirAll(j.images.Volumes.Dir()), atomicfile.SyncFileSystem(j.staging)); err != nil {
+	if err := errors.Join(atomicfile.SyncFileSystem(volumes), atomicfile.SyncFileSystem(j.staging)); err != nil {
 		return err
 	}
 	moves := make(map[string]string)
@@ -219,7 +224,7 @@ func (j *restoreJob) clearStaging() error {
 		_, err := os.Lstat(path)
 		return errors.Is(err, fs.ErrNotExist)
 	}
-	volumes := filepath.Join(j.staging, "volumes")
+	volumes := j.stagedVolumes()
 	ofNode, _ := statedir.Swarm.Split(j.clusterDir) // commit has cleared it
 	var moves map[string]string
 	if len(ofNode) == 0 && isMissing(statedir.Guest.In(filepath.Dir(j.staging))) && !isMissing(filepath.Join(j.staging, "swarm")) {
@@ -236,5 +241,5 @@ func (j *restoreJob) clearStaging() error {
 	if err := atomicfile.Remove(filepath.Join(volumes, movesFile)); err != nil {
 		return err
 	}
-	return statedir.Restoring.Clear(j.staging, j.images.RemoveTree)
+	return errors.Join(j.images.RemoveTree(volumes), statedir.Restoring.Clear(j.staging, j.images.RemoveTree))
 }

@@ -112,7 +112,7 @@ func (n *node) wantMine(dir string, files ...string) {
 func TestProjectIsNoStateDir(t *testing.T) {
 	t.Parallel()
 	n := newNode(t, lab.New(t).Host("machine"), "u", "127.0.0.2")
-	for i, file := range []string{"builds/17/main.c", "volumes/db/_data/rows", "ephemeral/id", "lock", "options.json", "ovnd.log", "images"} {
+	for i, file := range []string{"builds/17/main.c", "volumes/db/rows", "ephemeral/id", "lock", "options.json", "ovnd.log", "images"} {
 		dir := fmt.Sprint("p", i)
 		n.writeFile(dir+"/"+file, "mine", 0o600)
 		name, _, _ := strings.Cut(file, "/")

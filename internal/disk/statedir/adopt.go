@@ -1,8 +1,10 @@
 package statedir
 
 import (
+	"cmp"
 	"fmt"
 	"io"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -17,8 +19,17 @@ var marks = map[Entry]string{
 	Swarm + "/ovnd-node.json": `\{"L`, Swarm + "/lock": `ovnd\n`, Guest + "/guest.json": `\{\s*"Version"`, Guest + "/join.json": `\{\s*"Version"`,
 }
 
-// earlyFiles are the files that a failed first start, or an ephemeral guest, leaves without two marks.
-var earlyFiles = map[Entry]string{LockFile: marks[LockFile], Options: `\{.*"no-ipv6":\[`, Log: `time=|\{"time"|WARNING`}
+// otherFiles are the further files whose beginning shows that they are ovnd's.
+var otherFiles = map[Entry]string{Options: `\{.*"no-ipv6":\[`, Log: logPattern, Log + ".1": logPattern}
+
+const logPattern = `time=|\{"time"|WARNING`
+
+// witnesses are for the directories whose forms a user's files may have by chance, as builds/20270101/20270102 does.
+// Each has the pattern of an entry that only ovnd writes.
+var witnesses = map[Entry]string{
+	Builds: BuildPrefix + "*", Discovery: "gossip-*.json", Images: "blobs", Swarm: "ovnd-node.json",
+	Ephemeral: "swarm/ovnd-node.json", Restoring: "swarm/ovnd-node.json",
+}
 
 // IsNode reports whether a node or guest has used a directory. Only then may ovnd delete anything there.
 func IsNode(dir string) bool {
@@ -59,29 +70,33 @@ func conflict(dir string) string {
 		entry := Entry(e.Name())
 		_, namesFile := Root.kindOf(entry.In(dir), false)
 		_, namesDir := Root.kindOf(entry.In(dir), true)
-		if namesFile && !isEarlyFile(dir, entry) || namesDir && !isEarlyDir(dir, entry) {
+		if namesFile && !isOwnFile(dir, entry) || namesDir && !isOwnDir(dir, entry) {
 			return e.Name()
 		}
 	}
 	return ""
 }
 
-func isEarlyFile(dir string, entry Entry) bool {
+func isOwnFile(dir string, entry Entry) bool {
 	// Whatever was written after the lock file may have any content: an error, or a part that a power cut has left.
 	followsLock := entry == Log || entry == Options || entry == Job || filepath.Ext(string(entry)) == atomicfile.TempSuffix
 	if followsLock && beginsWith(LockFile.In(dir), marks[LockFile]) {
 		return true
 	}
-	return earlyFiles[entry] != "" && beginsWith(entry.In(dir), earlyFiles[entry])
+	if _, err := os.Readlink(entry.In(dir)); err == nil && entry == Log { // to /dev/stdout, or to another disk
+		return true
+	}
+	pattern := cmp.Or(marks[entry], keptFiles[entry], otherFiles[entry])
+	return pattern != "" && beginsWith(entry.In(dir), pattern)
 }
 
-// isEarlyDir accepts any empty directory, such as another disk that is mounted for the volumes. Three directories may
-// also have ovnd's files without a node: a pod keeps its sockets when a container restarts, Compose links its plugin
-// before a node starts, and a user may have copied a guest's identity.
-func isEarlyDir(dir string, entry Entry) bool {
+// isOwnDir accepts an empty directory, and one whose entries all have ovnd's forms: a data disk or a CI cache may have
+// only the volumes or images of an earlier node.
+func isOwnDir(dir string, entry Entry) bool {
 	own, foreign := entry.Split(entry.In(dir))
 	foreign = slices.DeleteFunc(foreign, func(file string) bool { return filepath.Base(file) == "lost+found" })
-	return len(foreign) == 0 && (len(own) == 0 || entry == Run || entry == CLIPlugins || entry == Guest)
+	found, _ := fs.Glob(os.DirFS(entry.In(dir)), cmp.Or(witnesses[entry], "*")) // the patterns are valid
+	return len(foreign) == 0 && (len(own) == 0 || len(found) > 0)
 }
 
 // beginsWith reports whether a regular file begins with a pattern, or has lost its content in a power cut.

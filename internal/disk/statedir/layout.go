@@ -56,13 +56,20 @@ const (
 	Unpacked   Entry = "<unpacked>" // has the layers of a TestCache, or such a directory for each
 	Config     Entry = "<config>"
 	NodeList   Entry = "<nodes>"
+	anywhere   Entry = "<any>" // see Find
 )
 
 // In returns the path of the entry in a state directory.
 func (e Entry) In(stateDir string) string { return filepath.Join(stateDir, string(e)) }
 
-// BuildPrefix begins the name of a build's directory.
-const BuildPrefix = "ovnd-build-"
+const (
+	// BuildPrefix begins the name of a build's directory.
+	BuildPrefix = "ovnd-build-"
+	// RestoredVolumes is the directory in [Volumes] into which a restore unpacks. No volume can have this name.
+	RestoredVolumes = "_restoring"
+	// UnpackedPrefix begins the name of a directory of the kind [Unpacked].
+	UnpackedPrefix = ".ovnd-unpacked-"
+)
 
 // layout has the form of all that ovnd puts into each directory. A name alone does not make a file ovnd's: releases up
 // to 0.10 accepted any directory, so a project's builds/ or volumes/ may have files of both. The forms are:
@@ -105,7 +112,7 @@ var layout = map[Entry]string{
 	"<certificates>": `swarm-node.crt swarm-node.key swarm-root-ca.crt swarm-root-ca.key .*swarm-* spare-+.pem`,
 	"<raft>":         `wal-v3*/ snap-v3*/`,
 	"<worker>":       `tasks.db`,
-	Volumes:          `.#/ [^.]*/`, // see contentChecks
+	Volumes:          `.#/ ` + RestoredVolumes + `/ [^.]*/`, // see contentChecks
 
 	Cache:       `test/<test-cache>`,
 	TestCache:   `images/images ovnd-test-+/`,
@@ -113,10 +120,23 @@ var layout = map[Entry]string{
 	Config:      `config.toml plugins/<plugins>`,
 	"<plugins>": `docker podman cni`,
 	NodeList:    strings.Repeat("[0-9a-f]", 32) + `.json`,
+
+	// The directories that ovnd creates among the user's files.
+	anywhere: UnpackedPrefix + `*/ ovnd-cache-[0-9]*/<test-cache> ovnd-*-+/ ovnd-build+/<inline> ovnd/<cache>
+		ovnd-nodes/<nodes> ` + imageDir + `/<state> ` + imageDir + `-ephemeral/<state>`,
+	"<inline>": `context/ dockerfile/`,
 }
 
+// imageDir is the pattern of a node's directory below --image-dir.
+var imageDir = "ovnd-" + strings.Repeat("[0-9a-f]", 12)
+
 // contentChecks decide for the forms whose names are common among users' files.
-var contentChecks = map[string]func(file string) bool{"[^.]*/": IsVolume, "docker-buildx": isLinkToProgram}
+var contentChecks = map[string]func(file string) bool{"[^.]*/": IsVolume, "docker-buildx": isLinkToProgram, "ovnd-*-+/": isTemporarySwarm}
+
+// OwnerFile is in the directory of a temporary swarm, such as that of `ovnd test`.
+const OwnerFile = "owner"
+
+func isTemporarySwarm(dir string) bool { return exists(filepath.Join(dir, OwnerFile)) }
 
 // ProgramLink is the target of the links in [CLIPlugins].
 const ProgramLink = "/proc/self/exe"

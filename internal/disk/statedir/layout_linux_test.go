@@ -35,7 +35,7 @@ func TestClearGoesByForms(t *testing.T) {
 		"cli-plugins/docker-buildx":                    false,
 	} {
 		dir, file := dirWith(t, name)
-		if CheckFree(dir) == nil {
+		if !isOwn && CheckFree(dir) == nil {
 			t.Errorf("a directory with %s is accepted", name)
 		}
 		if err := Root.Clear(dir, os.RemoveAll); err != nil {

@@ -13,6 +13,8 @@ import (
 	"slices"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/ovnd/ovnd/internal/disk/statedir"
 )
 
 // A Mark says that this process uses a directory, until Close or the end of the process.
@@ -85,7 +87,7 @@ func (m *Mark) Close() {
 // locks OwnerFile there, and marks the directory.
 const (
 	RunPrefix = "ovnd-test-"
-	OwnerFile = "owner"
+	OwnerFile = statedir.OwnerFile
 )
 
 // IsRun reports whether the run of a directory lasts.

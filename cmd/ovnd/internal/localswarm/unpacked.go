@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/image"
+	"github.com/ovnd/ovnd/internal/disk/atomicfile"
 	"github.com/ovnd/ovnd/internal/disk/inode"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
 	"github.com/ovnd/ovnd/internal/imagefs/inuse"
@@ -32,7 +33,7 @@ const (
 // unpackedParents returns the directories in which [UnpackedDir] may be, the best first. That is the one farthest above
 // the cache, because runners archive and delete whole workspaces. The default cache's stay in the home.
 func unpackedParents(cache string) (parents []string) {
-	name, home := ".ovnd-unpacked-"+strconv.Itoa(os.Geteuid()), resolve(os.Getenv("HOME"))
+	name, home := statedir.UnpackedPrefix+strconv.Itoa(os.Geteuid()), resolve(os.Getenv("HOME"))
 	aboveHome := false
 	for dir := filepath.Dir(resolve(cache)); dir != filepath.Dir(dir); dir = filepath.Dir(dir) {
 		if git := filepath.Join(dir, ".git"); statedir.IsOwn(git) { // git clean would fail on them in the work tree
@@ -157,8 +158,7 @@ func removeOrphans(parent string) {
 		}
 		removeAbandoned(dir, TestPrefix)
 		if runs, _ := fs.Glob(os.DirFS(dir), TestPrefix+"*/"+ownerFile); len(runs) == 0 {
-			_ = os.Rename(dir, removed)
-			_ = image.RemoveTreeOf(Users(), removed)
+			_ = atomicfile.RemoveDir(dir, removed, func(path string) error { return image.RemoveTreeOf(Users(), path) })
 		}
 	}
 }
