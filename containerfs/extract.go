@@ -30,6 +30,7 @@ func (r *Root) Extract(dir string, in io.Reader, keepKind bool) error {
 }
 
 // ExtractEach is like Extract. It calls each before it creates an entry, which each may change.
+// If each returns [fs.SkipDir], that one entry is left out.
 func (r *Root) ExtractEach(dir string, in io.Reader, each func(*tar.Header) error) error {
 	x := newExtractor(r, dir, false)
 	x.each = each
@@ -62,6 +63,9 @@ func (x *extractor) run(in io.Reader) error {
 		}
 		if err == nil && x.each != nil {
 			err = x.each(&h.Header)
+		}
+		if errors.Is(err, fs.SkipDir) {
+			continue
 		}
 		if err != nil {
 			return err

@@ -22,7 +22,6 @@ import (
 	fstypes "github.com/tonistiigi/fsutil/types"
 
 	"github.com/ovnd/ovnd/containerfs"
-	"github.com/ovnd/ovnd/image"
 	"github.com/ovnd/ovnd/internal/build/fingerprint"
 )
 
@@ -47,7 +46,10 @@ func (b *budget) take(size int64) error {
 
 // UnpackContext takes the context from a tar archive, compressed or not.
 func (j *Job) UnpackContext(archive io.Reader) error {
-	dir, err := j.unpack(archive)
+	dir, err := j.unpack(archive, isWorkFile)
+	if err == nil {
+		err = removeOwn(dir)
+	}
 	if err != nil {
 		return fmt.Errorf("unpack the build context: %w", err)
 	}
@@ -58,7 +60,8 @@ func (j *Job) UnpackContext(archive io.Reader) error {
 }
 
 // unpack returns a new directory with the files of an archive, as the node's user's. No entry or link leads out of it.
-func (j *Job) unpack(archive io.Reader) (dir string, err error) {
+// skip may be nil.
+func (j *Job) unpack(archive io.Reader, skip func(name string) bool) (dir string, err error) {
 	if dir, err = j.newDir(); err != nil {
 		return "", err
 	}
@@ -69,6 +72,9 @@ func (j *Job) unpack(archive io.Reader) (dir string, err error) {
 	defer root.Close() //nolint:errcheck // a directory
 	var left budget
 	return dir, root.ExtractEach("/", archive, func(h *tar.Header) error {
+		if skip != nil && skip(h.Name) {
+			return fs.SkipDir
+		}
 		h.Uid, h.Gid, h.PAXRecords = os.Geteuid(), os.Getegid(), nil
 		return left.take(h.Size)
 	})
@@ -99,6 +105,9 @@ func (j *Job) localSource(name string, attrs map[string]string, v *vertex) (s sn
 	caller, err := j.client.Session(j.ctx, attrs[pb.AttrLocalSessionID])
 	if err != nil {
 		return s, err
+	}
+	for _, prefix := range workDirs {
+		filter.ExcludePatterns = append(filter.ExcludePatterns, "**/"+prefix+"*")
 	}
 	req := fingerprint.Request{Name: name, Include: filter.IncludePatterns, Exclude: filter.ExcludePatterns, Follow: filter.FollowPaths}
 	if attrs[pb.AttrLocalDiffer] != pb.AttrLocalDifferNone { // that marks the files that the frontend reads itself
@@ -149,16 +158,10 @@ func removeIgnored(ctx context.Context, dir string, patterns []string) (err erro
 		return err
 	}
 	return filepath.WalkDir(dir, func(at string, d fs.DirEntry, err error) error {
-		switch {
-		case err != nil || kept[at]:
-			return err
-		case !d.IsDir():
-			return os.Remove(at)
-		}
-		if err := image.RemoveTree(at); err != nil {
+		if err != nil || kept[at] {
 			return err
 		}
-		return fs.SkipDir
+		return removeEntry(at, d)
 	})
 }
 
@@ -201,6 +204,9 @@ func (j *Job) receive(caller session.Caller, opt filesync.FSSendRequestOpt) (siz
 	if err := filesync.FSSync(ctx, caller, opt); err != nil || ctx.Err() != nil {
 		emptyFiles(opt.DestDir)
 		return 0, errors.Join(context.Cause(ctx), err)
+	}
+	if err := removeOwn(opt.DestDir); err != nil {
+		return 0, err
 	}
 	return r.finish()
 }

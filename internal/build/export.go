@@ -177,7 +177,7 @@ func (j *Job) sendFiles(s snapshot, index int, asArchive bool) error {
 		defer close(exported)
 		w.CloseWithError(j.work(worker.Request{Export: &tree}, w))
 	}()
-	dir, err := j.unpack(r)
+	dir, err := j.unpack(r, nil)
 	r.CloseWithError(os.ErrClosed)
 	<-exported
 	if err != nil {

@@ -31,8 +31,9 @@ func buildClient(t *testing.T, n *node) (context.Context, *client.Client) {
 	return ctx, api
 }
 
-// testBuildByGateway builds as buildx and Compose do: the client calls the frontend through BuildKit's gateway.
-func testBuildByGateway(t *testing.T, n *node) {
+// buildkitClient returns the client that buildx has.
+func buildkitClient(t *testing.T, n *node) (context.Context, *buildkit.Client) {
+	t.Helper()
 	ctx, api := buildClient(t, n)
 	node, err := buildkit.New(ctx, "",
 		buildkit.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return api.DialHijack(ctx, "/grpc", "h2c", nil) }),
@@ -43,7 +44,13 @@ func testBuildByGateway(t *testing.T, n *node) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer node.Close()
+	t.Cleanup(func() { node.Close() })
+	return ctx, node
+}
+
+// testBuildByGateway builds as buildx and Compose do: the client calls the frontend through BuildKit's gateway.
+func testBuildByGateway(t *testing.T, n *node) {
+	ctx, node := buildkitClient(t, n)
 	files, err := fsutil.NewFS(newContext(t, "FROM BASE\nARG FROM\nCOPY $FROM /srv/", map[string]string{"plain": "1"}))
 	if err != nil {
 		t.Fatal(err)

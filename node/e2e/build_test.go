@@ -101,6 +101,7 @@ func TestBuild(t *testing.T) {
 		subtest{"POST /build", testClassicBuild},
 		subtest{"as buildx", testBuildByGateway},
 		subtest{"as Docker 20.10", testBuildOfOldCLI},
+		subtest{"ovnd's own files", testOwnFilesStayOut},
 		subtest{"outputs", testBuildOutputs},
 		subtest{"commit", testCommitKeepsOwners},
 		subtest{"su", testSuInContainer},

@@ -46,7 +46,7 @@ func Build(ctx context.Context, api client.APIClient, c *cli.CLI, o Options) (Me
 	if err != nil {
 		return nil, err
 	}
-	req.Exports, req.stateDir = out.exports, c.StateDirOrEnv()
+	req.Exports = out.exports
 	if len(o.CacheTo) > 0 {
 		c.Warn([]string{"--cache-to " + noCacheExport})
 		makeCacheDirs(o.CacheTo)

@@ -17,10 +17,8 @@ import (
 	"github.com/moby/buildkit/session/upload/uploadprovider"
 	"github.com/moby/go-archive/compression"
 	"github.com/tonistiigi/fsutil"
-	fstypes "github.com/tonistiigi/fsutil/types"
 
 	"github.com/ovnd/ovnd/internal/build"
-	"github.com/ovnd/ovnd/internal/disk/statedir"
 )
 
 const (
@@ -32,7 +30,6 @@ const (
 type request struct {
 	buildkit.SolveOpt
 	temporary string // a directory; empty: none
-	stateDir  string // of the node
 }
 
 func (r *request) close() {
@@ -107,18 +104,8 @@ func (r *request) addDir(name, dir string) error {
 	if err != nil {
 		return fmt.Errorf("build context %s is not a readable directory", dir)
 	}
-	r.LocalMounts[name] = files
-	if !statedir.IsNode(r.stateDir) {
-		return nil
-	}
-	r.LocalMounts[name], err = fsutil.NewFilterFS(files, &fsutil.FilterOpt{Map: func(path string, stat *fstypes.Stat) fsutil.MapResult {
-		// A CI job may have the state directory in its workspace, and `COPY .` would put the node's keys into the image.
-		if stat.IsDir() && statedir.SameFile(filepath.Join(dir, path), r.stateDir) {
-			return fsutil.MapResultSkipDir
-		}
-		return fsutil.MapResultKeep
-	}})
-	return err
+	r.LocalMounts[name] = build.UserFiles(files, dir)
+	return nil
 }
 
 // newDir creates a temporary directory.
