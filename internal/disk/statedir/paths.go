@@ -90,5 +90,6 @@ func (p Paths) Prepare() error {
 		return err
 	}
 	lock.Close()
+	p.linkAPISocket()
 	return localsock.PrivateDir(p.RuntimeDir)
 }

@@ -42,6 +42,15 @@ func (p Paths) shortRuntimeDir() string {
 	return fmt.Sprintf("%s/%s%d-%.8x", parent, shortPrefix, os.Geteuid(), sha256.Sum256([]byte(p.StateDir)))
 }
 
+// linkAPISocket keeps the usual path of the API working, for the scripts that name it, if the sockets are elsewhere.
+func (p Paths) linkAPISocket() {
+	usual := pathsIn(p.StateDir, Run.In(p.StateDir))
+	if IsShortRuntimeDir(p.RuntimeDir) && os.MkdirAll(usual.RuntimeDir, 0o700) == nil {
+		_ = os.Remove(usual.APISocket)               // it may be missing
+		_ = os.Symlink(p.APISocket, usual.APISocket) // ovnd's own commands do not need it
+	}
+}
+
 // IsShortRuntimeDir reports whether dir has the sockets that do not fit into a state directory.
 func IsShortRuntimeDir(dir string) bool { return strings.HasPrefix(filepath.Base(dir), shortPrefix) }
 
