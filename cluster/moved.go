@@ -165,10 +165,13 @@ func addrOn(name string, had netip.Addr, sameFamily bool) (netip.Addr, error) {
 		return had, nil
 	}
 	addr, err := interfaceAddr(name)
-	if err != nil || sameFamily && had.IsValid() && addr.Is4() != had.Is4() {
-		return addr, lateError(fmt.Sprintf("an address like %s on the interface %s, which was chosen for the node", had, name))
+	switch {
+	case err == nil && (!sameFamily || !had.IsValid() || addr.Is4() == had.Is4()):
+		return addr, nil
+	case interfaceOf(had) != "": // the interface has a new name, or has become a port of a bridge or bond
+		return had, nil
 	}
-	return addr, nil
+	return addr, lateError(fmt.Sprintf("an address like %s on the interface %s, which was chosen for the node", had, name))
 }
 
 // Moved reports whether the node would get another address if it restarted now, and

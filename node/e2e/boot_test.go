@@ -33,14 +33,7 @@ func TestBootInAnyOrder(t *testing.T) {
 		h.Bridge("docker0")
 		h.Addr("docker0", "198.51.100.11/24")
 	}
-	rename := func(h *lab.Host, from, to string) {
-		if link, err := h.Netlink().LinkByName(from); err == nil {
-			h.Down(from)
-			_ = h.Netlink().LinkSetName(link, to) // Up fails without it
-			h.Up(to)
-		}
-	}
-	noCard := func(h *lab.Host) { rename(h, "ens3", "unnamed") }
+	noCard := func(h *lab.Host) { renameInterface(h, "ens3", "unnamed") }
 	const byInterface, byAddress, dataPath = "--advertise-addr ens3", "--advertise-addr 192.0.2.11", "--advertise-addr ens3 --data-path-addr ens3"
 	for name, c := range map[string]struct {
 		first, later string // options of up
@@ -76,12 +69,38 @@ func TestBootInAnyOrder(t *testing.T) {
 			} else {
 				m.waitPrints("198.51.100.11:2377", "node", "inspect", "-f", "{{.ManagerStatus.Addr}}", "self")
 			}
-			rename(m.host, "unnamed", "ens3")
+			renameInterface(m.host, "unnamed", "ens3")
 			m.host.Addr("ens3", "192.0.2.11/24")
 			w.waitSucceeds("run", "--network", "net", "--", "true")
 			m.waitPrints("192.0.2.11:2377", "node", "inspect", "-f", "{{.ManagerStatus.Addr}}", "self")
 			m.waitHealthy()
 		})
+	}
+}
+
+// An upgrade of the system may rename the chosen interface. The node keeps the address.
+func TestRenamedInterface(t *testing.T) {
+	tier.Full(t)
+	t.Parallel()
+	hosts, addrs := threeMachines(t, "192.0.2.%d", 24)
+	n := newNode(t, hosts[0], "n1", addrs[0])
+	n.start("up", "--foreground", "--advertise-addr", "ens3")
+	n.waitReady()
+	n.down()
+	renameInterface(n.host, "ens3", "enp1s0")
+	n.start("up", "--foreground")
+	n.waitReady()
+	newNode(t, hosts[1], "n2", addrs[1]).up(n.joinArgs()...)
+	if warnings := n.must("status", "--format", "{{.Warnings}}"); strings.Contains(warnings, types.WarnNoAddress) {
+		t.Error(warnings)
+	}
+}
+
+func renameInterface(h *lab.Host, from, to string) {
+	if link, err := h.Netlink().LinkByName(from); err == nil {
+		h.Down(from)
+		_ = h.Netlink().LinkSetName(link, to) // Up fails without it
+		h.Up(to)
 	}
 }
 
