@@ -7,22 +7,27 @@ import (
 	"testing"
 )
 
-// An empty option must not make a destructive command hit the default node, the default project, or everything.
+// An empty option means its default, except for the commands that delete volumes or keys.
 func TestEmptyOptions(t *testing.T) {
 	onSmallMachine(t, false, func(t *testing.T, n *realNode) {
 		n.must("volume", "create", "kept")
 		t.Setenv("OVND_STATE_DIR", n.state)
+		split := func(line string) []string { return strings.Split(strings.ReplaceAll(line, "''", ""), " ") }
 		refused := func(line string) {
-			args := strings.Split(strings.ReplaceAll(line, "''", ""), " ")
-			if r := ovndCommand(t, args...); r.code == 0 || !strings.Contains(r.err, "could hit more than you mean") {
+			if r := ovndCommand(t, split(line)...); r.code == 0 || !strings.Contains(r.err, "could hit more than you mean") {
 				t.Errorf("%s: %+v", line, r)
 			}
 		}
 		for _, line := range []string{
-			"--state-dir '' uninstall -f", "uninstall -f --state-dir=", "--state-dir '' down", "-H '' volume rm kept", "--state-dir '' swarm leave -f",
-			"volume prune -af --filter ''", "volume prune -af --filter=label!=", "system prune -f --filter=", "compose -p '' down -v",
+			"--state-dir '' uninstall -f", "uninstall -f --state-dir=", "-H '' volume rm kept", "--state-dir '' swarm leave -f",
+			"volume prune -af --filter ''", "volume prune -af --filter=label!=", "system prune -f --volumes --filter=", "compose -p '' down -v",
 		} {
 			refused(line)
+		}
+		for _, line := range []string{"compose -p '' down", "-H '' container rm -f none", "image prune -f --filter ''"} {
+			if r := ovndCommand(t, split(line)...); strings.Contains(r.err, "is empty") {
+				t.Errorf("%s: %+v", line, r)
+			}
 		}
 		ovndCommand(t, "--state-dir", "", "volume", "ls", "-q").want(t, "kept\n", "", 0)
 		t.Setenv("OVND_STATE_DIR", "")

@@ -12,21 +12,22 @@ import (
 )
 
 // A script's unset variable makes an option empty, and an empty option means its default: the user's own node, the
-// project of this directory, or no filter. A destructive command would then hit more than the script meant.
+// project of this directory, or no filter. Scripts rely on that, as they do with Docker. So only the commands that
+// delete volumes or keys refuse an empty option: nothing brings those back.
 var (
-	// sweeping are the commands that delete without naming what, and destructive all that delete or stop.
-	sweeping    = []string{"uninstall", "prune", "leave"}
-	destructive = append([]string{"rm", "rmi", "remove", "down", "stop", "kill", "disable"}, sweeping...)
+	// sweeping are the commands that delete without naming what, and deleting all that may delete volumes or keys.
+	sweeping = []string{"uninstall", "prune", "leave"}
+	deleting = append([]string{"rm", "down"}, sweeping...)
 	// narrowing are the options that choose what they hit.
 	narrowing = []string{"--state-dir", "--host", "-H", "--context", "--filter", "--project-name", "-p", "--project-directory"}
 )
 
-// refuseEmptyOptions adds that check to the destructive commands.
+// refuseEmptyOptions adds that check to the commands.
 func refuseEmptyOptions(root *cobra.Command, c *cli.CLI) {
 	cli.EachCommand(root, func(cmd *cobra.Command) {
-		if checkArgs := cmd.Args; slices.Contains(destructive, cmd.Name()) {
+		if checkArgs := cmd.Args; slices.Contains(deleting, cmd.Name()) {
 			cmd.Args = func(cmd *cobra.Command, args []string) error {
-				if name := emptyOption(cmd, c); name != "" {
+				if name := emptyOption(cmd, c); name != "" && deletesData(cmd) {
 					return fmt.Errorf("%s is empty, so %q could hit more than you mean: give it a value, or leave it out", name, cmd.CommandPath())
 				}
 				if checkArgs == nil {
@@ -36,6 +37,12 @@ func refuseEmptyOptions(root *cobra.Command, c *cli.CLI) {
 			}
 		}
 	})
+}
+
+// deletesData reports whether one of the deleting commands is going to delete volumes or keys.
+func deletesData(cmd *cobra.Command) bool {
+	withVolumes, _ := cmd.Flags().GetBool("volumes") // false without that flag
+	return withVolumes || cmd.Parent().Name() == "volume" || cmd.Name() == "uninstall" || cmd.Name() == "leave"
 }
 
 // emptyOption returns the name of an empty option or variable, or "". It reads the command line itself, because the
