@@ -154,7 +154,7 @@ func (n *Node) buildLocal() (err error) {
 		return err
 	}
 	n.checkContainers(sandbox.CheckContainersWith)
-	n.cfg.Test.Isolated = n.cfg.Test.Active() && n.hasNamespaces()
+	n.cfg.Test.Isolated = n.isolatesTest()
 	defer n.findDamage()
 	return n.buildParts()
 }

@@ -116,6 +116,12 @@ func hasProcMounts() bool {
 // hasNamespaces reports whether the commands of `ovnd run` get sandboxes, with TUN devices or veth pairs.
 func (n *Node) hasNamespaces() bool { return n.tun.Sandboxes || n.tun.NoContainers == "" }
 
+// isolatesTest reports whether the command of `ovnd test` gets a sandbox.
+func (n *Node) isolatesTest() bool {
+	inPod := n.tun.SharedPIDs && !n.tun.Sandboxes
+	return n.cfg.Test.Active() && n.hasNamespaces() && (!inPod || !n.cfg.Test.PodNetwork)
+}
+
 // engineLabels returns the user's labels for this node and its own.
 func (n *Node) engineLabels() map[string]string {
 	labels := maps.Clone(n.cfg.Labels)

@@ -23,6 +23,8 @@ type TestRun struct {
 	GossipPort uint16
 	// Egress is the value of --egress, which holds for containers without a list of their own. Nil: none.
 	Egress *string
+	// PodNetwork keeps [TestCommand] in the network namespace of a pod without TUN, whose other containers it may need.
+	PodNetwork bool
 	// Isolated is set by the node if the machine allows namespaces. Published ports then listen in
 	// the namespace of [TestCommand], and not on the machine.
 	Isolated bool

@@ -83,6 +83,11 @@ func TestNodesInMaskedContainer(t *testing.T) {
 	r.wantResult(r.job(podOptions, "cd /src/examples/app; ovnd compose ps"+load+"; ovnd image load -i /redis.tar; sh test.sh"+service), 1,
 		"^WARNING: "+seesProcesses, "^visit 2$", advice)
 	r.wantResult(r.job(podOptions, "OVND_SHARED_PIDS=false ovnd test -- env"), 0, "shared-pids is turned off", "^HTTP_PROXY=")
+	// A test without images keeps the pod's localhost, and can still start containers.
+	const database = "redis-server --daemonize yes; until redis-cli ping; do sleep 0.1; done >/dev/null; "
+	r.wantResult(r.job(podOptions, database+`ovnd test -- sh -ec 'redis-cli ping; docker load -i /busybox.tar
+		docker run -d -p 8080:80 busybox sh -c "echo page >/f; httpd -f"; until wget -Y off -qO- 127.0.0.1:8080/f; do sleep 0.1; done'`), 0, "^PONG$", "^page$")
+	r.wantResult(r.job(podOptions, database+"OVND_SHARED_PIDS=true ovnd test -- redis-cli ping"), 1, "Connection refused")
 	r.wantResult(r.job(podOptions, "ovnd doctor --json || true"), 0, "container images run under .*"+seesProcesses, "overlay mounts")
 }
 

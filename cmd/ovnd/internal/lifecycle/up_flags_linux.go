@@ -78,12 +78,13 @@ func (f *upFlags) add(cmd *cobra.Command) {
 	flags.StringSliceVar(&f.resources, "node-generic-resource", nil, "Resource that services can reserve: NAME=COUNT, or NAME=ID for each one; repeat for more")
 	flags.StringVar(&f.test.ImageCache, startup.TestCacheFlag, "", `Image cache of a node of "ovnd test"`)
 	flags.Uint16Var(&f.test.GossipPort, "test-gossip-port", 0, `Gossip port of a node of "ovnd test"`)
+	flags.BoolVar(&f.test.PodNetwork, "test-pod-network", false, `Leave the command of "ovnd test" in the network of a pod`)
 	flags.Func("test-egress", `The --egress of "ovnd test"`, func(list string) error {
 		f.test.Egress = &list
 		return nil
 	})
 	flags.BoolVar(&f.private, startup.PrivateFlag, false, `Listen on loopback alone, as the node that "ovnd compose" starts`)
-	for _, name := range []string{startup.PrivateFlag, startup.TestCacheFlag, "test-gossip-port", "test-egress"} {
+	for _, name := range []string{startup.PrivateFlag, startup.TestCacheFlag, "test-gossip-port", "test-pod-network", "test-egress"} {
 		flags.Lookup(name).Hidden = true
 	}
 	cli.CompleteValues(cmd, "availability", "active", "pause", "drain")

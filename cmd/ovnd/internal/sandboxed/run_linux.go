@@ -121,9 +121,11 @@ type TestCommand struct {
 	sandbox *sandbox.Spec // nil: the machine allows no namespaces
 }
 
+const withoutSandbox = "The command has no name and reaches services through a proxy, and published ports are ports of 127.0.0.1 of the machine."
+
 // AttachTest gets the addresses for the command of `ovnd test`, on networks of the node of c. The node keeps them
-// until it ends.
-func AttachTest(ctx context.Context, c *cli.CLI, networks []string, egress connect.EgressFlag) (*TestCommand, error) {
+// until it ends. podNetwork is the node's [model.TestRun.PodNetwork].
+func AttachTest(ctx context.Context, c *cli.CLI, networks []string, egress connect.EgressFlag, podNetwork bool) (*TestCommand, error) {
 	api, err := c.API()
 	if err != nil {
 		return nil, err
@@ -143,7 +145,11 @@ func AttachTest(ctx context.Context, c *cli.CLI, networks []string, egress conne
 		if egress.Text() != nil {
 			return nil, connect.ErrEgressWithoutSandbox
 		}
-		fmt.Fprintf(c.Err, "WARNING: container images cannot run: %s.\nThe command has no name and reaches services through a proxy, and published ports are ports of 127.0.0.1 of the machine.\n", status.TUN.NoContainers)
+		fmt.Fprintf(c.Err, "WARNING: container images cannot run: %s.\n%s\n", status.TUN.NoContainers, withoutSandbox)
+		return t, nil
+	}
+	if !status.TUN.Sandboxes && status.TUN.SharedPIDs && podNetwork {
+		fmt.Fprintln(c.Err, withoutSandbox, "With OVND_SHARED_PIDS=true it gets a network namespace, and loses the pod's localhost.")
 		return t, nil
 	}
 	t.job.Attach.Name = model.TestCommand

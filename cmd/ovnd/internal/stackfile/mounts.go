@@ -72,13 +72,13 @@ func (c *converter) mount(v *types.ServiceVolumeConfig) (mount.Mount, error) {
 
 // tmpfsOf returns the entries of a service's tmpfs, and one for shm_size.
 func (c *converter) tmpfsOf(s *types.ServiceConfig) []string {
-	if isProgram(s.Image) && len(s.Tmpfs) > 0 {
+	if IsProgram(s.Image) && len(s.Tmpfs) > 0 {
 		c.ignore(s.Name, "tmpfs", onlyForImages)
 		s.Tmpfs = nil
 	}
 	switch {
 	case s.ShmSize == 0:
-	case isProgram(s.Image):
+	case IsProgram(s.Image):
 		c.ignore(s.Name, "shm_size", onlyForImages)
 	case !c.isCompose:
 		c.ignore(s.Name, "shm_size", "")

@@ -22,8 +22,8 @@ import (
 // onlyForImages is the reason why programs of the machine ignore a key.
 const onlyForImages = "it is for container images, and the service runs a program of the machine"
 
-// isProgram reports whether an image is sure to name a program of the nodes.
-func isProgram(image string) bool {
+// IsProgram reports whether an image is sure to name a program of the nodes.
+func IsProgram(image string) bool {
 	repository, _, _ := strings.Cut(image, ":")
 	return repository == "host" || strings.HasPrefix(repository, "host/") || strings.HasPrefix(repository, "ovnd/")
 }
@@ -92,13 +92,13 @@ func (c *converter) containerSpec(s *types.ServiceConfig) *swarm.ContainerSpec {
 	}
 	spec.CapabilityAdd, spec.CapabilityDrop = opts.EffectiveCapAddCapDrop(s.CapAdd, s.CapDrop)
 	// An empty entrypoint removes the image's. A spec says so by one empty word.
-	if c.isCompose && s.Entrypoint != nil && len(s.Entrypoint) == 0 && !isProgram(s.Image) {
+	if c.isCompose && s.Entrypoint != nil && len(s.Entrypoint) == 0 && !IsProgram(s.Image) {
 		spec.Command = []string{""}
 	}
 	switch {
 	case s.OomScoreAdj < 0:
 		c.ignore(s.Name, "oom_score_adj", "only root may set it below 0")
-	case s.OomScoreAdj > 0 && isProgram(s.Image):
+	case s.OomScoreAdj > 0 && IsProgram(s.Image):
 		c.ignore(s.Name, "oom_score_adj", onlyForImages)
 	default:
 		spec.OomScoreAdj = s.OomScoreAdj
@@ -168,7 +168,7 @@ func (c *converter) privileges(s *types.ServiceConfig) *swarm.Privileges {
 			c.ignore(s.Name, "security_opt", "Docker's stacks do not have it")
 		case normal == "no-new-privileges", normal == "no-new-privileges=true":
 			p.NoNewPrivileges = true
-		case normal == "seccomp=unconfined" && !isProgram(s.Image):
+		case normal == "seccomp=unconfined" && !IsProgram(s.Image):
 			p.Seccomp = &swarm.SeccompOpts{Mode: swarm.SeccompModeUnconfined}
 		default:
 			c.ignore(s.Name, "security_opt "+option, "only no-new-privileges and seccomp=unconfined are supported")

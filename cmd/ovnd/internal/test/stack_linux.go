@@ -167,7 +167,7 @@ func (r *testRun) deploy(ctx context.Context) (command *sandboxed.TestCommand, e
 	}
 	var attaching errgroup.Group
 	attach := func() (err error) {
-		command, err = sandboxed.AttachTest(ctx, r.manager, networks, r.flags.egress)
+		command, err = sandboxed.AttachTest(ctx, r.manager, networks, r.flags.egress, r.keepsPodNetwork())
 		return err
 	}
 	err = stack.Deploy(ctx, r.stack, stack.Options{

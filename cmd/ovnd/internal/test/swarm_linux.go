@@ -7,6 +7,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync"
 
 	"github.com/moby/moby/client"
@@ -90,10 +91,20 @@ func (r *testRun) nodeArgs(more ...string) []string {
 	if list := r.flags.egress.Text(); list != nil {
 		args = append(args, "--test-egress="+*list)
 	}
+	if r.keepsPodNetwork() {
+		args = append(args, "--test-pod-network")
+	}
 	if r.c.LogLevel != "info" {
 		args = append(args, "--log-level", r.c.LogLevel)
 	}
 	return append(args, more...)
+}
+
+// keepsPodNetwork reports whether the command stays in the network namespace of a pod, where the job's databases may
+// listen on localhost. It leaves that only if the user has asked for images, an allowlist or shared PIDs.
+func (r *testRun) keepsPodNetwork() bool {
+	hasImage := func(s stackfile.Service) bool { return !stackfile.IsProgram(s.Spec.TaskTemplate.ContainerSpec.Image) }
+	return !r.flags.hasSharedPIDs && r.flags.egress.Text() == nil && len(r.flags.archives) == 0 && !slices.ContainsFunc(r.stack.Services, hasImage)
 }
 
 // cliFor returns the CLI for commands to a node.

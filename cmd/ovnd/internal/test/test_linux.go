@@ -17,6 +17,7 @@ import (
 
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/connect"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/startup"
 )
 
 const (
@@ -36,6 +37,8 @@ type testFlags struct {
 	logs     string
 	egress   connect.EgressFlag
 	keepAPI  bool
+
+	hasSharedPIDs bool // the environment or the configuration has a value for that option of nodes
 }
 
 // NewTestCommand returns `test`.
@@ -73,7 +76,12 @@ swarm's API: Compose, Testcontainers and "ovnd fault" need --keep-api.`,
   ovnd test -c compose.yml --egress '' -- go test ./...
   ovnd test --load app.tar -- mvn verify`,
 		Args: cli.SomeArgs,
-		RunE: func(cmd *cobra.Command, args []string) error { return f.run(cmd.Context(), c, args) },
+		RunE: func(cmd *cobra.Command, args []string) error {
+			up, _, _ := cmd.Root().Find([]string{"up"}) // it exists
+			source, _ := startup.Configured(up.Flags(), "shared-pids")
+			f.hasSharedPIDs = source != ""
+			return f.run(cmd.Context(), c, args)
+		},
 	}
 	flags := cmd.Flags()
 	flags.SetInterspersed(false) // what follows the command is the command's
