@@ -72,7 +72,7 @@ func (s *apiClient) digestOf(ctx context.Context, image, login string) string {
 
 func (s *apiClient) pull(ctx context.Context, image, login string) error {
 	fmt.Fprintln(s.cli.Err, "Pulling", image, "with your login")
-	progress, err := s.APIClient.ImagePull(ctx, image, client.ImagePullOptions{RegistryAuth: login})
+	progress, err := s.ImagePull(ctx, image, client.ImagePullOptions{RegistryAuth: login})
 	if err != nil {
 		return err
 	}

@@ -70,7 +70,7 @@ func (u *Call) runForJob(ctx context.Context, up func(context.Context, *Call) er
 	defer stop()
 	go func() {
 		if why := awaitAbandonment(ctx, u.Paths.StateDir, func() uint64 { return u.packets(ctx) }); why != "" {
-			u.Log.Warn("stopping, because "+why, "directory", u.Paths.StateDir)
+			u.Log.Warn("stopping", "reason", why, "directory", u.Paths.StateDir)
 			stop()
 		}
 	}()
