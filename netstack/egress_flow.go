@@ -77,7 +77,7 @@ func (f *egressFlow) lost(r datagram.Run, err error) {
 	case f.key.protocol != encap.ProtocolUDP:
 		f.e.flowFailed(f.key, seqOf(r.Data), 1, err)
 	case errors.Is(err, unix.EMSGSIZE) && f.socket != nil:
-		f.tooBig()
+		f.tooBig(r.Count())
 	default:
 		f.e.flowFailed(f.key, 0, r.Count(), err)
 	}
@@ -92,10 +92,10 @@ func (f *egressFlow) answerLost(r datagram.Run, err error) {
 	f.e.cfg.Drops.Add(why, r.Count())
 }
 
-// tooBig counts a datagram that did not fit the host's path, and tells the client the path's MTU.
-func (f *egressFlow) tooBig() {
-	f.e.counters.datagramsLost.Add(1)
-	f.e.cfg.Drops.Add(drops.TooBig, 1)
+// tooBig counts datagrams that did not fit the host's path, and tells the client the path's MTU.
+func (f *egressFlow) tooBig(datagrams int) {
+	f.e.counters.datagramsLost.Add(uint64(datagrams))
+	f.e.cfg.Drops.Add(drops.TooBig, datagrams)
 	if mtu := f.socket.pathMTU(f.key.to.Addr().Is6()); mtu > 0 {
 		f.e.tooBigUDP(f.key.client, f.key.to, mtu)
 	}
@@ -209,7 +209,7 @@ func (f *egressFlow) report(err error) {
 		return
 	}
 	if errors.Is(err, unix.EMSGSIZE) {
-		f.tooBig()
+		f.tooBig(1)
 		return
 	}
 	f.e.reportError(f.key, 0, err)

@@ -83,7 +83,7 @@ func (f *egressFlow) reportQueued() {
 		case q.errno == unix.ECONNREFUSED:
 			f.e.unreachable(f.key.client.Addr(), f.key.to.Addr(), f.key.protocol, f.key.quote(q.sent), encap.PortUnreachable)
 		case q.errno == unix.EMSGSIZE:
-			f.tooBig()
+			f.tooBig(1)
 		default:
 			f.e.reportError(f.key, seqOf(q.sent), q.errno)
 		}

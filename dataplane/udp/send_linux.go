@@ -71,7 +71,7 @@ func (s *Sender) DataPort() int { return len(s.ports) - 1 }
 
 // Send sends the datagrams in b to an address. All but the last have segSize bytes.
 // port is the number of the source port, ecn the ECN field of the outer header. Send
-// returns how many datagrams were sent, and the [unix.Errno] of the last failure:
+// returns how many datagrams were sent, and the [unix.Errno] of the first failure:
 // unix.EMSGSIZE if a datagram is too large for the path.
 //
 // Send never waits. If the line is full, the datagrams are queued and count as sent, or fail with unix.ENOBUFS.

@@ -1,9 +1,7 @@
 package wire
 
 import (
-	"errors"
 	"sync"
-	"syscall"
 
 	"github.com/ovnd/ovnd/crypto/aead"
 	"github.com/ovnd/ovnd/dataplane/pkt"
@@ -92,20 +90,10 @@ func (p *path) segments() bool { return p.socket.udp.segments && !p.noGSO.Active
 
 // writeRun gives a run to the kernel, and returns the number of datagrams that it has taken.
 func (p *path) writeRun(r sendq.Run) (sent int, err error) {
-	write := func(data []byte) error {
+	return p.noGSO.Send(r.Data, r.Size, p.socket.udp.segments, func(data []byte) error {
 		_, err := p.socket.udp.write([]sendq.Run{{Data: data, Size: r.Size}}, r.To)
 		return err
-	}
-	if p.segments() {
-		if err = write(r.Data); err == nil {
-			return r.Count(), nil
-		}
-		singlesMayPass := gso.Refused(err) || errors.Is(err, syscall.EMSGSIZE) // as fragments
-		if r.Count() == 1 || !singlesMayPass {
-			return 0, err
-		}
-	}
-	return p.noGSO.Send(r.Data, r.Size, write)
+	})
 }
 
 // count counts some datagrams of a run as sent, and the others as dropped.

@@ -8,8 +8,8 @@ import (
 const (
 	// Headroom is the number of bytes before the data of a queued run: for offload metadata, IPv6 and UDP.
 	Headroom = 64
-	// A run that leaves in one piece has at most this many datagrams and bytes (UDP_MAX_SEGMENTS before Linux 6.9).
-	maxRunCount, maxRunBytes = 64, 65000
+	// A run that leaves in one piece has at most this many datagrams and bytes. Linux 5.10 refuses 64 full datagrams.
+	maxRunCount, maxRunBytes = 63, 65000
 	// A batch is sent when it has this many runs or bytes.
 	maxQueued, batchBytes = 64, 160 << 10
 )
@@ -22,23 +22,28 @@ type Queued struct {
 	Lost  func(Run, error) // gets the datagrams that could not be sent
 }
 
-// sendEach sends the datagrams one by one. It tries twice, because a socket reports an ICMP error about an earlier
-// datagram instead of sending the next one. l gets such errors, and may be nil. failed is the error of the caller's own
-// try for the first datagram, or nil.
-func (q *Queued) sendEach(l Listener, failed error, send func(Run) error) {
+// sendEach sends the datagrams one by one, for a connection without UDP_SEGMENT. l is as for sendTwice.
+func (q *Queued) sendEach(l Listener, send func(Run) error) {
 	for r := range q.Split(1) {
-		earlier := failed
-		if failed = nil; earlier == nil {
-			if earlier = send(r); earlier == nil {
-				continue
-			}
-		}
-		if err := send(r); err != nil {
+		if err := sendTwice(l, nil, func() error { return send(r) }); err != nil {
 			q.Lost(r, err)
-		} else if l != nil && (IsICMP(earlier) || IsUnreachable(earlier)) {
-			l.Fail(earlier)
 		}
 	}
+}
+
+// sendTwice repeats a failed send, because a socket reports an ICMP error about an earlier datagram instead of sending
+// the next one. l gets such errors, and may be nil. failed is the error of the caller's own first try, or nil.
+func sendTwice(l Listener, failed error, send func() error) error {
+	if failed == nil {
+		if failed = send(); failed == nil {
+			return nil
+		}
+	}
+	err := send()
+	if err == nil && l != nil && (IsICMP(failed) || IsUnreachable(failed)) {
+		l.Fail(failed)
+	}
+	return err
 }
 
 // A Batch collects copies of datagrams until Flush. It joins consecutive ones of a flow to a run. It is for one goroutine,

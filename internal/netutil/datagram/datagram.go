@@ -138,7 +138,7 @@ func (e *plainEnd) Listen(l Listener) {
 }
 
 func (e *plainEnd) SendRuns(list []Queued) int {
-	list[0].sendEach(e.listener, nil, func(r Run) error {
+	list[0].sendEach(e.listener, func(r Run) error {
 		_, err := e.Write(r.Data)
 		return err
 	})

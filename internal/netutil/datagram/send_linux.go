@@ -17,12 +17,15 @@ type peer struct {
 	socket *Socket
 	route  Route
 	addr   gso.Addr
+	noGSO  gso.Fallback
 }
 
 // To returns the sender to a peer.
 func (s *Socket) To(to Route) Sender { return s.peer(to) }
 
-func (s *Socket) peer(to Route) *peer { return &peer{s, to, gso.AddrOf(to.Peer).From(to.Local)} }
+func (s *Socket) peer(to Route) *peer {
+	return &peer{socket: s, route: to, addr: gso.AddrOf(to.Peer).From(to.Local)}
+}
 
 // Embedding a peer makes a type a sender that can share its system calls.
 func (p *peer) self() *peer { return p }
@@ -33,36 +36,66 @@ var headers = sync.Pool{New: func() any { return new(gso.Batch) }}
 func (p *peer) SendRuns(list []Queued) int {
 	b := headers.Get().(*gso.Batch)
 	defer headers.Put(b)
-	s := p.socket
+	sent, err := p.socket.sendTogether(b, list)
+	if sent == 0 {
+		p.sendAlone(b, &list[0], err)
+	}
+	return max(sent, 1)
+}
+
+// sendTogether sends the first runs of a list with one system call. It returns their number, or the error of the first.
+// It sends none while datagrams are queued, and stops before a run that has to be sent singly.
+func (s *Socket) sendTogether(b *gso.Batch, list []Queued) (sent int, err error) {
 	if queue := s.queue.Load(); queue != nil && queue.Busy() {
-		p.sendBehind(queue, b, &list[0])
-		return 1
+		return 0, nil
 	}
 	n := 0
 	for ; n < min(len(list), gso.MaxBatch); n++ {
 		q := &list[n]
 		to, ok := q.To.(interface{ self() *peer })
-		if !ok || to.self().socket != s || !s.segments && q.Count() > 1 {
+		if !ok || to.self().socket != s || q.Count() > 1 && (!s.segments || to.self().noGSO.Active()) {
 			break
 		}
 		b.Set(n, &to.self().addr, q.Data, q.Size, q.TOS)
 	}
-	var failed error
-	if n > 0 {
-		var sent int
-		if sent, failed = s.send(b, n); failed == nil {
-			return sent
-		}
+	if n == 0 {
+		return 0, nil
 	}
-	if errors.Is(failed, unix.EAGAIN) && s.startQueue(list[0].Lost) {
-		p.sendBehind(s.queue.Load(), b, &list[0])
-		return 1
+	return s.send(b, n)
+}
+
+// sendAlone sends, queues or drops a run. failed is the error of the caller's own try, or nil.
+func (p *peer) sendAlone(b *gso.Batch, q *Queued, failed error) {
+	s, r := p.socket, q.Run
+	write := func() (int, error) {
+		return p.noGSO.Send(r.Data, r.Size, s.segments, func(data []byte) error {
+			earlier := failed
+			failed = nil
+			return sendTwice(s.listener, earlier, func() error {
+				b.Set(0, &p.addr, data, r.Size, r.TOS)
+				_, err := s.send(b, 1)
+				return err
+			})
+		})
 	}
-	if list[0].Count() > 1 && errors.Is(failed, unix.EMSGSIZE) { // the kernel fragments no datagram of a run
-		failed = nil
+	sent, err := p.writeOrQueue(r, write)
+	if errors.Is(err, unix.EAGAIN) && s.startQueue(q.Lost) {
+		r.Data = r.Data[sent*r.Size:]
+		sent, err = p.writeOrQueue(r, write)
 	}
-	list[0].sendEach(s.listener, failed, func(r Run) error { return p.sendRun(b, r) })
-	return 1
+	if err != nil {
+		r.Data = r.Data[sent*r.Size:]
+		q.Lost(r, err)
+	}
+}
+
+// writeOrQueue calls write, unless the run has to follow queued datagrams. It returns the number of datagrams that count as sent.
+func (p *peer) writeOrQueue(r Run, write func() (int, error)) (int, error) {
+	queue := p.socket.queue.Load()
+	if queue == nil || len(r.Data) == 0 { // a queue takes no empty datagram
+		return write()
+	}
+	return queue.Send(sendq.Run{To: p.route.Peer, From: p.route.Local, Data: r.Data, Size: r.Size, ECN: r.TOS, Flows: sendq.Flow(0)}, write)
 }
 
 // startQueue gives a socket whose line is full the queues of package sendq. A sender in a sandbox feels no back pressure,
@@ -77,38 +110,6 @@ func (s *Socket) startQueue(lost func(Run, error)) bool {
 		}))
 	}
 	return !s.closed && s.queue.Load() != nil
-}
-
-// sendBehind sends q after the datagrams that wait for its peer.
-func (p *peer) sendBehind(queue *sendq.Socket, b *gso.Batch, q *Queued) {
-	// Ethernet's MTU less the IPv6 and UDP headers. Larger datagrams go singly, because the kernel fragments no run.
-	const maxUnfragmented = 1452
-	count := maxRunCount
-	if q.Size > maxUnfragmented {
-		count = 1
-	}
-	for r := range q.Split(count) {
-		run := sendq.Run{To: p.route.Peer, From: p.route.Local, Data: r.Data, Size: r.Size, ECN: r.TOS}
-		if len(r.Data) > 0 { // a queue takes no empty datagram
-			run.Flows = sendq.Flow(0)
-		}
-		sent, err := queue.Send(run, func() (int, error) {
-			if err := p.sendRun(b, r); err != nil {
-				return 0, err
-			}
-			return r.Count(), nil
-		})
-		if err != nil {
-			r.Data = r.Data[sent*r.Size:]
-			q.Lost(r, err)
-		}
-	}
-}
-
-func (p *peer) sendRun(b *gso.Batch, r Run) error {
-	b.Set(0, &p.addr, r.Data, r.Size, r.TOS)
-	_, err := p.socket.send(b, 1)
-	return err
 }
 
 func (s *Socket) send(b *gso.Batch, n int) (sent int, err error) {

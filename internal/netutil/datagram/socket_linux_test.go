@@ -161,8 +161,18 @@ func TestReleasePort(t *testing.T) {
 // A burst that exceeds the send buffer waits for a slow line. Each datagram arrives in order, from the right address, or
 // is reported as lost.
 func TestBurstOnSlowLine(t *testing.T) {
-	const burst, size = 500, 1200
+	for _, mtu := range []int{1500, 1280} { // the second path needs fragments, so the kernel refuses each run
+		t.Run(fmt.Sprint("MTU ", mtu), func(t *testing.T) { burstOnSlowLine(t, mtu) })
+	}
+}
+
+func burstOnSlowLine(t *testing.T, mtu int) {
+	const burst, size = 500, 1316
 	lo, _ := netlink.LinkByName("lo")
+	if err := netlink.LinkSetMTU(lo, mtu); err != nil {
+		t.Fatal(err)
+	}
+	defer netlink.LinkSetMTU(lo, 1<<16)
 	slow := &netlink.Tbf{
 		QdiscAttrs: netlink.QdiscAttrs{LinkIndex: lo.Attrs().Index, Parent: netlink.HANDLE_ROOT},
 		Rate:       10e6, Limit: 8 << 20, Buffer: netlink.Xmittime(10e6, 4000),
@@ -181,7 +191,12 @@ func TestBurstOnSlowLine(t *testing.T) {
 		to := s.To(from)
 		for i := range burst {
 			data := binary.BigEndian.AppendUint16(nil, uint16(i))
-			out.Add(to, Run{append(data, make([]byte, size-2)...), size, 0xba}, func(r Run, _ error) { lost.Add(int64(r.Count())) })
+			out.Add(to, Run{append(data, make([]byte, size-2)...), size, 0xba}, func(r Run, err error) {
+				if !errors.Is(err, syscall.ENOBUFS) {
+					t.Errorf("%d datagrams are lost although the queue has room: %v", r.Count(), err)
+				}
+				lost.Add(int64(r.Count()))
+			})
 		}
 	})
 	end, in := dial(t, netip.Addr{}, netip.MustParseAddrPort(fmt.Sprint("127.0.0.9:", s.LocalAddr().Port())))

@@ -38,7 +38,7 @@ type peer struct {
 }
 
 func (p *peer) SendRuns(list []Queued) int {
-	list[0].sendEach(nil, nil, func(r Run) error {
+	list[0].sendEach(nil, func(r Run) error {
 		_, err := p.socket.conn.WriteToUDPAddrPort(r.Data, p.route.Peer)
 		return err
 	})

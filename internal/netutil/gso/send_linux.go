@@ -78,26 +78,15 @@ func (b *Batch) Send(fd, n int) (int, error) {
 	return int(sent), nil
 }
 
-// SendRun sends one run without waiting for room, one datagram at a time if its route refuses UDP_SEGMENT.
-// It returns how many datagrams it has sent, and the last error. It overwrites header 0.
+// SendRun is [Fallback.Send] for a socket, without waiting for room. It overwrites header 0.
 func (b *Batch) SendRun(fd int, to *Addr, noGSO *Fallback, run []byte, segSize int, ecn uint8) (sent int, err error) {
-	send := func(data []byte) error {
+	return noGSO.Send(run, segSize, true, func(data []byte) error {
 		hdr := b.Set(0, to, data, segSize, ecn)
 		if _, _, errno := unix.Syscall(unix.SYS_SENDMSG, uintptr(fd), uintptr(unsafe.Pointer(hdr)), unix.MSG_DONTWAIT); errno != 0 {
 			return errno
 		}
 		return nil
-	}
-	count := (len(run) + segSize - 1) / segSize
-	if count == 1 || !noGSO.Active() {
-		if err = send(run); err == nil {
-			return count, nil
-		}
-		if count == 1 || !Refused(err) {
-			return 0, err
-		}
-	}
-	return noGSO.Send(run, segSize, send)
+	})
 }
 
 // MemInfo returns a socket's answer to SO_MEMINFO, or zeros if the kernel does not support it.

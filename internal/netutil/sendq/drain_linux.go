@@ -28,11 +28,7 @@ func (s *Socket) drain() {
 		for frames := c.Frames; len(frames) > 0; {
 			r, wait, rest := cutRun(frames)
 			frames, deadline = rest, c.queued+wait
-			if err := s.awaitRoom(r.Cost(), deadline); err != nil {
-				s.lost(r.Count(), len(r.Data), err)
-				continue
-			}
-			s.sendQueued(&batch, d, r)
+			s.sendQueued(&batch, d, r, deadline)
 		}
 		_ = s.awaitRoom(0, deadline) // d pays for its last run too
 		s.endTurn(d, c, s.now()-began)
@@ -86,17 +82,24 @@ func (s *Socket) awaitRoom(cost int, deadline time.Duration) error {
 	return net.ErrClosed
 }
 
-// sendQueued gives a run of d to the kernel.
-func (s *Socket) sendQueued(batch *gso.Batch, d *destination, r Run) {
+// sendQueued gives a run of d to the kernel. A run that has to be sent singly may wait for room several times.
+func (s *Socket) sendQueued(batch *gso.Batch, d *destination, r Run, deadline time.Duration) {
 	var to *gso.Addr
 	if d.to.IsValid() {
 		to = new(gso.AddrOf(d.to).From(d.from))
 	}
-	sent, err := batch.SendRun(s.fd, to, &d.noGSO, r.Data, r.Size, r.ECN)
+	var err error = unix.EAGAIN
+	for errors.Is(err, unix.EAGAIN) {
+		if err = s.awaitRoom(r.Cost(), deadline); err == nil {
+			var sent int
+			sent, err = batch.SendRun(s.fd, to, &d.noGSO, r.Data, r.Size, r.ECN)
+			r = r.after(sent)
+		}
+	}
 	if err == nil {
 		return
 	}
-	s.lost(r.Count()-sent, len(r.Data)-sent*r.Size, err)
+	s.lost(r.Count(), len(r.Data), err)
 	if errors.Is(err, unix.EMSGSIZE) {
 		s.mu.Lock()
 		defer s.mu.Unlock()

@@ -43,3 +43,9 @@ func (r Run) Cost() int { return len(r.Data) + r.Count()<<10 }
 
 // Count returns the number of datagrams.
 func (r Run) Count() int { return (len(r.Data) + r.Size - 1) / r.Size }
+
+// after returns the run without its first n datagrams.
+func (r Run) after(n int) Run {
+	r.Data = r.Data[min(n*r.Size, len(r.Data)):]
+	return r
+}

@@ -137,18 +137,18 @@ func (s *Socket) room() int {
 	return int(info[unix.SK_MEMINFO_SNDBUF]/4*3) - int(info[unix.SK_MEMINFO_WMEM_ALLOC])
 }
 
-// Send sends a run by calling write, which must not wait, or else queues a copy. It returns the
+// Send sends a run by calling write, which must not wait, and queues a copy of the datagrams that find no room. It returns the
 // number of datagrams that count as sent. The error is that of write, or unix.ENOBUFS.
 func (s *Socket) Send(r Run, write func() (sent int, err error)) (sent int, err error) {
 	if r.Flows == 0 || max(len(r.Data), r.Size) > math.MaxUint16 {
 		return write()
 	}
 	if s.mayPass(r) && (r.isSmall() || s.hasRoom(r.Cost())) {
-		if sent, err = write(); sent > 0 || !errors.Is(err, unix.EAGAIN) {
+		if sent, err = write(); !errors.Is(err, unix.EAGAIN) {
 			return sent, err
 		}
 	}
-	if sent = s.enqueue(r); sent < r.Count() {
+	if sent += s.enqueue(r.after(sent)); sent < r.Count() {
 		return sent, unix.ENOBUFS
 	}
 	return sent, nil
