@@ -61,11 +61,16 @@ func Setup(s *model.Spec) ([]*os.File, error) {
 
 // networkSysctls allows the command two things that otherwise need capabilities:
 // listening on ports below 1024 and ICMP echo sockets.
+//
+// It also exempts "destination unreachable" from ICMP's rate limits. A load balancer moves a UDP flow when the task
+// refuses it, and all of its flows have one address, to which Linux would send one refusal a second.
 func networkSysctls(sys string) error {
 	mapped, _ := user.CurrentProcessGIDMap() // without it only this process's group may ping
 	for _, s := range []struct{ name, value string }{
 		{"net/ipv4/ip_unprivileged_port_start", "0"},
 		{"net/ipv4/ping_group_range", pingGroups(int64(unix.Getegid()), mapped)},
+		{"net/ipv4/icmp_ratemask", "6160"},    // Linux's default without type 3
+		{"net/ipv6/icmp/ratemask", "0,3-127"}, // Linux's default without type 1
 	} {
 		err := os.WriteFile(filepath.Join(sys, s.name), []byte(s.value), 0)
 		// In containers /proc/sys may be read-only. The sandbox is useful without these
