@@ -11,7 +11,6 @@ import (
 
 	"github.com/ovnd/ovnd/internal/model/balance"
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/internal/netutil/udpflow"
 )
 
 // minSilence is the time without an accepted connection after which a backend that
@@ -22,14 +21,13 @@ const minSilence = 900 * time.Millisecond
 // A backend is one endpoint of a service. It exists until the endpoint leaves the
 // service.
 type backend struct {
-	id       string // the [directory.StableID] of the endpoint
-	addr     netip.Addr
-	isGuest  bool
-	endpoint *directory.Endpoint // of the latest snapshot; guarded by backendSet.mu
-	serving  atomic.Bool         // accepts connections or drains
-	// replaced is set while it drains and another backend is ready. affinity is set with ovnd.balance=client.
-	replaced, affinity atomic.Bool
-	seesClients        atomic.Bool // its node applies ovnd.client-address=keep
+	id          string // the [directory.StableID] of the endpoint
+	addr        netip.Addr
+	isGuest     bool
+	endpoint    *directory.Endpoint // of the latest snapshot; guarded by backendSet.mu
+	serving     atomic.Bool         // accepts connections or drains
+	replaced    atomic.Bool         // it drains, and another backend is ready for UDP
+	seesClients atomic.Bool         // its node applies ovnd.client-address=keep
 
 	unresponsive atomic.Int64 // skip it until this Unix time in nanoseconds; 0: it answers
 	lastAnswer   atomic.Int64 // Unix time in nanoseconds
@@ -57,10 +55,8 @@ func (b *backend) sharesManager(guest *backend) bool {
 	return b.isGuest && b.endpoint.VTEP == guest.endpoint.VTEP
 }
 
-// releases reports whether a UDP flow has to move to another backend.
-func (b *backend) releases(flow *udpflow.Exchange) bool {
-	return b.replaced.Load() && !flow.IsSession(b.affinity.Load())
-}
+// releases reports whether a UDP flow has to move to another backend. A flow that b has answered may have its state there.
+func (b *backend) releases(answered bool) bool { return !answered && b.replaced.Load() }
 
 // opened, closed and failed count connections. A connection that reached the backend is
 // opened once and closed once; any other has failed.
@@ -185,7 +181,6 @@ func (s *backendSet) keepLocked(before map[string]*backend, ep *directory.Endpoi
 	b.endpoint = ep
 	b.replaced.Store(replaced)
 	b.seesClients.Store(ep.ClientAddress == directory.ClientAddressKeep)
-	b.affinity.Store(s.mode == directory.BalanceClient)
 	s.known[b.id] = b
 	return b
 }

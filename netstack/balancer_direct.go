@@ -10,7 +10,6 @@ import (
 	"github.com/ovnd/ovnd/dataplane/vip"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/internal/netutil/udpflow"
 	"github.com/ovnd/ovnd/internal/stacklink"
 )
 
@@ -93,8 +92,8 @@ func (d *directBackend) EndpointID() string { return d.id }
 // Serving implements [vip.Backend].
 func (d *directBackend) Serving() bool { return d.serving.Load() }
 
-// Releases tells the data plane whether a UDP flow has to move to another backend.
-func (d *directBackend) Releases(flow *udpflow.Exchange) bool { return d.releases(flow) }
+// IsReplaced tells the data plane whether UDP flows without an answer have to move to another backend.
+func (d *directBackend) IsReplaced() bool { return d.replaced.Load() }
 
 // IsGuest tells the data plane whether the backend is reached through a manager.
 func (d *directBackend) IsGuest() bool { return d.isGuest }

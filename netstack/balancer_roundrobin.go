@@ -61,12 +61,13 @@ func (s *backendSet) selectPublished(p directory.Port, client netip.Addr) *selec
 
 // A selection finds the backend of one connection. It is not safe for concurrent use.
 type selection struct {
-	from      *backendSet
-	client    netip.Addr
-	key       portKind
-	published directory.Port // if key.published
-	first     *backend       // has had its turn, see Balancer.BackendOf and savedFlows; may be nil
-	tried     []*backend
+	from          *backendSet
+	client        netip.Addr
+	key           portKind
+	published     directory.Port // if key.published
+	first         *backend       // has had its turn, see Balancer.BackendOf and savedFlows; may be nil
+	firstMayDrain bool           // first has answered the flow, and keeps it while it drains
+	tried         []*backend
 	// awaited are the guests among those whose answer may still come. The other guests of their managers have to wait.
 	awaited []*backend
 }
@@ -85,14 +86,14 @@ func (a *selection) nextFor(client netip.Addr) (b *backend, addr netip.AddrPort,
 	s := a.from
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if len(s.ready) == 0 {
-		return nil, netip.AddrPort{}, false
-	}
-	if a.first != nil && len(a.tried) == 0 && slices.Contains(s.ready, a.first) {
+	if a.first != nil && len(a.tried) == 0 && (a.firstMayDrain && a.first.serving.Load() || slices.Contains(s.ready, a.first)) {
 		if port, ok := a.port(a.first); ok {
 			a.tried = append(a.tried, a.first)
 			return a.first, netip.AddrPortFrom(a.first.addr, port), false
 		}
+	}
+	if len(s.ready) == 0 {
+		return nil, netip.AddrPort{}, false
 	}
 	now := time.Now()
 	cursor := s.ports.Cursor(a.key)

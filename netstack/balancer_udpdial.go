@@ -7,7 +7,6 @@ import (
 	"sync"
 
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/internal/netutil/udpflow"
 	"github.com/ovnd/ovnd/internal/stacklink"
 )
 
@@ -42,19 +41,20 @@ func (d *dialedFlows) closeFunc(ended func(*backend) bool) {
 // dialDatagrams opens the flow of a published port's client to the next backend.
 func (b *Balancer) dialDatagrams(ctx context.Context, a *selection, client outsider) (net.Conn, error) {
 	key := flowKey{client.addr, netip.AddrPortFrom(client.to, a.published.Published)}
-	port, ok := b.saved.resume(key, a)
+	before, ok := b.saved.resume(key, a)
 	for ok {
 		bk, addr, found := a.next()
 		if !found {
 			break
 		}
-		c, err := b.dialBackendUDP(ctx, bk, addr, port, client)
+		c, err := b.dialBackendUDP(ctx, bk, addr, before.SourcePort, client)
 		if err != nil {
 			bk.failed(false)
 			continue
 		}
-		c.Moves = func(e *udpflow.Exchange) bool {
-			moves := bk.releases(e)
+		wasAnswered := hadAnswer(before, bk)
+		c.Moves = func(last stacklink.Reply) bool { // a refusal ends the flow of a published port
+			moves := bk.releases(last == stacklink.Answer || wasAnswered)
 			if moves {
 				b.cfg.FlowFile.Remove(c) // the next process needs only the new backend
 			}
@@ -62,6 +62,10 @@ func (b *Balancer) dialDatagrams(ctx context.Context, a *selection, client outsi
 		}
 		if client.to.IsValid() {
 			b.saved.add(c, key, false, bk.addr, c.LocalAddr().(*net.UDPAddr).AddrPort().Port())
+			if wasAnswered {
+				b.saved.markAnswered(c)
+			}
+			c.WhenAnswered(func() { b.saved.markAnswered(c) })
 		}
 		return b.trackFlow(c, bk), nil
 	}

@@ -76,6 +76,14 @@ func (f *flow) end() {
 	}
 }
 
+// recordAnswer records datagrams from the backend.
+func (f *flow) recordAnswer(saved *savedFlows) {
+	if !f.Answered() {
+		saved.markAnswered(f)
+	}
+	f.Received()
+}
+
 // udpNAT contains the UDP flows of a balancer.
 type udpNAT struct {
 	*udpflow.Table[flowKey, *flow]
@@ -185,14 +193,14 @@ func (b *Balancer) translationOf(frame []byte, packets int) (change *translation
 		if f == nil {
 			return nil, 0
 		}
-		f.ReceivedRun(packets)
+		f.recordAnswer(&b.saved)
 		return &f.toClient, ip.Transport
 	}
 	f, ok := b.udp.Get(flowKey{from, to})
-	if !ok || f.ended.Load() || f.backend.releases(&f.Exchange) {
+	if !ok || f.ended.Load() || f.backend.releases(f.Answered()) {
 		return nil, 0
 	}
-	f.SentRun(packets)
+	f.Sent()
 	return &f.toBackend, ip.Transport
 }
 
@@ -275,7 +283,7 @@ func (b *Balancer) handleUDP(id stack.TransportEndpointID, p *stack.PacketBuffer
 			b.cfg.Drops.Add(drops.PortClosed, 1)
 			return false
 		}
-		f.Received()
+		f.recordAnswer(&b.saved)
 		b.sendUDP(f.key.vip, f.key.client, payload)
 		return true
 	}
@@ -310,7 +318,7 @@ func (b *Balancer) sendUDP(from, to netip.AddrPort, payload datagram.Run) {
 func (b *Balancer) openFlow(key flowKey) (*flow, error) {
 	var a *selection
 	old, found := b.udp.Get(key)
-	moves := found && (old.ended.Load() || old.backend.releases(&old.Exchange)) && b.udp.Remove(key, old)
+	moves := found && (old.ended.Load() || old.backend.releases(old.Answered())) && b.udp.Remove(key, old)
 	if moves && old.ended.Load() {
 		a = old.selection // only this goroutine uses it now
 	}
@@ -326,7 +334,7 @@ func (b *Balancer) openFlow(key flowKey) (*flow, error) {
 
 // newFlow returns a flow to the next backend of a selection. If a is nil, it begins one.
 func (b *Balancer) newFlow(key flowKey, a *selection) (*flow, error) {
-	var port uint16
+	var before flowfile.Flow
 	if a == nil {
 		s := b.backends.byVIP(key.vip.Addr())
 		if s == nil {
@@ -334,7 +342,7 @@ func (b *Balancer) newFlow(key flowKey, a *selection) (*flow, error) {
 		}
 		a = b.selectPinned(s, pinKey{directory.UDP, key})
 		var ok bool
-		if port, ok = b.saved.resume(key, a); !ok {
+		if before, ok = b.saved.resume(key, a); !ok {
 			return nil, errNoBackend
 		}
 	}
@@ -343,11 +351,15 @@ func (b *Balancer) newFlow(key flowKey, a *selection) (*flow, error) {
 		return nil, errNoBackend
 	}
 	f := &flow{nat: &b.udp, key: key, backend: bk, selection: a}
-	if !b.udp.connect(f, addr, port) {
+	if !b.udp.connect(f, addr, before.SourcePort) {
 		return nil, udpflow.ErrFull
 	}
 	bk.opened()
 	b.saved.add(f, key, true, bk.addr, f.far.port)
+	if hadAnswer(before, bk) || f.Answered() { // an answer may have arrived before the flow was saved
+		f.Received()
+		b.saved.markAnswered(f)
+	}
 	return f, nil
 }
 

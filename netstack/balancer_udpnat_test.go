@@ -148,7 +148,7 @@ func TestUDPRefused(t *testing.T) {
 	})
 }
 
-// TestUDPFlowsEnd: flows end at once when their backend is removed, but a session does not while
+// TestUDPFlowsEnd: flows end at once when their backend is removed, but an answered flow does not while
 // it drains.
 func TestUDPFlowsEnd(t *testing.T) {
 	l := newLAN(t)
@@ -158,13 +158,12 @@ func TestUDPFlowsEnd(t *testing.T) {
 	l.publish()
 	c := dialUDP(t, client, 53)
 	exchange(t, c, []byte("a"), testTimeout)
-	l.b.udp.CloseFunc(func(f *flow) bool { f.Received(); return false }) // an answer too many makes a session
 	fresh := l.addBackend("10.10.0.12")
 	serveUDP(t, fresh, 53, named(fresh))
 	l.drain(old)
 	l.publish()
 	if got := exchange(t, c, []byte("b"), testTimeout); got != "11 b" {
-		t.Errorf("session with a draining backend: answer %q, want \"11 b\"", got)
+		t.Errorf("flow with a draining backend: answer %q, want \"11 b\"", got)
 	}
 	if got := exchange(t, dialUDP(t, client, 53), []byte("b"), testTimeout); got != "12 b" {
 		t.Errorf("new flow: answer %q, want \"12 b\"", got)

@@ -15,6 +15,8 @@ const (
 	backendWait = 5 * time.Second
 	// savedLife is how long a saved flow waits for its client, as long as an idle flow lives.
 	savedLife = 3 * time.Minute
+	// stateAnswered is the saved state of a flow that its backend has answered. Version 0.11 writes 0, and ignores the state.
+	stateAnswered = 1
 )
 
 // savedFlows keeps a balancer's UDP flows in the flow file, and has those of the previous process. A game or a call
@@ -49,22 +51,30 @@ func (s *savedFlows) add(id any, key flowKey, toVIP bool, backend netip.Addr, so
 	})
 }
 
-// resume makes a selection begin with the backend that a flow had in the previous process, and returns its source
-// port, or 0 for a new flow. ok is false if the flow has to wait for its backend.
-func (s *savedFlows) resume(key flowKey, a *selection) (sourcePort uint16, ok bool) {
+// markAnswered saves that the backend has answered the flow with id.
+func (s *savedFlows) markAnswered(id any) { s.file.Update(id, func() uint8 { return stateAnswered }) }
+
+// hadAnswer reports whether bk has answered a flow of the previous process.
+func hadAnswer(f flowfile.Flow, bk *backend) bool {
+	return f.State == stateAnswered && f.Backend == bk.addr
+}
+
+// resume makes a selection begin with the backend that a flow had in the previous process. It returns that flow, or the
+// zero value for a new one. ok is false if the flow has to wait for its backend.
+func (s *savedFlows) resume(key flowKey, a *selection) (before flowfile.Flow, ok bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	f, found := s.previous[key.vip.Port()][key]
 	if !found {
-		return 0, true
+		return f, true
 	}
 	bk := a.from.at(f.Backend)
 	if bk == nil && time.Since(s.loaded) < backendWait {
-		return 0, false
+		return f, false
 	}
 	delete(s.previous[key.vip.Port()], key)
-	a.first = bk
-	return f.SourcePort, true
+	a.first, a.firstMayDrain = bk, f.State == stateAnswered
+	return f, true
 }
 
 // routes returns the clients that a published port had in the previous process.

@@ -247,7 +247,7 @@ func TestStreamsLeaveRoomForAnotherServer(t *testing.T) {
 	for _, pause := range []time.Duration{0, 5500 * time.Millisecond} { // a stream has lasted for 5 s
 		time.Sleep(pause)
 		for _, f := range streams {
-			f.SentRun(10)
+			f.Sent()
 		}
 	}
 	prints(t, "the same server is refused, and another", "true <nil>", errors.Is(second(open(maxFlows, busy)), udpflow.ErrFull), second(open(maxFlows, echoUDP(t))))

@@ -75,11 +75,11 @@ var balancedWays = map[string]func(t *testing.T, l *lan, port uint16) (dial func
 	},
 }
 
-// Independent datagrams leave a backend that drains, whose late answer still arrives. A session stays.
+// A flow without an answer leaves a backend that drains, whose late answer still arrives. An answered flow stays.
 func TestUDPLeavesDrainingBackend(t *testing.T) {
 	for way, open := range balancedWays {
-		for _, isSession := range []bool{false, true} {
-			t.Run(fmt.Sprint(way, ", session ", isSession), func(t *testing.T) {
+		for _, answered := range []bool{false, true} {
+			t.Run(fmt.Sprint(way, ", answered ", answered), func(t *testing.T) {
 				l := newLAN(t)
 				old := l.addBackend("10.10.0.11")
 				first := listenUDP(t, old, 53)
@@ -91,10 +91,12 @@ func TestUDPLeavesDrainingBackend(t *testing.T) {
 				client := expectFrom(t, first, "1")
 				second := l.addBackend("10.10.0.12")
 				next := listenUDP(t, second, 53)
-				if isSession {
-					for range 2 {
-						first.WriteTo([]byte("tick"), client)
-						expectFrom(t, c.(net.PacketConn), "tick")
+				if answered {
+					for range 20 {
+						first.WriteTo([]byte("answer"), client)
+						expectFrom(t, c.(net.PacketConn), "answer")
+						c.Write([]byte("question"))
+						expectFrom(t, first, "question")
 					}
 					next = first
 				}
@@ -102,7 +104,9 @@ func TestUDPLeavesDrainingBackend(t *testing.T) {
 				update()
 				c.Write([]byte("2"))
 				expectFrom(t, next, "2")
-				if !isSession { // it moves once more
+				first.WriteTo([]byte("late"), client)
+				expectFrom(t, c.(net.PacketConn), "late")
+				if !answered { // it moves once more, because only the first backend has answered
 					third := listenUDP(t, l.addBackend("10.10.0.13"), 53)
 					l.drain(second)
 					update()
@@ -114,7 +118,7 @@ func TestUDPLeavesDrainingBackend(t *testing.T) {
 				l.remove(old)
 				l.remove(second)
 				update()
-				want := map[bool]int{false: 1, true: 0}[isSession]
+				want := map[bool]int{false: 1, true: 0}[answered]
 				if st := l.b.Stats(); st.Active+st.ActiveFlows != want {
 					t.Errorf("after the backend has ended: %+v, want %d flows", st, want)
 				}
@@ -123,7 +127,8 @@ func TestUDPLeavesDrainingBackend(t *testing.T) {
 	}
 }
 
-// The next process gives a flow its backend and its source port, even before the client sends again.
+// The next process gives a flow its backend and its source port, even before the client sends again. An answered
+// flow also gets a backend that drains.
 func TestUDPOutlivesTheProcess(t *testing.T) {
 	for way, open := range balancedWays {
 		t.Run(way, func(t *testing.T) {
@@ -138,8 +143,11 @@ func TestUDPOutlivesTheProcess(t *testing.T) {
 				c := dial()
 				t.Cleanup(func() { c.Close() })
 				var last *gonet.UDPConn
-				for _, addr := range backends { // gossip announces them one by one
-					last = listenUDP(t, l.addBackend(addr), 53)
+				for i, addr := range backends { // gossip announces them one by one
+					h := l.addBackend(addr)
+					if last = listenUDP(t, h, 53); i > 0 {
+						l.drain(h)
+					}
 					update()
 				}
 				return c, last
@@ -150,6 +158,8 @@ func TestUDPOutlivesTheProcess(t *testing.T) {
 				c, server := process(t, "10.10.0.12")
 				c.Write([]byte("1"))
 				client = expectFrom(t, server, "1")
+				server.WriteTo([]byte("answer"), client)
+				expectFrom(t, c.(net.PacketConn), "answer")
 				killed, _ = os.ReadFile(path)
 			})
 			path += ".next"

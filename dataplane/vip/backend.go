@@ -54,7 +54,7 @@ func (t *Table) flowTo(like *flow, k key, backend Backend, newPort bool) *flow {
 	}
 	f.setNAT(client, service, from, to)
 	f.faulted = t.hasFault(f)
-	f.state.Store(like.state.Load() &^ ended)
+	f.state.Store(like.state.Load() &^ (ended | replied))
 	f.ack.Store(like.ack.Load())
 	f.lastSeen.Store(t.tables.clock.Load())
 	return f

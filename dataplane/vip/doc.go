@@ -15,8 +15,8 @@
 // with the packet that they quote. Fragments follow the first one; up to 128 of UDP that
 // overtake it wait 2 s for it.
 //
-// A UDP flow that is not a session leaves a draining backend with its next datagram, if another
-// backend is ready. The old backend's late answers still reach the client.
+// A UDP flow that its backend has answered stays until that backend refuses it or ends. Any other leaves a
+// draining backend with its next datagram, if another backend is ready. Late answers still reach the client.
 //
 // A node has up to 65,536 flows, of which UDP may use half and one sandbox two thirds.
 // None is evicted: further clients use the proxy. A connection to an endpoint that is gone

@@ -1,25 +1,25 @@
 package vip
 
-import (
-	"github.com/ovnd/ovnd/dataplane/pkt"
-	"github.com/ovnd/ovnd/internal/netutil/udpflow"
-)
-
-// A releaser is a [Backend] that hands UDP flows over to other backends while it drains.
-type releaser interface {
-	// Releases reports whether a flow has to move. It runs on the packet path.
-	Releases(flow *udpflow.Exchange) bool
+// A replaceable is a [Backend] whose UDP flows may move to other backends while it drains.
+type replaceable interface {
+	// IsReplaced reports whether the backend drains, and another one is ready. It runs on the packet path.
+	IsReplaced() bool
 }
 
-// releases reports whether b, which may be nil, hands a UDP flow over.
-func releases(b Backend, flow *udpflow.Exchange) bool {
-	r, ok := b.(releaser)
-	return ok && r.Releases(flow)
+// isReplaced takes a backend that may be nil.
+func isReplaced(b Backend) bool {
+	r, ok := b.(replaceable)
+	return ok && r.IsReplaced()
 }
 
-func (r *restoredBackend) Releases(flow *udpflow.Exchange) bool {
+func (r *restoredBackend) IsReplaced() bool {
 	b := r.found.Load()
-	return b != nil && releases(*b, flow)
+	return b != nil && isReplaced(*b)
+}
+
+// leavesBackend reports whether f is a UDP flow that has to move: its backend drains, and has never answered it.
+func (f *flow) leavesBackend() bool {
+	return !f.outKey.IsTCP() && f.state.Load()&replied == 0 && isReplaced(f.backend)
 }
 
 // retire makes the client's next datagram start a new flow. f goes on translating the late answers of its backend,
@@ -31,13 +31,4 @@ func (t *Table) retire(f *flow) {
 		t.index.Load().remove(&f.outKey, f.outHash, f)
 		t.tables.store.remove(f) // the next process restores one flow for each key
 	}
-}
-
-// datagrams returns the number of datagrams in a UDP super-packet. frame is p with its metadata.
-func (p *packet) datagrams(frame []byte) int {
-	m := pkt.ParseMeta(frame)
-	if m.GSO != pkt.GSOUDP || m.GSOSize == 0 {
-		return 1
-	}
-	return (p.DataLen() + int(m.GSOSize) - 1) / int(m.GSOSize)
 }

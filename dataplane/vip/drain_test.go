@@ -5,17 +5,16 @@ import (
 
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/encap"
-	"github.com/ovnd/ovnd/internal/netutil/udpflow"
 )
 
-func (b *backend) Releases(flow *udpflow.Exchange) bool { return b.replaced && !flow.IsSession(false) }
+func (b *backend) IsReplaced() bool { return b.replaced }
 
 var question = message{from: client4, to: service4, udp: true}
 
 // answerTo returns the answer to a datagram after NAT.
 func answerTo(m message) message { return message{from: m.to, to: m.from, udp: true} }
 
-// The next datagram leaves a draining backend. That backend's answers arrive until it is gone.
+// A flow without an answer leaves a draining backend. That backend's answers arrive until it is gone.
 func TestDrainMovesDatagrams(t *testing.T) {
 	b := newRoundRobin("10.10.0.11", "10.10.0.12", "10.10.0.13")
 	p, old := newPort(t, b), b.backends[0]
@@ -52,19 +51,29 @@ func TestDrainMovesDatagrams(t *testing.T) {
 	expectNext("after the old backend has gone")
 }
 
-// A super-packet counts as its datagrams, so one of them can make a download a session.
-func TestDrainKeepsSessions(t *testing.T) {
-	b := newRoundRobin("10.10.0.11", "10.10.0.12")
-	p := newPort(t, b)
-	first, _ := p.send(question)
-	frame := message{from: first.to, to: first.from, udp: true, partial: true, data: 1001}.frame()
-	meta := pkt.ParseMeta(frame)
-	meta.GSO, meta.GSOSize = pkt.GSOUDP, 1000
-	meta.Put(frame)
-	p.In(frame[:pkt.MetaLen+encap.IPv4HeaderLen+encap.UDPHeaderLen]) // the first piece
-	b.backends[0].replaced = true
-	if m, _ := p.send(question); m.to != first.to {
-		t.Errorf("the session has moved to %s", m.to)
+// An answered flow stays with a draining backend until that closes its port, also in the next process.
+func TestDrainKeepsAnsweredFlows(t *testing.T) {
+	for _, restarts := range []bool{false, true} {
+		file, backends := flowFile(t), []string{"10.10.0.11", "10.10.0.12", "10.10.0.13"}
+		p := startProcess(t, file, "ep", backends...)
+		first, _ := p.send(question)
+		for range 20 {
+			p.answer(answerTo(first))
+			p.send(question)
+		}
+		if restarts {
+			p = startProcess(t, file, "ep", backends...)
+			p.announced, p.b.next = true, 1
+			p.expectFlows(2, 1)
+		}
+		p.b.backends[0].replaced = true
+		p.wantBackend(0, question, 0)
+		if v := p.In(unreachableAbout(first)); v != Consumed {
+			t.Errorf("the backend's refusal: verdict %v, want Consumed", v)
+		}
+		p.wantBackend(0, question, 1)
+		p.b.backends[1].replaced = true // only the first backend has answered
+		p.wantBackend(0, question, 2)
 	}
 }
 

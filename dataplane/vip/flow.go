@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/encap"
-	"github.com/ovnd/ovnd/internal/netutil/udpflow"
 	"github.com/ovnd/ovnd/internal/packet/flowtrack"
 )
 
@@ -64,9 +63,9 @@ type flow struct {
 	toBackend rewrite
 	toClient  rewrite
 	backend   Backend // nil: not to a VIP, but from another source port (see Table.outClash)
-	attempt   Attempt
-	isn       uint32 // the client's initial sequence number
-	restored  bool   // from the previous process, see Tables.Restore
+	attempt   Attempt // nil in a restored flow
+	isn       uint32  // the client's initial sequence number
+	restored  bool    // from the previous process, see Tables.Restore
 	state     atomic.Uint32
 	lastSeen  atomic.Uint32 // time of the last packet, by the clock of Tables
 	ack       atomic.Uint32 // the client's last acknowledgment
@@ -76,8 +75,6 @@ type flow struct {
 	reported  atomic.Bool   // a job about the flow is queued
 	rejected  atomic.Bool   // a fault has refused it: see Table.Refuse
 	unacked   atomic.Bool   // the client has sent data or FIN since the backend's last segment
-
-	exchange udpflow.Exchange // of UDP
 
 	// Guarded by Table.mu.
 	asked     time.Time // when the backend got its SYN

@@ -120,6 +120,10 @@ func (t *Table) backendUnreachable(f *flow) bool {
 	if t.find(&f.outKey) != f { // removed, replaced or retired
 		return true
 	}
+	if f.attempt == nil { // restored: the next datagram begins an attempt
+		t.remove(f)
+		return true
+	}
 	next, selected := t.nextBackend(f, false)
 	switch {
 	case next != nil:

@@ -31,7 +31,6 @@ func (t *Table) In(frame []byte) Verdict {
 		if f.state.Load()&replied == 0 {
 			f.setAndSave(replied)
 		}
-		f.exchange.CountReceived(p.datagrams(frame))
 	} else {
 		if f.state.Load()&open == 0 {
 			if v := f.synAnswer(&p); v != Translated {

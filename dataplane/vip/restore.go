@@ -61,9 +61,6 @@ func (t *Table) restoreLocked(s flowfile.Flow) {
 	f.outEnd.Store(1)
 	f.state.Store(uint32(s.State)&savedStates | open)
 	f.lastSeen.Store(now)
-	if uint32(s.State)&replied != 0 {
-		f.exchange.CountReceived(1) // the counts are not saved, so any answer makes a session
-	}
 	t.insert(f)
 }
 

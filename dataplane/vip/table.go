@@ -73,7 +73,7 @@ func (t *Table) Out(frame []byte, ip encap.IP, b Balancer, known bool) Verdict {
 	}
 	f := t.find(&k)
 	switch {
-	case f != nil && b != nil && !k.IsTCP() && releases(f.backend, &f.exchange): // without b, no new flow could follow
+	case f != nil && b != nil && f.leavesBackend(): // without b, no new flow could follow
 		t.retire(f)
 	case f != nil:
 		return t.outFlow(f, frame, &p, b)
@@ -99,8 +99,6 @@ func (t *Table) outFlow(f *flow, frame []byte, p *packet, b Balancer) Verdict {
 		if !f.unacked.Load() && (p.DataLen() > 0 || p.TCP().Flags()&encap.TCPFlagFIN != 0) { // not a keepalive
 			f.unacked.Store(true)
 		}
-	} else {
-		f.exchange.CountSent(p.datagrams(frame))
 	}
 	f.touch()
 	f.translate(p, &f.toBackend, true)
@@ -148,9 +146,6 @@ func (t *Table) newFlow(frame []byte, p *packet, k *key, b Balancer) Verdict {
 			return Pass
 		}
 		t.insert(f)
-	}
-	if !tcp {
-		f.exchange.CountSent(p.datagrams(frame))
 	}
 	f.translate(p, &f.toBackend, true)
 	return Translated

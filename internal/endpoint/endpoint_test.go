@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/internal/endpoint"
+	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/netutil/neterr"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
@@ -103,10 +104,20 @@ func TestDatagramsFollowService(t *testing.T) {
 		}
 	}
 	check("web.1")
-	web.start()
+	next := web.start()
 	check("web.1")
-	first.Close()
+	first.announce(func(ep *directory.Endpoint) { ep.Disabled = true })
+	check("web.1") // it has answered
+	first.socket.Close()
+	for _, send := range []func(){func() { connected.Write(nil) }, func() { unconnected.WriteTo(nil, vip) }} {
+		send() // the task refuses this datagram
+	}
+	// The wire keeps the order, so both refusals precede this answer.
+	must(askOnce(endpointOf(s).Dial(t.Context(), "tcp", first.addr.String(), 80)))
 	check("web.2")
+	web.start()
+	next.Close()
+	check("web.3")
 	expect(t, "a datagram to the outside", second(unconnected.WriteTo(nil, &net.UDPAddr{IP: net.IPv4(192, 0, 2, 1), Port: 80})), syscall.ENETUNREACH)
 }
 

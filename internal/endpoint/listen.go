@@ -15,6 +15,7 @@ import (
 	"github.com/ovnd/ovnd/discovery/resolver"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/netutil/neterr"
+	"github.com/ovnd/ovnd/internal/stacklink"
 )
 
 // nameTimeout limits the wait for a name to appear in the directory, or to be withdrawn.
@@ -57,7 +58,7 @@ func (l *listener) Close() error {
 
 // ListenPacket is like Listen, for UDP. The socket can also send to VIPs of its network.
 func (n Selection) ListenPacket(addr string) (net.PacketConn, error) {
-	c := &packetConn{stacks: n.stacks, backends: make(map[netip.AddrPort]netip.AddrPort), vips: make(map[netip.AddrPort]netip.AddrPort)}
+	c := &packetConn{stacks: n.stacks, flows: make(map[netip.AddrPort]vipFlow), vips: make(map[netip.AddrPort]netip.AddrPort)}
 	release, err := n.bind("udp", addr, func(h *host, port uint16) (err error) {
 		c.networkID, c.addr = h.port.NetworkID(), h.Addr()
 		c.udp, err = h.stack.ListenPacket(port)
@@ -67,6 +68,7 @@ func (n Selection) ListenPacket(addr string) (net.PacketConn, error) {
 		return nil, err
 	}
 	c.PacketConn, c.release = c.udp, release
+	c.udp.WhenRefused(func(peer netip.AddrPort) { c.hear(peer, stacklink.Refusal) })
 	return c, nil
 }
 

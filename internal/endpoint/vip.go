@@ -11,12 +11,11 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/internal/endpoint/userstack"
-	"github.com/ovnd/ovnd/internal/model/balance"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/netutil/datagram"
 	"github.com/ovnd/ovnd/internal/netutil/eyeballs"
 	"github.com/ovnd/ovnd/internal/netutil/neterr"
-	"github.com/ovnd/ovnd/internal/netutil/udpflow"
+	"github.com/ovnd/ovnd/internal/stacklink"
 	"github.com/ovnd/ovnd/internal/util/backoff"
 )
 
@@ -90,21 +89,45 @@ func (h *host) awaitBackends(ctx context.Context, t vipPort) ([]*directory.Endpo
 	}
 }
 
-// datagramBackend returns the backend for the next datagram of a flow to t: current as long as it
-// is a backend, else the next in turn. Without any backend, a flow stays with current, which may
-// be draining.
-func (s *Stacks) datagramBackend(t vipPort, current netip.AddrPort) (netip.AddrPort, error) {
+// A vipFlow is the datagrams between a socket and a port of a VIP.
+type vipFlow struct {
+	backend netip.AddrPort  // invalid before the first datagram
+	last    stacklink.Reply // of backend
+}
+
+// hear records a datagram or a refusal of a peer.
+func (f *vipFlow) hear(peer netip.AddrPort, reply stacklink.Reply) {
+	if peer == f.backend {
+		f.last = reply
+	}
+}
+
+// route returns a flow to t with the backend for its next datagram.
+func (s *Stacks) route(t vipPort, f vipFlow) (vipFlow, error) {
+	if f.backend.IsValid() && !s.releases(t, f.backend.Addr(), f.last) {
+		return f, nil
+	}
 	backends, err := s.backends(t)
 	if err != nil {
-		if current.IsValid() {
-			return current, nil
-		}
-		return current, err
+		return f, err
 	}
-	if hasBackend(backends, current.Addr()) {
-		return current, nil
+	return vipFlow{backend: netip.AddrPortFrom(s.balancer.order(t, backends, 1, time.Now())[0], t.vip.Port())}, nil
+}
+
+// releases reports whether a flow to t has to leave its backend for another one. An answered flow stays while its backend drains.
+func (s *Stacks) releases(t vipPort, backend netip.Addr, last stacklink.Reply) bool {
+	snap := s.link.Store().Load(t.networkID)
+	if snap == nil {
+		return false
 	}
-	return netip.AddrPortFrom(s.balancer.order(t, backends, 1, time.Now())[0], t.vip.Port()), nil
+	service := snap.VIPs.At(t.vip.Addr())
+	switch {
+	case service == nil || len(service.Backends) == 0:
+		return false
+	case hasBackend(service.Backends, backend):
+		return last == stacklink.Refusal && len(service.Backends) > 1
+	}
+	return last != stacklink.Answer || !hasBackend(service.Draining, backend)
 }
 
 // hasBackend reports whether one of the sorted backends has an address.
@@ -119,18 +142,26 @@ func (h *host) dialVIPDatagrams(ctx context.Context, t vipPort, backends []*dire
 	if err != nil {
 		return nil, err
 	}
-	return &vipConn{UDPConn: c.(*userstack.UDPConn), stacks: h.stacks, target: t, backend: backend}, nil
+	conn := &vipConn{UDPConn: c.(*userstack.UDPConn), stacks: h.stacks, target: t, flow: vipFlow{backend: backend}}
+	conn.WhenRefused(func(peer netip.AddrPort) { conn.hear(peer, stacklink.Refusal) })
+	return conn, nil
 }
 
 // A vipConn is a UDP socket that is connected to a VIP. It moves to another backend when its own
-// is gone, so that a long-lived sender outlives an update of the service.
+// releases it, so that a long-lived sender outlives an update of the service.
 type vipConn struct {
 	*userstack.UDPConn
 	stacks *Stacks
 	target vipPort
 
-	mu      sync.Mutex
-	backend netip.AddrPort
+	mu   sync.Mutex
+	flow vipFlow
+}
+
+func (c *vipConn) hear(peer netip.AddrPort, reply stacklink.Reply) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.flow.hear(peer, reply)
 }
 
 // RemoteAddr returns the VIP, because the backend can change.
@@ -144,6 +175,15 @@ func (c *vipConn) Write(b []byte) (int, error) {
 	return c.UDPConn.Write(b)
 }
 
+// Read implements [net.Conn].
+func (c *vipConn) Read(b []byte) (int, error) {
+	n, from, err := c.ReadFromUDPAddrPort(b)
+	if err == nil {
+		c.hear(from, stacklink.Answer)
+	}
+	return n, err
+}
+
 // End is [userstack.UDPConn.End] for a flow that moves as on a node: the relay then dials again.
 func (c *vipConn) End() datagram.End {
 	flow := c.Flow()
@@ -151,32 +191,19 @@ func (c *vipConn) End() datagram.End {
 		return nil
 	}
 	backend := flow.RemoteAddr().(*net.UDPAddr).AddrPort().Addr()
-	flow.Moves = func(e *udpflow.Exchange) bool { return c.stacks.releases(c.target, backend, e) }
+	flow.Moves = func(last stacklink.Reply) bool { return c.stacks.releases(c.target, backend, last) }
 	return flow
-}
-
-// releases reports whether a flow to t has to leave its backend for another one. A session stays while that drains.
-func (s *Stacks) releases(t vipPort, backend netip.Addr, flow *udpflow.Exchange) bool {
-	snap := s.link.Store().Load(t.networkID)
-	if snap == nil {
-		return false
-	}
-	service := snap.VIPs.At(t.vip.Addr())
-	if service == nil || len(service.Backends) == 0 || hasBackend(service.Backends, backend) {
-		return false
-	}
-	return !hasBackend(service.Draining, backend) || !flow.IsSession(balance.Mode(service.Backends) == directory.BalanceClient)
 }
 
 func (c *vipConn) follow() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	next, err := c.stacks.datagramBackend(c.target, c.backend)
-	if err != nil || next == c.backend {
+	next, err := c.stacks.route(c.target, c.flow)
+	if err != nil || next == c.flow {
 		return err
 	}
-	c.backend = next
-	return c.Redirect(next)
+	c.flow = next
+	return c.Redirect(next.backend)
 }
 
 // A packetConn is an unconnected UDP socket that translates VIPs (NAT): datagrams to a VIP go to one
@@ -189,9 +216,9 @@ type packetConn struct {
 	networkID      string
 	release        func() // called after each Close
 
-	mu       sync.Mutex
-	backends map[netip.AddrPort]netip.AddrPort // by VIP
-	vips     map[netip.AddrPort]netip.AddrPort // by backend
+	mu    sync.Mutex
+	flows map[netip.AddrPort]vipFlow        // by VIP
+	vips  map[netip.AddrPort]netip.AddrPort // by backend
 }
 
 // WriteTo implements [net.PacketConn].
@@ -223,17 +250,31 @@ func (c *packetConn) translate(to netip.AddrPort) (netip.AddrPort, error) {
 		delete(c.vips, to) // the caller now expects answers from the backend itself
 		return to, nil
 	}
-	backend, err := c.stacks.datagramBackend(vipPort{c.networkID, directory.UDP, to, c.addr}, c.backends[to])
+	f, err := c.stacks.route(vipPort{c.networkID, directory.UDP, to, c.addr}, c.flows[to])
 	if err != nil {
 		return to, fmt.Errorf("%w: %w", neterr.Errno(syscall.ECONNREFUSED), err)
 	}
-	if c.backends[to] != backend || c.vips[backend] != to {
-		makeRoom(c.backends, maxVIPFlows)
+	if c.flows[to] != f || c.vips[f.backend] != to {
+		makeRoom(c.flows, maxVIPFlows)
 		makeRoom(c.vips, maxVIPFlows)
-		c.backends[to] = backend
-		c.vips[backend] = to
+		c.flows[to], c.vips[f.backend] = f, to
 	}
-	return backend, nil
+	return f.backend, nil
+}
+
+// hear records a datagram or a refusal of a peer. It returns the address by which the caller knows that peer.
+func (c *packetConn) hear(peer netip.AddrPort, reply stacklink.Reply) netip.AddrPort {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	vip, ok := c.vips[peer]
+	if !ok {
+		return peer
+	}
+	if f, ok := c.flows[vip]; ok {
+		f.hear(peer, reply)
+		c.flows[vip] = f
+	}
+	return vip
 }
 
 // ReadFrom implements [net.PacketConn].
@@ -242,12 +283,7 @@ func (c *packetConn) ReadFrom(b []byte) (int, net.Addr, error) {
 	if err != nil {
 		return 0, nil, err
 	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if vip, ok := c.vips[from]; ok {
-		from = vip
-	}
-	return n, net.UDPAddrFromAddrPort(from), nil
+	return n, net.UDPAddrFromAddrPort(c.hear(from, stacklink.Answer)), nil
 }
 
 // Close implements [net.PacketConn].

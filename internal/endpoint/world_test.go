@@ -242,6 +242,7 @@ type task struct {
 	*port
 	name     string
 	listener net.Listener
+	socket   net.PacketConn
 }
 
 func (s *service) start() *task {
@@ -252,13 +253,23 @@ func (s *service) start() *task {
 	s.w.t.Cleanup(stack.Close)
 	t.listener = must(stack.Listen(80))
 	go greet(t.listener, t.name)
-	go answer(must(stack.ListenPacket(80)), t.name)
+	t.socket = must(stack.ListenPacket(80))
+	go answer(t.socket, t.name)
 	s.w.change(s.network, func(n *network) {
 		n.endpoints.Set(&directory.Endpoint{
 			ID: t.name, Name: t.name + ".abc", Addr: t.addr, ServiceID: s.name, ServiceName: s.name, Aliases: s.aliases, VIP: s.vip,
 		})
 	})
 	return t
+}
+
+// announce changes the task's record.
+func (t *task) announce(change func(*directory.Endpoint)) {
+	t.w.change(t.network, func(n *network) {
+		ep := *n.endpoints.Get(t.addr)
+		change(&ep)
+		n.endpoints.Set(&ep)
+	})
 }
 
 // greet sends name to each client, and waits until the client has finished.

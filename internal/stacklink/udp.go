@@ -4,7 +4,6 @@ import (
 	"net/netip"
 	"sync"
 	"sync/atomic"
-	"syscall"
 
 	"gvisor.dev/gvisor/pkg/tcpip"
 	"gvisor.dev/gvisor/pkg/tcpip/header"
@@ -71,7 +70,7 @@ func (u *UDP) Enqueue(frame []byte, packets int) (taken, flush bool) {
 	packet := frame[pkt.MetaLen:]
 	if !IsUDP(packet) {
 		if from, to, ok := RefusedDatagram(packet); ok {
-			u.conn(from, to).fail(syscall.ECONNREFUSED)
+			u.conn(from, to).refused()
 		}
 		return false, false
 	}

@@ -7,11 +7,11 @@ import (
 	"net/netip"
 	"os"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
 	"github.com/ovnd/ovnd/internal/netutil/datagram"
-	"github.com/ovnd/ovnd/internal/netutil/udpflow"
 	"github.com/ovnd/ovnd/internal/packet/clientopt"
 )
 
@@ -22,11 +22,22 @@ const (
 	maxUnread, minUnread = 256 << 10, 256
 )
 
+// A Reply is the reaction of a peer to the datagrams of a flow.
+type Reply uint32
+
+// The kinds of replies.
+const (
+	NoReply Reply = iota
+	Answer        // a datagram
+	Refusal       // the ICMP error "port unreachable"
+)
+
 // A UDPConn is a connected UDP socket of a stack. It is a [datagram.End] for relays, and a [net.Conn] for others.
 type UDPConn struct {
 	udpRoute
 	// Moves reports whether the flow has to go to another peer. It may be nil, and is set before the first datagram.
-	Moves func(*udpflow.Exchange) bool
+	Moves func(last Reply) bool
+	last  atomic.Uint32 // a Reply
 
 	mu       sync.Mutex
 	listener datagram.Listener // nil: datagrams and errors wait for Read
@@ -37,6 +48,7 @@ type UDPConn struct {
 	deadline time.Time
 	closed   bool
 	onClose  func() // may be nil
+	onAnswer func() // may be nil
 }
 
 // Dial returns a connection between two addresses. If the local port is 0, or has a connection to that peer,
@@ -69,7 +81,16 @@ func (c *UDPConn) NameClient(client netip.AddrPort) { c.option = clientopt.New(c
 func (c *UDPConn) End() datagram.End { return c }
 
 // ShouldMove calls Moves.
-func (c *UDPConn) ShouldMove(e *udpflow.Exchange) bool { return c.Moves != nil && c.Moves(e) }
+func (c *UDPConn) ShouldMove() bool { return c.Moves != nil && c.Moves(Reply(c.last.Load())) }
+
+// WhenAnswered makes the peer's first datagram call f, which must not use c. If that has arrived, it calls f now.
+func (c *UDPConn) WhenAnswered(f func()) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.onAnswer = f; Reply(c.last.Load()) == Answer {
+		f()
+	}
+}
 
 // Listen implements [datagram.End]. A later call replaces the listener.
 func (c *UDPConn) Listen(l datagram.Listener) {
@@ -88,6 +109,9 @@ func (c *UDPConn) Listen(l datagram.Listener) {
 // Receive implements [datagram.Receiver], for the peer's datagrams.
 func (c *UDPConn) Receive(out *datagram.Batch, run datagram.Run) {
 	c.mu.Lock()
+	if Reply(c.last.Swap(uint32(Answer))) != Answer && c.onAnswer != nil {
+		c.onAnswer()
+	}
 	if l := c.listener; l != nil {
 		c.mu.Unlock()
 		l.Receive(out, run)
@@ -105,11 +129,16 @@ func (c *UDPConn) Receive(out *datagram.Batch, run datagram.Run) {
 	c.wakeLocked()
 }
 
-// fail passes an error on. c may be nil.
-func (c *UDPConn) fail(err error) {
-	if c == nil {
-		return
+// refused records that the peer's port is closed. c may be nil.
+func (c *UDPConn) refused() {
+	if c != nil {
+		c.last.Store(uint32(Refusal))
+		c.fail(syscall.ECONNREFUSED)
 	}
+}
+
+// fail passes an error on.
+func (c *UDPConn) fail(err error) {
 	c.mu.Lock()
 	l := c.listener
 	c.err = err

@@ -6,7 +6,9 @@ import (
 
 	"gvisor.dev/gvisor/pkg/tcpip/header"
 
+	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/netutil/datagram"
 )
 
 // RefusedDatagram returns the source and destination of the datagram that the ICMP
@@ -49,4 +51,16 @@ func IsICMP(packet []byte) bool {
 		return packet[nextAt6] == encap.ProtocolICMPv6
 	}
 	return packet[protocolAt4] == encap.ProtocolICMP
+}
+
+// Refuse sends the ICMP error "port unreachable" for a datagram from a client to an address of the stack.
+func (u *UDP) Refuse(client, local netip.AddrPort) {
+	const room = pkt.MetaLen + 2*datagram.Headroom // for two IP headers, ICMP and UDP
+	refused := udpRoute{udp: u, ends: ends{client, local}}
+	about, _ := encap.ParseIP(refused.frame(&datagram.Queued{Frame: make([]byte, datagram.Headroom)})[pkt.MetaLen:]) // it was just built
+	frame := make([]byte, room)
+	if n := encap.PutUnreachable(frame[pkt.MetaLen:], about, encap.PortUnreachable, local.Addr()); n > 0 {
+		u.link.stats.out.Add(1)
+		u.link.send([][]byte{frame[:pkt.MetaLen+n]})
+	}
 }

@@ -34,15 +34,17 @@ const (
 	serverMarks       = 0x69 // AF31 and ECT(1)
 	burstLen          = 500
 	socketBuffer      = 4 << 20
-	answerDelay       = 300 * time.Millisecond // of the command "late"
+	answerDelay       = 300 * time.Millisecond // of late answers
 )
 
-// After SIGTERM the server keeps its UDP port, like one that saves its work.
+// After SIGTERM the server ends its sessions, closes its UDP port, and lingers like one that saves its work.
 const (
-	// deafAfter is the time after which it serves only its sessions, and ends them.
+	// deafAfter is the time after which it serves only the command "echo", and ends its sessions.
 	deafAfter = 500 * time.Millisecond
-	// It exits after minLinger if no session is left, and after maxLinger otherwise.
+	// It closes its port after minLinger if no session is left, and after maxLinger otherwise.
 	minLinger, maxLinger = 1500 * time.Millisecond, 5 * time.Second
+	// saveTime is the time from then until it exits.
+	saveTime = 3 * time.Second
 )
 
 type wayServer struct {
@@ -52,6 +54,7 @@ type wayServer struct {
 	mu       sync.Mutex
 	deaf     bool
 	sessions map[netip.AddrPort]bool
+	sockets  []*net.UDPConn
 	flooded  int // number of commands "flood"
 }
 
@@ -96,6 +99,10 @@ func (s *wayServer) linger() {
 		s.deaf, busy = true, len(s.sessions) > 0
 		s.mu.Unlock()
 	}
+	for _, c := range s.sockets {
+		_ = c.Close() // nothing is buffered
+	}
+	time.Sleep(saveTime)
 }
 
 func (s *wayServer) listenTCP(addr string) error {
@@ -138,10 +145,13 @@ func (s *wayServer) listenUDP(addr string) error {
 	if err != nil {
 		return err
 	}
+	s.sockets = append(s.sockets, c)
 	go func() {
 		for buf, oob := make([]byte, 1<<16), make([]byte, 128); ; {
 			n, oobLen, _, client, err := c.ReadMsgUDPAddrPort(buf, oob)
-			if err != nil {
+			if errors.Is(err, net.ErrClosed) {
+				return
+			} else if err != nil {
 				fatal(err)
 			}
 			s.handle(wayRequest{
@@ -161,7 +171,7 @@ func (s *wayServer) handle(r wayRequest) {
 	case s.deaf && s.sessions[r.client]:
 		delete(s.sessions, r.client)
 		r.reply([]byte(goodbye))
-	case s.deaf:
+	case s.deaf && !bytes.HasPrefix(command, []byte("echo ")):
 	case isCommand:
 		verb, arg, _ := strings.Cut(string(command), " ")
 		s.execute(r, verb, arg)
@@ -176,12 +186,11 @@ func (s *wayServer) execute(r wayRequest, verb, arg string) {
 	switch verb {
 	case "describe":
 		r.reply(fmt.Appendf(nil, "%s %s %d %d", s.name, r.client.Addr().Unmap(), r.client.Port(), r.marks))
-	case "session": // a second answer makes a UDP flow a session
+	case "session":
 		s.sessions[r.client] = true
 		r.reply([]byte(s.name))
-		r.reply([]byte(s.name))
-	case "late":
-		time.AfterFunc(answerDelay, func() { r.reply([]byte(arg)) })
+	case "echo":
+		r.reply([]byte(arg))
 	case "record":
 		fmt.Fprintln(s.journal, arg)
 	case "burst":

@@ -58,11 +58,13 @@ func (c wayCell) checkNewFlow() error {
 	})
 }
 
-// checkDraining: a session ends in good order with its old task, and other UDP flows lose no datagram.
+// checkDraining: a session ends in good order with its old task. Other answered flows leave when the task closes its port,
+// and flows without answers lose no datagram.
 func checkDraining(c wayCell) error {
 	clients := []func(wayCell, net.Conn) error{drainSession}
 	if c.proto == "udp" {
-		clients = append(clients, drainQuestions, drainMetrics)
+		const resolvers = 16 // more than Linux would refuse at once
+		clients = append(slices.Repeat([]func(wayCell, net.Conn) error{drainQuestions}, resolvers), drainSession, drainMetrics)
 	}
 	var opened, finished sync.WaitGroup
 	errs := make([]error, len(clients))
@@ -79,17 +81,9 @@ func checkDraining(c wayCell) error {
 	return errors.Join(errs...)
 }
 
-// openSession returns the name of the session's task.
-func (c wayCell) openSession(conn net.Conn) (string, error) {
-	if _, err := c.ask(conn, "session"); err != nil {
-		return "", err
-	}
-	return c.receive(conn)
-}
-
 // drainSession talks to its task until that says goodbye, as a call or a download does.
 func drainSession(c wayCell, conn net.Conn) error {
-	task, err := c.openSession(conn)
+	task, err := c.ask(conn, "session")
 	if err != nil {
 		return err
 	}
@@ -107,8 +101,10 @@ func drainSession(c wayCell, conn net.Conn) error {
 	}
 }
 
-// drainQuestions keeps its socket and always has questions in flight, as a DNS resolver does.
+// drainQuestions keeps its socket, as a DNS resolver does. It may lose one question in the socket that its task closes, and
+// the next one to the closed port.
 func drainQuestions(c wayCell, conn net.Conn) error {
+	const maxLost = 2
 	var answers lockedBuffer
 	go func() {
 		for buf := make([]byte, 64); ; {
@@ -119,23 +115,23 @@ func drainQuestions(c wayCell, conn net.Conn) error {
 			}
 		}
 	}()
-	return c.sendNumbered(conn, "late", answers.String)
+	return c.sendNumbered(conn, "echo", maxLost, answers.String)
 }
 
 // drainMetrics keeps its socket and gets no answers, as a client of StatsD does.
 func drainMetrics(c wayCell, conn net.Conn) error {
-	return c.sendNumbered(conn, "record", func() string {
+	return c.sendNumbered(conn, "record", 0, func() string {
 		journal, _ := os.ReadFile(c.swarm.journal) // without it all count as lost
 		return string(journal)
 	})
 }
 
-// sendNumbered repeats a command during the disruption. The argument of each has to appear as a line of arrived.
-func (c wayCell) sendNumbered(conn net.Conn, command string, arrived func() string) error {
+// sendNumbered repeats a command during the disruption. The arguments of all but maxLost have to appear in arrived.
+func (c wayCell) sendNumbered(conn net.Conn, command string, maxLost int, arrived func() string) error {
 	tag := rand.Text()[:8] + "-"
 	total := repeatUntil(c.disrupt(), func(i int) { sendCommand(conn, command+" "+tag+strconv.Itoa(i)) })
 	return eventually.Within(c.patience).Poll(func() error {
-		if n := strings.Count(arrived(), tag); n != total {
+		if n := strings.Count(arrived(), tag); n < total-maxLost || n > total {
 			return fmt.Errorf("%w: %d of %d commands %q have arrived", errLost, n, total, command)
 		}
 		return nil
@@ -180,7 +176,7 @@ func (f *idleFlow) open(c wayCell) (err error) {
 	if f.conn, err = c.dial(); err != nil {
 		return err
 	}
-	if _, err = c.openSession(f.conn); err != nil {
+	if _, err = c.ask(f.conn, "session"); err != nil {
 		return err
 	}
 	f.view, err = c.describe(f.conn)

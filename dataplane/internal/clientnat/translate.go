@@ -26,7 +26,7 @@ func (t *Table) In(frame []byte, mayName func(netip.AddrPort) bool) ([]byte, err
 			return nil, err
 		}
 	}
-	f := t.find(frame, &p, flowtrack.In)
+	f := t.find(&p, flowtrack.In)
 	switch {
 	case f == nil && named: // evicted meanwhile
 		return nil, ErrFull
@@ -44,7 +44,7 @@ func (t *Table) Answered(frame []byte) *Flow {
 	if !t.live.Load() || !p.Parse(frame[min(pkt.MetaLen, len(frame)):]) {
 		return nil
 	}
-	return t.find(frame, &p, flowtrack.Out)
+	return t.find(&p, flowtrack.Out)
 }
 
 // Out translates the super-packet for which Answered has returned f. It changes frame, and the result takes its place.
@@ -98,15 +98,15 @@ func opens(p *flowtrack.Parsed) bool {
 }
 
 // find returns the flow of a packet or nil, and records the packet.
-func (t *Table) find(frame []byte, p *flowtrack.Parsed, dir flowtrack.Direction) *Flow {
+func (t *Table) find(p *flowtrack.Parsed, dir flowtrack.Direction) *Flow {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if !p.IsFragment() {
-		return t.findLocked(frame, p, dir)
+		return t.findLocked(p, dir)
 	}
 	id, ok := p.DatagramKey()
 	if ok && p.FragmentOffset == 0 {
-		t.fragments.Add(id, t.findLocked(frame, p, dir))
+		t.fragments.Add(id, t.findLocked(p, dir))
 	}
 	if f, found := t.fragments.Find(id); ok && found {
 		return f
@@ -115,7 +115,7 @@ func (t *Table) find(frame []byte, p *flowtrack.Parsed, dir flowtrack.Direction)
 }
 
 // findLocked is find for a packet with a transport header.
-func (t *Table) findLocked(frame []byte, p *flowtrack.Parsed, dir flowtrack.Direction) *Flow {
+func (t *Table) findLocked(p *flowtrack.Parsed, dir flowtrack.Direction) *Flow {
 	var key flowtrack.Key
 	if !p.HasPorts() {
 		quoted, ok := p.Quoted()
@@ -142,9 +142,9 @@ func (t *Table) findLocked(frame []byte, p *flowtrack.Parsed, dir flowtrack.Dire
 	case key.IsTCP():
 		t.trackLocked(f, p, dir)
 	case dir == flowtrack.In:
-		f.SentRun(wirePackets(frame, p))
+		f.Sent()
 	default:
-		f.ReceivedRun(wirePackets(frame, p))
+		f.Received()
 	}
 	f.idleSweeps = 0
 	return f

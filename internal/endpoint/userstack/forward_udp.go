@@ -4,8 +4,10 @@ import (
 	"context"
 	"errors"
 	"net/netip"
+	"syscall"
 
 	"github.com/ovnd/ovnd/internal/netutil/datagram"
+	"github.com/ovnd/ovnd/internal/netutil/neterr"
 	"github.com/ovnd/ovnd/internal/netutil/udpflow"
 	"github.com/ovnd/ovnd/internal/netutil/udprelay"
 	"github.com/ovnd/ovnd/internal/stacklink"
@@ -30,10 +32,16 @@ func (s *Stack) openFlowOf(d stacklink.Datagram) datagram.Receiver {
 // handleUDP handles the first datagram of a flow, and those that came in fragments.
 func (f *forwarder) handleUDP(d stacklink.Datagram) {
 	flow, err := f.flows.Flow(flowKey{d.From, d.To}, func() (*udprelay.Flow, error) {
-		port := d.To.Port()
+		client, port := d.From, d.To.Port()
+		report := func(err error) { // a load balancer moves the flow when it learns that the port is closed
+			if neterr.Is(err, syscall.ECONNREFUSED) {
+				f.stack.udp.Refuse(client, netip.AddrPortFrom(f.stack.addr, port))
+			}
+		}
 		return &udprelay.Flow{
 			Dial:   func(ctx context.Context) (udprelay.Conn, error) { return f.dialPort(ctx, "udp", port) },
-			Client: f.stack.udp.To(d.To, d.From), Lost: f.lost, AnswerLost: f.lost,
+			Client: f.stack.udp.To(d.To, d.From), AnswerLost: f.lost, Report: report,
+			Lost: func(r datagram.Run, err error) { f.lost(r, err); report(err) },
 		}, nil
 	})
 	if err != nil {

@@ -6,6 +6,7 @@ import (
 	"net/netip"
 	"os"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"gvisor.dev/gvisor/pkg/tcpip"
@@ -26,6 +27,7 @@ type socket struct {
 	local, remote net.Addr       // remote is nil without a peer
 	reading       direction
 	writing       direction
+	onRefusal     atomic.Pointer[func(peer netip.AddrPort)] // see [UDPConn.WhenRefused]
 
 	closing sync.Once
 	closed  chan struct{}

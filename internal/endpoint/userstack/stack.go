@@ -149,6 +149,7 @@ func (s *Stack) Deliver(frame []byte, packets int) {
 		if s.forwarder.Load() != nil {
 			s.reopen(ip)
 		}
+		s.reportRefusal(ip.Packet)
 	}
 	if taken, _ := s.udp.Enqueue(frame, packets); taken {
 		s.udp.Flush()

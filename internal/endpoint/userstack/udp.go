@@ -7,6 +7,7 @@ import (
 	"syscall"
 
 	"gvisor.dev/gvisor/pkg/tcpip"
+	"gvisor.dev/gvisor/pkg/tcpip/stack"
 	"gvisor.dev/gvisor/pkg/tcpip/transport/udp"
 
 	"github.com/ovnd/ovnd/internal/netutil/datagram"
@@ -50,6 +51,28 @@ func (c *UDPConn) Redirect(to netip.AddrPort) error {
 	}
 	_ = c.ep.LastError() // discards ICMP errors of the previous peer
 	return nil
+}
+
+// WhenRefused makes each ICMP error "port unreachable" for the socket call f, which must not block. gVisor reports
+// such errors only to connected sockets, and only at their next call.
+func (c *UDPConn) WhenRefused(f func(peer netip.AddrPort)) { c.onRefusal.Store(&f) }
+
+// reportRefusal calls the function of [UDPConn.WhenRefused] if a packet is such an error.
+func (s *Stack) reportRefusal(packet []byte) {
+	from, to, ok := stacklink.RefusedDatagram(packet)
+	if !ok {
+		return
+	}
+	id := stack.TransportEndpointID{
+		LocalAddress: stacklink.ToAddr(from.Addr()), LocalPort: from.Port(), RemoteAddress: stacklink.ToAddr(to.Addr()), RemotePort: to.Port(),
+	}
+	ep, _ := s.stack.FindTransportEndpoint(stacklink.ProtocolOf(s.addr), udp.ProtocolNumber, id, stacklink.NIC).(tcpip.Endpoint)
+	s.mu.Lock()
+	k := s.sockets[ep]
+	s.mu.Unlock()
+	if k != nil && k.onRefusal.Load() != nil {
+		(*k.onRefusal.Load())(to)
+	}
 }
 
 // End hands the flow of a connected socket over to a relay, which then moves its datagrams in batches and with their

@@ -18,17 +18,17 @@ The kinds have weights, because evicting a finished exchange costs nothing. */
 type kind int
 
 const (
-	finished kind = iota // an exchange in which each question has its answer
-	waiting              // an exchange that lacks an answer
-	stream               // it has lasted for streamAge, and has had streamDatagrams
+	finished kind = iota // an exchange that has ended with an answer
+	waiting              // an exchange that has ended with a question
+	stream               // it has lasted for streamAge
 	kinds
 )
 
 var weights = [kinds]int{finished: 4, waiting: 2, stream: 1}
 
 const (
-	// A stream is more than a resolver's questions for A and AAAA, however slow their answers are.
-	streamAge, streamDatagrams = 5 * time.Second, 6
+	// streamAge is longer than a resolver's exchange of A and AAAA.
+	streamAge = 5 * time.Second
 	// minStreamIdle is how long a stream must be silent before another flow to its port can evict it.
 	minStreamIdle = 2 * time.Second
 	// sampleSize is the number of flows to compare. If the victim would lose something, the search goes on
@@ -36,15 +36,16 @@ const (
 	sampleSize, maxSampleSize = 32, 128
 )
 
+func (a *Activity) isStream() bool { return a.last.Load()-a.first.Load() >= int64(streamAge) }
+
 func (a *Activity) kind() kind {
-	sent, received := a.sent.Load(), a.received.Load()
 	switch {
-	case sent+received >= streamDatagrams && a.last.Load()-a.first.Load() >= int64(streamAge):
+	case a.isStream():
 		return stream
-	case sent > received || received == 0:
-		return waiting
+	case a.serverIsLast.Load():
+		return finished
 	}
-	return finished
+	return waiting
 }
 
 // A sample has the number of flows of each kind, and the one that was silent for longest.

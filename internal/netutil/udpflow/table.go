@@ -50,38 +50,6 @@ type Flow interface {
 	Close()
 }
 
-// Activity records the use of a flow. Its methods are safe for concurrent use.
-type Activity struct {
-	Exchange
-	first, last atomic.Int64 // Unix times of the first and the latest datagram, in nanoseconds
-}
-
-func (a *Activity) activity() *Activity { return a }
-
-// Sent records a datagram from the client.
-func (a *Activity) Sent() { a.SentRun(1) }
-
-// Received records a datagram for the client.
-func (a *Activity) Received() { a.ReceivedRun(1) }
-
-// SentRun is Sent for several datagrams.
-func (a *Activity) SentRun(datagrams int) {
-	a.last.Store(time.Now().UnixNano())
-	a.CountSent(datagrams)
-}
-
-// ReceivedRun is Received for several datagrams.
-func (a *Activity) ReceivedRun(datagrams int) {
-	a.last.Store(time.Now().UnixNano())
-	a.CountReceived(datagrams)
-}
-
-// Last returns the time of the last datagram.
-func (a *Activity) Last() time.Time { return time.Unix(0, a.last.Load()) }
-
-// Answered reports whether the client has received an answer.
-func (a *Activity) Answered() bool { return a.received.Load() > 0 }
-
 // A Table holds flows by their key. All methods are safe for concurrent use.
 type Table[K comparable, F Flow] struct {
 	cfg Config[K]

@@ -73,7 +73,7 @@ func (t testTable) streams(client netip.Addr, n int) (flows []*testFlow) {
 	}
 	time.Sleep(streamAge)
 	for _, f := range flows {
-		f.SentRun(streamDatagrams)
+		f.Sent()
 		f.Received()
 	}
 	return flows
@@ -143,6 +143,23 @@ func TestCrowdEvictsItsOwnKind(t *testing.T) {
 			}
 		})
 	}
+}
+
+// A flow is finished only if it was short and has its answer, however late that was.
+func TestIsFinished(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newTable(t, 10).ask(clientA, 1)
+		for i, step := range []struct {
+			after    time.Duration
+			datagram func()
+			finished bool
+		}{{2 * streamAge, f.Received, true}, {0, f.Sent, false}, {time.Second, f.Received, true}, {streamAge, f.Received, false}} {
+			time.Sleep(step.after)
+			if step.datagram(); f.IsFinished() != step.finished {
+				t.Errorf("after step %d: finished is %t", i, !step.finished)
+			}
+		}
+	})
 }
 
 // Sessions that have ended do not keep new ones from growing up.

@@ -29,7 +29,7 @@ type Conn = io.ReadWriteCloser
 
 // A mover is an End whose peer may ask for the flow to go elsewhere, as a task does that drains. Its Listen
 // may be called again.
-type mover interface{ ShouldMove(*udpflow.Exchange) bool }
+type mover interface{ ShouldMove() bool }
 
 // A Flow carries the datagrams between one port of a client and one destination. Its creator sets Client, Lost and
 // AnswerLost, and either End or Dial. The flow owns the connection.
@@ -170,7 +170,7 @@ func (f *Flow) takeQueue() (queue []datagram.Run, ended error) {
 
 // Receive implements [datagram.Receiver], for the client's datagrams.
 func (f *Flow) Receive(out *datagram.Batch, r datagram.Run) {
-	f.SentRun(r.Count())
+	f.Sent()
 	switch end, err := f.endFor(r); {
 	case err != nil:
 		f.Lost(r, err)
@@ -195,7 +195,7 @@ func (f *Flow) endFor(r datagram.Run) (datagram.End, error) {
 		return nil, f.err
 	}
 	if f.ready {
-		if m, ok := f.end.(mover); !ok || !m.ShouldMove(&f.Exchange) {
+		if m, ok := f.end.(mover); !ok || !m.ShouldMove() {
 			return f.end, nil
 		}
 		f.moveLocked()
@@ -229,7 +229,7 @@ func (a answers) Receive(out *datagram.Batch, r datagram.Run) {
 	if f.Brief {
 		f.Sent()
 	} else {
-		f.ReceivedRun(r.Count())
+		f.Received()
 	}
 	f.pass(out, f.Client, r, f.AnswerLost)
 }

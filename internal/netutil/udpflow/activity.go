@@ -1,0 +1,73 @@
+package udpflow
+
+import (
+	"sync/atomic"
+	"time"
+)
+
+// Activity records the use of a flow. Its methods are safe for concurrent use.
+type Activity struct {
+	Exchange
+	first, last atomic.Int64 // Unix times of the flow's start and of its latest datagram, in nanoseconds
+}
+
+// An Exchange records which ends of a flow have sent.
+type Exchange struct {
+	answered     atomic.Bool // the server has sent a datagram
+	serverIsLast atomic.Bool // the server has sent the latest datagram
+}
+
+func (a *Activity) activity() *Activity { return a }
+
+// Sent records datagrams from the client.
+func (a *Activity) Sent() {
+	a.last.Store(time.Now().UnixNano())
+	a.serverIsLast.Store(false)
+}
+
+// Received records datagrams for the client.
+func (a *Activity) Received() {
+	now := time.Now().UnixNano()
+	if !a.answered.Load() && !a.isStream() { // a slow answer does not make a stream
+		a.first.Store(now)
+	}
+	a.last.Store(now)
+	a.answered.Store(true)
+	a.serverIsLast.Store(true)
+}
+
+// Last returns the time of the last datagram.
+func (a *Activity) Last() time.Time { return time.Unix(0, a.last.Load()) }
+
+// Answered reports whether the client has received an answer.
+func (a *Activity) Answered() bool { return a.answered.Load() }
+
+// IsFinished reports whether the flow was short, and has ended with an answer.
+func (a *Activity) IsFinished() bool { return a.kind() == finished }
+
+// Version 0.11 has released the following methods via netstack/udpflow.
+
+// SentRun records datagrams from the client.
+//
+// Deprecated: Use Sent.
+func (a *Activity) SentRun(int) { a.Sent() }
+
+// ReceivedRun records datagrams for the client.
+//
+// Deprecated: Use Received.
+func (a *Activity) ReceivedRun(int) { a.Received() }
+
+// CountSent records datagrams from the client.
+//
+// Deprecated: Use Sent.
+func (a *Activity) CountSent(int) { a.Sent() }
+
+// CountReceived records datagrams for the client.
+//
+// Deprecated: Use Received.
+func (a *Activity) CountReceived(int) { a.Received() }
+
+// IsSession reports whether the flow stays with a task that drains.
+//
+// Deprecated: Use Answered.
+func (a *Activity) IsSession(bool) bool { return a.Answered() }
