@@ -136,6 +136,8 @@ type Egress struct {
 	warning rate.Sometimes          // for missing resources of the host
 	refusal rate.Sometimes          // for addresses that sandboxes must not reach
 
+	usesRoutes chan struct{} // has an element once a flow's socket depends on a route
+
 	ctx    context.Context // ends dials
 	cancel context.CancelFunc
 	work   sync.WaitGroup // connections and idle workers
@@ -208,10 +210,11 @@ func newEgress(cfg EgressConfig) (*Egress, error) {
 	}
 	e := &Egress{
 		cfg: cfg, log: cfg.Log, gateway: cfg.Gateway.Addr(),
-		open:    openDatagram,
-		errors:  rate.NewLimiter(rate.Every(errorInterval), errorBurst),
-		warning: rate.Sometimes{Interval: shortageInterval},
-		refusal: rate.Sometimes{Interval: refusalInterval},
+		open:       openDatagram,
+		usesRoutes: make(chan struct{}, 1),
+		errors:     rate.NewLimiter(rate.Every(errorInterval), errorBurst),
+		warning:    rate.Sometimes{Interval: shortageInterval},
+		refusal:    rate.Sometimes{Interval: refusalInterval},
 	}
 	e.pool = newPool(&e.work)
 	e.ctx, e.cancel = context.WithCancel(context.Background())
@@ -275,6 +278,9 @@ func (e *Egress) Flush() { e.loop.endBatch() }
 // goroutine of the egress. Call it once.
 func (e *Egress) Run(ctx context.Context) error {
 	defer watchStack(e.cfg.Drops, e.loop)()
+	if e.cfg.HostPorts != nil {
+		e.work.Go(e.followRoutes)
+	}
 	for range aligned.Ticks(ctx.Done(), time.Second) {
 		e.local.count()
 		e.probe()

@@ -33,10 +33,12 @@ func (k egressFlowKey) server() netip.AddrPort { return k.to }
 // a socket of the host.
 type egressFlow struct {
 	udprelay.Flow
-	e      *Egress
-	key    egressFlowKey
-	pass   allowlist.Pass
-	socket *datagramSocket // nil if it uses that of a published port
+	e         *Egress
+	key       egressFlowKey
+	target    netip.AddrPort // key.to, as the host knows it
+	pass      allowlist.Pass
+	socket    *datagramSocket // nil if it uses that of a published port
+	published *udpRelay       // that port, or nil
 }
 
 var errEgressRefused = errors.New("egress: sandboxes may not reach this address")
@@ -173,21 +175,21 @@ func (e *Egress) flow(key egressFlowKey) (*egressFlow, error) {
 		e.refuse(key.to)
 		return nil, errEgressRefused
 	}
-	f := &egressFlow{e: e, key: key}
+	f := &egressFlow{e: e, key: key, target: target}
 	f.Client, f.Lost, f.AnswerLost = e.loop.udp.To(key.to, key.client), f.lost, f.answerLost
 	relay := e.flows
 	if key.protocol != encap.ProtocolUDP {
 		f.Client, f.Brief = pingSender{f}, true
-	} else if f.End = e.cfg.HostPorts.call(key.sandbox(), key.client.Port(), target); f.End != nil {
-		relay = e.calls
+	} else if f.published = f.publishedSocket(); f.published != nil {
+		f.End, relay = &call{relay: f.published, peer: target}, e.calls
 	}
-	return relay.Flow(key, func() (*egressFlow, error) { return f, f.open(target) })
+	return relay.Flow(key, func() (*egressFlow, error) { return f, f.open() })
 }
 
 // open checks the sandbox's list of allowed hosts, and opens a socket unless the flow has that of a published port.
 // Its table is locked, so a change of the list finds the flow.
-func (f *egressFlow) open(target netip.AddrPort) (err error) {
-	e, key := f.e, f.key
+func (f *egressFlow) open() (err error) {
+	e, key, target := f.e, f.key, f.target
 	if !e.cfg.Guards.Admit(&f.pass, key.protocol, key.client, key.to) {
 		e.counters.refused.Add(1)
 		return errEgressRefused

@@ -239,13 +239,56 @@ func TestServerSpeaksFirst(t *testing.T) {
 	if from := expectFrom(t, server, "hello"); from.String() != phone.LocalAddr().String() {
 		t.Errorf("the answer comes from %s", from)
 	}
-	if !leavesByPort(server) || ports.call(o.sandbox.addr.Next(), 5060, netip.AddrPortFrom(outside, 1)) != nil {
+	if !leavesByPort(server) || ports.relayFor(o.sandbox.addr.Next(), 5060, netip.AddrPortFrom(outside, 1), nil) != nil {
 		t.Error("the call does not go on, or another sandbox may use the port")
 	}
 	rules.set(netip.Addr{})
 	eventually.Within(testTimeout).True(t, "the call ends", func() bool { return o.calls.Len() == 0 })
 	if leavesByPort(server) {
 		t.Error("the server opens its port to a peer that the rules deny")
+	}
+}
+
+// A port that is bound to one address is the source only while that address fits the route.
+func TestServerFollowsRoutes(t *testing.T) {
+	vpn, upstream := netip.MustParseAddr("198.51.100.78"), netip.MustParseAddr("203.0.113.7")
+	lo, _ := netlink.LinkByName("lo")
+	single := func(a netip.Addr) *net.IPNet { return &net.IPNet{IP: a.AsSlice(), Mask: net.CIDRMask(32, 32)} }
+	for _, a := range []netip.Addr{vpn, upstream} {
+		if err := netlink.AddrAdd(lo, &netlink.Addr{IPNet: single(a)}); err != nil {
+			t.Fatal(err)
+		}
+		defer netlink.AddrDel(lo, &netlink.Addr{IPNet: single(a)})
+	}
+	ports := new(HostPorts)
+	o := newOutlet(t, EgressConfig{HostPorts: ports})
+	o.open = openDatagram
+	f := must(NewPortForward(PortForwardConfig{
+		Addrs: []netip.Addr{vpn}, Port: directory.Port{Protocol: directory.UDP, Target: 123, Published: freePort(t)}, HostPorts: ports,
+	}))
+	f.SetSandbox(func() netip.Addr { return o.sandbox.addr })
+	defer f.Start()()
+	peer, server := must(net.ListenUDP("udp4", &net.UDPAddr{IP: upstream.AsSlice()})), listenUDP(t, o.sandbox, 123)
+	defer peer.Close()
+	for i, source := range []netip.Addr{upstream, vpn, upstream} {
+		route := &netlink.Route{
+			Table: syscall.RT_TABLE_LOCAL, Type: syscall.RTN_LOCAL, Scope: netlink.SCOPE_HOST, LinkIndex: lo.Attrs().Index, Dst: single(upstream), Src: source.AsSlice(),
+		}
+		if err := netlink.RouteReplace(route); err != nil {
+			t.Fatal(err)
+		}
+		// Changes of the local table alone are not reported, so each try changes the main table too.
+		other := &netlink.Route{LinkIndex: lo.Attrs().Index, Dst: single(upstream.Next())}
+		eventually.Within(testTimeout).True(t, fmt.Sprint("route ", i, " decides the socket"), func() bool {
+			if netlink.RouteAdd(other) != nil {
+				netlink.RouteDel(other)
+			}
+			server.WriteTo([]byte("time?"), peer.LocalAddr())
+			peer.SetReadDeadline(time.Now().Add(time.Second)) // a datagram may be lost with its flow
+			_, from, err := peer.ReadFromUDPAddrPort(make([]byte, 10))
+			return err == nil && (from == netip.AddrPortFrom(vpn, f.Number())) == (source == vpn)
+		})
+		netlink.RouteDel(other)
 	}
 }
 
@@ -309,12 +352,13 @@ func TestCallsEndWithTheirPort(t *testing.T) {
 	defer start(false)()
 	stop := start(true)
 	var open, closed, late failureCounter
-	all.call(sandbox4, 5060, peer).Listen(&open)
-	ended, lateCall := all.call(sandbox4, 5060, netip.AddrPortFrom(peer.Addr(), 1)), all.call(sandbox4, 5060, peer)
+	relay := all.relayFor(sandbox4, 5060, peer, nil)
+	(&call{relay: relay, peer: peer}).Listen(&open)
+	ended, lateCall := &call{relay: relay, peer: netip.AddrPortFrom(peer.Addr(), 1)}, &call{relay: relay, peer: peer}
 	ended.Listen(&closed)
 	ended.Close()
 	stop()
 	lateCall.Listen(&late)
 	prints(t, "failures", "1 0 1", open.failures, closed.failures, late.failures)
-	prints(t, "a call from the port on loopback", "<nil>", all.call(sandbox4, 5060, peer))
+	prints(t, "a call from the port on loopback", "<nil>", all.relayFor(sandbox4, 5060, peer, nil))
 }

@@ -8,36 +8,66 @@ import (
 	"slices"
 	"sync/atomic"
 
+	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/netutil/datagram"
+	"github.com/ovnd/ovnd/internal/netutil/netmon"
+	"github.com/ovnd/ovnd/internal/util/syncs"
 )
 
-// call returns the end for a new flow from a port of a sandbox to a peer, if that port is published in host mode. It
-// returns nil for other flows, and for a peer that the port's rules would not let in. t may be nil.
-func (t *HostPorts) call(sandbox netip.Addr, port uint16, peer netip.AddrPort) datagram.End {
+// relayFor returns the socket for datagrams from a port of a sandbox to a peer, if that port is published in host mode.
+// It returns nil for other flows, for a peer that the port's rules would not let in, and if no socket's address fits the
+// route. asked is called before a route is looked up. t may be nil.
+func (t *HostPorts) relayFor(sandbox netip.Addr, port uint16, peer netip.AddrPort, asked func()) *udpRelay {
 	if t == nil || peer.Addr().IsLoopback() {
 		return nil
+	}
+	fits := func(at netip.Addr) bool {
+		switch {
+		case at.Is4() != peer.Addr().Is4() || at.IsLoopback():
+			return false
+		case at.IsUnspecified():
+			return true
+		}
+		asked()
+		return netmon.FitsRoute(at, peer.Addr())
 	}
 	for _, h := range t.served.withTarget(port) {
 		if h.sandbox() != sandbox || h.forbidden()(peer) {
 			continue
 		}
 		for _, r := range h.relays {
-			if r.reaches(peer.Addr()) {
-				return &call{relay: r, peer: peer}
+			if slices.ContainsFunc(r.at, fits) {
+				return r
 			}
 		}
 	}
 	return nil
 }
 
-// reaches reports whether the socket can send to an address that is not on loopback.
-func (r *udpRelay) reaches(to netip.Addr) bool {
-	for _, at := range r.at {
-		if at.Is4() == to.Is4() && !at.IsLoopback() {
-			return true
-		}
+// publishedSocket is [HostPorts.relayFor] for a flow of UDP. If the result depends on a route, the egress watches the
+// routes from then on.
+func (f *egressFlow) publishedSocket() *udpRelay {
+	return f.e.cfg.HostPorts.relayFor(f.key.sandbox(), f.key.client.Port(), f.target, func() { syncs.Signal(f.e.usesRoutes) })
+}
+
+// followRoutes ends the flows that need another socket after a change of the machine's routes. Their next datagrams
+// open new flows.
+func (e *Egress) followRoutes() {
+	select {
+	case <-e.usesRoutes:
+	case <-e.ctx.Done():
+		return
 	}
-	return false
+	hasWrongSocket := func(f *egressFlow) bool {
+		return f.key.protocol == encap.ProtocolUDP && f.publishedSocket() != f.published
+	}
+	err := netmon.Watch(e.ctx, func() {
+		e.calls.CloseFunc(hasWrongSocket)
+		e.flows.CloseFunc(hasWrongSocket)
+	})
+	if err != nil {
+		e.log.Warn("open UDP flows from published ports will not follow changed routes", "error", err)
+	}
 }
 
 // A call is the outer end of a flow that the server of a port in host mode has begun. SIP, RTP and WireGuard need such

@@ -2,6 +2,7 @@ package netmon
 
 import (
 	"net/netip"
+	"slices"
 
 	"github.com/vishvananda/netlink"
 )
@@ -23,4 +24,27 @@ func OnPrivateLink(src, dst netip.Addr) bool {
 	r := routes[0]
 	hasRouter := r.Gw != nil || r.Via != nil || len(r.MultiPath) > 0
 	return !hasRouter && r.Dst != nil && r.Dst.IP.IsPrivate()
+}
+
+// FitsRoute reports whether a local address is a proper source for packets to dst. The kernel sends from any local
+// address, but dst may have no way back to it. src fits if the kernel would choose it, or if it shares a subnet with
+// the next hop, as a secondary address does.
+func FitsRoute(src, dst netip.Addr) bool {
+	const anyPort = 9
+	if chosen, _ := AddrTowards(netip.AddrPortFrom(dst, anyPort).String()); chosen == src { // without a route it is invalid
+		return true
+	}
+	routes, err := netlink.RouteGetWithOptions(dst.AsSlice(), &netlink.RouteGetOptions{SrcAddr: src.AsSlice()})
+	if err != nil || len(routes) == 0 {
+		return false
+	}
+	nextHop := routes[0].Gw
+	if nextHop == nil {
+		nextHop = dst.AsSlice()
+	}
+	link := &netlink.Device{LinkAttrs: netlink.LinkAttrs{Index: routes[0].LinkIndex}}
+	addrs, _ := netlink.AddrList(link, netlink.FAMILY_ALL) // an interrupted dump is followed by a notification
+	return slices.ContainsFunc(addrs, func(a netlink.Addr) bool {
+		return a.Contains(src.AsSlice()) && (a.Contains(nextHop) || nextHop.IsLinkLocalUnicast()) // as routers of IPv6 are
+	})
 }

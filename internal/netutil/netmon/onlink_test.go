@@ -37,3 +37,39 @@ func TestOnPrivateLink(t *testing.T) {
 		}
 	}
 }
+
+func TestFitsRoute(t *testing.T) {
+	l := lab.New(t)
+	h := l.Host("server")
+	addrs := []string{"192.0.2.2/24", "192.0.2.3/32", "10.9.0.1/24", "2001:db8::2/64", "2001:db8::3/64"}
+	l.Veth(1500, lab.End{Host: h, Name: "eth0", Addrs: addrs}, lab.End{Host: l.Host("router"), Name: "lan"})
+	l.Veth(1500, lab.End{Host: h, Name: "vpn", Addrs: []string{"10.8.0.1/32", "fd00::1/64"}}, lab.End{Host: l.Host("peer"), Name: "vpn"})
+	h.Route("0.0.0.0/0", "eth0", netip.MustParseAddr("192.0.2.1"))
+	h.Route("::/0", "eth0", netip.MustParseAddr("fe80::1"))
+	h.Route("10.8.0.0/16", "vpn", netip.Addr{})
+	for _, c := range []struct {
+		src, dst string
+		want     bool
+	}{
+		{"192.0.2.2", "198.51.100.1", true},
+		{"192.0.2.3", "198.51.100.1", true},
+		{"192.0.2.3", "192.0.2.9", true},
+		{"10.8.0.1", "10.8.1.1", true},
+		{"2001:db8::2", "2001:db8:1::1", true},
+		{"2001:db8::3", "2001:db8:1::1", true},
+		{"10.8.0.1", "198.51.100.1", false},
+		{"10.9.0.1", "198.51.100.1", false},
+		{"192.0.2.2", "10.8.1.1", false},
+		{"192.0.2.4", "198.51.100.1", false}, // the machine has lost it
+		{"fd00::1", "2001:db8:1::1", false},
+	} {
+		var got bool
+		err := h.Do(func() error {
+			got = FitsRoute(netip.MustParseAddr(c.src), netip.MustParseAddr(c.dst))
+			return nil
+		})
+		if err != nil || got != c.want {
+			t.Errorf("from %s to %s: %t, want %t; %v", c.src, c.dst, got, c.want, err)
+		}
+	}
+}
