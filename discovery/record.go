@@ -164,7 +164,8 @@ func parseNameRecord(b []byte) (*nameRecord, error) {
 		Balance:     directory.Balance(r.Balance),
 		Ports:       ports,
 
-		ClientAddress: directory.ClientAddress(r.ClientAddress),
+		ClientAddress:    directory.ClientAddress(r.ClientAddress),
+		PendingProtocols: directory.Protocols(r.PendingProtocols),
 	}}, nil
 }
 
@@ -231,6 +232,8 @@ func marshalNames(ep *directory.Endpoint) ([]byte, error) {
 		Replaces:        ep.Replaces,
 		Balance:         uint32(ep.Balance),
 		ClientAddress:   uint32(ep.ClientAddress),
+
+		PendingProtocols: uint32(ep.PendingProtocols),
 	}
 	if ep.VIP.IsValid() {
 		r.VirtualIp = ep.VIP.String()

@@ -159,7 +159,7 @@ func (s *backendSet) update(info *directory.Service) {
 			s.ready = append(s.ready, s.keepLocked(before, ep, false))
 		}
 		for _, ep := range info.Draining {
-			s.keepLocked(before, ep, len(s.ready) > 0)
+			s.keepLocked(before, ep, balance.TakesUDP(info.Backends))
 		}
 	}
 	for id, b := range before {

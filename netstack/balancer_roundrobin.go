@@ -97,7 +97,7 @@ func (a *selection) nextFor(client netip.Addr) (b *backend, addr netip.AddrPort,
 	}
 	now := time.Now()
 	cursor := s.ports.Cursor(a.key)
-	i := balance.Request{Backends: s.info.Backends, Mode: s.mode, Client: a.client, Cursor: cursor}.Next(func(i int) balance.State {
+	i := balance.Request{Backends: s.info.Backends, Mode: s.mode, Protocol: a.key.protocol, Client: a.client, Cursor: cursor}.Next(func(i int) balance.State {
 		return a.state(s.ready[i], now)
 	})
 	if i < 0 {

@@ -150,8 +150,10 @@ type EndpointRecord struct {
 	// How the endpoint learns the clients of published ports. 1: its node takes them
 	// from an IPv4 option. 2: it expects the PROXY protocol.
 	ClientAddress uint32 `protobuf:"varint,24,opt,name=client_address,json=clientAddress,proto3" json:"client_address,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	// The protocols on which the endpoint does not listen yet. 1: TCP. 2: UDP.
+	PendingProtocols uint32 `protobuf:"varint,25,opt,name=pending_protocols,json=pendingProtocols,proto3" json:"pending_protocols,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *EndpointRecord) Reset() {
@@ -271,6 +273,13 @@ func (x *EndpointRecord) GetBalance() uint32 {
 func (x *EndpointRecord) GetClientAddress() uint32 {
 	if x != nil {
 		return x.ClientAddress
+	}
+	return 0
+}
+
+func (x *EndpointRecord) GetPendingProtocols() uint32 {
+	if x != nil {
+		return x.PendingProtocols
 	}
 	return 0
 }
@@ -845,7 +854,7 @@ var File_discovery_records_records_proto protoreflect.FileDescriptor
 
 const file_discovery_records_records_proto_rawDesc = "" +
 	"\n" +
-	"\x1fdiscovery/records/records.proto\x12\x16ovnd.discovery.records\"\xaa\x04\n" +
+	"\x1fdiscovery/records/records.proto\x12\x16ovnd.discovery.records\"\xd7\x04\n" +
 	"\x0eEndpointRecord\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12!\n" +
 	"\fservice_name\x18\x02 \x01(\tR\vserviceName\x12\x1d\n" +
@@ -862,7 +871,8 @@ const file_discovery_records_records_proto_rawDesc = "" +
 	"\avip_way\x18\x15 \x01(\x0e2-.ovnd.discovery.records.EndpointRecord.VIPWayR\x06vipWay\x12\x1a\n" +
 	"\breplaces\x18\x16 \x01(\bR\breplaces\x12\x18\n" +
 	"\abalance\x18\x17 \x01(\rR\abalance\x12%\n" +
-	"\x0eclient_address\x18\x18 \x01(\rR\rclientAddress\",\n" +
+	"\x0eclient_address\x18\x18 \x01(\rR\rclientAddress\x12+\n" +
+	"\x11pending_protocols\x18\x19 \x01(\rR\x10pendingProtocols\",\n" +
 	"\x06VIPWay\x12\v\n" +
 	"\aDEFAULT\x10\x00\x12\t\n" +
 	"\x05PROXY\x10\x01\x12\n" +

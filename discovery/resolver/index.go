@@ -323,7 +323,9 @@ func unique(addrs []netip.Addr) []netip.Addr {
 
 func (r *record) addTasks(svc *directory.Service) {
 	for _, ep := range svc.Backends {
-		r.add(ep.Addr)
+		if !ep.PendingProtocols.Has(directory.TCP) { // no load balancer would retry a refused connection to this address
+			r.add(ep.Addr)
+		}
 	}
 }
 

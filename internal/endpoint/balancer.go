@@ -55,7 +55,7 @@ func (b *balancer) order(t vipPort, backends []*directory.Endpoint, n int, now t
 		}
 		return balance.Ready
 	}
-	req := balance.Request{Backends: backends, Mode: balance.Mode(backends), Client: t.client, Cursor: b.cursors.Cursor(t)}
+	req := balance.Request{Backends: backends, Mode: balance.Mode(backends), Protocol: t.protocol, Client: t.client, Cursor: b.cursors.Cursor(t)}
 	for range cap(order) {
 		order = append(order, backends[req.Next(state)].Addr)
 	}

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/internal/endpoint/userstack"
+	"github.com/ovnd/ovnd/internal/model/balance"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/netutil/datagram"
 	"github.com/ovnd/ovnd/internal/netutil/eyeballs"
@@ -122,7 +123,7 @@ func (s *Stacks) releases(t vipPort, backend netip.Addr, last stacklink.Reply) b
 	}
 	service := snap.VIPs.At(t.vip.Addr())
 	switch {
-	case service == nil || len(service.Backends) == 0:
+	case service == nil || !balance.TakesUDP(service.Backends):
 		return false
 	case hasBackend(service.Backends, backend):
 		return last == stacklink.Refusal && len(service.Backends) > 1

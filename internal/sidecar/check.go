@@ -85,7 +85,11 @@ func (c Check) get(ctx context.Context, host string, port uint16) error {
 	return nil
 }
 
-var errNotBound = errors.New("the application listens on none of its UDP ports")
+var (
+	errNotBound = errors.New("the application listens on none of its UDP ports")
+	// ErrOnlyTCP is the error of [UDPCheck.Run] for an application whose TCP clients need not wait.
+	ErrOnlyTCP = fmt.Errorf("%w yet", errNotBound)
+)
 
 // A UDPCheck is the default check of an application's UDP ports. It sends nothing, because no datagram is harmless to
 // every server. It is not safe for concurrent use.
@@ -120,6 +124,9 @@ func (c *UDPCheck) Run(now time.Time) error {
 	c.bound = c.bound || bound
 	if unknown := err != nil; bound || overdue || unknown {
 		return nil
+	}
+	if c.HasTCP {
+		return ErrOnlyTCP
 	}
 	return errNotBound
 }

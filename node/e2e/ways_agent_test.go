@@ -69,16 +69,19 @@ type wayRequest struct {
 	overflows int          // datagrams that the socket has dropped so far
 }
 
-// wayServerMain serves ports such as 7100/udp until SIGTERM.
+// wayServerMain serves ports such as 7100/udp until SIGTERM. The start delay does not apply to earlyPort.
 func wayServerMain(ports []string) {
 	stop := make(chan os.Signal, 1)
 	signal.Notify(stop, syscall.SIGTERM)
 	delay, _ := time.ParseDuration(os.Getenv(startDelayEnv))
-	time.Sleep(delay)
+	opening := time.Now().Add(delay)
 	s := &wayServer{name: rand.Text()[:8], sessions: make(map[netip.AddrPort]bool)}
 	var err error
 	s.journal, err = os.OpenFile(os.Getenv(journalEnv), os.O_WRONLY|os.O_APPEND|os.O_CREATE, 0o600)
 	for _, port := range ports {
+		if port != earlyPort {
+			time.Sleep(time.Until(opening))
+		}
 		number, network, _ := strings.Cut(port, "/")
 		listen := map[string]func(string) error{"tcp": s.listenTCP, "udp": s.listenUDP}[network]
 		err = errors.Join(err, listen("0.0.0.0:"+cmp.Or(os.Getenv("PORT_"+number), number)))

@@ -48,6 +48,8 @@ var wayProtocols = []string{"tcp", "udp"}
 
 const (
 	wayPort, secondWayPort = "7100", "7101"
+	// earlyPort opens before a server's UDP ports, whose clients still have to wait.
+	earlyPort = "7102/tcp"
 	// minOutage is longer than gossip needs to lose one of two nodes.
 	minOutage = 13 * time.Second
 	// slowStart delays a server's listening, so that traffic gets lost unless the node waits for the port.
@@ -90,7 +92,7 @@ func (s *waySwarm) startNodes() {
 	s.t.Cleanup(laptop.killByPID)
 }
 
-// createServices creates each service once for TCP and once for UDP, so that no TCP port shows a UDP server's readiness.
+// createServices creates each service once for TCP and once for UDP. Most of the latter have earlyPort too.
 func (s *waySwarm) createServices() {
 	for _, proto := range wayProtocols {
 		port := func(published string) string { return "--publish=" + published + ":" + wayPort + "/" + proto }
@@ -104,6 +106,7 @@ func (s *waySwarm) createServices() {
 		s.createService("host", proto, "front", hostMode+"8200,target="+wayPort, hostMode+"8201,target="+secondWayPort, "--replicas=1", "--update-order=stop-first")
 		s.front.must("service", "create", "-d", "--sidecar", "--name", "sidecar-"+proto, "--network", "plain", port("8105"))
 	}
+	s.front.must("service", "update", "-d", "--publish-add="+earlyPort, "sidecar-udp")
 }
 
 func (s *waySwarm) createService(name, proto, node string, args ...string) {
@@ -112,6 +115,8 @@ func (s *waySwarm) createService(name, proto, node string, args ...string) {
 	command := []string{"host", testProgram(s.t), "ways", wayPort + "/" + proto}
 	if strings.HasPrefix(name, "host") {
 		command = append(command, secondWayPort+"/"+proto)
+	} else if proto == "udp" && name != "near-udp" {
+		command, args = slices.Insert(command, 3, earlyPort), append(args, "--publish="+earlyPort)
 	}
 	s.front.must(slices.Concat([]string{
 		"service", "create", "-d", "--name", name, "--network=plain", "--constraint=node.hostname==" + node, "--replicas=2",
@@ -121,7 +126,7 @@ func (s *waySwarm) createService(name, proto, node string, args ...string) {
 
 // startServer starts a server that is not a task, on both ports with both protocols.
 func (s *waySwarm) startServer(machine string, env ...string) *lab.Process {
-	cmd := exec.Command(testProgram(s.t), "ways", wayPort+"/tcp", wayPort+"/udp", secondWayPort+"/tcp", secondWayPort+"/udp")
+	cmd := exec.Command(testProgram(s.t), "ways", earlyPort, wayPort+"/tcp", wayPort+"/udp", secondWayPort+"/tcp", secondWayPort+"/udp")
 	cmd.Env = slices.Concat(os.Environ(), env, []string{agentEnv + "=1", journalEnv + "=" + s.journal})
 	cmd.Stderr = os.Stderr
 	return s.net.machines[machine].host.Start(cmd)

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"net"
 	"os"
 	"slices"
@@ -30,6 +29,9 @@ const (
 // waitListening waits until a task's program listens, so that the first connection to a
 // new task is not refused. It does nothing for a service with a health check or with
 // --no-healthcheck.
+//
+// The clients of one protocol do not wait for the other one. The swarm does, or an update would stop the previous task
+// while it alone serves that protocol.
 func (t *Task) waitListening(ctx context.Context) error {
 	if t.spec.Health != nil || t.spec.HostNetwork {
 		return nil
@@ -37,7 +39,7 @@ func (t *Task) waitListening(ctx context.Context) error {
 	if !t.bare {
 		if pid, _ := t.initSession().Command(); pid != 0 {
 			ports, _ := targetPorts(t.spec) // an error concerns nodes without TUN only
-			untilBound(ctx, pid, ports, t.ended)
+			untilBound(ctx, pid, ports, t.ended, t.serveExcept)
 		}
 		return ctx.Err()
 	}
@@ -47,7 +49,7 @@ func (t *Task) waitListening(ctx context.Context) error {
 	patience, cancel := context.WithTimeout(ctx, listenTimeout)
 	defer cancel()
 	if slices.ContainsFunc(local, func(p localPort) bool { return p.Protocol == directory.UDP }) {
-		untilBound(patience, os.Getpid(), local.ofMachine(), t.ended)
+		untilBound(patience, os.Getpid(), local.ofMachine(), t.ended, t.serveExcept)
 	}
 	err := untilListening(patience, local, t.ended)
 	if err == nil || ctx.Err() != nil {
@@ -56,24 +58,44 @@ func (t *Task) waitListening(ctx context.Context) error {
 	return errors.Join(err, t.shutDown(ctx, model.StopOptions{}))
 }
 
+// serveExcept gives a starting task the traffic of all protocols but some. [Services.StartTask] adds these later.
+func (t *Task) serveExcept(missing directory.Protocols) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.becomeReadyLocked() {
+		t.pendingProtocols = missing
+		t.warn("announce its open ports", t.reannounceLocked())
+	}
+}
+
 // untilBound returns when the network namespace of pid has a listener on one of the target ports of each protocol,
-// gone is closed, or ctx ends; after [listeners.Patience] at the latest. It opens no connection, which the program
-// would notice.
-func untilBound(ctx context.Context, pid int, ports []directory.Port, gone <-chan struct{}) {
+// gone is closed, or ctx ends; after [listeners.Patience] at the latest. It calls partly when only some protocols are
+// missing. It opens no connection, which the program would notice.
+func untilBound(ctx context.Context, pid int, ports []directory.Port, gone <-chan struct{}, partly func(missing directory.Protocols)) {
 	ctx, cancel := context.WithTimeout(ctx, listeners.Patience)
 	defer cancel()
-	missing := map[string]map[uint16]bool{} // by protocol
+	var missing directory.Protocols
+	targets := map[directory.Protocol]map[uint16]bool{}
 	for _, p := range ports {
-		if missing[p.Protocol.String()] == nil {
-			missing[p.Protocol.String()] = make(map[uint16]bool)
+		if !missing.Has(p.Protocol) {
+			missing |= directory.Only(p.Protocol)
+			targets[p.Protocol] = make(map[uint16]bool)
 		}
-		missing[p.Protocol.String()][p.Target] = true
+		targets[p.Protocol][p.Target] = true
 	}
-	for wait := backoff.New(listenFirst, listenInterval); len(missing) > 0; {
+	for wait := backoff.New(listenFirst, listenInterval); missing != 0; {
+		before := missing
 		sockets, err := listeners.InNamespace(pid)
-		maps.DeleteFunc(missing, func(protocol string, ports map[uint16]bool) bool { return listeners.AnyAt(sockets, protocol, ports) })
-		if err != nil || len(missing) == 0 {
+		for protocol, ports := range targets {
+			if listeners.AnyAt(sockets, protocol.String(), ports) {
+				missing &^= directory.Only(protocol)
+			}
+		}
+		if err != nil || missing == 0 {
 			return
+		}
+		if missing != before {
+			partly(missing)
 		}
 		select {
 		case <-time.After(wait.Next()):
@@ -85,19 +107,27 @@ func untilBound(ctx context.Context, pid int, ports []directory.Port, gone <-cha
 	}
 }
 
-// ofMachine returns the ports with the machine's numbers as their targets.
+// ofMachine returns the ports with the machine's numbers as their targets. If PORT is a TCP port, it stands for all of these.
 func (l localPorts) ofMachine() (ports []directory.Port) {
-	for _, p := range l {
-		ports = append(ports, directory.Port{Protocol: p.Protocol, Target: p.Local})
+	main := mainTCP(l)
+	for i, p := range l {
+		if p.Protocol != directory.TCP || main < 0 || i == main {
+			ports = append(ports, directory.Port{Protocol: p.Protocol, Target: p.Local})
+		}
 	}
 	return ports
+}
+
+// mainTCP returns the index of the TCP port that PORT stands for, or -1.
+func mainTCP(ports []localPort) int {
+	return slices.IndexFunc(ports, func(p localPort) bool { return p.Protocol == directory.TCP && p.Local == ports[0].Local })
 }
 
 // untilListening returns nil when the port that PORT stands for accepts connections or
 // gone is closed, and an error for the user if ctx ends first. It returns nil at once if
 // that is a UDP port.
 func untilListening(ctx context.Context, ports []localPort, gone <-chan struct{}) error {
-	i := slices.IndexFunc(ports, func(p localPort) bool { return p.Protocol == directory.TCP && p.Local == ports[0].Local })
+	i := mainTCP(ports)
 	if i < 0 {
 		return nil
 	}

@@ -65,11 +65,12 @@ func TestUntilBound(t *testing.T) {
 		t.Fatal(err)
 	}
 	task := []directory.Port{{Protocol: directory.TCP, Target: 1}, {Protocol: directory.TCP, Target: port}, {Protocol: directory.UDP, Target: port}}
+	partly := make(chan directory.Protocols, 1)
 	wait := func(ports []directory.Port, gone <-chan struct{}) <-chan struct{} {
 		done := make(chan struct{})
 		go func() {
 			defer close(done)
-			untilBound(t.Context(), os.Getpid(), ports, gone)
+			untilBound(t.Context(), os.Getpid(), ports, gone, func(missing directory.Protocols) { partly <- missing })
 		}()
 		return done
 	}
@@ -91,7 +92,10 @@ func TestUntilBound(t *testing.T) {
 		t.Fatal("the wait for both protocols ended before the UDP port was bound")
 	case <-udp:
 		t.Fatal("the wait for UDP ended before the port was bound")
-	case <-time.After(2 * listenInterval):
+	case missing := <-partly:
+		if missing != directory.Only(directory.UDP) {
+			t.Errorf("the missing protocols are %b, want UDP", missing)
+		}
 	}
 	socket, err := net.ListenPacket("udp", ln.Addr().String())
 	if err != nil {
@@ -117,7 +121,7 @@ func TestProbeOfUDP(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	check := localPorts{{directory.UDP, 53, socket.LocalAddr().(*net.UDPAddr).AddrPort().Port()}}.probe()
+	check := localPorts{{directory.UDP, 53, socket.LocalAddr().(*net.UDPAddr).AddrPort().Port()}}.probe(nil)
 	for _, want := range []int{0, 1} {
 		if code, output, err := check(t.Context()); code != want || err != nil {
 			t.Errorf("status %d, want %d: %s, %v", code, want, output, err)

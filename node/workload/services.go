@@ -110,9 +110,10 @@ func (s Services) StartTask(ctx context.Context, taskID string) error {
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if !t.becomeReadyLocked() {
+	if t.becomeReadyLocked(); t.state != stateReady {
 		return nil
 	}
+	t.pendingProtocols = 0
 	return t.reannounceLocked()
 }
 

@@ -127,7 +127,7 @@ func (r *Runner) Sidecars() []types.SidecarState {
 func (t *Task) sidecarState() types.SidecarState {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	state := types.SidecarState{Service: t.spec.ServiceName, Task: t.Name(), Ready: t.state.wasReady()}
+	state := types.SidecarState{Service: t.spec.ServiceName, Task: t.Name(), Ready: t.state.wasReady() && t.pendingProtocols == 0}
 	switch {
 	case t.ownDevice:
 		state.Listens = "its own device"
@@ -182,7 +182,7 @@ func (t *Task) hasConnections() bool {
 func (t *Task) sidecarCheckLocked() checkFunc {
 	check, ok := t.runner.cfg.Node.Sidecar.Checks[t.spec.ServiceName]
 	if !ok {
-		return t.local.probe()
+		return t.local.probe(t.serveExcept)
 	}
 	var first uint16
 	if i := slices.IndexFunc(t.local, func(p localPort) bool { return p.Protocol == directory.TCP }); i >= 0 {
@@ -197,8 +197,8 @@ func (t *Task) sidecarCheckLocked() checkFunc {
 }
 
 // probe returns a health check that connects to the first TCP port of a sidecar's application, and looks for its
-// UDP sockets.
-func (l localPorts) probe() checkFunc {
+// UDP sockets. It calls partly while only these are missing.
+func (l localPorts) probe(partly func(missing directory.Protocols)) checkFunc {
 	first := slices.IndexFunc(l, func(p localPort) bool { return p.Protocol == directory.TCP })
 	udp := sidecar.UDPCheck{HasTCP: first >= 0}
 	for _, p := range l {
@@ -216,6 +216,9 @@ func (l localPorts) probe() checkFunc {
 		}
 		if err == nil {
 			err = udp.Run(time.Now())
+		}
+		if errors.Is(err, sidecar.ErrOnlyTCP) {
+			partly(directory.Only(directory.UDP))
 		}
 		if err != nil && !budget.IsShortage(err) {
 			return 1, err.Error(), nil

@@ -82,6 +82,8 @@ type Task struct {
 	membership *overlay.Membership // changes only for a container: see Runner.LeaveSwarm
 	box        sandbox.Spec        // without Name and Interfaces: see sandboxLocked
 	command    *sandbox.Task       // nil after the launch
+	// pendingProtocols are those on which a ready task does not listen yet: see Task.serveExcept.
+	pendingProtocols directory.Protocols
 	// foreign is set if the devices are in a namespace that ovnd did not create.
 	foreign     bool
 	directRoute bool // its networks may lead to the outside themselves: see defaultroute.go

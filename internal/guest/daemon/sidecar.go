@@ -289,7 +289,7 @@ func localPorts(declared []wire.ServicePort, named uint16) (ports []types.Expose
 // follow keeps an instance's state in step with the application's health. It returns why the instance has
 // ended, or drains it and returns nil when ctx ends.
 func (s *sidecarApp) follow(ctx context.Context, in *instance) error {
-	ready, timeouts, told := false, 0, ""
+	state, timeouts, told := wire.Starting, 0, ""
 	for {
 		err := s.probe(ctx, in)
 		if timeouts++; !errors.Is(err, context.DeadlineExceeded) {
@@ -297,17 +297,16 @@ func (s *sidecarApp) follow(ctx context.Context, in *instance) error {
 		}
 		slow := timeouts > 0 && timeouts < probeRetries
 		inconclusive := slow || budget.IsShortage(err) // a shortage here says nothing about the application
-		tolerated := ready && inconclusive
-		if now := err == nil || tolerated; now != ready && ctx.Err() == nil {
-			ready = now
-			s.setReady(ctx, in, ready)
+		if now := stateAfter(err); now != state && !inconclusive && ctx.Err() == nil {
+			state = now
+			s.setState(ctx, in, state)
 		}
-		if reason := fmt.Sprint(err); err != nil && !ready && reason != told && ctx.Err() == nil {
+		if reason := fmt.Sprint(err); err != nil && state == wire.Starting && reason != told && ctx.Err() == nil {
 			told = reason
 			s.log.Info("the application takes no traffic", "service", s.service, "reason", reason)
 		}
 		interval := startProbeInterval
-		if ready {
+		if state == wire.Ready {
 			interval = probeInterval
 		}
 		select {
@@ -315,17 +314,25 @@ func (s *sidecarApp) follow(ctx context.Context, in *instance) error {
 		case <-in.Done():
 			return in.Err()
 		case <-ctx.Done():
-			s.drainInstance(in, ready)
+			s.drainInstance(in, state != wire.Starting)
 			return nil
 		}
 	}
 }
 
-func (s *sidecarApp) setReady(ctx context.Context, in *instance, ready bool) {
-	state := wire.Starting
-	if ready {
-		state = wire.Ready
+// stateAfter returns the state for the result of a probe.
+func stateAfter(err error) wire.State {
+	switch {
+	case err == nil:
+		return wire.Ready
+	case errors.Is(err, sidecar.ErrOnlyTCP):
+		return wire.ReadyForTCP
 	}
+	return wire.Starting
+}
+
+func (s *sidecarApp) setState(ctx context.Context, in *instance, state wire.State) {
+	ready := state == wire.Ready
 	in.SetState(ctx, state)
 	s.report(in, ready, nil)
 	s.log.Info("the application's health has changed", "service", s.service, "ready", ready)

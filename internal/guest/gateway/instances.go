@@ -12,6 +12,7 @@ import (
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/internal/guest/wire"
 	"github.com/ovnd/ovnd/internal/model"
+	"github.com/ovnd/ovnd/internal/model/directory"
 )
 
 // This file has the guests that are instances of sidecar services.
@@ -127,7 +128,10 @@ func (r *Replacement) setState(state wire.State) error {
 	for _, p := range r.proxies {
 		record := p.record
 		record.Disabled = state == wire.Draining
-		record.Pending = state != wire.Ready && state != wire.Draining
+		record.Pending = state != wire.Ready && state != wire.ReadyForTCP && state != wire.Draining
+		if state == wire.ReadyForTCP {
+			record.PendingProtocols = directory.Only(directory.UDP)
+		}
 		if err := r.g.cfg.Networks.AddEndpoint(p.network.ID, record); err != nil {
 			return fmt.Errorf("network %s: %w", p.network.Name, err)
 		}
@@ -167,7 +171,7 @@ func (g *Gateway) isServed(l *lease) bool {
 func (g *Gateway) instanceState(l *lease) string {
 	for networkID, addr := range l.Addrs {
 		switch ep := g.announcedAt(networkID, addr.Addr()); {
-		case ep == nil || ep.Pending:
+		case ep == nil || ep.Pending || ep.PendingProtocols != 0:
 		case ep.Disabled:
 			return types.InstanceDraining
 		default:

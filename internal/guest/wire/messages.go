@@ -183,6 +183,8 @@ const (
 	Starting State = ""
 	Ready    State = "ready"
 	Draining State = "draining"
+	// ReadyForTCP means that the application has not bound a UDP port yet. Managers up to 0.11 take it for Starting.
+	ReadyForTCP State = "ready-tcp"
 )
 
 // Ports are ports by protocol. A list that is nil has all ports, and an empty one none.
@@ -292,6 +294,8 @@ type Endpoint struct {
 	Draining    bool       `json:"draining,omitempty"`
 	Pending     bool       `json:"pending,omitempty"`
 	Replaces    bool       `json:"replaces,omitempty"`
+
+	PendingProtocols uint32 `json:"pendingProtocols,omitempty"` // a directory.Protocols
 }
 
 // A Service is a service on a network, with or without tasks.

@@ -48,16 +48,29 @@ func Mode(backends []*directory.Endpoint) directory.Balance {
 	return directory.BalanceRoundRobin
 }
 
+// TakesUDP reports whether one of the backends is ready for the UDP flows of a backend that drains.
+func TakesUDP(backends []*directory.Endpoint) bool {
+	return slices.ContainsFunc(backends, func(ep *directory.Endpoint) bool { return !ep.PendingProtocols.Has(directory.UDP) })
+}
+
 // A Request asks for the backend of one connection.
 type Request struct {
 	Backends []*directory.Endpoint // sorted by address, and not empty
 	Mode     directory.Balance
+	Protocol directory.Protocol
 	Client   netip.Addr
 	Cursor   *Cursor // the caller sets Last if it uses the backend
 }
 
 // Next returns the index of the best backend that is ready, or else unresponsive. It returns -1 if all are excluded.
-func (r Request) Next(state func(index int) State) int {
+// A backend that does not listen on the protocol yet counts as unresponsive.
+func (r Request) Next(observed func(index int) State) int {
+	state := func(i int) State {
+		if r.Backends[i].PendingProtocols.Has(r.Protocol) {
+			return max(observed(i), Unresponsive)
+		}
+		return observed(i)
+	}
 	switch r.Mode {
 	case directory.BalanceClient:
 		return r.forClient(state)

@@ -99,3 +99,22 @@ func TestTableEvictsLeastRecentlyUsed(t *testing.T) {
 		}
 	}
 }
+
+// A task that does not listen on a protocol yet gets its clients only if no other task is left.
+func TestPendingProtocols(t *testing.T) {
+	backends := []*directory.Endpoint{
+		{Addr: addrOf(1), PendingProtocols: directory.Only(directory.UDP), SandboxID: "local"},
+		{Addr: addrOf(2), PendingProtocols: directory.Only(directory.TCP)},
+	}
+	for _, mode := range []directory.Balance{directory.BalanceRoundRobin, directory.BalanceLocal, directory.BalanceClient} {
+		for want, protocol := range []directory.Protocol{directory.TCP, directory.UDP} {
+			r := Request{Backends: backends, Mode: mode, Protocol: protocol, Cursor: &Cursor{Last: backends[want].Addr}}
+			if got := r.Next(func(int) State { return Ready }); got != want {
+				t.Errorf("mode %d, %v: backend %d, want %d", mode, protocol, got, want)
+			}
+		}
+	}
+	if TakesUDP(backends[:1]) || !TakesUDP(backends) {
+		t.Error("exactly the second backend has to take UDP")
+	}
+}

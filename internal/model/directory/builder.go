@@ -125,7 +125,7 @@ func (ep *Endpoint) equal(o *Endpoint) bool {
 		slices.Equal(ep.Aliases, o.Aliases) && slices.Equal(ep.TaskAliases, o.TaskAliases) && ep.Way == o.Way &&
 		ep.Disabled == o.Disabled && slices.Equal(ep.Ports, o.Ports) && ep.Pending == o.Pending &&
 		ep.Replaces == o.Replaces && ep.Balance == o.Balance && ep.ClientOnly == o.ClientOnly &&
-		ep.ClientAddress == o.ClientAddress && ep.NamesClients == o.NamesClients
+		ep.ClientAddress == o.ClientAddress && ep.NamesClients == o.NamesClients && ep.PendingProtocols == o.PendingProtocols
 }
 
 // Fill sets a snapshot's endpoints, services and virtual addresses.

@@ -53,6 +53,15 @@ const (
 	SCTP
 )
 
+// Protocols is a set of protocols. Gossip carries its bits.
+type Protocols uint32
+
+// Only returns the set with one protocol.
+func Only(p Protocol) Protocols { return 1 << p }
+
+// Has reports whether the set contains p.
+func (s Protocols) Has(p Protocol) bool { return s&Only(p) != 0 }
+
 // String returns "tcp", "udp" or "sctp".
 func (p Protocol) String() string {
 	switch p {

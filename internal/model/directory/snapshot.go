@@ -150,6 +150,9 @@ type Endpoint struct {
 	// the service that includes it is members.NAME.
 	Pending bool
 
+	// PendingProtocols are those on which a starting task does not listen yet, while it already serves another one.
+	PendingProtocols Protocols
+
 	// Replaces is set on an endpoint that has taken its service's place. The service's other endpoints
 	// then count as draining.
 	Replaces bool
