@@ -44,7 +44,7 @@ const (
 	// It closes its port after minLinger if no session is left, and after maxLinger otherwise.
 	minLinger, maxLinger = 1500 * time.Millisecond, 5 * time.Second
 	// saveTime is the time from then until it exits.
-	saveTime = 3 * time.Second
+	saveTime = 4 * time.Second
 )
 
 type wayServer struct {

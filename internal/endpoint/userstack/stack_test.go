@@ -281,6 +281,10 @@ func TestForward(t *testing.T) {
 		}
 	}
 
+	refusedFlow := must(c.dial("udp", 81))
+	must(refusedFlow.Write(nil))
+	expect(t, "a datagram to a port whose target refuses", read(refusedFlow), syscall.ECONNREFUSED)
+
 	own := must(c.b.DialContext(t.Context(), "udp", netip.AddrPortFrom(c.b.Addr(), 80))) // a sidecar that is its own backend
 	must(own.Write([]byte("x")))
 	n, from, _ := datagrams.ReadFrom(buf)
