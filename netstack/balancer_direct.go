@@ -92,8 +92,9 @@ func (d *directBackend) EndpointID() string { return d.id }
 // Serving implements [vip.Backend].
 func (d *directBackend) Serving() bool { return d.serving.Load() }
 
-// IsReplaced tells the data plane whether UDP flows without an answer have to move to another backend.
-func (d *directBackend) IsReplaced() bool { return d.replaced.Load() }
+// Releases tells the data plane whether a UDP flow has to move to another backend. The data plane itself looks for
+// ended backends only once a second.
+func (d *directBackend) Releases(answered bool) bool { return d.releases(answered) || !d.Serving() }
 
 // IsGuest tells the data plane whether the backend is reached through a manager.
 func (d *directBackend) IsGuest() bool { return d.isGuest }

@@ -92,7 +92,7 @@ func TestDirectCounts(t *testing.T) {
 	if st := l.b.Stats(); st.Connections != 1 || st.Flows != 1 || st.DirectConnections != 1 || st.DirectFlows != 1 || st.DirectActive != 2 || st.Active != 0 {
 		t.Errorf("balancer counters %+v, want 1 direct connection and 1 direct flow", st)
 	}
-	prints(t, "measured, guest, replaced", "true false false", backendStats(t, l, h).RoundTrip > 0, b.(*directBackend).IsGuest(), u.(*directBackend).IsReplaced())
+	prints(t, "measured, guest, releases", "true false false", backendStats(t, l, h).RoundTrip > 0, b.(*directBackend).IsGuest(), u.(*directBackend).Releases(false))
 	b.Closed()
 	u.Closed()
 	if st := l.b.Stats(); st.DirectActive != 0 || backendStats(t, l, h).Active != 0 {
@@ -106,6 +106,7 @@ func TestDirectCounts(t *testing.T) {
 	if b.Serving() {
 		t.Error("Serving = true for a removed backend")
 	}
+	prints(t, "a removed backend releases an answered flow", "true", u.(*directBackend).Releases(true))
 }
 
 func TestDirectAttemptRunsOutOfBackends(t *testing.T) {

@@ -1,25 +1,20 @@
 package vip
 
-// A replaceable is a [Backend] whose UDP flows may move to other backends while it drains.
-type replaceable interface {
-	// IsReplaced reports whether the backend drains, and another one is ready. It runs on the packet path.
-	IsReplaced() bool
+// A releaser is a [Backend] that hands UDP flows over to other backends when it drains or ends.
+type releaser interface {
+	// Releases reports whether a flow has to move. It runs on the packet path.
+	Releases(answered bool) bool
 }
 
-// isReplaced takes a backend that may be nil.
-func isReplaced(b Backend) bool {
-	r, ok := b.(replaceable)
-	return ok && r.IsReplaced()
+// releases reports whether b, which may be nil, hands a UDP flow over.
+func releases(b Backend, answered bool) bool {
+	r, ok := b.(releaser)
+	return ok && r.Releases(answered)
 }
 
-func (r *restoredBackend) IsReplaced() bool {
+func (r *restoredBackend) Releases(answered bool) bool {
 	b := r.found.Load()
-	return b != nil && isReplaced(*b)
-}
-
-// leavesBackend reports whether f is a UDP flow that has to move: its backend drains, and has never answered it.
-func (f *flow) leavesBackend() bool {
-	return !f.outKey.IsTCP() && f.state.Load()&replied == 0 && isReplaced(f.backend)
+	return b != nil && releases(*b, answered)
 }
 
 // retire makes the client's next datagram start a new flow. f goes on translating the late answers of its backend,

@@ -7,7 +7,7 @@ import (
 	"github.com/ovnd/ovnd/encap"
 )
 
-func (b *backend) IsReplaced() bool { return b.replaced }
+func (b *backend) Releases(answered bool) bool { return b.replaced && !answered }
 
 var question = message{from: client4, to: service4, udp: true}
 

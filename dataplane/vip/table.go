@@ -73,7 +73,7 @@ func (t *Table) Out(frame []byte, ip encap.IP, b Balancer, known bool) Verdict {
 	}
 	f := t.find(&k)
 	switch {
-	case f != nil && b != nil && f.leavesBackend(): // without b, no new flow could follow
+	case f != nil && b != nil && !k.IsTCP() && releases(f.backend, f.state.Load()&replied != 0): // without b, no new flow could follow
 		t.retire(f)
 	case f != nil:
 		return t.outFlow(f, frame, &p, b)

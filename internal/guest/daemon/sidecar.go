@@ -184,7 +184,7 @@ func (in *instance) close() (lost error) {
 }
 
 // hasClients reports whether the application still serves a connection or a UDP flow. A flow has no end of its own, and
-// load balancers keep a session here as long as the instance exists. So flows do not count once their ports are closed.
+// load balancers keep an answered one here as long as the instance exists. So flows do not count once their ports are closed.
 func (in *instance) hasClients() bool {
 	return slices.ContainsFunc(in.exposed, func(e *endpoint.Exposed) bool {
 		return e.HasConnections() || e.Active() > 0 && !in.udp.IsClosed()
