@@ -146,7 +146,7 @@ func (n *udpNAT) answered(key backendKey) *flow {
 // translateUDP forwards a super-packet of an open flow. It returns false for any other
 // packet, which the stack must handle. It does not keep frame.
 func (b *Balancer) translateUDP(frame []byte, packets int) bool {
-	change, at := b.translationOf(frame, packets)
+	change, at := b.translationOf(frame)
 	if change == nil {
 		return false
 	}
@@ -163,7 +163,7 @@ func (b *Balancer) translateUDP(frame []byte, packets int) bool {
 // sent on as a packet of the balancer. Rewrite returns false for any other packet; pass
 // that to [Balancer.Deliver].
 func (b *Balancer) Rewrite(frame []byte, packets int) bool {
-	change, at := b.translationOf(frame, packets)
+	change, at := b.translationOf(frame)
 	if change == nil {
 		return false
 	}
@@ -174,7 +174,7 @@ func (b *Balancer) Rewrite(frame []byte, packets int) bool {
 
 // translationOf returns the translation for a super-packet of an open UDP flow, and the
 // offset of its UDP header. It returns nil for any other packet.
-func (b *Balancer) translationOf(frame []byte, packets int) (change *translation, at int) {
+func (b *Balancer) translationOf(frame []byte) (change *translation, at int) {
 	packet := frame[pkt.MetaLen:]
 	if len(packet) < encap.IPv4HeaderLen+encap.UDPHeaderLen || !stacklink.IsUDP(packet) {
 		return nil, 0
