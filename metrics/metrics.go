@@ -121,6 +121,7 @@ func collectHealth(ch chan<- prometheus.Metric, now *types.Counters) {
 		warnings.add(ch, n, labels[:]...)
 	}
 	if now.Limits != nil {
+		throttled.add(ch, float64(now.Limits.Throttled))
 		for use, n := range now.Limits.Refused {
 			refused.add(ch, float64(n), use)
 		}

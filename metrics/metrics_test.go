@@ -29,8 +29,9 @@ func example() types.Counters {
 			{ID: "old", Name: "a"}, // about to end
 			{ID: "new", Name: "a"},
 		},
-		Peers: []types.PeerCounters{{IP: netip.MustParseAddr("192.0.2.2"), Hostname: "n2", Traffic: rx, RoundTrip: .002, Path: "direct"}},
-		Drops: map[string]uint64{"no_route": 5},
+		Peers:  []types.PeerCounters{{IP: netip.MustParseAddr("192.0.2.2"), Hostname: "n2", Traffic: rx, RoundTrip: .002, Path: "direct"}},
+		Drops:  map[string]uint64{"no_route": 5},
+		Limits: &types.Limits{Throttled: 8},
 		Guests: &types.GuestCounters{
 			Connected: []types.Guest{{ID: "g", Name: "laptop", Invitation: "carol", Link: &types.GuestLink{Path: "udp", Traffic: rx}}},
 			Refused:   map[string]uint64{"expired": 7},
@@ -60,7 +61,7 @@ func TestMetrics(t *testing.T) {
 		`ovnd_guest_receive_bytes_total{guest="laptop",id="g",invitation="carol"} 2`,
 		`ovnd_guests_refused_connections_total{reason="expired"} 7`,
 		"ovnd_guests_connected 1", "ovnd_link_up 1", "ovnd_link_udp 0",
-		"go_goroutines ",
+		"ovnd_throttled_bytes_total 8", "go_goroutines ",
 	} {
 		if !strings.Contains(text, want) {
 			t.Errorf("no %s in\n%s", want, text)

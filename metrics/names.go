@@ -65,6 +65,7 @@ var (
 	sidecarReady    = define(gauge, "sidecar_ready", "Whether that application passes its check, and takes traffic.", "service")
 	forwardOpen     = define(gauge, "forward_open", "Whether the local port of a sidecar's forward is open.", "target")
 	refused         = define(counter, "refused_connections_total", "Connections, flows and starts of tasks that the node refused for lack of descriptors or memory.", "use")
+	throttled       = define(counter, "throttled_bytes_total", "Bytes that passed a TCP buffer which the node kept small to save memory.")
 	relayForwarded  = define(counter, "relay_forwarded_packets_total", "Packets of other nodes that this node forwarded over TLS.")
 	relayDrops      = define(counter, "relay_dropped_packets_total", "Packets that this node dropped on their way to or from a TLS connection.", "reason")
 

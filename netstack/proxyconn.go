@@ -86,7 +86,7 @@ func (c *proxyConn) copyArrived(fd int) (bulk bool) {
 }
 
 // advance copies the direction that writes to dst. It returns nil if that has ended, and otherwise
-// errBulk, errSocketWaits, errStackWaits or errGateWaits.
+// errBulk, errSocketWaits or errStackWaits.
 func (c *proxyConn) advance(move mover, fd int, dst io.Closer, ended *bool) error {
 	for !*ended {
 		if c.copied >= loopBytes {
@@ -94,7 +94,7 @@ func (c *proxyConn) advance(move mover, fd int, dst io.Closer, ended *bool) erro
 		}
 		n, err := move(fd)
 		c.copied += n
-		if errors.Is(err, errSocketWaits) || errors.Is(err, errStackWaits) || errors.Is(err, errGateWaits) {
+		if errors.Is(err, errSocketWaits) || errors.Is(err, errStackWaits) {
 			return err
 		}
 		if err != nil {

@@ -6,7 +6,6 @@ import (
 	"io"
 	"os"
 	"syscall"
-	"time"
 
 	"golang.org/x/sys/unix"
 	"gvisor.dev/gvisor/pkg/tcpip"
@@ -28,8 +27,7 @@ var (
 	errSocketWaits = errors.New("the socket is not ready")
 	errStackWaits  = errors.New("the stack's end is not ready")
 
-	errGateWaits = errors.New("the request waits for memory")
-	errReset     = errors.New("the stack's end reset the connection")
+	errReset = errors.New("the stack's end reset the connection")
 )
 
 // A hostPair copies between an endpoint of a stack (A) and a socket of the host (B). Data goes
@@ -66,7 +64,7 @@ func (p *hostPair) release() {
 }
 
 // A mover copies some data of one direction of a [hostPair] without blocking. fd is the socket.
-// Its error is errSocketWaits, errStackWaits, errGateWaits, or one for [splice.Pair.Finish].
+// Its error is errSocketWaits, errStackWaits, or one for [splice.Pair.Finish].
 type mover func(fd int) (n int, err error)
 
 // upload is the [mover] from the endpoint to the socket.
@@ -95,8 +93,6 @@ func (p *hostPair) download(fd int) (int, error) {
 		return 0, p.WritesB.Check(p.B, io.EOF)
 	case pending == 0:
 		return 0, errSocketWaits
-	case !p.Gate.Admits(false, pending):
-		return 0, errGateWaits
 	}
 	p.reader = fdReader{fd: fd, left: pending}
 	n, err := writeEndpoint(p.ep, &p.reader)
@@ -140,8 +136,6 @@ func (p *hostPair) repeat(move mover, withSocket func(func(fd uintptr) bool) err
 			return closed
 		case errors.Is(err, errStackWaits):
 			<-ready
-		case errors.Is(err, errGateWaits):
-			time.Sleep(splice.GateInterval)
 		case err != nil:
 			return err
 		}
@@ -185,16 +179,12 @@ func broken(ep tcpip.Endpoint) bool { return tcp.EndpointState(ep.State()) == tc
 type fdWriter struct {
 	fd    int
 	pair  *splice.Pair // whose end B is the socket
-	waits error        // errGateWaits or errSocketWaits, if a write has stopped for that reason
+	waits error        // errSocketWaits, if a write has stopped for that reason
 	err   error        // the connection is broken
 }
 
 // Write implements [io.Writer].
 func (w *fdWriter) Write(b []byte) (n int, err error) {
-	if !w.pair.Gate.Admits(true, len(b)) {
-		w.waits = errGateWaits
-		return 0, w.waits
-	}
 	for n < len(b) {
 		w.pair.WritesB.Begin()
 		m, err := unix.Write(w.fd, b[n:])

@@ -148,7 +148,6 @@ func (p *copier) copy() error {
 			if err := p.read(); err != nil {
 				return err
 			}
-			p.conn.AwaitGate(p == &p.conn.up, len(p.rest))
 		}
 		n, err := writeEndpoint(p.to.ep, bytes.NewReader(p.rest))
 		p.rest = p.rest[n:]

@@ -75,6 +75,9 @@ type Limits struct {
 	MaxMemory uint64 `json:"MaxMemory"`
 	// Buffers is the number of bytes that are held or reserved for the data of connections.
 	Buffers uint64 `json:"Buffers"`
+	// Throttled counts the bytes that have passed a buffer which the node kept small to save memory. That can slow
+	// a transfer. Bytes count once for each such buffer on their way.
+	Throttled uint64 `json:"Throttled"`
 	// Refused counts what the node has refused for lack of either, by use: published, proxy, egress, metrics,
 	// dns, swarm, task, api. Uses without any are absent.
 	Refused map[string]uint64 `json:"Refused"`

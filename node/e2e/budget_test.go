@@ -139,7 +139,7 @@ func (b *budgetLab) openCrowd(t *testing.T, way string, count int, use func(net.
 }
 
 // TestBudgetServesCrowd: 1,500 clients were admitted while they were idle. Then all of them download at once, and
-// more slowly than the server sends. The memory has room for about 1,000 downloads.
+// more slowly than the server sends. Their usual buffers would not fit, so the node throttles them, and says so.
 func TestBudgetServesCrowd(t *testing.T) {
 	tier.Full(t)
 	const pieces, piece = 16, 32 << 10
@@ -170,7 +170,39 @@ func TestBudgetServesCrowd(t *testing.T) {
 			if err := all.Wait(); err != nil {
 				t.Errorf("%d clients have failed, the first with: %v; limits: %+v", failed.Load(), err, b.near.status().Limits)
 			}
+			if peak := b.near.memoryMB("VmHWM"); peak > b.mebibytes {
+				t.Errorf("the node has used %d MiB", peak)
+			}
+			b.near.expectInStatus("Throttled")
 		})
+	}
+}
+
+// TestBudgetPassesUnansweredMessages: sensors send small messages, and get no answer. No buffer holds anything, so the
+// request that follows them does not wait.
+func TestBudgetPassesUnansweredMessages(t *testing.T) {
+	tier.Full(t)
+	b := (&budgetLab{program: ovndPath, mebibytes: 112}).start(t)
+	sensors := b.openCrowd(t, "published", 600, func(net.Conn) {})
+	c, err := b.open("published")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	var took []float64
+	for range 7 {
+		for _, sensor := range sensors {
+			_ = requestBulk(sensor, bulkReno, 0)
+		}
+		time.Sleep(300 * time.Millisecond) // the sensors' period
+		began := time.Now()
+		if err := transferBulk(c, bulkDown, 1); err != nil {
+			t.Fatal(err)
+		}
+		took = append(took, time.Since(began).Seconds())
+	}
+	if limits := b.near.status().Limits; median(took) > 0.1 || limits.Throttled > 0 {
+		t.Errorf("requests take %.3f s; limits: %+v", took, limits)
 	}
 }
 

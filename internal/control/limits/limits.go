@@ -52,7 +52,7 @@ func LogRefusals(ctx context.Context, log *slog.Logger) {
 func Current() *types.Limits {
 	l := &types.Limits{MaxDescriptors: budget.MaxDescriptors(), Refused: budget.Refused()}
 	l.Memory, l.MaxMemory = budget.Memory()
-	l.Buffers = uint64(budget.Buffers())
+	l.Buffers, l.Throttled = uint64(budget.Buffers()), budget.Throttled()
 	self, err := procfs.Self()
 	if err == nil {
 		l.Descriptors, err = self.FileDescriptorsLen()

@@ -9,14 +9,10 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/internal/netutil/neterr"
-	"github.com/ovnd/ovnd/internal/util/budget"
 )
 
 // drainTime is how long an end may take to accept the data that a failed end has sent.
 const drainTime = 2 * time.Second
-
-// GateInterval is the time between two questions to a [budget.Gate] that holds data back.
-const GateInterval = 100 * time.Millisecond
 
 // A WriteError is the failure of the end to which a direction writes.
 type WriteError struct{ Err error }
@@ -30,8 +26,6 @@ type Pair struct {
 	A, B io.Closer
 	// Count gets the number of bytes of each write to either end. It may be nil.
 	Count func(n int)
-	// Gate holds back requests while memory is short.
-	Gate budget.Gate
 
 	finished  atomic.Int32 // directions
 	truncated atomic.Bool  // a write has taken an end's error, so reads from it see a false end
@@ -85,13 +79,6 @@ func (p *Pair) Run(toA, toB func() error) {
 	other.Wait()
 }
 
-// AwaitGate waits until n bytes from one end may pass, or the pair is closed.
-func (p *Pair) AwaitGate(fromA bool, n int) {
-	for !p.Gate.Admits(fromA, n) && !p.Closed() {
-		time.Sleep(GateInterval)
-	}
-}
-
 // Copied counts n bytes that an end has accepted.
 func (p *Pair) Copied(n int) {
 	if p.Count != nil {
@@ -120,7 +107,6 @@ func (p *Pair) Finish(dst io.Closer, why error) (last bool) {
 	if p.finished.Add(1) < 2 {
 		return false
 	}
-	p.Gate.Release()
 	if p.truncated.Load() {
 		p.Reset()
 	} else if !p.closed.Swap(true) {

@@ -139,8 +139,10 @@ func (b *ReceiveBuffer) RoundTrip() time.Duration { return roundTrip(b.raw) }
 // Only SO_RCVBUF shrinks a buffer. The kernel cuts its value to net.core.rmem_max, which is often 208 KiB, and
 // locks the buffer against tuning. So Limit unlocks the buffer, and enlarges it by the part that was cut.
 // Linux before 5.14 cannot unlock: there a buffer that was limited once stays within net.core.rmem_max.
+//
+// The buffer keeps its least size: below that, the kernel drops data that it has invited, and the sender backs off.
 func (b *ReceiveBuffer) Limit(size int, full bool) {
-	full = full && !b.fixed
+	size, full = max(size, b.least), full && !b.fixed
 	if full && b.locked == 0 || !full && size == b.locked {
 		return
 	}

@@ -14,7 +14,6 @@
 package splice
 
 import (
-	"bytes"
 	"net"
 
 	"github.com/ovnd/ovnd/internal/netutil/lazyread"
@@ -49,11 +48,6 @@ func (p *Pair) copyStream(dst, src net.Conn, fromA bool) error {
 		in.SetLarge(buffers.own.Large())
 		data, err := in.Next()
 		if len(data) > 0 {
-			if !p.Gate.Admits(fromA, len(data)) {
-				data = bytes.Clone(data) // thousands may wait, and a request is much smaller than its buffer
-				in.Release()
-				p.AwaitGate(fromA, len(data))
-			}
 			if err := p.write(dst, data, buffers, writes); err != nil {
 				return err
 			}

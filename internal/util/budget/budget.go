@@ -4,7 +4,6 @@
 //	budget.go   admission, and the reserve of descriptors
 //	memory.go   the rules by which connections share the memory
 //	buffer.go   the account of one buffer
-//	gate.go     how a request waits for memory
 //
 // The state belongs to the process, as its limits do. All functions are safe for concurrent use.
 package budget
@@ -211,7 +210,8 @@ func Refused() map[string]uint64 {
 }
 
 // RefusedRecently reports whether the process has refused anything in the last 15 seconds for lack of descriptors,
-// and for lack of memory. A refusal no longer counts for descriptors once the user has raised the limit of open files.
+// and for lack of memory. That includes a buffer's least size. A refusal no longer counts for descriptors once the
+// user has raised the limit of open files.
 func RefusedRecently() (descriptors, memory bool) {
 	last := lastForDescriptors.Load()
 	return last.isRecent() && last.maxDescriptors >= MaxDescriptors(), lastForMemory.Load().isRecent()

@@ -16,7 +16,7 @@ const (
 // A Queue holds the data of one direction of a connection: a socket's buffer in the kernel or in gVisor, or a
 // proxy's own. A [Buffer] makes one call at a time, from any goroutine.
 type Queue interface {
-	// Sizes returns the least size with which the queue works, and the size that it would have without a budget.
+	// Sizes returns the size that the queue gets unless memory is short, and the size that it would have without a budget.
 	Sizes() (least, wanted int)
 	// RoundTrip returns the round-trip time to the peer, or 0 without one.
 	RoundTrip() time.Duration
@@ -40,7 +40,8 @@ type Buffer struct {
 	line         *line // nil outside the budget
 	closed       bool
 	least, size  int64
-	charge       int64 // the size, or the data in the queue: more after it has shrunk, less while it is idle
+	charge       int64 // the size, or the data in the queue: more after it has shrunk, less while memory is scarce
+	limitedAt    int64 // value of moved since which size is below the wanted size; 0: it is not
 	lastSeen     [2]int64
 	lastProgress time.Time // the last sweep at which moved or the queue's data differed from lastSeen
 }
@@ -75,15 +76,30 @@ func (b *Buffer) Update() {
 	if size < int64(wanted) && size > max(b.size/3*2, b.least) && size < b.size/2*3 {
 		size = b.size // small steps cost system calls, and gain nothing
 	}
+	reserves := size > min(b.size, b.least)
 	b.resizeLocked(size, size >= int64(wanted))
-	b.chargeLocked(max(b.charge, size)) // only a sweep lowers it: a queue that has shrunk may still hold its data
+	if !reserves && sweeping.Load() {
+		b.chargeLocked(int64(b.queue.Queued())) // the next sweep finds the data that arrives later
+	} else {
+		b.chargeLocked(max(b.charge, size)) // a queue that has shrunk may still hold its data
+	}
 	startSweeps()
 }
 
 func (b *Buffer) resizeLocked(size int64, full bool) {
+	moved := b.moved.Load()
+	if b.limitedAt > 0 {
+		throttled.Add(uint64(moved - b.limitedAt))
+	}
+	if b.limitedAt = moved; full {
+		b.limitedAt = 0
+	}
+	if size < b.least && size < b.size {
+		lastForMemory.Store(&refusal{at: time.Now()})
+	}
 	b.size = size
 	b.queue.Limit(int(size), full)
-	b.next.Store(b.moved.Load() + max(size/8, firstUpdate))
+	b.next.Store(moved + max(size/8, firstUpdate))
 }
 
 // chargeLocked sets b's charge, and keeps the sums of all buffers in step with it.
@@ -103,7 +119,7 @@ func (b *Buffer) Close() {
 	if b.closed = true; b.line == nil {
 		return
 	}
-	b.size = b.least
+	b.size = 0 // so that sweeps leave the queue alone
 	if b.chargeLocked(int64(b.queue.Queued())); b.charge > 0 {
 		time.AfterFunc(idleTime/4, b.Close) // a queue does not report that it has drained
 		return
@@ -129,8 +145,8 @@ func (b *Buffer) sweep(now time.Time, scarce map[*line]bool) (stalled bool) {
 		b.chargeLocked(max(queued, b.size))
 		return false
 	}
-	if b.size > b.least {
-		b.resizeLocked(b.least, false)
+	if size := min(b.allowedLocked(), b.least); size < b.size {
+		b.resizeLocked(size, false)
 	}
 	b.chargeLocked(queued)
 	return queued > 0 && quiet >= stallTime

@@ -136,8 +136,47 @@ func TestMovingCrowdIsNotReset(t *testing.T) {
 			draining.held.Add(-1)
 		}
 		for name, q := range map[string]*testQueue{"moving": moving, "draining": draining, "idle": idle, "stalled": stalled} {
-			if q.wasReset.Load() != (q == stalled) || q.size.Load() != testLeast {
+			if q.wasReset.Load() != (q == stalled) || q.size.Load() != testLeast/4 {
 				t.Errorf("%s: reset %v, size %d", name, q.wasReset.Load(), q.size.Load())
+			}
+		}
+	})
+}
+
+// Many connections that carry a little, and whose readers keep up, make no shortage.
+func TestEmptyBuffersLeaveRoom(t *testing.T) {
+	inBudget(t, func(open func(bool) *testQueue) {
+		all := make([]*testQueue, 10_000)
+		for i := range all {
+			all[i] = open(false)
+		}
+		for range 3 {
+			for _, q := range all {
+				q.Moved(firstUpdate)
+				if _, recently := RefusedRecently(); recently || MemoryShort() {
+					t.Errorf("memory is short with %d MiB of empty buffers", Buffers()>>20)
+					return
+				}
+			}
+			time.Sleep(idleTime)
+		}
+	})
+}
+
+func TestThrottlingIsReported(t *testing.T) {
+	inBudget(t, func(open func(bool) *testQueue) {
+		q, before := open(false), Throttled()
+		for _, short := range []bool{false, true} {
+			if short {
+				crowd := open(true)
+				crowd.held.Store(testMemory)
+				crowd.Moved(firstUpdate)
+				time.Sleep(idleTime / 2)
+			}
+			q.Moved(testWanted)
+			q.Moved(testWanted)
+			if _, recently := RefusedRecently(); recently != short || (Throttled() > before) != short {
+				t.Errorf("memory was short: %v; reported: %v, with %d bytes", short, recently, Throttled()-before)
 			}
 		}
 	})

@@ -15,12 +15,13 @@ The kernel and gVisor grow a connection's buffers to megabytes. If the reader st
 data that it has acknowledged. So a buffer is charged before it grows. As with Linux's tcp_mem, marks on the sum of
 all charges decide the rest:
 
-	half of the limit   idle buffers shrink and are charged only for their data, and there is no credit (see below)
-	the limit           all buffers shrink, and new connections are refused
+	half of the limit   idle buffers shrink, a buffer that has not grown is charged only for its data, and there is no
+	                    credit (see below)
+	the limit           buffers shrink to a quarter of their least size, and new connections are refused
 	17/16 of it         connections are reset if their peer has accepted nothing for stallTime
-	9/8 of it           requests on open connections wait at their [Gate]
 
-The sum can pass the limit, because an idle connection is charged nothing, and a buffer always gets its least size.
+The sum can pass the limit, because an idle connection is charged nothing, and its peer may fill the window that it was
+offered. No data is held back: small windows slow the senders, and small messages pass at once.
 
 Growth beyond the least size comes from one pool, a sixth of the memory. A buffer gets at most half of what the others
 have left, so busy buffers converge on equal shares. Stalled clients must not fill the pool, so a buffer earns its size
@@ -36,9 +37,9 @@ const (
 
 // No lock covers a decision and its charge together, so buffers that grow at once may be offered the same memory.
 var (
-	available, total, kernel atomic.Int64 // bytes
-	expected                 atomic.Int64 // bytes that gates have reserved for answers
-	buffers                  sync.Map     // the keys are all buffers in the budget
+	available, total, kernel atomic.Int64  // bytes
+	throttled                atomic.Uint64 // bytes
+	buffers                  sync.Map      // the keys are all buffers in the budget
 	sweeping                 atomic.Bool
 	heapLimit                atomic.Uint64
 	heapFull                 atomic.Bool
@@ -74,7 +75,10 @@ func limit() int64 { return max(Available()-32<<20, Available()/4) / 4 * 3 }
 
 // allowedLocked returns the size that b may have now.
 func (b *Buffer) allowedLocked() int64 {
-	if MemoryShort() {
+	if total.Load() >= limit() {
+		return b.least / 4
+	}
+	if heapFull.Load() { // of connections rather than of their data, so smaller buffers would only cost speed
 		return b.least
 	}
 	own := max(b.charge-b.least, 0)
@@ -121,6 +125,9 @@ func Available() int64 {
 
 // Buffers returns the bytes that all connections hold or have reserved.
 func Buffers() int64 { return total.Load() }
+
+// Throttled returns the bytes that have passed a buffer while the budget kept it below its wanted size.
+func Throttled() uint64 { return throttled.Load() }
 
 // KernelBuffers returns the part of [Buffers] that is in the kernel. A cgroup counts it too.
 func KernelBuffers() int64 { return kernel.Load() }

@@ -248,6 +248,9 @@ func printDrops(w io.Writer, s types.Status) {
 	if s.Limits != nil && len(s.Limits.Refused) > 0 {
 		fmt.Fprintf(w, "\nRefused for lack of descriptors or memory:\n%s", counts(s.Limits.Refused, nil))
 	}
+	if s.Limits != nil && s.Limits.Throttled > 0 {
+		fmt.Fprintf(w, "\nThrottled by small buffers, to save memory: %s\n", units.BytesSize(float64(s.Limits.Throttled)))
+	}
 	if s.Guest != nil {
 		printGuestTotals(w, s)
 	} else {
