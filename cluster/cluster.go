@@ -316,7 +316,7 @@ func (c *Cluster) Run(ctx context.Context) error {
 	wg.Go(func() { c.releaseLoop(runCtx) })
 	wg.Go(func() { c.watchNetwork(runCtx) })
 	wg.Go(func() { c.placeVolumeTasks(runCtx) })
-	wg.Go(func() { (&reaper{c.localNode}).run(runCtx) })
+	wg.Go(func() { (&reaper{localNode: c.localNode}).run(runCtx) })
 	wg.Go(func() { (&addressRecord{localNode: c.localNode}).run(runCtx) })
 	wg.Go(func() { (&heartbeatWatcher{&swarmAPI{c.localNode}}).run(runCtx) })
 	wg.Go(func() { c.watchCertificate(runCtx) })

@@ -224,13 +224,16 @@ func (a *allocator) holdFixed(networks []*swarmapi.NetworkAttachmentConfig, own 
 	}
 }
 
+// endedWithNode is the message of the tasks that releaseLostAddrs has marked.
+const endedWithNode = "its node is down"
+
 // releaseLostAddrs marks the tasks on nodes that are down as ended, if a new task waits for their addresses. SwarmKit
 // would do that after a day. A node that returns stops such a task, like any other that has been replaced.
 func releaseLostAddrs(s *store.MemoryStore, nodes []*swarmapi.Node) error {
 	var lost []*swarmapi.Task
 	s.View(func(tx store.ReadTx) { lost = findLostHolders(tx, nodes) })
 	for _, t := range lost {
-		t.Status.State, t.Status.Message, t.Status.Timestamp = swarmapi.TaskStateShutdown, "its node is down", gogotypes.TimestampNow()
+		t.Status.State, t.Status.Message, t.Status.Timestamp = swarmapi.TaskStateShutdown, endedWithNode, gogotypes.TimestampNow()
 		if err := s.Update(func(tx store.Tx) error { return store.UpdateTask(tx, t) }); err != nil {
 			return err
 		}

@@ -34,18 +34,22 @@ var (
 )
 
 // A reaper cleans up after nodes that have gone.
-type reaper struct{ *localNode }
+type reaper struct {
+	*localNode
+	ended []string // see reportEndedTasks
+}
 
 // run removes ephemeral workers that have left or stay down, while this node is the
 // leader, until ctx ends. Otherwise their addresses would never be released. It does not
 // remove managers, which takes a majority of the others. The last manager compacts its log, and
-// the leader rotates the swarm's keys.
+// the leader rotates the swarm's keys and reports the tasks that have ended with their node.
 func (r *reaper) run(ctx context.Context) {
 	down, log, keys := make(downNodes), compactor{}, keyRotator{}
 	for range aligned.Ticks(ctx.Done(), reapInterval) {
 		if !r.IsManager() {
 			clear(down)
 			log, keys = compactor{}, keyRotator{}
+			r.reportEndedTasks(nil)
 			r.heartbeats.Clear()
 			continue
 		}
@@ -55,6 +59,7 @@ func (r *reaper) run(ctx context.Context) {
 		}
 		if node := r.raftNode(); node == nil || !node.IsLeader() {
 			keys = keyRotator{}
+			r.reportEndedTasks(nil)
 			r.heartbeats.Clear()
 		}
 		_, err := onManager(ctx, r.localNode, func(ctx context.Context, ctl swarmapi.ControlClient) (struct{}, error) {
@@ -67,6 +72,7 @@ func (r *reaper) run(ctx context.Context) {
 				r.removeRevoked(ctx, ctl, resp.Nodes)
 				r.rotateKeys(&keys, node.MemoryStore(), resp.Nodes)
 				err = releaseLostAddrs(node.MemoryStore(), resp.Nodes)
+				r.reportEndedTasks(endedTasks(node.MemoryStore(), resp.Nodes))
 			}
 			return struct{}{}, errors.Join(err, log.look(ctx, ctl, resp.Nodes))
 		})

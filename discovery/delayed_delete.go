@@ -213,7 +213,7 @@ func (l *loop) delaysDeleteLocked(n *network, ev networkdb.WatchEvent) bool {
 		return false
 	}
 	delayed := n.delayDelete(ev.Table, ev.Key, l.gossip.active, l.failed, time.Now())
-	if ev.Table == peerTable {
+	if ev.Table == peerTable || ev.Table == endpointTable { // the names go first, and have the task's ID
 		n.noteIfLost(ev.Key, delayed, l.gossip.active)
 	}
 	return delayed

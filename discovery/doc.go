@@ -24,7 +24,8 @@
 //	                          [Discovery.Drain] waits for that. Also its multicast groups
 //	ovnd_identity_table       keys, host name and features of a node
 //	ovnd_revocation_table     nodes that managers have removed
-//	ovnd_service_table        names of all services, published by managers
+//	ovnd_service_table        names of all services, and the tasks that have ended on
+//	                          nodes that are down (lost.go), published by managers
 //
 // The last two are on ovnd_swarm, a network that exists in gossip alone and has all
 // ovnd nodes. Revocations are verified, saved to disk and never forgotten. A removed

@@ -2,6 +2,7 @@ package discovery
 
 import (
 	"net/netip"
+	"strings"
 	"time"
 
 	"github.com/ovnd/ovnd/internal/model/directory"
@@ -13,8 +14,11 @@ When gossip loses a node, its endpoints leave the snapshot, so that new connecti
 the tasks may still run, and this node may be the one that is cut off. So such endpoints count as lost, not as ended,
 and load balancers keep their idle connections (see [directory.Snapshot.Lost]).
 
-An endpoint stops being lost when its node has been back in gossip for deleteDelay, which is enough to announce it again.
-It also stops when another endpoint has its address, when the managers remove its node, and after lostTTL. */
+Only the managers can end such an endpoint: they remove its node, or the leader publishes that its task has ended
+([Discovery.PublishEndedTasks]). Snapshots then list it in [directory.Snapshot.Ended].
+
+An endpoint is forgotten when its node has been back in gossip for deleteDelay, which is enough to announce it again.
+It is also forgotten when another endpoint has its address, and after lostTTL. */
 
 // lostTTL is how long an endpoint counts as lost if its node never returns.
 const lostTTL = 24 * time.Hour
@@ -22,24 +26,32 @@ const lostTTL = 24 * time.Hour
 // lostEndpoints has the endpoints that gossip has deleted together with their node.
 type lostEndpoints struct {
 	lost      map[netip.Addr]*lostEndpoint
-	lostIDs   directory.Map[netip.Addr, string] // lost, for snapshots
+	lostIDs   directory.Map[netip.Addr, string] // for snapshots: lost, without endedIDs
+	endedIDs  directory.Map[netip.Addr, string] // those that the managers have ended
 	returning bool                              // the node of a lost endpoint is back in gossip
 }
 
 type lostEndpoint struct {
+	id     string
 	vtep   netip.Addr
 	nodeID string    // "": unknown
+	taskID string    // the last part of its name, as in web.1.ID; "": unknown
 	since  time.Time // when gossip deleted the endpoint
 	backAt time.Time // the first tick with its node back in gossip; zero: the node is away
 }
 
 // noteLost records that an endpoint is about to be deleted although its node has not withdrawn it.
 func (n *network) noteLost(id string, p *locationRecord) {
-	e := &lostEndpoint{vtep: p.vtep, since: time.Now()}
+	e, r := &lostEndpoint{id: id, vtep: p.vtep, since: time.Now()}, n.remote[id]
+	if names, _ := r.names(); names != nil {
+		e.taskID = names.ep.Name[strings.LastIndexByte(names.ep.Name, '.')+1:]
+	} else if earlier := n.lost[p.addr]; earlier != nil && earlier.id == id {
+		e.taskID = earlier.taskID
+	}
 	if i := n.identityAt(p.vtep); i != nil {
 		e.nodeID = i.NodeID
 	}
-	n.lost[p.addr], n.lostIDs = e, n.lostIDs.With(p.addr, id)
+	n.lost[p.addr], n.lostIDs, n.endedIDs = e, n.lostIDs.With(p.addr, id), n.endedIDs.Without(p.addr)
 }
 
 // identityAt returns the identity of the node with a VTEP, or nil.
@@ -52,7 +64,7 @@ func (n *network) identityAt(vtep netip.Addr) *identity {
 	return nil
 }
 
-// noteIfLost examines an endpoint whose location gossip has deleted. delayed is the result of delayDelete, which does
+// noteIfLost examines an endpoint whose record gossip has deleted. delayed is the result of delayDelete, which does
 // not recognise a node whose VTEP differs from its gossip address.
 func (n *network) noteIfLost(id string, delayed bool, active func(name string) bool) {
 	p := n.locationInForce(n.remote[id])
@@ -64,9 +76,9 @@ func (n *network) noteIfLost(id string, delayed bool, active func(name string) b
 	}
 }
 
-// expireLost removes the endpoints that no longer count as lost, and reports whether there were any. nodes are the
-// nodes in gossip.
-func (n *network) expireLost(nodes []Node, now time.Time) (changed bool) {
+// expireLost ends or forgets the endpoints that no longer count as lost, and reports whether there were any. nodes are
+// the nodes in gossip.
+func (n *network) expireLost(nodes []Node, endedTasks map[string]bool, now time.Time) (changed bool) {
 	n.returning = false
 	if len(n.lost) == 0 {
 		return false
@@ -85,11 +97,15 @@ func (n *network) expireLost(nodes []Node, now time.Time) (changed bool) {
 			e.backAt = now
 		}
 		ep := n.builder.Get(addr)
-		taken := ep != nil && ep.ID != n.lostIDs.At(addr)
+		taken := ep != nil && ep.ID != e.id
 		returned := isBack[e.vtep] && now.Sub(e.backAt) >= n.deleteDelay
-		if taken || returned || n.self.trust.isRemoved(e.nodeID) || now.Sub(e.since) >= lostTTL {
+		switch {
+		case taken || returned || now.Sub(e.since) >= lostTTL:
 			delete(n.lost, addr)
-			n.lostIDs, changed = n.lostIDs.Without(addr), true
+			n.lostIDs, n.endedIDs, changed = n.lostIDs.Without(addr), n.endedIDs.Without(addr), true
+		case ep != nil || n.endedIDs.At(addr) != "": // a task that gossip has may still be draining
+		case endedTasks[e.taskID] || n.self.trust.isRemoved(e.nodeID):
+			n.lostIDs, n.endedIDs, changed = n.lostIDs.Without(addr), n.endedIDs.With(addr, e.id), true
 		}
 	}
 	return changed

@@ -1,6 +1,7 @@
 package discovery
 
 import (
+	"fmt"
 	"net/netip"
 	"testing"
 	"time"
@@ -46,6 +47,37 @@ func TestLostEndpoints(t *testing.T) {
 	}
 }
 
+// The manager's word reaches a worker, and ends only the named task, and only after gossip has lost it.
+func TestEndedTasksAreNotLost(t *testing.T) {
+	inModelSwarm(t, 3, "task 1 1 1; task 1 2 1; task 2 1 2; task 2 2 2; task 2 1 3; task 2 2 3 3s", func(t *testing.T, s *modelSwarm) {
+		tasksAt := func(host int) (ids []string) {
+			for i := 1; i <= 2; i++ {
+				ids = append(ids, s.machines[1].run.store.Load(testNet(i).ID).Endpoints.At(testEP(i, host).Addr).Name)
+			}
+			return ids
+		}
+		later := tasksAt(3)
+		expect := func(want string) {
+			t.Helper()
+			for i, worker := 1, s.machines[1]; i <= 2; i++ {
+				listed := worker.run.store.Load(testNet(i).ID).Ended.Len()
+				if got := fmt.Sprintf("%s %s %d", fateOf(worker, i, 2), fateOf(worker, i, 3), listed); got != want {
+					t.Errorf("network %d has %q, want %q", i, got, want)
+				}
+			}
+		}
+		s.machines[0].run.PublishEndedTasks(tasksAt(2))
+		s.pass(healingLimit)
+		expect("present present 0")
+		s.act(event{Action: "cut"}, s.machines[2])
+		s.pass(40 * time.Second)
+		expect("ended lost 1")
+		s.machines[0].run.PublishEndedTasks(later)
+		s.pass(healingLimit)
+		expect("ended ended 2")
+	})
+}
+
 // No snapshot of either side takes a running task for an ended one, from the cut until after the return.
 func TestLostUntilAnnouncedAgain(t *testing.T) {
 	inModelSwarm(t, 3, "task 0 1 2; task 0 2 2; task 1 1 1; task 1 2 1 3s; cut 1", func(t *testing.T, s *modelSwarm) {
@@ -75,11 +107,11 @@ func TestLostWithSeparateVTEP(t *testing.T) {
 		}
 	}
 	back := []Node{{Name: name, Addr: netip.MustParseAddr("192.0.2.2")}}
-	if n.expireLost(nil, now.Add(time.Hour)) || n.expireLost(back, now) || !n.expireLost(back, now.Add(deleteDelay)) {
+	if n.expireLost(nil, nil, now.Add(time.Hour)) || n.expireLost(back, nil, now) || !n.expireLost(back, nil, now.Add(deleteDelay)) {
 		t.Error("the endpoint does not stay lost until its node has been back for deleteDelay")
 	}
 	n.noteLost("ep", n.remote["ep"].location)
-	if !n.expireLost(nil, time.Now().Add(lostTTL)) || n.lostIDs.Len() > 0 {
+	if !n.expireLost(nil, nil, time.Now().Add(lostTTL)) || n.lostIDs.Len() > 0 {
 		t.Error("the endpoint is still lost after lostTTL")
 	}
 }

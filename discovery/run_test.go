@@ -139,7 +139,7 @@ func TestWorkOfEachChange(t *testing.T) {
 		"revocations":    {nil, func(n node) { n.PublishRevocations(nil) }, "announce"},
 		"a service": {nil, func(n node) {
 			n.PublishServices([]ServiceNames{{ID: "id", Name: "web", Networks: map[string][]string{plain: nil}}})
-			n.loop.updateServiceNames()
+			n.loop.updateServices()
 		}, "announce snapshot"},
 		"a record":           {nil, hearLocation, "save snapshot"},
 		"the same record":    {hearLocation, hearLocation, ""},

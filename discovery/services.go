@@ -42,7 +42,10 @@ type services struct {
 	since map[string]time.Time              // by gossip name, when a manager began to publish
 	left  map[string]bool                   // keys whose manager has left gossip
 
-	changed bool // since the last update of the networks' names
+	ownEnded []string        // see PublishEndedTasks
+	ended    map[string]bool // IDs of such tasks, from any manager
+
+	changed bool // since the last update of ended, and of the networks' names
 }
 
 func newServices() services {
@@ -80,6 +83,17 @@ func (d *Discovery) PublishServices(list []ServiceNames) error {
 	return nil
 }
 
+// PublishEndedTasks announces the IDs of the tasks that the managers have ended on nodes that are down. Their endpoints
+// no longer count as lost. The leader calls it, and the list replaces the previous one.
+func (d *Discovery) PublishEndedTasks(ids []string) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if !slices.Equal(ids, d.services.ownEnded) {
+		d.services.ownEnded, d.services.changed = ids, true
+		syncs.Signal(d.wake)
+	}
+}
+
 func marshalService(records map[string][]byte, id string, r *records.ServiceRecord) error {
 	r.Present = true
 	b, err := proto.Marshal(r)
@@ -98,7 +112,7 @@ func parseService(b []byte) (*records.ServiceRecord, error) {
 	if err := proto.Unmarshal(b, r); err != nil {
 		return nil, fmt.Errorf("service record: %w", err)
 	}
-	if err := checkNames(r.Name); err != nil {
+	if err := checkNames(r.Name, r.EndedTask); err != nil {
 		return nil, err
 	}
 	for _, n := range r.Networks {
@@ -115,6 +129,10 @@ func parseService(b []byte) (*records.ServiceRecord, error) {
 // serviceEntriesLocked adds the entries that this node publishes on swarmNetwork.
 func (d *Discovery) serviceEntriesLocked(entries map[string]entry) {
 	for id, b := range d.services.own {
+		entries[id+"."+d.name] = entry{service: b}
+	}
+	for _, id := range d.services.ownEnded {
+		b, _ := proto.Marshal(&records.ServiceRecord{Present: true, EndedTask: id}) // SwarmKit's IDs are valid text
 		entries[id+"."+d.name] = entry{service: b}
 	}
 }
@@ -227,15 +245,29 @@ func (s *services) names(joined map[string]*network) map[string]map[string]struc
 	return names
 }
 
-// updateServiceNames updates the names of services on all networks.
-func (l *loop) updateServiceNames() {
+// endedTasks returns the IDs of the tasks that managers have published as ended.
+func (s *services) endedTasks() map[string]bool {
+	ended := make(map[string]bool)
+	for _, id := range s.ownEnded {
+		ended[id] = true
+	}
+	for _, r := range s.heard {
+		if r.EndedTask != "" {
+			ended[r.EndedTask] = true
+		}
+	}
+	return ended
+}
+
+// updateServices updates the ended tasks, and the names of services on all networks.
+func (l *loop) updateServices() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.services.expire(l.services.own != nil, time.Now())
 	if !l.services.changed {
 		return
 	}
-	l.services.changed = false
+	l.services.changed, l.services.ended = false, l.services.endedTasks()
 	for id, names := range l.services.names(l.networks) {
 		if n := l.networks[id]; !maps.Equal(names, n.serviceNames) {
 			n.serviceNames = names

@@ -65,6 +65,7 @@ func (n *network) snapshot(version uint64) (snap *directory.Snapshot, conflicts 
 		Groups:      n.groups.others,
 		StaticVTEPs: n.opts.StaticVTEPs,
 		Lost:        n.lostIDs,
+		Ended:       n.endedIDs,
 		YoungUntil:  n.learningUntil,
 
 		ServiceNames: n.serviceNames,

@@ -97,6 +97,9 @@ func (h *swarmHooks) ServicesChanged(list []cluster.ServiceNames) {
 	h.update(func(c *swarmChanges) { c.Services = &list })
 }
 
+// TasksEnded extends cluster.ServiceHooks.
+func (h *swarmHooks) TasksEnded(ids []string) { h.update(func(c *swarmChanges) { c.EndedTasks = ids }) }
+
 // take returns the latest decisions, and resets the events.
 func (h *swarmHooks) take() swarmChanges {
 	h.mu.Lock()

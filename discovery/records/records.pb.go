@@ -736,13 +736,16 @@ func (x *EndpointPart) GetData() []byte {
 // ServiceRecord is an entry of the table "ovnd_service_table" on the network
 // "ovnd_swarm", keyed by <service ID>.<gossip name of the manager that says it>: the
 // names of a service that may have no task. Each manager also has one without a
-// name, under .<gossip name>, which says that it publishes services.
+// name, under .<gossip name>, which says that it publishes services. The leader has
+// one under <task ID>.<gossip name> for each task that it has ended on a node that is down.
 type ServiceRecord struct {
 	state    protoimpl.MessageState   `protogen:"open.v1"`
 	Name     string                   `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	Networks []*ServiceRecord_Network `protobuf:"bytes,2,rep,name=networks,proto3" json:"networks,omitempty"`
 	// Always true, so that the record has bytes.
-	Present       bool `protobuf:"varint,3,opt,name=present,proto3" json:"present,omitempty"`
+	Present bool `protobuf:"varint,3,opt,name=present,proto3" json:"present,omitempty"`
+	// The ID of such a task. The record then has no names, so older nodes ignore it.
+	EndedTask     string `protobuf:"bytes,4,opt,name=ended_task,json=endedTask,proto3" json:"ended_task,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -796,6 +799,13 @@ func (x *ServiceRecord) GetPresent() bool {
 		return x.Present
 	}
 	return false
+}
+
+func (x *ServiceRecord) GetEndedTask() string {
+	if x != nil {
+		return x.EndedTask
+	}
+	return ""
 }
 
 type ServiceRecord_Network struct {
@@ -920,11 +930,13 @@ const file_discovery_records_records_proto_rawDesc = "" +
 	"\x06digest\x18\x01 \x01(\x06R\x06digest\x12\x14\n" +
 	"\x05index\x18\x02 \x01(\rR\x05index\x12\x14\n" +
 	"\x05count\x18\x03 \x01(\rR\x05count\x12\x12\n" +
-	"\x04data\x18\x04 \x01(\fR\x04data\"\xbd\x01\n" +
+	"\x04data\x18\x04 \x01(\fR\x04data\"\xdc\x01\n" +
 	"\rServiceRecord\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12I\n" +
 	"\bnetworks\x18\x02 \x03(\v2-.ovnd.discovery.records.ServiceRecord.NetworkR\bnetworks\x12\x18\n" +
-	"\apresent\x18\x03 \x01(\bR\apresent\x1a3\n" +
+	"\apresent\x18\x03 \x01(\bR\apresent\x12\x1d\n" +
+	"\n" +
+	"ended_task\x18\x04 \x01(\tR\tendedTask\x1a3\n" +
 	"\aNetwork\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
 	"\aaliases\x18\x02 \x03(\tR\aaliasesB(Z&github.com/ovnd/ovnd/discovery/recordsb\x06proto3"

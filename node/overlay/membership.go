@@ -267,6 +267,7 @@ type Decisions struct {
 	Credentials *crypto.Credentials
 	Removed     map[string]time.Time // IDs of removed nodes, with the end of their certificates
 	Services    *[]cluster.ServiceNames
+	EndedTasks  []string // IDs of tasks that the managers have ended on nodes that are down
 }
 
 // Apply applies the swarm's decisions, except the keys of gossip. Only one goroutine may
@@ -281,6 +282,7 @@ func (m *Membership) Apply(d Decisions) {
 	if err := m.publishServices(d.Services); err != nil {
 		m.log.Warn("other nodes may send queries for services without tasks to outside name servers", "error", err)
 	}
+	m.disc.PublishEndedTasks(d.EndedTasks)
 	if d.State != nil {
 		m.setLoadBalancers(d.State.LoadBalancers)
 	}

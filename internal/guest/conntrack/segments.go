@@ -40,6 +40,18 @@ func (t *Table) Resets(addr netip.Addr) (frames [][]byte) {
 	return frames
 }
 
+// ResetsFrom returns the segments that end, at one of the guest's addresses, its connections to a peer that is gone.
+func (t *Table) ResetsFrom(peer, addr netip.Addr) (frames [][]byte) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for k, c := range t.conns {
+		if k.Local().Addr() == addr && k.Remote().Addr() == peer {
+			frames = append(frames, append(make([]byte, pkt.MetaLen), encap.NewTCPSegment(k.Remote(), k.Local(), encap.TCPFlagRST, c.ack, 0, 0)...))
+		}
+	}
+	return frames
+}
+
 // KeepAlives returns a keep-alive (RFC 9293 section 3.8.4) for each open connection. A keep-alive and its answer
 // add the connection to the manager's table.
 func (t *Table) KeepAlives() (frames [][]byte) {

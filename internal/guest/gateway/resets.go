@@ -57,6 +57,25 @@ func (ep *endpoint) resetLeftovers() {
 	ep.conns.Forget(ep.addr.Addr())
 }
 
+// resetEnded ends the guests' connections to the tasks that the managers have ended since an older snapshot. Guests
+// choose a VIP's task themselves, so no load balancer knows these connections.
+func (g *Gateway) resetEnded(snap, old *directory.Snapshot) {
+	for task := range snap.Ended.Changes(&old.Ended, func(a, b string) bool { return a == b }) {
+		if snap.Ended.At(task) == "" {
+			continue
+		}
+		for _, s := range g.allSessions() {
+			for addr, ep := range *s.ports.Load() {
+				if ep.network.ID == snap.ID {
+					for _, frame := range ep.conns.ResetsFrom(task, addr) {
+						s.toGuest(frame, 1)
+					}
+				}
+			}
+		}
+	}
+}
+
 // A parking keeps the closed endpoints of disconnected guests that have TCP connections. If a guest does not
 // come back before its access or its address ends, the parking resets them. It holds their networks, and is safe for
 // concurrent use.

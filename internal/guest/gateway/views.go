@@ -222,6 +222,7 @@ func (v *views) update(networkID string) {
 	if old == nil || snap == nil || v.seen[networkID] == nil {
 		return
 	}
+	v.g.resetEnded(snap, v.seen[networkID])
 	one := old.withEndpoints(snap, v.seen[networkID])
 	v.seen[networkID] = snap
 	if one != old {

@@ -43,6 +43,8 @@ type Snapshot struct {
 	// Lost has the IDs of the endpoints whose node gossip has lost, by inner address. Their tasks may
 	// still run. An entry counts only while Endpoints lacks its address: see [Snapshot.IsLost].
 	Lost Map[netip.Addr, string]
+	// Ended has those that were lost until the managers ended their task, or removed their node.
+	Ended Map[netip.Addr, string]
 
 	// Services by ID, and those with a VIP also by VIP. They are derived from the
 	// endpoints; see [Services].
