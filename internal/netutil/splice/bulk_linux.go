@@ -88,6 +88,9 @@ func (c *bulkCopy) fill(fd uintptr) bool {
 func (c *bulkCopy) drain(fd uintptr) bool {
 	c.writes.Begin()
 	n, err := unix.Splice(c.pipe.read, nil, int(fd), nil, c.left, spliceFlags)
+	if err == nil && int(n) < c.left {
+		err = shortWriteError(int(fd))
+	}
 	c.writes.End(err)
 	switch {
 	case errors.Is(err, unix.EINTR):
@@ -100,6 +103,19 @@ func (c *bulkCopy) drain(fd uintptr) bool {
 		c.pair.Copied(int(n))
 	}
 	return true
+}
+
+// shortWriteError returns the error of a socket that has taken only a part of a pipe's data, or nil if it was just full.
+// splice(2) sends that data in several steps. If a reset arrives between two of them, it takes the socket's error, and
+// returns only the number of bytes.
+func shortWriteError(fd int) error {
+	if info, err := unix.GetsockoptTCPInfo(fd, unix.IPPROTO_TCP, unix.TCP_INFO); err != nil || info.State != unix.BPF_TCP_CLOSE {
+		return nil
+	}
+	if pending, _ := unix.GetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_ERROR); pending != 0 { // TCP_INFO has just worked
+		return unix.Errno(pending)
+	}
+	return unix.ECONNRESET
 }
 
 // release returns the pipe to its pool.
