@@ -42,34 +42,42 @@ var runners = []runner{
 
 // IsJob reports whether this process is part of a CI job.
 func IsJob() bool {
-	name, _ := current()
+	name, _ := jobOf(os.LookupEnv)
 	return name != ""
 }
 
-// current returns the name of this process's job, or "" outside of a job. slot is empty if the runner does not tell it.
-func current() (name, slot string) {
-	if name, isSet := os.LookupEnv(Env); isSet {
+// An environment looks a variable of a process up.
+type environment func(name string) (value string, isSet bool)
+
+func (e environment) get(name string) string {
+	value, _ := e(name)
+	return value
+}
+
+// jobOf returns the name of a process's job, or "" outside of a job. slot is empty if the runner does not tell it.
+func jobOf(env environment) (name, slot string) {
+	if name, isSet := env(Env); isSet {
 		return name, ""
 	}
 	for _, r := range runners {
-		if name, _ = values(r.name); name != "" && os.Getenv(r.sign) != "" {
-			if slot, isWhole := values(r.slot); isWhole {
+		if name, _ = env.values(r.name); name != "" && env.get(r.sign) != "" {
+			if slot, isWhole := env.values(r.slot); isWhole {
 				return name, slot
 			}
 			return name, ""
 		}
 	}
-	if isCI, err := strconv.ParseBool(cmp.Or(os.Getenv("CI"), "false")); isCI || err != nil { // some runners put their name there
+	if isCI, err := strconv.ParseBool(cmp.Or(env.get("CI"), "false")); isCI || err != nil { // some runners put their name there
 		return nameless, ""
 	}
 	return "", ""
 }
 
 // values returns those of the named variables that are set, as NAME=VALUE, and whether all are set.
-func values(names string) (text string, isWhole bool) {
+func (e environment) values(names string) (text string, isWhole bool) {
 	var found []string
 	for name := range strings.FieldsSeq(names) {
-		if value := os.Getenv(name); value != "" {
+		if value := e.get(name); value != "" {
 			found = append(found, name+"="+value)
 		}
 	}

@@ -9,6 +9,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/prometheus/procfs"
+
 	"github.com/ovnd/ovnd/internal/disk/statedir"
 )
 
@@ -21,7 +23,47 @@ var dirName = regexp.MustCompile(`^job-[0-9a-f]{8}-[0-9a-f]{12}$`)
 // Dir returns the state directory of this process's job, which need not exist, or "" if the job has no name. It is
 // inside the default directory, which may be the only writable one, or a link to a larger disk.
 func Dir() string {
-	name, slot := current()
+	if _, isChosen := os.LookupEnv(Env); isChosen {
+		return dirOf(os.LookupEnv)
+	}
+	if dir := dirOf(os.LookupEnv); dir != "" || len(Dirs()) == 0 {
+		return dir
+	}
+	return dirOfAncestors()
+}
+
+// dirOfAncestors returns the existing directory of the job whose processes have started this one, or "". Tools such as
+// tox and sudo remove the runner's variables. It needs Linux.
+func dirOfAncestors() string {
+	for pid := os.Getppid(); pid > 0; {
+		process, err := procfs.NewProc(pid)
+		if err != nil {
+			break
+		}
+		variables, _ := process.Environ() // those of other users are closed
+		env := func(name string) (value string, isSet bool) {
+			for _, v := range variables {
+				if value, isSet = strings.CutPrefix(v, name+"="); isSet {
+					return value, true
+				}
+			}
+			return "", false
+		}
+		dir := dirOf(env)
+		if _, err := os.Lstat(dir); err == nil {
+			return dir
+		}
+		if _, isChosen := env(Env); isChosen || dir != "" {
+			break
+		}
+		stat, _ := process.Stat() // after an error the parent is 0
+		pid = stat.PPID
+	}
+	return ""
+}
+
+func dirOf(env environment) string {
+	name, slot := jobOf(env)
 	if name == "" || name == nameless || statedir.Default() == "" {
 		return ""
 	}
@@ -47,7 +89,7 @@ func Dirs() (all []statedir.Paths) {
 // IsLeftBehind reports whether the directory of another job is no longer needed. That job has ended if this one has
 // its slot of the runner.
 func IsLeftBehind(dir string) bool {
-	_, slot := current()
+	_, slot := jobOf(os.LookupEnv)
 	return slot != "" && strings.HasPrefix(filepath.Base(dir), slotPrefix(slot)) || IsUnused(dir)
 }
 

@@ -157,3 +157,11 @@ func (u *upCall) startOnLoopback(ctx context.Context, cfg *node.Config, inUse er
 	}
 	return err
 }
+
+// tellOwnNode warns a CI job whose earlier commands, such as a build, may have used the shared node.
+func tellOwnNode(c *cli.CLI, own statedir.Paths) {
+	if _, running := (statedir.Paths{StateDir: statedir.Default()}).Running(); running && cijob.IsDir(own.StateDir) {
+		c.Warn([]string{`this job now has a node of its own, without the images and services of the node that was running. ` +
+			`Build and load images after this command. To use the shared node, leave out --ephemeral`})
+	}
+}

@@ -234,6 +234,7 @@ func (u *upCall) upNode(ctx context.Context, cfg *node.Config, join *cli.TokenSo
 	if err != nil {
 		return err
 	}
+	tellOwnNode(c, u.Paths)
 	defer c.TellHealth(ctx, host)
 	defer tellTUN(ctx, c, host)
 	if warning := paths.CleanupWarning(cfg); warning != "" {

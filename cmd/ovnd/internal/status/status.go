@@ -39,11 +39,7 @@ func NewCommand(c *cli.CLI) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			api, err := c.API()
-			if err != nil {
-				return err
-			}
-			s, err := wait.status(cmd.Context(), api)
+			s, err := wait.status(cmd.Context(), c)
 			if err != nil {
 				return err
 			}

@@ -31,7 +31,11 @@ func (f *waitFlag) add(cmd *cobra.Command) {
 }
 
 // status returns the node's status, once the node is ready if the flag is given.
-func (f waitFlag) status(ctx context.Context, api *ovnd.Client) (types.Status, error) {
+func (f waitFlag) status(ctx context.Context, c *cli.CLI) (types.Status, error) {
+	api, err := c.API()
+	if err != nil {
+		return types.Status{}, err
+	}
 	if f <= 0 {
 		return api.Status(ctx)
 	}
@@ -40,6 +44,11 @@ func (f waitFlag) status(ctx context.Context, api *ovnd.Client) (types.Status, e
 	var last error // why the node was not ready when it was asked last
 	for {
 		s, err := api.Status(within)
+		if errors.Is(err, ovnd.ErrNoNode) && !c.HostGiven() {
+			if next, err := c.API(); err == nil { // a CI job's node may have got its own directory meanwhile
+				api = next
+			}
+		}
 		if err == nil {
 			err = unready(s)
 		}
