@@ -46,7 +46,7 @@ func (b *budget) take(size int64) error {
 
 // UnpackContext takes the context from a tar archive, compressed or not.
 func (j *Job) UnpackContext(archive io.Reader) error {
-	dir, err := j.unpack(archive, isWorkFile)
+	dir, err := j.unpack(archive, workFiles())
 	if err == nil {
 		err = removeOwn(dir)
 	}
@@ -106,9 +106,7 @@ func (j *Job) localSource(name string, attrs map[string]string, v *vertex) (s sn
 	if err != nil {
 		return s, err
 	}
-	for _, prefix := range workDirs {
-		filter.ExcludePatterns = append(filter.ExcludePatterns, "**/"+prefix+"*")
-	}
+	filter.ExcludePatterns = append(filter.ExcludePatterns, workDirs...)
 	req := fingerprint.Request{Name: name, Include: filter.IncludePatterns, Exclude: filter.ExcludePatterns, Follow: filter.FollowPaths}
 	if attrs[pb.AttrLocalDiffer] != pb.AttrLocalDifferNone { // that marks the files that the frontend reads itself
 		s.fingerprint = fingerprint.Ask(j.ctx, caller, req)

@@ -5,9 +5,9 @@ import (
 	"errors"
 	"io/fs"
 	"path/filepath"
-	"slices"
 	"strings"
 
+	"github.com/moby/patternmatcher"
 	"github.com/tonistiigi/fsutil"
 
 	"github.com/ovnd/ovnd/image"
@@ -17,13 +17,20 @@ import (
 // A CI job may have state directories and caches in its workspace, and `COPY .` would put keys and unpacked images into
 // the user's image. ovnd's client does not send them. Other clients do, so the node removes them from each context.
 
-// workDirs begin the names of the directories that the node must not even receive. It writes the context into them, so
+// workDirs are the patterns of the directories that the node must not even receive. It writes the context into them, so
 // a client would send each file again without end. And a client fails on the unpacked files that it cannot read.
-var workDirs = []string{statedir.UnpackedPrefix, string(statedir.Builds) + "/" + statedir.BuildPrefix}
+var workDirs = []string{
+	"**/" + statedir.UnpackedPrefix + "[0-9]*",
+	"**/" + string(statedir.Builds) + "/" + statedir.BuildPrefix + strings.Repeat("[0-9]", 5) + "*",
+}
 
-// isWorkFile reports whether an entry of an archive is in one of workDirs.
-func isWorkFile(name string) bool {
-	return slices.ContainsFunc(workDirs, func(prefix string) bool { return strings.Contains("/"+name, "/"+prefix) })
+// workFiles returns a function that reports whether an entry of an archive is in one of workDirs.
+func workFiles() func(name string) bool {
+	matcher, _ := patternmatcher.New(workDirs) // the patterns are valid
+	return func(name string) bool {
+		matches, _ := matcher.MatchesOrParentMatches(filepath.Clean(name))
+		return matches
+	}
 }
 
 // skipOwn returns a function for one walk of root. It reports whether [statedir.Find] has named an entry. root itself is

@@ -16,9 +16,9 @@ import (
 
 // testOwnFilesStayOut builds, with each kind of client, in a workspace that has a state directory and a cache.
 func testOwnFilesStayOut(t *testing.T, n *node) {
-	const dockerfile, want = "FROM BASE\nCOPY . /\n", "mixed/ 755 0:0\nmixed/mine 644 0:0 1"
+	const dockerfile, want = "FROM BASE\nCOPY . /\n", "builds/ 755 0:0\nbuilds/ovnd-build-linux.sh 644 0:0 1\nmixed/ 755 0:0\nmixed/mine 644 0:0 1"
 	dir := newContext(t, dockerfile, map[string]string{
-		".dockerignore": "Dockerfile\n.dockerignore", "mixed/mine": "1", ".ovnd-unpacked-1/closed": "1", "ovnd/test/images/references.json": "1",
+		".dockerignore": "Dockerfile\n.dockerignore", "mixed/mine": "1", "builds/ovnd-build-linux.sh": "1", ".ovnd-unpacked-1/closed": "1", "ovnd/test/images/references.json": "1",
 	})
 	if err := os.Chmod(filepath.Join(dir, ".ovnd-unpacked-1/closed"), 0); err != nil {
 		t.Fatal(err)
@@ -41,6 +41,7 @@ func testOwnFilesStayOut(t *testing.T, n *node) {
 	n.wantListing("by-session", want)
 
 	postBuild(t, n, dockerfile, client.ImageBuildOptions{Tags: []string{"by-archive"}},
+		tar.Header{Typeflag: tar.TypeDir, Name: "builds", Mode: 0o755}, tar.Header{Typeflag: tar.TypeReg, Name: "builds/ovnd-build-linux.sh", Mode: 0o644},
 		tar.Header{Typeflag: tar.TypeDir, Name: "mixed", Mode: 0o755}, tar.Header{Typeflag: tar.TypeReg, Name: "mixed/mine", Mode: 0o644},
 		tar.Header{Typeflag: tar.TypeReg, Name: "ovnd/test/images/references.json", Mode: 0o644},
 		tar.Header{Typeflag: tar.TypeReg, Name: strings.Repeat("mixed/.ovnd-unpacked-1/", 200) + "copy of a copy", Mode: 0o644})

@@ -1,6 +1,8 @@
 package statedir
 
 import (
+	"io/fs"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -30,7 +32,7 @@ func Find(dir string) (own []string) {
 		more, _ := kind.Split(dir)
 		own = append(own, more...)
 	}
-	if len(own) == 0 {
+	if !slices.ContainsFunc(own, hasContent) { // empty files and directories have any form
 		return nil
 	}
 	entries, _ := os.ReadDir(dir) // Split has just read it
@@ -42,7 +44,19 @@ func Find(dir string) (own []string) {
 
 // isUsed is [IsNode] without the directories that have only a lock file, which any project may have.
 func isUsed(dir string) bool {
-	return hasMarks(dir) || IsNode(dir) && (exists(Log.In(dir)) || beginsWith(Options.In(dir), otherFiles[Options]))
+	isMark := func(e Entry) bool { return hasContent(e.In(dir)) && beginsWith(e.In(dir), marks[e]) }
+	return hasMarks(dir) && slices.ContainsFunc(slices.Collect(maps.Keys(marks)), isMark) || IsNode(dir) && (exists(Log.In(dir)) || beginsWith(Options.In(dir), otherFiles[Options]))
+}
+
+// hasContent reports whether a tree has anything but directories and empty files.
+func hasContent(root string) (found bool) {
+	_ = filepath.Walk(root, func(_ string, info fs.FileInfo, err error) error { // it returns no error
+		if found = err != nil || !info.IsDir() && (info.Size() > 0 || !info.Mode().IsRegular()); found {
+			return fs.SkipAll
+		}
+		return nil
+	})
+	return found
 }
 
 func exists(file string) bool {

@@ -54,6 +54,8 @@ func TestFind(t *testing.T) {
 		{"d/volumes/db/_data/rows d/options.json", ""},
 		{"ovnd/test/a_test.go ovnd/flows ovnd/config.toml", ""},
 		{"ovnd-test-20270101/report.xml", ""},
+		{"ovnd-outage-20270101/owner", ""},
+		{"fixtures/lock= fixtures/machine.json= fixtures/options.json", ""},
 	} {
 		root := treeOf(t, c.files)
 		first, _, _ := strings.Cut(c.files, "/")

@@ -122,7 +122,7 @@ var layout = map[Entry]string{
 	NodeList:    strings.Repeat("[0-9a-f]", 32) + `.json`,
 
 	// The directories that ovnd creates among the user's files.
-	anywhere: UnpackedPrefix + `*/ ovnd-cache-[0-9]*/<test-cache> ovnd-*-+/ ovnd-build+/<inline> ovnd/<cache>
+	anywhere: UnpackedPrefix + `[0-9]*/ ovnd-cache-[0-9]*/<test-cache> ovnd-*-+/ ovnd-build+/<inline> ovnd/<cache>
 		ovnd-nodes/<nodes> ` + imageDir + `/<state> ` + imageDir + `-ephemeral/<state>`,
 	"<inline>": `context/ dockerfile/`,
 }
@@ -136,7 +136,10 @@ var contentChecks = map[string]func(file string) bool{"[^.]*/": IsVolume, "docke
 // OwnerFile is in the directory of a temporary swarm, such as that of `ovnd test`.
 const OwnerFile = "owner"
 
-func isTemporarySwarm(dir string) bool { return exists(filepath.Join(dir, OwnerFile)) }
+func isTemporarySwarm(dir string) bool {
+	command := strings.Split(filepath.Base(dir), "-")[1]
+	return slices.Contains([]string{"test", "demo", "doctor"}, command) && exists(filepath.Join(dir, OwnerFile))
+}
 
 // ProgramLink is the target of the links in [CLIPlugins].
 const ProgramLink = "/proc/self/exe"
