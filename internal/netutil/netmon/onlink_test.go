@@ -41,7 +41,7 @@ func TestOnPrivateLink(t *testing.T) {
 func TestFitsRoute(t *testing.T) {
 	l := lab.New(t)
 	h := l.Host("server")
-	addrs := []string{"192.0.2.2/24", "192.0.2.3/32", "10.9.0.1/24", "2001:db8::2/64", "2001:db8::3/64"}
+	addrs := []string{"192.0.2.2/24", "192.0.2.3/32", "10.9.0.1/24", "203.0.113.7/32", "2001:db8::2/64", "2001:db8::3/64"}
 	l.Veth(1500, lab.End{Host: h, Name: "eth0", Addrs: addrs}, lab.End{Host: l.Host("router"), Name: "lan"})
 	l.Veth(1500, lab.End{Host: h, Name: "vpn", Addrs: []string{"10.8.0.1/32", "fd00::1/64"}}, lab.End{Host: l.Host("peer"), Name: "vpn"})
 	h.Route("0.0.0.0/0", "eth0", netip.MustParseAddr("192.0.2.1"))
@@ -54,6 +54,7 @@ func TestFitsRoute(t *testing.T) {
 		{"192.0.2.2", "198.51.100.1", true},
 		{"192.0.2.3", "198.51.100.1", true},
 		{"192.0.2.3", "192.0.2.9", true},
+		{"203.0.113.7", "198.51.100.1", true},
 		{"10.8.0.1", "10.8.1.1", true},
 		{"2001:db8::2", "2001:db8:1::1", true},
 		{"2001:db8::3", "2001:db8:1::1", true},
