@@ -321,9 +321,12 @@ func unique(addrs []netip.Addr) []netip.Addr {
 	return slices.Compact(addrs)
 }
 
+// addTasks adds a service's tasks. A query does not tell its client's protocol, and no load balancer would retry for that
+// client. So a task that listens only on TCP so far counts only while no task listens on both protocols.
 func (r *record) addTasks(svc *directory.Service) {
+	hasComplete := slices.ContainsFunc(svc.Backends, func(ep *directory.Endpoint) bool { return ep.PendingProtocols == 0 })
 	for _, ep := range svc.Backends {
-		if !ep.PendingProtocols.Has(directory.TCP) { // no load balancer would retry a refused connection to this address
+		if ep.PendingProtocols == 0 || !hasComplete && !ep.PendingProtocols.Has(directory.TCP) {
 			r.add(ep.Addr)
 		}
 	}

@@ -89,3 +89,19 @@ func TestIndexesAreKeptWhileTheirNetworksAre(t *testing.T) {
 		t.Errorf("the indexes are %v", *x.byID.Load())
 	}
 }
+
+func TestTasksWithPendingProtocols(t *testing.T) {
+	complete := &directory.Endpoint{Addr: netip.MustParseAddr("10.0.0.1")}
+	onlyTCP := &directory.Endpoint{Addr: netip.MustParseAddr("10.0.0.2"), PendingProtocols: directory.Only(directory.UDP)}
+	onlyUDP := &directory.Endpoint{Addr: netip.MustParseAddr("10.0.0.3"), PendingProtocols: directory.Only(directory.TCP)}
+	for want, backends := range map[string][]*directory.Endpoint{
+		"[10.0.0.1]": {complete, onlyTCP, onlyUDP},
+		"[10.0.0.2]": {onlyTCP, onlyUDP},
+		"[]":         {onlyUDP},
+	} {
+		var r record
+		if r.addTasks(&directory.Service{Backends: backends}); fmt.Sprint(r.v4) != want {
+			t.Errorf("the tasks are %v, want %s", r.v4, want)
+		}
+	}
+}
