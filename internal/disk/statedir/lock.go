@@ -24,8 +24,8 @@ func (p Paths) lockPath() string { return LockFile.In(p.StateDir) }
 
 // A Lock keeps a second daemon out of a state directory. The system releases it when the process ends.
 type Lock struct {
-	file       *os.File
-	runtimeDir string
+	file  *os.File
+	paths Paths
 }
 
 // Lock creates the directories and locks them. If another process has the lock, the error wraps
@@ -44,7 +44,7 @@ func (p Paths) Lock(errRunning error) (*Lock, error) {
 		locked, err = tryLock(f, true)
 	}
 	if locked {
-		return &Lock{file: f, runtimeDir: p.RuntimeDir}, nil
+		return &Lock{file: f, paths: p}, nil
 	}
 	release(f)
 	if err != nil {
@@ -71,13 +71,14 @@ func (l *Lock) Sign() error {
 	if err := l.file.Truncate(0); err != nil {
 		return err
 	}
-	_, err := fmt.Fprintf(l.file, "%d\n%s\n", os.Getpid(), l.runtimeDir)
+	_, err := fmt.Fprintf(l.file, "%d\n%s\n", os.Getpid(), l.paths.RuntimeDir)
 	return err
 }
 
 // Close empties the lock file and unlocks it.
 func (l *Lock) Close() {
 	_ = l.file.Truncate(0) // then it looks as after a crash
+	l.paths.unlinkAPISocket()
 	release(l.file)
 }
 

@@ -44,12 +44,20 @@ func (p Paths) shortRuntimeDir() string {
 
 // linkAPISocket keeps the usual path of the API working, for the scripts that name it, if the sockets are elsewhere.
 func (p Paths) linkAPISocket() {
-	usual := pathsIn(p.StateDir, Run.In(p.StateDir))
-	if IsShortRuntimeDir(p.RuntimeDir) && os.MkdirAll(usual.RuntimeDir, 0o700) == nil {
-		_ = os.Remove(usual.APISocket)               // it may be missing
-		_ = os.Symlink(p.APISocket, usual.APISocket) // ovnd's own commands do not need it
+	if IsShortRuntimeDir(p.RuntimeDir) && os.MkdirAll(Run.In(p.StateDir), 0o700) == nil {
+		p.unlinkAPISocket()
+		_ = os.Symlink(p.APISocket, p.usualAPISocket()) // ovnd's own commands do not need it
 	}
 }
+
+// unlinkAPISocket removes that link. Version 0.10 does not start with it.
+func (p Paths) unlinkAPISocket() {
+	if IsShortRuntimeDir(p.RuntimeDir) {
+		_ = os.Remove(p.usualAPISocket()) // it may be missing
+	}
+}
+
+func (p Paths) usualAPISocket() string { return pathsIn(p.StateDir, Run.In(p.StateDir)).APISocket }
 
 // IsShortRuntimeDir reports whether dir has the sockets that do not fit into a state directory.
 func IsShortRuntimeDir(dir string) bool { return strings.HasPrefix(filepath.Base(dir), shortPrefix) }
@@ -58,5 +66,6 @@ func IsShortRuntimeDir(dir string) bool { return strings.HasPrefix(filepath.Base
 func (p Paths) RemoveShortRuntimeDir() {
 	if _, running := p.Running(); !running && IsShortRuntimeDir(p.RuntimeDir) {
 		_ = Run.Clear(p.RuntimeDir, os.RemoveAll) // the system cleans /tmp too
+		p.unlinkAPISocket()
 	}
 }

@@ -13,10 +13,16 @@ func TestUsualSocketPathStays(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer p.RemoveShortRuntimeDir()
-	if err := p.Prepare(); err != nil {
+	lock, err := p.Lock(os.ErrExist)
+	if err != nil {
 		t.Fatal(err)
 	}
-	if target, err := os.Readlink(filepath.Join(p.StateDir, "run", "ovnd.sock")); target != p.APISocket {
+	link := filepath.Join(p.StateDir, "run", "ovnd.sock")
+	if target, err := os.Readlink(link); target != p.APISocket {
 		t.Errorf("the link leads to %q: %v", target, err)
+	}
+	lock.Close()
+	if _, err := os.Lstat(link); err == nil {
+		t.Error("the link is left, so 0.10 would not start")
 	}
 }
