@@ -11,6 +11,7 @@ import (
 	"github.com/moby/moby/api/pkg/authconfig"
 	"github.com/moby/moby/client"
 
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/cijob"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 	"github.com/ovnd/ovnd/internal/model"
 )
@@ -25,8 +26,8 @@ func (s *apiClient) pullAsCaller(ctx context.Context, image string) string {
 		return image
 	}
 	login := callerLogin(image)
-	// The node reads the same config.json and runs the same helpers, but it does not have this command's variables.
-	isInVariable := os.Getenv("DOCKER_AUTH_CONFIG")+os.Getenv(config.EnvOverrideConfigDir) != ""
+	// The node reads the same config.json and runs the same helpers, but a shared one has no job's variables.
+	isInVariable := cijob.IsJob() && os.Getenv("DOCKER_AUTH_CONFIG")+os.Getenv(config.EnvOverrideConfigDir) != ""
 	if login == "" || !isInVariable && s.digestOf(ctx, image, "") != "" {
 		return image
 	}
