@@ -226,7 +226,8 @@ func TestJobsShareComposeNode(t *testing.T) {
 	if pids := processesWith(login); pids != nil {
 		t.Errorf("processes %v keep the first job's logins", pids)
 	}
-	n.wantResult(second.shell("ovnd up --ephemeral; ovnd down"), 0, "without the images and services of the node that was running")
+	n.wantResult(n.job("CI_JOB_ID=3").shell("ovnd up --ephemeral; ovnd down"), 0, "without the images and services of the node that was running")
+	n.wantResult(second.shell("ovnd up --ephemeral; ovnd compose exec -T web id"), 0, "Ignored: --ephemeral")
 	n.wantResult(second.shell("ovnd compose down; ovnd down"), 0, "Node stopped")
 }
 

@@ -103,3 +103,28 @@ func IsUnused(dir string) bool {
 	info, err := os.Stat(statedir.LockFile.In(dir))
 	return err == nil && time.Since(info.ModTime()) > maxUnused
 }
+
+// sharedSuffix ends the name of an empty file in the place of a job's directory.
+const sharedSuffix = ".shared"
+
+// NoteSharedUse records that this job has images or containers on the shared node. It forgets the jobs of earlier days.
+func NoteSharedUse() {
+	dir := Dir()
+	if dir == "" {
+		return
+	}
+	entries, _ := os.ReadDir(filepath.Dir(dir)) // the node runs there
+	for _, e := range entries {
+		name, isNote := strings.CutSuffix(e.Name(), sharedSuffix)
+		if info, err := e.Info(); err == nil && isNote && IsDir(name) && time.Since(info.ModTime()) > maxUnused {
+			_ = os.Remove(filepath.Join(filepath.Dir(dir), e.Name())) // the next job tries again
+		}
+	}
+	_ = os.WriteFile(dir+sharedSuffix, nil, 0o600) // commands have to work on a full disk
+}
+
+// HasUsedShared reports whether this job has called [NoteSharedUse].
+func HasUsedShared() bool {
+	_, err := os.Lstat(Dir() + sharedSuffix)
+	return err == nil
+}

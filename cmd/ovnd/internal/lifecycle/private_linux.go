@@ -42,6 +42,9 @@ func Client(ctx context.Context, c *cli.CLI) (*dockerclient.Client, error) {
 		if err := needNode(ctx, c); err != nil {
 			return nil, err
 		}
+		if paths, err := c.Paths(); err == nil && paths.StateDir == statedir.Default() {
+			cijob.NoteSharedUse()
+		}
 	}
 	return dockerapi.Client(c)
 }
@@ -158,10 +161,9 @@ func (u *upCall) startOnLoopback(ctx context.Context, cfg *node.Config, inUse er
 	return err
 }
 
-// tellOwnNode warns a CI job whose earlier commands, such as a build, may have used the shared node.
+// tellOwnNode warns a CI job that its commands no longer reach the shared node.
 func tellOwnNode(c *cli.CLI, own statedir.Paths) {
 	if _, running := (statedir.Paths{StateDir: statedir.Default()}).Running(); running && cijob.IsDir(own.StateDir) {
-		c.Warn([]string{`this job now has a node of its own, without the images and services of the node that was running. ` +
-			`Build and load images after this command. To use the shared node, leave out --ephemeral`})
+		c.Warn([]string{"this job now has a node of its own, without the images and services of the node that was running. To use that node, leave out --ephemeral"})
 	}
 }

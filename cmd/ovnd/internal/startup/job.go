@@ -28,7 +28,7 @@ const (
 
 // chooseJobDir gives an ephemeral guest or node the directory of its CI job, unless the user has named one. It first
 // removes what ended jobs have left behind, which may hold ports.
-func (u *Call) chooseJobDir(ephemeral bool) (err error) {
+func (u *Call) chooseJobDir(f *Flags) (err error) {
 	own := cijob.Dir()
 	if own == "" || u.CLI.StateDirOrEnv() != "" {
 		return nil
@@ -36,11 +36,13 @@ func (u *Call) chooseJobDir(ephemeral bool) (err error) {
 	for _, paths := range cijob.Dirs() {
 		_, running := paths.Running()
 		// A lasting node after a failed ephemeral one is shared, so the job's commands have to return to the default directory.
-		if isOwn := paths.StateDir == own; isOwn && !running && !ephemeral || !isOwn && cijob.IsLeftBehind(paths.StateDir) {
+		if isOwn := paths.StateDir == own; isOwn && !running && !f.Ephemeral || !isOwn && cijob.IsLeftBehind(paths.StateDir) {
 			u.downJob(paths.StateDir)
 		}
 	}
-	if ephemeral {
+	// A job may build its images first, which starts the shared node. A new swarm would lack them.
+	_, running := u.Paths.Running()
+	if keepsNode := running && u.Paths.StateDir != own && !f.Join.Given() && cijob.HasUsedShared(); f.Ephemeral && !keepsNode {
 		_ = os.Setenv("OVND_STATE_DIR", own) // for the daemon too; the name is valid
 	}
 	u.Paths, err = u.CLI.Paths()

@@ -175,7 +175,7 @@ func (f *Flags) newCall(c *cli.CLI, cmd *cobra.Command, args []string, starts bo
 		return nil, err
 	}
 	if err = u.readOptions(); err == nil && starts {
-		err = u.chooseJobDir(f.Ephemeral)
+		err = u.chooseJobDir(f)
 	}
 	if err != nil {
 		return nil, err

@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cijob"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/localswarm"
@@ -87,6 +88,9 @@ func (n Node) Remove() (err error) {
 		err = errors.Join(err, dir.Remove())
 	}
 	statedir.RemoveFlowFiles(n.Paths.RuntimeDir)
+	if cijob.IsDir(n.Paths.StateDir) {
+		_ = syscall.Rmdir(filepath.Dir(n.Paths.StateDir)) // the default directory, if it has nothing else
+	}
 	if err != nil || n.entry == "" {
 		return err
 	}
