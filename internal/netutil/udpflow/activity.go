@@ -60,14 +60,22 @@ func (a *Activity) ReceivedRun(int) { a.Received() }
 // CountSent records datagrams from the client.
 //
 // Deprecated: Use Sent.
-func (a *Activity) CountSent(int) { a.Sent() }
+func (e *Exchange) CountSent(int) { e.serverIsLast.Store(false) }
 
 // CountReceived records datagrams for the client.
 //
 // Deprecated: Use Received.
-func (a *Activity) CountReceived(int) { a.Received() }
+func (e *Exchange) CountReceived(int) {
+	e.answered.Store(true)
+	e.serverIsLast.Store(true)
+}
 
 // IsSession reports whether the flow stays with a task that drains.
 //
 // Deprecated: Use Answered.
-func (a *Activity) IsSession(bool) bool { return a.Answered() }
+func (e *Exchange) IsSession(bool) bool { return e.answered.Load() }
+
+// IsFinished reports whether the server has sent the latest datagram.
+//
+// Deprecated: Use [Activity.IsFinished].
+func (e *Exchange) IsFinished() bool { return e.serverIsLast.Load() }

@@ -120,7 +120,7 @@ func NoteSharedUse() {
 			_ = os.Remove(filepath.Join(filepath.Dir(dir), e.Name())) // the next job tries again
 		}
 	}
-	_ = os.WriteFile(dir+sharedSuffix, nil, 0o600) // commands have to work on a full disk
+	_ = os.WriteFile(dir+sharedSuffix, nil, 0o600) //nolint:forbidigo // it is empty, and commands have to work on a full disk
 }
 
 // HasUsedShared reports whether this job has called [NoteSharedUse].
