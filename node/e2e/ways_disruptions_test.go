@@ -33,19 +33,9 @@ func repeatUntil(done <-chan struct{}, fn func(i int)) int {
 
 // checkReady: each new flow gets an answer while tasks start. One flow at a time cannot overload a busy machine.
 func checkReady(c wayCell) (err error) {
-	used := make(map[string]bool)
-	askIfNew := func(conn net.Conn) error {
-		source := conn.LocalAddr().String()
-		if c.proto == "udp" && used[source] {
-			return nil // to a node this is the earlier flow, which may stay with a task that drains
-		}
-		used[source] = true
-		_, err := c.describe(conn)
-		return err
-	}
 	repeatUntil(c.disrupt(), func(int) {
 		if err == nil {
-			err = c.withFlow(askIfNew)
+			err = c.checkNewFlow()
 		}
 	})
 	return err

@@ -12,6 +12,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"syscall"
 	"testing"
 	"time"
@@ -42,6 +43,7 @@ type waySwarm struct {
 	services []string // without the sidecars
 	podToken string
 	firstApp *lab.Process
+	udpFlows sync.Map // the keys are the addresses of all flows so far
 }
 
 var wayProtocols = []string{"tcp", "udp"}
@@ -251,7 +253,8 @@ func (s *waySwarm) cutLinks() {
 
 // upgrade upgrades all nodes but the sidecars, which are ephemeral.
 func (s *waySwarm) upgrade() {
-	for _, name := range []string{"back", "bare", "front", "laptop"} {
+	// The guest goes before its manager. A restarted manager knows a guest's connections only once that guest is back.
+	for _, name := range []string{"back", "bare", "laptop", "front"} {
 		s.nodes[name].upgrade()
 	}
 	s.startForwards()

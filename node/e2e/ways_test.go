@@ -217,6 +217,11 @@ func (c wayCell) dialWith(d net.Dialer, to netip.AddrPort) (conn net.Conn, err e
 		return nil, fmt.Errorf("%w: %w", errLost, err)
 	}
 	if c.proto == "udp" {
+		// To a node an earlier source port means the earlier flow, which may stay with a task that drains.
+		if _, used := c.swarm.udpFlows.LoadOrStore(fmt.Sprint(conn.LocalAddr(), to), nil); used && d.LocalAddr == nil {
+			defer conn.Close()
+			return c.dialWith(d, to)
+		}
 		return conn, nil
 	}
 	conn = framedConn{conn}
