@@ -170,8 +170,9 @@ func TestBudgetServesCrowd(t *testing.T) {
 			if err := all.Wait(); err != nil {
 				t.Errorf("%d clients have failed, the first with: %v; limits: %+v", failed.Load(), err, b.near.status().Limits)
 			}
-			if peak := b.near.memoryMB("VmHWM"); peak > b.mebibytes {
-				t.Errorf("the node has used %d MiB", peak)
+			// The kernel can reclaim the program's pages, of which huge pages map 30 MiB more. Its own buffers need the last quarter.
+			if peak := b.near.memoryMB("VmHWM") - b.near.memoryMB("RssFile"); peak > b.mebibytes*3/4 {
+				t.Errorf("the node has used %d MiB besides its program", peak)
 			}
 			b.near.expectInStatus("Throttled")
 		})
