@@ -165,7 +165,7 @@ func TestVIPDirectRefusedDatagrams(t *testing.T) {
 	})
 }
 
-// Connections to a removed endpoint are reset. Those to a draining one continue, and its UDP flows move.
+// Connections to a removed endpoint are reset. Those to a draining one continue, and so do its answered UDP flows.
 func TestVIPDirectEnds(t *testing.T) {
 	tier.CI(t)
 	t.Parallel()
@@ -176,16 +176,14 @@ func TestVIPDirectEnds(t *testing.T) {
 	old.serves()
 	c, u := client.mustDial("tcp", 0, at(webVIP, 80)), client.mustDial("udp", 0, at(webVIP, 80))
 	greeted(t, c)
-	for range 10 { // more than a handshake
-		if who, _ := asked(t, u, 10); who != old.Name() {
-			t.Fatalf("answer from %s, want the only backend", who)
-		}
+	if who, _ := asked(t, u, 10); who != old.Name() {
+		t.Fatalf("answer from %s, want the only backend", who)
 	}
 	fresh.serves()
 	old.change(func(ep *directory.Endpoint) { ep.Disabled = true })
 	echoes(t, c, "draining")
-	if who, _ := asked(t, u, 10); who != fresh.Name() {
-		t.Errorf("answer from %s, want the ready backend", who)
+	if who, _ := asked(t, u, 10); who != old.Name() {
+		t.Errorf("answer from %s, want the draining backend", who)
 	}
 	for range 4 {
 		if who, _ := greeted(t, client.mustDial("tcp", 0, at(webVIP, 80))); who != fresh.Name() {
@@ -196,7 +194,10 @@ func TestVIPDirectEnds(t *testing.T) {
 		t.Errorf("counters of the draining backend %+v, want its two flows", st)
 	}
 	old.leave()
-	w.until("the old backend's UDP flow has ended", func() bool { return w.nodes[0].Stats().VIPs.UDP == 1 })
+	w.until("the old backend's UDP flow has ended", func() bool { return w.nodes[0].Stats().VIPs.UDP == 0 })
+	if who, _ := asked(t, u, 10); who != fresh.Name() {
+		t.Errorf("answer from %s, want the remaining backend", who)
+	}
 	_ = c.SetDeadline(time.Now().Add(testTimeout))
 	if _, err := c.Read(make([]byte, 1)); !errors.Is(err, syscall.ECONNRESET) {
 		t.Errorf("connection to a removed endpoint: %v, want ECONNRESET", err)

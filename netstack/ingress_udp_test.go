@@ -251,7 +251,7 @@ func TestServerSpeaksFirst(t *testing.T) {
 
 // A port that is bound to one address is the source only while that address fits the route.
 func TestServerFollowsRoutes(t *testing.T) {
-	vpn, upstream := netip.MustParseAddr("198.51.100.78"), netip.MustParseAddr("203.0.113.7")
+	vpn, upstream := netip.MustParseAddr("10.8.0.1"), netip.MustParseAddr("203.0.113.7")
 	lo, _ := netlink.LinkByName("lo")
 	single := func(a netip.Addr) *net.IPNet { return &net.IPNet{IP: a.AsSlice(), Mask: net.CIDRMask(32, 32)} }
 	for _, a := range []netip.Addr{vpn, upstream} {
