@@ -1,16 +1,21 @@
 package e2e
 
 import (
+	"bytes"
+	"cmp"
+	"errors"
 	"fmt"
 	"net"
 	"os"
 	"os/exec"
 	"strconv"
 	"strings"
+	"syscall"
 	"testing"
 
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/internal/testutil/tier"
+	"github.com/ovnd/ovnd/lab"
 )
 
 // TestUnopenedPort publishes TCP and UDP for servers that open only one of them. Their clients are served while the
@@ -61,6 +66,51 @@ func TestUnopenedPort(t *testing.T) {
 			t.Errorf("sidecar %s: the clients of TCP have waited for UDP", pod.name)
 		}
 		eventually.True(t, "the sidecar stops waiting for UDP", isReady)
+	}
+}
+
+// TestSidecarsRefuseClosedPorts closes the UDP port of one application after the other. Their TCP ports keep the instances
+// ready, so only a refusal can move an answered flow.
+func TestSidecarsRefuseClosedPorts(t *testing.T) {
+	tier.Full(t)
+	needsOrdinaryUser(t, "its sidecars must not be allowed to add devices")
+	t.Parallel()
+	hosts, addrs := threeMachines(t, "192.0.2.%d", 24)
+	m := newNode(t, hosts[0], "manager", addrs[0]).up()
+	m.must("network", "create", "net")
+	m.must("service", "create", "-d", "--sidecar", "--name", "app", "--network=net", "-p=8000:"+wayPort, "-p=8000:"+wayPort+"/udp")
+	member, guest := newNode(t, hosts[1], "member", addrs[1]), newNode(t, hosts[2], "guest", addrs[2])
+	member.start(append([]string{"up", "--foreground", "--service", "app"}, m.joinArgs(noTUN...)...)...)
+	guest.start("up", "--foreground", "--ephemeral", "--join", m.must("invite", "create", "-q", "pods", "--network", "net", "--service", "app"), "--service", "app")
+	serve := func(pod *node, proto string) *lab.Process {
+		app := exec.Command(testProgram(t), "ways", wayPort+"/"+proto)
+		app.Env = append(os.Environ(), agentEnv+"=1", journalEnv+"="+os.DevNull)
+		return pod.host.Start(app)
+	}
+	var flow net.Conn
+	if err := m.host.Do(func() (err error) { flow, err = net.Dial("udp", net.JoinHostPort(m.addr, "8000")); return err }); err != nil {
+		t.Fatal(err)
+	}
+	defer flow.Close()
+	var (
+		server *lab.Process
+		last   []byte
+	)
+	serve(guest, "tcp")
+	serve(member, "tcp")
+	for _, pod := range []*node{guest, member, guest} {
+		next := serve(pod, "udp")
+		if server != nil {
+			_ = server.Signal(syscall.SIGKILL) // the wait fails if it has no effect
+		}
+		eventually.NoError(t, "the flow has moved to the "+pod.name, func() error {
+			name, err := roundTrip(flow, []byte(whoQuestion), echoPause)
+			if err != nil || bytes.Equal(name, last) {
+				return cmp.Or(err, errors.New("the former server answers"))
+			}
+			server, last = next, name
+			return nil
+		})
 	}
 }
 

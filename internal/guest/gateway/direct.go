@@ -57,13 +57,17 @@ func (s *servedPorts) match(p *flowtrack.Parsed, dir flowtrack.Direction) bool {
 }
 
 // isAnswer reports whether the guest may send a frame from the instance's address. For TCP that needs no state, so a
-// new manager passes the connections that are open: without a SYN the guest can open none. mayOpen limits UDP.
+// new manager passes the connections that are open: without a SYN the guest can open none. mayOpen limits UDP and ICMP.
 func (s *servedPorts) isAnswer(frame []byte) bool {
 	var p flowtrack.Parsed
-	if !p.Parse(frame[pkt.MetaLen:]) || !s.match(&p, flowtrack.Out) {
+	if !p.Parse(frame[pkt.MetaLen:]) {
 		return false
 	}
-	return p.Protocol != encap.ProtocolTCP || p.HasPorts() && !p.IsSYN()
+	if p.IsICMPError() { // load balancers move a UDP flow when they learn that its port is closed
+		q, ok := p.Quoted()
+		return ok && p.IsUnreachable() && q.Protocol == encap.ProtocolUDP && q.Src() == p.Dst() && q.Dst() == p.Src() && s.match(&q, flowtrack.In)
+	}
+	return s.match(&p, flowtrack.Out) && (p.Protocol != encap.ProtocolTCP || p.HasPorts() && !p.IsSYN())
 }
 
 // isForGuest reports whether a frame for the instance's address concerns one of the ports.
@@ -100,7 +104,7 @@ func newDirectPort(r *Replacement, p *proxy) directPort {
 // answers. A stream from the server needs that at a new manager.
 func (d directPort) mayOpen(q firewall.Query) bool {
 	n := d.proxy.network
-	if fromGuest := q.Protocol == encap.ProtocolUDP && (q.AnyPort || d.proxy.direct.serves.has(q.Protocol, q.Local.Port())); !fromGuest {
+	if fromGuest := q.AnyPort || q.Protocol == encap.ProtocolUDP && d.proxy.direct.serves.has(q.Protocol, q.Local.Port()); !fromGuest {
 		return true
 	}
 	snap := d.g.cfg.Store.Load(n.ID)

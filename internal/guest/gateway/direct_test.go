@@ -1,6 +1,7 @@
 package gateway_test
 
 import (
+	"encoding/binary"
 	"net/netip"
 	"syscall"
 	"testing"
@@ -53,5 +54,40 @@ func TestDirectInstanceOnlyAnswers(t *testing.T) {
 	guesttest.Check(t, err)
 	if task.Drops()["port_closed"] > 0 {
 		t.Error("the guest has begun a UDP flow")
+	}
+}
+
+// A guest may refuse the datagrams to its instance, so that load balancers move their flows, but no others.
+func TestDirectInstanceRefusesItsOwnDatagrams(t *testing.T) {
+	m := guesttest.Start(t)
+	m.Swarm.AddService(model.ServiceOutline{Name: "shop", Sidecar: true}, "staging", "prod")
+	task, stranger, c := m.Swarm.Task("prod", "task", m), m.Swarm.Task("prod", "stranger", m), m.Join(types.InviteRequest{Services: []string{"shop"}})
+	const port = guesttest.EchoPort
+	_, addrs, err := c.Serve(t.Context(), &wire.Target{Service: "shop"}, wire.Ports{UDP: []uint16{port}})
+	guesttest.Check(t, err)
+	pod := guesttest.GuestHost(t, c, addrs[1])
+	instance, client := netip.AddrPortFrom(pod.Addr(), port), netip.AddrPortFrom(task.Addr(), 5000)
+	refusal := func(from, to netip.AddrPort) []byte {
+		about, _ := encap.ParseIP(guesttest.Datagram(from.Addr(), to.Addr(), 28)[pkt.MetaLen:])
+		binary.BigEndian.PutUint32(about.Payload(), uint32(from.Port())<<16|uint32(to.Port()))
+		frame := make([]byte, 200)
+		return frame[:pkt.MetaLen+encap.PutUnreachable(frame[pkt.MetaLen:], about, encap.PortUnreachable, pod.Addr())]
+	}
+	c.Send([][]byte{refusal(client, netip.AddrPortFrom(pod.Addr(), port+1)), refusal(client, netip.AddrPortFrom(stranger.Addr(), port))})
+	eventually.Within(guesttest.Patience).True(t, "the manager drops both", func() bool { return m.Counters().Total.Drops["guest_address"] == 2 })
+
+	refusals := make(chan netip.AddrPort, 2)
+	listen := func(h *guesttest.Host) *userstack.UDPConn {
+		socket, err := h.ListenPacket(client.Port())
+		guesttest.Check(t, err)
+		socket.WhenRefused(func(netip.AddrPort) { refusals <- netip.AddrPortFrom(h.Addr(), client.Port()) })
+		return socket
+	}
+	listen(stranger)
+	c.Send([][]byte{refusal(netip.AddrPortFrom(stranger.Addr(), client.Port()), instance)}) // it has sent nothing
+	_, _ = listen(task).WriteToUDPAddrPort([]byte("question"), instance)
+	eventually.Within(guesttest.Patience).True(t, "a refusal arrives", func() bool { return len(refusals) > 0 })
+	if got := <-refusals; got != client {
+		t.Errorf("%s was refused, want %s", got, client)
 	}
 }
