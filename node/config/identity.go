@@ -17,10 +17,10 @@ type identity struct {
 	Labels   map[string]string
 }
 
-// hostnames returns the host names of this user's other nodes.
+// hostnames returns the host names of this user's other nodes. The nodes of CI jobs count as the default one.
 func (u userDirs) hostnames(own Paths) (names []string) {
 	for _, f := range u.list() {
-		if f.StateDir == own.StateDir {
+		if statedir.Shared(f.StateDir) == statedir.Shared(own.StateDir) {
 			continue
 		}
 		for _, dir := range []string{f.StateDir, (Paths{StateDir: f.StateDir}).ephemeralDir()} {

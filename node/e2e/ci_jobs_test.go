@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"regexp"
 	"runtime"
 	"slices"
 	"strconv"
@@ -206,6 +207,57 @@ func TestJobsLeaveNodesBehind(t *testing.T) {
 	}
 	if r := n.job().run("uninstall", "--force"); r.code != 0 || strings.Contains(r.stdout, "files of yours") || n.jobDirs() != nil {
 		t.Errorf("a person's uninstall leaves %q: %+v", n.jobDirs(), r)
+	}
+}
+
+// GitHub's runner kills the node of a failed job, but cannot read the variables of its tasks. The next job ends them.
+func TestJobsEndTheTasksOfKilledNodes(t *testing.T) {
+	tier.Full(t)
+	t.Parallel()
+	needsOrdinaryUser(t, "root has one default node")
+	n := testUser(t)
+	for i, next := range []string{"ovnd down", "ovnd up --ephemeral; ovnd down", "ovnd up; ovnd down"} {
+		cookie, task := fmt.Sprint("RUNNER_TRACKING_ID=", n.home(), i), fmt.Sprint("TASK=", n.home(), i)
+		killed := n.job(cookie)
+		n.wantResult(killed.shell("ovnd up --ephemeral; ovnd service create -q -p 8080:80 --env "+task+" ovnd/whoami"), 0)
+		pid, _ := strconv.Atoi(killed.must("status", "-f", "{{.PID}}"))
+		if pid <= 0 || syscall.Kill(pid, syscall.SIGKILL) != nil {
+			t.Fatalf("cannot kill process %d", pid)
+		}
+		eventually.True(t, "the node has ended", func() bool { return killed.run("status").code == 1 && !slices.Contains(processesWith(cookie), pid) })
+		if processesWith(task) == nil {
+			t.Fatal("the task has ended with its node")
+		}
+		n.wantResult(n.job("RUNNER_TRACKING_ID=next").shell(next), 0)
+		if pids := processesWith(task); pids != nil {
+			t.Errorf("%s leaves the processes %v", next, pids)
+		}
+		if dirs := n.jobDirs(); len(dirs) != i+1 { // or the killed job's commands would reach the shared node
+			t.Errorf("%s leaves the directories %q", next, dirs)
+		}
+	}
+}
+
+// A job's node has the name and the remembered options that it would have in the default directory, and leaves its log there.
+func TestJobsNodeReplacesTheDefaultOne(t *testing.T) {
+	tier.Full(t)
+	t.Parallel()
+	needsOrdinaryUser(t, "root has one default node")
+	n := testUser(t)
+	const name = "ovnd status -f '<{{.Hostname}}>'"
+	host, _ := os.Hostname() // the node fails without one
+	want := "^<" + regexp.QuoteMeta(host) + ">$"
+	first, person, second := n.job("CI_JOB_ID=1"), n.job(), n.job("CI_JOB_ID=2")
+	n.wantResult(first.shell("ovnd up --ephemeral --advertise-addr 127.0.0.31; "+name), 0, want)
+	n.wantResult(person.shell("ovnd up --advertise-addr 127.0.0.32 --no-flow-log --dns 127.0.0.32; "+name), 0, want)
+	n.wantResult(second.shell("ovnd up --ephemeral --advertise-addr 127.0.0.33; "+name), 0, want)
+	n.wantResult(second.run("flows"), 0, "its flow log is off")
+
+	id := second.must("status", "-f", "{{.NodeID}}")
+	person.must("down")
+	second.must("down")
+	if log, err := os.ReadFile(filepath.Join(n.home(), ".local/state/ovnd/ovnd.log")); !strings.Contains(string(log), id) {
+		t.Errorf("the log lacks node %s (%v):\n%s", id, err, log)
 	}
 }
 

@@ -108,6 +108,13 @@ func (p Paths) Running() (pid int, ok bool) {
 	return pid, true
 }
 
+// WasKilled reports whether the last daemon has ended without closing its lock.
+func (p Paths) WasKilled() bool {
+	pid, _ := p.readLock()
+	_, running := p.Running()
+	return pid != 0 && !running
+}
+
 // LostRuntimeDir returns the directory of a running daemon's sockets if it no longer exists, and "" otherwise.
 func (p Paths) LostRuntimeDir() string {
 	_, dir := p.readLock()

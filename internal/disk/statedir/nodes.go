@@ -5,6 +5,7 @@ import (
 	"iter"
 	"os"
 	"path/filepath"
+	"regexp"
 )
 
 // NodeDirs are the private directories of one node. Images is empty unless they lie outside of
@@ -41,4 +42,18 @@ func ReadNodes(dir string) iter.Seq2[string, NodeDirs] {
 			}
 		}
 	}
+}
+
+// jobDirName matches the name of a CI job's state directory: hashes of the runner's slot, and of the job's name.
+var jobDirName = regexp.MustCompile(`^job-[0-9a-f]{8}-[0-9a-f]{12}$`)
+
+// IsJobDir reports whether a state directory is that of a CI job.
+func IsJobDir(dir string) bool { return jobDirName.MatchString(filepath.Base(dir)) }
+
+// Shared returns the state directory that a CI job's own replaces, and any other unchanged.
+func Shared(dir string) string {
+	if IsJobDir(dir) {
+		return filepath.Dir(dir)
+	}
+	return dir
 }

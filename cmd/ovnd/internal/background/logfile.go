@@ -30,6 +30,20 @@ func openLog(paths statedir.Paths) (*os.File, error) {
 	return f, nil
 }
 
+// AppendLog adds the log of one daemon to that of another. It does nothing while that one runs, and owns its log.
+func AppendLog(to, from statedir.Paths) error {
+	text, err := os.ReadFile(from.LogFile)
+	if _, running := to.Running(); running || err != nil {
+		return err
+	}
+	log, err := openLog(to)
+	if err != nil {
+		return err
+	}
+	_, err = log.Write(text)
+	return errors.Join(err, log.Close())
+}
+
 // A logFile writes to standard error, which is the log file, and rotates it. It is not
 // safe for concurrent use.
 type logFile struct {

@@ -26,7 +26,7 @@ type runner struct {
 	slot string // the same only in jobs that run one after the other
 }
 
-// runners lists the known CI systems. Those without a slot kill a job's processes when the job ends.
+// runners lists the known CI systems. Those without a slot kill a job's daemon when the job ends.
 var runners = []runner{
 	{"CI_JOB_ID", "CI_JOB_ID", "CI_SERVER_URL CI_RUNNER_ID CI_CONCURRENT_ID"}, // GitLab
 	// The jobs of a matrix differ only in their runners.

@@ -4,6 +4,8 @@ import (
 	"os"
 	"strings"
 	"testing"
+
+	"github.com/ovnd/ovnd/internal/disk/statedir"
 )
 
 // enter gives the test only these variables of runners, and returns the job's directory.
@@ -28,7 +30,7 @@ func TestWhatIsAJob(t *testing.T) {
 		"CI=true": {isJob: true}, "CI=woodpecker": {isJob: true},
 		"CI=false CI_JOB_ID=1": {true, true}, "OVND_JOB=nightly": {true, true},
 	} {
-		if dir := enter(t, variables); IsJob() != want.isJob || IsDir(dir) != want.hasDir {
+		if dir := enter(t, variables); IsJob() != want.isJob || statedir.IsJobDir(dir) != want.hasDir {
 			t.Errorf("%s: IsJob is %v and Dir %q, want %+v", variables, IsJob(), dir, want)
 		}
 	}

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"regexp"
 	"strings"
 	"time"
 
@@ -16,9 +15,6 @@ import (
 
 // maxUnused is the time without use after which a job's guest or node counts as left behind.
 const maxUnused = 24 * time.Hour
-
-// dirName matches the name of a job's directory: hashes of the runner's slot, and of the job's name.
-var dirName = regexp.MustCompile(`^job-[0-9a-f]{8}-[0-9a-f]{12}$`)
 
 // Dir returns the state directory of this process's job, which need not exist, or "" if the job has no name. It is
 // inside the default directory, which may be the only writable one, or a link to a larger disk.
@@ -72,14 +68,11 @@ func dirOf(env environment) string {
 
 func slotPrefix(slot string) string { return fmt.Sprintf("job-%.4x-", sha256.Sum256([]byte(slot))) }
 
-// IsDir reports whether a state directory is that of any job.
-func IsDir(dir string) bool { return dirName.MatchString(filepath.Base(dir)) }
-
 // Dirs returns the directories of all jobs of this user.
 func Dirs() (all []statedir.Paths) {
 	entries, _ := os.ReadDir(statedir.Default()) // none: nothing has run
 	for _, e := range entries {
-		if paths, err := statedir.Resolve(filepath.Join(statedir.Default(), e.Name())); err == nil && IsDir(e.Name()) {
+		if paths, err := statedir.Resolve(filepath.Join(statedir.Default(), e.Name())); err == nil && statedir.IsJobDir(e.Name()) {
 			all = append(all, paths)
 		}
 	}
@@ -116,7 +109,7 @@ func NoteSharedUse() {
 	entries, _ := os.ReadDir(filepath.Dir(dir)) // the node runs there
 	for _, e := range entries {
 		name, isNote := strings.CutSuffix(e.Name(), sharedSuffix)
-		if info, err := e.Info(); err == nil && isNote && IsDir(name) && time.Since(info.ModTime()) > maxUnused {
+		if info, err := e.Info(); err == nil && isNote && statedir.IsJobDir(name) && time.Since(info.ModTime()) > maxUnused {
 			_ = os.Remove(filepath.Join(filepath.Dir(dir), e.Name())) // the next job tries again
 		}
 	}

@@ -9,6 +9,7 @@ import (
 
 	ovnd "github.com/ovnd/ovnd/api/client"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/background"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/cijob"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/startup"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
@@ -34,6 +35,7 @@ running, and removes the state of an ephemeral node.`,
 			paths, err := c.Paths()
 			if err == nil && !c.HostGiven() {
 				defer startup.RemoveAfterDown(paths)
+				endKilledJobs(c, paths)
 			}
 			host, err := c.APIHost()
 			if err != nil {
@@ -65,6 +67,22 @@ func downKilled(c *cli.CLI, paths node.Paths) (err error) {
 	}
 	tellLeftovers(c, found)
 	return err
+}
+
+// endKilledJobs ends what the killed nodes of other CI jobs have left running, unless own is a directory that the user has
+// chosen. A runner kills the node of a failed job but not its tasks, which may hold ports. The directories stay, or the
+// commands of a job that goes on would reach the shared node.
+func endKilledJobs(c *cli.CLI, own statedir.Paths) {
+	for _, job := range cijob.Dirs() {
+		if job.StateDir == own.StateDir || statedir.Shared(job.StateDir) != statedir.Shared(own.StateDir) || !job.WasKilled() {
+			continue
+		}
+		if found, err := node.CleanUp(node.Paths(job), false); err != nil {
+			c.Warn([]string{fmt.Sprintf("cannot remove what a CI job has left in %s: %v", job.StateDir, err)})
+		} else if found.Sandboxes > 0 {
+			fmt.Fprintf(c.Err, "The node of a CI job was killed. Stopped the tasks, containers and commands that still ran: %d.\n", found.Sandboxes)
+		}
+	}
 }
 
 func tellLeftovers(c *cli.CLI, found node.Leftovers) {

@@ -147,7 +147,7 @@ func makePrivate(cfg *node.Config, paths statedir.Paths) error {
 // startOnLoopback starts the new swarm of a CI job again, after another node had the default ports. If the user has chosen
 // an address, or the node joins a swarm, it returns inUse.
 func (u *upCall) startOnLoopback(ctx context.Context, cfg *node.Config, inUse error) error {
-	if !cijob.IsDir(u.Paths.StateDir) || cfg.JoinToken != "" || slices.ContainsFunc([]string{"advertise-addr", "listen-addr", "data-path-addr"}, u.Flags.Changed) {
+	if !statedir.IsJobDir(u.Paths.StateDir) || cfg.JoinToken != "" || slices.ContainsFunc([]string{"advertise-addr", "listen-addr", "data-path-addr"}, u.Flags.Changed) {
 		return inUse
 	}
 	u.CLI.Args = append(u.CLI.Args, "--advertise-addr="+localswarm.RandomLoopback().String())
@@ -163,7 +163,7 @@ func (u *upCall) startOnLoopback(ctx context.Context, cfg *node.Config, inUse er
 
 // tellOwnNode warns a CI job that its commands no longer reach the shared node.
 func tellOwnNode(c *cli.CLI, own statedir.Paths) {
-	if _, running := (statedir.Paths{StateDir: statedir.Default()}).Running(); running && cijob.IsDir(own.StateDir) {
+	if _, running := (statedir.Paths{StateDir: statedir.Default()}).Running(); running && statedir.IsJobDir(own.StateDir) {
 		c.Warn([]string{"this job now has a node of its own, without the images and services of the node that was running. To use that node, leave out --ephemeral"})
 	}
 }

@@ -107,7 +107,7 @@ func planUninstall(c *cli.CLI) (*uninstall, error) {
 // staysForOtherJob reports whether this CI job has to leave a guest or node to the job that owns it, and says so.
 func staysForOtherJob(c *cli.CLI, paths statedir.Paths) bool {
 	_, running := paths.Running()
-	stays := running && cijob.IsJob() && cijob.IsDir(paths.StateDir) && paths.StateDir != cijob.Dir() && !cijob.IsLeftBehind(paths.StateDir)
+	stays := running && cijob.IsJob() && statedir.IsJobDir(paths.StateDir) && paths.StateDir != cijob.Dir() && !cijob.IsLeftBehind(paths.StateDir)
 	if stays {
 		fmt.Fprintf(c.Err, "%s stays, because another CI job uses it.\n", paths.StateDir)
 	}

@@ -103,6 +103,7 @@ func (f *upFlags) up(ctx context.Context, u *upCall) error {
 		return u.checkStart(ctx, cfg, isGuest)
 	}
 	if _, running := u.Paths.Running(); !running {
+		endKilledJobs(u.CLI, u.Paths)
 		reserve.ReleaseInodes(u.Paths.StateDir) // the log may be a new file
 	}
 	if dir := localswarm.Current(); dir != "" {

@@ -43,7 +43,7 @@ func (u *Call) UpGuest(ctx context.Context) (err error) {
 		if err := u.stopGuest(ctx, old); err != nil {
 			return err
 		}
-		if cijob.IsDir(u.Paths.StateDir) && u.CLI.StateDirOrEnv() == "" { // a lasting guest takes the place of a job's own
+		if statedir.IsJobDir(u.Paths.StateDir) && u.CLI.StateDirOrEnv() == "" { // a lasting guest takes the place of a job's own
 			u.downJob(u.Paths.StateDir)
 			cijob.ForgetName() // also if the directory could not be removed
 			if u.Paths, err = u.CLI.Paths(); err != nil {
@@ -104,7 +104,7 @@ func (u *Call) AlreadyGuest(ctx context.Context, s types.Status) error {
 
 // TellIgnored names the options that a running node has not got.
 func (u *Call) TellIgnored() {
-	given := slices.DeleteFunc(slices.Clone(u.Given), func(name string) bool { return name == "ephemeral" && cijob.IsDir(u.Paths.StateDir) })
+	given := slices.DeleteFunc(slices.Clone(u.Given), func(name string) bool { return name == "ephemeral" && statedir.IsJobDir(u.Paths.StateDir) })
 	if len(given) > 0 {
 		fmt.Fprintf(u.CLI.Err, "Ignored: --%s. A node reads its options when it starts: run \"%s down\", then this command again.\n", strings.Join(given, " --"), u.CLI.Program())
 	}

@@ -3,6 +3,7 @@ package startup
 import (
 	"context"
 	"fmt"
+	"maps"
 	"os"
 	"os/exec"
 	"strings"
@@ -10,6 +11,7 @@ import (
 
 	ovnd "github.com/ovnd/ovnd/api/client"
 	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/background"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cijob"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/tokenarg"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
@@ -58,10 +60,24 @@ func (u *Call) downJob(dir string) {
 	}
 }
 
-// RemoveAfterDown removes the directories that only a running daemon needs.
+// withSharedOptions adds the options that the default directory remembers to those of a job. Without them the job's
+// node could send clear text, or open its ports to others. It leaves out the listeners, whose ports would block other jobs.
+func (u *Call) withSharedOptions(own background.Options) (background.Options, error) {
+	all, err := u.recall(statedir.Paths{StateDir: statedir.Shared(u.Paths.StateDir)})
+	for _, name := range []string{"dns", "metrics", "proxy", "proxy-network"} {
+		delete(all, name)
+	}
+	maps.Copy(all, own)
+	return all, err
+}
+
+// RemoveAfterDown removes the directories that only a running daemon needs. A job's log moves to the default directory.
 func RemoveAfterDown(paths statedir.Paths) {
 	paths.RemoveShortRuntimeDir()
-	if _, running := paths.Running(); !running && cijob.IsDir(paths.StateDir) {
+	if _, running := paths.Running(); !running && statedir.IsJobDir(paths.StateDir) {
+		if shared, err := statedir.Resolve(statedir.Shared(paths.StateDir)); err == nil {
+			_ = background.AppendLog(shared, paths) // `down` has to work on a full disk
+		}
 		_ = statedir.Root.Clear(paths.StateDir, os.RemoveAll) // a later job tries again
 	}
 }
@@ -91,14 +107,14 @@ func awaitAbandonment(ctx context.Context, dir string, packets func() uint64) st
 		count    uint64
 		lastRead = time.Now()
 	)
-	for backoff.Sleep(ctx, watchInterval) {
+	for ; ctx.Err() == nil; backoff.Sleep(ctx, watchInterval) {
 		now, err := os.Stat(statedir.LockFile.In(dir))
 		if first == nil {
 			first = now
 		} else if os.IsNotExist(err) || err == nil && !os.SameFile(first, now) {
 			return "the state directory was deleted"
 		}
-		if !cijob.IsDir(dir) {
+		if !statedir.IsJobDir(dir) {
 			continue
 		}
 		if time.Since(lastRead) >= trafficInterval {

@@ -1,6 +1,7 @@
 package startup
 
 import (
+	"context"
 	"os"
 	"path/filepath"
 	"testing"
@@ -26,6 +27,21 @@ func TestJobsDaemonEndsADayAfterItsLastTraffic(t *testing.T) {
 		why := awaitAbandonment(t.Context(), dir, func() uint64 { return uint64(min(time.Since(began), busy)) })
 		if took := time.Since(began).Round(time.Minute); why == "" || took != busy+24*time.Hour {
 			t.Errorf("the daemon stops after %v, because %q", took, why)
+		}
+	})
+}
+
+func TestJobsDaemonNoticesAnEarlyDeletion(t *testing.T) {
+	dir := t.TempDir()
+	if err := os.WriteFile(statedir.LockFile.In(dir), nil, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	synctest.Test(t, func(t *testing.T) {
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		time.AfterFunc(time.Millisecond, func() { _ = os.Remove(statedir.LockFile.In(dir)) })
+		if awaitAbandonment(ctx, dir, nil) == "" {
+			t.Error("the daemon goes on")
 		}
 	})
 }

@@ -131,7 +131,10 @@ func (u *Call) readOptions() error {
 
 // recallOptions sets the remaining flags from the last start in the state directory.
 func (u *Call) recallOptions() error {
-	last, err := u.recall()
+	last, err := u.recall(u.Paths)
+	if err == nil && statedir.IsJobDir(u.Paths.StateDir) {
+		last, err = u.withSharedOptions(last)
+	}
 	if err != nil {
 		return err
 	}
@@ -356,9 +359,9 @@ var rememberedOptions = []string{
 
 // recall returns the remembered options of the node's last start. A node must not start without them: it could
 // send clear text, or open its ports to others.
-func (u *Call) recall() (background.Options, error) {
-	values, err := background.LoadOptions(u.Paths)
-	if err != nil && !statedir.IsNode(u.Paths.StateDir) {
+func (u *Call) recall(from statedir.Paths) (background.Options, error) {
+	values, err := background.LoadOptions(from)
+	if err != nil && !statedir.IsNode(from.StateDir) {
 		return values, nil // the file is the user's, and the start refuses its directory
 	}
 	if u.Flags.Changed("proxy") {
@@ -406,7 +409,7 @@ func (u *Call) remember(names []string, hasStarted bool) error {
 	if ephemeral, err := u.Flags.GetBool("ephemeral"); err != nil || ephemeral {
 		return err
 	}
-	values, err := u.recall()
+	values, err := u.recall(u.Paths)
 	if err != nil {
 		return err
 	}

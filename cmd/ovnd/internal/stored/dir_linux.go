@@ -11,7 +11,6 @@ import (
 
 	"github.com/moby/sys/mountinfo"
 
-	"github.com/ovnd/ovnd/cmd/ovnd/internal/cijob"
 	"github.com/ovnd/ovnd/image"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
 	"github.com/ovnd/ovnd/sandbox/container"
@@ -30,7 +29,7 @@ func (d Dir) String() string {
 	}
 	text := d.Path + ": " + d.Purpose
 	_, foreign := d.split(d.Path)
-	if foreign = slices.DeleteFunc(foreign, cijob.IsDir); len(foreign) > 0 { // these are listed as nodes
+	if foreign = slices.DeleteFunc(foreign, statedir.IsJobDir); len(foreign) > 0 { // these are listed as nodes
 		text += fmt.Sprintf(", but not %s and other files of yours", strings.TrimPrefix(foreign[0], d.Path+"/"))
 	}
 	return text

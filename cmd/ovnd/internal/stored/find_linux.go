@@ -36,7 +36,7 @@ func Nodes(stateDir string) (nodes []Node) {
 	}
 	if stateDir == "" {
 		nodes = slices.DeleteFunc(nodes, func(n Node) bool {
-			return filepath.Dir(n.Paths.StateDir) == paths.StateDir && cijob.IsDir(n.Paths.StateDir)
+			return filepath.Dir(n.Paths.StateDir) == paths.StateDir && statedir.IsJobDir(n.Paths.StateDir)
 		})
 		for _, job := range cijob.Dirs() {
 			nodes = slices.Insert(nodes, 0, Nodes(job.StateDir)...)
@@ -88,7 +88,7 @@ func (n Node) Remove() (err error) {
 		err = errors.Join(err, dir.Remove())
 	}
 	statedir.RemoveFlowFiles(n.Paths.RuntimeDir)
-	if cijob.IsDir(n.Paths.StateDir) {
+	if statedir.IsJobDir(n.Paths.StateDir) {
 		_ = syscall.Rmdir(filepath.Dir(n.Paths.StateDir)) // the default directory, if it has nothing else
 	}
 	if err != nil || n.entry == "" {
