@@ -5,12 +5,13 @@ import (
 	"errors"
 	"io"
 	"testing"
-	"testing/synctest"
+
+	"github.com/ovnd/ovnd/internal/testutil/bubble"
 )
 
 // Containers are paused during a copy, so neither end waits for the other without a limit.
 func TestStalledCopyEnds(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		for _, reading := range []bool{true, false} {
 			ctx, cancel := context.WithCancelCause(t.Context())
 			r, w := io.Pipe()

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"slices"
 	"testing"
-	"testing/synctest"
 
 	"github.com/moby/moby/api/types/swarm"
 	etcdraft "go.etcd.io/raft/v3"
@@ -14,6 +13,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/ovnd/ovnd/internal/testutil/bubble"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
@@ -36,7 +36,7 @@ func TestDiagnoseLeader(t *testing.T) {
 		for id := range c.managers {
 			st.Config.Voters[0][id+1] = struct{}{}
 		}
-		synctest.Test(t, func(t *testing.T) {
+		bubble.Test(t, func(t *testing.T) {
 			got := diagnoseLeader(t.Context(), st, c.former, func(ctx context.Context, id uint64) error {
 				if slices.Contains(c.silent, id) {
 					<-ctx.Done()

@@ -17,6 +17,7 @@ import (
 	"github.com/moby/swarmkit/v2/agent/exec"
 	swarmapi "github.com/moby/swarmkit/v2/api"
 
+	"github.com/ovnd/ovnd/internal/testutil/bubble"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/internal/testutil/tier"
 )
@@ -194,7 +195,7 @@ func TestDrainedNodeStopsTasksAtOnce(t *testing.T) {
 		swarmapi.NodeAvailabilityPause:  false,
 		swarmapi.NodeAvailabilityDrain:  true,
 	} {
-		synctest.Test(t, func(t *testing.T) {
+		bubble.Test(t, func(t *testing.T) {
 			ignore := func(string, any) {}
 			runner := newFakeRunner(t.TempDir(), ignore)
 			cfg := Config{Tasks: runner, Hooks: childHooks{ignore}}

@@ -24,6 +24,7 @@ import (
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/packet/lan"
+	"github.com/ovnd/ovnd/internal/testutil/bubble"
 	"github.com/ovnd/ovnd/internal/util/aligned"
 )
 
@@ -91,7 +92,7 @@ func withRig(t *testing.T, test func(*testing.T, *rig), options ...func(*rig, *C
 	useLoopback(t)
 	anyDevice()
 	calltest.ChecksDescriptors(t)
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		time.Sleep(time.Until(started)) // copyLimits count from then
 		<-aligned.After(time.Second)
 		time.Sleep(time.Second / 2)

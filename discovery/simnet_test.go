@@ -10,10 +10,11 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/memberlist"
+
+	"github.com/ovnd/ovnd/internal/testutil/bubble"
 )
 
 // simNets has the network of each test that runs in virtual time, by its *testing.T.
@@ -23,7 +24,7 @@ var simNets sync.Map
 // passes there only while all goroutines wait, so a busy machine cannot delay a message or end a timeout.
 func inVirtualTime(t *testing.T, test func(*testing.T)) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		simNets.Store(t, new(simNet))
 		t.Cleanup(func() {
 			simNets.Delete(t)

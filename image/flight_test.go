@@ -7,14 +7,15 @@ package image
 import (
 	"context"
 	"testing"
-	"testing/synctest"
 	"time"
+
+	"github.com/ovnd/ovnd/internal/testutil/bubble"
 )
 
 // TestFlightsDoNotOverlap: work that was cancelled may still use its files when the next
 // caller comes.
 func TestFlightsDoNotOverlap(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		var f flights
 		running, runs := 0, 0
 		work := func(ctx context.Context) error {

@@ -10,13 +10,13 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/netutil/clientaddr"
 	"github.com/ovnd/ovnd/internal/netutil/drops"
 	"github.com/ovnd/ovnd/internal/packet/firewall"
+	"github.com/ovnd/ovnd/internal/testutil/bubble"
 	"github.com/ovnd/ovnd/internal/traffic/flowlog"
 )
 
@@ -131,7 +131,7 @@ func (r lateRules) DecidePublished(id string, q firewall.Query) firewall.Verdict
 }
 
 func TestClientWaitsForRules(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		rules := lateRules{&oneClient{changed: make(chan struct{})}}
 		c := hostPortConfig{rules: rules}
 		try := func(ctx context.Context, client netip.Addr, want string) {

@@ -10,8 +10,9 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
+
+	"github.com/ovnd/ovnd/internal/testutil/bubble"
 )
 
 func TestResolvConf(t *testing.T) {
@@ -152,7 +153,7 @@ func FuzzParseConf(f *testing.F) {
 }
 
 func TestFilesOfTheHostComeAndGo(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		var logged strings.Builder
 		log, file, reads := slog.New(slog.NewTextHandler(&logged, nil)), filepath.Join(t.TempDir(), "file"), 0
 		conf, hosts := NewHostConf(file, log), NewHostsFile(file, log)

@@ -7,9 +7,9 @@ import (
 	"net"
 	"net/netip"
 	"testing"
-	"testing/synctest"
 	"time"
 
+	"github.com/ovnd/ovnd/internal/testutil/bubble"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
@@ -40,7 +40,7 @@ func TestRenewalsAndRetries(t *testing.T) {
 		return err
 	})
 	defer taken.Close()
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		var events []any
 		began := time.Now()
 		k := newKeeper(Config{Internal: here, Gateway: here.Addr(), Changed: func(_ Mapping, ok bool) { events = append(events, ok) }})

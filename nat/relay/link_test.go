@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/crypto"
+	"github.com/ovnd/ovnd/internal/testutil/bubble"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
@@ -49,7 +50,7 @@ func TestEventsAtALink(t *testing.T) {
 // The credentials fail, so nothing is dialed.
 func TestAttemptsBackOff(t *testing.T) {
 	for failure, want := range map[error]int32{io.EOF: 6, ErrUnsupported: 1} {
-		synctest.Test(t, func(t *testing.T) {
+		bubble.Test(t, func(t *testing.T) {
 			var attempts atomic.Int32
 			r := New(Config{
 				Addr: server1, Changed: func() { attempts.Add(1) },

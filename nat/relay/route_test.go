@@ -8,19 +8,19 @@ import (
 	"net/netip"
 	"slices"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/ovnd/ovnd/crypto"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/netutil/sendq"
+	"github.com/ovnd/ovnd/internal/testutil/bubble"
 )
 
 var aliceAddr, bobAddr = encap.NodeAddr("alice"), encap.NodeAddr("bob")
 
 // stepped runs a test in virtual time, with a relay whose rounds only the test starts. It dials nothing.
 func stepped(t *testing.T, test func(*testing.T, *Relay)) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		test(t, New(Config{Addr: server1, Serve: true, Credentials: func() (crypto.Credentials, error) { return crypto.Credentials{}, io.EOF }}))
 	})
 }

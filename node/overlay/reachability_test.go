@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/internal/testutil/bubble"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/internal/util/backoff"
 )
@@ -53,7 +54,7 @@ func TestRoamingNodeKeepsItsPort(t *testing.T) {
 func TestNodeRestartsAtLastingAddress(t *testing.T) {
 	n := newNode(t, "a")
 	n.control.state.name = "a.example"
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		m := &Membership{overlay: n.o, networks: &networks{vtep: n.addr}, peering: peering{
 			addrs: [2]netip.Addr{n.addr, n.addr}, restart: make(chan string, 1), traverse: &traversal{networkNews: make(chan struct{})},
 		}}

@@ -7,8 +7,9 @@ import (
 	"sync/atomic"
 	"syscall"
 	"testing"
-	"testing/synctest"
 	"time"
+
+	"github.com/ovnd/ovnd/internal/testutil/bubble"
 )
 
 type conn struct {
@@ -64,7 +65,7 @@ func TestAllFail(t *testing.T) {
 
 // A second way would count as a second refusal of one connection.
 func TestShortageEndsTheAttempts(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) { // so that the head start cannot pass
+	bubble.Test(t, func(t *testing.T) { // so that the head start cannot pass
 		if got, err := First(t.Context(), fails(syscall.ENOMEM), works(new(conn))); !errors.Is(err, syscall.ENOMEM) {
 			t.Errorf("got %v, %v", got, err)
 		}

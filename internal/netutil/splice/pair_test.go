@@ -6,8 +6,9 @@ import (
 	"net"
 	"syscall"
 	"testing"
-	"testing/synctest"
 	"time"
+
+	"github.com/ovnd/ovnd/internal/testutil/bubble"
 )
 
 // A fakeEnd records what its peer sees.
@@ -43,7 +44,7 @@ func TestRules(t *testing.T) {
 		"a write takes B's timeout":  {WriteError{syscall.ETIMEDOUT}, io.EOF, reset, reset},
 		"A does not read B's rest":   {WriteError{syscall.EPIPE}, stuck, reset, reset},
 	} {
-		synctest.Test(t, func(t *testing.T) {
+		bubble.Test(t, func(t *testing.T) {
 			a, b := newFakeEnd(), newFakeEnd()
 			p := &Pair{A: a, B: b}
 			p.Finish(b, test.toB)

@@ -12,6 +12,7 @@ import (
 
 	"github.com/ovnd/ovnd/internal/netutil/datagram"
 	"github.com/ovnd/ovnd/internal/netutil/udpflow"
+	"github.com/ovnd/ovnd/internal/testutil/bubble"
 )
 
 // A fakeConn is a destination that gets datagrams and reports errors on demand.
@@ -58,7 +59,7 @@ func start(t *testing.T, f *Flow) *Relay[int, *Flow] {
 // Each datagram that is sent during a dial arrives in order, is refused, or is reported as lost.
 func TestQueue(t *testing.T) {
 	for _, outcome := range []string{"connects", "fails", "is closed"} {
-		synctest.Test(t, func(t *testing.T) {
+		bubble.Test(t, func(t *testing.T) {
 			c, dialed, lost := newFakeConn(), make(chan error), 0
 			f := &Flow{
 				Dial: func(context.Context) (Conn, error) { return c, <-dialed },
@@ -107,7 +108,7 @@ func TestQueue(t *testing.T) {
 func TestICMPErrors(t *testing.T) {
 	for _, icmp := range []error{syscall.ECONNREFUSED, syscall.EMSGSIZE} {
 		for _, test := range []struct{ fragile, byWrite bool }{{false, false}, {false, true}, {true, false}, {true, true}} {
-			synctest.Test(t, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
 				c, reports := newFakeConn(), make(chan error, 2)
 				f := &Flow{End: datagram.EndOf(c), Fragile: test.fragile, Report: func(err error) { reports <- err }}
 				r := start(t, f)
@@ -134,7 +135,7 @@ func TestICMPErrors(t *testing.T) {
 // The relay expires its flows: an answered one later than a brief one.
 func TestExpiry(t *testing.T) {
 	for brief, want := range map[bool]time.Duration{true: 2 * time.Minute, false: 3 * time.Minute} {
-		synctest.Test(t, func(t *testing.T) {
+		bubble.Test(t, func(t *testing.T) {
 			c, ended, begin := newFakeConn(), make(chan struct{}), time.Now()
 			start(t, &Flow{End: datagram.EndOf(c), Brief: brief, Client: datagram.EndOf(newFakeConn()), Ended: func() { close(ended) }})
 			c.reads <- nil

@@ -8,7 +8,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/ovnd/ovnd/api/types"
@@ -16,6 +15,7 @@ import (
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/netutil/shaper"
 	"github.com/ovnd/ovnd/internal/packet/flowtrack"
+	"github.com/ovnd/ovnd/internal/testutil/bubble"
 )
 
 const taskID = ".0123456789abcdefghijklmno"
@@ -274,7 +274,7 @@ func TestSeed(t *testing.T) {
 }
 
 func TestLeases(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		installed := 0
 		set := NewSet(func(faults []*Fault) { installed = len(faults) })
 		put := func(id int) (bool, error) {

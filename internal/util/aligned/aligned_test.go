@@ -6,12 +6,13 @@ package aligned
 
 import (
 	"testing"
-	"testing/synctest"
 	"time"
+
+	"github.com/ovnd/ovnd/internal/testutil/bubble"
 )
 
 func TestTimersFireTogether(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		fast := NewTicker(time.Second)
 		defer fast.Stop()
 		last := <-fast.C

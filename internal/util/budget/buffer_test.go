@@ -5,6 +5,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/ovnd/ovnd/internal/testutil/bubble"
 )
 
 const (
@@ -54,7 +56,7 @@ func inBudget(t *testing.T, test func(open func(stalled bool) *testQueue)) {
 	defer SetAvailable(0)
 	defer lastForMemory.Store(nil)
 	defer refused[Proxy].Store(refused[Proxy].Load())
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		var all []*testQueue
 		test(func(stalled bool) *testQueue {
 			q := &testQueue{stalled: stalled}
