@@ -33,6 +33,9 @@ quorum of a small swarm in two ways:
 // memberPoll is the time between two looks at raft's members. SwarmKit reports no event for all changes.
 const memberPoll = 10 * time.Millisecond
 
+// withdrawPoll is the time between two checks whether a node that asks to join raft has become a worker.
+const withdrawPoll = 100 * time.Millisecond
+
 // interceptOwnJoin prepares this node's request to join raft, and withdraws it if the node becomes a worker.
 func interceptOwnJoin(next grpc.UnaryClientInterceptor) grpc.UnaryClientInterceptor {
 	return func(ctx context.Context, method string, req, reply any, cc *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
@@ -50,8 +53,8 @@ func interceptOwnJoin(next grpc.UnaryClientInterceptor) grpc.UnaryClientIntercep
 		defer cancel()
 		go func() {
 			defer cancel()
-			for backoff.Sleep(ctx, 10*memberPoll) {
-				if c.state.isWorker() {
+			for backoff.Sleep(ctx, withdrawPoll) {
+				if c.hasBecomeWorker() {
 					return
 				}
 			}
@@ -61,6 +64,14 @@ func interceptOwnJoin(next grpc.UnaryClientInterceptor) grpc.UnaryClientIntercep
 		}
 		return c.state.dropRaftLog()
 	}
+}
+
+// hasBecomeWorker reports whether SwarmKit is stopping this node's manager because the node has a worker's certificate.
+// The certificate's file changes a moment earlier, and a join that fails in that moment ends the whole node.
+func (l *localNode) hasBecomeWorker() bool {
+	r, _ := l.current()
+	node := r.snapshot().node
+	return node != nil && node.Manager() == nil && l.state.isWorker()
 }
 
 // interceptJoins passes another node's request to join raft on to SwarmKit when that is safe, or answers it.

@@ -2,10 +2,13 @@ package cluster
 
 import (
 	"encoding/pem"
+	"errors"
 	"os"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
+	"time"
 
 	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/api/types/swarm"
@@ -88,6 +91,41 @@ func TestCrashAfterDemotion(t *testing.T) {
 	eventually.Within(patience).True(t, "the node has a worker's certificate", (&stateDir{path: second.cfg.StateDir}).isWorker)
 	second.awaitStatus("active/worker")
 	leader.must(request{Op: "create", Create: network.CreateRequest{Name: "later"}}, nil)
+	leader.awaitManagers(1)
+}
+
+// SwarmKit writes a worker's certificate a moment before it changes the node's role. A join that fails in between ends
+// the node. The test prolongs that moment: it pauses the leader, and writes the certificate itself.
+func TestJoinOutlastsWorkersCertificate(t *testing.T) {
+	t.Parallel()
+	check := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	leader, second := twoManagers(t)
+	state := &stateDir{path: second.cfg.StateDir}
+	certificates, asManager := filepath.Dir(state.file(nodeCert)), filepath.Join(t.TempDir(), "certificates")
+	check(os.CopyFS(asManager, os.DirFS(certificates)))
+	leader.must(request{Op: "role", Target: second.name, Role: swarm.NodeRoleWorker}, nil)
+	eventually.Within(patience).True(t, "the node has a worker's certificate", state.isWorker)
+	second.kill()
+	asWorker, err := os.ReadFile(state.file(nodeCert))
+	check(err)
+	check(errors.Join(os.RemoveAll(state.file("raft")), os.RemoveAll(second.cfg.ControlSocket),
+		os.RemoveAll(certificates), os.Rename(asManager, certificates)))
+
+	check(leader.cmd.Process.Signal(syscall.SIGSTOP))
+	second = second.restarted()
+	eventually.Within(patience).NoError(t, "the node starts as a manager", func() error {
+		_, err := os.Stat(second.cfg.ControlSocket)
+		return err
+	})
+	check(os.WriteFile(state.file(nodeCert), asWorker, 0o600))
+	time.Sleep(10 * withdrawPoll) // nothing may happen
+	check(leader.cmd.Process.Signal(syscall.SIGCONT))
+	second.ready().awaitStatus("active/worker")
 	leader.awaitManagers(1)
 }
 
