@@ -37,6 +37,9 @@ type portKind struct {
 	protocol  directory.Protocol
 	port      uint16
 	published bool
+	// moved gives UDP flows that leave a backend a round robin of their own. A refused datagram is not sent again, so
+	// its flow must not take the turn of a new one: with two backends, each new flow would meet the closed port.
+	moved bool
 }
 
 // isReady reports whether a backend accepts new connections. s may be nil.
@@ -96,7 +99,9 @@ func (a *selection) nextFor(client netip.Addr) (b *backend, addr netip.AddrPort,
 		return nil, netip.AddrPort{}, false
 	}
 	now := time.Now()
-	cursor := s.ports.Cursor(a.key)
+	kind := a.key
+	kind.moved = kind.protocol == directory.UDP && len(a.tried) > 0
+	cursor := s.ports.Cursor(kind)
 	i := balance.Request{Backends: s.info.Backends, Mode: s.mode, Protocol: a.key.protocol, Client: a.client, Cursor: cursor}.Next(func(i int) balance.State {
 		return a.state(s.ready[i], now)
 	})

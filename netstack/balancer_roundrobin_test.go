@@ -133,6 +133,30 @@ func TestAttemptTriesEachOnce(t *testing.T) {
 	}
 }
 
+// A refused datagram is not sent again. If its flow took the turn of the next backend, all clients that ask only once
+// would meet the closed port.
+func TestMovedFlowsHaveTurnsOfTheirOwn(t *testing.T) {
+	const flows, closed = 60, 1
+	for want, hosts := range map[string][]byte{
+		"map[1:30 2:30] map[2:30]":           {1, 2},
+		"map[1:20 2:20 3:20] map[2:10 3:10]": {1, 2, 3},
+	} {
+		ts := newBackendTable()
+		ts.update(serviceOf(1, hosts...))
+		began, moved := make(map[byte]int), make(map[byte]int)
+		for range flows {
+			a := ts.byID("id").selectFor(directory.UDP, 53, netip.Addr{})
+			b, _, _ := a.next()
+			host := b.addr.As4()[3]
+			if began[host]++; host == closed {
+				b, _, _ = a.next()
+				moved[b.addr.As4()[3]]++
+			}
+		}
+		prints(t, "new and moved flows of each backend", want, began, moved)
+	}
+}
+
 func TestPortsHaveTurnsOfTheirOwn(t *testing.T) {
 	ts := newBackendTable()
 	ts.update(serviceOf(1, 1, 2, 3, 4))
