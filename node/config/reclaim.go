@@ -1,6 +1,9 @@
 package config
 
 import (
+	"path/filepath"
+	"strings"
+
 	"github.com/ovnd/ovnd/internal/disk/statedir"
 )
 
@@ -20,9 +23,20 @@ func (p Paths) Reclaim(clean func(*Folders) error) (ephemeral bool, err error) {
 		if err := clean(&Folders{Paths: p, RunDir: p.ephemeralDir()}); err != nil {
 			return false, err
 		}
-		if err := removeTrees(p.ephemeralDir()); err != nil {
+		dirs := []string{p.ephemeralDir()}
+		if images := openUserDirs().lastImageDir(p); isEphemeralImageDir(images) {
+			dirs = []string{images, p.ephemeralDir()} // in this order: a later call looks only for the state
+		}
+		if err := removeTrees(dirs...); err != nil {
 			return false, err
 		}
 	}
 	return ephemeral, clean(&Folders{Paths: p, RunDir: p.StateDir})
+}
+
+// isEphemeralImageDir reports whether dir is this user's, and has the name of an ephemeral node's directory below
+// Config.ImageDir. A damaged list of nodes may name any directory.
+func isEphemeralImageDir(dir string) bool {
+	name := filepath.Base(dir)
+	return filepath.IsAbs(dir) && strings.HasPrefix(name, imageDirPrefix) && strings.HasSuffix(name, ephemeralSuffix) && statedir.IsOwn(dir)
 }

@@ -52,12 +52,21 @@ func (u userDirs) list() (list []statedir.NodeDirs) {
 // imageDirID returns the part of a node's ID that its directory below Config.ImageDir was last named after, or "". With
 // it a node that has lost its ID keeps its images.
 func (u userDirs) imageDirID(p Paths) string {
-	var last statedir.NodeDirs
-	if jsonfile.Load(u.file(p), &last) != nil || last.Images == "" {
+	dir := u.lastImageDir(p)
+	if dir == "" {
 		return ""
 	}
-	id, _, _ := strings.Cut(strings.TrimPrefix(filepath.Base(last.Images), imageDirPrefix), "-")
+	id, _, _ := strings.Cut(strings.TrimPrefix(filepath.Base(dir), imageDirPrefix), "-")
 	return id
+}
+
+// lastImageDir returns the directory below Config.ImageDir that a node had in its last run, or "".
+func (u userDirs) lastImageDir(p Paths) string {
+	var last statedir.NodeDirs
+	if jsonfile.Load(u.file(p), &last) != nil {
+		return ""
+	}
+	return last.Images
 }
 
 func (u userDirs) file(p Paths) string {

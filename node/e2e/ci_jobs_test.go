@@ -85,6 +85,16 @@ func killAsJenkins(t *testing.T, cookie string) {
 	eventually.True(t, "the job's processes have ended", func() bool { return processesWith(cookie) == nil })
 }
 
+// killAsGitHub kills the node that has a job's cookie, but not its tasks.
+func (n *node) killAsGitHub(cookie string) {
+	n.t.Helper()
+	pid, _ := strconv.Atoi(n.must("status", "-f", "{{.PID}}"))
+	if pid <= 0 || syscall.Kill(pid, syscall.SIGKILL) != nil {
+		n.t.Fatalf("cannot kill process %d", pid)
+	}
+	eventually.True(n.t, "the node has ended", func() bool { return n.run("status").code == 1 && !slices.Contains(processesWith(cookie), pid) })
+}
+
 func TestJobsKeepTheirGuests(t *testing.T) {
 	tier.CI(t)
 	t.Parallel()
@@ -220,11 +230,7 @@ func TestJobsEndTheTasksOfKilledNodes(t *testing.T) {
 		cookie, task := fmt.Sprint("RUNNER_TRACKING_ID=", n.home(), i), fmt.Sprint("TASK=", n.home(), i)
 		killed := n.job(cookie)
 		n.wantResult(killed.shell("ovnd up --ephemeral; ovnd service create -q -p 8080:80 --env "+task+" ovnd/whoami"), 0)
-		pid, _ := strconv.Atoi(killed.must("status", "-f", "{{.PID}}"))
-		if pid <= 0 || syscall.Kill(pid, syscall.SIGKILL) != nil {
-			t.Fatalf("cannot kill process %d", pid)
-		}
-		eventually.True(t, "the node has ended", func() bool { return killed.run("status").code == 1 && !slices.Contains(processesWith(cookie), pid) })
+		killed.killAsGitHub(cookie)
 		if processesWith(task) == nil {
 			t.Fatal("the task has ended with its node")
 		}
@@ -235,6 +241,52 @@ func TestJobsEndTheTasksOfKilledNodes(t *testing.T) {
 		if dirs := n.jobDirs(); len(dirs) != i+1 { // or the killed job's commands would reach the shared node
 			t.Errorf("%s leaves the directories %q", next, dirs)
 		}
+	}
+}
+
+// A job of 0.11, or one without a name, has its ephemeral node in the default directory. A lasting node there takes its
+// tasks over when it starts again, so they stay.
+func TestJobsEndOnlyEphemeralTasksOfTheDefaultNode(t *testing.T) {
+	tier.Full(t)
+	t.Parallel()
+	needsOrdinaryUser(t, "root has one default node")
+	n := testUser(t)
+	for i, isEphemeral := range []bool{true, false} {
+		task := fmt.Sprint("TASK=", n.home(), i)
+		cookie := fmt.Sprint("OVND_COOKIE=", n.home(), i)
+		killed := n.job("CI=true", cookie)
+		n.wantResult(killed.shell(fmt.Sprint("ovnd up --ephemeral=", isEphemeral, "; ovnd service create -q --env ", task, " ovnd/whoami")), 0)
+		killed.killAsGitHub(cookie)
+		n.wantResult(n.job("RUNNER_TRACKING_ID=next").shell("ovnd up --ephemeral; ovnd down"), 0)
+		if hasEnded := processesWith(task) == nil; hasEnded != isEphemeral {
+			t.Errorf("--ephemeral=%v: the task has ended: %v", isEphemeral, hasEnded)
+		}
+	}
+}
+
+// Each job's node has another directory below --image-dir, so no later start would remove that of a killed one.
+func TestJobsRemoveTheImagesOfKilledNodes(t *testing.T) {
+	tier.Full(t)
+	t.Parallel()
+	needsOrdinaryUser(t, "root has one default node")
+	n := testUser(t)
+	cookie := "RUNNER_TRACKING_ID=" + n.home()
+	imageDirs := func() []string {
+		dirs, _ := filepath.Glob(filepath.Join(n.home(), "images/*")) // the pattern is valid
+		return dirs
+	}
+	n.wantResult(n.job().shell("ovnd up --image-dir images; ovnd down"), 0)
+	lasting := imageDirs()
+	killed := n.job(cookie)
+	killed.must("up", "--ephemeral")
+	killed.must("image", "load", "-i", saveImage(t, "team/app:1", runtime.GOARCH))
+	killed.killAsGitHub(cookie)
+	if dirs := imageDirs(); len(dirs) != 2 {
+		t.Fatalf("the lasting and the killed node have %q", dirs)
+	}
+	n.wantResult(n.job("RUNNER_TRACKING_ID=next").shell("ovnd up --ephemeral; ovnd down"), 0)
+	if dirs := imageDirs(); !slices.Equal(dirs, lasting) {
+		t.Errorf("%q are left, want %q", dirs, lasting)
 	}
 }
 

@@ -73,7 +73,13 @@ func downKilled(c *cli.CLI, paths node.Paths) (err error) {
 // chosen. A runner kills the node of a failed job but not its tasks, which may hold ports. The directories stay, or the
 // commands of a job that goes on would reach the shared node.
 func endKilledJobs(c *cli.CLI, own statedir.Paths) {
-	for _, job := range cijob.Dirs() {
+	jobs := cijob.Dirs()
+	// A job of 0.11, or one without a name, has its ephemeral node in the default directory. The tasks of a lasting node
+	// wait for its next start.
+	if shared, err := statedir.Resolve(""); err == nil && statedir.IsOwn(statedir.Ephemeral.In(shared.StateDir)) {
+		jobs = append(jobs, shared)
+	}
+	for _, job := range jobs {
 		if job.StateDir == own.StateDir || statedir.Shared(job.StateDir) != statedir.Shared(own.StateDir) || !job.WasKilled() {
 			continue
 		}
