@@ -31,6 +31,7 @@ type backend struct {
 
 	unresponsive atomic.Int64 // skip it until this Unix time in nanoseconds; 0: it answers
 	lastAnswer   atomic.Int64 // Unix time in nanoseconds
+	lastFailure  atomic.Int64 // likewise
 	roundTrip    atomic.Int64 // smoothed, in nanoseconds; 0: not measured
 
 	connections, failures atomic.Uint64
@@ -67,7 +68,9 @@ func (b *backend) closed() { b.active.Add(-1) }
 // answer.
 func (b *backend) failed(noAnswer bool) {
 	b.failures.Add(1)
-	if now := time.Now(); noAnswer && now.UnixNano()-b.lastAnswer.Load() >= int64(minSilence) {
+	now := time.Now()
+	b.lastFailure.Store(now.UnixNano())
+	if noAnswer && now.UnixNano()-b.lastAnswer.Load() >= int64(minSilence) {
 		b.markUnresponsive(now)
 	}
 }

@@ -100,7 +100,7 @@ func (a *selection) nextFor(client netip.Addr) (b *backend, addr netip.AddrPort,
 	}
 	now := time.Now()
 	kind := a.key
-	kind.moved = kind.protocol == directory.UDP && len(a.tried) > 0
+	kind.moved = a.movesFlow()
 	cursor := s.ports.Cursor(kind)
 	i := balance.Request{Backends: s.info.Backends, Mode: s.mode, Protocol: a.key.protocol, Client: a.client, Cursor: cursor}.Next(func(i int) balance.State {
 		return a.state(s.ready[i], now)
@@ -127,9 +127,15 @@ func (a *selection) state(b *backend, now time.Time) balance.State {
 		return balance.Excluded
 	case b.unresponsive.Load() > now.UnixNano():
 		return balance.Unresponsive
+	// Each further refusal costs the client a datagram. With ovnd.balance=client all nodes have to choose alike.
+	case a.movesFlow() && a.from.mode != directory.BalanceClient && now.UnixNano()-b.lastFailure.Load() < int64(balance.SkipTime):
+		return balance.Unresponsive
 	}
 	return balance.Ready
 }
+
+// movesFlow reports whether the selection is for a UDP flow that has had a backend.
+func (a *selection) movesFlow() bool { return a.key.protocol == directory.UDP && len(a.tried) > 0 }
 
 // port returns the port at which b serves the connection, and false if it does not.
 func (a *selection) port(b *backend) (port uint16, ok bool) {

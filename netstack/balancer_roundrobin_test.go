@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/testutil/bubble"
 )
 
 // serviceOf returns a snapshot of one service with backends at 10.0.0.<host>.
@@ -155,6 +156,27 @@ func TestMovedFlowsHaveTurnsOfTheirOwn(t *testing.T) {
 		}
 		prints(t, "new and moved flows of each backend", want, began, moved)
 	}
+}
+
+// Each round robin begins at a random backend. In some orders each moved flow would meet the other closed port.
+func TestMovedFlowsAvoidClosedPorts(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		for range 20 {
+			ts := newBackendTable()
+			ts.update(serviceOf(1, 1, 2, 3, 4))
+			for flow := range 12 {
+				a, refusals := ts.byID("id").selectFor(directory.UDP, 53, netip.Addr{}), 0
+				for b, _, _ := a.next(); b.addr.As4()[3]%2 == 1; b, _, _ = a.next() {
+					b.failed(false)
+					refusals++
+				}
+				if flow >= 4 && refusals > 1 { // by then each backend has had a flow
+					t.Fatalf("flow %d was refused %d times", flow, refusals)
+				}
+				time.Sleep(time.Second)
+			}
+		}
+	})
 }
 
 func TestPortsHaveTurnsOfTheirOwn(t *testing.T) {
