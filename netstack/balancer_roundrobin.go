@@ -103,7 +103,7 @@ func (a *selection) nextFor(client netip.Addr) (b *backend, addr netip.AddrPort,
 	kind.moved = a.movesFlow()
 	cursor := s.ports.Cursor(kind)
 	i := balance.Request{Backends: s.info.Backends, Mode: s.mode, Protocol: a.key.protocol, Client: a.client, Cursor: cursor}.Next(func(i int) balance.State {
-		return a.state(s.ready[i], now)
+		return a.stateLocked(s.ready[i], now)
 	})
 	if i < 0 {
 		return nil, netip.AddrPort{}, false
@@ -120,8 +120,8 @@ func (a *selection) nextFor(client netip.Addr) (b *backend, addr netip.AddrPort,
 	return b, netip.AddrPortFrom(b.addr, port), false
 }
 
-// state says whether b may get the connection.
-func (a *selection) state(b *backend, now time.Time) balance.State {
+// stateLocked says whether b may get the connection.
+func (a *selection) stateLocked(b *backend, now time.Time) balance.State {
 	switch _, serves := a.port(b); {
 	case !serves || slices.Contains(a.tried, b) || slices.ContainsFunc(a.awaited, b.sharesManager):
 		return balance.Excluded
