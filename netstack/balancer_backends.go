@@ -29,9 +29,12 @@ type backend struct {
 	replaced    atomic.Bool         // it drains, and another backend is ready for UDP
 	seesClients atomic.Bool         // its node applies ovnd.client-address=keep
 
+	// The port of the last UDP flow that has left the backend, and the time; guarded by backendSet.mu.
+	leftPort portKind
+	leftAt   time.Time
+
 	unresponsive atomic.Int64 // skip it until this Unix time in nanoseconds; 0: it answers
 	lastAnswer   atomic.Int64 // Unix time in nanoseconds
-	lastFailure  atomic.Int64 // likewise
 	roundTrip    atomic.Int64 // smoothed, in nanoseconds; 0: not measured
 
 	connections, failures atomic.Uint64
@@ -68,9 +71,7 @@ func (b *backend) closed() { b.active.Add(-1) }
 // answer.
 func (b *backend) failed(noAnswer bool) {
 	b.failures.Add(1)
-	now := time.Now()
-	b.lastFailure.Store(now.UnixNano())
-	if noAnswer && now.UnixNano()-b.lastAnswer.Load() >= int64(minSilence) {
+	if now := time.Now(); noAnswer && now.UnixNano()-b.lastAnswer.Load() >= int64(minSilence) {
 		b.markUnresponsive(now)
 	}
 }

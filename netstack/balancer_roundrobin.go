@@ -100,7 +100,10 @@ func (a *selection) nextFor(client netip.Addr) (b *backend, addr netip.AddrPort,
 	}
 	now := time.Now()
 	kind := a.key
-	kind.moved = a.movesFlow()
+	if kind.moved = a.movesFlow(); kind.moved {
+		left := a.tried[len(a.tried)-1]
+		left.leftPort, left.leftAt = a.key, now
+	}
 	cursor := s.ports.Cursor(kind)
 	i := balance.Request{Backends: s.info.Backends, Mode: s.mode, Protocol: a.key.protocol, Client: a.client, Cursor: cursor}.Next(func(i int) balance.State {
 		return a.stateLocked(s.ready[i], now)
@@ -128,7 +131,7 @@ func (a *selection) stateLocked(b *backend, now time.Time) balance.State {
 	case b.unresponsive.Load() > now.UnixNano():
 		return balance.Unresponsive
 	// Each further refusal costs the client a datagram. With ovnd.balance=client all nodes have to choose alike.
-	case a.movesFlow() && a.from.mode != directory.BalanceClient && now.UnixNano()-b.lastFailure.Load() < int64(balance.SkipTime):
+	case a.movesFlow() && a.from.mode != directory.BalanceClient && b.leftPort == a.key && now.Sub(b.leftAt) < balance.SkipTime:
 		return balance.Unresponsive
 	}
 	return balance.Ready

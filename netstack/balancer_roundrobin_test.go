@@ -165,6 +165,9 @@ func TestMovedFlowsAvoidClosedPorts(t *testing.T) {
 			ts := newBackendTable()
 			ts.update(serviceOf(1, 1, 2, 3, 4))
 			for flow := range 12 {
+				for _, b := range ts.byID("id").ready {
+					b.failed(false) // at another port, which says nothing about this one
+				}
 				a, refusals := ts.byID("id").selectFor(directory.UDP, 53, netip.Addr{}), 0
 				for b, _, _ := a.next(); b.addr.As4()[3]%2 == 1; b, _, _ = a.next() {
 					b.failed(false)
