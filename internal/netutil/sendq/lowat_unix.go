@@ -5,7 +5,6 @@ package sendq
 import (
 	"net"
 	"runtime"
-	"syscall"
 
 	"golang.org/x/sys/unix"
 )
@@ -16,7 +15,7 @@ const maxUnsent = 16 << 10
 // LimitUnsent makes packets wait in the [Queue], where CoDel sees their delay, instead of in the
 // kernel's. Without it the queue works, with more delay under load.
 func LimitUnsent(conn net.Conn) {
-	if raw := socketOf(conn); raw != nil {
+	if raw := RawSocket(conn); raw != nil {
 		_ = raw.Control(func(fd uintptr) { _ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_NOTSENT_LOWAT, maxUnsent) })
 	}
 }
@@ -30,7 +29,7 @@ func WaitUnsent(conn net.Conn) {
 }
 
 func waitWritable(conn net.Conn) {
-	raw := socketOf(conn)
+	raw := RawSocket(conn)
 	if raw == nil {
 		return
 	}
@@ -39,21 +38,4 @@ func waitWritable(conn net.Conn) {
 		n, err := unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLOUT}}, 0)
 		return n > 0 || err != nil
 	})
-}
-
-// socketOf returns the socket below a connection, or nil.
-func socketOf(conn net.Conn) syscall.RawConn {
-	for {
-		wrapper, ok := conn.(interface{ NetConn() net.Conn })
-		if !ok {
-			break
-		}
-		conn = wrapper.NetConn()
-	}
-	socket, ok := conn.(syscall.Conn)
-	if !ok {
-		return nil
-	}
-	raw, _ := socket.SyscallConn() // nil after an error
-	return raw
 }
