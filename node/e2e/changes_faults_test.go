@@ -4,9 +4,13 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"reflect"
+	"regexp"
+	"runtime"
 	"slices"
 	"strings"
 	"syscall"
+	"testing"
 	"time"
 
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
@@ -20,9 +24,22 @@ func (s *swarmChanges) deck() []func() change {
 	if tier.Soaking() {
 		deck = append(slices.Repeat(deck, 4), s.lose, s.lose, s.partition, s.partition, s.restart, s.restart, s.remove, s.remove, s.rotate, s.restore,
 			s.pauseManager, s.pauseManager, s.killManager, s.killManager, s.restartManager, s.restartManager, s.invite, s.freezePod, s.killPods,
-			s.outage, s.redeploy, s.updateAndCrash, s.updateAndCrash)
+			s.outage, s.redeploy, s.updateAndCrash, s.updateAndCrash, s.blackoutLeader, s.blackoutFollower, s.blackoutWorker)
 	}
 	return append(deck, s.invite, s.outage)
+}
+
+// chosenFaults returns the steps of a deck whose methods match OVND_FAULTS.
+func chosenFaults(t *testing.T, deck []func() change) []func() change {
+	chosen := regexp.MustCompile(os.Getenv("OVND_FAULTS"))
+	deck = slices.DeleteFunc(deck, func(step func() change) bool {
+		method := filepath.Ext(runtime.FuncForPC(reflect.ValueOf(step).Pointer()).Name()) // such as ".cut-fm"
+		return !chosen.MatchString(strings.TrimSuffix(method[1:], "-fm"))
+	})
+	if len(deck) == 0 {
+		t.Fatalf("OVND_FAULTS is %q, which matches no step of this tier", chosen)
+	}
+	return deck
 }
 
 func (s *swarmChanges) anyNode() *node {
@@ -36,6 +53,11 @@ func (s *swarmChanges) during(fault string, absent ...*node) change {
 	if tier.Soaking() {
 		lasts = []time.Duration{lasts, lasts, lasts, lasts, 8 * time.Second, 25 * time.Second}[s.random.IntN(6)]
 	}
+	return s.lasting(lasts, fault, absent...)
+}
+
+// lasting is during with a given time.
+func (s *swarmChanges) lasting(lasts time.Duration, fault string, absent ...*node) change {
 	text := s.changeService(absent...)
 	time.Sleep(lasts)
 	if slices.Contains(absent, s.web.worker) { // it has the other end of each pooled connection
@@ -76,6 +98,37 @@ func (s *swarmChanges) cut() change {
 	n := s.anyNode()
 	defer s.drop(n, allPackets)()
 	return s.during("cut", n)
+}
+
+// blackout cuts a node off for 30 to 90 s, so that TCP's retransmissions are far apart at the end.
+func (s *swarmChanges) blackout(role string, n *node) change {
+	defer s.net.blackhole(s.t, n.name)()
+	return s.lasting(time.Duration(30+s.random.IntN(61))*time.Second, "blackout-"+role, n)
+}
+
+func (s *swarmChanges) blackoutLeader() change { return s.blackout("leader", leaderOf(s.managers)) }
+
+func (s *swarmChanges) blackoutFollower() change {
+	leader := slices.Index(s.managers, leaderOf(s.managers))
+	return s.blackout("follower", s.managers[(leader+1+s.random.IntN(2))%3])
+}
+
+func (s *swarmChanges) blackoutWorker() change {
+	return s.blackout("worker", s.workers[s.random.IntN(len(s.workers))])
+}
+
+// leaderOf waits until one of some managers leads, and returns it.
+func leaderOf(managers []*node) (leader *node) {
+	eventually.NoError(managers[0].t, "a manager leads", func() error {
+		out, err := managers[0].try("node", "ls", "--format", "{{.Hostname}} {{.ManagerStatus}}")
+		for _, leader = range managers {
+			if slices.Contains(strings.Split(out, "\n"), leader.name+" Leader") {
+				return nil
+			}
+		}
+		return fmt.Errorf("the nodes are %q: %w", out, err)
+	})
+	return leader
 }
 
 func (s *swarmChanges) sleep() change {

@@ -22,7 +22,9 @@ import (
 // behind NAT, and one runs the newest release. Each step is a fault, during which a service comes, goes or moves. After
 // it, all tables have to agree, everybody has to reach exactly whom the model says, and the pods' pooled connections have
 // to work. No two tasks of a pinned writer may have run at once, or lost a row. At the end no node may have kept anything.
-// OVND_SEED chooses other steps.
+//
+// OVND_SEED chooses other steps, OVND_SWARMS the number of swarms, and OVND_STEPS the steps of each. OVND_FAULTS is a
+// regular expression for the methods of the deck to keep, such as blackout.
 func TestSwarmHeals(t *testing.T) {
 	tier.CI(t)
 	t.Parallel()
@@ -30,6 +32,9 @@ func TestSwarmHeals(t *testing.T) {
 	if tier.Soaking() {
 		swarms, steps = 4, 125
 	}
+	swarms, steps = chosenNumber(t, "OVND_SWARMS", swarms), chosenNumber(t, "OVND_STEPS", steps)
+	healings := make([][]*healing, swarms)
+	t.Cleanup(func() { t.Log(summarize(slices.Concat(healings...))) })
 	for i := range uint64(swarms) {
 		t.Run(fmt.Sprint("seed ", chosenSeed()+i), func(t *testing.T) {
 			t.Parallel()
@@ -37,19 +42,13 @@ func TestSwarmHeals(t *testing.T) {
 			began := s.usage()
 			s.startParties()
 			s.calm(change{text: "start"})
-			s.play(s.deck(), steps, s.calm)
-			t.Logf("slowest healing, of gossip and by fault: %v", s.slowest)
+			defer func() { healings[i] = s.healings[1:] }() // the start is no step
+			s.play(chosenFaults(t, s.deck()), steps, s.calm)
 			s.endParties()
 			s.expectUsage(began)
 		})
 	}
 }
-
-// healPatience is the time after which a swarm counts as broken. It includes elections, and tasks that start again.
-const healPatience = 2 * time.Minute
-
-// slowHealing is the time after which a step is reported.
-const slowHealing = 10 * time.Second
 
 // swarmChanges are changes in a swarm. Their node is the manager that takes the commands.
 type swarmChanges struct {
@@ -63,7 +62,7 @@ type swarmChanges struct {
 	web               *podChanges      // nil until the parties start
 	writers           []*writer
 	writerImage       string // an archive; empty until the parties start
-	slowest           map[string]time.Duration
+	healings          []*healing
 }
 
 func newSwarmChanges(t *testing.T, seed uint64) *swarmChanges {
@@ -73,7 +72,7 @@ func newSwarmChanges(t *testing.T, seed uint64) *swarmChanges {
 	first := net.first(t, "m1")
 	s := &swarmChanges{
 		changes: newChanges(first, seed), net: net, managers: []*node{first},
-		hosts: make(map[*party]*node), slowest: make(map[string]time.Duration),
+		hosts: make(map[*party]*node),
 	}
 	s.table, s.patience = s.ways, 2*time.Second
 	for _, name := range []string{"m2", "m3", "worker", "old", "home"} {
@@ -192,46 +191,37 @@ func (s *swarmChanges) ways() (list []attempt) {
 func (s *swarmChanges) calm(step change) {
 	s.t.Helper()
 	s.node = s.managers[0]
-	began := time.Now()
-	eventually.Within(healPatience).NoError(s.t, "the nodes agree on their networks", s.compareNetworks)
-	agreed := time.Since(began).Round(100 * time.Millisecond)
-	s.slowest["gossip"] = max(s.slowest["gossip"], agreed)
-	healed := s.heal("the swarm has healed", began, func() (err error) {
+	h := &healing{t: s.t, number: len(s.healings), step: step.text, began: time.Now()}
+	h.await("commands", s.tryCommands)
+	h.await("gossip", s.compareNetworks)
+	h.await("tables", s.compareTables)
+	h.await("ways", func() (err error) {
 		if err = errors.Join(s.findHolders(), s.compareTables()); err == nil {
 			_, _, err = s.dialWays(false)
 		}
 		return err
 	})
 	pool := maps.Clone(s.web.conns)
-	took := s.heal("all pods serve", began, s.web.tryPods)
-	s.web.checkPool(pool)
-	s.heal("the writers write", began, s.tryWriters)
+	h.await("pods", s.web.tryPods)
+	h.await("pool", func() error { s.web.checkPool(pool); return nil })
+	h.await("writers", s.tryWriters)
 	s.auditWriters()
-	kind, _, _ := strings.Cut(step.text, " ")
-	s.slowest[kind] = max(s.slowest[kind], took)
-	s.t.Logf("gossip agreed after %v, healed after %v, pods serve after %v", agreed, healed, took)
-	if took > slowHealing {
-		s.t.Logf("slow: %v (%v without the pods) for %s", took, healed, step.text)
-	}
+	s.t.Log(h)
+	s.healings = append(s.healings, h)
 	for _, p := range append(slices.Collect(maps.Keys(s.hosts)), s.visitor, s.outside) {
 		// Some connections stay open during the next fault.
 		_ = p.calls.Call("Holder.Keep", map[int]bool{s.lastID: true, s.lastID - 3: true, s.lastID - 10: true}, nil) // its task may be ending
 	}
 }
 
-// heal waits until a check passes, and returns the time since began. It logs what takes long.
-func (s *swarmChanges) heal(what string, began time.Time, check func() error) time.Duration {
-	s.t.Helper()
-	var last error
-	eventually.Within(healPatience).NoError(s.t, what, func() error {
-		err := check()
-		if err != nil && time.Since(began) > 8*time.Second && fmt.Sprintf("%.40v", err) != fmt.Sprintf("%.40v", last) {
-			s.t.Logf("after %v: %.300v", time.Since(began).Round(time.Second), err)
-			last = err
+// tryCommands returns an error unless each manager gets an answer from the leader.
+func (s *swarmChanges) tryCommands() error {
+	for _, m := range s.managers {
+		if _, err := m.try("node", "ls", "-q"); err != nil {
+			return err
 		}
-		return err
-	})
-	return time.Since(began).Round(100 * time.Millisecond)
+	}
+	return nil
 }
 
 // backendsOf returns how many backends the model has for a service.

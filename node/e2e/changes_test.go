@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -99,6 +100,16 @@ func testOpenConnections(t *testing.T, soakSteps int, tun string) {
 func chosenSeed() uint64 {
 	seed, _ := strconv.ParseUint(os.Getenv("OVND_SEED"), 10, 64)
 	return seed
+}
+
+// chosenNumber returns the positive number in an environment variable, or usual if that is not set.
+func chosenNumber(t *testing.T, variable string, usual int) int {
+	text := cmp.Or(os.Getenv(variable), strconv.Itoa(usual))
+	n, err := strconv.Atoi(text)
+	if err != nil || n < 1 {
+		t.Fatalf("%s is %q, want a positive number", variable, text)
+	}
+	return n
 }
 
 // play takes steps from a deck, which it shuffles each time that it has been through, and checks after each.

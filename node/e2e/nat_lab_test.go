@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"net/netip"
@@ -85,6 +86,24 @@ func (i *internet) unplug(t *testing.T, name string) (plugIn func()) {
 	}
 	attach(0)
 	return func() { attach(bridge.Attrs().Index) }
+}
+
+// blackhole makes all IPv4 packets from and to a machine vanish. Their receivers drop them, and ARP goes on, so that no
+// sender gets an error. With unplug, a sender soon gets EHOSTUNREACH.
+func (i *internet) blackhole(t *testing.T, name string) (end func()) {
+	t.Helper()
+	everywhere := func(input string, args ...string) {
+		for _, m := range i.machines {
+			cmp.Or(m.router, m.host).Nft(t, input, args...)
+		}
+	}
+	table := "blackhole_" + name
+	everywhere(fmt.Sprintf(`table ip %s { chain in {
+		type filter hook prerouting priority raw
+		iifname { "eth0", "wan" } ip saddr %[2]s drop
+		iifname { "eth0", "wan" } ip daddr %[2]s drop
+	}; }`, table, i.machines[name].public), "-f", "-")
+	return func() { everywhere("", "delete", "table", "ip", table) }
 }
 
 // first starts the swarm's first node, on a public machine, and creates the networks plain and sealed.
