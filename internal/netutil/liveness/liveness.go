@@ -11,8 +11,10 @@
 package liveness
 
 import (
+	"context"
 	"math/rand/v2"
 	"net"
+	"syscall"
 	"time"
 
 	"github.com/ovnd/ovnd/internal/netutil/sendq"
@@ -31,14 +33,28 @@ const (
 // Dialer returns a dialer that gives up after [Timeout]. That includes the lookup of a name, so pass it addresses.
 func Dialer() *net.Dialer { return &net.Dialer{Timeout: Timeout} }
 
+// Dial connects to a host and port, and watches the connection. On Linux each address of the host gets [Timeout],
+// however long the lookup has taken.
+func Dial(ctx context.Context, addr string) (net.Conn, error) {
+	dialer := net.Dialer{Control: func(_, _ string, raw syscall.RawConn) error {
+		watch(raw)
+		return nil
+	}}
+	return dialer.DialContext(ctx, "tcp", addr)
+}
+
 // Watch makes reads and writes of conn fail once it is dead. conn may wrap its socket, as TLS does. Watch does nothing
 // without a socket, or on a system that lacks the option.
 //
 // Linux also ends a connection whose peer has offered no window for that long, so the peer has to keep reading.
 func Watch(conn net.Conn) {
 	if raw := sendq.RawSocket(conn); raw != nil {
-		_ = raw.Control(func(fd uintptr) { _ = setUserTimeout(fd, Timeout) }) // it fails for sockets other than TCP's
+		watch(raw)
 	}
+}
+
+func watch(raw syscall.RawConn) {
+	_ = raw.Control(func(fd uintptr) { _ = setUserTimeout(fd, Timeout) }) // it fails for sockets other than TCP's
 }
 
 // Pauses returns the pauses between the dials of one connection.

@@ -30,8 +30,12 @@ func TestFields(t *testing.T) {
 	if err := Locate(&nested, owner, "moved.a"); err != nil || nested != &owner.moved.a {
 		t.Errorf("by a path: %p, %v", nested, err)
 	}
+	if err := Write(owner, "moved.a", 5); err != nil || owner.moved.a != 5 {
+		t.Errorf("a write: %d, %v", owner.moved.a, err)
+	}
 	for field, err := range map[string]error{
 		"renamed": Read(new(int), owner, "renamed"),
+		"moved.a": Write(owner, "moved.a", "text"),
 		"gone.a":  Read(new(int), owner, "gone.a"),
 		"count.a": Read(new(int), owner, "count.a"),
 		"list":    Read(&list, owner, "list", reflect.TypeFor[head]()),

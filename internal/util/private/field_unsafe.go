@@ -43,6 +43,17 @@ func Read[T any](to *T, owner any, name string, whole ...reflect.Type) error {
 	return nil
 }
 
+// Write assigns a value to a field. It is for a field whose type cannot be named, such as an interface of an internal
+// package.
+func Write(owner any, name string, value any) error {
+	field, v := fieldAt(reflect.ValueOf(owner), name), reflect.ValueOf(value)
+	if !field.IsValid() || !v.Type().AssignableTo(field.Type()) {
+		return fmt.Errorf("this version of %T has no field %s for a %T", owner, name, value)
+	}
+	reflect.NewAt(field.Type(), unsafe.Pointer(field.UnsafeAddr())).Elem().Set(v)
+	return nil
+}
+
 // mirrors reports whether a value of type theirs can be used as one of type ours.
 func mirrors(ours, theirs reflect.Type, whole []reflect.Type) bool {
 	if ours == theirs || ours.Kind() != theirs.Kind() {
