@@ -36,6 +36,10 @@ const (
 	TimeWait = 2 * time.Second
 	// synRetries is how often a SYN is repeated: after 1, 2, 4 and 8 s.
 	synRetries = 4
+	// maxRTO limits the exponential backoff of retransmissions, so that connections resume
+	// soon after an outage. With maxRetries they give up after 15 minutes, as Linux does.
+	maxRTO     = 3 * time.Second
+	maxRetries = 300
 	// KeepAliveProbes is the number of unanswered probes after which a connection ends.
 	KeepAliveProbes = 5
 )
@@ -57,12 +61,13 @@ func ConfigureWith(s *stack.Stack, link stack.LinkEndpoint, buffers TCPBuffers) 
 	sack, moderate := tcpip.TCPSACKEnabled(true), tcpip.TCPModerateReceiveBufferOption(true)
 	recovery := tcpip.TCPRecovery(0) // gVisor's RACK is slow on long lines; see [sender]
 	wait, retries := tcpip.TCPTimeWaitTimeoutOption(TimeWait), tcpip.TCPSynRetriesOption(synRetries)
+	rto, resends := tcpip.TCPMaxRTOOption(maxRTO), tcpip.TCPMaxRetriesOption(maxRetries)
 	send, receive := buffers.Default, buffers.Default
 	if buffers.Budgeted {
 		send, receive = FirstSendBuffer, FirstReceiveBuffer
 	}
 	for _, o := range []tcpip.SettableTransportProtocolOption{
-		&sack, &moderate, &recovery, &wait, &retries,
+		&sack, &moderate, &recovery, &wait, &retries, &rto, &resends,
 		&tcpip.TCPReceiveBufferSizeRangeOption{Min: tcpBufferMin, Default: receive, Max: max(buffers.Max, buffers.MaxReceive)},
 		&tcpip.TCPSendBufferSizeRangeOption{Min: tcpBufferMin, Default: send, Max: buffers.Max},
 	} {

@@ -32,11 +32,6 @@ import (
 )
 
 const (
-	// maxRTO limits the exponential backoff of retransmissions, so that connections resume
-	// soon after an outage of the link. With maxRetries they give up after 15 minutes, as
-	// Linux does.
-	maxRTO     = 3 * time.Second
-	maxRetries = 300
 	// keepAlive is the silence after which a peer is probed.
 	keepAlive = 2 * time.Minute
 	// drainInterval is how often Drain looks at the connections.
@@ -124,12 +119,6 @@ func (s *Stack) configure() error {
 		return err
 	}
 	s.link.ControlCongestion()
-	rto, retries := tcpip.TCPMaxRTOOption(maxRTO), tcpip.TCPMaxRetriesOption(maxRetries)
-	for _, o := range []tcpip.SettableTransportProtocolOption{&rto, &retries} {
-		if err := s.stack.SetTransportProtocolOption(tcp.ProtocolNumber, o); err != nil {
-			return fmt.Errorf("TCP option %T: %s", o, err)
-		}
-	}
 	return stacklink.AddAddr(s.stack, s.addr, true)
 }
 
