@@ -8,7 +8,7 @@ import (
 )
 
 func TestLimitsAreDocumented(t *testing.T) {
-	claimtest.Documented(t, "feed-handshakes", maxHandshakes, maxHandshakesOfAddr, silenceLimit)
+	claimtest.Documented(t, "feed-handshakes", maxHandshakes, maxHandshakesOfAddr, messageTimeout)
 }
 
 func TestIdleHandshakesAreEvicted(t *testing.T) {
@@ -16,5 +16,5 @@ func TestIdleHandshakesAreEvicted(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	claimtest.Evicts(t, serve(t, feedOf(t, ca.Manager, store{}), stateWith(nil)), nil, maxHandshakesOfAddr, silenceLimit)
+	claimtest.Evicts(t, serve(t, feedOf(t, ca.Manager, store{}), stateWith(nil)), nil, maxHandshakesOfAddr, messageTimeout)
 }

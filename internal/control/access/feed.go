@@ -11,6 +11,7 @@ import (
 
 	"github.com/ovnd/ovnd/internal/model/policy"
 	"github.com/ovnd/ovnd/internal/netutil/gate"
+	"github.com/ovnd/ovnd/internal/netutil/liveness"
 	"github.com/ovnd/ovnd/internal/util/aligned"
 	"github.com/ovnd/ovnd/internal/util/syncs"
 )
@@ -20,10 +21,12 @@ import (
 const Protocol = "ovnd-policy/1"
 
 const (
-	// heartbeat is the longest time between two messages, and silenceLimit the time after which either end
-	// gives a connection up.
+	// heartbeat is the longest time between two messages. A node sends nothing that could stay unacknowledged, so it
+	// takes a connection for dead after silenceLimit.
 	heartbeat    = 5 * time.Second
-	silenceLimit = 12 * time.Second
+	silenceLimit = heartbeat + liveness.Timeout
+	// messageTimeout limits a handshake, and the transfer of the whole state.
+	messageTimeout = 12 * time.Second
 	// Handshakes at the same time: in all, and from one address.
 	maxHandshakes       = 256
 	maxHandshakesOfAddr = 64
@@ -117,6 +120,7 @@ func (f *Feed) Available() <-chan struct{} {
 func (f *Feed) Accept(conn net.Conn) {
 	defer conn.Close()
 	defer context.AfterFunc(f.ctx, func() { _ = conn.Close() })()
+	liveness.Watch(conn)
 	secure, err := f.handshake(conn)
 	if err != nil {
 		return
@@ -124,7 +128,7 @@ func (f *Feed) Accept(conn net.Conn) {
 	nodeID := secure.ConnectionState().PeerCertificates[0].Subject.CommonName
 	lines := json.NewEncoder(secure)
 	_ = f.serve(f.ctx, nodeID, func(c *policy.Change) error { // the node tries another manager
-		_ = conn.SetWriteDeadline(time.Now().Add(silenceLimit))
+		_ = conn.SetWriteDeadline(time.Now().Add(messageTimeout))
 		return lines.Encode(c)
 	})
 }
@@ -137,7 +141,7 @@ func (f *Feed) handshake(conn net.Conn) (*tls.Conn, error) {
 	config.NextProtos, config.SessionTicketsDisabled = []string{Protocol}, true
 	f.handshakes.Enter(conn, maxHandshakes, maxHandshakesOfAddr)
 	defer f.handshakes.Leave(conn)
-	ctx, cancel := context.WithTimeout(f.ctx, silenceLimit)
+	ctx, cancel := context.WithTimeout(f.ctx, messageTimeout)
 	defer cancel()
 	secure := tls.Server(conn, config)
 	return secure, secure.HandshakeContext(ctx)

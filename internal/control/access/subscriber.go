@@ -18,8 +18,8 @@ import (
 	"github.com/ovnd/ovnd/internal/netutil"
 	"github.com/ovnd/ovnd/internal/netutil/alpn"
 	"github.com/ovnd/ovnd/internal/netutil/eyeballs"
+	"github.com/ovnd/ovnd/internal/netutil/liveness"
 	"github.com/ovnd/ovnd/internal/netutil/netmon"
-	"github.com/ovnd/ovnd/internal/util/backoff"
 	"github.com/ovnd/ovnd/internal/util/syncs"
 	"github.com/ovnd/ovnd/nat/connect"
 )
@@ -27,9 +27,6 @@ import (
 const (
 	// maxMessage limits a message in bytes: the state of some 300,000 tasks.
 	maxMessage = 64 << 20
-	// Attempts follow each other with exponential backoff between these delays.
-	minRetry = 50 * time.Millisecond
-	maxRetry = 4 * time.Second
 	// oldManagersRetry is the delay while no manager speaks the protocol.
 	oldManagersRetry = 30 * time.Second
 )
@@ -69,27 +66,30 @@ func (s *Subscriber) Wake() {
 
 // Run follows the managers until ctx ends.
 func (s *Subscriber) Run(ctx context.Context) {
-	delays := backoff.New(minRetry, maxRetry)
-	for {
+	delays := liveness.Pauses()
+	for onlyOldSince := time.Now(); ; {
 		began := time.Now()
 		err := s.follow(ctx)
 		s.enforcer.lose(err)
 		s.log.Debug("no manager sends the rules", "error", err)
-		if time.Since(began) > silenceLimit+heartbeat {
+		if time.Since(began) > messageTimeout+heartbeat {
 			delays.Reset()
 		}
-		delay, available := delays.Next(), s.own.Available()
-		if errors.Is(err, errOldManager) && delay >= maxRetry/2 {
+		delay, available := liveness.Jitter(delays.Next()), s.own.Available()
+		if !errors.Is(err, errOldManager) {
+			onlyOldSince = time.Now()
+		} else if time.Since(onlyOldSince) > liveness.Timeout { // a new manager may just be starting
 			delay = oldManagersRetry
 		}
 		if syncs.Closed(available) {
-			available, delay = nil, min(delay, minRetry*4) // raft elects a leader
+			available, delay = nil, min(delay, 2*liveness.MinPause) // raft elects a leader
 		}
 		select {
 		case <-ctx.Done():
 			return
 		case <-s.wake:
 			delays.Reset()
+			onlyOldSince = time.Now()
 		case <-available:
 		case <-time.After(delay):
 		}
@@ -111,7 +111,7 @@ func (s *Subscriber) follow(ctx context.Context) error {
 	defer context.AfterFunc(ctx, func() { _ = c.Close() })()
 	for change := c.first; err == nil; {
 		if err = s.enforcer.receive(&change); err == nil {
-			change, err = c.next()
+			change, err = c.next(silenceLimit)
 		}
 	}
 	return err
@@ -123,11 +123,11 @@ func (s *Subscriber) subscribe(ctx context.Context) (*subscription, error) {
 	if len(addrs) == 0 {
 		return nil, errNoStore
 	}
-	ctx, cancel := context.WithTimeout(ctx, silenceLimit)
+	ctx, cancel := context.WithTimeout(ctx, messageTimeout)
 	defer cancel()
 	ways := make([]eyeballs.Way[*subscription], len(addrs))
 	for i, j := range rand.Perm(len(addrs)) {
-		dial := func(ctx context.Context) (net.Conn, error) { return new(net.Dialer).DialContext(ctx, "tcp", addrs[j]) }
+		dial := func(ctx context.Context) (net.Conn, error) { return liveness.Dial(ctx, addrs[j]) }
 		ways[i] = func(ctx context.Context) (*subscription, error) {
 			return connect.Handshake(ctx, addrs[j], dial, s.handshake)
 		}
@@ -154,15 +154,15 @@ func (s *Subscriber) handshake(ctx context.Context, conn net.Conn) (*subscriptio
 	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
 	c.limit.R = c.Conn
 	c.lines = json.NewDecoder(&c.limit)
-	if c.first, err = c.next(); err != nil {
+	if c.first, err = c.next(messageTimeout); err != nil {
 		return nil, fmt.Errorf("manager %s sends no rules: %w", conn.RemoteAddr(), err)
 	}
 	return c, s.enforcer.checkVersion(&c.first)
 }
 
-func (c *subscription) next() (change policy.Change, err error) {
+func (c *subscription) next(timeout time.Duration) (change policy.Change, err error) {
 	c.limit.N = maxMessage
-	_ = c.SetReadDeadline(time.Now().Add(silenceLimit))
+	_ = c.SetReadDeadline(time.Now().Add(timeout))
 	err = c.lines.Decode(&change)
 	return change, err
 }
