@@ -19,7 +19,7 @@ import (
 /* An election, or a lost quorum
 
 Without a leader a request waits for the next one, and may time out. After ten seconds SwarmKit reports a
-lost quorum, although an election may take twenty. Raft's state does not tell the two apart, because followers send
+lost quorum, although an election among managers without failover.go may take twenty. Raft's state does not tell the two apart, because followers send
 each other nothing. So a manager whose request has failed checks the health of the others. */
 
 // peerCheckTimeout is how long another manager may take to answer a health check.
@@ -27,7 +27,7 @@ const peerCheckTimeout = time.Second
 
 var (
 	// Package overlay recognises "electing a leader", also in the answers of other versions.
-	errElection      = unavailable("The managers are electing a leader, which usually takes up to 20 s. Enough of them are online: try again in a moment.")
+	errElection      = unavailable("The managers are electing a leader, which usually takes a few seconds. Enough of them are online: try again in a moment.")
 	errLeaderChanged = unavailable("The managers have elected a new leader during this request. Check whether it took effect, and try again.")
 )
 
@@ -104,6 +104,20 @@ func (r *runner) setLeaderless(is bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.st.leaderless = is
+}
+
+// repeatReads sends a read of the control API again if the connection to the leader has died during it. It then waits
+// for the next leader. A write may have taken effect, so its caller has to decide.
+func repeatReads(next grpc.UnaryClientInterceptor) grpc.UnaryClientInterceptor {
+	return func(ctx context.Context, method string, req, reply any, cc *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
+		err := next(ctx, method, req, reply, cc, invoke, opts...)
+		name, isControl := strings.CutPrefix(method, "/docker.swarmkit.v1.Control/")
+		reads := isControl && (strings.HasPrefix(name, "Get") || strings.HasPrefix(name, "List"))
+		if c := active.Load(); reads && status.Code(err) == codes.Unavailable && c != nil && cc.Target() == c.cfg.ControlSocket {
+			return next(ctx, method, req, reply, cc, invoke, opts...)
+		}
+		return err
+	}
 }
 
 // interceptElection tells an agent if its session has failed because of an election. Its node would otherwise warn

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/moby/moby/api/types/swarm"
 	etcdraft "go.etcd.io/raft/v3"
@@ -50,26 +51,24 @@ func TestDiagnoseLeader(t *testing.T) {
 	}
 }
 
-// The test does not wait for the election, which starts ten seconds after the leader's end at the earliest.
-func TestInfoNamesElectionOrLostQuorum(t *testing.T) {
+// The managers replace a leader that has ended without waiting for raft's timeout, and name the loss of their quorum.
+func TestFailoverAndLostQuorum(t *testing.T) {
 	t.Parallel()
 	leader := startChild(t, testConfig(t, "127.0.0.2", testPort(t))).ready()
 	other := startChild(t, leader.join("127.0.0.3", swarm.NodeRoleManager)).ready()
 	m := startChild(t, leader.join("127.0.0.4", swarm.NodeRoleManager)).ready()
-	expect := func(want error) {
-		t.Helper()
-		eventually.True(t, "info says: "+want.Error(), func() bool {
-			var info swarm.Info
-			m.must(request{Op: "info"}, &info)
-			return info.Error == want.Error()
-		})
-	}
 	other.must(request{Op: "nodes"}, nil)
 	m.watching() // so it has applied the log
 	leader.kill()
-	expect(errElection)
+	eventually.Within((electionTick-1)*time.Second).True(t, "there is a new leader", func() bool {
+		return m.call(request{Op: "nodes", Timeout: time.Second}, nil) == ""
+	})
 	other.kill()
-	expect(errNoLeader)
+	eventually.True(t, "info names the lost quorum", func() bool {
+		var info swarm.Info
+		m.must(request{Op: "info"}, &info)
+		return info.Error == errNoLeader.Error()
+	})
 }
 
 // An unelected raft node is the only voter, and does not lead yet.

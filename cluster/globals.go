@@ -3,6 +3,7 @@ package cluster
 import (
 	"context"
 	"io"
+	"math"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -16,6 +17,7 @@ import (
 	"google.golang.org/grpc/grpclog"
 	"google.golang.org/grpc/resolver"
 
+	"github.com/ovnd/ovnd/internal/netutil/liveness"
 	"github.com/ovnd/ovnd/internal/util/backoff"
 )
 
@@ -31,14 +33,19 @@ var replaceGlobals = sync.OnceFunc(func() {
 	// Its default interval of two seconds is too long for a user with a wrong token. If
 	// the manager is absent, the runner retries anyway.
 	ca.GetCertRetryInterval = certRetryInterval
+	// A renewal makes five attempts too. SwarmKit would pause for up to an hour before the next one.
+	renewals := &ca.RenewTLSExponentialBackoff
+	renewals.Base, renewals.Factor, renewals.Max = liveness.MinPause, liveness.MaxPause, liveness.Timeout
+	dispatcherRPCTimeout = math.MaxInt64 // see retrySessions
 	keyutils.Default = keyFormatter{keyutils.Default}
 	resolver.Register(managerResolver{resolver.Get("passthrough")})
 	// All of SwarmKit's client connections use these interceptors.
-	prometheus.UnaryClientInterceptor = forwardCallsOnce(interceptOwnHeartbeats(interceptHealth(interceptOwnJoin(prometheus.UnaryClientInterceptor))))
-	prometheus.StreamClientInterceptor = forwardStreamsOnce(interceptSession(prometheus.StreamClientInterceptor))
+	calls := interceptOwnHeartbeats(interceptHealth(interceptOwnJoin(prometheus.UnaryClientInterceptor)))
+	prometheus.UnaryClientInterceptor = forwardCallsOnce(repeatReads(limitHeartbeats(calls)))
+	prometheus.StreamClientInterceptor = forwardStreamsOnce(interceptSession(retrySessions(sendBulkAside(prometheus.StreamClientInterceptor))))
 	// And its servers use these.
 	prometheus.UnaryServerInterceptor = interceptHeartbeats(interceptJoins(interceptKeyFileChecks(prometheus.UnaryServerInterceptor)))
-	prometheus.StreamServerInterceptor = interceptElection(interceptRemoved(prometheus.StreamServerInterceptor))
+	prometheus.StreamServerInterceptor = interceptElection(interceptRemoved(noteSenders(prometheus.StreamServerInterceptor)))
 	grpclog.SetLoggerV2(grpclog.NewLoggerV2(io.Discard, io.Discard, grpcLog{}))
 })
 

@@ -52,8 +52,9 @@ func (g *guestStore) HasLeader() bool {
 	if node == nil {
 		return false
 	}
+	r, _ := g.current()
 	_, err := node.Leader()
-	return err == nil
+	return err == nil && !r.snapshot().raft.isIsolated()
 }
 
 // FollowStore reports records, leases and their changes while this node is a manager, until ctx ends.

@@ -1,7 +1,11 @@
 package cluster
 
 import (
+	"context"
 	"errors"
+	"log/slog"
+	"sync"
+	"sync/atomic"
 
 	"github.com/moby/swarmkit/v2/manager/state/raft"
 	"github.com/moby/swarmkit/v2/manager/state/raft/transport"
@@ -15,21 +19,40 @@ import (
 type raftMember struct {
 	node  etcdraft.Node
 	peers *transport.Transport
+
+	// For failover.go.
+	heard        chan struct{} // has a value if a leader has sent a message
+	followers    sync.Map      // has the raft IDs of those that have responded since the last check
+	failedChecks atomic.Int32
+
+	bulk sync.Map // has the raft IDs of the managers to which a large message is under way
 }
 
-// adoptRaft turns on PreVote for a node's manager, and returns its raft member, or nil if raft does not run.
+// adoptRaft returns the raft member of a node's manager, or nil if raft does not run. Unless that is the known one, it
+// turns on PreVote, and then failover, which ends with raft.
 // SwarmKit connects to each manager that it starts, whatever the reason, and the runner then calls adoptRaft.
 // That is long before raft's first election timeout, which takes ten ticks.
-func adoptRaft(node *swarmnode.Node) (*raftMember, error) {
+func adoptRaft(node *swarmnode.Node, known *raftMember, log *slog.Logger) (*raftMember, error) {
 	started := startedRaft(node)
 	if started == nil {
 		return nil, nil
 	}
-	m := new(raftMember)
+	m := &raftMember{heard: make(chan struct{}, 1)}
 	if err := errors.Join(private.Read(&m.node, started, "raftNode"), private.Read(&m.peers, started, "transport")); err != nil {
 		return nil, err
 	}
-	return m, withPreVote(m.node, func(enabled *bool) { *enabled = true })
+	if known != nil && known.node == m.node {
+		return known, nil
+	}
+	if err := withPreVote(m.node, func(enabled *bool) { *enabled = true }); err != nil {
+		return m, err
+	}
+	go func() {
+		ctx, cancel := started.WithContext(context.Background())
+		defer cancel()
+		m.keepLeader(ctx, log)
+	}()
+	return m, nil
 }
 
 // startedRaft returns the raft node of a node's manager, or nil. SwarmKit sets the fields of a raftMember once,

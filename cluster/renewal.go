@@ -18,6 +18,7 @@ import (
 	"github.com/moby/swarmkit/v2/remotes"
 
 	"github.com/ovnd/ovnd/internal/netutil/alpn"
+	"github.com/ovnd/ovnd/internal/netutil/liveness"
 	"github.com/ovnd/ovnd/internal/util/backoff"
 	"github.com/ovnd/ovnd/internal/util/syncs"
 	"github.com/ovnd/ovnd/nat/connect"
@@ -221,7 +222,7 @@ func (l *localNode) askManager(ctx context.Context, addr string, req renewReques
 	}
 	ctx, cancel := context.WithTimeout(ctx, renewTimeout)
 	defer cancel()
-	dial := func(ctx context.Context) (net.Conn, error) { return new(net.Dialer).DialContext(ctx, "tcp", addr) }
+	dial := func(ctx context.Context) (net.Conn, error) { return liveness.Dial(ctx, addr) }
 	conn, err := connect.Handshake(ctx, addr, dial, func(ctx context.Context, raw net.Conn) (*tls.Conn, error) {
 		conn := tls.Client(raw, config)
 		return conn, conn.HandshakeContext(ctx)

@@ -463,8 +463,8 @@ func (r *runner) setConn(conn *grpc.ClientConn) {
 	var member *raftMember
 	if node := r.snapshot().node; node != nil && conn != nil {
 		var err error
-		if member, err = adoptRaft(node); err != nil {
-			r.c.log.Error("raft runs without PreVote: this manager may cause an election after it was cut off", "error", err)
+		if member, err = adoptRaft(node, r.snapshot().raft, r.c.log); err != nil {
+			r.c.log.Error("raft runs without PreVote: failover is slow, and this manager may cause an election after it was cut off", "error", err)
 		}
 	}
 	r.update(func(s *runnerState) {

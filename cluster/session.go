@@ -64,8 +64,7 @@ func (c *sessionConn) isStale(ctx context.Context) bool {
 	if !netmon.IsLocal(c.local.AddrPort().Addr().Unmap()) {
 		return true
 	}
-	// Another network may use the same addresses, and the address of a proxy's tunnel never changes.
-	// Any answer proves the connection, a refusal too.
+	// Another network may use the same addresses. Any answer proves the connection, a refusal too.
 	probe, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	_, err := swarmapi.NewHealthClient(c.ClientConn).Check(probe, &swarmapi.HealthCheckRequest{})

@@ -107,6 +107,7 @@ func (p *swarmPort) route(socket *net.TCPConn) {
 		p.protocols[offered[i]](conn)
 		return
 	}
+	watchConn(socket)
 	if queue := p.waitServer(); queue == nil || !queue.put(conn) {
 		_ = socket.Close()
 	}

@@ -6,7 +6,6 @@ import (
 	"context"
 	"io"
 	"net"
-	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -21,14 +20,9 @@ import (
 // buildClient returns a client of the node's API, and a context that ends a hanging build.
 func buildClient(t *testing.T, n *node) (context.Context, *client.Client) {
 	t.Helper()
-	api, err := client.New(client.WithHost("unix://" + filepath.Join(n.stateDir, "run", "ovnd.sock")))
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { api.Close() })
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	t.Cleanup(cancel)
-	return ctx, api
+	return ctx, n.engineAPI()
 }
 
 // buildkitClient returns the client that buildx has.

@@ -84,14 +84,6 @@ func TestLostLeader(t *testing.T) {
 	t.Parallel()
 	leader, a, _ := leaderAndFollowers(t)
 	leader.kill()
-	const electing = "The managers are electing a leader"
-	eventually.NoError(t, "the status names the election", func() error {
-		s := a.status()
-		if !strings.HasPrefix(s.Error, electing) || !slices.ContainsFunc(s.Warnings, func(w types.Warning) bool { return w.Cause == electing }) {
-			return fmt.Errorf("%q, %v", s.Error, s.Warnings)
-		}
-		return nil
-	})
 	eventually.Within(time.Minute).NoError(t, "the demotion", func() error { return succeeded(a.run("node", "demote", leader.name)) })
 	a.waitPrints("<nil>", "node", "inspect", "--format", "{{.ManagerStatus}}", leader.name)
 	if r := a.run("node", "rm", "--force", leader.name); r.code != 0 || strings.Contains(r.stderr, "follower") {
@@ -99,12 +91,15 @@ func TestLostLeader(t *testing.T) {
 	}
 }
 
-// A request to a leader that has fallen silent times out, during the election or after it.
+// A request to a leader that has fallen silent fails, during the election or after it. A manager of 0.11 makes the
+// election last long enough for a status.
 func TestCommandsNameTheElection(t *testing.T) {
 	tier.Full(t)
 	t.Parallel()
-	leader, a, _ := leaderAndFollowers(t)
-	leader.host.Down("ens3")
+	s := newManagers(t, "", "", oldFailover)
+	leader, a := s.nodes[0], s.nodes[1]
+	leader.suspend()
+	defer leader.resume()
 	var commands sync.WaitGroup
 	for _, command := range []string{"node ls", "swarm unlock-key", "run --network net -- true"} {
 		commands.Go(func() {
@@ -114,5 +109,13 @@ func TestCommandsNameTheElection(t *testing.T) {
 			}
 		})
 	}
-	commands.Wait()
+	defer commands.Wait()
+	const electing = "The managers are electing a leader"
+	eventually.NoError(t, "the status names the election", func() error {
+		s := a.status()
+		if !strings.HasPrefix(s.Error, electing) || !slices.ContainsFunc(s.Warnings, func(w types.Warning) bool { return w.Cause == electing }) {
+			return fmt.Errorf("%q, %v", s.Error, s.Warnings)
+		}
+		return nil
+	})
 }

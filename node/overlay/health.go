@@ -82,7 +82,7 @@ func (h *health) checkConnection() {
 				`"ovnd swarm leave --force", then "ovnd swarm join --token TOKEN HOST:PORT". The volumes stay`)
 	case managerSays(control, "electing a leader"):
 		h.add(types.WarnNoManager, level, "The managers are electing a leader",
-			`Wait: that usually takes up to 20 s, and running tasks go on. If it lasts for minutes on all managers, run "ovnd swarm init --force-new-cluster" on one of them`)
+			`Wait: that usually takes a few seconds, and running tasks go on. If it lasts for minutes on all managers, run "ovnd swarm init --force-new-cluster" on one of them`)
 	case managerSays(control, "does not have a leader"):
 		h.add(types.WarnNoManager, level, "The swarm has no leader, because half of its managers or more do not answer",
 			`Start those managers, or repair the network between them. If they are lost for good, run "ovnd swarm init --force-new-cluster" on one of the others`)
