@@ -78,26 +78,34 @@ func TestFollowerKeepsRaftConnection(t *testing.T) {
 	a.waitSucceeds("node", "ls")
 }
 
-// TestLostLeader follows managers.md: it replaces the leader, right after the election.
+// TestLostLeader follows managers.md: it replaces the leader, right after the election. A manager of 0.11 makes that
+// last long enough for a status.
 func TestLostLeader(t *testing.T) {
-	tier.Full(t)
-	t.Parallel()
-	leader, a, _ := leaderAndFollowers(t)
-	leader.kill()
-	eventually.Within(time.Minute).NoError(t, "the demotion", func() error { return succeeded(a.run("node", "demote", leader.name)) })
-	a.waitPrints("<nil>", "node", "inspect", "--format", "{{.ManagerStatus}}", leader.name)
-	if r := a.run("node", "rm", "--force", leader.name); r.code != 0 || strings.Contains(r.stderr, "follower") {
-		t.Errorf("node rm: %+v", r)
-	}
-}
-
-// A request to a leader that has fallen silent fails, during the election or after it. A manager of 0.11 makes the
-// election last long enough for a status.
-func TestCommandsNameTheElection(t *testing.T) {
 	tier.Full(t)
 	t.Parallel()
 	s := newManagers(t, "", "", oldFailover)
 	leader, a := s.nodes[0], s.nodes[1]
+	leader.kill()
+	const electing = "The managers are electing a leader"
+	eventually.NoError(t, "the status names the election", func() error {
+		s := a.status()
+		if !strings.HasPrefix(s.Error, electing) || !slices.ContainsFunc(s.Warnings, func(w types.Warning) bool { return w.Cause == electing }) {
+			return fmt.Errorf("%q, %v", s.Error, s.Warnings)
+		}
+		return nil
+	})
+	eventually.Within(time.Minute).NoError(t, "the demotion", func() error { return succeeded(a.run("node", "demote", leader.name)) })
+	a.waitPrints("<nil>", "node", "inspect", "--format", "{{.ManagerStatus}}", leader.name)
+	if r := a.run("node", "rm", "--force", leader.name); r.code != 0 || strings.Contains(r.stderr, a.name) {
+		t.Errorf("node rm: %+v", r)
+	}
+}
+
+// A request to a frozen leader times out, during the election or after it.
+func TestCommandsNameTheElection(t *testing.T) {
+	tier.Full(t)
+	t.Parallel()
+	leader, a, _ := leaderAndFollowers(t)
 	leader.suspend()
 	defer leader.resume()
 	var commands sync.WaitGroup
@@ -109,13 +117,5 @@ func TestCommandsNameTheElection(t *testing.T) {
 			}
 		})
 	}
-	defer commands.Wait()
-	const electing = "The managers are electing a leader"
-	eventually.NoError(t, "the status names the election", func() error {
-		s := a.status()
-		if !strings.HasPrefix(s.Error, electing) || !slices.ContainsFunc(s.Warnings, func(w types.Warning) bool { return w.Cause == electing }) {
-			return fmt.Errorf("%q, %v", s.Error, s.Warnings)
-		}
-		return nil
-	})
+	commands.Wait()
 }
