@@ -40,6 +40,9 @@ Silence has two stages:
 	                       stays open, and any frame ends the suspicion, so a false alarm costs little.
 	dead      after 15 s   The writer closes the connection.
 
+So no packet waits for TCP's backoff, and the sockets need no liveness.Watch. That would also end the connection of a
+paused peer after 4 s, once its window is full.
+
 A late pong alone is not silence: on a slow line it may wait behind data in the kernel's buffers. Any frame that
 arrives shows that the other end lives.
 

@@ -14,11 +14,9 @@ import (
 	"github.com/ovnd/ovnd/crypto"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/netutil/eyeballs"
+	"github.com/ovnd/ovnd/internal/netutil/liveness"
 	"github.com/ovnd/ovnd/nat/connect"
 )
-
-// dialTime is how long a direct attempt may take.
-const dialTime = 4 * time.Second
 
 // A dialer opens connections to relays.
 type dialer struct {
@@ -53,7 +51,7 @@ func (d dialer) open(ctx context.Context, addrs ...string) (*opened, error) {
 	// Only the winner says hello: the relay sends by a node's newest connection.
 	o, err := eyeballs.First(ctx, ways...)
 	if err != nil {
-		return nil, err
+		return nil, liveness.Classify(err)
 	}
 	stop := context.AfterFunc(ctx, func() { _ = o.Close() })
 	err = d.greet(o)
@@ -73,7 +71,7 @@ type directConn struct{ *net.TCPConn }
 // dialDirect prefers a connection from the node's own address, because relays compare that with
 // the address in gossip.
 func (d dialer) dialDirect(ctx context.Context, addr string) (net.Conn, error) {
-	dialer := net.Dialer{Timeout: dialTime}
+	dialer := liveness.Dialer()
 	if !d.addr.IsUnspecified() && !encap.IsNodeAddr(d.addr) {
 		dialer.LocalAddr = net.TCPAddrFromAddrPort(netip.AddrPortFrom(d.addr, 0))
 	}
@@ -94,7 +92,7 @@ func (d dialer) handshake(ctx context.Context, nc net.Conn) (*opened, error) {
 	_, direct := nc.(directConn)
 	o := &opened{stream: newStream(nc), proxied: !direct}
 	o.tls = tls.Client(o.stream, tlsConfig(d.own, d.removed))
-	return o, handshakeError(o.tls.HandshakeContext(ctx))
+	return o, liveness.Answered(handshakeError(o.tls.HandshakeContext(ctx)))
 }
 
 // greet sends hello and reads welcome.

@@ -49,6 +49,7 @@
 //	| packets waiting to be routed       | 512 KiB, 2 s                               |
 //	| payload                            | 9,216 bytes                                |
 //	| silence                            | 15 s after an unanswered ping              |
+//	| delay between attempts             | 10 s; 1 s for a relay that has just failed |
 //	| a connection's age                 | until the other end's certificate expires  |
 //	| clients that a manager announces   | 8,192 addresses                            |
 //	| connections opened by this node    | 1,024                                      |

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/ovnd/ovnd/internal/netutil/liveness"
 	"github.com/ovnd/ovnd/internal/util/backoff"
 	"github.com/ovnd/ovnd/internal/util/syncs"
 )
@@ -18,9 +19,11 @@ const (
 	maxTried    = 16   // relays of the list to which connections are attempted
 	maxLinks    = 1024
 	idleTime    = 5 * time.Minute
-	minRetry    = 200 * time.Millisecond
-	maxRetry    = 10 * time.Second
 	stableTime  = 10 * time.Second
+	// The delay between two attempts grows from minRetry to maxRetry, except in an outage: see isOutage.
+	minRetry   = 200 * time.Millisecond
+	maxRetry   = 10 * time.Second
+	outageTime = 2 * time.Minute
 	// unsupportedRetry is the delay of a reachable node after ErrUnsupported.
 	unsupportedRetry = 5 * time.Minute
 	// refusingTime is how long a relay that forwards nothing is left out.
@@ -35,6 +38,7 @@ type link struct {
 	failed bool           // the last attempt failed
 	err    error          // why
 	wanted int64          // when it was needed last
+	worked int64          // when its last connection that has ended got a frame; 0: there was none
 	retry  chan struct{}  // ends the delay before the next attempt
 	check  chan struct{}  // the connection has stopped answering
 }
@@ -185,8 +189,11 @@ func (r *Relay) reconnectLoop(l *link) {
 			}
 		}
 		delay := delays.Next()
-		if errors.Is(err, ErrUnsupported) && !r.isClient() {
+		switch {
+		case errors.Is(err, ErrUnsupported) && !r.isClient():
 			delay = unsupportedRetry
+		case liveness.IsUnreachable(err) && r.isOutage(l):
+			delay = liveness.Jitter(min(delay, liveness.MaxPause))
 		}
 		select {
 		case <-r.ctx.Done():
@@ -195,6 +202,23 @@ func (r *Relay) reconnectLoop(l *link) {
 		case <-time.After(delay):
 		}
 	}
+}
+
+// isOutage reports whether a relay that cannot be reached is expected back: it has worked within outageTime, or it is a
+// manager and no link works. Other relays may be behind a firewall for good, and an idle node must not keep dialing them fast.
+func (r *Relay) isOutage(l *link) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	now := r.now()
+	if l.conn != nil || l.worked != 0 && now-l.worked < int64(outageTime) {
+		return true
+	}
+	for _, other := range r.links {
+		if other.conn != nil && !other.conn.suspect(now) {
+			return false
+		}
+	}
+	return r.isManagerLocked(l.addr)
 }
 
 // current returns the link's connection if it answers. It removes the link if it is no
@@ -302,7 +326,7 @@ func (r *Relay) readLoop(l *link, c *conn) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if l.conn == c {
-		l.conn = nil
+		l.conn, l.worked = nil, c.lastFrame.Load()
 		r.rankLocked()
 	}
 	r.linksChanged()

@@ -3,6 +3,7 @@ package relay
 import (
 	"bufio"
 	"io"
+	"net"
 	"net/netip"
 	"sync/atomic"
 	"testing"
@@ -10,6 +11,7 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/crypto"
+	"github.com/ovnd/ovnd/internal/netutil/liveness"
 	"github.com/ovnd/ovnd/internal/testutil/bubble"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
@@ -190,4 +192,62 @@ func TestNoLinkAfterTheEnd(t *testing.T) {
 		t.Error("a link begins")
 	}
 	eventually.Within(testTimeout).True(t, "the connection ends", func() bool { return server.Stats().Connections == 0 })
+}
+
+// Only a relay that is expected back is dialed at the pace of package liveness.
+func TestPausesInAnOutage(t *testing.T) {
+	for name, c := range map[string]struct {
+		manager, other bool
+		after          time.Duration
+		fast           bool
+	}{
+		"a relay that has just worked":  {other: true, after: 90 * time.Second, fast: true},
+		"a relay that stays away":       {after: 3 * time.Minute},
+		"the only manager":              {manager: true, after: 3 * time.Minute, fast: true},
+		"a manager beside another link": {manager: true, other: true, after: 3 * time.Minute},
+	} {
+		stepped(t, func(t *testing.T, r *Relay) {
+			var attempts atomic.Int32
+			r.ctx, r.cfg.Credentials = t.Context(), func() (crypto.Credentials, error) {
+				attempts.Add(1)
+				return crypto.Credentials{}, liveness.Classify(io.EOF)
+			}
+			l := stubLink(r, 0)
+			if c.other {
+				stubLink(r, 0)
+			}
+			if c.manager {
+				r.SetManagers(Managers{SwarmPorts: []netip.AddrPort{l.addr}})
+			}
+			l.conn.reader, l.conn.expires = bufio.NewReader(l.conn.stream), time.Now().Add(time.Hour)
+			l.conn.close()
+			r.readLoop(l, l.conn)
+			go r.reconnectLoop(l)
+			time.Sleep(c.after)
+			attempts.Store(0)
+			if time.Sleep(20 * time.Second); attempts.Load() >= 20 != c.fast || !c.fast && attempts.Load() != 2 {
+				t.Errorf("%s: %d attempts in 20 s", name, attempts.Load())
+			}
+		})
+	}
+}
+
+func TestOnlyAFailedDialIsUnreachable(t *testing.T) {
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	go func() {
+		if c, err := l.Accept(); err == nil {
+			l.Close()
+			c.Close()
+		}
+	}()
+	own, _ := newSwarm(t).add("alice", netip.Addr{}).cfg.Credentials()
+	for _, want := range []bool{false, true} {
+		_, err := dialer{addr: netip.IPv4Unspecified(), own: own}.open(t.Context(), l.Addr().String())
+		if err == nil || liveness.IsUnreachable(err) != want {
+			t.Errorf("%v counts as unreachable: %t", err, !want)
+		}
+	}
 }
