@@ -3,6 +3,7 @@ package gateway_test
 import (
 	"encoding/json"
 	"errors"
+	"net"
 	"net/netip"
 	"slices"
 	"strings"
@@ -16,6 +17,7 @@ import (
 	"github.com/ovnd/ovnd/internal/guest"
 	"github.com/ovnd/ovnd/internal/guest/guesttest"
 	"github.com/ovnd/ovnd/internal/model"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 // The manager limits a guest that sends what it likes, and tells it no other names.
@@ -79,4 +81,34 @@ func TestInvalidGrants(t *testing.T) {
 			t.Errorf("%s: %v, want %q", grant, err, text)
 		}
 	}
+}
+
+// The guest's next manager has seen no SYN, and has never applied the wider invitation.
+func TestNarrowerInvitationWhileTheManagerIsLost(t *testing.T) {
+	a := guesttest.Start(t)
+	b := a.Swarm.Manager("b")
+	task := func(name string) *guesttest.Host {
+		return a.Swarm.TaskOf(a.Swarm.AddService(model.ServiceOutline{Name: name}, "staging"), "staging", name+".1", a, b)
+	}
+	web, db := task("web"), task("db")
+	c := guesttest.Join(t, guest.Config{Token: a.Invite(types.InviteRequest{}), Managers: []string{a.Addr()}})
+	host := guesttest.GuestHost(t, c, guesttest.Attach(t, c, "staging"))
+	allowed, forbidden, incoming := host.Dial(web.Addr()), host.Dial(db.Addr()), db.Dial(host.Addr())
+	for _, conn := range []net.Conn{allowed, forbidden, incoming} {
+		guesttest.Echo(t, conn)
+	}
+	token := b.Invite(types.InviteRequest{Name: "narrow", Allow: []string{"web:7"}})
+	a.SetLagging(true)
+	b.CatchUp()
+	go func() {
+		eventually.Within(guesttest.Patience).Holds(func() bool {
+			g, _ := b.Guest(t.Context(), c.Status().ID)
+			return g.Invitation == "narrow"
+		})
+		a.SetUnreachable(true)
+	}()
+	guesttest.Check(t, c.Renew(t.Context(), token, nil, nil))
+	wantReset(t, forbidden)
+	guesttest.Echo(t, allowed)
+	guesttest.Echo(t, incoming)
 }

@@ -19,6 +19,7 @@ import (
 	"github.com/ovnd/ovnd/internal/guest/wire"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/packet/firewall"
 	"github.com/ovnd/ovnd/internal/traffic/flowlog"
 	"github.com/ovnd/ovnd/internal/traffic/flowlog/meter"
 	"github.com/ovnd/ovnd/internal/traffic/flowlog/naming"
@@ -54,6 +55,10 @@ type endpoint struct {
 	pings     bool             // the guest pings every wire.NamedKeepAlive
 	multicast bool
 	serves    *servedPorts // of a direct instance, which may use no others; nil: it is none
+
+	// The guest opened these connections before this session. endForbidden moves them from the first list to the second.
+	opened, forbidden []firewall.Flow
+	renewed           bool // the session has changed its invitation since the endpoint was opened
 
 	unlimit   func()                  // lifts the limits of its invitation; nil: it has none
 	unprotect map[string]func()       // lift the rules of replaced services, by their IDs

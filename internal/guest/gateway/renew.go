@@ -128,7 +128,8 @@ func (s *session) followRenewal() []*wire.Message {
 	if !inv.seesSameAs(old) {
 		s.sent = nil
 		for _, ep := range s.endpoints {
-			s.limit(ep, ep.ownConnections)
+			ep.renewed = true
+			s.limit(ep)
 		}
 		s.g.cfg.Networks.Switch().ReviewFlows() // those of instances
 	}

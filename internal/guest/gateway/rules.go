@@ -8,6 +8,7 @@ import (
 
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/control/access"
+	"github.com/ovnd/ovnd/internal/guest/conntrack"
 	"github.com/ovnd/ovnd/internal/guest/wire"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/packet/firewall"
@@ -20,20 +21,28 @@ import (
 // exists. The caller must call unguard.
 func (s *session) guard(ep *endpoint) {
 	ep.unprotect = make(map[string]func())
-	s.limit(ep, nil)
+	s.limit(ep)
 	for _, r := range s.replacements {
 		s.protect(ep, r)
 	}
 }
 
-// limit replaces an endpoint's limits by those of the session's invitation. connections is as for [access.Enforcer.LimitOpen].
-func (s *session) limit(ep *endpoint, connections func() []firewall.Flow) {
+// limit replaces an endpoint's limits by those of the session's invitation. They also end the open connections that
+// the guest is known to have opened against them.
+func (s *session) limit(ep *endpoint) {
 	if ep.unlimit != nil {
 		defer ep.unlimit() // last, so that the port is never without limits
 		ep.unlimit = nil
 	}
 	if inv := s.inv(); inv.limited() {
 		allows := func(q firewall.Query) bool { return inv.allows(s.g.cfg.Store.Load(ep.network.ID), q) }
+		forbidden, renewed := slices.Clip(ep.forbidden), ep.renewed
+		connections := func() []firewall.Flow {
+			if renewed {
+				return slices.Concat(forbidden, ep.ownConnections())
+			}
+			return forbidden
+		}
 		ep.unlimit = s.g.cfg.Networks.Rules().LimitOpen(ep.network.ID, ep.addr.Addr(), allows, connections)
 	}
 }
@@ -84,11 +93,37 @@ func (ep *endpoint) ownConnections() []firewall.Flow {
 	return flows
 }
 
-// expectOpened tells the flow log which connections the guest opened before this session.
+// expectOpened notes which connections the guest opened before this session, for the flow log and for endForbidden.
 func (s *session) expectOpened(list []wire.Connection) {
 	for _, c := range list {
-		if ep := (*s.ports.Load())[c.From.Addr()]; ep != nil {
-			ep.meter.Expect(firewall.Flow{Protocol: encap.ProtocolTCP, Local: c.From, Remote: c.To})
+		if ep := (*s.ports.Load())[c.From.Addr()]; ep != nil && s.reported < conntrack.MaxConns {
+			flow := firewall.Flow{Protocol: encap.ProtocolTCP, Local: c.From, Remote: c.To}
+			ep.meter.Expect(flow)
+			ep.opened, s.reported = append(ep.opened, flow), s.reported+1
+		}
+	}
+	s.endForbidden()
+}
+
+// endForbidden ends the connections from before this session that its invitation does not allow. The invitation may
+// have changed while the guest had no link, and the port's filter cannot tell such connections from incoming ones.
+// A server that gossip has not brought yet may be an allowed one, so its connections wait for a later call.
+func (s *session) endForbidden() {
+	inv := s.inv()
+	if !inv.limited() {
+		return
+	}
+	for _, ep := range s.endpoints {
+		snap, before := s.g.cfg.Store.Load(ep.network.ID), len(ep.forbidden)
+		ep.opened = slices.DeleteFunc(ep.opened, func(f firewall.Flow) bool {
+			isForbidden := snap != nil && snap.Endpoints.At(f.Remote.Addr()) != nil && !inv.allows(snap, firewall.Query{Flow: f})
+			if isForbidden {
+				ep.forbidden = append(ep.forbidden, f)
+			}
+			return isForbidden
+		})
+		if len(ep.forbidden) > before {
+			s.limit(ep)
 		}
 	}
 }

@@ -64,6 +64,7 @@ type session struct {
 	replacements map[string]*Replacement // by service name
 	expiry       *time.Timer
 	sent         *swarmView
+	reported     int // connections in the guest's messages Opened; at most conntrack.MaxConns count
 	toldNoLeader bool
 	toldLeaving  bool
 }
@@ -295,6 +296,7 @@ func (s *session) release() {
 // sync sends first, if there is such a message, and then what has changed for the guest.
 func (s *session) sync(first ...*wire.Message) error {
 	renewal := s.followRenewal()
+	s.endForbidden()
 	now := s.g.views.current()
 	messages := slices.Concat(first, renewal, s.dropLost(now), now.changes(s.sent, s.inv(), s.revision), s.leaderNews(), s.leavingNews())
 	s.sent = now
