@@ -48,7 +48,7 @@ func (c *Client) Renew(ctx context.Context, token string, managers, services []s
 		c.log.Warn("a crash during this renewal may cost a use of the new invitation", "error", err)
 	}
 	w, err := c.askToRenew(ctx, t, services)
-	if errors.Is(err, io.EOF) { // the manager is old, or has just stopped
+	if errors.Is(err, io.EOF) || errors.Is(err, errLinkLost) { // the manager is old, or has just stopped
 		w, err = c.askToRenew(ctx, t, services)
 	}
 	switch {
@@ -72,22 +72,38 @@ func (c *Client) askToRenew(ctx context.Context, t *wire.Token, services []strin
 	if err != nil || c.Err() != nil {
 		return nil, cmp.Or(err, ErrJoinAnew)
 	}
-	addrs := slices.Clone(t.Managers)
-	if s := c.ready.Load(); s != nil && !s.noLeader.Load() {
-		addrs = slices.Insert(slices.DeleteFunc(addrs, func(addr string) bool { return addr == s.manager }), 0, s.manager)
-	}
-	conn, err := firstOf(ctx, addrs, func(ctx context.Context, addr string) (*managerConn, error) { return c.dialWith(ctx, addr, config) })
+	s := c.ready.Load()
+	conn, err := firstOf(ctx, c.renewalAddrs(s, t), func(ctx context.Context, addr string) (*managerConn, error) { return c.dialWith(ctx, addr, config) })
 	if err != nil {
 		return nil, noManager(err)
+	}
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	if s != nil && s.manager == conn.manager { // the link's pings notice the loss of that manager much sooner
+		defer context.AfterFunc(s.ctx, func() { cancel(errLinkLost) })()
 	}
 	m, err := conn.ask(ctx, &wire.Message{Renew: &wire.Renew{Secret: t.Secret[:], Former: c.identity.invitationID(), Services: services}})
 	switch {
 	case err != nil:
-		return nil, err
+		return nil, cmp.Or(context.Cause(ctx), err)
 	case m.Welcome == nil:
 		return nil, fmt.Errorf("%w: no welcome", wire.ErrProtocol)
 	}
 	return cleanWelcome(m.Welcome), nil
+}
+
+// renewalAddrs returns the managers to ask: that of the session, which may be nil, those of the token, and all other
+// known ones. The token may name only one, and any manager of the swarm can renew.
+func (c *Client) renewalAddrs(s *session, t *wire.Token) (addrs []string) {
+	if s != nil && !s.noLeader.Load() {
+		addrs = []string{s.manager}
+	}
+	for _, addr := range slices.Concat(t.Managers, c.identity.managers()) {
+		if !slices.Contains(addrs, addr) {
+			addrs = append(addrs, addr)
+		}
+	}
+	return addrs
 }
 
 // awaitWelcome returns when the guest's link has the invitation of w. If its manager does not follow, the guest connects
