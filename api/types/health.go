@@ -15,6 +15,7 @@ const (
 	WarnNoManager          = "no-manager"
 	WarnCertificate        = "certificate"
 	WarnNoLeader           = "no-leader"
+	WarnBadLink            = "bad-link"
 	WarnNoPeers            = "no-peers"
 	WarnProxyPassword      = "proxy-password"
 	WarnDuplicate          = "duplicate-identity"

@@ -10,7 +10,7 @@
 // one of them has had a leader for 3 s.
 //
 // A sidecar chooses at random among the near managers. A manager is near if its round trip is at most 1.5 times the
-// shortest one, plus 3 ms.
+// shortest one, plus 3 ms. The sidecar measures a link before it moves there (home.go), and watches its own (badlink.go).
 package guest
 
 import (
@@ -299,6 +299,7 @@ type Status struct {
 	Ended                    bool   // for good
 	Forgotten                bool   // the managers do not know the invitation: they may have started a new swarm
 	NoLeader                 bool   // the manager is cut off, or the swarm has no quorum
+	BadLink                  string // what is wrong with a sidecar's link, as in "has a round trip of 200ms"; empty: nothing
 	UDP                      bool   // packets travel in datagrams
 	Cipher                   string // see [wire.Link.Cipher]
 	RoundTrip                time.Duration
@@ -321,5 +322,8 @@ func (c *Client) Status() Status {
 	st.Manager, st.RoundTrip = s.manager, cmp.Or(s.link.RoundTrip(), s.firstRoundTrip)
 	st.UDP, st.Cipher = s.link.UDP(), s.link.Cipher()
 	st.NoLeader = s.noLeader.Load()
+	if fault := s.fault.Load(); fault != nil {
+		st.BadLink = fault.text
+	}
 	return st
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"runtime"
 	"strings"
 	"time"
@@ -12,6 +11,7 @@ import (
 	cerrdefs "github.com/containerd/errdefs"
 
 	"github.com/ovnd/ovnd/internal/guest/wire"
+	"github.com/ovnd/ovnd/internal/netutil/liveness"
 	"github.com/ovnd/ovnd/internal/util/backoff"
 )
 
@@ -19,13 +19,11 @@ const (
 	// welcomeTimeout limits the answer to a hello, for which a manager may have to write to raft.
 	welcomeTimeout = 15 * time.Second
 
-	// The pause between two rounds grows from minBackoff to maxBackoff. While a packet or a request
-	// waits, it is at most wantedBackoff.
-	minBackoff    = 100 * time.Millisecond
-	wantedBackoff = time.Second
-	maxBackoff    = 30 * time.Second
-	// maxSidecarBackoff replaces maxBackoff for a sidecar, whose clients wait for it.
-	maxSidecarBackoff = 4 * time.Second
+	// The pause between two rounds follows package liveness while a packet or a request waits, and while others wait
+	// for a guest that reaches no manager. If a manager answers but fails, it may be overloaded, so the pause of such a
+	// guest grows to maxBusyPause. For any other guest it grows to maxIdlePause, which spares an offline laptop's battery.
+	maxBusyPause = 4 * time.Second
+	maxIdlePause = 30 * time.Second
 	// stableAfter is the age from which a connection's end resets the backoff.
 	stableAfter = 5 * time.Second
 	// unknownRounds is how often a new guest asks managers that do not know its invitation: a follower
@@ -45,10 +43,7 @@ func noManager(cause error) error {
 // run keeps a connection until ctx or the guest's access ends.
 func (c *Client) run(ctx context.Context) {
 	defer c.networks.clear()
-	delay, welcomed := backoff.New(minBackoff, maxBackoff), false
-	if c.cfg.Moves {
-		delay = backoff.New(minBackoff, maxSidecarBackoff)
-	}
+	delay, welcomed := backoff.New(liveness.MinPause, maxIdlePause), false
 	var unknownSince time.Time
 	for round := 1; ; round++ {
 		began := time.Now()
@@ -79,7 +74,7 @@ func (c *Client) run(ctx context.Context) {
 		}
 		unknownSince = c.noteUnknown(unknownSince, err)
 		c.setDisconnected(noManager(err), false)
-		c.pause(ctx, delay.Next())
+		c.pause(ctx, min(delay.Next(), c.pauseLimit(err)))
 	}
 }
 
@@ -119,10 +114,23 @@ func (c *Client) isFinal(err error, round int) bool {
 	return wrong && round >= unknownRounds && !c.identity.hasJoined()
 }
 
+// pauseLimit returns the longest pause after a round that has ended with err.
+func (c *Client) pauseLimit(err error) time.Duration {
+	// Others cannot wake the guest, so it has to come by itself for its clients and for the data of its connections.
+	isAwaited := c.cfg.Moves || c.pingInterval() < wire.KeepAlive || len(c.conns.Flows()) > 0
+	switch {
+	case !isAwaited:
+		return maxIdlePause
+	case liveness.IsUnreachable(err):
+		return liveness.MaxPause
+	}
+	return maxBusyPause
+}
+
 // pause waits with jitter, so that the guests of a restarted manager do not all come at once.
 func (c *Client) pause(ctx context.Context, delay time.Duration) {
-	delay = delay/2 + rand.N(delay/2)
-	least := min(delay, wantedBackoff)
+	delay = liveness.Jitter(delay)
+	least := min(delay, liveness.MaxPause)
 	if !backoff.Sleep(ctx, least) {
 		return
 	}
@@ -140,10 +148,10 @@ var errNotSaved = errors.New("choose another state directory")
 func (c *Client) open(ctx context.Context, managers []string, hasLink bool) (*session, error) {
 	conn, err := firstOf(ctx, managers, c.dial)
 	if err != nil {
-		return nil, err
+		return nil, liveness.Classify(err)
 	}
 	s, first := newSession(c, conn), !c.identity.hasJoined()
-	c.latest.Store(s)
+	s.inheritFault(c.latest.Swap(s))
 	s.kept, s.hasLink = c.endpointKeys(), hasLink
 	w, err := s.greet(ctx)
 	if err != nil {

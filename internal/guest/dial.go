@@ -11,8 +11,11 @@ import (
 	"strings"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
 	"github.com/ovnd/ovnd/internal/guest/wire"
 	"github.com/ovnd/ovnd/internal/netutil/eyeballs"
+	"github.com/ovnd/ovnd/internal/netutil/liveness"
 	"github.com/ovnd/ovnd/internal/netutil/sendq"
 	"github.com/ovnd/ovnd/nat/connect"
 )
@@ -20,8 +23,6 @@ import (
 const (
 	// lookupTimeout outlasts two dead name servers, for each of which resolvers wait 5 s.
 	lookupTimeout = 15 * time.Second
-	// handshakeTimeout limits a TCP handshake.
-	handshakeTimeout = 5 * time.Second
 	// tlsTimeout limits a TLS handshake. It is the manager's own limit: giving up earlier would waste the work of a busy one.
 	tlsTimeout = 10 * time.Second
 )
@@ -62,7 +63,11 @@ func (c *Client) dialWith(ctx context.Context, addr string, config *tls.Config) 
 		if err != nil {
 			return nil, err
 		}
-		return handshake(ctx, raw, addr, config)
+		conn, err := handshake(ctx, raw, addr, config)
+		if err != nil {
+			_ = raw.Close() // it has failed already
+		}
+		return conn, err
 	}
 	direct := func(ctx context.Context) (net.Conn, error) { return dialDirect(ctx, addr) }
 	conn, err := connect.Handshake(ctx, addr, direct, func(ctx context.Context, raw net.Conn) (*managerConn, error) {
@@ -90,7 +95,8 @@ func dialDirect(ctx context.Context, addr string) (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	dialer := &net.Dialer{Timeout: handshakeTimeout, KeepAlive: -1} // the link has its own keep-alives
+	dialer := liveness.Dialer()
+	dialer.KeepAlive = -1 // the link has its own keep-alives
 	return firstOf(ctx, ips, func(ctx context.Context, ip netip.Addr) (net.Conn, error) {
 		conn, err := dialer.DialContext(ctx, "tcp", net.JoinHostPort(ip.Unmap().String(), port))
 		return directConn{conn}, err
@@ -116,22 +122,35 @@ func handshake(ctx context.Context, raw net.Conn, addr string, config *tls.Confi
 	err := conn.HandshakeContext(ctx)
 	conn.handshake = time.Since(began)
 	conn.distance = cmp.Or(conn.distance, conn.handshake)
-	return conn, explainAlert(err)
+	return conn, liveness.Answered(explainAlert(err))
 }
 
 // ask sends a message in place of a hello, and closes the connection after the answer. The guest's link stays. A
 // manager that does not know the message answers with [io.EOF].
 func (conn *managerConn) ask(ctx context.Context, m *wire.Message) (*wire.Message, error) {
-	link := wire.New(wire.Config{Conn: conn.Conn, Deliver: func([]byte, int) {}, Counters: new(wire.Counters)})
+	return conn.askAfter(ctx, m, nil, func(context.Context, *wire.Link) error { return nil })
+}
+
+// askAfter is like ask, but calls check first, and asks only if that succeeds. pong is as in [wire.Config].
+func (conn *managerConn) askAfter(ctx context.Context, m *wire.Message, pong func(time.Duration), check func(context.Context, *wire.Link) error) (*wire.Message, error) {
+	link := wire.New(wire.Config{Conn: conn.Conn, Deliver: func([]byte, int) {}, Counters: new(wire.Counters), Pong: pong})
 	defer link.Close()
 	ctx, cancel := context.WithTimeout(ctx, welcomeTimeout)
 	defer cancel()
 	defer context.AfterFunc(ctx, link.Abort)()
-	if err := link.Write(m); err != nil {
-		return nil, err
+	var answer *wire.Message
+	var all errgroup.Group
+	all.Go(func() (err error) {
+		answer, err = link.Read()
+		return err
+	})
+	err := check(ctx, link)
+	if err == nil {
+		err = link.Write(m)
+	} else {
+		link.Abort()
 	}
-	answer, err := link.Read()
-	if err == nil && answer.Error != nil {
+	if err = cmp.Or(err, all.Wait()); err == nil && answer.Error != nil {
 		return nil, answer.Error
 	}
 	return answer, err

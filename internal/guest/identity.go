@@ -270,7 +270,8 @@ func (id *identity) hasJoined() bool { return id.welcome().GuestID != "" }
 func (id *identity) managers() (list []string) {
 	id.mu.Lock()
 	defer id.mu.Unlock()
-	for _, addr := range slices.Concat([]string{id.first}, id.ranking.sorted(id.state.Entries), id.ranking.sorted(id.state.Learned)) {
+	ranked := id.ranking.suspectsLast(slices.Concat(id.ranking.sorted(id.state.Entries), id.ranking.sorted(id.state.Learned)))
+	for _, addr := range append([]string{id.first}, ranked...) {
 		if addr != "" && addr != id.last && !slices.Contains(list, addr) {
 			list = append(list, addr)
 		}

@@ -15,6 +15,8 @@ import (
 
 // This file notices that a connection is dead.
 
+var errSilent = errors.New("does not answer pings")
+
 func (s *session) noteActivity() {
 	if !s.busy.Load() && s.busy.CompareAndSwap(false, true) {
 		syncs.Signal(s.activity)
@@ -74,7 +76,7 @@ func (s *session) ping(fail func(error)) {
 	if o := s.overview.Load(); s.c.cfg.Moves && o != nil && len(o.Managers) == 1 {
 		timeout = lonePingTimeout
 	}
-	time.AfterFunc(timeout+slack, ifSilent(func() { fail(errors.New(s.manager + " does not answer pings")) }))
+	time.AfterFunc(timeout+slack, ifSilent(func() { fail(fmt.Errorf("%s %w", s.manager, errSilent)) }))
 	_ = s.link.Ping() // the reader gets the error
 }
 

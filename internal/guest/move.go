@@ -13,8 +13,8 @@ import (
 )
 
 // A guest moves to another manager while its link still works: if its manager is cut off from the swarm and, as a
-// sidecar, also if its manager stops or another one ranks higher (ranking.go). It stays the same guest, so no connection
-// notices more than a short delay:
+// sidecar, also if its manager stops, its link is bad, or another manager ranks higher (home.go). It stays the same guest,
+// so no connection notices more than a short delay:
 //
 //  1. It says hello to the other manager, and resumes its addresses there. Packets still take the old link.
 //  2. Its packets take the new link.
@@ -94,11 +94,11 @@ func (s *session) awaitBetter() (managers []string, why string) {
 	case <-s.ctx.Done():
 	}
 	for settled := false; s.ctx.Err() == nil; {
-		if s.leaving.Load() {
+		if s.staying.Err() != nil {
 			return append(s.otherManagers(), s.manager), "its manager stops" // as a name, its own may lead to others too
 		}
 		select {
-		case <-s.ctx.Done():
+		case <-s.staying.Done():
 		case <-s.managerNews:
 			s.looks, settled = 0, false
 		case <-s.nextLook(settled):
@@ -108,6 +108,9 @@ func (s *session) awaitBetter() (managers []string, why string) {
 			} else {
 				better, settled = s.findHome()
 				why = "sidecars spread over the near managers"
+				if fault := s.fault.Load(); fault != nil {
+					why = "its link " + fault.text
+				}
 			}
 			if better != "" {
 				return []string{better}, why

@@ -98,27 +98,16 @@ func TestNoSidecarComesToAManagerThatStops(t *testing.T) {
 	})
 }
 
-// A farLine delays the first write, and so the handshake.
-type farLine struct {
-	net.Conn
-	delay func()
-}
-
-func (l farLine) Write(b []byte) (int, error) {
-	l.delay()
-	return l.Conn.Write(b)
-}
-
 func TestSidecarsPreferANearManager(t *testing.T) {
 	withSidecars(t, func(t *testing.T, managers []*guesttest.Manager, cfg guest.Config) {
 		near := managers[2]
 		cfg.Dial = func(ctx context.Context, addr string) (net.Conn, error) {
 			conn, err := near.Swarm.Dial(ctx, addr)
-			delay := 40 * time.Millisecond
-			if addr == near.Addr() {
-				delay = time.Millisecond
+			var line simLine
+			if line.set(quality{delay: 40 * time.Millisecond}); addr == near.Addr() {
+				line.set(quality{delay: time.Millisecond})
 			}
-			return farLine{conn, sync.OnceFunc(func() { time.Sleep(delay) })}, err
+			return line.wrap(conn), err
 		}
 		near.Swarm.Edit(func(o *model.Outline) { o.HasOldNodes = true })
 		at := startSidecars(t, cfg, 15)

@@ -14,6 +14,7 @@ import (
 	cerrdefs "github.com/containerd/errdefs"
 
 	"github.com/ovnd/ovnd/internal/guest/wire"
+	"github.com/ovnd/ovnd/internal/netutil/liveness"
 	"github.com/ovnd/ovnd/internal/util/backoff"
 	"github.com/ovnd/ovnd/internal/util/syncs"
 )
@@ -199,7 +200,7 @@ func (c *Client) keepAlive() time.Duration {
 func (c *Client) resumeReplacements(ctx context.Context, s *session) {
 	for _, r := range c.allReplacements() {
 		err := r.resume(ctx, s)
-		for cerrdefs.IsUnavailable(err) && r.Err() == nil && backoff.Sleep(ctx, wantedBackoff) { // raft elects a leader
+		for cerrdefs.IsUnavailable(err) && r.Err() == nil && backoff.Sleep(ctx, liveness.MaxPause) { // raft elects a leader
 			err = r.resume(ctx, s)
 		}
 		if _, refused := errors.AsType[*wire.Error](err); refused && ctx.Err() == nil {

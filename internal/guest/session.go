@@ -38,27 +38,32 @@ type session struct {
 	manager        string
 	local          net.Addr
 	firstRoundTrip time.Duration
-	distance       time.Duration // see [managerConn]
-	revision       int           // of its welcome
-	hasLink        bool          // see [wire.Hello.HasLink]
-	kept           []string      // keys of the endpoints in its hello
-	greeted        chan struct{} // closed when its hello is sent, or will not be
-	synced         chan struct{} // closed when the first directories have arrived
-	resumed        chan struct{} // closed when it carries the guest's packets
+	distance       time.Duration // at its handshake; see [managerConn]
+	gauge          *gauge
+	fault          atomic.Pointer[linkFault] // of a sidecar; nil: none
+	revision       int                       // of its welcome
+	hasLink        bool                      // see [wire.Hello.HasLink]
+	kept           []string                  // keys of the endpoints in its hello
+	greeted        chan struct{}             // closed when its hello is sent, or will not be
+	synced         chan struct{}             // closed when the first directories have arrived
+	resumed        chan struct{}             // closed when it carries the guest's packets
 	ended          chan struct{}
 
 	// Set by start.
 	ctx     context.Context
 	end     context.CancelCauseFunc
 	serving sync.WaitGroup
+	// staying ends with ctx, or when the manager says that it stops.
+	staying context.Context
+	leave   context.CancelFunc
 
 	busy     atomic.Bool   // something was sent since the watcher last looked
 	activity chan struct{} // has an element when busy was set
 	suspect  chan struct{} // has an element when the connection should be checked now
 
-	noLeader, leaving atomic.Bool // the manager has said so
-	overview          atomic.Pointer[wire.Overview]
-	managerNews       chan struct{} // has an element when one of those three was set
+	noLeader    atomic.Bool // the manager has said so
+	overview    atomic.Pointer[wire.Overview]
+	managerNews chan struct{} // has an element when one of those two was set, or the link's quality has changed
 
 	// Owned by the client's goroutine.
 	looks    int                 // for a better manager, since the last news
@@ -73,9 +78,12 @@ type session struct {
 }
 
 func newSession(c *Client, conn *managerConn) *session {
+	g, cfg := newGauge(conn), wire.Config{Conn: conn.Conn, Deliver: c.deliver, Counters: &c.counters, RoundTrip: conn.handshake}
+	if c.cfg.Moves {
+		cfg.Pong = g.pong
+	}
 	return &session{
-		c: c, manager: conn.manager, local: conn.LocalAddr(), firstRoundTrip: conn.handshake,
-		link:    wire.New(wire.Config{Conn: conn.Conn, Deliver: c.deliver, Counters: &c.counters, RoundTrip: conn.handshake}),
+		c: c, manager: conn.manager, local: conn.LocalAddr(), firstRoundTrip: conn.handshake, link: wire.New(cfg), gauge: g,
 		greeted: make(chan struct{}), synced: make(chan struct{}), ended: make(chan struct{}),
 		activity: make(chan struct{}, 1), suspect: make(chan struct{}, 1), managerNews: make(chan struct{}, 1),
 		distance: conn.distance, resumed: make(chan struct{}), contacts: make(map[string]*contact),
@@ -104,6 +112,7 @@ func (s *session) hasEnded() bool { return syncs.Closed(s.ended) }
 // start serves the session until ctx ends, its connection fails, or end is called. The caller must call wait.
 func (s *session) start(ctx context.Context) {
 	s.ctx, s.end = context.WithCancelCause(ctx)
+	s.staying, s.leave = context.WithCancel(s.ctx)
 	s.serving.Go(s.serve)
 }
 
@@ -118,6 +127,9 @@ func (s *session) serve() {
 	defer context.AfterFunc(ctx, s.link.Abort)()
 	var helpers sync.WaitGroup
 	helpers.Go(func() { s.watch(ctx, cancel) })
+	if s.c.cfg.Moves {
+		helpers.Go(func() { s.watchQuality(ctx) })
+	}
 	helpers.Go(func() {
 		switch err := s.c.resume(ctx, s); {
 		case err == nil:
@@ -131,6 +143,7 @@ func (s *session) serve() {
 	close(s.ended)
 	s.link.Close()
 	helpers.Wait()
+	s.avoidIfBad()
 	if s.socket != nil {
 		s.socket.Close()
 	}
@@ -176,8 +189,7 @@ func (s *session) apply(m *wire.Message) {
 		s.noLeader.Store(!m.Leader.Known)
 		syncs.Signal(s.managerNews)
 	case m.Leaving && s.c.cfg.Moves:
-		s.leaving.Store(true)
-		syncs.Signal(s.managerNews)
+		s.leave()
 	}
 	if notSaved != nil {
 		s.c.log.Warn("the manager's news are not remembered", "error", notSaved)

@@ -172,3 +172,86 @@ func TestEphemeralGuestReturnsAfterAnyAbsence(t *testing.T) {
 		}
 	})
 }
+
+// No packet of its own wakes a guest for which others wait. An idle one keeps long pauses.
+func TestPausesInAnOutage(t *testing.T) {
+	for name, c := range map[string]struct {
+		sidecar, named, answers bool
+		least, most             time.Duration
+	}{
+		"sidecar":               {sidecar: true, most: time.Second},
+		"named":                 {named: true, most: time.Second},
+		"idle":                  {least: 15 * time.Second, most: 30 * time.Second},
+		"an overloaded manager": {sidecar: true, answers: true, least: 2 * time.Second, most: 4 * time.Second},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inVirtualTime(t, func(t *testing.T, m *guesttest.Manager, cfg guest.Config) {
+				var cut atomic.Bool
+				var last atomic.Pointer[time.Time]
+				began := time.Now()
+				cfg.Moves, cfg.Dial = c.sidecar, func(ctx context.Context, addr string) (net.Conn, error) {
+					if before := last.Swap(new(time.Now())); time.Since(began) > 90*time.Second && ctx.Err() == nil {
+						if pause := time.Since(*before); pause < c.least || pause > c.most {
+							t.Errorf("a pause of %v, want %v to %v", pause, c.least, c.most)
+						}
+					}
+					if cut.Load() && !c.answers {
+						return nil, net.ErrClosed
+					}
+					return m.Swarm.Dial(ctx, addr)
+				}
+				if e := guesttest.Attach(t, guesttest.Join(t, cfg), "staging"); c.named {
+					guesttest.Check(t, e.Announce(t.Context(), "laptop"))
+				}
+				cut.Store(true)
+				m.SetUnreachable(true)
+				time.Sleep(3 * time.Minute)
+			})
+		})
+	}
+}
+
+// A renewal must not depend on the one manager that the user has named, nor on the one that has the guest's link.
+func TestRenewalWhileItsManagerIsLost(t *testing.T) {
+	for name, writesLeft := range map[string]int32{"before the handshake": 0, "after the handshake": 2} {
+		t.Run(name, func(t *testing.T) {
+			inVirtualTime(t, func(t *testing.T, a *guesttest.Manager, cfg guest.Config) {
+				b := a.Swarm.OfflineManager("b")
+				var cut, renewing atomic.Bool
+				cfg.Managers, cfg.Dial = []string{a.Addr()}, func(ctx context.Context, addr string) (net.Conn, error) {
+					conn, err := a.Swarm.Dial(ctx, addr)
+					if addr != a.Addr() {
+						return conn, err
+					}
+					writes := new(atomic.Int32)
+					return beforeWrite{line{conn, &cut}, func() {
+						if writes.Add(1) == writesLeft+1 && renewing.Load() {
+							cut.Store(true)
+						}
+					}}, err
+				}
+				time.Sleep(time.Second)
+				c := guesttest.Join(t, cfg)
+				guesttest.Check(t, guesttest.Attach(t, c, "staging").Announce(t.Context(), "laptop"))
+				token := b.Invite(types.InviteRequest{Name: "next"})
+				time.Sleep(10 * time.Second)
+				renewing.Store(true)
+				began := time.Now()
+				guesttest.Check(t, c.Renew(t.Context(), token, cfg.Managers, nil))
+				if took, st := time.Since(began), c.Status(); st.Invitation != "next" || took > 7*time.Second {
+					t.Errorf("after %v the guest has invitation %s", took, st.Invitation)
+				}
+			})
+		})
+	}
+}
+
+type beforeWrite struct {
+	net.Conn
+	do func()
+}
+
+func (c beforeWrite) Write(b []byte) (int, error) {
+	c.do()
+	return c.Conn.Write(b)
+}

@@ -65,6 +65,8 @@ type Config struct {
 	Budget *sendq.Budget
 	// RoundTrip estimates the connection's round-trip time for systems whose kernel does not. It may be 0.
 	RoundTrip time.Duration
+	// Pong gets the round trip of each ping. It may be nil, and must not block.
+	Pong func(roundTrip time.Duration)
 }
 
 // A Link is one connection between a guest and a manager. One goroutine calls Read; all other methods
@@ -81,7 +83,7 @@ type Link struct {
 
 	heard     atomic.Uint64 // frames
 	lastHeard atomic.Int64  // on the TLS connection; like all times of a link, since born
-	lastPing  atomic.Int64
+	pings     pings
 	roundTrip atomic.Int64
 }
 
@@ -103,9 +105,6 @@ func (l *Link) Silence() time.Duration { return time.Duration(l.now() - l.lastHe
 // Heard returns the number of frames that have come on the TLS connection. Unlike times it tells whether one
 // has come after an event: Windows' clock moves in steps of up to 15.6 ms.
 func (l *Link) Heard() uint64 { return l.heard.Load() }
-
-// RoundTrip returns the time that the last ping took, or 0.
-func (l *Link) RoundTrip() time.Duration { return time.Duration(l.roundTrip.Load()) }
 
 // Read returns the next message. Until then it delivers packets and answers pings.
 func (l *Link) Read() (*Message, error) {
@@ -135,8 +134,7 @@ func (l *Link) readFrame(r io.Reader, header [frameHeaderLen]byte) (*Message, er
 		l.maintainKeys()
 		return nil, l.write(appendHeader(nil, framePong, 0))
 	case kind == framePong && length == 0 && !l.cfg.Manager:
-		l.roundTrip.Store(l.now() - l.lastPing.Load())
-		l.queue.observeRTT(l.RoundTrip())
+		l.handlePong()
 		l.maintainKeys()
 		return nil, nil
 	case kind == frameBarrier && length == barrierLen && l.cfg.Manager:
@@ -183,12 +181,6 @@ func (l *Link) Write(messages ...*Message) error {
 		b = append(appendHeader(b, frameMessage, len(text)), text...)
 	}
 	return l.write(b)
-}
-
-// Ping asks the manager for a sign of life. It blocks like Write.
-func (l *Link) Ping() error {
-	l.lastPing.Store(l.now())
-	return l.write(appendHeader(nil, framePing, 0))
 }
 
 func appendHeader(b []byte, kind byte, length int) []byte {

@@ -9,7 +9,7 @@ import (
 func TestLongPathDropsLater(t *testing.T) {
 	const ms, size = time.Millisecond, 60000
 	l := New(Config{})
-	l.lastPing.Store(l.now() - int64(200*ms))
+	l.pings.add(l.now() - int64(200*ms))
 	if _, err := l.readFrame(nil, [frameHeaderLen]byte{framePong}); err != nil {
 		t.Fatal(err)
 	}

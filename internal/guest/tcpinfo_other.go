@@ -1,0 +1,7 @@
+//go:build !linux
+
+package guest
+
+import "net"
+
+func readTCPInfo(net.Conn) tcpInfo { return tcpInfo{} }
