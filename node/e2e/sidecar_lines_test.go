@@ -50,3 +50,29 @@ func TestSidecarsAvoidALossyLine(t *testing.T) {
 	}
 	d.wantNoneCut(cut)
 }
+
+func TestSidecarWarnsOfItsOnlyLine(t *testing.T) {
+	tier.Full(t)
+	t.Parallel()
+	l := lab.New(t)
+	m, pod := newNode(t, l.Host("server"), "server", "198.51.100.1"), newNode(t, l.Host("pod"), "pod", "")
+	line := l.ImpairedVeth(1500,
+		lab.End{Host: m.host, Name: "wan", Addrs: []string{"198.51.100.1/24"}},
+		lab.End{Host: pod.host, Name: "wan", Addrs: []string{"198.51.100.2/24"}}, lab.Impairment{})
+	m.up().must("network", "create", "net")
+	m.must("service", "create", "-d", "--sidecar", "--name", "web", "--network", "net")
+	pod.exe = smallProgram(t)
+	pod.start("up", "--foreground", "--ephemeral", "--service", "web=3000", "--join", m.must("invite", "create", "-q", "pods", "--network", "net", "--service", "web"))
+	pod.waitReady()
+	patient := eventually.Within(3 * time.Minute)
+	for _, how := range []lab.Impairment{{Delay: 110 * time.Millisecond}, {Loss: 0.1}} {
+		line.Set(how, 1)
+		warns := timed(func() { patient.True(t, "the sidecar warns of "+how.String(), func() bool { return hasBadLink(pod) }) })
+		t.Log(pod.status().Warnings)
+		line.Set(lab.Impairment{}, 1)
+		ends := timed(func() {
+			patient.True(t, "the warning ends", func() bool { return len(pod.status().Warnings) == 0 })
+		})
+		t.Logf("%v: the warning comes after %v, and ends after %v", how, warns, ends)
+	}
+}
