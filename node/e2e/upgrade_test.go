@@ -104,7 +104,8 @@ func TestGoBack(t *testing.T) {
 	client := w.startAgent("--network", "net")
 	client.waitFetch("http://web/", 2)
 
-	for _, n := range []*node{m, w} {
+	guest.replaceBy(old)
+	for _, n := range []*node{w, m} {
 		before := taskPIDs(n)
 		n.replaceBy(old)
 		client.waitFetch("http://web/", 2)
@@ -112,7 +113,6 @@ func TestGoBack(t *testing.T) {
 			t.Errorf("the tasks of %s were\n%s\nand are\n%s", n.name, before, after)
 		}
 	}
-	guest.replaceBy(old)
 	m.must("service", "update", "-q", "--force", "web")
 	client.waitFetch("http://web/", 2)
 	guest.waitPage("web")

@@ -32,7 +32,7 @@ The command first checks that this version can start with the node's options,
 addresses and files, and otherwise leaves the node running. If the start fails
 all the same, the previous version is started again.
 
-Upgrade one node after the other, managers last. A leader first hands the leadership
+Upgrade one node after the other, managers first. A leader hands the leadership
 over to another manager. On a guest, commands and connections end, and containers
 with a restart policy start again.
 
