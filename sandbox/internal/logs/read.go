@@ -187,9 +187,9 @@ func (r *logReader) read(ctx context.Context, take func(Line) error) error {
 		if lines%lookEvery == 0 && len(r.ahead) < maxAhead {
 			_ = r.open(r.newest + 1) // usually it does not exist
 		}
-		line, ok := parseEntry(r.part)
+		line, ok := r.parseWanted(r.part)
 		r.part = r.part[:0]
-		if !ok || !r.wanted(line) {
+		if !ok {
 			continue
 		}
 		if err := take(line); err != nil {
@@ -197,6 +197,19 @@ func (r *logReader) read(ctx context.Context, take func(Line) error) error {
 		}
 	}
 	return ctx.Err()
+}
+
+// parseWanted parses a line of a log file, if the options select it.
+func (r *logReader) parseWanted(entry []byte) (l Line, ok bool) {
+	// A follower that resumes skips most of the log. The time comes last, and is much quicker to parse than the entry.
+	if rest, ok := bytes.CutSuffix(entry, []byte("\"}\n")); ok && !r.o.Since.IsZero() {
+		var at time.Time
+		if at.UnmarshalText(rest[bytes.LastIndexByte(rest, '"')+1:]) == nil && at.Before(r.o.Since) {
+			return Line{}, false
+		}
+	}
+	l, ok = parseEntry(entry)
+	return l, ok && r.wanted(l)
 }
 
 // parseEntry parses a line of a log file. ok is false for an incomplete line, which a

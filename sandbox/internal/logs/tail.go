@@ -19,7 +19,7 @@ func (r *logReader) seekTail(ctx context.Context) error {
 	}
 	missing := r.o.Tail
 	isFirst := func(entry []byte) bool {
-		if line, ok := parseEntry(entry); ok && r.wanted(line) {
+		if _, ok := r.parseWanted(entry); ok {
 			missing--
 		}
 		return missing <= 0 || ctx.Err() != nil
