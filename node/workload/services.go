@@ -219,6 +219,9 @@ func (s Services) TaskStatus(taskID string) (cluster.TaskStatus, bool) {
 
 // TaskLogs implements cluster.TaskRunner.
 func (s Services) TaskLogs(ctx context.Context, taskID string, o cluster.LogOptions, each func(cluster.LogMessage) error) error {
+	if err := s.runner.WaitJoined(ctx); err != nil { // after a restart a request can come before the tasks are restored
+		return err
+	}
 	t := s.find(taskID)
 	if t == nil {
 		return errUnknownTask
