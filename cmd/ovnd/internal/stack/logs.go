@@ -44,10 +44,22 @@ func Logs(ctx context.Context, api client.APIClient, w io.Writer, stack string, 
 	for _, s := range services {
 		printer.width = max(printer.width, len(printer.shortName(&s)+".1"))
 	}
-	for _, s := range services {
-		group.Go(func() error { return printer.print(ctx, &s) })
+	incomplete := make([]error, len(services)) // a dead node or a removed service does not end the other logs
+	for i, s := range services {
+		group.Go(func() error {
+			log, err := api.ServiceLogs(ctx, s.ID, client.ServiceLogsOptions{
+				ShowStdout: true, ShowStderr: true, Timestamps: true, Details: true, Follow: o.Follow, Since: o.Since, Tail: o.Tail,
+			})
+			if err == nil {
+				incomplete[i] = printer.print(ctx, &s, log)
+			}
+			return err
+		})
 	}
-	return group.Wait()
+	if err := group.Wait(); err != nil {
+		return err
+	}
+	return errors.Join(slices.CompactFunc(incomplete, func(a, b error) bool { return fmt.Sprint(a) == fmt.Sprint(b) })...)
 }
 
 // findServices returns a stack's services, sorted. names, with or without the stack's prefix, selects some.
@@ -93,14 +105,7 @@ func (p *logPrinter) shortName(s *swarm.Service) string {
 	return strings.TrimPrefix(s.Spec.Name, p.stack+"_")
 }
 
-func (p *logPrinter) print(ctx context.Context, s *swarm.Service) error {
-	o := p.options
-	log, err := p.api.ServiceLogs(ctx, s.ID, client.ServiceLogsOptions{
-		ShowStdout: true, ShowStderr: true, Timestamps: true, Details: true, Follow: o.Follow, Since: o.Since, Tail: o.Tail,
-	})
-	if err != nil {
-		return err
-	}
+func (p *logPrinter) print(ctx context.Context, s *swarm.Service, log io.ReadCloser) error {
 	name, names := p.shortName(s), make(map[string]string) // by task ID
 	return eachLine(log, s.Spec.TaskTemplate.ContainerSpec, func(line string) error {
 		var stamp string
@@ -109,7 +114,7 @@ func (p *logPrinter) print(ctx context.Context, s *swarm.Service) error {
 				names[found[2]] = p.taskName(ctx, s, found[2])
 			}
 			name, line = names[found[2]], line[len(found[0]):]
-			if o.Timestamps {
+			if p.options.Timestamps {
 				stamp = found[1]
 			}
 		}
