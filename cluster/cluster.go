@@ -201,8 +201,9 @@ type Cluster struct {
 	// Secrets and configs of this node's tasks, in memory only.
 	secrets exec.SecretsManager
 	configs exec.ConfigsManager
-	// logSend is held while a log message is sent to a manager.
-	logSend sync.Mutex
+	// See logs_streams.go.
+	logListeners logListeners
+	logFollowers sync.Map
 
 	// control serialises starts and stops of the SwarmKit node.
 	control sync.Mutex

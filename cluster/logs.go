@@ -1,12 +1,14 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"slices"
 	"strconv"
+	"time"
 
 	gogotypes "github.com/gogo/protobuf/types"
 	"github.com/moby/moby/v2/daemon/server/backend"
@@ -22,7 +24,7 @@ import (
 const logRate = 10 << 20
 
 // Logs implements exec.ControllerLogs: it sends the task's output to a manager. It
-// returns nil if the reader cancels.
+// returns nil if the reader cancels, or its stream has ended.
 func (tc *taskController) Logs(ctx context.Context, pub exec.LogPublisher, o swarmapi.LogSubscriptionOptions) error {
 	opts, err := logOptions(o)
 	if err != nil {
@@ -37,7 +39,7 @@ func (tc *taskController) Logs(ctx context.Context, pub exec.LogPublisher, o swa
 			return nil
 		}
 	}
-	if err := tc.publish(ctx, pub, opts); err != nil && ctx.Err() == nil {
+	if err := tc.publish(ctx, pub, opts); err != nil && ctx.Err() == nil && !errors.Is(err, io.EOF) {
 		return err
 	}
 	return nil
@@ -58,10 +60,6 @@ func (tc *taskController) publish(ctx context.Context, pub exec.LogPublisher, op
 		if m.Stderr {
 			stream = swarmapi.LogStreamStderr
 		}
-		// The tasks of a subscription share a gRPC stream, which does not allow
-		// concurrent sends, and SwarmKit does not serialise them.
-		tc.e.c.logSend.Lock()
-		defer tc.e.c.logSend.Unlock()
 		return pub.Publish(ctx, swarmapi.LogMessage{Context: where, Timestamp: at, Stream: stream, Data: m.Data})
 	})
 }
@@ -90,29 +88,37 @@ func logOptions(o swarmapi.LogSubscriptionOptions) (LogOptions, error) {
 }
 
 // ServiceLogs returns a channel of the output of services or tasks. It is closed at the
-// end of the logs or when ctx ends. An error arrives as the last message.
+// end of the logs or when ctx ends. An error arrives as the last message. With Follow it goes on
+// after outages, until the selection is removed or this node is no manager.
 func (a *serviceAPI) ServiceLogs(ctx context.Context, sel *backend.LogSelector, o *backend.ContainerLogsOptions) (<-chan *backend.LogMessage, error) {
 	opts, err := subscription(o)
 	if err != nil {
 		return nil, err
 	}
-	selector, err := onManager(ctx, a.localNode, func(ctx context.Context, ctl swarmapi.ControlClient) (*swarmapi.LogSelector, error) {
-		return logSelector(ctx, ctl, sel)
+	began := time.Now()
+	selection, err := onManager(ctx, a.localNode, func(ctx context.Context, ctl swarmapi.ControlClient) (logSelection, error) {
+		return selectLogs(ctx, ctl, sel)
 	})
 	if err != nil {
 		return nil, fmt.Errorf("error making log selector: %w", err)
 	}
-	r, _ := a.current()
-	conn := r.snapshot().conn
-	if conn == nil {
-		return nil, errManagerNotReady
-	}
-	stream, err := swarmapi.NewLogsClient(conn).SubscribeLogs(ctx, &swarmapi.SubscribeLogsRequest{Selector: selector, Options: opts})
-	if err != nil {
-		return nil, err
-	}
 	out := make(chan *backend.LogMessage, 1)
-	go forwardLogs(ctx, stream, out)
+	r := &logRequest{localNode: a.localNode, logSelection: selection, opts: *opts, began: began, send: func(m *backend.LogMessage) {
+		select {
+		case out <- m:
+		case <-ctx.Done():
+		}
+	}}
+	run := r.read
+	if opts.Follow {
+		run = r.follow
+	}
+	go func() {
+		defer close(out)
+		if err := run(ctx); err != nil && ctx.Err() == nil {
+			r.send(&backend.LogMessage{Err: err})
+		}
+	}()
 	return out, nil
 }
 
@@ -145,57 +151,38 @@ func subscription(o *backend.ContainerLogsOptions) (*swarmapi.LogSubscriptionOpt
 	return opts, nil
 }
 
-// logSelector finds the IDs of the services and tasks that a user named.
-func logSelector(ctx context.Context, ctl swarmapi.ControlClient, sel *backend.LogSelector) (*swarmapi.LogSelector, error) {
-	out := &swarmapi.LogSelector{}
+// selectLogs finds the services and tasks that a user named.
+func selectLogs(ctx context.Context, ctl swarmapi.ControlClient, sel *backend.LogSelector) (out logSelection, err error) {
+	if len(sel.Services)+len(sel.Tasks) == 0 {
+		return out, invalid("log selector must not be empty")
+	}
 	for _, input := range sel.Services {
 		s, err := serviceKind.find(ctx, ctl, input)
 		if err != nil {
-			return nil, err
+			return out, err
 		}
 		if s.Spec.Task.GetContainer() == nil {
-			return nil, errors.New("logs only supported on container tasks")
+			return out, errors.New("logs only supported on container tasks")
 		}
-		out.ServiceIDs = append(out.ServiceIDs, s.ID)
+		resp, err := ctl.ListTasks(ctx, &swarmapi.ListTasksRequest{Filters: &swarmapi.ListTasksRequest_Filters{ServiceIDs: []string{s.ID}}})
+		if err != nil {
+			return out, err
+		}
+		out.services, out.tasks = append(out.services, s), append(out.tasks, resp.Tasks...)
 	}
 	for _, input := range sel.Tasks {
 		t, err := taskKind.find(ctx, ctl, input)
 		if err != nil {
-			return nil, err
+			return out, err
 		}
 		if t.Spec.GetContainer() == nil {
-			return nil, errors.New("logs only supported on container tasks")
+			return out, errors.New("logs only supported on container tasks")
 		}
-		out.TaskIDs = append(out.TaskIDs, t.ID)
+		out.taskIDs, out.tasks = append(out.taskIDs, t.ID), append(out.tasks, t)
 	}
+	slices.SortFunc(out.tasks, func(a, b *swarmapi.Task) int { return cmp.Compare(a.ID, b.ID) })
+	out.tasks = slices.CompactFunc(out.tasks, func(a, b *swarmapi.Task) bool { return a.ID == b.ID })
 	return out, nil
-}
-
-// forwardLogs copies messages from stream to out and closes out at the end.
-func forwardLogs(ctx context.Context, stream swarmapi.Logs_SubscribeLogsClient, out chan<- *backend.LogMessage) {
-	defer close(out)
-	send := func(m *backend.LogMessage) bool {
-		select {
-		case out <- m:
-			return true
-		case <-ctx.Done():
-			return false
-		}
-	}
-	for {
-		batch, err := stream.Recv()
-		if err != nil {
-			if ctx.Err() == nil && !errors.Is(err, io.EOF) {
-				send(&backend.LogMessage{Err: err})
-			}
-			return
-		}
-		for i := range batch.Messages {
-			if !send(logMessage(&batch.Messages[i])) {
-				return
-			}
-		}
-	}
 }
 
 // logMessage translates one message. Its attributes identify the task; the docker CLI

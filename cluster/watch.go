@@ -47,8 +47,9 @@ func (l *localNode) whileManager(ctx context.Context, subject string, follow fun
 
 // A watch selects actions on objects of a kind.
 type watch struct {
-	kind    string
-	actions swarmapi.WatchActionKind
+	kind      string
+	moreKinds []string
+	actions   swarmapi.WatchActionKind
 	// onFollowers is set if managers other than the leader need the result. Their own store reports a change, but the
 	// leader answers their requests, and it may apply the change later than they do.
 	onFollowers bool
@@ -62,9 +63,11 @@ const leaderLag = 2 * time.Second
 func onChanges(ctx context.Context, conn *grpc.ClientConn, w watch, f func(swarmapi.ControlClient) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	stream, err := swarmapi.NewWatchClient(conn).Watch(ctx, &swarmapi.WatchRequest{
-		Entries: []*swarmapi.WatchRequest_WatchEntry{{Kind: w.kind, Action: w.actions}},
-	})
+	request := new(swarmapi.WatchRequest)
+	for _, kind := range append([]string{w.kind}, w.moreKinds...) {
+		request.Entries = append(request.Entries, &swarmapi.WatchRequest_WatchEntry{Kind: kind, Action: w.actions})
+	}
+	stream, err := swarmapi.NewWatchClient(conn).Watch(ctx, request)
 	if err != nil {
 		return err
 	}
