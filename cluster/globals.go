@@ -42,10 +42,10 @@ var replaceGlobals = sync.OnceFunc(func() {
 	// All of SwarmKit's client connections use these interceptors.
 	calls := interceptOwnHeartbeats(interceptHealth(interceptOwnJoin(prometheus.UnaryClientInterceptor)))
 	prometheus.UnaryClientInterceptor = forwardCallsOnce(repeatReads(limitHeartbeats(calls)))
-	prometheus.StreamClientInterceptor = forwardStreamsOnce(interceptSession(retrySessions(sendBulkAside(prometheus.StreamClientInterceptor))))
+	prometheus.StreamClientInterceptor = forwardStreamsOnce(interceptSession(retrySessions(sendBulkAside(interceptLogStreams(prometheus.StreamClientInterceptor)))))
 	// And its servers use these.
 	prometheus.UnaryServerInterceptor = interceptHeartbeats(interceptJoins(interceptKeyFileChecks(prometheus.UnaryServerInterceptor)))
-	prometheus.StreamServerInterceptor = interceptElection(interceptRemoved(noteSenders(prometheus.StreamServerInterceptor)))
+	prometheus.StreamServerInterceptor = interceptElection(interceptRemoved(noteSenders(interceptLogListeners(prometheus.StreamServerInterceptor))))
 	grpclog.SetLoggerV2(grpclog.NewLoggerV2(io.Discard, io.Discard, grpcLog{}))
 })
 
