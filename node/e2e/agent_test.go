@@ -85,6 +85,8 @@ func runRole(name string, args []string) {
 		holderMain(args[0], args[1])
 	case "write":
 		writerMain(args[0])
+	case "count":
+		counterMain(args[0])
 	case "datagrams":
 		datagramServerMain()
 	case "ways":

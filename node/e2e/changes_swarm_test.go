@@ -21,7 +21,8 @@ import (
 // TestSwarmHeals takes random steps in a swarm of three managers, three workers, a guest and sidecars. One worker is
 // behind NAT, and one runs the newest release. Each step is a fault, during which a service comes, goes or moves. After
 // it, all tables have to agree, everybody has to reach exactly whom the model says, and the pods' pooled connections have
-// to work. No two tasks of a pinned writer may have run at once, or lost a row. At the end no node may have kept anything.
+// to work. No two tasks of a pinned writer may have run at once, or lost a row. The logs have to show each task, and a follower
+// of them each line once. At the end no node may have kept anything.
 //
 // OVND_SEED chooses other steps, OVND_SWARMS the number of swarms, and OVND_STEPS the steps of each. OVND_FAULTS is a
 // regular expression for the methods of the deck to keep, such as blackout.
@@ -62,6 +63,7 @@ type swarmChanges struct {
 	web               *podChanges      // nil until the parties start
 	writers           []*writer
 	writerImage       string // an archive; empty until the parties start
+	logs              map[*node]managerLog
 	healings          []*healing
 }
 
@@ -134,6 +136,7 @@ func (s *swarmChanges) startParties() {
 		s.create(p, s.members())
 	}
 	s.startWriters()
+	s.startLogs()
 	s.startPods()
 }
 
@@ -205,6 +208,7 @@ func (s *swarmChanges) calm(step change) {
 	h.await("pods", s.web.tryPods)
 	h.await("pool", func() error { s.web.checkPool(pool); return nil })
 	h.await("writers", s.tryWriters)
+	s.awaitLogs(h)
 	s.auditWriters()
 	s.t.Log(h)
 	s.healings = append(s.healings, h)
@@ -319,6 +323,7 @@ func (s *swarmChanges) endParties() {
 	}
 	clear(s.hosts)
 	s.endWriters()
+	s.endLogs()
 	s.endPods()
 	s.visit.process.Kill()
 	s.call(s.outside, "Keep", map[int]bool{}, nil)
@@ -343,10 +348,15 @@ func (s *swarmChanges) usage() map[*node]usage {
 		for _, nw := range status.Networks {
 			u.endpoints += nw.Endpoints
 		}
-		u.goroutines, _ = strconv.Atoi(n.must("info", "-f", "{{.NGoroutines}}"))
+		u.goroutines = n.goroutines()
 		all[n] = u
 	}
 	return all
+}
+
+func (n *node) goroutines() int {
+	count, _ := strconv.Atoi(n.must("info", "-f", "{{.NGoroutines}}"))
+	return count
 }
 
 // expectUsage waits until no node holds more than it did. Which manager leads, and which has the workers' connections,

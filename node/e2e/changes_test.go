@@ -265,18 +265,23 @@ func (c *changes) upgradeNode() change {
 }
 
 func (c *changes) killNode() change {
-	pid := c.status().PID
+	c.crashAndStart(ovndPath)
+	return change{text: "kill the node", restarted: c.machine}
+}
+
+// crashAndStart kills a node that runs in the background, and starts a program in its place.
+func (n *node) crashAndStart(program string) {
+	pid := n.status().PID
 	if err := syscall.Kill(pid, syscall.SIGKILL); err != nil {
-		c.t.Fatal(err)
+		n.t.Fatal(err)
 	}
-	eventually.NoError(c.t, "the node has ended", func() error {
+	eventually.NoError(n.t, "the node has ended", func() error {
 		if threads, _ := os.ReadDir(fmt.Sprintf("/proc/%d/task", pid)); len(threads) > 1 {
 			return errors.New("it runs")
 		}
 		return nil
 	})
-	c.byOwner(ovndPath, "up")
-	return change{text: "kill the node", restarted: c.machine}
+	n.byOwner(program, "up")
 }
 
 func (c *changes) restartNeighbour() change {

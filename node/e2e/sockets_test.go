@@ -44,8 +44,9 @@ func TestSockets(t *testing.T) {
 
 // States of sockets in /proc/net (include/net/tcp_states.h).
 const (
-	stateListen = "0A" // TCP
-	stateClose  = "07" // UDP, not connected
+	stateEstablished = "01" // TCP
+	stateListen      = "0A" // TCP
+	stateClose       = "07" // UDP, not connected
 )
 
 // listening returns the sockets in the host's namespace that accept packets from any
@@ -54,22 +55,32 @@ func listening(t *testing.T, h *lab.Host) []string {
 	t.Helper()
 	var list []string
 	for _, proto := range []struct{ name, state string }{{"tcp", stateListen}, {"tcp6", stateListen}, {"udp", stateClose}, {"udp6", stateClose}} {
-		var table []byte
-		err := h.Do(func() (err error) {
-			table, err = os.ReadFile("/proc/thread-self/net/" + proto.name)
-			return err
-		})
-		if err != nil {
-			t.Fatal(err)
-		}
-		for _, line := range strings.Split(string(table), "\n")[1:] {
-			fields := strings.Fields(line)
-			if len(fields) > 3 && fields[3] == proto.state {
-				list = append(list, strings.TrimSuffix(proto.name, "6")+" "+procAddr(t, fields[1]).String())
-			}
+		for _, s := range socketsIn(t, h, proto.name, proto.state) {
+			list = append(list, strings.TrimSuffix(proto.name, "6")+" "+s.local.String())
 		}
 	}
 	slices.Sort(list)
+	return list
+}
+
+type socketEnds struct{ local, remote netip.AddrPort }
+
+// socketsIn returns the sockets of a table in /proc/net that have a state.
+func socketsIn(t *testing.T, h *lab.Host, name, state string) (list []socketEnds) {
+	t.Helper()
+	var table []byte
+	err := h.Do(func() (err error) {
+		table, err = os.ReadFile("/proc/thread-self/net/" + name)
+		return err
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, line := range strings.Split(string(table), "\n")[1:] {
+		if fields := strings.Fields(line); len(fields) > 3 && fields[3] == state {
+			list = append(list, socketEnds{procAddr(t, fields[1]), procAddr(t, fields[2])})
+		}
+	}
 	return list
 }
 
