@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/moby/swarmkit/v2/agent/exec"
@@ -41,6 +42,10 @@ type taskController struct {
 	ctx    context.Context
 	cancel context.CancelFunc // cancels ctx, and with it the current call
 
+	stopping  context.Context // ends when the task's stop begins
+	beginStop context.CancelFunc
+	ended     atomic.Bool // the task has ended by itself, or before the node restarted
+
 	// Guarded by busy.
 	adopt        bool      // the task was started before a restart, and the runner may not know it yet
 	prepared     bool      // the runner has the task from this controller
@@ -59,8 +64,13 @@ func newTaskController(e *executor, t *swarmapi.Task, task *Task) *taskControlle
 		busy: make(chan struct{}, 1), known: make(chan struct{}),
 	}
 	tc.ctx, tc.cancel = context.WithCancel(context.Background())
+	tc.stopping, tc.beginStop = context.WithCancel(context.Background())
+	if t.DesiredState > swarmapi.TaskStateCompleted {
+		tc.beginStop()
+	}
 	state := t.Status.State
 	tc.adopt = state == swarmapi.TaskStateStarting || state == swarmapi.TaskStateRunning
+	tc.ended.Store(state > swarmapi.TaskStateRunning)
 	if state >= swarmapi.TaskStateStarting {
 		tc.isKnown()
 	}
@@ -94,6 +104,20 @@ func (tc *taskController) do(ctx context.Context, f func(context.Context) error)
 	return err
 }
 
+// doUntilStop is do for a call that the task's stop cancels. SwarmKit cancels only its latest call, and it makes two
+// at once if a task changes in the pause before a retry. The other one would keep Shutdown waiting forever.
+func (tc *taskController) doUntilStop(ctx context.Context, f func(context.Context) error) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(tc.stopping, cancel)()
+	return tc.do(ctx, f)
+}
+
+// mayGoOn reports whether the task has not ended, and the agent has not begun to stop it.
+func (tc *taskController) mayGoOn() bool {
+	return !tc.ended.Load() && tc.stopping.Err() == nil && tc.ctx.Err() == nil
+}
+
 func (tc *taskController) lock(ctx context.Context) error {
 	if ctx.Err() != nil {
 		return ctx.Err()
@@ -114,7 +138,7 @@ func (tc *taskController) Update(context.Context, *swarmapi.Task) error { return
 
 // Prepare implements exec.Controller.
 func (tc *taskController) Prepare(ctx context.Context) error {
-	return tc.do(ctx, func(ctx context.Context) error {
+	return tc.doUntilStop(ctx, func(ctx context.Context) error {
 		ctx, stop := tc.reportActivities(ctx)
 		defer stop()
 		return tc.untilAdmitted(ctx, tc.prepare)
@@ -164,7 +188,7 @@ func (tc *taskController) takeOver(ctx context.Context) error {
 // Start implements exec.Controller. It prepares the task again if the node restarted
 // after Prepare.
 func (tc *taskController) Start(ctx context.Context) error {
-	return tc.do(ctx, func(ctx context.Context) error {
+	return tc.doUntilStop(ctx, func(ctx context.Context) error {
 		if err := tc.takeOver(ctx); err != nil {
 			return err
 		}
@@ -196,7 +220,9 @@ func (tc *taskController) start(ctx context.Context) error {
 // Wait implements exec.Controller.
 func (tc *taskController) Wait(ctx context.Context) error {
 	err := tc.wait(ctx)
-	if ctx.Err() != nil && tc.e.drained.Load() {
+	if ctx.Err() == nil {
+		tc.ended.Store(true)
+	} else if tc.e.drained.Load() {
 		go tc.shutdownEarly()
 	}
 	return err
@@ -210,7 +236,7 @@ func (tc *taskController) shutdownEarly() {
 }
 
 func (tc *taskController) wait(ctx context.Context) error {
-	return tc.do(ctx, func(ctx context.Context) error {
+	return tc.doUntilStop(ctx, func(ctx context.Context) error {
 		if err := tc.takeOver(ctx); err != nil {
 			return err
 		}
@@ -251,6 +277,7 @@ func (tc *taskController) failed(ctx context.Context, err error) error {
 	if err == nil || ctx.Err() != nil {
 		return err
 	}
+	tc.ended.Store(true)
 	if err := tc.runner.TerminateTask(ctx, tc.task.ID); err != nil {
 		tc.e.c.log.Warn("task may still run", "task", tc.task.Name, "error", err)
 	}
@@ -262,6 +289,7 @@ func (tc *taskController) failed(ctx context.Context, err error) error {
 
 // Shutdown implements exec.Controller.
 func (tc *taskController) Shutdown(ctx context.Context) error {
+	tc.beginStop()
 	return tc.do(ctx, func(ctx context.Context) error {
 		if err := tc.untilAdmitted(ctx, tc.checkRecorded); err != nil {
 			return err
@@ -282,6 +310,7 @@ func (tc *taskController) tryTakeOver(ctx context.Context) {
 
 // Terminate implements exec.Controller.
 func (tc *taskController) Terminate(ctx context.Context) error {
+	tc.beginStop()
 	return tc.do(ctx, func(ctx context.Context) error {
 		tc.tryTakeOver(ctx)
 		return tc.runner.TerminateTask(ctx, tc.task.ID)

@@ -55,6 +55,18 @@ func (c *Cluster) HasTask(id string) bool {
 	return c.tasks.byID[id] != nil
 }
 
+// running returns the IDs of the tasks that may go on after an outage.
+func (s *taskSet) running() (ids []string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for id, tc := range s.byID {
+		if tc.mayGoOn() {
+			ids = append(ids, id)
+		}
+	}
+	return ids
+}
+
 // begin allows new tasks.
 func (s *taskSet) begin() {
 	s.mu.Lock()
