@@ -5,6 +5,8 @@ import (
 
 	swarmapi "github.com/moby/swarmkit/v2/api"
 	"github.com/moby/swarmkit/v2/manager/state/store"
+
+	"github.com/ovnd/ovnd/cluster/internal/volumes"
 )
 
 // endedTaskHooks are [ServiceHooks] that want the sorted result of [endedTasks] after each change, while this node is
@@ -30,7 +32,7 @@ func endedTasks(s *store.MemoryStore, nodes []*swarmapi.Node) (ids []string) {
 			tasks, _ := store.FindTasks(tx, store.ByNodeID(n.ID)) // it fails only for other selectors
 			for _, t := range tasks {
 				mayRun := t.Status.State <= swarmapi.TaskStateRunning || t.Status.Message == endedWithNode
-				if t.Spec.GetContainer() != nil && mayRun && t.DesiredState > swarmapi.TaskStateCompleted && !awaitsSuccessor(tx, t) {
+				if t.Spec.GetContainer() != nil && mayRun && t.DesiredState > swarmapi.TaskStateCompleted && !awaitsSuccessor(tx, t) && !volumes.MayResume(tx, t) {
 					ids = append(ids, t.ID)
 				}
 			}

@@ -14,6 +14,7 @@ import (
 	"github.com/moby/swarmkit/v2/manager/allocator/networkallocator"
 	"github.com/moby/swarmkit/v2/manager/state/store"
 
+	"github.com/ovnd/ovnd/cluster/internal/volumes"
 	"github.com/ovnd/ovnd/cluster/spec"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
@@ -257,7 +258,7 @@ func findLostHolders(tx store.ReadTx, nodes []*swarmapi.Node) (lost []*swarmapi.
 		for _, t := range tasks {
 			isAwaited := slices.ContainsFunc(attachedAddrs(t.Networks), func(f networkAddr) bool { return slices.Contains(awaited, f) })
 			isStopping := t.Status.State <= swarmapi.TaskStateRunning && t.DesiredState > swarmapi.TaskStateRunning
-			if isAwaited && isStopping {
+			if isAwaited && isStopping && !volumes.MayResume(tx, t) {
 				lost = append(lost, t)
 			}
 		}

@@ -8,6 +8,8 @@ import (
 	"github.com/moby/swarmkit/v2/manager"
 	swarmalloc "github.com/moby/swarmkit/v2/manager/allocator"
 	"github.com/moby/swarmkit/v2/manager/keymanager"
+	"github.com/moby/swarmkit/v2/manager/orchestrator/replicated"
+	"github.com/moby/swarmkit/v2/manager/orchestrator/restart"
 	"github.com/moby/swarmkit/v2/manager/state/raft"
 	"google.golang.org/grpc"
 
@@ -23,10 +25,11 @@ type managerFields struct {
 	// has registered its services.
 	server         *grpc.Server
 	remoteListener chan net.Listener
-	// allocator and keyManager point to those of the leader, which guard guards.
-	allocator  **swarmalloc.Allocator
-	keyManager **keymanager.KeyManager
-	guard      *sync.Mutex
+	// allocator, keyManager and orchestrator point to those of the leader, which guard guards.
+	allocator    **swarmalloc.Allocator
+	keyManager   **keymanager.KeyManager
+	orchestrator **replicated.Orchestrator
+	guard        *sync.Mutex
 }
 
 // fieldsOf reads the fields of a *manager.Manager. The error names those that SwarmKit has changed.
@@ -38,6 +41,7 @@ func fieldsOf(m any) (f managerFields, err error) {
 		private.Read(&f.remoteListener, m, "remoteListener"),
 		private.Locate(&f.allocator, m, "allocator"),
 		private.Locate(&f.keyManager, m, "keyManager"),
+		private.Locate(&f.orchestrator, m, "replicatedOrchestrator"),
 		private.Locate(&f.guard, m, "mu"),
 	)
 	return f, err
@@ -83,6 +87,24 @@ func stopKeyManager(m *manager.Manager) {
 	if *f.keyManager != nil {
 		_ = (*f.keyManager).Stop() // it has not started yet
 	}
+}
+
+// restartSupervisor returns the restart supervisor of a leader's replicated services.
+func restartSupervisor(m *manager.Manager) (*restart.Supervisor, error) {
+	f, _ := fieldsOf(m)
+	if !f.guard.TryLock() { // a leader that steps down holds it while it waits for its sessions
+		return nil, raft.ErrLostLeadership
+	}
+	defer f.guard.Unlock()
+	if *f.orchestrator == nil {
+		return nil, raft.ErrLostLeadership
+	}
+	return supervisorOf(*f.orchestrator)
+}
+
+func supervisorOf(o *replicated.Orchestrator) (s *restart.Supervisor, err error) {
+	err = private.Read(&s, o, "restarts")
+	return s, err
 }
 
 // remoteServer returns the gRPC server of a manager's remote API, or nil until it has its services.

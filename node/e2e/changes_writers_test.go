@@ -58,7 +58,7 @@ func (s *swarmChanges) forgetRows(n *node) {
 
 func (s *swarmChanges) anyWriter() *writer { return s.writers[s.random.IntN(len(s.writers))] }
 
-// outage cuts a worker off until the managers have replaced its writer.
+// outage cuts a worker off until the managers have given up its writer.
 func (s *swarmChanges) outage() change {
 	w := s.writers[1+s.random.IntN(2)]
 	defer s.drop(w.host, allPackets)()

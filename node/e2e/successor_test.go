@@ -115,9 +115,15 @@ func TestSuccessorWaitsAfterFaults(t *testing.T) {
 		options  []string
 		replace  func(*succession)
 	}{
-		"outage":                     {1, []string{pinned}, outage},
+		"outage": {1, nil, outage},
+		"outage with an update": {1, []string{pinned}, func(s *succession) {
+			s.host.suspend()
+			s.waitGivenUp()
+			s.m.must("service", "update", "-d", "--force", s.name)
+			s.host.resume()
+		}},
 		"outage of a global service": {1, []string{"--mode=global"}, outage},
-		"outage with start-first":    {1, []string{pinned, "--update-order=start-first"}, outage},
+		"outage with start-first":    {1, []string{"--update-order=start-first"}, outage},
 		"outage of twenty replicas":  {20, []string{"--replicas=20"}, outage},
 		"crash": {1, nil, func(s *succession) {
 			s.host.kill()

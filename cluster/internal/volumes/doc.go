@@ -6,6 +6,8 @@
 //
 //	plan.go     the decisions of one pass
 //	marks.go    what the leader records in tasks, and tells users about moved ones
+//	outage.go   which pinned tasks go on after their node's outage
+//	resumer.go  how the leader lets them
 //	copies.go   a restored manager's copies of other nodes' volumes
 //	restore.go  the changes to a backup's store
 //

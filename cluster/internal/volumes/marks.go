@@ -16,7 +16,7 @@ import (
 	"github.com/ovnd/ovnd/cluster/spec"
 )
 
-// Keys of the custom indices with which the leader marks tasks that have local volumes. Docker's
+// Keys of the custom indices with which the leader marks tasks that are pinned or have local volumes. Docker's
 // API does not show indices, and older versions ignore them.
 const (
 	// markPlaced lets a task of a service with spec.VolumesPin go on to the scheduler.
@@ -26,6 +26,11 @@ const (
 	markRanOn = "ovnd.ran-on"
 	// maxRanOn limits these entries.
 	maxRanOn = 8
+	// markResumed is on a pinned task that has gone on after an outage.
+	markResumed = "ovnd.resumed"
+	// markSuperseded is on a pinned task that was updated, scaled away, moved or drained while its node was down. It
+	// ends even if the user takes that change back.
+	markSuperseded = "ovnd.superseded"
 )
 
 // actionTaskMoved is the event of a service whose task has started on another node than its

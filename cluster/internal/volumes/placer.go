@@ -59,7 +59,7 @@ func (p *Placer) Lead(ctx context.Context, node *raft.Node) {
 			}
 		case <-due:
 			due = nil
-			if err := p.placeTasks(s); err != nil {
+			if err := errors.Join(markOutages(s), p.placeTasks(s)); err != nil {
 				p.Log.Debug("cannot place tasks at their volumes yet", "error", err)
 				due = time.After(retryDelay)
 			}
@@ -67,22 +67,30 @@ func (p *Placer) Lead(ctx context.Context, node *raft.Node) {
 	}
 }
 
-// concernsVolumes reports whether a change of the store may change a volumePlan.
+// concernsVolumes reports whether a change of the store may need a pass.
 func concernsVolumes(ev any) bool {
+	var service *swarmapi.Annotations
 	var task *swarmapi.TaskSpec
 	switch ev := ev.(type) {
 	case swarmapi.EventCreateTask:
-		task = &ev.Task.Spec
+		service, task = &ev.Task.ServiceAnnotations, &ev.Task.Spec
 	case swarmapi.EventUpdateTask:
-		task = &ev.Task.Spec
+		service, task = &ev.Task.ServiceAnnotations, &ev.Task.Spec
 	case swarmapi.EventDeleteTask:
-		task = &ev.Task.Spec
+		service, task = &ev.Task.ServiceAnnotations, &ev.Task.Spec
 	case swarmapi.EventUpdateService:
-		task = &ev.Service.Spec.Task
+		service, task = &ev.Service.Spec.Annotations, &ev.Service.Spec.Task
 	default:
 		return true
 	}
-	return len(spec.LocalVolumes(task)) > 0
+	return len(spec.LocalVolumes(task)) > 0 || spec.VolumePolicy(service, task) == spec.VolumesPin
+}
+
+// markOutages makes the changes of reviewOutages.
+func markOutages(s *store.MemoryStore) error {
+	var changes []func(store.Tx) error
+	s.View(func(tx store.ReadTx) { changes = reviewOutages(tx) })
+	return apply(s, changes)
 }
 
 // placeTasks makes a plan and carries it out. Nodes come first, and the first error ends it: the
@@ -106,6 +114,11 @@ func (p *Placer) placeTasks(s *store.MemoryStore) error {
 	for _, t := range plan.deletedTasks {
 		changes = append(changes, func(tx store.Tx) error { return store.DeleteTask(tx, t.ID) })
 	}
+	return apply(s, changes)
+}
+
+// apply makes changes in their order, until one fails.
+func apply(s *store.MemoryStore, changes []func(store.Tx) error) error {
 	if len(changes) == 0 {
 		return nil
 	}
@@ -127,7 +140,7 @@ func readVolumePlan(tx store.ReadTx) (*volumePlan, error) {
 		return nil, err
 	}
 	fresh = slices.DeleteFunc(fresh, func(t *swarmapi.Task) bool { return !IsHeld(t) })
-	plan := &volumePlan{policies: make(map[string]string)}
+	plan := &volumePlan{policies: make(map[string]string), resumable: make(map[slotKey]*swarmapi.Task)}
 	for _, s := range services {
 		holds := slices.ContainsFunc(fresh, func(t *swarmapi.Task) bool { return t.ServiceID == s.ID })
 		if !holds && (spec.IsGlobal(&s.Spec) || len(spec.LocalVolumes(&s.Spec.Task)) == 0) {
@@ -139,6 +152,11 @@ func readVolumePlan(tx store.ReadTx) (*volumePlan, error) {
 		}
 		plan.policies[s.ID] = spec.VolumePolicy(&s.Spec.Annotations, &s.Spec.Task)
 		plan.tasks = append(plan.tasks, tasks...)
+	}
+	for _, t := range plan.tasks {
+		if MayResume(tx, t) {
+			plan.resumable[slotOf(t)] = t
+		}
 	}
 	if len(plan.tasks) > 0 {
 		plan.nodes, err = store.FindNodes(tx, store.All)

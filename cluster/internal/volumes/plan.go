@@ -34,6 +34,8 @@ type volumePlan struct {
 	// isDeleted reports whether a node is known to lack a volume; may be nil.
 	isDeleted func(nodeID, volume string) bool
 
+	resumable map[slotKey]*swarmapi.Task // the tasks that may resume
+
 	creating map[string]*swarmapi.Task // by volume: the task whose node is going to have it
 
 	changedNodes               []*swarmapi.Node
@@ -51,8 +53,10 @@ func isWanted(t *swarmapi.Task) bool {
 	return t.DesiredState <= swarmapi.TaskStateCompleted && t.Status.State <= swarmapi.TaskStateRunning
 }
 
+func byCreation(a, b *swarmapi.Task) int { return a.Meta.CreatedAt.Compare(b.Meta.CreatedAt) }
+
 func (p *volumePlan) decide() {
-	slices.SortFunc(p.tasks, func(a, b *swarmapi.Task) int { return a.Meta.CreatedAt.Compare(b.Meta.CreatedAt) })
+	slices.SortFunc(p.tasks, byCreation)
 	p.labelNodes()
 	p.updateCopies()
 	p.creating = make(map[string]*swarmapi.Task)
@@ -176,6 +180,9 @@ func (p *volumePlan) place(t *swarmapi.Task) bool {
 	if p.policies[t.ServiceID] == spec.VolumesPin {
 		home, wait = p.choose(t, placement)
 	}
+	if previous := p.resumable[slotOf(t)]; previous != nil && wait == "" {
+		wait = fmt.Sprintf("waiting for task %s to end, or to go on after an outage", naming.Task(previous))
+	}
 	if wait != "" {
 		changed := t.Status.Err != wait
 		placement.Constraints = append(placement.Constraints, fence)
@@ -227,7 +234,7 @@ func (p *volumePlan) choose(t *swarmapi.Task, placement *swarmapi.Placement) (ho
 	if len(homes) == 0 {
 		return nil, fmt.Sprintf("no node has all of the volumes %s: see the labels %sNAME of the nodes", volumes, spec.LabelVolumePrefix)
 	}
-	if eligible := spec.Candidates(homes, placement); len(eligible) > p.wantedTasks(t.ServiceID) && !isUsersChoice(homes[0], t) {
+	if eligible := spec.Candidates(homes, placement); len(eligible) > wantedSlots(p.tasks, t.ServiceID) && !isUsersChoice(homes[0], t) {
 		return nil, fmt.Sprintf(`nodes %s each have a volume %s: choose one with "ovnd node update --label-add %s%s NODE"`,
 			hostnames(eligible), volumes, spec.LabelVolumePrefix, known[0])
 	}
@@ -249,10 +256,10 @@ func hostnames(nodes []*swarmapi.Node) string {
 	return strings.Join(names, ", ")
 }
 
-// wantedTasks counts the slots of a service that are to have a task.
-func (p *volumePlan) wantedTasks(serviceID string) int {
+// wantedSlots counts the slots of a service that are to have a task.
+func wantedSlots(tasks []*swarmapi.Task, serviceID string) int {
 	slots := make(map[uint64]bool)
-	for _, t := range p.tasks {
+	for _, t := range tasks {
 		if t.ServiceID == serviceID && isWanted(t) {
 			slots[t.Slot] = true
 		}
