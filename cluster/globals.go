@@ -45,7 +45,7 @@ var replaceGlobals = sync.OnceFunc(func() {
 	prometheus.StreamClientInterceptor = forwardStreamsOnce(interceptSession(retrySessions(sendBulkAside(interceptLogStreams(prometheus.StreamClientInterceptor)))))
 	// And its servers use these.
 	prometheus.UnaryServerInterceptor = interceptHeartbeats(interceptJoins(interceptKeyFileChecks(prometheus.UnaryServerInterceptor)))
-	prometheus.StreamServerInterceptor = interceptElection(interceptRemoved(noteSenders(interceptLogListeners(prometheus.StreamServerInterceptor))))
+	prometheus.StreamServerInterceptor = interceptElection(interceptRemoved(noteSenders(interceptLogListeners(interceptAssignments(prometheus.StreamServerInterceptor)))))
 	grpclog.SetLoggerV2(grpclog.NewLoggerV2(io.Discard, io.Discard, grpcLog{}))
 })
 
@@ -63,7 +63,7 @@ func interceptSession(next grpc.StreamClientInterceptor) grpc.StreamClientInterc
 		if c == nil || isForwarded || method != "/docker.swarmkit.v1.Dispatcher/Assignments" {
 			return next(ctx, desc, cc, method, streamer, opts...)
 		}
-		ctx, cancel := context.WithCancel(ctx)
+		ctx, cancel := context.WithCancel(c.withRunningTasks(ctx))
 		stream, err := next(ctx, desc, cc, method, streamer, opts...)
 		if err != nil {
 			cancel()
