@@ -44,7 +44,8 @@
 //
 // These files give their reasons: heartbeat.go, authority.go, raftlog.go, raftstart.go, raftmembers.go,
 // keyfiles.go, autolock_change.go, addresses.go,
-// fixedaddrs.go, keys.go, streams.go, forwarding.go, leases.go, globals.go, manager_unsafe.go and raft_unsafe.go.
+// fixedaddrs.go, keys.go, streams.go, forwarding.go, leases.go, failover.go, raftbulk.go, resolver.go,
+// session_retry.go, globals.go, manager_unsafe.go and raft_unsafe.go.
 // The heartbeat of several nodes is 6 s, not 5 s,
 // so a node that is back within ten seconds keeps its tasks. As in Docker, a node that has left
 // its swarm stays outside after an upgrade or a reboot.
@@ -55,7 +56,7 @@
 // with exponential backoff after a failure, and one releases addresses until a manager has
 // confirmed it. Others watch the machine's network, the node's certificate and the state that
 // the hooks report, or do a manager's work in the background (reaper.go, heartbeat.go, moved.go,
-// volumes.go). SwarmKit ends its own goroutines when its node stops.
+// volumes.go). SwarmKit ends its own goroutines when its node stops. Those of failover.go and raftbulk.go end with raft.
 //
 // # Addresses at boot
 //

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"syscall"
 	"testing"
 	"time"
 
@@ -16,6 +17,7 @@ import (
 
 	"github.com/ovnd/ovnd/internal/testutil/bubble"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 )
 
 func TestDiagnoseLeader(t *testing.T) {
@@ -69,6 +71,23 @@ func TestFailoverAndLostQuorum(t *testing.T) {
 		m.must(request{Op: "info"}, &info)
 		return info.Error == errNoLeader.Error()
 	})
+}
+
+// A leader without a majority says so before raft makes it step down, so that its sidecars move.
+func TestIsolatedLeaderSaysSo(t *testing.T) {
+	tier.Full(t)
+	t.Parallel()
+	leader := startChild(t, testConfig(t, "127.0.0.2", testPort(t))).ready()
+	follower := startChild(t, leader.join("127.0.0.3", swarm.NodeRoleManager)).ready()
+	for _, signal := range []syscall.Signal{syscall.SIGSTOP, syscall.SIGCONT} {
+		if err := follower.cmd.Process.Signal(signal); err != nil {
+			t.Fatal(err)
+		}
+		eventually.Within((electionTick-1)*time.Second).True(t, "the leader notices "+signal.String(), func() (has bool) {
+			leader.must(request{Op: "has leader"}, &has)
+			return has == (signal == syscall.SIGCONT)
+		})
+	}
 }
 
 // An unelected raft node is the only voter, and does not lead yet.

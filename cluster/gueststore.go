@@ -46,7 +46,7 @@ func (g *guestStore) CheckManager() error {
 	return err
 }
 
-// HasLeader reports whether this manager knows a leader, so that its copy of the store is recent.
+// HasLeader reports whether this manager knows a leader, or leads a majority, so that its copy of the store is recent.
 func (g *guestStore) HasLeader() bool {
 	node := g.raftNode()
 	if node == nil {

@@ -116,6 +116,8 @@ func (req *request) do(ctx context.Context, c *Cluster) (any, error) {
 		var stacks strings.Builder
 		err := pprof.Lookup("goroutine").WriteTo(&stacks, 1)
 		return stacks.String(), err
+	case "has leader":
+		return c.HasLeader(), nil
 	case "prevote":
 		return usesPreVote(c)
 	case "handover":

@@ -6,8 +6,10 @@ import (
 	"io"
 	"log/slog"
 	"strings"
+	"time"
 
 	"github.com/sirupsen/logrus"
+	"golang.org/x/time/rate"
 
 	"github.com/ovnd/ovnd/cluster/internal/volumes"
 	"github.com/ovnd/ovnd/internal/disk/reserve"
@@ -24,7 +26,7 @@ func routeLogs(log *slog.Logger, sessionFailed func(error)) {
 		std.SetLevel(logrus.DebugLevel)
 	}
 	hooks := make(logrus.LevelHooks)
-	hooks.Add(logHook{log.Handler(), sessionFailed})
+	hooks.Add(logHook{log.Handler(), sessionFailed, rate.NewLimiter(rate.Every(sendFailureInterval), 1)})
 	std.ReplaceHooks(hooks)
 }
 
@@ -43,7 +45,12 @@ func (grpcLog) Write(b []byte) (int, error) {
 type logHook struct {
 	h             slog.Handler
 	sessionFailed func(error)
+	sendFailures  *rate.Limiter
 }
+
+// sendFailureInterval is the least time between two warnings that a raft message has failed. A manager sends an absent
+// one a message each second.
+const sendFailureInterval = 30 * time.Second
 
 func (logHook) Levels() []logrus.Level { return logrus.AllLevels }
 
@@ -60,7 +67,7 @@ func (l logHook) Fire(e *logrus.Entry) error {
 		ctx = context.Background()
 	}
 	level := slogLevel(e.Level)
-	if benign(e) {
+	if benign(e) || e.Message == "error receiving response" && !l.sendFailures.Allow() {
 		level = slog.LevelDebug
 	}
 	if !l.h.Enabled(ctx, level) {

@@ -33,7 +33,7 @@ func (r managerResolver) Build(target resolver.Target, cc resolver.ClientConn, o
 	}
 	own, ok := opts.DialCreds.(*ca.MutableTLSCreds)
 	route := &managerRoute{node: c.localNode, conn: conn, state: cc, asManager: ok && own.Role() == ca.ManagerRole}
-	if err := route.offer(0, target.Endpoint()); err != nil {
+	if err := route.offer(0, route.addrsOf(target.Endpoint())); err != nil {
 		return nil, err
 	}
 	routes.Store(conn, route)
@@ -72,16 +72,19 @@ func routeOf(conn *grpc.ClientConn) *managerRoute {
 	return route
 }
 
-// offer makes gRPC connect to the first of the managers that answers. It keeps an open connection to one of them,
-// unless turn has changed.
-func (r *managerRoute) offer(turn int, managers ...string) error {
-	var addrs []string
+// addrsOf returns the addresses of some managers, with the node's entry.
+func (r *managerRoute) addrsOf(managers ...string) (addrs []string) {
 	for _, manager := range managers {
-		direct := r.node.addrsOf(manager, r.asManager || r.node.IsManager())
-		addrs = append(addrs, direct...)
-		if !r.asManager { // managers have to reach each other
-			addrs = append(addrs, proxiedAddrs(direct)...)
-		}
+		addrs = append(addrs, r.node.addrsOf(manager, r.asManager || r.node.IsManager())...)
+	}
+	return addrs
+}
+
+// offer makes gRPC connect to the first of the addresses that answers. It keeps an open connection to one of them,
+// unless turn has changed.
+func (r *managerRoute) offer(turn int, addrs []string) error {
+	if !r.asManager { // managers have to reach each other
+		addrs = append(addrs, proxiedAddrs(addrs)...)
 	}
 	var state resolver.State
 	for _, addr := range addrs { // gRPC leaves out duplicates

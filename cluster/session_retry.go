@@ -144,12 +144,14 @@ func (s *managerSearch) next() {
 		fallthrough
 	case s.route.conn.GetState() != connectivity.Ready:
 		rand.Shuffle(len(managers), func(i, j int) { managers[i], managers[j] = managers[j], managers[i] })
-		_ = s.route.offer(s.turn, append([]string{s.first}, managers...)...) // the attempt reports a failure
+		_ = s.route.offer(s.turn, s.route.addrsOf(slices.Insert(managers, 0, s.first)...)) // the attempt reports a failure
 	case time.Now().After(s.until):
-		if len(managers) > 0 {
+		addrs := s.route.addrsOf(s.first)
+		if len(managers) > 1 {
 			s.first = managers[(slices.Index(managers, s.first)+1)%len(managers)]
+			addrs = []string{s.first} // the entry may be the manager that has failed
 		}
 		s.turn, s.until = s.turn+1, time.Now().Add(s.stays.Next())
-		_ = s.route.offer(s.turn, s.first)
+		_ = s.route.offer(s.turn, addrs)
 	}
 }

@@ -22,6 +22,7 @@ import (
 	swarmapi "github.com/moby/swarmkit/v2/api"
 	"github.com/moby/swarmkit/v2/ca"
 	"github.com/sirupsen/logrus"
+	"golang.org/x/time/rate"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials/insecure"
@@ -250,7 +251,7 @@ func TestManagerAway(t *testing.T) {
 
 func TestLogHook(t *testing.T) {
 	var buf bytes.Buffer
-	hook := logHook{slog.NewTextHandler(&buf, &slog.HandlerOptions{Level: slog.LevelInfo}), func(error) {}}
+	hook := logHook{slog.NewTextHandler(&buf, &slog.HandlerOptions{Level: slog.LevelInfo}), func(error) {}, rate.NewLimiter(0, 1)}
 	fire := func(level logrus.Level, msg string, err error) string {
 		buf.Reset()
 		e := logrus.NewEntry(logrus.New()).WithField("node.id", "n1").WithError(err)
@@ -267,6 +268,8 @@ func TestLogHook(t *testing.T) {
 		want  string
 	}{
 		{logrus.ErrorLevel, "agent: session failed", errors.New("refused"), `level=WARN msg="swarmkit: agent: session failed"`},
+		{logrus.ErrorLevel, "error receiving response", errors.New("refused"), "level=WARN"},
+		{logrus.ErrorLevel, "error receiving response", errors.New("refused again"), ""},
 		{logrus.WarnLevel, "careful", nil, "level=WARN"},
 		{logrus.FatalLevel, "end", nil, "level=ERROR"},
 		{logrus.InfoLevel, "step", nil, ""},

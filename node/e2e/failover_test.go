@@ -28,14 +28,14 @@ const (
 	raftTimeout = 9 * time.Second
 )
 
-// managers are three machines on a switch, each with a line that a test can impair. The first one leads.
+// managers are machines on a switch, each with a line that a test can impair. The first one leads.
 type managers struct {
 	t     *testing.T
 	nodes []*node
 	lines []*lab.ImpairedLink
 }
 
-// newManagers starts a manager of each kind: "" for this version, a release, or "docker".
+// newManagers starts a manager of each kind: "" for this version, a release, or "docker". A "worker" is none.
 func newManagers(t *testing.T, kinds ...string) *managers {
 	t.Helper()
 	l := lab.New(t)
@@ -59,6 +59,10 @@ func (s *managers) start(n *node, kind string) {
 	first := s.nodes[0]
 	if kind == "docker" {
 		startEngine(s.t, n.host, "docker", n.addr).must("swarm", "join", "--advertise-addr", n.addr, "--token", first.token("manager"), hostPort(first.addr, 2377))
+		return
+	}
+	if kind == "worker" {
+		n.up(first.joinArgs()...)
 		return
 	}
 	if kind != "" {
@@ -279,5 +283,32 @@ func TestManagersReturnAfterCut(t *testing.T) {
 				t.Errorf("all nodes are ready only after %v", took)
 			}
 		})
+	}
+}
+
+// A worker keeps its tasks whichever manager fails, also if that still answers the worker, and sooner than the others.
+func TestWorkerFindsAnotherManager(t *testing.T) {
+	tier.Full(t)
+	t.Parallel()
+	lab.Program(t, "nft")
+	s := newManagers(t, "", "", "", "worker")
+	worker := s.nodes[3]
+	s.nodes[0].serve("web", "--constraint", "node.role==worker", "ovnd/whoami")
+	task := worker.must("ps", "-q")
+	for i, isolated := range s.nodes[:3] {
+		next, last := s.nodes[(i+1)%3], s.nodes[(i+2)%3]
+		for j := range 3 {
+			s.lines[j].Set(lab.Impairment{Delay: 100 * time.Millisecond}, 1)
+		}
+		s.lines[i].Set(lab.Impairment{}, 1)
+		isolated.host.Nft(t, fmt.Sprintf("table ip cut { chain in { type filter hook input priority 0; ip saddr { %s, %s } drop; }; }", next.addr, last.addr), "-f", "-")
+		// The managers give the isolated one up later than they would the worker.
+		next.waitPrints("down", "node", "inspect", "--format", "{{.Status.State}}", isolated.name)
+		next.waitPrints("ready", "node", "inspect", "--format", "{{.Status.State}}", worker.name)
+		isolated.host.Nft(t, "", "delete", "table", "ip", "cut")
+		s.awaitReady(isolated)
+	}
+	if now := worker.must("ps", "-q"); now != task {
+		t.Errorf("the worker runs %q instead of %q", now, task)
 	}
 }
