@@ -119,6 +119,9 @@ func benign(e *logrus.Entry) bool {
 	if e.Message == "status reporter failed to report status to agent" { // once for each task when SwarmKit restarts
 		return errors.Is(err, context.Canceled)
 	}
+	if e.Message == "error removing de-assigned task" { // the successor of a resumed task goes before its node has got it
+		return ok && err.Error() == "bucket not found"
+	}
 	return ok && (strings.HasPrefix(err.Error(), "could not find network allocator state for network ") ||
 		strings.HasSuffix(err.Error(), "dispatcher is stopped") || errors.As(err, new(lostError)) || errors.Is(err, volumes.ErrHeld) || errors.Is(err, errAddrTaken) ||
 		e.Message == "failed to retrieve remote root CA certificate" && managerAway(err))
