@@ -21,7 +21,7 @@ import (
 A subscription of SwarmKit does not survive an outage. It ends with its leader. A node that gets a new session sends no
 more lines for it, and a node that restarts sends all lines again.
 
-So the manager that has the request subscribes to each task separately, and remembers the task's last line. When the
+So the manager on which a request follows subscribes to each task separately, and remembers the task's last line. When the
 stream breaks or the task's node has a new session, it subscribes again from there. The store shows a new session,
 because the leader writes the node before it accepts one. This needs nothing from the leader or the task's node, so it
 works with older versions and with Docker. */
@@ -56,12 +56,16 @@ func (r *logRequest) read(ctx context.Context) error {
 		mu      sync.Mutex
 		reasons = make(map[string]bool)
 	)
+	byNode := make(map[string][]string) // few subscriptions, because each waits for a lock while the leader passes on lines
 	for _, task := range r.tasks {
-		if task.Status.State < swarmapi.TaskStateStarting && !slices.Contains(r.taskIDs, task.ID) {
-			continue
+		if task.Status.State >= swarmapi.TaskStateStarting || slices.Contains(r.taskIDs, task.ID) {
+			byNode[task.NodeID] = append(byNode[task.NodeID], task.ID)
 		}
+	}
+	for nodeID, taskIDs := range byNode {
 		r.readers.Go(func() {
-			if err := r.newTaskLog(task).read(ctx); err != nil {
+			source := logSource{request: r, nodeID: nodeID, taskIDs: taskIDs}
+			if err := source.read(ctx); err != nil {
 				mu.Lock()
 				defer mu.Unlock()
 				reasons[err.Error()] = true

@@ -5,34 +5,20 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"math"
-	"strings"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	gogotypes "github.com/gogo/protobuf/types"
 	"github.com/moby/moby/v2/daemon/server/backend"
 	swarmapi "github.com/moby/swarmkit/v2/api"
-	"github.com/moby/swarmkit/v2/manager/state/store"
-	"google.golang.org/grpc/status"
 
 	"github.com/ovnd/ovnd/internal/util/backoff"
 )
 
 const (
-	// logRetryInterval is the time between two subscriptions, and between two checks of a silent one.
-	logRetryInterval = 250 * time.Millisecond
 	// maxLogRetryInterval limits the backoff of a request that follows. A node's new session ends the pause.
 	maxLogRetryInterval = 2 * time.Second
-	// logRetryTimeout is how long a request that does not follow tries a node that fails, but is not down. A node
-	// is ready a moment before it listens for subscriptions.
-	logRetryTimeout = time.Second
-	// logSilenceTimeout is how long such a request waits for a node's next line. By default a dead node is down sooner.
-	logSilenceTimeout = 20 * time.Second
-	// logDrainTimeout is how long a request waits for a line that may be under way, when no new one can come.
-	logDrainTimeout = time.Second
 	// firstLogRenewal and lastLogRenewal limit the times after which follow renews a silent subscription.
 	firstLogRenewal, lastLogRenewal = time.Second, 16 * time.Second
 )
@@ -67,14 +53,12 @@ func (s taskState) needsSubscription(was taskState) bool {
 	return s.ready && (s.nodeVersion != was.nodeVersion || hasStarted)
 }
 
-// A taskLog reads the log of one task for a request.
+// A taskLog follows the log of one task for a request.
 type taskLog struct {
-	request *logRequest
-	where   swarmapi.LogContext
-	cursor  logCursor
-	stop    context.CancelFunc // ends follow
-	// activity grows before and after each message. While it is odd, the reader waits for the client.
-	activity atomic.Uint64
+	logSource
+	where  swarmapi.LogContext
+	cursor logCursor
+	stop   context.CancelFunc // ends follow
 
 	mu          sync.Mutex
 	state       taskState
@@ -82,31 +66,12 @@ type taskLog struct {
 }
 
 func (r *logRequest) newTaskLog(task *swarmapi.Task) *taskLog {
-	t := &taskLog{request: r, where: swarmapi.LogContext{NodeID: task.NodeID, ServiceID: task.ServiceID, TaskID: task.ID}}
+	t := &taskLog{logSource: logSource{request: r, nodeID: task.NodeID, taskIDs: []string{task.ID}}}
+	t.where = swarmapi.LogContext{NodeID: task.NodeID, ServiceID: task.ServiceID, TaskID: task.ID}
 	if r.opts.Since != nil {
 		t.cursor.floor, _ = gogotypes.TimestampFromProto(r.opts.Since) // subscription has made it
 	}
 	return t
-}
-
-// read sends the lines that the task has written so far.
-func (t *taskLog) read(ctx context.Context) error {
-	if t.where.NodeID == "" {
-		return fmt.Errorf("task %s has not been scheduled", t.where.TaskID)
-	}
-	return t.untilEnd(ctx, func(ctx context.Context) error {
-		opts := t.resume()
-		if t.cursor.last.IsZero() {
-			opts.Tail = t.request.opts.Tail
-		}
-		return t.subscribe(ctx, opts, func(m *backend.LogMessage) error {
-			if opts.Tail != 0 && t.cursor.last.IsZero() {
-				t.cursor.floor = m.Timestamp
-			}
-			t.deliver(m)
-			return nil
-		})
-	})
 }
 
 // seekTail turns the option Tail into a time, which means the same lines in each subscription.
@@ -212,39 +177,6 @@ func (t *taskLog) finish(ctx context.Context) {
 	t.stop()
 }
 
-// untilEnd repeats a subscription that does not follow until it succeeds, or the task's node seems to be gone.
-func (t *taskLog) untilEnd(ctx context.Context, subscribe func(context.Context) error) error {
-	ctx, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
-	go func() {
-		t.awaitSilence(ctx, func(silence time.Duration) bool {
-			return silence >= logSilenceTimeout || silence >= logDrainTimeout && t.nodeIsDown()
-		})
-		cancel(fmt.Errorf("node %s is not available", t.where.NodeID)) // as SwarmKit says it
-	}()
-	for retries := logRetryTimeout / logRetryInterval; ; retries-- {
-		err := subscribe(ctx)
-		if err != nil && ctx.Err() != nil {
-			return context.Cause(ctx)
-		}
-		if err == nil || retries == 0 || t.nodeIsDown() || !backoff.Sleep(ctx, logRetryInterval) {
-			return err
-		}
-	}
-}
-
-// awaitSilence returns when ctx ends, or the node has sent nothing for long enough. The time in which the client is
-// slow or this process is paused does not count.
-func (t *taskLog) awaitSilence(ctx context.Context, enough func(silence time.Duration) bool) {
-	var silence time.Duration
-	for was := t.activity.Load(); !enough(silence) && backoff.Sleep(ctx, logRetryInterval); {
-		silence += logRetryInterval
-		if is := t.activity.Load(); is != was || is%2 == 1 {
-			silence, was = 0, is
-		}
-	}
-}
-
 // resume returns the options of a subscription that begins at the cursor.
 func (t *taskLog) resume() swarmapi.LogSubscriptionOptions {
 	opts := swarmapi.LogSubscriptionOptions{Streams: t.request.opts.Streams}
@@ -252,34 +184,6 @@ func (t *taskLog) resume() swarmapi.LogSubscriptionOptions {
 		opts.Since = &gogotypes.Timestamp{Seconds: since.Unix(), Nanos: int32(since.Nanosecond())}
 	}
 	return opts
-}
-
-// subscribe calls each for the messages of one subscription.
-func (t *taskLog) subscribe(ctx context.Context, opts swarmapi.LogSubscriptionOptions, each func(*backend.LogMessage) error) error {
-	r, _ := t.request.current()
-	conn := r.snapshot().conn
-	if conn == nil {
-		return errManagerNotReady
-	}
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	selector := &swarmapi.LogSelector{TaskIDs: []string{t.where.TaskID}}
-	stream, err := swarmapi.NewLogsClient(conn).SubscribeLogs(ctx, &swarmapi.SubscribeLogsRequest{Selector: selector, Options: &opts})
-	for err == nil {
-		var batch *swarmapi.SubscribeLogsMessage
-		if batch, err = stream.Recv(); err != nil {
-			break
-		}
-		t.activity.Add(1)
-		for i := 0; i < len(batch.Messages) && err == nil; i++ {
-			err = each(logMessage(&batch.Messages[i]))
-		}
-		t.activity.Add(1)
-	}
-	if errors.Is(err, io.EOF) {
-		return nil
-	}
-	return errors.New(strings.TrimPrefix(status.Convert(err).Message(), incompleteLogs))
 }
 
 // deliver sends a line, unless the client has it.
@@ -298,15 +202,6 @@ func (t *taskLog) notify(text string) {
 	t.request.send(logMessage(&swarmapi.LogMessage{
 		Context: t.where, Timestamp: gogotypes.TimestampNow(), Stream: swarmapi.LogStreamStderr, Data: []byte("ovnd: " + text + "\n"),
 	}))
-}
-
-// nodeIsDown reports whether this manager's store has the task's node as down, or not at all.
-func (t *taskLog) nodeIsDown() (down bool) {
-	t.request.view(func(tx store.ReadTx) {
-		n := store.GetNode(tx, t.where.NodeID)
-		down = n == nil || n.Status.State == swarmapi.NodeStatus_DOWN || n.Status.State == swarmapi.NodeStatus_DISCONNECTED
-	})
-	return down
 }
 
 // nodeHasVersion asks the leader for the version of the task's node.
