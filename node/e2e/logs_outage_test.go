@@ -175,12 +175,12 @@ func TestLogsAfterManagerOutages(t *testing.T) {
 	first := s.m.tolerateAbsence()
 	managers := []*node{first, s.node("m2").up(first.managerArgs()...), s.node("m3").up(first.managerArgs()...)}
 	w := s.node("worker").up(first.joinArgs()...)
-	tasks := 12
+	tasks, interval := 12, countInterval
 	if tier.Soaking() {
-		tasks = 120
+		tasks, interval = 120, 10*countInterval
 	}
 	s.m = managers[2]
-	s.m.must(s.m.counterArgs("count", countInterval, "--replicas", fmt.Sprint(tasks))...)
+	s.m.must(s.m.counterArgs("count", interval, "--replicas", fmt.Sprint(tasks))...)
 	s.expectLogs("the start", tasks)
 	idle := w.goroutines()
 	s.followers = []*logFollower{s.m.followLogs("count"), s.m.followLogs("count", "--tail", "1")}
