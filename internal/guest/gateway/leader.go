@@ -51,7 +51,7 @@ func (s *session) leaderNews() []*wire.Message {
 }
 
 // tellLeader answers a guest that looks for a better manager. Strangers always hear of no leader. Only a write shows
-// that there is one: a follower believes in a dead leader for up to 20 s.
+// that there is one: a follower believes in a dead leader for some seconds.
 func (s *session) tellLeader() {
 	g, answer := s.g, new(wire.Leader)
 	if g.registry.record(s.admission.Load().keyID) != nil && g.catchUp(g.ctx) == nil {
