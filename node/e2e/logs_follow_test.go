@@ -45,7 +45,7 @@ func parseCounts(log string) (counts, error) {
 		if found := countPattern.FindStringSubmatch(line); found != nil {
 			n, _ := strconv.Atoi(found[2]) // they are digits
 			c[found[1]] = append(c[found[1]], n)
-		} else if strings.HasSuffix(line, "\n") {
+		} else if strings.HasSuffix(line, "\n") && !strings.Contains(line, "Still waiting") { // for a paused manager
 			return nil, fmt.Errorf("the log has the line %q", line)
 		}
 	}

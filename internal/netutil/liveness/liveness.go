@@ -25,8 +25,9 @@ const (
 	// Timeout is how long a SYN or data may stay unacknowledged. With a round trip of 300 ms, TCP sends a segment four
 	// times until then.
 	Timeout = 4 * time.Second
-	// MinPause and MaxPause limit the pause between two dials.
+	// MinPause is the pause after the first dial that fails.
 	MinPause = 100 * time.Millisecond
+	// MaxPause limits the later pauses.
 	MaxPause = time.Second
 )
 
