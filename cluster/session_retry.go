@@ -77,7 +77,9 @@ func (s *sessionStream) RecvMsg(m any) error {
 			return err
 		}
 		log("no session with the managers: trying again", "error", err)
-		c.sessionFailed(err)
+		if search.tellsCause() {
+			c.sessionFailed(err)
+		}
 		if !backoff.Sleep(s.ctx, liveness.Jitter(pauses.Next())) {
 			return err
 		}
@@ -125,6 +127,8 @@ type managerSearch struct {
 	turn  int
 	stays *backoff.Backoff // how long to stay with a manager that answers, but gives no session
 	until time.Time        // the end of this stay; zero before the first attempt
+
+	answered time.Time // when an attempt has last failed on a working connection
 }
 
 func newManagerSearch(l *localNode, conn *grpc.ClientConn) *managerSearch {
@@ -154,4 +158,14 @@ func (s *managerSearch) next() {
 		s.turn, s.until = s.turn+1, time.Now().Add(s.stays.Next())
 		_ = s.route.offer(s.turn, addrs)
 	}
+}
+
+// tellsCause reports whether the attempt that has just failed says why there is no session. A dead manager's turn does
+// not, as long as another manager answers that it has no leader.
+func (s *managerSearch) tellsCause() bool {
+	if s.route == nil || s.route.conn.GetState() == connectivity.Ready {
+		s.answered = time.Now()
+		return true
+	}
+	return time.Since(s.answered) > 2*dispatcherTimeout // one for that turn, and one to connect again
 }

@@ -31,7 +31,7 @@ func TestSwarmHeals(t *testing.T) {
 	t.Parallel()
 	swarms, steps := 1, 6
 	if tier.Soaking() {
-		swarms, steps = 4, 125
+		swarms, steps = 2, 250 // a swarm needs about one core
 	}
 	swarms, steps = chosenNumber(t, "OVND_SWARMS", swarms), chosenNumber(t, "OVND_STEPS", steps)
 	healings := make([][]*healing, swarms)

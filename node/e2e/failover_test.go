@@ -16,6 +16,7 @@ import (
 
 	"github.com/moby/moby/client"
 
+	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/internal/testutil/tier"
 	"github.com/ovnd/ovnd/lab"
@@ -310,5 +311,23 @@ func TestWorkerFindsAnotherManager(t *testing.T) {
 	}
 	if now := worker.must("ps", "-q"); now != task {
 		t.Errorf("the worker runs %q instead of %q", now, task)
+	}
+}
+
+// The worker also tries the dead managers, but its warning names the cause that the living one gives.
+func TestWorkerNamesLostQuorum(t *testing.T) {
+	tier.Full(t)
+	t.Parallel()
+	s := newManagers(t, "", "", "", "worker")
+	s.nodes[1].kill()
+	s.nodes[2].kill()
+	var warnings []types.Warning
+	namesQuorum := func() bool {
+		warnings = s.nodes[3].status().Warnings
+		return slices.ContainsFunc(warnings, func(w types.Warning) bool { return strings.HasPrefix(w.Cause, "The swarm has no leader") })
+	}
+	eventually.True(t, "the worker names the lost quorum", namesQuorum)
+	if eventually.Within(15 * time.Second).Holds(func() bool { return !namesQuorum() }) {
+		t.Errorf("the worker warns: %v", warnings)
 	}
 }
