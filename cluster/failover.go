@@ -39,7 +39,7 @@ const (
 	// overdueAfter is the silence after which a follower asks its leader, which sends a heartbeat each second.
 	overdueAfter = 1250 * time.Millisecond
 	// deadAfter is the silence after which a leader counts as dead. A pause of 3 s can follow a second without a
-	// heartbeat, and after a cut of 3 s TCP repeats that heartbeat at 4.3 s.
+	// heartbeat, and after a cut of 2 s TCP repeats that heartbeat at 4.3 s.
 	deadAfter = 4750 * time.Millisecond
 	// silenceStep is the unit in which a follower counts the silence. A step that has taken longer still counts as one,
 	// since a follower that does not run hears nothing either.

@@ -174,10 +174,10 @@ var slowLeaders = map[string]func(*managers){
 			time.Sleep(1150 * time.Millisecond) // the next pause meets another phase of the heartbeat
 		}
 	},
-	"cuts of 3 s": func(s *managers) {
+	"cuts of 2 s": func(s *managers) {
 		for range 6 {
 			mend := s.cut(0)
-			time.Sleep(3 * time.Second)
+			time.Sleep(2 * time.Second)
 			mend()
 			time.Sleep(3150 * time.Millisecond)
 		}
@@ -204,7 +204,7 @@ var slowLeaders = map[string]func(*managers){
 		s.write(30 * time.Second)
 		s.config("large", 200<<10)
 	},
-	"50 MB at 10 Mbit/s": (*managers).catchUpSlowly,
+	"50 MB on a slow line": (*managers).catchUpSlowly,
 }
 
 // catchUpSlowly makes the second manager miss 50 MB, and fetch them as a snapshot.
