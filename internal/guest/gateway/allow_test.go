@@ -97,8 +97,8 @@ func TestNarrowerInvitationWhileTheManagerIsLost(t *testing.T) {
 	for _, conn := range []net.Conn{allowed, forbidden, incoming} {
 		guesttest.Echo(t, conn)
 	}
+	a.SetLagging(true) // before the invitation, or the guest would ask this manager
 	token := b.Invite(types.InviteRequest{Name: "narrow", Allow: []string{"web:7"}})
-	a.SetLagging(true)
 	b.CatchUp()
 	go func() {
 		eventually.Within(guesttest.Patience).Holds(func() bool {
