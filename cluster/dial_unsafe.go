@@ -12,8 +12,8 @@ import (
 )
 
 // adoptConn gives our dialer and our pauses to the connection for which gRPC builds a resolver, and returns that
-// connection. SwarmKit's own options would override any default. gRPC copies both fields for each address that the
-// resolver names, so nobody reads them before.
+// connection. SwarmKit's own options would override any default. The writes need no lock, because gRPC reads both
+// fields only after the resolver has given it an address.
 func adoptConn(state resolver.ClientConn) (conn *grpc.ClientConn, err error) {
 	err = errors.Join(
 		private.Read(&conn, state, "cc"),

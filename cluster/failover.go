@@ -57,7 +57,7 @@ const (
 	minElection, maxElection = 2 * time.Second, 16 * time.Second
 )
 
-// noteSenders tells this node's raft member who has sent it messages.
+// noteSenders records the sender of each raft message, for keepLeader.
 func noteSenders(next grpc.StreamServerInterceptor) grpc.StreamServerInterceptor {
 	return func(server any, stream grpc.ServerStream, info *grpc.StreamServerInfo, handler grpc.StreamHandler) error {
 		if m := raftMemberFor(info.FullMethod); m != nil {

@@ -38,7 +38,7 @@ type link struct {
 	failed bool           // the last attempt failed
 	err    error          // why
 	wanted int64          // when it was needed last
-	worked int64          // when its last connection that has ended got a frame; 0: there was none
+	worked int64          // time of the previous connection's last frame; 0: no connection has ended yet
 	retry  chan struct{}  // ends the delay before the next attempt
 	check  chan struct{}  // the connection has stopped answering
 }

@@ -36,7 +36,7 @@ type managers struct {
 	lines []*lab.ImpairedLink
 }
 
-// newManagers starts a manager of each kind: "" for this version, a release, or "docker". A "worker" is none.
+// newManagers starts a node of each kind: a manager of this version (""), of a release or of "docker", or a "worker".
 func newManagers(t *testing.T, kinds ...string) *managers {
 	t.Helper()
 	l := lab.New(t)

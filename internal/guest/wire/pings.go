@@ -24,7 +24,7 @@ func (p *pings) add(now int64) {
 	p.sent = append(p.sent, now)
 }
 
-// answer removes the oldest ping, and returns its age. It reports false if there is none.
+// answer removes the oldest ping, and returns its age. It reports false if no ping is outstanding.
 func (p *pings) answer(now int64) (roundTrip time.Duration, ok bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

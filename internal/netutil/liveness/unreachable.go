@@ -2,7 +2,7 @@ package liveness
 
 import "errors"
 
-// A dial that reaches nobody costs the server nothing, so it can be repeated within [MaxPause]. A failed handshake has
+// A failed dial costs the server nothing, so the client can repeat the dial within [MaxPause]. A failed handshake has
 // cost the server some work, and may need longer pauses. This file tells the two apart, also for an attempt that has
 // tried several addresses and proxies.
 
