@@ -68,6 +68,7 @@ func (e *executor) engine() *swarmapi.EngineDescription {
 		}
 	}
 	labels[model.EngineLabelFixedAddr] = "true"
+	labels[model.EngineLabelSlots] = "true"
 	labels[model.EngineLabelKeyRotation] = "true"
 	labels[model.EngineLabelGuestMoves] = "true"
 	labels[model.EngineLabelKeyWait] = "true"

@@ -42,6 +42,7 @@ var labels = []label{
 	{name: "client-address", places: []Place{Service}},
 	{name: "vip", places: []Place{Service}},
 	{name: "volumes", places: []Place{Service, Task}},
+	{name: "slots", places: []Place{Service}},
 	{name: "host-ip", hasPort: true, places: []Place{Task}},
 }
 
