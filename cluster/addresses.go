@@ -59,16 +59,20 @@ func (a *allocator) AllocateTask(t *swarmapi.Task) error {
 		return volumes.ErrHeld
 	}
 	if t.Status.State < swarmapi.TaskStatePending { // later states have their addresses
+		requested := requestAddrs(t)
+		var open []string // the networks on which moby's allocator chooses the address
 		for _, na := range t.Networks {
 			if err := a.book.check(t, na.Network); err != nil {
 				return err
 			}
+			if !addrIn(requested, na.Network.ID).IsValid() {
+				open = append(open, na.Network.ID)
+			}
 		}
-		requested := requestAddrs(t)
 		if slices.ContainsFunc(requested, func(f networkAddr) bool { return a.book.isTaken(f, t.ID) }) {
 			return errAddrTaken
 		}
-		defer a.holdFixed(t.Spec.Networks, requested)()
+		defer a.holdFixed(open, nil)()
 	}
 	if err := a.NetworkAllocator.AllocateTask(t); err != nil {
 		return err
@@ -112,7 +116,7 @@ func (a *allocator) DeallocateTask(t *swarmapi.Task) error {
 // AllocateAttachment implements networkallocator.NetworkAllocator.
 func (a *allocator) AllocateAttachment(n *swarmapi.Node, na *swarmapi.NetworkAttachment) error {
 	if len(na.Addresses) == 0 {
-		defer a.holdFixed([]*swarmapi.NetworkAttachmentConfig{{Target: na.Network.ID}}, nil)()
+		defer a.holdFixed([]string{na.Network.ID}, nil)()
 	}
 	if err := a.NetworkAllocator.AllocateAttachment(n, na); err != nil {
 		return err
@@ -145,7 +149,7 @@ func (a *allocator) AllocateService(s *swarmapi.Service) error {
 	if err := a.requestVIPs(s); err != nil {
 		return err
 	}
-	defer a.holdFixed(s.Spec.Task.Networks, vipsOf(s))()
+	defer a.holdFixed(vipNetworks(s), vipsOf(s))()
 	err := a.NetworkAllocator.AllocateService(s)
 	a.book.addService(s)
 	return err
@@ -157,6 +161,7 @@ func (a *allocator) DeallocateService(s *swarmapi.Service) error {
 		delete(u.services, s.ID)
 	}
 	delete(a.fixed, s.ID)
+	delete(a.book.fixed, s.ID)
 	return a.NetworkAllocator.DeallocateService(s)
 }
 
@@ -165,14 +170,29 @@ type addressBook struct {
 	nodes    map[string]*swarmapi.Node // by ID
 	networks map[string]*networkUse    // by ID
 	tasks    map[string]bool           // the IDs of allocated ones
+	fixed    map[string][]networkAddr  // allocated or not, by the ID of their service or lease
 }
 
 // A networkUse has the addresses that are allocated on one network, by the ID of their
 // owner.
 type networkUse struct{ tasks, nodes, services map[string]netip.Addr }
 
+// all yields each address with the ID of its owner.
+func (u *networkUse) all(yield func(string, netip.Addr) bool) {
+	for _, holders := range []map[string]netip.Addr{u.tasks, u.nodes, u.services} {
+		for id, addr := range holders {
+			if !yield(id, addr) {
+				return
+			}
+		}
+	}
+}
+
 func newAddressBook() *addressBook {
-	return &addressBook{nodes: make(map[string]*swarmapi.Node), networks: make(map[string]*networkUse), tasks: make(map[string]bool)}
+	return &addressBook{
+		nodes: make(map[string]*swarmapi.Node), networks: make(map[string]*networkUse),
+		tasks: make(map[string]bool), fixed: make(map[string][]networkAddr),
+	}
 }
 
 func (b *addressBook) of(networkID string) *networkUse {
@@ -208,15 +228,30 @@ func (b *addressBook) addService(s *swarmapi.Service) {
 
 // isTaken reports whether an address is allocated to another owner than that of an ID.
 func (b *addressBook) isTaken(f networkAddr, owner string) bool {
-	use := b.of(f.network)
-	for _, holders := range []map[string]netip.Addr{use.tasks, use.nodes, use.services} {
-		for id, addr := range holders {
-			if addr == f.addr && id != owner {
-				return true
-			}
+	for id, addr := range b.of(f.network).all {
+		if addr == f.addr && id != owner {
+			return true
 		}
 	}
 	return false
+}
+
+// idleFixed returns the fixed addresses of a network that are not allocated now.
+func (b *addressBook) idleFixed(networkID string) map[netip.Addr]bool {
+	idle := make(map[netip.Addr]bool)
+	for _, addrs := range b.fixed {
+		for _, f := range addrs {
+			if f.network == networkID {
+				idle[f.addr] = true
+			}
+		}
+	}
+	if use := b.networks[networkID]; use != nil && len(idle) > 0 {
+		for _, addr := range use.all {
+			delete(idle, addr)
+		}
+	}
+	return idle
 }
 
 // allocatedAddr parses an address with a prefix length. It returns the zero Addr if s
@@ -232,30 +267,36 @@ func (b *addressBook) check(t *swarmapi.Task, n *swarmapi.Network) error {
 	if n == nil || n.IPAM == nil || len(n.IPAM.Configs) == 0 {
 		return nil // a host's own network, or one that is not allocated yet
 	}
-	if free := b.free(n) - 1; free >= len(b.nodes) || free >= b.nodesToCome(t, b.of(n.ID)) {
+	free := b.free(n)
+	if !addrIn(ownAddrs(t), n.ID).IsValid() {
+		free--
+	}
+	if free >= len(b.nodes) || free >= b.nodesToCome(t, 1, b.of(n.ID)) {
 		return nil
 	}
 	return fmt.Errorf("waiting for an address: subnet %s of network %s has no more room for tasks; remove some, or use a network with a larger --subnet",
 		n.IPAM.Configs[0].Subnet, n.Spec.Annotations.Name)
 }
 
-// free returns the number of free addresses of a network that has a subnet.
+// free returns the number of free addresses of a network that has a subnet. Fixed addresses are never free.
 func (b *addressBook) free(n *swarmapi.Network) int {
 	pool, free := addressPool(n.IPAM.Configs[0])
-	use := b.of(n.ID)
-	for _, holders := range []map[string]netip.Addr{use.tasks, use.nodes, use.services} {
-		for _, addr := range holders {
-			if pool.Contains(addr) {
-				free--
-			}
+	for _, addr := range b.of(n.ID).all {
+		if pool.Contains(addr) {
+			free--
+		}
+	}
+	for addr := range b.idleFixed(n.ID) {
+		if pool.Contains(addr) {
+			free--
 		}
 	}
 	return free
 }
 
-// nodesToCome returns how many more nodes may need an address on a network, if task t
-// is added.
-func (b *addressBook) nodesToCome(t *swarmapi.Task, use *networkUse) int {
+// nodesToCome returns how many more nodes may need an address on a network, if count tasks
+// like t are added.
+func (b *addressBook) nodesToCome(t *swarmapi.Task, count int, use *networkUse) int {
 	free := 0
 	for id, n := range b.nodes {
 		_, has := use.nodes[id]
@@ -268,7 +309,7 @@ func (b *addressBook) nodesToCome(t *swarmapi.Task, use *networkUse) int {
 			free++
 		}
 	}
-	return min(free, max(len(use.tasks)+1-len(use.nodes), 0))
+	return min(free, max(len(use.tasks)+count-len(use.nodes), 0))
 }
 
 // addressPool returns the range from which the allocator takes addresses, and how many
@@ -314,7 +355,7 @@ func explainWaiting(ctx context.Context, ctl swarmapi.ControlClient, tasks []*sw
 		return err
 	}
 	for _, t := range waiting {
-		for _, f := range fixedAddrs(&t.Spec) {
+		for _, f := range awaitedAddrs(t) {
 			if book.isTaken(f, t.ServiceID) {
 				t.Status.Err = fmt.Sprintf("waiting for the address %s, which is still in use", f.addr)
 			}
@@ -348,24 +389,30 @@ func readAddresses(ctx context.Context, ctl swarmapi.ControlClient) (*addressBoo
 	if err != nil {
 		return nil, nil, err
 	}
+	networks := make(map[string]*swarmapi.Network, len(nets.Networks))
+	for _, n := range nets.Networks {
+		networks[n.ID] = n
+	}
+	return bookOf(nodes.Nodes, services.Services, tasks.Tasks), networks, nil
+}
+
+// bookOf returns an addressBook with the addresses of a swarm's objects.
+func bookOf(nodes []*swarmapi.Node, services []*swarmapi.Service, tasks []*swarmapi.Task) *addressBook {
 	book := newAddressBook()
-	for _, n := range nodes.Nodes {
+	for _, n := range nodes {
 		book.nodes[n.ID] = n
 		for _, na := range n.Attachments {
 			book.addNode(n.ID, na)
 		}
 	}
-	for _, s := range services.Services {
+	for _, s := range services {
 		book.addService(s)
+		book.fixed[s.ID] = reservedAddrs(&s.Spec)
 	}
-	for _, t := range tasks.Tasks {
+	for _, t := range tasks {
 		if t.Status.State >= swarmapi.TaskStatePending && t.Status.State <= swarmapi.TaskStateRunning {
 			book.addTask(t)
 		}
 	}
-	networks := make(map[string]*swarmapi.Network, len(nets.Networks))
-	for _, n := range nets.Networks {
-		networks[n.ID] = n
-	}
-	return book, networks, nil
+	return book
 }

@@ -44,7 +44,7 @@
 //
 // These files give their reasons: heartbeat.go, authority.go, raftlog.go, raftstart.go, raftmembers.go,
 // keyfiles.go, autolock_change.go, addresses.go,
-// fixedaddrs.go, keys.go, streams.go, forwarding.go, leases.go, failover.go, raftbulk.go, resolver.go,
+// fixedaddrs.go, slots.go, keys.go, streams.go, forwarding.go, leases.go, failover.go, raftbulk.go, resolver.go,
 // session_retry.go, resume.go, globals.go, manager_unsafe.go and raft_unsafe.go.
 // The heartbeat of several nodes is 6 s, not 5 s,
 // so a node that is back within ten seconds keeps its tasks. As in Docker, a node that has left

@@ -24,7 +24,8 @@ import (
 
 A service can ask for a fixed address on a network, as ipv4_address in a Compose file does. That is the address to which
 the service's name resolves: its VIP, or the address of its only task if the name leads there (namesTask). The spec
-carries it in the driver option [model.OptionFixedAddr], of which SwarmKit knows nothing.
+carries it in the driver option [model.OptionFixedAddr], of which SwarmKit knows nothing. With stable slots it is the
+address of slot 1, and the addresses of all slots are fixed too (slots_addresses.go).
 
 moby's allocator treats an address that a VIP or a task already has as a request, so requestVIPs and requestAddrs only
 fill it in. But a request is not enough. While no task has the address, as during an update, the allocator could give it
@@ -36,7 +37,7 @@ owner's request too. So the wrapper in addresses.go takes three steps whenever a
  3. The dummy task's addresses are released.
 
 SwarmKit calls the allocator from one goroutine, so no other allocation sees these holds. The list of fixed addresses,
-allocator.fixed, exists only in the leader's memory. IsServiceAllocated builds it from the services that SwarmKit asks
+addressBook.fixed, exists only in the leader's memory. IsServiceAllocated builds it from the services that SwarmKit asks
 about.
 
 Three cases need more:
@@ -76,12 +77,62 @@ func fixedAddrs(t *swarmapi.TaskSpec) (list []networkAddr) {
 	return list
 }
 
+// reservedAddrs returns the addresses that no other endpoint may get because of the spec of a service or lease.
+func reservedAddrs(s *swarmapi.ServiceSpec) (list []networkAddr) {
+	if !hasStableSlots(s) {
+		return fixedAddrs(&s.Task)
+	}
+	for _, f := range fixedAddrs(&s.Task) {
+		for _, addr := range model.SlotAddrs(f.addr, s.GetReplicated().Replicas) {
+			list = append(list, networkAddr{f.network, addr})
+		}
+	}
+	return list
+}
+
+// ownAddrs returns the addresses that a service's task requests for itself, by its spec or as those of its stable slot.
+func ownAddrs(t *swarmapi.Task) (list []networkAddr) {
+	for network, addr := range volumes.SlotAddrs(t) {
+		list = append(list, networkAddr{network, addr})
+	}
+	for _, config := range t.Spec.Networks {
+		if t.ServiceID != "" && len(config.Addresses) > 0 {
+			addr, _ := netip.ParseAddr(config.Addresses[0]) // the allocator refuses a malformed one
+			list = append(list, networkAddr{config.Target, addr})
+		}
+	}
+	return list
+}
+
+// awaitedAddrs returns the addresses that have to be free before a new task can go on, also a fixed VIP.
+func awaitedAddrs(t *swarmapi.Task) []networkAddr {
+	if model.HasStableSlots(t.ServiceAnnotations.Labels) {
+		return ownAddrs(t)
+	}
+	return fixedAddrs(&t.Spec)
+}
+
+// addrIn returns the first address of a list that is on a network, or the zero Addr.
+func addrIn(list []networkAddr, networkID string) netip.Addr {
+	for _, f := range list {
+		if f.network == networkID {
+			return f.addr
+		}
+	}
+	return netip.Addr{}
+}
+
+func isAttached(s *swarmapi.ServiceSpec, networkID string) bool {
+	return slices.ContainsFunc(s.Task.Networks, func(na *swarmapi.NetworkAttachmentConfig) bool { return na.Target == networkID })
+}
+
+func isDNSRR(s *swarmapi.ServiceSpec) bool {
+	return s.Endpoint != nil && s.Endpoint.Mode == swarmapi.ResolutionModeDNSRoundRobin
+}
+
 // namesTask reports whether a service's name leads to its task, and not to a VIP.
 func namesTask(s *swarmapi.ServiceSpec) bool {
-	if s.Endpoint != nil && s.Endpoint.Mode == swarmapi.ResolutionModeDNSRoundRobin {
-		return true
-	}
-	return slices.ContainsFunc(s.Task.Networks, func(na *swarmapi.NetworkAttachmentConfig) bool {
+	return isDNSRR(s) || slices.ContainsFunc(s.Task.Networks, func(na *swarmapi.NetworkAttachmentConfig) bool {
 		return slices.Contains(na.Aliases, directory.AliasSingle)
 	})
 }
@@ -95,6 +146,19 @@ func vipsOf(s *swarmapi.Service) (list []networkAddr) {
 	return list
 }
 
+// vipNetworks returns the IDs of the networks on which a service may need a VIP. The ingress network is not in the
+// spec: SwarmKit adds an empty VIP for it.
+func vipNetworks(s *swarmapi.Service) (ids []string) {
+	for _, na := range s.Spec.Task.Networks {
+		ids = append(ids, na.Target)
+	}
+	for _, vip := range vipsOf(s) {
+		ids = append(ids, vip.network)
+	}
+	slices.Sort(ids)
+	return slices.Compact(ids)
+}
+
 func attachedAddrs(attachments []*swarmapi.NetworkAttachment) (list []networkAddr) {
 	for _, na := range attachments {
 		if na != nil && na.Network != nil && len(na.Addresses) > 0 {
@@ -106,7 +170,7 @@ func attachedAddrs(attachments []*swarmapi.NetworkAttachment) (list []networkAdd
 
 // missingVIPs returns the fixed addresses that should be a service's VIPs, and are not yet.
 func missingVIPs(s *swarmapi.Service) []networkAddr {
-	if namesTask(&s.Spec) {
+	if namesTask(&s.Spec) || hasStableSlots(&s.Spec) {
 		return nil
 	}
 	return slices.DeleteFunc(fixedAddrs(&s.Spec.Task), func(f networkAddr) bool { return slices.Contains(vipsOf(s), f) })
@@ -115,7 +179,6 @@ func missingVIPs(s *swarmapi.Service) []networkAddr {
 // A fixedService is what the allocator knows of a service that has or had fixed addresses.
 type fixedService struct {
 	version uint64 // of the newest spec that the allocator has seen
-	addrs   []networkAddr
 	// inherited is the service's task spec at the time when this leader found it with another VIP than its fixed
 	// address. The service keeps that VIP while its task spec is the same.
 	inherited *swarmapi.TaskSpec
@@ -127,7 +190,7 @@ type fixedService struct {
 // As a side effect it records the service's fixed addresses. That is early enough: SwarmKit calls it whenever a service
 // has changed, and a new leader calls it for all services before it chooses an address for a service or a task.
 func (a *allocator) IsServiceAllocated(s *swarmapi.Service, flags ...func(*networkallocator.ServiceAllocationOpts)) bool {
-	known, addrs := a.fixed[s.ID], fixedAddrs(&s.Spec.Task)
+	known, addrs := a.fixed[s.ID], reservedAddrs(&s.Spec)
 	if known != nil || len(addrs) > 0 {
 		if known == nil {
 			known = new(fixedService)
@@ -136,7 +199,7 @@ func (a *allocator) IsServiceAllocated(s *swarmapi.Service, flags ...func(*netwo
 		if s.Meta.Version.Index < known.version {
 			return true // SwarmKit retries an outdated spec that has failed
 		}
-		known.version, known.addrs = s.Meta.Version.Index, addrs
+		known.version, a.book.fixed[s.ID] = s.Meta.Version.Index, addrs
 		needsNewVIP := len(missingVIPs(s)) > 0 && !reflect.DeepEqual(known.inherited, &s.Spec.Task)
 		if needsNewVIP {
 			return false
@@ -181,17 +244,14 @@ func (a *allocator) requestVIPs(s *swarmapi.Service) error {
 	return nil
 }
 
-// requestAddrs gives a new task of a service the addresses that its spec requests, and returns them. SwarmKit has done
-// that once, but an allocation that fails erases them.
-func requestAddrs(t *swarmapi.Task) []networkAddr {
-	var requested []networkAddr
-	for _, config := range t.Spec.Networks {
-		for _, na := range t.Networks {
-			if t.ServiceID != "" && len(config.Addresses) > 0 && na.Network.ID == config.Target {
-				na.Addresses = slices.Clone(config.Addresses)
-				addr, _ := netip.ParseAddr(config.Addresses[0]) // the allocator refuses a malformed one
-				requested = append(requested, networkAddr{config.Target, addr})
-			}
+// requestAddrs gives a new task of a service the addresses that it requests, and returns them. SwarmKit has done that
+// once for those of the spec, but an allocation that fails erases them.
+func requestAddrs(t *swarmapi.Task) (requested []networkAddr) {
+	own := ownAddrs(t)
+	for _, na := range t.Networks {
+		if addr := addrIn(own, na.Network.ID); addr.IsValid() {
+			na.Addresses = []string{addr.String()}
+			requested = append(requested, networkAddr{na.Network.ID, addr})
 		}
 	}
 	return requested
@@ -205,15 +265,15 @@ func (a *allocator) hold(f networkAddr) (release func(), err error) {
 }
 
 // holdFixed holds the free fixed addresses of some networks, except for those in own, until release is called.
-func (a *allocator) holdFixed(networks []*swarmapi.NetworkAttachmentConfig, own []networkAddr) (release func()) {
+func (a *allocator) holdFixed(networkIDs []string, own []networkAddr) (release func()) {
 	var releases []func()
-	for _, s := range a.fixed {
-		for _, f := range s.addrs {
-			isNeeded := slices.ContainsFunc(networks, func(n *swarmapi.NetworkAttachmentConfig) bool { return n.Target == f.network })
-			if !isNeeded || slices.Contains(own, f) {
+	for _, id := range networkIDs {
+		for addr := range a.book.idleFixed(id) {
+			f := networkAddr{id, addr}
+			if slices.Contains(own, f) {
 				continue
 			}
-			if release, err := a.hold(f); err == nil { // an address that is in use needs no hold
+			if release, err := a.hold(f); err == nil { // otherwise the allocator cannot choose it either
 				releases = append(releases, release)
 			}
 		}
@@ -229,13 +289,21 @@ func (a *allocator) holdFixed(networks []*swarmapi.NetworkAttachmentConfig, own 
 const endedWithNode = "its node is down"
 
 // releaseLostAddrs marks the tasks on nodes that are down as ended, if a new task waits for their addresses. SwarmKit
-// would do that after a day. A node that returns stops such a task, like any other that has been replaced.
+// would do that after a day. A node that returns stops such a task, like any other that has been replaced. It
+// kills the task of a stable slot instead: see taskController.displaced.
 func releaseLostAddrs(s *store.MemoryStore, nodes []*swarmapi.Node) error {
 	var lost []*swarmapi.Task
 	s.View(func(tx store.ReadTx) { lost = findLostHolders(tx, nodes) })
 	for _, t := range lost {
 		t.Status.State, t.Status.Message, t.Status.Timestamp = swarmapi.TaskStateShutdown, endedWithNode, gogotypes.TimestampNow()
-		if err := s.Update(func(tx store.Tx) error { return store.UpdateTask(tx, t) }); err != nil {
+		err := s.Update(func(tx store.Tx) error {
+			service := store.GetService(tx, t.ServiceID)
+			if model.HasStableSlots(t.ServiceAnnotations.Labels) || service != nil && hasStableSlots(&service.Spec) {
+				volumes.MarkDisplaced(t)
+			}
+			return store.UpdateTask(tx, t)
+		})
+		if err != nil {
 			return err
 		}
 	}
@@ -248,7 +316,7 @@ func findLostHolders(tx store.ReadTx, nodes []*swarmapi.Node) (lost []*swarmapi.
 	waiting, _ := store.FindTasks(tx, store.ByTaskState(swarmapi.TaskStateNew)) // it fails only for other selectors
 	awaited := make([]networkAddr, 0, len(waiting))
 	for _, t := range waiting {
-		awaited = append(awaited, fixedAddrs(&t.Spec)...)
+		awaited = append(awaited, awaitedAddrs(t)...)
 	}
 	for _, n := range nodes {
 		if len(awaited) == 0 || n.Status.State != swarmapi.NodeStatus_DOWN {
@@ -287,14 +355,20 @@ func (a *serviceAPI) ReserveAddresses(ctx context.Context, r model.Reservation) 
 	return err
 }
 
+// listLeaseSpec returns the spec of a lease without VIPs, to which the caller adds fixed addresses. Messages name owner.
+func listLeaseSpec(name, owner string) *swarmapi.ServiceSpec {
+	lease := leaseSpec(model.Lease{Name: name, Data: []byte(owner)})
+	lease.Endpoint = &swarmapi.EndpointSpec{Mode: swarmapi.ResolutionModeDNSRoundRobin}
+	return lease
+}
+
 func reservationSpec(sw *spec.Swarm, r model.Reservation) (*swarmapi.ServiceSpec, error) {
 	networks, err := sw.Networks()
 	if err != nil {
 		return nil, err
 	}
 	name := fmt.Sprintf("%s%.16x", reservationPrefix, sha256.Sum256([]byte(r.Stack)))
-	lease := leaseSpec(model.Lease{Name: name, Data: []byte("stack " + r.Stack)})
-	lease.Endpoint = &swarmapi.EndpointSpec{Mode: swarmapi.ResolutionModeDNSRoundRobin}
+	lease := listLeaseSpec(name, "stack "+r.Stack)
 	for network, addrs := range r.Addrs {
 		n, err := spec.PickNetwork(networks, network)
 		if err != nil {

@@ -39,6 +39,9 @@ func (c *fixedAddrCheck) run(ctx context.Context) (warnings []string, err error)
 		if err != nil || !addr.Is4() {
 			return nil, invalid("invalid IP address %q: want an IPv4 address of the network", text)
 		}
+		if hasStableSlots(c.spec) {
+			continue
+		}
 		more, err := c.checkAddr(ctx, networkAddr{na.Target, addr})
 		if err != nil {
 			return nil, err
@@ -48,7 +51,7 @@ func (c *fixedAddrCheck) run(ctx context.Context) (warnings []string, err error)
 			continue
 		}
 		if !hasOneTask(c.spec) {
-			return nil, invalid("only one task can have the address %s: run one replica, or use the endpoint mode vip, in which all tasks share it", addr)
+			return nil, invalid("only one task can have the address %s: run one replica, use the endpoint mode vip, in which all tasks share it, or add the %s", addr, slotsLabel)
 		}
 		na.Addresses = []string{addr.String()}
 		for _, config := range []*swarmapi.UpdateConfig{c.spec.Update, c.spec.Rollback} {
@@ -57,6 +60,9 @@ func (c *fixedAddrCheck) run(ctx context.Context) (warnings []string, err error)
 				warnings = append(warnings, fmt.Sprintf("service %s: order start-first becomes stop-first, because the old task holds the address %s", c.spec.Annotations.Name, addr))
 			}
 		}
+	}
+	if hasStableSlots(c.spec) {
+		return c.checkSlots(ctx)
 	}
 	return slices.Compact(warnings), nil
 }
@@ -75,7 +81,7 @@ func hasOneTask(s *swarmapi.ServiceSpec) bool {
 // checkAddr accepts an address that the service already has in the same way, so that it can always be updated.
 func (c *fixedAddrCheck) checkAddr(ctx context.Context, f networkAddr) (warnings []string, err error) {
 	wasFixed := c.current != nil && slices.Contains(fixedAddrs(&c.current.Spec.Task), f)
-	if wasFixed && namesTask(&c.current.Spec) == namesTask(c.spec) {
+	if wasFixed && !c.wasStable() && namesTask(&c.current.Spec) == namesTask(c.spec) {
 		return nil, nil
 	}
 	networks, err := c.sw.Networks()
@@ -89,14 +95,13 @@ func (c *fixedAddrCheck) checkAddr(ctx context.Context, f networkAddr) (warnings
 	if err := cmp.Or(checkHostAddr(n, f.addr), c.checkManagers(f.addr)); err != nil {
 		return nil, err
 	}
-	if err := checkTaken(ctx, c.ctl, c.sw, n, f.addr, c.yields); err != nil {
+	if err := checkTaken(ctx, c.ctl, c.sw, n, []netip.Addr{f.addr}, c.yields); err != nil {
 		if stack := c.spec.Annotations.Labels[policy.LabelStack]; stack != "" && c.current != nil {
 			err = fmt.Errorf(`%w, or remove the stack first with "ovnd stack rm %s", which keeps its volumes`, err, stack)
 		}
 		return nil, err
 	}
-	isAttached := c.current != nil && slices.ContainsFunc(c.current.Spec.Task.Networks, func(na *swarmapi.NetworkAttachmentConfig) bool { return na.Target == n.ID })
-	if isAttached && !wasFixed && !slices.Contains(vipsOf(c.current), f) {
+	if c.current != nil && isAttached(&c.current.Spec, n.ID) && !wasFixed && !slices.Contains(vipsOf(c.current), f) {
 		warnings = append(warnings, fmt.Sprintf("service %s: its address on network %s changes to %s, and its tasks are replaced: restart clients that remember the old one",
 			c.spec.Annotations.Name, n.Spec.Annotations.Name, f.addr))
 	}
@@ -120,13 +125,15 @@ func (c *fixedAddrCheck) yields(s *swarmapi.Service, t *swarmapi.Task) bool {
 	isOwn := s != nil && c.current != nil && s.ID == c.current.ID
 	switch {
 	case t == nil && isOwn: // with the alias single.ovnd it would keep its VIP
-		return !namesTask(c.spec) || c.spec.Endpoint != nil && c.spec.Endpoint.Mode == swarmapi.ResolutionModeDNSRoundRobin
+		return !namesTask(c.spec) || isDNSRR(c.spec)
 	case t == nil:
-		return isReservation(s)
+		return isReservation(s) || c.current != nil && slotLeaseOwner(s) == c.current.ID
 	case t.ServiceID == "": // a container or command
 		return false
 	case s == nil, t.DesiredState > swarmapi.TaskStateRunning:
 		return true
+	case c.wasStable() && !namesTask(c.spec): // the label's removal replaces no task
+		return false
 	}
 	stopsFirst := namesTask(c.spec) || !startsFirst(c.spec.Update)
 	return isOwn && hasOneTask(&s.Spec) && stopsFirst
@@ -160,10 +167,16 @@ func checkHostAddr(n *swarmapi.Network, addr netip.Addr) error {
 	return nil
 }
 
-// checkTaken returns an error if a node has an address, or a service or task that does not yield it.
-func checkTaken(ctx context.Context, ctl swarmapi.ControlClient, sw *spec.Swarm, n *swarmapi.Network, addr netip.Addr, yields func(*swarmapi.Service, *swarmapi.Task) bool) error {
-	wanted := networkAddr{n.ID, addr}
-	takenBy := func(user string) error {
+// checkTaken returns an error if a node has one of some addresses, or a service or task that does not yield it.
+func checkTaken(ctx context.Context, ctl swarmapi.ControlClient, sw *spec.Swarm, n *swarmapi.Network, addrs []netip.Addr, yields func(*swarmapi.Service, *swarmapi.Task) bool) error {
+	wanted := make(map[networkAddr]bool, len(addrs))
+	for _, addr := range addrs {
+		wanted[networkAddr{n.ID, addr}] = true
+	}
+	firstWanted := func(list []networkAddr) netip.Addr {
+		return addrIn(slices.DeleteFunc(list, func(f networkAddr) bool { return !wanted[f] }), n.ID)
+	}
+	takenBy := func(addr netip.Addr, user string) error {
 		return errdefs.Conflict(fmt.Errorf("address %s is in use on network %s by %s: choose another one", addr, n.Spec.Annotations.Name, user))
 	}
 	services, servicesErr := sw.Services()
@@ -175,18 +188,23 @@ func checkTaken(ctx context.Context, ctl swarmapi.ControlClient, sw *spec.Swarm,
 	byID := make(map[string]*swarmapi.Service, len(services))
 	for _, s := range services {
 		byID[s.ID] = s
-		if slices.Contains(slices.Concat(vipsOf(s), fixedAddrs(&s.Spec.Task)), wanted) && !yields(s, nil) {
-			return takenBy(serviceUser(s))
+	}
+	for _, s := range services {
+		if owner := slotLeaseOwner(s); owner != "" && byID[owner] == nil {
+			continue // the leader is about to delete the lease
+		}
+		if addr := firstWanted(slices.Concat(vipsOf(s), reservedAddrs(&s.Spec))); addr.IsValid() && !yields(s, nil) {
+			return takenBy(addr, serviceUser(s))
 		}
 	}
 	for _, t := range tasks.Tasks {
-		if t.Status.State <= swarmapi.TaskStateRunning && slices.Contains(attachedAddrs(t.Networks), wanted) && !yields(byID[t.ServiceID], t) {
-			return takenBy(taskName(ctx, ctl, t))
+		if addr := firstWanted(attachedAddrs(t.Networks)); addr.IsValid() && !hasEnded(t) && !yields(byID[t.ServiceID], t) {
+			return takenBy(addr, taskName(ctx, ctl, t))
 		}
 	}
 	for _, node := range nodes {
-		if slices.Contains(attachedAddrs(node.Attachments), wanted) {
-			return takenBy("node " + cmp.Or(spec.Hostname(node), node.ID) + " itself")
+		if addr := firstWanted(attachedAddrs(node.Attachments)); addr.IsValid() {
+			return takenBy(addr, "node "+cmp.Or(spec.Hostname(node), node.ID)+" itself")
 		}
 	}
 	return nil
@@ -197,6 +215,8 @@ func serviceUser(s *swarmapi.Service) string {
 	switch {
 	case isReservation(s):
 		return "a deployment of " + string(leaseOf(s).Data)
+	case slotLeaseOwner(s) != "":
+		return string(leaseOf(s).Data)
 	case isLease(s):
 		return "a guest or a manager's proxy"
 	}
@@ -205,15 +225,16 @@ func serviceUser(s *swarmapi.Service) string {
 
 // checkStackAddrs returns an error if two services of a stack ask for one address.
 func checkStackAddrs(req model.StackCheck) error {
-	users := make(map[[2]string]string) // by network and address
+	users := make(map[networkAddr]string) // the networks have names here, not IDs
 	for _, s := range req.Services {
 		for _, na := range s.Spec.TaskTemplate.Networks {
-			addr := na.DriverOpts[model.OptionFixedAddr]
-			key := [2]string{na.Target, addr}
-			if other := users[key]; other != "" && addr != "" {
-				return fmt.Errorf("service %s: address %s is in use on network %s by service %s: choose another one", s.Spec.Name, addr, na.Target, other)
+			for _, addr := range model.FixedAddrs(&s.Spec, na) {
+				key := networkAddr{na.Target, addr}
+				if other := users[key]; other != "" {
+					return fmt.Errorf("service %s: address %s is in use on network %s by service %s: choose another one", s.Spec.Name, addr, na.Target, other)
+				}
+				users[key] = s.Spec.Name
 			}
-			users[key] = s.Spec.Name
 		}
 	}
 	return nil

@@ -44,7 +44,7 @@ var replaceGlobals = sync.OnceFunc(func() {
 	prometheus.UnaryClientInterceptor = forwardCallsOnce(repeatReads(limitHeartbeats(calls)))
 	prometheus.StreamClientInterceptor = forwardStreamsOnce(interceptSession(retrySessions(sendBulkAside(interceptLogStreams(prometheus.StreamClientInterceptor)))))
 	// And its servers use these.
-	prometheus.UnaryServerInterceptor = interceptHeartbeats(interceptJoins(interceptKeyFileChecks(prometheus.UnaryServerInterceptor)))
+	prometheus.UnaryServerInterceptor = interceptHeartbeats(interceptJoins(interceptKeyFileChecks(interceptScaling(prometheus.UnaryServerInterceptor))))
 	prometheus.StreamServerInterceptor = interceptElection(interceptRemoved(noteSenders(interceptLogListeners(interceptAssignments(prometheus.StreamServerInterceptor)))))
 	grpclog.SetLoggerV2(grpclog.NewLoggerV2(io.Discard, io.Discard, grpcLog{}))
 })

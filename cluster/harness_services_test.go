@@ -27,7 +27,7 @@ func (req *request) doService(ctx context.Context, c *Cluster) (any, error) {
 	case "services":
 		return c.GetServices(swarmbackend.ServiceListOptions{Status: true})
 	case "update":
-		return nil, req.update(c)
+		return req.update(c)
 	case "rmservice":
 		return nil, c.RemoveService(req.Target)
 	case "tasks":
@@ -69,10 +69,10 @@ func (req *request) doService(ctx context.Context, c *Cluster) (any, error) {
 }
 
 // update replaces the service's spec or, with Data, rolls it back.
-func (req *request) update(c *Cluster) error {
+func (req *request) update(c *Cluster) (any, error) {
 	s, err := c.GetService(req.Target, false)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	spec, version := req.Service, s.Version.Index
 	if spec.Name == "" {
@@ -81,8 +81,7 @@ func (req *request) update(c *Cluster) error {
 	if req.Force {
 		version--
 	}
-	_, err = c.UpdateService(req.Target, version, spec, swarmbackend.ServiceUpdateOptions{Rollback: req.Data}, false)
-	return err
+	return c.UpdateService(req.Target, version, spec, swarmbackend.ServiceUpdateOptions{Rollback: req.Data}, false)
 }
 
 // logs returns lines in the form "source line attributes", until the log ends or the

@@ -35,6 +35,8 @@ type localNode struct {
 	keyChange sync.Mutex
 	// trust is held during calls of TrustHooks and ServiceHooks.
 	trust sync.Mutex
+	// scaling is held while a scale-down needs its placeholders, and while they are deleted.
+	scaling sync.Mutex
 
 	mu        sync.RWMutex
 	runner    *runner // nil: in no swarm

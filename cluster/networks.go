@@ -318,5 +318,5 @@ func (a *networkAPI) checkStaticAddr(ctx context.Context, n *swarmapi.Network, a
 	if err != nil {
 		return nil // a worker cannot list the tasks
 	}
-	return checkTaken(ctx, ctl, spec.NewSwarm(ctx, ctl), n, addr, func(*swarmapi.Service, *swarmapi.Task) bool { return false })
+	return checkTaken(ctx, ctl, spec.NewSwarm(ctx, ctl), n, []netip.Addr{addr}, func(*swarmapi.Service, *swarmapi.Task) bool { return false })
 }

@@ -90,9 +90,9 @@ func (a *nodeAPI) UpdateNode(input string, version uint64, spec swarm.NodeSpec) 
 		return errdefs.InvalidParameter(err)
 	}
 	return nodeKind.change(a.localNode, input, func(ctx context.Context, ctl swarmapi.ControlClient, n *swarmapi.Node) (any, error) {
-		if promoted := s.DesiredRole == swarmapi.NodeRoleManager && n.Spec.DesiredRole != s.DesiredRole; promoted && a.cfg.MayManage != nil {
-			if err := a.cfg.MayManage(n.ID); err != nil {
-				return nil, errdefs.InvalidParameter(err)
+		if promoted := s.DesiredRole == swarmapi.NodeRoleManager && n.Spec.DesiredRole != s.DesiredRole; promoted {
+			if err := a.checkPromotion(ctx, ctl, n); err != nil {
+				return nil, err
 			}
 		}
 		raftNode := a.raftNode() // before this node may stop being a manager
@@ -106,6 +106,16 @@ func (a *nodeAPI) UpdateNode(input string, version uint64, spec swarm.NodeSpec) 
 		}
 		return nil, err
 	})
+}
+
+// checkPromotion returns an error if a node cannot be a manager.
+func (a *nodeAPI) checkPromotion(ctx context.Context, ctl swarmapi.ControlClient, n *swarmapi.Node) error {
+	if a.cfg.MayManage != nil {
+		if err := a.cfg.MayManage(n.ID); err != nil {
+			return errdefs.InvalidParameter(err)
+		}
+	}
+	return checkKnowsSlots(spec.NewSwarm(ctx, ctl), n)
 }
 
 // RemoveNode removes a node, releases its addresses and has the swarm's keys replaced. A node

@@ -7,9 +7,9 @@ import (
 	"github.com/ovnd/ovnd/internal/util/aligned"
 )
 
-// placeVolumeTasks keeps tasks with their volumes while this node is the leader, until ctx ends.
+// placeVolumeTasks keeps tasks with their volumes and stable slots while this node is the leader, until ctx ends.
 func (l *localNode) placeVolumeTasks(ctx context.Context) {
-	placer := volumes.Placer{Log: l.log, RaftNode: l.raftNode, IsDeleted: l.lacksVolume}
+	placer := volumes.Placer{Log: l.log, RaftNode: l.raftNode, IsDeleted: l.lacksVolume, Renumber: l.renumberSlots, PlanAddrs: planSlotAddrs}
 	for {
 		if node := l.raftNode(); node != nil && node.IsLeader() {
 			placer.Lead(ctx, node)

@@ -20,6 +20,7 @@ var protections = []struct {
 	{anyPublicConstraint, limitsEgressToPublic},
 	{model.ConstraintHostIP, hasHostIPs},
 	{portRangesConstraint, hasLargeRange},
+	{slotsConstraint, hasStableSlots},
 }
 
 // constrain adds the constraints of the protections that a service uses, and removes those that it uses no longer.

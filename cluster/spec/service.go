@@ -105,6 +105,7 @@ func (m *Manager) convert(sw *Swarm, req Request) (*swarmapi.ServiceSpec, error)
 	p.add(checkIPv6(&s))
 	p.add(checkHostIPs(&s))
 	p.add(checkSidecar(&s))
+	p.add(checkSlots(&s))
 	return &s, p.err()
 }
 

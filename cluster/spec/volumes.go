@@ -9,6 +9,8 @@ import (
 	"strings"
 
 	swarmapi "github.com/moby/swarmkit/v2/api"
+
+	"github.com/ovnd/ovnd/internal/model"
 )
 
 const (
@@ -25,13 +27,17 @@ const (
 )
 
 // VolumePolicy returns the value of LabelVolumes among the labels of a service, or else of its
-// containers: stack files have both, and people mix them up.
+// containers: stack files have both, and people mix them up. Stable slots imply VolumesPin.
 func VolumePolicy(service *swarmapi.Annotations, t *swarmapi.TaskSpec) string {
 	c := t.GetContainer()
 	if c == nil {
 		return ""
 	}
-	return cmp.Or(service.Labels[LabelVolumes], c.Labels[LabelVolumes])
+	policy := cmp.Or(service.Labels[LabelVolumes], c.Labels[LabelVolumes])
+	if policy == "" && model.HasStableSlots(service.Labels) {
+		return VolumesPin
+	}
+	return policy
 }
 
 // perRun matches templates that give each node or each task a volume of its own.

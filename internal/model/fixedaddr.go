@@ -31,3 +31,27 @@ func WithoutFixedAddrs(nodes []swarm.Node) (manager string, found bool) {
 	}
 	return "", false
 }
+
+// SlotAddrs returns the addresses of stable slots that begin at a fixed address. Slot 1 has its address even without replicas.
+func SlotAddrs(first netip.Addr, replicas uint64) []netip.Addr {
+	addrs := make([]netip.Addr, min(max(replicas, 1), MaxStableSlots))
+	for i := range addrs {
+		addrs[i] = first
+		if next := first.Next(); next.IsValid() {
+			first = next
+		}
+	}
+	return addrs
+}
+
+// FixedAddrs returns the addresses that a service asks for on one of its networks. The manager refuses a malformed one.
+func FixedAddrs(s *swarm.ServiceSpec, n swarm.NetworkAttachmentConfig) []netip.Addr {
+	first, err := netip.ParseAddr(n.DriverOpts[OptionFixedAddr])
+	if err != nil {
+		return nil
+	}
+	if r := s.Mode.Replicated; HasStableSlots(s.Labels) && r != nil && r.Replicas != nil {
+		return SlotAddrs(first, *r.Replicas)
+	}
+	return []netip.Addr{first}
+}

@@ -28,3 +28,13 @@ const (
 
 // HasStableSlots reports whether the labels of a service ask for stable slots.
 func HasStableSlots(labels map[string]string) bool { return labels[LabelSlots] == SlotsStable }
+
+// MaxStableSlots limits the replicas of a service with stable slots. Their addresses have to fit into one entry of
+// the managers' log.
+const MaxStableSlots = 1000
+
+// OldSlotManager returns the message about a manager without [EngineLabelSlots] in a swarm with stable slots.
+func OldSlotManager(hostname string) string {
+	return fmt.Sprintf("manager %s cannot apply the label %s=%s, so slots would lose their addresses and volumes while it leads: upgrade or demote it",
+		hostname, LabelSlots, SlotsStable)
+}

@@ -1,7 +1,11 @@
 // Package nodeinfo reads what a node of SwarmKit has said about itself.
 package nodeinfo
 
-import swarmapi "github.com/moby/swarmkit/v2/api"
+import (
+	swarmapi "github.com/moby/swarmkit/v2/api"
+
+	"github.com/ovnd/ovnd/internal/model"
+)
 
 // Label returns an engine label of a node, or "".
 func Label(n *swarmapi.Node, name string) string { return Labels(n)[name] }
@@ -26,4 +30,9 @@ func IsPresumedUp(n *swarmapi.Node) bool {
 		return n.Description != nil && Label(n, LabelRestored) == ""
 	}
 	return n.Status.State == swarmapi.NodeStatus_READY
+}
+
+// LacksStableSlots reports whether a node has described itself, and does not know the label ovnd.slots.
+func LacksStableSlots(n *swarmapi.Node) bool {
+	return n.Description != nil && Label(n, model.EngineLabelSlots) != "true"
 }

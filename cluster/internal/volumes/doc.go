@@ -6,6 +6,7 @@
 //
 //	plan.go     the decisions of one pass
 //	marks.go    what the leader records in tasks, and tells users about moved ones
+//	slots.go    the tasks of stable slots, which are held even without volumes
 //	outage.go   which pinned tasks go on after their node's outage
 //	resumer.go  how the leader lets them
 //	copies.go   a restored manager's copies of other nodes' volumes

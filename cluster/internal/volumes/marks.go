@@ -31,6 +31,10 @@ const (
 	// markSuperseded is on a pinned task that was updated, scaled away, moved or drained while its node was down. It
 	// ends even if the user takes that change back.
 	markSuperseded = "ovnd.superseded"
+	// markAddr has "NETWORK-ID ADDRESS" for each address of a task's stable slot.
+	markAddr = "ovnd.slot-address"
+	// markDisplaced is on a task whose stable slot has gone to a successor while the task's node was down.
+	markDisplaced = "ovnd.displaced"
 )
 
 // actionTaskMoved is the event of a service whose task has started on another node than its
@@ -60,7 +64,7 @@ func setMarks(t *swarmapi.Task, key string, values ...string) {
 func IsHeld(t *swarmapi.Task) bool {
 	return t.NodeID == "" && t.Status.State <= swarmapi.TaskStatePending &&
 		spec.VolumePolicy(&t.ServiceAnnotations, &t.Spec) == spec.VolumesPin &&
-		len(marks(t, markPlaced)) == 0 && len(spec.TaskVolumes(t)) > 0
+		len(marks(t, markPlaced)) == 0 && (isStable(t) || len(spec.TaskVolumes(t)) > 0)
 }
 
 // hasRun reports whether a task has started, and so may have written to its volumes.

@@ -114,8 +114,8 @@ func needlessSuccessors(tx store.ReadTx, t *swarmapi.Task) []*swarmapi.Task {
 	return slices.DeleteFunc(othersInSlot(tx, t), func(next *swarmapi.Task) bool { return !isUnstartedSuccessor(next, t) })
 }
 
-// dismiss removes a needless successor of t.
-func dismiss(tx store.Tx, next, t *swarmapi.Task) error {
+// Dismiss removes a needless task that no node has begun with. nodeID is the node of its predecessor, or empty.
+func Dismiss(tx store.Tx, next *swarmapi.Task, nodeID string) error {
 	next.DesiredState = swarmapi.TaskStateRemove
 	if next.Slot == 0 {
 		// It is new. If it vanished while the allocator is at work, its addresses would never be released.
@@ -123,7 +123,7 @@ func dismiss(tx store.Tx, next, t *swarmapi.Task) error {
 	}
 	// Any change of the service, even of a label, makes SwarmKit's updater replace a waiting task and watch the new
 	// one. That update has to succeed, and not to hang or roll back. So the watchers see the task run before it is gone.
-	next.NodeID, next.Status.State = t.NodeID, swarmapi.TaskStateRunning
+	next.NodeID, next.Status.State = nodeID, swarmapi.TaskStateRunning
 	if err := store.UpdateTask(tx, next); err != nil {
 		return err
 	}
@@ -137,7 +137,7 @@ func reviewOutages(tx store.ReadTx) (changes []func(store.Tx) error) {
 		tasks, _ := store.FindTasks(tx, store.ByServiceID(s.ID))
 		for _, t := range tasks {
 			for _, next := range needlessSuccessors(tx, t) {
-				changes = append(changes, func(tx store.Tx) error { return dismiss(tx, next, t) })
+				changes = append(changes, func(tx store.Tx) error { return Dismiss(tx, next, t.NodeID) })
 			}
 			if isOrderedToStop(t) && len(marks(t, markSuperseded)) == 0 && isDown(tx, t.NodeID) && !MayResume(tx, t) {
 				setMarks(t, markSuperseded, "true")

@@ -13,6 +13,7 @@ import (
 	"github.com/moby/swarmkit/v2/manager/state/store"
 
 	"github.com/ovnd/ovnd/cluster/spec"
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/util/aligned"
 )
 
@@ -33,6 +34,11 @@ type Placer struct {
 	RaftNode func() *raft.Node
 	// IsDeleted reports whether a node is known to lack a volume; may be nil.
 	IsDeleted func(nodeID, volume string) bool
+	// Renumber begins each pass. It removes the stable slots above a service's number of replicas.
+	Renumber func(*store.MemoryStore) error
+	// PlanAddrs returns the addresses for the held tasks of stable slots, by task ID, and the changes that keep these
+	// addresses reserved; may be nil.
+	PlanAddrs func(store.ReadTx) (map[string]Addrs, []func(store.Tx) error)
 }
 
 // Lead makes a pass after each change that may matter, while node is the leader.
@@ -40,7 +46,7 @@ func (p *Placer) Lead(ctx context.Context, node *raft.Node) {
 	s := node.MemoryStore()
 	changes, cancel := state.Watch(s.WatchQueue(),
 		swarmapi.EventCreateTask{}, swarmapi.EventUpdateTask{}, swarmapi.EventDeleteTask{}, swarmapi.EventUpdateService{},
-		swarmapi.EventUpdateNode{}, swarmapi.EventDeleteNode{})
+		swarmapi.EventDeleteService{}, swarmapi.EventUpdateNode{}, swarmapi.EventDeleteNode{})
 	defer cancel()
 	due := time.After(0)
 	tick := aligned.NewTicker(LeaderInterval)
@@ -59,7 +65,7 @@ func (p *Placer) Lead(ctx context.Context, node *raft.Node) {
 			}
 		case <-due:
 			due = nil
-			if err := errors.Join(markOutages(s), p.placeTasks(s)); err != nil {
+			if err := errors.Join(p.Renumber(s), markOutages(s), p.placeTasks(s)); err != nil {
 				p.Log.Debug("cannot place tasks at their volumes yet", "error", err)
 				due = time.After(retryDelay)
 			}
@@ -78,33 +84,42 @@ func concernsVolumes(ev any) bool {
 		service, task = &ev.Task.ServiceAnnotations, &ev.Task.Spec
 	case swarmapi.EventDeleteTask:
 		service, task = &ev.Task.ServiceAnnotations, &ev.Task.Spec
+	case swarmapi.EventDeleteService:
+		return model.HasStableSlots(ev.Service.Spec.Annotations.Labels)
 	case swarmapi.EventUpdateService:
+		if ev.OldService != nil && model.HasStableSlots(ev.OldService.Spec.Annotations.Labels) {
+			return true
+		}
 		service, task = &ev.Service.Spec.Annotations, &ev.Service.Spec.Task
 	default:
 		return true
 	}
-	return len(spec.LocalVolumes(task)) > 0 || spec.VolumePolicy(service, task) == spec.VolumesPin
+	return len(spec.LocalVolumes(task)) > 0 || spec.VolumePolicy(service, task) == spec.VolumesPin || model.HasStableSlots(service.Labels)
 }
 
 // markOutages makes the changes of reviewOutages.
 func markOutages(s *store.MemoryStore) error {
 	var changes []func(store.Tx) error
 	s.View(func(tx store.ReadTx) { changes = reviewOutages(tx) })
-	return apply(s, changes)
+	return Apply(s, changes)
 }
 
-// placeTasks makes a plan and carries it out. Nodes come first, and the first error ends it: the
-// places of tasks rely on the labels.
+// placeTasks makes a plan and carries it out. Tasks come last, and the first error ends it: the
+// places of tasks rely on the reserved addresses and the nodes' labels.
 func (p *Placer) placeTasks(s *store.MemoryStore) error {
 	var plan *volumePlan
+	var changes []func(store.Tx) error
 	var err error
-	s.View(func(tx store.ReadTx) { plan, err = readVolumePlan(tx) })
+	s.View(func(tx store.ReadTx) {
+		if plan, err = readVolumePlan(tx); err == nil && p.PlanAddrs != nil {
+			plan.addrs, changes = p.PlanAddrs(tx)
+		}
+	})
 	if err != nil {
 		return err
 	}
 	plan.isDeleted = p.IsDeleted
 	plan.decide()
-	var changes []func(store.Tx) error
 	for _, n := range plan.changedNodes {
 		changes = append(changes, func(tx store.Tx) error { return store.UpdateNode(tx, n) })
 	}
@@ -114,11 +129,11 @@ func (p *Placer) placeTasks(s *store.MemoryStore) error {
 	for _, t := range plan.deletedTasks {
 		changes = append(changes, func(tx store.Tx) error { return store.DeleteTask(tx, t.ID) })
 	}
-	return apply(s, changes)
+	return Apply(s, changes)
 }
 
-// apply makes changes in their order, until one fails.
-func apply(s *store.MemoryStore, changes []func(store.Tx) error) error {
+// Apply makes changes in their order, until one fails.
+func Apply(s *store.MemoryStore, changes []func(store.Tx) error) error {
 	if len(changes) == 0 {
 		return nil
 	}
@@ -132,7 +147,7 @@ func apply(s *store.MemoryStore, changes []func(store.Tx) error) error {
 	})
 }
 
-// readVolumePlan returns a plan for the services that have local volumes, or tasks that are held.
+// readVolumePlan returns a plan for the services that have local volumes, stable slots, or tasks that are held.
 func readVolumePlan(tx store.ReadTx) (*volumePlan, error) {
 	services, err := store.FindServices(tx, store.All)
 	fresh, freshErr := store.FindTasks(tx, store.ByTaskState(swarmapi.TaskStateNew))
@@ -140,10 +155,11 @@ func readVolumePlan(tx store.ReadTx) (*volumePlan, error) {
 		return nil, err
 	}
 	fresh = slices.DeleteFunc(fresh, func(t *swarmapi.Task) bool { return !IsHeld(t) })
-	plan := &volumePlan{policies: make(map[string]string), resumable: make(map[slotKey]*swarmapi.Task)}
+	plan := &volumePlan{policies: make(map[string]string), stable: make(map[string]bool), resumable: make(map[slotKey]*swarmapi.Task)}
 	for _, s := range services {
 		holds := slices.ContainsFunc(fresh, func(t *swarmapi.Task) bool { return t.ServiceID == s.ID })
-		if !holds && (spec.IsGlobal(&s.Spec) || len(spec.LocalVolumes(&s.Spec.Task)) == 0) {
+		plan.stable[s.ID] = model.HasStableSlots(s.Spec.Annotations.Labels) && s.Spec.GetReplicated() != nil
+		if !holds && !plan.stable[s.ID] && (spec.IsGlobal(&s.Spec) || len(spec.LocalVolumes(&s.Spec.Task)) == 0) {
 			continue
 		}
 		tasks, err := store.FindTasks(tx, store.ByServiceID(s.ID))

@@ -36,6 +36,10 @@ type volumePlan struct {
 
 	resumable map[slotKey]*swarmapi.Task // the tasks that may resume
 
+	stable    map[string]bool            // the IDs of the services with stable slots
+	addrs     map[string]Addrs           // of their held tasks, by ID
+	occupants map[slotKey]*swarmapi.Task // see findOccupants
+
 	creating map[string]*swarmapi.Task // by volume: the task whose node is going to have it
 
 	changedNodes               []*swarmapi.Node
@@ -59,6 +63,7 @@ func (p *volumePlan) decide() {
 	slices.SortFunc(p.tasks, byCreation)
 	p.labelNodes()
 	p.updateCopies()
+	p.occupants = p.findOccupants()
 	p.creating = make(map[string]*swarmapi.Task)
 	for _, t := range p.tasks {
 		if isWanted(t) && !hasRun(t) && len(marks(t, markPlaced)) > 0 {
@@ -72,6 +77,9 @@ func (p *volumePlan) decide() {
 		case IsHeld(t) && t.Status.State == swarmapi.TaskStatePending:
 			// The scheduler has it in its queue: see fence. The orchestrator creates another.
 			p.deletedTasks = append(p.deletedTasks, t)
+		case p.isStranded(t):
+			t.Status = swarmapi.TaskStatus{State: swarmapi.TaskStateShutdown, Message: "shutdown", Timestamp: ptypes.MustTimestampProto(time.Now())}
+			p.changedTasks = append(p.changedTasks, t)
 		case IsHeld(t) && p.place(t), changed:
 			p.changedTasks = append(p.changedTasks, t)
 		}
@@ -169,10 +177,6 @@ func (p *volumePlan) ranOnValue(nodeID string) string {
 
 // place releases a held task, or says why it waits. It reports whether it has changed t.
 func (p *volumePlan) place(t *swarmapi.Task) bool {
-	if !isWanted(t) { // it has no node that would report its end
-		t.Status = swarmapi.TaskStatus{State: swarmapi.TaskStateShutdown, Message: "shutdown", Timestamp: ptypes.MustTimestampProto(time.Now())}
-		return true
-	}
 	placement := cmp.Or(t.Spec.Placement.Copy(), &swarmapi.Placement{})
 	placement.Constraints = slices.DeleteFunc(placement.Constraints, func(c string) bool { return c == fence })
 	var home *swarmapi.Node
@@ -182,6 +186,9 @@ func (p *volumePlan) place(t *swarmapi.Task) bool {
 	}
 	if previous := p.resumable[slotOf(t)]; previous != nil && wait == "" {
 		wait = fmt.Sprintf("waiting for task %s to end, or to go on after an outage", naming.Task(previous))
+	}
+	if previous := p.occupants[slotOf(t)]; previous != nil && wait == "" {
+		wait = fmt.Sprintf("waiting for task %s to end: a stable slot has one task at a time", naming.Task(previous))
 	}
 	if wait != "" {
 		changed := t.Status.Err != wait
@@ -194,6 +201,7 @@ func (p *volumePlan) place(t *swarmapi.Task) bool {
 	}
 	t.Status.Err = ""
 	setMarks(t, markPlaced, "true")
+	setSlotAddrs(t, p.addrs[t.ID])
 	if home != nil {
 		t.NodeID = home.ID
 		if isUsersChoice(home, t) || inherits(home, t) { // the files have moved, so the task leaves none behind

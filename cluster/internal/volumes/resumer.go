@@ -98,7 +98,7 @@ func (r *Resumer) review(tx store.Tx, taskID string) error {
 	}
 	for _, resumed := range append(othersInSlot(tx, t), t) {
 		for _, next := range needlessSuccessors(tx, resumed) {
-			if err := dismiss(tx, next, resumed); err != nil {
+			if err := Dismiss(tx, next, resumed.NodeID); err != nil {
 				return err
 			}
 		}

@@ -7,7 +7,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
 
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
@@ -22,9 +21,10 @@ const releaseTimeout = 5 * time.Second
 func (d *deployment) planAddresses(ctx context.Context) error {
 	d.newAddrs = make(map[string][]netip.Addr)
 	for _, r := range d.rollouts {
+		had := r.earlierAddrs()
 		for _, n := range r.Spec.TaskTemplate.Networks {
-			addr, err := netip.ParseAddr(n.DriverOpts[model.OptionFixedAddr])
-			if err != nil || r.hadAddr(addr) { // the manager refuses a malformed one
+			addrs := slices.DeleteFunc(model.FixedAddrs(&r.Spec, n), func(addr netip.Addr) bool { return had[addr] })
+			if len(addrs) == 0 {
 				continue
 			}
 			obstacle, err := FixedAddrObstacle(ctx, d.Docker)
@@ -33,9 +33,9 @@ func (d *deployment) planAddresses(ctx context.Context) error {
 				return err
 			case obstacle != "":
 				delete(n.DriverOpts, model.OptionFixedAddr)
-				d.CLI.Warn([]string{fmt.Sprintf("service %s: ipv4_address %s has no effect: %s", r.name(), addr, obstacle)})
+				d.CLI.Warn([]string{fmt.Sprintf("service %s: ipv4_address %s has no effect: %s", r.name(), addrs[0], obstacle)})
 			default:
-				d.newAddrs[n.Target] = append(d.newAddrs[n.Target], addr)
+				d.newAddrs[n.Target] = append(d.newAddrs[n.Target], addrs...)
 			}
 		}
 	}
@@ -51,11 +51,18 @@ func FixedAddrObstacle(ctx context.Context, docker client.APIClient) (string, er
 	return "", err
 }
 
-// hadAddr reports whether an address was fixed for the service before the deployment.
-func (r *rollout) hadAddr(addr netip.Addr) bool {
-	return r.before != nil && slices.ContainsFunc(r.before.Spec.TaskTemplate.Networks, func(n swarm.NetworkAttachmentConfig) bool {
-		return n.DriverOpts[model.OptionFixedAddr] == addr.String()
-	})
+// earlierAddrs returns the addresses that were fixed for the service before the deployment.
+func (r *rollout) earlierAddrs() map[netip.Addr]bool {
+	if r.before == nil {
+		return nil
+	}
+	had := make(map[netip.Addr]bool)
+	for _, n := range r.before.Spec.TaskTemplate.Networks {
+		for _, addr := range model.FixedAddrs(&r.before.Spec, n) {
+			had[addr] = true
+		}
+	}
+	return had
 }
 
 // reserve keeps addresses from the services that start before their owners. With nil it ends the reservation.

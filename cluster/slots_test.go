@@ -1,0 +1,271 @@
+package cluster
+
+import (
+	"fmt"
+	"maps"
+	"net/netip"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/moby/moby/api/types/network"
+	"github.com/moby/moby/api/types/swarm"
+
+	"github.com/ovnd/ovnd/internal/model"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
+)
+
+// A slotLab is a manager with the network "net", and a service "db" on it that has yet to be created.
+type slotLab struct {
+	*child
+	id   string
+	spec swarm.ServiceSpec
+}
+
+var stableLabel = map[string]string{model.LabelSlots: model.SlotsStable}
+
+func newSlotLab(t *testing.T, subnet string, replicas uint64) *slotLab {
+	l := &slotLab{child: taskNode(t), spec: serviceOnNet("db", replicas, "")}
+	ipam := &network.IPAM{Config: []network.IPAMConfig{{Subnet: netip.MustParsePrefix(subnet)}}}
+	l.must(request{Op: "create", Create: network.CreateRequest{Name: "net", IPAM: ipam}}, nil)
+	l.spec.Labels = stableLabel
+	return l
+}
+
+func serviceOnNet(name string, replicas uint64, fixed string) swarm.ServiceSpec {
+	s := testService(name, "sleep", replicas)
+	s.UpdateConfig.Parallelism = 0
+	s.TaskTemplate.Networks = []swarm.NetworkAttachmentConfig{{Target: "net"}}
+	if fixed != "" {
+		s.TaskTemplate.Networks[0].DriverOpts = map[string]string{model.OptionFixedAddr: fixed}
+	}
+	return s
+}
+
+// tryUpdate returns the warnings or the error of an update. It repeats one that has met a change by the leader.
+func (l *slotLab) tryUpdate(rollback string) (warnings, err string) {
+	l.t.Helper()
+	var resp swarm.ServiceUpdateResponse
+	eventually.True(l.t, "the update", func() bool {
+		err = l.call(request{Op: "update", Target: l.id, Service: l.spec, Data: rollback}, &resp)
+		return !strings.Contains(err, "out of sequence")
+	})
+	return strings.Join(resp.Warnings, "\n"), err
+}
+
+// scale sends the spec with a number of replicas, and returns the warnings.
+func (l *slotLab) scale(replicas uint64) string {
+	l.t.Helper()
+	l.spec.Mode.Replicated.Replicas = &replicas
+	warnings, err := l.tryUpdate("")
+	if err != "" {
+		l.t.Fatal(err)
+	}
+	return warnings
+}
+
+// await waits until exactly these slots have tasks, which run with the latest spec. It returns their IDs and addresses.
+func (l *slotLab) await(slots ...int) (ids, addrs map[int]string) {
+	l.t.Helper()
+	eventually.NoError(l.t, fmt.Sprint("the slots ", slots), func() error {
+		ids, addrs = make(map[int]string), make(map[int]string)
+		for _, t := range l.tasks(l.id, nil) {
+			if inState(swarm.TaskStateShutdown, swarm.TaskStateRejected, swarm.TaskStateFailed)(t) {
+				continue
+			}
+			if !running(t) || t.Spec.ForceUpdate != l.spec.TaskTemplate.ForceUpdate {
+				return fmt.Errorf("slot %d is %s, and should be %s: %s", t.Slot, t.Status.State, t.DesiredState, t.Status.Err)
+			}
+			ids[t.Slot] = t.ID
+			for _, na := range t.NetworksAttachments {
+				addrs[t.Slot] += fmt.Sprint(na.Addresses)
+			}
+		}
+		if got := slices.Sorted(maps.Keys(ids)); !slices.Equal(got, slots) {
+			return fmt.Errorf("the slots are %v", got)
+		}
+		return nil
+	})
+	return ids, addrs
+}
+
+func (l *slotLab) wantAddrs(when string, want map[int]string) {
+	l.t.Helper()
+	if _, got := l.await(slices.Sorted(maps.Keys(want))...); !maps.Equal(got, want) {
+		l.t.Fatalf("%s the addresses are %v, want %v", when, got, want)
+	}
+}
+
+func (l *slotLab) wantText(got, want string) {
+	l.t.Helper()
+	if !strings.Contains(got, want) {
+		l.t.Errorf("the manager says %q, want %q", got, want)
+	}
+}
+
+func TestStableAddresses(t *testing.T) {
+	l := newSlotLab(t, "10.70.0.0/24", 3)
+	l.spec.EndpointSpec = &swarm.EndpointSpec{Ports: []swarm.PortConfig{{TargetPort: 80}}}
+	l.id = l.create(l.spec)
+	_, addrs := l.await(1, 2, 3)
+
+	l.spec.TaskTemplate.ForceUpdate++
+	l.scale(3)
+	l.wantAddrs("after an update", addrs)
+
+	// A task that finds no node must not keep the address from its successor.
+	l.spec.TaskTemplate.Placement = &swarm.Placement{Constraints: []string{"node.labels.none==true"}}
+	l.scale(3)
+	l.awaitWaiting(l.id, 3, "no suitable node")
+	l.spec.TaskTemplate.Placement = nil
+	l.scale(3)
+	l.wantAddrs("after a wait for a node", addrs)
+
+	// A new leader's allocator begins at the start of the subnet.
+	l.scale(0)
+	l.awaitTasks("no history", l.id, 0, nil)
+	l.stop()
+	l.child = l.restarted().ready()
+	other := serviceOnNet("other", 4, "")
+	other.EndpointSpec = l.spec.EndpointSpec
+	l.awaitTasks("the other service", l.create(other), 4, running)
+	l.scale(3)
+	l.wantAddrs("after a scale to 0 and a restart", addrs)
+}
+
+func TestSlotsFollowFixedAddress(t *testing.T) {
+	l := newSlotLab(t, "10.70.0.0/24", 3)
+	from := func(first string) { l.spec.TaskTemplate.Networks = serviceOnNet("", 0, first).TaskTemplate.Networks }
+	from("10.70.0.2") // the VIP would get it
+	want := map[int]string{1: "[10.70.0.2/24]", 2: "[10.70.0.3/24]", 3: "[10.70.0.4/24]"}
+	l.id = l.create(l.spec)
+	l.wantAddrs("at first", want)
+	l.must(request{Op: "rmservice", Target: l.id}, nil)
+	l.id = l.create(l.spec)
+	l.wantAddrs("in a new service", want)
+
+	from("10.70.0.100")
+	l.spec.TaskTemplate.ForceUpdate++
+	l.wantText(l.scale(3), "move to the addresses 10.70.0.100 to 10.70.0.102")
+	l.wantAddrs("after a change", map[int]string{1: "[10.70.0.100/24]", 2: "[10.70.0.101/24]", 3: "[10.70.0.102/24]"})
+	l.create(serviceOnNet("neighbour", 0, "10.70.0.152"))
+	for first, want := range map[string]string{
+		"10.70.0.101": "by task db.",
+		"10.70.0.150": "10.70.0.152 is in use on network net by service neighbour",
+		"10.70.0.253": "broadcast address",
+	} {
+		from(first)
+		_, err := l.tryUpdate("")
+		l.wantText(err, want)
+	}
+	from("10.70.0.100")
+	l.scale(1)
+	l.await(1)
+	l.wantText(l.call(request{Op: "service", Service: serviceOnNet("thief", 0, "10.70.0.102")}, nil), "by service db")
+	l.spec.Labels = nil // the address would become the VIP
+	_, err := l.tryUpdate("")
+	l.wantText(err, "by task db.1")
+}
+
+func TestSlotsNeedRoom(t *testing.T) {
+	l := newSlotLab(t, "10.70.0.0/29", 4) // five addresses, of which the VIP and the node take two
+	l.wantText(l.call(request{Op: "service", Service: l.spec}, nil), "need 6 more addresses, and 5 are free")
+	*l.spec.Mode.Replicated.Replicas = 3
+	l.id = l.create(l.spec)
+	_, addrs := l.await(1, 2, 3)
+	*l.spec.Mode.Replicated.Replicas = 4
+	_, err := l.tryUpdate("")
+	l.wantText(err, "no room for 4 stable slots")
+
+	l.scale(1)
+	l.await(1)
+	other := serviceOnNet("other", 1, "")
+	other.EndpointSpec = &swarm.EndpointSpec{Mode: swarm.ResolutionModeDNSRR}
+	waiting := l.create(other)
+	l.awaitWaiting(waiting, 1, "no more room")
+	l.scale(3)
+	l.wantAddrs("in a full subnet", addrs)
+
+	l.scale(1)
+	l.spec.Labels = nil
+	l.wantText(l.scale(1), "loses the label")
+	l.awaitTasks("the addresses are free", waiting, 1, running)
+}
+
+// lopsided runs three slots on the first node, and slot 4 on another manager, which it returns. SwarmKit would remove slot 3 first.
+func (l *slotLab) lopsided() (follower *child, ids, addrs map[int]string) {
+	l.id = l.create(l.spec)
+	l.await(1, 2, 3)
+	follower = startChild(l.t, l.join("127.0.0.3", swarm.NodeRoleManager)).ready()
+	l.setAvailability("node-2", "pause")
+	l.scale(4)
+	ids, addrs = l.await(1, 2, 3, 4)
+	l.setAvailability("node-2", "active")
+	return follower, ids, addrs
+}
+
+func TestScaleDownRemovesHighestSlots(t *testing.T) {
+	l := newSlotLab(t, "10.70.0.0/24", 3)
+	l.spec.TaskTemplate.RestartPolicy.Condition = swarm.RestartPolicyConditionNone
+	follower, before, addrs := l.lopsided()
+	delete(before, 4)
+	for _, way := range []struct {
+		manager  *child
+		rollback string
+	}{{l.child, ""}, {l.child, "previous"}, {follower, ""}} {
+		l.child, *l.spec.Mode.Replicated.Replicas = way.manager, 3
+		if _, err := l.tryUpdate(way.rollback); err != "" {
+			t.Fatal(err)
+		}
+		if after, _ := l.await(1, 2, 3); !maps.Equal(after, before) {
+			t.Fatalf("the tasks were %v, and are %v", before, after)
+		}
+		l.awaitTasks("slot 4 is gone", l.id, 3, nil)
+		l.scale(4)
+		l.wantAddrs("after a scale-up", addrs)
+	}
+
+	// With an update, which has to reach all the remaining slots.
+	l.spec.TaskTemplate.ForceUpdate++
+	l.scale(3)
+	delete(addrs, 4)
+	l.wantAddrs("after an update", addrs)
+}
+
+func TestAutomaticRollbackLeavesLowestSlots(t *testing.T) {
+	l := newSlotLab(t, "10.70.0.0/24", 3)
+	l.id = l.create(l.spec)
+	_, addrs := l.await(1, 2, 3)
+	startChild(t, l.join("127.0.0.3", swarm.NodeRoleWorker)).ready()
+	c := l.spec.TaskTemplate.ContainerSpec
+	c.Image, c.Args = "end", []string{"1", "200ms"}
+	l.spec.UpdateConfig = &swarm.UpdateConfig{Parallelism: 1, Monitor: patience, FailureAction: swarm.UpdateFailureActionRollback}
+	l.wantText(l.scale(5), "several slots may restart")
+	eventually.True(t, "the rollback", func() bool {
+		var s swarm.Service
+		l.must(request{Op: "inspect-service", Target: l.id}, &s)
+		return s.UpdateStatus != nil && s.UpdateStatus.State == swarm.UpdateStateRollbackCompleted
+	})
+	l.wantAddrs("after the rollback", addrs)
+}
+
+func TestLabelAdoptsRunningSlots(t *testing.T) {
+	l := newSlotLab(t, "10.70.0.0/24", 3)
+	l.spec.Labels = nil
+	_, before, addrs := l.lopsided()
+	l.scale(3)
+	l.await(1, 2, 4)
+
+	l.spec.Labels = stableLabel
+	l.wantText(l.scale(3), "stops db.4, and starts db.3")
+	after, now := l.await(1, 2, 3)
+	if after[1] != before[1] || after[2] != before[2] {
+		t.Errorf("the tasks were %v, and are %v", before, after)
+	}
+	l.spec.Labels = nil
+	l.scale(3)
+	l.spec.Labels = stableLabel
+	l.spec.TaskTemplate.ForceUpdate++
+	l.wantText(l.scale(3), "restarts db.1, db.2, db.3")
+	l.wantAddrs("after an update", map[int]string{1: addrs[1], 2: addrs[2], 3: now[3]})
+}
