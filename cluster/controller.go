@@ -222,17 +222,29 @@ func (tc *taskController) Wait(ctx context.Context) error {
 	err := tc.wait(ctx)
 	if ctx.Err() == nil {
 		tc.ended.Store(true)
-	} else if tc.e.drained.Load() {
+	} else if tc.e.drained.Load() || tc.displaced() {
 		go tc.shutdownEarly()
 	}
 	return err
 }
 
-// shutdownEarly begins to stop a task of a drained node. SwarmKit cancels Wait when it gets the order,
-// but calls Shutdown a second later; connections from that second would be cut soon. On other nodes the
+// shutdownEarly begins to stop a displaced task, or one of a drained node. SwarmKit cancels Wait when it gets the order,
+// but calls Shutdown a second later; connections from that second would be cut soon. Any other
 // task keeps that second, in which gossip spreads the address of its replacement.
 func (tc *taskController) shutdownEarly() {
-	_ = tc.do(tc.ctx, func(ctx context.Context) error { return tc.runner.ShutdownTask(ctx, tc.task.ID) }) // Shutdown reports it
+	_ = tc.do(tc.ctx, tc.stop) // Shutdown reports it
+}
+
+// displaced reports whether the managers have given the task's stable slot to a successor while this node was down.
+func (tc *taskController) displaced() bool { return tc.e.c.assignment(tc.task.ID).displaced }
+
+// stop ends the task. A displaced one gets no grace period, in which it would speak for its successor, and might tell
+// its peers that the slot leaves their cluster.
+func (tc *taskController) stop(ctx context.Context) error {
+	if tc.displaced() {
+		return tc.runner.TerminateTask(ctx, tc.task.ID)
+	}
+	return tc.runner.ShutdownTask(ctx, tc.task.ID)
 }
 
 func (tc *taskController) wait(ctx context.Context) error {
@@ -295,7 +307,7 @@ func (tc *taskController) Shutdown(ctx context.Context) error {
 			return err
 		}
 		tc.tryTakeOver(ctx)
-		return tc.failed(ctx, tc.runner.ShutdownTask(ctx, tc.task.ID))
+		return tc.failed(ctx, tc.stop(ctx))
 	})
 }
 

@@ -23,8 +23,16 @@ func (r *reaper) reportEndedTasks(ids []string) {
 
 // endedTasks returns the IDs of the tasks that the managers have replaced or removed, and that cannot report their end
 // because their node is down. SwarmKit keeps such tasks for a day, also those of a removed service.
-func endedTasks(s *store.MemoryStore, nodes []*swarmapi.Node) (ids []string) {
+//
+// A displaced task of the previous result stays until its node has reported its end, because the nodes tell it from its
+// successor by this list.
+func endedTasks(s *store.MemoryStore, nodes []*swarmapi.Node, previous []string) (ids []string) {
 	s.View(func(tx store.ReadTx) {
+		for _, id := range previous {
+			if t := store.GetTask(tx, id); t != nil && volumes.IsDisplaced(t) && t.Status.Message == endedWithNode {
+				ids = append(ids, id)
+			}
+		}
 		for _, n := range nodes {
 			if n.Status.State != swarmapi.NodeStatus_DOWN {
 				continue
@@ -39,7 +47,7 @@ func endedTasks(s *store.MemoryStore, nodes []*swarmapi.Node) (ids []string) {
 		}
 	})
 	slices.Sort(ids)
-	return ids
+	return slices.Compact(ids)
 }
 
 // awaitsSuccessor reports whether a task's slot has a new task, and no other node can run it, as with a pinned volume.

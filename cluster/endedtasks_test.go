@@ -7,6 +7,8 @@ import (
 
 	swarmapi "github.com/moby/swarmkit/v2/api"
 	"github.com/moby/swarmkit/v2/manager/state/store"
+
+	"github.com/ovnd/ovnd/cluster/internal/volumes"
 )
 
 func TestEndedTasks(t *testing.T) {
@@ -42,8 +44,23 @@ func TestEndedTasks(t *testing.T) {
 		for i, node := range c.successors {
 			add(fmt.Sprint("new", i), node, running)
 		}
-		if got := endedTasks(s, nodes); slices.Equal(got, []string{"old"}) != c.want || len(got) > 1 {
+		if got := endedTasks(s, nodes, []string{"old"}); slices.Equal(got, []string{"old"}) != c.want || len(got) > 1 {
 			t.Errorf("%s: the ended tasks are %q", name, got)
+		}
+		_ = s.Close()
+	}
+}
+
+func TestDisplacedTaskStaysEnded(t *testing.T) {
+	for message, want := range map[string]int{endedWithNode: 1, "shutdown": 0} { // its node has reported the latter
+		s := store.NewMemoryStore(nil)
+		task := &swarmapi.Task{ID: "old", Status: swarmapi.TaskStatus{State: swarmapi.TaskStateShutdown, Message: message}}
+		volumes.MarkDisplaced(task)
+		if err := s.Update(func(tx store.Tx) error { return store.CreateTask(tx, task) }); err != nil {
+			t.Fatal(err)
+		}
+		if got := endedTasks(s, nil, []string{"old"}); len(got) != want {
+			t.Errorf("with the message %q the ended tasks are %q", message, got)
 		}
 		_ = s.Close()
 	}

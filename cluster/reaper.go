@@ -72,7 +72,7 @@ func (r *reaper) run(ctx context.Context) {
 				r.removeRevoked(ctx, ctl, resp.Nodes)
 				r.rotateKeys(&keys, node.MemoryStore(), resp.Nodes)
 				err = releaseLostAddrs(node.MemoryStore(), resp.Nodes)
-				r.reportEndedTasks(endedTasks(node.MemoryStore(), resp.Nodes))
+				r.reportEndedTasks(endedTasks(node.MemoryStore(), resp.Nodes, r.ended))
 			}
 			return struct{}{}, errors.Join(err, log.look(ctx, ctl, resp.Nodes))
 		})

@@ -12,13 +12,19 @@ import (
 	"github.com/moby/moby/v2/errdefs"
 	swarmapi "github.com/moby/swarmkit/v2/api"
 	"github.com/moby/swarmkit/v2/manager/orchestrator"
+	"github.com/moby/swarmkit/v2/manager/state/store"
 
+	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cluster/internal/nodeinfo"
 	"github.com/ovnd/ovnd/cluster/spec"
 	"github.com/ovnd/ovnd/internal/model"
+	"github.com/ovnd/ovnd/internal/util/printable"
 )
 
-const slotsLabel = "label " + model.LabelSlots + "=" + model.SlotsStable
+const (
+	slotsLabel       = "label " + model.LabelSlots + "=" + model.SlotsStable
+	oldManagerEffect = " cannot apply the " + slotsLabel + ", so slots would lose their addresses and volumes while it leads"
+)
 
 // A slotCheck compares a service with stable slots, which is created or updated, with the swarm's nodes and addresses.
 type slotCheck struct {
@@ -67,7 +73,7 @@ func (c *slotCheck) checkNodes() (warnings []string, err error) {
 			continue
 		}
 		if n.Spec.DesiredRole == swarmapi.NodeRoleManager {
-			warnings = append(warnings, model.OldSlotManager(spec.Hostname(n)))
+			warnings = append(warnings, "manager "+spec.Hostname(n)+oldManagerEffect+": upgrade or demote it")
 		} else if slices.ContainsFunc(c.tasks, func(t *swarmapi.Task) bool { return isCurrent(t) && t.NodeID == n.ID }) {
 			warnings = append(warnings, fmt.Sprintf("node %s runs a task of service %s, and cannot apply the %s: upgrade ovnd there, or move the task first",
 				spec.Hostname(n), c.spec.Annotations.Name, slotsLabel))
@@ -216,4 +222,21 @@ func checkKnowsSlots(sw *spec.Swarm, n *swarmapi.Node) error {
 		}
 	}
 	return err
+}
+
+// SlotWarnings names the managers that cannot keep the swarm's stable slots. Such a manager has joined or was downgraded
+// after the services were created. Only managers know of any.
+func (c *Cluster) SlotWarnings() (warnings []types.Warning) {
+	c.view(func(tx store.ReadTx) {
+		managers, _ := store.FindNodes(tx, store.ByRole(swarmapi.NodeRoleManager)) // it fails only for other selectors
+		for _, n := range managers {
+			if nodeinfo.LacksStableSlots(n) && len(stableServices(tx)) > 0 {
+				warnings = append(warnings, types.Warning{
+					Code: types.WarnOldManager, Level: types.LevelWarning,
+					Cause: "Manager " + printable.Text(spec.Hostname(n)) + oldManagerEffect, Remedy: "Upgrade or demote it",
+				})
+			}
+		}
+	})
+	return warnings
 }

@@ -14,6 +14,7 @@ type claim struct {
 	ep        *directory.Endpoint
 	confirmed bool // by gossip in this run
 	live      bool // its VTEP is a member of the network
+	ended     bool // its task, according to the leader, which may have given the address to a successor
 
 	// On an encrypted network:
 	protected bool // has the address and wins against any other claim
@@ -106,7 +107,7 @@ func (n *network) claim(id string, p *locationRecord, r *remote) claim {
 	ep.ID = id
 	ep.Addr, ep.MAC, ep.VTEP = p.addr, p.mac, p.vtep
 	ep.NodeID, ep.NamesClients = name, p.namesClients
-	return claim{ep: ep, confirmed: !p.cached, live: live}
+	return claim{ep: ep, confirmed: !p.cached, live: live, ended: n.endedTasks[taskID(ep.Name)]}
 }
 
 // isLoadBalancer reports whether name belongs to a node's load balancer. Docker has not
@@ -122,6 +123,7 @@ func (c claim) beats(o claim) bool {
 		compareTrue(c.protected, o.protected),
 		cmp.Compare(o.rank, c.rank),
 		compareTrue(c.holder, o.holder),
+		compareTrue(!c.ended, !o.ended),
 		compareTrue(c.confirmed, o.confirmed),
 		compareTrue(c.live, o.live),
 		compareTrue(!c.ep.Disabled, !o.ep.Disabled),

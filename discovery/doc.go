@@ -72,10 +72,11 @@
 // choose the same one, without negotiation. These come first, in this order:
 //
 //  1. endpoints of this node
-//  2. those that gossip confirms, before those remembered from the last run
-//  3. those whose VTEP is a live member of the network
-//  4. those that are not draining
-//  5. the one with the smaller ID
+//  2. those whose task the leader has not published as ended
+//  3. those that gossip confirms, before those remembered from the last run
+//  4. those whose VTEP is a live member of the network
+//  5. those that are not draining
+//  6. the one with the smaller ID
 //
 // # Without managers
 //

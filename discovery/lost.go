@@ -1,6 +1,7 @@
 package discovery
 
 import (
+	"maps"
 	"net/netip"
 	"strings"
 	"time"
@@ -29,13 +30,15 @@ type lostEndpoints struct {
 	lostIDs   directory.Map[netip.Addr, string] // for snapshots: lost, without endedIDs
 	endedIDs  directory.Map[netip.Addr, string] // those that the managers have ended
 	returning bool                              // the node of a lost endpoint is back in gossip
+
+	endedTasks map[string]bool // the IDs that the leader has published; shared, and never changed
 }
 
 type lostEndpoint struct {
 	id     string
 	vtep   netip.Addr
 	nodeID string    // "": unknown
-	taskID string    // the last part of its name, as in web.1.ID; "": unknown
+	taskID string    // "": unknown
 	since  time.Time // when gossip deleted the endpoint
 	backAt time.Time // the first tick with its node back in gossip; zero: the node is away
 }
@@ -44,7 +47,7 @@ type lostEndpoint struct {
 func (n *network) noteLost(id string, p *locationRecord) {
 	e, r := &lostEndpoint{id: id, vtep: p.vtep, since: time.Now()}, n.remote[id]
 	if names, _ := r.names(); names != nil {
-		e.taskID = names.ep.Name[strings.LastIndexByte(names.ep.Name, '.')+1:]
+		e.taskID = taskID(names.ep.Name)
 	} else if earlier := n.lost[p.addr]; earlier != nil && earlier.id == id {
 		e.taskID = earlier.taskID
 	}
@@ -53,6 +56,9 @@ func (n *network) noteLost(id string, p *locationRecord) {
 	}
 	n.lost[p.addr], n.lostIDs, n.endedIDs = e, n.lostIDs.With(p.addr, id), n.endedIDs.Without(p.addr)
 }
+
+// taskID returns the last part of a task's name, as in web.1.ID.
+func taskID(name string) string { return name[strings.LastIndexByte(name, '.')+1:] }
 
 // identityAt returns the identity of the node with a VTEP, or nil.
 func (n *network) identityAt(vtep netip.Addr) *identity {
@@ -76,9 +82,19 @@ func (n *network) noteIfLost(id string, delayed bool, active func(name string) b
 	}
 }
 
+// setEndedTasks records the tasks that the leader has published as ended, and reports whether they have changed.
+func (n *network) setEndedTasks(ids map[string]bool) (changed bool) {
+	if maps.Equal(ids, n.endedTasks) {
+		return false
+	}
+	n.endedTasks = ids
+	n.noteAll() // they decide conflicts
+	return true
+}
+
 // expireLost ends or forgets the endpoints that no longer count as lost, and reports whether there were any. nodes are
 // the nodes in gossip.
-func (n *network) expireLost(nodes []Node, endedTasks map[string]bool, now time.Time) (changed bool) {
+func (n *network) expireLost(nodes []Node, now time.Time) (changed bool) {
 	n.returning = false
 	if len(n.lost) == 0 {
 		return false
@@ -104,7 +120,7 @@ func (n *network) expireLost(nodes []Node, endedTasks map[string]bool, now time.
 			delete(n.lost, addr)
 			n.lostIDs, n.endedIDs, changed = n.lostIDs.Without(addr), n.endedIDs.Without(addr), true
 		case ep != nil || n.endedIDs.At(addr) != "": // a task that gossip has may still be draining
-		case endedTasks[e.taskID] || n.self.trust.isRemoved(e.nodeID):
+		case n.endedTasks[e.taskID] || n.self.trust.isRemoved(e.nodeID):
 			n.lostIDs, n.endedIDs, changed = n.lostIDs.Without(addr), n.endedIDs.With(addr, e.id), true
 		}
 	}

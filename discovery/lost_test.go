@@ -107,11 +107,11 @@ func TestLostWithSeparateVTEP(t *testing.T) {
 		}
 	}
 	back := []Node{{Name: name, Addr: netip.MustParseAddr("192.0.2.2")}}
-	if n.expireLost(nil, nil, now.Add(time.Hour)) || n.expireLost(back, nil, now) || !n.expireLost(back, nil, now.Add(deleteDelay)) {
+	if n.expireLost(nil, now.Add(time.Hour)) || n.expireLost(back, now) || !n.expireLost(back, now.Add(deleteDelay)) {
 		t.Error("the endpoint does not stay lost until its node has been back for deleteDelay")
 	}
 	n.noteLost("ep", n.remote["ep"].location)
-	if !n.expireLost(nil, nil, time.Now().Add(lostTTL)) || n.lostIDs.Len() > 0 {
+	if !n.expireLost(nil, time.Now().Add(lostTTL)) || n.lostIDs.Len() > 0 {
 		t.Error("the endpoint is still lost after lostTTL")
 	}
 }

@@ -133,6 +133,7 @@ func TestConflicts(t *testing.T) {
 		name          string
 		winner, loser rival
 	}{
+		{"not ended", rival{id: "z", vtep: otherVTEP}, rival{id: "ended", vtep: liveVTEP}},
 		{"confirmed before remembered", rival{id: "z", vtep: otherVTEP}, rival{id: "a", vtep: liveVTEP, cached: true}},
 		{"live VTEP", rival{id: "z", vtep: liveVTEP, disabled: true}, rival{id: "a", vtep: otherVTEP}},
 		{"not draining", rival{id: "z", vtep: liveVTEP}, rival{id: "a", vtep: liveVTEP, disabled: true}},
@@ -151,6 +152,8 @@ func TestConflicts(t *testing.T) {
 				learn(t, n, peerTable, r.id, location)
 				learn(t, n, endpointTable, r.id, name)
 			}
+			lookup(n)
+			n.setEndedTasks(map[string]bool{"ended": true})
 			ep, conflicts := lookup(n)
 			if ep == nil || ep.ID != tc.winner.id || conflicts != 1 {
 				t.Errorf("%s: %+v, %d conflicts", tc.name, ep, conflicts)

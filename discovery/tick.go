@@ -194,7 +194,8 @@ func (l *loop) watchNetworkLocked(m *membership, n *network, searching bool) (ch
 	if n.expire(now, l.gossip.inGossip(id)) {
 		l.dirtyPeers, changed = true, true
 	}
-	changed = n.expireLost(l.status.Nodes, l.services.ended, now) || changed
+	changed = n.setEndedTasks(l.services.ended) || changed
+	changed = n.expireLost(l.status.Nodes, now) || changed
 	synced := m.synced || len(members) < 2
 	if synced && n.remembers && l.overdueLocked(m, n) && n.forgetUnconfirmed() {
 		l.cfg.Log.Info("removed endpoints of the last run that gossip did not confirm", "network", n.cfg.Name)

@@ -46,3 +46,11 @@ func (n *Node) Reconnect(req types.ReconnectRequest) error {
 	}
 	return errors.Join(errs...)
 }
+
+// slotWarnings reports the managers that cannot keep stable slots.
+func (n *Node) slotWarnings() []types.Warning {
+	if n.cluster == nil { // a guest
+		return nil
+	}
+	return n.cluster.SlotWarnings()
+}

@@ -32,6 +32,7 @@ const (
 	WarnClearText          = "clear-text"
 	WarnNoKeys             = "no-keys"
 	WarnKeysWaiting        = "keys-waiting"
+	WarnOldManager         = "old-manager"
 	WarnUnlockKey          = "unlock-key"
 	WarnRemoved            = "removed"
 	WarnAccessEnded        = "access-ended"

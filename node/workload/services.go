@@ -45,7 +45,7 @@ func (s Services) PrepareTask(ctx context.Context, spec *cluster.Task) error {
 	}
 	switch t := s.find(spec.ID); {
 	case t != nil:
-		return t.checkSlot()
+		return t.checkSlot(ctx)
 	case spec.Restored:
 		return errUnknownTask
 	}
@@ -59,7 +59,7 @@ func (s Services) PrepareTask(ctx context.Context, spec *cluster.Task) error {
 	t.followLabels()
 	t.publish(events.ActionCreate, nil)
 	// A task that waits here outlives a restart of the node. One that waits in StartTask counts as lost, and is replaced.
-	return t.checkSlot()
+	return t.checkSlot(ctx)
 }
 
 // serviceRequest returns the request for a service's task, whose addresses the swarm has
@@ -94,7 +94,7 @@ func (s Services) StartTask(ctx context.Context, taskID string) error {
 	if t == nil {
 		return errUnknownTask
 	}
-	if err := t.takeSlot(); err != nil {
+	if err := t.takeSlot(ctx); err != nil {
 		return err
 	}
 	if err := t.Start(ctx, nil); err != nil {

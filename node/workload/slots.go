@@ -1,12 +1,15 @@
 package workload
 
 import (
+	"context"
 	"slices"
 	"sync"
 	"time"
 
 	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/internal/model"
+	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/util/backoff"
 	"github.com/ovnd/ovnd/internal/util/syncs"
 )
 
@@ -18,25 +21,38 @@ directory. Only the node knows when the old processes have ended, so the node ke
 
 A task does not carry its service's update order. But start-first is the only case in which the managers want two
 tasks of a slot to run at once, so that fact permits the overlap. The two may have the same spec: if the old task fails
-during the update, its replacement gets the new one. */
+during the update, its replacement gets the new one.
+
+The task of a stable slot also waits while gossip has its predecessor on any node. The managers give the slot's addresses
+away without proof of that task's end if they cannot reach its node, or if SwarmKit has deleted the task early. */
+
+const (
+	// gossipPatience is how long the task of a stable slot waits in silence for gossip to catch up.
+	gossipPatience = 2 * time.Second
+	// gossipInterval is the time between two looks at the directory meanwhile.
+	gossipInterval = 20 * time.Millisecond
+)
 
 // remnantInterval is the time between two looks at the processes of a remnant.
 const remnantInterval = 100 * time.Millisecond
 
 // checkSlot returns a [model.PredecessorError] if a service's task that the managers want to run would have to wait.
 // A task whose start they still delay is left alone: it usually follows a predecessor that they wait for themselves.
-func (t *Task) checkSlot() error {
-	if !t.needsSlot() || !t.isWanted() {
+func (t *Task) checkSlot(ctx context.Context) error {
+	if !t.isWanted() {
 		return nil
+	}
+	if err := t.awaitAddrs(ctx); err != nil || !t.needsSlot() {
+		return err
 	}
 	return t.runner.findPredecessor(t)
 }
 
 // takeSlot makes a service's task the one that its successors wait for. It returns a [model.PredecessorError] if the
 // task has to wait itself.
-func (t *Task) takeSlot() error {
-	if !t.needsSlot() {
-		return nil
+func (t *Task) takeSlot(ctx context.Context) error {
+	if err := t.awaitAddrs(ctx); err != nil || !t.needsSlot() {
+		return err
 	}
 	t.runner.slotMu.Lock()
 	defer t.runner.slotMu.Unlock()
@@ -47,6 +63,41 @@ func (t *Task) takeSlot() error {
 	defer t.mu.Unlock()
 	t.hasSlot = true
 	return nil
+}
+
+// awaitAddrs returns a [model.PredecessorError] if another endpoint keeps an address of a new task in a stable slot.
+func (t *Task) awaitAddrs(ctx context.Context) error {
+	t.mu.Lock()
+	isNew := t.state == statePreparing
+	t.mu.Unlock()
+	if !isNew || !model.HasStableSlots(t.spec.ServiceLabels) {
+		return nil
+	}
+	for end := time.Now().Add(gossipPatience); ; {
+		learning, err := findAddrHolder(t.runner.cfg.Overlay.Store, t.spec)
+		if err == nil && !learning || time.Now().After(end) {
+			return err
+		}
+		if !backoff.Sleep(ctx, gossipInterval) {
+			return ctx.Err()
+		}
+	}
+}
+
+// findAddrHolder returns a [model.PredecessorError] for another task that has one of a task's addresses. learning is
+// true if the node has just joined one of the networks, and may not know all its endpoints.
+func findAddrHolder(networks *directory.Store, spec *cluster.Task) (learning bool, err error) {
+	for _, nw := range spec.Networks {
+		snap := networks.Load(nw.Network.ID)
+		if snap == nil || len(nw.Addrs) == 0 {
+			continue
+		}
+		if ep := snap.Endpoints.At(nw.Addrs[0].Addr()); ep != nil && ep.Kind == directory.Task && ep.Name != spec.Name {
+			return false, model.PredecessorError{Task: ep.Name, Uses: "the address " + ep.Addr.String()}
+		}
+		learning = learning || snap.Young()
+	}
+	return learning, nil
 }
 
 // needsSlot reports whether a service's task has lasting mounts, and has yet to take its slot.
@@ -112,7 +163,7 @@ func slotConflict(old, next *cluster.Task) error {
 	if recreated := old.ServiceID != next.ServiceID && common >= 0; !sameSlot && !recreated {
 		return nil
 	}
-	return model.PredecessorError{Task: old.Name, Mount: mounts[max(common, 0)].Source}
+	return model.PredecessorError{Task: old.Name, Uses: mounts[max(common, 0)].Source}
 }
 
 // lastingMounts returns a task's named volumes and bind mounts. Anonymous volumes and tmpfs have no source.

@@ -54,7 +54,7 @@ func TestWhichTasksWait(t *testing.T) {
 		c.change(spec)
 		err := errors.Join(s.PrepareTask(t.Context(), spec), s.StartTask(t.Context(), spec.ID))
 		got, waits := errors.AsType[model.PredecessorError](err)
-		if waits != c.waits || !waits && err != nil || waits && got != (model.PredecessorError{Task: "web.1.first", Mount: dir}) {
+		if waits != c.waits || !waits && err != nil || waits && got != (model.PredecessorError{Task: "web.1.first", Uses: dir}) {
 			t.Errorf("%s: %v", c.name, err)
 		}
 		if err := s.RemoveTask(t.Context(), spec.ID); err != nil {
