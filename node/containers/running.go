@@ -4,8 +4,6 @@ import (
 	"context"
 	"time"
 
-	cerrdefs "github.com/containerd/errdefs"
-
 	"github.com/ovnd/ovnd/api"
 	"github.com/ovnd/ovnd/node/workload"
 )
@@ -22,12 +20,17 @@ func (s *Store) running(id string) (*workload.Task, error) {
 	return nil, workload.NotRunning(id)
 }
 
+// anyTask is like running, but also finds the tasks of services and commands.
+func (s *Store) anyTask(id string) (*workload.Task, error) {
+	if t := s.cfg.Runner.Task(id); t != nil && s.get(id) == nil {
+		return t, nil
+	}
+	return s.running(id)
+}
+
 // PauseContainer implements api.StoredContainers.
 func (s *Store) PauseContainer(id string) error {
-	t, err := s.running(id)
-	if cerrdefs.IsNotFound(err) {
-		return cerrdefs.ErrConflict.WithMessage("tasks of services cannot be paused: scale the service, or stop the process")
-	}
+	t, err := s.anyTask(id)
 	if err != nil {
 		return err
 	}
@@ -36,7 +39,7 @@ func (s *Store) PauseContainer(id string) error {
 
 // UnpauseContainer implements api.StoredContainers.
 func (s *Store) UnpauseContainer(id string) error {
-	t, err := s.running(id)
+	t, err := s.anyTask(id)
 	if err == nil {
 		t.Unpause()
 	}

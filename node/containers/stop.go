@@ -135,7 +135,6 @@ func (c *Container) kill(ctx context.Context, sig syscall.Signal) error {
 		return err
 	}
 	if err := t.Kill(ctx, sig); err != nil || sig != unix.SIGKILL {
-		t.Unpause() // otherwise it would not handle the signal
 		return err
 	}
 	ctx, cancel := context.WithTimeoutCause(ctx, workload.KillTimeout, errors.New("it did not end within "+workload.KillTimeout.String()))

@@ -97,7 +97,7 @@ func (t *Task) markVolumes() {
 }
 
 // resumeAfterBackup lets a restored task of a service continue if a node of an earlier version was killed
-// during a backup. Nothing else pauses such a task.
+// during a backup.
 func (t *Task) resumeAfterBackup() {
 	if slices.ContainsFunc(t.spec.Mounts, func(m cluster.TaskMount) bool { return m.Type == cluster.MountVolume }) {
 		t.DetectPause()

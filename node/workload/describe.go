@@ -24,6 +24,9 @@ func (t *Task) describe() model.Container {
 	}
 	ports, hostNetwork, init := t.portsLocked(), t.box.HostNetwork, t.init.PID
 	t.mu.Unlock()
+	if c.Running() && t.Paused() && t.pause.lasting.Load() { // a backup's pause does not show, so exec works meanwhile
+		c.State.Status = container.StatePaused
+	}
 	if t.spec != nil {
 		t.describeSpec(&c)
 		c.Ports = append(c.Ports, ports...)

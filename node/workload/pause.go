@@ -6,6 +6,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	cerrdefs "github.com/containerd/errdefs"
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/internal/util/freezer"
@@ -15,6 +16,8 @@ import (
 type taskPause struct {
 	// edges counts the beginnings and ends of pauses, so it is odd during one.
 	edges atomic.Uint32
+	// lasting is set during a user's pause, but not during that of a backup or commit.
+	lasting atomic.Bool
 	// starting is held from the launch until the command runs.
 	starting sync.Mutex
 
@@ -24,14 +27,48 @@ type taskPause struct {
 
 // Pause stops all processes of the task, so that they do not notice. The pause outlives the node.
 func (t *Task) Pause() error {
-	_, err := t.beginPause(freezer.Lasting)
+	t.pause.mu.Lock()
+	defer t.pause.mu.Unlock()
+	if reason := t.pauseObstacle(); reason != "" {
+		return cerrdefs.ErrConflict.WithMessage("container " + t.Name() + " cannot be paused: " + reason)
+	}
+	t.setLasting(true) // first, so that a node that is killed meanwhile looks for the pause
+	_, err := t.beginPauseLocked(freezer.Lasting)
+	if !t.Paused() {
+		t.setLasting(false)
+	}
 	return err
+}
+
+// pauseObstacle returns why a user cannot pause the task, with the remedy, or "".
+func (t *Task) pauseObstacle() string {
+	switch {
+	case t.owner == ownerCommand:
+		return "it belongs to `ovnd run` or to another engine; send it SIGSTOP, or pause it with that engine"
+	case t.isSidecar():
+		return "it is a sidecar, whose application ovnd does not run; pause the application, or use `ovnd fault --cut`"
+	case t.Paused() && !t.pause.lasting.Load():
+		return "a backup or commit is copying its files; try again afterwards"
+	}
+	return ""
+}
+
+// setLasting notes the beginning or end of a user's pause, for a service's task also in its record.
+func (t *Task) setLasting(lasting bool) {
+	if t.pause.lasting.Swap(lasting) == lasting || t.owner != ownerService {
+		return
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.warn("record its pause", t.saveLocked())
 }
 
 // PauseBriefly pauses the task until resume is called or the node ends, unless it is paused already. resume
 // reports whether the task has stayed paused.
 func (t *Task) PauseBriefly() (resume func() (stayed bool), err error) {
-	began, err := t.beginPause(freezer.WithCaller)
+	t.pause.mu.Lock()
+	defer t.pause.mu.Unlock()
+	began, err := t.beginPauseLocked(freezer.WithCaller)
 	if err != nil {
 		return nil, err
 	}
@@ -47,10 +84,8 @@ func (t *Task) PauseBriefly() (resume func() (stayed bool), err error) {
 	}, nil
 }
 
-// beginPause does nothing if the task is paused, or has no processes.
-func (t *Task) beginPause(term freezer.Term) (began bool, err error) {
-	t.pause.mu.Lock()
-	defer t.pause.mu.Unlock()
+// beginPauseLocked does nothing if the task is paused, or has no processes.
+func (t *Task) beginPauseLocked(term freezer.Term) (began bool, err error) {
 	init := t.liveInit()
 	if t.pause.thaw != nil || init == 0 {
 		return false, nil
@@ -98,6 +133,7 @@ func (t *Task) unpauseLocked() {
 		t.pause.thaw()
 		t.pause.thaw = nil
 		t.pause.edges.Add(1)
+		t.setLasting(false)
 	}
 }
 
@@ -115,8 +151,10 @@ func (t *Task) DetectPause() {
 	case t.allStopped():
 		t.holdLocked(t.continueAll)
 	default:
+		t.pause.lasting.Store(false)
 		return
 	}
+	t.pause.lasting.Store(true)
 	t.pause.edges.Add(1)
 }
 

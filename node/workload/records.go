@@ -79,6 +79,7 @@ type taskRecord struct {
 	Local     localPorts   `json:",omitempty"`
 	Device    bool         `json:",omitempty"`
 	Stored    bool         `json:",omitempty"` // ownerContainer
+	Paused    bool         `json:",omitempty"` // a user has paused a service's task
 	Exit      *sandbox.ExitStatus
 }
 
@@ -128,6 +129,7 @@ func (t *Task) recordLocked() *record {
 		Local: t.local, Device: t.ownDevice, Stored: t.owner == ownerContainer,
 	}
 	if t.owner == ownerService {
+		rec.Task.Paused = t.pause.lasting.Load()
 		for _, p := range t.ports {
 			rec.Task.HostPorts = append(rec.Task.HostPorts, portRecord{p.Port, p.hostIP})
 		}
@@ -155,6 +157,7 @@ func (rec *record) task(r *Runner, m *overlay.Membership) *Task {
 	t.noIPv6, t.directRoute = rec.NoIPv6, rec.DirectRoute
 	if saved != nil {
 		t.started, t.local, t.ownDevice = saved.Started, saved.Local, saved.Device
+		t.pause.lasting.Store(saved.Paused) // DetectPause checks it
 		for _, p := range saved.HostPorts {
 			t.ports = append(t.ports, hostPort{Port: p.Port, hostIP: p.HostIP})
 		}

@@ -250,6 +250,10 @@ func (r *Runner) adoptServiceTask(t *Task) {
 		}
 	}
 	t.followLabels()
-	t.resumeAfterBackup()
+	if t.pause.lasting.Load() {
+		t.DetectPause()
+	} else {
+		t.resumeAfterBackup()
+	}
 	t.reopenPorts()
 }

@@ -49,6 +49,9 @@ func (t *Task) Stop(ctx context.Context, opts model.StopOptions) error {
 	if err != nil {
 		return err
 	}
+	if t.owner == ownerService && sig != unix.SIGKILL && grace != 0 {
+		t.Unpause() // the drain waits until it has accepted its queued connections
+	}
 	t.drain(ctx)
 	if t.isSidecar() {
 		t.awaitApplication(ctx)
@@ -62,12 +65,18 @@ func (t *Task) Stop(ctx context.Context, opts model.StopOptions) error {
 
 // Kill sends a signal to the task's command. SIGKILL ends every process, as the kernel does
 // when it kills the first process of a PID namespace; Kill then waits for the task's end.
+// The task's stop signal ends a pause. Other signals stay pending during one.
 func (t *Task) Kill(ctx context.Context, sig syscall.Signal) error {
 	t.publishKill(sig)
 	if sig == unix.SIGKILL {
 		return t.terminate(ctx, sig, 0)
 	}
-	return t.tell(ctx, func(init *sandbox.Session) error { return init.Signal(sig) })
+	err := t.tell(ctx, func(init *sandbox.Session) error { return init.Signal(sig) })
+	stopSignal, _, _ := stopOptions(t.spec, model.StopOptions{}) // an invalid one matches no signal
+	if err == nil && sig == stopSignal {
+		t.Unpause()
+	}
+	return err
 }
 
 func (t *Task) publishKill(sig syscall.Signal) {
@@ -147,7 +156,9 @@ func (t *Task) terminate(ctx context.Context, sig syscall.Signal, grace time.Dur
 	if err != nil {
 		return err
 	}
-	t.Unpause() // otherwise it would not handle the signal
+	if sig != unix.SIGKILL { // a paused task that is killed must not run once more
+		t.Unpause() // otherwise it would not handle the signal
+	}
 	if limit := grace + KillTimeout; grace >= 0 && limit > 0 {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeoutCause(ctx, limit, fmt.Errorf("task %s did not end within %v", t.Name(), limit))
