@@ -39,11 +39,11 @@ func captureRoutes(streams context.Context, backend CaptureBackend, rm *forwarde
 		if !cerrdefs.IsNotFound(notHere) {
 			return notHere
 		}
-		conn, task, err := rm.dialTask(ctx, req.Target)
+		conn, err := rm.dialTask(ctx, req.Target)
 		if conn == nil {
 			return cmp.Or(err, notHere)
 		}
-		req.Target = task
+		req.Target = conn.task
 		out := passOn(ctx, r, capturePath)
 		remote.SetJSON(out, req)
 		return rm.forward(ctx, w, conn, out)

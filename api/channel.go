@@ -24,16 +24,22 @@ func channelRoutes(streams context.Context, cfg Config, e *execs) []router.Route
 		return nil
 	}
 	tasks := tasksOnly{cfg.Containers}
-	a := &containerAPI{backend: tasks, events: cfg.Events, execs: e, images: cfg.Images, forManager: &audit{cfg.Log, cfg.Nodes}}
+	a := &containerAPI{backend: tasks, events: cfg.Events, execs: e, stored: cfg.Stored, images: cfg.Images, forManager: &audit{cfg.Log, cfg.Nodes}}
 	logged := a.forManager.logged
 	list := []router.Route{
 		router.NewGetRoute("/containers/{name:.*}/json", logged("inspect", a.inspect)),
 		router.NewGetRoute("/containers/{name:.*}/logs", logged("logs", a.logs)),
 		router.NewGetRoute("/containers/{name:.*}/top", logged("top", a.top)),
+		router.NewPostRoute("/containers/{name:.*}/kill", logged("kill", a.kill)),
 		router.NewPostRoute("/containers/{name:.*}/exec", a.execCreate), // it logs the command
 		router.NewGetRoute("/exec/{id:.*}/json", a.execInspect),
 		router.NewPostRoute("/exec/{id:.*}/start", a.execStart),
 		router.NewPostRoute("/exec/{id:.*}/resize", a.execResize),
+	}
+	if cfg.Stored != nil {
+		list = append(list,
+			router.NewPostRoute("/containers/{name:.*}/pause", logged("pause", a.pause)),
+			router.NewPostRoute("/containers/{name:.*}/unpause", logged("unpause", a.unpause)))
 	}
 	if cfg.Capture != nil {
 		list = append(list, router.NewPostRoute(capturePath, a.captureTask(streams, cfg.Capture)))

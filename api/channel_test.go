@@ -33,14 +33,17 @@ func TestLocateTask(t *testing.T) {
 			Status: swarm.TaskStatus{State: state, ContainerStatus: &swarm.ContainerStatus{ContainerID: containerID}},
 		}
 	}
+	unhealthy := task("successor", 4, swarm.TaskStateStarting, "ffffffffffffffff")
+	unhealthy.DesiredState = swarm.TaskStateRunning
 	s := taskSwarm{tasks: []swarm.Task{
 		task("old", 1, swarm.TaskStateFailed, "aaaaaaaaaaaaaaaa"), task("new", 1, swarm.TaskStateRunning, "bbbbbbbbbbbbbbbb"),
 		task("next", 1, swarm.TaskStatePending, ""), task("ended", 2, swarm.TaskStateComplete, "cccccccccccccccc"),
 		task("global", 0, swarm.TaskStateRunning, "dddddddddddddddd"),
+		task("lost", 4, swarm.TaskStateRunning, "eeeeeeeeeeeeeeee"), unhealthy,
 	}}
 	for term, want := range map[string]string{
 		"web.1": "web.1.new", "/web.1.old": "web.1.old", "aaaaaaaaaaaa": "web.1.old", "web.2": "web.2.ended", "web.n2": "web.n2.global",
-		"web.1.next": "", "web.3": "", "web.": "", "web": "", "db.1": "", "bbb": "", "": "",
+		"web.4": "web.4.successor", "web.1.next": "", "web.3": "", "web.": "", "web": "", "db.1": "", "bbb": "", "": "",
 	} {
 		if _, got := locate.Task(s, term); got != want {
 			t.Errorf("%q is %q, want %q", term, got, want)

@@ -1,6 +1,7 @@
 package api
 
 import (
+	"bufio"
 	"context"
 	"errors"
 	"fmt"
@@ -19,6 +20,7 @@ import (
 	"github.com/ovnd/ovnd/internal/control/apicore"
 	"github.com/ovnd/ovnd/internal/control/channel"
 	"github.com/ovnd/ovnd/internal/netutil/splice"
+	"github.com/ovnd/ovnd/internal/util/printable"
 )
 
 // A NodeDialer connects a manager to [Server.RunChannel] on the other nodes of its swarm.
@@ -34,29 +36,37 @@ func newForwarder(streams context.Context, cfg Config) *forwarder {
 	return &forwarder{Client: &remote.Client{Streams: streams, Swarm: cfg.Swarm, Nodes: cfg.Nodes}, containers: cfg.Containers}
 }
 
-// dialTask connects to the node of the task that term names. conn is nil if this node has to answer: the
-// task is here, there is none, or its node has no channel.
-func (rm *forwarder) dialTask(ctx context.Context, term string) (conn net.Conn, task string, err error) {
+// A taskConn is a connection to the node of a task.
+type taskConn struct {
+	net.Conn
+	task, node string // their names
+}
+
+// dialTask connects to the node of the task that term names. It returns nil if this node has to answer: the
+// task is here, or there is none.
+func (rm *forwarder) dialTask(ctx context.Context, term string) (*taskConn, error) {
 	if rm.Nodes == nil || rm.containers == nil || isHere(rm.containers.Containers(), term) {
-		return nil, "", nil
+		return nil, nil
 	}
 	t, task := locate.Task(rm.Swarm, term)
 	if t == nil || t.NodeID == rm.Nodes.NodeID() {
-		return nil, "", nil
+		return nil, nil
 	}
 	node, err := rm.Swarm.GetNode(t.NodeID)
 	if err != nil {
-		return nil, "", nil //nolint:nilerr // the node was removed, and its containers with it
+		return nil, nil //nolint:nilerr // the node was removed, and its containers with it
 	}
-	conn, err = rm.Nodes.DialNode(ctx, &node)
-	switch {
-	case errors.Is(err, channel.ErrUnsupported):
-		return nil, "", nil
-	case err != nil:
-		// Not found, so that `docker inspect` goes on to the swarm's record of the task.
-		return nil, "", locate.NoSuchContainer(fmt.Sprintf("%s on this node: it runs on %s, but %v", term, node.Description.Hostname, err))
+	name := printable.Text(node.Description.Hostname)
+	conn, err := rm.Nodes.DialNode(ctx, &node)
+	if err == nil {
+		return &taskConn{conn, task, name}, nil
 	}
-	return conn, task, nil
+	text := fmt.Sprintf("%s on this node: it runs on %s, but %v", term, name, err)
+	if errors.Is(err, channel.ErrUnsupported) {
+		text += fmt.Sprintf(". Run the command on %s, for container %s", name, task)
+	}
+	// Not found, so that `docker inspect` goes on to the swarm's record of the task.
+	return nil, locate.NoSuchContainer(text)
 }
 
 // isHere reports whether term means one of these containers. SERVICE.SLOT of a task that has ended may mean
@@ -72,14 +82,19 @@ func isHere(list []Container, term string) bool {
 // forTask serves /containers/{name}/action on the node of the task, or else with local.
 func (rm *forwarder) forTask(action string, local httputils.APIFunc) httputils.APIFunc {
 	return func(ctx context.Context, w http.ResponseWriter, r *http.Request, vars map[string]string) error {
-		conn, task, err := rm.dialTask(ctx, vars["name"])
+		conn, err := rm.dialTask(ctx, vars["name"])
 		if err != nil {
 			return err
 		}
 		if conn == nil {
 			return local(ctx, w, r, vars)
 		}
-		return rm.forward(ctx, w, conn, passOn(ctx, r, "/containers/"+task+"/"+action))
+		err = rm.forward(ctx, w, conn, passOn(ctx, r, "/containers/"+conn.task+"/"+action))
+		if errors.Is(err, errNoRoute) {
+			return cerrdefs.ErrNotImplemented.WithMessage(fmt.Sprintf(
+				"%s runs on %s, whose version of ovnd does not accept %s from a manager: run \"ovnd upgrade\" on %[2]s", vars["name"], conn.node, action))
+		}
+		return err
 	}
 }
 
@@ -124,7 +139,25 @@ func (rm *forwarder) forward(ctx context.Context, w http.ResponseWriter, conn ne
 	if err != nil {
 		return err
 	}
+	if lacksRoute(resp) {
+		return errNoRoute
+	}
 	return rm.copyResponse(w, resp)
+}
+
+// errNoRoute means that another node does not know a call.
+var errNoRoute = errors.New("the other node runs an earlier version of ovnd: upgrade it")
+
+// lacksRoute tells the 404 for an unknown route from that for an unknown container. The body stays readable.
+func lacksRoute(resp *http.Response) bool {
+	if resp.StatusCode != http.StatusNotFound {
+		return false
+	}
+	const answer = `{"message":"page not found"}` // of all released versions
+	body := bufio.NewReader(resp.Body)
+	resp.Body = io.NopCloser(body)
+	start, _ := body.Peek(len(answer)) // a shorter body is another answer
+	return string(start) == answer
 }
 
 func (rm *forwarder) copyResponse(w http.ResponseWriter, resp *http.Response) error {

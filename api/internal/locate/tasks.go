@@ -19,7 +19,7 @@ type Swarm interface {
 
 // Task returns the task that term names, and the name of its container. term is that name, with or
 // without the task's ID, or at least 12 digits of the container's ID. Of the tasks of one slot it prefers
-// the running one, then the latest. Only managers know tasks: t is nil on other nodes.
+// the current one, then a running one, then the latest. Only managers know tasks: t is nil on other nodes.
 func Task(s Swarm, term string) (t *swarm.Task, name string) {
 	term = strings.TrimPrefix(term, "/")
 	matches := taskMatcher(s, term)
@@ -89,7 +89,16 @@ func containerOf(t *swarm.Task) string {
 // TaskRuns reports whether a task is in state running.
 func TaskRuns(t *swarm.Task) bool { return t.Status.State == swarm.TaskStateRunning }
 
+// isCurrent reports whether a task has started, healthy or not, and is meant to run. The task of a node that is down
+// stays in state running, although it has a successor.
+func isCurrent(t *swarm.Task) bool {
+	return t.DesiredState == swarm.TaskStateRunning && (TaskRuns(t) || t.Status.State == swarm.TaskStateStarting)
+}
+
 func supersedes(a, b *swarm.Task) bool {
+	if isCurrent(a) != isCurrent(b) {
+		return isCurrent(a)
+	}
 	if TaskRuns(a) != TaskRuns(b) {
 		return TaskRuns(a)
 	}

@@ -21,7 +21,7 @@ import (
 // topCommands are Docker's top-level commands that ovnd has, in the order of the help
 // text. `info` is ovnd's own, because Docker's runs every plugin of the docker CLI.
 var topCommands = []string{
-	"network", "node", "swarm", "service", "ps", "exec", "logs", "stop", "kill", "wait", "top", "port", "container",
+	"network", "node", "swarm", "service", "ps", "exec", "logs", "stop", "kill", "pause", "unpause", "wait", "top", "port", "container",
 	"inspect", "events", "version", "image", "builder", "volume", "stack", "config", "secret", "login", "logout",
 }
 

@@ -17,7 +17,7 @@ import (
 var helpGroups = []struct{ title, names string }{
 	{"Get started", "demo compose test up status health down doctor"},
 	{"Run services", "network service stack secret config"},
-	{"Run containers", "container ps exec logs stop kill wait port inspect volume"},
+	{"Run containers", "container ps exec logs stop kill pause unpause wait port inspect volume"},
 	{"Build and share images", "build image builder login logout"},
 	{"Connect your own programs", "run forward expose proxy env nc attach plugin"},
 	{"Test and observe the network", "fault check ping flows top ui capture bench"},

@@ -64,7 +64,7 @@ func (f *upFlags) add(cmd *cobra.Command) {
 	flags.BoolVar(&f.noPortMapping, "no-port-mapping", false, "Do not ask the router to map a port to this node (PCP, NAT-PMP, UPnP)")
 	flags.StringVar(&f.seal, "seal", "", `Seal (encrypt) the packets of plain networks to other nodes unless both addresses are private ("public", the default), always ("all"), or only through NAT ("none")`)
 	flags.BoolVar(&f.noRelay, "no-relay", false, "Do not forward packets between nodes behind NAT that do not reach each other")
-	flags.BoolVar(&f.noRemoteAccess, "no-remote-access", false, "Refuse exec, logs, top, capture, check, flows and backups from managers on other nodes")
+	flags.BoolVar(&f.noRemoteAccess, "no-remote-access", false, "Refuse exec, kill, logs, faults, backups and all other calls from managers on other nodes")
 	flags.StringVar(&f.workers, "workers", "", "The `number` of threads that forward packets (default by CPUs and memory)")
 	flags.BoolVar(&f.noFlowLog, "no-flow-log", false, `Do not log who talks to whom (see "ovnd flows")`)
 	flags.StringVar(&f.flowRetention, "flow-retention", "", "How long the flow log is kept, such as 12h or 90d (default 30d)")
