@@ -41,6 +41,7 @@ const (
 type faultView struct {
 	services []swarm.Service
 	tasks    []swarm.Task
+	nodes    []swarm.Node
 	networks []network.Network
 	// containers are those of this node. Only they can be named without their project.
 	containers []model.Container
@@ -58,22 +59,52 @@ func (a *faultAPI) resolve(ctx context.Context, req types.FaultRequest, nodes []
 	spec := types.Fault{ID: randomid.New(), FaultRequest: req}
 	spec.Seed = cmp.Or(spec.Seed, new(rand.Uint64N(maxRandomSeed)))
 	spec.From, spec.To = a.local.byContainerID(spec.From), a.local.byContainerID(spec.To)
-	names := view.namesByStack()
-	var errs [2]error
-	spec.FromStack, errs[0] = stacksOf(spec.From, names)
-	spec.ToStack, errs[1] = stacksOf(spec.To, names)
-	f, err := fault.New(spec)
-	if err := errors.Join(errs[0], errs[1], err); err != nil {
-		return nil, nil, apicore.Invalid("%v", err)
-	}
-	if err := view.survey(ctx, f, nodes); err != nil {
+	f, err := view.findEnds(ctx, spec, nodes)
+	if err != nil {
 		return nil, nil, err
 	}
+	spec = f.Fault
 	spec.Outside = view.findHosts(ctx, f.Ends[1])
 	if f, err = fault.New(spec); err != nil {
 		return nil, nil, apicore.Invalid("%v", err)
 	}
 	return f, view, view.check(f)
+}
+
+// findEnds is like surveyEnds, and replaces the host names of tasks. All other names go first, and only a survey
+// finds those of other nodes.
+func (s *faultView) findEnds(ctx context.Context, spec types.Fault, nodes []*faultLease) (*fault.Fault, error) {
+	f, err := s.surveyEnds(ctx, spec, nodes)
+	if err != nil {
+		return nil, err
+	}
+	var errs [2]error
+	spec.From, errs[0] = s.byHostname(f.From, f.Ends[0], false)
+	spec.To, errs[1] = s.byHostname(f.To, f.Ends[1], true)
+	if err := errors.Join(errs[:]...); err != nil {
+		return nil, apicore.Invalid("%v", err)
+	}
+	if spec.From == f.From && spec.To == f.To {
+		return f, nil
+	}
+	return s.surveyEnds(ctx, spec, nodes)
+}
+
+// surveyEnds returns a fault with the stacks of its ends, and asks the nodes about these ends.
+func (s *faultView) surveyEnds(ctx context.Context, spec types.Fault, nodes []*faultLease) (*fault.Fault, error) {
+	names := s.namesByStack()
+	var errs [2]error
+	spec.FromStack, errs[0] = stacksOf(spec.From, names)
+	spec.ToStack, errs[1] = stacksOf(spec.To, names)
+	f, err := fault.New(spec)
+	if err := errors.Join(errs[0], errs[1], err); err != nil {
+		return nil, apicore.Invalid("%v", err)
+	}
+	s.Survey, s.oldNodes = fault.Survey{}, nil
+	for i := range s.services {
+		s.Parties = append(s.Parties, partiesOf(&s.services[i], s.tasks)...)
+	}
+	return f, s.survey(ctx, f, nodes)
 }
 
 func (a *faultAPI) readView(ctx context.Context) (s *faultView, err error) {
@@ -87,8 +118,8 @@ func (a *faultAPI) readView(ctx context.Context) (s *faultView, err error) {
 	if s.networks, err = a.networks.GetNetworks(ctx); err != nil {
 		return nil, err
 	}
-	for i := range s.services {
-		s.Parties = append(s.Parties, partiesOf(&s.services[i], s.tasks)...)
+	if s.nodes, err = a.Swarm.GetNodes(swarmbackend.NodeListOptions{}); err != nil {
+		return nil, err
 	}
 	return s, nil
 }

@@ -34,10 +34,11 @@ func NewFaultCommand(c *cli.CLI) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "fault [OPTIONS] FROM[:PORT] TO[:PORT] [-- COMMAND [ARG...]]",
 		Short: "Inject partitions, resets, latency or packet loss between services",
-		Long: `Inject a fault between FROM and TO: services, tasks (db.1), commands or containers.
-TO may also be a host outside, by its name, address or subnet. Commas make a group,
-and "*" stands for any text. A port limits the fault to the flows of that port. Each
-direction gets the fault, so --delay 50ms makes a round trip 100 ms longer.
+		Long: `Inject a fault between FROM and TO: services, tasks (db.1, or its host name),
+commands or containers. TO may also be a host outside, by its name, address or
+subnet. Commas make a group, and "*" stands for any text. A port limits the fault
+to the flows of that port. Each direction gets the fault, so --delay 50ms
+makes a round trip 100 ms longer.
 
 One line is printed when the fault is in force on all nodes. It lasts until the
 command ends, --for has passed, or you interrupt it. Then the number of
