@@ -117,7 +117,7 @@ func (n *network) delayDelete(table, id string, active func(name string) bool, f
 		// The node may have left since the last tick. It is then still among the members.
 		name, onNetwork := n.members[vtep]
 		if !onNetwork || active(name) {
-			return false
+			return table == startingTable && n.keepEarlyNames(id, now)
 		}
 		n.departed[vtep] = departure{name, now}
 	}
@@ -126,6 +126,17 @@ func (n *network) delayDelete(table, id string, active func(name string) bool, f
 	} else {
 		n.delayedDeletes[id] = now.Add(delay)
 	}
+	return true
+}
+
+// keepEarlyNames is delayDelete for the record of a starting task on a live node. When the task becomes ready, its names
+// move to another table, and gossip may bring the deletion first. Names that already resolve must not fail in between.
+func (n *network) keepEarlyNames(id string, now time.Time) bool {
+	r := n.remote[id]
+	if names, pending := r.names(); !pending || !names.ep.Naming.IsEarly() {
+		return false
+	}
+	n.delayedDeletes[id] = now.Add(n.deleteDelay)
 	return true
 }
 

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/model/directory"
 )
 
 // The table at the top of delayed_delete.go, for each kind of record, and whether or not a tick comes first.
@@ -51,5 +52,24 @@ func TestDelayOfDeletions(t *testing.T) {
 		if n.noteMembers(nil, nil, now.Add(2*deleteDelay)); len(n.departed)+len(n.delayedDeletes)+len(n.delayedIdentities) > 0 {
 			t.Errorf("%s: %+v is left", name, n.departedNodes)
 		}
+	}
+}
+
+// Gossip may delete the record of a starting task before it brings the record of the ready one.
+func TestEarlyNamesHaveNoGap(t *testing.T) {
+	owner, _, _ := trio(t)
+	ep := serviceEP(1, 1)
+	ep.VTEP, ep.MAC, ep.Naming, ep.Hostname = owner.vtep, encap.EndpointMAC(ep.Addr), directory.NamedAlways, "db-1"
+	ready, _ := newEntry(&ep, 16)
+	n := newTestNetwork(t)
+	n.setMembers(map[netip.Addr]string{owner.vtep: owner.name})
+	learn(t, n, peerTable, ep.ID, ready.location)
+	learn(t, n, startingTable, ep.ID, ready.naming)
+	if !n.delayDelete(startingTable, ep.ID, func(string) bool { return true }, nil, time.Now()) {
+		t.Error("the names are deleted at once")
+	}
+	learn(t, n, endpointTable, ep.ID, ready.naming)
+	if r := n.remote[ep.ID]; r.starting != nil || r.naming.ep.Hostname != ep.Hostname {
+		t.Errorf("the ready task has the records %+v", r)
 	}
 }

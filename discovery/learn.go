@@ -79,6 +79,9 @@ func (n *network) learn(table, id string, value []byte) (changed bool, err error
 			return changed, nil
 		}
 		changed, err = replaceNames(&r.naming, value)
+		if _, delayed := n.delayedDeletes[id]; delayed && r.naming != nil {
+			r.starting = nil // see keepEarlyNames
+		}
 	case startingTable:
 		changed, err = replaceNames(&r.starting, value)
 	default:

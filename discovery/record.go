@@ -129,7 +129,7 @@ func parseNameRecord(b []byte) (*nameRecord, error) {
 	if r.Name == "" {
 		return nil, errors.New("endpoint record without a name")
 	}
-	if err := checkNames(r.Name, r.ServiceId, r.ServiceName); err != nil {
+	if err := checkNames(r.Name, r.ServiceId, r.ServiceName, r.Hostname); err != nil {
 		return nil, err
 	}
 	for _, list := range [][]string{r.Aliases, r.TaskAliases} {
@@ -163,6 +163,8 @@ func parseNameRecord(b []byte) (*nameRecord, error) {
 		Replaces:    r.Replaces,
 		Balance:     directory.Balance(r.Balance),
 		Ports:       ports,
+		Naming:      directory.Naming(r.Naming),
+		Hostname:    r.Hostname,
 
 		ClientAddress:    directory.ClientAddress(r.ClientAddress),
 		PendingProtocols: directory.Protocols(r.PendingProtocols),
@@ -232,6 +234,8 @@ func marshalNames(ep *directory.Endpoint) ([]byte, error) {
 		Replaces:        ep.Replaces,
 		Balance:         uint32(ep.Balance),
 		ClientAddress:   uint32(ep.ClientAddress),
+		Naming:          uint32(ep.Naming),
+		Hostname:        ep.Hostname,
 
 		PendingProtocols: uint32(ep.PendingProtocols),
 	}

@@ -8,6 +8,7 @@ import (
 	swarmapi "github.com/moby/swarmkit/v2/api"
 
 	"github.com/ovnd/ovnd/cluster/internal/nodeinfo"
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/model/policy"
 )
@@ -19,6 +20,7 @@ func PolicyOf(s *swarmapi.Service, networks func() ([]*swarmapi.Network, error))
 	balance, _ := directory.BalanceOf(s.Spec.Annotations.Labels)       // the same
 	clients, _ := directory.ClientAddressOf(s.Spec.Annotations.Labels) // the same
 	own.IPv6, own.Balance, own.ClientAddress = &ipv6, &balance, &clients
+	own.StableSlots = new(model.HasStableSlots(s.Spec.Annotations.Labels))
 	if clients == directory.ClientAddressProxy {
 		own.ProxyPorts = targetPorts(&s.Spec, swarmapi.ProtocolTCP)
 	}

@@ -152,8 +152,13 @@ type EndpointRecord struct {
 	ClientAddress uint32 `protobuf:"varint,24,opt,name=client_address,json=clientAddress,proto3" json:"client_address,omitempty"`
 	// The protocols on which the endpoint does not listen yet. 1: TCP. 2: UDP.
 	PendingProtocols uint32 `protobuf:"varint,25,opt,name=pending_protocols,json=pendingProtocols,proto3" json:"pending_protocols,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// When the endpoint's own names resolve. 1: also while it starts. 2: also while it
+	// starts or stops. Others: while it is ready.
+	Naming uint32 `protobuf:"varint,26,opt,name=naming,proto3" json:"naming,omitempty"`
+	// With naming 2: the one of task_aliases that reverse lookups prefer.
+	Hostname      string `protobuf:"bytes,27,opt,name=hostname,proto3" json:"hostname,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *EndpointRecord) Reset() {
@@ -282,6 +287,20 @@ func (x *EndpointRecord) GetPendingProtocols() uint32 {
 		return x.PendingProtocols
 	}
 	return 0
+}
+
+func (x *EndpointRecord) GetNaming() uint32 {
+	if x != nil {
+		return x.Naming
+	}
+	return 0
+}
+
+func (x *EndpointRecord) GetHostname() string {
+	if x != nil {
+		return x.Hostname
+	}
+	return ""
 }
 
 // PortConfig is one published port.
@@ -745,7 +764,11 @@ type ServiceRecord struct {
 	// Always true, so that the record has bytes.
 	Present bool `protobuf:"varint,3,opt,name=present,proto3" json:"present,omitempty"`
 	// The ID of such a task. The record then has no names, so older nodes ignore it.
-	EndedTask     string `protobuf:"bytes,4,opt,name=ended_task,json=endedTask,proto3" json:"ended_task,omitempty"`
+	EndedTask string `protobuf:"bytes,4,opt,name=ended_task,json=endedTask,proto3" json:"ended_task,omitempty"`
+	// The host name of the service's tasks in lower case, with # for their slot.
+	HostPattern string `protobuf:"bytes,5,opt,name=host_pattern,json=hostPattern,proto3" json:"host_pattern,omitempty"`
+	// The highest slot for host_pattern. 0: any.
+	LastSlot      uint64 `protobuf:"varint,6,opt,name=last_slot,json=lastSlot,proto3" json:"last_slot,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -808,6 +831,20 @@ func (x *ServiceRecord) GetEndedTask() string {
 	return ""
 }
 
+func (x *ServiceRecord) GetHostPattern() string {
+	if x != nil {
+		return x.HostPattern
+	}
+	return ""
+}
+
+func (x *ServiceRecord) GetLastSlot() uint64 {
+	if x != nil {
+		return x.LastSlot
+	}
+	return 0
+}
+
 type ServiceRecord_Network struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -864,7 +901,7 @@ var File_discovery_records_records_proto protoreflect.FileDescriptor
 
 const file_discovery_records_records_proto_rawDesc = "" +
 	"\n" +
-	"\x1fdiscovery/records/records.proto\x12\x16ovnd.discovery.records\"\xd7\x04\n" +
+	"\x1fdiscovery/records/records.proto\x12\x16ovnd.discovery.records\"\x8b\x05\n" +
 	"\x0eEndpointRecord\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12!\n" +
 	"\fservice_name\x18\x02 \x01(\tR\vserviceName\x12\x1d\n" +
@@ -882,7 +919,9 @@ const file_discovery_records_records_proto_rawDesc = "" +
 	"\breplaces\x18\x16 \x01(\bR\breplaces\x12\x18\n" +
 	"\abalance\x18\x17 \x01(\rR\abalance\x12%\n" +
 	"\x0eclient_address\x18\x18 \x01(\rR\rclientAddress\x12+\n" +
-	"\x11pending_protocols\x18\x19 \x01(\rR\x10pendingProtocols\",\n" +
+	"\x11pending_protocols\x18\x19 \x01(\rR\x10pendingProtocols\x12\x16\n" +
+	"\x06naming\x18\x1a \x01(\rR\x06naming\x12\x1a\n" +
+	"\bhostname\x18\x1b \x01(\tR\bhostname\",\n" +
 	"\x06VIPWay\x12\v\n" +
 	"\aDEFAULT\x10\x00\x12\t\n" +
 	"\x05PROXY\x10\x01\x12\n" +
@@ -930,13 +969,15 @@ const file_discovery_records_records_proto_rawDesc = "" +
 	"\x06digest\x18\x01 \x01(\x06R\x06digest\x12\x14\n" +
 	"\x05index\x18\x02 \x01(\rR\x05index\x12\x14\n" +
 	"\x05count\x18\x03 \x01(\rR\x05count\x12\x12\n" +
-	"\x04data\x18\x04 \x01(\fR\x04data\"\xdc\x01\n" +
+	"\x04data\x18\x04 \x01(\fR\x04data\"\x9c\x02\n" +
 	"\rServiceRecord\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12I\n" +
 	"\bnetworks\x18\x02 \x03(\v2-.ovnd.discovery.records.ServiceRecord.NetworkR\bnetworks\x12\x18\n" +
 	"\apresent\x18\x03 \x01(\bR\apresent\x12\x1d\n" +
 	"\n" +
-	"ended_task\x18\x04 \x01(\tR\tendedTask\x1a3\n" +
+	"ended_task\x18\x04 \x01(\tR\tendedTask\x12!\n" +
+	"\fhost_pattern\x18\x05 \x01(\tR\vhostPattern\x12\x1b\n" +
+	"\tlast_slot\x18\x06 \x01(\x04R\blastSlot\x1a3\n" +
 	"\aNetwork\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
 	"\aaliases\x18\x02 \x03(\tR\aaliasesB(Z&github.com/ovnd/ovnd/discovery/recordsb\x06proto3"

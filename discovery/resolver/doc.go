@@ -13,12 +13,15 @@
 //	members.NAME, members.alias  all tasks but those that are ending: starting and
 //	                             unhealthy ones too
 //	task name, hostname, alias   that task
+//	NAME.SLOT, alias.SLOT        the task in that slot
 //	any of these.NETWORK         the same, on that network alone
-//	PTR                          <task or service>.<network>.
+//	PTR                          <task or service>.<network>., or a stable slot's host name
 //	_PORT._PROTO.NAME            SRV, see below
 //
 // Members of a cluster that become healthy only when they have met find each other
 // by members.NAME, which Docker does not have.
+// A task's own names may resolve before and after it is ready ([directory.Naming]),
+// but only while no ready task has the same name.
 //
 // Names match in any case; an answer repeats the case of the question. Several
 // addresses come in random order. A draining task has no address but keeps its PTR

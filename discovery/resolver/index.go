@@ -78,11 +78,12 @@ type index struct {
 }
 
 // A record contains the answers for a name. If no task of the name accepts new
-// connections, it has no addresses, except with [directory.AliasEarly].
+// connections, it has no addresses, except with [directory.AliasEarly] or an early [directory.Naming].
 type record struct {
 	v4, v6 []netip.Addr // sorted, without duplicates
 
 	endpoints []*directory.Endpoint // with the name
+	aliased   []*directory.Endpoint // for which the name is ALIAS.SLOT
 	services  []*directory.Service  // with the name
 	tasks     []*directory.Service  // NAME of tasks.NAME
 	members   []*directory.Endpoint // of service NAME of members.NAME
@@ -172,7 +173,7 @@ func (c *changes) endpoint(was, now *directory.Endpoint) {
 			own = c.guests
 		}
 		names := append([]string{ep.Name}, ep.TaskAliases...)
-		if slot := ep.SlotName(); !ep.Disabled && !slices.Contains(names, slot) {
+		if slot := ep.SlotName(); !slices.Contains(names, slot) {
 			names = append(names, slot)
 		}
 		for _, name := range names {
@@ -188,6 +189,11 @@ func (c *changes) endpoint(was, now *directory.Endpoint) {
 
 // noteServiceMember records that an endpoint of a service was added or removed.
 func (c *changes) noteServiceMember(ep *directory.Endpoint, added bool) {
+	for _, name := range ep.SlotAliases() {
+		if r := c.records.record(name); added {
+			r.aliased = append(r.aliased, ep)
+		}
+	}
 	for _, name := range append([]string{ep.ServiceName}, ep.Aliases...) {
 		if name == "" {
 			continue
@@ -245,12 +251,13 @@ func (c *changes) apply(added additions, old *directory.Map[string, *record]) di
 	for name, r := range added {
 		if was := old.At(name); was != nil {
 			r.endpoints = appendKept(r.endpoints, was.endpoints, c.removed)
+			r.aliased = appendKept(r.aliased, was.aliased, c.removed)
 			r.services = appendKept(r.services, was.services, c.removed)
 			r.tasks = appendKept(r.tasks, was.tasks, c.removed)
 			r.members = appendKept(r.members, was.members, c.removed)
 			r.notReady = appendKept(r.notReady, was.notReady, c.removed)
 		}
-		if len(r.endpoints)+len(r.services)+len(r.tasks)+len(r.members)+len(r.notReady) == 0 {
+		if len(r.endpoints)+len(r.aliased)+len(r.services)+len(r.tasks)+len(r.members)+len(r.notReady) == 0 {
 			next.Delete(name)
 			continue
 		}
@@ -273,7 +280,7 @@ func appendKept[T any](list, before []*T, removed map[any]struct{}) []*T {
 // setAddresses derives the record's addresses.
 func (r *record) setAddresses() {
 	hasContainer := slices.ContainsFunc(r.endpoints, func(ep *directory.Endpoint) bool { return !ep.IsTestCommand() })
-	for _, ep := range r.endpoints {
+	for _, ep := range r.owners() {
 		if yields := hasContainer && ep.IsTestCommand(); !ep.Disabled && !ep.Pending && !yields {
 			r.add(ep.Addr)
 		}
@@ -295,14 +302,36 @@ func (r *record) setAddresses() {
 			}
 		}
 	}
-	if r.empty() {
-		for _, ep := range r.notReady {
-			if !ep.Disabled && slices.Contains(ep.Aliases, directory.AliasEarly) {
-				r.add(ep.Addr)
-			}
+	r.addNotReady()
+	r.v4, r.v6 = unique(r.v4), unique(r.v6)
+}
+
+// owners returns the endpoints whose own name the record has. ALIAS.SLOT yields to any other meaning of that name.
+func (r *record) owners() []*directory.Endpoint {
+	if len(r.endpoints)+len(r.services) > 0 {
+		return r.endpoints
+	}
+	return r.aliased
+}
+
+// addNotReady gives a name without a ready task to starting tasks, or else to stopping ones, if they may have it.
+func (r *record) addNotReady() {
+	r.addIfEmpty(r.notReady, func(ep *directory.Endpoint) bool {
+		return !ep.Disabled && slices.Contains(ep.Aliases, directory.AliasEarly)
+	})
+	r.addIfEmpty(r.owners(), func(ep *directory.Endpoint) bool { return !ep.Disabled && ep.Naming.IsEarly() })
+	r.addIfEmpty(r.owners(), func(ep *directory.Endpoint) bool { return ep.Naming == directory.NamedAlways })
+}
+
+func (r *record) addIfEmpty(endpoints []*directory.Endpoint, selected func(*directory.Endpoint) bool) {
+	if !r.empty() {
+		return
+	}
+	for _, ep := range endpoints {
+		if selected(ep) {
+			r.add(ep.Addr)
 		}
 	}
-	r.v4, r.v6 = unique(r.v4), unique(r.v6)
 }
 
 // answersWithVIP reports whether a service's names lead to its VIP, and not to its tasks.
@@ -346,8 +375,11 @@ func (ix *index) reverse(addr netip.Addr) (fqdn string, ok bool) {
 	var name string
 	if svc := ix.snap.VIPs.At(addr); svc != nil {
 		name = svc.Name
-	} else if ep := ix.snap.Endpoints.At(addr); ep != nil && ep.Kind == directory.Task && !ep.Pending {
+	} else if ep := ix.snap.Endpoints.At(addr); ep != nil && ep.Kind == directory.Task && (!ep.Pending || ep.Naming.IsEarly()) {
 		name = ep.Name
+		if ep.Naming == directory.NamedAlways {
+			name = ep.SlotName()
+		}
 	}
 	if name == "" || ix.routesOnly() {
 		return "", false

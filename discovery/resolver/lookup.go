@@ -59,7 +59,7 @@ func (r *record) owner(name string) string {
 	if services := slices.Concat(r.services, r.tasks); len(services) > 0 {
 		return strings.ToLower(services[0].Name)
 	}
-	if endpoints := slices.Concat(r.endpoints, r.members, r.notReady); len(endpoints) > 0 {
+	if endpoints := slices.Concat(r.endpoints, r.aliased, r.members, r.notReady); len(endpoints) > 0 {
 		return strings.ToLower(cmp.Or(endpoints[0].ServiceName, endpoints[0].Name))
 	}
 	return serviceOf(name)

@@ -78,7 +78,7 @@ func (c *client) reverse(q *query, networks []*index, p netip.Prefix) *dns.Msg {
 		return c.noPointer(q, 0)
 	}
 	for _, ix := range networks {
-		if name, ok := ix.reverse(p.Addr()); ok && isAddress {
+		if name, ok := c.nameOf(p.Addr(), ix); ok && isAddress {
 			return c.pointer(q, name, ix.snap.Version)
 		}
 	}
@@ -92,6 +92,26 @@ func (c *client) reverse(q *query, networks []*index, p netip.Prefix) *dns.Msg {
 		return c.pointer(q, name, 0)
 	}
 	return nil
+}
+
+// nameOf is like [index.reverse], but prefers the host name of a stable slot. The task's /etc/hosts has that name too, so
+// all members of a cluster agree on it. They verify it by a forward lookup, so it must lead this client to addr.
+func (c *client) nameOf(addr netip.Addr, on *index) (fqdn string, ok bool) {
+	ep := on.snap.Endpoints.At(addr)
+	if ep == nil || ep.Hostname == "" {
+		return on.reverse(addr)
+	}
+	names := []string{ep.Hostname, ep.Hostname + "." + on.snap.Name}
+	if c.scope.All {
+		names = names[1:] // the machine may send only the networks' domains here
+	}
+	for _, name := range names {
+		r, _ := find(c.networks(nil), strings.ToLower(name))
+		if r != nil && len(r.endpoints) == 1 && slices.Contains(r.addresses(), addr) {
+			return domainName(name)
+		}
+	}
+	return on.reverse(addr)
 }
 
 // ownRange reports whether p is in an address range of the client's networks, the

@@ -28,7 +28,7 @@ func (c *client) service(q *query, networks []*index) *dns.Msg {
 		asked := q.q.Name[len(q.q.Name)-len(name)-1:] // with the client's upper and lower case
 		for i, svc := range slices.Concat(r.services, r.tasks) {
 			for _, p := range matching(c.publishedPorts(svc, on), port[1:], proto[1:]) {
-				q.addService(reply, svc, p, i >= len(r.services), asked, on)
+				c.addService(q, reply, svc, p, i >= len(r.services), asked, on)
 			}
 		}
 	}
@@ -65,13 +65,13 @@ func matching(ports []directory.Port, name, proto string) (out []directory.Port)
 
 // addService adds the records for one port: one for the VIP, with the requested name,
 // or one for each task.
-func (q *query) addService(reply *dns.Msg, svc *directory.Service, p directory.Port, tasks bool, asked string, on *index) {
+func (c *client) addService(q *query, reply *dns.Msg, svc *directory.Service, p directory.Port, tasks bool, asked string, on *index) {
 	if svc.VIP.IsValid() && !tasks {
 		addTarget(reply, asked, p.Target, svc.VIP)
 		return
 	}
 	for i, ep := range shuffled(svc.Backends) {
-		if target, ok := on.reverse(ep.Addr); ok && i < q.maxRecords() {
+		if target, ok := c.nameOf(ep.Addr, on); ok && i < q.maxRecords() {
 			addTarget(reply, target, p.Target, ep.Addr)
 		}
 	}

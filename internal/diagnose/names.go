@@ -34,7 +34,7 @@ func NamesOn(snaps []*directory.Snapshot) (names []Name) {
 			if ep.Kind != directory.Task || ep.ClientOnly {
 				continue
 			}
-			for _, name := range slices.Concat([]string{ep.Name, shortName(ep.Name)}, ep.TaskAliases) {
+			for _, name := range slices.Concat([]string{ep.Name, shortName(ep.Name)}, ep.TaskAliases, ep.SlotAliases()) {
 				names = append(names, Name{name, snap.Name, ep.ServiceName, ep.Addr})
 			}
 			for _, name := range append([]string{ep.ServiceName}, ep.Aliases...) {

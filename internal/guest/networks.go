@@ -241,7 +241,7 @@ func (n *network) set(e *wire.Endpoint) {
 		Addr: e.Addr, MAC: encap.EndpointMAC(e.Addr), VIP: e.VIP,
 		ServiceID: wire.Printable(e.ServiceID), ServiceName: wire.Printable(e.ServiceName), Aliases: printable(e.Aliases),
 		Disabled: e.Draining, Pending: e.Pending, Replaces: e.Replaces, Balance: directory.Balance(e.Balance),
-		PendingProtocols: directory.Protocols(e.PendingProtocols),
+		PendingProtocols: directory.Protocols(e.PendingProtocols), Naming: directory.Naming(e.Naming), Hostname: wire.Printable(e.Hostname),
 	}
 	if e.Proxied {
 		ep.Way = directory.Proxied

@@ -151,6 +151,9 @@ func (t *Task) endpointLocked(in *networkInterface) directory.Endpoint {
 	if b := in.attachment.Service; b != nil {
 		ep.ServiceID, ep.ServiceName, ep.VIP, ep.Way, ep.Aliases, ep.Ports = b.ID, b.Name, b.VIP, b.Way, b.Aliases, b.Ports
 		ep.Balance = b.Balance
+		if !in.attachment.Network.Ingress {
+			ep.Naming, ep.Hostname = t.namingLocked(b)
+		}
 		if b.ClientAddress != directory.ClientAddressKeep || t.canSeeClientsLocked() {
 			ep.ClientAddress = b.ClientAddress
 		}
@@ -159,8 +162,8 @@ func (t *Task) endpointLocked(in *networkInterface) directory.Endpoint {
 	return ep
 }
 
-// applyBalancing announces a change of the labels ovnd.balance and ovnd.client-address. nil changes nothing.
-func (t *Task) applyBalancing(balance *directory.Balance, clients *directory.ClientAddress) {
+// announceLabels announces a change of the labels ovnd.balance, ovnd.client-address and ovnd.slots. nil changes nothing.
+func (t *Task) announceLabels(balance *directory.Balance, clients *directory.ClientAddress, stable *bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	changed := false
@@ -172,9 +175,12 @@ func (t *Task) applyBalancing(balance *directory.Balance, clients *directory.Cli
 		if b != nil && clients != nil && b.ClientAddress != *clients {
 			b.ClientAddress, changed = *clients, true
 		}
+		if b != nil && stable != nil && b.StableSlots != *stable {
+			b.StableSlots, changed = *stable, true
+		}
 	}
 	if changed && t.state.live() && t.state != statePreparing {
-		t.warn("announce its balancing", t.reannounceLocked())
+		t.warn("announce its service's labels", t.reannounceLocked())
 	}
 }
 

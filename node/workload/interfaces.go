@@ -36,6 +36,7 @@ type serviceBinding struct {
 	Ports    []directory.Port // on the ingress network
 
 	ClientAddress directory.ClientAddress `json:",omitempty"`
+	StableSlots   bool                    `json:",omitempty"`
 }
 
 // A networkInterface is one network interface of a task. Only the task's methods use it.

@@ -38,13 +38,13 @@ func (r *Runner) awaitRules(ctx context.Context, spec *cluster.Task) error {
 	return m.Rules().Await(patience, spec.ServiceID, spec.ServiceLabels)
 }
 
-// followLabels keeps the allowed hosts, the balancing and the IPv6 of a service's task current, until the task ends.
+// followLabels keeps the allowed hosts, the balancing, the names and the IPv6 of a service's task current, until the task ends.
 func (t *Task) followLabels() {
 	rules := t.currentMembership().Rules()
 	update := func() (changed, retry <-chan struct{}) {
 		changed = rules.NextChange()
 		t.applyEgress(rules.Egress(t.spec.ServiceID))
-		t.applyBalancing(rules.Balance(t.spec.ServiceID), rules.ClientAddressLabel(t.spec.ServiceID))
+		t.announceLabels(rules.Balance(t.spec.ServiceID), rules.ClientAddressLabel(t.spec.ServiceID), rules.StableSlots(t.spec.ServiceID))
 		return changed, t.applyIPv6Label(rules.IPv6(t.spec.ServiceID))
 	}
 	changed, retry := update()

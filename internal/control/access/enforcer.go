@@ -307,6 +307,9 @@ func (e *Enforcer) ClientAddressLabel(serviceID string) *directory.ClientAddress
 	return e.current(serviceID).ClientAddress
 }
 
+// StableSlots reports whether a service has the label ovnd.slots=stable. It returns nil if that is unknown.
+func (e *Enforcer) StableSlots(serviceID string) *bool { return e.current(serviceID).StableSlots }
+
 // current returns what a manager has said about a service, or the zero value if no manager is sending changes.
 func (e *Enforcer) current(serviceID string) policy.Service {
 	v := e.view.Load()

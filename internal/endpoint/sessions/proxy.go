@@ -66,7 +66,8 @@ func pacOf(networks []*directory.Snapshot) (pac proxy.PAC) {
 		}
 		for _, ep := range snap.Endpoints.All() {
 			if ep.Kind == directory.Task {
-				pac.Names = append(pac.Names, ep.Name, ep.ServiceName)
+				pac.Names = append(pac.Names, ep.Name, ep.SlotName(), ep.ServiceName)
+				pac.Names = append(pac.Names, ep.SlotAliases()...)
 				pac.Names = append(pac.Names, ep.Aliases...)
 				pac.Names = append(pac.Names, ep.TaskAliases...)
 			}

@@ -286,7 +286,7 @@ func visible(ep *directory.Endpoint) *wire.Endpoint {
 		Addr: ep.Addr, ID: directory.StableID(ep.ID), Name: ep.Name, TaskAliases: ep.TaskAliases,
 		ServiceID: ep.ServiceID, ServiceName: ep.ServiceName, Aliases: ep.Aliases, VIP: ep.VIP,
 		Proxied: !ep.Way.IsDirect(), Draining: ep.Disabled, Pending: ep.Pending, Replaces: ep.Replaces, Balance: uint32(ep.Balance),
-		PendingProtocols: uint32(ep.PendingProtocols),
+		PendingProtocols: uint32(ep.PendingProtocols), Naming: uint32(ep.Naming), Hostname: ep.Hostname,
 	}
 }
 

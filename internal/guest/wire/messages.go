@@ -296,6 +296,8 @@ type Endpoint struct {
 	Replaces    bool       `json:"replaces,omitempty"`
 
 	PendingProtocols uint32 `json:"pendingProtocols,omitempty"` // a directory.Protocols
+	Naming           uint32 `json:"naming,omitempty"`           // a directory.Naming
+	Hostname         string `json:"hostname,omitempty"`         // for reverse lookups
 }
 
 // A Service is a service on a network, with or without tasks.

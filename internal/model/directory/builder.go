@@ -124,7 +124,7 @@ func (ep *Endpoint) equal(o *Endpoint) bool {
 		ep.ServiceID == o.ServiceID && ep.ServiceName == o.ServiceName && ep.VIP == o.VIP &&
 		slices.Equal(ep.Aliases, o.Aliases) && slices.Equal(ep.TaskAliases, o.TaskAliases) && ep.Way == o.Way &&
 		ep.Disabled == o.Disabled && slices.Equal(ep.Ports, o.Ports) && ep.Pending == o.Pending &&
-		ep.Replaces == o.Replaces && ep.Balance == o.Balance && ep.ClientOnly == o.ClientOnly &&
+		ep.Replaces == o.Replaces && ep.Balance == o.Balance && ep.ClientOnly == o.ClientOnly && ep.Naming == o.Naming && ep.Hostname == o.Hostname &&
 		ep.ClientAddress == o.ClientAddress && ep.NamesClients == o.NamesClients && ep.PendingProtocols == o.PendingProtocols
 }
 

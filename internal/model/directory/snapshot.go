@@ -152,6 +152,11 @@ type Endpoint struct {
 	// the service that includes it is members.NAME.
 	Pending bool
 
+	// Naming says when Name, TaskAliases and the names of the endpoint's slot resolve.
+	Naming Naming
+	// Hostname is the task's host name, for reverse lookups. Only tasks in stable slots have it.
+	Hostname string
+
 	// PendingProtocols are those on which a starting task does not listen yet, while it already serves another one.
 	PendingProtocols Protocols
 

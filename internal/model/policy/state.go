@@ -40,6 +40,8 @@ type Service struct {
 	ClientAddress *directory.ClientAddress `json:",omitempty"`
 	// ProxyPorts are the TCP ports of its tasks that expect the PROXY protocol, in ascending order.
 	ProxyPorts []uint16 `json:",omitempty"`
+	// StableSlots is nil if it is unknown: a manager of version 0.11 does not send it.
+	StableSlots *bool `json:",omitempty"`
 }
 
 // isGuarded reports whether the service refuses some connections. s may be nil.
