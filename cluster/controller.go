@@ -153,6 +153,7 @@ func (tc *taskController) prepare(ctx context.Context) error {
 		return err
 	}
 	task := *tc.task
+	task.HasSlotHost = hasSlotHost(tc.api)
 	var err error
 	if task.Files, err = tc.e.taskFiles(tc.api); err != nil {
 		return err

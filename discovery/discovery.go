@@ -289,7 +289,7 @@ func (d *Discovery) JoinNetwork(cfg NetworkConfig) error {
 		delete(d.saved.Identities, cfg.ID)
 	}
 	d.networks[cfg.ID] = n
-	n.serviceNames = d.services.names(map[string]*network{cfg.ID: n})[cfg.ID]
+	n.published = *d.services.names(map[string]*network{cfg.ID: n})[cfg.ID]
 	d.publishLocked(n)
 	syncs.Signal(d.wake)
 	return nil

@@ -44,14 +44,14 @@ type network struct {
 	opts directory.Options
 	self self
 
-	local        map[string]directory.Endpoint // by endpoint ID, those of this node
-	entries      map[string]entry              // by endpoint ID, the announced records of local
-	remote       map[string]remote             // by endpoint ID, as gossiped or remembered
-	legacy       map[string]bool               // see directory.Snapshot
-	members      map[netip.Addr]string         // gossip names of the nodes on the network, by gossip address, without removed ones
-	acks         acks
-	groups       groups
-	serviceNames map[string]struct{} // of all services on the network, in lower case
+	local     map[string]directory.Endpoint // by endpoint ID, those of this node
+	entries   map[string]entry              // by endpoint ID, the announced records of local
+	remote    map[string]remote             // by endpoint ID, as gossiped or remembered
+	legacy    map[string]bool               // see directory.Snapshot
+	members   map[netip.Addr]string         // gossip names of the nodes on the network, by gossip address, without removed ones
+	acks      acks
+	groups    groups
+	published publishedNames
 
 	remembers     bool      // some records may be of the last run
 	caughtUp      bool      // the entries that gossip had when the network was joined have been read

@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/ovnd/ovnd/discovery/records"
+	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/util/syncs"
 )
 
@@ -31,6 +32,7 @@ const (
 type ServiceNames struct {
 	ID, Name string
 	Networks map[string][]string // network ID → aliases there
+	Hosts    directory.SlotHosts
 }
 
 // services are the names of the swarm's services, as managers publish them. With them
@@ -64,7 +66,7 @@ func (d *Discovery) PublishServices(list []ServiceNames) error {
 		_ = marshalService(own, "", &records.ServiceRecord{}) // only names can be refused
 	}
 	for _, s := range list {
-		r := &records.ServiceRecord{Name: s.Name}
+		r := &records.ServiceRecord{Name: s.Name, HostPattern: s.Hosts.Pattern, LastSlot: s.Hosts.Last}
 		for _, id := range slices.Sorted(maps.Keys(s.Networks)) {
 			r.Networks = append(r.Networks, &records.ServiceRecord_Network{Id: id, Aliases: s.Networks[id]})
 		}
@@ -112,7 +114,7 @@ func parseService(b []byte) (*records.ServiceRecord, error) {
 	if err := proto.Unmarshal(b, r); err != nil {
 		return nil, fmt.Errorf("service record: %w", err)
 	}
-	if err := checkNames(r.Name, r.EndedTask); err != nil {
+	if err := checkNames(r.Name, r.EndedTask, r.HostPattern); err != nil {
 		return nil, err
 	}
 	for _, n := range r.Networks {
@@ -214,12 +216,17 @@ func (s *services) forgetAll() {
 	}
 }
 
-// names returns the names of services on the joined networks, in lower case, by
-// network.
-func (s *services) names(joined map[string]*network) map[string]map[string]struct{} {
-	names := make(map[string]map[string]struct{}, len(joined))
+// publishedNames are the names that managers have published for one network: see [directory.Snapshot].
+type publishedNames struct {
+	services map[string]struct{}
+	hosts    []directory.SlotHosts
+}
+
+// names returns the published names of the joined networks, by network.
+func (s *services) names(joined map[string]*network) map[string]*publishedNames {
+	names := make(map[string]*publishedNames, len(joined))
 	for id := range joined {
-		names[id] = make(map[string]struct{})
+		names[id] = &publishedNames{services: make(map[string]struct{})}
 	}
 	add := func(r *records.ServiceRecord) {
 		for _, n := range r.Networks {
@@ -227,9 +234,12 @@ func (s *services) names(joined map[string]*network) map[string]map[string]struc
 			if on == nil {
 				continue
 			}
+			if r.HostPattern != "" {
+				on.hosts = append(on.hosts, directory.SlotHosts{Service: r.Name, Pattern: r.HostPattern, Last: r.LastSlot})
+			}
 			for _, name := range append([]string{r.Name}, n.Aliases...) {
 				if name != "" {
-					on[strings.ToLower(name)] = struct{}{}
+					on.services[strings.ToLower(name)] = struct{}{}
 				}
 			}
 		}
@@ -241,6 +251,10 @@ func (s *services) names(joined map[string]*network) map[string]map[string]struc
 		if r, err := parseService(b); err == nil {
 			add(r)
 		}
+	}
+	for _, on := range names {
+		slices.SortFunc(on.hosts, directory.SlotHosts.Compare)
+		on.hosts = slices.Compact(on.hosts)
 	}
 	return names
 }
@@ -269,8 +283,8 @@ func (l *loop) updateServices() {
 	}
 	l.services.changed, l.services.ended = false, l.services.endedTasks()
 	for id, names := range l.services.names(l.networks) {
-		if n := l.networks[id]; !maps.Equal(names, n.serviceNames) {
-			n.serviceNames = names
+		if n := l.networks[id]; !maps.Equal(names.services, n.published.services) || !slices.Equal(names.hosts, n.published.hosts) {
+			n.published = *names
 			l.markDirty(id)
 		}
 	}

@@ -68,7 +68,8 @@ func (n *network) snapshot(version uint64) (snap *directory.Snapshot, conflicts 
 		Ended:       n.endedIDs,
 		YoungUntil:  n.learningUntil,
 
-		ServiceNames: n.serviceNames,
+		ServiceNames: n.published.services,
+		SlotHosts:    n.published.hosts,
 	}
 	n.excludeRemoved()
 	o, _ := n.updateClaims()

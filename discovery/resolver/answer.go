@@ -61,6 +61,9 @@ func (c *client) known(q *query) (reply *dns.Msg, learning bool) {
 	r, on, learning := meaning(networks, name)
 	if r != nil && !learning {
 		reply = c.addresses(q, r.addresses(), on.snap.Version)
+		if r == &vacantSlot || r.empty() && len(r.owners()) > 0 {
+			forbidCaching(reply)
+		}
 	} else if r == nil {
 		reply = c.service(q, networks)
 	}
@@ -225,4 +228,13 @@ func withSOA(reply *dns.Msg, version uint64) *dns.Msg {
 		Serial: uint32(version), Refresh: ttl, Retry: ttl, Expire: ttl, Minttl: ttl,
 	})
 	return reply
+}
+
+// forbidCaching turns negative caching off for an answer about a task that may be there in a moment.
+func forbidCaching(reply *dns.Msg) {
+	for _, rr := range reply.Ns {
+		if soa, ok := rr.(*dns.SOA); ok {
+			soa.Hdr.Ttl, soa.Minttl = 0, 0
+		}
+	}
 }

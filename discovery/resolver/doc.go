@@ -52,6 +52,7 @@
 //
 //   - services without a task that is ready, and without any task, which managers
 //     publish ([directory.Snapshot.ServiceNames])
+//   - slots without a task: NAME.SLOT, and [directory.Snapshot.SlotHosts]
 //   - names below one of the swarm's, such as gRPC's _grpc_config.NAME, and unknown
 //     names of a network; but not example.app where a service is called app, since
 //     that is a domain outside

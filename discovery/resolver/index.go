@@ -93,6 +93,9 @@ type record struct {
 // noRecord is the record of a service without tasks.
 var noRecord record
 
+// vacantSlot is the record of a slot without a task.
+var vacantSlot record
+
 func (r *record) empty() bool { return len(r.v4)+len(r.v6) == 0 }
 
 // addresses returns the record's addresses of both families. The caller must not change them.
@@ -127,13 +130,32 @@ func (ix *index) routesOnly() bool { return ix.snap.Ingress || ix.snap.VNI == 0 
 
 // lookup returns the record of a name, nil if the network does not have it.
 func (ix *index) lookup(name string) *record {
-	if r := ix.records.At(name); r != nil || len(ix.snap.ServiceNames) == 0 || ix.routesOnly() {
+	if r := ix.records.At(name); r != nil || ix.routesOnly() {
 		return r
 	}
 	if _, known := ix.snap.ServiceNames[serviceOf(name)]; known {
 		return &noRecord
 	}
+	if service, ok := cutSlot(name); ok && ix.hasService(service) || ix.snap.IsSlotHost(name) {
+		return &vacantSlot
+	}
 	return nil
+}
+
+// hasService reports whether a service has this name or alias. Its tasks count too: Docker's managers publish no names.
+func (ix *index) hasService(name string) bool {
+	_, published := ix.snap.ServiceNames[name]
+	r := ix.records.At(name)
+	return published || r != nil && len(r.services)+len(r.notReady) > 0
+}
+
+// cutSlot returns NAME for NAME.SLOT, and other names unchanged. Any number is a slot, since no top-level domain is one.
+func cutSlot(name string) (service string, ok bool) {
+	slot := topLevel(name)
+	if _, ok := directory.ParseSlot(slot); !ok {
+		return name, false
+	}
+	return strings.CutSuffix(name, "."+slot)
 }
 
 // lookupGuest is like lookup for the names of guests.

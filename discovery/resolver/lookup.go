@@ -46,7 +46,7 @@ func (s *Server) Meaning(scope Scope, name string) Meaning {
 func others(networks []*index, name string, r *record, on *index) (list []*directory.Snapshot) {
 	for _, ix := range networks {
 		other := cmp.Or(ix.lookup(name), ix.lookupGuest(name))
-		if ix != on && other != nil && other.owner(name) != r.owner(name) {
+		if ix != on && other != nil && other != &vacantSlot && other.owner(name) != r.owner(name) {
 			list = append(list, ix.snap)
 		}
 	}
@@ -102,7 +102,13 @@ func isLocalhost(name string) bool {
 // while staging's database is down, its clients must not reach production's. name must be in lower case
 // and without the final dot.
 func find(networks []*index, name string) (*record, *index) {
-	return findIn(networks, name, (*index).lookup)
+	r, on := findIn(networks, name, (*index).lookup)
+	if r == &vacantSlot { // db.2 may also mean db on a network named 2
+		if qualified, its := findQualified(networks, name, (*index).lookup); qualified != nil {
+			return qualified, its
+		}
+	}
+	return r, on
 }
 
 // findIn is find among the names that lookup knows.
@@ -112,6 +118,11 @@ func findIn(networks []*index, name string, lookup func(*index, string) *record)
 			return r, ix
 		}
 	}
+	return findQualified(networks, name, lookup)
+}
+
+// findQualified is findIn for HOST.NETWORK alone.
+func findQualified(networks []*index, name string, lookup func(*index, string) *record) (*record, *index) {
 	for i := strings.LastIndexByte(name, '.'); i > 0; i = strings.LastIndexByte(name[:i], '.') {
 		for _, ix := range networks {
 			if ix.name != name[i+1:] {
@@ -133,6 +144,7 @@ func mayLearn(networks []*index, name string) bool {
 	}
 	return slices.ContainsFunc(networks, func(ix *index) bool {
 		host, _ := strings.CutSuffix(serviceOf(name), "."+ix.name)
+		host, _ = cutSlot(host)
 		return ix.snap.Young() && !ix.snap.Ingress && !strings.Contains(host, ".")
 	})
 }

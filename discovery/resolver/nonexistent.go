@@ -102,7 +102,7 @@ const (
 	// expansionWindow is how long after an answer without records the C library may
 	// still try its search domains.
 	expansionWindow = 5 * time.Second
-	maxUnanswered   = 512
+	maxUnanswered   = 2048 // A and AAAA for 1,000 slots
 )
 
 // unanswered remembers one client's questions about names of the swarm that got no
@@ -111,7 +111,8 @@ const (
 // to another server.
 type unanswered struct {
 	mu sync.Mutex
-	at map[unansweredKey]time.Time // at most maxUnanswered
+	// Each has at most maxUnanswered. When at is full it replaces older, so the latest questions are never forgotten.
+	at, older map[unansweredKey]time.Time
 }
 
 type unansweredKey struct {
@@ -123,7 +124,7 @@ func (u *unanswered) note(q *query) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	if u.at == nil || len(u.at) >= maxUnanswered {
-		u.at = make(map[unansweredKey]time.Time)
+		u.at, u.older = make(map[unansweredKey]time.Time), u.at
 	}
 	u.at[unansweredKey{q.name, q.q.Qtype}] = time.Now()
 }
@@ -138,7 +139,8 @@ func (u *unanswered) expands(q *query, domains []string) bool {
 		if !ok {
 			continue
 		}
-		if at, ok := u.at[unansweredKey{name, q.q.Qtype}]; ok && time.Since(at) < expansionWindow {
+		key := unansweredKey{name, q.q.Qtype}
+		if time.Since(u.at[key]) < expansionWindow || time.Since(u.older[key]) < expansionWindow {
 			return true
 		}
 	}

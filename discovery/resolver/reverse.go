@@ -83,7 +83,9 @@ func (c *client) reverse(q *query, networks []*index, p netip.Prefix) *dns.Msg {
 		}
 	}
 	if version, ok := c.ownRange(networks, p); ok {
-		return c.noPointer(q, version)
+		reply := c.noPointer(q, version)
+		forbidCaching(reply)
+		return reply
 	}
 	if c.s.cfg.Hosts == nil || !isAddress || c.scope.Internal {
 		return nil

@@ -103,3 +103,43 @@ func TestSlotPointers(t *testing.T) {
 	}
 	expectPointer(t, serve(t, New(Config{Store: store}), Scope{All: true}), "10.1.0.1", "db-1.net.")
 }
+
+func TestVacantSlotsStayInside(t *testing.T) {
+	up := upstream(t, func(q *dns.Msg) *dns.Msg { return answerA(q, outside) })
+	store := directory.NewStore()
+	network(store, "net", "10.1.0.0/24", 1, member(1, "10.1.0.1", 0))
+	network(store, "100", "10.2.0.0/24", 1, task("db", "10.2.0.9", 2, "10.2.0.2"))
+	publishWith(store, "id-net", func(snap *directory.Snapshot) {
+		snap.ServiceNames = map[string]struct{}{"idle": {}}
+		snap.SlotHosts = []directory.SlotHosts{{Pattern: "db-#", Last: 2}, {Pattern: "n#0.r#.example.com"}, {Pattern: "mq"}}
+	})
+	cfg := Config{Store: store, Upstreams: up.list, Search: func() []string { return []string{"corp.test"} }}
+	server := serve(t, New(cfg), Scope{Networks: []string{"id-net", "id-100"}})
+	for _, name := range []string{"app_db.2", "db.2", "db.2.net", "idle.1000", "DB-2", "db-2.net", "n120.r12.example.com", "mq"} {
+		got := exchange(t, "udp", server, question(name, dns.TypeA))
+		if len(got.Answer) > 0 || len(got.Ns) != 1 || got.Ns[0].Header().Ttl != 0 {
+			t.Errorf("%s: got %v, want no records and no caching", name, got)
+		}
+		exchange(t, "udp", server, question(name+".corp.test", dns.TypeA))
+	}
+	for _, a := range up.queries() {
+		t.Errorf("query was forwarded: %v", a.msg.Question[0])
+	}
+	expectAddresses(t, server, "10.2.0.9", "db.100")
+	for _, name := range []string{"db-7", "db-0", "db-02", "db-", "db-2x", "other.2", "n10.r2.example.com", "mq2"} {
+		if got := exchange(t, "udp", server, question(name, dns.TypeA)); len(got.Answer) == 0 {
+			t.Errorf("%s did not resolve outside: %v", name, got)
+		}
+	}
+}
+
+// A client may ask for many slots before it tries its search domains.
+func TestManyVacantSlots(t *testing.T) {
+	var u unanswered
+	for i := range maxUnanswered + 1 {
+		u.note(&query{name: fmt.Sprint("db-", i)})
+	}
+	if !u.expands(&query{name: "db-1.corp"}, []string{"corp"}) {
+		t.Error("a recent question is forgotten")
+	}
+}

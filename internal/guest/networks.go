@@ -272,6 +272,7 @@ func (n *network) changeServices(d *wire.Directory) {
 
 func (n *network) setServices(list []wire.Service) {
 	n.services, n.base.ServiceNames = make([]Service, len(list)), make(map[string]struct{})
+	n.base.SlotHosts = nil
 	n.base.ServicePorts = make(map[string][]directory.Port, len(list))
 	for i, s := range list {
 		out := Service{Name: wire.Printable(s.Name), Aliases: printable(s.Aliases), VIP: s.VIP, HasRules: s.HasRules}
@@ -283,6 +284,9 @@ func (n *network) setServices(list []wire.Service) {
 		}
 		for _, name := range append([]string{out.Name}, out.Aliases...) {
 			n.base.ServiceNames[strings.ToLower(name)] = struct{}{}
+		}
+		if s.HostPattern != "" {
+			n.base.SlotHosts = append(n.base.SlotHosts, directory.SlotHosts{Service: out.Name, Pattern: s.HostPattern, Last: s.LastSlot})
 		}
 		n.services[i] = out
 		n.base.ServicePorts[out.Name] = ingressPorts(s, out.Ports)

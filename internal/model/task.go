@@ -26,6 +26,8 @@ type Task struct {
 	// Restored marks a task that ran before this node restarted. Its Files are empty,
 	// because the swarm sends secrets and configs later.
 	Restored bool
+	// HasSlotHost says that the managers publish Hostname in [directory.Snapshot.SlotHosts].
+	HasSlotHost bool `json:"-"`
 
 	Image   string   // as in the user's command and Docker's output: nginx:latest
 	Command string   // Image without registry, tag and digest: nginx, ovnd/whoami

@@ -58,6 +58,7 @@ func (s Services) PrepareTask(ctx context.Context, spec *cluster.Task) error {
 	}
 	t.followLabels()
 	t.publish(events.ActionCreate, nil)
+	s.runner.awaitSlotHosts(ctx, spec)
 	// A task that waits here outlives a restart of the node. One that waits in StartTask counts as lost, and is replaced.
 	return t.checkSlot(ctx)
 }

@@ -149,7 +149,7 @@ func (v *views) buildLocked(outline *model.Outline, invited map[string]bool) *sw
 			one = v.joinLocked(n)
 		}
 		if one != nil {
-			next.networks[n.ID] = one.withServices(v.servicesOn(outline, n.ID))
+			next.networks[n.ID] = one.withServices(v.servicesOn(outline, v.seen[n.ID]))
 		}
 	}
 	for id := range old.networks {
@@ -224,6 +224,9 @@ func (v *views) update(networkID string) {
 	}
 	v.g.resetEnded(snap, v.seen[networkID])
 	one := old.withEndpoints(snap, v.seen[networkID])
+	if !slices.Equal(snap.SlotHosts, v.seen[networkID].SlotHosts) {
+		one = one.withServices(v.servicesOn(now.outline, snap))
+	}
 	v.seen[networkID] = snap
 	if one != old {
 		next := *now
@@ -315,11 +318,11 @@ func (v *view) withServices(services map[string]*wire.Service) *view {
 }
 
 // servicesOn returns the services of a network, by name.
-func (v *views) servicesOn(o *model.Outline, networkID string) map[string]*wire.Service {
+func (v *views) servicesOn(o *model.Outline, snap *directory.Snapshot) map[string]*wire.Service {
 	byName := make(map[string]*wire.Service)
 	for i := range o.Services {
 		s := &o.Services[i]
-		on, ok := s.Networks[networkID]
+		on, ok := s.Networks[snap.ID]
 		if !ok {
 			continue
 		}
@@ -335,6 +338,11 @@ func (v *views) servicesOn(o *model.Outline, networkID string) map[string]*wire.
 			}
 		}
 		byName[s.Name] = &out
+	}
+	for _, h := range snap.SlotHosts {
+		if s := byName[h.Service]; s != nil {
+			s.HostPattern, s.LastSlot = h.Pattern, h.Last
+		}
 	}
 	return byName
 }
@@ -352,17 +360,14 @@ func declaredPorts(s *model.ServiceOutline, ofImage []directory.Port) (ports []d
 	return slices.Compact(ports)
 }
 
-// anySlot stands for a task's slot in a key of [swarmView.serviceNames]. No name of a guest contains it.
-const anySlot = "#"
-
 var (
 	slotTemplate    = regexp.MustCompile(`{{-? *\.Task\.Slot *-?}}`)
 	serviceTemplate = regexp.MustCompile(`{{-? *\.Service\.Name *-?}}`)
 )
 
-// hostnamePattern returns the host name of a service's tasks in lower case, with anySlot for their slot.
+// hostnamePattern returns the host name of a service's tasks in lower case, with [directory.AnySlot] for their slot.
 func hostnamePattern(s model.ServiceOutline) string {
-	return strings.ToLower(slotTemplate.ReplaceAllLiteralString(serviceTemplate.ReplaceAllLiteralString(s.Hostname, s.Name), anySlot))
+	return strings.ToLower(slotTemplate.ReplaceAllLiteralString(serviceTemplate.ReplaceAllLiteralString(s.Hostname, s.Name), directory.AnySlot))
 }
 
 // isServiceName reports whether name is the name or alias of a service, or the host name of one of its
@@ -371,7 +376,7 @@ func (p *swarmView) isServiceName(name string) bool {
 	name = strings.ToLower(name)
 	for start := range len(name) {
 		for end := start; end < len(name) && '0' <= name[end] && name[end] <= '9'; end++ {
-			if p.serviceNames[name[:start]+anySlot+name[end+1:]] {
+			if p.serviceNames[name[:start]+directory.AnySlot+name[end+1:]] {
 				return true
 			}
 		}

@@ -307,6 +307,9 @@ type Service struct {
 	VIP     netip.Addr `json:"vip,omitzero"`
 	TCP     []uint16   `json:"tcp,omitempty"` // the ports that it declares
 	UDP     []uint16   `json:"udp,omitempty"`
+	// HostPattern and LastSlot are the host names of its slots, as in directory.SlotHosts.
+	HostPattern string `json:"hostPattern,omitempty"`
+	LastSlot    uint64 `json:"lastSlot,omitempty"`
 	// HasRules means that it accepts only some connections.
 	HasRules bool `json:"rules,omitempty"`
 	// Ingress are the ports that it publishes in ingress mode, for SRV records. Older managers omit the field.

@@ -55,6 +55,8 @@ type Snapshot struct {
 	// network, including those without tasks, as far as the managers have published
 	// them.
 	ServiceNames map[string]struct{}
+	// SlotHosts are the host names of those services, sorted. A service occurs once, unless managers disagree about it.
+	SlotHosts []SlotHosts
 	// ServicePorts are the ports that services publish in ingress mode, by the service's name and
 	// without the published number. Only guests have them: members use the ingress network.
 	ServicePorts map[string][]Port
