@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -20,14 +21,12 @@ const (
 	activityInterval = 2 * time.Second
 	// activityTimeout limits a report, like SwarmKit's other calls to a manager.
 	activityTimeout = 5 * time.Second
-	// preparingMessage is SwarmKit's status message for a task that is being prepared.
-	preparingMessage = "preparing"
 )
 
 type activityKey struct{}
 
 // ReportActivity says what a task waits for, such as "downloading: 40 of 140 MB"; an empty
-// text ends that. ctx is that of [TaskRunner.PrepareTask]; with others nothing happens. It does
+// text ends that. ctx is that of [TaskRunner.PrepareTask] or StartTask; with others nothing happens. It does
 // not block. The latest text becomes the task's status message within seconds.
 func ReportActivity(ctx context.Context, text string) {
 	if latest, ok := ctx.Value(activityKey{}).(*atomic.Pointer[string]); ok {
@@ -37,11 +36,11 @@ func ReportActivity(ctx context.Context, text string) {
 
 // reportActivities returns a context for ReportActivity, and sends its texts to the managers.
 // stop waits for the last report: a manager keeps the status that arrives last, so a late one
-// would replace the task's next state.
-func (tc *taskController) reportActivities(ctx context.Context) (_ context.Context, stop func()) {
+// would replace the task's next state. It returns the latest text.
+func (tc *taskController) reportActivities(ctx context.Context, state swarmapi.TaskState) (_ context.Context, stop func() string) {
 	var latest atomic.Pointer[string]
 	latest.Store(new(""))
-	status := swarmapi.TaskStatus{State: swarmapi.TaskStatePreparing, Message: preparingMessage, Timestamp: ptypes.MustTimestampProto(time.Now())}
+	since, reported := time.Now(), ""
 	reporting, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup
 	wg.Go(func() {
@@ -49,23 +48,30 @@ func (tc *taskController) reportActivities(ctx context.Context) (_ context.Conte
 			if !backoff.Sleep(reporting, activityInterval) {
 				return
 			}
-			next := status
-			next.Message = cmp.Or(*latest.Load(), preparingMessage)
-			if next.Message != status.Message && tc.sendStatus(&next) == nil {
-				status = next
+			if text := *latest.Load(); text != reported && tc.report(state, since, text) == nil {
+				reported = text
 			}
 		}
 	})
-	return context.WithValue(ctx, activityKey{}, &latest), func() {
+	return context.WithValue(ctx, activityKey{}, &latest), func() string {
 		cancel()
 		wg.Wait()
+		return *latest.Load()
 	}
 }
 
 // reportStarting withdraws the reason why a task has waited in the state "starting". SwarmKit would show it until the
 // task is healthy.
 func (tc *taskController) reportStarting() error {
-	status := &swarmapi.TaskStatus{State: swarmapi.TaskStateStarting, Message: "starting", Timestamp: ptypes.MustTimestampProto(time.Now())}
+	return tc.report(swarmapi.TaskStateStarting, time.Now(), "")
+}
+
+// report sends a status message. An empty one stands for SwarmKit's, which is the name of the state.
+func (tc *taskController) report(state swarmapi.TaskState, since time.Time, message string) error {
+	status := &swarmapi.TaskStatus{State: state, Message: cmp.Or(message, strings.ToLower(state.String())), Timestamp: ptypes.MustTimestampProto(since)}
+	if state != swarmapi.TaskStateStarting {
+		return tc.sendStatus(status)
+	}
 	if container, _ := tc.ContainerStatus(tc.ctx); container != nil { // it never fails
 		status.RuntimeStatus = &swarmapi.TaskStatus_Container{Container: container}
 	}

@@ -3,6 +3,7 @@ package cluster
 import (
 	"context"
 	"errors"
+	"fmt"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -139,7 +140,7 @@ func (tc *taskController) Update(context.Context, *swarmapi.Task) error { return
 // Prepare implements exec.Controller.
 func (tc *taskController) Prepare(ctx context.Context) error {
 	return tc.doUntilStop(ctx, func(ctx context.Context) error {
-		ctx, stop := tc.reportActivities(ctx)
+		ctx, stop := tc.reportActivities(ctx, swarmapi.TaskStatePreparing)
 		defer stop()
 		return tc.untilAdmitted(ctx, tc.prepare)
 	})
@@ -210,12 +211,17 @@ func (tc *taskController) start(ctx context.Context) error {
 	if tc.showsWait {
 		tc.showsWait = tc.reportStarting() != nil
 	}
-	err := tc.runner.StartTask(ctx, tc.task.ID)
+	reporting, stop := tc.reportActivities(ctx, swarmapi.TaskStateStarting)
+	err := tc.runner.StartTask(reporting, tc.task.ID)
+	activity := stop()
 	if awaitsPredecessor(err) || isShortage(err) && tc.runner.RemoveTask(ctx, tc.task.ID) == nil {
 		tc.prepared = false
 		return err
 	}
-	return tc.judge(ctx, err)
+	if err = tc.judge(ctx, err); err != nil && activity != "" {
+		return fmt.Errorf("%w; %s", err, activity)
+	}
+	return err
 }
 
 // Wait implements exec.Controller.

@@ -22,6 +22,8 @@ type Meaning struct {
 	Contested bool
 	// Others are the later networks on which the name means another service or container.
 	Others []*directory.Snapshot
+	// Starting is a task whose own name this is, if the name has no address until that task is ready.
+	Starting *directory.Endpoint
 }
 
 // Meaning looks a name up on scope's networks, as a DNS question does. It does not use upstreams.
@@ -39,6 +41,11 @@ func (s *Server) Meaning(scope Scope, name string) Meaning {
 		r, on, m.Contested = g.record, g.on, g.contested
 	}
 	m.Network, m.Addrs, m.Others = on.snap, shuffled(r.addresses()), others(networks, name, r, on)
+	for _, ep := range r.owners() {
+		if r.empty() && ep.Pending && !ep.Disabled {
+			m.Starting = ep
+		}
+	}
 	return m
 }
 

@@ -185,6 +185,11 @@ func (e *explainer) describeTasks() {
 
 // failNotReady reports a name without a ready task. service is empty if it is not known yet.
 func (e *explainer) failNotReady(service string) {
+	if owner := e.serviceOfVacantSlot(); owner != "" {
+		_, remedy := e.view.whyNotReady(owner) // the cause may be that of another slot
+		e.fail(types.StepTasks, fmt.Sprintf("service %s has no task in the slot of %s", owner, e.req.Host), remedy)
+		return
+	}
 	if service == "" {
 		service = e.serviceBehindHost()
 	}

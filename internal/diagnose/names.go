@@ -20,6 +20,8 @@ type Name struct {
 	Network string     // empty: its service is on none
 	Service string     // empty: it is a container's, or the service is unknown
 	Addr    netip.Addr // may be invalid
+
+	hosts directory.SlotHosts // of the service; may be empty
 }
 
 func (n Name) owner() string { return cmp.Or(n.Service, n.Name) }
@@ -35,11 +37,14 @@ func NamesOn(snaps []*directory.Snapshot) (names []Name) {
 				continue
 			}
 			for _, name := range slices.Concat([]string{ep.Name, shortName(ep.Name)}, ep.TaskAliases, ep.SlotAliases()) {
-				names = append(names, Name{name, snap.Name, ep.ServiceName, ep.Addr})
+				names = append(names, Name{Name: name, Network: snap.Name, Service: ep.ServiceName, Addr: ep.Addr})
 			}
 			for _, name := range append([]string{ep.ServiceName}, ep.Aliases...) {
-				names = append(names, Name{name, snap.Name, ep.ServiceName, ep.VIP})
+				names = append(names, Name{Name: name, Network: snap.Name, Service: ep.ServiceName, Addr: ep.VIP})
 			}
+		}
+		for _, h := range snap.SlotHosts {
+			names = append(names, Name{Name: h.Service, Network: snap.Name, Service: h.Service, hosts: h})
 		}
 		for name := range snap.ServiceNames {
 			names = append(names, Name{Name: name, Network: snap.Name})
@@ -81,6 +86,21 @@ func (e *explainer) serviceBehindHost() string {
 		}
 	}
 	return e.host()
+}
+
+// serviceOfVacantSlot returns a service if the destination names one of its slots that has no task, otherwise "".
+func (e *explainer) serviceOfVacantSlot() string {
+	if slices.ContainsFunc(e.namesOfHost(), func(n Name) bool { return n.Network == e.Network }) {
+		return ""
+	}
+	host := strings.TrimSuffix(e.host(), "."+strings.ToLower(e.Network))
+	for _, n := range e.view.Names() {
+		slots := directory.SlotHosts{Pattern: strings.ToLower(n.Name) + "." + directory.AnySlot}
+		if n.Network == e.Network && n.Service != "" && (slots.Has(host) || n.hosts.Has(host)) {
+			return n.Service
+		}
+	}
+	return ""
 }
 
 // explainUnknown explains a destination that the source does not find on its networks.

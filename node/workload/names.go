@@ -2,13 +2,18 @@ package workload
 
 import (
 	"context"
+	"net/netip"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/ovnd/ovnd/cluster"
+	"github.com/ovnd/ovnd/discovery/resolver"
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/util/backoff"
+	"github.com/ovnd/ovnd/internal/util/syncs"
 )
 
 // namingLocked returns when the own names of a service's task resolve, and its host name if that is a lasting one.
@@ -47,5 +52,64 @@ func (r *Runner) awaitSlotHosts(ctx context.Context, spec *cluster.Task) {
 			r.log.Info("no manager has published the host names of a task's peers: queries for absent ones may go outside", "task", spec.Name)
 			return
 		}
+	}
+}
+
+const (
+	// nameWaitPatience is how long a task may fail its health check before it reports a [model.NameWait].
+	nameWaitPatience = 5 * time.Second
+	nameWaitInterval = time.Second
+)
+
+// A nameWait is a query that has failed only because a task is not healthy yet.
+type nameWait struct {
+	model.NameWait
+	scope resolver.Scope // of the query
+}
+
+// watchQueries returns [resolver.Scope.Answered] for a starting task. It keeps one nameWait, and prefers one for the
+// task's own service: each change is a write to the managers' store.
+func (t *Task) watchQueries(scope resolver.Scope) func(string, []netip.Addr) {
+	return func(name string, addrs []netip.Addr) {
+		if len(addrs) > 0 || t.spec.Health == nil || syncs.Closed(t.healthy) {
+			return
+		}
+		ep := t.runner.cfg.Overlay.Names.Meaning(scope, name).Starting
+		if ep == nil || ep.ServiceName == "" {
+			return
+		}
+		own := t.spec.ServiceName
+		if last := t.nameWait.Load(); last == nil || last.Service != own && ep.ServiceName == own {
+			t.nameWait.Store(&nameWait{model.NameWait{Name: name, Service: ep.ServiceName}, scope})
+		}
+	}
+}
+
+// describeNameWait returns the text of the task's nameWait, or "" if there is none or the name resolves by now.
+func (t *Task) describeNameWait() string {
+	w := t.nameWait.Load()
+	if w == nil || len(t.runner.cfg.Overlay.Names.Meaning(w.scope, w.Name).Addrs) > 0 {
+		t.nameWait.CompareAndSwap(w, nil)
+		return ""
+	}
+	return w.String()
+}
+
+// reportNameWaits reports the task's nameWait as its activity while its health check fails. stop reports it a last
+// time, for the error of a task that fails sooner.
+func (t *Task) reportNameWaits(ctx context.Context) (stop func()) {
+	ctx, cancel := context.WithCancel(ctx)
+	var wg sync.WaitGroup
+	wg.Go(func() {
+		for delay := nameWaitPatience; backoff.Sleep(ctx, delay); delay = nameWaitInterval {
+			if h := t.health.Load(); h != nil && len(h.Log) > 0 {
+				cluster.ReportActivity(ctx, t.describeNameWait())
+			}
+		}
+		cluster.ReportActivity(ctx, t.describeNameWait())
+	})
+	return func() {
+		cancel()
+		wg.Wait()
 	}
 }

@@ -59,6 +59,9 @@ func (t *Task) startResolverLocked(socks *sandbox.Resolver) error {
 		return errors.Join(fmt.Errorf("resolver: %w", err), udp.Close())
 	}
 	scope := t.resolverScopeLocked()
+	if t.state == stateStarting {
+		scope.Answered = t.watchQueries(scope)
+	}
 	if socks.Inside != nil {
 		conn, err := net.FilePacketConn(socks.Inside)
 		if err != nil {

@@ -107,7 +107,9 @@ func (s Services) StartTask(ctx context.Context, taskID string) error {
 	}
 	t.markVolumes()
 	t.publish(events.ActionStart, nil)
-	if err := t.waitHealthy(ctx); err != nil {
+	stop := t.reportNameWaits(ctx)
+	err := t.waitHealthy(ctx)
+	if stop(); err != nil {
 		return err
 	}
 	t.mu.Lock()

@@ -60,6 +60,7 @@ type Task struct {
 	health   atomic.Pointer[health.State] // nil before the first check
 	hostAddr atomic.Pointer[taskAddr]     // where its ports in host mode lead
 	netPID   atomic.Int32                 // a process in its network namespace; 0 before the init has connected
+	nameWait atomic.Pointer[nameWait]     // nil: none
 	// standInPort is the port of its first server that has seen a stand-in for an IPv6 client; 0: none.
 	standInPort  atomic.Uint32
 	keepsClients atomic.Bool                // it has announced ovnd.client-address=keep

@@ -138,12 +138,21 @@ func (c *checker) whyNotReady(service string) (cause, remedy string) {
 	if r := s.Spec.Mode.Replicated; r != nil && r.Replicas != nil && *r.Replicas == 0 {
 		return "it has 0 replicas", fmt.Sprintf(`Run "ovnd service scale %s=1"`, service)
 	}
+	if w, ok := c.nameDeadlocks()[s.Spec.Name]; ok {
+		return "a task is not healthy, and " + w.String(), w.Remedy()
+	}
 	remedy = fmt.Sprintf(`See "ovnd service ps --no-trunc %[1]s" and "ovnd service logs %[1]s"`, service)
 	tasks, _ := c.tasksOf(s.ID) // the remedy shows the error
 	if len(tasks) == 0 {
 		return "", remedy
 	}
 	return describeNotReady(service, tasks), remedy
+}
+
+func (c *checker) nameDeadlocks() map[string]model.NameWait {
+	services, _ := c.Swarm.GetServices(swarmbackend.ServiceListOptions{}) // the check goes on with a general remedy
+	tasks, _ := c.Swarm.GetTasks(swarmbackend.TaskListOptions{})
+	return model.NameDeadlocks(services, tasks)
 }
 
 // describeNotReady describes the first of a service's tasks, or the one before it if that has failed.

@@ -32,6 +32,7 @@ type apiClient struct {
 	listed []string       // IDs of the services in the last list
 
 	progress *progressWriter // prints why tasks fail; nil on a terminal
+	deadlock nameDeadlock
 }
 
 // NetworkCreate implements client.NetworkAPIClient. Docker's command ignores warnings.
@@ -148,6 +149,7 @@ func (s *apiClient) TaskList(ctx context.Context, o client.TaskListOptions) (cli
 			return res, fmt.Errorf("%s\nThe service exists and keeps trying to start its tasks: \"ovnd service rm %s\" removes it", t.Status.Err, s.serviceName(ctx, t.ServiceID))
 		}
 	}
+	s.adviseStableSlots(ctx, res.Items)
 	if s.progress != nil {
 		s.progress.tellFailures(fresh, func(id string) string { return s.cli.Program() + " service logs " + s.serviceName(ctx, id) })
 	} else {

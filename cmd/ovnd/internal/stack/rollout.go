@@ -65,6 +65,7 @@ type rollout struct {
 	status        status
 	printed       string
 	printedAt     time.Time
+	advised       bool // see adviseStableSlots
 }
 
 func newRollout(s *stackfile.Service, seen *view) *rollout {

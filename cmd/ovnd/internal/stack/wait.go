@@ -13,6 +13,7 @@ import (
 	"github.com/moby/moby/client"
 
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/stackfile"
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/util/backoff"
 )
 
@@ -146,6 +147,7 @@ func (d *deployment) observe(ctx context.Context) error {
 		d.findChecked(ctx, seen)
 	}
 	submitted := slices.DeleteFunc(slices.Clone(d.rollouts), func(r *rollout) bool { return r.submitted.IsZero() })
+	d.adviseStableSlots(seen, submitted)
 	// A service that fails may only lack another that is still starting.
 	othersStart := slices.ContainsFunc(submitted, func(r *rollout) bool { return r.status.phase == phaseStarting })
 	for _, r := range submitted {
@@ -162,6 +164,25 @@ func (d *deployment) observe(ctx context.Context) error {
 		}
 	}
 	return nil
+}
+
+// adviseStableSlots warns once of each service whose tasks wait for each other's names.
+func (d *deployment) adviseStableSlots(seen *view, submitted []*rollout) {
+	var tasks []swarm.Task
+	for _, r := range submitted {
+		for _, t := range seen.tasks[r.id] {
+			if seen.upToDate[t.ID] {
+				tasks = append(tasks, t)
+			}
+		}
+	}
+	deadlocks := model.NameDeadlocks(seen.services, tasks)
+	for _, r := range submitted {
+		if w, ok := deadlocks[r.name()]; ok && !r.advised {
+			d.CLI.Warn([]string{w.Warning(r.name())})
+			r.advised = true
+		}
+	}
 }
 
 // findChecked marks the starting tasks that run, and wait for their health check.
