@@ -132,7 +132,7 @@ func TestServiceNames(t *testing.T) {
 	check := func(what string, want ...string) {
 		t.Helper()
 		s.expire(false, now)
-		if got := slices.Sorted(maps.Keys(s.names(joined)["net"])); !slices.Equal(got, want) {
+		if got := slices.Sorted(maps.Keys(s.names(joined)["net"].services)); !slices.Equal(got, want) {
 			t.Errorf("%s: %q, want %q", what, got, want)
 		}
 	}
