@@ -127,3 +127,19 @@ func TestSlotNamesBesideEarlierRelease(t *testing.T) {
 		w.startAgent("--network", "net").waitNoName("db.3")
 	})
 }
+
+// TestSlotNamesWithoutTUN: the proxy and the name server of a node without TUN lead to its unhealthy task.
+func TestSlotNamesWithoutTUN(t *testing.T) {
+	tier.Full(t)
+	t.Parallel()
+	curl, dig := lab.Program(t, "curl"), lab.Program(t, "dig")
+	hosts, addrs := oneMachine(t)
+	m := newNode(t, hosts[0], "n1", addrs[0]).up("--tun", "never", "--proxy", "1080", "--dns", "127.0.0.1:5300")
+	m.must("network", "create", "--attachable", "net")
+	m.serve("db", "-d", "--network", "name=net,alias=store", "--hostname", "db-{{.Task.Slot}}", "--label", "ovnd.slots=stable",
+		"-p", "8080:80", "--health-cmd", "false", "--health-retries", "10000", "ovnd/whoami")
+	eventually.True(t, "the proxy reaches store.1", func() bool {
+		return m.program(nil, curl, "-fsS", "--noproxy", "", "-x", "socks5h://127.0.0.1:1080", "http://store.1/").code == 0
+	})
+	m.wantResult(m.program(nil, dig, "+short", "-p", "5300", "@127.0.0.1", "db-1.net"), 0, `^10\.`)
+}
