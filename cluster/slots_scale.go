@@ -128,7 +128,6 @@ func takeCensus(tasks []*swarmapi.Task, replicas uint64) (c census) {
 	for _, t := range tasks {
 		bySlot[t.Slot] = append(bySlot[t.Slot], t)
 	}
-	isRemoved := func(t *swarmapi.Task) bool { return t.DesiredState == swarmapi.TaskStateRemove }
 	for slot := uint64(1); slot <= replicas; slot++ {
 		// A slot is not vacant if its restart policy has merely left it without a current task.
 		if own := bySlot[slot]; len(own) == 0 || !slices.ContainsFunc(own, isCurrent) && slices.ContainsFunc(own, isRemoved) {
@@ -172,7 +171,8 @@ func deletePlaceholder(tx store.Tx, t *swarmapi.Task) error {
 }
 
 func planRenumbering(tx store.ReadTx, s *swarmapi.Service) (changes []storeChange) {
-	c := takeCensus(tasksOf(tx, s.ID), s.Spec.GetReplicated().Replicas)
+	tasks := tasksOf(tx, s.ID)
+	c := takeCensus(tasks, s.Spec.GetReplicated().Replicas)
 	add := func(change storeChange) { // a user may scale up again before the change is made
 		changes = append(changes, func(tx store.Tx) error {
 			if now := store.GetService(tx, s.ID); now == nil || now.Meta.Version != s.Meta.Version {
@@ -181,15 +181,19 @@ func planRenumbering(tx store.ReadTx, s *swarmapi.Service) (changes []storeChang
 			return change(tx)
 		})
 	}
-	for _, t := range slices.Concat(slices.Collect(maps.Values(c.high))...) {
-		// The history goes too: the orchestrator counts a slot whose last task may not be restarted.
-		if t.Spec.GetContainer() != nil && t.DesiredState != swarmapi.TaskStateRemove {
+	recount := len(c.surplus) > 0
+	for _, t := range tasks {
+		// The orchestrator counts a slot whose last task may not be restarted, even if that task was removed. So the
+		// history of high slots goes too, and a removed task loses its restart policy if it could hide a vacant slot.
+		hidesVacancy := isRemoved(t) && len(c.vacant) > 0 && limitsRestarts(t)
+		if hidesVacancy || c.high[t.Slot] != nil && !isRemoved(t) && t.Spec.GetContainer() != nil {
 			add(func(tx store.Tx) error { return retire(tx, t) })
 		}
+		recount = recount || hidesVacancy
 	}
 	clusters, _ := store.FindClusters(tx, store.All) // it fails only for other selectors
 	switch {
-	case len(c.surplus) == 0:
+	case !recount:
 	case len(c.surplus) == len(c.vacant) && len(clusters) > 0: // the orchestrator is content with the number of slots
 		for _, slot := range c.vacant {
 			add(func(tx store.Tx) error { return store.CreateTask(tx, orchestrator.NewTask(clusters[0], s, slot, "")) })
@@ -200,13 +204,19 @@ func planRenumbering(tx store.ReadTx, s *swarmapi.Service) (changes []storeChang
 	return changes
 }
 
+func isRemoved(t *swarmapi.Task) bool { return t.DesiredState == swarmapi.TaskStateRemove }
+
+func limitsRestarts(t *swarmapi.Task) bool {
+	return t.Spec.Restart != nil && (t.Spec.Restart.Condition != swarmapi.RestartOnAny || t.Spec.Restart.MaxAttempts > 0)
+}
+
 // retire removes a task as a scale-down does.
 func retire(tx store.Tx, t *swarmapi.Task) error {
 	if volumes.IsHeld(t) {
 		return volumes.Dismiss(tx, t, "")
 	}
-	if isCurrent(t) {
-		t.Spec.Restart = nil // with the condition "none" the orchestrator would still count the slot
+	if limitsRestarts(t) {
+		t.Spec.Restart = nil
 	}
 	t.DesiredState = swarmapi.TaskStateRemove
 	return store.UpdateTask(tx, t)

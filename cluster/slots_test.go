@@ -269,3 +269,15 @@ func TestLabelAdoptsRunningSlots(t *testing.T) {
 	l.wantText(l.scale(3), "restarts db.1, db.2, db.3")
 	l.wantAddrs("after an update", map[int]string{1: addrs[1], 2: addrs[2], 3: now[3]})
 }
+
+// SwarmKit alone would take the tasks that still stop for slots that must not restart.
+func TestScaleUpWhileSlotsStop(t *testing.T) {
+	l := newSlotLab(t, "10.70.0.0/24", 3)
+	l.spec.TaskTemplate.RestartPolicy.Condition = swarm.RestartPolicyConditionNone
+	l.id = l.create(l.spec)
+	_, addrs := l.await(1, 2, 3)
+	l.scale(0)
+	l.scale(2)
+	delete(addrs, 3)
+	l.wantAddrs("after a scale-up", addrs)
+}
