@@ -16,6 +16,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/swarmkit/v2/manager/keymanager"
 
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/testutil/claimtest"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/internal/testutil/tier"
@@ -23,6 +24,7 @@ import (
 
 func TestLimitsAreDocumented(t *testing.T) {
 	claimtest.Documented(t, "silent-connections", maxSilent, maxSilentOfAddr)
+	claimtest.Documented(t, "stable-slots", model.MaxStableSlots)
 	claimtest.Documented(t, "renewals", maxRenewals, maxRenewalsOfAddr, renewTimeout)
 	claimtest.Documented(t, "key-rotation", keymanager.DefaultKeyRotationInterval, ringSize*keymanager.DefaultKeyRotationInterval)
 	claimtest.Documented(t, "key-replacement", (ringSize-1)*rotationGap)
