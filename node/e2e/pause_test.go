@@ -2,6 +2,7 @@ package e2e
 
 import (
 	"os"
+	"path/filepath"
 	"runtime"
 	"slices"
 	"strings"
@@ -30,6 +31,7 @@ func serveTraps(m *node, shell ...string) {
 func pauseTask(m *node) pausedTask {
 	m.t.Helper()
 	m.waitPrints("running", "container", "inspect", "-f", "{{.State.Status}}", "db.1")
+	m.waitMentions("Running", "service", "ps", "--filter", "desired-state=running", "--format", "{{.CurrentState}}", "db")
 	m.waitMentions("trapping", "logs", "db.1")
 	m.must("pause", "db.1")
 	id, pid, _ := strings.Cut(m.must("container", "inspect", "-f", "{{.Id}} {{.State.Pid}}", "db.1"), " ")
@@ -131,6 +133,18 @@ func stopPausedTasks(m, w *node, shell []string) {
 	p = pauseTask(m)
 	w.byOwner(ovndPath, "down")
 	p.waitGone()
+}
+
+func TestUpdateEndsIfNewTaskIsPaused(t *testing.T) {
+	tier.Full(t)
+	t.Parallel()
+	n := singleNode(t)
+	n.serve("db", "host", "sleep", "1000")
+	gate := filepath.Join(t.TempDir(), "gate")
+	n.must("service", "update", "-d", "--health-cmd", ": >"+gate+"; sleep 1000", "--health-interval=100ms", "--health-timeout=10s", "--health-retries=3", "db")
+	eventually.NoError(t, "the first check", func() error { _, err := os.Stat(gate); return err })
+	n.must("pause", "db.1")
+	n.waitMentions("failure or early termination", "service", "inspect", "-f", "{{.UpdateStatus.Message}}", "db")
 }
 
 func TestKillAndPauseRefused(t *testing.T) {

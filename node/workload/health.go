@@ -38,8 +38,9 @@ func (t *Task) startHealthCheckLocked() {
 		return
 	}
 	cfg.Started = t.started // so that a restart of the node does not begin the start period again
+	check = t.unlessPaused(check, t.owner == ownerService && !t.state.wasReady())
 	t.checker = subsystem.Start(context.Background(), "health of "+t.Name(), func(ctx context.Context) error {
-		return health.Run(ctx, cfg, t.unlessPaused(check), t.healthChanged)
+		return health.Run(ctx, cfg, check, t.healthChanged)
 	})
 }
 

@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/internal/util/freezer"
+	"github.com/ovnd/ovnd/internal/util/syncs"
 )
 
 // A taskPause is the state of a task's pause.
@@ -183,10 +184,16 @@ func (t *Task) continueAll() {
 func (t *Task) Paused() bool { return t.pause.edges.Load()%2 == 1 && !t.hasEnded() }
 
 // unlessPaused returns a health check that does not run during a pause, and has no result if one begins meanwhile.
-func (t *Task) unlessPaused(check checkFunc) checkFunc {
+//
+// isAwaited says that the swarm waits for the task to become healthy. Until then a user's pause fails the check, or an
+// update would wait forever.
+func (t *Task) unlessPaused(check checkFunc, isAwaited bool) checkFunc {
 	return func(ctx context.Context) (code int, output string, err error) {
 		edges := t.pause.edges.Load()
 		if edges%2 == 1 {
+			if isAwaited && t.pause.lasting.Load() && !syncs.Closed(t.healthy) {
+				return 1, "the task is paused", nil
+			}
 			return 0, "", context.Canceled
 		}
 		code, output, err = check(ctx)
