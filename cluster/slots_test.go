@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"errors"
 	"fmt"
 	"maps"
 	"net/netip"
@@ -10,6 +11,8 @@ import (
 
 	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/api/types/swarm"
+	swarmapi "github.com/moby/swarmkit/v2/api"
+	"github.com/moby/swarmkit/v2/manager/state/store"
 
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
@@ -280,4 +283,27 @@ func TestScaleUpWhileSlotsStop(t *testing.T) {
 	l.scale(2)
 	delete(addrs, 3)
 	l.wantAddrs("after a scale-up", addrs)
+}
+
+// The interceptor runs before SwarmKit has checked the caller's role.
+func TestRefusedScaleDownChangesNothing(t *testing.T) {
+	s := store.NewMemoryStore(nil)
+	defer s.Close()
+	service := &swarmapi.Service{ID: "db", Spec: swarmapi.ServiceSpec{
+		Annotations: swarmapi.Annotations{Name: "db", Labels: stableLabel}, Mode: &swarmapi.ServiceSpec_Replicated{Replicated: new(swarmapi.ReplicatedService)},
+	}}
+	err := s.Update(func(tx store.Tx) error {
+		return errors.Join(store.CreateService(tx, service), store.CreateTask(tx, &swarmapi.Task{ID: "one", ServiceID: "db", Slot: 1}))
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	denied := errors.New("permission denied")
+	req := &swarmapi.UpdateServiceRequest{ServiceID: "db", ServiceVersion: &service.Meta.Version, Spec: &service.Spec}
+	_, err = new(localNode).steerUpdate(t.Context(), s, req, func(any) (any, error) { return nil, denied })
+	s.View(func(tx store.ReadTx) {
+		if tasks := tasksOf(tx, "db"); err != denied || len(tasks) != 1 {
+			t.Errorf("the error is %v, and the service has %d tasks", err, len(tasks))
+		}
+	})
 }
