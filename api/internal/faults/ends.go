@@ -79,8 +79,8 @@ func (s *faultView) findEnds(ctx context.Context, spec types.Fault, nodes []*fau
 		return nil, err
 	}
 	var errs [2]error
-	spec.From, errs[0] = s.byHostname(f.From, f.Ends[0], false)
-	spec.To, errs[1] = s.byHostname(f.To, f.Ends[1], true)
+	spec.From, errs[0] = s.byHostname(f.From, f.Ends[0], nil)
+	spec.To, errs[1] = s.byHostname(f.To, f.Ends[1], f.Ends[0])
 	if err := errors.Join(errs[:]...); err != nil {
 		return nil, apicore.Invalid("%v", err)
 	}

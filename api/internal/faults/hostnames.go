@@ -18,15 +18,18 @@ import (
 // The manager replaces a task's host name by SERVICE.SLOT. So the fault follows the slot's next task, and nodes of
 // earlier versions apply it too.
 
-// byHostname replaces the host names of tasks in the text of an end. In the second end, a pattern such as
-// *.example.com still means hosts outside.
-func (s *faultView) byHostname(text string, end fault.End, isSecond bool) (string, error) {
+// byHostname replaces the host names of tasks in the text of an end. from is the first end if this is the second, else nil.
+//
+// In the second end a name with a dot still means a host outside, unless DNS leads the first end to a task. A pattern
+// such as *.example.com always does.
+func (s *faultView) byHostname(text string, end, from fault.End) (string, error) {
 	members := strings.Split(text, ",")
 	for i, t := range end {
-		if s.has(t) || isSecond && t.IsPattern() && t.MayBeHost() {
+		mayBeOutside := from != nil && t.MayBeHost()
+		if s.has(t) || mayBeOutside && t.IsPattern() {
 			continue
 		}
-		names, err := s.ownersOfHostname(t)
+		names, err := s.ownersOfHostname(t, func(service *swarm.Service) bool { return !mayBeOutside || s.isVisible(service, from) })
 		if err != nil {
 			return "", err
 		}
@@ -42,14 +45,25 @@ func (s *faultView) byHostname(text string, end fault.End, isSecond bool) (strin
 	return strings.Join(members, ","), nil
 }
 
-// ownersOfHostname returns the slots and services whose host names match a target. They have to belong to one
+// isVisible reports whether a service has a current task, and shares a network with an end. An end that is not known
+// yet may be on any network.
+func (s *faultView) isVisible(service *swarm.Service, from fault.End) bool {
+	parties := slices.DeleteFunc(slices.Clone(s.Parties), func(p fault.Party) bool { return !from.Matches(p.Names()) })
+	sharesNetwork := slices.ContainsFunc(service.Spec.TaskTemplate.Networks, func(on swarm.NetworkAttachmentConfig) bool {
+		return slices.ContainsFunc(parties, func(p fault.Party) bool { return p.AnyNetwork || slices.Contains(p.Networks, on.Target) })
+	})
+	isCurrent := func(t *swarm.Task) bool { return t.DesiredState != swarm.TaskStateShutdown }
+	return (sharesNetwork || len(parties) == 0) && slices.ContainsFunc(s.presentTasks(service.ID), isCurrent)
+}
+
+// ownersOfHostname returns the eligible slots and services whose host names match a target. They have to belong to one
 // service or, if the target is a pattern, to one stack.
-func (s *faultView) ownersOfHostname(t fault.Target) (names []string, err error) {
+func (s *faultView) ownersOfHostname(t fault.Target, eligible func(*swarm.Service) bool) (names []string, err error) {
 	examples := make(map[string]string) // by service or stack
 	for i := range s.services {
 		service := &s.services[i]
 		found := s.slotsByHostname(service, t.Pattern)
-		if len(found) == 0 {
+		if len(found) == 0 || !eligible(service) {
 			continue
 		}
 		scope := service.ID

@@ -51,3 +51,29 @@ func TestHostnamesAsEnds(t *testing.T) {
 		}
 	}
 }
+
+func TestOutsideHostWithNameOfTask(t *testing.T) {
+	for _, c := range []struct {
+		network string
+		desired swarm.TaskState
+		want    string
+	}{
+		{"shared", swarm.TaskStateRunning, "shop_mock"},
+		{"shared", swarm.TaskStateShutdown, "pay.example.com"},
+		{"other", swarm.TaskStateRunning, "pay.example.com"},
+	} {
+		view := new(faultView)
+		view.addService("shop", "mock", "pay.example.com")
+		for i := range view.tasks {
+			view.tasks[i].DesiredState = c.desired
+		}
+		view.addService("shop", "app", "")
+		for i, network := range []string{c.network, "shared"} {
+			view.services[i].Spec.TaskTemplate.Networks = []swarm.NetworkAttachmentConfig{{Target: network}}
+		}
+		f, err := view.findEnds(t.Context(), types.Fault{FaultRequest: types.FaultRequest{From: "app", To: "pay.example.com", Cut: true}}, nil)
+		if err != nil || f.To != c.want {
+			t.Errorf("%+v: %v, %v", c, f, err)
+		}
+	}
+}
