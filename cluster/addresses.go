@@ -55,7 +55,7 @@ func (a *allocator) Deallocate(n *swarmapi.Network) error {
 
 // AllocateTask implements networkallocator.NetworkAllocator.
 func (a *allocator) AllocateTask(t *swarmapi.Task) error {
-	if t.Status.State == swarmapi.TaskStateNew && volumes.IsHeld(t) {
+	if t.Status.State == swarmapi.TaskStateNew && (volumes.IsHeld(t) || isPlaceholder(t)) {
 		return volumes.ErrHeld
 	}
 	if t.Status.State < swarmapi.TaskStatePending { // later states have their addresses

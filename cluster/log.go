@@ -106,7 +106,7 @@ func (c *Cluster) noticeFailure(e *logrus.Entry) {
 // again, and it retries a task that waits for its volumes. It looks for the node of an ended task
 // that never had one.
 func benign(e *logrus.Entry) bool {
-	if e.Message == "error creating cluster object" || e.Message == "error reallocating node " || strings.Contains(e.Message, ": could not find service ") {
+	if e.Message == "error creating cluster object" || strings.TrimSuffix(e.Message, volumes.NoNode) == "error reallocating node " || strings.Contains(e.Message, ": could not find service ") {
 		return true
 	}
 	if e.Message == "ignoring task update with invalid desired state" { // see markIfStopped

@@ -92,13 +92,21 @@ func planPlaceholders(tx store.ReadTx, req *swarmapi.UpdateServiceRequest) (chan
 	for _, slot := range high[min(len(c.vacant), len(high)):] { // the orchestrator keeps a high slot for each vacant one
 		t := &swarmapi.Task{
 			ID: identity.NewID(), ServiceID: s.ID, Slot: slot, ServiceAnnotations: wanted.Annotations, DesiredState: swarmapi.TaskStateReady,
-			Spec: swarmapi.TaskSpec{Runtime: &swarmapi.TaskSpec_Generic{Generic: &swarmapi.GenericRuntimeSpec{Kind: placeholderKind}}},
-			// The allocator and the scheduler leave a task in this state alone.
-			Status: swarmapi.TaskStatus{State: swarmapi.TaskStateAssigned, Timestamp: gogotypes.TimestampNow()},
+			Spec: swarmapi.TaskSpec{
+				Runtime: &swarmapi.TaskSpec_Generic{Generic: &swarmapi.GenericRuntimeSpec{Kind: placeholderKind}},
+				// The allocator holds placeholders back, except for those that it finds after an election.
+				Placement: &swarmapi.Placement{Constraints: []string{"node.id==" + volumes.NoNode}},
+			},
+			Status: swarmapi.TaskStatus{State: swarmapi.TaskStateNew, Timestamp: gogotypes.TimestampNow()},
 		}
 		changes = append(changes, func(tx store.Tx) error { return store.CreateTask(tx, t) })
 	}
 	return changes
+}
+
+func isPlaceholder(t *swarmapi.Task) bool {
+	generic := t.Spec.GetGeneric()
+	return generic != nil && generic.Kind == placeholderKind
 }
 
 // awaitScaleDown returns when a service has no more slots than replicas, or after scaleTimeout.
@@ -185,8 +193,8 @@ func planRenumbering(tx store.ReadTx, s *swarmapi.Service) (changes []storeChang
 	for _, t := range tasks {
 		// The orchestrator counts a slot whose last task may not be restarted, even if that task was removed. So the
 		// history of high slots goes too, and a removed task loses its restart policy if it could hide a vacant slot.
-		hidesVacancy := isRemoved(t) && len(c.vacant) > 0 && limitsRestarts(t)
-		if hidesVacancy || c.high[t.Slot] != nil && !isRemoved(t) && t.Spec.GetContainer() != nil {
+		hidesVacancy := isRemoved(t) && len(c.vacant) > 0 && limitsRestarts(&t.Spec)
+		if hidesVacancy || c.high[t.Slot] != nil && !isRemoved(t) && !isPlaceholder(t) {
 			add(func(tx store.Tx) error { return retire(tx, t) })
 		}
 		recount = recount || hidesVacancy
@@ -206,16 +214,17 @@ func planRenumbering(tx store.ReadTx, s *swarmapi.Service) (changes []storeChang
 
 func isRemoved(t *swarmapi.Task) bool { return t.DesiredState == swarmapi.TaskStateRemove }
 
-func limitsRestarts(t *swarmapi.Task) bool {
-	return t.Spec.Restart != nil && (t.Spec.Restart.Condition != swarmapi.RestartOnAny || t.Spec.Restart.MaxAttempts > 0)
+// limitsRestarts reports whether a task may end without a successor.
+func limitsRestarts(t *swarmapi.TaskSpec) bool {
+	return t.Restart != nil && (t.Restart.Condition != swarmapi.RestartOnAny || t.Restart.MaxAttempts > 0)
 }
 
 // retire removes a task as a scale-down does.
 func retire(tx store.Tx, t *swarmapi.Task) error {
 	if volumes.IsHeld(t) {
-		return volumes.Dismiss(tx, t, "")
+		return volumes.Dismiss(tx, t, volumes.NoNode)
 	}
-	if limitsRestarts(t) {
+	if limitsRestarts(&t.Spec) {
 		t.Spec.Restart = nil
 	}
 	t.DesiredState = swarmapi.TaskStateRemove

@@ -12,6 +12,7 @@ import (
 	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/api/types/swarm"
 	swarmapi "github.com/moby/swarmkit/v2/api"
+	"github.com/moby/swarmkit/v2/manager/state"
 	"github.com/moby/swarmkit/v2/manager/state/store"
 
 	"github.com/ovnd/ovnd/internal/model"
@@ -306,4 +307,20 @@ func TestRefusedScaleDownChangesNothing(t *testing.T) {
 			t.Errorf("the error is %v, and the service has %d tasks", err, len(tasks))
 		}
 	})
+}
+
+// The scheduler judges all waiting tasks of a spec by any one of them. A held task that was removed must not be that one.
+func TestRetiredTaskNeverReachesScheduler(t *testing.T) {
+	s := store.NewMemoryStore(nil)
+	defer s.Close()
+	updates, cancel := state.Watch(s.WatchQueue(), swarmapi.EventUpdateTask{})
+	defer cancel()
+	held := &swarmapi.Task{ID: "held", Slot: 4, ServiceAnnotations: swarmapi.Annotations{Labels: stableLabel}}
+	held.Spec.Runtime = &swarmapi.TaskSpec_Container{Container: new(swarmapi.ContainerSpec)}
+	if err := s.Update(func(tx store.Tx) error { return errors.Join(store.CreateTask(tx, held), retire(tx, held)) }); err != nil {
+		t.Fatal(err)
+	}
+	if seen := (<-updates).(swarmapi.EventUpdateTask).Task; seen.NodeID == "" && seen.Status.State >= swarmapi.TaskStatePending {
+		t.Errorf("the scheduler sees a task in state %v without a node", seen.Status.State)
+	}
 }

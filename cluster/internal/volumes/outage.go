@@ -114,7 +114,11 @@ func needlessSuccessors(tx store.ReadTx, t *swarmapi.Task) []*swarmapi.Task {
 	return slices.DeleteFunc(othersInSlot(tx, t), func(next *swarmapi.Task) bool { return !isUnstartedSuccessor(next, t) })
 }
 
-// Dismiss removes a needless task that no node has begun with. nodeID is the node of its predecessor, or empty.
+// NoNode is the ID of no node.
+const NoNode = "none"
+
+// Dismiss removes a needless task that no node has begun with. nodeID is the node of its predecessor, or [NoNode].
+// With an empty ID the scheduler would keep the task in its queue, and apply its fence to the service's other tasks.
 func Dismiss(tx store.Tx, next *swarmapi.Task, nodeID string) error {
 	next.DesiredState = swarmapi.TaskStateRemove
 	if next.Slot == 0 {

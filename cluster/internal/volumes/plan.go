@@ -77,6 +77,9 @@ func (p *volumePlan) decide() {
 		case IsHeld(t) && t.Status.State == swarmapi.TaskStatePending:
 			// The scheduler has it in its queue: see fence. The orchestrator creates another.
 			p.deletedTasks = append(p.deletedTasks, t)
+		case p.isStranded(t) && t.Status.State == swarmapi.TaskStatePending && t.NodeID == "":
+			// If it only ended, it would stay in the scheduler's queue, and take a node from its successor in each round.
+			p.deletedTasks = append(p.deletedTasks, t)
 		case p.isStranded(t):
 			t.Status = swarmapi.TaskStatus{State: swarmapi.TaskStateShutdown, Message: "shutdown", Timestamp: ptypes.MustTimestampProto(time.Now())}
 			p.changedTasks = append(p.changedTasks, t)
