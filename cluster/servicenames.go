@@ -122,15 +122,18 @@ func slotHosts(s *swarmapi.Service) directory.SlotHosts {
 		return directory.SlotHosts{}
 	}
 	hosts := directory.SlotHosts{Service: s.Spec.Annotations.Name, Pattern: pattern}
-	restarts := s.Spec.Task.Restart == nil || s.Spec.Task.Restart.Condition == swarmapi.RestartOnAny
+	isStable := hasStableSlots(&s.Spec)
 	switch {
 	case strings.Contains(pattern, directory.AnySlot):
 		hosts.Last = mode.Replicas
 		if before := s.PreviousSpec.GetReplicated(); before != nil {
 			hosts.Last = max(hosts.Last, before.Replicas)
 		}
-	case strings.Contains(pattern, ".") && (mode.Replicas == 0 || !restarts):
-		return directory.SlotHosts{} // a service that may never run again must not hide example.com
+		if !isStable {
+			hosts.Last = max(hosts.Last, 1) // 0 would hide all numbers
+		}
+	case !isStable && (mode.Replicas == 0 || limitsRestarts(&s.Spec.Task)):
+		return directory.SlotHosts{} // a service that may never run again must not hide an outside host
 	}
 	return hosts
 }

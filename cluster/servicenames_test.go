@@ -24,7 +24,8 @@ func TestSlotHosts(t *testing.T) {
 	}{
 		{"{{.Service.Name}}-{{ .Task.Slot }}", 0, "db-#"},
 		{`{{index .Service.Labels "site"}}{{.Task.Slot}}.example.com`, 2, "a#.example.com"},
-		{"mq", 0, "mq"},
+		{"mq", 1, "mq"},
+		{"mq", 0, ""},
 		{"example.com", 1, "example.com"},
 		{"example.com", 0, ""},
 		{"{{.Node.Hostname}}", 1, ""},
@@ -37,10 +38,18 @@ func TestSlotHosts(t *testing.T) {
 			t.Errorf("%+v: got %+v", c, got)
 		}
 	}
-	once := serviceWithHostname("example.com", 1)
-	once.Spec.Task.Restart = &swarmapi.RestartPolicy{Condition: swarmapi.RestartOnNone}
-	if got := slotHosts(once); got.Pattern != "" {
-		t.Errorf("a service that runs once hides %+v", got)
+	for _, policy := range []*swarmapi.RestartPolicy{{Condition: swarmapi.RestartOnNone}, {Condition: swarmapi.RestartOnAny, MaxAttempts: 1}} {
+		s := serviceWithHostname("nas", 1)
+		s.Spec.Task.Restart = policy
+		if got := slotHosts(s); got.Has("nas") {
+			t.Errorf("a service that may end hides %+v", got)
+		}
+		if s.Spec.Annotations.Labels = stableLabel; !slotHosts(s).Has("nas") {
+			t.Error("the host name of a stable slot goes outside")
+		}
+	}
+	if got := slotHosts(serviceWithHostname("node{{.Task.Slot}}", 0)); got.Has("node7") {
+		t.Errorf("a service that has never run hides %+v", got)
 	}
 }
 

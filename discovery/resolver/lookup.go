@@ -53,7 +53,7 @@ func (s *Server) Meaning(scope Scope, name string) Meaning {
 func others(networks []*index, name string, r *record, on *index) (list []*directory.Snapshot) {
 	for _, ix := range networks {
 		other := cmp.Or(ix.lookup(name), ix.lookupGuest(name))
-		if ix != on && other != nil && other != &vacantSlot && other.owner(name) != r.owner(name) {
+		if ix != on && other != nil && other != &vacantSlot && (r.ranksLow() || !other.ranksLow()) && other.owner(name) != r.owner(name) {
 			list = append(list, ix.snap)
 		}
 	}
@@ -108,14 +108,30 @@ func isLocalhost(name string) bool {
 // whole name, then for HOST.NETWORK. A name ends at the first network that has it, even without a task:
 // while staging's database is down, its clients must not reach production's. name must be in lower case
 // and without the final dot.
+//
+// ALIAS.SLOT and the names of vacant slots rank below all other meanings, also those on later networks. Otherwise they
+// would take names from running tasks, and db.2 could not mean db on a network named 2.
 func find(networks []*index, name string) (*record, *index) {
 	r, on := findIn(networks, name, (*index).lookup)
-	if r == &vacantSlot { // db.2 may also mean db on a network named 2
-		if qualified, its := findQualified(networks, name, (*index).lookup); qualified != nil {
-			return qualified, its
+	if r.ranksLow() {
+		if other, its := findIn(networks, name, (*index).lookupHigh); other != nil {
+			return other, its
 		}
 	}
 	return r, on
+}
+
+// ranksLow reports whether a record, which may be nil, is only that of ALIAS.SLOT or of a vacant slot.
+func (r *record) ranksLow() bool {
+	return r == &vacantSlot || r != nil && len(r.aliased) > 0 && len(r.endpoints)+len(r.services) == 0
+}
+
+// lookupHigh is like lookup, without the records that rank low.
+func (ix *index) lookupHigh(name string) *record {
+	if r := ix.lookup(name); !r.ranksLow() {
+		return r
+	}
+	return nil
 }
 
 // findIn is find among the names that lookup knows.
@@ -125,11 +141,6 @@ func findIn(networks []*index, name string, lookup func(*index, string) *record)
 			return r, ix
 		}
 	}
-	return findQualified(networks, name, lookup)
-}
-
-// findQualified is findIn for HOST.NETWORK alone.
-func findQualified(networks []*index, name string, lookup func(*index, string) *record) (*record, *index) {
 	for i := strings.LastIndexByte(name, '.'); i > 0; i = strings.LastIndexByte(name[:i], '.') {
 		for _, ix := range networks {
 			if ix.name != name[i+1:] {

@@ -84,6 +84,14 @@ func TestSlotNamesOfTaskThatIsNotReady(t *testing.T) {
 func TestSlotAliasYields(t *testing.T) {
 	server := serveEndpoints(t, member(1, "10.1.0.1", 0), task("db", "", 1, "10.1.0.2"))
 	expectAddresses(t, server, "10.1.0.2", "db.1")
+
+	store := directory.NewStore()
+	network(store, "net", "10.1.0.0/24", 1, member(1, "10.1.0.1", 0))
+	network(store, "later", "10.2.0.0/24", 1, task("db", "", 1, "10.2.0.1"), task("cache", "", 1, "10.2.0.2"))
+	publishWith(store, "id-net", func(snap *directory.Snapshot) { snap.SlotHosts = []directory.SlotHosts{{Pattern: "cache"}} })
+	server = serve(t, New(Config{Store: store}), Scope{Networks: []string{"id-net", "id-later"}})
+	expectAddresses(t, server, "10.2.0.1", "db.1")
+	expectAddresses(t, server, "10.2.0.2", "cache")
 }
 
 // The answer of a reverse lookup leads back to its address, and to no other task.
@@ -115,7 +123,7 @@ func TestVacantSlotsStayInside(t *testing.T) {
 	})
 	cfg := Config{Store: store, Upstreams: up.list, Search: func() []string { return []string{"corp.test"} }}
 	server := serve(t, New(cfg), Scope{Networks: []string{"id-net", "id-100"}})
-	for _, name := range []string{"app_db.2", "db.2", "db.2.net", "idle.1000", "DB-2", "db-2.net", "n120.r12.example.com", "mq"} {
+	for _, name := range []string{"app_db.2", "db.3", "db.2.net", "idle.1000", "DB-2", "db-2.net", "n120.r12.example.com", "mq"} {
 		got := exchange(t, "udp", server, question(name, dns.TypeA))
 		if len(got.Answer) > 0 || len(got.Ns) != 1 || got.Ns[0].Header().Ttl != 0 {
 			t.Errorf("%s: got %v, want no records and no caching", name, got)
