@@ -184,9 +184,13 @@ func (c *slotCheck) newAddrs(n *swarmapi.Network, subnet *swarmapi.IPAMConfig) (
 
 // describeRestarts says what happens to the tasks of a service that gets the label.
 func (c *slotCheck) describeRestarts() string {
+	// The tasks have passed protobuf, which turns empty lists into nil. SwarmKit's comparison tells the two apart.
+	stored := new(swarmapi.Service)
+	data, _ := c.spec.Marshal() // the update itself reports an error
+	_ = stored.Spec.Unmarshal(data)
 	var restarted []uint64
 	for _, t := range c.tasks {
-		if isCurrent(t) && t.NodeID != "" && t.Slot <= c.replicas && orchestrator.IsTaskDirty(&swarmapi.Service{Spec: *c.spec}, t, c.book.nodes[t.NodeID]) {
+		if isCurrent(t) && t.NodeID != "" && t.Slot <= c.replicas && orchestrator.IsTaskDirty(stored, t, c.book.nodes[t.NodeID]) {
 			restarted = append(restarted, t.Slot)
 		}
 	}

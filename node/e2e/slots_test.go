@@ -110,6 +110,11 @@ func TestStableSlotsInStack(t *testing.T) {
 			t.Errorf("slot %d has %s, want %s", i+1, s.addrs, want)
 		}
 	}
+	early := m.waitSlots("s_early", 1)
+	m.wantResult(m.run("service", "update", "-q", "--label-add=ovnd.slots=stable", "s_early"), 0, "no task restarts")
+	if now := m.waitSlots("s_early", 1); !slices.Equal(now, early) {
+		t.Errorf("the label has replaced %v by %v", early, now)
+	}
 	m.must("stack", "rm", "--detach=false", "s")
 	m.wantResult(m.deployFile("s", stableStack, "--detach=false"), 0)
 	slots = m.waitSuccessors("s_db", slots)
