@@ -154,7 +154,8 @@ type child struct {
 // lastPort is the last result of testPort.
 var lastPort atomic.Uint32
 
-func init() { lastPort.Store(21000) }
+// Copies of the tests that run at once, as in "make stress", begin at different ports.
+func init() { lastPort.Store(uint32(21000 + os.Getpid()%101*100)) }
 
 // testPort returns a TCP port that is free on all of 127.0.0.0/8. It stays free because
 // it is below the range from which the kernel assigns ports.
