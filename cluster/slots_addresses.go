@@ -117,6 +117,10 @@ func (table slotTable) learn(networkID string, tasks []*swarmapi.Task, isFree fu
 // leader holds back, by their IDs.
 func planSlotAddrs(tx store.ReadTx) (addrs map[string]volumes.Addrs, changes []storeChange) {
 	addrs, leases, claim := make(map[string]volumes.Addrs), slotLeases(tx), addrClaimer(tx)
+	networks := sync.OnceValue(func() []*swarmapi.Network { // most swarms have no stable slots
+		all, _ := store.FindNetworks(tx, store.All) // it fails only for other selectors
+		return all
+	})
 	for _, s := range stableServices(tx) {
 		tasks := tasksOf(tx, s.ID)
 		slices.SortFunc(tasks, func(a, b *swarmapi.Task) int { return b.Meta.CreatedAt.Compare(a.Meta.CreatedAt) })
@@ -124,8 +128,7 @@ func planSlotAddrs(tx store.ReadTx) (addrs map[string]volumes.Addrs, changes []s
 		for _, t := range held {
 			addrs[t.ID] = make(volumes.Addrs)
 		}
-		networks, _ := store.FindNetworks(tx, store.All) // it fails only for other selectors
-		for _, n := range taskNetworks(&s.Spec, networks) {
+		for _, n := range taskNetworks(&s.Spec, networks()) {
 			name := slotLeaseName(s.ID, n.ID)
 			before := readSlotTable(leases[name])
 			table := maps.Clone(before)

@@ -109,7 +109,9 @@ func (c *slotCheck) checkRange(ctx context.Context, n *swarmapi.Network) (warnin
 	var fresh []netip.Addr
 	for i, addr := range all {
 		if had := known[uint64(i+1)]; had != addr {
-			fresh, changes, err = append(fresh, addr), changes || had.IsValid(), cmp.Or(err, checkHostAddr(n, addr))
+			fresh = append(fresh, addr)
+			changes = changes || had.IsValid()
+			err = cmp.Or(err, checkHostAddr(n, addr))
 		}
 	}
 	if c.current != nil && !isDNSRR(c.spec) {

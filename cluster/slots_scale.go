@@ -199,9 +199,11 @@ func planRenumbering(tx store.ReadTx, s *swarmapi.Service) (changes []storeChang
 		}
 		recount = recount || hidesVacancy
 	}
+	if !recount {
+		return changes
+	}
 	clusters, _ := store.FindClusters(tx, store.All) // it fails only for other selectors
 	switch {
-	case !recount:
 	case len(c.surplus) == len(c.vacant) && len(clusters) > 0: // the orchestrator is content with the number of slots
 		for _, slot := range c.vacant {
 			add(func(tx store.Tx) error { return store.CreateTask(tx, orchestrator.NewTask(clusters[0], s, slot, "")) })
