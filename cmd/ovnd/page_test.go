@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"fmt"
 	"os"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -78,7 +79,9 @@ func page(root *cobra.Command, originals map[string]*cobra.Command) string {
 		if original := originals[path]; original != nil {
 			help = changedHelp(cmd, original)
 		} else if cmd.HasParent() && cmd.HasAvailableSubCommands() {
-			help = changedHelp(cmd, cmd) // only the subcommands: the overview has the description
+			help = cmd.Short + "\n\n" + changedHelp(cmd, cmd) // only the subcommands
+		} else if !cmd.HasParent() {
+			help = overview(cmd)
 		} else if first := firstWith[description(cmd)]; first != "" {
 			help = "The same as " + first + "."
 		} else if cmd.Parent() == benchPath.Parent() && cmd != benchPath {
@@ -103,6 +106,20 @@ func ownHelp(cmd *cobra.Command) string {
 	}
 	help, _, _ := strings.Cut(cmd.UsageString(), "\nRun '"+cmd.CommandPath()+" COMMAND --help'")
 	return strings.TrimSpace(help)
+}
+
+// commandGroup matches the lines of one group of commands in the program's help.
+var commandGroup = regexp.MustCompile(`(?m)(^  [a-z]+  +[A-Z].*\n)+`)
+
+// overview returns the program's help with only the names of its commands. Their sections, or Docker's manual, describe them.
+func overview(root *cobra.Command) string {
+	return commandGroup.ReplaceAllStringFunc(ownHelp(root), func(group string) string {
+		var names []string
+		for line := range strings.Lines(group) {
+			names = append(names, strings.Fields(line)[0])
+		}
+		return list(names) + "\n"
+	})
 }
 
 // changedHelp returns the names of a command's subcommands, and the parts of its help that differ from the original's.
