@@ -181,6 +181,7 @@ func (e *executor) Controller(t *swarmapi.Task) (exec.Controller, error) {
 	if err != nil {
 		return nil, err
 	}
+	task.SpecVersion = specVersion(t.SpecVersion)
 	tc := newTaskController(e, t, task)
 	e.c.tasks.add(tc)
 	return tc, nil

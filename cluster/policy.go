@@ -94,8 +94,8 @@ func (g *guestStore) followPolicy(ctx context.Context, node *raft.Node, report f
 	}
 }
 
-// A policyReader derives the policy from the store. An event costs the reading of its object, unless it changes
-// which networks have rules.
+// A policyReader derives the policy from the store. An event costs the reading of its object, or of a service with its
+// tasks, unless it changes which networks have rules.
 type policyReader struct {
 	cfg    *Config
 	state  policy.State
@@ -126,6 +126,7 @@ func (r *policyReader) note(ev any) {
 		r.noteService(ev, ev.Service)
 	case swarmapi.EventCreateTask:
 		r.tasks = append(r.tasks, ev.Task.ID)
+		r.noteVersionOf(ev.Task)
 	case swarmapi.EventUpdateTask:
 		r.tasks = append(r.tasks, ev.Task.ID)
 	case swarmapi.EventDeleteTask:
@@ -179,6 +180,7 @@ func (r *policyReader) setService(tx store.ReadTx, id string) {
 	delete(r.protected, id)
 	if s := store.GetService(tx, id); s != nil && s.Spec.Task.GetContainer() != nil {
 		now = spec.PolicyOf(s, func() ([]*swarmapi.Network, error) { return store.FindNetworks(tx, store.All) })
+		now.SpecVersions = stayingVersions(tx, s)
 		if len(now.Rules()) > 0 {
 			r.protected[id] = spec.NetworksOf(s)
 		}

@@ -14,6 +14,7 @@ import (
 	"github.com/ovnd/ovnd/discovery/records"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/netutil/clientaddr"
 )
 
 // The NetworkDB tables of libnetwork. Entries are keyed by endpoint ID.
@@ -144,6 +145,10 @@ func parseNameRecord(b []byte) (*nameRecord, error) {
 	if err != nil {
 		return nil, err
 	}
+	view, err := parseView(r.Gateway, r.Subnets)
+	if err != nil {
+		return nil, err
+	}
 	// Docker writes "<nil>" where a service has no address of its own.
 	vip, _ := netip.ParseAddr(r.VirtualIp)
 	vip = vip.Unmap()
@@ -165,6 +170,8 @@ func parseNameRecord(b []byte) (*nameRecord, error) {
 		Ports:       ports,
 		Naming:      directory.Naming(r.Naming),
 		Hostname:    r.Hostname,
+		SpecVersion: r.SpecVersion,
+		View:        view,
 
 		ClientAddress:    directory.ClientAddress(r.ClientAddress),
 		PendingProtocols: directory.Protocols(r.PendingProtocols),
@@ -195,6 +202,23 @@ func parsePorts(in []*records.PortConfig) (ports []directory.Port, err error) {
 		})
 	}
 	return ports, nil
+}
+
+// parseView decodes the gateway and the subnets of a record. Both may be empty.
+func parseView(gateway []byte, subnets [][]byte) (v clientaddr.View, err error) {
+	if len(gateway) > 0 {
+		if v.Gateway.UnmarshalBinary(gateway) != nil || !v.Gateway.IsValid() {
+			return v, fmt.Errorf("endpoint record with an invalid gateway of %d bytes", len(gateway))
+		}
+	}
+	for _, b := range subnets {
+		var subnet netip.Prefix
+		if subnet.UnmarshalBinary(b) != nil || !subnet.IsValid() {
+			return v, fmt.Errorf("endpoint record with an invalid subnet of %d bytes", len(b))
+		}
+		v.Subnets = append(v.Subnets, subnet)
+	}
+	return v, nil
 }
 
 // wayOf returns how connections to the VIP are carried. An unknown value, from a later
@@ -236,11 +260,19 @@ func marshalNames(ep *directory.Endpoint) ([]byte, error) {
 		ClientAddress:   uint32(ep.ClientAddress),
 		Naming:          uint32(ep.Naming),
 		Hostname:        ep.Hostname,
+		SpecVersion:     ep.SpecVersion,
 
 		PendingProtocols: uint32(ep.PendingProtocols),
 	}
 	if ep.VIP.IsValid() {
 		r.VirtualIp = ep.VIP.String()
+	}
+	if ep.View.Gateway.IsValid() {
+		r.Gateway, _ = ep.View.Gateway.MarshalBinary() // it never fails
+	}
+	for _, subnet := range ep.View.Subnets {
+		b, _ := subnet.MarshalBinary() // the same
+		r.Subnets = append(r.Subnets, b)
 	}
 	for _, p := range ep.Ports {
 		r.IngressPorts = append(r.IngressPorts, &records.PortConfig{

@@ -155,6 +155,9 @@ func TestBadEndpointRecords(t *testing.T) {
 		"unknown protocol":     {Name: "a", EndpointIp: "10.10.0.9", IngressPorts: []*records.PortConfig{{Protocol: 3, TargetPort: 80, PublishedPort: 80}}},
 		"too many ports":       {Name: "a", EndpointIp: "10.10.0.9", IngressPorts: slices.Repeat([]*records.PortConfig{{TargetPort: 80, PublishedPort: 80}}, maxPorts+1)},
 		"newline in port":      {Name: "a", EndpointIp: "10.10.0.9", IngressPorts: []*records.PortConfig{{Name: "a\nb", TargetPort: 80, PublishedPort: 80}}},
+		"short gateway":        {Name: "a", EndpointIp: "10.10.0.9", Gateway: []byte{172, 18}},
+		"subnet of 33 bits":    {Name: "a", EndpointIp: "10.10.0.9", Subnets: [][]byte{{10, 0, 0, 1, 33}}},
+		"empty subnet":         {Name: "a", EndpointIp: "10.10.0.9", Subnets: [][]byte{{}}},
 		"too long as a record": {Name: "a", EndpointIp: "10.10.0.9", IngressPorts: []*records.PortConfig{{Name: strings.Repeat("x", maxNameRecord)}}},
 	} {
 		if n, err := parseNameRecord(endpointRecord(t, r)); err == nil {
@@ -238,6 +241,18 @@ func TestWayRecord(t *testing.T) {
 	n, err := parseNameRecord(append(plain, 0xa8, 1, 9)) // field 21, of a later version
 	if err != nil || n.ep.Way != directory.DefaultWay {
 		t.Errorf("unknown way: %+v, error %v, want the default", n, err)
+	}
+}
+
+func TestHeaderFieldsOfRecord(t *testing.T) {
+	ep := directory.Endpoint{Name: "a", Addr: netip.MustParseAddr("10.10.0.9"), SpecVersion: 300}
+	ep.View.Gateway, ep.View.Subnets = netip.MustParsePrefix("172.18.0.1/16"), []netip.Prefix{netip.MustParsePrefix("10.10.0.9/24")}
+	const golden = "\n\x01a*\t10.10.0.9" + "\xe0\x01\xac\x02" + "\xea\x01\x05\xac\x12\x00\x01\x10" + "\xf2\x01\x05\x0a\x0a\x00\x09\x18"
+	if b, err := marshalNames(&ep); string(b) != golden {
+		t.Errorf("the record is %q: %v", b, err)
+	}
+	if n, err := parseNameRecord([]byte(golden)); err != nil || n.ep.SpecVersion != ep.SpecVersion || !n.ep.View.Equal(ep.View) {
+		t.Errorf("it is read as %+v: %v", n, err)
 	}
 }
 

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/netutil/clientaddr"
 )
 
 // A backendConn is an open TCP connection to a backend.
@@ -45,6 +46,12 @@ func (b *Balancer) usedVIPs() map[netip.Addr]bool {
 // was removed, a UDP flow at once.
 func (b *Balancer) DialService(ctx context.Context, serviceID string, port directory.Port) (net.Conn, error) {
 	return b.dialPublished(ctx, serviceID, port, outsider{})
+}
+
+// DialWithHeader is DialService for a service whose tasks may expect the PROXY protocol. header returns the bytes with
+// which a TCP connection to a backend begins, or nil. It is for the node: its argument's type is internal.
+func (b *Balancer) DialWithHeader(ctx context.Context, serviceID string, port directory.Port, header func(clientaddr.Backend) []byte) (net.Conn, error) {
+	return b.dialPublished(ctx, serviceID, port, outsider{header: header})
 }
 
 // dialPublished is DialService for a known client.
@@ -112,6 +119,15 @@ func (b *Balancer) dialStream(ctx context.Context, a *selection, client outsider
 		}
 		return nil, err
 	}
+	c, err := b.connOf(won)
+	if err != nil {
+		return nil, err
+	}
+	return clientaddr.WriteHeader(c, won.header)
+}
+
+// connOf adds the connection of a successful try to the balancer's table, and returns it.
+func (b *Balancer) connOf(won *try) (net.Conn, error) {
 	if won.own != nil {
 		return b.adopt(won.own.conn, won.backend)
 	}

@@ -21,13 +21,12 @@ const minSilence = 900 * time.Millisecond
 // A backend is one endpoint of a service. It exists until the endpoint leaves the
 // service.
 type backend struct {
-	id          string // the [directory.StableID] of the endpoint
-	addr        netip.Addr
-	isGuest     bool
-	endpoint    *directory.Endpoint // of the latest snapshot; guarded by backendSet.mu
-	serving     atomic.Bool         // accepts connections or drains
-	replaced    atomic.Bool         // it drains, and another backend is ready for UDP
-	seesClients atomic.Bool         // its node applies ovnd.client-address=keep
+	id        string // the [directory.StableID] of the endpoint
+	addr      netip.Addr
+	isGuest   bool
+	announced atomic.Pointer[directory.Endpoint] // of the latest snapshot
+	serving   atomic.Bool                        // accepts connections or drains
+	replaced  atomic.Bool                        // it drains, and another backend is ready for UDP
 
 	// The port of the last UDP flow that has left the backend, and the time; guarded by backendSet.mu.
 	leftPort portKind
@@ -43,9 +42,15 @@ type backend struct {
 }
 
 func newBackend(ep *directory.Endpoint) *backend {
-	b := &backend{id: directory.StableID(ep.ID), addr: ep.Addr, isGuest: ep.IsGuest(), endpoint: ep}
+	b := &backend{id: directory.StableID(ep.ID), addr: ep.Addr, isGuest: ep.IsGuest()}
+	b.announced.Store(ep)
 	b.serving.Store(true)
 	return b
+}
+
+// seesClients reports whether the backend's node applies ovnd.client-address=keep.
+func (b *backend) seesClients() bool {
+	return b.announced.Load().ClientAddress == directory.ClientAddressKeep
 }
 
 // isIn reports whether a snapshot still has the backend's endpoint, on any node.
@@ -56,7 +61,7 @@ func (b *backend) isIn(snap *directory.Snapshot) bool {
 
 // sharesManager reports whether b is a guest of the same manager as another one. backendSet.mu is held.
 func (b *backend) sharesManager(guest *backend) bool {
-	return b.isGuest && b.endpoint.VTEP == guest.endpoint.VTEP
+	return b.isGuest && b.announced.Load().VTEP == guest.announced.Load().VTEP
 }
 
 // releases reports whether a UDP flow has to move to another backend. A flow that b has answered may have its state there.
@@ -182,9 +187,8 @@ func (s *backendSet) keepLocked(before map[string]*backend, ep *directory.Endpoi
 	if b == nil || b.addr != ep.Addr {
 		b = newBackend(ep)
 	}
-	b.endpoint = ep
+	b.announced.Store(ep)
 	b.replaced.Store(replaced)
-	b.seesClients.Store(ep.ClientAddress == directory.ClientAddressKeep)
 	s.known[b.id] = b
 	return b
 }
@@ -246,7 +250,7 @@ func (s *backendSet) stats() ServiceStats {
 		st.Connections += b.connections.Load()
 		st.Failures += b.failures.Load()
 		st.Backends = append(st.Backends, BackendStats{
-			EndpointID: b.endpoint.ID, Name: b.endpoint.Name, Addr: b.addr,
+			EndpointID: b.announced.Load().ID, Name: b.announced.Load().Name, Addr: b.addr,
 			Draining:    !slices.Contains(s.ready, b),
 			Connections: b.connections.Load(), Active: int(b.active.Load()), Direct: int(b.direct.Load()), Failures: b.failures.Load(),
 			RoundTrip: time.Duration(b.roundTrip.Load()),

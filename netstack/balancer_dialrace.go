@@ -1,6 +1,7 @@
 package netstack
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -69,7 +70,8 @@ type try struct {
 	overdue  bool // it has missed a deadline, and its backend has counted that
 	event    waiter.Entry
 
-	client  netip.Addr
+	header  []byte         // of the PROXY protocol, or nil
+	client  netip.Addr     // the client of a VIP that its SYN names, the mark for a header, or zero
 	shown   netip.AddrPort // the client of a published port that its SYN names, or zero
 	clients *clientTable   // has the try by its port; may be nil
 	port    uint16
@@ -172,7 +174,11 @@ func (r *race) pick(now time.Time) *try {
 		r.done, r.due = until.IsZero(), until
 		return nil
 	}
-	return &try{backend: bk, to: addr, client: r.client, shown: r.outsider.shownTo(bk), begun: now, deadline: now.Add(r.b.cfg.DialTimeout)}
+	header, mark := r.outsider.headerFor(bk)
+	return &try{
+		backend: bk, to: addr, begun: now, deadline: now.Add(r.b.cfg.DialTimeout),
+		client: cmp.Or(r.client, mark), shown: r.outsider.shownTo(bk), header: header,
+	}
 }
 
 // started records a try whose start returned err.

@@ -6,8 +6,10 @@ import (
 	"net/netip"
 
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/netutil/clientaddr"
 	"github.com/ovnd/ovnd/internal/netutil/ip6"
 	"github.com/ovnd/ovnd/internal/netutil/splice"
+	"github.com/ovnd/ovnd/internal/packet/firewall"
 	"github.com/ovnd/ovnd/internal/util/syncs"
 )
 
@@ -28,11 +30,27 @@ type outsider struct {
 	to     netip.Addr                         // of UDP: the address of the machine to which it sends, if known
 	dialer func(endpointID string) TaskDialer // nil: no backend is dialed through its gateway
 	local  bool                               // the service has ovnd.balance=local
+	header headerFunc                         // of TCP; may be nil
+}
+
+// A headerFunc returns the PROXY header that a backend gets before the bytes of one client, or nil.
+type headerFunc = func(clientaddr.Backend) []byte
+
+// headerFor returns the PROXY header for a backend, or nil. mark is the client that the SYN has to name, or zero.
+func (o outsider) headerFor(bk *backend) (header []byte, mark netip.Addr) {
+	if o.header == nil {
+		return nil, mark
+	}
+	to := directory.BackendOf(bk.announced.Load())
+	if header = o.header(to); header != nil && to.SpecVersion != 0 { // 0.11 would refuse the mark
+		mark = firewall.HeaderFollows
+	}
+	return header, mark
 }
 
 // dialerOf returns nil if a backend has to be dialed from the balancer's address.
 func (o outsider) dialerOf(bk *backend) TaskDialer {
-	if o.dialer == nil || !o.local && !bk.seesClients.Load() {
+	if o.dialer == nil || !o.local && !bk.seesClients() {
 		return nil
 	}
 	return o.dialer(bk.id)
@@ -40,7 +58,7 @@ func (o outsider) dialerOf(bk *backend) TaskDialer {
 
 // shownTo returns the client to name to a backend, or the zero value.
 func (o outsider) shownTo(bk *backend) netip.AddrPort {
-	if !bk.seesClients.Load() {
+	if !bk.seesClients() {
 		return netip.AddrPort{}
 	}
 	return netip.AddrPortFrom(o.addr.Addr().Unmap(), o.addr.Port())

@@ -145,5 +145,5 @@ func (a *selection) port(b *backend) (port uint16, ok bool) {
 	if !a.key.published {
 		return a.key.port, true
 	}
-	return b.endpoint.Target(a.published)
+	return b.announced.Load().Target(a.published)
 }

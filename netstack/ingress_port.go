@@ -17,6 +17,7 @@ import (
 
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/netutil"
+	"github.com/ovnd/ovnd/internal/netutil/clientaddr"
 	"github.com/ovnd/ovnd/internal/netutil/datagram"
 	"github.com/ovnd/ovnd/internal/netutil/drops"
 	"github.com/ovnd/ovnd/internal/netutil/handover"
@@ -48,7 +49,7 @@ type hostPortConfig struct {
 	// releaseUDP makes the node's own sockets release a port. It reports whether one of
 	// them had used it. It may be nil.
 	releaseUDP func(port uint16) bool
-	// dial connects a client to the service or task behind the port.
+	// dial connects a client to the service or task behind the port, and writes the PROXY header.
 	dial func(ctx context.Context, client outsider) (net.Conn, error)
 	// sandbox returns the address on the gateway bridge of the task behind a port in host mode. It may be nil.
 	sandbox func() netip.Addr
@@ -385,8 +386,7 @@ func (h *hostPort) serve(c *net.TCPConn) {
 		return
 	}
 	defer h.leave(c)
-	header := h.proxyHeader(c) // the port may lose its service during the dial
-	far, flow, err := h.connect(h.ctx, outsider{addr: c.RemoteAddr().(*net.TCPAddr).AddrPort()})
+	far, flow, err := h.connect(h.ctx, h.outsiderOf(c))
 	if err != nil {
 		why := drops.PublishedUnserved
 		if errors.Is(err, errDenied) {
@@ -401,24 +401,16 @@ func (h *hostPort) serve(c *net.TCPConn) {
 	if !h.enter(c, far) {
 		splice.Reset(c) // which ends the copying at once
 	}
-	if header == nil {
-		header = h.proxyHeader(c) // or the dial has waited for the service
-	}
-	if header != nil {
-		if _, err := far.Write(header); err != nil {
-			splice.Reset(c) // the client's bytes must not take the header's place
-		}
-	}
 	spliceAbortive(Counted(c, flow), far)
 }
 
-// proxyHeader returns the bytes that the server gets before those of a client, or nil.
-func (h *hostPort) proxyHeader(c *net.TCPConn) []byte {
+// outsiderOf describes the client of a connection.
+func (h *hostPort) outsiderOf(c *net.TCPConn) outsider {
+	client, server := c.RemoteAddr().(*net.TCPAddr).AddrPort(), c.LocalAddr().(*net.TCPAddr).AddrPort()
 	if h.rules == nil {
-		return nil
+		return outsider{addr: client}
 	}
-	serviceID, _ := h.service()
-	return h.rules.ProxyHeader(serviceID, c.RemoteAddr().(*net.TCPAddr).AddrPort(), c.LocalAddr().(*net.TCPAddr).AddrPort())
+	return outsider{addr: client, header: func(to clientaddr.Backend) []byte { return h.rules.HeaderFor(to, client, server) }}
 }
 
 // enter records a client, and later its server. It returns false if the port has been reset.

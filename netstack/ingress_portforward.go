@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/netutil/clientaddr"
 	"github.com/ovnd/ovnd/internal/packet/firewall"
 	"github.com/ovnd/ovnd/internal/traffic/flowlog"
 	"github.com/ovnd/ovnd/internal/util/syncs"
@@ -54,6 +55,22 @@ type PortForwardConfig struct {
 	// Rules decide about clients as for the service with ServiceID. nil lets all in.
 	Rules     firewall.PublishedRules
 	ServiceID string
+	// Backend says whether the task gets a PROXY header. With nil the service's label decides. It is for the node: its
+	// type is internal.
+	Backend func() clientaddr.Backend
+}
+
+// dial connects a client to the task.
+func (cfg *PortForwardConfig) dial(ctx context.Context, client outsider) (net.Conn, error) {
+	c, err := cfg.DialFrom(ctx, cfg.Port.Protocol.String(), client.addr)
+	if err != nil || client.header == nil {
+		return c, err
+	}
+	to := clientaddr.Backend{ServiceID: cfg.ServiceID}
+	if cfg.Backend != nil {
+		to = cfg.Backend()
+	}
+	return clientaddr.WriteHeader(c, client.header(to))
 }
 
 // NewPortForward opens the port, or a free one if Published is 0. Run serves it. Errors are
@@ -74,13 +91,10 @@ func NewPortForward(cfg PortForwardConfig) (*PortForward, error) {
 	if cfg.HostPorts == nil {
 		cfg.HostPorts = new(HostPorts)
 	}
-	network := cfg.Port.Protocol.String()
 	f := &PortForward{all: cfg.HostPorts, woke: make(chan struct{}, 1)}
 	f.cfg = hostPortConfig{
 		listenAddrs: at, port: cfg.Port, log: cmp.Or(cfg.Log, slog.Default()), drops: cfg.Drops, releaseUDP: cfg.ReleaseUDPPort,
-		dial: func(ctx context.Context, client outsider) (net.Conn, error) {
-			return cfg.DialFrom(ctx, network, client.addr)
-		},
+		dial: cfg.dial,
 		sandbox: func() (addr netip.Addr) {
 			if get := f.sandbox.Load(); get != nil {
 				addr = (*get)()

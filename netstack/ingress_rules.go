@@ -20,9 +20,7 @@ var errDenied = errors.New("the service's rules do not list the client")
 
 // query returns the question about a client of a port of the tasks.
 func (c *hostPortConfig) query(client netip.AddrPort, target uint16) firewall.Query {
-	if client.Addr().Unmap() == clientaddr.GatewayAddr { // a task, which no rule for loopback may let in
-		client = netip.AddrPortFrom(netip.IPv4Unspecified(), client.Port())
-	}
+	client = netip.AddrPortFrom(clientaddr.View{OnMachine: true}.Show(client.Addr()), client.Port())
 	local := netip.AddrPortFrom(netip.Addr{}, target)
 	return firewall.Query{Flow: firewall.Flow{Protocol: c.port.Protocol.Number(), Local: local, Remote: client, Inbound: true}}
 }

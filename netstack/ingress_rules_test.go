@@ -22,12 +22,14 @@ import (
 
 // oneClient are rules that allow one address.
 type oneClient struct {
+	firewall.PublishedRules // for its deprecated method
+
 	mu      sync.Mutex
 	client  netip.Addr
 	changed chan struct{}
 }
 
-func (*oneClient) ProxyHeader(_ string, _, _ netip.AddrPort) []byte { return nil }
+func (*oneClient) HeaderFor(_ clientaddr.Backend, _, _ netip.AddrPort) []byte { return nil }
 
 func (r *oneClient) DecidePublished(_ string, q firewall.Query) firewall.Verdict {
 	r.mu.Lock()
@@ -90,7 +92,9 @@ func TestRulesAtPublishedPort(t *testing.T) {
 
 type withHeader struct{ *oneClient }
 
-func (withHeader) ProxyHeader(id string, _, _ netip.AddrPort) []byte { return []byte(id + " ") }
+func (withHeader) HeaderFor(to clientaddr.Backend, _, _ netip.AddrPort) []byte {
+	return []byte(to.ServiceID + " ")
+}
 
 func TestPublishedPortsInFlowLog(t *testing.T) {
 	l, flows, port := newLAN(t), flowlog.New(t.TempDir(), 0), freePort(t)

@@ -60,6 +60,31 @@ func warnClientAddress(sw *Swarm, s *swarmapi.ServiceSpec) (texts []string) {
 	return texts
 }
 
+// warnHeaderChange returns the warnings for an update that gives a service's tasks the PROXY header, or takes it away.
+func warnHeaderChange(sw *Swarm, s, current *swarmapi.ServiceSpec) []string {
+	had, has := takesHeader(current), takesHeader(s)
+	c := s.Task.GetContainer()
+	keepsServers := !replacesTasks(s, current) || c != nil && IsSidecar(c.Image)
+	switch {
+	case had == has:
+	case keepsServers && had && len(targetPorts(s, swarmapi.ProtocolTCP)) > 0:
+		return []string{fmt.Sprintf("the running servers of service %s get no PROXY header from now on, so one that still expects it lets any client "+
+			"claim any address: change the server's setting first, or set %s=proxy-protocol again", s.Annotations.Name, directory.LabelClientAddress)}
+	case !keepsServers && len(targetPorts(current, swarmapi.ProtocolTCP)) > 0:
+		if old := sw.nodesBefore(12); len(old) > 0 {
+			return []string{fmt.Sprintf("%s cannot keep the PROXY header of each old task of service %s, so until the update ends requests can fail, "+
+				"and clients can claim any address: that needs an ovnd newer than 0.11", someNodes(old), s.Annotations.Name)}
+		}
+	}
+	return nil
+}
+
+// takesHeader reports whether a service has the label for the PROXY protocol.
+func takesHeader(s *swarmapi.ServiceSpec) bool {
+	mode, _ := directory.ClientAddressOf(s.Annotations.Labels) // checkClientAddress reports the error
+	return mode == directory.ClientAddressProxy
+}
+
 // isInternal reports whether a service has networks, and none leads to the outside.
 func isInternal(sw *Swarm, s *swarmapi.ServiceSpec) bool {
 	all, _ := sw.Networks() // without them there is no warning

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	swarmapi "github.com/moby/swarmkit/v2/api"
+	"github.com/moby/swarmkit/v2/manager/orchestrator"
 
 	"github.com/ovnd/ovnd/cluster/internal/nodeinfo"
 	"github.com/ovnd/ovnd/internal/model/directory"
@@ -30,7 +31,7 @@ func (m *Manager) warnLabels(sw *Swarm, s *swarmapi.ServiceSpec, req Request) (w
 	}
 	known := append(ineffectiveLabels(current), warnClientAddress(sw, current)...)
 	warnings = slices.DeleteFunc(append(ineffectiveLabels(s), warnClientAddress(sw, s)...), func(text string) bool { return slices.Contains(known, text) })
-	warnings = slices.Concat(warnings, warnIPv6(sw, s, current), warnBalance(sw, s, current), warnSlots(sw, s, current))
+	warnings = slices.Concat(warnings, warnIPv6(sw, s, current), warnBalance(sw, s, current), warnSlots(sw, s, current), warnHeaderChange(sw, s, current))
 	before, after := policyOf(current), policyOf(s)
 	sameRules := reflect.DeepEqual(before, after)
 	if !sameRules || !slices.Equal(ruledPorts(sw, s), ruledPorts(sw, current)) {
@@ -50,10 +51,27 @@ func (m *Manager) warnLabels(sw *Swarm, s *swarmapi.ServiceSpec, req Request) (w
 
 // mayRollBack reports whether an update replaces tasks, and undoes itself if they fail.
 func mayRollBack(s, current *swarmapi.ServiceSpec) bool {
-	task, was := s.Task, current.Task
-	task.Placement, was.Placement = nil, nil // the first rule adds a constraint
-	replacesTasks := !reflect.DeepEqual(task, was) || !reflect.DeepEqual(s.Endpoint, current.Endpoint)
-	return replacesTasks && s.Update != nil && s.Update.FailureAction == swarmapi.UpdateConfig_ROLLBACK
+	return replacesTasks(s, current) && s.Update != nil && s.Update.FailureAction == swarmapi.UpdateConfig_ROLLBACK
+}
+
+// replacesTasks reports whether an update replaces running tasks wherever they are. New constraints may move only some.
+func replacesTasks(s, current *swarmapi.ServiceSpec) bool {
+	s, current = asStored(s), asStored(current)
+	running := &swarmapi.Task{
+		Spec: current.Task, Endpoint: &swarmapi.Endpoint{Spec: current.Endpoint},
+		DesiredState: swarmapi.TaskStateRunning, Status: swarmapi.TaskStatus{State: swarmapi.TaskStateRunning},
+	}
+	running.Spec.Placement = s.Task.Placement // the first rule adds a constraint
+	return orchestrator.IsTaskDirty(&swarmapi.Service{Spec: *s}, running, nil)
+}
+
+// asStored returns a spec as the store would have it. There an empty list is nil, which matters to SwarmKit's comparison.
+func asStored(s *swarmapi.ServiceSpec) *swarmapi.ServiceSpec {
+	var stored swarmapi.ServiceSpec
+	if wire, err := s.Marshal(); err != nil || stored.Unmarshal(wire) != nil {
+		return s // SwarmKit refuses it too
+	}
+	return &stored
 }
 
 // ineffectiveLabels names the labels of a service that do not do what they seem to.

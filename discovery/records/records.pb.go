@@ -156,7 +156,15 @@ type EndpointRecord struct {
 	// starts or stops. Others: while it is ready.
 	Naming uint32 `protobuf:"varint,26,opt,name=naming,proto3" json:"naming,omitempty"`
 	// With naming 2: the one of task_aliases that reverse lookups prefer.
-	Hostname      string `protobuf:"bytes,27,opt,name=hostname,proto3" json:"hostname,omitempty"`
+	Hostname string `protobuf:"bytes,27,opt,name=hostname,proto3" json:"hostname,omitempty"`
+	// The next three are for the PROXY header of a task on the ingress network.
+	// One more than the index of the task's SpecVersion. 0: the task gets a header
+	// exactly if its service has the label.
+	SpecVersion uint64 `protobuf:"varint,28,opt,name=spec_version,json=specVersion,proto3" json:"spec_version,omitempty"`
+	// The task's gateway: its address, and a byte with the length of its subnet.
+	Gateway []byte `protobuf:"bytes,29,opt,name=gateway,proto3" json:"gateway,omitempty"`
+	// The subnets of the task's networks, in the same form.
+	Subnets       [][]byte `protobuf:"bytes,30,rep,name=subnets,proto3" json:"subnets,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -301,6 +309,27 @@ func (x *EndpointRecord) GetHostname() string {
 		return x.Hostname
 	}
 	return ""
+}
+
+func (x *EndpointRecord) GetSpecVersion() uint64 {
+	if x != nil {
+		return x.SpecVersion
+	}
+	return 0
+}
+
+func (x *EndpointRecord) GetGateway() []byte {
+	if x != nil {
+		return x.Gateway
+	}
+	return nil
+}
+
+func (x *EndpointRecord) GetSubnets() [][]byte {
+	if x != nil {
+		return x.Subnets
+	}
+	return nil
 }
 
 // PortConfig is one published port.
@@ -901,7 +930,7 @@ var File_discovery_records_records_proto protoreflect.FileDescriptor
 
 const file_discovery_records_records_proto_rawDesc = "" +
 	"\n" +
-	"\x1fdiscovery/records/records.proto\x12\x16ovnd.discovery.records\"\x8b\x05\n" +
+	"\x1fdiscovery/records/records.proto\x12\x16ovnd.discovery.records\"\xe2\x05\n" +
 	"\x0eEndpointRecord\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12!\n" +
 	"\fservice_name\x18\x02 \x01(\tR\vserviceName\x12\x1d\n" +
@@ -921,7 +950,10 @@ const file_discovery_records_records_proto_rawDesc = "" +
 	"\x0eclient_address\x18\x18 \x01(\rR\rclientAddress\x12+\n" +
 	"\x11pending_protocols\x18\x19 \x01(\rR\x10pendingProtocols\x12\x16\n" +
 	"\x06naming\x18\x1a \x01(\rR\x06naming\x12\x1a\n" +
-	"\bhostname\x18\x1b \x01(\tR\bhostname\",\n" +
+	"\bhostname\x18\x1b \x01(\tR\bhostname\x12!\n" +
+	"\fspec_version\x18\x1c \x01(\x04R\vspecVersion\x12\x18\n" +
+	"\agateway\x18\x1d \x01(\fR\agateway\x12\x18\n" +
+	"\asubnets\x18\x1e \x03(\fR\asubnets\",\n" +
 	"\x06VIPWay\x12\v\n" +
 	"\aDEFAULT\x10\x00\x12\t\n" +
 	"\x05PROXY\x10\x01\x12\n" +

@@ -28,6 +28,8 @@ type Task struct {
 	Restored bool
 	// HasSlotHost says that the managers publish Hostname in [directory.Snapshot.SlotHosts].
 	HasSlotHost bool `json:"-"`
+	// SpecVersion identifies the spec of the service from which the task was created. It is 0 for a container.
+	SpecVersion uint64 `json:"-"`
 
 	Image   string   // as in the user's command and Docker's output: nginx:latest
 	Command string   // Image without registry, tag and digest: nginx, ovnd/whoami

@@ -26,7 +26,7 @@ func (h *health) checkClientAddresses() {
 		}
 		unable := make(map[netip.Addr]bool)
 		for _, ep := range s.Backends {
-			if wanted == directory.ClientAddressKeep && ep.ClientAddress != wanted {
+			if wanted == directory.ClientAddressKeep && ep.ClientAddress == directory.ClientAddressNode { // an old task may keep its header
 				unable[ep.VTEP] = true
 			}
 		}

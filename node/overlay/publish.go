@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/netutil/clientaddr"
 	"github.com/ovnd/ovnd/internal/traffic/flowlog"
 	"github.com/ovnd/ovnd/internal/traffic/flowlog/naming"
 	"github.com/ovnd/ovnd/internal/util/backoff"
@@ -114,21 +115,29 @@ type DialFunc = func(ctx context.Context, network string, client netip.AddrPort)
 
 // Forward is ForwardTo with the node as the server in the flow log.
 //
-// Deprecated: use ForwardToTask.
+// Deprecated: use ForwardToBackend.
 func (m *Membership) Forward(p directory.Port, at netip.Addr, dial DialFunc) (*Forward, error) {
 	return m.ForwardTo(&naming.Owner{Identity: func() naming.Identity { return naming.OfNode(m.hostname) }}, p, at, dial)
 }
 
 // ForwardTo is ForwardToTask without rules.
 //
-// Deprecated: use ForwardToTask.
+// Deprecated: use ForwardToBackend.
 func (m *Membership) ForwardTo(task *naming.Owner, p directory.Port, at netip.Addr, dial DialFunc) (*Forward, error) {
 	return m.ForwardToTask(task, "", p, at, dial)
 }
 
-// ForwardToTask serves a port of a task at an address of the machine. If the address is unspecified or zero,
-// it uses those of all published ports. The rules of the task's service apply, unless serviceID is empty.
+// ForwardToTask is ForwardToBackend for a task that gets a PROXY header exactly if its service has the label.
+//
+// Deprecated: use ForwardToBackend.
 func (m *Membership) ForwardToTask(task *naming.Owner, serviceID string, p directory.Port, at netip.Addr, dial DialFunc) (*Forward, error) {
+	return m.ForwardToBackend(task, func() clientaddr.Backend { return clientaddr.Backend{ServiceID: serviceID} }, p, at, dial)
+}
+
+// ForwardToBackend serves a port of a task at an address of the machine. If the address is unspecified or zero,
+// it uses those of all published ports. backend describes the task, and must not block. The rules of its service
+// apply, if it has one.
+func (m *Membership) ForwardToBackend(task *naming.Owner, backend func() clientaddr.Backend, p directory.Port, at netip.Addr, dial DialFunc) (*Forward, error) {
 	addrs, all := m.publish, m.publishAll
 	if at.IsValid() && !at.IsUnspecified() {
 		addrs, all = []netip.Addr{at}, false
@@ -138,8 +147,8 @@ func (m *Membership) ForwardToTask(task *naming.Owner, serviceID string, p direc
 		ReleaseUDPPort: m.sw.ReleaseUDPPort, HostPorts: m.hostPorts, DialFrom: dial,
 		Flows: m.flows, Task: func() flowlog.Party { return task.Identity().Party },
 	}
-	if serviceID != "" {
-		cfg.Rules, cfg.ServiceID = m.rules, serviceID
+	if serviceID := backend().ServiceID; serviceID != "" {
+		cfg.Rules, cfg.ServiceID, cfg.Backend = m.rules, serviceID, backend
 	}
 	f, err := netstack.NewPortForward(cfg)
 	if err != nil {

@@ -153,17 +153,19 @@ func (t *Task) endpointLocked(in *networkInterface) directory.Endpoint {
 		ep.Balance = b.Balance
 		if !in.attachment.Network.Ingress {
 			ep.Naming, ep.Hostname = t.namingLocked(b)
+		} else {
+			ep.SpecVersion, ep.View = t.clients.Load().SpecVersion, *t.view.Load()
 		}
-		if b.ClientAddress != directory.ClientAddressKeep || t.canSeeClientsLocked() {
-			ep.ClientAddress = b.ClientAddress
+		if label := t.clients.Load().Label; label != directory.ClientAddressKeep || t.canSeeClientsLocked() {
+			ep.ClientAddress = label
 		}
 		t.keepsClients.Store(ep.ClientAddress == directory.ClientAddressKeep)
 	}
 	return ep
 }
 
-// announceLabels announces a change of the labels ovnd.balance, ovnd.client-address and ovnd.slots. nil changes nothing.
-func (t *Task) announceLabels(balance *directory.Balance, clients *directory.ClientAddress, stable *bool) {
+// announceLabels announces a change of the labels ovnd.balance and ovnd.slots. nil changes nothing.
+func (t *Task) announceLabels(balance *directory.Balance, stable *bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	changed := false
@@ -171,9 +173,6 @@ func (t *Task) announceLabels(balance *directory.Balance, clients *directory.Cli
 		b := in.attachment.Service
 		if b != nil && balance != nil && b.Balance != *balance {
 			b.Balance, changed = *balance, true
-		}
-		if b != nil && clients != nil && b.ClientAddress != *clients {
-			b.ClientAddress, changed = *clients, true
 		}
 		if b != nil && stable != nil && b.StableSlots != *stable {
 			b.StableSlots, changed = *stable, true

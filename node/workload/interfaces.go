@@ -11,6 +11,7 @@ import (
 	"github.com/ovnd/ovnd/dataplane"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/netutil/ip6"
+	"github.com/ovnd/ovnd/internal/packet/firewall"
 	"github.com/ovnd/ovnd/internal/traffic/flowlog/meter"
 	"github.com/ovnd/ovnd/sandbox"
 )
@@ -35,6 +36,7 @@ type serviceBinding struct {
 	Aliases  []string
 	Ports    []directory.Port // on the ingress network
 
+	// ClientAddress is a copy of the task's clientSetting, for version 0.11.
 	ClientAddress directory.ClientAddress `json:",omitempty"`
 	StableSlots   bool                    `json:",omitempty"`
 }
@@ -47,6 +49,8 @@ type networkInterface struct {
 	switchPort *dataplane.Port // the same port, unless the task has no namespaces
 	meter      *meter.Meter    // of that port; may be nil
 	unprotect  func()          // lifts the rules of its service, or its guard on the gateway bridge; nil: it has neither
+	// connections is the argument of the last call of Task.protectLocked.
+	connections func() []firewall.Flow
 	// hotplugged marks an interface that was added while the task ran. If its init does not
 	// hold its device, that ends with the node's process: see Task.Replug.
 	hotplugged bool

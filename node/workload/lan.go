@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/internal/netutil/clientaddr"
 	"github.com/ovnd/ovnd/internal/netutil/ip6"
 	"github.com/ovnd/ovnd/internal/packet/lan"
 	"github.com/ovnd/ovnd/node/overlay"
@@ -30,10 +31,15 @@ func (t *Task) setProfileLocked() {
 		if !overlay.IsLocalNetwork(in.NetworkID) {
 			p.Overlays = append(p.Overlays, in.Addrs...)
 		}
-		if bridge := t.interfaces.bridge(); in.onIngress() && t.canSeeClientsLocked() {
-			p.Ingress, p.ShowClient = in.addr(), t.showClient(netip.PrefixFrom(bridge.Gateway, bridge.Addrs[0].Bits()))
+		if in.onIngress() && t.canSeeClientsLocked() {
+			p.Ingress, p.ShowClient = in.addr(), t.showClient
 		}
 	}
+	view := clientaddr.View{Subnets: p.Addrs}
+	if bridge := t.interfaces.bridge(); t.canSeeClientsLocked() {
+		view.Gateway = netip.PrefixFrom(bridge.Gateway, bridge.Addrs[0].Bits())
+	}
+	t.view.Store(&view)
 	t.host.SetProfile(p)
 }
 

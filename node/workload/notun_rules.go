@@ -43,7 +43,7 @@ func (t *Task) confine(ports localPorts) {
 		var again <-chan time.Time
 		var err error
 		changed := rules.NextChange()
-		if rules.Policy().IsGuarded(t.spec.ServiceID) {
+		if rules.Policy().IsGuarded(t.spec.ServiceID) || t.headerPorts() != nil {
 			began := time.Now()
 			bound, err = bindToLoopback(ports, t.processes, bound)
 			rest := min(confineRest*time.Since(began), maxConfineInterval)

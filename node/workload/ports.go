@@ -108,12 +108,8 @@ func (t *Task) forwardLocked(p *hostPort) (err error) {
 	}
 	local, port := t.local, p.Port
 	m := t.membership
-	var serviceID string
-	if t.spec != nil {
-		serviceID = t.spec.ServiceID
-	}
 	launched := t.state != statePreparing
-	p.forward, err = m.ForwardToTask(t.flows, serviceID, port, p.hostIP, func(ctx context.Context, network string, client netip.AddrPort) (net.Conn, error) {
+	p.forward, err = m.ForwardToBackend(t.flows, t.backend, port, p.hostIP, func(ctx context.Context, network string, client netip.AddrPort) (net.Conn, error) {
 		if t.bare {
 			return local.dial(ctx, network, port, t.clientSource())
 		}
@@ -147,9 +143,7 @@ func (t *Task) dialServer(ctx context.Context, m *overlay.Membership, port direc
 	if to == nil {
 		return nil, overlay.ErrNotConnected
 	}
-	if t.keepsClients.Load() && t.host.Profile().OnLink(client.Addr().Unmap()) {
-		client = netip.AddrPortFrom(netip.IPv4Unspecified(), client.Port()) // it appears as the gateway
-	}
+	client = t.viaGateway(client)
 	addr := t.addrFor(client.Addr(), to, port)
 	conn, err := m.DialTask(ctx, port.Protocol.String(), client, to.networkID, netip.AddrPortFrom(addr, port.Target))
 	if err == nil && client.Addr().Unmap().Is6() && t.standInPort.Load() == 0 {
@@ -178,9 +172,9 @@ func (t *Task) dialerFor(m *overlay.Membership) netstack.TaskDialer {
 // has to differ, because the client may use the same port for a connection via another node. So exit must not be the
 // task's address on an overlay.
 func (t *Task) mayBypassNAT(m *overlay.Membership, exit netip.Addr, client netip.AddrPort) bool {
-	host, addr := t.host.Profile(), client.Addr().Unmap()
-	shown, ok := m.Permits(directory.TCP.Number(), client)
-	return ok && shown.Addr() == addr && addr.Is4() && !host.OnLink(addr) && !host.OnLink(exit)
+	view, addr := t.view.Load(), client.Addr().Unmap()
+	routed, ok := m.Permits(directory.TCP.Number(), client)
+	return ok && routed.Addr() == addr && addr.Is4() && view.Show(addr) == addr && !view.OnNetwork(exit)
 }
 
 // reopenPorts serves the recorded ports of a restored task again, with the same numbers.

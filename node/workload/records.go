@@ -81,6 +81,7 @@ type taskRecord struct {
 	Stored    bool         `json:",omitempty"` // ownerContainer
 	Paused    bool         `json:",omitempty"` // a user has paused a service's task
 	Exit      *sandbox.ExitStatus
+	Clients   *clientSetting `json:",omitempty"` // of a service's task
 }
 
 // A portRecord is a port in host mode.
@@ -130,6 +131,9 @@ func (t *Task) recordLocked() *record {
 	}
 	if t.owner == ownerService {
 		rec.Task.Paused = t.pause.lasting.Load()
+		if setting := t.clients.Load(); setting.SpecVersion != 0 {
+			rec.Task.Clients = setting
+		}
 		for _, p := range t.ports {
 			rec.Task.HostPorts = append(rec.Task.HostPorts, portRecord{p.Port, p.hostIP})
 		}
@@ -158,6 +162,7 @@ func (rec *record) task(r *Runner, m *overlay.Membership) *Task {
 	if saved != nil {
 		t.started, t.local, t.ownDevice = saved.Started, saved.Local, saved.Device
 		t.pause.lasting.Store(saved.Paused) // DetectPause checks it
+		t.restoreClientsLocked(saved.Clients)
 		for _, p := range saved.HostPorts {
 			t.ports = append(t.ports, hostPort{Port: p.Port, hostIP: p.HostIP})
 		}

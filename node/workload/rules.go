@@ -44,7 +44,8 @@ func (t *Task) followLabels() {
 	update := func() (changed, retry <-chan struct{}) {
 		changed = rules.NextChange()
 		t.applyEgress(rules.Egress(t.spec.ServiceID))
-		t.announceLabels(rules.Balance(t.spec.ServiceID), rules.ClientAddressLabel(t.spec.ServiceID), rules.StableSlots(t.spec.ServiceID))
+		t.announceLabels(rules.Balance(t.spec.ServiceID), rules.StableSlots(t.spec.ServiceID))
+		t.followClientAddress()
 		return changed, t.applyIPv6Label(rules.IPv6(t.spec.ServiceID))
 	}
 	changed, retry := update()
@@ -62,7 +63,7 @@ func (t *Task) followLabels() {
 }
 
 // protectLocked applies the rules of the task's service to an interface. Call it before the switch has the
-// interface's port.
+// interface's port. A further call replaces the rules without a gap.
 func (t *Task) protectLocked(in *networkInterface, connections func() []firewall.Flow) {
 	var service access.Service
 	switch {
@@ -70,13 +71,16 @@ func (t *Task) protectLocked(in *networkInterface, connections func() []firewall
 		return
 	case in.attachment.Service != nil:
 		b := in.attachment.Service
-		service = access.Service{ID: b.ID, HadRules: policy.Guards(t.spec.ServiceLabels), Published: b.Ports}
+		service = access.Service{ID: b.ID, HadRules: policy.Guards(t.spec.ServiceLabels), Published: b.Ports, Header: t.headerPorts()}
 	case t.standsFor != nil:
 		service = *t.standsFor
 	default:
 		return
 	}
-	service.Connections = connections
+	if in.unprotect != nil {
+		defer in.unprotect()
+	}
+	service.Connections, in.connections = connections, connections
 	in.unprotect = t.membership.Rules().Protect(in.NetworkID, in.addr(), service)
 }
 

@@ -45,6 +45,7 @@ func (s Services) PrepareTask(ctx context.Context, spec *cluster.Task) error {
 	}
 	switch t := s.find(spec.ID); {
 	case t != nil:
+		t.learnSpecVersion(spec.SpecVersion)
 		return t.checkSlot(ctx)
 	case spec.Restored:
 		return errUnknownTask

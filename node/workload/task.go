@@ -12,6 +12,7 @@ import (
 	"github.com/ovnd/ovnd/internal/control/access"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/netutil/clientaddr"
 	"github.com/ovnd/ovnd/internal/packet/lan"
 	"github.com/ovnd/ovnd/internal/traffic/allowlist"
 	"github.com/ovnd/ovnd/internal/traffic/flowlog/naming"
@@ -61,6 +62,8 @@ type Task struct {
 	hostAddr atomic.Pointer[taskAddr]     // where its ports in host mode lead
 	netPID   atomic.Int32                 // a process in its network namespace; 0 before the init has connected
 	nameWait atomic.Pointer[nameWait]     // nil: none
+	clients  atomic.Pointer[clientSetting]
+	view     atomic.Pointer[clientaddr.View]
 	// standInPort is the port of its first server that has seen a stand-in for an IPv6 client; 0: none.
 	standInPort  atomic.Uint32
 	keepsClients atomic.Bool                // it has announced ovnd.client-address=keep
@@ -124,6 +127,7 @@ func newTask(r *Runner, m *overlay.Membership, box sandbox.Spec, owner owner, sp
 	t.flows = &naming.Owner{Identity: t.identity, Probes: new(naming.Probes)}
 	t.host = &lan.Host{Warn: t.warnDrops}
 	t.createGuard(box.Hosts)
+	t.initClients()
 	return t
 }
 

@@ -14,6 +14,7 @@ import (
 
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/netutil/clientaddr"
 	"github.com/ovnd/ovnd/internal/util/backoff"
 	"github.com/ovnd/ovnd/node/internal/localhost"
 	"github.com/ovnd/ovnd/node/overlay"
@@ -109,18 +110,12 @@ func (c *testCommand) RawSocket(ctx context.Context, family int) (fd int, err er
 // the command cannot join any network of the server, or the server expects the PROXY protocol, the node connects instead.
 func (c *testCommand) Dial(ctx, port context.Context, p model.PublishedPort) (net.Conn, error) {
 	server, ok := c.reach(port, p.Servers)
-	header := c.proxyHeader(p)
-	if ok && header == nil {
+	if ok && !c.mayTakeHeader(p) {
 		return c.DialInside(ctx, p.Protocol.String(), netip.AddrPortFrom(server.Addr, p.Target))
 	}
 	errs := []error{overlay.ErrNotConnected}
 	for _, server := range p.Servers {
 		conn, err := c.dialAsNode(ctx, server, p.Port)
-		if err == nil && header != nil {
-			if _, err = conn.Write(header); err != nil {
-				_ = conn.Close() // the write's error says more
-			}
-		}
 		if err == nil {
 			return conn, nil
 		}
@@ -129,28 +124,43 @@ func (c *testCommand) Dial(ctx, port context.Context, p model.PublishedPort) (ne
 	return nil, errors.Join(errs...)
 }
 
-// proxyHeader returns the header of the PROXY protocol for a connection from localhost to a published port, or nil.
-func (c *testCommand) proxyHeader(p model.PublishedPort) []byte {
-	rules, loopback := c.currentMembership().Rules(), netip.AddrFrom4([4]byte{127, 0, 0, 1})
-	for _, server := range p.Servers {
-		if id := rules.ServiceAt(server.NetworkID, server.Addr); id != "" && p.Protocol == directory.TCP {
-			return rules.ProxyHeader(id, netip.AddrPortFrom(loopback, 0), netip.AddrPortFrom(loopback, p.Published))
-		}
-	}
-	return nil
+// mayTakeHeader reports whether a task behind a published port may expect the PROXY protocol.
+func (c *testCommand) mayTakeHeader(p model.PublishedPort) bool {
+	rules := c.currentMembership().Rules()
+	return p.Protocol == directory.TCP && slices.ContainsFunc(p.Servers, func(server model.NetworkAddr) bool {
+		return rules.MayTakeHeader(rules.ServiceAt(server.NetworkID, server.Addr))
+	})
 }
 
-// dialAsNode connects from the node's own address on the server's network.
+// dialAsNode connects from the node's own address on the server's network. A task that expects the PROXY protocol
+// gets the header for a client on loopback.
 func (c *testCommand) dialAsNode(ctx context.Context, server model.NetworkAddr, p directory.Port) (net.Conn, error) {
-	m := c.currentMembership()
+	m, loopback := c.currentMembership(), netip.AddrFrom4([4]byte{127, 0, 0, 1})
+	header := func(to clientaddr.Backend) []byte {
+		return m.Rules().HeaderFor(to, netip.AddrPortFrom(loopback, 0), netip.AddrPortFrom(loopback, p.Published))
+	}
 	if b, snap := m.IngressBalancer(); b != nil && snap != nil {
 		for _, s := range snap.SortedServices() {
 			if s.VIP == server.Addr {
-				return b.DialService(ctx, s.ID, p)
+				return b.DialWithHeader(ctx, s.ID, p, header)
 			}
 		}
 	}
-	return m.DialTask(ctx, p.Protocol.String(), netip.AddrPort{}, server.NetworkID, netip.AddrPortFrom(server.Addr, p.Target))
+	conn, err := m.DialTask(ctx, p.Protocol.String(), netip.AddrPort{}, server.NetworkID, netip.AddrPortFrom(server.Addr, p.Target))
+	if err != nil || p.Protocol != directory.TCP {
+		return conn, err
+	}
+	return clientaddr.WriteHeader(conn, header(c.backendAt(server)))
+}
+
+// backendAt describes the task of this node that has an address. The result is zero if there is none.
+func (c *testCommand) backendAt(server model.NetworkAddr) (b clientaddr.Backend) {
+	for _, t := range c.runner.all() {
+		if slices.Contains(t.networkAddrs(), server) && !t.hasEnded() {
+			return t.backend()
+		}
+	}
+	return b
 }
 
 // reach returns a server's address on a network of the command. If they share none, the command joins one for

@@ -96,6 +96,8 @@ type view struct {
 	// removed has the last policy of each removed service whose tasks still run.
 	removed map[string]*policy.Policy
 	ports   map[portAddr]*portRules // those with rules
+	// headerPorts are those of the node's tasks, by service ID.
+	headerPorts map[string][]*HeaderPorts
 	// replaced is closed when a view has another policy.
 	replaced chan struct{}
 }
@@ -106,6 +108,14 @@ func (v *view) policyOf(serviceID string) *policy.Policy {
 		return v.policy
 	}
 	return v.removed[serviceID]
+}
+
+// service returns the last known state of a service, or nil.
+func (v *view) service(id string) *policy.Service {
+	if p := v.policyOf(id); p != nil {
+		return p.Service(id)
+	}
+	return nil
 }
 
 // NewEnforcer returns an enforcer with the policy that an earlier run has saved in file. If file is "", the policy is
@@ -301,11 +311,6 @@ func (e *Enforcer) IPv6(serviceID string) *bool { return e.current(serviceID).IP
 
 // Balance returns the balance of a service, or nil if it is unknown.
 func (e *Enforcer) Balance(serviceID string) *directory.Balance { return e.current(serviceID).Balance }
-
-// ClientAddressLabel returns a service's label ovnd.client-address, or nil if it is unknown.
-func (e *Enforcer) ClientAddressLabel(serviceID string) *directory.ClientAddress {
-	return e.current(serviceID).ClientAddress
-}
 
 // StableSlots reports whether a service has the label ovnd.slots=stable. It returns nil if that is unknown.
 func (e *Enforcer) StableSlots(serviceID string) *bool { return e.current(serviceID).StableSlots }

@@ -24,6 +24,8 @@ type Service struct {
 	HadRules bool
 	// Published are the service's ports, on the ingress network.
 	Published []directory.Port
+	// Header is nil unless the port is that of a task which expects the PROXY protocol.
+	Header *HeaderPorts
 	// Connections is as in [firewall.Rules]. It may be nil.
 	Connections func() []firewall.Flow
 
@@ -111,7 +113,10 @@ func (e *Enforcer) register(at portAddr, add, remove func(*port)) (release func(
 // publishLocked completes next with the rules of some ports, makes it the view, and tells the switch.
 func (e *Enforcer) publishLocked(next *view, some ...portAddr) {
 	var changed []portAddr
-	old := next.ports
+	old, hadHeaderPorts := next.ports, len(e.view.Load().headerPorts) > 0
+	if next.headerPorts = e.headerPortsLocked(); hadHeaderPorts != (len(next.headerPorts) > 0) {
+		some = slices.Collect(maps.Keys(e.ports)) // the balancers begin or cease to need rules
+	}
 	next.ports = make(map[portAddr]*portRules, len(old))
 	maps.Copy(next.ports, old)
 	for _, at := range some {
@@ -141,11 +146,15 @@ func (e *Enforcer) publishLocked(next *view, some ...portAddr) {
 }
 
 func (p *port) needsRules(v *view) bool {
-	return len(p.limits) > 0 || p.balancer != nil && v.hasRules || slices.ContainsFunc(p.services, v.protects)
+	guardsVIPs := p.balancer != nil && (v.hasRules || len(v.headerPorts) > 0)
+	return len(p.limits) > 0 || guardsVIPs || slices.ContainsFunc(p.services, v.protects)
 }
 
 // protects reports whether a service has rules, or may have some.
 func (v *view) protects(s *Service) bool {
+	if s.Header != nil {
+		return true
+	}
 	if p := v.policyOf(s.ID); p != nil {
 		return p.IsGuarded(s.ID)
 	}

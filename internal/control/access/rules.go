@@ -65,12 +65,16 @@ func (v *view) decideService(snap *directory.Snapshot, s *Service, q firewall.Qu
 	switch p := v.policyOf(s.ID); {
 	case !v.protects(s):
 		return firewall.Ignore
+	case snap.Ingress && s.Header.covers(q.Flow):
+		return v.decideHeaderPort(snap, s, q)
 	case snap.Ingress && p != nil && p.TakesProxyHeader(s.ID, q.Flow):
 		return decideProxyPort(snap, q)
 	case snap.Ingress && (p == nil || p.HasRules(s.ID)):
 		return decideIngress(snap, s, q)
 	case p == nil:
 		return firewall.Unknown
+	case s.Header.covers(q.Flow) && !p.HasRules(s.ID):
+		return firewall.Deny
 	default:
 		return p.Decide(snap, s.ID, q)
 	}
@@ -91,18 +95,6 @@ func decideIngress(snap *directory.Snapshot, s *Service, q firewall.Query) firew
 	return firewall.Deny
 }
 
-// decideProxyPort accepts only the load balancers that write the header of the PROXY protocol. Others would pass on a
-// header that their client has written. So would any balancer for a client of the VIP.
-func decideProxyPort(snap *directory.Snapshot, q firewall.Query) firewall.Verdict {
-	switch ep := snap.Endpoints.At(q.Remote.Addr()); {
-	case ep == nil:
-		return firewall.Unknown
-	case ep.NamesClients && !q.Client.IsValid():
-		return firewall.Allow
-	}
-	return firewall.Deny
-}
-
 // decideVIP decides about a flow at a load balancer. A VIP opens no flows, so the direction does not matter.
 func (v *view) decideVIP(snap *directory.Snapshot, q firewall.Query) firewall.Verdict {
 	s := snap.VIPs.At(q.Local.Addr())
@@ -110,6 +102,10 @@ func (v *view) decideVIP(snap *directory.Snapshot, q firewall.Query) firewall.Ve
 		return firewall.Ignore
 	}
 	switch p := v.policyOf(s.ID); {
+	case v.hasHeaderPort(s.ID, q.Flow) && (p == nil || !p.HasRules(s.ID)):
+		return firewall.Deny // the tasks of this node trust their balancer; those of other nodes refuse it themselves
+	case !v.hasRules:
+		return firewall.Ignore
 	case p == nil:
 		return firewall.Unknown
 	case snap.Ingress && p.HasRules(s.ID):

@@ -125,7 +125,8 @@ func (ep *Endpoint) equal(o *Endpoint) bool {
 		slices.Equal(ep.Aliases, o.Aliases) && slices.Equal(ep.TaskAliases, o.TaskAliases) && ep.Way == o.Way &&
 		ep.Disabled == o.Disabled && slices.Equal(ep.Ports, o.Ports) && ep.Pending == o.Pending &&
 		ep.Replaces == o.Replaces && ep.Balance == o.Balance && ep.ClientOnly == o.ClientOnly && ep.Naming == o.Naming && ep.Hostname == o.Hostname &&
-		ep.ClientAddress == o.ClientAddress && ep.NamesClients == o.NamesClients && ep.PendingProtocols == o.PendingProtocols
+		ep.ClientAddress == o.ClientAddress && ep.NamesClients == o.NamesClients && ep.PendingProtocols == o.PendingProtocols &&
+		ep.SpecVersion == o.SpecVersion && ep.View.Equal(o.View)
 }
 
 // Fill sets a snapshot's endpoints, services and virtual addresses.

@@ -9,6 +9,8 @@ import (
 	"reflect"
 	"slices"
 	"testing"
+
+	"github.com/ovnd/ovnd/internal/netutil/clientaddr"
 )
 
 // reference derives the services of endpoints as the documentation of [Services]
@@ -197,6 +199,8 @@ func TestEndpointEqual(t *testing.T) {
 			*v = []string{"b"}
 		case *[]Port:
 			*v = []Port{{Target: 1}}
+		case *clientaddr.View:
+			v.Subnets = []netip.Prefix{{}}
 		default:
 			if f.Kind() == reflect.Array {
 				f = f.Index(0)

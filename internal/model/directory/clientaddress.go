@@ -1,5 +1,7 @@
 package directory
 
+import "github.com/ovnd/ovnd/internal/netutil/clientaddr"
+
 // LabelClientAddress is the label of a service that selects its [ClientAddress].
 const LabelClientAddress = "ovnd.client-address"
 
@@ -17,4 +19,11 @@ const (
 // ClientAddressOf returns the value of [LabelClientAddress] among the labels of a service.
 func ClientAddressOf(labels map[string]string) (ClientAddress, error) {
 	return choiceOf[ClientAddress](labels, LabelClientAddress, "node", "keep", "proxy-protocol")
+}
+
+// BackendOf describes an endpoint on the ingress network as the receiver of PROXY headers.
+func BackendOf(ep *Endpoint) clientaddr.Backend {
+	return clientaddr.Backend{
+		ServiceID: ep.ServiceID, SpecVersion: ep.SpecVersion, ExpectsHeader: ep.ClientAddress == ClientAddressProxy, View: ep.View,
+	}
 }

@@ -34,8 +34,12 @@ const FeatureMulticast Features = 1 << 6
 // FeatureVXLANProbes is set by nodes that answer the probes that travel inside VXLAN.
 const FeatureVXLANProbes Features = 1 << 7
 
+// FeatureTaskHeaders is set by nodes whose load balancer decides for each task whether it gets a PROXY header, and says
+// so in the SYN.
+const FeatureTaskHeaders Features = 1 << 8
+
 // OwnFeatures are the features of this version, apart from those that depend on its settings.
-const OwnFeatures = FeaturePathProbes | FeatureReplace | FeatureMulticast | FeatureVXLANProbes
+const OwnFeatures = FeaturePathProbes | FeatureReplace | FeatureMulticast | FeatureVXLANProbes | FeatureTaskHeaders
 
 // Has reports whether f includes all of want.
 func (f Features) Has(want Features) bool { return f&want == want }

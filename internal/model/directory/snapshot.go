@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/netutil/clientaddr"
 )
 
 // A Snapshot is one version of one network from the view of this node. It is immutable
@@ -166,8 +167,12 @@ type Endpoint struct {
 	// then count as draining.
 	Replaces bool
 
-	// ClientAddress is the value of the service's label, if the endpoint's node applies it to this endpoint.
+	// ClientAddress is the value of the service's label, if the endpoint's node applies it to this endpoint. A task that
+	// an update is going to replace keeps its PROXY header, or its lack of one.
 	ClientAddress ClientAddress
+	// SpecVersion and View are as in [clientaddr.Backend]. Only tasks on the ingress network have them.
+	SpecVersion uint64
+	View        clientaddr.View
 
 	// NamesClients is set on a load balancer of the ingress network that obeys that label. Kind does not prove that an
 	// endpoint is a load balancer: a task looks like one until gossip has brought its names.

@@ -64,6 +64,14 @@ func Guards(labels map[string]string) bool {
 	return len(Enforced(labels)) > 0 || clients == directory.ClientAddressProxy
 }
 
+// HeaderLabelApplies reports whether the tasks of a version of the service's spec get or lose their PROXY header as the
+// label says. The others have a server that was set up for another spec, so they keep what they have. A version that is
+// unknown is 0. As in 0.11, the label then applies.
+func (s *Service) HeaderLabelApplies(specVersion uint64) bool {
+	_, stays := slices.BinarySearch(s.SpecVersions, specVersion)
+	return stays || specVersion == 0 || s.SpecVersions == nil
+}
+
 // IsGuarded reports whether a service has rules, or ports that expect the PROXY protocol.
 func (p *Policy) IsGuarded(serviceID string) bool { return p.Service(serviceID).isGuarded() }
 

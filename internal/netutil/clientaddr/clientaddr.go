@@ -1,5 +1,9 @@
-// Package clientaddr chooses the source address of connections that lead a network's clients to an
-// application on localhost. Applications often trust 127.0.0.1, so a stranger must not come from there.
+// Package clientaddr chooses the address under which a client appears to a server. Applications often trust 127.0.0.1
+// and their own subnets, so a stranger must not come from there.
+//
+//	view.go         the clients of published ports: [View.Show]
+//	proxyheader.go  the PROXY protocol
+//	clientaddr.go   the source of connections that lead a network's clients to an application on localhost
 package clientaddr
 
 import (

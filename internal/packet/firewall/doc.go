@@ -18,6 +18,7 @@ package firewall
 import (
 	"net/netip"
 
+	"github.com/ovnd/ovnd/internal/netutil/clientaddr"
 	"github.com/ovnd/ovnd/internal/packet/flowtrack"
 )
 
@@ -35,7 +36,8 @@ type Query struct {
 	Open bool
 	// OwnReset is set if the packet is a TCP reset from the port.
 	OwnReset bool
-	// Client is the address for which the opener says it connects, as a load balancer does. It may be zero.
+	// Client is the address for which the opener says it connects, as a load balancer does. It may be zero, or
+	// [HeaderFollows].
 	Client netip.Addr
 }
 
@@ -66,7 +68,11 @@ type PublishedRules interface {
 	// DecidePublished returns Allow, Deny, or Unknown if it does not know the service yet. The query's local
 	// port is that of the tasks.
 	DecidePublished(serviceID string, q Query) Verdict
-	// ProxyHeader returns the header of the PROXY protocol for a client's TCP connection, or nil if the service takes none.
+	// HeaderFor returns the header of the PROXY protocol for a client's TCP connection, or nil if the backend takes none.
+	HeaderFor(to clientaddr.Backend, client, server netip.AddrPort) []byte
+	// ProxyHeader is HeaderFor for a backend that follows its service's label.
+	//
+	// Deprecated: use HeaderFor.
 	ProxyHeader(serviceID string, client, server netip.AddrPort) []byte
 	// NextChange returns a channel that is closed when a verdict may have changed.
 	NextChange() <-chan struct{}
