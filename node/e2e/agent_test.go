@@ -95,6 +95,8 @@ func runRole(name string, args []string) {
 		clientAddrServerMain()
 	case "client-echo":
 		clientEchoMain()
+	case "header-echo":
+		headerEchoMain()
 	case "member":
 		memberMain(args[0])
 	case "bulk":

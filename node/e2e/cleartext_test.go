@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"cmp"
 	"crypto/rand"
 	"encoding/json"
 	"errors"
@@ -160,14 +161,15 @@ func (n *node) cutOffFrom(manager *node) {
 	blockTCP(n.t, manager.host, rule)
 }
 
-// blockTCP blocks a machine's outgoing TCP packets that match rule, until restore is called.
+// blockTCP blocks a machine's outgoing TCP packets that match rule, until restore is called. The rule may name
+// another protocol.
 func blockTCP(t *testing.T, h *lab.Host, rule *netlink.Rule) (restore func()) {
 	t.Helper()
 	const table = 2377
 	everything := &net.IPNet{IP: net.IPv4zero, Mask: net.CIDRMask(0, 32)}
 	nowhere := &netlink.Route{Dst: everything, Table: table, Type: unix.RTN_UNREACHABLE}
 	rule.Family, rule.Priority, rule.Table = netlink.FAMILY_V4, 100, table
-	rule.IPProto = unix.IPPROTO_TCP
+	rule.IPProto = cmp.Or(rule.IPProto, unix.IPPROTO_TCP)
 	if err := errors.Join(h.Netlink().RouteReplace(nowhere), h.Netlink().RuleAdd(rule)); err != nil {
 		t.Fatal(err)
 	}

@@ -142,7 +142,7 @@ func TestClientAddress(t *testing.T) {
 	s.back.waitWarning(types.WarnStandIn)
 	s.testOnePortForTwoNodes()
 	s.testClientInSubnet()
-	neighbour := s.startNeighbour()
+	neighbour := s.startNeighbourOn(s.front)
 	s.testForgedOption(neighbour)
 
 	kept := s.open(s.client, "tcp", front4)
@@ -203,14 +203,14 @@ func (s *clientSwarm) waitWarns(n *node, text string) {
 	})
 }
 
-// startNeighbour returns a client with all privileges in another task on the ingress network.
-func (s *clientSwarm) startNeighbour() meshClient {
-	s.front.serve("neighbour", "--network=net", "-p", "7300:80", "--constraint=node.hostname==front", "ovnd/whoami")
-	id := s.front.must("container", "ls", "-q", "--filter", "name=neighbour")
-	netns, err := os.Open("/proc/" + s.front.must("container", "inspect", "--format", "{{.State.Pid}}", id) + "/ns/net")
+// startNeighbourOn returns a client with all privileges in another task on the ingress network.
+func (s *clientSwarm) startNeighbourOn(n *node) meshClient {
+	s.front.serve("neighbour", "--network=net", "-p", "7300:80", "--constraint=node.hostname=="+n.name, "ovnd/whoami")
+	id := n.must("container", "ls", "-q", "--filter", "name=neighbour")
+	netns, err := os.Open("/proc/" + n.must("container", "inspect", "--format", "{{.State.Pid}}", id) + "/ns/net")
 	s.check(err)
 	s.t.Cleanup(func() { netns.Close() })
-	return meshClient{inside: func(fn func() error) error { return inNetns(s.front.host, netns, fn) }}
+	return meshClient{inside: func(fn func() error) error { return inNetns(n.host, netns, fn) }}
 }
 
 // echoAddrs returns the VIP and the task's address of the service echo on a network.
