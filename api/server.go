@@ -18,6 +18,7 @@ import (
 	"github.com/ovnd/ovnd/api/internal/flows"
 	"github.com/ovnd/ovnd/internal/control/apicore"
 	"github.com/ovnd/ovnd/internal/model/policy"
+	"github.com/ovnd/ovnd/internal/netutil/peercred"
 )
 
 const (
@@ -186,7 +187,9 @@ func limitBody(next http.Handler) http.Handler {
 // gives other requests two seconds, closes ln and returns nil. Call Run once.
 func (s *Server) Run(ctx context.Context, ln net.Listener) error {
 	defer s.execs.wait()
-	return apicore.Server{Handler: s.handler, ConnContext: withPeer, EndStreams: s.endStreams, Grace: s.grace, Log: s.log}.Run(ctx, ln)
+	others, _ := ln.(peercred.Admitter)
+	connContext := func(ctx context.Context, c net.Conn) context.Context { return withPeer(ctx, c, others) }
+	return apicore.Server{Handler: s.handler, ConnContext: connContext, EndStreams: s.endStreams, Grace: s.grace, Log: s.log}.Run(ctx, ln)
 }
 
 // sendFiles sends an archive that write writes.

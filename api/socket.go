@@ -100,12 +100,14 @@ type peerKey struct{}
 func PeerPID(ctx context.Context) int { return peercred.PID(ctx) }
 
 // withPeer stores in the context whether the connection's client may use the node: nil,
-// or the reason to refuse its requests.
-func withPeer(ctx context.Context, c net.Conn) context.Context {
+// or the reason to refuse its requests. others may be nil.
+func withPeer(ctx context.Context, c net.Conn, others peercred.Admitter) context.Context {
 	cred, err := peercred.Of(c)
 	if err == nil {
 		ctx = peercred.WithPID(ctx, int(cred.Pid))
-		err = allowUID(cred.Uid)
+		if err = allowUID(cred.Uid); err != nil && others != nil && others.Admits(c, cred) {
+			err = nil
+		}
 	}
 	return context.WithValue(ctx, peerKey{}, err)
 }

@@ -9,22 +9,26 @@ import (
 	"sync"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/ovnd/ovnd/api"
 	"github.com/ovnd/ovnd/internal/netutil"
+	"github.com/ovnd/ovnd/internal/netutil/peercred"
 	"github.com/ovnd/ovnd/internal/util/aligned"
 	"github.com/ovnd/ovnd/internal/util/budget"
-	"github.com/ovnd/ovnd/node/images"
+	"github.com/ovnd/ovnd/node/internal/dockersocket"
 )
 
 // socketCheckInterval is the time between two checks whether the API's socket is
 // still there.
 const socketCheckInterval = 2 * time.Second
 
-// An apiSocket listens on the path of the API's socket. It creates the socket again if
-// somebody removes it, for example the system, which removes a user's runtime directory at
+// An apiSocket listens on the path of the API's socket, and on the socket that tasks mount. It creates both again if
+// somebody removes the first, for example the system, which removes a user's runtime directory at
 // logout. It implements [net.Listener].
 type apiSocket struct {
 	path      string
+	shared    *dockersocket.Dir
 	log       *slog.Logger
 	recreated func()
 	conns     chan net.Conn
@@ -33,39 +37,51 @@ type apiSocket struct {
 	work      sync.WaitGroup
 }
 
+var _ peercred.Admitter = (*apiSocket)(nil)
+
 // listenAPI calls recreated each time that it has created the socket again.
-func listenAPI(path string, log *slog.Logger, recreated func()) (*apiSocket, error) {
-	ln, err := openAPISocket(path)
+func listenAPI(path string, shared *dockersocket.Dir, log *slog.Logger, recreated func()) (*apiSocket, error) {
+	lns, err := openAPISocket(path, shared)
 	if err != nil {
 		return nil, err
 	}
-	s := &apiSocket{path: path, log: log, recreated: recreated, conns: make(chan net.Conn), done: make(chan struct{})}
-	s.work.Go(func() { s.serve(ln) })
+	s := &apiSocket{path: path, shared: shared, log: log, recreated: recreated, conns: make(chan net.Conn), done: make(chan struct{})}
+	s.work.Go(func() { s.serve(lns) })
 	return s, nil
 }
 
-// openAPISocket creates the socket at path, and shares it with tasks.
-func openAPISocket(path string) (net.Listener, error) {
-	ln, err := api.Listen(path)
-	if err != nil {
-		return nil, err
+// apiListeners are the listeners of an apiSocket. ofTasks is nil if tasks have a link of the own socket.
+type apiListeners struct{ own, ofTasks net.Listener }
+
+// close removes the own socket.
+func (l apiListeners) close() {
+	if l.ofTasks != nil {
+		_ = l.ofTasks.Close()
 	}
-	if err := images.ShareSocket(path); err != nil {
-		return nil, errors.Join(err, ln.Close())
-	}
-	return ln, nil
+	_ = l.own.Close()
 }
 
-// serve accepts connections until Close, on first and on the listeners that replace it.
-func (s *apiSocket) serve(first net.Listener) {
+// openAPISocket creates the socket at path, and shares it with tasks.
+func openAPISocket(path string, shared *dockersocket.Dir) (lns apiListeners, err error) {
+	if lns.own, err = api.Listen(path); err != nil {
+		return apiListeners{}, err
+	}
+	if lns.ofTasks, err = shared.Share(); err != nil {
+		return apiListeners{}, errors.Join(err, lns.own.Close())
+	}
+	return lns, nil
+}
+
+// serve accepts connections until Close, on lns and on the listeners that replace them.
+func (s *apiSocket) serve(lns apiListeners) {
 	file, _ := os.Lstat(s.path)
-	s.work.Go(func() { s.accept(first) })
-	ln, warned := first, false
+	s.startAccepting(lns)
+	warned := false
 	for range aligned.Ticks(s.done, socketCheckInterval) {
 		if now, err := os.Lstat(s.path); err == nil && os.SameFile(now, file) {
 			continue
 		}
-		next, err := openAPISocket(s.path)
+		next, err := openAPISocket(s.path, s.shared)
 		if err != nil {
 			if !warned {
 				s.log.Warn("the node's socket was removed and cannot be created again yet", "error", err)
@@ -75,16 +91,23 @@ func (s *apiSocket) serve(first net.Listener) {
 		}
 		s.log.Info("created the node's socket again: it was removed", "socket", s.path)
 		// Closing the old listener must not remove the new socket.
-		if old, ok := ln.(*net.UnixListener); ok {
+		if old, ok := lns.own.(*net.UnixListener); ok {
 			old.SetUnlinkOnClose(false)
 		}
-		_ = ln.Close()
-		ln, warned = next, false
+		lns.close()
+		lns, warned = next, false
 		file, _ = os.Lstat(s.path)
 		s.recreated()
-		s.work.Go(func() { s.accept(next) })
+		s.startAccepting(lns)
 	}
-	_ = ln.Close() // removes the socket
+	lns.close()
+}
+
+func (s *apiSocket) startAccepting(lns apiListeners) {
+	s.work.Go(func() { s.accept(lns.own) })
+	if lns.ofTasks != nil {
+		s.work.Go(func() { s.accept(lns.ofTasks) })
+	}
 }
 
 func (s *apiSocket) accept(ln net.Listener) {
@@ -121,3 +144,6 @@ func (s *apiSocket) Close() error {
 
 // Addr implements net.Listener.
 func (s *apiSocket) Addr() net.Addr { return &net.UnixAddr{Name: s.path, Net: "unix"} }
+
+// Admits implements peercred.Admitter.
+func (s *apiSocket) Admits(conn net.Conn, peer *unix.Ucred) bool { return s.shared.Admits(conn, peer) }

@@ -8,14 +8,22 @@ import (
 	"path/filepath"
 	"testing"
 	"time"
+
+	"github.com/ovnd/ovnd/node/internal/dockersocket"
+	"github.com/ovnd/ovnd/sandbox/container"
 )
+
+// withOneID returns the directory that containers without subordinate IDs mount.
+func withOneID(apiSocket string) *dockersocket.Dir {
+	return dockersocket.New(apiSocket, func() *container.IDs { return nil }, nil)
+}
 
 // TestAPISocketReturns checks that clients find the node again after the directory of its
 // socket was removed, and that old connections continue.
 func TestAPISocketReturns(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "run")
 	path := filepath.Join(dir, "s")
-	ln, err := listenAPI(path, slog.New(slog.DiscardHandler), func() {})
+	ln, err := listenAPI(path, withOneID(path), slog.New(slog.DiscardHandler), func() {})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -74,16 +82,16 @@ func TestAPISocketTriesAgain(t *testing.T) {
 	if err := errors.Join(os.Chmod(dir, 0o700), os.WriteFile(filepath.Join(dir, "docker"), nil, 0o600)); err != nil {
 		t.Fatal(err)
 	}
-	if ln, err := openAPISocket(path); err == nil {
-		ln.Close()
+	if lns, err := openAPISocket(path, withOneID(path)); err == nil {
+		lns.close()
 		t.Fatal("the directory that tasks see is a file, and there is no error")
 	}
 	if err := os.Remove(filepath.Join(dir, "docker")); err != nil {
 		t.Fatal(err)
 	}
-	ln, err := openAPISocket(path)
+	lns, err := openAPISocket(path, withOneID(path))
 	if err != nil {
 		t.Fatal(err)
 	}
-	ln.Close()
+	lns.close()
 }

@@ -55,7 +55,7 @@ func (n *Node) serveAPI(ctx context.Context, cfg api.Config, openProxy proxyOpen
 	if err != nil {
 		return nil, err
 	}
-	ln, err := listenAPI(n.paths.APISocket, n.log, n.adoptRuntimeDir)
+	ln, err := listenAPI(n.paths.APISocket, n.images.Socket, n.log, n.adoptRuntimeDir)
 	if err != nil {
 		return nil, err
 	}

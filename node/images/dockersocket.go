@@ -1,15 +1,13 @@
 package images
 
 import (
-	"errors"
-	"fmt"
-	"io/fs"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 
 	"github.com/ovnd/ovnd/internal/disk/inode"
+	"github.com/ovnd/ovnd/node/internal/dockersocket"
+	"github.com/ovnd/ovnd/sandbox/container"
 )
 
 // dockerSockets are the paths at which programs look for Docker. A task that mounts one
@@ -39,7 +37,8 @@ func IsDockerPath(path string) bool {
 // entry is its name in the directory source.
 func (im *Images) ReplaceSource(path string) (source, entry string, err error) {
 	if isDockerSocket(path) {
-		return im.api, sharedSocket, nil
+		_, err := im.Socket.Prepare() // a task may start before the API
+		return im.Socket.Path(), dockersocket.Name, err
 	}
 	if part, ok := inDockerVolumes(path); ok {
 		return filepath.Join(im.Volumes.dir, part), "", inode.MkdirAll(im.Volumes.dir)
@@ -47,31 +46,10 @@ func (im *Images) ReplaceSource(path string) (source, entry string, err error) {
 	return path, "", nil
 }
 
-// The directory that such a task sees. It contains the API's socket, but not the node's
-// other sockets.
-const (
-	sharedDir    = "docker"
-	sharedSocket = "docker.sock"
-)
-
-func sharedSocketDir(apiSocket string) string {
-	return filepath.Join(filepath.Dir(apiSocket), sharedDir)
-}
-
-// ShareSocket links the API's socket into a directory of its own, for tasks. Call it again
-// when the socket is created again: tasks outlive the node and continue with the next
-// one.
+// ShareSocket links the API's socket into a directory of its own, for tasks.
+//
+// Deprecated: a node does that by itself, and gives the socket a group if containers have subordinate IDs.
 func ShareSocket(apiSocket string) error {
-	dir := sharedSocketDir(apiSocket)
-	path := filepath.Join(dir, sharedSocket)
-	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return fmt.Errorf("share the node's socket with tasks: %w", err)
-	}
-	if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("share the node's socket with tasks: %w", err)
-	}
-	if err := os.Link(apiSocket, path); err != nil {
-		return fmt.Errorf("share the node's socket with tasks: %w", err)
-	}
-	return nil
+	_, err := dockersocket.New(apiSocket, func() *container.IDs { return nil }, nil).Share()
+	return err
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/ovnd/ovnd/api"
 	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/image"
+	"github.com/ovnd/ovnd/node/internal/dockersocket"
 	"github.com/ovnd/ovnd/sandbox"
 	"github.com/ovnd/ovnd/sandbox/container"
 )
@@ -30,7 +31,8 @@ type Images struct {
 	dir     string // has a directory for each container's files
 	Volumes Volumes
 	ids     *container.IDs // nil: the user has no subordinate IDs
-	api     string         // the directory with the API's socket that tasks may mount
+	// Socket has the API's socket that tasks may mount.
+	Socket *dockersocket.Dir
 	// programsFirst prefers a program of this node to an image of a registry.
 	programsFirst bool
 

@@ -11,6 +11,7 @@ import (
 	"github.com/ovnd/ovnd/internal/disk/atomicfile"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
 	"github.com/ovnd/ovnd/node/config"
+	"github.com/ovnd/ovnd/node/internal/dockersocket"
 	"github.com/ovnd/ovnd/sandbox"
 	"github.com/ovnd/ovnd/sandbox/container"
 )
@@ -30,8 +31,9 @@ func Open(cfg *config.Config, f *config.Folders) (*Images, error) {
 	}
 	im := &Images{
 		Store: store, programsFirst: first, log: cfg.Log, dir: statedir.Containers.In(f.ImageDir),
-		api: sharedSocketDir(f.APISocket), held: make(map[string]heldImage),
+		held: make(map[string]heldImage),
 	}
+	im.Socket = dockersocket.New(f.APISocket, im.usedIDs, cfg.Log)
 	if im.ids, err = container.FindIDs(); err == nil {
 		store.SetUsers(im.ids)
 	} else {
@@ -51,6 +53,10 @@ func Open(cfg *config.Config, f *config.Folders) (*Images, error) {
 	if cfg.Test.Active() {
 		// The first call starts a process. It ends while the swarm starts, and so does not delay the first task.
 		go func() { _, _ = store.Kind() }()
+	}
+	if im.ids != nil {
+		// That starts processes too, which would delay the API. Its start reports an error.
+		go func() { _, _ = im.Socket.Prepare() }()
 	}
 	return im, nil
 }
@@ -101,8 +107,19 @@ func (im *Images) Adapt(c *sandbox.Container) {
 // FileWorker returns a worker that may read and write the files of all users of a
 // container.
 func (im *Images) FileWorker() containerfs.Child {
-	if kind, _ := im.Kind(); kind != image.ManyUsers || im.ids == nil {
-		return containerfs.Child{}
+	if ids := im.usedIDs(); ids != nil {
+		return containerfs.Child{Users: ids}
 	}
-	return containerfs.Child{Users: im.ids}
+	return containerfs.Child{}
+}
+
+// usedIDs returns the subordinate IDs that containers get, or nil.
+func (im *Images) usedIDs() *container.IDs {
+	if im.ids == nil {
+		return nil
+	}
+	if kind, _ := im.Kind(); kind != image.ManyUsers {
+		return nil
+	}
+	return im.ids
 }

@@ -30,6 +30,12 @@ func Of(conn net.Conn) (*unix.Ucred, error) {
 	return cred, nil
 }
 
+// An Admitter is a listener that knows of clients whom its server would refuse for their user ID.
+type Admitter interface {
+	// Admits reports whether the client of one of the listener's connections may use it, whatever its user ID is.
+	Admits(conn net.Conn, peer *unix.Ucred) bool
+}
+
 type pidKey struct{}
 
 // WithPID returns a context for the requests of a process.
