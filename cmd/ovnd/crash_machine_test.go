@@ -84,17 +84,20 @@ type realNode struct {
 	t           *testing.T
 	disk, state string
 	addr        string
-	log         *os.File // in memory, so that it works on a full disk
+	user        *syscall.Credential // nil: the test's
+	log         *os.File            // in memory, so that it works on a full disk
 	process     *exec.Cmd
 	ended       chan struct{}
 }
 
-func newRealNode(t *testing.T, disk string) *realNode {
+func newRealNode(t *testing.T, disk string) *realNode { return newRealNodeOf(t, disk, nil) }
+
+func newRealNodeOf(t *testing.T, disk string, user *syscall.Credential) *realNode {
 	fd, err := unix.MemfdCreate("log", unix.MFD_CLOEXEC)
 	if err != nil {
 		t.Fatal(err)
 	}
-	n := &realNode{t: t, disk: disk, state: filepath.Join(disk, "state"), addr: "127.0.0.2", log: os.NewFile(uintptr(fd), "log")}
+	n := &realNode{t: t, disk: disk, state: filepath.Join(disk, "state"), addr: "127.0.0.2", user: user, log: os.NewFile(uintptr(fd), "log")}
 	t.Cleanup(func() {
 		if text, _ := io.ReadAll(io.NewSectionReader(n.log, 0, 1<<30)); t.Failed() || bytes.Contains(text, []byte("panic: ")) {
 			t.Errorf("the node's log ends with:\n%s", text[max(0, len(text)-4000):])
@@ -109,6 +112,7 @@ func (n *realNode) start() {
 	n.t.Helper()
 	process, ended := exec.Command("/proc/self/exe", "--state-dir", n.state, "up", "--foreground", "--advertise-addr", n.addr), make(chan struct{})
 	process.Args[0], process.Stdout, process.Stderr = "ovnd-node", n.log, n.log
+	process.SysProcAttr = &syscall.SysProcAttr{Credential: n.user}
 	if err := process.Start(); err != nil {
 		n.t.Fatal(err)
 	}
