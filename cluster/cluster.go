@@ -23,6 +23,7 @@ import (
 
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/model/fallback"
 	"github.com/ovnd/ovnd/internal/model/policy"
 )
 
@@ -106,6 +107,8 @@ type Config struct {
 	// CheckPorts returns why this node cannot publish ports. A manager calls it before
 	// it creates a service with such ports; may be nil.
 	CheckPorts func([]directory.Port) error `json:"-"`
+	// FallbackPorts returns this node's fallback ports, so that a manager can say which ones a request moves; may be nil.
+	FallbackPorts func() fallback.Machine `json:"-"`
 	// AnyPort is set if published ports do not listen on the machine, so [LowestPort] does not limit them.
 	AnyPort bool
 	// HasVolume reports whether this node has a volume; may be nil.

@@ -23,6 +23,7 @@ import (
 	"github.com/ovnd/ovnd/cluster/internal/volumes"
 	"github.com/ovnd/ovnd/cluster/spec"
 	"github.com/ovnd/ovnd/internal/model"
+	"github.com/ovnd/ovnd/internal/model/fallback"
 	"github.com/ovnd/ovnd/internal/model/policy"
 	"github.com/ovnd/ovnd/internal/util/printable"
 )
@@ -65,7 +66,7 @@ func (a *serviceAPI) GetServices(opts swarmbackend.ServiceListOptions) ([]swarm.
 			}
 			services = append(services, svc)
 		}
-		if err := spec.NewSwarm(ctx, ctl).ShowStandIns(services); err != nil {
+		if err := a.withOwnPorts(ctx, ctl).ShowStandIns(services); err != nil {
 			return nil, err
 		}
 		if opts.Status {
@@ -163,7 +164,7 @@ func (a *serviceAPI) GetService(input string, insertDefaults bool) (swarm.Servic
 			return svc, err
 		}
 		shown := []swarm.Service{svc}
-		err = spec.NewSwarm(ctx, ctl).ShowStandIns(shown)
+		err = a.withOwnPorts(ctx, ctl).ShowStandIns(shown)
 		return shown[0], err
 	})
 }
@@ -271,7 +272,7 @@ func (a *serviceAPI) GetTask(input string) (swarm.Task, error) {
 func (a *serviceAPI) CreateService(wanted swarm.ServiceSpec, encodedAuth string, _ bool) (*swarm.ServiceCreateResponse, error) {
 	defer a.lockFixedAddrs(&wanted)()
 	return onManager(context.Background(), a.localNode, func(ctx context.Context, ctl swarmapi.ControlClient) (*swarm.ServiceCreateResponse, error) {
-		s, warnings, err := a.serviceSpec(ctx, ctl, spec.NewSwarm(ctx, ctl), spec.Request{Spec: wanted, EncodedRegistryAuth: encodedAuth})
+		s, warnings, err := a.serviceSpec(ctx, ctl, a.withOwnPorts(ctx, ctl), spec.Request{Spec: wanted, EncodedRegistryAuth: encodedAuth})
 		if err != nil {
 			return nil, err
 		}
@@ -302,7 +303,7 @@ func (a *serviceAPI) UpdateService(input string, version uint64, wanted swarm.Se
 		}
 		req := spec.Request{Spec: wanted, Current: current, EncodedRegistryAuth: opts.EncodedRegistryAuth, AuthFrom: opts.RegistryAuthFrom}
 		req.Rollback = rollback == swarmapi.UpdateServiceRequest_PREVIOUS
-		s, warnings, err := a.serviceSpec(ctx, ctl, spec.NewSwarm(ctx, ctl), req)
+		s, warnings, err := a.serviceSpec(ctx, ctl, a.withOwnPorts(ctx, ctl), req)
 		if err != nil {
 			return nil, err
 		}
@@ -317,6 +318,15 @@ func (a *serviceAPI) UpdateService(input string, version uint64, wanted swarm.Se
 		}
 		return &swarm.ServiceUpdateResponse{Warnings: warnings}, nil
 	})
+}
+
+// withOwnPorts returns a view of the swarm that also knows which ports this node's containers and other programs have.
+func (a *serviceAPI) withOwnPorts(ctx context.Context, ctl swarmapi.ControlClient) *spec.Swarm {
+	sw := spec.NewSwarm(ctx, ctl)
+	if a.cfg.FallbackPorts != nil {
+		sw.OwnPorts = func() (string, fallback.Machine) { return a.NodeID(), a.cfg.FallbackPorts() }
+	}
+	return sw
 }
 
 // serviceSpec converts and checks the spec of a service.

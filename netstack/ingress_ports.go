@@ -28,6 +28,7 @@ type HostPorts struct {
 
 	mu            sync.Mutex
 	wanted        map[portKey]int
+	reserved      map[portKey]int       // the part of wanted that is from Reserve
 	fallbackPorts map[portKey]*hostPort // by their own port
 	listening     sync.Map              // *hostPort, by its listenKey
 }
@@ -83,9 +84,21 @@ func (t *HostPorts) Reserve(ports []directory.Port) (release func()) {
 	for _, p := range ports {
 		t.want(keyOf(p))
 	}
+	t.countReserved(ports, 1)
 	return func() {
+		t.countReserved(ports, -1)
 		for _, p := range ports {
 			t.unwant(keyOf(p))
+		}
+	}
+}
+
+func (t *HostPorts) countReserved(ports []directory.Port, change int) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, p := range ports {
+		if t.reserved[keyOf(p)] += change; t.reserved[keyOf(p)] <= 0 {
+			delete(t.reserved, keyOf(p))
 		}
 	}
 }
@@ -96,7 +109,7 @@ func (t *HostPorts) want(key portKey) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.wanted == nil {
-		t.wanted, t.fallbackPorts = make(map[portKey]int), make(map[portKey]*hostPort)
+		t.wanted, t.reserved, t.fallbackPorts = make(map[portKey]int), make(map[portKey]int), make(map[portKey]*hostPort)
 	}
 	t.wanted[key]++
 	if h := t.fallbackPorts[key]; h != nil {

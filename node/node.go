@@ -186,8 +186,9 @@ func (n *Node) build() (err error) {
 		JoinAddr: n.cfg.JoinAddr, JoinToken: n.cfg.JoinToken, Availability: n.cfg.Availability,
 		DefaultAddrPool: pool, SubnetSize: n.cfg.SubnetSize,
 		Tasks: n.tasks.Services(), MayManage: n.overlay.MayManage, CheckPorts: n.checkPorts, HostNetwork: n.isHostNetwork,
-		AnyPort:   n.cfg.Test.Isolated,
-		CheckTask: n.tasks.CheckNew, PinImage: n.images.PinImage, Hooks: n.swarm, Trust: n.swarm, Services: n.swarm, Log: n.log,
+		FallbackPorts: n.overlay.FallbackPorts,
+		AnyPort:       n.cfg.Test.Isolated,
+		CheckTask:     n.tasks.CheckNew, PinImage: n.images.PinImage, Hooks: n.swarm, Trust: n.swarm, Services: n.swarm, Log: n.log,
 	})
 	if err != nil {
 		return err

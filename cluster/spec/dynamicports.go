@@ -26,15 +26,24 @@ func chooseDynamicPorts(sw *Swarm, e *swarmapi.EndpointSpec, current *swarmapi.S
 	if e == nil || !slices.ContainsFunc(e.Ports, isOpen) {
 		return nil
 	}
-	taken, err := sw.fallbackPorts(nil)
+	services, err := sw.Services()
 	if err != nil {
 		return err
 	}
-	foreign := slices.DeleteFunc(boundDynamicPorts(), func(p portKey) bool { return taken.published[p] })
-	for _, p := range foreign {
-		taken.published[p] = true
+	taken := make(map[portKey]bool)
+	take := func(ports []*swarmapi.PortConfig) {
+		for _, p := range ports {
+			taken[portKey{p.PublishedPort, p.Protocol}] = true
+		}
 	}
-	taken.publish(e.Ports)
+	for _, s := range services {
+		take(publishedPorts(s))
+	}
+	foreign := slices.DeleteFunc(boundDynamicPorts(), func(p portKey) bool { return taken[p] })
+	for _, p := range foreign {
+		taken[p] = true
+	}
+	take(e.Ports)
 	for _, p := range e.Ports {
 		if !isOpen(p) {
 			continue
@@ -45,8 +54,8 @@ func chooseDynamicPorts(sw *Swarm, e *swarmapi.EndpointSpec, current *swarmapi.S
 		case had != 0 && inSpec:
 			p.PublishedPort = had
 		case slices.ContainsFunc(foreign, func(f portKey) bool { return f.protocol == p.Protocol }):
-			p.PublishedPort = freeDynamicPort(taken.published, p.Protocol)
-			taken.publish(e.Ports)
+			p.PublishedPort = freeDynamicPort(taken, p.Protocol)
+			take(e.Ports)
 		}
 	}
 	return nil

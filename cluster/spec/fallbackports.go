@@ -1,8 +1,11 @@
 package spec
 
 import (
+	"cmp"
 	"fmt"
+	"maps"
 	"math"
+	"reflect"
 	"slices"
 	"strings"
 
@@ -10,132 +13,105 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 	swarmapi "github.com/moby/swarmkit/v2/api"
 
-	"github.com/ovnd/ovnd/cluster/internal/nodeinfo"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/model/fallback"
 )
 
-// A portKey identifies a published port of the swarm.
-type portKey struct {
-	number   uint32
-	protocol swarmapi.PortConfig_Protocol
-}
-
-// fallbackPorts determines the alternative ports ("fallback ports") at which nodes serve
-// published ports that they may not bind.
-type fallbackPorts struct {
-	nodes     []*swarmapi.Node
-	published map[portKey]bool // by services
-}
-
-// fallbackPorts returns the swarm's fallback ports, without the ports of the service replaced,
-// which may be nil.
-func (sw *Swarm) fallbackPorts(replaced *swarmapi.Service) (*fallbackPorts, error) {
-	nodes, err := sw.Nodes()
-	if err != nil {
-		return nil, err
+// warnFallbackPorts returns warnings about the fallback ports of a service, if its ports change, and about the
+// fallback ports of others that the request moves. current is the service that gets the spec, or nil for a new one.
+func warnFallbackPorts(sw *Swarm, s *swarmapi.ServiceSpec, current *swarmapi.Service) []string {
+	if len(specPorts(s)) == 0 && (current == nil || len(publishedPorts(current)) == 0) {
+		return nil
 	}
-	services, err := sw.Services()
-	if err != nil {
-		return nil, err
+	hasNewPorts := current == nil || !reflect.DeepEqual(current.Spec.Endpoint, s.Endpoint)
+	if !hasNewPorts && replicasOf(s) == replicasOf(&current.Spec) && reflect.DeepEqual(s.Task.Placement, current.Spec.Task.Placement) {
+		return nil
 	}
-	s := &fallbackPorts{nodes: nodes, published: make(map[portKey]bool)}
-	for _, svc := range services {
-		if replaced == nil || svc.ID != replaced.ID {
-			s.publish(publishedPorts(svc))
+	before, err := sw.portPlan()
+	if err != nil {
+		return nil
+	}
+	after, own := before.with(s, current)
+	owns, others := make(nodesByMove), make(nodesByMove)
+	for _, n := range before.limited {
+		was := before.settle(n, before.openClaims(n))
+		old := claimsByPort(was)
+		for i, c := range after.settle(n, was) {
+			had := old[claimKey{c.Owner, c.Port}]
+			if c.Owner.IsContainer { // it may have one port at several addresses
+				had = was[i]
+			}
+			if c.Owner == own.owner {
+				owns.add(fallback.Claim{Port: c.Port}, c.At, n)
+			} else if had.Owner == c.Owner && had.At != c.At && !after.idle[c.Owner] {
+				others.add(had, c.At, n)
+			}
 		}
 	}
-	return s, nil
-}
-
-func (s *fallbackPorts) publish(ports []*swarmapi.PortConfig) {
-	for _, p := range ports {
-		s.published[portKey{p.PublishedPort, p.Protocol}] = true
+	var warnings []string
+	if hasNewPorts {
+		warnings = after.warnOwn(owns)
 	}
+	moved := fallback.Warn(others.moves(someNodes), fallback.Describe)
+	if len(moved) > 0 && (before.isGuess() || after.isGuess()) {
+		moved = append(moved, "A port in host mode opens only on the nodes that get a task of its service, so some of these nodes may not change")
+	}
+	return append(warnings, moved...)
 }
 
-// lowest returns the lowest published port. A setting for a higher one would close it again.
-func (s *fallbackPorts) lowest() uint32 {
-	lowest := uint32(math.MaxUint16)
-	for p := range s.published {
-		if p.number != 0 {
-			lowest = min(lowest, p.number)
+// nodesByMove has the names of the nodes on which a fallback port moves.
+type nodesByMove map[fallback.Move][]string
+
+func (all nodesByMove) add(c fallback.Claim, to uint16, n *swarmapi.Node) {
+	m := fallback.Move{Claim: c, To: to}
+	all[m] = append(all[m], Hostname(n))
+}
+
+func (all nodesByMove) moves(where func(names []string) string) (moves []fallback.Move) {
+	for m, names := range all {
+		m.Where = where(names)
+		moves = append(moves, m)
+	}
+	return moves
+}
+
+// warnOwn says at which ports the service of a request answers.
+func (p *portPlan) warnOwn(ports nodesByMove) []string {
+	who := func(names []string) string {
+		if len(names) > 1 && len(names) == p.up {
+			return "the nodes"
+		}
+		return "node " + firstNames(names)
+	}
+	warnings := fallback.Warn(ports.moves(who), func(m fallback.Move) string {
+		subject, answers, has := "Port", "answers", "has"
+		if m.IsRange() {
+			subject, answers, has = "Ports", "answer", "have"
+		}
+		what := answers + " at " + m.Ports(m.To)
+		if m.To == 0 {
+			what = has + " no free fallback port, and cannot be reached"
+		}
+		return fmt.Sprintf("%s %s/%s %s: %s may not open ports below 1024", subject, m.Span(m.Port.Number), m.Port.Protocol, what, m.Where)
+	})
+	if len(warnings) > 0 {
+		warnings[len(warnings)-1] += fmt.Sprintf(". To change that: sudo sysctl net.ipv4.ip_unprivileged_port_start=%d", p.lowest())
+	}
+	return warnings
+}
+
+// lowest returns the lowest published port of the swarm, so that the advice for one service does not close another's port.
+func (p *portPlan) lowest() uint16 {
+	lowest := uint16(math.MaxUint16)
+	for _, s := range p.publishers {
+		for port := range s.ports {
+			lowest = min(lowest, port.Number)
 		}
 	}
 	return lowest
 }
 
-// publishedPorts returns the ports that a service publishes, including ports that the
-// allocator chose.
-func publishedPorts(s *swarmapi.Service) (ports []*swarmapi.PortConfig) {
-	if e := s.Spec.Endpoint; e != nil {
-		ports = e.Ports
-	}
-	if e := s.Endpoint; e != nil {
-		ports = slices.Concat(ports, e.Ports)
-	}
-	return ports
-}
-
-// of returns the fallback port for a published port, and the names of the nodes that may not
-// bind the port itself. all reports whether every node is among them. If another
-// program uses the fallback port on a node, the node takes the next one: `ovnd status` shows
-// it.
-func (s *fallbackPorts) of(p portKey) (port uint32, nodes []string, all bool) {
-	able := 0
-	for _, n := range s.nodes {
-		if start, ok := portStart(n); ok && p.number < start {
-			nodes = append(nodes, n.Description.Hostname)
-		} else if nodeinfo.IsPresumedUp(n) {
-			able++
-		}
-	}
-	if len(nodes) == 0 || p.number == 0 || p.number > math.MaxUint16 {
-		return 0, nil, false
-	}
-	for _, number := range directory.StandIns(uint16(p.number)) {
-		if !s.published[portKey{uint32(number), p.protocol}] {
-			return uint32(number), nodes, able == 0
-		}
-	}
-	return 0, nil, false
-}
-
-// warnFallbackPorts returns a warning for each port for which nodes will use a fallback port.
-// current is the service that gets the ports, or nil for a new one.
-func warnFallbackPorts(sw *Swarm, service *swarmapi.ServiceSpec, current *swarmapi.Service) (warnings []string) {
-	e := service.Endpoint
-	if e == nil || len(e.Ports) == 0 {
-		return nil
-	}
-	s, err := sw.fallbackPorts(current)
-	if err != nil {
-		return nil
-	}
-	s.publish(e.Ports)
-	onCandidates := &fallbackPorts{nodes: Candidates(s.nodes, service.Task.Placement), published: s.published}
-	for _, p := range e.Ports {
-		opening := s
-		if p.PublishMode == swarmapi.PublishModeHost {
-			opening = onCandidates
-		}
-		port, nodes, all := opening.of(portKey{p.PublishedPort, p.Protocol})
-		if port == 0 {
-			continue
-		}
-		who := "node " + firstNames(nodes)
-		if all && len(nodes) > 1 {
-			who = "the nodes"
-		}
-		warnings = append(warnings, fmt.Sprintf("Port %d/%s answers at port %d: %s may not open ports below 1024",
-			p.PublishedPort, directory.Protocol(p.Protocol), port, who))
-	}
-	if len(warnings) > 0 {
-		warnings[len(warnings)-1] += fmt.Sprintf(". To change that: sudo sysctl net.ipv4.ip_unprivileged_port_start=%d", s.lowest())
-	}
-	return warnings
-}
-
-// ShowStandIns adds the fallback ports to the descriptions of services. A fallback port replaces
+// ShowStandIns adds the fallback ports to the descriptions of services. They replace
 // the published port if no node may bind that.
 func (sw *Swarm) ShowStandIns(services []swarm.Service) error {
 	low := func(p swarm.PortConfig) bool {
@@ -144,28 +120,61 @@ func (sw *Swarm) ShowStandIns(services []swarm.Service) error {
 	if !slices.ContainsFunc(services, func(s swarm.Service) bool { return slices.ContainsFunc(s.Endpoint.Ports, low) }) {
 		return nil
 	}
-	known, err := sw.fallbackPorts(nil)
+	plan, err := sw.portPlan()
 	if err != nil {
 		return err
 	}
+	shown := plan.shownPorts()
 	for i := range services {
-		ports := make([]swarm.PortConfig, 0, len(services[i].Endpoint.Ports))
-		for _, p := range services[i].Endpoint.Ports {
-			port, _, all := uint32(0), []string(nil), false
-			if low(p) {
-				port, _, all = known.of(portKey{p.PublishedPort, protocolToAPI(p.Protocol)})
+		s := &services[i]
+		ports := make([]swarm.PortConfig, 0, len(s.Endpoint.Ports))
+		for _, p := range s.Endpoint.Ports {
+			numbers := []uint32{p.PublishedPort}
+			port := fallback.Port{Number: uint16(p.PublishedPort), Protocol: directory.Protocol(protocolToAPI(p.Protocol))}
+			if nodes := shown[claimKey{fallback.Owner{Name: s.Spec.Name}, port}]; low(p) && len(nodes) > 0 {
+				numbers = plan.numbers(p.PublishedPort, nodes)
 			}
-			if port == 0 || !all {
-				ports = append(ports, p)
-			}
-			if port != 0 {
-				p.PublishedPort = port
+			for _, p.PublishedPort = range numbers {
 				ports = append(ports, p)
 			}
 		}
-		services[i].Endpoint.Ports = ports
+		s.Endpoint.Ports = ports
 	}
 	return nil
+}
+
+// shownPorts counts the nodes with each fallback port of each claim. Clients ask often, so it does not look
+// for the ports of other programs. It believes the fallback ports that this node has open.
+func (p *portPlan) shownPorts() map[claimKey]map[uint32]int {
+	shown := make(map[claimKey]map[uint32]int)
+	p.machine.IsForeign = func(fallback.Port) bool { return false }
+	for _, n := range p.limited {
+		open := p.openClaims(n)
+		isOpen := claimsByPort(open)
+		for _, c := range p.settle(n, open) {
+			key := claimKey{c.Owner, c.Port}
+			if at := cmp.Or(isOpen[key].At, c.At); at != 0 {
+				if shown[key] == nil {
+					shown[key] = make(map[uint32]int)
+				}
+				shown[key][uint32(at)]++
+			}
+		}
+	}
+	return shown
+}
+
+// numbers returns the fallback ports that nodes have, after the published port unless all nodes have one.
+func (p *portPlan) numbers(published uint32, nodes map[uint32]int) []uint32 {
+	others := p.up
+	for _, count := range nodes {
+		others -= count
+	}
+	numbers := slices.Sorted(maps.Keys(nodes))
+	if others > 0 {
+		return slices.Insert(numbers, 0, published)
+	}
+	return numbers
 }
 
 func protocolToAPI(p network.IPProtocol) swarmapi.PortConfig_Protocol {

@@ -1,11 +1,35 @@
 package spec
 
 import (
+	"slices"
+
 	"github.com/moby/moby/v2/errdefs"
 	swarmapi "github.com/moby/swarmkit/v2/api"
 
 	"github.com/ovnd/ovnd/internal/model/directory"
 )
+
+// A portKey identifies a published port of the swarm.
+type portKey struct {
+	number   uint32
+	protocol swarmapi.PortConfig_Protocol
+}
+
+func specPorts(s *swarmapi.ServiceSpec) []*swarmapi.PortConfig {
+	if s.Endpoint == nil {
+		return nil
+	}
+	return s.Endpoint.Ports
+}
+
+// publishedPorts returns the ports that a service publishes, including ports that the
+// allocator chose.
+func publishedPorts(s *swarmapi.Service) []*swarmapi.PortConfig {
+	if s.Endpoint == nil {
+		return specPorts(&s.Spec)
+	}
+	return slices.Concat(specPorts(&s.Spec), s.Endpoint.Ports)
+}
 
 // checkPublished refuses ports that the swarm's nodes cannot publish. It leaves errors
 // that SwarmKit detects to SwarmKit, because users know its messages.

@@ -71,7 +71,11 @@ func (m *Manager) Service(ctx context.Context, sw *Swarm, req Request) (s *swarm
 	if c := s.Task.GetContainer(); req.Current != nil && c.PullOptions == nil {
 		c.PullOptions = formerPullOptions(req.Current, req.AuthFrom)
 	}
-	warnings = slices.Concat(warnings, warn(sw, s, req.Current), warnSidecar(s), m.warnLabels(sw, s, req))
+	next := s
+	if req.Rollback && req.Current.PreviousSpec != nil {
+		next = req.Current.PreviousSpec
+	}
+	warnings = slices.Concat(warnings, warnFallbackPorts(sw, next, req.Current), warn(sw, s, req.Current), warnSidecar(s), m.warnLabels(sw, s, req))
 	return s, warnings, nil
 }
 
@@ -129,9 +133,6 @@ func (m *Manager) check(sw *Swarm, s *swarmapi.ServiceSpec, req Request) (warnin
 // warn returns the warnings for a new service, or for the parts of current that change.
 // If the swarm cannot be read, a warning is left out: it would not stop the request.
 func warn(sw *Swarm, s *swarmapi.ServiceSpec, current *swarmapi.Service) (warnings []string) {
-	if current == nil || !reflect.DeepEqual(current.Spec.Endpoint, s.Endpoint) {
-		warnings = warnFallbackPorts(sw, s, current)
-	}
 	if current == nil {
 		warnings = append(warnings, warnMixed(sw, s)...)
 	} else {

@@ -5,6 +5,8 @@ import (
 	"sync"
 
 	swarmapi "github.com/moby/swarmkit/v2/api"
+
+	"github.com/ovnd/ovnd/internal/model/fallback"
 )
 
 // A Swarm is the view of the swarm for one request. Each function asks the manager at
@@ -13,6 +15,10 @@ type Swarm struct {
 	Networks func() ([]*swarmapi.Network, error)
 	Nodes    func() ([]*swarmapi.Node, error)
 	Services func() ([]*swarmapi.Service, error)
+	// OwnPorts returns the ID and the ports of the manager's own node. It may be nil.
+	OwnPorts func() (nodeID string, ports fallback.Machine)
+
+	tasksOf func(serviceID string) ([]*swarmapi.Task, error) // asks each time; may be nil
 }
 
 // NewSwarm returns a view that reads through ctl until ctx ends.
@@ -39,5 +45,12 @@ func NewSwarm(ctx context.Context, ctl swarmapi.ControlClient) *Swarm {
 			}
 			return resp.Services, nil
 		}),
+		tasksOf: func(serviceID string) ([]*swarmapi.Task, error) {
+			resp, err := ctl.ListTasks(ctx, &swarmapi.ListTasksRequest{Filters: &swarmapi.ListTasksRequest_Filters{ServiceIDs: []string{serviceID}}})
+			if err != nil {
+				return nil, err
+			}
+			return resp.Tasks, nil
+		},
 	}
 }

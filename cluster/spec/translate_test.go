@@ -207,44 +207,6 @@ func TestTaskOfTheMachine(t *testing.T) {
 	}
 }
 
-// Nodes that may not bind a published port use another one that no service publishes.
-func TestFallbackPorts(t *testing.T) {
-	node := func(name, start string, state swarmapi.NodeStatus_State) *swarmapi.Node {
-		labels := map[string]string{}
-		if start != "" {
-			labels[LabelPortStart] = start
-		}
-		return &swarmapi.Node{
-			Status:      swarmapi.NodeStatus{State: state},
-			Description: &swarmapi.NodeDescription{Hostname: name, Engine: &swarmapi.EngineDescription{Labels: labels}},
-		}
-	}
-	const ready = swarmapi.NodeStatus_READY
-	root, user := node("root", "0", ready), node("user", "1024", ready)
-	down := node("down", "65535", swarmapi.NodeStatus_DOWN)
-	key := func(port uint32) portKey { return portKey{port, swarmapi.ProtocolTCP} }
-	for _, tt := range []struct {
-		port      uint32
-		published uint32
-		nodes     []*swarmapi.Node
-		want      uint32
-		all       bool
-	}{
-		{port: 80, nodes: []*swarmapi.Node{root, user, down, node("docker", "", ready)}, want: 8080},
-		{port: 80, nodes: []*swarmapi.Node{user, down, {}}, want: 8080, all: true},
-		{port: 80, nodes: []*swarmapi.Node{{Description: user.Description}, {Description: root.Description}}, want: 8080}, // Unknown after an election
-		{port: 80, published: 8080, nodes: []*swarmapi.Node{user}, want: 18080, all: true},
-		{port: 80, nodes: []*swarmapi.Node{root}},
-		{port: 1024, nodes: []*swarmapi.Node{user}},
-		{port: 0, nodes: []*swarmapi.Node{user}},
-	} {
-		s := fallbackPorts{nodes: tt.nodes, published: map[portKey]bool{key(tt.published): true}}
-		if got, names, all := s.of(key(tt.port)); got != tt.want || all != tt.all || got != 0 && !slices.Equal(names, []string{"user"}) {
-			t.Errorf("%+v: port %d of %q, all %v", tt, got, names, all)
-		}
-	}
-}
-
 // No request body makes the checks of a service or its translation panic.
 func FuzzServiceSpec(f *testing.F) {
 	f.Add([]byte(`{"Name":"web","TaskTemplate":{"ContainerSpec":{"Image":"nginx","Args":["-g","daemon off;"]},"RestartPolicy":{"Condition":"any","Delay":50000000}},"Mode":{"Replicated":{"Replicas":3}},"UpdateConfig":{"Parallelism":1}}`))

@@ -18,7 +18,6 @@ import (
 	"github.com/ovnd/ovnd/api"
 	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/internal/model"
-	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/node/images"
 	"github.com/ovnd/ovnd/sandbox/container/confine"
 )
@@ -73,7 +72,7 @@ func (s *Store) complete(rec *record) (warnings []string, err error) {
 			return nil, cerrdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf("sysctl %q cannot be combined with --ipc host, because it would change the machine", name))
 		}
 	}
-	return slices.Concat(warnings, ineffective(hc), warnLowPorts(hc, s.cfg.Runner.LowestPort())), nil
+	return slices.Concat(warnings, ineffective(hc), s.warnFallbackPorts(rec)), nil
 }
 
 // completePaths sets the default for the parts of /proc and /sys that are protected. With
@@ -96,31 +95,6 @@ func checkIPC(mode container.IpcMode) error {
 		return cerrdefs.ErrInvalidArgument.WithMessage("invalid IPC mode: " + string(mode))
 	}
 	return nil
-}
-
-// warnLowPorts returns a warning for each published port that the node's user may not
-// open.
-func warnLowPorts(hc *container.HostConfig, lowest uint16) (warnings []string) {
-	if hc.NetworkMode == network.NetworkHost {
-		return nil
-	}
-	needed := uint64(lowest)
-	for port, bindings := range hc.PortBindings {
-		for _, b := range bindings {
-			n, err := strconv.ParseUint(b.HostPort, 10, 16)
-			if err != nil || n == 0 || n >= uint64(lowest) {
-				continue
-			}
-			warnings = append(warnings, fmt.Sprintf("Port %d/%s is published as port %d, or the port that 'docker ps' shows: this user may not open ports below %d",
-				n, port.Proto(), directory.StandIns(uint16(n))[0], lowest))
-			needed = min(needed, n)
-		}
-	}
-	slices.Sort(warnings)
-	if len(warnings) > 0 {
-		warnings[len(warnings)-1] += fmt.Sprintf(". To change that: sudo sysctl net.ipv4.ip_unprivileged_port_start=%d", needed)
-	}
-	return warnings
 }
 
 // ineffective returns a warning for each value of an option that has no effect.

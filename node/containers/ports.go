@@ -27,14 +27,18 @@ func (s *Store) warnOpenPorts(rec *record) []string {
 
 // reservePorts keeps fallback ports off the numbers that a container asks for, also while it does not run.
 func (s *Store) reservePorts(rec *record) (release func()) {
+	return s.cfg.Overlay.HostPorts.Reserve(rec.fixedPorts())
+}
+
+// fixedPorts returns the ports of the machine that a container asks for by their number.
+func (rec *record) fixedPorts() (ports []directory.Port) {
 	requests, _ := rec.portRequests() // its start reports that
-	var ports []directory.Port
 	for _, p := range requests {
 		if isFixed(p) {
 			ports = append(ports, directory.Port{Protocol: p.Protocol, Published: p.First})
 		}
 	}
-	return s.cfg.Overlay.HostPorts.Reserve(ports)
+	return ports
 }
 
 // portsToRestore returns the ports of a restored task. Those whose numbers the node has chosen keep them.

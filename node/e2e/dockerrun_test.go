@@ -61,7 +61,7 @@ func testContainerPort80(t *testing.T, n *node) {
 	needsOrdinaryUser(t, "root may open port 80")
 	// The node may not open port 80, and a service uses the first alternative port.
 	n.serve("web", "-p", "8080:80", "ovnd/whoami")
-	if r := dockerCLI(n, "create", "--name", "low", "-p", "80:80", "--entrypoint", "sleep", "team/app:1", "1000"); !strings.Contains(r.stderr, "Port 80/tcp is published as port 8080") {
+	if r := dockerCLI(n, "create", "--name", "low", "-p", "80:80", "--entrypoint", "sleep", "team/app:1", "1000"); !strings.Contains(r.stderr, "Port 80/tcp is published as port 18080") {
 		t.Errorf("create says nothing of port 80: %q", r.stderr)
 	}
 	n.mustDocker("start", "low")

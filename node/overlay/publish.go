@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
+	"slices"
 	"sync"
 	"time"
 
@@ -66,7 +67,8 @@ func (m *Membership) CheckPorts(ports []directory.Port) error {
 	if in == nil {
 		return nil
 	}
-	release, err := in.Reserve(ports)
+	// A try would move the owner of a fallback port, although the request may still be refused.
+	release, err := in.Reserve(slices.DeleteFunc(slices.Clone(ports), m.hostPorts.IsFallback))
 	if err == nil {
 		release()
 	}

@@ -87,15 +87,28 @@ func (t *Task) OpenPort(p Port) error {
 	if !t.state.live() {
 		return overlay.ErrLeftSwarm
 	}
-	for number := p.First; ; number++ {
+	var err error
+	for _, number := range t.numbersFor(p) {
 		port := hostPort{Port: directory.Port{Protocol: p.Protocol, Target: p.Target, Published: number}, hostIP: p.HostIP}
-		err := t.forwardLocked(&port)
-		if err == nil {
+		if err = t.forwardLocked(&port); err == nil {
 			t.ports = append(t.ports, port)
 			return nil
 		}
+	}
+	return PortError{err}
+}
+
+// numbersFor returns the numbers of p in the order in which to try them. The fallback ports of others come last.
+func (t *Task) numbersFor(p Port) []uint16 {
+	var free, fallbacks []uint16
+	for number := p.First; ; number++ {
+		if t.runner.cfg.Overlay.HostPorts.IsFallback(directory.Port{Protocol: p.Protocol, Published: number}) {
+			fallbacks = append(fallbacks, number)
+		} else {
+			free = append(free, number)
+		}
 		if number >= p.Last {
-			return PortError{err}
+			return append(free, fallbacks...)
 		}
 	}
 }

@@ -1,0 +1,62 @@
+package containers
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/moby/moby/api/types/network"
+
+	"github.com/ovnd/ovnd/internal/model/fallback"
+)
+
+// warnFallbackPorts returns warnings about the fallback ports that a new container will get, and about those
+// that it takes from others. It takes them when it is created: see reservePorts.
+func (s *Store) warnFallbackPorts(rec *record) []string {
+	lowest, ports := s.cfg.Runner.LowestPort(), rec.fixedPorts()
+	if lowest == 0 || len(ports) == 0 {
+		return nil
+	}
+	m := s.cfg.Overlay.FallbackPorts()
+	isTaken := func(p fallback.Port) bool { return m.Wanted[p] || m.IsForeign(p) }
+	before := fallback.Assign(m.Claims, lowest, isTaken)
+	var own []fallback.Claim
+	for _, p := range ports {
+		port := fallback.Port{Number: p.Published, Protocol: p.Protocol}
+		m.Wanted[port] = true
+		if p.Published < lowest && rec.HostConfig.NetworkMode != network.NetworkHost {
+			own = append(own, fallback.Claim{Port: port})
+		}
+	}
+	after := fallback.Assign(slices.Concat(before, own), lowest, isTaken)
+	var moves []fallback.Move
+	for i, c := range before {
+		if after[i].At != c.At {
+			moves = append(moves, fallback.Move{Claim: c, To: after[i].At, Where: "this node"})
+		}
+	}
+	return append(warnLowPorts(after[len(before):], lowest), fallback.Warn(moves, fallback.Describe)...)
+}
+
+// warnLowPorts returns the warnings for the published ports that the node's user may not open. A container gets
+// its fallback ports only when it starts, so they may still change.
+func warnLowPorts(claims []fallback.Claim, lowest uint16) []string {
+	needed, moves := lowest, make([]fallback.Move, len(claims))
+	for i, c := range claims {
+		needed, moves[i] = min(needed, c.Port.Number), fallback.Move{Claim: fallback.Claim{Port: c.Port}, To: c.At}
+	}
+	warnings := fallback.Warn(moves, func(m fallback.Move) string {
+		subject, is, has := "Port", "is", "has"
+		if m.IsRange() {
+			subject, is, has = "Ports", "are", "have"
+		}
+		what := fmt.Sprintf("%s published as %s, or the port that 'docker ps' shows", is, m.Ports(m.To))
+		if m.To == 0 {
+			what = has + " no free fallback port"
+		}
+		return fmt.Sprintf("%s %s/%s %s: this user may not open ports below %d", subject, m.Span(m.Port.Number), m.Port.Protocol, what, lowest)
+	})
+	if len(warnings) > 0 {
+		warnings[len(warnings)-1] += fmt.Sprintf(". To change that: sudo sysctl net.ipv4.ip_unprivileged_port_start=%d", needed)
+	}
+	return warnings
+}
