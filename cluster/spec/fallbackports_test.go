@@ -119,13 +119,19 @@ func TestMovedFallbackPorts(t *testing.T) {
 		"on other hosts":    {starts: "1024 1024", services: "shop 80 host", request: "admin 8080 host on-n2"},
 		"on a further host": {starts: "1024 1024", services: "shop 80,a 8080 host", request: "b 8080 host on-n2", want: []string{"Service shop moves from port 8080 to port 18080 on node n2:"}},
 		"on any host":       {starts: "1024 1024", services: "shop 80", request: "admin 8080 host", want: []string{"Service shop moves from port 8080 to port 18080 on nodes n1, n2:", "A port in host mode opens only"}},
-		"of a container": {services: "a", request: "admin 8080", own: fallback.Machine{Claims: []fallback.Claim{container(8080), container(18080)}},
-			want: []string{"Container c moves from port 8080 to port 28080 on node n1:"}},
+		"of a container": {
+			services: "a", request: "admin 8080", own: fallback.Machine{Claims: []fallback.Claim{container(8080), container(18080)}},
+			want: []string{"Container c moves from port 8080 to port 28080 on node n1:"},
+		},
 		"beside a container": {services: "a", request: "shop 80", own: fallback.Machine{Claims: []fallback.Claim{container(8080)}}, want: []string{"Port 80/tcp answers at port 18080"}},
-		"after a container": {services: "shop 80", request: "admin 18080", own: fallback.Machine{OfContainers: map[fallback.Port]bool{tcpPort(8080): true}},
-			want: []string{"Service shop moves from port 18080 to port 28080"}},
-		"another program": {services: "shop 80", request: "admin 8080", own: fallback.Machine{IsForeign: func(p fallback.Port) bool { return p.Number == 18080 }},
-			want: []string{"Service shop moves from port 8080 to port 28080"}},
+		"after a container": {
+			services: "shop 80", request: "admin 18080", own: fallback.Machine{OfContainers: map[fallback.Port]bool{tcpPort(8080): true}},
+			want: []string{"Service shop moves from port 18080 to port 28080"},
+		},
+		"another program": {
+			services: "shop 80", request: "admin 8080", own: fallback.Machine{IsForeign: func(p fallback.Port) bool { return p.Number == 18080 }},
+			want: []string{"Service shop moves from port 8080 to port 28080"},
+		},
 	} {
 		if tt.starts == "" {
 			tt.starts = "1024"

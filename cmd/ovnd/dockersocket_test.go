@@ -80,8 +80,13 @@ func (n *realNode) wantSocketUsers() {
 		n.t.Errorf("the socket has the mode and owner %s", got)
 	}
 	for _, tt := range []struct{ container, user, want string }{
-		{"member", "1000", "OK"}, {"member", "65534:65534", "OK"}, {"plain", "0", "OK"}, {"plain", "1000:2375", "OK"},
-		{"plain", "1000", ""}, {"plain", "1000:0", ""}, {"plain", "999:999", ""},
+		{"member", "1000", "OK"},
+		{"member", "65534:65534", "OK"},
+		{"plain", "0", "OK"},
+		{"plain", "1000:2375", "OK"},
+		{"plain", "1000", ""},
+		{"plain", "1000:0", ""},
+		{"plain", "999:999", ""},
 	} {
 		if got := n.pingIn(tt.container, "--user", tt.user); got != tt.want {
 			n.t.Errorf("user %s in container %s gets %q, want %q", tt.user, tt.container, got, tt.want)

@@ -47,10 +47,12 @@ func TestTakenFallbackPort(t *testing.T) {
 	n := singleNode(t)
 	n.wantMove("", createWhoami("shop", "-p", "80:80")...)
 	n.waitAt("8080", "service: shop")
-	if r := n.run(createWhoami("refused", "-p", "8080:80", "--label", "ovnd.balance=none-such")...); r.code == 0 {
-		t.Fatalf("a wrong label: %+v", r)
+	openings := func() int { return strings.Count(n.said(), "opened another one instead") }
+	before := openings()
+	if r := n.run(createWhoami("shop", "-p", "8080:80")...); r.code == 0 { // its name is checked after its ports
+		t.Fatalf("a second service with one name: %+v", r)
 	}
-	if ports := n.status().Published; len(ports) != 1 || ports[0].At != 8080 || n.logged("at=18080") == nil {
+	if ports := n.status().Published; len(ports) != 1 || ports[0].At != 8080 || before == 0 || openings() != before {
 		t.Errorf("a refused request has moved the port: %+v", ports)
 	}
 	n.wantMove("Service shop moves from port 8080 to port 18080 on node n1", createWhoami("admin", "-p", "8080:80")...)
