@@ -74,6 +74,26 @@ func TestFallbackPortsChangeHands(t *testing.T) {
 	}
 }
 
+// TestFallbackPortOfOneNode: a port in host mode moves a fallback port only on the node of its task.
+func TestFallbackPortOfOneNode(t *testing.T) {
+	tier.Full(t)
+	needsOrdinaryUser(t, "root may open port 80")
+	t.Parallel()
+	hosts, addrs := threeMachines(t, "192.0.2.%d", 24)
+	m := newNode(t, hosts[0], "n1", addrs[0]).up()
+	w := newNode(t, hosts[1], "n2", addrs[1]).up(m.joinArgs()...)
+	m.wantMove("", createWhoami("shop", "-p", "80:80")...)
+	w.waitAt("8080", "service: shop")
+	m.wantMove("Service shop moves from port 8080 to port 18080 on node n2:",
+		createWhoami("admin", "-p", "mode=host,published=8080,target=80", "--constraint", "node.hostname==n2")...)
+	w.waitAt("18080", "service: shop")
+	m.waitAt("8080", "service: shop")
+	m.waitPrints("*:8080->80/tcp, *:18080->80/tcp", "service", "ls", "-f", "name=shop", "--format", "{{.Ports}}")
+	m.wantMove("Service shop moves from port 8080 to port 18080 on node n1:",
+		"service", "update", "-d", "--constraint-rm", "node.hostname==n2", "--replicas", "2", "admin")
+	m.waitAt("18080", "service: shop")
+}
+
 func testFallbacksOfServices(n *node) {
 	const moves, back = "Service shop moves from port 8080 to port 18080", "Service shop moves back from port 18080 to port 8080"
 	step := func(move, port string, command ...string) {
