@@ -264,7 +264,7 @@ func TestHeaderWithManyTasks(t *testing.T) {
 	s.waitSettings(echoAt(front4), expectsNone)
 }
 
-// TestHeaderOnLaggingNode asks via a node that misses the update in its policy, or in its gossip.
+// TestHeaderOnLaggingNode asks via a node that misses the update in its policy, or in its gossip too.
 func TestHeaderOnLaggingNode(t *testing.T) {
 	tier.Full(t)
 	t.Parallel()
@@ -288,6 +288,7 @@ func TestHeaderOnLaggingNode(t *testing.T) {
 		t.Parallel()
 		s := start(t, "--label=ovnd.slots=stable") // the new task has the old one's address
 		restore := s.withoutGossipTo(third4)
+		reconnect := withoutManagers(t, s.host("third")) // a manager would relay gossip
 		s.keepAsking(s.client, isWrongHeader, echoAt(third4))
 		s.update(addHeader...)
 		s.waitSettings(echoAt(back4), expectsHeader)
@@ -295,6 +296,7 @@ func TestHeaderOnLaggingNode(t *testing.T) {
 			t.Errorf("the node that lags reaches a server with the setting %q: %v", setting, err)
 		}
 		restore()
+		reconnect()
 		s.waitSettings(echoAt(third4), expectsHeader)
 	})
 }

@@ -152,7 +152,8 @@ func (d *Dir) listen() (net.Listener, error) {
 	defer dir.Close()
 	// The file gets the mode of the descriptor, less the umask. So it is never open to all.
 	private := net.ListenConfig{Control: func(_, _ string, raw syscall.RawConn) (err error) {
-		return errors.Join(raw.Control(func(fd uintptr) { err = unix.Fchmod(int(fd), 0o600) }), err)
+		closed := raw.Control(func(fd uintptr) { err = unix.Fchmod(int(fd), 0o600) })
+		return errors.Join(closed, err)
 	}}
 	path := fmt.Sprintf("/proc/self/fd/%d/%s", dir.Fd(), Name) // the real path may be too long for a socket
 	ln, err := private.Listen(context.Background(), "unix", path)
