@@ -5,6 +5,7 @@ import (
 	"net/http"
 	"regexp"
 	"sync"
+	"time"
 
 	cerrdefs "github.com/containerd/errdefs"
 	"github.com/moby/moby/v2/daemon/server/httputils"
@@ -42,11 +43,15 @@ type ovndAPI struct {
 
 func ovndRoutes(cfg Config) []router.Route {
 	a := &ovndAPI{backend: cfg.Ovnd, networks: &networkAPI{backend: cfg.Networks, log: cfg.Log}}
+	var drainDelay func() time.Duration
+	if backend, ok := cfg.Ovnd.(interface{ DrainDelay() time.Duration }); ok { // OvndBackend was released without it
+		drainDelay = backend.DrainDelay
+	}
 	return []router.Route{
 		router.NewPostRoute("/ovnd/attach", a.attach),
 		router.NewPostRoute("/ovnd/release", a.release),
 		apicore.StatusRoute(cfg.Ovnd.Status),
-		apicore.DownRoute(cfg.Ovnd.Down),
+		apicore.DownRoute(cfg.Ovnd.Down, drainDelay),
 		router.NewGetRoute("/ovnd/networks/{id:.+}/verbose", a.verbose),
 	}
 }

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -8,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	gogotypes "github.com/gogo/protobuf/types"
 	"github.com/moby/swarmkit/v2/agent/exec"
 	swarmapi "github.com/moby/swarmkit/v2/api"
 
@@ -47,6 +49,9 @@ type taskController struct {
 	beginStop context.CancelFunc
 	ended     atomic.Bool // the task has ended by itself, or before the node restarted
 
+	runningSince atomic.Pointer[gogotypes.Timestamp] // nil: the task has not reached the state "running"
+	draining     atomic.Pointer[string]              // its status message once its drain delay has begun
+
 	// Guarded by busy.
 	adopt        bool      // the task was started before a restart, and the runner may not know it yet
 	prepared     bool      // the runner has the task from this controller
@@ -72,6 +77,9 @@ func newTaskController(e *executor, t *swarmapi.Task, task *Task) *taskControlle
 	state := t.Status.State
 	tc.adopt = state == swarmapi.TaskStateStarting || state == swarmapi.TaskStateRunning
 	tc.ended.Store(state > swarmapi.TaskStateRunning)
+	if state == swarmapi.TaskStateRunning {
+		tc.runningSince.Store(cmp.Or(t.Status.Timestamp, gogotypes.TimestampNow()))
+	}
 	if state >= swarmapi.TaskStateStarting {
 		tc.isKnown()
 	}
@@ -196,6 +204,9 @@ func (tc *taskController) Start(ctx context.Context) error {
 		}
 		err := tc.untilAdmitted(ctx, tc.start)
 		tc.showsWait = tc.showsWait || mustWait(err)
+		if err == nil {
+			tc.runningSince.Store(gogotypes.TimestampNow())
+		}
 		return err
 	})
 }
@@ -229,14 +240,14 @@ func (tc *taskController) Wait(ctx context.Context) error {
 	err := tc.wait(ctx)
 	if ctx.Err() == nil {
 		tc.ended.Store(true)
-	} else if tc.e.drained.Load() || tc.displaced() {
+	} else if tc.e.drained.Load() && tc.drainDelay() == 0 || tc.displaced() {
 		go tc.shutdownEarly()
 	}
 	return err
 }
 
-// shutdownEarly begins to stop a displaced task, or one of a drained node. SwarmKit cancels Wait when it gets the order,
-// but calls Shutdown a second later; connections from that second would be cut soon. Any other
+// shutdownEarly begins to stop a displaced task, or one of a drained node that has no drain delay. SwarmKit cancels Wait
+// when it gets the order, but calls Shutdown a second later; connections from that second would be cut soon. Any other
 // task keeps that second, in which gossip spreads the address of its replacement.
 func (tc *taskController) shutdownEarly() {
 	_ = tc.do(tc.ctx, tc.stop) // Shutdown reports it
@@ -245,9 +256,12 @@ func (tc *taskController) shutdownEarly() {
 // displaced reports whether the managers have given the task's stable slot to a successor while this node was down.
 func (tc *taskController) displaced() bool { return tc.e.c.assignment(tc.task.ID).displaced }
 
-// stop ends the task. A displaced one gets no grace period, in which it would speak for its successor, and might tell
-// its peers that the slot leaves their cluster.
+// stop ends the task after its drain delay. A displaced one gets no delay and no grace period, in which it would speak
+// for its successor, and might tell its peers that the slot leaves their cluster.
 func (tc *taskController) stop(ctx context.Context) error {
+	if err := tc.delayStop(ctx); err != nil {
+		return err
+	}
 	if tc.displaced() {
 		return tc.runner.TerminateTask(ctx, tc.task.ID)
 	}

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"time"
 
 	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/api/types/swarm"
@@ -206,16 +207,16 @@ func (a *serviceAPI) GetTasks(opts swarmbackend.TaskListOptions) ([]swarm.Task, 
 		if err := addIDs(ctx, ctl, f, opts.Filters.Get("service"), opts.Filters.Get("node")); err != nil {
 			return nil, err
 		}
-		resp, err := ctl.ListTasks(ctx, &swarmapi.ListTasksRequest{Filters: f})
+		found, err := listTasks(ctx, ctl, *f)
 		if err != nil {
 			return nil, err
 		}
-		if err := cmp.Or(explainWaiting(ctx, ctl, resp.Tasks), explainDisks(ctx, ctl, resp.Tasks)); err != nil {
+		if err := cmp.Or(explainWaiting(ctx, ctl, found), explainDisks(ctx, ctl, found)); err != nil {
 			return nil, err
 		}
-		volumes.ExplainMoved(resp.Tasks)
-		tasks := make([]swarm.Task, 0, len(resp.Tasks))
-		for _, t := range resp.Tasks {
+		volumes.ExplainMoved(found)
+		tasks := make([]swarm.Task, 0, len(found))
+		for _, t := range found {
 			task, err := taskFromAPI(t)
 			if err != nil {
 				return nil, err
@@ -263,6 +264,7 @@ func (a *serviceAPI) GetTask(input string) (swarm.Task, error) {
 			return swarm.Task{}, err
 		}
 		volumes.ExplainMoved([]*swarmapi.Task{t})
+		showDraining(t, time.Now())
 		return taskFromAPI(t)
 	})
 }

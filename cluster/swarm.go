@@ -267,6 +267,9 @@ func (c *Cluster) leave(ctx context.Context, force, remember bool) error {
 			return err
 		}
 	}
+	if remember && !c.isOnlyNode() { // the services of a last node end with it, as if they were removed
+		c.DrainTasks(context.WithoutCancel(ctx))
+	}
 	departure := c.newDeparture(ctx, r)
 	c.EndTasks(ctx)
 	c.detachAll()

@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"context"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -77,13 +78,15 @@ func (s *taskSet) begin() {
 // end prevents new tasks and returns the controllers of the existing ones.
 func (s *taskSet) end() []*taskController {
 	s.mu.Lock()
-	defer s.mu.Unlock()
 	s.ending = true
-	all := make([]*taskController, 0, len(s.byID))
-	for _, tc := range s.byID {
-		all = append(all, tc)
-	}
-	return all
+	s.mu.Unlock()
+	return s.all()
+}
+
+func (s *taskSet) all() []*taskController {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return slices.Collect(maps.Values(s.byID))
 }
 
 // EndTasks stops this node's tasks gracefully, kills those that still run after eleven

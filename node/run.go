@@ -3,6 +3,7 @@ package node
 import (
 	"context"
 	"errors"
+	"slices"
 	"sync"
 	"time"
 
@@ -148,6 +149,7 @@ func (n *Node) stop(s *subsystems) error {
 	n.log.Info("node is stopping")
 	n.cfg.Sidecar.Life.SetStopping()
 	began := time.Now()
+	n.drainTasks(s)
 	n.handOver()
 	n.endTasks()
 	if s.api != nil { // else its start has failed, and no port is open
@@ -158,6 +160,23 @@ func (n *Node) stop(s *subsystems) error {
 		n.undoJoin(s.swarm)
 	}
 	return errors.Join(err, s.swarm.Stop(clusterTimeout))
+}
+
+// drainTasks waits for the drain delays of tasks, while the whole node still works. If a subsystem has failed, they
+// cannot serve anybody.
+func (n *Node) drainTasks(s *subsystems) {
+	hasFailed := slices.ContainsFunc(s.running(), func(one *subsystem.Subsystem) bool { return syncs.Closed(one.Done()) })
+	if s.api != nil && !hasFailed {
+		n.cluster.DrainTasks(context.Background())
+	}
+}
+
+// DrainDelay returns how long the node would wait for the drain delays of its tasks if it began to stop now.
+func (n *Node) DrainDelay() time.Duration {
+	if n.cluster == nil { // a guest has none
+		return 0
+	}
+	return n.cluster.DrainDelay()
 }
 
 // handOver lets the other managers take over before this one stops: first the leadership, so that the swarm waits for no

@@ -76,6 +76,8 @@ type ReleaseRequest struct {
 type DownResponse struct {
 	// PID of the node's process, in the node's PID namespace.
 	PID int `json:"PID"`
+	// DrainDelay is how many seconds the node first waits for tasks with the label ovnd.drain-delay.
+	DrainDelay int64 `json:"DrainDelay,omitempty"`
 }
 
 // NetworkVerbose is the answer to GET /ovnd/networks/{id}/verbose: all endpoints of

@@ -23,7 +23,7 @@ func policyOf(s *swarmapi.ServiceSpec) *policy.Service {
 func (m *Manager) warnLabels(sw *Swarm, s *swarmapi.ServiceSpec, req Request) (warnings []string) {
 	if req.Current == nil {
 		return slices.Concat(ineffectiveLabels(s), warnIPv6(sw, s, nil), warnBalance(sw, s, nil), warnClientAddress(sw, s),
-			warnPublished(sw, s, nil), m.warnRules(sw, s), warnEgress(sw, s), warnSlots(sw, s, nil))
+			warnPublished(sw, s, nil), m.warnRules(sw, s), warnEgress(sw, s), warnSlots(sw, s, nil), warnDrainDelay(sw, s, nil))
 	}
 	current := &req.Current.Spec
 	if req.Rollback && req.Current.PreviousSpec != nil {
@@ -31,7 +31,8 @@ func (m *Manager) warnLabels(sw *Swarm, s *swarmapi.ServiceSpec, req Request) (w
 	}
 	known := append(ineffectiveLabels(current), warnClientAddress(sw, current)...)
 	warnings = slices.DeleteFunc(append(ineffectiveLabels(s), warnClientAddress(sw, s)...), func(text string) bool { return slices.Contains(known, text) })
-	warnings = slices.Concat(warnings, warnIPv6(sw, s, current), warnBalance(sw, s, current), warnSlots(sw, s, current), warnHeaderChange(sw, s, current))
+	warnings = slices.Concat(warnings, warnIPv6(sw, s, current), warnBalance(sw, s, current), warnSlots(sw, s, current),
+		warnHeaderChange(sw, s, current), warnDrainDelay(sw, s, current))
 	before, after := policyOf(current), policyOf(s)
 	sameRules := reflect.DeepEqual(before, after)
 	if !sameRules || !slices.Equal(ruledPorts(sw, s), ruledPorts(sw, current)) {

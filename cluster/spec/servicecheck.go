@@ -50,6 +50,7 @@ func checkServiceSpec(s *swarmapi.ServiceSpec) error {
 	}
 	p.add(checkBalance(s))
 	p.add(checkClientAddress(s))
+	p.add(checkDrainDelay(s))
 	p.add(checkWay(s.Annotations.Labels))
 	p.add(checkVolumePolicy(s))
 	if s.Task.Placement != nil {

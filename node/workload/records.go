@@ -75,13 +75,14 @@ type taskRecord struct {
 	Started  time.Time
 	Ready    bool
 	// HostPorts are a service's ports in host mode. A container records its own.
-	HostPorts []portRecord `json:",omitempty"`
-	Local     localPorts   `json:",omitempty"`
-	Device    bool         `json:",omitempty"`
-	Stored    bool         `json:",omitempty"` // ownerContainer
-	Paused    bool         `json:",omitempty"` // a user has paused a service's task
-	Exit      *sandbox.ExitStatus
-	Clients   *clientSetting `json:",omitempty"` // of a service's task
+	HostPorts  []portRecord   `json:",omitempty"`
+	Local      localPorts     `json:",omitempty"`
+	Device     bool           `json:",omitempty"`
+	Stored     bool           `json:",omitempty"` // ownerContainer
+	Paused     bool           `json:",omitempty"` // a user has paused a service's task
+	Clients    *clientSetting `json:",omitempty"` // of a service's task
+	DrainDelay drainDelay     `json:",omitzero"`
+	Exit       *sandbox.ExitStatus
 }
 
 // A portRecord is a port in host mode.
@@ -130,7 +131,7 @@ func (t *Task) recordLocked() *record {
 		Local: t.local, Device: t.ownDevice, Stored: t.owner == ownerContainer,
 	}
 	if t.owner == ownerService {
-		rec.Task.Paused = t.pause.lasting.Load()
+		rec.Task.Paused, rec.Task.DrainDelay = t.pause.lasting.Load(), t.delay
 		if setting := t.clients.Load(); setting.SpecVersion != 0 {
 			rec.Task.Clients = setting
 		}
@@ -160,7 +161,7 @@ func (rec *record) task(r *Runner, m *overlay.Membership) *Task {
 	t.init, t.interfaces = rec.Init, rec.interfaces()
 	t.noIPv6, t.directRoute = rec.NoIPv6, rec.DirectRoute
 	if saved != nil {
-		t.started, t.local, t.ownDevice = saved.Started, saved.Local, saved.Device
+		t.started, t.local, t.ownDevice, t.delay = saved.Started, saved.Local, saved.Device, saved.DrainDelay
 		t.pause.lasting.Store(saved.Paused) // DetectPause checks it
 		t.restoreClientsLocked(saved.Clients)
 		for _, p := range saved.HostPorts {

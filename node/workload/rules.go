@@ -46,6 +46,7 @@ func (t *Task) followLabels() {
 		t.applyEgress(rules.Egress(t.spec.ServiceID))
 		t.announceLabels(rules.Balance(t.spec.ServiceID), rules.StableSlots(t.spec.ServiceID))
 		t.followClientAddress()
+		t.applyDrainDelay(rules.DrainDelay(t.spec.ServiceID))
 		return changed, t.applyIPv6Label(rules.IPv6(t.spec.ServiceID))
 	}
 	changed, retry := update()

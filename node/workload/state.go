@@ -91,6 +91,8 @@ func (t *Task) becomeRestoredLocked(rec *taskRecord) {
 		t.state = stateReady
 	case rec.Exit != nil:
 		t.becomeEndedLocked(*rec.Exit)
+	case !rec.DrainDelay.Began.IsZero():
+		t.state = stateDraining
 	case rec.Ready:
 		t.state = stateReady
 	default:

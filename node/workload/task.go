@@ -81,6 +81,8 @@ type Task struct {
 	ended     chan struct{} // closed by becomeEndedLocked
 	removed   chan struct{} // closed by Remove
 
+	leaveMu sync.Mutex // held by beginDelay, which takes mu
+
 	mu         sync.Mutex
 	state      state
 	membership *overlay.Membership // changes only for a container: see Runner.LeaveSwarm
@@ -93,6 +95,8 @@ type Task struct {
 	directRoute bool // its networks may lead to the outside themselves: see defaultroute.go
 	hasCgroup   bool
 	hasSlot     bool // see takeSlot
+	leaving     bool // beginDelay has been called
+	delay       drainDelay
 	interfaces  interfaceList
 	strays      []string // devices that a restored init has, but not its record; Replug removes them
 	ports       []hostPort

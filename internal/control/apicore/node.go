@@ -2,8 +2,10 @@ package apicore
 
 import (
 	"context"
+	"math"
 	"net/http"
 	"os"
+	"time"
 
 	"github.com/moby/moby/v2/daemon/server/httputils"
 	"github.com/moby/moby/v2/daemon/server/router"
@@ -22,11 +24,16 @@ func StatusRoute(describe func(context.Context) (types.Status, error)) router.Ro
 	})
 }
 
-// DownRoute serves /ovnd/down. It sends the response before it calls down.
-func DownRoute(down func()) router.Route {
+// DownRoute serves /ovnd/down. It sends the response before it calls down. drainDelay returns how long the stop will
+// wait for tasks, and may be nil.
+func DownRoute(down func(), drainDelay func() time.Duration) router.Route {
 	return router.NewPostRoute("/ovnd/down", func(_ context.Context, w http.ResponseWriter, _ *http.Request, _ map[string]string) error {
 		defer down()
-		if err := httputils.WriteJSON(w, http.StatusAccepted, types.DownResponse{PID: os.Getpid()}); err != nil {
+		resp := types.DownResponse{PID: os.Getpid()}
+		if drainDelay != nil {
+			resp.DrainDelay = int64(math.Ceil(drainDelay().Seconds()))
+		}
+		if err := httputils.WriteJSON(w, http.StatusAccepted, resp); err != nil {
 			return nil // the client has disconnected
 		}
 		_ = http.NewResponseController(w).Flush() // it fails if the client has disconnected

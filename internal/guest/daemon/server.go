@@ -35,7 +35,7 @@ func (d *daemon) server() apicore.Server {
 			router.NewPostRoute("/swarm/leave", d.leave),
 			router.NewGetRoute("/metrics", d.metrics()),
 			apicore.StatusRoute(func(context.Context) (types.Status, error) { return d.status(), nil }),
-			apicore.DownRoute(func() { d.stop(errStopped) }),
+			apicore.DownRoute(func() { d.stop(errStopped) }, nil),
 			apicore.PingRoute(d.backend.Ping),
 			apicore.CheckRoute(d.backend.Check),
 		},

@@ -43,11 +43,12 @@ var labels = []label{
 	{name: "vip", places: []Place{Service}},
 	{name: "volumes", places: []Place{Service, Task}},
 	{name: "slots", places: []Place{Service}},
+	{name: "drain-delay", places: []Place{Service}},
 	{name: "host-ip", hasPort: true, places: []Place{Task}},
 }
 
 // keyRE splits a key in lower case into a prefix, a name and the rest, at any separator.
-var keyRE = regexp.MustCompile(`^(?:(?:com|io|org|dev)\.)?(ovnd|[a-z]+)[._/: -]*(client[._ -][a-z]+|[a-z]+(?:-ip|6\b)?)?[._/: -]*(.*)$`)
+var keyRE = regexp.MustCompile(`^(?:(?:com|io|org|dev)\.)?(ovnd|[a-z]+)[._/: -]*((?:client|drain)[._ -][a-z]+|[a-z]+(?:-ip|6\b)?)?[._/: -]*(.*)$`)
 
 // Warnings returns a sentence for each of an object's labels that has no effect there.
 func Warnings(place Place, all map[string]string) (warnings []string) {

@@ -3,6 +3,7 @@ package policy
 import (
 	"maps"
 	"net/netip"
+	"time"
 
 	"github.com/ovnd/ovnd/internal/model/directory"
 )
@@ -45,6 +46,8 @@ type Service struct {
 	SpecVersions []uint64 `json:",omitempty"`
 	// StableSlots is nil if it is unknown: a manager of version 0.11 does not send it.
 	StableSlots *bool `json:",omitempty"`
+	// DrainDelay is nil if it is unknown: a manager of version 0.11 does not send it.
+	DrainDelay *time.Duration `json:",omitempty"`
 }
 
 // isGuarded reports whether the service refuses some connections. s may be nil.

@@ -131,7 +131,10 @@ func Spawn(child *exec.Cmd, log *os.File) (pipe *os.File, err error) {
 // run must call ready when the start has succeeded.
 func Run(ctx context.Context, paths statedir.Paths, describe func(types.Status) string, run func(ready func()) error) error {
 	sd := openSystemd()
-	defer context.AfterFunc(ctx, sd.stopping)()
+	defer context.AfterFunc(ctx, func() {
+		sd.stopping()
+		sd.extendStop(paths)
+	})()
 	report, err := openReport()
 	if err == nil {
 		err = closeInheritedFiles()

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"strings"
 	"time"
@@ -12,11 +13,13 @@ import (
 
 	ovnd "github.com/ovnd/ovnd/api/client"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
+	"github.com/ovnd/ovnd/internal/model/draindelay"
 	"github.com/ovnd/ovnd/internal/netutil/peercred"
 )
 
-// StopAt stops the node that answers at the API's address, and waits for the end of its process.
-func StopAt(ctx context.Context, host string) error {
+// StopAt stops the node that answers at the API's address, and waits for the end of its process. It writes to
+// progress why that takes longer than usual.
+func StopAt(ctx context.Context, host string, progress io.Writer) error {
 	api, err := ovnd.New(host)
 	if err != nil {
 		return err
@@ -28,13 +31,18 @@ func StopAt(ctx context.Context, host string) error {
 	if processErr == nil {
 		defer unix.Close(process) //nolint:errcheck // a pidfd has nothing to lose
 	}
-	if _, err := api.Down(ctx); err != nil {
+	resp, err := api.Down(ctx)
+	if err != nil {
 		return err
+	}
+	delay := time.Duration(resp.DrainDelay) * time.Second
+	if delay > 0 {
+		fmt.Fprintf(progress, "Waiting %v for tasks to drain (label %s).\n", delay, draindelay.Label)
 	}
 	if processErr != nil {
 		return fmt.Errorf("the node is stopping, but this process cannot wait for its end: %w", processErr)
 	}
-	return waitForExit(process)
+	return waitForExit(process, delay+stopTimeout)
 }
 
 // StopBySignal stops a node whose socket is gone, for example because a logout emptied
@@ -53,7 +61,7 @@ func endProcess(pidfd int, signal unix.Signal) error {
 	if err := unix.PidfdSendSignal(pidfd, signal, nil, 0); err != nil {
 		return fmt.Errorf("stop the node: %w", err)
 	}
-	return waitForExit(pidfd)
+	return waitForExit(pidfd, stopTimeout)
 }
 
 // listener returns a pidfd of the process that listens on a unix socket.
@@ -75,15 +83,15 @@ func listener(socket string) (pidfd int, err error) {
 
 // waitForExit waits until the process of a pidfd has ended. The descriptor becomes
 // readable then (pidfd_open(2)).
-func waitForExit(pidfd int) error {
-	for end := time.Now().Add(stopTimeout); ; {
+func waitForExit(pidfd int, timeout time.Duration) error {
+	for end := time.Now().Add(timeout); ; {
 		n, err := unix.Poll([]unix.PollFd{{Fd: int32(pidfd), Events: unix.POLLIN}}, int(time.Until(end).Milliseconds()))
 		switch {
 		case errors.Is(err, unix.EINTR):
 		case err != nil:
 			return fmt.Errorf("waiting for the node: %w", err)
 		case n == 0:
-			return fmt.Errorf("the node did not stop within %v: see its log", stopTimeout)
+			return fmt.Errorf("the node did not stop within %v: see its log", timeout)
 		default:
 			return nil
 		}

@@ -4,12 +4,14 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"net"
 	"os"
 	"strconv"
 	"strings"
 	"time"
 
+	ovnd "github.com/ovnd/ovnd/api/client"
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/tokenarg"
 	"github.com/ovnd/ovnd/internal/disk/atomicfile"
@@ -109,3 +111,22 @@ func PauseAfterFailure() func(error) {
 
 // stopping reports that the node is about to stop.
 func (s *systemd) stopping() { s.send("STOPPING=1", "STATUS=stopping") }
+
+// extendStop adds the drain delay of the node's tasks to the unit's time for the stop. Only the node knows the delay, and
+// says it in its answer to a request to stop, which has no other effect now.
+func (s *systemd) extendStop(paths statedir.Paths) {
+	if s == nil {
+		return
+	}
+	api, err := ovnd.New(paths.APIHost())
+	if err != nil {
+		return
+	}
+	defer api.Close()
+	ctx, cancel := context.WithTimeout(context.Background(), stopTimeout)
+	defer cancel()
+	if resp, err := api.Down(ctx); err == nil && resp.DrainDelay > 0 {
+		delay := time.Duration(resp.DrainDelay) * time.Second
+		s.send(fmt.Sprint("EXTEND_TIMEOUT_USEC=", (delay+stopTimeout).Microseconds()), fmt.Sprintf("STATUS=waiting %v for tasks to drain", delay))
+	}
+}

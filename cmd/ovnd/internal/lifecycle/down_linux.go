@@ -41,7 +41,7 @@ running, and removes the state of an ephemeral node.`,
 			if err != nil {
 				return err
 			}
-			err = background.StopAt(cmd.Context(), host)
+			err = background.StopAt(cmd.Context(), host, c.Err)
 			if errors.Is(err, ovnd.ErrNoNode) && !c.HostGiven() {
 				err = background.StopBySignal(paths)
 				if errors.Is(err, os.ErrNotExist) {

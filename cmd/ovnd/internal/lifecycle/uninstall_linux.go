@@ -181,7 +181,7 @@ func (u *uninstall) stop(ctx context.Context) error {
 	}
 	for _, n := range u.nodes {
 		asking, cancel := context.WithTimeout(ctx, uninstallStopTimeout)
-		err := background.StopAt(asking, n.Paths.APIHost())
+		err := background.StopAt(asking, n.Paths.APIHost(), u.c.Err)
 		cancel()
 		if err != nil {
 			err = background.StopBySignal(n.Paths) // it has lost its socket, hangs, or does not run

@@ -13,6 +13,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/stackfile"
+	"github.com/ovnd/ovnd/internal/model/draindelay"
 )
 
 const (
@@ -273,6 +274,8 @@ func (r *rollout) judgeTask(t *swarm.Task, now time.Time, monitor time.Duration)
 			s.phase = phaseReady
 		}
 		return s
+	case t.Status.Err == draindelay.SuccessorWaits:
+		return status{text: t.Status.Err, task: t}
 	case state == swarm.TaskStatePending && t.Status.Err != "" && t.DesiredState != swarm.TaskStateReady:
 		return status{phase: phaseTroubled, text: t.Status.Err, started: true} // waiting would not help its dependents
 	case state == swarm.TaskStateStarting && t.Status.Err != "": // its command has not run yet

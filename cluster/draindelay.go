@@ -1,0 +1,135 @@
+package cluster
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	swarmapi "github.com/moby/swarmkit/v2/api"
+	"google.golang.org/grpc"
+
+	"github.com/ovnd/ovnd/internal/disk/swarmdir"
+	"github.com/ovnd/ovnd/internal/model/draindelay"
+)
+
+/* The drain delay
+
+The runner keeps the time, because it follows the service's labels and outlives a restart of the node. This file decides
+which stops wait, and tells the managers.
+
+A reverse proxy lists the tasks whose desired state is "running". But no manager orders the stop of a task whose node
+stops, and an agent cannot change a desired state. Nor may it report the task's end early: the managers would give its
+address away. So the task stays in the state "running" with a message that says that it drains, and each manager's API
+shows such a task with the desired state "shutdown": see showDraining. */
+
+// A delayingRunner is a [TaskRunner] that knows the label ovnd.drain-delay. Its methods may be called at any time.
+type delayingRunner interface {
+	// DrainDelay returns how long DelayStop would wait for a task now.
+	DrainDelay(id string) time.Duration
+	// DelayStop takes a task with a delay out of its service, calls report, and returns when the delay is over.
+	DelayStop(ctx context.Context, id string, report func(delay time.Duration)) error
+}
+
+// delayer returns the task's runner, or nil if the task's stop never waits. The tasks of jobs serve nobody.
+func (tc *taskController) delayer() delayingRunner {
+	if runner, ok := tc.runner.(delayingRunner); ok && tc.api.JobIteration == nil {
+		return runner
+	}
+	return nil
+}
+
+// drainDelay returns how long delayStop would wait now.
+func (tc *taskController) drainDelay() time.Duration {
+	if runner := tc.delayer(); runner != nil && !tc.displaced() {
+		return runner.DrainDelay(tc.task.ID)
+	}
+	return 0
+}
+
+// delayStop returns when the task's drain delay is over.
+func (tc *taskController) delayStop(ctx context.Context) error {
+	if runner := tc.delayer(); runner != nil && !tc.displaced() {
+		return runner.DelayStop(ctx, tc.task.ID, tc.reportDraining)
+	}
+	return nil
+}
+
+// reportDraining tells the managers that the task's delay begins. If none answers, the agent's next session does.
+func (tc *taskController) reportDraining(delay time.Duration) {
+	message := draindelay.Message(delay)
+	tc.draining.Store(&message)
+	since := tc.runningSince.Load()
+	if since == nil {
+		return // the managers do not count it as running
+	}
+	container, _ := tc.ContainerStatus(tc.ctx) // these never fail
+	ports, _ := tc.PortStatus(tc.ctx)
+	err := tc.sendStatus(&swarmapi.TaskStatus{
+		State: swarmapi.TaskStateRunning, Message: message, Timestamp: since,
+		RuntimeStatus: &swarmapi.TaskStatus_Container{Container: container}, PortStatus: ports,
+	})
+	if err != nil {
+		tc.e.c.log.Info("a task drains before the managers know", "task", tc.task.Name, "error", err)
+	}
+}
+
+// interceptDraining keeps the message of a draining task in the agent's own reports. The agent repeats its last status
+// after each cancelled call and in each new session, which would put the task back among the running ones.
+func interceptDraining(next grpc.UnaryClientInterceptor) grpc.UnaryClientInterceptor {
+	return func(ctx context.Context, method string, req, reply any, cc *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
+		report, ok := req.(*swarmapi.UpdateTaskStatusRequest)
+		if c := active.Load(); ok && c != nil {
+			req = c.tasks.withDraining(report)
+		}
+		return next(ctx, method, req, reply, cc, invoke, opts...)
+	}
+}
+
+// withDraining returns a copy of a report in which this node's draining tasks have their message.
+func (s *taskSet) withDraining(report *swarmapi.UpdateTaskStatusRequest) *swarmapi.UpdateTaskStatusRequest {
+	report = report.Copy()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, u := range report.Updates {
+		tc := s.byID[u.TaskID]
+		if tc == nil || u.Status == nil || u.Status.State != swarmapi.TaskStateRunning {
+			continue
+		}
+		if message := tc.draining.Load(); message != nil {
+			u.Status.Message = *message
+		}
+	}
+	return report
+}
+
+// DrainDelay returns how long [Cluster.DrainTasks] would wait now.
+func (c *Cluster) DrainDelay() (longest time.Duration) {
+	for _, tc := range c.tasks.all() {
+		longest = max(longest, tc.drainDelay())
+	}
+	return longest
+}
+
+// DrainTasks takes the tasks with the label ovnd.drain-delay out of their services, and returns when their delays are
+// over or ctx ends. No further task starts, so [Cluster.EndTasks] has to follow. The other tasks keep running until
+// then, because the draining ones may need them, and a reverse proxy may be among them.
+func (c *Cluster) DrainTasks(ctx context.Context) {
+	tasks := c.tasks.end()
+	for _, tc := range tasks {
+		if tc.runningSince.Load() == nil {
+			tc.cancel()
+		}
+	}
+	var draining []string
+	for _, tc := range slices.DeleteFunc(slices.Clone(tasks), func(tc *taskController) bool { return tc.drainDelay() == 0 }) {
+		draining = append(draining, tc.task.ID)
+	}
+	// If the node is killed meanwhile, its next run completes the stop of these tasks: see markIfStopped.
+	swarmdir.SaveStoppedTasks(c.cfg.StateDir, draining)
+	var wg sync.WaitGroup
+	for _, tc := range tasks {
+		wg.Go(func() { _ = tc.delayStop(ctx) }) // it fails only when ctx ends
+	}
+	wg.Wait()
+}

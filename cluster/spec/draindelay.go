@@ -1,0 +1,154 @@
+package spec
+
+import (
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	swarmapi "github.com/moby/swarmkit/v2/api"
+
+	"github.com/ovnd/ovnd/internal/model/draindelay"
+)
+
+func checkDrainDelay(s *swarmapi.ServiceSpec) error {
+	_, err := draindelay.Of(s.Annotations.Labels)
+	return err
+}
+
+func drainDelayOf(s *swarmapi.ServiceSpec) time.Duration {
+	delay, _ := draindelay.Of(s.Annotations.Labels) // checkDrainDelay reports the error
+	return delay
+}
+
+func isJob(s *swarmapi.ServiceSpec) bool {
+	return s.GetReplicatedJob() != nil || s.GetGlobalJob() != nil
+}
+
+// warnDrainDelay advises the label ovnd.drain-delay, or says where it has no effect. It repeats nothing that holds for
+// current already, which may be nil.
+func warnDrainDelay(sw *Swarm, s, current *swarmapi.ServiceSpec) []string {
+	if proxy := proxyToAdviseFor(sw, s); proxy != nil && (current == nil || proxyToAdviseFor(sw, current) == nil) {
+		return []string{proxy.advice(s)}
+	}
+	const label = "label " + draindelay.Label
+	switch {
+	case drainDelayOf(s) == 0, current != nil && drainDelayOf(current) > 0:
+		return nil
+	case isJob(s):
+		return []string{label + " has no effect on jobs"}
+	}
+	texts := sw.warnOlderThan(12, "stop without the wait of "+label)
+	if old := slices.DeleteFunc(sw.nodesBefore(12), func(name string) bool { return !sw.hasManager(name) }); len(old) > 0 {
+		texts = append(texts, fmt.Sprintf("%s cannot pass changes of %s on to running tasks, and a proxy that asks there keeps the tasks of a node that stops: upgrade all managers",
+			someNodes(old), label))
+	}
+	if c := s.Task.GetContainer(); c != nil && IsSidecar(c.Image) {
+		texts = append(texts, fmt.Sprintf("%s has no effect on sidecars that are guests: start those with --stop-delay %v", label, drainDelayOf(s)))
+	}
+	return texts
+}
+
+// hasManager reports whether a manager has a host name.
+func (sw *Swarm) hasManager(hostname string) bool {
+	nodes, _ := sw.Nodes() // without them there is no warning
+	return slices.ContainsFunc(nodes, func(n *swarmapi.Node) bool { return n.Role == swarmapi.NodeRoleManager && Hostname(n) == hostname })
+}
+
+// A reverseProxy finds services by their labels, and polls the API for the addresses of their tasks.
+type reverseProxy struct {
+	name string
+	// delay covers its default interval between two polls, and the time until it has applied the result.
+	delay time.Duration
+	// usesTasks reports whether a service's labels, with keys in lower case, make it connect to the tasks.
+	usesTasks func(labels map[string]string) bool
+}
+
+var reverseProxies = []reverseProxy{
+	{"Traefik", 20 * time.Second, traefikUsesTasks},
+	{"caddy-docker-proxy", 35 * time.Second, caddyUsesTasks},
+}
+
+// proxyToAdviseFor returns the proxy that would reach a service by its tasks' addresses. It returns nil if there is
+// none, or if the service has the label ovnd.drain-delay with any value.
+func proxyToAdviseFor(sw *Swarm, s *swarmapi.ServiceSpec) *reverseProxy {
+	if _, decided := s.Annotations.Labels[draindelay.Label]; decided || isJob(s) || forOthers(s) {
+		return nil
+	}
+	labels := make(map[string]string, len(s.Annotations.Labels))
+	for key, value := range s.Annotations.Labels {
+		labels[strings.ToLower(key)] = value
+	}
+	i := slices.IndexFunc(reverseProxies, func(p reverseProxy) bool { return p.usesTasks(labels) })
+	if i < 0 || !hasTaskAddrs(sw, s) {
+		return nil
+	}
+	return &reverseProxies[i]
+}
+
+func (p *reverseProxy) advice(s *swarmapi.ServiceSpec) string {
+	text := fmt.Sprintf("%s loses requests when a task of service %s stops: add the service label %s=%v", p.name, s.Annotations.Name, draindelay.Label, p.delay)
+	startsFirst := s.Update != nil && s.Update.Order == swarmapi.UpdateConfig_START_FIRST
+	if r := s.GetReplicated(); r != nil && r.Replicas == 1 && !startsFirst && !hasStableSlots(s) {
+		text += ", and for one replica the update order start-first"
+	}
+	return text
+}
+
+// hasTaskAddrs reports whether the API lists addresses for a service's tasks. It has none on the host's network.
+func hasTaskAddrs(sw *Swarm, s *swarmapi.ServiceSpec) bool {
+	networks, _ := sw.Networks() // without them there is no advice
+	onIngress := s.Endpoint != nil && slices.ContainsFunc(s.Endpoint.Ports, func(p *swarmapi.PortConfig) bool { return p.PublishMode == swarmapi.PublishModeIngress })
+	return onIngress || slices.ContainsFunc(networks, func(n *swarmapi.Network) bool {
+		name := n.Spec.Annotations.Name
+		return name != HostNetwork && name != BridgeNetwork && onNetwork(s, n.ID)
+	})
+}
+
+// traefikUsesTasks follows Traefik's Swarm provider. A service without traefik.enable counts if it has other labels of
+// Traefik, because the provider exposes all services by default.
+func traefikUsesTasks(labels map[string]string) bool {
+	isTrue := func(key string) bool { is, _ := strconv.ParseBool(labels[key]); return is }
+	if _, decided := labels["traefik.enable"]; decided && !isTrue("traefik.enable") || isTrue("traefik.swarm.lbswarm") || isTrue("traefik.docker.lbswarm") {
+		return false
+	}
+	isForTraefik := false
+	// By name: whether a router leads to another provider's service, as to api@internal, and whether a service has a URL.
+	routers, services := make(map[string]bool), make(map[string]bool)
+	for key, value := range labels {
+		isForTraefik = isForTraefik || strings.HasPrefix(key, "traefik.")
+		parts := strings.SplitN(key, ".", 5) // as in traefik.http.routers.NAME.rule
+		if len(parts) < 5 || parts[0] != "traefik" {
+			continue
+		}
+		switch name, field := parts[1]+"."+parts[3], parts[4]; parts[2] {
+		case "routers":
+			_, provider, _ := strings.Cut(value, "@")
+			routers[name] = routers[name] || field == "service" && !slices.Contains([]string{"", "swarm", "docker"}, provider)
+		case "services":
+			services[name] = services[name] || field == "loadbalancer.server.url"
+		}
+	}
+	return isForTraefik && !allTrue(routers) && !allTrue(services)
+}
+
+// allTrue reports whether a map has values, and all are true.
+func allTrue(m map[string]bool) bool {
+	for _, is := range m {
+		if !is {
+			return false
+		}
+	}
+	return len(m) > 0
+}
+
+// caddyUsesTasks looks for the template function upstreams, which by default lists the tasks' addresses.
+func caddyUsesTasks(labels map[string]string) bool {
+	for key, value := range labels {
+		if _, template, _ := strings.Cut(value, "{{"); strings.HasPrefix(key, "caddy") && strings.Contains(template, "upstreams") {
+			return true
+		}
+	}
+	return false
+}
