@@ -3,12 +3,11 @@ package spec
 import (
 	"fmt"
 	"slices"
-	"strconv"
-	"strings"
 	"time"
 
 	swarmapi "github.com/moby/swarmkit/v2/api"
 
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/draindelay"
 )
 
@@ -61,13 +60,13 @@ type reverseProxy struct {
 	name string
 	// delay covers its default interval between two polls, and the time until it has applied the result.
 	delay time.Duration
-	// usesTasks reports whether a service's labels, with keys in lower case, make it connect to the tasks.
+	// usesTasks reports whether a service's labels make it connect to the tasks.
 	usesTasks func(labels map[string]string) bool
 }
 
 var reverseProxies = []reverseProxy{
-	{"Traefik", 20 * time.Second, traefikUsesTasks},
-	{"caddy-docker-proxy", 35 * time.Second, caddyUsesTasks},
+	{"Traefik", 20 * time.Second, model.TraefikUsesTasks},
+	{"caddy-docker-proxy", 35 * time.Second, model.CaddyUsesTasks},
 }
 
 // proxyToAdviseFor returns the proxy that would reach a service by its tasks' addresses. It returns nil if there is
@@ -76,11 +75,7 @@ func proxyToAdviseFor(sw *Swarm, s *swarmapi.ServiceSpec) *reverseProxy {
 	if _, decided := s.Annotations.Labels[draindelay.Label]; decided || isJob(s) || forOthers(s) {
 		return nil
 	}
-	labels := make(map[string]string, len(s.Annotations.Labels))
-	for key, value := range s.Annotations.Labels {
-		labels[strings.ToLower(key)] = value
-	}
-	i := slices.IndexFunc(reverseProxies, func(p reverseProxy) bool { return p.usesTasks(labels) })
+	i := slices.IndexFunc(reverseProxies, func(p reverseProxy) bool { return p.usesTasks(s.Annotations.Labels) })
 	if i < 0 || !hasTaskAddrs(sw, s) {
 		return nil
 	}
@@ -104,51 +99,4 @@ func hasTaskAddrs(sw *Swarm, s *swarmapi.ServiceSpec) bool {
 		name := n.Spec.Annotations.Name
 		return name != HostNetwork && name != BridgeNetwork && onNetwork(s, n.ID)
 	})
-}
-
-// traefikUsesTasks follows Traefik's Swarm provider. A service without traefik.enable counts if it has other labels of
-// Traefik, because the provider exposes all services by default.
-func traefikUsesTasks(labels map[string]string) bool {
-	isTrue := func(key string) bool { is, _ := strconv.ParseBool(labels[key]); return is }
-	if _, decided := labels["traefik.enable"]; decided && !isTrue("traefik.enable") || isTrue("traefik.swarm.lbswarm") || isTrue("traefik.docker.lbswarm") {
-		return false
-	}
-	isForTraefik := false
-	// By name: whether a router leads to another provider's service, as to api@internal, and whether a service has a URL.
-	routers, services := make(map[string]bool), make(map[string]bool)
-	for key, value := range labels {
-		isForTraefik = isForTraefik || strings.HasPrefix(key, "traefik.")
-		parts := strings.SplitN(key, ".", 5) // as in traefik.http.routers.NAME.rule
-		if len(parts) < 5 || parts[0] != "traefik" {
-			continue
-		}
-		switch name, field := parts[1]+"."+parts[3], parts[4]; parts[2] {
-		case "routers":
-			_, provider, _ := strings.Cut(value, "@")
-			routers[name] = routers[name] || field == "service" && !slices.Contains([]string{"", "swarm", "docker"}, provider)
-		case "services":
-			services[name] = services[name] || field == "loadbalancer.server.url"
-		}
-	}
-	return isForTraefik && !allTrue(routers) && !allTrue(services)
-}
-
-// allTrue reports whether a map has values, and all are true.
-func allTrue(m map[string]bool) bool {
-	for _, is := range m {
-		if !is {
-			return false
-		}
-	}
-	return len(m) > 0
-}
-
-// caddyUsesTasks looks for the template function upstreams, which by default lists the tasks' addresses.
-func caddyUsesTasks(labels map[string]string) bool {
-	for key, value := range labels {
-		if _, template, _ := strings.Cut(value, "{{"); strings.HasPrefix(key, "caddy") && strings.Contains(template, "upstreams") {
-			return true
-		}
-	}
-	return false
 }

@@ -6,7 +6,6 @@ import (
 	"net"
 	"net/netip"
 	"slices"
-	"strconv"
 	"strings"
 	"syscall"
 
@@ -68,27 +67,10 @@ func (r *Replacement) caveats() string {
 	if slices.ContainsFunc(r.proxies, func(p *proxy) bool { return !p.record.VIP.IsValid() }) {
 		texts = append(texts, "the service has endpoint mode dnsrr, so clients that keep the tasks' addresses, as nginx does, still reach the tasks: reload them now and afterwards")
 	}
-	if traefikUsesTasks(&r.service) {
+	if model.TraefikUsesTasks(r.service.Labels) {
 		texts = append(texts, "Traefik takes the tasks' addresses from the API and still reaches the tasks: add the service label traefik.swarm.lbswarm=true (Traefik 2: traefik.docker.lbswarm=true)")
 	}
 	return strings.Join(texts, "; ")
-}
-
-// traefikUsesTasks reports whether a service has labels for Traefik, and none that makes it use the VIP.
-func traefikUsesTasks(s *model.ServiceOutline) (uses bool) {
-	for name, value := range s.Labels {
-		name = strings.ToLower(name)
-		on, _ := strconv.ParseBool(value) // anything else is false
-		usesVIP := name == "traefik.swarm.lbswarm" || name == "traefik.docker.lbswarm"
-		if on && usesVIP {
-			return false
-		}
-		if name == "traefik.enable" && !on {
-			return false
-		}
-		uses = uses || strings.HasPrefix(name, "traefik.")
-	}
-	return uses
 }
 
 // hasOldNodes reports whether a node on a network ignores [directory.Endpoint.Replaces].
