@@ -140,3 +140,19 @@ func TestNoSystemd(t *testing.T) {
 		t.Errorf("%+v", sd)
 	}
 }
+
+// The unit's minute for the stop begins after the drain delay of the node's tasks.
+func TestSystemdWaitsForDrainDelay(t *testing.T) {
+	dir := t.TempDir()
+	manager := newServiceManager(t, dir+"/notify")
+	api, err := net.Listen("unix", dir+"/ovnd.sock")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer api.Close()
+	go http.Serve(api, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, `{"PID":1,"DrainDelay":90}`) }))
+	dialSystemd(dir + "/notify").extendStop(statedir.Paths{APISocket: dir + "/ovnd.sock"})
+	if got := manager.next(t, 10*time.Second); got != "EXTEND_TIMEOUT_USEC=150000000\nSTATUS=waiting 1m30s for tasks to drain" {
+		t.Errorf("%q", got)
+	}
+}

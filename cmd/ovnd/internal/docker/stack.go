@@ -86,6 +86,7 @@ func (d *dockerCLI) deployOptions(cmd *cobra.Command) (stack.Options, error) {
 		Prune: isSet("prune"), Wait: !isSet("detach"), Monitor: deployMonitor,
 	}
 	o.Timeout, _ = flags.GetDuration("timeout")
+	o.ExcuseDrains = !flags.Changed("timeout") // thirty replicas with a delay of 20 s would use up the default
 	o.ResolveImage, _ = flags.GetString("resolve-image")
 	if isSet("quiet") {
 		o.Progress = io.Discard

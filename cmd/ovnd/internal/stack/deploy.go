@@ -56,6 +56,8 @@ type Options struct {
 	Wait bool
 	// Timeout limits the wait; 0 is no limit.
 	Timeout time.Duration
+	// ExcuseDrains keeps the time in which a new task waits for a drain delay from counting against Timeout.
+	ExcuseDrains bool
 	// Monitor is how long a new task has to run before it is ready, unless its service has a health check or its
 	// own time.
 	Monitor time.Duration

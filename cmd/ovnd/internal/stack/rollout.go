@@ -27,6 +27,9 @@ const (
 	defaultHealthInterval = 30 * time.Second
 )
 
+// awaitsUpdate is the status of a slot whose turn has not come.
+const awaitsUpdate = "waiting for its update"
+
 // A phase says how far a service is.
 type phase int
 
@@ -67,6 +70,7 @@ type rollout struct {
 	printed       string
 	printedAt     time.Time
 	advised       bool // see adviseStableSlots
+	awaitsDrain   bool // a new task waits for the drain delay of an old one
 }
 
 func newRollout(s *stackfile.Service, seen *view) *rollout {
@@ -127,6 +131,10 @@ func (r *rollout) observe(seen *view, monitor time.Duration, othersStart bool) {
 		return
 	}
 	r.status = r.judgeSlots(seen, r.slots(seen, service), r.monitor(monitor))
+	r.awaitsDrain = slices.ContainsFunc(seen.tasks[r.id], func(t swarm.Task) bool { return t.Status.Err == draindelay.SuccessorWaits })
+	if r.awaitsDrain && r.status.phase == phaseStarting {
+		r.status.text = strings.Replace(r.status.text, awaitsUpdate, draindelay.SuccessorWaits, 1) // the other slots wait for that too
+	}
 	r.judgeUpdate(service.UpdateStatus)
 	switch {
 	case r.status.phase == phaseReady, r.status.phase == phaseStarting:
@@ -229,7 +237,7 @@ func count(b bool) int {
 func (r *rollout) judgeSlot(seen *view, tasks []swarm.Task, monitor time.Duration) status {
 	last := &tasks[len(tasks)-1]
 	if !seen.upToDate[last.ID] {
-		return status{text: "waiting for its update"}
+		return status{text: awaitsUpdate}
 	}
 	s := r.judgeTask(last, seen.at, monitor)
 	for i := range len(tasks) - 1 {

@@ -9,6 +9,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/stackfile"
+	"github.com/ovnd/ovnd/internal/model/draindelay"
 )
 
 func task(slot int, state, desired swarm.TaskState, err string) swarm.Task {
@@ -25,6 +26,7 @@ func TestJudging(t *testing.T) {
 		failed     = task(1, swarm.TaskStateFailed, swarm.TaskStateShutdown, "exit 3")
 		ended      = task(1, swarm.TaskStateComplete, swarm.TaskStateShutdown, "")
 		unassigned = task(1, swarm.TaskStatePending, swarm.TaskStateRunning, "no suitable node")
+		needsPort  = task(1, swarm.TaskStatePending, swarm.TaskStateRunning, draindelay.SuccessorWaits)
 		gone       = running
 	)
 	gone.Status.ContainerStatus = &swarm.ContainerStatus{}
@@ -49,6 +51,7 @@ func TestJudging(t *testing.T) {
 		{name: "ended before it was healthy", tasks: []swarm.Task{ended}, hasCheck: true, want: phaseReady, wantStarted: true},
 		{name: "about to be reported as ended", tasks: []swarm.Task{gone}, hasCheck: true, want: phaseStarting, wantStarted: true},
 		{name: "given up", tasks: []swarm.Task{failed}, want: phaseFailed, wantStarted: true},
+		{name: "after a drain delay", tasks: []swarm.Task{needsPort}, after: long, want: phaseStarting},
 		{name: "no node", tasks: []swarm.Task{unassigned}, after: long, want: phaseFailed, wantStarted: true},
 	} {
 		spec := swarm.ServiceSpec{Mode: swarm.ServiceMode{Replicated: &swarm.ReplicatedService{}}, TaskTemplate: swarm.TaskSpec{ContainerSpec: &swarm.ContainerSpec{}}}

@@ -66,7 +66,9 @@ func (v *view) service(name string) *swarm.Service {
 
 // rollOut submits the services in their order, and waits as the options say.
 func (d *deployment) rollOut(ctx context.Context) error {
+	var excused time.Duration // see Options.ExcuseDrains
 	for began := time.Now(); ; {
+		round := time.Now()
 		if err := d.submitUnblocked(ctx); err != nil {
 			return err
 		}
@@ -79,13 +81,16 @@ func (d *deployment) rollOut(ctx context.Context) error {
 		switch {
 		case len(failed) > 0:
 			return d.failure(ctx, failed, "failed")
-		case d.Timeout > 0 && waited > d.Timeout:
+		case d.Timeout > 0 && waited-excused > d.Timeout:
 			return d.failure(ctx, awaited, fmt.Sprintf("is not ready after %v (--timeout)", d.Timeout))
 		case !backoff.Sleep(ctx, min(max(waited/20, minInterval), maxInterval)):
 			return context.Cause(ctx)
 		}
 		if err := d.observe(ctx); err != nil {
 			return err
+		}
+		if d.ExcuseDrains && slices.ContainsFunc(awaited, func(r *rollout) bool { return r.awaitsDrain }) {
+			excused += time.Since(round)
 		}
 	}
 }
