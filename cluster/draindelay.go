@@ -2,7 +2,6 @@ package cluster
 
 import (
 	"context"
-	"slices"
 	"sync"
 	"time"
 
@@ -116,14 +115,14 @@ func (c *Cluster) DrainDelay() (longest time.Duration) {
 // then, because the draining ones may need them, and a reverse proxy may be among them.
 func (c *Cluster) DrainTasks(ctx context.Context) {
 	tasks := c.tasks.end()
+	var draining []string
 	for _, tc := range tasks {
 		if tc.runningSince.Load() == nil {
 			tc.cancel()
 		}
-	}
-	var draining []string
-	for _, tc := range slices.DeleteFunc(slices.Clone(tasks), func(tc *taskController) bool { return tc.drainDelay() == 0 }) {
-		draining = append(draining, tc.task.ID)
+		if tc.drainDelay() > 0 {
+			draining = append(draining, tc.task.ID)
+		}
 	}
 	// If the node is killed meanwhile, its next run completes the stop of these tasks: see markIfStopped.
 	swarmdir.SaveStoppedTasks(c.cfg.StateDir, draining)

@@ -31,8 +31,8 @@ const (
 	RootCert  = "certificates/swarm-root-ca.crt"
 	// UnprintedKeys exists while a command changes the unlock key, until one has printed the new key.
 	UnprintedKeys = "certificates/.unprinted-swarm-keys"
-	// StoppedTasksFile has a line with the ID of each task that the node has stopped at the end of its
-	// last run. The managers still take these for running.
+	// StoppedTasksFile has a line with the ID of each task that the node has stopped, or has begun to drain, at the
+	// end of its last run. The managers still take these for running.
 	StoppedTasksFile = "ovnd-stopped-tasks"
 )
 
