@@ -25,10 +25,11 @@ func isJob(s *swarmapi.ServiceSpec) bool {
 	return s.GetReplicatedJob() != nil || s.GetGlobalJob() != nil
 }
 
-// warnDrainDelay advises the label ovnd.drain-delay, or says where it has no effect. It repeats nothing that holds for
-// current already, which may be nil.
+// warnDrainDelay advises the label ovnd.drain-delay, or says where it has no effect. current is nil for a new service.
+// Only an update that stops tasks repeats the advice. So it also reaches services that are older than the label, and the
+// docker CLI's `stack deploy`, which prints only the warnings of updates.
 func warnDrainDelay(sw *Swarm, s, current *swarmapi.ServiceSpec) []string {
-	if proxy := proxyToAdviseFor(sw, s); proxy != nil && (current == nil || proxyToAdviseFor(sw, current) == nil) {
+	if proxy := proxyToAdviseFor(sw, s); proxy != nil && (current == nil || proxyToAdviseFor(sw, current) == nil || replacesTasks(s, current)) {
 		return []string{proxy.advice(s)}
 	}
 	const label = "label " + draindelay.Label

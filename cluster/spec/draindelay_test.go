@@ -66,6 +66,10 @@ func TestDrainDelayIsAdvised(t *testing.T) {
 		if _, got, _ := submit(t, ctl, Request{Spec: tt.spec, Current: &swarmapi.Service{Spec: *s}}); got != "" {
 			t.Errorf("%s: an update repeats %q", name, got)
 		}
+		tt.spec.TaskTemplate.ForceUpdate++
+		if _, got, _ := submit(t, ctl, Request{Spec: tt.spec, Current: &swarmapi.Service{Spec: *s}}); got != tt.want {
+			t.Errorf("%s: an update of the tasks says %q", name, got)
+		}
 	}
 	ctl := swarmOfVersion("0.12.0")
 	for _, before := range []swarm.ServiceSpec{onNet("net"), onNet("net", enable, "ovnd.drain-delay=20s")} {
