@@ -114,6 +114,9 @@ func (c *Cluster) DrainDelay() (longest time.Duration) {
 // over or ctx ends. No further task starts, so [Cluster.EndTasks] has to follow. The other tasks keep running until
 // then, because the draining ones may need them, and a reverse proxy may be among them.
 func (c *Cluster) DrainTasks(ctx context.Context) {
+	if c.DrainDelay() == 0 {
+		return // a stop without a delay keeps its order: the managers' handover comes first
+	}
 	tasks := c.tasks.end()
 	var draining []string
 	for _, tc := range tasks {
