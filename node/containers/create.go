@@ -46,6 +46,7 @@ func (s *Store) CreateContainer(ctx context.Context, req api.CreateContainer) (i
 	if rec.Mounts, err = s.resolveMounts(&rec); err != nil { // makes volumes
 		return "", nil, err
 	}
+	warnings = append(warnings, s.warnFallbackPorts(&rec)...)
 	warnings = append(warnings, s.warnOpenPorts(&rec)...)
 	warnings = append(warnings, s.warnTmpfs(rec.Mounts)...)
 	warnings = append(warnings, s.warnNames(ctx, &rec)...)

@@ -72,7 +72,7 @@ func (s *Store) complete(rec *record) (warnings []string, err error) {
 			return nil, cerrdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf("sysctl %q cannot be combined with --ipc host, because it would change the machine", name))
 		}
 	}
-	return slices.Concat(warnings, ineffective(hc), s.warnFallbackPorts(rec)), nil
+	return append(warnings, ineffective(hc)...), nil
 }
 
 // completePaths sets the default for the parts of /proc and /sys that are protected. With

@@ -3,6 +3,7 @@ package containers
 import (
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/moby/moby/api/types/network"
 
@@ -18,7 +19,7 @@ func (s *Store) warnFallbackPorts(rec *record) []string {
 	}
 	m := s.cfg.Overlay.FallbackPorts()
 	isTaken := func(p fallback.Port) bool { return m.Wanted[p] || m.IsForeign(p) }
-	before := fallback.Assign(m.Claims, lowest, isTaken)
+	before := fallback.Assign(slices.DeleteFunc(m.Claims, rec.succeeds), lowest, isTaken)
 	var own []fallback.Claim
 	for _, p := range ports {
 		port := fallback.Port{Number: p.Published, Protocol: p.Protocol}
@@ -35,6 +36,13 @@ func (s *Store) warnFallbackPorts(rec *record) []string {
 		}
 	}
 	return append(warnLowPorts(after[len(before):], lowest), fallback.Warn(moves, fallback.Describe)...)
+}
+
+// succeeds reports whether a new container will take the place of a claim's owner. Compose creates it under the name
+// ID_NAME while the old container NAME still runs, and stops the old one before it starts the new one.
+func (rec *record) succeeds(c fallback.Claim) bool {
+	_, replaces := rec.Config.Labels["com.docker.compose.replace"]
+	return replaces && c.Owner.IsContainer && strings.HasSuffix(rec.Name, "_"+c.Owner.Name)
 }
 
 // warnLowPorts returns the warnings for the published ports that the node's user may not open. A container gets

@@ -168,4 +168,9 @@ func testFallbacksOfContainers(n *node) {
 	n.wantMove("Container low moves from port 18090 to port 28090 on this node", "compose", "-f", file, "up", "-d")
 	n.waitAt("28090", "service: low")
 	n.wantMove("", "compose", "-f", file, "up", "-d", "--force-recreate")
+
+	file = n.writeFile("site/compose.yml", `services: {web: {image: "team/app:1", entrypoint: ovnd-whoami, ports: ["95:80"]}}`, 0o644)
+	for range 2 { // the second container gets the port of the first
+		n.wantResult(n.run("compose", "-f", file, "up", "-d", "--force-recreate"), 0, "published as port 8095")
+	}
 }
