@@ -180,7 +180,7 @@ func (r *policyReader) setService(tx store.ReadTx, id string) {
 	delete(r.protected, id)
 	if s := store.GetService(tx, id); s != nil && s.Spec.Task.GetContainer() != nil {
 		now = spec.PolicyOf(s, func() ([]*swarmapi.Network, error) { return store.FindNetworks(tx, store.All) })
-		now.SpecVersions = stayingVersions(tx, s)
+		now.SpecVersions = labelledVersions(tx, s)
 		if len(now.Rules()) > 0 {
 			r.protected[id] = spec.NetworksOf(s)
 		}

@@ -9,8 +9,8 @@ import (
 	"github.com/moby/swarmkit/v2/manager/state/store"
 )
 
-// The policy lists the versions of a service's spec whose tasks stay.
-func TestStayingVersions(t *testing.T) {
+// The policy lists the versions of a service's spec whose tasks follow the label for the PROXY protocol.
+func TestLabelledVersions(t *testing.T) {
 	s := store.NewMemoryStore(nil)
 	defer s.Close()
 	reader := &policyReader{cfg: &Config{}}
@@ -30,9 +30,11 @@ func TestStayingVersions(t *testing.T) {
 		task.Status.State = swarmapi.TaskStateRunning
 		write(swarmapi.EventCreateTask{Task: task}, func(tx store.Tx) error { return store.CreateTask(tx, task) })
 	}
+	label := "node"
 	update := func(index uint64, change func(*swarmapi.TaskSpec)) {
 		service = service.Copy()
-		service.SpecVersion.Index = index
+		service.SpecVersion.Index, service.PreviousSpec = index, service.Spec.Copy()
+		service.Spec.Annotations.Labels = map[string]string{"ovnd.client-address": label}
 		change(&service.Spec.Task)
 		write(swarmapi.EventUpdateService{Service: service}, func(tx store.Tx) error { return store.UpdateService(tx, service) })
 	}
@@ -55,15 +57,25 @@ func TestStayingVersions(t *testing.T) {
 	expect("a task that is created late", "[1 11]")
 	update(20, on("a"))
 	expect("a constraint that the task fulfils", "[1 21]")
+	label = "proxy-protocol"
 	update(30, on("b"))
 	expect("a constraint that moves the task", "[31]")
 	update(40, func(t *swarmapi.TaskSpec) {
 		t.Placement, t.GetContainer().PullOptions = nil, &swarmapi.ContainerSpec_PullOptions{RegistryAuth: "new"}
 	})
 	expect("another login", "[1 41]")
+	label = "node"
 	update(50, func(t *swarmapi.TaskSpec) { t.ForceUpdate++ })
 	start(service)
 	expect("a replacement", "[51]")
+	update(60, func(*swarmapi.TaskSpec) {})
+	expect("another update meanwhile", "[51 61]")
+	label = "proxy-protocol"
+	update(70, func(*swarmapi.TaskSpec) {})
+	expect("the label alone, while an old task is left", "[1 51 71]")
 	update(40, func(t *swarmapi.TaskSpec) { t.ForceUpdate-- })
-	expect("its rollback", "[1 41]")
+	expect("a rollback", "[1 41]")
+	label = "node"
+	update(80, func(t *swarmapi.TaskSpec) { t.GetContainer().Image = "ovnd/sidecar" })
+	expect("a sidecar", "[1 51 81]")
 }

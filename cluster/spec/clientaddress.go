@@ -7,6 +7,7 @@ import (
 	swarmapi "github.com/moby/swarmkit/v2/api"
 
 	"github.com/ovnd/ovnd/cluster/internal/nodeinfo"
+	"github.com/ovnd/ovnd/cluster/internal/specdiff"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
 )
@@ -62,9 +63,9 @@ func warnClientAddress(sw *Swarm, s *swarmapi.ServiceSpec) (texts []string) {
 
 // warnHeaderChange returns the warnings for an update that gives a service's tasks the PROXY header, or takes it away.
 func warnHeaderChange(sw *Swarm, s, current *swarmapi.ServiceSpec) []string {
-	had, has := takesHeader(current), takesHeader(s)
+	had, has := specdiff.TakesHeader(current), specdiff.TakesHeader(s)
 	c := s.Task.GetContainer()
-	keepsServers := !replacesTasks(s, current) || c != nil && IsSidecar(c.Image)
+	keepsServers := !specdiff.ReplacesTasks(s, current) || c != nil && IsSidecar(c.Image)
 	switch {
 	case had == has:
 	case keepsServers && had && len(targetPorts(s, swarmapi.ProtocolTCP)) > 0:
@@ -77,12 +78,6 @@ func warnHeaderChange(sw *Swarm, s, current *swarmapi.ServiceSpec) []string {
 		}
 	}
 	return nil
-}
-
-// takesHeader reports whether a service has the label for the PROXY protocol.
-func takesHeader(s *swarmapi.ServiceSpec) bool {
-	mode, _ := directory.ClientAddressOf(s.Annotations.Labels) // checkClientAddress reports the error
-	return mode == directory.ClientAddressProxy
 }
 
 // isInternal reports whether a service has networks, and none leads to the outside.

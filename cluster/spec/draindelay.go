@@ -7,6 +7,7 @@ import (
 
 	swarmapi "github.com/moby/swarmkit/v2/api"
 
+	"github.com/ovnd/ovnd/cluster/internal/specdiff"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/draindelay"
 )
@@ -29,7 +30,7 @@ func isJob(s *swarmapi.ServiceSpec) bool {
 // Only an update that stops tasks repeats the advice. So it also reaches services that are older than the label, and the
 // docker CLI's `stack deploy`, which prints only the warnings of updates.
 func warnDrainDelay(sw *Swarm, s, current *swarmapi.ServiceSpec) []string {
-	if proxy := proxyToAdviseFor(sw, s); proxy != nil && (current == nil || proxyToAdviseFor(sw, current) == nil || replacesTasks(s, current)) {
+	if proxy := proxyToAdviseFor(sw, s); proxy != nil && (current == nil || proxyToAdviseFor(sw, current) == nil || specdiff.ReplacesTasks(s, current)) {
 		return []string{proxy.advice(s)}
 	}
 	const label = "label " + draindelay.Label

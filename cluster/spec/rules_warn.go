@@ -7,9 +7,9 @@ import (
 	"slices"
 
 	swarmapi "github.com/moby/swarmkit/v2/api"
-	"github.com/moby/swarmkit/v2/manager/orchestrator"
 
 	"github.com/ovnd/ovnd/cluster/internal/nodeinfo"
+	"github.com/ovnd/ovnd/cluster/internal/specdiff"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/model/labelcheck"
 	"github.com/ovnd/ovnd/internal/model/policy"
@@ -52,27 +52,7 @@ func (m *Manager) warnLabels(sw *Swarm, s *swarmapi.ServiceSpec, req Request) (w
 
 // mayRollBack reports whether an update replaces tasks, and undoes itself if they fail.
 func mayRollBack(s, current *swarmapi.ServiceSpec) bool {
-	return replacesTasks(s, current) && s.Update != nil && s.Update.FailureAction == swarmapi.UpdateConfig_ROLLBACK
-}
-
-// replacesTasks reports whether an update replaces running tasks wherever they are. New constraints may move only some.
-func replacesTasks(s, current *swarmapi.ServiceSpec) bool {
-	s, current = asStored(s), asStored(current)
-	running := &swarmapi.Task{
-		Spec: current.Task, Endpoint: &swarmapi.Endpoint{Spec: current.Endpoint},
-		DesiredState: swarmapi.TaskStateRunning, Status: swarmapi.TaskStatus{State: swarmapi.TaskStateRunning},
-	}
-	running.Spec.Placement = s.Task.Placement // the first rule adds a constraint
-	return orchestrator.IsTaskDirty(&swarmapi.Service{Spec: *s}, running, nil)
-}
-
-// asStored returns a spec as the store would have it. There an empty list is nil, which matters to SwarmKit's comparison.
-func asStored(s *swarmapi.ServiceSpec) *swarmapi.ServiceSpec {
-	var stored swarmapi.ServiceSpec
-	if wire, err := s.Marshal(); err != nil || stored.Unmarshal(wire) != nil {
-		return s // SwarmKit refuses it too
-	}
-	return &stored
+	return specdiff.ReplacesTasks(s, current) && s.Update != nil && s.Update.FailureAction == swarmapi.UpdateConfig_ROLLBACK
 }
 
 // ineffectiveLabels names the labels of a service that do not do what they seem to.

@@ -186,6 +186,24 @@ func TestHeaderThroughUpdates(t *testing.T) {
 	})
 }
 
+// TestHeaderLabelReachesOldTask: the label alone also applies to a task that an earlier update has left behind.
+func TestHeaderLabelReachesOldTask(t *testing.T) {
+	tier.Full(t)
+	t.Parallel()
+	s := newClientSwarm(t, site{})
+	s.serveHeaderEcho(expectsHeader, "--update-order=start-first")
+	s.update("--label-rm=ovnd.client-address")
+	s.update("--force", "--constraint-add=node.labels.absent==true")
+	s.front.awaitTask("echo", "no suitable node")
+	s.label(proxyLabel)
+	s.waitSettings(echoAt(front4), expectsHeader)
+	s.update("--label-rm=ovnd.client-address")
+	eventually.True(t, "the task loses its header", func() bool {
+		_, err := s.client.askSetting(echoAt(front4))
+		return isWrongHeader(err)
+	})
+}
+
 // testHiddenInHeader: a header gives no client the address of the task's loopback or of a neighbour.
 func (s *clientSwarm) testHiddenInHeader() {
 	const onBridge, linkLocal = "172.18.0.77", "169.254.0.77"

@@ -41,8 +41,8 @@ type Service struct {
 	ClientAddress *directory.ClientAddress `json:",omitempty"`
 	// ProxyPorts are the TCP ports of its tasks that expect the PROXY protocol, in ascending order.
 	ProxyPorts []uint16 `json:",omitempty"`
-	// SpecVersions are the versions of its spec whose tasks stay, because they are up to date but for labels and the
-	// like. They are in ascending order, and nil if they are unknown: a manager of version 0.11 does not send them.
+	// SpecVersions are the versions of its spec for [Service.HeaderLabelApplies], in ascending order. They are nil if
+	// they are unknown: a manager of version 0.11 does not send them.
 	SpecVersions []uint64 `json:",omitempty"`
 	// StableSlots is nil if it is unknown: a manager of version 0.11 does not send it.
 	StableSlots *bool `json:",omitempty"`
