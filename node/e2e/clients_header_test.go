@@ -191,17 +191,17 @@ func TestHeaderLabelReachesOldTask(t *testing.T) {
 	tier.Full(t)
 	t.Parallel()
 	s := newClientSwarm(t, site{})
-	s.serveHeaderEcho(expectsHeader, "--update-order=start-first")
-	s.update("--label-rm=ovnd.client-address")
-	s.update("--force", "--constraint-add=node.labels.absent==true")
-	s.front.awaitTask("echo", "no suitable node")
-	s.label(proxyLabel)
+	s.serveHeaderEcho(expectsHeader, "--mode=global")
+	s.front.must("node", "update", "--availability=pause", "back")
+	s.update("--force")
 	s.waitSettings(echoAt(front4), expectsHeader)
 	s.update("--label-rm=ovnd.client-address")
 	eventually.True(t, "the task loses its header", func() bool {
 		_, err := s.client.askSetting(echoAt(front4))
 		return isWrongHeader(err)
 	})
+	s.label(proxyLabel)
+	s.waitSettings(echoAt(front4), expectsHeader)
 }
 
 // testHiddenInHeader: a header gives no client the address of the task's loopback or of a neighbour.
