@@ -46,6 +46,18 @@ func (a *assignmentTable) apply(m *swarmapi.AssignmentsMessage) {
 // task's start, after they have ordered its stop, and until they have sent this node its tasks.
 func (c *Cluster) WantsRunning(taskID string) bool { return c.assignment(taskID).wanted }
 
+// isDeleted reports whether the managers have sent this node its tasks, and a task is not among them.
+func (c *Cluster) isDeleted(taskID string) bool {
+	s := c.tasks.assignments.Load()
+	if s == nil {
+		return false
+	}
+	s.table.mu.Lock()
+	defer s.table.mu.Unlock()
+	_, assigned := s.table.tasks[taskID]
+	return s.table.tasks != nil && !assigned
+}
+
 func (c *Cluster) assignment(taskID string) assignment {
 	s := c.tasks.assignments.Load()
 	if s == nil {

@@ -259,6 +259,7 @@ func (tc *taskController) displaced() bool { return tc.e.c.assignment(tc.task.ID
 // stop ends the task after its drain delay. A displaced one gets no delay and no grace period, in which it would speak
 // for its successor, and might tell its peers that the slot leaves their cluster.
 func (tc *taskController) stop(ctx context.Context) error {
+	defer tc.e.balancers.release(tc.e.c)
 	if err := tc.delayStop(ctx); err != nil {
 		return err
 	}
@@ -355,6 +356,8 @@ func (tc *taskController) Terminate(ctx context.Context) error {
 // of ctx, because the agent does not wait when it stops.
 func (tc *taskController) Remove(ctx context.Context) error {
 	tc.cancel()
+	tc.delayRemoval(ctx)
+	defer tc.e.balancers.release(tc.e.c)
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), removeTimeout+2*killTimeout) // a cancelled stop still drains
 	defer cancel()
 	if err := tc.lock(ctx); err != nil {

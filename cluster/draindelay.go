@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"sync"
 	"time"
@@ -59,7 +60,7 @@ func (tc *taskController) reportDraining(delay time.Duration) {
 	message := draindelay.Message(delay)
 	tc.draining.Store(&message)
 	since := tc.runningSince.Load()
-	if since == nil {
+	if since == nil || tc.e.c.isDeleted(tc.task.ID) {
 		return // the managers do not count it as running
 	}
 	container, _ := tc.ContainerStatus(tc.ctx) // these never fail
@@ -91,12 +92,12 @@ func (s *taskSet) withDraining(report *swarmapi.UpdateTaskStatusRequest) *swarma
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, u := range report.Updates {
-		tc := s.byID[u.TaskID]
-		if tc == nil || u.Status == nil || u.Status.State != swarmapi.TaskStateRunning {
+		if u.Status == nil || u.Status.State != swarmapi.TaskStateRunning {
 			continue
 		}
-		if message := tc.draining.Load(); message != nil {
-			u.Status.Message = *message
+		u.Status.Message = cmp.Or(s.drained[u.TaskID], u.Status.Message)
+		if tc := s.byID[u.TaskID]; tc != nil && tc.draining.Load() != nil {
+			u.Status.Message = *tc.draining.Load()
 		}
 	}
 	return report

@@ -31,6 +31,7 @@ type executor struct {
 	c         *Cluster
 	advertise netip.Addr
 	drained   atomic.Bool // the node's availability is "drain"
+	balancers balancerKeeper
 }
 
 // Describe returns this node's description for the managers. The agent calls it every
@@ -146,7 +147,7 @@ func (e *executor) Configure(_ context.Context, node *swarmapi.Node) error {
 	if r != nil {
 		r.configured(st.NodeID, st.DataPathPort, node.Role == swarmapi.NodeRoleManager || node.Spec.DesiredRole == swarmapi.NodeRoleManager)
 	}
-	e.c.cfg.Hooks.NodeConfigured(st)
+	e.balancers.configure(e.c, st)
 	return nil
 }
 

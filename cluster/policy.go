@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"net/netip"
@@ -78,6 +79,8 @@ func (g *guestStore) followPolicy(ctx context.Context, node *raft.Node, report f
 			continue
 		case ev := <-events:
 			r.note(ev)
+		case now := <-r.nextExpiry():
+			r.expireDeleted(now)
 		}
 		for more, n := true, 0; more && n < maxEventsAtOnce; n++ {
 			select {
@@ -104,6 +107,7 @@ type policyReader struct {
 	protected map[string][]string // the networks of each service that has rules, by its ID
 	networks  map[string]bool     // all of those
 	guests    guestOwners
+	deleted   map[string]deletedTask // by ID
 
 	// Objects that events have named since the last read.
 	services, tasks, nodes []string
@@ -131,6 +135,7 @@ func (r *policyReader) note(ev any) {
 		r.tasks = append(r.tasks, ev.Task.ID)
 	case swarmapi.EventDeleteTask:
 		r.tasks = append(r.tasks, ev.Task.ID)
+		r.noteDeleted(ev.Task)
 	case swarmapi.EventCreateNode:
 		r.nodes = append(r.nodes, ev.Node.ID)
 	case swarmapi.EventUpdateNode:
@@ -221,7 +226,7 @@ func (r *policyReader) noteAllOwners(tx store.ReadTx) {
 
 func (r *policyReader) readOwners(tx store.ReadTx) {
 	for _, id := range r.tasks {
-		r.setOwner(id, spec.OwnerOfTask(store.GetTask(tx, id)))
+		r.setOwner(id, spec.OwnerOfTask(cmp.Or(store.GetTask(tx, id), r.deleted[id].Task)))
 	}
 	for _, id := range r.nodes {
 		r.setOwner(id, spec.OwnerOfNode(store.GetNode(tx, id)))
@@ -286,6 +291,7 @@ func (r *policyReader) readGuests(tx store.ReadTx) {
 func (r *policyReader) setOwner(id string, o *policy.Owner) {
 	if o != nil {
 		maps.DeleteFunc(o.Addrs, func(networkID string, addr netip.Addr) bool { return !r.networks[networkID] || !addr.IsValid() })
+		r.forgetFormerOwners(id, o)
 		if len(o.Addrs) == 0 {
 			o = nil
 		}

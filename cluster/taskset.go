@@ -22,6 +22,8 @@ type taskSet struct {
 	mu     sync.Mutex
 	byID   map[string]*taskController
 	ending bool // new tasks are cancelled at once
+	// drained has the last messages of the tasks that have drained since then. The agent still reports them as running.
+	drained map[string]string
 }
 
 // add adds a controller. It cancels an earlier controller of the same task, which
@@ -46,6 +48,9 @@ func (s *taskSet) forget(tc *taskController) {
 	defer s.mu.Unlock()
 	if s.byID[tc.task.ID] == tc {
 		delete(s.byID, tc.task.ID)
+	}
+	if message := tc.draining.Load(); message != nil && s.ending {
+		s.drained[tc.task.ID] = *message
 	}
 }
 
@@ -72,15 +77,23 @@ func (s *taskSet) running() (ids []string) {
 func (s *taskSet) begin() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.ending = false
+	s.ending, s.drained = false, nil
 }
 
 // end prevents new tasks and returns the controllers of the existing ones.
 func (s *taskSet) end() []*taskController {
 	s.mu.Lock()
-	s.ending = true
+	if !s.ending {
+		s.ending, s.drained = true, make(map[string]string)
+	}
 	s.mu.Unlock()
 	return s.all()
+}
+
+func (s *taskSet) isEnding() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.ending
 }
 
 func (s *taskSet) all() []*taskController {

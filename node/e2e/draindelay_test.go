@@ -8,8 +8,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/internal/testutil/tier"
+	"github.com/ovnd/ovnd/lab"
 )
 
 const (
@@ -204,6 +206,31 @@ func TestDrainDelayWays(t *testing.T) {
 	})
 }
 
+// TestDrainDelayOfDeletedTask changes a service again after a scale-down, which makes SwarmKit delete the draining task.
+// The task is the last one on its node, and a client of a service with rules.
+func TestDrainDelayOfDeletedTask(t *testing.T) {
+	tier.Full(t)
+	t.Parallel()
+	m, w := managerAndWorker(t)
+	v := newProxyView(m)
+	m.serve("db", "--network=net", "--constraint=node.role==manager", "--label=ovnd.allow.80=web", "ovnd/whoami")
+	old := v.serve(1, "--constraint=node.role==worker", "--label", longDelay)[0]
+	v.update("--replicas=0")
+	v.expectDraining(old)
+	v.update("--label-add=release=2")
+	m.waitPrints("", "service", "ps", "-q", "web")
+	time.Sleep(2 * time.Second) // without the delay it would be gone by now
+	if who := v.client.answerer(old.addr); !strings.HasSuffix(who, old.id) {
+		t.Fatalf("a deleted task does not answer: %s", who)
+	}
+	w.wantResult(w.run("exec", "web.1."+old.id, lab.Program(t, "curl"), "-fsS", "-m", "20", "http://db/"), 0, "service: db")
+	v.update("--label-add", "ovnd.drain-delay=0s")
+	w.waitPrints("", "ps", "-q")
+	eventually.True(t, "the worker has left the network", func() bool {
+		return !slices.ContainsFunc(w.status().Networks, func(n types.NetworkState) bool { return n.Name == "net" })
+	})
+}
+
 // TestDrainDelayOfStoppingNode: no manager orders the stop of these tasks, yet each one's API leaves them out.
 func TestDrainDelayOfStoppingNode(t *testing.T) {
 	tier.Full(t)
@@ -254,6 +281,23 @@ func TestDrainDelayOfStoppingNode(t *testing.T) {
 				t.Error(err)
 			}
 		})
+	}
+}
+
+// TestDrainedTaskOfLeaderStaysOut: after the handover the leader's agent reports its tasks again, in a new session.
+func TestDrainedTaskOfLeaderStaysOut(t *testing.T) {
+	tier.Full(t)
+	t.Parallel()
+	hosts, addrs := oneMachine(t)
+	leader := newNode(t, hosts[0], "n1", addrs[0]).up()
+	join := []string{"--join", leader.token("manager"), hostPort(leader.addr, 2377)}
+	other := newNode(t, hosts[1], "n2", addrs[1]).up(join...)
+	newNode(t, hosts[2], "n3", addrs[2]).up(join...)
+	leader.serve("web", "--constraint=node.hostname==n1", "--label=ovnd.drain-delay=2s", "ovnd/whoami")
+	id := leader.must("service", "ps", "-q", "--no-trunc", "web")
+	leader.down()
+	if out := other.must("service", "ps", "-q", "--no-trunc", "--filter", "desired-state=running", "web"); strings.Contains(out, id) {
+		t.Errorf("the task is among the running ones again: %s", out)
 	}
 }
 
