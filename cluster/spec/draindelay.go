@@ -46,7 +46,7 @@ func warnDrainDelay(sw *Swarm, s, current *swarmapi.ServiceSpec) []string {
 			someNodes(old), label))
 	}
 	if c := s.Task.GetContainer(); c != nil && IsSidecar(c.Image) {
-		texts = append(texts, fmt.Sprintf("%s has no effect on sidecars that are guests: start those with --stop-delay %v", label, drainDelayOf(s)))
+		texts = append(texts, fmt.Sprintf("%s has no effect on sidecars that are guests: start those with \"ovnd up --stop-delay %v\"", label, drainDelayOf(s)))
 	}
 	return texts
 }
