@@ -1,8 +1,10 @@
 package dataplane
 
 import (
+	"runtime"
 	"sync/atomic"
-	"time"
+
+	"golang.org/x/sys/unix"
 )
 
 // An epoch tells writers whether a reader may still use a table that was replaced
@@ -17,11 +19,15 @@ func (e *epoch) leave() { e.seq.Add(1) }
 
 // waitForReaders returns once no reader uses a table that was replaced before the
 // call. A batch takes microseconds, so it polls.
+//
+// It sleeps in the kernel, because it holds the switch's mutex. Under testing/synctest a timer of Go would never fire
+// while another goroutine waits for that mutex.
 func (s *Switch) waitForReaders() {
 	for i := range s.epochs {
 		e := &s.epochs[i]
 		for seq := e.seq.Load(); seq&1 != 0 && e.seq.Load() == seq; {
-			time.Sleep(20 * time.Microsecond)
+			runtime.Gosched() // the reader may be waiting for this thread's P
+			_ = unix.Nanosleep(&unix.Timespec{Nsec: 20_000}, nil)
 		}
 	}
 }

@@ -6,8 +6,9 @@ import (
 	"net/netip"
 	"os"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
-	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -85,8 +86,14 @@ func TestWritersWaitForReaders(t *testing.T) {
 		r.stop()
 		for i, change := range []func(){func() { a.Close() }, func() { r.SetFaults(nil) }, func() { r.RemoveNetwork("net") }, stopPolling, r.Close} {
 			r.epochs[0].enter()
-			time.AfterFunc(time.Millisecond, r.epochs[0].leave)
-			equal(t, fmt.Sprint("duration of change ", i), took(change), time.Millisecond)
+			var hasEnded atomic.Bool
+			var changing sync.WaitGroup
+			changing.Go(func() { change(); hasEnded.Store(true) })
+			changing.Go(func() { r.Stats() })                         // it waits for the mutex, so virtual time stands still
+			_ = unix.Nanosleep(&unix.Timespec{Nsec: 20_000_000}, nil) // in real time
+			equal(t, fmt.Sprint("change ", i, " ends during the batch"), hasEnded.Load(), false)
+			r.epochs[0].leave()
+			changing.Wait()
 		}
 	})
 }
