@@ -7,12 +7,14 @@ import (
 	"maps"
 	"net"
 	"net/netip"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
 	"testing"
 	"time"
 
+	"golang.org/x/sync/errgroup"
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
@@ -133,6 +135,18 @@ func (c wayCell) expectAnswerMarks(conn net.Conn, command string, want int) erro
 }
 
 func checkAllSizes(c wayCell) error { return checkSizes(c.dial, cmp.Or(c.tasks, 2), maxDatagram) }
+
+// checkChangingSizes: TCP connections that carry small messages and bulk data in turn lose nothing. A proxied one
+// leaves its stack's event loop each time, and returns.
+func checkChangingSizes(c wayCell) error {
+	const connections = 20
+	sizes := slices.Repeat(slices.Concat(slices.Repeat([]int{100}, 20), slices.Repeat([]int{maxDatagram}, 3)), 3)
+	var all errgroup.Group
+	for range connections {
+		all.Go(func() error { return checkFlow(c.dial, sizes, maxDatagram) })
+	}
+	return all.Wait()
+}
 
 // hasLargeBuffers reports whether a socket of this machine can hold a burst.
 func hasLargeBuffers(t *testing.T) bool {

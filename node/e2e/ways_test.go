@@ -30,6 +30,7 @@ func TestWays(t *testing.T) {
 		serverSpeaksFirst: checkServerFirst, keepsSourceAddr: checkSourceAddr, keepsSourcePort: checkSourcePort,
 		passesMarks: checkMarks, passesAllSizes: checkAllSizes,
 	})
+	m.only(func(l *wayLine) bool { return l.proto == "tcp" }).inTurn(passesAllSizes, checkChangingSizes)
 	if hasLargeBuffers(t) {
 		m.inTurn(passesBursts, checkBurst)
 	} else {
