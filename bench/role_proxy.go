@@ -35,7 +35,7 @@ type hostSpec struct {
 func (s *hostSpec) run(ctx context.Context, sw *dataplane.Switch, snap *directory.Snapshot, local netstack.LocalSockets, ready func()) error {
 	var wire stackWire
 	h, err := netstack.NewHost(netstack.HostConfig{
-		Addr: netip.PrefixFrom(s.Addr, snap.Subnets[0].Prefix.Bits()), MTU: snap.MTU, Send: wire.send, Local: local,
+		Addr: netip.PrefixFrom(s.Addr, snap.Subnets[0].Prefix.Bits()), MTU: snap.MTU, Send: wire.send, Poll: sw.Poll, Local: local,
 		Target: func(_ directory.Protocol, port uint16) (netip.AddrPort, bool) {
 			return netip.AddrPortFrom(loopback, port), true
 		},

@@ -57,7 +57,7 @@ func (v *vipSpec) addTo(snap *directory.Snapshot) {
 func (v *vipSpec) run(ctx context.Context, sw *dataplane.Switch, snap *directory.Snapshot, local netstack.LocalSockets, ready func()) error {
 	var wire stackWire
 	b, err := netstack.NewBalancer(netstack.BalancerConfig{
-		Name: snap.Name, Addr: netip.PrefixFrom(v.Balancer, snap.Subnets[0].Prefix.Bits()), MTU: snap.MTU, Send: wire.send, Local: local,
+		Name: snap.Name, Addr: netip.PrefixFrom(v.Balancer, snap.Subnets[0].Prefix.Bits()), MTU: snap.MTU, Send: wire.send, Poll: sw.Poll, Local: local,
 	})
 	if err != nil {
 		sw.Close()
@@ -88,7 +88,7 @@ func (s *switchSpec) runGateway(ctx context.Context, sw *dataplane.Switch, snap 
 	gateway := netip.PrefixFrom(s.Gateway, s.Subnet.Bits())
 	guards, err := s.guards()
 	if err == nil {
-		g, err = netstack.NewEgress(netstack.EgressConfig{Gateway: gateway, MTU: snap.MTU, Send: wire.send, Guards: guards})
+		g, err = netstack.NewEgress(netstack.EgressConfig{Gateway: gateway, MTU: snap.MTU, Send: wire.send, Poll: sw.Poll, Guards: guards})
 	}
 	if err != nil {
 		sw.Close()

@@ -10,9 +10,9 @@ import (
 // A readFunc handles some packets of a socket. It returns their size in bytes, and whether more may wait.
 type readFunc = func() (bytes int, more bool)
 
-// Poll makes a worker call read while the socket fd has packets. It is for sockets whose packets
-// enter the switch by stack ports: their answers then wake no other thread. read must not block;
-// it may call [StackPort.Inject].
+// Poll makes a worker call read while fd, a socket or an epoll instance, is readable. It is for
+// sockets whose data enters the switch by stack ports: the answers then wake no other thread. read
+// must not block; it may call [StackPort.Inject].
 //
 // stop returns once no worker is in read, so read must not call it. The caller closes fd after that.
 func (s *Switch) Poll(fd int, read func() (bytes int, more bool)) (stop func(), err error) {
@@ -21,7 +21,8 @@ func (s *Switch) Poll(fd int, read func() (bytes int, more bool)) (stop func(), 
 	if s.closed {
 		return nil, errClosed
 	}
-	w := s.workers[len(s.workers)-1]
+	// Stacks mostly send by the first injector, and the kernel passes a sandbox's answers to this worker: see queueOf.
+	w := s.workers[s.injectors[0].shard%len(s.workers)]
 	ev := unix.EpollEvent{Events: unix.EPOLLIN, Fd: polledEvent, Pad: int32(fd)}
 	if err := unix.EpollCtl(w.epoll, unix.EPOLL_CTL_ADD, fd, &ev); err != nil {
 		return nil, fmt.Errorf("data plane: watch socket: %w", err)

@@ -33,7 +33,9 @@ type BalancerConfig struct {
 	MTU  int          // of the network, in bytes
 	// Send sends frames, each consisting of virtio metadata and one IP super-packet. It
 	// must not keep them. It is called from many goroutines.
-	Send  func(frames [][]byte)
+	Send func(frames [][]byte)
+	// Poll is as in [EgressConfig].
+	Poll  func(fd int, read func() (bytes int, more bool)) (stop func(), err error)
 	Log   *slog.Logger // nil: the default one
 	Drops *Drops       // counts dropped packets; may be nil
 	// Local connects to backends on this node without packets. It may be nil.
@@ -181,7 +183,7 @@ func NewBalancer(cfg BalancerConfig) (*Balancer, error) {
 	b.pins = udpflow.NewTable[pinKey, *pin](udpflow.Config[pinKey]{Limit: cfg.MaxConnections, UnansweredTimeout: pinTimeout})
 	b.vips.init()
 	var err error
-	if b.loop, err = startLoop(cfg.MTU, b.send, nil); err != nil {
+	if b.loop, err = startLoop(cfg.MTU, b.send, cfg.Poll, nil); err != nil {
 		return nil, err
 	}
 	b.stack, b.link = b.loop.stack, b.loop.out.link

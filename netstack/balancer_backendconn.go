@@ -151,7 +151,7 @@ func (b *Balancer) localConn(c *localConn, bk *backend) (net.Conn, error) {
 
 // streamConn adds a connection to bk to the balancer's table, and returns it.
 func (b *Balancer) streamConn(s *side, bk *backend) (net.Conn, error) {
-	return b.track(newStreamConn(s.ep, &s.queue, nil), bk)
+	return b.track(newStreamConn(b.loop, s.ep, &s.queue, nil), bk)
 }
 
 // track keeps c in the balancer's table until it is closed, and counts it.

@@ -125,5 +125,5 @@ func TestRaceGoesOnAfterImmediateRefusal(t *testing.T) {
 	r.tries = []*try{{backend: new(backend), own: refused, to: h.at(80), deadline: time.Now().Add(testTimeout)}}
 	won := must(r.run(t.Context()))
 	defer won.abort()
-	prints(t, "answer through the stack", "hello", request(t, newStreamConn(won.ep, &won.queue, nil), "hello"))
+	prints(t, "answer through the stack", "hello", request(t, newStreamConn(nil, won.ep, &won.queue, nil), "hello"))
 }

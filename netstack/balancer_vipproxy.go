@@ -50,9 +50,10 @@ func (b *Balancer) handleTCP(id stack.TransportEndpointID, p *stack.PacketBuffer
 // complete. With a backend in a sandbox of this node it goes on as a [proxyConn].
 type vipConn struct {
 	proxyConn
-	b     *Balancer
-	back  *try // the connection to the backend
-	entry backendConn
+	client clientConn
+	b      *Balancer
+	back   *try // the connection to the backend
+	entry  backendConn
 }
 
 // dial connects to a backend. The client's handshake is completed only after a backend has
@@ -102,7 +103,7 @@ func (c *vipConn) established(ok bool) {
 	c.entry = backendConn{backend: c.back.backend, client: c.client.key.remote, vip: c.client.key.local}
 	stacklink.SetKeepAlive(c.client.ep, b.cfg.KeepAlive)
 	if c.back.local != nil {
-		c.join(c.back.local)
+		c.join(&c.client, c.back.local)
 		c.proxy(&c.proxyConn)
 		return
 	}

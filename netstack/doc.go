@@ -13,10 +13,12 @@
 // Files have the prefix of their job: balancer, ingress, egress or host. All four use stack, which
 // wraps gVisor, and proxyconn, which copies between two connections by the rules of package splice.
 //
-// Each stack runs its clients' short connections on an event loop (stack_loop.go), so one core
-// limits its new connections. A connection leaves the loop after 64 KiB, when the server's socket
-// is full, or after its handshakes if the backend is on another node. The small segments of all
+// Each stack has an event loop (stack_loop.go), which the switch's workers run. It handles the handshakes of clients,
+// and the connections between the stack and a socket of the kernel while they exchange small messages. So one core
+// limits these. A connection leaves the loop while it carries bulk data (proxyconn_bulk.go). The small segments of all
 // connections go to the switch in batches, and a socket joins a poller only if it has to wait.
+//
+// Goroutines copy between a VIP and a backend on another node, and for [Splice], whose caller keeps the socket.
 //
 // A backend in a sandbox of this node needs no packets: [LocalSockets] opens a socket of the
 // kernel there, bound to the client's address. A mark and a routing rule keep its packets on the
@@ -32,4 +34,7 @@
 // Of a node's CPU time for a new connection to the outside, kernel sockets take 45 %, gVisor 21 to 24 % and the TUN
 // device 13 to 16 %. Neither IPv6 nor an allowlist of 1,000 hosts changes the speed by more than 4 % (the benchmark's
 // subjects ovnd-egress-ipv6 and ovnd-egress-list).
+//
+// With 64 busy connections to the outside, a request takes two system calls of its own and a share of the batches. Kernel
+// sockets take 38 % of its CPU time, gVisor 33 % and the TUN device 20 %.
 package netstack

@@ -37,6 +37,9 @@ type EgressConfig struct {
 	Gateway netip.Prefix          // the hub's address and the sandboxes' subnet: 172.18.0.1/16
 	MTU     int                   // of the network, in bytes: 1500
 	Send    func(frames [][]byte) // as in [NewLink]
+	// Poll is the method Poll of the switch to which Send leads. Its workers then handle the events of the stack's sockets
+	// too. With nil a goroutine does so, which costs each request a wake-up.
+	Poll func(fd int, read func() (bytes int, more bool)) (stop func(), err error)
 
 	// HostLoopback makes the host's loopback address reachable at the gateway's.
 	HostLoopback bool
@@ -226,7 +229,7 @@ func newEgress(cfg EgressConfig) (*Egress, error) {
 	limits.Limit = cfg.MaxFlows
 	e.flows = udprelay.New[egressFlowKey, *egressFlow](e.ctx, limits, cfg.Drops)
 	var err error
-	if e.loop, err = startLoop(cfg.MTU, cfg.Send, e.openFlowOf); err != nil {
+	if e.loop, err = startLoop(cfg.MTU, cfg.Send, cfg.Poll, e.openFlowOf); err != nil {
 		return nil, fmt.Errorf("egress: %w", err)
 	}
 	e.stack, e.link, e.inward.stack = e.loop.stack, e.loop.out.link, e.loop.stack
@@ -363,7 +366,7 @@ func (e *Egress) dialInward(ctx context.Context, network string, from, to netip.
 		if err != nil {
 			return nil, err
 		}
-		return newStreamConn(ep, queue, nil), nil
+		return newStreamConn(e.loop, ep, queue, nil), nil
 	case "udp":
 		c, err := e.loop.udp.Dial(from, to)
 		if err != nil {

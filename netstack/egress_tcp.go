@@ -62,12 +62,12 @@ func (e *Egress) handleTCP(id stack.TransportEndpointID, p *stack.PacketBuffer) 
 // An egressConn is a connection between a sandbox and the outside. The loop runs it.
 type egressConn struct {
 	proxyConn
+	client   clientConn
 	e        *Egress
 	from, to netip.AddrPort // as the sandbox sees them
 	target   netip.AddrPort // that the host dials
 	pass     allowlist.Pass
 	check    helloCheck
-	socket   *hostSocket
 	timeout  *time.Timer // while the socket connects
 	timedOut atomic.Bool
 	probed   bool // keepalives are on for both ends; only Run's goroutine uses it
@@ -132,7 +132,7 @@ func (c *egressConn) established(ok bool) {
 		c.fail()
 		return
 	}
-	c.join(c.socket)
+	c.join(&c.client, c.socket)
 	if c.pass.WantsHello() {
 		c.check = helloCheck{pass: &c.pass, denials: &e.counters.refused, out: &c.writer}
 		c.hello = &c.check
@@ -191,7 +191,7 @@ func (c *egressConn) refuse(err error) {
 	default:
 		e.shortage(c.to, err)
 	}
-	c.client.leave()
+	c.client.ignore()
 	if seq := c.fail(); unreachable {
 		e.unreachableTCP(c.from, c.to, seq, why)
 	}

@@ -25,6 +25,8 @@ type HostConfig struct {
 	Addr netip.Prefix // of the endpoint, with the subnet's length
 	MTU  int          // of the network, in bytes
 	Send func(frames [][]byte)
+	// Poll is as in [EgressConfig].
+	Poll func(fd int, read func() (bytes int, more bool)) (stop func(), err error)
 	// Target returns the address on this machine that serves a port of the endpoint,
 	// and false for a closed port. If nil, all ports are closed. It is called from the
 	// switch's workers for each new connection and flow.
@@ -60,7 +62,7 @@ type Host struct {
 // NewHost returns a host that serves its ports immediately. Its goroutines end with
 // Run.
 func NewHost(cfg HostConfig) (*Host, error) {
-	e, err := newEgress(EgressConfig{Gateway: cfg.Addr, MTU: cfg.MTU, Send: cfg.Send, Log: cfg.Log, Drops: cfg.Drops, Local: cfg.Local})
+	e, err := newEgress(EgressConfig{Gateway: cfg.Addr, MTU: cfg.MTU, Send: cfg.Send, Poll: cfg.Poll, Log: cfg.Log, Drops: cfg.Drops, Local: cfg.Local})
 	if err != nil {
 		return nil, fmt.Errorf("host %s: %w", cfg.Addr, err)
 	}
@@ -166,7 +168,7 @@ func (h *Host) dialTCP(ctx context.Context, to netip.AddrPort) (net.Conn, error)
 		return nil, err
 	}
 	h.dialed.Add(1)
-	return newStreamConn(ep, queue, h.closed), nil
+	return newStreamConn(h.e.loop, ep, queue, h.closed), nil
 }
 
 func (h *Host) dialUDP(to netip.AddrPort) (net.Conn, error) {

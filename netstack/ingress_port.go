@@ -127,7 +127,7 @@ type hostPort struct {
 	work   sync.WaitGroup
 
 	mu    sync.Mutex
-	conns map[*net.TCPConn]net.Conn // each client with its server, which is nil during the dial
+	conns map[net.Conn]net.Conn // each client with its server, which is nil during the dial
 }
 
 // newHostPort opens a port. It accepts no connections before start is called.
@@ -138,7 +138,7 @@ func newHostPort(cfg hostPortConfig) (*hostPort, error) {
 	cfg.number = cmp.Or(cfg.number, cfg.port.Published)
 	h := &hostPort{hostPortConfig: cfg}
 	if cfg.port.Protocol == directory.TCP {
-		h.slots, h.conns = make(chan struct{}, maxHostConns), make(map[*net.TCPConn]net.Conn)
+		h.slots, h.conns = make(chan struct{}, maxHostConns), make(map[net.Conn]net.Conn)
 	}
 	h.ctx, h.cancel = context.WithCancel(context.Background())
 	if err := h.listenAll(); err != nil {
@@ -398,10 +398,12 @@ func (h *hostPort) serve(c *net.TCPConn) {
 		return
 	}
 	splice.SetAbortive(far, true)
-	if !h.enter(c, far) {
-		splice.Reset(c) // which ends the copying at once
+	client := forLoop(c, far)
+	defer h.leave(client)
+	if !h.enter(client, far) {
+		splice.Reset(client) // which ends the copying at once
 	}
-	spliceAbortive(Counted(c, flow), far)
+	spliceAbortive(Counted(client, flow), far)
 }
 
 // outsiderOf describes the client of a connection.
@@ -414,7 +416,7 @@ func (h *hostPort) outsiderOf(c *net.TCPConn) outsider {
 }
 
 // enter records a client, and later its server. It returns false if the port has been reset.
-func (h *hostPort) enter(c *net.TCPConn, server net.Conn) bool {
+func (h *hostPort) enter(c, server net.Conn) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.ctx.Err() != nil {
@@ -424,7 +426,7 @@ func (h *hostPort) enter(c *net.TCPConn, server net.Conn) bool {
 	return true
 }
 
-func (h *hostPort) leave(c *net.TCPConn) {
+func (h *hostPort) leave(c net.Conn) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	delete(h.conns, c)

@@ -102,7 +102,7 @@ func TestPortForwardEndsWithTask(t *testing.T) {
 }
 
 // clientAt returns the port's end of a client's connection. The caller holds the port's mutex.
-func clientAt(h *hostPort, client net.Conn) *net.TCPConn {
+func clientAt(h *hostPort, client net.Conn) net.Conn {
 	for c := range h.conns {
 		if c.RemoteAddr().String() == client.LocalAddr().String() {
 			return c
@@ -116,7 +116,7 @@ func staysUnread(c *net.TCPConn) bool {
 	raw, _ := c.SyscallConn()
 	for range 100 {
 		var n int
-		raw.Control(func(fd uintptr) { n, _, _ = pendingBytes(int(fd)) })
+		raw.Control(func(fd uintptr) { n, _ = pendingBytes(int(fd)) })
 		if n == 0 {
 			return false
 		}

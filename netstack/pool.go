@@ -29,8 +29,12 @@ func newPool(work *sync.WaitGroup) *pool {
 	return &pool{jobs: make(chan job), done: make(chan struct{}), work: work}
 }
 
-// start runs j on another goroutine. It never blocks.
+// start runs j on another goroutine. It never blocks. A nil pool starts a goroutine for each job.
 func (p *pool) start(j job) {
+	if p == nil {
+		go j.run()
+		return
+	}
 	select {
 	case p.jobs <- j:
 	default:

@@ -4,10 +4,8 @@ import (
 	"cmp"
 	"errors"
 	"io"
-	"os"
 	"syscall"
 
-	"golang.org/x/sys/unix"
 	"gvisor.dev/gvisor/pkg/tcpip"
 	"gvisor.dev/gvisor/pkg/tcpip/transport/tcp"
 	"gvisor.dev/gvisor/pkg/waiter"
@@ -39,6 +37,10 @@ type hostPair struct {
 	far   hostEnd
 	raw   syscall.RawConn // of far
 	hello *helloCheck     // nil: none is needed, or it has passed
+
+	// These are set on the loop:
+	limit   int    // of the bytes that a mover copies at once; 0: none
+	scratch []byte // see [fdReader.find]
 
 	sent     splice.SendBuffer // of far
 	received splice.ReceiveBuffer
@@ -73,8 +75,11 @@ func (p *hostPair) upload(fd int) (int, error) {
 		return p.uploadHello(fd)
 	}
 	w := &p.writer
-	*w = fdWriter{fd: fd, pair: &p.Pair}
+	*w = fdWriter{fd: fd, pair: &p.Pair, limit: p.limit}
 	n, err := readEndpoint(p.ep, w)
+	if near, ok := p.A.(*stackConn); ok {
+		err = near.readError(err)
+	}
 	p.Copied(n)
 	p.sent.Moved(n)
 	if w.err != nil {
@@ -85,24 +90,18 @@ func (p *hostPair) upload(fd int) (int, error) {
 
 // download is the [mover] from the socket to the endpoint.
 func (p *hostPair) download(fd int) (int, error) {
-	pending, ended, err := pendingBytes(fd)
-	switch {
-	case err != nil:
-		return 0, err
-	case ended:
-		return 0, p.WritesB.Check(p.B, io.EOF)
-	case pending == 0:
-		return 0, errSocketWaits
+	r := &p.reader
+	if err := r.find(fd, p.scratch, p.limit); err != nil {
+		return 0, p.WritesB.Check(p.B, err)
 	}
-	p.reader = fdReader{fd: fd, left: pending}
-	n, err := writeEndpoint(p.ep, &p.reader)
+	n, err := writeEndpoint(p.ep, r)
 	p.Copied(n)
 	p.received.Moved(n)
-	return n, cmp.Or(p.reader.err, err)
+	return n, cmp.Or(r.finish(), err)
 }
 
-// copyUp runs upload to the end of its direction.
-func (p *hostPair) copyUp() error {
+// copyUp runs move, which calls upload, to the end of its direction.
+func (p *hostPair) copyUp(move mover) error {
 	// While the socket is full, a reset of the endpoint would go unnoticed.
 	check := func(waiter.EventMask) {
 		if broken(p.ep) {
@@ -113,11 +112,11 @@ func (p *hostPair) copyUp() error {
 	p.queue.EventRegister(&failure)
 	defer p.queue.EventUnregister(&failure)
 	check(0)
-	return p.repeat(p.upload, p.raw.Write, readEvents)
+	return p.repeat(move, p.raw.Write, readEvents)
 }
 
-// copyDown runs download to the end of its direction.
-func (p *hostPair) copyDown() error { return p.repeat(p.download, p.raw.Read, writeEvents) }
+// copyDown runs move, which calls download, to the end of its direction.
+func (p *hostPair) copyDown(move mover) error { return p.repeat(move, p.raw.Read, writeEvents) }
 
 // repeat calls move until its direction ends, and returns an error for [splice.Pair.Finish]. It waits
 // for the socket with a method of [syscall.RawConn], and for the endpoint's events.
@@ -174,76 +173,3 @@ func writeEndpoint(ep tcpip.Endpoint, data tcpip.Payloader) (int, error) {
 
 // broken reports whether a connection was reset or has timed out.
 func broken(ep tcpip.Endpoint) bool { return tcp.EndpointState(ep.State()) == tcp.StateError }
-
-// An fdWriter writes to a non-blocking socket.
-type fdWriter struct {
-	fd    int
-	pair  *splice.Pair // whose end B is the socket
-	waits error        // errSocketWaits, if a write has stopped for that reason
-	err   error        // the connection is broken
-}
-
-// Write implements [io.Writer].
-func (w *fdWriter) Write(b []byte) (n int, err error) {
-	for n < len(b) {
-		w.pair.WritesB.Begin()
-		m, err := unix.Write(w.fd, b[n:])
-		w.pair.WritesB.End(err)
-		switch {
-		case err == nil:
-			n += m
-		case errors.Is(err, unix.EINTR):
-		case errors.Is(err, unix.EAGAIN):
-			w.waits = errSocketWaits
-			return n, err
-		default:
-			w.err = os.NewSyscallError("write", err)
-			return n, err
-		}
-	}
-	return n, nil
-}
-
-// pendingBytes returns how many bytes can be read from a socket without waiting. If
-// there are none, ended reports whether the far end has closed its direction.
-func pendingBytes(fd int) (n int, ended bool, err error) {
-	switch n, err = rawPeek(fd); {
-	case err == nil:
-		return n, n == 0, nil
-	case errors.Is(err, unix.EAGAIN), errors.Is(err, unix.EINTR):
-		return 0, false, nil
-	default:
-		return 0, false, os.NewSyscallError("read", err)
-	}
-}
-
-// An fdReader reads the pending bytes of a socket.
-type fdReader struct {
-	fd, left int
-	err      error
-}
-
-// Len implements [tcpip.Payloader].
-func (r *fdReader) Len() int { return r.left }
-
-// Read implements [io.Reader].
-func (r *fdReader) Read(b []byte) (int, error) {
-	if len(b) == 0 {
-		return 0, nil // gVisor calls Read without a buffer to check for io.EOF
-	}
-	for {
-		n, err := unix.Read(r.fd, b)
-		switch {
-		case err == nil && n > 0:
-			r.left -= n
-			return n, nil
-		case errors.Is(err, unix.EINTR):
-		case err == nil:
-			r.err = io.ErrUnexpectedEOF
-			return 0, r.err
-		default:
-			r.err = os.NewSyscallError("read", err)
-			return 0, r.err
-		}
-	}
-}

@@ -5,6 +5,8 @@ import (
 	"sync"
 	"syscall"
 	"time"
+
+	"github.com/ovnd/ovnd/dataplane/sched"
 )
 
 // A lazyFile is a non-blocking descriptor that joins Go's poller only when a caller has
@@ -14,9 +16,9 @@ import (
 // It implements [syscall.RawConn] for the descriptor. All methods are safe for concurrent
 // use.
 type lazyFile struct {
-	fd int
-
 	mu     sync.Mutex
+	fd     int             // changes in leavePoller
+	user   *loopConn       // close wakes it; may be nil
 	file   *os.File        // owns fd; nil until it is in the poller
 	raw    syscall.RawConn // of file
 	users  int             // calls that use fd without file
@@ -31,9 +33,10 @@ func (f *lazyFile) Control(do func(fd uintptr)) error {
 		return os.ErrClosed
 	}
 	f.users++
+	fd := f.fd
 	f.mu.Unlock()
 
-	do(uintptr(f.fd)) // without the lock, because it may call other methods
+	do(uintptr(fd)) // without the lock, because it may call other methods
 
 	f.mu.Lock()
 	f.users--
@@ -93,6 +96,34 @@ func (f *lazyFile) polled() (*os.File, syscall.RawConn, error) {
 	return f.file, f.raw, nil
 }
 
+// leavePoller takes the descriptor out of Go's poller, where each event would wake a thread in vain. Only closing the file
+// does that, so a duplicate replaces the descriptor. leavePoller returns false if the descriptor is closed or in use, or
+// if none is free. No call may be waiting.
+func (f *lazyFile) leavePoller() bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.closed || f.users > 0 {
+		return false
+	}
+	if f.file == nil {
+		return true
+	}
+	fd, err := sched.Dup(f.file)
+	if err != nil {
+		return false
+	}
+	_ = f.file.Close() // the duplicate keeps the connection open
+	f.fd, f.file, f.raw = fd, nil, nil
+	return true
+}
+
+// notifyClose makes close wake c. A loop's poller has no event for that.
+func (f *lazyFile) notifyClose(c *loopConn) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.user = c
+}
+
 // setDeadline calls one of the deadline methods of [os.File].
 func (f *lazyFile) setDeadline(set func(*os.File, time.Time) error, t time.Time) error {
 	file, _, err := f.polled()
@@ -105,9 +136,12 @@ func (f *lazyFile) setDeadline(set func(*os.File, time.Time) error, t time.Time)
 // close closes the descriptor, which ends all waiting calls.
 func (f *lazyFile) close() error {
 	f.mu.Lock()
-	closed, inUse := f.closed, f.users > 0
+	closed, inUse, user := f.closed, f.users > 0, f.user
 	f.closed = true
 	f.mu.Unlock()
+	if user != nil {
+		user.wake()
+	}
 	switch {
 	case closed:
 		return os.ErrClosed
@@ -120,10 +154,10 @@ func (f *lazyFile) close() error {
 // release closes the descriptor after its last use.
 func (f *lazyFile) release() error {
 	f.mu.Lock()
-	file := f.file
+	file, fd := f.file, f.fd
 	f.mu.Unlock()
 	if file != nil {
 		return file.Close()
 	}
-	return os.NewSyscallError("close", rawClose(f.fd))
+	return os.NewSyscallError("close", rawClose(fd))
 }

@@ -12,6 +12,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/ovnd/ovnd/dataplane/sched"
 	"github.com/ovnd/ovnd/internal/netutil/clientaddr"
 	"github.com/ovnd/ovnd/internal/netutil/lazyread"
 	"github.com/ovnd/ovnd/internal/stacklink"
@@ -139,6 +140,19 @@ func (s *hostSocket) wait(ctx context.Context, timeout time.Duration) error {
 	_ = s.Close()
 	return err
 }
+
+// takeSocket moves the socket of c out of Go's poller, and closes c. After an error c is unchanged.
+func takeSocket(c *net.TCPConn) (*hostSocket, error) {
+	fd, err := sched.Dup(c)
+	if err != nil {
+		return nil, err
+	}
+	_ = c.Close() // the duplicate keeps the connection open
+	return &hostSocket{raw: lazyFile{fd: fd}, to: c.RemoteAddr().(*net.TCPAddr).AddrPort()}, nil
+}
+
+// self implements socketEnd.
+func (s *hostSocket) self() *hostSocket { return s }
 
 // SyscallConn implements hostEnd.
 func (s *hostSocket) SyscallConn() (syscall.RawConn, error) { return &s.raw, nil }

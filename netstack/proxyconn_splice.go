@@ -35,10 +35,39 @@ func spliceAbortive(a, b net.Conn) {
 		splice.CountConns(a, b, count)
 		return
 	}
+	if socket, ok := far.(*hostSocket); ok {
+		spliceOnLoop(near, socket, count)
+		return
+	}
 	p := &hostPair{Pair: splice.Pair{A: near, Count: count}}
 	p.join(near.ep, near.queue, far)
 	defer p.release()
-	p.Run(p.copyDown, func() error { return near.readError(p.copyUp()) })
+	p.Run(func() error { return p.copyDown(p.download) }, func() error { return p.copyUp(p.upload) })
+}
+
+// spliceOnLoop copies as a [proxyConn], and returns when both ends are closed.
+func spliceOnLoop(near *stackConn, far *hostSocket, count func(n int)) {
+	done := make(chan struct{})
+	c := &proxyConn{near: &loopConn{loop: near.loop, key: near.key()}, socket: far, done: func() { close(done) }}
+	c.A, c.Count = near, count
+	c.hostPair.join(near.ep, near.queue, far)
+	far.raw.notifyClose(c.near)
+	c.enter()
+	<-done
+}
+
+// forLoop returns the end that replaces client in [Splice] with far, so that the connection can run on the loop of
+// far's stack. If that is a new end, client is closed, but its connection stays open.
+func forLoop(client *net.TCPConn, far net.Conn) net.Conn {
+	far, _ = uncounted(far)
+	if _, inStack := far.(*stackConn); !inStack {
+		return client
+	}
+	socket, err := takeSocket(client)
+	if err != nil { // no descriptor is free: goroutines copy
+		return client
+	}
+	return socket
 }
 
 // Splice lets package proxy call [Splice] without importing this package. The receiver is a or b.

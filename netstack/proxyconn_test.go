@@ -79,28 +79,28 @@ func TestServerEndsFirst(t *testing.T) {
 // TestPendingBytes: data, an empty buffer, the end and a reset are told apart, and no data
 // is consumed.
 func TestPendingBytes(t *testing.T) {
-	pending := func(c *net.TCPConn) (n int, ended bool, err error) {
+	pending := func(c *net.TCPConn) (n int, err error) {
 		raw, _ := c.SyscallConn()
-		_ = raw.Control(func(fd uintptr) { n, ended, err = pendingBytes(int(fd)) })
-		return n, ended, err
+		_ = raw.Control(func(fd uintptr) { n, err = pendingBytes(int(fd)) })
+		return n, err
 	}
 	c, peer := hostPairOf(t)
-	if n, ended, err := pending(c); n != 0 || ended || err != nil {
-		t.Errorf("empty socket: %d bytes, ended %t, error %v", n, ended, err)
+	if n, err := pending(c); n != 0 || !errors.Is(err, errSocketWaits) {
+		t.Errorf("empty socket: %d bytes, error %v", n, err)
 	}
 	_, _ = peer.Write([]byte("ab"))
 	_, _ = peer.Write([]byte("c"))
 	_ = peer.CloseWrite()
-	eventually.Within(testTimeout).True(t, "three bytes are pending", func() bool { n, ended, _ := pending(c); return n == 3 && !ended })
+	eventually.Within(testTimeout).True(t, "three bytes are pending", func() bool { n, err := pending(c); return n == 3 && err == nil })
 	if got, err := io.ReadAll(c); string(got) != "abc" || err != nil {
 		t.Errorf("read %q and %v", got, err)
 	}
-	if n, ended, err := pending(c); n != 0 || !ended || err != nil {
-		t.Errorf("at the end: %d bytes, ended %t, error %v", n, ended, err)
+	if n, err := pending(c); n != 0 || !errors.Is(err, io.EOF) {
+		t.Errorf("at the end: %d bytes, error %v", n, err)
 	}
 	c, peer = hostPairOf(t)
 	splice.Reset(peer)
-	eventually.Within(testTimeout).True(t, "the reset is reported", func() bool { _, _, err := pending(c); return errors.Is(err, syscall.ECONNRESET) })
+	eventually.Within(testTimeout).True(t, "the reset is reported", func() bool { _, err := pending(c); return errors.Is(err, syscall.ECONNRESET) })
 }
 
 // TestAnswerBeforeReset: a client gets the answer of a server that has reset its connection, also if

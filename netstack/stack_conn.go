@@ -11,6 +11,7 @@ import (
 
 	"gvisor.dev/gvisor/pkg/tcpip"
 	"gvisor.dev/gvisor/pkg/tcpip/adapters/gonet"
+	"gvisor.dev/gvisor/pkg/tcpip/stack"
 	"gvisor.dev/gvisor/pkg/waiter"
 
 	"github.com/ovnd/ovnd/internal/netutil/lazyread"
@@ -19,7 +20,8 @@ import (
 
 // A stackConn is one end of a TCP connection in a stack, as a net.Conn.
 type stackConn struct {
-	net.Conn // uses ep and queue
+	net.Conn            // uses ep and queue
+	loop     *eventLoop // of its stack
 	ep       tcpip.Endpoint
 	queue    *waiter.Queue
 	closing  sync.Once
@@ -27,8 +29,14 @@ type stackConn struct {
 	closed   func()      // called once, after Close or Reset; may be nil
 }
 
-func newStreamConn(ep tcpip.Endpoint, queue *waiter.Queue, closed func()) *stackConn {
-	return &stackConn{Conn: gonet.NewTCPConn(queue, ep), ep: ep, queue: queue, closed: closed}
+func newStreamConn(loop *eventLoop, ep tcpip.Endpoint, queue *waiter.Queue, closed func()) *stackConn {
+	return &stackConn{Conn: gonet.NewTCPConn(queue, ep), loop: loop, ep: ep, queue: queue, closed: closed}
+}
+
+// key returns the connection's addresses, also after a reset.
+func (c *stackConn) key() connection {
+	remote, local := clientOf(c.ep.Info().(*stack.TransportEndpointInfo).ID)
+	return connection{local, remote}
 }
 
 var _ lazyread.Waiter = (*stackConn)(nil)

@@ -1,7 +1,9 @@
 package netstack
 
 import (
+	"math"
 	"net/netip"
+	"slices"
 	"sync"
 	"sync/atomic"
 
@@ -23,18 +25,24 @@ const (
 )
 
 // A caller of flush runs at most callerTurns turns, and none of more than callerFrames frames.
-// It may be a worker of the switch, for which other packets are waiting.
+// It starts no job once the connections have copied callerBytes. It may be a worker of the
+// switch, for which other packets are waiting.
 const (
 	callerTurns  = 4
 	callerFrames = 64
+	callerBytes  = 256 << 10
 )
 
-// An eventLoop runs the new TCP connections of a stack's clients: their segments, the calls on
-// their sockets, and the writes to the switch. A short connection ends there, which saves the
-// wake-ups of other threads. One that carries more leaves the loop, see [proxyConn].
+// A turn of busyFrames frames takes long enough for near servers to answer its first requests. So it looks at the sockets
+// before it sends, and these answers replace their connections' ACKs. For fewer frames that system call does not pay off.
+const busyFrames = 4
+
+// An eventLoop runs a stack's TCP connections while they are new or exchange small messages: their
+// segments, the calls on their sockets, and the writes to the switch. That saves the wake-ups of
+// other threads. A connection with bulk data leaves the loop, see [proxyConn].
 //
-// One goroutine at a time has claimed the loop and runs it: the worker that brings segments, the
-// poller that brings events of sockets, or the loop's own. Nothing that runs on the loop may block.
+// One goroutine at a time has claimed the loop and runs it: a worker that brings segments or
+// events of sockets, or the loop's own. Nothing that runs on the loop may block.
 type eventLoop struct {
 	stack    *stack.Stack
 	out      *sendQueue
@@ -48,12 +56,14 @@ type eventLoop struct {
 	owed     atomic.Bool // enqueue has claimed the loop for the next call of endBatch
 
 	// Only the goroutine with the claim uses these:
-	closing   bool // connections that are not established must end
+	closing   bool // connections must end
+	allowance int  // bytes that it may still copy
 	spare     loopInput
 	spareJobs []job
+	message   [messageBuffer]byte // see [fdReader.find]
 
 	mu      sync.Mutex
-	conns   map[connection]*clientConn // whose segments go through the loop
+	conns   map[connection]*loopConn // whose segments go through the loop
 	input   loopInput
 	jobs    []job
 	claimed bool      // a goroutine runs the loop, and will look at input and jobs again
@@ -70,19 +80,19 @@ type loopInput struct {
 type loopFrame struct {
 	frame   []byte
 	packets int
-	conn    *clientConn // nil for the SYN of a new connection
+	conn    *loopConn // nil for the SYN of a new connection
 }
 
-// startLoop creates a stack with its link and its loop. The parameters are those of [NewLink] and
-// [stacklink.NewUDP]. The caller calls stop.
-func startLoop(mtu int, send func(frames [][]byte), flows func(stacklink.Datagram) datagram.Receiver) (*eventLoop, error) {
+// startLoop creates a stack with its link and its loop. The parameters are those of [NewLink],
+// [newPoller] and [stacklink.NewUDP]. The caller calls stop.
+func startLoop(mtu int, send func(frames [][]byte), poll pollFunc, flows func(stacklink.Datagram) datagram.Receiver) (*eventLoop, error) {
 	l := &eventLoop{
 		out: newSendQueue(mtu, send), handOver: make(chan struct{}, 1), done: make(chan struct{}),
-		conns: make(map[connection]*clientConn),
+		conns: make(map[connection]*loopConn),
 	}
 	l.idle.L = &l.mu
 	var err error
-	if l.sockets, err = newPoller(l); err != nil {
+	if l.sockets, err = newPoller(l, poll); err != nil {
 		return nil, err
 	}
 	if l.stack, err = newStack(l.out.link, loopClock{tcpip.NewStdClock(), l}); err != nil {
@@ -97,7 +107,6 @@ func startLoop(mtu int, send func(frames [][]byte), flows func(stacklink.Datagra
 	l.waits.stack, l.udp = l.stack, stacklink.NewUDP(l.stack, l.out.link, flows)
 	l.running.Go(l.run)
 	l.running.Go(func() { l.out.run(l.done) })
-	l.running.Go(l.sockets.run)
 	return l, nil
 }
 
@@ -157,16 +166,21 @@ func (l *eventLoop) addFrame(frame []byte, packets int, key connection, syn bool
 	return true
 }
 
-// post makes the loop run j. Any goroutine may call it, also with locks of gVisor held.
-func (l *eventLoop) post(j job) {
+// post makes the loop run j, and returns false if the loop has stopped. Any goroutine may call it, also with locks of
+// gVisor held.
+func (l *eventLoop) post(j job) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	if l.stopped && !l.claimed {
+		return false
+	}
 	l.jobs = append(l.jobs, j)
 	if l.claimLocked() {
 		// The caller cannot run the loop itself, because a job may need a lock that the caller holds. The send never
 		// blocks: there is one claim at a time, and the channel has room for it.
 		l.handOver <- struct{}{}
 	}
+	return true
 }
 
 // claim reports whether the loop was idle. The caller must then call flush.
@@ -187,11 +201,12 @@ func (l *eventLoop) claimLocked() bool {
 // flush runs the loop for a few turns, and leaves further work to the loop's own goroutine.
 // The caller has claimed the loop.
 func (l *eventLoop) flush() {
+	l.allowance = callerBytes
 	for range callerTurns {
 		if !l.takeInput() {
 			return
 		}
-		if len(l.spare.frames) > callerFrames {
+		if len(l.spare.frames) > callerFrames || l.allowance <= 0 {
 			break
 		}
 		l.turn()
@@ -203,6 +218,7 @@ func (l *eventLoop) flush() {
 func (l *eventLoop) run() {
 	for range l.handOver {
 		for l.takeInput() {
+			l.allowance = math.MaxInt
 			l.turn()
 		}
 	}
@@ -230,8 +246,22 @@ func (l *eventLoop) turn() {
 	for _, f := range l.spare.frames {
 		l.process(f)
 	}
+	isBusy := len(l.spare.frames) >= busyFrames
+	l.runJobs()
+	if isBusy {
+		l.sockets.report()
+		l.runJobs()
+	}
+}
+
+// runJobs releases the frames in spare, and runs the waiting jobs.
+func (l *eventLoop) runJobs() {
 	jobs := l.takeJobs()
-	for _, j := range jobs {
+	for i, j := range jobs {
+		if l.allowance <= 0 {
+			l.putBack(jobs[i:])
+			break
+		}
 		j.run()
 	}
 	clear(jobs)
@@ -247,11 +277,11 @@ func (l *eventLoop) process(f loopFrame) {
 	ip, segment, _ := parseSegment(f.frame[pkt.MetaLen:]) // enqueue has checked it
 	l.waits.received(ip, segment)
 	deliver := func() { l.out.link.Deliver(f.frame, f.packets) }
-	if f.conn == nil || f.conn.accepted == nil {
+	if f.conn == nil || f.conn.endpoint == nil {
 		deliver()
 		return
 	}
-	inline.Process(f.conn.accepted, deliver)
+	inline.Process(f.conn.endpoint, deliver)
 }
 
 // takeJobs records that the frames in spare are processed, and returns the waiting jobs.
@@ -269,28 +299,35 @@ func (l *eventLoop) takeJobs() []job {
 	return jobs
 }
 
-// add makes the segments of c go through the loop.
-func (l *eventLoop) add(c *clientConn) {
+// putBack makes jobs the first ones of the next turn.
+func (l *eventLoop) putBack(jobs []job) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.conns[c.key] = c
+	l.jobs = slices.Insert(l.jobs, 0, jobs...)
+}
+
+// add makes the segments of c go through the loop.
+func (l *eventLoop) add(c *loopConn) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.conns[c.key], c.removed = c, false
 }
 
 // remove undoes add as soon as no segment of c is waiting, so that none overtakes another.
-func (l *eventLoop) remove(c *clientConn) {
+func (l *eventLoop) remove(c *loopConn) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	c.removed = true
 	l.forgetLocked(c)
 }
 
-func (l *eventLoop) forgetLocked(c *clientConn) {
+func (l *eventLoop) forgetLocked(c *loopConn) {
 	if c.removed && c.queued == 0 && l.conns[c.key] == c { // a new connection may have its ports
 		delete(l.conns, c.key)
 	}
 }
 
-// interrupt ends the connections that are not established, and those that come later.
+// interrupt ends the loop's connections, and those that come later.
 func (l *eventLoop) interrupt() {
 	l.post(jobFunc(func() {
 		l.closing = true

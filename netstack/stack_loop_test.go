@@ -11,6 +11,7 @@ import (
 	"slices"
 	"sync"
 	"testing"
+	"time"
 
 	"gvisor.dev/gvisor/pkg/tcpip/transport/tcp"
 
@@ -180,7 +181,7 @@ func TestEnqueue(t *testing.T) {
 // TestTurnSendsTogether: the small segments of a turn leave in one batch, also those with data.
 func TestTurnSendsTogether(t *testing.T) {
 	batches := make(chan int, 2)
-	l, err := startLoop(1500, func(frames [][]byte) { batches <- len(frames) }, nil)
+	l, err := startLoop(1500, func(frames [][]byte) { batches <- len(frames) }, nil, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -195,12 +196,31 @@ func TestTurnSendsTogether(t *testing.T) {
 	}
 }
 
+// TestCallerCopiesLittle: once a caller of flush has copied callerBytes, the loop's goroutine runs the other jobs, in order.
+func TestCallerCopiesLittle(t *testing.T) {
+	l := must(startLoop(1500, func([][]byte) {}, nil, nil))
+	defer l.stop()
+	returned, order := make(chan struct{}), make(chan int)
+	prints(t, "the loop is idle", "true", l.claim())
+	l.post(jobFunc(func() { l.allowance -= callerBytes }))
+	for i := range 2 {
+		l.post(jobFunc(func() { order <- i }))
+	}
+	go func() { l.flush(); close(returned) }()
+	select {
+	case <-returned:
+	case <-time.After(testTimeout):
+		t.Error("the caller runs further jobs")
+	}
+	prints(t, "order of the jobs", "0 1", <-order, <-order)
+}
+
 // TestSegmentsStayInOrder: after a connection has left the loop, its segments go through the
 // loop until none is waiting there.
 func TestSegmentsStayInOrder(t *testing.T) {
 	o := newOutlet(t, EgressConfig{})
 	segment := testSegment{to: 2, port: 80, payload: 1}.frame()
-	c := &clientConn{loop: o.loop, key: connection{netip.MustParseAddrPort("10.10.0.2:80"), netip.AddrPortFrom(vipA, 0)}}
+	c := &loopConn{loop: o.loop, key: connection{netip.MustParseAddrPort("10.10.0.2:80"), netip.AddrPortFrom(vipA, 0)}}
 	delivered := func(when string, want uint64) {
 		t.Helper()
 		if got := o.Stats().Link.In; got != want {

@@ -3,6 +3,7 @@ package netstack
 import (
 	"bytes"
 	"runtime"
+	"slices"
 	"sync"
 	"sync/atomic"
 
@@ -18,6 +19,10 @@ const (
 	// maxQueuedFrames is the capacity of a queue. When it is full, the stack's goroutine
 	// sends the frames itself.
 	maxQueuedFrames = 64
+	// portsLen is the length of both ports at the start of a TCP header.
+	portsLen = 4
+	// plainHeaderLen is the length of a TCP header with timestamps. A longer one has SACK blocks.
+	plainHeaderLen = encap.TCPHeaderLen + 12
 )
 
 // A sendQueue collects the small TCP segments of a stack and sends them from its own
@@ -25,7 +30,8 @@ const (
 // That takes a system call and wakes the receiver each time, and an answer that arrives
 // before the write has returned spins on the lock.
 //
-// The queue drops nothing, and the segments of a connection stay in order.
+// The queue loses nothing, but it merges an ACK and a FIN into the data beside them. The segments
+// of a connection stay in order.
 type sendQueue struct {
 	link *Link
 	out  func(frames [][]byte)
@@ -79,6 +85,9 @@ func (q *sendQueue) add(frame []byte) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	w := &q.waiting
+	if len(segment.Payload()) > 0 && w.removeACK(ip, segment) {
+		q.link.Uncount()
+	}
 	switch n := len(w.frames); {
 	case q.stopped || n == maxQueuedFrames:
 		return false
@@ -93,6 +102,27 @@ func (q *sendQueue) add(frame []byte) bool {
 		q.signal()
 	}
 	return true
+}
+
+// removeACK removes the waiting ACK that a segment with data repeats, if that is its connection's last frame. gVisor has no
+// delayed ACKs, so it sends one for each request.
+func (l *frameList) removeACK(ip encap.IP, data encap.TCP) bool {
+	at := pkt.MetaLen + ip.Transport
+	for i, frame := range slices.Backward(l.frames) {
+		if len(frame) < at+portsLen || !bytes.Equal(frame[at:at+portsLen], data[:portsLen]) {
+			continue
+		}
+		lastIP, last, ok := parseSegment(frame[pkt.MetaLen:])
+		if !ok || lastIP.Src() != ip.Src() || lastIP.Dst() != ip.Dst() {
+			continue
+		}
+		if last.Flags() != encap.TCPFlagACK || len(last) > plainHeaderLen || len(last.Payload()) > 0 || last.Ack() != data.Ack() {
+			return false
+		}
+		l.frames = slices.Delete(l.frames, i, i+1)
+		return true
+	}
+	return false
 }
 
 // hold queues small segments until release, also those with data.
@@ -123,7 +153,6 @@ func joinFIN(before []byte, ip encap.IP, fin encap.TCP) bool {
 	if pkt.ParseMeta(before).Flags&pkt.NeedsChecksum == 0 {
 		return false // a complete checksum covers the flags
 	}
-	const portsLen = 4
 	lastIP, last, ok := parseSegment(before[pkt.MetaLen:])
 	if !ok || lastIP.Src() != ip.Src() || lastIP.Dst() != ip.Dst() || !bytes.Equal(last[:portsLen], fin[:portsLen]) ||
 		last.Flags()&^encap.TCPFlagPSH != encap.TCPFlagACK || last.Seq()+uint32(len(last.Payload())) != fin.Seq() ||

@@ -19,21 +19,22 @@ type testSegment struct {
 	seq, ack uint32
 	flags    uint16 // besides ACK
 	window   uint16
+	options  int // bytes
 	payload  int
 	complete bool // the checksum is not partial
 }
 
 func (s testSegment) frame() []byte {
-	b := make([]byte, pkt.MetaLen+encap.IPv4HeaderLen+encap.TCPHeaderLen+s.payload)
+	b := make([]byte, pkt.MetaLen+encap.IPv4HeaderLen+encap.TCPHeaderLen+s.options+s.payload)
 	if !s.complete {
 		pkt.Meta{Flags: pkt.NeedsChecksum, CsumStart: encap.IPv4HeaderLen, CsumOffset: encap.TCPChecksumOffset}.Put(b)
 	}
 	segment := encap.TCP(encap.PutIPv4(b[pkt.MetaLen:], vipA, netip.AddrFrom4([4]byte{10, 10, 0, s.to}),
-		encap.ProtocolTCP, encap.TCPHeaderLen+s.payload).Payload())
+		encap.ProtocolTCP, encap.TCPHeaderLen+s.options+s.payload).Payload())
 	binary.BigEndian.PutUint16(segment[2:], s.port)
 	binary.BigEndian.PutUint32(segment[8:], s.ack)
 	binary.BigEndian.PutUint16(segment[14:], s.window)
-	segment[12] = encap.TCPHeaderLen / 4 << 4
+	segment[12] = byte((encap.TCPHeaderLen + s.options) / 4 << 4)
 	segment.SetSeq(s.seq)
 	segment.SetFlags(s.flags | encap.TCPFlagACK)
 	return b
@@ -117,6 +118,40 @@ func TestSendQueueJoinsFIN(t *testing.T) {
 	}
 }
 
+func TestSendQueueRemovesACK(t *testing.T) {
+	ack, answer := testSegment{ack: 5}, testSegment{ack: 5, payload: 10}
+	withSACK := testSegment{ack: 5, options: plainHeaderLen - encap.TCPHeaderLen + 12}
+	for name, test := range map[string]struct {
+		waiting []testSegment
+		removed bool // the first of them
+	}{
+		"before the answer":        {[]testSegment{ack}, true},
+		"before other connections": {[]testSegment{ack, {ack: 5, port: 1}, {ack: 5, to: 1}}, true},
+		"before two answers":       {[]testSegment{ack, answer}, true},
+		"of another port":          {[]testSegment{{ack: 5, port: 1}}, false},
+		"of another address":       {[]testSegment{{ack: 5, to: 1}}, false},
+		"of other data":            {[]testSegment{{ack: 4}}, false},
+		"with a flag":              {[]testSegment{{ack: 5, flags: encap.TCPFlagSYN}}, false},
+		"with SACK blocks":         {[]testSegment{withSACK}, false},
+	} {
+		q, batches := recordingQueue()
+		q.hold()
+		var want [][]byte
+		for _, s := range append(test.waiting, answer) {
+			q.link.Count(1) // as WritePackets does
+			q.send([][]byte{s.frame()})
+			want = append(want, s.frame())
+		}
+		q.release()
+		if test.removed {
+			want = want[1:]
+		}
+		if got := slices.Concat(*batches...); !slices.EqualFunc(got, want, bytes.Equal) || q.link.Stats().Out != uint64(len(want)) {
+			t.Errorf("%s: sent %x and counted %d, want %x", name, got, q.link.Stats().Out, want)
+		}
+	}
+}
+
 // TestSendQueueKeepsOrder: all segments of each connection arrive in order, whether they
 // are queued or not, also while the queue's goroutine ends.
 func TestSendQueueKeepsOrder(t *testing.T) {
@@ -141,7 +176,7 @@ func TestSendQueueKeepsOrder(t *testing.T) {
 		all.Go(func() {
 			sizes := []int{0, 10, 0, 0, 10, maxQueuedFrame, 10, 0}
 			for i := range segments {
-				q.send([][]byte{testSegment{port: port, seq: uint32(i), payload: sizes[i%len(sizes)]}.frame()})
+				q.send([][]byte{testSegment{port: port, seq: uint32(i), ack: uint32(i), payload: sizes[i%len(sizes)]}.frame()})
 				if port == 0 && i == segments-100 {
 					close(done)
 				}

@@ -32,6 +32,9 @@ func Budgeted(ep tcpip.Endpoint) tcpip.Endpoint {
 	return e
 }
 
+// Unwrap returns gVisor's endpoint inside a [Budgeted] one.
+func Unwrap(ep tcpip.Endpoint) *tcp.Endpoint { return ep.(*budgeted).Endpoint.(*tcp.Endpoint) }
+
 // ExpectLateReads gives a connected [Budgeted] endpoint its usual receive buffer now, if the budget has room. Otherwise the
 // buffer grows only by reads, and a peer that writes before the program reads would have to wait.
 func ExpectLateReads(ep tcpip.Endpoint) {

@@ -71,7 +71,7 @@ func (n *networks) startBalancer(snap *directory.Snapshot, lb *directory.Endpoin
 	b := &Balancer{onIngress: snap.Ingress}
 	var err error
 	b.Balancer, err = netstack.NewBalancer(netstack.BalancerConfig{
-		Name: snap.Name, Addr: addr, MTU: snap.MTU, Send: b.wire.send, Log: n.log, Drops: n.drops, FlowFile: n.sw.FlowFile(),
+		Name: snap.Name, Addr: addr, MTU: snap.MTU, Send: b.wire.send, Poll: n.sw.Poll, Log: n.log, Drops: n.drops, FlowFile: n.sw.FlowFile(),
 		Local: n.sockets.from(n.log, &bypassSource{networkID: snap.ID, sw: n.sw, wire: &b.wire}),
 	})
 	if err != nil {

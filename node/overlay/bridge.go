@@ -72,7 +72,7 @@ func newBridge(log *slog.Logger, sw *dataplane.Switch, overlays *overlayAddrs, s
 	b := &bridge{subnet: subnet, hostLoopback: hostLoopback, isMachine: overlays.isBridgeGateway}
 	var err error
 	b.Egress, err = netstack.NewEgress(netstack.EgressConfig{
-		Gateway: netip.PrefixFrom(b.gateway(), subnet.Bits()), MTU: bridgeMTU, Send: b.wire.send,
+		Gateway: netip.PrefixFrom(b.gateway(), subnet.Bits()), MTU: bridgeMTU, Send: b.wire.send, Poll: sw.Poll,
 		HostLoopback: hostLoopback, Machine: b.machine.addrFor, IsMachine: b.isMachine,
 		VXLANPort: sw.PeerPort(), IsVTEP: sw.IsDevicePort, Log: log, Drops: drops, HostPorts: ports,
 		Local: sockets.from(log, &bypassSource{networkID: BridgeID, sw: sw, wire: &b.wire}), Refuse: overlays.contains, Guards: &b.guards,

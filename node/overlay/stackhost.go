@@ -61,7 +61,7 @@ func (m *Membership) StartHost(cfg HostConfig) (*StackHost, error) {
 	}
 	var err error
 	h.Host, err = netstack.NewHost(netstack.HostConfig{
-		Addr: cfg.Addr, MTU: cfg.MTU, Send: h.wire.send, Target: cfg.Target, Refused: cfg.Refused, Clients: cfg.Clients, Log: m.log, Drops: m.drops,
+		Addr: cfg.Addr, MTU: cfg.MTU, Send: h.wire.send, Poll: m.sw.Poll, Target: cfg.Target, Refused: cfg.Refused, Clients: cfg.Clients, Log: m.log, Drops: m.drops,
 		Local: m.sockets.from(m.log, &bypassSource{networkID: cfg.NetworkID, sw: m.sw, wire: &h.wire, rules: m.rules}), DialedLocal: dialedLocal,
 	})
 	if err != nil {
