@@ -8,13 +8,11 @@ import (
 	"strings"
 )
 
-// Names that package bench gives to subjects and metrics, and on which the answer depends.
+// Names that package bench gives to subjects, and on which the answer depends.
 const (
 	plainSubject  = "ovnd"
 	aesSubject    = "ovnd-aes-256-gcm"
 	chachaSubject = "ovnd-chacha20-poly1305"
-	hostCPU       = "cpu_host"
-	ownCPU        = "cpu"
 )
 
 // headline returns the benchmark that sums a run up, or nil.
@@ -37,7 +35,7 @@ func (r *Report) named(name string) *Benchmark {
 func (r *Report) reverse(b *Benchmark) *Benchmark { return r.named(b.Name + "-reverse") }
 
 // answer returns the sentences with which a run of packets or paths ends: the cost of a packet and of encryption, the
-// faster cipher, and the distance to the kernel.
+// faster cipher, the distance to the kernel, and what qualifies these.
 func (r *Report) answer() []string {
 	b := r.headline()
 	if b == nil || b.Group != "path" && b.Group != "encap" {
@@ -47,6 +45,7 @@ func (r *Report) answer() []string {
 	if back := r.reverse(b); back != nil {
 		sentences = append(sentences, r.distanceToKernel(back))
 	}
+	sentences = append(sentences, r.lostPackets(b), r.sourceLimit(b))
 	return slices.DeleteFunc(sentences, func(s string) bool { return s == "" })
 }
 
@@ -96,18 +95,14 @@ func (b *Benchmark) knownMedian(s *Subject, metric string) float64 {
 // encryptionCost compares each cipher with plain ovnd. On a full link it adds the CPU time, since only that differs.
 func (r *Report) encryptionCost(b *Benchmark) string {
 	var parts []string
-	m, plain := &b.Metrics[0], b.result(plainSubject)
+	cpu := b.cpuAtFixedRate(ownCPU)
+	if r.isLimited() {
+		cpu = ownCPU
+	}
 	for _, cipher := range [][2]string{{"AES-256-GCM", aesSubject}, {"ChaCha20-Poly1305", chachaSubject}} {
-		sealed := b.result(cipher[1])
-		ratio, ok := sealed.ratio(plain, m)
-		if !ok || ratio.isUnknown() {
-			continue
+		if text := clauses(b.findings(b.result(cipher[1]), b.result(plainSubject), cpu), ""); text != "" {
+			parts = append(parts, cipher[0]+" "+text)
 		}
-		text := fmt.Sprintf("%s has %s × the %s", cipher[0], ratio.withInterval(), m.label())
-		if cpu, ok := sealed.ratio(plain, &Metric{Name: ownCPU}); ok && r.isLimited() && !cpu.isUnknown() {
-			text += fmt.Sprintf(", and takes %s × the CPU time", cpu.withInterval())
-		}
-		parts = append(parts, text)
 	}
 	if len(parts) == 0 {
 		return ""
@@ -127,23 +122,23 @@ func cheaperCipher(names [2]string, results [2]*Result) string {
 }
 
 func (r *Report) fasterCipher(b *Benchmark) string {
-	m := &b.Metrics[0]
+	cpu := b.cpuAtFixedRate(ownCPU)
 	names, results := [2]string{"AES-256-GCM", "ChaCha20-Poly1305"}, [2]*Result{b.result(aesSubject), b.result(chachaSubject)}
-	ratio, ok := results[0].ratio(results[1], m)
-	switch {
-	case !ok || m.Better == Informative:
+	findings := b.findings(results[0], results[1], cpu)
+	if len(findings) == 0 {
 		return ""
-	case r.isLimited() && (!ratio.Significant() || math.Abs(ratio.Median-1) < 0.02):
+	}
+	f := findings[0]
+	switch {
+	case r.isLimited() && !b.hasFixedRate() && (!f.ratio.Significant() || f.ratio.isNearOne()):
 		return cheaperCipher(names, results)
-	case !ratio.Significant():
-		return fmt.Sprintf("This run cannot tell whether %s or %s is faster: give it more --rounds.", names[0], names[1])
-	case !m.beats(ratio.Median, 1):
+	case !f.ratio.Significant():
+		return fmt.Sprintf("This run cannot tell whether %s or %s is faster, by %s: give it more --rounds.", names[0], names[1], f.metric.noun())
+	case !f.metric.beats(f.ratio.Median, 1):
 		slices.Reverse(names[:])
+		f.ratio, _ = results[1].ratio(results[0], f.metric)
 	}
-	if ratio.Median < 1 {
-		ratio, _ = results[1].ratio(results[0], m)
-	}
-	text := fmt.Sprintf("%s is the faster cipher here: %s × as fast as %s", names[0], ratio.withInterval(), names[1])
+	text := fmt.Sprintf("%s is the faster cipher here: it %s", names[0], f.clause(names[1]))
 	if b.Name == "outbound" { // the costs before this sentence include receiving
 		text += " at sending"
 	}
@@ -151,23 +146,45 @@ func (r *Report) fasterCipher(b *Benchmark) string {
 }
 
 func (r *Report) distanceToKernel(b *Benchmark) string {
-	m, ours := &b.Metrics[0], r.best(b)
+	ours := r.kernelRival(b)
 	if ours == nil || b.Group != "path" {
 		return ""
 	}
 	for _, s := range slices.Backward(r.Subjects) { // VXLAN comes after the bare link
-		theirs := b.result(s.Name)
-		ratio, ok := ours.ratio(theirs, m)
-		if s.Kind != KindKernel || !ok || ratio.isUnknown() {
-			continue
+		if text := clauses(b.findings(ours, b.result(s.Name), hostCPU), s.label()); s.Kind == KindKernel && text != "" {
+			return fmt.Sprintf("In %q, %s %s.", r.title(b, ""), r.subject(ours.Subject).label(), text)
 		}
-		text := fmt.Sprintf("In %q, %s has %s × the %s of %s", r.title(b, ""), r.subject(ours.Subject).label(), ratio.withInterval(), m.label(), s.label())
-		if cpu, ok := ours.ratio(theirs, &Metric{Name: hostCPU}); ok && b.hostCPUIndex() >= 0 && !cpu.isUnknown() {
-			text += fmt.Sprintf(", and takes %s × its CPU time", cpu.withInterval())
-		}
-		return text + "."
 	}
 	return ""
+}
+
+// lostPackets names the subjects that lose packets, because their CPU time and delay count only for the packets that arrived.
+func (r *Report) lostPackets(b *Benchmark) string {
+	var parts []string
+	for _, res := range b.Results {
+		if res.losesPackets() {
+			parts = append(parts, number(res.spread(packetLoss).Median)+" % for "+r.subject(res.Subject).label())
+		}
+	}
+	if len(parts) == 0 {
+		return ""
+	}
+	return fmt.Sprintf("Packet loss in %q: %s.", r.title(b, ""), strings.Join(parts, "; "))
+}
+
+// sourceLimit names the subjects that a loss search cannot compare with each other.
+func (r *Report) sourceLimit(b *Benchmark) string {
+	var labels []string
+	for _, res := range b.Results {
+		if b.isAtSourceLimit(&res) {
+			labels = append(labels, r.subject(res.Subject).label())
+		}
+	}
+	if len(labels) < 2 {
+		return ""
+	}
+	return fmt.Sprintf("In %q, the traffic source was the limit for these subjects: %s. --test udp compares their CPU time.",
+		r.title(b, ""), strings.Join(labels, "; "))
 }
 
 // withInterval returns the ratio for a sentence.

@@ -109,7 +109,7 @@ func (c *Comparison) benchmark(was, b *Benchmark) {
 		if c.New.subject(res.Subject).Baseline {
 			continue
 		}
-		for _, m := range b.compared() {
+		for _, m := range c.New.mainMetrics(b) {
 			for _, base := range c.New.Subjects {
 				if base.Baseline {
 					c.add(Change{Benchmark: b, Subject: res.Subject, Metric: m, Baseline: base.Name},
@@ -204,7 +204,7 @@ func (c *Comparison) Losses(share float64) []string {
 // isMain reports whether a figure is a main result of ovnd's.
 func (c *Comparison) isMain(change *Change) bool {
 	return c.New.subject(change.Subject).Kind == KindOvnd && change.Metric.Better != Informative &&
-		slices.Contains(change.Benchmark.compared(), change.Metric)
+		slices.Contains(c.New.mainMetrics(change.Benchmark), change.Metric)
 }
 
 // judge reports whether the change fails a gate for losses above a share, with a remark if it is not a proven loss.
@@ -249,11 +249,9 @@ func (c *Comparison) WriteTable(w io.Writer) error {
 	return err
 }
 
-// shown reports whether tables contain the figure: it has changed, or it is a
-// metric that has ratios.
-func (c *Change) shown() bool {
-	compared := c.Baseline == "" && slices.Contains(c.Benchmark.compared(), c.Metric)
-	return c.Verdict() != "~" || compared
+// shows reports whether tables contain the figure: it has changed, or it is a main metric.
+func (c *Comparison) shows(change *Change) bool {
+	return change.Verdict() != "~" || change.Baseline == "" && slices.Contains(c.New.mainMetrics(change.Benchmark), change.Metric)
 }
 
 // tables returns one table for each benchmark.
@@ -263,7 +261,7 @@ func (c *Comparison) tables() []table {
 		b := c.Changes[i].Benchmark
 		rows := [][]string{{"subject", "metric", "old", "new", "delta", "p", "verdict"}}
 		for ; i < len(c.Changes) && c.Changes[i].Benchmark == b; i++ {
-			if c.Changes[i].shown() {
+			if c.shows(&c.Changes[i]) {
 				rows = append(rows, c.row(&c.Changes[i]))
 			}
 		}
@@ -276,10 +274,7 @@ func (c *Comparison) row(change *Change) []string {
 	metric, factor := change.Metric.inUnitFor(change.Old.Median, change.New.Median)
 	what := metric.label()
 	if change.Baseline != "" {
-		what, factor = "× "+c.New.subject(change.Baseline).label(), 1
-		if change.Metric.Compared {
-			what = change.Metric.label() + " " + what
-		}
+		what, factor = change.Metric.label()+" × "+c.New.subject(change.Baseline).label(), 1
 	}
 	delta := none
 	if share, ok := change.Delta(); ok {
@@ -317,8 +312,8 @@ func (c *Comparison) summary() string {
 	if slices.ContainsFunc(c.Changes, func(c Change) bool { return c.hasTooFewRounds() }) {
 		text += fmt.Sprintf(" Some have too few rounds to show any change: give both runs --rounds %d or more.", fewestRounds)
 	}
-	text += " Shown are these, and the first metric of each benchmark."
-	if slices.ContainsFunc(c.Changes, func(c Change) bool { return c.shown() && (c.Old.isVague() || c.New.isVague()) }) {
+	text += " Shown are these, and the main metrics of each benchmark."
+	if slices.ContainsFunc(c.Changes, func(o Change) bool { return c.shows(&o) && (o.Old.isVague() || o.New.isVague()) }) {
 		text += " " + unknownReason + "."
 	}
 	return text

@@ -19,8 +19,11 @@ func (r *Report) forDisplay() *Report {
 			for i, m := range b.Metrics {
 				b.Metrics[i], factors[m.Name] = m.inUnitFor(medians[m.Unit]...)
 			}
-			if i := b.hostCPUIndex(); i > 0 && r.isLimited() && !b.explainsHostCPU() {
+			if i := b.hostCPUIndex(); i > 0 && !r.trustsHostCPU(b) {
 				b.Metrics, leftOut = slices.Delete(b.Metrics, i, i+1), true
+			}
+			if cost := r.fixedRateCost(b); cost != nil {
+				cost.Compared = true // for ratios in its table, and a chart
 			}
 			for i := range b.Results {
 				b.Results[i].Rounds = scaled(b.Results[i].Rounds, factors)
@@ -39,6 +42,11 @@ func (r *Report) isLimited() bool { return r.Peer != nil || r.Settings.Impairmen
 // hostCPUIndex returns the index of the metric hostCPU, or -1.
 func (b *Benchmark) hostCPUIndex() int {
 	return slices.IndexFunc(b.Metrics, func(m Metric) bool { return m.Name == hostCPU })
+}
+
+// trustsHostCPU reports whether the benchmark has the CPU time of whole machines, and other programs do not dominate it.
+func (r *Report) trustsHostCPU(b *Benchmark) bool {
+	return b.hostCPUIndex() >= 0 && (!r.isLimited() || b.explainsHostCPU())
 }
 
 // explainsHostCPU reports whether the processes of any subject took half of the machines' CPU time.

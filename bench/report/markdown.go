@@ -32,7 +32,10 @@ func ReplaceSection(doc, section []byte) ([]byte, error) {
 
 // rowMetrics returns a benchmark's metrics in the section: the result and its cost. That is the whole machine's
 // CPU time, if it was measured, because the kernel has no other.
-func rowMetrics(b *Benchmark) []Metric {
+func (r *Report) rowMetrics(b *Benchmark) []Metric {
+	if cost := r.fixedRateCost(b); cost != nil {
+		return []Metric{b.Metrics[0], *cost}
+	}
 	rows := slices.Clone(b.Metrics[:min(2, len(b.Metrics))])
 	if i := b.hostCPUIndex(); i > 1 && rows[1].Name == ownCPU {
 		rows[1] = b.Metrics[i]
@@ -55,8 +58,10 @@ func (r *Report) WriteMarkdown(w io.Writer) error {
 	}
 	out.WriteByte('\n')
 	if b := r.headline(); b != nil {
-		if cost := r.encryptionCost(b); cost != "" {
-			out.WriteString(escape(cost) + "\n\n")
+		for _, sentence := range []string{r.encryptionCost(b), r.lostPackets(b)} {
+			if sentence != "" {
+				out.WriteString(escape(sentence) + "\n\n")
+			}
 		}
 	}
 	r.writeKernelFaster(&out)
@@ -109,7 +114,7 @@ func (r *Report) writeMarkdownTable(out *bytes.Buffer, group []*Benchmark) {
 	out.WriteString(head + "\n" + rule + "\n")
 	var simulated []string
 	for _, b := range group {
-		for _, m := range rowMetrics(b) {
+		for _, m := range r.rowMetrics(b) {
 			if m.Better != Informative {
 				r.writeMarkdownRow(out, b, &m, subjects)
 			}
@@ -136,49 +141,44 @@ func (r *Report) writeMarkdownRow(out *bytes.Buffer, b *Benchmark, m *Metric, su
 // writeKernelFaster lists where the kernel is faster, with the ratio, and where
 // there is no significant difference.
 func (r *Report) writeKernelFaster(out *bytes.Buffer) {
-	var faster, even []string
-	compared := false
+	var k kernelVerdicts
 	for i := range r.Benchmarks {
-		b := &r.Benchmarks[i]
-		m := &b.Metrics[0]
-		ours := r.best(b)
-		if ours == nil || m.Better == Informative {
-			continue
-		}
-		k := r.besideKernel(b, ours)
-		compared = compared || k.compared
-		if len(k.slower) > 0 {
-			faster = append(faster, fmt.Sprintf("%s: %s is at %s", r.title(b, ""),
-				r.subject(ours.Subject).label(), strings.Join(k.slower, " and ")))
-		}
-		for _, s := range k.same {
-			even = append(even, r.title(b, "")+" ("+s+")")
-		}
+		k.add(r, &r.Benchmarks[i])
 	}
 	switch {
-	case !compared:
+	case !k.compared && len(k.unjudged) == 0:
 		out.WriteString("This run has no baseline in the kernel.\n")
 	case r.Settings.Rounds < fewestRounds:
 		out.WriteString("This run has too few rounds for a comparison with the kernel.\n")
 		return
-	case len(faster) == 0:
-		out.WriteString("The kernel is not significantly faster in any of these tests.\n")
-	default:
+	case len(k.faster) > 0:
 		out.WriteString("Where the kernel is faster:\n\n")
-		for _, s := range faster {
+		for _, s := range k.faster {
 			writeWrapped(out, "- ", escape(s)+".")
 		}
+	case k.compared:
+		out.WriteString("The kernel is not significantly faster in any of these tests.\n")
 	}
-	if len(even) > 0 {
+	writeList(out, fmt.Sprintf("No significant difference from the kernel (p ≥ %g)", Alpha), k.even)
+	writeList(out, "These tests cannot be compared with the kernel, because they have no figure that could differ", k.unjudged)
+}
+
+// writeList writes a paragraph with the items, if there are any.
+func writeList(out *bytes.Buffer, lead string, items []string) {
+	if len(items) > 0 {
 		out.WriteByte('\n')
-		writeWrapped(out, "", fmt.Sprintf("No significant difference from the kernel (p ≥ %g): %s.", Alpha, escape(strings.Join(even, "; "))))
+		writeWrapped(out, "", lead+": "+escape(strings.Join(items, "; "))+".")
 	}
 }
 
-// best returns the best result of an ovnd subject in the benchmark.
-func (r *Report) best(b *Benchmark) *Result {
+// kernelRival returns the result of ovnd that verdicts compare with the kernel's, or nil. It prefers plain
+// ovnd, which does the work of kernel VXLAN: among similar subjects, noise decides which is the best.
+func (r *Report) kernelRival(b *Benchmark) *Result {
+	m := r.mainMetrics(b)[0]
+	if plain := b.result(plainSubject); plain.spread(m.Name).N > 0 && r.subject(plainSubject).Kind == KindOvnd {
+		return plain
+	}
 	var best *Result
-	m := &b.Metrics[0]
 	for i := range b.Results {
 		res := &b.Results[i]
 		s := res.spread(m.Name)
@@ -200,31 +200,38 @@ func (m *Metric) beats(a, b float64) bool {
 	return a > b
 }
 
-// A kernelVerdict compares an ovnd subject with those of the kernel.
-type kernelVerdict struct {
-	compared bool     // with at least one of them
-	slower   []string // ratios to those that are faster
-	same     []string // those without a significant difference
+// kernelVerdicts sort the comparisons of ovnd with the kernel by their outcome.
+type kernelVerdicts struct {
+	compared bool     // in at least one benchmark
+	faster   []string // a sentence for each benchmark in which the kernel is faster
+	even     []string // figures without a significant difference
+	unjudged []string // benchmarks without a figure that could differ
 }
 
-func (r *Report) besideKernel(b *Benchmark, ours *Result) (k kernelVerdict) {
-	m := &b.Metrics[0]
-	for i := range r.Subjects {
-		s := &r.Subjects[i]
+func (k *kernelVerdicts) add(r *Report, b *Benchmark) {
+	ours, title := r.kernelRival(b), r.title(b, "")
+	var slower []string
+	for _, s := range r.Subjects {
 		theirs := b.result(s.Name)
-		ratio, ok := ours.ratio(theirs, m)
-		if s.Kind != KindKernel || !ok {
+		if s.Kind != KindKernel || len(ours.ratios(theirs, b.Metrics[0].Name)) == 0 {
 			continue
 		}
-		k.compared = true
-		switch {
-		case !ratio.Significant():
-			k.same = append(k.same, s.label())
-		case m.beats(1, ratio.Median):
-			k.slower = append(k.slower, ratio.withInterval()+" × "+s.label())
+		findings := b.findings(ours, theirs, b.cpuAtFixedRate(hostCPU))
+		if len(findings) == 0 {
+			k.unjudged = append(k.unjudged, title+" ("+s.label()+")")
+		}
+		for _, f := range findings {
+			k.compared = true
+			if !f.ratio.Significant() {
+				k.even = append(k.even, fmt.Sprintf("%s (%s of %s)", title, f.metric.noun(), s.label()))
+			} else if f.metric.beats(1, f.ratio.Median) {
+				slower = append(slower, f.clause(s.label()))
+			}
 		}
 	}
-	return k
+	if len(slower) > 0 {
+		k.faster = append(k.faster, fmt.Sprintf("%s: %s %s", title, r.subject(ours.Subject).label(), strings.Join(slower, ", and ")))
+	}
 }
 
 // escape escapes text for a Markdown table.

@@ -30,10 +30,10 @@ func (r *Report) overview() []overviewRow {
 			family = family[len(family)-1:]
 		}
 		for _, b := range family {
-			for _, m := range b.compared() {
+			for _, m := range r.mainMetrics(b) {
 				row := overviewRow{title: r.title(b, ""), metric: m}
 				for _, s := range r.Subjects {
-					row.data = append(row.data, datum{text: none, spread: b.result(s.Name).spread(m.Name), exact: m.Exact})
+					row.data = append(row.data, datumOf(&s, b.result(s.Name), m))
 				}
 				out = append(out, row)
 			}

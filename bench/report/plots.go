@@ -46,13 +46,16 @@ func (r *Report) summary() []figure {
 	if b == nil {
 		return nil
 	}
-	f := r.bars(b, &b.Metrics[0])
+	m := r.mainMetrics(b)[0]
+	f := r.bars(b, m)
 	if f == nil {
 		return nil
 	}
 	f.name, f.footer = "summary", []string{"A bar is the median, a dot a round, and a line the 95 % confidence interval."}
 	if back := r.reverse(b); back != nil {
 		f.below = r.bars(back, &back.Metrics[0])
+	} else if m != &b.Metrics[0] && b.hasSlowSubject() {
+		f.below = r.bars(b, &b.Metrics[0])
 	}
 	return []figure{*f}
 }
@@ -126,7 +129,7 @@ func (r *Report) bars(b *Benchmark, m *Metric) *figure {
 	for i := range r.Subjects {
 		s := &r.Subjects[i]
 		values, _ := b.result(s.Name).values(m.Name)
-		if len(values) > 0 && max(slices.Max(values), -slices.Min(values)) < drawable {
+		if datumOf(s, b.result(s.Name), m).spread.N > 0 && max(slices.Max(values), -slices.Min(values)) < drawable {
 			bars = append(bars, bar{s.label(), i, values})
 			says = append(says, s.label()+" "+Summarise(values).median())
 		}

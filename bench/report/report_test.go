@@ -124,9 +124,9 @@ func TestAnswer(t *testing.T) {
 	r.WriteMarkdown(&markdown)
 	got := strings.Join(r.answer(), "\n") + markdown.String()
 	for _, want := range []string{
-		"699 ns for kernel VXLAN", "ChaCha20-Poly1305 is the faster cipher here: 2.00 (2.00 to 2.00) × as fast as AES-256-GCM",
-		"with plain ovnd, AES-256-GCM has 0.500 (0.500 to 0.500) × the Gbit/s; ChaCha20-Poly1305 has 1.00",
-		"0.500 (0.500 to 0.500) × the Gbit/s of kernel VXLAN, and takes 2.00", "TCP, one flow: host | – | 0.500 |",
+		"699 ns for kernel VXLAN", "ChaCha20-Poly1305 is the faster cipher here: it has 2.00 (2.00 to 2.00) × the throughput of AES-256-GCM",
+		"with plain ovnd, AES-256-GCM has 0.500 (0.500 to 0.500) × the throughput; ChaCha20-Poly1305 has 1.00",
+		"0.500 (0.500 to 0.500) × the throughput of kernel VXLAN, and takes 2.00", "TCP, one flow: host | – | 0.500 |",
 	} {
 		if !strings.Contains(got, want) {
 			t.Errorf("%q is missing in\n%s", want, got)

@@ -232,7 +232,7 @@ func (r *Report) ratios(b *Benchmark, res *Result, m *Metric) map[string]Ratio {
 }
 
 // Warnings returns the reasons to doubt the results: an interrupted run, a machine
-// that was not idle, too few rounds, failures, and noisy first metrics.
+// that was not idle, too few rounds, failures, and noisy main metrics.
 func (r *Report) Warnings() []string {
 	var out []string
 	if r.Run.Interrupted {
@@ -267,13 +267,13 @@ func (r *Report) failures(b *Benchmark) (out []string) {
 	return out
 }
 
-// noise returns a sentence with the number of noisy first metrics and the worst
+// noise returns a sentence with the number of noisy main metrics and the worst
 // one, or "" if none is noisy. Tables mark the other noisy values.
 func (r *Report) noise() string {
 	noisy, all, worst, where := 0, 0, 0.0, ""
 	for i := range r.Benchmarks {
 		b := &r.Benchmarks[i]
-		m := &b.Metrics[0]
+		m := r.mainMetrics(b)[0]
 		for j := range b.Results {
 			res := &b.Results[j]
 			s := res.spread(m.Name)

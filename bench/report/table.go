@@ -296,13 +296,14 @@ func (b *Benchmark) gridRow(s *Subject, res *Result, columns []*Metric, bases []
 		row = append(row, datum{text: b.Params[b.Varies]})
 	}
 	for i, m := range columns {
-		row = append(row, datumOf(s, res, m))
+		value := datumOf(s, res, m)
+		row = append(row, value)
 		if i > 0 && !m.Compared {
 			continue
 		}
 		for _, base := range bases {
 			d := datum{text: none}
-			if ratio, ok := res.ratio(b.result(base.Name), m); ok && base.Name != s.Name {
+			if ratio, ok := res.ratio(b.result(base.Name), m); ok && base.Name != s.Name && value.spread.N > 0 {
 				d.ratio = &ratio
 			}
 			row = append(row, d)
