@@ -10,7 +10,7 @@ import (
 // A bar is a subject in a bar chart.
 type bar struct {
 	label  string
-	index  int       // of the subject, for its colour
+	isOvnd bool      // for its colour
 	values []float64 // of the rounds
 }
 
@@ -19,12 +19,21 @@ type bar struct {
 type barChart struct {
 	caption string
 	bars    []bar
+	limit   *Spread // drawn as a line across the bars; may be nil
 }
 
-const rowHeight = 32
+const (
+	rowHeight   = 32
+	limitHeight = 14 // of the limit's label, above the bars
+)
 
-// barsHeight returns the height of a chart with n bars.
-func barsHeight(n int) float64 { return 76 + rowHeight*float64(n) }
+func (b barChart) height() float64 {
+	height := 76 + rowHeight*float64(len(b.bars))
+	if b.limit != nil {
+		height += limitHeight
+	}
+	return height
+}
 
 func (b barChart) draw(to *canvas.Canvas, in frame) {
 	lo, hi, wide := 0.0, 0.0, 0.0
@@ -32,6 +41,10 @@ func (b barChart) draw(to *canvas.Canvas, in frame) {
 		low, high := whisker(Summarise(b.values))
 		lo, hi = min(lo, low, slices.Min(b.values)), max(hi, high, slices.Max(b.values))
 		wide = max(wide, canvas.TextWidth(b.label, textSize))
+	}
+	if b.limit != nil {
+		lo, hi = min(lo, b.limit.Median), max(hi, b.limit.Median)
+		in.top += limitHeight
 	}
 	if hi-lo < 1/drawable {
 		hi = lo + 1
@@ -43,6 +56,32 @@ func (b barChart) draw(to *canvas.Canvas, in frame) {
 	for i, b := range b.bars {
 		p.drawBar(b, float64(i)+0.5)
 	}
+	if b.limit != nil {
+		p.drawLimit(*b.limit)
+	}
+	for i, b := range b.bars { // last, so that no line crosses a number
+		p.drawLabels(b, float64(i)+0.5)
+	}
+}
+
+// drawLimit draws a dashed line at the median, and its label above the area.
+func (p *area) drawLimit(s Spread) {
+	const dash, gap, above = 5, 4, 4
+	x := p.at(s.Median, 0).X
+	for y := p.in.top - above; y < p.in.bottom; y += dash + gap {
+		p.to.Line(inkText, 1.4, canvas.Point{X: x, Y: y}, canvas.Point{X: x, Y: min(y+dash, p.in.bottom)})
+	}
+	text := "limit of ovnd's design: " + barNumber(s)
+	x = min(x, p.in.right-canvas.TextWidth(text, textSize)/2)
+	p.to.Text(canvas.Text{Text: text, Size: textSize, Ink: inkText, At: canvas.Point{X: x, Y: p.in.top - above - 5}, Part: 0.5})
+}
+
+// barNumber returns the median as text, marked if it is uncertain.
+func barNumber(s Spread) string {
+	if s.isVague() {
+		return cell(s, false)
+	}
+	return number(s.Median)
 }
 
 // whisker returns the confidence interval, or an empty one if it is too wide to mean anything.
@@ -53,26 +92,39 @@ func whisker(s Spread) (low, high float64) {
 	return s.Low, s.High
 }
 
+// fillRow fills a rectangle of a height, from the middle of its left side to the x of its right side.
+func (p *area) fillRow(ink canvas.Ink, left canvas.Point, right, height float64) {
+	top, bottom := left.Y-height/2, left.Y+height/2
+	p.to.Fill(ink, canvas.Point{X: left.X, Y: top}, canvas.Point{X: right, Y: top}, canvas.Point{X: right, Y: bottom}, canvas.Point{X: left.X, Y: bottom})
+}
+
 func (p *area) drawBar(b bar, y float64) {
-	s := Summarise(b.values)
-	zero, median := p.at(0, y), p.at(s.Median, y)
-	const half = 9
-	if !s.isUnknown() {
-		p.to.Fill(seriesInk(b.index), canvas.Point{X: zero.X, Y: zero.Y - half}, canvas.Point{X: median.X, Y: zero.Y - half},
-			canvas.Point{X: median.X, Y: zero.Y + half}, canvas.Point{X: zero.X, Y: zero.Y + half})
+	const height = 18
+	s, ink := Summarise(b.values), inkPeer
+	if b.isOvnd {
+		ink = inkOvnd
 	}
-	low, high := whisker(s)
-	text := cell(s, false)
+	if !s.isUnknown() {
+		p.fillRow(ink, p.at(0, y), p.at(s.Median, y).X, height)
+	}
 	if !s.isVague() {
-		text = number(s.Median)
-		p.to.Line(inkText, 1.5, p.at(low, y), p.at(high, y))
+		p.to.Line(inkText, 1.5, p.at(s.Low, y), p.at(s.High, y))
 	}
 	for _, v := range b.values {
 		p.to.Fill(inkText, canvas.Circle(p.at(v, y), 2)...)
 	}
-	const down = 4.3 // from a line's middle to its baseline
-	p.to.Text(canvas.Text{Text: b.label, Size: textSize, Ink: inkText, At: canvas.Point{X: p.in.left - tickGap, Y: zero.Y + down}, Part: 1})
-	p.to.Text(canvas.Text{Text: text, Size: textSize, Ink: inkText, At: canvas.Point{X: p.at(max(s.Max, high, 0), y).X + 8, Y: zero.Y + down}})
+}
+
+// drawLabels writes the subject to the left of its bar, and the median to the right.
+func (p *area) drawLabels(b bar, y float64) {
+	const down, padding = 4.3, 2 // down: from a line's middle to its baseline
+	s := Summarise(b.values)
+	_, high := whisker(s)
+	text, at := barNumber(s), p.at(max(s.Max, high, 0), y)
+	at.X += tickGap
+	p.fillRow(inkPaper, canvas.Point{X: at.X - padding, Y: at.Y}, at.X+canvas.TextWidth(text, textSize)+padding, textSize+padding)
+	p.to.Text(canvas.Text{Text: b.label, Size: textSize, Ink: inkText, At: canvas.Point{X: p.in.left - tickGap, Y: at.Y + down}, Part: 1})
+	p.to.Text(canvas.Text{Text: text, Size: textSize, Ink: inkText, At: canvas.Point{X: at.X, Y: at.Y + down}})
 }
 
 // A line is a subject in a line chart. Its parts are not connected with each other.

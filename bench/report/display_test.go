@@ -74,7 +74,7 @@ func TestFullLinkToBusyPeer(t *testing.T) {
 		"table": {
 			"! the peer was not idle", "! pasta", "41.2 µs", "own processes", "AES-256-GCM takes 0.750", "and takes 1.50", "is left out", "from the peer",
 		},
-		"picture": {"warnings in the report: the peer was not idle", "from the peer"},
+		"picture": {"! the peer was not idle", "from the peer"},
 	} {
 		for _, want := range wants {
 			if text := all[name]; !strings.Contains(text, want) || strings.Contains(text, "3456") {

@@ -21,6 +21,7 @@ type figure struct {
 	height   float64  // without title and footer
 	footer   []string // lines below the plot; a long one is cut
 	hasVague bool     // the plot has a "?"
+	shows    []column // decides which warnings concern the figure
 	plot     plot
 	below    *figure // a second title and plot, above the footer; may be nil
 }
@@ -45,7 +46,10 @@ var (
 	inkPaper = canvas.Ink{Light: rgb(0xffffff), Dark: "#16181d"}
 	inkFaint = canvas.Ink{Light: rgb(0x5a5f68), Dark: "#a5a9b2"}
 	inkGrid  = canvas.Ink{Light: rgb(0xd9dce1), Dark: "#363a42"}
-	// inkSeries are the subjects' colours: those of Okabe and Ito, which
+	// The colours of bars differ in lightness too, for colour-blind readers and for print.
+	inkOvnd = canvas.Ink{Light: rgb(0x1b7fd4), Dark: "#3d9be9"}
+	inkPeer = canvas.Ink{Light: rgb(0xc3c7ce), Dark: "#50555f"}
+	// inkSeries are the subjects' colours in line charts: those of Okabe and Ito, which
 	// colour-blind readers can distinguish, with a darker yellow on white.
 	inkSeries = []canvas.Ink{
 		{Light: rgb(0x767676), Dark: "#9a9a9a"},
@@ -134,5 +138,5 @@ func figureCSS() string {
 }
 
 func allInks() []canvas.Ink {
-	return slices.Concat([]canvas.Ink{inkPaper, inkText, inkFaint, inkGrid}, inkSeries)
+	return slices.Concat([]canvas.Ink{inkPaper, inkText, inkFaint, inkGrid, inkOvnd, inkPeer}, inkSeries)
 }

@@ -51,28 +51,14 @@ func (r *Report) summary() []figure {
 	if f == nil {
 		return nil
 	}
-	f.name, f.footer = "summary", []string{"A bar is the median, a dot a round, and a line the 95 % confidence interval."}
+	f.name = "summary"
+	f.footer = slices.Insert(f.footer, 0, "A bar is the median, a dot a round, and a whisker the 95 % confidence interval.")
 	if back := r.reverse(b); back != nil {
 		f.below = r.bars(back, &back.Metrics[0])
 	} else if m != &b.Metrics[0] && b.hasSlowSubject() {
 		f.below = r.bars(b, &b.Metrics[0])
 	}
 	return []figure{*f}
-}
-
-// doubtsOf returns a line with the first warning or note, if there is one: a picture may be shared without the report.
-func (r *Report) doubtsOf(f *figure) []string {
-	all := slices.Concat(r.Warnings(), r.Notes)
-	if f.hasVague || f.below != nil && f.below.hasVague {
-		all = slices.Insert(all, 0, unknownReason)
-	}
-	switch len(all) {
-	case 0:
-		return nil
-	case 1:
-		return []string{"! " + all[0]}
-	}
-	return []string{fmt.Sprintf("! 1 of %d warnings in the report: %s", len(all), all[0])}
 }
 
 // origin says when and where the run took place, for a picture that is shared by itself.
@@ -124,29 +110,59 @@ func (r *Report) figuresOf(family []*Benchmark) []figure {
 
 // bars returns a bar chart of one of the benchmark's metrics.
 func (r *Report) bars(b *Benchmark, m *Metric) *figure {
-	var bars []bar
+	chart := barChart{caption: m.caption()}
+	f := &figure{name: b.Key(), title: r.title(b, ""), shows: []column{{b, m}}}
 	var says []string
 	for i := range r.Subjects {
-		s := &r.Subjects[i]
-		values, _ := b.result(s.Name).values(m.Name)
-		if datumOf(s, b.result(s.Name), m).spread.N > 0 && max(slices.Max(values), -slices.Min(values)) < drawable {
-			bars = append(bars, bar{s.label(), i, values})
-			says = append(says, s.label()+" "+Summarise(values).median())
+		s, res := &r.Subjects[i], b.result(r.Subjects[i].Name)
+		spread := datumOf(s, res, m).spread
+		if spread.N == 0 || max(spread.Max, -spread.Min) >= drawable {
+			continue
 		}
+		says, f.hasVague = append(says, s.label()+" "+spread.median()), f.hasVague || spread.isVague()
+		if s.Name == limitSubject && r.isLimit(b, m) {
+			chart.limit = &spread
+			f.footer = []string{"The limit was measured with " + limitExplained}
+			continue
+		}
+		if s.Name == limitSubject {
+			f.footer = []string{fmt.Sprintf("%q is %s", s.label(), limitExplained)}
+		}
+		values, _ := res.values(m.Name)
+		chart.bars = append(chart.bars, bar{s.label(), s.Kind == KindOvnd, values})
 	}
-	if len(bars) == 0 {
+	if len(chart.bars) == 0 {
 		return nil
 	}
-	name, title := b.Key(), r.title(b, "")
 	if m.Compared {
-		name, title = name+"-"+m.Name, title+": "+m.label()
+		f.name, f.title = f.name+"-"+m.Name, f.title+": "+m.noun()
 	}
-	return &figure{
-		name: name, title: title,
-		desc:   "Medians in " + m.caption() + ", with the 95 % confidence interval: " + strings.Join(says, ", ") + ".",
-		height: barsHeight(len(bars)), plot: barChart{m.caption(), bars},
-		hasVague: slices.ContainsFunc(bars, func(b bar) bool { return Summarise(b.values).isVague() }),
+	f.desc = "Medians in " + m.caption() + ", with the 95 % confidence interval: " + strings.Join(says, ", ") + "."
+	f.height, f.plot = chart.height(), chart
+	return f
+}
+
+// The subject that shows the limit of the data plane's design.
+const (
+	limitSubject   = "pass-through"
+	limitExplained = "a program that makes ovnd's system calls and does no other work."
+)
+
+// isLimit reports whether limitSubject is a limit in a metric: ovnd has results, and none is significantly better.
+// A subject that bypasses the data plane can be.
+func (r *Report) isLimit(b *Benchmark, m *Metric) bool {
+	limit, hasOvnd := b.result(limitSubject), false
+	for _, res := range b.Results {
+		ratio, ok := res.ratio(limit, m)
+		if !ok || r.subject(res.Subject).Kind != KindOvnd {
+			continue
+		}
+		if ratio.Significant() && m.beats(ratio.Median, 1) {
+			return false
+		}
+		hasOvnd = true
 	}
+	return hasOvnd && !limit.spread(m.Name).isUnknown()
 }
 
 // caption returns the metric's label for an axis.
@@ -196,11 +212,15 @@ func (r *Report) scaleLines(family []*Benchmark, m *Metric) *figure {
 	if lo.Y > 1/drawable && hi.Y/lo.Y >= 20 {
 		y = logAxis(m.caption(), lo.Y, hi.Y)
 	}
+	shows := make([]column, len(family))
+	for i, b := range family {
+		shows[i] = column{b, m}
+	}
 	b := family[0]
 	return &figure{
 		name: b.key(varies) + "-" + m.Name, title: r.title(b, varies) + ": " + m.label(),
 		desc:   fmt.Sprintf("Medians of %s over %s from %s to %s.", m.caption(), varies, tickLabel(lo.X), tickLabel(hi.X)),
-		height: linesHeight, plot: lineChart{x, y, lines, true},
+		height: linesHeight, plot: lineChart{x, y, lines, true}, shows: shows,
 	}
 }
 
@@ -247,6 +267,7 @@ func (r *Report) percentileCurves(b *Benchmark) *figure {
 		name: b.Key() + "-latency", title: r.title(b, "") + ": latency by percentile",
 		desc:   "Latency in microseconds by percentile, medians of the rounds.",
 		height: linesHeight, plot: lineChart{x, logAxis("µs, lower is better", lo.Y, hi.Y), lines, true},
+		shows: []column{{b, r.mainMetrics(b)[0]}},
 	}
 }
 
@@ -303,6 +324,7 @@ func (r *Report) intervalLines(b *Benchmark) *figure {
 		name: b.Key() + "-intervals", title: r.title(b, "") + ": over time",
 		desc:   fmt.Sprintf("%s in each interval of the %s.", m.caption(), plural(r.Settings.Rounds, "round")),
 		height: linesHeight, plot: lineChart{x, linearAxis(m.caption(), lo.Y, hi.Y), lines, false},
+		shows: []column{{b, m}},
 	}
 }
 

@@ -163,3 +163,61 @@ func TestPlotNames(t *testing.T) {
 		seen[f.name] = true
 	}
 }
+
+func tcpRun(values bySubject) *Report {
+	return steadyRun("path/tcp1", exampleTCP().Metrics[:1], values)
+}
+
+func TestBarsHaveTwoColours(t *testing.T) {
+	svg := views(t, tcpRun(bySubject{"kernel": {16}, "wireguard-go": {2}, "pass-through": {13}, plainSubject: {10}, aesSubject: {9}, chachaSubject: {8}}))["picture"]
+	for ink, want := range map[string]int{inkOvnd.Variable(): 3, inkPeer.Variable(): 2} {
+		if got := strings.Count(svg, "fill:var("+ink); got != want {
+			t.Errorf("%d bars in %s, want %d", got, ink, want)
+		}
+	}
+}
+
+func TestLimitIsALine(t *testing.T) {
+	const label, asBar, explained = ">limit of ovnd's design: 13.0<", ">system calls alone<", "makes ovnd's system calls"
+	for _, c := range []struct {
+		values bySubject
+		want   []string
+	}{
+		{bySubject{"pass-through": {13}, plainSubject: {10}}, []string{label, explained, "not " + asBar}},
+		{bySubject{"pass-through": {13}, plainSubject: {15}}, []string{asBar, explained, "not limit"}},
+		{bySubject{"pass-through": {13}}, []string{asBar, explained, "not limit"}},
+		{bySubject{plainSubject: {10}}, []string{"not limit", "not system calls"}},
+	} {
+		checkViews(t, tcpRun(c.values), map[string][]string{"picture": c.want, "page": c.want[:1]})
+	}
+}
+
+func TestPictureWarnsOnlyOfWhatItShows(t *testing.T) {
+	run := func() *Report {
+		r := tcpRun(bySubject{plainSubject: {10}})
+		r.Notes = nil
+		r.Benchmarks = append(r.Benchmarks, steadyRun("path/loss-search", searchMetrics, bySubject{plainSubject: {100, 200}}).Benchmarks...)
+		return r
+	}
+	for i, want := range []string{"! ", "not ! "} {
+		noisy, failed := run(), run()
+		noisy.Benchmarks[i].Results[0].Rounds[0].Values[noisy.Benchmarks[i].Metrics[0].Name] *= 2
+		failed.Benchmarks[i].Results[0].Rounds[0] = Round{Failed: "no data"}
+		checkViews(t, noisy, map[string][]string{"picture": {want}})
+		checkViews(t, failed, map[string][]string{"picture": {want}})
+	}
+	for note, want := range map[string]bool{
+		"nebula is not installed here: not measured":          false,
+		"ovnd, loss-search: the traffic source was the limit": false,
+		"buffers hide losses in trials of 1s":                 false,
+		"ovnd, tcp1: the traffic source was the limit":        true,
+		"the link's MTU is 1400, not 1500":                    true,
+		"BBR paces single segments":                           true,
+	} {
+		r := run()
+		r.Notes = []string{note}
+		if got := len(r.doubtsOf(&r.summary()[0])) > 0; got != want {
+			t.Errorf("the picture shows %q: %t, want %t", note, got, want)
+		}
+	}
+}

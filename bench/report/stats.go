@@ -234,6 +234,22 @@ func (r *Report) ratios(b *Benchmark, res *Result, m *Metric) map[string]Ratio {
 // Warnings returns the reasons to doubt the results: an interrupted run, a machine
 // that was not idle, too few rounds, failures, and noisy main metrics.
 func (r *Report) Warnings() []string {
+	all := make([]column, len(r.Benchmarks))
+	for i := range r.Benchmarks {
+		b := &r.Benchmarks[i]
+		all[i] = column{b, r.mainMetrics(b)[0]}
+	}
+	return r.warnings(all)
+}
+
+// A column is one metric of one benchmark.
+type column struct {
+	benchmark *Benchmark
+	metric    *Metric
+}
+
+// warnings returns the reasons to doubt the whole run, or these columns.
+func (r *Report) warnings(columns []column) []string {
 	var out []string
 	if r.Run.Interrupted {
 		out = append(out, "the run was interrupted: later rounds are missing")
@@ -246,10 +262,12 @@ func (r *Report) Warnings() []string {
 	if n := r.Settings.Rounds; n > 0 && n < fewestRounds {
 		out = append(out, fmt.Sprintf("%s: significance needs at least %d", plural(n, "round"), fewestRounds))
 	}
-	for i := range r.Benchmarks {
-		out = append(out, r.failures(&r.Benchmarks[i])...)
+	for i, c := range columns {
+		if i == 0 || c.benchmark != columns[i-1].benchmark {
+			out = append(out, r.failures(c.benchmark)...)
+		}
 	}
-	if noise := r.noise(); noise != "" {
+	if noise := r.noise(columns); noise != "" {
 		out = append(out, noise)
 	}
 	return out
@@ -267,13 +285,12 @@ func (r *Report) failures(b *Benchmark) (out []string) {
 	return out
 }
 
-// noise returns a sentence with the number of noisy main metrics and the worst
+// noise returns a sentence with the number of noisy medians and the worst
 // one, or "" if none is noisy. Tables mark the other noisy values.
-func (r *Report) noise() string {
+func (r *Report) noise(columns []column) string {
 	noisy, all, worst, where := 0, 0, 0.0, ""
-	for i := range r.Benchmarks {
-		b := &r.Benchmarks[i]
-		m := r.mainMetrics(b)[0]
+	for _, c := range columns {
+		b, m := c.benchmark, c.metric
 		for j := range b.Results {
 			res := &b.Results[j]
 			s := res.spread(m.Name)

@@ -84,7 +84,7 @@ func TestFixedRateIsJudgedByCPUTime(t *testing.T) {
 			"ovnd takes 2.00 (2.00 to 2.00) × the host CPU time of kernel VXLAN.", "T host µs/p ↓ 5.00 10.0", "10.0 2.00",
 		},
 		"markdown":   {"T: host µs/p | 5.00 | 10.0", "- T: ovnd takes 2.00 (2.00 to 2.00) × the host CPU time", "not No significant difference"},
-		"page":       {"host µs/p ↓", "T: host µs/p"},
+		"page":       {"host µs/p ↓", "T: host CPU time"},
 		"picture":    {"host µs/p, lower is better", "not kpps"},
 		"comparison": {"ovnd host µs/p 10.0 10.0"},
 	})
