@@ -9,31 +9,45 @@ import (
 // forDisplay returns a copy of the report for people to read: in units that suit its values, and without
 // figures that would mislead. JSON and benchstat keep all values, in fixed units.
 func (r *Report) forDisplay() *Report {
-	shown, leftOut := *r, false
+	shown := *r
+	shown.Notes = slices.Clone(r.Notes)
 	shown.Benchmarks = slices.DeleteFunc(slices.Clone(r.Benchmarks), func(b Benchmark) bool { return len(b.Results) == 0 })
 	for _, family := range shown.families() {
 		medians := mediansByUnit(family) // a column such as "offered" has the unit of its neighbour
 		for _, b := range family {
 			b.Metrics, b.Results = slices.Clone(b.Metrics), slices.Clone(b.Results)
+			shown.dropHostCPU(b)
+			if cost := r.fixedRateCost(b); cost != nil {
+				cost.Compared = true // for ratios in its table, and a chart
+			}
 			factors := make(map[string]float64)
 			for i, m := range b.Metrics {
 				b.Metrics[i], factors[m.Name] = m.inUnitFor(medians[m.Unit]...)
-			}
-			if i := b.hostCPUIndex(); i > 0 && !r.trustsHostCPU(b) {
-				b.Metrics, leftOut = slices.Delete(b.Metrics, i, i+1), true
-			}
-			if cost := r.fixedRateCost(b); cost != nil {
-				cost.Compared = true // for ratios in its table, and a chart
 			}
 			for i := range b.Results {
 				b.Results[i].Rounds = scaled(b.Results[i].Rounds, factors)
 			}
 		}
 	}
-	if leftOut {
-		shown.Notes = append(slices.Clone(r.Notes), `the CPU time of whole machines ("host") is left out where the subjects took less than half of it: it counts all other programs too`)
-	}
 	return &shown
+}
+
+// dropHostCPU removes the CPU time of whole machines from a benchmark in which it would mislead, and adds a note.
+func (r *Report) dropHostCPU(b *Benchmark) {
+	i := b.hostCPUIndex()
+	if i <= 0 || r.trustsHostCPU(b) {
+		return
+	}
+	note := `the CPU time of whole machines ("host") is left out where `
+	if r.saturatesHost(b) {
+		note += "all CPUs were busy at a fixed rate: stop other programs, or lower --udp-rate"
+	} else {
+		note += "the subjects took less than half of it: it counts all other programs too"
+	}
+	b.Metrics = slices.Delete(b.Metrics, i, i+1)
+	if !slices.Contains(r.Notes, note) {
+		r.Notes = append(r.Notes, note)
+	}
 }
 
 // isLimited reports whether the link may have limited the traffic, and not only the CPUs.
@@ -44,9 +58,9 @@ func (b *Benchmark) hostCPUIndex() int {
 	return slices.IndexFunc(b.Metrics, func(m Metric) bool { return m.Name == hostCPU })
 }
 
-// trustsHostCPU reports whether the benchmark has the CPU time of whole machines, and other programs do not dominate it.
+// trustsHostCPU reports whether the benchmark has the CPU time of whole machines, and it can tell the subjects apart.
 func (r *Report) trustsHostCPU(b *Benchmark) bool {
-	return b.hostCPUIndex() >= 0 && (!r.isLimited() || b.explainsHostCPU())
+	return b.hostCPUIndex() >= 0 && !r.saturatesHost(b) && (!r.isLimited() || b.explainsHostCPU())
 }
 
 // explainsHostCPU reports whether the processes of any subject took half of the machines' CPU time.

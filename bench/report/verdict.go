@@ -73,9 +73,27 @@ func (b *Benchmark) hasSlowSubject() bool {
 	return false
 }
 
+// ratesDiffer reports whether two subjects deliver different parts of a fixed rate. A large difference
+// counts without significance, so that a subject which loses packets does not win by its CPU time.
 func (b *Benchmark) ratesDiffer(ours, theirs *Result) bool {
+	const large = 0.1
 	ratio, ok := ours.ratio(theirs, &b.Metrics[0])
-	return ok && !ratio.isNearOne()
+	return ok && (ratio.Significant() && !ratio.isNearOne() || math.Abs(ratio.Median-1) >= large)
+}
+
+// saturatesHost reports whether all CPUs were busy with every subject at a fixed rate. The host's CPU time is then the same for all.
+func (r *Report) saturatesHost(b *Benchmark) bool {
+	const busy = 0.95
+	cores := r.Machine.Cores
+	if r.Peer != nil {
+		cores += r.Peer.Cores
+	}
+	rate := &b.Metrics[0]
+	perSecond := map[string]float64{"kpps": 1e3, "pps": 1}[rate.Unit]
+	return b.hasFixedRate() && !slices.ContainsFunc(b.Results, func(res Result) bool {
+		used := res.spread(hostCPU)
+		return used.N > 0 && used.Median/1e6*res.spread(rate.Name).Median*perSecond < busy*float64(cores)
+	})
 }
 
 func (r Ratio) isNearOne() bool { return math.Abs(r.Median-1) < sameWithin }

@@ -105,7 +105,7 @@ func TestSubjectThatFallsBehind(t *testing.T) {
 
 // The kernel has no processes, so without the host's CPU time nothing compares it at a fixed rate.
 func TestFixedRateToBusyPeer(t *testing.T) {
-	r := steadyRun("path/udp64", udpMetrics, bySubject{"kernel": {80, 80, 0, 0, 500}, plainSubject: {80, 80, 0, 4, 500}})
+	r := steadyRun("path/udp64", udpMetrics, bySubject{"kernel": {80, 80, 0, 0, 30}, plainSubject: {80, 80, 0, 4, 30}})
 	r.Peer = &Machine{Cores: 2}
 	checkViews(t, r, map[string][]string{
 		"table":    {"T cpu µs/p ↓ – 4.00", "not of kernel VXLAN"},
@@ -182,4 +182,24 @@ func TestNoisyCPUTimeAtFixedRate(t *testing.T) {
 	if got := strings.Join(r.Warnings(), "\n"); !strings.Contains(got, "noisy") {
 		t.Errorf("warnings %q, want one of noise", got)
 	}
+}
+
+func TestNoiseInFixedRateIsNoVerdict(t *testing.T) {
+	r := udpRun(0)
+	for i, kpps := range []float64{70, 84, 83, 76, 85} {
+		r.Benchmarks[0].result(aesSubject).Rounds[i].Values["received"] = kpps
+	}
+	if got := strings.Join(r.answer(), "\n"); strings.Contains(got, "packet rate") || !strings.Contains(got, "faster cipher") {
+		t.Errorf("want verdicts by CPU time:\n%s", got)
+	}
+}
+
+// Two busy cores at 80 kpps are 25 µs a packet, whatever the subject does.
+func TestFixedRateOnSaturatedHost(t *testing.T) {
+	for _, kpps := range []float64{80, 0.5} {
+		r := steadyRun("path/udp64", udpMetrics, bySubject{"kernel": {kpps, kpps, 0, 0, 2e3 / kpps}, plainSubject: {kpps, kpps, 0, 4, 2e3 / kpps}})
+		checkViews(t, r, map[string][]string{"table": {"T cpu µs/p ↓", "all CPUs were busy", "not of kernel VXLAN"}})
+	}
+	idle := steadyRun("path/udp64", udpMetrics, bySubject{"kernel": {0.5, 0.5, 0, 0, 100}, plainSubject: {0.5, 0.5, 0, 100, 200}})
+	checkViews(t, idle, map[string][]string{"table": {"T host µs/p ↓", "of kernel VXLAN"}})
 }
