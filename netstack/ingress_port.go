@@ -381,13 +381,13 @@ func (h *hostPort) accept(l *net.TCPListener) {
 
 // serve connects one client, or resets its connection if the service cannot be reached.
 func (h *hostPort) serve(c *net.TCPConn) {
-	if !h.enter(c, nil) {
+	if !h.enter(c) {
 		splice.Reset(c)
 		return
 	}
-	defer h.leave(c)
 	far, flow, err := h.connect(h.ctx, h.outsiderOf(c))
 	if err != nil {
+		defer h.leave(c)
 		why := drops.PublishedUnserved
 		if errors.Is(err, errDenied) {
 			why = drops.PublishedDenied
@@ -398,11 +398,8 @@ func (h *hostPort) serve(c *net.TCPConn) {
 		return
 	}
 	splice.SetAbortive(far, true)
-	client := forLoop(c, far)
+	client := h.join(c, far)
 	defer h.leave(client)
-	if !h.enter(client, far) {
-		splice.Reset(client) // which ends the copying at once
-	}
 	spliceAbortive(Counted(client, flow), far)
 }
 
@@ -415,15 +412,29 @@ func (h *hostPort) outsiderOf(c *net.TCPConn) outsider {
 	return outsider{addr: client, header: func(to clientaddr.Backend) []byte { return h.rules.HeaderFor(to, client, server) }}
 }
 
-// enter records a client, and later its server. It returns false if the port has been reset.
-func (h *hostPort) enter(c, server net.Conn) bool {
+// enter records a client. It returns false if the port has been reset.
+func (h *hostPort) enter(c net.Conn) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.ctx.Err() != nil {
 		return false
 	}
-	h.conns[c] = server
+	h.conns[c] = nil
 	return true
+}
+
+// join records a client's server, and returns the end that replaces c. It holds the mutex meanwhile, so that a reset
+// cannot miss the new end.
+func (h *hostPort) join(c *net.TCPConn, server net.Conn) (client net.Conn) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	delete(h.conns, c)
+	client = forLoop(c, server)
+	h.conns[client] = server
+	if h.ctx.Err() != nil {
+		splice.Reset(client) // which ends the copying at once
+	}
+	return client
 }
 
 func (h *hostPort) leave(c net.Conn) {
