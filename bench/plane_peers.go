@@ -10,9 +10,15 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
+	"time"
+
+	"github.com/vishvananda/netlink"
+
+	"github.com/ovnd/ovnd/lab"
 )
 
 var errIPv4Only = errors.New("measured over IPv4 only")
@@ -203,9 +209,22 @@ func (p *plane) buildNebula() error {
 		if err := p.program(e, "nebula", "-config", config); err != nil {
 			return err
 		}
+		awaitAddress(e.host, inner[i])
 	}
 	p.reachInside()
 	return nil
+}
+
+// awaitAddress waits until another program has given a host an address, so that a sink can listen on it. If that takes
+// too long, the program's or the sink's error says why.
+func awaitAddress(h *lab.Host, addr netip.Addr) {
+	const patience = 5 * time.Second
+	isWanted := func(a netlink.Addr) bool { return a.IP.Equal(addr.AsSlice()) }
+	for end := time.Now().Add(patience); time.Now().Before(end); time.Sleep(5 * time.Millisecond) {
+		if addrs, _ := h.Netlink().AddrList(nil, netlink.FAMILY_ALL); slices.ContainsFunc(addrs, isWanted) {
+			return
+		}
+	}
 }
 
 func nebulaCert(dir string, args ...string) error {
