@@ -127,7 +127,7 @@ func (c *Comparison) benchmark(was, b *Benchmark) {
 
 func (c *Comparison) add(change Change, then, now []float64) {
 	if len(then) == 0 || len(now) == 0 {
-		if len(then)+len(now) > 0 && change.Baseline == "" && c.isMain(&change) {
+		if len(then)+len(now) > 0 && change.Baseline == "" && c.isMain(&change) && !change.isFixedRateCost() {
 			c.unmeasured = append(c.unmeasured, fmt.Sprintf("%s: %s: cannot judge %s: only one of the runs has a value",
 				c.New.title(change.Benchmark, ""), c.New.subject(change.Subject).label(), change.Metric.label()))
 		}
@@ -183,7 +183,7 @@ func (c *Comparison) Losses(share float64) []string {
 		hasRatio := change.Baseline == "" && slices.ContainsFunc(c.Changes, func(o Change) bool {
 			return o.Baseline != "" && o.Metric == change.Metric && o.Benchmark == change.Benchmark && o.Subject == change.Subject
 		})
-		if hasRatio || !c.isMain(change) {
+		if hasRatio || !c.isMain(change) || change.isFixedRateCost() && !change.Significant() {
 			continue
 		}
 		judged++
@@ -206,6 +206,10 @@ func (c *Comparison) isMain(change *Change) bool {
 	return c.New.subject(change.Subject).Kind == KindOvnd && change.Metric.Better != Informative &&
 		slices.Contains(c.New.mainMetrics(change.Benchmark), change.Metric)
 }
+
+// isFixedRateCost reports whether a main figure is the CPU time or delay of a test with a fixed rate. These vary much on
+// shared runners, so only a significant loss fails a gate.
+func (c *Change) isFixedRateCost() bool { return !slices.Contains(c.Benchmark.compared(), c.Metric) }
 
 // judge reports whether the change fails a gate for losses above a share, with a remark if it is not a proven loss.
 func (c *Change) judge(share float64) (remark string, fails bool) {

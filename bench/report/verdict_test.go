@@ -160,6 +160,9 @@ func TestLossesAtFixedRate(t *testing.T) {
 	dns := func(name string, delay float64) *Report {
 		return steadyRun("dns/"+name, dnsMetrics, bySubject{plainSubject: {1000, 0, delay}})
 	}
+	noisy := dns("vip", 200)
+	noisy.Benchmarks[0].Results[0].Rounds[0].Values[medianDelay] = 1
+	noisy.Benchmarks[0].Results[0].Rounds[1].Values[medianDelay] = 2
 	for name, c := range map[string]struct {
 		was, now *Report
 		want     string
@@ -168,6 +171,7 @@ func TestLossesAtFixedRate(t *testing.T) {
 		"a slower machine":  {udp(5, 10), udp(10, 20), ""},
 		"lost packets":      {udpRun(0), udpRun(50), "T: ovnd-chacha20-poly1305: kpps × kernel VXLAN -50.0%"},
 		"slower answers":    {dns("vip", 50), dns("vip", 100), "T: ovnd: p50 µs +100.0%"},
+		"a noisy delay":     {dns("vip", 50), noisy, ""},
 		"an unlimited rate": {dns("most", 50), dns("most", 100), ""},
 	} {
 		if got := strings.Join(Compare(c.was, c.now).Losses(0.1), "\n"); got != c.want {
