@@ -3,13 +3,12 @@ package netstack
 import "sync"
 
 const (
-	// loopBytes is the level of a [bulkMeter] at which a connection leaves the loop.
+	// loopBytes is the highest level of a [bulkMeter], at which a connection leaves the loop. It returns at 0, so after
+	// at least 32 messages.
 	loopBytes = 64 << 10
-	// bulkLevel is the highest level. The connection returns to the loop at 0, so after at least 16 messages.
-	bulkLevel = 2 * loopBytes
 	// messageCredit is the number of bytes by which each message lowers the level. A request and its answer may have twice
-	// as many together.
-	messageCredit = 8 << 10
+	// as many together. Hundreds of connections with larger ones would make each turn of the loop long.
+	messageCredit = 2 << 10
 	// smallMessage is the size in bytes up to which data is a message although it answers nothing. Full segments are larger.
 	smallMessage = 1 << 10
 )
@@ -42,7 +41,7 @@ func (m *bulkMeter) record(n int, d direction) (level int) {
 	if n <= smallMessage || d != m.last {
 		n -= messageCredit
 	}
-	m.level, m.last = min(max(m.level+n, 0), bulkLevel), d
+	m.level, m.last = min(max(m.level+n, 0), loopBytes), d
 	return m.level
 }
 
@@ -50,5 +49,5 @@ func (m *bulkMeter) record(n int, d direction) (level int) {
 func (m *bulkMeter) fill() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.level = bulkLevel
+	m.level = loopBytes
 }

@@ -18,6 +18,7 @@ import (
 
 	"github.com/ovnd/ovnd/internal/netutil/splice"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"github.com/ovnd/ovnd/internal/util/budget"
 )
 
 func TestBulkMeter(t *testing.T) {
@@ -30,8 +31,9 @@ func TestBulkMeter(t *testing.T) {
 		isBulk  bool
 	}{
 		"requests":                     {[]read{{100, toSocket}, {100, toStack}}, false},
-		"pages of 14 KB":               {[]read{{400, toSocket}, {14000, toStack}}, false},
-		"pipelined requests":           {[]read{{4000, toSocket}, {4000, toStack}}, false},
+		"pages of 3 KB":                {[]read{{400, toSocket}, {3000, toStack}}, false},
+		"pages of 14 KB":               {[]read{{400, toSocket}, {14000, toStack}}, true},
+		"pipelined requests":           {[]read{{1500, toSocket}, {1500, toStack}}, false},
 		"messages without answers":     {[]read{{smallMessage, toStack}}, false},
 		"a slow download":              {[]read{{1448, toStack}}, true},
 		"an upload":                    {[]read{{64 << 10, toSocket}}, true},
@@ -137,7 +139,7 @@ func (j *joined) await(onLoop bool) {
 }
 
 // returnMessages is the number of small messages after which a connection is back on the loop, with a margin.
-const returnMessages = 2 * bulkLevel / messageCredit
+const returnMessages = 2 * loopBytes / messageCredit
 
 // TestSmallMessagesStayOnLoop: gVisor's goroutines do nothing for small messages, however many they are, also after bulk
 // data in either direction.
@@ -314,6 +316,21 @@ func TestReturnWithoutDescriptors(t *testing.T) {
 		j.exchange(returnMessages)
 		j.await(true)
 	})
+}
+
+// TestDuplicateLeavesReserve: a client keeps its descriptor if the duplicate would be one of the budget's reserve.
+func TestDuplicateLeavesReserve(t *testing.T) {
+	_, c := hostPairOf(t)
+	var limit unix.Rlimit
+	_ = unix.Getrlimit(unix.RLIMIT_NOFILE, &limit)
+	_ = unix.Setrlimit(unix.RLIMIT_NOFILE, &unix.Rlimit{Cur: 512, Max: limit.Max})
+	defer unix.Setrlimit(unix.RLIMIT_NOFILE, &limit)
+	for fd := 0; fd < budget.Published.Limit()-1; {
+		fd = must(unix.Dup(0))
+		defer unix.Close(fd)
+	}
+	_, err := takeSocket(c)
+	prints(t, "the duplicate is refused, and the client stays open", "true <nil>", errors.Is(err, budget.ErrDescriptors), second(c.Write([]byte{1})))
 }
 
 // whileLoopWaits calls f while neither the poller nor the loop goes on.

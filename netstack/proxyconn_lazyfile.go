@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/dataplane/sched"
+	"github.com/ovnd/ovnd/internal/util/budget"
 )
 
 // A lazyFile is a non-blocking descriptor that joins Go's poller only when a caller has
@@ -108,13 +109,24 @@ func (f *lazyFile) leavePoller() bool {
 	if f.file == nil {
 		return true
 	}
-	fd, err := sched.Dup(f.file)
+	fd, err := duplicate(f.file)
 	if err != nil {
 		return false
 	}
 	_ = f.file.Close() // the duplicate keeps the connection open
 	f.fd, f.file, f.raw = fd, nil, nil
 	return true
+}
+
+// duplicate returns a descriptor outside Go's poller that is to replace c's. It refuses one in the budget's reserve:
+// the next client would get c's number, and be admitted although the reserve is in use.
+func duplicate(c syscall.Conn) (int, error) {
+	fd, err := sched.Dup(c)
+	if err == nil && fd >= budget.Published.Limit() {
+		_ = rawClose(fd) // c keeps the connection open
+		return -1, budget.ErrDescriptors
+	}
+	return fd, err
 }
 
 // notifyClose makes close wake c. A loop's poller has no event for that.

@@ -12,7 +12,6 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/ovnd/ovnd/dataplane/sched"
 	"github.com/ovnd/ovnd/internal/netutil/clientaddr"
 	"github.com/ovnd/ovnd/internal/netutil/lazyread"
 	"github.com/ovnd/ovnd/internal/stacklink"
@@ -143,7 +142,7 @@ func (s *hostSocket) wait(ctx context.Context, timeout time.Duration) error {
 
 // takeSocket moves the socket of c out of Go's poller, and closes c. After an error c is unchanged.
 func takeSocket(c *net.TCPConn) (*hostSocket, error) {
-	fd, err := sched.Dup(c)
+	fd, err := duplicate(c)
 	if err != nil {
 		return nil, err
 	}

@@ -77,6 +77,18 @@ type loopInput struct {
 	frames []loopFrame
 }
 
+// keepFrames is the size in bytes up to which the buffer of a [loopInput] is always kept for reuse.
+const keepFrames = 4 * pkt.MaxSuper
+
+// emptyBuffer prepares the buffer for the next frames. It keeps a large one only while turns fill much of it. Growing
+// it anew for each turn of a crowd would leave megabytes of garbage.
+func (in *loopInput) emptyBuffer() {
+	if cap(in.buf) > max(keepFrames, 8*len(in.buf)) {
+		in.buf = nil
+	}
+	in.buf = in.buf[:0]
+}
+
 type loopFrame struct {
 	frame   []byte
 	packets int
@@ -252,6 +264,7 @@ func (l *eventLoop) turn() {
 		l.sockets.report()
 		l.runJobs()
 	}
+	l.spare.emptyBuffer()
 }
 
 // runJobs releases the frames in spare, and runs the waiting jobs.
@@ -266,10 +279,7 @@ func (l *eventLoop) runJobs() {
 	}
 	clear(jobs)
 	clear(l.spare.frames)
-	l.spareJobs, l.spare = jobs[:0], loopInput{l.spare.buf[:0], l.spare.frames[:0]}
-	if cap(l.spare.buf) > keepFrames {
-		l.spare.buf = nil
-	}
+	l.spareJobs, l.spare.frames = jobs[:0], l.spare.frames[:0]
 }
 
 // process passes a frame to the stack.
@@ -355,9 +365,6 @@ func (l *eventLoop) stop() {
 	l.sockets.close()
 	l.running.Wait()
 }
-
-// keepFrames is the largest buffer of frames to keep for reuse, in bytes.
-const keepFrames = 4 * pkt.MaxSuper
 
 // A connection is identified by its addresses as the stack sees them.
 type connection struct{ local, remote netip.AddrPort }

@@ -215,6 +215,14 @@ func TestCallerCopiesLittle(t *testing.T) {
 	prints(t, "order of the jobs", "0 1", <-order, <-order)
 }
 
+func TestLargeInputBufferStaysWhileUsed(t *testing.T) {
+	in := loopInput{buf: make([]byte, maxLoopBytes/2, maxLoopBytes)}
+	in.emptyBuffer()
+	prints(t, "after a large turn", fmt.Sprint(0, maxLoopBytes), len(in.buf), cap(in.buf))
+	in.emptyBuffer()
+	prints(t, "after a small turn", "0", cap(in.buf))
+}
+
 // TestSegmentsStayInOrder: after a connection has left the loop, its segments go through the
 // loop until none is waiting there.
 func TestSegmentsStayInOrder(t *testing.T) {

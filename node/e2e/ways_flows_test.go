@@ -140,7 +140,7 @@ func checkAllSizes(c wayCell) error { return checkSizes(c.dial, cmp.Or(c.tasks, 
 // leaves its stack's event loop each time, and returns.
 func checkChangingSizes(c wayCell) error {
 	const connections = 20
-	sizes := slices.Repeat(slices.Concat(slices.Repeat([]int{100}, 20), slices.Repeat([]int{maxDatagram}, 3)), 3)
+	sizes := slices.Repeat(slices.Concat(slices.Repeat([]int{100}, 30), slices.Repeat([]int{maxDatagram}, 3)), 3)
 	var all errgroup.Group
 	for range connections {
 		all.Go(func() error { return checkFlow(c.dial, sizes, maxDatagram) })
