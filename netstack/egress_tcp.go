@@ -83,7 +83,7 @@ func (c *egressConn) dial() {
 		return
 	}
 	if c.socket, err = dialHost(c.e.sourceFor(c.target), c.target); errors.Is(err, errConnecting) {
-		if err = c.client.watch(c.socket.raw.fd, socketConnected); err == nil {
+		if err = c.client.watch(c.socket.raw.descriptor(), socketConnected); err == nil {
 			c.timeout = time.AfterFunc(c.e.cfg.DialTimeout, func() { c.timedOut.Store(true); c.client.wake() })
 			c.client.next = c.awaitServer
 			c.awaitServer()
@@ -104,7 +104,7 @@ func (c *egressConn) awaitServer() {
 	case !c.client.socketEvent.Swap(false):
 		return
 	default:
-		if err = connected(c.socket.raw.fd, c.socket.to); errors.Is(err, errConnecting) {
+		if err = connected(c.socket.raw.descriptor(), c.socket.to); errors.Is(err, errConnecting) {
 			return
 		}
 	}

@@ -26,6 +26,13 @@ type lazyFile struct {
 	closed bool            // the last of the users closes fd
 }
 
+// descriptor returns the current number. Only a caller that has not yet shared f may use it; others call Control.
+func (f *lazyFile) descriptor() int {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.fd
+}
+
 // Control implements [syscall.RawConn].
 func (f *lazyFile) Control(do func(fd uintptr)) error {
 	f.mu.Lock()
