@@ -122,7 +122,7 @@ func (r *Report) bars(b *Benchmark, m *Metric) *figure {
 		says, f.hasVague = append(says, s.label()+" "+spread.median()), f.hasVague || spread.isVague()
 		if s.Name == limitSubject && r.isLimit(b, m) {
 			chart.limit = &spread
-			f.footer = []string{"The limit was measured with " + limitExplained}
+			f.footer = []string{fmt.Sprintf("The limit is %q, %s", s.label(), limitExplained)} // warnings use that name
 			continue
 		}
 		if s.Name == limitSubject {

@@ -178,12 +178,12 @@ func TestBarsHaveTwoColours(t *testing.T) {
 }
 
 func TestLimitIsALine(t *testing.T) {
-	const label, asBar, explained = ">limit of ovnd's design: 13.0<", ">system calls alone<", "makes ovnd's system calls"
+	const label, asBar, explained = ">limit of ovnd's design: 13.0<", ">system calls alone<", "a program that makes ovnd's system calls"
 	for _, c := range []struct {
 		values bySubject
 		want   []string
 	}{
-		{bySubject{"pass-through": {13}, plainSubject: {10}}, []string{label, explained, "not " + asBar}},
+		{bySubject{"pass-through": {13}, plainSubject: {10}}, []string{label, `The limit is "system calls alone", ` + explained, "not " + asBar}},
 		{bySubject{"pass-through": {13}, plainSubject: {15}}, []string{asBar, explained, "not limit"}},
 		{bySubject{"pass-through": {13}}, []string{asBar, explained, "not limit"}},
 		{bySubject{plainSubject: {10}}, []string{"not limit", "not system calls"}},
