@@ -27,8 +27,10 @@ type Relay[K comparable, F Entry] struct {
 	drops  *drops.Counters
 	ctx    context.Context // of dials
 	cancel context.CancelFunc
-	mu     sync.Mutex // orders the start of a dial and the end of ctx
 	dials  sync.WaitGroup
+
+	mu      sync.Mutex // orders the start of a dial and the end of Stop
+	stopped bool
 }
 
 // New returns a relay without flows, which the caller must close. ctx is for [Flow.Dial]. overflow
@@ -63,7 +65,7 @@ func (r *Relay[K, F]) Flow(key K, open func() (F, error)) (F, error) {
 func (r *Relay[K, F]) background(dial func()) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.ctx.Err() != nil { // Close may be waiting already, and the dial fails at once
+	if r.stopped { // Close may be waiting already, and the dial fails at once
 		go dial()
 		return
 	}
@@ -78,10 +80,11 @@ func (r *Relay[K, F]) watchSocket(socket syscall.Conn) (stop func()) {
 
 // Stop ends all flows, and refuses new ones. It does not wait for their dials.
 func (r *Relay[K, F]) Stop() {
-	r.mu.Lock()
 	r.cancel()
-	r.mu.Unlock()
 	r.Table.Close()
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.stopped = true
 }
 
 // Close is Stop, and waits for the dials.

@@ -146,3 +146,24 @@ func TestExpiry(t *testing.T) {
 		})
 	}
 }
+
+// A server's context ends first, and the server may start a flow before it closes the relay.
+func TestCloseWaitsForDialAfterCancel(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		ctx, cancel := context.WithCancel(t.Context())
+		r, ended := New[int, *Flow](ctx, udpflow.Config[int]{}, nil), false
+		cancel()
+		f := &Flow{
+			Dial:  func(ctx context.Context) (Conn, error) { time.Sleep(time.Second); return nil, ctx.Err() },
+			Ended: func() { ended = true },
+		}
+		if _, err := r.Flow(0, func() (*Flow, error) { return f, nil }); err != nil {
+			t.Fatal(err)
+		}
+		r.Close()
+		if !ended {
+			t.Error("Close returned before the flow had ended")
+		}
+		time.Sleep(time.Second)
+	})
+}
