@@ -193,7 +193,7 @@ func (m *Membership) startSwitch(ctx context.Context, runSwitch func(context.Con
 		}
 	}
 	m.dataPath = subsystem.Start(ctx, "data path", whenWoken(runSwitch))
-	m.directory = subsystem.Start(ctx, "directory", m.follow)
+	m.directory = subsystem.Start(ctx, "directory", m.follower())
 	m.gateway = subsystem.Start(ctx, "gateway bridge", whenWoken(m.bridge.run))
 }
 

@@ -373,16 +373,19 @@ func (n *networks) BalancerOf(id string) *Balancer {
 	return nil
 }
 
-// follow passes changes of the directory to the data plane until ctx ends.
-func (n *networks) follow(ctx context.Context) error {
+// follower returns a function that passes changes of the directory to the data plane until its context ends. It
+// subscribes at once: a later subscription would miss a network that has come and gone. The caller must run the function.
+func (n *networks) follower() func(context.Context) error {
 	changes, cancel := n.store.Subscribe()
-	context.AfterFunc(ctx, cancel) // closes the channel
-	for id := range changes {
-		n.mu.Lock()
-		n.syncLocked(id)
-		n.mu.Unlock()
+	return func(ctx context.Context) error {
+		context.AfterFunc(ctx, cancel) // closes the channel
+		for id := range changes {
+			n.mu.Lock()
+			n.syncLocked(id)
+			n.mu.Unlock()
+		}
+		return nil
 	}
-	return nil
 }
 
 // syncLocked passes the current snapshot of a network to the data plane and the load
