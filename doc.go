@@ -8,18 +8,14 @@
 // to the longest path that it is in.
 //
 //	commands       cmd, doctor, bench
-//	node           node
-//	guests         ovnet, internal/guest, internal/sidecar
-//	API            api, internal/diagnose, metrics
-//	endpoint       internal/endpoint
-//	control plane  cluster, discovery, internal/control, internal/build
+//	node           node, ovnet, api, metrics, internal/guest, internal/diagnose
+//	control plane  cluster, discovery, internal/control, internal/build, internal/guest/endpoint
 //	tasks          sandbox, image, containerfs, plugin, task, internal/imagefs
-//	packets        dataplane, netstack, internal/stacklink, nat, crypto
-//	policy         internal/traffic
-//	model          api/types, internal/model, options, docs
-//	protocols      encap, internal/packet
-//	helpers        internal/disk, internal/netutil, internal/util, addrpool, packaging, lab
-//	for tests      internal/testutil
+//	packets        dataplane, netstack, nat, crypto, internal/stacklink, internal/policy/allowlist
+//	model          api/types, options, docs, internal/model, internal/policy, internal/flow/flowlog
+//	network        encap, addrpool, lab, internal/flow, internal/proxy, internal/udp, internal/packet
+//	machine        packaging, internal/host, internal/disk, internal/proc
+//	helpers        internal/wait, internal/text, internal/private, internal/testutil
 //
 // # Where to start reading
 //
@@ -27,7 +23,7 @@
 //	a packet from the wire to a task      dataplane/in.go
 //	a name, and a connection to a VIP     discovery/resolver/lookup.go, dataplane/vip
 //	a path through NAT                    nat/doc.go
-//	a proxy's or a guest's connection     internal/endpoint/dial.go, internal/guest/wire/doc.go
+//	a proxy's or a guest's connection     internal/guest/endpoint/dial.go, internal/guest/wire/doc.go
 //	how a node starts and stops           node/run.go
 //	how an image is built                 internal/build/doc.go
 //	how a task starts                     node/workload/start.go

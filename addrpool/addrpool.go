@@ -10,7 +10,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"github.com/ovnd/ovnd/internal/netutil/subnets"
+	"github.com/ovnd/ovnd/internal/host/subnets"
 )
 
 // Default is Docker's default address pool.

@@ -20,7 +20,7 @@ import (
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 
 	"github.com/ovnd/ovnd/image"
-	"github.com/ovnd/ovnd/internal/netutil/envproxy"
+	"github.com/ovnd/ovnd/internal/host/envproxy"
 )
 
 // create pulls an image, or imports one.

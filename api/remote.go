@@ -19,8 +19,8 @@ import (
 	"github.com/ovnd/ovnd/api/internal/remote"
 	"github.com/ovnd/ovnd/internal/control/apicore"
 	"github.com/ovnd/ovnd/internal/control/channel"
-	"github.com/ovnd/ovnd/internal/netutil/splice"
-	"github.com/ovnd/ovnd/internal/util/printable"
+	"github.com/ovnd/ovnd/internal/proxy/splice"
+	"github.com/ovnd/ovnd/internal/text/printable"
 )
 
 // A NodeDialer connects a manager to [Server.RunChannel] on the other nodes of its swarm.

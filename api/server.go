@@ -17,8 +17,8 @@ import (
 	"github.com/ovnd/ovnd/api/internal/faults"
 	"github.com/ovnd/ovnd/api/internal/flows"
 	"github.com/ovnd/ovnd/internal/control/apicore"
-	"github.com/ovnd/ovnd/internal/model/policy"
-	"github.com/ovnd/ovnd/internal/netutil/peercred"
+	"github.com/ovnd/ovnd/internal/host/peercred"
+	"github.com/ovnd/ovnd/internal/policy"
 )
 
 const (

@@ -12,8 +12,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/ovnd/ovnd/internal/netutil/localsock"
-	"github.com/ovnd/ovnd/internal/netutil/peercred"
+	"github.com/ovnd/ovnd/internal/host/localsock"
+	"github.com/ovnd/ovnd/internal/host/peercred"
 )
 
 // maxSocketPath is the longest path a unix socket can be bound to: sun_path of

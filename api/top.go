@@ -16,7 +16,7 @@ import (
 	"github.com/moby/moby/v2/daemon/server/httputils"
 	"github.com/prometheus/procfs"
 
-	"github.com/ovnd/ovnd/internal/util/printable"
+	"github.com/ovnd/ovnd/internal/text/printable"
 )
 
 // top lists a container's processes from /proc, in the format of ps(1).

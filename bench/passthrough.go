@@ -18,7 +18,7 @@ import (
 	"github.com/ovnd/ovnd/dataplane/udp"
 	"github.com/ovnd/ovnd/dataplane/uring"
 	"github.com/ovnd/ovnd/encap"
-	"github.com/ovnd/ovnd/internal/util/busypoll"
+	"github.com/ovnd/ovnd/internal/proc/busypoll"
 	"github.com/ovnd/ovnd/lab"
 )
 

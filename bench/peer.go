@@ -15,7 +15,7 @@ import (
 
 	"github.com/ovnd/ovnd/bench/report"
 	"github.com/ovnd/ovnd/dataplane"
-	"github.com/ovnd/ovnd/internal/util/buildinfo"
+	"github.com/ovnd/ovnd/internal/proc/buildinfo"
 	"github.com/ovnd/ovnd/lab"
 )
 

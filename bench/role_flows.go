@@ -1,10 +1,10 @@
 package bench
 
 import (
+	"github.com/ovnd/ovnd/internal/flow/firewall"
+	"github.com/ovnd/ovnd/internal/flow/flowlog/meter"
+	"github.com/ovnd/ovnd/internal/flow/flowlog/naming"
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/internal/packet/firewall"
-	"github.com/ovnd/ovnd/internal/traffic/flowlog/meter"
-	"github.com/ovnd/ovnd/internal/traffic/flowlog/naming"
 )
 
 // buildNoFlows is buildOvnd without the flow logs.

@@ -9,7 +9,7 @@ import (
 	"github.com/ovnd/ovnd/bench/traffic"
 	"github.com/ovnd/ovnd/internal/guest"
 	"github.com/ovnd/ovnd/internal/guest/daemon"
-	"github.com/ovnd/ovnd/internal/sidecar"
+	"github.com/ovnd/ovnd/internal/guest/sidecar"
 )
 
 // A forwardRole is the daemon of a guest without a TUN device. As for "ovnd forward", it forwards

@@ -9,7 +9,7 @@ import (
 	swarmalloc "github.com/moby/swarmkit/v2/manager/allocator"
 
 	"github.com/ovnd/ovnd/internal/model"
-	"github.com/ovnd/ovnd/internal/util/private"
+	"github.com/ovnd/ovnd/internal/private"
 )
 
 // "stack rm" removes a network while its tasks still run. They must give their other addresses back.

@@ -16,8 +16,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/ovnd/ovnd/cluster/spec"
-	"github.com/ovnd/ovnd/internal/util/backoff"
-	"github.com/ovnd/ovnd/internal/util/syncs"
+	"github.com/ovnd/ovnd/internal/wait/backoff"
+	"github.com/ovnd/ovnd/internal/wait/wakeup"
 )
 
 const (
@@ -317,7 +317,7 @@ func (a *attachments) releaseLater(taskID string) {
 	a.table.Lock()
 	a.release[taskID] = struct{}{}
 	a.table.Unlock()
-	syncs.Signal(a.pending)
+	wakeup.Signal(a.pending)
 }
 
 func (a *attachments) toRelease() []string {

@@ -12,7 +12,7 @@ import (
 	"github.com/moby/swarmkit/v2/api/genericresource"
 
 	"github.com/ovnd/ovnd/internal/disk/swarmdir"
-	"github.com/ovnd/ovnd/internal/netutil/listeners"
+	"github.com/ovnd/ovnd/internal/proxy/listeners"
 )
 
 // CheckStart returns the error with which a node would fail to start once the process pid, which runs in its state

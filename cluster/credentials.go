@@ -22,7 +22,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/ovnd/ovnd/crypto"
-	"github.com/ovnd/ovnd/internal/util/aligned"
+	"github.com/ovnd/ovnd/internal/wait/aligned"
 )
 
 // credentialsInterval is the time between two checks of SwarmKit's certificate files.

@@ -8,7 +8,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/resolver"
 
-	"github.com/ovnd/ovnd/internal/util/private"
+	"github.com/ovnd/ovnd/internal/private"
 )
 
 // adoptConn gives our dialer and our pauses to the connection for which gRPC builds a resolver, and returns that

@@ -16,8 +16,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/ovnd/ovnd/internal/util/backoff"
-	"github.com/ovnd/ovnd/internal/util/syncs"
+	"github.com/ovnd/ovnd/internal/wait/backoff"
+	"github.com/ovnd/ovnd/internal/wait/wakeup"
 )
 
 /* Failover
@@ -80,7 +80,7 @@ func (s *notedStream) RecvMsg(request any) error {
 	switch m := raftMessageOf(request); {
 	case m == nil:
 	case m.Type == raftpb.MsgHeartbeat || m.Type == raftpb.MsgApp || m.Type == raftpb.MsgSnap:
-		syncs.Signal(s.member.heard)
+		wakeup.Signal(s.member.heard)
 	case m.Type == raftpb.MsgHeartbeatResp || m.Type == raftpb.MsgAppResp:
 		s.member.followers.Store(m.From, true)
 	}

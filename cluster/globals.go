@@ -17,8 +17,8 @@ import (
 	"google.golang.org/grpc/grpclog"
 	"google.golang.org/grpc/resolver"
 
-	"github.com/ovnd/ovnd/internal/netutil/liveness"
-	"github.com/ovnd/ovnd/internal/util/backoff"
+	"github.com/ovnd/ovnd/internal/proxy/liveness"
+	"github.com/ovnd/ovnd/internal/wait/backoff"
 )
 
 // active is the Cluster of this process, for the global hooks.

@@ -11,7 +11,7 @@ import (
 	"github.com/moby/swarmkit/v2/api/naming"
 	"google.golang.org/grpc/status"
 
-	"github.com/ovnd/ovnd/internal/util/backoff"
+	"github.com/ovnd/ovnd/internal/wait/backoff"
 )
 
 const (

@@ -14,7 +14,7 @@ import (
 	"github.com/ovnd/ovnd/cluster/spec"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/model"
-	"github.com/ovnd/ovnd/internal/util/printable"
+	"github.com/ovnd/ovnd/internal/text/printable"
 )
 
 /* Members for which the replacement of the keys waits

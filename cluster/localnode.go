@@ -13,7 +13,7 @@ import (
 	swarmapi "github.com/moby/swarmkit/v2/api"
 
 	"github.com/ovnd/ovnd/crypto"
-	"github.com/ovnd/ovnd/internal/netutil/gate"
+	"github.com/ovnd/ovnd/internal/proxy/gate"
 )
 
 // A localNode is this node in its swarm: its SwarmKit node, what the managers allocated

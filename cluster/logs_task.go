@@ -13,7 +13,7 @@ import (
 	"github.com/moby/moby/v2/daemon/server/backend"
 	swarmapi "github.com/moby/swarmkit/v2/api"
 
-	"github.com/ovnd/ovnd/internal/util/backoff"
+	"github.com/ovnd/ovnd/internal/wait/backoff"
 )
 
 const (

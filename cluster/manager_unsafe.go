@@ -13,7 +13,7 @@ import (
 	"github.com/moby/swarmkit/v2/manager/state/raft"
 	"google.golang.org/grpc"
 
-	"github.com/ovnd/ovnd/internal/util/private"
+	"github.com/ovnd/ovnd/internal/private"
 )
 
 // managerFields are unexported fields of SwarmKit's manager. None changes after manager.New.

@@ -20,7 +20,7 @@ import (
 	"github.com/ovnd/ovnd/cluster/spec"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/model/labelcheck"
-	"github.com/ovnd/ovnd/internal/util/backoff"
+	"github.com/ovnd/ovnd/internal/wait/backoff"
 )
 
 // createTimeout limits the allocation of a network. It takes milliseconds, and SwarmKit

@@ -16,8 +16,8 @@ import (
 
 	"github.com/ovnd/ovnd/cluster/spec"
 	"github.com/ovnd/ovnd/internal/model"
-	"github.com/ovnd/ovnd/internal/model/policy"
-	"github.com/ovnd/ovnd/internal/util/backoff"
+	"github.com/ovnd/ovnd/internal/policy"
+	"github.com/ovnd/ovnd/internal/wait/backoff"
 )
 
 // maxEventsAtOnce limits the events of the store that one change of the policy sums up.

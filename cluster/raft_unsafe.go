@@ -12,7 +12,7 @@ import (
 	swarmnode "github.com/moby/swarmkit/v2/node"
 	etcdraft "go.etcd.io/raft/v3"
 
-	"github.com/ovnd/ovnd/internal/util/private"
+	"github.com/ovnd/ovnd/internal/private"
 )
 
 // A raftMember has the unexported parts of SwarmKit's raft node, for one run of a manager.

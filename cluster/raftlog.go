@@ -18,7 +18,7 @@ import (
 	"github.com/ovnd/ovnd/cluster/spec"
 	"github.com/ovnd/ovnd/internal/disk/atomicfile"
 	"github.com/ovnd/ovnd/internal/disk/reserve"
-	"github.com/ovnd/ovnd/internal/util/syncs"
+	"github.com/ovnd/ovnd/internal/wait/wakeup"
 )
 
 // A swarm's only manager leads it at once when it restarts. The exception is a long raft log
@@ -155,7 +155,7 @@ func (l *localNode) restartWithRoom(f *raftFailure) {
 		if !isNew && !restarted && reserve.Check(l.state.path, raftSpace) == nil {
 			restarted = true
 			f.runner.restart()
-			syncs.Signal(f.runner.renewed)
+			wakeup.Signal(f.runner.renewed)
 		}
 	}
 }

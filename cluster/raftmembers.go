@@ -15,8 +15,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/ovnd/ovnd/cluster/spec"
-	"github.com/ovnd/ovnd/internal/util/backoff"
-	"github.com/ovnd/ovnd/internal/util/syncs"
+	"github.com/ovnd/ovnd/internal/wait/backoff"
+	"github.com/ovnd/ovnd/internal/wait/wakeup"
 )
 
 /* Interrupted promotions and demotions
@@ -150,7 +150,7 @@ func (l *localNode) awaitDemotion(node *raft.Node, demoted *swarmapi.Node) error
 		if node.GetMemberByNodeID(demoted.ID) == nil && node.IsMember() {
 			return nil
 		}
-		if demoted.ID == l.NodeID() && (syncs.Closed(node.RemovedFromRaft) || l.state.isWorker()) {
+		if demoted.ID == l.NodeID() && (wakeup.Closed(node.RemovedFromRaft) || l.state.isWorker()) {
 			return nil
 		}
 		if !backoff.Sleep(ctx, memberPoll) {

@@ -17,10 +17,10 @@ import (
 	"github.com/moby/swarmkit/v2/connectionbroker"
 	"github.com/moby/swarmkit/v2/remotes"
 
-	"github.com/ovnd/ovnd/internal/netutil/alpn"
-	"github.com/ovnd/ovnd/internal/netutil/liveness"
-	"github.com/ovnd/ovnd/internal/util/backoff"
-	"github.com/ovnd/ovnd/internal/util/syncs"
+	"github.com/ovnd/ovnd/internal/proxy/alpn"
+	"github.com/ovnd/ovnd/internal/proxy/liveness"
+	"github.com/ovnd/ovnd/internal/wait/backoff"
+	"github.com/ovnd/ovnd/internal/wait/wakeup"
 	"github.com/ovnd/ovnd/nat/connect"
 )
 
@@ -112,7 +112,7 @@ func (c *Cluster) renewRunning(token string, patience time.Duration) error {
 	switch {
 	case err == nil:
 		r.restart()
-		syncs.Signal(r.renewed)
+		wakeup.Signal(r.renewed)
 	case errors.Is(err, errRemoved):
 		r.removed()
 	}

@@ -13,7 +13,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/internal/util/backoff"
+	"github.com/ovnd/ovnd/internal/wait/backoff"
 )
 
 // ServiceHooks tell a manager's node which services the swarm has, including services

@@ -14,8 +14,8 @@ import (
 	"google.golang.org/grpc/connectivity"
 	"google.golang.org/grpc/status"
 
-	"github.com/ovnd/ovnd/internal/netutil/liveness"
-	"github.com/ovnd/ovnd/internal/util/backoff"
+	"github.com/ovnd/ovnd/internal/proxy/liveness"
+	"github.com/ovnd/ovnd/internal/wait/backoff"
 )
 
 /* The agent's session and outages

@@ -10,11 +10,11 @@ import (
 
 	"github.com/moby/swarmkit/v2/manager"
 
-	"github.com/ovnd/ovnd/internal/netutil"
-	"github.com/ovnd/ovnd/internal/netutil/alpn"
-	"github.com/ovnd/ovnd/internal/netutil/gate"
-	"github.com/ovnd/ovnd/internal/netutil/netmon"
-	"github.com/ovnd/ovnd/internal/util/budget"
+	"github.com/ovnd/ovnd/internal/host/netmon"
+	"github.com/ovnd/ovnd/internal/proc/budget"
+	"github.com/ovnd/ovnd/internal/proxy/alpn"
+	"github.com/ovnd/ovnd/internal/proxy/gate"
+	"github.com/ovnd/ovnd/internal/proxy/serving"
 )
 
 const (
@@ -87,7 +87,7 @@ func (p *swarmPort) end() error {
 
 func (p *swarmPort) accept(l *net.TCPListener) {
 	for {
-		conn, err := netutil.Accept(context.Background(), budget.Swarm, l.AcceptTCP, nil)
+		conn, err := serving.Accept(context.Background(), budget.Swarm, l.AcceptTCP, nil)
 		if err != nil {
 			return
 		}

@@ -4,7 +4,7 @@ import (
 	"context"
 
 	"github.com/ovnd/ovnd/cluster/internal/volumes"
-	"github.com/ovnd/ovnd/internal/util/aligned"
+	"github.com/ovnd/ovnd/internal/wait/aligned"
 )
 
 // placeVolumeTasks keeps tasks with their volumes and stable slots while this node is the leader, until ctx ends.

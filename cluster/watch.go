@@ -12,8 +12,8 @@ import (
 
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/internal/util/aligned"
-	"github.com/ovnd/ovnd/internal/util/syncs"
+	"github.com/ovnd/ovnd/internal/wait/aligned"
+	"github.com/ovnd/ovnd/internal/wait/wakeup"
 )
 
 // Actions on the swarm's objects.
@@ -79,7 +79,7 @@ func onChanges(ctx context.Context, conn *grpc.ClientConn, w watch, f func(swarm
 				cancel(err)
 				return
 			}
-			syncs.Signal(changed)
+			wakeup.Signal(changed)
 		}
 	}()
 	var again <-chan time.Time

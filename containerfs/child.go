@@ -11,7 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/internal/disk/inode"
-	"github.com/ovnd/ovnd/internal/util/nschild"
+	"github.com/ovnd/ovnd/internal/proc/nschild"
 )
 
 // Users start processes as root of a user namespace with the IDs of the containers.

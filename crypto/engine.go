@@ -12,8 +12,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/ovnd/ovnd/internal/netutil/keylife"
-	"github.com/ovnd/ovnd/internal/util/syncs"
+	"github.com/ovnd/ovnd/internal/packet/keylife"
+	"github.com/ovnd/ovnd/internal/wait/wakeup"
 )
 
 // Times and limits of the state machine. Those of sessions are WireGuard's.
@@ -197,7 +197,7 @@ func (e *Engine) sender(p payload, id *Identity, static [32]byte) (Statement, er
 	return who, err
 }
 
-func (e *Engine) kick() { syncs.Signal(e.kicks) }
+func (e *Engine) kick() { wakeup.Signal(e.kicks) }
 
 func (e *Engine) changed(node string) {
 	if e.cfg.Changed != nil {

@@ -7,9 +7,9 @@ import (
 	"github.com/ovnd/ovnd/dataplane/internal/ether"
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/encap"
-	"github.com/ovnd/ovnd/internal/packet/firewall"
-	"github.com/ovnd/ovnd/internal/packet/flowtrack"
-	"github.com/ovnd/ovnd/internal/packet/lan"
+	"github.com/ovnd/ovnd/internal/flow/firewall"
+	"github.com/ovnd/ovnd/internal/flow/flowtrack"
+	"github.com/ovnd/ovnd/internal/flow/lan"
 )
 
 // A sandbox that is about to lose an address aborts the connections that use it: see [lan.Host.Abort]. Unlike a fault,

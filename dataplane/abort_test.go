@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/encap"
-	"github.com/ovnd/ovnd/internal/packet/flowtrack"
-	"github.com/ovnd/ovnd/internal/packet/lan"
+	"github.com/ovnd/ovnd/internal/flow/flowtrack"
+	"github.com/ovnd/ovnd/internal/flow/lan"
 )
 
 func tcpFlow(local, remote string) flowtrack.Flow {

@@ -6,9 +6,9 @@ import (
 
 	"github.com/ovnd/ovnd/dataplane/internal/ether"
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/flow/lan"
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/internal/netutil/ip6"
-	"github.com/ovnd/ovnd/internal/packet/lan"
+	"github.com/ovnd/ovnd/internal/packet/ip6"
 )
 
 /* Bridges

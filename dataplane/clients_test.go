@@ -6,9 +6,9 @@ import (
 	"testing"
 
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/flow/lan"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/packet/clientopt"
-	"github.com/ovnd/ovnd/internal/packet/lan"
 )
 
 // showsClients returns a sandbox that sees the clients of its published ports. 10.0.0.20 is their load balancer.

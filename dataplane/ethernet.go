@@ -10,7 +10,7 @@ import (
 	"github.com/ovnd/ovnd/dataplane/internal/ether"
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/encap"
-	"github.com/ovnd/ovnd/internal/packet/lan"
+	"github.com/ovnd/ovnd/internal/flow/lan"
 )
 
 /* Ethernet ports

@@ -8,8 +8,8 @@ import (
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/internal/netutil/shaper"
-	"github.com/ovnd/ovnd/internal/traffic/fault"
+	"github.com/ovnd/ovnd/internal/packet/netem"
+	"github.com/ovnd/ovnd/internal/policy/fault"
 )
 
 /* Faults
@@ -188,7 +188,7 @@ func (f *forwarder) sendOnLine(p *packet, line fault.Line, isCopy bool) {
 	d := delayedFrame{port: p.port, macs: p.macs, isCopy: isCopy, by: line.Send(f.segments, now)}
 
 	first, last := f.segments[0].Wait, f.segments[len(f.segments)-1].Wait
-	hasDrops := slices.ContainsFunc(f.segments, func(s fault.Fate) bool { return s.Verdict != shaper.Arrives })
+	hasDrops := slices.ContainsFunc(f.segments, func(s fault.Fate) bool { return s.Verdict != netem.Arrives })
 	if hasDrops || last-first > maxSpread {
 		f.impairSegments(p, d, now)
 	} else {
@@ -201,11 +201,11 @@ func (f *forwarder) sendOnLine(p *packet, line fault.Line, isCopy bool) {
 func (f *forwarder) impairSegments(p *packet, d delayedFrame, now time.Time) {
 	for i, s := range f.segments {
 		switch s.Verdict {
-		case shaper.Lost:
+		case netem.Lost:
 			f.drop(p.port, DropFault, 1)
-		case shaper.QueueFull:
+		case netem.QueueFull:
 			f.drop(p.port, DropFaultQueue, 1)
-		case shaper.Arrives:
+		case netem.Arrives:
 			d.frame, d.packets = make([]byte, pkt.MetaLen+s.Size), 1 // metadata of a complete packet: zeros
 			p.plan.Put(d.frame[pkt.MetaLen:], nil, 0, i, i+1)
 			f.delay(d, now.Add(s.Wait))

@@ -8,9 +8,9 @@ import (
 
 	"github.com/ovnd/ovnd/dataplane/internal/ether"
 	"github.com/ovnd/ovnd/dataplane/pkt"
-	"github.com/ovnd/ovnd/internal/netutil/shaper"
-	"github.com/ovnd/ovnd/internal/traffic/fault"
-	"github.com/ovnd/ovnd/internal/util/syncs"
+	"github.com/ovnd/ovnd/internal/packet/netem"
+	"github.com/ovnd/ovnd/internal/policy/fault"
+	"github.com/ovnd/ovnd/internal/wait/wakeup"
 )
 
 const (
@@ -55,7 +55,7 @@ type faultRunner struct {
 	earlier chan struct{} // the first packet is due earlier than before
 
 	mu      sync.Mutex
-	queue   shaper.Queue[delayedFrame]
+	queue   netem.Queue[delayedFrame]
 	bytes   map[*fault.Fault]int     // at most maxDelayedBytes each
 	senders map[*Port]*delayedSender // those with packets in the queue
 }
@@ -95,7 +95,7 @@ func (r *faultRunner) add(d delayedFrame, due time.Time) bool {
 		sender.lastDue = due
 	}
 	if r.queue.Len() == 0 || due.Before(r.queue.NextDue()) {
-		syncs.Signal(r.earlier)
+		wakeup.Signal(r.earlier)
 	}
 	r.queue.Push(d, due)
 	r.bytes[d.by] += d.memory()
@@ -141,7 +141,7 @@ func (r *faultRunner) releaseEarlyLocked(match func(delayedFrame) bool) {
 	for _, d := range r.queue.Take(match) {
 		r.queue.Push(d, now)
 	}
-	syncs.Signal(r.earlier)
+	wakeup.Signal(r.earlier)
 }
 
 // flushFrom forwards the waiting packets of a port now, and returns when they are sent.

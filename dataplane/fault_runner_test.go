@@ -8,10 +8,10 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/flow/flowtrack"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/model/faultspec"
-	"github.com/ovnd/ovnd/internal/packet/flowtrack"
-	"github.com/ovnd/ovnd/internal/traffic/fault"
+	"github.com/ovnd/ovnd/internal/policy/fault"
 )
 
 // A namedSandbox is called "task".

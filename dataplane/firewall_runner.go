@@ -10,9 +10,9 @@ import (
 
 	"github.com/ovnd/ovnd/dataplane/internal/ether"
 	"github.com/ovnd/ovnd/dataplane/pkt"
-	"github.com/ovnd/ovnd/internal/packet/firewall"
-	"github.com/ovnd/ovnd/internal/util/aligned"
-	"github.com/ovnd/ovnd/internal/util/syncs"
+	"github.com/ovnd/ovnd/internal/flow/firewall"
+	"github.com/ovnd/ovnd/internal/wait/aligned"
+	"github.com/ovnd/ovnd/internal/wait/wakeup"
 )
 
 const (
@@ -50,8 +50,8 @@ func newGuardRunner(s *Switch, shard int) *guardRunner {
 	}
 }
 
-func (r *guardRunner) reviewSoon() { syncs.Signal(r.changed) }
-func (r *guardRunner) retrySoon()  { syncs.Signal(r.holding) }
+func (r *guardRunner) reviewSoon() { wakeup.Signal(r.changed) }
+func (r *guardRunner) retrySoon()  { wakeup.Signal(r.holding) }
 
 func (r *guardRunner) run(ctx context.Context) error {
 	var tick, review, expiry <-chan time.Time // nil while there is nothing to do

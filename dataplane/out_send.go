@@ -11,7 +11,7 @@ import (
 	"github.com/ovnd/ovnd/dataplane/udp"
 	"github.com/ovnd/ovnd/dataplane/uring"
 	"github.com/ovnd/ovnd/encap"
-	"github.com/ovnd/ovnd/internal/netutil/sendq"
+	"github.com/ovnd/ovnd/internal/udp/sendq"
 )
 
 /* Outbound path, second part: wire packets with their outer headers are collected into

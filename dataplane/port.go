@@ -19,10 +19,10 @@ import (
 	"github.com/ovnd/ovnd/dataplane/tun"
 	"github.com/ovnd/ovnd/dataplane/vip"
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/flow/flowlog/meter"
+	"github.com/ovnd/ovnd/internal/flow/lan"
 	"github.com/ovnd/ovnd/internal/packet/igmp"
-	"github.com/ovnd/ovnd/internal/packet/lan"
-	"github.com/ovnd/ovnd/internal/traffic/fault"
-	"github.com/ovnd/ovnd/internal/traffic/flowlog/meter"
+	"github.com/ovnd/ovnd/internal/policy/fault"
 )
 
 // PortConfig describes a port: one sandbox's device on one network.

@@ -5,8 +5,8 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/internal/packet/igmp"
-	"github.com/ovnd/ovnd/internal/util/backoff"
-	"github.com/ovnd/ovnd/internal/util/syncs"
+	"github.com/ovnd/ovnd/internal/wait/backoff"
+	"github.com/ovnd/ovnd/internal/wait/wakeup"
 )
 
 // minQuerierRest is the least time between two passes of the querier.
@@ -21,7 +21,7 @@ type querier struct {
 }
 
 // checkSoon makes the querier look at all ports. It does not block.
-func (q *querier) checkSoon() { syncs.Signal(q.changed) }
+func (q *querier) checkSoon() { wakeup.Signal(q.changed) }
 
 func (q *querier) run(ctx context.Context) error {
 	var due <-chan time.Time

@@ -6,7 +6,7 @@ import (
 
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/encap"
-	"github.com/ovnd/ovnd/internal/util/syncs"
+	"github.com/ovnd/ovnd/internal/wait/wakeup"
 )
 
 // maxPendingICMP limits the ICMP errors that wait for the retrier.
@@ -41,11 +41,11 @@ func newRetrier(s *Switch, shard int) *retrier {
 }
 
 // schedule tells the retrier that packets wait. It does not block.
-func (r *retrier) schedule() { syncs.Signal(r.wake) }
+func (r *retrier) schedule() { wakeup.Signal(r.wake) }
 
 // retrySoon tells the retrier that a session or a claim has changed, so that
 // packets waiting for it may be sent or delivered. It does not block.
-func (r *retrier) retrySoon() { syncs.Signal(r.changed) }
+func (r *retrier) retrySoon() { wakeup.Signal(r.changed) }
 
 func (r *retrier) run(ctx context.Context) error {
 	var due <-chan time.Time // nil while no packets wait

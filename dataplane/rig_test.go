@@ -22,10 +22,10 @@ import (
 	"github.com/ovnd/ovnd/dataplane/internal/ether"
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/flow/lan"
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/internal/packet/lan"
 	"github.com/ovnd/ovnd/internal/testutil/bubble"
-	"github.com/ovnd/ovnd/internal/util/aligned"
+	"github.com/ovnd/ovnd/internal/wait/aligned"
 )
 
 // A rig is one switch in virtual time. The test plays all its sandboxes and peers, and gives the worker its turns. So

@@ -13,10 +13,10 @@ import (
 
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/flow/flowlog"
+	"github.com/ovnd/ovnd/internal/flow/flowlog/meter"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
-	"github.com/ovnd/ovnd/internal/traffic/flowlog"
-	"github.com/ovnd/ovnd/internal/traffic/flowlog/meter"
 	"github.com/ovnd/ovnd/lab"
 )
 

@@ -4,9 +4,9 @@ import (
 	"net/netip"
 
 	"github.com/ovnd/ovnd/encap"
-	"github.com/ovnd/ovnd/internal/packet/flowtrack"
+	"github.com/ovnd/ovnd/internal/flow/flowtrack"
+	"github.com/ovnd/ovnd/internal/flow/lan"
 	"github.com/ovnd/ovnd/internal/packet/igmp"
-	"github.com/ovnd/ovnd/internal/packet/lan"
 )
 
 // This file tells a port's [lan.Host] about the packets that ovnd cannot carry, so that the node can warn.

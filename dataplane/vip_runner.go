@@ -10,8 +10,8 @@ import (
 	"github.com/ovnd/ovnd/dataplane/vip"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/internal/util/aligned"
-	"github.com/ovnd/ovnd/internal/util/syncs"
+	"github.com/ovnd/ovnd/internal/wait/aligned"
+	"github.com/ovnd/ovnd/internal/wait/wakeup"
 )
 
 // A vipRunner does the work for flows to VIPs that is not part of a packet's path: it
@@ -51,7 +51,7 @@ func (v *vipRunner) close() {
 }
 
 // checkSoon tells the runner that a network has changed. It does not block.
-func (v *vipRunner) checkSoon() { syncs.Signal(v.changed) }
+func (v *vipRunner) checkSoon() { wakeup.Signal(v.changed) }
 
 func (v *vipRunner) run(ctx context.Context) error {
 	begin := time.Now()

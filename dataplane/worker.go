@@ -12,8 +12,8 @@ import (
 
 	"github.com/ovnd/ovnd/dataplane/sched"
 	"github.com/ovnd/ovnd/dataplane/tun"
-	"github.com/ovnd/ovnd/internal/util/budget/allowance"
-	"github.com/ovnd/ovnd/internal/util/busypoll"
+	"github.com/ovnd/ovnd/internal/proc/allowance"
+	"github.com/ovnd/ovnd/internal/proc/busypoll"
 )
 
 const (

@@ -19,7 +19,7 @@ import (
 	"github.com/ovnd/ovnd/discovery/link"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/internal/util/syncs"
+	"github.com/ovnd/ovnd/internal/wait/wakeup"
 )
 
 // DefaultPort is the port of gossip, TCP and UDP, as in Docker. All nodes of a swarm
@@ -230,7 +230,7 @@ func (d *Discovery) SetKeys(keys []Key) error {
 	defer d.mu.Unlock()
 	if !equalKeys(d.keys, ring) {
 		d.keys = ring
-		syncs.Signal(d.wake)
+		wakeup.Signal(d.wake)
 		d.saveKeysLocked()
 	}
 	return nil
@@ -259,7 +259,7 @@ func (d *Discovery) Join(managers []string) {
 		return
 	}
 	d.managers = hosts
-	syncs.Signal(d.joinNow)
+	wakeup.Signal(d.joinNow)
 }
 
 // JoinNetwork joins a network. Its snapshot appears in the store with the endpoints of
@@ -291,7 +291,7 @@ func (d *Discovery) JoinNetwork(cfg NetworkConfig) error {
 	d.networks[cfg.ID] = n
 	n.published = *d.services.names(map[string]*network{cfg.ID: n})[cfg.ID]
 	d.publishLocked(n)
-	syncs.Signal(d.wake)
+	wakeup.Signal(d.wake)
 	return nil
 }
 
@@ -307,7 +307,7 @@ func (d *Discovery) LeaveNetwork(id string) {
 	delete(d.conflicts, id)
 	d.dirtyPeers = true
 	d.cfg.Store.Remove(id)
-	syncs.Signal(d.wake)
+	wakeup.Signal(d.wake)
 }
 
 // AddEndpoint announces an endpoint of this node, or its changes. It is in the
@@ -324,7 +324,7 @@ func (d *Discovery) AddEndpoint(networkID string, ep directory.Endpoint) error {
 		return err
 	}
 	d.publishLocked(n)
-	syncs.Signal(d.wake)
+	wakeup.Signal(d.wake)
 	return nil
 }
 
@@ -338,7 +338,7 @@ func (d *Discovery) RemoveEndpoint(networkID, endpointID string) error {
 		return fmt.Errorf("endpoint %s on network %s does not belong to this node", endpointID, networkID)
 	}
 	d.publishLocked(n)
-	syncs.Signal(d.wake)
+	wakeup.Signal(d.wake)
 	return nil
 }
 

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ovnd/ovnd/internal/util/syncs"
+	"github.com/ovnd/ovnd/internal/wait/wakeup"
 )
 
 /* Draining an endpoint
@@ -126,7 +126,7 @@ func (d *Discovery) beginDrain(networkID, endpointID string) (*drain, error) {
 		return nil, err
 	}
 	d.publishLocked(n)
-	syncs.Signal(d.wake)
+	wakeup.Signal(d.wake)
 	w := &drain{
 		networkID: networkID, endpointID: endpointID,
 		id: drainID(endpointID), version: d.version, began: time.Now(), acked: make(map[string]bool),
@@ -219,7 +219,7 @@ func (d *Discovery) Applied(networkID string, version uint64) {
 		return
 	}
 	if n.acks.apply(version) && n.acks.list(time.Now()) {
-		syncs.Signal(d.wake)
+		wakeup.Signal(d.wake)
 	}
 	d.notifyLocked()
 }

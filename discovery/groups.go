@@ -7,7 +7,7 @@ import (
 	"slices"
 
 	"github.com/ovnd/ovnd/discovery/records"
-	"github.com/ovnd/ovnd/internal/util/syncs"
+	"github.com/ovnd/ovnd/internal/wait/wakeup"
 )
 
 // maxGroups limits the multicast groups in a node's record, which has to fit a packet of gossip. A node with more
@@ -28,7 +28,7 @@ func (d *Discovery) SetGroups(networkID string, joined []netip.Addr) {
 	defer d.mu.Unlock()
 	if n, ok := d.networks[networkID]; ok && !slices.Equal(n.groups.own, joined) {
 		n.groups.own = joined
-		syncs.Signal(d.wake)
+		wakeup.Signal(d.wake)
 	}
 }
 

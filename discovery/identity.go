@@ -16,7 +16,7 @@ import (
 	"github.com/ovnd/ovnd/crypto"
 	"github.com/ovnd/ovnd/discovery/records"
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/internal/util/syncs"
+	"github.com/ovnd/ovnd/internal/wait/wakeup"
 )
 
 /* Which keys speak for a node
@@ -423,7 +423,7 @@ func (d *Discovery) SetIdentity(id directory.Identity, sign func(crypto.Endpoint
 		}
 		d.publishLocked(n)
 	}
-	syncs.Signal(d.wake)
+	wakeup.Signal(d.wake)
 	return nil
 }
 

@@ -7,8 +7,8 @@ import (
 
 	"github.com/moby/moby/v2/daemon/libnetwork/networkdb"
 
-	"github.com/ovnd/ovnd/internal/util/backoff"
-	"github.com/ovnd/ovnd/internal/util/syncs"
+	"github.com/ovnd/ovnd/internal/wait/backoff"
+	"github.com/ovnd/ovnd/internal/wait/wakeup"
 )
 
 const (
@@ -36,7 +36,7 @@ func (l *loop) keepJoined(ctx context.Context, g *gossip) {
 		if !reached && g.answered.Load() {
 			reached = true
 			l.cfg.Log.Info("gossip joined", "nodes", len(g.db.ClusterPeers()))
-			syncs.Signal(l.reached)
+			wakeup.Signal(l.reached)
 			g.joining.Go(func() { g.resync(ctx) })
 		}
 		settled = false

@@ -12,7 +12,7 @@ import (
 	"github.com/moby/moby/v2/daemon/libnetwork/networkdb"
 
 	"github.com/ovnd/ovnd/crypto"
-	"github.com/ovnd/ovnd/internal/util/syncs"
+	"github.com/ovnd/ovnd/internal/wait/wakeup"
 )
 
 // revocationTable is the NetworkDB table of revocations, which package crypto encodes.
@@ -77,7 +77,7 @@ func (d *Discovery) OnRevocations(verify func(crypto.Revocation) (signer string,
 	ids := slices.Sorted(maps.Keys(d.revoked.known))
 	d.saveRevocationsLocked()
 	d.revoked.reread = true
-	syncs.Signal(d.wake)
+	wakeup.Signal(d.wake)
 	d.mu.Unlock()
 	if len(ids) > 0 {
 		revoked(ids)
@@ -113,7 +113,7 @@ func (d *Discovery) PublishRevocations(list []crypto.Revocation) error {
 	if len(news) > 0 {
 		d.saveRevocationsLocked()
 	}
-	syncs.Signal(d.wake)
+	wakeup.Signal(d.wake)
 	d.mu.Unlock()
 	if len(news) > 0 && revoked != nil {
 		revoked(news)
@@ -306,6 +306,6 @@ func (l *loop) echoRevocations() {
 	}
 	if !maps.EqualFunc(echoed, l.revoked.echoed, bytes.Equal) {
 		l.revoked.echoed = echoed
-		syncs.Signal(l.wake)
+		wakeup.Signal(l.wake)
 	}
 }

@@ -11,7 +11,7 @@ import (
 
 	"github.com/ovnd/ovnd/discovery/internal/netdb"
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/internal/util/syncs"
+	"github.com/ovnd/ovnd/internal/wait/wakeup"
 )
 
 const (
@@ -90,7 +90,7 @@ func (d *Discovery) Run(ctx context.Context) error {
 	if name := l.saved.Name; name != "" {
 		l.former = []string{name}
 	}
-	syncs.Signal(d.wake)
+	wakeup.Signal(d.wake)
 	for {
 		select {
 		case <-ctx.Done():
@@ -240,7 +240,7 @@ func (l *loop) restart(former []string) {
 	l.services.forgetAll()
 	l.mu.Unlock()
 	l.rename(directory.NewName()) // known endpoints have to be confirmed again
-	syncs.Signal(l.wake)
+	wakeup.Signal(l.wake)
 }
 
 // learn handles an event of NetworkDB.

@@ -19,7 +19,7 @@ import (
 
 	"github.com/ovnd/ovnd/crypto"
 	"github.com/ovnd/ovnd/discovery/internal/netdb"
-	"github.com/ovnd/ovnd/internal/util/syncs"
+	"github.com/ovnd/ovnd/internal/wait/wakeup"
 )
 
 // A restingNode is alone and has no work left. It has endpoint 1 on a plain and on an encrypted network.
@@ -180,7 +180,7 @@ func TestWorkOfEachChange(t *testing.T) {
 				pending, _ := n.loop.pendingWork(time.Now())
 				work := map[string]bool{
 					"announce": len(n.wake) > 0, "published": n.version != version, "save": n.dirtyPeers, "ticks": pending,
-					"snapshot": len(n.loop.dirty) > 0 && n.loop.delay.Stop(), "notified": syncs.Closed(news),
+					"snapshot": len(n.loop.dirty) > 0 && n.loop.delay.Stop(), "notified": wakeup.Closed(news),
 					"refused": n.Status().BadRecords > 0 && strings.Contains(n.log.String(), "record refused"),
 				}
 				maps.DeleteFunc(work, func(_ string, is bool) bool { return !is })

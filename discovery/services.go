@@ -12,7 +12,7 @@ import (
 
 	"github.com/ovnd/ovnd/discovery/records"
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/internal/util/syncs"
+	"github.com/ovnd/ovnd/internal/wait/wakeup"
 )
 
 // serviceTable is the NetworkDB table of records.ServiceRecord, on swarmNetwork.
@@ -81,7 +81,7 @@ func (d *Discovery) PublishServices(list []ServiceNames) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.services.own, d.services.changed = own, true
-	syncs.Signal(d.wake)
+	wakeup.Signal(d.wake)
 	return nil
 }
 
@@ -92,7 +92,7 @@ func (d *Discovery) PublishEndedTasks(ids []string) {
 	defer d.mu.Unlock()
 	if !slices.Equal(ids, d.services.ownEnded) {
 		d.services.ownEnded, d.services.changed = ids, true
-		syncs.Signal(d.wake)
+		wakeup.Signal(d.wake)
 	}
 }
 

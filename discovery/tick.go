@@ -5,7 +5,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ovnd/ovnd/internal/util/syncs"
+	"github.com/ovnd/ovnd/internal/wait/wakeup"
 )
 
 // A tick reads the nodes on each network from NetworkDB, which has no events with them, and does
@@ -109,7 +109,7 @@ func (l *loop) tick() {
 			l.reannounce()
 		}
 		if l.incomplete {
-			syncs.Signal(l.wake)
+			wakeup.Signal(l.wake)
 		}
 	}
 	// Save the addresses to join at once: if this process is killed while the manager
@@ -149,7 +149,7 @@ func (l *loop) watchCluster() (usurpers []string, present bool) {
 	defer l.mu.Unlock()
 	if !slices.Equal(nodes, l.status.Nodes) {
 		if !containsAll(nodes, l.status.Nodes) {
-			syncs.Signal(l.nodeLeft)
+			wakeup.Signal(l.nodeLeft)
 		}
 		l.status.Nodes, l.dirtyPeers = nodes, true
 	}
@@ -183,7 +183,7 @@ func (l *loop) watchNetworks() {
 func (l *loop) watchNetworkLocked(m *membership, n *network, searching bool) (changed bool) {
 	id, now := n.cfg.ID, time.Now()
 	if n.acks.list(now) {
-		syncs.Signal(l.wake)
+		wakeup.Signal(l.wake)
 	}
 	members := l.gossip.members(id)
 	n.noteMembers(members, l.gossip.active, now)

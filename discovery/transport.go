@@ -13,8 +13,8 @@ import (
 	"github.com/hashicorp/memberlist"
 	"golang.org/x/time/rate"
 
-	"github.com/ovnd/ovnd/internal/netutil/gate"
-	"github.com/ovnd/ovnd/internal/util/budget"
+	"github.com/ovnd/ovnd/internal/proc/budget"
+	"github.com/ovnd/ovnd/internal/proxy/gate"
 )
 
 // Memberlist reads a whole message, up to 20 MiB, before it can tell whether the sender

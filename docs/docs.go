@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/ovnd/ovnd/internal/util/drophelp"
+	"github.com/ovnd/ovnd/internal/packet/drophelp"
 )
 
 // A DropReason explains why packets were dropped.

@@ -13,8 +13,8 @@ import (
 	"github.com/ovnd/ovnd/crypto"
 	"github.com/ovnd/ovnd/dataplane"
 	"github.com/ovnd/ovnd/docs"
-	"github.com/ovnd/ovnd/internal/netutil/drops"
-	"github.com/ovnd/ovnd/internal/util/drophelp"
+	"github.com/ovnd/ovnd/internal/packet/drophelp"
+	"github.com/ovnd/ovnd/internal/packet/drops"
 )
 
 var (

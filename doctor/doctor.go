@@ -9,7 +9,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ovnd/ovnd/internal/netutil/netmon"
+	"github.com/ovnd/ovnd/internal/host/netmon"
 )
 
 // A Mode says whether a node needs sandboxes, as `up --tun` does.

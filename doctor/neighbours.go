@@ -12,7 +12,7 @@ import (
 	"github.com/vishvananda/netlink"
 
 	"github.com/ovnd/ovnd/addrpool"
-	"github.com/ovnd/ovnd/internal/netutil/subnets"
+	"github.com/ovnd/ovnd/internal/host/subnets"
 )
 
 // neighbours checks for other overlay networks on this machine.

@@ -20,7 +20,7 @@ import (
 	"github.com/ovnd/ovnd/dataplane/veth"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/disk/inode"
-	"github.com/ovnd/ovnd/internal/netutil/dnat"
+	"github.com/ovnd/ovnd/internal/host/dnat"
 	"github.com/ovnd/ovnd/sandbox"
 )
 

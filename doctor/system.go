@@ -14,7 +14,7 @@ import (
 	"golang.org/x/sys/cpu"
 	"golang.org/x/sys/unix"
 
-	"github.com/ovnd/ovnd/internal/util/budget/allowance"
+	"github.com/ovnd/ovnd/internal/proc/allowance"
 )
 
 const mega = 1 << 20

@@ -13,7 +13,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/ovnd/ovnd/internal/util/budget/allowance"
+	"github.com/ovnd/ovnd/internal/proc/allowance"
 )
 
 func TestKernel(t *testing.T) {

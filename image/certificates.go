@@ -13,7 +13,7 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/ovnd/ovnd/internal/netutil/sysroots"
+	"github.com/ovnd/ovnd/internal/host/sysroots"
 )
 
 // certificateDirs returns the directories in which Docker looks for certificates: of the

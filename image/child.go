@@ -10,7 +10,7 @@ import (
 	"strings"
 	"syscall"
 
-	"github.com/ovnd/ovnd/internal/util/nschild"
+	"github.com/ovnd/ovnd/internal/proc/nschild"
 )
 
 // unpackName is the first argument of a child process.

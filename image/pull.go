@@ -19,8 +19,8 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/remote/transport"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/ovnd/ovnd/internal/host/envproxy"
 	"github.com/ovnd/ovnd/internal/model"
-	"github.com/ovnd/ovnd/internal/netutil/envproxy"
 )
 
 // parallelLayers is the number of layers that are downloaded at the same time, as

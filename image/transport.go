@@ -14,9 +14,9 @@ import (
 	"strings"
 	"time"
 
+	"github.com/ovnd/ovnd/internal/host/envproxy"
+	"github.com/ovnd/ovnd/internal/host/netmon"
 	"github.com/ovnd/ovnd/internal/model"
-	"github.com/ovnd/ovnd/internal/netutil/envproxy"
-	"github.com/ovnd/ovnd/internal/netutil/netmon"
 )
 
 const (

@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ovnd/ovnd/internal/netutil/shaper"
+	"github.com/ovnd/ovnd/internal/packet/netem"
 )
 
 // Impairment has the properties of a link. All but the rates apply to each direction. The zero
@@ -104,15 +104,15 @@ type direction struct {
 	from, to *ringPort
 
 	mu     sync.Mutex
-	line   shaper.Line
-	frames shaper.Queue[[]byte]
+	line   netem.Line
+	frames netem.Queue[[]byte]
 	stats  LinkStats
 }
 
 func (d *direction) set(how Impairment, rate float64, seed uint64) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.line.Set(shaper.Config{Loss: how.Loss, Delay: how.Delay, Reorder: how.Reorder, Late: how.Late, Rate: rate, Queue: how.Queue}, seed)
+	d.line.Set(netem.Config{Loss: how.Loss, Delay: how.Delay, Reorder: how.Reorder, Late: how.Late, Rate: rate, Queue: how.Queue}, seed)
 }
 
 func (d *direction) counters() LinkStats {
@@ -157,11 +157,11 @@ func (d *direction) addLocked(frame []byte, arrived time.Time) {
 		return
 	}
 	switch due, verdict := d.line.Send(len(frame), arrived); verdict {
-	case shaper.Arrives:
+	case netem.Arrives:
 		d.frames.Push(bytes.Clone(frame), due)
-	case shaper.Lost:
+	case netem.Lost:
 		d.stats.Lost++
-	case shaper.QueueFull:
+	case netem.QueueFull:
 		d.stats.QueueFull++
 	}
 }

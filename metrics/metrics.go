@@ -9,7 +9,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
 	"github.com/ovnd/ovnd/api/types"
-	"github.com/ovnd/ovnd/internal/netutil"
+	"github.com/ovnd/ovnd/internal/proxy/serving"
 )
 
 // maxObjects limits the networks, services, tasks, peers and guests, each, that have metrics.
@@ -38,7 +38,7 @@ func NewHandler(read func() types.Counters, build Build) http.Handler {
 
 // CheckHost passes on requests whose Host header is an address or localhost. This
 // blocks web pages that resolve their own domain name to 127.0.0.1 (DNS rebinding).
-func CheckHost(next http.Handler) http.Handler { return netutil.CheckHost(next) }
+func CheckHost(next http.Handler) http.Handler { return serving.CheckHost(next) }
 
 // A collector turns counters into metrics.
 type collector struct{ read func() types.Counters }

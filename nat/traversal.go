@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/encap"
-	"github.com/ovnd/ovnd/internal/util/syncs"
+	"github.com/ovnd/ovnd/internal/wait/wakeup"
 	"github.com/ovnd/ovnd/nat/relay"
 )
 
@@ -113,7 +113,7 @@ func (t *Traversal) request(change func(*requests)) {
 	t.mu.Lock()
 	change(&t.requests)
 	t.mu.Unlock()
-	syncs.Signal(t.signal)
+	wakeup.Signal(t.signal)
 }
 
 // SetLocalAddrs sets the machine's addresses of both families, the best first. They are candidates

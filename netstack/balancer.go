@@ -17,13 +17,13 @@ import (
 
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/flow/firewall"
+	"github.com/ovnd/ovnd/internal/flow/flowfile"
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/internal/netutil/udpflow"
-	"github.com/ovnd/ovnd/internal/packet/firewall"
-	"github.com/ovnd/ovnd/internal/packet/flowfile"
 	"github.com/ovnd/ovnd/internal/stacklink"
-	"github.com/ovnd/ovnd/internal/util/aligned"
-	"github.com/ovnd/ovnd/internal/util/syncs"
+	"github.com/ovnd/ovnd/internal/udp/udpflow"
+	"github.com/ovnd/ovnd/internal/wait/aligned"
+	"github.com/ovnd/ovnd/internal/wait/wakeup"
 )
 
 // BalancerConfig describes a [Balancer]. Addr, MTU and Send are required.
@@ -229,7 +229,7 @@ func (b *Balancer) Flush() { b.loop.endBatch() }
 func (b *Balancer) Update(snap *directory.Snapshot) {
 	b.updating.Lock()
 	defer b.updating.Unlock()
-	if syncs.Closed(b.done) {
+	if wakeup.Closed(b.done) {
 		return
 	}
 	if snap.Version < b.snap.Load().Version {

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/internal/netutil/clientaddr"
+	"github.com/ovnd/ovnd/internal/proxy/clientaddr"
 )
 
 // A backendConn is an open TCP connection to a backend.

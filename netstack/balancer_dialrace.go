@@ -15,7 +15,7 @@ import (
 	"gvisor.dev/gvisor/pkg/waiter"
 
 	"github.com/ovnd/ovnd/internal/stacklink"
-	"github.com/ovnd/ovnd/internal/util/syncs"
+	"github.com/ovnd/ovnd/internal/wait/wakeup"
 )
 
 const (
@@ -219,7 +219,7 @@ func (t *try) start(ctx context.Context, r *race) error {
 	return err
 }
 
-func (r *race) notify() { syncs.Signal(r.wake) }
+func (r *race) notify() { wakeup.Signal(r.wake) }
 
 // next returns the time of the next action, if no handshake ends before.
 func (r *race) next() time.Time {

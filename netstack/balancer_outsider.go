@@ -5,12 +5,12 @@ import (
 	"net"
 	"net/netip"
 
+	"github.com/ovnd/ovnd/internal/flow/firewall"
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/internal/netutil/clientaddr"
-	"github.com/ovnd/ovnd/internal/netutil/ip6"
-	"github.com/ovnd/ovnd/internal/netutil/splice"
-	"github.com/ovnd/ovnd/internal/packet/firewall"
-	"github.com/ovnd/ovnd/internal/util/syncs"
+	"github.com/ovnd/ovnd/internal/packet/ip6"
+	"github.com/ovnd/ovnd/internal/proxy/clientaddr"
+	"github.com/ovnd/ovnd/internal/proxy/splice"
+	"github.com/ovnd/ovnd/internal/wait/wakeup"
 )
 
 // With ovnd.balance=local a published port reaches the tasks of its own node through their gateway, as a port in
@@ -107,7 +107,7 @@ func (o outsider) start(dial TaskDialer, port uint16, notify func()) *ownDial {
 }
 
 func (d *ownDial) result() (ended bool, err error) {
-	if !syncs.Closed(d.done) {
+	if !wakeup.Closed(d.done) {
 		return false, nil
 	}
 	return true, d.err

@@ -7,7 +7,7 @@ import (
 
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/internal/netutil/udpflow"
+	"github.com/ovnd/ovnd/internal/udp/udpflow"
 )
 
 // The switch applies a fault to a proxied flow between its client and the VIP, because the backend does not see

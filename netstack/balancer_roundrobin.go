@@ -6,8 +6,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ovnd/ovnd/internal/model/balance"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/policy/balance"
 )
 
 // maxRoundRobins is the number of ports of one service that have their own round robin.

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/dataplane/pkt"
-	"github.com/ovnd/ovnd/internal/packet/firewall"
+	"github.com/ovnd/ovnd/internal/flow/firewall"
 )
 
 // If two backends refuse an IPv6 client at once, the second try waits for its turn, and its result is read again.

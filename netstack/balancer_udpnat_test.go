@@ -20,13 +20,13 @@ import (
 
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/flow/flowfile"
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/internal/netutil/datagram"
-	"github.com/ovnd/ovnd/internal/netutil/drops"
-	"github.com/ovnd/ovnd/internal/netutil/udprelay"
-	"github.com/ovnd/ovnd/internal/packet/flowfile"
+	"github.com/ovnd/ovnd/internal/packet/drops"
 	"github.com/ovnd/ovnd/internal/stacklink"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"github.com/ovnd/ovnd/internal/udp/datagram"
+	"github.com/ovnd/ovnd/internal/udp/udprelay"
 )
 
 // serveUDP answers datagrams at a port of h with the result of answer.

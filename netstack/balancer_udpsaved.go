@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/encap"
-	"github.com/ovnd/ovnd/internal/netutil/datagram"
-	"github.com/ovnd/ovnd/internal/packet/flowfile"
+	"github.com/ovnd/ovnd/internal/flow/flowfile"
+	"github.com/ovnd/ovnd/internal/udp/datagram"
 )
 
 const (

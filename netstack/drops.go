@@ -1,7 +1,7 @@
 package netstack
 
 import (
-	"github.com/ovnd/ovnd/internal/netutil/drops"
+	"github.com/ovnd/ovnd/internal/packet/drops"
 )
 
 // Drops counts the packets that the stacks and relays of this package drop. Several of

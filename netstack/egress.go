@@ -21,14 +21,14 @@ import (
 	"gvisor.dev/gvisor/pkg/waiter"
 
 	"github.com/ovnd/ovnd/encap"
-	"github.com/ovnd/ovnd/internal/netutil/clientaddr"
-	"github.com/ovnd/ovnd/internal/netutil/ip6"
-	"github.com/ovnd/ovnd/internal/netutil/udpflow"
-	"github.com/ovnd/ovnd/internal/netutil/udprelay"
+	"github.com/ovnd/ovnd/internal/packet/ip6"
+	"github.com/ovnd/ovnd/internal/policy/allowlist"
+	"github.com/ovnd/ovnd/internal/proc/budget"
+	"github.com/ovnd/ovnd/internal/proxy/clientaddr"
 	"github.com/ovnd/ovnd/internal/stacklink"
-	"github.com/ovnd/ovnd/internal/traffic/allowlist"
-	"github.com/ovnd/ovnd/internal/util/aligned"
-	"github.com/ovnd/ovnd/internal/util/budget"
+	"github.com/ovnd/ovnd/internal/udp/udpflow"
+	"github.com/ovnd/ovnd/internal/udp/udprelay"
+	"github.com/ovnd/ovnd/internal/wait/aligned"
 )
 
 // EgressConfig describes an [Egress]. Gateway, MTU and Send are required. One sandbox

@@ -7,7 +7,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/encap"
-	"github.com/ovnd/ovnd/internal/netutil/ip6"
+	"github.com/ovnd/ovnd/internal/packet/ip6"
 )
 
 // Each IPv4 address of an egress's subnet has a ULA beside it, see [ip6.OnBridge]. The egress serves these whether

@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/ovnd/ovnd/encap"
-	"github.com/ovnd/ovnd/internal/netutil/ip6"
+	"github.com/ovnd/ovnd/internal/packet/ip6"
 )
 
 // decider returns an egress without a stack: it decides, and can neither receive nor send a packet.

@@ -11,10 +11,10 @@ import (
 	"sync"
 	"time"
 
+	"github.com/ovnd/ovnd/internal/flow/firewall"
+	"github.com/ovnd/ovnd/internal/flow/flowlog"
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/internal/packet/firewall"
-	"github.com/ovnd/ovnd/internal/traffic/flowlog"
-	"github.com/ovnd/ovnd/internal/util/syncs"
+	"github.com/ovnd/ovnd/internal/wait/wakeup"
 )
 
 // portRetryInterval is the time between two attempts to open a port.
@@ -252,7 +252,7 @@ func (i *Ingress) openLocked(p *ingressPort) error {
 }
 
 // wake makes Run retry the ports soon.
-func (i *Ingress) wake() { syncs.Signal(i.woke) }
+func (i *Ingress) wake() { wakeup.Signal(i.woke) }
 
 // dial connects to the next backend of the service that publishes p.
 func (i *Ingress) dial(ctx context.Context, p *ingressPort, client outsider) (net.Conn, error) {

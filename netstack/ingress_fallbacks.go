@@ -5,9 +5,9 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/ovnd/ovnd/internal/flow/flowlog"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/model/fallback"
-	"github.com/ovnd/ovnd/internal/traffic/flowlog"
 )
 
 // IsFallback reports whether a fallback port is open at the number that p publishes.

@@ -15,17 +15,17 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/ovnd/ovnd/internal/flow/firewall"
+	"github.com/ovnd/ovnd/internal/flow/flowlog"
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/internal/netutil"
-	"github.com/ovnd/ovnd/internal/netutil/clientaddr"
-	"github.com/ovnd/ovnd/internal/netutil/datagram"
-	"github.com/ovnd/ovnd/internal/netutil/drops"
-	"github.com/ovnd/ovnd/internal/netutil/handover"
-	"github.com/ovnd/ovnd/internal/netutil/splice"
-	"github.com/ovnd/ovnd/internal/packet/firewall"
-	"github.com/ovnd/ovnd/internal/traffic/flowlog"
-	"github.com/ovnd/ovnd/internal/util/backoff"
-	"github.com/ovnd/ovnd/internal/util/budget"
+	"github.com/ovnd/ovnd/internal/packet/drops"
+	"github.com/ovnd/ovnd/internal/proc/budget"
+	"github.com/ovnd/ovnd/internal/proxy/clientaddr"
+	"github.com/ovnd/ovnd/internal/proxy/handover"
+	"github.com/ovnd/ovnd/internal/proxy/serving"
+	"github.com/ovnd/ovnd/internal/proxy/splice"
+	"github.com/ovnd/ovnd/internal/udp/datagram"
+	"github.com/ovnd/ovnd/internal/wait/backoff"
 )
 
 // maxHostConns is the number of connections that one published port serves at the same
@@ -364,7 +364,7 @@ func (h *hostPort) accept(l *net.TCPListener) {
 		case <-h.ctx.Done():
 			return
 		}
-		c, err := netutil.Accept(h.ctx, budget.Published, l.AcceptTCP, log)
+		c, err := serving.Accept(h.ctx, budget.Published, l.AcceptTCP, log)
 		if err != nil {
 			<-h.slots
 			return

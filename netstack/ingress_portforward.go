@@ -10,11 +10,11 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/ovnd/ovnd/internal/flow/firewall"
+	"github.com/ovnd/ovnd/internal/flow/flowlog"
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/internal/netutil/clientaddr"
-	"github.com/ovnd/ovnd/internal/packet/firewall"
-	"github.com/ovnd/ovnd/internal/traffic/flowlog"
-	"github.com/ovnd/ovnd/internal/util/syncs"
+	"github.com/ovnd/ovnd/internal/proxy/clientaddr"
+	"github.com/ovnd/ovnd/internal/wait/wakeup"
 )
 
 // A PortForward serves one port of one task at its node, as published in host mode.
@@ -102,7 +102,7 @@ func NewPortForward(cfg PortForwardConfig) (*PortForward, error) {
 			return addr
 		},
 		wake: func() {
-			syncs.Signal(f.woke)
+			wakeup.Signal(f.woke)
 		},
 		flows: cfg.Flows, server: func() (flowlog.Party, uint16) { return cfg.Task(), cfg.Port.Target },
 		rules: cfg.Rules, service: func() (string, uint16) { return cfg.ServiceID, cfg.Port.Target },

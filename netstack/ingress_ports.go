@@ -13,8 +13,8 @@ import (
 	"sync/atomic"
 
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/internal/util/aligned"
-	"github.com/ovnd/ovnd/internal/util/budget"
+	"github.com/ovnd/ovnd/internal/proc/budget"
+	"github.com/ovnd/ovnd/internal/wait/aligned"
 )
 
 // HostPorts manages the ports of the machine that a node's services need. If the node

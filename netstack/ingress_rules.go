@@ -7,9 +7,9 @@ import (
 	"net/netip"
 	"time"
 
-	"github.com/ovnd/ovnd/internal/netutil/clientaddr"
-	"github.com/ovnd/ovnd/internal/netutil/splice"
-	"github.com/ovnd/ovnd/internal/packet/firewall"
+	"github.com/ovnd/ovnd/internal/flow/firewall"
+	"github.com/ovnd/ovnd/internal/proxy/clientaddr"
+	"github.com/ovnd/ovnd/internal/proxy/splice"
 )
 
 // rulesTimeout is how long a client waits for the rules of a service that is new to this node. It is below

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/ovnd/ovnd/internal/packet/firewall"
+	"github.com/ovnd/ovnd/internal/flow/firewall"
 )
 
 // servedPorts are the ports of a machine that have been started. One goroutine applies changed rules to all of

@@ -15,14 +15,14 @@ import (
 	"github.com/vishvananda/netlink"
 	"gvisor.dev/gvisor/pkg/tcpip/adapters/gonet"
 
+	"github.com/ovnd/ovnd/internal/flow/flowfile"
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/internal/netutil/datagram"
-	"github.com/ovnd/ovnd/internal/netutil/drops"
-	"github.com/ovnd/ovnd/internal/netutil/udpflow"
-	"github.com/ovnd/ovnd/internal/netutil/udprelay"
-	"github.com/ovnd/ovnd/internal/packet/flowfile"
+	"github.com/ovnd/ovnd/internal/packet/drops"
 	"github.com/ovnd/ovnd/internal/stacklink"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"github.com/ovnd/ovnd/internal/udp/datagram"
+	"github.com/ovnd/ovnd/internal/udp/udpflow"
+	"github.com/ovnd/ovnd/internal/udp/udprelay"
 )
 
 // listenUDP opens a socket that the test reads and writes itself.

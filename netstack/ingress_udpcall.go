@@ -9,9 +9,9 @@ import (
 	"sync/atomic"
 
 	"github.com/ovnd/ovnd/encap"
-	"github.com/ovnd/ovnd/internal/netutil/datagram"
-	"github.com/ovnd/ovnd/internal/netutil/netmon"
-	"github.com/ovnd/ovnd/internal/util/syncs"
+	"github.com/ovnd/ovnd/internal/host/netmon"
+	"github.com/ovnd/ovnd/internal/udp/datagram"
+	"github.com/ovnd/ovnd/internal/wait/wakeup"
 )
 
 // relayFor returns the socket for datagrams from a port of a sandbox to a peer, if that port is published in host mode.
@@ -47,7 +47,7 @@ func (t *HostPorts) relayFor(sandbox netip.Addr, port uint16, peer netip.AddrPor
 // publishedSocket is [HostPorts.relayFor] for a flow of UDP. If the result depends on a route, the egress watches the
 // routes from then on.
 func (f *egressFlow) publishedSocket() *udpRelay {
-	return f.e.cfg.HostPorts.relayFor(f.key.sandbox(), f.key.client.Port(), f.target, func() { syncs.Signal(f.e.usesRoutes) })
+	return f.e.cfg.HostPorts.relayFor(f.key.sandbox(), f.key.client.Port(), f.target, func() { wakeup.Signal(f.e.usesRoutes) })
 }
 
 // followRoutes ends the flows that need another socket after a change of the machine's routes. Their next datagrams

@@ -6,7 +6,7 @@ import (
 	"golang.org/x/sys/unix"
 	"gvisor.dev/gvisor/pkg/tcpip/transport/tcp"
 
-	"github.com/ovnd/ovnd/internal/netutil/lazyread"
+	"github.com/ovnd/ovnd/internal/proc/lazyread"
 )
 
 // lastDataTime is how long a connection outlives its task if that has sent all its data. A slow client may still have

@@ -6,9 +6,9 @@ import (
 	"io"
 	"sync/atomic"
 
-	"github.com/ovnd/ovnd/internal/netutil/clienthello"
-	"github.com/ovnd/ovnd/internal/netutil/splice"
-	"github.com/ovnd/ovnd/internal/traffic/allowlist"
+	"github.com/ovnd/ovnd/internal/policy/allowlist"
+	"github.com/ovnd/ovnd/internal/proxy/clienthello"
+	"github.com/ovnd/ovnd/internal/proxy/splice"
 )
 
 var errUnlistedName = errors.New("the TLS name is not among the task's allowed hosts")

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/dataplane/sched"
-	"github.com/ovnd/ovnd/internal/util/budget"
+	"github.com/ovnd/ovnd/internal/proc/budget"
 )
 
 // A lazyFile is a non-blocking descriptor that joins Go's poller only when a caller has

@@ -3,8 +3,8 @@ package netstack
 import (
 	"net"
 
-	"github.com/ovnd/ovnd/internal/netutil/splice"
-	"github.com/ovnd/ovnd/internal/traffic/flowlog"
+	"github.com/ovnd/ovnd/internal/flow/flowlog"
+	"github.com/ovnd/ovnd/internal/proxy/splice"
 )
 
 // Splice copies between a and b until both directions have ended or one fails, and closes both. It

@@ -14,7 +14,7 @@ import (
 	"gvisor.dev/gvisor/pkg/tcpip/stack"
 	"gvisor.dev/gvisor/pkg/waiter"
 
-	"github.com/ovnd/ovnd/internal/netutil/lazyread"
+	"github.com/ovnd/ovnd/internal/proc/lazyread"
 	"github.com/ovnd/ovnd/internal/stacklink"
 )
 

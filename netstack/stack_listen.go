@@ -14,7 +14,7 @@ import (
 	"gvisor.dev/gvisor/pkg/waiter"
 
 	"github.com/ovnd/ovnd/internal/stacklink"
-	"github.com/ovnd/ovnd/internal/util/syncs"
+	"github.com/ovnd/ovnd/internal/wait/wakeup"
 )
 
 // Listen accepts connections from the network to a port of the balancer's own address,
@@ -26,7 +26,7 @@ func (b *Balancer) Listen(network string, port uint16) (net.Listener, error) {
 	}
 	b.updating.Lock()
 	defer b.updating.Unlock()
-	if syncs.Closed(b.done) {
+	if wakeup.Closed(b.done) {
 		return nil, net.ErrClosed
 	}
 	at := netip.AddrPortFrom(b.cfg.Addr.Addr(), port)
@@ -103,7 +103,7 @@ func (l *stackListener) Close() (err error) {
 func (l *stackListener) Accept() (net.Conn, error) {
 	for {
 		c, err := l.TCPListener.Accept()
-		if err != nil && syncs.Closed(l.closed) {
+		if err != nil && wakeup.Closed(l.closed) {
 			return nil, net.ErrClosed
 		}
 		if err != nil {

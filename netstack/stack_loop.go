@@ -12,8 +12,8 @@ import (
 
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/encap"
-	"github.com/ovnd/ovnd/internal/netutil/datagram"
 	"github.com/ovnd/ovnd/internal/stacklink"
+	"github.com/ovnd/ovnd/internal/udp/datagram"
 	"github.com/ovnd/ovnd/netstack/internal/inline"
 )
 

@@ -9,7 +9,7 @@ import (
 
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/encap"
-	"github.com/ovnd/ovnd/internal/util/syncs"
+	"github.com/ovnd/ovnd/internal/wait/wakeup"
 )
 
 const (
@@ -142,7 +142,7 @@ func (q *sendQueue) release() {
 }
 
 // signal makes run flush the queue.
-func (q *sendQueue) signal() { syncs.Signal(q.wake) }
+func (q *sendQueue) signal() { wakeup.Signal(q.wake) }
 
 // joinFIN sets FIN in the frame before a segment, if that segment only ends the same
 // connection. Linux does the same, gVisor never. It saves the peer an acknowledgment too.

@@ -12,10 +12,10 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/api"
-	"github.com/ovnd/ovnd/internal/netutil"
-	"github.com/ovnd/ovnd/internal/netutil/peercred"
-	"github.com/ovnd/ovnd/internal/util/aligned"
-	"github.com/ovnd/ovnd/internal/util/budget"
+	"github.com/ovnd/ovnd/internal/host/peercred"
+	"github.com/ovnd/ovnd/internal/proc/budget"
+	"github.com/ovnd/ovnd/internal/proxy/serving"
+	"github.com/ovnd/ovnd/internal/wait/aligned"
 	"github.com/ovnd/ovnd/node/internal/dockersocket"
 )
 
@@ -112,7 +112,7 @@ func (s *apiSocket) startAccepting(lns apiListeners) {
 
 func (s *apiSocket) accept(ln net.Listener) {
 	for {
-		conn, err := netutil.Accept(context.Background(), budget.API, ln.Accept, s.log)
+		conn, err := serving.Accept(context.Background(), budget.API, ln.Accept, s.log)
 		if err != nil {
 			return
 		}

@@ -1,6 +1,6 @@
 package node
 
-import "github.com/ovnd/ovnd/internal/util/buildinfo"
+import "github.com/ovnd/ovnd/internal/proc/buildinfo"
 
 // Build returns the module's version ("dev" for a build from a work tree), and the
 // commit and its time if the build recorded them.

@@ -9,7 +9,7 @@ import (
 	"github.com/ovnd/ovnd/internal/build"
 	"github.com/ovnd/ovnd/internal/build/server"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
-	"github.com/ovnd/ovnd/internal/util/nschild"
+	"github.com/ovnd/ovnd/internal/proc/nschild"
 	"github.com/ovnd/ovnd/node/internal/buildsteps"
 )
 

@@ -10,7 +10,7 @@ import (
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/internal/diagnose"
 	"github.com/ovnd/ovnd/internal/diagnose/prober"
-	"github.com/ovnd/ovnd/internal/endpoint"
+	"github.com/ovnd/ovnd/internal/guest/endpoint"
 	"github.com/ovnd/ovnd/node/workload"
 )
 

@@ -7,7 +7,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/discovery/resolver"
-	"github.com/ovnd/ovnd/internal/netutil"
+	"github.com/ovnd/ovnd/internal/proxy/serving"
 	"github.com/ovnd/ovnd/node/internal/subsystem"
 )
 
@@ -15,9 +15,9 @@ import (
 // for the names on all networks of this node.
 func (n *Node) openNames(ctx context.Context) (*subsystem.Subsystem, error) {
 	addr := n.cfg.DNSAddr
-	udp, tcp, err := netutil.ListenDNS(addr)
+	udp, tcp, err := serving.ListenDNS(addr)
 	if m := n.current(); errors.Is(err, unix.EADDRINUSE) && m != nil && m.Switch().ReleaseUDPPort(addr.Port()) {
-		udp, tcp, err = netutil.ListenDNS(addr)
+		udp, tcp, err = serving.ListenDNS(addr)
 	}
 	if err != nil {
 		return nil, err

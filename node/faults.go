@@ -3,7 +3,7 @@ package node
 import (
 	"errors"
 
-	"github.com/ovnd/ovnd/internal/traffic/fault"
+	"github.com/ovnd/ovnd/internal/policy/fault"
 )
 
 // faultBackend implements api.FaultBackend.

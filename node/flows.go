@@ -9,10 +9,10 @@ import (
 
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
-	"github.com/ovnd/ovnd/internal/model/policy"
-	"github.com/ovnd/ovnd/internal/traffic/flowlog"
-	"github.com/ovnd/ovnd/internal/traffic/flowlog/flowrows"
-	"github.com/ovnd/ovnd/internal/traffic/flowlog/meter"
+	"github.com/ovnd/ovnd/internal/flow/flowlog"
+	"github.com/ovnd/ovnd/internal/flow/flowlog/flowrows"
+	"github.com/ovnd/ovnd/internal/flow/flowlog/meter"
+	"github.com/ovnd/ovnd/internal/policy"
 )
 
 // flowSaveTimeout is how long a node that ends waits for the disk to take its flow log.

@@ -12,7 +12,7 @@ import (
 
 	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/crypto"
-	"github.com/ovnd/ovnd/internal/util/syncs"
+	"github.com/ovnd/ovnd/internal/wait/wakeup"
 	"github.com/ovnd/ovnd/node/internal/subsystem"
 	"github.com/ovnd/ovnd/node/overlay"
 	"github.com/ovnd/ovnd/node/workload"
@@ -48,7 +48,7 @@ func (h *swarmHooks) update(f func(*swarmChanges)) {
 	h.mu.Lock()
 	f(&h.pending)
 	h.mu.Unlock()
-	syncs.Signal(h.changed)
+	wakeup.Signal(h.changed)
 }
 
 // Keys implements cluster.Hooks.
@@ -227,7 +227,7 @@ func (n *Node) beginMembership(ctx context.Context) error {
 
 // markJoined lets waitStarted return. Only runMembership calls it, also through beginMembership.
 func (h *swarmHooks) markJoined() {
-	if !syncs.Closed(h.joined) {
+	if !wakeup.Closed(h.joined) {
 		close(h.joined)
 	}
 }

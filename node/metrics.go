@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/api/types"
-	"github.com/ovnd/ovnd/internal/netutil"
-	"github.com/ovnd/ovnd/internal/util/budget"
+	"github.com/ovnd/ovnd/internal/proc/budget"
+	"github.com/ovnd/ovnd/internal/proxy/serving"
 	"github.com/ovnd/ovnd/metrics"
 	"github.com/ovnd/ovnd/node/config"
 )
@@ -46,7 +46,7 @@ func (n *Node) openMetrics(handler http.Handler) (serve func(ctx context.Context
 	srv := &http.Server{Handler: mux, ReadTimeout: metricsTimeout, WriteTimeout: metricsTimeout}
 	return func(ctx context.Context) {
 		defer context.AfterFunc(ctx, func() { _ = srv.Close() })() // a request that is cut off loses nothing
-		if err := srv.Serve(netutil.Admitting(ln, budget.Metrics)); !errors.Is(err, http.ErrServerClosed) {
+		if err := srv.Serve(serving.Admitting(ln, budget.Metrics)); !errors.Is(err, http.ErrServerClosed) {
 			n.log.Error("the metrics are no longer served", "address", addr, "error", err)
 		}
 	}, nil

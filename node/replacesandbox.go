@@ -9,7 +9,7 @@ import (
 
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cluster"
-	"github.com/ovnd/ovnd/internal/endpoint/sessions"
+	"github.com/ovnd/ovnd/internal/guest/endpoint/sessions"
 )
 
 // sandboxOf returns the sandbox that is to take a service's place, or nil if the request names none.

@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/cluster"
-	"github.com/ovnd/ovnd/internal/netutil/handover"
-	"github.com/ovnd/ovnd/internal/sidecar"
-	"github.com/ovnd/ovnd/internal/util/syncs"
+	"github.com/ovnd/ovnd/internal/guest/sidecar"
+	"github.com/ovnd/ovnd/internal/proxy/handover"
+	"github.com/ovnd/ovnd/internal/wait/wakeup"
 	"github.com/ovnd/ovnd/node/internal/subsystem"
 	"github.com/ovnd/ovnd/node/overlay"
 )
@@ -133,7 +133,7 @@ func (s *subsystems) running() []*subsystem.Subsystem {
 // undoJoin leaves a swarm that the node has joined but whose networks it cannot serve,
 // so that the next start joins again.
 func (n *Node) undoJoin(swarm *subsystem.Subsystem) {
-	if syncs.Closed(swarm.Done()) {
+	if wakeup.Closed(swarm.Done()) {
 		return // never joined
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), clusterTimeout)
@@ -165,7 +165,7 @@ func (n *Node) stop(s *subsystems) error {
 // drainTasks waits for the drain delays of tasks, while the whole node still works. If a subsystem has failed, they
 // cannot serve anybody.
 func (n *Node) drainTasks(s *subsystems) {
-	hasFailed := slices.ContainsFunc(s.running(), func(one *subsystem.Subsystem) bool { return syncs.Closed(one.Done()) })
+	hasFailed := slices.ContainsFunc(s.running(), func(one *subsystem.Subsystem) bool { return wakeup.Closed(one.Done()) })
 	if s.api != nil && !hasFailed {
 		n.cluster.DrainTasks(context.Background())
 	}

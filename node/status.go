@@ -10,7 +10,7 @@ import (
 
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/internal/control/limits"
-	"github.com/ovnd/ovnd/internal/netutil/envproxy"
+	"github.com/ovnd/ovnd/internal/host/envproxy"
 )
 
 // Status implements api.OvndBackend.

@@ -10,7 +10,7 @@ import (
 	"github.com/moby/moby/api/types/network"
 
 	"github.com/ovnd/ovnd/addrpool"
-	"github.com/ovnd/ovnd/internal/netutil/subnets"
+	"github.com/ovnd/ovnd/internal/host/subnets"
 )
 
 // createInSwarm creates a network of the swarm. A swarm keeps its address pool for good, but a VPN that comes later

@@ -16,7 +16,7 @@ import (
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/internal/model"
-	"github.com/ovnd/ovnd/internal/util/outer"
+	"github.com/ovnd/ovnd/internal/proc/outer"
 	"github.com/ovnd/ovnd/node/config"
 )
 

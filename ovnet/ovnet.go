@@ -13,8 +13,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ovnd/ovnd/internal/endpoint"
 	"github.com/ovnd/ovnd/internal/guest"
+	"github.com/ovnd/ovnd/internal/guest/endpoint"
 	"github.com/ovnd/ovnd/internal/model/directory"
 )
 

@@ -9,7 +9,7 @@ cd "$(dirname "$0")/.."
 # hash of its commit, so that later builds sort later.
 package_version() {
 	local next
-	next=$(sed -n 's/^const next = "\(.*\)"$/\1/p' internal/util/buildinfo/number.go)
+	next=$(sed -n 's/^const next = "\(.*\)"$/\1/p' internal/proc/buildinfo/number.go)
 	if [[ $1 =~ [-.]([0-9]{14})-([0-9a-f]{7}) ]]; then
 		echo "$next-dev+${BASH_REMATCH[1]}.${BASH_REMATCH[2]}"
 	else

@@ -14,8 +14,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/ovnd/ovnd/internal/util/budget"
-	"github.com/ovnd/ovnd/internal/util/syncs"
+	"github.com/ovnd/ovnd/internal/proc/budget"
+	"github.com/ovnd/ovnd/internal/wait/wakeup"
 	"github.com/ovnd/ovnd/sandbox/internal/protocol"
 	"github.com/ovnd/ovnd/sandbox/internal/sys"
 	"github.com/ovnd/ovnd/sandbox/sockets"
@@ -239,7 +239,7 @@ func (e *Exec) files() (fds []int, done func(), err error) {
 
 // start returns a process that has ended before Exec saw it running.
 func (p *Process) start() (*Process, error) {
-	if syncs.Closed(p.running) {
+	if wakeup.Closed(p.running) {
 		return p, nil
 	}
 	return nil, &protocol.ExitError{Code: p.status.Code, Err: protocol.ShimError{Text: p.status.Error, Errno: p.errno}}
@@ -283,7 +283,7 @@ func (p *Process) Wait(ctx context.Context) (ExitStatus, error) {
 		return ExitStatus{}, ctx.Err()
 	case <-p.session.done:
 	}
-	if syncs.Closed(p.ended) {
+	if wakeup.Closed(p.ended) {
 		return p.status, nil
 	}
 	return ExitStatus{}, ErrDetached
@@ -386,7 +386,7 @@ func (s *Session) begin(at time.Time, pidfd int) error {
 func (s *Session) end(status ExitStatus) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if syncs.Closed(s.exited) {
+	if wakeup.Closed(s.exited) {
 		return errUnexpected
 	}
 	s.status = status
@@ -401,7 +401,7 @@ func (s *Session) executed(id uint64, pidfd int) error {
 	if p == nil {
 		return errUnexpected
 	}
-	if syncs.Closed(p.running) {
+	if wakeup.Closed(p.running) {
 		return errUnexpected
 	}
 	p.pid = hostPID(pidfd)

@@ -9,7 +9,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/ovnd/ovnd/internal/util/syncs"
+	"github.com/ovnd/ovnd/internal/wait/wakeup"
 	"github.com/ovnd/ovnd/sandbox/internal/protocol"
 	"github.com/ovnd/ovnd/sandbox/sockets"
 )
@@ -51,7 +51,7 @@ func TestSessionOutlivesLostDescriptors(t *testing.T) {
 	case <-s.Done():
 		t.Fatal("the session has ended")
 	}
-	if _, err := p.start(); !errors.Is(err, unix.EAGAIN) || !syncs.Closed(s.Started()) {
-		t.Errorf("the process failed with %v; started: %v", err, syncs.Closed(s.Started()))
+	if _, err := p.start(); !errors.Is(err, unix.EAGAIN) || !wakeup.Closed(s.Started()) {
+		t.Errorf("the process failed with %v; started: %v", err, wakeup.Closed(s.Started()))
 	}
 }

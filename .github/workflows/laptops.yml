@@ -34,8 +34,8 @@ jobs:
         run: go install ./cmd/ovnd
       - name: Test the portable packages
         run: >-
-          go test ./encap ./internal/disk/atomicfile ./internal/disk/statedir ./internal/model/directory ./internal/netutil/localsock ./internal/netutil/splice
-          ./internal/netutil/sendq ./internal/netutil/socktable ./internal/util/tokentext ./internal/endpoint/... ./internal/guest/daemon ./netstack/proxy ./internal/netutil/udpflow ./internal/netutil/udprelay ./cmd/ovnd/internal/background
+          go test ./encap ./internal/disk/atomicfile ./internal/disk/statedir ./internal/model/directory ./internal/host/localsock ./internal/proxy/splice
+          ./internal/udp/sendq ./internal/host/socktable ./internal/text/tokentext ./internal/guest/endpoint/... ./internal/guest/daemon ./netstack/proxy ./internal/udp/udpflow ./internal/udp/udprelay ./cmd/ovnd/internal/background
       - name: Try the program
         run: .ci/laptop
         env:

@@ -19,8 +19,8 @@ import (
 	"github.com/containerd/errdefs/pkg/errhttp"
 
 	"github.com/ovnd/ovnd/api/types"
-	"github.com/ovnd/ovnd/internal/netutil/localsock"
-	"github.com/ovnd/ovnd/internal/util/printable"
+	"github.com/ovnd/ovnd/internal/host/localsock"
+	"github.com/ovnd/ovnd/internal/text/printable"
 )
 
 // maxAnswer bounds an answer's body, in bytes: a network of 65,536 endpoints

@@ -13,7 +13,7 @@ import (
 	"net/http/httptrace"
 
 	"github.com/ovnd/ovnd/api/types"
-	"github.com/ovnd/ovnd/internal/netutil/chunked"
+	"github.com/ovnd/ovnd/internal/host/chunked"
 )
 
 // A Session is a proxy, forward or exposed program that the node serves for as

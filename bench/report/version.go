@@ -8,7 +8,7 @@ import (
 	"runtime/debug"
 	"strings"
 
-	"github.com/ovnd/ovnd/internal/util/buildinfo"
+	"github.com/ovnd/ovnd/internal/proc/buildinfo"
 )
 
 // Development is the version in older reports of a program whose revision was unknown.

@@ -8,7 +8,7 @@ import (
 	"github.com/moby/moby/api/types/network"
 	swarmapi "github.com/moby/swarmkit/v2/api"
 
-	"github.com/ovnd/ovnd/internal/netutil/listeners"
+	"github.com/ovnd/ovnd/internal/proxy/listeners"
 )
 
 // The range from which SwarmKit's allocator chooses published ports.

@@ -12,7 +12,7 @@ import (
 	"github.com/ovnd/ovnd/cluster/internal/specdiff"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/model/labelcheck"
-	"github.com/ovnd/ovnd/internal/model/policy"
+	"github.com/ovnd/ovnd/internal/policy"
 )
 
 func policyOf(s *swarmapi.ServiceSpec) *policy.Service {

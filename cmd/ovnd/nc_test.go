@@ -16,7 +16,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/ovnd/ovnd/internal/netutil/chunked"
+	"github.com/ovnd/ovnd/internal/host/chunked"
 )
 
 // TestNcIsInterrupted: Ctrl-C ends a connection on which no data arrives, and the server sees an orderly end.

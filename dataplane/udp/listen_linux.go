@@ -9,8 +9,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/ovnd/ovnd/internal/netutil/gso"
-	"github.com/ovnd/ovnd/internal/netutil/sendq"
+	"github.com/ovnd/ovnd/internal/udp/gso"
+	"github.com/ovnd/ovnd/internal/udp/sendq"
 )
 
 // Config describes an underlay. Local is required.

@@ -5,7 +5,7 @@ import (
 	"sync"
 
 	"github.com/ovnd/ovnd/encap"
-	"github.com/ovnd/ovnd/internal/packet/flowtrack"
+	"github.com/ovnd/ovnd/internal/flow/flowtrack"
 )
 
 // firstClientPort is where Linux's range of ports for clients begins

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/encap"
-	"github.com/ovnd/ovnd/internal/packet/flowtrack"
+	"github.com/ovnd/ovnd/internal/flow/flowtrack"
 )
 
 // selectBackend creates a flow to the next backend. It returns nil if the proxy

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/encap"
-	"github.com/ovnd/ovnd/internal/packet/flowtrack"
+	"github.com/ovnd/ovnd/internal/flow/flowtrack"
 )
 
 // States of a flow, as bits. A TCP flow without any waits for the answer to its

@@ -4,7 +4,7 @@ import (
 	"sync"
 
 	"github.com/ovnd/ovnd/encap"
-	"github.com/ovnd/ovnd/internal/packet/flowtrack"
+	"github.com/ovnd/ovnd/internal/flow/flowtrack"
 )
 
 // fragmentTimeout is how many seconds after the first fragment the others are still

@@ -4,7 +4,7 @@ import (
 	"encoding/binary"
 
 	"github.com/ovnd/ovnd/encap"
-	"github.com/ovnd/ovnd/internal/packet/flowtrack"
+	"github.com/ovnd/ovnd/internal/flow/flowtrack"
 )
 
 // quoted returns the packet that an ICMP error quotes. It may end after the ports. ok

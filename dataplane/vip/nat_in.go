@@ -2,7 +2,7 @@ package vip
 
 import (
 	"github.com/ovnd/ovnd/encap"
-	"github.com/ovnd/ovnd/internal/packet/flowtrack"
+	"github.com/ovnd/ovnd/internal/flow/flowtrack"
 )
 
 // In handles a packet for the port's sandbox (reverse NAT). frame is a super-packet

@@ -4,7 +4,7 @@ import (
 	"sync/atomic"
 
 	"github.com/ovnd/ovnd/encap"
-	"github.com/ovnd/ovnd/internal/packet/flowtrack"
+	"github.com/ovnd/ovnd/internal/flow/flowtrack"
 )
 
 // After NAT, a flow to a VIP may have the same addresses and ports as a flow that the

@@ -4,7 +4,7 @@ import (
 	"net/netip"
 	"sync/atomic"
 
-	"github.com/ovnd/ovnd/internal/packet/flowfile"
+	"github.com/ovnd/ovnd/internal/flow/flowfile"
 )
 
 // Seconds after the start of the process, or after a flow was restored.

@@ -7,8 +7,8 @@ import (
 	"testing"
 
 	"github.com/ovnd/ovnd/encap"
-	"github.com/ovnd/ovnd/internal/packet/flowfile"
-	"github.com/ovnd/ovnd/internal/packet/flowtrack"
+	"github.com/ovnd/ovnd/internal/flow/flowfile"
+	"github.com/ovnd/ovnd/internal/flow/flowtrack"
 )
 
 // A process has one port whose flows are in a file. Nothing closes it, as after SIGKILL.

@@ -1,6 +1,6 @@
 package vip
 
-import "github.com/ovnd/ovnd/internal/packet/flowfile"
+import "github.com/ovnd/ovnd/internal/flow/flowfile"
 
 // savedStates are the bits of a flow's state that the flow file has.
 const savedStates = finOut | finIn | reset | exact | replied

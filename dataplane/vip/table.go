@@ -6,7 +6,7 @@ import (
 	"sync/atomic"
 
 	"github.com/ovnd/ovnd/encap"
-	"github.com/ovnd/ovnd/internal/packet/flowtrack"
+	"github.com/ovnd/ovnd/internal/flow/flowtrack"
 )
 
 // A Table holds the flows of one port. All methods are safe for concurrent use.

@@ -6,7 +6,7 @@ import (
 
 	"gvisor.dev/gvisor/pkg/tcpip"
 
-	"github.com/ovnd/ovnd/internal/netutil"
+	"github.com/ovnd/ovnd/internal/proxy/serving"
 	"github.com/ovnd/ovnd/internal/stacklink"
 )
 
@@ -40,6 +40,6 @@ func toFull(a netip.AddrPort) tcpip.FullAddress {
 // addrPort returns the address in gossip and the port of an address that gVisor has
 // reported.
 func addrPort(a net.Addr) netip.AddrPort {
-	ap := netutil.AddrPort(a)
+	ap := serving.AddrPort(a)
 	return netip.AddrPortFrom(fromInner(ap.Addr()), ap.Port())
 }

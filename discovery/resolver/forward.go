@@ -11,7 +11,7 @@ import (
 	"github.com/miekg/dns"
 
 	"github.com/ovnd/ovnd/internal/model/lookup"
-	"github.com/ovnd/ovnd/internal/util/backoff"
+	"github.com/ovnd/ovnd/internal/wait/backoff"
 )
 
 const (

@@ -17,7 +17,7 @@ import (
 	"github.com/miekg/dns"
 
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/internal/netutil"
+	"github.com/ovnd/ovnd/internal/proxy/serving"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
@@ -573,12 +573,12 @@ func TestBadAnswersOverTCP(t *testing.T) {
 				t.Errorf("%q: the connection is not closed: %v", answer, err)
 			}
 		})
-		if _, err := s.overTCP(ctx, netutil.AddrPort(tcp.Addr()), ask); !errors.Is(err, want) {
+		if _, err := s.overTCP(ctx, serving.AddrPort(tcp.Addr()), ask); !errors.Is(err, want) {
 			t.Errorf("%q: %v, want %v", answer, err, want)
 		}
 		server.Wait()
 		cancel()
-		if _, err := s.overTCP(ctx, netutil.AddrPort(tcp.Addr()), ask); !errors.Is(err, context.Canceled) {
+		if _, err := s.overTCP(ctx, serving.AddrPort(tcp.Addr()), ask); !errors.Is(err, context.Canceled) {
 			t.Errorf("after the end: %v", err)
 		}
 	}

@@ -10,7 +10,7 @@ import (
 
 	"github.com/miekg/dns"
 
-	"github.com/ovnd/ovnd/internal/netutil"
+	"github.com/ovnd/ovnd/internal/proxy/serving"
 )
 
 // An Inside describes name servers that can be reached only from the client's own
@@ -64,7 +64,7 @@ func (i *insideClient) receive(s *Server) {
 			continue
 		}
 		i.mu.Lock()
-		waiting := i.waiting[insideQuestion{netutil.AddrPort(from), answer.Id}]
+		waiting := i.waiting[insideQuestion{serving.AddrPort(from), answer.Id}]
 		i.mu.Unlock()
 		select {
 		case waiting <- answer: // waiting is nil, and blocks, if no goroutine waits

@@ -16,8 +16,8 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/ovnd/ovnd/internal/model/lookup"
-	"github.com/ovnd/ovnd/internal/netutil"
-	"github.com/ovnd/ovnd/internal/util/budget"
+	"github.com/ovnd/ovnd/internal/proc/budget"
+	"github.com/ovnd/ovnd/internal/proxy/serving"
 )
 
 const (
@@ -58,7 +58,7 @@ func (s *Server) Serve(ctx context.Context, scope Scope, udp net.PacketConn, tcp
 	c := s.client(scope)
 	c.udp, c.tcp = udp, tcp
 	if scope.All {
-		c.own = netutil.AddrPort(udp.LocalAddr())
+		c.own = serving.AddrPort(udp.LocalAddr())
 	}
 
 	g, gctx := errgroup.WithContext(ctx)
@@ -173,7 +173,7 @@ func (c *client) serveTCP(ctx context.Context, g *errgroup.Group) error {
 		case <-ctx.Done():
 			return ctx.Err()
 		}
-		conn, err := netutil.Accept(ctx, budget.DNS, c.tcp.Accept, c.s.log)
+		conn, err := serving.Accept(ctx, budget.DNS, c.tcp.Accept, c.s.log)
 		if err != nil {
 			return fmt.Errorf("DNS over TCP: %w", err)
 		}
@@ -203,7 +203,7 @@ func (c *client) serveConn(ctx context.Context, conn net.Conn) {
 
 		q, reply := c.read(in[:n], true)
 		if q != nil {
-			q.tcpPort = netutil.AddrPort(conn.RemoteAddr()).Port()
+			q.tcpPort = serving.AddrPort(conn.RemoteAddr()).Port()
 			reply = c.answer(q)
 			if reply == nil {
 				reply = c.resolveTCP(ctx, q)

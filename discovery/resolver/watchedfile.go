@@ -6,7 +6,7 @@ import (
 	"os"
 	"time"
 
-	"github.com/ovnd/ovnd/internal/util/budget"
+	"github.com/ovnd/ovnd/internal/proc/budget"
 )
 
 // pollInterval is the minimum time between two checks of a file.

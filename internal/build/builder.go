@@ -17,7 +17,7 @@ import (
 	"github.com/ovnd/ovnd/internal/imagefs/buildcache"
 	"github.com/ovnd/ovnd/internal/imagefs/layers"
 	"github.com/ovnd/ovnd/internal/model"
-	"github.com/ovnd/ovnd/internal/util/nschild"
+	"github.com/ovnd/ovnd/internal/proc/nschild"
 )
 
 // Config has the parts of a node that builds need.

@@ -19,7 +19,7 @@ import (
 	"github.com/moby/buildkit/solver/pb"
 	"github.com/opencontainers/go-digest"
 
-	"github.com/ovnd/ovnd/internal/netutil/envproxy"
+	"github.com/ovnd/ovnd/internal/host/envproxy"
 )
 
 // uploadHost is the host in the URL of a context that the client reads from its standard input.

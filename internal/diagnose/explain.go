@@ -8,7 +8,7 @@ import (
 	"sync"
 
 	"github.com/ovnd/ovnd/api/types"
-	"github.com/ovnd/ovnd/internal/model/policy"
+	"github.com/ovnd/ovnd/internal/policy"
 )
 
 // A View is what the machine that explains a check knows beyond the traces. Its functions may be slow, and are

@@ -10,8 +10,8 @@ import (
 	"net/netip"
 
 	"github.com/ovnd/ovnd/api/types"
-	"github.com/ovnd/ovnd/internal/model/policy"
-	"github.com/ovnd/ovnd/internal/netutil/listeners"
+	"github.com/ovnd/ovnd/internal/policy"
+	"github.com/ovnd/ovnd/internal/proxy/listeners"
 )
 
 // A Trace records one source's attempts to connect. Nodes of different versions exchange it as JSON.

@@ -7,8 +7,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/ovnd/ovnd/internal/util/backoff"
-	"github.com/ovnd/ovnd/internal/util/syncs"
+	"github.com/ovnd/ovnd/internal/wait/backoff"
+	"github.com/ovnd/ovnd/internal/wait/wakeup"
 )
 
 // This file judges the link that a sidecar uses.
@@ -32,7 +32,7 @@ func (f *linkFault) isLossy() bool { return f != nil && f.lossy }
 func (s *session) inheritFault(last *session) {
 	if last != nil && last.manager == s.manager && last.fault.Load() != nil {
 		s.fault.Store(last.fault.Load())
-		syncs.Signal(s.gauge.doubt)
+		wakeup.Signal(s.gauge.doubt)
 	}
 }
 
@@ -50,7 +50,7 @@ func (s *session) watchQuality(ctx context.Context) {
 		r := s.gauge.measure(ctx, s.link)
 		if ctx.Err() == nil && (s.judge(r) || r.distance > before) {
 			pauses.Reset()
-			syncs.Signal(s.managerNews)
+			wakeup.Signal(s.managerNews)
 		}
 		if !pauses.Wait(ctx) {
 			return

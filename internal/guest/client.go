@@ -30,7 +30,7 @@ import (
 	"github.com/ovnd/ovnd/internal/guest/conntrack"
 	"github.com/ovnd/ovnd/internal/guest/wire"
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/internal/util/syncs"
+	"github.com/ovnd/ovnd/internal/wait/wakeup"
 )
 
 const (
@@ -203,7 +203,7 @@ func (c *Client) waitReady(ctx context.Context) (*session, error) {
 		case s != nil && !s.hasEnded() && s == c.latest.Load(): // requests wait for the end of a move
 			return s, nil
 		}
-		syncs.Signal(c.retry)
+		wakeup.Signal(c.retry)
 		select {
 		case <-changed:
 		case <-ctx.Done():
@@ -271,9 +271,9 @@ func (c *Client) Connected() bool { return c.ready.Load() != nil }
 // NetworkChanged checks the connection, or tries the managers at once.
 func (c *Client) NetworkChanged() {
 	if s := c.ready.Load(); s != nil {
-		syncs.Signal(s.suspect)
+		wakeup.Signal(s.suspect)
 	}
-	syncs.Signal(c.retry)
+	wakeup.Signal(c.retry)
 }
 
 // SetManager adds a manager's address, HOST[:PORT], which is tried first from now on.

@@ -11,8 +11,8 @@ import (
 	cerrdefs "github.com/containerd/errdefs"
 
 	"github.com/ovnd/ovnd/internal/guest/wire"
-	"github.com/ovnd/ovnd/internal/netutil/liveness"
-	"github.com/ovnd/ovnd/internal/util/backoff"
+	"github.com/ovnd/ovnd/internal/proxy/liveness"
+	"github.com/ovnd/ovnd/internal/wait/backoff"
 )
 
 const (

@@ -16,7 +16,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/ovnd/ovnd/internal/guest/wire"
-	"github.com/ovnd/ovnd/internal/util/syncs"
+	"github.com/ovnd/ovnd/internal/wait/wakeup"
 )
 
 // keyLen is the length of an endpoint's key.
@@ -151,7 +151,7 @@ func (e *Endpoint) Announce(ctx context.Context, names ...string) error {
 	defer e.c.mu.Unlock()
 	e.names = attach.Names
 	if s := e.c.ready.Load(); s != nil && len(names) > 0 {
-		syncs.Signal(s.suspect) // the keep-alives get more frequent
+		wakeup.Signal(s.suspect) // the keep-alives get more frequent
 	}
 	return nil
 }

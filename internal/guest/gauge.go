@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/internal/guest/wire"
-	"github.com/ovnd/ovnd/internal/util/backoff"
-	"github.com/ovnd/ovnd/internal/util/syncs"
+	"github.com/ovnd/ovnd/internal/wait/backoff"
+	"github.com/ovnd/ovnd/internal/wait/wakeup"
 )
 
 // This file measures the loss and the delay of a connection to a manager.
@@ -97,7 +97,7 @@ func (g *gauge) pong(roundTrip time.Duration) {
 	case g.measuring:
 		g.recent = 0
 	case g.recent >= doubtFrom, g.delay(roundTrip, info) > g.distance+ackDelay, g.slow != (g.distance >= slowFrom):
-		syncs.Signal(g.doubt)
+		wakeup.Signal(g.doubt)
 	}
 }
 

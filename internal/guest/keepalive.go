@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/internal/guest/wire"
-	"github.com/ovnd/ovnd/internal/util/backoff"
-	"github.com/ovnd/ovnd/internal/util/syncs"
+	"github.com/ovnd/ovnd/internal/wait/backoff"
+	"github.com/ovnd/ovnd/internal/wait/wakeup"
 )
 
 // This file notices that a connection is dead.
@@ -19,7 +19,7 @@ var errSilent = errors.New("does not answer pings")
 
 func (s *session) noteActivity() {
 	if !s.busy.Load() && s.busy.CompareAndSwap(false, true) {
-		syncs.Signal(s.activity)
+		wakeup.Signal(s.activity)
 	}
 }
 

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/internal/guest/wire"
-	"github.com/ovnd/ovnd/internal/util/backoff"
+	"github.com/ovnd/ovnd/internal/wait/backoff"
 )
 
 // A guest moves to another manager while its link still works: if its manager is cut off from the swarm and, as a

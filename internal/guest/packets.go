@@ -6,10 +6,10 @@ import (
 	"sync"
 	"time"
 
+	"github.com/ovnd/ovnd/internal/flow/flowtrack"
 	"github.com/ovnd/ovnd/internal/guest/wire"
-	"github.com/ovnd/ovnd/internal/packet/flowtrack"
-	"github.com/ovnd/ovnd/internal/util/backoff"
-	"github.com/ovnd/ovnd/internal/util/syncs"
+	"github.com/ovnd/ovnd/internal/wait/backoff"
+	"github.com/ovnd/ovnd/internal/wait/wakeup"
 )
 
 // Limits of heldPackets: frames, and the bytes of one.
@@ -34,7 +34,7 @@ func (c *Client) Send(frames [][]byte) {
 			c.counters.Drop(wire.DropDisconnected, wire.CountPackets(dropped))
 		}
 	}
-	syncs.Signal(c.retry)
+	wakeup.Signal(c.retry)
 }
 
 // Enqueue is like Send for a worker of a switch, which calls Flush at the end of its turn if the result is true.

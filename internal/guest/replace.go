@@ -14,9 +14,9 @@ import (
 	cerrdefs "github.com/containerd/errdefs"
 
 	"github.com/ovnd/ovnd/internal/guest/wire"
-	"github.com/ovnd/ovnd/internal/netutil/liveness"
-	"github.com/ovnd/ovnd/internal/util/backoff"
-	"github.com/ovnd/ovnd/internal/util/syncs"
+	"github.com/ovnd/ovnd/internal/proxy/liveness"
+	"github.com/ovnd/ovnd/internal/wait/backoff"
+	"github.com/ovnd/ovnd/internal/wait/wakeup"
 )
 
 // Replaceable describes a service whose place the guest may take.
@@ -107,7 +107,7 @@ func (c *Client) start(ctx context.Context, r *Replacement) (*Replacement, error
 	c.replacements[r.service] = r
 	c.indexLocked()
 	if s := c.ready.Load(); s != nil {
-		syncs.Signal(s.suspect) // the keep-alives get more frequent
+		wakeup.Signal(s.suspect) // the keep-alives get more frequent
 	}
 	return r, nil
 }

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/internal/guest/wire"
-	"github.com/ovnd/ovnd/internal/util/syncs"
+	"github.com/ovnd/ovnd/internal/wait/wakeup"
 )
 
 const (
@@ -107,7 +107,7 @@ func (s *session) openUDP(manager net.Addr, w *wire.Welcome) error {
 	return s.link.UseUDP(s.socket, w.Index&wire.MaxIndex, w.AES)
 }
 
-func (s *session) hasEnded() bool { return syncs.Closed(s.ended) }
+func (s *session) hasEnded() bool { return wakeup.Closed(s.ended) }
 
 // start serves the session until ctx ends, its connection fails, or end is called. The caller must call wait.
 func (s *session) start(ctx context.Context) {
@@ -180,14 +180,14 @@ func (s *session) apply(m *wire.Message) {
 		if s.overview.Swap(m.Overview) == nil {
 			close(s.synced)
 		}
-		syncs.Signal(s.managerNews)
+		wakeup.Signal(s.managerNews)
 	case m.Welcome != nil && m.Welcome.GuestID != "":
 		notSaved = s.c.identity.setWelcome(s.manager, *cleanWelcome(m.Welcome))
 	case m.Lost != nil:
 		s.c.lose(m.Lost)
 	case m.Leader != nil:
 		s.noLeader.Store(!m.Leader.Known)
-		syncs.Signal(s.managerNews)
+		wakeup.Signal(s.managerNews)
 	case m.Leaving && s.c.cfg.Moves:
 		s.leave()
 	}

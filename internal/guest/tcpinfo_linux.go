@@ -6,7 +6,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/ovnd/ovnd/internal/netutil/sendq"
+	"github.com/ovnd/ovnd/internal/udp/sendq"
 )
 
 func readTCPInfo(conn net.Conn) (info tcpInfo) {

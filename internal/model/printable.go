@@ -3,7 +3,7 @@ package model
 import (
 	"github.com/moby/moby/api/types/swarm"
 
-	"github.com/ovnd/ovnd/internal/util/printable"
+	"github.com/ovnd/ovnd/internal/text/printable"
 )
 
 // MakeNodePrintable removes control characters from what a node says about itself. Its warnings and its

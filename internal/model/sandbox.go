@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"github.com/ovnd/ovnd/encap"
-	"github.com/ovnd/ovnd/internal/netutil/ip6"
+	"github.com/ovnd/ovnd/internal/packet/ip6"
 )
 
 // GatewayMTU is the MTU of the gateway bridge, in bytes.

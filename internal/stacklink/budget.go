@@ -8,8 +8,8 @@ import (
 	"gvisor.dev/gvisor/pkg/tcpip/transport/tcp"
 	"gvisor.dev/gvisor/pkg/waiter"
 
-	"github.com/ovnd/ovnd/internal/util/budget"
-	"github.com/ovnd/ovnd/internal/util/private"
+	"github.com/ovnd/ovnd/internal/private"
+	"github.com/ovnd/ovnd/internal/proc/budget"
 )
 
 // The sizes in bytes of a [Budgeted] endpoint's buffers. Half of a receive buffer is its window. They stay below

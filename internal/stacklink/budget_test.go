@@ -14,9 +14,9 @@ import (
 	"gvisor.dev/gvisor/pkg/waiter"
 
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/private"
+	"github.com/ovnd/ovnd/internal/proc/budget"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
-	"github.com/ovnd/ovnd/internal/util/budget"
-	"github.com/ovnd/ovnd/internal/util/private"
 )
 
 func TestGVisorCountsItsSendBuffer(t *testing.T) {

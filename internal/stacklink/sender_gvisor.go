@@ -10,8 +10,8 @@ import (
 	"gvisor.dev/gvisor/pkg/tcpip/transport/tcp"
 
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/private"
 	"github.com/ovnd/ovnd/internal/stacklink/congestion"
-	"github.com/ovnd/ovnd/internal/util/private"
 )
 
 // This file has how a sender steers gVisor: by its endpoint's settings, and by changes to the peer's ACKs.

@@ -11,7 +11,7 @@ import (
 
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/encap"
-	"github.com/ovnd/ovnd/internal/netutil/datagram"
+	"github.com/ovnd/ovnd/internal/udp/datagram"
 )
 
 // UDP carries the datagrams of a stack's open flows past gVisor, whose endpoints take one datagram at a time. Here

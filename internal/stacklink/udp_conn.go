@@ -11,8 +11,8 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/ovnd/ovnd/internal/netutil/datagram"
 	"github.com/ovnd/ovnd/internal/packet/clientopt"
+	"github.com/ovnd/ovnd/internal/udp/datagram"
 )
 
 const (

@@ -8,7 +8,7 @@ import (
 
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/encap"
-	"github.com/ovnd/ovnd/internal/netutil/datagram"
+	"github.com/ovnd/ovnd/internal/udp/datagram"
 )
 
 // RefusedDatagram returns the source and destination of the datagram that the ICMP

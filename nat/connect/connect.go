@@ -13,9 +13,9 @@ import (
 	"net/url"
 	"time"
 
-	"github.com/ovnd/ovnd/internal/netutil/envproxy"
-	"github.com/ovnd/ovnd/internal/netutil/eyeballs"
-	"github.com/ovnd/ovnd/internal/netutil/sysroots"
+	"github.com/ovnd/ovnd/internal/host/envproxy"
+	"github.com/ovnd/ovnd/internal/host/sysroots"
+	"github.com/ovnd/ovnd/internal/proxy/eyeballs"
 )
 
 // proxyTime is how long a proxy may take.

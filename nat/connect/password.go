@@ -8,8 +8,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ovnd/ovnd/internal/netutil/envproxy"
-	"github.com/ovnd/ovnd/internal/util/backoff"
+	"github.com/ovnd/ovnd/internal/host/envproxy"
+	"github.com/ovnd/ovnd/internal/wait/backoff"
 )
 
 // ErrPassword reports that a proxy wants a password, or another one.

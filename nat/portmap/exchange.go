@@ -9,7 +9,7 @@ import (
 	"os"
 	"time"
 
-	"github.com/ovnd/ovnd/internal/util/backoff"
+	"github.com/ovnd/ovnd/internal/wait/backoff"
 )
 
 // controlPort is the router's port for PCP and NAT-PMP.

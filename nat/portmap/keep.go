@@ -8,7 +8,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/ovnd/ovnd/internal/util/backoff"
+	"github.com/ovnd/ovnd/internal/wait/backoff"
 )
 
 // A keeper keeps one port mapped.

@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/crypto"
-	"github.com/ovnd/ovnd/internal/netutil/sendq"
-	"github.com/ovnd/ovnd/internal/util/syncs"
+	"github.com/ovnd/ovnd/internal/udp/sendq"
+	"github.com/ovnd/ovnd/internal/wait/wakeup"
 )
 
 /* One connection: its queue, and how it notices a dead peer
@@ -204,7 +204,7 @@ func (c *conn) sendControl(kind Kind, addr netip.Addr, head, b []byte) bool {
 	return true
 }
 
-func (c *conn) kick() { syncs.Signal(c.wake) }
+func (c *conn) kick() { wakeup.Signal(c.wake) }
 
 // check makes the writer send a ping at once. If a ping is still unanswered, the new one waits for that answer,
 // and then for the writer's next wake-up.

@@ -13,8 +13,8 @@ import (
 
 	"github.com/ovnd/ovnd/crypto"
 	"github.com/ovnd/ovnd/encap"
-	"github.com/ovnd/ovnd/internal/netutil/eyeballs"
-	"github.com/ovnd/ovnd/internal/netutil/liveness"
+	"github.com/ovnd/ovnd/internal/proxy/eyeballs"
+	"github.com/ovnd/ovnd/internal/proxy/liveness"
 	"github.com/ovnd/ovnd/nat/connect"
 )
 

@@ -8,9 +8,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/ovnd/ovnd/internal/netutil/liveness"
-	"github.com/ovnd/ovnd/internal/util/backoff"
-	"github.com/ovnd/ovnd/internal/util/syncs"
+	"github.com/ovnd/ovnd/internal/proxy/liveness"
+	"github.com/ovnd/ovnd/internal/wait/backoff"
+	"github.com/ovnd/ovnd/internal/wait/wakeup"
 )
 
 const (
@@ -156,7 +156,7 @@ func (r *Relay) checkLinksLocked(now int64) {
 		case l.idle(now):
 			l.conn.close()
 		case l.conn.suspect(now) || now > l.conn.renew:
-			syncs.Signal(l.check)
+			wakeup.Signal(l.check)
 		}
 	}
 }

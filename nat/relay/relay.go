@@ -14,9 +14,9 @@ import (
 
 	"github.com/ovnd/ovnd/crypto"
 	"github.com/ovnd/ovnd/encap"
-	"github.com/ovnd/ovnd/internal/netutil/gate"
-	"github.com/ovnd/ovnd/internal/netutil/sendq"
-	"github.com/ovnd/ovnd/internal/util/syncs"
+	"github.com/ovnd/ovnd/internal/proxy/gate"
+	"github.com/ovnd/ovnd/internal/udp/sendq"
+	"github.com/ovnd/ovnd/internal/wait/wakeup"
 )
 
 // Kind is what a packet between two nodes belongs to.
@@ -139,7 +139,7 @@ func (r *Relay) spawnLocked(f func()) bool {
 }
 
 // changed has maintain look at relays and waiting packets again.
-func (r *Relay) changed() { syncs.Signal(r.wake) }
+func (r *Relay) changed() { wakeup.Signal(r.wake) }
 
 // isUpkeep reports whether a packet is gossip, a handshake message or a keepalive. Idle nodes
 // exchange these too, for example with each new node.
@@ -234,7 +234,7 @@ func (r *Relay) replanLocked() {
 		r.relays = append([]netip.AddrPort{entry}, r.listed...)
 	}
 	for _, l := range r.links {
-		syncs.Signal(l.retry)
+		wakeup.Signal(l.retry)
 	}
 	r.changed()
 }
@@ -245,7 +245,7 @@ func (r *Relay) NetworkChanged() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, l := range r.links {
-		syncs.Signal(l.retry)
+		wakeup.Signal(l.retry)
 		if l.conn != nil {
 			l.conn.check()
 		}

@@ -12,8 +12,8 @@ import (
 
 	"github.com/ovnd/ovnd/crypto"
 	"github.com/ovnd/ovnd/encap"
-	"github.com/ovnd/ovnd/internal/netutil/sendq"
 	"github.com/ovnd/ovnd/internal/testutil/bubble"
+	"github.com/ovnd/ovnd/internal/udp/sendq"
 )
 
 var aliceAddr, bobAddr = encap.NodeAddr("alice"), encap.NodeAddr("bob")

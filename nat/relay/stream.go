@@ -7,7 +7,7 @@ import (
 
 	"golang.org/x/time/rate"
 
-	"github.com/ovnd/ovnd/internal/netutil/sendq"
+	"github.com/ovnd/ovnd/internal/udp/sendq"
 )
 
 const (

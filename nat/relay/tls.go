@@ -5,7 +5,7 @@ import (
 	"errors"
 
 	"github.com/ovnd/ovnd/crypto"
-	"github.com/ovnd/ovnd/internal/netutil/alpn"
+	"github.com/ovnd/ovnd/internal/proxy/alpn"
 )
 
 // Protocol is the ALPN name of this protocol.

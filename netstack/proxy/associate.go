@@ -11,12 +11,12 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/ovnd/ovnd/internal/netutil"
-	"github.com/ovnd/ovnd/internal/netutil/datagram"
-	"github.com/ovnd/ovnd/internal/netutil/drops"
-	"github.com/ovnd/ovnd/internal/netutil/udpflow"
-	"github.com/ovnd/ovnd/internal/netutil/udprelay"
-	"github.com/ovnd/ovnd/internal/util/budget"
+	"github.com/ovnd/ovnd/internal/packet/drops"
+	"github.com/ovnd/ovnd/internal/proc/budget"
+	"github.com/ovnd/ovnd/internal/proxy/serving"
+	"github.com/ovnd/ovnd/internal/udp/datagram"
+	"github.com/ovnd/ovnd/internal/udp/udpflow"
+	"github.com/ovnd/ovnd/internal/udp/udprelay"
 )
 
 const maxFlows = 256 // destinations of an association
@@ -51,7 +51,7 @@ func (s *Server) associate(ctx context.Context, c *client, dialer Dialer, want s
 		c.reply(replyFailure)
 		return
 	}
-	netutil.AllowLargeDatagrams(relay)
+	serving.AllowLargeDatagrams(relay)
 	sender, err := senderOf(c.Conn, relay, want)
 	if err != nil {
 		s.cfg.Log.Warn("SOCKS client may not use UDP", "client", c.RemoteAddr(), "error", err)
@@ -65,7 +65,7 @@ func (s *Server) associate(ctx context.Context, c *client, dialer Dialer, want s
 	unwatch := s.cfg.Drops.WatchSocket(drops.SocketOverflow, relay)
 	var receiving sync.WaitGroup
 	receiving.Go(a.receive)
-	if _, err := c.Write(appendReply(nil, replySucceeded, netutil.AddrPort(relay.LocalAddr()))); err == nil {
+	if _, err := c.Write(appendReply(nil, replySucceeded, serving.AddrPort(relay.LocalAddr()))); err == nil {
 		_ = c.SetDeadline(time.Time{})
 		_, _ = io.Copy(io.Discard, c.in) // until the client closes the connection
 	}
@@ -114,7 +114,7 @@ func (a *association) newFlow(addr string) *udprelay.Flow {
 			a.s.cfg.Log.Debug("proxy forwards no datagrams", "to", addr, "error", err) // SOCKS has no message for this
 			return nil, err
 		}
-		answers.head = appendDatagramHead(make([]byte, 0, datagramHead), netutil.AddrPort(far.RemoteAddr()))
+		answers.head = appendDatagramHead(make([]byte, 0, datagramHead), serving.AddrPort(far.RemoteAddr()))
 		return far, nil
 	}
 	return &udprelay.Flow{

@@ -9,8 +9,8 @@ import (
 
 	cerrdefs "github.com/containerd/errdefs"
 
-	"github.com/ovnd/ovnd/internal/netutil/neterr"
-	"github.com/ovnd/ovnd/internal/util/budget"
+	"github.com/ovnd/ovnd/internal/host/neterr"
+	"github.com/ovnd/ovnd/internal/proc/budget"
 )
 
 // Errors that a [Dialer] wraps, besides the [syscall.Errno] of a failed connection.

@@ -9,10 +9,10 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/ovnd/ovnd/internal/netutil"
-	"github.com/ovnd/ovnd/internal/netutil/drops"
-	"github.com/ovnd/ovnd/internal/netutil/splice"
-	"github.com/ovnd/ovnd/internal/util/budget"
+	"github.com/ovnd/ovnd/internal/packet/drops"
+	"github.com/ovnd/ovnd/internal/proc/budget"
+	"github.com/ovnd/ovnd/internal/proxy/serving"
+	"github.com/ovnd/ovnd/internal/proxy/splice"
 )
 
 // A Forward connects the clients of one listener to one destination.
@@ -105,7 +105,7 @@ func accept(ctx context.Context, ln net.Listener, conns *connections, log *slog.
 		case <-ctx.Done():
 			return nil
 		}
-		c, err := netutil.Accept(ctx, budget.Proxy, ln.Accept, log)
+		c, err := serving.Accept(ctx, budget.Proxy, ln.Accept, log)
 		if err != nil {
 			<-slots
 			if ctx.Err() != nil {

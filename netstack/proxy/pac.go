@@ -9,7 +9,7 @@ import (
 	"net/netip"
 	"strings"
 
-	"github.com/ovnd/ovnd/internal/netutil"
+	"github.com/ovnd/ovnd/internal/proxy/serving"
 )
 
 // PACPath is the path at which a [Server] serves its proxy auto-config file.
@@ -77,7 +77,7 @@ func literal(v any) []byte {
 }
 
 func (s *Server) servePAC(w http.ResponseWriter, r *http.Request, c net.Conn) {
-	at := netutil.AddrPort(c.LocalAddr())
+	at := serving.AddrPort(c.LocalAddr())
 	switch {
 	case r.Method != http.MethodGet && r.Method != http.MethodHead, !at.IsValid():
 		http.Error(w, "ovnd: the PAC file is read with GET, from a proxy on a TCP port.", http.StatusBadRequest)

@@ -13,7 +13,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/ovnd/ovnd/internal/netutil"
+	"github.com/ovnd/ovnd/internal/proxy/serving"
 )
 
 // Sizes of sock_diag(7), in bytes, and offsets into an inet_diag_msg.
@@ -52,7 +52,7 @@ func (s diagSocket) isClosed() bool { return s.uid == 0 && s.inode == 0 }
 // same port may be another user's.
 func peerSocket(local, remote net.Addr) (diagSocket, error) {
 	protocol := uint8(unix.IPPROTO_TCP)
-	here, there := netutil.AddrPort(local), netutil.AddrPort(remote)
+	here, there := serving.AddrPort(local), serving.AddrPort(remote)
 	if _, ok := local.(*net.UDPAddr); ok {
 		protocol = unix.IPPROTO_UDP
 	}

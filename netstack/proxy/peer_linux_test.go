@@ -18,7 +18,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/ovnd/ovnd/internal/netutil"
+	"github.com/ovnd/ovnd/internal/proxy/serving"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/lab"
 )
@@ -89,7 +89,7 @@ func TestSender(t *testing.T) {
 	defer ln.Close()
 	_, c := connected(t, ln)
 	relay, socket := udpSocket(t, 0), udpSocket(t, 0)
-	from := netutil.AddrPort(socket.LocalAddr())
+	from := serving.AddrPort(socket.LocalAddr())
 	for name, find := range map[string]func(local, remote net.Addr) (diagSocket, error){"sock_diag": peerSocket, "/proc/net": listedSocket} {
 		s, err := senderOf(c, relay, "0.0.0.0:0")
 		if err != nil {
@@ -109,7 +109,7 @@ func TestSender(t *testing.T) {
 				t.Errorf("%s: refused datagram %d of the client", name, i)
 			}
 		}
-		if s.sent(netutil.AddrPort(udpSocket(t, 0).LocalAddr())) {
+		if s.sent(serving.AddrPort(udpSocket(t, 0).LocalAddr())) {
 			t.Errorf("%s: accepted a datagram from another socket", name)
 		}
 		_ = socket.Close()
@@ -128,7 +128,7 @@ func TestUnknownSender(t *testing.T) {
 	if s, err := senderOf(c, relay, "0.0.0.0:0"); !errors.Is(err, errUnknownSender) {
 		t.Errorf("client that names no port: %+v, %v, want errUnknownSender", s, err)
 	}
-	port := netutil.AddrPort(socket.LocalAddr()).Port()
+	port := serving.AddrPort(socket.LocalAddr()).Port()
 	s, err := senderOf(c, relay, fmt.Sprintf("0.0.0.0:%d", port))
 	if err != nil {
 		t.Fatal(err)

@@ -14,7 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ovnd/ovnd/internal/netutil"
+	"github.com/ovnd/ovnd/internal/proxy/serving"
 )
 
 // The tests of this file run on every system.
@@ -70,7 +70,7 @@ func TestSystemNamesOwnSockets(t *testing.T) {
 	if !isOwnSocket(a.LocalAddr(), b.LocalAddr()) {
 		t.Error("this process's UDP socket is not its own")
 	}
-	if isOwnSocket(a.LocalAddr(), &net.UDPAddr{IP: net.IPv4(127, 0, 0, 9), Port: int(netutil.AddrPort(b.LocalAddr()).Port())}) {
+	if isOwnSocket(a.LocalAddr(), &net.UDPAddr{IP: net.IPv4(127, 0, 0, 9), Port: int(serving.AddrPort(b.LocalAddr()).Port())}) {
 		t.Error("a UDP socket that does not exist is this user's")
 	}
 }

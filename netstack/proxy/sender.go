@@ -6,7 +6,7 @@ import (
 	"net/netip"
 	"strconv"
 
-	"github.com/ovnd/ovnd/internal/netutil"
+	"github.com/ovnd/ovnd/internal/proxy/serving"
 )
 
 // errUnknownSender refuses a client whose datagrams cannot be identified.
@@ -27,7 +27,7 @@ type sender struct {
 // senderOf returns the sender of the datagrams that the client of c sends to relay.
 // want is the address that the client has named for its datagrams.
 func senderOf(c net.Conn, relay *net.UDPConn, want string) (sender, error) {
-	s := sender{host: netutil.AddrPort(c.RemoteAddr()).Addr(), relay: relay.LocalAddr()}
+	s := sender{host: serving.AddrPort(c.RemoteAddr()).Addr(), relay: relay.LocalAddr()}
 	if _, port, err := net.SplitHostPort(want); err == nil {
 		n, _ := strconv.ParseUint(port, 10, 16) // readRequest has formatted it from two bytes
 		s.port = uint16(n)

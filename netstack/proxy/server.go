@@ -8,9 +8,9 @@ import (
 	"net"
 	"time"
 
-	"github.com/ovnd/ovnd/internal/netutil"
-	"github.com/ovnd/ovnd/internal/netutil/drops"
-	"github.com/ovnd/ovnd/internal/netutil/splice"
+	"github.com/ovnd/ovnd/internal/packet/drops"
+	"github.com/ovnd/ovnd/internal/proxy/serving"
+	"github.com/ovnd/ovnd/internal/proxy/splice"
 )
 
 const (
@@ -149,7 +149,7 @@ func OwnProcess(c net.Conn) bool {
 	if c.RemoteAddr().Network() == "unix" {
 		return true
 	}
-	if !netutil.AddrPort(c.RemoteAddr()).Addr().IsLoopback() {
+	if !serving.AddrPort(c.RemoteAddr()).Addr().IsLoopback() {
 		return false
 	}
 	return isOwnSocket(c.LocalAddr(), c.RemoteAddr())
@@ -161,6 +161,6 @@ func UserCheckLimit() string { return userCheckLimit() }
 
 // isLocal reports whether the other end of a TCP connection is a socket of this machine.
 func isLocal(c net.Conn) bool {
-	local, remote := netutil.AddrPort(c.LocalAddr()), netutil.AddrPort(c.RemoteAddr())
+	local, remote := serving.AddrPort(c.LocalAddr()), serving.AddrPort(c.RemoteAddr())
 	return remote.Addr().IsLoopback() || remote.Addr() == local.Addr()
 }

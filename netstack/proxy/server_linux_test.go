@@ -17,13 +17,13 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/ovnd/ovnd/internal/netutil"
-	"github.com/ovnd/ovnd/internal/netutil/datagram"
-	"github.com/ovnd/ovnd/internal/netutil/drops"
-	"github.com/ovnd/ovnd/internal/netutil/udpflow"
-	"github.com/ovnd/ovnd/internal/netutil/udprelay"
+	"github.com/ovnd/ovnd/internal/packet/drops"
+	"github.com/ovnd/ovnd/internal/proxy/serving"
 	"github.com/ovnd/ovnd/internal/testutil/bubble"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"github.com/ovnd/ovnd/internal/udp/datagram"
+	"github.com/ovnd/ovnd/internal/udp/udpflow"
+	"github.com/ovnd/ovnd/internal/udp/udprelay"
 )
 
 type dialerFunc func() (net.Conn, error)
@@ -281,7 +281,7 @@ func TestAssociationCountsDrops(t *testing.T) {
 	counted, socket := new(drops.Counters), loopbackUDP(t)
 	c := dialProxy(t, start(t, Config{Own: world{}, Anybody: true, Drops: counted}))
 	handshake(t, c, "", "")
-	_, at := ask(t, c, commandAssociate, "0.0.0.0", netutil.AddrPort(socket.LocalAddr()).Port())
+	_, at := ask(t, c, commandAssociate, "0.0.0.0", serving.AddrPort(socket.LocalAddr()).Port())
 	for _, rest := range []string{"", "\x09x", "\x01x", "\x03\x01x\x00\x01"} {
 		socket.WriteToUDPAddrPort([]byte("\x00\x00\x00"+rest), at)
 	}

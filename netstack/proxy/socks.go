@@ -6,7 +6,7 @@ import (
 	"net"
 	"time"
 
-	"github.com/ovnd/ovnd/internal/netutil"
+	"github.com/ovnd/ovnd/internal/proxy/serving"
 )
 
 // serveSOCKS serves a client that speaks SOCKS5 to its end.
@@ -101,7 +101,7 @@ func (c *client) dial(ctx context.Context, dialer Dialer, addr string) (net.Conn
 
 // reply tells the client that its request has failed.
 func (c *client) reply(why byte) {
-	c.answer(appendReply(nil, why, netutil.AddrPort(nil))...)
+	c.answer(appendReply(nil, why, serving.AddrPort(nil))...)
 }
 
 // connect serves CONNECT.
@@ -114,5 +114,5 @@ func (s *Server) connect(ctx context.Context, c *client, dialer Dialer, addr str
 		return
 	}
 	defer cutWith(ctx, far)()
-	c.carry(appendReply(nil, replySucceeded, netutil.AddrPort(far.LocalAddr())), far)
+	c.carry(appendReply(nil, replySucceeded, serving.AddrPort(far.LocalAddr())), far)
 }

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/ovnd/ovnd/internal/netutil/socktable"
+	"github.com/ovnd/ovnd/internal/host/socktable"
 )
 
 func TestSoleUserRule(t *testing.T) {

@@ -6,8 +6,8 @@ import (
 	"context"
 	"net"
 
-	"github.com/ovnd/ovnd/internal/netutil"
-	"github.com/ovnd/ovnd/internal/netutil/socktable"
+	"github.com/ovnd/ovnd/internal/host/socktable"
+	"github.com/ovnd/ovnd/internal/proxy/serving"
 )
 
 // dialFor dials on behalf of a client. These systems cannot cheaply tell a client that has gone from one
@@ -32,8 +32,8 @@ func (clientUser) owns(local, remote net.Addr) bool { return isOwnSocket(local, 
 func isOwnSocket(local, remote net.Addr) bool {
 	_, udp := local.(*net.UDPAddr)
 	table, err := socktable.List(udp)
-	if err == nil && socktable.OwnedBy(table, udp, netutil.AddrPort(local), netutil.AddrPort(remote), isThisUser) {
+	if err == nil && socktable.OwnedBy(table, udp, serving.AddrPort(local), serving.AddrPort(remote), isThisUser) {
 		return true
 	}
-	return netutil.AddrPort(remote).Addr().IsLoopback() && admitsUnlisted()
+	return serving.AddrPort(remote).Addr().IsLoopback() && admitsUnlisted()
 }

@@ -5,7 +5,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/ovnd/ovnd/internal/netutil/socktable"
+	"github.com/ovnd/ovnd/internal/host/socktable"
 )
 
 func isThisUser(uid uint32) bool { return int(uid) == os.Geteuid() }

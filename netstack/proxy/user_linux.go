@@ -9,7 +9,7 @@ import (
 
 	"github.com/prometheus/procfs"
 
-	"github.com/ovnd/ovnd/internal/netutil"
+	"github.com/ovnd/ovnd/internal/proxy/serving"
 )
 
 // overflowUID is the user ID that the kernel reports for users without a mapping in a
@@ -91,7 +91,7 @@ func listedSocket(_, remote net.Addr) (diagSocket, error) {
 	if err4 != nil && err6 != nil {
 		return diagSocket{}, fmt.Errorf("list UDP sockets: %w", errors.Join(err4, err6))
 	}
-	at := netutil.AddrPort(remote)
+	at := serving.AddrPort(remote)
 	var found []diagSocket
 	for _, l := range append(four, six...) {
 		addr, _ := netip.AddrFromSlice(l.LocalAddr)

@@ -1,12 +1,12 @@
 // Package udpflow keeps the released names of the table of UDP flows.
 //
-// Deprecated: Inside this module, use internal/netutil/udpflow. Other programs have no replacement; these
+// Deprecated: Inside this module, use internal/udp/udpflow. Other programs have no replacement; these
 // names keep working for them.
 //
-//nolint:revive // internal/netutil/udpflow describes each name
+//nolint:revive // internal/udp/udpflow describes each name
 package udpflow
 
-import "github.com/ovnd/ovnd/internal/netutil/udpflow"
+import "github.com/ovnd/ovnd/internal/udp/udpflow"
 
 // Types of the table.
 type (

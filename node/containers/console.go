@@ -9,7 +9,7 @@ import (
 	"github.com/moby/moby/api/types/container"
 
 	"github.com/ovnd/ovnd/api"
-	"github.com/ovnd/ovnd/internal/util/syncs"
+	"github.com/ovnd/ovnd/internal/wait/wakeup"
 	"github.com/ovnd/ovnd/node/workload"
 	"github.com/ovnd/ovnd/sandbox"
 )
@@ -118,7 +118,7 @@ func (c *console) end() {
 		_ = c.stdin.Close() // the command has ended
 		c.stdin = nil
 	}
-	if syncs.Closed(c.began) {
+	if wakeup.Closed(c.began) {
 		c.began = make(chan struct{})
 	}
 	for client := range c.clients {

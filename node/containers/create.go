@@ -11,7 +11,7 @@ import (
 
 	"github.com/ovnd/ovnd/api"
 	"github.com/ovnd/ovnd/image"
-	"github.com/ovnd/ovnd/internal/util/randomid"
+	"github.com/ovnd/ovnd/internal/text/randomid"
 	"github.com/ovnd/ovnd/node/internal/jsonfile"
 	"github.com/ovnd/ovnd/node/workload"
 )

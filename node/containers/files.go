@@ -15,7 +15,7 @@ import (
 
 	"github.com/ovnd/ovnd/containerfs"
 	"github.com/ovnd/ovnd/internal/disk/atomicfile"
-	"github.com/ovnd/ovnd/internal/util/syncs"
+	"github.com/ovnd/ovnd/internal/wait/wakeup"
 	"github.com/ovnd/ovnd/node/images"
 	"github.com/ovnd/ovnd/node/workload"
 	"github.com/ovnd/ovnd/sandbox"
@@ -39,7 +39,7 @@ func (s *Store) files(id string) (root *containerfs.Root, done func(), err error
 		}
 		c.op.Lock() // prevents a start meanwhile
 		rec, t := c.snapshot()
-		if t != nil || syncs.Closed(c.removed) {
+		if t != nil || wakeup.Closed(c.removed) {
 			c.op.Unlock()
 			time.Sleep(interval)
 			continue

@@ -13,7 +13,7 @@ import (
 
 	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/internal/disk/inode"
-	"github.com/ovnd/ovnd/internal/util/randomid"
+	"github.com/ovnd/ovnd/internal/text/randomid"
 	"github.com/ovnd/ovnd/node/images"
 )
 

@@ -18,7 +18,7 @@ import (
 	"github.com/ovnd/ovnd/internal/imagefs/owners"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/labelcheck"
-	"github.com/ovnd/ovnd/internal/model/policy"
+	"github.com/ovnd/ovnd/internal/policy"
 	"github.com/ovnd/ovnd/node/workload"
 	"github.com/ovnd/ovnd/options"
 )

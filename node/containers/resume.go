@@ -10,7 +10,7 @@ import (
 
 	"github.com/ovnd/ovnd/api"
 	"github.com/ovnd/ovnd/cluster"
-	"github.com/ovnd/ovnd/internal/util/syncs"
+	"github.com/ovnd/ovnd/internal/wait/wakeup"
 	"github.com/ovnd/ovnd/node/workload"
 )
 
@@ -41,7 +41,7 @@ func (s *Store) Adopt(t *workload.Task) {
 	rec, run, adopted := c.rec, c.run, make(chan struct{})
 	c.adopted = adopted
 	c.mu.Unlock()
-	if !syncs.Closed(t.Ended()) {
+	if !wakeup.Closed(t.Ended()) {
 		c.restoreTask(t, &rec)
 	}
 	go func() { c.supervise(t, c.reattach(t)) }()
@@ -66,7 +66,7 @@ func (c *Container) finishAdoption(t *workload.Task, rec *record, run *run) {
 	if rec.Stopping != nil {
 		c.warn("complete its stop", t.Stop(context.Background(), *rec.Stopping))
 	}
-	if syncs.Closed(t.Ended()) {
+	if wakeup.Closed(t.Ended()) {
 		<-run.done
 	}
 }
@@ -183,7 +183,7 @@ func (c *Container) awaitAdoption(ctx context.Context) {
 // awaitResume keeps a client from seeing the states that containers had when the node ended. A node without a swarm
 // resumes nothing.
 func (s *Store) awaitResume() {
-	if s.resumed == nil || syncs.Closed(s.resumed) {
+	if s.resumed == nil || wakeup.Closed(s.resumed) {
 		return
 	}
 	if _, err := s.cfg.Runner.Membership(); err == nil {

@@ -4,7 +4,7 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/api"
-	"github.com/ovnd/ovnd/internal/util/backoff"
+	"github.com/ovnd/ovnd/internal/wait/backoff"
 	"github.com/ovnd/ovnd/node/workload"
 )
 

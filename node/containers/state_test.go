@@ -7,7 +7,7 @@ import (
 	"github.com/moby/moby/api/types/container"
 
 	"github.com/ovnd/ovnd/api"
-	"github.com/ovnd/ovnd/internal/util/syncs"
+	"github.com/ovnd/ovnd/internal/wait/wakeup"
 	"github.com/ovnd/ovnd/node/overlay"
 )
 
@@ -58,7 +58,7 @@ func TestRestartPolicies(t *testing.T) {
 			if c.state != tt.want || c.rec.Up != tt.up {
 				t.Errorf("state %d, up %t; want %d, %t", c.state, c.rec.Up, tt.want, tt.up)
 			}
-			if !syncs.Closed(run.done) || run.exit.Code != tt.code {
+			if !wakeup.Closed(run.done) || run.exit.Code != tt.code {
 				t.Errorf("waiting clients got %+v", run.exit)
 			}
 		})
@@ -89,7 +89,7 @@ func TestStopCancelsRestart(t *testing.T) {
 	c.becomeExitedLocked(api.ExitStatus{Code: 1})
 	run := c.run
 	c.becomeUnwantedLocked()
-	if c.becomeStartingLocked() || c.state != stateStopped || !syncs.Closed(run.done) {
+	if c.becomeStartingLocked() || c.state != stateStopped || !wakeup.Closed(run.done) {
 		t.Errorf("state %d", c.state)
 	}
 }

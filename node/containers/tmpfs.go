@@ -8,7 +8,7 @@ import (
 
 	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/internal/model"
-	"github.com/ovnd/ovnd/internal/util/syncs"
+	"github.com/ovnd/ovnd/internal/wait/wakeup"
 )
 
 // A tmpfs volume that several containers have when the first of them starts is a directory, which is emptied when the last of
@@ -88,7 +88,7 @@ func (s *Store) hasMounts(id string) bool {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	runs := c.task != nil && !syncs.Closed(c.task.Ended())
+	runs := c.task != nil && !wakeup.Closed(c.task.Ended())
 	return runs || c.starting != nil
 }
 

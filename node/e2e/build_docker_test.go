@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"github.com/ovnd/ovnd/internal/testutil/tier"
-	"github.com/ovnd/ovnd/internal/util/randomid"
+	"github.com/ovnd/ovnd/internal/text/randomid"
 )
 
 const (

@@ -12,7 +12,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/ovnd/ovnd/internal/util/randomid"
+	"github.com/ovnd/ovnd/internal/text/randomid"
 )
 
 func testUnchangedContext(t *testing.T, n *node) {

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/ovnd/ovnd/internal/netutil/ip6"
+	"github.com/ovnd/ovnd/internal/packet/ip6"
 )
 
 // This file has the table of who may reach whom in TestOpenConnections.

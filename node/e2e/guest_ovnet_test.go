@@ -171,6 +171,6 @@ func TestWineOvnet(t *testing.T) {
 	}
 	l.prints("web.1.", w.build("github.com/ovnd/ovnd/ovnet/examples/fetch"), "http://web")
 	tests := filepath.Join(w.dir, "userstack.test.exe")
-	gocmd.Run(t, windowsEnv, "test", "-c", "-vet=off", "-overlay", w.overlay, "-o", tests, "github.com/ovnd/ovnd/internal/endpoint/userstack")
+	gocmd.Run(t, windowsEnv, "test", "-c", "-vet=off", "-overlay", w.overlay, "-o", tests, "github.com/ovnd/ovnd/internal/guest/endpoint/userstack")
 	l.prints("--- PASS: TestWinsockCodes", tests, "-test.v")
 }

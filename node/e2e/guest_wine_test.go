@@ -26,8 +26,8 @@ func TestWine(t *testing.T) {
 	l.boot = func(args ...string) { l.prints("", l.ovnd, append([]string{"up"}, args...)...) }
 	run := subtests(t, l.node, l.manager)
 	for _, pkg := range []string{
-		"internal/disk/atomicfile", "internal/disk/statedir", "internal/netutil/localsock", "internal/guest/daemon", "netstack/proxy",
-		"internal/endpoint/sessions", "cmd/ovnd/internal/background",
+		"internal/disk/atomicfile", "internal/disk/statedir", "internal/host/localsock", "internal/guest/daemon", "netstack/proxy",
+		"internal/guest/endpoint/sessions", "cmd/ovnd/internal/background",
 	} {
 		run("tests of "+pkg, func(t *testing.T) {
 			exe := filepath.Join(w.dir, filepath.Base(pkg)+".test.exe")

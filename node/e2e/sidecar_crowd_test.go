@@ -19,8 +19,8 @@ import (
 
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
-	"github.com/ovnd/ovnd/internal/util/backoff"
-	"github.com/ovnd/ovnd/internal/util/syncs"
+	"github.com/ovnd/ovnd/internal/wait/backoff"
+	"github.com/ovnd/ovnd/internal/wait/wakeup"
 	"github.com/ovnd/ovnd/lab"
 )
 
@@ -156,7 +156,7 @@ func (d *deployment) waitBackends() {
 	d.t.Helper()
 	eventually.Within(5*time.Minute).True(d.t, "all pods are backends", func() bool {
 		for _, pod := range d.pods {
-			if syncs.Closed(pod.process.Done()) {
+			if wakeup.Closed(pod.process.Done()) {
 				d.t.Fatalf("%s has exited", pod.name)
 			}
 		}

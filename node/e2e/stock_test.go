@@ -10,7 +10,7 @@ import (
 
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/internal/testutil/tier"
-	"github.com/ovnd/ovnd/internal/util/randomid"
+	"github.com/ovnd/ovnd/internal/text/randomid"
 	"github.com/ovnd/ovnd/lab"
 )
 

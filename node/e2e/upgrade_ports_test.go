@@ -17,7 +17,7 @@ import (
 
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/internal/testutil/tier"
-	"github.com/ovnd/ovnd/internal/util/backoff"
+	"github.com/ovnd/ovnd/internal/wait/backoff"
 )
 
 // TestUpgradeKeepsPortsOpen: no client of a published port is refused during an upgrade, in ingress and in

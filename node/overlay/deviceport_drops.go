@@ -9,7 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/dataplane/sched"
-	"github.com/ovnd/ovnd/internal/netutil/drops"
+	"github.com/ovnd/ovnd/internal/packet/drops"
 )
 
 // watchTUN is [drops.Counters.Watch] for the packets that a TUN device drops from now on, because its queue is

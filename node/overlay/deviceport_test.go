@@ -17,7 +17,7 @@ import (
 	"github.com/ovnd/ovnd/dataplane/veth"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/guest/guesttest"
-	"github.com/ovnd/ovnd/internal/netutil/drops"
+	"github.com/ovnd/ovnd/internal/packet/drops"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/lab"
 	"github.com/ovnd/ovnd/netstack"

@@ -7,7 +7,7 @@ import (
 
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/model/fallback"
-	"github.com/ovnd/ovnd/internal/netutil/listeners"
+	"github.com/ovnd/ovnd/internal/proxy/listeners"
 )
 
 // FallbackPorts returns this node's fallback ports, and the ports that they have to avoid.

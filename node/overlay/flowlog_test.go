@@ -9,8 +9,8 @@ import (
 	"testing"
 
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/flow/flowlog"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
-	"github.com/ovnd/ovnd/internal/traffic/flowlog"
 )
 
 func (n *testNode) awaitFlow(from, to string, verdict flowlog.Verdict) {

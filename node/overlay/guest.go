@@ -8,9 +8,9 @@ import (
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/dataplane"
 	"github.com/ovnd/ovnd/internal/guest"
+	"github.com/ovnd/ovnd/internal/host/netmon"
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/internal/netutil/netmon"
-	"github.com/ovnd/ovnd/internal/util/syncs"
+	"github.com/ovnd/ovnd/internal/wait/wakeup"
 	"github.com/ovnd/ovnd/netstack"
 	"github.com/ovnd/ovnd/node/config"
 	"github.com/ovnd/ovnd/node/internal/subsystem"
@@ -106,7 +106,7 @@ func (g *Guest) ChangeClient(former, current *guest.Client) bool {
 	former.SetPoller(nil)
 	current.SetPoller(l.poller)
 	l.client.Store(current)
-	syncs.Signal(l.changed)
+	wakeup.Signal(l.changed)
 	return true
 }
 

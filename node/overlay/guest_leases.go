@@ -19,7 +19,7 @@ import (
 	"github.com/ovnd/ovnd/internal/guest"
 	"github.com/ovnd/ovnd/internal/guest/wire"
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/internal/util/randomid"
+	"github.com/ovnd/ovnd/internal/text/randomid"
 )
 
 // guestLeases holds the addresses that a guest has leased for its sandboxes and load balancers, and

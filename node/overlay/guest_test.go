@@ -17,7 +17,7 @@ import (
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
-	"github.com/ovnd/ovnd/internal/util/syncs"
+	"github.com/ovnd/ovnd/internal/wait/wakeup"
 	"github.com/ovnd/ovnd/lab"
 )
 
@@ -41,7 +41,7 @@ func startGuest(t *testing.T) *testGuest {
 	equal(t, "networks at the start", len(g.store.Networks()), 1)
 	t.Cleanup(func() {
 		check(t, g.guest.Stop())
-		eventually.True(t, "the end", func() bool { return syncs.Closed(g.Ended()) })
+		eventually.True(t, "the end", func() bool { return wakeup.Closed(g.Ended()) })
 		equal(t, "poller", g.guest.leases.poller, nil)
 	})
 	return g

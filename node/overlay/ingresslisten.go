@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/internal/util/backoff"
+	"github.com/ovnd/ovnd/internal/wait/backoff"
 )
 
 // The first and the longest time between two checks for the ingress network.

@@ -10,7 +10,7 @@ import (
 	cerrdefs "github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/network"
 
-	"github.com/ovnd/ovnd/internal/netutil/subnets"
+	"github.com/ovnd/ovnd/internal/host/subnets"
 )
 
 // completeLocked checks the subnets and gateways of a new network, or chooses them: one for

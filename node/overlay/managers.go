@@ -7,8 +7,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ovnd/ovnd/internal/netutil/netmon"
-	"github.com/ovnd/ovnd/internal/util/syncs"
+	"github.com/ovnd/ovnd/internal/host/netmon"
+	"github.com/ovnd/ovnd/internal/wait/wakeup"
 	"github.com/ovnd/ovnd/nat/relay"
 )
 
@@ -38,7 +38,7 @@ func (m *Membership) followManagers(ctx context.Context) error {
 			return nil
 		case <-changed:
 		case <-m.traverse.links:
-			syncs.Signal(m.traverse.linkNews)
+			wakeup.Signal(m.traverse.linkNews)
 			m.subscriber.Wake()
 		case <-time.After(managersInterval):
 		}

@@ -14,9 +14,9 @@ import (
 
 	"github.com/ovnd/ovnd/discovery"
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/host/netmon"
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/internal/netutil/netmon"
-	"github.com/ovnd/ovnd/internal/util/syncs"
+	"github.com/ovnd/ovnd/internal/wait/wakeup"
 	"github.com/ovnd/ovnd/nat"
 	"github.com/ovnd/ovnd/nat/relay"
 )
@@ -68,7 +68,7 @@ func (o *Overlay) newTraversal(gossip netip.Addr, data netip.AddrPort, removed f
 	})
 	t.relay = relay.New(relay.Config{
 		Addr: gossip, Credentials: o.Swarm.Credentials, Removed: removed, Receive: t.Receive,
-		Serve: !encap.IsNodeAddr(gossip) && !o.cfg.NoRelay, Changed: func() { syncs.Signal(t.links) }, Log: o.log,
+		Serve: !encap.IsNodeAddr(gossip) && !o.cfg.NoRelay, Changed: func() { wakeup.Signal(t.links) }, Log: o.log,
 	})
 	t.SetLocalAddrs(netmon.Addrs())
 	return t
@@ -79,8 +79,8 @@ func (t *traversal) networkChanged() {
 	t.SetLocalAddrs(netmon.Addrs())
 	t.NetworkChanged()
 	t.relay.NetworkChanged()
-	syncs.Signal(t.networkNews)
-	syncs.Signal(t.mapping.networkNews)
+	wakeup.Signal(t.networkNews)
+	wakeup.Signal(t.mapping.networkNews)
 }
 
 // blockedPeers returns the nodes with real addresses whose data port does not answer.

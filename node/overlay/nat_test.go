@@ -13,7 +13,7 @@ import (
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
-	"github.com/ovnd/ovnd/internal/util/syncs"
+	"github.com/ovnd/ovnd/internal/wait/wakeup"
 	"github.com/ovnd/ovnd/nat"
 	"github.com/ovnd/ovnd/node/config"
 )
@@ -93,7 +93,7 @@ func joinRoaming(t *testing.T, manager netip.Addr, path string) *testNode {
 	b.control.state.offline, b.control.state.remotes = true, nil
 	client := b.start().withKeys().client(plainNet, 10)
 	b.control.set(func(s *controlState) { s.entry = entry })
-	syncs.Signal(b.control.changed)
+	wakeup.Signal(b.control.changed)
 	a.awaitEndpoint(plainNet, client.Addr(), true)
 	b.awaitEndpoint(plainNet, web.Addr(), true)
 	echo(t, client.DialContext, web.Addr(), 80)

@@ -23,15 +23,15 @@ import (
 	"github.com/ovnd/ovnd/crypto"
 	"github.com/ovnd/ovnd/crypto/swarmtest"
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/flow/flowlog"
+	"github.com/ovnd/ovnd/internal/flow/flowlog/meter"
+	"github.com/ovnd/ovnd/internal/flow/flowlog/naming"
 	"github.com/ovnd/ovnd/internal/guest/guesttest"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/internal/model/policy"
+	"github.com/ovnd/ovnd/internal/policy"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
-	"github.com/ovnd/ovnd/internal/traffic/flowlog"
-	"github.com/ovnd/ovnd/internal/traffic/flowlog/meter"
-	"github.com/ovnd/ovnd/internal/traffic/flowlog/naming"
-	"github.com/ovnd/ovnd/internal/util/syncs"
+	"github.com/ovnd/ovnd/internal/wait/wakeup"
 	"github.com/ovnd/ovnd/node/config"
 )
 
@@ -119,7 +119,7 @@ func (n *testNode) start() *testNode {
 	n.Membership = m
 	n.stop = sync.OnceFunc(func() {
 		check(t, m.Stop())
-		eventually.True(t, "the end", func() bool { return syncs.Closed(m.Ended()) })
+		eventually.True(t, "the end", func() bool { return wakeup.Closed(m.Ended()) })
 		n.wantNoPeering()
 		n.wantDataPortFree()
 	})

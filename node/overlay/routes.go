@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/addrpool"
+	"github.com/ovnd/ovnd/internal/host/subnets"
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/internal/netutil/subnets"
 )
 
 // routesTTL is how long the routes of the machine are cached.

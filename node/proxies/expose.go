@@ -10,7 +10,7 @@ import (
 
 	"github.com/ovnd/ovnd/api"
 	"github.com/ovnd/ovnd/api/types"
-	"github.com/ovnd/ovnd/internal/endpoint/sessions"
+	"github.com/ovnd/ovnd/internal/guest/endpoint/sessions"
 	"github.com/ovnd/ovnd/internal/model/directory"
 )
 

@@ -9,11 +9,11 @@ import (
 	"slices"
 
 	"github.com/ovnd/ovnd/encap"
-	"github.com/ovnd/ovnd/internal/endpoint"
+	"github.com/ovnd/ovnd/internal/flow/flowlog"
+	"github.com/ovnd/ovnd/internal/guest/endpoint"
+	"github.com/ovnd/ovnd/internal/host/neterr"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/model/lookup"
-	"github.com/ovnd/ovnd/internal/netutil/neterr"
-	"github.com/ovnd/ovnd/internal/traffic/flowlog"
 	"github.com/ovnd/ovnd/node/overlay"
 )
 

@@ -6,7 +6,7 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/ovnd/ovnd/internal/util/syncs"
+	"github.com/ovnd/ovnd/internal/wait/wakeup"
 )
 
 // sharedHosts are the shared endpoints of one proxy, forward or connection, one on each
@@ -40,7 +40,7 @@ func (h *sharedHosts) list(ctx context.Context) ([]networkHost, error) {
 	}
 	hosts := make([]networkHost, max(len(h.terms), 1))
 	for i := range hosts {
-		if i == len(h.held) || syncs.Closed(h.held[i].gone) {
+		if i == len(h.held) || wakeup.Closed(h.held[i].gone) {
 			if err := h.holdLocked(ctx, i); err != nil {
 				return nil, err
 			}

@@ -9,7 +9,7 @@ import (
 	"github.com/moby/moby/api/types/container"
 
 	"github.com/ovnd/ovnd/internal/model"
-	"github.com/ovnd/ovnd/internal/util/syncs"
+	"github.com/ovnd/ovnd/internal/wait/wakeup"
 	"github.com/ovnd/ovnd/sandbox"
 )
 
@@ -50,11 +50,11 @@ func (b Backend) running(ctx context.Context, id string) (*Task, error) {
 		return nil, err
 	}
 	switch session := t.initSession(); {
-	case session == nil, syncs.Closed(session.Exited()):
+	case session == nil, wakeup.Closed(session.Exited()):
 		return nil, NotRunning(id)
-	case syncs.Closed(session.Done()):
+	case wakeup.Closed(session.Done()):
 		return nil, NotConnected(id)
-	case !syncs.Closed(session.Started()):
+	case !wakeup.Closed(session.Started()):
 		return nil, NotRunning(id)
 	}
 	return t, nil

@@ -10,7 +10,7 @@ import (
 	"github.com/prometheus/procfs"
 
 	"github.com/ovnd/ovnd/internal/model"
-	"github.com/ovnd/ovnd/internal/util/syncs"
+	"github.com/ovnd/ovnd/internal/wait/wakeup"
 	"github.com/ovnd/ovnd/sandbox/container/confine"
 	"github.com/ovnd/ovnd/sandbox/health"
 )
@@ -88,10 +88,10 @@ func (t *Task) stateLocked() model.ContainerState {
 	switch {
 	case !t.state.live():
 		s.Status, s.ExitStatus = container.StateExited, exitStatus(t.exit)
-	case t.session != nil && syncs.Closed(t.session.Exited()):
+	case t.session != nil && wakeup.Closed(t.session.Exited()):
 		s.Status, s.ExitStatus = container.StateExited, exitStatus(t.session.ExitStatus())
 		_, s.StartedAt = t.session.Command()
-	case t.session != nil && syncs.Closed(t.session.Started()):
+	case t.session != nil && wakeup.Closed(t.session.Started()):
 		s.Status = container.StateRunning
 		s.PID, s.StartedAt = t.session.Command()
 	case t.state.wasReady() && t.owner != ownerCommand:

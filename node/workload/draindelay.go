@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/internal/model/draindelay"
-	"github.com/ovnd/ovnd/internal/util/syncs"
+	"github.com/ovnd/ovnd/internal/wait/wakeup"
 )
 
 // A drainDelay is a task's state of the label ovnd.drain-delay. It is part of the task's record.
@@ -48,7 +48,7 @@ func (t *Task) remainingDelay() (length, left time.Duration) {
 	defer t.mu.Unlock()
 	length = t.delayLocked()
 	switch {
-	case !t.state.wasReady() || t.exitedLocked() || syncs.Closed(t.unhealthy):
+	case !t.state.wasReady() || t.exitedLocked() || wakeup.Closed(t.unhealthy):
 		return length, 0
 	case !t.delay.Began.IsZero():
 		return length, min(max(length-time.Since(t.delay.Began), 0), length) // the clock may have been set back

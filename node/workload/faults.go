@@ -6,10 +6,10 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/internal/flow/flowlog/naming"
+	"github.com/ovnd/ovnd/internal/flow/flowtrack"
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/internal/packet/flowtrack"
-	"github.com/ovnd/ovnd/internal/traffic/fault"
-	"github.com/ovnd/ovnd/internal/traffic/flowlog/naming"
+	"github.com/ovnd/ovnd/internal/policy/fault"
 )
 
 // faultLinger is how long a task that has ended keeps its addresses for the packets that a fault delays. Other nodes

@@ -10,7 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/cluster"
-	"github.com/ovnd/ovnd/internal/util/syncs"
+	"github.com/ovnd/ovnd/internal/wait/wakeup"
 	"github.com/ovnd/ovnd/node/images"
 	"github.com/ovnd/ovnd/node/internal/subsystem"
 	"github.com/ovnd/ovnd/sandbox"
@@ -67,7 +67,7 @@ func (t *Task) healthCheckLocked() (cfg health.Config, check checkFunc) {
 	session := t.session
 	return cfg, func(ctx context.Context) (int, string, error) {
 		code, output, err := probe(ctx, session, args)
-		if errors.Is(err, sandbox.ErrEnded) || syncs.Closed(session.Exited()) {
+		if errors.Is(err, sandbox.ErrEnded) || wakeup.Closed(session.Exited()) {
 			return 0, "", context.Canceled // so the last result is one of the running task
 		}
 		if errors.Is(err, unix.EAGAIN) && t.spec.Limits.PIDs > 0 {
@@ -89,7 +89,7 @@ func (t *Task) healthChanged(now health.State) {
 	} else if now.Status != health.Healthy {
 		return
 	}
-	if !syncs.Closed(reached) {
+	if !wakeup.Closed(reached) {
 		close(reached)
 	}
 	t.publish(action, nil)
@@ -102,7 +102,7 @@ func (t *Task) waitHealthy(ctx context.Context) error {
 	t.mu.Unlock()
 	if check == nil {
 		// A program that has failed by now is not reported as running first, or its dependents would start.
-		if err := t.waitListening(ctx); err != nil || !syncs.Closed(t.ended) {
+		if err := t.waitListening(ctx); err != nil || !wakeup.Closed(t.ended) {
 			return err
 		}
 		return t.Exit().Err()

@@ -5,7 +5,7 @@ import (
 	"net"
 	"net/netip"
 
-	"github.com/ovnd/ovnd/internal/netutil/listeners"
+	"github.com/ovnd/ovnd/internal/proxy/listeners"
 	"github.com/ovnd/ovnd/sandbox"
 )
 

@@ -10,7 +10,7 @@ import (
 
 	"github.com/ovnd/ovnd/internal/disk/statedir"
 	"github.com/ovnd/ovnd/internal/model"
-	"github.com/ovnd/ovnd/internal/util/syncs"
+	"github.com/ovnd/ovnd/internal/wait/wakeup"
 	"github.com/ovnd/ovnd/node/config"
 	"github.com/ovnd/ovnd/sandbox"
 )
@@ -88,7 +88,7 @@ func (rec *record) stopLeftover(connected <-chan *sandbox.Session) bool {
 	case <-session.Done():
 	case <-time.After(grace + KillTimeout):
 	}
-	if !syncs.Closed(session.Exited()) {
+	if !wakeup.Closed(session.Exited()) {
 		return false
 	}
 	rec.Task.Exit = new(session.ExitStatus())

@@ -12,8 +12,8 @@ import (
 
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/internal/netutil/listeners"
-	"github.com/ovnd/ovnd/internal/util/backoff"
+	"github.com/ovnd/ovnd/internal/proxy/listeners"
+	"github.com/ovnd/ovnd/internal/wait/backoff"
 )
 
 const (

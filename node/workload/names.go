@@ -12,8 +12,8 @@ import (
 	"github.com/ovnd/ovnd/discovery/resolver"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/internal/util/backoff"
-	"github.com/ovnd/ovnd/internal/util/syncs"
+	"github.com/ovnd/ovnd/internal/wait/backoff"
+	"github.com/ovnd/ovnd/internal/wait/wakeup"
 )
 
 // namingLocked returns when the own names of a service's task resolve, and its host name if that is a lasting one.
@@ -71,7 +71,7 @@ type nameWait struct {
 // task's own service: each change is a write to the managers' store.
 func (t *Task) watchQueries(scope resolver.Scope) func(string, []netip.Addr) {
 	return func(name string, addrs []netip.Addr) {
-		if len(addrs) > 0 || t.spec.Health == nil || syncs.Closed(t.healthy) {
+		if len(addrs) > 0 || t.spec.Health == nil || wakeup.Closed(t.healthy) {
 			return
 		}
 		ep := t.runner.cfg.Overlay.Names.Meaning(scope, name).Starting

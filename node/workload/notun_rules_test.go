@@ -9,7 +9,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/ovnd/ovnd/internal/netutil"
+	"github.com/ovnd/ovnd/internal/proxy/serving"
 )
 
 func TestBindToLoopback(t *testing.T) {
@@ -22,7 +22,7 @@ func TestBindToLoopback(t *testing.T) {
 	defer tcp.Close()
 	defer udp.Close()
 	defer other.Close()
-	ports := localPorts{{Local: netutil.AddrPort(tcp.Addr()).Port()}, {Local: netutil.AddrPort(udp.LocalAddr()).Port()}}
+	ports := localPorts{{Local: serving.AddrPort(tcp.Addr()).Port()}, {Local: serving.AddrPort(udp.LocalAddr()).Port()}}
 	for range 2 { // as after a restart of the node
 		_, err := bindToLoopback(ports, func() []int { return []int{os.Getpid()} }, nil)
 		if errors.Is(err, unix.ENOSYS) {

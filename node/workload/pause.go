@@ -9,8 +9,8 @@ import (
 	cerrdefs "github.com/containerd/errdefs"
 	"golang.org/x/sys/unix"
 
-	"github.com/ovnd/ovnd/internal/util/freezer"
-	"github.com/ovnd/ovnd/internal/util/syncs"
+	"github.com/ovnd/ovnd/internal/wait/wakeup"
+	"github.com/ovnd/ovnd/node/workload/internal/freezer"
 )
 
 // A taskPause is the state of a task's pause.
@@ -191,7 +191,7 @@ func (t *Task) unlessPaused(check checkFunc, isAwaited bool) checkFunc {
 	return func(ctx context.Context) (code int, output string, err error) {
 		edges := t.pause.edges.Load()
 		if edges%2 == 1 {
-			if isAwaited && t.pause.lasting.Load() && !syncs.Closed(t.healthy) {
+			if isAwaited && t.pause.lasting.Load() && !wakeup.Closed(t.healthy) {
 				return 1, "the task is paused", nil
 			}
 			return 0, "", context.Canceled

@@ -7,7 +7,7 @@ import (
 	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/internal/control/access"
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/internal/netutil/clientaddr"
+	"github.com/ovnd/ovnd/internal/proxy/clientaddr"
 )
 
 // This file keeps a task's value of the label ovnd.client-address. access/proxyheader.go says why each task has its own.

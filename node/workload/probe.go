@@ -12,12 +12,12 @@ import (
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/internal/diagnose"
 	"github.com/ovnd/ovnd/internal/diagnose/prober"
-	"github.com/ovnd/ovnd/internal/endpoint"
+	"github.com/ovnd/ovnd/internal/guest/endpoint"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/model/lookup"
-	"github.com/ovnd/ovnd/internal/netutil"
-	"github.com/ovnd/ovnd/internal/netutil/listeners"
-	"github.com/ovnd/ovnd/internal/traffic/allowlist"
+	"github.com/ovnd/ovnd/internal/policy/allowlist"
+	"github.com/ovnd/ovnd/internal/proxy/listeners"
+	"github.com/ovnd/ovnd/internal/proxy/serving"
 	"github.com/ovnd/ovnd/node/overlay"
 	"github.com/ovnd/ovnd/sandbox"
 )
@@ -130,7 +130,7 @@ func (h hostCheck) lookUp(ctx context.Context, name string) (addrs []netip.Addr,
 	r := net.Resolver{PreferGo: true, Dial: func(ctx context.Context, _, _ string) (net.Conn, error) {
 		c, err := t.dialForProbe(ctx, "tcp", sandbox.ResolverAddr) // older shims have no UDP sockets
 		if err == nil {
-			h.AsksFrom(netutil.AddrPort(c.LocalAddr()).Port())
+			h.AsksFrom(serving.AddrPort(c.LocalAddr()).Port())
 		}
 		return c, err
 	}}

@@ -8,8 +8,8 @@ import (
 	"testing"
 
 	"github.com/ovnd/ovnd/encap"
-	"github.com/ovnd/ovnd/internal/netutil"
-	"github.com/ovnd/ovnd/internal/packet/firewall"
+	"github.com/ovnd/ovnd/internal/flow/firewall"
+	"github.com/ovnd/ovnd/internal/proxy/serving"
 )
 
 // A task that gets its first rule keeps its own flows, also those of UDP in which the other end speaks next.
@@ -26,7 +26,7 @@ func TestConnectionsOf(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer c.Close()
-		own := firewall.Flow{Protocol: protocol, Local: netutil.AddrPort(c.LocalAddr()), Remote: netutil.AddrPort(c.RemoteAddr())}
+		own := firewall.Flow{Protocol: protocol, Local: serving.AddrPort(c.LocalAddr()), Remote: serving.AddrPort(c.RemoteAddr())}
 		want = append(want, own)
 		if name == "tcp" {
 			want = append(want, firewall.Flow{Protocol: protocol, Local: own.Remote, Remote: own.Local, Inbound: true})
@@ -66,5 +66,5 @@ func acceptedByClosedListener(t *testing.T) firewall.Flow {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { c.Close() })
-	return firewall.Flow{Protocol: encap.ProtocolTCP, Local: netutil.AddrPort(c.LocalAddr()), Remote: netutil.AddrPort(c.RemoteAddr()), OpenerUnknown: true}
+	return firewall.Flow{Protocol: encap.ProtocolTCP, Local: serving.AddrPort(c.LocalAddr()), Remote: serving.AddrPort(c.RemoteAddr()), OpenerUnknown: true}
 }

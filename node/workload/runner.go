@@ -18,13 +18,13 @@ import (
 	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
 	"github.com/ovnd/ovnd/internal/model"
-	"github.com/ovnd/ovnd/internal/util/randomid"
-	"github.com/ovnd/ovnd/internal/util/syncs"
+	"github.com/ovnd/ovnd/internal/text/randomid"
+	"github.com/ovnd/ovnd/internal/wait/wakeup"
 	"github.com/ovnd/ovnd/node/config"
 	"github.com/ovnd/ovnd/node/images"
-	"github.com/ovnd/ovnd/node/internal/localhost"
 	"github.com/ovnd/ovnd/node/overlay"
 	"github.com/ovnd/ovnd/node/proxies"
+	"github.com/ovnd/ovnd/node/workload/internal/localhost"
 	"github.com/ovnd/ovnd/sandbox"
 	"github.com/ovnd/ovnd/sandbox/cgroup"
 )
@@ -114,7 +114,7 @@ func (r *Runner) WaitJoined(ctx context.Context) error {
 	r.mu.Lock()
 	joined := r.joined
 	r.mu.Unlock()
-	if syncs.Closed(joined) {
+	if wakeup.Closed(joined) {
 		return nil
 	}
 	select {

@@ -6,7 +6,7 @@ import (
 	"errors"
 
 	"github.com/ovnd/ovnd/internal/model"
-	"github.com/ovnd/ovnd/internal/util/budget"
+	"github.com/ovnd/ovnd/internal/proc/budget"
 )
 
 // checkRoom returns a [model.ShortageError] if the node lacks the descriptors or the disk space for another task.

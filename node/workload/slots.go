@@ -9,8 +9,8 @@ import (
 	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/internal/util/backoff"
-	"github.com/ovnd/ovnd/internal/util/syncs"
+	"github.com/ovnd/ovnd/internal/wait/backoff"
+	"github.com/ovnd/ovnd/internal/wait/wakeup"
 )
 
 /* One task at a time in a slot with volumes
@@ -116,7 +116,7 @@ func (t *Task) occupiesSlot() (occupies, stopping bool) {
 }
 
 // exitedLocked reports whether the task's init has said that all processes have ended.
-func (t *Task) exitedLocked() bool { return t.session != nil && syncs.Closed(t.session.Exited()) }
+func (t *Task) exitedLocked() bool { return t.session != nil && wakeup.Closed(t.session.Exited()) }
 
 // isWanted reports whether the managers want a service's task to run.
 func (t *Task) isWanted() bool {

@@ -13,7 +13,7 @@ import (
 	"github.com/moby/moby/api/types/events"
 
 	"github.com/ovnd/ovnd/internal/model"
-	"github.com/ovnd/ovnd/internal/util/syncs"
+	"github.com/ovnd/ovnd/internal/wait/wakeup"
 	"github.com/ovnd/ovnd/sandbox"
 )
 
@@ -194,7 +194,7 @@ func (t *Task) waitFor(ctx context.Context, step <-chan struct{}) error {
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-	if !syncs.Closed(step) {
+	if !wakeup.Closed(step) {
 		return &StartError{t.Exit()}
 	}
 	return nil

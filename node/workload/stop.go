@@ -16,7 +16,7 @@ import (
 
 	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/internal/model"
-	"github.com/ovnd/ovnd/internal/util/syncs"
+	"github.com/ovnd/ovnd/internal/wait/wakeup"
 	"github.com/ovnd/ovnd/sandbox"
 )
 
@@ -242,7 +242,7 @@ func (t *Task) Wait(ctx context.Context) (model.ExitStatus, error) {
 	select {
 	case <-session.Exited():
 	case <-session.Done():
-		if !syncs.Closed(session.Exited()) {
+		if !wakeup.Closed(session.Exited()) {
 			return model.ExitStatus{}, errors.New("the exit status is unknown: the init has gone")
 		}
 	case <-ctx.Done():

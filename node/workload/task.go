@@ -10,13 +10,13 @@ import (
 
 	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/internal/control/access"
+	"github.com/ovnd/ovnd/internal/flow/flowlog/naming"
+	"github.com/ovnd/ovnd/internal/flow/lan"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/internal/netutil/clientaddr"
-	"github.com/ovnd/ovnd/internal/packet/lan"
-	"github.com/ovnd/ovnd/internal/traffic/allowlist"
-	"github.com/ovnd/ovnd/internal/traffic/flowlog/naming"
-	"github.com/ovnd/ovnd/internal/util/syncs"
+	"github.com/ovnd/ovnd/internal/policy/allowlist"
+	"github.com/ovnd/ovnd/internal/proxy/clientaddr"
+	"github.com/ovnd/ovnd/internal/wait/wakeup"
 	"github.com/ovnd/ovnd/node/internal/subsystem"
 	"github.com/ovnd/ovnd/node/overlay"
 	"github.com/ovnd/ovnd/sandbox"
@@ -152,7 +152,7 @@ func (t *Task) User() string {
 // Ended returns a channel that is closed when the task has ended and left its networks.
 func (t *Task) Ended() <-chan struct{} { return t.ended }
 
-func (t *Task) hasEnded() bool { return syncs.Closed(t.ended) }
+func (t *Task) hasEnded() bool { return wakeup.Closed(t.ended) }
 
 // commandExited reports whether the command of an `ovnd run` has ended. Its sandbox may still
 // be delivering its last data.
@@ -164,7 +164,7 @@ func (t *Task) commandExited() bool {
 	if t.hasEnded() {
 		return true
 	}
-	return session != nil && syncs.Closed(session.Exited())
+	return session != nil && wakeup.Closed(session.Exited())
 }
 
 // initSession returns the connection to the task's init, or nil before it has connected.

@@ -19,7 +19,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/ovnd/ovnd/internal/util/budget"
+	"github.com/ovnd/ovnd/internal/proc/budget"
 )
 
 // Docker's defaults.

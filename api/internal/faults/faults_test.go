@@ -10,8 +10,8 @@ import (
 
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/internal/model"
+	"github.com/ovnd/ovnd/internal/policy/fault"
 	"github.com/ovnd/ovnd/internal/testutil/bubble"
-	"github.com/ovnd/ovnd/internal/traffic/fault"
 )
 
 func TestStackOfEnd(t *testing.T) {

@@ -11,8 +11,8 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/ovnd/ovnd/api/internal/locate"
-	"github.com/ovnd/ovnd/internal/model/policy"
-	"github.com/ovnd/ovnd/internal/traffic/fault"
+	"github.com/ovnd/ovnd/internal/policy"
+	"github.com/ovnd/ovnd/internal/policy/fault"
 )
 
 // The manager replaces a task's host name by SERVICE.SLOT. So the fault follows the slot's next task, and nodes of

@@ -15,9 +15,9 @@ import (
 
 	"github.com/ovnd/ovnd/api/internal/remote"
 	"github.com/ovnd/ovnd/internal/control/channel"
-	"github.com/ovnd/ovnd/internal/traffic/fault"
-	"github.com/ovnd/ovnd/internal/util/backoff"
-	"github.com/ovnd/ovnd/internal/util/printable"
+	"github.com/ovnd/ovnd/internal/policy/fault"
+	"github.com/ovnd/ovnd/internal/text/printable"
+	"github.com/ovnd/ovnd/internal/wait/backoff"
 )
 
 // maxFaultAnswer limits the size of a node's answer, in bytes. A survey is the largest.

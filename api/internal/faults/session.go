@@ -14,8 +14,8 @@ import (
 
 	"github.com/ovnd/ovnd/api/internal/locate"
 	"github.com/ovnd/ovnd/api/types"
-	"github.com/ovnd/ovnd/internal/traffic/fault"
-	"github.com/ovnd/ovnd/internal/util/printable"
+	"github.com/ovnd/ovnd/internal/policy/fault"
+	"github.com/ovnd/ovnd/internal/text/printable"
 )
 
 const (

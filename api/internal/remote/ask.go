@@ -17,7 +17,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/ovnd/ovnd/internal/control/channel"
-	"github.com/ovnd/ovnd/internal/util/printable"
+	"github.com/ovnd/ovnd/internal/text/printable"
 )
 
 const (

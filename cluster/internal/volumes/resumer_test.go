@@ -17,8 +17,8 @@ import (
 	"github.com/moby/swarmkit/v2/manager/state/testutils"
 
 	"github.com/ovnd/ovnd/cluster/spec"
+	"github.com/ovnd/ovnd/internal/private"
 	"github.com/ovnd/ovnd/internal/testutil/bubble"
-	"github.com/ovnd/ovnd/internal/util/private"
 )
 
 // A leader has SwarmKit's store and orchestrators, the nodes a and b, and the pinned service db, whose task runs on a.

@@ -9,8 +9,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ovnd/ovnd/internal/netutil/ip6"
-	"github.com/ovnd/ovnd/internal/netutil/netmon"
+	"github.com/ovnd/ovnd/internal/host/netmon"
+	"github.com/ovnd/ovnd/internal/packet/ip6"
 )
 
 // keepClients adds the label ovnd.client-address=keep for a moment.

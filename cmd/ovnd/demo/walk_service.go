@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/localswarm"
-	"github.com/ovnd/ovnd/internal/netutil/subnets"
+	"github.com/ovnd/ovnd/internal/host/subnets"
 )
 
 func (w *walk) createService(ctx context.Context, s *stepRun) error {

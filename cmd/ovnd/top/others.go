@@ -5,7 +5,7 @@ import (
 	"strings"
 
 	"github.com/ovnd/ovnd/api/types"
-	"github.com/ovnd/ovnd/internal/util/printable"
+	"github.com/ovnd/ovnd/internal/text/printable"
 )
 
 // rows returns the rows of all sections, for this node and the others that it has asked. before is the

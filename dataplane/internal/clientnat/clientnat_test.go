@@ -13,9 +13,9 @@ import (
 
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/flow/flowfile"
+	"github.com/ovnd/ovnd/internal/flow/flowtrack"
 	"github.com/ovnd/ovnd/internal/packet/clientopt"
-	"github.com/ovnd/ovnd/internal/packet/flowfile"
-	"github.com/ovnd/ovnd/internal/packet/flowtrack"
 )
 
 var (

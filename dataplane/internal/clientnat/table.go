@@ -23,10 +23,10 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/encap"
-	"github.com/ovnd/ovnd/internal/netutil/udpflow"
-	"github.com/ovnd/ovnd/internal/packet/flowfile"
-	"github.com/ovnd/ovnd/internal/packet/flowtrack"
-	"github.com/ovnd/ovnd/internal/packet/lan"
+	"github.com/ovnd/ovnd/internal/flow/flowfile"
+	"github.com/ovnd/ovnd/internal/flow/flowtrack"
+	"github.com/ovnd/ovnd/internal/flow/lan"
+	"github.com/ovnd/ovnd/internal/udp/udpflow"
 )
 
 const (

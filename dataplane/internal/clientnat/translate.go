@@ -6,8 +6,8 @@ import (
 
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/flow/flowtrack"
 	"github.com/ovnd/ovnd/internal/packet/clientopt"
-	"github.com/ovnd/ovnd/internal/packet/flowtrack"
 )
 
 // ErrForged means that a packet names a client, and its sender may not do so.

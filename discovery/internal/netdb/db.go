@@ -15,7 +15,7 @@ import (
 	"github.com/moby/moby/v2/daemon/libnetwork/networkdb"
 	"golang.org/x/time/rate"
 
-	"github.com/ovnd/ovnd/internal/util/syncs"
+	"github.com/ovnd/ovnd/internal/wait/wakeup"
 )
 
 // Config configures a DB.
@@ -153,7 +153,7 @@ func (db *DB) Close() {
 		for {
 			select {
 			case <-time.After(leavePollInterval):
-				syncs.Signal(db.wakeRounds)
+				wakeup.Signal(db.wakeRounds)
 			case <-left:
 				return
 			}
@@ -172,9 +172,9 @@ func (db *DB) Changes() <-chan struct{} { return db.changes }
 // noteChange invalidates the digests, and wakes everything that depends on the state.
 func (db *DB) noteChange() {
 	db.generation.Add(1)
-	syncs.Signal(db.wakeRounds)
-	syncs.Signal(db.wakeDigests)
-	syncs.Signal(db.changes)
+	wakeup.Signal(db.wakeRounds)
+	wakeup.Signal(db.wakeDigests)
+	wakeup.Signal(db.changes)
 }
 
 // noteOwnChange is noteChange for a change of this node's entries on a network.

@@ -9,7 +9,7 @@ import (
 	"github.com/hashicorp/memberlist"
 	"github.com/moby/moby/v2/daemon/libnetwork/networkdb"
 
-	"github.com/ovnd/ovnd/internal/util/syncs"
+	"github.com/ovnd/ovnd/internal/wait/wakeup"
 )
 
 // A gatedTransport delivers nothing until open is closed, so that memberlist's goroutines do not
@@ -24,7 +24,7 @@ type gatedTransport struct {
 // is the only sign that it may have queued a suspicion or a refutation.
 func (t *gatedTransport) PacketCh() <-chan *memberlist.Packet {
 	<-t.open
-	syncs.Signal(t.received)
+	wakeup.Signal(t.received)
 	return t.NodeAwareTransport.PacketCh()
 }
 
@@ -132,7 +132,7 @@ func (d *delegate) NotifyJoin(n *memberlist.Node) {
 func (d *delegate) NotifyUpdate(n *memberlist.Node) {
 	d.EventDelegate.NotifyUpdate(n)
 	if in := d.db.introduction.Load(); in != nil {
-		syncs.Signal(in.strangers)
+		wakeup.Signal(in.strangers)
 	}
 }
 

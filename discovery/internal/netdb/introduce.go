@@ -8,8 +8,8 @@ import (
 
 	"github.com/hashicorp/memberlist"
 
-	"github.com/ovnd/ovnd/internal/util/backoff"
-	"github.com/ovnd/ovnd/internal/util/syncs"
+	"github.com/ovnd/ovnd/internal/wait/backoff"
+	"github.com/ovnd/ovnd/internal/wait/wakeup"
 )
 
 /* Introductions
@@ -185,7 +185,7 @@ func (in *introduction) sendNews() {
 	news := in.collect()
 	for _, n := range in.db.busyNodes() {
 		if in.isStranger(n.Name) {
-			syncs.Signal(in.strangers)
+			wakeup.Signal(in.strangers)
 		} else if news {
 			in.send(&n.Node, false)
 		}

@@ -13,7 +13,7 @@ import (
 	"github.com/hashicorp/serf/serf"
 	"github.com/moby/moby/v2/daemon/libnetwork/networkdb"
 
-	"github.com/ovnd/ovnd/internal/util/private"
+	"github.com/ovnd/ovnd/internal/private"
 )
 
 /* Unexported names of memberlist and NetworkDB

@@ -7,7 +7,7 @@ import (
 
 	"github.com/hashicorp/memberlist"
 
-	"github.com/ovnd/ovnd/internal/util/syncs"
+	"github.com/ovnd/ovnd/internal/wait/wakeup"
 )
 
 // A node's metadata is NetworkDB's, then metaMarker and a byte of flags. NetworkDB reads only
@@ -62,7 +62,7 @@ func (db *DB) SetIdle(idle bool) {
 func (db *DB) announceMeta() {
 	// The only error is that the message was not sent yet. Without a timeout the call would wait.
 	_ = db.lib.members.UpdateNode(time.Nanosecond)
-	syncs.Signal(db.wakeRounds)
+	wakeup.Signal(db.wakeRounds)
 }
 
 // liveNodes returns copies of the other live nodes, in random order.

@@ -9,8 +9,8 @@ import (
 	"github.com/hashicorp/memberlist"
 	"golang.org/x/sync/errgroup"
 
-	"github.com/ovnd/ovnd/internal/util/aligned"
-	"github.com/ovnd/ovnd/internal/util/syncs"
+	"github.com/ovnd/ovnd/internal/wait/aligned"
+	"github.com/ovnd/ovnd/internal/wait/wakeup"
 )
 
 const (
@@ -92,7 +92,7 @@ func (db *DB) probeAll(match func(*nodeState) bool) {
 func (db *DB) probe(n *nodeState) {
 	probeNode(db.lib.members, n)
 	if db.lib.broadcasts.NumQueued() > 0 {
-		syncs.Signal(db.wakeRounds)
+		wakeup.Signal(db.wakeRounds)
 	}
 }
 

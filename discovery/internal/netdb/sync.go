@@ -12,8 +12,8 @@ import (
 	"github.com/hashicorp/memberlist"
 	"github.com/moby/moby/v2/daemon/libnetwork/networkdb"
 
-	"github.com/ovnd/ovnd/internal/util/backoff"
-	"github.com/ovnd/ovnd/internal/util/syncs"
+	"github.com/ovnd/ovnd/internal/wait/backoff"
+	"github.com/ovnd/ovnd/internal/wait/wakeup"
 )
 
 /* Syncs, and the first sync of a network
@@ -289,7 +289,7 @@ func (db *DB) noteBulkSync(bulk *networkdb.BulkSyncMessage) {
 	db.mu.Lock()
 	defer db.mu.Unlock()
 	for _, id := range bulk.Networks {
-		if n := db.networks[id]; n != nil && !syncs.Closed(n.answer) {
+		if n := db.networks[id]; n != nil && !wakeup.Closed(n.answer) {
 			close(n.answer)
 		}
 	}

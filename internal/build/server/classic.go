@@ -24,7 +24,7 @@ import (
 	"github.com/moby/moby/v2/errdefs"
 
 	"github.com/ovnd/ovnd/internal/build"
-	"github.com/ovnd/ovnd/internal/util/randomid"
+	"github.com/ovnd/ovnd/internal/text/randomid"
 )
 
 // The values of the parameter remote that are no URLs.

@@ -12,7 +12,7 @@ import (
 	gatewaypb "github.com/moby/buildkit/frontend/gateway/pb"
 
 	"github.com/ovnd/ovnd/internal/build"
-	"github.com/ovnd/ovnd/internal/util/syncs"
+	"github.com/ovnd/ovnd/internal/wait/wakeup"
 )
 
 // statusBacklog is the number of messages that wait for a client. Beyond it a slow client delays its build.
@@ -88,7 +88,7 @@ func (x *exchange) report(ctx context.Context, status *control.StatusResponse) {
 
 // end ends the calls that wait for the build.
 func (x *exchange) end() {
-	if !syncs.Closed(x.begun) {
+	if !wakeup.Closed(x.begun) {
 		close(x.begun)
 	}
 	close(x.ended)

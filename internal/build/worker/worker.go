@@ -12,7 +12,7 @@ import (
 	"os"
 	"syscall"
 
-	"github.com/ovnd/ovnd/internal/util/nschild"
+	"github.com/ovnd/ovnd/internal/proc/nschild"
 )
 
 // childName is the first argument of the child.

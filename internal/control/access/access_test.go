@@ -19,9 +19,9 @@ import (
 	"github.com/ovnd/ovnd/crypto"
 	"github.com/ovnd/ovnd/crypto/swarmtest"
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/flow/firewall"
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/internal/model/policy"
-	"github.com/ovnd/ovnd/internal/packet/firewall"
+	"github.com/ovnd/ovnd/internal/policy"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 

@@ -18,11 +18,11 @@ import (
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/disk/atomicfile"
 	"github.com/ovnd/ovnd/internal/disk/stall"
+	"github.com/ovnd/ovnd/internal/flow/firewall"
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/internal/model/policy"
-	"github.com/ovnd/ovnd/internal/packet/firewall"
-	"github.com/ovnd/ovnd/internal/util/backoff"
-	"github.com/ovnd/ovnd/internal/util/syncs"
+	"github.com/ovnd/ovnd/internal/policy"
+	"github.com/ovnd/ovnd/internal/wait/backoff"
+	"github.com/ovnd/ovnd/internal/wait/wakeup"
 )
 
 /* From a manager's messages to a node's decisions
@@ -186,7 +186,7 @@ func (e *Enforcer) receive(c *policy.Change) error {
 	if viewWasCurrent && isHeartbeat && e.saveErr == nil {
 		e.confirmLocked(e.heard)
 	} else {
-		syncs.Signal(e.outdated)
+		wakeup.Signal(e.outdated)
 	}
 	return nil
 }

@@ -3,8 +3,8 @@ package access
 import (
 	"net/netip"
 
+	"github.com/ovnd/ovnd/internal/flow/firewall"
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/internal/packet/firewall"
 )
 
 // Explain names the rule that refuses flows from an address to an endpoint or a VIP of a network, or returns "".

@@ -9,11 +9,11 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ovnd/ovnd/internal/model/policy"
-	"github.com/ovnd/ovnd/internal/netutil/gate"
-	"github.com/ovnd/ovnd/internal/netutil/liveness"
-	"github.com/ovnd/ovnd/internal/util/aligned"
-	"github.com/ovnd/ovnd/internal/util/syncs"
+	"github.com/ovnd/ovnd/internal/policy"
+	"github.com/ovnd/ovnd/internal/proxy/gate"
+	"github.com/ovnd/ovnd/internal/proxy/liveness"
+	"github.com/ovnd/ovnd/internal/wait/aligned"
+	"github.com/ovnd/ovnd/internal/wait/wakeup"
 )
 
 // Protocol is the ALPN name of the connections for [Feed.Accept]. After the handshake the manager sends lines
@@ -96,7 +96,7 @@ func (f *Feed) report(c *policy.Change) {
 			r.pending = policy.Change{Reset: true}
 		}
 		r.pending.Merge(c.State)
-		syncs.Signal(r.wake)
+		wakeup.Signal(r.wake)
 	}
 }
 

@@ -4,7 +4,7 @@ import (
 	"context"
 	"testing"
 
-	"github.com/ovnd/ovnd/internal/model/policy"
+	"github.com/ovnd/ovnd/internal/policy"
 )
 
 // A node is removed while its connection is open.

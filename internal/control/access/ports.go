@@ -6,8 +6,8 @@ import (
 	"reflect"
 	"slices"
 
+	"github.com/ovnd/ovnd/internal/flow/firewall"
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/internal/packet/firewall"
 )
 
 // A portAddr is the address of a port of the switch.

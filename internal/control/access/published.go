@@ -3,7 +3,7 @@ package access
 import (
 	"time"
 
-	"github.com/ovnd/ovnd/internal/packet/firewall"
+	"github.com/ovnd/ovnd/internal/flow/firewall"
 )
 
 var _ firewall.PublishedRules = (*Enforcer)(nil)

@@ -14,13 +14,13 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/crypto"
-	"github.com/ovnd/ovnd/internal/model/policy"
-	"github.com/ovnd/ovnd/internal/netutil"
-	"github.com/ovnd/ovnd/internal/netutil/alpn"
-	"github.com/ovnd/ovnd/internal/netutil/eyeballs"
-	"github.com/ovnd/ovnd/internal/netutil/liveness"
-	"github.com/ovnd/ovnd/internal/netutil/netmon"
-	"github.com/ovnd/ovnd/internal/util/syncs"
+	"github.com/ovnd/ovnd/internal/host/netmon"
+	"github.com/ovnd/ovnd/internal/policy"
+	"github.com/ovnd/ovnd/internal/proxy/alpn"
+	"github.com/ovnd/ovnd/internal/proxy/eyeballs"
+	"github.com/ovnd/ovnd/internal/proxy/liveness"
+	"github.com/ovnd/ovnd/internal/proxy/serving"
+	"github.com/ovnd/ovnd/internal/wait/wakeup"
 	"github.com/ovnd/ovnd/nat/connect"
 )
 
@@ -58,10 +58,10 @@ func NewSubscriber(e *Enforcer, own *Feed, managers func() []string, log *slog.L
 
 // Wake makes the subscriber try the managers now, unless it has a connection whose address the machine still has.
 func (s *Subscriber) Wake() {
-	if c := s.current.Load(); c != nil && !netmon.IsLocal(netutil.AddrPort(c.LocalAddr()).Addr()) {
+	if c := s.current.Load(); c != nil && !netmon.IsLocal(serving.AddrPort(c.LocalAddr()).Addr()) {
 		_ = c.NetConn().Close()
 	}
-	syncs.Signal(s.wake)
+	wakeup.Signal(s.wake)
 }
 
 // Run follows the managers until ctx ends.
@@ -81,7 +81,7 @@ func (s *Subscriber) Run(ctx context.Context) {
 		} else if time.Since(onlyOldSince) > liveness.Timeout { // a new manager may just be starting
 			delay = oldManagersRetry
 		}
-		if syncs.Closed(available) {
+		if wakeup.Closed(available) {
 			available, delay = nil, min(delay, 2*liveness.MinPause) // raft elects a leader
 		}
 		select {
@@ -98,7 +98,7 @@ func (s *Subscriber) Run(ctx context.Context) {
 
 // follow follows one manager until that fails.
 func (s *Subscriber) follow(ctx context.Context) error {
-	if syncs.Closed(s.own.Available()) {
+	if wakeup.Closed(s.own.Available()) {
 		return s.own.serve(ctx, "", s.enforcer.receive)
 	}
 	c, err := s.subscribe(ctx)

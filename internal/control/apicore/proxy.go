@@ -13,7 +13,7 @@ import (
 	"github.com/moby/moby/v2/daemon/server/router"
 
 	"github.com/ovnd/ovnd/api/types"
-	"github.com/ovnd/ovnd/internal/netutil/chunked"
+	"github.com/ovnd/ovnd/internal/host/chunked"
 )
 
 // MaxProxyNetworks bounds the networks of one proxy.

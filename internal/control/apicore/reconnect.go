@@ -8,7 +8,7 @@ import (
 	"github.com/moby/moby/v2/daemon/server/router"
 
 	"github.com/ovnd/ovnd/api/types"
-	"github.com/ovnd/ovnd/internal/netutil/envproxy"
+	"github.com/ovnd/ovnd/internal/host/envproxy"
 )
 
 // ReconnectBackend takes news about the way to the managers.

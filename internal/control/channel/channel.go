@@ -18,7 +18,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/ovnd/ovnd/internal/util/printable"
+	"github.com/ovnd/ovnd/internal/text/printable"
 )
 
 const (

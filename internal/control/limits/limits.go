@@ -13,10 +13,10 @@ import (
 	"github.com/prometheus/procfs"
 
 	"github.com/ovnd/ovnd/api/types"
-	"github.com/ovnd/ovnd/internal/util/backoff"
-	"github.com/ovnd/ovnd/internal/util/budget"
-	"github.com/ovnd/ovnd/internal/util/budget/allowance"
-	"github.com/ovnd/ovnd/internal/util/budget/memlimit"
+	"github.com/ovnd/ovnd/internal/proc/allowance"
+	"github.com/ovnd/ovnd/internal/proc/budget"
+	"github.com/ovnd/ovnd/internal/proc/memlimit"
+	"github.com/ovnd/ovnd/internal/wait/backoff"
 )
 
 // The limit of open files that a warning advises: at least amplyOpenFiles, and at most the kernel's

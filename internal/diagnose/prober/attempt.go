@@ -14,7 +14,7 @@ import (
 
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/internal/diagnose"
-	"github.com/ovnd/ovnd/internal/netutil/neterr"
+	"github.com/ovnd/ovnd/internal/host/neterr"
 )
 
 // tryAll fills in the outcomes of the trace's attempts.

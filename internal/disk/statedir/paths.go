@@ -14,7 +14,7 @@ import (
 	"path/filepath"
 
 	"github.com/ovnd/ovnd/internal/disk/atomicfile"
-	"github.com/ovnd/ovnd/internal/netutil/localsock"
+	"github.com/ovnd/ovnd/internal/host/localsock"
 )
 
 // Paths are the files through which clients reach a daemon.

@@ -10,9 +10,9 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/internal/guest"
-	"github.com/ovnd/ovnd/internal/sidecar"
-	"github.com/ovnd/ovnd/internal/util/aligned"
-	"github.com/ovnd/ovnd/internal/util/backoff"
+	"github.com/ovnd/ovnd/internal/guest/sidecar"
+	"github.com/ovnd/ovnd/internal/wait/aligned"
+	"github.com/ovnd/ovnd/internal/wait/backoff"
 )
 
 const (

@@ -6,14 +6,14 @@ import (
 	"runtime"
 
 	"github.com/ovnd/ovnd/discovery/resolver"
-	"github.com/ovnd/ovnd/internal/netutil"
+	"github.com/ovnd/ovnd/internal/proxy/serving"
 )
 
 // OpenDNS opens the name server of `up --dns`, which knows the names of all invited networks. Except on
 // Windows it forwards other questions to the machine's servers. The caller must call serve, which closes
 // the sockets when ctx ends.
 func (b *Backend) OpenDNS(addr netip.AddrPort) (serve func(ctx context.Context) error, at netip.AddrPort, err error) {
-	udp, tcp, err := netutil.ListenDNS(addr)
+	udp, tcp, err := serving.ListenDNS(addr)
 	if err != nil {
 		return nil, at, err
 	}
@@ -27,5 +27,5 @@ func (b *Backend) OpenDNS(addr netip.AddrPort) (serve func(ctx context.Context) 
 	}
 	names := resolver.New(cfg)
 	b.dns = names
-	return func(ctx context.Context) error { return names.Serve(ctx, resolver.Scope{All: true}, udp, tcp) }, netutil.AddrPort(udp.LocalAddr()), nil
+	return func(ctx context.Context) error { return names.Serve(ctx, resolver.Scope{All: true}, udp, tcp) }, serving.AddrPort(udp.LocalAddr()), nil
 }

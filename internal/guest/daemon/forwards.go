@@ -15,8 +15,8 @@ import (
 	cerrdefs "github.com/containerd/errdefs"
 
 	"github.com/ovnd/ovnd/api/types"
-	"github.com/ovnd/ovnd/internal/endpoint"
-	"github.com/ovnd/ovnd/internal/util/aligned"
+	"github.com/ovnd/ovnd/internal/guest/endpoint"
+	"github.com/ovnd/ovnd/internal/wait/aligned"
 )
 
 // A forward's port stays open whatever happens to its way. This file finds out whether the way works, for the probes, the

@@ -8,10 +8,10 @@ import (
 
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/flow/firewall"
+	"github.com/ovnd/ovnd/internal/flow/flowtrack"
 	"github.com/ovnd/ovnd/internal/guest/wire"
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/internal/packet/firewall"
-	"github.com/ovnd/ovnd/internal/packet/flowtrack"
 )
 
 // The connections of a direct instance end in its guest. The manager only passes their packets, so they survive a change

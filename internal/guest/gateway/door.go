@@ -18,7 +18,7 @@ import (
 	"github.com/ovnd/ovnd/internal/guest/wire"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/internal/util/syncs"
+	"github.com/ovnd/ovnd/internal/wait/wakeup"
 )
 
 // certainAfter is how long a manager may take to apply its log, or a snapshot of raft.
@@ -283,7 +283,7 @@ func (g *Gateway) tryRegister(s *session) (old *session, err error) {
 		return nil, err
 	}
 	g.sessions[s.guestID] = s
-	syncs.Signal(g.registered)
+	wakeup.Signal(g.registered)
 	return nil, nil
 }
 

@@ -49,13 +49,13 @@ import (
 
 	"github.com/ovnd/ovnd/dataplane"
 	"github.com/ovnd/ovnd/internal/control/access"
+	"github.com/ovnd/ovnd/internal/flow/flowlog/meter"
+	"github.com/ovnd/ovnd/internal/flow/flowlog/naming"
 	"github.com/ovnd/ovnd/internal/guest/wire"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/internal/netutil/sendq"
-	"github.com/ovnd/ovnd/internal/traffic/flowlog/meter"
-	"github.com/ovnd/ovnd/internal/traffic/flowlog/naming"
-	"github.com/ovnd/ovnd/internal/util/syncs"
+	"github.com/ovnd/ovnd/internal/udp/sendq"
+	"github.com/ovnd/ovnd/internal/wait/wakeup"
 )
 
 const (
@@ -200,7 +200,7 @@ func (g *Gateway) storeChanged(change model.StoreChange) {
 	}
 	if news.all || change.Outline {
 		g.views.invalidate()
-		syncs.Signal(g.outdated)
+		wakeup.Signal(g.outdated)
 		g.upkeep.wake()
 	}
 	if news.all {
@@ -211,7 +211,7 @@ func (g *Gateway) storeChanged(change model.StoreChange) {
 	for _, id := range news.guests {
 		if s := g.session(id); s != nil {
 			s.checkAccess()
-			syncs.Signal(s.wake)
+			wakeup.Signal(s.wake)
 		}
 	}
 	if news.all || len(news.guests) > 0 {

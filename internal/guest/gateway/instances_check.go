@@ -11,7 +11,7 @@ import (
 	cerrdefs "github.com/containerd/errdefs"
 
 	"github.com/ovnd/ovnd/encap"
-	hosts "github.com/ovnd/ovnd/internal/endpoint"
+	hosts "github.com/ovnd/ovnd/internal/guest/endpoint"
 	"github.com/ovnd/ovnd/internal/model/directory"
 )
 

@@ -5,8 +5,8 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/internal/guest/wire"
-	"github.com/ovnd/ovnd/internal/util/aligned"
-	"github.com/ovnd/ovnd/internal/util/syncs"
+	"github.com/ovnd/ovnd/internal/wait/aligned"
+	"github.com/ovnd/ovnd/internal/wait/wakeup"
 )
 
 // leaderInterval is how often a manager with guests checks that it has a leader.
@@ -27,7 +27,7 @@ func (g *Gateway) watchLeader(ctx context.Context) {
 		}
 		if lost := !g.cfg.Swarm.HasLeader(); g.noLeader.Swap(lost) != lost {
 			for _, s := range g.allSessions() {
-				syncs.Signal(s.wake)
+				wakeup.Signal(s.wake)
 				g.upkeep.note(s.guestID) // it may have come while nothing could be recorded
 			}
 		}

@@ -7,8 +7,8 @@ import (
 
 	"github.com/ovnd/ovnd/internal/guest/wire"
 	"github.com/ovnd/ovnd/internal/model"
-	"github.com/ovnd/ovnd/internal/util/backoff"
-	"github.com/ovnd/ovnd/internal/util/syncs"
+	"github.com/ovnd/ovnd/internal/wait/backoff"
+	"github.com/ovnd/ovnd/internal/wait/wakeup"
 )
 
 // An instance of a service is reached through the manager of its guest. This file keeps it in service when that
@@ -41,7 +41,7 @@ func (g *Gateway) Leave(ctx context.Context) {
 	g.hasRoomToDouble.Store(g.hasSessions() && g.addresses.canDouble(g.allSessions()))
 	g.leaving.Store(true) // also without guests, or sidecars would spread to this manager while it stops
 	for _, s := range g.allSessions() {
-		syncs.Signal(s.wake)
+		wakeup.Signal(s.wake)
 	}
 	waits := func() bool {
 		return slices.ContainsFunc(g.allSessions(), (*session).roams) || slices.ContainsFunc(g.allReplacements(), (*Replacement).hasToMove)

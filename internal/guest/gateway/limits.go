@@ -10,7 +10,7 @@ import (
 	"github.com/hashicorp/golang-lru/v2/simplelru"
 	"golang.org/x/time/rate"
 
-	"github.com/ovnd/ovnd/internal/netutil/gate"
+	"github.com/ovnd/ovnd/internal/proxy/gate"
 )
 
 // Limits of what strangers and guests can make a manager do. docs/reference/security.md lists them.

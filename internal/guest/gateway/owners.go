@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/internal/model"
-	"github.com/ovnd/ovnd/internal/model/policy"
+	"github.com/ovnd/ovnd/internal/policy"
 )
 
 // LeaseOwners says whose each lease is, for the rules of services. It is asked after each change of any guest, and

@@ -12,8 +12,8 @@ import (
 
 	"github.com/ovnd/ovnd/internal/guest/wire"
 	"github.com/ovnd/ovnd/internal/model"
-	"github.com/ovnd/ovnd/internal/util/backoff"
-	"github.com/ovnd/ovnd/internal/util/syncs"
+	"github.com/ovnd/ovnd/internal/wait/backoff"
+	"github.com/ovnd/ovnd/internal/wait/wakeup"
 )
 
 // replacingSilence gives a service back to its tasks: the guest has missed three keep-alives.
@@ -150,7 +150,7 @@ func (s *session) watchReplacement(r *Replacement) {
 			r.end(context.Cause(s.ctx))
 			return
 		case <-r.ctx.Done():
-			syncs.Signal(s.wake)
+			wakeup.Signal(s.wake)
 			return
 		}
 	}

@@ -9,9 +9,9 @@ import (
 	"github.com/ovnd/ovnd/dataplane"
 	"github.com/ovnd/ovnd/internal/guest/conntrack"
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/internal/util/backoff"
-	"github.com/ovnd/ovnd/internal/util/randomid"
-	"github.com/ovnd/ovnd/internal/util/syncs"
+	"github.com/ovnd/ovnd/internal/text/randomid"
+	"github.com/ovnd/ovnd/internal/wait/backoff"
+	"github.com/ovnd/ovnd/internal/wait/wakeup"
 )
 
 const (
@@ -173,7 +173,7 @@ func (p *parking) connsOf(guestID string) *conntrack.Table {
 }
 
 // changed asks for a sweep.
-func (p *parking) changed() { syncs.Signal(p.wake) }
+func (p *parking) changed() { wakeup.Signal(p.wake) }
 
 // run sweeps after each change, and while an instance is parked, until ctx ends.
 func (p *parking) run(ctx context.Context) {

@@ -9,8 +9,8 @@ import (
 
 	"github.com/ovnd/ovnd/internal/guest/wire"
 	"github.com/ovnd/ovnd/internal/model"
-	"github.com/ovnd/ovnd/internal/util/aligned"
-	"github.com/ovnd/ovnd/internal/util/syncs"
+	"github.com/ovnd/ovnd/internal/wait/aligned"
+	"github.com/ovnd/ovnd/internal/wait/wakeup"
 )
 
 const (
@@ -53,11 +53,11 @@ func (u *upkeep) note(guestID string) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	u.pending[guestID] = true
-	syncs.Signal(u.noted)
+	wakeup.Signal(u.noted)
 }
 
 // wake asks for a sweep.
-func (u *upkeep) wake() { syncs.Signal(u.woken) }
+func (u *upkeep) wake() { wakeup.Signal(u.woken) }
 
 func (u *upkeep) takePending() []string {
 	u.mu.Lock()

@@ -16,8 +16,8 @@ import (
 	"github.com/ovnd/ovnd/internal/guest/wire"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/internal/util/backoff"
-	"github.com/ovnd/ovnd/internal/util/syncs"
+	"github.com/ovnd/ovnd/internal/wait/backoff"
+	"github.com/ovnd/ovnd/internal/wait/wakeup"
 )
 
 const (
@@ -184,7 +184,7 @@ func (v *views) publishLocked(next *swarmView, urgent bool) {
 	if !sameNames || !maps.Equal(old.networks, next.networks) || !next.hasManagersOf(old) {
 		// Store would clear the mark of an urgent change that the sessions have not sent yet.
 		v.urgent.CompareAndSwap(false, urgent)
-		syncs.Signal(v.news)
+		wakeup.Signal(v.news)
 	}
 }
 
@@ -203,7 +203,7 @@ func (v *views) wakeSessions(ctx context.Context) {
 		v.urgent.Store(false)
 		sessions := v.g.allSessions()
 		for _, s := range sessions {
-			syncs.Signal(s.wake)
+			wakeup.Signal(s.wake)
 		}
 		for range maxPauses {
 			if !backoff.Sleep(ctx, min(time.Duration(len(sessions))*pausePerSession, maxWakePause)) || v.urgent.Load() || len(v.news) == 0 {

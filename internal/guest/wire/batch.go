@@ -5,8 +5,8 @@ import (
 
 	"github.com/ovnd/ovnd/crypto/aead"
 	"github.com/ovnd/ovnd/dataplane/pkt"
-	"github.com/ovnd/ovnd/internal/netutil/gso"
-	"github.com/ovnd/ovnd/internal/netutil/sendq"
+	"github.com/ovnd/ovnd/internal/udp/gso"
+	"github.com/ovnd/ovnd/internal/udp/sendq"
 )
 
 // Limits of a batch: runs, and their bytes. More would leave the cache before they are sent.

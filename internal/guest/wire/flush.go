@@ -6,7 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/ovnd/ovnd/internal/util/syncs"
+	"github.com/ovnd/ovnd/internal/wait/wakeup"
 )
 
 const (
@@ -61,7 +61,7 @@ type barrier struct {
 func (b *barrier) probeArrived(counter uint64) {
 	b.passed.Store(max(b.passed.Load(), counter+1))
 	b.timedOut.Store(false)
-	syncs.Signal(b.progress)
+	wakeup.Signal(b.progress)
 }
 
 // wait returns when a probe with at least this counter has arrived. If UDP has stopped passing, only

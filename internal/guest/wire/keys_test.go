@@ -7,9 +7,9 @@ import (
 	"time"
 	"unsafe"
 
-	"github.com/ovnd/ovnd/internal/netutil/keylife"
+	"github.com/ovnd/ovnd/internal/packet/keylife"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
-	"github.com/ovnd/ovnd/internal/util/syncs"
+	"github.com/ovnd/ovnd/internal/wait/wakeup"
 )
 
 // udpPair returns two ends that use UDP, and a channel that is closed when the link has ended.
@@ -163,7 +163,7 @@ func TestKeysEnd(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			guest, manager, ended := udpPair(t, c.rekey)
 			c.do(guest, manager)
-			eventually.Within(patience).True(t, "the link ends", func() bool { return syncs.Closed(ended) })
+			eventually.Within(patience).True(t, "the link ends", func() bool { return wakeup.Closed(ended) })
 		})
 	}
 }
@@ -183,5 +183,5 @@ func TestOldGuestGetsNoOffer(t *testing.T) {
 func TestAnswerWithoutOffer(t *testing.T) {
 	guest, _, ended := udpPair(t, true)
 	guest.write(append(appendHeader(nil, frameAnswer, publicKeyLen), count(1, publicKeyLen)...))
-	eventually.Within(patience).True(t, "the link ends", func() bool { return syncs.Closed(ended) })
+	eventually.Within(patience).True(t, "the link ends", func() bool { return wakeup.Closed(ended) })
 }

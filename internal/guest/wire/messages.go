@@ -7,7 +7,7 @@ import (
 
 	cerrdefs "github.com/containerd/errdefs"
 
-	"github.com/ovnd/ovnd/internal/util/printable"
+	"github.com/ovnd/ovnd/internal/text/printable"
 )
 
 // Limits of a guest that both ends know.

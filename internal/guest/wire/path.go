@@ -14,9 +14,9 @@ import (
 	"golang.zx2c4.com/wireguard/replay"
 
 	"github.com/ovnd/ovnd/crypto/aead"
-	"github.com/ovnd/ovnd/internal/netutil/gso"
-	"github.com/ovnd/ovnd/internal/netutil/keylife"
-	"github.com/ovnd/ovnd/internal/netutil/sendq"
+	"github.com/ovnd/ovnd/internal/packet/keylife"
+	"github.com/ovnd/ovnd/internal/udp/gso"
+	"github.com/ovnd/ovnd/internal/udp/sendq"
 )
 
 // Datagrams: | type 1 | index 3 | counter 8 | sealed payload | tag 16 |

@@ -7,8 +7,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/ovnd/ovnd/internal/netutil/sendq"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"github.com/ovnd/ovnd/internal/udp/sendq"
 )
 
 // If the kernel refuses UDP_SEGMENT, a path sends single datagrams, and counts each. The manager's socket

@@ -10,7 +10,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/ovnd/ovnd/internal/netutil/clientaddr"
+	"github.com/ovnd/ovnd/internal/proxy/clientaddr"
 )
 
 // reference derives the services of endpoints as the documentation of [Services]

@@ -7,7 +7,7 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/ovnd/ovnd/internal/util/syncs"
+	"github.com/ovnd/ovnd/internal/wait/wakeup"
 )
 
 // A Store contains the current snapshot of each network that this node has joined.
@@ -116,7 +116,7 @@ func (s *subscription) add(id string) {
 	}
 	s.mu.Unlock()
 
-	syncs.Signal(s.wake)
+	wakeup.Signal(s.wake)
 }
 
 func (s *subscription) next() (id string, ok bool) {

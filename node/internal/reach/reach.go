@@ -20,7 +20,7 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/crypto"
-	"github.com/ovnd/ovnd/internal/netutil/eyeballs"
+	"github.com/ovnd/ovnd/internal/proxy/eyeballs"
 	"github.com/ovnd/ovnd/nat/relay"
 )
 

@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ovnd/ovnd/internal/util/syncs"
+	"github.com/ovnd/ovnd/internal/wait/wakeup"
 )
 
 // A Subsystem is a part of the node that runs until it is stopped or fails. Each
@@ -37,7 +37,7 @@ func (s *Subsystem) Done() <-chan struct{} { return s.done }
 
 // Err returns the error with which the subsystem has ended, or nil while it runs.
 func (s *Subsystem) Err() error {
-	if !syncs.Closed(s.done) {
+	if !wakeup.Closed(s.done) {
 		return nil
 	}
 	return s.err

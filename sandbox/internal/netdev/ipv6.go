@@ -14,7 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/internal/model"
-	"github.com/ovnd/ovnd/internal/netutil/ip6"
+	"github.com/ovnd/ovnd/internal/packet/ip6"
 )
 
 // localRouteTimeout limits awaitLocalRoute: after it, TCP would have repeated its SYN too.

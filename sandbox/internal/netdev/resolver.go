@@ -10,7 +10,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/ovnd/ovnd/internal/netutil/dnat"
+	"github.com/ovnd/ovnd/internal/host/dnat"
 	"github.com/ovnd/ovnd/sandbox/internal/sys"
 )
 

@@ -14,7 +14,7 @@ import (
 
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/model"
-	"github.com/ovnd/ovnd/internal/netutil/ip6"
+	"github.com/ovnd/ovnd/internal/packet/ip6"
 	"github.com/ovnd/ovnd/sandbox/internal/sys"
 )
 

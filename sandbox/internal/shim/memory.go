@@ -5,7 +5,7 @@ import (
 	"runtime/debug"
 	"time"
 
-	"github.com/ovnd/ovnd/internal/util/startmem"
+	"github.com/ovnd/ovnd/internal/proc/startmem"
 )
 
 const (

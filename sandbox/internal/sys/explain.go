@@ -10,7 +10,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/ovnd/ovnd/internal/util/outer"
+	"github.com/ovnd/ovnd/internal/proc/outer"
 )
 
 // ProcSys is the directory of the kernel's parameters.

@@ -7,7 +7,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/ovnd/ovnd/internal/util/proctree"
+	"github.com/ovnd/ovnd/internal/proc/proctree"
 )
 
 // A container with Mode.SharedProc has no PID namespace, and its /proc/sys is usually read-only. The server makes up

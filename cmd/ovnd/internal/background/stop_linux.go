@@ -13,8 +13,8 @@ import (
 
 	ovnd "github.com/ovnd/ovnd/api/client"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
+	"github.com/ovnd/ovnd/internal/host/peercred"
 	"github.com/ovnd/ovnd/internal/model/draindelay"
-	"github.com/ovnd/ovnd/internal/netutil/peercred"
 )
 
 // StopAt stops the node that answers at the API's address, and waits for the end of its process. It writes to

@@ -17,8 +17,8 @@ import (
 	"github.com/ovnd/ovnd/internal/disk/atomicfile"
 	"github.com/ovnd/ovnd/internal/disk/stall"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
-	"github.com/ovnd/ovnd/internal/util/backoff"
-	"github.com/ovnd/ovnd/internal/util/tokentext"
+	"github.com/ovnd/ovnd/internal/text/tokentext"
+	"github.com/ovnd/ovnd/internal/wait/backoff"
 )
 
 // failurePause is how long a node that cannot start waits before it exits.

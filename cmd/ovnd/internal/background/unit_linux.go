@@ -14,7 +14,7 @@ import (
 	"strings"
 
 	"github.com/ovnd/ovnd/internal/disk/atomicfile"
-	"github.com/ovnd/ovnd/internal/netutil/envproxy"
+	"github.com/ovnd/ovnd/internal/host/envproxy"
 	packaged "github.com/ovnd/ovnd/packaging/systemd"
 )
 

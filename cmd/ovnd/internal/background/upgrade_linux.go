@@ -24,9 +24,9 @@ import (
 	"github.com/ovnd/ovnd/internal/disk/statedir"
 	"github.com/ovnd/ovnd/internal/disk/swarmdir"
 	"github.com/ovnd/ovnd/internal/guest"
-	"github.com/ovnd/ovnd/internal/netutil/envproxy"
-	"github.com/ovnd/ovnd/internal/netutil/handover"
-	"github.com/ovnd/ovnd/internal/util/tokentext"
+	"github.com/ovnd/ovnd/internal/host/envproxy"
+	"github.com/ovnd/ovnd/internal/proxy/handover"
+	"github.com/ovnd/ovnd/internal/text/tokentext"
 )
 
 const (

@@ -25,7 +25,7 @@ import (
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 	"github.com/ovnd/ovnd/internal/build"
 	"github.com/ovnd/ovnd/internal/build/fingerprint"
-	"github.com/ovnd/ovnd/internal/util/printable"
+	"github.com/ovnd/ovnd/internal/text/printable"
 )
 
 // Build builds on the node of api, and shows the progress on c.Err.

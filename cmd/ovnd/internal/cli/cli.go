@@ -12,7 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/ovnd/ovnd/internal/disk/statedir"
-	"github.com/ovnd/ovnd/internal/util/tokentext"
+	"github.com/ovnd/ovnd/internal/text/tokentext"
 )
 
 // A CLI has what the commands share: streams and global flags.

@@ -13,7 +13,7 @@ import (
 
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/background"
-	"github.com/ovnd/ovnd/internal/util/outer"
+	"github.com/ovnd/ovnd/internal/proc/outer"
 )
 
 const (

@@ -12,7 +12,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/tokenarg"
-	"github.com/ovnd/ovnd/internal/util/tokentext"
+	"github.com/ovnd/ovnd/internal/text/tokentext"
 )
 
 // TokenFileHelp is the help text of a flag for a file with a join token.

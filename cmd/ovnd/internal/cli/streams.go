@@ -7,7 +7,7 @@ import (
 	"github.com/docker/cli/cli/streams"
 
 	"github.com/ovnd/ovnd/cmd/ovnd/top"
-	"github.com/ovnd/ovnd/internal/util/printable"
+	"github.com/ovnd/ovnd/internal/text/printable"
 )
 
 // A StickyWriter remembers the first write error, so that callers need not check every

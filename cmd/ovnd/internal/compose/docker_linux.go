@@ -16,7 +16,7 @@ import (
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/builds"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/docker"
-	"github.com/ovnd/ovnd/internal/util/buildinfo"
+	"github.com/ovnd/ovnd/internal/proc/buildinfo"
 )
 
 // ConvertArgs converts the arguments of docker-compose to those of docker.

@@ -14,7 +14,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/ovnd/ovnd/internal/util/proctree"
+	"github.com/ovnd/ovnd/internal/proc/proctree"
 )
 
 const (

@@ -10,7 +10,7 @@ import (
 
 	ovnd "github.com/ovnd/ovnd/api/client"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
-	"github.com/ovnd/ovnd/internal/netutil/localsock"
+	"github.com/ovnd/ovnd/internal/host/localsock"
 )
 
 // newSystemCommand returns the group with the remote end of ssh:// hosts, ovnd's and Docker's.

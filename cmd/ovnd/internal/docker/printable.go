@@ -9,8 +9,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/ovnd/ovnd/internal/model"
-	"github.com/ovnd/ovnd/internal/util/buildinfo"
-	"github.com/ovnd/ovnd/internal/util/printable"
+	"github.com/ovnd/ovnd/internal/proc/buildinfo"
+	"github.com/ovnd/ovnd/internal/text/printable"
 )
 
 // A printableClient removes control characters from the texts that workers, tasks and images choose, which

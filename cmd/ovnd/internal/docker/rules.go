@@ -14,7 +14,7 @@ import (
 	"github.com/moby/moby/client"
 	"github.com/spf13/cobra"
 
-	"github.com/ovnd/ovnd/internal/model/policy"
+	"github.com/ovnd/ovnd/internal/policy"
 )
 
 // refuseRepeatedLabels refuses two values for one of ovnd's labels. Docker's client would keep only the last.

@@ -8,7 +8,7 @@ import (
 	"github.com/moby/moby/client"
 	"github.com/spf13/cobra"
 
-	"github.com/ovnd/ovnd/internal/util/buildinfo"
+	"github.com/ovnd/ovnd/internal/proc/buildinfo"
 )
 
 // guestPlatform is the name of a server that has only the calls of guests.

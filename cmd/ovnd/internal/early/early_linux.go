@@ -2,7 +2,7 @@
 
 package early
 
-import "github.com/ovnd/ovnd/internal/util/startmem/prefault"
+import "github.com/ovnd/ovnd/internal/proc/startmem/prefault"
 
 func init() {
 	prefault.Heap()

@@ -16,8 +16,8 @@ import (
 
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/tokenarg"
-	"github.com/ovnd/ovnd/internal/util/printable"
-	"github.com/ovnd/ovnd/internal/util/tokentext"
+	"github.com/ovnd/ovnd/internal/text/printable"
+	"github.com/ovnd/ovnd/internal/text/tokentext"
 )
 
 // A Program is a tree of commands.

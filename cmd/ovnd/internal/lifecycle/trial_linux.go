@@ -22,8 +22,8 @@ import (
 	"github.com/ovnd/ovnd/image"
 	"github.com/ovnd/ovnd/internal/disk/reserve"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
-	"github.com/ovnd/ovnd/internal/netutil/localsock"
-	"github.com/ovnd/ovnd/internal/util/outer"
+	"github.com/ovnd/ovnd/internal/host/localsock"
+	"github.com/ovnd/ovnd/internal/proc/outer"
 	"github.com/ovnd/ovnd/node"
 )
 

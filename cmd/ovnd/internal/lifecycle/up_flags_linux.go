@@ -17,7 +17,7 @@ import (
 	"github.com/ovnd/ovnd/image"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/internal/util/outer"
+	"github.com/ovnd/ovnd/internal/proc/outer"
 	"github.com/ovnd/ovnd/node"
 )
 

@@ -24,7 +24,7 @@ import (
 	"github.com/ovnd/ovnd/internal/disk/atomicfile"
 	"github.com/ovnd/ovnd/internal/disk/reserve"
 	"github.com/ovnd/ovnd/internal/guest"
-	"github.com/ovnd/ovnd/internal/util/startmem"
+	"github.com/ovnd/ovnd/internal/proc/startmem"
 	"github.com/ovnd/ovnd/node"
 )
 

@@ -14,7 +14,7 @@ import (
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/startup"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
-	"github.com/ovnd/ovnd/internal/util/buildinfo"
+	"github.com/ovnd/ovnd/internal/proc/buildinfo"
 )
 
 // NewUpgradeCommand returns `upgrade`.

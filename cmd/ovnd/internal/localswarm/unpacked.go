@@ -19,8 +19,8 @@ import (
 	"github.com/ovnd/ovnd/internal/disk/atomicfile"
 	"github.com/ovnd/ovnd/internal/disk/inode"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
+	"github.com/ovnd/ovnd/internal/host/localsock"
 	"github.com/ovnd/ovnd/internal/imagefs/inuse"
-	"github.com/ovnd/ovnd/internal/netutil/localsock"
 )
 
 const (

@@ -10,8 +10,8 @@ import (
 
 	ovnd "github.com/ovnd/ovnd/api/client"
 	"github.com/ovnd/ovnd/api/types"
-	"github.com/ovnd/ovnd/internal/model/policy"
-	"github.com/ovnd/ovnd/internal/traffic/flowlog/flowrows"
+	"github.com/ovnd/ovnd/internal/flow/flowlog/flowrows"
+	"github.com/ovnd/ovnd/internal/policy"
 )
 
 // outboundFlows returns the flows from which the labels ovnd.egress are made. --to selects the services that get

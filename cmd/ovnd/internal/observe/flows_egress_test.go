@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/ovnd/ovnd/api/types"
-	"github.com/ovnd/ovnd/internal/model/policy"
+	"github.com/ovnd/ovnd/internal/policy"
 )
 
 func TestSuggestedHosts(t *testing.T) {

@@ -6,7 +6,7 @@ import (
 	"math"
 	"slices"
 
-	"github.com/ovnd/ovnd/internal/model/policy"
+	"github.com/ovnd/ovnd/internal/policy"
 )
 
 // A client's ports count as changing, as those of passive FTP or RTP do, if enough of them are close together.

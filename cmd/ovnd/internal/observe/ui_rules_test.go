@@ -8,7 +8,7 @@ import (
 
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cmd/ovnd/ui"
-	"github.com/ovnd/ovnd/internal/model/policy"
+	"github.com/ovnd/ovnd/internal/policy"
 )
 
 func TestDeniedEdgeNamesRuleAndCommand(t *testing.T) {

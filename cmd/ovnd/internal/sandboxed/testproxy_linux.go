@@ -15,7 +15,7 @@ import (
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/connect"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/model"
-	"github.com/ovnd/ovnd/internal/model/policy"
+	"github.com/ovnd/ovnd/internal/policy"
 	"github.com/ovnd/ovnd/sandbox"
 )
 

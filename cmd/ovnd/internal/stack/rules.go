@@ -4,7 +4,7 @@ import (
 	"slices"
 
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/stackfile"
-	"github.com/ovnd/ovnd/internal/model/policy"
+	"github.com/ovnd/ovnd/internal/policy"
 )
 
 // ruleWarnings filters a manager's warnings. It warns of rules that name services which do not exist, and some of

@@ -16,7 +16,7 @@ import (
 	"github.com/ovnd/ovnd/internal/disk/swarmdir"
 	"github.com/ovnd/ovnd/internal/guest"
 	"github.com/ovnd/ovnd/internal/guest/daemon"
-	"github.com/ovnd/ovnd/internal/util/buildinfo"
+	"github.com/ovnd/ovnd/internal/proc/buildinfo"
 )
 
 // NewGuestUpCommand returns `up` for a program that can only be a guest.

@@ -24,7 +24,7 @@ import (
 	"github.com/ovnd/ovnd/internal/disk/swarmdir"
 	"github.com/ovnd/ovnd/internal/guest"
 	"github.com/ovnd/ovnd/internal/model"
-	"github.com/ovnd/ovnd/internal/util/tokentext"
+	"github.com/ovnd/ovnd/internal/text/tokentext"
 )
 
 // The options of `up` come from the command line, the environment, the configuration

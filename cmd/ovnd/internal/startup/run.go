@@ -9,8 +9,8 @@ import (
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/background"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 	"github.com/ovnd/ovnd/internal/disk/stall"
-	"github.com/ovnd/ovnd/internal/sidecar"
-	"github.com/ovnd/ovnd/internal/util/tokentext"
+	"github.com/ovnd/ovnd/internal/guest/sidecar"
+	"github.com/ovnd/ovnd/internal/text/tokentext"
 )
 
 // openLog sets u.log. format is the value of --log-format.

@@ -15,7 +15,7 @@ import (
 
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
-	"github.com/ovnd/ovnd/internal/sidecar"
+	"github.com/ovnd/ovnd/internal/guest/sidecar"
 )
 
 // maxDrainTimeout limits --drain-timeout and --stop-delay.

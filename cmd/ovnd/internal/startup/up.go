@@ -26,10 +26,10 @@ import (
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/tokenarg"
 	"github.com/ovnd/ovnd/internal/disk/atomicfile"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
-	"github.com/ovnd/ovnd/internal/endpoint/sessions"
 	"github.com/ovnd/ovnd/internal/guest"
-	"github.com/ovnd/ovnd/internal/netutil/envproxy"
-	"github.com/ovnd/ovnd/internal/sidecar"
+	"github.com/ovnd/ovnd/internal/guest/endpoint/sessions"
+	"github.com/ovnd/ovnd/internal/guest/sidecar"
+	"github.com/ovnd/ovnd/internal/host/envproxy"
 )
 
 // dnsPort is the default port of `up --dns`: port 53 needs root.

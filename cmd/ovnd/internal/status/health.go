@@ -11,7 +11,7 @@ import (
 	ovnd "github.com/ovnd/ovnd/api/client"
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
-	"github.com/ovnd/ovnd/internal/sidecar"
+	"github.com/ovnd/ovnd/internal/guest/sidecar"
 )
 
 // healthTimeout is shorter than the timeout of the images' health check, so that its log has the reason.

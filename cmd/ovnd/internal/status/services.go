@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"github.com/ovnd/ovnd/api/types"
-	"github.com/ovnd/ovnd/internal/util/outer"
+	"github.com/ovnd/ovnd/internal/proc/outer"
 )
 
 // printTUN prints whether tasks have namespaces and TUN devices.

@@ -17,7 +17,7 @@ import (
 
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
-	"github.com/ovnd/ovnd/internal/util/drophelp"
+	"github.com/ovnd/ovnd/internal/packet/drophelp"
 )
 
 // NewCommand returns `status`.

@@ -12,7 +12,7 @@ import (
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/localswarm"
 	"github.com/ovnd/ovnd/image"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
-	"github.com/ovnd/ovnd/internal/netutil/localsock"
+	"github.com/ovnd/ovnd/internal/host/localsock"
 )
 
 // openCache returns the directory of the image cache: in the user's cache directory or, without a usable one,

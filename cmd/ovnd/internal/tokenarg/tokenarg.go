@@ -13,7 +13,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/ovnd/ovnd/internal/util/tokentext"
+	"github.com/ovnd/ovnd/internal/text/tokentext"
 )
 
 const (

@@ -1,0 +1,54 @@
+package endpoint
+
+import (
+	"net/netip"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/policy/balance"
+)
+
+func backendsAt(hosts ...byte) (list []*directory.Endpoint) {
+	for _, h := range hosts {
+		list = append(list, &directory.Endpoint{Addr: netip.AddrFrom4([4]byte{10, 0, 0, h})})
+	}
+	return list
+}
+
+func TestBalancer(t *testing.T) {
+	b := newBalancer()
+	web, now := vipPort{vip: netip.MustParseAddrPort("10.0.0.100:80")}, time.Now()
+	// connect returns the backends that get the next connections, if broken answers none.
+	connect := func(backends []*directory.Endpoint, count int, broken byte) (got []byte, failures int) {
+		for range count {
+			order := b.order(web, backends, maxTries, now)
+			index := slices.IndexFunc(order, func(a netip.Addr) bool { return a.As4()[3] != broken })
+			b.connected(web, order, index, now)
+			got, failures = append(got, order[index].As4()[3]), failures+index
+		}
+		return got, failures
+	}
+	connect(backendsAt(1), 1, 0) // the start is random
+	for _, step := range []struct {
+		what     string
+		after    time.Duration
+		backends []byte
+		broken   byte
+		want     []byte
+		failures int
+	}{
+		{"in turn", 0, []byte{1, 3, 5}, 0, []byte{3, 5, 1, 3}, 0},
+		{"a change keeps the order", 0, []byte{1, 4, 5}, 0, []byte{4, 5, 1}, 0},
+		{"a broken backend is tried once", 0, []byte{1, 4, 5}, 4, []byte{5, 1, 5, 1}, 1},
+		{"it comes last", 0, []byte{4, 5}, 5, []byte{4}, 1},
+		{"all return", balance.SkipTime, []byte{1, 4, 5}, 0, []byte{5, 1, 4}, 0},
+	} {
+		now = now.Add(step.after)
+		got, failures := connect(backendsAt(step.backends...), len(step.want), step.broken)
+		if !slices.Equal(got, step.want) || failures != step.failures {
+			t.Errorf("%s: backends %v after %d failures, want %v after %d", step.what, got, failures, step.want, step.failures)
+		}
+	}
+}

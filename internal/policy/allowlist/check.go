@@ -1,0 +1,97 @@
+package allowlist
+
+import (
+	"maps"
+	"net/netip"
+
+	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/flow/flowlog/naming"
+	"github.com/ovnd/ovnd/internal/policy"
+)
+
+// tlsPort is the port at which a check assumes that the task would send the name in a ClientHello.
+const tlsPort = 443
+
+// A Check is one run of "ovnd check" in a task. The answers to its DNS questions open addresses only until it ends,
+// so it leaves the task's lookups as they were. All methods are safe for concurrent use.
+type Check struct {
+	guard   *Guard
+	lookups naming.Lookups
+}
+
+// NewCheck returns a check. The caller must call End.
+func (g *Guard) NewCheck() *Check { return &Check{guard: g} }
+
+// AsksFrom marks the DNS questions from a TCP port of the task as those of the check.
+func (c *Check) AsksFrom(port uint16) {
+	g := c.guard
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.checks == nil {
+		g.checks = make(map[uint16]*Check)
+	}
+	g.checks[port] = c
+}
+
+// End closes the addresses that only the check has looked up.
+func (c *Check) End() {
+	g := c.guard
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	maps.DeleteFunc(g.checks, func(_ uint16, other *Check) bool { return other == c })
+}
+
+// checkAt returns the check that asks from a TCP port, or nil.
+func (g *Guard) checkAt(port uint16) *Check {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.checks[port]
+}
+
+// Lacking returns what the task's list lacks for a host, which has resolved to addrs. One open address is enough.
+// But if the task has dialed one without a lookup that the node knows, the result is that address.
+func (c *Check) Lacking(host string, protocol uint8, port uint16, addrs []netip.Addr) (lacking []policy.Need) {
+	l := c.guard.list.Load()
+	if l == nil {
+		return nil
+	}
+	if c.lacksQuestion(l, host, addrs) {
+		return []policy.Need{{Host: host, Protocol: protocol, Port: port}}
+	}
+	if need, ok := c.guard.dialedWithoutLookup(l, protocol, port, addrs); ok {
+		return []policy.Need{need}
+	}
+	tlsName := ""
+	if policy.IsHostName(host) && protocol == encap.ProtocolTCP && port == tlsPort {
+		tlsName = host
+	}
+	for _, addr := range addrs {
+		d := l.decide(c.guard.findName, protocol, netip.AddrPortFrom(addr, port), tlsName)
+		if !d.Lacks() {
+			return nil
+		}
+		_, lacking = d.Needs(protocol, port)
+	}
+	return lacking
+}
+
+// lacksQuestion reports whether the list denies the check's question about a host, or would without its audit.
+func (c *Check) lacksQuestion(l *list, host string, addrs []netip.Addr) bool {
+	isListed := func(name string) bool { return !l.decideQuestion(name, "").Lacks() }
+	if len(addrs) == 0 {
+		return !isListed(host)
+	}
+	wasAsked := c.lookups.Find(addrs[0], func(string) bool { return true }) != "" // else it is an address, or in /etc/hosts
+	return wasAsked && c.lookups.Find(addrs[0], isListed) == ""
+}
+
+// dialedWithoutLookup returns one of some addresses for which the task has lacked an entry, and still would.
+func (g *Guard) dialedWithoutLookup(l *list, protocol uint8, port uint16, addrs []netip.Addr) (need policy.Need, ok bool) {
+	for _, addr := range addrs {
+		need = l.needOfAddress(g.owner.Lookups.Find, protocol, netip.AddrPortFrom(addr, port), "")
+		if need.Host == addr.String() && !l.allows(need) && g.Journal.has(need) {
+			return need, true
+		}
+	}
+	return policy.Need{}, false
+}

@@ -1,0 +1,87 @@
+package policy
+
+import (
+	"net/netip"
+	"slices"
+	"strings"
+
+	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/flow/firewall"
+	"github.com/ovnd/ovnd/internal/model/directory"
+)
+
+// Outside returns the addresses of one of the service's rules that do not lie within its networks. It returns
+// none if these are unknown.
+func (s *Service) Outside(r *Rule) []netip.Prefix {
+	if s.Subnets == nil {
+		return nil
+	}
+	return slices.DeleteFunc(slices.Clone(r.Prefixes), func(prefix netip.Prefix) bool {
+		return slices.ContainsFunc(s.Subnets, func(subnet netip.Prefix) bool { return includes(subnet, prefix) })
+	})
+}
+
+// includes reports whether outer has all addresses of inner.
+func includes(outer, inner netip.Prefix) bool {
+	return outer.Contains(inner.Addr()) && outer.Bits() <= inner.Bits()
+}
+
+// PublishedTo returns the only clients that the service's rules accept at a published port, or nil for all.
+// target is the port of the tasks.
+func (s *Service) PublishedTo(rules []Rule, protocol uint8, target uint16) (clients []netip.Prefix) {
+	for i := range rules {
+		switch r := &rules[i]; {
+		case !r.Ports.Contains(protocol, target):
+		case r.Any:
+			return nil
+		default:
+			clients = append(clients, s.Outside(r)...)
+		}
+	}
+	return clients
+}
+
+// AllowsPublished reports whether a service accepts a client of a published port.
+func (p *Policy) AllowsPublished(serviceID string, client netip.Addr, protocol uint8, target uint16) bool {
+	return !p.HasRules(serviceID) || p.listsPublished(p.services[serviceID], client, protocol, target)
+}
+
+// WouldDenyPublished is like [Policy.WouldDeny] for a client of a published port.
+func (p *Policy) WouldDenyPublished(service string, client netip.Addr, protocol uint8, target uint16) bool {
+	s := p.byName[strings.ToLower(service)]
+	return s != nil && len(s.Audited) > 0 && !p.listsPublished(s, client, protocol, target)
+}
+
+func (p *Policy) listsPublished(s *service, client netip.Addr, protocol uint8, target uint16) bool {
+	p.rulesOf(s) // it sets s.parsed
+	clients, addr := s.PublishedTo(s.parsed, protocol, target), client.Unmap().WithZone("")
+	return clients == nil || slices.ContainsFunc(clients, func(prefix netip.Prefix) bool { return prefix.Contains(addr) })
+}
+
+// Guards reports whether a service's labels may make it refuse connections.
+func Guards(labels map[string]string) bool {
+	clients, _ := directory.ClientAddressOf(labels) // an invalid value has no effect
+	return len(Enforced(labels)) > 0 || clients == directory.ClientAddressProxy
+}
+
+// HeaderLabelApplies reports whether the tasks of a version of the service's spec get or lose their PROXY header as the
+// label says. The others have a server that was set up for another spec, so they keep what they have. A version that is
+// unknown is 0. As in 0.11, the label then applies.
+func (s *Service) HeaderLabelApplies(specVersion uint64) bool {
+	_, stays := slices.BinarySearch(s.SpecVersions, specVersion)
+	return stays || specVersion == 0 || s.SpecVersions == nil
+}
+
+// IsGuarded reports whether a service has rules, or ports that expect the PROXY protocol.
+func (p *Policy) IsGuarded(serviceID string) bool { return p.Service(serviceID).isGuarded() }
+
+// TakesProxyHeader reports whether the local end of a flow expects the PROXY protocol. Any client of such a port could
+// claim an address, so only published ports and the sources in the service's rules may reach it.
+func (p *Policy) TakesProxyHeader(serviceID string, f firewall.Flow) bool {
+	s := p.Service(serviceID)
+	if s == nil || f.Protocol != encap.ProtocolTCP {
+		return false
+	}
+	_, found := slices.BinarySearch(s.ProxyPorts, f.Local.Port())
+	return found
+}

@@ -1,0 +1,62 @@
+package listeners
+
+import (
+	"fmt"
+	"net"
+	"net/netip"
+	"os"
+
+	"github.com/prometheus/procfs"
+
+	"github.com/ovnd/ovnd/internal/proc/proctree"
+)
+
+// tcpListen is TCP_LISTEN of include/net/tcp_states.h.
+const tcpListen = 10
+
+// InNamespace returns the sockets of a process's network namespace, all as own.
+func InNamespace(pid int) ([]Socket, error) {
+	return read(pid, func(uint64) bool { return true })
+}
+
+func list(_ []proctree.Process, own map[int]bool) ([]Socket, error) {
+	files := make(map[string]bool)
+	for pid := range own {
+		if p, err := procfs.NewProc(pid); err == nil {
+			targets, _ := p.FileDescriptorTargets() // it may have ended
+			for _, target := range targets {
+				files[target] = true
+			}
+		}
+	}
+	return read(os.Getpid(), func(inode uint64) bool { return files[fmt.Sprintf("socket:[%d]", inode)] })
+}
+
+// read reads /proc, because netlink needs the modules tcp_diag and udp_diag, which may be missing.
+//
+//nolint:staticcheck // procfs recommends netlink
+func read(pid int, isOwn func(inode uint64) bool) (sockets []Socket, err error) {
+	fs, err := procfs.NewFS(fmt.Sprint("/proc/", pid))
+	if err != nil {
+		return nil, err
+	}
+	add := func(protocol string, ip net.IP, port, inode uint64) {
+		addr, _ := netip.AddrFromSlice(ip) // 4 or 16 bytes
+		sockets = append(sockets, Socket{protocol, netip.AddrPortFrom(addr.Unmap(), uint16(port)), isOwn(inode)})
+	}
+	tcp, err := fs.NetTCP()
+	tcp6, _ := fs.NetTCP6() // IPv6 may be turned off
+	for _, l := range append(tcp, tcp6...) {
+		if l.St == tcpListen {
+			add("tcp", l.LocalAddr, l.LocalPort, l.Inode)
+		}
+	}
+	udp, _ := fs.NetUDP() // it fails if TCP does
+	udp6, _ := fs.NetUDP6()
+	for _, l := range append(udp, udp6...) {
+		if l.RemPort == 0 {
+			add("udp", l.LocalAddr, l.LocalPort, l.Inode)
+		}
+	}
+	return sockets, err
+}

@@ -1,0 +1,72 @@
+package splice
+
+import (
+	"io"
+	"net"
+
+	"github.com/ovnd/ovnd/internal/host/chunked"
+)
+
+// A wrapper adds something to another connection, as [crypto/tls.Conn] does.
+type wrapper interface{ NetConn() net.Conn }
+
+// SetAbortive chooses how c ends when it is closed: with a reset (abortive close), or with its queued data and a FIN
+// (graceful close). The kernel applies that choice also when this process is killed.
+//
+// Turn it on as soon as the peer could take an EOF for the end of the other end's data. [CloseWrite] and [Close]
+// turn it off. It has no effect on a connection without SetLinger, such as a Unix socket.
+func SetAbortive(c io.Closer, on bool) {
+	switch c := c.(type) {
+	case wrapper:
+		SetAbortive(c.NetConn(), on)
+	case interface{ SetLinger(seconds int) error }:
+		seconds := -1
+		if on {
+			seconds = 0
+		}
+		_ = c.SetLinger(seconds) // fails only if c is closed
+	}
+}
+
+// CloseWrite ends the data for the peer of c in good order (half-close). It closes c completely if that has no method
+// CloseWrite.
+func CloseWrite(c io.Closer) {
+	SetAbortive(c, false) // the queued data is complete, so it has to outlive this process
+	if half, ok := c.(interface{ CloseWrite() error }); ok {
+		_ = half.CloseWrite() // the other direction sees a broken connection too
+		return
+	}
+	_ = c.Close()
+}
+
+// Close closes c in good order: its queued data still arrives.
+func Close(c io.Closer) {
+	complete(c)
+	_ = c.Close()
+}
+
+// complete prepares c for a Close in good order. A socket needs no half-close for that, which saves a system call.
+func complete(c io.Closer) {
+	if framed, ok := c.(*chunked.Conn); ok {
+		_ = framed.CloseWrite() // the peer may have gone
+	}
+	SetAbortive(c, false)
+}
+
+// Cut closes c as the end of this process would: with a reset while c is abortive, and otherwise in good order.
+func Cut(c io.Closer) {
+	if w, ok := c.(wrapper); ok {
+		Cut(w.NetConn()) // first, or TLS would announce an orderly end
+	}
+	_ = c.Close()
+}
+
+// Reset closes c so that its peer sees a failure, if c has a method Reset or SetLinger.
+func Reset(c io.Closer) {
+	if r, ok := c.(interface{ Reset() }); ok {
+		r.Reset()
+	} else {
+		SetAbortive(c, true)
+	}
+	Cut(c)
+}
