@@ -12,7 +12,6 @@ import (
 
 	"github.com/ovnd/ovnd/api/internal/faults"
 	"github.com/ovnd/ovnd/api/internal/flows"
-	"github.com/ovnd/ovnd/api/internal/locate"
 	"github.com/ovnd/ovnd/api/internal/remote"
 	"github.com/ovnd/ovnd/internal/control/apicore"
 	"github.com/ovnd/ovnd/internal/control/channel"
@@ -90,7 +89,7 @@ func (a *audit) logged(action string, next httputils.APIFunc) httputils.APIFunc 
 type tasksOnly struct{ ContainerBackend }
 
 func (b tasksOnly) Containers() []Container {
-	return slices.DeleteFunc(slices.Clone(b.ContainerBackend.Containers()), func(c Container) bool { return !locate.IsTask(c) || c.Stored != nil })
+	return slices.DeleteFunc(slices.Clone(b.ContainerBackend.Containers()), func(c Container) bool { return !remote.IsTask(c) || c.Stored != nil })
 }
 
 // captureTask serves captures whose target is one task.

@@ -7,7 +7,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/v2/daemon/server/swarmbackend"
 
-	"github.com/ovnd/ovnd/api/internal/locate"
+	"github.com/ovnd/ovnd/api/internal/remote"
 )
 
 // taskSwarm has the service web with these tasks.
@@ -45,7 +45,7 @@ func TestLocateTask(t *testing.T) {
 		"web.1": "web.1.new", "/web.1.old": "web.1.old", "aaaaaaaaaaaa": "web.1.old", "web.2": "web.2.ended", "web.n2": "web.n2.global",
 		"web.4": "web.4.successor", "web.1.next": "", "web.3": "", "web.": "", "web": "", "db.1": "", "bbb": "", "": "",
 	} {
-		if _, got := locate.Task(s, term); got != want {
+		if _, got := remote.FindTask(s, term); got != want {
 			t.Errorf("%q is %q, want %q", term, got, want)
 		}
 	}

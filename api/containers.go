@@ -18,7 +18,7 @@ import (
 	"github.com/moby/moby/v2/errdefs"
 	"github.com/moby/sys/signal"
 
-	"github.com/ovnd/ovnd/api/internal/locate"
+	"github.com/ovnd/ovnd/api/internal/remote"
 )
 
 // maxGrace bounds the grace period of a stop, so that it fits a time.Duration.
@@ -77,24 +77,24 @@ func (a *containerAPI) routes() []router.Route {
 // name as in `service ps`, or unique ID prefix, in this order.
 func (a *containerAPI) find(term string) (Container, error) {
 	list := a.backend.Containers()
-	c, err := locate.Container(list, term)
+	c, err := remote.FindContainer(list, term)
 	switch {
 	case !cerrdefs.IsNotFound(err):
 		return c, err
 	case strings.Contains(term, "."):
 		if host := a.hostOf(term); host != "" {
-			err = locate.NoSuchContainer(term + " on this node: it runs on " + host)
+			err = remote.NoSuchContainer(term + " on this node: it runs on " + host)
 		}
-	case slices.ContainsFunc(list, func(c Container) bool { return locate.Service(c) == term }):
-		err = locate.NoSuchContainer(term + ` is a service: name one of its tasks ("docker ps" lists those on this node)`)
+	case slices.ContainsFunc(list, func(c Container) bool { return remote.ServiceOf(c) == term }):
+		err = remote.NoSuchContainer(term + ` is a service: name one of its tasks ("docker ps" lists those on this node)`)
 	}
 	return c, err
 }
 
 // hostOf returns the node that runs the task SERVICE.SLOT. Only managers know it.
 func (a *containerAPI) hostOf(task string) string {
-	t, _ := locate.Task(a.swarm, task)
-	if t == nil || !locate.TaskRuns(t) {
+	t, _ := remote.FindTask(a.swarm, task)
+	if t == nil || !remote.TaskRuns(t) {
 		return ""
 	}
 	n, _ := a.swarm.GetNode(t.NodeID)
@@ -105,7 +105,7 @@ func (a *containerAPI) hostOf(task string) string {
 func (a *containerAPI) findRunning(term string) (Container, error) {
 	c, err := a.find(term)
 	if err == nil && !c.Running() {
-		err = locate.NotRunning(c.ID)
+		err = remote.NotRunning(c.ID)
 	}
 	return c, err
 }
@@ -238,7 +238,7 @@ func (a *containerAPI) kill(ctx context.Context, w http.ResponseWriter, r *http.
 	}
 	c, err := a.find(vars["name"])
 	if err == nil && !isActive(c) {
-		err = locate.NotRunning(c.ID)
+		err = remote.NotRunning(c.ID)
 	}
 	if err == nil {
 		err = a.backend.ContainerKill(ctx, c.ID, sig)

@@ -9,7 +9,7 @@ import (
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/network"
 
-	"github.com/ovnd/ovnd/api/internal/locate"
+	"github.com/ovnd/ovnd/api/internal/remote"
 )
 
 // listQuery is the parsed query of GET /containers/json.
@@ -103,14 +103,14 @@ func (q listQuery) choose(list []Container) ([]Container, error) {
 	slices.SortStableFunc(list, func(a, b Container) int { return b.Created.Compare(a.Created) })
 	before, after := -1, len(list)
 	for _, term := range q.filters["before"] {
-		c, err := locate.Container(list, term)
+		c, err := remote.FindContainer(list, term)
 		if err != nil {
 			return nil, err
 		}
 		before = max(before, indexOf(list, c.ID))
 	}
 	for _, term := range q.filters["since"] {
-		c, err := locate.Container(list, term)
+		c, err := remote.FindContainer(list, term)
 		if err != nil {
 			return nil, err
 		}
@@ -141,7 +141,7 @@ func (q listQuery) matcher() func(Container) bool {
 			(q.images[c.ImageID] || f.some("ancestor", func(term string) bool { return c.ImageID == "" && matchesProgram(c.Image, term) })) &&
 			f.some("network", func(term string) bool { return onNetwork(c, term) }) &&
 			f.some("volume", func(term string) bool { return hasMount(c, term) }) &&
-			(q.task == nil || *q.task == locate.IsTask(c)) &&
+			(q.task == nil || *q.task == remote.IsTask(c)) &&
 			(len(q.exited) == 0 || c.State.Status == container.StateExited && slices.Contains(q.exited, c.State.Code)) &&
 			(len(q.ports) == 0 || slices.ContainsFunc(c.Ports, func(p ContainerPort) bool {
 				return q.ports["expose"][portName(p.Target, p.Protocol)] || q.ports["publish"][portName(p.Published, p.Protocol)]

@@ -15,7 +15,7 @@ import (
 	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/api/types/storage"
 
-	"github.com/ovnd/ovnd/api/internal/locate"
+	"github.com/ovnd/ovnd/api/internal/remote"
 )
 
 // isActive reports whether the command runs or waits for its restart.
@@ -231,7 +231,7 @@ func networkMode(c Container) string {
 		return string(c.Stored.HostConfig.NetworkMode)
 	}
 	onHost := len(c.Networks) == 1 && c.Networks[0].Name == network.NetworkHost
-	overlayTask := locate.IsTask(c) && !onHost
+	overlayTask := remote.IsTask(c) && !onHost
 	if overlayTask || len(c.Networks) == 0 {
 		return "default"
 	}

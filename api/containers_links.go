@@ -5,7 +5,7 @@ import (
 
 	"github.com/moby/moby/api/types/network"
 
-	"github.com/ovnd/ovnd/api/internal/locate"
+	"github.com/ovnd/ovnd/api/internal/remote"
 	"github.com/ovnd/ovnd/internal/model"
 )
 
@@ -23,7 +23,7 @@ func defaultLinks(c Container, all []Container) (links []containerLink) {
 	}
 	for _, l := range c.Stored.HostConfig.Links {
 		name, alias := model.SplitLink(l)
-		if target, err := locate.Container(all, name); err == nil { // name may be an ID
+		if target, err := remote.FindContainer(all, name); err == nil { // name may be an ID
 			name = target.Name
 		}
 		links = append(links, containerLink{target: "/" + name, name: "/" + c.Name + "/" + alias})

@@ -11,7 +11,7 @@ import (
 	"github.com/moby/moby/v2/daemon/server/httputils"
 	"github.com/moby/moby/v2/daemon/server/router"
 
-	"github.com/ovnd/ovnd/api/internal/locate"
+	"github.com/ovnd/ovnd/api/internal/remote"
 )
 
 // storedRoutes returns the calls that need stored containers.
@@ -169,7 +169,7 @@ func (a *containerAPI) resize(_ context.Context, w http.ResponseWriter, r *http.
 	}
 	c, err := a.findStored(vars["name"], "resized")
 	if err == nil && !c.Running() {
-		err = locate.NotRunning(c.ID)
+		err = remote.NotRunning(c.ID)
 	}
 	if err != nil {
 		return err

@@ -15,7 +15,6 @@ import (
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/v2/daemon/server/httputils"
 
-	"github.com/ovnd/ovnd/api/internal/locate"
 	"github.com/ovnd/ovnd/api/internal/remote"
 	"github.com/ovnd/ovnd/internal/control/apicore"
 	"github.com/ovnd/ovnd/internal/control/channel"
@@ -48,7 +47,7 @@ func (rm *forwarder) dialTask(ctx context.Context, term string) (*taskConn, erro
 	if rm.Nodes == nil || rm.containers == nil || isHere(rm.containers.Containers(), term) {
 		return nil, nil
 	}
-	t, task := locate.Task(rm.Swarm, term)
+	t, task := remote.FindTask(rm.Swarm, term)
 	if t == nil || t.NodeID == rm.Nodes.NodeID() {
 		return nil, nil
 	}
@@ -66,17 +65,17 @@ func (rm *forwarder) dialTask(ctx context.Context, term string) (*taskConn, erro
 		text += fmt.Sprintf(". Run the command on %s, for container %s", name, task)
 	}
 	// Not found, so that `docker inspect` goes on to the swarm's record of the task.
-	return nil, locate.NoSuchContainer(text)
+	return nil, remote.NoSuchContainer(text)
 }
 
 // isHere reports whether term means one of these containers. SERVICE.SLOT of a task that has ended may mean
 // its successor on another node.
 func isHere(list []Container, term string) bool {
-	c, err := locate.Container(list, term)
+	c, err := remote.FindContainer(list, term)
 	if err != nil {
 		return !cerrdefs.IsNotFound(err)
 	}
-	return c.Running() || c.Name != strings.TrimPrefix(term, "/")+"."+locate.TaskID(c)
+	return c.Running() || c.Name != strings.TrimPrefix(term, "/")+"."+remote.TaskID(c)
 }
 
 // forTask serves /containers/{name}/action on the node of the task, or else with local.

@@ -17,7 +17,7 @@ import (
 	"github.com/ovnd/ovnd/api/internal/faults"
 	"github.com/ovnd/ovnd/api/internal/flows"
 	"github.com/ovnd/ovnd/internal/control/apicore"
-	"github.com/ovnd/ovnd/internal/host/peercred"
+	"github.com/ovnd/ovnd/internal/host/localsock"
 	"github.com/ovnd/ovnd/internal/policy"
 )
 
@@ -187,7 +187,7 @@ func limitBody(next http.Handler) http.Handler {
 // gives other requests two seconds, closes ln and returns nil. Call Run once.
 func (s *Server) Run(ctx context.Context, ln net.Listener) error {
 	defer s.execs.wait()
-	others, _ := ln.(peercred.Admitter)
+	others, _ := ln.(localsock.Admitter)
 	connContext := func(ctx context.Context, c net.Conn) context.Context { return withPeer(ctx, c, others) }
 	return apicore.Server{Handler: s.handler, ConnContext: connContext, EndStreams: s.endStreams, Grace: s.grace, Log: s.log}.Run(ctx, ln)
 }

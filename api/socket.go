@@ -13,7 +13,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/internal/host/localsock"
-	"github.com/ovnd/ovnd/internal/host/peercred"
 )
 
 // maxSocketPath is the longest path a unix socket can be bound to: sun_path of
@@ -87,7 +86,7 @@ func removeStale(path string) error {
 	}
 	defer func() { _ = conn.Close() }() // nothing was written
 	who := "a process"
-	if cred, err := peercred.Of(conn); err == nil {
+	if cred, err := localsock.PeerOf(conn); err == nil {
 		who = fmt.Sprintf("process %d", cred.Pid)
 	}
 	return fmt.Errorf("%s is in use: %s listens on it; stop that node with `ovnd down`, or give this one a --state-dir of its own", path, who)
@@ -97,14 +96,14 @@ type peerKey struct{}
 
 // PeerPID returns the ID of the process that opened a request's connection, 0 if it is
 // unknown.
-func PeerPID(ctx context.Context) int { return peercred.PID(ctx) }
+func PeerPID(ctx context.Context) int { return localsock.PeerPID(ctx) }
 
 // withPeer stores in the context whether the connection's client may use the node: nil,
 // or the reason to refuse its requests. others may be nil.
-func withPeer(ctx context.Context, c net.Conn, others peercred.Admitter) context.Context {
-	cred, err := peercred.Of(c)
+func withPeer(ctx context.Context, c net.Conn, others localsock.Admitter) context.Context {
+	cred, err := localsock.PeerOf(c)
 	if err == nil {
-		ctx = peercred.WithPID(ctx, int(cred.Pid))
+		ctx = localsock.WithPeerPID(ctx, int(cred.Pid))
 		if err = allowUID(cred.Uid); err != nil && others != nil && others.Admits(c, cred) {
 			err = nil
 		}

@@ -13,7 +13,6 @@ import (
 	"github.com/ovnd/ovnd/bench"
 	"github.com/ovnd/ovnd/bench/report"
 	"github.com/ovnd/ovnd/dataplane/uring"
-	"github.com/ovnd/ovnd/internal/testutil/israce"
 	"github.com/ovnd/ovnd/internal/testutil/tier"
 	"github.com/ovnd/ovnd/lab"
 )
@@ -184,7 +183,7 @@ func TestVerify(t *testing.T) {
 	wide.Verify, wide.Subjects, wide.Baselines = true, []string{bench.Ovnd, bench.OvndChaCha, bench.OvndAES}, nil
 	wide.Tests = []string{bench.TestTCPBoth, bench.TestUDP}
 	wide.MTUs, wide.Workers, wide.Sizes = []int{9000}, []int{4}, []int{1200, 8000}
-	if israce.Enabled {
+	if tier.Race {
 		wide.Subjects, wide.Sizes = []string{bench.OvndChaCha}, []int{1200}
 	}
 	r := run(t, wide)
@@ -192,7 +191,7 @@ func TestVerify(t *testing.T) {
 		t.Error("the report does not say that bytes were compared")
 	}
 	checkOrder(t, r)
-	if israce.Enabled {
+	if tier.Race {
 		return
 	}
 	usual := quick()

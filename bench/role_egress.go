@@ -5,7 +5,7 @@ import (
 	"net/netip"
 	"strings"
 
-	"github.com/ovnd/ovnd/internal/flow/flowlog/naming"
+	"github.com/ovnd/ovnd/internal/flow/flowlog"
 	"github.com/ovnd/ovnd/internal/policy"
 	"github.com/ovnd/ovnd/internal/policy/allowlist"
 )
@@ -19,7 +19,7 @@ func (p *plane) buildEgressList() error { return p.egressWith(p.setup.under()[1]
 // guards returns the guard of the sandbox behind a gateway, as a node has one for each task. With a valid ListedSink
 // it has names, wildcards and ranges, and has looked each name up. The sink is the last entry.
 func (s *switchSpec) guards() (*allowlist.Table, error) {
-	table, owner := new(allowlist.Table), new(naming.Owner)
+	table, owner := new(allowlist.Table), new(flowlog.Owner)
 	guard := allowlist.NewGuard(allowlist.Config{Owner: owner})
 	table.Add(inner[0], guard, nil)
 	if !s.ListedSink.IsValid() {

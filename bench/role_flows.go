@@ -2,8 +2,7 @@ package bench
 
 import (
 	"github.com/ovnd/ovnd/internal/flow/firewall"
-	"github.com/ovnd/ovnd/internal/flow/flowlog/meter"
-	"github.com/ovnd/ovnd/internal/flow/flowlog/naming"
+	"github.com/ovnd/ovnd/internal/flow/flowlog"
 	"github.com/ovnd/ovnd/internal/model/directory"
 )
 
@@ -14,14 +13,14 @@ func (p *plane) buildNoFlows() error {
 }
 
 // meter returns the meter for an endpoint's port, or nil without a flow log.
-func (r *switchRole) meter(snap *directory.Snapshot, e switchEndpoint) *meter.Meter {
+func (r *switchRole) meter(snap *directory.Snapshot, e switchEndpoint) *flowlog.Meter {
 	if r.flows == nil {
 		return nil
 	}
-	networks, id := directory.NewStore(), naming.OfService(e.Addr.String())
+	networks, id := directory.NewStore(), flowlog.ServiceIdentity(e.Addr.String())
 	networks.Publish(snap)
-	return meter.New(r.flows, &naming.Port{
-		Owner: &naming.Owner{Identity: func() naming.Identity { return id }}, NetworkID: snap.ID, Addr: e.Addr, Store: networks, VTEP: e.VTEP,
+	return flowlog.NewMeter(r.flows, &flowlog.PortNamer{
+		Owner: &flowlog.Owner{Identity: func() flowlog.Identity { return id }}, NetworkID: snap.ID, Addr: e.Addr, Store: networks, VTEP: e.VTEP,
 		Forbids: func(string, firewall.Flow) bool { return false },
 	})
 }

@@ -13,13 +13,13 @@ import (
 
 	"github.com/moby/moby/v2/errdefs"
 
-	"github.com/ovnd/ovnd/internal/disk/swarmdir"
+	"github.com/ovnd/ovnd/internal/disk/statedir"
 	"github.com/ovnd/ovnd/internal/host/netmon"
 	"github.com/ovnd/ovnd/nat/connect"
 )
 
 // DefaultPort is the TCP port of SwarmKit's remote API.
-const DefaultPort = swarmdir.DefaultPort
+const DefaultPort = statedir.DefaultSwarmPort
 
 // dockerListenAddr is the listen address that the docker CLI sends if the user gave no
 // --listen-addr.
@@ -121,7 +121,7 @@ func defaultAddr(joinAddr string) (netip.Addr, error) {
 }
 
 // ManagerAddr returns the address of a manager, with DefaultPort if hostport has no port.
-func ManagerAddr(hostport string) string { return swarmdir.ManagerAddr(hostport) }
+func ManagerAddr(hostport string) string { return statedir.ManagerAddr(hostport) }
 
 // completeAddrs sets missing addresses and ports. The listen and the advertised address
 // default to each other.

@@ -12,7 +12,6 @@ import (
 	swarmapi "github.com/moby/swarmkit/v2/api"
 	"github.com/moby/swarmkit/v2/manager/allocator/networkallocator"
 
-	"github.com/ovnd/ovnd/cluster/internal/netcheck"
 	"github.com/ovnd/ovnd/cluster/internal/volumes"
 	"github.com/ovnd/ovnd/cluster/spec"
 )
@@ -325,7 +324,7 @@ func addressPool(ic *swarmapi.IPAMConfig) (pool netip.Prefix, size int) {
 	}
 	size = 1 << (32 - pool.Bits())
 	gateway, _ := netip.ParseAddr(ic.Gateway)
-	for _, reserved := range []netip.Addr{subnet.Masked().Addr(), netcheck.Broadcast(subnet), gateway} {
+	for _, reserved := range []netip.Addr{subnet.Masked().Addr(), broadcastAddr(subnet), gateway} {
 		if pool.Contains(reserved) {
 			size--
 		}

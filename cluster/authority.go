@@ -20,14 +20,14 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/ovnd/ovnd/internal/disk/atomicfile"
-	"github.com/ovnd/ovnd/internal/disk/swarmdir"
+	"github.com/ovnd/ovnd/internal/disk/statedir"
 )
 
 // A manager signs its own certificate, while SwarmKit does not run, for a new swarm, for a restore, and
 // when the last one is not valid now.
 
 // holdsCA reports whether the node is a manager with a raft log, which has the key of the swarm's CA.
-func (d *stateDir) holdsCA() bool { return swarmdir.HasRaftLog(d.path) && !d.isWorker() }
+func (d *stateDir) holdsCA() bool { return statedir.HasRaftLog(d.path) && !d.isWorker() }
 
 // nodeKeys returns SwarmKit's reader and writer of the node's key. The file also has the key of the raft log.
 func (d *stateDir) nodeKeys() *ca.KeyReadWriter {

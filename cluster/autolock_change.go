@@ -24,7 +24,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/ovnd/ovnd/internal/disk/atomicfile"
-	"github.com/ovnd/ovnd/internal/disk/swarmdir"
+	"github.com/ovnd/ovnd/internal/disk/statedir"
 	"github.com/ovnd/ovnd/internal/wait/backoff"
 )
 
@@ -34,7 +34,7 @@ One request changes the key, each manager then encrypts its key file again, and 
 user. After a crash at any moment, the last key that the user has seen has to unlock the manager:
 
   - The first request returns when the key files are on the disks of all managers that answer.
-  - Until the second request, swarmdir.UnprintedKeys leads from the former unlock key to the new one. It has a line for
+  - Until the second request, statedir.UnprintedKeys leads from the former unlock key to the new one. It has a line for
     each change: the new key, encrypted by the former one, if there was one. */
 
 const (
@@ -63,7 +63,7 @@ func (l *localNode) updateCluster(ctx context.Context, ctl swarmapi.ControlClien
 	}
 	resp, err := ctl.UpdateCluster(ctx, req)
 	if err != nil {
-		if isRefusal := !mayLackLeader(err) && !isRaftInterruption(err); isRefusal && !swarmdir.HasUnprintedKey(l.state.path) {
+		if isRefusal := !mayLackLeader(err) && !isRaftInterruption(err); isRefusal && !statedir.HasUnprintedKey(l.state.path) {
 			_ = l.state.forgetUnprinted() // an empty file reveals nothing
 		}
 		return nil, err
@@ -91,7 +91,7 @@ func (l *localNode) handOutKey() ([]byte, error) {
 	}
 	err = l.awaitKeyFile(context.Background(), resp.Version.Index)
 	switch {
-	case !l.state.has(swarmdir.UnprintedKeys): // the key is not new, so a failing disk does not withhold it
+	case !l.state.has(statedir.UnprintedKeys): // the key is not new, so a failing disk does not withhold it
 		return resp.UnlockKey, nil
 	case err != nil:
 		return nil, err
@@ -196,7 +196,7 @@ func unlockKeyOf(cl *swarmapi.Cluster) []byte {
 
 // isLockedBy reports whether an unlock key encrypts the node's key. For nil it reports whether none does.
 func (d *stateDir) isLockedBy(key []byte) bool {
-	block := readPEM(d.file(swarmdir.NodeKey))
+	block := readPEM(d.file(statedir.NodeKey))
 	if block == nil || keyutils.IsEncryptedPEMBlock(block) != (key != nil) {
 		return false
 	}
@@ -209,7 +209,7 @@ type keyFormatter struct{ keyutils.Formatter }
 
 // EncryptPEMBlock implements [keyutils.Formatter].
 func (f keyFormatter) EncryptPEMBlock(data, key []byte) (*pem.Block, error) {
-	if c := active.Load(); c != nil && c.state.has(swarmdir.UnprintedKeys) {
+	if c := active.Load(); c != nil && c.state.has(statedir.UnprintedKeys) {
 		if err := c.state.keepUnprinted(key); err != nil {
 			return nil, err
 		}
@@ -238,11 +238,11 @@ func keyCrypters(key []byte) (encryption.Encrypter, encryption.Decrypter) {
 	return encryption.Defaults(key, false)
 }
 
-// addUnprinted appends a line to swarmdir.UnprintedKeys. An empty one only creates the file, and no other one does.
+// addUnprinted appends a line to statedir.UnprintedKeys. An empty one only creates the file, and no other one does.
 func (d *stateDir) addUnprinted(line string) error {
 	d.writing.Lock()
 	defer d.writing.Unlock()
-	path := d.file(swarmdir.UnprintedKeys)
+	path := d.file(statedir.UnprintedKeys)
 	text, err := os.ReadFile(path)
 	switch {
 	case errors.Is(err, fs.ErrNotExist) && line != "": // the key has just been printed
@@ -256,16 +256,16 @@ func (d *stateDir) addUnprinted(line string) error {
 func (d *stateDir) forgetUnprinted() error {
 	d.writing.Lock()
 	defer d.writing.Unlock()
-	if !d.has(swarmdir.UnprintedKeys) {
+	if !d.has(statedir.UnprintedKeys) {
 		return nil
 	}
-	return atomicfile.Remove(d.file(swarmdir.UnprintedKeys))
+	return atomicfile.Remove(d.file(statedir.UnprintedKeys))
 }
 
 // unprintedKey returns the unlock key of an interrupted change, or nil. Another manager may have applied that change
 // before this one.
 func (d *stateDir) unprintedKey() []byte {
-	if !d.has(swarmdir.UnprintedKeys) {
+	if !d.has(statedir.UnprintedKeys) {
 		return nil
 	}
 	if l, err := d.readStoredLog(); err == nil {
@@ -278,7 +278,7 @@ func (d *stateDir) unprintedKey() []byte {
 
 // followUnprinted replaces the known unlock key, or the lack of one, by a later key that no command has printed.
 func (d *stateDir) followUnprinted() {
-	text, _ := os.ReadFile(d.file(swarmdir.UnprintedKeys)) // usually there is none
+	text, _ := os.ReadFile(d.file(statedir.UnprintedKeys)) // usually there is none
 	keys := [][]byte{nil, d.unlockKey()}
 	for line := range strings.FieldsSeq(string(text)) {
 		sealed, _ := base64.StdEncoding.DecodeString(line) // then no key decrypts it

@@ -15,7 +15,7 @@ import (
 	"github.com/moby/swarmkit/v2/manager/state/store"
 
 	"github.com/ovnd/ovnd/internal/disk/atomicfile"
-	"github.com/ovnd/ovnd/internal/wait/aligned"
+	"github.com/ovnd/ovnd/internal/wait/wakeup"
 )
 
 /* Certificates that are not valid now
@@ -167,7 +167,7 @@ func (r *runner) prepareCertificate(ctx context.Context, sc startConfig) error {
 // watchCertificate replaces a certificate that stops being valid while the node runs, until ctx ends.
 func (c *Cluster) watchCertificate(ctx context.Context) {
 	var last time.Time
-	for now := range aligned.Ticks(ctx.Done(), certificateInterval) {
+	for now := range wakeup.AlignedTicks(ctx.Done(), certificateInterval) {
 		r, _ := c.current()
 		invalid := r != nil && c.state.validity().excludes(time.Now())
 		if invalid && c.state.holdsCA() {

@@ -11,7 +11,7 @@ import (
 
 	"github.com/moby/swarmkit/v2/api/genericresource"
 
-	"github.com/ovnd/ovnd/internal/disk/swarmdir"
+	"github.com/ovnd/ovnd/internal/disk/statedir"
 	"github.com/ovnd/ovnd/internal/proxy/listeners"
 )
 
@@ -67,7 +67,7 @@ func (c *Cluster) checkFirstStart() error {
 
 // checkInUse is CheckState for the directory of a running node.
 func (d *stateDir) checkInUse() error {
-	for _, name := range []string{lockFile, swarmdir.TasksFile} {
+	for _, name := range []string{lockFile, statedir.TasksFile} {
 		f, err := os.OpenFile(d.file(name), os.O_RDWR, 0)
 		f.Close() // nil only returns an error
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {

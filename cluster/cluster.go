@@ -23,7 +23,6 @@ import (
 
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/internal/model/fallback"
 	"github.com/ovnd/ovnd/internal/policy"
 )
 
@@ -108,7 +107,7 @@ type Config struct {
 	// it creates a service with such ports; may be nil.
 	CheckPorts func([]directory.Port) error `json:"-"`
 	// FallbackPorts returns this node's fallback ports, so that a manager can say which ones a request moves; may be nil.
-	FallbackPorts func() fallback.Machine `json:"-"`
+	FallbackPorts func() directory.FallbackMachine `json:"-"`
 	// AnyPort is set if published ports do not listen on the machine, so [LowestPort] does not limit them.
 	AnyPort bool
 	// HasVolume reports whether this node has a volume; may be nil.

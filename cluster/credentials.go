@@ -22,7 +22,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/ovnd/ovnd/crypto"
-	"github.com/ovnd/ovnd/internal/wait/aligned"
+	"github.com/ovnd/ovnd/internal/wait/wakeup"
 )
 
 // credentialsInterval is the time between two checks of SwarmKit's certificate files.
@@ -162,7 +162,7 @@ func (w *credentialsWatcher) run(ctx context.Context) {
 		w.syncChangedFiles()
 		select {
 		case <-changed:
-		case <-aligned.After(credentialsInterval):
+		case <-wakeup.AlignedAfter(credentialsInterval):
 		case <-ctx.Done():
 			return
 		}

@@ -15,7 +15,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/ovnd/ovnd/internal/disk/atomicfile"
-	"github.com/ovnd/ovnd/internal/disk/swarmdir"
+	"github.com/ovnd/ovnd/internal/disk/statedir"
 )
 
 /* Damaged files of a member
@@ -55,7 +55,7 @@ func (d *stateDir) repair(log *slog.Logger) error {
 		return err
 	}
 	_, peersErr := d.peers()
-	for name, err := range map[string]error{peersFile: peersErr, swarmdir.TasksFile: checkTasks(d.file(swarmdir.TasksFile))} {
+	for name, err := range map[string]error{peersFile: peersErr, statedir.TasksFile: checkTasks(d.file(statedir.TasksFile))} {
 		if err == nil || errors.As(err, new(*fs.PathError)) { // missing, or SwarmKit reports it
 			continue
 		}
@@ -80,7 +80,7 @@ func (d *stateDir) finishFounding() error {
 	}
 	_, _, err := d.readRaftLog(context.Background(), d.nodeKeys())
 	if errors.Is(err, errNoCluster) || errors.Is(err, storage.ErrNoWAL) {
-		return swarmdir.Clear(d.path)
+		return statedir.ClearSwarm(d.path)
 	}
 	return atomicfile.Remove(d.certPaths().RootCA.Key)
 }
@@ -99,13 +99,13 @@ func (d *stateDir) checkCredentials() error {
 
 // canReissue reports whether this is a manager with its key, whose file also has the key of the raft log.
 func (d *stateDir) canReissue() bool {
-	return readPEM(d.file(swarmdir.NodeKey)) != nil && d.holdsCA()
+	return readPEM(d.file(statedir.NodeKey)) != nil && d.holdsCA()
 }
 
 // needsReissue reports whether a manager's certificates are damaged. With autolock, checkCredentials does not get that
 // far before the unlock, and SwarmKit would replace a missing certificate by that of a new swarm.
 func (d *stateDir) needsReissue() bool {
-	return d.canReissue() && (d.checkCredentials() != nil || !d.has(nodeCert) || !d.has(swarmdir.RootCert))
+	return d.canReissue() && (d.checkCredentials() != nil || !d.has(nodeCert) || !d.has(statedir.RootCert))
 }
 
 // checkRaftLog returns an error if a manager's log is lost or has a wrong checksum. A node that is just

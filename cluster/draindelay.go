@@ -9,8 +9,8 @@ import (
 	swarmapi "github.com/moby/swarmkit/v2/api"
 	"google.golang.org/grpc"
 
-	"github.com/ovnd/ovnd/internal/disk/swarmdir"
-	"github.com/ovnd/ovnd/internal/model/draindelay"
+	"github.com/ovnd/ovnd/internal/disk/statedir"
+	"github.com/ovnd/ovnd/internal/model"
 )
 
 /* The drain delay
@@ -57,7 +57,7 @@ func (tc *taskController) delayStop(ctx context.Context) error {
 
 // reportDraining tells the managers that the task's delay begins. If none answers, the agent's next session does.
 func (tc *taskController) reportDraining(delay time.Duration) {
-	message := draindelay.Message(delay)
+	message := model.DrainDelayMessage(delay)
 	tc.draining.Store(&message)
 	since := tc.runningSince.Load()
 	if since == nil || tc.e.c.isDeleted(tc.task.ID) {
@@ -129,7 +129,7 @@ func (c *Cluster) DrainTasks(ctx context.Context) {
 		}
 	}
 	// If the node is killed meanwhile, its next run completes the stop of these tasks: see markIfStopped.
-	swarmdir.SaveStoppedTasks(c.cfg.StateDir, draining)
+	statedir.SaveStoppedTasks(c.cfg.StateDir, draining)
 	var wg sync.WaitGroup
 	for _, tc := range tasks {
 		wg.Go(func() { _ = tc.delayStop(ctx) }) // it fails only when ctx ends

@@ -9,7 +9,7 @@ import (
 	gogotypes "github.com/gogo/protobuf/types"
 	swarmapi "github.com/moby/swarmkit/v2/api"
 
-	"github.com/ovnd/ovnd/internal/model/draindelay"
+	"github.com/ovnd/ovnd/internal/model"
 )
 
 // listTasks lists tasks as the API shows them: see showDraining. The filter of desired states applies to that form.
@@ -46,7 +46,7 @@ func showDraining(t *swarmapi.Task, now time.Time) {
 // drainDelayOf reports how far a running task's delay is. The message alone cannot say that it is over: a node that
 // has stopped reports nothing more.
 func drainDelayOf(t *swarmapi.Task, now time.Time) (hasBegun, isOver bool) {
-	delay, ok := draindelay.ParseMessage(t.Status.Message)
+	delay, ok := model.ParseDrainDelayMessage(t.Status.Message)
 	if !ok || t.Status.State != swarmapi.TaskStateRunning {
 		return false, false
 	}
@@ -88,7 +88,7 @@ func explainSuccessors(ctx context.Context, ctl swarmapi.ControlClient, tasks []
 	}
 	for _, old := range resp.Tasks {
 		if hasBegun, isOver := drainDelayOf(old, now); hasBegun && !isOver && waiting[placeOf(old)] != nil {
-			waiting[placeOf(old)].Status.Err = draindelay.SuccessorWaits
+			waiting[placeOf(old)].Status.Err = model.SuccessorWaits
 		}
 	}
 	return nil

@@ -10,7 +10,7 @@ import (
 	"github.com/moby/swarmkit/v2/protobuf/ptypes"
 	"google.golang.org/grpc"
 
-	"github.com/ovnd/ovnd/internal/model/draindelay"
+	"github.com/ovnd/ovnd/internal/model"
 )
 
 // taskLister answers ListTasks from a list, by the filter of desired states.
@@ -31,7 +31,7 @@ func (l taskLister) ListTasks(_ context.Context, req *swarmapi.ListTasksRequest,
 
 func TestDrainingTasksAreShown(t *testing.T) {
 	const running, ready, shutdown = swarmapi.TaskStateRunning, swarmapi.TaskStateReady, swarmapi.TaskStateShutdown
-	message := draindelay.Message(time.Minute)
+	message := model.DrainDelayMessage(time.Minute)
 	task := func(id string, slot uint64, desired, state swarmapi.TaskState, message string, age time.Duration) *swarmapi.Task {
 		status := swarmapi.TaskStatus{State: state, Message: message, AppliedAt: ptypes.MustTimestampProto(time.Now().Add(-age))}
 		return &swarmapi.Task{ID: id, ServiceID: "web", Slot: slot, DesiredState: desired, Status: status}
@@ -48,8 +48,8 @@ func TestDrainingTasksAreShown(t *testing.T) {
 		task("restarts", 3, ready, ready, "prepared", 0),
 	}}
 	for desired, want := range map[swarmapi.TaskState][]string{
-		running:                  {"serves: ", "needs the port: " + draindelay.SuccessorWaits},
-		ready:                    {"successor: " + draindelay.SuccessorWaits, "restarts: "},
+		running:                  {"serves: ", "needs the port: " + model.SuccessorWaits},
+		ready:                    {"successor: " + model.SuccessorWaits, "restarts: "},
 		shutdown:                 {"node stops: " + message, "node has stopped: ", "replaced: " + message},
 		swarmapi.TaskStateRemove: {"scaled down: " + message},
 	} {

@@ -13,7 +13,6 @@ import (
 	"github.com/moby/moby/v2/errdefs"
 	swarmapi "github.com/moby/swarmkit/v2/api"
 
-	"github.com/ovnd/ovnd/cluster/internal/netcheck"
 	"github.com/ovnd/ovnd/cluster/spec"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/policy"
@@ -161,7 +160,7 @@ func checkHostAddr(n *swarmapi.Network, addr netip.Addr) error {
 		return invalid("invalid IP address %s: it is outside the network's subnet %s", addr, s.Prefix)
 	case addr == s.Gateway:
 		return errdefs.Conflict(fmt.Errorf("address %s is the gateway of network %s: choose another one", addr, name))
-	case addr == s.Prefix.Addr() || addr == netcheck.Broadcast(s.Prefix):
+	case addr == s.Prefix.Addr() || addr == broadcastAddr(s.Prefix):
 		return invalid("invalid IP address %s: it is the network or broadcast address of %s", addr, s.Prefix)
 	}
 	return nil

@@ -18,7 +18,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/ovnd/ovnd/cluster/internal/nodeinfo"
+	"github.com/ovnd/ovnd/cluster/internal/inspect"
 	"github.com/ovnd/ovnd/cluster/spec"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
@@ -272,12 +272,12 @@ func (g *guestStore) Outline() *model.Outline {
 
 // outlineNode adds a node to an outline. addr is that of a manager.
 func outlineNode(o *model.Outline, n *swarmapi.Node, addr string) {
-	old := nodeinfo.Label(n, model.EngineLabelGuestMoves) != "true"
+	old := inspect.EngineLabel(n, model.EngineLabelGuestMoves) != "true"
 	o.HasOldNodes = o.HasOldNodes || old && isUp(n)
 	if n.Role == swarmapi.NodeRoleManager {
 		o.Managers = append(o.Managers, model.ManagerOutline{
 			ID: n.ID, Hostname: spec.Hostname(n), Addr: addr, Down: isDown(n),
-			Old: !spec.EnforcesRules(n), NoRenewals: old && nodeinfo.Label(n, LabelOvnd) == "true",
+			Old: !spec.EnforcesRules(n), NoRenewals: old && inspect.EngineLabel(n, LabelOvnd) == "true",
 		})
 	}
 }

@@ -10,7 +10,7 @@ import (
 	"path/filepath"
 
 	"github.com/ovnd/ovnd/internal/disk/atomicfile"
-	"github.com/ovnd/ovnd/internal/disk/swarmdir"
+	"github.com/ovnd/ovnd/internal/disk/statedir"
 )
 
 /* The files that SwarmKit replaces
@@ -65,7 +65,7 @@ const (
 // they may have the keys without autolock's encryption. SwarmKit must not run.
 func (d *stateDir) finishKeyDrafts() (err error) {
 	names, _ := fs.Glob(os.DirFS(d.path), "certificates/.tmp-swarm-node.key*") // the pattern is valid
-	path, newest := d.file(swarmdir.NodeKey), ""
+	path, newest := d.file(statedir.NodeKey), ""
 	for _, name := range names {
 		draft := d.file(name)
 		if addsRaftKey(readPEM(draft), readPEM(path)) && (newest == "" || stampOf(draft).modified.After(stampOf(newest).modified)) {

@@ -10,7 +10,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/ovnd/ovnd/cluster/internal/nodeinfo"
+	"github.com/ovnd/ovnd/cluster/internal/inspect"
 	"github.com/ovnd/ovnd/cluster/spec"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/model"
@@ -41,7 +41,7 @@ type gossipHooks interface {
 	IsRevoked(nodeID string) bool
 }
 
-// markRestored gives nodeinfo.LabelRestored to all nodes of a backup but its manager.
+// markRestored gives inspect.LabelRestored to all nodes of a backup but its manager.
 func markRestored(nodes []*swarmapi.Node, manager string) {
 	for _, n := range nodes {
 		if n.ID == manager || n.Description == nil || n.Description.Engine == nil {
@@ -50,7 +50,7 @@ func markRestored(nodes []*swarmapi.Node, manager string) {
 		if n.Description.Engine.Labels == nil {
 			n.Description.Engine.Labels = make(map[string]string)
 		}
-		n.Description.Engine.Labels[nodeinfo.LabelRestored] = "true"
+		n.Description.Engine.Labels[inspect.LabelRestored] = "true"
 	}
 }
 
@@ -70,13 +70,13 @@ func awaited(nodes []*swarmapi.Node, present func(*swarmapi.Node) bool, reached 
 		}
 	}
 	return slices.DeleteFunc(absent, func(n *swarmapi.Node) bool {
-		return nodeinfo.Label(n, nodeinfo.LabelRestored) == "" && !unexplained[gossipAddr(n)] && !unexplained[encap.NodeAddr(n.ID)]
+		return inspect.EngineLabel(n, inspect.LabelRestored) == "" && !unexplained[gossipAddr(n)] && !unexplained[encap.NodeAddr(n.ID)]
 	})
 }
 
 // gossipAddr returns the address of a node that is not behind NAT. Docker's nodes do not tell theirs.
 func gossipAddr(n *swarmapi.Node) netip.Addr {
-	addr, err := netip.ParseAddr(nodeinfo.Label(n, LabelAddr))
+	addr, err := netip.ParseAddr(inspect.EngineLabel(n, LabelAddr))
 	if err != nil {
 		addr, _ = netip.ParseAddr(n.Status.Addr) // else it is invalid
 	}
@@ -112,7 +112,7 @@ func (c *Cluster) AwaitedNodes() map[string]string {
 		return nil
 	}
 	names := make(map[string]string)
-	for _, n := range awaited(nodes, nodeinfo.IsPresumedUp, c.reached()) {
+	for _, n := range awaited(nodes, inspect.IsPresumedUp, c.reached()) {
 		names[n.ID] = printable.Text(spec.Hostname(n))
 	}
 	return names
@@ -121,7 +121,7 @@ func (c *Cluster) AwaitedNodes() map[string]string {
 // leadsAndWaits reports whether a node is the leader, and of a version that waits.
 func (c *Cluster) leadsAndWaits(n *swarmapi.Node) bool {
 	raft := c.raftNode()
-	if raft == nil || nodeinfo.Label(n, model.EngineLabelKeyWait) != "true" {
+	if raft == nil || inspect.EngineLabel(n, model.EngineLabelKeyWait) != "true" {
 		return false
 	}
 	member := raft.GetMemberByNodeID(n.ID)

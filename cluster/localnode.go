@@ -13,7 +13,7 @@ import (
 	swarmapi "github.com/moby/swarmkit/v2/api"
 
 	"github.com/ovnd/ovnd/crypto"
-	"github.com/ovnd/ovnd/internal/proxy/gate"
+	"github.com/ovnd/ovnd/internal/proxy/serving"
 )
 
 // A localNode is this node in its swarm: its SwarmKit node, what the managers allocated
@@ -28,8 +28,8 @@ type localNode struct {
 	raftFailure atomic.Pointer[raftFailure] // nil: none
 	session     atomic.Pointer[sessionConn] // of the agent's latest session; nil: none, or a local one
 	disk        diskReporter
-	renewals    gate.Gate // limits the connections of renewProtocol
-	heartbeats  sync.Map  // has the IDs of the nodes that have sent one since this leader last rotated the keys
+	renewals    serving.Gate // limits the connections of renewProtocol
+	heartbeats  sync.Map     // has the IDs of the nodes that have sent one since this leader last rotated the keys
 
 	// keyChange is held while a request changes or fetches the unlock key.
 	keyChange sync.Mutex

@@ -16,7 +16,7 @@ import (
 	"google.golang.org/grpc/credentials"
 
 	"github.com/ovnd/ovnd/internal/host/netmon"
-	"github.com/ovnd/ovnd/internal/wait/aligned"
+	"github.com/ovnd/ovnd/internal/wait/wakeup"
 )
 
 /* A node whose machine has another address
@@ -230,7 +230,7 @@ type addressRecord struct {
 
 // run corrects the record while this node is a manager, until ctx ends.
 func (a *addressRecord) run(ctx context.Context) {
-	tick := aligned.NewTicker(movedInterval)
+	tick := wakeup.NewAlignedTicker(movedInterval)
 	defer tick.Stop()
 	lastLogged := ""
 	for {

@@ -16,10 +16,9 @@ import (
 	swarmapi "github.com/moby/swarmkit/v2/api"
 	"github.com/moby/swarmkit/v2/manager/allocator/networkallocator"
 
-	"github.com/ovnd/ovnd/cluster/internal/netcheck"
 	"github.com/ovnd/ovnd/cluster/spec"
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/internal/model/labelcheck"
 	"github.com/ovnd/ovnd/internal/wait/backoff"
 )
 
@@ -40,18 +39,18 @@ func (a *networkAPI) CreateNetwork(ctx context.Context, req network.CreateReques
 	if _, err := a.controlClient(); err != nil {
 		return "", "", err
 	}
-	warnings, err := netcheck.Request(&req)
+	warnings, err := checkNetworkRequest(&req)
 	if err != nil {
 		return "", "", err
 	}
-	warnings = append(warnings, labelcheck.Warnings(labelcheck.Network, req.Labels)...)
+	warnings = append(warnings, model.CheckLabels(model.OnNetwork, req.Labels)...)
 	id, err = onManager(ctx, a.localNode, func(ctx context.Context, ctl swarmapi.ControlClient) (string, error) {
 		sw := spec.NewSwarm(ctx, ctl)
 		nets, err := sw.Networks()
 		if err != nil {
 			return "", err
 		}
-		if err := cmp.Or(netcheck.Conflicts(&req, nets), netcheck.Encryptable(&req, sw)); err != nil {
+		if err := cmp.Or(checkNetworkConflicts(&req, nets), checkEncryptable(&req, sw)); err != nil {
 			return "", err
 		}
 		wanted := convert.BasicNetworkCreateToGRPC(req)

@@ -15,7 +15,7 @@ import (
 	"go.etcd.io/etcd/server/v3/storage/wal/walpb"
 	"go.etcd.io/raft/v3/raftpb"
 
-	"github.com/ovnd/ovnd/internal/disk/swarmdir"
+	"github.com/ovnd/ovnd/internal/disk/statedir"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/internal/testutil/tier"
 )
@@ -175,14 +175,14 @@ func TestUnprintedUnlockKey(t *testing.T) {
 			t.Errorf("the key of %s is not encrypted", m.name)
 		}
 	}
-	if d := (&stateDir{path: second.cfg.StateDir}); !swarmdir.HasUnprintedKey(d.path) {
+	if d := (&stateDir{path: second.cfg.StateDir}); !statedir.HasUnprintedKey(d.path) {
 		t.Error("nothing leads to the new key")
 	} else if d.followUnprinted(); !d.isLockedBy(d.unlockKey()) {
 		t.Error("the manager would need a key that nobody has seen")
 	}
 	var key string
 	second.must(request{Op: "unlockkey"}, &key)
-	if swarmdir.HasUnprintedKey(second.cfg.StateDir) {
+	if statedir.HasUnprintedKey(second.cfg.StateDir) {
 		t.Error("the manager would start without the printed key")
 	}
 }
@@ -207,7 +207,7 @@ func TestKeyDrafts(t *testing.T) {
 		"half a draft":        {file("k", headerKey, headerNeedsNextKey), rotating[:len(rotating)-20], false},
 	} {
 		d := &stateDir{path: t.TempDir()}
-		key, draft := d.file(swarmdir.NodeKey), d.file("certificates/.tmp-swarm-node.key123456")
+		key, draft := d.file(statedir.NodeKey), d.file("certificates/.tmp-swarm-node.key123456")
 		for _, err := range []error{os.Mkdir(filepath.Dir(key), 0o700), os.WriteFile(key, []byte(c.key), 0o600), os.WriteFile(draft, []byte(c.draft), 0o600), d.finishKeyDrafts()} {
 			if err != nil {
 				t.Fatal(err)

@@ -10,9 +10,9 @@ import (
 	"github.com/moby/swarmkit/v2/manager/controlapi"
 	"github.com/moby/swarmkit/v2/manager/state/store"
 
-	"github.com/ovnd/ovnd/cluster/internal/nodeinfo"
+	"github.com/ovnd/ovnd/cluster/internal/inspect"
 	"github.com/ovnd/ovnd/cluster/spec"
-	"github.com/ovnd/ovnd/internal/wait/aligned"
+	"github.com/ovnd/ovnd/internal/wait/wakeup"
 )
 
 const (
@@ -45,7 +45,7 @@ type reaper struct {
 // the leader rotates the swarm's keys and reports the tasks that have ended with their node.
 func (r *reaper) run(ctx context.Context) {
 	down, log, keys := make(downNodes), compactor{}, keyRotator{}
-	for range aligned.Ticks(ctx.Done(), reapInterval) {
+	for range wakeup.AlignedTicks(ctx.Done(), reapInterval) {
 		if !r.IsManager() {
 			clear(down)
 			log, keys = compactor{}, keyRotator{}
@@ -126,7 +126,7 @@ func (d downNodes) due(nodes []*swarmapi.Node, self string, now time.Time) []*sw
 		if n.ID == self && n.ManagerStatus != nil && n.ManagerStatus.Leader {
 			leading = true
 		}
-		label := nodeinfo.Label(n, LabelEphemeral)
+		label := inspect.EngineLabel(n, LabelEphemeral)
 		left, down := label == ephemeralLeft, label == "true" && n.Status.State == swarmapi.NodeStatus_DOWN
 		gone := left || down
 		if n.ManagerStatus != nil || !gone {

@@ -17,7 +17,7 @@ import (
 	"github.com/moby/swarmkit/v2/connectionbroker"
 	"github.com/moby/swarmkit/v2/remotes"
 
-	"github.com/ovnd/ovnd/internal/proxy/alpn"
+	"github.com/ovnd/ovnd/internal/proxy/clienthello"
 	"github.com/ovnd/ovnd/internal/proxy/liveness"
 	"github.com/ovnd/ovnd/internal/wait/backoff"
 	"github.com/ovnd/ovnd/internal/wait/wakeup"
@@ -147,7 +147,7 @@ func (l *localNode) renewByManager(ctx context.Context, sc startConfig, token st
 	manager := l.firstManager(sc)
 	e := invalidCertificate(l.state.validity(), manager, "worker")
 	switch {
-	case alpn.Refused(failure):
+	case clienthello.IsALPNRefused(failure):
 		e.remedy = fmt.Sprintf("The manager at %s is of an earlier version, or Docker's, and cannot replace it. Upgrade that one, or "+asNewNode, manager, manager)
 	case token != "":
 		e.cause += fmt.Sprintf(". No manager has replaced it (%v)", failure)

@@ -20,11 +20,10 @@ import (
 	"golang.org/x/sync/errgroup"
 	"google.golang.org/grpc/status"
 
-	"github.com/ovnd/ovnd/cluster/internal/netcheck"
 	"github.com/ovnd/ovnd/cluster/internal/volumes"
 	"github.com/ovnd/ovnd/cluster/spec"
 	"github.com/ovnd/ovnd/internal/model"
-	"github.com/ovnd/ovnd/internal/model/fallback"
+	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/policy"
 	"github.com/ovnd/ovnd/internal/text/printable"
 )
@@ -326,7 +325,7 @@ func (a *serviceAPI) UpdateService(input string, version uint64, wanted swarm.Se
 func (a *serviceAPI) withOwnPorts(ctx context.Context, ctl swarmapi.ControlClient) *spec.Swarm {
 	sw := spec.NewSwarm(ctx, ctl)
 	if a.cfg.FallbackPorts != nil {
-		sw.OwnPorts = func() (string, fallback.Machine) { return a.NodeID(), a.cfg.FallbackPorts() }
+		sw.OwnPorts = func() (string, directory.FallbackMachine) { return a.NodeID(), a.cfg.FallbackPorts() }
 	}
 	return sw
 }
@@ -396,9 +395,9 @@ func assumeNetworks(sw *spec.Swarm, requests []network.CreateRequest) error {
 		return err
 	}
 	for _, req := range requests {
-		_, err := netcheck.Request(&req)
+		_, err := checkNetworkRequest(&req)
 		if err == nil {
-			err = cmp.Or(netcheck.Conflicts(&req, nets), netcheck.Encryptable(&req, sw))
+			err = cmp.Or(checkNetworkConflicts(&req, nets), checkEncryptable(&req, sw))
 		}
 		if err != nil {
 			return fmt.Errorf("network %s: %w", req.Name, err)

@@ -15,7 +15,7 @@ import (
 	"github.com/moby/swarmkit/v2/manager/state/store"
 
 	"github.com/ovnd/ovnd/api/types"
-	"github.com/ovnd/ovnd/cluster/internal/nodeinfo"
+	"github.com/ovnd/ovnd/cluster/internal/inspect"
 	"github.com/ovnd/ovnd/cluster/spec"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/text/printable"
@@ -69,7 +69,7 @@ func (c *fixedAddrCheck) wasStable() bool { return c.current != nil && hasStable
 // already has the label only gets a warning, so that it can always be updated.
 func (c *slotCheck) checkNodes() (warnings []string, err error) {
 	for _, n := range c.nodes {
-		if !nodeinfo.LacksStableSlots(n) {
+		if !inspect.LacksStableSlots(n) {
 			continue
 		}
 		if n.Spec.DesiredRole == swarmapi.NodeRoleManager {
@@ -217,7 +217,7 @@ func slotNames(service string, slots []uint64) string {
 
 // checkKnowsSlots returns an error if a node could not keep the swarm's stable slots as its leader.
 func checkKnowsSlots(sw *spec.Swarm, n *swarmapi.Node) error {
-	if !nodeinfo.LacksStableSlots(n) {
+	if !inspect.LacksStableSlots(n) {
 		return nil
 	}
 	services, err := sw.Services()
@@ -236,7 +236,7 @@ func (c *Cluster) SlotWarnings() (warnings []types.Warning) {
 	c.view(func(tx store.ReadTx) {
 		managers, _ := store.FindNodes(tx, store.ByRole(swarmapi.NodeRoleManager)) // it fails only for other selectors
 		for _, n := range managers {
-			if nodeinfo.LacksStableSlots(n) && len(stableServices(tx)) > 0 {
+			if inspect.LacksStableSlots(n) && len(stableServices(tx)) > 0 {
 				warnings = append(warnings, types.Warning{
 					Code: types.WarnOldManager, Level: types.LevelWarning,
 					Cause: "Manager " + printable.Text(spec.Hostname(n)) + oldManagerEffect, Remedy: "Upgrade or demote it",

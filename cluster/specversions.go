@@ -7,7 +7,7 @@ import (
 	"github.com/moby/swarmkit/v2/manager/orchestrator"
 	"github.com/moby/swarmkit/v2/manager/state/store"
 
-	"github.com/ovnd/ovnd/cluster/internal/specdiff"
+	"github.com/ovnd/ovnd/cluster/internal/inspect"
 	"github.com/ovnd/ovnd/cluster/spec"
 )
 
@@ -40,7 +40,7 @@ func labelledVersions(tx store.ReadTx, s *swarmapi.Service) []uint64 {
 func followsHeaderLabel(s *swarmapi.Service) func(*swarmapi.Task, *swarmapi.Node) bool {
 	isSidecar := spec.IsSidecar(s.Spec.Task.GetContainer().Image) // no update replaces its application
 	before := s.PreviousSpec
-	labelAlone := before != nil && specdiff.TakesHeader(before) != specdiff.TakesHeader(&s.Spec) && !specdiff.ReplacesTasks(&s.Spec, before)
+	labelAlone := before != nil && inspect.TakesHeader(before) != inspect.TakesHeader(&s.Spec) && !inspect.ReplacesTasks(&s.Spec, before)
 	return func(t *swarmapi.Task, n *swarmapi.Node) bool {
 		if isSidecar || !orchestrator.IsTaskDirty(s, t, n) {
 			return true

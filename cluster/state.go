@@ -22,15 +22,15 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/internal/disk/atomicfile"
-	"github.com/ovnd/ovnd/internal/disk/swarmdir"
+	"github.com/ovnd/ovnd/internal/disk/statedir"
 )
 
 const (
-	startFile = swarmdir.StartFile
+	startFile = statedir.SwarmStartFile
 	lockFile  = "lock"
 	lockText  = "ovnd\n"
 	// nodeCert exists once this node is a member of a swarm.
-	nodeCert = swarmdir.NodeCert
+	nodeCert = statedir.NodeCert
 
 	// walSegment is the size of a segment of etcd's write-ahead log, which preallocates
 	// two. etcd's default of 64 MB is for databases; a swarm's state has some kilobytes.
@@ -168,15 +168,15 @@ func (d *stateDir) isWorker() bool {
 }
 
 // HasState reports whether the state directory contains a membership of a swarm.
-func HasState(stateDir string) bool { return swarmdir.HasState(stateDir) }
+func HasState(stateDir string) bool { return statedir.HasSwarmState(stateDir) }
 
 // ForgetLeft makes a node that has left its swarm start a new one the next time it starts.
-func ForgetLeft(dir string) error { return swarmdir.ForgetLeft(dir) }
+func ForgetLeft(dir string) error { return statedir.ForgetSwarmLeft(dir) }
 
 // HasJoined reports whether a state directory belongs to the swarm of a join token and a
 // manager's address. The token has a digest of the swarm's CA. After a rotation of the
 // CA the manager's address decides.
-func HasJoined(dir, token, manager string) bool { return swarmdir.HasJoined(dir, token, manager) }
+func HasJoined(dir, token, manager string) bool { return statedir.HasJoined(dir, token, manager) }
 
 func (d *stateDir) load() (startConfig, error) {
 	var s startConfig
@@ -206,7 +206,7 @@ func (d *stateDir) save(latest func() startConfig) error {
 }
 
 // peersFile is SwarmKit's list of managers.
-const peersFile = swarmdir.PeersFile
+const peersFile = statedir.PeersFile
 
 // peers returns the managers that the node knew when it ran last.
 func (d *stateDir) peers() (peers []swarmapi.Peer, err error) {
@@ -270,14 +270,14 @@ func (d *stateDir) editPeers(edit func([]swarmapi.Peer) []swarmapi.Peer) error {
 func (d *stateDir) clear(next startConfig) error {
 	d.key.Store(nil)
 	if !next.Left && !next.Expelled {
-		return cmp.Or(swarmdir.Clear(d.path), atomicfile.RemoveCache(d.file(startFile)))
+		return cmp.Or(statedir.ClearSwarm(d.path), atomicfile.RemoveCache(d.file(startFile)))
 	}
 	// The mark comes first, or a power cut would leave a node that starts a new swarm. A member ignores the mark.
 	if last, err := d.load(); err == nil && HasState(d.path) {
 		last.Left, last.Expelled = next.Left, next.Expelled
 		_ = d.save(func() startConfig { return last }) // a full disk has room after Clear
 	}
-	if err := swarmdir.Clear(d.path); err != nil {
+	if err := statedir.ClearSwarm(d.path); err != nil {
 		return err
 	}
 	return d.save(func() startConfig { return next })

@@ -10,7 +10,6 @@ import (
 
 	"github.com/moby/moby/api/types/swarm"
 
-	"github.com/ovnd/ovnd/cluster/internal/netcheck"
 	"github.com/ovnd/ovnd/internal/host/netmon"
 )
 
@@ -350,7 +349,7 @@ func checkAddrPool(pool []netip.Prefix, size uint32) error {
 	if size == 0 {
 		size = defaultSubnetSize
 	}
-	if size > netcheck.MaxSubnetSize {
+	if size > maxSubnetSize {
 		return invalid("subnet size is out of range: %d", size)
 	}
 	for _, p := range pool {

@@ -12,8 +12,7 @@ import (
 
 	"github.com/ovnd/ovnd/internal/host/netmon"
 	"github.com/ovnd/ovnd/internal/proc/budget"
-	"github.com/ovnd/ovnd/internal/proxy/alpn"
-	"github.com/ovnd/ovnd/internal/proxy/gate"
+	"github.com/ovnd/ovnd/internal/proxy/clienthello"
 	"github.com/ovnd/ovnd/internal/proxy/serving"
 )
 
@@ -36,7 +35,7 @@ type swarmPort struct {
 	addr      netip.AddrPort
 	protocols map[string]func(net.Conn)
 	manager   func() *manager.Manager // nil while none runs
-	silent    gate.Gate
+	silent    serving.Gate
 
 	mu       sync.Mutex
 	listener *net.TCPListener // nil: closed
@@ -98,7 +97,7 @@ func (p *swarmPort) accept(l *net.TCPListener) {
 // route passes a connection to the server of its protocol.
 func (p *swarmPort) route(socket *net.TCPConn) {
 	p.silent.Enter(socket, maxSilent, maxSilentOfAddr)
-	offered, conn, err := alpn.Peek(socket)
+	offered, conn, err := clienthello.PeekALPN(socket)
 	if p.silent.Leave(socket) || err != nil {
 		_ = socket.Close()
 		return

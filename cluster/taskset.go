@@ -12,7 +12,7 @@ import (
 
 	swarmapi "github.com/moby/swarmkit/v2/api"
 
-	"github.com/ovnd/ovnd/internal/disk/swarmdir"
+	"github.com/ovnd/ovnd/internal/disk/statedir"
 )
 
 // A taskSet holds the controllers of this node's tasks.
@@ -119,7 +119,7 @@ func (c *Cluster) EndTasks(ctx context.Context) {
 		})
 	}
 	wg.Wait()
-	swarmdir.SaveStoppedTasks(c.cfg.StateDir, stopped)
+	statedir.SaveStoppedTasks(c.cfg.StateDir, stopped)
 }
 
 // markIfStopped makes the agent report "shutdown" instead of "failed" for a task that this node
@@ -129,7 +129,7 @@ func (c *Cluster) markIfStopped(t *swarmapi.Task) {
 	if t.Status.State != swarmapi.TaskStateStarting && t.Status.State != swarmapi.TaskStateRunning {
 		return
 	}
-	ids, _ := os.ReadFile(filepath.Join(c.cfg.StateDir, swarmdir.StoppedTasksFile)) // none after a crash
+	ids, _ := os.ReadFile(filepath.Join(c.cfg.StateDir, statedir.StoppedTasksFile)) // none after a crash
 	if slices.Contains(strings.Fields(string(ids)), t.ID) {
 		t.DesiredState = max(t.DesiredState, swarmapi.TaskStateShutdown)
 	}

@@ -28,7 +28,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/status"
 
-	"github.com/ovnd/ovnd/internal/disk/swarmdir"
+	"github.com/ovnd/ovnd/internal/disk/statedir"
 )
 
 func testNetwork(id, name string) *swarmapi.Network {
@@ -183,7 +183,7 @@ func TestHasJoined(t *testing.T) {
 	if err := os.Mkdir(filepath.Join(dir, "certificates"), 0o700); err != nil {
 		t.Fatal(err)
 	}
-	for name, data := range map[string][]byte{swarmdir.RootCert: root.Certs, peersFile: []byte(`[{"node_id":"b","addr":"127.0.0.3:2377"},{"node_id":"c","addr":"127.0.0.1:2377"}]`)} {
+	for name, data := range map[string][]byte{statedir.RootCert: root.Certs, peersFile: []byte(`[{"node_id":"b","addr":"127.0.0.3:2377"},{"node_id":"c","addr":"127.0.0.1:2377"}]`)} {
 		if err := os.WriteFile(filepath.Join(dir, name), data, 0o600); err != nil {
 			t.Fatal(err)
 		}

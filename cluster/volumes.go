@@ -4,7 +4,7 @@ import (
 	"context"
 
 	"github.com/ovnd/ovnd/cluster/internal/volumes"
-	"github.com/ovnd/ovnd/internal/wait/aligned"
+	"github.com/ovnd/ovnd/internal/wait/wakeup"
 )
 
 // placeVolumeTasks keeps tasks with their volumes and stable slots while this node is the leader, until ctx ends.
@@ -19,7 +19,7 @@ func (l *localNode) placeVolumeTasks(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case <-changed:
-		case <-aligned.After(volumes.LeaderInterval):
+		case <-wakeup.AlignedAfter(volumes.LeaderInterval):
 		}
 	}
 }

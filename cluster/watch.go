@@ -12,7 +12,6 @@ import (
 
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/internal/wait/aligned"
 	"github.com/ovnd/ovnd/internal/wait/wakeup"
 )
 
@@ -40,7 +39,7 @@ func (l *localNode) whileManager(ctx context.Context, subject string, follow fun
 		case <-ctx.Done():
 			return
 		case <-changed:
-		case <-aligned.After(time.Second): // only the stream broke: try again
+		case <-wakeup.AlignedAfter(time.Second): // only the stream broke: try again
 		}
 	}
 }

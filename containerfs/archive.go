@@ -17,7 +17,7 @@ import (
 	"github.com/ovnd/ovnd/internal/disk/inode"
 	"github.com/ovnd/ovnd/internal/imagefs/layers"
 	"github.com/ovnd/ovnd/internal/imagefs/owners"
-	"github.com/ovnd/ovnd/internal/imagefs/sparsetar"
+	"github.com/ovnd/ovnd/internal/imagefs/tarfile"
 )
 
 // Archive writes the file or directory at a path as a tar stream, in which names begin
@@ -56,7 +56,7 @@ type fileID struct{ dev, ino uint64 }
 // An archiver writes files relative to open directories, so that concurrent changes cannot
 // lead it to other files.
 type archiver struct {
-	tar  *sparsetar.Writer
+	tar  *tarfile.Writer
 	seen map[fileID]string // names of files with several hard links
 	// exact adds what Docker's archives lack, and their readers may refuse: holes, all extended
 	// attributes, nanoseconds and access times.
@@ -71,11 +71,11 @@ type archiver struct {
 }
 
 func newArchiver(w io.Writer) *archiver {
-	return &archiver{tar: sparsetar.NewWriter(w), seen: make(map[fileID]string)}
+	return &archiver{tar: tarfile.NewWriter(w), seen: make(map[fileID]string)}
 }
 
 // add writes an entry without content.
-func (a *archiver) add(h *tar.Header) error { return a.tar.Add(sparsetar.Dense(h), nil) }
+func (a *archiver) add(h *tar.Header) error { return a.tar.Add(tarfile.Dense(h), nil) }
 
 // end marks the end of the archive, but not after an error: readers would take the
 // archive for complete.
@@ -268,7 +268,7 @@ func (a *archiver) file(dir int, name, as string) error {
 	}
 	plain := a.header(&st, as, tar.TypeReg)
 	plain.Size = st.Size
-	h := sparsetar.Dense(plain)
+	h := tarfile.Dense(plain)
 	if err := a.addAttributes(&h.Header, int(f.Fd())); err != nil {
 		return fmt.Errorf("%s: %w", as, err)
 	}

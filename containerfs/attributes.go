@@ -13,12 +13,12 @@ import (
 
 	"github.com/ovnd/ovnd/internal/disk/inode"
 	"github.com/ovnd/ovnd/internal/imagefs/owners"
-	"github.com/ovnd/ovnd/internal/imagefs/untar"
+	"github.com/ovnd/ovnd/internal/imagefs/tarfile"
 )
 
 // PAX records of an entry.
 const (
-	capabilityRecord = untar.AttributeRecord + inode.Capabilities
+	capabilityRecord = tarfile.AttributeRecord + inode.Capabilities
 	// omittedRecord of a directory names its sockets and devices, which are not in the archive.
 	omittedRecord = "comment"
 )
@@ -38,7 +38,7 @@ func (a *archiver) addAttributes(h *tar.Header, fd int) error {
 	}
 	h.PAXRecords = make(map[string]string, len(attributes))
 	for name, value := range attributes {
-		h.PAXRecords[untar.AttributeRecord+escapeAttribute.Replace(name)] = value
+		h.PAXRecords[tarfile.AttributeRecord+escapeAttribute.Replace(name)] = value
 	}
 	return err
 }

@@ -14,8 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/internal/disk/inode"
-	"github.com/ovnd/ovnd/internal/imagefs/sparsetar"
-	"github.com/ovnd/ovnd/internal/imagefs/untar"
+	"github.com/ovnd/ovnd/internal/imagefs/tarfile"
 )
 
 // ErrNotFolder is returned by [Root.Extract] if the path is not a directory.
@@ -55,7 +54,7 @@ func (x *extractor) run(in io.Reader) error {
 		return err
 	}
 	defer plain.Close() //nolint:errcheck // it was read to its end
-	t := sparsetar.NewReader(plain)
+	t := tarfile.NewReader(plain)
 	for {
 		h, err := t.Next()
 		if errors.Is(err, io.EOF) {
@@ -82,13 +81,13 @@ type extractor struct {
 	dir      string
 	keepKind bool
 	each     func(*tar.Header) error // may be nil
-	files    untar.Extractor
+	files    tarfile.Extractor
 	losses   map[string]loss // by their kind
 }
 
 func newExtractor(r *Root, dir string, keepKind bool) *extractor {
 	x := &extractor{root: r, dir: dir, keepKind: keepKind, losses: make(map[string]loss)}
-	x.files = untar.Extractor{Find: x.find, OwnerFailed: x.ownerFailed, AttributeFailed: x.attributeFailed}
+	x.files = tarfile.Extractor{Find: x.find, OwnerFailed: x.ownerFailed, AttributeFailed: x.attributeFailed}
 	return x
 }
 
@@ -98,7 +97,7 @@ func (x *extractor) place(name string) (parent, last string) {
 	return path.Split(path.Join("/", x.dir, path.Clean("/"+name)))
 }
 
-func (x *extractor) entry(h *sparsetar.Header, content io.Reader) error {
+func (x *extractor) entry(h *tarfile.Header, content io.Reader) error {
 	if path.Clean("/"+h.Name) == "/" {
 		return nil // the directory itself
 	}
@@ -118,7 +117,7 @@ func (x *extractor) entry(h *sparsetar.Header, content io.Reader) error {
 	} else if kept {
 		return overwrite(dir, name, fill)
 	}
-	if err := x.files.Create(dir, name, &h.Header, fill); !errors.Is(err, untar.ErrType) {
+	if err := x.files.Create(dir, name, &h.Header, fill); !errors.Is(err, tarfile.ErrType) {
 		return err
 	}
 	return nil
@@ -168,7 +167,7 @@ func overwrite(dir int, name string, fill func(*os.File) error) error {
 	return errors.Join(fill(f), f.Close())
 }
 
-// find implements [untar.Extractor.Find].
+// find implements [tarfile.Extractor.Find].
 func (x *extractor) find(name string, use func(dir int, base string) error) error {
 	parent, base := x.place(name)
 	dir, err := x.root.open(parent, unix.O_PATH|unix.O_DIRECTORY)

@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/crypto/aead"
-	"github.com/ovnd/ovnd/internal/testutil/israce"
 	"github.com/ovnd/ovnd/internal/testutil/tier"
 )
 
@@ -93,7 +92,7 @@ func size[T any](soak, usual, small T) T {
 	switch {
 	case tier.Soaking():
 		return soak
-	case israce.Enabled:
+	case tier.Race:
 		return small
 	}
 	return usual

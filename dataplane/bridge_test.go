@@ -20,7 +20,6 @@ import (
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/flow/lan"
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/internal/packet/igmp"
 	"github.com/ovnd/ovnd/internal/packet/ip6"
 	"github.com/ovnd/ovnd/internal/policy/fault"
 	"github.com/ovnd/ovnd/lab"
@@ -293,7 +292,7 @@ func TestRandomFramesOnBridge(t *testing.T) {
 		packets, _ := tap.Read()
 		for _, p := range packets {
 			got := encap.IP{Packet: p.Data}
-			if p.Sent || p.Port == "R" || bytes.Equal(p.Data, igmp.Query()) {
+			if p.Sent || p.Port == "R" || bytes.Equal(p.Data, lan.IGMPQuery()) {
 				continue
 			}
 			if arrived[p.Port]++; !isAllowed(p.Port, got.Src(), got.Dst()) {

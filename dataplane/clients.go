@@ -8,7 +8,7 @@ import (
 
 	"github.com/ovnd/ovnd/dataplane/internal/clientnat"
 	"github.com/ovnd/ovnd/dataplane/internal/ether"
-	"github.com/ovnd/ovnd/internal/packet/clientopt"
+	"github.com/ovnd/ovnd/internal/proxy/clientaddr"
 )
 
 /* Clients of published ports
@@ -48,7 +48,7 @@ func (p *Port) servesClients() bool { return p.clients != nil && p.clients.ingre
 // Docker's nodes and the NAT of proxied VIPs pass on the options that clients have written.
 func (p *Port) namesClients(src netip.AddrPort) bool {
 	e := p.sw.entryOf(p)
-	if e == nil || e.net == nil || src.Port() < clientopt.FirstPort { // the NAT of proxied VIPs has the lower ports
+	if e == nil || e.net == nil || src.Port() < clientaddr.FirstOptionPort { // the NAT of proxied VIPs has the lower ports
 		return false
 	}
 	ep := e.net.snap.Endpoints.At(src.Addr())

@@ -8,7 +8,7 @@ import (
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/flow/lan"
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/internal/packet/clientopt"
+	"github.com/ovnd/ovnd/internal/proxy/clientaddr"
 )
 
 // showsClients returns a sandbox that sees the clients of its published ports. 10.0.0.20 is their load balancer.
@@ -23,7 +23,7 @@ func (r *rig) showsClients() *lan.Host {
 func (r *rig) nameClient(from string) {
 	frame := buildFrame("udp " + from + " > 10.0.0.2:80")
 	header, ip := slices.Clone(frame[:encap.EthernetHeaderLen]), frame[encap.EthernetHeaderLen:]
-	r.arrive("n2", inVXLAN(clientopt.Append(header, ip, clientopt.New(endOf("198.51.100.9:5555")))))
+	r.arrive("n2", inVXLAN(clientaddr.AppendOption(header, ip, clientaddr.NewOption(endOf("198.51.100.9:5555")))))
 }
 
 const fromClient, toClient = "udp 198.51.100.9:5555 > 10.0.0.2:80", "udp 10.0.0.2:80 > 198.51.100.9:5555"

@@ -14,7 +14,7 @@ import (
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
-	"github.com/ovnd/ovnd/internal/testutil/israce"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 )
 
 // tables returns a switch that can compile forwarding tables but has no sockets.
@@ -122,7 +122,7 @@ func (c *churn) ports() {
 // that is compiled from scratch. Its counters do too.
 func TestUpdateIsACompile(t *testing.T) {
 	seeds := uint64(60)
-	if israce.Enabled {
+	if tier.Race {
 		seeds = 6
 	}
 	for seed := range seeds {

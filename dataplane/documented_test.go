@@ -13,7 +13,6 @@ import (
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/flow/firewall"
 	"github.com/ovnd/ovnd/internal/flow/flowlog"
-	"github.com/ovnd/ovnd/internal/flow/flowlog/meter"
 	"github.com/ovnd/ovnd/internal/flow/flowtrack"
 	"github.com/ovnd/ovnd/internal/testutil/bubble"
 	"github.com/ovnd/ovnd/internal/testutil/claimtest"
@@ -53,7 +52,7 @@ func TestSwitchFeedsTheFlowLog(t *testing.T) {
 	task, far := w.nodes[0].sandbox("task", "net", "10.10.0.3/16"), w.nodes[1].sandbox("far", "net", "10.10.0.4/16")
 	log := flowlog.New(t.TempDir(), 0)
 	task.port.Close()
-	task.meter = meter.New(log, portNamer{})
+	task.meter = flowlog.NewMeter(log, portNamer{})
 	task.open("net")
 	w.nodes[0].sw.SetRules("net", task.addr, portNamer{})
 	for _, c := range []struct {

@@ -10,7 +10,7 @@ import (
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/flow/flowtrack"
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/internal/model/faultspec"
+	"github.com/ovnd/ovnd/internal/packet/netem"
 	"github.com/ovnd/ovnd/internal/policy/fault"
 )
 
@@ -20,12 +20,12 @@ type namedSandbox struct{ openSockets }
 func (*namedSandbox) Names() fault.Names { return fault.NamesOf("task", "") }
 
 // newFault returns a fault, by default between "task" and "far".
-func newFault(req faultspec.FaultRequest) *fault.Fault {
+func newFault(req netem.FaultRequest) *fault.Fault {
 	req.From, req.To = cmp.Or(req.From, "task"), cmp.Or(req.To, "far")
-	return must(fault.New(faultspec.Fault{FaultRequest: req}))
+	return must(fault.New(netem.Fault{FaultRequest: req}))
 }
 
-func (r *rig) setFault(req faultspec.FaultRequest) *fault.Fault {
+func (r *rig) setFault(req netem.FaultRequest) *fault.Fault {
 	f := newFault(req)
 	r.SetFaults([]*fault.Fault{f})
 	return f
@@ -56,7 +56,7 @@ func TestEndsOfDelay(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			withRig(t, func(t *testing.T, r *rig) {
 				a := r.port("a", "10.0.0.2", PortConfig{Sandbox: new(namedSandbox)})
-				r.setFault(faultspec.FaultRequest{Delay: delay})
+				r.setFault(netem.FaultRequest{Delay: delay})
 				equal(t, "wait without packets", took(func() { r.AwaitDelayed(a.cfg.Sandbox, time.Hour) }), 0)
 				r.send(a, udpOut)
 				equal(t, "wait of another task", took(func() { r.AwaitDelayed(new(namedSandbox), time.Hour) }), 0)
@@ -73,7 +73,7 @@ func TestEndsOfDelay(t *testing.T) {
 func TestClosingPortDelaysNoMore(t *testing.T) {
 	withRig(t, func(t *testing.T, r *rig) {
 		a := r.port("task", "10.0.0.2", PortConfig{})
-		r.setFault(faultspec.FaultRequest{Delay: time.Minute})
+		r.setFault(netem.FaultRequest{Delay: time.Minute})
 		r.stop()
 		r.send(a, udpOut)
 		go a.Close()
@@ -88,7 +88,7 @@ func TestFaultsOnSuperPackets(t *testing.T) {
 	withRig(t, func(t *testing.T, r *rig) {
 		const segment = "n2: ACK 10.0.0.2:0 > 10.0.0.20:0"
 		a, super := r.port("task", "10.0.0.2", PortConfig{}), tcpSuper(ipOf("10.0.0.2"), ipOf("10.0.0.20"), 30*1400)
-		f := r.setFault(faultspec.FaultRequest{Delay: time.Second})
+		f := r.setFault(netem.FaultRequest{Delay: time.Second})
 		r.sendSuper(a, super)
 		r.expect()
 		r.after(time.Second).expect(times(30, segment)...)
@@ -98,9 +98,9 @@ func TestFaultsOnSuperPackets(t *testing.T) {
 		r.delayed.mu.Unlock()
 		r.sendSuper(a, super)
 		r.expect("drop fault_queue 30")
-		equal(t, "counts", f.Counts(), faultspec.FaultCounts{Packets: 60, Dropped: 30, Overflowed: 30})
+		equal(t, "counts", f.Counts(), netem.FaultCounts{Packets: 60, Dropped: 30, Overflowed: 30})
 
-		r.setFault(faultspec.FaultRequest{Rate: 8 * 1440}) // a segment a second, and a queue of 16 KiB
+		r.setFault(netem.FaultRequest{Rate: 8 * 1440}) // a segment a second, and a queue of 16 KiB
 		r.sendSuper(a, super)
 		r.expect("drop fault_queue 18")
 		r.after(time.Second).expect(segment)
@@ -113,7 +113,7 @@ func TestQueriesAboutFaults(t *testing.T) {
 		task, hub := new(namedSandbox), r.star()
 		r.natPort(nil, task)
 		a := r.port("a", "10.0.0.2", PortConfig{Sandbox: task})
-		r.setFault(faultspec.FaultRequest{To: "far:80,203.0.113.7", Cut: true})
+		r.setFault(netem.FaultRequest{To: "far:80,203.0.113.7", Cut: true})
 		between := func(id, server string) int {
 			return len(r.FaultsBetween(id, encap.ProtocolTCP, endOf("10.0.0.2:1000"), endOf(server)))
 		}
@@ -123,7 +123,7 @@ func TestQueriesAboutFaults(t *testing.T) {
 		equal(t, "those of another task", len(r.FaultsOutside(new(namedSandbox), encap.ProtocolTCP, endOf("203.0.113.7:80"))), 0)
 
 		hasEnd := func(name string) bool {
-			return r.HasFaultEnd(newFault(faultspec.FaultRequest{From: name, Cut: true}), true)
+			return r.HasFaultEnd(newFault(netem.FaultRequest{From: name, Cut: true}), true)
 		}
 		r.announce("10.0.0.2", directory.Endpoint{ServiceName: "guests", VTEP: r.VTEP()})
 		for name, want := range map[string]bool{"task": true, "guests": true, "hub": false, "other": false} {
@@ -151,13 +151,13 @@ func TestResetFaultProbesIdleConnections(t *testing.T) {
 		r.connectToVIP(a)
 		equal(t, "duration without a fault", took(r.ResetConnections), 0)
 
-		f := r.setFault(faultspec.FaultRequest{To: "far,172.18.0.1", Reset: true})
+		f := r.setFault(netem.FaultRequest{To: "far,172.18.0.1", Reset: true})
 		equal(t, "duration if the connections stay", took(r.ResetConnections), resetTimeout)
 		equal(t, "probes", strings.Join(slices.Compact(r.collect()), ", "),
 			"a: ACK 10.0.0.100:80 > 10.0.0.2:1000, a: ACK 10.0.0.20:80 > 10.0.0.2:1001, b: ACK 10.0.0.1:80 > 10.0.0.3:1003")
 		r.send(a, "ACK 10.0.0.2:1001 > 10.0.0.20:80")
 		r.after(5*time.Second).expect("drop fault 1", "a: RST 10.0.0.20:80 > 10.0.0.2:1001", "n2: RST 10.0.0.2:1001 > 10.0.0.20:80")
-		equal(t, "counts", f.Counts(), faultspec.FaultCounts{Packets: 1, Dropped: 1})
+		equal(t, "counts", f.Counts(), netem.FaultCounts{Packets: 1, Dropped: 1})
 		r.send(a, "RST 10.0.0.2:1001 > 10.0.0.20:80")
 		r.expect("n2: RST 10.0.0.2:1001 > 10.0.0.20:80")
 		r.stop()

@@ -11,7 +11,6 @@ import (
 	"github.com/ovnd/ovnd/dataplane/internal/ether"
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/internal/flow/firewall"
-	"github.com/ovnd/ovnd/internal/wait/aligned"
 	"github.com/ovnd/ovnd/internal/wait/wakeup"
 )
 
@@ -86,7 +85,7 @@ func (r *guardRunner) run(ctx context.Context) error {
 		}
 		guarded, holds := r.retryHeld()
 		if (guarded || len(r.repeated) > 0) && tick == nil {
-			tick = aligned.After(time.Second)
+			tick = wakeup.AlignedAfter(time.Second)
 		}
 		expiry = nil
 		if holds {

@@ -6,7 +6,6 @@ import (
 
 	"github.com/ovnd/ovnd/internal/flow/firewall"
 	"github.com/ovnd/ovnd/internal/flow/flowlog"
-	"github.com/ovnd/ovnd/internal/flow/flowlog/meter"
 )
 
 // fixedRules have one verdict for all flows.
@@ -43,7 +42,7 @@ func TestEndsOfPacketsHeldByRules(t *testing.T) {
 func TestNewRulesEndMeteredConnection(t *testing.T) {
 	withRig(t, func(t *testing.T, r *rig) {
 		const reset = "n2: RST 10.0.0.2:80 > 10.0.0.20:1000"
-		a := r.port("a", "10.0.0.2", PortConfig{Alias: ipOf("10.9.0.2"), Meter: meter.New(flowlog.New(t.TempDir(), 0), portNamer{})})
+		a := r.port("a", "10.0.0.2", PortConfig{Alias: ipOf("10.9.0.2"), Meter: flowlog.NewMeter(flowlog.New(t.TempDir(), 0), portNamer{})})
 		r.receive("n2", "SYN 10.0.0.20:1000 > 10.0.0.2:80")
 		r.send(a, "SYN-ACK 10.9.0.2:80 > 10.0.0.20:1000")
 		r.receive("n2", "ACK 10.0.0.20:1000 > 10.0.0.2:80")

@@ -11,7 +11,7 @@ import (
 
 	"github.com/ovnd/ovnd/dataplane/tun"
 	"github.com/ovnd/ovnd/encap"
-	"github.com/ovnd/ovnd/internal/flow/flowlog/meter"
+	"github.com/ovnd/ovnd/internal/flow/flowlog"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/lab"
@@ -46,7 +46,7 @@ type sandbox struct {
 	port *Port
 	// alias is the port's second address, if any.
 	alias netip.Addr
-	meter *meter.Meter // of the next port; may be nil
+	meter *flowlog.Meter // of the next port; may be nil
 	// files keep the device open when the port is closed.
 	files []*os.File
 }

@@ -6,7 +6,7 @@ import (
 
 	"github.com/ovnd/ovnd/crypto"
 	"github.com/ovnd/ovnd/encap"
-	"github.com/ovnd/ovnd/internal/packet/igmp"
+	"github.com/ovnd/ovnd/internal/flow/lan"
 )
 
 /* Inbound path, second part: what is checked of the first datagram of a run, in this
@@ -183,7 +183,7 @@ func (v *verdict) findPort(dstMAC, srcMAC encap.MAC, ip encap.IP, static bool) {
 	r, known := v.net.fib.Get(dst)
 	switch {
 	case v.net.floods(ip):
-		v.consumed = ip.Protocol == igmp.Protocol // a VTEP outside the cluster gets all groups anyway
+		v.consumed = ip.Protocol == lan.ProtocolIGMP // a VTEP outside the cluster gets all groups anyway
 		v.group = !v.consumed
 	case r.vip && !static:
 		v.why = DropForeignVIP

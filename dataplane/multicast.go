@@ -12,7 +12,7 @@ import (
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/flow/flowtrack"
-	"github.com/ovnd/ovnd/internal/packet/igmp"
+	"github.com/ovnd/ovnd/internal/flow/lan"
 )
 
 /* Multicast and broadcast
@@ -95,7 +95,7 @@ func (f *forwarder) forwardToGroup(p *packet) {
 		f.drop(p.port, DropTooBig, p.plan.Count())
 	case p.net.hub != nil:
 		f.sendToHub(p)
-	case p.ip.Protocol == igmp.Protocol:
+	case p.ip.Protocol == lan.ProtocolIGMP:
 		f.snoop(p)
 	default:
 		p.port.cfg.Meter.Out(p.ip.Packet)
@@ -114,7 +114,7 @@ func (f *forwarder) snoop(p *packet) {
 		f.sw.querier.checkSoon()
 	}
 	switch static := &p.net.groups.static; {
-	case errors.Is(err, igmp.ErrTooManyGroups):
+	case errors.Is(err, lan.ErrTooManyGroups):
 		f.drop(p.port, DropGroupsFull, p.plan.Count())
 	case err != nil:
 		f.drop(p.port, DropMalformed, p.plan.Count())

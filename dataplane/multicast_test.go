@@ -20,8 +20,8 @@ import (
 	"github.com/ovnd/ovnd/dataplane/tun"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/flow/firewall"
+	"github.com/ovnd/ovnd/internal/flow/lan"
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/internal/packet/igmp"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/lab"
 )
@@ -31,8 +31,8 @@ const (
 	someGroup = "239.1.2.3"
 )
 
-// A lan is a network with multicast on some nodes. The test takes the place of gossip.
-type lan struct {
+// A groupLAN is a network with multicast on some nodes. The test takes the place of gossip.
+type groupLAN struct {
 	t     *testing.T
 	lab   *lab.Lab
 	hosts []*lab.Host
@@ -43,8 +43,8 @@ type lan struct {
 }
 
 // newLAN makes a host for each name, and a node on those whose names begin with n.
-func newLAN(t *testing.T, names []string, options ...netOption) *lan {
-	w := &lan{t: t, snap: network("lan", 4100, false, options...)}
+func newLAN(t *testing.T, names []string, options ...netOption) *groupLAN {
+	w := &groupLAN{t: t, snap: network("lan", 4100, false, options...)}
 	w.lab, w.hosts = star(t, names...)
 	w.snap.Multicast, w.snap.Identities = true, make(map[string]directory.Identity)
 	for i, name := range names {
@@ -75,13 +75,13 @@ func newLAN(t *testing.T, names []string, options ...netOption) *lan {
 // gossipName returns a name that is not taken for a Docker node's. Those get pings when they are quiet.
 func gossipName(host string) string { return "ovnd" + host }
 
-func (w *lan) current() *directory.Snapshot {
+func (w *groupLAN) current() *directory.Snapshot {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.snap
 }
 
-func (w *lan) publish(change netOption) {
+func (w *groupLAN) publish(change netOption) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	next := *w.snap
@@ -95,22 +95,22 @@ func (w *lan) publish(change netOption) {
 	}
 }
 
-func (w *lan) announce(node string, groups []netip.Addr) {
+func (w *groupLAN) announce(node string, groups []netip.Addr) {
 	if was, ok := w.current().Groups[node]; !ok || !slices.Equal(was, groups) {
 		w.publish(func(s *directory.Snapshot) { s.Groups[node] = groups })
 	}
 }
 
 // groupsOf returns the groups that a node has announced.
-func (w *lan) groupsOf(node string) []netip.Addr { return w.current().Groups[gossipName(node)] }
+func (w *groupLAN) groupsOf(node string) []netip.Addr { return w.current().Groups[gossipName(node)] }
 
 // waitGroups waits until a node has announced exactly these groups.
-func (w *lan) waitGroups(node string, want ...string) {
+func (w *groupLAN) waitGroups(node string, want ...string) {
 	w.t.Helper()
 	eventually.Within(testTimeout).True(w.t, fmt.Sprint(node, " has the groups ", want), func() bool { return fmt.Sprint(w.groupsOf(node)) == fmt.Sprint(want) })
 }
 
-func (w *lan) checkLedgers() {
+func (w *groupLAN) checkLedgers() {
 	w.t.Helper()
 	for _, sw := range w.nodes {
 		checkLedger(w.t, sw)
@@ -131,7 +131,7 @@ type member struct {
 }
 
 // task adds a port to a node: a TAP device at an even address, a TUN device at an odd one.
-func (w *lan) task(node int, last byte) *member {
+func (w *groupLAN) task(node int, last byte) *member {
 	w.t.Helper()
 	addr, snap := netip.AddrFrom4([4]byte{10, 0, 0, last}), w.current()
 	h, mac := w.lab.Host(fmt.Sprint("task", last)), encap.EndpointMAC(addr)
@@ -427,14 +427,14 @@ func TestMulticastLimits(t *testing.T) {
 
 	greedy.host.Sysctl("net.ipv4.igmp_max_memberships", "2000")
 	socket := *greedy
-	for i := range igmp.MaxGroups + 1 {
+	for i := range lan.MaxGroups + 1 {
 		if i%200 == 0 { // before Linux 6.8, a socket has memory for about 400 groups
 			socket.listen(0)
 		}
 		socket.join(fmt.Sprintf("239.0.%d.%d", i/256, i%256))
 	}
 	eventually.Within(testTimeout).True(t, "groups_full", func() bool { return greedy.stats().Drops["groups_full"] > 0 })
-	eventually.Within(testTimeout).True(t, "the groups up to the limit", func() bool { return len(w.groupsOf("n1")) == igmp.MaxGroups+1 })
+	eventually.Within(testTimeout).True(t, "the groups up to the limit", func() bool { return len(w.groupsOf("n1")) == lan.MaxGroups+1 })
 
 	setOption(t, greedy.conn, unix.SOL_UDP, unix.UDP_SEGMENT, 1)
 	unread := netip.AddrPortFrom(netip.MustParseAddr(someGroup), groupPort+1)

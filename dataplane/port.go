@@ -19,9 +19,8 @@ import (
 	"github.com/ovnd/ovnd/dataplane/tun"
 	"github.com/ovnd/ovnd/dataplane/vip"
 	"github.com/ovnd/ovnd/encap"
-	"github.com/ovnd/ovnd/internal/flow/flowlog/meter"
+	"github.com/ovnd/ovnd/internal/flow/flowlog"
 	"github.com/ovnd/ovnd/internal/flow/lan"
-	"github.com/ovnd/ovnd/internal/packet/igmp"
 	"github.com/ovnd/ovnd/internal/policy/fault"
 )
 
@@ -41,7 +40,7 @@ type PortConfig struct {
 	// socket is bound there. It may be nil.
 	PID func() int
 	// Meter counts the port's flows for the node's flow log. It may be nil. The port closes it.
-	Meter *meter.Meter
+	Meter *flowlog.Meter
 	// Sandbox tells faults what lies behind the port. It may be nil, and is for the node: its type is internal.
 	Sandbox fault.Sandbox
 	// Host has the sandbox's privileges on bridges. It may be nil, and is for the node too.
@@ -68,7 +67,7 @@ type Port struct {
 	traffic []traffic             // by shard
 	drops   [numDrops]atomic.Uint64
 	account *account
-	groups  igmp.Host
+	groups  lan.Groups
 
 	masquerade *masquerade // nil unless it is a NAT port: masquerade.go
 	clients    *clientNAT  // nil unless its sandbox has published ports: clients.go

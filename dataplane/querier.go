@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/ovnd/ovnd/internal/packet/igmp"
+	"github.com/ovnd/ovnd/internal/flow/lan"
 	"github.com/ovnd/ovnd/internal/wait/backoff"
 	"github.com/ovnd/ovnd/internal/wait/wakeup"
 )
@@ -71,7 +71,7 @@ func (q *querier) tick(ctx context.Context, now time.Time) (next time.Time) {
 
 func (q *querier) query(ctx context.Context, p *Port) {
 	select {
-	case q.sw.guards.probes <- probe{p, igmp.Query()}:
+	case q.sw.guards.probes <- probe{p, lan.IGMPQuery()}:
 	case <-ctx.Done():
 	}
 }

@@ -11,7 +11,7 @@ import (
 
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/encap"
-	"github.com/ovnd/ovnd/internal/packet/igmp"
+	"github.com/ovnd/ovnd/internal/flow/lan"
 )
 
 var (
@@ -19,7 +19,7 @@ var (
 		"SYN": encap.TCPFlagSYN, "SYN-ACK": encap.TCPFlagSYN | encap.TCPFlagACK, "ACK": encap.TCPFlagACK,
 		"RST": encap.TCPFlagRST, "RST-ACK": encap.TCPFlagRST | encap.TCPFlagACK,
 	}
-	protocolKinds = map[string]uint8{"udp": encap.ProtocolUDP, "igmp": igmp.Protocol, "gre": 47}
+	protocolKinds = map[string]uint8{"udp": encap.ProtocolUDP, "igmp": lan.ProtocolIGMP, "gre": 47}
 )
 
 // build returns the packet for a text "KIND FROM > TO [SIZE]". Its kind is a key of one of the maps above, or "ask" or

@@ -18,14 +18,14 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"github.com/ovnd/ovnd/dataplane/internal/calltest"
 	"github.com/ovnd/ovnd/dataplane/internal/ether"
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/flow/lan"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/testutil/bubble"
-	"github.com/ovnd/ovnd/internal/wait/aligned"
+	"github.com/ovnd/ovnd/internal/wait/wakeup"
+	"github.com/ovnd/ovnd/lab"
 )
 
 // A rig is one switch in virtual time. The test plays all its sandboxes and peers, and gives the worker its turns. So
@@ -91,10 +91,10 @@ var anyDevice = sync.OnceValue(func() *os.File {
 func withRig(t *testing.T, test func(*testing.T, *rig), options ...func(*rig, *Config)) {
 	useLoopback(t)
 	anyDevice()
-	calltest.ChecksDescriptors(t)
+	lab.ChecksDescriptors(t)
 	bubble.Test(t, func(t *testing.T) {
 		time.Sleep(time.Until(started)) // copyLimits count from then
-		<-aligned.After(time.Second)
+		<-wakeup.AlignedAfter(time.Second)
 		time.Sleep(time.Second / 2)
 		r := &rig{t: t, wires: map[string]int{}, taps: map[string]int{}, last: map[string][]byte{}}
 		for name, at := range rigPeers {

@@ -11,7 +11,7 @@ import (
 	"github.com/ovnd/ovnd/dataplane/internal/ether"
 	"github.com/ovnd/ovnd/dataplane/vip"
 	"github.com/ovnd/ovnd/encap"
-	"github.com/ovnd/ovnd/internal/flow/flowlog/meter"
+	"github.com/ovnd/ovnd/internal/flow/flowlog"
 	"github.com/ovnd/ovnd/internal/policy/fault"
 )
 
@@ -52,7 +52,7 @@ type StackPortConfig struct {
 	// nil: the stack gets all packets.
 	Rewrite func(frame []byte, packets int) bool
 	// Meter is as in [PortConfig]. A port with a meter does not use Rewrite, which would hide the packets from it.
-	Meter *meter.Meter
+	Meter *flowlog.Meter
 	// Sandbox is as in [PortConfig].
 	Sandbox fault.Sandbox
 }

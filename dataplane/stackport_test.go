@@ -14,7 +14,6 @@ import (
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/flow/flowlog"
-	"github.com/ovnd/ovnd/internal/flow/flowlog/meter"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/lab"
@@ -547,7 +546,7 @@ func TestMeterOfStackSeesAllWays(t *testing.T) {
 	withRig(t, func(t *testing.T, r *rig) {
 		r.change(func(s *directory.Snapshot) { s.Multicast = true })
 		log := flowlog.New(t.TempDir(), 0)
-		a := r.stack("a", "10.0.0.2", StackPortConfig{Multicast: true, Meter: meter.New(log, portNamer{})})
+		a := r.stack("a", "10.0.0.2", StackPortConfig{Multicast: true, Meter: flowlog.NewMeter(log, portNamer{})})
 		r.receive("n2", "SYN 10.0.0.20:40000 > 10.0.0.2:1")
 		r.send(r.stack("b", "10.0.0.3", StackPortConfig{}), "SYN 10.0.0.3:40000 > 10.0.0.2:2")
 		r.send(a, "udp 10.0.0.2:40000 > 10.0.0.20:3", "udp 10.0.0.2:40000 > 239.1.1.1:4")

@@ -6,7 +6,6 @@ import (
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/flow/flowtrack"
 	"github.com/ovnd/ovnd/internal/flow/lan"
-	"github.com/ovnd/ovnd/internal/packet/igmp"
 )
 
 // This file tells a port's [lan.Host] about the packets that ovnd cannot carry, so that the node can warn.
@@ -29,7 +28,7 @@ func isKernelNoise(ip encap.IP) bool {
 	case p.Is6() && p.IsICMP():
 		return p.Payload()[0] != echoRequest6 && p.Payload()[0] != echoReply6
 	default:
-		return p.Protocol == igmp.Protocol || p.IsICMPError()
+		return p.Protocol == lan.ProtocolIGMP || p.IsICMPError()
 	}
 }
 

@@ -10,7 +10,6 @@ import (
 	"github.com/ovnd/ovnd/dataplane/vip"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/internal/wait/aligned"
 	"github.com/ovnd/ovnd/internal/wait/wakeup"
 )
 
@@ -55,7 +54,7 @@ func (v *vipRunner) checkSoon() { wakeup.Signal(v.changed) }
 
 func (v *vipRunner) run(ctx context.Context) error {
 	begin := time.Now()
-	tick := aligned.NewTicker(time.Second)
+	tick := wakeup.NewAlignedTicker(time.Second)
 	defer tick.Stop()
 	var next time.Time // constantly changing networks take at most a fifth of a CPU
 	for {

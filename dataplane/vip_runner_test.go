@@ -12,7 +12,7 @@ import (
 
 	"github.com/ovnd/ovnd/dataplane/vip"
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/internal/model/faultspec"
+	"github.com/ovnd/ovnd/internal/packet/netem"
 )
 
 // An orderedBalancer tries its backends in order.
@@ -88,7 +88,7 @@ func TestSYNStaysWithBackendUnderFault(t *testing.T) {
 	withRig(t, func(t *testing.T, r *rig) {
 		a := r.port("task", "10.0.0.2", PortConfig{})
 		r.balance("10.0.0.20", "10.0.0.21")
-		r.setFault(faultspec.FaultRequest{Cut: true})
+		r.setFault(netem.FaultRequest{Cut: true})
 		r.send(a, synToVIP)
 		r.after(time.Second).send(a, synToVIP)
 		r.expect("drop fault 2")

@@ -10,7 +10,7 @@ import (
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/flow/flowtrack"
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/internal/wait/aligned"
+	"github.com/ovnd/ovnd/internal/wait/wakeup"
 )
 
 /* VTEPs that do not answer
@@ -75,7 +75,7 @@ func (n *network) addWatchesLocked(s *Switch, old *network) {
 // A watchTicker ticks each second while a table has VTEPs to watch.
 type watchTicker struct {
 	table  *table
-	ticker *aligned.Ticker // nil: there are none
+	ticker *wakeup.AlignedTicker // nil: there are none
 }
 
 func (w *watchTicker) ticks() <-chan time.Time {
@@ -93,7 +93,7 @@ func (w *watchTicker) follow(t *table) bool {
 	w.table = t
 	switch needed := t != nil && t.watches; {
 	case needed && w.ticker == nil:
-		w.ticker = aligned.NewTicker(arpInterval)
+		w.ticker = wakeup.NewAlignedTicker(arpInterval)
 	case !needed && w.ticker != nil:
 		w.ticker.Stop()
 		w.ticker = nil

@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/internal/testutil/israce"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 )
 
 // A gossiper generates random events on a plain network: records of few endpoints
@@ -89,7 +89,7 @@ func (g gossiper) event() func(*network) {
 // built from scratch.
 func TestUpdateChanged(t *testing.T) {
 	seeds := uint64(40)
-	if israce.Enabled {
+	if tier.Race {
 		seeds = 10
 	}
 	for seed := range seeds {

@@ -14,7 +14,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/ovnd/ovnd/internal/proc/budget"
-	"github.com/ovnd/ovnd/internal/proxy/gate"
+	"github.com/ovnd/ovnd/internal/proxy/serving"
 )
 
 // Memberlist reads a whole message, up to 20 MiB, before it can tell whether the sender
@@ -129,7 +129,7 @@ type streamLimits struct {
 	log       *slog.Logger
 	logged    rate.Sometimes
 	refused   atomic.Uint64
-	strangers gate.Gate // connections from addresses that were no member's
+	strangers serving.Gate // connections from addresses that were no member's
 
 	mu       sync.Mutex
 	isMember func(netip.Addr) bool // whether the address belongs to a node in gossip; nil: to none

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/ovnd/ovnd/internal/packet/drophelp"
+	"github.com/ovnd/ovnd/internal/packet/drops"
 )
 
 // A DropReason explains why packets were dropped.
@@ -18,7 +18,7 @@ type DropReason struct {
 // If both have a reason of the same name, it has the packets' meaning.
 func DropReasons() map[string]DropReason {
 	reasons := make(map[string]DropReason)
-	for _, e := range slices.Concat(drophelp.Handshakes, drophelp.Packets) {
+	for _, e := range slices.Concat(drops.HandshakeHelp, drops.PacketHelp) {
 		for name := range strings.FieldsSeq(e.Reasons) {
 			reasons[name] = DropReason{Cause: e.Cause, Remedy: e.Remedy}
 		}

@@ -13,7 +13,6 @@ import (
 	"github.com/ovnd/ovnd/crypto"
 	"github.com/ovnd/ovnd/dataplane"
 	"github.com/ovnd/ovnd/docs"
-	"github.com/ovnd/ovnd/internal/packet/drophelp"
 	"github.com/ovnd/ovnd/internal/packet/drops"
 )
 
@@ -180,12 +179,12 @@ func TestReasons(t *testing.T) {
 	}
 	exported := docs.DropReasons()
 	for _, reason := range packets {
-		if e, ok := drophelp.Packets.Lookup(reason); !ok || exported[reason] != (docs.DropReason{Cause: e.Cause, Remedy: e.Remedy}) {
+		if e, ok := drops.PacketHelp.Lookup(reason); !ok || exported[reason] != (docs.DropReason{Cause: e.Cause, Remedy: e.Remedy}) {
 			t.Errorf("the drop reason %s has the entry %q, and DropReasons has %q", reason, e, exported[reason])
 		}
 	}
 	for _, reason := range handshakes {
-		if _, ok := drophelp.Handshakes.Lookup(reason); !ok || exported[reason].Remedy == "" {
+		if _, ok := drops.HandshakeHelp.Lookup(reason); !ok || exported[reason].Remedy == "" {
 			t.Errorf("the refusal %s is not explained", reason)
 		}
 	}

@@ -10,26 +10,26 @@
 package doctor
 
 import (
-	"github.com/ovnd/ovnd/internal/diagnose/checkup"
+	"github.com/ovnd/ovnd/internal/diagnose"
 )
 
 type (
 	// A Level is the severity of a finding.
-	Level = checkup.Level
+	Level = diagnose.Level
 	// A Finding is the result of one check: its name in Check, a Level, the result in Found, and a Remedy.
-	Finding = checkup.Finding
+	Finding = diagnose.Finding
 	// A Report has the Findings of Examine in a fixed order, and counts Warnings and Failures. OK says that nothing failed.
-	Report = checkup.Report
+	Report = diagnose.DoctorReport
 )
 
 const (
 	// OK says that there is no problem.
-	OK = checkup.OK
+	OK = diagnose.OK
 	// Warn says that a node works, but slower or without a feature.
-	Warn = checkup.Warn
+	Warn = diagnose.Warn
 	// Fail says that a node does not work as asked.
-	Fail = checkup.Fail
+	Fail = diagnose.Fail
 )
 
 // NewReport returns the report of these findings.
-func NewReport(findings []Finding) Report { return checkup.NewReport(findings) }
+func NewReport(findings []Finding) Report { return diagnose.NewDoctorReport(findings) }

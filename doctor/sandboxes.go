@@ -12,7 +12,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/ovnd/ovnd/internal/proc/outer"
+	"github.com/ovnd/ovnd/internal/proc/allowance"
 	"github.com/ovnd/ovnd/sandbox"
 	"github.com/ovnd/ovnd/sandbox/container"
 )
@@ -58,18 +58,18 @@ func (h *host) containers(ctx context.Context, t trial, err error) Finding {
 		return warn("containers", tryAgain, "unknown: %v", err)
 	case err != nil:
 		found, remedy := h.whyNoNamespaces(err)
-		return warn("containers", remedy, cannot+"%s. %s", found, outer.StillWorks)
+		return warn("containers", remedy, cannot+"%s. %s", found, allowance.StillWorks)
 	case t.Veth != "" && t.TUN.Create|t.TUN.Open != 0:
 		return warn("containers", h.onHost("sudo modprobe veth"), cannot+"there is no TUN device, and no veth pair in its place: %s", t.Veth)
 	}
 	switch err := sandbox.CheckContainersWith(ctx, h.cfg.Mode != Never && t.TUN.Create|t.TUN.Open == 0); {
 	case err != nil && ctx.Err() != nil:
 		return warn("containers", tryAgain, "unknown: %v", errLate)
-	case errors.Is(err, outer.ErrMaskedProc):
+	case errors.Is(err, allowance.ErrMaskedProc):
 		return warn("containers", "to hide those processes: "+h.unmask(),
-			`container images run under "ovnd test", "ovnd compose" and "ovnd up --shared-pids", but %s`, outer.SharedPIDs)
+			`container images run under "ovnd test", "ovnd compose" and "ovnd up --shared-pids", but %s`, allowance.SharedPIDs)
 	case err != nil:
-		return warn("containers", "", cannot+"%s. %s", strings.ReplaceAll(err.Error(), "\n", "; "), outer.StillWorks)
+		return warn("containers", "", cannot+"%s. %s", strings.ReplaceAll(err.Error(), "\n", "; "), allowance.StillWorks)
 	}
 	return ok("containers", "container images run")
 }
@@ -241,7 +241,7 @@ func (h *host) ownNamespace() Finding {
 func (h *host) whyNoNamespaces(err error) (found, remedy string) {
 	e, isErrno := errors.AsType[unix.Errno](err)
 	denied := e == unix.EPERM || e == unix.EACCES
-	cause, settings := outer.WhyDenied(os.DirFS(filepath.Join(h.root, "proc")))
+	cause, settings := allowance.WhyDenied(os.DirFS(filepath.Join(h.root, "proc")))
 	switch {
 	case !isErrno:
 		return fmt.Sprintf("unknown: %v", err), ""

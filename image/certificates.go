@@ -13,7 +13,7 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/ovnd/ovnd/internal/host/sysroots"
+	"github.com/ovnd/ovnd/internal/host/envproxy"
 )
 
 // certificateDirs returns the directories in which Docker looks for certificates: of the
@@ -54,7 +54,7 @@ func (s *Store) transportTo(host string) (http.RoundTripper, error) {
 	case !found && !config.InsecureSkipVerify:
 		return s.trusting.current(base), nil
 	case config.RootCAs == nil && !config.InsecureSkipVerify:
-		config.RootCAs = sysroots.Current()
+		config.RootCAs = envproxy.SystemRoots()
 	}
 	own := base.Clone()
 	own.TLSClientConfig = config
@@ -69,7 +69,7 @@ type systemTransport struct {
 
 // current returns a copy of base with the system's current CAs.
 func (s *systemTransport) current(base *http.Transport) *http.Transport {
-	roots := sysroots.Current()
+	roots := envproxy.SystemRoots()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.transport == nil || s.transport.TLSClientConfig.RootCAs != roots {
@@ -115,7 +115,7 @@ func addAuthority(config *tls.Config, path string) error {
 		return err
 	}
 	if config.RootCAs == nil {
-		config.RootCAs = cmp.Or(sysroots.Current(), x509.NewCertPool()).Clone()
+		config.RootCAs = cmp.Or(envproxy.SystemRoots(), x509.NewCertPool()).Clone()
 	}
 	if !config.RootCAs.AppendCertsFromPEM(b) {
 		return errors.New("it has no certificate in PEM format")

@@ -15,7 +15,7 @@ import (
 	"github.com/moby/go-archive/compression"
 
 	"github.com/ovnd/ovnd/internal/imagefs/owners"
-	"github.com/ovnd/ovnd/internal/imagefs/untar"
+	"github.com/ovnd/ovnd/internal/imagefs/tarfile"
 )
 
 // An unpacked is what a child process reports about a layer.
@@ -166,10 +166,10 @@ func adaptHeader(h *tar.Header, kind Kind) (keep bool) {
 	}
 	h.Uname, h.Gname = "", ""
 	// Only the entry's fields give its owner.
-	delete(h.PAXRecords, untar.OwnerRecord)
+	delete(h.PAXRecords, tarfile.OwnerRecord)
 	delete(h.Xattrs, owners.Attribute) //nolint:staticcheck // a tar.Writer would add the record again
 	if kind != ManyUsers {
-		untar.RecordOwner(h)
+		tarfile.RecordOwner(h)
 	}
 	return true
 }

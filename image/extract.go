@@ -16,12 +16,12 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/internal/imagefs/layers"
-	"github.com/ovnd/ovnd/internal/imagefs/untar"
+	"github.com/ovnd/ovnd/internal/imagefs/tarfile"
 )
 
 const (
 	// xattrPrefix begins the PAX records with extended attributes.
-	xattrPrefix = untar.AttributeRecord
+	xattrPrefix = tarfile.AttributeRecord
 	// writebackStep is the number of bytes of a file after which the disk starts to write
 	// them, so that the sync at the layer's end has less to wait for.
 	writebackStep = 4 << 20
@@ -36,7 +36,7 @@ var errIrregular = errors.New("the layer cannot be unpacked with a recipe")
 // Builders write such layers. Others, and those with sparse files, are irregular: go-archive
 // unpacks them, or explains their error.
 type extractor struct {
-	files   untar.Extractor
+	files   tarfile.Extractor
 	kind    Kind
 	root    string
 	source  io.Reader
@@ -55,7 +55,7 @@ type extractor struct {
 func extract(source io.Reader, kind Kind, root string, recipe *recipeWriter) (err error) {
 	e := &extractor{kind: kind, root: root, source: source, recipe: recipe, buffer: make([]byte, copyBuffer)}
 	e.escape = whiteoutEscaper(kind, root)
-	e.files = untar.Extractor{
+	e.files = tarfile.Extractor{
 		Find: e.find, KeepOwner: kind != ManyUsers, LinkMetadata: true,
 		OwnerFailed: func(_ *tar.Header, err error) error { return err }, AttributeFailed: attributeFailed,
 	}
@@ -209,7 +209,7 @@ func (e *extractor) fill(f *os.File, contents io.Reader) (err error) {
 	return cmp.Or(e.lost, err)
 }
 
-// find implements [untar.Extractor.Find].
+// find implements [tarfile.Extractor.Find].
 func (e *extractor) find(name string, use func(dir int, base string) error) error {
 	dir, base, err := e.targets.parent(path.Clean(strings.TrimLeft(name, "/")))
 	if err != nil {

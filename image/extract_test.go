@@ -15,7 +15,7 @@ import (
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 	"golang.org/x/sys/unix"
 
-	"github.com/ovnd/ovnd/internal/imagefs/untar"
+	"github.com/ovnd/ovnd/internal/imagefs/tarfile"
 )
 
 // regularLayers are layers that must get a recipe.
@@ -134,7 +134,7 @@ func listFiles(root string, began time.Time) string {
 func TestDeviceAsWhiteout(t *testing.T) {
 	for _, task := range []string{taskExtract, taskUnpackAny} {
 		l, err := staged(t, open(t), task, tarOf(t, file{name: "gone", kind: tar.TypeChar}))
-		if err != nil || untar.TypeOf(unix.AT_FDCWD, filepath.Join(l.dir.files(), "gone")) != unix.S_IFCHR {
+		if err != nil || tarfile.TypeOf(unix.AT_FDCWD, filepath.Join(l.dir.files(), "gone")) != unix.S_IFCHR {
 			t.Errorf("%s leaves no whiteout, error %v", task, err)
 		}
 	}

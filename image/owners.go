@@ -15,7 +15,7 @@ import (
 
 	"github.com/ovnd/ovnd/internal/disk/inode"
 	"github.com/ovnd/ovnd/internal/imagefs/owners"
-	"github.com/ovnd/ovnd/internal/imagefs/untar"
+	"github.com/ovnd/ovnd/internal/imagefs/tarfile"
 )
 
 // ownersMark is an attribute of a layer's directory. It says that the files have their recorded owners, which
@@ -74,7 +74,7 @@ func addOwners(dir, recipe string) error {
 }
 
 func addOwner(dirs *dirPath, h *tar.Header) error {
-	owner := untar.Owner(h)
+	owner := tarfile.Owner(h)
 	if owner == owners.Root {
 		return nil
 	}
@@ -87,7 +87,7 @@ func addOwner(dirs *dirPath, h *tar.Header) error {
 		return nil // a whiteout or a device
 	}
 	defer unix.Close(fd) //nolint:errcheck // only a path
-	if !owners.HasAttribute(untar.TypeOf(fd, "")) {
+	if !owners.HasAttribute(tarfile.TypeOf(fd, "")) {
 		return nil
 	}
 	return owners.Set(inode.Path(fd), owner)

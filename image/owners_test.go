@@ -9,14 +9,14 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/internal/imagefs/owners"
-	"github.com/ovnd/ovnd/internal/imagefs/untar"
+	"github.com/ovnd/ovnd/internal/imagefs/tarfile"
 )
 
 // TestOwners: with one user ID, files have their recorded owners. So do those that 0.6 has unpacked, with or without a recipe.
 func TestOwners(t *testing.T) {
 	layer := tarOf(t,
 		file{name: "home/", kind: tar.TypeDir, mode: 0o500, uid: 1000}, file{name: "home/key", text: "x", mode: 0o400, uid: 69637},
-		file{name: "home/link", kind: tar.TypeSymlink, link: "../forged", uid: 5}, file{name: "forged", pax: map[string]string{untar.OwnerRecord: "5:5"}},
+		file{name: "home/link", kind: tar.TypeSymlink, link: "../forged", uid: 5}, file{name: "forged", pax: map[string]string{tarfile.OwnerRecord: "5:5"}},
 	)
 	want := map[string]owners.Owner{"home": {UID: 1000, GID: 1000}, "home/key": {UID: 69637, GID: 69637}, "forged": owners.Root}
 	check := func(when, dir string) {

@@ -7,7 +7,7 @@ import (
 
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 
-	"github.com/ovnd/ovnd/internal/wait/aligned"
+	"github.com/ovnd/ovnd/internal/wait/wakeup"
 )
 
 // progressInterval is the time between two reports about a download.
@@ -27,7 +27,7 @@ func (s *Store) watchDownload(l v1.Descriptor, o *PullOptions) (stop func()) {
 	var watching sync.WaitGroup
 	watching.Go(func() {
 		reported := int64(0)
-		for range aligned.Ticks(done, progressInterval) {
+		for range wakeup.AlignedTicks(done, progressInterval) {
 			if n, ok := s.received.Load(l.Digest); ok && n != reported {
 				reported = n.(int64)
 				o.tell(Progress{ID: short(l.Digest), Status: statusDownloading, Current: reported, Total: l.Size})

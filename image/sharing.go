@@ -13,8 +13,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/ovnd/ovnd/internal/imagefs/inuse"
-	"github.com/ovnd/ovnd/internal/text/randomid"
+	"github.com/ovnd/ovnd/internal/disk/statedir"
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/wait/backoff"
 )
 
@@ -52,8 +52,8 @@ type sharing struct {
 
 	// removing is held with the exclusive lockUsers, which does not exclude this process's goroutines.
 	removing sync.Mutex
-	locks    *os.File      // has lockUsers; nil after close
-	marks    []*inuse.Mark // of dir, and of unpacked if that is another directory
+	locks    *os.File            // has lockUsers; nil after close
+	marks    []*statedir.UseMark // of dir, and of unpacked if that is another directory
 }
 
 // openSharing makes this process a user of a store. It waits while another one removes files.
@@ -62,7 +62,7 @@ func openSharing(dir, unpacked string) (*sharing, error) {
 		return nil, fmt.Errorf("make the image cache: %w", err)
 	}
 	ctx, stop := context.WithCancel(context.Background())
-	sh := &sharing{dir: dir, unpacked: unpacked, id: randomid.New()[:12], stopFollowing: stop}
+	sh := &sharing{dir: dir, unpacked: unpacked, id: model.NewID()[:12], stopFollowing: stop}
 	if err := sh.join(); err != nil {
 		sh.close()
 		return nil, fmt.Errorf("lock the image cache %s: %w", dir, err)
@@ -75,7 +75,7 @@ func (sh *sharing) join() (err error) {
 	sh.removing.Lock()
 	defer sh.removing.Unlock()
 	for _, dir := range slices.Compact([]string{sh.dir, sh.unpacked}) {
-		mark, err := inuse.Set(dir, 0)
+		mark, err := statedir.MarkInUse(dir, 0)
 		if err != nil {
 			return err
 		}
@@ -120,7 +120,7 @@ func (sh *sharing) renewLocked() error {
 	if err != nil {
 		return err
 	}
-	mark, err := inuse.Set(sh.dir, 0)
+	mark, err := statedir.MarkInUse(sh.dir, 0)
 	if err != nil {
 		return errors.Join(err, locks.Close())
 	}
@@ -184,7 +184,7 @@ func (sh *sharing) alone() (done func(), ok bool) {
 		_ = setLock(locks, unix.F_OFD_SETLK, lockUsers, unix.F_RDLCK) // a downgrade does not fail
 		sh.removing.Unlock()
 	}
-	if len(marks) == 0 || len(marks) < len(sh.marks) || inuse.HasEarlierRun(filepath.Dir(sh.dir)) || inuse.HasEarlierRun(filepath.Dir(sh.unpacked)) {
+	if len(marks) == 0 || len(marks) < len(sh.marks) || statedir.HasEarlierRun(filepath.Dir(sh.dir)) || statedir.HasEarlierRun(filepath.Dir(sh.unpacked)) {
 		done()
 		return nil, false
 	}
@@ -193,11 +193,11 @@ func (sh *sharing) alone() (done func(), ok bool) {
 
 // excludeUsersLocked takes the exclusive lockUsers, and then excludes other users by each mark. It returns the marks
 // with which that has succeeded.
-func (sh *sharing) excludeUsersLocked() (locks *os.File, marks []*inuse.Mark) {
+func (sh *sharing) excludeUsersLocked() (locks *os.File, marks []*statedir.UseMark) {
 	if sh.renewLocked() != nil || setLock(sh.locks, unix.F_OFD_SETLK, lockUsers, unix.F_WRLCK) != nil {
 		return sh.locks, nil
 	}
-	return sh.locks, slices.DeleteFunc(slices.Clone(sh.marks), func(m *inuse.Mark) bool { return !m.Exclude() })
+	return sh.locks, slices.DeleteFunc(slices.Clone(sh.marks), func(m *statedir.UseMark) bool { return !m.Exclude() })
 }
 
 // ingestName returns the name of a blob's incomplete download.

@@ -22,7 +22,6 @@ import (
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/stacklink"
 	"github.com/ovnd/ovnd/internal/udp/udpflow"
-	"github.com/ovnd/ovnd/internal/wait/aligned"
 	"github.com/ovnd/ovnd/internal/wait/wakeup"
 )
 
@@ -246,7 +245,7 @@ func (b *Balancer) Update(snap *directory.Snapshot) {
 // goroutine of the balancer. Call it once.
 func (b *Balancer) Run(ctx context.Context) error {
 	defer watchStack(b.cfg.Drops, b.loop)()
-	for now := range aligned.Ticks(ctx.Done(), time.Second) {
+	for now := range wakeup.AlignedTicks(ctx.Done(), time.Second) {
 		b.expireHandshakes(now)
 		b.resetGone(now)
 		b.saved.expire(now)

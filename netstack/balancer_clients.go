@@ -8,7 +8,7 @@ import (
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/flow/firewall"
-	"github.com/ovnd/ovnd/internal/packet/clientopt"
+	"github.com/ovnd/ovnd/internal/proxy/clientaddr"
 )
 
 // A clientTable has the clients of the balancer's handshakes with backends. Each SYN names its client, so that
@@ -65,7 +65,7 @@ func (b *Balancer) send(frames [][]byte) {
 			named = slices.Clone(frames)
 		}
 		syn := firewall.WithClient(frame[pkt.MetaLen:], client) // it completes the checksum also without a client
-		named[i] = clientopt.Append(make([]byte, pkt.MetaLen, 2*len(frame)), syn, clientopt.New(shown))
+		named[i] = clientaddr.AppendOption(make([]byte, pkt.MetaLen, 2*len(frame)), syn, clientaddr.NewOption(shown))
 	}
 	if named != nil {
 		frames = named

@@ -14,8 +14,8 @@ import (
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/internal/packet/clientopt"
 	"github.com/ovnd/ovnd/internal/packet/ip6"
+	"github.com/ovnd/ovnd/internal/proxy/clientaddr"
 )
 
 func viaGateway(client string, dial TaskDialer) outsider {
@@ -53,8 +53,8 @@ func TestPacketsNameClientOfPublishedPort(t *testing.T) {
 		forward := c.Send
 		c.Send = func(frames [][]byte) {
 			for _, f := range frames {
-				if packet := f[pkt.MetaLen:]; clientopt.IsIn(packet) {
-					client, _ := clientopt.Parse(packet)
+				if packet := f[pkt.MetaLen:]; clientaddr.HasOption(packet) {
+					client, _ := clientaddr.ParseOption(packet)
 					clients.Store(client, true)
 					clear(packet[encap.IPv4HeaderLen:encap.IPv4(packet).HeaderLen()]) // the backend's node removes the option
 					encap.IPv4(packet).UpdateChecksum()

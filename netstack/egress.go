@@ -28,7 +28,7 @@ import (
 	"github.com/ovnd/ovnd/internal/stacklink"
 	"github.com/ovnd/ovnd/internal/udp/udpflow"
 	"github.com/ovnd/ovnd/internal/udp/udprelay"
-	"github.com/ovnd/ovnd/internal/wait/aligned"
+	"github.com/ovnd/ovnd/internal/wait/wakeup"
 )
 
 // EgressConfig describes an [Egress]. Gateway, MTU and Send are required. One sandbox
@@ -284,7 +284,7 @@ func (e *Egress) Run(ctx context.Context) error {
 	if e.cfg.HostPorts != nil {
 		e.work.Go(e.followRoutes)
 	}
-	for range aligned.Ticks(ctx.Done(), time.Second) {
+	for range wakeup.AlignedTicks(ctx.Done(), time.Second) {
 		e.local.count()
 		e.probe()
 		e.loop.waits.tick()

@@ -14,7 +14,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/ovnd/ovnd/internal/flow/flowlog/naming"
+	"github.com/ovnd/ovnd/internal/flow/flowlog"
 	"github.com/ovnd/ovnd/internal/policy"
 	"github.com/ovnd/ovnd/internal/policy/allowlist"
 	"github.com/ovnd/ovnd/internal/proxy/splice"
@@ -22,7 +22,7 @@ import (
 
 // newLimitedOutlet returns an outlet whose sandbox has no list until limit is called.
 func newLimitedOutlet(t *testing.T) (o *outlet, limit func(format string, args ...any)) {
-	table, guard := new(allowlist.Table), allowlist.NewGuard(allowlist.Config{Owner: new(naming.Owner)})
+	table, guard := new(allowlist.Table), allowlist.NewGuard(allowlist.Config{Owner: new(flowlog.Owner)})
 	table.Add(netip.MustParseAddr("172.18.0.2"), guard, nil)
 	return newOutlet(t, EgressConfig{HostLoopback: true, Guards: table}), func(format string, args ...any) {
 		if err := guard.Set(policy.Egress{Limited: true, Hosts: fmt.Sprintf(format, args...)}); err != nil {

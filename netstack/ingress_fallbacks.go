@@ -7,7 +7,6 @@ import (
 
 	"github.com/ovnd/ovnd/internal/flow/flowlog"
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/internal/model/fallback"
 )
 
 // IsFallback reports whether a fallback port is open at the number that p publishes.
@@ -19,13 +18,13 @@ func (t *HostPorts) IsFallback(p directory.Port) bool {
 
 // Fallbacks returns the open fallback ports and the published ports. The result has no IsForeign.
 // Each [PortForward] must have a Task.
-func (t *HostPorts) Fallbacks() fallback.Machine {
+func (t *HostPorts) Fallbacks() directory.FallbackMachine {
 	t.mu.Lock()
-	m := fallback.Machine{Wanted: portSet(t.wanted), OfContainers: portSet(t.reserved)}
+	m := directory.FallbackMachine{Wanted: portSet(t.wanted), OfContainers: portSet(t.reserved)}
 	open := slices.Collect(maps.Values(t.fallbackPorts))
 	t.mu.Unlock()
 	for _, h := range open { // without the mutex, because an ingress takes its own first
-		m.Claims = append(m.Claims, fallback.Claim{Owner: h.publisher(), Port: keyOf(h.port).port(), At: h.number})
+		m.Claims = append(m.Claims, directory.PortClaim{Owner: h.publisher(), Port: keyOf(h.port).port(), At: h.number})
 	}
 	for _, value := range t.listening.Range { // a container does not reserve the port that it gets from a range
 		if h := value.(*hostPort); h.sandbox != nil && h.publisher().IsContainer {
@@ -35,12 +34,12 @@ func (t *HostPorts) Fallbacks() fallback.Machine {
 	return m
 }
 
-func (k portKey) port() fallback.Port {
-	return fallback.Port{Number: k.published, Protocol: k.protocol}
+func (k portKey) port() directory.FallbackPort {
+	return directory.FallbackPort{Number: k.published, Protocol: k.protocol}
 }
 
-func portSet(counts map[portKey]int) map[fallback.Port]bool {
-	set := make(map[fallback.Port]bool, len(counts))
+func portSet(counts map[portKey]int) map[directory.FallbackPort]bool {
+	set := make(map[directory.FallbackPort]bool, len(counts))
 	for key := range counts {
 		set[key.port()] = true
 	}
@@ -48,14 +47,14 @@ func portSet(counts map[portKey]int) map[fallback.Port]bool {
 }
 
 // publisher returns the service or container behind a port.
-func (h *hostPort) publisher() fallback.Owner {
+func (h *hostPort) publisher() directory.PortOwner {
 	switch party, _ := h.server(); party.Kind {
 	case flowlog.Service:
-		return fallback.Owner{Name: party.Name}
+		return directory.PortOwner{Name: party.Name}
 	case flowlog.Container:
 		name, _, _ := strings.Cut(party.Name, "/") // see flowlog.ComposeContainer
-		return fallback.Owner{Name: name, IsContainer: true}
+		return directory.PortOwner{Name: name, IsContainer: true}
 	default:
-		return fallback.Owner{}
+		return directory.PortOwner{}
 	}
 }

@@ -14,7 +14,7 @@ import (
 
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/proc/budget"
-	"github.com/ovnd/ovnd/internal/wait/aligned"
+	"github.com/ovnd/ovnd/internal/wait/wakeup"
 )
 
 // HostPorts manages the ports of the machine that a node's services need. If the node
@@ -171,7 +171,7 @@ func (t *HostPorts) close(h *hostPort) {
 
 // retryPorts calls retry every portRetryInterval and when woke receives, until ctx ends.
 func retryPorts(ctx context.Context, woke <-chan struct{}, retry func()) {
-	tick := aligned.NewTicker(portRetryInterval)
+	tick := wakeup.NewAlignedTicker(portRetryInterval)
 	defer tick.Stop()
 	for {
 		select {

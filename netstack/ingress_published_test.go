@@ -14,7 +14,7 @@ import (
 
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/packet/ip6"
-	"github.com/ovnd/ovnd/internal/testutil/israce"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 )
 
 // forwardTo publishes a port of the machine that leads to a server at to.
@@ -67,7 +67,7 @@ func TestPublishedUDPManyPorts(t *testing.T) {
 	i.Update(l.publish())
 	at := netip.AddrPortFrom(loopback, port).String()
 	questions := 3500
-	if israce.Enabled {
+	if tier.Race {
 		questions = 100
 	}
 	for n := range questions {

@@ -9,14 +9,14 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ovnd/ovnd/internal/testutil/israce"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 )
 
 // TestVIPHoldsManyConnections: many connections are open at once, and each
 // transfers data.
 func TestVIPHoldsManyConnections(t *testing.T) {
 	many := 2000
-	if israce.Enabled {
+	if tier.Race {
 		many = 200
 	}
 	l := newLAN(t)
@@ -57,7 +57,7 @@ func TestVIPHoldsManyConnections(t *testing.T) {
 		t.Errorf("balancer counters %+v, want all connections active", st)
 	}
 	// This includes both ends of the connection and the backend's goroutine.
-	if per := (memory() - before) / many; per > 64<<10 && !israce.Enabled {
+	if per := (memory() - before) / many; per > 64<<10 && !tier.Race {
 		t.Errorf("%d bytes for each connection, want 64 KiB at most", per)
 	} else {
 		t.Logf("a connection with both its ends costs %d bytes", per)

@@ -6,7 +6,7 @@ import (
 	"golang.org/x/sys/unix"
 	"gvisor.dev/gvisor/pkg/tcpip/transport/tcp"
 
-	"github.com/ovnd/ovnd/internal/proc/lazyread"
+	"github.com/ovnd/ovnd/internal/proc/budget"
 )
 
 // lastDataTime is how long a connection outlives its task if that has sent all its data. A slow client may still have
@@ -22,7 +22,7 @@ func serverHasEnded(c any) bool {
 		return hasFIN(c.up.to.ep.State())
 	case *stackConn:
 		return hasFIN(c.ep.State())
-	case lazyread.TCPSocket:
+	case budget.LazyTCPSocket:
 		return socketHasFIN(c)
 	}
 	return false
@@ -37,7 +37,7 @@ func hasFIN(state uint32) bool {
 	}
 }
 
-func socketHasFIN(c lazyread.TCPSocket) (ended bool) {
+func socketHasFIN(c budget.LazyTCPSocket) (ended bool) {
 	raw, _ := c.SyscallConn() // fails only for a nil connection
 	_ = raw.Control(func(fd uintptr) {
 		events := []unix.PollFd{{Fd: int32(fd), Events: unix.POLLRDHUP}}

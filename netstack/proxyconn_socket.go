@@ -13,7 +13,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/internal/proc/budget"
-	"github.com/ovnd/ovnd/internal/proc/lazyread"
 	"github.com/ovnd/ovnd/internal/proxy/clientaddr"
 	"github.com/ovnd/ovnd/internal/stacklink"
 )
@@ -21,7 +20,7 @@ import (
 // A hostEnd is a TCP connection of the kernel: a [net.TCPConn] or a [hostSocket].
 type hostEnd interface {
 	net.Conn
-	lazyread.TCPSocket
+	budget.LazyTCPSocket
 	CloseWrite() error
 }
 

@@ -8,7 +8,7 @@ import (
 	"gvisor.dev/gvisor/pkg/tcpip"
 	"gvisor.dev/gvisor/pkg/waiter"
 
-	"github.com/ovnd/ovnd/internal/proc/lazyread"
+	"github.com/ovnd/ovnd/internal/proc/budget"
 	"github.com/ovnd/ovnd/internal/proxy/splice"
 	"github.com/ovnd/ovnd/internal/stacklink"
 )
@@ -163,7 +163,7 @@ func (p *copier) copy() error {
 // read fills the buffer, and keeps it only if there is data.
 func (p *copier) read() error {
 	p.release()
-	p.buf = lazyread.Borrow(p.budget.Large())
+	p.buf = budget.BorrowBuffer(p.budget.Large())
 	p.budget.Hold(len(*p.buf))
 	w := tcpip.SliceWriter(*p.buf)
 	n, err := readEndpoint(p.from.ep, &w)
@@ -188,7 +188,7 @@ func (p *copier) finish(why error) {
 
 func (p *copier) release() {
 	if p.buf != nil {
-		lazyread.Return(p.buf)
+		budget.ReturnBuffer(p.buf)
 		p.budget.Hold(0)
 		p.buf, p.rest = nil, nil
 	}

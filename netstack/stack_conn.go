@@ -14,7 +14,7 @@ import (
 	"gvisor.dev/gvisor/pkg/tcpip/stack"
 	"gvisor.dev/gvisor/pkg/waiter"
 
-	"github.com/ovnd/ovnd/internal/proc/lazyread"
+	"github.com/ovnd/ovnd/internal/proc/budget"
 	"github.com/ovnd/ovnd/internal/stacklink"
 )
 
@@ -39,7 +39,7 @@ func (c *stackConn) key() connection {
 	return connection{local, remote}
 }
 
-var _ lazyread.Waiter = (*stackConn)(nil)
+var _ budget.ReadWaiter = (*stackConn)(nil)
 
 // Read implements [net.Conn].
 func (c *stackConn) Read(b []byte) (int, error) {
@@ -66,7 +66,7 @@ func (c *stackConn) SetLinger(seconds int) error {
 	return nil
 }
 
-// WaitRead implements [lazyread.Waiter].
+// WaitRead implements [budget.ReadWaiter].
 func (c *stackConn) WaitRead() {
 	if c.ep.Readiness(readEvents) != 0 {
 		return

@@ -12,10 +12,10 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/api"
-	"github.com/ovnd/ovnd/internal/host/peercred"
+	"github.com/ovnd/ovnd/internal/host/localsock"
 	"github.com/ovnd/ovnd/internal/proc/budget"
 	"github.com/ovnd/ovnd/internal/proxy/serving"
-	"github.com/ovnd/ovnd/internal/wait/aligned"
+	"github.com/ovnd/ovnd/internal/wait/wakeup"
 	"github.com/ovnd/ovnd/node/internal/dockersocket"
 )
 
@@ -37,7 +37,7 @@ type apiSocket struct {
 	work      sync.WaitGroup
 }
 
-var _ peercred.Admitter = (*apiSocket)(nil)
+var _ localsock.Admitter = (*apiSocket)(nil)
 
 // listenAPI calls recreated each time that it has created the socket again.
 func listenAPI(path string, shared *dockersocket.Dir, log *slog.Logger, recreated func()) (*apiSocket, error) {
@@ -77,7 +77,7 @@ func (s *apiSocket) serve(lns apiListeners) {
 	file, _ := os.Lstat(s.path)
 	s.startAccepting(lns)
 	warned := false
-	for range aligned.Ticks(s.done, socketCheckInterval) {
+	for range wakeup.AlignedTicks(s.done, socketCheckInterval) {
 		if now, err := os.Lstat(s.path); err == nil && os.SameFile(now, file) {
 			continue
 		}
@@ -145,5 +145,5 @@ func (s *apiSocket) Close() error {
 // Addr implements net.Listener.
 func (s *apiSocket) Addr() net.Addr { return &net.UnixAddr{Name: s.path, Net: "unix"} }
 
-// Admits implements peercred.Admitter.
+// Admits implements localsock.Admitter.
 func (s *apiSocket) Admits(conn net.Conn, peer *unix.Ucred) bool { return s.shared.Admits(conn, peer) }

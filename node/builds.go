@@ -10,7 +10,6 @@ import (
 	"github.com/ovnd/ovnd/internal/build/server"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
 	"github.com/ovnd/ovnd/internal/proc/nschild"
-	"github.com/ovnd/ovnd/node/internal/buildsteps"
 )
 
 // newBuilds returns the server of the node's builds.
@@ -18,7 +17,7 @@ func (n *Node) newBuilds() *server.Server {
 	return server.New(build.New(build.Config{
 		Dir: statedir.Builds.In(n.dirs.ImageDir), Store: n.images.Store, Pull: n.images.Pull, Log: n.log,
 		Users:  func() nschild.Users { return n.images.FileWorker().Users },
-		Steps:  buildsteps.Steps{Runner: n.tasks, Images: n.images, NeedSwarm: n.containers.NeedSwarm},
+		Steps:  buildSteps{Runner: n.tasks, Images: n.images, NeedSwarm: n.containers.NeedSwarm},
 		Tagged: n.publishTag, NoContainers: n.tun.NoContainers,
 	}))
 }

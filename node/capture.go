@@ -18,7 +18,7 @@ import (
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/internal/packet/clientopt"
+	"github.com/ovnd/ovnd/internal/proxy/clientaddr"
 	"github.com/ovnd/ovnd/node/overlay"
 )
 
@@ -207,7 +207,7 @@ func (c *capturer) describe(t *dataplane.TappedPacket) capture.Packet {
 		notes = append(notes, "no VXLAN: a handshake, or from a stranger")
 	case ok && snap != nil:
 		notes = append(notes, nameOf(snap, src)+" to "+nameOf(snap, dst))
-		if client, ok := clientopt.Parse(inner); ok && t.Drop == "" {
+		if client, ok := clientaddr.ParseOption(inner); ok && t.Drop == "" {
 			notes = append(notes, "for client "+client.String())
 		}
 	}

@@ -9,7 +9,6 @@ import (
 	"github.com/ovnd/ovnd/api"
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/internal/diagnose"
-	"github.com/ovnd/ovnd/internal/diagnose/prober"
 	"github.com/ovnd/ovnd/internal/guest/endpoint"
 	"github.com/ovnd/ovnd/node/workload"
 )
@@ -43,7 +42,7 @@ func (b checkBackend) Trace(ctx context.Context, id string, req types.CheckReque
 }
 
 // trace completes a source by what this node knows, and tries. id is that of a container, or empty.
-func (b checkBackend) trace(ctx context.Context, source *prober.Source, id string, req types.CheckRequest) (*diagnose.Trace, error) {
+func (b checkBackend) trace(ctx context.Context, source *diagnose.Prober, id string, req types.CheckRequest) (*diagnose.Trace, error) {
 	source.Ping = b.node.Ping
 	if m := b.node.current(); m != nil {
 		source.VTEP, source.Hostnames = m.VTEP(), m.Hostnames()
@@ -77,7 +76,7 @@ func (b checkBackend) TraceInstance(ctx context.Context, id string, req types.Ch
 	if err != nil {
 		return nil, err
 	}
-	return b.trace(ctx, &prober.Source{Endpoint: &endpoint.Endpoint{Networks: networks, Names: b.node.overlay.Names}}, "", req)
+	return b.trace(ctx, &diagnose.Prober{Endpoint: &endpoint.Endpoint{Networks: networks, Names: b.node.overlay.Names}}, "", req)
 }
 
 func (b checkBackend) OpenPorts(id string) (diagnose.Ports, error) {

@@ -11,7 +11,6 @@ import (
 	"github.com/ovnd/ovnd/internal/disk/statedir"
 	"github.com/ovnd/ovnd/internal/flow/flowlog"
 	"github.com/ovnd/ovnd/internal/flow/flowlog/flowrows"
-	"github.com/ovnd/ovnd/internal/flow/flowlog/meter"
 	"github.com/ovnd/ovnd/internal/policy"
 )
 
@@ -23,7 +22,7 @@ func (n *Node) openFlowLog() {
 	n.flows = flowlog.New(statedir.FlowLog.In(n.dirs.RunDir), n.cfg.FlowRetention)
 	if !n.cfg.NoFlowLog {
 		n.overlay.Flows = n.flows
-		n.overlay.Meters = meter.NewRegistry(n.flows, filepath.Join(n.paths.RuntimeDir, "openers.json"))
+		n.overlay.Meters = flowlog.NewMeters(n.flows, filepath.Join(n.paths.RuntimeDir, "openers.json"))
 	}
 }
 

@@ -10,7 +10,7 @@ import (
 
 	"github.com/ovnd/ovnd/api"
 	"github.com/ovnd/ovnd/api/types"
-	"github.com/ovnd/ovnd/internal/disk/swarmdir"
+	"github.com/ovnd/ovnd/internal/disk/statedir"
 	"github.com/ovnd/ovnd/internal/guest/daemon"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/node/internal/subsystem"
@@ -42,7 +42,7 @@ func (g *guestNode) swarmInfo() swarm.Info {
 func (g *guestNode) leave() error {
 	defer g.Down()
 	// As after a member's leave: what restarts a node must not start a swarm.
-	return errors.Join(g.programs.Client().Leave(), swarmdir.MarkLeft(g.dirs.ClusterDir()))
+	return errors.Join(g.programs.Client().Leave(), statedir.MarkSwarmLeft(g.dirs.ClusterDir()))
 }
 
 // Status implements api.OvndBackend.

@@ -5,7 +5,7 @@ import (
 	"net/netip"
 
 	"github.com/ovnd/ovnd/api/types"
-	"github.com/ovnd/ovnd/internal/disk/swarmdir"
+	"github.com/ovnd/ovnd/internal/disk/statedir"
 	"github.com/ovnd/ovnd/internal/model"
 )
 
@@ -25,7 +25,7 @@ func (n *Node) keyWarnings() []types.Warning {
 		cause, remedy := model.KeyWait(awaited)
 		warnings = append(warnings, types.Warning{Code: types.WarnKeysWaiting, Level: types.LevelWarning, Cause: "A " + cause, Remedy: remedy})
 	}
-	if swarmdir.HasUnprintedKey(n.dirs.ClusterDir()) {
+	if statedir.HasUnprintedKey(n.dirs.ClusterDir()) {
 		warnings = append(warnings, types.Warning{
 			Code: types.WarnUnlockKey, Level: types.LevelWarning,
 			Cause:  "The swarm has a new unlock key that no command has printed here, so this manager still starts without that key",

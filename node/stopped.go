@@ -5,7 +5,6 @@ import (
 	"log/slog"
 
 	"github.com/ovnd/ovnd/internal/disk/statedir"
-	"github.com/ovnd/ovnd/internal/disk/swarmdir"
 	"github.com/ovnd/ovnd/internal/guest"
 	"github.com/ovnd/ovnd/node/config"
 	"github.com/ovnd/ovnd/node/workload"
@@ -24,14 +23,14 @@ func CleanUp(paths Paths, leave bool) (found Leftovers, err error) {
 	found.Ephemeral, err = paths.Reclaim(func(dirs *config.Folders) error {
 		count, tasks, err := workload.EndLeftovers(dirs, slog.New(slog.DiscardHandler))
 		found.Sandboxes += count
-		swarmdir.SaveStoppedTasks(dirs.ClusterDir(), tasks)
+		statedir.SaveStoppedTasks(dirs.ClusterDir(), tasks)
 		if err != nil || !leave {
 			return err
 		}
 		if dir := statedir.Guest.In(dirs.RunDir); guest.HasState(dir) {
 			return guest.Forget(dir)
 		}
-		return errors.Join(swarmdir.Clear(dirs.ClusterDir()), swarmdir.MarkLeft(dirs.ClusterDir()))
+		return errors.Join(statedir.ClearSwarm(dirs.ClusterDir()), statedir.MarkSwarmLeft(dirs.ClusterDir()))
 	})
 	return found, err
 }

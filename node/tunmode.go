@@ -16,7 +16,7 @@ import (
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/internal/model"
-	"github.com/ovnd/ovnd/internal/proc/outer"
+	"github.com/ovnd/ovnd/internal/proc/allowance"
 	"github.com/ovnd/ovnd/node/config"
 )
 
@@ -81,24 +81,24 @@ func (n *Node) checkContainers(check func(ctx context.Context, tun bool) error) 
 	ctx, cancel := context.WithTimeout(context.Background(), checkTimeout)
 	defer cancel()
 	err := check(ctx, n.tun.Sandboxes)
-	isMasked := errors.Is(err, outer.ErrMaskedProc)
+	isMasked := errors.Is(err, allowance.ErrMaskedProc)
 	switch {
 	case err == nil:
 		return
-	case isMasked && n.cfg.SharedPIDs != outer.ForNone:
+	case isMasked && n.cfg.SharedPIDs != allowance.ForNone:
 		n.tun.SharedPIDs = true
-		n.log.Warn("containers have no PID namespaces", "effect", outer.SharedPIDs)
+		n.log.Warn("containers have no PID namespaces", "effect", allowance.SharedPIDs)
 		return
 	case isMasked && n.cfg.Test.Active():
 		n.tun.NoContainers = err.Error() + ", and the option shared-pids is turned off"
 	case isMasked:
-		n.tun.NoContainers = outer.NeedsConsent
+		n.tun.NoContainers = allowance.NeedsConsent
 	case n.cfg.Test.Active(): // each test has a new node
 		n.tun.NoContainers = err.Error()
 	default:
 		n.tun.NoContainers = err.Error() + `. After that is fixed, restart the node with "ovnd down" and "ovnd up"`
 	}
-	n.tun.NoContainers += ". " + outer.StillWorks
+	n.tun.NoContainers += ". " + allowance.StillWorks
 	if n.needsSandboxes() {
 		n.log.Warn("this node cannot run container images", "reason", n.tun.NoContainers)
 	}

@@ -12,7 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/encap"
-	"github.com/ovnd/ovnd/internal/proc/outer"
+	"github.com/ovnd/ovnd/internal/proc/allowance"
 	"github.com/ovnd/ovnd/sandbox/container"
 	"github.com/ovnd/ovnd/sandbox/container/confine"
 	"github.com/ovnd/ovnd/sandbox/container/launch"
@@ -54,7 +54,7 @@ func CheckContainersWith(ctx context.Context, tun bool) error {
 		return err
 	}
 	cfg.PIDNS, c.Root.NoProc = false, true
-	return cmp.Or(checkOnce(ctx, cfg, !tun), outer.ErrMaskedProc)
+	return cmp.Or(checkOnce(ctx, cfg, !tun), allowance.ErrMaskedProc)
 }
 
 // checkProgram returns the program of CheckContainersWith.

@@ -11,7 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/dataplane/veth"
-	"github.com/ovnd/ovnd/internal/host/peercred"
+	"github.com/ovnd/ovnd/internal/host/localsock"
 	"github.com/ovnd/ovnd/internal/proc/proctree"
 	"github.com/ovnd/ovnd/sandbox/internal/netdev"
 	"github.com/ovnd/ovnd/sandbox/internal/protocol"
@@ -80,7 +80,7 @@ func (p *peer) killOrphans(members proctree.Members) {
 // admit accepts connections of processes of this user and of root. Root has every
 // user's rights anyway, and in a container whoever mounted the socket granted them.
 func (s *Server) admit(c *net.UnixConn) (*peer, error) {
-	cred, err := peercred.Of(c)
+	cred, err := localsock.PeerOf(c)
 	if err != nil {
 		return nil, err
 	}

@@ -12,7 +12,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/ovnd/ovnd/internal/wait/aligned"
+	"github.com/ovnd/ovnd/internal/wait/wakeup"
 	"github.com/ovnd/ovnd/sandbox/internal/protocol"
 )
 
@@ -62,7 +62,7 @@ func (s *Server) keepSocket(ctx context.Context, accept func(socket)) {
 	told := false
 	for {
 		select {
-		case <-aligned.After(socketCheck):
+		case <-wakeup.AlignedAfter(socketCheck):
 		case <-ctx.Done():
 			return
 		}

@@ -13,7 +13,7 @@ import (
 	"net/http/httptrace"
 
 	"github.com/ovnd/ovnd/api/types"
-	"github.com/ovnd/ovnd/internal/host/chunked"
+	"github.com/ovnd/ovnd/internal/host/localsock"
 )
 
 // A Session is a proxy, forward or exposed program that the node serves for as
@@ -178,8 +178,8 @@ func upgrade(conn net.Conn, body []byte) (*Stream, error) {
 		return nil, answerError(resp, io.LimitReader(resp.Body, maxAnswer))
 	}
 	socket, _ := conn.(*net.UnixConn)
-	if resp.Header.Get(chunked.Header) != "" {
-		conn = chunked.New(conn, in)
+	if resp.Header.Get(localsock.ChunkedHeader) != "" {
+		conn = localsock.NewChunked(conn, in)
 		in = bufio.NewReader(conn)
 	}
 	return &Stream{UnixConn: socket, conn: conn, in: in, answer: resp}, nil

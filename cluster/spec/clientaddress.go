@@ -6,8 +6,7 @@ import (
 
 	swarmapi "github.com/moby/swarmkit/v2/api"
 
-	"github.com/ovnd/ovnd/cluster/internal/nodeinfo"
-	"github.com/ovnd/ovnd/cluster/internal/specdiff"
+	"github.com/ovnd/ovnd/cluster/internal/inspect"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
 )
@@ -51,7 +50,7 @@ func warnClientAddress(sw *Swarm, s *swarmapi.ServiceSpec) (texts []string) {
 	case isInternal(sw, s):
 		return []string{label + "=keep has no effect, because all networks of the service are internal" + useProxy}
 	case c != nil && !isPinned(c.Image): // containers get veth pairs instead
-		if bare := sw.nodesWhere(func(n *swarmapi.Node) bool { return nodeinfo.Label(n, model.EngineLabelTUN) == "false" }); len(bare) > 0 {
+		if bare := sw.nodesWhere(func(n *swarmapi.Node) bool { return inspect.EngineLabel(n, model.EngineLabelTUN) == "false" }); len(bare) > 0 {
 			texts = append(texts, fmt.Sprintf("%s=keep has no effect on tasks on %s, which have no TUN device%s", label, someNodes(bare), useProxy))
 		}
 	}
@@ -63,9 +62,9 @@ func warnClientAddress(sw *Swarm, s *swarmapi.ServiceSpec) (texts []string) {
 
 // warnHeaderChange returns the warnings for an update that gives a service's tasks the PROXY header, or takes it away.
 func warnHeaderChange(sw *Swarm, s, current *swarmapi.ServiceSpec) []string {
-	had, has := specdiff.TakesHeader(current), specdiff.TakesHeader(s)
+	had, has := inspect.TakesHeader(current), inspect.TakesHeader(s)
 	c := s.Task.GetContainer()
-	keepsServers := !specdiff.ReplacesTasks(s, current) || c != nil && IsSidecar(c.Image)
+	keepsServers := !inspect.ReplacesTasks(s, current) || c != nil && IsSidecar(c.Image)
 	switch {
 	case had == has:
 	case keepsServers && had && len(targetPorts(s, swarmapi.ProtocolTCP)) > 0:

@@ -7,18 +7,17 @@ import (
 
 	swarmapi "github.com/moby/swarmkit/v2/api"
 
-	"github.com/ovnd/ovnd/cluster/internal/specdiff"
+	"github.com/ovnd/ovnd/cluster/internal/inspect"
 	"github.com/ovnd/ovnd/internal/model"
-	"github.com/ovnd/ovnd/internal/model/draindelay"
 )
 
 func checkDrainDelay(s *swarmapi.ServiceSpec) error {
-	_, err := draindelay.Of(s.Annotations.Labels)
+	_, err := model.DrainDelayOf(s.Annotations.Labels)
 	return err
 }
 
 func drainDelayOf(s *swarmapi.ServiceSpec) time.Duration {
-	delay, _ := draindelay.Of(s.Annotations.Labels) // checkDrainDelay reports the error
+	delay, _ := model.DrainDelayOf(s.Annotations.Labels) // checkDrainDelay reports the error
 	return delay
 }
 
@@ -30,10 +29,10 @@ func isJob(s *swarmapi.ServiceSpec) bool {
 // Only an update that stops tasks repeats the advice. So it also reaches services that are older than the label, and the
 // docker CLI's `stack deploy`, which prints only the warnings of updates.
 func warnDrainDelay(sw *Swarm, s, current *swarmapi.ServiceSpec) []string {
-	if proxy := proxyToAdviseFor(sw, s); proxy != nil && (current == nil || proxyToAdviseFor(sw, current) == nil || specdiff.ReplacesTasks(s, current)) {
+	if proxy := proxyToAdviseFor(sw, s); proxy != nil && (current == nil || proxyToAdviseFor(sw, current) == nil || inspect.ReplacesTasks(s, current)) {
 		return []string{proxy.advice(s)}
 	}
-	const label = "label " + draindelay.Label
+	const label = "label " + model.LabelDrainDelay
 	switch {
 	case drainDelayOf(s) == 0, current != nil && drainDelayOf(current) > 0:
 		return nil
@@ -74,7 +73,7 @@ var reverseProxies = []reverseProxy{
 // proxyToAdviseFor returns the proxy that would reach a service by its tasks' addresses. It returns nil if there is
 // none, or if the service has the label ovnd.drain-delay with any value.
 func proxyToAdviseFor(sw *Swarm, s *swarmapi.ServiceSpec) *reverseProxy {
-	if _, decided := s.Annotations.Labels[draindelay.Label]; decided || isJob(s) || forOthers(s) {
+	if _, decided := s.Annotations.Labels[model.LabelDrainDelay]; decided || isJob(s) || forOthers(s) {
 		return nil
 	}
 	i := slices.IndexFunc(reverseProxies, func(p reverseProxy) bool { return p.usesTasks(s.Annotations.Labels) })
@@ -85,7 +84,7 @@ func proxyToAdviseFor(sw *Swarm, s *swarmapi.ServiceSpec) *reverseProxy {
 }
 
 func (p *reverseProxy) advice(s *swarmapi.ServiceSpec) string {
-	text := fmt.Sprintf("%s loses requests when a task of service %s stops: add the service label %s=%v", p.name, s.Annotations.Name, draindelay.Label, p.delay)
+	text := fmt.Sprintf("%s loses requests when a task of service %s stops: add the service label %s=%v", p.name, s.Annotations.Name, model.LabelDrainDelay, p.delay)
 	startsFirst := s.Update != nil && s.Update.Order == swarmapi.UpdateConfig_START_FIRST
 	if r := s.GetReplicated(); r != nil && r.Replicas == 1 && !startsFirst && !hasStableSlots(s) {
 		text += ", and for one replica the update order start-first"

@@ -6,7 +6,7 @@ import (
 	"github.com/moby/moby/v2/errdefs"
 	swarmapi "github.com/moby/swarmkit/v2/api"
 
-	"github.com/ovnd/ovnd/cluster/internal/nodeinfo"
+	"github.com/ovnd/ovnd/cluster/internal/inspect"
 	"github.com/ovnd/ovnd/internal/policy"
 )
 
@@ -49,8 +49,8 @@ func warnEgress(sw *Swarm, s *swarmapi.ServiceSpec) (warnings []string) {
 	nodes, _ := sw.Nodes() // without them there is no warning
 	var unable, old []string
 	for _, n := range nodes {
-		enforces := nodeinfo.Label(n, policy.LabelEgress)
-		readsAnyPublic := nodeinfo.Label(n, policy.EngineLabelAnyPublic)
+		enforces := inspect.EngineLabel(n, policy.LabelEgress)
+		readsAnyPublic := inspect.EngineLabel(n, policy.EngineLabelAnyPublic)
 		switch {
 		case n.Description == nil:
 		case enforces != "true":

@@ -14,7 +14,6 @@ import (
 	swarmapi "github.com/moby/swarmkit/v2/api"
 
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/internal/model/fallback"
 )
 
 // warnFallbackPorts returns warnings about the fallback ports of a service, if its ports change, and about the
@@ -42,7 +41,7 @@ func warnFallbackPorts(sw *Swarm, s *swarmapi.ServiceSpec, current *swarmapi.Ser
 				had = was[i]
 			}
 			if c.Owner == own.owner {
-				owns.add(fallback.Claim{Port: c.Port}, c.At, n)
+				owns.add(directory.PortClaim{Port: c.Port}, c.At, n)
 			} else if had.Owner == c.Owner && had.At != c.At && !after.idle[c.Owner] {
 				others.add(had, c.At, n)
 			}
@@ -52,7 +51,7 @@ func warnFallbackPorts(sw *Swarm, s *swarmapi.ServiceSpec, current *swarmapi.Ser
 	if hasNewPorts {
 		warnings = after.warnOwn(owns)
 	}
-	moved := fallback.Warn(others.moves(someNodes), fallback.Describe)
+	moved := directory.WarnOfFallbacks(others.moves(someNodes), directory.DescribeFallbacks)
 	if len(moved) > 0 && (before.isGuess() || after.isGuess()) {
 		moved = append(moved, "A port in host mode opens only on the nodes that get a task of its service, so some of these nodes may not change")
 	}
@@ -60,14 +59,14 @@ func warnFallbackPorts(sw *Swarm, s *swarmapi.ServiceSpec, current *swarmapi.Ser
 }
 
 // nodesByMove has the names of the nodes on which a fallback port moves.
-type nodesByMove map[fallback.Move][]string
+type nodesByMove map[directory.FallbackMove][]string
 
-func (all nodesByMove) add(c fallback.Claim, to uint16, n *swarmapi.Node) {
-	m := fallback.Move{Claim: c, To: to}
+func (all nodesByMove) add(c directory.PortClaim, to uint16, n *swarmapi.Node) {
+	m := directory.FallbackMove{PortClaim: c, To: to}
 	all[m] = append(all[m], Hostname(n))
 }
 
-func (all nodesByMove) moves(where func(names []string) string) (moves []fallback.Move) {
+func (all nodesByMove) moves(where func(names []string) string) (moves []directory.FallbackMove) {
 	for m, names := range all {
 		m.Where = where(names)
 		moves = append(moves, m)
@@ -83,7 +82,7 @@ func (p *portPlan) warnOwn(ports nodesByMove) []string {
 		}
 		return "node " + firstNames(names)
 	}
-	warnings := fallback.Warn(ports.moves(who), func(m fallback.Move) string {
+	warnings := directory.WarnOfFallbacks(ports.moves(who), func(m directory.FallbackMove) string {
 		subject, answers, has := "Port", "answers", "has"
 		if m.IsRange() {
 			subject, answers, has = "Ports", "answer", "have"
@@ -130,8 +129,8 @@ func (sw *Swarm) ShowStandIns(services []swarm.Service) error {
 		ports := make([]swarm.PortConfig, 0, len(s.Endpoint.Ports))
 		for _, p := range s.Endpoint.Ports {
 			numbers := []uint32{p.PublishedPort}
-			port := fallback.Port{Number: uint16(p.PublishedPort), Protocol: directory.Protocol(protocolToAPI(p.Protocol))}
-			if nodes := shown[claimKey{fallback.Owner{Name: s.Spec.Name}, port}]; low(p) && len(nodes) > 0 {
+			port := directory.FallbackPort{Number: uint16(p.PublishedPort), Protocol: directory.Protocol(protocolToAPI(p.Protocol))}
+			if nodes := shown[claimKey{directory.PortOwner{Name: s.Spec.Name}, port}]; low(p) && len(nodes) > 0 {
 				numbers = plan.numbers(p.PublishedPort, nodes)
 			}
 			for _, p.PublishedPort = range numbers {
@@ -147,7 +146,7 @@ func (sw *Swarm) ShowStandIns(services []swarm.Service) error {
 // for the ports of other programs. It believes the fallback ports that this node has open.
 func (p *portPlan) shownPorts() map[claimKey]map[uint32]int {
 	shown := make(map[claimKey]map[uint32]int)
-	p.machine.IsForeign = func(fallback.Port) bool { return false }
+	p.machine.IsForeign = func(directory.FallbackPort) bool { return false }
 	for _, n := range p.limited {
 		open := p.openClaims(n)
 		isOpen := claimsByPort(open)

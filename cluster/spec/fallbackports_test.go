@@ -13,7 +13,6 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/internal/model/fallback"
 )
 
 // placedControl has a running task of each service on the node n1.
@@ -56,7 +55,7 @@ func storedService(t *testing.T, text string) *swarmapi.Service {
 }
 
 // swarmOf returns a swarm with a node for each lowest port, and services that are separated by commas.
-func swarmOf(t *testing.T, starts, services string, own fallback.Machine) *Swarm {
+func swarmOf(t *testing.T, starts, services string, own directory.FallbackMachine) *Swarm {
 	t.Helper()
 	ctl := new(placedControl)
 	for i, start := range strings.Fields(starts) {
@@ -66,28 +65,28 @@ func swarmOf(t *testing.T, starts, services string, own fallback.Machine) *Swarm
 		ctl.services = append(ctl.services, storedService(t, text))
 	}
 	if own.IsForeign == nil {
-		own.IsForeign = func(fallback.Port) bool { return false }
+		own.IsForeign = func(directory.FallbackPort) bool { return false }
 	}
 	sw := NewSwarm(t.Context(), ctl)
-	sw.OwnPorts = func() (string, fallback.Machine) { return "n1", own }
+	sw.OwnPorts = func() (string, directory.FallbackMachine) { return "n1", own }
 	return sw
 }
 
-func tcpPort(number uint16) fallback.Port {
-	return fallback.Port{Number: number, Protocol: directory.TCP}
+func tcpPort(number uint16) directory.FallbackPort {
+	return directory.FallbackPort{Number: number, Protocol: directory.TCP}
 }
 
 // A request says which fallback ports it moves.
 func TestMovedFallbackPorts(t *testing.T) {
 	const moves, back = "Service shop moves from port 8080 to port 18080 on node n1:", "Service shop moves back from port 18080 to port 8080 on node n1:"
-	container := func(at uint16) fallback.Claim {
-		return fallback.Claim{Owner: fallback.Owner{Name: "c", IsContainer: true}, Port: tcpPort(80), At: at}
+	container := func(at uint16) directory.PortClaim {
+		return directory.PortClaim{Owner: directory.PortOwner{Name: "c", IsContainer: true}, Port: tcpPort(80), At: at}
 	}
 	for name, tt := range map[string]struct {
 		starts, services string
 		request          string
 		isRollback       bool
-		own              fallback.Machine
+		own              directory.FallbackMachine
 		want             []string // the beginnings of the warnings
 	}{
 		"create":            {services: "shop 80", request: "admin 8080", want: []string{moves + " that is the next fallback for its port 80/tcp. To undo that, stop publishing port 8080"}},
@@ -120,16 +119,16 @@ func TestMovedFallbackPorts(t *testing.T) {
 		"on a further host": {starts: "1024 1024", services: "shop 80,a 8080 host", request: "b 8080 host on-n2", want: []string{"Service shop moves from port 8080 to port 18080 on node n2:"}},
 		"on any host":       {starts: "1024 1024", services: "shop 80", request: "admin 8080 host", want: []string{"Service shop moves from port 8080 to port 18080 on nodes n1, n2:", "A port in host mode opens only"}},
 		"of a container": {
-			services: "a", request: "admin 8080", own: fallback.Machine{Claims: []fallback.Claim{container(8080), container(18080)}},
+			services: "a", request: "admin 8080", own: directory.FallbackMachine{Claims: []directory.PortClaim{container(8080), container(18080)}},
 			want: []string{"Container c moves from port 8080 to port 28080 on node n1:"},
 		},
-		"beside a container": {services: "a", request: "shop 80", own: fallback.Machine{Claims: []fallback.Claim{container(8080)}}, want: []string{"Port 80/tcp answers at port 18080"}},
+		"beside a container": {services: "a", request: "shop 80", own: directory.FallbackMachine{Claims: []directory.PortClaim{container(8080)}}, want: []string{"Port 80/tcp answers at port 18080"}},
 		"after a container": {
-			services: "shop 80", request: "admin 18080", own: fallback.Machine{OfContainers: map[fallback.Port]bool{tcpPort(8080): true}},
+			services: "shop 80", request: "admin 18080", own: directory.FallbackMachine{OfContainers: map[directory.FallbackPort]bool{tcpPort(8080): true}},
 			want: []string{"Service shop moves from port 18080 to port 28080"},
 		},
 		"another program": {
-			services: "shop 80", request: "admin 8080", own: fallback.Machine{IsForeign: func(p fallback.Port) bool { return p.Number == 18080 }},
+			services: "shop 80", request: "admin 8080", own: directory.FallbackMachine{IsForeign: func(p directory.FallbackPort) bool { return p.Number == 18080 }},
 			want: []string{"Service shop moves from port 8080 to port 28080"},
 		},
 	} {
@@ -160,19 +159,19 @@ func TestMovedFallbackPortsAreLimited(t *testing.T) {
 	for port := 8002; port <= 9000; port += 2 {
 		request += fmt.Sprint(" ", port)
 	}
-	_, got, err := new(Manager).Service(t.Context(), swarmOf(t, "1024", "shop 1-1000", fallback.Machine{}), Request{Spec: serviceOf(request)})
-	if err != nil || len(got) != fallback.MaxWarnings+1 || !strings.HasPrefix(got[len(got)-1], "Not listed: 490 more") {
+	_, got, err := new(Manager).Service(t.Context(), swarmOf(t, "1024", "shop 1-1000", directory.FallbackMachine{}), Request{Spec: serviceOf(request)})
+	if err != nil || len(got) != directory.MaxFallbackWarnings+1 || !strings.HasPrefix(got[len(got)-1], "Not listed: 490 more") {
 		t.Errorf("%q, %v", got, err)
 	}
 }
 
 // A service shows the ports at which nodes answer.
 func TestShownFallbackPorts(t *testing.T) {
-	open := fallback.Machine{Claims: []fallback.Claim{{Owner: fallback.Owner{Name: "shop"}, Port: tcpPort(80), At: 28080}}}
+	open := directory.FallbackMachine{Claims: []directory.PortClaim{{Owner: directory.PortOwner{Name: "shop"}, Port: tcpPort(80), At: 28080}}}
 	for _, tt := range []struct {
 		starts, services string
 		second           swarmapi.NodeStatus_State
-		own              fallback.Machine
+		own              directory.FallbackMachine
 		want             string
 	}{
 		{starts: "1024", services: "shop 80", want: "[8080]"},

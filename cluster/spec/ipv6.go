@@ -6,7 +6,7 @@ import (
 	"github.com/moby/moby/v2/errdefs"
 	swarmapi "github.com/moby/swarmkit/v2/api"
 
-	"github.com/ovnd/ovnd/cluster/internal/nodeinfo"
+	"github.com/ovnd/ovnd/cluster/internal/inspect"
 	"github.com/ovnd/ovnd/internal/policy"
 )
 
@@ -45,7 +45,7 @@ func warnOldIPv6Nodes(sw *Swarm) (warnings []string) {
 	nodes, _ := sw.Nodes() // without them there is no warning
 	var old, oldManagers []string
 	for _, n := range nodes {
-		if nodeinfo.Label(n, policy.EngineLabelIPv6) == "true" || n.Description == nil {
+		if inspect.EngineLabel(n, policy.EngineLabelIPv6) == "true" || n.Description == nil {
 			continue
 		}
 		old = append(old, Hostname(n))

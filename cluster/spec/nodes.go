@@ -10,7 +10,7 @@ import (
 	"github.com/moby/swarmkit/v2/manager/constraint"
 	"golang.org/x/sys/unix"
 
-	"github.com/ovnd/ovnd/cluster/internal/nodeinfo"
+	"github.com/ovnd/ovnd/cluster/internal/inspect"
 )
 
 // Engine labels that every ovnd node has.
@@ -36,7 +36,7 @@ const (
 )
 
 func isOvnd(n *swarmapi.Node) bool {
-	return nodeinfo.Label(n, LabelOvnd) == "true"
+	return inspect.EngineLabel(n, LabelOvnd) == "true"
 }
 
 // dockerNodes returns the swarm's nodes that do not run ovnd, up or down.
@@ -78,7 +78,7 @@ func Candidates(nodes []*swarmapi.Node, placement *swarmapi.Placement) []*swarma
 // nodeUlimit returns a node's hard limit. known is false for Docker nodes and earlier
 // versions of ovnd.
 func nodeUlimit(n *swarmapi.Node, name string) (limit uint64, known bool) {
-	label, known := nodeinfo.Labels(n)[LabelUlimits]
+	label, known := inspect.EngineLabels(n)[LabelUlimits]
 	if !known {
 		return 0, false
 	}
@@ -94,9 +94,9 @@ func nodeUlimit(n *swarmapi.Node, name string) (limit uint64, known bool) {
 // portStart returns the value of a node's LabelPortStart, and false for Docker nodes
 // and nodes that are down.
 func portStart(n *swarmapi.Node) (uint32, bool) {
-	label := nodeinfo.Label(n, LabelPortStart)
+	label := inspect.EngineLabel(n, LabelPortStart)
 	start, err := strconv.ParseUint(label, 10, 16)
-	return uint32(start), err == nil && nodeinfo.IsPresumedUp(n)
+	return uint32(start), err == nil && inspect.IsPresumedUp(n)
 }
 
 // Hostname returns a node's host name, or "" if it has not described itself yet.

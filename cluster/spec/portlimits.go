@@ -12,7 +12,7 @@ import (
 	"github.com/moby/moby/v2/errdefs"
 	swarmapi "github.com/moby/swarmkit/v2/api"
 
-	"github.com/ovnd/ovnd/cluster/internal/nodeinfo"
+	"github.com/ovnd/ovnd/cluster/internal/inspect"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/proc/budget"
@@ -57,7 +57,7 @@ func hasLargeRange(s *swarmapi.ServiceSpec) bool {
 }
 
 func knowsRanges(n *swarmapi.Node) bool {
-	return nodeinfo.Label(n, model.EngineLabelPortRanges) == "true"
+	return inspect.EngineLabel(n, model.EngineLabelPortRanges) == "true"
 }
 
 // checkPortLimits names the nodes that cannot open the ports of a service. short has their IDs. It is an error if no
@@ -150,7 +150,7 @@ func portShortage(n *swarmapi.Node, mesh, host portCount, inMesh bool) string {
 	}
 	limit, all := int(min(hard, math.MaxInt32)), mesh.plus(host)
 	sockets := all.udp + 2*all.tcp
-	if addrs, err := strconv.ParseUint(nodeinfo.Label(n, model.EngineLabelPublishAddrs), 10, 8); err == nil {
+	if addrs, err := strconv.ParseUint(inspect.EngineLabel(n, model.EngineLabelPublishAddrs), 10, 8); err == nil {
 		sockets = int(addrs) * all.total()
 	}
 	if !knowsRanges(n) {

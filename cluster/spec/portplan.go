@@ -8,9 +8,8 @@ import (
 
 	swarmapi "github.com/moby/swarmkit/v2/api"
 
-	"github.com/ovnd/ovnd/cluster/internal/nodeinfo"
+	"github.com/ovnd/ovnd/cluster/internal/inspect"
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/internal/model/fallback"
 )
 
 // A portPlan predicts the fallback ports of the swarm's nodes from its services. It knows the containers and other
@@ -22,19 +21,19 @@ type portPlan struct {
 	up        int              // counts all nodes that are up
 	firstOpen uint16           // the lowest port that all of them may bind
 	ownID     string
-	machine   fallback.Machine // of the node ownID
+	machine   directory.FallbackMachine // of the node ownID
 
 	publishers []*publisher // the oldest first
-	wanted     map[fallback.Port][]*publisher
-	idle       map[fallback.Owner]bool // services without replicas, whose ports are closed
+	wanted     map[directory.FallbackPort][]*publisher
+	idle       map[directory.PortOwner]bool // services without replicas, whose ports are closed
 }
 
 // A publisher is a service with published ports.
 type publisher struct {
-	owner fallback.Owner
+	owner directory.PortOwner
 	spec  *swarmapi.ServiceSpec
-	ports map[fallback.Port]swarmapi.PortConfig_PublishMode
-	low   []fallback.Port // those that some node may not bind
+	ports map[directory.FallbackPort]swarmapi.PortConfig_PublishMode
+	low   []directory.FallbackPort // those that some node may not bind
 
 	id        string          // empty if its present tasks say nothing about its nodes
 	hostNodes map[string]bool // the IDs of the nodes with its ports in host mode; nil: not needed yet
@@ -43,12 +42,12 @@ type publisher struct {
 
 // A claimKey identifies a claim on one node.
 type claimKey struct {
-	owner fallback.Owner
-	port  fallback.Port
+	owner directory.PortOwner
+	port  directory.FallbackPort
 }
 
-func claimsByPort(claims []fallback.Claim) map[claimKey]fallback.Claim {
-	byPort := make(map[claimKey]fallback.Claim, len(claims))
+func claimsByPort(claims []directory.PortClaim) map[claimKey]directory.PortClaim {
+	byPort := make(map[claimKey]directory.PortClaim, len(claims))
 	for _, c := range claims {
 		byPort[claimKey{c.Owner, c.Port}] = c
 	}
@@ -67,7 +66,7 @@ func (sw *Swarm) portPlan() (*portPlan, error) {
 	}
 	p := &portPlan{sw: sw, nodes: nodes}
 	for _, n := range nodes {
-		if nodeinfo.IsPresumedUp(n) {
+		if inspect.IsPresumedUp(n) {
 			p.up++
 		}
 		if start, ok := portStart(n); ok && start > 0 {
@@ -85,9 +84,9 @@ func (sw *Swarm) portPlan() (*portPlan, error) {
 }
 
 func (p *portPlan) newPublisher(id string, spec *swarmapi.ServiceSpec, ports []*swarmapi.PortConfig) *publisher {
-	s := &publisher{id: id, owner: fallback.Owner{Name: spec.Annotations.Name}, spec: spec, ports: make(map[fallback.Port]swarmapi.PortConfig_PublishMode)}
+	s := &publisher{id: id, owner: directory.PortOwner{Name: spec.Annotations.Name}, spec: spec, ports: make(map[directory.FallbackPort]swarmapi.PortConfig_PublishMode)}
 	for _, c := range ports {
-		port := fallback.Port{Number: uint16(c.PublishedPort), Protocol: directory.Protocol(c.Protocol)}
+		port := directory.FallbackPort{Number: uint16(c.PublishedPort), Protocol: directory.Protocol(c.Protocol)}
 		if _, has := s.ports[port]; has || c.PublishedPort == 0 || c.PublishedPort > math.MaxUint16 {
 			continue
 		}
@@ -101,7 +100,7 @@ func (p *portPlan) newPublisher(id string, spec *swarmapi.ServiceSpec, ports []*
 
 func (p *portPlan) add(s *publisher) {
 	if p.wanted == nil {
-		p.wanted, p.idle = make(map[fallback.Port][]*publisher), make(map[fallback.Owner]bool)
+		p.wanted, p.idle = make(map[directory.FallbackPort][]*publisher), make(map[directory.PortOwner]bool)
 	}
 	if len(s.ports) == 0 {
 		return
@@ -143,7 +142,7 @@ func replicasOf(s *swarmapi.ServiceSpec) uint64 {
 }
 
 // opens reports whether a node opens a port of a service.
-func (p *portPlan) opens(n *swarmapi.Node, s *publisher, port fallback.Port) bool {
+func (p *portPlan) opens(n *swarmapi.Node, s *publisher, port directory.FallbackPort) bool {
 	if s.ports[port] != swarmapi.PublishModeHost {
 		return true
 	}
@@ -168,7 +167,7 @@ func (p *portPlan) findHostNodes(s *publisher) {
 		return
 	}
 	for _, n := range Candidates(p.nodes, s.spec.Task.Placement) {
-		if nodeinfo.IsPresumedUp(n) && n.Spec.Availability == swarmapi.NodeAvailabilityActive {
+		if inspect.IsPresumedUp(n) && n.Spec.Availability == swarmapi.NodeAvailabilityActive {
 			s.hostNodes[n.ID] = true
 		}
 	}
@@ -183,7 +182,7 @@ func (p *portPlan) isGuess() bool {
 func (p *portPlan) isOwn(n *swarmapi.Node) bool { return p.ownID != "" && n.ID == p.ownID }
 
 // openClaims returns the fallback ports that a node is known to have open.
-func (p *portPlan) openClaims(n *swarmapi.Node) []fallback.Claim {
+func (p *portPlan) openClaims(n *swarmapi.Node) []directory.PortClaim {
 	if p.isOwn(n) {
 		return p.machine.Claims
 	}
@@ -192,21 +191,21 @@ func (p *portPlan) openClaims(n *swarmapi.Node) []fallback.Claim {
 
 // settle returns the fallback ports that a node has in the end, if it has those of present now.
 // The containers' claims come first, in their present order.
-func (p *portPlan) settle(n *swarmapi.Node, present []fallback.Claim) []fallback.Claim {
+func (p *portPlan) settle(n *swarmapi.Node, present []directory.PortClaim) []directory.PortClaim {
 	start, _ := portStart(n)
 	had := claimsByPort(present)
-	claims := slices.DeleteFunc(slices.Clone(present), func(c fallback.Claim) bool { return !c.Owner.IsContainer })
-	claimed := make(map[fallback.Port]bool) // services may share a port in host mode, but the scheduler keeps their tasks apart
+	claims := slices.DeleteFunc(slices.Clone(present), func(c directory.PortClaim) bool { return !c.Owner.IsContainer })
+	claimed := make(map[directory.FallbackPort]bool) // services may share a port in host mode, but the scheduler keeps their tasks apart
 	for _, s := range p.publishers {
 		for _, port := range s.low {
 			yields := claimed[port] || p.idle[s.owner] && len(p.wanted[port]) > 0
 			if uint32(port.Number) < start && !yields && p.opens(n, s, port) {
 				claimed[port] = true
-				claims = append(claims, cmp.Or(had[claimKey{s.owner, port}], fallback.Claim{Owner: s.owner, Port: port}))
+				claims = append(claims, cmp.Or(had[claimKey{s.owner, port}], directory.PortClaim{Owner: s.owner, Port: port}))
 			}
 		}
 	}
-	return fallback.Assign(claims, uint16(start), func(port fallback.Port) bool {
+	return directory.AssignFallbacks(claims, uint16(start), func(port directory.FallbackPort) bool {
 		return slices.ContainsFunc(p.wanted[port], func(s *publisher) bool { return p.opens(n, s, port) }) ||
 			p.isOwn(n) && (p.machine.OfContainers[port] || p.machine.IsForeign(port))
 	})

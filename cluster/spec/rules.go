@@ -9,7 +9,7 @@ import (
 	"github.com/moby/moby/v2/errdefs"
 	swarmapi "github.com/moby/swarmkit/v2/api"
 
-	"github.com/ovnd/ovnd/cluster/internal/nodeinfo"
+	"github.com/ovnd/ovnd/cluster/internal/inspect"
 	"github.com/ovnd/ovnd/internal/policy"
 )
 
@@ -39,7 +39,7 @@ func IsSidecar(image string) bool {
 
 // EnforcesRules reports whether a node has [LabelRules].
 func EnforcesRules(n *swarmapi.Node) bool {
-	return nodeinfo.Label(n, LabelRules) == "true"
+	return inspect.EngineLabel(n, LabelRules) == "true"
 }
 
 // NetworksOf returns the IDs of a service's networks, without ingress. During an update tasks are still on

@@ -7,7 +7,7 @@ import (
 
 	swarmapi "github.com/moby/swarmkit/v2/api"
 
-	"github.com/ovnd/ovnd/cluster/internal/nodeinfo"
+	"github.com/ovnd/ovnd/cluster/internal/inspect"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/policy"
@@ -123,7 +123,7 @@ func warnOpenNodes(sw *Swarm, service string, p ruledPort) (texts []string) {
 	nodes, _ := sw.Nodes() // without them there is no warning
 	var open, managers []string
 	for _, n := range nodes {
-		if nodeinfo.Label(n, LabelRulesVersion) != "" || n.Description == nil {
+		if inspect.EngineLabel(n, LabelRulesVersion) != "" || n.Description == nil {
 			continue
 		}
 		if !p.hostMode || EnforcesRules(n) { // other nodes get no task

@@ -8,10 +8,9 @@ import (
 
 	swarmapi "github.com/moby/swarmkit/v2/api"
 
-	"github.com/ovnd/ovnd/cluster/internal/nodeinfo"
-	"github.com/ovnd/ovnd/cluster/internal/specdiff"
+	"github.com/ovnd/ovnd/cluster/internal/inspect"
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/internal/model/labelcheck"
 	"github.com/ovnd/ovnd/internal/policy"
 )
 
@@ -52,7 +51,7 @@ func (m *Manager) warnLabels(sw *Swarm, s *swarmapi.ServiceSpec, req Request) (w
 
 // mayRollBack reports whether an update replaces tasks, and undoes itself if they fail.
 func mayRollBack(s, current *swarmapi.ServiceSpec) bool {
-	return specdiff.ReplacesTasks(s, current) && s.Update != nil && s.Update.FailureAction == swarmapi.UpdateConfig_ROLLBACK
+	return inspect.ReplacesTasks(s, current) && s.Update != nil && s.Update.FailureAction == swarmapi.UpdateConfig_ROLLBACK
 }
 
 // ineffectiveLabels names the labels of a service that do not do what they seem to.
@@ -60,9 +59,9 @@ func ineffectiveLabels(s *swarmapi.ServiceSpec) []string {
 	labels := maps.Clone(s.Annotations.Labels)
 	own := policy.Labels(labels)
 	maps.DeleteFunc(labels, func(key, _ string) bool { _, isRule := own[key]; return isRule }) // checkRules has them
-	texts := labelcheck.Warnings(labelcheck.Service, labels)
+	texts := model.CheckLabels(model.OnService, labels)
 	if c := s.Task.GetContainer(); c != nil {
-		texts = append(texts, labelcheck.Warnings(labelcheck.Task, c.Labels)...)
+		texts = append(texts, model.CheckLabels(model.OnTask, c.Labels)...)
 	}
 	if audited, _ := policy.IsAudited(labels); audited && len(own) == 0 && !policy.EgressOf(labels).Limited {
 		texts = append(texts, fmt.Sprintf(`label %s has no effect without rules: "ovnd flows --suggest" prints some`, policy.LabelAudit))
@@ -119,7 +118,7 @@ func (m *Manager) warnRules(sw *Swarm, s *swarmapi.ServiceSpec) (warnings []stri
 func warnOldNodes(nodes []*swarmapi.Node, s *policy.Service) (warnings []string) {
 	var unable, old []string
 	for _, n := range nodes {
-		switch version := nodeinfo.Label(n, LabelRulesVersion); {
+		switch version := inspect.EngineLabel(n, LabelRulesVersion); {
 		case n.Description == nil, len(s.Labels) == 0:
 		case !EnforcesRules(n):
 			unable = append(unable, Hostname(n))

@@ -7,7 +7,7 @@ import (
 	"github.com/moby/moby/v2/errdefs"
 	swarmapi "github.com/moby/swarmkit/v2/api"
 
-	"github.com/ovnd/ovnd/cluster/internal/nodeinfo"
+	"github.com/ovnd/ovnd/cluster/internal/inspect"
 	"github.com/ovnd/ovnd/internal/model"
 )
 
@@ -60,7 +60,7 @@ func warnSlots(sw *Swarm, s, current *swarmapi.ServiceSpec) (texts []string) {
 		}
 		return texts
 	}
-	if old := sw.nodesWhere(nodeinfo.LacksStableSlots); len(old) > 0 {
+	if old := sw.nodesWhere(inspect.LacksStableSlots); len(old) > 0 {
 		texts = append(texts, fmt.Sprintf("%s cannot apply the %s: tasks of service %s do not run there, and clients there resolve a slot's names only while its task is healthy. That needs an ovnd later than 0.11",
 			someNodes(old), slotsLabel, name))
 	}

@@ -6,7 +6,7 @@ import (
 
 	swarmapi "github.com/moby/swarmkit/v2/api"
 
-	"github.com/ovnd/ovnd/internal/model/fallback"
+	"github.com/ovnd/ovnd/internal/model/directory"
 )
 
 // A Swarm is the view of the swarm for one request. Each function asks the manager at
@@ -16,7 +16,7 @@ type Swarm struct {
 	Nodes    func() ([]*swarmapi.Node, error)
 	Services func() ([]*swarmapi.Service, error)
 	// OwnPorts returns the ID and the ports of the manager's own node. It may be nil.
-	OwnPorts func() (nodeID string, ports fallback.Machine)
+	OwnPorts func() (nodeID string, ports directory.FallbackMachine)
 
 	tasksOf func(serviceID string) ([]*swarmapi.Task, error) // asks each time; may be nil
 }

@@ -16,7 +16,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/ovnd/ovnd/internal/host/chunked"
+	"github.com/ovnd/ovnd/internal/host/localsock"
 )
 
 // TestNcIsInterrupted: Ctrl-C ends a connection on which no data arrives, and the server sees an orderly end.
@@ -35,8 +35,8 @@ func TestNcIsInterrupted(t *testing.T) {
 		}
 		defer conn.Close()
 		if _, err := http.ReadRequest(bufio.NewReader(conn)); err == nil {
-			_, _ = io.WriteString(conn, "HTTP/1.1 101 UPGRADED\r\nConnection: Upgrade\r\nUpgrade: tcp\r\n"+chunked.Header+": 1\r\n\r\n5\r\nhello\r\n")
-			_, err = io.Copy(io.Discard, chunked.New(conn, conn))
+			_, _ = io.WriteString(conn, "HTTP/1.1 101 UPGRADED\r\nConnection: Upgrade\r\nUpgrade: tcp\r\n"+localsock.ChunkedHeader+": 1\r\n\r\n5\r\nhello\r\n")
+			_, err = io.Copy(io.Discard, localsock.NewChunked(conn, conn))
 			upload <- err
 		}
 	}()

@@ -22,7 +22,6 @@ import (
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/background"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/startup"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
-	"github.com/ovnd/ovnd/internal/disk/swarmdir"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/internal/testutil/tier"
 )
@@ -180,7 +179,7 @@ func (s *cutSearch) boot(interrupted step, lateKey string) {
 	}
 	for _, node := range []string{"manager", "worker", "restored", "guest"} {
 		isNew := s.model["name "+node] == "" && interrupted.changes["name "+node] != ""
-		if node == "guest" || isNew && node == "worker" && !swarmdir.HasState(filepath.Join(s.home, node, "swarm")) {
+		if node == "guest" || isNew && node == "worker" && !statedir.HasSwarmState(filepath.Join(s.home, node, "swarm")) {
 			awaitLeader()
 		}
 		switch {
@@ -206,7 +205,7 @@ func (s *cutSearch) boot(interrupted step, lateKey string) {
 func (s *cutSearch) repeatStart(st step) {
 	paths := statedir.Paths{StateDir: filepath.Join(s.home, st.node)}
 	options, _ := background.LoadOptions(paths)
-	isMember := swarmdir.HasState(paths.SwarmDir())
+	isMember := statedir.HasSwarmState(paths.SwarmDir())
 	if got, want := strings.Join(options["insecure-registry"], ""), st.changes["option "+st.node]; isMember && got != want {
 		s.fail(st.node, fmt.Errorf("the node is in a swarm with option %q, want %q", got, want))
 	}

@@ -8,9 +8,9 @@ import (
 	"github.com/ovnd/ovnd/cmd/ovnd/demo"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/builds"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/compose"
-	"github.com/ovnd/ovnd/cmd/ovnd/internal/democmd"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/entry"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/localswarm"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/test"
 	"github.com/ovnd/ovnd/containerfs"
 	"github.com/ovnd/ovnd/doctor"
 	"github.com/ovnd/ovnd/image"
@@ -36,7 +36,7 @@ func roles() []role {
 		{"replacement for su, runuser, gosu, su-exec and setpriv in containers", always, func() int { container.MaybeStandIn(); return notThis }},
 		{"doctor's child that tries namespaces, ovnd-doctor", always, func() int { doctor.MaybeProbe(); return notThis }},
 		{"the built-in image ovnd/whoami", named(whoami.Name), func() int { return whoami.Main(os.Args[1:]) }},
-		{"the demo's view from inside a task", firstArgs(demo.ProbeName), func() int { return democmd.Probe(os.Args[2:]) }},
+		{"the demo's view from inside a task", firstArgs(demo.ProbeName), func() int { return test.Probe(os.Args[2:]) }},
 		{"what cleans up after a killed test or demo, ovnd-swarm-guard", localswarm.IsGuard, localswarm.RunGuard},
 		{"traffic and data planes of benchmarks", firstArgs(bench.ChildArgs...), func() int { bench.RunChild(); return notThis }},
 		{"first process of a container", func() bool { return os.Getpid() == 1 }, entry.RunAsInit},

@@ -9,7 +9,6 @@ import (
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/connect"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/docker"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/entry"
-	"github.com/ovnd/ovnd/cmd/ovnd/internal/faults"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/guests"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/observe"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/startup"
@@ -42,7 +41,7 @@ func newRootCommand(c *cli.CLI) *cobra.Command {
 		system.demo,
 		system.compose,
 		system.test,
-		faults.NewFaultCommand(c),
+		observe.NewFaultCommand(c),
 		system.bench,
 		connect.NewRunCommand(c, system.startRun),
 		guests.NewInviteCommand(c),

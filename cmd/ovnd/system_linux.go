@@ -7,7 +7,6 @@ import (
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/builds"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/compose"
-	"github.com/ovnd/ovnd/cmd/ovnd/internal/democmd"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/lifecycle"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/sandboxed"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/test"
@@ -20,7 +19,7 @@ func newSystemCommands(c *cli.CLI) systemCommands {
 	}
 	return systemCommands{
 		up: lifecycle.NewUpCommand(c), down: lifecycle.NewDownCommand(c), enable: lifecycle.NewEnableCommand(c), disable: lifecycle.NewDisableCommand(c),
-		upgrade: lifecycle.NewUpgradeCommand(c), doctor: lifecycle.NewDoctorCommand(c), demo: democmd.NewDemoCommand(c), bench: benchmark.NewBenchCommand(c),
+		upgrade: lifecycle.NewUpgradeCommand(c), doctor: lifecycle.NewDoctorCommand(c), demo: test.NewDemoCommand(c), bench: benchmark.NewBenchCommand(c),
 		compose: compose.NewComposeCommand(c), test: test.NewTestCommand(c), attach: sandboxed.NewAttachCommand(c), plugin: sandboxed.NewPluginCommand(c),
 		uninstall: lifecycle.NewUninstallCommand(c), startRun: sandboxed.Start, leaveStopped: lifecycle.LeaveStopped,
 		newBuild: func() *cobra.Command { return builds.NewBuildCommand(c) },

@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/ovnd/ovnd/encap"
-	"github.com/ovnd/ovnd/internal/packet/clientopt"
+	"github.com/ovnd/ovnd/internal/proxy/clientaddr"
 )
 
 // acks returns n acknowledgments of a flow, each for 1000 more bytes.
@@ -164,7 +164,7 @@ func withIPOptions(p []byte) []byte {
 		encap.IPv6(p).SetPayloadLen(len(p) - encap.IPv6HeaderLen)
 		return p
 	}
-	return clientopt.Append(nil, p, make([]byte, 8))
+	return clientaddr.AppendOption(nil, p, make([]byte, 8))
 }
 
 func TestOddIPHeadersAreNotJoined(t *testing.T) {

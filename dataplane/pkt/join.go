@@ -4,7 +4,7 @@ import (
 	"encoding/binary"
 
 	"github.com/ovnd/ovnd/encap"
-	"github.com/ovnd/ovnd/internal/packet/clientopt"
+	"github.com/ovnd/ovnd/internal/proxy/clientaddr"
 )
 
 /* Generic receive offload (GRO)
@@ -222,7 +222,7 @@ func joinable(ip *encap.IP) (headerLen int) {
 		if at != encap.IPv6HeaderLen {
 			return 0
 		}
-	} else if at != encap.IPv4HeaderLen && (ip.Protocol != encap.ProtocolUDP || !clientopt.IsIn(b)) {
+	} else if at != encap.IPv4HeaderLen && (ip.Protocol != encap.ProtocolUDP || !clientaddr.HasOption(b)) {
 		return 0
 	} else if binary.BigEndian.Uint16(b[6:])&^ipv4DontFragment != 0 {
 		return 0

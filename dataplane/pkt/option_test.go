@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/ovnd/ovnd/encap"
-	"github.com/ovnd/ovnd/internal/packet/clientopt"
+	"github.com/ovnd/ovnd/internal/proxy/clientaddr"
 )
 
 func TestJoinNamedDatagrams(t *testing.T) {
@@ -15,7 +15,7 @@ func TestJoinNamedDatagrams(t *testing.T) {
 		udp := encap.UDP(ip.Payload())
 		udp.SetLength(size)
 		udp.SetChecksum(encap.Checksum(udp, ip.PseudoSum(encap.ProtocolUDP, size)))
-		return clientopt.Append(nil, ip, clientopt.New(netip.MustParseAddrPort(client)))
+		return clientaddr.AppendOption(nil, ip, clientaddr.NewOption(netip.MustParseAddrPort(client)))
 	}
 	var s sink
 	join(t, &s, [][]byte{from("192.0.2.1:1"), from("192.0.2.1:1"), from("192.0.2.2:1")})

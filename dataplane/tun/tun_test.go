@@ -14,7 +14,6 @@ import (
 	"golang.org/x/sys/unix"
 	wgtun "golang.zx2c4.com/wireguard/tun"
 
-	"github.com/ovnd/ovnd/dataplane/internal/calltest"
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
@@ -255,7 +254,7 @@ func TestTAPAnswersARP(t *testing.T) {
 }
 
 func TestCreateNamesTheRemedy(t *testing.T) {
-	calltest.ChecksDescriptors(t)
+	lab.ChecksDescriptors(t)
 	for _, c := range []struct {
 		call, flag uint32
 		errno      unix.Errno
@@ -278,23 +277,23 @@ func TestCreateNamesTheRemedy(t *testing.T) {
 }
 
 func TestErrorsLeaveNoDescriptor(t *testing.T) {
-	calltest.WithFewDescriptors(t, func() error {
+	lab.WithFewDescriptors(t, func() error {
 		files, err := CreateTAP("tap0", encap.MAC{2}, 1400, 2)
 		closeAll(files)
 		return err
 	})
 	for _, call := range []uint32{unix.SYS_FCNTL, unix.SYS_SENDTO} {
-		calltest.Fails(t, call, func() error { _, _, err := Create("tun0", 1400, 1); return err })
+		lab.Fails(t, call, func() error { _, _, err := Create("tun0", 1400, 1); return err })
 	}
 	for _, call := range []uint32{unix.SYS_FCNTL, unix.SYS_IOCTL} {
-		calltest.Fails(t, call, func() error {
+		lab.Fails(t, call, func() error {
 			f, _ := os.Open(os.DevNull)
 			defer f.Close()
 			_, err := Adopt(f)
 			return err
 		})
 	}
-	calltest.ChecksDescriptors(t)
+	lab.ChecksDescriptors(t)
 	if _, err := CreateTAP("a-name-that-is-too-long", encap.MAC{2}, 1400, 1); err == nil {
 		t.Error("a long name was accepted")
 	}

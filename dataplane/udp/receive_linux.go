@@ -6,6 +6,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/ovnd/ovnd/internal/proc/budget"
 	"github.com/ovnd/ovnd/internal/udp/gso"
 )
 
@@ -77,11 +78,11 @@ func (r *Receiver) Queued(i int) int {
 	for i++; i < r.got; i++ {
 		read += r.reader.Len(i)
 	}
-	return max(int(gso.MemInfo(r.fd)[unix.SK_MEMINFO_RMEM_ALLOC]), read)
+	return max(int(budget.SocketMemory(r.fd)[unix.SK_MEMINFO_RMEM_ALLOC]), read)
 }
 
 // Dropped is [Underlay.Dropped] for this socket.
-func (r *Receiver) Dropped() uint64 { return uint64(gso.MemInfo(r.fd)[unix.SK_MEMINFO_DROPS]) }
+func (r *Receiver) Dropped() uint64 { return uint64(budget.SocketMemory(r.fd)[unix.SK_MEMINFO_DROPS]) }
 
 // shutdown wakes goroutines that wait for the descriptor. On an unconnected UDP socket
 // shutdown(2) does so although it returns ENOTCONN.

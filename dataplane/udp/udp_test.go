@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/proc/budget"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/internal/udp/gso"
 	"github.com/ovnd/ovnd/lab"
@@ -154,7 +155,7 @@ func TestSendReceive(t *testing.T) {
 func TestTakesAll(t *testing.T) {
 	a, b := pair(t, 1500, false)
 	s, to := a.NewSender(), NewAddr(b.Local())
-	room := int(gso.MemInfo(a.ports[0])[unix.SK_MEMINFO_SNDBUF])/4*3 + 80<<10 - 1 // messages may cross the limit by this much
+	room := int(budget.SocketMemory(a.ports[0])[unix.SK_MEMINFO_SNDBUF])/4*3 + 80<<10 - 1 // messages may cross the limit by this much
 	if !s.TakesAll(to, 0, room) || s.TakesAll(to, 0, room+1) {
 		t.Errorf("an empty buffer does not take %d bytes exactly", room)
 	}

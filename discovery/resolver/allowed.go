@@ -7,13 +7,13 @@ import (
 
 	"github.com/miekg/dns"
 
-	"github.com/ovnd/ovnd/internal/model/lookup"
+	"github.com/ovnd/ovnd/internal/model/directory"
 )
 
 // This file applies the client's list of allowed hosts, and reports answers to its guard.
 
 func (c *client) permits(name string) bool {
-	return c.scope.Guard == nil || c.scope.Guard.Permits(lookup.Canonical(name))
+	return c.scope.Guard == nil || c.scope.Guard.Permits(directory.CanonicalName(name))
 }
 
 // limit returns the answer to a question that the client's list keeps from leaving, otherwise nil.
@@ -85,29 +85,29 @@ func (c *client) observe(q *query, reply *dns.Msg) *dns.Msg {
 		c.scope.Answered(q.name, addrs)
 	}
 	if result, matters := resultOf(q, reply); matters && c.scope.Guard != nil {
-		c.scope.Guard.Answered(lookup.Answer{Name: q.name, Expanded: q.expanded, Result: result, Addrs: addrs, TCPPort: q.tcpPort})
+		c.scope.Guard.Answered(directory.DNSAnswer{Name: q.name, Expanded: q.expanded, Result: result, Addrs: addrs, TCPPort: q.tcpPort})
 	}
 	return reply
 }
 
 // resultOf returns how a question has ended. Of the names on the client's networks only IPv4 addresses matter.
-func resultOf(q *query, reply *dns.Msg) (result lookup.Result, matters bool) {
+func resultOf(q *query, reply *dns.Msg) (result directory.DNSResult, matters bool) {
 	hasRecords := slices.ContainsFunc(reply.Answer, func(rr dns.RR) bool { // a CNAME alone answers nothing
 		return rr.Header().Rrtype == q.q.Qtype || q.q.Qtype == dns.TypeANY
 	})
 	switch {
 	case q.source == denied:
-		return lookup.Denied, true
+		return directory.DNSDenied, true
 	case q.source == fromNetworks && hasRecords:
-		return lookup.Inside, true
+		return directory.DNSInside, true
 	case q.source == fromNetworks:
-		return lookup.NoName, q.q.Qtype == dns.TypeA
+		return directory.DNSNoName, q.q.Qtype == dns.TypeA
 	case reply.Rcode != dns.RcodeSuccess:
-		return lookup.NoName, true
+		return directory.DNSNoName, true
 	case hasRecords:
-		return lookup.Found, true
+		return directory.DNSFound, true
 	}
-	return lookup.NoData, true
+	return directory.DNSNoData, true
 }
 
 // addressesIn returns the addresses of an answer, whatever CNAME records lead to them.

@@ -9,7 +9,7 @@ import (
 
 	"github.com/miekg/dns"
 
-	"github.com/ovnd/ovnd/internal/model/lookup"
+	"github.com/ovnd/ovnd/internal/model/directory"
 )
 
 // A listGuard permits some names, and records results.
@@ -23,7 +23,7 @@ type listGuard struct {
 func (*listGuard) Limited() bool              { return true }
 func (g *listGuard) Permits(name string) bool { return slices.Contains(g.names, name) }
 
-func (g *listGuard) Answered(a lookup.Answer) {
+func (g *listGuard) Answered(a directory.DNSAnswer) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.results = append(g.results, fmt.Sprint(cmp.Or(a.Expanded, a.Name), " ", a.Result, a.Addrs))
@@ -45,7 +45,7 @@ func TestOnlyListedQuestionsLeave(t *testing.T) {
 		for _, qtype := range []uint16{dns.TypeA, dns.TypeAAAA, dns.TypeTXT, dns.TypeHTTPS, dns.TypeANY} {
 			for _, name := range []string{"b.test", "printer2", "x.a.test"} {
 				got := exchange(t, network, server, question(name, qtype))
-				if want := fmt.Sprint(name, " ", lookup.Denied, " []"); got.Rcode != dns.RcodeNameError || guard.last() != want {
+				if want := fmt.Sprint(name, " ", directory.DNSDenied, " []"); got.Rcode != dns.RcodeNameError || guard.last() != want {
 					t.Errorf("%s, type %d: %s\n%v", name, qtype, guard.last(), got)
 				}
 			}
@@ -56,7 +56,7 @@ func TestOnlyListedQuestionsLeave(t *testing.T) {
 		t.Errorf("HTTPS of a listed name: %v", got)
 	}
 	for name, qtype := range map[string]uint16{"_http._tcp.a.test": dns.TypeSRV, "wiki2.other.example": dns.TypeA} {
-		if exchange(t, "udp", server, question(name, qtype)); guard.last() != fmt.Sprint(name, " ", lookup.NoName, " []") {
+		if exchange(t, "udp", server, question(name, qtype)); guard.last() != fmt.Sprint(name, " ", directory.DNSNoName, " []") {
 			t.Errorf("a question on the way to a listed host: %s", guard.last())
 		}
 	}
@@ -64,18 +64,18 @@ func TestOnlyListedQuestionsLeave(t *testing.T) {
 		t.Fatalf("%d questions have left, or the guest has no name", len(got))
 	}
 	for name, want := range map[string]string{
-		"a.test":       fmt.Sprint("a.test ", lookup.Found, " ["+outside+"]"),
-		"wiki2":        fmt.Sprint("wiki2.corp.example ", lookup.Found, " ["+outside+"]"),
-		"missing.test": fmt.Sprint("missing.test ", lookup.NoName, " []"),
-		"queue":        fmt.Sprint("queue ", lookup.Inside, " [10.40.0.2]"),
-		"app":          fmt.Sprint("app ", lookup.NoData, " []"),
+		"a.test":       fmt.Sprint("a.test ", directory.DNSFound, " ["+outside+"]"),
+		"wiki2":        fmt.Sprint("wiki2.corp.example ", directory.DNSFound, " ["+outside+"]"),
+		"missing.test": fmt.Sprint("missing.test ", directory.DNSNoName, " []"),
+		"queue":        fmt.Sprint("queue ", directory.DNSInside, " [10.40.0.2]"),
+		"app":          fmt.Sprint("app ", directory.DNSNoData, " []"),
 	} {
 		if addressOf(t, server, name); guard.last() != want {
 			t.Errorf("%s: got %q, want %q", name, guard.last(), want)
 		}
 	}
 	for _, q := range up.queries() {
-		if name := lookup.Canonical(q.msg.Question[0].Name); !guard.Permits(name) && name != "app.other.example" && name != "app.corp.example" {
+		if name := directory.CanonicalName(q.msg.Question[0].Name); !guard.Permits(name) && name != "app.other.example" && name != "app.corp.example" {
 			t.Errorf("%s has left", name)
 		}
 	}
@@ -89,19 +89,19 @@ func TestSearchForListedNames(t *testing.T) {
 	up := zone(t, "wiki2.corp.example.")
 	server := serve(t, New(Config{Store: store, Upstreams: up.list, Search: func() []string { return []string{"other.example", "corp.example"} }}), scope)
 	for name, want := range map[string]string{
-		"a.test.corp.example":   fmt.Sprint("a.test.corp.example ", lookup.NoName, " []"),
-		"wiki.eng":              fmt.Sprint("wiki.eng ", lookup.NoName, " []"),
-		"db.prod.other.example": fmt.Sprint("db.prod.other.example ", lookup.NoName, " []"), // first with ndots:5; prod is a top-level domain
-		"example.com":           fmt.Sprint("example.com ", lookup.Denied, " []"),
-		"b.test.corp.example":   fmt.Sprint("b.test.corp.example ", lookup.Denied, " []"),
-		"wiki2":                 fmt.Sprint("wiki2.corp.example ", lookup.Found, " ["+outside+"]"),
+		"a.test.corp.example":   fmt.Sprint("a.test.corp.example ", directory.DNSNoName, " []"),
+		"wiki.eng":              fmt.Sprint("wiki.eng ", directory.DNSNoName, " []"),
+		"db.prod.other.example": fmt.Sprint("db.prod.other.example ", directory.DNSNoName, " []"), // first with ndots:5; prod is a top-level domain
+		"example.com":           fmt.Sprint("example.com ", directory.DNSDenied, " []"),
+		"b.test.corp.example":   fmt.Sprint("b.test.corp.example ", directory.DNSDenied, " []"),
+		"wiki2":                 fmt.Sprint("wiki2.corp.example ", directory.DNSFound, " ["+outside+"]"),
 	} {
 		if addressOf(t, server, name); guard.last() != want {
 			t.Errorf("%s: got %q, want %q", name, guard.last(), want)
 		}
 	}
 	for _, q := range up.queries() {
-		if name := lookup.Canonical(q.msg.Question[0].Name); !guard.Permits(name) {
+		if name := directory.CanonicalName(q.msg.Question[0].Name); !guard.Permits(name) {
 			t.Errorf("%s has left", name)
 		}
 	}
@@ -110,7 +110,7 @@ func TestSearchForListedNames(t *testing.T) {
 func TestAliasAloneIsNoAnswer(t *testing.T) {
 	q := &query{q: dns.Question{Qtype: dns.TypeAAAA}, source: fromOutside}
 	reply := &dns.Msg{Answer: []dns.RR{&dns.CNAME{Hdr: dns.RR_Header{Rrtype: dns.TypeCNAME}}}}
-	if result, _ := resultOf(q, reply); result != lookup.NoData {
+	if result, _ := resultOf(q, reply); result != directory.DNSNoData {
 		t.Errorf("the result is %v", result)
 	}
 }

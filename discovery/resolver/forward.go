@@ -10,7 +10,7 @@ import (
 
 	"github.com/miekg/dns"
 
-	"github.com/ovnd/ovnd/internal/model/lookup"
+	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/wait/backoff"
 )
 
@@ -98,7 +98,7 @@ func (c *client) inSearchDomains(ctx context.Context, q *query) (reply *dns.Msg,
 			reply = q.failure(dns.RcodeServerFailure)
 		case answer == nil:
 		case len(answer.Answer) > 0:
-			q.expanded = lookup.Canonical(full)
+			q.expanded = directory.CanonicalName(full)
 			reply = q.relay(answer)
 			alias := &dns.CNAME{
 				Hdr:    dns.RR_Header{Name: q.q.Name, Rrtype: dns.TypeCNAME, Class: dns.ClassINET, Ttl: ttl},

@@ -12,7 +12,7 @@ import (
 
 	"github.com/miekg/dns"
 
-	"github.com/ovnd/ovnd/internal/model/lookup"
+	"github.com/ovnd/ovnd/internal/model/directory"
 )
 
 // This file ranks the names of guests. Guests are not trusted, so their names count only where
@@ -255,7 +255,7 @@ type HostLookup func(ctx context.Context, network, name string) ([]netip.Addr, e
 // Outranked reports whether a name that is [Meaning.Contested] exists for the machine's resolver. It
 // is for proxies, whose clients do not use DNS. Loopback addresses do not count: they mean the machine.
 func (s *Server) Outranked(ctx context.Context, name string, resolve HostLookup) bool {
-	name = lookup.Canonical(name)
+	name = directory.CanonicalName(name)
 	return s.hostVerdicts.outside(ctx, name, s.verdictTTL, func(ctx context.Context) finding {
 		addrs, err := resolve(ctx, "ip", name)
 		why, isDNS := errors.AsType[*net.DNSError](err)

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/ovnd/ovnd/internal/model/lookup"
+	"github.com/ovnd/ovnd/internal/model/directory"
 )
 
 // maxHostsLen is the maximum number of bytes to read from a hosts file. Public block
@@ -82,7 +82,7 @@ func parseHosts(content string) (addrs map[string][]netip.Addr, names map[netip.
 			names[addr] = fields[1]
 		}
 		for _, name := range fields[1:] {
-			name = lookup.Canonical(name)
+			name = directory.CanonicalName(name)
 			if !slices.Contains(addrs[name], addr) {
 				addrs[name] = append(addrs[name], addr)
 			}

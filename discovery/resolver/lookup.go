@@ -7,7 +7,6 @@ import (
 	"strings"
 
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/internal/model/lookup"
 )
 
 // A Meaning is what a name means on a client's networks.
@@ -30,7 +29,7 @@ type Meaning struct {
 func (s *Server) Meaning(scope Scope, name string) Meaning {
 	c := &client{s: s, scope: scope}
 	var room [8]*index
-	name, networks := lookup.Canonical(name), c.networks(room[:0])
+	name, networks := directory.CanonicalName(name), c.networks(room[:0])
 	r, on, learning := meaning(networks, name)
 	m := Meaning{Learning: learning}
 	if r == nil {

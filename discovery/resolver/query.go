@@ -5,7 +5,7 @@ import (
 
 	"github.com/miekg/dns"
 
-	"github.com/ovnd/ovnd/internal/model/lookup"
+	"github.com/ovnd/ovnd/internal/model/directory"
 )
 
 const (
@@ -60,7 +60,7 @@ func (c *client) read(packet []byte, tcp bool) (q *query, reply *dns.Msg) {
 		return nil, headerOnly(packet, dns.RcodeFormatError)
 	}
 	q = &query{msg: msg, q: msg.Question[0]}
-	q.name = lookup.Canonical(q.q.Name)
+	q.name = directory.CanonicalName(q.q.Name)
 	opts := 0
 	for _, rr := range msg.Extra {
 		if opt, ok := rr.(*dns.OPT); ok {

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/internal/model/lookup"
 )
 
 // ttl is the time to live of answers from the directory, in seconds. A cache may return
@@ -79,7 +78,7 @@ type Scope struct {
 	// lower case and without the final dot. addrs is empty if the name did not resolve.
 	Answered func(name string, addrs []netip.Addr)
 	// Guard, if not nil, decides which names may be asked outside. It is for the node: its type is internal.
-	Guard lookup.Guard
+	Guard directory.DNSGuard
 }
 
 // A Server answers queries for any number of scopes. All methods are safe for

@@ -15,7 +15,7 @@ import (
 	"github.com/miekg/dns"
 	"golang.org/x/sync/errgroup"
 
-	"github.com/ovnd/ovnd/internal/model/lookup"
+	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/proc/budget"
 	"github.com/ovnd/ovnd/internal/proxy/serving"
 )
@@ -89,7 +89,7 @@ func (s *Server) client(scope Scope) *client {
 	}
 	c.search = c.searchDomains()
 	for name, addrs := range scope.Names {
-		name = lookup.Canonical(name)
+		name = directory.CanonicalName(name)
 		c.names[name] = append(c.names[name], addrs...)
 	}
 	for alias, name := range scope.Aliases {

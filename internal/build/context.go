@@ -22,7 +22,6 @@ import (
 	fstypes "github.com/tonistiigi/fsutil/types"
 
 	"github.com/ovnd/ovnd/containerfs"
-	"github.com/ovnd/ovnd/internal/build/fingerprint"
 )
 
 // The limits of a context, and of a download.
@@ -107,9 +106,9 @@ func (j *Job) localSource(name string, attrs map[string]string, v *vertex) (s sn
 		return s, err
 	}
 	filter.ExcludePatterns = append(filter.ExcludePatterns, workDirs...)
-	req := fingerprint.Request{Name: name, Include: filter.IncludePatterns, Exclude: filter.ExcludePatterns, Follow: filter.FollowPaths}
+	req := FingerprintRequest{Name: name, Include: filter.IncludePatterns, Exclude: filter.ExcludePatterns, Follow: filter.FollowPaths}
 	if attrs[pb.AttrLocalDiffer] != pb.AttrLocalDifferNone { // that marks the files that the frontend reads itself
-		s.fingerprint = fingerprint.Ask(j.ctx, caller, req)
+		s.fingerprint = askFingerprint(j.ctx, caller, req)
 	}
 	if s.fingerprint == "" {
 		return j.transfer(caller, req, v)
@@ -118,7 +117,7 @@ func (j *Job) localSource(name string, attrs map[string]string, v *vertex) (s sn
 		v := j.newVertex("", "[internal] transfer "+name, nil).start()
 		got, err := j.transfer(caller, req, v)
 		if files, openErr := fsutil.NewFS(got.dir); err == nil && openErr == nil {
-			got.fingerprint, _ = fingerprint.Of(j.ctx, files) // without one the next build transfers them again
+			got.fingerprint, _ = Fingerprint(j.ctx, files) // without one the next build transfers them again
 		}
 		return got, v.end(err)
 	})
@@ -126,7 +125,7 @@ func (j *Job) localSource(name string, attrs map[string]string, v *vertex) (s sn
 }
 
 // transfer copies files of the client into a new directory.
-func (j *Job) transfer(caller session.Caller, req fingerprint.Request, v *vertex) (s snapshot, err error) {
+func (j *Job) transfer(caller session.Caller, req FingerprintRequest, v *vertex) (s snapshot, err error) {
 	if s.dir, err = j.newDir(); err != nil {
 		return s, err
 	}

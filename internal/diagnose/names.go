@@ -11,7 +11,6 @@ import (
 
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/internal/model/lookup"
 )
 
 // A Name is a name on one network.
@@ -60,7 +59,7 @@ func (e *explainer) isAddress() bool {
 
 // host returns the destination in lower case, without the prefixes that select a service's tasks.
 func (e *explainer) host() string {
-	host := lookup.Canonical(e.req.Host)
+	host := directory.CanonicalName(e.req.Host)
 	return strings.TrimPrefix(strings.TrimPrefix(host, "tasks."), "members.")
 }
 

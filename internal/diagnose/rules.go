@@ -8,7 +8,7 @@ import (
 
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/encap"
-	"github.com/ovnd/ovnd/internal/model/lookup"
+	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/policy"
 )
 
@@ -25,7 +25,7 @@ func (e *explainer) explainUnlisted() {
 	if e.Unlisted == nil {
 		return
 	}
-	host := lookup.Canonical(e.req.Host)
+	host := directory.CanonicalName(e.req.Host)
 	lacking := e.Unlisted.Lacking
 	if len(lacking) == 0 {
 		lacking = []policy.Need{{Host: host, Protocol: ProtocolOf(e.req.Protocol), Port: e.req.Port}}

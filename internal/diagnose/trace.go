@@ -1,6 +1,6 @@
 // Package diagnose explains why a connection fails, for "ovnd check". It builds for every system.
 //
-// Package prober tries the connection on the source's node, and records a [Trace]. [Explain] runs on the
+// A [Prober] tries the connection on the source's node, and records a [Trace]. [Explain] runs on the
 // machine that the user has asked. It adds what that machine knows about the swarm, a [View], and returns the steps
 // up to the first that fails.
 package diagnose

@@ -27,7 +27,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/ovnd/ovnd/internal/guest/conntrack"
 	"github.com/ovnd/ovnd/internal/guest/wire"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/wait/wakeup"
@@ -82,7 +81,7 @@ type Client struct {
 	counters     wire.Counters
 	held         heldPackets
 	polling      polling
-	conns        conntrack.Table
+	conns        wire.Conntrack
 	explanations explanations
 
 	latest atomic.Pointer[session]                  // from before its hello

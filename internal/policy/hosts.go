@@ -12,7 +12,7 @@ import (
 
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/host/subnets"
-	"github.com/ovnd/ovnd/internal/model/lookup"
+	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/packet/ip6"
 )
 
@@ -141,7 +141,7 @@ func IsHostName(name string) bool {
 		}
 	}
 	isNumber := strings.Trim(last, "0123456789") == "" // as in a mistyped address
-	return len(name) <= lookup.MaxNameLen && !isNumber
+	return len(name) <= directory.MaxNameLen && !isNumber
 }
 
 func isForeignToNames(c rune) bool {

@@ -11,13 +11,13 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/ovnd/ovnd/internal/packet/clientopt"
+	"github.com/ovnd/ovnd/internal/proxy/clientaddr"
 	"github.com/ovnd/ovnd/internal/udp/datagram"
 )
 
 const (
 	// FirstPort is the first port that a stack chooses for its own connections. A balancer's NAT has the lower ones.
-	FirstPort = clientopt.FirstPort
+	FirstPort = clientaddr.FirstOptionPort
 	// maxUnread limits the bytes that wait for Read. A datagram counts as at least minUnread.
 	maxUnread, minUnread = 256 << 10, 256
 )
@@ -75,7 +75,7 @@ func (u *UDP) Dial(local, remote netip.AddrPort) (*UDPConn, error) {
 
 // NameClient makes each datagram name the client of a published port, unless that is zero. Call it before the first
 // datagram. The connection must be one of IPv4.
-func (c *UDPConn) NameClient(client netip.AddrPort) { c.option = clientopt.New(client) }
+func (c *UDPConn) NameClient(client netip.AddrPort) { c.option = clientaddr.NewOption(client) }
 
 // End returns c, for [datagram.EndOf].
 func (c *UDPConn) End() datagram.End { return c }

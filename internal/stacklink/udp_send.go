@@ -12,7 +12,7 @@ import (
 
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/encap"
-	"github.com/ovnd/ovnd/internal/packet/clientopt"
+	"github.com/ovnd/ovnd/internal/proxy/clientaddr"
 	"github.com/ovnd/ovnd/internal/udp/datagram"
 )
 
@@ -22,7 +22,7 @@ const hopLimit = 64
 type udpRoute struct {
 	udp *UDP
 	ends
-	option []byte // of package clientopt, or nil
+	option []byte // from clientaddr.NewOption, or nil
 }
 
 // To returns the sender of datagrams between two addresses.
@@ -88,7 +88,7 @@ func (r *udpRoute) frame(q *datagram.Queued) []byte {
 		header.IPv4(h).SetTOS(q.TOS, 0)
 		header.IPv4(h).SetFlagsFragmentOffset(0, 0) // without DF, so that a narrow path fragments the datagrams
 		h.SetID(uint16(r.udp.lastID.Add(count) - count))
-		clientopt.Put(ip.Packet, r.option)
+		clientaddr.PutOption(ip.Packet, r.option)
 	}
 	udp := ip.Payload()
 	header.UDP(udp).Encode(&header.UDPFields{SrcPort: r.local.Port(), DstPort: r.remote.Port(), Length: uint16(length)})
@@ -114,7 +114,7 @@ func (r *udpRoute) sendOne(d datagram.Run) error {
 	option, mtu := r.option, int(link.MTU())-growth
 	var frames [][]byte
 	for fragment := range encap.IPv4(whole).Fragments(make([]byte, mtu), mtu) {
-		frames, option = append(frames, clientopt.Append(make([]byte, pkt.MetaLen), fragment, option)), nil
+		frames, option = append(frames, clientaddr.AppendOption(make([]byte, pkt.MetaLen), fragment, option)), nil
 	}
 	link.stats.out.Add(uint64(len(frames)))
 	link.send(frames)

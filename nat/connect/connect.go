@@ -14,7 +14,6 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/internal/host/envproxy"
-	"github.com/ovnd/ovnd/internal/host/sysroots"
 	"github.com/ovnd/ovnd/internal/proxy/eyeballs"
 )
 
@@ -94,7 +93,7 @@ func DialProxy(ctx context.Context, proxy *url.URL) (net.Conn, error) {
 	case "http":
 		d = &net.Dialer{}
 	case "https":
-		d = &tls.Dialer{Config: &tls.Config{RootCAs: sysroots.Current(), MinVersion: tls.VersionTLS12}}
+		d = &tls.Dialer{Config: &tls.Config{RootCAs: envproxy.SystemRoots(), MinVersion: tls.VersionTLS12}}
 	default:
 		return nil, fmt.Errorf("HTTPS_PROXY: a proxy of type %s is not supported, only http and https", proxy.Scheme)
 	}

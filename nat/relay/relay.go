@@ -14,7 +14,7 @@ import (
 
 	"github.com/ovnd/ovnd/crypto"
 	"github.com/ovnd/ovnd/encap"
-	"github.com/ovnd/ovnd/internal/proxy/gate"
+	"github.com/ovnd/ovnd/internal/proxy/serving"
 	"github.com/ovnd/ovnd/internal/udp/sendq"
 	"github.com/ovnd/ovnd/internal/wait/wakeup"
 )
@@ -56,7 +56,7 @@ type Relay struct {
 	instance   uint64 // see helloMessage
 	stats      counters
 	budget     *sendq.Budget // of the queues of all connections
-	handshakes gate.Gate
+	handshakes serving.Gate
 	active     atomic.Int64 // last packet sent or received, except gossip
 	overloaded atomic.Int64 // last packet that a queue dropped
 	clients    clients

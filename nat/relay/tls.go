@@ -5,7 +5,7 @@ import (
 	"errors"
 
 	"github.com/ovnd/ovnd/crypto"
-	"github.com/ovnd/ovnd/internal/proxy/alpn"
+	"github.com/ovnd/ovnd/internal/proxy/clienthello"
 )
 
 // Protocol is the ALPN name of this protocol.
@@ -17,7 +17,7 @@ var ErrUnsupported = errors.New("the other end does not speak " + Protocol)
 
 // handshakeError returns ErrUnsupported for the alert of a server that knows other protocols only.
 func handshakeError(err error) error {
-	if alpn.Refused(err) {
+	if clienthello.IsALPNRefused(err) {
 		return ErrUnsupported
 	}
 	return err

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/ovnd/ovnd/internal/host/socktable"
+	"github.com/ovnd/ovnd/internal/proxy/listeners"
 )
 
 // From version 27, macOS lists for a process only its own sockets. A local client then counts as this user's
@@ -22,7 +22,7 @@ const (
 // A soleUserRule admits local clients on a system that hides their sockets.
 type soleUserRule struct {
 	self         uint32
-	sockets      func(udp bool) ([]socktable.Socket, error)
+	sockets      func(udp bool) ([]listeners.TableEntry, error)
 	processUsers func() ([]uint32, error) // real and effective
 }
 
@@ -31,7 +31,7 @@ type soleUserRule struct {
 func (r soleUserRule) applies() bool {
 	for _, udp := range []bool{true, false} {
 		table, _ := r.sockets(udp) // a list that is refused shows nothing either
-		if slices.ContainsFunc(table, func(s socktable.Socket) bool { return s.Owner != r.self }) {
+		if slices.ContainsFunc(table, func(s listeners.TableEntry) bool { return s.Owner != r.self }) {
 			return false
 		}
 	}

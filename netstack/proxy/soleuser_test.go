@@ -5,21 +5,21 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/ovnd/ovnd/internal/host/socktable"
+	"github.com/ovnd/ovnd/internal/proxy/listeners"
 )
 
 func TestSoleUserRule(t *testing.T) {
 	const me, resolver = 501, 65
-	alone, own := []uint32{0, resolver, nobodyUID, me}, []socktable.Socket{{Owner: me}}
+	alone, own := []uint32{0, resolver, nobodyUID, me}, []listeners.TableEntry{{Owner: me}}
 	for _, tc := range []struct {
 		what     string
-		sockets  []socktable.Socket
+		sockets  []listeners.TableEntry
 		users    []uint32
 		usersErr error
 		admits   bool
 		says     string
 	}{
-		{what: "a full list without the client", sockets: []socktable.Socket{{Owner: me}, {Owner: resolver}}, users: alone},
+		{what: "a full list without the client", sockets: []listeners.TableEntry{{Owner: me}, {Owner: resolver}}, users: alone},
 		{what: "alone", sockets: own, users: alone, admits: true, says: "accepts all local programs"},
 		{what: "an empty list", users: alone, admits: true, says: "accepts all local programs"},
 		{what: "a second person", sockets: own, users: []uint32{0, me, 502}, says: "user 502 has a process"},
@@ -29,7 +29,7 @@ func TestSoleUserRule(t *testing.T) {
 	} {
 		r := soleUserRule{
 			self:         me,
-			sockets:      func(bool) ([]socktable.Socket, error) { return tc.sockets, nil },
+			sockets:      func(bool) ([]listeners.TableEntry, error) { return tc.sockets, nil },
 			processUsers: func() ([]uint32, error) { return tc.users, tc.usersErr },
 		}
 		if says := r.describe(); r.admits() != tc.admits || !strings.Contains(says, tc.says) || (says == "") != (tc.says == "") {

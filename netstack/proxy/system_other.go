@@ -6,7 +6,7 @@ import (
 	"context"
 	"net"
 
-	"github.com/ovnd/ovnd/internal/host/socktable"
+	"github.com/ovnd/ovnd/internal/proxy/listeners"
 	"github.com/ovnd/ovnd/internal/proxy/serving"
 )
 
@@ -31,8 +31,8 @@ func (clientUser) owns(local, remote net.Addr) bool { return isOwnSocket(local, 
 // local, or for UDP may send there. If the system hides its sockets, admitsUnlisted decides.
 func isOwnSocket(local, remote net.Addr) bool {
 	_, udp := local.(*net.UDPAddr)
-	table, err := socktable.List(udp)
-	if err == nil && socktable.OwnedBy(table, udp, serving.AddrPort(local), serving.AddrPort(remote), isThisUser) {
+	table, err := listeners.SocketTable(udp)
+	if err == nil && listeners.OwnedBy(table, udp, serving.AddrPort(local), serving.AddrPort(remote), isThisUser) {
 		return true
 	}
 	return serving.AddrPort(remote).Addr().IsLoopback() && admitsUnlisted()

@@ -5,7 +5,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/ovnd/ovnd/internal/host/socktable"
+	"github.com/ovnd/ovnd/internal/proxy/listeners"
 )
 
 func isThisUser(uid uint32) bool { return int(uid) == os.Geteuid() }
@@ -19,7 +19,7 @@ func listProcessUsers() (users []uint32, err error) {
 	return users, err
 }
 
-var soleUser = soleUserRule{self: uint32(os.Geteuid()), sockets: socktable.List, processUsers: listProcessUsers}
+var soleUser = soleUserRule{self: uint32(os.Geteuid()), sockets: listeners.SocketTable, processUsers: listProcessUsers}
 
 // admitsUnlisted reports whether a local client counts as this user's although its socket is not listed.
 func admitsUnlisted() bool { return soleUser.admits() }

@@ -9,10 +9,9 @@ import (
 
 	"github.com/ovnd/ovnd/image"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
-	"github.com/ovnd/ovnd/internal/disk/swarmdir"
 	"github.com/ovnd/ovnd/internal/guest/sidecar"
 	"github.com/ovnd/ovnd/internal/model"
-	"github.com/ovnd/ovnd/internal/proc/outer"
+	"github.com/ovnd/ovnd/internal/proc/allowance"
 )
 
 // Default ports, those of Docker's swarm mode.
@@ -122,7 +121,7 @@ type Config struct {
 	// default), TUNRequire or TUNNever.
 	TUN string
 	// SharedPIDs is for `ovnd up --shared-pids`: its type is internal.
-	SharedPIDs outer.Consent
+	SharedPIDs allowance.Consent
 
 	// Moved, if not nil, is called when the machine no longer has the node's address.
 	// It must start the node again without stopping it first; the sandboxes then
@@ -156,11 +155,11 @@ func clusterDir(stateDir string) string { return statedir.Swarm.In(stateDir) }
 
 // HasSwarm reports whether the node is in a swarm according to its state directory. It
 // then stays in that swarm when it starts.
-func (p Paths) HasSwarm() bool { return swarmdir.HasState(clusterDir(p.StateDir)) }
+func (p Paths) HasSwarm() bool { return statedir.HasSwarmState(clusterDir(p.StateDir)) }
 
 // ForgetLeft makes a node that has left its swarm start a new one the next time it starts,
 // instead of staying outside.
-func (p Paths) ForgetLeft() error { return swarmdir.ForgetLeft(clusterDir(p.StateDir)) }
+func (p Paths) ForgetLeft() error { return statedir.ForgetSwarmLeft(clusterDir(p.StateDir)) }
 
 // Joined reports whether the node that runs in these directories is in the swarm that cfg
 // tells it to join, ephemeral or not.
@@ -169,7 +168,7 @@ func (p Paths) Joined(cfg *Config) bool {
 	if p.hasEphemeral() {
 		dir = p.ephemeralDir()
 	}
-	return swarmdir.HasJoined(clusterDir(dir), cfg.JoinToken, cfg.JoinAddr)
+	return statedir.HasJoined(clusterDir(dir), cfg.JoinToken, cfg.JoinAddr)
 }
 
 // ephemeralDir holds the state of an ephemeral node while it runs.

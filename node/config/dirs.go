@@ -18,7 +18,7 @@ import (
 	"github.com/ovnd/ovnd/internal/disk/inode"
 	"github.com/ovnd/ovnd/internal/disk/reserve"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
-	"github.com/ovnd/ovnd/internal/text/randomid"
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/sandbox/container"
 )
 
@@ -161,7 +161,7 @@ func (f *Folders) discard(dir string) error {
 	if err == nil {
 		return nil
 	}
-	aside := dir + ".old-" + randomid.New()[:8]
+	aside := dir + ".old-" + model.NewID()[:8]
 	f.cfg.Log.Warn("cannot remove the files of an ephemeral node: they only take disk space", "directory", aside, "error", err)
 	return atomicfile.Rename(dir, aside)
 }
@@ -206,7 +206,7 @@ func installationID(path, prefix string) (string, error) {
 		return id, nil // as earlier releases have taken it
 	}
 	if _, err := hex.DecodeString(id); err != nil || len(id) < digits {
-		id = (prefix + randomid.New())[:digits]
+		id = (prefix + model.NewID())[:digits]
 	}
 	if err := atomicfile.Write(path, []byte(id+"\n")); err != nil {
 		return "", fmt.Errorf("state directory: %w", err)

@@ -11,7 +11,7 @@ import (
 
 	"github.com/ovnd/ovnd/api"
 	"github.com/ovnd/ovnd/image"
-	"github.com/ovnd/ovnd/internal/text/randomid"
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/node/internal/jsonfile"
 	"github.com/ovnd/ovnd/node/workload"
 )
@@ -27,7 +27,7 @@ func (s *Store) CreateContainer(ctx context.Context, req api.CreateContainer) (i
 		return "", nil, cerrdefs.ErrNotFound.WithMessage("No such image: " + name)
 	}
 	rec := record{
-		ID: randomid.New(), Created: time.Now(), Image: req.Config.Image, ImageID: img.ID, Manifest: img.Manifest,
+		ID: model.NewID(), Created: time.Now(), Image: req.Config.Image, ImageID: img.ID, Manifest: img.Manifest,
 		Config: req.Config, HostConfig: req.HostConfig, Networks: req.Networks, DirectRoute: true, ChangesIDs: true,
 	}
 	if workload.ApplyImageDefaults(rec.Config, img); len(rec.Config.Entrypoint)+len(rec.Config.Cmd) == 0 {

@@ -7,7 +7,7 @@ import (
 
 	"github.com/moby/moby/api/types/network"
 
-	"github.com/ovnd/ovnd/internal/model/fallback"
+	"github.com/ovnd/ovnd/internal/model/directory"
 )
 
 // warnFallbackPorts returns warnings about the fallback ports that a new container will get, and about those
@@ -18,41 +18,41 @@ func (s *Store) warnFallbackPorts(rec *record) []string {
 		return nil
 	}
 	m := s.cfg.Overlay.FallbackPorts()
-	isTaken := func(p fallback.Port) bool { return m.Wanted[p] || m.IsForeign(p) }
-	before := fallback.Assign(slices.DeleteFunc(m.Claims, rec.succeeds), lowest, isTaken)
-	var own []fallback.Claim
+	isTaken := func(p directory.FallbackPort) bool { return m.Wanted[p] || m.IsForeign(p) }
+	before := directory.AssignFallbacks(slices.DeleteFunc(m.Claims, rec.succeeds), lowest, isTaken)
+	var own []directory.PortClaim
 	for _, p := range ports {
-		port := fallback.Port{Number: p.Published, Protocol: p.Protocol}
+		port := directory.FallbackPort{Number: p.Published, Protocol: p.Protocol}
 		m.Wanted[port] = true
 		if p.Published < lowest && rec.HostConfig.NetworkMode != network.NetworkHost {
-			own = append(own, fallback.Claim{Port: port})
+			own = append(own, directory.PortClaim{Port: port})
 		}
 	}
-	after := fallback.Assign(slices.Concat(before, own), lowest, isTaken)
-	var moves []fallback.Move
+	after := directory.AssignFallbacks(slices.Concat(before, own), lowest, isTaken)
+	var moves []directory.FallbackMove
 	for i, c := range before {
 		if after[i].At != c.At {
-			moves = append(moves, fallback.Move{Claim: c, To: after[i].At, Where: "this node"})
+			moves = append(moves, directory.FallbackMove{PortClaim: c, To: after[i].At, Where: "this node"})
 		}
 	}
-	return append(warnLowPorts(after[len(before):], lowest), fallback.Warn(moves, fallback.Describe)...)
+	return append(warnLowPorts(after[len(before):], lowest), directory.WarnOfFallbacks(moves, directory.DescribeFallbacks)...)
 }
 
 // succeeds reports whether a new container will take the place of a claim's owner. Compose creates it under the name
 // ID_NAME while the old container NAME still runs, and stops the old one before it starts the new one.
-func (rec *record) succeeds(c fallback.Claim) bool {
+func (rec *record) succeeds(c directory.PortClaim) bool {
 	_, replaces := rec.Config.Labels["com.docker.compose.replace"]
 	return replaces && c.Owner.IsContainer && strings.HasSuffix(rec.Name, "_"+c.Owner.Name)
 }
 
 // warnLowPorts returns the warnings for the published ports that the node's user may not open. A container gets
 // its fallback ports only when it starts, so they may still change.
-func warnLowPorts(claims []fallback.Claim, lowest uint16) []string {
-	needed, moves := lowest, make([]fallback.Move, len(claims))
+func warnLowPorts(claims []directory.PortClaim, lowest uint16) []string {
+	needed, moves := lowest, make([]directory.FallbackMove, len(claims))
 	for i, c := range claims {
-		needed, moves[i] = min(needed, c.Port.Number), fallback.Move{Claim: fallback.Claim{Port: c.Port}, To: c.At}
+		needed, moves[i] = min(needed, c.Port.Number), directory.FallbackMove{PortClaim: directory.PortClaim{Port: c.Port}, To: c.At}
 	}
-	warnings := fallback.Warn(moves, func(m fallback.Move) string {
+	warnings := directory.WarnOfFallbacks(moves, func(m directory.FallbackMove) string {
 		subject, is, has := "Port", "is", "has"
 		if m.IsRange() {
 			subject, is, has = "Ports", "are", "have"

@@ -13,7 +13,7 @@ import (
 
 	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/internal/disk/inode"
-	"github.com/ovnd/ovnd/internal/text/randomid"
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/node/images"
 )
 
@@ -126,7 +126,7 @@ func volumeMount(name, target string, writable, noCopy bool) mountRecord {
 	m := mountRecord{Anonymous: name == ""}
 	m.Name = name
 	if m.Anonymous {
-		m.Name = randomid.New()
+		m.Name = model.NewID()
 	}
 	m.Type, m.Destination, m.Driver, m.Mode, m.RW = mount.TypeVolume, target, "local", "z", writable
 	m.Task = cluster.TaskMount{Type: cluster.MountVolume, Source: m.Name, ReadOnly: !writable, NoCopy: noCopy}

@@ -17,7 +17,6 @@ import (
 	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/internal/imagefs/owners"
 	"github.com/ovnd/ovnd/internal/model"
-	"github.com/ovnd/ovnd/internal/model/labelcheck"
 	"github.com/ovnd/ovnd/internal/policy"
 	"github.com/ovnd/ovnd/node/workload"
 	"github.com/ovnd/ovnd/options"
@@ -44,7 +43,7 @@ func (s *Store) checkOptions(rec *record) (warnings []string, err error) {
 	if err := checkEgress(rec); err != nil {
 		return nil, err
 	}
-	warnings = append(warnings, labelcheck.Warnings(labelcheck.Container, rec.Config.Labels)...)
+	warnings = append(warnings, model.CheckLabels(model.OnContainer, rec.Config.Labels)...)
 	for _, settings := range rec.Networks {
 		more, err := options.Container.Check(settings, nil)
 		if err != nil {

@@ -12,7 +12,7 @@ import (
 	"github.com/moby/moby/api/types/network"
 
 	"github.com/ovnd/ovnd/api"
-	"github.com/ovnd/ovnd/internal/text/randomid"
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/node/config"
 	"github.com/ovnd/ovnd/node/images"
 	"github.com/ovnd/ovnd/node/workload"
@@ -77,7 +77,7 @@ func TestCheckedOptions(t *testing.T) {
 			continue
 		}
 		c := &Store{cfg: Config{Images: im, Runner: &workload.Runner{}}}
-		rec := &record{ID: randomid.New(), Config: &container.Config{}, HostConfig: &container.HostConfig{NetworkMode: network.NetworkBridge}}
+		rec := &record{ID: model.NewID(), Config: &container.Config{}, HostConfig: &container.HostConfig{NetworkMode: network.NetworkBridge}}
 		s.edit(rec)
 		answers, err := c.complete(rec)
 		if err == nil {
@@ -100,7 +100,7 @@ func TestCheckedOptions(t *testing.T) {
 // accepted these.
 func TestHarmlessOptionsAreAccepted(t *testing.T) {
 	linkLocal := &network.EndpointSettings{IPAMConfig: &network.EndpointIPAMConfig{LinkLocalIPs: []netip.Addr{netip.MustParseAddr("169.254.8.8")}}}
-	rec := &record{ID: randomid.New(), Config: &container.Config{}, Networks: map[string]*network.EndpointSettings{"bridge": linkLocal}, HostConfig: &container.HostConfig{
+	rec := &record{ID: model.NewID(), Config: &container.Config{}, Networks: map[string]*network.EndpointSettings{"bridge": linkLocal}, HostConfig: &container.HostConfig{
 		VolumeDriver: "foo", StorageOpt: map[string]string{"size": "1G"}, IpcMode: "container:db", SecurityOpt: []string{"writable-cgroups=true"},
 		Resources: container.Resources{CPURealtimePeriod: 1000, CPURealtimeRuntime: 500}, LogConfig: container.LogConfig{Config: map[string]string{"tag": "x"}},
 	}}

@@ -18,7 +18,6 @@ import (
 	"golang.org/x/net/proxy"
 
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
-	"github.com/ovnd/ovnd/internal/testutil/stocklinux"
 	"github.com/ovnd/ovnd/lab"
 )
 
@@ -182,7 +181,7 @@ func (b *budgetLab) startNear(t *testing.T) {
 	cmd.SysProcAttr.Pdeathsig = syscall.SIGKILL
 	started := make(chan error)
 	go func() {
-		started <- errors.Join(stocklinux.Imitate(!b.oldKernel), n.host.Do(func() (err error) {
+		started <- errors.Join(lab.ImitateStockLinux(!b.oldKernel), n.host.Do(func() (err error) {
 			n.process, err = lab.Launch(cmd)
 			return err
 		}))

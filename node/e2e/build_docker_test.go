@@ -9,8 +9,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/testutil/tier"
-	"github.com/ovnd/ovnd/internal/text/randomid"
 )
 
 const (
@@ -36,7 +36,7 @@ func TestBuildsOfDocker(t *testing.T) {
 	tier.Soak(t)
 	hosts, addrs := oneMachine(t)
 	n := newNode(t, hosts[0], "client", addrs[0])
-	image := "ovnd-test-" + randomid.New()[:8]
+	image := "ovnd-test-" + model.NewID()[:8]
 	flags := dockerFlags(t, n, image, buildImage)
 	n.must(append(flags, "image", "load", "-i", buildBase(t, buildImage))...)
 	for _, c := range buildCases {
@@ -109,7 +109,7 @@ func TestBuildFigures(t *testing.T) {
 	n.must(append(flags, "image", "load", "-i", buildBase(t, buildImage))...)
 	beside := func(t *testing.T, pairs int, dockerfile, dir string, args ...string) {
 		onDocker := func() {
-			image := "ovnd-test-" + randomid.New()[:8]
+			image := "ovnd-test-" + model.NewID()[:8]
 			n.buildText(dockerFlags(t, n, image), dockerfile, dir, append(args, "-t", image)...)
 		}
 		printMedians(t, "s", pairs, inSeconds("ovnd", func() { n.buildText(nil, dockerfile, dir, args...) }), inSeconds("Docker", onDocker))

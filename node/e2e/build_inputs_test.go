@@ -12,7 +12,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/ovnd/ovnd/internal/text/randomid"
+	"github.com/ovnd/ovnd/internal/model"
 )
 
 func testUnchangedContext(t *testing.T, n *node) {
@@ -82,7 +82,7 @@ func testCallerConfig(t *testing.T, n *node) {
 
 // ADD sends its secret. While a step runs, no record of the node has the step's secret.
 func testBuildSecrets(t *testing.T, n *node) {
-	secret := randomid.New()
+	secret := model.NewID()
 	server := serveOnMachine(t, n, func(w http.ResponseWriter, r *http.Request) {
 		found, _ := exec.Command("grep", "-rlsF", "-D", "skip", "--exclude-dir", "images", secret, n.stateDir).Output()
 		fmt.Fprint(w, r.Header.Get("Authorization") == "Bearer "+secret, string(found))

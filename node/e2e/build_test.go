@@ -20,9 +20,9 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/moby/moby/client"
 
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/internal/testutil/tier"
-	"github.com/ovnd/ovnd/internal/text/randomid"
 )
 
 const buildImage = "ovnd-test-base:1"
@@ -42,7 +42,7 @@ func newContext(tb testing.TB, dockerfile string, files map[string]string) strin
 	tb.Helper()
 	dir := tb.TempDir()
 	writeContext(tb, dir, files)
-	writeContext(tb, dir, map[string]string{"Dockerfile": strings.NewReplacer("BASE", buildImage, "CACHE", randomid.New()).Replace(dockerfile)})
+	writeContext(tb, dir, map[string]string{"Dockerfile": strings.NewReplacer("BASE", buildImage, "CACHE", model.NewID()).Replace(dockerfile)})
 	return dir
 }
 

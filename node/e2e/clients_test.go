@@ -16,7 +16,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/api/types"
-	"github.com/ovnd/ovnd/internal/packet/clientopt"
 	"github.com/ovnd/ovnd/internal/packet/ip6"
 	"github.com/ovnd/ovnd/internal/proxy/clientaddr"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
@@ -232,7 +231,7 @@ const forgedClient = "203.0.113.66:666"
 // forging returns a client whose packets name another client.
 func forging(c meshClient) meshClient {
 	c.Control = func(_, _ string, raw syscall.RawConn) (err error) {
-		option := string(clientopt.New(netip.MustParseAddrPort(forgedClient)))
+		option := string(clientaddr.NewOption(netip.MustParseAddrPort(forgedClient)))
 		closed := raw.Control(func(fd uintptr) { err = unix.SetsockoptString(int(fd), unix.IPPROTO_IP, unix.IP_OPTIONS, option) })
 		return errors.Join(closed, err)
 	}

@@ -13,8 +13,8 @@ import (
 
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/testutil/tier"
-	"github.com/ovnd/ovnd/internal/text/randomid"
 	"github.com/ovnd/ovnd/lab"
 )
 
@@ -60,7 +60,7 @@ func startContenders(t *testing.T) []*contender {
 	release := newNode(t, lab.New(t).Host("machine"), "release", "127.0.0.2")
 	release.exe = newestRelease(t)
 	engines := []*contender{{name: "ovnd", node: first.up()}, startTestSwarm(t), {name: "release", node: release.up()}}
-	image := "ovnd-test-" + randomid.New()[:8]
+	image := "ovnd-test-" + model.NewID()[:8]
 	if os.Getenv(dockerEnv) != "" {
 		n := testUser(t)
 		n.exe = lab.Program(t, "docker")

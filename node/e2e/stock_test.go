@@ -8,9 +8,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/internal/testutil/tier"
-	"github.com/ovnd/ovnd/internal/text/randomid"
 	"github.com/ovnd/ovnd/lab"
 )
 
@@ -217,7 +217,7 @@ func TestComposeFigures(t *testing.T) {
 	tier.Soak(t)
 	n := testUser(t)
 	flags := dockerFlags(t, n, buildImage)
-	file := "name: ovnd-test-" + randomid.New()[:8] + "\nservices:\n"
+	file := "name: ovnd-test-" + model.NewID()[:8] + "\nservices:\n"
 	for i := range 10 {
 		file += fmt.Sprintf("  s%d: {image: %q, pull_policy: never, command: [sh, -c, 'trap exit TERM; sleep 600 & wait']}\n", i, buildImage)
 	}

@@ -23,7 +23,7 @@ import (
 	"github.com/ovnd/ovnd/internal/disk/atomicfile"
 	"github.com/ovnd/ovnd/internal/disk/inode"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
-	"github.com/ovnd/ovnd/internal/text/randomid"
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/node/internal/jsonfile"
 )
 
@@ -60,7 +60,7 @@ func (b volumeBackend) CreateVolume(req volume.CreateRequest) (*volume.Volume, e
 		}
 		return b.Get(req.Name)
 	}
-	name := cmp.Or(req.Name, randomid.New())
+	name := cmp.Or(req.Name, model.NewID())
 	labels := maps.Clone(req.Labels)
 	if req.Name == "" {
 		labels = AnonymousLabels(labels)
@@ -256,7 +256,7 @@ func CheckSameOptions(v *volume.Volume, options map[string]string) error {
 // hiddenVolumePrefix begins the names of volumes that are being created or removed.
 const hiddenVolumePrefix = "."
 
-func (v Volumes) hiddenPath() string { return filepath.Join(v.dir, hiddenVolumePrefix+randomid.New()) }
+func (v Volumes) hiddenPath() string { return filepath.Join(v.dir, hiddenVolumePrefix+model.NewID()) }
 
 // Remove deletes a volume with its files.
 func (v Volumes) Remove(name string) error {

@@ -8,7 +8,7 @@ import (
 	"github.com/moby/moby/api/types/network"
 
 	"github.com/ovnd/ovnd/cluster"
-	"github.com/ovnd/ovnd/internal/text/randomid"
+	"github.com/ovnd/ovnd/internal/model"
 )
 
 // An AttachRequest asks for a sandbox's address on a network of the swarm.
@@ -127,7 +127,7 @@ func (m *Membership) EnsureLeasedBalancer(ctx context.Context, networkID string)
 	if err != nil {
 		return fmt.Errorf("address for this machine's load balancer: %w", err)
 	}
-	lb := ownBalancer{LoadBalancer: cluster.LoadBalancer{Network: att.Network, Addr: att.Addrs[0]}, EndpointID: randomid.New()}
+	lb := ownBalancer{LoadBalancer: cluster.LoadBalancer{Network: att.Network, Addr: att.Addrs[0]}, EndpointID: model.NewID()}
 	m.setLease(networkID, &leasedBalancer{ownBalancer: lb, attachmentID: att.TaskID, overlay: m.overlay})
 	return nil
 }

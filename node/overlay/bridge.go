@@ -15,7 +15,6 @@ import (
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/packet/ip6"
 	"github.com/ovnd/ovnd/internal/policy/allowlist"
-	"github.com/ovnd/ovnd/internal/text/randomid"
 	"github.com/ovnd/ovnd/netstack"
 	"github.com/ovnd/ovnd/node/internal/jsonfile"
 	"github.com/ovnd/ovnd/sandbox"
@@ -113,7 +112,7 @@ func (b *bridge) address(taken map[netip.Addr]bool) (netip.Addr, error) {
 // connect returns the interface of a sandbox whose address on the bridge is addr.
 func (b *bridge) connect(name string, addr netip.Addr, queues int) sandbox.Interface {
 	return sandbox.Interface{
-		Name: name, NetworkID: BridgeID, NetworkName: BridgeID, EndpointID: randomid.New(),
+		Name: name, NetworkID: BridgeID, NetworkName: BridgeID, EndpointID: model.NewID(),
 		Addrs: []netip.Prefix{netip.PrefixFrom(addr, b.subnet.Bits())}, MAC: encap.EndpointMAC(addr),
 		MTU: bridgeMTU, Queues: queues, Gateway: b.gateway(),
 	}

@@ -11,14 +11,14 @@ import (
 	"github.com/ovnd/ovnd/dataplane"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/internal/model/faultspec"
+	"github.com/ovnd/ovnd/internal/packet/netem"
 	"github.com/ovnd/ovnd/internal/policy/fault"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/sandbox"
 )
 
-func newFault(req faultspec.FaultRequest) *fault.Fault {
-	return must(fault.New(faultspec.Fault{ID: "f", FaultRequest: req}))
+func newFault(req netem.FaultRequest) *fault.Fault {
+	return must(fault.New(netem.Fault{ID: "f", FaultRequest: req}))
 }
 
 func TestFaults(t *testing.T) {
@@ -30,7 +30,7 @@ func TestFaults(t *testing.T) {
 	var resets atomic.Int32
 	watch := func() (closed func()) { return n.sockets.watch(b, func() { resets.Add(1) }) }
 
-	closed, delay := watch(), newFault(faultspec.FaultRequest{From: "client", To: "db", Delay: time.Millisecond})
+	closed, delay := watch(), newFault(netem.FaultRequest{From: "client", To: "db", Delay: time.Millisecond})
 	wantError(t, errorOf(n.PutFault(delay)), "open connection from client to port 80 of db")
 	equal(t, "name of a free address", n.nameAt(plainNet.ID, on(plainNet, 99)), "10.0.1.99")
 	equal(t, "bypass without a fault", n.sockets.decide(b), bypassAllowed)
@@ -56,7 +56,7 @@ func TestFaults(t *testing.T) {
 	n.RemoveFault("f")
 
 	watch()
-	must(n.PutFault(newFault(faultspec.FaultRequest{From: "client", To: "db", Reset: true})))
+	must(n.PutFault(newFault(netem.FaultRequest{From: "client", To: "db", Reset: true})))
 	wantReset(t, c)
 	n.ReviewConnections()
 	watch() // it has opened during the review

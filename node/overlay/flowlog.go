@@ -8,21 +8,19 @@ import (
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/flow/firewall"
 	"github.com/ovnd/ovnd/internal/flow/flowlog"
-	"github.com/ovnd/ovnd/internal/flow/flowlog/meter"
-	"github.com/ovnd/ovnd/internal/flow/flowlog/naming"
 	"github.com/ovnd/ovnd/netstack"
 )
 
 // Meter returns the meter for a new port of the switch, or nil without a flow log.
-func (m *Membership) Meter(networkID string, addr netip.Addr, owner *naming.Owner) *meter.Meter {
+func (m *Membership) Meter(networkID string, addr netip.Addr, owner *flowlog.Owner) *flowlog.Meter {
 	if m.flows == nil {
 		return nil
 	}
 	return m.overlay.Meters.New(networkID+"/"+addr.String(), m.namer(networkID, addr, owner))
 }
 
-func (m *Membership) namer(networkID string, addr netip.Addr, owner *naming.Owner) *naming.Port {
-	p := &naming.Port{Owner: owner, NetworkID: networkID, Addr: addr, Store: m.store, VTEP: m.vtep, Forbids: m.forbids}
+func (m *Membership) namer(networkID string, addr netip.Addr, owner *flowlog.Owner) *flowlog.PortNamer {
+	p := &flowlog.PortNamer{Owner: owner, NetworkID: networkID, Addr: addr, Store: m.store, VTEP: m.vtep, Forbids: m.forbids}
 	if networkID == BridgeID {
 		p.Leaves = m.leaves
 	}
@@ -36,7 +34,7 @@ func (m *Membership) leaves(protocol uint8, to netip.AddrPort) bool {
 }
 
 // localCounter returns [netstack.HostConfig.DialedLocal] for a host.
-func (m *Membership) localCounter(networkID string, addr netip.Addr, owner *naming.Owner) func(netip.AddrPort, error) *flowlog.Conn {
+func (m *Membership) localCounter(networkID string, addr netip.Addr, owner *flowlog.Owner) func(netip.AddrPort, error) *flowlog.Conn {
 	namer := m.namer(networkID, addr, owner)
 	return func(to netip.AddrPort, err error) *flowlog.Conn {
 		edge, _ := namer.Edge(firewall.Flow{Protocol: encap.ProtocolTCP, Remote: to}) // its owner forwards nothing
@@ -54,11 +52,11 @@ func (m *Membership) forbids(networkID string, f firewall.Flow) bool {
 
 // balancerMeter returns the meter for a load balancer, or nil. Only its clients behind external VTEPs have no
 // meter of their own.
-func (n *networks) balancerMeter(networkID string, addr netip.Addr) *meter.Meter {
+func (n *networks) balancerMeter(networkID string, addr netip.Addr) *flowlog.Meter {
 	if snap := n.store.Load(networkID); n.flows == nil || snap == nil || len(snap.StaticVTEPs) == 0 {
 		return nil
 	}
-	return meter.New(n.flows, &naming.Port{NetworkID: networkID, Addr: addr, Store: n.store, VTEP: n.vtep, Forbids: n.rules.Denies})
+	return flowlog.NewMeter(n.flows, &flowlog.PortNamer{NetworkID: networkID, Addr: addr, Store: n.store, VTEP: n.vtep, Forbids: n.rules.Denies})
 }
 
 // CountOutside counts a dial of the host's owner to a name or address outside, which the machine has made for it.

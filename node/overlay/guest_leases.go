@@ -18,8 +18,8 @@ import (
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/guest"
 	"github.com/ovnd/ovnd/internal/guest/wire"
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/internal/text/randomid"
 )
 
 // guestLeases holds the addresses that a guest has leased for its sandboxes and load balancers, and
@@ -115,7 +115,7 @@ func (g *guestLeases) leaseBy(ctx context.Context, target string, attach func(*g
 	if err != nil {
 		return cluster.Attachment{}, err
 	}
-	l := &guestLease{id: randomid.New(), endpoint: ep, released: make(chan struct{})}
+	l := &guestLease{id: model.NewID(), endpoint: ep, released: make(chan struct{})}
 	if err := g.add(client, l); err != nil {
 		ep.Close()
 		return cluster.Attachment{}, err

@@ -20,7 +20,6 @@ import (
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/internal/text/randomid"
 	"github.com/ovnd/ovnd/node/internal/jsonfile"
 )
 
@@ -86,7 +85,7 @@ func openLocalNetworks(log *slog.Logger, store *directory.Store, events *model.E
 	}
 	for name, driver := range map[string]string{network.NetworkHost: "host", network.NetworkNone: "null"} {
 		l.addLocked(network.Network{
-			Name: name, ID: randomid.New(), Created: time.Now(), Scope: ScopeLocal, Driver: driver, EnableIPv4: true,
+			Name: name, ID: model.NewID(), Created: time.Now(), Scope: ScopeLocal, Driver: driver, EnableIPv4: true,
 			IPAM: network.IPAM{Driver: "default", Config: []network.IPAMConfig{}}, Options: map[string]string{}, Labels: map[string]string{},
 		})
 	}
@@ -95,7 +94,7 @@ func openLocalNetworks(log *slog.Logger, store *directory.Store, events *model.E
 		return nil, err
 	}
 	l.addLocked(network.Network{
-		Name: network.NetworkBridge, ID: randomid.New(), Created: time.Now(), Scope: ScopeLocal, Driver: DriverBridge, EnableIPv4: true,
+		Name: network.NetworkBridge, ID: model.NewID(), Created: time.Now(), Scope: ScopeLocal, Driver: DriverBridge, EnableIPv4: true,
 		IPAM:    network.IPAM{Driver: "default", Config: []network.IPAMConfig{{Subnet: subnet, Gateway: subnet.Addr().Next()}}},
 		Options: map[string]string{"com.docker.network.bridge.default_bridge": "true", optionMTU: strconv.Itoa(localMTU)}, Labels: map[string]string{},
 	})
@@ -165,7 +164,7 @@ func (l *LocalNetworks) Find(term string) (network.Network, bool) {
 // Create creates a network of driver bridge.
 func (l *LocalNetworks) Create(req network.CreateRequest) (id string, err error) {
 	n := network.Network{
-		Name: req.Name, ID: randomid.New(), Created: time.Now(), Scope: ScopeLocal, Driver: DriverBridge, EnableIPv4: true,
+		Name: req.Name, ID: model.NewID(), Created: time.Now(), Scope: ScopeLocal, Driver: DriverBridge, EnableIPv4: true,
 		EnableIPv6: req.EnableIPv6 != nil && *req.EnableIPv6, Internal: req.Internal, Attachable: req.Attachable, Options: req.Options, Labels: req.Labels,
 		IPAM: network.IPAM{Driver: "default", Options: map[string]string{}},
 	}

@@ -17,9 +17,9 @@ import (
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/control/access"
 	"github.com/ovnd/ovnd/internal/flow/flowlog"
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/policy/fault"
-	"github.com/ovnd/ovnd/internal/text/randomid"
 	"github.com/ovnd/ovnd/netstack"
 	"github.com/ovnd/ovnd/node/internal/jsonfile"
 )
@@ -221,7 +221,7 @@ func (n *networks) setLoadBalancers(list []cluster.LoadBalancer) {
 	for _, lb := range list {
 		own := n.lbs[lb.Network.ID]
 		if own.EndpointID == "" || own.Addr != lb.Addr {
-			own.EndpointID = randomid.New()
+			own.EndpointID = model.NewID()
 		}
 		own.LoadBalancer = lb
 		lbs[lb.Network.ID] = own

@@ -24,8 +24,6 @@ import (
 	"github.com/ovnd/ovnd/crypto/swarmtest"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/flow/flowlog"
-	"github.com/ovnd/ovnd/internal/flow/flowlog/meter"
-	"github.com/ovnd/ovnd/internal/flow/flowlog/naming"
 	"github.com/ovnd/ovnd/internal/guest/guesttest"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
@@ -109,7 +107,7 @@ func (n *testNode) withVerdict(behind bool) *testNode {
 
 func (n *testNode) withFlowLog() *testNode {
 	n.o.Flows = flowlog.New(filepath.Join(n.o.stateDir, "flows"), 0)
-	n.o.Meters = meter.NewRegistry(n.o.Flows, filepath.Join(n.o.stateDir, "openers.json"))
+	n.o.Meters = flowlog.NewMeters(n.o.Flows, filepath.Join(n.o.stateDir, "openers.json"))
 	return n
 }
 
@@ -186,8 +184,8 @@ func (n *testNode) endpoint(nw cluster.Network, ep directory.Endpoint) *StackHos
 	return h
 }
 
-func ownerNamed(name string) *naming.Owner {
-	return &naming.Owner{Identity: func() naming.Identity { return naming.OfNode(name) }}
+func ownerNamed(name string) *flowlog.Owner {
+	return &flowlog.Owner{Identity: func() flowlog.Identity { return flowlog.NodeIdentity(name) }}
 }
 
 func (n *testNode) client(nw cluster.Network, host byte) *StackHost {

@@ -22,7 +22,6 @@ import (
 	"github.com/ovnd/ovnd/internal/disk/atomicfile"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
 	"github.com/ovnd/ovnd/internal/flow/flowlog"
-	"github.com/ovnd/ovnd/internal/flow/flowlog/meter"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/packet/drops"
@@ -75,7 +74,7 @@ type Overlay struct {
 	Invitations func() []string
 	FlowFile    string          // see [dataplane.Config]; likewise
 	Flows       *flowlog.Log    // likewise; nil: connections are not logged
-	Meters      *meter.Registry // set it with Flows
+	Meters      *flowlog.Meters // set it with Flows
 	// PeerRestarted is called when the node with a VTEP runs in a new process, for each network that it is on. before is
 	// the last snapshot without that process. It must not block. Set it before the first membership, or leave it nil.
 	PeerRestarted func(before *directory.Snapshot, vtep netip.Addr)

@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/internal/flow/flowlog"
-	"github.com/ovnd/ovnd/internal/flow/flowlog/naming"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/proxy/clientaddr"
 	"github.com/ovnd/ovnd/internal/wait/backoff"
@@ -119,27 +118,27 @@ type DialFunc = func(ctx context.Context, network string, client netip.AddrPort)
 //
 // Deprecated: use ForwardToBackend.
 func (m *Membership) Forward(p directory.Port, at netip.Addr, dial DialFunc) (*Forward, error) {
-	return m.ForwardTo(&naming.Owner{Identity: func() naming.Identity { return naming.OfNode(m.hostname) }}, p, at, dial)
+	return m.ForwardTo(&flowlog.Owner{Identity: func() flowlog.Identity { return flowlog.NodeIdentity(m.hostname) }}, p, at, dial)
 }
 
 // ForwardTo is ForwardToTask without rules.
 //
 // Deprecated: use ForwardToBackend.
-func (m *Membership) ForwardTo(task *naming.Owner, p directory.Port, at netip.Addr, dial DialFunc) (*Forward, error) {
+func (m *Membership) ForwardTo(task *flowlog.Owner, p directory.Port, at netip.Addr, dial DialFunc) (*Forward, error) {
 	return m.ForwardToTask(task, "", p, at, dial)
 }
 
 // ForwardToTask is ForwardToBackend for a task that gets a PROXY header exactly if its service has the label.
 //
 // Deprecated: use ForwardToBackend.
-func (m *Membership) ForwardToTask(task *naming.Owner, serviceID string, p directory.Port, at netip.Addr, dial DialFunc) (*Forward, error) {
+func (m *Membership) ForwardToTask(task *flowlog.Owner, serviceID string, p directory.Port, at netip.Addr, dial DialFunc) (*Forward, error) {
 	return m.ForwardToBackend(task, func() clientaddr.Backend { return clientaddr.Backend{ServiceID: serviceID} }, p, at, dial)
 }
 
 // ForwardToBackend serves a port of a task at an address of the machine. If the address is unspecified or zero,
 // it uses those of all published ports. backend describes the task, and must not block. The rules of its service
 // apply, if it has one.
-func (m *Membership) ForwardToBackend(task *naming.Owner, backend func() clientaddr.Backend, p directory.Port, at netip.Addr, dial DialFunc) (*Forward, error) {
+func (m *Membership) ForwardToBackend(task *flowlog.Owner, backend func() clientaddr.Backend, p directory.Port, at netip.Addr, dial DialFunc) (*Forward, error) {
 	addrs, all := m.publish, m.publishAll
 	if at.IsValid() && !at.IsUnspecified() {
 		addrs, all = []netip.Addr{at}, false

@@ -15,7 +15,6 @@ import (
 	"github.com/ovnd/ovnd/internal/wait/backoff"
 	"github.com/ovnd/ovnd/nat/relay"
 	"github.com/ovnd/ovnd/node/internal/jsonfile"
-	"github.com/ovnd/ovnd/node/internal/reach"
 )
 
 /* A node's address in gossip
@@ -23,7 +22,7 @@ import (
 A reachable node has its real address in gossip, and listens on the swarm's ports there. Any other node roams: it has an
 address that is made from its node ID, listens on no TCP port, and binds its data socket to no address. A node cannot
 tell from its own address which kind it is, because NAT, a proxy or a firewall may lie on the way. So a worker asks a
-manager to dial back (package reach), and saves the verdict in nat.json. A manager needs a reachable address for raft
+manager to dial back (reach.go), and saves the verdict in nat.json. A manager needs a reachable address for raft
 anyway, and roams only if it has started offline.
 
 roams chooses the kind of address when a membership begins, and the membership keeps it. If the address no longer fits,
@@ -110,18 +109,18 @@ func (o *Overlay) roams(ctx context.Context, advertise netip.Addr) bool {
 	// Gossip has run here but left no verdict, as under an earlier version that had none and did not roam.
 	unmeasured := err == nil && saved == natState{}
 	verdict := o.measure(ctx, advertise)
-	if verdict == reach.Unknown {
+	if verdict == verdictUnknown {
 		// Roaming works everywhere, so the node roams unless something speaks for its real address.
 		return !unmeasured && !o.Swarm.ChoseAddr() && !advertise.IsLoopback()
 	}
-	_ = o.editNATState(func(s *natState) { s.Local, s.Behind = advertise, verdict == reach.Unreachable }) // logged
-	return verdict == reach.Unreachable
+	_ = o.editNATState(func(s *natState) { s.Local, s.Behind = advertise, verdict == verdictUnreachable }) // logged
+	return verdict == verdictUnreachable
 }
 
-// probe returns what package reach needs to know to measure this node at addr. It sends nothing.
-func (o *Overlay) probe(addr netip.Addr) reach.Node {
+// probe prepares the measurement of this node at addr. It sends nothing.
+func (o *Overlay) probe(addr netip.Addr) reachProbe {
 	_, advertise, dataPath := o.Swarm.Addrs()
-	return reach.Node{
+	return reachProbe{
 		Addr: addr, Chosen: o.Swarm.ChoseAddr() || dataPath != advertise.Addr(),
 		Gossip:   netip.AddrPortFrom(o.gossipBind(addr), o.gossipPort()),
 		Data:     netip.AddrPortFrom(cluster.BindAddr(addr), o.Swarm.DataPathPort()),
@@ -129,11 +128,11 @@ func (o *Overlay) probe(addr netip.Addr) reach.Node {
 	}
 }
 
-func (o *Overlay) measure(ctx context.Context, addr netip.Addr) reach.Verdict {
+func (o *Overlay) measure(ctx context.Context, addr netip.Addr) reachVerdict {
 	n := o.probe(addr)
 	var err error
 	if n.Credentials, err = o.Swarm.Credentials(); err != nil {
-		return reach.Unknown
+		return verdictUnknown
 	}
 	return n.Measure(ctx)
 }
@@ -242,7 +241,7 @@ func (r *reachability) checkRoaming(ctx context.Context, addr netip.Addr, moved 
 		return "", time.Until(r.next)
 	}
 	r.next = time.Now().Add(r.delay.Next())
-	if o.measure(ctx, addr) == reach.Reachable && o.editNATState(func(s *natState) { s.Local, s.Behind = addr, false }) == nil {
+	if o.measure(ctx, addr) == verdictReachable && o.editNATState(func(s *natState) { s.Local, s.Behind = addr, false }) == nil {
 		return "the managers reach this node at " + addr.String() + " now", minRemeasure
 	}
 	return "", time.Until(r.next)

@@ -10,7 +10,6 @@ import (
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/control/access"
 	"github.com/ovnd/ovnd/internal/flow/flowlog"
-	"github.com/ovnd/ovnd/internal/flow/flowlog/naming"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/policy/fault"
 	"github.com/ovnd/ovnd/internal/proxy/clientaddr"
@@ -30,8 +29,8 @@ type StackHost struct {
 	stack     *subsystem.Subsystem
 	networkID string
 	rules     *access.Enforcer
-	flows     *flowlog.Log  // may be nil
-	owner     *naming.Owner // nil without flows
+	flows     *flowlog.Log   // may be nil
+	owner     *flowlog.Owner // nil without flows
 }
 
 // A HostConfig describes the endpoint of a StackHost.
@@ -41,7 +40,7 @@ type HostConfig struct {
 	MTU                         int
 	Target                      PortTarget         // nil: all ports are closed
 	Refused                     func(port uint16)  // is called when a connection was refused; may be nil
-	Owner                       *naming.Owner      // for the flow log; nil: its connections are not logged
+	Owner                       *flowlog.Owner     // for the flow log; nil: its connections are not logged
 	Clients                     *clientaddr.Source // where the clients of Target appear to come from; may be nil
 }
 

@@ -13,7 +13,6 @@ import (
 	"github.com/ovnd/ovnd/internal/guest/endpoint"
 	"github.com/ovnd/ovnd/internal/host/neterr"
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/internal/model/lookup"
 	"github.com/ovnd/ovnd/node/overlay"
 )
 
@@ -122,7 +121,7 @@ func (n taskNetworks) DialedOutside(ctx context.Context, network, name string, p
 	case errors.Is(err, neterr.ErrNoName), errors.Is(err, neterr.ErrUnavailable):
 		protocol, port, verdict = 0, 0, flowlog.NoName
 	}
-	return hosts[0].CountOutside(protocol, lookup.Canonical(name), port, c, verdict)
+	return hosts[0].CountOutside(protocol, directory.CanonicalName(name), port, c, verdict)
 }
 
 // egress permits the addresses outside that sandboxes may reach too.

@@ -15,10 +15,10 @@ import (
 
 	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/encap"
-	"github.com/ovnd/ovnd/internal/flow/flowlog/naming"
+	"github.com/ovnd/ovnd/internal/flow/flowlog"
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/policy"
-	"github.com/ovnd/ovnd/internal/text/randomid"
 	"github.com/ovnd/ovnd/node/overlay"
 )
 
@@ -82,12 +82,12 @@ func (e *nodeEndpoints) open(ctx context.Context, cfg endpointConfig) (*nodeEndp
 	if err != nil {
 		return nil, err
 	}
-	containerID := randomid.New()
+	containerID := model.NewID()
 	att, leased, err := e.attach(ctx, containerID, cfg)
 	if err != nil {
 		return nil, err
 	}
-	ep := &nodeEndpoint{membership: m, att: att, leased: leased, name: cfg.name, id: randomid.New(), gone: make(chan struct{})}
+	ep := &nodeEndpoint{membership: m, att: att, leased: leased, name: cfg.name, id: model.NewID(), gone: make(chan struct{})}
 	if err := e.start(ep, containerID, cfg.target); err != nil {
 		return nil, errors.Join(err, e.overlay.ReleaseAddress(att.TaskID))
 	}
@@ -129,11 +129,11 @@ func (e *nodeEndpoints) attach(ctx context.Context, containerID string, cfg endp
 }
 
 // proxyIdentity names the node's proxies in the flow log. For rules, those of a sidecar count as its service.
-func (e *nodeEndpoints) proxyIdentity(m *overlay.Membership) naming.Identity {
-	id := naming.OfNode(e.hostname)
+func (e *nodeEndpoints) proxyIdentity(m *overlay.Membership) flowlog.Identity {
+	id := flowlog.NodeIdentity(e.hostname)
 	for _, service := range e.sidecarOf {
 		if m.Rules().Policy().Named(service) != nil {
-			id.Source = naming.OfService(service).Source
+			id.Source = flowlog.ServiceIdentity(service).Source
 		}
 	}
 	return id
@@ -146,13 +146,13 @@ func (e *nodeEndpoints) start(ep *nodeEndpoint, containerID string, target overl
 	if err != nil {
 		return err
 	}
-	identity := func() naming.Identity { return e.proxyIdentity(m) }
+	identity := func() flowlog.Identity { return e.proxyIdentity(m) }
 	if target != nil {
-		identity = func() naming.Identity { return naming.OfContainer(ep.name) }
+		identity = func() flowlog.Identity { return flowlog.ContainerIdentity(ep.name) }
 	}
 	ep.StackHost, err = m.StartHost(overlay.HostConfig{
 		NetworkID: net.ID, EndpointID: ep.id, Name: ep.name, Addr: ep.att.Addrs[0], MTU: snap.MTU, Target: target,
-		Owner: &naming.Owner{Identity: identity},
+		Owner: &flowlog.Owner{Identity: identity},
 	})
 	if err == nil {
 		err = m.AddEndpoint(net.ID, directory.Endpoint{

@@ -15,7 +15,7 @@ import (
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
 	"github.com/ovnd/ovnd/internal/guest/endpoint/sessions"
-	"github.com/ovnd/ovnd/internal/text/randomid"
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/netstack"
 	"github.com/ovnd/ovnd/netstack/proxy"
 	"github.com/ovnd/ovnd/node/config"
@@ -60,7 +60,7 @@ func Open(cfg *config.Config, o *overlay.Overlay, stateDir string) (*Proxies, er
 		file: statedir.Proxy.In(stateDir), drops: &o.ProxyDrops,
 	}
 	if err := jsonfile.Load(p.file, &p.savedProxy); err != nil || p.Secret == "" {
-		p.savedProxy = savedProxy{Secret: randomid.New()}
+		p.savedProxy = savedProxy{Secret: model.NewID()}
 		if err := jsonfile.Save(p.file, p.savedProxy); err != nil {
 			return nil, err
 		}

@@ -12,7 +12,7 @@ import (
 
 	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/encap"
-	"github.com/ovnd/ovnd/internal/text/randomid"
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/node/images"
 	"github.com/ovnd/ovnd/node/overlay"
 	"github.com/ovnd/ovnd/sandbox"
@@ -144,7 +144,7 @@ func (t *Task) addInterface(nw Network, att *attachment) (*networkInterface, err
 	}
 	in := sandbox.Interface{
 		Name: cmp.Or(nw.Device, t.interfaces.nextDevice()), NetworkID: att.Network.ID, NetworkName: att.Network.Name,
-		EndpointID: randomid.New(), Addrs: att.Addrs, MAC: encap.EndpointMAC(att.Addrs[0].Addr()),
+		EndpointID: model.NewID(), Addrs: att.Addrs, MAC: encap.EndpointMAC(att.Addrs[0].Addr()),
 		MTU: snap.MTU, Queues: t.membership.Switch().Workers(), Ingress: att.Network.Ingress, Multicast: snap.Multicast,
 	}
 	if len(nw.MAC) == len(in.MAC) {

@@ -11,7 +11,7 @@ import (
 	cerrdefs "github.com/containerd/errdefs"
 
 	"github.com/ovnd/ovnd/cluster"
-	"github.com/ovnd/ovnd/internal/proc/outer"
+	"github.com/ovnd/ovnd/internal/proc/allowance"
 	"github.com/ovnd/ovnd/node/config"
 	"github.com/ovnd/ovnd/node/images"
 	"github.com/ovnd/ovnd/sandbox"
@@ -105,7 +105,7 @@ func (r *Runner) checkProgram(name string) error {
 func (r *Runner) checkContainers(forService bool) error {
 	reason := r.cfg.TUN.NoContainers
 	if forService && r.cfg.Node.SharedPIDs.RefusesTasks(r.cfg.TUN.SharedPIDs) {
-		reason = outer.NeedsConsent
+		reason = allowance.NeedsConsent
 	}
 	if reason == "" {
 		return nil

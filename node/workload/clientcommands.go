@@ -11,7 +11,6 @@ import (
 
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/internal/model"
-	"github.com/ovnd/ovnd/internal/text/randomid"
 	"github.com/ovnd/ovnd/node/overlay"
 	"github.com/ovnd/ovnd/sandbox"
 )
@@ -29,7 +28,7 @@ func (r *Runner) PrepareCommand(ctx context.Context, req types.AttachRequest) (s
 	if err != nil {
 		return sandbox.Spec{}, err
 	}
-	id := cmp.Or(req.ID, randomid.New())
+	id := cmp.Or(req.ID, model.NewID())
 	if req.Name == "" {
 		req.Name = id[:12]
 	}

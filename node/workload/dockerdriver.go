@@ -13,7 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/api/types"
-	"github.com/ovnd/ovnd/internal/host/peercred"
+	"github.com/ovnd/ovnd/internal/host/localsock"
 	"github.com/ovnd/ovnd/internal/wait/backoff"
 	"github.com/ovnd/ovnd/plugin"
 	"github.com/ovnd/ovnd/sandbox"
@@ -30,7 +30,7 @@ var dockerResolver = sandbox.ResolverAddr.Addr()
 
 // DockerDriver returns the handler for the calls of a dockerd.
 func (r *Runner) DockerDriver() *plugin.Docker {
-	return &plugin.Docker{Backend: dockerDriver{r}, Engine: peercred.PID, Log: r.log}
+	return &plugin.Docker{Backend: dockerDriver{r}, Engine: localsock.PeerPID, Log: r.log}
 }
 
 // Reserve implements plugin.DockerBackend.

@@ -5,7 +5,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ovnd/ovnd/internal/model/draindelay"
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/wait/wakeup"
 )
 
@@ -22,7 +22,7 @@ func (t *Task) delayLocked() time.Duration {
 	if t.delay.Length != nil {
 		return *t.delay.Length
 	}
-	length, _ := draindelay.Of(t.spec.ServiceLabels) // an older manager may have accepted an invalid value
+	length, _ := model.DrainDelayOf(t.spec.ServiceLabels) // an older manager may have accepted an invalid value
 	return length
 }
 

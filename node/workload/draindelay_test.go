@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ovnd/ovnd/internal/model/draindelay"
+	"github.com/ovnd/ovnd/internal/model"
 )
 
 // A restarted node keeps a draining task out of its service, and waits only for the rest of its delay.
@@ -23,7 +23,7 @@ func TestRestoredDrainDelay(t *testing.T) {
 		"clock set back": {drainDelay{Began: time.Now().Add(time.Hour)}, stateDraining, 3 * time.Minute},
 	} {
 		rec := serviceRecord()
-		rec.Task.Ready, rec.Task.DrainDelay, rec.Task.Task.ServiceLabels = true, tt.saved, map[string]string{draindelay.Label: "3m"}
+		rec.Task.Ready, rec.Task.DrainDelay, rec.Task.Task.ServiceLabels = true, tt.saved, map[string]string{model.LabelDrainDelay: "3m"}
 		saved, err := json.Marshal(rec.task(r, r.membership).recordLocked())
 		if rec = new(record); err != nil || json.Unmarshal(saved, rec) != nil {
 			t.Fatalf("%s: %s, %v", name, saved, err)

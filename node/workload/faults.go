@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/api/types"
-	"github.com/ovnd/ovnd/internal/flow/flowlog/naming"
+	"github.com/ovnd/ovnd/internal/flow/flowlog"
 	"github.com/ovnd/ovnd/internal/flow/flowtrack"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/policy/fault"
@@ -75,7 +75,7 @@ func (r *Runner) SurveyFault(f *fault.Fault) (survey fault.Survey) {
 // knowsHost reports whether the task has got an address outside for a name, by DNS or --add-host.
 func (t *Task) knowsHost(host fault.Target) bool {
 	networks := t.runner.cfg.Overlay.Store.Networks()
-	return slices.ContainsFunc(t.flows.Lookups.All(), func(l naming.Lookup) bool {
+	return slices.ContainsFunc(t.flows.Lookups.All(), func(l flowlog.Lookup) bool {
 		return host.MatchesHost(l.Name) && !slices.ContainsFunc(networks, func(n *directory.Snapshot) bool { return n.Contains(l.Addr) })
 	})
 }

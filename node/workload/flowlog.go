@@ -3,26 +3,25 @@ package workload
 import (
 	"slices"
 
-	"github.com/ovnd/ovnd/internal/flow/flowlog/meter"
-	"github.com/ovnd/ovnd/internal/flow/flowlog/naming"
+	"github.com/ovnd/ovnd/internal/flow/flowlog"
 	"github.com/ovnd/ovnd/internal/flow/flowtrack"
 )
 
 // identity returns the task's name in the flow log. It does not need the mutex.
-func (t *Task) identity() naming.Identity {
+func (t *Task) identity() flowlog.Identity {
 	if t.owner == ownerService {
-		return naming.OfService(t.spec.ServiceName)
+		return flowlog.ServiceIdentity(t.spec.ServiceName)
 	}
-	id := naming.OfComposeContainer(t.Name(), t.compose)
+	id := flowlog.ComposeIdentity(t.Name(), t.compose)
 	if service := t.replaces.Load(); service != nil {
-		id.Source = naming.OfService(*service).Source
+		id.Source = flowlog.ServiceIdentity(*service).Source
 	}
 	return id
 }
 
 // meterLocked returns the meter for an interface, or nil. If the sandbox has outlived the node's last process,
 // the meter starts with the sandbox's connections.
-func (t *Task) meterLocked(in *networkInterface) *meter.Meter {
+func (t *Task) meterLocked(in *networkInterface) *flowlog.Meter {
 	m := t.membership.Meter(in.NetworkID, in.addr(), t.flows)
 	reconnects := t.init != process{} && t.session == nil
 	if m == nil || !reconnects {

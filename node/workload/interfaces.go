@@ -10,7 +10,7 @@ import (
 	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/dataplane"
 	"github.com/ovnd/ovnd/internal/flow/firewall"
-	"github.com/ovnd/ovnd/internal/flow/flowlog/meter"
+	"github.com/ovnd/ovnd/internal/flow/flowlog"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/packet/ip6"
 	"github.com/ovnd/ovnd/sandbox"
@@ -47,7 +47,7 @@ type networkInterface struct {
 	attachment *attachment     // nil: on the gateway bridge
 	port       io.Closer       // of the switch; nil until the init has connected
 	switchPort *dataplane.Port // the same port, unless the task has no namespaces
-	meter      *meter.Meter    // of that port; may be nil
+	meter      *flowlog.Meter  // of that port; may be nil
 	unprotect  func()          // lifts the rules of its service, or its guard on the gateway bridge; nil: it has neither
 	// connections is the argument of the last call of Task.protectLocked.
 	connections func() []firewall.Flow

@@ -11,10 +11,8 @@ import (
 
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/internal/diagnose"
-	"github.com/ovnd/ovnd/internal/diagnose/prober"
 	"github.com/ovnd/ovnd/internal/guest/endpoint"
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/internal/model/lookup"
 	"github.com/ovnd/ovnd/internal/policy/allowlist"
 	"github.com/ovnd/ovnd/internal/proxy/listeners"
 	"github.com/ovnd/ovnd/internal/proxy/serving"
@@ -32,7 +30,7 @@ type ExplainFunc func(ctx context.Context, networkID string, protocol uint8, fro
 
 // ProbeSource returns the task as the source of a check. Its connections start where those of the task's programs
 // do: at a socket in its sandbox, or at its network stacks if it has no TUN device.
-func (t *Task) ProbeSource(explain ExplainFunc) (*prober.Source, error) {
+func (t *Task) ProbeSource(explain ExplainFunc) (*diagnose.Prober, error) {
 	t = t.networkOwner()
 	announce := func(_ context.Context, protocol uint8, to netip.AddrPort) { t.flows.Probes.Expect(protocol, to) }
 	t.mu.Lock()
@@ -41,7 +39,7 @@ func (t *Task) ProbeSource(explain ExplainFunc) (*prober.Source, error) {
 	case t.foreign:
 		return nil, errForeign
 	case t.bare && !t.ownDevice:
-		return &prober.Source{Endpoint: t.runner.cfg.Proxies.TaskEndpoint(t.dialHosts), Announce: announce}, nil
+		return &diagnose.Prober{Endpoint: t.runner.cfg.Proxies.TaskEndpoint(t.dialHosts), Announce: announce}, nil
 	}
 	scope, box := t.resolverScopeLocked(), t.sandboxLocked()
 	networks := sandboxNetworks{store: t.runner.cfg.Overlay.Store}
@@ -51,7 +49,7 @@ func (t *Task) ProbeSource(explain ExplainFunc) (*prober.Source, error) {
 		}
 	}
 	check := hostCheck{t, t.guard.NewCheck()}
-	inside := &prober.Sandbox{
+	inside := &diagnose.Sandbox{
 		Hosts: hostsFile(box.HostEntries()), Lookup: check.lookUp, Dial: t.dialForProbe,
 		Internal: scope.Internal && !box.HostNetwork, Unlisted: check.unlisted, Done: check.End,
 	}
@@ -60,7 +58,7 @@ func (t *Task) ProbeSource(explain ExplainFunc) (*prober.Source, error) {
 			return net.DefaultResolver.LookupNetIP(ctx, "ip", name)
 		}
 	}
-	return &prober.Source{Endpoint: &endpoint.Endpoint{Networks: networks, Names: t.runner.cfg.Overlay.Names}, Sandbox: inside, Announce: announce}, nil
+	return &diagnose.Prober{Endpoint: &endpoint.Endpoint{Networks: networks, Names: t.runner.cfg.Overlay.Names}, Sandbox: inside, Announce: announce}, nil
 }
 
 // networkOwner returns the task whose network namespace t has joined, or else t.
@@ -95,9 +93,9 @@ func (t *Task) dialForProbe(ctx context.Context, network string, to netip.AddrPo
 	c, err := t.DialInside(ctx, network, to)
 	switch {
 	case errors.Is(err, sandbox.ErrOldShim):
-		return nil, prober.SourceError{Err: errOldShim}
+		return nil, diagnose.SourceError{Err: errOldShim}
 	case errors.Is(err, sandbox.ErrNoSocket), errors.Is(err, sandbox.ErrDetached):
-		return nil, prober.SourceError{Err: err}
+		return nil, diagnose.SourceError{Err: err}
 	}
 	return c, err
 }
@@ -108,7 +106,7 @@ type hostCheck struct {
 	*allowlist.Check
 }
 
-// unlisted implements [prober.Sandbox.Unlisted].
+// unlisted implements [diagnose.Sandbox.Unlisted].
 func (h hostCheck) unlisted(req types.CheckRequest, addrs []netip.Addr) *diagnose.Unlisted {
 	if slices.ContainsFunc(addrs, netip.Addr.IsLoopback) {
 		return nil
@@ -117,7 +115,7 @@ func (h hostCheck) unlisted(req types.CheckRequest, addrs []netip.Addr) *diagnos
 	for i, addr := range addrs {
 		unmapped[i] = addr.Unmap()
 	}
-	lacking := h.Lacking(lookup.Canonical(req.Host), diagnose.ProtocolOf(req.Protocol), req.Port, unmapped)
+	lacking := h.Lacking(directory.CanonicalName(req.Host), diagnose.ProtocolOf(req.Protocol), req.Port, unmapped)
 	if len(lacking) == 0 {
 		return nil
 	}

@@ -18,7 +18,6 @@ import (
 	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
 	"github.com/ovnd/ovnd/internal/model"
-	"github.com/ovnd/ovnd/internal/text/randomid"
 	"github.com/ovnd/ovnd/internal/wait/wakeup"
 	"github.com/ovnd/ovnd/node/config"
 	"github.com/ovnd/ovnd/node/images"
@@ -189,7 +188,7 @@ func (r *Runner) reserve(id string, box sandbox.Spec, owner owner, spec *cluster
 	if other := r.namedLocked(box.Name, box.Test); other != nil {
 		return nil, cerrdefs.ErrConflict.WithMessage(fmt.Sprintf("Conflict. The name %q is already in use by sandbox %s: choose another with --name", box.Name, other.id[:12]))
 	}
-	box.ID, box.NodeSocket, box.Token = id, r.cfg.Folders.SandboxSocket, randomid.New()
+	box.ID, box.NodeSocket, box.Token = id, r.cfg.Folders.SandboxSocket, model.NewID()
 	t := newTask(r, r.membership, box, owner, spec, time.Now())
 	r.addLocked(t)
 	return t, nil

@@ -14,7 +14,6 @@ import (
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/policy"
-	"github.com/ovnd/ovnd/internal/text/randomid"
 )
 
 // claimTimeout is how long after a restart the swarm may take to assign a restored task
@@ -67,7 +66,7 @@ func (s Services) PrepareTask(ctx context.Context, spec *cluster.Task) error {
 // serviceRequest returns the request for a service's task, whose addresses the swarm has
 // chosen.
 func serviceRequest(spec *cluster.Task) Request {
-	req := Request{ID: randomid.New(), Spec: spec}
+	req := Request{ID: model.NewID(), Spec: spec}
 	networks := slices.Clone(spec.Networks)
 	if len(networks) > 1 && networks[0].Network.Ingress && leadsOut(&networks[1].Network) {
 		networks = append(networks[1:], networks[0]) // programs expect their default route on eth0

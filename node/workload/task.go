@@ -10,7 +10,7 @@ import (
 
 	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/internal/control/access"
-	"github.com/ovnd/ovnd/internal/flow/flowlog/naming"
+	"github.com/ovnd/ovnd/internal/flow/flowlog"
 	"github.com/ovnd/ovnd/internal/flow/lan"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
@@ -49,7 +49,7 @@ type Task struct {
 	bare    bool          // it has no namespaces: see sandbox.Spec
 	isTest  bool          // it is the command of `ovnd test`
 	created time.Time
-	flows   *naming.Owner // of its ports, for the flow log
+	flows   *flowlog.Owner // of its ports, for the flow log
 	guard   *allowlist.Guard
 	host    *lan.Host
 	compose directory.ComposeService // of its container
@@ -128,7 +128,7 @@ func newTask(r *Runner, m *overlay.Membership, box sandbox.Spec, owner owner, sp
 	if owner == ownerContainer {
 		t.compose = directory.ComposeServiceOf(spec.Labels)
 	}
-	t.flows = &naming.Owner{Identity: t.identity, Probes: new(naming.Probes)}
+	t.flows = &flowlog.Owner{Identity: t.identity, Probes: new(flowlog.Probes)}
 	t.host = &lan.Host{Warn: t.warnDrops}
 	t.createGuard(box.Hosts)
 	t.initClients()

@@ -20,7 +20,6 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/v2/daemon/server/router"
 
-	"github.com/ovnd/ovnd/api/internal/locate"
 	"github.com/ovnd/ovnd/api/internal/remote"
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/internal/control/apicore"
@@ -122,7 +121,7 @@ type origin struct {
 }
 
 func localOrigin(c model.Container) origin {
-	return origin{name: c.Name, service: locate.Service(c), containerID: c.ID}
+	return origin{name: c.Name, service: remote.ServiceOf(c), containerID: c.ID}
 }
 
 // origins returns where to try from. For a service they are one task on each of its nodes, and may be none.
@@ -137,14 +136,14 @@ func (c *checker) origins(ctx context.Context, from string) (list []origin, serv
 	if c.IsManager() {
 		s, err := c.Swarm.GetService(from, false)
 		switch {
-		case err == nil && (s.Spec.Name == from || len(from) >= locate.ShortID):
+		case err == nil && (s.Spec.Name == from || len(from) >= remote.ShortID):
 			list, err = c.serviceOrigins(&s)
 			list = append(list, c.instanceOrigins(ctx, s.ID)...)
 			return list[:min(len(list), maxCheckSources)], s.Spec.Name, err
 		case cerrdefs.IsUnavailable(err):
 			return nil, "", err
 		}
-		if t, name := locate.Task(c.Swarm, from); t != nil && canTry(t) {
+		if t, name := remote.FindTask(c.Swarm, from); t != nil && canTry(t) {
 			service, _, _ = strings.Cut(name, ".")
 			return []origin{{name: name, service: service, nodeID: t.NodeID}}, "", nil
 		}
@@ -171,16 +170,16 @@ func (c *checker) originsInStack(ctx context.Context, from string, notFound erro
 
 // localContainer returns this node's running task of a service, or else its container by any of its names.
 func (c *checker) localContainer(local []model.Container, from string) (model.Container, error) {
-	if i := slices.IndexFunc(local, func(c model.Container) bool { return locate.Service(c) == from && c.Running() }); i >= 0 {
+	if i := slices.IndexFunc(local, func(c model.Container) bool { return remote.ServiceOf(c) == from && c.Running() }); i >= 0 {
 		return local[i], nil
 	}
 	one, err := c.composeContainer(local, from)
 	if err == nil && one.ID == "" {
-		one, err = locate.Container(local, from)
+		one, err = remote.FindContainer(local, from)
 	}
 	switch {
 	case err == nil && !one.Running():
-		return one, locate.NotRunning(from)
+		return one, remote.NotRunning(from)
 	case !cerrdefs.IsNotFound(err):
 		return one, err
 	case strings.HasPrefix(from, "guest:"):
@@ -202,24 +201,24 @@ func (c *checker) composeContainer(local []model.Container, from string) (model.
 		return model.Container{}, err
 	}
 	return slices.MinFunc(list, func(a, b model.Container) int {
-		return cmp.Or(locate.RunningFirst(a, b), cmp.Compare(a.Name, b.Name))
+		return cmp.Or(remote.RunningFirst(a, b), cmp.Compare(a.Name, b.Name))
 	}), nil
 }
 
 // canTry reports whether a task may have a sandbox. One that cannot reach its database often stays in state starting.
 func canTry(t *swarm.Task) bool {
-	return locate.TaskRuns(t) || t.Status.State == swarm.TaskStateStarting
+	return remote.TaskRuns(t) || t.Status.State == swarm.TaskStateStarting
 }
 
 // serviceOrigins returns one task on each of a service's nodes, a running one if there is any.
 func (c *checker) serviceOrigins(s *swarm.Service) (list []origin, err error) {
 	tasks, err := c.tasksOf(s.ID)
 	seen := make(map[string]bool) // nodes
-	for _, wanted := range []func(*swarm.Task) bool{locate.TaskRuns, canTry} {
+	for _, wanted := range []func(*swarm.Task) bool{remote.TaskRuns, canTry} {
 		for i := range tasks {
 			if t := &tasks[i]; wanted(t) && !seen[t.NodeID] && len(list) < maxCheckSources {
 				seen[t.NodeID] = true
-				list = append(list, origin{name: locate.TaskName(s.Spec.Name, t), service: s.Spec.Name, nodeID: t.NodeID})
+				list = append(list, origin{name: remote.TaskName(s.Spec.Name, t), service: s.Spec.Name, nodeID: t.NodeID})
 			}
 		}
 	}
@@ -255,7 +254,7 @@ func (c *checker) trace(ctx context.Context, o origin, req types.CheckRequest) d
 		s.Trace, s.Err = tracer.TraceInstance(ctx, o.instanceID, req)
 		return s
 	}
-	one, err := locate.Container(c.Containers.Containers(), cmp.Or(o.containerID, o.name))
+	one, err := remote.FindContainer(c.Containers.Containers(), cmp.Or(o.containerID, o.name))
 	if err != nil || !one.Running() {
 		s.Err = errors.New("it is not running")
 		return s

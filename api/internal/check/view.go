@@ -12,7 +12,6 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/v2/daemon/server/swarmbackend"
 
-	"github.com/ovnd/ovnd/api/internal/locate"
 	"github.com/ovnd/ovnd/api/internal/remote"
 	"github.com/ovnd/ovnd/internal/diagnose"
 	"github.com/ovnd/ovnd/internal/model"
@@ -88,10 +87,10 @@ func swarmNames(services []swarm.Service, tasks []swarm.Task, networks map[strin
 	for i := range tasks {
 		t, service := &tasks[i], serviceNames[tasks[i].ServiceID]
 		for _, on := range t.NetworksAttachments {
-			if !locate.TaskRuns(t) || networks[on.Network.ID] == "" || len(on.Addresses) == 0 {
+			if !remote.TaskRuns(t) || networks[on.Network.ID] == "" || len(on.Addresses) == 0 {
 				continue
 			}
-			for _, name := range []string{service + "." + locate.Slot(t), locate.TaskName(service, t)} {
+			for _, name := range []string{service + "." + remote.Slot(t), remote.TaskName(service, t)} {
 				names = append(names, diagnose.Name{Name: name, Network: networks[on.Network.ID], Service: service, Addr: on.Addresses[0].Addr()})
 			}
 		}
@@ -158,16 +157,16 @@ func (c *checker) nameDeadlocks() map[string]model.NameWait {
 // describeNotReady describes the first of a service's tasks, or the one before it if that has failed.
 func describeNotReady(service string, tasks []swarm.Task) string {
 	t := &tasks[0]
-	if t.Status.Err == "" && !locate.TaskRuns(t) && len(tasks) > 1 && tasks[1].Slot == t.Slot && tasks[1].Status.Err != "" {
+	if t.Status.Err == "" && !remote.TaskRuns(t) && len(tasks) > 1 && tasks[1].Slot == t.Slot && tasks[1].Status.Err != "" {
 		t = &tasks[1]
 	}
-	text := fmt.Sprintf("%s.%s is in state %s", service, locate.Slot(t), t.Status.State)
+	text := fmt.Sprintf("%s.%s is in state %s", service, remote.Slot(t), t.Status.State)
 	switch {
 	case t.Status.Err != "":
 		return text + " (" + t.Status.Err + ")"
 	case t.Status.State == swarm.TaskStateStarting:
 		return text + ", until it listens or passes its health check"
-	case locate.TaskRuns(t):
+	case remote.TaskRuns(t):
 		return text + ", but gossip does not announce it: its node may be down, or TCP and UDP 7946 blocked"
 	}
 	return text
@@ -175,7 +174,7 @@ func describeNotReady(service string, tasks []swarm.Task) string {
 
 // nodeOf returns the node of a task by the task's name. It returns false if there is no such task.
 func (c *checker) nodeOf(name string) (swarm.Node, bool) {
-	t, _ := locate.Task(c.Swarm, name)
+	t, _ := remote.FindTask(c.Swarm, name)
 	if t == nil {
 		return swarm.Node{}, false
 	}

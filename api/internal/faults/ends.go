@@ -17,14 +17,13 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/v2/daemon/server/swarmbackend"
 
-	"github.com/ovnd/ovnd/api/internal/locate"
+	"github.com/ovnd/ovnd/api/internal/remote"
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/internal/control/apicore"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/policy"
 	"github.com/ovnd/ovnd/internal/policy/fault"
-	"github.com/ovnd/ovnd/internal/text/randomid"
 )
 
 // This file finds out what the ends of a fault mean, before any node applies it.
@@ -56,7 +55,7 @@ func (a *faultAPI) resolve(ctx context.Context, req types.FaultRequest, nodes []
 	if err != nil {
 		return nil, nil, err
 	}
-	spec := types.Fault{ID: randomid.New(), FaultRequest: req}
+	spec := types.Fault{ID: model.NewID(), FaultRequest: req}
 	spec.Seed = cmp.Or(spec.Seed, new(rand.Uint64N(maxRandomSeed)))
 	spec.From, spec.To = a.local.byContainerID(spec.From), a.local.byContainerID(spec.To)
 	f, err := view.findEnds(ctx, spec, nodes)
@@ -138,7 +137,7 @@ func partiesOf(s *swarm.Service, tasks []swarm.Task) []fault.Party {
 	list := []fault.Party{p}
 	for i := range tasks {
 		if t := &tasks[i]; t.ServiceID == s.ID && t.DesiredState != swarm.TaskStateRemove {
-			p.Name = locate.TaskName(s.Spec.Name, t)
+			p.Name = remote.TaskName(s.Spec.Name, t)
 			list = append(list, p)
 		}
 	}

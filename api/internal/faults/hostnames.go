@@ -10,7 +10,7 @@ import (
 
 	"github.com/moby/moby/api/types/swarm"
 
-	"github.com/ovnd/ovnd/api/internal/locate"
+	"github.com/ovnd/ovnd/api/internal/remote"
 	"github.com/ovnd/ovnd/internal/policy"
 	"github.com/ovnd/ovnd/internal/policy/fault"
 )
@@ -90,7 +90,7 @@ func (s *faultView) slotsByHostname(service *swarm.Service, pattern string) (nam
 	tasks := s.presentTasks(service.ID)
 	for _, t := range tasks {
 		if matches(t) {
-			names = append(names, service.Spec.Name+"."+locate.Slot(t))
+			names = append(names, service.Spec.Name+"."+remote.Slot(t))
 		}
 	}
 	later := &swarm.Task{ID: unknown, NodeID: unknown, Spec: service.Spec.TaskTemplate}
@@ -110,9 +110,9 @@ func (s *faultView) presentTasks(serviceID string) (list []*swarm.Task) {
 	slices.SortFunc(list, func(a, b *swarm.Task) int { return b.CreatedAt.Compare(a.CreatedAt) })
 	seen := make(map[string]bool)
 	return slices.DeleteFunc(list, func(t *swarm.Task) bool {
-		isOlder := seen[locate.Slot(t)]
-		seen[locate.Slot(t)] = true
-		return isOlder && !locate.TaskRuns(t)
+		isOlder := seen[remote.Slot(t)]
+		seen[remote.Slot(t)] = true
+		return isOlder && !remote.TaskRuns(t)
 	})
 }
 
@@ -132,7 +132,7 @@ func (s *faultView) hostnameOf(service *swarm.Service, t *swarm.Task) string {
 	fields := map[string]map[string]any{
 		"Service": {"ID": service.ID, "Name": service.Spec.Name, "Labels": service.Spec.Labels},
 		"Node":    {"ID": t.NodeID, "Hostname": node.Hostname, "Platform": node.Platform},
-		"Task":    {"ID": t.ID, "Name": locate.TaskName(service.Spec.Name, t), "Slot": locate.Slot(t)},
+		"Task":    {"ID": t.ID, "Name": remote.TaskName(service.Spec.Name, t), "Slot": remote.Slot(t)},
 	}
 	join := func(separator string, parts ...string) string { return strings.Join(parts, separator) }
 	parsed, err := template.New("").Option("missingkey=error").Funcs(template.FuncMap{"join": join}).Parse(t.Spec.ContainerSpec.Hostname)

@@ -20,7 +20,6 @@ import (
 	"github.com/moby/moby/v2/daemon/server/httputils"
 	"github.com/moby/moby/v2/daemon/server/router"
 
-	"github.com/ovnd/ovnd/api/internal/locate"
 	"github.com/ovnd/ovnd/api/internal/remote"
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/internal/control/apicore"
@@ -143,7 +142,7 @@ func (l localFaults) survey(_ context.Context, f *fault.Fault) (survey fault.Sur
 func (l localFaults) stopped(f *fault.Fault) (list []fault.Party) {
 	for _, c := range l.containers.Containers() {
 		p := partyOf(c)
-		if !locate.IsTask(c) && c.State.Status != container.StateRunning && f.Matches(p.Names()) {
+		if !remote.IsTask(c) && c.State.Status != container.StateRunning && f.Matches(p.Names()) {
 			list = append(list, p)
 		}
 	}
@@ -163,7 +162,7 @@ func (l localFaults) put(_ context.Context, f *fault.Fault) (fault.Applied, erro
 	}
 	for _, c := range l.containers.Containers() {
 		for i, end := range f.Ends {
-			matches := !locate.IsTask(c) && end.Matches(partyOf(c).Names())
+			matches := !remote.IsTask(c) && end.Matches(partyOf(c).Names())
 			applied.Known[i] = applied.Known[i] || matches
 		}
 	}
@@ -177,7 +176,7 @@ func (l localFaults) byContainerID(end string) string {
 	members, containers := strings.Split(end, ","), l.containers.Containers()
 	for i, member := range members {
 		id, _, _ := strings.Cut(strings.TrimSpace(member), ":")
-		if c, err := locate.Container(containers, id); err == nil && len(id) >= locate.ShortID && strings.HasPrefix(c.ID, id) {
+		if c, err := remote.FindContainer(containers, id); err == nil && len(id) >= remote.ShortID && strings.HasPrefix(c.ID, id) {
 			members[i] = strings.Replace(member, id, c.Name, 1)
 		}
 	}

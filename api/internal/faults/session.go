@@ -12,7 +12,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/v2/daemon/server/swarmbackend"
 
-	"github.com/ovnd/ovnd/api/internal/locate"
+	"github.com/ovnd/ovnd/api/internal/remote"
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/internal/policy/fault"
 	"github.com/ovnd/ovnd/internal/text/printable"
@@ -162,7 +162,7 @@ func (s *faultSession) hasTasksOn(nodeID string, since time.Time) bool {
 	for i := range services {
 		for j := range tasks {
 			name := services[i].Spec.Name
-			if tasks[j].ServiceID == services[i].ID && s.fault.Matches(fault.NamesOf(locate.TaskName(name, &tasks[j]), name)) {
+			if tasks[j].ServiceID == services[i].ID && s.fault.Matches(fault.NamesOf(remote.TaskName(name, &tasks[j]), name)) {
 				return true
 			}
 		}

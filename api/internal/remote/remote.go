@@ -1,4 +1,5 @@
-// Package remote sends a manager's requests to the other nodes of its swarm, and limits their answers.
+// Package remote finds containers and tasks by name, sends a manager's requests to the nodes that have them, and
+// limits the answers.
 //
 // A manager distrusts the answers: it limits their size, and refuses a path that leads out of a volume. ovnd's commands
 // replace control characters in texts that come from workers, tasks, guests and images. They leave a task's own output
@@ -17,8 +18,6 @@ import (
 	cerrdefs "github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/v2/daemon/server/swarmbackend"
-
-	"github.com/ovnd/ovnd/api/internal/locate"
 )
 
 // maxAnswerHeader limits the status line and headers of another node's response, in bytes.
@@ -35,7 +34,7 @@ type Dialer interface {
 
 // A Swarm is what a manager knows of the swarm.
 type Swarm interface {
-	locate.Swarm
+	TaskSource
 	GetServices(swarmbackend.ServiceListOptions) ([]swarm.Service, error)
 	GetNodes(swarmbackend.NodeListOptions) ([]swarm.Node, error)
 	GetNode(idOrName string) (swarm.Node, error)

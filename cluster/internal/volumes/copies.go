@@ -9,7 +9,7 @@ import (
 
 	swarmapi "github.com/moby/swarmkit/v2/api"
 
-	"github.com/ovnd/ovnd/cluster/internal/nodeinfo"
+	"github.com/ovnd/ovnd/cluster/internal/inspect"
 	"github.com/ovnd/ovnd/cluster/spec"
 )
 
@@ -140,7 +140,7 @@ func afterRemoval(nodes []*swarmapi.Node, nodeID, volume string) string {
 
 // remedies returns sentences on how a task can go on without a node that is down.
 func (p *volumePlan) remedies(home *swarmapi.Node, volumes []string) (text string) {
-	if nodeinfo.IsPresumedUp(home) {
+	if inspect.IsPresumedUp(home) {
 		return ""
 	}
 	for _, n := range p.nodes { // a node that has left and joined again has a new ID

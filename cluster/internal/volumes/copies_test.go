@@ -9,7 +9,7 @@ import (
 	gogotypes "github.com/gogo/protobuf/types"
 	swarmapi "github.com/moby/swarmkit/v2/api"
 
-	"github.com/ovnd/ovnd/cluster/internal/nodeinfo"
+	"github.com/ovnd/ovnd/cluster/internal/inspect"
 	"github.com/ovnd/ovnd/cluster/spec"
 )
 
@@ -95,7 +95,7 @@ func TestNoRemovalIsAdvisedAfterAnElection(t *testing.T) {
 	if task := s.expect("", "has not reported to the new leader"); strings.Contains(task.Status.Err, "node rm") {
 		t.Errorf("the task says %q", task.Status.Err)
 	}
-	s.Nodes[1].Description.Engine = &swarmapi.EngineDescription{Labels: map[string]string{nodeinfo.LabelRestored: "true"}}
+	s.Nodes[1].Description.Engine = &swarmapi.EngineDescription{Labels: map[string]string{inspect.LabelRestored: "true"}}
 	s.expect("", "node rm --force w")
 }
 

@@ -14,7 +14,7 @@ import (
 
 	"github.com/ovnd/ovnd/cluster/spec"
 	"github.com/ovnd/ovnd/internal/model"
-	"github.com/ovnd/ovnd/internal/wait/aligned"
+	"github.com/ovnd/ovnd/internal/wait/wakeup"
 )
 
 const (
@@ -49,7 +49,7 @@ func (p *Placer) Lead(ctx context.Context, node *raft.Node) {
 		swarmapi.EventDeleteService{}, swarmapi.EventUpdateNode{}, swarmapi.EventDeleteNode{})
 	defer cancel()
 	due := time.After(0)
-	tick := aligned.NewTicker(LeaderInterval)
+	tick := wakeup.NewAlignedTicker(LeaderInterval)
 	defer tick.Stop()
 	for {
 		select {

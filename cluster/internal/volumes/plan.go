@@ -11,7 +11,7 @@ import (
 	"github.com/moby/swarmkit/v2/api/naming"
 	"github.com/moby/swarmkit/v2/protobuf/ptypes"
 
-	"github.com/ovnd/ovnd/cluster/internal/nodeinfo"
+	"github.com/ovnd/ovnd/cluster/internal/inspect"
 	"github.com/ovnd/ovnd/cluster/spec"
 )
 
@@ -316,7 +316,7 @@ func (p *volumePlan) siblingsOn(n *swarmapi.Node, t *swarmapi.Task) (count int) 
 // obstacle returns why a node cannot take a task now, or "".
 func obstacle(n *swarmapi.Node, placement *swarmapi.Placement) string {
 	switch {
-	case !nodeinfo.IsPresumedUp(n):
+	case !inspect.IsPresumedUp(n):
 		return "it is down"
 	case n.Status.State != swarmapi.NodeStatus_READY:
 		return "it has not reported to the new leader yet"

@@ -15,7 +15,7 @@ import (
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/flow/flowfile"
 	"github.com/ovnd/ovnd/internal/flow/flowtrack"
-	"github.com/ovnd/ovnd/internal/packet/clientopt"
+	"github.com/ovnd/ovnd/internal/proxy/clientaddr"
 )
 
 var (
@@ -71,7 +71,7 @@ func datagram(from, to netip.AddrPort) []byte {
 }
 
 func named(packet []byte, client netip.AddrPort) []byte {
-	return clientopt.Append(nil, packet, clientopt.New(client))
+	return clientaddr.AppendOption(nil, packet, clientaddr.NewOption(client))
 }
 
 func framed(packet []byte) []byte { return slices.Concat(make([]byte, pkt.MetaLen), packet) }
@@ -97,7 +97,7 @@ func (x fixture) out(packet []byte) []byte {
 func (x fixture) ends(packet []byte) (from, to netip.AddrPort) {
 	x.t.Helper()
 	ip, err := encap.ParseIP(packet)
-	if err != nil || !ip.TransportChecksumOK() || !ip.Is6() && !encap.IPv4(packet).ChecksumOK() || clientopt.IsIn(packet) {
+	if err != nil || !ip.TransportChecksumOK() || !ip.Is6() && !encap.IPv4(packet).ChecksumOK() || clientaddr.HasOption(packet) {
 		x.t.Fatalf("bad packet %x: %v", packet, err)
 	}
 	src, dst, _ := ip.Ports()
@@ -135,7 +135,7 @@ func TestForgedNames(t *testing.T) {
 		"from a stranger":   named(datagram(otherBalancer, task), client),
 		"after the SYN":     named(segment(balancer, task, ack), client),
 		"damaged":           damaged,
-		"of another length": clientopt.Append(nil, datagram(balancer, task), []byte{30, 4, 0, 80}),
+		"of another length": clientaddr.AppendOption(nil, datagram(balancer, task), []byte{30, 4, 0, 80}),
 	} {
 		if _, err := x.In(framed(packet), func(a netip.AddrPort) bool { return a == balancer }); !errors.Is(err, ErrForged) {
 			t.Errorf("%s: %v", name, err)

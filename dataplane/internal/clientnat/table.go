@@ -3,7 +3,7 @@
 //	on the wire    load balancer 10.0.0.2:40000 → 10.0.0.7:80, option: 198.51.100.9:5555
 //	in the task    client     198.51.100.9:5555 → 10.0.0.7:80
 //
-// The load balancer of the node that was asked dials the task as usual, and names its client (package clientopt). The
+// The load balancer of the node that was asked dials the task as usual, and names its client (clientaddr.NewOption). The
 // task's node applies NAT in both directions. So answers return via that load balancer, and no second proxy is needed.
 //
 //	table.go      the flows, their limits and their ends

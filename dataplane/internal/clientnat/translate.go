@@ -7,7 +7,7 @@ import (
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/flow/flowtrack"
-	"github.com/ovnd/ovnd/internal/packet/clientopt"
+	"github.com/ovnd/ovnd/internal/proxy/clientaddr"
 )
 
 // ErrForged means that a packet names a client, and its sender may not do so.
@@ -17,7 +17,7 @@ var ErrForged = errors.New("only a load balancer may name a client")
 // result takes its place, and is nil if the packet needs no NAT. mayName reports whether a source may name clients.
 func (t *Table) In(frame []byte, mayName func(netip.AddrPort) bool) ([]byte, error) {
 	var p flowtrack.Parsed
-	named := clientopt.IsIn(frame[pkt.MetaLen:])
+	named := clientaddr.HasOption(frame[pkt.MetaLen:])
 	if !named && !t.live.Load() || !p.Parse(frame[pkt.MetaLen:]) {
 		return nil, nil
 	}
@@ -74,7 +74,7 @@ func (t *Table) Yield(frame []byte) {
 func (t *Table) open(p *flowtrack.Parsed, mayName func(netip.AddrPort) bool) error {
 	var key flowtrack.Key
 	key.SetPacket(p, flowtrack.In)
-	client, ok := clientopt.Parse(p.Packet)
+	client, ok := clientaddr.ParseOption(p.Packet)
 	if !ok || !opens(p) || !mayName(key.Remote()) {
 		return ErrForged
 	}
@@ -136,7 +136,7 @@ func (t *Table) findLocked(p *flowtrack.Parsed, dir flowtrack.Direction) *Flow {
 		return nil
 	case key.IsTCP() && p.IsSYN() && p.TCP().Seq() == f.isn:
 		// A repeated SYN. It has no name if the handshake has ended while it was in the load balancer's queue.
-	case dir == flowtrack.In && opens(p) && !clientopt.IsIn(p.Packet):
+	case dir == flowtrack.In && opens(p) && !clientaddr.HasOption(p.Packet):
 		t.removeLocked(f) // the label is gone, and another client has the load balancer's port
 		return nil
 	case key.IsTCP():

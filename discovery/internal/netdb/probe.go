@@ -9,7 +9,6 @@ import (
 	"github.com/hashicorp/memberlist"
 	"golang.org/x/sync/errgroup"
 
-	"github.com/ovnd/ovnd/internal/wait/aligned"
 	"github.com/ovnd/ovnd/internal/wait/wakeup"
 )
 
@@ -32,7 +31,7 @@ const (
 func (db *DB) runProbes() {
 	p, interval := prober{db: db}, db.lib.config.ProbeInterval
 	last := time.Now().Round(0) // the wall clock, because the monotonic one stops while the machine is suspended
-	for range aligned.Ticks(db.ctx.Done(), interval) {
+	for range wakeup.AlignedTicks(db.ctx.Done(), interval) {
 		longest := interval * time.Duration(db.lib.members.GetHealthScore()+1) // of a probe
 		if n, ok := p.next(); ok && p.isDue(&n) {
 			db.probe(&n)
@@ -150,7 +149,7 @@ type reconnector struct {
 // from the probes, which take up to 8 s each while this node is cut off.
 func (db *DB) runFollowUps() {
 	r := reconnector{db: db}
-	for now := range aligned.Ticks(db.ctx.Done(), db.lib.config.ProbeInterval) {
+	for now := range wakeup.AlignedTicks(db.ctx.Done(), db.lib.config.ProbeInterval) {
 		r.tick(now)
 		db.seekWitness()
 		db.examineSuspects(now)

@@ -8,7 +8,7 @@ import (
 
 	"github.com/hashicorp/memberlist"
 
-	"github.com/ovnd/ovnd/internal/wait/aligned"
+	"github.com/ovnd/ovnd/internal/wait/wakeup"
 )
 
 const (
@@ -88,7 +88,7 @@ func (db *DB) noteAgreementLocked(node string, ours, theirs *digests) (differ []
 // DB is closed.
 func (db *DB) runRepairs() {
 	ticks := 0
-	for range aligned.Ticks(db.ctx.Done(), reapPeriod) {
+	for range wakeup.AlignedTicks(db.ctx.Done(), reapPeriod) {
 		ticks++
 		reapState(db.NetworkDB)
 		if ticks%int(nodeReapPeriod/reapPeriod) == 0 {

@@ -24,7 +24,7 @@ import (
 	"github.com/moby/moby/v2/errdefs"
 
 	"github.com/ovnd/ovnd/internal/build"
-	"github.com/ovnd/ovnd/internal/text/randomid"
+	"github.com/ovnd/ovnd/internal/model"
 )
 
 // The values of the parameter remote that are no URLs.
@@ -39,7 +39,7 @@ func (s *Server) postBuild(ctx context.Context, w http.ResponseWriter, r *http.R
 	if id, ok := strings.CutPrefix(buildID, uploadContext+":"); ok {
 		return s.postUpload(ctx, id, r.Body)
 	}
-	x, release := s.exchangeOf(cmp.Or(buildID, randomid.New()))
+	x, release := s.exchangeOf(cmp.Or(buildID, model.NewID()))
 	defer release()
 	ctx, cancel := x.cancellable(ctx)
 	defer cancel()

@@ -24,7 +24,7 @@ import (
 	"github.com/ovnd/ovnd/containerfs"
 	"github.com/ovnd/ovnd/internal/imagefs/layers"
 	"github.com/ovnd/ovnd/internal/imagefs/owners"
-	"github.com/ovnd/ovnd/internal/imagefs/untar"
+	"github.com/ovnd/ovnd/internal/imagefs/tarfile"
 )
 
 // Files asks for the layer of a COPY, ADD or WORKDIR.
@@ -255,7 +255,7 @@ func (e *editor) unpack(root, name, dest string, owner *owners.Owner) (unpacked 
 	}
 	defer into.Close() //nolint:errcheck // a directory
 	return true, into.ExtractEach("/", f, func(h *tar.Header) error {
-		o := untar.Owner(h)
+		o := tarfile.Owner(h)
 		if owner != nil {
 			o = *owner
 		}

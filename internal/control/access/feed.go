@@ -10,9 +10,8 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/internal/policy"
-	"github.com/ovnd/ovnd/internal/proxy/gate"
 	"github.com/ovnd/ovnd/internal/proxy/liveness"
-	"github.com/ovnd/ovnd/internal/wait/aligned"
+	"github.com/ovnd/ovnd/internal/proxy/serving"
 	"github.com/ovnd/ovnd/internal/wait/wakeup"
 )
 
@@ -45,7 +44,7 @@ type Feed struct {
 	store      Store
 	tls        func() (*tls.Config, error)
 	removed    func(nodeID string) bool
-	handshakes gate.Gate
+	handshakes serving.Gate
 	ctx        context.Context // ends with Run
 	stop       context.CancelFunc
 
@@ -156,7 +155,7 @@ func (f *Feed) serve(ctx context.Context, nodeID string, send func(*policy.Chang
 		return errNoStore
 	}
 	defer f.remove(nodeID, r)
-	beat := aligned.NewTicker(heartbeat)
+	beat := wakeup.NewAlignedTicker(heartbeat)
 	defer beat.Stop()
 	for !f.removed(nodeID) {
 		version, leader, ok := f.store.StoreVersion()

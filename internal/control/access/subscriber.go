@@ -16,7 +16,7 @@ import (
 	"github.com/ovnd/ovnd/crypto"
 	"github.com/ovnd/ovnd/internal/host/netmon"
 	"github.com/ovnd/ovnd/internal/policy"
-	"github.com/ovnd/ovnd/internal/proxy/alpn"
+	"github.com/ovnd/ovnd/internal/proxy/clienthello"
 	"github.com/ovnd/ovnd/internal/proxy/eyeballs"
 	"github.com/ovnd/ovnd/internal/proxy/liveness"
 	"github.com/ovnd/ovnd/internal/proxy/serving"
@@ -144,7 +144,7 @@ func (s *Subscriber) handshake(ctx context.Context, conn net.Conn) (*subscriptio
 	c := &subscription{Conn: tls.Client(conn, config)}
 	err = c.HandshakeContext(ctx)
 	switch state := c.ConnectionState(); {
-	case alpn.Refused(err), err == nil && state.NegotiatedProtocol != Protocol:
+	case clienthello.IsALPNRefused(err), err == nil && state.NegotiatedProtocol != Protocol:
 		return nil, errOldManager
 	case err != nil:
 		return nil, err

@@ -13,7 +13,7 @@ import (
 	"github.com/moby/moby/v2/daemon/server/router"
 
 	"github.com/ovnd/ovnd/api/types"
-	"github.com/ovnd/ovnd/internal/host/chunked"
+	"github.com/ovnd/ovnd/internal/host/localsock"
 )
 
 // MaxProxyNetworks bounds the networks of one proxy.
@@ -151,7 +151,7 @@ func (a *proxyAPI) connect(ctx context.Context, w http.ResponseWriter, r *http.R
 		return err
 	}
 	if req.Chunked {
-		w.Header().Set(chunked.Header, "1")
+		w.Header().Set(localsock.ChunkedHeader, "1")
 	}
 	conn, err := a.upgrade(ctx, w, r)
 	if err != nil {
@@ -161,7 +161,7 @@ func (a *proxyAPI) connect(ctx context.Context, w http.ResponseWriter, r *http.R
 		return err
 	}
 	if req.Chunked {
-		conn = chunked.New(conn, conn)
+		conn = localsock.NewChunked(conn, conn)
 	}
 	stop := context.AfterFunc(a.stop, func() { _ = conn.Close() })
 	defer stop()

@@ -26,7 +26,7 @@ import (
 
 	"github.com/klauspost/compress/gzip"
 
-	"github.com/ovnd/ovnd/internal/imagefs/sparsetar"
+	"github.com/ovnd/ovnd/internal/imagefs/tarfile"
 )
 
 const (
@@ -129,7 +129,7 @@ func (m *Manifest) checkNames() error {
 // A Writer writes an archive. Without Close the archive is incomplete, and readers refuse it.
 type Writer struct {
 	zip *gzip.Writer
-	tar *sparsetar.Writer
+	tar *tarfile.Writer
 }
 
 // NewWriter begins an archive. The caller adds each of m.Volumes and m.Copies.
@@ -157,13 +157,13 @@ func NewWriter(to io.Writer, m Manifest, swarm []byte) (*Writer, error) {
 
 func (w *Writer) add(name string, content []byte, modified time.Time) error {
 	h := tar.Header{Name: name, Typeflag: tar.TypeReg, Size: int64(len(content)), Mode: 0o600, ModTime: modified}
-	return w.tar.Add(sparsetar.Dense(&h), bytes.NewReader(content))
+	return w.tar.Add(tarfile.Dense(&h), bytes.NewReader(content))
 }
 
 // AddVolume adds a volume. write produces a tar stream whose names begin with the volume's.
 func (w *Writer) AddVolume(write func(io.Writer) error) error {
 	return pipe(write, func(r io.Reader) error {
-		return copyEntries(w.tar, sparsetar.NewReader(r), renaming(func(name string) (string, error) { return volumesDir + name, nil }))
+		return copyEntries(w.tar, tarfile.NewReader(r), renaming(func(name string) (string, error) { return volumesDir + name, nil }))
 	})
 }
 
@@ -181,7 +181,7 @@ type Reader struct {
 	Swarm    []byte
 
 	zip *gzip.Reader
-	tar *sparsetar.Reader
+	tar *tarfile.Reader
 }
 
 // ReadManifest returns the manifest of an archive of any format.
@@ -199,7 +199,7 @@ func begin(from io.Reader) (*Reader, error) {
 	if err != nil {
 		return nil, notBackup(err)
 	}
-	r := &Reader{zip: zip, tar: sparsetar.NewReader(zip)}
+	r := &Reader{zip: zip, tar: tarfile.NewReader(zip)}
 	manifest, err := r.read(manifestName, maxManifest)
 	if err == nil {
 		err = json.Unmarshal(manifest, &r.Manifest)
@@ -263,7 +263,7 @@ func (r *Reader) Finish(extract func(io.Reader) error) error {
 }
 
 func (r *Reader) writeVolumes(to io.Writer) error {
-	w := sparsetar.NewWriter(to)
+	w := tarfile.NewWriter(to)
 	volumes := slices.Sorted(slices.Values(r.Manifest.names()))
 	err := copyEntries(w, r.tar, renaming(func(name string) (string, error) {
 		rest, ok := strings.CutPrefix(name, volumesDir)
@@ -280,8 +280,8 @@ func (r *Reader) writeVolumes(to io.Writer) error {
 }
 
 // renaming returns an edit for copyEntries that changes the names of entries and of the targets of hard links.
-func renaming(rename func(string) (string, error)) func(*sparsetar.Header) error {
-	return func(h *sparsetar.Header) (err error) {
+func renaming(rename func(string) (string, error)) func(*tarfile.Header) error {
+	return func(h *tarfile.Header) (err error) {
 		if h.Name, err = rename(h.Name); err == nil && h.Typeflag == tar.TypeLink {
 			h.Linkname, err = rename(h.Linkname)
 		}
@@ -290,7 +290,7 @@ func renaming(rename func(string) (string, error)) func(*sparsetar.Header) error
 }
 
 // copyEntries copies all entries. edit may change their headers.
-func copyEntries(to *sparsetar.Writer, from *sparsetar.Reader, edit func(*sparsetar.Header) error) error {
+func copyEntries(to *tarfile.Writer, from *tarfile.Reader, edit func(*tarfile.Header) error) error {
 	for {
 		h, err := from.Next()
 		if errors.Is(err, io.EOF) {

@@ -9,7 +9,7 @@ import (
 	"path"
 	"strings"
 
-	"github.com/ovnd/ovnd/internal/imagefs/sparsetar"
+	"github.com/ovnd/ovnd/internal/imagefs/tarfile"
 )
 
 // Limits of another node's stream.
@@ -47,7 +47,7 @@ func hashOf(name string) pathHash {
 }
 
 // accept checks an entry, and gives it its name in the archive.
-func (c *streamCheck) accept(h *sparsetar.Header) error {
+func (c *streamCheck) accept(h *tarfile.Header) error {
 	name := strings.TrimSuffix(h.Name, "/")
 	if len(c.pending) > 0 && name == volumesDir+c.pending[0].Volume && h.Typeflag == tar.TypeDir {
 		c.current, c.pending = c.pending[0], c.pending[1:]
@@ -112,7 +112,7 @@ func checkType(name string, h *tar.Header) error {
 	return nil
 }
 
-func (c *streamCheck) count(h *sparsetar.Header) error {
+func (c *streamCheck) count(h *tarfile.Header) error {
 	c.bytes += headerSize + int64(len(h.Name)+len(h.Linkname)) + min(h.DataSize(), maxNodeBytes)
 	for key, value := range h.PAXRecords {
 		c.bytes += int64(len(key) + len(value))

@@ -9,7 +9,7 @@ import (
 
 	"github.com/klauspost/compress/gzip"
 
-	"github.com/ovnd/ovnd/internal/imagefs/sparsetar"
+	"github.com/ovnd/ovnd/internal/imagefs/tarfile"
 )
 
 // Limits of names, in bytes.
@@ -44,7 +44,7 @@ func NewVolumeWriter(to io.Writer) (*Writer, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Writer{zip: zip, tar: sparsetar.NewWriter(zip)}, nil
+	return &Writer{zip: zip, tar: tarfile.NewWriter(zip)}, nil
 }
 
 // AddCopies adds the volumes in another node's stream, which has to have exactly these, in this order.
@@ -55,7 +55,7 @@ func (w *Writer) AddCopies(from io.Reader, copies []Copy) error {
 	}
 	zip.Multistream(false)
 	check := streamCheck{pending: slices.Clone(copies)}
-	if err := copyEntries(w.tar, sparsetar.NewReader(zip), check.accept); err != nil {
+	if err := copyEntries(w.tar, tarfile.NewReader(zip), check.accept); err != nil {
 		return err
 	}
 	if len(check.pending) > 0 {

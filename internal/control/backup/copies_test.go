@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/ovnd/ovnd/internal/imagefs/sparsetar"
+	"github.com/ovnd/ovnd/internal/imagefs/tarfile"
 )
 
 func dir(name string) tar.Header  { return tar.Header{Name: name + "/", Typeflag: tar.TypeDir} }
@@ -105,7 +105,7 @@ func TestBadStreams(t *testing.T) {
 		}
 	}
 	check := streamCheck{}
-	if err := check.count(sparsetar.Dense(&tar.Header{Typeflag: tar.TypeReg, Size: 1<<63 - 1})); err == nil {
+	if err := check.count(tarfile.Dense(&tar.Header{Typeflag: tar.TypeReg, Size: 1<<63 - 1})); err == nil {
 		t.Error("a file may have any size")
 	}
 }

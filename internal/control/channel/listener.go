@@ -14,8 +14,8 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/ovnd/ovnd/crypto"
-	"github.com/ovnd/ovnd/internal/proxy/gate"
-	"github.com/ovnd/ovnd/internal/wait/aligned"
+	"github.com/ovnd/ovnd/internal/proxy/serving"
+	"github.com/ovnd/ovnd/internal/wait/wakeup"
 )
 
 const (
@@ -50,7 +50,7 @@ type Config struct {
 // It outlives the TCP listeners that [Listener.Serve] takes them from.
 type Listener struct {
 	cfg        Config
-	handshakes gate.Gate
+	handshakes serving.Gate
 	refusals   rate.Sometimes // of the log
 	slots      chan struct{}  // has an element for each open connection
 	admitted   chan *Conn
@@ -140,7 +140,7 @@ func (l *Listener) admit(c *Conn) error {
 // recheck returns when ctx ends or the other end is no longer a manager.
 func (l *Listener) recheck(ctx context.Context, c *Conn) {
 	nodeID := c.Peer()
-	for range aligned.Ticks(ctx.Done(), recheckInterval) {
+	for range wakeup.AlignedTicks(ctx.Done(), recheckInterval) {
 		if !l.cfg.IsManager(nodeID) {
 			l.cfg.Log.Info("closing a connection of a node that is no longer a manager", "node", nodeID)
 			return

@@ -15,7 +15,6 @@ import (
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/internal/proc/allowance"
 	"github.com/ovnd/ovnd/internal/proc/budget"
-	"github.com/ovnd/ovnd/internal/proc/memlimit"
 	"github.com/ovnd/ovnd/internal/wait/backoff"
 )
 
@@ -28,7 +27,7 @@ const (
 
 // WatchMemory enforces the limit of memory for connections until ctx ends.
 func WatchMemory(ctx context.Context) error {
-	memlimit.Watch(ctx, allowance.Memory)
+	watchHeap(ctx, allowance.Memory)
 	return nil
 }
 

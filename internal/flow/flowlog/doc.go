@@ -6,6 +6,8 @@
 //
 //	edge.go     what is counted
 //	decision.go what a list of allowed hosts needs for a row, and lacks
+//	meter*.go   the counting of a port's packets
+//	naming_*.go the names of the two ends of a flow
 //	log.go      the counts in memory
 //	conn.go     connections that do not pass the switch
 //	summary.go  sums, and the limits that keep scans and floods small

@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ovnd/ovnd/internal/wait/aligned"
+	"github.com/ovnd/ovnd/internal/wait/wakeup"
 )
 
 const (
@@ -89,7 +89,7 @@ func (l *Log) Run(ctx context.Context) {
 	var writer sync.WaitGroup
 	writer.Go(func() { l.keep(ctx) })
 	var last period
-	for now := range aligned.Ticks(ctx.Done(), time.Second) {
+	for now := range wakeup.AlignedTicks(ctx.Done(), time.Second) {
 		minute := minuteOf(now.Unix())
 		l.collect(minute != last)
 		last = minute
@@ -102,7 +102,7 @@ func (l *Log) Run(ctx context.Context) {
 func (l *Log) keep(ctx context.Context) {
 	l.tidy()
 	tidied := time.Now()
-	for now := range aligned.Ticks(ctx.Done(), saveInterval) {
+	for now := range wakeup.AlignedTicks(ctx.Done(), saveInterval) {
 		if l.Save() != nil || now.Sub(tidied) >= tidyInterval {
 			l.tidy()
 			tidied = now

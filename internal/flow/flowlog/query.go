@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ovnd/ovnd/internal/model/lookup"
+	"github.com/ovnd/ovnd/internal/model/directory"
 )
 
 // maxResultRows limits the rows of a query.
@@ -140,7 +140,7 @@ type pattern struct {
 var globSpecials = strings.NewReplacer(`\`, `\\`, `[`, `\[`, `?`, `\?`)
 
 func newPattern(text string) *pattern {
-	text = lookup.Canonical(strings.TrimSpace(text))
+	text = directory.CanonicalName(strings.TrimSpace(text))
 	if text == "" {
 		return nil
 	}

@@ -3,6 +3,7 @@
 //	host.go         what the sandbox may do
 //	macs.go         the MACs that a bridge has learned
 //	conntrack.go    the flows of the NAT between the sandbox's interfaces and the gateway bridge
+//	igmp*.go        the multicast groups that the sandbox has joined
 //	unsupported.go  the packets that ovnd cannot carry, for warnings
 //
 // For a container with several addresses, the gateway's NAT tracks 16,384 established TCP connections, and as many

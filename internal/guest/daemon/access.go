@@ -11,8 +11,8 @@ import (
 
 	"github.com/ovnd/ovnd/internal/guest"
 	"github.com/ovnd/ovnd/internal/guest/sidecar"
-	"github.com/ovnd/ovnd/internal/wait/aligned"
 	"github.com/ovnd/ovnd/internal/wait/backoff"
+	"github.com/ovnd/ovnd/internal/wait/wakeup"
 )
 
 const (
@@ -55,7 +55,7 @@ func (b *Backend) Follow(ctx context.Context, mayExit func() bool) error {
 			ended = nil
 		}
 		if ended == nil || b.options.TokenFile != nil {
-			again = aligned.After(fileInterval)
+			again = wakeup.AlignedAfter(fileInterval)
 		}
 		select {
 		case <-ctx.Done():

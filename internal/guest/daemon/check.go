@@ -12,7 +12,6 @@ import (
 
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/internal/diagnose"
-	"github.com/ovnd/ovnd/internal/diagnose/prober"
 )
 
 // View returns what a guest knows for a check.
@@ -27,8 +26,8 @@ func (b *Backend) View() diagnose.View {
 }
 
 // Source returns the guest's own addresses as the source of a check.
-func (b *Backend) Source() *prober.Source {
-	return &prober.Source{Endpoint: b.Endpoint(b.networks(nil)), Ping: b.Ping, Announce: b.Client().AnnounceProbe}
+func (b *Backend) Source() *diagnose.Prober {
+	return &diagnose.Prober{Endpoint: b.Endpoint(b.networks(nil)), Ping: b.Ping, Announce: b.Client().AnnounceProbe}
 }
 
 // Check tries a connection from the guest itself, which also goes by the services of which it is a sidecar.

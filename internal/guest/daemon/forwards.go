@@ -16,7 +16,7 @@ import (
 
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/internal/guest/endpoint"
-	"github.com/ovnd/ovnd/internal/wait/aligned"
+	"github.com/ovnd/ovnd/internal/wait/wakeup"
 )
 
 // A forward's port stays open whatever happens to its way. This file finds out whether the way works, for the probes, the
@@ -106,7 +106,7 @@ func (b *Backend) watchForwards(ctx context.Context) {
 		select {
 		case <-ctx.Done():
 			return
-		case <-aligned.After(forwardInterval):
+		case <-wakeup.AlignedAfter(forwardInterval):
 		}
 	}
 }

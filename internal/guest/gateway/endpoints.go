@@ -17,9 +17,6 @@ import (
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/flow/firewall"
 	"github.com/ovnd/ovnd/internal/flow/flowlog"
-	"github.com/ovnd/ovnd/internal/flow/flowlog/meter"
-	"github.com/ovnd/ovnd/internal/flow/flowlog/naming"
-	"github.com/ovnd/ovnd/internal/guest/conntrack"
 	"github.com/ovnd/ovnd/internal/guest/wire"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
@@ -50,9 +47,9 @@ type endpoint struct {
 	network   model.Network
 	record    directory.Endpoint
 	port      *dataplane.StackPort
-	meter     *meter.Meter     // of port; may be nil
-	conns     *conntrack.Table // of all the guest's endpoints
-	pings     bool             // the guest pings every wire.NamedKeepAlive
+	meter     *flowlog.Meter  // of port; may be nil
+	conns     *wire.Conntrack // of all the guest's endpoints
+	pings     bool            // the guest pings every wire.NamedKeepAlive
 	multicast bool
 	serves    *servedPorts // of a direct instance, which may use no others; nil: it is none
 
@@ -247,13 +244,13 @@ func (g *Gateway) announcedAt(networkID string, addr netip.Addr) *directory.Endp
 }
 
 // ownerOf returns how the flow log names an endpoint.
-func (s *session) ownerOf(ep *endpoint) *naming.Owner {
+func (s *session) ownerOf(ep *endpoint) *flowlog.Owner {
 	party := flowlog.Party{Kind: flowlog.Guest, Name: hostLabel(s.name)}
-	return &naming.Owner{Probes: &s.probes, Identity: func() naming.Identity {
+	return &flowlog.Owner{Probes: &s.probes, Identity: func() flowlog.Identity {
 		if service := ep.standsFor.Load(); service != nil {
-			return naming.Identity{Party: party, Source: naming.OfService(*service).Source}
+			return flowlog.Identity{Party: party, Source: flowlog.ServiceIdentity(*service).Source}
 		}
-		return naming.Identity{Party: party, Source: "invite:" + s.inv().Name}
+		return flowlog.Identity{Party: party, Source: "invite:" + s.inv().Name}
 	}}
 }
 

@@ -49,8 +49,7 @@ import (
 
 	"github.com/ovnd/ovnd/dataplane"
 	"github.com/ovnd/ovnd/internal/control/access"
-	"github.com/ovnd/ovnd/internal/flow/flowlog/meter"
-	"github.com/ovnd/ovnd/internal/flow/flowlog/naming"
+	"github.com/ovnd/ovnd/internal/flow/flowlog"
 	"github.com/ovnd/ovnd/internal/guest/wire"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
@@ -89,7 +88,7 @@ type Networks interface {
 	RemoveEndpoint(id, endpointID string) error
 	Switch() *dataplane.Switch
 	Rules() *access.Enforcer
-	Meter(networkID string, addr netip.Addr, owner *naming.Owner) *meter.Meter
+	Meter(networkID string, addr netip.Addr, owner *flowlog.Owner) *flowlog.Meter
 }
 
 // Config describes a Gateway. All fields are required.

@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/internal/guest/wire"
-	"github.com/ovnd/ovnd/internal/wait/aligned"
 	"github.com/ovnd/ovnd/internal/wait/wakeup"
 )
 
@@ -17,7 +16,7 @@ func (g *Gateway) watchLeader(ctx context.Context) {
 	for {
 		var again <-chan time.Time
 		if g.hasSessions() {
-			again = aligned.After(leaderInterval)
+			again = wakeup.AlignedAfter(leaderInterval)
 		}
 		select {
 		case <-ctx.Done():

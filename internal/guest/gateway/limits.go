@@ -10,7 +10,7 @@ import (
 	"github.com/hashicorp/golang-lru/v2/simplelru"
 	"golang.org/x/time/rate"
 
-	"github.com/ovnd/ovnd/internal/proxy/gate"
+	"github.com/ovnd/ovnd/internal/proxy/serving"
 )
 
 // Limits of what strangers and guests can make a manager do. docs/reference/security.md lists them.
@@ -82,7 +82,7 @@ const (
 
 // A door has the limits and counters of new connections. It is safe for concurrent use.
 type door struct {
-	pending                   gate.Gate
+	pending                   serving.Gate
 	handshakes                *rate.Limiter
 	addrHandshakes            *limiters[netip.Prefix]
 	joins, connects, requests *limiters[string]
@@ -106,7 +106,7 @@ func newDoor() *door {
 // enter admits a stranger to the handshake, unless too many come. If it does, the caller must call
 // d.pending.Leave.
 func (d *door) enter(conn net.Conn, from netip.Addr) bool {
-	if !d.addrHandshakes.of(gate.Source(from)).Allow() || !d.handshakes.Allow() {
+	if !d.addrHandshakes.of(serving.GateSource(from)).Allow() || !d.handshakes.Allow() {
 		d.count(refusedBusy)
 		return false
 	}

@@ -10,11 +10,10 @@ import (
 	"github.com/ovnd/ovnd/dataplane"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/control/access"
-	"github.com/ovnd/ovnd/internal/flow/flowlog/naming"
+	"github.com/ovnd/ovnd/internal/flow/flowlog"
 	"github.com/ovnd/ovnd/internal/guest/endpoint/userstack"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/internal/text/randomid"
 )
 
 // A proxy is a replacement's endpoint on one network.
@@ -57,7 +56,7 @@ func (r *Replacement) openProxies(networks []model.Network, dial Dial) error {
 func (r *Replacement) newProxy(n model.Network) *proxy {
 	addr, s := r.lease.Addrs[n.ID], &r.service
 	p := &proxy{network: n, addr: addr, record: directory.Endpoint{
-		ID: randomid.New(), Name: s.Name + "." + hostLabel(r.by.By) + directory.GuestSuffix, Addr: addr.Addr(), MAC: encap.EndpointMAC(addr.Addr()),
+		ID: model.NewID(), Name: s.Name + "." + hostLabel(r.by.By) + directory.GuestSuffix, Addr: addr.Addr(), MAC: encap.EndpointMAC(addr.Addr()),
 		ServiceID: s.ID, ServiceName: s.Name, VIP: s.Networks[n.ID].VIP, Aliases: s.Networks[n.ID].Aliases, Way: s.Way, Balance: s.Balance,
 		Replaces: !r.by.Instance,
 	}}
@@ -87,7 +86,7 @@ func (p *proxy) open(r *Replacement) error {
 		rules.Connections = p.stack.Load().Connections
 	}
 	p.unprotect = g.cfg.Networks.Rules().Protect(p.network.ID, p.addr.Addr(), rules)
-	owner := &naming.Owner{Identity: func() naming.Identity { return naming.OfService(r.service.Name) }, Forwards: true}
+	owner := &flowlog.Owner{Identity: func() flowlog.Identity { return flowlog.ServiceIdentity(r.service.Name) }, Forwards: true}
 	cfg.Meter = g.cfg.Networks.Meter(p.network.ID, p.addr.Addr(), owner)
 	port, err := g.openPort(p.network, &p.record, cfg)
 	if err != nil {

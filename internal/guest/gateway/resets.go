@@ -7,9 +7,9 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/dataplane"
-	"github.com/ovnd/ovnd/internal/guest/conntrack"
+	"github.com/ovnd/ovnd/internal/guest/wire"
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/internal/text/randomid"
 	"github.com/ovnd/ovnd/internal/wait/backoff"
 	"github.com/ovnd/ovnd/internal/wait/wakeup"
 )
@@ -161,7 +161,7 @@ func (p *parking) all() map[place]parked {
 }
 
 // connsOf returns the connections that a guest has left here, or a new table.
-func (p *parking) connsOf(guestID string) *conntrack.Table {
+func (p *parking) connsOf(guestID string) *wire.Conntrack {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, ep := range p.byPlace {
@@ -169,7 +169,7 @@ func (p *parking) connsOf(guestID string) *conntrack.Table {
 			return ep.conns
 		}
 	}
-	return new(conntrack.Table)
+	return new(wire.Conntrack)
 }
 
 // changed asks for a sweep.
@@ -225,7 +225,7 @@ func (p *parking) reset(ep endpoint) {
 	if g.announcedAt(ep.network.ID, ep.addr.Addr()) != nil {
 		return // the guest is at another manager, or somebody else has the address now
 	}
-	ep.record = directory.Endpoint{ID: randomid.New(), Name: ep.record.Name, Addr: ep.record.Addr, MAC: ep.record.MAC}
+	ep.record = directory.Endpoint{ID: model.NewID(), Name: ep.record.Name, Addr: ep.record.Addr, MAC: ep.record.MAC}
 	var err error
 	ep.port, err = g.openPort(ep.network, &ep.record, dataplane.StackPortConfig{Deliver: func(frame []byte, _ int) { ep.conns.Received(frame) }})
 	if err == nil {

@@ -9,7 +9,6 @@ import (
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/control/access"
 	"github.com/ovnd/ovnd/internal/flow/firewall"
-	"github.com/ovnd/ovnd/internal/guest/conntrack"
 	"github.com/ovnd/ovnd/internal/guest/wire"
 	"github.com/ovnd/ovnd/internal/model/directory"
 )
@@ -96,7 +95,7 @@ func (ep *endpoint) ownConnections() []firewall.Flow {
 // expectOpened notes which connections the guest opened before this session, for the flow log and for endForbidden.
 func (s *session) expectOpened(list []wire.Connection) {
 	for _, c := range list {
-		if ep := (*s.ports.Load())[c.From.Addr()]; ep != nil && s.reported < conntrack.MaxConns {
+		if ep := (*s.ports.Load())[c.From.Addr()]; ep != nil && s.reported < wire.MaxConns {
 			flow := firewall.Flow{Protocol: encap.ProtocolTCP, Local: c.From, Remote: c.To}
 			ep.meter.Expect(flow)
 			ep.opened, s.reported = append(ep.opened, flow), s.reported+1

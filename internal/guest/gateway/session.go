@@ -13,8 +13,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/ovnd/ovnd/internal/flow/flowlog/naming"
-	"github.com/ovnd/ovnd/internal/guest/conntrack"
+	"github.com/ovnd/ovnd/internal/flow/flowlog"
 	"github.com/ovnd/ovnd/internal/guest/wire"
 )
 
@@ -44,9 +43,9 @@ type session struct {
 
 	link          *wire.Link
 	counters      wire.Counters
-	probes        naming.Probes
+	probes        flowlog.Probes
 	ports         atomic.Pointer[map[netip.Addr]*endpoint] // never changed once stored
-	conns         *conntrack.Table                         // set before the first port
+	conns         *wire.Conntrack                          // set before the first port
 	recordVersion atomic.Uint64                            // of the record that names this session; 0: none yet
 	// instancesChanged is when the session began, or an instance was last asked for or ended.
 	instancesChanged atomic.Pointer[time.Time]
@@ -64,7 +63,7 @@ type session struct {
 	replacements map[string]*Replacement // by service name
 	expiry       *time.Timer
 	sent         *swarmView
-	reported     int // connections in the guest's messages Opened; at most conntrack.MaxConns count
+	reported     int // connections in the guest's messages Opened; at most wire.MaxConns count
 	toldNoLeader bool
 	toldLeaving  bool
 }

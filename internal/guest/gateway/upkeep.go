@@ -9,7 +9,6 @@ import (
 
 	"github.com/ovnd/ovnd/internal/guest/wire"
 	"github.com/ovnd/ovnd/internal/model"
-	"github.com/ovnd/ovnd/internal/wait/aligned"
 	"github.com/ovnd/ovnd/internal/wait/wakeup"
 )
 
@@ -91,7 +90,7 @@ func (u *upkeep) run(ctx context.Context) {
 		}
 		soon, regular = nil, nil
 		if u.sweep(ctx) {
-			regular = aligned.After(sweepInterval)
+			regular = wakeup.AlignedAfter(sweepInterval)
 		}
 	}
 }

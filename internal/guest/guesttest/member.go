@@ -15,8 +15,7 @@ import (
 
 	"github.com/ovnd/ovnd/dataplane"
 	"github.com/ovnd/ovnd/internal/control/access"
-	"github.com/ovnd/ovnd/internal/flow/flowlog/meter"
-	"github.com/ovnd/ovnd/internal/flow/flowlog/naming"
+	"github.com/ovnd/ovnd/internal/flow/flowlog"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
 )
@@ -51,7 +50,7 @@ func (m *member) Switch() *dataplane.Switch { return m.sw }
 func (m *member) Rules() *access.Enforcer { return m.rules }
 
 // Meter implements gateway.Networks.
-func (*member) Meter(string, netip.Addr, *naming.Owner) *meter.Meter { return nil }
+func (*member) Meter(string, netip.Addr, *flowlog.Owner) *flowlog.Meter { return nil }
 
 func (m *member) Addrs() (listen, advertise netip.AddrPort, dataPath netip.Addr) {
 	return m.addr, m.addr, m.addr.Addr()

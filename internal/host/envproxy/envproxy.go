@@ -1,6 +1,6 @@
-// Package envproxy has the HTTP proxies by which this process reaches the outside. They are the variables
-// HTTPS_PROXY, HTTP_PROXY and NO_PROXY, which `ovnd up` replaces when a laptop enters or leaves the office.
-// [http.ProxyFromEnvironment] would not notice that, because it reads them only once.
+// Package envproxy has the HTTP proxies and CA certificates with which this process reaches the outside. The proxies are the
+// variables HTTPS_PROXY, HTTP_PROXY and NO_PROXY, which `ovnd up` replaces when a laptop enters or leaves the office.
+// [http.ProxyFromEnvironment] would not notice that, because it reads the variables only once.
 package envproxy
 
 import (
@@ -17,8 +17,6 @@ import (
 	"time"
 
 	"golang.org/x/net/http/httpproxy"
-
-	"github.com/ovnd/ovnd/internal/host/sysroots"
 )
 
 // Variables are the names of the settings, in both spellings.
@@ -95,7 +93,7 @@ func Current() string {
 // NewTransport returns a transport for a single download, with the current proxies and the system's current CAs.
 func NewTransport() *http.Transport {
 	return &http.Transport{
-		Proxy: ForRequest, TLSClientConfig: &tls.Config{RootCAs: sysroots.Current(), MinVersion: tls.VersionTLS12},
+		Proxy: ForRequest, TLSClientConfig: &tls.Config{RootCAs: SystemRoots(), MinVersion: tls.VersionTLS12},
 		DialContext: (&net.Dialer{Timeout: dialTimeout}).DialContext, TLSHandshakeTimeout: dialTimeout, ForceAttemptHTTP2: true, DisableKeepAlives: true,
 	}
 }

@@ -21,7 +21,6 @@ import (
 
 	"github.com/ovnd/ovnd/internal/disk/atomicfile"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
-	"github.com/ovnd/ovnd/internal/imagefs/inuse"
 )
 
 // The limits of the cache. Beyond them, the entries that were used longest ago are removed.
@@ -127,7 +126,7 @@ func (c Cache) List() (list []Entry, err error) {
 // Remove removes an entry, and reports false for a cache mount that is in use. The image store removes the layer.
 func (c Cache) Remove(e Entry, removeTree func(dir string) error) (removed bool, err error) {
 	if e.Mount {
-		if inuse.IsSet(c.mounts, markOf(e.Key)) { // a restore may have replaced its lock file
+		if statedir.IsInUse(c.mounts, markOf(e.Key)) { // a restore may have replaced its lock file
 			return false, nil
 		}
 		unlock, err := c.tryLock(e.Key, true)

@@ -10,7 +10,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/ovnd/ovnd/internal/imagefs/inuse"
+	"github.com/ovnd/ovnd/internal/disk/statedir"
 )
 
 // lockInterval is the time between two attempts to lock a cache mount. A blocking flock(2) could not be cancelled.
@@ -45,7 +45,7 @@ func (c Cache) tryLock(key string, alone bool) (unlock func(), err error) {
 		how = unix.LOCK_EX
 	}
 	if err = unix.Flock(int(f.Fd()), how|unix.LOCK_NB); err == nil {
-		mark, _ := inuse.Set(c.mounts, markOf(key)) // the lock file was just opened there
+		mark, _ := statedir.MarkInUse(c.mounts, markOf(key)) // the lock file was just opened there
 		return func() { mark.Close(); f.Close() }, nil
 	}
 	f.Close()

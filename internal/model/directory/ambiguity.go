@@ -3,14 +3,12 @@ package directory
 import (
 	"fmt"
 	"strings"
-
-	"github.com/ovnd/ovnd/internal/model/lookup"
 )
 
 // AmbiguityWarning returns the warning about a name that means one thing on the chosen network, and
 // something else on others. It has the full names.
 func AmbiguityWarning(name, chosen string, others []string) string {
-	name = lookup.Canonical(name)
+	name = CanonicalName(name)
 	return fmt.Sprintf("%s is on several networks, and means %[1]s.%s here: write that or %[1]s.%[3]s to choose",
 		name, chosen, strings.Join(others, " or "+name+"."))
 }

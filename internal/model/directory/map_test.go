@@ -8,7 +8,7 @@ import (
 	"strconv"
 	"testing"
 
-	"github.com/ovnd/ovnd/internal/testutil/israce"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 )
 
 func addr(i int) netip.Addr {
@@ -20,7 +20,7 @@ func addr(i int) netip.Addr {
 
 // seeds returns the number of random histories to test: all, or a few with the race detector.
 func seeds(all uint64) uint64 {
-	if israce.Enabled {
+	if tier.Race {
 		return (all + 3) / 4
 	}
 	return all

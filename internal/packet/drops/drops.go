@@ -1,5 +1,5 @@
-// Package drops counts, by reason, the packets that are dropped outside the switch: by network stacks,
-// by relays between sockets, and by the kernel at their sockets.
+// Package drops explains all drop reasons to users (help.go), and counts the packets that are dropped outside the switch:
+// by network stacks, by relays between sockets, and by the kernel at their sockets. The switch has its own counters.
 package drops
 
 import (

@@ -5,7 +5,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/ovnd/ovnd/internal/udp/gso"
+	"github.com/ovnd/ovnd/internal/proc/budget"
 )
 
 // WatchSocket is [Counters.Watch] for the packets that the kernel drops at a socket. Call stop before
@@ -20,4 +20,4 @@ func (c *Counters) WatchSocket(why Reason, socket syscall.Conn) (stop func()) {
 }
 
 // OfSocket returns the number of packets that the kernel has dropped at a socket, or 0 if it does not tell.
-func OfSocket(fd int) uint64 { return uint64(gso.MemInfo(fd)[unix.SK_MEMINFO_DROPS]) }
+func OfSocket(fd int) uint64 { return uint64(budget.SocketMemory(fd)[unix.SK_MEMINFO_DROPS]) }

@@ -12,11 +12,8 @@ import (
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/flow/flowlog"
 	"github.com/ovnd/ovnd/internal/flow/flowlog/flowrows"
-	"github.com/ovnd/ovnd/internal/flow/flowlog/meter"
-	"github.com/ovnd/ovnd/internal/flow/flowlog/naming"
 	"github.com/ovnd/ovnd/internal/flow/flowtrack"
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/internal/model/lookup"
 	"github.com/ovnd/ovnd/internal/policy"
 )
 
@@ -77,7 +74,7 @@ type meteredTask struct {
 	log   *flowlog.Log
 	guard *Guard
 	table *Table
-	meter *meter.Meter
+	meter *flowlog.Meter
 }
 
 // newMeteredTask returns a task that has had some events without a list, and now has one.
@@ -100,12 +97,12 @@ func (m *meteredTask) set(egress policy.Egress) {
 
 // start does what a node's process does for a task.
 func (m *meteredTask) start(egress policy.Egress) {
-	owner := &naming.Owner{Identity: func() naming.Identity { return naming.OfService("api") }}
+	owner := &flowlog.Owner{Identity: func() flowlog.Identity { return flowlog.ServiceIdentity("api") }}
 	m.guard = NewGuard(Config{Owner: owner, Log: m.log, File: filepath.Join(m.dir, "lookups", "id"), Warn: func(err error) { m.t.Error(err) }})
 	m.set(egress)
 	m.guard.Save()
 	m.table = new(Table)
-	m.meter = meter.New(m.log, &naming.Port{
+	m.meter = flowlog.NewMeter(m.log, &flowlog.PortNamer{
 		Owner: owner, Addr: task, Store: directory.NewStore(),
 		Forbids: func(_ string, f flowtrack.Flow) bool { return m.table.Denies(f) },
 		Leaves:  func(uint8, netip.AddrPort) bool { return true },
@@ -123,15 +120,15 @@ func (m *meteredTask) do(e event) (denied bool) {
 		m.start(m.guard.Egress())
 		return false
 	}
-	answer := lookup.Answer{Name: e.question, Result: lookup.Denied}
+	answer := directory.DNSAnswer{Name: e.question, Result: directory.DNSDenied}
 	if m.guard.Permits(e.question) {
-		answer.Result = lookup.Found
+		answer.Result = directory.DNSFound
 		for _, addr := range zone[e.question] {
 			answer.Addrs = append(answer.Addrs, netip.MustParseAddr(addr))
 		}
 	}
 	m.guard.Answered(answer)
-	return answer.Result == lookup.Denied
+	return answer.Result == directory.DNSDenied
 }
 
 // connect does what the switch and the gateway do.

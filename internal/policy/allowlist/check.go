@@ -5,7 +5,7 @@ import (
 	"net/netip"
 
 	"github.com/ovnd/ovnd/encap"
-	"github.com/ovnd/ovnd/internal/flow/flowlog/naming"
+	"github.com/ovnd/ovnd/internal/flow/flowlog"
 	"github.com/ovnd/ovnd/internal/policy"
 )
 
@@ -16,7 +16,7 @@ const tlsPort = 443
 // so it leaves the task's lookups as they were. All methods are safe for concurrent use.
 type Check struct {
 	guard   *Guard
-	lookups naming.Lookups
+	lookups flowlog.Lookups
 }
 
 // NewCheck returns a check. The caller must call End.

@@ -10,7 +10,7 @@ import (
 
 // This file has all decisions. Enforcement, audits, the flow log and "ovnd check" only use them.
 
-// A nameFinder is as [naming.Lookups.Find].
+// A nameFinder is as [flowlog.Lookups.Find].
 type nameFinder func(addr netip.Addr, match func(name string) bool) string
 
 // decideQuestion decides about a DNS question. expanded is the name in the search domain that has answered, or empty.

@@ -13,7 +13,7 @@ import (
 
 	"github.com/ovnd/ovnd/internal/disk/atomicfile"
 	"github.com/ovnd/ovnd/internal/disk/stall"
-	"github.com/ovnd/ovnd/internal/flow/flowlog/naming"
+	"github.com/ovnd/ovnd/internal/flow/flowlog"
 	"github.com/ovnd/ovnd/internal/policy"
 )
 
@@ -24,7 +24,7 @@ const minAppends = 1024
 // first. A line is written before the task gets the answer. Tasks end with their machine, so nothing is synced.
 type lookupFile struct {
 	path    string // empty if nothing is saved
-	lookups *naming.Lookups
+	lookups *flowlog.Lookups
 	warn    func(error)
 	disk    stall.Guard // an answer must not wait for a stalled disk
 

@@ -7,25 +7,24 @@ import (
 	"sync/atomic"
 
 	"github.com/ovnd/ovnd/internal/flow/flowlog"
-	"github.com/ovnd/ovnd/internal/flow/flowlog/naming"
-	"github.com/ovnd/ovnd/internal/model/lookup"
+	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/policy"
 )
 
 // Config describes the guard of a task. Owner is required.
 type Config struct {
-	Owner *naming.Owner // the guard becomes its Decide
-	Log   *flowlog.Log  // may be nil
+	Owner *flowlog.Owner // the guard becomes its Decide
+	Log   *flowlog.Log   // may be nil
 	// File keeps the task's lookups. Empty: none does. Warn gets the first error about it.
 	File string
 	Warn func(error)
 }
 
-// A Guard applies a list to one task. It implements [lookup.Guard]. All methods are safe for concurrent use.
+// A Guard applies a list to one task. It implements [directory.DNSGuard]. All methods are safe for concurrent use.
 type Guard struct {
 	Journal Journal
 
-	owner *naming.Owner
+	owner *flowlog.Owner
 	log   *flowlog.Log
 	file  lookupFile
 	list  atomic.Pointer[list] // nil: the task has none
@@ -35,7 +34,7 @@ type Guard struct {
 	checks map[uint16]*Check // that run, by the TCP ports of their questions
 }
 
-var _ lookup.Guard = (*Guard)(nil)
+var _ directory.DNSGuard = (*Guard)(nil)
 
 // A list never changes. Its methods take nil for a task without a list.
 type list struct {
@@ -84,17 +83,17 @@ func (g *Guard) Save() { g.file.save() }
 // Remove removes the file of a task that has ended.
 func (g *Guard) Remove() { g.file.remove() }
 
-// Limited implements [lookup.Guard].
+// Limited implements [directory.DNSGuard].
 func (g *Guard) Limited() bool { return g.list.Load() != nil }
 
-// Permits implements [lookup.Guard].
+// Permits implements [directory.DNSGuard].
 func (g *Guard) Permits(name string) bool {
 	l := g.list.Load()
 	return !l.denies(l.decideQuestion(name, ""))
 }
 
-// Answered implements [lookup.Guard].
-func (g *Guard) Answered(a lookup.Answer) {
+// Answered implements [directory.DNSGuard].
+func (g *Guard) Answered(a directory.DNSAnswer) {
 	check := g.checkAt(a.TCPPort)
 	for _, name := range []string{a.Name, a.Expanded} {
 		switch {
@@ -106,7 +105,7 @@ func (g *Guard) Answered(a lookup.Answer) {
 			g.file.add(name, a.Addrs)
 		}
 	}
-	if a.Result == lookup.Inside {
+	if a.Result == directory.DNSInside {
 		return
 	}
 	row := g.rowOf(a)
@@ -122,17 +121,17 @@ func (g *Guard) Answered(a lookup.Answer) {
 }
 
 // rowOf returns the row of the flow log for a question about a name outside. One without records needs no entry.
-func (g *Guard) rowOf(a lookup.Answer) flowlog.Key {
+func (g *Guard) rowOf(a directory.DNSAnswer) flowlog.Key {
 	row := flowlog.Key{Edge: g.owner.EdgeTo(a.Name, 0, 0), Verdict: flowlog.NoName}
 	row.Decision.Made = true
 	switch a.Result {
-	case lookup.Found:
+	case directory.DNSFound:
 		row.Verdict, row.Decision = flowlog.OK, g.list.Load().decideQuestion(a.Name, a.Expanded)
-	case lookup.Denied:
+	case directory.DNSDenied:
 		row.Verdict, row.Decision = flowlog.Denied, g.list.Load().decideQuestion(a.Name, "")
-	case lookup.NoData:
+	case directory.DNSNoData:
 		row.Note = flowlog.NoData
-	case lookup.NoName, lookup.Inside:
+	case directory.DNSNoName, directory.DNSInside:
 	}
 	return row
 }
@@ -146,7 +145,7 @@ func (g *Guard) Denied() []string {
 	return policy.Shorten(policy.EntriesFor(slices.DeleteFunc(g.Journal.needs(), l.allows)))
 }
 
-// describe implements [naming.Owner.Decide].
+// describe implements [flowlog.Owner.Decide].
 func (g *Guard) describe(protocol uint8, to netip.AddrPort) (name string, d flowlog.Decision) {
 	if name = g.findName(to.Addr(), func(string) bool { return true }); name == "" {
 		name = to.Addr().String()

@@ -9,8 +9,8 @@ import (
 	"testing"
 
 	"github.com/ovnd/ovnd/encap"
-	"github.com/ovnd/ovnd/internal/flow/flowlog/naming"
-	"github.com/ovnd/ovnd/internal/model/lookup"
+	"github.com/ovnd/ovnd/internal/flow/flowlog"
+	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/packet/ip6"
 	"github.com/ovnd/ovnd/internal/policy"
 )
@@ -29,7 +29,7 @@ type world struct {
 }
 
 func newWorld(t *testing.T, file, hosts string) *world {
-	owner := &naming.Owner{Identity: func() naming.Identity { return naming.OfService("api") }}
+	owner := &flowlog.Owner{Identity: func() flowlog.Identity { return flowlog.ServiceIdentity("api") }}
 	w := &world{t: t, Guard: NewGuard(Config{Owner: owner, File: file, Warn: func(err error) { t.Error(err) }})}
 	w.limit(hosts)
 	w.Save()
@@ -45,7 +45,7 @@ func (w *world) limit(option string) {
 }
 
 func (w *world) found(name string, addrs ...netip.Addr) {
-	w.Answered(lookup.Answer{Name: name, Result: lookup.Found, Addrs: addrs})
+	w.Answered(directory.DNSAnswer{Name: name, Result: directory.DNSFound, Addrs: addrs})
 }
 
 // connect returns nil if the connection is denied.
@@ -88,7 +88,7 @@ func TestChangingAddressesWorkForEver(t *testing.T) {
 	w.found("a.test", server)
 	w.found("turn.test", nth(0))
 	open := w.connect(nth(0), 443)
-	const answers = naming.MaxLookups + 100
+	const answers = flowlog.MaxLookups + 100
 	for i := 1; i <= answers; i++ {
 		w.found("turn.test", nth(i))
 		if w.connect(nth(i), 443) == nil {
@@ -115,13 +115,13 @@ func TestChangingAddressesWorkForEver(t *testing.T) {
 
 func TestLookupsAreLimited(t *testing.T) {
 	w := newWorld(t, "", "*.test")
-	for i := range 2 * naming.MaxLookups {
+	for i := range 2 * flowlog.MaxLookups {
 		w.found(fmt.Sprint("host", i, ".test"), nth(i), server)
 		if w.connect(nth(0), 443) == nil {
 			t.Fatalf("an address in use is closed after %d answers", i)
 		}
 	}
-	if n := len(w.owner.Lookups.All()); n != naming.MaxLookups {
+	if n := len(w.owner.Lookups.All()); n != flowlog.MaxLookups {
 		t.Errorf("%d lookups", n)
 	}
 }
@@ -162,7 +162,7 @@ func TestCheckLeavesLookupsAlone(t *testing.T) {
 		c := w.NewCheck()
 		defer c.End()
 		c.AsksFrom(port)
-		w.Answered(lookup.Answer{Name: name, Result: lookup.Found, Addrs: []netip.Addr{addr}, TCPPort: port})
+		w.Answered(directory.DNSAnswer{Name: name, Result: directory.DNSFound, Addrs: []netip.Addr{addr}, TCPPort: port})
 		lacking := c.Lacking(name, encap.ProtocolTCP, 443, []netip.Addr{addr})
 		if len(lacking) == 0 && w.connect(addr, 443) == nil {
 			t.Errorf("the check's own connection to %s is denied", name)

@@ -8,7 +8,7 @@ import (
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/flow/flowlog"
 	"github.com/ovnd/ovnd/internal/flow/flowtrack"
-	"github.com/ovnd/ovnd/internal/model/lookup"
+	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/policy"
 )
 
@@ -89,7 +89,7 @@ func (p *Pass) HoldsHello() bool { return p.enforced() != nil }
 // AdmitHello reports whether a connection may go on after its ClientHello. name is as the client has sent it, and
 // may be empty. An unreadable ClientHello may have any name.
 func (p *Pass) AdmitHello(name string, readable bool) bool {
-	name = lookup.Canonical(name)
+	name = directory.CanonicalName(name)
 	if _, err := netip.ParseAddr(name); err == nil { // some clients send the address that they have dialed
 		name = ""
 	}
@@ -100,7 +100,7 @@ func (p *Pass) AdmitHello(name string, readable bool) bool {
 	l := p.guard.list.Load()
 	d := p.decide(l)
 	p.guard.Journal.note(d, p.flow.Protocol, p.flow.Remote.Port())
-	p.revise(name[:min(len(name), lookup.MaxNameLen)], d, l.denies(d))
+	p.revise(name[:min(len(name), directory.MaxNameLen)], d, l.denies(d))
 	return !l.denies(d)
 }
 

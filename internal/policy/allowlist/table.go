@@ -5,8 +5,7 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/ovnd/ovnd/internal/flow/flowlog/meter"
-	"github.com/ovnd/ovnd/internal/flow/flowlog/naming"
+	"github.com/ovnd/ovnd/internal/flow/flowlog"
 	"github.com/ovnd/ovnd/internal/flow/flowtrack"
 	"github.com/ovnd/ovnd/internal/packet/ip6"
 	"github.com/ovnd/ovnd/internal/policy"
@@ -27,7 +26,7 @@ type Table struct {
 type port struct {
 	table *Table
 	addr  netip.Addr
-	meter *meter.Meter // may be nil
+	meter *flowlog.Meter // may be nil
 }
 
 // OnChange registers a function that ends the connections whose passes are no longer valid.
@@ -45,7 +44,7 @@ func (t *Table) review() {
 
 // Add applies a guard to the task at an address. Call it before the task's first packet, and remove after its last.
 // m gets the TLS names of the task's connections, and may be nil.
-func (t *Table) Add(addr netip.Addr, g *Guard, m *meter.Meter) (remove func()) {
+func (t *Table) Add(addr netip.Addr, g *Guard, m *flowlog.Meter) (remove func()) {
 	key := ip6.BridgeAddr(addr)
 	g.port.Store(&port{t, key, m})
 	t.guards.Store(key, g)
@@ -58,7 +57,7 @@ func (t *Table) Add(addr netip.Addr, g *Guard, m *meter.Meter) (remove func()) {
 			return
 		}
 		// The gateway may still have packets of the task in its queue.
-		closed := NewGuard(Config{Owner: new(naming.Owner)})
+		closed := NewGuard(Config{Owner: new(flowlog.Owner)})
 		_ = closed.Set(policy.Egress{Limited: true}) // an empty list is valid
 		t.guards.CompareAndSwap(key, g, closed)
 	}

@@ -10,7 +10,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/ovnd/ovnd/internal/model/faultspec"
 	"github.com/ovnd/ovnd/internal/packet/netem"
 )
 
@@ -29,9 +28,9 @@ const (
 	maxLines = 1 << 16
 )
 
-// A Fault is a valid [faultspec.Fault], with the state of its lines. It is safe for concurrent use.
+// A Fault is a valid [netem.Fault], with the state of its lines. It is safe for concurrent use.
 type Fault struct {
-	faultspec.Fault
+	netem.Fault
 	Ends   [2]End // From and To
 	shaper netem.Config
 
@@ -45,7 +44,7 @@ type Fault struct {
 type pair struct{ from, to string }
 
 // New checks a fault. The error names the field and what it may be.
-func New(spec faultspec.Fault) (*Fault, error) {
+func New(spec netem.Fault) (*Fault, error) {
 	from, fromErr := ParseEnd(spec.From)
 	to, toErr := ParseEnd(spec.To)
 	if err := errors.Join(fromErr, toErr, checkEffects(spec.FaultRequest)); err != nil {
@@ -65,7 +64,7 @@ func New(spec faultspec.Fault) (*Fault, error) {
 	return &Fault{Fault: spec, Ends: [2]End{from, to}, shaper: cfg, lines: make(map[pair]*netem.Line)}, nil
 }
 
-// setStacks reads [faultspec.Fault.FromStack].
+// setStacks reads [netem.Fault.FromStack].
 func (e End) setStacks(list string) {
 	for i, stack := range strings.SplitN(list, ",", len(e)) {
 		e[i].Stack = stack
@@ -73,7 +72,7 @@ func (e End) setStacks(list string) {
 }
 
 // setHosts marks the names that are hosts outside. outside may be nil.
-func (e End) setHosts(outside *faultspec.FaultOutside) {
+func (e End) setHosts(outside *netem.FaultOutside) {
 	if outside == nil {
 		return
 	}
@@ -92,8 +91,8 @@ func (f *Fault) IsBasic() bool {
 }
 
 // Counts returns what the fault has done on this node.
-func (f *Fault) Counts() faultspec.FaultCounts {
-	return faultspec.FaultCounts{Packets: f.packets.Load(), Dropped: f.dropped.Load(), Overflowed: f.overflowed.Load()}
+func (f *Fault) Counts() netem.FaultCounts {
+	return netem.FaultCounts{Packets: f.packets.Load(), Dropped: f.dropped.Load(), Overflowed: f.overflowed.Load()}
 }
 
 // Overflow counts packets that the fault should have delayed, but had no room for.
@@ -102,7 +101,7 @@ func (f *Fault) Overflow(packets int) {
 	f.overflowed.Add(uint64(packets))
 }
 
-func checkEffects(f faultspec.FaultRequest) error {
+func checkEffects(f netem.FaultRequest) error {
 	impairs := f.Delay != 0 || f.Jitter != 0 || f.Loss != 0 || f.Rate != 0
 	validLoss := f.Loss >= 0 && f.Loss <= 1 // false for NaN
 	switch {

@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ovnd/ovnd/internal/model/faultspec"
+	"github.com/ovnd/ovnd/internal/packet/netem"
 )
 
 const (
@@ -25,7 +25,7 @@ type Applied struct {
 	// Idle is set if nothing on the node is at an end. For a new fault, nothing has ended there lately either.
 	Idle bool
 	// Counts begin when the node gets the fault. Version 0.6 has neither these nor Idle.
-	Counts *faultspec.FaultCounts
+	Counts *netem.FaultCounts
 }
 
 // A Set has the faults of a node. All methods are safe for concurrent use.
@@ -116,7 +116,7 @@ func (s *Set) removeLocked(id string) {
 }
 
 // List returns the faults, oldest first.
-func (s *Set) List() (list []faultspec.Fault) {
+func (s *Set) List() (list []netem.Fault) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, f := range s.faults {

@@ -1,4 +1,5 @@
-// Package allowance finds out how much memory and CPU time this process may use.
+// Package allowance finds out how much memory and CPU time this process may use, and which operations a container around
+// it forbids.
 package allowance
 
 import (

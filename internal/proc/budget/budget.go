@@ -43,7 +43,7 @@ share of the limit of open files as well:
 
 	outbound TCP connections                      half          Use.AdmitShare
 	outbound UDP flows                            a quarter     package netstack; a new flow evicts an old one
-	unauthenticated connections of one protocol   a sixteenth   package gate; a new connection evicts an old one
+	unauthenticated connections of one protocol   a sixteenth   serving.Gate; a new connection evicts an old one
 
 A shortage of memory refuses only Published, Proxy and Egress, whose connections have large buffers. */
 

@@ -135,7 +135,7 @@ func KernelBuffers() int64 { return kernel.Load() }
 // SetMemoryLimit sets the heap's limit, which also covers idle connections, UDP flows and the daemon's own state.
 func SetMemoryLimit(bytes uint64) { heapLimit.Store(bytes) }
 
-// SetMemoryShort says whether the heap has reached its limit. Package memlimit watches that.
+// SetMemoryShort says whether the heap has reached its limit. Package limits watches that.
 func SetMemoryShort(full bool) { heapFull.Store(full) }
 
 // Memory returns the bytes of heap and stacks at the last garbage collection, and their limit or 0.

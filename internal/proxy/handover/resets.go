@@ -9,14 +9,14 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/ovnd/ovnd/internal/host/peercred"
+	"github.com/ovnd/ovnd/internal/host/localsock"
 )
 
 // makeAbortive makes the kernel reset the TCP connections of the process at the other end of conn, once that is killed.
 // Up to 0.11 a node does not arrange that itself, so its clients would take half of a download for all of it.
 // It needs Linux 5.6, and the right to trace the process (ptrace(2)).
 func makeAbortive(conn net.Conn) error {
-	peer, err := peercred.Of(conn)
+	peer, err := localsock.PeerOf(conn)
 	if err != nil {
 		return err
 	}

@@ -1,13 +1,12 @@
 package listeners
 
 import (
-	"github.com/ovnd/ovnd/internal/host/socktable"
 	"github.com/ovnd/ovnd/internal/proc/proctree"
 )
 
 func list(_ []proctree.Process, own map[int]bool) (sockets []Socket, err error) {
 	for _, protocol := range []string{"tcp", "udp"} {
-		bound, err := socktable.List(protocol == "udp")
+		bound, err := SocketTable(protocol == "udp")
 		if err != nil {
 			return nil, err
 		}

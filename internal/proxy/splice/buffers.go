@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/internal/proc/budget"
-	"github.com/ovnd/ovnd/internal/proc/lazyread"
 )
 
 // pipeSize is the capacity of a pipe in bytes.
@@ -20,22 +19,22 @@ type CopyBuffer struct {
 	held    atomic.Int32
 }
 
-// Init prepares c for buffers of package lazyread.
-func (c *CopyBuffer) Init() { c.init(lazyread.StreamBuffer) }
+// Init prepares c for the buffers of [budget.BorrowBuffer].
+func (c *CopyBuffer) Init() { c.init(budget.StreamBuffer) }
 
 func (c *CopyBuffer) init(wanted int) {
 	c.wanted = wanted
 	c.Buffer.Init(c, false)
 }
 
-// Large reports whether the next read may use a buffer of [lazyread.StreamBuffer] bytes.
-func (c *CopyBuffer) Large() bool { return c.allowed.Load() >= lazyread.StreamBuffer }
+// Large reports whether the next read may use a buffer of [budget.StreamBuffer] bytes.
+func (c *CopyBuffer) Large() bool { return c.allowed.Load() >= budget.StreamBuffer }
 
 // Hold records the size of the buffer that waits for a write; 0: none.
 func (c *CopyBuffer) Hold(size int) { c.held.Store(int32(size)) }
 
 // Sizes implements [budget.Queue].
-func (c *CopyBuffer) Sizes() (least, wanted int) { return lazyread.SmallBuffer, c.wanted }
+func (c *CopyBuffer) Sizes() (least, wanted int) { return budget.SmallBuffer, c.wanted }
 
 // RoundTrip implements [budget.Queue].
 func (*CopyBuffer) RoundTrip() time.Duration { return 0 }

@@ -8,13 +8,13 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/ovnd/ovnd/internal/proc/lazyread"
+	"github.com/ovnd/ovnd/internal/proc/budget"
 )
 
 const (
 	spliceFlags = unix.SPLICE_F_MOVE | unix.SPLICE_F_NONBLOCK
 	// minBulk is the number of bytes below which a read and a write cost less than a pipe.
-	minBulk = lazyread.StreamBuffer / 2
+	minBulk = budget.StreamBuffer / 2
 )
 
 // A bulkCopy moves data from one socket to another through a pipe, without copying it (splice(2)).
@@ -32,8 +32,8 @@ type bulkCopy struct {
 // copyBulk is the fast case of copyStream for two TCP sockets. It returns nil when the caller has to
 // go on with a buffer.
 func (p *Pair) copyBulk(dst, src net.Conn, buffers *streamBuffers, writes *Writes) error {
-	from, isSocket := src.(lazyread.TCPSocket)
-	to, toSocket := dst.(lazyread.TCPSocket)
+	from, isSocket := src.(budget.LazyTCPSocket)
+	to, toSocket := dst.(budget.LazyTCPSocket)
 	if !isSocket || !toSocket {
 		return nil
 	}

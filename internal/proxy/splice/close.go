@@ -4,7 +4,7 @@ import (
 	"io"
 	"net"
 
-	"github.com/ovnd/ovnd/internal/host/chunked"
+	"github.com/ovnd/ovnd/internal/host/localsock"
 )
 
 // A wrapper adds something to another connection, as [crypto/tls.Conn] does.
@@ -47,7 +47,7 @@ func Close(c io.Closer) {
 
 // complete prepares c for a Close in good order. A socket needs no half-close for that, which saves a system call.
 func complete(c io.Closer) {
-	if framed, ok := c.(*chunked.Conn); ok {
+	if framed, ok := c.(*localsock.ChunkedConn); ok {
 		_ = framed.CloseWrite() // the peer may have gone
 	}
 	SetAbortive(c, false)

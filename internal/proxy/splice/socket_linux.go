@@ -10,7 +10,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/internal/proc/budget"
-	"github.com/ovnd/ovnd/internal/proc/lazyread"
 )
 
 const (
@@ -50,7 +49,7 @@ func tcpInfo(raw syscall.RawConn) (info unix.TCPInfo) {
 
 // isDisconnected reports whether c is a TCP socket whose connection has ended, so that no write waits.
 func isDisconnected(c io.Closer) bool {
-	socket, ok := c.(lazyread.TCPSocket)
+	socket, ok := c.(budget.LazyTCPSocket)
 	if !ok {
 		return false
 	}
@@ -74,13 +73,13 @@ func query(raw syscall.RawConn, get func(fd int) (int, error)) (value int) {
 
 // socketBuffers returns the kernel's buffers on the way from src to dst.
 func (p *Pair) socketBuffers(dst, src net.Conn) (list []*budget.Buffer) {
-	if socket, ok := src.(lazyread.TCPSocket); ok {
+	if socket, ok := src.(budget.LazyTCPSocket); ok {
 		raw, _ := socket.SyscallConn() // fails only for a nil connection
 		b := new(ReceiveBuffer)
 		b.Init(raw)
 		list = append(list, &b.Buffer)
 	}
-	if socket, ok := dst.(lazyread.TCPSocket); ok {
+	if socket, ok := dst.(budget.LazyTCPSocket); ok {
 		raw, _ := socket.SyscallConn()
 		b := new(SendBuffer)
 		b.Init(raw, p)

@@ -13,12 +13,12 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/internal/proc/budget"
-	"github.com/ovnd/ovnd/internal/testutil/stocklinux"
+	"github.com/ovnd/ovnd/lab"
 )
 
-// stockSocket returns the buffers of a socket for which the limits of package stocklinux hold.
+// stockSocket returns the buffers of a socket for which the limits of lab.ImitateStockLinux hold.
 func stockSocket(t *testing.T, bufLock bool) (*ReceiveBuffer, *SendBuffer) {
-	if err := stocklinux.Imitate(bufLock); err != nil {
+	if err := lab.ImitateStockLinux(bufLock); err != nil {
 		t.Skip(err)
 	}
 	c, _ := pair(t)
@@ -61,7 +61,7 @@ func TestOldKernelReservesLittleBeyondItsLimit(t *testing.T) {
 		_, wanted := b.Sizes()
 		b.Limit(wanted, true)
 	}
-	if _, wanted := b.Sizes(); b.size() != 2*stocklinux.BufferMax || wanted > 2*b.size() {
+	if _, wanted := b.Sizes(); b.size() != 2*lab.StockBufferMax || wanted > 2*b.size() {
 		t.Errorf("the buffer has %d bytes, and wants %d", b.size(), wanted)
 	}
 }

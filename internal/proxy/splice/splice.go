@@ -16,10 +16,10 @@ package splice
 import (
 	"net"
 
-	"github.com/ovnd/ovnd/internal/proc/lazyread"
+	"github.com/ovnd/ovnd/internal/proc/budget"
 )
 
-// Conns copies between a and b until both directions have ended, and closes both. See [lazyread.Reader]
+// Conns copies between a and b until both directions have ended, and closes both. See [budget.LazyReader]
 // for the connections that need no buffer while they are idle.
 func Conns(a, b net.Conn) {
 	SetAbortive(a, true)
@@ -37,7 +37,7 @@ func CountConns(a, b net.Conn, count func(n int)) {
 
 // copyStream copies one direction, and returns an error for [Pair.Finish].
 func (p *Pair) copyStream(dst, src net.Conn, fromA bool) error {
-	in, buffers := lazyread.Stream(src), p.newStreamBuffers(dst, src)
+	in, buffers := budget.LazyStream(src), p.newStreamBuffers(dst, src)
 	writes := &p.WritesA
 	if fromA {
 		writes = &p.WritesB
@@ -52,7 +52,7 @@ func (p *Pair) copyStream(dst, src net.Conn, fromA bool) error {
 				return err
 			}
 		}
-		if err == nil && len(data) == lazyread.StreamBuffer {
+		if err == nil && len(data) == budget.StreamBuffer {
 			in.Release()
 			err = p.copyBulk(dst, src, buffers, writes)
 		}

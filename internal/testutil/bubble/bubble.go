@@ -12,13 +12,13 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"github.com/ovnd/ovnd/internal/testutil/israce"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 )
 
 // Test is [synctest.Test]. With the race detector, the whole process has GOMAXPROCS=1 until its last bubble has ended.
 func Test(t *testing.T, f func(*testing.T)) {
 	t.Helper()
-	if israce.Enabled {
+	if tier.Race {
 		defer useOneCPU()()
 	}
 	synctest.Test(t, f)

@@ -17,7 +17,7 @@ import (
 	"syscall"
 
 	"github.com/ovnd/ovnd/internal/host/neterr"
-	"github.com/ovnd/ovnd/internal/proc/lazyread"
+	"github.com/ovnd/ovnd/internal/proc/budget"
 	"github.com/ovnd/ovnd/internal/udp/gso"
 )
 
@@ -124,7 +124,7 @@ type plainEnd struct {
 func (e *plainEnd) Listen(l Listener) {
 	e.listener = l
 	go func() {
-		in := lazyread.Datagrams(e.ReadWriteCloser)
+		in := budget.LazyDatagrams(e.ReadWriteCloser)
 		defer in.Release()
 		for {
 			b, err := in.Next()

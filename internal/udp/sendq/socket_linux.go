@@ -11,6 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/ovnd/ovnd/internal/proc/budget"
 	"github.com/ovnd/ovnd/internal/udp/gso"
 )
 
@@ -130,7 +131,7 @@ func fits(cost, room int) bool { return room > max(cost-maxOvershoot, 0) }
 
 // room returns the bytes that are free below three quarters of the buffer.
 func (s *Socket) room() int {
-	info := gso.MemInfo(s.fd)
+	info := budget.SocketMemory(s.fd)
 	if info[unix.SK_MEMINFO_SNDBUF] == 0 {
 		return ChunkLen // this kernel does not tell, so only EAGAIN starts a queue
 	}

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/internal/proc/budget"
-	"github.com/ovnd/ovnd/internal/wait/aligned"
+	"github.com/ovnd/ovnd/internal/wait/wakeup"
 )
 
 const (
@@ -118,7 +118,7 @@ func (p *pool) findLargestLocked() {
 }
 
 func (p *pool) expireUntil(stop <-chan struct{}) {
-	for now := range aligned.Ticks(stop, time.Second) {
+	for now := range wakeup.AlignedTicks(stop, time.Second) {
 		p.room.Store(int64(p.limit()))
 		p.mu.Lock()
 		p.findLargestLocked()

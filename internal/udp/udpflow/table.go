@@ -15,7 +15,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/ovnd/ovnd/internal/wait/aligned"
+	"github.com/ovnd/ovnd/internal/wait/wakeup"
 )
 
 // Config describes a [Table]. Limit is required.
@@ -193,7 +193,7 @@ func (t *Table[K, F]) Expire(now time.Time) {
 
 // ExpireUntil calls Expire every second until done is closed.
 func (t *Table[K, F]) ExpireUntil(done <-chan struct{}) {
-	for now := range aligned.Ticks(done, time.Second) {
+	for now := range wakeup.AlignedTicks(done, time.Second) {
 		t.Expire(now)
 	}
 }

@@ -10,7 +10,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/ovnd/ovnd/internal/proc/outer"
+	"github.com/ovnd/ovnd/internal/proc/allowance"
 )
 
 // ProcSys is the directory of the kernel's parameters.
@@ -27,7 +27,7 @@ func ExplainNamespaces(err error, sys string) error {
 		return strings.TrimSpace(string(b))
 	}
 	denied := errors.Is(err, unix.EPERM) || errors.Is(err, unix.EACCES)
-	cause, remedy := outer.WhyDenied(os.DirFS(filepath.Dir(sys)))
+	cause, remedy := allowance.WhyDenied(os.DirFS(filepath.Dir(sys)))
 	switch {
 	case read("user/max_user_namespaces") == "0":
 		return fmt.Errorf("user namespaces are switched off here: as root, sysctl -w user.max_user_namespaces=15000: %w", err)

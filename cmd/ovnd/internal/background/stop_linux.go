@@ -13,8 +13,8 @@ import (
 
 	ovnd "github.com/ovnd/ovnd/api/client"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
-	"github.com/ovnd/ovnd/internal/host/peercred"
-	"github.com/ovnd/ovnd/internal/model/draindelay"
+	"github.com/ovnd/ovnd/internal/host/localsock"
+	"github.com/ovnd/ovnd/internal/model"
 )
 
 // StopAt stops the node that answers at the API's address, and waits for the end of its process. It writes to
@@ -37,7 +37,7 @@ func StopAt(ctx context.Context, host string, progress io.Writer) error {
 	}
 	delay := time.Duration(resp.DrainDelay) * time.Second
 	if delay > 0 {
-		fmt.Fprintf(progress, "Waiting %v for tasks to drain (label %s).\n", delay, draindelay.Label)
+		fmt.Fprintf(progress, "Waiting %v for tasks to drain (label %s).\n", delay, model.LabelDrainDelay)
 	}
 	if processErr != nil {
 		return fmt.Errorf("the node is stopping, but this process cannot wait for its end: %w", processErr)
@@ -71,7 +71,7 @@ func listener(socket string) (pidfd int, err error) {
 		return -1, err
 	}
 	defer conn.Close()
-	cred, err := peercred.Of(conn)
+	cred, err := localsock.PeerOf(conn)
 	if err != nil {
 		return -1, err
 	}

@@ -22,7 +22,6 @@ import (
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/tokenarg"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
-	"github.com/ovnd/ovnd/internal/disk/swarmdir"
 	"github.com/ovnd/ovnd/internal/guest"
 	"github.com/ovnd/ovnd/internal/host/envproxy"
 	"github.com/ovnd/ovnd/internal/proxy/handover"
@@ -165,7 +164,7 @@ func (n *runningNode) updateCommandLine(now types.Status, paths statedir.Paths) 
 	if now.IPv6 != nil && n.setsIPv6() {
 		n.args = append(n.args, IPv6Flag(*now.IPv6))
 	}
-	n.dropOutdatedAddrs(swarmdir.LastAddrs(paths.SwarmDir()))
+	n.dropOutdatedAddrs(statedir.LastSwarmAddrs(paths.SwarmDir()))
 	if now.Guest != nil {
 		n.dropOutdatedToken(now.Guest.InvitationID)
 	}
@@ -188,7 +187,7 @@ func (n *runningNode) setsIPv6() bool {
 }
 
 // dropOutdatedAddrs cancels the addresses on the node's command line that `swarm init` or `swarm join` has replaced.
-func (n *runningNode) dropOutdatedAddrs(now swarmdir.Addrs) {
+func (n *runningNode) dropOutdatedAddrs(now statedir.SwarmAddrs) {
 	flags := pflag.NewFlagSet("", pflag.ContinueOnError)
 	flags.ParseErrorsAllowlist.UnknownFlags = true
 	has := map[string]netip.Addr{"advertise-addr": now.AdvertiseAddr.Addr(), "listen-addr": now.ListenAddr.Addr(), "data-path-addr": now.DataPathAddr}
@@ -197,7 +196,7 @@ func (n *runningNode) dropOutdatedAddrs(now swarmdir.Addrs) {
 	}
 	_ = flags.Parse(n.args) // the node has accepted them
 	flags.Visit(func(f *pflag.Flag) {
-		given, err := netip.ParseAddrPort(swarmdir.ManagerAddr(f.Value.String()))
+		given, err := netip.ParseAddrPort(statedir.ManagerAddr(f.Value.String()))
 		if err == nil && has[f.Name].IsValid() && given.Addr() != has[f.Name] {
 			n.args = append(n.args, "--"+f.Name+"=")
 		}

@@ -24,7 +24,6 @@ import (
 
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 	"github.com/ovnd/ovnd/internal/build"
-	"github.com/ovnd/ovnd/internal/build/fingerprint"
 	"github.com/ovnd/ovnd/internal/text/printable"
 )
 
@@ -38,7 +37,7 @@ func Build(ctx context.Context, api client.APIClient, c *cli.CLI, o Options) (Me
 	}
 	caller := loadConfig(c.Err)
 	caller.addProxies(req.FrontendAttrs, api.DaemonHost())
-	req.Session = append(req.Session, secrets, caller, fingerprint.Provider(req.LocalMounts))
+	req.Session = append(req.Session, secrets, caller, build.FingerprintProvider(req.LocalMounts))
 	if slices.Contains(o.Allow, build.HostEntitlement) {
 		req.AllowedEntitlements = []string{build.HostEntitlement}
 	}

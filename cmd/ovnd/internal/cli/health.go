@@ -13,7 +13,7 @@ import (
 
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/background"
-	"github.com/ovnd/ovnd/internal/proc/outer"
+	"github.com/ovnd/ovnd/internal/proc/allowance"
 )
 
 const (
@@ -148,6 +148,6 @@ func (c *CLI) WatchSilence(ctx context.Context) (end func()) {
 // TellSharedPIDs warns if the node's containers see other processes.
 func (c *CLI) TellSharedPIDs(s types.Status) {
 	if s.TUN.SharedPIDs {
-		c.Warn([]string{outer.SharedPIDs})
+		c.Warn([]string{allowance.SharedPIDs})
 	}
 }

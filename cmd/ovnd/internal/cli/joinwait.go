@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ovnd/ovnd/internal/disk/swarmdir"
+	"github.com/ovnd/ovnd/internal/disk/statedir"
 	"github.com/ovnd/ovnd/nat/connect"
 )
 
@@ -51,7 +51,7 @@ func (c *CLI) tellWaiting(ctx context.Context, manager string) {
 		}
 		return
 	}
-	addr := swarmdir.ManagerAddr(manager)
+	addr := statedir.ManagerAddr(manager)
 	conn, err := connect.Dial(ctx, addr, func(ctx context.Context) (net.Conn, error) {
 		dialer := net.Dialer{Timeout: joinNoticeDelay}
 		return dialer.DialContext(ctx, "tcp", addr)

@@ -11,7 +11,6 @@ import (
 	"github.com/moby/moby/api/pkg/authconfig"
 	"github.com/moby/moby/client"
 
-	"github.com/ovnd/ovnd/cmd/ovnd/internal/cijob"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 	"github.com/ovnd/ovnd/internal/model"
 )
@@ -27,7 +26,7 @@ func (s *apiClient) pullAsCaller(ctx context.Context, image string) string {
 	}
 	login := callerLogin(image)
 	// The node reads the same config.json and runs the same helpers, but a shared one has no job's variables.
-	isInVariable := cijob.IsJob() && os.Getenv("DOCKER_AUTH_CONFIG")+os.Getenv(config.EnvOverrideConfigDir) != ""
+	isInVariable := cli.IsJob() && os.Getenv("DOCKER_AUTH_CONFIG")+os.Getenv(config.EnvOverrideConfigDir) != ""
 	if login == "" || !isInVariable && s.digestOf(ctx, image, "") != "" {
 		return image
 	}

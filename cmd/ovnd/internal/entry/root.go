@@ -6,7 +6,6 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/ovnd/ovnd/cmd/ovnd/internal/check"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/connect"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/status"
@@ -36,8 +35,8 @@ func NewRoot(c *cli.CLI, short string, more ...*cobra.Command) *cobra.Command {
 		connect.NewExposeCommand(c),
 		connect.NewNcCommand(c),
 		connect.NewEnvCommand(c),
-		check.NewPingCommand(c),
-		check.NewCheckCommand(c),
+		status.NewPingCommand(c),
+		status.NewCheckCommand(c),
 	)
 	root.AddCommand(more...)
 	// `service create --host` is another flag than the global one, which comes first.

@@ -9,7 +9,6 @@ import (
 
 	ovnd "github.com/ovnd/ovnd/api/client"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/background"
-	"github.com/ovnd/ovnd/cmd/ovnd/internal/cijob"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/startup"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
@@ -73,7 +72,7 @@ func downKilled(c *cli.CLI, paths node.Paths) (err error) {
 // chosen. A runner kills the node of a failed job but not its tasks, which may hold ports. The directories stay, or the
 // commands of a job that goes on would reach the shared node.
 func endKilledJobs(c *cli.CLI, own statedir.Paths) {
-	jobs := cijob.Dirs()
+	jobs := cli.JobDirs()
 	// A job of 0.11, or one without a name, has its ephemeral node in the default directory. The tasks of a lasting node
 	// wait for its next start.
 	if shared, err := statedir.Resolve(""); err == nil && statedir.IsOwn(statedir.Ephemeral.In(shared.StateDir)) {

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
-	"github.com/ovnd/ovnd/internal/disk/swarmdir"
+	"github.com/ovnd/ovnd/internal/disk/statedir"
 	"github.com/ovnd/ovnd/internal/guest"
 	"github.com/ovnd/ovnd/internal/wait/backoff"
 	"github.com/ovnd/ovnd/node"
@@ -67,7 +67,7 @@ func (f *upFlags) awaitSwarm(ctx context.Context, u *upCall, cfg *node.Config) e
 
 // answers reports whether a manager's address accepts a TCP connection.
 func answers(ctx context.Context, manager string) bool {
-	conn, err := (&net.Dialer{Timeout: managerTimeout}).DialContext(ctx, "tcp", swarmdir.ManagerAddr(manager))
+	conn, err := (&net.Dialer{Timeout: managerTimeout}).DialContext(ctx, "tcp", statedir.ManagerAddr(manager))
 	if err == nil {
 		_ = conn.Close() // nothing was written
 	}

@@ -5,13 +5,12 @@ import (
 
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
-	"github.com/ovnd/ovnd/internal/disk/swarmdir"
 	"github.com/ovnd/ovnd/node"
 )
 
 // LeaveStopped is the [startup.LeaveFunc] of a program that can be a node.
 func LeaveStopped(c *cli.CLI, paths statedir.Paths, force bool) error {
-	if !force && swarmdir.HasRaftLog(paths.SwarmDir()) {
+	if !force && statedir.HasRaftLog(paths.SwarmDir()) {
 		return errors.New(`this node is a manager: if it is the last one, leaving erases the swarm's services and secrets. ` +
 			`"ovnd up" starts it with them, and "ovnd swarm leave --force" gives them up`)
 	}

@@ -17,14 +17,12 @@ import (
 	ovnd "github.com/ovnd/ovnd/api/client"
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/background"
-	"github.com/ovnd/ovnd/cmd/ovnd/internal/cijob"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/dockerapi"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/localswarm"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/startup"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/tokenarg"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
-	"github.com/ovnd/ovnd/internal/disk/swarmdir"
 	"github.com/ovnd/ovnd/internal/wait/backoff"
 	"github.com/ovnd/ovnd/node"
 	"github.com/ovnd/ovnd/sandbox"
@@ -43,7 +41,7 @@ func Client(ctx context.Context, c *cli.CLI) (*dockerclient.Client, error) {
 			return nil, err
 		}
 		if paths, err := c.Paths(); err == nil && paths.StateDir == statedir.Default() {
-			cijob.NoteSharedUse()
+			cli.NoteSharedUse()
 		}
 	}
 	return dockerapi.Client(c)
@@ -78,7 +76,7 @@ func restartIfFixed(ctx context.Context, c *cli.CLI, paths statedir.Paths, s typ
 }
 
 func startPrivate(ctx context.Context, c *cli.CLI, paths statedir.Paths) error {
-	if addr := swarmdir.ReachableAddr(paths.SwarmDir()); addr.IsValid() {
+	if addr := statedir.ReachableAddr(paths.SwarmDir()); addr.IsValid() {
 		return fmt.Errorf(`this machine's node is stopped, and other machines can reach it when it runs (%s): start it with "%s up"`, addr, c.Program())
 	}
 	if startup.HasGuest(paths) {
@@ -127,7 +125,7 @@ func makePrivate(cfg *node.Config, paths statedir.Paths) error {
 	cfg.AdvertiseAddr, cfg.AdvertiseName, cfg.AdvertiseInterface = netip.AddrPort{}, "", false
 	first := netip.AddrFrom4([4]byte{127, 0, 0, 1})
 	cfg.PublishAddrs = nil
-	if cijob.IsJob() {
+	if cli.IsJob() {
 		// Jobs that start together would all find the same address free. And a job must get an error if another has its
 		// port on localhost, or its tests would reach that job's server.
 		first, cfg.PublishAddrs = localswarm.RandomLoopback(), []netip.Addr{first, netip.IPv6Loopback()}

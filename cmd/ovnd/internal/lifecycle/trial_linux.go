@@ -23,7 +23,7 @@ import (
 	"github.com/ovnd/ovnd/internal/disk/reserve"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
 	"github.com/ovnd/ovnd/internal/host/localsock"
-	"github.com/ovnd/ovnd/internal/proc/outer"
+	"github.com/ovnd/ovnd/internal/proc/allowance"
 	"github.com/ovnd/ovnd/node"
 )
 
@@ -72,7 +72,7 @@ func (t *trial) address() netip.AddrPort {
 // run returns the findings. It starts a node unless one runs, or report has a failure already.
 func (t *trial) run(ctx context.Context, cfg doctor.Config, report doctor.Report) (found []doctor.Finding) {
 	runsContainers := func(f doctor.Finding) bool {
-		return f.Check == "containers" && (f.Level == doctor.OK || strings.HasSuffix(f.Found, outer.SharedPIDs))
+		return f.Check == "containers" && (f.Level == doctor.OK || strings.HasSuffix(f.Found, allowance.SharedPIDs))
 	}
 	if slices.ContainsFunc(report.Findings, runsContainers) {
 		found = t.overlays()

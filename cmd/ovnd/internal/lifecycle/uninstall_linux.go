@@ -13,13 +13,10 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/background"
-	"github.com/ovnd/ovnd/cmd/ovnd/internal/cijob"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/localswarm"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/startup"
-	"github.com/ovnd/ovnd/cmd/ovnd/internal/stored"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
-	"github.com/ovnd/ovnd/internal/disk/swarmdir"
 	"github.com/ovnd/ovnd/node"
 	"github.com/ovnd/ovnd/plugin"
 )
@@ -64,10 +61,10 @@ leaves mounted directories alone.`,
 // An uninstall is what `ovnd uninstall` has found.
 type uninstall struct {
 	c       *cli.CLI
-	nodes   []stored.Node
+	nodes   []storedNode
 	units   []*background.Unit
 	engines []string // with files of `ovnd plugin install`
-	shared  []stored.Dir
+	shared  []storedDir
 }
 
 func planUninstall(c *cli.CLI) (*uninstall, error) {
@@ -76,7 +73,7 @@ func planUninstall(c *cli.CLI) (*uninstall, error) {
 	if err != nil {
 		return nil, err
 	}
-	u.nodes = slices.DeleteFunc(stored.Nodes(chosen), func(n stored.Node) bool { return chosen == "" && staysForOtherJob(c, n.Paths) })
+	u.nodes = slices.DeleteFunc(storedNodes(chosen), func(n storedNode) bool { return chosen == "" && staysForOtherJob(c, n.Paths) })
 	configDir, configHome := startup.ConfigDirs()
 	stateDirs := []string{chosen} // a unit may be older than its node
 	for _, n := range u.nodes {
@@ -100,14 +97,14 @@ func planUninstall(c *cli.CLI) (*uninstall, error) {
 			u.engines = append(u.engines, engine)
 		}
 	}
-	u.shared = stored.Shared(configDir)
+	u.shared = sharedDirs(configDir)
 	return u, nil
 }
 
 // staysForOtherJob reports whether this CI job has to leave a guest or node to the job that owns it, and says so.
 func staysForOtherJob(c *cli.CLI, paths statedir.Paths) bool {
 	_, running := paths.Running()
-	stays := running && cijob.IsJob() && statedir.IsJobDir(paths.StateDir) && paths.StateDir != cijob.Dir() && !cijob.IsLeftBehind(paths.StateDir)
+	stays := running && cli.IsJob() && statedir.IsJobDir(paths.StateDir) && paths.StateDir != cli.JobDir() && !cli.IsJobLeftBehind(paths.StateDir)
 	if stays {
 		fmt.Fprintf(c.Err, "%s stays, because another CI job uses it.\n", paths.StateDir)
 	}
@@ -166,7 +163,7 @@ func describeStored(paths statedir.Paths) (text string) {
 	if _, running := paths.Running(); running {
 		text = ", which runs"
 	}
-	if swarmdir.HasRaftLog(paths.SwarmDir()) && swarmdir.ReachableAddr(paths.SwarmDir()).IsValid() {
+	if statedir.HasRaftLog(paths.SwarmDir()) && statedir.ReachableAddr(paths.SwarmDir()).IsValid() {
 		text += ` (a manager: if its swarm has other nodes, "ovnd node demote" it first)`
 	}
 	return text

@@ -17,7 +17,7 @@ import (
 	"github.com/ovnd/ovnd/image"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/internal/proc/outer"
+	"github.com/ovnd/ovnd/internal/proc/allowance"
 	"github.com/ovnd/ovnd/node"
 )
 
@@ -164,15 +164,15 @@ func (f *upFlags) config(u *upCall) (cfg node.Config, err error) {
 
 // consentToSharedPIDs returns the meaning of --shared-pids. A node needs no flag for the containers that its own user
 // starts with `ovnd test` or `ovnd compose`. The tasks of a lasting swarm come from other people.
-func (f *upFlags) consentToSharedPIDs(u *upCall) outer.Consent {
+func (f *upFlags) consentToSharedPIDs(u *upCall) allowance.Consent {
 	isDefault := !u.Flags.Changed("shared-pids")
 	switch {
 	case f.sharedPIDs, isDefault && f.test.Active():
-		return outer.ForAll
+		return allowance.ForAll
 	case isDefault && f.private:
-		return outer.ForOwn
+		return allowance.ForOwn
 	}
-	return outer.ForNone
+	return allowance.ForNone
 }
 
 // parseRetention returns 0 for an empty text.

@@ -7,7 +7,6 @@ import (
 	"strings"
 
 	"github.com/ovnd/ovnd/internal/disk/statedir"
-	"github.com/ovnd/ovnd/internal/disk/swarmdir"
 	"github.com/ovnd/ovnd/internal/host/netmon"
 	"github.com/ovnd/ovnd/node"
 )
@@ -16,16 +15,16 @@ import (
 // where the node has to keep them. It reports whether that concerns --advertise-addr.
 func (f *upFlags) replaceInterfaces(paths statedir.Paths) (advertise bool) {
 	if f.Ephemeral { // it has a last run only if it was killed, or restarts itself
-		return f.keepAddrs(swarmdir.LastAddrs(statedir.Swarm.In(statedir.Ephemeral.In(paths.StateDir))))
+		return f.keepAddrs(statedir.LastSwarmAddrs(statedir.Swarm.In(statedir.Ephemeral.In(paths.StateDir))))
 	}
-	last := swarmdir.LastAddrs(paths.SwarmDir())
+	last := statedir.LastSwarmAddrs(paths.SwarmDir())
 	isKept := f.keepAddrs(last)
 	return f.replaceLateInterfaces(last) || isKept
 }
 
 // keepAddrs replaces the interfaces that still have their last address. They may have got further ones, such as the
 // floating address of keepalived. It reports whether that concerns --advertise-addr.
-func (f *upFlags) keepAddrs(last swarmdir.Addrs) (advertise bool) {
+func (f *upFlags) keepAddrs(last statedir.SwarmAddrs) (advertise bool) {
 	all := []netip.Addr{last.AdvertiseAddr.Addr(), last.ListenAddr.Addr(), last.DataPathAddr}
 	keep := func(value *string, had netip.Addr) bool {
 		candidates := []netip.Addr{had}
@@ -63,7 +62,7 @@ func hasAddr(name string, addr netip.Addr) bool {
 
 // replaceLateInterfaces puts a member's last addresses in the place of interfaces that are missing or have no address
 // yet. The node then starts offline, and waits. It reports whether that concerns --advertise-addr.
-func (f *upFlags) replaceLateInterfaces(last swarmdir.Addrs) (advertise bool) {
+func (f *upFlags) replaceLateInterfaces(last statedir.SwarmAddrs) (advertise bool) {
 	isLate := func(value string, had netip.Addr) bool {
 		_, err := node.ParseAddr("", value)
 		return value != "" && err != nil && had.IsValid() && !netmon.IsLocal(had)

@@ -15,18 +15,17 @@ import (
 
 	"github.com/ovnd/ovnd/image"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
-	"github.com/ovnd/ovnd/internal/imagefs/inuse"
 	"github.com/ovnd/ovnd/sandbox/container"
 )
 
 // ownerFile is locked by the owner of its directory. A directory whose file is not locked is abandoned.
-const ownerFile = inuse.OwnerFile
+const ownerFile = statedir.RunOwnerFile
 
 // An ownedDir is a temporary directory that others remove if its owner was killed.
 type ownedDir struct {
 	path string
 	lock *os.File
-	mark *inuse.Mark // nil in a process that is not the owner
+	mark *statedir.UseMark // nil in a process that is not the owner
 }
 
 func newOwnedDir(parent, prefix string) (*ownedDir, error) {
@@ -40,7 +39,7 @@ func newOwnedDir(parent, prefix string) (*ownedDir, error) {
 		return nil, errors.Join(err, os.RemoveAll(path))
 	}
 	d := &ownedDir{path: path, lock: lock}
-	d.mark, err = inuse.Set(path, 0)
+	d.mark, err = statedir.MarkInUse(path, 0)
 	if err = cmp.Or(err, unix.Flock(int(lock.Fd()), unix.LOCK_EX)); err == nil {
 		err = os.Rename(lock.Name(), filepath.Join(path, ownerFile))
 	}
@@ -93,7 +92,7 @@ func removeAbandoned(parent, prefix string) {
 	for _, e := range entries {
 		path := filepath.Join(parent, e.Name())
 		number, hasPrefix := strings.CutPrefix(e.Name(), prefix)
-		if _, err := strconv.ParseUint(number, 10, 32); err == nil && hasPrefix && e.IsDir() && statedir.IsOwn(path) && !inuse.IsSet(path, 0) {
+		if _, err := strconv.ParseUint(number, 10, 32); err == nil && hasPrefix && e.IsDir() && statedir.IsOwn(path) && !statedir.IsInUse(path, 0) {
 			removeIfAbandoned(path, unix.LOCK_NB)
 		}
 	}

@@ -20,12 +20,11 @@ import (
 	"github.com/ovnd/ovnd/internal/disk/inode"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
 	"github.com/ovnd/ovnd/internal/host/localsock"
-	"github.com/ovnd/ovnd/internal/imagefs/inuse"
 )
 
 const (
 	// TestPrefix begins the names of the directories of a run of `ovnd test`.
-	TestPrefix = inuse.RunPrefix
+	TestPrefix = statedir.RunPrefix
 	// cacheLink leads from a directory of UnpackedDir to its cache.
 	cacheLink = "cache"
 )
@@ -115,7 +114,7 @@ func StoredUnpacked(cache string) (dirs []string) {
 	for _, parent := range unpackedParents(cache) {
 		dir, _ := unpackedIn(parent, cache)
 		all, _ := statedir.Unpacked.Split(parent)
-		isShared := slices.ContainsFunc(all, func(other string) bool { return other != dir && (hasCache(other) || inuse.HasRun(other)) })
+		isShared := slices.ContainsFunc(all, func(other string) bool { return other != dir && (hasCache(other) || statedir.HasRun(other)) })
 		if !isShared && (slices.Contains(all, dir) || filepath.Dir(parent) == resolve(os.Getenv("HOME"))) {
 			dir = parent
 		}
@@ -130,10 +129,10 @@ func IsCacheInUse() bool {
 	for _, cache := range []string{own, temporary} {
 		hasRun := func(parent string) bool {
 			dir, _ := unpackedIn(parent, cache)
-			return inuse.HasRun(dir)
+			return statedir.HasRun(dir)
 		}
 		// The mark is all that shows of a run in another container.
-		if cache != "" && (inuse.IsSet(statedir.Images.In(cache), 0) || inuse.HasRun(cache) || slices.ContainsFunc(unpackedParents(cache), hasRun)) {
+		if cache != "" && (statedir.IsInUse(statedir.Images.In(cache), 0) || statedir.HasRun(cache) || slices.ContainsFunc(unpackedParents(cache), hasRun)) {
 			return true
 		}
 	}
@@ -143,7 +142,7 @@ func IsCacheInUse() bool {
 // IsTestNode reports whether a state directory is that of a node of `ovnd test`, whose run lasts.
 func IsTestNode(stateDir string) bool {
 	run := filepath.Dir(stateDir)
-	return strings.HasPrefix(filepath.Base(run), TestPrefix) && inuse.IsRun(run)
+	return strings.HasPrefix(filepath.Base(run), TestPrefix) && statedir.IsRun(run)
 }
 
 // removeOrphans removes the layers of deleted caches, unless a run still uses them. The next call repeats what fails.

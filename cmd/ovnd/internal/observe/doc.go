@@ -1,4 +1,4 @@
-// Package observe has the commands that show what a node does: capture, flows and ui.
+// Package observe has the commands that watch or disturb a node's traffic: capture, flows, ui and fault.
 //
 // "flows --suggest" gives a client with changing ports a range. That takes five ports close together, or three from
 // 16384 upwards. The range is slightly wider than the ports seen, but excludes the ports that other clients use.

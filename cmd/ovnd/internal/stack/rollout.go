@@ -13,7 +13,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/stackfile"
-	"github.com/ovnd/ovnd/internal/model/draindelay"
+	"github.com/ovnd/ovnd/internal/model"
 )
 
 const (
@@ -131,9 +131,9 @@ func (r *rollout) observe(seen *view, monitor time.Duration, othersStart bool) {
 		return
 	}
 	r.status = r.judgeSlots(seen, r.slots(seen, service), r.monitor(monitor))
-	r.awaitsDrain = slices.ContainsFunc(seen.tasks[r.id], func(t swarm.Task) bool { return t.Status.Err == draindelay.SuccessorWaits })
+	r.awaitsDrain = slices.ContainsFunc(seen.tasks[r.id], func(t swarm.Task) bool { return t.Status.Err == model.SuccessorWaits })
 	if r.awaitsDrain && r.status.phase == phaseStarting {
-		r.status.text = strings.Replace(r.status.text, awaitsUpdate, draindelay.SuccessorWaits, 1) // the other slots wait for that too
+		r.status.text = strings.Replace(r.status.text, awaitsUpdate, model.SuccessorWaits, 1) // the other slots wait for that too
 	}
 	r.judgeUpdate(service.UpdateStatus)
 	switch {
@@ -282,7 +282,7 @@ func (r *rollout) judgeTask(t *swarm.Task, now time.Time, monitor time.Duration)
 			s.phase = phaseReady
 		}
 		return s
-	case t.Status.Err == draindelay.SuccessorWaits:
+	case t.Status.Err == model.SuccessorWaits:
 		return status{text: t.Status.Err, task: t}
 	case state == swarm.TaskStatePending && t.Status.Err != "" && t.DesiredState != swarm.TaskStateReady:
 		return status{phase: phaseTroubled, text: t.Status.Err, started: true} // waiting would not help its dependents

@@ -9,7 +9,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/stackfile"
-	"github.com/ovnd/ovnd/internal/model/draindelay"
+	"github.com/ovnd/ovnd/internal/model"
 )
 
 func task(slot int, state, desired swarm.TaskState, err string) swarm.Task {
@@ -26,7 +26,7 @@ func TestJudging(t *testing.T) {
 		failed     = task(1, swarm.TaskStateFailed, swarm.TaskStateShutdown, "exit 3")
 		ended      = task(1, swarm.TaskStateComplete, swarm.TaskStateShutdown, "")
 		unassigned = task(1, swarm.TaskStatePending, swarm.TaskStateRunning, "no suitable node")
-		needsPort  = task(1, swarm.TaskStatePending, swarm.TaskStateRunning, draindelay.SuccessorWaits)
+		needsPort  = task(1, swarm.TaskStatePending, swarm.TaskStateRunning, model.SuccessorWaits)
 		gone       = running
 	)
 	gone.Status.ContainerStatus = &swarm.ContainerStatus{}

@@ -13,7 +13,6 @@ import (
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/background"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
-	"github.com/ovnd/ovnd/internal/disk/swarmdir"
 	"github.com/ovnd/ovnd/internal/guest"
 	"github.com/ovnd/ovnd/internal/guest/daemon"
 	"github.com/ovnd/ovnd/internal/proc/buildinfo"
@@ -90,7 +89,7 @@ func (f *Flags) guestConfig(u *Call) (cfg daemon.Config, err error) {
 	hasNoState := f.Ephemeral || !HasGuest(u.Paths)
 	startsAnew := !running && hasNoState
 	needsInvitation := u.Token != "" || startsAnew
-	if !f.Ephemeral && swarmdir.HasState(u.Paths.SwarmDir()) {
+	if !f.Ephemeral && statedir.HasSwarmState(u.Paths.SwarmDir()) {
 		return cfg, nodeStateError(u.CLI, u.Paths)
 	}
 	if needsInvitation && !guest.IsToken(u.Token) {

@@ -18,9 +18,8 @@ import (
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/background"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
-	"github.com/ovnd/ovnd/internal/diagnose/checkup"
+	"github.com/ovnd/ovnd/internal/diagnose"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
-	"github.com/ovnd/ovnd/internal/disk/swarmdir"
 	"github.com/ovnd/ovnd/internal/guest"
 	"github.com/ovnd/ovnd/nat/connect"
 	"github.com/ovnd/ovnd/netstack/proxy"
@@ -28,7 +27,7 @@ import (
 
 // WriteReport prints the result of `doctor` for a "node" or "guest". It returns an error if a check has
 // failed.
-func WriteReport(c *cli.CLI, report checkup.Report, subject string, asJSON bool) (err error) {
+func WriteReport(c *cli.CLI, report diagnose.DoctorReport, subject string, asJSON bool) (err error) {
 	if asJSON {
 		err = cli.PrintJSON(c.Out, report)
 	} else {
@@ -41,15 +40,15 @@ func WriteReport(c *cli.CLI, report checkup.Report, subject string, asJSON bool)
 }
 
 // HealthFindings converts the running node's warnings.
-func HealthFindings(warnings []types.Warning) []checkup.Finding {
+func HealthFindings(warnings []types.Warning) []diagnose.Finding {
 	if len(warnings) == 0 {
-		return []checkup.Finding{{Check: "health", Level: checkup.OK, Found: "the running node has no warnings"}}
+		return []diagnose.Finding{{Check: "health", Level: diagnose.OK, Found: "the running node has no warnings"}}
 	}
-	findings := make([]checkup.Finding, len(warnings))
+	findings := make([]diagnose.Finding, len(warnings))
 	for i, w := range warnings {
-		findings[i] = checkup.Finding{Check: "health", Level: checkup.Warn, Found: w.Cause, Remedy: w.Remedy}
+		findings[i] = diagnose.Finding{Check: "health", Level: diagnose.Warn, Found: w.Cause, Remedy: w.Remedy}
 		if w.Level == types.LevelError {
-			findings[i].Level = checkup.Fail
+			findings[i].Level = diagnose.Fail
 		}
 	}
 	return findings
@@ -61,17 +60,17 @@ func CheckFiles(paths statedir.Paths) error {
 }
 
 // FileFindings converts the errors about a state directory that are not nil. They include their remedies.
-func FileFindings(errs ...error) (findings []checkup.Finding) {
+func FileFindings(errs ...error) (findings []diagnose.Finding) {
 	for _, err := range errs {
 		if err != nil {
-			findings = append(findings, checkup.Finding{Check: "files", Level: checkup.Fail, Found: strings.ReplaceAll(err.Error(), "\n", "; ")})
+			findings = append(findings, diagnose.Finding{Check: "files", Level: diagnose.Fail, Found: strings.ReplaceAll(err.Error(), "\n", "; ")})
 		}
 	}
 	return findings
 }
 
 // printReport prints a line for each finding, with the remedy below it.
-func printReport(w io.Writer, r checkup.Report, subject string) error {
+func printReport(w io.Writer, r diagnose.DoctorReport, subject string) error {
 	width := 0
 	for _, f := range r.Findings {
 		width = max(width, len(f.Check))
@@ -86,7 +85,7 @@ func printReport(w io.Writer, r checkup.Report, subject string) error {
 	return err
 }
 
-func verdict(r checkup.Report, subject string) string {
+func verdict(r diagnose.DoctorReport, subject string) string {
 	switch {
 	case r.Failures > 0:
 		return fmt.Sprintf("%d of %d checks failed, %d gave a warning.", r.Failures, len(r.Findings), r.Warnings)
@@ -117,27 +116,27 @@ remedy. The command changes nothing. The exit code is 1 if a check fails, else 0
 			if err != nil {
 				return err
 			}
-			found := []checkup.Finding{passed("system", fmt.Sprintf("%s/%s, state in %s", runtime.GOOS, runtime.GOARCH, paths.StateDir))}
+			found := []diagnose.Finding{passed("system", fmt.Sprintf("%s/%s, state in %s", runtime.GOOS, runtime.GOARCH, paths.StateDir))}
 			switch s, err := background.Status(cmd.Context(), paths); {
 			case errors.Is(err, ovnd.ErrNoNode):
 				found = append(found, passed("guest", "none is running"))
 				_, optionsErr := background.LoadOptions(paths)
 				found = append(found, FileFindings(cmp.Or(CheckFiles(paths), optionsErr))...)
 			case err != nil || s.Guest == nil:
-				found = append(found, checkup.Finding{Check: "guest", Level: checkup.Fail, Found: fmt.Sprint("it does not answer: ", err), Remedy: "see " + paths.LogFile})
+				found = append(found, diagnose.Finding{Check: "guest", Level: diagnose.Fail, Found: fmt.Sprint("it does not answer: ", err), Remedy: "see " + paths.LogFile})
 			default:
 				found = append(found, GuestFindings(cmd.Context(), s)...)
 			}
 			if limit := proxy.UserCheckLimit(); limit != "" {
-				found = append(found, checkup.Finding{Check: "local users", Level: checkup.Warn, Found: limit})
+				found = append(found, diagnose.Finding{Check: "local users", Level: diagnose.Warn, Found: limit})
 			}
 			for _, m := range managers {
-				found = append(found, checkManager(cmd.Context(), swarmdir.ManagerAddr(m)))
+				found = append(found, checkManager(cmd.Context(), statedir.ManagerAddr(m)))
 			}
 			if !c.Small { // it has no commands that manage a swarm
 				found = append(found, checkSSH())
 			}
-			return WriteReport(c, checkup.NewReport(found), "guest", asJSON)
+			return WriteReport(c, diagnose.NewDoctorReport(found), "guest", asJSON)
 		},
 	}
 	cmd.Flags().StringSliceVar(&managers, "peer", nil, "Check the connection to this manager too (HOST or HOST:PORT)")
@@ -145,31 +144,31 @@ remedy. The command changes nothing. The exit code is 1 if a check fails, else 0
 	return cmd
 }
 
-func passed(check, found string) checkup.Finding {
-	return checkup.Finding{Check: check, Level: checkup.OK, Found: found}
+func passed(check, found string) diagnose.Finding {
+	return diagnose.Finding{Check: check, Level: diagnose.OK, Found: found}
 }
 
 // GuestFindings checks a running guest.
-func GuestFindings(ctx context.Context, s types.Status) []checkup.Finding {
+func GuestFindings(ctx context.Context, s types.Status) []diagnose.Finding {
 	if cli.AccessEnded(s) {
-		return []checkup.Finding{{Check: "access", Level: checkup.Fail, Found: s.Error, Remedy: "with a new invitation: ovnd up --join TOKEN"}}
+		return []diagnose.Finding{{Check: "access", Level: diagnose.Fail, Found: s.Error, Remedy: "with a new invitation: ovnd up --join TOKEN"}}
 	}
-	found := []checkup.Finding{passed("access", "invitation "+s.Guest.Invitation+cli.Until(s.Guest.ExpiresAt, time.Now()))}
+	found := []diagnose.Finding{passed("access", "invitation "+s.Guest.Invitation+cli.Until(s.Guest.ExpiresAt, time.Now()))}
 	path := passed("manager", cli.GuestConnection(s))
 	switch {
 	case s.Guest.Manager == "":
-		path.Level, path.Remedy = checkup.Fail, "if the manager has a new address: ovnd up HOST:PORT"
+		path.Level, path.Remedy = diagnose.Fail, "if the manager has a new address: ovnd up HOST:PORT"
 		for _, m := range s.Managers {
 			found = append(found, checkManager(ctx, m))
 		}
 	case s.Guest.Link.Path != "udp" && s.Guest.Link.TxPackets > 0: // an idle guest does not try UDP
-		path.Level, path.Remedy = checkup.Warn, "UDP is faster: let it pass to "+s.Guest.Manager
+		path.Level, path.Remedy = diagnose.Warn, "UDP is faster: let it pass to "+s.Guest.Manager
 	}
 	return append(append(found, path), HealthFindings(s.Warnings)...)
 }
 
 // checkManager connects to a manager's swarm port, via the environment's proxy if it has one.
-func checkManager(ctx context.Context, addr string) checkup.Finding {
+func checkManager(ctx context.Context, addr string) diagnose.Finding {
 	ctx, cancel := context.WithTimeout(ctx, managerTimeout)
 	defer cancel()
 	conn, err := connect.Dial(ctx, addr, func(ctx context.Context) (net.Conn, error) { return new(net.Dialer).DialContext(ctx, "tcp", addr) })
@@ -181,13 +180,13 @@ func checkManager(ctx context.Context, addr string) checkup.Finding {
 	if runtime.GOOS == "darwin" {
 		remedy += "; for a manager in the LAN, allow the terminal in Privacy & Security, Local Network"
 	}
-	return checkup.Finding{Check: addr, Level: checkup.Fail, Found: err.Error(), Remedy: remedy}
+	return diagnose.Finding{Check: addr, Level: diagnose.Fail, Found: err.Error(), Remedy: remedy}
 }
 
-func checkSSH() checkup.Finding {
+func checkSSH() diagnose.Finding {
 	path, err := exec.LookPath("ssh")
 	if err != nil {
-		return checkup.Finding{Check: "ssh", Level: checkup.Warn, Found: "not installed: only -H ssh:// needs it", Remedy: "install the OpenSSH client"}
+		return diagnose.Finding{Check: "ssh", Level: diagnose.Warn, Found: "not installed: only -H ssh:// needs it", Remedy: "install the OpenSSH client"}
 	}
 	return passed("ssh", path)
 }

@@ -11,10 +11,8 @@ import (
 	ovnd "github.com/ovnd/ovnd/api/client"
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/background"
-	"github.com/ovnd/ovnd/cmd/ovnd/internal/cijob"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
-	"github.com/ovnd/ovnd/internal/disk/swarmdir"
 	"github.com/ovnd/ovnd/internal/guest"
 )
 
@@ -45,7 +43,7 @@ func (u *Call) UpGuest(ctx context.Context) (err error) {
 		}
 		if statedir.IsJobDir(u.Paths.StateDir) && u.CLI.StateDirOrEnv() == "" { // a lasting guest takes the place of a job's own
 			u.downJob(u.Paths.StateDir)
-			cijob.ForgetName() // also if the directory could not be removed
+			cli.ForgetJobName() // also if the directory could not be removed
 			if u.Paths, err = u.CLI.Paths(); err != nil {
 				return err
 			}
@@ -83,7 +81,7 @@ func (u *Call) stopGuest(ctx context.Context, s types.Status) error {
 // MemberError refuses an invitation for the state directory of a swarm's member.
 func (u *Call) MemberError() error {
 	leave := "swarm leave"
-	if swarmdir.HasRaftLog(u.Paths.SwarmDir()) {
+	if statedir.HasRaftLog(u.Paths.SwarmDir()) {
 		leave += " --force"
 	}
 	return fmt.Errorf("%s belongs to a node, which cannot be a guest too. A guest runs beside it with a directory of its own:\n\n"+

@@ -12,7 +12,7 @@ import (
 	ovnd "github.com/ovnd/ovnd/api/client"
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/background"
-	"github.com/ovnd/ovnd/cmd/ovnd/internal/cijob"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/tokenarg"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
 	"github.com/ovnd/ovnd/internal/wait/backoff"
@@ -31,20 +31,20 @@ const (
 // chooseJobDir gives an ephemeral guest or node the directory of its CI job, unless the user has named one. It first
 // removes what ended jobs have left behind, which may hold ports.
 func (u *Call) chooseJobDir(f *Flags) (err error) {
-	own := cijob.Dir()
+	own := cli.JobDir()
 	if own == "" || u.CLI.StateDirOrEnv() != "" {
 		return nil
 	}
-	for _, paths := range cijob.Dirs() {
+	for _, paths := range cli.JobDirs() {
 		_, running := paths.Running()
 		// A lasting node after a failed ephemeral one is shared, so the job's commands have to return to the default directory.
-		if isOwn := paths.StateDir == own; isOwn && !running && !f.Ephemeral || !isOwn && cijob.IsLeftBehind(paths.StateDir) {
+		if isOwn := paths.StateDir == own; isOwn && !running && !f.Ephemeral || !isOwn && cli.IsJobLeftBehind(paths.StateDir) {
 			u.downJob(paths.StateDir)
 		}
 	}
 	// A job may build its images first, which starts the shared node. A new swarm would lack them.
 	_, running := u.Paths.Running()
-	if keepsNode := running && u.Paths.StateDir != own && !f.Join.Given() && cijob.HasUsedShared(); f.Ephemeral && !keepsNode {
+	if keepsNode := running && u.Paths.StateDir != own && !f.Join.Given() && cli.HasUsedShared(); f.Ephemeral && !keepsNode {
 		_ = os.Setenv("OVND_STATE_DIR", own) // for the daemon too; the name is valid
 	}
 	u.Paths, err = u.CLI.Paths()
@@ -120,10 +120,10 @@ func awaitAbandonment(ctx context.Context, dir string, packets func() uint64) st
 		if time.Since(lastRead) >= trafficInterval {
 			before := count
 			if count, lastRead = packets(), time.Now(); count != before {
-				cijob.Touch(dir)
+				cli.TouchJobDir(dir)
 			}
 		}
-		if cijob.IsUnused(dir) {
+		if cli.IsJobDirUnused(dir) {
 			return "it has had no command of its CI job and no traffic for a day"
 		}
 	}

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ovnd/ovnd/cmd/ovnd/internal/cijob"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
 	"github.com/ovnd/ovnd/internal/testutil/bubble"
 )
@@ -23,7 +23,7 @@ func TestJobsDaemonEndsADayAfterItsLastTraffic(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		const busy = 2 * time.Hour
 		began := time.Now()
-		cijob.Touch(dir)
+		cli.TouchJobDir(dir)
 		why := awaitAbandonment(t.Context(), dir, func() uint64 { return uint64(min(time.Since(began), busy)) })
 		if took := time.Since(began).Round(time.Minute); why == "" || took != busy+24*time.Hour {
 			t.Errorf("the daemon stops after %v, because %q", took, why)

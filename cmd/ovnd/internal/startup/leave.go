@@ -7,7 +7,6 @@ import (
 
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
-	"github.com/ovnd/ovnd/internal/disk/swarmdir"
 	"github.com/ovnd/ovnd/internal/guest"
 )
 
@@ -40,7 +39,7 @@ If the node does not run, this deletes its membership from the state directory.`
 
 // hasMembership reports whether a state directory is that of a swarm's member, or of a guest.
 func hasMembership(paths statedir.Paths) bool {
-	return HasGuest(paths) || swarmdir.HasState(paths.SwarmDir())
+	return HasGuest(paths) || statedir.HasSwarmState(paths.SwarmDir())
 }
 
 // ForgetGuest is the [LeaveFunc] of a program that can only be a guest.

@@ -21,7 +21,6 @@ import (
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/tokenarg"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
-	"github.com/ovnd/ovnd/internal/disk/swarmdir"
 	"github.com/ovnd/ovnd/internal/guest"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/text/tokentext"
@@ -381,7 +380,7 @@ const RestoreMark = "restore"
 // otherwise return to its swarm without them, and might open ports or send clear text. The caller calls undo if the
 // start fails, so that a wrong option does not fail the next start too.
 func (u *Call) RememberFirst() (undo func()) {
-	isMember := func() bool { return swarmdir.HasState(u.Paths.SwarmDir()) }
+	isMember := func() bool { return statedir.HasSwarmState(u.Paths.SwarmDir()) }
 	ephemeral, _ := u.Flags.GetBool("ephemeral") // Remember reports an error
 	if _, running := u.Paths.Running(); running || ephemeral || isMember() || HasGuest(u.Paths) || u.Paths.Prepare() != nil {
 		return func() {} // the start reports what is wrong

@@ -21,7 +21,6 @@ import (
 
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/background"
-	"github.com/ovnd/ovnd/cmd/ovnd/internal/cijob"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/tokenarg"
 	"github.com/ovnd/ovnd/internal/disk/atomicfile"
@@ -123,7 +122,7 @@ func (f *Flags) RunE(c *cli.CLI, up func(context.Context, *Call) error) func(*co
 			}
 		}()
 		if f.CheckOnly || os.Getenv(background.ReadyEnv) != "" {
-			cijob.ForgetName() // another command has chosen the directory, perhaps in an earlier job
+			cli.ForgetJobName() // another command has chosen the directory, perhaps in an earlier job
 		}
 		u, err := f.newCall(c, cmd, args, true)
 		if err != nil {
@@ -143,9 +142,9 @@ func (f *Flags) RunE(c *cli.CLI, up func(context.Context, *Call) error) func(*co
 		}
 		isLastingNode := !f.Ephemeral && !guest.IsToken(u.Token) && !HasGuest(u.Paths) && !u.Flags.Changed(PrivateFlag)
 		if f.Foreground {
-			cijob.ForgetName() // a restart stays in this directory
+			cli.ForgetJobName() // a restart stays in this directory
 		}
-		if f.Foreground && cijob.IsJob() && !isLastingNode {
+		if f.Foreground && cli.IsJob() && !isLastingNode {
 			return u.runForJob(ctx, up)
 		}
 		return up(ctx, u)
@@ -262,7 +261,7 @@ func (u *Call) Start(ctx context.Context, joining bool) error {
 	ephemeral, _ := u.Flags.GetBool("ephemeral") // the flag exists
 	isShared := !ephemeral && u.CLI.StateDirOrEnv() == ""
 	start := func() error {
-		err := background.Start(ctx, u.CLI.Args, cijob.DaemonEnv(isShared), u.PassedToken(), u.Paths)
+		err := background.Start(ctx, u.CLI.Args, cli.DaemonEnv(isShared), u.PassedToken(), u.Paths)
 		if IsAddrInUse(err) {
 			return fmt.Errorf("%w%s", err, cli.OtherJobs(u.Paths))
 		}

@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"github.com/ovnd/ovnd/api/types"
-	"github.com/ovnd/ovnd/internal/proc/outer"
+	"github.com/ovnd/ovnd/internal/proc/allowance"
 )
 
 // printTUN prints whether tasks have namespaces and TUN devices.
@@ -22,7 +22,7 @@ func printTUN(w io.Writer, t types.TUNState) {
 	case t.NoContainers != "":
 		fmt.Fprintf(w, "Containers:\tnone: %s\n", t.NoContainers)
 	case t.SharedPIDs:
-		fmt.Fprintf(w, "Containers:\twithout PID namespaces: %s\n", outer.SharedPIDs)
+		fmt.Fprintf(w, "Containers:\twithout PID namespaces: %s\n", allowance.SharedPIDs)
 	case t.Reason != "":
 		fmt.Fprintln(w, "Containers:\tin namespaces of their own")
 	}

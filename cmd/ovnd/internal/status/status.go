@@ -1,4 +1,4 @@
-// Package status has the commands status and health.
+// Package status has the commands that tell whether a node and its paths work: status, health, check and ping.
 package status
 
 import (
@@ -17,7 +17,7 @@ import (
 
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
-	"github.com/ovnd/ovnd/internal/packet/drophelp"
+	"github.com/ovnd/ovnd/internal/packet/drops"
 )
 
 // NewCommand returns `status`.
@@ -239,7 +239,7 @@ func traffic(t types.Traffic) string {
 // printDrops prints what follows the tables: packet totals, and the warnings at the end.
 func printDrops(w io.Writer, s types.Status) {
 	if s.Sealing != nil && len(s.Sealing.Refusals) > 0 {
-		fmt.Fprintf(w, "\nRefused handshakes:\n%s", counts(s.Sealing.Refusals, drophelp.Handshakes))
+		fmt.Fprintf(w, "\nRefused handshakes:\n%s", counts(s.Sealing.Refusals, drops.HandshakeHelp))
 	}
 	if s.Limits != nil && len(s.Limits.Refused) > 0 {
 		fmt.Fprintf(w, "\nRefused for lack of descriptors or memory:\n%s", counts(s.Limits.Refused, nil))
@@ -263,7 +263,7 @@ func dropped(byReason map[string]uint64) string {
 	if len(byReason) == 0 {
 		return "Dropped: none\n"
 	}
-	return "Dropped:\n" + counts(byReason, drophelp.Packets)
+	return "Dropped:\n" + counts(byReason, drops.PacketHelp)
 }
 
 // printRelay prints the packets that went over TLS, gossip included.
@@ -271,11 +271,11 @@ func printRelay(w io.Writer, r *types.RelayState) {
 	if r == nil || r.Sent+r.Received+r.Forwarded+sum(r.Drops) == 0 {
 		return
 	}
-	fmt.Fprintf(w, "Relay: %d sent, %d received, %d forwarded, %d dropped\n%s", r.Sent, r.Received, r.Forwarded, sum(r.Drops), counts(r.Drops, drophelp.Relay))
+	fmt.Fprintf(w, "Relay: %d sent, %d received, %d forwarded, %d dropped\n%s", r.Sent, r.Received, r.Forwarded, sum(r.Drops), counts(r.Drops, drops.RelayHelp))
 }
 
 // counts returns a line for each reason, most frequent first, and below it the cause and the remedy.
-func counts(byReason map[string]uint64, help drophelp.Table) string {
+func counts(byReason map[string]uint64, help drops.HelpTable) string {
 	mostFirst := func(a, b string) int {
 		return cmp.Or(cmp.Compare(byReason[b], byReason[a]), cmp.Compare(a, b))
 	}

@@ -1,2 +1,3 @@
-// Package test has the command test, which runs a command with a temporary swarm. It needs Linux.
+// Package test has the commands that start a temporary swarm: test and demo. They need Linux. Package demo has the
+// steps of the demo.
 package test

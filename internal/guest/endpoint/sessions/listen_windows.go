@@ -4,7 +4,7 @@ import (
 	"net"
 	"net/netip"
 
-	"github.com/ovnd/ovnd/internal/host/socktable"
+	"github.com/ovnd/ovnd/internal/proxy/listeners"
 )
 
 func listenPath(listen string) (net.Listener, error) {
@@ -13,4 +13,4 @@ func listenPath(listen string) (net.Listener, error) {
 
 // wouldHide reports whether a socket on at would take the clients of a socket on all addresses. It reads
 // the system's list, because a probe on all addresses makes the firewall ask the user.
-func wouldHide(udp bool, at netip.AddrPort) bool { return socktable.HasWildcard(udp, at) }
+func wouldHide(udp bool, at netip.AddrPort) bool { return listeners.HasWildcard(udp, at) }

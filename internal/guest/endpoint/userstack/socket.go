@@ -13,7 +13,7 @@ import (
 	"gvisor.dev/gvisor/pkg/tcpip/network/ipv4"
 	"gvisor.dev/gvisor/pkg/waiter"
 
-	"github.com/ovnd/ovnd/internal/proc/lazyread"
+	"github.com/ovnd/ovnd/internal/proc/budget"
 	"github.com/ovnd/ovnd/internal/stacklink"
 )
 
@@ -141,9 +141,9 @@ func (k *socket) wait(d *direction) {
 	}
 }
 
-var _ lazyread.Waiter = (*socket)(nil)
+var _ budget.ReadWaiter = (*socket)(nil)
 
-// WaitRead implements [lazyread.Waiter].
+// WaitRead implements [budget.ReadWaiter].
 func (k *socket) WaitRead() {
 	k.reading.turn.Lock()
 	defer k.reading.turn.Unlock()

@@ -1,2 +1,0 @@
-// Package democmd has the command demo, which needs Linux. Package demo has its steps.
-package democmd

@@ -1,2 +1,0 @@
-// Package faults has the command fault.
-package faults

@@ -1,0 +1,131 @@
+package model
+
+import (
+	"fmt"
+	"maps"
+	"regexp"
+	"slices"
+	"strings"
+	"unicode"
+
+	"github.com/agext/levenshtein"
+)
+
+// This file finds labels that are meant for ovnd and have no effect: mistyped, unknown or misplaced ones.
+
+// A LabelPlace is a kind of object with labels.
+type LabelPlace uint8
+
+// The places.
+const (
+	OnService   LabelPlace = iota
+	OnTask                 // the containers of a service
+	OnContainer            // one without a service
+	OnNetwork
+)
+
+const prefix = "ovnd"
+
+// A label is one of those that users set.
+type label struct {
+	name    string // after "ovnd."
+	hasPort bool   // a dot and ports follow the name
+	places  []LabelPlace
+}
+
+var labels = []label{
+	{name: "allow", hasPort: true, places: []LabelPlace{OnService}},
+	{name: "audit", places: []LabelPlace{OnService, OnContainer}},
+	{name: "egress", places: []LabelPlace{OnService, OnContainer}},
+	{name: "ipv6", places: []LabelPlace{OnService}},
+	{name: "users", places: []LabelPlace{OnService, OnTask, OnContainer}},
+	{name: "balance", places: []LabelPlace{OnService}},
+	{name: "client-address", places: []LabelPlace{OnService}},
+	{name: "vip", places: []LabelPlace{OnService}},
+	{name: "volumes", places: []LabelPlace{OnService, OnTask}},
+	{name: "slots", places: []LabelPlace{OnService}},
+	{name: "drain-delay", places: []LabelPlace{OnService}},
+	{name: "host-ip", hasPort: true, places: []LabelPlace{OnTask}},
+}
+
+// keyRE splits a key in lower case into a prefix, a name and the rest, at any separator.
+var keyRE = regexp.MustCompile(`^(?:(?:com|io|org|dev)\.)?(ovnd|[a-z]+)[._/: -]*((?:client|drain)[._ -][a-z]+|[a-z]+(?:-ip|6\b)?)?[._/: -]*(.*)$`)
+
+// CheckLabels returns a sentence for each of an object's labels that has no effect there.
+func CheckLabels(place LabelPlace, all map[string]string) (warnings []string) {
+	for _, key := range slices.Sorted(maps.Keys(all)) {
+		if remedy := check(place, key); remedy != "" {
+			warnings = append(warnings, fmt.Sprintf("label %+q has no effect: %s", key, remedy))
+		}
+	}
+	return warnings
+}
+
+// check returns the remedy for a key, or "" if the key is right or is not meant for ovnd.
+func check(place LabelPlace, key string) string {
+	m := keyRE.FindStringSubmatch(strings.Map(toASCII, strings.ToLower(strings.TrimSpace(key))))
+	if m == nil || m[2] == "" || !resembles(m[1], prefix) {
+		return ""
+	}
+	name, rest := m[2], m[3]
+	i := slices.IndexFunc(labels, func(l label) bool { return resembles(name, l.name) })
+	switch {
+	case name == "deny" || name == "block":
+		return "rules list only the clients that may connect, as in ovnd.allow.PORT=CLIENTS, and deny all others"
+	case i < 0 && m[1] == prefix:
+		return "ovnd knows " + known()
+	case i < 0:
+		return ""
+	}
+	l := labels[i]
+	if likely := l.key(rest); likely != key {
+		return "did you mean " + likely + "?"
+	}
+	if slices.Contains(l.places, place) {
+		return ""
+	}
+	if l.places[0] == OnTask {
+		return "give it to a service's containers, by --container-label"
+	}
+	return "give it to a service, by --label or below deploy.labels"
+}
+
+// toASCII makes a key with other characters resemble the one that it looks like. A letter of another script, such as
+// a Cyrillic o, becomes a typo, and a mark or an invisible character is dropped.
+func toASCII(c rune) rune {
+	const fullwidthOffset = '！' - '!'
+	switch {
+	case ' ' <= c && c <= '~':
+		return c
+	case '！' <= c && c <= '～':
+		return c - fullwidthOffset
+	case unicode.IsLower(c):
+		return 'x'
+	}
+	return -1
+}
+
+// key returns the label's key for some ports, which may be empty.
+func (l label) key(ports string) string {
+	switch {
+	case !l.hasPort:
+		return prefix + "." + l.name
+	case ports == "":
+		ports = "PORT"
+	}
+	return prefix + "." + l.name + "." + ports
+}
+
+func known() string {
+	keys := make([]string, len(labels))
+	for i, l := range labels {
+		keys[i] = l.key("")
+	}
+	return strings.Join(keys, ", ")
+}
+
+// resembles reports whether typed is word with one typo, or with two in a long word. A swap counts as one.
+func resembles(typed, word string) bool {
+	sameLetters := slices.Equal(slices.Sorted(slices.Values([]byte(typed))), slices.Sorted(slices.Values([]byte(word))))
+	return sameLetters || levenshtein.Distance(typed, word, nil) <= 1+len(word)/5
+}
