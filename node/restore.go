@@ -18,10 +18,10 @@ import (
 	"github.com/ovnd/ovnd/internal/control/backup"
 	"github.com/ovnd/ovnd/internal/disk/atomicfile"
 	"github.com/ovnd/ovnd/internal/disk/inode"
+	"github.com/ovnd/ovnd/internal/disk/jsonfile"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
 	"github.com/ovnd/ovnd/node/config"
 	"github.com/ovnd/ovnd/node/images"
-	"github.com/ovnd/ovnd/node/internal/jsonfile"
 )
 
 // ErrHasSwarm reports that [Restore] would overwrite a node's membership of a swarm.

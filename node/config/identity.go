@@ -6,8 +6,8 @@ import (
 	"os"
 	"slices"
 
+	"github.com/ovnd/ovnd/internal/disk/jsonfile"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
-	"github.com/ovnd/ovnd/node/internal/jsonfile"
 )
 
 // An identity has the node properties that placement constraints use. They survive

@@ -4,8 +4,8 @@ import (
 	"os"
 	"strings"
 
+	"github.com/ovnd/ovnd/internal/disk/jsonfile"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
-	"github.com/ovnd/ovnd/node/internal/jsonfile"
 )
 
 // A machine identifies where a node runs, so that machines which share a home

@@ -11,8 +11,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/ovnd/ovnd/internal/disk/jsonfile"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
-	"github.com/ovnd/ovnd/node/internal/jsonfile"
 )
 
 // maxUserNodes bounds how many nodes of one user hide their directories from tasks.

@@ -13,7 +13,7 @@ import (
 
 	"github.com/ovnd/ovnd/api"
 	"github.com/ovnd/ovnd/cluster"
-	"github.com/ovnd/ovnd/node/internal/jsonfile"
+	"github.com/ovnd/ovnd/internal/disk/jsonfile"
 	"github.com/ovnd/ovnd/node/workload"
 )
 

@@ -11,9 +11,9 @@ import (
 
 	"golang.org/x/crypto/bcrypt"
 
+	"github.com/ovnd/ovnd/internal/disk/jsonfile"
 	"github.com/ovnd/ovnd/internal/testutil/tier"
 	"github.com/ovnd/ovnd/lab"
-	"github.com/ovnd/ovnd/node/internal/jsonfile"
 )
 
 // TestJobCommands has the calls that CI jobs make beside Compose's. No node runs at first.

@@ -16,12 +16,12 @@ import (
 	"github.com/ovnd/ovnd/discovery"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/control/access"
+	"github.com/ovnd/ovnd/internal/disk/jsonfile"
 	"github.com/ovnd/ovnd/internal/flow/flowlog"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/policy/fault"
 	"github.com/ovnd/ovnd/netstack"
-	"github.com/ovnd/ovnd/node/internal/jsonfile"
 )
 
 // A source publishes the snapshots of the joined networks in the directory, and tells others of this

@@ -12,9 +12,9 @@ import (
 	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/disk/atomicfile"
+	"github.com/ovnd/ovnd/internal/disk/jsonfile"
 	"github.com/ovnd/ovnd/internal/wait/backoff"
 	"github.com/ovnd/ovnd/nat/relay"
-	"github.com/ovnd/ovnd/node/internal/jsonfile"
 )
 
 /* A node's address in gossip

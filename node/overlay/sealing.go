@@ -17,8 +17,8 @@ import (
 	"github.com/ovnd/ovnd/dataplane"
 	"github.com/ovnd/ovnd/discovery"
 	"github.com/ovnd/ovnd/internal/control/roster"
+	"github.com/ovnd/ovnd/internal/disk/jsonfile"
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/node/internal/jsonfile"
 )
 
 // sealing manages the encryption of a membership's networks: the node's identity, the

@@ -13,13 +13,13 @@ import (
 
 	"github.com/ovnd/ovnd/api"
 	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/internal/disk/jsonfile"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
 	"github.com/ovnd/ovnd/internal/guest/endpoint/sessions"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/netstack"
 	"github.com/ovnd/ovnd/netstack/proxy"
 	"github.com/ovnd/ovnd/node/config"
-	"github.com/ovnd/ovnd/node/internal/jsonfile"
 	"github.com/ovnd/ovnd/node/internal/subsystem"
 	"github.com/ovnd/ovnd/node/overlay"
 )
