@@ -6,6 +6,7 @@ import (
 	"net/netip"
 	"time"
 
+	"github.com/ovnd/ovnd/internal/proc/proctree"
 	"github.com/ovnd/ovnd/internal/wait/backoff"
 	"github.com/ovnd/ovnd/sandbox/internal/sys"
 )
@@ -60,7 +61,7 @@ func (h *Handshakes) Wait(ctx context.Context) {
 
 // pending reads the sockets, and reports whether Wait has to go on.
 func (h *Handshakes) pending(now time.Time) (pending bool) {
-	sockets := sys.TCPSockets(h.dir)
+	sockets, _ := proctree.TCPSockets(h.dir) // none if the shim has ended
 	listening := make(map[uint64]bool)
 	for _, s := range sockets {
 		if s.St == sys.TCPListen {

@@ -3,6 +3,7 @@ package sandbox
 import (
 	"os"
 
+	"github.com/ovnd/ovnd/internal/proc/proctree"
 	"github.com/ovnd/ovnd/sandbox/internal/shim"
 	"github.com/ovnd/ovnd/sandbox/internal/sys"
 )
@@ -21,7 +22,7 @@ func MaybeInit() {
 // Descendants returns the processes below pid, parents before their children. It includes
 // orphans only if pid is a subreaper or PID 1 of its namespace.
 func Descendants(pid int) []int {
-	return shim.Descendants(pid)
+	return proctree.Below(pid)
 }
 
 // CheckWorkdir returns an error if a task cannot start in dir on this machine. It does

@@ -3,9 +3,9 @@ package sandbox
 import (
 	"fmt"
 
-	"github.com/prometheus/procfs"
 	"golang.org/x/sys/unix"
 
+	"github.com/ovnd/ovnd/internal/proc/proctree"
 	"github.com/ovnd/ovnd/sandbox/internal/protocol"
 	"github.com/ovnd/ovnd/sandbox/internal/sys"
 )
@@ -35,10 +35,6 @@ func OwnDevices() error {
 
 // IsInit reports whether a process is the shim of a sandbox, of any version.
 func IsInit(pid int) bool {
-	proc, err := procfs.NewProc(pid)
-	if err != nil {
-		return false
-	}
-	args, err := proc.CmdLine()
-	return err == nil && len(args) > 0 && args[0] == protocol.ShimName
+	args := proctree.Args(pid)
+	return len(args) > 0 && args[0] == protocol.ShimName
 }

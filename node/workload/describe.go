@@ -7,9 +7,9 @@ import (
 
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/network"
-	"github.com/prometheus/procfs"
 
 	"github.com/ovnd/ovnd/internal/model"
+	"github.com/ovnd/ovnd/internal/proc/proctree"
 	"github.com/ovnd/ovnd/internal/wait/wakeup"
 	"github.com/ovnd/ovnd/sandbox/container/confine"
 	"github.com/ovnd/ovnd/sandbox/health"
@@ -151,16 +151,14 @@ func addProcess(c *model.Container, initPID int) {
 	if c.State.PID == 0 {
 		return
 	}
-	if stat, err := processStat(c.State.PID); err != nil || stat.PPID != initPID {
+	if stat, err := proctree.StatOf(c.State.PID); err != nil || stat.Parent != initPID {
 		c.State.PID = initPID
 		return
 	}
 	if len(c.Args) > 0 {
 		return
 	}
-	if proc, err := procfs.NewProc(c.State.PID); err == nil {
-		c.Args, _ = proc.CmdLine() // it may have just ended
-	}
+	c.Args = proctree.Args(c.State.PID)
 	if c.Image == "" && len(c.Args) > 0 {
 		c.Image = filepath.Base(c.Args[0])
 	}

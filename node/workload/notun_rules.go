@@ -8,10 +8,10 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/prometheus/procfs"
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/internal/proc/proctree"
 	"github.com/ovnd/ovnd/internal/wait/backoff"
 	"github.com/ovnd/ovnd/node/images"
 )
@@ -64,7 +64,7 @@ func (t *Task) confine(ports localPorts) {
 // bindToLoopback binds the sockets that some processes have at some ports to the loopback device. earlier and
 // bound are the inodes of those that need no more work.
 func bindToLoopback(ports localPorts, processes func() []int, earlier map[uint64]bool) (bound map[uint64]bool, err error) {
-	tcp, err := tcpSockets(os.Getpid())
+	tcp, err := proctree.TCPSockets("/proc/self")
 	if err != nil {
 		return earlier, err
 	}
@@ -73,7 +73,7 @@ func bindToLoopback(ports localPorts, processes func() []int, earlier map[uint64
 		own[uint64(p.Local)] = true
 	}
 	bound, open := make(map[uint64]bool), make(map[string]uint64)
-	for _, s := range slices.Concat(procfs.NetIPSocket(tcp), udpSockets(os.Getpid())) {
+	for _, s := range slices.Concat(tcp, proctree.UDPSockets("/proc/self")) {
 		switch {
 		case !own[s.LocalPort], s.Inode == 0, s.LocalAddr.IsLoopback():
 		case earlier[s.Inode]:

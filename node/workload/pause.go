@@ -9,6 +9,7 @@ import (
 	cerrdefs "github.com/containerd/errdefs"
 	"golang.org/x/sys/unix"
 
+	"github.com/ovnd/ovnd/internal/proc/proctree"
 	"github.com/ovnd/ovnd/internal/wait/wakeup"
 	"github.com/ovnd/ovnd/node/workload/internal/freezer"
 )
@@ -162,7 +163,7 @@ func (t *Task) DetectPause() {
 // allStopped reports whether the task has processes, and a signal has stopped them all.
 func (t *Task) allStopped() (stopped bool) {
 	for _, pid := range t.processes() {
-		stat, err := processStat(pid)
+		stat, err := proctree.StatOf(pid)
 		if err != nil || stat.State == "Z" {
 			continue // it has ended
 		}

@@ -6,6 +6,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/ovnd/ovnd/internal/proc/proctree"
 )
 
 var errBoundToOverlay = errors.New("the server does not listen on the address of the default route")
@@ -42,7 +44,7 @@ func (t *Task) missesUDP(at netip.AddrPort) bool {
 func (t *Task) boundUDP(port uint16) []netip.Addr {
 	return t.udpAddrs.get(func() map[uint16][]netip.Addr {
 		addrs := make(map[uint16][]netip.Addr)
-		for _, s := range udpSockets(int(t.netPID.Load())) {
+		for _, s := range proctree.UDPSockets(proctree.Dir(int(t.netPID.Load()))) {
 			if local := addrPortOf(s.LocalAddr, s.LocalPort); s.RemPort == 0 {
 				addrs[local.Port()] = append(addrs[local.Port()], local.Addr())
 			}

@@ -4,9 +4,8 @@ import (
 	"os"
 	"syscall"
 
-	"github.com/prometheus/procfs"
-
 	"github.com/ovnd/ovnd/internal/proc/budget"
+	"github.com/ovnd/ovnd/internal/proc/proctree"
 	"github.com/ovnd/ovnd/sandbox"
 )
 
@@ -18,21 +17,21 @@ type process struct {
 }
 
 func processOf(pid int) process {
-	stat, _ := processStat(pid) // it may have ended
-	return process{pid, stat.Starttime}
+	stat, _ := proctree.StatOf(pid) // it may have ended
+	return process{pid, stat.Started}
 }
 
 // ended reports whether the process has certainly ended.
 func (p process) ended() bool {
-	stat, err := processStat(p.PID)
-	return p.Start != 0 && stat.Starttime != p.Start && !budget.IsShortage(err)
+	stat, err := proctree.StatOf(p.PID)
+	return p.Start != 0 && stat.Started != p.Start && !budget.IsShortage(err)
 }
 
 // hasChildren reports whether the process runs and has children. An init adopts all orphans of its sandbox. It reports
 // true if the node lacks the descriptors to find out.
 func (p process) hasChildren() bool {
-	stat, err := processStat(p.PID)
-	return p.Start != 0 && (budget.IsShortage(err) || stat.Starttime == p.Start && len(sandbox.Descendants(p.PID)) > 0)
+	stat, err := proctree.StatOf(p.PID)
+	return p.Start != 0 && (budget.IsShortage(err) || stat.Started == p.Start && len(proctree.Below(p.PID)) > 0)
 }
 
 // killIfInit kills the process if it still runs and is the init of a sandbox: a record may be
@@ -46,18 +45,10 @@ func (p process) killIfInit() bool {
 	if p.Start == 0 || processOf(p.PID) != p || !sandbox.IsInit(p.PID) {
 		return false
 	}
-	for _, pid := range sandbox.Descendants(p.PID) { // without a PID namespace they would outlive it
+	for _, pid := range proctree.Below(p.PID) { // without a PID namespace they would outlive it
 		_ = syscall.Kill(pid, syscall.SIGKILL) // it may have ended
 	}
 	return handle.Kill() == nil
-}
-
-func processStat(pid int) (procfs.ProcStat, error) {
-	proc, err := procfs.NewProc(pid)
-	if err != nil {
-		return procfs.ProcStat{}, err
-	}
-	return proc.Stat()
 }
 
 // liveInit returns the PID of the task's init, connected or not, or 0 if it has none.
@@ -74,7 +65,7 @@ func (t *Task) liveInit() int {
 // processes returns the task's processes without its init.
 func (t *Task) processes() []int {
 	if init := t.liveInit(); init != 0 {
-		return sandbox.Descendants(init)
+		return proctree.Below(init)
 	}
 	return nil
 }

@@ -2,12 +2,9 @@ package workload
 
 import (
 	"context"
-	"fmt"
 	"net"
 	"net/netip"
-	"path/filepath"
 	"slices"
-	"strconv"
 
 	"github.com/prometheus/procfs"
 
@@ -16,6 +13,7 @@ import (
 	"github.com/ovnd/ovnd/internal/control/access"
 	"github.com/ovnd/ovnd/internal/flow/firewall"
 	"github.com/ovnd/ovnd/internal/policy"
+	"github.com/ovnd/ovnd/internal/proc/proctree"
 )
 
 // States of sockets, as in the kernel's include/net/tcp_states.h. A connected UDP socket is established.
@@ -110,8 +108,9 @@ func (t *Task) connections() []firewall.Flow {
 // connectionsOf returns the TCP connections and the connected UDP sockets in the network namespace of a process.
 // wanted selects them by their state.
 func connectionsOf(pid int, wanted func(state uint64) bool) ([]firewall.Flow, error) {
-	tcp, err := tcpSockets(pid)
-	return slices.Concat(flowsOf(encap.ProtocolTCP, procfs.NetIPSocket(tcp), wanted), flowsOf(encap.ProtocolUDP, udpSockets(pid), wanted)), err
+	tcp, err := proctree.TCPSockets(proctree.Dir(pid))
+	udp := proctree.UDPSockets(proctree.Dir(pid))
+	return slices.Concat(flowsOf(encap.ProtocolTCP, tcp, wanted), flowsOf(encap.ProtocolUDP, udp, wanted)), err
 }
 
 // flowsOf returns the flows of a protocol's sockets. A flow is inbound if a listener has its port. Without a
@@ -132,31 +131,6 @@ func flowsOf(protocol uint8, sockets procfs.NetIPSocket, wanted func(state uint6
 		flows = append(flows, f)
 	}
 	return flows
-}
-
-// udpSockets returns the UDP sockets in the network namespace of a process. It leaves errors to tcpSockets.
-func udpSockets(pid int) procfs.NetIPSocket {
-	fs, err := procfs.NewFS(filepath.Join("/proc", strconv.Itoa(pid)))
-	if err != nil {
-		return nil
-	}
-	open, _ := fs.NetUDP()
-	open6, _ := fs.NetUDP6()
-	return procfs.NetIPSocket(slices.Concat(open, open6))
-}
-
-// tcpSockets returns the TCP sockets in the network namespace of a process.
-func tcpSockets(pid int) (procfs.NetTCP, error) {
-	fs, err := procfs.NewFS(filepath.Join("/proc", strconv.Itoa(pid)))
-	if err != nil {
-		return nil, err
-	}
-	open, err := fs.NetTCP() //nolint:staticcheck // netlink would need a socket in the sandbox's namespace
-	if err != nil {
-		return nil, fmt.Errorf("sockets of process %d: %w", pid, err)
-	}
-	open6, _ := fs.NetTCP6() //nolint:staticcheck // the same; the file does not exist without IPv6
-	return slices.Concat(open, open6), nil
 }
 
 func addrPortOf(ip net.IP, port uint64) netip.AddrPort {

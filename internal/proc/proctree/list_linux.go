@@ -2,21 +2,76 @@ package proctree
 
 import (
 	"slices"
+	"strings"
 
 	"github.com/prometheus/procfs"
 )
 
-// List returns the processes that this one can see.
-func List() (all []Process, err error) {
+// A Stat is a process or thread as /proc shows it at one moment.
+type Stat struct {
+	Process
+	State   string // R, S, T, Z, … of proc_pid_stat(5)
+	Session int    // 0 for a session from outside of the PID namespace
+	threads int
+}
+
+// HasEnded reports whether the thread has ended but has not been reaped yet. For a process that is its main thread.
+func (s Stat) HasEnded() bool { return strings.Contains("ZXx", s.State) }
+
+// IsBusy reports whether the thread runs, is ready to run or waits for a disk.
+func (s Stat) IsBusy() bool { return strings.Contains("RD", s.State) }
+
+// StatOf reads a process or thread. It fails if that has been reaped.
+func StatOf(pid int) (Stat, error) {
+	p, err := procfs.NewProc(pid)
+	if err != nil {
+		return Stat{}, err
+	}
+	return statOf(p)
+}
+
+func statOf(p procfs.Proc) (Stat, error) {
+	s, err := p.Stat()
+	return Stat{Process{PID: p.PID, Parent: s.PPID, Started: s.Starttime}, s.State, s.Session, s.NumThreads}, err
+}
+
+// Live reads the processes in pids, and leaves out the ones that have ended.
+func Live(pids []int) (found []Stat) {
+	for _, pid := range pids {
+		if s, err := StatOf(pid); err == nil && !s.HasEnded() {
+			found = append(found, s)
+		}
+	}
+	return found
+}
+
+func allStats() (all []Stat, err error) {
 	procs, err := procfs.AllProcs()
 	for _, p := range procs {
-		if stat, err := p.Stat(); err == nil {
-			if stat.State != "Z" || stat.NumThreads > 1 {
-				all = append(all, Process{PID: p.PID, Parent: stat.PPID, Started: stat.Starttime})
-			}
+		if s, err := statOf(p); err == nil { // otherwise it has ended
+			all = append(all, s)
 		}
 	}
 	return all, err
+}
+
+// List returns the processes that this one can see.
+func List() (all []Process, err error) {
+	stats, err := allStats()
+	for _, s := range stats {
+		if s.State != "Z" || s.threads > 1 { // a process lives on if only its main thread has ended
+			all = append(all, s.Process)
+		}
+	}
+	return all, err
+}
+
+// Args returns the command line of a process, or nil if it has ended.
+func Args(pid int) (args []string) {
+	if p, err := procfs.NewProc(pid); err == nil {
+		args, _ = p.CmdLine() // it may have just ended
+	}
+	return args
 }
 
 // HasVariable reports whether a process has started with NAME=VALUE in its environment, as far as this one can see.

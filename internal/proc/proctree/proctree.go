@@ -1,5 +1,8 @@
-// Package proctree lists the processes of this machine, and finds those that belong together.
+// Package proctree is the one reader of this machine's processes. It lists them and their sockets, finds the processes
+// that belong together, and has the [Guard] that cleans up after a killed process.
 package proctree
+
+import "slices"
 
 // A Process is a process that has not exited.
 type Process struct {
@@ -9,8 +12,24 @@ type Process struct {
 	Started uint64
 }
 
-// Descendants returns the processes of all that descend from the one with the PID root. A process whose
-// parent has exited descends from none.
+// IsIn reports whether list has this process. The parent does not count, because an orphan gets a new one.
+func (p Process) IsIn(list []Process) bool {
+	return slices.ContainsFunc(list, func(other Process) bool { return other.PID == p.PID && other.Started == p.Started })
+}
+
+// Trees returns the processes in all for which isRoot is true, and their descendants, sorted by PID.
+func Trees(all []Process, isRoot func(Process) bool) (found []Process) {
+	for _, p := range all {
+		if isRoot(p) {
+			found = append(append(found, p), Descendants(all, p.PID)...)
+		}
+	}
+	slices.SortFunc(found, func(a, b Process) int { return a.PID - b.PID })
+	return slices.Compact(found)
+}
+
+// Descendants returns the processes in all that descend from the process root. An orphan is no longer a descendant
+// of its former ancestors.
 func Descendants(all []Process, root int) []Process {
 	children := make(map[int][]Process)
 	var tree []Process

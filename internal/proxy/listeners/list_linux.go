@@ -32,28 +32,19 @@ func list(_ []proctree.Process, own map[int]bool) ([]Socket, error) {
 	return read(os.Getpid(), func(inode uint64) bool { return files[fmt.Sprintf("socket:[%d]", inode)] })
 }
 
-// read reads /proc, because netlink needs the modules tcp_diag and udp_diag, which may be missing.
-//
-//nolint:staticcheck // procfs recommends netlink
+// read returns the listening sockets in the network namespace of a process.
 func read(pid int, isOwn func(inode uint64) bool) (sockets []Socket, err error) {
-	fs, err := procfs.NewFS(fmt.Sprint("/proc/", pid))
-	if err != nil {
-		return nil, err
-	}
 	add := func(protocol string, ip net.IP, port, inode uint64) {
 		addr, _ := netip.AddrFromSlice(ip) // 4 or 16 bytes
 		sockets = append(sockets, Socket{protocol, netip.AddrPortFrom(addr.Unmap(), uint16(port)), isOwn(inode)})
 	}
-	tcp, err := fs.NetTCP()
-	tcp6, _ := fs.NetTCP6() // IPv6 may be turned off
-	for _, l := range append(tcp, tcp6...) {
+	tcp, err := proctree.TCPSockets(proctree.Dir(pid))
+	for _, l := range tcp {
 		if l.St == tcpListen {
 			add("tcp", l.LocalAddr, l.LocalPort, l.Inode)
 		}
 	}
-	udp, _ := fs.NetUDP() // it fails if TCP does
-	udp6, _ := fs.NetUDP6()
-	for _, l := range append(udp, udp6...) {
+	for _, l := range proctree.UDPSockets(proctree.Dir(pid)) {
 		if l.RemPort == 0 {
 			add("udp", l.LocalAddr, l.LocalPort, l.Inode)
 		}

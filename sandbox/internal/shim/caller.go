@@ -7,6 +7,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/ovnd/ovnd/internal/proc/proctree"
 	"github.com/ovnd/ovnd/sandbox/internal/protocol"
 	"github.com/ovnd/ovnd/sandbox/internal/sys"
 )
@@ -55,7 +56,7 @@ func (r *shim) signalGroup(s unix.Signal) {
 // clean up. Those have had their signal, and many programs take a second one as an order to stop cleaning up.
 func (r *shim) awaitCleanup() {
 	r.killAfter(protocol.EndGrace)
-	for _, pid := range Descendants(unix.Getpid()) {
+	for _, pid := range proctree.Below(unix.Getpid()) {
 		if group, _ := unix.Getpgid(pid); group != r.pid {
 			_ = unix.Kill(pid, unix.SIGTERM) // it may end at any time
 		}

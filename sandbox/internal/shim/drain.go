@@ -6,6 +6,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/ovnd/ovnd/internal/proc/proctree"
 	"github.com/ovnd/ovnd/internal/wait/backoff"
 	"github.com/ovnd/ovnd/sandbox/internal/protocol"
 	"github.com/ovnd/ovnd/sandbox/internal/sys"
@@ -53,7 +54,8 @@ func (r *shim) backlog() (b backlog) {
 	if r.cfg.Spec.Bare {
 		return b // the machine's network continues to exist
 	}
-	for _, s := range sys.TCPSockets("/proc") {
+	sockets, _ := proctree.TCPSockets("/proc") // none without /proc
+	for _, s := range sockets {
 		if unfinished[s.St] && !s.RemAddr.IsLoopback() {
 			b.sockets++
 			b.bytes += s.TxQueue

@@ -5,6 +5,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/ovnd/ovnd/internal/proc/proctree"
 )
 
 // The command of an `ovnd run` may leave processes behind. Daemons, which have created
@@ -35,12 +37,12 @@ func (r *shim) endJobsWithoutDaemon() {
 	if r.ending {
 		return
 	}
-	left := readProcesses(Descendants(unix.Getpid()))
+	left := proctree.Live(proctree.Below(unix.Getpid()))
 	own, err := unix.Getsid(0)
-	if err != nil || slices.ContainsFunc(left, func(p process) bool { return p.session != own }) {
+	if err != nil || slices.ContainsFunc(left, func(p proctree.Stat) bool { return p.Session != own }) {
 		return
 	}
-	if slices.ContainsFunc(left, process.busy) && time.Now().Before(r.daemonDeadline) {
+	if slices.ContainsFunc(left, proctree.Stat.IsBusy) && time.Now().Before(r.daemonDeadline) {
 		r.daemonCheck = time.After(daemonInterval)
 		return
 	}

@@ -4,6 +4,8 @@ import (
 	"errors"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/ovnd/ovnd/internal/proc/proctree"
 )
 
 // A childEvent is a change in the state of a child process.
@@ -36,7 +38,7 @@ func signalAll(s unix.Signal) {
 		return
 	}
 	// Without a PID namespace, -1 would mean every process of the user.
-	for _, pid := range Descendants(unix.Getpid()) {
+	for _, pid := range proctree.Below(unix.Getpid()) {
 		_ = unix.Kill(pid, s)
 	}
 }

@@ -14,6 +14,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/ovnd/ovnd/internal/proc/proctree"
 	"github.com/ovnd/ovnd/sandbox/internal/logs"
 	"github.com/ovnd/ovnd/sandbox/internal/protocol"
 	"github.com/ovnd/ovnd/sandbox/internal/sys"
@@ -132,24 +133,24 @@ func (r *shim) inherit() bool {
 		return false
 	}
 	if left := r.daemons(); len(left) > 0 {
-		oldest := slices.MinFunc(left, func(a, b process) int { return cmp.Compare(a.began, b.began) })
-		r.pid, r.running = oldest.pid, true
+		oldest := slices.MinFunc(left, func(a, b proctree.Stat) int { return cmp.Compare(a.Started, b.Started) })
+		r.pid, r.running = oldest.PID, true
 	}
 	return r.running
 }
 
 // daemons returns the processes that the command left behind, without processes of Exec
 // and those in their sessions.
-func (r *shim) daemons() []process {
-	return slices.DeleteFunc(readProcesses(children(unix.Getpid())), func(p process) bool { return r.sessions[p.session] })
+func (r *shim) daemons() []proctree.Stat {
+	return slices.DeleteFunc(proctree.Live(proctree.Children(unix.Getpid())), func(p proctree.Stat) bool { return r.sessions[p.Session] })
 }
 
 // forgetSessions removes sessions without processes, because the kernel may reuse their
 // IDs.
 func (r *shim) forgetSessions() {
 	used := make(map[int]bool)
-	for _, p := range readProcesses(Descendants(unix.Getpid())) {
-		used[p.session] = true
+	for _, p := range proctree.Live(proctree.Below(unix.Getpid())) {
+		used[p.Session] = true
 	}
 	maps.DeleteFunc(r.sessions, func(id int, _ bool) bool { return !used[id] })
 }

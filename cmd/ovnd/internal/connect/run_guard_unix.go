@@ -8,10 +8,8 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"os/exec"
 	"runtime"
 	"slices"
-	"syscall"
 	"time"
 
 	"github.com/ovnd/ovnd/internal/proc/proctree"
@@ -27,14 +25,12 @@ const (
 )
 
 // A guard is this program in another process, which ends a command's processes if this one is killed.
-// PR_SET_PDEATHSIG would reach only the command itself, and only on Linux.
 //
 // The command runs before this process can tell the guard its PID. If this process is killed in between, the guard
 // finds the command by a mark in its environment. Later the mark does not count, because daemons inherit it.
 type guard struct {
-	mark  string // NAME=VALUE
-	cmd   *exec.Cmd
-	input io.WriteCloser // it ends with this process
+	*proctree.Guard
+	mark string // NAME=VALUE
 }
 
 func init() {
@@ -89,24 +85,12 @@ func startGuard() (g *guard, err error) {
 		}
 	}
 	value := rand.Text()
-	g = &guard{mark: markVariable + "=" + value, cmd: &exec.Cmd{Path: program, Args: []string{guardName, value}, Dir: "/"}}
-	g.cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true} // beyond the signals for the job
-	if g.input, err = g.cmd.StdinPipe(); err == nil {
-		err = g.cmd.Start()
-	}
-	if err != nil {
-		return nil, fmt.Errorf("start %s: %w", guardName, err)
-	}
-	return g, nil
+	g = &guard{mark: markVariable + "=" + value}
+	g.Guard, err = proctree.StartGuard(program, []string{guardName, value}, nil)
+	return g, err
 }
 
 // watch adds processes to those that the guard would end.
 func (g *guard) watch(processes []proctree.Process) {
-	_ = json.NewEncoder(g.input).Encode(processes) // the command runs on if somebody has killed the guard
-}
-
-// dismiss ends the guard, and no other process.
-func (g *guard) dismiss() {
-	_ = g.cmd.Process.Kill()
-	_ = g.cmd.Wait() // it reports the kill
+	_ = json.NewEncoder(g.Input).Encode(processes) // the command runs on if somebody has killed the guard
 }

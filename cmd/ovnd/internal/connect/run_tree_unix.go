@@ -69,7 +69,7 @@ func (t *processTree) signal(command *os.Process, s os.Signal) {
 func (t *processTree) finish() {
 	t.witness.Stop()
 	t.endDoomed()
-	t.guard.dismiss()
+	t.guard.Dismiss()
 }
 
 func (t *processTree) endDoomed() {
@@ -88,16 +88,9 @@ func (t *processTree) endDoomed() {
 	}
 }
 
-// withDescendants returns those of some processes that still run, and their descendants.
-func withDescendants(all, some []proctree.Process) (tree []proctree.Process) {
-	for _, p := range all {
-		isSame := func(old proctree.Process) bool { return old.PID == p.PID && old.Started == p.Started }
-		if slices.ContainsFunc(some, isSame) {
-			tree = append(append(tree, p), proctree.Descendants(all, p.PID)...)
-		}
-	}
-	slices.SortFunc(tree, func(a, b proctree.Process) int { return a.PID - b.PID })
-	return slices.Compact(tree)
+// withDescendants returns the processes in some that still run, and their descendants.
+func withDescendants(all, some []proctree.Process) []proctree.Process {
+	return proctree.Trees(all, func(p proctree.Process) bool { return p.IsIn(some) })
 }
 
 func (t *processTree) hasSignal(pid int) bool {

@@ -6,8 +6,6 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"os/exec"
-	"slices"
 	"syscall"
 	"time"
 
@@ -27,20 +25,15 @@ const (
 // Processes returns the swarm's processes: the marked ones and their descendants.
 func (s *Swarm) Processes() []proctree.Process { return Running(nil, s.Dir) }
 
-// Running returns those of some known processes that still run, the processes that are marked with a swarm's
-// directory, and the descendants of all these. Sandboxes hide their environment, so they are found only as
+// Running returns the known processes that still run, the processes that are marked with a swarm's
+// directory, and the descendants of both kinds. Sandboxes hide their environment, so they are found only as
 // descendants.
-func Running(known []proctree.Process, dir string) (found []proctree.Process) {
+func Running(known []proctree.Process, dir string) []proctree.Process {
 	all, _ := proctree.List() // without /proc no node runs
 	mark := markEnv + "=" + dir
-	for _, p := range all {
-		isKnown := slices.ContainsFunc(known, func(k proctree.Process) bool { return k.PID == p.PID && k.Started == p.Started })
-		if isKnown || p.PID != os.Getpid() && proctree.HasVariable(p.PID, mark) {
-			found = append(append(found, p), proctree.Descendants(all, p.PID)...)
-		}
-	}
-	slices.SortFunc(found, func(a, b proctree.Process) int { return a.PID - b.PID })
-	return slices.Compact(found)
+	return proctree.Trees(all, func(p proctree.Process) bool {
+		return p.IsIn(known) || p.PID != os.Getpid() && proctree.HasVariable(p.PID, mark)
+	})
 }
 
 // killMarked kills the processes of the swarm in dir, and waits for their end.
@@ -64,31 +57,13 @@ func signalAll(processes []proctree.Process, s syscall.Signal) {
 	}
 }
 
-// A guard is this program in another process, which cleans up if the swarm's owner is killed.
-type guard struct {
-	cmd   *exec.Cmd
-	input io.Closer // ends with the owner
-}
-
-func startGuard(self string, dirs []*ownedDir) (g *guard, err error) {
-	g = &guard{cmd: &exec.Cmd{Path: self, Args: []string{guardName}, Dir: "/", Env: WithoutVariables(os.Environ(), markEnv)}}
+// startGuard starts this program again, to remove the swarm in dirs if its owner is killed.
+func startGuard(self string, dirs []*ownedDir) (*proctree.Guard, error) {
+	args := []string{guardName}
 	for _, dir := range dirs {
-		g.cmd.Args = append(g.cmd.Args, dir.path)
+		args = append(args, dir.path)
 	}
-	g.cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true} // beyond the signals for the job
-	if g.input, err = g.cmd.StdinPipe(); err == nil {
-		err = g.cmd.Start()
-	}
-	if err != nil {
-		return nil, fmt.Errorf("start %s: %w", guardName, err)
-	}
-	return g, nil
-}
-
-// dismiss ends the guard, and no other process.
-func (g *guard) dismiss() {
-	_ = g.cmd.Process.Kill()
-	_ = g.cmd.Wait() // it reports the kill
+	return proctree.StartGuard(self, args, WithoutVariables(os.Environ(), markEnv))
 }
 
 // IsGuard reports whether this process was started as a guard.

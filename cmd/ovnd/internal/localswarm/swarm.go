@@ -20,6 +20,7 @@ import (
 	"strings"
 
 	"github.com/ovnd/ovnd/internal/disk/statedir"
+	"github.com/ovnd/ovnd/internal/proc/proctree"
 )
 
 // Ports are the ports that each node binds on its own address.
@@ -56,7 +57,7 @@ type Swarm struct {
 
 	self  string
 	dirs  []*ownedDir
-	guard *guard
+	guard *proctree.Guard
 }
 
 // New creates a swarm without nodes, and removes the directories of killed ones. The caller calls Close or Keep.
@@ -121,7 +122,7 @@ func (s *Swarm) Close() (err error) {
 		err = errors.Join(err, dir.remove())
 	}
 	if s.guard != nil {
-		s.guard.dismiss()
+		s.guard.Dismiss()
 	}
 	s.dirs, s.guard = nil, nil
 	return err
@@ -129,7 +130,7 @@ func (s *Swarm) Close() (err error) {
 
 // Keep leaves the nodes running and their files in place.
 func (s *Swarm) Keep() (err error) {
-	s.guard.dismiss()
+	s.guard.Dismiss()
 	for _, dir := range s.dirs {
 		err = errors.Join(err, dir.disown())
 	}

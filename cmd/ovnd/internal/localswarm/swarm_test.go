@@ -117,8 +117,8 @@ func TestGuardCleansUpAfterKilledOwner(t *testing.T) {
 	for _, dir := range s.dirs {
 		dir.lock.Close()
 	}
-	s.guard.input.Close()
-	if err := s.guard.cmd.Wait(); err != nil {
+	s.guard.Input.Close()
+	if err := s.guard.Cmd.Wait(); err != nil {
 		t.Fatal(err)
 	}
 	wantGone(t, s)
@@ -134,7 +134,7 @@ func TestNextSwarmRemovesAbandoned(t *testing.T) {
 	if err := kept.Keep(); err != nil {
 		t.Fatal(err)
 	}
-	killed.guard.dismiss()
+	killed.guard.Dismiss()
 	killed.dirs[0].lock.Close()
 	killed.dirs[0].mark.Close()
 	owner := filepath.Join(running.Dir, ownerFile)

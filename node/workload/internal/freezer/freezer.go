@@ -20,8 +20,6 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/prometheus/procfs"
-
 	"github.com/ovnd/ovnd/internal/proc/proctree"
 )
 
@@ -106,12 +104,12 @@ func readReport(from *os.File) (signalled int, err error) {
 func Find(root int) *Pause {
 	all, _ := proctree.List() // without /proc nothing was paused
 	for _, p := range proctree.Descendants(all, root) {
-		tracer, err := procfs.NewProc(tracerOf(p.PID))
-		if err != nil {
+		tracer := tracerOf(p.PID)
+		if tracer == 0 {
 			continue
 		}
-		helper, _ := os.FindProcess(tracer.PID) // a pidfd, so that signals go to the process that is checked
-		if args, _ := tracer.CmdLine(); slices.Equal(args, []string{helperName, strconv.Itoa(root), string(Lasting)}) {
+		helper, _ := os.FindProcess(tracer) // a pidfd, so that signals go to the process that is checked
+		if slices.Equal(proctree.Args(tracer), []string{helperName, strconv.Itoa(root), string(Lasting)}) {
 			return &Pause{helper: helper}
 		}
 		_ = helper.Release()

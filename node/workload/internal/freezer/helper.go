@@ -165,12 +165,8 @@ const (
 )
 
 func stateOf(tid int) state {
-	thread, err := procfs.NewProc(tid)
-	if err != nil {
-		return ended
-	}
-	switch stat, err := thread.Stat(); {
-	case err != nil, stat.State == "Z", stat.State == "X":
+	switch stat, err := proctree.StatOf(tid); {
+	case err != nil, stat.HasEnded():
 		return ended
 	case stat.State == "T":
 		return stopped

@@ -1,4 +1,4 @@
-package shim
+package proctree
 
 import (
 	"bufio"
@@ -9,8 +9,8 @@ import (
 	"testing"
 )
 
-// Descendants finds several generations, with and without the kernel's lists of children.
-func TestDescendants(t *testing.T) {
+// Below finds several generations, with and without the kernel's lists of children.
+func TestBelow(t *testing.T) {
 	cmd := exec.Command("sh", "-c", "sleep 100 & sleep 100 & echo started; wait")
 	out, err := cmd.StdoutPipe()
 	if err != nil {
@@ -28,11 +28,11 @@ func TestDescendants(t *testing.T) {
 	if _, err := bufio.NewReader(out).ReadString('\n'); err != nil {
 		t.Fatal(err)
 	}
-	below, scanned := slices.Sorted(slices.Values(Descendants(shell))), slices.Sorted(slices.Values(scanParents()(shell)))
+	below, scanned := slices.Sorted(slices.Values(Below(shell))), slices.Sorted(slices.Values(scanParents()(shell)))
 	if len(below) != 2 || !slices.Equal(below, scanned) {
 		t.Fatalf("below the shell: %v, and by a scan %v, want the same two", below, scanned)
 	}
-	if all := Descendants(os.Getpid()); !slices.Contains(all, shell) || !slices.Contains(all, below[1]) || slices.Contains(all, os.Getpid()) {
+	if all := Below(os.Getpid()); !slices.Contains(all, shell) || !slices.Contains(all, below[1]) || slices.Contains(all, os.Getpid()) {
 		t.Errorf("below the test: %v, want %d and %v", all, shell, below)
 	}
 }
