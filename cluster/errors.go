@@ -17,6 +17,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/ovnd/ovnd/internal/disk/atomicfile"
 	"github.com/ovnd/ovnd/internal/disk/reserve"
 )
 
@@ -66,7 +67,7 @@ func explain(err error, sc startConfig) error {
 		return fmt.Errorf("%s is in use: stop what listens there (another ovnd, or dockerd in swarm mode) or give this node another address with --advertise-addr, or another port with --listen-addr: %w", sc.ListenAddr, err)
 	case errors.Is(err, syscall.EADDRNOTAVAIL):
 		return fmt.Errorf("%s is not an address of this machine: correct --advertise-addr or --listen-addr: %w", sc.ListenAddr, err)
-	case reserve.IsDiskFull(err):
+	case atomicfile.IsDiskFull(err):
 		return fmt.Errorf("the state directory's disk is full: free space there: %w", err)
 	case isDamage(err) && reserve.Blame("", err) == nil:
 		return damaged(fmt.Errorf("swarm/raft in the state directory: %w", err))

@@ -110,7 +110,7 @@ func (l *localNode) RaftError() error {
 	switch {
 	case !stopped || l.state.isWorker():
 		return nil
-	case reserve.IsDiskFull(fault):
+	case atomicfile.IsDiskFull(fault):
 		return errRaftDiskFull
 	}
 	return errdefs.Unavailable(fmt.Errorf("this manager has stopped, because %w. It starts again when it can write there. Running tasks go on", fault))

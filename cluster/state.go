@@ -3,7 +3,6 @@ package cluster
 import (
 	"cmp"
 	"crypto/x509"
-	"encoding/json"
 	"encoding/pem"
 	"errors"
 	"fmt"
@@ -22,6 +21,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/internal/disk/atomicfile"
+	"github.com/ovnd/ovnd/internal/disk/jsonfile"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
 )
 
@@ -178,19 +178,11 @@ func ForgetLeft(dir string) error { return statedir.ForgetSwarmLeft(dir) }
 // CA the manager's address decides.
 func HasJoined(dir, token, manager string) bool { return statedir.HasJoined(dir, token, manager) }
 
-func (d *stateDir) load() (startConfig, error) {
-	var s startConfig
-	data, err := os.ReadFile(d.file(startFile))
-	if errors.Is(err, fs.ErrNotExist) {
-		return s, nil
+func (d *stateDir) load() (s startConfig, err error) {
+	if err = jsonfile.Load(d.file(startFile), &s); errors.Is(err, jsonfile.ErrDamaged) {
+		err = fmt.Errorf("%w; remove it, and start the node with --advertise-addr unless it has used the default address", err)
 	}
-	if err != nil {
-		return s, err
-	}
-	if err := json.Unmarshal(data, &s); err != nil {
-		return s, fmt.Errorf("%s: %w: the file is damaged; remove it, and start the node with --advertise-addr unless it has used the default address", d.file(startFile), err)
-	}
-	return s, nil
+	return s, err
 }
 
 // save writes the result of latest. It calls latest under a lock, so that concurrent
@@ -198,11 +190,7 @@ func (d *stateDir) load() (startConfig, error) {
 func (d *stateDir) save(latest func() startConfig) error {
 	d.writing.Lock()
 	defer d.writing.Unlock()
-	data, err := json.Marshal(latest())
-	if err != nil {
-		return err
-	}
-	return atomicfile.Write(d.file(startFile), data)
+	return jsonfile.Save(d.file(startFile), latest())
 }
 
 // peersFile is SwarmKit's list of managers.
@@ -210,15 +198,8 @@ const peersFile = statedir.PeersFile
 
 // peers returns the managers that the node knew when it ran last.
 func (d *stateDir) peers() (peers []swarmapi.Peer, err error) {
-	data, err := os.ReadFile(d.file(peersFile))
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil, nil
-	}
-	if err != nil {
+	if err := jsonfile.Load(d.file(peersFile), &peers); err != nil {
 		return nil, err
-	}
-	if err := json.Unmarshal(data, &peers); err != nil {
-		return nil, fmt.Errorf("%s: %w", d.file(peersFile), err)
 	}
 	return peers, nil
 }
@@ -258,11 +239,7 @@ func (d *stateDir) editPeers(edit func([]swarmapi.Peer) []swarmapi.Peer) error {
 	if len(peers) == n {
 		return nil
 	}
-	data, err := json.Marshal(peers)
-	if err != nil {
-		return err
-	}
-	return atomicfile.Write(d.file(peersFile), data)
+	return jsonfile.Save(d.file(peersFile), peers)
 }
 
 // clear deletes the membership, but no other files in the directory. If next says that the node has left or was

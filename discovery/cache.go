@@ -1,18 +1,14 @@
 package discovery
 
 import (
-	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
-	"io/fs"
 	"maps"
-	"os"
 	"slices"
 	"time"
 
 	"github.com/ovnd/ovnd/encap"
-	"github.com/ovnd/ovnd/internal/disk/atomicfile"
+	"github.com/ovnd/ovnd/internal/disk/jsonfile"
 	"github.com/ovnd/ovnd/internal/disk/stall"
 )
 
@@ -22,10 +18,6 @@ const (
 	peersFile       = "gossip-peers.json"
 	revocationsFile = "revocations.json" // by removed node, as package crypto encodes them
 )
-
-// maxCache limits the size of a file that is read, in bytes. It is enough for
-// maxEndpoints records of one network.
-const maxCache = 256 << 20
 
 // savedPeers is the content of peersFile: the known endpoints and nodes at the time
 // of saving.
@@ -48,37 +40,27 @@ type savedEndpoint struct {
 
 // load reads a JSON file into v. If the file does not exist, v is unchanged.
 func load(path string, v any) error {
-	f, err := os.Open(path)
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil
+	err := jsonfile.Load(path, v)
+	if errors.Is(err, jsonfile.ErrDamaged) {
+		return fmt.Errorf("%w: remove the file to start without it", err)
 	}
-	if err != nil {
-		return err
-	}
-	defer f.Close()
-	if err := json.NewDecoder(io.LimitReader(f, maxCache)).Decode(v); err != nil {
-		return fmt.Errorf("%s: %w: remove the file to start without it", path, err)
-	}
-	return nil
+	return err
 }
 
 // save writes v as JSON with mode 0600. After a crash of this program the file has the
 // old or the new content. With durable that also holds after a crash of the machine.
 // On a slow disk the write goes on after save has returned. A file must have only one writer
 // at a time.
-func save(path string, v any, durable bool) error {
-	data, err := json.Marshal(v)
-	if err != nil {
-		return err
-	}
-	write := atomicfile.WriteCache
+func save(path string, v any, durable bool) (err error) {
 	if durable {
-		write = atomicfile.Write
+		err = jsonfile.Update(path, v, stall.Patience)
+	} else {
+		err = jsonfile.UpdateCache(path, v)
 	}
-	if err := atomicfile.Update(path, data, write, stall.Patience); !errors.Is(err, stall.ErrStalled) {
-		return err
+	if errors.Is(err, stall.ErrStalled) {
+		return nil
 	}
-	return nil
+	return err
 }
 
 // keySaveTimeout is how long Run waits at its end until the keys are saved.

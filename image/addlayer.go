@@ -14,7 +14,7 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/types"
 	"github.com/moby/go-archive/compression"
 
-	"github.com/ovnd/ovnd/internal/disk/reserve"
+	"github.com/ovnd/ovnd/internal/disk/atomicfile"
 )
 
 // ErrNoArchive means that a layer is not a tar archive.
@@ -108,7 +108,7 @@ func checkLayer(ctx context.Context, r io.Reader) error {
 		switch {
 		case errors.Is(err, io.EOF):
 			return ctx.Err()
-		case reserve.IsDiskFull(err): // r writes what it reads
+		case atomicfile.IsDiskFull(err): // r writes what it reads
 			return err
 		case err != nil:
 			return fmt.Errorf("%w: %w", ErrNoArchive, err)

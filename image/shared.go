@@ -1,15 +1,13 @@
 package image
 
 import (
-	"encoding/json"
-	"errors"
 	"fmt"
-	"io/fs"
 	"maps"
-	"os"
 	"runtime"
 	"slices"
 	"strings"
+
+	"github.com/ovnd/ovnd/internal/disk/jsonfile"
 )
 
 // OpenShared is like [Open] for a cache that several processes use at the same time.
@@ -44,15 +42,8 @@ func OpenCache(dir, unpacked string, registries Registries) (*Store, error) {
 // readReferences returns the references on the disk.
 func (s *Store) readReferences() (map[string]target, error) {
 	refs := make(map[string]target)
-	b, err := os.ReadFile(s.path(fileReferences))
-	if errors.Is(err, fs.ErrNotExist) {
-		return refs, nil
-	}
-	if err != nil {
+	if err := jsonfile.Load(s.path(fileReferences), &refs); err != nil {
 		return nil, fmt.Errorf("read the names of images: %w", err)
-	}
-	if err := json.Unmarshal(b, &refs); err != nil {
-		return nil, fmt.Errorf("read the names of images: %s: %w", s.path(fileReferences), err)
 	}
 	return refs, nil
 }

@@ -169,7 +169,7 @@ func (s *Store) writeReferences(refs map[string]target) error {
 		return err
 	}
 	err = atomicfile.Write(s.path(fileReferences), b)
-	if reserve.IsDiskFull(err) { // else no image could be removed
+	if atomicfile.IsDiskFull(err) { // else no image could be removed
 		reserve.Release(s.dir)
 		err = atomicfile.Write(s.path(fileReferences), b)
 		reserve.Fill(s.dir)

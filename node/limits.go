@@ -9,6 +9,7 @@ import (
 
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/internal/control/limits"
+	"github.com/ovnd/ovnd/internal/disk/atomicfile"
 	"github.com/ovnd/ovnd/internal/disk/reserve"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
 	"github.com/ovnd/ovnd/internal/model"
@@ -47,7 +48,7 @@ func (n *Node) diskWarnings() []types.Warning {
 		w.Cause = fmt.Sprintf("%s%s %s (%v): new tasks wait, and the output of running ones is lost", model.DiskWarning, fault.Dir, fault.State, fault.Err)
 	}
 	switch {
-	case found && !reserve.IsDiskFull(fault):
+	case found && !atomicfile.IsDiskFull(fault):
 		w.Code = types.WarnDiskFailed
 		w.Cause = fmt.Sprintf("%s%s %s (%v): the node forwards packets, but starts no tasks", model.DiskWarning, fault.Dir, fault.State, fault.Err)
 		w.Remedy = `Look for the cause in the kernel's log, and repair the disk. The node then goes on by itself`

@@ -16,6 +16,7 @@ import (
 	cerrdefs "github.com/containerd/errdefs"
 
 	"github.com/ovnd/ovnd/internal/disk/atomicfile"
+	"github.com/ovnd/ovnd/internal/disk/jsonfile"
 	"github.com/ovnd/ovnd/internal/guest/wire"
 	"github.com/ovnd/ovnd/internal/host/localsock"
 	"github.com/ovnd/ovnd/internal/text/tokentext"
@@ -151,12 +152,8 @@ func (id *identity) read(file string) (state, error) {
 	if id.dir == "" {
 		return state{}, fs.ErrNotExist
 	}
-	b, err := os.ReadFile(filepath.Join(id.dir, file))
-	if err != nil {
-		return state{}, err
-	}
 	var s state
-	if err := json.Unmarshal(b, &s); err != nil {
+	if err := jsonfile.Read(filepath.Join(id.dir, file), &s); err != nil {
 		return state{}, err
 	}
 	if s.Version != stateVersion || len(s.Key) != ed25519.SeedSize || len(s.Pin) != len(wire.Pin{}) {

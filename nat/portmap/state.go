@@ -2,14 +2,10 @@ package portmap
 
 import (
 	"context"
-	"encoding/json"
-	"errors"
-	"io/fs"
 	"net/netip"
-	"os"
 	"slices"
 
-	"github.com/ovnd/ovnd/internal/disk/atomicfile"
+	"github.com/ovnd/ovnd/internal/disk/jsonfile"
 )
 
 // maxRecords limits the mappings that are remembered for removal. The oldest is forgotten.
@@ -41,14 +37,8 @@ func (k *keeper) load() {
 		return
 	}
 	var s savedState
-	b, err := os.ReadFile(k.cfg.StateFile)
-	if err == nil {
-		err = json.Unmarshal(b, &s)
-	}
-	if err != nil {
-		if !errors.Is(err, fs.ErrNotExist) {
-			k.log.Warn("cannot load the port mappings of the last run: the router may keep them", "file", k.cfg.StateFile, "error", err)
-		}
+	if err := jsonfile.Load(k.cfg.StateFile, &s); err != nil {
+		k.log.Warn("cannot load the port mappings of the last run: the router may keep them", "file", k.cfg.StateFile, "error", err)
 		return
 	}
 	if len(s.Nonce) == len(k.nonce) {
@@ -62,10 +52,7 @@ func (k *keeper) save() {
 	if k.cfg.StateFile == "" {
 		return
 	}
-	b, err := json.Marshal(savedState{Nonce: k.nonce[:], Records: k.records})
-	if err == nil {
-		err = atomicfile.WriteCache(k.cfg.StateFile, b)
-	}
+	err := jsonfile.SaveCache(k.cfg.StateFile, savedState{Nonce: k.nonce[:], Records: k.records})
 	if err != nil {
 		k.log.Warn("cannot save the port mappings: after a crash the router may keep them", "error", err)
 	}

@@ -99,7 +99,7 @@ func (f *Folders) prepare() (err error) {
 // CheckFolders returns the error with which [OpenFolders] would fail once the running node has ended, or else that
 // call's directories. They are not locked, and must not be closed. A full disk is no error: a node starts on it.
 func CheckFolders(cfg *Config, p Paths) (*Folders, error) {
-	if err := reserve.NewWatch(p.StateDir).Check(); err != nil && !reserve.IsDiskFull(err) { // first, because it may have stalled
+	if err := reserve.NewWatch(p.StateDir).Check(); err != nil && !atomicfile.IsDiskFull(err) { // first, because it may have stalled
 		return nil, err
 	}
 	if err := p.Prepare(); err != nil {

@@ -47,7 +47,7 @@ func freeName(host string, taken []string) string {
 // none.
 func (f *Folders) loadIdentity() error {
 	file := statedir.Identity.In(f.RunDir)
-	last, err := jsonfile.LoadOrSetAside[identity](file)
+	last, err := statedir.LoadOrSetAside[identity](file)
 	if err != nil {
 		f.cfg.Log.Warn("cannot load the host name and labels of the last run", "error", err)
 	}

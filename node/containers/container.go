@@ -13,6 +13,7 @@ import (
 
 	"github.com/ovnd/ovnd/api"
 	"github.com/ovnd/ovnd/cluster"
+	"github.com/ovnd/ovnd/internal/disk/atomicfile"
 	"github.com/ovnd/ovnd/internal/disk/jsonfile"
 	"github.com/ovnd/ovnd/node/workload"
 )
@@ -122,7 +123,7 @@ func (c *Container) commitLocked() error {
 	if c.removal == removalDone {
 		return nil
 	}
-	if err := jsonfile.Update(c.store.recordFile(c.id), &c.rec); err != nil {
+	if err := jsonfile.Update(c.store.recordFile(c.id), &c.rec, atomicfile.Forever); err != nil {
 		return fmt.Errorf("container %s has changed, but a restart of the node would undo that: %w", c.rec.Name, err)
 	}
 	return nil

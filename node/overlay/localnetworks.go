@@ -19,6 +19,7 @@ import (
 	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/disk/jsonfile"
+	"github.com/ovnd/ovnd/internal/disk/statedir"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
 )
@@ -73,7 +74,7 @@ func IsLocalNetwork(id string) bool { return len(id) == localIDLen }
 // openLocalNetworks loads the node's networks, and creates the predefined ones.
 func openLocalNetworks(log *slog.Logger, store *directory.Store, events *model.EventLog, file string, taken func() (others, routes []netip.Prefix)) (*LocalNetworks, error) {
 	l := &LocalNetworks{log: log, store: store, events: events, file: file, taken: taken, byID: make(map[string]*localNetwork)}
-	saved, err := jsonfile.LoadOrSetAside[[]network.Network](file)
+	saved, err := statedir.LoadOrSetAside[[]network.Network](file)
 	if err != nil {
 		return nil, fmt.Errorf("this node's own networks: %w", err)
 	}

@@ -2,7 +2,6 @@ package access
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -16,7 +15,7 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/encap"
-	"github.com/ovnd/ovnd/internal/disk/atomicfile"
+	"github.com/ovnd/ovnd/internal/disk/jsonfile"
 	"github.com/ovnd/ovnd/internal/disk/stall"
 	"github.com/ovnd/ovnd/internal/flow/firewall"
 	"github.com/ovnd/ovnd/internal/model/directory"
@@ -138,15 +137,10 @@ func NewEnforcer(sw Switch, networks *directory.Store, file string, log *slog.Lo
 // load returns the saved state, with Reset set. If the file does not exist, it returns the zero state and no error.
 func load(file string) (policy.Change, error) {
 	var saved, state policy.Change
-	data, err := os.ReadFile(file)
-	if errors.Is(err, fs.ErrNotExist) {
+	if err := jsonfile.Read(file, &saved); errors.Is(err, fs.ErrNotExist) {
 		return state, nil
-	}
-	if err == nil {
-		err = json.Unmarshal(data, &saved)
-	}
-	if err != nil {
-		return state, fmt.Errorf("%s: %w", file, err)
+	} else if err != nil {
+		return state, err
 	}
 	state.Reset, state.Version = true, saved.Version
 	state.Apply(saved.State)
@@ -281,10 +275,7 @@ func (e *Enforcer) save(state policy.Change) {
 	if !needed {
 		return
 	}
-	data, err := json.Marshal(state)
-	if err == nil {
-		err = atomicfile.Update(e.file, data, atomicfile.Write, stall.Patience)
-	}
+	err := jsonfile.Update(e.file, state, stall.Patience)
 	if errors.Is(err, stall.ErrStalled) {
 		err = nil // the write goes on, and new rules must not wait for it
 	}

@@ -1,21 +1,25 @@
-// Package jsonfile saves and loads the small files of a state directory.
+// Package jsonfile is the one way to keep state in a JSON file. Package atomicfile does the writing.
 package jsonfile
 
 import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
+	"time"
 
 	"github.com/ovnd/ovnd/internal/disk/atomicfile"
-	"github.com/ovnd/ovnd/internal/disk/reserve"
 	"github.com/ovnd/ovnd/internal/disk/stall"
-	"github.com/ovnd/ovnd/internal/disk/statedir"
 )
 
-// Suffix ends the names of these files.
-const Suffix = ".json"
+const (
+	// Suffix ends the names of these files.
+	Suffix = ".json"
+	// maxSize limits a file that is read, in bytes. The largest file is the cache of a full network's endpoints.
+	maxSize = 256 << 20
+)
 
 // ErrDamaged is wrapped by the error for a file that cannot be decoded.
 var ErrDamaged = errors.New("the file is damaged")
@@ -30,10 +34,10 @@ func SaveCache(path string, v any) error {
 	return encode(v, func(data []byte) error { return atomicfile.WriteCache(path, data) })
 }
 
-// Update is Save for state that the node goes on with. After an error it replaces an existing file later: see
-// [atomicfile.Update].
-func Update(path string, v any) error {
-	return encode(v, func(data []byte) error { return atomicfile.Update(path, data, atomicfile.Write, atomicfile.Forever) })
+// Update is Save for state that the node keeps using even if the write fails. It waits for a stalled disk no longer than
+// patience. After an error it retries in the background: see [atomicfile.Update].
+func Update(path string, v any, patience time.Duration) error {
+	return encode(v, func(data []byte) error { return atomicfile.Update(path, data, atomicfile.Write, patience) })
 }
 
 // UpdateCache is Update for a file that the node can make again. It does not wait for a stalled disk.
@@ -47,7 +51,7 @@ func encode(v any, write func([]byte) error) error {
 		return err
 	}
 	switch err := write(data); {
-	case reserve.IsDiskFull(err):
+	case atomicfile.IsDiskFull(err):
 		return fmt.Errorf("state directory: %w: free space there", err)
 	case err != nil:
 		return fmt.Errorf("state directory: %w", err)
@@ -55,13 +59,14 @@ func encode(v any, write func([]byte) error) error {
 	return nil
 }
 
-// Load reads a file that Save wrote. If there is no file, it leaves v
-// unchanged.
-func Load(path string, v any) error {
-	data, err := os.ReadFile(path)
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil
+// Read decodes the file at path into v.
+func Read(path string, v any) error {
+	f, err := os.Open(path)
+	if err != nil {
+		return err
 	}
+	defer f.Close()
+	data, err := io.ReadAll(io.LimitReader(f, maxSize))
 	if err != nil {
 		return err
 	}
@@ -71,11 +76,10 @@ func Load(path string, v any) error {
 	return nil
 }
 
-// LoadOrSetAside is Load for a file without which the node can go on: see [statedir.SetAside]. It returns the
-// zero value for a damaged file.
-func LoadOrSetAside[T any](path string) (v T, err error) {
-	if err = Load(path, &v); errors.Is(err, ErrDamaged) {
-		return *new(T), statedir.SetAside(path)
+// Load is Read for a file that may not exist. It then leaves v unchanged.
+func Load(path string, v any) error {
+	if err := Read(path, v); !errors.Is(err, fs.ErrNotExist) {
+		return err
 	}
-	return v, err
+	return nil
 }

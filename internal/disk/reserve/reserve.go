@@ -28,9 +28,6 @@ const (
 	spareInodes = 3 * startInodes
 )
 
-// IsDiskFull reports whether err is due to a full disk or quota.
-func IsDiskFull(err error) bool { return errors.Is(err, unix.ENOSPC) || errors.Is(err, unix.EDQUOT) }
-
 // Release frees the reserve in dir, if there is one.
 func Release(dir string) { _ = os.Remove(statedir.Reserve.In(dir)) }
 

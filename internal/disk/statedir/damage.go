@@ -2,6 +2,7 @@ package statedir
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io/fs"
 	"os"
@@ -9,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/ovnd/ovnd/internal/disk/atomicfile"
+	"github.com/ovnd/ovnd/internal/disk/jsonfile"
 )
 
 // DamagedSuffix ends the name of a damaged file that a node has replaced.
@@ -22,6 +24,15 @@ func SetAside(file string) error {
 		return err
 	}
 	return atomicfile.Write(file+DamagedSuffix, text)
+}
+
+// LoadOrSetAside reads a JSON file without which the node can go on. If the file is damaged, it calls [SetAside] and
+// returns the zero value.
+func LoadOrSetAside[T any](path string) (v T, err error) {
+	if err = jsonfile.Load(path, &v); errors.Is(err, jsonfile.ErrDamaged) {
+		return *new(T), SetAside(path)
+	}
+	return v, err
 }
 
 // irreplaceable are the JSON files whose content only the user knows, but without which a node runs. In the

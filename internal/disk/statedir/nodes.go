@@ -1,11 +1,12 @@
 package statedir
 
 import (
-	"encoding/json"
 	"iter"
 	"os"
 	"path/filepath"
 	"regexp"
+
+	"github.com/ovnd/ovnd/internal/disk/jsonfile"
 )
 
 // NodeDirs are the private directories of one node. Images is empty unless they lie outside of
@@ -35,8 +36,7 @@ func ReadNodes(dir string) iter.Seq2[string, NodeDirs] {
 		for _, e := range entries {
 			var n NodeDirs
 			file := filepath.Join(dir, e.Name())
-			text, _ := os.ReadFile(file) // then it is not valid
-			isValid := filepath.Ext(file) == ".json" && json.Unmarshal(text, &n) == nil && filepath.IsAbs(n.StateDir) && filepath.IsAbs(n.RuntimeDir)
+			isValid := filepath.Ext(file) == jsonfile.Suffix && jsonfile.Read(file, &n) == nil && filepath.IsAbs(n.StateDir) && filepath.IsAbs(n.RuntimeDir)
 			if isValid && !yield(file, n) {
 				return
 			}

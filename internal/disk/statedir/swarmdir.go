@@ -2,7 +2,6 @@ package statedir
 
 import (
 	"crypto/sha256"
-	"encoding/json"
 	"fmt"
 	"io/fs"
 	"math/big"
@@ -15,6 +14,7 @@ import (
 	"strings"
 
 	"github.com/ovnd/ovnd/internal/disk/atomicfile"
+	"github.com/ovnd/ovnd/internal/disk/jsonfile"
 )
 
 // This file inspects, marks and clears the directory with a node's swarm state, without linking SwarmKit.
@@ -161,7 +161,4 @@ type peer struct {
 }
 
 // read decodes a JSON file, and reports whether that succeeded.
-func read(dir, name string, v any) bool {
-	data, err := os.ReadFile(filepath.Join(dir, name))
-	return err == nil && json.Unmarshal(data, v) == nil
-}
+func read(dir, name string, v any) bool { return jsonfile.Read(filepath.Join(dir, name), v) == nil }

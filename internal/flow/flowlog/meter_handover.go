@@ -1,13 +1,12 @@
 package flowlog
 
 import (
-	"encoding/json"
 	"maps"
 	"os"
 	"sync"
 	"time"
 
-	"github.com/ovnd/ovnd/internal/disk/atomicfile"
+	"github.com/ovnd/ovnd/internal/disk/jsonfile"
 	"github.com/ovnd/ovnd/internal/flow/flowtrack"
 )
 
@@ -103,7 +102,7 @@ type Meters struct {
 // NewMeters returns a registry with the flows that the previous process has left in a file, and removes the file.
 func NewMeters(log *Log, file string) *Meters {
 	var inherited handover
-	if data, err := os.ReadFile(file); err == nil && json.Unmarshal(data, &inherited) != nil {
+	if jsonfile.Load(file, &inherited) != nil {
 		inherited = handover{} // as after a crash, the sockets have to do
 	}
 	_ = os.Remove(file) // it expires anyway
@@ -148,6 +147,5 @@ func (r *Meters) HandOver() error {
 			room -= len(flows)
 		}
 	}
-	data, _ := json.Marshal(h) // it has only plain fields
-	return atomicfile.WriteCache(r.file, data)
+	return jsonfile.SaveCache(r.file, h)
 }

@@ -20,6 +20,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/internal/disk/atomicfile"
+	"github.com/ovnd/ovnd/internal/disk/jsonfile"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
 )
 
@@ -66,13 +67,10 @@ func (c Cache) Get(key string) (Entry, bool) {
 	return e, err == nil
 }
 
-func (c Cache) read(key string) (e Entry, err error) {
-	b, err := os.ReadFile(c.path(key))
-	if err != nil {
-		return e, err
-	}
-	e.Key = key
-	return e, json.Unmarshal(b, &e)
+func (c Cache) read(key string) (Entry, error) {
+	e := Entry{Key: key}
+	err := jsonfile.Read(c.path(key), &e)
+	return e, err
 }
 
 // Put adds an entry, or replaces the one with its key.
