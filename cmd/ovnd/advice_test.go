@@ -182,7 +182,7 @@ func (a adviceChecker) check(text, audience string) (problems []string) {
 	}
 	for _, m := range testVariablePattern.FindAllStringSubmatch(text, -1) {
 		option := strings.ToLower(strings.ReplaceAll(strings.TrimPrefix(m[1], "OVND_"), "_", "-"))
-		if !slices.Contains(startup.TestOptions, option) {
+		if option != "log-level" && !startup.ForTests.Has(cli.Find(a.ovnd, "up").Flag(option)) {
 			problems = append(problems, m[1]+` does not reach the nodes of "ovnd test"`)
 		}
 	}

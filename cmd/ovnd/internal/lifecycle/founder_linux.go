@@ -29,7 +29,7 @@ const (
 // checkFounder returns an error unless the options that --founder needs are there.
 func (f *upFlags) checkFounder(u *upCall) error {
 	switch {
-	case f.founder == "":
+	case f.node.Founder == "":
 		return nil
 	case f.Join.File == "" || f.Join.File == "-" || u.Manager == "":
 		return errors.New("--founder needs --join-token-file and the managers' HOST:PORT, with which the other nodes join")
@@ -44,7 +44,7 @@ func (f *upFlags) checkFounder(u *upCall) error {
 // awaitSwarm sets in cfg whether the node joins or starts a swarm. It waits while the node can do neither.
 func (f *upFlags) awaitSwarm(ctx context.Context, u *upCall, cfg *node.Config) error {
 	hostname, _ := os.Hostname() // then it is not the founder
-	isFounder := cmp.Or(f.Hostname, hostname) == f.founder
+	isFounder := cmp.Or(f.Hostname, hostname) == f.node.Founder
 	for told := false; ; told = true {
 		found, err := cli.ReadTokenFile(f.Join.File)
 		if err == nil && found.Complete {
@@ -57,7 +57,7 @@ func (f *upFlags) awaitSwarm(ctx context.Context, u *upCall, cfg *node.Config) e
 			return nil
 		}
 		if !told {
-			u.Log.Warn(`waiting for a join token in the file: "ovnd swarm join-token -q manager" prints one on a manager`, "file", f.Join.File, "founder", f.founder)
+			u.Log.Warn(`waiting for a join token in the file: "ovnd swarm join-token -q manager" prints one on a manager`, "file", f.Join.File, "founder", f.node.Founder)
 		}
 		if !backoff.Sleep(ctx, founderInterval) {
 			return ctx.Err()

@@ -36,7 +36,7 @@ func TestOnlyTheFounderStartsASwarm(t *testing.T) {
 		if !c.managerRuns {
 			l.Close()
 		}
-		dir, f := t.TempDir(), upFlags{founder: "m0"}
+		dir, f := t.TempDir(), upFlags{node: startup.NodeFlags{Founder: "m0"}}
 		f.Hostname, f.Join.File = c.hostname, filepath.Join(dir, "token")
 		if c.file != "-" {
 			err = os.WriteFile(f.Join.File, []byte(c.file), 0o600)

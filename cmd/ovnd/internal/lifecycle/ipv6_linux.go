@@ -26,20 +26,6 @@ import (
 // IPv6 changes the source addresses of running applications. So it is on for a new node, and a node from before
 // version 0.6 keeps it off. The first start of this version remembers which of these applies, as the option no-ipv6.
 
-const noIPv6Option = "no-ipv6"
-
-// addIPv6Flags adds --no-ipv6, and --ipv6, which sets it to the opposite. The last one on a command line wins.
-func addIPv6Flags(flags *pflag.FlagSet, off *bool) {
-	flags.BoolVar(off, noIPv6Option, false, "Give tasks no IPv6 address for the way out, even if this machine has IPv6")
-	flags.BoolFunc("ipv6", "Give tasks IPv6 for the way out if this machine has it (the default, except on a node from version 0.5 or earlier; env OVND_NO_IPV6=false)", func(value string) error {
-		on, err := strconv.ParseBool(value)
-		if err != nil {
-			return errors.New("want true or false")
-		}
-		return flags.Set(noIPv6Option, strconv.FormatBool(!on))
-	})
-}
-
 // applyIPv6 chooses the default for a node that is about to start. It passes --ipv6 and --no-ipv6 to one that runs,
 // and takes them from u.given.
 func (u *upCall) applyIPv6(ctx context.Context, cfg *node.Config, foreground bool) error {
@@ -49,20 +35,20 @@ func (u *upCall) applyIPv6(ctx context.Context, cfg *node.Config, foreground boo
 		}
 		return nil
 	}
-	if foreground || !slices.Contains(u.Given, noIPv6Option) {
+	if foreground || !slices.Contains(u.Given, startup.NoIPv6Flag) {
 		return nil
 	}
 	err := switchIPv6(ctx, u.CLI, u.Paths, u.Flags, !cfg.NoIPv6)
 	if errors.Is(err, ovnd.ErrNoNode) { // it is starting or stopping
 		return nil
 	}
-	u.Given = slices.DeleteFunc(u.Given, func(name string) bool { return name == noIPv6Option || name == "ipv6" })
+	u.Given = slices.DeleteFunc(u.Given, func(name string) bool { return name == startup.NoIPv6Flag || name == "ipv6" })
 	return err
 }
 
 // setDefaultIPv6 remembers a default unless the node has one. It applies to cfg unless an option says otherwise.
 func (u *upCall) setDefaultIPv6(cfg *node.Config, on bool) {
-	if !rememberDefaultIPv6(u.CLI, u.Paths, on) || u.Flags.Changed(noIPv6Option) {
+	if !rememberDefaultIPv6(u.CLI, u.Paths, on) || u.Flags.Changed(startup.NoIPv6Flag) {
 		return
 	}
 	cfg.NoIPv6 = !on
@@ -80,7 +66,7 @@ func keepIPv6(c *cli.CLI, paths statedir.Paths, old types.Status) {
 
 // rememberDefaultIPv6 remembers a setting unless the node has one, and reports whether it had none.
 func rememberDefaultIPv6(c *cli.CLI, paths statedir.Paths, on bool) (isNew bool) {
-	if last, err := background.LoadOptions(paths); err != nil || last[noIPv6Option] != nil { // recall reports a damaged file
+	if last, err := background.LoadOptions(paths); err != nil || last[startup.NoIPv6Flag] != nil { // recall reports a damaged file
 		return false
 	}
 	if paths.Prepare() != nil {
@@ -97,7 +83,7 @@ func rememberIPv6(paths statedir.Paths, on bool) error {
 	if err != nil {
 		return err
 	}
-	values[noIPv6Option] = []string{strconv.FormatBool(!on)}
+	values[startup.NoIPv6Flag] = []string{strconv.FormatBool(!on)}
 	if err := values.Save(paths); err != nil {
 		return fmt.Errorf("the setting for IPv6 is not remembered for the node's next start: %w", err)
 	}
@@ -141,7 +127,7 @@ func switchIPv6(ctx context.Context, c *cli.CLI, paths statedir.Paths, upFlags *
 
 // contraryIPv6Option returns the variable or the line of the configuration file that has the opposite setting, or "".
 func contraryIPv6Option(upFlags *pflag.FlagSet, on bool) (source string) {
-	source, value := startup.Configured(upFlags, noIPv6Option)
+	source, value := startup.Configured(upFlags, startup.NoIPv6Flag)
 	if off, err := strconv.ParseBool(value); err != nil || off != on {
 		return ""
 	}

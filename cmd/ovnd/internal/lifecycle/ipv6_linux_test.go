@@ -26,7 +26,7 @@ func startsWithIPv6(t *testing.T, stateDir string, args ...string) bool {
 	if err != nil {
 		t.Fatal(err)
 	}
-	cfg := node.Config{NoIPv6: up.Flag(noIPv6Option).Value.String() == "true"}
+	cfg := node.Config{NoIPv6: up.Flag(startup.NoIPv6Flag).Value.String() == "true"}
 	if err := (&upCall{u}).applyIPv6(t.Context(), &cfg, true); err != nil {
 		t.Fatal(err)
 	}

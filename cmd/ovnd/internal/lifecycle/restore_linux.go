@@ -26,7 +26,7 @@ const maxUnlockKey = 1 << 10
 type restoreFlags struct{ file, keyFile string }
 
 func (f *restoreFlags) add(flags *pflag.FlagSet) {
-	flags.StringVar(&f.file, "restore", "", `Become the manager in this archive of "ovnd swarm backup" ("-" for the standard input)`+startup.NoVariable)
+	startup.Declare(flags, flags.StringVar, &f.file, "restore", "", `Become the manager in this archive of "ovnd swarm backup" ("-" for the standard input)`+startup.NoVariable, startup.MembersOnly)
 	flags.StringVar(&f.keyFile, "unlock-key-file", "", "File with the unlock key, to restore the backup of a swarm with autolock"+startup.NoVariable)
 }
 

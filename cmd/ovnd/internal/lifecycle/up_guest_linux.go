@@ -12,13 +12,6 @@ import (
 	"github.com/ovnd/ovnd/node"
 )
 
-// memberOptions are the flags of `up` that have no meaning for a guest.
-var memberOptions = []string{
-	"advertise-addr", "availability", "data-path-addr", "data-path-port", "default-addr-pool", "default-addr-pool-mask-length",
-	"flow-retention", startup.FounderFlag, "images", "label", "listen-addr", "no-flow-log",
-	"no-port-mapping", "no-relay", "no-remote-access", "node-generic-resource", "restore", "seal",
-}
-
 // startsGuest reports whether cfg starts a guest. It returns an error if the token does not fit the
 // state directory.
 func (u *upCall) startsGuest(cfg *node.Config) (bool, error) {
@@ -44,7 +37,7 @@ var errNoAddress = errors.New("a join token needs the address of a manager: ovnd
 // those of other sources, which may be meant for other nodes.
 func (u *upCall) limitToGuest(cfg *node.Config) error {
 	var refused, ignored []string
-	for _, name := range memberOptions {
+	for _, name := range startup.MembersOnly.Of(u.Flags) {
 		if slices.Contains(u.Given, name) {
 			refused = append(refused, "--"+name)
 		} else if u.Flags.Changed(name) {
@@ -57,12 +50,7 @@ func (u *upCall) limitToGuest(cfg *node.Config) error {
 	if len(ignored) > 0 {
 		fmt.Fprintf(u.CLI.Err, "Ignored, because this is a guest: %s.\n", strings.Join(ignored, " "))
 	}
-	*cfg = node.Config{
-		StateDir: cfg.StateDir, ImageDir: cfg.ImageDir, Ephemeral: cfg.Ephemeral, Hostname: cfg.Hostname,
-		JoinAddr: cfg.JoinAddr, JoinToken: cfg.JoinToken, PublishAddrs: cfg.PublishAddrs, Services: cfg.Services, Sidecar: cfg.Sidecar,
-		DNSAddr: cfg.DNSAddr, MetricsAddr: cfg.MetricsAddr, HostLoopback: cfg.HostLoopback, NoIPv6: cfg.NoIPv6, SharedPIDs: cfg.SharedPIDs,
-		ProxyAddr: cfg.ProxyAddr, ProxyNetworks: cfg.ProxyNetworks, TUN: cfg.TUN, Registries: cfg.Registries, Workers: cfg.Workers, Log: cfg.Log,
-	}
+	*cfg = guestConfig(cfg)
 	return nil
 }
 

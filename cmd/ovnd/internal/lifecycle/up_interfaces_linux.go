@@ -44,10 +44,10 @@ func (f *upFlags) keepAddrs(last statedir.SwarmAddrs) (advertise bool) {
 		}
 		return true
 	}
-	keep(&f.listen, last.ListenAddr.Addr())
-	keep(&f.dataPath, last.DataPathAddr)
+	keep(&f.node.Listen, last.ListenAddr.Addr())
+	keep(&f.node.DataPath, last.DataPathAddr)
 	keep(&f.DNS, netip.Addr{})
-	return keep(&f.advertise, last.AdvertiseAddr.Addr())
+	return keep(&f.node.Advertise, last.AdvertiseAddr.Addr())
 }
 
 // hasAddr reports whether there is an interface of that name, and whether it has an address.
@@ -67,17 +67,17 @@ func (f *upFlags) replaceLateInterfaces(last statedir.SwarmAddrs) (advertise boo
 		_, err := node.ParseAddr("", value)
 		return value != "" && err != nil && had.IsValid() && !netmon.IsLocal(had)
 	}
-	if isLate(f.listen, last.ListenAddr.Addr()) {
-		f.listen = last.ListenAddr.String()
+	if isLate(f.node.Listen, last.ListenAddr.Addr()) {
+		f.node.Listen = last.ListenAddr.String()
 	}
-	if isLate(f.dataPath, last.DataPathAddr) {
-		f.dataPath = last.DataPathAddr.String()
+	if isLate(f.node.DataPath, last.DataPathAddr) {
+		f.node.DataPath = last.DataPathAddr.String()
 	}
-	name, _, _ := strings.Cut(f.advertise, ":")
+	name, _, _ := strings.Cut(f.node.Advertise, ":")
 	_, err := net.InterfaceByName(name)
 	isInterface := err == nil || name == last.Interface // and no host name
-	if advertise = isInterface && isLate(f.advertise, last.AdvertiseAddr.Addr()); advertise {
-		f.advertise = last.AdvertiseAddr.String()
+	if advertise = isInterface && isLate(f.node.Advertise, last.AdvertiseAddr.Addr()); advertise {
+		f.node.Advertise = last.AdvertiseAddr.String()
 	}
 	return advertise
 }

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/docker/cli/opts"
@@ -51,12 +52,10 @@ the invitation. Later a plain "ovnd up" reconnects, and a new invitation replace
 
 Each option has a variable, as OVND_ADVERTISE_ADDR, unless its text says otherwise,
 and HOST:PORT has OVND_JOIN_ADDR. Options can also come from a file: see
-"ovnd config init". For its next start the node remembers --hostname,
---label, --dns, --proxy, --proxy-network, --metrics, --host-loopback, --seal,
---no-ipv6, --no-relay, --no-remote-access, --no-flow-log, --flow-retention,
---no-port-mapping, --publish-addr, --image-dir, --registry-mirror, --workers,
---shared-pids and --insecure-registry; an empty value clears one. A running
-node applies --ipv6 and --no-ipv6 at once, and its tasks go on.`,
+"ovnd config init". A running node applies --ipv6 and --no-ipv6 at once, and its
+tasks keep running.
+
+The node remembers these options for its next start; an empty value clears one:`,
 		Example: `  ovnd up
   ovnd up --join SWMTKN-1-... 192.0.2.11:2377
   ovnd up --join OVNDINV-1-...
@@ -66,6 +65,10 @@ node applies --ipv6 and --no-ipv6 at once, and its tasks go on.`,
 		RunE: f.RunE(c, func(ctx context.Context, u *startup.Call) error { return f.up(ctx, &upCall{u}) }),
 	}
 	f.add(cmd)
+	remembered := slices.Concat([]string{"hostname", "label"}, startup.Remembered.Of(cmd.Flags())) // the node stores the first two
+	for line := range slices.Chunk(remembered, 4) {
+		cmd.Long += "\n  --" + strings.Join(line, " --")
+	}
 	return f, cmd
 }
 
@@ -198,7 +201,7 @@ func (f *upFlags) runNode(ctx context.Context, u *upCall, cfg node.Config) error
 		return restart()
 	}
 	return u.RunHere(ctx, func(ready func()) (err error) {
-		if f.founder != "" && f.awaitSwarm(ctx, u, &cfg) != nil {
+		if f.node.Founder != "" && f.awaitSwarm(ctx, u, &cfg) != nil {
 			return nil // it was stopped
 		}
 		if n, err = node.New(cfg); err != nil {

@@ -46,14 +46,14 @@ you give --ipv6, here or to "ovnd up".`,
 			if err != nil {
 				return err
 			}
-			switches := cmd.Flags().Changed(noIPv6Option)
+			switches := cmd.Flags().Changed(startup.NoIPv6Flag)
 			if err := upgrade(cmd.Context(), c, paths, switches, !noCheck); err != nil || !switches {
 				return err
 			}
 			return switchIPv6(cmd.Context(), c, paths, cli.Find(cmd.Root(), "up").Flags(), !noIPv6)
 		},
 	}
-	addIPv6Flags(cmd.Flags(), &noIPv6)
+	startup.AddIPv6Flags(cmd.Flags(), &noIPv6)
 	cmd.Flags().BoolVar(&noCheck, "no-check", false, "Stop the node without checking that this version can start")
 	return cmd
 }

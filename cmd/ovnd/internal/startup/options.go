@@ -17,48 +17,21 @@ import (
 	"github.com/pelletier/go-toml/v2"
 	"github.com/spf13/pflag"
 
-	"github.com/ovnd/ovnd/cmd/ovnd/internal/background"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/tokenarg"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
-	"github.com/ovnd/ovnd/internal/guest"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/text/tokentext"
 )
 
 // The options of `up` come from the command line, the environment, the configuration
-// file and the node's last start, in this order of precedence. The flags define them: a
-// new flag is also an option of the file and the environment, without further code.
+// file and the node's last start, in this order of precedence. [Flags.Add] and [NodeFlags.Add] declare them.
 
 // notOptions are the flags of `up` that concern one call only, or set another flag.
 var notOptions = []string{"join", "join-token-file", "restore", "unlock-key-file", "foreground", "help", "ipv6"}
 
-// TestCacheFlag marks a node of `ovnd test`. Such a node takes only TestOptions from the environment and the
-// file: the others are meant for the user's own node, and would make it listen or join elsewhere.
+// TestCacheFlag marks a node of `ovnd test`: see [ForTests].
 const TestCacheFlag = "test-cache"
-
-// TestOptions are the options that also apply to the nodes of `ovnd test`.
-var TestOptions = []string{"registry-mirror", "insecure-registry", "images", "tun", "shared-pids", "host-loopback", "no-ipv6", "default-addr-pool", "default-addr-pool-mask-length", "log-level"}
-
-// nodeOptions are the options that only the `up` of a node has. A program that can only be a guest skips them in
-// the environment and the file, which it may share with the full program.
-var nodeOptions = []string{
-	"advertise-addr", "availability", "data-path-addr", "data-path-port", "default-addr-pool", "default-addr-pool-mask-length",
-	"flow-retention", FounderFlag, "host-loopback", "image-dir", "images", "insecure-registry", "label", "listen-addr", "metrics", "no-flow-log",
-	"no-ipv6", "no-port-mapping", "no-relay", "no-remote-access", "node-generic-resource", "publish-addr", "registry-mirror",
-	"seal", "shared-pids", "tun", "workers",
-}
-
-// skippedOptions returns placeholders for the nodeOptions that flags lacks.
-func skippedOptions(flags *pflag.FlagSet) []*pflag.Flag {
-	skipped := pflag.NewFlagSet("", pflag.ContinueOnError)
-	for _, name := range nodeOptions {
-		if flags.Lookup(name) == nil {
-			skipped.StringArray(name, nil, "")
-		}
-	}
-	return options(skipped)
-}
 
 // maxConfigFile limits the configuration file, in bytes.
 const maxConfigFile = 1 << 20
@@ -80,7 +53,7 @@ type Sources map[string]string
 
 // setOption gives an option the values of a source other than the command line.
 func (u *Call) setOption(f *pflag.Flag, source string, values ...string) error {
-	if u.Flags.Changed(TestCacheFlag) && !slices.Contains(TestOptions, f.Name) {
+	if u.Flags.Changed(TestCacheFlag) && !ForTests.Has(f) && f.Name != "log-level" { // that flag is global
 		return nil
 	}
 	for _, v := range values {
@@ -347,89 +320,4 @@ func plainValue(f *pflag.Flag) string {
 		return "want a number"
 	}
 	return ""
-}
-
-// rememberedOptions are stored in the state directory for the node's next start. The node
-// itself stores its name, labels and addresses; a guest's name is stored here too, for a program that has no node.
-var rememberedOptions = []string{
-	"dns", "flow-retention", "host-loopback", "image-dir", "insecure-registry", "metrics", "no-flow-log", "no-ipv6", "no-port-mapping",
-	"no-relay", "no-remote-access", "proxy", "proxy-network", "publish-addr", "registry-mirror", "seal", "shared-pids", "workers",
-}
-
-// recall returns the remembered options of the node's last start. A node must not start without them: it could
-// send clear text, or open its ports to others.
-func (u *Call) recall(from statedir.Paths) (background.Options, error) {
-	values, err := background.LoadOptions(from)
-	if err != nil && !statedir.IsNode(from.StateDir) {
-		return values, nil // the file is the user's, and the start refuses its directory
-	}
-	if u.Flags.Changed("proxy") {
-		delete(values, "proxy-network") // it was for the other proxy
-	}
-	if errors.Is(err, fs.ErrPermission) { // the start reports another user's directory, or avoids it
-		fmt.Fprintf(u.CLI.Err, "WARNING: the options of the last start cannot be read: %v\n", err)
-		return values, nil
-	}
-	return values, err
-}
-
-// RestoreMark is an entry among the remembered options that names a backup, from its restore until the node's start.
-const RestoreMark = "restore"
-
-// RememberFirst stores the options of the command line before a start creates a membership. After a crash the node would
-// otherwise return to its swarm without them, and might open ports or send clear text. The caller calls undo if the
-// start fails, so that a wrong option does not fail the next start too.
-func (u *Call) RememberFirst() (undo func()) {
-	isMember := func() bool { return statedir.HasSwarmState(u.Paths.SwarmDir()) }
-	ephemeral, _ := u.Flags.GetBool("ephemeral") // Remember reports an error
-	if _, running := u.Paths.Running(); running || ephemeral || isMember() || HasGuest(u.Paths) || u.Paths.Prepare() != nil {
-		return func() {} // the start reports what is wrong
-	}
-	former, err := background.LoadOptions(u.Paths)
-	if err != nil {
-		return func() {}
-	}
-	_ = u.remember(u.Given, false) // the start needs the disk too, and tries again
-	return func() {
-		// A guest joins before it opens its ports, so its membership does not show that the options work.
-		if _, running := u.Paths.Running(); running || isMember() {
-			return
-		}
-		if err := former.Save(u.Paths); err != nil {
-			u.Log.Warn("the options of this failed start are remembered", "error", err)
-		}
-	}
-}
-
-// Remember stores those of the named options that are remembered, for a node or guest that has started.
-func (u *Call) Remember(names []string) error { return u.remember(names, true) }
-
-func (u *Call) remember(names []string, hasStarted bool) error {
-	if ephemeral, err := u.Flags.GetBool("ephemeral"); err != nil || ephemeral {
-		return err
-	}
-	values, err := u.recall(u.Paths)
-	if err != nil {
-		return err
-	}
-	changed := hasStarted && values[RestoreMark] != nil
-	if changed {
-		delete(values, RestoreMark)
-	}
-	for _, name := range names {
-		isGuestName := name == "hostname" && (HasGuest(u.Paths) || guest.IsToken(u.Token) || values[name] != nil)
-		if !slices.Contains(rememberedOptions, name) && !isGuestName {
-			continue
-		}
-		changed = true
-		f := u.Flags.Lookup(name)
-		values[name] = []string{f.Value.String()}
-		if list, ok := f.Value.(pflag.SliceValue); ok {
-			values[name] = list.GetSlice()
-		}
-	}
-	if !changed {
-		return nil
-	}
-	return values.Save(u.Paths)
 }

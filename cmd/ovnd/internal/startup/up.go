@@ -34,9 +34,6 @@ import (
 // dnsPort is the default port of `up --dns`: port 53 needs root.
 const dnsPort = 5353
 
-// FounderFlag names the node that may start the swarm which the others join.
-const FounderFlag = "founder"
-
 // NoVariable ends the help text of a flag that cannot come from the environment.
 const NoVariable = " (no variable)"
 
@@ -52,13 +49,13 @@ type Flags struct {
 	sidecar          sidecarFlags
 }
 
-// Add defines the flags.
+// Add declares the flags.
 func (f *Flags) Add(flags *pflag.FlagSet, joinUsage string) {
 	f.Join.Add(flags, "join", joinUsage+" (env "+tokenarg.Env+")", "join-token-file")
 	flags.StringVar(&f.Hostname, "hostname", "", "Name of the node (default the machine's host name, with a number if it has several nodes)")
-	flags.StringVar(&f.DNS, "dns", "", "Answer DNS queries of this machine for services and tasks at ADDR[:PORT] (default port 5353)")
-	flags.StringVar(&f.proxy, "proxy", "", "Serve a SOCKS5 and HTTP proxy for this user's programs at ADDR[:PORT] (default port 1080), a PORT of localhost, or the path of a unix socket")
-	flags.StringSliceVar(&f.ProxyNetworks, "proxy-network", nil, "Network that the proxy connects to; repeat for more (default a guest's networks, or the only attachable one)")
+	Declare(flags, flags.StringVar, &f.DNS, "dns", "", "Answer DNS queries of this machine for services and tasks at ADDR[:PORT] (default port 5353)", Remembered)
+	Declare(flags, flags.StringVar, &f.proxy, "proxy", "", "Serve a SOCKS5 and HTTP proxy for this user's programs at ADDR[:PORT] (default port 1080), a PORT of localhost, or the path of a unix socket", Remembered)
+	Declare(flags, flags.StringSliceVar, &f.ProxyNetworks, "proxy-network", nil, "Network that the proxy connects to; repeat for more (default a guest's networks, or the only attachable one)", Remembered)
 	flags.BoolVar(&f.Ephemeral, "ephemeral", false, "Leave the swarm and delete the state when the node stops")
 	flags.BoolVar(&f.Foreground, "foreground", false, "Stay in the foreground and log to standard error"+NoVariable)
 	flags.StringVar(&f.logFormat, "log-format", "text", `Format of the log ("text", "json")`)
@@ -101,7 +98,7 @@ type Call struct {
 	proxy        types.ProxyRequest // of --proxy; Listen is empty without one
 	EmptyToken   error              // see [cli.TokenSource.EmptyError]
 	managerGiven bool               // by an argument or a variable, and not beside the token
-	skipped      []string           // the nodeOptions that the environment or the file has in vain
+	skipped      []string           // options of the environment or the file that this program lacks
 	logsJSON     bool
 
 	Services   map[string]uint16
@@ -244,8 +241,8 @@ func (u *Call) useFallbackDir() {
 	}
 }
 
-// PassedToken returns the token for a process with the same command line. A pasted command may have named
-// the manager, which that command line then lacks.
+// PassedToken returns the token for a child process with the same command line. If the user has pasted a whole join
+// command as the token, the manager's address is not among the arguments, so the result includes that address.
 func (u *Call) PassedToken() string {
 	if u.Token == "" || u.Manager == "" || u.managerGiven {
 		return u.Token
