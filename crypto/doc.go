@@ -21,6 +21,14 @@
 //
 // Nothing on this path allocates. Only the replay window takes a lock.
 //
+// The example seals and opens one datagram. To see real ones, run
+//
+//	ovnd capture --wire -c 10 | tcpdump -X -r -
+//
+// on a node while a task of an encrypted network talks to a task of another node. The UDP payload of a transport datagram
+// begins with the byte 4. Keys never leave the node, so other programs cannot open a capture: use --underlay instead of
+// --wire to get the same packets decrypted.
+//
 // # State machine
 //
 // For each [Peer]:

@@ -32,5 +32,12 @@
 // caller. No function allocates, which tests check, or has state, so all are safe
 // for concurrent use on different packets.
 //
+// The examples build a frame and decode it. To get real ones, run
+//
+//	ovnd capture --underlay -c 10 -w vxlan.pcapng
+//
+// on a node while a task talks to a task of another node. The UDP payload of each captured packet is a VXLAN frame, also
+// on an encrypted network. `tcpdump -X -r vxlan.pcapng` prints the bytes.
+//
 // Errors are sentinels without details: callers count them instead of printing them.
 package encap
