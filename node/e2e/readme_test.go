@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -23,9 +24,9 @@ func followReadme(t *testing.T, steps ...pageStep) *reader {
 	term := r.terminal(n.name, false)
 	for _, step := range steps {
 		if strings.Contains(step.commands, "ovnd compose") {
-			// The lab has no registry. Under the name docker, ovnd starts the same private node as Compose does.
-			term.must(fmt.Sprintf("ln -s %s ~/docker; ~/docker load -i %s; ~/docker load -i %s; ovnd down",
-				ovndPath, exampleImages(t, "redis-server redis-cli"), buildBase(t, "busybox:latest")))
+			// The lab has no registry.
+			term.must(fmt.Sprintf("ovnd up && ovnd image load -i %s && ovnd image load -i %s && ovnd down",
+				exampleImages(t, "redis-server redis-cli"), buildBase(t, "busybox:latest")))
 		}
 		r.follow([]pageStep{step})
 	}
@@ -58,6 +59,19 @@ func TestReadmeExamplesAlone(t *testing.T) {
 	for _, step := range steps[1:] {
 		t.Run(step.section, func(t *testing.T) { followReadme(t, steps[0], step) })
 	}
+}
+
+// TestReadmeExamplesBackwards runs the examples of README in the opposite order, and stops the node after each.
+func TestReadmeExamplesBackwards(t *testing.T) {
+	tier.Full(t)
+	t.Parallel()
+	steps := pageSteps(t, "../../README.md")
+	backwards := []pageStep{steps[0]} // the clone
+	for _, step := range slices.Backward(steps[1:]) {
+		step.commands = "ovnd down\n" + step.commands
+		backwards = append(backwards, step)
+	}
+	followReadme(t, backwards...)
 }
 
 // TestReadmeDemo compares README's first sample with the output of the demo.
