@@ -52,7 +52,7 @@ func NewRunCommand(c *cli.CLI, start Starter) *cobra.Command {
 	var f RunFlags
 	cmd := &cobra.Command{
 		Use:   "run [OPTIONS] [--] COMMAND [ARG...]",
-		Short: "Run a command on one or more networks",
+		Short: `Run a program of this machine on networks (for an image: "container run")`,
 		Long: `Run a command of this machine, as this user, with overlay networks as its
 network. It sees the user's files and terminal, gets the signals, and its
 exit status is that of "ovnd run". Proxy settings of the shell are left out, as
