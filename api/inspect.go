@@ -34,9 +34,9 @@ type inspect struct {
 	Labels     map[string]string
 	Peers      []types.Peer                   `json:",omitempty"`
 	Services   map[string]network.ServiceInfo `json:",omitempty"`
-	// Sealing is ovnd's own field. It has the state of the encrypted sessions with the
-	// other nodes.
+	// Sealing and Devices are ovnd's own fields. Sealing has the state of the encrypted sessions with the other nodes.
 	Sealing *types.NetworkSealing `json:",omitempty"`
+	Devices []device              `json:",omitempty"`
 }
 
 // inspectNetwork combines a network and this node's snapshot of it in Docker's format.

@@ -143,6 +143,7 @@ func (a *networkAPI) inspect(ctx context.Context, w http.ResponseWriter, r *http
 	if verbose {
 		out.Sealing = a.backend.Sealing(n.ID)
 		addPackets(a.backend, n.ID, out.Peers)
+		out.Devices = devices(a.backend, snap)
 	}
 	return httputils.WriteJSON(w, http.StatusOK, out)
 }

@@ -267,6 +267,14 @@ var (
 	_ api.SwarmBackend        = swarmBackend{}
 )
 
+// DeviceHosts serves `network inspect --verbose`.
+func (b networkBackend) DeviceHosts(snap *directory.Snapshot) []directory.DeviceHost {
+	if m := b.node.current(); m != nil {
+		return m.Switch().DeviceHosts(snap)
+	}
+	return nil
+}
+
 // Packets implements api.PacketsBackend.
 func (b networkBackend) Packets(networkID string, peer netip.Addr) string {
 	if m := b.node.current(); m != nil {

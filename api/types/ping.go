@@ -38,6 +38,8 @@ type PingEndpoint struct {
 	IP    netip.Addr `json:"IP"`
 	Node  string     `json:"Node,omitempty"`
 	Local bool       `json:"Local"`
+	// Device is the name of an external VXLAN device, if the address is behind one. IP is then the device's address.
+	Device string `json:"Device,omitempty"`
 	// Path is how packets reach the node, if NAT lies between: "direct", "by HOST", or
 	// "looking for a path".
 	Path string `json:"Path,omitempty"`

@@ -15,7 +15,11 @@ import (
 	"github.com/ovnd/ovnd/lab"
 )
 
-const behindDevice = "10.10.0.200"
+const (
+	behindDevice = "10.10.0.200"
+	// listDevices is a template for `network inspect --verbose`.
+	listDevices = "{{range .Devices}}{{.Name}} {{.IP}} {{index . \"Port\"}}:{{range .Hosts}} {{.Address}} {{.MacAddress}}{{end}}{{end}}"
+)
 
 // createDeviceNetwork creates the network "net" with VXLAN ID 42, and an external VXLAN device.
 func (n *node) createDeviceNetwork(device string) {
@@ -75,6 +79,11 @@ func TestDeviceAtItsOwnPort(t *testing.T) {
 		t.Fatal(err)
 	}
 	n.waitWarningWhile(func() {}, types.WarnVXLANDevice, "")
+	link, err := device.Netlink().LinkByName("vx0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	n.waitPrints("lab 192.168.50.13 8472: "+behindDevice+" "+link.Attrs().HardwareAddr.String(), "network", "inspect", "--verbose", "-f", listDevices, "net")
 
 	bootDevice(device, lab.VXLAN{VNI: 42, Port: 8472}, addrs[0], addrs[1])
 	a.wantError([]string{"no route to host"}, "dial", "10.10.0.222:80")
@@ -112,6 +121,7 @@ func TestVIPBehindDevice(t *testing.T) {
 		})
 	}
 	bootDevice(device, lab.VXLAN{VNI: 42}, addrs[1])
+	w.wantResult(w.run("ping", "--network", "net", behindDevice), 0, behindDevice+` +VXLAN device lab 192.168.50.13 +nothing: clear`)
 	eventually.NoError(m.t, "the VIP answers a device that floods only to the service's node", connect)
 
 	bootDevice(device, lab.VXLAN{VNI: 42}, addrs[0], addrs[1])
@@ -134,6 +144,8 @@ func TestDeviceIsNamed(t *testing.T) {
 	ping := func() { _ = a.ask(nil, "ping", behindDevice, "100", "200ms") }
 	n.waitWarningWhile(ping, types.WarnVXLANDevice, "IPv4 and IPv6 cannot be mixed")
 	n.waitWarningWhile(ping, types.WarnVXLANDevice, "lab (192.168.50.13:4789, VXLAN ID 42) of network net does not answer")
+	n.wantResult(n.run("ping", "--network", "net", behindDevice), 1, `VXLAN device lab 192.168.50.13 .* no answer`)
+	n.waitMentions(behindDevice+" 02:00:00:00:00:c8", "network", "inspect", "--verbose", "-f", listDevices, "net")
 }
 
 // A node of a release runs the tasks of a network whose device has its own port.

@@ -31,11 +31,26 @@ func (p *Proxies) Ping(ctx context.Context, req types.PingRequest) (types.PingRe
 	networks, release := p.pingNetworks(ctx, m, req)
 	defer release()
 	out, err := p.hub.Ping(ctx, networks, req.Name, math.MaxUint16, pinger{m, m.Hostnames()}.describe)
+	for _, snap := range p.endpoints.overlay.Store.Networks() {
+		if snap.Name == out.Network {
+			nameDevices(out.Endpoints, m.Switch().DeviceHosts(snap)) // only now, because the pings make the switch learn
+		}
+	}
 	meaning := p.endpoints.overlay.Names.Meaning(resolver.Scope{All: true}, req.Name)
 	if warning := endpoint.Ambiguity(req.Name, meaning); warning != "" && req.Network == "" {
 		out.Warnings = append(out.Warnings, warning)
 	}
 	return out, err
+}
+
+// nameDevices completes the endpoints that are hosts behind external VXLAN devices.
+func nameDevices(endpoints []types.PingEndpoint, hosts []directory.DeviceHost) {
+	for i, e := range endpoints {
+		at := slices.IndexFunc(hosts, func(h directory.DeviceHost) bool { return h.Addr == e.Address })
+		if at >= 0 && !e.IP.IsValid() {
+			endpoints[i].Device, endpoints[i].IP = hosts[at].Device, hosts[at].VTEP
+		}
+	}
 }
 
 // pingNetworks returns the network to ping on. The source is the node's load balancer, whose pings pass the rules

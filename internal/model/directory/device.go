@@ -70,6 +70,14 @@ func (v StaticVTEP) Describe(dataPort uint16, vni encap.VNI) string {
 	return fmt.Sprintf("%s (%s, VXLAN ID %d)", v.Name, v.AddrPort(dataPort), vni)
 }
 
+// A DeviceHost is a host behind an external VXLAN device.
+type DeviceHost struct {
+	Device string // the NAME of the option ovnd.vtep.NAME
+	VTEP   netip.Addr
+	Addr   netip.Addr
+	MAC    encap.MAC
+}
+
 // A VTEPProblem is a VTEP with which VXLAN does not work. Without Unknown and PortError, it does not answer.
 type VTEPProblem struct {
 	VTEP netip.Addr

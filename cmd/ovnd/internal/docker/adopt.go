@@ -41,7 +41,7 @@ func (d *dockerCLI) adoptNetwork(group *cobra.Command) {
   ovnd network ls --format 'table {{.ID}}\t{{.Name}}\t{{.Labels}}'`
 	cli.Find(group, "inspect").Example = `  ovnd network inspect my_net
   ovnd network inspect --format '{{(index .IPAM.Config 0).Subnet}}' my_net`
-	cli.Find(group, "inspect").Flags().Lookup("verbose").Usage = "Show the endpoints of the whole swarm, not only this node's"
+	cli.Find(group, "inspect").Flags().Lookup("verbose").Usage = "Also show the endpoints of other nodes, and the hosts behind external VXLAN devices"
 	before(cli.Find(group, "rm"), d.renameOutput)
 	prune := cli.Find(group, "prune")
 	run := prune.RunE

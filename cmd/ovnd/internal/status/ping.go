@@ -75,6 +75,9 @@ func printPing(w io.Writer, p types.PingResponse) error {
 		if !e.Local {
 			at = strings.TrimSpace(e.Node + " " + address(e))
 		}
+		if e.Device != "" {
+			at = "VXLAN device " + e.Device + " " + address(e)
+		}
 		if !e.Local && e.IP.IsValid() {
 			sealed = "nothing: " + types.PacketsClear
 		}
