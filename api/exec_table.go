@@ -100,7 +100,7 @@ func (e *execs) add(x *execution) error {
 	}
 	if len(e.byID) >= maxExecs {
 		if oldest == nil {
-			return cerrdefs.ErrUnavailable.WithMessage(fmt.Sprintf("%d commands of exec are running: end some of them", maxExecs))
+			return cerrdefs.ErrUnavailable.WithMessage(fmt.Sprintf("%d exec commands are running: end some of them", maxExecs))
 		}
 		delete(e.byID, oldest.id)
 	}

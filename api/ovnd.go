@@ -91,9 +91,9 @@ func CheckAttach(req types.AttachRequest) error {
 	case req.ID != "" && !idRE.MatchString(req.ID):
 		return invalid("invalid ID (%s): it must have 64 hexadecimal digits", req.ID)
 	case req.Name != "" && !apicore.ValidName(req.Name):
-		return invalid("invalid name (%s): 1 to 128 of [a-zA-Z0-9_.-] are allowed, the first a letter or digit", req.Name)
+		return invalid("invalid name (%s): use 1 to 128 characters from [a-zA-Z0-9_.-], starting with a letter or digit", req.Name)
 	case req.Hostname != "" && !validHostname:
-		return invalid("invalid hostname (%s): up to %d bytes of letters, digits, hyphens and dots are allowed", req.Hostname, maxHostname)
+		return invalid("invalid hostname (%s): use at most %d letters, digits, hyphens and dots", req.Hostname, maxHostname)
 	case len(req.Networks) == 0 && req.Egress == nil:
 		return invalid("no network given: name at least one with --network")
 	case len(req.Networks) > maxAttachNetworks:

@@ -75,7 +75,7 @@ func TestProxySessions(t *testing.T) {
 				close(session.done)
 			}
 		case "the server stops":
-			want = "the node stops"
+			want = "the node is stopping"
 			s.cancel()
 		}
 		for _, session := range p.sessions {

@@ -25,7 +25,7 @@ const maxSocketPath = len(unix.RawSockaddrUnix{}.Path) - 1
 // the error names it. Closing the listener removes the socket.
 func Listen(path string) (net.Listener, error) {
 	if len(path) > maxSocketPath {
-		return nil, fmt.Errorf("api socket: path %s has %d bytes, a unix socket takes at most %d: choose a shorter --state-dir or XDG_RUNTIME_DIR", path, len(path), maxSocketPath)
+		return nil, fmt.Errorf("api socket: path %s has %d bytes, but the path of a unix socket can have at most %d: choose a shorter --state-dir or XDG_RUNTIME_DIR", path, len(path), maxSocketPath)
 	}
 	dir, err := openPrivateDir(filepath.Dir(path))
 	if err != nil {

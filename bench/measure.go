@@ -42,7 +42,7 @@ const (
 func (t *test) skipReason(p *plane) string {
 	switch {
 	case p.library != nil && !t.dials:
-		return "a stack inside the source sends only TCP flows"
+		return "the subject is a network stack inside the traffic source, which sends only TCP flows"
 	case t.skip != nil:
 		return t.skip(p)
 	}

@@ -67,7 +67,7 @@ func both() test {
 		measure: func(ctx context.Context, m *measurement) (report.Round, error) { return m.bulk(ctx, 1, 1) },
 		skip: func(p *plane) string {
 			if p.ends[0].sink == nil {
-				return "nothing reaches the source's side"
+				return "the subject carries no connections towards the traffic source"
 			}
 			return ""
 		},

@@ -164,7 +164,7 @@ func checkCongestion(name string) error {
 
 func (c *PathConfig) checkNumbers() error {
 	if c.IPv6 && c.Link == LinkNAT {
-		return errors.New("--ipv6 needs another --link than nat")
+		return errors.New("--ipv6 cannot be combined with --link nat")
 	}
 	for _, mtu := range c.MTUs {
 		if mtu < 1400 || mtu > 65535 {

@@ -125,7 +125,7 @@ func startAgent(peer *Peer, far bool) (*child, error) {
 	case !ended:
 		return c, err
 	case exit.ExitCode() == 255:
-		return nil, fmt.Errorf("%s%s\nssh has to log in there: with a known host key, and a key or an agent", peer.Name, stderr)
+		return nil, fmt.Errorf("%s%s\nssh has to log in there without a prompt: it needs a known host key, and a key or an agent", peer.Name, stderr)
 	case exit.ExitCode() == 127:
 		return nil, fmt.Errorf("%s has no ovnd: %s", peer.Name, sameVersion)
 	case strings.Contains(stderr.String(), "unknown command"):
@@ -282,7 +282,7 @@ func (l *realLink) findMTU(p *prober, largest int, wait time.Duration) error {
 func (l *realLink) describe(r *report.Report, asked int) {
 	r.Peer, r.Settings.Link, r.Settings.MTU = &l.machines[1].Machine, "real", l.mtu
 	if l.mtu < asked {
-		r.Notes = append(r.Notes, fmt.Sprintf("the link's MTU is %d, not %d: the subjects use that", l.mtu, asked))
+		r.Notes = append(r.Notes, fmt.Sprintf("the link's MTU is %d, not %d: the subjects use the link's MTU", l.mtu, asked))
 	}
 	if l.translated {
 		r.Notes = append(r.Notes, "NAT or a firewall lies between the machines: ovnd's subjects use one UDP flow, as nodes behind NAT do")
@@ -293,7 +293,7 @@ func (l *realLink) describe(r *report.Report, asked int) {
 func (l *realLink) unfit(sub subjectSpec) string {
 	switch {
 	case sub.name == Ovnd && l.translated:
-		return "through NAT nodes always encrypt"
+		return "nodes always encrypt through NAT"
 	case sub.name == Veth, slices.Contains(tunnels, sub.name):
 		return ""
 	case sub.kind == report.KindKernel:

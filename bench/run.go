@@ -244,7 +244,7 @@ func (s *series) record(b *report.Benchmark, p *plane, n int, round report.Round
 		}
 	}
 	if round.Values[overdue] > maxOverdue {
-		s.note("the machine was too busy for the line, see the column \"overdue\": stop other programs, or lower --parallel")
+		s.note("the machine was too busy to emulate the line, see the column \"overdue\": stop other programs, or lower --parallel")
 	}
 	i := slices.IndexFunc(b.Results, func(r report.Result) bool { return r.Subject == p.subject })
 	b.Results[i].Rounds = append(b.Results[i].Rounds, round)

@@ -92,7 +92,7 @@ func (tc *taskController) sendStatus(status *swarmapi.TaskStatus) error {
 				return
 			}
 		}
-		sent <- errors.New("the node has no agent")
+		sent <- errors.New("the node's swarm agent is not running")
 	}()
 	select {
 	case err := <-sent:

@@ -81,7 +81,7 @@ func (a *attachments) AttachNetwork(ctx context.Context, containerID, target str
 	explainLeader := a.leaderExplainer(ctx)
 	att, err := a.attachNetwork(ctx, containerID, target, addrs)
 	if isNotFound(err) && a.isHostNetwork(target) {
-		err = errdefs.Forbidden(errors.New("it is a local network, only for the containers that \"docker container run\" starts. \"docker network create -d overlay --attachable NAME\" creates one for all programs"))
+		err = errdefs.Forbidden(errors.New("it is a local network, only for the containers that \"docker container run\" starts. \"docker network create -d overlay --attachable NAME\" creates a network that all programs can use"))
 	}
 	if err != nil {
 		return Attachment{}, fmt.Errorf("Could not attach to network %s: %w", target, explainLeader(err)) //nolint:staticcheck // Docker's words
@@ -180,7 +180,7 @@ func (a *attachments) noManagerAnswers() error {
 	if remotes := a.Remotes(); len(remotes) > 0 {
 		managers = strings.Join(remotes, ", ")
 	}
-	return errdefs.Unavailable(fmt.Errorf("no manager of the swarm answers (managers known: %s): attaching needs one; existing attachments continue to work", managers))
+	return errdefs.Unavailable(fmt.Errorf("no manager of the swarm answers (managers known: %s): attaching needs a manager; existing attachments continue to work", managers))
 }
 
 // agent returns the SwarmKit node's agent, which is connected to a manager.
@@ -250,7 +250,7 @@ func (a *attachments) wait(key waitKey) (*waiter, error) {
 	a.table.Lock()
 	defer a.table.Unlock()
 	if _, busy := a.waiting[key]; busy {
-		return nil, errdefs.Conflict(fmt.Errorf("container %s is being attached to it already", key.containerID))
+		return nil, errdefs.Conflict(fmt.Errorf("container %s is already being attached to this network", key.containerID))
 	}
 	w := &waiter{waitKey: key, result: make(chan attachResult, 1)}
 	a.waiting[key] = w

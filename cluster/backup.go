@@ -56,7 +56,7 @@ func (c *Cluster) Backup() (*Backup, error) {
 		return nil, errManagerNotReady // it has just joined
 	}
 	if _, err := signingCA(snapshot.Clusters[0], ca.DefaultNodeCertExpiration); err != nil {
-		return nil, fmt.Errorf("a backup could not be restored: %w", err)
+		return nil, fmt.Errorf("a backup of this swarm would be impossible to restore: %w", err)
 	}
 	b.SwarmID = snapshot.Clusters[0].ID
 	b.describeVolumes(snapshot)
@@ -83,7 +83,7 @@ func (b *Backup) open(unlockKey string) (*swarmapi.StoreSnapshot, error) {
 	data := b.Store
 	if b.Locked {
 		if unlockKey == "" {
-			return nil, errors.New("the backup is of a swarm with autolock: give the unlock key of that time with --unlock-key-file")
+			return nil, errors.New("the backup is of a swarm with autolock: use --unlock-key-file to give the unlock key that was valid when the backup was made")
 		}
 		key, err := encryption.ParseHumanReadableKey(strings.TrimSpace(unlockKey))
 		if err == nil {

@@ -93,13 +93,13 @@ func invalidCertificate(v validity, manager, role string) *certificateError {
 	if !v.expired(now) {
 		return &certificateError{
 			fmt.Sprintf("This node's certificate is valid from %s, but this machine's clock shows %s", showTime(v.from), showTime(now)),
-			"Set the clock if it is slow. If it is right, the node gets a new certificate as soon as a manager answers",
+			"Set the clock if it is slow. If the clock is right, the node gets a new certificate as soon as a manager answers",
 		}
 	}
 	return &certificateError{
 		fmt.Sprintf("This node's certificate expired on %s, and this machine's clock shows %s", showTime(v.until), showTime(now)),
 		fmt.Sprintf(`If the clock is right, run "ovnd up --join TOKEN %s" with the token that "ovnd swarm join-token -q %s" prints on a manager: `+
-			`the node keeps its ID, labels and volumes. If that swarm is gone, "ovnd swarm leave" gives it up`, manager, role),
+			`the node keeps its ID, labels and volumes. If that swarm is gone, leave it with "ovnd swarm leave"`, manager, role),
 	}
 }
 
@@ -144,7 +144,7 @@ func (r *runner) prepareCertificate(ctx context.Context, sc startConfig) error {
 	case sc.joinAddr == "" && !HasState(d.path):
 		return d.createCA()
 	case d.needsReissue():
-		r.c.log.Warn("this manager issues its certificate again: it is damaged", "directory", d.path)
+		r.c.log.Warn("this manager's certificate is damaged: issuing a new one", "directory", d.path)
 		if err := d.renewOwn(ctx); err != nil {
 			return errors.Join(err, d.checkCredentials())
 		}
@@ -183,7 +183,7 @@ func (c *Cluster) watchCertificate(ctx context.Context) {
 			err = c.renewRunning(c.joinToken(), 0)
 		}
 		if err != nil {
-			c.log.Debug("a certificate is not renewed yet", "error", err)
+			c.log.Debug("cannot renew the node's certificate yet", "error", err)
 		}
 	}
 }

@@ -243,7 +243,7 @@ func New(cfg Config) (*Cluster, error) {
 		cfg.Hostname, _ = os.Hostname()
 	}
 	if n := len(cfg.ControlSocket); n > maxSocketPath {
-		return nil, fmt.Errorf("socket path %s has %d bytes, and a unix socket can have %d: choose a shorter --state-dir", cfg.ControlSocket, n, maxSocketPath)
+		return nil, fmt.Errorf("socket path %s has %d bytes, but the path of a unix socket can have at most %d: choose a shorter --state-dir", cfg.ControlSocket, n, maxSocketPath)
 	}
 	if err := checkDataPathPort(uint32(cfg.DataPathPort)); err != nil {
 		return nil, err
@@ -258,7 +258,7 @@ func New(cfg Config) (*Cluster, error) {
 		return nil, err
 	}
 	if !inProcess.CompareAndSwap(false, true) {
-		return nil, errors.New("this process already has a Cluster, and can have one only")
+		return nil, errors.New("this process already has a Cluster, and cannot have a second one")
 	}
 	c, err := newCluster(cfg)
 	if err != nil {

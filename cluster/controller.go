@@ -313,7 +313,7 @@ func (tc *taskController) failed(ctx context.Context, err error) error {
 	}
 	tc.ended.Store(true)
 	if err := tc.runner.TerminateTask(ctx, tc.task.ID); err != nil {
-		tc.e.c.log.Warn("task may still run", "task", tc.task.Name, "error", err)
+		tc.e.c.log.Warn("cannot stop a task: it may still be running", "task", tc.task.Name, "error", err)
 	}
 	if exec.IsTemporary(err) {
 		return finalError{err}

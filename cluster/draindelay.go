@@ -70,7 +70,7 @@ func (tc *taskController) reportDraining(delay time.Duration) {
 		RuntimeStatus: &swarmapi.TaskStatus_Container{Container: container}, PortStatus: ports,
 	})
 	if err != nil {
-		tc.e.c.log.Info("a task drains before the managers know", "task", tc.task.Name, "error", err)
+		tc.e.c.log.Info("cannot tell the managers that a task is draining", "task", tc.task.Name, "error", err)
 	}
 }
 

@@ -86,7 +86,7 @@ func isDamage(err error) bool {
 // damaged adds a remedy to an error about a file of the node's membership.
 func damaged(err error) error {
 	return fmt.Errorf(`%w. The node's state is damaged: "ovnd swarm leave --force" deletes its membership, and keeps the volumes. `+
-		`Then start it as a new node, or the last manager with --restore from a backup`, err)
+		`Then start it as a new node. If it was the last manager, start it from a backup with --restore`, err)
 }
 
 // checkToken returns an error for a malformed join token.

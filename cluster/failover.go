@@ -104,7 +104,7 @@ func (m *raftMember) keepLeader(ctx context.Context, log *slog.Logger) {
 		m.checkMajority(ctx, st)
 		if st.Lead != etcdraft.None && st.Lead != st.ID {
 			if cause := m.whyDead(ctx, st.Lead); cause != "" {
-				log.Warn("electing another leader", "reason", "the last one "+cause)
+				log.Warn("electing another leader", "reason", "the previous leader "+cause)
 				_ = m.node.ForgetLeader(ctx) // it fails only when raft or ctx has ended
 			}
 		}

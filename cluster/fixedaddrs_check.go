@@ -50,7 +50,7 @@ func (c *fixedAddrCheck) run(ctx context.Context) (warnings []string, err error)
 			continue
 		}
 		if !hasOneTask(c.spec) {
-			return nil, invalid("only one task can have the address %s: run one replica, use the endpoint mode vip, in which all tasks share it, or add the %s", addr, slotsLabel)
+			return nil, invalid("only one task can have the address %s: run one replica, use the endpoint mode vip (all tasks then share the address), or add the %s", addr, slotsLabel)
 		}
 		na.Addresses = []string{addr.String()}
 		for _, config := range []*swarmapi.UpdateConfig{c.spec.Update, c.spec.Rollback} {
@@ -101,7 +101,7 @@ func (c *fixedAddrCheck) checkAddr(ctx context.Context, f networkAddr) (warnings
 		return nil, err
 	}
 	if c.current != nil && isAttached(&c.current.Spec, n.ID) && !wasFixed && !slices.Contains(vipsOf(c.current), f) {
-		warnings = append(warnings, fmt.Sprintf("service %s: its address on network %s changes to %s, and its tasks are replaced: restart clients that remember the old one",
+		warnings = append(warnings, fmt.Sprintf("service %s: its address on network %s changes to %s, and its tasks are replaced: restart clients that have cached the old address",
 			c.spec.Annotations.Name, n.Spec.Annotations.Name, f.addr))
 	}
 	return warnings, nil

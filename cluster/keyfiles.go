@@ -50,7 +50,7 @@ func (l *localNode) syncChangedFiles() {
 		return
 	}
 	if err := l.state.syncFiles(); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		l.log.Debug("a power cut may bring the node's former certificate back", "error", err) // the disk has its own warning
+		l.log.Debug("cannot sync the node's certificate to disk: a power cut may bring the previous one back", "error", err) // the disk has its own warning
 	}
 }
 

@@ -149,7 +149,7 @@ func (r *reaper) removeRevoked(ctx context.Context, ctl swarmapi.ControlClient, 
 			continue
 		}
 		if err := removeAndReplaceKeys(ctx, ctl, &swarmapi.RemoveNodeRequest{NodeID: n.ID, Force: true}); err == nil {
-			r.log.Warn("removed a node again that was removed after the backup", "node", n.ID, "hostname", spec.Hostname(n))
+			r.log.Warn("removed a node that the restored backup had brought back", "node", n.ID, "hostname", spec.Hostname(n))
 		}
 	}
 }

@@ -54,7 +54,7 @@ func (f *fullSubnets) known(l model.Lease) error {
 	for _, n := range *networks {
 		remedy := "remove tasks or guests, or create the network with a larger --subnet"
 		if n.Spec.Ingress {
-			remedy = `each node, task and sidecar behind a published port takes one: run fewer, or replace the network with "ovnd network create --ingress" and a larger --subnet`
+			remedy = `each node, task and sidecar behind a published port takes an address: run fewer of them, or replace the network with "ovnd network create --ingress" and a larger --subnet`
 		}
 		if n.Spec.Ingress && l.Ingress || slices.Contains(l.Networks, n.ID) {
 			cause := fmt.Sprintf("subnet %s of network %s has no free address", n.IPAM.Configs[0].Subnet, n.Spec.Annotations.Name)

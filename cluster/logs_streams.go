@@ -26,7 +26,7 @@ The leader's log broker registers a node when its stream begins, and deletes the
 node ends. After an outage the old stream often outlasts the start of the new one, and the node would stay unavailable
 until its next session. So a new stream ends the old one, and waits for that. */
 
-var errListenerReplaced = status.Error(codes.Aborted, "the node listens for log subscriptions on a newer stream")
+var errListenerReplaced = status.Error(codes.Aborted, "the node has replaced this stream of log subscriptions with a newer one")
 
 // interceptLogListeners lets a manager handle only the newest stream on which a node listens for subscriptions.
 func interceptLogListeners(next grpc.StreamServerInterceptor) grpc.StreamServerInterceptor {

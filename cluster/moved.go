@@ -326,7 +326,7 @@ func (a *addressRecord) persist(ctx context.Context) {
 		return struct{}{}, compact(ctx, ctl, true)
 	})
 	if err != nil {
-		a.log.Debug("no snapshot has the new address: the next start corrects it again", "error", err)
+		a.log.Debug("cannot write a raft snapshot with the new address: the next start corrects the address again", "error", err)
 	}
 }
 

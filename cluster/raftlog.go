@@ -89,7 +89,7 @@ one outside of any swarm. */
 const raftStopTime = 500 * time.Millisecond
 
 var errRaftDiskFull = errdefs.Unavailable(fmt.Errorf("this manager has stopped, because its disk is full and raft's log cannot grow: "+
-	"free %d MiB in its state directory. It then starts again by itself. Running tasks go on", raftSpace>>20))
+	"free %d MiB in its state directory. It then starts again by itself. Its tasks keep running", raftSpace>>20))
 
 // A raftFailure is a run of the manager that its disk has ended.
 type raftFailure struct {
@@ -113,7 +113,7 @@ func (l *localNode) RaftError() error {
 	case atomicfile.IsDiskFull(fault):
 		return errRaftDiskFull
 	}
-	return errdefs.Unavailable(fmt.Errorf("this manager has stopped, because %w. It starts again when it can write there. Running tasks go on", fault))
+	return errdefs.Unavailable(fmt.Errorf("this manager has stopped, because %w. It starts again when it can write there. Its tasks keep running", fault))
 }
 
 // holdSegment keeps the space of the raft log's next segment while SwarmKit does not run. etcd frees that file when it

@@ -84,7 +84,7 @@ func (r *reaper) run(ctx context.Context) {
 
 func (r *reaper) rotateKeys(keys *keyRotator, s *store.MemoryStore, nodes []*swarmapi.Node) {
 	if rotated, err := keys.look(s, nodes, time.Now(), func() bool { return r.lacksLastKeys(nodes) }); err != nil {
-		r.log.Warn("the swarm keeps its keys for now", "error", err)
+		r.log.Warn("cannot rotate the swarm's keys yet", "error", err)
 	} else if rotated {
 		r.heartbeats.Clear()
 		r.log.Info("rotated the swarm's keys")

@@ -148,7 +148,7 @@ func (l *localNode) renewByManager(ctx context.Context, sc startConfig, token st
 	e := invalidCertificate(l.state.validity(), manager, "worker")
 	switch {
 	case clienthello.IsALPNRefused(failure):
-		e.remedy = fmt.Sprintf("The manager at %s is of an earlier version, or Docker's, and cannot replace it. Upgrade that one, or "+asNewNode, manager, manager)
+		e.remedy = fmt.Sprintf("The manager at %s runs Docker or an earlier version of ovnd, and cannot replace the certificate. Upgrade that manager, or "+asNewNode, manager, manager)
 	case token != "":
 		e.cause += fmt.Sprintf(". No manager has replaced it (%v)", failure)
 		e.remedy = fmt.Sprintf("Start a manager, and run this command again. If the swarm at that address is another one, "+asNewNode, manager)
@@ -193,7 +193,7 @@ func (l *localNode) refusal(resp renewResponse, addr, token string) error {
 	role := "worker"
 	switch {
 	case time.Since(resp.Time).Abs() > ca.CertBackdate:
-		return wrongClock(fmt.Sprintf("that of the manager at %s shows %s", addr, showTime(resp.Time)))
+		return wrongClock(fmt.Sprintf("the clock of the manager at %s shows %s", addr, showTime(resp.Time)))
 	case resp.Refusal == "":
 		return nil
 	case resp.Refusal == unknownNode:
@@ -205,7 +205,7 @@ func (l *localNode) refusal(resp renewResponse, addr, token string) error {
 	}
 	e := invalidCertificate(l.state.validity(), addr, role)
 	if token != "" {
-		e.cause += ". The manager does not accept this join token for it"
+		e.cause += ". The manager does not accept this join token for this node"
 	}
 	return e
 }

@@ -452,7 +452,7 @@ func (r *runner) setReady(id string) {
 	}
 	// Only a new swarm has this key: see createCA. Its removal also syncs the directory of the certificates.
 	if err := atomicfile.Remove(r.c.state.certPaths().RootCA.Key); err != nil {
-		r.c.log.Warn("a power cut may lose this node's certificate", "error", err)
+		r.c.log.Warn("cannot sync this node's certificate to disk: a power cut may lose it", "error", err)
 	}
 	r.readyOnce.Do(func() { close(r.ready) })
 	r.c.wake()

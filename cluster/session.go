@@ -52,7 +52,7 @@ func (l *localNode) watchNetwork(ctx context.Context) {
 		}
 	})
 	if err != nil {
-		l.log.Warn("the session with the managers follows network changes late", "error", err)
+		l.log.Warn("cannot watch this machine's network: after a change, the node takes longer to reconnect to the managers", "error", err)
 	}
 }
 

@@ -127,7 +127,7 @@ func (c *slotCheck) checkRange(ctx context.Context, n *swarmapi.Network) (warnin
 		return nil, fmt.Errorf("stable slots need %s: %w", span, err)
 	}
 	if changes {
-		warnings = append(warnings, fmt.Sprintf("service %s: its slots move to %s: members that remember their peers' addresses may not find each other", c.spec.Annotations.Name, span))
+		warnings = append(warnings, fmt.Sprintf("service %s: its slots move to %s: members that have stored their peers' addresses may not find each other", c.spec.Annotations.Name, span))
 	}
 	return warnings, nil
 }

@@ -115,7 +115,7 @@ func (c *Cluster) takeJoinOption(sc *startConfig) {
 	switch {
 	case c.cfg.JoinAddr == "":
 	case !HasJoined(c.state.path, c.cfg.JoinToken, c.cfg.JoinAddr):
-		c.log.Warn("ignoring --join: this node is in another swarm; leave that first", "state", c.state.path)
+		c.log.Warn("ignoring --join: this node is in another swarm; leave that swarm first", "state", c.state.path)
 	case c.cfg.JoinAddr != sc.JoinOption:
 		sc.JoinedBy, sc.JoinOption = ManagerAddr(c.cfg.JoinAddr), c.cfg.JoinAddr
 	}

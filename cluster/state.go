@@ -180,7 +180,7 @@ func HasJoined(dir, token, manager string) bool { return statedir.HasJoined(dir,
 
 func (d *stateDir) load() (s startConfig, err error) {
 	if err = jsonfile.Load(d.file(startFile), &s); errors.Is(err, jsonfile.ErrDamaged) {
-		err = fmt.Errorf("%w; remove it, and start the node with --advertise-addr unless it has used the default address", err)
+		err = fmt.Errorf("%w; remove it, and start the node with --advertise-addr unless the node used the default address", err)
 	}
 	return s, err
 }

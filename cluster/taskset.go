@@ -114,7 +114,7 @@ func (c *Cluster) EndTasks(ctx context.Context) {
 		stopped = append(stopped, tc.task.ID)
 		wg.Go(func() {
 			if err := tc.Remove(ctx); err != nil {
-				c.log.Warn("task may still run", "task", tc.task.Name, "error", err)
+				c.log.Warn("cannot stop a task: it may still be running", "task", tc.task.Name, "error", err)
 			}
 		})
 	}

@@ -47,7 +47,7 @@ func (a *archiver) addAttributes(h *tar.Header, fd int) error {
 // container's root.
 func (x *extractor) ownerFailed(h *tar.Header, err error) error {
 	if errors.Is(err, unix.EINVAL) || errors.Is(err, unix.EPERM) || errors.Is(err, unix.EOVERFLOW) {
-		x.lose("the owner, whom this machine's subordinate IDs do not include", h.Name)
+		x.lose("the owner, whose ID is outside this machine's subordinate IDs", h.Name)
 		return nil
 	}
 	return err

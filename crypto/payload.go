@@ -105,7 +105,7 @@ func (p payload) encode(n messageNumber, size int) ([]byte, error) {
 		return nil, err
 	}
 	if len(b) > size {
-		return nil, fmt.Errorf("%w: %d bytes of %d", errTooLong, len(b), size)
+		return nil, fmt.Errorf("%w: %d bytes, want at most %d", errTooLong, len(b), size)
 	}
 	return b[:size], nil // the rest is still zero
 }

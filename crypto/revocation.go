@@ -40,7 +40,7 @@ func SignRevocation(c Credentials, nodeID string, at time.Time) (Revocation, err
 		return Revocation{}, err
 	}
 	if !hasRole(leaf, roleManager) {
-		return Revocation{}, fmt.Errorf("%w: only managers revoke", ErrIdentity)
+		return Revocation{}, fmt.Errorf("%w: only managers can revoke a node", ErrIdentity)
 	}
 	r := Revocation{NodeID: nodeID, Time: time.Unix(at.Unix(), 0), Chain: c.Chain}
 	r.Signature, err = sign(c.Key, r.signed(c.ClusterID))
@@ -82,7 +82,7 @@ func (r Revocation) AppendBinary(b []byte) ([]byte, error) {
 		return b, err
 	}
 	if n := len(r.Signature); n > MaxSignatureLen {
-		return b, fmt.Errorf("%w: a signature of %d bytes, want at most %d", ErrIdentity, n, MaxSignatureLen)
+		return b, fmt.Errorf("%w: the signature has %d bytes, want at most %d", ErrIdentity, n, MaxSignatureLen)
 	}
 	b = append(b, revocationVersion)
 	b = binary.BigEndian.AppendUint64(b, uint64(r.Time.Unix()))

@@ -164,13 +164,13 @@ func (a *acks) learn(node string, r *records.AppliedRecord) {
 func parseApplied(b []byte) (*records.AppliedRecord, error) {
 	var r records.AppliedRecord
 	if len(b) > maxRecord {
-		return nil, fmt.Errorf("applied record of %d bytes", len(b))
+		return nil, fmt.Errorf("applied record is too large: %d bytes", len(b))
 	}
 	if err := proto.Unmarshal(b, &r); err != nil {
 		return nil, fmt.Errorf("applied record: %w", err)
 	}
 	if !r.Present || len(r.Draining) > maxDraining {
-		return nil, fmt.Errorf("applied record of %d endpoints, present %t", len(r.Draining), r.Present)
+		return nil, fmt.Errorf("applied record is invalid: %d draining endpoints, present=%t", len(r.Draining), r.Present)
 	}
 	if err := checkGroups(r.Groups); err != nil {
 		return nil, fmt.Errorf("applied record: %w", err)

@@ -120,7 +120,7 @@ type Node struct {
 // one. Run starts it. New returns an error if the address or port cannot be used.
 func New(cfg Config) (*Discovery, error) {
 	if !cfg.AdvertiseAddr.IsValid() || cfg.AdvertiseAddr.IsUnspecified() {
-		return nil, errors.New("gossip needs the address at which other nodes reach this one: --advertise-addr")
+		return nil, errors.New("gossip needs the address at which other nodes reach this one: give it with --advertise-addr")
 	}
 	if encap.IsNodeAddr(cfg.AdvertiseAddr) && cfg.Link == nil {
 		return nil, errors.New("gossip of a node behind NAT needs a link")
@@ -180,15 +180,15 @@ func New(cfg Config) (*Discovery, error) {
 func (d *Discovery) restoreLocked() {
 	var keys []Key
 	if err := load(d.path(keysFile), &keys); err != nil {
-		d.cfg.Log.Warn("gossip keys of the last run are lost", "error", err)
+		d.cfg.Log.Warn("cannot load the gossip keys of the last run", "error", err)
 	} else if len(keys) > 0 {
 		if d.keys, err = gossipKeys(keys); err != nil {
-			d.cfg.Log.Warn("gossip keys of the last run are lost", "error", err)
+			d.cfg.Log.Warn("cannot load the gossip keys of the last run", "error", err)
 		}
 	}
 	d.firstRun = len(keys) == 0
 	if err := load(d.path(peersFile), &d.saved); err != nil {
-		d.cfg.Log.Warn("endpoints of the last run are lost", "error", err)
+		d.cfg.Log.Warn("cannot load the endpoints of the last run", "error", err)
 		d.saved = savedPeers{}
 	}
 	d.restoreRevocationsLocked()

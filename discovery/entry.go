@@ -147,7 +147,7 @@ func (g *gossip) repeat(table, id, ep string, value []byte) {
 		return
 	}
 	if err := g.update(table, id, ep, value); err != nil {
-		g.log.Debug("cannot repeat an endpoint", "network", id, "endpoint", ep, "table", table, "error", err)
+		g.log.Debug("cannot gossip an endpoint again", "network", id, "endpoint", ep, "table", table, "error", err)
 	}
 }
 

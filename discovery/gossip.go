@@ -178,7 +178,7 @@ func portError(proto string, ap netip.AddrPort, err error) error {
 func portTaken(proto, addr string, port int, err error) error {
 	remedy := "stop that process (dockerd, another ovnd?) or choose another address for this node with --advertise-addr and --listen-addr"
 	if takenEverywhere(port) {
-		remedy = "stop that process, because it has the port at all addresses. If it is dockerd in swarm mode, this frees the port: docker swarm leave"
+		remedy = "stop that process, because it listens on this port at all addresses. If it is dockerd in swarm mode, this frees the port: docker swarm leave"
 	}
 	return fmt.Errorf("gossip cannot listen on %s port %d at %s, which another process uses: %s: %w", proto, port, addr, remedy, err)
 }
@@ -320,7 +320,7 @@ func leaveForFormer(cfg *Config, former string, keys []Key, nodes []string) {
 	}
 	g, err := startGossip(cfg, former, keys)
 	if err != nil {
-		cfg.Log.Debug("leave of the last run not announced", "error", err)
+		cfg.Log.Debug("cannot announce in gossip that the last run of this node has ended", "error", err)
 		return
 	}
 	_ = g.join(nodes, cfg.Port, formerTimeout)

@@ -66,7 +66,7 @@ func (g *groups) learn(node string, r *records.AppliedRecord) (changed bool) {
 // checkGroups checks the groups of a record. A repeated one would make its node get each packet twice.
 func checkGroups(b []byte) error {
 	if len(b)%4 != 0 || len(b) > 4*maxGroups {
-		return fmt.Errorf("%d bytes of multicast groups", len(b))
+		return fmt.Errorf("the list of multicast groups has an invalid length of %d bytes", len(b))
 	}
 	for at := 4; at < len(b); at += 4 {
 		if string(b[at-4:at]) >= string(b[at:at+4]) {

@@ -73,7 +73,7 @@ type identity struct {
 // keys; the handshake does that. The result refers to b.
 func parseIdentity(networkID, name string, b []byte) (*identity, error) {
 	if len(b) > maxRecord {
-		return nil, fmt.Errorf("identity record of %d bytes", len(b))
+		return nil, fmt.Errorf("identity record is too large: %d bytes", len(b))
 	}
 	var r records.IdentityRecord
 	if err := proto.Unmarshal(b, &r); err != nil {
@@ -83,7 +83,7 @@ func parseIdentity(networkID, name string, b []byte) (*identity, error) {
 		return nil, fmt.Errorf("identity record: node: %w", err)
 	}
 	if len(r.StaticKey) != 32 || len(r.RecordKey) != ed25519.PublicKeySize {
-		return nil, fmt.Errorf("identity record with keys of %d and %d bytes, want 32", len(r.StaticKey), len(r.RecordKey))
+		return nil, fmt.Errorf("identity record has keys of %d and %d bytes, want 32", len(r.StaticKey), len(r.RecordKey))
 	}
 	if n := len(r.StatementSignature); n == 0 || n > crypto.MaxSignatureLen {
 		return nil, fmt.Errorf("identity record: signature of the statement has %d bytes, want 1 to %d", n, crypto.MaxSignatureLen)
@@ -103,7 +103,7 @@ func parseIdentity(networkID, name string, b []byte) (*identity, error) {
 		Features:  directory.Features(r.Features),
 	}}
 	if !crypto.VerifyEndpoint(i.Record, entryClaim(networkID, name, r.NodeId, r.Vtep), r.Signature) {
-		return nil, errors.New("identity record with a wrong signature")
+		return nil, errors.New("identity record has a wrong signature")
 	}
 	return i, nil
 }

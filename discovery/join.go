@@ -72,7 +72,7 @@ func (l *loop) joinOnce(g *gossip) bool {
 		if err == nil {
 			return !isManager || len(missing) == 1
 		}
-		l.cfg.Log.Debug("no answer of managers in gossip", "managers", missing, "error", err)
+		l.cfg.Log.Debug("the managers do not answer gossip", "managers", missing, "error", err)
 	}
 	alone := len(peers) < 2 || first
 	switch {

@@ -144,7 +144,7 @@ func (n *network) parseLocation(id string, value []byte) (*locationRecord, error
 	case p.vtep.Is4() != n.self.vtep.Is4() && !encap.IsNodeAddr(p.vtep) && !encap.IsNodeAddr(n.self.vtep):
 		return nil, fmt.Errorf("peer record: VTEP %s is of another address family than this node's, %s", p.vtep, n.self.vtep)
 	case p.vtep.IsLoopback() && !n.self.vtep.IsLoopback():
-		return nil, fmt.Errorf("peer record: VTEP %s would be this machine", p.vtep)
+		return nil, fmt.Errorf("peer record: VTEP %s is a loopback address, which would lead to this machine", p.vtep)
 	}
 	return p, nil
 }

@@ -107,7 +107,7 @@ func parsePartKey(key string) (endpointID string, index int, err error) {
 		index, err = strconv.Atoi(key[i+1:])
 	}
 	if i <= 0 || err != nil || index < 0 || index >= maxParts {
-		return "", 0, fmt.Errorf("endpoint part under the key %q", key)
+		return "", 0, fmt.Errorf("endpoint part has the invalid key %q", key)
 	}
 	return key[:i], index, nil
 }
@@ -121,7 +121,7 @@ func parsePart(index int, value []byte) (*records.EndpointPart, error) {
 		return nil, fmt.Errorf("endpoint part: %w", err)
 	}
 	if p.Index != uint32(index) || p.Count <= p.Index || p.Count > maxParts || len(p.Data) > maxPartData {
-		return nil, fmt.Errorf("endpoint part %d of %d with %d bytes under index %d", p.Index, p.Count, len(p.Data), index)
+		return nil, fmt.Errorf("endpoint part is invalid: part %d of %d, with %d bytes, is stored under index %d", p.Index, p.Count, len(p.Data), index)
 	}
 	return p, nil
 }
@@ -141,10 +141,10 @@ func (s *partSet) join() ([]byte, error) {
 	}
 	record, err := io.ReadAll(io.LimitReader(flate.NewReader(&compressed), maxRecord+1))
 	if err != nil {
-		return nil, fmt.Errorf("endpoint record in parts: %w", err)
+		return nil, fmt.Errorf("decompress the parts of an endpoint record: %w", err)
 	}
 	if len(record) > maxRecord || recordDigest(record) != first.Digest {
-		return nil, fmt.Errorf("endpoint record of %d bytes in parts does not match its digest", len(record))
+		return nil, fmt.Errorf("reassembled endpoint record of %d bytes is too large or does not match its digest", len(record))
 	}
 	return record, nil
 }

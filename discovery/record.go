@@ -60,7 +60,7 @@ type nameRecord struct {
 // unmarshalPeer reads an entry of the peer table.
 func unmarshalPeer(b []byte) (*records.PeerRecord, error) {
 	if len(b) > maxRecord {
-		return nil, fmt.Errorf("peer record of %d bytes", len(b))
+		return nil, fmt.Errorf("peer record is too large: %d bytes", len(b))
 	}
 	r := new(records.PeerRecord)
 	if err := proto.Unmarshal(b, r); err != nil {
@@ -117,7 +117,7 @@ func prefixOf(addr netip.Addr, bits int) string { return netip.PrefixFrom(addr, 
 // to b.
 func parseNameRecord(b []byte) (*nameRecord, error) {
 	if len(b) > maxNameRecord {
-		return nil, fmt.Errorf("endpoint record of %d bytes", len(b))
+		return nil, fmt.Errorf("endpoint record is too large: %d bytes", len(b))
 	}
 	var r records.EndpointRecord
 	if err := proto.Unmarshal(b, &r); err != nil {
@@ -128,14 +128,14 @@ func parseNameRecord(b []byte) (*nameRecord, error) {
 		return nil, fmt.Errorf("endpoint record: address: %w", err)
 	}
 	if r.Name == "" {
-		return nil, errors.New("endpoint record without a name")
+		return nil, errors.New("endpoint record has no name")
 	}
 	if err := checkNames(r.Name, r.ServiceId, r.ServiceName, r.Hostname); err != nil {
 		return nil, err
 	}
 	for _, list := range [][]string{r.Aliases, r.TaskAliases} {
 		if len(list) > maxAliases {
-			return nil, fmt.Errorf("endpoint record with %d aliases", len(list))
+			return nil, fmt.Errorf("endpoint record has too many aliases: %d", len(list))
 		}
 		if err := checkNames(list...); err != nil {
 			return nil, err
@@ -181,7 +181,7 @@ func parseNameRecord(b []byte) (*nameRecord, error) {
 // parsePorts checks the published ports of a record.
 func parsePorts(in []*records.PortConfig) (ports []directory.Port, err error) {
 	if len(in) > maxPorts {
-		return nil, fmt.Errorf("endpoint record with %d ports", len(in))
+		return nil, fmt.Errorf("endpoint record has too many ports: %d", len(in))
 	}
 	ports = slices.Grow(ports, len(in))
 	for _, p := range in {
@@ -189,10 +189,10 @@ func parsePorts(in []*records.PortConfig) (ports []directory.Port, err error) {
 			return nil, err
 		}
 		if p.Protocol < records.PortConfig_TCP || p.Protocol > records.PortConfig_SCTP {
-			return nil, fmt.Errorf("endpoint record with a port of protocol %d", p.Protocol)
+			return nil, fmt.Errorf("endpoint record has a port with the unknown protocol %d", p.Protocol)
 		}
 		if p.TargetPort == 0 || p.TargetPort > math.MaxUint16 || p.PublishedPort == 0 || p.PublishedPort > math.MaxUint16 {
-			return nil, fmt.Errorf("endpoint record with port %d published as %d", p.TargetPort, p.PublishedPort)
+			return nil, fmt.Errorf("endpoint record has an invalid port: target %d, published %d", p.TargetPort, p.PublishedPort)
 		}
 		ports = append(ports, directory.Port{
 			Name:      p.Name,
@@ -208,13 +208,13 @@ func parsePorts(in []*records.PortConfig) (ports []directory.Port, err error) {
 func parseView(gateway []byte, subnets [][]byte) (v clientaddr.View, err error) {
 	if len(gateway) > 0 {
 		if v.Gateway.UnmarshalBinary(gateway) != nil || !v.Gateway.IsValid() {
-			return v, fmt.Errorf("endpoint record with an invalid gateway of %d bytes", len(gateway))
+			return v, fmt.Errorf("endpoint record has an invalid gateway of %d bytes", len(gateway))
 		}
 	}
 	for _, b := range subnets {
 		var subnet netip.Prefix
 		if subnet.UnmarshalBinary(b) != nil || !subnet.IsValid() {
-			return v, fmt.Errorf("endpoint record with an invalid subnet of %d bytes", len(b))
+			return v, fmt.Errorf("endpoint record has an invalid subnet of %d bytes", len(b))
 		}
 		v.Subnets = append(v.Subnets, subnet)
 	}
@@ -235,10 +235,10 @@ func wayOf(w records.EndpointRecord_VIPWay) directory.Way {
 func checkNames(names ...string) error {
 	for _, s := range names {
 		if len(s) > maxString {
-			return fmt.Errorf("endpoint record with a name of %d bytes", len(s))
+			return fmt.Errorf("endpoint record has a name that is too long: %d bytes", len(s))
 		}
 		if strings.ContainsFunc(s, func(r rune) bool { return unicode.IsControl(r) || unicode.IsSpace(r) }) {
-			return fmt.Errorf("endpoint record with the name %q", s)
+			return fmt.Errorf("endpoint record has a name with spaces or control characters: %q", s)
 		}
 	}
 	return nil

@@ -157,7 +157,7 @@ func (d *Discovery) takeRevocationLocked(key string, b []byte) (nodeID string, e
 		var signer string
 		if signer, err = v.verify(r); err == nil {
 			if v.has(signer) {
-				return "", fmt.Errorf("revocation of node %s by node %s, which was removed itself", r.NodeID, signer)
+				return "", fmt.Errorf("revocation of node %s is signed by node %s, which was itself removed", r.NodeID, signer)
 			}
 			v.know(r.NodeID, b)
 			return r.NodeID, nil
@@ -192,13 +192,13 @@ func (v *revocations) know(nodeID string, b []byte) {
 	v.known[nodeID] = b
 }
 
-var errNoVerifier = errors.New("cannot verify a revocation: the swarm's roots are not known yet")
+var errNoVerifier = errors.New("cannot verify a revocation: the swarm's root certificates are not known yet")
 
 // parseRevocation parses an entry of revocationTable and checks everything except its
 // signature. The result refers to b.
 func parseRevocation(key string, b []byte) (crypto.Revocation, error) {
 	if len(b) > maxRevocation {
-		return crypto.Revocation{}, fmt.Errorf("revocation of %d bytes", len(b))
+		return crypto.Revocation{}, fmt.Errorf("revocation is too large: %d bytes", len(b))
 	}
 	r, err := crypto.ParseRevocation(b)
 	if err != nil {
@@ -208,7 +208,7 @@ func parseRevocation(key string, b []byte) (crypto.Revocation, error) {
 		return r, fmt.Errorf("revocation: node: %w", err)
 	}
 	if removed, _, _ := strings.Cut(key, "."); removed != r.NodeID {
-		return r, fmt.Errorf("revocation of node %s under the key %q", r.NodeID, key)
+		return r, fmt.Errorf("revocation of node %s is stored under the wrong key %q", r.NodeID, key)
 	}
 	return r, nil
 }

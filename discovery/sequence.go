@@ -24,7 +24,7 @@ func (d *Discovery) firstSequence() uint64 {
 	_ = load(d.path(sequenceFile), &last) // the clock remains
 	first := max(uint64(max(time.Now().UnixNano(), 0)), last+claimsOfRun)
 	if err := save(d.path(sequenceFile), first, false); err != nil {
-		d.cfg.Log.Debug("the next run numbers its claims by the clock alone", "error", err)
+		d.cfg.Log.Debug("cannot save the sequence number of endpoint claims: the next run derives it from the clock", "error", err)
 	}
 	return first
 }
@@ -39,6 +39,6 @@ func (l *loop) saveTableTime() {
 	// A boot after a power cut starts from the wall clock. Only a time far ahead of that needs a durable file.
 	clockSuffices := int64(now) <= time.Now().Add(time.Minute).UnixMicro()
 	if err := save(l.path(tableTimeFile), l.cfg.tableTime, !clockSuffices); err != nil {
-		l.cfg.Log.Debug("the next run ranks its entries by the clock alone", "error", err)
+		l.cfg.Log.Debug("cannot save gossip's logical time: the next run derives it from the clock", "error", err)
 	}
 }

@@ -108,7 +108,7 @@ func marshalService(records map[string][]byte, id string, r *records.ServiceReco
 
 func parseService(b []byte) (*records.ServiceRecord, error) {
 	if len(b) > maxRecord {
-		return nil, fmt.Errorf("service record of %d bytes", len(b))
+		return nil, fmt.Errorf("service record is too large: %d bytes", len(b))
 	}
 	r := new(records.ServiceRecord)
 	if err := proto.Unmarshal(b, r); err != nil {
@@ -119,7 +119,7 @@ func parseService(b []byte) (*records.ServiceRecord, error) {
 	}
 	for _, n := range r.Networks {
 		if len(n.Aliases) > maxAliases {
-			return nil, fmt.Errorf("service record with %d aliases", len(n.Aliases))
+			return nil, fmt.Errorf("service record has too many aliases: %d", len(n.Aliases))
 		}
 		if err := checkNames(append(n.Aliases, n.Id)...); err != nil {
 			return nil, err

@@ -39,7 +39,7 @@ func (h *host) judgeClock(now time.Time, synchronised bool, err error) Finding {
 	case err != nil:
 		return ok("clock", "%s; the kernel does not say whether it is synchronised (%v)", text, err)
 	case !synchronised:
-		return warn("clock", remedy, "%s, not synchronised: certificates are invalid once it is an hour off", text)
+		return warn("clock", remedy, "%s, not synchronised: certificates are rejected once the clock is an hour off", text)
 	}
 	return ok("clock", "%s, synchronised", text)
 }
@@ -63,11 +63,11 @@ func judgeCertificate(check, remedy string, cert *x509.Certificate, now time.Tim
 	const day = 24 * time.Hour
 	switch {
 	case now.Before(cert.NotBefore):
-		return fail(check, remedy, "it is at least %s ahead of this machine's: its certificate is not valid yet", cert.NotBefore.Sub(now).Round(time.Minute))
+		return fail(check, remedy, "it is at least %s ahead of this machine's clock: the manager's certificate is not valid yet", cert.NotBefore.Sub(now).Round(time.Minute))
 	case now.After(cert.NotAfter):
-		return fail(check, remedy+", here or there", "this machine's is ahead, or the manager did not renew its certificate, which expired %s ago", now.Sub(cert.NotAfter).Round(time.Minute))
+		return fail(check, remedy+", here or there", "this machine's clock is ahead, or the manager did not renew its certificate, which expired %s ago", now.Sub(cert.NotAfter).Round(time.Minute))
 	}
-	return ok(check, "its certificate is valid at this machine's time, for %d more days", int(cert.NotAfter.Sub(now)/day))
+	return ok(check, "the manager's certificate is valid at this machine's time, for %d more days", int(cert.NotAfter.Sub(now)/day))
 }
 
 // certificate returns the certificate of the manager at an address, or nil if none

@@ -85,7 +85,7 @@ func TestNothingAllowed(t *testing.T) {
 }
 
 func TestKernelWithoutNAT(t *testing.T) {
-	wantFinding(t, tree(t, Config{}, nil).dnsPort(trial{NAT: "not supported"}), Warn, "port 53 only of single addresses", "modprobe -a nf_tables")
+	wantFinding(t, tree(t, Config{}, nil).dnsPort(trial{NAT: "not supported"}), Warn, "port 53 only on specific addresses", "modprobe -a nf_tables")
 }
 
 // A machine that is too busy for the examination is not said to lack anything.

@@ -24,7 +24,7 @@ func (h *host) nat(ctx context.Context) []Finding {
 	case !addr.IsPrivate() && !portmap.Shared.Contains(addr):
 		return []Finding{ok("nat", "none: %s is not a private address", addr)}
 	case h.container != "":
-		return []Finding{ok("nat", "%s is a private address, of a container: the gateway was not asked to map ports", addr)}
+		return []Finding{ok("nat", "%s is a container's private address: the gateway was not asked to map ports", addr)}
 	}
 	ctx, cancel := context.WithTimeout(ctx, natTimeout)
 	defer cancel()

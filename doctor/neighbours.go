@@ -114,7 +114,7 @@ func judgePool(used []netip.Prefix) Finding {
 	pool, hides := subnets.ChoosePool(used)
 	switch {
 	case hides:
-		return warn("address pool", "if the swarm's tasks need those hosts, give a new swarm a range without any: ovnd up --default-addr-pool RANGE",
+		return warn("address pool", "if the swarm's tasks need those hosts, give a new swarm a range in which this machine has no routes: ovnd up --default-addr-pool RANGE",
 			"this machine has routes in all ranges from which swarms take their subnets: a new swarm takes them from %s, and its tasks do not reach outside hosts in their subnets", pool)
 	case pool != addrpool.Default:
 		return ok("address pool", "a new swarm takes its subnets from %s, because this machine has routes in %s", pool, addrpool.Default)

@@ -105,5 +105,5 @@ func judgePath(check string, m pathMTU, v6 bool) Finding {
 	if m.least >= wantedMTU {
 		return ok(check, "%s", found)
 	}
-	return warn(check, smallerMTU(m.least, v6), "%s: full packets of networks need %d", found, wantedMTU)
+	return warn(check, smallerMTU(m.least, v6), "%s: full-size packets of overlay networks need %d", found, wantedMTU)
 }

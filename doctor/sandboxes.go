@@ -60,7 +60,7 @@ func (h *host) containers(ctx context.Context, t trial, err error) Finding {
 		found, remedy := h.whyNoNamespaces(err)
 		return warn("containers", remedy, cannot+"%s. %s", found, allowance.StillWorks)
 	case t.Veth != "" && t.TUN.Create|t.TUN.Open != 0:
-		return warn("containers", h.onHost("sudo modprobe veth"), cannot+"there is no TUN device, and no veth pair in its place: %s", t.Veth)
+		return warn("containers", h.onHost("sudo modprobe veth"), cannot+"there is no TUN device, and no veth pair can be created instead: %s", t.Veth)
 	}
 	switch err := sandbox.CheckContainersWith(ctx, h.cfg.Mode != Never && t.TUN.Create|t.TUN.Open == 0); {
 	case err != nil && ctx.Err() != nil:
@@ -127,9 +127,9 @@ func (h *host) ids() Finding {
 		found += fmt.Sprintf(", in a user namespace that maps %q", s)
 	}
 	if _, err := container.FindIDs(); err != nil {
-		return ok("ids", "%s: a sandbox maps these two, without subordinate IDs (%v)", found, err)
+		return ok("ids", "%s: a sandbox maps only this user and group, without subordinate IDs (%v)", found, err)
 	}
-	return ok("ids", "%s: a sandbox maps these two, and a container also the user's subordinate IDs", found)
+	return ok("ids", "%s: a sandbox maps this user and group, and a container also maps the user's subordinate IDs", found)
 }
 
 // namespaces checks the namespaces of a sandbox. t and err are the result of [try].
@@ -182,10 +182,10 @@ func (h *host) inside(t trial, pid bool) []Finding {
 func (h *host) dnsPort(t trial) Finding {
 	const check = "port 53 inside"
 	if t.NAT == "" {
-		return ok(check, "a task can be a name server: NAT leads from 127.0.0.11:53 to ovnd's resolver")
+		return ok(check, "a task can be a name server: NAT redirects 127.0.0.11:53 to ovnd's resolver")
 	}
 	return warn(check, h.onHost("sudo modprobe -a nf_tables nft_nat nft_chain_nat"),
-		"the kernel offers no NAT inside (%s): ovnd's resolver has 127.0.0.11:53, so a name server in a task can listen on port 53 only of single addresses", t.NAT)
+		"the kernel offers no NAT inside (%s): ovnd's resolver listens on 127.0.0.11:53, so a name server in a task can listen on port 53 only on specific addresses, not on 0.0.0.0", t.NAT)
 }
 
 // unmask returns the option that lets a container mount /proc.
@@ -204,11 +204,11 @@ func (h *host) offloads(check string, t tunTrial) Finding {
 	case t.Create != 0:
 		return h.lack(check, "", "no device can be created: %v", t.Create)
 	case !t.VnetHeader:
-		return h.lack(check, "install a kernel from 5.10 on", "TUN devices have no virtio_net_hdr")
+		return h.lack(check, "install Linux 5.10 or later", "TUN devices have no virtio_net_hdr")
 	case !t.TSO:
 		return warn(check, "", "TUN devices have no segmentation offload: throughput is much lower")
 	case !t.USO:
-		return warn(check, "install a kernel from 6.2 on", "TUN devices have segmentation offload for TCP (TSO) but not for UDP (USO)")
+		return warn(check, "install Linux 6.2 or later", "TUN devices have segmentation offload for TCP (TSO) but not for UDP (USO)")
 	case t.Refuses:
 		return warn(check, "install a newer kernel: 6.6.44 and some releases of mid-2024 have this fault", "the kernel refuses some super-packets: they are delivered one by one, which takes more CPU time")
 	}

@@ -69,7 +69,7 @@ func (h *host) buffers() Finding {
 		return ok("socket buffers", "%s, enough for a node", found)
 	}
 	return warn("socket buffers", h.sysctls(remedies...),
-		"%s, but a node needs %d: bursts of packets are dropped", found, wantedBuffer>>10)
+		"%s, but a node needs %d KiB: bursts of packets are dropped", found, wantedBuffer>>10)
 }
 
 // bufferSize returns how many bytes a socket gets when it requests wantedBuffer.
@@ -95,9 +95,9 @@ func segmentation() Finding {
 	case err != nil:
 		return warn("udp offload", "", "unknown: %v", err)
 	case !gso:
-		return warn("udp offload", "install a kernel from 5.0 on", "no UDP_SEGMENT: each datagram costs a system call")
+		return warn("udp offload", "install Linux 5.0 or later", "no UDP_SEGMENT: each datagram costs a system call")
 	case !gro:
-		return warn("udp offload", "install a kernel from 5.0 on", "UDP_SEGMENT but no UDP_GRO: each received datagram costs a system call")
+		return warn("udp offload", "install Linux 5.0 or later", "UDP_SEGMENT but no UDP_GRO: each received datagram costs a system call")
 	}
 	return ok("udp offload", "UDP_SEGMENT and UDP_GRO: one system call carries many datagrams")
 }

@@ -46,13 +46,13 @@ func kernel(release string) Finding {
 	case major == 0:
 		return warn("kernel", "", "%s: cannot read the version", name)
 	case older(major, minor, 4, 18):
-		return fail("kernel", "install a kernel from 5.10 on", "%s has no UDP_SEGMENT (4.18)", name)
+		return fail("kernel", "install Linux 5.10 or later", "%s has no UDP_SEGMENT (4.18)", name)
 	case older(major, minor, 5, 10):
-		return warn("kernel", "install a kernel from 6.2 on", "%s is older than any kernel that ovnd has run on (5.10)", name)
+		return warn("kernel", "install Linux 6.2 or later", "%s is older than any kernel that ovnd has run on (5.10)", name)
 	case older(major, minor, 5, 11):
-		return warn("kernel", "install a kernel from 6.2 on", "%s has no overlay mounts for users (5.11): each container and each step of a build copies its image", name)
+		return warn("kernel", "install Linux 6.2 or later", "%s has no overlay mounts for users (5.11): each container and each step of a build copies its image", name)
 	case older(major, minor, 6, 2):
-		return warn("kernel", "install a kernel from 6.2 on", "%s has no UDP segmentation offload on TUN (6.2): UDP goes packet by packet", name)
+		return warn("kernel", "install Linux 6.2 or later", "%s has no UDP segmentation offload on TUN (6.2): UDP goes packet by packet", name)
 	}
 	return ok("kernel", "%s", name)
 }
@@ -125,9 +125,9 @@ func (h *host) memory() Finding {
 	const remedy = "raise the limit (docker run --memory 256m)"
 	switch {
 	case size < leastMemory:
-		return fail("memory", remedy, "%s: a node needs %d", found, leastMemory/mega)
+		return fail("memory", remedy, "%s: a node needs %d MiB", found, leastMemory/mega)
 	case size < fairMemory:
-		return warn("memory", remedy, "%s: enough for few connections", found)
+		return warn("memory", remedy, "%s: enough for only a few connections", found)
 	}
 	return ok("memory", "%s", found)
 }
@@ -146,7 +146,7 @@ func (h *host) openFiles() Finding {
 	}
 	if limit.Max < fairFiles {
 		return warn("open files", fmt.Sprintf("raise the hard limit (ulimit -Hn %d, docker run --ulimit nofile=%d)", amplyFiles, amplyFiles),
-			"a process may have %d: each proxied connection needs two, and a node refuses those that do not fit", limit.Max)
+			"a process may have %d: each proxied connection needs two, and a node refuses connections beyond the limit", limit.Max)
 	}
 	return ok("open files", "a process may have %d", limit.Max)
 }
@@ -197,7 +197,7 @@ func (h *host) judgeSpace(dir string, free uint64) Finding {
 	switch {
 	case free < raftSpace && !manager && h.cfg.NodePID == 0:
 		return fail("state directory", "free space there, or choose another directory with --state-dir",
-			"%s has %d MiB free: a new manager needs %d", dir, free/mega, raftSpace/mega)
+			"%s has %d MiB free: a new manager needs %d MiB", dir, free/mega, raftSpace/mega)
 	case free < fairSpace:
 		return warn("state directory", "free space there", "%s has %d MiB free: changes of the swarm and log lines may be lost", dir, free/mega)
 	}

@@ -26,7 +26,7 @@ func (h *host) underlay(context.Context) []Finding {
 	case mtu < wantedMTU:
 		return []Finding{warn("underlay", smallerMTU(mtu, h.cfg.Addr.Is6()), "%s on %s, MTU %d: too small for the default MTU of networks", h.cfg.Addr, name, mtu)}
 	}
-	return []Finding{ok("underlay", "%s on %s, MTU %d: networks have %d, encrypted ones %d by default, and %d at most", h.cfg.Addr, name, mtu,
+	return []Finding{ok("underlay", "%s on %s, MTU %d: networks have MTU %d, encrypted ones %d by default, and %d at most", h.cfg.Addr, name, mtu,
 		defaultInner(h.cfg.Addr.Is6()), defaultInner(h.cfg.Addr.Is6())-encryptedLess, encap.InnerMTU(mtu, h.cfg.Addr.Is6()))}
 }
 
@@ -38,7 +38,7 @@ func defaultInner(v6 bool) int { return encap.InnerMTU(wantedMTU, v6) }
 // smallerMTU returns the network option that fits an underlay of this MTU.
 func smallerMTU(mtu int, v6 bool) string {
 	inner := encap.InnerMTU(mtu, v6)
-	return fmt.Sprintf("nodes of this version adapt by themselves; for Docker's, earlier ones and external devices: ovnd network create --opt com.docker.network.driver.mtu=%d NAME (%d with --opt encrypted)", inner, inner-encryptedLess)
+	return fmt.Sprintf("nodes of this version adapt by themselves; for Docker's nodes, earlier versions of ovnd and external devices: ovnd network create --opt com.docker.network.driver.mtu=%d NAME (%d with --opt encrypted)", inner, inner-encryptedLess)
 }
 
 // interfaceOf returns the interface that has an address, and its MTU in bytes.

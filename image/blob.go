@@ -105,7 +105,7 @@ func (in *ingest) install(got v1.Hash) error {
 }
 
 func wrongDigest(got, want v1.Hash) error {
-	return fmt.Errorf("content has digest %s, and %s was expected: the source or the connection changed it", got, want)
+	return fmt.Errorf("content has digest %s, but %s was expected: the source or the connection changed it", got, want)
 }
 
 // writeBlob stores a small blob, or repairs it.

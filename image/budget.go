@@ -46,7 +46,7 @@ func (b *budget) take(h *tar.Header) error {
 func (b *budget) takeBytes(n int64) error {
 	b.size -= max(n, 0)
 	if b.size < 0 || b.files < 0 {
-		return fmt.Errorf("the layer is too large: it may take %d GiB, %d files, and nine tenths of the free disk space", maxLayerSize>>30, maxLayerFiles)
+		return fmt.Errorf("the layer is too large: the limits are %d GiB, %d files, and nine tenths of the free disk space", maxLayerSize>>30, maxLayerFiles)
 	}
 	return nil
 }

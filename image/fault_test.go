@@ -269,7 +269,7 @@ func TestMalformedImages(t *testing.T) {
 	const head = `{"architecture":"amd64","os":"linux","rootfs":{"type":"layers"`
 	layers := `"layers":[{"mediaType":"application/vnd.oci.image.layer.v1.tar+gzip","size":1,"digest":"` + good.Layers[0].Digest.String() + `"}]`
 	for name, c := range map[string]struct{ config, layers, want string }{
-		"no-diff-ids":   {head + `}}`, layers, "1 layers, and its configuration 0"},
+		"no-diff-ids":   {head + `}}`, layers, "1 layers, but its configuration lists 0"},
 		"empty-diff-id": {head + `,"diff_ids":[""]}}`, layers, "sha"},
 		"no-digest":     {head + `,"diff_ids":["` + good.Layers[0].Digest.String() + `"]}}`, `"layers":[{}]`, "digest"},
 		"text":          {"text", layers, "configuration"},

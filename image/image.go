@@ -91,7 +91,7 @@ func newImage(digest v1.Hash, m *v1.Manifest, config []byte) (*Image, error) {
 	}
 	diffs := img.Config.RootFS.DiffIDs
 	if len(diffs) != len(m.Layers) {
-		return nil, fmt.Errorf("image %s has %d layers, and its configuration %d", img.ID, len(m.Layers), len(diffs))
+		return nil, fmt.Errorf("image %s has %d layers, but its configuration lists %d", img.ID, len(m.Layers), len(diffs))
 	}
 	if slices.Contains(diffs, v1.Hash{}) {
 		return nil, fmt.Errorf("configuration %s has an empty diff ID", img.ID)
@@ -146,7 +146,7 @@ var (
 	// version has stored one that cannot be used.
 	errBroken = errors.New("the stored image is damaged, pull or load it again")
 	// errTooLarge is returned before more than the limit is in memory.
-	errTooLarge = fmt.Errorf("a manifest or configuration of more than %d MiB", maxManifest>>20)
+	errTooLarge = fmt.Errorf("a manifest or configuration has more than %d MiB", maxManifest>>20)
 )
 
 // readBlob returns the contents of a small blob.

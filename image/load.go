@@ -104,7 +104,7 @@ func (a *imageArchive) read(ctx context.Context, t *tar.Reader) error {
 			return fmt.Errorf("this is not an archive of images: %w", err)
 		}
 		if len(a.files)+len(a.links) >= maxArchiveFiles {
-			return fmt.Errorf("an archive of more than %d files", maxArchiveFiles)
+			return fmt.Errorf("the archive has more than %d files", maxArchiveFiles)
 		}
 		if err := ctx.Err(); err != nil {
 			return err

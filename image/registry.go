@@ -282,7 +282,7 @@ func (s *Store) fetchRest(ctx context.Context, r *repository, l v1.Descriptor, i
 
 var (
 	errTooLong = errors.New("the registry sends more than the manifest says")
-	errNoRange = errors.New("the registry cannot continue a download")
+	errNoRange = errors.New("the registry cannot resume a download")
 )
 
 // worthRetry reports whether the request may succeed later.

@@ -92,7 +92,7 @@ func (i *Image) namesOf(n Name) (names []string) {
 }
 
 func inUse(name string) error {
-	return fmt.Errorf("unable to remove %s: %w by a container: stop that first, or use --force", name, ErrInUse)
+	return fmt.Errorf("unable to remove %s: %w by a container: stop the container first, or use --force", name, ErrInUse)
 }
 
 // removeID removes an image with all its names. The store may contain the image with

@@ -309,7 +309,7 @@ func findByID(images []*Image, id string) (*Image, error) {
 			continue // the same image with another manifest, as after a registry has compressed it again
 		}
 		if found != nil {
-			return nil, fmt.Errorf("%s is the beginning of several image IDs: use more digits", id)
+			return nil, fmt.Errorf("%s is a prefix of several image IDs: use more digits", id)
 		}
 		found = img
 	}

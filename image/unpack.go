@@ -105,7 +105,7 @@ func (s *Store) unpackBlob(ctx context.Context, task string, blob, diff v1.Hash)
 	case l.Irregular:
 		return errIrregular
 	case l.diff() != diff:
-		return fmt.Errorf("it has diff ID %s, and the image's configuration says %s", l.DiffID, diff.Hex)
+		return fmt.Errorf("it has diff ID %s, but the image's configuration says %s", l.DiffID, diff.Hex)
 	}
 	return l.commit()
 }

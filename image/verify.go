@@ -204,7 +204,7 @@ func statDamage(st *unix.Stat_t, h *tar.Header) string {
 		return "has lost its owner"
 	// A file system may clamp a time that does not fit into 32 bits, and that is no damage.
 	case isFile && modified >= 0 && modified < math.MaxInt32 && time.Unix(st.Mtim.Unix()).Unix() != modified:
-		return "has another time"
+		return "has another modification time"
 	}
 	return ""
 }

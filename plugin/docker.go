@@ -150,6 +150,6 @@ func (d *Docker) name(ctx context.Context, pid int, endpoint string) {
 		}
 	}
 	if err != nil {
-		d.Log.Warn("cannot name a container from docker on its network", "endpoint", endpoint, "error", err)
+		d.Log.Warn("cannot register the name of a Docker container on its network", "endpoint", endpoint, "error", err)
 	}
 }

@@ -154,7 +154,7 @@ func (in Installation) files(engine string) ([]file, error) {
 		return []file{{path: filepath.Join(dir, "ovnd.spec"), text: in.Host + "\n", mode: 0o644}}, nil
 	}
 	if os.Geteuid() == 0 {
-		return nil, fmt.Errorf("cannot install for %s of root: run this command as the user who runs the containers", engine)
+		return nil, fmt.Errorf("cannot install for %s as root: run this command as the user who runs the containers", engine)
 	}
 	libexec := filepath.Join(home, ".local/libexec")
 	var files []file

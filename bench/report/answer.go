@@ -51,7 +51,7 @@ func (r *Report) answer() []string {
 
 func (r *Report) packetCost(b *Benchmark) string {
 	const tcpHeaders = 52 // IPv4, and TCP with timestamps
-	metric, whose := hostCPU, "with the kernel's and the traffic's"
+	metric, whose := hostCPU, "including the kernel and the traffic generator"
 	if b.hostCPUIndex() < 0 {
 		metric, whose = ownCPU, "in the subject's own processes"
 	}
@@ -118,7 +118,7 @@ func cheaperCipher(names [2]string, results [2]*Result) string {
 			return fmt.Sprintf("%s, but %s takes %s × the CPU time of %s.", same, name, ratio.withInterval(), names[1-i])
 		}
 	}
-	return same + `, nor one that takes less CPU time: "ovnd bench encap" compares them.`
+	return same + `, nor one that takes less CPU time: "ovnd bench encap" compares the ciphers.`
 }
 
 func (r *Report) fasterCipher(b *Benchmark) string {

@@ -316,7 +316,7 @@ func (c *Comparison) summary() string {
 	if slices.ContainsFunc(c.Changes, func(c Change) bool { return c.hasTooFewRounds() }) {
 		text += fmt.Sprintf(" Some have too few rounds to show any change: give both runs --rounds %d or more.", fewestRounds)
 	}
-	text += " Shown are these, and the main metrics of each benchmark."
+	text += " The table shows the significant changes, and the main metrics of each benchmark."
 	if slices.ContainsFunc(c.Changes, func(o Change) bool { return c.shows(&o) && (o.Old.isVague() || o.New.isVague()) }) {
 		text += " " + unknownReason + "."
 	}

@@ -42,7 +42,7 @@ func (r *Report) dropHostCPU(b *Benchmark) {
 	if r.saturatesHost(b) {
 		note += "all CPUs were busy at a fixed rate: stop other programs, or lower --udp-rate"
 	} else {
-		note += "the subjects took less than half of it: it counts all other programs too"
+		note += "the subjects took less than half of it, because it includes all other programs"
 	}
 	b.Metrics = slices.Delete(b.Metrics, i, i+1)
 	if !slices.Contains(r.Notes, note) {

@@ -145,7 +145,7 @@ func (r *Report) pageLegend() string {
 	}
 	text += ", and below them the 95 % confidence interval. In plots a dot is a round."
 	if r.hasBaselines() {
-		text += fmt.Sprintf(" ×: median of the rounds' ratios, with the p of a paired t-test: from %g on the difference may be chance.", Alpha)
+		text += fmt.Sprintf(" ×: median of the rounds' ratios, with the p of a paired t-test: if p is %g or more, the difference may be due to chance.", Alpha)
 	}
 	return text
 }

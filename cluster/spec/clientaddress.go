@@ -34,16 +34,16 @@ func targetPorts(s *swarmapi.ServiceSpec, protocol swarmapi.PortConfig_Protocol)
 func warnClientAddress(sw *Swarm, s *swarmapi.ServiceSpec) (texts []string) {
 	const label, useProxy = "label " + directory.LabelClientAddress, ": use the value proxy-protocol"
 	mode, _ := directory.ClientAddressOf(s.Annotations.Labels) // checkClientAddress reports the error
-	effect := "tasks there, and all tasks for the clients that ask there, see a node's address"
+	effect := "tasks see a node's address instead of the client's if they run there, or if the client connects there"
 	switch c := s.Task.GetContainer(); {
 	case mode == directory.ClientAddressNode:
 		return nil
 	case s.Endpoint == nil || len(s.Endpoint.Ports) == 0:
 		return []string{label + " has no effect without a published port"}
 	case mode == directory.ClientAddressProxy:
-		effect = "the clients that ask there are refused, and tasks there accept a forged PROXY header"
+		effect = "clients that connect there are refused, and tasks there accept a forged PROXY header"
 		if len(targetPorts(s, swarmapi.ProtocolUDP)) > 0 {
-			texts = append(texts, label+"=proxy-protocol has no effect on UDP ports: the value keep has")
+			texts = append(texts, label+"=proxy-protocol has no effect on UDP ports: only the value keep works for UDP")
 		}
 	case c != nil && IsSidecar(c.Image):
 		return []string{label + "=keep has no effect on sidecars" + useProxy}
@@ -68,12 +68,12 @@ func warnHeaderChange(sw *Swarm, s, current *swarmapi.ServiceSpec) []string {
 	switch {
 	case had == has:
 	case keepsServers && had && len(targetPorts(s, swarmapi.ProtocolTCP)) > 0:
-		return []string{fmt.Sprintf("the running servers of service %s get no PROXY header from now on, so one that still expects it lets any client "+
+		return []string{fmt.Sprintf("the running servers of service %s get no PROXY header from now on, so a server that still expects the header lets any client "+
 			"claim any address: change the server's setting first, or set %s=proxy-protocol again", s.Annotations.Name, directory.LabelClientAddress)}
 	case !keepsServers && len(targetPorts(current, swarmapi.ProtocolTCP)) > 0:
 		if old := sw.nodesBefore(12); len(old) > 0 {
-			return []string{fmt.Sprintf("%s cannot keep the PROXY header of each old task of service %s, so until the update ends requests can fail, "+
-				"and clients can claim any address: that needs an ovnd newer than 0.11", someNodes(old), s.Annotations.Name)}
+			return []string{fmt.Sprintf("%s cannot keep the PROXY header setting of the old tasks of service %s. Until the update ends, requests can fail, "+
+				"and clients can claim any address. Preventing that needs an ovnd newer than 0.11", someNodes(old), s.Annotations.Name)}
 		}
 	}
 	return nil

@@ -41,11 +41,11 @@ func warnDrainDelay(sw *Swarm, s, current *swarmapi.ServiceSpec) []string {
 	}
 	texts := sw.warnOlderThan(12, "stop without the wait of "+label)
 	if old := slices.DeleteFunc(sw.nodesBefore(12), func(name string) bool { return !sw.hasManager(name) }); len(old) > 0 {
-		texts = append(texts, fmt.Sprintf("%s cannot pass changes of %s on to running tasks, and a proxy that asks there keeps the tasks of a node that stops: upgrade all managers",
+		texts = append(texts, fmt.Sprintf("%s cannot pass changes of %s on to running tasks, and a reverse proxy that reads the API there keeps using the tasks of a node that is stopping: upgrade all managers",
 			someNodes(old), label))
 	}
 	if c := s.Task.GetContainer(); c != nil && IsSidecar(c.Image) {
-		texts = append(texts, fmt.Sprintf("%s has no effect on sidecars that are guests: start those with \"ovnd up --stop-delay %v\"", label, drainDelayOf(s)))
+		texts = append(texts, fmt.Sprintf("%s has no effect on sidecars that are guests: start such sidecars with \"ovnd up --stop-delay %v\"", label, drainDelayOf(s)))
 	}
 	return texts
 }

@@ -25,7 +25,7 @@ func checkEgress(s *swarmapi.ServiceSpec, networks []*swarmapi.Network) error {
 	p.add(errdefs.InvalidParameter(policy.CheckEgress(s.Annotations.Labels)))
 	c := s.Task.GetContainer()
 	if policy.EgressOf(c.Labels).Limited {
-		p.add(invalid("label %s is on the containers, where it limits nothing: give it to the service, by --label or below deploy.labels", label))
+		p.add(invalid("label %s is on the containers, where it limits nothing: set it on the service, with --label or under deploy.labels", label))
 	}
 	switch {
 	case !policy.EgressOf(s.Annotations.Labels).Limited:
@@ -65,7 +65,7 @@ func warnEgress(sw *Swarm, s *swarmapi.ServiceSpec) (warnings []string) {
 	if len(old) > 0 {
 		effect := fmt.Sprintf("tasks of service %s do not run there", name)
 		if egress.Audited {
-			effect = fmt.Sprintf("its audit of service %s reports public hosts too", name)
+			effect = fmt.Sprintf("the audit of service %s there reports public hosts too", name)
 		}
 		warnings = append(warnings, fmt.Sprintf("%s cannot read the entry * of the label %s, so %s: upgrade ovnd there", someNodes(old), policy.LabelEgress, effect))
 	}

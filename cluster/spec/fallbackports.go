@@ -53,7 +53,7 @@ func warnFallbackPorts(sw *Swarm, s *swarmapi.ServiceSpec, current *swarmapi.Ser
 	}
 	moved := directory.WarnOfFallbacks(others.moves(someNodes), directory.DescribeFallbacks)
 	if len(moved) > 0 && (before.isGuess() || after.isGuess()) {
-		moved = append(moved, "A port in host mode opens only on the nodes that get a task of its service, so some of these nodes may not change")
+		moved = append(moved, "A port in host mode opens only on the nodes that run a task of its service, so the ports may stay as they are on some of these nodes")
 	}
 	return append(warnings, moved...)
 }

@@ -49,7 +49,7 @@ func hostIPs(p *swarmapi.PortConfig, labels map[string]string) (addrs []netip.Ad
 func checkHostIPs(s *swarmapi.ServiceSpec) error {
 	var p problems
 	for _, key := range hostIPLabels(s.Annotations.Labels) {
-		p.add(invalid("label %s is on the service, where it has no effect: give it to the containers, by --container-label", key))
+		p.add(invalid("label %s is on the service, where it has no effect: set it on the containers, with --container-label", key))
 	}
 	ports := make(map[string]*swarmapi.PortConfig) // by label
 	if s.Endpoint != nil && hasHostIPs(s) {

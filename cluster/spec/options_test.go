@@ -56,7 +56,7 @@ func TestCheckedServiceOptions(t *testing.T) {
 		"swarm.SELinuxContext.Role":            {selinux(swarm.SELinuxContext{Role: "x"}), "SELinuxContext is not supported"},
 		"swarm.SELinuxContext.Type":            {selinux(swarm.SELinuxContext{Type: "x"}), "SELinuxContext is not supported"},
 		"swarm.SELinuxContext.Level":           {selinux(swarm.SELinuxContext{Level: "x"}), "SELinuxContext is not supported"},
-		"swarm.SeccompOpts.Profile":            {privileges(swarm.Privileges{Seccomp: &swarm.SeccompOpts{Mode: swarm.SeccompModeCustom, Profile: []byte("{")}}), "it is no JSON"},
+		"swarm.SeccompOpts.Profile":            {privileges(swarm.Privileges{Seccomp: &swarm.SeccompOpts{Mode: swarm.SeccompModeCustom, Profile: []byte("{")}}), "it is not valid JSON"},
 		"swarm.ConfigReference.Runtime": {of(func(c *swarm.ContainerSpec) {
 			c.Configs = []*swarm.ConfigReference{{ConfigName: "c", Runtime: &swarm.ConfigReferenceRuntimeTarget{}}}
 		}), "--config c without a file is not supported"},

@@ -155,10 +155,10 @@ func portShortage(n *swarmapi.Node, mesh, host portCount, inMesh bool) string {
 	}
 	if !knowsRanges(n) {
 		if most := min(legacyOpenPorts, limit/legacyFilesPerPort); inMesh && mesh.total() > most {
-			return fmt.Sprintf("the services have %d, and its release opens about %d with a limit of %d open files: upgrade ovnd there", mesh.total(), most, limit)
+			return fmt.Sprintf("the services have %d ports, and its version of ovnd opens only about %d with a limit of %d open files: upgrade ovnd there", mesh.total(), most, limit)
 		}
 		if 2*host.total() > limit { // it opens each for IPv4 and IPv6
-			return fmt.Sprintf("its release needs more than its limit of %d open files for %d ports: upgrade ovnd there", limit, host.total())
+			return fmt.Sprintf("its version of ovnd needs more than the limit of %d open files for %d ports: upgrade ovnd there", limit, host.total())
 		}
 		return ""
 	}

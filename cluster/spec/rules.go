@@ -111,7 +111,7 @@ func checkRules(s *swarmapi.ServiceSpec, networks []*swarmapi.Network) error {
 	_, err = policy.IsAudited(s.Annotations.Labels)
 	p.add(errdefs.InvalidParameter(err))
 	for _, key := range slices.Sorted(maps.Keys(policy.Labels(s.Task.GetContainer().Labels))) {
-		p.add(invalid("label %q is on the containers, where it protects nothing: give it to the service, by --label or below deploy.labels", key))
+		p.add(invalid("label %q is on the containers, where it protects nothing: set it on the service, with --label or under deploy.labels", key))
 	}
 	if !hasRules(s) {
 		return p.err()

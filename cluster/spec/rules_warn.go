@@ -74,7 +74,7 @@ func ineffectiveLabels(s *swarmapi.ServiceSpec) []string {
 	rules, _ := policy.ParseRules(own) // checkRules reports the error
 	for i, r := range rules {
 		if j := slices.IndexFunc(rules[:i], func(other policy.Rule) bool { return other.Ports == r.Ports }); j >= 0 {
-			texts = append(texts, fmt.Sprintf("labels %s and %s are for the same ports, and the sources of both get in: keep one", rules[j].Key, r.Key))
+			texts = append(texts, fmt.Sprintf("labels %s and %s are for the same ports, so the sources of both may connect: keep one of the labels", rules[j].Key, r.Key))
 		}
 		texts = append(texts, warnPublishedNumber(s, &r)...)
 	}
@@ -127,7 +127,7 @@ func warnOldNodes(nodes []*swarmapi.Node, s *policy.Service) (warnings []string)
 		}
 	}
 	if len(unable) > 0 {
-		warnings = append(warnings, fmt.Sprintf("%s cannot enforce rules: tasks of service %s do not run there, and it refuses what the load balancers there pass on; "+
+		warnings = append(warnings, fmt.Sprintf("%s cannot enforce rules: tasks of service %s do not run there, and the service refuses connections from the load balancers there; "+
 			"upgrade ovnd there, or let clients on Docker's nodes use the name tasks.%[2]s", someNodes(unable), s.Name))
 	}
 	rules, _ := policy.ParseRules(s.Labels) // checkRules reports the error

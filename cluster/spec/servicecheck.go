@@ -159,7 +159,7 @@ func checkEndpointSpec(e *swarmapi.EndpointSpec) error {
 		p.add(checkName("-p name", port.Name, maxName))
 	}
 	if ingress > maxServicePorts {
-		p.addf("-p names %d ports: a service publishes %d at most on all nodes: publish fewer, the rest with -p mode=host,published=FIRST-LAST,target=FIRST-LAST or by a second service", ingress, maxServicePorts)
+		p.addf("-p names %d ports: a service publishes %d at most in ingress mode: publish fewer, or publish the rest with -p mode=host,published=FIRST-LAST,target=FIRST-LAST or in a second service", ingress, maxServicePorts)
 	}
 	return p.err()
 }
@@ -201,7 +201,7 @@ func checkTemplates(s *swarmapi.ServiceSpec, c *swarmapi.ContainerSpec) error {
 	expand := func(what, value string) string {
 		out, err := ctx.Expand(value)
 		if err != nil {
-			p.addf(`%s%s: double braces begin a template, and this one fails. To have them as they are, write %s%s (%w)`,
+			p.addf(`%s%s: double braces begin a template, and this template is invalid. For literal braces, write %s%s (%w)`,
 				what, value, what, escapeBraces(value), err)
 			return ""
 		}

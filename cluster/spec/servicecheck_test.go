@@ -79,7 +79,7 @@ func TestCheckServiceSpec(t *testing.T) {
 		{"negative grace", func(_ *swarmapi.ServiceSpec, c *swarmapi.ContainerSpec) {
 			c.StopGracePeriod = gogotypes.DurationProto(-time.Second)
 		}, "--stop-grace-period -1s: it must not be negative"},
-		{"unknown field", env("FORMAT={{ .Status }}"), `--env FORMAT={{ .Status }}: double braces begin a template, and this one fails. To have them as they are, write --env FORMAT={{"{{"}} .Status }}`},
+		{"unknown field", env("FORMAT={{ .Status }}"), `--env FORMAT={{ .Status }}: double braces begin a template, and this template is invalid. For literal braces, write --env FORMAT={{"{{"}} .Status }}`},
 		{"no template", env("A={{}}"), `write --env A={{"{{"}}}}`},
 		{"escaped", env(`FORMAT={{"{{"}} .Status }}`), ""},
 		{"one brace", env(`JSON={"a":{"b":1}}`), ""},

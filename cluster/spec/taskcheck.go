@@ -75,7 +75,7 @@ func privilegeRefusals(c *swarmapi.ContainerSpec) []refusal {
 		{c.Isolation != swarmapi.ContainerIsolationDefault, "--isolation", "it is for Windows; leave it out"},
 		{p.CredentialSpec != nil, "--credential-spec", "it is for Windows; leave it out"},
 		{selinux != nil && selinux.User+selinux.Role+selinux.Type+selinux.Level != "", "Privileges.SELinuxContext", "tasks have no SELinux label of their own; leave it out"},
-		{p.Seccomp != nil && p.Seccomp.Mode == swarmapi.Privileges_SeccompOpts_CUSTOM && !json.Valid(p.Seccomp.Profile), "Privileges.Seccomp.Profile", "it is no JSON; give a profile in Docker's format"},
+		{p.Seccomp != nil && p.Seccomp.Mode == swarmapi.Privileges_SeccompOpts_CUSTOM && !json.Valid(p.Seccomp.Profile), "Privileges.Seccomp.Profile", "it is not valid JSON; give a profile in Docker's format"},
 	}
 }
 

@@ -266,7 +266,7 @@ func logLimits(d *swarmapi.Driver) (LogLimits, error) {
 			p.addf("--log-opt %s is not supported: use max-size and max-file", k)
 		}
 		if err != nil || limits.MaxSize < 0 || limits.MaxFiles < 0 {
-			p.addf("--log-opt %s=%s: want a positive number, of bytes with k, m or g for max-size", k, v)
+			p.addf("--log-opt %s=%s: want a positive number (max-size is in bytes, and may end in k, m or g)", k, v)
 			limits = LogLimits{}
 		}
 	}

@@ -154,7 +154,7 @@ func warnOtherVolumes(old, s *swarmapi.ServiceSpec) (warnings []string) {
 		if m.Type == swarmapi.MountTypeVolume && m.Source != "" {
 			now = "volume " + m.Source
 		}
-		warnings = append(warnings, fmt.Sprintf("service %s: %s changes from volume %s to %s. The files stay in %s: mount that again if the service needs them",
+		warnings = append(warnings, fmt.Sprintf("service %s: %s changes from volume %s to %s. The files stay in %s: mount that volume again if the service needs them",
 			s.Annotations.Name, m.Target, was, now, was))
 	}
 	return warnings

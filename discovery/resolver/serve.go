@@ -153,7 +153,7 @@ func (c *client) retries(ctx context.Context, failures int, err error) bool {
 		return false
 	}
 	if failures == 1 {
-		c.s.log.Warn("DNS socket", "error", err)
+		c.s.log.Warn("cannot receive on a DNS socket", "error", err)
 	}
 	select {
 	case <-ctx.Done():
@@ -239,7 +239,7 @@ func readFrame(r io.Reader, buf []byte) (int, error) {
 	}
 	n := int(binary.BigEndian.Uint16(buf))
 	if n > len(buf) {
-		return 0, fmt.Errorf("a query of %d bytes", n)
+		return 0, fmt.Errorf("the query is too large: %d bytes", n)
 	}
 	return io.ReadFull(r, buf[:n])
 }

@@ -13,7 +13,7 @@ func checkFiles(op *pb.FileOp, inputs int) error {
 	for i, a := range op.Actions {
 		continues := a.Input == int64(inputs+i-1) || i == 0 && a.Input < int64(inputs)
 		if !continues || a.SecondaryInput >= int64(inputs) {
-			return refuse("ovnd has only the file operations of Dockerfiles")
+			return refuse("ovnd supports only the file operations that Dockerfiles use")
 		}
 	}
 	if len(op.Actions) == 0 {

@@ -24,7 +24,7 @@ func checkSource(op *pb.SourceOp) error {
 	case "git":
 		return refuse("Git sources are not supported: clone the repository, and use its directory as the context")
 	default:
-		return refuse("ovnd builds from no %s source", scheme)
+		return refuse("%s sources are not supported", scheme)
 	}
 }
 

@@ -7,7 +7,7 @@ import (
 	"github.com/ovnd/ovnd/api/types"
 )
 
-const faultRemedy = `It ends with its "ovnd fault" command`
+const faultRemedy = `The fault ends when its "ovnd fault" command ends`
 
 // brokenByFault reports whether a fault explains why an attempt got no answer or was refused. Few servers answer a
 // datagram anyway.

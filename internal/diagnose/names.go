@@ -142,11 +142,11 @@ func (e *explainer) failOtherNetwork(found []Name) {
 	remedy := "Create a network, and add both to it"
 	switch {
 	case len(theirs) > 0 && e.source.Service != "":
-		remedy = fmt.Sprintf(`Add one to a network of the other: "ovnd service update --network-add %s %s"`, theirs[0], e.source.Service)
+		remedy = fmt.Sprintf(`Add the source to a network of the destination: "ovnd service update --network-add %s %s"`, theirs[0], e.source.Service)
 	case len(theirs) > 0:
 		remedy = fmt.Sprintf("Connect %s to network %s", e.sourceName(), theirs[0])
 	case len(e.Networks) > 0:
-		remedy = fmt.Sprintf(`Add it to one: "ovnd service update --network-add %s %s"`, e.Networks[0], to.owner())
+		remedy = fmt.Sprintf(`Add the destination to a network of the source: "ovnd service update --network-add %s %s"`, e.Networks[0], to.owner())
 	}
 	e.fail(types.StepNetwork, fmt.Sprintf("no shared network: %s is on %s, and %s is on %s", e.sourceName(), networks(e.Networks), e.req.Host, networks(theirs)), remedy)
 }

@@ -37,11 +37,11 @@ func (e *explainer) explainUnlisted() {
 	case lacking[0].Private:
 		text += " (no wildcard allows its private address)"
 	case notAddress == nil && !e.isAddress():
-		text += " (the task dials this address of " + host + " without a lookup that its node knows)"
+		text += " (the task dials this address of " + host + " without a lookup that its node has seen)"
 		remedy = "Restart the task, or list the address. " + remedy
 	}
 	if e.Unlisted.Audited {
-		e.warn(types.StepRules, text+", which passes only as an audit", remedy)
+		e.warn(types.StepRules, text+"; the connection passes only because the allowlist is in audit mode", remedy)
 	} else {
 		e.fail(types.StepRules, text, remedy)
 	}

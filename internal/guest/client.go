@@ -147,7 +147,7 @@ func (c *Client) Close() error {
 // Leave is like Close, and also ends the guest's access and forgets its identity.
 func (c *Client) Leave() error {
 	if err := c.end(true); err != nil && !errors.Is(err, ErrEnded) {
-		c.log.Warn(`no manager was told that this guest has left: "ovnd guest rm" there removes it`, "error", err)
+		c.log.Warn(`no manager was told that this guest has left: remove it with "ovnd guest rm" on a manager`, "error", err)
 	}
 	if c.cfg.Dir == "" {
 		return nil

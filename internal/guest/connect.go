@@ -33,7 +33,7 @@ const (
 	forgottenAfter = 10 * time.Second
 )
 
-var errUnknown = errors.New("it does not know the invitation, which is of another swarm or ended long ago")
+var errUnknown = errors.New("it does not know the invitation, which belongs to another swarm or ended long ago")
 
 // noManager returns the error of a guest without a connection.
 func noManager(cause error) error {
@@ -59,7 +59,7 @@ func (c *Client) run(ctx context.Context) {
 		case errors.Is(err, ErrEnded) && !welcomed && c.identity.renew():
 			continue
 		case s == nil && welcomed && c.wasAwayTooLong(err) && c.identity.replaceKey():
-			c.log.Info("joining again: the swarm has given this guest up during its absence")
+			c.log.Info("joining again: the swarm has removed this guest because it was away too long")
 			c.setDisconnected(noManager(err), false)
 			continue
 		case c.isFinal(err, round):
@@ -95,7 +95,7 @@ func (c *Client) noteUnknown(since time.Time, err error) time.Time {
 		return time.Now()
 	}
 	if time.Since(since) > forgottenAfter && !c.forgotten.Swap(true) {
-		c.log.Error("the manager does not know this guest's invitation: if it has started a new swarm, the guest needs a new one", "error", err)
+		c.log.Error("the manager does not know this guest's invitation: if it has started a new swarm, the guest needs a new invitation", "error", err)
 	}
 	return since
 }
@@ -166,7 +166,7 @@ func (c *Client) open(ctx context.Context, managers []string, hasLink bool) (*se
 	}
 	if w.Index != 0 && conn.direct && !c.cfg.NoUDP {
 		if err := s.openUDP(conn.RemoteAddr(), w); err != nil {
-			c.log.Warn("packets take the TLS connection only", "error", err)
+			c.log.Warn("cannot set up UDP: packets use only the TLS connection", "error", err)
 		}
 	}
 	c.log.Info("connected to a manager", "manager", conn.manager, "guest", w.GuestID)
@@ -205,7 +205,7 @@ func (s *session) greet(ctx context.Context) (*wire.Welcome, error) {
 	case m.Error != nil:
 		return nil, m.Error
 	case m.Welcome == nil || m.Welcome.GuestID == "":
-		return nil, fmt.Errorf("%w: no welcome", wire.ErrProtocol)
+		return nil, fmt.Errorf("%w: the manager has sent no welcome message", wire.ErrProtocol)
 	}
 	return cleanWelcome(m.Welcome), nil
 }

@@ -90,7 +90,7 @@ func (c *Client) addEndpoint(e *Endpoint) error {
 	case c.final:
 		return c.err
 	case len(c.endpoints) >= wire.MaxEndpoints:
-		return cerrdefs.ErrResourceExhausted.WithMessage(fmt.Sprintf("a guest can have %d addresses: stop a container, a command or an exposed program", wire.MaxEndpoints))
+		return cerrdefs.ErrResourceExhausted.WithMessage(fmt.Sprintf("a guest can have at most %d addresses: stop a container, a command or an exposed program", wire.MaxEndpoints))
 	}
 	c.endpoints[e.key] = e
 	return nil

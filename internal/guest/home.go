@@ -84,7 +84,7 @@ func (s *session) tryBest(managers []string, fault *linkFault) string {
 		}
 		err = errBadLink // it is farther than at the last question
 	}
-	s.c.log.Debug("a manager has failed its trial", "manager", best, "error", err)
+	s.c.log.Debug("not moving to a manager: the test of its link has failed", "manager", best, "error", err)
 	if errors.Is(err, errBadLink) && s.staying.Err() == nil {
 		ranking.avoid(best)
 		s.looks = 0 // for the next best

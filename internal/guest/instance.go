@@ -26,7 +26,7 @@ func (c *Client) Serve(ctx context.Context, t *wire.Target, ports wire.Ports) (*
 		return r, r.direct, err
 	}
 	if len(t.Networks) == 0 {
-		return nil, nil, fmt.Errorf("%w: no network", wire.ErrProtocol)
+		return nil, nil, fmt.Errorf("%w: the manager's answer names no network", wire.ErrProtocol)
 	}
 	if r.endpoint, err = c.Attach(ctx, t.Networks[0]); err != nil { // an older manager proxies the connections
 		return nil, nil, err
@@ -59,7 +59,7 @@ func (c *Client) resumeInstances(ctx context.Context, s *session) error {
 			continue
 		}
 		if isDirect := r.endpoint == nil; isDirect != (s.revision > 0) {
-			r.end(errors.New("the manager has another version"))
+			r.end(errors.New("the guest has connected to a manager with another version of ovnd"))
 			continue
 		}
 		err := r.resume(ctx, s)

@@ -24,7 +24,7 @@ const renewalLag = 10 * time.Second
 
 // ErrJoinAnew means that only a second guest can use an invitation: it is one of another swarm or for other networks,
 // the guest's access has ended, or a manager has an older version.
-var ErrJoinAnew = errors.New("the invitation needs a new guest")
+var ErrJoinAnew = errors.New("this guest cannot switch to the new invitation, and has to join again as a new guest")
 
 // HasInvitation reports whether a token is one of the guest's own invitation.
 func (c *Client) HasInvitation(token string) bool {
@@ -45,7 +45,7 @@ func (c *Client) Renew(ctx context.Context, token string, managers, services []s
 		}
 	}
 	if err := c.identity.announce(t); err != nil {
-		c.log.Warn("a crash during this renewal may cost a use of the new invitation", "error", err)
+		c.log.Warn("cannot save the pending invitation: a crash during this renewal may waste one of its uses", "error", err)
 	}
 	w, err := c.askToRenew(ctx, t, services)
 	if errors.Is(err, io.EOF) || errors.Is(err, errLinkLost) { // the manager is old, or has just stopped
@@ -61,7 +61,7 @@ func (c *Client) Renew(ctx context.Context, token string, managers, services []s
 		return err
 	}
 	if err := c.identity.setInvitation(t); err != nil {
-		c.log.Warn("the new invitation is not remembered", "error", err)
+		c.log.Warn("cannot save the new invitation in the state directory", "error", err)
 	}
 	c.awaitWelcome(ctx, w)
 	return nil
@@ -87,7 +87,7 @@ func (c *Client) askToRenew(ctx context.Context, t *wire.Token, services []strin
 	case err != nil:
 		return nil, cmp.Or(context.Cause(ctx), err)
 	case m.Welcome == nil:
-		return nil, fmt.Errorf("%w: no welcome", wire.ErrProtocol)
+		return nil, fmt.Errorf("%w: the manager has sent no welcome message", wire.ErrProtocol)
 	}
 	return cleanWelcome(m.Welcome), nil
 }
@@ -159,7 +159,7 @@ func (c *Client) JoinWith(ctx context.Context, token string, managers []string) 
 func (c *Client) Displace(other *Client) {
 	other.identity.giveUpDir()
 	if err := c.identity.saveAgain(); err != nil {
-		c.log.Warn("the guest's invitation is not remembered", "error", err)
+		c.log.Warn("cannot save the guest's invitation in the state directory", "error", err)
 	}
 }
 

@@ -95,7 +95,7 @@ func (s *session) awaitBetter() (managers []string, why string) {
 	}
 	for settled := false; s.ctx.Err() == nil; {
 		if s.staying.Err() != nil {
-			return append(s.otherManagers(), s.manager), "its manager stops" // as a name, its own may lead to others too
+			return append(s.otherManagers(), s.manager), "its manager is stopping" // as a name, its own may lead to others too
 		}
 		select {
 		case <-s.staying.Done():
@@ -107,7 +107,7 @@ func (s *session) awaitBetter() (managers []string, why string) {
 				better, why = s.findLeader(), "its manager is cut off from the swarm"
 			} else {
 				better, settled = s.findHome()
-				why = "sidecars spread over the near managers"
+				why = "sidecars spread over the nearest managers"
 				if fault := s.fault.Load(); fault != nil {
 					why = "its link " + fault.text
 				}

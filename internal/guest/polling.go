@@ -39,6 +39,6 @@ func (p *polling) applyLocked() {
 		return
 	}
 	if err := p.socket.SetPoller(p.poller); err != nil {
-		p.log.Warn("packets take the TLS connection, which is slower", "error", err)
+		p.log.Warn("packets use the TLS connection instead of UDP, which is slower", "error", err)
 	}
 }

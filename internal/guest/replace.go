@@ -40,7 +40,7 @@ func targetOf(m *wire.Message, err error) (*wire.Target, error) {
 	case err != nil:
 		return nil, err
 	case m.Target == nil:
-		return nil, fmt.Errorf("%w: no service", wire.ErrProtocol)
+		return nil, fmt.Errorf("%w: the manager's answer names no service", wire.ErrProtocol)
 	}
 	m.Target.Service = wire.Printable(m.Target.Service)
 	return m.Target, nil

@@ -192,7 +192,7 @@ func (s *session) apply(m *wire.Message) {
 		s.leave()
 	}
 	if notSaved != nil {
-		s.c.log.Warn("the manager's news are not remembered", "error", notSaved)
+		s.c.log.Warn("cannot save an update from the manager in the state directory", "error", notSaved)
 	}
 }
 

@@ -41,10 +41,10 @@ func KeyReplacementWarnings(nodes []swarm.Node, awaited map[string]string) (warn
 	}
 	const cause = "the swarm's keys are being replaced, and these nodes reach no manager: "
 	if len(away) > 0 {
-		warnings = append(warnings, cause+listNodes(away)+". They are cut off from the other nodes until they reach one")
+		warnings = append(warnings, cause+listNodes(away)+". They are cut off from the other nodes until they reach a manager")
 	}
 	if len(docker) > 0 {
-		warnings = append(warnings, cause+listNodes(docker)+". Restart Docker there when they reach one again")
+		warnings = append(warnings, cause+listNodes(docker)+". Restart Docker there when they reach a manager again")
 	}
 	return warnings
 }

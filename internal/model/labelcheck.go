@@ -85,9 +85,9 @@ func check(place LabelPlace, key string) string {
 		return ""
 	}
 	if l.places[0] == OnTask {
-		return "give it to a service's containers, by --container-label"
+		return "set it on a service's containers, with --container-label"
 	}
-	return "give it to a service, by --label or below deploy.labels"
+	return "set it on a service, with --label or under deploy.labels"
 }
 
 // toASCII makes a key with other characters resemble the one that it looks like. A letter of another script, such as

@@ -42,13 +42,13 @@ func TestWarnings(t *testing.T) {
 		{OnService, "ovnd.host-ip.80", "--container-label"},
 		{OnTask, "ovnd.vip", "deploy.labels"},
 		{OnContainer, "ovnd.audit", ""},
-		{OnContainer, "ovnd.vip", "give it to a service"},
+		{OnContainer, "ovnd.vip", "set it on a service"},
 		{OnService, "\u200bovnd.vip", "mean ovnd.vip?"},
 		{OnTask, "ovnd.host-\u00adip.80", "mean ovnd.host-ip.80?"},
 		{OnService, "\u043evnd.allow.80", "mean ovnd.allow.80?"},
 		{OnService, "ovnd\uff0eegress", "mean ovnd.egress?"},
 		{OnService, "größe", ""},
-		{OnNetwork, "ovnd.allow.80", "give it to a service"},
+		{OnNetwork, "ovnd.allow.80", "set it on a service"},
 	} {
 		got := strings.Join(CheckLabels(c.place, map[string]string{c.key: "x"}), "")
 		if (got == "") != (c.want == "") || !strings.Contains(got, c.want) {

@@ -26,7 +26,7 @@ func SidecarPorts(env []string, published []directory.Port) (ports []directory.P
 		for _, text := range portsIn(env, name) {
 			protocol, number, ok := parsePort(text)
 			if !ok && !strings.Contains(text, "{{") { // a node fills templates in
-				err = fmt.Errorf("--env %s: %q is not a port: want 1 to 65535, maybe with /udp", name, text)
+				err = fmt.Errorf("--env %s: %q is not a port: want 1 to 65535, optionally with /udp", name, text)
 			}
 			add(protocol, number)
 		}
@@ -37,7 +37,7 @@ func SidecarPorts(env []string, published []directory.Port) (ports []directory.P
 	}
 	addAll("PORTS")
 	if len(ports) > maxSidecarPorts {
-		return ports[:maxSidecarPorts], fmt.Errorf("a sidecar service can have %d ports, and this one has %d", maxSidecarPorts, len(ports))
+		return ports[:maxSidecarPorts], fmt.Errorf("a sidecar service can have at most %d ports, and this one has %d", maxSidecarPorts, len(ports))
 	}
 	return ports, err
 }

@@ -49,7 +49,7 @@ func ParseHosts(text string) (*Hosts, error) {
 	entries := splitList(text)
 	switch {
 	case len(entries) > maxHosts:
-		return h, fmt.Errorf("%d entries: a list can have %d; use *.NAME and ranges of addresses", len(entries), maxHosts)
+		return h, fmt.Errorf("%d entries: a list can have at most %d; use *.NAME and ranges of addresses", len(entries), maxHosts)
 	case len(entries) == 1 && strings.EqualFold(entries[0], Audit):
 		return h, fmt.Errorf("%q is not a host: to audit a service's allowlist, add the label %s=true", entries[0], LabelAudit)
 	}

@@ -64,7 +64,7 @@ func ParsePorts(text string) (Ports, error) {
 	}
 	unknownProtocol := hasProtocol && protocol != "udp" && protocol != "tcp"
 	if p.First == 0 || p.Last < p.First || unknownProtocol {
-		return Ports{}, errors.New(`want a port from 1 to 65535, a range such as 8000-8099, either with "/udp", or "all"`)
+		return Ports{}, errors.New(`want a port from 1 to 65535, a range such as 8000-8099, each optionally with "/udp", or "all"`)
 	}
 	return p, nil
 }
@@ -191,7 +191,7 @@ func hasStem(key, stem string) bool {
 func ParseRules(labels map[string]string) (rules []Rule, err error) {
 	labels = Labels(labels)
 	if len(labels) > maxRules {
-		return nil, fmt.Errorf("%d labels %s*: a service can have %d; use ranges of ports", len(labels), LabelPrefix, maxRules)
+		return nil, fmt.Errorf("%d labels %s*: a service can have at most %d; use ranges of ports", len(labels), LabelPrefix, maxRules)
 	}
 	var errs []error
 	for _, key := range slices.Sorted(maps.Keys(labels)) {
@@ -216,7 +216,7 @@ func parseRule(key, value string) (r Rule, err error) {
 	}
 	sources := splitList(value)
 	if len(sources) > maxSources {
-		return r, fmt.Errorf("%d sources: a rule can have %d; use * in names", len(sources), maxSources)
+		return r, fmt.Errorf("%d sources: a rule can have at most %d; use * in names", len(sources), maxSources)
 	}
 	for _, source := range sources {
 		if err := r.addSource(strings.ToLower(source)); err != nil {

@@ -42,7 +42,7 @@ type lease struct {
 // newLease checks what a router answered.
 func newLease(external netip.AddrPort, lifetime time.Duration) (lease, error) {
 	if a := external.Addr(); !a.Is4() || a.IsUnspecified() || a.IsMulticast() || external.Port() == 0 {
-		return lease{}, fmt.Errorf("the router mapped %v: it may be offline", external)
+		return lease{}, fmt.Errorf("the router answered with the unusable external address %v: it may be offline", external)
 	}
 	return lease{external, min(max(lifetime, shortestLease), wantedLease)}, nil
 }

@@ -275,7 +275,7 @@ func (t gatewayTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 // allow returns an error if u leads to another machine than the gateway.
 func (p path) allow(u *url.URL) error {
 	if addr, err := netip.ParseAddr(u.Hostname()); u.Scheme != "http" || err != nil || addr != p.gateway {
-		return fmt.Errorf("the router names another host than itself: %s", u)
+		return fmt.Errorf("the router's answer names another host instead of the router: %s", u)
 	}
 	return nil
 }

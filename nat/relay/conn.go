@@ -265,7 +265,7 @@ func readFrame(r *bufio.Reader) (kind Kind, addr netip.Addr, b []byte, err error
 	}
 	kind, addr, n, ok := parseHeader(header)
 	if !ok {
-		return 0, addr, nil, errors.New("a frame of wrong length")
+		return 0, addr, nil, errors.New("a frame has an invalid length")
 	}
 	_, _ = r.Discard(headerLen)
 	b, err = r.Peek(n)

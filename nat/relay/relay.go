@@ -109,7 +109,7 @@ func (r *Relay) Run(ctx context.Context) error {
 	r.mu.Lock()
 	if r.ctx != nil {
 		r.mu.Unlock()
-		return errors.New("relay: it has run already")
+		return errors.New("relay: Run was called twice")
 	}
 	r.ctx = ctx
 	r.mu.Unlock()

@@ -27,7 +27,7 @@ const (
 )
 
 // errObserver ends a connection that only asked for its source address.
-var errObserver = errors.New("the connection was made to learn its address")
+var errObserver = errors.New("the client connected only to learn its reflexive address")
 
 // Accept serves a connection of another node, whose first bytes are a TLS ClientHello that
 // nobody has read. It takes ownership of the connection and does not block. Before Run and
@@ -86,7 +86,7 @@ func (r *Relay) admit(nc net.Conn) (*conn, error) {
 		return nil, err
 	}
 	if kind != hello {
-		return nil, fmt.Errorf("the first frame is of kind %d", kind)
+		return nil, fmt.Errorf("the first frame is of kind %d, not a hello", kind)
 	}
 	m := parseHello(b)
 	_, _ = reader.Discard(len(b))

@@ -187,7 +187,7 @@ func (c *checker) localContainer(local []model.Container, from string) (model.Co
 	case c.IsManager():
 		return one, model.NotFoundError{Kind: model.KindService, Name: from, Detail: ", and no running task or container has that name"}
 	}
-	return one, cerrdefs.ErrNotFound.WithMessage(fmt.Sprintf("no task or container of %s runs on this node, and only a manager can check from other nodes: run the command there", from))
+	return one, cerrdefs.ErrNotFound.WithMessage(fmt.Sprintf("no task or container of %s runs on this node, and only a manager can check from other nodes: run the command on a manager", from))
 }
 
 // composeContainer returns a container of a service of Compose, a running one if there is any, or the zero value. The

@@ -199,7 +199,7 @@ func (c *checker) openPorts(ctx context.Context, networkID string, a diagnose.At
 		}
 	}
 	if !c.IsManager() {
-		return diagnose.Ports{}, errors.New("only a manager can ask for them")
+		return diagnose.Ports{}, errors.New("only a manager can list the ports of a task on another node")
 	}
 	node, found := c.nodeOf(a.Name)
 	if !found {

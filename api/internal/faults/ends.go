@@ -271,7 +271,7 @@ func (s *faultView) ownerOfAlias(t fault.Target) string {
 func (s *faultView) check(f *fault.Fault) error {
 	if len(s.oldNodes) > 0 && !f.IsBasic() {
 		return cerrdefs.ErrUnavailable.WithMessage(s.oldNodes[0] +
-			" cannot apply the fault: it runs an earlier version of ovnd, without groups, resets and hosts outside: upgrade it")
+			" cannot apply the fault: it runs an earlier version of ovnd, which does not support groups, resets or outside hosts: upgrade it")
 	}
 	if c := s.onlyByService(f); len(s.oldNodes) > 0 && c != "" {
 		return cerrdefs.ErrUnavailable.WithMessage(s.oldNodes[0] +
@@ -319,7 +319,7 @@ func (s *faultView) checkKnown(f *fault.Fault, onNodes [2]bool) error {
 			case owner != "":
 				text += fmt.Sprintf(". It is an alias: write %s", owner)
 			case t.MayBeHost() && i == 0:
-				text += ". A host outside has to be the second end"
+				text += ". An outside host has to be the second end (TO)"
 			case t.MayBeHost():
 				text += ". DNS has no address for it either"
 			case strings.ContainsAny(t.Pattern, ".*"):
@@ -363,7 +363,7 @@ func (s *faultView) checkAttachable(t fault.Target, other fault.End) error {
 			continue
 		}
 		if slices.ContainsFunc(partiesOf(service, s.tasks), func(p fault.Party) bool { return other.Matches(p.Names()) }) {
-			return apicore.Invalid("service %s has no attachable network, so the fault would miss its ports at localhost: add it to one", service.Spec.Name)
+			return apicore.Invalid("service %s has no attachable network, so the fault would miss its ports at localhost: add the service to an attachable network", service.Spec.Name)
 		}
 	}
 	return nil

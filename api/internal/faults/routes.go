@@ -75,7 +75,7 @@ func (a *faultAPI) check(req types.FaultRequest) error {
 		return apicore.Invalid("%v", err)
 	}
 	if !a.IsManager() {
-		return cerrdefs.ErrUnavailable.WithMessage("only a manager can inject a fault, because all nodes have to apply it: run the command there")
+		return cerrdefs.ErrUnavailable.WithMessage("only a manager can inject a fault, because all nodes have to apply it: run the command on a manager")
 	}
 	return nil
 }

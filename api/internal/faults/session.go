@@ -144,7 +144,7 @@ func (s *faultSession) renew(l *faultLease, isLast bool) {
 	case l.failure != nil && before.failure == nil:
 		s.tell(l.failure.Error())
 	case applied.New:
-		s.tell(l.name + " was without the fault, and has it now. It has run no end meanwhile")
+		s.tell(l.name + " was without the fault, and has it now. It ran no task of FROM or TO in that time")
 	}
 }
 

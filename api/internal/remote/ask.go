@@ -107,7 +107,7 @@ func (rm *Client) Get(ctx context.Context, node *swarm.Node, target url.URL, rea
 func refusalOf(resp *http.Response) error {
 	var body struct{ Message string }
 	if json.NewDecoder(io.LimitReader(resp.Body, maxAnswerHeader)).Decode(&body) != nil || body.Message == "" {
-		return fmt.Errorf("it answers with status %d", resp.StatusCode)
+		return fmt.Errorf("it answered with HTTP status %d", resp.StatusCode)
 	}
 	return fmt.Errorf("it answers %q", body.Message)
 }

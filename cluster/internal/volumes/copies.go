@@ -115,7 +115,7 @@ func (p *volumePlan) renamedCopy(t *swarmapi.Task) (wait string) {
 			if homes := p.homes(t, []string{c.Volume}); len(homes) > 0 && (isUsersChoice(homes[0], t) || ranLastOn(t, homes[0])) {
 				continue
 			}
-			return fmt.Sprintf(`several nodes had a volume %s, and that of a removed node is volume %s on node %s: mount that one, or choose a node's %[1]s with "ovnd node update --label-add %[4]s%[1]s NODE"`,
+			return fmt.Sprintf(`several nodes had a volume %s, and the copy from a removed node is now volume %s on node %s: mount that copy, or choose which node's %[1]s to use with "ovnd node update --label-add %[4]s%[1]s NODE"`,
 				c.Volume, c.As, spec.Hostname(n), spec.LabelVolumePrefix)
 		}
 	}
@@ -150,7 +150,7 @@ func (p *volumePlan) remedies(home *swarmapi.Node, volumes []string) (text strin
 		}
 	}
 	if effect := afterRemoval(p.nodes, home.ID, volumes[0]); effect != "" {
-		text += fmt.Sprintf(`. If it is lost, "ovnd node rm --force %s" %s`, UniqueName(p.nodes, home), effect)
+		text += fmt.Sprintf(`. If the node is lost, "ovnd node rm --force %s" %s`, UniqueName(p.nodes, home), effect)
 	}
 	return text
 }

@@ -114,7 +114,7 @@ func TestRenamedCopyIsTheUsersChoice(t *testing.T) {
 	s := restoreWith(t, "data.w")
 	s.expect("", "lets you choose among the copies")
 	s.Nodes = s.Nodes[:1]
-	s.expect("", "that of a removed node is volume data.w on node m")
+	s.expect("", "the copy from a removed node is now volume data.w on node m")
 	mount := &s.Services[0].Spec.Task.GetContainer().Mounts[0]
 	mount.Source = "data.w"
 	s.expect("m", "")

@@ -188,7 +188,7 @@ func (p *volumePlan) place(t *swarmapi.Task) bool {
 		home, wait = p.choose(t, placement)
 	}
 	if previous := p.resumable[slotOf(t)]; previous != nil && wait == "" {
-		wait = fmt.Sprintf("waiting for task %s to end, or to go on after an outage", naming.Task(previous))
+		wait = fmt.Sprintf("waiting for task %s to end, or to resume after an outage", naming.Task(previous))
 	}
 	if previous := p.occupants[slotOf(t)]; previous != nil && wait == "" {
 		wait = fmt.Sprintf("waiting for task %s to end: a stable slot has one task at a time", naming.Task(previous))

@@ -117,7 +117,7 @@ func (r *Resumer) resume(tx store.Tx, t *swarmapi.Task) error {
 	if err := r.refundAttempt(tx, t); err != nil {
 		return err
 	}
-	r.Log.Info("a pinned task goes on after its node's outage", "task", naming.Task(t), "node", t.NodeID)
+	r.Log.Info("a pinned task resumes after its node's outage", "task", naming.Task(t), "node", t.NodeID)
 	t.DesiredState = swarmapi.TaskStateRunning
 	setMarks(t, markResumed, "true")
 	return store.UpdateTask(tx, t)

@@ -118,7 +118,7 @@ func (db *DB) verifyAll() {
 		for i := 0; i < 2 && db.ctx.Err() == nil && !db.agreedSince(id, since); i++ {
 			n, ok := db.check(id)
 			if ok && !db.agreedSince(id, since) {
-				db.cfg.Log.Debug("gossip has not matched lately: syncing", "node", n.Name)
+				db.cfg.Log.Debug("gossip state has not matched another node's recently: syncing", "node", n.Name)
 				ids := db.commonNetworks(n.Name)
 				_ = db.sync(n.Node, slices.DeleteFunc(ids, func(id string) bool { return db.agreedSince(id, since) }))
 			}

@@ -44,7 +44,7 @@ func (c controlService) Solve(ctx context.Context, req *control.SolveRequest) (*
 	x, release := c.server.exchangeOf(req.Ref)
 	defer time.AfterFunc(clientTimeout, release) // the call of Status may come after a quick build
 	if x.solving.Swap(true) {
-		return nil, cerrdefs.ErrAlreadyExists.WithMessage("a build with this ID exists: " + req.Ref)
+		return nil, cerrdefs.ErrAlreadyExists.WithMessage("a build with this ID already exists: " + req.Ref)
 	}
 	defer x.end()
 	outputs := req.Exporters

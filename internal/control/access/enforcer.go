@@ -337,7 +337,7 @@ func (e *Enforcer) Await(ctx context.Context, serviceID string, labels map[strin
 		select {
 		case <-news:
 		case <-ctx.Done():
-			return errors.Join(errors.New("the service has rules, and no manager has sent them: check that one runs this version of ovnd"), e.Health().Lost)
+			return errors.Join(errors.New("the service has rules, and no manager has sent them: check that a manager runs this version of ovnd"), e.Health().Lost)
 		}
 	}
 	return nil

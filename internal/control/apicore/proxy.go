@@ -124,7 +124,7 @@ func follow(ctx, stop context.Context, s ProxySession, tell func(types.ProxyEven
 			tell(types.ProxyEvent{Notice: text})
 		case <-stop.Done():
 			tellQueued()
-			tell(types.ProxyEvent{Error: "the node stops"})
+			tell(types.ProxyEvent{Error: "the node is stopping"})
 			return
 		case <-s.Done():
 			tellQueued()
@@ -196,7 +196,7 @@ func (a *proxyAPI) startOwn(ctx context.Context, w http.ResponseWriter, r *http.
 	}
 	opener, ok := a.backend.(ownProxyOpener)
 	if !ok {
-		return cerrdefs.ErrNotImplemented.WithMessage("this node starts its proxy only when it starts")
+		return cerrdefs.ErrNotImplemented.WithMessage("this node can start its proxy only at its own start")
 	}
 	a.starting.Lock()
 	defer a.starting.Unlock()
@@ -237,7 +237,7 @@ func checkExpose(req types.ExposeRequest) error {
 
 func checkName(name string) error {
 	if !ValidName(name) {
-		return Invalid("invalid name (%s): 1 to 128 of [a-zA-Z0-9_.-] are allowed, the first a letter or digit", name)
+		return Invalid("invalid name (%s): use 1 to 128 characters from [a-zA-Z0-9_.-], starting with a letter or digit", name)
 	}
 	return nil
 }
@@ -252,7 +252,7 @@ func checkTarget(target string) error {
 
 func checkNetworks(networks []string) error {
 	if len(networks) > MaxProxyNetworks {
-		return Invalid("%d networks given: a proxy leads to at most %d", len(networks), MaxProxyNetworks)
+		return Invalid("%d networks given: a proxy can use at most %d", len(networks), MaxProxyNetworks)
 	}
 	seen := make(map[string]bool)
 	for _, n := range networks {

@@ -143,7 +143,7 @@ func NewWriter(to io.Writer, m Manifest, swarm []byte) (*Writer, error) {
 		return nil, err
 	}
 	if len(manifest) > maxManifest || len(swarm) > maxSwarm {
-		return nil, fmt.Errorf("a backup has room for %d MiB of the swarm's state and %d MiB of volume names", maxSwarm>>20, maxManifest>>20)
+		return nil, fmt.Errorf("the backup is too large: it has room for %d MiB of the swarm's state and %d MiB of volume names", maxSwarm>>20, maxManifest>>20)
 	}
 	w, err := NewVolumeWriter(to)
 	if err != nil {

@@ -87,7 +87,7 @@ func (c *streamCheck) checkPath(name string) error {
 	case len(name) > maxPath || len(base) > maxName:
 		return errors.New("the name is too long")
 	case c.types[hashOf(name)] != 0:
-		return errors.New("it comes twice")
+		return errors.New("it occurs twice")
 	}
 	return nil
 }
@@ -107,7 +107,7 @@ func checkType(name string, h *tar.Header) error {
 		ok = isData
 	}
 	if !ok {
-		return errors.New("a volume has no such file")
+		return errors.New("a volume cannot contain a file of this type or size at this path")
 	}
 	return nil
 }

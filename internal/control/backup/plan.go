@@ -79,7 +79,7 @@ func NewPlan(want Selection, m Manager, sources []Source, maxCopies int) (*Plan,
 type MissingError string
 
 func (e MissingError) Error() string {
-	return "the backup would lack " + string(e) + ": try again when the nodes give them, or accept that with --allow-missing"
+	return "the backup would lack " + string(e) + ": try again when the nodes can send them, or accept that with --allow-missing"
 }
 
 // notAsked is why a backup lacks a volume that is not in its Selection.
@@ -112,7 +112,7 @@ func (p *Plan) addSource(want Selection, s Source, maxCopies int) {
 	}
 	switch {
 	case len(taken) > 0 && !s.Exact:
-		p.Warnings = append(p.Warnings, fmt.Sprintf("node %s runs an earlier version, so the backup lacks the extended attributes, ACLs, holes and fractions of seconds in its volumes", s.Node))
+		p.Warnings = append(p.Warnings, fmt.Sprintf("node %s runs an earlier version, so the backup lacks the extended attributes, ACLs, holes of sparse files and sub-second timestamps of its volumes", s.Node))
 	case want.All && s.Err != nil && len(lacking) == 0:
 		p.Warnings = append(p.Warnings, fmt.Sprintf("the backup lacks any volumes that former services have left on node %s (%.*s)", s.Node, maxReason, s.Err))
 	}
@@ -125,7 +125,7 @@ func whyLacking(want Selection, s Source, volume string) string {
 	case s.Err != nil:
 		return s.Err.Error()
 	}
-	return "it gives only volumes without options that a service has used"
+	return "it gives only volumes that have no options and that a service has used"
 }
 
 // firstNames joins names, and counts those that would make the text long.

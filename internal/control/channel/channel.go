@@ -117,7 +117,7 @@ func (c *Conn) awaitAdmission(ctx context.Context, nodeID string) error {
 		return err
 	}
 	if c.Peer() != nodeID {
-		return fmt.Errorf("node %s answers at its address", c.Peer())
+		return fmt.Errorf("another node, %s, answers at its address", c.Peer())
 	}
 	// The node sends nothing after this line until it has a request.
 	line, err := bufio.NewReader(io.LimitReader(c, maxRefusal)).ReadString('\n')

@@ -33,7 +33,7 @@ const (
 
 var (
 	errNoManager = errors.New("it does not know this node as a manager")
-	errFull      = fmt.Errorf("it has %d connections of managers already: end some commands", maxConnections)
+	errFull      = fmt.Errorf("it already has %d connections from managers: end some commands", maxConnections)
 )
 
 // Config says whom a [Listener] admits.

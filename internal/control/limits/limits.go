@@ -82,7 +82,7 @@ func descriptorWarning(limit int) types.Warning {
 		Code: types.WarnDescriptors, Level: types.LevelWarning,
 		Cause: fmt.Sprintf("The node has come near its limit of %d open files (descriptors), and refuses connections that do not fit", limit),
 		Remedy: fmt.Sprintf(`It accepts them again when others end. "sudo prlimit --pid %d --nofile=%d" raises the limit now; `+
-			`for later starts raise nofile in /etc/security/limits.conf, or with docker run --ulimit`, os.Getpid(), more),
+			`for later starts, raise nofile in /etc/security/limits.conf, or with docker run --ulimit`, os.Getpid(), more),
 	}
 }
 
@@ -90,6 +90,6 @@ func memoryWarning(limit uint64) types.Warning {
 	return types.Warning{
 		Code: types.WarnMemory, Level: types.LevelWarning,
 		Cause:  fmt.Sprintf("The node has reached its limit of %s of memory: it refuses connections that do not fit, and slows the others", units.BytesSize(float64(limit))),
-		Remedy: "It accepts them again when others end. For more, give its machine or container more memory, or start it with a higher GOMEMLIMIT",
+		Remedy: "It accepts them again when others end. To raise the limit, give its machine or container more memory, or start it with a higher GOMEMLIMIT",
 	}
 }

@@ -20,7 +20,7 @@ func (b *Backend) View() diagnose.View {
 		Names: func() []diagnose.Name { return diagnose.NamesOn(b.Client().Store().Networks()) },
 		Limit: `A guest sees only the networks and services of its invitation: "ovnd status" lists them.`,
 		OpenPorts: func(context.Context, string, diagnose.Attempt) (diagnose.Ports, error) {
-			return diagnose.Ports{}, errors.New("only a manager can ask for them")
+			return diagnose.Ports{}, errors.New("only a manager can list the ports of a task")
 		},
 	}
 }

@@ -105,7 +105,7 @@ func (d *daemon) join(ctx context.Context) (err error) {
 	}
 	startsAnew := d.cfg.Ephemeral || !guest.HasState(cfg.Dir)
 	if cfg.Token == "" && startsAnew {
-		return errors.New(`this machine needs an invitation: run "ovnd invite create NAME --network NETWORK" on a manager, and here the command that it prints`)
+		return errors.New(`this machine needs an invitation: run "ovnd invite create NAME --network NETWORK" on a manager, then run the command that it prints on this machine`)
 	}
 	cfg.Moves = d.cfg.Sidecar.IsSidecar || len(d.cfg.Services) > 0
 	client, err := guest.Join(ctx, cfg)

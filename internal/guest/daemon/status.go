@@ -116,11 +116,11 @@ func (b *Backend) warnings(g guest.Status) (list []types.Warning) {
 			add(types.WarnProxyPassword, "The proxy refuses the password", `Correct HTTPS_PROXY and run "ovnd up" again`)
 		}
 		add(types.WarnNoManager, sentence(g.Err), `The guest connects again by itself. Check that a manager runs and that this network lets the `+
-			`connection out (a login page? HTTPS_PROXY?). If it has moved: "ovnd up --join TOKEN HOST:PORT"`)
+			`connection out (a login page? HTTPS_PROXY?). If the manager has moved: "ovnd up --join TOKEN HOST:PORT"`)
 	case g.NoLeader:
 		list = append(list, types.Warning{
 			Code: types.WarnNoLeader, Level: types.LevelWarning,
-			Cause:  fmt.Sprintf("The manager at %s has no leader: the managers elect one, or too few of them answer. So new addresses are refused and services may be missing", g.Manager),
+			Cause:  fmt.Sprintf("The manager at %s has no leader: the managers are electing one, or too few of them answer. Meanwhile new addresses are refused and services may be missing", g.Manager),
 			Remedy: "The guest moves by itself when it reaches a manager that has a leader. If this lasts, tell the swarm's administrator",
 		})
 	}

@@ -75,7 +75,7 @@ func (i *invitation) limited() bool { return len(i.Allow) > 0 }
 // addGrants looks the services of some grants up on the invitation's networks.
 func (i *invitation) addGrants(texts []string, o *model.Outline) error {
 	if len(texts) > maxGrants {
-		return invalid("--allow: an invitation can have %d ports or ranges", maxGrants)
+		return invalid("--allow: an invitation can have at most %d ports or ranges", maxGrants)
 	}
 	for _, text := range texts {
 		var g grant

@@ -51,7 +51,7 @@ func TestRateOfNewGuests(t *testing.T) {
 		g, inv := &Gateway{door: newDoor()}, &invitation{ID: "i", SecretHash: hash[:]}
 		for i := range joinRate.burst + 1 {
 			_, err := g.checkSecret(inv, secret)
-			if limited := err != nil && strings.Contains(err.Error(), "join by invitation"); limited != (i == joinRate.burst) {
+			if limited := err != nil && strings.Contains(err.Error(), "joining with invitation"); limited != (i == joinRate.burst) {
 				t.Fatalf("guest %d: %v", i, err)
 			}
 		}

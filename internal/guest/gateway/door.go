@@ -46,7 +46,7 @@ func (g *Gateway) refusalOf(err error) *wire.Error {
 	case cerrdefs.IsConflict(err):
 		return refusal(wire.CodeConflict, "%v", err)
 	case cerrdefs.IsUnavailable(err) && !g.cfg.Swarm.HasLeader():
-		return refusal(wire.CodeUnavailable, "the swarm has no leader, because its managers elect one or too few are online: try again later")
+		return refusal(wire.CodeUnavailable, "the swarm has no leader, because its managers are electing one or too few are online: try again later")
 	}
 	g.log.Warn("cannot serve a guest", "error", err)
 	return refusal(wire.CodeUnavailable, "manager %s cannot do that now: try again, or see its log", g.cfg.Hostname)
@@ -212,7 +212,7 @@ func (g *Gateway) checkSecret(inv *invitation, secret []byte) (reason string, er
 		return refusedEnded, refusal(wire.CodeEnded, "%s: ask for a new one", why)
 	}
 	if !g.door.joins.of(inv.ID).Allow() {
-		return refusedBusy, refusal(wire.CodeUnavailable, "too many machines join by invitation %s at once", inv.Name)
+		return refusedBusy, refusal(wire.CodeUnavailable, "too many machines are joining with invitation %s at once", inv.Name)
 	}
 	return "", nil
 }
@@ -223,7 +223,7 @@ func (g *Gateway) enrol(ctx context.Context, inv *invitation, rec guest) (reason
 	case g.door.enrolling <- struct{}{}:
 		defer func() { <-g.door.enrolling }()
 	case <-ctx.Done():
-		return refusedBusy, refusal(wire.CodeUnavailable, "too many machines join at once")
+		return refusedBusy, refusal(wire.CodeUnavailable, "too many machines are joining at once")
 	}
 	for g.registry.record(rec.KeyID) == nil {
 		rec.Number = g.registry.uses(inv.ID) + 1
@@ -277,7 +277,7 @@ func (g *Gateway) tryRegister(s *session) (old *session, err error) {
 	case old != nil:
 		return old, nil
 	case g.ctx.Err() != nil:
-		return nil, refusal(wire.CodeUnavailable, "manager %s stops", g.cfg.Hostname)
+		return nil, refusal(wire.CodeUnavailable, "manager %s is stopping", g.cfg.Hostname)
 	}
 	if err := g.checkSessionsLocked(s.inv()); err != nil {
 		return nil, err

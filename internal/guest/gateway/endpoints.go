@@ -152,11 +152,11 @@ func (s *session) attach(req *wire.Attach) (*wire.Attached, error) {
 // Docker's and older nodes do not, and a name is free while its task restarts.
 func (s *session) checkNames(now *swarmView, view *view, names []string) error {
 	if len(names) > wire.MaxNames || len(strings.Join(names, "")) > maxNameBytes {
-		return invalid("an endpoint of a guest can have %d names, with %d bytes together", wire.MaxNames, maxNameBytes)
+		return invalid("an endpoint of a guest can have at most %d names, with %d bytes in total", wire.MaxNames, maxNameBytes)
 	}
 	for _, name := range names {
 		if len(name) > maxLabel || !labelRE.MatchString(name) {
-			return invalid("invalid name %q: a guest's names have 1 to 63 of [a-zA-Z0-9_-], and no dots", name)
+			return invalid("invalid name %q: a guest's names have 1 to 63 characters from [a-zA-Z0-9_-], and no dots", name)
 		}
 		if now.isServiceName(name) {
 			return cerrdefs.ErrConflict.WithMessage(fmt.Sprintf("the name %s belongs to a service: choose another, or take the service's place with --replace", name))
@@ -191,7 +191,7 @@ func (s *session) lease(req *wire.Attach, view *view) (model.Lease, error) {
 	}
 	if !allocated() {
 		if len(registry.leasesOf(s.guestID)) >= wire.MaxEndpoints {
-			return model.Lease{}, refusal(wire.CodeDenied, "a guest can have %d addresses", wire.MaxEndpoints)
+			return model.Lease{}, refusal(wire.CodeDenied, "a guest can have at most %d addresses", wire.MaxEndpoints)
 		}
 		if _, err := s.g.createLease(s.ctx, name, holder{Guest: s.guestID, Endpoint: req.Endpoint}, []model.Network{view.network}, s); err != nil {
 			return model.Lease{}, err
@@ -335,7 +335,7 @@ func (s *session) detach(key string) {
 // whyLost returns why an endpoint cannot stay, or "".
 func (s *session) whyLost(ep *endpoint, now *swarmView) string {
 	if now.networks[ep.network.ID] == nil || s.g.registry.leaseByID(ep.leaseID) == nil {
-		return fmt.Sprintf("network %s was removed, or the guest's address there", ep.network.Name)
+		return fmt.Sprintf("network %s was removed, or the guest's address on it was released", ep.network.Name)
 	}
 	switch inv := s.inv(); {
 	case !slices.Contains(inv.Networks, ep.network.Name):

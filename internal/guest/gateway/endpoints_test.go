@@ -180,7 +180,7 @@ func TestLimitsOfAddresses(t *testing.T) {
 		limit   int
 		text    string
 	}{
-		"guest":    {subnet: "10.3.0.0/16", limit: 64, text: "a guest can have 64 addresses"},
+		"guest":    {subnet: "10.3.0.0/16", limit: 64, text: "a guest can have at most 64 addresses"},
 		"subnet":   {subnet: "10.3.0.0/29", limit: 4, text: "the rest is for tasks"},
 		"ip-range": {subnet: "10.3.0.0/24", ipRange: netip.MustParsePrefix("10.3.0.0/29"), limit: 4, text: "the rest is for tasks"},
 	} {

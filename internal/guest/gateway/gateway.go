@@ -163,7 +163,7 @@ func (g *Gateway) Run(ctx context.Context) error {
 	g.mu.Lock()
 	g.stop() // no connection or replacement begins after it
 	g.mu.Unlock()
-	g.endAll(refusal(wire.CodeUnavailable, "manager %s stops", g.cfg.Hostname))
+	g.endAll(refusal(wire.CodeUnavailable, "manager %s is stopping", g.cfg.Hostname))
 	g.connections.Wait()
 	parts.Wait()
 	g.parking.close()
@@ -262,7 +262,7 @@ func (g *Gateway) openSocketLocked() {
 	listen, advertise, _ := g.cfg.Swarm.Addrs()
 	socket, err := g.listenUDP(cmp.Or(listen, advertise))
 	if err != nil && g.socketErr == nil {
-		g.log.Warn("the packets of guests take their TLS connections, which is slower", "error", err)
+		g.log.Warn("the packets of guests use their TLS connections instead of UDP, which is slower", "error", err)
 	}
 	g.socket, g.socketErr = socket, err
 }

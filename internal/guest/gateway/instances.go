@@ -107,7 +107,7 @@ func sidecarPorts(s *model.ServiceOutline) (ports []wire.ServicePort) {
 func instanceCaveats(s *model.ServiceOutline) string {
 	var texts []string
 	if s.HasHealthCmd {
-		texts = append(texts, "a guest runs no command of the swarm, so it checks the application's port instead of running --health-cmd")
+		texts = append(texts, "a guest never runs commands that the swarm sends, so it checks the application's port instead of running --health-cmd")
 	}
 	if len(s.HostPorts) > 0 {
 		texts = append(texts, "ports that are published in host mode do not lead to guests")

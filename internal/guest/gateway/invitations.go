@@ -89,15 +89,15 @@ func (g *Gateway) CreateInvitation(ctx context.Context, req types.InviteRequest)
 func checkInvite(req *types.InviteRequest) (err error) {
 	switch {
 	case len(req.Name) > 64 || !nameRE.MatchString(req.Name):
-		return invalid("invalid name %q: 1 to 64 of [a-zA-Z0-9_.@-] are allowed, the first a letter or digit", req.Name)
+		return invalid("invalid name %q: use 1 to 64 characters from [a-zA-Z0-9_.@-], starting with a letter or digit", req.Name)
 	case len(req.Networks) == 0:
 		return invalid("an invitation needs a network: give --network NAME")
 	case len(req.Networks) > wire.MaxNetworks:
-		return invalid("--network: an invitation can have %d networks", wire.MaxNetworks)
+		return invalid("--network: an invitation can have at most %d networks", wire.MaxNetworks)
 	case len(req.Replace) > maxReplace:
-		return invalid("--replace: an invitation can have %d services", maxReplace)
+		return invalid("--replace: an invitation can have at most %d services", maxReplace)
 	case len(req.Services) > maxReplace:
-		return invalid("--service: an invitation can have %d services", maxReplace)
+		return invalid("--service: an invitation can have at most %d services", maxReplace)
 	case req.Uses < 0 || req.Uses > maxGuests:
 		return invalid("--uses: want a number from 1 to %d, or 0 for any number of machines", maxGuests)
 	case req.Expires > int64(maxLifetime/time.Second):
@@ -105,7 +105,7 @@ func checkInvite(req *types.InviteRequest) (err error) {
 	case req.Bandwidth != 0 && req.Bandwidth < minBandwidth:
 		return invalid("--bandwidth: want at least %d bytes a second, or 0 for no limit", minBandwidth)
 	case len(req.Managers) > wire.MaxManagers:
-		return invalid("--addr: a token can have %d addresses", wire.MaxManagers)
+		return invalid("--addr: a token can have at most %d addresses", wire.MaxManagers)
 	}
 	for i, addr := range req.Managers {
 		if req.Managers[i], err = wire.ManagerAddr(addr); err != nil {
@@ -155,7 +155,7 @@ func (i *invitation) serviceFor(flag, term string, o *model.Outline) (*model.Ser
 	case s == nil:
 		return nil, fmt.Errorf("%s: %w", flag, model.NotFoundError{Kind: model.KindService, Name: term, Detail: `: "ovnd service ls" lists them`})
 	case len(sharedNetworks(o, s, i.Networks)) == 0:
-		return nil, invalid("%s: service %s is on none of the invitation's networks: add one of its own with --network", flag, s.Name)
+		return nil, invalid("%s: service %s is on none of the invitation's networks: add one of the service's networks with --network", flag, s.Name)
 	}
 	return s, nil
 }

@@ -145,7 +145,7 @@ func (r *Replacement) start(ctx context.Context, o *model.Outline, dial Dial) (*
 	g, s, by := r.g, &r.service, r.by
 	networks := networksOf(o, s)
 	if len(networks) == 0 {
-		return nil, invalid("service %s is on no network and publishes no port in ingress mode, so nothing can lead to another program", s.Name)
+		return nil, invalid("service %s is on no network and publishes no port in ingress mode, so it has no traffic that another program could take over", s.Name)
 	}
 	if err := r.takeLease(ctx, networks); err != nil {
 		return nil, err
@@ -166,7 +166,7 @@ func (r *Replacement) start(ctx context.Context, o *model.Outline, dial Dial) (*
 	if r.warning = r.caveats(); r.warning != "" {
 		r.notices <- "warning: " + r.warning
 	}
-	g.log.Info("a program serves a service", "service", s.Name, "by", by.By, "instance", by.Instance)
+	g.log.Info("a program has begun to serve a service", "service", s.Name, "by", by.By, "instance", by.Instance)
 	return r, nil
 }
 
@@ -224,7 +224,7 @@ func (g *Gateway) addReplacement(r *Replacement) error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.ctx.Err() != nil {
-		return cerrdefs.ErrUnavailable.WithMessage("the node stops")
+		return cerrdefs.ErrUnavailable.WithMessage("the node is stopping")
 	}
 	g.replacements[r.lease.ID] = r
 	g.connections.Go(func() {

@@ -30,7 +30,7 @@ func (s *session) replaceable(name string) (*model.Outline, *model.ServiceOutlin
 		if len(s.inv().Replace) > 0 {
 			allowed = "only " + strings.Join(s.inv().Replace, ", ")
 		}
-		return nil, nil, nil, refusal(wire.CodeDenied, "invitation %s allows to replace %s: ask for one with --replace %s", s.inv().Name, allowed, name)
+		return nil, nil, nil, refusal(wire.CodeDenied, "invitation %s lets its guests replace %s: ask for one with --replace %s", s.inv().Name, allowed, name)
 	}
 	if err != nil {
 		return nil, nil, nil, err

@@ -88,7 +88,7 @@ func TestReplaceByAlias(t *testing.T) {
 	guesttest.WantError(t, err, cerrdefs.ErrInvalidArgument, "blog_db, shop_db")
 	for _, other := range []string{"web", "cache"} {
 		_, err = c.Replaceable(t.Context(), other)
-		guesttest.WantError(t, err, cerrdefs.ErrPermissionDenied, "allows to replace only")
+		guesttest.WantError(t, err, cerrdefs.ErrPermissionDenied, "lets its guests replace only")
 	}
 	if got, _, err := m.Replaceable(t.Context(), "cache"); err != nil || got.Service != "shop_cache" {
 		t.Errorf("the manager's cache is %+v, %v", got, err)

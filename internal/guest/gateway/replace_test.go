@@ -70,9 +70,9 @@ func TestRefusedReplacements(t *testing.T) {
 	e := guesttest.Attach(t, c, "staging")
 	for _, service := range []string{"db", "absent"} {
 		_, err := c.Replaceable(t.Context(), service)
-		guesttest.WantError(t, err, cerrdefs.ErrPermissionDenied, "allows to replace only web")
+		guesttest.WantError(t, err, cerrdefs.ErrPermissionDenied, "lets its guests replace only web")
 		_, err = e.Replace(t.Context(), service)
-		guesttest.WantError(t, err, cerrdefs.ErrPermissionDenied, "allows to replace only web")
+		guesttest.WantError(t, err, cerrdefs.ErrPermissionDenied, "lets its guests replace only web")
 	}
 	_, err := guesttest.Attach(t, c, "prod").Replace(t.Context(), "web")
 	guesttest.WantError(t, err, cerrdefs.ErrInvalidArgument, "has to be on one of its networks: staging")

@@ -112,7 +112,7 @@ func (p *parking) add(ep *endpoint, how parked) bool {
 		return false
 	}
 	if _, err := p.g.cfg.Networks.Acquire(ep.network); err != nil {
-		p.g.log.Debug("cannot keep a guest's connections for a reset", "endpoint", ep.record.Name, "error", err)
+		p.g.log.Debug("cannot keep a guest's network open to reset its connections", "endpoint", ep.record.Name, "error", err)
 		return false
 	}
 	if how.endpoint = ep; how.held {

@@ -65,7 +65,7 @@ func (g *Gateway) makeRoomForGuest(ctx context.Context, inv *invitation) error {
 	count := len(own)
 	// A sidecar is idle within seconds, but that only costs it its addresses. Ending its access takes all of idleAfter.
 	idle := slices.DeleteFunc(own, func(rec *guest) bool { return !rec.Ephemeral || !g.isIdle(rec) || time.Since(rec.Since) <= idleAfter })
-	full := model.FullError{Remedy: `a manager has to remove some, with "ovnd guest rm"`}
+	full := model.FullError{Remedy: `remove some guests with "ovnd guest rm" on a manager`}
 	switch {
 	case len(idle) > 0:
 		oldest := slices.MinFunc(idle, func(a, b *guest) int { return a.Since.Compare(b.Since) })
@@ -90,7 +90,7 @@ func (g *Gateway) checkSessionsLocked(inv *invitation) error {
 		return nil
 	}
 	g.shortages.note(model.FullError{Cause: "this manager has as many guests of invitation " + inv.Name + " as it can serve", Remedy: "add managers"})
-	return refusal(wire.CodeUnavailable, "manager %s has %d guests, %d of them of invitation %s, which is its limit", g.cfg.Hostname, len(g.sessions), own, inv.Name)
+	return refusal(wire.CodeUnavailable, "manager %s has %d guests, of which %d use invitation %s, which is its limit", g.cfg.Hostname, len(g.sessions), own, inv.Name)
 }
 
 // countsFor reports whether a holder's lease counts as the addresses of a guest with a revision. A sidecar of revision 0
@@ -151,7 +151,7 @@ func (p *addressPool) reserve(ctx context.Context, s *session, name string, netw
 	select {
 	case p.allocations <- struct{}{}:
 	case <-ctx.Done():
-		return nil, refusal(wire.CodeUnavailable, "many guests ask manager %s for addresses at once: try again", p.g.cfg.Hostname)
+		return nil, refusal(wire.CodeUnavailable, "too many guests are asking manager %s for addresses at once: try again", p.g.cfg.Hostname)
 	}
 	done = func() {
 		<-p.allocations

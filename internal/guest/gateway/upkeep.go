@@ -119,7 +119,7 @@ func (u *upkeep) record(ctx context.Context, id string) error {
 		}
 	})
 	if err != nil {
-		g.log.Debug("the record of a guest is not current yet", "guest", id, "error", err)
+		g.log.Debug("cannot update the record of a guest yet", "guest", id, "error", err)
 	} else if rec := g.registry.guest(id); s != nil && rec != nil && rec.Manager == self {
 		s.recordVersion.Store(rec.record.Version)
 	}
@@ -151,7 +151,7 @@ func (u *upkeep) sweep(ctx context.Context) bool {
 			break
 		}
 		if err := do(ctx); err != nil {
-			g.log.Debug("the records of guests are not current yet", "error", err)
+			g.log.Debug("cannot update the records of guests yet", "error", err)
 		}
 	}
 	return true

@@ -99,7 +99,7 @@ func (f *forward) ports(ctx context.Context) ([]types.ForwardRequest, error) {
 	}
 	i := slices.IndexFunc(services, func(s types.ReachableService) bool { return HasName(s, f.req.Target) })
 	if i < 0 {
-		return nil, fmt.Errorf("%s is not a service on the networks: for another name, give %[1]s:PORT", f.req.Target)
+		return nil, fmt.Errorf("%s is not a service on the networks: to forward to a name that is not a service, give %[1]s:PORT", f.req.Target)
 	}
 	return DeclaredPorts(f.req, services[i])
 }

@@ -144,7 +144,7 @@ func (l *Link) readFrame(r io.Reader, header [frameHeaderLen]byte) (*Message, er
 		kind == frameConfirm && length == 0 && !l.cfg.Manager:
 		return nil, l.readRekey(r, kind, length)
 	}
-	return nil, fmt.Errorf("%w: frame of type %d with %d bytes", ErrProtocol, kind, length)
+	return nil, fmt.Errorf("%w: unexpected frame of type %d with %d bytes", ErrProtocol, kind, length)
 }
 
 func (l *Link) maintainKeys() {
@@ -159,7 +159,7 @@ func (l *Link) readMessage(r io.Reader, length int) (*Message, error) {
 		limit = maxFromGuest
 	}
 	if length > limit {
-		return nil, fmt.Errorf("%w: message of %d bytes", ErrProtocol, length)
+		return nil, fmt.Errorf("%w: message is too large: %d bytes", ErrProtocol, length)
 	}
 	b := make([]byte, length)
 	if _, err := io.ReadFull(r, b); err != nil {

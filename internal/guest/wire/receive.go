@@ -31,14 +31,14 @@ func (l *Link) readPackets(conn io.Reader, length int) error {
 	var field [2]byte
 	length -= len(field)
 	if length <= 0 || length > pkt.MaxIP {
-		return fmt.Errorf("%w: frame with %d bytes of packets", ErrProtocol, length)
+		return fmt.Errorf("%w: a frame of packets has the invalid length %d", ErrProtocol, length)
 	}
 	if _, err := io.ReadFull(conn, field[:]); err != nil {
 		return err
 	}
 	size := int(binary.BigEndian.Uint16(field[:]))
 	if length > size*maxRunPackets {
-		return fmt.Errorf("%w: %d bytes in packets of %d", ErrProtocol, length, size)
+		return fmt.Errorf("%w: a frame has too many packets: %d bytes, in packets of %d", ErrProtocol, length, size)
 	}
 	buf := buffers.Get().(*[bufferLen]byte)
 	defer buffers.Put(buf)

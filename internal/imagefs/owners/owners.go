@@ -110,7 +110,7 @@ func ReadInodes(r io.Reader) (map[uint64]Owner, error) {
 		inode, err := strconv.ParseUint(number, 10, 64)
 		o, ok := Parse(text)
 		if err != nil || !ok {
-			return nil, fmt.Errorf("%s has the line %q", InodesFile, lines.Text())
+			return nil, fmt.Errorf("%s has the invalid line %q", InodesFile, lines.Text())
 		}
 		inodes[inode] = o
 	}

@@ -98,7 +98,7 @@ func (s surveyed) checkAlone() error {
 	}
 	for _, p := range s.parties {
 		if own, ok := p.Published[s.port]; ok && !s.mayListen(s.port) {
-			return fmt.Errorf("%d is a published port of %s, and a fault needs the task's own: write %[2]s:%d", s.port, s.Pattern, own)
+			return fmt.Errorf("%d is a published port of %s, and a fault needs the task's own port: write %[2]s:%d", s.port, s.Pattern, own)
 		}
 	}
 	return nil
@@ -149,7 +149,7 @@ func whyNoLine(a, b surveyed) error {
 	case a.isOpen():
 	case b.IsHost:
 		if a.has(func(p Party) bool { return p.Running }) && !a.has(func(p Party) bool { return p.Gateway }) {
-			return fmt.Errorf("%s does not reach %s by a node's gateway: its networks are internal, or it is a proxy, a sidecar or on a guest", a.Pattern, b.Pattern)
+			return fmt.Errorf("%s does not reach %s through a node's gateway: its networks are internal, or it is a proxy or a sidecar, or it runs on a guest", a.Pattern, b.Pattern)
 		}
 	case b.isOpen():
 	case areOneTask(slices.Concat(a.parties, b.parties)):

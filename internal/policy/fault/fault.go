@@ -118,7 +118,7 @@ func checkEffects(f netem.FaultRequest) error {
 	case f.Reset && (f.Cut || impairs):
 		return errors.New("a reset cannot be combined with a cut, delay, jitter, loss or rate")
 	case f.Reset && f.OneWay:
-		return errors.New("a reset ends both directions of a connection: limit it by the server's port, such as db:5432, instead of one way")
+		return errors.New("a reset ends both directions of a connection, so it cannot be one-way: limit it by the server's port instead, such as db:5432")
 	case !f.Cut && !f.Reset && !impairs:
 		return ErrNoEffect
 	}

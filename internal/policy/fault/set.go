@@ -77,7 +77,7 @@ func (s *Set) Put(f *Fault) (inForce *Fault, isNew bool, err error) {
 		return l.fault, false, nil
 	}
 	if len(s.faults) == Max {
-		return nil, false, fmt.Errorf("it has %d faults already: end some", Max)
+		return nil, false, fmt.Errorf("it has %d faults already: end some of them", Max)
 	}
 	faults := append(slices.Clone(s.faults), f)
 	if err := s.tellLocked(faults); err != nil {

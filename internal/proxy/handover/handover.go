@@ -57,7 +57,7 @@ func Fetch(ctx context.Context, dir string) (*Sockets, error) {
 	s, err := fetch(ctx, dir)
 	if s.owner != nil && s.last != resetsItself {
 		if err := makeAbortive(s.owner); err != nil {
-			slog.Warn("the old version ends its connections without a reset, so a download that is running now may look complete", "error", err)
+			slog.Warn("the old version ends its connections without a reset, so an interrupted download may look complete to its client", "error", err)
 		}
 	}
 	return s, err

@@ -94,7 +94,7 @@ func (c *command) socketsAt(port networkPort) ([]listeners.Socket, error) {
 		if l.began.IsZero() {
 			l = <-fresh
 		} else if time.Since(l.began) > maxListAge {
-			l.err = errors.New("that takes too long")
+			l.err = errors.New("listing them takes too long")
 		}
 	}
 	if l.err != nil {
@@ -123,11 +123,11 @@ func (c *command) dial(ctx context.Context, port networkPort) (net.Conn, error) 
 	case slices.ContainsFunc(sockets, c.serves):
 		return c.dialOwn(ctx, sockets)
 	case slices.ContainsFunc(sockets, isOwn):
-		return nil, fmt.Errorf("the service does not declare it, and the command listens on localhost only: to take it, give --replace %s:%s", c.service, port)
+		return nil, fmt.Errorf("the service does not declare the port, and the command listens on localhost only: to take the port over, give --replace %s:%s", c.service, port)
 	case !slices.Contains(c.declared, port):
 		return nil, errNotServed
 	case len(sockets) > 0:
-		return nil, fmt.Errorf(`another program than the command listens on it: for that one use "ovnd expose --replace %s:%s %d"`, c.service, port, port.number)
+		return nil, fmt.Errorf(`another program, not the command, listens on it: to reach that program, use "ovnd expose --replace %s:%s %d"`, c.service, port, port.number)
 	}
 	return nil, errors.New("the command does not listen on it")
 }

@@ -33,7 +33,7 @@ func ExposedProgram(req types.ExposeRequest) (*Program, error) {
 	case len(req.Networks) > 1:
 		return nil, invalid("a program is exposed on one network: give --network once")
 	case len(req.More) >= maxExposedPorts:
-		return nil, invalid("a program can expose %d ports", maxExposedPorts)
+		return nil, invalid("a program can expose at most %d ports", maxExposedPorts)
 	}
 	p := newProgram(req.Replace)
 	p.targets = make(map[networkPort]localAddr)
