@@ -147,7 +147,7 @@ func (rm *forwarder) forward(ctx context.Context, w http.ResponseWriter, conn ne
 // errNoRoute means that another node does not know a call.
 var errNoRoute = errors.New("the other node runs an earlier version of ovnd: upgrade it")
 
-// lacksRoute tells the 404 for an unknown route from that for an unknown container. The body stays readable.
+// lacksRoute tells the 404 for an unknown route from the 404 for an unknown container. The body stays readable.
 func lacksRoute(resp *http.Response) bool {
 	if resp.StatusCode != http.StatusNotFound {
 		return false
@@ -198,8 +198,9 @@ func (rm *forwarder) startExec(ctx context.Context, w http.ResponseWriter, r *ht
 	return nil
 }
 
-// joinStreams copies between a client and a command's node until the output ends. It passes the end of the
-// client's input on as a half-close, and a disconnect as one: only the first ends a terminal's input.
+// joinStreams copies between a client and a command's node until the output ends. When the client's input ends, it
+// half-closes the connection to the node, which ends a terminal's input. When the client disconnects, it closes that
+// connection completely, which does not end a terminal's input.
 func (rm *forwarder) joinStreams(client *hijacked, node net.Conn, output io.Reader) {
 	ctx, cancel := context.WithCancel(rm.Streams)
 	defer context.AfterFunc(rm.Streams, func() { _ = client.Close() })()

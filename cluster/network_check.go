@@ -25,9 +25,8 @@ const maxSubnetSize = 29
 // predefined are the names of the networks that each Docker host has.
 var predefined = []string{"bridge", "host", "none", "default"}
 
-// checkNetworkRequest checks and completes a request: it sets the driver and masks the host
-// bits of subnets. Where Docker has an error message, it uses that. It also refuses
-// networks that dockerd accepts but that never work.
+// checkNetworkRequest checks and completes a request: it sets the driver and masks the host bits of subnets. Errors use
+// Docker's wording where Docker has the same error. It also refuses networks that dockerd accepts but that never work.
 func checkNetworkRequest(req *network.CreateRequest) (warnings []string, err error) {
 	if err := checkKind(req); err != nil {
 		return nil, err

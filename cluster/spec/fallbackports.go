@@ -16,8 +16,8 @@ import (
 	"github.com/ovnd/ovnd/internal/model/directory"
 )
 
-// warnFallbackPorts returns warnings about the fallback ports of a service, if its ports change, and about the
-// fallback ports of others that the request moves. current is the service that gets the spec, or nil for a new one.
+// warnFallbackPorts returns warnings about a service's own fallback ports, if its ports change, and about other services'
+// fallback ports that the request moves. current is the service that gets the spec, or nil for a new service.
 func warnFallbackPorts(sw *Swarm, s *swarmapi.ServiceSpec, current *swarmapi.Service) []string {
 	if len(specPorts(s)) == 0 && (current == nil || len(publishedPorts(current)) == 0) {
 		return nil
@@ -110,8 +110,8 @@ func (p *portPlan) lowest() uint16 {
 	return lowest
 }
 
-// ShowStandIns adds the fallback ports to the descriptions of services. They replace
-// the published port if no node may bind that.
+// ShowStandIns adds the fallback ports to the descriptions of services. The fallback ports replace the published port if
+// no node may bind the published port.
 func (sw *Swarm) ShowStandIns(services []swarm.Service) error {
 	low := func(p swarm.PortConfig) bool {
 		return p.PublishMode != swarm.PortConfigPublishModeHost && p.PublishedPort > 0 && p.PublishedPort < 1024
@@ -163,7 +163,7 @@ func (p *portPlan) shownPorts() map[claimKey]map[uint32]int {
 	return shown
 }
 
-// numbers returns the fallback ports that nodes have, after the published port unless all nodes have one.
+// numbers returns the fallback ports that nodes have. The published port comes first, unless all nodes use a fallback port.
 func (p *portPlan) numbers(published uint32, nodes map[uint32]int) []uint32 {
 	others := p.up
 	for _, count := range nodes {

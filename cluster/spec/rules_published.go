@@ -108,7 +108,7 @@ func warnUnlimited(s *swarmapi.ServiceSpec, p ruledPort) (texts []string) {
 		case r.Any && len(r.Prefixes) > 0 && r.Ports.Contains(p.target.Protocol, p.target.First):
 			why = "it lists any"
 		case !r.Any && r.Ports == p.target:
-			why = "only a list of outside addresses limits them, and only if it does not contain any"
+			why = "only outside addresses limit them, and only in a label without the source \"any\""
 		default:
 			continue
 		}

@@ -21,9 +21,9 @@ import (
 	"google.golang.org/protobuf/types/known/wrapperspb"
 )
 
-// This file lets a node find out that a build context is unchanged, without a transfer. ovnd's client offers
-// one more call in its BuildKit session, which returns a digest of the context's names, modes and contents. Times
-// play no part, so the answer is never stale.
+// This file lets a node find out that a build context is unchanged, without a transfer. ovnd's client offers one more call
+// in its BuildKit session, which returns a digest of the context's names, modes and contents. The digest does not rely on
+// modification times, so it is never stale.
 
 const service, method = "ovnd.build.v1.Context", "Fingerprint"
 

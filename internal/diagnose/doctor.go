@@ -1,6 +1,6 @@
 package diagnose
 
-// This file has the findings of `ovnd doctor`, without the checks, which need Linux and a node's packages.
+// This file has the types for the findings of `ovnd doctor`. The checks are in package doctor: they need Linux and a node's packages.
 
 // A Level is the severity of a finding.
 type Level string
@@ -16,7 +16,7 @@ const (
 
 // A Finding is the result of one check.
 type Finding struct {
-	// Check names it, the same at each run: "tun", "port 4789/udp".
+	// Check is the name of the check, which is the same in each run: "tun", "port 4789/udp".
 	Check string `json:"Check"`
 	Level Level  `json:"Level"`
 	// Found is the result in one line.

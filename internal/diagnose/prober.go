@@ -17,7 +17,7 @@ import (
 // This file tries a connection from a task or a guest, and records what happens at each address.
 
 const (
-	// A manager waits for the sum of these three: see traceTimeout in package api.
+	// A manager waits for the sum of these three: see traceTimeout in api/internal/check.
 	lookupTimeout = 5 * time.Second
 	dialTimeout   = 5 * time.Second // the first SYN and two more
 	pingTimeout   = 5 * time.Second
@@ -27,20 +27,20 @@ const (
 	maxAttempts = 32
 )
 
-// A Prober is where connections start.
+// A Prober tries connections from one source: a task, a container or a guest.
 type Prober struct {
-	// Endpoint resolves names on the source's networks, and connects there. Unless Sandbox is set it also leads outside.
+	// Endpoint resolves names on the source's networks, and connects there. If Sandbox is nil, it also connects to outside hosts.
 	Endpoint *endpoint.Endpoint
 	Sandbox  *Sandbox
 	// Announce tells the flow log that the next flow to an address is a probe. It may be nil.
 	Announce func(ctx context.Context, protocol uint8, to netip.AddrPort)
 	// Ping measures the path from the source's machine.
 	Ping func(context.Context, types.PingRequest) (types.PingResponse, error)
-	// VTEP is the address of the source's node, and Hostnames has the names of nodes by theirs. A guest has neither.
+	// VTEP is the address of the source's node, and Hostnames has the nodes' names by VTEP. A guest has neither.
 	VTEP      netip.Addr
 	Hostnames map[netip.Addr]string
 	DataPort  uint16 // of the swarm; 0 on a guest
-	// Faults returns those that a flow of the source meets. It may be nil.
+	// Faults returns the faults that apply to a flow of the source. It may be nil.
 	Faults func(networkID string, protocol uint8, to netip.AddrPort) []types.FaultRequest
 }
 
@@ -53,7 +53,7 @@ type Sandbox struct {
 	Dial   func(ctx context.Context, network string, to netip.AddrPort) (net.Conn, error)
 	// Internal is set if it has no route to the outside.
 	Internal bool
-	// Unlisted returns its list of allowed hosts if that lacks a host, which has resolved to addrs. It may be nil.
+	// Unlisted returns the sandbox's allowlist if the list lacks the request's host, which has resolved to addrs. It may be nil.
 	Unlisted func(req types.CheckRequest, addrs []netip.Addr) *Unlisted
 	// Done is called at the end of a trace. It may be nil.
 	Done func()
@@ -95,7 +95,7 @@ func (s *Prober) Trace(ctx context.Context, req types.CheckRequest) (*Trace, err
 	return t, ctx.Err()
 }
 
-// noteFaults adds the faults that the attempts will meet.
+// noteFaults records in t the faults that will apply to the attempts.
 func (s *Prober) noteFaults(req types.CheckRequest, t *Trace) {
 	if s.Faults == nil {
 		return
@@ -107,8 +107,8 @@ func (s *Prober) noteFaults(req types.CheckRequest, t *Trace) {
 	}
 }
 
-// resolve returns what a name means to the source, and notes the source's networks and the lookup's problems in t.
-// The target has no addresses if the name is unknown or has no ready task.
+// resolve resolves a name as the source would, and records the source's networks and the lookup's problems in t. The
+// target has no addresses if the name is unknown or has no ready task.
 func (s *Prober) resolve(ctx context.Context, name string, t *Trace) (endpoint.Target, error) {
 	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
 	defer cancel()
@@ -148,7 +148,7 @@ func (s *Sandbox) locate(ctx context.Context, name string) ([]netip.Addr, error)
 	return s.Lookup(ctx, name)
 }
 
-// noteLookup notes the error of a lookup outside, and returns it if it is the source's.
+// noteLookup records the error of an outside lookup in t, and returns the error if it is a [SourceError].
 func noteLookup(t *Trace, err error) error {
 	if own, ok := errors.AsType[SourceError](err); ok {
 		return own
@@ -163,7 +163,7 @@ func noteLookup(t *Trace, err error) error {
 	return nil
 }
 
-// targetOf returns the target of some addresses, with the network that has the first one.
+// targetOf returns the target for addrs, with the network that contains the first address.
 func targetOf(snaps []*directory.Snapshot, addrs []netip.Addr) endpoint.Target {
 	for _, snap := range snaps {
 		if len(addrs) > 0 && snap.Contains(addrs[0]) {

@@ -84,8 +84,8 @@ func outcomeOf(err error) (outcome Outcome, detail string) {
 	return Failed, err.Error()
 }
 
-// pingAll measures the path to each other node that has answered, and to each of their endpoints that has not.
-// A ping tells a broken path from a silent server.
+// pingAll measures the path once for each other node whose endpoints have answered, and once for each endpoint on another
+// node that has not answered. A ping tells a broken path from a silent server.
 func (s *Prober) pingAll(ctx context.Context, t *Trace) {
 	ctx, cancel := context.WithTimeout(ctx, pingTimeout)
 	defer cancel()

@@ -8,13 +8,13 @@ import (
 
 // This file has the label ovnd.drain-delay, and the texts by which a task's status shows the delay.
 //
-// A task of a service with the label keeps serving for that time after it has left DNS, the load balancers and the
-// running tasks of the API. Clients that hold its address notice meanwhile. Its stop signal follows.
+// A task of a service with the label keeps serving for that time after it has left DNS, the load balancers and the API's list of
+// running tasks. This gives clients that have cached its address time to notice. Then the task gets its stop signal.
 
 const (
 	// LabelDrainDelay is the service's label. Its value is a duration, such as 20s.
 	LabelDrainDelay = "ovnd.drain-delay"
-	// MaxDrainDelay limits the delay, and with it the time for which a node that stops keeps its user waiting.
+	// MaxDrainDelay limits the delay, and so also the time that a user waits for a node to stop.
 	MaxDrainDelay = 5 * time.Minute
 )
 

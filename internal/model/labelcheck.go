@@ -26,7 +26,7 @@ const (
 
 const prefix = "ovnd"
 
-// A label is one of those that users set.
+// A label describes one of ovnd's labels that users may set.
 type label struct {
 	name    string // after "ovnd."
 	hasPort bool   // a dot and ports follow the name
@@ -90,8 +90,8 @@ func check(place LabelPlace, key string) string {
 	return "set it on a service, with --label or under deploy.labels"
 }
 
-// toASCII makes a key with other characters resemble the one that it looks like. A letter of another script, such as
-// a Cyrillic o, becomes a typo, and a mark or an invisible character is dropped.
+// toASCII maps a character of a key so that the key can be compared with the ASCII key that it looks like. A letter of
+// another script, such as a Cyrillic o, counts as a typo. A combining mark or an invisible character is dropped.
 func toASCII(c rune) rune {
 	const fullwidthOffset = '！' - '!'
 	switch {

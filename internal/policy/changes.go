@@ -7,7 +7,7 @@ import (
 	"strings"
 )
 
-// Losses describes each rule and each allowed host that a change of a service removes or narrows, in a sentence each.
+// Losses returns one sentence for each rule and each allowed host that an update of a service removes or narrows.
 func Losses(before, after *Service) []string {
 	return append(ruleLosses(before, after), egressLosses(after.Name, before.Egress, after.Egress)...)
 }
@@ -46,9 +46,9 @@ func labelList(rules []Rule) string {
 	return strings.Join(labels, " ")
 }
 
-// keeps reports whether one of some rules lists a source, or a wider one, for all of some ports.
+// keeps reports whether one of rules lists source, or a wider source, for the whole range ports.
 func keeps(rules []Rule, ports Ports, source string) bool {
-	prefix, _ := netip.ParsePrefix(source) // else it is invalid
+	prefix, _ := netip.ParsePrefix(source) // the prefix is invalid if source is a name
 	isWider := func(other netip.Prefix) bool { return includes(other, prefix) }
 	return slices.ContainsFunc(rules, func(r Rule) bool {
 		covers := r.Ports.Contains(ports.Protocol, ports.First) && r.Ports.Contains(ports.Protocol, ports.Last)

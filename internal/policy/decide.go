@@ -40,20 +40,20 @@ func (p *Policy) decideSource(snap *directory.Snapshot, s *service, from netip.A
 			return firewall.Allow
 		}
 	}
-	// An address that neither managers nor gossip know in time lies behind an external VTEP.
+	// If neither the managers nor gossip know the address by the end of the wait, it lies behind an external VTEP.
 	if src == nil && (!q.Late || snap.Endpoints.At(from) != nil) {
 		return firewall.Unknown
 	}
 	return firewall.Deny
 }
 
-// sourceOf returns the owner of an address, or nil if it is unknown or gossip has another one.
+// sourceOf returns the owner of an address, or nil if the owner is unknown or gossip names a different owner.
 func (p *Policy) sourceOf(snap *directory.Snapshot, addr netip.Addr) *source {
 	src, ep := p.sources[address{snap.ID, addr}], snap.Endpoints.At(addr)
 	switch {
 	case src == nil || ep == nil:
 		return src
-	case src.Kind == KindProxy && ep.Kind == directory.LoadBalancer: // a manager has leased the address for it
+	case src.Kind == KindProxy && ep.Kind == directory.LoadBalancer: // a manager has leased the address for a load balancer
 		return &source{Owner: &Owner{Kind: KindBalancer, Machine: src.Machine}}
 	case ep.ServiceID != "" && ep.ServiceID != src.ServiceID:
 		return nil
@@ -82,8 +82,8 @@ func (r *rule) allows(from netip.Addr, src *source) bool {
 	})
 }
 
-// Explain names the rule by which a service refuses a flow, with the remedy. It returns "" if the flow is
-// not denied. The text has no other names than those of the service and the source.
+// Explain names the rule by which a service refuses a flow, with the remedy. It returns "" if the flow is not denied. The
+// text reveals only the names of the service and the source.
 func (p *Policy) Explain(snap *directory.Snapshot, serviceID string, f firewall.Flow) string {
 	if p.Decide(snap, serviceID, firewall.Query{Flow: f}) != firewall.Deny {
 		return ""

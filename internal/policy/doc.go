@@ -9,11 +9,11 @@
 //	names.go      the same for a source by its name: audits, suggestions and remedies
 //	egress.go     the label ovnd.egress: which hosts outside a service may reach
 //	hosts.go      its list of hosts
-//	need.go       what a list has to allow, and the entries for that
+//	need.go       the destinations that a list has to allow, and the entries for them
 //	ipv6.go       the label ovnd.ipv6: whether a service's tasks may have IPv6
-//	keys.go       keys that only look like those of these labels
+//	keys.go       label keys with invisible characters
 //	changes.go    which rules an update removes
 //
-// Rules name services, and managers say which addresses these have. Gossip is not signed, so it can
-// only cast doubt on an address, and never give it an owner.
+// Rules name services, and the managers say which addresses those services have. Gossip is not signed, so it can only put
+// an address's owner in doubt. It can never assign an owner.
 package policy

@@ -11,7 +11,7 @@ const (
 	LabelEgress = "ovnd.egress"
 	// EngineLabelAnyPublic is "true" on nodes that can read the entry *. Version 0.6 lacks it.
 	EngineLabelAnyPublic = "ovnd.egress-any"
-	// Audit stands in place of a command's list. It allows all hosts.
+	// Audit is the value of --egress that asks for an audit instead of a list. It allows all hosts.
 	Audit = "audit"
 	// MaxUnlisted limits the entries that a node reports as missing in a task's list.
 	MaxUnlisted = 4096
@@ -21,7 +21,7 @@ const (
 type Egress struct {
 	Limited bool   `json:",omitempty"`
 	Hosts   string `json:",omitempty"` // as the user wrote them
-	Audited bool   `json:",omitempty"` // the list is on trial, and lets everything pass
+	Audited bool   `json:",omitempty"` // audit mode: violations are reported, but everything passes
 }
 
 // Enforced reports whether hosts that are not listed are denied.
@@ -38,7 +38,7 @@ func ParseEgress(option string) (Egress, error) {
 	return Egress{Limited: true, Hosts: option}, nil
 }
 
-// EgressOf returns what the labels of a service or a container allow. A mistyped key allows nothing.
+// EgressOf returns the outside hosts that the labels of a service or a container allow. A mistyped key allows nothing.
 func EgressOf(labels map[string]string) (e Egress) {
 	for _, key := range egressKeys(labels) {
 		e.Limited = true
@@ -46,7 +46,7 @@ func EgressOf(labels map[string]string) (e Egress) {
 			e.Hosts = labels[key]
 		}
 	}
-	audited, _ := IsAudited(labels) // an invalid value leaves the list on
+	audited, _ := IsAudited(labels) // with an invalid value the list stays enforced
 	e.Audited = e.Limited && audited
 	return e
 }
@@ -80,7 +80,7 @@ func isEgressLabel(key string) bool { return strings.EqualFold(strings.TrimSpace
 // Entries returns the entries of the list, as the user wrote them.
 func (e Egress) Entries() []string { return splitList(e.Hosts) }
 
-// HasAnyPublic reports whether the list has the entry *. Version 0.6 takes that entry for invalid.
+// HasAnyPublic reports whether the list has the entry *. Version 0.6 treats that entry as invalid.
 func (e Egress) HasAnyPublic() bool {
 	return slices.ContainsFunc(e.Entries(), func(entry string) bool {
 		host, _, _ := cutPorts(entry) // an invalid entry has no host
@@ -107,13 +107,13 @@ func (p *Policy) HostsOf(service string) (hosts *Hosts, audited bool) {
 	return s.hosts, s.Egress.Audited
 }
 
-// CommandToAllowHosts returns the command that adds some results of [HostEntry] to the list of a service.
+// CommandToAllowHosts returns the command that adds entries to a service's list. missing has results of [HostEntry].
 func (e Egress) CommandToAllowHosts(service string, missing []string) string {
 	entries := slices.Concat(e.Entries(), Shorten(missing))
 	return fmt.Sprintf("ovnd service update --label-add '%s=%s' %s", LabelEgress, strings.Join(entries, ","), service)
 }
 
-// egressLosses describes a change that opens the way out of a service, or removes entries.
+// egressLosses describes a change that lets a service reach all outside hosts, or that removes entries from its list.
 func egressLosses(name string, before, after *Egress) []string {
 	switch {
 	case before == nil, after == nil, !before.Enforced():

@@ -29,7 +29,7 @@ const (
 	anyPublic = "*"
 )
 
-// defaultPorts are those of an entry without any.
+// defaultPorts apply to an entry that names no port.
 var defaultPorts = Ports{Protocol: encap.ProtocolTCP, First: 443, Last: 443}
 
 // Hosts is a list of allowed hosts, indexed: a decision does not take longer with more entries. It never changes.
@@ -132,7 +132,7 @@ func parseHostName(text string) (string, error) {
 	return "", errors.New("want NAME, *.NAME, an address or a range, with or without :PORT, such as example.com, 10.1.0.0/16:5432 or [2001:db8::1]:22")
 }
 
-// IsHostName reports whether a list can have a name in lower case. Other texts match no entry.
+// IsHostName reports whether name, in lower case, is valid as an entry of a list. Other texts match no entry.
 func IsHostName(name string) bool {
 	var last string
 	for last = range strings.SplitSeq(name, ".") {
@@ -149,8 +149,8 @@ func isForeignToNames(c rune) bool {
 	return !isLetter && !isDigit && c != '-' && c != '_'
 }
 
-// Allows reports whether the list meets a need. A wildcard opens no private address: the owner of any name could
-// point it at the local network.
+// Allows reports whether the list meets a need. A wildcard never allows a private address, because the owner of any name
+// could point that name at the local network.
 func (h *Hosts) Allows(n Need) bool {
 	match := func(list []Ports) bool { return contain(list, n.Protocol, n.Port) }
 	if n.Protocol == 0 {
@@ -185,7 +185,7 @@ func (h *Hosts) hasRange(addr netip.Addr, match func([]Ports) bool) bool {
 func (h *Hosts) hasDomain(name string, match func([]Ports) bool) bool {
 	for _, domain, ok := strings.Cut(name, "."); ok; _, domain, ok = strings.Cut(domain, ".") {
 		if list := h.domains[domain]; len(list) > 0 && match(list) {
-			return IsHostName(name) // an escaped dot is no border of labels
+			return IsHostName(name) // an escaped dot does not separate labels
 		}
 	}
 	return false

@@ -7,5 +7,5 @@ const (
 	EngineLabelIPv6 = "ovnd.ipv6-label"
 )
 
-// AllowsIPv6 reports whether a service's labels let its tasks have IPv6. After an error they do.
+// AllowsIPv6 reports whether a service's labels let its tasks have IPv6. With an error, it returns true.
 func AllowsIPv6(labels map[string]string) (bool, error) { return boolLabel(labels, LabelIPv6, true) }

@@ -9,8 +9,8 @@ import (
 	"unicode"
 )
 
-// CheckKeys refuses each label whose key would be that of a rule, a list of hosts or an audit without its invisible
-// characters. Text that was copied from a web page has such characters, and the label would have no effect.
+// CheckKeys refuses each label whose key differs from that of a rule, an allowlist or an audit only by invisible
+// characters. Text that was copied from a web page can have such characters, and the label would have no effect.
 func CheckKeys(labels map[string]string) error {
 	var errs []error
 	for _, key := range slices.Sorted(maps.Keys(labels)) {

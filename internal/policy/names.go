@@ -7,7 +7,7 @@ import (
 	"strings"
 )
 
-// This file has the questions about sources by name, for the flow log and "ovnd check". A source is a service's
+// This file applies rules to sources that are given by name, for the flow log and "ovnd check". A source is a service's
 // full name, "nodes", "invite:NAME" or an address, as [SourceOfService] and the flow log write it.
 
 // SourceOfService returns the source for a service's tasks.
@@ -29,7 +29,7 @@ func (p *Policy) Named(name string) *Service {
 // ShortName returns the service's name in its stack file.
 func (s *Service) ShortName() string { return strings.TrimPrefix(s.Name, s.Stack+"_") }
 
-// FullNames returns the sorted names of the services that their stack files call short.
+// FullNames returns the sorted full names of the services whose name in their stack file is short.
 func (p *Policy) FullNames(short string) (names []string) {
 	for _, s := range p.services {
 		if !s.removed && strings.EqualFold(s.ShortName(), short) {
@@ -40,7 +40,7 @@ func (p *Policy) FullNames(short string) (names []string) {
 	return names
 }
 
-// Spell returns the shortest text that means a source, and no other, in the rules of a stack.
+// Spell returns the shortest text that names a source unambiguously in the rules of a stack.
 func (p *Policy) Spell(stack, source string) string {
 	var r Rule
 	if r.addSource(strings.ToLower(source)) != nil || len(r.Services) == 0 {
@@ -66,7 +66,7 @@ func (p *Policy) WouldDeny(service, source string, protocol uint8, port uint16) 
 	return s != nil && len(s.Audited) > 0 && p.Denies(service, source, protocol, port)
 }
 
-// Denies is like [Policy.WouldDeny], also for a service whose rules are enforced.
+// Denies is like [Policy.WouldDeny], but also works for a service whose rules are enforced.
 func (p *Policy) Denies(service, source string, protocol uint8, port uint16) bool {
 	s := p.byName[strings.ToLower(service)]
 	source = strings.ToLower(source)
@@ -81,7 +81,7 @@ func (p *Policy) Denies(service, source string, protocol uint8, port uint16) boo
 	})
 }
 
-// lists reports whether a rule of s has a source, which is in lower case.
+// lists reports whether rule r of service s lists source, which must be in lower case.
 func (p *Policy) lists(s *service, r *rule, source string) bool {
 	if r.Any || p.hasAddressIn(source, r.Prefixes) {
 		return true
@@ -96,12 +96,12 @@ func (p *Policy) lists(s *service, r *rule, source string) bool {
 	if client := p.byName[name]; client != nil {
 		return r.services[client.id]
 	}
-	return slices.ContainsFunc(r.Services, func(pattern string) bool { // the service is gone, as jobs are
+	return slices.ContainsFunc(r.Services, func(pattern string) bool { // the service no longer exists, which is common for jobs
 		return matches(strings.TrimPrefix(pattern, servicePrefix), name) || matches(strings.ToLower(s.Stack)+"_"+pattern, name)
 	})
 }
 
-// hasAddressIn reports whether a source is an address in one of some ranges, or has such an address now.
+// hasAddressIn reports whether source is an address within prefixes, or names a source that has such an address now.
 func (p *Policy) hasAddressIn(source string, prefixes []netip.Prefix) bool {
 	addr, _ := netip.ParseAddr(source) // no range contains the zero value
 	for _, prefix := range prefixes {

@@ -8,7 +8,7 @@ import (
 	"github.com/ovnd/ovnd/encap"
 )
 
-// Unnamed is the [Need.Host] for a name that no list can have, or that is unreadable. Only the entry * allows it.
+// Unnamed is the [Need.Host] for a name that is unreadable, or not valid in a list. Only the entry * allows it.
 const Unnamed = "?"
 
 // A Need is a destination that a list of hosts has to allow. A DNS question has one need. A connection has one for
@@ -28,7 +28,7 @@ func NameOrUnnamed(name string) string {
 	return Unnamed
 }
 
-// Lacking returns the needs that the list does not meet. If h is nil, those are all.
+// Lacking returns the needs that the list does not meet. If h is nil, it returns all needs.
 func (h *Hosts) Lacking(needs []Need) []Need {
 	if h == nil {
 		return needs
@@ -36,7 +36,7 @@ func (h *Hosts) Lacking(needs []Need) []Need {
 	return slices.DeleteFunc(slices.Clone(needs), h.Allows)
 }
 
-// EntriesFor returns the results of [HostEntry] for those of some needs that have one.
+// EntriesFor returns the [HostEntry] of each need. It skips needs that have no entry.
 func EntriesFor(needs []Need) (entries []string) {
 	for _, n := range needs {
 		if entry, ok := HostEntry(n.Host, n.Protocol, n.Port); ok {
@@ -46,8 +46,8 @@ func EntriesFor(needs []Need) (entries []string) {
 	return entries
 }
 
-// HostEntry returns the entry for one port of a name or an address, always with that port. Protocol 0 stands for a
-// DNS question, whose entry has none. ok is false if no list can have the host.
+// HostEntry returns the list entry for one port of a name or an address. The entry always includes the port, except for
+// protocol 0, which stands for a DNS query. ok is false if the host is not valid in a list.
 func HostEntry(host string, protocol uint8, port uint16) (entry string, ok bool) {
 	addr, err := netip.ParseAddr(host)
 	switch {
@@ -55,11 +55,11 @@ func HostEntry(host string, protocol uint8, port uint16) (entry string, ok bool)
 		return "", false
 	case protocol == 0:
 		_, notPorts := ParsePorts(host)
-		return host, !addr.IsValid() && notPorts != nil && !strings.HasSuffix(host, ".arpa") // programs do without reverse names
+		return host, !addr.IsValid() && notPorts != nil && !strings.HasSuffix(host, ".arpa") // programs also work without reverse lookups
 	case addr.Is6():
 		host = "[" + host + "]"
 	}
-	var ports Ports // a ping needs all
+	var ports Ports // a ping needs an entry for all ports
 	if protocol == encap.ProtocolTCP || protocol == encap.ProtocolUDP {
 		ports = Ports{Protocol: protocol, First: port, Last: port}
 	}
@@ -68,8 +68,8 @@ func HostEntry(host string, protocol uint8, port uint16) (entry string, ok bool)
 	return entry, err == nil
 }
 
-// Shorten returns the shortest sorted list for some results of [HostEntry]. A name that was only looked up gets the
-// default port.
+// Shorten returns the shortest sorted list that covers entries, which are results of [HostEntry]. A name that was only
+// looked up gets the default port.
 func Shorten(entries []string) []string {
 	list := make(map[string]bool)
 	for _, entry := range entries {

@@ -34,7 +34,7 @@ type service struct {
 	once   sync.Once
 	parsed []Rule
 	rules  []rule
-	// So is its list of hosts.
+	// The list of hosts is also parsed at its first use.
 	hostsOnce sync.Once
 	hosts     *Hosts
 }
@@ -59,10 +59,10 @@ type source struct {
 
 type machineOn struct{ networkID, machine string }
 
-// A machine sums up the sources that a node has on a network. Its load balancer connects for them.
+// A machine sums up the sources that a node has on a network. The node's load balancer connects on their behalf.
 type machine struct {
 	services map[string]bool // IDs
-	nodes    bool            // some match "nodes"
+	nodes    bool            // at least one source matches "nodes"
 }
 
 // New indexes a state, which the caller may change afterwards.
@@ -150,7 +150,7 @@ func (p *Policy) HasAudits() bool { return p.hasAudits }
 
 func (p *Policy) rulesOf(s *service) []rule {
 	s.once.Do(func() {
-		s.parsed, _ = ParseRules(s.Rules()) // an invalid one allows nothing, and Warnings has it
+		s.parsed, _ = ParseRules(s.Rules()) // an invalid rule allows nothing, and Warnings reports it
 		for _, r := range s.parsed {
 			resolved := rule{Rule: r, services: make(map[string]bool)}
 			for _, pattern := range r.Services {
@@ -164,8 +164,8 @@ func (p *Policy) rulesOf(s *service) []rule {
 	return s.rules
 }
 
-// resolve returns the services that a pattern in a rule of a stack means: that stack's own if it has any,
-// else those with this full name.
+// resolve returns the services that match a pattern in a rule of a stack. The stack's own services take precedence. If
+// none of them matches, the pattern is compared with the full names of all services.
 func (p *Policy) resolve(stack, pattern string) []*service {
 	if own := p.ownServices(stack, pattern); len(own) > 0 {
 		return own

@@ -10,8 +10,8 @@ import (
 	"github.com/ovnd/ovnd/internal/model/directory"
 )
 
-// Outside returns the addresses of one of the service's rules that do not lie within its networks. It returns
-// none if these are unknown.
+// Outside returns the address ranges of rule r that do not lie within the service's networks. It returns nil if the
+// subnets of those networks are unknown.
 func (s *Service) Outside(r *Rule) []netip.Prefix {
 	if s.Subnets == nil {
 		return nil
@@ -64,9 +64,9 @@ func Guards(labels map[string]string) bool {
 	return len(Enforced(labels)) > 0 || clients == directory.ClientAddressProxy
 }
 
-// HeaderLabelApplies reports whether the tasks of a version of the service's spec get or lose their PROXY header as the
-// label says. The others have a server that was set up for another spec, so they keep what they have. A version that is
-// unknown is 0. As in 0.11, the label then applies.
+// HeaderLabelApplies reports whether the service's current label decides if the tasks of a spec version get a PROXY
+// header. Tasks of other versions run a server that was configured for another spec, so they keep their setting.
+// specVersion is 0 if it is unknown. The label then applies, as in ovnd 0.11.
 func (s *Service) HeaderLabelApplies(specVersion uint64) bool {
 	_, stays := slices.BinarySearch(s.SpecVersions, specVersion)
 	return stays || specVersion == 0 || s.SpecVersions == nil

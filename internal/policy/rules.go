@@ -18,7 +18,7 @@ import (
 const (
 	// LabelPrefix begins the key of each rule. The rest is "all", or ports as for [ParsePorts].
 	LabelPrefix = "ovnd.allow."
-	// LabelAudit is "true" on a service or container whose rules and allowed hosts are on trial: they let everything pass.
+	// LabelAudit is "true" on a service or container in audit mode: its rules and its allowlist report violations, but deny nothing.
 	LabelAudit = "ovnd.audit"
 	// LabelStack is Docker's label for the stack of a service.
 	LabelStack = "com.docker.stack.namespace"
@@ -128,17 +128,17 @@ func (r *Rule) Sources() []string {
 	return sources
 }
 
-// HasFullNames reports whether the rule has a source service:NAME. Version 0.5 takes such a rule for invalid.
+// HasFullNames reports whether the rule has a source service:NAME. Version 0.5 treats such a rule as invalid.
 func (r *Rule) HasFullNames() bool {
 	return slices.ContainsFunc(r.Services, func(pattern string) bool { return strings.HasPrefix(pattern, servicePrefix) })
 }
 
-// HasIPv6 reports whether the rule has an IPv6 address. Version 0.5 takes such a rule for invalid.
+// HasIPv6 reports whether the rule has an IPv6 address. Version 0.5 treats such a rule as invalid.
 func (r *Rule) HasIPv6() bool {
 	return slices.ContainsFunc(r.Prefixes, func(prefix netip.Prefix) bool { return prefix.Addr().Is6() })
 }
 
-// IsAudited reports whether a service's labels put its rules on trial. After an error they do not.
+// IsAudited reports whether a service's labels turn on audit mode. With an error, it returns false.
 func IsAudited(labels map[string]string) (bool, error) { return boolLabel(labels, LabelAudit, false) }
 
 // boolLabel returns the value of a label, or byDefault if the label is missing or invalid.
@@ -158,13 +158,13 @@ func boolLabel(labels map[string]string, key string, byDefault bool) (bool, erro
 
 // Enforced is like [Labels], but returns nil for an audited service.
 func Enforced(all map[string]string) map[string]string {
-	if audited, _ := IsAudited(all); audited { // an invalid value leaves the rules on
+	if audited, _ := IsAudited(all); audited { // with an invalid value the rules stay enforced
 		return nil
 	}
 	return Labels(all)
 }
 
-// Labels returns those of some labels that are meant as rules, valid or not; nil if there are none.
+// Labels returns the labels that are meant as rules, valid or not. It returns nil if there are none.
 func Labels(all map[string]string) (rules map[string]string) {
 	for key, value := range all {
 		if !isRuleKey(key) {

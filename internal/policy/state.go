@@ -11,13 +11,12 @@ import (
 // ProxySuffix ends the container ID under which a node asks for the addresses of its proxies.
 const ProxySuffix = ".proxy"
 
-// A State is the managers' knowledge that decisions need, or a change of it. It travels and is stored as JSON.
-// Its services and owners never change: a new one replaces them. In a change nil removes one.
+// A State is the data from the managers that decisions need, or a change of that data. It is sent and stored as JSON. A
+// Service or Owner is never modified: a new value replaces it. In a change, a nil value removes the entry.
 type State struct {
-	// Services are all of the swarm, by ID.
+	// Services has all services of the swarm, by ID.
 	Services map[string]*Service `json:",omitempty"`
-	// Owners are those with addresses on the networks of services that have rules, by the ID of their task,
-	// node or lease.
+	// Owners has the owners of addresses on the networks of services that have rules, by the ID of their task, node or lease.
 	Owners map[string]*Owner `json:",omitempty"`
 }
 
@@ -70,7 +69,7 @@ func NewService(name string, labels map[string]string) *Service {
 	return s
 }
 
-// A Kind says what has an address. Owners of unknown kinds match only "any" and their addresses.
+// A Kind is the type of an address's owner. Owners of unknown kinds match only "any" and their addresses.
 type Kind string
 
 // The kinds of owners.
@@ -87,7 +86,7 @@ const (
 	KindGuest Kind = "guest"
 	// KindBalancer is the load balancers of a node that applies the rules to their clients.
 	KindBalancer Kind = "balancer"
-	// KindOpenBalancer is those of a node of Docker, or of a version without rules.
+	// KindOpenBalancer is the load balancers of a node that runs Docker, or a version of ovnd without rules.
 	KindOpenBalancer Kind = "open-balancer"
 )
 
@@ -97,11 +96,11 @@ type Owner struct {
 	Machine string                `json:",omitempty"` // ID of its node or guest
 	Addrs   map[string]netip.Addr `json:",omitempty"` // by network ID
 
-	// Of a task or a replacement. Tasks outlive the removal of their service, so they have its name too.
+	// These fields are set for a task or a replacement. Tasks outlive the removal of their service, so they carry its name too.
 	ServiceID string   `json:",omitempty"`
 	Service   *Service `json:",omitempty"`
-	// LendsTo is the machine on which the service's program runs outside a sandbox of its own: that of a sidecar,
-	// or the guest or manager that has taken its place. Its owners of KindProxy and KindGuest count as the service.
+	// LendsTo is the machine on which the service's program runs without a sandbox of its own: a sidecar's machine, or the
+	// guest or manager that has replaced the service. Owners of KindProxy and KindGuest on that machine count as the service.
 	LendsTo string `json:",omitempty"`
 
 	Invitation string `json:",omitempty"` // of a guest
@@ -151,10 +150,10 @@ func (s *State) HasRules() bool {
 	return false
 }
 
-// A Change is a manager's news of the state. One without entries says that there is none.
+// A Change is an update of the state that a manager sends. A Change without entries says that nothing has changed.
 type Change struct {
 	State
-	// Reset means that State replaces all that was known.
+	// Reset means that State replaces the whole previous state.
 	Reset bool `json:",omitempty"`
 	// Version is the index in raft's log that the manager has applied. Leader is set if it leads raft.
 	Version uint64 `json:",omitempty"`

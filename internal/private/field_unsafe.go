@@ -1,5 +1,5 @@
-// Package private reaches unexported fields of other libraries. If a version lacks one, the caller
-// gets an error that names it.
+// Package private reaches unexported fields of other libraries. If a version of a library lacks a field, the caller gets
+// an error that names the field.
 package private
 
 import (
@@ -10,9 +10,9 @@ import (
 	"unsafe"
 )
 
-// Locate sets *to to the address of a field of the struct that owner points to. T is the field's type
-// or mirrors it: a struct of ours may lack fields at its end, unless it is one of whole.
-// name may be a path through structs and their pointers, as in "a.b".
+// Locate sets *to to the address of a field of the struct that owner points to. T is the field's type, or a copy of its
+// declaration. A copied struct may omit trailing fields, unless its type is listed in whole. name may be a path through
+// structs and their pointers, as in "a.b".
 func Locate[T any](to **T, owner any, name string, whole ...reflect.Type) error {
 	field := fieldAt(reflect.ValueOf(owner), name)
 	if !field.IsValid() || !mirrors(reflect.TypeFor[T](), field.Type(), whole) {

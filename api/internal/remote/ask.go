@@ -50,8 +50,8 @@ func (rm *Client) OtherNodes() ([]swarm.Node, error) {
 	return nodes, err
 }
 
-// Ask gets a JSON document from each of some nodes. timeout is for all of them together,
-// and limit is the size of one document, in bytes. The texts in the documents are printable.
+// Ask gets a JSON document from each of nodes. timeout covers all nodes together, and limit is the maximum size of one
+// document, in bytes. Ask replaces control characters in the documents' strings.
 func Ask[T any](ctx context.Context, rm *Client, nodes []swarm.Node, target url.URL, timeout time.Duration, limit int64) []Answer[T] {
 	ctx, cancel := context.WithTimeoutCause(ctx, timeout, fmt.Errorf("%w within %v", channel.ErrNoAnswer, timeout))
 	defer cancel()

@@ -20,7 +20,7 @@ const (
 
 // OtherCounters asks the other nodes for their counters.
 func (rm *Client) OtherCounters(ctx context.Context) (list []types.NodeCounters) {
-	nodes, _ := rm.OtherNodes() // a worker has only its own
+	nodes, _ := rm.OtherNodes() // a worker gets none, and reports only its own counters
 	for _, a := range Ask[types.Counters](ctx, rm, nodes, url.URL{Path: CountersPath}, countersTimeout, maxCounters) {
 		c := types.NodeCounters{NodeID: a.ID, Hostname: a.Hostname, Counters: a.Value}
 		if a.Err != nil {

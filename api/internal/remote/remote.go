@@ -32,7 +32,7 @@ type Dialer interface {
 	DialNode(ctx context.Context, node *swarm.Node) (net.Conn, error)
 }
 
-// A Swarm is what a manager knows of the swarm.
+// A Swarm gives a manager's view of the swarm.
 type Swarm interface {
 	TaskSource
 	GetServices(swarmbackend.ServiceListOptions) ([]swarm.Service, error)

@@ -5,7 +5,7 @@ import (
 	"io"
 )
 
-// Limits of another node's JSON. Its size says little about its memory: "{}," becomes a whole struct.
+// Limits of another node's JSON. The size of the text says little about the memory of the result: "{}," becomes a whole struct.
 const (
 	maxAnswerRows    = 1 << 18 // elements of all arrays
 	maxAnswerMembers = 1 << 21 // of all objects
@@ -13,7 +13,7 @@ const (
 
 var errTooManyRows = fmt.Errorf("its answer has more than %d rows or %d fields", maxAnswerRows, maxAnswerMembers)
 
-// A rowLimiter reads JSON, and fails once that has too many rows.
+// A rowLimiter passes JSON on, and fails once the JSON has too many rows.
 type rowLimiter struct {
 	from io.Reader
 

@@ -17,9 +17,9 @@ type TaskSource interface {
 	GetTasks(swarmbackend.TaskListOptions) ([]swarm.Task, error)
 }
 
-// FindTask returns the task that term names, and the name of its container. term is that name, with or
-// without the task's ID, or at least 12 digits of the container's ID. Of the tasks of one slot it prefers
-// the current one, then a running one, then the latest. Only managers know tasks: t is nil on other nodes.
+// FindTask returns the task that term names, and the name of its container. term is that name, with or without the task's
+// ID, or at least 12 digits of the container's ID. If a slot has several tasks, FindTask prefers the current task, then a
+// running one, then the latest. Only managers know tasks: t is nil on other nodes.
 func FindTask(s TaskSource, term string) (t *swarm.Task, name string) {
 	term = strings.TrimPrefix(term, "/")
 	matches := taskMatcher(s, term)

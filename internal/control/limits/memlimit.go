@@ -13,19 +13,19 @@ import (
 // This file gives the daemon of a node or guest its limit of memory, and tells package budget when that is
 // reached. It changes the settings of the garbage collector, so libraries such as ovnet must not import this package.
 
-// recheckInterval is the time between two forced collections while memory is short. A process that
-// refuses connections allocates too little to find out by itself that the others have ended.
+// recheckInterval is the time between two forced collections while memory is short. A process that refuses connections
+// allocates too little to trigger a collection, so it would not notice that earlier connections have ended.
 const recheckInterval = 2 * time.Second
 
 // leastAvailable keeps the limit above the 25 MiB that an idle node uses.
 const leastAvailable = 80 << 20
 
-// With more than manySockets sockets of published ports the collector runs at portsGCPercent. A range of ports makes
-// most of the live heap and no garbage, so the usual headroom would only double its cost.
+// With more than manySockets sockets of published ports, the collector runs at portsGCPercent. The sockets of a port range
+// then make up most of the live heap, and produce no garbage. The usual headroom would only double their memory.
 const manySockets, portsGCPercent = 2048, 20
 
 // watchHeap enforces the limit of memory until ctx ends. available returns the bytes that the process can have at most.
-// Watch sets two limits:
+// watchHeap sets two limits:
 //
 //	                                                        of the available memory   if GOMEMLIMIT is set
 //	live heap and stacks at which connections are refused   half                      two thirds of it
@@ -83,7 +83,7 @@ func setLimits(size uint64, given int64) {
 	debug.SetMemoryLimit(min(int64(size/4*3), besideKernel))
 }
 
-// gcPercent returns the collector's headroom. given is that at the start.
+// gcPercent returns the collector's headroom (GOGC). given is its value at the start of the process.
 func gcPercent(given int) int {
 	if budget.PortSockets.Load() > manySockets {
 		return min(given, portsGCPercent)

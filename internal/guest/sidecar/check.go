@@ -58,7 +58,7 @@ func (c Check) Run(ctx context.Context, firstPort uint16) error {
 		return fmt.Errorf("the service has no TCP port: give --service-check :PORT%s", c.Path)
 	}
 	var refused error
-	for _, host := range []string{"127.0.0.1", "::1"} { // an image may have no name for them
+	for _, host := range []string{"127.0.0.1", "::1"} { // an image may not define localhost
 		err := c.get(ctx, host, port)
 		if op, ok := errors.AsType[*net.OpError](err); !ok || op.Op != "dial" {
 			return err
@@ -98,7 +98,7 @@ type UDPCheck struct {
 
 	ports map[uint16]bool
 	began time.Time
-	bound bool // once
+	bound bool // the application has bound a port at some time
 }
 
 // Add adds a port of the machine.
@@ -109,8 +109,8 @@ func (c *UDPCheck) Add(port uint16) {
 	c.ports[port] = true
 }
 
-// Run returns an error until the application binds one of the ports, for at most [listeners.Patience] from the first
-// call. Without HasTCP it also returns one after the application has closed them all.
+// Run returns an error until the application binds one of the ports, but for at most [listeners.Patience] after the first
+// call. Without HasTCP, Run also returns an error after the application has closed all the ports.
 func (c *UDPCheck) Run(now time.Time) error {
 	if c.began.IsZero() {
 		c.began = now

@@ -112,7 +112,7 @@ func HasName(s types.ReachableService, name string) bool {
 	return slices.ContainsFunc(append([]string{s.Name}, s.Aliases...), func(own string) bool { return strings.EqualFold(own, name) })
 }
 
-// DeclaredPorts returns a request for each port of s, the whole service that req names.
+// DeclaredPorts returns a request for each port of service s. req names s without a port.
 func DeclaredPorts(req types.ForwardRequest, s types.ReachableService) (reqs []types.ForwardRequest, err error) {
 	name := req.Target
 	if len(s.Ports) == 0 {

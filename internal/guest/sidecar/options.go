@@ -17,7 +17,7 @@ const DefaultDrainTimeout = 8 * time.Second
 type Options struct {
 	// Checks has the HTTP checks by service. Other applications only have to accept connections.
 	Checks map[string]Check
-	// DrainTimeout replaces [DefaultDrainTimeout], unless it is 0. A negative one does not wait.
+	// DrainTimeout replaces [DefaultDrainTimeout], unless it is 0. With a negative value the sidecar does not wait.
 	DrainTimeout time.Duration
 	// StopDelay is how long the ports stay open after the signal to stop, even without a connection.
 	StopDelay time.Duration
@@ -25,23 +25,23 @@ type Options struct {
 	Forwards []types.ForwardRequest
 	// AllUsers opens the proxy of `up --proxy` to all users, without a password.
 	AllUsers bool
-	// HasNewInvitation makes a guest whose access has ended stop as soon as it reports true. It may be nil.
+	// HasNewInvitation may be nil. A guest whose access has ended stops as soon as this function returns true.
 	//
 	// Deprecated: Set TokenFile, with which the guest need not stop.
 	HasNewInvitation func() bool
 	// IsSidecar is set if the process has an application to serve: a service, a forward or probes.
 	IsSidecar bool
-	// TokenFile is that of a guest's invitation, or nil.
+	// TokenFile is the file with a guest's invitation, or nil.
 	TokenFile *TokenFile
-	// Life is shared by all copies of the options. With nil, the verdict has no memory.
+	// Life is shared by all copies of the options. If it is nil, Judge does not remember that the process has started or is stopping.
 	Life *Life
 }
 
 // Drain returns how long to wait for the application's connections.
 func (o *Options) Drain() time.Duration { return max(cmp.Or(o.DrainTimeout, DefaultDrainTimeout), 0) }
 
-// WaitsForInvitation reports whether a guest whose access has ended goes on until its token file changes. A restart
-// would read the same file, and the platform would delay each further one.
+// WaitsForInvitation reports whether a guest whose access has ended keeps running until its token file changes. A restart
+// would read the same file and fail again, and the platform would back off before each further restart.
 func (o *Options) WaitsForInvitation() bool { return o.IsSidecar && o.TokenFile != nil }
 
 // WantsRestart reports whether the caller of a guest whose access has ended would start it with another invitation.

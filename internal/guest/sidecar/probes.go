@@ -35,8 +35,8 @@ var (
 	errSilent   = errors.New("the node does not answer on its socket")
 )
 
-// Probes serves /startupz, /livez, /readyz and /metrics for the node or guest of this process. It asks that
-// by the API's socket, so a node that hangs fails its probes. All methods are safe for concurrent use.
+// Probes serves /startupz, /livez, /readyz and /metrics for the node or guest of this process. It asks the node through
+// the API's socket, so a node that hangs fails its probes. All methods are safe for concurrent use.
 type Probes struct {
 	socket string
 	life   *Life
@@ -47,8 +47,7 @@ type Probes struct {
 	running atomic.Bool // the socket is open
 }
 
-// ServeProbes listens on addr until Close. socket is the path of the API's socket, and life is that of
-// the node's [Options].
+// ServeProbes listens on addr until Close. socket is the path of the API's socket, and life is the node's [Options.Life].
 func ServeProbes(addr, socket string, life *Life, log *slog.Logger) (*Probes, error) {
 	ln, err := net.Listen(localsock.Family("tcp", addr), addr)
 	if err != nil {
@@ -127,7 +126,7 @@ func (p *Probes) verdict(reasonOf func(*types.Health) string) error {
 	return nil
 }
 
-// The probes ask the node only if they have to: its socket is closed before its start and at the end of its stop.
+// The probes ask the node only if they have to, because its socket is closed before it has started, and late in its shutdown.
 
 func (p *Probes) startup() error {
 	if p.life.started.Load() {

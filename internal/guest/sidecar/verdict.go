@@ -19,7 +19,7 @@ var (
 	errStopping    = errors.New("stopping")
 )
 
-// Life has what the verdict remembers of one process. Its methods do nothing for nil.
+// Life records whether the process has started, and whether it is stopping. The methods of a nil *Life do nothing.
 type Life struct{ started, stopping atomic.Bool }
 
 // SetStopping makes the process count as alive, and not ready, while it drains.
@@ -53,7 +53,7 @@ func text(err error) string {
 	return err.Error()
 }
 
-// AddCounters copies what the metrics show from a status with its verdict.
+// AddCounters copies the values for the metrics from s to c. s must already have the result of Judge.
 func (o *Options) AddCounters(c *types.Counters, s *types.Status) {
 	c.Health, c.Sidecars, c.Forwards = s.Health, s.Sidecars, make(map[string]bool)
 	for _, req := range o.Forwards {

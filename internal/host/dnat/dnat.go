@@ -19,14 +19,14 @@ import (
 // A Redirection is a table of DNAT rules for IPv4.
 type Redirection struct {
 	Table    string
-	Priority nftables.ChainPriority // lower ones apply first; that of other programs' rules is usually -100
+	Priority nftables.ChainPriority // lower values apply first; other programs' rules usually have -100
 	From     []netip.AddrPort       // 0.0.0.0 stands for any address
 	To       netip.AddrPort
-	// Packets whose marks lie between these, compared from the first byte on, are not redirected. nil: none.
+	// Packets with a mark in this range are not redirected. Marks are compared byte by byte. nil: no packet is exempt.
 	FirstExempt, LastExempt []byte
 }
 
-// Hold adds the table. The kernel removes it when the file is closed, also because its process was killed.
+// Hold adds the table. The kernel removes the table when the returned file is closed, even if the process was killed.
 func (r *Redirection) Hold() (socket *os.File, err error) {
 	own := func(conn *mdnetlink.Conn) (err error) {
 		err = createOwnTable(conn, r.Table)
@@ -47,8 +47,8 @@ func (r *Redirection) Hold() (socket *os.File, err error) {
 	return socket, nil
 }
 
-// Install adds the table for good, in a namespace that has no other rules. NAT turns connection tracking on, which
-// costs time and has a limit. So Install exempts all interfaces but the loopback from it, if the kernel can.
+// Install adds the table permanently, in a namespace that has no other rules. NAT turns on conntrack, which costs time and limits the
+// number of connections. So Install exempts all interfaces except loopback from conntrack, if the kernel supports that.
 func (r *Redirection) Install() error {
 	c, err := nftables.New(nftables.AsLasting())
 	if err != nil {
@@ -61,7 +61,7 @@ func (r *Redirection) Install() error {
 	}
 	addNotrack(c, t, notrackIn, nftables.ChainHookPrerouting, expr.MetaKeyIIF)
 	addNotrack(c, t, notrackOut, nftables.ChainHookOutput, expr.MetaKeyOIF)
-	_ = c.Flush() // the redirection works without it
+	_ = c.Flush() // the redirection also works without the exemption
 	return nil
 }
 

@@ -25,18 +25,18 @@ var Variables = []string{"HTTPS_PROXY", "https_proxy", "HTTP_PROXY", "http_proxy
 // dialTimeout limits a connection's start, and its TLS handshake.
 const dialTimeout = 30 * time.Second
 
-// former has the last settings with a proxy for HTTPS that Set has replaced.
+// former holds the most recent settings that had an HTTPS proxy and that Set has replaced.
 var former atomic.Pointer[httpproxy.Config]
 
-// ForRequest returns the current proxy for a request, or nil. It fits [http.Transport.Proxy].
+// ForRequest returns the current proxy for a request, or nil. It has the signature of [http.Transport.Proxy].
 func ForRequest(r *http.Request) (*url.URL, error) { return ForURL(r.URL) }
 
 // ForURL returns the current proxy for a URL, or nil.
 func ForURL(to *url.URL) (*url.URL, error) { return httpproxy.FromEnvironment().ProxyFunc()(to) }
 
-// ForManager returns the proxy for a manager's address, or nil. While the process has no proxy, that is the one
-// that it had last: an `ovnd up` from a shell without the variables must not cut a node off from its swarm. An old
-// proxy does no harm here, because a direct connection has a head start, and both ends have certificates.
+// ForManager returns the proxy for a manager's address, or nil. If the process has no proxy now, ForManager uses the
+// previous proxy: an `ovnd up` from a shell without the variables must not cut a node off from its swarm. An old proxy
+// does no harm here, because a direct connection has a head start, and both ends have certificates.
 func ForManager(addr string) (*url.URL, error) {
 	settings := httpproxy.FromEnvironment()
 	if old := former.Load(); settings.HTTPSProxy == "" && old != nil {
@@ -45,13 +45,13 @@ func ForManager(addr string) (*url.URL, error) {
 	return settings.ProxyFunc()(&url.URL{Scheme: "https", Host: addr})
 }
 
-// Set replaces all settings. An empty one is removed.
+// Set replaces all settings. An empty value removes its variable.
 func Set(forHTTPS, forHTTP, noProxy string) (err error) {
 	if old := httpproxy.FromEnvironment(); old.HTTPSProxy != "" {
 		former.Store(old)
 	}
 	for name, value := range map[string]string{"HTTPS_PROXY": forHTTPS, "HTTP_PROXY": forHTTP, "NO_PROXY": noProxy} {
-		// First the removal: on Windows both spellings are one variable.
+		// Remove before setting: on Windows both spellings are one variable.
 		err = errors.Join(err, os.Unsetenv(strings.ToLower(name)))
 		if value == "" {
 			err = errors.Join(err, os.Unsetenv(name))
@@ -62,7 +62,7 @@ func Set(forHTTPS, forHTTP, noProxy string) (err error) {
 	return err
 }
 
-// History returns the settings whose calls of Set, in this order, give another process the state of this one.
+// History returns a list of settings. Another process that passes them to Set in this order gets this process's state.
 func History() (list []httpproxy.Config) {
 	if old := former.Load(); old != nil {
 		list = append(list, *old)
@@ -70,7 +70,7 @@ func History() (list []httpproxy.Config) {
 	return append(list, *httpproxy.FromEnvironment())
 }
 
-// Replace returns an environment with the current settings in place of its own.
+// Replace returns env with its proxy variables replaced by the current settings.
 func Replace(env []string) []string {
 	isSetting := func(variable string) bool {
 		name, _, _ := strings.Cut(variable, "=")
@@ -80,7 +80,7 @@ func Replace(env []string) []string {
 	return slices.Concat(slices.DeleteFunc(slices.Clone(env), isSetting), slices.DeleteFunc(os.Environ(), isOther))
 }
 
-// Current returns the host and port of the proxy for HTTPS, or else of that for HTTP, or "". It has no password.
+// Current returns the host and port of the HTTPS proxy, or else of the HTTP proxy, or "". The result has no password.
 func Current() string {
 	env := httpproxy.FromEnvironment()
 	settings := httpproxy.Config{HTTPSProxy: cmp.Or(env.HTTPSProxy, env.HTTPProxy)}

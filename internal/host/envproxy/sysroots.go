@@ -11,10 +11,10 @@ import (
 	"sync"
 )
 
-// This file follows the system's CA certificates. Package x509 reads them once in a process's life, but a
+// This file reloads the system's CA certificates when they change. Package x509 reads them only once per process, but a
 // node runs for weeks, and a company's CA may be installed or withdrawn meanwhile.
 
-// These are the places of Linux distributions, as package x509 has them. Only the first bundle that exists counts.
+// These are the paths that Linux distributions use, as package x509 lists them. Only the first bundle that exists counts.
 var (
 	bundles = []string{
 		"/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/ca-bundle.pem",
@@ -64,7 +64,7 @@ func certificateFiles() (files []string) {
 		dirs = filepath.SplitList(list)
 	}
 	for _, dir := range dirs {
-		entries, _ := os.ReadDir(dir) // a system has only one of them
+		entries, _ := os.ReadDir(dir) // most of the directories do not exist on a given system
 		for _, e := range entries {
 			files = append(files, filepath.Join(dir, e.Name()))
 		}
@@ -75,7 +75,7 @@ func certificateFiles() (files []string) {
 func read(files []string) *x509.CertPool {
 	pool, found := x509.NewCertPool(), false
 	for _, file := range files {
-		text, _ := os.ReadFile(file) // a subdirectory, or a link to a removed certificate
+		text, _ := os.ReadFile(file) // it fails for a subdirectory, or a link to a removed certificate
 		found = pool.AppendCertsFromPEM(text) || found
 	}
 	if !found {

@@ -13,9 +13,9 @@ import (
 	"github.com/ovnd/ovnd/internal/host/neterr"
 )
 
-// This file tells the orderly end of a stream from a cut one, on a connection that has no reset, such as a Unix
-// socket. Each direction is a sequence of HTTP's chunks (RFC 9112 §7.1) without a trailer section. The chunk of size 0
-// ends it in good order.
+// This file lets a reader tell a complete stream from a truncated one, on a connection that cannot be reset, such as a
+// Unix socket. Each direction is a sequence of HTTP chunks (RFC 9112 §7.1) without a trailer section. A chunk of size 0
+// marks the end of a complete stream.
 
 // ChunkedHeader is set in the answer of a server that has agreed to use chunks.
 const ChunkedHeader = "Ovnd-Chunked"
@@ -29,7 +29,7 @@ type ChunkedConn struct {
 	ended bool
 }
 
-// NewChunked takes c over. in reads from c, and may have buffered data.
+// NewChunked takes ownership of c. in reads from c, and may have buffered data.
 func NewChunked(c net.Conn, in io.Reader) *ChunkedConn {
 	return &ChunkedConn{Conn: c, in: httputil.NewChunkedReader(bufio.NewReader(in))}
 }
@@ -43,7 +43,7 @@ func (c *ChunkedConn) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// Write implements [net.Conn]. After an error, also a timeout, the direction is broken.
+// Write implements [net.Conn]. After any error, including a timeout, no further write can succeed.
 func (c *ChunkedConn) Write(b []byte) (int, error) {
 	if len(b) == 0 {
 		return 0, nil
@@ -54,7 +54,7 @@ func (c *ChunkedConn) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// CloseWrite ends the data for the peer in good order (half-close).
+// CloseWrite tells the peer that the data is complete (half-close).
 func (c *ChunkedConn) CloseWrite() error { return c.send(true, []byte("0\r\n")) }
 
 func (c *ChunkedConn) send(last bool, parts ...[]byte) error {

@@ -50,7 +50,7 @@ func privateDir(dir string) error {
 	return checkPrivate(dir, user)
 }
 
-// restrict gives dir and its future contents to the user and the system, and inherits nothing.
+// restrict gives only the user and the system access to dir and its future contents. dir inherits no entry from its parent.
 func restrict(dir string, user *windows.SID) error {
 	sd, err := windows.SecurityDescriptorFromString("D:P(A;OICI;FA;;;" + user.String() + ")(A;OICI;FA;;;SY)")
 	if err != nil {

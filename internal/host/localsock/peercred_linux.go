@@ -11,7 +11,7 @@ import (
 
 // This file identifies the process at the other end of a Unix socket (unix(7), SO_PEERCRED).
 
-// PeerOf returns the process that opened a connection or, on the client's side, that listens.
+// PeerOf returns the credentials of the process at the other end: the client, or on the client's side the listening process.
 func PeerOf(conn net.Conn) (*unix.Ucred, error) {
 	socket, ok := conn.(*net.UnixConn)
 	if !ok {
@@ -31,9 +31,9 @@ func PeerOf(conn net.Conn) (*unix.Ucred, error) {
 	return cred, nil
 }
 
-// An Admitter is a listener that knows of clients whom its server would refuse for their user ID.
+// An Admitter is a listener that can admit clients which the server would otherwise refuse because of their user ID.
 type Admitter interface {
-	// Admits reports whether the client of one of the listener's connections may use it, whatever its user ID is.
+	// Admits reports whether the client of conn may use the server, whatever its user ID is.
 	Admits(conn net.Conn, peer *unix.Ucred) bool
 }
 

@@ -19,8 +19,7 @@ func Dial(ctx context.Context, path string) (net.Conn, error) {
 	return new(net.Dialer).DialContext(ctx, "unix", path)
 }
 
-// Listen listens at path, in place of whatever is there: the caller must hold the directory's lock.
-// Closing the listener removes path.
+// Listen listens on path, and replaces any file there: the caller must hold the directory's lock. Closing the listener removes path.
 func Listen(path string) (net.Listener, error) {
 	if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
@@ -35,8 +34,8 @@ func Listen(path string) (net.Listener, error) {
 	return ln, nil
 }
 
-// RemoveStale removes the unix socket at path if no process listens on it. If one does, it returns a
-// connection to it, which the caller closes.
+// RemoveStale removes the unix socket at path if no process listens on it. If a process listens, RemoveStale returns a
+// connection to that process, which the caller closes.
 func RemoveStale(path string) (inUse net.Conn, err error) {
 	info, err := os.Lstat(path)
 	switch {

@@ -32,8 +32,7 @@ type ticket struct {
 	Client, Daemon string // the secret that each sends
 }
 
-// Listen listens at path, in place of whatever is there: the caller must hold the directory's lock.
-// Closing the listener removes path.
+// Listen listens on path, and replaces any file there: the caller must hold the directory's lock. Closing the listener removes path.
 func Listen(path string) (net.Listener, error) {
 	ln, err := net.ListenTCP("tcp4", &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)})
 	if err != nil {
@@ -74,7 +73,7 @@ func (l *listener) Accept() (net.Conn, error) {
 
 // Close implements [net.Listener].
 func (l *listener) Close() error {
-	l.remove.Do(func() { _ = os.Remove(l.path) }) // clients take a file that stays for a dead daemon's
+	l.remove.Do(func() { _ = os.Remove(l.path) }) // if the file stays, clients conclude that the daemon is dead
 	return l.TCPListener.Close()
 }
 
@@ -144,7 +143,7 @@ func (t ticket) dial(ctx context.Context) (net.Conn, error) {
 	return conn, nil
 }
 
-// expect reads a secret.
+// expect reads a secret from r, and fails unless it is the expected one.
 func expect(r io.Reader, secret string) error {
 	got := make([]byte, len(secret))
 	if _, err := io.ReadFull(r, got); err != nil {

@@ -40,8 +40,8 @@ func Where(err error) string {
 	return ""
 }
 
-// Denied is the refusal of a connection by a rule, which its text names. It wraps [ErrForbidden] and the
-// system's "connection refused".
+// Denied means that a rule has refused a connection. Its text names the rule. It wraps [ErrForbidden] and the system's
+// "connection refused".
 type Denied string
 
 func (e Denied) Error() string { return "connection refused: " + string(e) }

@@ -22,12 +22,12 @@ func IsLocal(a netip.Addr) bool {
 	return true
 }
 
-// Follow returns a TCP connection that closes when the machine has lost its local address, and a new
-// connection has a route. The kernel would keep it until a timeout.
+// Follow wraps a TCP connection so that it closes once the machine has lost the connection's local address, and has a
+// route for a new connection. The kernel would keep the dead connection until a timeout.
 func Follow(c net.Conn) net.Conn {
 	ctx, stop := context.WithCancel(context.Background())
 	go func() {
-		_ = Watch(ctx, func() { // without notifications the timeouts remain
+		_ = Watch(ctx, func() { // if Watch fails, a timeout still ends the connection
 			local := c.LocalAddr().(*net.TCPAddr).AddrPort().Addr().Unmap()
 			if _, err := AddrTowards(c.RemoteAddr().String()); err == nil && !IsLocal(local) {
 				stop()

@@ -38,8 +38,8 @@ func openClock() (*os.File, error) {
 	return os.NewFile(uintptr(fd), "timerfd"), nil
 }
 
-// signalReads signals each read of f that succeeds or fails with the error also. It returns when
-// f is closed.
+// signalReads sends a signal for each read of f that succeeds, or that fails with the error in the parameter also. It
+// returns when f is closed.
 func signalReads(f *os.File, also error, signal chan<- struct{}) {
 	var discarded [64]byte
 	for {

@@ -1,6 +1,5 @@
-// Package netmon reports when the machine's network changes: its addresses, links or routes, or
-// because it slept. It waits for the kernel's notifications and polls nothing. It also answers questions
-// about the machine's present addresses and routes.
+// Package netmon reports when the machine's addresses, links or routes change, and when the machine wakes from sleep. It waits for the
+// kernel's notifications and polls nothing. It also answers questions about the machine's present addresses and routes.
 package netmon
 
 import (
@@ -40,8 +39,8 @@ func Addrs() []netip.Addr {
 	return slices.Compact(list)
 }
 
-// fingerprint describes the addresses and routes. It leaves out what changes without consequence,
-// such as lifetimes and the links of containers.
+// fingerprint describes the addresses and routes. It leaves out details whose changes do not matter, such as lifetimes and
+// the links of containers.
 func fingerprint() string {
 	var b strings.Builder
 	fmt.Fprintln(&b, Addrs())

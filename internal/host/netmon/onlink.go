@@ -26,9 +26,9 @@ func OnPrivateLink(src, dst netip.Addr) bool {
 	return !hasRouter && r.Dst != nil && r.Dst.IP.IsPrivate()
 }
 
-// FitsRoute reports whether a local address is a proper source for packets to dst. The kernel sends from any local
-// address, but dst may have no way back to it. src fits if the kernel would choose it. Another address of the route's
-// interface fits if it is public, as a floating address is, or if it shares a subnet with the next hop.
+// FitsRoute reports whether the local address src is a suitable source for packets to dst. The kernel sends from any local address,
+// but dst may have no route back to that address. src is suitable if the kernel would choose it. Another address of the route's
+// interface is suitable if it is public, as a floating address is, or if it shares a subnet with the next hop.
 func FitsRoute(src, dst netip.Addr) bool {
 	const anyPort = 9
 	if chosen, _ := AddrTowards(netip.AddrPortFrom(dst, anyPort).String()); chosen == src { // without a route it is invalid
@@ -45,6 +45,6 @@ func FitsRoute(src, dst netip.Addr) bool {
 	link := &netlink.Device{LinkAttrs: netlink.LinkAttrs{Index: routes[0].LinkIndex}}
 	addrs, _ := netlink.AddrList(link, netlink.FAMILY_ALL) // an interrupted dump is followed by a notification
 	return slices.ContainsFunc(addrs, func(a netlink.Addr) bool {
-		return a.Contains(src.AsSlice()) && (!src.IsPrivate() || a.Contains(nextHop) || nextHop.IsLinkLocalUnicast()) // as routers of IPv6 are
+		return a.Contains(src.AsSlice()) && (!src.IsPrivate() || a.Contains(nextHop) || nextHop.IsLinkLocalUnicast()) // IPv6 routers have link-local addresses
 	})
 }

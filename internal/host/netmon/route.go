@@ -19,7 +19,7 @@ func AddrTowards(dst string) (netip.Addr, error) {
 	return conn.LocalAddr().(*net.UDPAddr).AddrPort().Addr().Unmap().WithZone(""), nil
 }
 
-// HasRoute reports whether the machine may reach an address. It is false only if the routing table denies that.
+// HasRoute reports whether the machine may reach an address. It is false only if the routing table has no route to it.
 func HasRoute(to netip.Addr) bool {
 	const anyPort = 9
 	_, err := AddrTowards(netip.AddrPortFrom(to, anyPort).String())

@@ -55,7 +55,7 @@ func Choose(candidates, own, routes []netip.Prefix) (best netip.Prefix) {
 	return best
 }
 
-// ChoosePool returns the best of SwarmPools. hides reports that its first subnets overlap routes all the same.
+// ChoosePool returns the best of SwarmPools. hides reports that even this pool's first subnets overlap a route.
 func ChoosePool(routes []netip.Prefix) (pool netip.Prefix, hides bool) {
 	heads := make([]netip.Prefix, len(SwarmPools))
 	for i, pool := range SwarmPools {

@@ -6,13 +6,13 @@ import (
 	"github.com/ovnd/ovnd/internal/imagefs/owners"
 )
 
-// OwnerRecord is the key of the PAX record that gives a file the attribute of package owners.
+// OwnerRecord is the key of the PAX record for the extended attribute in which package owners stores a file's owner.
 const OwnerRecord = AttributeRecord + owners.Attribute
 
 // Owner returns the owner of an entry.
 func Owner(h *tar.Header) owners.Owner { return owners.Owner{UID: uint32(h.Uid), GID: uint32(h.Gid)} }
 
-// RecordOwner moves the owner of an entry to its attribute, and gives the entry to root.
+// RecordOwner stores the owner of an entry in that extended attribute, and makes root the entry's owner.
 func RecordOwner(h *tar.Header) {
 	o := Owner(h)
 	h.Uid, h.Gid = 0, 0

@@ -34,7 +34,7 @@ func (r *Reader) Next() (*Header, error) {
 		if _, err := io.CopyN(io.Discard, r.from, r.direct.N+padding(end)); err != nil {
 			return nil, unexpected(err)
 		}
-		r.tar, r.direct = tar.NewReader(r.from), nil // the former one still expects the content
+		r.tar, r.direct = tar.NewReader(r.from), nil // the previous tar.Reader still expects the content that bypassed it
 	}
 	r.content = r.tar
 	plain, err := r.tar.Next()

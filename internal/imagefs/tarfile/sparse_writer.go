@@ -23,7 +23,8 @@ const (
 
 	recordPrefix = "GNU.sparse."
 	mapRecord    = recordPrefix + "map"
-	// fallbackName is what a program without this format calls the file: it must not take the real name.
+	// fallbackName is the file name that a reader without this format sees. Such a reader must not write the packed data under
+	// the real name.
 	fallbackName = "GNUSparseFile.0/data"
 )
 
@@ -97,7 +98,7 @@ func encodeDense(h *Header) ([]byte, error) {
 	return out.Bytes(), err
 }
 
-// encodeSparse lets archive/tar encode a file that has only the data, and adds the records that it refuses to write.
+// encodeSparse has archive/tar encode a file with only the data, and adds the sparse records that archive/tar refuses to write.
 func encodeSparse(h *Header) ([]byte, error) {
 	packed := Header{Header: h.Header}
 	packed.Name, packed.Size = fallbackName, h.DataSize()

@@ -33,7 +33,7 @@ var ErrType = errors.New("unsupported type of entry")
 type Extractor struct {
 	// Find calls use with the directory of an earlier entry, and the entry's name in it.
 	Find func(name string, use func(dir int, base string) error) error
-	// OwnerFailed and AttributeFailed return nil if the file may do without.
+	// OwnerFailed and AttributeFailed return nil if extraction may continue without the owner or the attribute.
 	OwnerFailed     func(h *tar.Header, err error) error
 	AttributeFailed func(h *tar.Header, attribute string, err error) error
 

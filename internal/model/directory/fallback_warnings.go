@@ -15,7 +15,7 @@ type FallbackMove struct {
 	To    uint16
 	Where string // the nodes, in words
 
-	more uint16 // the following ports that move alike
+	more uint16 // the number of following ports that move in the same way
 }
 
 // WarnOfFallbacks returns the text of each move. It merges the moves of a range of ports.
@@ -53,7 +53,7 @@ func (m FallbackMove) next() FallbackMove {
 // IsRange reports whether m has several ports.
 func (m FallbackMove) IsRange() bool { return m.more > 0 }
 
-// Span returns one of the numbers of m as "80", or as "80-90" if m is a range.
+// Span formats the port first as "80", or as "80-90" if m is a range.
 func (m FallbackMove) Span(first uint16) string {
 	if m.IsRange() {
 		return fmt.Sprintf("%d-%d", first, first+m.more)
@@ -69,7 +69,7 @@ func (m FallbackMove) Ports(first uint16) string {
 	return "port " + m.Span(first)
 }
 
-// DescribeFallbacks tells the user whose command moves the fallback port of another service or container.
+// DescribeFallbacks returns the warning for a user whose command moves the fallback port of another service or container.
 func DescribeFallbacks(m FallbackMove) string {
 	who := "Service " + m.Owner.Name
 	if m.Owner.IsContainer {

@@ -29,7 +29,7 @@ const (
 	NoSocket
 	// SendFailed: the host refused to send a datagram, for lack of a route for example.
 	SendFailed
-	// TooBig: too large for the host's path, and the sender insists on DF.
+	// TooBig: a packet is too large for the host's path, and has the Don't Fragment bit.
 	TooBig
 	// StackMalformed: wrong lengths, checksums or addresses.
 	StackMalformed
@@ -40,7 +40,7 @@ const (
 	// TTLExpired: a probe of traceroute whose last hop is the gateway.
 	TTLExpired
 
-	// The switch need not have seen the following ones.
+	// The following reasons are for packets that may never have passed the switch.
 
 	// PublishedFlowsFull: like FlowsFull, at a published port.
 	PublishedFlowsFull
@@ -50,7 +50,7 @@ const (
 	PublishedShortage
 	// PublishedAnswer: the host refused to send an answer to the client of a published port.
 	PublishedAnswer
-	// PublishedDenied: a datagram or a connection to a published port that rules forbid. The switch has the same name.
+	// PublishedDenied: rules forbid a datagram or a connection to a published port. The switch uses the same name.
 	PublishedDenied
 	// Oversize: a datagram from outside that is larger than IPv4 allows.
 	Oversize
@@ -58,17 +58,17 @@ const (
 	SocketOverflow
 	// TaskQueueFull: the kernel had no room in the queue from a sandbox to the switch.
 	TaskQueueFull
-	// ProxyForeignSender: at a forward or a SOCKS relay, from a socket that may not use it.
+	// ProxyForeignSender: a datagram came to a forward or a SOCKS relay from a socket that is not allowed to use it.
 	ProxyForeignSender
 	// ProxyMalformed: a wrong SOCKS header, or a fragment of SOCKS.
 	ProxyMalformed
 	// ProxyFlowsFull: like FlowsFull, at a forward or a SOCKS relay.
 	ProxyFlowsFull
-	// ProxyQueueFull: too many datagrams of one of their flows wait.
+	// ProxyQueueFull: too many datagrams are waiting in one flow of a forward or a SOCKS relay.
 	ProxyQueueFull
-	// ProxyUnreachable: they cannot reach the destination.
+	// ProxyUnreachable: a forward or a SOCKS relay cannot reach the destination.
 	ProxyUnreachable
-	// ProxyAnswer: they cannot send an answer to their client.
+	// ProxyAnswer: a forward or a SOCKS relay cannot send an answer to its client.
 	ProxyAnswer
 
 	numReasons
@@ -98,7 +98,7 @@ type Counters struct {
 type source struct {
 	why  Reason
 	read func() uint64
-	last uint64 // the part that is in Counters.by
+	last uint64 // the value that has already been added to Counters.by
 }
 
 // Add counts packets.
@@ -113,8 +113,8 @@ func (c *Counters) Add(why Reason, packets int) {
 // Deprecated: use Add.
 func (c *Counters) SocketFull(packets int) { c.Add(SocketFull, packets) }
 
-// Watch includes a counter of somebody else, which costs nothing for each packet. read returns its
-// value, or 0 if it is gone. stop reads it for the last time, and may be called more than once.
+// Watch adds a counter that the kernel or gVisor keeps, so counting costs nothing per packet. read returns the counter's
+// value, or 0 if the counter is gone. stop reads it for the last time, and may be called more than once.
 func (c *Counters) Watch(why Reason, read func() uint64) (stop func()) {
 	if c == nil {
 		return func() {}
@@ -153,8 +153,8 @@ func (c *Counters) Count(why Reason) uint64 {
 	return c.by[why].Load()
 }
 
-// Counts returns the number of dropped packets by reason, without zeros. outside is the
-// number that the switch need not have seen. It counts the others as delivered to a stack.
+// Counts returns the number of dropped packets by reason, without zeros. outside is the number of these packets that may
+// never have passed the switch. The switch has counted the other packets as delivered to a stack.
 func (c *Counters) Counts() (byReason map[string]uint64, outside uint64) {
 	c.collect()
 	byReason = make(map[string]uint64)

@@ -8,7 +8,7 @@ import (
 // This file has the cause and the remedy of each drop reason, which `ovnd status` and `ovnd ui` show.
 // There are three tables, because a name such as "queue" means different things for packets and handshakes.
 
-// An Help explains one or more reasons, which spaces separate.
+// A Help explains one or more reasons. Reasons has their names, separated by spaces.
 type Help struct{ Reasons, Cause, Remedy string }
 
 // A HelpTable explains the reasons of one set of counters.

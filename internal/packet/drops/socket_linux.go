@@ -19,5 +19,5 @@ func (c *Counters) WatchSocket(why Reason, socket syscall.Conn) (stop func()) {
 	})
 }
 
-// OfSocket returns the number of packets that the kernel has dropped at a socket, or 0 if it does not tell.
+// OfSocket returns the number of packets that the kernel has dropped at a socket, or 0 if the kernel does not report it.
 func OfSocket(fd int) uint64 { return uint64(budget.SocketMemory(fd)[unix.SK_MEMINFO_DROPS]) }

@@ -12,7 +12,7 @@ var (
 	translated     = netip.MustParsePrefix("::ffff:0:0:0/96")
 	sixToFour      = netip.MustParsePrefix("2002::/16") // RFC 3056
 
-	// metadata has the unique local addresses at which clouds serve what IPv4 has at link-local ones.
+	// metadata has the unique local addresses of the clouds' metadata servers. With IPv4 these servers are link-local.
 	metadata = []netip.Prefix{
 		netip.MustParsePrefix("fd00:ec2::/64"),          // AWS
 		netip.MustParsePrefix("fd20:ce::254/128"),       // Google
@@ -24,9 +24,8 @@ var (
 // nat64Layouts are the bytes that have the IPv4 address after a prefix of 48, 56, 64 and 96 bits (RFC 6052 §2.2).
 var nat64Layouts = [...][4]int{{6, 7, 9, 10}, {7, 9, 10, 11}, {9, 10, 11, 12}, {12, 13, 14, 15}}
 
-// Embedded returns the IPv4 address to which a translator or tunnel would send the packets for a: a mapped,
-// compatible, NAT64 or 6to4 address. It returns other addresses unchanged, also those below a NAT64 prefix that a
-// network has chosen itself.
+// Embedded returns the IPv4 address inside a mapped, compatible, NAT64 or 6to4 address. A translator or tunnel would send the packets
+// for a to that address. Embedded returns other addresses unchanged, including those with a network-specific NAT64 prefix.
 func Embedded(a netip.Addr) netip.Addr {
 	b := a.As16()
 	switch {

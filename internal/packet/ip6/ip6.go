@@ -12,8 +12,8 @@ import (
 // have the same prefix. Running sandboxes depend on it.
 var bridge = netip.MustParsePrefix("fd6f:766e:6400::/96")
 
-// OnBridge returns the ULA that belongs to an IPv4 address of the gateway bridge, or of a network without IPv6 that
-// leads to it. Its last 4 bytes are a.
+// OnBridge returns the ULA for an IPv4 address on the gateway bridge, or on a network that has no IPv6 and leads to that
+// bridge. The last 4 bytes of the result are the IPv4 address.
 func OnBridge(a netip.Addr) netip.Addr {
 	b, low := bridge.Addr().As16(), a.As16()
 	copy(b[12:], low[12:])
@@ -25,8 +25,7 @@ func PrefixOnBridge(p netip.Prefix) netip.Prefix {
 	return netip.PrefixFrom(OnBridge(p.Addr()), bridge.Bits()+p.Bits())
 }
 
-// BridgeAddr reverses [OnBridge], and returns other addresses unchanged. So the result names a sandbox for
-// both families.
+// BridgeAddr reverses [OnBridge], and returns other addresses unchanged. So a sandbox's IPv4 and IPv6 addresses give the same result.
 func BridgeAddr(a netip.Addr) netip.Addr {
 	if !IsOnBridge(a) {
 		return a

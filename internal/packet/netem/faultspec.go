@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// This file describes injected faults. The API has these types by aliases: the switch applies faults, and
-// must not link the types of Docker that the API needs.
+// This file describes injected faults. The API's types are aliases of these types, because the switch applies faults, and
+// must not link the Docker types that the API imports.
 
 // A FaultRequest asks for a fault between two ends.
 type FaultRequest struct {
@@ -19,15 +19,15 @@ type FaultRequest struct {
 	// outside: a name with a dot, an address or a subnet.
 	From string `json:"From"`
 	To   string `json:"To"`
-	// OneWay spares the packets from To to From.
+	// OneWay leaves the packets from To to From unaffected.
 	OneWay bool `json:"OneWay,omitempty"`
 
-	// Cut drops all packets. It excludes the other effects.
+	// Cut drops all packets. It cannot be combined with the other effects.
 	Cut bool `json:"Cut,omitempty"`
-	// Reset ends the open TCP connections, and refuses new ones, datagrams and pings. It excludes the other effects
-	// and OneWay.
+	// Reset ends the open TCP connections, and refuses new connections, datagrams and pings. It cannot be combined with the
+	// other effects or with OneWay.
 	Reset bool `json:"Reset,omitempty"`
-	// Delay holds each packet, and Jitter varies that time by up to so much either way. JSON has nanoseconds.
+	// Delay holds each packet back. Jitter is the most by which that delay varies, up or down. In JSON both are nanoseconds.
 	Delay  time.Duration `json:"Delay,omitempty"`
 	Jitter time.Duration `json:"Jitter,omitempty"`
 	// Loss is the share of packets that are lost, from 0 to 1.
@@ -42,8 +42,8 @@ type FaultRequest struct {
 type Fault struct {
 	ID string `json:"Id"`
 	FaultRequest
-	// FromStack and ToStack are set if an end names services of that stack without its prefix. For a group they
-	// have one entry for each member, with commas between them.
+	// FromStack and ToStack name a stack if the end names that stack's services without their prefix. For a group they have
+	// one entry for each member, separated by commas.
 	FromStack string `json:"FromStack,omitempty"`
 	ToStack   string `json:"ToStack,omitempty"`
 	// Outside is set if To has a host outside.
@@ -52,17 +52,17 @@ type Fault struct {
 
 // FaultOutside describes the hosts outside that are members of a fault's second end.
 type FaultOutside struct {
-	// Hosts has their names in lower case, each with the addresses that the manager has found for it. The fault also
-	// holds for the addresses that a task gets for the name.
+	// Hosts maps each host's name, in lower case, to the addresses that the manager has resolved for it. The fault also
+	// applies to the addresses that a task resolves for the name.
 	Hosts map[string][]netip.Addr `json:"Hosts,omitempty"`
 }
 
-// FaultCounts are the wire packets of a fault, in both directions.
+// FaultCounts counts the wire packets that a fault has affected, in both directions.
 type FaultCounts struct {
-	// Packets have met the fault, and it has dropped or refused Dropped of them.
+	// Packets counts all packets to which the fault applied. Dropped counts those that it dropped or refused.
 	Packets uint64 `json:"Packets"`
 	Dropped uint64 `json:"Dropped"`
-	// Overflowed are those of Dropped that it should have delayed, but had no room for.
+	// Overflowed is the part of Dropped that the fault should have delayed, but had no room to queue.
 	Overflowed uint64 `json:"Overflowed"`
 }
 

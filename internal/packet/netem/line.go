@@ -8,10 +8,10 @@ import (
 	"time"
 )
 
-// largePacket is the size in bytes from which a packet is taken for one of a bulk transfer.
+// largePacket is the size, in bytes, from which a packet counts as part of a bulk transfer.
 const largePacket = 1000
 
-// Config has the properties of a line. The zero value is a perfect one.
+// Config has the properties of a line. The zero value is a line without loss, delay or rate limit.
 type Config struct {
 	Loss  float64 // share of packets that are lost, 0 to 1
 	Delay time.Duration
@@ -48,14 +48,14 @@ type Line struct {
 	lastDue   time.Time // of the last packet with jitter
 }
 
-// Set changes the line for the packets that follow. With the same seed, two lines treat their n-th large
-// packets alike, and their n-th small ones.
+// Set changes the line for the packets that follow. Two lines with the same seed treat their n-th large packet in the same
+// way, and likewise their n-th small packet.
 func (l *Line) Set(cfg Config, seed uint64) {
 	l.cfg = cfg
 	l.small, l.large = rand.New(rand.NewPCG(seed, 0)), rand.New(rand.NewPCG(seed, 1))
 }
 
-// Send returns when a packet of some bytes arrives, if it does.
+// Send returns whether a packet of size bytes arrives, and when.
 func (l *Line) Send(size int, now time.Time) (due time.Time, v Verdict) {
 	wait := max(l.busyUntil.Sub(now), 0)
 	if l.cfg.Queue > 0 && wait > l.cfg.Queue {
@@ -85,7 +85,7 @@ func (l *Line) Send(size int, now time.Time) (due time.Time, v Verdict) {
 	return l.lastDue, Arrives
 }
 
-// TransmissionTime returns how long some bytes take at the line's rate.
+// TransmissionTime returns how long it takes to send size bytes at the line's rate.
 func (c *Config) TransmissionTime(size int) time.Duration {
 	if c.Rate == 0 {
 		return 0

@@ -12,8 +12,8 @@ import (
 // tlsPort is the port at which a check assumes that the task would send the name in a ClientHello.
 const tlsPort = 443
 
-// A Check is one run of "ovnd check" in a task. The answers to its DNS questions open addresses only until it ends,
-// so it leaves the task's lookups as they were. All methods are safe for concurrent use.
+// A Check is one run of "ovnd check" in a task. The addresses that its DNS queries return are allowed only until the check
+// ends, so a check does not change the task's lookups. All methods are safe for concurrent use.
 type Check struct {
 	guard   *Guard
 	lookups flowlog.Lookups
@@ -22,7 +22,7 @@ type Check struct {
 // NewCheck returns a check. The caller must call End.
 func (g *Guard) NewCheck() *Check { return &Check{guard: g} }
 
-// AsksFrom marks the DNS questions from a TCP port of the task as those of the check.
+// AsksFrom marks the DNS queries from one TCP port of the task as belonging to the check.
 func (c *Check) AsksFrom(port uint16) {
 	g := c.guard
 	g.mu.Lock()
@@ -33,7 +33,7 @@ func (c *Check) AsksFrom(port uint16) {
 	g.checks[port] = c
 }
 
-// End closes the addresses that only the check has looked up.
+// End discards the check's lookups, so they no longer allow any address.
 func (c *Check) End() {
 	g := c.guard
 	g.mu.Lock()
@@ -41,15 +41,15 @@ func (c *Check) End() {
 	maps.DeleteFunc(g.checks, func(_ uint16, other *Check) bool { return other == c })
 }
 
-// checkAt returns the check that asks from a TCP port, or nil.
+// checkAt returns the check that sends its DNS queries from a TCP port, or nil.
 func (g *Guard) checkAt(port uint16) *Check {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return g.checks[port]
 }
 
-// Lacking returns what the task's list lacks for a host, which has resolved to addrs. One open address is enough.
-// But if the task has dialed one without a lookup that the node knows, the result is that address.
+// Lacking returns the entries that the task's list lacks for a host that has resolved to addrs. Nothing is lacking if the list allows
+// one of addrs. But if the task has dialed one of addrs, and the node has seen no lookup for it, Lacking returns that address.
 func (c *Check) Lacking(host string, protocol uint8, port uint16, addrs []netip.Addr) (lacking []policy.Need) {
 	l := c.guard.list.Load()
 	if l == nil {
@@ -75,7 +75,7 @@ func (c *Check) Lacking(host string, protocol uint8, port uint16, addrs []netip.
 	return lacking
 }
 
-// lacksQuestion reports whether the list denies the check's question about a host, or would without its audit.
+// lacksQuestion reports whether the list denies the check's DNS query for a host, or would deny it outside audit mode.
 func (c *Check) lacksQuestion(l *list, host string, addrs []netip.Addr) bool {
 	isListed := func(name string) bool { return !l.decideQuestion(name, "").Lacks() }
 	if len(addrs) == 0 {
@@ -85,7 +85,7 @@ func (c *Check) lacksQuestion(l *list, host string, addrs []netip.Addr) bool {
 	return wasAsked && c.lookups.Find(addrs[0], isListed) == ""
 }
 
-// dialedWithoutLookup returns one of some addresses for which the task has lacked an entry, and still would.
+// dialedWithoutLookup returns the need for one of addrs that the task has dialed without a lookup, and that l does not allow.
 func (g *Guard) dialedWithoutLookup(l *list, protocol uint8, port uint16, addrs []netip.Addr) (need policy.Need, ok bool) {
 	for _, addr := range addrs {
 		need = l.needOfAddress(g.owner.Lookups.Find, protocol, netip.AddrPortFrom(addr, port), "")

@@ -8,13 +8,13 @@ import (
 	"github.com/ovnd/ovnd/internal/policy"
 )
 
-// This file has all decisions. Enforcement, audits, the flow log and "ovnd check" only use them.
+// This file makes all decisions. Enforcement, audits, the flow log and "ovnd check" only use the results.
 
-// A nameFinder is as [flowlog.Lookups.Find].
+// A nameFinder returns a name that has resolved to addr and that match accepts, like [flowlog.Lookups.Find].
 type nameFinder func(addr netip.Addr, match func(name string) bool) string
 
-// decideQuestion decides about a DNS question. expanded is the name in the search domain that has answered, or empty.
-// The list may have either name.
+// decideQuestion decides whether the list allows a DNS query. expanded is the name with the search domain that gave the
+// answer, or empty. It is enough if the list has one of the two names.
 func (l *list) decideQuestion(name, expanded string) flowlog.Decision {
 	host := policy.NameOrUnnamed(name)
 	listed := l != nil && l.allows(policy.Need{Host: host})
@@ -24,7 +24,7 @@ func (l *list) decideQuestion(name, expanded string) flowlog.Decision {
 	return flowlog.Decision{Made: true, Host: host, LacksHost: !l.allows(policy.Need{Host: host})}
 }
 
-// decide decides about a flow. tlsName is empty if it has none so far.
+// decide decides whether the list allows a flow. tlsName is empty if the flow has shown no TLS server name yet.
 func (l *list) decide(find nameFinder, protocol uint8, to netip.AddrPort, tlsName string) flowlog.Decision {
 	need := l.needOfAddress(find, protocol, to, tlsName)
 	return flowlog.Decision{
@@ -48,8 +48,9 @@ func (g *Guard) decide(l *list, protocol uint8, to netip.AddrPort, tlsName strin
 	return d
 }
 
-// needOfAddress returns the need by which the list opens an address: a name that has led there, or the address
-// itself. If it opens none, the result is the best one to add: the likely name, the newest name, or the address.
+// needOfAddress returns the need through which the list allows an address: a name that has resolved to the address, or the
+// address itself. If the list allows neither, the result is the best entry to add. In order of preference, that is the
+// name likely, the newest name, or the address.
 func (l *list) needOfAddress(find nameFinder, protocol uint8, to netip.AddrPort, likely string) policy.Need {
 	addr := to.Addr()
 	byAddress := policy.Need{Host: addr.String(), Protocol: protocol, Port: to.Port()}

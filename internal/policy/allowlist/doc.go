@@ -10,12 +10,12 @@
 //	table.go    the guards of a gateway, by the addresses of their tasks
 //	pass.go     a connection, from its first packet to its end
 //	file.go     the lookups on disk, for the node's next process
-//	journal.go  what a task's list has lacked
+//	journal.go  the entries that a task needed, and its list lacked
 //	check.go    the questions and the result of "ovnd check"
 //
-// Package policy parses the list, and package access brings that of a service from the managers. Each task has a guard,
-// also without a list: the flow log gets what a list would need, and a later list applies to its lookups and open
-// connections.
+// Package policy parses the list, and package access fetches a service's list from the managers. Each task has a guard,
+// even without a list. So the flow log shows which entries a list would need, and a list that is added later applies to
+// the task's earlier lookups and open connections.
 //
 // For each task the node remembers 16,384 pairs of a name and an address, and then evicts the least recently used pair.
 // It also keeps only the newest 1,024 addresses of one name, and the newest 64 names of one address. After an eviction,

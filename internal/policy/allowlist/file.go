@@ -17,7 +17,7 @@ import (
 	"github.com/ovnd/ovnd/internal/policy"
 )
 
-// minAppends is the number of lines that may always be added before the file is written anew.
+// minAppends is the least number of lines that may be appended before the file is rewritten.
 const minAppends = 1024
 
 // A lookupFile keeps a task's lookups for the node's next process. It has a line "ADDRESS NAME" for each, oldest
@@ -113,7 +113,7 @@ func (f *lookupFile) appendLocked(name string, addrs []netip.Addr) error {
 	})
 }
 
-// appendLine leaves out names that no list can have.
+// appendLine appends the line for one lookup. It skips names that are not valid in a list.
 func appendLine(lines []byte, name string, addr netip.Addr) []byte {
 	if !policy.IsHostName(name) {
 		return lines

@@ -13,9 +13,9 @@ import (
 
 // Config describes the guard of a task. Owner is required.
 type Config struct {
-	Owner *flowlog.Owner // the guard becomes its Decide
+	Owner *flowlog.Owner // NewGuard sets its field Decide
 	Log   *flowlog.Log   // may be nil
-	// File keeps the task's lookups. Empty: none does. Warn gets the first error about it.
+	// File is the path at which the task's lookups are saved; empty: they are not saved. Warn gets the file's first error.
 	File string
 	Warn func(error)
 }
@@ -28,15 +28,15 @@ type Guard struct {
 	log   *flowlog.Log
 	file  lookupFile
 	list  atomic.Pointer[list] // nil: the task has none
-	port  atomic.Pointer[port] // nil: it was never on a gateway
+	port  atomic.Pointer[port] // nil: the task was never on a gateway
 
 	mu     sync.Mutex
-	checks map[uint16]*Check // that run, by the TCP ports of their questions
+	checks map[uint16]*Check // the running checks, by the TCP ports of their DNS queries
 }
 
 var _ directory.DNSGuard = (*Guard)(nil)
 
-// A list never changes. Its methods take nil for a task without a list.
+// A list is a parsed allowlist. It never changes. A nil list stands for a task without a list.
 type list struct {
 	policy.Egress
 	hosts *policy.Hosts
@@ -55,7 +55,7 @@ func NewGuard(cfg Config) *Guard {
 	return g
 }
 
-// Set replaces the list, and ends the connections that the new one forbids. After an error the valid entries apply.
+// Set replaces the list, and ends the connections that the new list forbids. If Set returns an error, the valid entries still apply.
 func (g *Guard) Set(e policy.Egress) (err error) {
 	var next *list
 	if e.Limited {
@@ -120,7 +120,7 @@ func (g *Guard) Answered(a directory.DNSAnswer) {
 	}
 }
 
-// rowOf returns the row of the flow log for a question about a name outside. One without records needs no entry.
+// rowOf returns the flow log's row for a DNS query about an outside name. A name without records needs no entry in the list.
 func (g *Guard) rowOf(a directory.DNSAnswer) flowlog.Key {
 	row := flowlog.Key{Edge: g.owner.EdgeTo(a.Name, 0, 0), Verdict: flowlog.NoName}
 	row.Decision.Made = true
@@ -136,7 +136,7 @@ func (g *Guard) rowOf(a directory.DNSAnswer) flowlog.Key {
 	return row
 }
 
-// Denied returns the entries that the task has lacked, and that its enforced list still lacks.
+// Denied returns the entries that the task has needed, and that its enforced list still lacks.
 func (g *Guard) Denied() []string {
 	l := g.list.Load()
 	if l == nil || l.Audited {

@@ -9,8 +9,8 @@ import (
 	"github.com/ovnd/ovnd/internal/policy"
 )
 
-// A Journal has the entries that a task's list has lacked, each once, as [policy.HostEntry] writes them. After
-// [policy.MaxUnlisted] it takes no more. The zero value is empty. All methods are safe for concurrent use.
+// A Journal records the entries that a task needed and its list lacked, each once, as [policy.HostEntry] writes them. It
+// holds at most [policy.MaxUnlisted] entries. The zero value is empty. All methods are safe for concurrent use.
 type Journal struct {
 	mu      sync.Mutex
 	seen    map[policy.Need]bool
@@ -18,7 +18,7 @@ type Journal struct {
 	grown   chan struct{} // closed when an entry is added; nil until a reader waits
 }
 
-// note adds the entries that are missing by a decision.
+// note adds the entries that a decision has found missing.
 func (j *Journal) note(d flowlog.Decision, protocol uint8, port uint16) {
 	if !d.Lacks() {
 		return
@@ -37,14 +37,14 @@ func (j *Journal) add(n policy.Need) {
 	}
 	entry, ok := policy.HostEntry(n.Host, n.Protocol, n.Port)
 	if !ok {
-		return // the flow log has it
+		return // no entry can allow this host; the flow log still records it
 	}
 	if j.seen == nil {
 		j.seen = make(map[policy.Need]bool)
 	}
 	j.seen[n] = true
 	n.Private = !n.Private
-	if j.seen[n] { // it has the same entry
+	if j.seen[n] { // a need that differs only in Private has the same entry
 		return
 	}
 	j.entries = append(j.entries, entry)
@@ -60,7 +60,7 @@ func (j *Journal) has(n policy.Need) bool {
 	return j.seen[n]
 }
 
-// needs returns those of the entries, in any order.
+// needs returns the needs behind the entries, in any order.
 func (j *Journal) needs() []policy.Need {
 	j.mu.Lock()
 	defer j.mu.Unlock()

@@ -15,10 +15,10 @@ import (
 // A Pass says why a flow is allowed. The zero value is always valid. After [Table.Admit] its methods are safe for
 // concurrent use.
 type Pass struct {
-	guard   *Guard // nil: the client has none
+	guard   *Guard // nil: the client has no guard
 	flow    flowtrack.Flow
-	list    *list                  // that has admitted the flow; nil: none
-	opener  policy.Need            // for its address; the guard may forget the lookup
+	list    *list                  // the list that has admitted the flow, or nil
+	opener  policy.Need            // the need that allowed the address; the guard may evict the lookup
 	tlsName atomic.Pointer[string] // nil: none so far
 }
 
@@ -49,7 +49,7 @@ func (p *Pass) countPing(d flowlog.Decision, denied bool) {
 	p.guard.log.Add(row, 1, 0)
 }
 
-// decide decides about the open flow by a list.
+// decide decides whether l allows the open flow.
 func (p *Pass) decide(l *list) flowlog.Decision {
 	tlsName := ""
 	if name := p.tlsName.Load(); name != nil {
@@ -63,7 +63,7 @@ func (p *Pass) decide(l *list) flowlog.Decision {
 	return d
 }
 
-// enforced returns the current list if it denies anything, or else nil.
+// enforced returns the current list, or nil if the task has no list or the list is in audit mode.
 func (p *Pass) enforced() *list {
 	if p.guard == nil {
 		return nil
@@ -83,11 +83,11 @@ func (p *Pass) Valid() bool {
 // WantsHello reports whether AdmitHello needs the connection's TLS ClientHello.
 func (p *Pass) WantsHello() bool { return p.guard != nil }
 
-// HoldsHello reports whether no byte of a ClientHello may leave before AdmitHello has accepted it.
+// HoldsHello reports whether the caller must hold the whole ClientHello back until AdmitHello has accepted it.
 func (p *Pass) HoldsHello() bool { return p.enforced() != nil }
 
-// AdmitHello reports whether a connection may go on after its ClientHello. name is as the client has sent it, and
-// may be empty. An unreadable ClientHello may have any name.
+// AdmitHello reports whether a connection may continue after its ClientHello. name is the server name as the client has
+// sent it, and may be empty. An unreadable ClientHello could name any server, so only the entry * allows it.
 func (p *Pass) AdmitHello(name string, readable bool) bool {
 	name = directory.CanonicalName(name)
 	if _, err := netip.ParseAddr(name); err == nil { // some clients send the address that they have dialed
@@ -96,7 +96,7 @@ func (p *Pass) AdmitHello(name string, readable bool) bool {
 	if name == "" && readable {
 		return true
 	}
-	p.tlsName.Store(new(policy.NameOrUnnamed(name))) // first, so that a list that is set meanwhile sees it
+	p.tlsName.Store(new(policy.NameOrUnnamed(name))) // before the list is loaded, so that a concurrent Set sees the name
 	l := p.guard.list.Load()
 	d := p.decide(l)
 	p.guard.Journal.note(d, p.flow.Protocol, p.flow.Remote.Port())

@@ -11,15 +11,15 @@ import (
 	"github.com/ovnd/ovnd/internal/policy"
 )
 
-// A Table has the guards of the tasks on one gateway. The zero value is empty, and so is nil. All methods are safe
-// for concurrent use.
+// A Table has the guards of the tasks on one gateway. The zero value and a nil *Table are empty. All methods are safe for
+// concurrent use.
 type Table struct {
 	// Aliases returns further addresses by which the list of a task may name a destination. It may be nil. Set it
 	// before the first task is added.
 	Aliases func(task netip.Addr, protocol uint8, to netip.AddrPort) []netip.Addr
 
 	guards  sync.Map               // *Guard, by the IPv4 address of its task
-	changed atomic.Pointer[func()] // nil: nothing has passes
+	changed atomic.Pointer[func()] // nil: OnChange was not called
 }
 
 // A port is a task's interface on a gateway.
@@ -42,8 +42,8 @@ func (t *Table) review() {
 	}
 }
 
-// Add applies a guard to the task at an address. Call it before the task's first packet, and remove after its last.
-// m gets the TLS names of the task's connections, and may be nil.
+// Add applies a guard to the task at an address. Call Add before the task's first packet, and call remove after its last
+// packet. m gets the TLS names of the task's connections, and may be nil.
 func (t *Table) Add(addr netip.Addr, g *Guard, m *flowlog.Meter) (remove func()) {
 	key := ip6.BridgeAddr(addr)
 	g.port.Store(&port{t, key, m})
@@ -56,7 +56,7 @@ func (t *Table) Add(addr netip.Addr, g *Guard, m *flowlog.Meter) (remove func())
 			t.guards.CompareAndDelete(key, g)
 			return
 		}
-		// The gateway may still have packets of the task in its queue.
+		// The gateway may still have packets of the task in its queue, so leave a guard that denies everything.
 		closed := NewGuard(Config{Owner: new(flowlog.Owner)})
 		_ = closed.Set(policy.Egress{Limited: true}) // an empty list is valid
 		t.guards.CompareAndSwap(key, g, closed)
@@ -78,7 +78,7 @@ func (t *Table) Admit(p *Pass, protocol uint8, from, to netip.AddrPort) bool {
 	return p.guard == nil || p.admit()
 }
 
-// Denies reports whether a task's list denies a new flow. Unlike Admit it notes nothing.
+// Denies reports whether a task's list denies a new flow. Unlike Admit, it records nothing in the journal or the flow log.
 func (t *Table) Denies(f flowtrack.Flow) bool {
 	g := t.guardOf(f.Local.Addr())
 	if g == nil {
@@ -88,7 +88,7 @@ func (t *Table) Denies(f flowtrack.Flow) bool {
 	return l.denies(g.decide(l, f.Protocol, f.Remote, ""))
 }
 
-// IsInherited reports whether a pass is of an earlier task at its address, and the present one has a list.
+// IsInherited reports whether a pass belongs to an earlier task with the same address, and the current task has an enforced list.
 func (t *Table) IsInherited(p *Pass) bool {
 	g := t.guardOf(p.flow.Local.Addr())
 	return g != nil && g != p.guard && g.Egress().Enforced()

@@ -8,41 +8,41 @@ import (
 // MaxParties limits the parties in the survey of one node.
 const MaxParties = 1024
 
-// A Party is a service, task, command or container that an end may mean. Nodes exchange it as JSON.
+// A Party is a service, task, command or container that an end of a fault may match. Nodes exchange it as JSON.
 type Party struct {
 	Name    string
 	Service string `json:",omitempty"`
-	// Networks are IDs, without those of the ingress network and the gateway bridge. With AnyNetwork it may join others.
+	// Networks has the IDs of the party's networks, except ingress and the gateway bridge. With AnyNetwork it may join others.
 	Networks    []string `json:",omitempty"`
 	AnyNetwork  bool     `json:",omitempty"`
 	HostNetwork bool     `json:",omitempty"`
 	// SharesNetwork is set if it uses the interfaces of another container.
 	SharesNetwork bool `json:",omitempty"`
-	// Published has the party's own ports by their published ones.
+	// Published maps each published port to the party's own port.
 	Published map[uint16]uint16 `json:",omitempty"`
 
-	// Running is set if it is on its networks now. Only then the following fields are known.
+	// Running is set if the party is on its networks now. The following fields are valid only if Running is set.
 	Running bool `json:",omitempty"`
 	Gateway bool `json:",omitempty"` // it is on the gateway bridge
 	NoTUN   bool `json:",omitempty"` // the machine opens its connections to the outside
-	// Listens has those of the fault's ports on which it listens. Nil: unknown.
+	// Listens has the fault's ports on which the party listens. Nil: unknown.
 	Listens []uint16
 }
 
-// Names returns the names by which an end can mean the party.
+// Names returns the names by which an end can match the party.
 func (p Party) Names() Names { return NamesOf(p.Name, p.Service) }
 
-// A Survey is what nodes know about the ends of a fault that they do not apply yet. They exchange it as JSON.
+// A Survey is the information that a node has about the ends of a fault before it applies the fault. Nodes exchange it as JSON.
 type Survey struct {
 	Parties []Party
-	// Hosts are the patterns of the second end for which a sandbox has an address outside.
+	// Hosts are the patterns of the second end that a sandbox has resolved to an outside address.
 	Hosts []string
 }
 
 // A Surveyor is a node that answers surveys.
 type Surveyor interface{ SurveyFault(f *Fault) Survey }
 
-// Matches reports whether either end means a task, command or container.
+// Matches reports whether either end matches the task, command or container with the names n.
 func (f *Fault) Matches(n Names) bool { return f.Ends[0].Matches(n) || f.Ends[1].Matches(n) }
 
 // HasPort reports whether a target is limited to a port.
@@ -50,7 +50,7 @@ func (f *Fault) HasPort(port uint16) bool {
 	return slices.ContainsFunc(slices.Concat(f.Ends[:]...), func(t Target) bool { return t.port == port })
 }
 
-// A surveyed is a target with the parties that it means.
+// A surveyed is a target with the parties that it matches.
 type surveyed struct {
 	Target
 	parties []Party
@@ -58,8 +58,8 @@ type surveyed struct {
 
 func (s surveyed) has(is func(Party) bool) bool { return slices.ContainsFunc(s.parties, is) }
 
-// Check returns an error if a target of the fault cannot meet a packet. It gives the benefit of the doubt to a pattern,
-// and to a target without a party.
+// Check returns an error if no packet can ever match one of the fault's targets. It accepts patterns, and targets without
+// a party, because they may match tasks that start later.
 func (f *Fault) Check(parties []Party) error {
 	var ends [2][]surveyed
 	for i, end := range f.Ends {
@@ -130,7 +130,7 @@ func (s surveyed) mayListen(port uint16) bool {
 	})
 }
 
-// checkLines returns an error unless the target has a line to one of some others.
+// checkLines returns an error unless packets can pass between the target and at least one of others.
 func (s surveyed) checkLines(others []surveyed) (err error) {
 	for _, other := range slices.Backward(others) {
 		if err = whyNoLine(s, other); err == nil {
@@ -160,7 +160,7 @@ func whyNoLine(a, b surveyed) error {
 	return nil
 }
 
-// isOpen reports whether the target may mean more than its parties.
+// isOpen reports whether the target may match more than its known parties.
 func (s surveyed) isOpen() bool { return s.IsPattern() || len(s.parties) == 0 }
 
 // areOneTask reports whether all parties are the same task, command or container. A service may get more tasks.

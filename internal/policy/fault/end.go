@@ -18,7 +18,7 @@ import (
 const (
 	// maxTargets limits the members of a group.
 	maxTargets = 64
-	// maxName limits a name, in bytes. In a regular expression it would slow each start of the program down.
+	// maxName limits a name, in bytes. The limit is not part of the regular expression, which would be slow to compile at each start.
 	maxName = 255
 )
 
@@ -98,10 +98,10 @@ func parsePrefix(text string) (netip.Prefix, bool) {
 	return prefix.Masked(), err == nil
 }
 
-// Names are the names by which an end can mean a task, command or container, in lower case.
+// Names are the names by which an end can match a task, command or container, in lower case.
 type Names struct {
 	full    string // with a task's ID, whose random letters must not match a pattern with *
-	short   string // without it
+	short   string // without the task's ID
 	service string // may be empty
 }
 
@@ -115,17 +115,17 @@ func NamesOf(name, service string) Names {
 	return n
 }
 
-// ServiceAt returns the service of an endpoint, which may be one of Compose, or "".
+// ServiceAt returns the name of an endpoint's swarm service or Compose service, or "".
 func ServiceAt(ep *directory.Endpoint) string {
 	return cmp.Or(ep.ServiceName, directory.ComposeServiceAt(ep).Name())
 }
 
-// Matches reports whether the end means a task, command or container.
+// Matches reports whether the end matches the task, command or container with the names n.
 func (e End) Matches(n Names) bool {
 	return slices.ContainsFunc(e, func(t Target) bool { return t.Matches(n) })
 }
 
-// matching returns the targets that mean a task, command or container.
+// matching returns the targets that match the names n.
 func (e End) matching(n Names) End {
 	return slices.DeleteFunc(slices.Clone(e), func(t Target) bool { return !t.Matches(n) })
 }
@@ -135,7 +135,7 @@ func (e End) HasHost() bool {
 	return slices.ContainsFunc(e, func(t Target) bool { return t.IsHost })
 }
 
-// Matches reports whether the target means a task, command or container.
+// Matches reports whether the target matches the task, command or container with the names n.
 func (t Target) Matches(n Names) bool {
 	if t.IsHost {
 		return false
@@ -155,19 +155,19 @@ func (n Names) match(pattern string) bool {
 	return byService && n.service != ""
 }
 
-// IsPattern reports whether the target has a *, and so may mean other tasks at any time.
+// IsPattern reports whether the target has a *, and so may match further tasks at any time.
 func (t Target) IsPattern() bool { return strings.Contains(t.Pattern, "*") }
 
-// MayBeHost reports whether the target's name has the form of a host's.
+// MayBeHost reports whether the target's name has the form of an outside host's name.
 func (t Target) MayBeHost() bool { return hostRE.MatchString(t.Pattern) }
 
-// MatchesHost reports whether the target means a DNS name, which has no dot at its end.
+// MatchesHost reports whether the target matches a DNS name. name must not end in a dot.
 func (t Target) MatchesHost(name string) bool {
 	matches, _ := path.Match(strings.TrimSuffix(t.Pattern, "."), name) // an address in brackets matches no name
 	return matches
 }
 
-// hasAddr reports whether an address outside belongs to a host, as far as a sandbox knows. sandbox may be nil.
+// hasAddr reports whether an outside address belongs to the target, also by the lookups of sandbox, which may be nil.
 func (t Target) hasAddr(addr netip.Addr, sandbox Sandbox) bool {
 	if !t.IsHost {
 		return false

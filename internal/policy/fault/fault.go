@@ -20,11 +20,11 @@ const (
 	// MinRate is the lowest rate, in bits per second.
 	MinRate  = 1000
 	maxDelay = 10 * time.Minute // and jitter
-	// The queue in front of a limited rate holds minQueue, or minQueueBytes if they take longer: TCP's first
-	// window. It also holds a round trip, without which one flow could not fill the line.
+	// The queue in front of a limited rate holds the packets of minQueue, and at least minQueueBytes, which is TCP's initial
+	// window. It also holds the packets of one round trip, or a single flow could not fill the line.
 	minQueue      = 100 * time.Millisecond
 	minQueueBytes = 16 << 10
-	// maxLines limits the pairs of tasks whose state a fault keeps. Beyond it all lines begin anew.
+	// maxLines limits the pairs of tasks whose state a fault keeps. Beyond this limit the state of all lines is reset.
 	maxLines = 1 << 16
 )
 
@@ -43,7 +43,7 @@ type Fault struct {
 // A pair is one direction between two tasks, by their names without IDs.
 type pair struct{ from, to string }
 
-// New checks a fault. The error names the field and what it may be.
+// New checks a fault. The error names the invalid field and its allowed values.
 func New(spec netem.Fault) (*Fault, error) {
 	from, fromErr := ParseEnd(spec.From)
 	to, toErr := ParseEnd(spec.To)
@@ -148,7 +148,7 @@ func (f *Fault) lineLocked(p pair) *netem.Line {
 type Fate struct {
 	Size    int // bytes; the caller sets it
 	Verdict netem.Verdict
-	Wait    time.Duration // until it may go on
+	Wait    time.Duration // how long the packet is delayed
 }
 
 // apply adds the fault to the fates of a super-packet's segments, and returns the longest wait that it has added.

@@ -20,11 +20,11 @@ const (
 type Applied struct {
 	// New is set if the node did not have the fault.
 	New bool
-	// Known says for each end of a new fault whether the node knows something with such a name.
+	// Known says for each end of a new fault whether the node knows a name that matches the end.
 	Known [2]bool
-	// Idle is set if nothing on the node is at an end. For a new fault, nothing has ended there lately either.
+	// Idle is set if nothing on the node matches an end. For a new fault it also means that no match has ended there recently.
 	Idle bool
-	// Counts begin when the node gets the fault. Version 0.6 has neither these nor Idle.
+	// Counts begin when the node gets the fault. Version 0.6 sends neither Counts nor Idle.
 	Counts *netem.FaultCounts
 }
 
@@ -50,8 +50,8 @@ func NewSet(install func([]*Fault)) *Set {
 	return &Set{install: install, leases: make(map[string]*lease)}
 }
 
-// Watch calls a function with the faults, now and after each change. Its error refuses a new fault. It replaces the
-// function of an earlier call, and may be nil.
+// Watch calls watcher with the faults, now and after each change. If watcher returns an error, the new fault is refused.
+// watcher replaces the function of an earlier call, and may be nil.
 func (s *Set) Watch(watcher func([]*Fault) error) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -66,8 +66,8 @@ func (s *Set) tellLocked(faults []*Fault) error {
 	return s.watcher(faults)
 }
 
-// Put adds a fault for the time of a [Lease], or renews the lease of the one with its ID. It returns the fault that is
-// in force.
+// Put adds a fault for the duration of a [Lease]. If the set has a fault with the same ID, Put renews that fault's lease.
+// It returns the fault that is in force.
 func (s *Set) Put(f *Fault) (inForce *Fault, isNew bool, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -112,7 +112,7 @@ func (s *Set) removeLocked(id string) {
 	delete(s.leases, id)
 	s.faults = slices.DeleteFunc(slices.Clone(s.faults), func(f *Fault) bool { return f.ID == id })
 	s.install(s.faults)
-	_ = s.tellLocked(s.faults) // it has accepted each of them
+	_ = s.tellLocked(s.faults) // the watcher has already accepted each remaining fault
 }
 
 // List returns the faults, oldest first.

@@ -12,20 +12,20 @@ import (
 	"github.com/ovnd/ovnd/internal/model/directory"
 )
 
-// maxFragmented limits the fragmented datagrams whose ports a table remembers. Their fragments follow each other
-// closely, so a full table forgets all.
+// maxFragmented limits the fragmented datagrams whose ports a table remembers. The fragments of a datagram arrive close
+// together, so a full table is simply cleared.
 const maxFragmented = 256
 
-// A Balancer is the load balancer of a network: *netstack.Balancer, which documents the method.
+// A Balancer is the load balancer of a network. See *netstack.Balancer for the method's documentation.
 type Balancer interface {
 	BackendOf(protocol uint8, client, vip netip.AddrPort, opens bool) netip.Addr
 }
 
-// A Sandbox is what lies behind a port of the switch. Its methods must not wait for the switch.
+// A Sandbox is the task, command or container behind a port of the switch. Its methods must not wait for the switch.
 type Sandbox interface {
 	// Names returns its present names.
 	Names() Names
-	// LookedUp reports whether it has got an address as the answer for a name that match accepts.
+	// LookedUp reports whether the sandbox has resolved a name that match accepts to addr.
 	LookedUp(addr netip.Addr, match func(name string) bool) bool
 	// Connections returns its open flows, as its sockets see them.
 	Connections() []flowtrack.Flow
@@ -41,11 +41,11 @@ type Table struct {
 	fragmented map[flowtrack.Key]flow // by datagram
 }
 
-// A member is an endpoint, a host outside, or a VIP, which is at an end if all its backends are.
+// A member is an endpoint, an outside host or a VIP. A VIP belongs to an end if all its backends do.
 type member struct {
-	addr    netip.Addr // of a VIP: that of its only backend, or zero
+	addr    netip.Addr // for a VIP: the address of its only backend, or zero
 	name    string     // empty for a host
-	at      [][2]End   // by fault and end: the targets that mean it; nil: none
+	at      [][2]End   // by fault and end: the targets that match the member; nil: none
 	sandbox Sandbox    // nil on other nodes
 	isVIP   bool
 	isHost  bool
@@ -61,8 +61,8 @@ func newTable(faults []*Fault) *Table {
 	return &Table{faults: faults, members: make(map[netip.Addr]member), fragmented: make(map[flowtrack.Key]flow)}
 }
 
-// NewTable returns the table of at most [Max] faults, or nil if they have no end on the network. ports has the names
-// of this node's endpoints, which may send before the snapshot has them. sandboxes has what lies behind them.
+// NewTable returns the table for at most [Max] faults, or nil if none of them has an end on the network. ports has the names of this
+// node's endpoints, which may send before they appear in the snapshot. sandboxes has the sandboxes of those endpoints.
 func NewTable(faults []*Fault, snap *directory.Snapshot, ports map[netip.Addr]Names, sandboxes map[netip.Addr]Sandbox) *Table {
 	t := newTable(faults)
 	for addr, ep := range snap.Endpoints.All() {
@@ -110,7 +110,7 @@ func (t *Table) add(addr netip.Addr, names Names, sandbox Sandbox) {
 
 func (t *Table) addVIP(vip netip.Addr, s *directory.Service) {
 	isMember := func(ep *directory.Endpoint) bool { return t.members[ep.Addr].at != nil }
-	if !slices.ContainsFunc(s.Backends, isMember) && !slices.ContainsFunc(s.Draining, isMember) { // these keep their connections
+	if !slices.ContainsFunc(s.Backends, isMember) && !slices.ContainsFunc(s.Draining, isMember) { // draining backends keep their connections
 		return
 	}
 	m := member{name: s.Name, isVIP: true}
@@ -133,7 +133,7 @@ func (t *Table) addVIP(vip netip.Addr, s *directory.Service) {
 	t.members[vip] = m
 }
 
-// targets returns those at an end of fault i that mean the member.
+// targets returns the targets at one end of fault i that match the member.
 func (m *member) targets(i, end int) End {
 	if m.at == nil {
 		return nil
@@ -173,7 +173,7 @@ func (t *Table) Between(protocol uint8, client, server netip.AddrPort) (faults [
 // match returns a bit for each fault that applies to a packet.
 func (t *Table) match(f flow, src, dst *member) (faults uint64) {
 	if src.addr == dst.addr {
-		return 0 // a task's way to itself
+		return 0 // a task sends to itself
 	}
 	back := flow{f.protocol, f.dst, f.src}
 	for i, fault := range t.faults {
@@ -197,7 +197,7 @@ func (t *Table) leadsForth(i int, f flow, src, dst *member) bool {
 	})
 }
 
-// A Line is the faults that one packet meets.
+// A Line is the set of faults that apply to one packet.
 type Line struct {
 	table  *Table
 	pair   pair
@@ -237,9 +237,9 @@ func (t *Table) LineOf(ip encap.IP, balancer Balancer) (l Line, ok bool) {
 	return l, true
 }
 
-// LineBetween is like LineOf for a packet between two endpoints, whatever its own addresses: one that a router sends or
-// gets, or a copy of a multicast packet. Its end may be missing. The faults to hosts outside apply too, for the addresses
-// that isOutside accepts. That may be nil.
+// LineBetween is like LineOf for a packet that travels between the endpoints from and to, but carries other addresses: a
+// packet from or to a router, or a copy of a multicast packet. The packet may be truncated. Faults with outside hosts
+// apply too, for the addresses that isOutside accepts. isOutside may be nil.
 func (t *Table) LineBetween(ip encap.IP, from, to netip.Addr, isOutside func(netip.Addr) bool) (l Line, ok bool) {
 	src, dst := t.members[from], t.members[to]
 	if src.at == nil && dst.at == nil {
@@ -283,7 +283,7 @@ func (m *member) lineName() string {
 	return m.name
 }
 
-// behind returns the backend of a proxied flow, or its VIP if it has none.
+// behind returns the member for the backend of a proxied flow, or vip if the flow has no backend.
 func (t *Table) behind(vip member, backend netip.Addr) member {
 	if !backend.IsValid() {
 		return vip
@@ -291,8 +291,8 @@ func (t *Table) behind(vip member, backend netip.Addr) member {
 	return t.members[backend]
 }
 
-// flowOf returns the ends of a packet. An ICMP error has those of an answer to the packet that it quotes, and a
-// fragment those of the first one.
+// flowOf returns the source and destination of a packet. An ICMP error counts as an answer to the packet that it quotes. A
+// later fragment gets the ports of the first fragment.
 func (t *Table) flowOf(p *flowtrack.Parsed) flow {
 	var k flowtrack.Key
 	if quoted, ok := p.Quoted(); ok {
@@ -304,7 +304,7 @@ func (t *Table) flowOf(p *flowtrack.Parsed) flow {
 	if !p.IsFragment() {
 		return f
 	}
-	datagram, _ := p.DatagramKey() // without an identification all between these addresses share a key
+	datagram, _ := p.DatagramKey() // without an IP ID, all datagrams between these addresses share a key
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if first, ok := t.fragmented[datagram]; ok && p.FragmentOffset != 0 {
@@ -317,7 +317,7 @@ func (t *Table) flowOf(p *flowtrack.Parsed) flow {
 	return f
 }
 
-// Resets reports whether the line refuses packets. A cut goes first: nothing answers through it.
+// Resets reports whether the line refuses packets. A cut takes precedence over a reset, because no answer passes a cut.
 func (l Line) Resets() (resets bool) {
 	for f := range l.all {
 		if f.Cut {

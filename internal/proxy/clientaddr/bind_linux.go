@@ -10,7 +10,7 @@ import (
 const canBind = true
 
 func bind(fd int, from netip.Addr) error {
-	// The port is then chosen with the destination, so the ports do not run out sooner than without a bind.
+	// With this option the kernel chooses the port at connect, so ports do not run out sooner than without a bind.
 	_ = unix.SetsockoptInt(fd, unix.IPPROTO_IP, unix.IP_BIND_ADDRESS_NO_PORT, 1)
 	var addr unix.Sockaddr = &unix.SockaddrInet6{Addr: from.As16()}
 	if from.Is4() {

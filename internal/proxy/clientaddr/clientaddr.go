@@ -3,6 +3,7 @@
 //
 //	view.go         the clients of published ports: [View.Show]
 //	proxyheader.go  the PROXY protocol
+//	clientopt.go    the IPv4 option that carries a client's address
 //	clientaddr.go   the source of connections that lead a network's clients to an application on localhost
 package clientaddr
 
@@ -43,8 +44,7 @@ var Find = sync.OnceValue(func() *Source {
 	return &Source{v4: firstUsable(append(own, otherLoopback), localhost4), v6: firstUsable(own, netip.IPv6Loopback())}
 })
 
-// For returns the address from which clients of a loopback address appear, and false if that is the
-// loopback address itself.
+// For returns the source address for connections to a loopback address. ok is false if the source is that loopback address itself.
 func (s *Source) For(to netip.Addr) (from netip.Addr, ok bool) {
 	if s == nil {
 		return to, false
@@ -88,7 +88,7 @@ func (s *Source) Dialer(d *net.Dialer, to netip.Addr) *net.Dialer {
 }
 
 func machineAddrs() (addrs []netip.Addr) {
-	all, _ := net.InterfaceAddrs() // without them otherLoopback remains
+	all, _ := net.InterfaceAddrs() // after an error, otherLoopback is still a candidate
 	for _, a := range all {
 		if p, err := netip.ParsePrefix(a.String()); err == nil && p.Addr().IsGlobalUnicast() {
 			addrs = append(addrs, p.Addr())
@@ -97,8 +97,8 @@ func machineAddrs() (addrs []netip.Addr) {
 	return addrs
 }
 
-// firstUsable returns the first address from which a connection to a loopback address works. Some
-// firewalls, such as kube-proxy's, drop those from other addresses.
+// firstUsable returns the first address from which a connection to a loopback address works. Some firewalls, such as
+// kube-proxy's, drop packets to loopback that come from other addresses.
 func firstUsable(addrs []netip.Addr, loopback netip.Addr) netip.Addr {
 	l, err := net.ListenTCP("tcp", net.TCPAddrFromAddrPort(netip.AddrPortFrom(loopback, 0)))
 	if err != nil {

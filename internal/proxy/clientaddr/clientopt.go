@@ -30,13 +30,13 @@ func NewOption(client netip.AddrPort) []byte {
 	return option
 }
 
-// HasOption reports whether an IP packet claims to name a client. The packet's end may be missing.
+// HasOption reports whether an IP packet claims to name a client. The packet may be truncated.
 func HasOption(packet []byte) bool {
 	return len(packet) > encap.IPv4HeaderLen && packet[0]>>4 == 4 &&
 		encap.IPv4(packet).HeaderLen() > encap.IPv4HeaderLen && packet[encap.IPv4HeaderLen] == kind
 }
 
-// ParseOption returns the client that an IP packet names. It verifies the header's checksum, because no other covers the option.
+// ParseOption returns the client that an IP packet names. It verifies the header's checksum, the only one that covers the option.
 func ParseOption(packet encap.IPv4) (client netip.AddrPort, ok bool) {
 	if !HasOption(packet) || len(packet) < packet.HeaderLen() || !packet.ChecksumOK() {
 		return client, false

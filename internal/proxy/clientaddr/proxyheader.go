@@ -12,10 +12,10 @@ import (
 // depends on it.
 type Backend struct {
 	ServiceID string
-	// SpecVersion is the version of the service's spec from which the task was created. It is 0 for guests, and for the
-	// tasks of nodes up to version 0.11. These get a header exactly if their service has the label.
+	// SpecVersion is the version of the service's spec from which the task was created. It is 0 for guests, and for the tasks
+	// of nodes up to version 0.11. Such backends get a header if and only if their service has the label.
 	SpecVersion uint64
-	// ExpectsHeader is what the task's node says. It is valid only with a SpecVersion.
+	// ExpectsHeader is reported by the task's node. It is valid only if SpecVersion is not 0.
 	ExpectsHeader bool
 	View          View
 }

@@ -7,7 +7,7 @@ import (
 	"github.com/ovnd/ovnd/internal/packet/ip6"
 )
 
-// A View has the addresses that a server takes for those of its neighbours, and may trust for that reason.
+// A View has the addresses that a server considers local, and may trust for that reason.
 type View struct {
 	// Gateway is the address of a task's gateway, with the length of its subnet. It is zero if there is none.
 	Gateway netip.Prefix
@@ -24,7 +24,7 @@ type View struct {
 func (v View) Show(client netip.Addr) netip.Addr {
 	client = client.Unmap().WithZone("")
 	switch {
-	case client == GatewayAddr: // a task, which is no user of the machine
+	case client == GatewayAddr: // the client is a task, and must not be trusted like a local user
 	case v.OnMachine:
 		return client
 	case client.IsLoopback() && v.Gateway.IsValid() && !v.OnNetwork(v.Gateway.Addr()):

@@ -14,9 +14,8 @@ import (
 // helloTimeout limits the wait for a ClientHello.
 const helloTimeout = 10 * time.Second
 
-// PeekALPN returns the protocols that the client of conn offers, and a connection from which the
-// ClientHello can be read again. It writes nothing. The error reports a client that sends no
-// ClientHello in time.
+// PeekALPN returns the protocols that the client of conn offers, and a connection from which the ClientHello can be read
+// again. It writes nothing. It returns an error if the client sends no ClientHello in time.
 func PeekALPN(conn *net.TCPConn) (protocols []string, unread net.Conn, err error) {
 	if err := conn.SetReadDeadline(time.Now().Add(helloTimeout)); err != nil {
 		return nil, nil, err

@@ -3,12 +3,12 @@
 //
 //	old node ── [Fetch] ── ovnd upgrade ── [Inherit] ── new node
 //
-// Both steps use one Unix socket in the runtime directory. Its owner sends a byte with each socket, and a byte
-// without one at the end. No socket is inherited through exec, so it does not matter who starts the new
-// node, and no socket leaks into a task. Earlier versions lack the Unix socket, and hand nothing over.
+// Both steps use one Unix socket in the runtime directory. The process that listens on it sends one byte with each socket,
+// and a last byte without a socket. No socket is inherited through exec, so it does not matter who starts the new node,
+// and no socket leaks into a task. Earlier versions lack the Unix socket, and hand nothing over.
 //
-// The receiver begins with a byte that asks for dual-stack sockets too. Up to 0.10 it sends none: such a node opens a socket
-// for each family, and could not while it has inherited one for both.
+// The receiver first sends a byte that asks for dual-stack sockets too. A node up to 0.10 does not send this byte. Such a
+// node opens one socket for each address family, which would fail if it had inherited a dual-stack socket.
 //
 // The sender's last byte is resetsItself. Up to 0.11 it is 0.
 package handover
@@ -50,8 +50,8 @@ type Sockets struct {
 	last  byte     // of the transfer
 }
 
-// Fetch gets the sockets of the node that has the runtime directory dir. That node accepts no clients
-// until Close is called, and has had a moment to answer its last ones. After an error the result has the
+// Fetch gets the sockets of the node that has the runtime directory dir. That node accepts no clients until Close is
+// called. Fetch gives it a moment to answer the clients that it has already accepted. After an error the result has the
 // sockets that have arrived. The caller must kill the node, whose connections then end with a reset, and call Close.
 func Fetch(ctx context.Context, dir string) (*Sockets, error) {
 	s, err := fetch(ctx, dir)
@@ -80,7 +80,7 @@ func fetch(ctx context.Context, dir string) (*Sockets, error) {
 }
 
 func (s *Sockets) receive(conn *net.UnixConn) error {
-	_ = conn.SetDeadline(time.Now().Add(transferTimeout)) // the read fails too
+	_ = conn.SetDeadline(time.Now().Add(transferTimeout)) // if this fails, the read fails too
 	_, _ = conn.Write([]byte{0})                          // an earlier version may have finished already
 	data, oob := make([]byte, 1), make([]byte, unix.CmsgSpace(4))
 	for {
@@ -151,7 +151,7 @@ func serve(dir string, handle func(*net.UnixConn)) (stop func(), err error) {
 				return
 			}
 			keep := context.AfterFunc(ctx, func() { _ = conn.Close() })
-			_ = conn.SetWriteDeadline(time.Now().Add(transferTimeout)) // the writes fail too
+			_ = conn.SetWriteDeadline(time.Now().Add(transferTimeout)) // if this fails, the writes fail too
 			handle(conn)
 			keep()
 			_ = conn.Close()
@@ -164,11 +164,11 @@ func serve(dir string, handle func(*net.UnixConn)) (stop func(), err error) {
 	}, nil
 }
 
-// sender returns a function that sends a socket, unless that is closed or of no use to the receiver. The receiver notices a
-// broken connection.
+// sender returns a function that sends a socket, unless the socket is closed or of no use to the receiver. The function
+// reports no error, because the receiver notices a broken connection.
 func sender(conn *net.UnixConn) func(syscall.Conn) {
 	takesDualStack := sync.OnceValue(func() bool {
-		_ = conn.SetReadDeadline(time.Now().Add(requestTimeout)) // the read fails too
+		_ = conn.SetReadDeadline(time.Now().Add(requestTimeout)) // if this fails, the read fails too
 		n, _ := conn.Read(make([]byte, 1))
 		return n == 1
 	})
@@ -184,7 +184,7 @@ func sender(conn *net.UnixConn) func(syscall.Conn) {
 // finish ends a transfer.
 func finish(conn *net.UnixConn) { _, _ = conn.Write([]byte{resetsItself}) }
 
-// control calls f with the descriptor of a socket. It returns an error if that is closed.
+// control calls f with the descriptor of a socket. It returns an error if the socket is closed.
 func control(socket syscall.Conn, f func(fd int)) error {
 	raw, err := socket.SyscallConn()
 	if err != nil {

@@ -24,7 +24,7 @@ const (
 	// lastAnswers is how long a node that has stopped accepting may go on answering its clients, before
 	// Fetch returns and the node is killed.
 	lastAnswers = 250 * time.Millisecond
-	// maxPause is how long a node that is not killed after all refrains from accepting.
+	// maxPause is how long a node stops accepting after a handover, in case it is not killed after all.
 	maxPause = 30 * time.Second
 	// claimTime is how long inherited sockets wait for their ports to be published again.
 	claimTime = 10 * time.Second
@@ -47,7 +47,7 @@ type table struct {
 	mu        sync.Mutex
 	inherited map[address]*os.File // not claimed yet
 	open      map[address]socket   // including some that were closed
-	pruneAt   int                  // size of open at which those are removed
+	pruneAt   int                  // size of open at which the closed sockets are removed
 	until     time.Time            // see Resuming
 }
 
@@ -64,7 +64,7 @@ func Inherit(ctx context.Context, dir string) (release func(), err error) {
 	defer own.mu.Unlock()
 	for _, f := range s.files {
 		a := addressOf(f)
-		_ = own.inherited[a].Close() // nil is an error only
+		_ = own.inherited[a].Close() // Close of a nil file only returns an error
 		own.inherited[a] = f
 	}
 	if len(s.files) > 0 {
@@ -87,8 +87,8 @@ func addressOf(f *os.File) (a address) {
 	return a // the zero address matches no port, so its socket stays unclaimed
 }
 
-// Resuming reports whether the process has inherited sockets within the last seconds. Their clients should
-// then wait for a server that the node has not found again yet.
+// Resuming reports whether the process has inherited sockets within the last few seconds. During that time, clients of
+// these sockets should wait if the node has not rediscovered their server yet.
 func Resuming() bool {
 	own.mu.Lock()
 	defer own.mu.Unlock()
@@ -154,13 +154,13 @@ func listen[S socket, Opened any](a address, open func(inherited *os.File) (Open
 	return s, nil
 }
 
-// closePortLocked closes an inherited socket that has the port of a at all addresses, which keeps a from being
-// bound. It reports whether there was one.
+// closePortLocked closes an inherited socket that listens on the same port on all addresses, because that socket would
+// make the new bind fail. It reports whether there was such a socket.
 func (t *table) closePortLocked(a address) (found bool) {
 	for _, every := range []netip.Addr{netip.IPv4Unspecified(), netip.IPv6Unspecified()} {
 		other := address{a.udp, netip.AddrPortFrom(every, a.at.Port())}
 		f, ok := t.inherited[other]
-		if ok && (every.Is4() == a.at.Addr().Is4() || a.udp && every.Is6()) { // that of UDP may have both families
+		if ok && (every.Is4() == a.at.Addr().Is4() || a.udp && every.Is6()) { // a UDP socket may be dual-stack
 			_ = f.Close()
 			delete(t.inherited, other)
 			found = true
@@ -196,7 +196,7 @@ func (t *table) handOver(conn *net.UnixConn) {
 		send(f)
 	}
 	for _, s := range open {
-		_ = s.SetDeadline(time.Unix(1, 0)) // it may be closed; the last answers of UDP still leave
+		_ = s.SetDeadline(time.Unix(1, 0)) // it fails if s is closed; UDP can still send its last answers
 		defer s.SetDeadline(time.Time{})   //nolint:errcheck // likewise
 		send(s)
 	}

@@ -12,9 +12,9 @@ import (
 	"github.com/ovnd/ovnd/internal/host/localsock"
 )
 
-// makeAbortive makes the kernel reset the TCP connections of the process at the other end of conn, once that is killed.
-// Up to 0.11 a node does not arrange that itself, so its clients would take half of a download for all of it.
-// It needs Linux 5.6, and the right to trace the process (ptrace(2)).
+// makeAbortive makes the kernel reset the TCP connections of the process at the other end of conn when that process is
+// killed. A node up to 0.11 does not arrange this itself, so its clients would mistake a truncated download for a complete
+// one. makeAbortive needs Linux 5.6, and the right to trace the process (ptrace(2)).
 func makeAbortive(conn net.Conn) error {
 	peer, err := localsock.PeerOf(conn)
 	if err != nil {
@@ -36,14 +36,14 @@ func makeAbortive(conn net.Conn) error {
 			return os.NewSyscallError("pidfd_getfd", err)
 		}
 		if isSending(fd) {
-			_ = unix.SetsockoptLinger(fd, unix.SOL_SOCKET, unix.SO_LINGER, &unix.Linger{Onoff: 1}) // every socket has it
+			_ = unix.SetsockoptLinger(fd, unix.SOL_SOCKET, unix.SO_LINGER, &unix.Linger{Onoff: 1}) // every socket supports SO_LINGER
 		}
 		_ = unix.Close(fd) // a copy
 	}
 	return err
 }
 
-// isSending reports whether fd is a TCP connection whose own data has not ended yet.
+// isSending reports whether fd is a TCP connection that has not closed its sending direction yet.
 func isSending(fd int) bool {
 	info, err := unix.GetsockoptTCPInfo(fd, unix.IPPROTO_TCP, unix.TCP_INFO)
 	return err == nil && (info.State == unix.BPF_TCP_ESTABLISHED || info.State == unix.BPF_TCP_CLOSE_WAIT)

@@ -24,7 +24,7 @@ const (
 // An openFile is a proc_fdinfo.
 type openFile struct{ fd, kind uint32 }
 
-// list asks each process for its sockets. The system answers for those of this user.
+// list asks the system for the sockets of each process. The system answers only for this user's processes.
 func list(all []proctree.Process, own map[int]bool) (sockets []Socket, err error) {
 	var info [xnuInfoLen]byte
 	for _, p := range all {

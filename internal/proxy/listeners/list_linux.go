@@ -14,7 +14,7 @@ import (
 // tcpListen is TCP_LISTEN of include/net/tcp_states.h.
 const tcpListen = 10
 
-// InNamespace returns the sockets of a process's network namespace, all as own.
+// InNamespace returns the sockets of a process's network namespace, all with Own set.
 func InNamespace(pid int) ([]Socket, error) {
 	return read(pid, func(uint64) bool { return true })
 }

@@ -1,5 +1,5 @@
-// Package listeners finds the sockets on which a command listens, and the addresses that lead to these
-// and to no other program's.
+// Package listeners finds the sockets on which a command listens, and the addresses that reach only these sockets, and not
+// those of another program.
 package listeners
 
 import (
@@ -23,7 +23,7 @@ type Socket struct {
 // Localhost has the addresses of the name localhost.
 var Localhost = []netip.Addr{netip.AddrFrom4([4]byte{127, 0, 0, 1}), netip.IPv6Loopback()}
 
-// Below returns this machine's sockets. Those of the descendants of the process root are own.
+// Below returns this machine's sockets. Own is set for the sockets of the descendants of the process root.
 func Below(root int) ([]Socket, error) {
 	all, err := proctree.List()
 	if err != nil {
@@ -50,8 +50,8 @@ func AnyAt(sockets []Socket, protocol string, ports map[uint16]bool) bool {
 	})
 }
 
-// OwnAddrs returns the addresses at which a client of this machine reaches own sockets only, the best
-// first. All sockets must have the same port.
+// OwnAddrs returns the addresses at which a local client reaches only sockets with Own set, the best address first. All
+// sockets must have the same port.
 func OwnAddrs(sockets []Socket) (addrs []netip.Addr) {
 	for _, s := range sockets {
 		switch a := s.Addr.Addr(); {
@@ -67,7 +67,7 @@ func OwnAddrs(sockets []Socket) (addrs []netip.Addr) {
 	return slices.DeleteFunc(addrs, func(a netip.Addr) bool { return !reachesOwn(sockets, a) })
 }
 
-// reachesOwn reports whether the most specific sockets for an address are all own. macOS and Windows let
+// reachesOwn reports whether the sockets that match an address most specifically all have Own set. macOS and Windows let
 // another program bind 127.0.0.1 beside a wildcard.
 func reachesOwn(sockets []Socket, to netip.Addr) bool {
 	bound := []netip.Addr{to, netip.IPv6Unspecified()}

@@ -5,8 +5,8 @@ import (
 	"net/netip"
 )
 
-// This file lists the sockets of macOS and Windows, which hand out all of them at once. The parsers of
-// their lists build everywhere, so that tests on Linux cover them.
+// This file lists the sockets of macOS and Windows, which return all of the machine's sockets in one table. The parsers of
+// these tables build on every system, so that tests on Linux cover them.
 
 // A TableEntry is one entry of a list.
 type TableEntry struct {
@@ -14,8 +14,8 @@ type TableEntry struct {
 	Owner         uint32 // macOS: a user ID; Windows: a process ID
 }
 
-// OwnedBy reports whether the table has a socket at remote that is connected to local, or for UDP may
-// send there, and all such sockets have an owner that own accepts.
+// OwnedBy reports whether the peer of a connection has an owner that own accepts. The peer is a socket at remote that is connected to
+// local, or for UDP may send there. The table must have such a socket, and own must accept the owners of all of them.
 func OwnedBy(table []TableEntry, udp bool, local, remote netip.AddrPort, own func(owner uint32) bool) bool {
 	found := false
 	for _, s := range table {

@@ -14,8 +14,8 @@ import (
 	"github.com/ovnd/ovnd/internal/host/localsock"
 )
 
-// CheckAfter returns the error with which a process would fail to listen, once the process pid has ended. address is
-// HOST:PORT or the path of a unix socket. CheckAfter binds a free port for a moment.
+// CheckAfter returns the error that a new process would get from listening on address after the process pid has ended.
+// address is HOST:PORT or the path of a unix socket. If the port is free, CheckAfter binds it for a moment.
 func CheckAfter(pid int, protocol, address string) error {
 	if filepath.IsAbs(address) {
 		return checkPath(address)
@@ -36,14 +36,14 @@ func CheckAfter(pid int, protocol, address string) error {
 	return err
 }
 
-// staysTaken reports whether it is certain that a process other than pid has a socket in the way.
+// staysTaken reports whether a process other than pid certainly has a socket that conflicts with addr.
 func staysTaken(pid int, protocol string, addr net.Addr) bool {
 	at, parseErr := netip.ParseAddrPort(addr.String())
-	_, hiddenErr := os.ReadDir(fmt.Sprintf("/proc/%d/fd", pid)) // as of a program with file capabilities
+	_, hiddenErr := os.ReadDir(fmt.Sprintf("/proc/%d/fd", pid)) // it fails for a program with file capabilities, for example
 	if parseErr != nil || hiddenErr != nil {
 		return false
 	}
-	sockets, _ := list(nil, map[int]bool{pid: true}) // then none is known
+	sockets, _ := list(nil, map[int]bool{pid: true}) // after an error, no socket is known
 	inTheWay := slices.DeleteFunc(At(sockets, protocol, at.Port()), func(s Socket) bool {
 		return s.Addr.Addr() != at.Addr() && !s.Addr.Addr().IsUnspecified() && !at.Addr().IsUnspecified()
 	})

@@ -1,8 +1,7 @@
-// Package liveness has the one rule by which all TCP connections between the members of a swarm are given up and
-// opened again.
+// Package liveness decides when a TCP connection between the members of a swarm is dead, and when to dial again.
 //
-// While packets vanish, TCP doubles its pauses up to two minutes, and so may stay silent long after the network has
-// returned. A new connection starts without that backoff. So:
+// While packets are lost, TCP doubles its retransmission timeout up to two minutes, and so may stay silent long after the
+// network works again. A new connection starts without that backoff. So:
 //
 //   - A connection is dead when the other machine has acknowledged nothing for [Timeout]. The other kernel
 //     acknowledges also while its process is busy or paused. An idle connection sends nothing for this rule.

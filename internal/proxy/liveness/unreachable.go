@@ -22,7 +22,7 @@ func Answered(err error) error {
 	return answered{err}
 }
 
-// Classify marks the error of a whole attempt for [IsUnreachable], unless it wraps one of [Answered]. It keeps the text.
+// Classify marks the error of a whole attempt for [IsUnreachable], unless the error wraps a result of [Answered]. It keeps the text.
 func Classify(err error) error {
 	if _, ok := errors.AsType[answered](err); ok || err == nil {
 		return err

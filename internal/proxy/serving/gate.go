@@ -11,21 +11,20 @@ import (
 
 // This file limits the pending handshakes of a port.
 
-// descriptorShare keeps the strangers in one gate from using up the descriptors that the nodes of the
-// swarm have in reserve.
+// descriptorShare limits a gate to a fraction of the descriptors, so that unauthenticated clients cannot use up the
+// descriptors that are reserved for the swarm's nodes.
 const descriptorShare = 16
 
-// GateSource returns what counts as one sender: an IPv4 address, or the /64 of an IPv6 address, all of which
-// one customer has.
+// GateSource returns the range that counts as one sender: an IPv4 address, or the /64 of an IPv6 address, because one
+// customer usually has a whole /64.
 func GateSource(addr netip.Addr) netip.Prefix {
 	addr = addr.Unmap()
 	source, _ := addr.Prefix(min(addr.BitLen(), 64)) // it fails only for too many bits
 	return source
 }
 
-// A Gate holds the connections whose other end is not authenticated yet. It never refuses a new one,
-// or idle connections could close the port: it evicts an old one. The zero value is ready, and it is
-// safe for concurrent use.
+// A Gate holds the connections whose other end is not authenticated yet. When it is full, it evicts an old connection. If it refused
+// the new one instead, idle connections could block the port. The zero value is ready, and it is safe for concurrent use.
 type Gate struct {
 	mu      sync.Mutex
 	pending []entry // the oldest first
@@ -42,10 +41,10 @@ type source struct {
 	pending int
 }
 
-// Enter adds a connection. If its [GateSource] has more than sourceLimit then, Enter closes the oldest of
-// them. If there are more than limit in all, it closes the oldest of the source that has most, so that
-// a flood evicts its own connections. Both limits are at most a sixteenth of the process's descriptors.
-// The caller must call [Gate.Leave].
+// Enter adds a connection. If the connection's [GateSource] then has more than sourceLimit connections, Enter closes the
+// oldest of them. If the gate has more than limit connections, Enter closes the oldest connection of the source that has
+// the most, so that a flood evicts its own connections. Both limits are capped at a sixteenth of the process's
+// descriptors. The caller must call [Gate.Leave].
 func (g *Gate) Enter(conn net.Conn, limit, sourceLimit int) {
 	limit = min(limit, budget.MaxDescriptors()/descriptorShare)
 	if evicted := g.add(conn, limit, sourceLimit); evicted != nil {
@@ -54,7 +53,7 @@ func (g *Gate) Enter(conn net.Conn, limit, sourceLimit int) {
 }
 
 func (g *Gate) add(conn net.Conn, limit, sourceLimit int) (evicted net.Conn) {
-	remote, _ := netip.ParseAddrPort(conn.RemoteAddr().String()) // all without an address are one source
+	remote, _ := netip.ParseAddrPort(conn.RemoteAddr().String()) // all connections without an IP address count as one source
 	prefix := GateSource(remote.Addr())
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -71,7 +70,7 @@ func (g *Gate) add(conn net.Conn, limit, sourceLimit int) (evicted net.Conn) {
 	if from.pending <= sourceLimit && len(g.pending) <= limit {
 		return nil
 	}
-	// A source above its limit has most. MaxFunc returns the first of equals.
+	// A source above its limit is also the one with the most connections. On a tie, MaxFunc returns the first, which is the oldest.
 	evicted = slices.MaxFunc(g.pending, func(a, b entry) int { return a.from.pending - b.from.pending }).conn
 	g.removeLocked(evicted)
 	return evicted

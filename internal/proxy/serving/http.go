@@ -25,7 +25,7 @@ func CheckHost(next http.Handler) http.Handler {
 	})
 }
 
-// Admitting returns a listener that refuses the connections which the budget of use does not admit.
+// Admitting returns a listener that refuses connections while the budget has no room for this use.
 func Admitting(ln net.Listener, use budget.Use) net.Listener { return admitting{ln, use} }
 
 type admitting struct {

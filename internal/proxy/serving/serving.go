@@ -27,9 +27,9 @@ func AddrPort(a net.Addr) (ap netip.AddrPort) {
 	return netip.AddrPortFrom(ap.Addr().Unmap(), ap.Port())
 }
 
-// Accept returns the next connection of a listener, or an error once that is closed or ctx has ended.
-// It resets the connections that the budget of use does not admit. After other errors, such as too many
-// open files, it retries with backoff. log gets the first of them, and may be nil.
+// Accept returns the next connection of a listener, or an error once the listener is closed or ctx has ended. It resets
+// the connections for which the budget has no room. After other errors, such as too many open files, it retries with
+// backoff. log gets the first such error, and may be nil.
 func Accept[C net.Conn](ctx context.Context, use budget.Use, accept func() (C, error), log *slog.Logger) (C, error) {
 	for failures := 0; ; {
 		c, err := accept()

@@ -51,7 +51,7 @@ func (c *CopyBuffer) Close() {
 	c.Buffer.Close()
 }
 
-// streamBuffers are the buffers of one direction of [Conns]. An end that is no socket budgets its own.
+// streamBuffers are the buffers of one direction of [Conns]. An end that is not a socket budgets its buffers itself.
 type streamBuffers struct {
 	own     CopyBuffer
 	sockets []*budget.Buffer

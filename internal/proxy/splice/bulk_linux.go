@@ -105,9 +105,9 @@ func (c *bulkCopy) drain(fd uintptr) bool {
 	return true
 }
 
-// shortWriteError returns the error of a socket that has taken only a part of a pipe's data, or nil if it was just full.
-// splice(2) sends that data in several steps. If a reset arrives between two of them, it takes the socket's error, and
-// returns only the number of bytes.
+// shortWriteError returns the error of a socket that has taken only a part of a pipe's data, or nil if the socket was just
+// full. splice(2) sends that data in several steps. If a reset arrives between two steps, splice consumes the socket's
+// error, and returns only the number of bytes.
 func shortWriteError(fd int) error {
 	if info, err := unix.GetsockoptTCPInfo(fd, unix.IPPROTO_TCP, unix.TCP_INFO); err != nil || info.State != unix.BPF_TCP_CLOSE {
 		return nil

@@ -7,14 +7,14 @@ import (
 	"github.com/ovnd/ovnd/internal/host/localsock"
 )
 
-// A wrapper adds something to another connection, as [crypto/tls.Conn] does.
+// A wrapper is a layer on top of another connection, such as [crypto/tls.Conn].
 type wrapper interface{ NetConn() net.Conn }
 
 // SetAbortive chooses how c ends when it is closed: with a reset (abortive close), or with its queued data and a FIN
 // (graceful close). The kernel applies that choice also when this process is killed.
 //
-// Turn it on as soon as the peer could take an EOF for the end of the other end's data. [CloseWrite] and [Close]
-// turn it off. It has no effect on a connection without SetLinger, such as a Unix socket.
+// Turn abortive close on as soon as the peer could mistake an EOF for the end of the other end's data. [CloseWrite] and
+// [Close] turn it off. SetAbortive has no effect on a connection without SetLinger, such as a Unix socket.
 func SetAbortive(c io.Closer, on bool) {
 	switch c := c.(type) {
 	case wrapper:
@@ -28,8 +28,7 @@ func SetAbortive(c io.Closer, on bool) {
 	}
 }
 
-// CloseWrite ends the data for the peer of c in good order (half-close). It closes c completely if that has no method
-// CloseWrite.
+// CloseWrite tells the peer of c that the data is complete (half-close). If c has no method CloseWrite, it closes c.
 func CloseWrite(c io.Closer) {
 	SetAbortive(c, false) // the queued data is complete, so it has to outlive this process
 	if half, ok := c.(interface{ CloseWrite() error }); ok {
@@ -39,13 +38,13 @@ func CloseWrite(c io.Closer) {
 	_ = c.Close()
 }
 
-// Close closes c in good order: its queued data still arrives.
+// Close closes c gracefully: its queued data still arrives.
 func Close(c io.Closer) {
 	complete(c)
 	_ = c.Close()
 }
 
-// complete prepares c for a Close in good order. A socket needs no half-close for that, which saves a system call.
+// complete prepares c for a graceful Close. A socket needs no half-close for that, which saves a system call.
 func complete(c io.Closer) {
 	if framed, ok := c.(*localsock.ChunkedConn); ok {
 		_ = framed.CloseWrite() // the peer may have gone
@@ -53,10 +52,10 @@ func complete(c io.Closer) {
 	SetAbortive(c, false)
 }
 
-// Cut closes c as the end of this process would: with a reset while c is abortive, and otherwise in good order.
+// Cut closes c as the exit of this process would: with a reset if c is abortive, and otherwise gracefully.
 func Cut(c io.Closer) {
 	if w, ok := c.(wrapper); ok {
-		Cut(w.NetConn()) // first, or TLS would announce an orderly end
+		Cut(w.NetConn()) // close the inner connection first, or TLS would send close_notify
 	}
 	_ = c.Close()
 }

@@ -11,16 +11,16 @@ import (
 	"github.com/ovnd/ovnd/internal/host/neterr"
 )
 
-// drainTime is how long an end may take to accept the data that a failed end has sent.
+// drainTime is how long the remaining end has to read the data that the failed end had sent.
 const drainTime = 2 * time.Second
 
-// A WriteError is the failure of the end to which a direction writes.
+// A WriteError means that the destination of a direction has failed.
 type WriteError struct{ Err error }
 
 func (e WriteError) Error() string { return "write: " + e.Err.Error() }
 
-// A Pair is two joined connections. It applies the package's rules for their end, whatever moves
-// their bytes. All methods are safe for concurrent use.
+// A Pair is two joined connections. It ends them by the package's rules, no matter which code copies their bytes. All
+// methods are safe for concurrent use.
 type Pair struct {
 	// A and B are the ends, for [CloseWrite] and [Reset]. Their owner has made them abortive.
 	A, B io.Closer
@@ -28,7 +28,7 @@ type Pair struct {
 	Count func(n int)
 
 	finished  atomic.Int32 // directions
-	truncated atomic.Bool  // a write has taken an end's error, so reads from it see a false end
+	truncated atomic.Bool  // a write has consumed an end's error, so reads from that end see a false EOF
 	draining  atomic.Bool  // a timer will reset the pair
 	closed    atomic.Bool
 
@@ -36,8 +36,8 @@ type Pair struct {
 	WritesA, WritesB Writes
 }
 
-// Writes tells an orderly end of a socket's data from a reset. The kernel reports a reset to only one call. If that is a
-// write, a read at the same time sees an EOF, before the writer can report its error.
+// Writes tells a graceful end of a socket's data from a reset. The kernel reports a reset to only one system call. If that
+// call is a write, a concurrent read sees an EOF before the writer can report the error.
 type Writes struct {
 	mu      sync.Mutex // held during a write
 	aborted bool
@@ -58,7 +58,7 @@ func (w *Writes) Check(c io.Closer, err error) error {
 		return err
 	}
 	if !w.mu.TryLock() {
-		if !isDisconnected(c) { // the write may wait for long
+		if !isDisconnected(c) { // a write to a connected socket may hold the lock for long
 			return err
 		}
 		w.mu.Lock()
@@ -70,8 +70,8 @@ func (w *Writes) Check(c io.Closer, err error) error {
 	return err
 }
 
-// Run copies both directions, and returns when both ends are closed. Each function copies one
-// direction to its end, and returns an error for [Pair.Finish].
+// Run copies both directions, and returns when both ends are closed. toA and toB each copy one direction until it ends,
+// and return an error for [Pair.Finish].
 func (p *Pair) Run(toA, toB func() error) {
 	var other sync.WaitGroup
 	other.Go(func() { p.Finish(p.A, toA()) })

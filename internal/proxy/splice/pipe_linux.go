@@ -8,8 +8,8 @@ import (
 	"github.com/ovnd/ovnd/internal/proc/budget"
 )
 
-// maxPipes is the maximum number of pipes: half of those that a user may fill
-// (pipe-user-pages-soft). Other connections copy through buffers.
+// maxPipes is the maximum number of pipes: half of what the kernel allows a user at this size (pipe-user-pages-soft).
+// Other connections copy through buffers.
 const maxPipes = 32
 
 // pipes carry data from one socket to another without copying it (splice(2)).
@@ -50,7 +50,7 @@ func (p *pipePool) get() *pipe {
 	return &pipe{fds[0], fds[1]}
 }
 
-// put returns a pipe to the pool, or closes it if it still contains left bytes.
+// put returns a pipe to the pool. left is the number of bytes that are still in the pipe: unless it is 0, put closes the pipe.
 func (p *pipePool) put(back *pipe, left int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

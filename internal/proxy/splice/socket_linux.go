@@ -95,9 +95,9 @@ type ReceiveBuffer struct {
 	least  int
 	locked int // the size that Limit has fixed; 0: none
 	tuned  int // the size to which a locked buffer can return
-	// fixed keeps the kernel from tuning the buffer. For a near peer the kernel grows it to megabytes between two
-	// updates, and offers the peer that window. If a small budget then shrinks the buffer, the kernel drops data that it
-	// has invited, and the sender backs off for seconds. With 1 GiB or less, a few such buffers would have to shrink.
+	// fixed keeps the kernel from autotuning the buffer. For a near peer the kernel grows the buffer to megabytes between two updates of
+	// the budget, and advertises that window. If a small budget then shrinks the buffer, the kernel drops data within the advertised
+	// window, and the sender backs off for seconds. With 1 GiB of memory or less, a few such buffers would have to shrink.
 	fixed bool
 }
 
@@ -139,7 +139,8 @@ func (b *ReceiveBuffer) RoundTrip() time.Duration { return roundTrip(b.raw) }
 // locks the buffer against tuning. So Limit unlocks the buffer, and enlarges it by the part that was cut.
 // Linux before 5.14 cannot unlock: there a buffer that was limited once stays within net.core.rmem_max.
 //
-// The buffer keeps its least size: below that, the kernel drops data that it has invited, and the sender backs off.
+// The buffer never shrinks below its least size, or the kernel would drop data within the advertised window, and the
+// sender would back off.
 func (b *ReceiveBuffer) Limit(size int, full bool) {
 	size, full = max(size, b.least), full && !b.fixed
 	if full && b.locked == 0 || !full && size == b.locked {
@@ -169,8 +170,8 @@ func (b *ReceiveBuffer) setLocks(locks int) bool {
 	return setOption(b.raw, unix.SOL_SOCKET, unix.SO_BUF_LOCK, locks)
 }
 
-// enlarge grows an unlocked buffer to nearly size. The kernel's tuning would not do that: it acts only when a
-// round trip carries more data than any earlier one, which a buffer that has shrunk prevents.
+// enlarge grows an unlocked buffer to nearly size. The kernel's autotuning would not do that. It grows a buffer only when
+// a round trip carries more data than any earlier one, and a buffer that has shrunk makes that impossible.
 //
 // The kernel makes room for a low-water mark, within net.ipv4.tcp_rmem, and keeps the room afterwards. The room for
 // each byte depends on the kernel and the network card, so the mark rises in steps. Restoring the mark wakes a
@@ -222,7 +223,7 @@ func (b *SendBuffer) Reset() { b.pair.Reset() }
 
 // Limit implements [budget.Queue].
 func (b *SendBuffer) Limit(size int, full bool) {
-	unsent := size / 2 // the kernel fills its last packet beyond that
+	unsent := size / 2 // the kernel can exceed the mark to fill its last packet
 	if full {
 		unsent = 0
 	}

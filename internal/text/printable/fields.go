@@ -36,7 +36,7 @@ func Lines(s string) string {
 	}, strings.ReplaceAll(s, "\r\n", "\n"))
 }
 
-// A Writer passes text on as Lines returns it. A write must not end within a character.
+// A Writer filters text through Lines. A write must not end in the middle of a character.
 type Writer struct{ W io.Writer }
 
 func (w Writer) Write(p []byte) (int, error) {

@@ -1,4 +1,4 @@
-// Package printable keeps text that others have chosen from controlling a terminal.
+// Package printable removes control characters from untrusted text, so that the text cannot control a terminal.
 package printable
 
 import (

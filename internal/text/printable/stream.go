@@ -27,8 +27,8 @@ type Stream struct {
 	returned bool // a carriage return has followed the line's text
 }
 
-// Next returns the next piece of output without colours and other escape sequences, as [Lines] would. Text that would
-// overwrite its line gets a new one.
+// Next returns the next piece of output without colours and other escape sequences, filtered through [Lines]. Text that
+// would overwrite its line starts a new line instead.
 func (s *Stream) Next(piece []byte) (plain []byte) {
 	piece = append(s.held, piece...)
 	end := completePart(piece)

@@ -19,7 +19,7 @@ const (
 	Hidden = "(hidden)"
 	// maxLen is more than the length of an invitation with the most and longest addresses.
 	maxLen = 8 << 10
-	// minSecret is how many characters after the prefix tell a token from a name such as "swmtkn-worker".
+	// minSecret is the least number of characters after the prefix. It tells a token from a name such as "swmtkn-worker".
 	minSecret = 32
 )
 

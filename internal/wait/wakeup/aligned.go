@@ -23,7 +23,7 @@ func until(d time.Duration) time.Duration {
 // AlignedAfter returns a channel that receives the time at the next multiple of d, which must be positive.
 func AlignedAfter(d time.Duration) <-chan time.Time { return time.After(until(d)) }
 
-// A AlignedTicker is like a [time.Ticker]. It drops ticks for a slow receiver.
+// An AlignedTicker is like a [time.Ticker]. It drops ticks for a slow receiver.
 type AlignedTicker struct {
 	C <-chan time.Time
 
@@ -31,8 +31,7 @@ type AlignedTicker struct {
 	timer *time.Timer // nil: stopped
 }
 
-// NewAlignedTicker returns a Ticker that ticks at each multiple of d, which must be positive. The caller has
-// to stop it.
+// NewAlignedTicker returns a ticker that ticks at each multiple of d, which must be positive. The caller has to stop it.
 func NewAlignedTicker(d time.Duration) *AlignedTicker {
 	c := make(chan time.Time, 1)
 	t := &AlignedTicker{C: c}
@@ -53,7 +52,7 @@ func NewAlignedTicker(d time.Duration) *AlignedTicker {
 	return t
 }
 
-// Stop ends the ticks. One may still be waiting in C.
+// Stop ends the ticks. One tick may still be waiting in C.
 func (t *AlignedTicker) Stop() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -63,7 +62,7 @@ func (t *AlignedTicker) Stop() {
 	}
 }
 
-// AlignedTicks yields the ticks of a [AlignedTicker] until done is closed.
+// AlignedTicks yields the ticks of an [AlignedTicker] until done is closed.
 func AlignedTicks(done <-chan struct{}, d time.Duration) iter.Seq[time.Time] {
 	return func(yield func(time.Time) bool) {
 		tick := NewAlignedTicker(d)
@@ -73,7 +72,7 @@ func AlignedTicks(done <-chan struct{}, d time.Duration) iter.Seq[time.Time] {
 			case <-done:
 				return
 			case now := <-tick.C:
-				more = !Closed(done) && yield(now) // select takes either if both are ready
+				more = !Closed(done) && yield(now) // select picks at random if both are ready
 			}
 		}
 	}

@@ -1,8 +1,7 @@
 // Package wakeup wakes goroutines: by signals on channels, which never block, and by timers that fire together.
 package wakeup
 
-// Signal wakes the receiver of c, which has room for one element. Signals that are not received yet
-// count as one.
+// Signal wakes the receiver of c, which must have a buffer of one element. Several pending signals count as one.
 func Signal(c chan<- struct{}) {
 	select {
 	case c <- struct{}{}:

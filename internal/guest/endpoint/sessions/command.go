@@ -16,12 +16,12 @@ import (
 )
 
 const (
-	// The times between two looks at a command's sockets, besides those for clients. Outside of a
-	// sandbox a look covers all processes, and only UDP depends on it.
+	// The intervals at which a command's sockets are listed, in addition to the listings for clients. Outside a sandbox a
+	// listing scans all processes, and only UDP depends on the periodic listing.
 	sandboxInterval = 250 * time.Millisecond
 	machineInterval = time.Second
-	// listPatience is how long a client waits for a new listing: load balancers give up after 1.5 s. Then
-	// the last one counts, if it is younger than maxListAge.
+	// listPatience is how long a client waits for a new listing: load balancers give up after 1.5 s. After that the client
+	// uses the previous listing, if it is younger than maxListAge.
 	listPatience = 500 * time.Millisecond
 	maxListAge   = 5 * time.Second
 	// firstEphemeralPort is the lowest port that Linux, macOS or Windows chooses for a client.
@@ -36,9 +36,9 @@ type Sandbox struct {
 	Ended     <-chan struct{}
 }
 
-// A command is the program of `run --replace`. It serves the service's ports on whichever address it
-// listens, and other ports if it listens on all addresses: a debugger on localhost stays private. The
-// sockets of other programs are out of reach.
+// A command is the program of `run --replace`. It serves the service's ports, on whichever address it listens. It serves
+// another port only if it listens there beyond loopback, so a debugger on localhost stays private. Clients never reach the
+// sockets of other programs.
 type command struct {
 	service  string
 	declared []networkPort
@@ -82,7 +82,7 @@ func (c *command) current() listing {
 	return l
 }
 
-// socketsAt returns the sockets of a port for a client, in time.
+// socketsAt returns the sockets of a port. It uses the previous listing if a new one would keep the client waiting too long.
 func (c *command) socketsAt(port networkPort) ([]listeners.Socket, error) {
 	fresh := make(chan listing, 1)
 	go func() { fresh <- c.current() }()
@@ -132,7 +132,7 @@ func (c *command) dial(ctx context.Context, port networkPort) (net.Conn, error) 
 	return nil, errors.New("the command does not listen on it")
 }
 
-// dialOwn connects to one of the command's sockets among those of one port.
+// dialOwn connects to one of the command's own sockets. All of sockets have the same port.
 func (c *command) dialOwn(ctx context.Context, sockets []listeners.Socket) (net.Conn, error) {
 	own := listeners.OwnAddrs(sockets)
 	addrs := make([]netip.AddrPort, 0, len(own))
@@ -155,7 +155,7 @@ func (c *command) watch(ctx context.Context, interval time.Duration, seen func([
 	}
 }
 
-// updateUDP records the UDP ports. The manager has to know them, because no dial tells it that one is closed.
+// updateUDP records the UDP ports. The manager needs the list, because a UDP dial does not show that a port is closed.
 func (c *command) updateUDP(sockets []listeners.Socket) {
 	var ports []uint16
 	for _, s := range sockets {

@@ -20,8 +20,8 @@ func (h *Hub) password(user string) string {
 	return hex.EncodeToString(mac.Sum(nil)[:16])
 }
 
-// Authenticate returns a function that maps credentials to the networks that the
-// user may reach, or to nil. own is for this process's own user.
+// Authenticate returns a function that maps credentials to a dialer for the networks that the user may reach, or to nil.
+// own is the dialer for this process's own user.
 func (h *Hub) Authenticate(own proxy.Dialer) func(user, password string) proxy.Dialer {
 	return func(user, password string) proxy.Dialer {
 		switch {
@@ -39,7 +39,7 @@ func (h *Hub) Authenticate(own proxy.Dialer) func(user, password string) proxy.D
 	}
 }
 
-// pacKey returns the key in the URL of the PAC file. It is no password.
+// pacKey returns the key in the URL of the PAC file. The key does not give access to the proxy.
 func (h *Hub) pacKey() string { return h.password("PAC file")[:16] }
 
 // pacURL returns the URL of the PAC file of the proxy at addr.
@@ -62,7 +62,7 @@ func fromThisMachine(addr netip.AddrPort) netip.AddrPort {
 // addr.
 func (h *Hub) Env(addr netip.AddrPort, user string) []string {
 	server := user + ":" + h.password(user) + "@" + fromThisMachine(addr).String()
-	// Programs differ in which case they read.
+	// Some programs read the upper-case names, and others the lower-case names.
 	return []string{
 		"ALL_PROXY=socks5h://" + server, "all_proxy=socks5h://" + server,
 		"HTTP_PROXY=http://" + server, "http_proxy=http://" + server,

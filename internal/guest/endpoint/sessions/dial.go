@@ -43,8 +43,8 @@ func (h *Hub) namedDialer(networks endpoint.Networks, warn func(text string)) di
 	return d
 }
 
-// warnOnce returns a function that logs each warning once, and tells it to the client of a session.
-// It ignores all after the first maxWarnings.
+// warnOnce returns a function that logs each distinct warning once, and sends it to the client of a session. The function
+// ignores all warnings after the first maxWarnings.
 func (h *Hub) warnOnce(to notices) func(text string) {
 	var mu sync.Mutex
 	told := make(map[string]bool)

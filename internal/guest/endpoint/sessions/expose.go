@@ -14,12 +14,12 @@ import (
 	"github.com/ovnd/ovnd/internal/proxy/listeners"
 )
 
-// An ExposeConfig says where a program appears.
+// An ExposeConfig says on which network, and under which name, a program is exposed.
 type ExposeConfig struct {
 	// Network is a name, ID or prefix. Empty means the only network, or with Replace the service's.
 	Network string
 	Name    string // the DNS name; empty: none
-	Replace bool   // Name is a service, whose connections arrive instead of at its tasks
+	Replace bool   // Name is a service, and the program gets the connections instead of its tasks
 	Program *Program
 }
 

@@ -53,8 +53,8 @@ func ExposedProgram(req types.ExposeRequest) (*Program, error) {
 	return p, nil
 }
 
-// SidecarProgram returns the application beside a guest, which may have no port. It can tell its clients
-// from localhost.
+// SidecarProgram returns the application beside a guest, which may have no port. Its clients appear to come from an
+// address other than localhost, so that the application can tell them from local clients.
 func SidecarProgram(ports []types.ExposedPort) *Program {
 	p := newProgram(false)
 	p.targets = make(map[networkPort]localAddr)
@@ -99,7 +99,7 @@ func (t localAddr) bound(protocol string) netip.AddrPort {
 
 func (t localAddr) dial(ctx context.Context, protocol string) (net.Conn, error) {
 	addrs := []netip.AddrPort{t.addr}
-	if protocol == "udp" { // it would connect to a closed port too
+	if protocol == "udp" { // a UDP dial would succeed for a closed port too
 		addrs[0] = t.bound(protocol)
 	} else if t.localhost {
 		addrs = append(addrs, t.ipv6())

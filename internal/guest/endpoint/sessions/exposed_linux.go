@@ -23,7 +23,7 @@ func isBound(protocol string, at netip.AddrPort) bool {
 		return false
 	}
 	defer func() { _ = unix.Close(fd) }()
-	if protocol == "tcp" { // so that only a listener is in the way, and this socket is in no server's
+	if protocol == "tcp" { // so that only a listener makes the bind fail, and this socket blocks no server's bind
 		_ = unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_REUSEADDR, 1)
 	}
 	return errors.Is(unix.Bind(fd, addr), unix.EADDRINUSE)

@@ -39,9 +39,9 @@ type Networks interface {
 
 // Config configures a [Hub].
 type Config struct {
-	// Secret is the source of the passwords.
+	// Secret is the key from which the proxy's passwords are derived.
 	Secret string
-	// Networks returns the networks that a user has named, or the default ones for no terms.
+	// Networks returns the networks that a user has named, or the default networks if terms is empty.
 	Networks func(terms []string) Networks
 	// OtherUser returns the networks of a proxy user other than "ovnd", or nil. It is optional.
 	OtherUser func(user string) endpoint.Networks

@@ -24,8 +24,8 @@ const (
 	freePortAttempts = 16
 )
 
-// listenConfig refuses an address whose port another program has on all addresses. macOS and Windows
-// would bind it, and divert that program's local clients.
+// listenConfig refuses an address if another program listens on the same port on all addresses. macOS and Windows would
+// allow the bind, and the new socket would take that program's local clients.
 var listenConfig = net.ListenConfig{Control: func(network, address string, raw syscall.RawConn) error {
 	splice.LimitSegments(network, raw)
 	at, err := netip.ParseAddrPort(address)
@@ -110,8 +110,8 @@ func bind[S io.Closer](listen string, open binder[S]) (all []S, err error) {
 	return all, err
 }
 
-// bindLocalhost opens a port on 127.0.0.1, and on ::1 if the machine has that address. It fails if one of
-// them is taken: clients of localhost would reach either program.
+// bindLocalhost opens a port on 127.0.0.1, and on ::1 if the machine has that address. It fails if the port is in use on
+// either address, because clients of localhost could then reach the other program.
 func bindLocalhost[S io.Closer](port uint16, open binder[S]) ([]S, error) {
 	four, at, err := open(netip.AddrPortFrom(loopback, port).String())
 	if err != nil {

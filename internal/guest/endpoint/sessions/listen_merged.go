@@ -23,7 +23,7 @@ type accepted struct {
 	err  error
 }
 
-// mergeListeners returns a listener that owns all, and has the address of the first.
+// mergeListeners returns a listener that owns all the listeners, and has the address of the first one.
 func mergeListeners(all []net.Listener) net.Listener {
 	if len(all) == 1 {
 		return all[0]
@@ -43,7 +43,7 @@ func (m *mergedListener) acceptFrom(ln net.Listener) {
 		case m.accepted <- accepted{conn, err}:
 		case <-m.closed:
 			if err == nil {
-				splice.Reset(conn) // as the kernel ends those in its backlog
+				splice.Reset(conn) // as the kernel resets the connections in a closed listener's backlog
 			}
 			return
 		}

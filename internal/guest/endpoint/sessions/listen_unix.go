@@ -41,8 +41,8 @@ func listenPath(listen string) (net.Listener, error) {
 	return ln, nil
 }
 
-// listenPrivately sets the mode of a bound socket's file before the socket accepts connections. Until then
-// the umask decides, and macOS has no fchmod for sockets.
+// listenPrivately sets the mode of a bound socket's file, and only then listens. bind derives the mode from the umask, and
+// macOS has no fchmod for sockets.
 func listenPrivately(socket *os.File, path string) (net.Listener, error) {
 	if err := os.Chmod(path, 0o600); err != nil {
 		return nil, err

@@ -48,7 +48,7 @@ func (l *localPorts) update(ctx context.Context, sockets []listeners.Socket) {
 	}
 }
 
-// forward opens the same port of the machine, or else a free one, and tells the user which.
+// forward opens the same port on the machine, or a free port if that fails, and tells the user which port it has opened.
 func (l *localPorts) forward(ctx context.Context, port uint16) *localPort {
 	ctx, stop := context.WithCancel(ctx)
 	p := &localPort{stop: stop, forward: proxy.Forward{Log: l.log, Dial: func(ctx context.Context) (net.Conn, error) {

@@ -43,9 +43,8 @@ func (h *Hub) SetAllUsers(all bool) { h.allUsers = all }
 // OpenOwn opens the proxy of `up --proxy`, unless addr is empty. The returned function
 // serves it until ctx ends.
 //
-// Its networks may be created later. If none was named, a member's is attached only
-// while it is in use: it must not prevent the removal of a network that the user
-// did not name. A guest's addresses prevent none.
+// The proxy's networks may be created later. If the user has named no network, a member's proxy is attached only while it is in use,
+// because its address would prevent the removal of a network that the user did not name. A guest's addresses never prevent a removal.
 func (h *Hub) OpenOwn(addr string, terms []string) (serve func(ctx context.Context), err error) {
 	if addr == "" {
 		return func(context.Context) {}, nil

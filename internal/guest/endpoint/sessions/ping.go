@@ -93,8 +93,7 @@ func pingError(name string, err error) error {
 	return connectError(err)
 }
 
-// pinged returns the endpoints behind addresses. If one address is a VIP, they are the
-// endpoints of its service, which pinged describes in out.
+// pinged returns the endpoints behind addrs. For a VIP it returns the endpoints of the service, and describes the service in out.
 func pinged(snap *directory.Snapshot, addrs []netip.Addr, out *types.PingResponse) (list []*directory.Endpoint) {
 	for _, a := range addrs {
 		if s := snap.VIPs.At(a); s != nil {

@@ -18,8 +18,8 @@ import (
 // maxRemembered limits the notices that a program remembers so as not to repeat them.
 const maxRemembered = 256
 
-// A Program is a program of this machine that serves some ports on a network. Its other ports are closed,
-// or in a service's place stay with the tasks.
+// A Program is a program of this machine that serves some ports on a network. Its other ports are closed. If the program
+// replaces a service, the service's tasks keep those ports.
 type Program struct {
 	notices
 	targets  map[networkPort]localAddr // nil: it is a command
@@ -27,7 +27,7 @@ type Program struct {
 	replaces bool
 
 	mu      sync.Mutex
-	refused map[networkPort]string // the last notice about each port that has refused its last client
+	refused map[networkPort]string // for each port whose last client was refused: the notice that the user got
 }
 
 // A networkPort is a port that clients on the network ask for.
@@ -55,7 +55,7 @@ func newProgram(replaces bool) *Program {
 	return &Program{notices: make(notices, maxNotices), replaces: replaces, refused: make(map[networkPort]string)}
 }
 
-// errNotServed refuses a port of which the user knows that it does not lead to the program.
+// errNotServed refuses a port without a notice: the user already knows that the port does not lead to the program.
 var errNotServed = errors.New("the program does not serve the port")
 
 // Dial connects to the program for a client that has asked for port. protocol is "tcp" or "udp". The
@@ -89,8 +89,8 @@ func (p *Program) dial(ctx context.Context, port networkPort) (net.Conn, error) 
 	return nil, fmt.Errorf("only %s is open", strings.Join(p.portNames(), ", "))
 }
 
-// setRefused tells the user when a port's clients begin to go to the tasks, and with an empty notice when
-// they return.
+// setRefused tells the user that a port's clients now go to the service's tasks. An empty notice means that the clients
+// reach the program again.
 func (p *Program) setRefused(port networkPort, notice string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -114,8 +114,8 @@ func (p *Program) Target(protocol string, port uint16) (to netip.AddrPort, ok bo
 	return t.bound(protocol), ok
 }
 
-// Ports returns the ports that Dial may accept. tcp is nil if that can be any. changed gets a value when
-// they have changed.
+// Ports returns the ports that Dial may accept. tcp is nil if Dial may accept any TCP port. changed gets a value when the
+// ports have changed.
 func (p *Program) Ports() (tcp, udp []uint16, changed <-chan struct{}) {
 	if p.command != nil {
 		return nil, p.command.udpPorts(), p.command.changed

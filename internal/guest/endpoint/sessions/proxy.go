@@ -23,7 +23,7 @@ func (h *Hub) OpenProxy(ctx context.Context, req types.ProxyRequest) (types.Prox
 	return s.answer(), s, nil
 }
 
-// serveProxy starts a proxy. It closes networks when that ends, or fails to start.
+// serveProxy starts a proxy. It closes networks when the proxy ends, or fails to start.
 func (h *Hub) serveProxy(networks Networks, listen string, anybody bool, upstream *types.UpstreamProxy) (*Session, error) {
 	ln, err := listenLocal(listen)
 	if err != nil {

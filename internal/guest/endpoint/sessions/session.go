@@ -19,7 +19,7 @@ const (
 // notices are messages for the client that opened a session.
 type notices chan string
 
-// Notify queues a message, unless the client has not read the earlier ones.
+// Notify queues a message. It drops the message if the queue is full.
 func (n notices) Notify(text string) {
 	select {
 	case n <- text:
@@ -32,7 +32,7 @@ type Session struct {
 	hub      *Hub
 	state    types.ProxyState
 	env      []string
-	networks func() []string // reached now; nil: those of state
+	networks func() []string // the networks that the session reaches now; nil: those in state
 	active   func() int      // open connections
 	notices  notices         // nil: none
 

@@ -75,7 +75,7 @@ func (t *target) dial(ctx context.Context, protocol string) (net.Conn, error) {
 	return t.dialer().DialContext(ctx, protocol, t.addr)
 }
 
-// oneNetwork is one of some networks. It goes by name, so that it outlives `stack rm` and `stack deploy`.
+// oneNetwork selects one network by its name, so that the choice survives `stack rm` and `stack deploy`.
 type oneNetwork struct {
 	endpoint.Networks
 	name string

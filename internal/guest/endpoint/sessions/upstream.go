@@ -25,8 +25,8 @@ import (
 // A chainingDialer reaches destinations outside of the networks via the HTTP proxy of the user's company.
 type chainingDialer struct {
 	dialer
-	// settings are those of the client's shell. If nil, this process's environment counts. That may date
-	// from another network, so a direct connection has a head start.
+	// settings come from the client's shell. If settings is nil, this process's environment applies. The machine may have
+	// moved to another network since the process started, so a direct connection then has a head start.
 	settings *types.UpstreamProxy
 }
 
@@ -40,7 +40,7 @@ func (d chainingDialer) DialContext(ctx context.Context, network, addr string) (
 	})
 }
 
-// DialHTTP connects for a request of plain HTTP. It returns a [proxy.Upstream] if a proxy is to get it.
+// DialHTTP connects for a plain HTTP request. It returns a [proxy.Upstream] if the request has to go to a proxy.
 func (d chainingDialer) DialHTTP(ctx context.Context, addr string) (net.Conn, error) {
 	return d.dialTCP(ctx, "http", addr, func(ctx context.Context, upstream *url.URL) (net.Conn, error) {
 		c, err := connect.DialProxy(ctx, upstream)
@@ -92,9 +92,9 @@ func (d chainingDialer) upstreamFor(to *url.URL) (upstream *url.URL, tryDirect b
 	return upstream, tryDirect
 }
 
-// mayLeave reports whether addr is outside of the networks, and connections may go there. It does not ask
-// the machine's resolver, which behind a proxy may know no public name. A name without a dot is never the
-// proxy's: it is a service that does not exist, or a machine nearby.
+// mayLeave reports whether addr is outside the networks, and connections may go there. It does not ask the machine's
+// resolver, which may know no public names behind a proxy. A name without a dot never goes to the upstream proxy: it is a
+// service that does not exist, or a nearby machine.
 func (d chainingDialer) mayLeave(ctx context.Context, addr string) bool {
 	name, port, err := splitTarget(addr)
 	if err != nil || d.endpoint.Egress == nil || !strings.ContainsAny(name, ".:") {
