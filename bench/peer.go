@@ -255,12 +255,8 @@ func (l *realLink) findMTU(p *prober, largest int, wait time.Duration) error {
 	if l.peer.Is6() {
 		headers = 48
 	}
-	answers := func(size int, wait time.Duration) bool {
-		return p.probe(probeSpec{l.port, netip.AddrPortFrom(l.peer, l.port), size, wait}).IsValid()
-	}
-	// A peer that pauses is silent too. So a size gets a second attempt as soon as a small probe is answered.
 	passes := func(mtu int) bool {
-		return answers(mtu-headers, wait) || answers(leastProbe, probePatience) && answers(mtu-headers, wait)
+		return p.probe(probeSpec{l.port, netip.AddrPortFrom(l.peer, l.port), mtu - headers, wait}).IsValid()
 	}
 	if l.mtu = largest; passes(largest) {
 		return nil

@@ -42,7 +42,7 @@ func TestProbeOfSecondAddress(t *testing.T) {
 	}
 }
 
-// A busy peer answers no probe for a while. That says nothing about the MTU.
+// A busy peer answers no probe for a while. That says nothing about the MTU, or about NAT on the way back.
 func TestMTUAfterPauseOfPeer(t *testing.T) {
 	l := lab.New(t)
 	near, far := l.Host("near"), l.Host("far")
@@ -52,10 +52,17 @@ func TestMTUAfterPauseOfPeer(t *testing.T) {
 	const wait = 100 * time.Millisecond
 	found := make(chan error)
 	go func() { found <- link.findMTU(p, 1500, wait) }()
+	seen, back := make(chan netip.AddrPort), startProber(t, near, listenSpec{Token: "token", UDP: []uint16{sinkPort + 1}})
+	go func() {
+		seen <- back.probe(probeSpec{sinkPort + 1, netip.AddrPortFrom(link.peer, sinkPort), leastProbe, wait})
+	}() // as checkWayBack's
 	time.Sleep(2 * probeTries * wait) // the pause
 	startProber(t, far, spec)
 	if err := <-found; err != nil || link.mtu != 1400 {
 		t.Errorf("the MTU is %d: %v", link.mtu, err)
+	}
+	if !(<-seen).IsValid() {
+		t.Error("a small probe got no answer")
 	}
 }
 

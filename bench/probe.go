@@ -140,6 +140,15 @@ func answerFrom(info []byte, is4 bool) (netip.Addr, []byte) {
 
 // probe returns the address from which the other end has got a probe. It is invalid if no answer comes.
 func (p *prober) probe(spec probeSpec) netip.AddrPort {
+	seen := p.try(spec)
+	// A machine that pauses is silent too. So a short wait is repeated as soon as a small, patient probe is answered.
+	if !seen.IsValid() && spec.Wait < probePatience && p.try(probeSpec{spec.From, spec.To, leastProbe, probePatience}).IsValid() {
+		return p.try(spec)
+	}
+	return seen
+}
+
+func (p *prober) try(spec probeSpec) netip.AddrPort {
 	for range probeTries {
 		if _, err := p.conns[spec.From].WriteToUDPAddrPort(p.datagram(probeQuestion, "", spec.Size), spec.To); errors.Is(err, unix.EMSGSIZE) {
 			break
