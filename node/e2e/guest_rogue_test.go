@@ -289,12 +289,17 @@ func (c *confinement) testStrangers(t *testing.T) {
 	}
 
 	// One address gets only so many handshakes, and others still join.
-	before, failed := c.counters().Refused["limit"], c.counters().Refused["handshake"]
+	const crowd = 70
+	dial := func() *tls.Conn {
+		return tls.Client(dialFrom(t, c.laptop, hostPort(c.m.addr, 2377)), wire.ClientTLS(token.InvitationID(), token.Pin, newGuestKey(t)))
+	}
+	ended := func() uint64 { refused := c.counters().Refused; return refused["limit"] + refused["handshake"] }
+	before, endedBefore := c.counters().Refused["limit"], ended()
 	var silent []net.Conn
 	// All at once: one after the other, the first would time out on a busy machine before the last has begun.
 	var handshakes sync.WaitGroup
-	for range 70 {
-		conn := tls.Client(dialFrom(t, c.laptop, hostPort(c.m.addr, 2377)), wire.ClientTLS(token.InvitationID(), token.Pin, newGuestKey(t)))
+	for range crowd {
+		conn := dial()
 		handshakes.Go(func() { conn.Handshake() })
 		silent = append(silent, conn)
 	}
@@ -304,7 +309,17 @@ func (c *confinement) testStrangers(t *testing.T) {
 	for _, conn := range silent {
 		conn.Close()
 	}
-	c.waitCount("their places are free", failed+1, func() uint64 { return c.counters().Refused["handshake"] })
+	c.waitCount("all their places are free", endedBefore+crowd, ended)
+	// A timeout frees a place too, after 10 s. So an attempt that takes half as long shows nothing, and is repeated.
+	eventually.True(t, "a stranger's close frees its place at once", func() bool {
+		count, deadline, conn := ended(), time.Now().Add(5*time.Second), dial()
+		err := conn.Handshake()
+		conn.Close()
+		for ended() == count && time.Now().Before(deadline) {
+			time.Sleep(10 * time.Millisecond)
+		}
+		return err == nil && time.Now().Before(deadline)
+	})
 
 	c.laptop.Do(func() error {
 		conn, err := net.Dial("udp", hostPort(c.m.addr, 2377))
