@@ -153,13 +153,15 @@ func New(cfg Config) *Gateway {
 
 // Run serves until ctx ends. Then it ends all connections. Guests keep their addresses.
 func (g *Gateway) Run(ctx context.Context) error {
+	changes, unsubscribe := g.cfg.Store.Subscribe() // before any part can build a view
+	defer unsubscribe()
 	var parts sync.WaitGroup
 	parts.Go(func() { g.cfg.Swarm.FollowStore(ctx, g.storeChanged) })
 	parts.Go(func() { g.upkeep.run(ctx) })
 	parts.Go(func() { g.watchLeader(ctx) })
 	parts.Go(func() { g.parking.run(ctx) })
 	parts.Go(func() { g.views.wakeSessions(ctx) })
-	g.follow(ctx)
+	g.follow(ctx, changes)
 	g.mu.Lock()
 	g.stop() // no connection or replacement begins after it
 	g.mu.Unlock()
@@ -173,9 +175,7 @@ func (g *Gateway) Run(ctx context.Context) error {
 }
 
 // follow keeps the views current.
-func (g *Gateway) follow(ctx context.Context) {
-	changes, cancel := g.cfg.Store.Subscribe()
-	defer cancel()
+func (g *Gateway) follow(ctx context.Context, changes <-chan string) {
 	for {
 		select {
 		case <-ctx.Done():
