@@ -94,6 +94,8 @@ type Config struct {
 	// Warnings returns this node's health warnings for the managers; may be nil. It is
 	// called every 20 s, and a changed result opens a new session.
 	Warnings func() []string `json:"-"`
+	// DiskFails reports whether Warnings would have a warning about a disk; may be nil. It is called every few seconds.
+	DiskFails func() bool `json:"-"`
 
 	Hooks Hooks
 	Trust TrustHooks // may be nil

@@ -61,8 +61,12 @@ func (r *diskReporter) report(cc *grpc.ClientConn, sessionID string) error {
 	if recorded == nil || recorded.Engine == nil {
 		return nil
 	}
+	e := r.executor.Load()
+	if fails := e.c.cfg.DiskFails; fails != nil && !fails() && diskWarning(recorded.Engine.Labels) == "" {
+		return nil // without building all labels and warnings
+	}
 	next := recorded.Copy() // the agent adds other fields to the executor's description
-	next.Engine = r.executor.Load().engine()
+	next.Engine = e.engine()
 	if diskWarning(next.Engine.Labels) == diskWarning(recorded.Engine.Labels) {
 		return nil
 	}

@@ -166,7 +166,8 @@ func TestServiceNames(t *testing.T) {
 // packet, the names of starting tasks, and services without tasks.
 func TestNamesTravel(t *testing.T) { inVirtualTime(t, testNamesTravel) }
 
-func testNamesTravel(t *testing.T) {
+// startOnIngress starts two nodes that have joined an ingress network.
+func startOnIngress(t *testing.T) ([]*testNode, NetworkConfig) {
 	nodes := startNodes(t, 2)
 	cfg := testNet(0)
 	cfg.Ingress = true
@@ -175,6 +176,11 @@ func testNamesTravel(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+	return nodes, cfg
+}
+
+func testNamesTravel(t *testing.T) {
+	nodes, cfg := startOnIngress(t)
 	nodes[0].add(0, 1)
 	nodes[1].waitNamed(0, 1) // the nodes now know each other on the network
 

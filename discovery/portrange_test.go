@@ -12,14 +12,7 @@ import (
 func TestPortRange(t *testing.T) { inVirtualTime(t, testPortRange) }
 
 func testPortRange(t *testing.T) {
-	nodes := startNodes(t, 2)
-	cfg := testNet(0)
-	cfg.Ingress = true
-	for _, n := range nodes {
-		if err := n.JoinNetwork(cfg); err != nil {
-			t.Fatal(err)
-		}
-	}
+	nodes, cfg := startOnIngress(t)
 	owner, reader := nodes[0], nodes[1]
 	owner.waitSpeakers(1)
 	time.Sleep(5 * time.Second) // virtual: the syncs of a new network end

@@ -5,6 +5,7 @@ package doctor
 import (
 	"fmt"
 	"io"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"strings"
@@ -48,15 +49,7 @@ func (h *host) exists(path string) bool {
 	return err == nil
 }
 
-// field returns the value of a line "name: value" of a file in /proc.
-func (h *host) field(path, name string) string {
-	for line := range strings.Lines(h.read(path)) {
-		if key, value, ok := strings.Cut(line, ":"); ok && key == name {
-			return strings.TrimSpace(value)
-		}
-	}
-	return ""
-}
+func (h *host) proc() fs.FS { return os.DirFS(filepath.Join(h.root, "proc")) }
 
 // ovndContainer is the engine of ovnd's own containers. They have no TUN device.
 const ovndContainer = "ovnd"

@@ -241,7 +241,7 @@ func (h *host) ownNamespace() Finding {
 func (h *host) whyNoNamespaces(err error) (found, remedy string) {
 	e, isErrno := errors.AsType[unix.Errno](err)
 	denied := e == unix.EPERM || e == unix.EACCES
-	cause, settings := allowance.WhyDenied(os.DirFS(filepath.Join(h.root, "proc")))
+	cause, settings := allowance.WhyDenied(h.proc())
 	switch {
 	case !isErrno:
 		return fmt.Sprintf("unknown: %v", err), ""

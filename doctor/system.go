@@ -80,7 +80,7 @@ func (h *host) confinement() Finding {
 		return ok("machine", "no container, %s", user)
 	}
 	filter := "no seccomp filter"
-	if h.field("proc/self/status", "Seccomp") == "2" {
+	if allowance.Status(h.proc(), "Seccomp") == "2" {
 		filter = "a seccomp filter"
 	}
 	return ok("machine", "a container of %s with %s, %s", h.container, filter, user)
@@ -88,7 +88,7 @@ func (h *host) confinement() Finding {
 
 // capable reports whether this process has a capability, capabilities(7).
 func (h *host) capable(capability int) bool {
-	caps, err := strconv.ParseUint(h.field("proc/self/status", "CapEff"), 16, 64)
+	caps, err := strconv.ParseUint(allowance.Status(h.proc(), "CapEff"), 16, 64)
 	return err == nil && caps&(1<<capability) != 0
 }
 

@@ -181,6 +181,7 @@ func (n *Node) build() (err error) {
 		},
 		LeaseOwners: gateway.NewLeaseOwners().Of, Invitations: n.invitationNames,
 		Warnings:     n.warningsForManagers,
+		DiskFails:    func() bool { return len(n.diskWarnings()) > 0 },
 		HasVolume:    n.images.Volumes.Has,
 		DataPathAddr: n.cfg.DataPathAddr, DataPathPort: n.cfg.DataPathPort,
 		JoinAddr: n.cfg.JoinAddr, JoinToken: n.cfg.JoinToken, Availability: n.cfg.Availability,

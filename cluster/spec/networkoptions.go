@@ -66,8 +66,12 @@ func (sw *Swarm) nodesBefore(minor int) []string {
 }
 
 // nodesWhere names the nodes that have described themselves, and match.
-func (sw *Swarm) nodesWhere(match func(*swarmapi.Node) bool) (names []string) {
+func (sw *Swarm) nodesWhere(match func(*swarmapi.Node) bool) []string {
 	nodes, _ := sw.Nodes() // without them there is no warning
+	return namesWhere(nodes, match)
+}
+
+func namesWhere(nodes []*swarmapi.Node, match func(*swarmapi.Node) bool) (names []string) {
 	for _, n := range nodes {
 		if n.Description != nil && match(n) {
 			names = append(names, Hostname(n))

@@ -89,12 +89,7 @@ func checkPortLimits(sw *Swarm, s *swarmapi.ServiceSpec, current *swarmapi.Servi
 
 // legacyNodes returns a message if nodes of the swarm, up or down, would reject the endpoints of a service.
 func legacyNodes(nodes []*swarmapi.Node, s *swarmapi.ServiceSpec) string {
-	var names []string
-	for _, n := range nodes {
-		if n.Description != nil && !knowsRanges(n) {
-			names = append(names, Hostname(n))
-		}
-	}
+	names := namesWhere(nodes, func(n *swarmapi.Node) bool { return !knowsRanges(n) })
 	if len(names) == 0 || !hasLargeRange(s) {
 		return ""
 	}

@@ -116,7 +116,6 @@ func (d *damageTest) createBound() string {
 // apart runs a command in its own process. All its output is in out.
 func (d *damageTest) apart(line string) result {
 	cmd := exec.Command("/proc/self/exe", append([]string{"--state-dir", d.state}, strings.Fields(line)...)...)
-	cmd.Env = append(os.Environ(), childEnv+"=command")
 	cmd.Args[0] = "ovnd-node"
 	out, _ := cmd.CombinedOutput()
 	return result{out: string(out), code: cmd.ProcessState.ExitCode()}

@@ -128,16 +128,8 @@ func (p *podChanges) tryPods() error {
 
 // checkPool ends the test if one of some pooled connections is cut.
 func (p *podChanges) checkPool(conns map[pooled]net.Conn) {
-	var all sync.WaitGroup
-	for name, c := range conns {
-		all.Go(func() {
-			if _, err := echoByte(c); err != nil {
-				p.t.Errorf("the connection %+v is cut: %v", name, err)
-			}
-		})
-	}
-	if all.Wait(); p.t.Failed() {
-		p.t.FailNow()
+	if cut := cutConns(conns); len(cut) > 0 {
+		p.t.Fatalf("these connections are cut: %+v", cut)
 	}
 	p.survivals += len(conns)
 }

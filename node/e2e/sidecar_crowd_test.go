@@ -242,19 +242,25 @@ func (d *deployment) wantNoneCut(cut func() (incoming, outgoing int64)) {
 	}
 }
 
-func countDead(conns []net.Conn) int64 {
-	var dead atomic.Int64
+// cutConns probes all connections at once, and returns the errors of the ones that do not echo.
+func cutConns[Name comparable](conns map[Name]net.Conn) map[Name]error {
+	var mu sync.Mutex
 	var all sync.WaitGroup
-	for _, c := range conns {
+	cut := make(map[Name]error)
+	for name, c := range conns {
 		all.Go(func() {
 			if _, err := echoByte(c); err != nil {
-				dead.Add(1)
+				mu.Lock()
+				defer mu.Unlock()
+				cut[name] = err
 			}
 		})
 	}
 	all.Wait()
-	return dead.Load()
+	return cut
 }
+
+func countDead(conns []net.Conn) int64 { return int64(len(cutConns(maps.Collect(slices.All(conns))))) }
 
 // keepAsking sends 50 requests a second in each direction, each on a new connection. stop fails the test if one was lost.
 func (d *deployment) keepAsking() (stop func()) {

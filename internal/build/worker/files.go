@@ -76,7 +76,11 @@ func (c *child) files(f *Files, output io.Writer) error {
 			return err
 		}
 	}
-	return writeLayer(stack, e.table, output)
+	index, err := stack.Index()
+	if err != nil {
+		return err
+	}
+	return writeLayer(stack, index, e.table, output)
 }
 
 // owner returns the owner of --chown, or nil without that option. New directories get it too.

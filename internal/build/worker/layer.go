@@ -23,7 +23,11 @@ type Layer struct {
 }
 
 func (c *child) layer(l *Layer, output io.Writer) error {
-	created, err := c.stubs(l)
+	index, err := l.Stack.Index()
+	if err != nil {
+		return err
+	}
+	created, err := c.stubs(l, index)
 	if err != nil {
 		return err
 	}
@@ -44,13 +48,13 @@ func (c *child) layer(l *Layer, output io.Writer) error {
 			return err
 		}
 	}
-	return writeLayer(l.Stack, table, output)
+	return writeLayer(l.Stack, index, table, output)
 }
 
-// stubs returns the files and directories that the mounts of a step have created, the deepest first.
-func (c *child) stubs(l *Layer) (missing []string, err error) {
+// stubs returns the files and directories that the mounts of a step have created, the deepest first. For a copied
+// stack, index tells which files existed before, which saves a second copy.
+func (c *child) stubs(l *Layer, index layers.Index) (missing []string, err error) {
 	root := l.Stack.Root()
-	index, err := l.Stack.Index() // it saves a second copy
 	if !l.Stack.Copy {
 		root, err = c.open(Tree{Layers: l.Stack.Layers})
 	}
@@ -71,11 +75,7 @@ func (c *child) stubs(l *Layer) (missing []string, err error) {
 	return missing, nil
 }
 
-func writeLayer(stack layers.Stack, table *owners.Table, output io.Writer) error {
-	index, err := stack.Index()
-	if err != nil {
-		return err
-	}
+func writeLayer(stack layers.Stack, index layers.Index, table *owners.Table, output io.Writer) error {
 	o := containerfs.Overlay{Upper: stack.Upper(), Layers: stack.Layers, Owners: table, Before: index}
 	return o.WriteLayer(output)
 }

@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"syscall"
 
 	"github.com/ovnd/ovnd/internal/disk/atomicfile"
@@ -151,17 +152,31 @@ func isLinkToProgram(file string) bool {
 
 var macros = strings.NewReplacer("#", strings.Repeat("[0-9a-f]", 64), "%", strings.Repeat("[0-9a-z]", 25))
 
-// matches reports whether a name has the NAME of a form.
-func matches(pattern, name string) bool {
+// expanded caches the results of expand.
+var expanded sync.Map
+
+// expand returns the patterns of [path.Match] that the NAME of a form stands for.
+func expand(form string) []string {
 	// A random number of package os has up to ten digits. The few short ones stay, because a user's builds/17 has to.
 	const minDigits, maxDigits = 5, 10
-	pattern = macros.Replace(pattern)
-	for digits := minDigits; ; digits++ {
-		ok, _ := path.Match(strings.ReplaceAll(pattern, "+", strings.Repeat("[0-9]", digits)), name) // the patterns are valid
-		if ok || digits == maxDigits || !strings.Contains(pattern, "+") {
-			return ok
-		}
+	if patterns, ok := expanded.Load(form); ok {
+		return patterns.([]string)
 	}
+	var patterns []string
+	for digits := minDigits; digits <= maxDigits; digits++ {
+		patterns = append(patterns, strings.ReplaceAll(macros.Replace(form), "+", strings.Repeat("[0-9]", digits)))
+	}
+	patterns = slices.Compact(patterns)
+	expanded.Store(form, patterns)
+	return patterns
+}
+
+// matches reports whether a name has the NAME of a form.
+func matches(form, name string) bool {
+	return slices.ContainsFunc(expand(form), func(pattern string) bool {
+		ok, _ := path.Match(pattern, name) // the patterns are valid
+		return ok
+	})
 }
 
 // kindOf reports whether a file or directory directly in e has one of its forms. inner is the row for the

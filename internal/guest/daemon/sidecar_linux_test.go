@@ -22,7 +22,11 @@ import (
 )
 
 func startSidecar(t *testing.T, c *guest.Client, service string, port uint16) (*Backend, error) {
-	b, err := NewBackend(c, "", sidecar.Options{}, slog.New(slog.DiscardHandler))
+	return startSidecarWith(t, c, service, port, sidecar.Options{})
+}
+
+func startSidecarWith(t *testing.T, c *guest.Client, service string, port uint16, options sidecar.Options) (*Backend, error) {
+	b, err := NewBackend(c, "", options, slog.New(slog.DiscardHandler))
 	guesttest.Check(t, err)
 	t.Cleanup(b.Close)
 	return b, b.StartSidecars(t.Context(), map[string]uint16{service: port})
@@ -101,10 +105,9 @@ func TestDrainEndsWithUDPPort(t *testing.T) {
 			app.WriteTo(buf[:n], from)
 		}
 	}()
-	b, err := NewBackend(m.Join(types.InviteRequest{Services: []string{"shop"}}), "", sidecar.Options{DrainTimeout: 2 * guesttest.Patience}, slog.New(slog.DiscardHandler))
+	port := app.LocalAddr().(*net.UDPAddr).AddrPort().Port()
+	b, err := startSidecarWith(t, m.Join(types.InviteRequest{Services: []string{"shop"}}), "shop", port, sidecar.Options{DrainTimeout: 2 * guesttest.Patience})
 	guesttest.Check(t, err)
-	t.Cleanup(b.Close)
-	guesttest.Check(t, b.StartSidecars(t.Context(), map[string]uint16{"shop": app.LocalAddr().(*net.UDPAddr).AddrPort().Port()}))
 	waitForStates(t, m, types.InstanceReady)
 	client, instance := m.Swarm.Task("staging", "client", m), netip.AddrPortFrom(backendsOf(m.Swarm)[0].Addr, 80)
 	conn, err := client.DialContext(t.Context(), "udp", instance)

@@ -119,10 +119,9 @@ func (c *UDPCheck) Run(now time.Time) error {
 	if started := c.bound || overdue; len(c.ports) == 0 || c.HasTCP && started {
 		return nil
 	}
-	sockets, err := listeners.Below(os.Getpid())
-	bound := listeners.AnyAt(sockets, "udp", c.ports)
+	bound, isKnown := c.isBound()
 	c.bound = c.bound || bound
-	if unknown := err != nil; bound || overdue || unknown {
+	if bound || overdue || !isKnown {
 		return nil
 	}
 	if c.HasTCP {
@@ -133,6 +132,11 @@ func (c *UDPCheck) Run(now time.Time) error {
 
 // IsClosed reports whether the application is known to listen on none of the ports.
 func (c *UDPCheck) IsClosed() bool {
+	bound, isKnown := c.isBound()
+	return isKnown && !bound
+}
+
+func (c *UDPCheck) isBound() (bound, isKnown bool) {
 	sockets, err := listeners.Below(os.Getpid())
-	return err == nil && !listeners.AnyAt(sockets, "udp", c.ports)
+	return listeners.AnyAt(sockets, "udp", c.ports), err == nil
 }

@@ -64,7 +64,7 @@ func profiles(proc fs.FS) (names, options, fields []string) {
 	add := func(name, option, field string) {
 		names, options, fields = append(names, name), append(options, option), append(fields, field)
 	}
-	if status(proc, "Seccomp") == "2" {
+	if Status(proc, "Seccomp") == "2" {
 		add("a seccomp profile", "seccomp=unconfined", "seccompProfile: {type: Unconfined}")
 	}
 	label := read(proc, "self/attr/current")
@@ -81,12 +81,12 @@ func profiles(proc fs.FS) (names, options, fields []string) {
 // isRootWithoutSetfcap reports whether Linux 5.12 and later refuse to map this process's user: see user_namespaces(7).
 func isRootWithoutSetfcap(proc fs.FS) bool {
 	const setfcap = 1 << 31
-	caps, err := strconv.ParseUint(status(proc, "CapEff"), 16, 64)
-	return status(proc, "Uid") == "0" && err == nil && caps&setfcap == 0
+	caps, err := strconv.ParseUint(Status(proc, "CapEff"), 16, 64)
+	return Status(proc, "Uid") == "0" && err == nil && caps&setfcap == 0
 }
 
-// status returns the first value of a line of /proc/self/status.
-func status(proc fs.FS, name string) (value string) {
+// Status returns the first value of a line of /proc/self/status, or "". proc is the directory /proc.
+func Status(proc fs.FS, name string) (value string) {
 	_, rest, _ := strings.Cut("\n"+read(proc, "self/status"), "\n"+name+":")
 	_, _ = fmt.Sscan(rest, &value) // empty if the line is missing
 	return value
