@@ -14,8 +14,8 @@ import (
 
 	"gvisor.dev/gvisor/pkg/waiter"
 
+	"github.com/ovnd/ovnd/internal/proxy/eyeballs"
 	"github.com/ovnd/ovnd/internal/stacklink"
-	"github.com/ovnd/ovnd/internal/wait/wakeup"
 )
 
 const (
@@ -30,10 +30,8 @@ const (
 // errSilent is the result of a handshake that still runs at its deadline.
 var errSilent = fmt.Errorf("no answer: %w", syscall.ETIMEDOUT)
 
-// A race dials the backends of one connection one after the other, until one answers.
-// Before it dials the next it waits only for a delay, which gets shorter each time,
-// instead of a timeout. So many unresponsive backends delay a client hardly longer than
-// one does. RFC 8305 (Happy Eyeballs) does the same with addresses.
+// A race is the [eyeballs.Dialer] for the backends of one connection. The head start gets shorter with each try, so
+// many unresponsive backends delay a client hardly longer than one does.
 //
 // When no backend is left, the race goes on waiting for the silent ones. A busy node answers
 // late, and a reset would tell the client that nothing listens.
@@ -41,16 +39,15 @@ var errSilent = fmt.Errorf("no answer: %w", syscall.ETIMEDOUT)
 // The guests of one manager do not race each other. If one is silent, the manager is probably paused or busy, and would
 // later pass all SYNs on. Each would become a connection to an application.
 type race struct {
+	eyeballs.Race[*try]
 	b         *Balancer
+	ctx       context.Context // of run
 	selection *selection
-	client    netip.Addr    // zero for a published port
-	outsider  outsider      // of a published port
-	picked    *try          // the next to start: selected by dialLocal, or to be dialed again
-	tries     []*try        // in the order of their start
-	due       time.Time     // when to dial the next backend
-	done      bool          // no backend is left
-	wake      chan struct{} // a handshake has ended
-	last      error         // of a backend that did not accept the connection
+	client    netip.Addr // zero for a published port
+	outsider  outsider   // of a published port
+	picked    *try       // the next to start: selected by dialLocal, or to be dialed again
+	done      bool       // no backend is left
+	last      error      // of a backend that did not accept the connection
 }
 
 // A try is the handshake with one backend. It takes the first of three ways that is possible: from the client's own
@@ -79,7 +76,9 @@ type try struct {
 
 // newRace returns a race between the backends of a selection, which may be nil.
 func (b *Balancer) newRace(a *selection) *race {
-	return &race{b: b, selection: a, done: a == nil, wake: make(chan struct{}, 1)}
+	r := &race{b: b, ctx: noWait, selection: a, done: a == nil}
+	r.Race = eyeballs.NewRace(r, maxTries)
+	return r
 }
 
 // noWait is a context that has ended.
@@ -97,64 +96,40 @@ func (r *race) dialLocal() *try {
 	if t == nil {
 		return nil
 	}
-	ok, err := t.startLocal(noWait, r)
+	ok, err := t.startLocal(r)
 	if !ok {
 		r.picked = t
 		return nil
 	}
 	r.started(t, err)
-	return r.reap(now)
+	won, _ := r.Reap(now)
+	return won
 }
 
 // run dials backends in turn until one answers. The caller owns the connection in the
 // result.
 func (r *race) run(ctx context.Context) (*try, error) {
-	b := r.b
-	defer func() { b.background.add(r.tries) }()
-	timer := time.NewTimer(0)
-	defer timer.Stop()
-	for {
-		r.ask(ctx, time.Now())
-		if won := r.reap(time.Now()); won != nil {
-			return won, nil // a local backend answers at once
-		}
-		if len(r.tries) == 0 {
-			if r.hasMore() {
-				continue
-			}
-			return nil, errors.Join(errNoBackend, r.last)
-		}
-		timer.Reset(time.Until(r.next()))
-		select {
-		case <-r.wake:
-		case <-timer.C:
-		case <-ctx.Done(): // the client has given up; the backend has not failed
-			return nil, ctx.Err()
-		case <-b.done:
-			return nil, net.ErrClosed
-		}
-		if won := r.reap(time.Now()); won != nil {
-			return won, nil
-		}
+	r.ctx = ctx
+	won, ok := r.Run(ctx.Done(), r.b.done)
+	r.b.background.add(r.Tries)
+	switch {
+	case ok:
+		return won, nil
+	case len(r.Tries) == 0:
+		return nil, errors.Join(errNoBackend, r.last)
+	}
+	return nil, cmp.Or(ctx.Err(), net.ErrClosed)
+}
+
+// HasMore implements [eyeballs.Dialer].
+func (r *race) HasMore() bool { return !r.done || r.picked != nil }
+
+// Start implements [eyeballs.Dialer].
+func (r *race) Start(now time.Time) {
+	if t := r.pick(now); t != nil {
+		r.started(t, t.start(r))
 	}
 }
-
-// ask dials the next backend if its time has come.
-func (r *race) ask(ctx context.Context, now time.Time) {
-	for r.isDue(now) {
-		if t := r.pick(now); t != nil {
-			r.started(t, t.start(ctx, r))
-		}
-	}
-}
-
-// isDue reports whether it is time to dial the next backend.
-func (r *race) isDue(now time.Time) bool {
-	return r.hasMore() && len(r.tries) < maxTries && !now.Before(r.due)
-}
-
-// hasMore reports whether a backend may be left to dial.
-func (r *race) hasMore() bool { return !r.done || r.picked != nil }
 
 // pick returns a try of the next backend, or nil if none is left.
 func (r *race) pick(now time.Time) *try {
@@ -164,14 +139,14 @@ func (r *race) pick(now time.Time) *try {
 	}
 	r.selection.awaited = nil
 	var until time.Time
-	for _, t := range slices.Backward(r.tries) {
+	for _, t := range slices.Backward(r.Tries) {
 		if t.backend.isGuest && now.Before(t.deadline) {
 			r.selection.awaited, until = append(r.selection.awaited, t.backend), t.deadline
 		}
 	}
 	bk, addr, ok := r.selection.next()
 	if !ok {
-		r.done, r.due = until.IsZero(), until
+		r.done, r.Due = until.IsZero(), until
 		return nil
 	}
 	header, mark := r.outsider.headerFor(bk)
@@ -187,83 +162,65 @@ func (r *race) started(t *try, err error) {
 		r.failed(t, err)
 		return
 	}
-	r.tries = append(r.tries, t)
-	// The delay is two fifths of the dial timeout, and halves with each further try that is under way.
-	r.due = t.begun.Add(max(r.b.cfg.DialTimeout*2/5>>(len(r.tries)-1), minTryDelay))
+	// The head start is two fifths of the dial timeout, and halves with each further try that is under way.
+	r.Add(t, t.begun.Add(max(r.b.cfg.DialTimeout*2/5>>len(r.Tries), minTryDelay)))
 }
 
 // startLocal is start for a backend in a sandbox of this node. ok is false if the connection
 // must use packets.
-func (t *try) startLocal(ctx context.Context, r *race) (ok bool, err error) {
+func (t *try) startLocal(r *race) (ok bool, err error) {
 	if t.shown.IsValid() { // only a packet can name the client
 		return false, nil
 	}
-	t.local, ok, err = r.b.local.race(ctx, r.b.own(), t.to, lastTryTimeouts*r.b.cfg.DialTimeout, r.notify)
+	t.local, ok, err = r.b.local.race(r.ctx, r.b.own(), t.to, lastTryTimeouts*r.b.cfg.DialTimeout, r.Notify)
 	return ok, err
 }
 
-// start begins the handshake. r.wake reports the end, unless start returns the result.
-func (t *try) start(ctx context.Context, r *race) error {
+// start begins the handshake. r.Wake reports the end, unless start returns the result.
+func (t *try) start(r *race) error {
 	if dial := r.outsider.dialerOf(t.backend); dial != nil && !t.ownRefused {
-		t.own = r.outsider.start(dial, t.to.Port(), r.notify)
+		t.own = r.outsider.start(dial, t.to.Port(), r.Notify)
 		return nil
 	}
-	ok, err := t.startLocal(ctx, r)
+	ok, err := t.startLocal(r)
 	if ok {
 		return err
 	}
 	t.side = &side{}
-	t.event = waiter.NewFunctionEntry(connectEvents, func(waiter.EventMask) { r.notify() })
+	t.event = waiter.NewFunctionEntry(connectEvents, func(waiter.EventMask) { r.Notify() })
 	t.queue.EventRegister(&t.event)
 	t.ep, err = r.b.dialer.startTCP(&t.queue, r.b.own(), t.to, func(port uint16) { r.b.clients.add(t, port) })
 	return err
 }
 
-func (r *race) notify() { wakeup.Signal(r.wake) }
-
-// next returns the time of the next action, if no handshake ends before.
-func (r *race) next() time.Time {
-	next := slices.MinFunc(r.tries, func(a, b *try) int { return a.deadline.Compare(b.deadline) }).deadline
-	if r.hasMore() && len(r.tries) < maxTries && r.due.Before(next) {
-		next = r.due
-	}
-	return next
+// Deadline implements [eyeballs.Dialer].
+func (r *race) Deadline() time.Time {
+	return slices.MinFunc(r.Tries, func(a, b *try) int { return a.deadline.Compare(b.deadline) }).deadline
 }
 
-// reap removes the tries that have ended, and returns the one that succeeded, if any.
-func (r *race) reap(now time.Time) (won *try) {
-	r.tries = slices.DeleteFunc(r.tries, func(t *try) bool {
-		if won != nil {
-			return false
-		}
-		ended, err := t.result(now)
-		switch {
-		case !ended:
-			return false
-		case errors.Is(err, errSilent) && r.isDue(now):
-			return false // the node was paused: ask has to find out first whether another backend is left
-		case errors.Is(err, errSilent) && r.waitsFor(t, now):
-			t.extend(now.Add(r.b.cfg.DialTimeout))
-			return false
-		case errors.Is(err, syscall.ECONNREFUSED) && t.hasOtherWay():
-			// picked has room for one try.
-			if r.picked != nil {
-				r.notify() // its turn comes next
-				return false
-			}
-			t.takeOtherWay()
-			r.picked, r.due = t, now
-		case err != nil:
-			r.failed(t, err)
-			r.due = now // the next at once
-		default:
-			t.unregister()
-			t.backend.answered(t.roundTrip(now))
-			won = t
-		}
-		return true
-	})
-	return won
+// Check implements [eyeballs.Dialer].
+func (r *race) Check(t *try, now time.Time) eyeballs.State {
+	switch ended, err := t.result(now); {
+	case !ended:
+	case err == nil:
+		t.unregister()
+		t.backend.answered(t.roundTrip(now))
+		return eyeballs.Connected
+	case errors.Is(err, errSilent) && r.IsDue(now):
+		// The node was paused. Start has to find out first whether another backend is left.
+	case errors.Is(err, errSilent) && r.waitsFor(t, now):
+		t.extend(now.Add(r.b.cfg.DialTimeout))
+	case !errors.Is(err, syscall.ECONNREFUSED) || !t.hasOtherWay():
+		r.failed(t, err)
+		return eyeballs.Failed
+	case r.picked != nil: // picked has room for one try, so t waits for the next round
+		r.Notify()
+	default:
+		t.takeOtherWay()
+		r.picked = t
+		return eyeballs.Failed
+	}
+	return eyeballs.Running
 }
 
 // waitsFor reports whether a silent backend gets more time.

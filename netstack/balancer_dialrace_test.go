@@ -105,15 +105,15 @@ func TestVIPWaitsForLateBackendAfterPause(t *testing.T) {
 	l.publish()
 	l.cut(late.addr)
 	r := l.b.newRace(l.b.selectionFor(stack.TransportEndpointID{LocalAddress: stacklink.ToAddr(vipA), LocalPort: 80}))
-	defer func() { l.b.background.add(r.tries) }()
+	defer func() { l.b.background.add(r.Tries) }()
 	began := time.Now()
-	r.ask(t.Context(), began)
+	r.StartDue(began)
 	woken := began.Add(2 * l.b.cfg.DialTimeout)
-	r.reap(woken) // the order of race.run
-	r.ask(t.Context(), woken)
-	r.reap(woken)
-	if len(r.tries) != 1 || !r.tries[0].overdue {
-		t.Errorf("the race has %d handshakes after the error %v, want it to wait for the only backend", len(r.tries), r.last)
+	r.Reap(woken) // the order of Race.Run
+	r.StartDue(woken)
+	r.Reap(woken)
+	if len(r.Tries) != 1 || !r.Tries[0].overdue {
+		t.Errorf("the race has %d handshakes after the error %v, want it to wait for the only backend", len(r.Tries), r.last)
 	}
 }
 
@@ -142,14 +142,14 @@ func TestGuestsOfOneManagerDoNotRace(t *testing.T) {
 	}
 	l.publish()
 	r, began := l.b.newRace(l.b.backends.byID(serviceID).selectFor(directory.TCP, 80, netip.Addr{})), time.Now()
-	defer func() { l.b.background.add(r.tries) }()
+	defer func() { l.b.background.add(r.Tries) }()
 	for minute := range time.Duration(60) {
-		r.ask(t.Context(), began.Add(minute*time.Minute))
+		r.StartDue(began.Add(minute * time.Minute))
 	}
-	if len(r.tries) != 2 {
-		t.Errorf("%d guests of two managers were dialed within the timeout", len(r.tries))
+	if len(r.Tries) != 2 {
+		t.Errorf("%d guests of two managers were dialed within the timeout", len(r.Tries))
 	}
-	if r.ask(t.Context(), began.Add(time.Hour)); len(r.tries) != 3 {
-		t.Errorf("%d were dialed after it, want 3", len(r.tries))
+	if r.StartDue(began.Add(time.Hour)); len(r.Tries) != 3 {
+		t.Errorf("%d were dialed after it, want 3", len(r.Tries))
 	}
 }

@@ -109,10 +109,10 @@ func TestTwoHandshakesEndAtOnce(t *testing.T) {
 	for err, want := range map[error]string{nil: "true false 1 0", syscall.ECONNREFUSED: "false true 1 1"} {
 		r := new(Balancer).newRace(nil)
 		for range 2 {
-			r.tries = append(r.tries, &try{backend: new(backend), own: &ownDial{cancel: func() {}, done: done, err: err}})
+			r.Tries = append(r.Tries, &try{backend: new(backend), own: &ownDial{cancel: func() {}, done: done, err: err}})
 		}
-		won := r.reap(time.Now())
-		prints(t, "won, picked, left and woken", want, won != nil, r.picked != nil, len(r.tries), len(r.wake))
+		won, _ := r.Reap(time.Now())
+		prints(t, "won, picked, left and woken", want, won != nil, r.picked != nil, len(r.Tries), len(r.Wake))
 	}
 }
 
@@ -122,7 +122,7 @@ func TestRaceGoesOnAfterImmediateRefusal(t *testing.T) {
 	serveTCP(t, h, 80, echo)
 	r, refused := l.b.newRace(nil), &ownDial{cancel: func() {}, done: make(chan struct{}), err: syscall.ECONNREFUSED}
 	close(refused.done)
-	r.tries = []*try{{backend: new(backend), own: refused, to: h.at(80), deadline: time.Now().Add(testTimeout)}}
+	r.Tries = []*try{{backend: new(backend), own: refused, to: h.at(80), deadline: time.Now().Add(testTimeout)}}
 	won := must(r.run(t.Context()))
 	defer won.abort()
 	prints(t, "answer through the stack", "hello", request(t, newStreamConn(nil, won.ep, &won.queue, nil), "hello"))

@@ -22,12 +22,12 @@ func TestRefusedTryStaysRefused(t *testing.T) {
 	}
 	defer b.shutdown()
 	r, one := b.newRace(nil), &try{to: netip.MustParseAddrPort("10.0.0.7:80")}
-	if err := one.start(t.Context(), r); err != nil {
+	if err := one.start(r); err != nil {
 		t.Fatal(err)
 	}
 	defer one.abort()
 	b.Deliver(<-refusals, 1)
-	<-r.wake
+	<-r.Wake
 	for read := range 3 {
 		if _, err := one.result(time.Now()); !errors.Is(err, syscall.ECONNREFUSED) {
 			t.Errorf("read %d of the result gives %v", read+1, err)

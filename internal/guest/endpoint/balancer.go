@@ -3,7 +3,6 @@ package endpoint
 import (
 	"maps"
 	"net/netip"
-	"slices"
 	"sync"
 	"time"
 
@@ -14,11 +13,11 @@ import (
 // maxRoundRobins limits the ports of VIPs that have a round robin.
 const maxRoundRobins = 1024
 
-// A balancer chooses the backends for connections to VIPs, where no switch does.
+// A balancer chooses the backends for a guest's connections to VIPs. On a node the switch does that.
 type balancer struct {
 	mu      sync.Mutex
 	cursors balance.Table[vipPort]
-	skipped map[backendPort]time.Time // until when; at most those tried within balance.SkipTime
+	skipped map[backendPort]time.Time // until when a backend that has failed is tried last
 }
 
 // A vipPort is a port of a VIP, for one client.
@@ -38,39 +37,48 @@ func newBalancer() *balancer {
 	return &balancer{cursors: balance.Table[vipPort]{Limit: maxRoundRobins}, skipped: make(map[backendPort]time.Time)}
 }
 
-// order returns up to n addresses to try for one connection, and advances the round robin. backends
-// must be sorted by address, and not empty.
-func (b *balancer) order(t vipPort, backends []*directory.Endpoint, n int, now time.Time) []netip.Addr {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	maps.DeleteFunc(b.skipped, func(_ backendPort, until time.Time) bool { return !now.Before(until) })
-	order := make([]netip.Addr, 0, min(n, len(backends)))
-	state := func(i int) balance.State {
-		ep := backends[i]
-		if slices.Contains(order, ep.Addr) {
+// A selection finds the backend for one connection or UDP flow. Its methods are safe for concurrent use.
+type selection struct {
+	*balancer
+	target   vipPort
+	backends []*directory.Endpoint // sorted by address, and not empty
+	tried    map[netip.Addr]int    // the order in which next has returned them, from 1
+}
+
+func (b *balancer) selectFor(t vipPort, backends []*directory.Endpoint) *selection {
+	return &selection{balancer: b, target: t, backends: backends, tried: make(map[netip.Addr]int)}
+}
+
+// next returns the next backend to try, and advances the round robin. It may be called once for each backend.
+func (s *selection) next(now time.Time) netip.AddrPort {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	t := s.target
+	req := balance.Request{Backends: s.backends, Mode: balance.Mode(s.backends), Protocol: t.protocol, Client: t.client, Cursor: s.cursors.Cursor(t)}
+	addr := s.backends[req.Next(func(i int) balance.State {
+		switch addr := s.backends[i].Addr; {
+		case s.tried[addr] > 0:
 			return balance.Excluded
-		}
-		if _, skip := b.skipped[backendPort{t, ep.Addr}]; skip {
+		case now.Before(s.skipped[backendPort{t, addr}]):
 			return balance.Unresponsive
 		}
 		return balance.Ready
-	}
-	req := balance.Request{Backends: backends, Mode: balance.Mode(backends), Protocol: t.protocol, Client: t.client, Cursor: b.cursors.Cursor(t)}
-	for range cap(order) {
-		order = append(order, backends[req.Next(state)].Addr)
-	}
-	req.Cursor.Last = order[0]
-	return order
+	})].Addr
+	req.Cursor.Last, s.tried[addr] = addr, len(s.tried)+1
+	return netip.AddrPortFrom(addr, t.vip.Port())
 }
 
-// connected records that the backend at index of an order got the connection. Those before it
-// refused, or did not answer in time.
-func (b *balancer) connected(t vipPort, order []netip.Addr, index int, now time.Time) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	delete(b.skipped, backendPort{t, order[index]})
-	for _, failed := range order[:index] {
-		b.skipped[backendPort{t, failed}] = now.Add(balance.SkipTime)
-		b.cursors.Cursor(t).Last = order[index]
+// connected records that a backend has got the connection. The backends that were tried before it have refused, or
+// have not answered in time.
+func (s *selection) connected(backend netip.Addr, now time.Time) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	maps.DeleteFunc(s.skipped, func(k backendPort, until time.Time) bool {
+		return !now.Before(until) || k == backendPort{s.target, backend}
+	})
+	for addr, turn := range s.tried {
+		if turn < s.tried[backend] {
+			s.skipped[backendPort{s.target, addr}] = now.Add(balance.SkipTime)
+		}
 	}
 }

@@ -23,10 +23,13 @@ func TestBalancer(t *testing.T) {
 	// connect returns the backends that get the next connections, if broken answers none.
 	connect := func(backends []*directory.Endpoint, count int, broken byte) (got []byte, failures int) {
 		for range count {
-			order := b.order(web, backends, maxTries, now)
-			index := slices.IndexFunc(order, func(a netip.Addr) bool { return a.As4()[3] != broken })
-			b.connected(web, order, index, now)
-			got, failures = append(got, order[index].As4()[3]), failures+index
+			s := b.selectFor(web, backends)
+			backend := s.next(now).Addr()
+			for ; backend.As4()[3] == broken; failures++ {
+				backend = s.next(now).Addr()
+			}
+			s.connected(backend, now)
+			got = append(got, backend.As4()[3])
 		}
 		return got, failures
 	}

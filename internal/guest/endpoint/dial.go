@@ -10,7 +10,6 @@ import (
 	"slices"
 	"strconv"
 	"syscall"
-	"time"
 
 	"github.com/ovnd/ovnd/internal/guest/endpoint/userstack"
 	"github.com/ovnd/ovnd/internal/host/neterr"
@@ -72,7 +71,13 @@ func (e *Endpoint) dialTarget(ctx context.Context, network string, t Target, por
 
 // dialInside connects from a host to the first of some addresses that answers, and names the rule that refuses it.
 func dialInside(ctx context.Context, h Host, network string, addrs []netip.Addr, port uint16) (net.Conn, error) {
-	c, _, err := dialFirst(ctx, eyeballs.HeadStart, h.DialContext, network, addrs, port)
+	ways := make([]eyeballs.Way[net.Conn], len(addrs))
+	for i, addr := range addrs {
+		ways[i] = func(ctx context.Context) (net.Conn, error) {
+			return h.DialContext(ctx, network, netip.AddrPortFrom(addr, port))
+		}
+	}
+	c, err := eyeballs.First(ctx, ways...)
 	mayBeDenied := err == nil && network == "udp"
 	if mayBeDenied || neterr.Is(err, syscall.ECONNREFUSED) { // UDP would fail at its first read
 		if denied := Denial(ctx, h, network, netip.AddrPortFrom(addrs[0], port)); denied != nil {
@@ -141,30 +146,6 @@ func (e *Endpoint) dialOutside(ctx context.Context, network string, addrs []neti
 		}
 	}
 	return nil, fmt.Errorf("%w: it is neither an address of %s nor one outside that the proxy may reach", neterr.ErrForbidden, s)
-}
-
-type dialFunc func(ctx context.Context, network string, to netip.AddrPort) (net.Conn, error)
-
-// dialFirst dials the addresses in order, each after the one before has failed or has had a head
-// start, and returns the first connection with the index of its address.
-func dialFirst(ctx context.Context, headStart time.Duration, dial dialFunc, network string, addrs []netip.Addr, port uint16) (c net.Conn, index int, err error) {
-	if len(addrs) == 1 {
-		c, err = dial(ctx, network, netip.AddrPortFrom(addrs[0], port))
-		return c, 0, err
-	}
-	type try struct {
-		net.Conn
-		index int
-	}
-	ways := make([]eyeballs.Way[try], len(addrs))
-	for i := range ways {
-		ways[i] = func(ctx context.Context) (try, error) {
-			c, err := dial(ctx, network, netip.AddrPortFrom(addrs[i], port))
-			return try{c, i}, err
-		}
-	}
-	first, err := eyeballs.FirstAfter(ctx, headStart, ways...)
-	return first.Conn, first.index, err
 }
 
 // DialContext is [Endpoint.Dial] with the address and the errors of package net: address is HOST:PORT,

@@ -83,6 +83,19 @@ func TestBackendsTakeTurns(t *testing.T) {
 	}
 }
 
+func TestOneOfTwelveBackendsListens(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, "net")
+	web := w.service("net", "web", true)
+	for range 11 {
+		web.start().listener.Close()
+	}
+	web.start()
+	for range 20 { // each guest begins at a random backend
+		expectServer(t, endpointOf(w.stacks()), "tcp", "web:80", "web.12")
+	}
+}
+
 func TestDatagramsFollowService(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, "net")

@@ -21,8 +21,6 @@ import (
 )
 
 const (
-	// maxTries is the number of backends to dial for one connection.
-	maxTries = 8
 	// guestHeadStart is how long a sidecar has before the next one is dialed. Its manager may be paused, and would pass
 	// each SYN to an application later.
 	guestHeadStart = 1500 * time.Millisecond
@@ -45,16 +43,29 @@ func (h *host) DialContext(ctx context.Context, network string, to netip.AddrPor
 		t.protocol = directory.UDP
 		return h.dialVIPDatagrams(ctx, t, backends)
 	}
-	order := s.balancer.order(t, backends, maxTries, time.Now())
-	headStart := eyeballs.HeadStart
+	return h.dialBackends(ctx, t, backends)
+}
+
+// dialBackends connects to the first backend that accepts a TCP connection.
+func (h *host) dialBackends(ctx context.Context, t vipPort, backends []*directory.Endpoint) (net.Conn, error) {
+	selection, headStart := h.stacks.balancer.selectFor(t, backends), eyeballs.HeadStart
 	if backends[0].IsGuest() {
 		headStart = guestHeadStart
 	}
-	c, index, err := dialFirst(ctx, headStart, h.stack.DialContext, network, order, to.Port())
-	if err == nil {
-		s.balancer.connected(t, order, index, time.Now())
+	type try struct {
+		net.Conn
+		backend netip.Addr
 	}
-	return c, err
+	dialNext := []eyeballs.Way[try]{func(ctx context.Context) (try, error) {
+		to := selection.next(time.Now())
+		c, err := h.stack.DialContext(ctx, "tcp", to)
+		return try{c, to.Addr()}, err
+	}}
+	won, err := eyeballs.FirstAfter(ctx, headStart, slices.Repeat(dialNext, len(backends))...)
+	if err == nil {
+		selection.connected(won.backend, time.Now())
+	}
+	return won.Conn, err
 }
 
 // isVIP reports whether addr is the VIP of a service, even of one without tasks.
@@ -112,7 +123,7 @@ func (s *Stacks) route(t vipPort, f vipFlow) (vipFlow, error) {
 	if err != nil {
 		return f, err
 	}
-	return vipFlow{backend: netip.AddrPortFrom(s.balancer.order(t, backends, 1, time.Now())[0], t.vip.Port())}, nil
+	return vipFlow{backend: s.balancer.selectFor(t, backends).next(time.Now())}, nil
 }
 
 // releases reports whether a flow to t has to leave its backend for another one. An answered flow stays while its backend drains.
@@ -138,7 +149,7 @@ func hasBackend(backends []*directory.Endpoint, addr netip.Addr) bool {
 }
 
 func (h *host) dialVIPDatagrams(ctx context.Context, t vipPort, backends []*directory.Endpoint) (net.Conn, error) {
-	backend := netip.AddrPortFrom(h.stacks.balancer.order(t, backends, 1, time.Now())[0], t.vip.Port())
+	backend := h.stacks.balancer.selectFor(t, backends).next(time.Now())
 	c, err := h.stack.DialContext(ctx, "udp", backend)
 	if err != nil {
 		return nil, err

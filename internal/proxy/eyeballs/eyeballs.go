@@ -1,5 +1,6 @@
 // Package eyeballs tries several ways to connect and keeps the first that works, as Happy
-// Eyeballs does (RFC 8305).
+// Eyeballs does (RFC 8305). [First] runs each way in a goroutine. The load balancer of a node, whose dials need no
+// goroutines, uses [Race] directly.
 package eyeballs
 
 import (
@@ -9,6 +10,8 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"github.com/ovnd/ovnd/internal/wait/wakeup"
 )
 
 // HeadStart is how long a way runs alone before the next one starts (RFC 8305 section 5).
@@ -16,12 +19,6 @@ const HeadStart = 250 * time.Millisecond
 
 // A Way makes a connection. It returns soon after ctx ends. The connection outlives ctx.
 type Way[C io.Closer] func(ctx context.Context) (C, error)
-
-type result[C io.Closer] struct {
-	index int
-	conn  C
-	err   error
-}
 
 // First returns the first connection that one of the ways makes, and closes later ones. A way
 // starts when the previous one has failed or has run for HeadStart. If all fail, the error joins
@@ -34,42 +31,71 @@ func First[C io.Closer](ctx context.Context, ways ...Way[C]) (C, error) {
 func FirstAfter[C io.Closer](ctx context.Context, headStart time.Duration, ways ...Way[C]) (C, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	results := make(chan result[C], len(ways))
-	errs := make([]error, len(ways))
-	for started, failed := 0, 0; failed < len(ways); {
-		var next <-chan time.Time
-		if started < len(ways) {
-			go func(i int, way Way[C]) {
-				conn, err := way(ctx)
-				results <- result[C]{i, conn, err}
-			}(started, ways[started])
-			started++
-			next = time.After(headStart)
-		}
-		select {
-		case <-next:
-		case r := <-results:
-			if r.err == nil {
-				go closeRest(results, started-failed-1)
-				return r.conn, nil
-			}
-			errs[r.index] = r.err
-			failed++
-			if errors.Is(r.err, syscall.ENOMEM) || errors.Is(r.err, syscall.EMFILE) {
-				ways, errs = ways[:started], errs[:started] // the others would be refused too, and be counted as further refusals
-			}
-		}
+	if len(ways) == 1 {
+		return ways[0](ctx)
 	}
-	var none C
-	return none, join(errs)
+	d := &wayDialer[C]{ctx: ctx, headStart: headStart, waiting: ways}
+	d.Race = NewRace(d, len(ways))
+	won, ok := d.Run(nil, nil) // the ways report the end of ctx in their own words
+	if !ok {
+		errs := make([]error, len(d.started))
+		for i, t := range d.started {
+			errs[i] = t.err
+		}
+		var none C
+		return none, join(errs)
+	}
+	for _, t := range d.Tries {
+		go t.discard()
+	}
+	return won.conn, nil
 }
 
-// closeRest closes the connections of n more results.
-func closeRest[C io.Closer](results <-chan result[C], n int) {
-	for range n {
-		if r := <-results; r.err == nil {
-			_ = r.conn.Close()
-		}
+// A wayDialer is the [Dialer] that runs each [Way] in a goroutine.
+type wayDialer[C io.Closer] struct {
+	Race[*wayTry[C]]
+	ctx       context.Context
+	headStart time.Duration
+	waiting   []Way[C]
+	started   []*wayTry[C]
+}
+
+type wayTry[C io.Closer] struct {
+	done chan struct{} // closed when conn and err are set
+	conn C
+	err  error
+}
+
+func (d *wayDialer[C]) HasMore() bool       { return len(d.waiting) > 0 }
+func (d *wayDialer[C]) Deadline() time.Time { return time.Time{} }
+
+func (d *wayDialer[C]) Start(now time.Time) {
+	way, t := d.waiting[0], &wayTry[C]{done: make(chan struct{})}
+	d.waiting, d.started = d.waiting[1:], append(d.started, t)
+	d.Add(t, now.Add(d.headStart))
+	go func() {
+		t.conn, t.err = way(d.ctx)
+		close(t.done)
+		d.Notify()
+	}()
+}
+
+func (d *wayDialer[C]) Check(t *wayTry[C], _ time.Time) State {
+	switch {
+	case !wakeup.Closed(t.done):
+		return Running
+	case t.err == nil:
+		return Connected
+	case d.ctx.Err() != nil, errors.Is(t.err, syscall.ENOMEM), errors.Is(t.err, syscall.EMFILE):
+		d.waiting = nil // the other ways would fail too, and a shortage would count as several refusals
+	}
+	return Failed
+}
+
+// discard closes the connection of a try that has lost.
+func (t *wayTry[C]) discard() {
+	if <-t.done; t.err == nil {
+		_ = t.conn.Close()
 	}
 }
 
