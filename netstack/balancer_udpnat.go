@@ -1,7 +1,6 @@
 package netstack
 
 import (
-	"encoding/binary"
 	"errors"
 	"math/rand/v2"
 	"net/netip"
@@ -13,6 +12,7 @@ import (
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/flow/flowfile"
+	"github.com/ovnd/ovnd/internal/flow/flowtrack"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/packet/drops"
 	"github.com/ovnd/ovnd/internal/stacklink"
@@ -221,52 +221,27 @@ type translatedFrame struct {
 
 var translated = sync.Pool{New: func() any { return new(translatedFrame) }}
 
-// A translation replaces the source and the destination of datagrams.
-type translation struct {
-	src, dst netip.AddrPort
-	addrs    encap.Sum // change of a checksum by the addresses (RFC 1624 §3)
-	all      encap.Sum // change by the addresses and ports
-}
+// A translation replaces the source and the destination of datagrams. Each of its rewrites changes one address and one
+// port, and its index is the end of that address.
+type translation [2]flowtrack.Rewrite
 
 func newTranslation(wasSrc, wasDst, src, dst netip.AddrPort) translation {
-	t := translation{src: src, dst: dst}
-	for _, change := range [][2]netip.AddrPort{{wasSrc, src}, {wasDst, dst}} {
-		was, is := change[0], change[1]
-		t.addrs = t.addrs.Add(^encap.SumBytes(was.Addr().AsSlice())).Add(encap.SumBytes(is.Addr().AsSlice()))
-		t.all = t.all.Add(encap.Sum(^was.Port())).Add(encap.Sum(is.Port()))
+	cross := func(addr, port netip.AddrPort) netip.AddrPort { return netip.AddrPortFrom(addr.Addr(), port.Port()) }
+	return translation{
+		flowtrack.Src: flowtrack.NewRewrite(cross(wasSrc, wasDst), cross(src, dst)),
+		flowtrack.Dst: flowtrack.NewRewrite(cross(wasDst, wasSrc), cross(dst, src)),
 	}
-	t.all = t.all.Add(t.addrs)
-	return t
 }
 
 // apply translates the super-packet after its metadata. at is the offset of its UDP
 // header in the packet.
 func (t *translation) apply(frame []byte, at int) {
-	meta, packet := pkt.ParseMeta(frame), frame[pkt.MetaLen:]
-	if packet[0]>>4 == 4 {
-		h := encap.IPv4(packet)
-		copy(packet[12:], t.src.Addr().AsSlice())
-		copy(packet[16:], t.dst.Addr().AsSlice())
-		h.SetChecksum(adjust(h.Checksum(), t.addrs))
-	} else {
-		copy(packet[8:], t.src.Addr().AsSlice())
-		copy(packet[24:], t.dst.Addr().AsSlice())
-	}
-	udp := encap.UDP(packet[at:])
-	binary.BigEndian.PutUint16(udp, t.src.Port())
-	binary.BigEndian.PutUint16(udp[2:], t.dst.Port())
-	sum := udp.Checksum()
-	switch {
-	case meta.Flags&pkt.NeedsChecksum != 0:
-		// The checksum is the sum of the pseudo-header only, without ports.
-		binary.BigEndian.PutUint16(udp[encap.UDPChecksumOffset:], uint16(encap.Sum(sum).Add(t.addrs)))
-	case sum != 0: // 0: no checksum (RFC 768)
-		udp.SetChecksum(adjust(sum, t.all))
-	}
+	var p flowtrack.Parsed
+	p.Packet, p.Transport, p.Protocol = frame[pkt.MetaLen:], at, encap.ProtocolUDP
+	p.Partial = pkt.ParseMeta(frame).Flags&pkt.NeedsChecksum != 0
+	t[flowtrack.Src].Apply(&p, flowtrack.Src)
+	t[flowtrack.Dst].Apply(&p, flowtrack.Dst)
 }
-
-// adjust returns a checksum after the data that it covers has changed by delta.
-func adjust(sum uint16, delta encap.Sum) uint16 { return encap.Sum(^sum).Add(delta).Checksum() }
 
 // handleUDP handles the datagrams that translateUDP does not forward: the first of a
 // flow, and those that need fragments. It returns false to make gVisor answer

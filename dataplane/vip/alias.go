@@ -16,9 +16,9 @@ const firstClientPort = 32768
 // one of them can be reached at the other, too. It is safe for concurrent use.
 type Alias struct {
 	alias   netip.Addr
-	in      rewrite     // addr → alias
-	out     rewrite     // alias → addr
-	sockets *udpSockets // a pointer, so that Alias stays comparable
+	in      flowtrack.Rewrite // addr → alias
+	out     flowtrack.Rewrite // alias → addr
+	sockets *udpSockets       // a pointer, so that Alias stays comparable
 
 	mu         sync.Mutex
 	fragmented flowtrack.Fragments[bool] // whether the first fragment went to alias
@@ -28,7 +28,7 @@ type Alias struct {
 // of the same family.
 func NewAlias(addr, alias netip.Addr) *Alias {
 	a, b := netip.AddrPortFrom(addr, 0), netip.AddrPortFrom(alias, 0)
-	return &Alias{alias: alias, in: newRewrite(a, b), out: newRewrite(b, a), sockets: &udpSockets{addr: addr, alias: alias}}
+	return &Alias{alias: alias, in: flowtrack.NewRewrite(a, b), out: flowtrack.NewRewrite(b, a), sockets: &udpSockets{addr: addr, alias: alias}}
 }
 
 // FollowSockets makes In deliver UDP to the address at which the sandbox has a socket. pid returns a
@@ -42,7 +42,7 @@ func (a *Alias) Out(frame []byte) {
 	switch {
 	case !p.locate(frame) || p.Src() != a.alias:
 	case p.FragmentOffset != 0 || p.HasPorts():
-		a.out.applyAddr(&p, 0)
+		a.out.ApplyAddr(&p.Parsed, flowtrack.Src)
 	default:
 		a.errorOut(&p)
 	}
@@ -51,8 +51,8 @@ func (a *Alias) Out(frame []byte) {
 // errorOut translates an ICMP error, such as "port unreachable", about a packet to alias.
 func (a *Alias) errorOut(p *packet) {
 	if q, ok := p.quoted(); ok && q.Dst() == a.alias {
-		a.out.rewriteSrc(p)
-		a.out.applyAddr(&q, 1)
+		a.out.ApplyIP(&p.Parsed, flowtrack.Src)
+		a.out.ApplyAddr(&q.Parsed, flowtrack.Dst)
 		p.updateICMPChecksum()
 	}
 }
@@ -76,7 +76,7 @@ func (a *Alias) In(frame []byte) {
 		a.errorIn(&p)
 	}
 	if toAlias {
-		a.in.applyAddr(&p, 1)
+		a.in.ApplyAddr(&p.Parsed, flowtrack.Dst)
 	}
 }
 
@@ -85,8 +85,8 @@ func (a *Alias) In(frame []byte) {
 func (a *Alias) errorIn(p *packet) {
 	q, ok := p.quoted()
 	if ok && q.Src() == a.sockets.addr && a.isForAlias(q.Protocol, encap.UDP(q.Payload()).SrcPort()) {
-		a.in.rewriteDst(p)
-		a.in.applyAddr(&q, 0)
+		a.in.ApplyIP(&p.Parsed, flowtrack.Dst)
+		a.in.ApplyAddr(&q.Parsed, flowtrack.Src)
 		p.updateICMPChecksum()
 	}
 }
@@ -120,13 +120,4 @@ func (a *Alias) followsFirst(p *packet) bool {
 	defer a.mu.Unlock()
 	toAlias, _ := a.fragmented.Find(id)
 	return toAlias
-}
-
-// applyAddr rewrites the source (which is 0) or destination (1) address alone, with
-// the checksums.
-func (c *rewrite) applyAddr(p *packet, which int) {
-	c.address(p, which)
-	if p.FragmentOffset == 0 {
-		c.updateChecksum(p, c.pseudo)
-	}
 }

@@ -65,7 +65,7 @@ func (f *flow) setNAT(client, service, from, to netip.AddrPort) {
 	f.inKey = flowtrack.KeyOf(f.outKey.Protocol, from, to)
 	f.outHash, f.inHash = f.outKey.Hash(f.table.tables.seed), f.inKey.Hash(f.table.tables.seed)
 	before, after := netip.AddrPortFrom(service.Addr(), client.Port()), netip.AddrPortFrom(to.Addr(), from.Port())
-	f.toBackend, f.toClient = newRewrite(before, after), newRewrite(after, before)
+	f.toBackend, f.toClient = flowtrack.NewRewrite(before, after), flowtrack.NewRewrite(after, before)
 }
 
 // sourcePort returns the source address and port for a client's flow. It is the
@@ -130,7 +130,7 @@ func (t *Table) repeatedSYN(f *flow, frame []byte, p *packet) (v Verdict, done b
 	switch {
 	case next != nil:
 		next.retryLater()
-		next.toBackend.apply(p, true)
+		next.toBackend.Apply(&p.Parsed, flowtrack.Dst)
 		return Translated, true
 	case selected == ownBackend:
 		return Pass, true // unchanged, to the proxy

@@ -60,8 +60,8 @@ type flow struct {
 	inKey     key // of the packets to the client, before reverse NAT
 	outHash   uint32
 	inHash    uint32
-	toBackend rewrite
-	toClient  rewrite
+	toBackend flowtrack.Rewrite
+	toClient  flowtrack.Rewrite
 	backend   Backend // nil: not to a VIP, but from another source port (see Table.outClash)
 	attempt   Attempt // nil in a restored flow
 	isn       uint32  // the client's initial sequence number
@@ -95,12 +95,12 @@ func (f *flow) touch() {
 	}
 }
 
-// translate applies one of the flow's rewrites, as [rewrite.apply] does. Later fragments of p get the same.
-func (f *flow) translate(p *packet, c *rewrite, dst bool) {
+// translate applies one of the flow's rewrites, as [flowtrack.Rewrite.Apply] does. Later fragments of p get the same.
+func (f *flow) translate(p *packet, c *flowtrack.Rewrite, end flowtrack.End) {
 	if p.MoreFragments {
 		f.table.noteFirstFragment(p, f)
 	}
-	c.apply(p, dst)
+	c.Apply(&p.Parsed, end)
 }
 
 // timeout returns how many seconds without a packet end the flow.

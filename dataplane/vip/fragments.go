@@ -64,7 +64,7 @@ func (t *Table) fragmentOut(p *packet) Verdict {
 	if f == nil {
 		return Pass
 	}
-	f.toBackend.apply(p, true)
+	f.toBackend.Apply(&p.Parsed, flowtrack.Dst)
 	return Translated
 }
 
@@ -81,7 +81,7 @@ func (t *Table) fragmentIn(frame []byte, p *packet) Verdict {
 	f, known := s.findLocked(id, now)
 	switch {
 	case f != nil:
-		f.toClient.apply(p, false)
+		f.toClient.Apply(&p.Parsed, flowtrack.Src)
 		return Translated
 	case !known && p.Protocol == encap.ProtocolUDP && t.udp.Load() > 0 && s.holdLocked(id, frame, now):
 		return Consumed

@@ -9,6 +9,7 @@ import (
 
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/flow/flowtrack"
 )
 
 var (
@@ -133,7 +134,7 @@ func (m message) frame() []byte {
 	binary.BigEndian.PutUint16(t, m.from.Port())
 	binary.BigEndian.PutUint16(t[2:], m.to.Port())
 	ip := encap.IP{Packet: b, Transport: at, Protocol: protocol}
-	field := checksumField(protocol)
+	field := flowtrack.ChecksumOffset(protocol)
 	if m.udp {
 		encap.UDP(t).SetLength(size)
 	} else {
@@ -235,10 +236,10 @@ func parse(t *testing.T, frame []byte) message {
 		t.Fatal(err)
 	}
 	src, dst, _ := p.Ports()
-	m := message{from: netip.AddrPortFrom(ip.Src(), src), to: netip.AddrPortFrom(ip.Dst(), dst), partial: p.partial}
-	field := p.Transport + checksumField(p.Protocol)
+	m := message{from: netip.AddrPortFrom(ip.Src(), src), to: netip.AddrPortFrom(ip.Dst(), dst), partial: p.Partial}
+	field := p.Transport + flowtrack.ChecksumOffset(p.Protocol)
 	switch {
-	case p.partial:
+	case p.Partial:
 		if got, want := binary.BigEndian.Uint16(p.Packet[field:]), uint16(ip.PseudoSum(len(ip.Payload()))); got != want {
 			t.Errorf("partial checksum %04x, want %04x", got, want)
 		}

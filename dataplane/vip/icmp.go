@@ -11,7 +11,7 @@ import (
 // is false if p is not an error, or is damaged.
 func (p *packet) quoted() (q packet, ok bool) {
 	q.Parsed, ok = p.Quoted()
-	return q, ok && !p.IsFragment() && !p.partial && p.icmpSum() == 0
+	return q, ok && !p.IsFragment() && !p.Partial && p.icmpSum() == 0
 }
 
 // isFrom reports whether a quoted TCP segment has a sequence number. Every error
@@ -60,9 +60,9 @@ func (t *Table) icmpIn(p *packet) Verdict {
 		}
 	}
 	if p.Src() == f.inKey.Remote().Addr() {
-		f.toClient.rewriteSrc(p) // the backend itself sent the error
+		f.toClient.ApplyIP(&p.Parsed, flowtrack.Src) // the backend itself sent the error
 	}
-	f.toClient.apply(&q, true)
+	f.toClient.Apply(&q.Parsed, flowtrack.Dst)
 	p.updateICMPChecksum()
 	return Translated
 }
@@ -91,24 +91,10 @@ func (t *Table) icmpOut(p *packet) Verdict {
 	if f == nil {
 		return Pass
 	}
-	f.toBackend.rewriteDst(p)
-	f.toBackend.apply(&q, false)
+	f.toBackend.ApplyIP(&p.Parsed, flowtrack.Dst)
+	f.toBackend.Apply(&q.Parsed, flowtrack.Src)
 	p.updateICMPChecksum()
 	return Translated
-}
-
-// rewriteSrc and rewriteDst rewrite one address, without changing the transport header.
-func (c *rewrite) rewriteSrc(p *packet) { c.address(p, 0) }
-func (c *rewrite) rewriteDst(p *packet) { c.address(p, 1) }
-
-func (c *rewrite) address(p *packet, which int) {
-	at, size := p.addrs()
-	at += which * size
-	copy(p.Packet[at:at+size], c.addr[:size])
-	if !p.Is6() {
-		h := encap.IPv4(p.Packet)
-		h.SetChecksum(adjust(h.Checksum(), c.pseudo))
-	}
 }
 
 // backendUnreachable moves a UDP flow whose backend cannot be reached to the next

@@ -6,6 +6,7 @@ import (
 
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/flow/flowtrack"
 )
 
 // A reason is the cause of a job for a flow.
@@ -110,7 +111,7 @@ func (f *flow) synToBackend() []byte {
 	if !p.locate(frame) || !p.HasPorts() {
 		return nil
 	}
-	f.toBackend.apply(&p, true)
+	f.toBackend.Apply(&p.Parsed, flowtrack.Dst)
 	return frame
 }
 

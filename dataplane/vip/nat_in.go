@@ -47,7 +47,7 @@ func (t *Table) In(frame []byte) Verdict {
 		}
 	}
 	f.touch()
-	f.translate(&p, &f.toClient, false)
+	f.translate(&p, &f.toClient, flowtrack.Src)
 	return Translated
 }
 

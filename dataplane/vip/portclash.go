@@ -71,7 +71,7 @@ func (t *Table) outClash(f *flow, p *packet, k *key) Verdict {
 		g.lastSeen.Store(t.tables.clock.Load())
 		t.insert(g)
 	}
-	g.translate(p, &g.toBackend, true)
+	g.translate(p, &g.toBackend, flowtrack.Dst)
 	return Translated
 }
 

@@ -9,6 +9,7 @@ import (
 
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/flow/flowtrack"
 )
 
 // Rewriting a packet and rewriting it back restores it. In between its checksums
@@ -39,20 +40,20 @@ func testRewrite(t *testing.T, v6, udp, partial bool) {
 		frame := message{from: client, to: service, udp: udp, partial: partial, data: rand.IntN(40), seq: rand.Uint32(), flags: ack}.frame()
 		was := bytes.Clone(frame)
 		p, _ := locate(frame)
-		f.toBackend.apply(&p, true)
+		f.toBackend.Apply(&p.Parsed, flowtrack.Dst)
 		if m := parse(t, frame); m.from != from || m.to.Addr() != to.Addr() {
 			t.Fatalf("%s → %s became %s → %s", client, service, m.from, m.to)
 		}
 		back := message{from: netip.AddrPortFrom(to.Addr(), service.Port()), to: from, udp: udp, partial: partial, data: 5}.frame()
 		p, _ = locate(back)
-		f.toClient.apply(&p, false)
+		f.toClient.Apply(&p.Parsed, flowtrack.Src)
 		if m := parse(t, back); m.from != service || m.to != client {
 			t.Fatalf("answer delivered from %s to %s", m.from, m.to)
 		}
 		inverse := &flow{table: f.table, outKey: outKeyOf(f.outKey.Protocol, from, netip.AddrPortFrom(to.Addr(), service.Port()))}
 		inverse.setNAT(from, netip.AddrPortFrom(to.Addr(), service.Port()), client, service)
 		p, _ = locate(frame)
-		inverse.toBackend.apply(&p, true)
+		inverse.toBackend.Apply(&p.Parsed, flowtrack.Dst)
 		if !bytes.Equal(frame, was) {
 			t.Fatalf("packet changed after rewriting it there and back:\n%x\n%x", was, frame)
 		}
@@ -65,8 +66,8 @@ func TestNoChecksum(t *testing.T) {
 	p, _ := locate(frame)
 	u := encap.UDP(p.Packet[p.Transport:])
 	u[6], u[7] = 0, 0
-	c := newRewrite(netip.AddrPortFrom(service4.Addr(), client4.Port()), netip.MustParseAddrPort("10.10.0.11:5"))
-	c.apply(&p, true)
+	c := flowtrack.NewRewrite(netip.AddrPortFrom(service4.Addr(), client4.Port()), netip.MustParseAddrPort("10.10.0.11:5"))
+	c.Apply(&p.Parsed, flowtrack.Dst)
 	if u.Checksum() != 0 {
 		t.Errorf("checksum is %04x, want 0", u.Checksum())
 	}
@@ -78,8 +79,8 @@ func TestZeroChecksum(t *testing.T) {
 	for port := range 1 << 16 {
 		frame := message{from: client4, to: service4, udp: true, data: 2}.frame()
 		p, _ := locate(frame)
-		c := newRewrite(netip.AddrPortFrom(service4.Addr(), client4.Port()), netip.AddrPortFrom(netip.MustParseAddr("10.10.0.11"), uint16(port)))
-		c.apply(&p, true)
+		c := flowtrack.NewRewrite(netip.AddrPortFrom(service4.Addr(), client4.Port()), netip.AddrPortFrom(netip.MustParseAddr("10.10.0.11"), uint16(port)))
+		c.Apply(&p.Parsed, flowtrack.Dst)
 		sum := encap.UDP(p.Packet[p.Transport:]).Checksum()
 		if sum == 0 {
 			t.Fatalf("port %d: datagram has no checksum", port)

@@ -8,6 +8,7 @@ import (
 
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/flow/flowtrack"
 )
 
 // The index can grow while other goroutines read it.
@@ -57,17 +58,17 @@ func TestAllocates(t *testing.T) {
 	_, to := p.connect(client4, service4)
 	out, in := message{from: client4, to: service4, flags: ack, data: 10}.frame(), message{from: to, to: client4, flags: ack}.frame()
 	var b Balancer = p.b
-	back := newRewrite(netip.AddrPortFrom(to.Addr(), client4.Port()), netip.AddrPortFrom(service4.Addr(), client4.Port()))
-	forth := newRewrite(netip.AddrPortFrom(service4.Addr(), client4.Port()), netip.AddrPortFrom(to.Addr(), client4.Port()))
+	back := flowtrack.NewRewrite(netip.AddrPortFrom(to.Addr(), client4.Port()), netip.AddrPortFrom(service4.Addr(), client4.Port()))
+	forth := flowtrack.NewRewrite(netip.AddrPortFrom(service4.Addr(), client4.Port()), netip.AddrPortFrom(to.Addr(), client4.Port()))
 	if n := testing.AllocsPerRun(1000, func() {
 		ip, _ := encap.ParseIP(out[pkt.MetaLen:])
 		if p.Out(out, ip, b, false) != Translated || p.In(in) != Translated {
 			t.Fatal("packet was not translated")
 		}
 		q, _ := locate(out)
-		back.apply(&q, true)
+		back.Apply(&q.Parsed, flowtrack.Dst)
 		q, _ = locate(in)
-		forth.apply(&q, false)
+		forth.Apply(&q.Parsed, flowtrack.Src)
 	}); n != 0 {
 		t.Errorf("%v allocations per packet, want none", n)
 	}

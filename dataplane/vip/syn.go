@@ -27,7 +27,7 @@ func (p *packet) startsConnection() bool {
 	} else if p.Transport != encap.IPv4HeaderLen || !encap.IPv4(p.Packet).ChecksumOK() {
 		return false
 	}
-	return p.partial || encap.Checksum(p.Packet[p.Transport:], p.PseudoSum(len(p.Packet)-p.Transport)) == 0
+	return p.Partial || encap.Checksum(p.Packet[p.Transport:], p.PseudoSum(len(p.Packet)-p.Transport)) == 0
 }
 
 // isSigned reports whether a TCP header has a signature option, or malformed

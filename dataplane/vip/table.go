@@ -101,7 +101,7 @@ func (t *Table) outFlow(f *flow, frame []byte, p *packet, b Balancer) Verdict {
 		}
 	}
 	f.touch()
-	f.translate(p, &f.toBackend, true)
+	f.translate(p, &f.toBackend, flowtrack.Dst)
 	return Translated
 }
 
@@ -147,7 +147,7 @@ func (t *Table) newFlow(frame []byte, p *packet, k *key, b Balancer) Verdict {
 		}
 		t.insert(f)
 	}
-	f.translate(p, &f.toBackend, true)
+	f.translate(p, &f.toBackend, flowtrack.Dst)
 	return Translated
 }
 

@@ -63,7 +63,11 @@ func (t *Table) rewrite(frame []byte, p *flowtrack.Parsed, src, dst netip.AddrPo
 		header = header6(header, p, src.Addr(), dst.Addr())
 	}
 	if p.FragmentOffset == 0 {
-		setPorts(p, encap.IP{Packet: header, Protocol: p.Protocol}, src.Port(), dst.Port(), meta.Flags&pkt.NeedsChecksum != 0)
+		addrs := encap.IP{Packet: header, Protocol: p.Protocol}.PseudoSum(0).Add(^p.PseudoSum(0))
+		p.Partial = meta.Flags&pkt.NeedsChecksum != 0
+		p.AdjustChecksum(addrs, addrs)
+		p.SetPort(flowtrack.Src, src.Port())
+		p.SetPort(flowtrack.Dst, dst.Port())
 	}
 	if p.Protocol == encap.ProtocolTCP && meta.GSO != pkt.GSONone && p.Is6() != src.Addr().Is6() {
 		meta.GSO ^= pkt.GSOTCPv4 ^ pkt.GSOTCPv6 // swaps the two, and keeps the flag for ECN
@@ -135,27 +139,4 @@ func header6(b []byte, p *flowtrack.Parsed, src, dst netip.Addr) []byte {
 	}
 	h.SetPayloadLen(len(h) - encap.IPv6HeaderLen + v4.TotalLen() - p.Transport)
 	return h
-}
-
-// setPorts sets the ports of p, and updates its checksum for them and for the addresses of its next header (RFC 1624).
-func setPorts(p *flowtrack.Parsed, next encap.IP, src, dst uint16, partial bool) {
-	b, at := p.Payload(), encap.UDPChecksumOffset
-	if p.Protocol == encap.ProtocolTCP {
-		at = encap.TCPChecksumOffset
-	}
-	addrs, oldPorts := next.PseudoSum(0).Add(^p.PseudoSum(0)), encap.SumBytes(b[:4])
-	binary.BigEndian.PutUint32(b, uint32(src)<<16|uint32(dst))
-	if len(b) < at+2 { // a quoted packet
-		return
-	}
-	sum := encap.Sum(binary.BigEndian.Uint16(b[at:]))
-	complete := (^sum).Add(addrs).Add(^oldPorts).Add(encap.SumBytes(b[:4])).Checksum()
-	switch {
-	case partial: // the sum of the pseudo-header alone
-		binary.BigEndian.PutUint16(b[at:], uint16(sum.Add(addrs)))
-	case p.Protocol == encap.ProtocolTCP:
-		encap.TCP(b).SetChecksum(complete)
-	case sum != 0: // 0: no checksum (RFC 768)
-		encap.UDP(b).SetChecksum(complete)
-	}
 }

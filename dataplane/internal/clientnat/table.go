@@ -69,12 +69,12 @@ type Flow struct {
 	protocol         uint8
 	balancer, client netip.AddrPort // client is zero in a restored flow
 	shown, server    netip.AddrPort // the ends that the task sees
+	closed           atomic.Bool    // of TCP
 
 	// Of TCP; guarded by Table.mu. The arrays are by direction.
 	isn               uint32 // the sequence number of its SYN
 	finSent, finAcked [2]bool
 	afterFIN          [2]uint32 // the number that acknowledges the FIN
-	closed            bool
 	idleSweeps        int
 }
 
@@ -171,7 +171,7 @@ func (t *Table) takePortLocked(f *Flow) bool {
 
 // isOver reports whether the flow expects no further answer. Table.mu is held.
 func (f *Flow) isOver() bool {
-	return f.closed || f.protocol == encap.ProtocolUDP && (f.IsFinished() || time.Since(f.Last()) > answerTime)
+	return f.closed.Load() || f.protocol == encap.ProtocolUDP && (f.IsFinished() || time.Since(f.Last()) > answerTime)
 }
 
 // removeLocked does nothing for nil, or for a flow that was removed before.
@@ -181,7 +181,7 @@ func (t *Table) removeLocked(f *Flow) {
 	}
 	delete(t.flows[flowtrack.In], f.key(flowtrack.In))
 	delete(t.flows[flowtrack.Out], f.key(flowtrack.Out))
-	if !f.closed { // else it is TCP, and trackLocked has removed it from the file
+	if !f.closed.Load() { // else it is TCP, and trackLocked has removed it from the file
 		t.udp.Remove(f, f)
 		t.file.Remove(f)
 	}
@@ -213,10 +213,10 @@ func (t *Table) trackLocked(f *Flow, p *flowtrack.Parsed, dir flowtrack.Directio
 		f.finAcked[other] = true
 	}
 	ends := tcp.Flags()&encap.TCPFlagRST != 0 || f.finAcked[dir] && f.finAcked[other]
-	if !ends || f.closed {
+	if !ends || f.closed.Swap(true) {
 		return
 	}
-	f.closed, t.closed = true, append(t.closed, f)
+	t.closed = append(t.closed, f)
 	t.file.Remove(f)
 	if len(t.closed) > maxClosed {
 		t.removeLocked(t.closed[0])

@@ -21,17 +21,16 @@ func (t *Table) In(frame []byte, mayName func(netip.AddrPort) bool) ([]byte, err
 	if !named && !t.live.Load() || !p.Parse(frame[pkt.MetaLen:]) {
 		return nil, nil
 	}
+	var f *Flow
+	var err error
 	if named {
-		if err := t.open(&p, mayName); err != nil {
-			return nil, err
-		}
+		f, err = t.findOrOpen(&p, mayName)
+	} else {
+		f = t.find(&p, flowtrack.In)
 	}
-	f := t.find(&p, flowtrack.In)
 	switch {
-	case f == nil && named: // evicted meanwhile
-		return nil, ErrFull
 	case f == nil:
-		return nil, nil
+		return nil, err
 	case f.server.Addr().Is4(): // the alias chooses the address for each packet
 		return t.translate(frame, &p, f.shown, netip.AddrPortFrom(p.Dst(), f.server.Port())), nil
 	}
@@ -65,31 +64,33 @@ func (t *Table) Yield(frame []byte) {
 	key.SetPacket(&p, flowtrack.In)
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if f := t.flows[flowtrack.Out][tableKey(key, flowtrack.Out)]; f != nil && (f.closed || !key.IsTCP()) {
+	if f := t.flows[flowtrack.Out][tableKey(key, flowtrack.Out)]; f != nil && (f.closed.Load() || !key.IsTCP()) {
 		t.removeLocked(f)
 	}
 }
 
-// open adds the flow of a packet that names its client, unless the table has it.
-func (t *Table) open(p *flowtrack.Parsed, mayName func(netip.AddrPort) bool) error {
+// findOrOpen is find for a packet that names its client. It adds the flow if the table lacks it.
+func (t *Table) findOrOpen(p *flowtrack.Parsed, mayName func(netip.AddrPort) bool) (*Flow, error) {
 	var key flowtrack.Key
 	key.SetPacket(p, flowtrack.In)
 	client, ok := clientaddr.ParseOption(p.Packet)
 	if !ok || !opens(p) || !mayName(key.Remote()) {
-		return ErrForged
+		return nil, ErrForged
 	}
-	t.mu.Lock()
-	f := t.flows[flowtrack.In][tableKey(key, flowtrack.In)]
-	isOpen := f != nil && f.client == client && !f.closed
-	t.mu.Unlock()
-	if isOpen {
-		return nil
+	if f := t.find(p, flowtrack.In); f != nil && f.client == client && !f.closed.Load() {
+		return f, nil
 	}
 	shown, server := t.show(p.Protocol, client.Addr(), key.Local())
-	return t.add(&Flow{
+	err := t.add(&Flow{
 		table: t, protocol: p.Protocol, balancer: key.Remote(), client: client,
 		shown: netip.AddrPortFrom(shown, client.Port()), server: netip.AddrPortFrom(server, key.LocalPort),
 	})
+	if err == nil {
+		if f := t.find(p, flowtrack.In); f != nil { // else it was evicted meanwhile
+			return f, nil
+		}
+	}
+	return nil, ErrFull
 }
 
 // opens reports whether a packet may be the first of a flow.

@@ -21,7 +21,12 @@ const (
 
 // A Parsed is an IP packet whose end may be missing: a super-packet comes in pieces, and an ICMP error quotes only
 // the start of a packet. A complete [encap.IP] is a valid Parsed too.
-type Parsed struct{ encap.IP }
+type Parsed struct {
+	encap.IP
+	// Partial means that the transport checksum is only the sum of the pseudo-header (checksum offload). Parse does not
+	// set it, because the packet's metadata says so.
+	Partial bool
+}
 
 // Parse reads the IP header at the start of b, and reports whether it is valid. p aliases b. Only a packet with IPv6
 // extension headers has to be complete.
