@@ -101,6 +101,7 @@ func (t *transmitter) learn(n *network, from networkVTEP, addr netip.Addr, mac e
 	for _, f := range n.neighbours.learn(addr, mac, from.peer, ttl) {
 		p := packet{net: n, src: f.mac, frame: f.frame, to: route{via: nextHop{vtep: from.peer}, mac: mac}}
 		if p.parse() == nil { // parsed before
+			f.delivery.Resume()
 			t.addPlain(&p)
 		}
 	}

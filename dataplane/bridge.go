@@ -142,7 +142,7 @@ func (f *forwarder) checkRouter(p *packet) bool {
 	case p.port.cfg.Host.Profile().Allowlist && f.sw.isOutside(dst):
 		f.dropUnsupported(p, DropDenied, lan.AllowlistRouter, dst)
 	case to != nil && !to.cfg.Host.Profile().NetAdmin && !isUDPTo(p.ip, dhcpClientPort):
-		f.drop(p.port, DropNoRoute, p.plan.Count())
+		f.dropPacket(p, DropNoRoute)
 		to.cfg.Host.Note(lan.NeedsNetAdmin, p.net.snap.Name, dst)
 	default:
 		return true

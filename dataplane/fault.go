@@ -199,6 +199,9 @@ func (f *forwarder) sendOnLine(p *packet, line fault.Line, isCopy bool) {
 
 // impairSegments splits a super-packet whose segments have different fates. d lacks their frames.
 func (f *forwarder) impairSegments(p *packet, d delayedFrame, now time.Time) {
+	if f.segments[0].Verdict != netem.Arrives { // the first stands for all
+		p.delivery.Stop()
+	}
 	for i, s := range f.segments {
 		switch s.Verdict {
 		case netem.Lost:

@@ -33,7 +33,7 @@ func (f *forwarder) refuse(p *packet) bool {
 	if p.port.flows != nil {
 		p.port.flows.Refuse(p.ip)
 	}
-	f.drop(p.port, DropFault, p.plan.Count())
+	f.dropPacket(p, DropFault)
 	f.sw.guards.enqueue(refusal{port: p.port, macs: p.macs, abort: isSegment && !parsed.IsSYN(), byFault: true}, p.ip.Packet)
 	return true
 }

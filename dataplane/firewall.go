@@ -173,7 +173,7 @@ func senderOf(packet []byte) netip.Addr { return netip.AddrFrom4([4]byte(packet[
 func (f *forwarder) permits(p *packet) bool {
 	if g := p.port.guard.Load(); g != nil {
 		if action := g.Out(p.ip.Packet); action != firewall.Pass {
-			f.drop(p.port, writeDrop(actionError(action)), p.plan.Count())
+			f.dropPacket(p, writeDrop(actionError(action)))
 			f.sw.guards.tell(p.port, g, action, p.ip.Packet, false)
 			return false
 		}

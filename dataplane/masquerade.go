@@ -141,7 +141,7 @@ func (f *forwarder) masquerade(p *packet) bool {
 	src, dst, m := p.ip.Src(), p.ip.Dst(), p.port.masquerade
 	usual, outside := m.defaultFor(src), p.port.cfg.Exit.HopFor(src)
 	if why, ok := p.device.mayLeaveFrom(src); !ok {
-		f.drop(p.port, DropSpoofed, p.plan.Count())
+		f.dropPacket(p, DropSpoofed)
 		if !isKernelNoise(p.ip) {
 			p.device.note(why, src)
 		}
@@ -163,7 +163,7 @@ func (f *forwarder) masquerade(p *packet) bool {
 	}
 	port, ok := m.flows.Out(&flowtrack.Parsed{IP: p.ip}, from, remote, in)
 	if !ok {
-		f.drop(p.port, DropFlowsFull, p.plan.Count())
+		f.dropPacket(p, DropFlowsFull)
 		return false
 	}
 	vip.ReplaceSrc(p.frame, src, outside.Addr)

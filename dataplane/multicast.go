@@ -92,7 +92,7 @@ func (f *forwarder) forwardToGroup(p *packet) {
 	case !f.checkSource(p):
 	case p.net.isBridge() && !f.checkRouter(p):
 	case p.plan.Len() > p.net.mtu:
-		f.drop(p.port, DropTooBig, p.plan.Count())
+		f.dropPacket(p, DropTooBig)
 	case p.net.hub != nil:
 		f.sendToHub(p)
 	case p.ip.Protocol == lan.ProtocolIGMP:
@@ -115,9 +115,9 @@ func (f *forwarder) snoop(p *packet) {
 	}
 	switch static := &p.net.groups.static; {
 	case errors.Is(err, lan.ErrTooManyGroups):
-		f.drop(p.port, DropGroupsFull, p.plan.Count())
+		f.dropPacket(p, DropGroupsFull)
 	case err != nil:
-		f.drop(p.port, DropMalformed, p.plan.Count())
+		f.dropPacket(p, DropMalformed)
 	case len(static.hops) == 0:
 		p.net.ledgers[f.shard].consumed.add(p.plan.Count(), p.plan.WireLen())
 	case f.permits(p):

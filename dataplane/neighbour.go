@@ -9,6 +9,7 @@ import (
 	"github.com/hashicorp/golang-lru/v2/simplelru"
 
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/flow/flowlog"
 )
 
 // Limits of the neighbour table of one network.
@@ -65,9 +66,10 @@ type pendingARP struct {
 
 // An arpFrame is a super-packet behind its metadata.
 type arpFrame struct {
-	mac     encap.MAC // of the sending endpoint
-	frame   []byte
-	packets int
+	mac      encap.MAC // of the sending endpoint
+	frame    []byte
+	packets  int
+	delivery *flowlog.Delivery // may be nil
 }
 
 // peekLocked returns the table's entry for an address. The caller holds t.mu, at least
@@ -137,23 +139,24 @@ func (t *neighbours) learn(a netip.Addr, mac encap.MAC, p *plainPeer, ttl time.D
 	return q.frames
 }
 
-// enqueue keeps a copy of a frame from src, which has the MAC mac, until a is learned.
+// enqueue keeps a copy of a frame from src until a is learned.
 // queued is false if there is no room. If ask is true, the caller must send an ARP
 // request: there was none for the address yet.
-func (t *neighbours) enqueue(a, src netip.Addr, mac encap.MAC, frame []byte, packets int) (queued, ask bool) {
+func (t *neighbours) enqueue(a, src netip.Addr, f arpFrame) (queued, ask bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.heldBytes+len(frame) > maxPendingBytes {
+	if t.heldBytes+len(f.frame) > maxPendingBytes {
 		return false, false
 	}
-	ask = t.askLocked(a, src, mac)
+	ask = t.askLocked(a, src, f.mac)
 	q := t.pending[a]
 	if q == nil || len(q.frames) >= maxFramesPerARP {
 		return false, ask
 	}
-	q.frames = append(q.frames, arpFrame{mac: mac, frame: append([]byte(nil), frame...), packets: packets})
-	t.held += packets
-	t.heldBytes += len(frame)
+	f.frame = slices.Clone(f.frame)
+	q.frames = append(q.frames, f)
+	t.held += f.packets
+	t.heldBytes += len(f.frame)
 	return true, ask
 }
 

@@ -272,7 +272,7 @@ func TestLimitsOfPendingARP(t *testing.T) {
 	accepted := func(src string, size int) (n int) {
 		for range maxPendingARP {
 			dst = dst.Next()
-			if queued, _ := table.enqueue(dst, ipOf(src), encap.MAC{}, make([]byte, size), 1); queued {
+			if queued, _ := table.enqueue(dst, ipOf(src), arpFrame{frame: make([]byte, size), packets: 1}); queued {
 				n++
 			}
 		}

@@ -10,6 +10,7 @@ import (
 	"github.com/ovnd/ovnd/dataplane/uring"
 	"github.com/ovnd/ovnd/dataplane/vip"
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/flow/flowlog"
 	"github.com/ovnd/ovnd/internal/flow/lan"
 	"github.com/ovnd/ovnd/internal/policy/fault"
 )
@@ -48,7 +49,8 @@ type packet struct {
 	known  bool        // the network has a route to the destination
 	lane   uint8       // tells the copies of a packet apart, so that each next hop has its own batch
 
-	client *clientnat.Flow // the flow of a published port that it answers, or nil
+	client   *clientnat.Flow   // the flow of a published port that it answers, or nil
+	delivery *flowlog.Delivery // tells the flow log if the packet is dropped or waits; may be nil
 }
 
 // parse reads p.frame, which may come from a raw socket.
@@ -159,7 +161,7 @@ func (f *forwarder) forwardPacket(p *packet) {
 	case p.to.byMAC && !f.checkRouter(p):
 	case p.plan.Len() > p.net.mtu && !p.net.isUplink(p.port) && p.client == nil:
 		// An answer to a client is exempt: it has obeyed the MTU of the default route, and meets tooBigForPath later.
-		f.drop(p.port, DropTooBig, p.plan.Count())
+		f.dropPacket(p, DropTooBig)
 		f.tx.sendTooBig(p.net, p.port, p.ip, p.net.mtu)
 	default:
 		f.accept(p)
@@ -169,9 +171,9 @@ func (f *forwarder) forwardPacket(p *packet) {
 // accept passes on a packet that its port may send. The flow log sees it before NAT.
 func (f *forwarder) accept(p *packet) {
 	if p.to.byMAC {
-		p.port.cfg.Meter.OutVia(p.ip.Packet, p.to.port.cfg.Addrs[0])
+		p.delivery = p.port.cfg.Meter.OutVia(p.ip.Packet, p.to.port.cfg.Addrs[0])
 	} else {
-		p.port.cfg.Meter.Out(p.ip.Packet)
+		p.delivery = p.port.cfg.Meter.Out(p.ip.Packet)
 	}
 	f.streaming = f.streaming || len(p.ip.Packet) > maxRequest || !hasData(&p.ip)
 	f.dispatch(p)
@@ -197,6 +199,12 @@ func (f *forwarder) dispatch(p *packet) {
 	} else {
 		f.route(p)
 	}
+}
+
+// dropPacket drops a parsed packet of a port.
+func (f *forwarder) dropPacket(p *packet, why Drop) {
+	p.delivery.Stop()
+	f.drop(p.port, why, p.plan.Count())
 }
 
 func (f *forwarder) drop(p *Port, why Drop, packets int) {
@@ -232,7 +240,7 @@ func (f *forwarder) translate(p *packet) {
 		p.port.account.ledgers[f.shard].consumed.add(p.plan.Count(), p.plan.WireLen())
 		return
 	case vip.Full:
-		f.drop(p.port, DropVIPFull, p.plan.Count())
+		f.dropPacket(p, DropVIPFull)
 		return
 	case vip.Pass:
 	}
@@ -271,7 +279,7 @@ func (f *forwarder) nextHop(p *packet) {
 	case p.to.awaitsKey:
 		f.awaitKey(p)
 	case p.known:
-		f.drop(p.port, DropNoEndpoint, p.plan.Count())
+		f.dropPacket(p, DropNoEndpoint)
 	case !p.net.snap.Contains(p.ip.Dst()):
 		f.dropUnrouted(p)
 	case p.net.hub != nil:
@@ -307,7 +315,7 @@ func (f *forwarder) sendToPort(p *packet) {
 func (f *forwarder) sendToHub(p *packet) {
 	switch {
 	case p.net.hub == nil:
-		f.drop(p.port, DropNoHub, p.plan.Count())
+		f.dropPacket(p, DropNoHub)
 	case p.port.stack != nil:
 		p.to.port = p.net.hub
 		f.sendToStack(p)
@@ -320,12 +328,12 @@ func (f *forwarder) sendToHub(p *packet) {
 func (f *forwarder) sendToStack(p *packet) {
 	to, packets := p.to.port, p.plan.Count()
 	if to == p.port {
-		f.drop(p.port, DropStackLoop, packets)
+		f.dropPacket(p, DropStackLoop)
 		return
 	}
 	to.cfg.Meter.In(p.ip.Packet) // first, since the stack may answer at once
 	if !to.stack.queue.put(p.data(), packets) {
-		f.drop(p.port, DropStackFull, packets)
+		f.dropPacket(p, DropStackFull)
 		return
 	}
 	to.writers[f.shard].count(nil, packets, p.plan.WireLen())
@@ -384,7 +392,7 @@ func (f *forwarder) sendSealed(p *packet) {
 	}
 	to.crypto.Want()
 	if !to.pending.enqueue(p, sessionTimeout) {
-		f.drop(p.port, DropHoldFull, p.plan.Count())
+		f.dropPacket(p, DropHoldFull)
 		return
 	}
 	f.sw.retrier.schedule()
@@ -410,15 +418,17 @@ func (f *forwarder) sendToNeighbour(p *packet) {
 	}
 	if p.net.snap.Encrypted || len(p.net.learn) == 0 {
 		if !f.awaitEndpoint(p) {
-			f.drop(p.port, DropNoEndpoint, p.plan.Count())
+			f.dropPacket(p, DropNoEndpoint)
 			f.tx.sendHostUnreachable(p.net, p.port, p.ip)
 		}
 		return
 	}
 	src := p.ip.Src()
-	queued, ask := p.net.neighbours.enqueue(dst, src, p.src, p.frame, p.plan.Count())
-	if !queued {
-		f.drop(p.port, DropHoldFull, p.plan.Count())
+	queued, ask := p.net.neighbours.enqueue(dst, src, arpFrame{mac: p.src, frame: p.frame, packets: p.plan.Count(), delivery: p.delivery})
+	if queued {
+		p.delivery.Stop()
+	} else {
+		f.dropPacket(p, DropHoldFull)
 	}
 	if ask {
 		f.tx.solicit(p.net, src, p.src, dst)

@@ -49,7 +49,7 @@ func (p *path) setMTULocked(datagram int) {
 // router would: it fragments the packet if that is allowed, and tells the sender otherwise.
 func (f *forwarder) tooBigForPath(p *packet, mtu int) {
 	if p.ip.Is6() || p.isAtomic() && !p.to.group && !p.tooBigBySealing(mtu) && f.insistsOnDF(p) {
-		f.drop(p.port, DropTooBig, p.plan.Count())
+		f.dropPacket(p, DropTooBig)
 		f.tx.sendTooBig(p.net, p.port, p.ip, mtu)
 		return
 	}

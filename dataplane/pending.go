@@ -9,6 +9,7 @@ import (
 	"github.com/ovnd/ovnd/crypto"
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/flow/flowlog"
 )
 
 // Two kinds of packets wait: those for a node with which a session is being made, and
@@ -44,6 +45,7 @@ type sessionFrame struct {
 	frame    []byte
 	packets  int
 	until    time.Time
+	delivery *flowlog.Delivery // of a port's packet; may be nil
 }
 
 // An origin is the sender of a packet: the peer of its session, or the outer source of VXLAN.
@@ -74,10 +76,14 @@ type pendingSession struct {
 
 // enqueue keeps a copy of p for up to timeout. It returns false if there is no room.
 func (q *pendingSession) enqueue(p *packet, timeout time.Duration) bool {
-	return q.add(sessionFrame{
+	queued := q.add(sessionFrame{
 		network: p.net.snap.ID, account: p.net.account, dst: p.to.mac, src: p.src,
-		frame: p.data(), packets: p.plan.Count(), until: time.Now().Add(timeout),
+		frame: p.data(), packets: p.plan.Count(), until: time.Now().Add(timeout), delivery: p.delivery,
 	})
+	if queued {
+		p.delivery.Stop()
+	}
+	return queued
 }
 
 func (q *pendingSession) add(f sessionFrame) bool {

@@ -162,6 +162,7 @@ func (r *retrier) retrySession(t *table, to *sealedPeer, now time.Time) {
 		case session == nil:
 			p.net.ledgers[r.shard].drop(DropNoSession, f.packets)
 		default:
+			f.delivery.Resume()
 			r.tx.addSealed(&p, session)
 		}
 	}

@@ -24,7 +24,7 @@ func TestRetryAllQueues(t *testing.T) {
 	frame := make([]byte, pkt.MetaLen+encap.IPv4HeaderLen)
 	encap.PutIPv4(frame[pkt.MetaLen:], src, dst, encap.ProtocolUDP, 0)
 	plain, sealed := s.accounts["plain"], s.accounts["sealed"]
-	if queued, _ := plain.neighbours.enqueue(dst, src, encap.MAC{}, frame, 1); !queued {
+	if queued, _ := plain.neighbours.enqueue(dst, src, arpFrame{frame: frame, packets: 1}); !queued {
 		t.Fatal("no room for a packet that waits for ARP")
 	}
 	if !sealed.unclaimed.add(sessionFrame{account: sealed, from: origin{node: new(crypto.Peer)}, frame: frame, packets: 1, until: time.Now().Add(-time.Second)}) {

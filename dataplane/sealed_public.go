@@ -95,7 +95,7 @@ func (p *packet) tooBigBySealing(mtu int) bool {
 // awaitKey keeps a packet until gossip has said whether its destination's node can seal.
 func (f *forwarder) awaitKey(p *packet) {
 	if !p.net.keyless.enqueue(p, sessionTimeout) {
-		f.drop(p.port, DropHoldFull, p.plan.Count())
+		f.dropPacket(p, DropHoldFull)
 		return
 	}
 	f.sw.retryAfterChange(p.net)
@@ -113,6 +113,7 @@ func (r *retrier) retryKeyless(n *network, now time.Time) {
 			n.ledgers[r.shard].drop(DropNoSession, f.packets)
 			continue
 		}
+		p.delivery.Resume()
 		r.nextHop(&p)
 	}
 }

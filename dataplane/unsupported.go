@@ -12,7 +12,7 @@ import (
 
 // dropUnsupported drops such a packet. addr is its offending address.
 func (f *forwarder) dropUnsupported(p *packet, drop Drop, why lan.Reason, addr netip.Addr) {
-	f.drop(p.port, drop, p.plan.Count())
+	f.dropPacket(p, drop)
 	if !isKernelNoise(p.ip) {
 		p.port.cfg.Host.Note(why, p.net.snap.Name, addr)
 	}
@@ -40,7 +40,7 @@ func (f *forwarder) dropMulticast(p *packet) {
 	}
 	// Programs send on all their interfaces, and may need only one.
 	if (p.net.star || p.net.snap.Ingress) && p.port.cfg.Host.Profile().Multicast {
-		f.drop(p.port, DropMulticast, p.plan.Count())
+		f.dropPacket(p, DropMulticast)
 		return
 	}
 	f.dropUnsupported(p, DropMulticast, why, p.ip.Dst())
@@ -49,7 +49,7 @@ func (f *forwarder) dropMulticast(p *packet) {
 // dropUnrouted drops a packet whose destination is outside its network.
 func (f *forwarder) dropUnrouted(p *packet) {
 	if p.net.isBridge() { // the router has ended, or the network is internal
-		f.drop(p.port, DropNoRoute, p.plan.Count())
+		f.dropPacket(p, DropNoRoute)
 		return
 	}
 	f.dropUnsupported(p, DropNoRoute, lan.OverlayRouter, p.ip.Dst())

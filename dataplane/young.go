@@ -36,6 +36,7 @@ func (r *retrier) retryEarly(n *network, now time.Time) {
 		case ok && n.floods(p.ip):
 			r.fanOut(&p, n.groups.receiversOf(p.ip.Dst()))
 		case ok && p.known:
+			p.delivery.Resume()
 			r.dispatch(&p)
 		default:
 			n.ledgers[r.shard].drop(DropNoEndpoint, f.packets)
@@ -46,7 +47,7 @@ func (r *retrier) retryEarly(n *network, now time.Time) {
 
 // reread returns a waiting packet from a port with its current route. ok is false if the port is gone.
 func (n *network) reread(f *sessionFrame) (p packet, ok bool) {
-	p = packet{net: n, src: f.src, frame: f.frame}
+	p = packet{net: n, src: f.src, frame: f.frame, delivery: f.delivery}
 	if p.parse() == nil { // parsed before
 		p.port = n.fib.At(p.ip.Src()).port
 		p.lookup()

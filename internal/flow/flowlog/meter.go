@@ -13,6 +13,7 @@ import (
 //	meter_tcp.go       handshake, bytes and end of a connection
 //	meter_table.go     the open flows and their limit
 //	meter_report.go    when a flow enters the log
+//	meter_delivery.go  datagrams that the switch drops
 //	meter_name.go      the TLS name of a server outside, and the decision about it
 //	meter_handover.go  flows that began before the meter
 //
@@ -57,19 +58,16 @@ func NewMeter(log *Log, namer Namer) *Meter {
 	return m
 }
 
-// Out counts an IP packet from the port. b has at least its headers.
-func (m *Meter) Out(b []byte) {
-	if m != nil {
-		m.count(b, flowtrack.Out, netip.Addr{})
-	}
-}
+// Out counts an IP packet from the port. b has at least its headers. The result is nil, unless the packet is a datagram
+// of a flow that has no verdict yet.
+func (m *Meter) Out(b []byte) *Delivery { return m.OutVia(b, netip.Addr{}) }
 
-// OutVia is like Out for a packet that goes to the endpoint nextHop, although that was not given its destination. The log
-// names that endpoint as the server.
-func (m *Meter) OutVia(b []byte, nextHop netip.Addr) {
-	if m != nil {
-		m.count(b, flowtrack.Out, nextHop)
+// OutVia is like Out for a packet that is routed via the endpoint nextHop. The log names that endpoint as the server.
+func (m *Meter) OutVia(b []byte, nextHop netip.Addr) *Delivery {
+	if m == nil {
+		return nil
 	}
+	return m.count(b, flowtrack.Out, nextHop)
 }
 
 // In is like Out for a packet to the port.
@@ -122,21 +120,22 @@ func (m *Meter) tableOf(k *key) *table {
 	return &m.tables[(h^h>>1^h>>5)%numTables] // Linux gives clients even ports
 }
 
-func (m *Meter) count(b []byte, dir flowtrack.Direction, nextHop netip.Addr) {
+func (m *Meter) count(b []byte, dir flowtrack.Direction, nextHop netip.Addr) *Delivery {
 	p := packet{nextHop: nextHop}
 	if !p.Parse(b) {
-		return
+		return nil
 	}
 	if !p.HasPorts() {
 		m.icmp(&p.Parsed, dir)
-		return
+		return nil
 	}
 	p.setKey(dir)
-	if t := m.tableOf(&p.key); p.key.IsTCP() {
-		t.segment(&p)
-	} else {
-		t.datagram(&p)
+	t := m.tableOf(&p.key)
+	if !p.key.IsTCP() {
+		return t.datagram(&p)
 	}
+	t.segment(&p)
+	return nil
 }
 
 // Codes of "destination unreachable" (RFC 792, RFC 1812 §5.2.7.1).

@@ -26,7 +26,7 @@ func (t *table) reportLocked(k key, f *flow, when occasion) {
 	case opening, unnamed:
 		switch {
 		case when == eachSecond && f.awaitsHello(k, t.clock-f.began):
-		case f.answered(), !k.IsTCP() && waited(udpPatience):
+		case f.answered(), !k.IsTCP() && waited(udpPatience) && !f.delivery.isFailing():
 			t.countLocked(k, f, OK)
 		case waited(patience):
 			t.countLocked(k, f, NoAnswer)

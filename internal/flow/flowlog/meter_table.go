@@ -40,6 +40,7 @@ type flow struct {
 	began, last int64  // by the table's clock
 	isn         uint32
 	streams     [2]stream // of TCP, by direction
+	delivery    Delivery  // of UDP
 	progress    flowtrack.Progress
 	opener      flowtrack.Opener
 	state       state
@@ -117,7 +118,7 @@ func (t *table) evictLocked() {
 }
 
 // datagram counts a UDP datagram, or several of one flow.
-func (t *table) datagram(p *packet) {
+func (t *table) datagram(p *packet) *Delivery {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	f := t.flows[p.key]
@@ -130,6 +131,11 @@ func (t *table) datagram(p *packet) {
 	f.last = t.clock
 	f.progress |= flowtrack.Sent(p.dir, 0)
 	f.bytes += uint64(p.DataLen())
+	if f.state != opening && f.state != unnamed {
+		return nil
+	}
+	f.delivery.sent++
+	return &f.delivery
 }
 
 // unreachable handles an ICMP error about a flow.

@@ -99,6 +99,20 @@ func (b *bench) open() (n int) {
 	return n
 }
 
+// A flow without an answer fails if the switch stops most of its datagrams.
+func TestStoppedDatagrams(t *testing.T) {
+	for stopped, want := range []string{"out 80 ok 1 30", "out 80 ok 1 30", "out 80 no-answer 1 0", "out 80 no-answer 1 0"} {
+		b := newBench(t)
+		for i := range 3 {
+			if d := b.Out(datagram(client, server, 10)); i < stopped {
+				d.Stop()
+			}
+		}
+		b.Close()
+		b.expect(want)
+	}
+}
+
 // Segments that are repeated and reordered, with sequence numbers that wrap, on one pair of ports.
 func TestBytesAreThoseOfTheStream(t *testing.T) {
 	b, random, total := newBench(t), rand.New(rand.NewPCG(3, 4)), 0
