@@ -70,6 +70,15 @@ func (l *backlogLab) turn() {
 	l.worker.handle(events[:max(n, 0)])
 }
 
+// fillBacklog sends count bulk datagrams, and runs the worker until some of them are in its backlog.
+func (l *backlogLab) fillBacklog(count int) {
+	l.sandbox.port.writers[0].history.sparseAt = time.Now().Add(time.Hour)
+	l.flow()(bulkDatagram, count)
+	for len(l.worker.backlog.frames) == 0 {
+		l.turn()
+	}
+}
+
 // finish runs the worker until it has forwarded all datagrams.
 func (l *backlogLab) finish() {
 	for len(l.forwarded) < int(l.sent) {
@@ -150,11 +159,7 @@ func TestBacklogLimit(t *testing.T) {
 // After a sparse flow's packet the backlog leaves frame by frame, and then in batches again.
 func TestShortTurnsEnd(t *testing.T) {
 	l := newBacklogLab(t)
-	l.sandbox.port.writers[0].history.sparseAt = time.Now().Add(time.Hour)
-	l.flow()(bulkDatagram, 30)
-	for len(l.worker.backlog.frames) == 0 {
-		l.turn()
-	}
+	l.fillBacklog(30)
 	l.worker.backlog.shortTurns = 2
 	for i, want := range []int{1, 1, bulkBatch} {
 		before := len(l.forwarded)
@@ -183,11 +188,7 @@ func TestReadAheadEndsWithItsTurn(t *testing.T) {
 // The backlog of a port that is closed counts as dropped, and no later port gets it.
 func TestBacklogOfClosedPort(t *testing.T) {
 	l := newBacklogLab(t)
-	l.sandbox.port.writers[0].history.sparseAt = time.Now().Add(time.Hour)
-	l.flow()(bulkDatagram, 30)
-	for len(l.worker.backlog.frames) == 0 {
-		l.turn()
-	}
+	l.fillBacklog(30)
 	forwarded := len(l.forwarded)
 	l.sandbox.port.Close()
 	l.sandbox.open("net")

@@ -122,9 +122,9 @@ func TestHeldHelloWaitsForSocket(t *testing.T) {
 	defer unix.Close(fds[0])
 	unix.SetsockoptInt(fds[0], unix.SOL_SOCKET, unix.SO_SNDBUF, 0)
 	p := hostPair{hello: &helloCheck{decided: true, pending: make([]byte, 60000)}}
-	n, err := p.uploadHello(fds[0])
+	n, err := p.upload(fds[0])
 	prints(t, "at a full socket", "60000 true", n+len(p.hello.pending), errors.Is(err, errSocketWaits))
 	unix.Close(fds[1])
-	_, isWriteError := errors.AsType[splice.WriteError](second(p.uploadHello(fds[0])))
+	_, isWriteError := errors.AsType[splice.WriteError](second(p.upload(fds[0])))
 	prints(t, "at a closed socket", "true", isWriteError)
 }

@@ -201,8 +201,7 @@ func (h *hostPort) listen(addr netip.Addr) (err error) {
 		err = fmt.Errorf("protocol %s is not supported: publish tcp or udp", h.port.Protocol)
 	}
 	if err != nil {
-		h.owner.sockets.Add(-1)
-		budget.PortSockets.Add(-1)
+		h.owner.addSockets(-1)
 	}
 	return err
 }
@@ -295,8 +294,7 @@ func (h *hostPort) close() {
 		for _, r := range h.relays {
 			r.close()
 		}
-		h.owner.sockets.Add(-int64(len(h.listeners) + len(h.relays)))
-		budget.PortSockets.Add(-int64(len(h.listeners) + len(h.relays)))
+		h.owner.addSockets(-len(h.listeners) - len(h.relays))
 		h.owner.served.closed(h)
 	})
 }

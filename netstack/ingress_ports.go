@@ -35,15 +35,20 @@ type HostPorts struct {
 
 var errTooManyPorts = errors.New("the node has too many published ports open")
 
-// takeSocket counts a socket that is about to be opened, unless the ports have all that they may.
+// addSockets counts sockets for the node and for its process, and returns the node's sum.
+func (t *HostPorts) addSockets(n int) int {
+	budget.PortSockets.Add(int64(n))
+	return int(t.sockets.Add(int64(n)))
+}
+
+// takeSocket counts a socket that is about to be opened. It fails if the ports have reached their limit.
 func (t *HostPorts) takeSocket() error {
 	files := budget.MaxDescriptors()
 	limit := cmp.Or(t.maxSockets, budget.MaxPortSockets(files))
-	if t.sockets.Add(1) <= int64(limit) {
-		budget.PortSockets.Add(1)
+	if t.addSockets(1) <= limit {
 		return nil
 	}
-	t.sockets.Add(-1)
+	t.addSockets(-1)
 	return fmt.Errorf("%w: its limit of %d open files allows them %d sockets: publish fewer, or raise that limit (ulimit -Hn)", errTooManyPorts, files, limit)
 }
 

@@ -328,8 +328,8 @@ func TestIngressTooManyPorts(t *testing.T) {
 		}
 		return open
 	}
-	update := func() { i.Update(l.publish()) }
-	for _, step := range []func(){update, func() { i.retry() }, update} {
+	update, retry := func() { i.Update(l.publish()) }, func() { i.retry() }
+	for _, step := range []func(){update, retry, update, retry} {
 		step()
 		if got, want := open(), []uint16{first, first, ports[0].Published}; !slices.Equal(got, want) {
 			t.Errorf("open ports %v, want %v", got, want)

@@ -1,14 +1,12 @@
 package netstack
 
 import (
-	"cmp"
 	"errors"
 	"io"
 	"sync/atomic"
 
 	"github.com/ovnd/ovnd/internal/policy/allowlist"
 	"github.com/ovnd/ovnd/internal/proxy/clienthello"
-	"github.com/ovnd/ovnd/internal/proxy/splice"
 )
 
 var errUnlistedName = errors.New("the TLS name is not among the task's allowed hosts")
@@ -52,25 +50,20 @@ func (h *helloCheck) read(b []byte) {
 // holds reports whether the pending bytes have to wait for the rest of the ClientHello.
 func (h *helloCheck) holds() bool { return !h.decided && h.pass.HoldsHello() }
 
-// uploadHello is upload while there is a helloCheck.
-func (p *hostPair) uploadHello(fd int) (n int, err error) {
-	h, w := p.hello, &p.writer
-	*w = fdWriter{fd: fd, pair: &p.Pair}
+// uploadHello copies from the endpoint to p.writer through the helloCheck.
+func (p *hostPair) uploadHello() (n int, err error) {
+	h := p.hello
 	if len(h.pending) > 0 && !h.holds() {
-		n, _ = w.Write(h.pending) // w has the error
+		n, _ = p.writer.Write(h.pending) // the writer keeps the error
 		h.pending = h.pending[n:]
 	} else {
 		n, err = readEndpoint(p.ep, h)
 	}
 	switch {
-	case h.denied:
-		return 0, errUnlistedName
-	case w.err != nil:
-		return n, splice.WriteError{Err: w.err}
-	case errors.Is(err, io.EOF) && len(h.pending) > 0: // a part of a ClientHello may have a name too
+	case h.denied, errors.Is(err, io.EOF) && len(h.pending) > 0: // a part of a ClientHello may have a name too
 		return 0, errUnlistedName
 	case h.decided && len(h.pending) == 0:
 		p.hello = nil
 	}
-	return n, cmp.Or(w.waits, err)
+	return n, err
 }

@@ -70,18 +70,21 @@ func (p *hostPair) release() {
 type mover func(fd int) (n int, err error)
 
 // upload is the [mover] from the endpoint to the socket.
-func (p *hostPair) upload(fd int) (int, error) {
-	if p.hello != nil {
-		return p.uploadHello(fd)
-	}
+func (p *hostPair) upload(fd int) (n int, err error) {
 	w := &p.writer
 	*w = fdWriter{fd: fd, pair: &p.Pair, limit: p.limit}
-	n, err := readEndpoint(p.ep, w)
-	if near, ok := p.A.(*stackConn); ok {
-		err = near.readError(err)
+	if p.hello != nil {
+		if n, err = p.uploadHello(); errors.Is(err, errUnlistedName) {
+			return 0, err
+		}
+	} else {
+		n, err = readEndpoint(p.ep, w)
+		if near, ok := p.A.(*stackConn); ok {
+			err = near.readError(err)
+		}
+		p.Copied(n)
+		p.sent.Moved(n)
 	}
-	p.Copied(n)
-	p.sent.Moved(n)
 	if w.err != nil {
 		return n, splice.WriteError{Err: w.err}
 	}
