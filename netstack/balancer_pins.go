@@ -3,7 +3,6 @@ package netstack
 import (
 	"net/netip"
 	"sync/atomic"
-	"time"
 
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/model/directory"
@@ -14,7 +13,7 @@ import (
 // the client. So it has to know the flow's backend, even before the balancer gets the first packet.
 
 // pinTimeout is how long a pin outlives the last question for it. TCP repeats a segment sooner.
-const pinTimeout = 3 * time.Minute
+const pinTimeout = udpflow.IdleTimeout
 
 // A pinKey identifies a proxied flow by what its client sees.
 type pinKey struct {

@@ -8,13 +8,14 @@ import (
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/flow/flowfile"
 	"github.com/ovnd/ovnd/internal/udp/datagram"
+	"github.com/ovnd/ovnd/internal/udp/udpflow"
 )
 
 const (
 	// backendWait is how long a saved flow waits for gossip to announce its backend. Then it takes another one.
 	backendWait = 5 * time.Second
 	// savedLife is how long a saved flow waits for its client, as long as an idle flow lives.
-	savedLife = 3 * time.Minute
+	savedLife = udpflow.IdleTimeout
 	// stateAnswered is the saved state of a flow that its backend has answered. Version 0.11 writes 0, and ignores the state.
 	stateAnswered = 1
 )

@@ -92,7 +92,7 @@ func (c *EgressConfig) setDefaults() {
 	c.MaxFlows = cmp.Or(c.MaxFlows, min(udpflow.MaxPartFlows, budget.MaxDescriptors()/4)) // idle flows keep theirs for minutes
 	c.VXLANPort = cmp.Or(c.VXLANPort, encap.VXLANPort)
 	c.DialTimeout = cmp.Or(c.DialTimeout, 30*time.Second)
-	c.FlowTimeout = cmp.Or(c.FlowTimeout, 3*time.Minute)
+	c.FlowTimeout = cmp.Or(c.FlowTimeout, udpflow.IdleTimeout)
 	c.Log = cmp.Or(c.Log, slog.New(slog.DiscardHandler))
 	if c.Refuse == nil {
 		c.Refuse = func(netip.Addr) bool { return false }

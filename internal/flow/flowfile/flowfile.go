@@ -16,7 +16,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/encap"
-	"github.com/ovnd/ovnd/internal/udp/udpflow"
 )
 
 // The flow file has a header and a slot for each flow. It is mapped into memory, so saving a
@@ -37,9 +36,9 @@ const (
 	portsAt  = addrsAt + 3*16
 	slotSize = 72
 
-	// maxSlots leaves room for the flows of the previous process beside the full tables of the data plane and of UDP.
+	// maxSlots leaves room for the flows of the previous process beside the full tables of package vip and of udpflow.
 	// Earlier releases use only the first 131,072.
-	maxSlots = 2 * (65536 + udpflow.MaxFlows)
+	maxSlots = 2 * (65536 + 32768)
 	fileSize = headerSize + maxSlots*slotSize
 )
 

@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/ovnd/ovnd/internal/flow/flowtrack"
 	"github.com/ovnd/ovnd/internal/proc/budget"
 	"github.com/ovnd/ovnd/internal/wait/wakeup"
 )
@@ -16,8 +17,8 @@ const (
 	MaxFlows = 32 << 10
 	// MaxPartFlows limits the flows of one [Table], and all flows that have a socket.
 	MaxPartFlows = 16 << 10
-	// unansweredTimeout ends a flow that has had no answer. RFC 4787 REQ-5 requires two minutes.
-	unansweredTimeout = 2 * time.Minute
+	// IdleTimeout ends a silent flow that has had an answer.
+	IdleTimeout = flowtrack.AnsweredTimeout * time.Second
 )
 
 // The process's table has two pools, because descriptors are scarcer than memory. An idle flow keeps its
@@ -30,7 +31,7 @@ var (
 // NewShared returns an empty part of the process's table. Its flows expire by themselves. Without a limit in cfg it
 // has MaxPartFlows.
 func NewShared[K comparable, F Flow](cfg Config[K]) *Table[K, F] {
-	cfg.Limit, cfg.UnansweredTimeout = cmp.Or(cfg.Limit, MaxPartFlows), cmp.Or(cfg.UnansweredTimeout, unansweredTimeout)
+	cfg.Limit, cfg.UnansweredTimeout = cmp.Or(cfg.Limit, MaxPartFlows), cmp.Or(cfg.UnansweredTimeout, flowtrack.UnansweredTimeout*time.Second)
 	t := NewTable[K, F](cfg)
 	t.pool = plainFlows
 	return t
