@@ -18,7 +18,6 @@ import (
 	"github.com/ovnd/ovnd/internal/stacklink"
 	"github.com/ovnd/ovnd/internal/udp/datagram"
 	"github.com/ovnd/ovnd/internal/udp/udpflow"
-	"github.com/ovnd/ovnd/internal/udp/udprelay"
 )
 
 // UDP to a VIP is translated in both directions (NAT): a backend gets the client's
@@ -342,7 +341,7 @@ func (b *Balancer) newFlow(key flowKey, a *selection) (*flow, error) {
 func (b *Balancer) retire(old, next *flow) {
 	b.udp.file.Remove(old) // the next process needs only the new backend
 	for f, n := old, 1; f != nil; f, n = f.previous.Load(), n+1 {
-		if n == udprelay.MaxPrevious {
+		if n == udpflow.MaxPrevious {
 			f.previous.Swap(nil).Close()
 		}
 	}

@@ -26,7 +26,7 @@ import (
 	"github.com/ovnd/ovnd/internal/stacklink"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/internal/udp/datagram"
-	"github.com/ovnd/ovnd/internal/udp/udprelay"
+	"github.com/ovnd/ovnd/internal/udp/udpflow"
 )
 
 // serveUDP answers datagrams at a port of h with the result of answer.
@@ -376,7 +376,7 @@ func TestUDPWithoutFreePort(t *testing.T) {
 func TestUDPFlowKeepsFewPreviousBackends(t *testing.T) {
 	l := newLAN(t)
 	var hosts []*host
-	for i := range udprelay.MaxPrevious + 2 {
+	for i := range udpflow.MaxPrevious + 2 {
 		hosts = append(hosts, l.addBackend(fmt.Sprint("10.10.0.", 11+i)))
 		l.publish()
 		must(l.b.openFlow(flowKey{hosts[0].at(1), netip.AddrPortFrom(vipA, 53)}))

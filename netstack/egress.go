@@ -27,7 +27,6 @@ import (
 	"github.com/ovnd/ovnd/internal/proxy/clientaddr"
 	"github.com/ovnd/ovnd/internal/stacklink"
 	"github.com/ovnd/ovnd/internal/udp/udpflow"
-	"github.com/ovnd/ovnd/internal/udp/udprelay"
 	"github.com/ovnd/ovnd/internal/wait/wakeup"
 )
 
@@ -125,8 +124,8 @@ type Egress struct {
 	inward  stackDialer // to sandboxes
 	local   localDialer // to sandboxes that support it
 	conns   *connTable[*egressConn]
-	flows   *udprelay.Relay[egressFlowKey, *egressFlow] // UDP and ping
-	calls   *udprelay.Relay[egressFlowKey, *egressFlow] // UDP from published ports, which needs no socket
+	flows   *udpflow.Relay[egressFlowKey, *egressFlow] // UDP and ping
+	calls   *udpflow.Relay[egressFlowKey, *egressFlow] // UDP from published ports, which needs no socket
 	open    func(protocol uint8, from *clientaddr.Source, to netip.AddrPort) (*datagramSocket, error)
 	source  *clientaddr.Source // of a [Host]; else nil
 	// isRouter is false for a [Host], which traceroute does not see as a hop.
@@ -225,9 +224,9 @@ func newEgress(cfg EgressConfig) (*Egress, error) {
 	e.inward = stackDialer{timeout: inwardDialTimeout, keepAlive: keepAliveIdle, done: e.ctx.Done()}
 	e.conns = newConnTable[*egressConn](cfg.MaxDials, cfg.MaxConnections)
 	limits := udpflow.Config[egressFlowKey]{ClientOf: egressFlowKey.sandbox, PortOf: egressFlowKey.server, IdleTimeout: cfg.FlowTimeout}
-	e.calls = udprelay.New[egressFlowKey, *egressFlow](e.ctx, limits, cfg.Drops)
+	e.calls = udpflow.NewRelay[egressFlowKey, *egressFlow](e.ctx, limits, cfg.Drops)
 	limits.Limit = cfg.MaxFlows
-	e.flows = udprelay.New[egressFlowKey, *egressFlow](e.ctx, limits, cfg.Drops)
+	e.flows = udpflow.NewRelay[egressFlowKey, *egressFlow](e.ctx, limits, cfg.Drops)
 	var err error
 	if e.loop, err = startLoop(cfg.MTU, cfg.Send, cfg.Poll, e.openFlowOf); err != nil {
 		return nil, fmt.Errorf("egress: %w", err)

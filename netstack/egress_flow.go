@@ -15,7 +15,6 @@ import (
 	"github.com/ovnd/ovnd/internal/stacklink"
 	"github.com/ovnd/ovnd/internal/udp/datagram"
 	"github.com/ovnd/ovnd/internal/udp/udpflow"
-	"github.com/ovnd/ovnd/internal/udp/udprelay"
 )
 
 // An egressFlowKey identifies a flow by the addresses of both ends. For pings the
@@ -32,7 +31,7 @@ func (k egressFlowKey) server() netip.AddrPort { return k.to }
 // An egressFlow forwards datagrams between a port of a sandbox and one outside, through
 // a socket of the host.
 type egressFlow struct {
-	udprelay.Flow
+	udpflow.RelayFlow
 	e         *Egress
 	key       egressFlowKey
 	target    netip.AddrPort // key.to, as the host knows it
@@ -131,7 +130,7 @@ func egressDrop(err error) drops.Reason {
 		return drops.FlowsFull
 	case errors.Is(err, errEgressRefused):
 		return drops.EgressRefused
-	case errors.Is(err, unix.EAGAIN), errors.Is(err, unix.ENOBUFS), errors.Is(err, udprelay.ErrQueueFull):
+	case errors.Is(err, unix.EAGAIN), errors.Is(err, unix.ENOBUFS), errors.Is(err, udpflow.ErrQueueFull):
 		return drops.SocketFull
 	case errors.Is(err, unix.EMSGSIZE):
 		return drops.TooBig
@@ -165,7 +164,7 @@ func (e *Egress) reportError(key egressFlowKey, seq uint16, err error) {
 
 // flow returns the flow for key, and opens one if there is none.
 func (e *Egress) flow(key egressFlowKey) (*egressFlow, error) {
-	for _, open := range []*udprelay.Relay[egressFlowKey, *egressFlow]{e.flows, e.calls} {
+	for _, open := range []*udpflow.Relay[egressFlowKey, *egressFlow]{e.flows, e.calls} {
 		if f, ok := open.Get(key); ok {
 			return f, nil
 		}

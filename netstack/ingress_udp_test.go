@@ -22,7 +22,6 @@ import (
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/internal/udp/datagram"
 	"github.com/ovnd/ovnd/internal/udp/udpflow"
-	"github.com/ovnd/ovnd/internal/udp/udprelay"
 )
 
 // listenUDP opens a socket that the test reads and writes itself.
@@ -324,7 +323,7 @@ func TestPublishedUDPNamesItsDrops(t *testing.T) {
 	r, one, client := f.open.relays[0], datagram.One([]byte("x")), datagram.Route{Peer: netip.AddrPortFrom(loopback, freePort(t))}
 	must(r.open(client)).AnswerLost(one, syscall.EAGAIN)
 	r.lost(client, one, udpflow.ErrFull)
-	r.lost(client, one, udprelay.ErrQueueFull)
+	r.lost(client, one, udpflow.ErrQueueFull)
 	r.forward(nil, client, datagram.One(make([]byte, datagram.MaxSize4+1)))
 	f.shutdown()
 	r.forward(nil, client, one)

@@ -14,7 +14,6 @@ import (
 	"github.com/ovnd/ovnd/internal/proc/budget"
 	"github.com/ovnd/ovnd/internal/udp/datagram"
 	"github.com/ovnd/ovnd/internal/udp/udpflow"
-	"github.com/ovnd/ovnd/internal/udp/udprelay"
 )
 
 const relayDialTimeout = time.Second
@@ -25,7 +24,7 @@ type udpRelay struct {
 	port    *hostPort
 	socket  *datagram.Socket
 	at      []netip.Addr // where it listens: two addresses for both families
-	flows   *udprelay.Relay[datagram.Route, *relayFlow]
+	flows   *udpflow.Relay[datagram.Route, *relayFlow]
 	unwatch func() // ends the counting of the socket's drops
 
 	mu    sync.RWMutex
@@ -34,7 +33,7 @@ type udpRelay struct {
 
 // A relayFlow is one flow, with its counter in the flow log.
 type relayFlow struct {
-	udprelay.Flow
+	udpflow.RelayFlow
 	relay   *udpRelay
 	route   datagram.Route
 	counter atomic.Pointer[flowlog.Conn] // may be nil
@@ -43,7 +42,7 @@ type relayFlow struct {
 func newUDPRelay(h *hostPort, socket *datagram.Socket, at ...netip.Addr) *udpRelay {
 	limits := udpflow.Config[datagram.Route]{ClientOf: func(r datagram.Route) netip.Addr { return r.Peer.Addr() }}
 	return &udpRelay{
-		port: h, socket: socket, at: at, flows: udprelay.New[datagram.Route, *relayFlow](context.Background(), limits, h.drops),
+		port: h, socket: socket, at: at, flows: udpflow.NewRelay[datagram.Route, *relayFlow](context.Background(), limits, h.drops),
 		unwatch: h.drops.WatchSocket(drops.SocketOverflow, socket),
 	}
 }
@@ -96,7 +95,7 @@ func (r *udpRelay) open(client datagram.Route) (*relayFlow, error) {
 }
 
 // dial connects the client to a backend. That waits only just after an upgrade, when no client has one.
-func (f *relayFlow) dial(ctx context.Context) (udprelay.Conn, error) {
+func (f *relayFlow) dial(ctx context.Context) (udpflow.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, relayDialTimeout)
 	defer cancel()
 	far, counter, err := f.relay.port.connect(ctx, outsider{addr: f.route.Peer, to: f.route.Local.Addr})
@@ -112,7 +111,7 @@ func (r *udpRelay) lost(client datagram.Route, run datagram.Run, err error) {
 		why = drops.PublishedDenied
 	case errors.Is(err, udpflow.ErrFull):
 		why = drops.PublishedFlowsFull
-	case budget.IsShortage(err), errors.Is(err, udprelay.ErrQueueFull), errors.Is(err, syscall.EAGAIN):
+	case budget.IsShortage(err), errors.Is(err, udpflow.ErrQueueFull), errors.Is(err, syscall.EAGAIN):
 		why = drops.PublishedShortage
 	default:
 		r.port.log.Debug("datagram to a published port dropped", "port", r.port.port.Published, "client", client.Peer, "error", err)

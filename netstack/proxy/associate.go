@@ -16,7 +16,6 @@ import (
 	"github.com/ovnd/ovnd/internal/proxy/serving"
 	"github.com/ovnd/ovnd/internal/udp/datagram"
 	"github.com/ovnd/ovnd/internal/udp/udpflow"
-	"github.com/ovnd/ovnd/internal/udp/udprelay"
 )
 
 const maxFlows = 256 // destinations of an association
@@ -28,8 +27,8 @@ type association struct {
 	dialer Dialer
 	socket *datagram.Socket
 	sender sender
-	client atomic.Pointer[netip.AddrPort]          // the client's source address; nil: not known yet
-	flows  *udprelay.Relay[string, *udprelay.Flow] // by destination
+	client atomic.Pointer[netip.AddrPort]             // the client's source address; nil: not known yet
+	flows  *udpflow.Relay[string, *udpflow.RelayFlow] // by destination
 }
 
 // associate serves UDP ASSOCIATE. want is the address from which the client will send
@@ -60,7 +59,7 @@ func (s *Server) associate(ctx context.Context, c *client, dialer Dialer, want s
 	}
 	a := &association{
 		s: s, dialer: dialer, socket: datagram.Adopt(relay), sender: sender,
-		flows: udprelay.New[string, *udprelay.Flow](ctx, udpflow.Config[string]{Limit: maxFlows}, s.cfg.Drops),
+		flows: udpflow.NewRelay[string, *udpflow.RelayFlow](ctx, udpflow.Config[string]{Limit: maxFlows}, s.cfg.Drops),
 	}
 	unwatch := s.cfg.Drops.WatchSocket(drops.SocketOverflow, relay)
 	var receiving sync.WaitGroup
@@ -98,7 +97,7 @@ func (a *association) forward(out *datagram.Batch, from netip.AddrPort, r datagr
 		return
 	}
 	r.Data, r.Size = payload, len(payload)
-	if f, err := a.flows.Flow(addr, func() (*udprelay.Flow, error) { return a.newFlow(addr), nil }); err == nil {
+	if f, err := a.flows.Flow(addr, func() (*udpflow.RelayFlow, error) { return a.newFlow(addr), nil }); err == nil {
 		f.Receive(out, r)
 	} else {
 		a.lost(r, err)
@@ -106,9 +105,9 @@ func (a *association) forward(out *datagram.Batch, from netip.AddrPort, r datagr
 }
 
 // newFlow returns a flow to a destination.
-func (a *association) newFlow(addr string) *udprelay.Flow {
+func (a *association) newFlow(addr string) *udpflow.RelayFlow {
 	answers := &socksAnswers{association: a}
-	dial := func(ctx context.Context) (udprelay.Conn, error) {
+	dial := func(ctx context.Context) (udpflow.Conn, error) {
 		far, err := a.dialer.DialContext(ctx, "udp", addr)
 		if err != nil {
 			a.s.cfg.Log.Debug("proxy forwards no datagrams", "to", addr, "error", err) // SOCKS has no message for this
@@ -117,7 +116,7 @@ func (a *association) newFlow(addr string) *udprelay.Flow {
 		answers.head = appendDatagramHead(make([]byte, 0, datagramHead), serving.AddrPort(far.RemoteAddr()))
 		return far, nil
 	}
-	return &udprelay.Flow{
+	return &udpflow.RelayFlow{
 		Dial: dial, Client: answers, Lost: a.lost,
 		AnswerLost: func(r datagram.Run, _ error) { a.s.cfg.Drops.Add(drops.ProxyAnswer, r.Count()) },
 	}
@@ -152,7 +151,7 @@ func dropReason(r datagram.Run, err error) drops.Reason {
 	switch {
 	case errors.Is(err, udpflow.ErrFull):
 		return drops.ProxyFlowsFull
-	case errors.Is(err, udprelay.ErrQueueFull):
+	case errors.Is(err, udpflow.ErrQueueFull):
 		return drops.ProxyQueueFull
 	case r.Size > datagram.MaxSize4:
 		return drops.Oversize

@@ -14,7 +14,6 @@ import (
 	"github.com/ovnd/ovnd/internal/packet/drops"
 	"github.com/ovnd/ovnd/internal/udp/datagram"
 	"github.com/ovnd/ovnd/internal/udp/udpflow"
-	"github.com/ovnd/ovnd/internal/udp/udprelay"
 )
 
 const (
@@ -30,7 +29,7 @@ const dropUser = "its socket does not belong to a process of this user, or was c
 
 // A forwardFlow is the flow of one client port.
 type forwardFlow struct {
-	udprelay.Flow
+	udpflow.RelayFlow
 	checked atomic.Int64 // when the client's user was last looked up, in Unix nanoseconds
 }
 
@@ -38,8 +37,8 @@ type forwardFlow struct {
 type udpForward struct {
 	*Forward
 	socket *net.UDPConn
-	relay  *datagram.Socket                              // of socket
-	flows  *udprelay.Relay[netip.AddrPort, *forwardFlow] // by client
+	relay  *datagram.Socket                             // of socket
+	flows  *udpflow.Relay[netip.AddrPort, *forwardFlow] // by client
 
 	mu       sync.Mutex
 	dropped  map[string]uint64    // by reason
@@ -52,7 +51,7 @@ type udpForward struct {
 func (f *Forward) ServeUDP(ctx context.Context, socket *net.UDPConn) error {
 	f.init()
 	u := &udpForward{Forward: f, socket: socket, relay: datagram.Adopt(socket), dropped: make(map[string]uint64), reported: make(map[string]time.Time)}
-	u.flows = udprelay.New[netip.AddrPort, *forwardFlow](ctx, udpflow.Config[netip.AddrPort]{}, f.Drops)
+	u.flows = udpflow.NewRelay[netip.AddrPort, *forwardFlow](ctx, udpflow.Config[netip.AddrPort]{}, f.Drops)
 	defer u.logDrops()
 	defer u.flows.Close()
 	unwatch := f.Drops.WatchSocket(drops.SocketOverflow, socket)
@@ -97,8 +96,8 @@ func (u *udpForward) admits(from netip.AddrPort) bool {
 // newFlow returns the flow of one client port.
 func (u *udpForward) newFlow(client datagram.Route) *forwardFlow {
 	u.conns.active.Add(1)
-	return &forwardFlow{Flow: udprelay.Flow{
-		Dial:   func(ctx context.Context) (udprelay.Conn, error) { return u.Dial(ctx) },
+	return &forwardFlow{RelayFlow: udpflow.RelayFlow{
+		Dial:   func(ctx context.Context) (udpflow.Conn, error) { return u.Dial(ctx) },
 		Lost:   u.lost,
 		Client: u.relay.To(client), AnswerLost: func(r datagram.Run, _ error) { u.Drops.Add(drops.ProxyAnswer, r.Count()) },
 		Ended: func() { u.conns.active.Add(-1) },

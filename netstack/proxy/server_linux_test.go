@@ -23,7 +23,6 @@ import (
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/internal/udp/datagram"
 	"github.com/ovnd/ovnd/internal/udp/udpflow"
-	"github.com/ovnd/ovnd/internal/udp/udprelay"
 )
 
 type dialerFunc func() (net.Conn, error)
@@ -300,7 +299,7 @@ func TestForwardReportsEachReasonNowAndThen(t *testing.T) {
 	u := &udpForward{Forward: f, socket: loopbackUDP(t), dropped: map[string]uint64{}, reported: map[string]time.Time{}}
 	bubble.Test(t, func(*testing.T) {
 		for range 3 {
-			for _, err := range []error{udpflow.ErrFull, udprelay.ErrQueueFull, syscall.EMSGSIZE} {
+			for _, err := range []error{udpflow.ErrFull, udpflow.ErrQueueFull, syscall.EMSGSIZE} {
 				u.lost(datagram.One(make([]byte, datagram.MaxSize4+1)), err)
 			}
 			time.Sleep(reportInterval / 2)
@@ -350,11 +349,11 @@ func TestRelaysCountDropsWhileTheyEnd(t *testing.T) {
 	counted, socket := new(drops.Counters), datagram.Adopt(loopbackUDP(t))
 	from, one := netip.MustParseAddrPort("127.0.0.1:1"), datagram.One([]byte("\x00\x00\x00\x03\x01x\x00\x01"))
 	a := &association{
-		s: New(Config{Drops: counted}), sender: sender{host: from.Addr()}, flows: udprelay.New[string, *udprelay.Flow](t.Context(), udpflow.Config[string]{}, nil),
+		s: New(Config{Drops: counted}), sender: sender{host: from.Addr()}, flows: udpflow.NewRelay[string, *udpflow.RelayFlow](t.Context(), udpflow.Config[string]{}, nil),
 	}
 	u := &udpForward{
 		Forward: &Forward{Anybody: true, Drops: counted}, socket: loopbackUDP(t), relay: socket, dropped: map[string]uint64{}, reported: map[string]time.Time{},
-		flows: udprelay.New[netip.AddrPort, *forwardFlow](t.Context(), udpflow.Config[netip.AddrPort]{}, nil),
+		flows: udpflow.NewRelay[netip.AddrPort, *forwardFlow](t.Context(), udpflow.Config[netip.AddrPort]{}, nil),
 	}
 	u.init()
 	a.flows.Close()

@@ -15,7 +15,7 @@ import (
 	"github.com/ovnd/ovnd/internal/packet/drops"
 	"github.com/ovnd/ovnd/internal/proxy/splice"
 	"github.com/ovnd/ovnd/internal/stacklink"
-	"github.com/ovnd/ovnd/internal/udp/udprelay"
+	"github.com/ovnd/ovnd/internal/udp/udpflow"
 )
 
 const (
@@ -33,7 +33,7 @@ type forwarder struct {
 	stack *Stack
 	dial  func(ctx context.Context, network string, port uint16) (net.Conn, error)
 	tcp   *tcp.Forwarder
-	flows *udprelay.Relay[flowKey, *udprelay.Flow]
+	flows *udpflow.Relay[flowKey, *udpflow.RelayFlow]
 
 	conns     atomic.Int64
 	overLimit atomic.Uint64  // SYNs and datagrams refused by a limit
@@ -46,7 +46,7 @@ type forwarder struct {
 // before its handshake completes. ctx is only for the dial. Call Forward at most once.
 func (s *Stack) Forward(dial func(ctx context.Context, network string, port uint16) (net.Conn, error)) {
 	f := &forwarder{stack: s, dial: dial}
-	f.flows = udprelay.New[flowKey, *udprelay.Flow](s.ctx, flowLimits, &f.overflow)
+	f.flows = udpflow.NewRelay[flowKey, *udpflow.RelayFlow](s.ctx, flowLimits, &f.overflow)
 	f.tcp = tcp.NewForwarder(s.stack, stacklink.FirstReceiveBuffer, maxHandshakes, func(r *tcp.ForwarderRequest) {
 		if !s.start(func() { f.serveTCP(r) }) {
 			r.Complete(false)

@@ -10,7 +10,6 @@ import (
 	"github.com/ovnd/ovnd/internal/stacklink"
 	"github.com/ovnd/ovnd/internal/udp/datagram"
 	"github.com/ovnd/ovnd/internal/udp/udpflow"
-	"github.com/ovnd/ovnd/internal/udp/udprelay"
 )
 
 // A flowKey identifies the datagrams between one port of a client and a forwarded port.
@@ -31,15 +30,15 @@ func (s *Stack) openFlowOf(d stacklink.Datagram) datagram.Receiver {
 
 // handleUDP handles the first datagram of a flow, and those that came in fragments.
 func (f *forwarder) handleUDP(d stacklink.Datagram) {
-	flow, err := f.flows.Flow(flowKey{d.From, d.To}, func() (*udprelay.Flow, error) {
+	flow, err := f.flows.Flow(flowKey{d.From, d.To}, func() (*udpflow.RelayFlow, error) {
 		client, port := d.From, d.To.Port()
 		report := func(err error) { // a load balancer moves the flow when it learns that the port is closed
 			if neterr.Is(err, syscall.ECONNREFUSED) {
 				f.stack.udp.Refuse(client, netip.AddrPortFrom(f.stack.addr, port))
 			}
 		}
-		return &udprelay.Flow{
-			Dial:   func(ctx context.Context) (udprelay.Conn, error) { return f.dialPort(ctx, "udp", port) },
+		return &udpflow.RelayFlow{
+			Dial:   func(ctx context.Context) (udpflow.Conn, error) { return f.dialPort(ctx, "udp", port) },
 			Client: f.stack.udp.To(d.To, d.From), AnswerLost: f.lost, Report: report,
 			Lost: func(r datagram.Run, err error) { f.lost(r, err); report(err) },
 		}, nil

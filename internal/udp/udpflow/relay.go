@@ -1,10 +1,4 @@
-// Package udprelay relays datagrams between clients and their destinations, on every system: for
-// egress, published ports, forwards, SOCKS and guests.
-//
-// The caller receives its clients' datagrams, and passes each to the [Flow] of its key. A flow has a connection to
-// the destination, whose answers it passes to the client. Package datagram moves them in batches, and package udpflow
-// has the limits and timeouts.
-package udprelay
+package udpflow
 
 import (
 	"context"
@@ -12,18 +6,24 @@ import (
 	"syscall"
 
 	"github.com/ovnd/ovnd/internal/packet/drops"
-	"github.com/ovnd/ovnd/internal/udp/udpflow"
 )
 
-// An Entry is a pointer to a [Flow], or to a struct that embeds one.
-type Entry interface {
-	udpflow.Flow
-	flow() *Flow
+// This file relays datagrams between clients and their destinations, on every system: for
+// egress, published ports, forwards, SOCKS and guests.
+//
+// The caller receives its clients' datagrams, and passes each to the [RelayFlow] of its key. A flow has a connection to
+// the destination, whose answers it passes to the client. Package datagram moves them in batches, and package udpflow
+// has the limits and timeouts.
+
+// An RelayEntry is a pointer to a [RelayFlow], or to a struct that embeds one.
+type RelayEntry interface {
+	Flow
+	flow() *RelayFlow
 }
 
 // A Relay runs the flows of a table. All methods are safe for concurrent use.
-type Relay[K comparable, F Entry] struct {
-	*udpflow.Table[K, F]
+type Relay[K comparable, F RelayEntry] struct {
+	*Table[K, F]
 	drops  *drops.Counters
 	ctx    context.Context // of dials
 	cancel context.CancelFunc
@@ -33,10 +33,10 @@ type Relay[K comparable, F Entry] struct {
 	stopped bool
 }
 
-// New returns a relay without flows, which the caller must close. ctx is for [Flow.Dial]. overflow
+// NewRelay returns a relay without flows, which the caller must close. ctx is for [RelayFlow.Dial]. overflow
 // counts the answers that the kernel drops at the flows' sockets, and may be nil.
-func New[K comparable, F Entry](ctx context.Context, limits udpflow.Config[K], overflow *drops.Counters) *Relay[K, F] {
-	r := &Relay[K, F]{Table: udpflow.NewShared[K, F](limits), drops: overflow}
+func NewRelay[K comparable, F RelayEntry](ctx context.Context, limits Config[K], overflow *drops.Counters) *Relay[K, F] {
+	r := &Relay[K, F]{Table: NewShared[K, F](limits), drops: overflow}
 	r.ctx, r.cancel = context.WithCancel(ctx)
 	return r
 }
@@ -74,7 +74,7 @@ func (r *Relay[K, F]) background(dial func()) {
 
 // watchSocket counts the drops of a flow's socket until stop is called.
 func (r *Relay[K, F]) watchSocket(socket syscall.Conn) (stop func()) {
-	udpflow.UseSockets(r.Table)
+	UseSockets(r.Table)
 	return r.drops.WatchSocket(drops.SocketOverflow, socket)
 }
 

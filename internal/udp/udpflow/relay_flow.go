@@ -1,4 +1,4 @@
-package udprelay
+package udpflow
 
 import (
 	"bytes"
@@ -10,7 +10,6 @@ import (
 	"syscall"
 
 	"github.com/ovnd/ovnd/internal/udp/datagram"
-	"github.com/ovnd/ovnd/internal/udp/udpflow"
 )
 
 // Limits of the bytes that wait for dials: of one flow, and of the process. A run counts as queueOverhead more.
@@ -31,10 +30,10 @@ type Conn = io.ReadWriteCloser
 // may be called again.
 type mover interface{ ShouldMove() bool }
 
-// A Flow carries the datagrams between one port of a client and one destination. Its creator sets Client, Lost and
+// A RelayFlow carries the datagrams between one port of a client and one destination. Its creator sets Client, Lost and
 // AnswerLost, and either End or Dial. The flow owns the connection.
-type Flow struct {
-	udpflow.Activity
+type RelayFlow struct {
+	Activity
 
 	// End is the connection to the destination, if opening it takes no waiting.
 	End datagram.End
@@ -77,10 +76,10 @@ type Flow struct {
 	err      error // why the flow has ended
 }
 
-func (f *Flow) flow() *Flow { return f }
+func (f *RelayFlow) flow() *RelayFlow { return f }
 
 // start connects a new flow.
-func (f *Flow) start() {
+func (f *RelayFlow) start() {
 	if f.End != nil {
 		f.connected(f.End, nil)
 		return
@@ -96,7 +95,7 @@ func (f *Flow) start() {
 	}
 }
 
-func (f *Flow) dialLocked() {
+func (f *RelayFlow) dialLocked() {
 	f.dialing = true
 	f.relay.background(func() {
 		c, err := f.Dial(f.ctx)
@@ -109,7 +108,7 @@ func (f *Flow) dialLocked() {
 }
 
 // connected takes the result of a dial, and empties the queue.
-func (f *Flow) connected(end datagram.End, err error) {
+func (f *RelayFlow) connected(end datagram.End, err error) {
 	if err != nil {
 		f.finish(err)
 	} else if f.adopt(end) {
@@ -134,7 +133,7 @@ func (f *Flow) connected(end datagram.End, err error) {
 }
 
 // adopt makes end the flow's connection. If the flow has ended, it closes end and returns false.
-func (f *Flow) adopt(end datagram.End) bool {
+func (f *RelayFlow) adopt(end datagram.End) bool {
 	var unwatch func()
 	if socket, ok := end.(syscall.Conn); ok {
 		unwatch = f.relay.watchSocket(socket)
@@ -152,7 +151,7 @@ func (f *Flow) adopt(end datagram.End) bool {
 }
 
 // takeQueue empties the queue. If it was empty, the dial is over, and later datagrams pass it by.
-func (f *Flow) takeQueue() (queue []datagram.Run, ended error) {
+func (f *RelayFlow) takeQueue() (queue []datagram.Run, ended error) {
 	f.mu.Lock()
 	queue, ended = f.queue, f.err
 	allQueued.Add(-int64(f.queued))
@@ -169,7 +168,7 @@ func (f *Flow) takeQueue() (queue []datagram.Run, ended error) {
 }
 
 // Receive implements [datagram.Receiver], for the client's datagrams.
-func (f *Flow) Receive(out *datagram.Batch, r datagram.Run) {
+func (f *RelayFlow) Receive(out *datagram.Batch, r datagram.Run) {
 	f.Sent()
 	switch end, err := f.endFor(r); {
 	case err != nil:
@@ -180,7 +179,7 @@ func (f *Flow) Receive(out *datagram.Batch, r datagram.Run) {
 }
 
 // pass counts a run of either direction, and adds it to a batch.
-func (f *Flow) pass(out *datagram.Batch, to datagram.Sender, r datagram.Run, lost func(datagram.Run, error)) {
+func (f *RelayFlow) pass(out *datagram.Batch, to datagram.Sender, r datagram.Run, lost func(datagram.Run, error)) {
 	if f.Count != nil {
 		f.Count(len(r.Data))
 	}
@@ -188,7 +187,7 @@ func (f *Flow) pass(out *datagram.Batch, to datagram.Sender, r datagram.Run, los
 }
 
 // endFor returns the connection for a client's run, or queues the run and returns nil.
-func (f *Flow) endFor(r datagram.Run) (datagram.End, error) {
+func (f *RelayFlow) endFor(r datagram.Run) (datagram.End, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.err != nil {
@@ -211,7 +210,7 @@ func (f *Flow) endFor(r datagram.Run) (datagram.End, error) {
 }
 
 // moveLocked dials again. The present connection stays open for late answers, until its peer or the flow ends.
-func (f *Flow) moveLocked() {
+func (f *RelayFlow) moveLocked() {
 	f.end.Listen(lateAnswers{answers{f}})
 	if len(f.previous) == MaxPrevious {
 		_ = f.previous[0].Close()
@@ -222,7 +221,7 @@ func (f *Flow) moveLocked() {
 }
 
 // answers is the listener of a flow's connection.
-type answers struct{ f *Flow }
+type answers struct{ f *RelayFlow }
 
 func (a answers) Receive(out *datagram.Batch, r datagram.Run) {
 	f := a.f
@@ -251,9 +250,9 @@ type lateAnswers struct{ answers }
 func (lateAnswers) Fail(error) {}
 
 // Close ends the flow, and removes it from its table. It implements [udpflow.Flow].
-func (f *Flow) Close() { f.finish(udpflow.ErrClosed) }
+func (f *RelayFlow) Close() { f.finish(ErrClosed) }
 
-func (f *Flow) finish(why error) {
+func (f *RelayFlow) finish(why error) {
 	f.remove()
 	f.mu.Lock()
 	if f.err != nil {

@@ -1,4 +1,4 @@
-package udprelay
+package udpflow
 
 import (
 	"bytes"
@@ -12,7 +12,6 @@ import (
 
 	"github.com/ovnd/ovnd/internal/testutil/bubble"
 	"github.com/ovnd/ovnd/internal/udp/datagram"
-	"github.com/ovnd/ovnd/internal/udp/udpflow"
 )
 
 // A fakeConn is a destination that gets datagrams and reports errors on demand.
@@ -46,11 +45,11 @@ func (c *fakeConn) Write(b []byte) (int, error) {
 func (c *fakeConn) Close() error { close(c.closed); return nil }
 
 // start returns a relay with the flow f.
-func start(t *testing.T, f *Flow) *Relay[int, *Flow] {
+func start(t *testing.T, f *RelayFlow) *Relay[int, *RelayFlow] {
 	t.Helper()
-	r := New[int, *Flow](t.Context(), udpflow.Config[int]{Limit: 1}, nil)
+	r := NewRelay[int, *RelayFlow](t.Context(), Config[int]{Limit: 1}, nil)
 	t.Cleanup(r.Close)
-	if _, err := r.Flow(0, func() (*Flow, error) { return f, nil }); err != nil {
+	if _, err := r.Flow(0, func() (*RelayFlow, error) { return f, nil }); err != nil {
 		t.Fatal(err)
 	}
 	return r
@@ -61,7 +60,7 @@ func TestQueue(t *testing.T) {
 	for _, outcome := range []string{"connects", "fails", "is closed"} {
 		bubble.Test(t, func(t *testing.T) {
 			c, dialed, lost := newFakeConn(), make(chan error), 0
-			f := &Flow{
+			f := &RelayFlow{
 				Dial: func(context.Context) (Conn, error) { return c, <-dialed },
 				Lost: func(r datagram.Run, _ error) { lost += r.Count() },
 			}
@@ -110,7 +109,7 @@ func TestICMPErrors(t *testing.T) {
 		for _, test := range []struct{ fragile, byWrite bool }{{false, false}, {false, true}, {true, false}, {true, true}} {
 			bubble.Test(t, func(t *testing.T) {
 				c, reports := newFakeConn(), make(chan error, 2)
-				f := &Flow{End: datagram.EndOf(c), Fragile: test.fragile, Report: func(err error) { reports <- err }}
+				f := &RelayFlow{End: datagram.EndOf(c), Fragile: test.fragile, Report: func(err error) { reports <- err }}
 				r := start(t, f)
 				if test.byWrite {
 					c.writeErr = icmp
@@ -137,7 +136,7 @@ func TestExpiry(t *testing.T) {
 	for brief, want := range map[bool]time.Duration{true: 2 * time.Minute, false: 3 * time.Minute} {
 		bubble.Test(t, func(t *testing.T) {
 			c, ended, begin := newFakeConn(), make(chan struct{}), time.Now()
-			start(t, &Flow{End: datagram.EndOf(c), Brief: brief, Client: datagram.EndOf(newFakeConn()), Ended: func() { close(ended) }})
+			start(t, &RelayFlow{End: datagram.EndOf(c), Brief: brief, Client: datagram.EndOf(newFakeConn()), Ended: func() { close(ended) }})
 			c.reads <- nil
 			<-ended
 			if took := time.Since(begin); took < want || took > want+2*time.Second {
@@ -151,13 +150,13 @@ func TestExpiry(t *testing.T) {
 func TestCloseWaitsForDialAfterCancel(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
-		r, ended := New[int, *Flow](ctx, udpflow.Config[int]{}, nil), false
+		r, ended := NewRelay[int, *RelayFlow](ctx, Config[int]{}, nil), false
 		cancel()
-		f := &Flow{
+		f := &RelayFlow{
 			Dial:  func(ctx context.Context) (Conn, error) { time.Sleep(time.Second); return nil, ctx.Err() },
 			Ended: func() { ended = true },
 		}
-		if _, err := r.Flow(0, func() (*Flow, error) { return f, nil }); err != nil {
+		if _, err := r.Flow(0, func() (*RelayFlow, error) { return f, nil }); err != nil {
 			t.Fatal(err)
 		}
 		r.Close()

@@ -1,4 +1,4 @@
-package flowrows
+package flowlog
 
 import (
 	"fmt"
@@ -12,9 +12,9 @@ func GoesOutside(f *types.Flow) bool {
 	return f.ToKind == types.FlowOutside && (f.FromKind == types.FlowService || f.FromKind == types.FlowContainer)
 }
 
-// Needs returns what a list of allowed hosts needs for a flow. For a row without its node's decision that is a
+// NeedsOf returns what a list of allowed hosts needs for a flow. For a row without its node's decision that is a
 // guess: the name of the server.
-func Needs(f *types.Flow) (needs []policy.Need) {
+func NeedsOf(f *types.Flow) (needs []policy.Need) {
 	if !GoesOutside(f) || f.Verdict == types.VerdictNoName {
 		return nil
 	}
@@ -38,11 +38,11 @@ func protocolOf(f *types.Flow) uint8 {
 	return 0
 }
 
-// Update carries the decision about a flow that has passed over to a service's current list, which may be nil.
+// ApplyList carries the decision about a flow that has passed over to a service's current list, which may be nil.
 // The result is the node's own unless the list has changed since: an audit also covers earlier flows, and an entry
 // that was added is no longer missing. guessed reports that the flow lacks its node's decision.
-func Update(f *types.Flow, list *policy.Hosts, audited bool) (guessed bool) {
-	needs := Needs(f)
+func ApplyList(f *types.Flow, list *policy.Hosts, audited bool) (guessed bool) {
+	needs := NeedsOf(f)
 	if len(needs) == 0 {
 		return false
 	}
