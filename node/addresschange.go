@@ -28,7 +28,7 @@ func (n *Node) watchAddress(ctx context.Context) error {
 		case reason := <-restart:
 			n.log.Info("restarting the node", "reason", reason)
 			if err := (flowBackend{n}).SaveFlows(ctx); err != nil {
-				n.log.Warn("the flow log loses its last seconds", "error", err)
+				n.log.Warn("cannot save the last seconds of the flow log", "error", err)
 			}
 			if err := n.cfg.Moved(); err != nil {
 				n.log.Error("cannot restart the node", "error", err)
@@ -53,6 +53,6 @@ func (n *Node) addressWarnings() []types.Warning {
 	}
 	return []types.Warning{{
 		Code: types.WarnNoAddress, Level: level, Cause: "This machine does not have " + awaited,
-		Remedy: `The node waits for it. If it is gone for good, run "ovnd down", and "ovnd up" with another address, such as --advertise-addr ADDR`,
+		Remedy: `The node waits for that address. If the address is gone for good, run "ovnd down", and "ovnd up" with another address, such as --advertise-addr ADDR`,
 	}}
 }

@@ -125,7 +125,7 @@ func (b swarmBackend) Join(req swarm.JoinRequest) error {
 // Leave implements api.SwarmBackend.
 func (b swarmBackend) Leave(ctx context.Context, force bool) error {
 	if test := b.node.cfg.Test; test.Active() && b.IsManager() {
-		return cerrdefs.ErrPermissionDenied.WithMessage(`the manager of "ovnd test" stays in its swarm, because the command runs there: both end together`)
+		return cerrdefs.ErrPermissionDenied.WithMessage(`the manager of "ovnd test" stays in its swarm, because the test's command runs on it: the swarm ends when the command does`)
 	}
 	if err := b.Cluster.Leave(ctx, force); err != nil {
 		return err

@@ -140,7 +140,7 @@ func fetchVolumes(ctx context.Context, w *backup.Writer, others api.NodeVolumes,
 	}
 	err := others.Fetch(ctx, from, names, pause, func(r io.Reader) error { return w.AddCopies(r, copies) })
 	if errors.Is(err, io.ErrUnexpectedEOF) {
-		return errors.New("it has stopped in the middle of its copy: if it still runs, its log says why")
+		return errors.New("the node has stopped sending in the middle of the copy: if it still runs, its log says why")
 	}
 	return err
 }

@@ -204,7 +204,7 @@ func (c *capturer) describe(t *dataplane.TappedPacket) capture.Packet {
 	switch src, dst, ok := capture.Addrs(inner); {
 	case c.wire:
 	case t.Raw:
-		notes = append(notes, "no VXLAN: a handshake, or from a stranger")
+		notes = append(notes, "not VXLAN: a handshake, or a datagram from an unknown sender")
 	case ok && snap != nil:
 		notes = append(notes, nameOf(snap, src)+" to "+nameOf(snap, dst))
 		if client, ok := clientaddr.ParseOption(inner); ok && t.Drop == "" {

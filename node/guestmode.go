@@ -51,7 +51,7 @@ func (g *guestNode) run(ctx context.Context, ready func()) error {
 		g.client = g.programs.Client()
 	}
 	if closeErr := g.client.Close(); closeErr != nil {
-		g.log.Info("the manager releases this guest's addresses later", "error", closeErr)
+		g.log.Info("cannot release this guest's addresses now: the manager will release them later", "error", closeErr)
 	}
 	return err
 }
@@ -162,7 +162,7 @@ func (g *guestNode) serve(ctx context.Context, s *subsystems, ready func()) erro
 // watchNetwork makes the client check its connection after each change of the machine's network.
 func (g *guestNode) watchNetwork(ctx context.Context) error {
 	if err := netmon.Watch(ctx, func() { g.programs.Client().NetworkChanged() }); err != nil {
-		g.log.Warn("changes of the network are noticed late", "error", err)
+		g.log.Warn("cannot watch this machine's network: the node will notice changes late", "error", err)
 	}
 	return nil
 }

@@ -28,7 +28,7 @@ func (n *Node) keyWarnings() []types.Warning {
 	if statedir.HasUnprintedKey(n.dirs.ClusterDir()) {
 		warnings = append(warnings, types.Warning{
 			Code: types.WarnUnlockKey, Level: types.LevelWarning,
-			Cause:  "The swarm has a new unlock key that no command has printed here, so this manager still starts without that key",
+			Cause:  "The swarm has a new unlock key, but no command on this manager has printed it yet. Until then, this manager can start without that key",
 			Remedy: `Run "ovnd swarm unlock-key" on this manager, and store the key`,
 		})
 	}

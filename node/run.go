@@ -139,7 +139,7 @@ func (n *Node) undoJoin(swarm *subsystem.Subsystem) {
 	ctx, cancel := context.WithTimeout(context.Background(), clusterTimeout)
 	defer cancel()
 	if err := n.cluster.Undo(ctx); err != nil {
-		n.log.Warn("the swarm still lists this node: remove it there with \"ovnd node rm\"", "error", err)
+		n.log.Warn("the swarm still lists this node: remove it on a manager with \"ovnd node rm\"", "error", err)
 	}
 }
 
@@ -185,7 +185,7 @@ func (n *Node) handOver() {
 	ctx, cancel := context.WithTimeout(context.Background(), n.cfg.Sidecar.Drain())
 	defer cancel()
 	if _, err := n.cluster.HandOver(ctx); err != nil {
-		n.log.Info("the other managers will elect a leader", "error", err)
+		n.log.Info("cannot hand the leadership over: the other managers will elect a leader", "error", err)
 	}
 	if g := n.gateway.Load(); g != nil {
 		g.Leave(ctx)

@@ -63,8 +63,8 @@ func TestServerRefuses(t *testing.T) {
 		text   string
 	}{
 		{"no TUN device", valid(), []int{pipeFD(t)}, protocol.NodeRefused, "not a TUN device's"},
-		{"no descriptor", valid(), nil, protocol.NodeRefused, "0 descriptors sent"},
-		{"too few descriptors", queues, []int{pipeFD(t)}, protocol.NodeRefused, "2 descriptors announced, 1 descriptors sent"},
+		{"no descriptor", valid(), nil, protocol.NodeRefused, "but carries 0"},
+		{"too few descriptors", queues, []int{pipeFD(t)}, protocol.NodeRefused, "announces 2 descriptors, but carries 1"},
 		{"another version", other, []int{pipeFD(t)}, protocol.NodeGone, "version " + strconv.Itoa(other.Version)},
 		{"long token", token, []int{pipeFD(t)}, protocol.NodeRefused, "token"},
 		{"bad name", name, []int{pipeFD(t)}, protocol.NodeRefused, "not a name"},

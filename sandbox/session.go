@@ -249,7 +249,7 @@ func (s *Session) addProcess() (*Process, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if len(s.execs) >= maxExecs {
-		return nil, fmt.Errorf("%d processes were executed in the sandbox and run: wait for some to end", maxExecs)
+		return nil, fmt.Errorf("%d exec processes already run in the sandbox: wait for some to end", maxExecs)
 	}
 	s.lastExec++
 	p := &Process{session: s, id: s.lastExec, running: make(chan struct{}), ended: make(chan struct{})}
@@ -334,7 +334,7 @@ func (s *Session) handleWithoutDescriptors(b []byte) error {
 	return s.handle(m, []int{-1})
 }
 
-var errUnexpected = errors.New("message of an init is repeated, or names an unknown process")
+var errUnexpected = errors.New("a sandbox's init has repeated a message, or named an unknown process")
 
 func (s *Session) handle(m protocol.ShimMessage, fds []int) error {
 	switch m.Kind {

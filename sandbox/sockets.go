@@ -20,6 +20,6 @@ func (s *Session) StopSockets() { s.sockets.Fail(sockets.ErrNone) }
 // receiveSockets receives sockets from the shim.
 func (s *Session) receiveSockets(fds []int) {
 	if err := s.sockets.Add(fds); err != nil {
-		s.log.Warn("the node reaches a sandbox only with packets", "error", err)
+		s.log.Warn("cannot open sockets in a sandbox: the node connects to it via the switch instead", "error", err)
 	}
 }

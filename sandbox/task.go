@@ -56,7 +56,7 @@ func StartWith(ctx context.Context, spec Spec, t Task, c *Console) (*Child, erro
 	}
 	if spec.Bare {
 		if len(t.Mounts)+len(t.Files) > 0 || spec.Resolver {
-			return nil, errors.New("a task without namespaces has neither names nor files of its own")
+			return nil, errors.New("a task without namespaces cannot have its own host name, name resolution or mounts")
 		}
 	} else if err := checkDevices(&spec); err != nil {
 		return nil, err

@@ -88,6 +88,6 @@ func warnUlimit(u *swarmapi.ContainerSpec_Ulimit, nodes []*swarmapi.Node) string
 	if len(on) == 0 {
 		return ""
 	}
-	return fmt.Sprintf("--ulimit %s=%d:%d: tasks get at most %d on %s, because the node's own hard limit is lower: start it with a higher one",
+	return fmt.Sprintf("--ulimit %s=%d:%d: tasks get at most %d on %s, because the node's own hard limit is lower: start the node with a higher limit",
 		u.Name, u.Soft, u.Hard, least, someNodes(on))
 }

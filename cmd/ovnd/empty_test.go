@@ -14,7 +14,7 @@ func TestEmptyOptions(t *testing.T) {
 		t.Setenv("OVND_STATE_DIR", n.state)
 		split := func(line string) []string { return strings.Split(strings.ReplaceAll(line, "''", ""), " ") }
 		refused := func(line string) {
-			if r := ovndCommand(t, split(line)...); r.code == 0 || !strings.Contains(r.err, "could hit more than you mean") {
+			if r := ovndCommand(t, split(line)...); r.code == 0 || !strings.Contains(r.err, "could affect more than you intend") {
 				t.Errorf("%s: %+v", line, r)
 			}
 		}

@@ -18,7 +18,7 @@ func TestInviteCreate(t *testing.T) {
 	end := time.Now().Add(7 * cli.Day)
 	n.on("POST /ovnd/invitations", http.StatusCreated, types.Invitation{Name: "carol", Networks: []string{"a"}, Uses: 1, ExpiresAt: end, Token: "OVNDINV-1-x"})
 	n.run(t, "invite", "create", "carol", "--network", "a", "--uses", "1").want(t, "Invitation carol lets one machine use a until "+end.Format("Jan 2")+
-		" (a week: --expires changes that).\nTo join as a guest, run the following command. Keep it secret; it is not shown again.\n\n    ovnd up --join OVNDINV-1-x\n\n", "", 0)
+		" (the default is a week: see --expires).\nTo join as a guest, run the following command. Keep it secret; it is not shown again.\n\n    ovnd up --join OVNDINV-1-x\n\n", "", 0)
 	n.run(t, "invite", "create", "-q", "carol", "--network", "a,b", "--replace", "web", "--expires", "1h", "--bandwidth", "1kB", "--addr", "h.test").want(t, "OVNDINV-1-x\n", "", 0)
 	n.last(t, "POST /ovnd/invitations").wantBody(t, `{"Name":"carol","Networks":["a","b"],"Replace":["web"],"Expires":3600,"Bandwidth":1000,"Managers":["h.test"]}`)
 }
@@ -52,7 +52,7 @@ b2        bob       ci           a          192.0.2.7   -         ended 3 hours 
 	n.on("DELETE /ovnd/guests/a1", http.StatusNoContent, nil)
 	n.on("GET /ovnd/invitations/i1", 0, types.Invitation{Name: "team", State: types.InvitationActive})
 	n.run(t, "guest", "inspect", "-f", "{{.From}}", "alice").want(t, "192.0.2.7\n", "", 0)
-	n.run(t, "guest", "rm", "nobody", "alice").want(t, "alice\n", `WARNING: the token of invitation team still admits new machines, alice too. "ovnd invite rm team" ends it, for all its guests.
+	n.run(t, "guest", "rm", "nobody", "alice").want(t, "alice\n", `WARNING: the token of invitation team still admits new machines, alice too. "ovnd invite rm team" ends the invitation, and the access of all its guests.
 Error response from daemon: no answer for GET /ovnd/guests/nobody
 `, 1)
 }

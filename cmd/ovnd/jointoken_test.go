@@ -49,7 +49,7 @@ func TestEmptyTokenStartsNoSwarm(t *testing.T) {
 		refuses("--join is empty", "--join", `""`)
 		refuses("--join-token-file is empty", "--join-token-file", "")
 		refuses("standard input is empty", "--join-token-file", "-")
-		refuses("the variable for the token is empty", "--join", "--ephemeral")
+		refuses("check that its variable is not empty", "--join", "--ephemeral")
 		refuses("no shell has expanded", "--join", "%TOKEN%")
 		refuses("names a file", "--join", dir)
 		t.Setenv(tokenarg.Env, "")

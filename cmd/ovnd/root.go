@@ -67,7 +67,7 @@ func newRootCommand(c *cli.CLI) *cobra.Command {
 func newGuestOnlyCommands(c *cli.CLI) systemCommands {
 	const (
 		atLogin = `to start the guest at login, add "ovnd up" to your login items or scheduled tasks`
-		reach   = `"ovnd forward" and "ovnd proxy" lead to the networks, and "ovnd expose" from them`
+		reach   = `"ovnd forward" and "ovnd proxy" connect local programs to the networks, and "ovnd expose" lets the networks reach a local program`
 		onLinux = "run it on a server or in a virtual machine"
 	)
 	return systemCommands{

@@ -59,7 +59,7 @@ func openDirs(cfg *Config, p Paths, user userDirs) (*Folders, error) {
 		return nil, err
 	}
 	if last != "" {
-		cfg.Log.Warn("this node ran on another machine before: if that one uses the same home directory, give each machine its own state directory with --state-dir", "machine", last)
+		cfg.Log.Warn("this node ran on another machine before: if that machine uses the same home directory, give each machine its own state directory with --state-dir", "machine", last)
 	}
 	f := &Folders{Paths: p, RunDir: cfg.runDir(p), ImageDir: cfg.runDir(p), cfg: cfg, lock: lock, user: user}
 	if err := f.prepare(); err != nil {

@@ -109,7 +109,7 @@ func ineffective(hc *container.HostConfig) (warnings []string) {
 		{slices.ContainsFunc(hc.CapAdd, isNetAdmin) && hc.NetworkMode.IsHost(), "Only root may change the machine's network: --cap-add NET_ADMIN has no effect with --network host."},
 		{slices.ContainsFunc(hc.Devices, isOtherDevice), "Without root ovnd can give containers no device but /dev/net/tun: --device has no effect."},
 		{slices.ContainsFunc(hc.Devices, isTUN) && !hasTUN(hc), "A container has /dev/net/tun only with --cap-add NET_ADMIN, and not with --network host: --device has no effect."},
-		{propagates(hc), "Later mounts are not passed between the machine and the container: bind-propagation has no effect."},
+		{propagates(hc), "Mounts that are made later do not propagate between the machine and the container: bind-propagation has no effect."},
 		{hc.NetworkMode == network.NetworkHost && len(hc.PortBindings) > 0, "Published ports are discarded when using host network mode"},
 		{(hc.NetworkMode == network.NetworkBridge) && len(hc.Links) > 0, "Links on the default bridge network are deprecated and will be removed in a future release. Use a custom network instead."},
 	} {

@@ -80,7 +80,7 @@ func warnUlimits(hc *container.HostConfig) (warnings []string) {
 	for _, u := range hc.Ulimits {
 		var own unix.Rlimit
 		if wanted, err := u.GetRlimit(); err == nil && unix.Getrlimit(wanted.Type, &own) == nil && wanted.Hard > own.Max {
-			warnings = append(warnings, fmt.Sprintf("--ulimit %s: the container gets at most %d, because the node's own hard limit is lower: start it with a higher one", u, own.Max))
+			warnings = append(warnings, fmt.Sprintf("--ulimit %s: the container gets at most %d, because the node's own hard limit is lower: start the node with a higher limit", u, own.Max))
 		}
 	}
 	return warnings

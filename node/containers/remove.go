@@ -56,7 +56,7 @@ func (c *Container) delete(volumes bool) error {
 	c.console.end()
 	err := c.removeRecord() // first: after a crash it is complete or gone
 	if err != nil {
-		err = fmt.Errorf("container %s may be back after a restart of the node: %w", rec.Name, err)
+		err = fmt.Errorf("container %s could not be removed from the disk, so it may reappear after a restart of the node: %w", rec.Name, err)
 	}
 	c.warn("remove its log", s.cfg.Runner.RemoveFiles(c.id, logLimits(rec.HostConfig.LogConfig)))
 	s.forget(c)

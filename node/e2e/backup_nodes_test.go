@@ -68,7 +68,7 @@ func TestBackupOfWorker(t *testing.T) {
 		t.Errorf("up with the new address: %+v", r)
 	}
 	m.waitPrints("newer", "exec", "db.1", "cat", "/data/file")
-	expectBackup(m, later, "on other nodes: data on n2.", "older copies from a restore")
+	expectBackup(m, later, "on other nodes: data on n2.", "older copies that a restore")
 	w.down()
 	w.up("--no-remote-access")
 	expectRefusal(t, m.run("swarm", "backup", "--volumes", "--allow-missing", later), "has volumes that the new backup lacks (data on n2)")

@@ -239,7 +239,7 @@ func testFaultRefusals(t *testing.T, m, w *node, api *sandbox) {
 	}
 	m.must("fault", "*", "near", "--cut", "--for", "1ms")
 	byKernel := nc()
-	expectError(t, m.run("fault", "*", "near", "--cut", "--for", "1ms"), 125, "port 7001 of near.1", "past its switch")
+	expectError(t, m.run("fault", "*", "near", "--cut", "--for", "1ms"), 125, "port 7001 of near.1", "bypasses the node's switch")
 	m.must("fault", "*", "near", "--reset", "--for", "1ms")
 	for _, s := range []*sandbox{bySwitch, byKernel} {
 		eventually.NoError(m.t, "the reset ends nc", func() error {

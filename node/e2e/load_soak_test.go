@@ -136,7 +136,7 @@ func TestRemoveManyServices(t *testing.T) {
 			}
 			return nil
 		})
-		if early := strings.Count(n.said(), "before all nodes know"); early > 0 {
+		if early := strings.Count(n.said(), "have not confirmed that it drains"); early > 0 {
 			t.Errorf("%s: %d tasks stopped before all nodes knew", n.name, early)
 		}
 	}

@@ -179,7 +179,7 @@ func testDailyUse(t *testing.T, n *node) {
 			n.waitURL(n.must("compose", "port", service, "80"), "^"+service)
 		}
 	}
-	n.wantResult(n.run("compose", "--progress", "tty", "up", "-d", "web"), 0, "dev-web-1: --ulimit nofile.*a higher one$", "dev-web-1: .*ip_unprivileged_port_start")
+	n.wantResult(n.run("compose", "--progress", "tty", "up", "-d", "web"), 0, "dev-web-1: --ulimit nofile.*a higher limit$", "dev-web-1: .*ip_unprivileged_port_start")
 	n.must("compose", "exec", "web", "touch", "/memory/early")
 	n.must("compose", "up", "-d")
 	answerWhereShown()

@@ -90,7 +90,7 @@ func (im *Images) mounts(own string, wanted []cluster.TaskMount) (list []rootfs.
 func (im *Images) openVolume(own string, m cluster.TaskMount) (cluster.TaskMount, error) {
 	if m.Source != "" {
 		if v, err := im.Volumes.Get(m.Source); err == nil && m.New != nil && CheckSameOptions(v, m.New.Options) != nil {
-			im.log.Warn("a volume exists with other options than the service has: the container uses it as it is", "volume", m.Source, "options", v.Options, "wanted", m.New.Options)
+			im.log.Warn("a volume exists with options that differ from the service's: the container uses the existing volume unchanged", "volume", m.Source, "options", v.Options, "wanted", m.New.Options)
 		}
 		return im.Volumes.Mount(m)
 	}

@@ -43,7 +43,7 @@ func (m *Membership) applyToOpenConnections(f *fault.Fault) error {
 	}
 	// From now on new connections take the switch.
 	if b := m.sockets.find(func(b *bypass) bool { return slices.Contains(b.faults(), f) }); b != nil {
-		return fmt.Errorf("the kernel carries an open connection from %s to port %d of %s past its switch: inject the fault before the connection opens",
+		return fmt.Errorf("an open connection from %s to port %d of %s bypasses the node's switch: inject the fault before the connection opens",
 			m.nameAt(b.networkID, b.from), b.to.Port(), m.nameAt(b.networkID, b.to.Addr()))
 	}
 	return nil

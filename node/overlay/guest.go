@@ -86,7 +86,7 @@ func (g *Guest) renewBalancer(attachmentID string) bool {
 	ctx, cancel := context.WithTimeout(context.Background(), detachTimeout)
 	defer cancel()
 	if err := g.membership.LeaseBalancer(ctx, networkID, ""); err != nil {
-		g.membership.log.Info("a network has no load balancer until its next sandbox starts", "network", networkID, "error", err)
+		g.membership.log.Info("cannot start the load balancer of a network: trying again when its next sandbox starts", "network", networkID, "error", err)
 	}
 	return true
 }

@@ -149,7 +149,7 @@ func TestGuestLosesAddresses(t *testing.T) {
 	g.conn.Close()
 	eventually.True(t, "a report", func() bool { return len(g.lost) > 0 })
 	equal(t, "lost attachment", <-g.lost, att.TaskID)
-	g.awaitLog("no load balancer until its next sandbox")
+	g.awaitLog("trying again when its next sandbox starts")
 	if g.AddEndpoint(id, directory.Endpoint{Name: "box", Addr: att.Addrs[0].Addr()}) == nil {
 		t.Error("an endpoint has got a lost address")
 	}

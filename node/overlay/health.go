@@ -78,7 +78,7 @@ func (h *health) checkConnection() {
 		h.add(types.WarnNoNetwork, level, "This machine has no network", "The node connects by itself when there is one")
 	case needsRejoin(control.ManagerError()):
 		h.add(types.WarnNoManager, level, "The managers do not accept this node: "+control.ManagerError().Error(),
-			`If they were restored from a backup that is older than this node or the swarm's CA, or have removed the node: `+
+			`If the managers have removed this node, or were restored from a backup that is older than this node or the swarm's CA, run `+
 				`"ovnd swarm leave --force", then "ovnd swarm join --token TOKEN HOST:PORT". The volumes stay`)
 	case managerSays(control, "electing a leader"):
 		h.add(types.WarnNoManager, level, "The managers are electing a leader",
@@ -88,7 +88,7 @@ func (h *health) checkConnection() {
 			`Start those managers, or repair the network between them. If they are lost for good, run "ovnd swarm init --force-new-cluster" on one of the others`)
 	case control.ManagerError() != nil && len(managers) > 0:
 		h.add(types.WarnNoManager, level, "No manager answers: "+h.managerFailure(),
-			`Check that one runs and that this network lets the connection out (a login page? HTTPS_PROXY?). If it has moved: "ovnd up --join TOKEN HOST:PORT"`)
+			`Check that a manager runs, and that no login page or missing HTTPS_PROXY blocks the connection. If the manager has moved: "ovnd up --join TOKEN HOST:PORT"`)
 	case alone:
 		h.add(types.WarnNoPeers, level, "This node is not connected to any other node, so no name resolves: "+h.managerFailure(), h.aloneRemedy())
 	}
@@ -134,7 +134,7 @@ func (h *health) aloneRemedy() string {
 func (h *health) checkIdentity() {
 	if !h.overlay.Control.HasWorkerRole() && h.IsRemoved(h.overlay.Swarm.NodeID()) {
 		h.add(types.WarnRemoved, types.LevelError, "The other nodes exchange no packets with this manager, because it was removed from the swarm",
-			`Promote another node, and run "ovnd node demote" and "ovnd node rm --force" for this one there. Then join it again`)
+			`Promote another node. On that node, run "ovnd node demote" and "ovnd node rm --force" for this manager. Then join this machine again`)
 	}
 	const remedy = `On the machine with the copied state directory run "ovnd down", delete that directory, and join again`
 	if slices.ContainsFunc(h.links, func(l relay.Link) bool { return l.Duplicate }) {
@@ -150,7 +150,7 @@ func (h *health) checkPeers() {
 	if peers := h.traverse.blockedPeers(); len(peers) > 0 {
 		port := h.sw.PeerPort()
 		h.add(types.WarnDataBlocked, types.LevelWarning, fmt.Sprintf("UDP %d to %s is blocked: packets go via TCP", port, h.list(peers)),
-			fmt.Sprintf("For full speed open UDP %d there, and let it out here", port))
+			fmt.Sprintf("For full speed, open UDP %d on that node, and allow it outbound on this machine", port))
 	}
 	if peers := h.disc.BlockedPeers(); len(peers) > 0 {
 		h.add(types.WarnGossipBlocked, types.LevelWarning, fmt.Sprintf("UDP %d from %s is blocked: gossip goes via a relay", config.DefaultGossipPort, h.list(peers)),
@@ -197,10 +197,10 @@ func (h *health) list(peers []netip.Addr) string {
 func (h *health) checkRelay() {
 	connected := slices.DeleteFunc(slices.Clone(h.links), func(l relay.Link) bool { return !l.Connected })
 	if h.Roams() && len(connected) > 0 && !slices.ContainsFunc(connected, func(l relay.Link) bool { return l.Serves }) {
-		h.add(types.WarnNoRelay, types.LevelWarning, "No node relays for this one, so other nodes behind NAT cannot find it", `On a manager, run "ovnd down" and "ovnd up --no-relay=false"`)
+		h.add(types.WarnNoRelay, types.LevelWarning, "No node relays for this one, so other nodes behind NAT cannot reach this node", `On a manager, run "ovnd down" and "ovnd up --no-relay=false"`)
 	}
 	if h.traverse.relay.Overloaded(recentDrops) {
-		h.add(types.WarnRelayDrops, types.LevelWarning, "The relay of this node drops packets, because a TCP connection is slower than they arrive",
+		h.add(types.WarnRelayDrops, types.LevelWarning, "The relay of this node drops packets, because they arrive faster than a TCP connection carries them",
 			fmt.Sprintf(`Let UDP %d through to the nodes that "ovnd status" shows as relayed`, h.sw.PeerPort()))
 	}
 }
@@ -213,9 +213,9 @@ func (h *health) checkOverlaps() {
 		if !ok {
 			continue
 		}
-		remedy := `If they have to, remove the network and create it again, with "ovnd network create --subnet" if it gets the same subnet`
+		remedy := `If they need those addresses, remove the network and create it again, with "ovnd network create --subnet" if it gets the same subnet`
 		if snap.Name == network.NetworkBridge {
-			remedy = `If they have to, put them on a network of "ovnd network create": this one cannot be removed`
+			remedy = `If they need those addresses, move them to a network from "ovnd network create": this network cannot be removed`
 		}
 		h.add(types.WarnSubnetOverlap, types.LevelWarning,
 			fmt.Sprintf("Network %s (%s) overlaps this machine's %s: programs on that network do not reach those addresses outside", snap.Name, subnet, route), remedy)
@@ -229,9 +229,9 @@ func (h *health) checkBridgeOverlap(routes []netip.Prefix) {
 	if len(hidden) == 0 {
 		return
 	}
-	remedy := `If they have to, restart the node, which then chooses another subnet: "ovnd down", then "ovnd up"`
+	remedy := `If they need those addresses, restart the node, which then chooses another subnet: "ovnd down", then "ovnd up"`
 	if next := subnets.Choose(subnets.ForGateway(), h.overlay.Local.subnets(), routes); overlapsAny(next, routes) {
-		remedy = "If they have to, remove this machine's route to a range that it does not need: no other subnet is free"
+		remedy = "No other subnet is free. If they need those addresses, remove an unneeded route of this machine to free a subnet"
 	}
 	h.add(types.WarnSubnetOverlap, types.LevelWarning,
 		fmt.Sprintf("The gateway bridge (%s) overlaps this machine's %s: tasks and containers do not reach those addresses outside", h.bridge.subnet, hidden[0]), remedy)
@@ -245,7 +245,7 @@ func (h *health) checkNetworks() {
 	encrypted := slices.ContainsFunc(h.store.Networks(), func(snap *directory.Snapshot) bool { return snap.Encrypted })
 	needsKeys := encrypted || h.Roams() || h.sealsPlain()
 	if s := h.sealing.status(h.sealing.engine.Stats()); s.Error != "" && needsKeys {
-		h.add(types.WarnNoKeys, types.LevelError, "No packets can be encrypted: "+s.Error, "The node needs a manager once")
+		h.add(types.WarnNoKeys, types.LevelError, "No packets can be encrypted: "+s.Error, "The node needs to reach a manager once")
 	}
 	var st types.Status
 	addPublished(&st, h.ingress())

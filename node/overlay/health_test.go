@@ -195,7 +195,7 @@ func TestWarningsAboutOverlaps(t *testing.T) {
 	remove()
 
 	giveMachine(t, "10.9.9.9/8", "172.16.9.9/12", "192.168.9.9/16", "100.64.9.9/10", "198.18.9.9/15")
-	wantWarnings(t, n.Warnings(), "bridge", "plain", "no other subnet is free")
+	wantWarnings(t, n.Warnings(), "bridge", "plain", "No other subnet is free")
 	n.o.NewSwarmPool(nil)
 	n.awaitLog("routes in all address pools")
 }

@@ -123,6 +123,6 @@ func (h *health) checkStrangers(problems []directory.VTEPProblem) {
 	if len(senders) > maxNamed {
 		text += " and others"
 	}
-	h.add(types.WarnVXLANSender, types.LevelWarning, "VXLAN from "+text+" is dropped: no network on this node has that peer with that VXLAN ID",
+	h.add(types.WarnVXLANSender, types.LevelWarning, "VXLAN from "+text+" is dropped: no network on this node has both that peer and that VXLAN ID",
 		`For a device of yours, compare its "id" and "local" with "ovnd network inspect", and name it with --opt ovnd.vtep.NAME=ADDRESS,learn. Keep strangers out with a firewall`)
 }

@@ -25,7 +25,7 @@ func CheckLocalNetwork(req *network.CreateRequest) (warning string, err error) {
 	for _, name := range slices.Sorted(maps.Keys(req.Options)) {
 		switch {
 		case name == "com.docker.network.bridge.enable_icc" && req.Options[name] != "true":
-			return "", invalidNetwork("option %s=%s is not supported: containers of a network reach each other; give each a network of its own", name, req.Options[name])
+			return "", invalidNetwork("option %s=%s is not supported: the containers of a network always reach each other. To separate them, give each a network of its own", name, req.Options[name])
 		case strings.HasPrefix(name, "com.docker.network.") && name != optionMTU && name != "com.docker.network.bridge.enable_icc":
 			ignored = append(ignored, name)
 		}

@@ -26,7 +26,7 @@ func (m *Membership) followManagers(ctx context.Context) error {
 	defer watching.Wait()
 	watching.Go(func() {
 		if err := netmon.Watch(ctx, func() { m.traverse.networkChanged(); m.subscriber.Wake() }); err != nil {
-			m.log.Warn("changes of the network are noticed late", "error", err)
+			m.log.Warn("cannot watch this machine's network: the node will notice changes late", "error", err)
 		}
 	})
 	watching.Go(func() { m.watchReachability(ctx) })

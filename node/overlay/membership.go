@@ -121,7 +121,7 @@ type memberAddrs struct {
 // chooseAddrs returns the addresses of a new membership. It may ask the managers; see reachability.go.
 func (o *Overlay) chooseAddrs(ctx context.Context, advertise, dataPath netip.Addr) memberAddrs {
 	if o.roams(ctx, advertise) {
-		o.log.Info("other nodes do not reach this one at its address: they find it via relays, and directly as the networks allow")
+		o.log.Info("other nodes do not reach this one at its address: they use relays, and direct paths where hole punching works")
 		addr := encap.NodeAddr(o.Swarm.NodeID())
 		return memberAddrs{gossip: addr, vtep: addr, underlay: netip.AddrPortFrom(netip.IPv6Unspecified(), o.loadNATState().Port)}
 	}

@@ -32,6 +32,6 @@ func (t *traversal) mapPort(ctx context.Context) {
 		},
 	})
 	if err != nil {
-		t.log.Info("no port of the router leads to this node", "error", err)
+		t.log.Info("the router has not mapped a port to this node", "error", err)
 	}
 }

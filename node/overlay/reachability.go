@@ -75,7 +75,7 @@ type natState struct {
 
 func (o *Overlay) loadNATState() (s natState) {
 	if err := jsonfile.Load(filepath.Join(o.gossipDir(), "nat.json"), &s); err != nil {
-		o.log.Warn("cannot load whether this node is reachable", "error", err)
+		o.log.Warn("cannot load the last result of this node's reachability check", "error", err)
 	}
 	return s
 }
@@ -86,7 +86,7 @@ func (o *Overlay) editNATState(edit func(*natState)) error {
 	edit(&s)
 	err := errors.Join(atomicfile.MkdirAll(o.gossipDir(), 0o700), jsonfile.SaveCache(filepath.Join(o.gossipDir(), "nat.json"), s))
 	if err != nil {
-		o.log.Warn("cannot save whether this node is reachable", "error", err)
+		o.log.Warn("cannot save the result of this node's reachability check", "error", err)
 	}
 	return err
 }

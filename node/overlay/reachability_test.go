@@ -29,8 +29,8 @@ func TestWorkerWithoutManagerRoams(t *testing.T) {
 
 	obstruct(t, n.o.gossipDir(), "nat.json")
 	wantError(t, n.o.editNATState(func(*natState) {}), "nat.json")
-	n.awaitLog("cannot load whether")
-	n.awaitLog("cannot save whether")
+	n.awaitLog("cannot load the last result")
+	n.awaitLog("cannot save the result")
 }
 
 func TestRoamingNodeKeepsItsPort(t *testing.T) {

@@ -25,7 +25,7 @@ func (o *Overlay) NewSwarmPool(given []netip.Prefix) []netip.Prefix {
 	}
 	pool, hides := subnets.ChoosePool(o.machineRoutes())
 	if hides {
-		o.log.Warn("this machine has routes in all address pools: new networks hide a part of one from their tasks", "pool", pool)
+		o.log.Warn("this machine has routes in all address pools: tasks on new networks will not reach the outside addresses that their subnet overlaps", "pool", pool)
 	}
 	if pool == addrpool.Default {
 		return nil

@@ -68,7 +68,7 @@ func (h *health) checkRules() {
 	rules := h.rules.Health()
 	switch {
 	case rules.Damaged:
-		h.add(types.WarnRulesOutdated, types.LevelError, "The saved rules of services are lost, so tasks on this node accept no connections", "The node needs a manager once")
+		h.add(types.WarnRulesOutdated, types.LevelError, "The saved rules of services are lost, so tasks on this node accept no connections", "The node needs to reach a manager once")
 	case rules.HasRules && rules.Lost != nil && rules.Silence > rulesPatience:
 		h.add(types.WarnRulesOutdated, types.LevelWarning, "This node applies the last rules that it got, and refuses newer tasks: "+rules.Lost.Error(),
 			"Check that a manager with this version of ovnd runs, and has a quorum")

@@ -53,7 +53,7 @@ func (h *health) checkExposed() {
 			}
 			remedy := "Upgrade ovnd there, or use networks with --opt encrypted"
 			if name, member := snap.Peers[addr]; !member || directory.IsDocker(name) {
-				remedy = "Docker's nodes and external VTEPs cannot open ovnd's packets: connect them by a private network or a VPN"
+				remedy = "Docker's nodes and external VTEPs cannot decrypt ovnd's packets: connect them by a private network or a VPN"
 			} else if snap.Identities[peer.NodeID].Features.Has(directory.FeatureSealNone) {
 				remedy = `It runs with "--seal none": run "ovnd down" and "ovnd up --seal public" there, or use networks with --opt encrypted`
 			}

@@ -69,7 +69,7 @@ var refusalTexts = map[crypto.Refusal]string{
 	crypto.RefusedNoKey:       "this node has no key of the swarm",
 	crypto.RefusedNoStaticKey: "the node's key is not known yet",
 	crypto.RefusedEpoch:       "the node uses a key of the swarm that this node does not have",
-	crypto.RefusedHandshake:   "the node has other keys of the swarm",
+	crypto.RefusedHandshake:   "the node's keys of the swarm differ from this node's",
 	crypto.RefusedIdentity:    "the node's certificate is not accepted",
 	crypto.RefusedRevoked:     "the node was removed from the swarm",
 	crypto.RefusedSuite:       "no cipher that both nodes may use",
@@ -77,7 +77,7 @@ var refusalTexts = map[crypto.Refusal]string{
 }
 
 // reasonIdle is the reason for a missing session that is no fault.
-const reasonIdle = "idle: the next packet starts one"
+const reasonIdle = "idle: the next packet starts a session"
 
 // reason returns why there is no session with a node.
 func (s *sealing) reason(p crypto.PeerStats) string {

@@ -79,7 +79,7 @@ func (p *Proxies) warnOfService(ctx context.Context, ep *nodeEndpoint, program *
 		_, _ = p.hub.Endpoint(p.networkOfHost(network.ID, ep)).Complete(ctx) // after an error there is nothing to learn
 	}
 	if o.HasServiceName(network.ID, ep.name) {
-		program.Notify(fmt.Sprintf("warning: a service on network %s has the name %s too, so clients reach it or this program by chance: "+
+		program.Notify(fmt.Sprintf("warning: a service on network %s has the name %s too, so clients may reach either the service or this program: "+
 			"choose another name, or take the service's place with --replace", network.Name, ep.name))
 	}
 }

@@ -74,7 +74,7 @@ func (r *Runner) PrepareCommand(ctx context.Context, req types.AttachRequest) (s
 func (r *Runner) ReleaseCommand(id, token string) error {
 	t := r.Task(id)
 	if t == nil || !t.endIf(func() bool { return t.expectsInitLocked() && t.hasTokenLocked(token) }) {
-		return cerrdefs.ErrNotFound.WithMessage(fmt.Sprintf("no sandbox %s waits for its process", id))
+		return cerrdefs.ErrNotFound.WithMessage(fmt.Sprintf("sandbox %s does not exist, or is not waiting for its process", id))
 	}
 	return nil
 }

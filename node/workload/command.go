@@ -157,7 +157,7 @@ func OOMScore(wanted int) (value int, warnings []string) {
 	text, _ := os.ReadFile("/proc/self/oom_score_adj") // without it the value is 0
 	own, _ := strconv.Atoi(strings.TrimSpace(string(text)))
 	if wanted < own {
-		return 0, []string{fmt.Sprintf("Only root may protect processes from the kernel when memory is short: --oom-score-adj %d has no effect, the container has %d.", wanted, own)}
+		return 0, []string{fmt.Sprintf("Only root may protect processes from the OOM killer: --oom-score-adj %d has no effect, the container has %d.", wanted, own)}
 	}
 	return wanted, nil
 }

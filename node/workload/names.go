@@ -49,7 +49,7 @@ func (r *Runner) awaitSlotHosts(ctx context.Context, spec *cluster.Task) {
 	}
 	for spec.HasSlotHost && slices.ContainsFunc(spec.Networks, lacksHosts) {
 		if !backoff.Sleep(ctx, slotHostsInterval) {
-			r.log.Info("no manager has published the host names of a task's peers: queries for absent ones may go outside", "task", spec.Name)
+			r.log.Info("no manager has published the host names of a task's peers: queries for peers that are not running may go to outside name servers", "task", spec.Name)
 			return
 		}
 	}

@@ -64,7 +64,7 @@ func (t *Task) claimedPortsLocked() localPorts {
 // and announces its addresses.
 func (t *Task) connectWithoutTUNLocked(a sandbox.Attachment) error {
 	if len(a.Devices) > 0 || a.Resolver != nil {
-		return errors.New("a task without TUN has sent devices")
+		return errors.New("a task without TUN has unexpectedly sent network devices")
 	}
 	for _, in := range t.interfaces {
 		var started atomic.Pointer[overlay.StackHost]

@@ -30,7 +30,7 @@ func (t *Task) addrFor(client netip.Addr, to *taskAddr, port directory.Port) net
 func (t *Task) noteStandIn(target uint16) {
 	if t.standInPort.CompareAndSwap(0, uint32(target)) {
 		w := t.standInWarnings()[0]
-		t.runner.log.Warn("a server sees stand-in addresses for IPv6 clients", "task", t.Name(), "cause", w.Cause, "remedy", w.Remedy)
+		t.runner.log.Warn("a server sees IPv6 clients at stand-in IPv4 addresses", "task", t.Name(), "cause", w.Cause, "remedy", w.Remedy)
 	}
 }
 
@@ -47,7 +47,7 @@ func (t *Task) standInWarnings() []types.Warning {
 	return []types.Warning{{
 		Code: types.WarnStandIn, Level: types.LevelWarning,
 		Cause: fmt.Sprintf("Port %d of %s sees IPv6 clients at stand-in addresses in 240.0.0.0/4, "+
-			"which Python, Symfony and others count as private: if it trusts private clients, it trusts these strangers", port, t.Name()),
+			"which Python, Symfony and others count as private: if the server trusts private addresses, it also trusts these outside clients", port, t.Name()),
 		Remedy: remedy + ", or publish the port on an IPv4 address only",
 	}}
 }

@@ -251,6 +251,6 @@ func (t *Task) startSidecarResolverLocked() {
 		}
 	}
 	if err != nil {
-		t.runner.log.Info("an application beside this node can use addresses of its networks but no names: the node cannot change its resolv.conf", "task", t.Name(), "reason", err)
+		t.runner.log.Info("an application beside this node can use the addresses of its networks, but not their names: the node cannot change its resolv.conf", "task", t.Name(), "reason", err)
 	}
 }

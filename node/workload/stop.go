@@ -130,7 +130,7 @@ func (t *Task) drain(caller context.Context) {
 		defer handshakes.Wait(ctx)
 	}
 	if err := t.currentMembership().Drain(ctx, endpoints); err != nil {
-		t.runner.log.Info("a task stops before all nodes know", "task", t.Name(), "error", err)
+		t.runner.log.Info("stopping a task although some nodes have not confirmed that it drains", "task", t.Name(), "error", err)
 	}
 }
 
@@ -243,7 +243,7 @@ func (t *Task) Wait(ctx context.Context) (model.ExitStatus, error) {
 	case <-session.Exited():
 	case <-session.Done():
 		if !wakeup.Closed(session.Exited()) {
-			return model.ExitStatus{}, errors.New("the exit status is unknown: the init has gone")
+			return model.ExitStatus{}, errors.New("the exit status is unknown, because the sandbox's init process has ended")
 		}
 	case <-ctx.Done():
 		return model.ExitStatus{}, context.Cause(ctx)

@@ -30,7 +30,7 @@ func (r *Runner) testHostOf(req *Request) (*Task, error) {
 		return c.Task, nil
 	}
 	return nil, cerrdefs.ErrInvalidArgument.WithMessage(
-		`under "ovnd test" the network "host" is the command's, and only for its containers: publish the ports instead, or run "ovnd test -- ovnd compose up"`)
+		`under "ovnd test" the network "host" is the test command's network, and only containers that the command starts can use it: publish the ports instead, or run "ovnd test -- ovnd compose up"`)
 }
 
 // announceEarly publishes the addresses of the test's command, which starts only after the services.

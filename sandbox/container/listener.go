@@ -19,7 +19,7 @@ import (
 
 // In a container with one user ID, the shim answers system calls about owners and IDs: see package users.
 
-var errNoListener = errors.New("this machine allows no further seccomp listener, as in WSL with mirrored networking and in some containers. " +
+var errNoListener = errors.New("this machine allows no further seccomp listener, as happens in WSL with mirrored networking and in some containers. " +
 	"Build steps and ovnd.users=all need one, or subordinate IDs: see \"ovnd doctor\"")
 
 func (id *Identity) mode() users.Mode {

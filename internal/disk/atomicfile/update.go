@@ -18,7 +18,7 @@ const (
 )
 
 // ErrPostponed is wrapped by an error of [Update] after which it goes on trying.
-var ErrPostponed = errors.New("the file will be written when that is possible")
+var ErrPostponed = errors.New("the node keeps trying to write the file")
 
 var postponed = updates{byPath: make(map[string]*update)}
 

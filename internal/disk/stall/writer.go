@@ -38,7 +38,7 @@ func (w *Writer) flush() error {
 			return nil
 		}
 		if len(lines) >= maxPending {
-			lines = append(lines, "the log has stalled, and has lost lines here\n"...)
+			lines = append(lines, "some lines are missing here, because the log's disk has stalled\n"...)
 		}
 		if _, err := w.W.Write(lines); err != nil {
 			return err

@@ -36,7 +36,7 @@ func TestWriterOnStalledDisk(t *testing.T) {
 		if _, err := w.Write([]byte("last\n")); err != nil {
 			t.Fatal(err)
 		}
-		const want = "first\nsecond\nLONGthe log has stalled, and has lost lines here\nlast\n"
+		const want = "first\nsecond\nLONGsome lines are missing here, because the log's disk has stalled\nlast\n"
 		if got := strings.Replace(log.text.String(), long, "LONG", 1); got != want {
 			t.Errorf("the log has %.200q", got)
 		}

@@ -43,7 +43,7 @@ func CheckFree(dir string) error {
 		return nil
 	}
 	if name := conflict(dir); name != "" {
-		return fmt.Errorf("%s is not a state directory of ovnd, and has %q, which is a name that a node uses: move that away, "+
+		return fmt.Errorf("%s is not a state directory of ovnd, and has %q, which is a name that a node uses: move that entry away, "+
 			"or choose a new directory, such as --state-dir %s", dir, name, filepath.Join(dir, ".ovnd"))
 	}
 	return nil

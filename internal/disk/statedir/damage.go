@@ -43,8 +43,8 @@ var irreplaceable = []struct {
 }{
 	{Identity, "the node's host name and labels are lost", `If it had them, run "ovnd down" and "ovnd up --hostname HOST --label KEY=VALUE"`},
 	{LocalNetworks, "the bridge networks are lost", `Create them again with "ovnd network create -d bridge" or Compose`},
-	{Images + "/references.json", "the images have lost their names", `Pull them again, or name those of "ovnd image ls -a" with "ovnd image tag"`},
-	{Stored + "/*.json", "a container's settings are lost", `Create the container again, copy what you need of its files from containers/NAME, and delete the damaged file`},
+	{Images + "/references.json", "the images have lost their names", `Pull them again, or find them with "ovnd image ls -a" and name them with "ovnd image tag"`},
+	{Stored + "/*.json", "a container's settings are lost", `Create the container again, copy the files that you need from containers/NAME, and delete the damaged file`},
 	{Volumes + "/*/labels.json", "the volume has lost its labels, but no data", `Run "ovnd volume create NAME", with --label for each label`},
 	{Volumes + "/*/options.json", "the volume has lost its options, and cannot be mounted", `Run "ovnd volume create NAME", with --opt for each option`},
 }

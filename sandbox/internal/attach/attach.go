@@ -171,7 +171,7 @@ func (a *attachment) event(e protocol.LinkEvent) error {
 		}
 	case protocol.NodeExec:
 		// Users of the node must not execute programs in somebody else's container.
-		status := protocol.ExitStatus{Code: protocol.ExitNotExecutable, Error: "nothing can be executed here by the node: use the container's own exec", FinishedAt: time.Now()}
+		status := protocol.ExitStatus{Code: protocol.ExitNotExecutable, Error: "the node cannot run commands in an attached container: use the exec command of its engine", FinishedAt: time.Now()}
 		_ = e.Conn.SendInTime(protocol.ShimMessage{Kind: protocol.EventExecFailed, Exec: e.Message.Exec, Exit: &status}) // an error means that the node is not running
 	}
 	return nil

@@ -47,7 +47,7 @@ func freeResolver(f *resolvFile) (at netip.AddrPort, taken []netip.Addr, files [
 		addr = addr.Next()
 	}
 	if !free.IsValid() {
-		return at, nil, nil, fmt.Errorf("no loopback address from %s on is free for a resolver: a container can have %d connections", netdev.ResolverAddr.Addr(), maxResolvers)
+		return at, nil, nil, fmt.Errorf("no loopback address from %s on is free for a resolver: a container can be attached at most %d times", netdev.ResolverAddr.Addr(), maxResolvers)
 	}
 	if at, files, err = netdev.OpenSharedResolver(free); err != nil {
 		return at, nil, nil, fmt.Errorf("open the resolver's socket: %w", err)

@@ -94,7 +94,7 @@ func ParseAttach(b []byte, n int) (AttachMessage, error) {
 		return AttachMessage{}, fmt.Errorf("name servers %v: expected at most %d valid addresses", m.Inside, MaxServers)
 	}
 	if want := m.descriptors(); want != n {
-		return AttachMessage{}, fmt.Errorf("%d descriptors announced, %d descriptors sent", want, n)
+		return AttachMessage{}, fmt.Errorf("the message announces %d descriptors, but carries %d", want, n)
 	}
 	return m, nil
 }

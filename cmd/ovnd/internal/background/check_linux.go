@@ -42,7 +42,7 @@ func checkStart(ctx context.Context, start *exec.Cmd) error {
 	case isEarlier && (strings.Contains(said, "is already running") || strings.Contains(said, "address already in use")):
 		return nil
 	case ctx.Err() != nil:
-		return fmt.Errorf("the check of its start has not ended: %w", ctx.Err())
+		return fmt.Errorf("the check whether it would start has not finished: %w", ctx.Err())
 	case err == nil:
 		return fmt.Errorf("%s is not the program ovnd", start.Path)
 	case said == "":

@@ -13,7 +13,7 @@ func jobWarning(limits uint32) string {
 	if limits&jobKillOnClose == 0 || limits&(jobBreakawayOK|jobSilentBreakawayOK) != 0 {
 		return ""
 	}
-	return "the guest ends with this terminal or session, whose job object it may not leave: " +
+	return "the guest will stop when this terminal or session closes, because Windows does not let it leave the session's job object: " +
 		`to keep it, run "ovnd up" in another terminal, or "ovnd up --foreground" from the Task Scheduler`
 }
 

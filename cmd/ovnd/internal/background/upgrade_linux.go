@@ -91,7 +91,7 @@ func Upgrade(ctx context.Context, paths statedir.Paths, check bool, prepare func
 func (n *runningNode) foregroundError(ctx context.Context) error {
 	err := fmt.Errorf("process %d is a node in the foreground: replace the program %s, kill the node with SIGKILL, and start it again within 10 seconds", n.pid, programOf(n.pid))
 	if wrong := n.checkAsStarted(ctx, tokenarg.OwnProgram()); wrong != nil {
-		return fmt.Errorf("%w\nBut first correct this, or this version does not start: %w", err, wrong)
+		return fmt.Errorf("%w\nFirst correct the following, or this version will not start: %w", err, wrong)
 	}
 	return err
 }

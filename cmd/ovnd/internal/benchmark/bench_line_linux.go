@@ -34,7 +34,7 @@ func (f *lineFlags) addFlags(cmd *cobra.Command, cfg *bench.PathConfig) {
 	flags.Float64Var(&f.loss, "loss", 0, "Packet loss of the link in percent (with --line or --link wire)")
 	flags.DurationVar(&f.delay, "delay", 0, "Delay of the link in each direction (with --line or --link wire)")
 	flags.Float64Var(&f.reorder, "reorder", 0, "Percent of packets that are reordered: with --line they are 3 ms late, otherwise they skip --delay and overtake others")
-	flags.Uint64Var(&cfg.Seed, "seed", 0, "Selects the packets that are lost and reordered; all subjects of a round meet the same pattern")
+	flags.Uint64Var(&cfg.Seed, "seed", 0, "Seed that selects the lost and reordered packets; all subjects of a round get the same pattern")
 	flags.IntVar(&cfg.Parallel, "parallel", 0, "Number of subjects that upload or download at the same time (default chosen by the link's rate)")
 	cli.CompleteValues(cmd, "line", bench.LineNames()...)
 }

@@ -183,7 +183,7 @@ func addPlaneFlags(cmd *cobra.Command, cfg *bench.PathConfig) {
 	flags.IntVar(&cfg.UDPFlows, "udp-flows", 1, "Number of flows in UDP tests")
 	flags.DurationVar(&cfg.Trial, "trial", 0, "Duration of each trial of loss-search; RFC 2544 has 60s (default: a quarter of --time, and at least 20 times --queue)")
 	flags.StringVar(&cfg.Congestion, "congestion", "cubic", "TCP congestion control of all subjects")
-	flags.BoolVar(&cfg.Verify, "verify", false, "Check every byte that arrives. This is slower: compare such figures only with each other")
+	flags.BoolVar(&cfg.Verify, "verify", false, "Check every byte that arrives. This is slower, so compare the results only with other verified runs")
 	cli.CompleteValues(cmd, "baseline", bench.Baselines()...)
 }
 

@@ -156,7 +156,7 @@ func (b *bake) optionsOf(file *bakeFile, name string, isAsked bool) (Options, er
 	}
 	o.Allow = b.allow // a file cannot give itself permissions
 	if o.Network == "host" && !slices.Contains(o.Allow, build.HostEntitlement) {
-		err = errors.New("its network is host, which needs your permission: add --allow network.host")
+		err = errors.New("it uses the host's network, which needs your permission: add --allow network.host")
 	}
 	if out, _ := o.outputs(io.Discard); out == nil || len(out.toPush) > 0 { // Compose's name for an unnamed image would lead to Docker Hub
 		unnamed := t.Labels[composeapi.ProjectLabel] + composeapi.Separator + t.Labels[composeapi.ServiceLabel]

@@ -53,7 +53,7 @@ func (r *request) addContexts(o *Options, stdin io.Reader) (err error) {
 	local := o.Context != "-" && !isRemote(o.Context)
 	switch {
 	case o.Context == "-" && o.File == "-":
-		return errors.New("standard input cannot have both the context and the Dockerfile")
+		return errors.New("the context and the Dockerfile cannot both come from standard input")
 	case o.Context == "-":
 		dockerfile, err = r.addStdin(bufio.NewReader(stdin))
 	case local:

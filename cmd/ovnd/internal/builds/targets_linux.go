@@ -46,7 +46,7 @@ func (p *plan) add(name string, path []string) error {
 	case !exists, len(path) > 0 && len(o.Tags) == 0:
 		return fmt.Errorf("there is no image to build for %s", name)
 	case slices.Contains(path, name):
-		return fmt.Errorf("the builds of %s need each other as contexts", strings.Join(path, " and "))
+		return fmt.Errorf("the builds of %s use each other as contexts, which is a cycle", strings.Join(path, " and "))
 	case p.runs[name] != nil:
 		return nil
 	}

@@ -34,7 +34,7 @@ type CLI struct {
 func (c *CLI) Paths() (statedir.Paths, error) {
 	dir := c.StateDirOrEnv()
 	if tokentext.Contains(dir) {
-		return statedir.Paths{}, errors.New("OVND_STATE_DIR has a token: want a directory")
+		return statedir.Paths{}, errors.New("OVND_STATE_DIR contains a token: want the path of a directory")
 	}
 	paths, err := statedir.Resolve(dir)
 	if dir == "" && err == nil { // the default directory is this user's

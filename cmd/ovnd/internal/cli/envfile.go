@@ -23,7 +23,7 @@ func CheckEnvText(path string, data []byte) (warnings []string, err error) {
 	case IsUTF16(data):
 		return nil, fmt.Errorf("%s is not UTF-8 text, perhaps UTF-16: save it as UTF-8", path)
 	case strings.Contains(strings.TrimRight(text, "\r\n"), "\r") && !strings.Contains(strings.TrimRight(text, "\r\n"), "\n"):
-		return nil, fmt.Errorf("%s: its lines end in CR alone, which makes them one line: save it with LF or CRLF", path)
+		return nil, fmt.Errorf("%s: its lines end in CR alone, so the whole file counts as one line: save it with LF or CRLF", path)
 	}
 	for i, line := range strings.Split(text, "\n") {
 		switch {
@@ -61,11 +61,11 @@ func LintEnvFile(path string, data []byte) (warnings []string, err error) {
 func literalPart(value string) string {
 	switch {
 	case strings.HasPrefix(value, `"`), strings.HasPrefix(value, "'"):
-		return "the quotes: remove them unless they belong to it"
+		return "the quotes: remove them unless they are part of the value"
 	case strings.Contains(value, " #"), strings.Contains(value, "\t#"):
-		return `the "#" and the text behind it: put a comment on its own line`
+		return `the "#" and the text after it: put a comment on its own line`
 	case strings.TrimSpace(value) != value:
-		return "blanks at its start or end: remove them unless they belong to it"
+		return "blanks at its start or end: remove them unless they are part of the value"
 	case strings.Contains(value, "${"):
 		return `"${...}" as it stands: variables are not replaced in this file`
 	}

@@ -75,7 +75,7 @@ func (c *CLI) Explain(err error) string {
 	if paths, err := c.Paths(); err == nil && !c.HostGiven() {
 		if dir := paths.LostRuntimeDir(); dir != "" {
 			return fmt.Sprintf(`The node runs, but the directory of its sockets, %s, was removed, as at a logout. `+
-				`Log in again, or run "loginctl enable-linger", and the node creates them again.`, dir)
+				`Log in again, or run "loginctl enable-linger". The node then creates its sockets again.`, dir)
 		}
 	}
 	return fmt.Sprintf(`Cannot connect to the ovnd node at %s. Is it running? Start one with "%s up".`, host, c.Program())
@@ -118,7 +118,7 @@ func (c *CLI) SuggestName(ctx context.Context, message string) string {
 	}
 	names, _ := list(ctx)                                                          // on an error there is nothing to suggest
 	if missing.Kind == model.KindNetwork && slices.Contains(names, missing.Name) { // not found among the swarm's
-		return fmt.Sprintf("\n%s is a network of this node, for containers alone: services need one of driver overlay", missing.Name)
+		return fmt.Sprintf("\n%s is a local network of this node, which only containers can use: services need one of driver overlay", missing.Name)
 	}
 	return Suggest(missing.Name, "", names)
 }

@@ -139,7 +139,7 @@ func (c *CLI) WatchSilence(ctx context.Context) (end func()) {
 		defer stop()
 		if err := c.engine().Ping(asked); errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil {
 			host, _ := c.APIHost() // Ping has resolved it
-			fmt.Fprintf(c.Err, "The node at %s accepts connections but does not answer: its process may be stopped (\"kill -CONT PID\" lets it go on), or the machine is overloaded. Still waiting: Ctrl-C ends that.\n", host)
+			fmt.Fprintf(c.Err, "The node at %s accepts connections but does not answer: its process may be stopped (\"kill -CONT PID\" resumes it), or the machine is overloaded. Still waiting; press Ctrl-C to give up.\n", host)
 		}
 	}()
 	return cancel

@@ -96,7 +96,7 @@ func (s *TokenSource) Read(in io.Reader) (tokentext.Match, error) {
 	case s.Value != "" && s.File != "":
 		return tokentext.Match{}, fmt.Errorf("%s and a file with a join token exclude each other", s.Flag)
 	case s.Value == tokenarg.Hidden:
-		return tokentext.Match{}, fmt.Errorf("%s: %s stands for a join token: give the token, which a manager prints with \"ovnd swarm join-token worker\"", s.Flag, tokenarg.Hidden)
+		return tokentext.Match{}, fmt.Errorf("%s: %s is only a placeholder for a join token: give the real token, which a manager prints with \"ovnd swarm join-token worker\"", s.Flag, tokenarg.Hidden)
 	case s.Value != "":
 		return findToken(s.Flag, s.Value)
 	case s.File == "-":
@@ -168,7 +168,7 @@ func whyNoToken(text string) string {
 	case text[0] == '$', text[0] == '%':
 		return "it is a variable that no shell has expanded"
 	case text[0] == '-':
-		return "it is the next option, so the variable for the token is empty"
+		return "it is the next option, so the token is missing: check that its variable is not empty"
 	}
 	return fmt.Sprintf(`want the text that begins with %s or %s. On a manager, "ovnd invite create" and "ovnd swarm join-token worker" print one`,
 		tokentext.InvitationPrefix, tokentext.SwarmPrefix)

@@ -70,7 +70,7 @@ func (c *CLI) explainSSH(message string) (text string, ok bool) {
 	case "127":
 		text += "\nInstall ovnd there: in a directory of PATH, ~/.local/bin, ~/bin or ~/go/bin."
 	case "255":
-		text += "\nssh has to log in there without a question: with a known host key, and a key or an agent."
+		text += "\nssh has to log in there without a prompt: it needs a known host key, and a private key or an agent."
 	}
 	return text, true
 }

@@ -112,7 +112,7 @@ func (s *dockerCLI) linkBuildx() error {
 		err = os.Symlink(statedir.ProgramLink, filepath.Join(dir, BuildxName))
 	}
 	if err != nil && !errors.Is(err, fs.ErrExist) {
-		return fmt.Errorf("builds need a link in the state directory: %w: set OVND_STATE_DIR to another one", err)
+		return fmt.Errorf("builds need a symbolic link in the state directory: %w: set OVND_STATE_DIR to another directory", err)
 	}
 	config := s.ConfigFile()
 	config.CLIPluginsExtraDirs = append([]string{dir}, config.CLIPluginsExtraDirs...)

@@ -20,8 +20,8 @@ const composeModule = "github.com/docker/compose/v5"
 const composeHelp = `Run the containers of a Compose file. This is Docker Compose, with its commands,
 options, variables and exit statuses.
 
-If no node runs, it starts one that listens on loopback alone, which "ovnd down"
-stops. Under "ovnd test" it uses the test's node.`
+If no node runs, Compose starts a node that listens on loopback alone. "ovnd down"
+stops that node. Under "ovnd test", Compose uses the test's node.`
 
 const composeExample = `  ovnd compose up -d --wait db && go test ./... && ovnd compose down
   ovnd compose run --build --rm tests

@@ -72,7 +72,7 @@ func NewDockerCommand(c *cli.CLI) *cobra.Command {
 	return root
 }
 
-const useDockerCLI = "use Docker's own CLI, which needs no engine for it"
+const useDockerCLI = "use Docker's own CLI, which needs no engine for this command"
 
 // refusedCommand returns a command of Docker that ovnd lacks. It says what to do instead.
 func refusedCommand(name, instead string) *cobra.Command {

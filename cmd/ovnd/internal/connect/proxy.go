@@ -54,7 +54,7 @@ automatic proxy configuration, and then uses the proxy only for the networks.`,
 // addProxyNetworks adds --network to a command that connects through a network stack of
 // the node.
 func addProxyNetworks(c *cli.CLI, cmd *cobra.Command, networks *[]string) {
-	cmd.Flags().StringSliceVar(networks, "network", nil, "Network to connect to; repeat for more. The first that has a name wins (default a guest's networks, or the only attachable one)")
+	cmd.Flags().StringSliceVar(networks, "network", nil, "Network to connect to; repeat for more. Names are looked up in this order (default a guest's networks, or the only attachable one)")
 	_ = cmd.RegisterFlagCompletionFunc("network", c.CompleteNetworks)
 }
 

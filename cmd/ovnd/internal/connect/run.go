@@ -36,9 +36,9 @@ type RunFlags struct {
 // addDockerSwitches accepts the switches that scripts pass to `docker run`. ovnd always
 // behaves that way: the command uses the caller's terminal, and nothing remains of it.
 func addDockerSwitches(flags *pflag.FlagSet) {
-	flags.BoolP("interactive", "i", true, "Keep standard input open (always so)")
-	flags.BoolP("tty", "t", true, "Use the terminal (always so if there is one)")
-	flags.Bool("rm", true, "Remove everything when the command ends (always so)")
+	flags.BoolP("interactive", "i", true, "Keep standard input open (always on)")
+	flags.BoolP("tty", "t", true, "Use the terminal (always on if there is one)")
+	flags.Bool("rm", true, "Remove everything when the command ends (always on)")
 	for _, name := range []string{"interactive", "tty", "rm"} {
 		flags.Lookup(name).Hidden = true
 	}
@@ -53,10 +53,11 @@ func NewRunCommand(c *cli.CLI, start Starter) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "run [OPTIONS] [--] COMMAND [ARG...]",
 		Short: `Run a program of this machine on networks (for an image: "container run")`,
-		Long: `Run a command of this machine, as this user, with overlay networks as its
-network. It sees the user's files and terminal, gets the signals, and its
-exit status is that of "ovnd run". Proxy settings of the shell are left out, as
-its proxies may be out of reach: -e HTTP_PROXY passes one on.
+		Long: `Run a program of this machine, as this user, on overlay networks. This is not
+"docker run": use "ovnd container run" for an image. The command sees your files
+and terminal, and receives your signals. "ovnd run" exits with the command's
+status. The shell's proxy variables are removed, because those proxies may be
+unreachable; -e HTTP_PROXY passes a variable on.
 
 A guest uses all its networks unless --network is given. On macOS, on Windows
 and on a guest without TUN devices the command is an ordinary process that gets
@@ -64,15 +65,15 @@ the variables of a proxy, as from "ovnd env". That proxy reaches the internet vi
 the shell's own proxy, if there is one.
 
 With --replace the service's name, VIP and published ports lead to the command
-until it ends, at the ports on which it listens. The tasks keep the other ports.
-If the command listens on localhost only, the service has to declare the port, or
+until it ends, at the ports on which it listens. The tasks keep the other ports. If
+the command listens on localhost only, the service has to declare the port, or
 --replace has to name it. The command gets the service's environment variables,
-except those that could run code on this machine, and not its secrets.
+except those that could run code on this machine. It gets no secrets.
 
 With --egress the command reaches only the listed hosts outside, and needs no
---network. It sees neither the node nor the sockets below /run, but a list with
-port 22 keeps the SSH agent, and "audit" hides nothing. Each denied host is
-printed once.`,
+--network. The node and the sockets below /run are hidden from the command. A list
+with port 22 keeps the SSH agent visible, and "audit" hides nothing. Each denied
+host is printed once.`,
 		Example: `  ovnd run --network my_net --name a -- sh
   ovnd run --network my_net --ip 10.10.0.7 -- iperf3 -s
   ovnd run --network name=front,alias=web --network back -- ./server

@@ -22,7 +22,7 @@ func (f *EgressFlag) Register(flags *pflag.FlagSet) {
 func (f *EgressFlag) Set(text string) error {
 	if f.text != nil {
 		if f.Value().Audited || (&EgressFlag{&text}).Value().Audited {
-			return errors.New(`"audit" allows all hosts: give it alone`)
+			return errors.New(`"audit" allows all hosts: do not combine it with other entries`)
 		}
 		text = *f.text + "," + text
 	}

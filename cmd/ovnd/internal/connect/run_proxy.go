@@ -66,7 +66,7 @@ func RunWithProxy(ctx context.Context, c *cli.CLI, api *ovnd.Client, f *RunFlags
 }
 
 // proxyHint follows a failed command, whose own message says only that a name is unknown.
-const proxyHint = `ovnd: here only programs that use HTTP_PROXY or ALL_PROXY find services by name. For others, such as database clients, ` +
+const proxyHint = `ovnd: on this machine only programs that use HTTP_PROXY or ALL_PROXY find services by name. For others, such as database clients, ` +
 	`run "ovnd forward SERVICE:PORT" and connect to localhost.`
 
 // ReplaceService takes a service's place until stop is called.
@@ -75,7 +75,7 @@ func ReplaceService(ctx context.Context, c *cli.CLI, api *ovnd.Client, req types
 	if err != nil {
 		return nil, err
 	}
-	fmt.Fprintf(c.Err, "ovnd: connections to service %s reach this command until it ends. Ports on which it does not listen stay with the tasks.\n", req.Service)
+	fmt.Fprintf(c.Err, "ovnd: connections to service %s reach this command until it ends. The tasks keep serving the ports on which the command does not listen.\n", req.Service)
 	return watchSession(ctx, c, s, "the command no longer replaces service "+req.Service), nil
 }
 

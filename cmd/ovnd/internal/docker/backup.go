@@ -31,10 +31,10 @@ func newBackupCommand(c *cli.CLI) *cobra.Command {
 networks, secrets, configs, join tokens and the key of the swarm's CA. Run it on
 a manager. "ovnd up --restore FILE" brings that manager back, on any machine.
 
-Volumes are included on request: those of this node, and those of services on
-other nodes. Containers that may write to them are paused while they are copied.
-The backup fails if it would lack one of them. It never replaces a FILE that has
-volumes which it lacks. Images are not included.`,
+On request, the backup includes this node's volumes and the volumes of services on
+other nodes. Containers that may write to a volume are paused during the copy. The
+backup fails if a requested volume is missing. It never overwrites a FILE that has
+volumes which the new backup lacks. Images are not included.`,
 		Example: `  ovnd swarm backup --volumes "swarm-$(date +%F).tar.gz"
   ovnd swarm backup --volumes - | ssh other 'umask 077; cat >swarm.tar.gz'`,
 		Args: cli.OneArg,
@@ -49,7 +49,7 @@ volumes which it lacks. Images are not included.`,
 	flags.BoolVar(&req.AllVolumes, "volumes", false, "Include all named volumes of this node, and those of services on other nodes")
 	flags.StringSliceVar(&req.Volumes, "volume", nil, "Include this volume, from each node that has it; repeat for more")
 	flags.BoolVar(&req.NoPause, "no-pause", false, "Keep containers running while their volumes are copied: a database's copy may be unusable")
-	flags.BoolVar(&req.AllowMissing, "allow-missing", false, "Succeed without the volumes of nodes that are down or do not give them")
+	flags.BoolVar(&req.AllowMissing, "allow-missing", false, "Succeed even if some nodes are down or refuse to send their volumes")
 	return cmd
 }
 
@@ -94,10 +94,10 @@ func tellBackedUp(c *cli.CLI, r types.BackupResult) {
 		fmt.Fprintf(c.Err, "It also has the volumes of services on other nodes: %s.\n", r.CopyNames)
 	}
 	if r.Superseded != "" {
-		fmt.Fprintf(c.Err, "It leaves out this node's older copies from a restore, which \"%s volume rm\" deletes: %s.\n", c.Program(), r.Superseded)
+		fmt.Fprintf(c.Err, "It leaves out the older copies that a restore has put on this node. \"%s volume rm\" deletes them: %s.\n", c.Program(), r.Superseded)
 	}
 	if r.Ambiguous != "" {
-		c.Warn([]string{fmt.Sprintf("several nodes have a volume of one name: %s. Those of other nodes are VOLUME.NODE in the archive, and after a restore", r.Ambiguous)})
+		c.Warn([]string{fmt.Sprintf("several nodes have a volume of one name: %s. The volumes of other nodes are named VOLUME.NODE in the archive, and keep that name after a restore", r.Ambiguous)})
 	}
 	if r.Lacking > 0 {
 		c.Warn([]string{"the backup lacks volumes of other nodes: " + r.LackingNames})
@@ -106,7 +106,7 @@ func tellBackedUp(c *cli.CLI, r types.BackupResult) {
 		c.Warn(strings.Split(r.Warnings, "\n"))
 	}
 	if r.Locked {
-		fmt.Fprintf(c.Err, "Restoring it takes the present unlock key: \"%s swarm unlock-key\".\n", c.Program())
+		fmt.Fprintf(c.Err, "To restore it you need the current unlock key: \"%s swarm unlock-key\".\n", c.Program())
 	}
 }
 

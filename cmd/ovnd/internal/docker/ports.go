@@ -41,7 +41,7 @@ func (d *dockerCLI) extendPorts(cmd *cobra.Command, suffix string) {
 		if len(ports.addrs) == 0 {
 			return nil
 		}
-		d.c.Warn([]string{"a port with an address opens only on the node that runs the task, and a node runs one such task"})
+		d.c.Warn([]string{"a port with an address opens only on the node that runs the task, so each node can run only one task of the service"})
 		for label, addrs := range ports.addrs {
 			err = errors.Join(err, cmd.Flags().Set("container-label"+suffix, label+"="+strings.Join(addrs, ",")))
 		}

@@ -100,7 +100,7 @@ func printRules(to io.Writer, s *swarm.Service) error {
 	if len(policy.Enforced(s.Spec.Labels)) > 0 {
 		fmt.Fprintf(w, " All else is refused, except for %s.\n", except)
 	} else {
-		fmt.Fprintf(w, " Not enforced, because of the label %s: \"ovnd flows --denied\" shows what they would deny.\n", policy.LabelAudit)
+		fmt.Fprintf(w, " Not enforced, because of the label %s: \"ovnd flows --denied\" shows what the rules would deny.\n", policy.LabelAudit)
 	}
 	return w.Flush()
 }
@@ -112,6 +112,6 @@ func printEgress(w io.Writer, e policy.Egress) {
 	}
 	fmt.Fprintf(w, "Allowed hosts:\n %s\n", cmp.Or(strings.Join(e.Entries(), ", "), "none"))
 	if e.Audited {
-		fmt.Fprintf(w, " Not enforced, because of the label %s: \"ovnd flows --denied\" shows the others.\n", policy.LabelAudit)
+		fmt.Fprintf(w, " Not enforced, because of the label %s: \"ovnd flows --denied\" shows the hosts that the list lacks.\n", policy.LabelAudit)
 	}
 }

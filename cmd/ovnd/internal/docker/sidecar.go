@@ -17,7 +17,7 @@ const (
 
 // addSidecar adds --sidecar to `service create`, for applications that already run.
 func addSidecar(create *cobra.Command) {
-	sidecar := create.Flags().Bool("sidecar", false, "Use applications that already run as tasks: each node or guest that was started with \"up --service NAME\" has one. Takes no IMAGE; the mode is global")
+	sidecar := create.Flags().Bool("sidecar", false, "Use running applications as the tasks: each node or guest that was started with \"up --service NAME\" adds one. Takes no IMAGE; the mode is global")
 	args, run := create.Args, create.RunE
 	create.Args = func(cmd *cobra.Command, given []string) error {
 		if *sidecar && len(given) > 0 {

@@ -22,15 +22,15 @@ const (
 
 const deployHelp = `Deploy a new stack or update an existing stack.
 
-Services start in the order of their depends_on, so the command waits for those
-that others depend on. With --detach=false it waits for all, and fails if one
-does. A file that is refused changes nothing.`
+Services start in the order of their depends_on, so the command waits for each
+dependency. With --detach=false it waits for all services, and fails if a service
+fails. An invalid file changes nothing.`
 
 // adoptStack gives `stack deploy` and `stack config` ovnd's own bodies, behind Docker's flags, and adds `stack logs`.
 func (d *dockerCLI) adoptStack(group *cobra.Command) {
 	deploy, config := cli.Find(group, "deploy"), cli.Find(group, "config")
 	for _, cmd := range []*cobra.Command{deploy, config} {
-		cmd.Flags().StringSlice("profile", nil, "Also take the services of a profile; repeat for more (env COMPOSE_PROFILES)")
+		cmd.Flags().StringSlice("profile", nil, "Include the services of a profile; repeat for more (env COMPOSE_PROFILES)")
 	}
 	deploy.Flags().Duration("timeout", defaultDeployTimeout, "Time after which to stop waiting for services; 0 for no limit")
 	deploy.Long, deploy.RunE = deployHelp, d.deployStack

@@ -55,8 +55,8 @@ func (d *dockerCLI) adoptSwarmUpdate(cmd *cobra.Command) {
 }
 
 func (d *dockerCLI) adoptInit(cmd *cobra.Command) {
-	cmd.Long = `Initialize a swarm on a node that runs and is in none.
-"ovnd up" does it when it starts a new node.`
+	cmd.Long = `Initialize a swarm on a running node that is not in a swarm. "ovnd up" does this
+itself when it starts a new node.`
 	run := cmd.RunE
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if err := d.silently(run, cmd, args); err != nil {
@@ -81,8 +81,8 @@ func (d *dockerCLI) printUnlockKey(ctx context.Context) error {
 }
 
 func (d *dockerCLI) adoptJoin(cmd *cobra.Command) {
-	cmd.Long = `Join a swarm with a node that runs and is in none.
-"ovnd up HOST:PORT" starts a new node and does it.`
+	cmd.Long = `Join a running node that is not in a swarm to an existing swarm.
+"ovnd up HOST:PORT" starts a new node and joins it in one step.`
 	cmd.PostRun = func(*cobra.Command, []string) { fmt.Fprintln(d.c.Err, dockerapi.ManagersMay) }
 	source := cli.TokenSource{Flag: "--token"}
 	cmd.Flags().StringVar(&source.File, "token-file", "", cli.TokenFileHelp)

@@ -28,20 +28,20 @@ func (d *dockerCLI) adoptTop(cmd *cobra.Command) {
 	cmd.Use = "top [OPTIONS] [CONTAINER [ps OPTIONS]]"
 	cmd.Short = "Show live traffic, or the processes of a task"
 	cmd.Long = `Show the node's live traffic: nodes, networks, services, tasks, and drops by
-reason. OPEN are open connections, RTT is the round trip. Without a terminal it
-prints lines. A manager shows the whole swarm, and marks the nodes that do not answer.
-With a CONTAINER, show the processes in it.`
+reason. OPEN counts open connections, and RTT is the round-trip time. Without a
+terminal it prints lines. A manager shows the whole swarm, and marks the nodes that
+do not answer. With a CONTAINER, show the processes in it.`
 	cmd.Example = `  ovnd top
   ovnd top --network my_net --sort drops
   ovnd top --no-stream | grep web
   ovnd top web.1 aux`
 	flags := cmd.Flags()
 	flags.DurationVar(&f.cfg.Interval, "interval", time.Second, "Time between two readings")
-	flags.StringVar(&f.cfg.Filter.Network, "network", "", "Show only what is on this network")
+	flags.StringVar(&f.cfg.Filter.Network, "network", "", "Show only this network")
 	flags.StringVar(&f.cfg.Filter.Service, "service", "", "Show only this service and its tasks")
 	flags.StringVar(&f.cfg.Sort, "sort", "traffic", `Column to sort by ("traffic", "name", "in", "out", "packets", "open", "rtt", "drops")`)
 	flags.BoolVar(&f.once, "no-stream", false, "Print one reading, as lines, and end")
-	flags.BoolVar(&f.local, "local", false, "On a manager, show only what passes this node")
+	flags.BoolVar(&f.local, "local", false, "On a manager, show only the traffic of this node")
 	flags.BoolVar(&f.asJSON, "json", false, "Print the counters in JSON format, one object a line")
 	cli.CompleteValues(cmd, "sort", top.Orders()...)
 	processes, connect := cmd.RunE, cmd.PreRunE

@@ -28,7 +28,7 @@ func refuseEmptyOptions(root *cobra.Command, c *cli.CLI) {
 		if checkArgs := cmd.Args; slices.Contains(deleting, cmd.Name()) {
 			cmd.Args = func(cmd *cobra.Command, args []string) error {
 				if name := emptyOption(cmd, c); name != "" && deletesData(cmd) {
-					return fmt.Errorf("%s is empty, so %q could hit more than you mean: give it a value, or leave it out", name, cmd.CommandPath())
+					return fmt.Errorf("%s is empty, so %q could affect more than you intend: give it a value, or leave it out", name, cmd.CommandPath())
 				}
 				if checkArgs == nil {
 					return nil

@@ -72,7 +72,7 @@ func removeGuest(ctx context.Context, c *cli.CLI, api *ovnd.Client, ref string) 
 		return err
 	}
 	if i, err := api.Invitation(ctx, g.InvitationID); err == nil && i.State == types.InvitationActive {
-		fmt.Fprintf(c.Err, "WARNING: the token of invitation %s still admits new machines, %s too. \"%s invite rm %[1]s\" ends it, for all its guests.\n", i.Name, g.Name, c.Program())
+		fmt.Fprintf(c.Err, "WARNING: the token of invitation %s still admits new machines, %s too. \"%s invite rm %[1]s\" ends the invitation, and the access of all its guests.\n", i.Name, g.Name, c.Program())
 	}
 	return nil
 }

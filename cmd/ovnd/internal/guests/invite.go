@@ -112,12 +112,12 @@ tasks and gets no secrets. The token is printed only once.`,
 	}
 	flags := cmd.Flags()
 	flags.StringSliceVar(&f.req.Networks, "network", nil, "Network that guests may use; repeat for more")
-	flags.StringSliceVar(&f.req.Replace, "replace", nil, "Service whose place guests may take, and whose environment variables they may read; repeat for more")
-	flags.StringSliceVar(&f.req.Services, "service", nil, `Service of "service create --sidecar" of which guests may be instances, with "up --service"; repeat for more`)
+	flags.StringSliceVar(&f.req.Replace, "replace", nil, "Service that guests may replace, and whose environment variables they may read; repeat for more")
+	flags.StringSliceVar(&f.req.Services, "service", nil, `Sidecar service (see "service create --sidecar") that guests may join with "up --service"; repeat for more`)
 	flags.StringSliceVar(&f.req.Allow, "allow", nil, `Limit guests to this SERVICE:PORT, and hide other names; PORT may be a range, end in "/udp", or be "all"; repeat for more`)
 	flags.StringVar(&f.expires, "expires", "", `End of access: a duration (15s, 12h, 7d, 2w), a date (2030-01-31, at its end), a time (2030-01-31T18:00) or "never" (default a week)`)
 	flags.IntVar(&f.req.Uses, "uses", 0, "Number of machines that may join (default any number)")
-	flags.StringVar(&f.bandwidth, "bandwidth", "", "Limit for each guest and direction, a second: bytes (5MB) or bits (40Mbit)")
+	flags.StringVar(&f.bandwidth, "bandwidth", "", "Rate limit for each guest and direction, in bytes (5MB) or bits (40Mbit) per second")
 	flags.StringSliceVar(&f.req.Managers, "addr", nil, "HOST[:PORT] at which guests reach a manager; repeat for more (default the advertised addresses)")
 	flags.BoolVarP(&f.quiet, "quiet", "q", false, "Only display the token")
 	_ = cmd.RegisterFlagCompletionFunc("network", c.CompleteNetworks)
@@ -204,7 +204,7 @@ func printInvitation(w io.Writer, i types.Invitation, defaultEnd bool) {
 	case end == "":
 		end = " until it is removed"
 	case defaultEnd:
-		end += " (a week: --expires changes that)"
+		end += " (the default is a week: see --expires)"
 	}
 	fmt.Fprintf(w, "Invitation %s lets %s use %s%s.\n", i.Name, machines, strings.Join(i.Networks, ", "), end)
 	if len(i.Allow) > 0 {

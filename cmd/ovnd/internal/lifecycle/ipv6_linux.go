@@ -116,10 +116,10 @@ func switchIPv6(ctx context.Context, c *cli.CLI, paths statedir.Paths, upFlags *
 	}
 	fmt.Fprintf(c.Out, "IPv6 is %s for new tasks. Running tasks that have changed: %d.\n", state, res.Changed)
 	if on && !res.MachineHasIPv6 {
-		res.Warnings = append(res.Warnings, "this machine has no IPv6 address or route now, so tasks get none: run this command again when it has")
+		res.Warnings = append(res.Warnings, "this machine has no IPv6 address or route now, so tasks get no IPv6: run this command again when the machine has IPv6")
 	}
 	if source := contraryIPv6Option(upFlags, on); source != "" {
-		res.Warnings = append(res.Warnings, source+" says the opposite, and wins at the node's next start: remove it")
+		res.Warnings = append(res.Warnings, source+" says the opposite, and will apply again at the node's next start: remove it")
 	}
 	c.Warn(res.Warnings)
 	return rememberIPv6(paths, on)

@@ -12,7 +12,7 @@ import (
 func LeaveStopped(c *cli.CLI, paths statedir.Paths, force bool) error {
 	if !force && statedir.HasRaftLog(paths.SwarmDir()) {
 		return errors.New(`this node is a manager: if it is the last one, leaving erases the swarm's services and secrets. ` +
-			`"ovnd up" starts it with them, and "ovnd swarm leave --force" gives them up`)
+			`"ovnd up" starts the node and keeps them; "ovnd swarm leave --force" deletes them`)
 	}
 	found, err := node.CleanUp(node.Paths(paths), true)
 	tellLeftovers(c, found)

@@ -13,7 +13,7 @@ import (
 func parseNodeAddr(flag, s string) (netip.AddrPort, error) {
 	at, err := node.ParseAddr(flag, s)
 	if err == nil && at.Addr().Is6() && at.Addr().IsLinkLocalUnicast() {
-		return at, fmt.Errorf("%s: %s is a link-local address, which means another machine on every link: name a global or unique local address", flag, at.Addr())
+		return at, fmt.Errorf("%s: %s is a link-local address, which is valid on one link only: name a global or unique local address", flag, at.Addr())
 	}
 	return at, err
 }
@@ -49,7 +49,7 @@ func metricsAddr(s string) (netip.AddrPort, error) {
 	case err != nil || at.Port() == 0:
 		return netip.AddrPort{}, fmt.Errorf("--metrics: %q: want a port, or a loopback ADDR[:PORT] such as 127.0.0.1:%d", s, metricsPort)
 	case !at.Addr().IsLoopback():
-		return netip.AddrPort{}, fmt.Errorf("--metrics: %s is not a loopback address: metrics are for this machine alone, since they need no password; --probes serves them at any address", at.Addr())
+		return netip.AddrPort{}, fmt.Errorf("--metrics: %s is not a loopback address: metrics are for this machine alone, because they need no password. To serve them at another address, use --probes", at.Addr())
 	}
 	return at, nil
 }

@@ -43,7 +43,7 @@ func tellCopies(c *cli.CLI, r node.Restored) {
 		fmt.Fprintf(c.Out, "    %s node rm --force %s\n", c.Program(), v.Node)
 	}
 	if len(r.Constraints) > 0 {
-		fmt.Fprint(c.Out, "\nThen also remove the constraints that keep them from this node:\n\n")
+		fmt.Fprint(c.Out, "\nThen also remove the constraints that keep them off this node:\n\n")
 	}
 	for _, service := range slices.Sorted(maps.Keys(r.Constraints)) {
 		fmt.Fprintf(c.Out, "    %s service update", c.Program())
@@ -55,7 +55,7 @@ func tellCopies(c *cli.CLI, r node.Restored) {
 	fmt.Fprintln(c.Out)
 	for _, v := range r.Copies {
 		if v.As != v.Volume {
-			fmt.Fprintf(c.Err, "WARNING: several nodes have a volume %s, so that of %s is volume %s here. Without that node a service that is pinned to it waits until you choose: see \"%s service ps --no-trunc SERVICE\".\n",
+			fmt.Fprintf(c.Err, "WARNING: several nodes have a volume %s, so the volume of %s is named %s here. If that node is lost, a service that is pinned to it waits until you choose a volume: see \"%s service ps --no-trunc SERVICE\".\n",
 				v.Volume, v.Node, v.As, c.Program())
 		}
 	}

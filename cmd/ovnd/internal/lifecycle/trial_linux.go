@@ -119,7 +119,7 @@ func checkPrivate(paths statedir.Paths) (err error) {
 }
 
 // errNotTried says nothing about the real node, which needs no directory for temporary files.
-var errNotTried = errors.New("no temporary node could be tried")
+var errNotTried = errors.New("a temporary node could not be started")
 
 // newSwarm makes the directory of a temporary node, if possible on the file system of the real one. A container may
 // have no /tmp, or a read-only one.

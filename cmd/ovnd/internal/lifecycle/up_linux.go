@@ -48,12 +48,13 @@ swarm, or joins the one of the manager at HOST:PORT with a join token.
 
 With an invitation (see "ovnd invite create") the machine becomes a guest: it uses
 the invitation's networks and runs no tasks. HOST:PORT overrides the addresses in
-the invitation. Later a plain "ovnd up" reconnects, and a new invitation replaces the old.
+the invitation. Later a plain "ovnd up" reconnects, and a new invitation replaces
+the old one.
 
-Each option has a variable, as OVND_ADVERTISE_ADDR, unless its text says otherwise,
-and HOST:PORT has OVND_JOIN_ADDR. Options can also come from a file: see
-"ovnd config init". A running node applies --ipv6 and --no-ipv6 at once, and its
-tasks keep running.
+Each option has an environment variable, such as OVND_ADVERTISE_ADDR, unless its
+text says otherwise. OVND_JOIN_ADDR sets HOST:PORT. Options can also come from a
+file: see "ovnd config init". A running node applies --ipv6 and --no-ipv6 at once,
+and its tasks keep running.
 
 The node remembers these options for its next start; an empty value clears one:`,
 		Example: `  ovnd up

@@ -25,8 +25,8 @@ func NewUpgradeCommand(c *cli.CLI) *cobra.Command {
 		Short: "Replace the running node by this version and keep its tasks running",
 		Long: `Replace the running node by this program, with the same options. Tasks and commands
 of "ovnd run" go on. Their connections to each other and to services pause for
-about a second. Connections to the outside, and those through proxies and published
-ports, end. New clients of published ports wait.
+about a second. Outbound connections end, and so do connections through proxies and
+published ports. New clients of published ports wait.
 
 The command first checks that this version can start with the node's options,
 addresses and files, and otherwise leaves the node running. If the start fails
@@ -120,7 +120,7 @@ func handOver(ctx context.Context, c *cli.CLI, paths statedir.Paths) {
 	}
 	switch {
 	case cerrdefs.IsNotFound(err):
-		fmt.Fprintln(c.Out, "The running version cannot hand the leadership over: if it leads, the managers need about 10 s to elect another.")
+		fmt.Fprintln(c.Out, "The running version cannot hand the leadership over: if this manager is the leader, the others need about 10 s to elect a new one.")
 	case err != nil:
 		fmt.Fprintf(c.Err, "WARNING: %v. The managers need about 10 s to elect a leader.\n", err)
 	case res.Leader != "":

@@ -124,6 +124,6 @@ func copyCapture(ctx context.Context, c *cli.CLI, out io.Writer, in io.Reader, c
 	if ctx.Err() != nil {
 		err = nil
 	}
-	fmt.Fprintf(c.Err, "%d packets captured, %d missed because there were too many\n", packets, lost)
+	fmt.Fprintf(c.Err, "%d packets captured, %d missed because they came too fast\n", packets, lost)
 	return err
 }

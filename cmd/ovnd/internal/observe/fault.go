@@ -75,8 +75,8 @@ func (f *faultFlags) add(flags *pflag.FlagSet) {
 	flags.Func("loss", "Lose a `percentage` of the packets, such as 2%", flagInto(&f.Loss, parsePercentage, "0% to 100%, such as 2% or 0.5%"))
 	flags.Func("rate", "Limit the line between two tasks to a `rate`, such as 8mbit",
 		flagInto(&f.Rate, parseRate, "bits a second from 1kbit on, such as 500kbit, 8mbit or 1gbit"))
-	flags.Func("seed", "Repeat the losses and the jitter of a `number` (default: a random one)", flagInto(&f.Seed, parseSeed, "a whole number from 0 on"))
-	flags.BoolVar(&f.OneWay, "one-way", false, "Only the packets from FROM to TO")
+	flags.Func("seed", "The `number` from which losses and jitter are derived, to repeat a run (default: a random one)", flagInto(&f.Seed, parseSeed, "a whole number from 0 on"))
+	flags.BoolVar(&f.OneWay, "one-way", false, "Affect only the packets from FROM to TO")
 	flags.Func("for", "End the fault after a `duration`, such as 30s", flagInto(&f.period, parsePeriod, "a time above 0 with its unit, such as 30s"))
 }
 
@@ -176,7 +176,7 @@ func describeReport(f types.FaultRequest, r types.FaultReport) []string {
 	}
 	switch {
 	case len(r.Uncounted) > 0:
-		met += ". An earlier version of ovnd counts none, on " + strings.Join(r.Uncounted, ", ")
+		met += ". The counts leave out the nodes with an earlier version of ovnd: " + strings.Join(r.Uncounted, ", ")
 	case r.Packets == 0:
 		met = fmt.Sprintf(`warning: the fault met no packet, so it had no effect. "ovnd flows" shows whether %s talks to %s, and on which port`, f.From, f.To)
 	}

@@ -53,7 +53,7 @@ worker for the connections that have an end on it. The log has no payload.`,
 	flags.StringVar(&f.query.From, "from", "", "Show only this client: a name with or without *, invite:NAME, or an address range")
 	flags.StringVar(&f.query.To, "to", "", "Show only this server: a name with or without *, or an address range")
 	flags.BoolVar(&f.query.Denied, "denied", false, "Show only connections that were denied, or that an audit would deny")
-	flags.BoolVar(&f.query.Local, "local", false, "Show only what this node has seen")
+	flags.BoolVar(&f.query.Local, "local", false, "Show only the flows of this node")
 	flags.BoolVarP(&f.follow, "follow", "f", false, "Print the new flows of each second")
 	flags.StringVar(&f.format, "format", "", `Format each flow with a Go template, or as "json"`)
 	flags.BoolVar(&f.suggest, "suggest", false, "Print the labels that would allow these flows, for a stack file")
@@ -163,7 +163,7 @@ func explainNoFlows(ctx context.Context, api *ovnd.Client, err error) error {
 	switch s, statusErr := api.Status(ctx); {
 	case statusErr != nil:
 	case s.Guest != nil:
-		return errors.New(`a guest has no flow log: its connections are in that of the swarm, see "ovnd flows" on a manager`)
+		return errors.New(`a guest has no flow log: the swarm logs its connections, so run "ovnd flows" on a manager`)
 	case cerrdefs.IsNotFound(err):
 		return fmt.Errorf(`the node runs version %s, which has no flow log: run "ovnd upgrade"`, s.Version)
 	}

@@ -62,7 +62,7 @@ func (s *suggestion) addHostsOfService(f *types.Flow) {
 	isSummed := f.To == "*" || f.PortText()[0] == '*'
 	mayLack := list == nil || f.WouldDeny || f.Verdict == types.VerdictDenied
 	if f.Proto != "" && (len(entries) < len(lacking) || isSummed && mayLack) { // programs do without reverse names
-		s.leaveOut(name, "host %q at port %s, for which there is no entry", f.To, f.PortText())
+		s.leaveOut(name, "host %q at port %s, which no entry of an allowlist can express", f.To, f.PortText())
 	}
 	s.warnOfProxy(f)
 }

@@ -83,7 +83,7 @@ func (f *flowsCall) printSuggestion(ctx context.Context, api *ovnd.Client, repor
 		case !f.canHaveRules(ctx, &service):
 			delete(s.used, service.Spec.Name)
 			delete(s.hosts, service.Spec.Name)
-			s.warn("service %s gets no labels, because rules cannot hold on the network host or on Docker's nodes", service.Spec.Name)
+			s.warn("service %s gets no labels, because rules cannot be enforced on the host's network or on Docker's nodes", service.Spec.Name)
 		case selected && !s.partial:
 			s.include(service.Spec.Name)
 		}
@@ -126,7 +126,7 @@ func newSuggestion(state policy.State, partial bool) *suggestion {
 		containers: make(map[string][]string),
 	}
 	if partial {
-		s.warn("these labels have only some clients: add them to the others, or those are denied")
+		s.warn("these labels have only some clients: add them to the existing rules, or the other clients will be denied")
 	}
 	return s
 }
@@ -154,7 +154,7 @@ func (s *suggestion) add(f types.Flow) {
 	case f.OpenerUnknown:
 		s.leaveOut(to.Name, "%q at port %s, because the log does not know who opened the connection", f.From, f.PortText())
 	case len(f.Sources) == 0 && f.FromKind != types.FlowOutside:
-		s.leaveOut(to.Name, "%q at port %s, because only its own node knows who the client is", f.From, f.PortText())
+		s.leaveOut(to.Name, "%q at port %s, because only the client's own node knows who the client is", f.From, f.PortText())
 	}
 	for _, source := range f.Sources {
 		if source != policy.SourceOfService(to.Name) && isOneSource(source) {

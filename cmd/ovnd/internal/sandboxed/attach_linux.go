@@ -41,16 +41,17 @@ func NewAttachCommand(c *cli.CLI) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "attach [OPTIONS] [-- COMMAND [ARG...]]",
 		Short: "Connect a container of any engine to networks",
-		Long: `Connect a network namespace of yours to networks of the node: that of a process
-with --pid, that of a file with --netns. No file in the container changes, and
-it gets no keys: the node forwards its packets. Programs there find the names of
-the networks, and those that they had before.
+		Long: `Connect one of your network namespaces to the node's networks. Name it by a process
+with --pid, or by a file with --netns. No file in the container changes, and the
+container gets no keys: the node forwards its packets. Its programs can resolve the
+networks' names, and all names that they could resolve before.
 
 Without --pid and --netns this command runs in the container itself. That needs
 NET_ADMIN, /dev/net/tun and the mounted directory of the node's sockets.
 
 The connection lasts until the container ends, you interrupt this command, or
-COMMAND ends. Then the addresses go back to the swarm, also after a kill.`,
+COMMAND ends. Then the swarm releases the addresses, even if this command was
+killed.`,
 		Example: `  # a container of Podman or rootless Docker
   ovnd attach -d --network my_net \
     --pid "$(podman inspect -f '{{.State.Pid}}' my-container)"

@@ -112,7 +112,7 @@ func (w *unlistedWatch) note(entry string) {
 		fmt.Fprintf(w.out, "ovnd: denied %s: to allow it, add %q to --egress%s\n", entry, policy.Shorten([]string{entry})[0], remark)
 	}
 	if len(w.entries) == policy.MaxUnlisted {
-		fmt.Fprintf(w.out, "ovnd: WARNING: the command has asked for %d hosts and ports, and further ones are left out: see \"ovnd flows\"\n", policy.MaxUnlisted)
+		fmt.Fprintf(w.out, "ovnd: WARNING: the command has asked for %d hosts and ports, so further ones are not printed: see \"ovnd flows\"\n", policy.MaxUnlisted)
 	}
 }
 

@@ -149,7 +149,7 @@ func AttachTest(ctx context.Context, c *cli.CLI, networks []string, egress conne
 		return t, nil
 	}
 	if !status.TUN.Sandboxes && status.TUN.SharedPIDs && podNetwork {
-		fmt.Fprintln(c.Err, withoutSandbox, "With OVND_SHARED_PIDS=true it gets a network namespace, and loses the pod's localhost.")
+		fmt.Fprintln(c.Err, withoutSandbox, "With OVND_SHARED_PIDS=true the command gets a network namespace, and no longer reaches the pod's localhost.")
 		return t, nil
 	}
 	t.job.Attach.Name = model.TestCommand

@@ -72,9 +72,9 @@ func whyUnreachable(value string, egress policy.Egress) string {
 	addr, _ := netip.ParseAddr(need.Host) // else it is a name
 	switch {
 	case addr.IsLoopback(), addr.IsUnspecified(), need.Host == "localhost":
-		return "its localhost is not the machine's: give the proxy another address of the machine"
+		return "the command's localhost is not the machine's: give the proxy another address of the machine"
 	case egress.Enforced() && !egress.Parsed().Allows(need):
-		return "--egress does not list " + net.JoinHostPort(need.Host, strconv.Itoa(int(need.Port))) + ": add that if it needs the proxy, which then leads to every host"
+		return "--egress does not list " + net.JoinHostPort(need.Host, strconv.Itoa(int(need.Port))) + ": add it if the command needs the proxy. The command can then reach every host via the proxy"
 	}
 	return ""
 }

@@ -22,7 +22,7 @@ func (r *rollout) warnRereadings(all []stackfile.Rereading) (warnings []string) 
 		losesDocker := strings.Count(after, docker) < strings.Count(before, docker) && own == ""
 		if gainsOwn || losesDocker {
 			warnings = append(warnings, fmt.Sprintf(`%s: this value changes in service %s: the docker CLI and ovnd 0.5 misread $NAME-text, and "$" in a `+
-				`default. "service rollback %[2]s" restores it; to keep it, write the old value out`, one.Place, r.name()))
+				`default. "service rollback %[2]s" restores it; to keep the old value, write it literally in the file`, one.Place, r.name()))
 		}
 	}
 	return slices.Compact(warnings)

@@ -159,7 +159,7 @@ func (d *deployment) observe(ctx context.Context) error {
 		r.observe(seen, d.Monitor, othersStart)
 		if dependent := d.needsHealthy(r); dependent != nil && r.status.hasEnded {
 			r.status.phase = phaseFailed
-			r.status.text = fmt.Sprintf("it has ended with 0, but %s waits until it is healthy: if it runs once, write %s", dependent.name(), stackfile.Completed)
+			r.status.text = fmt.Sprintf("it has ended with 0, but %s waits until it is healthy: if it is meant to run only once, write %s", dependent.name(), stackfile.Completed)
 		}
 		status := r.status
 		isDue := status.phase == phaseReady || seen.at.Sub(cmp.Or(r.printedAt, r.submitted)) >= progressInterval

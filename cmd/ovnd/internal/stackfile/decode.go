@@ -198,7 +198,7 @@ func (d decoder) warnRespelled(n *yaml.Node, path tree.Path, value any) {
 	name := tree.Path(path.Last()).String()
 	switch section := parts[2]; {
 	case section == "environment" && isTyped && fmt.Sprint(value) != n.Value:
-		d.project.warn("%s: YAML takes the value of %s for a number or date, and spells it differently: put it in quotes", d.place(n), name)
+		d.project.warn("%s: YAML takes the value of %s for a number or date, which changes its text: put it in quotes", d.place(n), name)
 	case name == "mode" && slices.Contains([]string{"secrets", "configs", "volumes"}, section) && decimalMode.MatchString(n.Value):
 		d.project.warn("%s: mode %s is a decimal number, and means %#o: an octal mode begins with 0, as in 0440", d.place(n), n.Value, value)
 	}

@@ -29,14 +29,14 @@ var applied = map[string]string{
 
 // reasons says why some keys have no effect, by their last name.
 var reasons = map[string]string{
-	"build":          `a stack takes the image of the key image: build it by "ovnd build"`,
+	"build":          `a stack runs the image that the key image names: build it with "ovnd build"`,
 	"container_name": "tasks are named after their service; a network's aliases give it more names",
 	"devices":        "tasks get no devices of the machine, but /dev/net/tun comes with cap_add NET_ADMIN",
 	"enable_ipv6":    "overlay networks have IPv4 only",
 	"expose":         "all ports of a service are open on its networks",
 	"ipv6_address":   "overlay networks have IPv4 only",
 	"links":          "services on one network find each other by name",
-	"network_mode":   "the service is on the networks of the key networks, or on the stack's default one",
+	"network_mode":   "the service joins the networks under its key networks, or else the stack's default network",
 	"platform":       "each node runs the image for its own CPU",
 	"privileged":     "cap_add gives single capabilities",
 	"pull_policy":    "an image is pulled if no manager has it",

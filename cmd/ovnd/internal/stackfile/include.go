@@ -23,7 +23,7 @@ import (
 // include these.
 func (p *Project) decodeAll(sources []source, in scope, parents []string) (documents []*document, err error) {
 	if len(sources) > maxDocuments {
-		return nil, fmt.Errorf("%s: at most %d files and documents can be merged: join some", sources[maxDocuments].file, maxDocuments)
+		return nil, fmt.Errorf("%s: at most %d files and documents can be merged: combine some of them", sources[maxDocuments].file, maxDocuments)
 	}
 	for _, s := range sources {
 		d, err := p.decode(s, in)

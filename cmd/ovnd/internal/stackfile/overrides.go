@@ -52,7 +52,7 @@ func (m *merger) dropEmpty(file string, path tree.Path, earlier, later mapping) 
 }
 
 func (p *Project) warnKept(what string) {
-	p.warn("%s is empty, false or 0, so the value of the earlier file stays, as in Docker's stacks: write %s before it to replace that", what, tagOverride)
+	p.warn("%s is empty, false or 0, so the value of the earlier file stays, as in Docker's stacks: to replace that value, write %s before the new one", what, tagOverride)
 }
 
 func isEmpty(key string, value any) bool {

@@ -57,7 +57,7 @@ func (c *converter) addPorts(spec *swarm.ServiceSpec, s *types.ServiceConfig) er
 
 // bindPorts adds the labels for the addresses of ports. It adds the constraint too, because an earlier manager would not.
 func (c *converter) bindPorts(spec *swarm.ServiceSpec, name string, addrs map[string][]string) {
-	c.warn("service %s: a port with an address opens only on the node that runs the task, and a node runs one such task", name)
+	c.warn("service %s: a port with an address opens only on the node that runs the task, so each node can run only one task of the service", name)
 	task := &spec.TaskTemplate
 	for label, list := range addrs {
 		task.ContainerSpec.Labels[label] = strings.Join(list, ",")
@@ -78,7 +78,7 @@ func (c *converter) checkUpdateOrder(spec *swarm.ServiceSpec, name string, hasBo
 			config.Order = swarm.UpdateOrderStopFirst
 			c.warn("service %s: order start-first becomes stop-first, because the old task holds its port on the node", name)
 		case holdsPort, spec.TaskTemplate.Placement.MaxReplicas == 1:
-			c.warn("service %s: with order start-first an update waits for a node without a task of the service, because two cannot share one", name)
+			c.warn("service %s: with order start-first an update waits for a node without a task of the service, because two of its tasks cannot run on one node", name)
 		}
 	}
 }

@@ -20,7 +20,7 @@ import (
 )
 
 // onlyForImages is the reason why programs of the machine ignore a key.
-const onlyForImages = "it is for container images, and the service runs a program of the machine"
+const onlyForImages = "it applies only to container images, and this service runs a program of the machine"
 
 // IsProgram reports whether an image is sure to name a program of the nodes.
 func IsProgram(image string) bool {
@@ -88,7 +88,7 @@ func (c *converter) containerSpec(s *types.ServiceConfig) *swarm.ContainerSpec {
 		Privileges: c.privileges(s), Sysctls: s.Sysctls, Ulimits: ulimits(s.Ulimits),
 	}
 	if h := spec.Healthcheck; h != nil && len(h.Test) > 2 && h.Test[0] == "CMD-SHELL" {
-		c.warn(`service %s: the health check runs only %q, as in Docker: write the whole command in one string behind CMD-SHELL`, s.Name, h.Test[1])
+		c.warn(`service %s: the health check runs only %q, as in Docker: write the whole command in one string after CMD-SHELL`, s.Name, h.Test[1])
 	}
 	spec.CapabilityAdd, spec.CapabilityDrop = opts.EffectiveCapAddCapDrop(s.CapAdd, s.CapDrop)
 	// An empty entrypoint removes the image's. A spec says so by one empty word.
@@ -136,7 +136,7 @@ func (c *converter) dnsConfig(s *types.ServiceConfig) *swarm.DNSConfig {
 		if addr, err := netip.ParseAddr(text); err == nil {
 			config.Nameservers = append(config.Nameservers, addr)
 		} else {
-			c.ignore(s.Name, "dns "+text, "it is no IP address")
+			c.ignore(s.Name, "dns "+text, "it is not an IP address")
 		}
 	}
 	return config
@@ -165,7 +165,7 @@ func (c *converter) privileges(s *types.ServiceConfig) *swarm.Privileges {
 		normal := strings.Replace(option, ":", "=", 1)
 		switch {
 		case !c.isCompose:
-			c.ignore(s.Name, "security_opt", "Docker's stacks do not have it")
+			c.ignore(s.Name, "security_opt", "Docker's stacks do not support it")
 		case normal == "no-new-privileges", normal == "no-new-privileges=true":
 			p.NoNewPrivileges = true
 		case normal == "seccomp=unconfined" && !IsProgram(s.Image):

@@ -71,7 +71,7 @@ func (p *Project) parse(file string, data []byte, onlyFirst bool) (sources []sou
 		case !isFirst && node.Content[0].Kind == yaml.ScalarNode: // a "---" at the end
 			return sources, nil
 		case !isFirst && onlyFirst:
-			p.warn(`%s:%d: all behind "---" is ignored: make it a file of its own, with another --compose-file`, file, node.Line)
+			p.warn(`%s:%d: everything after "---" is ignored: move it to a file of its own, and add another --compose-file`, file, node.Line)
 			return sources, nil
 		}
 		sources = append(sources, source{file, node.Content[0]})

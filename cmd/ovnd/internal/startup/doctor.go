@@ -162,7 +162,7 @@ func GuestFindings(ctx context.Context, s types.Status) []diagnose.Finding {
 			found = append(found, checkManager(ctx, m))
 		}
 	case s.Guest.Link.Path != "udp" && s.Guest.Link.TxPackets > 0: // an idle guest does not try UDP
-		path.Level, path.Remedy = diagnose.Warn, "UDP is faster: let it pass to "+s.Guest.Manager
+		path.Level, path.Remedy = diagnose.Warn, "UDP is faster: let your firewall pass UDP to "+s.Guest.Manager
 	}
 	return append(append(found, path), HealthFindings(s.Warnings)...)
 }

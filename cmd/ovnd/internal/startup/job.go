@@ -124,7 +124,7 @@ func awaitAbandonment(ctx context.Context, dir string, packets func() uint64) st
 			}
 		}
 		if cli.IsJobDirUnused(dir) {
-			return "it has had no command of its CI job and no traffic for a day"
+			return "its CI job has run no command and sent no traffic for a day"
 		}
 	}
 	return ""

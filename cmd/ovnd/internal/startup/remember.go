@@ -52,7 +52,7 @@ func (u *Call) RememberFirst() (undo func()) {
 			return
 		}
 		if err := former.Save(u.Paths); err != nil {
-			u.Log.Warn("the options of this failed start are remembered", "error", err)
+			u.Log.Warn("cannot restore the previous options, so the options of this failed start stay remembered", "error", err)
 		}
 	}
 }

@@ -37,7 +37,7 @@ func (f *sidecarFlags) add(flags *pflag.FlagSet) {
 	flags.StringSliceVar(&f.forwardNetworks, "forward-network", nil, "Network that the forwards connect to; repeat for more (default a guest's networks, or the only attachable one)")
 	flags.BoolVar(&f.allUsers, "all-users", false, "Let all users of this machine or pod use --forward and --proxy, without a password")
 	flags.StringVar(&f.drainTimeout, "drain-timeout", "", "How long a sidecar that stops waits for its application's connections (default 8s)")
-	flags.StringVar(&f.stopDelay, "stop-delay", "", "How long forwards, the proxy and published ports stay open after SIGTERM in any case; the drain timeout follows (default 0s)")
+	flags.StringVar(&f.stopDelay, "stop-delay", "", "How long forwards, the proxy and published ports stay open after SIGTERM, even if unused; the drain timeout starts afterwards (default 0s)")
 	flags.StringVar(&f.probes, "probes", "", "Serve /startupz, /livez, /readyz and /metrics without a password at ADDR:PORT, :PORT for all addresses, or a PORT of 127.0.0.1")
 }
 
@@ -80,7 +80,7 @@ func parseSidecars(list []string) (map[string]uint16, error) {
 			return nil, fmt.Errorf("--service %q: %q is not the name of a service", s, name)
 		}
 		if _, twice := services[name]; twice {
-			return nil, fmt.Errorf("--service %q: service %s is given twice, and a node can have one application of a service", s, name)
+			return nil, fmt.Errorf("--service %q: service %s is given twice, but a node can have only one application for each service", s, name)
 		}
 		var port uint16
 		if named {

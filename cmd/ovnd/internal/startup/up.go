@@ -186,7 +186,7 @@ func (f *Flags) newCall(c *cli.CLI, cmd *cobra.Command, args []string, starts bo
 		u.Log.Warn("ignoring options that need the full program on Linux", "options", u.skipped)
 	}
 	if u.Paths.Tighten() {
-		u.Log.Info("the state directory was open to other users, as by a pod's fsGroup: its mode is 0700 again", "directory", u.Paths.StateDir)
+		u.Log.Info("the state directory was open to other users, for example because of a pod's fsGroup: its mode was reset to 0700", "directory", u.Paths.StateDir)
 	}
 	if c.StateDirOrEnv() == "" && u.Paths.StateDir == statedir.TemporaryDefault() && !f.Ephemeral {
 		u.warnOfHome(f.Foreground)

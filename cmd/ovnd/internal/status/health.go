@@ -23,12 +23,12 @@ func NewHealthCommand(c *cli.CLI) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "health [OPTIONS]",
 		Short: "Say whether the node or sidecar is ready, for a health check",
-		Long: `Give the verdict of the probe /readyz, without a shell or an open port. Print "ok"
-and exit with 0, or print the reason and exit with 1.
+		Long: `Run the check of the probe /readyz, without a shell or an open port. Print "ok" and
+exit with 0, or print the reason and exit with 1.
 
-A sidecar is ready while its applications take traffic. The absence of a manager
-does not count against it, so that a platform does not replace all sidecars then.
-"ovnd status --wait" does fail without a manager.`,
+A sidecar is ready while its applications take traffic. It stays ready without a
+manager, so that a platform does not replace all sidecars when the managers are
+down. "ovnd status --wait" does fail without a manager.`,
 		Example: `  ovnd health
   ovnd health --live`,
 		Args: cli.NoArgs,
@@ -50,8 +50,8 @@ does not count against it, so that a platform does not replace all sidecars then
 			return nil
 		},
 	}
-	cmd.Flags().BoolVar(&live, "live", false, "Give the verdict of /livez: fail only if a restart would help")
-	cmd.Flags().BoolVar(&started, "started", false, "Give the verdict of /startupz: the application can start")
+	cmd.Flags().BoolVar(&live, "live", false, "Check like /livez: fail only if a restart would help")
+	cmd.Flags().BoolVar(&started, "started", false, "Check like /startupz: succeed when the application can start")
 	cmd.MarkFlagsMutuallyExclusive("live", "started")
 	return cmd
 }

@@ -80,7 +80,7 @@ func unready(s types.Status) error {
 	case s.State != string(swarm.LocalNodeStateActive):
 		return fmt.Errorf("its swarm is %s", s.State)
 	case s.Limits != nil && s.Limits.MaxMemory > 0 && s.Limits.Memory >= s.Limits.MaxMemory:
-		return errors.New(`it has reached its memory limit, and refuses new connections: give it more memory, or a member fewer workers with "ovnd up --workers N"`)
+		return errors.New(`it has reached its memory limit, and refuses new connections: give it more memory. On a member of the swarm, you can also use fewer workers with "ovnd up --workers N"`)
 	case s.Role == "":
 		return errors.New("it does not know its role in the swarm yet")
 	}

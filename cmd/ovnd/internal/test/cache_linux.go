@@ -25,7 +25,7 @@ func openCache(warnings io.Writer) (string, error) {
 			return dir, nil
 		}
 		if _, err := os.Lstat(dir); err == nil {
-			fmt.Fprintf(warnings, "WARNING: the image cache %s is not used, because it is no directory that only you can write to: remove it, or make it yours with mode 700\n", dir)
+			fmt.Fprintf(warnings, "WARNING: the image cache %s is not used, because it is not a directory that only you can write to: remove it, or make it yours with mode 700\n", dir)
 		}
 	}
 	if localsock.PrivateDir(temporary) != nil {
@@ -86,7 +86,7 @@ func recoverCache(warnings io.Writer, cache string) (unpacked string, err error)
 		fmt.Fprintln(warnings, "ovnd test: the image cache has lost", loss)
 	})
 	if err != nil { // the run may be one that prunes a full disk
-		fmt.Fprintf(warnings, "WARNING: cannot check the image cache %s: %v: remove it if this lasts\n", cache, err)
+		fmt.Fprintf(warnings, "WARNING: cannot check the image cache %s: %v: remove the cache if this warning persists\n", cache, err)
 	}
 	return unpacked, nil
 }

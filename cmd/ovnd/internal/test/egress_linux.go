@@ -28,7 +28,7 @@ func (r *testRun) limitServices() error {
 		}
 		spec.Labels[policy.LabelEgress] = egress.Hosts
 		if policy.EgressOf(spec.Labels).Audited {
-			return fmt.Errorf("--egress cannot be enforced for service %s, whose label %s turns it off: remove that, or give the service its own label %s", spec.Name, policy.LabelAudit, policy.LabelEgress)
+			return fmt.Errorf("--egress cannot be enforced for service %s, whose label %s turns it off: remove that label, or give the service its own label %s", spec.Name, policy.LabelAudit, policy.LabelEgress)
 		}
 	}
 	return nil
