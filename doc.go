@@ -30,6 +30,38 @@
 //
 // docs/contributing/architecture.md tells each of these stories.
 //
+// # Where a change goes
+//
+//	an option of "ovnd up"      cmd/ovnd/internal/startup/nodeflags.go, cmd/ovnd/internal/lifecycle/up_flags_linux.go, node/config/config.go
+//	a command                   cmd/ovnd/internal, cmd/ovnd/root.go, cmd/ovnd/internal/entry/root.go
+//	a label                     internal/model/labelcheck.go, cluster/spec
+//	a value of ovnd.balance     internal/model/directory/balance.go, internal/policy/balance
+//	an option of networks       internal/model/directory/options.go
+//	a health warning            api/types/health.go, node/overlay/health.go, node/limits.go
+//	a drop reason               dataplane/ledger.go, internal/packet/drops/help.go
+//	a route of the API          api/ovnd.go, api/types, api/client
+//	a field in gossip           discovery/records/records.proto
+//	a file of the state         internal/disk/statedir/layout.go, internal/disk/jsonfile
+//
+// The first path of a row declares the thing, and the others use it.
+//
+// # What is in internal/
+//
+//	model     types that all parts share; model/directory is a node's view of its networks
+//	policy    rules, allowlists, faults, and the choice of a backend
+//	flow      connection tracking, NAT, the firewall and the flow log
+//	udp       batches, GSO, send queues, and the relaying of UDP flows
+//	proxy     accepting, dialling, splicing and handing over TCP connections
+//	packet    drop reasons, IPv6 addresses of the gateway, key lifetimes, and emulated lines
+//	stacklink the link and the TCP options of all gVisor stacks
+//	guest     guests, sidecars, their gateway on managers, and programs without an interface
+//	control   the feed of rules, the managers' channel, backups, and the API's HTTP server
+//	diagnose  the steps of "ovnd check"
+//	build     builds from Dockerfiles; imagefs has the layers, owners and archives of images
+//	proc      other processes, and this process's budget of memory and descriptors
+//	host      the machine's addresses, routes, sockets and HTTP proxies
+//	disk      durable files, and the layout of the state directory
+//
 // # Packages for other programs
 //
 //   - [github.com/ovnd/ovnd/ovnet] dials and listens on a swarm's networks, as a guest inside the

@@ -101,6 +101,25 @@ func TestLayers(t *testing.T) {
 	checkNoCycle(t, below)
 }
 
+// TestMapHasNoDeadEnds checks the paths that doc.go sends readers to.
+func TestMapHasNoDeadEnds(t *testing.T) {
+	doc, err := os.ReadFile("doc.go")
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, tables, _ := strings.Cut(string(doc), "# Layers")
+	tables, _, _ = strings.Cut(tables, "# What is in internal/")
+	paths := regexp.MustCompile(`\w+(/[\w.]*\w)+`).FindAllString(tables, -1)
+	if len(paths) == 0 {
+		t.Fatal("doc.go names no paths")
+	}
+	for _, path := range paths {
+		if _, err := os.Stat(path); err != nil {
+			t.Error(err)
+		}
+	}
+}
+
 func checkNoCycle(t *testing.T, below map[string][]string) {
 	t.Helper()
 	done := make(map[string]bool)

@@ -99,7 +99,8 @@ func TestNoCommandNamesDocker(t *testing.T) {
 		help = strings.ReplaceAll(help, "com.docker.network", "")
 		help = strings.ReplaceAll(help, "docker-image://", "") // BuildKit's scheme
 		help = strings.ReplaceAll(help, "type=docker", "")     // an output format
-		help = strings.ReplaceAll(help, "no docker or docker-compose", "")
+		help = strings.ReplaceAll(help, "docker, docker-compose", "")
+		help = strings.ReplaceAll(help, `"docker run"`, "") // which "ovnd run" is not
 		for line := range strings.Lines(help) {
 			if strings.Contains(line, "docker") {
 				t.Errorf("%s: %s", cmd.CommandPath(), line)

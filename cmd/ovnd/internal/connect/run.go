@@ -52,7 +52,7 @@ func NewRunCommand(c *cli.CLI, start Starter) *cobra.Command {
 	var f RunFlags
 	cmd := &cobra.Command{
 		Use:   "run [OPTIONS] [--] COMMAND [ARG...]",
-		Short: `Run a program of this machine on networks (for an image: "container run")`,
+		Short: `Run a local program on networks ("docker run" is "container run")`,
 		Long: `Run a program of this machine, as this user, on overlay networks. This is not
 "docker run": use "ovnd container run" for an image. The command sees your files
 and terminal, and receives your signals. "ovnd run" exits with the command's
