@@ -85,7 +85,7 @@ func TestCorruptState(t *testing.T) {
 			t.Errorf("%s: %v", name, err)
 			continue
 		}
-		if len(d.keys) != 0 || len(d.saved.Networks) != 0 || !strings.Contains(logged.String(), "lost") {
+		if len(d.keys) != 0 || len(d.saved.Networks) != 0 || !strings.Contains(logged.String(), "cannot load") {
 			t.Errorf("%s: the log does not mention the damage: %q", name, logged.String())
 		}
 	}

@@ -269,7 +269,7 @@ func TestMalformedRecordsOfEachTable(t *testing.T) {
 	}{
 		{appliedTable, junk, "applied record: "},
 		{appliedTable, long, "16385 bytes"},
-		{appliedTable, []byte{}, "present false"},
+		{appliedTable, []byte{}, "present=false"},
 		{endpointTable, junk, "wire-format"},
 		{partTable, junk, "endpoint part: "},
 		{peerTable, long, "16385 bytes"},

@@ -204,7 +204,7 @@ func TestWrongCallsChangeNothing(t *testing.T) {
 		for want, s := range map[string]ServiceNames{
 			"slash":     {ID: "a/b"},
 			`"a b"`:     {ID: "id", Name: "a b"},
-			"record of": {ID: "id", Name: strings.Repeat("a", maxRecord)},
+			"too large": {ID: "id", Name: strings.Repeat("a", maxRecord)},
 			`"c d"`:     {ID: "id", Networks: map[string][]string{"net": {"c d"}}},
 			"aliases":   {ID: "id", Networks: map[string][]string{"net": make([]string, maxAliases+1)}},
 		} {

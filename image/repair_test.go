@@ -195,7 +195,7 @@ func TestCopiedStore(t *testing.T) {
 		"/d/.wh..wh..opq is missing":       func() error { return unix.Removexattr(dir+"/d", "user.overlay.opaque") },
 		"/.wh.old is missing":              func() error { return os.Remove(dir + "/old") },
 		"/a has lost the attribute user.a": func() error { return unix.Removexattr(dir+"/a", "user.a") },
-		"/a has another time":              func() error { return os.Chtimes(dir+"/a", time.Time{}, time.Unix(77, 0)) },
+		"/a has another modification time": func() error { return os.Chtimes(dir+"/a", time.Time{}, time.Unix(77, 0)) },
 		"/soft has another type":           func() error { return flatten(dir + "/soft") },
 		"/hard has another type":           func() error { return errors.Join(flatten(dir+"/hard"), os.Chmod(dir+"/b", 0o644)) },
 	} {

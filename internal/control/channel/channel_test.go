@@ -65,7 +65,7 @@ func TestRefusals(t *testing.T) {
 		"a demoted manager":      {must(n.ca.Manager("demoted")), "w", errNoManager.Error()},
 		"a removed manager":      {must(n.ca.Manager("removed")), "w", "closed the connection"},
 		"another swarm":          {must(must(swarmtest.New("other")).Manager("m")), "w", "certificate"},
-		"another node answers":   {must(n.ca.Manager("m")), "x", "node w answers at its address"},
+		"another node answers":   {must(n.ca.Manager("m")), "x", "another node, w, answers at its address"},
 	} {
 		if _, err := n.open(tc.from, tc.to); err == nil || !strings.Contains(err.Error(), tc.want) {
 			t.Errorf("%s: %v, want %q", name, err, tc.want)

@@ -118,8 +118,8 @@ func TestEndsOfAReplacement(t *testing.T) {
 		"have changed": func(m *guesttest.Manager) {
 			m.Swarm.Edit(func(o *model.Outline) { o.Services[0].Ports = []directory.Port{{Target: 80}} })
 		},
-		"back to its tasks": func(m *guesttest.Manager) { m.Swarm.RemoveLease(m.Swarm.Leases()[0]) },
-		"manager a stops":   (*guesttest.Manager).Stop,
+		"back to its tasks":     func(m *guesttest.Manager) { m.Swarm.RemoveLease(m.Swarm.Leases()[0]) },
+		"manager a is stopping": (*guesttest.Manager).Stop,
 	} {
 		t.Run(want, func(t *testing.T) {
 			m := guesttest.Start(t)
