@@ -12,7 +12,7 @@ import (
 // comes first, and has the client's IPv4 address after its header. Servers and earlier versions ignore it.
 var clientOption = []byte{254, clientOptionLen, 'o', 'v'} // kind, length, experiment
 
-// HeaderFollows takes the client's place in that option if the connection is for a published port, and begins with a
+// HeaderFollows replaces the client's address in the TCP option if the connection is for a published port, and begins with a
 // PROXY header. No client has this address.
 var HeaderFollows = netip.AddrFrom4([4]byte{255, 255, 255, 255})
 

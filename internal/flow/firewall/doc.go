@@ -1,16 +1,16 @@
 // Package firewall is the stateful packet filter of one port of the switch. [Rules] decide once for each
-// flow, and a connection tracking table (conntrack) lets its other packets and its answers pass.
+// flow, and a connection tracking table (conntrack) lets the flow's later packets pass in both directions.
 //
 //	packet.go  the role of a packet in its flow
 //	client.go  the TCP option by which a load balancer names its client
 //	filter.go  what happens to a packet
 //	table.go   the flows, their limit and their timeouts
-//	review.go  changed rules end flows
+//	review.go  ending the flows that new rules forbid
 //	reject.go  resets and ICMP errors
 //
 // A filter may start while connections are open, because a service got its first rule or the node restarted.
-// [Filter.Adopt] tells it who opened them. A connection with an unknown opener stays open if the rules allow either
-// direction.
+// [Filter.Adopt] tells the filter which end opened each connection. A connection with an unknown opener stays open if
+// the rules allow either direction.
 //
 // Networks of a swarm have only IPv4 addresses. A filter drops all other packets.
 package firewall
@@ -30,13 +30,13 @@ type Query struct {
 	Flow
 	// AnyPort asks whether some flow between the two addresses is allowed. Fragments have no ports.
 	AnyPort bool
-	// Late is set when the packet has waited in vain for its source to become known.
+	// Late is set if the packet has waited for its source to become known, and that wait has timed out.
 	Late bool
-	// Open is set for a flow that has begun before.
+	// Open is set if the flow is open already.
 	Open bool
 	// OwnReset is set if the packet is a TCP reset from the port.
 	OwnReset bool
-	// Client is the address for which the opener says it connects, as a load balancer does. It may be zero, or
+	// Client is the address on whose behalf the opener claims to connect, as a load balancer does. It may be zero, or
 	// [HeaderFollows].
 	Client netip.Addr
 }
@@ -65,8 +65,8 @@ type Rules interface {
 
 // PublishedRules decide about the clients of published ports, which pass no filter. They are safe for concurrent use.
 type PublishedRules interface {
-	// DecidePublished returns Allow, Deny, or Unknown if it does not know the service yet. The query's local
-	// port is that of the tasks.
+	// DecidePublished returns Allow, Deny, or Unknown if it does not know the service yet. The query's local port is the
+	// target port of the tasks.
 	DecidePublished(serviceID string, q Query) Verdict
 	// HeaderFor returns the header of the PROXY protocol for a client's TCP connection, or nil if the backend takes none.
 	HeaderFor(to clientaddr.Backend, client, server netip.AddrPort) []byte

@@ -13,15 +13,15 @@ type Action uint8
 const (
 	// Pass forwards the packet.
 	Pass Action = iota
-	// Drop discards it.
+	// Drop discards the packet.
 	Drop
-	// Reject discards it, and tells its sender; see [Refusal].
+	// Reject discards the packet, and tells its sender; see [Refusal].
 	Reject
-	// Abort is Reject for a TCP connection that was open. Its receiver is told too; see [Reset].
+	// Abort is Reject for a TCP connection that was open. The packet's receiver is told too; see [Reset].
 	Abort
 	// Hold keeps the packet until the rules know its source.
 	Hold
-	// Full discards it, because its source has the most flows in a full table.
+	// Full discards the packet, because the table is full and the packet's source has the most flows.
 	Full
 )
 
@@ -97,8 +97,8 @@ func endFlow(p *packet) Action {
 	return Reject
 }
 
-// portless decides about a packet without ports: it passes between two addresses that may exchange anything.
-// Later fragments are useless without the first one, which is filtered as any packet.
+// portless decides about a packet without ports: it passes if the rules allow any flow between its two addresses. Later
+// fragments are useless without the first fragment, which is filtered like any other packet.
 func (f *Filter) portless(p *packet) Action {
 	if f.table.hasPeer(p.key.Remote().Addr()) {
 		return Pass

@@ -86,7 +86,7 @@ func (p *packet) parseICMP(ip *flowtrack.Parsed) role {
 	return roleEcho // or another request, such as a timestamp or a redirect
 }
 
-// belongsTo reports whether p continues the flow e. Each SYN is decided anew, because the address may
+// belongsTo reports whether p continues the flow e. The rules decide about each SYN again, because the address may
 // have another owner now.
 func (p *packet) belongsTo(e entry) bool {
 	switch p.role {

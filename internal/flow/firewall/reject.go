@@ -7,8 +7,8 @@ import (
 	"github.com/ovnd/ovnd/internal/flow/flowtrack"
 )
 
-// Refusal returns the IP packet that tells the sender of a rejected packet so, or nil. b is the start of that packet.
-// UDP gets "port unreachable", which every stack reports to its program.
+// Refusal returns the TCP reset or ICMP error for the sender of a rejected packet, or nil. b is the start of the
+// rejected packet. UDP gets "port unreachable", which every stack reports to its program.
 func Refusal(b []byte) []byte {
 	var p flowtrack.Parsed
 	if !p.Parse(b) {
@@ -32,7 +32,7 @@ func Refusal(b []byte) []byte {
 	return nil
 }
 
-// Reset returns the reset that the receiver of an aborted TCP segment gets in its place, or nil for another packet.
+// Reset returns the reset that replaces an aborted TCP segment at its receiver, or nil if b is not a TCP segment.
 func Reset(b []byte) []byte {
 	var p flowtrack.Parsed
 	if !p.Parse(b) || !isSegment(&p) {
@@ -42,9 +42,9 @@ func Reset(b []byte) []byte {
 	return encap.NewTCPSegment(from, to, encap.TCPFlagRST, tcp.Seq(), 0, 0)
 }
 
-// Probe returns a packet for the local end of a TCP connection that makes it send a segment. An acknowledgment outside
-// the window is answered with one that has the right numbers (RFC 9293 §3.10.7.4), or with a reset. gVisor ignores one
-// that happens to be inside, so the next attempt has the opposite sequence number.
+// Probe returns a packet that makes the local end of a TCP connection send a segment. TCP answers an ACK outside its
+// window with an ACK that has the right numbers (RFC 9293 §3.10.7.4), or with a reset. gVisor ignores a probe that
+// happens to be inside the window, so the next attempt uses the opposite sequence number.
 func Probe(local, remote netip.AddrPort, attempt int) []byte {
 	return encap.NewTCPSegment(remote, local, encap.TCPFlagACK, uint32(attempt)<<31, 0, 0)
 }

@@ -38,7 +38,7 @@ func (t *table) adopt(k key, opener flowtrack.Opener) {
 }
 
 // Review asks the rules about all flows again, and ends those that are forbidden now. It returns packets for the
-// port: each makes a forbidden TCP connection send a segment, whose sequence numbers [Abort] needs.
+// port: each packet makes a forbidden TCP connection send a segment, because [Abort] needs its sequence numbers.
 func (f *Filter) Review() (probes [][]byte) {
 	f.table.reviews.Add(1)
 	rules := f.Rules()
@@ -61,7 +61,7 @@ func (f *Filter) Review() (probes [][]byte) {
 	return probes
 }
 
-// verdictOn decides about an open flow. One with an unknown opener is denied only if neither end may open it.
+// verdictOn decides about an open flow. A flow with an unknown opener is denied only if neither end may open it.
 func verdictOn(rules Rules, k key, e entry) Verdict {
 	verdict := rules.Decide(Query{Flow: k.Flow(e.opener), Open: true, Client: e.client.addr()})
 	if verdict == Deny && e.opener == flowtrack.Unknown {

@@ -18,7 +18,7 @@ type state uint8
 
 const (
 	allowed   state = iota
-	denied          // after its start
+	denied          // by rules that changed after the flow began
 	undecided       // the rules no longer know its source: its next packet asks them again
 	fresh           // not in the table yet
 )
@@ -39,14 +39,14 @@ func (e entry) timeout(k key) uint32 {
 	timeout := e.progress.Timeout(k.IsTCP())
 	switch {
 	case !k.IsTCP() && e.opener == flowtrack.Remote:
-		return flowtrack.BriefTimeout // the client's next datagram is decided anew
+		return flowtrack.BriefTimeout // the rules decide again about the client's next datagram
 	case e.state == denied:
 		return min(timeout, flowtrack.TransitoryTimeout)
 	}
 	return timeout
 }
 
-// owner returns the address whose share of the table the flow uses: the opener's, if that is known.
+// owner returns the address whose share of the table the flow uses: the opener's address, if the opener is known.
 func (e entry) owner(k key) netip.Addr {
 	if e.opener == flowtrack.Local {
 		return k.Local().Addr()
@@ -66,7 +66,7 @@ type table struct {
 	opened      counts     // flows by the address that opened them
 	peers       counts     // allowed flows, by remote address
 	greediest   netip.Addr // the opener with most flows
-	greediestAt uint32     // the time of that finding, plus one
+	greediestAt uint32     // when greediest was determined, plus one
 }
 
 type counts map[netip.Addr]int
@@ -139,7 +139,7 @@ func (t *table) add(k key, e entry, review uint32) addResult {
 	return added
 }
 
-// makeRoomLocked forgets a flow of the address that has opened most. It returns false if that is opener.
+// makeRoomLocked evicts a flow of the address that has opened the most flows. It returns false if opener is that address.
 func (t *table) makeRoomLocked(opener netip.Addr) bool {
 	now := t.clock.Load() + 1
 	overtaken := t.opened[t.greediest] <= t.opened[opener] && t.greediest != opener

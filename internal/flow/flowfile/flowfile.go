@@ -1,5 +1,5 @@
-// Package flowfile keeps a node's flows in a file, so that they have the same backend and source port after its
-// process was killed or upgraded. The data plane saves its flows to VIPs there, and the balancers their UDP flows.
+// Package flowfile keeps a node's flows in a file, so that each flow keeps its backend and source port when the node is
+// killed or upgraded. The data plane saves its flows to VIPs there, and the balancers their UDP flows.
 package flowfile
 
 import (
@@ -60,14 +60,14 @@ type Flow struct {
 	SourcePort      uint16 // after NAT
 }
 
-// OwnerOf returns the owner for an ID: that of a client's endpoint, or the name of a balancer.
+// OwnerOf returns the value of [Flow.Owner] for the ID of a client's endpoint, or for the name of a balancer.
 func OwnerOf(id string) uint64 {
 	h := fnv.New64a()
 	h.Write([]byte(id))
 	return h.Sum64()
 }
 
-// put writes a free slot. The protocol comes last, so a slot is either free or complete.
+// put writes the flow to a free slot. It writes the protocol last, so a slot is either free or complete.
 func (s *Flow) put(slot []byte) {
 	slot[stateAt], slot[flagsAt] = s.State, 0
 	if s.Backend.Is6() {
@@ -166,7 +166,7 @@ func (s *File) loadLocked() {
 func (s *File) slotLocked(i int) []byte { return s.mem[headerSize+i*slotSize:][:slotSize] }
 
 // access calls f with the lock held, unless the file is closed. On a full disk, a write to
-// mapped memory raises SIGBUS. That closes the file instead of ending the process.
+// mapped memory raises SIGBUS. access then closes the file, and the process goes on.
 func (s *File) access(f func()) {
 	if s == nil {
 		return
@@ -215,7 +215,7 @@ func (s *File) Add(key any, saved Flow) {
 	})
 }
 
-// Update saves a flow's new state. It calls state with the lock held, so that the last call saves the newest one.
+// Update saves a flow's new state. It calls state with the lock held, so that the last call saves the newest state.
 func (s *File) Update(key any, state func() uint8) {
 	s.access(func() {
 		if i, ok := s.slots[key]; ok {
@@ -271,8 +271,8 @@ func (s *File) Close() (err error) {
 	return err
 }
 
-// closeLocked removes the file, unless it still has flows of the previous process: if this
-// one fails to start, the next one needs them.
+// closeLocked removes the file, unless it still has flows of the previous process: if this process fails to start, the
+// next process needs those flows.
 func (s *File) closeLocked() error {
 	err := unix.Munmap(s.mem)
 	s.mem, s.slots = nil, nil

@@ -6,16 +6,16 @@ import (
 )
 
 // The clock alone does not prove that a file is old: one start with a clock that is ahead would erase the log.
-// So a file also has to be old by the later files, or by the time for which the clock has run without a jump.
+// So a file expires only if the later files span the retention time too, or if the clock has run that long without a jump.
 
-// gapShare makes the longest gap between two files that counts as time passed a tenth of the retention. A
-// longer one may be a jump of the clock.
+// A gap between two files counts toward a file's age only if it is at most the retention time divided by gapShare. A
+// longer gap may be a jump of the clock.
 const gapShare = 10
 
-// A clockWatch measures for how long the wall clock has kept step with the monotonic one.
+// A clockWatch measures for how long the wall clock has kept step with the monotonic clock.
 type clockWatch struct{ since time.Time }
 
-// steadyFor returns the time since the first call, or since the last one that found a jump of more than tolerance.
+// steadyFor returns the time since the first call, or since the last call that found a jump of more than tolerance.
 func (w *clockWatch) steadyFor(now time.Time, tolerance time.Duration) time.Duration {
 	drift := now.Round(0).Sub(w.since.Round(0)) - now.Sub(w.since)
 	if w.since.IsZero() || drift.Abs() > tolerance {
@@ -31,7 +31,7 @@ func (s *store) expired(list []period, now time.Time) int {
 	age, later := time.Duration(0), now.Unix()
 	for i, p := range slices.Backward(list) {
 		gap := time.Unix(later, 0).Sub(time.Unix(p.end(), 0))
-		if gap < 0 { // it has not ended, or the clock was ahead
+		if gap < 0 { // the period has not ended, or the clock was ahead
 			continue
 		}
 		if gap <= maxGap {

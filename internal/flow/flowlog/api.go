@@ -11,10 +11,10 @@ import (
 	"github.com/ovnd/ovnd/internal/policy"
 )
 
-// This file turns the rows of the flow log into the flows of the API, and reads what these say about lists
-// of allowed hosts.
+// This file turns the rows of the flow log into the flows of the API, which api_needs.go compares with lists of allowed
+// hosts.
 
-// protocols has the values of [types.Flow.Proto]. That of DNS questions is empty.
+// protocols has the values of [types.Flow.Proto]. DNS questions have the empty string.
 var protocols = map[uint8]string{encap.ProtocolTCP: "tcp", encap.ProtocolUDP: "udp", encap.ProtocolICMP: "icmp"}
 
 // FlowsOf returns the flows for some rows, in any order. The result is not nil.
@@ -29,8 +29,9 @@ func FlowsOf(rows map[Key]*Counts) []types.Flow {
 	return flows
 }
 
-// informative returns a filter that leaves out the DNS questions which add nothing to the other rows: answered ones if
-// a connection has needed the name, and those without records if another type has had some.
+// informative returns a filter that leaves out the DNS questions which add nothing to the other rows: answered
+// questions for a name that a connection has used, and questions without records for a name that has records of another
+// type.
 func informative(rows iter.Seq[Key]) func(Key) bool {
 	type use struct {
 		from Party

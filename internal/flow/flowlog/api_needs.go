@@ -12,8 +12,8 @@ func GoesOutside(f *types.Flow) bool {
 	return f.ToKind == types.FlowOutside && (f.FromKind == types.FlowService || f.FromKind == types.FlowContainer)
 }
 
-// NeedsOf returns what a list of allowed hosts needs for a flow. For a row without its node's decision that is a
-// guess: the name of the server.
+// NeedsOf returns the entries that a list of allowed hosts needs for a flow. If the flow lacks its node's decision,
+// NeedsOf guesses the name of the server.
 func NeedsOf(f *types.Flow) (needs []policy.Need) {
 	if !GoesOutside(f) || f.Verdict == types.VerdictNoName {
 		return nil
@@ -38,9 +38,9 @@ func protocolOf(f *types.Flow) uint8 {
 	return 0
 }
 
-// ApplyList carries the decision about a flow that has passed over to a service's current list, which may be nil.
-// The result is the node's own unless the list has changed since: an audit also covers earlier flows, and an entry
-// that was added is no longer missing. guessed reports that the flow lacks its node's decision.
+// ApplyList judges an allowed flow again, by the service's current list of allowed hosts, which may be nil. The result
+// differs from the node's decision only if the list has changed since. So an audit also covers earlier flows, and an
+// added entry no longer counts as missing. guessed reports that the flow lacks its node's decision.
 func ApplyList(f *types.Flow, list *policy.Hosts, audited bool) (guessed bool) {
 	needs := NeedsOf(f)
 	if len(needs) == 0 {

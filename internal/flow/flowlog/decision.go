@@ -6,8 +6,8 @@ import (
 	"github.com/ovnd/ovnd/internal/policy"
 )
 
-// A Decision is how a task's guard has judged a connection to the outside, or a DNS question. A task without a list
-// of allowed hosts has one too, in which nothing is lacking.
+// A Decision records how a task's guard has judged a connection to the outside, or a DNS question. A task without a
+// list of allowed hosts gets decisions too, in which no host is lacking.
 type Decision struct {
 	// Made is false in the rows of version 0.6, and for clients without a guard.
 	Made bool
@@ -17,16 +17,16 @@ type Decision struct {
 	Private bool   // Host has led to a private address
 	TLSName string // empty: none
 
-	LacksHost, LacksTLSName bool // the task's list, enforced or audited
+	LacksHost, LacksTLSName bool // the task's list, whether enforced or audited, lacks the name
 
 	// Proxy means that the connection began with a request to a proxy, so the list does not see its real server.
 	Proxy bool
 }
 
-// Lacks reports whether the task's list denies the connection, or would without its audit.
+// Lacks reports whether the task's list denies the connection, or would deny it if the list were not only audited.
 func (d Decision) Lacks() bool { return d.LacksHost || d.LacksTLSName }
 
-// Needs returns what a list has to allow, and the part of that which the task's list has lacked.
+// Needs returns all entries that a list needs for the connection, and the entries that the task's list lacked.
 func (d Decision) Needs(protocol uint8, port uint16) (all, lacking []policy.Need) {
 	add := func(n policy.Need, lacks bool) {
 		all = append(all, n)

@@ -9,16 +9,16 @@ import (
 	"syscall"
 )
 
-// A Kind says what a party is. Files contain its number.
+// A Kind is the type of a party. Its numbers are part of the file format.
 type Kind uint8
 
 // The kinds of parties.
 const (
 	Outside   Kind = iota // an address, or a DNS name that a client has looked up
-	Service               // any of its tasks
+	Service               // any task of a service
 	Guest                 // by host name
 	Container             // also a command of `ovnd run`
-	Node                  // its proxies and load balancers
+	Node                  // a node's proxies and load balancers
 	numKinds
 )
 
@@ -47,7 +47,7 @@ func (p Party) cutCompose() (name, project, service string, ok bool) {
 	return name, project, service, ok && p.Kind == Container
 }
 
-// names returns all names by which a filter can mean the party.
+// names returns all names under which a filter matches the party.
 func (p Party) names() []string {
 	if name, _, service, ok := p.cutCompose(); ok {
 		return append(Party{Container, name}.names(), p.String(), service)
@@ -55,8 +55,8 @@ func (p Party) names() []string {
 	return []string{p.String(), p.Name}
 }
 
-// String returns the name, behind the kind unless that is a service or outside. A container of Compose has the name
-// of its service, PROJECT_SERVICE.
+// String returns the name, prefixed with the kind unless the party is a service or outside. A container of Compose has
+// the name of its service, PROJECT_SERVICE.
 func (p Party) String() string {
 	if _, project, service, ok := p.cutCompose(); ok {
 		return project + "_" + service
@@ -70,26 +70,27 @@ func (p Party) String() string {
 // SomeNode is the [Edge.Origin] of a client that gossip had not announced yet.
 const SomeNode = "?"
 
-// An Edge is what connections of one row have in common, apart from their verdict.
+// An Edge has the fields that the connections of one row share, apart from their verdict.
 type Edge struct {
 	From, To Party
 	Protocol uint8  // as in the IP header; 0 for a DNS question
 	Port     uint16 // of the server; 0: none, or many
-	// Source is how a rule would list From. It is empty if no rule applies, or if that is not known.
+	// Source is From in the syntax of rules. It is empty if no rule applies, or if the source is unknown.
 	Source string
-	// Origin is the ID of another node that counts these connections too, or [SomeNode]. Empty: none does.
+	// Origin is the ID of another node that counts these connections too, or [SomeNode]. It is empty if no other node
+	// counts them.
 	Origin   string
 	Note     Note
 	Decision Decision // only if To is outside
 }
 
-// A Note marks connections that say nothing certain about who needs access. Files contain its word.
+// A Note marks connections that say nothing certain about who needs access. Files store a note as a word.
 type Note uint8
 
 // The notes.
 const (
 	NoNote Note = iota
-	// OpenerUnknown means that From may be the server. Port is that of To.
+	// OpenerUnknown means that From may be the server. Port belongs to To.
 	OpenerUnknown
 	// Probe means that "ovnd check" has made the connections.
 	Probe
@@ -118,7 +119,7 @@ func (e *Edge) setSourceField(field string) {
 	}
 }
 
-// A Verdict is the result of a connection attempt. Files contain its number.
+// A Verdict is the result of a connection attempt. Its numbers are part of the file format.
 type Verdict uint8
 
 // The verdicts.
@@ -126,11 +127,11 @@ const (
 	OK       Verdict = iota
 	Denied           // by a rule, an invitation or the egress
 	Refused          // by the server, or because a service has no task
-	NoAnswer         // in time
+	NoAnswer         // within the timeout
 	NoName           // the name did not resolve
-	// Two rows without an edge say what the log lacks.
+	// These two verdicts mark rows without an edge, which count the data that the log has lost.
 	omitted // connections beyond a limit
-	damaged // files
+	damaged // unreadable files
 	numVerdicts
 )
 
@@ -158,7 +159,7 @@ type Key struct {
 
 // Counts are the figures of a row.
 type Counts struct {
-	Connections uint64 // that began; for UDP, flows between two ports
+	Connections uint64 // new ones; for UDP, flows between two ports
 	Bytes       uint64 // of payload, in both directions
 	First, Last int64  // Unix times at which a connection was open
 }

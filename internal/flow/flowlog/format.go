@@ -10,7 +10,7 @@ import (
 
 /* A file has the rows of one minute or hour. All numbers are unsigned varints.
 
-	| magic | number of strings | length, string | … | row | … | CRC-32C of all before, 4 bytes, big endian |
+	| magic | number of strings | length, string | … | row | … | CRC-32C of all earlier bytes, 4 bytes, big endian |
 
 A row has the fields below, in this order. Names are indexes of strings. Times are seconds since the file's start. */
 

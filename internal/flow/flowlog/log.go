@@ -12,12 +12,12 @@ import (
 )
 
 const (
-	// saveInterval is the time between two writes, and so what a killed node loses.
+	// saveInterval is the time between two writes. A killed node loses the counts of that time.
 	saveInterval = 20 * time.Second
 	tidyInterval = 10 * time.Minute
 	// recentFor is how long rows stay in memory for [Log.After].
 	recentFor = time.Minute
-	// maxHeldRows limits those rows, and likewise the ones that wait for the disk.
+	// maxHeldRows limits the recent rows, and separately the rows that wait for the disk.
 	maxHeldRows = 2 * maxRows
 )
 
@@ -28,7 +28,7 @@ type Source interface {
 	Collect(now time.Time, silentToo bool)
 }
 
-// A Log sums up connections, and keeps the sums on disk. All methods are safe for concurrent use. Those that
+// A Log sums up connections, and keeps the sums on disk. All methods are safe for concurrent use. The methods that
 // count never wait for the disk.
 type Log struct {
 	retention time.Duration
@@ -47,9 +47,9 @@ type Log struct {
 	tidyErr   error
 }
 
-// A batch has the rows between two cuts. It never changes.
+// A batch has the rows that were counted between two calls of cutLocked. It never changes.
 type batch struct {
-	cursor int64 // Unix time of its cut in nanoseconds, and more than any before
+	cursor int64 // Unix time of its cut in nanoseconds, and greater than all earlier cursors
 	rows   rows
 }
 
@@ -63,7 +63,7 @@ func New(dir string, retention time.Duration) *Log {
 	}
 }
 
-// Add counts new connections, and bytes of new or earlier ones.
+// Add counts new connections, and the bytes of new or earlier connections.
 func (l *Log) Add(k Key, connections, bytes uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -84,7 +84,7 @@ func (l *Log) Unwatch(s Source) {
 	delete(l.sources, s)
 }
 
-// Run collects and saves until ctx ends, and saves once more then.
+// Run collects and saves until ctx ends, and then saves once more.
 func (l *Log) Run(ctx context.Context) {
 	var writer sync.WaitGroup
 	writer.Go(func() { l.keep(ctx) })
@@ -98,7 +98,7 @@ func (l *Log) Run(ctx context.Context) {
 	_ = l.Save() // nobody is left to tell
 }
 
-// keep does the work on the disk.
+// keep saves the rows and tidies the files, until ctx ends.
 func (l *Log) keep(ctx context.Context) {
 	l.tidy()
 	tidied := time.Now()
@@ -154,7 +154,7 @@ func (l *Log) cutLocked(now time.Time) {
 	}
 }
 
-// holdLocked keeps rows until they are saved. While too many wait, new ones are only counted.
+// holdLocked keeps rows until they are saved. While too many rows wait, new rows count as omitted.
 func (l *Log) holdLocked(p period, fresh rows) {
 	held := 0
 	for other, s := range l.unsaved {
@@ -189,7 +189,7 @@ func (l *Log) Save() (err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	pending, l.unsaved = l.unsaved, pending
-	for p, s := range pending { // those that came meanwhile
+	for p, s := range pending { // the rows that were added meanwhile
 		l.holdLocked(p, s.rows)
 	}
 	l.saveErr = err

@@ -18,7 +18,7 @@ import (
 //	meter_handover.go  flows that began before the meter
 //
 // A meter sees packets as the port does, so a flow to a VIP is one flow, whichever backends are tried. The port's
-// filter (package firewall) sees them as the wire does, and exists only with rules.
+// filter (package firewall) sees the packets after NAT, and exists only if the port has rules.
 //
 // After a crash, a node infers the direction of open connections from the task's sockets, or asks the guest. That fails
 // for unconnected UDP sockets, and for a server that has closed its listener. If that server's port is above 32767, the
@@ -146,7 +146,7 @@ const (
 	codeFiltered       = 13
 )
 
-// Those of ICMPv6 (RFC 4443 §3.1).
+// The same codes in ICMPv6 (RFC 4443 §3.1).
 const (
 	codeProhibited6 = 1
 	codePort6       = 4
@@ -175,7 +175,7 @@ func verdictOf(p *flowtrack.Parsed) Verdict {
 	return NoAnswer
 }
 
-// icmp makes a flow fail if p is an ICMP error that quotes it before it has had an answer.
+// icmp marks an unanswered flow as failed if p is an ICMP error about that flow.
 func (m *Meter) icmp(p *flowtrack.Parsed, dir flowtrack.Direction) {
 	q, ok := p.Quoted()
 	if !ok || !p.IsUnreachable() {

@@ -11,11 +11,11 @@ import (
 )
 
 const (
-	// maxHandedOver limits the flows that a process hands over. Sockets tell the openers of most others.
+	// maxHandedOver limits the flows that a process hands over. For most other flows, the sockets show which end is the opener.
 	maxHandedOver = 1 << 16
 	// handoverLife is how long a handover waits for the next process and its ports.
 	handoverLife = 5 * time.Minute
-	// doubtSeconds is how long after a restart without a handover a datagram does not show who opened its flow.
+	// doubtSeconds applies after a restart without a handover. For this long, the first datagram of a flow may be an answer.
 	doubtSeconds = 3
 )
 
@@ -34,7 +34,7 @@ func (t *table) appendOpen(flows []flowtrack.Flow) []flowtrack.Flow {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for k, f := range t.flows {
-		mayBeDenied := f.opener == flowtrack.Unknown && !f.progress.Has(flowtrack.Sent(flowtrack.Out, 0)) // the meter sees those too
+		mayBeDenied := f.opener == flowtrack.Unknown && !f.progress.Has(flowtrack.Sent(flowtrack.Out, 0)) // the meter also sees denied packets
 		isOpen := f.state != failed && !mayBeDenied
 		if k.IsTCP() {
 			isOpen = f.answered() && !f.progress.Has(flowtrack.Closed)
@@ -47,7 +47,7 @@ func (t *table) appendOpen(flows []flowtrack.Flow) []flowtrack.Flow {
 }
 
 // Expect tells the meter who opened a flow that may have begun before the meter. The flow enters the log only if
-// its packets show that it is open. An opener that the meter knows already stays.
+// its packets show that it is open. If the meter knows the opener already, it keeps that opener.
 func (m *Meter) Expect(f flowtrack.Flow) { m.adopt(f, 0) }
 
 // Resume tells a new meter that its port is older than this process, and has these connected sockets. Call it
@@ -61,7 +61,7 @@ func (m *Meter) Resume(sockets []flowtrack.Flow) {
 	}
 }
 
-// adopt adds a flow whose start the meter has missed. progress is what is certain about it, if it is of TCP.
+// adopt adds a flow whose start the meter has missed. For TCP, progress has the facts that are known about the flow.
 func (m *Meter) adopt(old flowtrack.Flow, progress flowtrack.Progress) {
 	if m == nil || !old.Local.IsValid() || old.Local.Addr().BitLen() != old.Remote.Addr().BitLen() {
 		return
@@ -103,7 +103,7 @@ type Meters struct {
 func NewMeters(log *Log, file string) *Meters {
 	var inherited handover
 	if jsonfile.Load(file, &inherited) != nil {
-		inherited = handover{} // as after a crash, the sockets have to do
+		inherited = handover{} // the meters rely on the sockets, as after a crash
 	}
 	_ = os.Remove(file) // it expires anyway
 	return &Meters{log: log, file: file, meters: make(map[*Meter]string), inherited: inherited}

@@ -7,8 +7,8 @@ import (
 // helloPatience is how many seconds a connection to the outside waits for its TLS name before it enters the log.
 const helloPatience = 2
 
-// Revise gives a connection to the outside a new decision, after its first bytes. name is that in its TLS
-// ClientHello, or empty. denied means that the connection ends for this decision.
+// Revise gives a connection to the outside a new decision, after its first bytes. name is the server name in its TLS
+// ClientHello, or empty. denied means that this decision ends the connection.
 func (m *Meter) Revise(conn flowtrack.Flow, name string, d Decision, denied bool) {
 	if m == nil {
 		return

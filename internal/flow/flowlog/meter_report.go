@@ -7,7 +7,7 @@ import (
 // Seconds that a flow waits before it enters the log.
 const (
 	patience    = 10 // for the answer to a SYN, or for the opener and names of a flow from before the meter
-	udpPatience = 2  // for an answer or an ICMP error; many servers never answer, so the flow is OK then
+	udpPatience = 2  // for an answer or an ICMP error; many servers never answer, so silence counts as OK
 )
 
 // An occasion is the reason for a report.
@@ -53,7 +53,7 @@ func (t *table) reportLocked(k key, f *flow, when occasion) {
 // nameLocked sets the edge of a flow. If another meter counts the flow, it becomes ignored.
 func (t *table) nameLocked(k key, f *flow) {
 	edge, ok := t.meter.namer.Edge(f.with(k))
-	if f.edge.Note == Probe { // the namer says that only once
+	if f.edge.Note == Probe { // the namer reports a probe only once
 		edge.Note = Probe
 	}
 	f.edge = edge
@@ -65,8 +65,8 @@ func (t *table) nameLocked(k key, f *flow) {
 	}
 }
 
-// countLocked adds a new connection to the log, unless the log has it. An unanswered one that the rules forbid
-// is denied, whatever the verdict.
+// countLocked adds a new connection to the log, unless it is logged already. An unanswered connection that the rules
+// forbid is logged as denied, whatever verdict says.
 func (t *table) countLocked(k key, f *flow, verdict Verdict) {
 	if f.state == unnamed {
 		f.state = opening
@@ -86,8 +86,8 @@ func (t *table) countLocked(k key, f *flow, verdict Verdict) {
 	f.bytes = 0
 }
 
-// resumeLocked names a flow in state midstream once packets or a socket have shown that it is open. Unless it is
-// overdue, it also waits for the opener and for gossip.
+// resumeLocked names a flow in state midstream once packets or a socket have shown that it is open. Unless the flow is
+// overdue, its opener and the owner of its remote address must be known too.
 func (t *table) resumeLocked(k key, f *flow, overdue bool) {
 	isOpen := f.answered()
 	if !k.IsTCP() {

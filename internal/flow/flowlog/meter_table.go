@@ -11,7 +11,7 @@ import (
 const (
 	// maxFlows limits the flows of one port. Each takes about 300 bytes.
 	maxFlows = 1 << 17
-	// evictionSample is the number of flows that a full table compares. It evicts the one that is idle longest.
+	// evictionSample is the number of flows that a full table compares. It evicts the flow that has been idle longest.
 	evictionSample = 8
 	// roomForRefused is the number of flows up to which a table keeps refused connections, so that a scan evicts nothing.
 	roomForRefused = 256
@@ -19,17 +19,17 @@ const (
 	maxClosed = 16
 )
 
-// A state says what the log has of a flow.
+// A state says how far a flow has been logged.
 type state uint8
 
 const (
-	opening   state = iota // nothing yet: the flow waits for an answer
+	opening   state = iota // not logged yet: the flow waits for an answer
 	unnamed                // like opening, but its edge was made before gossip announced the remote end
-	midstream              // nothing yet: it began before the meter, and waits for its opener and names
-	failed                 // a failed connection; a late answer makes it logged
+	midstream              // not logged yet: the flow began before the meter, and waits for its opener and names
+	failed                 // logged as failed; a late answer changes the state to logged
 	refused                // a connection that got a reset, kept so that a repeated SYN does not count again
-	logged                 // the connection, to which the meter adds bytes
-	ignored                // nothing, because another meter counts it
+	logged                 // logged as ok; the meter goes on adding bytes
+	ignored                // not logged, because another meter counts the flow
 )
 
 // A flow is a TCP connection, or the datagrams between two ports.
@@ -63,7 +63,7 @@ func (f *flow) with(k key) flowtrack.Flow {
 	return whole
 }
 
-// A table has some of a meter's flows. The log watches it while it has any.
+// A table has some of a meter's flows. The log watches the table while the table is not empty.
 type table struct {
 	meter *Meter
 

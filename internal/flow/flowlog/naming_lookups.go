@@ -8,9 +8,10 @@ import (
 	"github.com/hashicorp/golang-lru/v2/simplelru"
 )
 
-// Limits of what an owner remembers. A name whose address changes with each answer displaces only its own addresses.
+// Limits of the DNS answers that an owner remembers. A name whose address changes with each answer displaces only its
+// own addresses.
 const (
-	// MaxLookups limits the pairs of a name and an address. The one that was not used for the longest time goes first.
+	// MaxLookups limits the pairs of a name and an address. The least recently used pair is evicted first.
 	MaxLookups     = 16 << 10
 	maxAddrsOfName = 1024
 	maxNamesOfAddr = 64
@@ -22,11 +23,11 @@ type Lookup struct {
 	Addr netip.Addr
 }
 
-// Lookups are the answers that a client has got. They do not expire, because clients keep addresses beyond their TTL.
-// The zero value is empty. All methods are safe for concurrent use.
+// Lookups are the DNS answers that a client has received. They do not expire, because clients keep addresses beyond
+// their TTL. The zero value is empty. All methods are safe for concurrent use.
 type Lookups struct {
 	mu    sync.Mutex
-	pairs *simplelru.LRU[Lookup, struct{}] // nil before the first
+	pairs *simplelru.LRU[Lookup, struct{}] // nil before the first answer
 	// The lists have the newest answer last.
 	names map[netip.Addr][]string
 	addrs map[string][]netip.Addr
@@ -78,7 +79,7 @@ func (l *Lookups) Find(addr netip.Addr, match func(name string) bool) string {
 	return ""
 }
 
-// NameOf returns the name that has last led to an address, or else the address.
+// NameOf returns the name that last resolved to an address, or else the address as text.
 func (l *Lookups) NameOf(addr netip.Addr) string {
 	if name := l.Find(addr, func(string) bool { return true }); name != "" {
 		return name
@@ -86,7 +87,7 @@ func (l *Lookups) NameOf(addr netip.Addr) string {
 	return addr.String()
 }
 
-// All returns the pairs, with the one that was used last at the end.
+// All returns the pairs, the least recently used first.
 func (l *Lookups) All() []Lookup {
 	l.mu.Lock()
 	defer l.mu.Unlock()

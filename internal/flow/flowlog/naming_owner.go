@@ -9,15 +9,15 @@ import (
 
 // This file gives the ends of flows the names that they have at that time.
 //
-//	owner.go   the owner of a port
-//	lookups.go the DNS answers that it has got
-//	port.go    the other end, by the network's directory
-//	probes.go  the connections of "ovnd check"
+//	naming_owner.go    the owner of a port
+//	naming_lookups.go  the DNS answers that the owner has received
+//	naming_port.go     the other end, by the network's directory
+//	naming_probes.go   the connections of "ovnd check"
 
 // An Identity has the names of an owner in the log and in rules.
 type Identity struct {
 	Party
-	Source string // as in [flowlog.Edge]
+	Source string // as in [Edge]
 }
 
 // ServiceIdentity returns the identity of a service's tasks.

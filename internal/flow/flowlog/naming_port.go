@@ -55,7 +55,8 @@ func (p *PortNamer) outbound(snap *directory.Snapshot, f flowtrack.Flow) Edge {
 	return Edge{From: from.Party, Source: from.Source, To: to.Party, Protocol: f.Protocol, Port: f.Remote.Port()}
 }
 
-// outside names a flow to an address without an endpoint. A list of allowed hosts applies only if it would leave.
+// outside names a flow to an address without an endpoint. A list of allowed hosts applies only if the gateway would
+// pass the flow on.
 func (p *PortNamer) outside(f flowtrack.Flow) Edge {
 	var name string
 	d := Decision{Made: p.Owner.Decide != nil}
@@ -76,7 +77,8 @@ func (p *PortNamer) Awaits(addr netip.Addr) bool {
 }
 
 // inbound names a flow whose client is on another node. The clients of this node are counted at their own ports.
-// The sender of multicast counts only the group, so each receiver counts its own flow: its rules have to allow that.
+// The sender of multicast counts only the group, so each receiver counts its own flow, which the receiver's rules have
+// to allow.
 func (p *PortNamer) inbound(snap *directory.Snapshot, f flowtrack.Flow) (e Edge, ok bool) {
 	if snap == nil || len(snap.Peers) == 0 { // a network of this node
 		return e, false
@@ -105,7 +107,7 @@ func (p *PortNamer) inbound(snap *directory.Snapshot, f flowtrack.Flow) (e Edge,
 	return e, to.Kind == Service
 }
 
-// originOf returns the [flowlog.Edge.Origin] for a client on another node. ep is nil if gossip does not know it.
+// originOf returns the [Edge.Origin] for a client on another node. ep is nil if gossip does not know it.
 func (p *PortNamer) originOf(snap *directory.Snapshot, ep *directory.Endpoint) string {
 	if ep == nil && len(snap.StaticVTEPs) > 0 {
 		return ""
@@ -141,7 +143,7 @@ func (p *PortNamer) nodeOf(snap *directory.Snapshot, ep *directory.Endpoint) (no
 	return node, false
 }
 
-// identityAt returns who has an address or a VIP on a network. snap may be nil.
+// identityAt returns the owner of an address or a VIP on a network. snap may be nil.
 func (p *PortNamer) identityAt(snap *directory.Snapshot, addr netip.Addr) (id Identity, known bool) {
 	if snap == nil {
 		return id, false

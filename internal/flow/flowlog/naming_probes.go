@@ -28,8 +28,8 @@ type probe struct {
 	until    time.Time
 }
 
-// Expect marks the next flow to an address as a probe. If a program's own flow is quicker, it takes the mark
-// and the probe counts in its place, so the sums are the same.
+// Expect marks the next flow to an address as a probe. If a program opens such a flow first, that flow gets the mark
+// and the probe counts as ordinary, so the sums stay the same.
 func (p *Probes) Expect(protocol uint8, to netip.AddrPort) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -23,7 +23,7 @@ type Filter struct {
 	// From and To are names with or without their kind, in which * stands for any text, or address ranges.
 	// From may also be a source as in rules.
 	From, To string
-	Denied   bool // only those, and the ones that an audited list of hosts would deny
+	Denied   bool // only denied rows, and rows that an audited list of hosts would deny
 }
 
 // A Result has the sums of the selected rows.
@@ -66,7 +66,7 @@ func (l *Log) selectUnsaved(s *selection) (cursor int64) {
 	return l.cursor
 }
 
-// After returns what was counted since an earlier result, which may be a minute old.
+// After returns the counts since an earlier result. That result may be up to a minute old.
 func (l *Log) After(cursor int64, f Filter) Result {
 	l.collect(false)
 	l.mu.Lock()
@@ -144,7 +144,7 @@ func newPattern(text string) *pattern {
 	if text == "" {
 		return nil
 	}
-	prefix, _ := netip.ParsePrefix(text) // else it contains nothing
+	prefix, _ := netip.ParsePrefix(text) // an invalid prefix contains no address
 	return &pattern{glob: globSpecials.Replace(text), prefix: prefix, known: make(map[Party]bool)}
 }
 

@@ -53,7 +53,7 @@ func periodOf(fileName string) (p period, ok bool) {
 }
 
 // A store is a directory with a file for each period that had connections. Each file is replaced as a whole, so
-// damage costs only its period. The file of an hour overrides those of its minutes.
+// damage costs only its period. The file of an hour overrides the files of its minutes.
 type store struct {
 	dir       string
 	retention time.Duration
@@ -89,7 +89,7 @@ func (s *store) periods() (list []period, leftovers []string, err error) {
 	}), leftovers, err
 }
 
-// read calls each for the rows of a period. A damaged file has one row that says so.
+// read calls each for the rows of a period. For a damaged file it yields one row with the verdict damaged.
 func (s *store) read(p period, each func(Key, Counts)) error {
 	file, err := os.ReadFile(s.path(p))
 	switch {
@@ -156,7 +156,7 @@ func (s *store) removeOld(now time.Time) error {
 	return err
 }
 
-// beyond returns how many of the oldest periods do not fit into some bytes.
+// beyond returns how many of the oldest periods have to go so that the other periods fit into room bytes.
 func (s *store) beyond(list []period, room int64) int {
 	for i, p := range slices.Backward(list) {
 		if info, err := os.Stat(s.path(p)); err == nil {
@@ -169,7 +169,7 @@ func (s *store) beyond(list []period, room int64) int {
 	return 0
 }
 
-// compact writes the file of an hour, which makes those of its minutes leftovers.
+// compact writes the file of an hour, which makes the files of its minutes obsolete.
 func (s *store) compact(hour period, minutes []period) error {
 	var all summary
 	for _, p := range minutes {

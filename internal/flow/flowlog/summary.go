@@ -1,18 +1,18 @@
 package flowlog
 
-// Limits of the rows of one minute or hour. Beyond all but the last, rows are summed up under a wildcard.
+// Limits of the rows of one minute or hour. Beyond each limit except the last, rows are summed up under a wildcard.
 const (
 	maxPorts              = 64   // between two parties, for each verdict
-	maxDestinations       = 512  // outside, that one client has reached
-	maxFailedDestinations = 128  // likewise, for each other verdict
-	maxClients            = 1024 // outside, of one server
+	maxDestinations       = 512  // outside hosts that one client has reached
+	maxFailedDestinations = 128  // outside hosts of one client, for each verdict other than OK
+	maxClients            = 1024 // outside clients of one server
 	maxRows               = 1 << 16
 )
 
 // rows are counts by key.
 type rows map[Key]*Counts
 
-// add adds counts to a row. If that would be one more than limit, it counts them as omitted.
+// add adds counts to a row. If the row is new and there are limit rows already, add counts the connections as omitted.
 func (r rows) add(k Key, c Counts, limit int) {
 	row := r[k]
 	if row == nil && len(r) >= limit && k.Verdict < omitted {
@@ -56,8 +56,8 @@ func (s *summary) add(k Key, c Counts) {
 	}
 }
 
-// Each of wildcards returns the key under which rows like k are summed up, and how many may exist before that.
-// It returns k itself if it does not apply.
+// Each of wildcards returns the key under which rows like k are summed up, and the number of such rows from which the
+// summing begins. A function that does not apply returns k itself.
 var wildcards = [...]func(k Key) (wider Key, limit int){
 	func(k Key) (Key, int) {
 		if k.Port != 0 {

@@ -61,14 +61,14 @@ const (
 	ClosedTimeout      = 2                // both ends know that the connection is over
 
 	AnsweredTimeout   = 180 // UDP with an answer
-	UnansweredTimeout = 120 // UDP without one
+	UnansweredTimeout = 120 // UDP without an answer
 	BriefTimeout      = 30  // UDP whose entry is easily made again, such as a DNS query
 )
 
 // Progress is a set of facts about a flow: which ends have sent a packet, and which have sent FIN.
 type Progress uint8
 
-// The facts about the local end. Those about the remote end are the next higher bits.
+// The facts about the local end. The next higher bit has the same fact about the remote end.
 const (
 	seen Progress = 1 << (2 * iota)
 	finished
@@ -92,7 +92,7 @@ func Sent(dir Direction, tcpFlags uint16) Progress {
 	return seen << dir
 }
 
-// Has reports whether p includes all of some facts.
+// Has reports whether p includes all the given facts.
 func (p Progress) Has(facts Progress) bool { return p&facts == facts }
 
 // Timeout returns the seconds without a packet after which a table forgets the flow.

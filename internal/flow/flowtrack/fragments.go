@@ -12,13 +12,14 @@ type Fragments[T any] struct {
 	newest int
 }
 
-// Add records the value of a datagram, in place of the oldest one.
+// Add records the value of a datagram, and forgets the oldest datagram.
 func (r *Fragments[T]) Add(id Key, value T) {
 	r.newest = (r.newest + 1) % maxFragments
 	r.ids[r.newest], r.values[r.newest] = id, value
 }
 
-// Find returns the value of a datagram. If the ring lacks it, ok is false, and the value is that of the newest one.
+// Find returns the value of a datagram. If the datagram is unknown, Find returns the value of the newest datagram, and
+// false.
 func (r *Fragments[T]) Find(id Key) (value T, ok bool) {
 	for age := range maxFragments {
 		if i := (r.newest - age + maxFragments) % maxFragments; r.ids[i] == id {

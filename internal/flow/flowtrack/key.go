@@ -30,10 +30,10 @@ type Key struct {
 	Tag uint16
 }
 
-// words are an address. One of IPv4 is in the low 32 bits.
+// words hold an IP address. An IPv4 address is in the low 32 bits.
 type words struct{ high, low uint64 }
 
-// SetPacket makes k the key of the flow of p. It fills k in place, because a copy would cost more than the rest.
+// SetPacket makes k the key of the flow of p. It fills k in place, because copying a Key would cost more than filling it.
 func (k *Key) SetPacket(p *Parsed, dir Direction) {
 	var src, dst words
 	var srcPort, dstPort uint16

@@ -15,11 +15,11 @@ import (
 )
 
 // MaxFlows is the number of established TCP connections that a [Conntrack] keeps. It keeps as many other flows.
-// Beyond that a flow evicts the least recently used one of its own kind.
+// At either limit, a new flow evicts the least recently used flow of its own kind.
 const MaxFlows = 16 << 10
 
 const (
-	// A changed source port is below Linux's range for clients, where the flows without state are.
+	// NAT picks source ports below Linux's ephemeral range, because the untracked flows use that range.
 	firstNATPort, natPorts = 1024, 32768 - 1024
 	// maxPortTries is the number of source ports to try for a flow.
 	maxPortTries = 32
@@ -42,8 +42,8 @@ type mapping[V any] struct {
 	inside, outside flowtrack.Key // outside has no local address
 	value           V
 	progress        flowtrack.Progress
-	isDefault       bool      // it only reserves the port for the address of the default route
-	sent            time.Time // the host's last packet
+	isDefault       bool      // the mapping only reserves the port for the address of the default route
+	sent            time.Time // when the host sent its last packet
 }
 
 func (m *mapping[V]) isExpired() bool {
@@ -54,7 +54,7 @@ func (m *mapping[V]) isExpired() bool {
 type Source uint8
 
 const (
-	// OnlyAddr is the address of a host that can have no other. Its flows need no state.
+	// OnlyAddr is the address of a host that cannot have a second address. Its flows need no state.
 	OnlyAddr Source = iota
 	// DefaultAddr is the address of the default route. Its TCP connections need no state, and its other flows
 	// reserve their ports.
@@ -84,7 +84,7 @@ func (p *Profile) DefaultSource() Source {
 	return OnlyAddr
 }
 
-// Pin sets the value of a flow that is open already. remote is the outside form of its remote address. The flow keeps
+// Pin sets the value of a flow that is open already. remote is its remote address after NAT. The flow keeps
 // its outside port.
 func (c *Conntrack[V]) Pin(f flowtrack.Flow, remote netip.Addr, v V) {
 	c.mu.Lock()
@@ -108,8 +108,8 @@ func (c *Conntrack[V]) OutsidePort(f flowtrack.Flow) uint16 {
 	return f.Local.Port()
 }
 
-// Out tracks a packet from the host, before NAT. remote is the outside form of its destination. port is its new source
-// port, or 0 if it keeps its own. ok is false if no port is free.
+// Out tracks a packet from the host, before NAT. remote is its destination after NAT. port is its new source port, or 0
+// if the port stays. ok is false if no port is free.
 func (c *Conntrack[V]) Out(p *flowtrack.Parsed, from Source, remote netip.Addr, v V) (port uint16, ok bool) {
 	stateless := from.isStateless(p.Protocol)
 	unchanged := stateless && !c.mayHave(p)
@@ -172,7 +172,7 @@ func (c *Conntrack[V]) mayHave(p *flowtrack.Parsed) bool {
 	return c.hasTCP.Load() && p.IsICMPError()
 }
 
-// changed returns is, or 0 if that equals was.
+// changed returns the new port, or 0 if the port has not changed.
 func changed(was, is uint16) uint16 {
 	if was == is {
 		return 0
@@ -186,8 +186,8 @@ func outsideKey(inside flowtrack.Key, remote netip.Addr) flowtrack.Key {
 	return k
 }
 
-// allocateLocked returns a free outside key for a new flow: k, or k with another port. A new TCP connection from
-// another address never keeps its port, because the table does not know those of the default address.
+// allocateLocked returns a free outside key for a new flow: k, or k with another port. A new TCP connection from an
+// [OtherAddr] never keeps its port, because the table does not track the connections of the default address.
 func (c *Conntrack[V]) allocateLocked(k flowtrack.Key, from Source, syn bool) (_ flowtrack.Key, ok bool) {
 	if k.LocalPort == 0 { // a protocol without ports
 		c.removeLocked(c.findLocked(k))
@@ -208,7 +208,7 @@ func (c *Conntrack[V]) allocateLocked(k flowtrack.Key, from Source, syn bool) (_
 	return k, false
 }
 
-// isFreeLocked reports whether a flow may take an outside key, and removes the mapping that no longer needs it. A
+// isFreeLocked reports whether a flow may take an outside key, and removes a mapping that no longer needs the key. A
 // reservation passes to the new address when the default route moves.
 func (c *Conntrack[V]) isFreeLocked(k flowtrack.Key, from Source) bool {
 	m := c.findLocked(k)
@@ -297,11 +297,11 @@ func isSYN(p *flowtrack.Parsed) bool {
 
 // inboundKeyLocked is keyOf for a packet to the host, but gives later fragments the flow of the first.
 func (c *Conntrack[V]) inboundKeyLocked(p *flowtrack.Parsed) flowtrack.Key {
-	const maxFragmented = 256 // fragments follow each other closely, so a full table forgets all
+	const maxFragmented = 256 // fragments follow each other closely, so a full table can be emptied
 	if !p.IsFragment() {
 		return keyOf(p, flowtrack.In)
 	}
-	datagram, _ := p.DatagramKey() // without an identification all between these addresses share a key
+	datagram, _ := p.DatagramKey() // without an identification, all fragments between two addresses share a key
 	if p.FragmentOffset == 0 {
 		if c.fragmented == nil || len(c.fragmented) == maxFragmented {
 			c.fragmented = make(map[flowtrack.Key]flowtrack.Key)

@@ -1,6 +1,6 @@
-// Package lan has the state by which the switch treats a sandbox as a host on a LAN.
+// Package lan has the state that the switch needs to treat a sandbox as a host on a LAN.
 //
-//	host.go         what the sandbox may do
+//	host.go         the privileges and addresses of the sandbox
 //	macs.go         the MACs that a bridge has learned
 //	conntrack.go    the flows of the NAT between the sandbox's interfaces and the gateway bridge
 //	igmp*.go        the multicast groups that the sandbox has joined

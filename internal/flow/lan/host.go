@@ -18,8 +18,8 @@ type Host struct {
 	drops   [numReasons]Drops
 }
 
-// Abort makes the switch reset the host's TCP connections whose addresses match, each at its next segment. That ends
-// with done, or with the next call.
+// Abort makes the switch reset the host's TCP connections whose addresses match, each at its next segment. The resets
+// stop when the caller calls done, or calls Abort again.
 func (h *Host) Abort(match func(local, remote netip.Addr) bool) (done func()) {
 	h.aborts.Store(&match)
 	return func() { h.aborts.CompareAndSwap(&match, nil) }
@@ -28,7 +28,7 @@ func (h *Host) Abort(match func(local, remote netip.Addr) bool) (done func()) {
 // IsAborting reports whether [Host.Aborts] may be true for a connection.
 func (h *Host) IsAborting() bool { return h != nil && h.aborts.Load() != nil }
 
-// Aborts reports whether a connection matches the present call of [Host.Abort].
+// Aborts reports whether a connection matches the current call of [Host.Abort].
 func (h *Host) Aborts(local, remote netip.Addr) bool {
 	if h == nil {
 		return false
@@ -39,30 +39,30 @@ func (h *Host) Aborts(local, remote netip.Addr) bool {
 
 // A Profile describes a host. It never changes once it is set.
 type Profile struct {
-	// NetAdmin lets the host route on bridges, and use addresses there that no other host was given.
+	// NetAdmin lets the host route on bridges, and use any address there that is not assigned to another host.
 	NetAdmin bool
-	// Allowlist is set if the host may reach only some hosts outside. No router then takes it past the node's bridges.
+	// Allowlist is set if the host may reach only some hosts outside. The host then cannot use another container as a router.
 	Allowlist bool
-	// Multicast is set if one of its networks has multicast.
+	// Multicast is set if one of the host's networks has multicast.
 	Multicast bool
-	// Addrs are the addresses that it was given, with their subnets. Overlays has those that are not on a bridge.
+	// Addrs are the host's assigned addresses, with their subnets. Overlays are the Addrs that are not on a bridge.
 	Addrs, Overlays []netip.Prefix
 	// ShowClient is set if the host can answer the clients of published ports, which reach it at the address Ingress.
-	// Both are read when its first port is added.
+	// The switch reads both fields when it adds the host's first port.
 	ShowClient ShowClient
 	Ingress    netip.Addr
 }
 
-// ShowClient returns the source and the destination that a host sees of a client's new flow to a server. Both are of one IP
-// version. The switch's workers call it.
+// ShowClient returns the source and destination addresses with which a client's new flow arrives at the host. Both have
+// the same IP version. The switch's workers call the function.
 type ShowClient func(protocol uint8, client netip.Addr, server netip.AddrPort) (src, dst netip.Addr)
 
 var unprivileged Profile
 
-// SetProfile applies to the packets that the switch reads after the call.
+// SetProfile replaces the profile. It applies to the packets that the switch reads after the call.
 func (h *Host) SetProfile(p Profile) { h.profile.Store(&p) }
 
-// Profile returns the present profile.
+// Profile returns the current profile.
 func (h *Host) Profile() *Profile {
 	if h == nil {
 		return &unprivileged
@@ -85,16 +85,16 @@ func contains(subnets []netip.Prefix, a netip.Addr) bool {
 	return slices.ContainsFunc(subnets, func(p netip.Prefix) bool { return p.Contains(a) })
 }
 
-// An Exit lets an interface on a network lead to the outside, by NAT to a port P on the gateway bridge.
+// An Exit connects an interface on a network to the outside, through NAT to a port P on the gateway bridge.
 type Exit[P any] struct {
 	NAT        P
 	IPv4, IPv6 Hop
 }
 
-// A Hop is the address of an interface and that of its gateway.
+// A Hop has the addresses of an interface and of its gateway.
 type Hop struct{ Addr, Gateway netip.Addr }
 
-// HopFor returns the hop in the family of an address.
+// HopFor returns the hop that has the same IP version as a.
 func (e *Exit[P]) HopFor(a netip.Addr) Hop {
 	if a.Is4() {
 		return e.IPv4

@@ -8,10 +8,11 @@ import (
 	"github.com/ovnd/ovnd/encap"
 )
 
-// This file follows the multicast groups of one host by IGMP, versions 1 to 3 (RFC 1112, RFC 2236, RFC 3376), as
-// the port of a snooping switch with a querier does (RFC 4541).
+// This file tracks the multicast groups of one host by IGMP snooping with a querier (RFC 4541). It reads versions 1 to
+// 3 of IGMP (RFC 1112, RFC 2236, RFC 3376).
 //
-// Sources are not tracked. A host that wants any source of a group is a member, and its kernel filters the others.
+// Sources are not tracked. A host that wants any source of a group is a member, and its kernel filters out the other
+// sources.
 
 // ProtocolIGMP is IGMP's number in the IP header.
 const ProtocolIGMP = 2
@@ -49,7 +50,7 @@ type change uint8
 const (
 	joined change = iota
 	left
-	mayHaveLeft // the host has given up sources, which may have been its last
+	mayHaveLeft // the host has dropped some sources, and may have none left
 )
 
 // parse calls yield for each group of a message. A malformed record ends the message.
@@ -102,7 +103,7 @@ func parseRecords(b []byte, count int, yield func(netip.Addr, change)) error {
 }
 
 // IGMPQuery returns the IP packet of a general query of version 3, which hosts of the older versions answer too. Its
-// source is 0.0.0.0, as that of a switch without an address (RFC 4541 §2.1.1). Hosts have 100 ms to answer.
+// source is 0.0.0.0, as for any switch without an address (RFC 4541 §2.1.1). Hosts have 100 ms to answer.
 func IGMPQuery() []byte {
 	const maxResponseCode = 1 // in tenths of a second
 	routerAlert := []byte{0x94, 4, 0, 0}

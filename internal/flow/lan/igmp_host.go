@@ -12,14 +12,14 @@ import (
 // MaxGroups limits the groups of a host.
 const MaxGroups = 1024
 
-// ErrTooManyGroups means that a host has joined more than [MaxGroups] groups. The further ones are not recorded.
+// ErrTooManyGroups means that a host has joined more than [MaxGroups] groups. Further groups are not recorded.
 var ErrTooManyGroups = errors.New("igmp: too many groups")
 
 const (
-	// robustness is how many queries a host gets before its silence counts.
+	// robustness is how many queries a host may ignore before its memberships expire.
 	robustness    = 2
 	queryInterval = time.Minute
-	// quickInterval is the time between the queries of a new host, and of one that may have left a group.
+	// quickInterval is the time between queries to a host that is new, or that may have left a group.
 	quickInterval = 500 * time.Millisecond
 	// Hosts of version 1 take up to ten seconds to answer, and send no leave.
 	memberTimeout = robustness*queryInterval + 15*time.Second
@@ -32,11 +32,11 @@ type Groups struct {
 	mu        sync.Mutex
 	until     map[netip.Addr]time.Time // when each membership expires
 	changed   bool                     // since the last Tick
-	queries   int                      // since the start or the last doubt, up to robustness
+	queries   int                      // since the start or the last possible leave, up to robustness
 	nextQuery time.Time
 }
 
-// Learn reads an IGMP message of the host. With tick the caller has to call [Groups.Tick] soon.
+// Learn reads an IGMP message of the host. If tick is true, the caller has to call [Groups.Tick] soon.
 func (h *Groups) Learn(message []byte, now time.Time) (tick bool, err error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -72,7 +72,7 @@ func (h *Groups) applyLocked(group netip.Addr, c change, now time.Time) bool {
 	return true
 }
 
-// Tick expires memberships. It reports whether the host has to get a [IGMPQuery] now, whether its groups have changed
+// Tick expires memberships. It reports whether the host has to get an [IGMPQuery] now, whether its groups have changed
 // since the last call, and when the next call is due.
 func (h *Groups) Tick(now time.Time) (query, changed bool, next time.Time) {
 	h.mu.Lock()

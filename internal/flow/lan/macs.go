@@ -7,7 +7,7 @@ import (
 	"github.com/ovnd/ovnd/encap"
 )
 
-// MaxMACs limits the MACs that a bridge learns behind one port. A further one evicts the port's oldest.
+// MaxMACs limits the MACs that a bridge learns behind one port. At the limit, a new MAC evicts the port's oldest MAC.
 const MaxMACs = 256
 
 // MACs is the learned part of a bridge's forwarding database. The zero value is empty. All methods are safe for
@@ -25,7 +25,7 @@ func (t *MACs[Port]) Port(mac encap.MAC) Port {
 	return t.ports[mac]
 }
 
-// Learn records that a port has sent from a MAC. The MAC moves if another port had it, as VRRP's does.
+// Learn records that a port has sent from a MAC. The MAC moves if another port had it, as in a VRRP failover.
 func (t *MACs[Port]) Learn(mac encap.MAC, p Port) {
 	if t.Port(mac) == p {
 		return
@@ -49,7 +49,7 @@ func (t *MACs[Port]) removeLocked(mac encap.MAC) {
 	}
 }
 
-// Forget removes the MACs of a port that sends no more.
+// Forget removes the MACs of a port that has been closed.
 func (t *MACs[Port]) Forget(p Port) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -88,8 +88,8 @@ type Drops struct {
 	reason  Reason
 	count   int
 	last    time.Time
-	network string     // of the last one
-	addr    netip.Addr // likewise
+	network string     // of the last dropped packet
+	addr    netip.Addr // of the last dropped packet
 }
 
 // Note records a packet that ovnd cannot carry. addr is its offending address, if it has one.
@@ -111,7 +111,7 @@ func (d *Drops) add(why Reason, network string, addr netip.Addr) (count int) {
 	return d.count
 }
 
-// Explain returns a line each about the cause and the remedy, and the time of the last drop. task is the host's name.
+// Explain returns one line with the cause, one with the remedy, and the time of the last drop. task is the host's name.
 func (d *Drops) Explain(task string) (cause, remedy string, last time.Time) {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -46,8 +46,8 @@ func (e *Endpoint) Dial(ctx context.Context, network, name string, port uint16) 
 	}
 	c, err := e.dialTarget(ctx, network, t, port)
 	if errors.Is(err, errAddressLost) {
-		// A guest learns that it has lost its address only when it next talks to a manager. After a freeze or a long
-		// sleep, that is for this connection. The directory is as old as the address.
+		// A guest learns that it has lost its address only when it next talks to a manager. After a freeze or a long sleep,
+		// that happens during this dial. The directory is out of date too, so resolve the name again.
 		if t, err = e.Locate(ctx, name); err == nil && t.Network != nil {
 			return e.dialTarget(ctx, network, t, port)
 		}
@@ -69,7 +69,8 @@ func (e *Endpoint) dialTarget(ctx context.Context, network string, t Target, por
 	return dialInside(ctx, h, network, t.Addrs, port)
 }
 
-// dialInside connects from a host to the first of some addresses that answers, and names the rule that refuses it.
+// dialInside connects from a host to the first address that answers. If a rule refuses the connection, the
+// error names that rule.
 func dialInside(ctx context.Context, h Host, network string, addrs []netip.Addr, port uint16) (net.Conn, error) {
 	ways := make([]eyeballs.Way[net.Conn], len(addrs))
 	for i, addr := range addrs {
@@ -119,7 +120,7 @@ func (e *Endpoint) outside(ctx context.Context, name string) fallback {
 	}
 }
 
-// dialOutside connects from the machine, to those of addrs that the egress permits.
+// dialOutside connects from the machine to one of the addresses that the egress permits.
 func (e *Endpoint) dialOutside(ctx context.Context, network string, addrs []netip.Addr, port uint16) (net.Conn, error) {
 	var ways []eyeballs.Way[net.Conn]
 	for _, addr := range addrs {

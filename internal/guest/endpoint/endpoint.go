@@ -1,8 +1,8 @@
 // Package endpoint connects programs that have no network interface: a node's proxies and forwards,
 // the guests' daemons, and package ovnet. It builds for every system.
 //
-// An [Endpoint] turns a name into a connection. It asks the resolver of the sandboxes what the name
-// means (resolve.go), and dials from a [Host] on that network (dial.go). There are two kinds of hosts:
+// An [Endpoint] turns a name into a connection. It resolves the name as sandboxes do (resolve.go), and dials from a
+// [Host] on that network (dial.go). There are two kinds of hosts:
 //
 //   - [Stacks] runs a portable TCP/IP stack on each packet [Port] (host.go). It balances VIPs itself
 //     (vip.go), listens (listen.go) and exposes programs (expose.go). Guests use it.
@@ -41,15 +41,15 @@ type Networks interface {
 	Host(ctx context.Context, networkID string) (Host, error)
 }
 
-// An Observer is [Networks] that learn of the dials which no host sees: those to the outside, and those whose name
-// does not resolve.
+// An Observer is a [Networks] that wants to know about the dials that reach no [Host]: dials to the outside, and dials
+// whose name does not resolve.
 type Observer interface {
 	// DialedOutside gets the results of a dial, and returns the connection to use.
 	DialedOutside(ctx context.Context, network, name string, port uint16, c net.Conn, err error) net.Conn
 }
 
-// An Egress returns the address that the machine dials for a destination outside of the networks, and
-// false if that is forbidden. network is "tcp" or "udp".
+// An Egress returns the address that the machine dials for a destination outside of the networks, and false if the
+// destination is forbidden. network is "tcp" or "udp".
 type Egress func(network string, to netip.AddrPort) (netip.AddrPort, bool)
 
 // An Endpoint resolves and dials for one program. It has no state of its own, and all methods are safe
@@ -59,12 +59,12 @@ type Endpoint struct {
 	Names    *resolver.Server // answers from the store that has the snapshots of Networks
 	// Egress lets connections leave the networks. If it is nil, nothing outside is dialed or resolved.
 	Egress Egress
-	// NoOutsideNames keeps names on the networks: only IP addresses use the Egress.
+	// NoOutsideNames resolves names only on the networks, so only IP addresses use the Egress.
 	NoOutsideNames bool
-	// Warn is told of each lookup of a name that several networks have, or whose outside address is in a network.
-	// It may be nil, and must not block.
+	// Warn is called for each lookup of a name that exists on several networks, or whose outside address is in a network's
+	// subnet. It may be nil, and must not block.
 	Warn func(text string)
-	// DialTimeout limits a dial from the time when the addresses are known. 0 leaves that to the host.
+	// DialTimeout limits a dial from the time when the addresses are known. With 0, only the host's own timeout applies.
 	DialTimeout time.Duration
 }
 

@@ -9,8 +9,8 @@ import (
 type Exposed struct{ host *host }
 
 // Expose forwards the connections and datagrams of port to dial, until Close. If dial fails, the client
-// is refused. Expose takes the port over, also if it fails. name is its DNS name, and may be empty. ctx
-// is only for the start.
+// is refused. Expose owns port from now on, even after an error. name is the port's DNS name, and may be empty. ctx
+// limits only this call.
 func (s *Stacks) Expose(ctx context.Context, port Port, name string, dial func(ctx context.Context, network string, port uint16) (net.Conn, error)) (*Exposed, error) {
 	h, err := s.newHost(port)
 	if err != nil {
@@ -35,8 +35,8 @@ func (e *Exposed) HasConnections() bool { return e.host.stack.ForwardsTCP() }
 // Done is closed when the address is lost or closed.
 func (e *Exposed) Done() <-chan struct{} { return e.host.ctx.Done() }
 
-// Close resets the connections and releases the address with its name. If the address was lost before,
-// it returns why.
+// Close resets the connections and releases the address with its name. If the address was lost earlier, Close returns
+// the cause.
 func (e *Exposed) Close() (lost error) {
 	e.host.close()
 	return e.host.lost

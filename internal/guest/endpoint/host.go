@@ -31,7 +31,7 @@ type host struct {
 	ctx     context.Context // ends when the host begins to close
 	cancel  context.CancelFunc
 	lost    error         // why the port ended by itself; read it after done is closed
-	retired chan struct{} // close it to close the host after its last connection
+	retired chan struct{} // when this is closed, the host closes after its last connection
 	done    chan struct{} // closed when the address is released
 }
 
@@ -148,7 +148,7 @@ func (s *Stacks) sharedHost(ctx context.Context, networkID string) (*host, error
 	if h := s.attached(networkID); h.usable() {
 		return h, nil
 	}
-	// The attachment continues if this caller gives up: others may wait for it.
+	// The attachment continues if this caller gives up, because other callers may wait for it.
 	result := s.attaching.DoChan(networkID, func() (any, error) { return s.attachShared(networkID) })
 	select {
 	case r := <-result:

@@ -72,8 +72,8 @@ func (n Selection) ListenPacket(addr string) (net.PacketConn, error) {
 	return c, nil
 }
 
-// bind calls open with the host and the port of addr. The caller calls release when it has closed
-// the socket, any number of times.
+// bind calls open with the host and the port of addr. The caller calls release after it has closed the socket. Further
+// calls of release do nothing.
 func (n Selection) bind(network, addr string, open func(h *host, port uint16) error) (release func(), err error) {
 	ctx, cancel := context.WithTimeout(n.stacks.ctx, requestTimeout)
 	defer cancel()
@@ -139,7 +139,7 @@ func (s scope) splitName(text string, ordered bool) (name string, snap *director
 	return name, s[0], nil
 }
 
-// bindNamed calls open with the host of a name. A new name is announced only after that, so that no
+// bindNamed calls open with the host of a name. A new name is announced only after open has returned, so that no
 // client finds the port closed.
 func (s *Stacks) bindNamed(ctx context.Context, key nameKey, open func(*host) error) (release func(), err error) {
 	s.naming.Lock()
@@ -174,8 +174,8 @@ func (s *Stacks) attachNamed(ctx context.Context, key nameKey, open func(*host) 
 	return &namedHost{host: h}, nil
 }
 
-// announce gives h a name, and waits until the manager has sent it to its guests, so that the
-// caller can dial it at once.
+// announce gives h a name, and waits until the manager has sent the name to its guests, so that the caller can dial the
+// name at once.
 func (s *Stacks) announce(ctx context.Context, h *host, name string) error {
 	if err := h.port.Announce(ctx, name); err != nil {
 		return err

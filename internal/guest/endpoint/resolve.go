@@ -17,10 +17,10 @@ import (
 	"github.com/ovnd/ovnd/internal/wait/backoff"
 )
 
-// lookupInterval is the time between two looks at a network that may not know all names yet.
+// lookupInterval is the time between two lookups on a network that may not know all names yet.
 const lookupInterval = 20 * time.Millisecond
 
-// A Target is what a name or an address means.
+// A Target is the result of resolving a name or an address.
 type Target struct {
 	Network *directory.Snapshot // nil: outside of the networks
 	Addrs   []netip.Addr        // in random order; not empty, except with an error
@@ -30,7 +30,7 @@ type Target struct {
 // returns unknown.
 type fallback func(s scope, unknown error) (Target, error)
 
-// Resolve returns the meaning of a name or an IP address on the networks. Unlike DNS it also knows a
+// Resolve looks up a name or an IP address on the networks. Unlike DNS it also knows a
 // task by its name without the ID, such as web.1. Its errors wrap neterr's ErrNoName, ErrOutside or
 // ErrUnavailable, unless the networks cannot be used.
 func (e *Endpoint) Resolve(ctx context.Context, name string) (Target, error) {
@@ -46,7 +46,7 @@ func (e *Endpoint) Resolve(ctx context.Context, name string) (Target, error) {
 	})
 }
 
-// Locate returns where [Endpoint.Dial] would connect to. For a service without a ready task it returns
+// Locate returns the target that [Endpoint.Dial] would connect to. For a service without a ready task it returns
 // the network together with the error.
 func (e *Endpoint) Locate(ctx context.Context, name string) (Target, error) {
 	return e.resolve(ctx, name, e.outside(ctx, name))
@@ -62,7 +62,7 @@ func TaskNamed(snap *directory.Snapshot, name string) *directory.Endpoint {
 	return nil
 }
 
-// resolve looks a name up as sandboxes do. While a network is young it does not give up on a name.
+// resolve looks a name up as sandboxes do. It retries an unknown name while a network is young.
 func (e *Endpoint) resolve(ctx context.Context, name string, otherwise fallback) (Target, error) {
 	for {
 		s, err := e.scope(ctx)
@@ -76,7 +76,7 @@ func (e *Endpoint) resolve(ctx context.Context, name string, otherwise fallback)
 			}
 			return Target{snap, []netip.Addr{addr.Unmap()}}, nil
 		}
-		young := s.young() // before the lookup, which then sees all that was learned
+		young := s.young() // read before the lookup, so that the last lookup sees all names
 		switch m := e.meaning(ctx, s, name); {
 		case m.Learning:
 		case m.Network != nil:
@@ -93,7 +93,7 @@ func (e *Endpoint) resolve(ctx context.Context, name string, otherwise fallback)
 	}
 }
 
-// meaning looks a name up on the networks. As in DNS, a name outside outranks a guest's.
+// meaning looks a name up on the networks. As in DNS, an outside name takes precedence over a guest's name.
 func (e *Endpoint) meaning(ctx context.Context, s scope, name string) resolver.Meaning {
 	m := e.Names.Meaning(s.forResolver(), name)
 	if m.Contested && e.resolvesOutside(s) && e.Names.Outranked(ctx, name, net.DefaultResolver.LookupNetIP) {
@@ -102,7 +102,7 @@ func (e *Endpoint) meaning(ctx context.Context, s scope, name string) resolver.M
 	return m
 }
 
-// resolvesOutside reports whether names may lead out of the networks.
+// resolvesOutside reports whether names may resolve to addresses outside the networks.
 func (e *Endpoint) resolvesOutside(s scope) bool {
 	return e.Egress != nil && !e.NoOutsideNames && !s.internal()
 }

@@ -20,7 +20,7 @@ import (
 // requestTimeout limits a request to the link that has no context of its own.
 const requestTimeout = 30 * time.Second
 
-// A Link leads to networks that have no switch on this machine. guest.Client is one, and documents the
+// A Link connects to networks that have no switch on this machine. guest.Client implements it, and documents the
 // methods.
 type Link interface {
 	Store() *directory.Store
@@ -30,8 +30,8 @@ type Link interface {
 	Err() error
 }
 
-// A Port is an address on a network of a [Link], and carries its packets. guest.Endpoint is one, and
-// documents the methods.
+// A Port is an address on a network of a [Link], and carries its packets. guest.Endpoint implements it, and documents
+// the methods.
 type Port interface {
 	NetworkID() string
 	Addr() netip.Prefix
@@ -63,11 +63,11 @@ type Stacks struct {
 
 	mu     sync.Mutex
 	shared map[string]*host  // by network ID
-	hosts  map[*host]bool    // all that run
-	drops  map[string]uint64 // of those that have ended
+	hosts  map[*host]bool    // all running hosts
+	drops  map[string]uint64 // of the hosts that have ended
 }
 
-// NewStacks returns the stacks of a link, whose ports come from attach. A nil log discards. The caller
+// NewStacks returns the stacks of a link, whose ports come from attach. log may be nil. The caller
 // closes the stacks before the link.
 func NewStacks[P Port](link Link, attach func(ctx context.Context, networkID string) (P, error), log *slog.Logger) *Stacks {
 	s := &Stacks{

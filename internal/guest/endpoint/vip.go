@@ -21,15 +21,15 @@ import (
 )
 
 const (
-	// guestHeadStart is how long a sidecar has before the next one is dialed. Its manager may be paused, and would pass
-	// each SYN to an application later.
+	// guestHeadStart is how long a sidecar has before the next one is dialed. The sidecar's manager may be paused, and
+	// would later pass each waiting SYN to an application.
 	guestHeadStart = 1500 * time.Millisecond
 	// maxVIPFlows limits the ports of VIPs for which one PacketConn remembers the backend.
 	maxVIPFlows = 1024
 )
 
-// DialContext implements [Host]. The backends of a VIP get connections in turn. If one refuses or does
-// not answer, the next is tried. A TCP connection's RemoteAddr is the backend's.
+// DialContext implements [Host]. The backends of a VIP get connections in turn. If a backend refuses or does not
+// answer, the next backend is tried. A TCP connection's RemoteAddr is the backend's.
 func (h *host) DialContext(ctx context.Context, network string, to netip.AddrPort) (net.Conn, error) {
 	s, t := h.stacks, vipPort{h.port.NetworkID(), directory.TCP, to, h.Addr()}
 	if snap := s.link.Store().Load(t.networkID); snap == nil || !s.isVIP(snap, to.Addr()) {
@@ -68,7 +68,7 @@ func (h *host) dialBackends(ctx context.Context, t vipPort, backends []*director
 	return won.Conn, err
 }
 
-// isVIP reports whether addr is the VIP of a service, even of one without tasks.
+// isVIP reports whether addr is the VIP of a service, even if the service has no tasks.
 func (s *Stacks) isVIP(snap *directory.Snapshot, addr netip.Addr) bool {
 	if snap.VIPs.At(addr) != nil {
 		return true
@@ -159,8 +159,8 @@ func (h *host) dialVIPDatagrams(ctx context.Context, t vipPort, backends []*dire
 	return conn, nil
 }
 
-// A vipConn is a UDP socket that is connected to a VIP. It moves to another backend when its own
-// releases it, so that a long-lived sender outlives an update of the service.
+// A vipConn is a UDP socket that is connected to a VIP. It moves to another backend when [Stacks.releases] says so, so
+// that a long-lived sender outlives an update of the service.
 type vipConn struct {
 	*userstack.UDPConn
 	stacks *Stacks
@@ -196,7 +196,7 @@ func (c *vipConn) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// End is [userstack.UDPConn.End] for a flow that moves as on a node: the relay then dials again.
+// End is like [userstack.UDPConn.End], but makes the relay dial again when the flow has to move to another backend.
 func (c *vipConn) End() datagram.End {
 	flow := c.Flow()
 	if flow == nil {

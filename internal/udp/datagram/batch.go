@@ -46,8 +46,8 @@ func sendTwice(l Listener, failed error, send func() error) error {
 	return err
 }
 
-// A Batch collects copies of datagrams until Flush. It joins consecutive ones of a flow to a run. It is for one goroutine,
-// and the zero value is ready. An empty batch holds no memory.
+// A Batch collects copies of datagrams until Flush. It joins consecutive datagrams of a flow into a run. It is for one
+// goroutine, and the zero value is ready. An empty batch holds no memory.
 type Batch struct{ m *batchMemory }
 
 type batchMemory struct {
@@ -59,7 +59,7 @@ var batches = sync.Pool{New: func() any { return &batchMemory{make([]Queued, 0, 
 
 // Add queues a copy of r. A full batch is sent first. lost is the same for all runs of a sender.
 func (b *Batch) Add(to Sender, r Run, lost func(Run, error)) {
-	if r.Count() == 1 { // most have no need of an iterator
+	if r.Count() == 1 { // most runs need no iterator
 		b.add(to, Run{r.Data, len(r.Data), r.TOS}, lost)
 		return
 	}
@@ -122,7 +122,7 @@ func Deliver(to Receiver, r Run) {
 	out.Flush()
 }
 
-// Batches is a [Batch] for several goroutines. A flow always uses the same of its shards, and so keeps its order. The
+// Batches is a [Batch] for several goroutines. A flow always uses the same shard, and so keeps its order. The
 // zero value is ready.
 type Batches struct {
 	shards [8]struct {
@@ -133,7 +133,7 @@ type Batches struct {
 }
 
 // Pass passes r to a receiver. flow is any number that is the same for all runs of a flow. If Pass returns true, the
-// caller must call Flush. Otherwise an earlier caller will.
+// caller must call Flush. Otherwise an earlier caller will flush.
 func (b *Batches) Pass(flow uint16, to Receiver, r Run) (flush bool) {
 	s := &b.shards[int(flow)%len(b.shards)]
 	s.mu.Lock()

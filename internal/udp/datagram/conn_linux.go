@@ -53,9 +53,9 @@ func newConn(f file, to netip.AddrPort, isUDP bool) *Conn {
 	return c
 }
 
-// loosen replaces a socket that leads from another address of the machine to loopback, as a sidecar's does, by one that
-// is not connected. A server that listens on all addresses answers from the client's address then, and a connected
-// socket would drop that. Disconnecting is not enough, because IPv6 keeps the peer's address.
+// loosen replaces a connected socket with an unconnected one, if the socket sends to loopback from another address of
+// the machine, as in a sidecar. A server that listens on all addresses then answers from the client's own address, and
+// a connected socket would drop that answer. Disconnecting is not enough, because IPv6 keeps the peer's address.
 func (c *Conn) loosen() {
 	s, err := Listen(netip.AddrPortFrom(c.local.Addr(), 0), false)
 	if err != nil {
@@ -69,7 +69,8 @@ func (c *Conn) loosen() {
 	c.Socket, c.peer, c.local, c.loose = s, s.peer(c.route), s.LocalAddr(), true
 }
 
-// An errorQueue is the listener of a socket with IP_RECVERR. It empties the queue, which would fill the receive buffer.
+// An errorQueue is the listener of a socket with IP_RECVERR. It empties the socket's error queue, which would otherwise
+// fill the receive buffer.
 type errorQueue struct {
 	Listener
 	socket *Socket
@@ -110,8 +111,8 @@ func (c *Conn) Close() error {
 	return c.Socket.Close()
 }
 
-// ReleasePort ends the flows whose sockets have a local port, so that it can be published. Their next datagrams get
-// other ports. It reports whether there was such a flow.
+// ReleasePort ends the flows whose sockets have a local port, so that the node can publish that port. The next
+// datagrams of those flows get other ports. It reports whether there was such a flow.
 func ReleasePort(port uint16) bool {
 	conns.Lock()
 	found := slices.Clone(conns.byPort[port])

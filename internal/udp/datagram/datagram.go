@@ -4,9 +4,9 @@
 //	                   ├─ Receiver ─ Batch ─┤
 //	switch ── worker ──┘                    └── super-packets ── switch
 //
-// Whoever has read some datagrams passes them to their [Receiver], which adds them to the reader's [Batch]. Then the
-// reader flushes that. On Linux a flow therefore needs neither a goroutine nor a buffer, and one system call moves
-// many datagrams. On other systems each socket has a goroutine, and the marks are lost.
+// The goroutine that reads datagrams passes them to their [Receiver], which adds them to that goroutine's [Batch]. Then
+// the goroutine flushes the batch. On Linux a flow therefore needs neither a goroutine nor a buffer, and one system
+// call moves many datagrams. On other systems each socket has a goroutine, and DSCP and ECN are lost.
 package datagram
 
 import (
@@ -32,7 +32,7 @@ type Run struct {
 	TOS  uint8 // DSCP and ECN
 }
 
-// One returns the run of a single datagram without marks.
+// One returns the run of a single datagram without DSCP or ECN.
 func One(b []byte) Run { return Run{Data: b, Size: len(b)} }
 
 // Count returns the number of datagrams.
@@ -58,7 +58,7 @@ func (r Run) Split(n int) iter.Seq[Run] {
 	}
 }
 
-// A Route is a peer of a socket, and the address of the machine to which it sends. Answers must come from there.
+// A Route has the peer of a socket, and the local address to which that peer sends. Answers must come from that address.
 type Route struct {
 	Peer  netip.AddrPort
 	Local gso.Source // the zero value leaves the choice to the system
@@ -67,7 +67,7 @@ type Route struct {
 // A Sender sends the runs of a [Batch]. It must not wait for long, because the batch has other flows.
 type Sender interface {
 	// SendRuns sends list[0], which is for this sender. It also sends as many of the next runs as can share its
-	// system call, and returns their number with the first.
+	// system call, and returns the number of runs that it has handled.
 	SendRuns(list []Queued) int
 }
 
@@ -80,7 +80,7 @@ type Receiver interface {
 // A Listener gets the datagrams and the errors of an [End].
 type Listener interface {
 	Receiver
-	// Fail gets the errors that are about no datagram at hand, such as those of ICMP.
+	// Fail gets the asynchronous errors, such as ICMP errors.
 	Fail(err error)
 }
 
@@ -88,7 +88,7 @@ type Listener interface {
 type End interface {
 	Sender
 	io.Closer
-	// Listen starts passing the peer's datagrams to l. A few may still follow Close.
+	// Listen starts passing the peer's datagrams to l. A few datagrams may still arrive after Close.
 	Listen(l Listener)
 }
 
@@ -105,12 +105,12 @@ func EndOf(c io.ReadWriteCloser) End {
 	return &plainEnd{ReadWriteCloser: c}
 }
 
-// IsICMP reports whether err is an ICMP error about one datagram, after which others may pass.
+// IsICMP reports whether err is an ICMP error about one datagram, after which other datagrams may still pass.
 func IsICMP(err error) bool {
 	return err != nil && (neterr.Is(err, syscall.ECONNREFUSED) || neterr.Is(err, syscall.EMSGSIZE))
 }
 
-// IsUnreachable reports whether err says that there is no way to the peer.
+// IsUnreachable reports whether err says that there is no route to the peer.
 func IsUnreachable(err error) bool {
 	return neterr.Is(err, syscall.EHOSTUNREACH) || neterr.Is(err, syscall.ENETUNREACH)
 }

@@ -14,7 +14,7 @@ import (
 )
 
 const (
-	// maxPollers limits the goroutines that read sockets. Each gets two cores.
+	// maxPollers limits the goroutines that read sockets. There is one poller for every two cores.
 	maxPollers = 4
 	// turnReads is the number of reads of one socket, before the next one has its turn.
 	turnReads = 4
@@ -34,7 +34,8 @@ var pollers struct {
 	lastID int32
 }
 
-// A watch is the place of a socket in a poller. Events have its ID, because the descriptor may have been reused.
+// A watch is the place of a socket in a poller. Events carry the ID of the watch, because the descriptor may have been
+// reused.
 type watch struct {
 	poller *poller // nil: no poller reads the socket
 	id     int32

@@ -27,7 +27,7 @@ func (s *Socket) peer(to Route) *peer {
 	return &peer{socket: s, route: to, addr: gso.AddrOf(to.Peer).From(to.Local)}
 }
 
-// Embedding a peer makes a type a sender that can share its system calls.
+// self is promoted to the types that embed a peer, so that their runs can share one system call.
 func (p *peer) self() *peer { return p }
 
 var headers = sync.Pool{New: func() any { return new(gso.Batch) }}
@@ -98,9 +98,9 @@ func (p *peer) writeOrQueue(r Run, write func() (int, error)) (int, error) {
 	return queue.Send(sendq.Run{To: p.route.Peer, From: p.route.Local, Data: r.Data, Size: r.Size, ECN: r.TOS, Flows: sendq.Flow(0)}, write)
 }
 
-// startQueue gives a socket whose line is full the queues of package sendq. A sender in a sandbox feels no back pressure,
-// so without them a burst would lose all that exceeds the send buffer. lost gets their drops, of whichever flow. It returns
-// false for a socket that another owner may close.
+// startQueue gives a socket whose line is full the queues of package sendq. A sender in a sandbox gets no back
+// pressure, so without queues a burst would lose all datagrams that exceed the send buffer. lost gets the datagrams
+// that the queues drop, of all flows. startQueue returns false for a socket that another owner may close.
 func (s *Socket) startQueue(lost func(Run, error)) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()

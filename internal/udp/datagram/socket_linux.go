@@ -163,7 +163,7 @@ func (s *Socket) IsDualStack() (dual bool) {
 	return dual
 }
 
-// SetDF chooses whether the socket sends IPv4 with DF. Linux's default is in between: it loses the first
+// SetDF chooses whether the socket sends IPv4 with DF. With Linux's default, a socket loses the first
 // datagram that is too big for a router, and fragments the later ones.
 func (s *Socket) SetDF(df bool) {
 	mode := unix.IP_PMTUDISC_DONT
@@ -189,7 +189,7 @@ func (s *Socket) SetDeadline(t time.Time) error {
 	return s.rewatchLocked()
 }
 
-// Serve is Poll in the caller's goroutine, for the socket of [Adopt]. It returns when that is closed.
+// Serve is Poll in the caller's goroutine, for the socket of [Adopt]. It returns when the socket is closed.
 func (s *Socket) Serve(handle func(out *Batch, from Route, r Run)) error {
 	s.handle = handle
 	var out Batch
@@ -239,7 +239,7 @@ func (s *Socket) Close() error {
 	_ = s.rewatchLocked() // only adding fails
 	s.mu.Unlock()
 	if queue := s.queue.Load(); queue != nil {
-		queue.Close() // without the lock, which the owner of its last drops may need
+		queue.Close() // without the lock, which the callback for dropped datagrams may need
 	}
 	if closed {
 		return nil

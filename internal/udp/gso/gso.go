@@ -1,6 +1,6 @@
 // Package gso sends and receives runs of UDP datagrams with one system call, for the underlay and for
-// guests. A run has datagrams of one size, except that the last may be shorter. Linux cuts it when it
-// sends (UDP_SEGMENT), and joins it when it receives (UDP_GRO). Other systems have only [Fallback].
+// guests. A run has datagrams of one size, except that the last may be shorter. Linux splits a run when sending
+// (UDP_SEGMENT), and joins datagrams into a run when receiving (UDP_GRO). Other systems have only [Fallback].
 package gso
 
 import (
@@ -24,7 +24,7 @@ const MaxBatch = 16
 // may change.
 const RetryAfter = 1 << 12
 
-// A Fallback sends the runs of one destination, and splits those that the kernel refuses. Its value is the number
+// A Fallback sends the runs of one destination, and splits the runs that the kernel refuses. Its value is the number
 // of runs until the next try with UDP_SEGMENT. It is safe for concurrent use.
 type Fallback struct{ atomic.Int32 }
 

@@ -51,7 +51,7 @@ type mmsghdr struct {
 
 // A Reader receives several runs with one recvmmsg(2). It is for one goroutine.
 type Reader struct {
-	// Raw keeps the system call from Go's scheduler. That is cheaper for calls that are short.
+	// Raw makes Read bypass Go's scheduler (RawSyscall), which is cheaper for short calls.
 	Raw bool
 
 	fd      int
@@ -91,7 +91,7 @@ func (r *Reader) For(fd int) *Reader {
 func (r *Reader) SetFD(fd int) { r.fd = fd }
 
 // Read receives at most limit messages without waiting, and returns their number. The error is
-// [unix.EAGAIN] if none are waiting. Others are temporary, for example an ICMP error.
+// [unix.EAGAIN] if none are waiting. Other errors are temporary, for example an ICMP error.
 func (r *Reader) Read(limit int) (int, error) {
 	for i := range limit {
 		h := &r.headers[i].hdr

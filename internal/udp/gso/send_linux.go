@@ -19,8 +19,8 @@ type Batch struct {
 	slots   [MaxBatch]slot
 }
 
-// Set makes header i send a run, and returns it for sendmsg(2). to is nil for a connected socket. tos
-// has DSCP and ECN for the IP header, and needs to. The header refers to run and to.
+// Set makes header i send a run, and returns it for sendmsg(2). to is nil for a connected socket. tos has DSCP and ECN
+// for the IP header, and must be 0 if to is nil. The header refers to run and to.
 func (b *Batch) Set(i int, to *Addr, run []byte, segSize int, tos uint8) *unix.Msghdr {
 	h, s := &b.headers[i].hdr, &b.slots[i]
 	s.iov.Base = unsafe.SliceData(run)

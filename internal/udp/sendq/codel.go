@@ -8,23 +8,23 @@ import (
 // CoDel's parameters (RFC 8289).
 const (
 	codelTarget   = 5 * time.Millisecond
-	codelInterval = 100 * time.Millisecond // the least
+	codelInterval = 100 * time.Millisecond // the minimum
 	// On a long path the interval is this many round trips, up to maxInterval. The connection itself
-	// needs several to widen its window, and a drop in that time would end a flow's slow start early.
+	// needs several round trips to widen its window, and a drop in that time would end a flow's slow start early.
 	intervalRTTs = 4
 	maxInterval  = time.Second
 )
 
-// A codel decides when a queue drops a packet. TCP inside a TLS connection loses nothing by itself, so it
-// would keep the queue full and delay all other flows (bufferbloat).
+// A codel decides when a queue drops a packet. TCP that is tunneled in a TLS connection never sees a loss, so without
+// drops it would keep the queue full and delay all other flows (bufferbloat).
 type codel struct {
 	minRTT   time.Duration // of the connection; 0: unknown
 	nextDrop time.Duration // 0: the delay is below the target
 	count    int           // drops since it has exceeded the target
 }
 
-// shouldDrop takes the time that a packet has waited, and reports whether one should be dropped: after an
-// interval above the target, and then at intervals that shrink.
+// shouldDrop takes the time that a packet has waited, and reports whether to drop a packet. The first drop comes when
+// the delay has been above the target for one interval. Further drops follow at shrinking intervals.
 func (c *codel) shouldDrop(waited, now time.Duration) bool {
 	switch {
 	case waited < codelTarget:

@@ -35,7 +35,7 @@ func (s *Socket) drain() {
 	}
 }
 
-// nextTurn returns the next chunk and its destination. After nil the goroutine must end.
+// nextTurn returns the next chunk and its destination. If it returns nil, the goroutine must end.
 //
 // Turns are deficit round robin by time, as in Wi-Fi's airtime fairness: a destination owes the time for
 // which its chunk has kept the socket busy. With equal bytes for all, the slowest line would set everyone's speed.
@@ -71,8 +71,8 @@ func (s *Socket) awaitRoom(cost int, deadline time.Duration) error {
 		if n > 0 {
 			return nil
 		}
-		// Destinations without a queue may keep the buffer more than half full for ever. So if it
-		// does not drain, this run takes from their room, until they get a queue too.
+		// Destinations without a queue may keep the buffer more than half full for ever. So if the buffer does not drain,
+		// this run uses their share of it, until those destinations get a queue too.
 		room := s.room()
 		if fits(cost, room) && room <= before {
 			return nil
@@ -107,7 +107,7 @@ func (s *Socket) sendQueued(batch *gso.Batch, d *destination, r Run, deadline ti
 	}
 }
 
-// endTurn releases a chunk, and removes its queue if that is empty.
+// endTurn releases a chunk, and removes the destination if its queue is empty.
 func (s *Socket) endTurn(d *destination, c *Chunk, took time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -1,7 +1,7 @@
-// Package sendq queues packets for a line that is slower than they come. A [Queue] packs their
+// Package sendq queues packets that arrive faster than their line can send them. A [Queue] packs their
 // frames into chunks, limits their memory, and keeps their delay short with CoDel and a deadline.
 //
-// The TLS connection of a guest or a relay has one queue. Its user writes the frames, counts the drops,
+// The TLS connection of a guest or a relay has one queue. The queue's user writes the frames, counts the drops,
 // and calls [LimitUnsent]. A UDP socket has a queue for each destination that fills it (socket_linux.go).
 package sendq
 
@@ -25,7 +25,7 @@ const (
 
 // maxWait is how long a packet may wait in a queue. CoDel's single drops only signal congestion. A sender that
 // ignores them, such as a camera, keeps the queue full, and a full queue holds many seconds of a slow line.
-// The oldest packets are dropped, not the newest: only that bounds the delay for any overload.
+// The queue drops its oldest packets, because dropping the newest would not bound the delay.
 var maxWait = 300 * time.Millisecond // tests change it
 
 // Errors of [Queue.Tail].
@@ -44,7 +44,7 @@ func NewBudget(bytes int) *Budget {
 	return b
 }
 
-// take takes one chunk. A queue's first is always granted, so that others cannot silence it.
+// take takes one chunk. A queue always gets its first chunk, so that other queues cannot starve it.
 func (b *Budget) take(first bool) bool {
 	if b == nil || b.chunks.Add(-1) >= 0 || first {
 		return true
@@ -62,7 +62,7 @@ func (b *Budget) give() {
 // A Chunk is a buffer of whole frames.
 type Chunk struct {
 	Frames []byte // its capacity is ChunkLen
-	// The user's counts of what Frames holds, for when it is written or lost.
+	// The user counts the contents of Frames here, and reads the counts when the chunk is written or lost.
 	Packets, Forwarded, Bytes int
 
 	queued time.Duration // when its first frame came
@@ -72,7 +72,7 @@ type Chunk struct {
 
 var chunks = sync.Pool{New: func() any { return &Chunk{Frames: make([]byte, 0, ChunkLen)} }}
 
-// A Queue has the frames that wait for one connection. An empty one holds no buffer. The zero value is
+// A Queue has the frames that wait for one connection. An empty queue holds no buffer. The zero value is
 // ready. The user serialises all calls, and passes times of any one monotonic clock.
 type Queue struct {
 	Budget *Budget // may be nil
@@ -94,8 +94,8 @@ func (q *Queue) ShouldDrop(size int) bool {
 	return true
 }
 
-// ObserveRTT takes a round-trip time of the connection. The shortest one sets how long a delay must
-// last before CoDel drops. Without any, that is 100 ms.
+// ObserveRTT takes a round-trip time of the connection. The shortest round trip determines how long a delay must last
+// before CoDel drops. The default is 100 ms.
 func (q *Queue) ObserveRTT(rtt time.Duration) {
 	lowest := q.codel.minRTT == 0 || rtt < q.codel.minRTT
 	if rtt > 0 && lowest {
@@ -130,8 +130,9 @@ func (q *Queue) Empty() bool { return q.len == 0 }
 
 // Expire drops the chunks that have waited too long, and returns the sum of their Packets. Call it before Pop.
 func (q *Queue) Expire(now time.Duration) (packets int) {
-	// CoDel goes first, so that a connection loses nothing by its own slow start or by a single stall.
-	// All frames of a chunk came before the next chunk's first. The last chunk stays, so the line is never idle.
+	// Chunks expire only after CoDel has begun to drop, so that a connection loses nothing by its own slow start or by a
+	// single stall. All frames of a chunk came before the next chunk's first. The last chunk stays, so the line is never
+	// idle.
 	for q.codel.count > 0 && q.len > 1 && now-q.head.next.queued > maxWait {
 		c := q.Pop(now)
 		packets += c.Packets

@@ -11,7 +11,7 @@ import (
 // only moves waiting packets into the network card's queue, where they delay all others.
 const SocketBuffer = 256 << 10
 
-// Flows is a set of flows. Several flows share a bit, so it may hold too many, but never too few.
+// Flows is a set of flows. Several flows share a bit, so the set may have false positives, but no false negatives.
 // The upper 32 bits are for TCP.
 type Flows uint64
 
@@ -29,11 +29,11 @@ func IPFlow(hash uint32, protocol uint8) Flows {
 // A Run is the datagrams of one send with UDP_SEGMENT.
 type Run struct {
 	To   netip.AddrPort // not valid for a connected socket
-	From gso.Source     // the zero value leaves the choice to the system; a queue keeps that of its first run
+	From gso.Source     // the zero value leaves the choice to the system; a queue keeps the source of its first run
 	Data []byte
 	Size int   // bytes of each datagram but the last
 	ECN  uint8 // may have DSCP too
-	// Flows has the flows of the inner packets. A run without any, such as a probe, is never queued.
+	// Flows has the flows of the inner packets. A run without flows, such as a probe, is never queued.
 	Flows Flows
 }
 

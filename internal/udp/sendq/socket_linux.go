@@ -29,8 +29,7 @@ So bulk data never gets the whole buffer:
 	the rest    is for small packets
 
 A destination that fills its line soon has a queue, and from then on it keeps the buffer only half
-full. That is enough to keep the card busy, and it leaves room for all others. A destination that
-has got a queue by chance empties it in its first turn.
+full. That is enough to keep the card busy, and it leaves room for all others. A destination that has got a queue only by chance empties that queue in its first turn.
 
 A flow keeps its order: no run passes a queued run with which it shares a flow. */
 
@@ -44,8 +43,8 @@ const (
 	// standingDelay is the delay that CoDel accepts beyond its target. After a loss CUBIC sends 30 % less,
 	// and this reserve keeps a line with a round trip of 100 ms busy meanwhile.
 	standingDelay = 45 * time.Millisecond
-	// maxTCPWait replaces maxWait for TCP, which CoDel slows down. It is for a line that has stopped. On a
-	// slow one TCP's start can queue some seconds of data, and losing all of that would cost throughput.
+	// maxTCPWait replaces maxWait for TCP, which CoDel slows down. The limit is meant for a line that has stalled. On a
+	// slow line, TCP's slow start can queue several seconds of data, and losing that data would cost throughput.
 	maxTCPWait = 10 * time.Second
 	// sparseBytes of other flows may pass a queue for each chunk that it sends, like the new flows of
 	// fq_codel (RFC 8290). A flow that needs more is a bulk flow too, and joins the queue.
@@ -70,7 +69,7 @@ type Socket struct {
 	lost     func(datagrams, bytes int, err error)
 	opened   time.Time
 	credit   atomic.Int64 // bytes that may be sent before the kernel is asked again
-	lastRoom atomic.Int64 // its last answer
+	lastRoom atomic.Int64 // the kernel's last answer
 	busy     atomic.Bool  // there are queues, and their goroutine runs; set with mu held
 	closed   atomic.Bool  // set with mu held
 	drainer  sync.WaitGroup
@@ -87,7 +86,7 @@ type destination struct {
 	from    gso.Source
 	noGSO   gso.Fallback
 	sending Flows         // of the chunk that has left the queue, but is not sent yet
-	passed  int           // bytes that have passed the queue since then
+	passed  int           // bytes that have bypassed the queue since it last sent a chunk
 	tooBig  int           // a size of datagrams that the kernel has refused; 0: none
 	debt    time.Duration // see [Socket.nextTurn]
 }
@@ -105,22 +104,23 @@ func (s *Socket) FD() int { return s.fd }
 func (s *Socket) Busy() bool { return s.busy.Load() }
 
 // Admits reports whether the caller may give runs to the kernel itself; cost is the sum of their [Run.Cost].
-// If not, or if the kernel refuses one, the caller passes them to Send.
+// If not, or if the kernel refuses a run, the caller passes the runs to Send.
 func (s *Socket) Admits(cost int) bool { return !s.Busy() && s.hasRoom(cost) }
 
 // hasRoom reports whether bulk data of this cost may go to the kernel at once.
 func (s *Socket) hasRoom(cost int) bool {
 	// Asking the kernel takes a system call, so each answer grants a credit for the next sends.
-	// It is only half of the room, because costs are estimates, and queues and small packets do not pay.
+	// The credit is only half of the free room, because costs are estimates, and because queued runs and small packets do
+	// not use up credit.
 	if s.credit.Add(-int64(cost)) >= 0 {
 		return true
 	}
 	room := s.room()
 	s.credit.Store(int64(room/2 - cost))
 	// If there are queues, a slow line has filled the buffer, and may need seconds to make room. Other destinations
-	// must not wait for that, but the kernel does not tell which card a datagram takes. So they try: a fast card
-	// frees the memory at once, and the buffer is no fuller at the next call. If it is fuller, the last run went
-	// to a slow line too, and this one starts a queue.
+	// must not wait for that, but the kernel does not tell which card a datagram takes. So such a destination simply
+	// sends. A fast card frees the memory at once, and the buffer is no fuller at the next call. If the buffer is fuller,
+	// the last run went to a slow line too, and this run starts a queue.
 	isFuller := s.lastRoom.Swap(int64(room)) > int64(room)
 	mayTry := s.Busy() && !isFuller
 	return fits(cost, room) || mayTry
@@ -164,7 +164,7 @@ func (r Run) maxWait() time.Duration {
 	return maxWait
 }
 
-// mayPass reports whether a run need not follow those that wait for its destination.
+// mayPass reports whether a run may bypass the runs that wait for its destination.
 func (s *Socket) mayPass(r Run) bool {
 	if !s.Busy() {
 		return true
@@ -250,7 +250,7 @@ func (s *Socket) destinationLocked(to netip.AddrPort, from gso.Source) *destinat
 
 func (s *Socket) now() time.Duration { return time.Since(s.opened) }
 
-// Close drops the queued datagrams. After it the caller may close the descriptor.
+// Close drops the queued datagrams. Afterwards the caller may close the descriptor.
 func (s *Socket) Close() {
 	s.mu.Lock()
 	s.closed.Store(true)

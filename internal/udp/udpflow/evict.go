@@ -19,7 +19,7 @@ type kind int
 
 const (
 	finished kind = iota // an exchange that has ended with an answer
-	waiting              // an exchange that has ended with a question
+	waiting              // an exchange that waits for an answer
 	stream               // it has lasted for streamAge
 	kinds
 )
@@ -31,7 +31,7 @@ const (
 	streamAge = 5 * time.Second
 	// minStreamIdle is how long a stream must be silent before another flow to its port can evict it.
 	minStreamIdle = 2 * time.Second
-	// sampleSize is the number of flows to compare. If the victim would lose something, the search goes on
+	// sampleSize is the number of flows to compare. If the victim is not a finished exchange, the search goes on
 	// to maxSampleSize.
 	sampleSize, maxSampleSize = 32, 128
 )
@@ -48,7 +48,7 @@ func (a *Activity) kind() kind {
 	return waiting
 }
 
-// A sample has the number of flows of each kind, and the one that was silent for longest.
+// A sample has the number of flows of each kind, and for each kind the flow that has been idle longest.
 type sample[K comparable] struct {
 	size  int
 	kinds [kinds]struct {
@@ -68,7 +68,8 @@ func (s *sample[K]) add(key K, a *Activity) {
 	s.size++
 }
 
-// heaviest returns the kind that loses a flow. With force that may be a stream in use. ok is false if no flow may go.
+// heaviest returns the kind that loses a flow. With force, a stream in use may be evicted. ok is false if no flow may
+// be evicted.
 func (s *sample[K]) heaviest(force bool) (chosen kind, ok bool) {
 	for k := range kinds {
 		of := &s.kinds[k]
@@ -80,7 +81,7 @@ func (s *sample[K]) heaviest(force bool) (chosen kind, ok bool) {
 	return chosen, ok
 }
 
-// chooseLocked returns the flow to evict among those that match. With force it may be a stream in use.
+// chooseLocked returns the flow to evict among those that match. With force, the victim may be a stream in use.
 func (t *Table[K, F]) chooseLocked(match func(K) bool, force bool) (victim K, ok bool) {
 	var s sample[K]
 	for key, f := range t.flows { // Go iterates in random order
@@ -117,7 +118,7 @@ func (t *Table[K, F]) makeRoomLocked(key K) (victim K, evict bool, err error) {
 	return victim, true, nil
 }
 
-// isMinorPortLocked reports whether another port seems to have more than twice as many flows as that of key.
+// isMinorPortLocked reports whether another port seems to have more than twice as many flows as the port of key.
 func (t *Table[K, F]) isMinorPortLocked(key K) bool {
 	if t.cfg.PortOf == nil {
 		return false

@@ -12,10 +12,9 @@ import (
 // egress, published ports, forwards, SOCKS and guests.
 //
 // The caller receives its clients' datagrams, and passes each to the [RelayFlow] of its key. A flow has a connection to
-// the destination, whose answers it passes to the client. Package datagram moves them in batches, and package udpflow
-// has the limits and timeouts.
+// the destination, whose answers it passes to the client. Package datagram moves the datagrams in batches.
 
-// An RelayEntry is a pointer to a [RelayFlow], or to a struct that embeds one.
+// A RelayEntry is a pointer to a [RelayFlow], or to a struct that embeds one.
 type RelayEntry interface {
 	Flow
 	flow() *RelayFlow
@@ -41,8 +40,8 @@ func NewRelay[K comparable, F RelayEntry](ctx context.Context, limits Config[K],
 	return r
 }
 
-// Flow returns the flow of key. If there is none, it starts the one that open returns. The rules for
-// open and the errors are those of [udpflow.Table.GetOrOpen].
+// Flow returns the flow of key. If there is none, it starts the flow that open returns. [Table.GetOrOpen] has the rules
+// for open, and the errors.
 func (r *Relay[K, F]) Flow(key K, open func() (F, error)) (F, error) {
 	entry, isNew, err := r.GetOrOpen(key, func() (F, error) {
 		entry, err := open()

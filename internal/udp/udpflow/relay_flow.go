@@ -15,7 +15,8 @@ import (
 // Limits of the bytes that wait for dials: of one flow, and of the process. A run counts as queueOverhead more.
 const maxQueued, maxAllQueued, queueOverhead = 1 << 20, 8 << 20, 256
 
-// MaxPrevious is the number of former destinations whose late answers pass. Several tasks may drain one soon after the other.
+// MaxPrevious is the number of former destinations whose late answers still reach the client. It is more than one
+// because several tasks may drain in quick succession.
 const MaxPrevious = 4
 
 var allQueued atomic.Int64
@@ -26,7 +27,7 @@ var ErrQueueFull = errors.New("the flow's queue is full")
 // A Conn is a connected datagram socket. Write must not wait for long: the caller has other flows.
 type Conn = io.ReadWriteCloser
 
-// A mover is an End whose peer may ask for the flow to go elsewhere, as a task does that drains. Its Listen
+// A mover is an End whose flow may have to move to another peer, for example because a task drains. Its Listen
 // may be called again.
 type mover interface{ ShouldMove() bool }
 
@@ -35,7 +36,7 @@ type mover interface{ ShouldMove() bool }
 type RelayFlow struct {
 	Activity
 
-	// End is the connection to the destination, if opening it takes no waiting.
+	// End is the connection to the destination, if the creator can open it without waiting.
 	End datagram.End
 	// Dial opens the connection in a goroutine, and again if the flow moves. Datagrams wait in a queue meanwhile.
 	Dial func(context.Context) (Conn, error)
@@ -45,11 +46,11 @@ type RelayFlow struct {
 	Lost, AnswerLost func(r datagram.Run, why error)
 	// Count gets the size in bytes of the datagrams of both directions. It may be nil.
 	Count func(bytes int)
-	// Report gets the errors that are about no datagram at hand, such as ICMP errors. It may be nil.
+	// Report gets the asynchronous errors, such as ICMP errors. It may be nil.
 	Report func(error)
 	// Ended is called once, after the last dial has returned. It may be nil.
 	Ended func()
-	// Fragile ends the flow at its first error, so that the next one can choose another backend. Other
+	// Fragile ends the flow at its first error, so that the client's next flow can choose another backend. Other
 	// flows keep their source port after "port unreachable" and "too big", as a NAT does.
 	Fragile bool
 	// Brief keeps the shorter timeout of an unanswered flow, which suits pings.
@@ -150,7 +151,7 @@ func (f *RelayFlow) adopt(end datagram.End) bool {
 	return isOpen
 }
 
-// takeQueue empties the queue. If it was empty, the dial is over, and later datagrams pass it by.
+// takeQueue empties the queue. If it was empty, the dial is over, and later datagrams bypass the queue.
 func (f *RelayFlow) takeQueue() (queue []datagram.Run, ended error) {
 	f.mu.Lock()
 	queue, ended = f.queue, f.err
@@ -249,7 +250,7 @@ type lateAnswers struct{ answers }
 
 func (lateAnswers) Fail(error) {}
 
-// Close ends the flow, and removes it from its table. It implements [udpflow.Flow].
+// Close ends the flow, and removes it from its table. It implements [Flow].
 func (f *RelayFlow) Close() { f.finish(ErrClosed) }
 
 func (f *RelayFlow) finish(why error) {

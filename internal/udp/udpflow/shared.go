@@ -28,8 +28,8 @@ var (
 	socketFlows = &pool{limit: func() int { return min(MaxPartFlows, budget.MaxDescriptors()/4) }}
 )
 
-// NewShared returns an empty part of the process's table. Its flows expire by themselves. Without a limit in cfg it
-// has MaxPartFlows.
+// NewShared returns an empty table that counts toward the process's limit. Its flows expire by themselves. The default
+// for cfg.Limit is MaxPartFlows.
 func NewShared[K comparable, F Flow](cfg Config[K]) *Table[K, F] {
 	cfg.Limit, cfg.UnansweredTimeout = cmp.Or(cfg.Limit, MaxPartFlows), cmp.Or(cfg.UnansweredTimeout, flowtrack.UnansweredTimeout*time.Second)
 	t := NewTable[K, F](cfg)
@@ -51,20 +51,20 @@ func UseSockets[K comparable, F Flow](t *Table[K, F]) {
 // A member is a table, whatever its types are.
 type member interface {
 	Expire(now time.Time)
-	// evict closes one flow, with force even a stream in use. It reports whether it has found one.
+	// evict closes one flow, which may be a stream in use if force is set. It reports whether it has found one.
 	evict(force bool) bool
 }
 
-// A pool limits the sum of its members' flows, and expires them. Members call it with their lock held, so it calls
-// them without its own. A nil pool does nothing.
+// A pool limits the sum of its members' flows, and expires them. Members call the pool while they hold their lock, so
+// the pool must not hold its own lock when it calls a member. A nil pool does nothing.
 type pool struct {
 	limit func() int
 	room  atomic.Int64 // the limit as last read; reading it may take a system call
 	flows atomic.Int64
 
 	mu      sync.Mutex
-	sizes   map[member]int // of those that have flows
-	largest member         // a member that has shrunk may keep this title until the next expiry
+	sizes   map[member]int // of the members that have flows
+	largest member         // may be out of date until the next expiry, if that member has shrunk
 	stop    chan struct{}  // ends the goroutine that expires flows
 }
 
@@ -98,8 +98,8 @@ func (p *pool) resize(m member, flows int) {
 
 func (p *pool) isFull() bool { return p != nil && p.flows.Load() >= max(p.room.Load(), 1) }
 
-// makeRoom evicts a flow of the largest member, for one that has own flows. A stream in use goes only if that
-// makes the shares more even.
+// makeRoom evicts a flow of the largest member. own is the number of flows of the member that needs the room. A stream
+// in use is evicted only if that makes the shares more even.
 func (p *pool) makeRoom(own int) bool {
 	p.mu.Lock()
 	if p.sizes[p.largest] == 0 {

@@ -1,10 +1,10 @@
-// Package udpflow is the table of a process's UDP flows. A flow is the datagrams between one port of a client and
-// one destination.
+// Package udpflow has the table of a process's UDP flows, and relays their datagrams (relay.go). A flow is the
+// datagrams between one port of a client and one destination.
 //
-// Each published port, gateway, load balancer and forward has a [Table], which is its part of the whole. Three
-// limits apply: that of the whole (shared.go), that of a part, and two thirds of a part for one client. At a limit, a
-// new flow evicts one of the largest part: see evict.go. So a client can send each DNS query from a new port,
-// and no port can exclude another.
+// Each published port, gateway, load balancer and forward has its own [Table]. Three limits apply: one for the process
+// (shared.go), one for each table, and two thirds of a table for one client. At a limit, a new flow evicts another flow
+// (evict.go); at the process's limit, the largest table loses a flow. So a client can send each DNS query from a new
+// port, and no port can exclude another.
 package udpflow
 
 import (
@@ -25,13 +25,13 @@ type Config[K comparable] struct {
 	// ClientOf returns the client of a flow, which gets at most two thirds of the
 	// table. If nil, there is only one client, which may fill the table.
 	ClientOf func(K) netip.Addr
-	// PortOf returns the destination of a flow, if the table has several. The clients of one cannot then
-	// exclude those of another. It may be nil.
+	// PortOf returns the destination of a flow, if the table has several. The clients of one destination then cannot crowd
+	// out the clients of another. PortOf may be nil.
 	PortOf func(K) netip.AddrPort
 
 	// UnansweredTimeout ends a flow without an answer after this silence of the client;
 	// 0: 30 s. IdleTimeout ends any other silent flow; 0: 3 min, where RFC 4787 REQ-5
-	// requires at least two. [NewShared] has its own default for the first.
+	// requires at least two. [NewShared] has 2 min as the default for UnansweredTimeout.
 	UnansweredTimeout, IdleTimeout time.Duration
 }
 
@@ -59,7 +59,7 @@ type Table[K comparable, F Flow] struct {
 	closed    bool
 	flows     map[K]F
 	perClient map[netip.Addr]int
-	pool      *pool // nil: the table is no part of the process's
+	pool      *pool // nil: the process's limit does not apply
 	evicted   atomic.Uint64
 }
 

@@ -12,7 +12,7 @@ import (
 	"github.com/ovnd/ovnd/internal/stacklink"
 )
 
-// syscallError returns the error that package net returns if the system call fails like that.
+// syscallError converts an error of gVisor to the error that package net returns for the same failure of a system call.
 func syscallError(call string, terr tcpip.Error) error {
 	err := stacklink.ToError(terr)
 	switch terr.(type) {

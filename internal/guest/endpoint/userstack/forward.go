@@ -80,7 +80,7 @@ func (s *Stack) stopForwarding() {
 		defer close(done)
 		s.work.Wait()
 	}()
-	// A handshake ends only when its endpoint is aborted, and one may be just beginning.
+	// A handshake ends only when its endpoint is aborted. A new handshake may be just beginning, so this has to be repeated.
 	for {
 		for _, ep := range s.stack.RegisteredEndpoints() {
 			ep.Abort()

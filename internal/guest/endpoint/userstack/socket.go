@@ -152,7 +152,7 @@ func (k *socket) WaitRead() {
 	}
 }
 
-// retry calls try until it does not block. It returns the error of check, or the last one of try.
+// retry calls try until it does not block. It returns the error of check, or the last error of try.
 // The caller has the turn of d.
 func (k *socket) retry(d *direction, try func() tcpip.Error) (tcpip.Error, error) {
 	for {
@@ -177,7 +177,7 @@ func (k *socket) opError(op string, err error) error {
 	return &net.OpError{Op: op, Net: k.network, Source: k.local, Addr: k.remote, Err: err}
 }
 
-// end closes the socket with how. Its calls return cause from now on. end returns false if the
+// end closes the socket by calling how. The socket's methods return cause from now on. end returns false if the
 // socket was closed before.
 func (k *socket) end(cause error, how func()) (ended bool) {
 	k.closing.Do(func() {

@@ -3,7 +3,7 @@
 //
 // It is gVisor's stack with segmentation offload both ways. Unlike package netstack it builds
 // for every system, and changes nothing global. It needs only gVisor's exported names: package
-// stacklink uses a few unexported fields, but does without them if gVisor's version lacks them.
+// stacklink uses a few unexported fields, but also works with a version of gVisor that lacks those fields.
 package userstack
 
 import (
@@ -169,7 +169,7 @@ func (s *Stack) Drops() map[string]uint64 {
 	return drops
 }
 
-// Connections returns the stack's TCP connections, as if peers had opened all.
+// Connections returns the stack's TCP connections, and reports all of them as inbound.
 func (s *Stack) Connections() []firewall.Flow {
 	return stacklink.Connections(s.stack, func(uint16) bool { return true })
 }
@@ -195,9 +195,8 @@ func (s *Stack) Idle() bool {
 	return open == 0 && s.Forwarded() == 0 && !slices.ContainsFunc(s.stack.RegisteredEndpoints(), awaitsFINAck)
 }
 
-// Drain waits until the peers have acknowledged all that was written to connections which are
-// closed for writing, or until ctx ends. A kernel sends that data after its program has ended.
-// Close discards it.
+// Drain waits until the peers have acknowledged all data of the connections that are closed for writing, or until ctx
+// ends. A kernel sends that data after its program has ended. Close discards it.
 func (s *Stack) Drain(ctx context.Context) {
 	for slices.ContainsFunc(s.stack.RegisteredEndpoints(), awaitsFINAck) {
 		if !backoff.Sleep(ctx, drainInterval) {

@@ -77,7 +77,7 @@ func (k *socket) handshake(ctx context.Context, to netip.AddrPort) error {
 // A TCPConn is a TCP connection. Its methods are like those of [net.TCPConn].
 type TCPConn struct {
 	*socket
-	failure atomic.Pointer[tcpip.Error] // why the connection broke; gVisor tells only one call
+	failure atomic.Pointer[tcpip.Error] // why the connection broke; gVisor reports the error to only one call
 
 	dst tcpip.SliceWriter // belongs to the read that has the turn
 	src bytes.Reader      // belongs to the write that has the turn

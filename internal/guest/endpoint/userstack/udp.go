@@ -75,8 +75,8 @@ func (s *Stack) reportRefusal(packet []byte) {
 	}
 }
 
-// End hands the flow of a connected socket over to a relay, which then moves its datagrams in batches and with their
-// marks. The End owns c, which only keeps the port. End returns nil if the relay has to use c itself.
+// End hands the flow of a connected socket over to a relay, which then moves its datagrams in batches, with their DSCP
+// and ECN. The End owns c, which only keeps the port. End returns nil if the relay has to use c itself.
 func (c *UDPConn) End() datagram.End {
 	if end := c.Flow(); end != nil {
 		return end
@@ -84,7 +84,7 @@ func (c *UDPConn) End() datagram.End {
 	return nil
 }
 
-// Flow is End with the type of its result.
+// Flow is like End, but returns the concrete type.
 func (c *UDPConn) Flow() *stacklink.UDPConn {
 	remote, terr := c.ep.GetRemoteAddress()
 	if terr != nil || addrPortOf(remote).Addr() == c.stack.addr { // only gVisor has a loopback
