@@ -111,7 +111,7 @@ func (w *inbound) receive() (bytes int, more bool) {
 	case err != nil:
 		// The cause is unknown. The pause prevents a persistent error from using a
 		// whole CPU.
-		w.sw.log.Warn("receive from the underlay", "error", err)
+		w.sw.log.Warn("cannot receive packets from the underlay", "error", err)
 		time.Sleep(10 * time.Millisecond)
 		return 0, false
 	}

@@ -287,7 +287,7 @@ func (s *Switch) Workers() int { return s.cfg.Workers }
 // removed.
 func (s *Switch) SetNetwork(snap *directory.Snapshot) {
 	if snap.Encrypted && (s.sessions == nil && !s.cfg.NoUnderlay || isStar(snap)) || !snap.VNI.Valid() {
-		s.log.Error("network refused by the data plane", "network", snap.Name, "vni", snap.VNI, "encrypted", snap.Encrypted)
+		s.log.Error("the data plane refuses a network: its VXLAN ID is invalid, or this node cannot encrypt it", "network", snap.Name, "vni", snap.VNI, "encrypted", snap.Encrypted)
 		s.RemoveNetwork(snap.ID)
 		return
 	}
@@ -336,7 +336,7 @@ func (s *Switch) publishLocked(id string) {
 		}
 	}
 	if snap := s.nets[id]; snap != nil && !s.installLocked(next, snap, old.networks[id]) {
-		s.log.Error("a network waits until another one with its VXLAN ID is removed from this node", "network", snap.Name, "vni", snap.VNI)
+		s.log.Error("two networks have the same VXLAN ID: this network starts when the other is removed from this node", "network", snap.Name, "vni", snap.VNI)
 	}
 	for other, snap := range s.nets {
 		if other != id && next.networks[other] == nil { // it has waited for its VNI

@@ -66,7 +66,7 @@ func (b *Balancer) updateVIPs(snap *directory.Snapshot) {
 			continue
 		}
 		if err := stacklink.AddAddr(b.stack, vip, false); err != nil {
-			b.log.Error("VIP cannot be served", "vip", vip, "error", err)
+			b.log.Error("cannot add a service's VIP to the load balancer", "vip", vip, "error", err)
 			continue
 		}
 		b.vips.owned[vip] = true
@@ -109,7 +109,7 @@ func (b *Balancer) removeUnused() {
 			continue
 		}
 		if err := b.stack.RemoveAddress(nic, stacklink.ToAddr(vip)); err != nil {
-			b.log.Error("cannot remove a VIP from the stack", "vip", vip, "error", stacklink.ToError(err))
+			b.log.Error("cannot remove a service's VIP from the load balancer", "vip", vip, "error", stacklink.ToError(err))
 		}
 		delete(b.vips.owned, vip)
 	}

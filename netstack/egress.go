@@ -380,7 +380,7 @@ func (e *Egress) dialInward(ctx context.Context, network string, from, to netip.
 // descriptors, and logs a warning now and then.
 func (e *Egress) shortage(to netip.AddrPort, err error) {
 	e.counters.failed.Add(1)
-	e.warning.Do(func() { e.log.Warn("egress cannot open a socket", "to", to, "error", err) })
+	e.warning.Do(func() { e.log.Warn("cannot open a socket for a task's connection to the outside", "to", to, "error", err) })
 }
 
 // refuse counts a connection to an address that sandboxes must not reach, and logs the reason
@@ -392,12 +392,12 @@ func (e *Egress) refuse(to netip.AddrPort) {
 
 func (e *Egress) logRefusal(to netip.AddrPort) {
 	e.refusal.Do(func() {
-		reason := "tasks reach neither networks that they have not joined, nor loopback, multicast and reserved addresses"
+		reason := "tasks cannot reach loopback, multicast or reserved addresses, or networks that they have not joined"
 		switch {
 		case e.isMachine(to.Addr()):
 			reason = "\"ovnd up --host-loopback\" opens the machine's 127.0.0.1 to tasks"
 		case ip6.MayBeMetadata(to.Addr()):
-			reason = "tasks reach no link-local addresses, because a cloud's metadata server has one: give the server another address"
+			reason = "tasks cannot reach link-local addresses, because cloud metadata servers use them: give your server an address that is not link-local"
 		}
 		e.log.Warn("refused a connection of a task to the outside", "to", to, "reason", reason)
 	})

@@ -156,7 +156,7 @@ func (i *Ingress) openAllLocked(ports []*ingressPort) {
 			if err := i.openLocked(p); errors.Is(err, errTooManyPorts) {
 				full = errors.Unwrap(err)
 			} else if err != nil {
-				i.cfg.Log.Error("published port not open", "service", p.service.Name, "error", err)
+				i.cfg.Log.Error("cannot open a published port", "service", p.service.Name, "error", err)
 			}
 		}
 		if full != nil {
@@ -165,7 +165,7 @@ func (i *Ingress) openAllLocked(ports []*ingressPort) {
 		}
 	}
 	if beyond > 0 && !i.overLimit {
-		i.cfg.Log.Error("too many published ports: not all are open", "closed", beyond, "error", full)
+		i.cfg.Log.Error("too many published ports: some stay closed", "closed", beyond, "error", full)
 	}
 	i.overLimit = beyond > 0
 }
@@ -242,9 +242,9 @@ func (i *Ingress) openLocked(p *ingressPort) error {
 		i.closing = append(i.closing, p.open)
 	}
 	if open.number != p.port.Published {
-		i.cfg.Log.Warn("this node may not open a published port and opened another one instead", "port", p.port.Published, "at", open.number)
+		i.cfg.Log.Warn("this node has no permission to open a published port, and opened a fallback port instead", "port", p.port.Published, "at", open.number)
 	} else if p.open != nil {
-		i.cfg.Log.Info("published port open at its own number now", "port", p.port.Published, "before", p.open.number)
+		i.cfg.Log.Info("a published port is open now, and replaces its fallback port", "port", p.port.Published, "before", p.open.number)
 	}
 	p.open, p.err = open, nil
 	open.start()
@@ -321,9 +321,9 @@ func (i *Ingress) retry() {
 		failed := p.err != nil
 		err := i.openLocked(p)
 		if full = full || errors.Is(err, errTooManyPorts); err == nil && failed {
-			i.cfg.Log.Info("published port open now", "port", p.port.Published, "protocol", p.port.Protocol.String())
+			i.cfg.Log.Info("a published port is open now", "port", p.port.Published, "protocol", p.port.Protocol.String())
 		} else if err != nil && !failed {
-			i.cfg.Log.Error("published port not open any more", "error", err)
+			i.cfg.Log.Error("a published port was closed, and cannot be opened again", "error", err)
 		}
 	}
 	var idle []*hostPort

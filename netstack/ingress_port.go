@@ -133,7 +133,7 @@ type hostPort struct {
 // newHostPort opens a port. It accepts no connections before start is called.
 func newHostPort(cfg hostPortConfig) (*hostPort, error) {
 	if cfg.port.Published == 0 {
-		return nil, errors.New("port 0 cannot be published: name one")
+		return nil, errors.New("port 0 cannot be published: choose a port from 1 to 65535")
 	}
 	cfg.number = cmp.Or(cfg.number, cfg.port.Published)
 	h := &hostPort{hostPortConfig: cfg}
@@ -166,7 +166,7 @@ func (h *hostPort) listenAll() error {
 			if err := h.listen(every); errors.Is(err, errTooManyPorts) {
 				return err
 			} else if err != nil {
-				h.logger().Debug("published port not open at every address", "family", every, "error", err)
+				h.logger().Debug("cannot open a published port on all addresses", "family", every, "error", err)
 			}
 		}
 		slices.SortFunc(h.at, netip.Addr.Compare)
@@ -180,7 +180,7 @@ func (h *hostPort) listenAll() error {
 			return err
 		}
 		if err != nil {
-			h.logger().Debug("published port not open at a further address", "addr", addr, "error", err)
+			h.logger().Debug("cannot open a published port on one of its addresses", "addr", addr, "error", err)
 		}
 	}
 	return nil

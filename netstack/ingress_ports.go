@@ -49,7 +49,7 @@ func (t *HostPorts) takeSocket() error {
 		return nil
 	}
 	t.addSockets(-1)
-	return fmt.Errorf("%w: its limit of %d open files allows them %d sockets: publish fewer, or raise that limit (ulimit -Hn)", errTooManyPorts, files, limit)
+	return fmt.Errorf("%w: with its limit of %d open files, published ports may use %d sockets: publish fewer ports, or raise that limit (ulimit -Hn)", errTooManyPorts, files, limit)
 }
 
 // A listenKey is an open port with the first of its addresses.

@@ -16,7 +16,7 @@ import (
 // relayDialTimeout.
 const rulesTimeout = 900 * time.Millisecond
 
-var errDenied = errors.New("the service's rules do not list the client")
+var errDenied = errors.New("the service's rules do not allow this client")
 
 // query returns the question about a client of a port of the tasks.
 func (c *hostPortConfig) query(client netip.AddrPort, target uint16) firewall.Query {

@@ -66,7 +66,7 @@ func (e *Egress) followRoutes() {
 		e.flows.CloseFunc(hasWrongSocket)
 	})
 	if err != nil {
-		e.log.Warn("open UDP flows from published ports will not follow changed routes", "error", err)
+		e.log.Warn("cannot watch the machine's routes: open UDP flows from published ports will keep their source address when a route changes", "error", err)
 	}
 }
 

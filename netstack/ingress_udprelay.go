@@ -50,7 +50,7 @@ func newUDPRelay(h *hostPort, socket *datagram.Socket, at ...netip.Addr) *udpRel
 // start forwards datagrams until close.
 func (r *udpRelay) start() {
 	if err := r.socket.Poll(r.forward); err != nil {
-		r.port.logger().Error("published port cannot receive", "error", err)
+		r.port.logger().Error("cannot receive datagrams on a published port", "error", err)
 	}
 }
 

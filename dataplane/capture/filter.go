@@ -112,7 +112,7 @@ var protocols = map[string]uint8{
 // An empty text selects all packets.
 func ParseFilter(text string) (Filter, error) {
 	if len(text) > maxExpr {
-		return Filter{}, fmt.Errorf("filter: %d bytes, at most %d are allowed", len(text), maxExpr)
+		return Filter{}, fmt.Errorf("filter: the expression has %d bytes, but at most %d are allowed", len(text), maxExpr)
 	}
 	p := &parser{words: words(text)}
 	if len(p.words) == 0 {
@@ -359,7 +359,7 @@ func (p *parser) end(protocol matcher) (matcher, error) {
 		p.at++
 		q.kind = word
 	case !named && !isValue(word): // "host" may be left out
-		return nil, fmt.Errorf("unknown keyword %q: `ovnd capture --help` lists all", word)
+		return nil, fmt.Errorf("unknown keyword %q: `ovnd capture --help` lists all keywords", word)
 	}
 	return p.value(q)
 }

@@ -82,7 +82,7 @@ func createOutside(name string, mac encap.MAC, mtu, inside int) (*os.File, error
 	}
 	if err := netlink.LinkAdd(pair); err != nil {
 		if errors.Is(err, unix.EOPNOTSUPP) {
-			return nil, fmt.Errorf("this kernel has no veth devices: as root, modprobe veth: %w", err)
+			return nil, fmt.Errorf("this kernel has no veth devices: run \"modprobe veth\" as root: %w", err)
 		}
 		return nil, fmt.Errorf("create a veth pair: %w", err)
 	}
@@ -116,7 +116,7 @@ func openSocket(device int) (*os.File, error) {
 		{unix.SOL_SOCKET, unix.SO_SNDBUF, bufferSize, false},
 	} {
 		if err := unix.SetsockoptInt(fd, o.level, o.name, o.value); err != nil && o.needed {
-			return nil, errors.Join(fmt.Errorf("packet socket: this kernel has no offload metadata for it: %w", err), f.Close())
+			return nil, errors.Join(fmt.Errorf("this kernel does not support PACKET_VNET_HDR on packet sockets: %w", err), f.Close())
 		}
 	}
 	if err := unix.Bind(fd, &unix.SockaddrLinklayer{Protocol: allProtocols, Ifindex: device}); err != nil {

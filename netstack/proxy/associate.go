@@ -110,7 +110,7 @@ func (a *association) newFlow(addr string) *udpflow.RelayFlow {
 	dial := func(ctx context.Context) (udpflow.Conn, error) {
 		far, err := a.dialer.DialContext(ctx, "udp", addr)
 		if err != nil {
-			a.s.cfg.Log.Debug("proxy forwards no datagrams", "to", addr, "error", err) // SOCKS has no message for this
+			a.s.cfg.Log.Debug("proxy cannot forward datagrams to a destination", "to", addr, "error", err) // SOCKS has no message for this
 			return nil, err
 		}
 		answers.head = appendDatagramHead(make([]byte, 0, datagramHead), serving.AddrPort(far.RemoteAddr()))

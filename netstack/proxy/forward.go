@@ -57,7 +57,7 @@ func (f *Forward) Serve(ctx context.Context, ln net.Listener) error {
 	return accept(ctx, ln, &f.conns, f.Log, func(ctx context.Context, c net.Conn) {
 		splice.SetAbortive(c, true) // the client cannot tell that the dial is still under way
 		if !f.Anybody && !OwnProcess(c) {
-			f.refuse(c, errors.New(cmp.Or(UserCheckLimit(), "it does not belong to a process of this user, or was closed before that was known")))
+			f.refuse(c, errors.New(cmp.Or(UserCheckLimit(), "the connection does not belong to a process of this user, or was closed before ovnd could check its owner")))
 			return
 		}
 		far, err := dialFor(ctx, c, f.Dial)

@@ -25,7 +25,7 @@ const (
 )
 
 // dropUser explains [drops.ProxyForeignSender] to the user.
-const dropUser = "its socket does not belong to a process of this user, or was closed before that was known"
+const dropUser = "the sender's socket does not belong to a process of this user, or was closed before ovnd could check its owner"
 
 // A forwardFlow is the flow of one client port.
 type forwardFlow struct {

@@ -107,7 +107,7 @@ func (s *Server) handle(c *client, req *httpRequest) (keep bool) {
 		s.tunnel(c, r, dialer)
 		return false
 	case r.URL.Scheme != "http":
-		http.Error(rw, "ovnd: use CONNECT for "+r.URL.Scheme, http.StatusNotImplemented)
+		http.Error(rw, "ovnd: use CONNECT for URLs with the scheme "+r.URL.Scheme, http.StatusNotImplemented)
 	default:
 		return s.forward(c, req, dialer)
 	}

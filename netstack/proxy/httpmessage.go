@@ -179,7 +179,7 @@ func copyChunks(out io.Writer, in *bufio.Reader) error {
 		digits, _, _ := bytes.Cut(line, []byte(";"))
 		size, err := strconv.ParseUint(string(bytes.TrimSpace(digits)), 16, 62)
 		if err != nil {
-			return fmt.Errorf("size of a chunk: %w", err)
+			return fmt.Errorf("invalid chunk size: %w", err)
 		}
 		if _, err := out.Write(line); err != nil {
 			return err

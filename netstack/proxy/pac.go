@@ -80,7 +80,7 @@ func (s *Server) servePAC(w http.ResponseWriter, r *http.Request, c net.Conn) {
 	at := serving.AddrPort(c.LocalAddr())
 	switch {
 	case r.Method != http.MethodGet && r.Method != http.MethodHead, !at.IsValid():
-		http.Error(w, "ovnd: the PAC file is read with GET, from a proxy on a TCP port.", http.StatusBadRequest)
+		http.Error(w, "ovnd: the PAC file needs a GET request, and a proxy that listens on a TCP port.", http.StatusBadRequest)
 		return
 	case !s.mayReadPAC(r, c):
 		http.Error(w, "ovnd: the PAC file needs the key in the URL that \"ovnd status\" prints.", http.StatusForbidden)

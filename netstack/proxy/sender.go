@@ -10,7 +10,7 @@ import (
 )
 
 // errUnknownSender refuses a client whose datagrams cannot be identified.
-var errUnknownSender = errors.New("its datagrams cannot be told from those of others: " +
+var errUnknownSender = errors.New("the proxy cannot tell this client's datagrams from those of other clients: " +
 	"the client has to name its UDP port in the request, or run on this machine")
 
 // A sender identifies the datagrams of a SOCKS client. A client on this machine sends

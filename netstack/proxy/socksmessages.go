@@ -30,7 +30,7 @@ const (
 
 var (
 	errVersion     = errors.New("not SOCKS version 5")
-	errAddressType = errors.New("unknown type of address")
+	errAddressType = errors.New("unknown SOCKS address type")
 	errFragment    = errors.New("fragments are not supported")
 	errShort       = errors.New("truncated message")
 )

@@ -69,5 +69,5 @@ func (r soleUserRule) describe() string {
 	if err := r.check(); err != nil {
 		return fmt.Sprintf("%s, and %v: the proxy needs its password, and a forward needs a unix socket or --all-users", hidden, err)
 	}
-	return hidden + ", so ovnd accepts all local programs, also the system's, while no other person has a process here"
+	return hidden + ", so ovnd accepts all local programs, including system services, as long as no other user runs a process on this machine"
 }

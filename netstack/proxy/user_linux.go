@@ -105,7 +105,7 @@ func listedSocket(_, remote net.Addr) (diagSocket, error) {
 	}
 	for _, other := range found {
 		if other.uid != found[0].uid {
-			return diagSocket{}, errors.New("several users have the port")
+			return diagSocket{}, errors.New("sockets of several users are bound to the port")
 		}
 	}
 	return found[0], nil

@@ -59,6 +59,6 @@ func ApplyList(f *types.Flow, list *policy.Hosts, audited bool) (guessed bool) {
 
 // ProxyWarning returns the sentence for a flow with [types.Flow.Proxy].
 func ProxyWarning(f *types.Flow) string {
-	return fmt.Sprintf("%s uses the proxy %s at port %s, so a list with that entry leaves every host behind it open: limit the hosts at the proxy, or do without it",
+	return fmt.Sprintf("%s uses the proxy %s at port %s, so a list that allows the proxy also allows every host behind it: limit the hosts at the proxy, or stop using the proxy",
 		f.From, f.To, f.PortText())
 }

@@ -34,7 +34,7 @@ const (
 )
 
 var (
-	errFormat  = errors.New("not a complete file of the flow log")
+	errFormat  = errors.New("the flow log file is truncated or damaged")
 	castagnoli = crc32.MakeTable(crc32.Castagnoli)
 )
 

@@ -51,7 +51,7 @@ var texts = [numReasons]struct{ cause, remedy string }{
 		"Masquerade in the container",
 	},
 	AllowlistRouter: {
-		"it has a list of allowed hosts, so it can neither use nor be a router for ADDR",
+		"it has a list of allowed hosts, so it cannot route packets for ADDR or send them through another container",
 		"Use the network's gateway, or remove the list",
 	},
 	Multicast: {
@@ -71,7 +71,7 @@ var texts = [numReasons]struct{ cause, remedy string }{
 		"Use the name tasks.SERVICE, or create the service with --endpoint-mode dnsrr",
 	},
 	GatewayProtocol: {
-		"it sends a protocol other than TCP, UDP and ping to ADDR, which is outside",
+		"it sends a protocol other than TCP, UDP and ping to ADDR, which is outside the networks",
 		"Encapsulate the protocol in UDP, as IPsec's NAT traversal does",
 	},
 }

@@ -146,7 +146,7 @@ func (e *Endpoint) dialOutside(ctx context.Context, network string, addrs []neti
 			return nil, fmt.Errorf("%w: %s", neterr.ErrForbidden, overlap)
 		}
 	}
-	return nil, fmt.Errorf("%w: it is neither an address of %s nor one outside that the proxy may reach", neterr.ErrForbidden, s)
+	return nil, fmt.Errorf("%w: the address is not on %s, and the proxy may not reach it outside", neterr.ErrForbidden, s)
 }
 
 // DialContext is [Endpoint.Dial] with the address and the errors of package net: address is HOST:PORT,

@@ -129,7 +129,7 @@ func (s scope) splitName(text string, ordered bool) (name string, snap *director
 	case qualified:
 		i := slices.IndexFunc(s, func(snap *directory.Snapshot) bool { return strings.EqualFold(snap.Name, network) })
 		if i < 0 {
-			return "", nil, fmt.Errorf("a name has no dots, except before its network: choose from %s", s)
+			return "", nil, fmt.Errorf("a name has no dots, except before its network: write NAME or NAME.NETWORK, and choose from %s", s)
 		}
 		return name, s[i], nil
 	case len(s) > 1 && !ordered:
@@ -192,7 +192,7 @@ func (s *Stacks) announce(ctx context.Context, h *host, name string) error {
 		select {
 		case <-changes:
 		case <-ctx.Done():
-			s.log.Warn("the name is accepted, but not in the directory yet", "name", name)
+			s.log.Warn("the manager has accepted a listener's name, but the name does not resolve yet", "name", name)
 			return nil
 		}
 	}
@@ -216,7 +216,7 @@ func (s *Stacks) releaseName(key nameKey, named *namedHost) {
 	ctx, cancel := context.WithTimeout(named.ctx, nameTimeout)
 	defer cancel()
 	if err := named.port.Announce(ctx); err != nil && named.usable() {
-		s.log.Warn("the name stays until its connections have ended", "name", key.name, "error", err)
+		s.log.Warn("cannot withdraw a listener's name: it resolves until its connections have ended", "name", key.name, "error", err)
 	}
 	close(named.retired)
 }
