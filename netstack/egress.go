@@ -380,7 +380,9 @@ func (e *Egress) dialInward(ctx context.Context, network string, from, to netip.
 // descriptors, and logs a warning now and then.
 func (e *Egress) shortage(to netip.AddrPort, err error) {
 	e.counters.failed.Add(1)
-	e.warning.Do(func() { e.log.Warn("cannot open a socket for a task's connection to the outside", "to", to, "error", err) })
+	e.warning.Do(func() {
+		e.log.Warn("cannot open a socket for a task's connection to the outside", "to", to, "error", err)
+	})
 }
 
 // refuse counts a connection to an address that sandboxes must not reach, and logs the reason

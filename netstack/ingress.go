@@ -242,7 +242,7 @@ func (i *Ingress) openLocked(p *ingressPort) error {
 		i.closing = append(i.closing, p.open)
 	}
 	if open.number != p.port.Published {
-		i.cfg.Log.Warn("this node has no permission to open a published port, and opened a fallback port instead", "port", p.port.Published, "at", open.number)
+		i.cfg.Log.Warn("this node has no permission to open a published port, and opened another one instead", "port", p.port.Published, "at", open.number)
 	} else if p.open != nil {
 		i.cfg.Log.Info("a published port is open now, and replaces its fallback port", "port", p.port.Published, "before", p.open.number)
 	}
@@ -323,7 +323,7 @@ func (i *Ingress) retry() {
 		if full = full || errors.Is(err, errTooManyPorts); err == nil && failed {
 			i.cfg.Log.Info("a published port is open now", "port", p.port.Published, "protocol", p.port.Protocol.String())
 		} else if err != nil && !failed {
-			i.cfg.Log.Error("a published port was closed, and cannot be opened again", "error", err)
+			i.cfg.Log.Error("a published port is not open any more", "error", err)
 		}
 	}
 	var idle []*hostPort

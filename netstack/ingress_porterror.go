@@ -31,7 +31,7 @@ func (e *PortError) reason() string {
 		return fmt.Sprintf("permission denied, and the alternative ports are in use (%s): choose a port of 1024 or more, or lower net.ipv4.ip_unprivileged_port_start on that node",
 			strings.Trim(fmt.Sprint(directory.StandIns(e.Port.Published)), "[]"))
 	case errors.Is(e.Err, syscall.EADDRINUSE):
-		return "another program or a container uses the port: stop that program or container, or choose another port"
+		return "another program or a container uses it: stop that program or container, or choose another port"
 	case errors.Is(e.Err, syscall.EADDRNOTAVAIL):
 		return `the machine no longer has the node's address: run "ovnd down" and "ovnd up --advertise-addr ADDR" with one of its addresses`
 	case errors.Is(e.Err, syscall.EMFILE), errors.Is(e.Err, syscall.ENFILE):

@@ -202,7 +202,7 @@ func (f *PortForward) improveLocked() {
 	}
 	next, err := f.all.open(f.cfg, current)
 	if err != nil {
-		f.cfg.log.Debug("cannot open a published port, so its fallback port stays", "port", f.cfg.port.Published, "error", err)
+		f.cfg.log.Debug("cannot open a published port at its own number", "port", f.cfg.port.Published, "error", err)
 	}
 	if next == nil {
 		return

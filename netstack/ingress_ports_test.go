@@ -219,9 +219,9 @@ func TestIngressLogsFallbackPorts(t *testing.T) {
 	prints(t, "woken", "1", len(i.woke))
 	retry("not open any more")
 	release()
-	retry("open now")
+	retry(`is open now"`)
 	allow()
-	retry("open at its own number now")
+	retry("replaces its fallback port")
 }
 
 func TestForwardChoosesPort(t *testing.T) {

@@ -63,6 +63,17 @@ func TestAllFail(t *testing.T) {
 	}
 }
 
+// A service may have hundreds of tasks, and each way would take a turn of its round robin.
+func TestEndOfContextEndsTheAttempts(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		ctx, cancel := context.WithCancel(t.Context())
+		cancel()
+		if got, err := First(ctx, fails(context.Canceled), works(new(conn))); !errors.Is(err, context.Canceled) {
+			t.Errorf("got %v, %v", got, err)
+		}
+	})
+}
+
 // A second way would count as a second refusal of one connection.
 func TestShortageEndsTheAttempts(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) { // so that the head start cannot pass
