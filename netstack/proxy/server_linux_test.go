@@ -113,7 +113,7 @@ func TestRefusedRequests(t *testing.T) {
 	}{
 		{true, "hello\r\n", "400 Bad Request.*Connection: close.*not METHOD URL VERSION", ""},
 		{true, "GET / HTTP/1.1\r\n" + strings.Repeat("x", maxHead) + "\r\n", "^HTTP/1.1 431", ""},
-		{true, "GET /proxy.pac HTTP/1.1\r\n\r\n", "400 Bad Request.*a proxy on a TCP port", ""},
+		{true, "GET /proxy.pac HTTP/1.1\r\n\r\n", "400 Bad Request.*a proxy that listens on a TCP port", ""},
 		{true, "GET http://web/ HTTP/1.1\r\nProxy-Authorization: Bearer x\r\n\r\n", "407.*Proxy-Authenticate: Basic", refused},
 		{false, httpGet, "^HTTP/1.1 407", refused},
 		{false, socksConnect, "^\x05.$", refused},
