@@ -221,7 +221,7 @@ func TestReviewDuringDecision(t *testing.T) {
 func TestTimeouts(t *testing.T) {
 	f := newWarmFilter(accepts(api))
 	play(t, f, step{segment(own, web, syn), Pass}, step{segment(web, own, syn|ack), Pass}, step{datagram(own, web), Pass}, step{datagram(web, own), Pass})
-	ticks(f, flowtrack.AnsweredTimeout+1)
+	ticks(f, int(flowtrack.AnsweredTimeout)+1)
 	play(t, f, step{datagram(web, own), Reject}, step{segment(web, own, fin|ack), Pass}, step{segment(own, web, fin|ack), Pass})
 	ticks(f, flowtrack.LastACKTimeout+1)
 	if n := len(f.table.flows) + len(f.table.opened) + len(f.table.peers); n != 0 {

@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/udp/udpflow"
 )
 
 // The flow file has a header and a slot for each flow. It is mapped into memory, so saving a
@@ -38,7 +39,7 @@ const (
 
 	// maxSlots leaves room for the flows of the previous process beside the full tables of package vip and of udpflow.
 	// Earlier releases use only the first 131,072.
-	maxSlots = 2 * (65536 + 32768)
+	maxSlots = 2 * (65536 + udpflow.MaxFlows)
 	fileSize = headerSize + maxSlots*slotSize
 )
 

@@ -2,8 +2,10 @@ package flowtrack
 
 import (
 	"net/netip"
+	"time"
 
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/udp/udpflow"
 )
 
 // An Opener is the end that has sent the first packet of a flow.
@@ -60,9 +62,9 @@ const (
 	LastACKTimeout     = 5                // both ends have sent FIN, and a late packet does not need the table
 	ClosedTimeout      = 2                // both ends know that the connection is over
 
-	AnsweredTimeout   = 180 // UDP with an answer
-	UnansweredTimeout = 120 // UDP without an answer
-	BriefTimeout      = 30  // UDP whose entry is easily made again, such as a DNS query
+	AnsweredTimeout   = uint32(udpflow.IdleTimeout / time.Second)       // UDP with an answer
+	UnansweredTimeout = uint32(udpflow.UnansweredTimeout / time.Second) // UDP without an answer
+	BriefTimeout      = 30                                              // UDP whose entry is easily made again, such as a DNS query
 )
 
 // Progress is a set of facts about a flow: which ends have sent a packet, and which have sent FIN.

@@ -7,7 +7,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/ovnd/ovnd/internal/flow/flowtrack"
 	"github.com/ovnd/ovnd/internal/proc/budget"
 	"github.com/ovnd/ovnd/internal/wait/wakeup"
 )
@@ -18,7 +17,9 @@ const (
 	// MaxPartFlows limits the flows of one [Table], and all flows that have a socket.
 	MaxPartFlows = 16 << 10
 	// IdleTimeout ends a silent flow that has had an answer.
-	IdleTimeout = flowtrack.AnsweredTimeout * time.Second
+	IdleTimeout = 3 * time.Minute
+	// UnansweredTimeout ends a silent flow that has had no answer. RFC 4787 REQ-5 requires two minutes.
+	UnansweredTimeout = 2 * time.Minute
 )
 
 // The process's table has two pools, because descriptors are scarcer than memory. An idle flow keeps its
@@ -31,7 +32,7 @@ var (
 // NewShared returns an empty table that counts toward the process's limit. Its flows expire by themselves. The default
 // for cfg.Limit is MaxPartFlows.
 func NewShared[K comparable, F Flow](cfg Config[K]) *Table[K, F] {
-	cfg.Limit, cfg.UnansweredTimeout = cmp.Or(cfg.Limit, MaxPartFlows), cmp.Or(cfg.UnansweredTimeout, flowtrack.UnansweredTimeout*time.Second)
+	cfg.Limit, cfg.UnansweredTimeout = cmp.Or(cfg.Limit, MaxPartFlows), cmp.Or(cfg.UnansweredTimeout, UnansweredTimeout)
 	t := NewTable[K, F](cfg)
 	t.pool = plainFlows
 	return t

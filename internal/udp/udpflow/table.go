@@ -15,7 +15,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/ovnd/ovnd/internal/flow/flowtrack"
 	"github.com/ovnd/ovnd/internal/wait/wakeup"
 )
 
@@ -65,7 +64,7 @@ type Table[K comparable, F Flow] struct {
 
 // NewTable returns an empty table that stands alone. The caller has to expire its flows.
 func NewTable[K comparable, F Flow](cfg Config[K]) *Table[K, F] {
-	cfg.UnansweredTimeout = cmp.Or(cfg.UnansweredTimeout, flowtrack.BriefTimeout*time.Second)
+	cfg.UnansweredTimeout = cmp.Or(cfg.UnansweredTimeout, 30*time.Second)
 	cfg.IdleTimeout = cmp.Or(cfg.IdleTimeout, IdleTimeout)
 	return &Table[K, F]{cfg: cfg, flows: make(map[K]F), perClient: make(map[netip.Addr]int)}
 }

@@ -212,7 +212,7 @@ func TestSharedTable(t *testing.T) {
 		if large.Len() != 90 || small.Len() != 10 {
 			t.Errorf("the parts have %d and %d flows, want 90 and 10", large.Len(), small.Len())
 		}
-		time.Sleep(2*time.Minute + 2*time.Second)
+		time.Sleep(UnansweredTimeout + 2*time.Second)
 		if large.Len() != 90 || small.Len() != 0 {
 			t.Errorf("after the timeout of unanswered flows the parts have %d and %d flows, want 90 and 0", large.Len(), small.Len())
 		}
