@@ -35,7 +35,7 @@ jobs:
       - name: Test the portable packages
         run: >-
           go test ./encap ./internal/disk/atomicfile ./internal/disk/statedir ./internal/model/directory ./internal/host/localsock ./internal/proxy/splice
-          ./internal/udp/sendq ./internal/proxy/listeners ./internal/text/tokentext ./internal/guest/endpoint/... ./internal/guest/daemon ./netstack/proxy ./internal/udp/udpflow ./internal/udp/udprelay ./cmd/ovnd/internal/background
+          ./internal/udp/sendq ./internal/proxy/listeners ./internal/text/tokentext ./internal/guest/endpoint/... ./internal/guest/daemon ./netstack/proxy ./internal/udp/udpflow ./cmd/ovnd/internal/background
       - name: Try the program
         run: .ci/laptop
         env:

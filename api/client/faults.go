@@ -52,7 +52,7 @@ func (c *Client) OpenFault(ctx context.Context, req types.FaultRequest) (*Fault,
 	answer, err := c.open(ctx, "/ovnd/faults", req)
 	if req.Reset && cerrdefs.IsInvalidArgument(err) {
 		if s, statusErr := c.Status(ctx); statusErr == nil && buildinfo.IsBefore(s.Version, 7) {
-			return nil, cerrdefs.ErrNotImplemented.WithMessage("the manager runs an earlier version of ovnd, which has no resets: upgrade it")
+			return nil, cerrdefs.ErrNotImplemented.WithMessage("the manager runs an earlier version of ovnd, which cannot reset connections: upgrade it")
 		}
 	}
 	if err != nil {

@@ -18,6 +18,7 @@ import (
 
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/testutil/bubble"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 // raw sends bytes over UDP and returns the answer. It returns nil if a valid query
@@ -115,9 +116,12 @@ func TestRefusals(t *testing.T) {
 			t.Errorf("%s: got %v, want %s", tc.name, m, dns.RcodeToString[tc.want])
 		}
 	}
-	if st := s.Stats(); st.Queries != st.Local+st.Forwarded+st.Refused+st.Malformed {
-		t.Errorf("counters do not include each query once: %+v", st)
-	}
+	eventually.NoError(t, "the counters include each query once", func() error { // the last query may still be in progress
+		if st := s.Stats(); st.Queries != st.Local+st.Forwarded+st.Refused+st.Malformed {
+			return fmt.Errorf("%+v", st)
+		}
+		return nil
+	})
 }
 
 // An invalid message over TCP ends the connection or gets an error code. One that

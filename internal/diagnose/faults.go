@@ -34,7 +34,7 @@ func (e *explainer) explainFaults() {
 	}
 	if i := slices.IndexFunc(e.Attempts, func(a Attempt) bool { return len(a.Faults) > 0 }); i >= 0 {
 		a := e.Attempts[i]
-		e.warn(types.StepFault, fmt.Sprintf("packets to %s meet the fault %s", a, a.faults()), faultRemedy)
+		e.warn(types.StepFault, fmt.Sprintf("packets to %s are affected by the fault %s", a, a.faults()), faultRemedy)
 	}
 }
 

@@ -195,7 +195,7 @@ func checkLogOptions(hc *container.HostConfig) error {
 			_, err = strconv.ParseUint(value, 10, 31)
 		}
 		if err != nil {
-			return invalidOption("--log-opt %s=%s: want a positive number, of bytes with k, m or g for max-size", name, value)
+			return invalidOption("--log-opt %s=%s: want a positive number; max-size is in bytes, and may end in k, m or g", name, value)
 		}
 	}
 	return nil

@@ -127,7 +127,7 @@ func testCut(t *testing.T, m, w *node, api *sandbox) {
 func testFaultWithCommand(t *testing.T, m, w *node) {
 	r := m.run("fault", "api", "db", "--delay", "1ms", "--loss", "2%", "--seed", "7", "--", "sh", "-c", `"$0" check api db:7000; exit 7`, ovndPath)
 	const fault = "between api and db: delay 1ms, loss 2%, seed 7"
-	if r.code != 7 || !strings.HasPrefix(r.stdout, "Fault "+fault+".\n") || !strings.Contains(r.stdout, "meet the fault "+fault) {
+	if r.code != 7 || !strings.HasPrefix(r.stdout, "Fault "+fault+".\n") || !strings.Contains(r.stdout, "are affected by the fault "+fault) {
 		t.Errorf("%+v", r)
 	}
 	if !strings.Contains(r.stderr, "ovnd fault: the fault met ") || strings.Contains(r.stderr, "warning") {
@@ -328,7 +328,7 @@ func testFaultBesideRelease(t *testing.T, m, old *node) {
 	if report, err := fault.End(); err != nil || len(report.Uncounted) == 0 {
 		t.Errorf("the report of the old manager is %+v, %v", report, err)
 	}
-	for want, args := range map[string]string{"has no resets": "job --reset", "invalid end": "job,db --cut", "not found": "192.0.2.1 --cut"} {
+	for want, args := range map[string]string{"cannot reset connections": "job --reset", "invalid end": "job,db --cut", "not found": "192.0.2.1 --cut"} {
 		expectError(t, old.run(append([]string{"fault", "--for", "1ms", "api"}, strings.Fields(args)...)...), 125, want)
 	}
 	old.exe = program

@@ -106,7 +106,7 @@ func (c *confinement) testLearns(t *testing.T) {
 		r.refused("does not have it", attachMessage("a", id))
 	}
 	for _, service := range []string{"web", "database", "absent"} {
-		r.refused("allows to replace no service", &wire.Message{Inquire: &wire.Replace{Service: service}})
+		r.refused("lets its guests replace no service", &wire.Message{Inquire: &wire.Replace{Service: service}})
 	}
 	heard := strings.ReplaceAll(r.all(), "--replace database", "")
 	if !strings.Contains(heard, c.webTask.String()) {
@@ -187,7 +187,7 @@ func (c *confinement) testReplaces(t *testing.T) {
 	replace := func(service string) *wire.Message {
 		return &wire.Message{Replace: &wire.Replace{Service: service, Endpoint: "a"}}
 	}
-	r.refused("allows to replace no service", replace("web"))
+	r.refused("lets its guests replace no service", replace("web"))
 
 	invitation := c.m.must("invite", "create", "-q", "--network", "staging", "--replace", "web", "developers")
 	dev := joinAsRogue(t, c.laptop, c.m.addr, invitation)
@@ -243,7 +243,7 @@ func (c *confinement) testAddresses(t *testing.T) {
 	for i := 4; i < wire.MaxEndpoints; i++ {
 		r.attach(fmt.Sprint("s", i), c.staging)
 	}
-	r.refused("can have 64 addresses", attachMessage("more", c.staging))
+	r.refused("can have at most 64 addresses", attachMessage("more", c.staging))
 	r.refused("invalid key", attachMessage("../x", c.staging))
 	if list := c.m.must("service", "ls", "--format", "{{.Name}}"); strings.Contains(list, "ovnd-") {
 		t.Errorf("leases are listed as services: %s", list)

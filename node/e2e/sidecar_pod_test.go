@@ -189,7 +189,7 @@ func (p *pod) checkLateInvitation() {
 	p.waitProbe("/livez", 200, "")
 	token := p.m.must("invite", "create", "-q", "late", "--network", "net", "--service", "shop")
 	p.setToken(token[:len(token)/2])
-	p.waitMentions("the guest waits for that", "status")
+	p.waitMentions("the guest watches that file", "status")
 	p.setToken(token)
 	p.waitProbe("/readyz", 200, "")
 	waitAnswer(p.m, "http://"+p.m.addr+":8000/", 200, "")

@@ -246,7 +246,7 @@ func TestSidecarWaitsForItsTokenFile(t *testing.T) {
 	m := withShop(guesttest.Start(t))
 	p := startPod(t, m, sidecar.Options{})
 	guesttest.Check(t, m.RemoveInvitation(t.Context(), "old"))
-	p.waitWarning(types.WarnAccessEnded, "the guest waits for that")
+	p.waitWarning(types.WarnAccessEnded, "the guest watches that file")
 	p.file.Store(inviteShop(m, "new"))
 	p.waitInvitation("new")
 	p.dial()

@@ -103,7 +103,7 @@ func (b *Backend) warnings(g guest.Status) (list []types.Warning) {
 	}
 	renew := `Ask for a new invitation, and run "ovnd up --join TOKEN"`
 	if file := b.options.TokenFile; file != nil {
-		renew = "Put a new invitation into " + file.Path + ": the guest waits for that"
+		renew = "Put a new invitation into " + file.Path + ": the guest watches that file"
 	}
 	switch {
 	case g.Ended:

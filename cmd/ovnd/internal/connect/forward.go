@@ -121,7 +121,7 @@ func declaredPorts(ctx context.Context, c *cli.CLI, api *ovnd.Client, req types.
 	}
 	i := slices.IndexFunc(services, func(s types.ReachableService) bool { return sidecar.HasName(s, name) })
 	if i < 0 {
-		return nil, fmt.Errorf("%s is not a service on the networks: for another name, give %[1]s:PORT%s", name, cli.Suggest(name, "", cli.ServiceNames(services)))
+		return nil, fmt.Errorf("%s is not a service on the networks: if it is a task or host, add the port, as in %[1]s:PORT%s", name, cli.Suggest(name, "", cli.ServiceNames(services)))
 	}
 	warnOfNamesakes(c, name, services[i], services)
 	return sidecar.DeclaredPorts(req, services[i])
