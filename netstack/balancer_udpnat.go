@@ -56,7 +56,7 @@ type flow struct {
 	ended     atomic.Bool          // closed, or refused by the backend
 	previous  atomic.Pointer[flow] // to a backend that drains, whose late answers still pass; may be nil
 
-	toBackend, toClient translation
+	toBackend, toClient flowtrack.FullRewrite
 }
 
 // Close implements [udpflow.Flow].
@@ -121,8 +121,8 @@ func (n *udpNAT) connect(f *flow, backend netip.AddrPort, wanted uint16) bool {
 		}
 		own := netip.AddrPortFrom(n.own, key.port)
 		f.far = key
-		f.toBackend = newTranslation(f.key.client, f.key.vip, own, backend)
-		f.toClient = newTranslation(backend, own, f.key.vip, f.key.client)
+		f.toBackend = flowtrack.NewFullRewrite(f.key.client, f.key.vip, own, backend)
+		f.toClient = flowtrack.NewFullRewrite(backend, own, f.key.vip, f.key.client)
 		n.byBackend[key] = f // f must be complete: a late datagram to an earlier flow may find it
 		return true
 	}
@@ -152,7 +152,7 @@ func (b *Balancer) translateUDP(frame []byte, packets int) bool {
 	out := translated.Get().(*translatedFrame)
 	defer translated.Put(out)
 	out.list[0] = out.buf[:copy(out.buf[:], frame)]
-	change.apply(out.list[0], at)
+	applyNAT(change, out.list[0], at)
 	b.link.Count(packets)
 	b.cfg.Send(out.list[:])
 	return true
@@ -166,14 +166,14 @@ func (b *Balancer) Rewrite(frame []byte, packets int) bool {
 	if change == nil {
 		return false
 	}
-	change.apply(frame, at)
+	applyNAT(change, frame, at)
 	b.link.Count(packets)
 	return true
 }
 
 // translationOf returns the translation for a super-packet of an open UDP flow, and the
 // offset of its UDP header. It returns nil for any other packet.
-func (b *Balancer) translationOf(frame []byte) (change *translation, at int) {
+func (b *Balancer) translationOf(frame []byte) (change *flowtrack.FullRewrite, at int) {
 	packet := frame[pkt.MetaLen:]
 	if len(packet) < encap.IPv4HeaderLen+encap.UDPHeaderLen || !stacklink.IsUDP(packet) {
 		return nil, 0
@@ -220,26 +220,11 @@ type translatedFrame struct {
 
 var translated = sync.Pool{New: func() any { return new(translatedFrame) }}
 
-// A translation replaces the source and the destination of datagrams. Each of its rewrites changes one address and one
-// port, and its index is the end of that address.
-type translation [2]flowtrack.Rewrite
-
-func newTranslation(wasSrc, wasDst, src, dst netip.AddrPort) translation {
-	cross := func(addr, port netip.AddrPort) netip.AddrPort { return netip.AddrPortFrom(addr.Addr(), port.Port()) }
-	return translation{
-		flowtrack.Src: flowtrack.NewRewrite(cross(wasSrc, wasDst), cross(src, dst)),
-		flowtrack.Dst: flowtrack.NewRewrite(cross(wasDst, wasSrc), cross(dst, src)),
-	}
-}
-
-// apply translates the super-packet after its metadata. at is the offset of its UDP
-// header in the packet.
-func (t *translation) apply(frame []byte, at int) {
+// applyNAT translates a super-packet after its metadata. at is the offset of its UDP header in the packet.
+func applyNAT(change *flowtrack.FullRewrite, frame []byte, at int) {
 	var p flowtrack.Parsed
-	p.Packet, p.Transport, p.Protocol = frame[pkt.MetaLen:], at, encap.ProtocolUDP
-	p.Partial = pkt.ParseMeta(frame).Flags&pkt.NeedsChecksum != 0
-	t[flowtrack.Src].Apply(&p, flowtrack.Src)
-	t[flowtrack.Dst].Apply(&p, flowtrack.Dst)
+	p.Packet, p.Transport, p.Protocol, p.Partial = frame[pkt.MetaLen:], at, encap.ProtocolUDP, frame[0]&pkt.NeedsChecksum != 0
+	change.Apply(&p)
 }
 
 // handleUDP handles the datagrams that translateUDP does not forward: the first of a

@@ -21,6 +21,7 @@ import (
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/flow/flowfile"
+	"github.com/ovnd/ovnd/internal/flow/flowtrack"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/packet/drops"
 	"github.com/ovnd/ovnd/internal/stacklink"
@@ -264,12 +265,12 @@ func TestTranslateUDP(t *testing.T) {
 		for _, kind := range []string{"complete", "partial", "none"} {
 			frame := datagramFrame(at[0], at[1], kind, []byte("odd payload"))
 			want := datagramFrame(at[2], at[3], kind, []byte("odd payload"))
-			change := newTranslation(at[0], at[1], at[2], at[3])
+			change := flowtrack.NewFullRewrite(at[0], at[1], at[2], at[3])
 			ip, err := encap.ParseIP(frame[pkt.MetaLen:])
 			if err != nil {
 				t.Fatal(err)
 			}
-			change.apply(frame, ip.Transport)
+			applyNAT(&change, frame, ip.Transport)
 			if !bytes.Equal(frame, want) {
 				t.Errorf("%s, %s checksum:\n%x, want\n%x", addrs[2], kind, frame, want)
 			}

@@ -58,6 +58,9 @@ func (p *Parsed) parse6(b []byte) bool {
 	return err == nil
 }
 
+// Is6 reports whether p is IPv6. The embedded method would copy all of p first.
+func (p *Parsed) Is6() bool { return p.Packet[0]>>4 == 6 }
+
 // HasPorts reports whether p has the fixed part of a TCP or UDP header.
 func (p *Parsed) HasPorts() bool {
 	size := len(p.Packet) - p.Transport

@@ -44,7 +44,8 @@ func NewRewrite(was, is netip.AddrPort) Rewrite {
 // Apply rewrites the address of an end, and the port of the other end. It skips the fields that p lacks, as a later
 // fragment does, or a packet that an ICMP error quotes.
 func (r *Rewrite) Apply(p *Parsed, end End) {
-	r.ApplyIP(p, end)
+	r.putAddr(p, end) // unlike ApplyIP, these two calls are inlined
+	r.adjustIP(p)
 	if at := p.Transport + 2*int(end.Other()); p.FragmentOffset == 0 && len(p.Packet) >= at+2 {
 		binary.BigEndian.PutUint16(p.Packet[at:], r.port)
 		p.AdjustChecksum(r.pseudo, r.all)
@@ -61,13 +62,39 @@ func (r *Rewrite) ApplyAddr(p *Parsed, end End) {
 
 // ApplyIP is like Apply, but changes only the IP header.
 func (r *Rewrite) ApplyIP(p *Parsed, end End) {
-	if p.Is6() {
-		copy(p.Packet[8+16*end:][:16], r.addr[:])
-		return
+	r.putAddr(p, end)
+	r.adjustIP(p)
+}
+
+func (r *Rewrite) adjustIP(p *Parsed) {
+	if !p.Is6() {
+		binary.BigEndian.PutUint16(p.Packet[10:], adjust(binary.BigEndian.Uint16(p.Packet[10:]), r.pseudo))
 	}
-	h := encap.IPv4(p.Packet)
-	copy(h[12+4*end:][:4], r.addr[:4])
-	h.SetChecksum(adjust(h.Checksum(), r.pseudo))
+}
+
+func (r *Rewrite) putAddr(p *Parsed, end End) {
+	if p.Is6() {
+		*(*[16]byte)(p.Packet[8+16*end:]) = r.addr
+	} else {
+		*(*[4]byte)(p.Packet[12+4*end:]) = [4]byte(r.addr[:4])
+	}
+}
+
+// A FullRewrite is NAT for both addresses and both ports.
+type FullRewrite struct{ src, dst Rewrite } // dst has the effect of both, so that each checksum is updated once
+
+// NewFullRewrite returns the rewrite of a source and a destination. All addresses must be of one IP version.
+func NewFullRewrite(wasSrc, wasDst, src, dst netip.AddrPort) FullRewrite {
+	s, d := NewRewrite(wasSrc, src), NewRewrite(wasDst, dst)
+	s.port, d.port, d.pseudo, d.all = d.port, s.port, d.pseudo.Add(s.pseudo), d.all.Add(s.all)
+	return FullRewrite{s, d}
+}
+
+// Apply rewrites a packet that has ports.
+func (r *FullRewrite) Apply(p *Parsed) {
+	r.src.putAddr(p, Src)
+	binary.BigEndian.PutUint16(p.Packet[p.Transport+2:], r.src.port)
+	r.dst.Apply(p, Dst)
 }
 
 // SetPort replaces the port of an end, or the identifier of a ping. It does nothing if p lacks that field.
