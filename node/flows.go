@@ -10,6 +10,7 @@ import (
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
 	"github.com/ovnd/ovnd/internal/flow/flowlog"
+	"github.com/ovnd/ovnd/internal/flow/flowlog/flowrows"
 	"github.com/ovnd/ovnd/internal/policy"
 )
 
@@ -47,7 +48,7 @@ func (b flowBackend) Flows(ctx context.Context, q types.FlowQuery, after int64) 
 			return r, 0, fmt.Errorf("cannot read the flow log: %w", err)
 		}
 	}
-	r.Flows = flowlog.FlowsOf(result.Rows)
+	r.Flows = flowrows.Of(result.Rows)
 	r.Warnings = b.warnings(result)
 	return r, result.Cursor, nil
 }

@@ -8,7 +8,7 @@ import (
 
 	"github.com/ovnd/ovnd/api/internal/remote"
 	"github.com/ovnd/ovnd/api/types"
-	"github.com/ovnd/ovnd/internal/flow/flowlog"
+	"github.com/ovnd/ovnd/internal/flow/flowlog/flowrows"
 	"github.com/ovnd/ovnd/internal/policy"
 	"github.com/ovnd/ovnd/internal/text/printable"
 )
@@ -149,7 +149,7 @@ func (s *flowSum) updateDecision(f *types.Flow) {
 	if s.rules != nil && f.FromKind == types.FlowService {
 		list, audited = s.rules.HostsOf(f.From)
 	}
-	if flowlog.ApplyList(f, list, audited) && !s.guessed[f.From] {
+	if flowrows.ApplyList(f, list, audited) && !s.guessed[f.From] {
 		if s.guessed == nil {
 			s.guessed = make(map[string]bool)
 		}

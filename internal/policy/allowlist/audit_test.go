@@ -11,6 +11,7 @@ import (
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/flow/flowlog"
+	"github.com/ovnd/ovnd/internal/flow/flowlog/flowrows"
 	"github.com/ovnd/ovnd/internal/flow/flowtrack"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/policy"
@@ -152,9 +153,9 @@ func (m *meteredTask) flows() []types.Flow {
 	if err != nil {
 		m.t.Fatal(err)
 	}
-	flows, egress := flowlog.FlowsOf(r.Rows), m.guard.Egress()
+	flows, egress := flowrows.Of(r.Rows), m.guard.Egress()
 	for i := range flows {
-		if flowlog.ApplyList(&flows[i], egress.Parsed(), egress.Audited) {
+		if flowrows.ApplyList(&flows[i], egress.Parsed(), egress.Audited) {
 			m.t.Errorf("%+v has no decision", flows[i])
 		}
 	}
@@ -167,9 +168,9 @@ func (m *meteredTask) reported(e event) (denied bool, missing []string) {
 	if m.do(e) && m.guard.Egress().Audited {
 		m.t.Errorf("the audit denies %+v", e)
 	}
-	for _, f := range flowlog.FlowsOf(m.log.After(cursor, flowlog.Filter{}).Rows) {
+	for _, f := range flowrows.Of(m.log.After(cursor, flowlog.Filter{}).Rows) {
 		own := f.WouldDeny
-		flowlog.ApplyList(&f, m.guard.Egress().Parsed(), true)
+		flowrows.ApplyList(&f, m.guard.Egress().Parsed(), true)
 		if f.WouldDeny != own {
 			m.t.Errorf("a manager changes the node's decision about %+v", f)
 		}
@@ -222,7 +223,7 @@ func TestSuggestedListDeniesNothing(t *testing.T) {
 		}
 		var missing []string
 		for _, f := range m.flows() {
-			missing = append(missing, policy.EntriesFor(egress.Parsed().Lacking(flowlog.NeedsOf(&f)))...)
+			missing = append(missing, policy.EntriesFor(egress.Parsed().Lacking(flowrows.Needs(&f)))...)
 		}
 		suggested := policy.Egress{Limited: true, Hosts: egress.Hosts + "," + strings.Join(policy.Shorten(missing), ",")}
 		m.set(suggested)

@@ -10,7 +10,7 @@ import (
 
 	ovnd "github.com/ovnd/ovnd/api/client"
 	"github.com/ovnd/ovnd/api/types"
-	"github.com/ovnd/ovnd/internal/flow/flowlog"
+	"github.com/ovnd/ovnd/internal/flow/flowlog/flowrows"
 	"github.com/ovnd/ovnd/internal/policy"
 )
 
@@ -38,11 +38,11 @@ func (s *suggestion) addHosts(flows []types.Flow, q types.FlowQuery) {
 	for i := range flows {
 		f := &flows[i]
 		switch {
-		case !flowlog.GoesOutside(f), f.Probe, f.Verdict == types.VerdictDenied && !q.Denied:
+		case !flowrows.GoesOutside(f), f.Probe, f.Verdict == types.VerdictDenied && !q.Denied:
 		case f.FromKind == types.FlowService && s.swarm.Named(f.From) != nil:
 			s.addHostsOfService(f)
 		case f.FromKind == types.FlowContainer && wanted[f.From]:
-			if entries := policy.EntriesFor(flowlog.NeedsOf(f)); len(entries) > 0 {
+			if entries := policy.EntriesFor(flowrows.Needs(f)); len(entries) > 0 {
 				s.containers[f.From] = append(s.containers[f.From], entries...)
 			}
 			s.warnOfProxy(f)
@@ -53,7 +53,7 @@ func (s *suggestion) addHosts(flows []types.Flow, q types.FlowQuery) {
 func (s *suggestion) addHostsOfService(f *types.Flow) {
 	name := s.swarm.Named(f.From).Name
 	list, _ := s.swarm.HostsOf(name)
-	needs := flowlog.NeedsOf(f)
+	needs := flowrows.Needs(f)
 	lacking := list.Lacking(needs)
 	entries := policy.EntriesFor(lacking)
 	if len(entries) > 0 {
@@ -69,7 +69,7 @@ func (s *suggestion) addHostsOfService(f *types.Flow) {
 
 func (s *suggestion) warnOfProxy(f *types.Flow) {
 	if f.Proxy {
-		s.warn("%s", flowlog.ProxyWarning(f))
+		s.warn("%s", flowrows.ProxyWarning(f))
 	}
 }
 

@@ -10,7 +10,7 @@ import (
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cmd/ovnd/ui"
 	"github.com/ovnd/ovnd/internal/diagnose"
-	"github.com/ovnd/ovnd/internal/flow/flowlog"
+	"github.com/ovnd/ovnd/internal/flow/flowlog/flowrows"
 	"github.com/ovnd/ovnd/internal/policy"
 )
 
@@ -71,7 +71,7 @@ func remediesOf(rules *policy.Policy, flows []ui.Flow) (remedies []string) {
 // hostRemedy returns the command that allows a flow to the outside, if the client's list lacks its host now.
 func hostRemedy(rules *policy.Policy, f *types.Flow) []string {
 	list, _ := rules.HostsOf(f.From)
-	entries := policy.EntriesFor(list.Lacking(flowlog.NeedsOf(f)))
+	entries := policy.EntriesFor(list.Lacking(flowrows.Needs(f)))
 	if list == nil || len(entries) == 0 || f.Probe {
 		return nil
 	}

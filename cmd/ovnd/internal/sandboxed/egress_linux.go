@@ -13,7 +13,7 @@ import (
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/connect"
 	"github.com/ovnd/ovnd/encap"
-	"github.com/ovnd/ovnd/internal/flow/flowlog"
+	"github.com/ovnd/ovnd/internal/flow/flowlog/flowrows"
 	"github.com/ovnd/ovnd/internal/policy"
 	"github.com/ovnd/ovnd/internal/proc/buildinfo"
 	"github.com/ovnd/ovnd/sandbox"
@@ -132,7 +132,7 @@ func (w *unlistedWatch) stop() (entries []string) {
 func PrintAudit(w io.Writer, entries []string, flows []types.Flow) {
 	for i := range flows {
 		if flows[i].Proxy {
-			fmt.Fprintln(w, "ovnd: WARNING:", flowlog.ProxyWarning(&flows[i]))
+			fmt.Fprintln(w, "ovnd: WARNING:", flowrows.ProxyWarning(&flows[i]))
 		}
 	}
 	fmt.Fprintf(w, "ovnd: this option allows the hosts that were used:\n  --egress '%s'\n", strings.Join(policy.Shorten(entries), ","))

@@ -10,7 +10,7 @@ import (
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/sandboxed"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/stackfile"
-	"github.com/ovnd/ovnd/internal/flow/flowlog"
+	"github.com/ovnd/ovnd/internal/flow/flowlog/flowrows"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/policy"
 )
@@ -52,7 +52,7 @@ func (r *testRun) printAudit(ctx context.Context, entries []string) {
 	}
 	flows = slices.DeleteFunc(flows, func(f types.Flow) bool { return !covered[f.From] || f.Probe || f.Verdict == types.VerdictDenied })
 	for i := range flows {
-		entries = append(entries, policy.EntriesFor(flowlog.NeedsOf(&flows[i]))...)
+		entries = append(entries, policy.EntriesFor(flowrows.Needs(&flows[i]))...)
 	}
 	sandboxed.PrintAudit(r.c.Err, entries, flows)
 }

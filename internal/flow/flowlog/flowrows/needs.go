@@ -1,4 +1,4 @@
-package flowlog
+package flowrows
 
 import (
 	"fmt"
@@ -12,9 +12,9 @@ func GoesOutside(f *types.Flow) bool {
 	return f.ToKind == types.FlowOutside && (f.FromKind == types.FlowService || f.FromKind == types.FlowContainer)
 }
 
-// NeedsOf returns the entries that a list of allowed hosts needs for a flow. If the flow lacks its node's decision,
-// NeedsOf guesses the name of the server.
-func NeedsOf(f *types.Flow) (needs []policy.Need) {
+// Needs returns the entries that a list of allowed hosts needs for a flow. If the flow lacks its node's decision,
+// Needs guesses the name of the server.
+func Needs(f *types.Flow) (needs []policy.Need) {
 	if !GoesOutside(f) || f.Verdict == types.VerdictNoName {
 		return nil
 	}
@@ -42,7 +42,7 @@ func protocolOf(f *types.Flow) uint8 {
 // differs from the node's decision only if the list has changed since. So an audit also covers earlier flows, and an
 // added entry no longer counts as missing. guessed reports that the flow lacks its node's decision.
 func ApplyList(f *types.Flow, list *policy.Hosts, audited bool) (guessed bool) {
-	needs := NeedsOf(f)
+	needs := Needs(f)
 	if len(needs) == 0 {
 		return false
 	}
