@@ -15,7 +15,6 @@
 //	age.go      the age of a file, even if the clock has jumped
 //	format.go   the contents of a file
 //	query.go    reading
-//	api*.go     the rows as flows of the API
 //
 // A connection is counted at its client's node, as the client sees it: once, whichever path it takes and however many
 // backends are tried. If it crosses nodes, the server's node counts it too, and marks it with its [Edge.Origin]. A
