@@ -2,6 +2,7 @@ package gateway_test
 
 import (
 	"context"
+	"fmt"
 	"io"
 	"net"
 	"net/netip"
@@ -64,6 +65,25 @@ func TestOtherPortsStayWithTheTasks(t *testing.T) {
 	r.SetPorts(t.Context(), wire.Ports{UDP: []uint16{54}})
 	wantGreeting(t, client, "tcp", netip.AddrPortFrom(proxy, 9090), "mine")
 	wantGreeting(t, client, "udp", netip.AddrPortFrom(proxy, 54), "mine")
+}
+
+func TestOneOfTwelveReplacedTasksListens(t *testing.T) {
+	m := guesttest.Start(t)
+	web := m.Swarm.AddService(model.ServiceOutline{Name: "web"}, "staging")
+	c := m.Join(types.InviteRequest{Replace: []string{"web"}})
+	e := guesttest.Attach(t, c, "staging")
+	guesttest.GuestHost(t, c, e).Forward(greets("mine"))
+	const tasks = 12
+	for slot := 1; slot < tasks; slot++ {
+		m.Swarm.TaskOf(web, "staging", fmt.Sprint("web.", slot), m)
+	}
+	m.Swarm.TaskOf(web, "staging", "web.12", m).Forward(greets("task"))
+	_, err := e.ReplacePorts(t.Context(), "web", wire.Ports{TCP: []uint16{80}, UDP: []uint16{}})
+	guesttest.Check(t, err)
+	client, proxy := m.Swarm.Task("staging", "client", m), proxiesOn(m.Swarm, "staging")[0].Addr
+	for range tasks { // each connection begins at the next task
+		wantGreeting(t, client, "tcp", netip.AddrPortFrom(proxy, 9090), "task")
+	}
 }
 
 func TestReplaceByAlias(t *testing.T) {

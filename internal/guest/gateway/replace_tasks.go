@@ -16,9 +16,6 @@ import (
 
 // This file has the connections that still reach the tasks of a replaced service.
 
-// maxTaskTries is the number of tasks to dial for one connection.
-const maxTaskTries = 8
-
 // orTasks returns the dial for the clients of one proxy: to the program, and to the service's tasks if
 // the program refuses the port. It uses the tasks' addresses on the client's own network.
 func (p *proxy) orTasks(program Dial, store *directory.Store) Dial {
@@ -32,7 +29,7 @@ func (p *proxy) orTasks(program Dial, store *directory.Store) Dial {
 			return nil, err
 		}
 		first := int(p.turn.Add(1) % uint64(len(tasks)))
-		ways := make([]eyeballs.Way[net.Conn], min(len(tasks), maxTaskTries))
+		ways := make([]eyeballs.Way[net.Conn], len(tasks))
 		for i := range ways {
 			to := netip.AddrPortFrom(tasks[(first+i)%len(tasks)].Addr, port)
 			ways[i] = func(ctx context.Context) (net.Conn, error) { return p.stack.Load().DialContext(ctx, network, to) }
