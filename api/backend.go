@@ -12,7 +12,6 @@ import (
 
 	"github.com/ovnd/ovnd/api/internal/check"
 	"github.com/ovnd/ovnd/api/internal/faults"
-	"github.com/ovnd/ovnd/api/internal/flows"
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/image"
 	"github.com/ovnd/ovnd/internal/model/directory"
@@ -34,9 +33,6 @@ type (
 	// A FaultBackend applies faults to this node's packets.
 	FaultBackend = faults.Backend
 )
-
-// A FlowBackend has a node's flow log.
-type FlowBackend = flows.Backend
 
 // NetworkBackend manages the networks. This package resolves names, ID prefixes and
 // filters: methods get whole IDs, and return lists unfiltered.

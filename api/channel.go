@@ -11,7 +11,6 @@ import (
 	"github.com/moby/moby/v2/daemon/server/router"
 
 	"github.com/ovnd/ovnd/api/internal/faults"
-	"github.com/ovnd/ovnd/api/internal/flows"
 	"github.com/ovnd/ovnd/api/internal/remote"
 	"github.com/ovnd/ovnd/internal/control/apicore"
 	"github.com/ovnd/ovnd/internal/control/channel"
@@ -45,7 +44,7 @@ func channelRoutes(streams context.Context, cfg Config, e *execs) []router.Route
 	}
 	list = append(list, checkRoutesForManagers(a, cfg.Check)...)
 	list = append(list, backupRoutesForManagers(streams, cfg, a.forManager)...)
-	list = append(list, flows.RoutesForManagers(cfg.Flows, cfg.Nodes, a.forManager.record)...)
+	list = append(list, flowRoutesForManagers(cfg.Flows, cfg.Nodes, a.forManager.record)...)
 	list = append(list, faults.RoutesForManagers(cfg.Faults, cfg.Containers, a.forManager.record)...)
 	if cfg.Counters != nil { // not logged: top asks every second
 		list = append(list, router.NewGetRoute(remote.CountersPath, func(_ context.Context, w http.ResponseWriter, _ *http.Request, _ map[string]string) error {

@@ -15,7 +15,6 @@ import (
 
 	"github.com/ovnd/ovnd/api/internal/check"
 	"github.com/ovnd/ovnd/api/internal/faults"
-	"github.com/ovnd/ovnd/api/internal/flows"
 	"github.com/ovnd/ovnd/internal/control/apicore"
 	"github.com/ovnd/ovnd/internal/host/localsock"
 	"github.com/ovnd/ovnd/internal/policy"
@@ -130,7 +129,7 @@ func New(cfg Config) (*Server, error) {
 		routes(captureRoutes(streams, cfg.Capture, rm)),
 		routes(check.Routes(checkerConfig(cfg), rm.Client)),
 		routes(backupRoutes(streams, cfg.Backup, rm)),
-		routes(flows.Routes(cfg.Flows, cfg.Policy, rm.Client)),
+		routes(flowRoutes(cfg.Flows, cfg.Policy, rm.Client)),
 		routes(faults.Routes(cfg.Faults, cfg.Containers, cfg.Networks, rm.Client)),
 		routes(handOverRoutes(cfg.Leader)),
 		routes(stackRoutes(cfg.CheckStack)),

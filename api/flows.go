@@ -1,5 +1,4 @@
-// Package flows serves the flow log. A manager adds up the logs of all nodes, and counts each connection once.
-package flows
+package api
 
 import (
 	"context"
@@ -24,6 +23,8 @@ import (
 	"github.com/ovnd/ovnd/internal/policy"
 )
 
+// This file serves the flow log. A manager adds up the logs of all nodes, and counts each connection once.
+
 const (
 	flowsPath = "/ovnd/flows"
 	// How long a manager waits for the other nodes: for their history, and for what is new.
@@ -33,8 +34,8 @@ const (
 	fromNow = math.MaxInt64
 )
 
-// A Backend has a node's flow log.
-type Backend interface {
+// A FlowBackend has a node's flow log.
+type FlowBackend interface {
 	// Flows returns the rows of this node that a query selects, with their Origin. If the query has a cursor,
 	// after is this node's position in it, or 0 if it has none. next is the position for the following query.
 	Flows(ctx context.Context, q types.FlowQuery, after int64) (r types.FlowReport, next int64, err error)
@@ -44,14 +45,14 @@ type Backend interface {
 
 // flowAPI serves the flow log.
 type flowAPI struct {
-	backend Backend
+	backend FlowBackend
 	nodes   remote.Dialer
 	rm      *remote.Client
 	policy  policy.Source // may be nil
 }
 
-// Routes returns the routes for users, or none without a backend. rules may be nil.
-func Routes(backend Backend, rules policy.Source, rm *remote.Client) []router.Route {
+// flowRoutes returns the routes for users, or none without a backend. rules may be nil.
+func flowRoutes(backend FlowBackend, rules policy.Source, rm *remote.Client) []router.Route {
 	if backend == nil || rm.Nodes == nil {
 		return nil
 	}
@@ -67,8 +68,8 @@ func Routes(backend Backend, rules policy.Source, rm *remote.Client) []router.Ro
 	}
 }
 
-// RoutesForManagers serves this node's rows to a manager.
-func RoutesForManagers(backend Backend, nodes remote.Dialer, audit remote.AuditFunc) []router.Route {
+// flowRoutesForManagers serves this node's rows to a manager.
+func flowRoutesForManagers(backend FlowBackend, nodes remote.Dialer, audit remote.AuditFunc) []router.Route {
 	if backend == nil {
 		return nil
 	}
