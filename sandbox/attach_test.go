@@ -122,7 +122,7 @@ func TestAttach(t *testing.T) {
 	if got, started := session.Command(); got != pid || started.IsZero() {
 		t.Errorf("the command is process %d since %s, want %d", got, started, pid)
 	}
-	if _, err := session.Exec(t.Context(), Exec{Args: []string{"sh"}}); err == nil || !strings.Contains(err.Error(), "the container's own exec") {
+	if _, err := session.Exec(t.Context(), Exec{Args: []string{"sh"}}); err == nil || !strings.Contains(err.Error(), "the exec command of its engine") {
 		t.Errorf("exec: %v", err)
 	}
 	if err := session.Stop(unix.SIGTERM, time.Second); err != nil {

@@ -67,7 +67,7 @@ func TestStackFileMessages(t *testing.T) {
 		{toUTF16(webStack), "", 0},
 		{webStack + "    environment:\n      PASSWORD: ${OVND_TEST_A}\n", "WARNING: b.yaml:5: variable OVND_TEST_A is not set, and becomes an empty string", 0},
 		{webStack + "    command: ${OVND_TEST_DOT:-a}\n", "b.yaml:4: variable OVND_TEST_DOT is not set: .env has it, but is not read", 0},
-		{webStack + "---\n" + webStack, `WARNING: b.yaml:4: all behind "---" is ignored`, 0},
+		{webStack + "---\n" + webStack, `WARNING: b.yaml:4: everything after "---" is ignored`, 0},
 		{"services:\n\tweb:\n", "b.yaml:2: this line is indented with a tab", 1},
 		{webStack + "\tcommand: a\n", "b.yaml:4: this line is indented with a tab", 1},
 		{webStack + "    image: other\n", `b.yaml:4: mapping key "image" already defined`, 1},

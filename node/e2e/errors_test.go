@@ -113,7 +113,7 @@ func testLocalNetworkMisuse(t *testing.T, n *node) {
 			t.Errorf("%s: exit %d, %s", args, r.code, r.stderr)
 		}
 	}
-	expectError(t, n.run("service", "create", "--network", "own", "ovnd/whoami"), 1, "own is a network of this node")
+	expectError(t, n.run("service", "create", "--network", "own", "ovnd/whoami"), 1, "own is a local network of this node")
 }
 
 func testRunExitStatus(t *testing.T, n *node) {

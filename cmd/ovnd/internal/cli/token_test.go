@@ -34,7 +34,7 @@ func TestTokenSources(t *testing.T) {
 		{name: "the environment", env: " SWMTKN-1-e\n", want: "SWMTKN-1-e"},
 		{name: "moved from the arguments", source: TokenSource{Value: tokenarg.Hidden}, moved: "SWMTKN-1-m", want: "SWMTKN-1-m"},
 		{name: "read before", source: TokenSource{File: "-"}, moved: "SWMTKN-1-m", want: "SWMTKN-1-m"},
-		{name: "copied from ps", source: TokenSource{Flag: "--join", Value: tokenarg.Hidden}, fail: "--join: (hidden) stands for a join token"},
+		{name: "copied from ps", source: TokenSource{Flag: "--join", Value: tokenarg.Hidden}, fail: "--join: (hidden) is only a placeholder for a join token"},
 		{name: "two", source: TokenSource{Flag: "--join", Value: "SWMTKN-1-w", File: "x"}, fail: "exclude each other"},
 		{name: "no file", source: TokenSource{File: dir + "/none"}, fail: "no such file"},
 		{name: "an empty file", source: TokenSource{File: dir + "/empty"}, fail: "is empty"},
