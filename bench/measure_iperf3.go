@@ -7,13 +7,13 @@ import (
 	"errors"
 	"fmt"
 	"math"
-	"os"
 	"os/exec"
+	"slices"
 	"strconv"
-	"strings"
 	"time"
 
 	"github.com/ovnd/ovnd/bench/report"
+	"github.com/ovnd/ovnd/internal/proxy/listeners"
 	"github.com/ovnd/ovnd/lab"
 )
 
@@ -122,21 +122,8 @@ func (m *measurement) listening(ctx context.Context, p *lab.Process) error {
 	return nil
 }
 
-// listens reports whether a process's network namespace has a listening TCP socket
-// at a port, according to proc_pid_net(5).
+// listens reports whether a process's network namespace has a listening TCP socket at a port.
 func listens(p *lab.Process, port uint16) bool {
-	const listen = "0A" // TCP_LISTEN
-	for _, family := range []string{"tcp", "tcp6"} {
-		text, err := os.ReadFile(fmt.Sprintf("/proc/%d/net/%s", p.Pid(), family))
-		if err != nil {
-			continue
-		}
-		for line := range strings.Lines(string(text)) {
-			fields := strings.Fields(line)
-			if len(fields) > 3 && fields[3] == listen && strings.HasSuffix(fields[1], fmt.Sprintf(":%04X", port)) {
-				return true
-			}
-		}
-	}
-	return false
+	sockets, _ := listeners.InNamespace(p.Pid()) // the process may have ended
+	return slices.ContainsFunc(sockets, func(s listeners.Socket) bool { return s.Protocol == "tcp" && s.Addr.Port() == port })
 }

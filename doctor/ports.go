@@ -16,6 +16,8 @@ import (
 
 	"github.com/prometheus/procfs"
 	"golang.org/x/sys/unix"
+
+	"github.com/ovnd/ovnd/internal/proc/proctree"
 )
 
 // ports checks the node's ports by listening on them, and finds the programs that use
@@ -137,24 +139,16 @@ func (h *host) owner(ctx context.Context, at netip.AddrPort, protocol string) ow
 	return owner{}
 }
 
-// tcpListen is TCP_LISTEN of the kernel's include/net/tcp_states.h.
-const tcpListen = 0x0a
-
 // listeners returns the UDP sockets or the listening TCP sockets, as far as they can be read.
-func (h *host) listeners(protocol string) (found procfs.NetIPSocket) {
-	fs, err := procfs.NewFS(filepath.Join(h.root, "proc"))
-	if err != nil {
-		return nil
-	}
+func (h *host) listeners(protocol string) procfs.NetIPSocket {
+	dir := filepath.Join(h.root, "proc")
 	if protocol == "udp" {
-		v4, _ := fs.NetUDP()
-		v6, _ := fs.NetUDP6()
-		return procfs.NetIPSocket(append(v4, v6...))
+		return proctree.UDPSockets(dir)
 	}
-	v4, _ := fs.NetTCP()  //nolint:staticcheck // netlink needs the module tcp_diag, which may be missing
-	v6, _ := fs.NetTCP6() //nolint:staticcheck // the same
-	for _, s := range append(v4, v6...) {
-		if s.St == tcpListen {
+	all, _ := proctree.TCPSockets(dir) // some may be missing
+	var found procfs.NetIPSocket
+	for _, s := range all {
+		if s.St == unix.BPF_TCP_LISTEN {
 			found = append(found, s)
 		}
 	}

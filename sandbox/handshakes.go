@@ -6,9 +6,10 @@ import (
 	"net/netip"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/ovnd/ovnd/internal/proc/proctree"
 	"github.com/ovnd/ovnd/internal/wait/backoff"
-	"github.com/ovnd/ovnd/sandbox/internal/sys"
 )
 
 // A server that closes its listener resets the connections that it has not accepted, and most
@@ -64,7 +65,7 @@ func (h *Handshakes) pending(now time.Time) (pending bool) {
 	sockets, _ := proctree.TCPSockets(h.dir) // none if the shim has ended
 	listening := make(map[uint64]bool)
 	for _, s := range sockets {
-		if s.St == sys.TCPListen {
+		if s.St == unix.BPF_TCP_LISTEN {
 			listening[s.LocalPort] = true
 			pending = pending || s.RxQueue > 0 // of a listener: connections to accept
 		}
@@ -75,9 +76,9 @@ func (h *Handshakes) pending(now time.Time) (pending bool) {
 			continue
 		}
 		switch s.St {
-		case sys.TCPSynReceived:
+		case unix.BPF_TCP_SYN_RECV:
 			pending = true
-		case sys.TCPEstablished:
+		case unix.BPF_TCP_ESTABLISHED:
 			client, _ := netip.AddrFromSlice(s.RemAddr) // it has 4 or 16 bytes
 			c := inbound{netip.AddrPortFrom(client, uint16(s.RemPort)), s.LocalPort}
 			since, known := h.opened[c]

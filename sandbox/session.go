@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/internal/proc/budget"
+	"github.com/ovnd/ovnd/internal/proc/proctree"
 	"github.com/ovnd/ovnd/internal/wait/wakeup"
 	"github.com/ovnd/ovnd/sandbox/internal/protocol"
 	"github.com/ovnd/ovnd/sandbox/internal/sys"
@@ -378,7 +379,7 @@ func (s *Session) begin(at time.Time, pidfd int) error {
 	if !s.startedAt.IsZero() || at.IsZero() {
 		return errUnexpected
 	}
-	s.pid, s.startedAt = hostPID(pidfd), at
+	s.pid, s.startedAt = proctree.OfPIDFD(pidfd), at
 	close(s.started)
 	return nil
 }
@@ -404,7 +405,7 @@ func (s *Session) executed(id uint64, pidfd int) error {
 	if wakeup.Closed(p.running) {
 		return errUnexpected
 	}
-	p.pid = hostPID(pidfd)
+	p.pid = proctree.OfPIDFD(pidfd)
 	close(p.running)
 	return nil
 }

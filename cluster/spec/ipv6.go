@@ -42,17 +42,9 @@ func warnIPv6(sw *Swarm, s, current *swarmapi.ServiceSpec) []string {
 
 // warnOldIPv6Nodes names the nodes that do not know the label ovnd.ipv6.
 func warnOldIPv6Nodes(sw *Swarm) (warnings []string) {
-	nodes, _ := sw.Nodes() // without them there is no warning
-	var old, oldManagers []string
-	for _, n := range nodes {
-		if inspect.EngineLabel(n, policy.EngineLabelIPv6) == "true" || n.Description == nil {
-			continue
-		}
-		old = append(old, Hostname(n))
-		if n.Role == swarmapi.NodeRoleManager && isOvnd(n) {
-			oldManagers = append(oldManagers, Hostname(n))
-		}
-	}
+	isOld := func(n *swarmapi.Node) bool { return inspect.EngineLabel(n, policy.EngineLabelIPv6) != "true" }
+	old := sw.nodesWhere(isOld)
+	oldManagers := sw.nodesWhere(func(n *swarmapi.Node) bool { return isOld(n) && n.Role == swarmapi.NodeRoleManager && isOvnd(n) })
 	if len(old) > 0 {
 		warnings = append(warnings, fmt.Sprintf("%s cannot read the label %s, so it has no effect on tasks there: upgrade ovnd there", someNodes(old), policy.LabelIPv6))
 	}

@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/cluster/internal/inspect"
+	"github.com/ovnd/ovnd/internal/text/printable"
 )
 
 // Engine labels that every ovnd node has.
@@ -118,10 +119,4 @@ func someNodes(names []string) string {
 }
 
 // firstNames lists the first names, and the number of the others.
-func firstNames(names []string) string {
-	const most = 3
-	if len(names) > most {
-		return fmt.Sprintf("%s and %d more", strings.Join(names[:most], ", "), len(names)-most)
-	}
-	return strings.Join(names, ", ")
-}
+func firstNames(names []string) string { return printable.FirstNames(names, 3) }

@@ -120,19 +120,9 @@ func warnUnlimited(s *swarmapi.ServiceSpec, p ruledPort) (texts []string) {
 
 // warnOpenNodes names the nodes that let everybody in at a limited port.
 func warnOpenNodes(sw *Swarm, service string, p ruledPort) (texts []string) {
-	nodes, _ := sw.Nodes() // without them there is no warning
-	var open, managers []string
-	for _, n := range nodes {
-		if inspect.EngineLabel(n, LabelRulesVersion) != "" || n.Description == nil {
-			continue
-		}
-		if !p.hostMode || EnforcesRules(n) { // other nodes get no task
-			open = append(open, Hostname(n))
-		}
-		if n.Role == swarmapi.NodeRoleManager && EnforcesRules(n) {
-			managers = append(managers, Hostname(n))
-		}
-	}
+	isOld := func(n *swarmapi.Node) bool { return inspect.EngineLabel(n, LabelRulesVersion) == "" }
+	open := sw.nodesWhere(func(n *swarmapi.Node) bool { return isOld(n) && (!p.hostMode || EnforcesRules(n)) }) // other nodes get no task
+	managers := sw.nodesWhere(func(n *swarmapi.Node) bool { return isOld(n) && n.Role == swarmapi.NodeRoleManager && EnforcesRules(n) })
 	if len(open) > 0 {
 		texts = append(texts, fmt.Sprintf("%s cannot apply rules to published ports, so everybody reaches port %s of service %s there: "+
 			"upgrade ovnd there, or close the published port in a firewall", someNodes(open), p.target, service))

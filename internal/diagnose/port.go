@@ -12,6 +12,7 @@ import (
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/proxy/listeners"
+	"github.com/ovnd/ovnd/internal/text/printable"
 )
 
 // port returns the destination's port as the user writes it.
@@ -142,7 +143,7 @@ func openPorts(ports Ports, at netip.Addr) string {
 			open = append(open, portText(s.Protocol, s.Addr.Port()))
 		}
 	}
-	return listUpTo(slices.Compact(open), maxChoices)
+	return printable.FirstNames(slices.Compact(open), maxChoices)
 }
 
 // explainOutsidePort explains the best attempt at an address outside the source's networks.

@@ -73,17 +73,10 @@ func networks(names []string) string {
 	case 1:
 		return "network " + names[0]
 	}
-	return "networks " + listUpTo(names, maxChoices)
+	return "networks " + printable.FirstNames(names, maxChoices)
 }
 
-func list(words []string) string { return listUpTo(words, maxListed) }
-
-func listUpTo(words []string, limit int) string {
-	if len(words) > limit {
-		return fmt.Sprintf("%s and %d more", strings.Join(words[:limit], ", "), len(words)-limit)
-	}
-	return strings.Join(words, ", ")
-}
+func list(words []string) string { return printable.FirstNames(words, maxListed) }
 
 func firstOf(words []string) []string { return words[:min(len(words), maxListed)] }
 

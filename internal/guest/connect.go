@@ -11,6 +11,7 @@ import (
 	cerrdefs "github.com/containerd/errdefs"
 
 	"github.com/ovnd/ovnd/internal/guest/wire"
+	"github.com/ovnd/ovnd/internal/proxy/eyeballs"
 	"github.com/ovnd/ovnd/internal/proxy/liveness"
 	"github.com/ovnd/ovnd/internal/wait/backoff"
 )
@@ -146,7 +147,7 @@ var errNotSaved = errors.New("choose another state directory")
 
 // open returns a connection on which one of some managers has welcomed the guest. hasLink is as in [wire.Hello].
 func (c *Client) open(ctx context.Context, managers []string, hasLink bool) (*session, error) {
-	conn, err := firstOf(ctx, managers, c.dial)
+	conn, err := eyeballs.FirstOf(ctx, managers, c.dial)
 	if err != nil {
 		return nil, liveness.Classify(err)
 	}

@@ -5,7 +5,6 @@ import (
 	"context"
 	"crypto/tls"
 	"fmt"
-	"io"
 	"net"
 	"net/netip"
 	"strings"
@@ -37,15 +36,6 @@ type managerConn struct {
 	direct    bool // not via a proxy
 	handshake time.Duration
 	distance  time.Duration // the round trip, without the manager's load if the kernel knows it
-}
-
-// firstOf returns the first connection that dial makes to one of the addresses, which it tries in order.
-func firstOf[A any, C io.Closer](ctx context.Context, addrs []A, dial func(context.Context, A) (C, error)) (C, error) {
-	ways := make([]eyeballs.Way[C], len(addrs))
-	for i, addr := range addrs {
-		ways[i] = func(ctx context.Context) (C, error) { return dial(ctx, addr) }
-	}
-	return eyeballs.First(ctx, ways...)
 }
 
 // dial connects to a manager that proves the invitation's key.
@@ -97,7 +87,7 @@ func dialDirect(ctx context.Context, addr string) (net.Conn, error) {
 	}
 	dialer := liveness.Dialer()
 	dialer.KeepAlive = -1 // the link has its own keep-alives
-	return firstOf(ctx, ips, func(ctx context.Context, ip netip.Addr) (net.Conn, error) {
+	return eyeballs.FirstOf(ctx, ips, func(ctx context.Context, ip netip.Addr) (net.Conn, error) {
 		conn, err := dialer.DialContext(ctx, "tcp", net.JoinHostPort(ip.Unmap().String(), port))
 		return directConn{conn}, err
 	})

@@ -13,6 +13,7 @@ import (
 	cerrdefs "github.com/containerd/errdefs"
 
 	"github.com/ovnd/ovnd/internal/guest/wire"
+	"github.com/ovnd/ovnd/internal/proxy/eyeballs"
 	"github.com/ovnd/ovnd/internal/wait/backoff"
 )
 
@@ -73,7 +74,7 @@ func (c *Client) askToRenew(ctx context.Context, t *wire.Token, services []strin
 		return nil, cmp.Or(err, ErrJoinAnew)
 	}
 	s := c.ready.Load()
-	conn, err := firstOf(ctx, c.renewalAddrs(s, t), func(ctx context.Context, addr string) (*managerConn, error) { return c.dialWith(ctx, addr, config) })
+	conn, err := eyeballs.FirstOf(ctx, c.renewalAddrs(s, t), func(ctx context.Context, addr string) (*managerConn, error) { return c.dialWith(ctx, addr, config) })
 	if err != nil {
 		return nil, noManager(err)
 	}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/internal/guest/wire"
+	"github.com/ovnd/ovnd/internal/proxy/eyeballs"
 	"github.com/ovnd/ovnd/internal/wait/backoff"
 )
 
@@ -139,7 +140,7 @@ func (s *session) nextLook(settled bool) <-chan time.Time {
 // findLeader returns another manager that has a leader while the session's own has none, or "". So an election moves
 // nobody: it ends on all managers at about the same time.
 func (s *session) findLeader() string {
-	found, err := firstOf(s.ctx, s.otherManagers(), s.c.askForLeader)
+	found, err := eyeballs.FirstOf(s.ctx, s.otherManagers(), s.c.askForLeader)
 	if err != nil || !backoff.Sleep(s.ctx, leaderLag) || !s.noLeader.Load() {
 		return ""
 	}

@@ -4,9 +4,10 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 
 	"github.com/moby/moby/api/types/swarm"
+
+	"github.com/ovnd/ovnd/internal/text/printable"
 )
 
 // EngineLabelKeyRotation is "true" on nodes that, as the leader, replace the swarm's keys after the removal of a node.
@@ -57,8 +58,5 @@ func KeyWait(awaited map[string]string) (cause, remedy string) {
 
 func listNodes(names []string) string {
 	slices.Sort(names)
-	if more := len(names) - maxNamedNodes; more > 0 {
-		return fmt.Sprintf("%s and %d more", strings.Join(names[:maxNamedNodes], ", "), more)
-	}
-	return strings.Join(names, ", ")
+	return printable.FirstNames(names, maxNamedNodes)
 }

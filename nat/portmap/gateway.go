@@ -12,6 +12,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/ovnd/ovnd/internal/host/netmon"
 	"github.com/ovnd/ovnd/internal/host/subnets"
 )
 
@@ -37,7 +38,7 @@ func findPath(cfg Config) (path, error) {
 	}
 	if p.local.IsUnspecified() {
 		var err error
-		if p.local, err = addrTowards(p.gateway); err != nil {
+		if p.local, err = netmon.AddrTowards(netip.AddrPortFrom(p.gateway, controlPort).String()); err != nil {
 			return path{}, err
 		}
 	}
@@ -53,17 +54,6 @@ var Shared = subnets.Shared
 
 // behindNAT reports whether addr is an address that home and provider NAT use.
 func behindNAT(addr netip.Addr) bool { return addr.IsPrivate() || Shared.Contains(addr) }
-
-// addrTowards returns the local address of packets to dst. Connecting a UDP socket
-// asks the routing table and sends nothing.
-func addrTowards(dst netip.Addr) (netip.Addr, error) {
-	conn, err := net.DialUDP("udp4", nil, net.UDPAddrFromAddrPort(netip.AddrPortFrom(dst, controlPort)))
-	if err != nil {
-		return netip.Addr{}, err
-	}
-	defer conn.Close()
-	return conn.LocalAddr().(*net.UDPAddr).AddrPort().Addr().Unmap(), nil
-}
 
 // gatewayFor returns the gateway of the best default route, among those through the interface
 // that has the address local. All interfaces count if local is 0.0.0.0.

@@ -42,14 +42,10 @@ func (o *opened) Close() error { return o.stream.Close() }
 // open connects to a relay by the first of its addresses (host:port) at which a node of the swarm
 // answers: directly, or via the proxy that the environment names for that address.
 func (d dialer) open(ctx context.Context, addrs ...string) (*opened, error) {
-	ways := make([]eyeballs.Way[*opened], len(addrs))
-	for i, addr := range addrs {
-		ways[i] = func(ctx context.Context) (*opened, error) {
-			return connect.Handshake(ctx, addr, func(ctx context.Context) (net.Conn, error) { return d.dialDirect(ctx, addr) }, d.handshake)
-		}
-	}
 	// Only the winner says hello: the relay sends by a node's newest connection.
-	o, err := eyeballs.First(ctx, ways...)
+	o, err := eyeballs.FirstOf(ctx, addrs, func(ctx context.Context, addr string) (*opened, error) {
+		return connect.Handshake(ctx, addr, func(ctx context.Context) (net.Conn, error) { return d.dialDirect(ctx, addr) }, d.handshake)
+	})
 	if err != nil {
 		return nil, liveness.Classify(err)
 	}

@@ -10,7 +10,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/ovnd/ovnd/internal/disk/statedir"
+	"github.com/ovnd/ovnd/internal/disk/inode"
 )
 
 // tmpfilesDirs have the rules of systemd-tmpfiles, tmpfiles.d(5). A file hides those of the
@@ -101,7 +101,7 @@ func parseTmpfilesLine(line string) (pattern, age string, ok bool) {
 // waits for its own lock there.
 func (f *Folders) preventCleanup() {
 	for i, path := range [...]string{f.StateDir, f.ImageDir} {
-		if statedir.SameFile(path, f.RuntimeDir) {
+		if inode.SameFile(path, f.RuntimeDir) {
 			continue
 		}
 		if dir, err := os.Open(path); err == nil {

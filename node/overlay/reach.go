@@ -95,14 +95,10 @@ func (n reachProbe) Possible(o relay.Observation) bool {
 func (n reachProbe) ask(ctx context.Context) (answer, error) {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
-	ways := make([]eyeballs.Way[answer], len(n.Managers))
-	for i, manager := range n.Managers {
-		ways[i] = func(ctx context.Context) (answer, error) {
-			o, err := relay.Ask(ctx, relay.Ways(manager), n.Credentials, nil)
-			return answer{manager, o}, err
-		}
-	}
-	return eyeballs.First(ctx, ways...)
+	return eyeballs.FirstOf(ctx, n.Managers, func(ctx context.Context, manager string) (answer, error) {
+		o, err := relay.Ask(ctx, relay.Ways(manager), n.Credentials, nil)
+		return answer{manager, o}, err
+	})
 }
 
 // dialBack listens on the node's ports while a manager sends a nonce to each.

@@ -5,6 +5,8 @@ import (
 	"slices"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/internal/flow/flowlog"
 	"github.com/ovnd/ovnd/internal/flow/flowtrack"
@@ -16,9 +18,6 @@ import (
 // may refuse packets from an address without an owner. With sandbox.DrainTimeout it has to stay well below
 // KillTimeout.
 const faultLinger = 3 * time.Second
-
-// tcpSynSent is TCP_SYN_SENT of the kernel's include/net/tcp_states.h.
-const tcpSynSent = 2
 
 // A faultSandbox implements [fault.Sandbox] for a task. It does not use the task's mutex.
 type faultSandbox struct{ task *Task }
@@ -35,7 +34,7 @@ func (s faultSandbox) LookedUp(addr netip.Addr, match func(name string) bool) bo
 }
 
 func (s faultSandbox) Connections() []flowtrack.Flow {
-	flows, err := connectionsOf(int(s.task.netPID.Load()), func(state uint64) bool { return state != tcpTimeWait && state != tcpSynSent })
+	flows, err := connectionsOf(int(s.task.netPID.Load()), func(state uint64) bool { return state != unix.BPF_TCP_TIME_WAIT && state != unix.BPF_TCP_SYN_SENT })
 	if !s.task.hasEnded() {
 		s.task.warn("list its connections: a fault may leave idle ones open", err)
 	}

@@ -3,6 +3,8 @@ package workload
 import (
 	"slices"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/ovnd/ovnd/internal/flow/flowlog"
 	"github.com/ovnd/ovnd/internal/flow/flowtrack"
 )
@@ -27,7 +29,7 @@ func (t *Task) meterLocked(in *networkInterface) *flowlog.Meter {
 	if m == nil || !reconnects {
 		return m
 	}
-	open, err := connectionsOf(int(t.netPID.Load()), func(state uint64) bool { return state == tcpEstablished })
+	open, err := connectionsOf(int(t.netPID.Load()), func(state uint64) bool { return state == unix.BPF_TCP_ESTABLISHED })
 	t.warn("list its connections: the flow log may not know who opened them", err)
 	m.Resume(slices.DeleteFunc(open, func(f flowtrack.Flow) bool { return in.hidden || !in.Addrs[0].Contains(f.Remote.Addr()) }))
 	return m

@@ -8,6 +8,8 @@ import (
 	"strings"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/ovnd/ovnd/internal/flow/flowtrack"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/packet/ip6"
@@ -32,9 +34,6 @@ const (
 // its addresses, and gossip keeps those that it has given up for five.
 var restartRounds = [...]time.Duration{time.Second, 3 * time.Second, 7 * time.Second, 15 * time.Second}
 
-// tcpSynReceived is TCP_SYN_RECV of the kernel's include/net/tcp_states.h.
-const tcpSynReceived = 3
-
 // openConnections returns the task's connections, except those in some states. It does not take the mutex.
 func (t *Task) openConnections(except ...uint64) []flowtrack.Flow {
 	flows, _ := connectionsOf(int(t.netPID.Load()), func(state uint64) bool { return !slices.Contains(except, state) }) // the task may have ended
@@ -50,7 +49,7 @@ func (t *Task) abortConnections(m *overlay.Membership, match func(local, remote 
 	defer cancel()
 	wait := backoff.New(firstAbortWait, lastAbortWait)
 	for attempt := 0; ; attempt++ {
-		flows := slices.DeleteFunc(t.openConnections(tcpTimeWait), func(f flowtrack.Flow) bool { return !match(f.Local.Addr(), f.Remote.Addr()) })
+		flows := slices.DeleteFunc(t.openConnections(unix.BPF_TCP_TIME_WAIT), func(f flowtrack.Flow) bool { return !match(f.Local.Addr(), f.Remote.Addr()) })
 		if m.Switch().ProbeConnections(ctx, t.host, flows, attempt) == 0 || !wait.Wait(ctx) {
 			return done
 		}
@@ -83,7 +82,7 @@ func (t *Task) probeConnections() {
 	ctx, cancel := context.WithTimeout(context.Background(), probePause+abortTimeout)
 	defer cancel()
 	probe := func(attempt int) int {
-		flows := t.openConnections(tcpTimeWait, tcpSynSent, tcpSynReceived) // a handshake would answer with a reset
+		flows := t.openConnections(unix.BPF_TCP_TIME_WAIT, unix.BPF_TCP_SYN_SENT, unix.BPF_TCP_SYN_RECV) // a handshake would answer with a reset
 		return t.currentMembership().Switch().ProbeConnections(ctx, t.host, flows, attempt)
 	}
 	if probe(0) > 0 && backoff.Sleep(ctx, probePause) && !t.hasEnded() {
@@ -116,7 +115,7 @@ func (t *Task) hasDeviceOn(networkID string) bool {
 // resetForgotten is one round for one task. A probe does no harm to a connection that is alive.
 func (t *Task) resetForgotten(before, now *directory.Snapshot, vtep netip.Addr) {
 	m := t.currentMembership()
-	flows := slices.DeleteFunc(t.openConnections(tcpTimeWait, tcpSynSent, tcpSynReceived), func(f flowtrack.Flow) bool {
+	flows := slices.DeleteFunc(t.openConnections(unix.BPF_TCP_TIME_WAIT, unix.BPF_TCP_SYN_SENT, unix.BPF_TCP_SYN_RECV), func(f flowtrack.Flow) bool {
 		ep := now.Endpoints.At(f.Remote.Addr()) // a VIP or a client of a published port may stand for any node
 		return ep != nil && ep.VTEP != vtep
 	})

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/prometheus/procfs"
+	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/encap"
@@ -14,12 +15,6 @@ import (
 	"github.com/ovnd/ovnd/internal/flow/firewall"
 	"github.com/ovnd/ovnd/internal/policy"
 	"github.com/ovnd/ovnd/internal/proc/proctree"
-)
-
-// States of sockets, as in the kernel's include/net/tcp_states.h. A connected UDP socket is established.
-const (
-	tcpEstablished = 1
-	tcpTimeWait    = 6
 )
 
 // firstEphemeral is the lowest port that Linux gives to a client by default.
@@ -98,7 +93,7 @@ func (t *Task) ObeyRulesOf(serviceID, name string, labels map[string]string) {
 
 // connections returns the open connections of the task's sandbox.
 func (t *Task) connections() []firewall.Flow {
-	flows, err := connectionsOf(int(t.netPID.Load()), func(state uint64) bool { return state != tcpTimeWait })
+	flows, err := connectionsOf(int(t.netPID.Load()), func(state uint64) bool { return state != unix.BPF_TCP_TIME_WAIT })
 	if !t.hasEnded() {
 		t.warn("list its connections: new rules may leave them open", err)
 	}

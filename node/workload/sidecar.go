@@ -13,6 +13,8 @@ import (
 	"strings"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/discovery/resolver"
@@ -173,7 +175,7 @@ func (t *Task) hasConnections() bool {
 		if h, ok := in.port.(*overlay.StackHost); ok {
 			return len(h.Connections()) > 0
 		}
-		flows, _ := connectionsOf(os.Getpid(), func(state uint64) bool { return state != tcpTimeWait }) // unknown counts as none
+		flows, _ := connectionsOf(os.Getpid(), func(state uint64) bool { return state != unix.BPF_TCP_TIME_WAIT }) // unknown counts as none
 		return slices.ContainsFunc(flows, func(f firewall.Flow) bool { return f.Local.Addr() == in.addr() })
 	})
 }

@@ -13,6 +13,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/ovnd/ovnd/internal/disk/inode"
 	"github.com/ovnd/ovnd/sandbox/container/launch"
 )
 
@@ -68,7 +69,7 @@ func (c *Command) openNamespaces() (err error) {
 	c.user = open("user")
 	c.mounts = open("mnt")
 	c.processes = open("pid")
-	if path := fmt.Sprintf("/proc/%d/ns/cgroup", c.PID); exists(path) && !sameFile(path, "/proc/self/ns/cgroup") {
+	if path := fmt.Sprintf("/proc/%d/ns/cgroup", c.PID); exists(path) && !inode.SameFile(path, "/proc/self/ns/cgroup") {
 		c.cgroups = open("cgroup")
 	}
 	if err == nil {

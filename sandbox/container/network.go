@@ -6,12 +6,13 @@ import (
 	"os"
 	"os/exec"
 	"runtime"
-	"strings"
 	"syscall"
 
 	"golang.org/x/sys/unix"
 	"kernel.org/pub/linux/libs/security/libcap/psx"
 
+	"github.com/ovnd/ovnd/internal/disk/inode"
+	"github.com/ovnd/ovnd/internal/proc/proctree"
 	"github.com/ovnd/ovnd/sandbox/container/launch"
 )
 
@@ -64,28 +65,11 @@ func newNamespace(ids *IDs, flags uintptr, name string) (*os.File, error) {
 		_ = cmd.Wait() // killed
 		_ = unix.Close(pidfd)
 	}()
-	dir, err := procDir(pidfd)
-	if err != nil {
-		return nil, err
-	}
+	dir := proctree.Dir(proctree.OfPIDFD(pidfd)) // /proc may still be the machine's, which has other process IDs
 	if err := writeIDFiles(dir, commandIDs(ids)); err != nil {
 		return nil, fmt.Errorf("map the IDs of the container's commands: %w", err)
 	}
 	return os.Open(dir + "/ns/" + name)
-}
-
-// procDir returns a process's directory in /proc. That may still be the machine's, which has other process IDs.
-func procDir(pidfd int) (string, error) {
-	info, err := os.ReadFile(fmt.Sprintf("/proc/self/fdinfo/%d", pidfd))
-	if err != nil {
-		return "", err
-	}
-	for line := range strings.Lines(string(info)) {
-		if pid, ok := strings.CutPrefix(line, "Pid:"); ok {
-			return "/proc/" + strings.TrimSpace(pid), nil
-		}
-	}
-	return "", errors.New("the kernel does not show the process of a pidfd")
 }
 
 // commandIDs returns the files that make this process's user the root of a new user namespace, with ids if they are not nil.
@@ -108,7 +92,7 @@ func networkOwner() (*os.File, error) {
 	if errors.Is(err, unix.EPERM) { // it is outside of this process's user namespace
 		return nil, nil
 	}
-	if err == nil && sameFile(descriptorPath(owner), "/proc/self/ns/user") {
+	if err == nil && inode.SameFile(descriptorPath(owner), "/proc/self/ns/user") {
 		return nil, owner.Close()
 	}
 	return owner, err

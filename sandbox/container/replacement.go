@@ -13,6 +13,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/ovnd/ovnd/internal/disk/inode"
 	"github.com/ovnd/ovnd/internal/imagefs/layers"
 	"github.com/ovnd/ovnd/internal/imagefs/owners"
 	"github.com/ovnd/ovnd/sandbox/container/launch"
@@ -86,22 +87,13 @@ func openSelf(dir string) (detached, error) {
 	if err != nil {
 		return detached{}, err
 	}
-	if !sameFile(path, "/proc/self/exe") {
+	if !inode.SameFile(path, "/proc/self/exe") {
 		path = filepath.Join(dir, "stand-in")
 		if err := errors.Join(os.MkdirAll(dir, 0o755), copyProgram("/proc/self/exe", path)); err != nil {
 			return detached{}, err
 		}
 	}
 	return openDetached(programName, path)
-}
-
-func sameFile(a, b string) bool {
-	sa, err := os.Stat(a)
-	if err != nil {
-		return false
-	}
-	sb, err := os.Stat(b)
-	return err == nil && os.SameFile(sa, sb)
 }
 
 func copyProgram(from, to string) error {

@@ -118,7 +118,7 @@ func (r *Root) Mount() error {
 	}
 	private := r.privateEntries()
 	sources, err := openSources(r.Mounts)
-	defer closeAll(sources)
+	defer sys.CloseFDs(sources)
 	if err != nil {
 		return err
 	}
@@ -140,7 +140,7 @@ func (r *Root) Mount() error {
 		return err
 	}
 	files, err := r.writeFiles() // before a mount may cover /dev
-	defer closeAll(files)
+	defer sys.CloseFDs(files)
 	if err != nil {
 		return err
 	}
@@ -192,7 +192,7 @@ func (r *Root) adaptToOneUser(programs *replacements) error {
 func (r *Root) MountFiles() error {
 	private := r.privateEntries()
 	sources, err := openSources(r.Mounts)
-	defer closeAll(sources)
+	defer sys.CloseFDs(sources)
 	if err != nil {
 		return err
 	}
@@ -300,14 +300,6 @@ func (m *Mount) openSource() (int, error) {
 	}
 	defer unix.Close(fd) //nolint:errcheck // only a place
 	return unix.OpenTree(fd, "", flags|unix.AT_EMPTY_PATH)
-}
-
-func closeAll(fds []int) {
-	for _, fd := range fds {
-		if fd >= 0 {
-			_ = unix.Close(fd)
-		}
-	}
 }
 
 // attachMounts mounts the sources of r.Mounts at their targets.

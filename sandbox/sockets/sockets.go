@@ -24,6 +24,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/internal/proc/budget"
+	"github.com/ovnd/ovnd/sandbox/internal/sys"
 )
 
 const (
@@ -220,7 +221,7 @@ func (p *Pool) Add(fds []int) error {
 	for _, fd := range fds {
 		if err := prepare(fd); err != nil {
 			p.Fail(ErrNone)
-			closeAll(fds)
+			sys.CloseFDs(fds)
 			return fmt.Errorf("socket of another namespace: %w", err)
 		}
 	}
@@ -232,7 +233,7 @@ func (p *Pool) add(fds []int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.err != nil {
-		closeAll(fds)
+		sys.CloseFDs(fds)
 		return
 	}
 	limit, before := budget.Published.Limit(), len(p.free)
@@ -268,7 +269,7 @@ func (p *Pool) wakeLocked() {
 func (p *Pool) closeFree() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	closeAll(p.free)
+	sys.CloseFDs(p.free)
 	p.free = nil
 }
 
@@ -279,7 +280,7 @@ func (p *Pool) Fail(err error) {
 	if p.err == nil {
 		p.err = err
 	}
-	closeAll(p.free)
+	sys.CloseFDs(p.free)
 	p.free = nil
 	p.wakeLocked()
 }
@@ -301,10 +302,4 @@ func prepare(fd int) error {
 		}
 	}
 	return nil
-}
-
-func closeAll(fds []int) {
-	for _, fd := range fds {
-		_ = unix.Close(fd)
-	}
 }

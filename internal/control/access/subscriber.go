@@ -125,14 +125,10 @@ func (s *Subscriber) subscribe(ctx context.Context) (*subscription, error) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, messageTimeout)
 	defer cancel()
-	ways := make([]eyeballs.Way[*subscription], len(addrs))
-	for i, j := range rand.Perm(len(addrs)) {
-		dial := func(ctx context.Context) (net.Conn, error) { return liveness.Dial(ctx, addrs[j]) }
-		ways[i] = func(ctx context.Context) (*subscription, error) {
-			return connect.Handshake(ctx, addrs[j], dial, s.handshake)
-		}
-	}
-	return eyeballs.First(ctx, ways...)
+	return eyeballs.FirstOf(ctx, rand.Perm(len(addrs)), func(ctx context.Context, i int) (*subscription, error) {
+		dial := func(ctx context.Context) (net.Conn, error) { return liveness.Dial(ctx, addrs[i]) }
+		return connect.Handshake(ctx, addrs[i], dial, s.handshake)
+	})
 }
 
 func (s *Subscriber) handshake(ctx context.Context, conn net.Conn) (*subscription, error) {

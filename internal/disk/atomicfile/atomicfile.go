@@ -14,6 +14,8 @@ import (
 	"os"
 	"path/filepath"
 	"syscall"
+
+	"github.com/ovnd/ovnd/internal/disk/inode"
 )
 
 // TempSuffix ends the name of a file while it is written. The name is always the same, so crashes
@@ -132,7 +134,7 @@ func MkdirAll(dir string, mode fs.FileMode) error {
 // MkdirWith is [MkdirAll] with another function that creates the directories.
 func MkdirWith(dir string, mkdirAll func(string) error) error {
 	var parents []string // of the missing directories
-	for at := dir; !IsTemporary(dir) && !exists(at) && at != filepath.Dir(at); at = filepath.Dir(at) {
+	for at := dir; !IsTemporary(dir) && !inode.Exists(at) && at != filepath.Dir(at); at = filepath.Dir(at) {
 		parents = append(parents, filepath.Dir(at))
 	}
 	err := mkdirAll(dir)
@@ -140,11 +142,6 @@ func MkdirWith(dir string, mkdirAll func(string) error) error {
 		err = cmp.Or(err, Sync(parent))
 	}
 	return err
-}
-
-func exists(path string) bool {
-	_, err := os.Lstat(path)
-	return err == nil
 }
 
 // IsDiskFull reports whether err is due to a full disk or quota.

@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/ovnd/ovnd/internal/disk/inode"
 	"github.com/ovnd/ovnd/internal/disk/stall"
 )
 
@@ -46,12 +47,12 @@ func Update(path string, data []byte, write func(string, []byte) error, patience
 
 func (u *update) try(patience time.Duration, isRetry bool) error {
 	err := u.guard.Do(patience, func() (err error) {
-		wasRemoved := isRetry && !exists(u.path)
+		wasRemoved := isRetry && !inode.Exists(u.path)
 		if postponed.latest(u.path) == u && !wasRemoved {
 			err = u.write()
 		}
 		// A retry could not tell a file that was never created from a removed one, which must not come back.
-		if err == nil || !exists(u.path) {
+		if err == nil || !inode.Exists(u.path) {
 			postponed.forget(u)
 		}
 		return err

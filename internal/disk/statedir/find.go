@@ -7,6 +7,8 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+
+	"github.com/ovnd/ovnd/internal/disk/inode"
 )
 
 // Find returns the entries of any directory that ovnd has stored there, or only dir if they all are ovnd's. It knows
@@ -21,11 +23,11 @@ func Find(dir string) (own []string) {
 		} else if ok {
 			kinds = append(kinds, kind)
 		}
-		if exists(pathsIn(dir, dir).APISocket) {
+		if inode.Exists(pathsIn(dir, dir).APISocket) {
 			kinds = append(kinds, Run)
 		}
 	}
-	if exists(LockFile.In(dir)) && isUsed(dir) {
+	if inode.Exists(LockFile.In(dir)) && isUsed(dir) {
 		kinds = append(kinds, Root)
 	}
 	for _, kind := range kinds {
@@ -45,7 +47,7 @@ func Find(dir string) (own []string) {
 // isUsed is [IsNode] without the directories that have only a lock file, which any project may have.
 func isUsed(dir string) bool {
 	isMark := func(e Entry) bool { return hasContent(e.In(dir)) && beginsWith(e.In(dir), marks[e]) }
-	return hasMarks(dir) && slices.ContainsFunc(slices.Collect(maps.Keys(marks)), isMark) || IsNode(dir) && (exists(Log.In(dir)) || beginsWith(Options.In(dir), otherFiles[Options]))
+	return hasMarks(dir) && slices.ContainsFunc(slices.Collect(maps.Keys(marks)), isMark) || IsNode(dir) && (inode.Exists(Log.In(dir)) || beginsWith(Options.In(dir), otherFiles[Options]))
 }
 
 // hasContent reports whether a tree has anything but directories and empty files.
@@ -57,9 +59,4 @@ func hasContent(root string) (found bool) {
 		return nil
 	})
 	return found
-}
-
-func exists(file string) bool {
-	_, err := os.Lstat(file)
-	return err == nil
 }

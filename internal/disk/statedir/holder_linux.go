@@ -9,6 +9,8 @@ import (
 	"strconv"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/ovnd/ovnd/internal/disk/inode"
 )
 
 // Holder returns a pidfd of the daemon, even if its sockets are gone. The caller closes it. The
@@ -30,12 +32,5 @@ func (p Paths) Holder() (pidfd, pid int, err error) {
 // hasOpen reports whether a process has the file at path open.
 func hasOpen(pid int, path string) bool {
 	open, _ := filepath.Glob(filepath.Join("/proc", strconv.Itoa(pid), "fd", "*"))
-	return slices.ContainsFunc(open, func(fd string) bool { return SameFile(fd, path) })
-}
-
-// SameFile reports whether both paths lead to one file or directory.
-func SameFile(a, b string) bool {
-	infoA, errA := os.Stat(a)
-	infoB, errB := os.Stat(b)
-	return errA == nil && errB == nil && os.SameFile(infoA, infoB)
+	return slices.ContainsFunc(open, func(fd string) bool { return inode.SameFile(fd, path) })
 }

@@ -12,6 +12,7 @@ import (
 	"syscall"
 
 	"github.com/ovnd/ovnd/internal/disk/atomicfile"
+	"github.com/ovnd/ovnd/internal/disk/inode"
 )
 
 // An Entry is a file or directory of ovnd, by its name in the state directory.
@@ -139,7 +140,7 @@ const OwnerFile = "owner"
 
 func isTemporarySwarm(dir string) bool {
 	command := strings.Split(filepath.Base(dir), "-")[1]
-	return slices.Contains([]string{"test", "demo", "doctor"}, command) && exists(filepath.Join(dir, OwnerFile))
+	return slices.Contains([]string{"test", "demo", "doctor"}, command) && inode.Exists(filepath.Join(dir, OwnerFile))
 }
 
 // ProgramLink is the target of the links in [CLIPlugins].

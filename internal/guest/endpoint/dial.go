@@ -72,13 +72,9 @@ func (e *Endpoint) dialTarget(ctx context.Context, network string, t Target, por
 // dialInside connects from a host to the first address that answers. If a rule refuses the connection, the
 // error names that rule.
 func dialInside(ctx context.Context, h Host, network string, addrs []netip.Addr, port uint16) (net.Conn, error) {
-	ways := make([]eyeballs.Way[net.Conn], len(addrs))
-	for i, addr := range addrs {
-		ways[i] = func(ctx context.Context) (net.Conn, error) {
-			return h.DialContext(ctx, network, netip.AddrPortFrom(addr, port))
-		}
-	}
-	c, err := eyeballs.First(ctx, ways...)
+	c, err := eyeballs.FirstOf(ctx, addrs, func(ctx context.Context, addr netip.Addr) (net.Conn, error) {
+		return h.DialContext(ctx, network, netip.AddrPortFrom(addr, port))
+	})
 	mayBeDenied := err == nil && network == "udp"
 	if mayBeDenied || neterr.Is(err, syscall.ECONNREFUSED) { // UDP would fail at its first read
 		if denied := Denial(ctx, h, network, netip.AddrPortFrom(addrs[0], port)); denied != nil {

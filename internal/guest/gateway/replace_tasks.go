@@ -29,12 +29,9 @@ func (p *proxy) orTasks(program Dial, store *directory.Store) Dial {
 			return nil, err
 		}
 		first := int(p.turn.Add(1) % uint64(len(tasks)))
-		ways := make([]eyeballs.Way[net.Conn], len(tasks))
-		for i := range ways {
-			to := netip.AddrPortFrom(tasks[(first+i)%len(tasks)].Addr, port)
-			ways[i] = func(ctx context.Context) (net.Conn, error) { return p.stack.Load().DialContext(ctx, network, to) }
-		}
-		return eyeballs.First(ctx, ways...)
+		return eyeballs.FirstOf(ctx, slices.Concat(tasks[first:], tasks[:first]), func(ctx context.Context, task *directory.Endpoint) (net.Conn, error) {
+			return p.stack.Load().DialContext(ctx, network, netip.AddrPortFrom(task.Addr, port))
+		})
 	}
 }
 

@@ -1,6 +1,8 @@
 package proctree
 
 import (
+	"fmt"
+	"os"
 	"slices"
 	"strings"
 
@@ -64,6 +66,15 @@ func List() (all []Process, err error) {
 		}
 	}
 	return all, err
+}
+
+// OfPIDFD returns the ID under which /proc shows the process of a pidfd, which may differ from the ID in the process's
+// own PID namespace. It returns 0 if the process has ended or pidfd is not a pidfd.
+func OfPIDFD(pidfd int) (pid int) {
+	info, _ := os.ReadFile(fmt.Sprint("/proc/self/fdinfo/", pidfd)) // then it has no such line
+	_, rest, _ := strings.Cut(string(info), "\nPid:")
+	_, _ = fmt.Sscan(rest, &pid)
+	return max(pid, 0) // -1: reaped
 }
 
 // Args returns the command line of a process, or nil if it has ended.

@@ -27,6 +27,15 @@ func First[C io.Closer](ctx context.Context, ways ...Way[C]) (C, error) {
 	return FirstAfter(ctx, HeadStart, ways...)
 }
 
+// FirstOf is [First] for one way of dialing several addresses, which it tries in order.
+func FirstOf[A any, C io.Closer](ctx context.Context, addrs []A, dial func(context.Context, A) (C, error)) (C, error) {
+	ways := make([]Way[C], len(addrs))
+	for i, addr := range addrs {
+		ways[i] = func(ctx context.Context) (C, error) { return dial(ctx, addr) }
+	}
+	return First(ctx, ways...)
+}
+
 // FirstAfter is like First with another head start.
 func FirstAfter[C io.Closer](ctx context.Context, headStart time.Duration, ways ...Way[C]) (C, error) {
 	ctx, cancel := context.WithCancel(ctx)

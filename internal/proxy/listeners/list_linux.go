@@ -7,12 +7,10 @@ import (
 	"os"
 
 	"github.com/prometheus/procfs"
+	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/internal/proc/proctree"
 )
-
-// tcpListen is TCP_LISTEN of include/net/tcp_states.h.
-const tcpListen = 10
 
 // InNamespace returns the sockets of a process's network namespace, all with Own set.
 func InNamespace(pid int) ([]Socket, error) {
@@ -40,7 +38,7 @@ func read(pid int, isOwn func(inode uint64) bool) (sockets []Socket, err error) 
 	}
 	tcp, err := proctree.TCPSockets(proctree.Dir(pid))
 	for _, l := range tcp {
-		if l.St == tcpListen {
+		if l.St == unix.BPF_TCP_LISTEN {
 			add("tcp", l.LocalAddr, l.LocalPort, l.Inode)
 		}
 	}

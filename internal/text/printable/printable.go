@@ -2,6 +2,7 @@
 package printable
 
 import (
+	"fmt"
 	"strings"
 	"unicode"
 )
@@ -18,3 +19,11 @@ func Text(s string) string {
 
 // Cut is like Text for the first limit bytes of s.
 func Cut(s string, limit int) string { return Text(s[:min(len(s), limit)]) }
+
+// FirstNames joins up to limit names with commas, and counts the rest: "a, b and 3 more".
+func FirstNames(names []string, limit int) string {
+	if len(names) > limit {
+		return fmt.Sprintf("%s and %d more", strings.Join(names[:limit], ", "), len(names)-limit)
+	}
+	return strings.Join(names, ", ")
+}

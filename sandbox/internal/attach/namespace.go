@@ -15,6 +15,7 @@ import (
 	"github.com/prometheus/procfs"
 	"golang.org/x/sys/unix"
 
+	"github.com/ovnd/ovnd/internal/disk/inode"
 	"github.com/ovnd/ovnd/internal/wait/backoff"
 	"github.com/ovnd/ovnd/sandbox/internal/protocol"
 )
@@ -72,7 +73,7 @@ func ProcessNamespace(pid int) (*Namespace, error) {
 	}
 	n.process, n.path = os.NewFile(uintptr(pidfd), "process "+strconv.Itoa(pid)), ""
 	conf := filepath.Join(proc, "root", hostResolvConf)
-	n.Servers, n.OwnServers = nameServers(conf), !sharesResolvConf(conf)
+	n.Servers, n.OwnServers = nameServers(conf), !inode.SameFile(conf, hostResolvConf)
 	return n, nil
 }
 
@@ -168,17 +169,6 @@ func (n *Namespace) findOwner() error {
 }
 
 const hostResolvConf = "/etc/resolv.conf"
-
-// sharesResolvConf reports whether the file at path, as another process sees it, is
-// this machine's resolv.conf.
-func sharesResolvConf(path string) bool {
-	its, err := os.Stat(path)
-	if err != nil {
-		return false
-	}
-	own, err := os.Stat(hostResolvConf)
-	return err == nil && os.SameFile(its, own)
-}
 
 func sameFile(f *os.File, path string) (bool, error) {
 	own, err := f.Stat()

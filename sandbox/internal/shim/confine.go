@@ -8,6 +8,8 @@ import (
 	"path/filepath"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/ovnd/ovnd/internal/disk/inode"
 )
 
 // runDir has the sockets of the machine's daemons: container engines, D-Bus, systemd and its resolver, SSH agents.
@@ -38,7 +40,7 @@ func hideSockets(dir, kept string) error {
 			return nil
 		case e.IsDir() && !isRuntimeFiles(path, root.Dev):
 			return fs.SkipDir
-		case e.IsDir(), !isSocket(path), isSameFile(path, kept):
+		case e.IsDir(), !isSocket(path), inode.SameFile(path, kept): // shells name the newest login's agent by a symbolic link
 			return nil
 		}
 		if err := mount(os.DevNull, path, "", unix.MS_BIND, ""); err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -52,13 +54,6 @@ func hideSockets(dir, kept string) error {
 func isSocket(path string) bool {
 	info, err := os.Lstat(path)
 	return err == nil && info.Mode().Type() == fs.ModeSocket
-}
-
-// isSameFile follows symbolic links, by which shells name the agent of the newest login.
-func isSameFile(a, b string) bool {
-	one, errA := os.Stat(a)
-	other, errB := os.Stat(b)
-	return errA == nil && errB == nil && os.SameFile(one, other)
 }
 
 // isRuntimeFiles reports whether a directory is on the device of /run, or in memory.

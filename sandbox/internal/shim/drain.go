@@ -36,7 +36,7 @@ const (
 )
 
 // unfinished are the states of TCP sockets that still have to deliver data or their FIN.
-var unfinished = map[uint64]bool{sys.TCPFinWait1: true, sys.TCPLastAck: true, sys.TCPClosing: true}
+var unfinished = map[uint64]bool{unix.BPF_TCP_FIN_WAIT1: true, unix.BPF_TCP_LAST_ACK: true, unix.BPF_TCP_CLOSING: true}
 
 // A backlog is the data that programs of a sandbox have sent and the kernel has not
 // delivered yet.

@@ -21,6 +21,7 @@ import (
 
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/tokenarg"
+	"github.com/ovnd/ovnd/internal/disk/inode"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
 	"github.com/ovnd/ovnd/internal/guest"
 	"github.com/ovnd/ovnd/internal/host/envproxy"
@@ -56,7 +57,7 @@ func Upgrade(ctx context.Context, paths statedir.Paths, check bool, prepare func
 	if before, err = Status(ctx, paths); err != nil {
 		return before, err
 	}
-	startedByUp, outside := statedir.SameFile(paths.LogFile, n.file("fd/2")), before.State == string(swarm.LocalNodeStateInactive)
+	startedByUp, outside := inode.SameFile(paths.LogFile, n.file("fd/2")), before.State == string(swarm.LocalNodeStateInactive)
 	if !startedByUp && n.variable("NOTIFY_SOCKET") == "" {
 		return before, n.foregroundError(ctx)
 	}
@@ -280,7 +281,7 @@ func programOf(pid int) string {
 // OtherProgram returns the path of a process's program, or "" if that is this program or unknown.
 func OtherProgram(pid int) string {
 	exe := fmt.Sprintf("/proc/%d/exe", pid)
-	if _, err := os.Stat(exe); err != nil || statedir.SameFile(exe, tokenarg.OwnProgram()) {
+	if _, err := os.Stat(exe); err != nil || inode.SameFile(exe, tokenarg.OwnProgram()) {
 		return ""
 	}
 	return programOf(pid)

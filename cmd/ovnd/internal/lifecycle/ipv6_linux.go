@@ -18,6 +18,7 @@ import (
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/background"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/startup"
+	"github.com/ovnd/ovnd/internal/disk/inode"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
 	"github.com/ovnd/ovnd/internal/host/netmon"
 	"github.com/ovnd/ovnd/node"
@@ -140,13 +141,13 @@ func hasIPv6Version(s types.Status) bool { return s.Limits != nil }
 
 // hasRun reports whether a node or guest that was not ephemeral has run in a state directory. All versions
 // save the subnet of the gateway bridge.
-func hasRun(paths statedir.Paths) bool { return exists(statedir.Bridge.In(paths.StateDir)) }
+func hasRun(paths statedir.Paths) bool { return inode.Exists(statedir.Bridge.In(paths.StateDir)) }
 
 // ranWithIPv6 reports whether version 0.6 has run in a state directory. No version writes its number there, so this
 // looks for a file that 0.6 brought to all members of a swarm, and for a sandbox with a ULA. A guest that was
 // stopped has neither.
 func ranWithIPv6(paths statedir.Paths) bool {
-	if exists(filepath.Join(statedir.Discovery.In(paths.StateDir), "claim-sequence.json")) {
+	if inode.Exists(filepath.Join(statedir.Discovery.In(paths.StateDir), "claim-sequence.json")) {
 		return true
 	}
 	dir := statedir.Sandboxes.In(paths.StateDir)
@@ -155,9 +156,4 @@ func ranWithIPv6(paths statedir.Paths) bool {
 		record, _ := os.ReadFile(filepath.Join(dir, e.Name())) // it may be a directory
 		return bytes.Contains(record, []byte(`"fd6f:766e:6400:`))
 	})
-}
-
-func exists(path string) bool {
-	_, err := os.Lstat(path)
-	return err == nil
 }

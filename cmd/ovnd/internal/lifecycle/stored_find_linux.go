@@ -10,6 +10,7 @@ import (
 
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/localswarm"
+	"github.com/ovnd/ovnd/internal/disk/inode"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
 )
 
@@ -24,7 +25,7 @@ type storedNode struct {
 // default node, whose directory contains theirs.
 func storedNodes(stateDir string) (nodes []storedNode) {
 	paths, err := statedir.Resolve(stateDir)
-	isChosen := func(dir string) bool { return dir == paths.StateDir || statedir.SameFile(dir, paths.StateDir) }
+	isChosen := func(dir string) bool { return dir == paths.StateDir || inode.SameFile(dir, paths.StateDir) }
 	for file, dirs := range statedir.ReadNodes(statedir.NodesDir()) {
 		if stateDir == "" || isChosen(dirs.StateDir) {
 			nodes = append(nodes, newNode(dirs, file))

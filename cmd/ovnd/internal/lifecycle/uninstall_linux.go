@@ -16,6 +16,7 @@ import (
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/localswarm"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/startup"
+	"github.com/ovnd/ovnd/internal/disk/inode"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
 	"github.com/ovnd/ovnd/node"
 	"github.com/ovnd/ovnd/plugin"
@@ -82,7 +83,7 @@ func planUninstall(c *cli.CLI) (*uninstall, error) {
 		}
 	}
 	for _, dir := range stateDirs {
-		if unit := background.NewUnit(configHome, dir); configHome != "" && exists(unit.Path) {
+		if unit := background.NewUnit(configHome, dir); configHome != "" && inode.Exists(unit.Path) {
 			u.units = append(u.units, unit)
 		}
 	}
@@ -93,7 +94,7 @@ func planUninstall(c *cli.CLI) (*uninstall, error) {
 		return nil, errors.New(`nothing was deleted, because "ovnd test" is running, and its containers need the image cache: wait for its end, or delete only one node with --state-dir`)
 	}
 	for _, engine := range plugin.Engines() {
-		if configDir != "" && exists(configDir+"/plugins/"+engine) {
+		if configDir != "" && inode.Exists(configDir+"/plugins/"+engine) {
 			u.engines = append(u.engines, engine)
 		}
 	}

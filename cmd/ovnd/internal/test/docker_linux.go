@@ -16,7 +16,7 @@ import (
 
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/compose"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/localswarm"
-	"github.com/ovnd/ovnd/internal/disk/statedir"
+	"github.com/ovnd/ovnd/internal/disk/inode"
 )
 
 // probeTimeout limits a question to the machine's docker. Without an answer, that docker stays in use.
@@ -38,7 +38,7 @@ type machineDocker struct {
 func (r *testRun) probeDocker(ctx context.Context) (d machineDocker) {
 	path, err := exec.LookPath(compose.DockerName)
 	hidesAPI := r.flags.egress.Value().Enforced() && !r.flags.keepAPI
-	if err != nil || hidesAPI || statedir.SameFile(path, "/proc/self/exe") {
+	if err != nil || hidesAPI || inode.SameFile(path, "/proc/self/exe") {
 		return d
 	}
 	d.path = path

@@ -134,9 +134,5 @@ func (t localAddr) dialAddr(ctx context.Context, protocol string, to netip.AddrP
 
 // dialAny connects to the first of addrs that accepts.
 func dialAny(ctx context.Context, dial DialFunc, protocol string, addrs []netip.AddrPort) (net.Conn, error) {
-	ways := make([]eyeballs.Way[net.Conn], len(addrs))
-	for i, to := range addrs {
-		ways[i] = func(ctx context.Context) (net.Conn, error) { return dial(ctx, protocol, to) }
-	}
-	return eyeballs.First(ctx, ways...)
+	return eyeballs.FirstOf(ctx, addrs, func(ctx context.Context, to netip.AddrPort) (net.Conn, error) { return dial(ctx, protocol, to) })
 }
