@@ -1,10 +1,13 @@
 package bench
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"strings"
 	"time"
+
+	"github.com/prometheus/procfs"
 
 	"github.com/ovnd/ovnd/lab"
 )
@@ -57,79 +60,20 @@ func usageOf(p *lab.Process) (u usage, err error) {
 	if u.cpu, err = p.CPU(); err != nil {
 		return u, err
 	}
-	dir := fmt.Sprintf("/proc/%d/", p.Pid())
-	io, err := table(dir+"io", ":")
+	proc, err := procfs.NewProc(p.Pid())
 	if err != nil {
 		return u, err
 	}
-	u.calls = io["syscr"] + io["syscw"]
-	u.moved = io["rchar"] + io["wchar"]
-	snmp, err := netTable(dir + "net/snmp")
-	if err != nil {
-		return u, err
-	}
-	snmp6, err := table(dir+"net/snmp6", " ")
-	if err != nil {
-		return u, err
-	}
-	u.calls += snmp["Udp:OutDatagrams"] + snmp["Udp:InDatagrams"] + snmp6["Udp6OutDatagrams"] + snmp6["Udp6InDatagrams"]
-	u.octets, err = linkOctets(dir+"net/dev", "eth0")
-	return u, err
-}
-
-// linkOctets returns the bytes that an interface has received and sent, 0 if it
-// does not exist.
-func linkOctets(path, dev string) (uint64, error) {
-	text, err := os.ReadFile(path)
-	if err != nil {
-		return 0, err
-	}
-	for line := range strings.Lines(string(text)) {
-		name, values, ok := strings.Cut(line, ":")
-		fields := strings.Fields(values)
-		if !ok || strings.TrimSpace(name) != dev || len(fields) < 9 {
-			continue
-		}
-		var in, out uint64
-		_, err := fmt.Sscan(fields[0]+" "+fields[8], &in, &out)
-		return in + out, err
-	}
-	return 0, nil
-}
-
-// table reads a file whose lines consist of a name, a separator and a number.
-func table(path, separator string) (map[string]uint64, error) {
-	text, err := os.ReadFile(path)
-	if err != nil {
-		return nil, err
-	}
-	out := make(map[string]uint64)
-	for line := range strings.Lines(string(text)) {
-		name, value, _ := strings.Cut(line, separator)
-		var n uint64
-		if _, err := fmt.Sscan(value, &n); err == nil {
-			out[name] = n
+	files, ioErr := proc.IO()
+	v4, v4Err := proc.Snmp()
+	v6, v6Err := proc.Snmp6()
+	links, err := proc.NetDev()
+	u.calls, u.moved = files.SyscR+files.SyscW, files.RChar+files.WChar
+	for _, datagrams := range []*float64{v4.Udp.InDatagrams, v4.Udp.OutDatagrams, v6.Udp6.InDatagrams, v6.Udp6.OutDatagrams} {
+		if datagrams != nil { // nil without IPv6
+			u.calls += uint64(*datagrams)
 		}
 	}
-	return out, nil
-}
-
-// netTable reads a file with pairs of lines: "Udp: names" and "Udp: numbers".
-func netTable(path string) (map[string]uint64, error) {
-	text, err := os.ReadFile(path)
-	if err != nil {
-		return nil, err
-	}
-	out := make(map[string]uint64)
-	lines := strings.Split(string(text), "\n")
-	for i := 0; i+1 < len(lines); i += 2 {
-		names, values := strings.Fields(lines[i]), strings.Fields(lines[i+1])
-		for k := 1; k < min(len(names), len(values)); k++ {
-			var n uint64
-			if _, err := fmt.Sscan(values[k], &n); err == nil {
-				out[names[0]+names[k]] = n
-			}
-		}
-	}
-	return out, nil
+	u.octets = links["eth0"].RxBytes + links["eth0"].TxBytes // 0 if it does not exist
+	return u, errors.Join(ioErr, v4Err, v6Err, err)
 }
