@@ -49,7 +49,7 @@ func (b *balancer) selectFor(t vipPort, backends []*directory.Endpoint) *selecti
 	return &selection{balancer: b, target: t, backends: backends, tried: make(map[netip.Addr]int)}
 }
 
-// next returns the next backend to try, and advances the round robin. It may be called once for each backend.
+// next returns the next backend to try. It may be called once for each backend.
 func (s *selection) next(now time.Time) netip.AddrPort {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -64,7 +64,10 @@ func (s *selection) next(now time.Time) netip.AddrPort {
 		}
 		return balance.Ready
 	})].Addr
-	req.Cursor.Last, s.tried[addr] = addr, len(s.tried)+1
+	if len(s.tried) == 0 { // a further try may lose the race, and must not use up its backend's turn
+		req.Cursor.Last = addr
+	}
+	s.tried[addr] = len(s.tried) + 1
 	return netip.AddrPortFrom(addr, t.vip.Port())
 }
 
@@ -79,6 +82,7 @@ func (s *selection) connected(backend netip.Addr, now time.Time) {
 	for addr, turn := range s.tried {
 		if turn < s.tried[backend] {
 			s.skipped[backendPort{s.target, addr}] = now.Add(balance.SkipTime)
+			s.cursors.Cursor(s.target).Last = backend
 		}
 	}
 }

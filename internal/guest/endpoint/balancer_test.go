@@ -55,3 +55,20 @@ func TestBalancer(t *testing.T) {
 		}
 	}
 }
+
+// On a slow line each connection also dials the second backend, but the first one wins.
+func TestSpareDialKeepsRoundRobin(t *testing.T) {
+	b, backends := newBalancer(), backendsAt(1, 2)
+	web, now := vipPort{vip: netip.MustParseAddrPort("10.0.0.100:80")}, time.Now()
+	var last netip.Addr
+	for range 4 {
+		s := b.selectFor(web, backends)
+		first := s.next(now).Addr()
+		s.next(now)
+		s.connected(first, now)
+		if first == last {
+			t.Fatalf("%v gets two connections in a row", first)
+		}
+		last = first
+	}
+}
