@@ -27,7 +27,7 @@ import (
 
 const (
 	flowsPath = "/ovnd/flows"
-	// How long a manager waits for the other nodes: for their history, and for what is new.
+	// How long a manager waits for the other nodes: for their history, and for new flows.
 	flowsTimeout    = 20 * time.Second
 	newFlowsTimeout = 2 * time.Second
 	// fromNow is a node's position in a cursor if all that it has counted so far is to be skipped.
@@ -135,8 +135,8 @@ func (a *flowAPI) own(ctx context.Context, q types.FlowQuery) (types.FlowReport,
 	return r, err
 }
 
-// audited is query with the flows marked that the rules of audited services would deny. It judges old flows too,
-// and those of nodes that know no audit.
+// audited is like query, but marks the flows that the rules of audited services would deny. It also judges old flows,
+// and the flows of nodes that do not support audits.
 func (a *flowAPI) audited(ctx context.Context, q types.FlowQuery) (types.FlowReport, error) {
 	rules, onlyDenied := policy.New(policy.State{}), q.Denied
 	if a.policy != nil {

@@ -13,7 +13,7 @@ import (
 	"github.com/ovnd/ovnd/internal/text/printable"
 )
 
-// Limits of what another node says.
+// Limits of another node's answer.
 const (
 	maxFlowName     = 300 // bytes
 	maxFlowWarning  = 500
@@ -47,7 +47,7 @@ type counted struct {
 	port                    uint16
 }
 
-// clientOf returns a name for a flow's client on which both nodes agree. They do only for services: the server's
+// clientOf returns a name for a flow's client on which both nodes agree. They agree only for services: the server's
 // node takes another node's proxy for a container, for example.
 func clientOf(f *types.Flow) string {
 	if f.FromKind == types.FlowService {
@@ -60,7 +60,7 @@ func (s *flowSum) warn(text string) {
 	s.warnings = append(s.warnings, printable.Cut(text, maxFlowWarning))
 }
 
-// addNode adds a node's answer to a query with a cursor, which may be empty. This node's has no host name.
+// addNode adds a node's answer to a query with a cursor, which may be empty. This node's own answer has no host name.
 func (s *flowSum) addNode(a remote.Answer[types.FlowReport], cursor string) {
 	node := "this node"
 	if a.Hostname != "" {

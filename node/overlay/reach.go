@@ -19,7 +19,7 @@ import (
 )
 
 // This file measures whether other nodes reach this one at its address. A node is reachable if
-// a manager did reach it: the node asks for a dial-back, and looks which nonces arrive.
+// a manager has reached it: the node asks for a dial-back, and checks which nonces arrive.
 //
 // A worker is reachable if the probes of TCP 7946, UDP 7946 and UDP 4789 all arrive; with --advertise-addr one is
 // enough. The test is repeated after sleep and when the network changes. If the probes fail although the manager sees
@@ -61,7 +61,7 @@ type answer struct {
 func (answer) Close() error { return nil }
 
 // Measure asks the first manager that answers. Managers of Docker and of versions without relays
-// cannot tell, and know only reachable nodes: the verdict is then Reachable.
+// cannot tell, and know only reachable nodes: the verdict is then verdictReachable.
 func (n reachProbe) Measure(ctx context.Context) reachVerdict {
 	a, err := n.ask(ctx)
 	switch {
@@ -84,8 +84,8 @@ func verdict(reachable bool) reachVerdict {
 	return verdictUnreachable
 }
 
-// Possible reports whether a manager's observation leaves it open that the node is reachable. It does
-// not if the node's address is translated on the way, or is of another family than the swarm's.
+// Possible reports whether the node may be reachable, given a manager's observation. It cannot be
+// if its address is translated on the way, or is of another family than the swarm's.
 func (n reachProbe) Possible(o relay.Observation) bool {
 	translated := o.Local.Addr() == n.Addr && o.Seen.Addr() != n.Addr
 	direct := !translated && o.Server.Is4() == n.Addr.Is4()
@@ -184,7 +184,7 @@ func (l *listener) readUDP(udp *net.UDPConn) {
 	}
 }
 
-// finish waits for late nonces, closes the sockets, and returns on how many the nonce has arrived.
+// finish waits for late nonces, closes the sockets, and returns how many sockets have received the nonce.
 func (l *listener) finish() int {
 	for _, s := range l.sockets {
 		_ = s.SetDeadline(time.Now().Add(lateTime))

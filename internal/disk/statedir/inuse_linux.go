@@ -12,9 +12,9 @@ import (
 
 // This file tells which directories of the test cache other processes use.
 //
-// A lock file cannot tell that alone. An archiver that restores the cache replaces each file, and the next process
-// then locks the new one. It keeps the directories, so a mark is a lock on a directory. Marks work between the containers
-// of a machine, but not between machines, and 0.11 and earlier set none. So they go together with the lock files.
+// A lock file alone is not enough. An archiver that restores the cache replaces each file, and the next process
+// then locks the new one. The archiver keeps the directories, so a mark is a lock on a directory. Marks work between the containers
+// of a machine, but not between machines, and 0.11 and earlier set none. So ovnd uses lock files too.
 
 // A UseMark says that this process uses a directory, until Close or the end of the process.
 type UseMark struct {
@@ -22,7 +22,7 @@ type UseMark struct {
 	part int64
 }
 
-// MarkInUse marks a part of a directory, or with 0 all of it. It waits until no process has [UseMark.Exclude]. A file system
+// MarkInUse marks a part of a directory, or with 0 all of it. It waits while a process is in [UseMark.Exclude]. A file system
 // that cannot lock directories is no error.
 func MarkInUse(dir string, part int64) (*UseMark, error) {
 	f, err := os.Open(dir)
@@ -60,7 +60,7 @@ func (m *UseMark) flock(how int) error {
 	}
 }
 
-// Exclude reports whether m is the only mark. If so, no call of Set returns before Admit.
+// Exclude reports whether m is the only mark. If so, no call of MarkInUse returns before Admit.
 func (m *UseMark) Exclude() bool {
 	if errors.Is(m.flock(unix.LOCK_EX|unix.LOCK_NB), unix.EWOULDBLOCK) {
 		return false
@@ -83,16 +83,16 @@ func (m *UseMark) Close() {
 }
 
 // A run of `ovnd test` has a directory beside the layers that its containers use. Its name begins with RunPrefix. The run
-// locks OwnerFile there, and marks the directory.
+// locks RunOwnerFile there, and marks the directory.
 const (
 	RunPrefix    = "ovnd-test-"
 	RunOwnerFile = OwnerFile
 )
 
-// IsRun reports whether the run of a directory lasts.
+// IsRun reports whether the run that owns a directory is still going on.
 func IsRun(dir string) bool { return IsInUse(dir, 0) || isOwned(dir) }
 
-// HasRun reports whether a run in parent lasts.
+// HasRun reports whether any run in parent is still going on.
 func HasRun(parent string) bool { return slices.ContainsFunc(runs(parent), IsRun) }
 
 // HasEarlierRun is HasRun for the runs of 0.11 and earlier.

@@ -29,16 +29,16 @@ const (
 	NodeKey   = "certificates/swarm-node.key"
 	TasksFile = "worker/tasks.db" // the agent's database
 	RootCert  = "certificates/swarm-root-ca.crt"
-	// UnprintedKeys exists while a command changes the unlock key, until one has printed the new key.
+	// UnprintedKeys exists from the change of the unlock key until a command has printed the new key.
 	UnprintedKeys = "certificates/.unprinted-swarm-keys"
 	// StoppedTasksFile has a line with the ID of each task that the node has stopped, or has begun to drain, at the
-	// end of its last run. The managers still take these for running.
+	// end of its last run. The managers still consider these tasks running.
 	StoppedTasksFile = "ovnd-stopped-tasks"
 )
 
-// ClearSwarm deletes the membership, but no other files in the directory. StartFile stays.
+// ClearSwarm deletes the membership, but no other files in the directory. SwarmStartFile stays.
 func ClearSwarm(dir string) error {
-	// The agent's database can be made again, so the membership ends in one step, with the certificate: see HasState.
+	// The agent's database can be made again, so the membership ends in one step, with the certificate: see HasSwarmState.
 	// After an interruption, the next start removes the rest.
 	for _, name := range []string{TasksFile, NodeCert} {
 		if err := atomicfile.Remove(filepath.Join(dir, name)); err != nil {
@@ -54,7 +54,7 @@ func HasRaftLog(dir string) bool {
 	return len(segments) > 0
 }
 
-// HasUnprintedKey reports whether the unlock key has changed, and the former one, or none, still unlocks the manager.
+// HasUnprintedKey reports whether the unlock key has changed, but the manager still starts with the former key, or without a key.
 func HasUnprintedKey(dir string) bool {
 	info, err := os.Stat(filepath.Join(dir, UnprintedKeys))
 	return err == nil && info.Size() > 0
@@ -70,7 +70,7 @@ func SaveStoppedTasks(dir string, ids []string) {
 // DefaultSwarmPort is the TCP port of managers.
 const DefaultSwarmPort = 2377
 
-// ManagerAddr returns the address of a manager, with DefaultPort if hostport has no port.
+// ManagerAddr returns the address of a manager, with DefaultSwarmPort if hostport has no port.
 func ManagerAddr(hostport string) string {
 	if _, _, err := net.SplitHostPort(hostport); err == nil {
 		return hostport
@@ -78,7 +78,7 @@ func ManagerAddr(hostport string) string {
 	return net.JoinHostPort(strings.Trim(hostport, "[]"), strconv.Itoa(DefaultSwarmPort))
 }
 
-// HasSwarmState reports whether the directory contains a membership of a swarm. One that has lost only its certificate
+// HasSwarmState reports whether the directory contains a membership of a swarm. A membership that has lost only its certificate
 // counts too, or the next start would delete the raft log: SwarmKit creates its database after the certificate.
 func HasSwarmState(dir string) bool {
 	has := func(name string) bool {

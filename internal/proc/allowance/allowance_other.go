@@ -2,5 +2,5 @@
 
 package allowance
 
-// Memory returns the bytes that a small laptop has. These systems have no cgroups, and swap instead of killing.
+// Memory assumes the memory of a small laptop. These systems have no cgroups, and swap instead of killing a process.
 func Memory() uint64 { return 4 << 30 }

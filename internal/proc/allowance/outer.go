@@ -21,7 +21,7 @@ const (
 	SharedPIDs = "containers can see all processes of this job or pod, because parts of /proc are masked"
 	// NeedsConsent is ErrMaskedProc with its remedy.
 	NeedsConsent = maskedProc + `. If you accept that containers see all processes of this job or pod, restart the node with "ovnd down" and "ovnd up --shared-pids"`
-	// StillWorks says what needs no namespaces.
+	// StillWorks names the features that need no namespaces.
 	StillWorks = "Guests, forwards, proxies and programs of this machine still work"
 )
 

@@ -47,10 +47,10 @@ share of the limit of open files as well:
 
 A shortage of memory refuses only Published, Proxy and Egress, whose connections have large buffers. */
 
-// A Use is a purpose for which others make the process open descriptors.
+// A Use is a kind of client on whose behalf the process opens descriptors.
 type Use uint8
 
-// The uses. Those further down are refused later, so that a crowd of clients cuts off neither the
+// The uses. The later ones in this list are refused last, so that a crowd of clients cuts off neither the
 // tasks, nor the swarm, nor the user.
 const (
 	Published Use = iota // clients of published ports
@@ -83,7 +83,7 @@ var uses = [numUses]struct {
 const (
 	// maxReserve limits the reserve, which is a quarter of the descriptors.
 	maxReserve = 4096
-	// recently is how long a refusal counts as a present shortage.
+	// recently is how long a refusal counts as a current shortage.
 	recently = 15 * time.Second
 )
 
@@ -192,7 +192,7 @@ func (u Use) refuse(err error, last *atomic.Pointer[refusal]) error {
 	return err
 }
 
-// refusals holds the reason of a refusal that nobody has read yet.
+// refusals holds the reason for the latest refusal until somebody reads it.
 var refusals = make(chan error, 1)
 
 // Refusals returns a channel that has the reason of a refusal, if there was one since the last read.
@@ -210,7 +210,7 @@ func Refused() map[string]uint64 {
 }
 
 // RefusedRecently reports whether the process has refused anything in the last 15 seconds for lack of descriptors,
-// and for lack of memory. That includes a buffer's least size. A refusal no longer counts for descriptors once the
+// and for lack of memory. A refused minimum size of a buffer counts too. A refusal no longer counts for descriptors once the
 // user has raised the limit of open files.
 func RefusedRecently() (descriptors, memory bool) {
 	last := lastForDescriptors.Load()

@@ -7,7 +7,7 @@ import (
 )
 
 const (
-	// firstUpdate is the number of bytes after which a buffer joins the budget. Short connections never do.
+	// firstUpdate is the number of bytes after which the budget starts to count a buffer. Short connections stay below it.
 	firstUpdate = 8 << 10
 	// bufferOverhead is a buffer's part of the goroutines and structures of its connection, in bytes.
 	bufferOverhead = 8 << 10
@@ -20,7 +20,7 @@ type Queue interface {
 	Sizes() (least, wanted int)
 	// RoundTrip returns the round-trip time to the peer, or 0 without one.
 	RoundTrip() time.Duration
-	// Limit sets the size. Data beyond it stays. full means that this is the wanted size.
+	// Limit sets the size, without dropping queued data. full means that this is the size that the queue wants.
 	Limit(size int, full bool)
 	// Queued returns the bytes that the queue holds now; 0 after the end of its connection.
 	Queued() int
@@ -129,7 +129,7 @@ func (b *Buffer) Close() {
 	total.Add(-bufferOverhead)
 }
 
-// sweep shrinks b if others need its growth, and corrects its charge. It reports whether b's data has stalled.
+// sweep shrinks b if other buffers need the memory, and corrects b's charge. It reports whether b's data has stalled.
 func (b *Buffer) sweep(now time.Time, scarce map[*line]bool) (stalled bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

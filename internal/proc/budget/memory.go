@@ -67,7 +67,7 @@ func lineOf(q Queue) *line {
 
 func (l *line) credit() int64 { return Available() / l.divisor }
 
-// scarce reports whether idle buffers have to shrink. They do not otherwise, because growing back costs round trips.
+// scarce reports whether idle buffers have to shrink. They keep their size otherwise, because growing back costs round trips.
 func (l *line) scarce() bool { return l.grown.Load() > l.credit()/3*2 || total.Load() > limit()/2 }
 
 // limit returns three quarters of the memory beyond the 32 MiB that the process needs without connections.
@@ -100,7 +100,7 @@ func startSweeps() {
 		now, scarce := time.Now(), map[*line]bool{&short: short.scarce(), &longOut: longOut.scarce(), &longIn: longIn.scarce()}
 		for key := range buffers.Range {
 			b := key.(*Buffer)
-			// Only a sender can tell: the queues before it also stand still while its data drains to a slow reader.
+			// Only a Sender can detect a stall. The queues that feed it also stand still while it merely drains to a slow reader.
 			if s, sends := b.queue.(Sender); b.sweep(now, scarce) && sends && total.Load() > limit()/16*17 {
 				_ = Proxy.refuse(ErrMemory, &lastForMemory)
 				s.Reset()
@@ -115,7 +115,7 @@ func startSweeps() {
 // SetAvailable sets the bytes that [Available] returns. With 0 they are those of the machine or the cgroup.
 func SetAvailable(bytes uint64) { available.Store(int64(min(bytes, 1<<50))) }
 
-// Available returns the bytes of memory from which the budget follows.
+// Available returns the bytes of memory from which the budget is computed.
 func Available() int64 {
 	if available.Load() == 0 {
 		SetAvailable(allowance.Memory())

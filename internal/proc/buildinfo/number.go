@@ -26,8 +26,8 @@ var releases = map[string]string{
 // shortCommit is the number of digits by which a version names its commit.
 const shortCommit = 7
 
-// Number returns the number of a version that a node reports. It returns other texts than the
-// versions of released commits as they are.
+// Number returns the number of a version that a node reports. It returns the text unchanged
+// unless that is the version of a released commit.
 func Number(version string) string {
 	commit, _ := commitOf(version)
 	if _, after, ok := strings.Cut(version, "-dev+"); ok {

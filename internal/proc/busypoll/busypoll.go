@@ -25,13 +25,13 @@ const (
 	// minCredit is the credit that polling needs. The packets of a few requests do not earn it.
 	minCredit = 16
 	maxCredit = 2 * minCredit
-	// maxRepeats limits the events in a row of one descriptor. More are a stream without answers.
+	// maxRepeats limits the consecutive events of one descriptor. More than that indicate a stream, not requests with answers.
 	maxRepeats = 16
 	// tryTime is how long WaitOr calls its function between two polls. Other events wait that much longer.
 	tryTime = 25 * time.Microsecond
 )
 
-// A Poller decides by its earlier waits whether to poll. It is for one goroutine, and the zero value
+// A Poller decides whether to poll from the length of its earlier waits. It is for one goroutine, and the zero value
 // is ready to use.
 type Poller struct {
 	credit  int

@@ -91,7 +91,7 @@ func (l *load) record(now time.Time, took time.Duration, found bool, isFree func
 }
 
 // hasFreeCPU reports whether the machine has no more runnable threads than this process has CPUs.
-// If it cannot tell, it returns false. So it does with a CPU quota, which polling would use up.
+// It returns false if it cannot tell, and under a CPU quota, which polling would use up.
 func hasFreeCPU() bool {
 	if hasQuota() {
 		return false

@@ -17,7 +17,7 @@ const (
 	parkedWaits = 16
 )
 
-// A parking waits for an epoll instance in Go's poller. That watches a second instance, in which the first is armed only
+// A parking waits for an epoll instance in Go's poller. The poller watches a second instance, in which the first is armed only
 // during a wait. Otherwise each packet would wake one more thread.
 type parking struct {
 	file      *os.File // nil: it never parks
@@ -86,7 +86,7 @@ func (k *parking) armOnce(outer uintptr) (done bool) {
 	return unix.EpollCtl(int(outer), unix.EPOLL_CTL_MOD, k.epoll, &ev) != nil || !k.isArmed || hasEvent(int(outer))
 }
 
-// hasEvent takes an event that was there before the arming. The kernel does not wake Go's poller if the inner instance is still on
+// hasEvent finds an event that was pending before the instance was armed. The kernel does not wake Go's poller if the inner instance is still on
 // the ready list from the last wait.
 func hasEvent(outer int) bool {
 	var events [1]unix.EpollEvent

@@ -43,7 +43,7 @@ const (
 
 func (b *bulk) isBusy() bool { return b.earned >= minEarned }
 
-// record records a wait, and the work before it. Work of more than a time slice has been preempted.
+// record records a wait, and the work before it. Work that took longer than a time slice must have been preempted.
 func (b *bulk) record(start, end time.Time) {
 	if b.worked {
 		b.earned += waitsPerWork * min(start.Sub(b.woke), timeSlice)

@@ -17,13 +17,13 @@ type Stat struct {
 	threads int
 }
 
-// HasEnded reports whether the thread has ended but has not been reaped yet. For a process that is its main thread.
+// HasEnded reports whether the thread has ended but has not been reaped yet. For a process, it looks at the main thread.
 func (s Stat) HasEnded() bool { return strings.Contains("ZXx", s.State) }
 
 // IsBusy reports whether the thread runs, is ready to run or waits for a disk.
 func (s Stat) IsBusy() bool { return strings.Contains("RD", s.State) }
 
-// StatOf reads a process or thread. It fails if that has been reaped.
+// StatOf reads a process or thread. It fails once the process has been reaped.
 func StatOf(pid int) (Stat, error) {
 	p, err := procfs.NewProc(pid)
 	if err != nil {

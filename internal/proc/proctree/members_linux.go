@@ -30,7 +30,7 @@ func (m Members) has(pid int) bool {
 	return ownErr == nil && err == nil && os.SameFile(own, its)
 }
 
-// Kill sends SIGKILL to all members. A killed process starts no other, so it is done when a round finds no new one.
+// Kill sends SIGKILL to all members. A killed process cannot fork, so Kill is done when a round finds no new member.
 func (m Members) Kill() {
 	killed := make(map[Process]bool)
 	for before := -1; len(killed) > before; {

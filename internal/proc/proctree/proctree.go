@@ -7,8 +7,8 @@ import "slices"
 // A Process is a process that has not exited.
 type Process struct {
 	PID, Parent int
-	// Started orders processes by their start, in a unit of the system. It tells two that have had
-	// the same PID apart.
+	// Started is the start time, in a unit that depends on the system. It distinguishes two processes
+	// that have had the same PID.
 	Started uint64
 }
 

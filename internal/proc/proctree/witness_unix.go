@@ -8,8 +8,8 @@ import (
 	"syscall"
 )
 
-// A Witness tells a signal for this process from one for its whole process group, which the kernel does not reveal. It is
-// an idle shell in the same group, and only the second kind kills it. Without /bin/sh no signal counts as the group's.
+// A Witness finds out whether a signal went to this process alone or to its whole process group. The kernel does not say.
+// The witness is an idle shell in the same group, which only a signal for the group kills. Without /bin/sh no signal counts as the group's.
 type Witness struct {
 	shell   *exec.Cmd // nil if it has not started
 	ask     io.Writer

@@ -1,6 +1,6 @@
 //go:build linux
 
-// Package startmem looks after the memory that the start of a large program needs. A long-running process gives it back.
+// Package startmem lets a long-running process give back the memory that only the start of a large program needs.
 package startmem
 
 import (

@@ -79,7 +79,7 @@ func programMappings() (found []mapping, err error) {
 	for lines.Scan() { // without garbage for most lines, which would stay in an idle shim
 		line := lines.Bytes()
 		if changed, ok := bytes.CutPrefix(line, []byte("Anonymous:")); ok {
-			// Pages with changes are in no file. In a program with cgo some are read-only: the
+			// Changed pages cannot be read back from the file. In a program with cgo some are read-only: the
 			// dynamic linker has written the addresses of the C library to them.
 			if current.start < current.end && string(bytes.TrimSpace(changed)) == "0 kB" {
 				found = append(found, current)

@@ -47,7 +47,7 @@ func IsJob() bool {
 	return name != ""
 }
 
-// An environment looks a variable of a process up.
+// An environment looks up a variable of a process.
 type environment func(name string) (value string, isSet bool)
 
 func (e environment) get(name string) string {
@@ -94,7 +94,7 @@ func ForgetJobName() {
 
 // These are patterns of [path.Match] for the names of variables, in upper case.
 const (
-	// needed is read by a daemon, Go's runtime or credential helpers.
+	// needed has the variables that a daemon, Go's runtime or credential helpers read.
 	needed = `OVND_* PATH HOME USER LOGNAME LANG LC_* TZ PWD TMPDIR XDG_* HTTP_PROXY HTTPS_PROXY NO_PROXY SSL_CERT_FILE SSL_CERT_DIR
 		CONTAINER KUBERNETES_SERVICE_HOST GODEBUG GOGC GOMAXPROCS GOMEMLIMIT GOTRACEBACK GORACE GOCOVERDIR
 		DBUS_SESSION_BUS_ADDRESS GNUPGHOME PASSWORD_STORE_DIR SYSTEMROOT USERPROFILE APPDATA LOCALAPPDATA TEMP TMP`

@@ -68,7 +68,7 @@ func (d storedDir) Remove() error {
 		return err
 	}
 	own, foreign := d.split(root)
-	// These go last: by them the next call recognizes a state directory whose removal has failed.
+	// These files go last, so that the next call still recognizes a state directory whose removal has failed.
 	marks := []string{statedir.Machine.In(root), statedir.LockFile.In(root)}
 	for _, path := range own {
 		if !slices.Contains(marks, path) {

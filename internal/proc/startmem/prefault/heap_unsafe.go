@@ -17,7 +17,7 @@ const (
 	// HugePage is the size of a transparent huge page beside pages of smallPage, in bytes.
 	HugePage  = 2 << 20
 	smallPage = 4 << 10
-	// hugePages is the number of them that Heap asks for. Only those that the program touches take memory.
+	// hugePages is the number of huge pages that Heap asks for. Only the pages that the program touches take memory.
 	hugePages = 8
 	// The runtime maps its heap in units of heapStep, and allocates large blocks in units of heapPage.
 	heapStep = 4 << 20
@@ -33,7 +33,7 @@ var firstHugePage uintptr
 
 // Heap has the next 12 to 16 MB of the heap backed by huge pages, and delays the next garbage collection by about 30 MB.
 func Heap() {
-	// If none is free, a page fault would wait while the kernel compacts memory.
+	// If no huge page is free, a page fault would wait while the kernel compacts memory.
 	available := syscall.Getpagesize() == smallPage && freeHugePages(readStart("/proc/buddyinfo")) >= 4*hugePages
 
 	// Advice holds only for memory that is mapped. Each block is too large for the free heap and just too large for whole

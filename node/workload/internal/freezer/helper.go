@@ -76,7 +76,7 @@ func (h *helper) exit() {
 	os.Exit(0)
 }
 
-// reap hands killed threads over to their parents, which cannot wait for them before their tracer has.
+// reap waits for killed threads. Their parents cannot wait for them until the tracer has done so.
 func (h *helper) reap(changes <-chan os.Signal) {
 	for range changes {
 		for tid := range h.traced.Range {
@@ -154,7 +154,7 @@ func (h *helper) interrupt(pid, tid int) error {
 	return nil
 }
 
-// A state is that of a thread.
+// A state says whether a thread runs.
 type state int
 
 const (

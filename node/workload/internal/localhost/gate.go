@@ -25,7 +25,7 @@ that the filter accepts, or it answers with a reset. Without a fault none of thi
 
 const (
 	loopbackIndex = 1
-	// idleProtocol is an EtherType for local experiments. A packet socket cannot be unbound, but none has this type.
+	// idleProtocol is an EtherType for local experiments. A packet socket cannot be unbound, but no packet has this type.
 	idleProtocol = 0x88b5
 	// maxSYN is the MTU of the loopback device: with TCP Fast Open a SYN has data.
 	maxSYN = 1 << 16
@@ -73,8 +73,8 @@ type gate struct {
 	send    map[int]*os.File // by family
 }
 
-// HoldHandshakes says whether a client's connect returns only after the port has reached its server. Then it times out,
-// is slow or is refused as a connection by the server's name would.
+// HoldHandshakes says whether a client's connect returns only after the port has reached its server. If so, connect times out,
+// is slow or is refused, just like a connection to the server's name.
 func (ps *Ports) HoldHandshakes(hold bool) (err error) {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()

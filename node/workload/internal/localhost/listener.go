@@ -142,7 +142,7 @@ func (l *listener) dialed(h *handshake, server net.Conn, err error) {
 // admit lets the kernel answer the SYN.
 func (h *handshake) admit() { h.gate.inject(h.syn.Packet, h.syn.Dst()) }
 
-// admitWaiting lets the kernel answer all SYNs that wait for a server. Their clients get one after Accept.
+// admitWaiting lets the kernel answer all SYNs that wait for a server. Their clients get a server after Accept.
 func (l *listener) admitWaiting() {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -1,6 +1,6 @@
 package localhost
 
-// Namespace returns that of [Ports.Enter], or nil while the command does not run.
+// Namespace returns the namespace that was passed to [Ports.Enter], or nil while the command does not run.
 func (ps *Ports) Namespace() Namespace {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
