@@ -120,7 +120,7 @@ func defaultAddr(joinAddr string) (netip.Addr, error) {
 	return netmon.DefaultAddr(), nil
 }
 
-// ManagerAddr returns the address of a manager, with DefaultSwarmPort if hostport has no port.
+// ManagerAddr returns the address of a manager, with DefaultPort if hostport has no port.
 func ManagerAddr(hostport string) string { return statedir.ManagerAddr(hostport) }
 
 // completeAddrs sets missing addresses and ports. The listen and the advertised address
