@@ -1,7 +1,7 @@
 package dataplane
 
 import (
-	"fmt"
+	"slices"
 	"testing"
 	"time"
 
@@ -58,7 +58,9 @@ func TestVerdictOfDroppedDatagram(t *testing.T) {
 				for k := range must(log.Query(t.Context(), flowlog.Filter{})).Rows {
 					verdicts = append(verdicts, k.Verdict)
 				}
-				equal(t, "verdicts", fmt.Sprint(verdicts), fmt.Sprint([]flowlog.Verdict{c.want}))
+				if !slices.Equal(verdicts, []flowlog.Verdict{c.want}) {
+					t.Errorf("verdicts %v, want %v", verdicts, c.want)
+				}
 			}, withSessions)
 		})
 	}

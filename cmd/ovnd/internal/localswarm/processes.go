@@ -59,7 +59,7 @@ func signalAll(processes []proctree.Process, s syscall.Signal) {
 
 // startGuard starts this program again, to remove the swarm in dirs if its owner is killed.
 func startGuard(self string, dirs []*ownedDir) (*proctree.Guard, error) {
-	args := []string{guardName}
+	args := append(make([]string, 0, 1+len(dirs)), guardName)
 	for _, dir := range dirs {
 		args = append(args, dir.path)
 	}
