@@ -30,7 +30,7 @@ func TestTargets(t *testing.T) {
 		}},
 		{names: []string{"after"}, built: []string{"broken"}, err: "it fails"},
 		{names: []string{"lost"}, err: "no image to build for missing"},
-		{names: []string{"hen"}, err: "hen and egg need each other"},
+		{names: []string{"hen"}, err: "hen and egg use each other"},
 	} {
 		var mu sync.Mutex
 		var built []string

@@ -46,9 +46,10 @@ func NewEnvCommand(c *cli.CLI) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "env [OPTIONS]",
 		Short: "Print the shell settings for the node's proxy",
-		Long: `Print lines for a shell that make programs use the proxy of "ovnd up --proxy". The
-lines contain the proxy's password, which other users need. The last line has the
-URL of a PAC file, with which a browser uses the proxy only for the networks.`,
+		Long: `Print lines for a shell that make programs use the proxy of "ovnd up --proxy".
+The lines contain the proxy's password, which other users need. The last line
+has the URL of a PAC file, with which a browser uses the proxy only for the
+networks.`,
 		Example: `  eval "$(ovnd env)"
   eval "$(ovnd env --unset)"
   ovnd env --shell powershell | Invoke-Expression`,

@@ -27,10 +27,10 @@ forward its PORT to the local program that listens on LOCAL, until you interrupt
 it. LOCAL is a port of localhost (127.0.0.1 or ::1) or ADDR:PORT. Further pairs
 add ports of the same NAME. The endpoint's other ports are closed.
 
-With --replace NAME is a service, or its alias. At these ports its name, VIP and
-published ports lead to the local program until this command ends. The service's
-tasks keep the other ports. They also serve a replaced TCP port while the program
-is not listening. A guest needs an invitation with --replace NAME.`,
+With --replace NAME is a service, or its alias. At these ports its name, VIP
+and published ports lead to the local program until this command ends. The
+service's tasks keep the other ports. They also serve a replaced TCP port while
+the program is not listening. A guest needs an invitation with --replace NAME.`,
 		Example: `  ovnd expose api:80 3000
   ovnd expose --replace web:80 3000 web:9090 3001
   ovnd expose --network my_net dns:53/udp 127.0.0.1:5353`,

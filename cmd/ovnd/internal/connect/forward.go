@@ -31,8 +31,8 @@ interrupt it. LOCAL is a port of localhost (127.0.0.1 and ::1), ADDR:PORT or the
 path of a unix socket. Only programs of this user can connect.
 
 Without LOCAL it listens on PORT. If that fails, it uses PORT + 8000 for a port
-below 1024, and any free port otherwise. Without PORT it forwards all ports that
-the service NAME declares.`,
+below 1024, and any free port otherwise. Without PORT it forwards all ports
+that the service NAME declares.`,
 		Example: `  ovnd forward 5432 db:5432
   ovnd forward db:5432 cache:6379 8080 web:80 5353 dns:53/udp
   ovnd forward web

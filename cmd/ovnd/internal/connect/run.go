@@ -54,10 +54,10 @@ func NewRunCommand(c *cli.CLI, start Starter) *cobra.Command {
 		Use:   "run [OPTIONS] [--] COMMAND [ARG...]",
 		Short: `Run a local program on networks ("docker run" is "container run")`,
 		Long: `Run a program of this machine, as this user, on overlay networks. This is not
-"docker run": use "ovnd container run" for an image. The command sees your files
-and terminal, and receives your signals. "ovnd run" exits with the command's
-status. The shell's proxy variables are removed, because those proxies may be
-unreachable; -e HTTP_PROXY passes a variable on.
+"docker run": use "ovnd container run" for an image. The command sees your
+files and terminal, and receives your signals. "ovnd run" exits with the
+command's status. The shell's proxy variables are removed, because those
+proxies may be unreachable; -e HTTP_PROXY passes a variable on.
 
 A guest uses all its networks unless --network is given. On macOS, on Windows
 and on a guest without TUN devices the command is an ordinary process that gets
@@ -65,15 +65,16 @@ the variables of a proxy, as from "ovnd env". That proxy reaches the internet vi
 the shell's own proxy, if there is one.
 
 With --replace the service's name, VIP and published ports lead to the command
-until it ends, at the ports on which it listens. The tasks keep the other ports. If
-the command listens on localhost only, the service has to declare the port, or
---replace has to name it. The command gets the service's environment variables,
-except those that could run code on this machine. It gets no secrets.
+until it ends, at the ports on which it listens. The tasks keep the other
+ports. If the command listens on localhost only, the service has to declare the
+port, or --replace has to name it. The command gets the service's environment
+variables, except those that could run code on this machine. It gets no
+secrets.
 
 With --egress the command reaches only the listed hosts outside, and needs no
---network. The node and the sockets below /run are hidden from the command. A list
-with port 22 keeps the SSH agent visible, and "audit" hides nothing. Each denied
-host is printed once.`,
+--network. The node and the sockets below /run are hidden from the command. A
+list with port 22 keeps the SSH agent visible, and "audit" hides nothing. Each
+denied host is printed once.`,
 		Example: `  ovnd run --network my_net --name a -- sh
   ovnd run --network my_net --ip 10.10.0.7 -- iperf3 -s
   ovnd run --network name=front,alias=web --network back -- ./server

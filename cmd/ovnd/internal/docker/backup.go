@@ -31,10 +31,10 @@ func newBackupCommand(c *cli.CLI) *cobra.Command {
 networks, secrets, configs, join tokens and the key of the swarm's CA. Run it on
 a manager. "ovnd up --restore FILE" brings that manager back, on any machine.
 
-On request, the backup includes this node's volumes and the volumes of services on
-other nodes. Containers that may write to a volume are paused during the copy. The
-backup fails if a requested volume is missing. It never overwrites a FILE that has
-volumes which the new backup lacks. Images are not included.`,
+On request, the backup includes this node's volumes and the volumes of services
+on other nodes. Containers that may write to a volume are paused during the
+copy. The backup fails if a requested volume is missing. It never overwrites a
+FILE that has volumes which the new backup lacks. Images are not included.`,
 		Example: `  ovnd swarm backup --volumes "swarm-$(date +%F).tar.gz"
   ovnd swarm backup --volumes - | ssh other 'umask 077; cat >swarm.tar.gz'`,
 		Args: cli.OneArg,

@@ -55,8 +55,8 @@ func (d *dockerCLI) adoptSwarmUpdate(cmd *cobra.Command) {
 }
 
 func (d *dockerCLI) adoptInit(cmd *cobra.Command) {
-	cmd.Long = `Initialize a swarm on a running node that is not in a swarm. "ovnd up" does this
-itself when it starts a new node.`
+	cmd.Long = `Initialize a swarm on a running node that is not in a swarm. "ovnd up" does
+this itself when it starts a new node.`
 	run := cmd.RunE
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if err := d.silently(run, cmd, args); err != nil {

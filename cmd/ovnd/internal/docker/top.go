@@ -29,8 +29,8 @@ func (d *dockerCLI) adoptTop(cmd *cobra.Command) {
 	cmd.Short = "Show live traffic, or the processes of a task"
 	cmd.Long = `Show the node's live traffic: nodes, networks, services, tasks, and drops by
 reason. OPEN counts open connections, and RTT is the round-trip time. Without a
-terminal it prints lines. A manager shows the whole swarm, and marks the nodes that
-do not answer. With a CONTAINER, show the processes in it.`
+terminal it prints lines. A manager shows the whole swarm, and marks the nodes
+that do not answer. With a CONTAINER, show the processes in it.`
 	cmd.Example = `  ovnd top
   ovnd top --network my_net --sort drops
   ovnd top --no-stream | grep web

@@ -38,9 +38,9 @@ keys, images, containers and volumes, their systemd units, the image cache of
 nodes are stopped, but the command refuses while "ovnd test" runs. The program
 itself stays.
 
-With --state-dir or OVND_STATE_DIR it deletes only that node; an empty value is an
-error. Files that are not ovnd's stay. The command follows no link, and leaves
-mounted directories alone.`,
+With --state-dir or OVND_STATE_DIR it deletes only that node; an empty value is
+an error. Files that are not ovnd's stay. The command follows no link, and
+leaves mounted directories alone.`,
 		Example: `  ovnd uninstall
   ovnd --state-dir ~/n2 uninstall --force    # one node, without a question`,
 		Args: cli.NoArgs,

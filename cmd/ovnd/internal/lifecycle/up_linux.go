@@ -46,15 +46,15 @@ func newUp(c *cli.CLI) (*upFlags, *cobra.Command) {
 a swarm returns to it. A new node, and one that has left its swarm, starts a
 swarm, or joins the one of the manager at HOST:PORT with a join token.
 
-With an invitation (see "ovnd invite create") the machine becomes a guest: it uses
-the invitation's networks and runs no tasks. HOST:PORT overrides the addresses in
-the invitation. Later a plain "ovnd up" reconnects, and a new invitation replaces
-the old one.
+With an invitation (see "ovnd invite create") the machine becomes a guest: it
+uses the invitation's networks and runs no tasks. HOST:PORT overrides the
+addresses in the invitation. Later a plain "ovnd up" reconnects, and a new
+invitation replaces the old one.
 
-Each option has an environment variable, such as OVND_ADVERTISE_ADDR, unless its
-text says otherwise. OVND_JOIN_ADDR sets HOST:PORT. Options can also come from a
-file: see "ovnd config init". A running node applies --ipv6 and --no-ipv6 at once,
-and its tasks keep running.
+Each option has an environment variable, such as OVND_ADVERTISE_ADDR, unless
+its text says otherwise. OVND_JOIN_ADDR sets HOST:PORT. Options can also come
+from a file: see "ovnd config init". A running node applies --ipv6 and
+--no-ipv6 at once, and its tasks keep running.
 
 The node remembers these options for its next start; an empty value clears one:`,
 		Example: `  ovnd up

@@ -23,10 +23,10 @@ func NewUpgradeCommand(c *cli.CLI) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "upgrade [OPTIONS]",
 		Short: "Replace the running node by this version and keep its tasks running",
-		Long: `Replace the running node by this program, with the same options. Tasks and commands
-of "ovnd run" go on. Their connections to each other and to services pause for
-about a second. Outbound connections end, and so do connections through proxies and
-published ports. New clients of published ports wait.
+		Long: `Replace the running node by this program, with the same options. Tasks and
+commands of "ovnd run" go on. Their connections to each other and to services
+pause for about a second. Outbound connections end, and so do connections
+through proxies and published ports. New clients of published ports wait.
 
 The command first checks that this version can start with the node's options,
 addresses and files, and otherwise leaves the node running. If the start fails

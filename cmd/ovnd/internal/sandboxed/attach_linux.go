@@ -41,10 +41,11 @@ func NewAttachCommand(c *cli.CLI) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "attach [OPTIONS] [-- COMMAND [ARG...]]",
 		Short: "Connect a container of any engine to networks",
-		Long: `Connect one of your network namespaces to the node's networks. Name it by a process
-with --pid, or by a file with --netns. No file in the container changes, and the
-container gets no keys: the node forwards its packets. Its programs can resolve the
-networks' names, and all names that they could resolve before.
+		Long: `Connect one of your network namespaces to the node's networks. Name it by a
+process with --pid, or by a file with --netns. No file in the container
+changes, and the container gets no keys: the node forwards its packets. Its
+programs can resolve the networks' names, and all names that they could resolve
+before.
 
 Without --pid and --netns this command runs in the container itself. That needs
 NET_ADMIN, /dev/net/tun and the mounted directory of the node's sockets.

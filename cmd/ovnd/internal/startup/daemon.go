@@ -25,10 +25,10 @@ func NewGuestUpCommand(c *cli.CLI) *cobra.Command {
 		Use:        "up [OPTIONS] [HOST:PORT]",
 		Short:      "Join a swarm's networks as a guest",
 		SuggestFor: []string{"start", "init", "join"},
-		Long: `Start a guest in the background and return when it is ready. The first start needs
-an invitation, which "ovnd invite create" prints on a manager. HOST:PORT overrides
-the addresses in it. Later a plain "ovnd up" reconnects, and a new invitation
-replaces the old one.
+		Long: `Start a guest in the background and return when it is ready. The first start
+needs an invitation, which "ovnd invite create" prints on a manager. HOST:PORT
+overrides the addresses in it. Later a plain "ovnd up" reconnects, and a new
+invitation replaces the old one.
 
 Each option has a variable, as OVND_PROXY, unless its text says otherwise, and
 HOST:PORT has OVND_JOIN_ADDR. Options can also come from a file: see "ovnd config init".

@@ -23,12 +23,12 @@ func NewHealthCommand(c *cli.CLI) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "health [OPTIONS]",
 		Short: "Say whether the node or sidecar is ready, for a health check",
-		Long: `Run the check of the probe /readyz, without a shell or an open port. Print "ok" and
-exit with 0, or print the reason and exit with 1.
+		Long: `Run the check of the probe /readyz, without a shell or an open port. Print "ok"
+and exit with 0, or print the reason and exit with 1.
 
-A sidecar is ready while its applications take traffic. It stays ready without a
-manager, so that a platform does not replace all sidecars when the managers are
-down. "ovnd status --wait" does fail without a manager.`,
+A sidecar is ready while its applications take traffic. It stays ready without
+a manager, so that a platform does not replace all sidecars when the managers
+are down. "ovnd status --wait" does fail without a manager.`,
 		Example: `  ovnd health
   ovnd health --live`,
 		Args: cli.NoArgs,

@@ -32,9 +32,9 @@ addresses, a published port. Each step shows what is expected and what was seen.
 It takes less than a minute and leaves nothing behind.
 
 With --encrypted, the network is encrypted and the demo captures the packets
-between the nodes. It then runs in a network namespace of its own, so the published
-port cannot be reached from outside. The demo also uses such a namespace if another
-program, such as a Docker node, has the swarm's ports.
+between the nodes. It then runs in a network namespace of its own, so the
+published port cannot be reached from outside. The demo also uses such a
+namespace if another program, such as a Docker node, has the swarm's ports.
 
 Where this machine allows no namespaces or TUN devices, or with --tun never,
 tasks are ordinary processes, and the demo shows what works for them.`,

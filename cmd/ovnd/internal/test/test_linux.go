@@ -51,24 +51,24 @@ func NewTestCommand(c *cli.CLI) *cobra.Command {
 everything. It neither needs nor changes your own node.
 
 The command runs as with "ovnd run", under the name "test". OVND_HOST and
-DOCKER_HOST lead to the swarm, for ovnd's commands, Compose and Testcontainers. If
-the machine lacks docker, docker-compose or Docker's Compose plugin, ovnd stands in
-for the missing program. These tools do not list the command as a container. The
-command finds every published port at localhost. It keeps the machine's HTTP proxy.
-Containers reach the command via host-gateway or the network "host". Images stay in
-a cache, which parallel runs share.
+DOCKER_HOST lead to the swarm, for ovnd's commands, Compose and Testcontainers.
+If the machine lacks docker, docker-compose or Docker's Compose plugin, ovnd
+stands in for the missing program. These tools do not list the command as a
+container. The command finds every published port at localhost. It keeps the
+machine's HTTP proxy. Containers reach the command via host-gateway or the
+network "host". Images stay in a cache, which parallel runs share.
 
-The services of the -c files run in the swarm, and images with "build:" are built.
-The command starts when every service is ready, or has ended with 0. It is on all
-networks of the files, and finds services by name.
+The services of the -c files run in the swarm, and images with "build:" are
+built. The command starts when every service is ready, or has ended with 0. It
+is on all networks of the files, and finds services by name.
 
 The exit status is the command's, or 125 if the swarm or a service does not
 start. After a failure ovnd prints each service's state and last lines, and the
 connections that failed.
 
---egress limits the command, builds, and the services and containers without the
-label ovnd.egress. Except with "audit", the command then cannot reach the swarm's
-API: Compose, Testcontainers and "ovnd fault" need --keep-api.`,
+--egress limits the command, builds, and the services and containers without
+the label ovnd.egress. Except with "audit", the command then cannot reach the
+swarm's API: Compose, Testcontainers and "ovnd fault" need --keep-api.`,
 		Example: `  ovnd test -- make integration
   ovnd test -c compose.yml -- go test ./...
   ovnd test -c compose.yml --nodes 3 --logs artifacts -- pytest
