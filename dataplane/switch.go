@@ -20,7 +20,7 @@ import (
 	"github.com/ovnd/ovnd/dataplane/uring"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/flow/firewall"
-	"github.com/ovnd/ovnd/internal/flow/flowtrack"
+	"github.com/ovnd/ovnd/internal/flow/flowfile"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/policy/fault"
 	"github.com/ovnd/ovnd/internal/udp/sendq"
@@ -267,7 +267,7 @@ func (s *Switch) UnderlayAddr() netip.AddrPort { return s.local }
 func (s *Switch) PeerPort() uint16 { return s.cfg.PeerPort }
 
 // FlowFile returns the open [Config.FlowFile], or nil. It is for the node: its type is internal.
-func (s *Switch) FlowFile() *flowtrack.File { return s.vips.tables.File() }
+func (s *Switch) FlowFile() *flowfile.File { return s.vips.tables.File() }
 
 // ReleaseUDPPort releases a local UDP port that the switch sends from, so that another
 // socket can use it. Call it when a port that a user has requested is in use

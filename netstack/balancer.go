@@ -18,7 +18,7 @@ import (
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/flow/firewall"
-	"github.com/ovnd/ovnd/internal/flow/flowtrack"
+	"github.com/ovnd/ovnd/internal/flow/flowfile"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/stacklink"
 	"github.com/ovnd/ovnd/internal/udp/udpflow"
@@ -40,7 +40,7 @@ type BalancerConfig struct {
 	// Local connects to backends on this node without packets. It may be nil.
 	Local LocalSockets
 	// FlowFile keeps UDP flows for the next process. It may be nil, and is for the node: its type is internal.
-	FlowFile *flowtrack.File
+	FlowFile *flowfile.File
 
 	// The following fields still work, but their defaults suit every network.
 

@@ -11,6 +11,7 @@ import (
 
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/flow/flowfile"
 	"github.com/ovnd/ovnd/internal/flow/flowtrack"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/packet/drops"
@@ -85,8 +86,8 @@ func (f *flow) recordAnswer(saved *savedFlows) {
 // udpNAT contains the UDP flows of a balancer.
 type udpNAT struct {
 	*udpflow.Table[flowKey, *flow]
-	own  netip.Addr      // the balancer's address
-	file *flowtrack.File // may be nil
+	own  netip.Addr     // the balancer's address
+	file *flowfile.File // may be nil
 
 	mu        sync.RWMutex
 	byBackend map[backendKey]*flow
@@ -292,7 +293,7 @@ func (b *Balancer) openFlow(key flowKey) (*flow, error) {
 
 // newFlow returns a flow to the next backend of a selection. If a is nil, it begins one.
 func (b *Balancer) newFlow(key flowKey, a *selection) (*flow, error) {
-	var before flowtrack.SavedFlow
+	var before flowfile.Flow
 	if a == nil {
 		s := b.backends.byVIP(key.vip.Addr())
 		if s == nil {

@@ -20,6 +20,7 @@ import (
 
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/flow/flowfile"
 	"github.com/ovnd/ovnd/internal/flow/flowtrack"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/packet/drops"
@@ -386,7 +387,7 @@ func TestUDPFlowKeepsFewPreviousBackends(t *testing.T) {
 }
 
 func TestSavedFlowsExpire(t *testing.T) {
-	s := savedFlows{previous: map[uint16]map[flowKey]flowtrack.SavedFlow{53: {{}: {}}}}
+	s := savedFlows{previous: map[uint16]map[flowKey]flowfile.Flow{53: {{}: {}}}}
 	s.expire(s.loaded.Add(savedLife))
 	prints(t, "in time", "1", len(s.routes(53)))
 	s.expire(s.loaded.Add(savedLife + 1))

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/encap"
-	"github.com/ovnd/ovnd/internal/flow/flowtrack"
+	"github.com/ovnd/ovnd/internal/flow/flowfile"
 	"github.com/ovnd/ovnd/internal/udp/datagram"
 	"github.com/ovnd/ovnd/internal/udp/udpflow"
 )
@@ -23,23 +23,23 @@ const (
 // savedFlows keeps a balancer's UDP flows in the flow file, and has those of the previous process. A game or a call
 // has its state in one task, which knows the client by its source port. And UDP has no reset to tell the client.
 type savedFlows struct {
-	file   *flowtrack.File // may be nil
+	file   *flowfile.File // may be nil
 	owner  uint64
 	loaded time.Time
 
 	mu       sync.Mutex
-	previous map[uint16]map[flowKey]flowtrack.SavedFlow // by the port to which the client sends; until they are resumed
+	previous map[uint16]map[flowKey]flowfile.Flow // by the port to which the client sends; until they are resumed
 }
 
-func (s *savedFlows) load(file *flowtrack.File, network string) {
-	s.file, s.owner, s.loaded = file, flowtrack.OwnerOf("balancer of "+network), time.Now()
+func (s *savedFlows) load(file *flowfile.File, network string) {
+	s.file, s.owner, s.loaded = file, flowfile.OwnerOf("balancer of "+network), time.Now()
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.previous = make(map[uint16]map[flowKey]flowtrack.SavedFlow)
+	s.previous = make(map[uint16]map[flowKey]flowfile.Flow)
 	for _, f := range file.Take(s.owner) {
 		port := f.Service.Port()
 		if s.previous[port] == nil {
-			s.previous[port] = make(map[flowKey]flowtrack.SavedFlow)
+			s.previous[port] = make(map[flowKey]flowfile.Flow)
 		}
 		s.previous[port][flowKey{f.Client, f.Service}] = f
 	}
@@ -47,7 +47,7 @@ func (s *savedFlows) load(file *flowtrack.File, network string) {
 
 // add saves a flow until the file's Remove is called with id.
 func (s *savedFlows) add(id any, key flowKey, toVIP bool, backend netip.Addr, sourcePort uint16) {
-	s.file.Add(id, flowtrack.SavedFlow{
+	s.file.Add(id, flowfile.Flow{
 		Owner: s.owner, Protocol: encap.ProtocolUDP, ToVIP: toVIP, Client: key.client, Service: key.vip, Backend: backend, SourcePort: sourcePort,
 	})
 }
@@ -56,13 +56,13 @@ func (s *savedFlows) add(id any, key flowKey, toVIP bool, backend netip.Addr, so
 func (s *savedFlows) markAnswered(id any) { s.file.Update(id, func() uint8 { return stateAnswered }) }
 
 // hadAnswer reports whether bk has answered a flow of the previous process.
-func hadAnswer(f flowtrack.SavedFlow, bk *backend) bool {
+func hadAnswer(f flowfile.Flow, bk *backend) bool {
 	return f.State == stateAnswered && f.Backend == bk.addr
 }
 
 // resume makes a selection begin with the backend that a flow had in the previous process. It returns that flow, or the
 // zero value for a new one. ok is false if the flow has to wait for its backend.
-func (s *savedFlows) resume(key flowKey, a *selection) (before flowtrack.SavedFlow, ok bool) {
+func (s *savedFlows) resume(key flowKey, a *selection) (before flowfile.Flow, ok bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	f, found := s.previous[key.vip.Port()][key]

@@ -15,7 +15,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"gvisor.dev/gvisor/pkg/tcpip/adapters/gonet"
 
-	"github.com/ovnd/ovnd/internal/flow/flowtrack"
+	"github.com/ovnd/ovnd/internal/flow/flowfile"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/packet/drops"
 	"github.com/ovnd/ovnd/internal/stacklink"
@@ -133,7 +133,7 @@ func TestUDPOutlivesTheProcess(t *testing.T) {
 		t.Run(way, func(t *testing.T) {
 			port, path := freePort(t), filepath.Join(t.TempDir(), "flows")
 			process := func(t *testing.T, backends ...string) (net.Conn, *gonet.UDPConn) {
-				file, err := flowtrack.OpenFile(path, func(err error) { t.Error(err) })
+				file, err := flowfile.Open(path, func(err error) { t.Error(err) })
 				if err != nil {
 					t.Fatal(err)
 				}

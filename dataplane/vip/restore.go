@@ -4,7 +4,7 @@ import (
 	"net/netip"
 	"sync/atomic"
 
-	"github.com/ovnd/ovnd/internal/flow/flowtrack"
+	"github.com/ovnd/ovnd/internal/flow/flowfile"
 )
 
 // Seconds after the start of the process, or after a flow was restored.
@@ -21,7 +21,7 @@ const (
 // before [Tables.Restore], and [Tables.Close] at the end. If the file cannot be written
 // later, failed is called once, on the packet path, and flows are no longer saved.
 func (a *Tables) Persist(path string, failed func(error)) (err error) {
-	a.store.File, err = flowtrack.OpenFile(path, failed)
+	a.store.File, err = flowfile.Open(path, failed)
 	return err
 }
 
@@ -34,7 +34,7 @@ func (a *Tables) Restore(owner any, endpointID string) *Table {
 	t := a.New(owner)
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.endpoint = flowtrack.OwnerOf(endpointID)
+	t.endpoint = flowfile.OwnerOf(endpointID)
 	for _, saved := range a.store.Take(t.endpoint) {
 		t.restoreLocked(saved)
 	}
@@ -43,7 +43,7 @@ func (a *Tables) Restore(owner any, endpointID string) *Table {
 
 // restoreLocked adds a saved flow. It counts as established even if its SYN had no answer yet:
 // the client repeats the SYN, which goes to the same backend.
-func (t *Table) restoreLocked(s flowtrack.SavedFlow) {
+func (t *Table) restoreLocked(s flowfile.Flow) {
 	f := &flow{table: t, outKey: outKeyOf(s.Protocol, s.Client, s.Service), isn: s.ISN, restored: true}
 	if s.Client.Addr().Is4() != s.Backend.Is4() || s.Service.Addr().Is4() != s.Backend.Is4() {
 		return // a damaged slot

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/flow/flowfile"
 	"github.com/ovnd/ovnd/internal/flow/flowtrack"
 )
 
@@ -174,11 +175,11 @@ func TestFlowFileFails(t *testing.T) {
 func FuzzFlowFile(f *testing.F) {
 	const magic = "ovnd flows 1"
 	seed := filepath.Join(f.TempDir(), "flows")
-	file, err := flowtrack.OpenFile(seed, func(err error) { f.Error(err) })
+	file, err := flowfile.Open(seed, func(err error) { f.Error(err) })
 	if err != nil {
 		f.Fatal(err)
 	}
-	file.Add(f, flowtrack.SavedFlow{Protocol: 6, ToVIP: true, Client: client4, Service: service4, Backend: service4.Addr().Next()})
+	file.Add(f, flowfile.Flow{Protocol: 6, ToVIP: true, Client: client4, Service: service4, Backend: service4.Addr().Next()})
 	content, err := os.ReadFile(seed)
 	if err != nil {
 		f.Fatal(err)
@@ -224,7 +225,7 @@ func TestRestoredDatagramsWaitBriefly(t *testing.T) {
 	file := flowFile(t)
 	p := startProcess(t, file, "ep", "10.10.0.11")
 	p.send(message{from: client4, to: service4, udp: true})
-	p.all.File().Add(new(flow), flowtrack.SavedFlow{ // a damaged slot
+	p.all.File().Add(new(flow), flowfile.Flow{ // a damaged slot
 		Owner: p.endpoint, Protocol: encap.ProtocolTCP, Client: client4, Service: service4, Backend: service6.Addr(),
 	})
 	p = startProcess(t, file, "ep")

@@ -13,6 +13,7 @@ import (
 
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/flow/flowfile"
 	"github.com/ovnd/ovnd/internal/flow/flowtrack"
 	"github.com/ovnd/ovnd/internal/proxy/clientaddr"
 )
@@ -34,7 +35,7 @@ type fixture struct {
 	t testing.TB
 }
 
-func newFixture(tb testing.TB, file *flowtrack.File) fixture {
+func newFixture(tb testing.TB, file *flowfile.File) fixture {
 	table := New(task.Addr(), func(_ uint8, client netip.Addr, server netip.AddrPort) (_, _ netip.Addr) {
 		if client.Is6() {
 			return client, task6.Addr()
@@ -227,7 +228,7 @@ func TestErrors(t *testing.T) {
 func TestFlowsOutliveTheProcess(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "flows")
 	start := func() fixture {
-		file, err := flowtrack.OpenFile(path, func(err error) { t.Error(err) })
+		file, err := flowfile.Open(path, func(err error) { t.Error(err) })
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -361,7 +362,7 @@ func TestYieldSparesOpenConnections(t *testing.T) {
 func TestEndedFlowsAreNotRestored(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "flows")
 	for range 2 {
-		file, err := flowtrack.OpenFile(path, func(err error) { t.Error(err) })
+		file, err := flowfile.Open(path, func(err error) { t.Error(err) })
 		if err != nil {
 			t.Fatal(err)
 		}

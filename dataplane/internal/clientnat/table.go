@@ -23,6 +23,7 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/flow/flowfile"
 	"github.com/ovnd/ovnd/internal/flow/flowtrack"
 	"github.com/ovnd/ovnd/internal/flow/lan"
 	"github.com/ovnd/ovnd/internal/udp/udpflow"
@@ -48,8 +49,8 @@ var ErrFull = errors.New("too many flows from published ports")
 type Table struct {
 	addr   netip.Addr // the task's, on the ingress network
 	show   lan.ShowClient
-	file   *flowtrack.File // may be nil
-	owner  uint64          // in file
+	file   *flowfile.File // may be nil
+	owner  uint64         // in file
 	udp    *udpflow.Table[*Flow, *Flow]
 	live   atomic.Bool   // it has had a flow
 	lastID atomic.Uint32 // of IPv4, for answers that were IPv6
@@ -79,9 +80,9 @@ type Flow struct {
 
 // New returns the table of the task with an address on the ingress network. It has the flows that the node's previous
 // process has saved in file, which may be nil.
-func New(addr netip.Addr, show lan.ShowClient, file *flowtrack.File) *Table {
+func New(addr netip.Addr, show lan.ShowClient, file *flowfile.File) *Table {
 	t := &Table{
-		addr: addr, show: show, file: file, owner: flowtrack.OwnerOf("clients of " + addr.String()),
+		addr: addr, show: show, file: file, owner: flowfile.OwnerOf("clients of " + addr.String()),
 		udp:   udpflow.NewShared[*Flow, *Flow](udpflow.Config[*Flow]{Limit: udpflow.MaxFlows, PortOf: func(f *Flow) netip.AddrPort { return f.server }}),
 		flows: [2]map[flowtrack.Key]*Flow{{}, {}},
 	}
@@ -145,7 +146,7 @@ func (t *Table) add(f *Flow) error {
 		return ErrFull
 	}
 	t.flows[flowtrack.In][wire] = f
-	t.file.Add(f, flowtrack.SavedFlow{
+	t.file.Add(f, flowfile.Flow{
 		Owner: t.owner, Protocol: f.protocol, Client: f.shown, Service: f.server, Backend: f.balancer.Addr(), SourcePort: f.balancer.Port(),
 	})
 	t.live.Store(true)

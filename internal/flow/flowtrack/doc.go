@@ -6,7 +6,6 @@
 //	flow.go       who opened a flow, how far it has come, and when a table forgets it
 //	fragments.go  the flow of a later fragment
 //	rewrite.go    NAT: new addresses and ports, with incremental checksum updates
-//	flowfile*.go  the file in which flows outlive the process
 //
 // A table belongs to one port of the switch, or to one guest. That end of a flow is local, and the other is remote.
 //

@@ -1,4 +1,6 @@
-package flowtrack
+// Package flowfile keeps a node's flows in a file, so that each flow keeps its backend and source port when the node is
+// killed or upgraded. The data plane saves its flows to VIPs there, and the balancers their UDP flows.
+package flowfile
 
 import (
 	"encoding/binary"
@@ -16,9 +18,6 @@ import (
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/udp/udpflow"
 )
-
-// This file keeps a node's flows in a file, so that each flow keeps its backend and source port when the node is
-// killed or upgraded. The data plane saves its flows to VIPs there, and the balancers their UDP flows.
 
 // The flow file has a header and a slot for each flow. It is mapped into memory, so saving a
 // flow takes no system call, and the file is current whenever the process is killed. Numbers
@@ -51,8 +50,8 @@ const (
 	slotMixed // an IPv6 client of a published port has a backend of IPv4
 )
 
-// A SavedFlow is the content of a slot.
-type SavedFlow struct {
+// A Flow is the content of a slot.
+type Flow struct {
 	Owner           uint64 // see [OwnerOf]
 	Protocol, State uint8
 	ISN             uint32 // TCP's initial sequence number
@@ -62,7 +61,7 @@ type SavedFlow struct {
 	SourcePort      uint16 // after NAT
 }
 
-// OwnerOf returns the value of [SavedFlow.Owner] for the ID of a client's endpoint, or for the name of a balancer.
+// OwnerOf returns the value of [Flow.Owner] for the ID of a client's endpoint, or for the name of a balancer.
 func OwnerOf(id string) uint64 {
 	h := fnv.New64a()
 	h.Write([]byte(id))
@@ -70,7 +69,7 @@ func OwnerOf(id string) uint64 {
 }
 
 // put writes the flow to a free slot. It writes the protocol last, so a slot is either free or complete.
-func (s *SavedFlow) put(slot []byte) {
+func (s *Flow) put(slot []byte) {
 	slot[stateAt], slot[flagsAt] = s.State, 0
 	if s.Backend.Is6() {
 		slot[flagsAt] |= slotIPv6
@@ -92,7 +91,7 @@ func (s *SavedFlow) put(slot []byte) {
 }
 
 // parseSlot returns the flow in a slot. ok is false for a free or damaged one.
-func parseSlot(slot []byte) (s SavedFlow, ok bool) {
+func parseSlot(slot []byte) (s Flow, ok bool) {
 	if slot[0] != encap.ProtocolTCP && slot[0] != encap.ProtocolUDP {
 		return s, false
 	}
@@ -104,7 +103,7 @@ func parseSlot(slot []byte) (s SavedFlow, ok bool) {
 		}
 		ends[i] = netip.AddrPortFrom(addr, binary.BigEndian.Uint16(slot[portsAt+2*i:]))
 	}
-	return SavedFlow{
+	return Flow{
 		Owner: binary.BigEndian.Uint64(slot[ownerAt:]), Protocol: slot[0], State: slot[stateAt],
 		ISN: binary.BigEndian.Uint32(slot[isnAt:]), ToVIP: slot[flagsAt]&slotToVIP != 0,
 		Client: ends[0], Service: ends[1], Backend: ends[2].Addr(), SourcePort: ends[2].Port(),
@@ -125,8 +124,8 @@ type File struct {
 	previous map[uint64][]int // by owner: slots of the previous process that no table has taken yet
 }
 
-// OpenFile opens or creates a flow file. It discards a file of another format.
-func OpenFile(path string, failed func(error)) (*File, error) {
+// Open opens or creates a flow file. It discards a file of another format.
+func Open(path string, failed func(error)) (*File, error) {
 	file, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE, 0o600) //nolint:forbidigo // no flow outlives a power cut
 	if err != nil {
 		return nil, err
@@ -200,7 +199,7 @@ type memoryFault interface {
 }
 
 // Add saves a new flow. key is a pointer that identifies it in later calls.
-func (s *File) Add(key any, saved SavedFlow) {
+func (s *File) Add(key any, saved Flow) {
 	s.access(func() {
 		if len(s.free) == 0 {
 			if s.used == maxSlots {
@@ -244,7 +243,7 @@ func (s *File) freeLocked(slots ...int) {
 }
 
 // Take removes and returns the flows that an owner had in the previous process.
-func (s *File) Take(owner uint64) (flows []SavedFlow) {
+func (s *File) Take(owner uint64) (flows []Flow) {
 	s.access(func() {
 		for _, i := range s.previous[owner] {
 			if saved, ok := parseSlot(s.slotLocked(i)); ok {
