@@ -12,13 +12,14 @@ import (
 	"gvisor.dev/gvisor/pkg/tcpip/transport/udp"
 
 	"github.com/ovnd/ovnd/internal/stacklink"
+	"github.com/ovnd/ovnd/internal/stacklink/stacklog"
 )
 
 const nic = stacklink.NIC
 
 // SilenceLog turns off gVisor's logger, which is global and would log single packets to standard
 // error. They are counted instead. Each stack of this package calls it.
-func SilenceLog() { stacklink.SilenceLog() }
+func SilenceLog() { stacklog.Silence() }
 
 // A Link connects a gVisor stack to a port of the switch.
 type Link = stacklink.Link

@@ -18,7 +18,7 @@ import (
 	"github.com/ovnd/ovnd/internal/guest"
 	"github.com/ovnd/ovnd/internal/guest/sidecar"
 	"github.com/ovnd/ovnd/internal/host/localsock"
-	"github.com/ovnd/ovnd/internal/stacklink"
+	"github.com/ovnd/ovnd/internal/stacklink/stacklog"
 )
 
 // Config configures [Run].
@@ -81,7 +81,7 @@ func Run(ctx context.Context, cfg Config, ready func(types.Status)) error {
 	if err := lock.Sign(); err != nil {
 		return fmt.Errorf("state directory %s: %w", paths.StateDir, err)
 	}
-	stacklink.SilenceLog()
+	stacklog.Silence()
 	watching, stopWatching := context.WithCancel(context.WithoutCancel(ctx)) // also while it drains
 	defer stopWatching()
 	go limits.LogRefusals(watching, cfg.Log)

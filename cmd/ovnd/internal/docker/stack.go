@@ -23,8 +23,8 @@ const (
 const deployHelp = `Deploy a new stack or update an existing stack.
 
 Services start in the order of their depends_on, so the command waits for each
-dependency. With --detach=false it waits for all services, and fails if a service
-fails. An invalid file changes nothing.`
+dependency. With --detach=false it waits for all services, and fails if a
+service fails. An invalid file changes nothing.`
 
 // adoptStack gives `stack deploy` and `stack config` ovnd's own bodies, behind Docker's flags, and adds `stack logs`.
 func (d *dockerCLI) adoptStack(group *cobra.Command) {
