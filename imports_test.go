@@ -26,7 +26,7 @@ var mayImportOutside = map[string]string{
 	"golang.zx2c4.com/wireguard/":                "bench dataplane/tun internal/guest/wire",
 	"github.com/flynn/noise":                     "crypto",
 	"golang.org/x/image/":                        "bench/report/canvas",
-	"gvisor.dev/gvisor/":                         "discovery/link internal/stacklink internal/stacklink/stacklog internal/guest/endpoint/userstack netstack netstack/internal/inline",
+	"gvisor.dev/gvisor/":                         "discovery/link internal/stacklink internal/stacklink/stacklog internal/guest/endpoint/userstack netstack",
 	"github.com/spf13/":                          "cmd/ovnd",
 	"github.com/vishvananda/netlink":             "addrpool bench dataplane/tun dataplane/veth doctor internal/host/netmon lab sandbox/internal/attach sandbox/internal/netdev sandbox/sockets",
 }

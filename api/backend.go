@@ -10,7 +10,6 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 	swarmrouter "github.com/moby/moby/v2/daemon/server/router/swarm"
 
-	"github.com/ovnd/ovnd/api/internal/check"
 	"github.com/ovnd/ovnd/api/internal/faults"
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/image"
@@ -26,10 +25,6 @@ import (
 
 // Backends for the node that runs the server: their methods have internal types.
 type (
-	// A CheckBackend tries connections from this node's containers.
-	CheckBackend = check.Backend
-	// A GuestChecker is the [CheckBackend] of a guest.
-	GuestChecker = check.GuestChecker
 	// A FaultBackend applies faults to this node's packets.
 	FaultBackend = faults.Backend
 )

@@ -10,7 +10,6 @@ import (
 	"github.com/moby/moby/v2/daemon/server/httputils"
 	"github.com/moby/moby/v2/daemon/server/router"
 
-	"github.com/ovnd/ovnd/api/internal/check"
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/internal/control/apicore"
 	"github.com/ovnd/ovnd/internal/diagnose"
@@ -22,10 +21,10 @@ import (
 prove little, because names, rules and paths depend on the source. So the attempt has to start on the node of the
 source. Likewise, only the node of the destination can see on which ports that task listens.
 
-Package check serves the user's request. This file answers the two questions that it sends to other nodes:
+check_routes.go serves the user's request. This file answers the two questions that it sends to other nodes:
 
-	check.TracePath   to the source's node        try the connection, and return a trace of each step
-	check.PortsPath   to the destination's node   list the ports on which a task listens
+	tracePath   to the source's node        try the connection, and return a trace of each step
+	portsPath   to the destination's node   list the ports on which a task listens
 
 The source is a task, or an instance: a guest that runs as a sidecar of a service. The swarm runs nothing on a guest,
 so the manager to which the guest is connected tries the connection in its place.
@@ -33,9 +32,9 @@ so the manager to which the guest is connected tries the connection in its place
 These routes exist only on the channel from managers (channel.go). There containerAPI finds only the swarm's tasks,
 never the containers of the node's own user, and each trace or list of ports is recorded in the node's log. */
 
-func checkerConfig(cfg Config) check.Config {
+func checkerConfig(cfg Config) checkerParts {
 	hostname := func() string { return cfg.System.System().Hostname }
-	return check.Config{Backend: cfg.Check, Containers: cfg.Containers, Networks: cfg.Networks, Hostname: hostname, Policy: cfg.Policy}
+	return checkerParts{Backend: cfg.Check, Containers: cfg.Containers, Networks: cfg.Networks, Hostname: hostname, Policy: cfg.Policy}
 }
 
 // checkRoutesForManagers are the routes that a manager calls on other nodes for a check.
@@ -43,10 +42,10 @@ func checkRoutesForManagers(a *containerAPI, backend CheckBackend) []router.Rout
 	if backend == nil {
 		return nil
 	}
-	return []router.Route{router.NewGetRoute(check.TracePath, a.traceTask(backend)), router.NewGetRoute(check.PortsPath, a.portsOfTask(backend))}
+	return []router.Route{router.NewGetRoute(tracePath, a.traceTask(backend)), router.NewGetRoute(portsPath, a.portsOfTask(backend))}
 }
 
-// traceTask returns the handler of [check.TracePath]. A connection that fails is a normal result, which the trace
+// traceTask returns the handler of [tracePath]. A connection that fails is a normal result, which the trace
 // describes. The handler returns an error only if the request is invalid or the source could not try.
 func (a *containerAPI) traceTask(backend CheckBackend) httputils.APIFunc {
 	return func(ctx context.Context, w http.ResponseWriter, r *http.Request, _ map[string]string) error {
@@ -81,7 +80,7 @@ func (a *containerAPI) traceHere(ctx context.Context, backend CheckBackend, inst
 	return backend.Trace(ctx, c.ID, req)
 }
 
-// portsOfTask returns the handler of [check.PortsPath].
+// portsOfTask returns the handler of [portsPath].
 func (a *containerAPI) portsOfTask(backend CheckBackend) httputils.APIFunc {
 	return func(ctx context.Context, w http.ResponseWriter, r *http.Request, _ map[string]string) error {
 		c, err := a.findRunning(r.URL.Query().Get("task"))

@@ -13,7 +13,6 @@ import (
 	"github.com/moby/moby/api/types/build"
 	"github.com/moby/moby/v2/daemon/server/router"
 
-	"github.com/ovnd/ovnd/api/internal/check"
 	"github.com/ovnd/ovnd/api/internal/faults"
 	"github.com/ovnd/ovnd/internal/control/apicore"
 	"github.com/ovnd/ovnd/internal/host/localsock"
@@ -127,7 +126,7 @@ func New(cfg Config) (*Server, error) {
 		routes(imageRoutes(docker)),
 		routes(volumeRoutes(cfg.Volumes, cfg.Events)),
 		routes(captureRoutes(streams, cfg.Capture, rm)),
-		routes(check.Routes(checkerConfig(cfg), rm.Client)),
+		routes(checkRoutes(checkerConfig(cfg), rm.Client)),
 		routes(backupRoutes(streams, cfg.Backup, rm)),
 		routes(flowRoutes(cfg.Flows, cfg.Policy, rm.Client)),
 		routes(faults.Routes(cfg.Faults, cfg.Containers, cfg.Networks, rm.Client)),

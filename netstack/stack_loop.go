@@ -14,7 +14,6 @@ import (
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/stacklink"
 	"github.com/ovnd/ovnd/internal/udp/datagram"
-	"github.com/ovnd/ovnd/netstack/internal/inline"
 )
 
 // Limits of a loop's input: frames, and their bytes. Beyond them the stack gets frames
@@ -47,7 +46,7 @@ type eventLoop struct {
 	stack    *stack.Stack
 	out      *sendQueue
 	udp      *stacklink.UDP
-	listener *inline.Listener
+	listener *inlineListener
 	waits    timeWaits
 	sockets  *poller
 	handOver chan struct{} // passes a claim to the loop's goroutine
@@ -111,7 +110,7 @@ func startLoop(mtu int, send func(frames [][]byte), poll pollFunc, flows func(st
 		l.sockets.close()
 		return nil, err
 	}
-	if l.listener, err = inline.NewListener(l.stack, stacklink.FirstReceiveBuffer); err != nil {
+	if l.listener, err = newInlineListener(l.stack, stacklink.FirstReceiveBuffer); err != nil {
 		l.stack.Destroy()
 		l.sockets.close()
 		return nil, err
@@ -291,7 +290,7 @@ func (l *eventLoop) process(f loopFrame) {
 		deliver()
 		return
 	}
-	inline.Process(f.conn.endpoint, deliver)
+	processInline(f.conn.endpoint, deliver)
 }
 
 // takeJobs records that the frames in spare are processed, and returns the waiting jobs.

@@ -11,7 +11,6 @@ import (
 
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/stacklink"
-	"github.com/ovnd/ovnd/netstack/internal/inline"
 )
 
 // maxTimeWaits is the number of connections a second that may enter TIME-WAIT. Further
@@ -48,7 +47,7 @@ func (w *timeWaits) reopen(ip encap.IP, syn encap.TCP) {
 	}
 	ep, ok := w.stack.FindTransportEndpoint(stacklink.ProtocolOf(ip.Dst()), tcp.ProtocolNumber, id, nic).(*tcp.Endpoint)
 	if ok && ep.EndpointState() == tcp.StateTimeWait {
-		inline.EndTimeWait(ep)
+		endTimeWait(ep)
 	}
 }
 

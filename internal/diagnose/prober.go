@@ -17,7 +17,7 @@ import (
 // This file tries a connection from a task or a guest, and records what happens at each address.
 
 const (
-	// A manager waits for the sum of these three: see traceTimeout in api/internal/check.
+	// A manager waits for the sum of these three: see traceTimeout in api.
 	lookupTimeout = 5 * time.Second
 	dialTimeout   = 5 * time.Second // the first SYN and two more
 	pingTimeout   = 5 * time.Second

@@ -1,4 +1,4 @@
-package inline
+package netstack
 
 import (
 	_ "unsafe" // for go:linkname

@@ -1,10 +1,4 @@
-// Package inline runs gVisor's TCP on the caller's goroutine.
-//
-// gVisor passes each segment to one of its own goroutines, and starts another for each
-// handshake. Go wakes threads for them, and a connection's memory moves between cores. That is
-// a large part of a short connection's cost. gVisor has no option to avoid it, so the
-// package calls the functions that those goroutines call: see gvisor_unsafe.go.
-package inline
+package netstack
 
 import (
 	"gvisor.dev/gvisor/pkg/tcpip"
@@ -15,16 +9,23 @@ import (
 	"github.com/ovnd/ovnd/internal/private"
 )
 
-// A Listener answers SYNs to any address and port, like a [tcp.Forwarder].
-type Listener struct {
+// This file runs gVisor's TCP on the caller's goroutine.
+//
+// gVisor passes each segment to one of its own goroutines, and starts another for each
+// handshake. Go wakes threads for them, and a connection's memory moves between cores. That is
+// a large part of a short connection's cost. gVisor has no option to avoid it, so this
+// file calls the functions that those goroutines call: see inline_unsafe.go.
+
+// A inlineListener answers SYNs to any address and port, like a [tcp.Forwarder].
+type inlineListener struct {
 	stack   *stack.Stack
 	context *listenContext
 }
 
-// NewListener returns a listener whose connections have a receive buffer of window bytes.
+// newInlineListener returns a listener whose connections have a receive buffer of window bytes.
 // The error names a field that this version of gVisor lacks.
-func NewListener(s *stack.Stack, window int) (*Listener, error) {
-	l := &Listener{stack: s}
+func newInlineListener(s *stack.Stack, window int) (*inlineListener, error) {
+	l := &inlineListener{stack: s}
 	if err := private.Read(&l.context, tcp.NewForwarder(s, window, 0, nil), "listen"); err != nil {
 		return nil, err
 	}
@@ -33,7 +34,7 @@ func NewListener(s *stack.Stack, window int) (*Listener, error) {
 
 // Accept answers a SYN and returns the new endpoint, in SYN-RECEIVED. queue gets an event when
 // the handshake succeeds or fails. The caller closes the endpoint in both cases.
-func (l *Listener) Accept(id stack.TransportEndpointID, syn *stack.PacketBuffer, queue *waiter.Queue) (*tcp.Endpoint, tcpip.Error) {
+func (l *inlineListener) Accept(id stack.TransportEndpointID, syn *stack.PacketBuffer, queue *waiter.Queue) (*tcp.Endpoint, tcpip.Error) {
 	s, err := newIncomingSegment(id, l.stack.Clock(), syn)
 	if err != nil {
 		return nil, &tcpip.ErrMalformedHeader{}
@@ -47,13 +48,13 @@ func (l *Listener) Accept(id stack.TransportEndpointID, syn *stack.PacketBuffer,
 }
 
 // Refuse answers a SYN with a reset.
-func (l *Listener) Refuse(id stack.TransportEndpointID, syn *stack.PacketBuffer) {
+func (l *inlineListener) Refuse(id stack.TransportEndpointID, syn *stack.PacketBuffer) {
 	l.stack.TransportProtocolInstance(tcp.ProtocolNumber).HandleUnknownDestinationPacket(id, syn)
 }
 
-// Process calls deliver, which passes segments for ep to the stack, and processes them. It
+// processInline calls deliver, which passes segments for ep to the stack, and processes them. It
 // leaves them to gVisor's goroutines if another goroutine has locked ep, or in TIME-WAIT.
-func Process(ep *tcp.Endpoint, deliver func()) {
+func processInline(ep *tcp.Endpoint, deliver func()) {
 	// gVisor only queues segments between LockUser and UnlockUser. ResumeWork releases the
 	// mutex for the handlers, and leaves that mark.
 	ep.LockUser()
@@ -70,6 +71,6 @@ func Process(ep *tcp.Endpoint, deliver func()) {
 	ep.UnlockUser()
 }
 
-// EndTimeWait ends the TIME-WAIT of ep as its timer does, and does nothing in other states.
+// endTimeWait ends the TIME-WAIT of ep as its timer does, and does nothing in other states.
 // Unlike with Abort, the data that ep has acknowledged can still be read.
-func EndTimeWait(ep *tcp.Endpoint) { timeWaitTimerExpired(ep) }
+func endTimeWait(ep *tcp.Endpoint) { timeWaitTimerExpired(ep) }

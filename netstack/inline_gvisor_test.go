@@ -1,4 +1,4 @@
-package inline
+package netstack
 
 import (
 	"fmt"
@@ -72,17 +72,17 @@ func typesOf(lists ...*ast.FieldList) (all []string) {
 
 func typeOf(f *ast.Field) string { return strings.ReplaceAll(types.ExprString(f.Type), "tcp.", "") }
 
-// TestSameAsGVisor compares gvisor_unsafe.go with gVisor's source. The compiler cannot.
+// TestSameAsGVisor compares inline_unsafe.go with gVisor's source. The compiler cannot.
 func TestSameAsGVisor(t *testing.T) {
 	dir := gocmd.SourceDir(t, tcpPackage)
 	files, _ := filepath.Glob(filepath.Join(dir, "*.go"))
-	ours, theirs := declarationsOf(t, "gvisor_unsafe.go"), declarationsOf(t, files...)
+	ours, theirs := declarationsOf(t, "inline_unsafe.go"), declarationsOf(t, files...)
 	if len(ours.signatures) == 0 {
-		t.Error("gvisor_unsafe.go links to no function")
+		t.Error("inline_unsafe.go links to no function")
 	}
 	for name, want := range ours.signatures {
 		if got := theirs.signatures[name]; got != want {
-			t.Errorf("%s: gVisor has %q, gvisor_unsafe.go %q", name, got, want)
+			t.Errorf("%s: gVisor has %q, inline_unsafe.go %q", name, got, want)
 		}
 	}
 	if got, want := theirs.fields["handshake"], ours.fields["handshake"]; len(got) == 0 || got[0] != want[0] {

@@ -1,6 +1,4 @@
-// Package check serves "ovnd check": it finds the tasks to try from, collects their traces, and gives package
-// diagnose what this node knows of the swarm.
-package check
+package api
 
 import (
 	"cmp"
@@ -30,10 +28,13 @@ import (
 	"github.com/ovnd/ovnd/internal/policy"
 )
 
+// This file serves "ovnd check": it finds the tasks to try from, collects their traces, and gives package
+// diagnose what this node knows of the swarm.
+
 // The routes that a manager calls on other nodes.
 const (
-	TracePath = "/ovnd/check/trace"
-	PortsPath = "/ovnd/check/ports"
+	tracePath = "/ovnd/check/trace"
+	portsPath = "/ovnd/check/ports"
 )
 
 const (
@@ -43,15 +44,15 @@ const (
 	traceTimeout = 25 * time.Second
 )
 
-// A Backend tries connections from this node's containers.
-type Backend interface {
+// A CheckBackend tries connections from this node's containers.
+type CheckBackend interface {
 	// Trace tries a connection from a running container. It fails if the container cannot try.
 	Trace(ctx context.Context, id string, req types.CheckRequest) (*diagnose.Trace, error)
 	// OpenPorts returns those of a running container.
 	OpenPorts(id string) (diagnose.Ports, error)
 }
 
-// A GuestChecker is the [Backend] of a guest.
+// A GuestChecker is the [CheckBackend] of a guest.
 type GuestChecker interface {
 	// Check tries a connection from the guest itself, and refuses other sources.
 	Check(ctx context.Context, req types.CheckRequest) (types.CheckResponse, error)
@@ -59,17 +60,17 @@ type GuestChecker interface {
 	View() diagnose.View
 }
 
-// Networks has the networks, and the directories of those that this node is on.
-type Networks interface {
+// checkNetworks has the networks, and the directories of those that this node is on.
+type checkNetworks interface {
 	GetNetworks(ctx context.Context) ([]network.Network, error)
 	Snapshot(id string) (snap *directory.Snapshot, self string)
 }
 
-// Config has what checks need of their node.
-type Config struct {
-	Backend    Backend
+// checkerParts has what checks need of their node.
+type checkerParts struct {
+	Backend    CheckBackend
 	Containers interface{ Containers() []model.Container }
-	Networks   Networks
+	Networks   checkNetworks
 	Hostname   func() string
 	Policy     policy.Source // may be nil
 }
@@ -77,11 +78,11 @@ type Config struct {
 // A checker serves "ovnd check".
 type checker struct {
 	*remote.Client
-	Config
+	checkerParts
 }
 
-// Routes returns the route for users, or none without a backend or containers.
-func Routes(cfg Config, rm *remote.Client) []router.Route {
+// checkRoutes returns the route for users, or none without a backend or containers.
+func checkRoutes(cfg checkerParts, rm *remote.Client) []router.Route {
 	if cfg.Backend == nil || cfg.Containers == nil {
 		return nil
 	}
@@ -271,7 +272,7 @@ func (c *checker) traceRemotely(ctx context.Context, o origin, req types.CheckRe
 		return
 	}
 	query := url.Values{"task": {s.Name}, "instance": {o.instanceID}, "host": {req.Host}, "port": {strconv.Itoa(int(req.Port))}, "protocol": {req.Protocol}}
-	a := remote.Ask[diagnose.Trace](ctx, c.Client, []swarm.Node{node}, url.URL{Path: TracePath, RawQuery: query.Encode()}, traceTimeout, remote.MaxAnswer)[0]
+	a := remote.Ask[diagnose.Trace](ctx, c.Client, []swarm.Node{node}, url.URL{Path: tracePath, RawQuery: query.Encode()}, traceTimeout, remote.MaxAnswer)[0]
 	s.Node, s.Trace = a.Hostname, a.Value
 	if a.Err == nil {
 		return

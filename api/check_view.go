@@ -1,4 +1,4 @@
-package check
+package api
 
 import (
 	"context"
@@ -205,7 +205,7 @@ func (c *checker) openPorts(ctx context.Context, networkID string, a diagnose.At
 	if !found {
 		return diagnose.Ports{}, errors.New("it is not the task of a service")
 	}
-	target := url.URL{Path: PortsPath, RawQuery: url.Values{"task": {a.Name}}.Encode()}
+	target := url.URL{Path: portsPath, RawQuery: url.Values{"task": {a.Name}}.Encode()}
 	answer := remote.Ask[diagnose.Ports](ctx, c.Client, []swarm.Node{node}, target, portsTimeout, remote.MaxAnswer)[0]
 	if answer.Err != nil {
 		return diagnose.Ports{}, nodeError(answer.Err)
