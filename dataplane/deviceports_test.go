@@ -12,15 +12,15 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/ovnd/ovnd/dataplane/internal/calltest"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
-	"github.com/ovnd/ovnd/lab"
 )
 
 func TestPortOfExternalVTEP(t *testing.T) {
 	useLoopback(t)
-	lab.ChecksDescriptors(t)
+	calltest.ChecksDescriptors(t)
 	sw := must(New(Config{Underlay: rigAddr, Workers: 1}))
 	ctx, cancel := context.WithCancel(t.Context())
 	var running sync.WaitGroup

@@ -18,6 +18,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"github.com/ovnd/ovnd/dataplane/internal/calltest"
 	"github.com/ovnd/ovnd/dataplane/internal/ether"
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/encap"
@@ -25,7 +26,6 @@ import (
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/testutil/bubble"
 	"github.com/ovnd/ovnd/internal/wait/wakeup"
-	"github.com/ovnd/ovnd/lab"
 )
 
 // A rig is one switch in virtual time. The test plays all its sandboxes and peers, and gives the worker its turns. So
@@ -91,7 +91,7 @@ var anyDevice = sync.OnceValue(func() *os.File {
 func withRig(t *testing.T, test func(*testing.T, *rig), options ...func(*rig, *Config)) {
 	useLoopback(t)
 	anyDevice()
-	lab.ChecksDescriptors(t)
+	calltest.ChecksDescriptors(t)
 	bubble.Test(t, func(t *testing.T) {
 		time.Sleep(time.Until(started)) // copyLimits count from then
 		<-wakeup.AlignedAfter(time.Second)

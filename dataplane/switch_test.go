@@ -12,6 +12,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/ovnd/ovnd/dataplane/internal/calltest"
 	"github.com/ovnd/ovnd/dataplane/udp"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/lab"
@@ -27,8 +28,8 @@ func TestNewCleansUpAfterErrors(t *testing.T) {
 		}
 		return err
 	}
-	lab.WithFewDescriptors(t, open)
-	lab.Fails(t, unix.SYS_EPOLL_CTL, open)
+	calltest.WithFewDescriptors(t, open)
+	calltest.Fails(t, unix.SYS_EPOLL_CTL, open)
 }
 
 func TestAddPortCleansUpAfterErrors(t *testing.T) {
@@ -40,7 +41,7 @@ func TestAddPortCleansUpAfterErrors(t *testing.T) {
 	}
 	equal(t, "the first port", add("10.0.0.2", netip.Addr{}, dupFile(t, device)), nil)
 	t.Run("refused", func(t *testing.T) {
-		lab.ChecksDescriptors(t)
+		calltest.ChecksDescriptors(t)
 		for want, err := range map[string]error{
 			"in use":               add("10.0.0.2", netip.Addr{}, dupFile(t, device)),
 			"different families":   add("10.0.0.3", ipOf("fd00::3"), dupFile(t, device)),
@@ -51,7 +52,7 @@ func TestAddPortCleansUpAfterErrors(t *testing.T) {
 			}
 		}
 	})
-	lab.Fails(t, unix.SYS_EPOLL_CTL, func() error { return add("10.0.0.3", netip.Addr{}, dupFile(t, device)) })
+	calltest.Fails(t, unix.SYS_EPOLL_CTL, func() error { return add("10.0.0.3", netip.Addr{}, dupFile(t, device)) })
 	equal(t, "ports", len(sw.Stats().Ports), 1)
 }
 

@@ -13,6 +13,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/ovnd/ovnd/dataplane/internal/calltest"
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/dataplane/tun"
 	"github.com/ovnd/ovnd/encap"
@@ -218,7 +219,7 @@ func TestQueueOfWorker(t *testing.T) {
 }
 
 func TestRunReportsBrokenWorker(t *testing.T) {
-	lab.ChecksDescriptors(t)
+	calltest.ChecksDescriptors(t)
 	sw, null := must(New(Config{NoUnderlay: true, Workers: 1})), must(os.Open(os.DevNull))
 	defer null.Close()
 	equal(t, "replace epoll", unix.Dup3(int(null.Fd()), sw.workers[0].epoll, unix.O_CLOEXEC), nil)

@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 	wgtun "golang.zx2c4.com/wireguard/tun"
 
+	"github.com/ovnd/ovnd/dataplane/internal/calltest"
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
@@ -254,7 +255,7 @@ func TestTAPAnswersARP(t *testing.T) {
 }
 
 func TestCreateNamesTheRemedy(t *testing.T) {
-	lab.ChecksDescriptors(t)
+	calltest.ChecksDescriptors(t)
 	for _, c := range []struct {
 		call, flag uint32
 		errno      unix.Errno
@@ -277,23 +278,23 @@ func TestCreateNamesTheRemedy(t *testing.T) {
 }
 
 func TestErrorsLeaveNoDescriptor(t *testing.T) {
-	lab.WithFewDescriptors(t, func() error {
+	calltest.WithFewDescriptors(t, func() error {
 		files, err := CreateTAP("tap0", encap.MAC{2}, 1400, 2)
 		closeAll(files)
 		return err
 	})
 	for _, call := range []uint32{unix.SYS_FCNTL, unix.SYS_SENDTO} {
-		lab.Fails(t, call, func() error { _, _, err := Create("tun0", 1400, 1); return err })
+		calltest.Fails(t, call, func() error { _, _, err := Create("tun0", 1400, 1); return err })
 	}
 	for _, call := range []uint32{unix.SYS_FCNTL, unix.SYS_IOCTL} {
-		lab.Fails(t, call, func() error {
+		calltest.Fails(t, call, func() error {
 			f, _ := os.Open(os.DevNull)
 			defer f.Close()
 			_, err := Adopt(f)
 			return err
 		})
 	}
-	lab.ChecksDescriptors(t)
+	calltest.ChecksDescriptors(t)
 	if _, err := CreateTAP("a-name-that-is-too-long", encap.MAC{2}, 1400, 1); err == nil {
 		t.Error("a long name was accepted")
 	}

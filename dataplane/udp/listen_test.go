@@ -10,6 +10,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"github.com/ovnd/ovnd/dataplane/internal/calltest"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/lab"
 )
@@ -43,11 +44,11 @@ func TestListenCleansUpAfterErrors(t *testing.T) {
 	}
 	v4, wildcard := onLoopback(t, "127.0.0.1:0"), onLoopback(t, "[::]:0")
 	for _, cfg := range []Config{v4, wildcard, {Local: v4.Local, RecvBuffer: 1, SparesBelow: 1 << 20}, {Local: v4.Local, SendBuffer: 1}} {
-		lab.WithFewDescriptors(t, try(cfg))
-		lab.Fails(t, unix.SYS_SETSOCKOPT, try(cfg))
+		calltest.WithFewDescriptors(t, try(cfg))
+		calltest.Fails(t, unix.SYS_SETSOCKOPT, try(cfg))
 	}
-	lab.Fails(t, unix.SYS_CONNECT, try(v4))
-	lab.Fails(t, unix.SYS_GETSOCKNAME, try(v4))
+	calltest.Fails(t, unix.SYS_CONNECT, try(v4))
+	calltest.Fails(t, unix.SYS_GETSOCKNAME, try(v4))
 	for _, c := range []struct {
 		cfg        Config
 		call, flag uint32
@@ -94,7 +95,7 @@ func TestSparesGetFlowsOnlyWhenSpread(t *testing.T) {
 }
 
 func TestUnderlayWithoutSockets(t *testing.T) {
-	lab.ChecksDescriptors(t)
+	calltest.ChecksDescriptors(t)
 	u := listen(t, onLoopback(t, "127.0.0.1:0"))
 	to, s := NewAddr(u.Local()), None().NewSender()
 	_, sendErr := s.Send(to, s.DataPort(), []byte("x"), 1, 0)
@@ -102,8 +103,8 @@ func TestUnderlayWithoutSockets(t *testing.T) {
 	if probeErr := s.SendProbe(to, 0, []byte("x")); sendErr == nil || mtuErr == nil || probeErr == nil {
 		t.Errorf("errors of None: %v, %v, %v", sendErr, mtuErr, probeErr)
 	}
-	lab.Fails(t, unix.SYS_GETSOCKOPT, func() error { _, err := u.MTU(to); return err })
-	lab.WithFewDescriptors(t, func() error {
+	calltest.Fails(t, unix.SYS_GETSOCKOPT, func() error { _, err := u.MTU(to); return err })
+	calltest.WithFewDescriptors(t, func() error {
 		if !u.ReleasePort(uint16(portOf(u.ports[0]))) {
 			return unix.EMFILE
 		}

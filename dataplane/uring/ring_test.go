@@ -10,6 +10,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/ovnd/ovnd/dataplane/internal/calltest"
 	"github.com/ovnd/ovnd/lab"
 )
 
@@ -160,7 +161,7 @@ func TestForbiddenRingLeavesNothing(t *testing.T) {
 	}
 	before := mappings()
 	for _, call := range []uint32{unix.SYS_IO_URING_SETUP, unix.SYS_IO_URING_ENTER} {
-		lab.Fails(t, call, func() error { _, err := New(); return err })
+		calltest.Fails(t, call, func() error { _, err := New(); return err })
 	}
 	if after := mappings(); after != before {
 		t.Errorf("%d mappings, want %d", after, before)
@@ -179,7 +180,7 @@ func TestRefusedOperationsDoNotRunLater(t *testing.T) {
 		r.PrepWritev(int(file.Fd()), pieces(text))
 		return r.Submit()[0].Err()
 	}
-	lab.Fails(t, unix.SYS_IO_URING_ENTER, func() error { return write("refused") })
+	calltest.Fails(t, unix.SYS_IO_URING_ENTER, func() error { return write("refused") })
 	err = write("next")
 	if got, _ := os.ReadFile(file.Name()); err != nil || string(got) != "next" {
 		t.Errorf("the file has %q, error %v", got, err)

@@ -17,6 +17,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"github.com/ovnd/ovnd/dataplane/internal/calltest"
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/dataplane/tun"
 	"github.com/ovnd/ovnd/encap"
@@ -169,11 +170,11 @@ func TestCreateCleansUpAfterErrors(t *testing.T) {
 		socket, err := Create(fmt.Sprint("v", rand.Uint32()), encap.MAC{2}, 1450) // the kernel removes old devices late
 		return errors.Join(err, closeSocket(socket))
 	}
-	lab.WithFewDescriptors(t, create)
+	calltest.WithFewDescriptors(t, create)
 	for _, call := range []uint32{unix.SYS_UNSHARE, unix.SYS_SETNS, unix.SYS_SETSOCKOPT} {
-		lab.Fails(t, call, create)
+		calltest.Fails(t, call, create)
 	}
-	lab.Fails(t, unix.SYS_BIND, func() error { _, err := openSocket(1); return err })
+	calltest.Fails(t, unix.SYS_BIND, func() error { _, err := openSocket(1); return err })
 	lab.FailCall(t, unix.SYS_SENDTO, 0, unix.EOPNOTSUPP)
 	if err := create(); !strings.Contains(fmt.Sprint(err), "modprobe veth") {
 		t.Errorf("on a kernel without veth: %v", err)
@@ -181,7 +182,7 @@ func TestCreateCleansUpAfterErrors(t *testing.T) {
 }
 
 func TestOtherDescriptorsAreRefused(t *testing.T) {
-	lab.ChecksDescriptors(t)
+	calltest.ChecksDescriptors(t)
 	null, _ := os.Open(os.DevNull)
 	socket, _ := unix.Socket(unix.AF_INET, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
 	for name, f := range map[string]*os.File{"nil": nil, "a file": null, "a socket of another family": os.NewFile(uintptr(socket), "udp")} {

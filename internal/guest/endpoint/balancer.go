@@ -39,10 +39,12 @@ func newBalancer() *balancer {
 
 // A selection finds the backend for one connection or UDP flow. Its methods are safe for concurrent use.
 type selection struct {
-	*balancer
+	balancer *balancer
 	target   vipPort
 	backends []*directory.Endpoint // sorted by address, and not empty
-	tried    map[netip.Addr]int    // the order in which next has returned them, from 1
+
+	mu    sync.Mutex         // taken before the balancer's
+	tried map[netip.Addr]int // the order in which next has returned them, from 1
 }
 
 func (b *balancer) selectFor(t vipPort, backends []*directory.Endpoint) *selection {
@@ -53,13 +55,16 @@ func (b *balancer) selectFor(t vipPort, backends []*directory.Endpoint) *selecti
 func (s *selection) next(now time.Time) netip.AddrPort {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	b := s.balancer
+	b.mu.Lock()
+	defer b.mu.Unlock()
 	t := s.target
-	req := balance.Request{Backends: s.backends, Mode: balance.Mode(s.backends), Protocol: t.protocol, Client: t.client, Cursor: s.cursors.Cursor(t)}
+	req := balance.Request{Backends: s.backends, Mode: balance.Mode(s.backends), Protocol: t.protocol, Client: t.client, Cursor: b.cursors.Cursor(t)}
 	addr := s.backends[req.Next(func(i int) balance.State {
 		switch addr := s.backends[i].Addr; {
 		case s.tried[addr] > 0:
 			return balance.Excluded
-		case now.Before(s.skipped[backendPort{t, addr}]):
+		case now.Before(b.skipped[backendPort{t, addr}]):
 			return balance.Unresponsive
 		}
 		return balance.Ready
@@ -76,13 +81,16 @@ func (s *selection) next(now time.Time) netip.AddrPort {
 func (s *selection) connected(backend netip.Addr, now time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	maps.DeleteFunc(s.skipped, func(k backendPort, until time.Time) bool {
+	b := s.balancer
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	maps.DeleteFunc(b.skipped, func(k backendPort, until time.Time) bool {
 		return !now.Before(until) || k == backendPort{s.target, backend}
 	})
 	for addr, turn := range s.tried {
 		if turn < s.tried[backend] {
-			s.skipped[backendPort{s.target, addr}] = now.Add(balance.SkipTime)
-			s.cursors.Cursor(s.target).Last = backend
+			b.skipped[backendPort{s.target, addr}] = now.Add(balance.SkipTime)
+			b.cursors.Cursor(s.target).Last = backend
 		}
 	}
 }

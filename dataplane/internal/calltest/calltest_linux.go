@@ -1,4 +1,6 @@
-package lab
+// Package calltest tests how code ends when a system call fails. It looks at the whole process, so its tests must not
+// run in parallel.
+package calltest
 
 import (
 	"fmt"
@@ -11,10 +13,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"github.com/ovnd/ovnd/lab"
 )
-
-// This file tests how code ends when a system call fails. It looks at the whole process, so its tests must not
-// run in parallel.
 
 // ChecksDescriptors fails the test if it ends with more open descriptors than it has now.
 func ChecksDescriptors(t *testing.T) {
@@ -36,7 +36,7 @@ func ChecksDescriptors(t *testing.T) {
 func Fails(t *testing.T, call uint32, open func() error) {
 	t.Run(fmt.Sprint("system call ", call), func(t *testing.T) {
 		ChecksDescriptors(t)
-		FailCall(t, call, 0, unix.ENOMEM)
+		lab.FailCall(t, call, 0, unix.ENOMEM)
 		wantError(t, open(), unix.ENOMEM)
 	})
 }
