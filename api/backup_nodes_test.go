@@ -6,12 +6,12 @@ import (
 	"io"
 	"testing"
 
-	"github.com/ovnd/ovnd/internal/testutil/bubble"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 // Containers are paused during a copy, so neither end waits for the other without a limit.
 func TestStalledCopyEnds(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	eventually.InVirtualTime(t, func(t *testing.T) {
 		for _, reading := range []bool{true, false} {
 			ctx, cancel := context.WithCancelCause(t.Context())
 			r, w := io.Pipe()

@@ -15,7 +15,6 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/ovnd/ovnd/internal/testutil/bubble"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/internal/testutil/tier"
 )
@@ -39,7 +38,7 @@ func TestDiagnoseLeader(t *testing.T) {
 		for id := range c.managers {
 			st.Config.Voters[0][id+1] = struct{}{}
 		}
-		bubble.Test(t, func(t *testing.T) {
+		eventually.InVirtualTime(t, func(t *testing.T) {
 			got := diagnoseLeader(t.Context(), st, c.former, func(ctx context.Context, id uint64) error {
 				if slices.Contains(c.silent, id) {
 					<-ctx.Done()

@@ -16,7 +16,7 @@ import (
 	"go.etcd.io/raft/v3/tracker"
 	"google.golang.org/grpc"
 
-	"github.com/ovnd/ovnd/internal/testutil/bubble"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 // A fakeRaft is voter 2 of three. Each campaign begins an election, which takes the time of voting.
@@ -54,7 +54,7 @@ func (r *fakeRaft) Campaign(context.Context) error {
 // A campaign cancels the election before it, so slow disks need ever longer pauses.
 func TestElectionsOutlastSlowDisks(t *testing.T) {
 	for voting, wantTerms := range map[time.Duration]uint64{0: 1, 3 * time.Second: 1, 4500 * time.Millisecond: 2, 15 * time.Second: 4} {
-		bubble.Test(t, func(t *testing.T) {
+		eventually.InVirtualTime(t, func(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 			defer cancel()
 			node := newFakeRaft(voting)
@@ -79,7 +79,7 @@ func sendRaft(t *testing.T, intercept grpc.StreamClientInterceptor, messages ...
 
 func TestSnapshotOnSlowLine(t *testing.T) {
 	const transfer = 40 * time.Second
-	bubble.Test(t, func(t *testing.T) {
+	eventually.InVirtualTime(t, func(t *testing.T) {
 		node := newFakeRaft(0)
 		node.st.Progress = map[uint64]tracker.Progress{3: {Match: 5}}
 		defer active.Store(active.Swap(compose(&localNode{runner: &runner{st: runnerState{raft: &raftMember{node: node}}}})))

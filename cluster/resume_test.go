@@ -13,7 +13,7 @@ import (
 	"github.com/moby/swarmkit/v2/manager/orchestrator/replicated"
 	"google.golang.org/grpc/metadata"
 
-	"github.com/ovnd/ovnd/internal/testutil/bubble"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 // startedController returns the controller of a task that runs.
@@ -56,7 +56,7 @@ func TestAgentListsRunningTasks(t *testing.T) {
 
 // SwarmKit may have a call in progress that it never cancels: see doUntilStop.
 func TestShutdownEndsForgottenWait(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	eventually.InVirtualTime(t, func(t *testing.T) {
 		c := compose(&localNode{cfg: Config{Tasks: newFakeRunner(t.TempDir(), func(string, any) {})}, log: slog.Default()})
 		tc, forgotten := startedController(t, c, "t1"), make(chan error, 1)
 		go func() { forgotten <- tc.Wait(t.Context()) }()

@@ -17,7 +17,6 @@ import (
 	"github.com/moby/swarmkit/v2/agent/exec"
 	swarmapi "github.com/moby/swarmkit/v2/api"
 
-	"github.com/ovnd/ovnd/internal/testutil/bubble"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/internal/testutil/tier"
 )
@@ -195,7 +194,7 @@ func TestDrainedNodeStopsTasksAtOnce(t *testing.T) {
 		swarmapi.NodeAvailabilityPause:  false,
 		swarmapi.NodeAvailabilityDrain:  true,
 	} {
-		bubble.Test(t, func(t *testing.T) {
+		eventually.InVirtualTime(t, func(t *testing.T) {
 			ignore := func(string, any) {}
 			runner := newFakeRunner(t.TempDir(), ignore)
 			cfg := Config{Tasks: runner, Hooks: childHooks{ignore}}

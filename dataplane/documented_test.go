@@ -14,7 +14,6 @@ import (
 	"github.com/ovnd/ovnd/internal/flow/firewall"
 	"github.com/ovnd/ovnd/internal/flow/flowlog"
 	"github.com/ovnd/ovnd/internal/flow/flowtrack"
-	"github.com/ovnd/ovnd/internal/testutil/bubble"
 	"github.com/ovnd/ovnd/internal/testutil/claimtest"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
@@ -85,7 +84,7 @@ func TestRefusalsAreRateLimited(t *testing.T) {
 	task := w.nodes[0].sandbox("task", "net", "10.10.0.3/16")
 	w.nodes[0].sw.SetRules("net", task.addr, portNamer{})
 	g := task.port.guard.Load()
-	bubble.Test(t, func(t *testing.T) { // so that no time passes
+	eventually.InVirtualTime(t, func(t *testing.T) { // so that no time passes
 		r := &guardRunner{forwarder: forwarder{sw: w.nodes[0].sw}, refusals: make(chan refusal, 4*refusalsPerSecond)}
 		for _, from := range []string{"10.10.0.4:1", "10.10.0.5:1"} {
 			syn := encap.NewTCPSegment(netip.MustParseAddrPort(from), netip.AddrPortFrom(task.addr, 81), encap.TCPFlagSYN, 0, 0, 0)

@@ -13,7 +13,7 @@ import (
 
 	"github.com/ovnd/ovnd/discovery/records"
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/internal/testutil/bubble"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/internal/testutil/tier"
 )
 
@@ -58,7 +58,7 @@ func TestGroupsAtScale(t *testing.T) {
 	if tier.Soaking() {
 		size = 100
 	}
-	bubble.Test(t, func(t *testing.T) {
+	eventually.InVirtualTime(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancel(context.Background())
 		s, id := &simSwarm{t: t, ctx: ctx, ca: newTestSwarm(t)}, testNet(0).ID
 		defer time.Sleep(time.Hour) // as in TestScale

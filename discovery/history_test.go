@@ -13,7 +13,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/internal/testutil/bubble"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/internal/testutil/tier"
 )
 
@@ -134,7 +134,7 @@ type outcome struct {
 
 // play lets a history happen in virtual time.
 func (h history) play(t *testing.T) (r outcome) {
-	bubble.Test(t, func(t *testing.T) {
+	eventually.InVirtualTime(t, func(t *testing.T) {
 		s := newModelSwarm(t, h.Nodes, h.Managers, h.Talking)
 		defer s.close()
 		calm := event{Action: "calm"}

@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/crypto"
-	"github.com/ovnd/ovnd/internal/testutil/bubble"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
@@ -18,7 +17,7 @@ import (
 func TestSequenceAfterClockWasAhead(t *testing.T) {
 	d := &Discovery{cfg: Config{StateDir: t.TempDir(), Log: slog.Default()}}
 	ahead := d.firstSequence()
-	bubble.Test(t, func(t *testing.T) { // in the year 2000
+	eventually.InVirtualTime(t, func(t *testing.T) { // in the year 2000
 		if next := d.firstSequence(); next <= ahead {
 			t.Errorf("a run begins at %d, after one that began at %d", next, ahead)
 		}

@@ -9,13 +9,13 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ovnd/ovnd/internal/testutil/bubble"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 // TestFlightsDoNotOverlap: work that was cancelled may still use its files when the next
 // caller comes.
 func TestFlightsDoNotOverlap(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	eventually.InVirtualTime(t, func(t *testing.T) {
 		var f flights
 		running, runs := 0, 0
 		work := func(ctx context.Context) error {

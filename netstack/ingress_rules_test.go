@@ -17,7 +17,7 @@ import (
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/packet/drops"
 	"github.com/ovnd/ovnd/internal/proxy/clientaddr"
-	"github.com/ovnd/ovnd/internal/testutil/bubble"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 // oneClient are rules that allow one address.
@@ -135,7 +135,7 @@ func (r lateRules) DecidePublished(id string, q firewall.Query) firewall.Verdict
 }
 
 func TestClientWaitsForRules(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	eventually.InVirtualTime(t, func(t *testing.T) {
 		rules := lateRules{&oneClient{changed: make(chan struct{})}}
 		c := hostPortConfig{rules: rules}
 		try := func(ctx context.Context, client netip.Addr, want string) {

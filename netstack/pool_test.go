@@ -6,11 +6,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ovnd/ovnd/internal/testutil/bubble"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 func TestPoolKeepsSomeWorkers(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	eventually.InVirtualTime(t, func(t *testing.T) {
 		p := newPool(new(sync.WaitGroup))
 		defer p.close()
 		for range 2 {

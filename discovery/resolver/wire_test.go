@@ -17,7 +17,6 @@ import (
 	"github.com/miekg/dns"
 
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/internal/testutil/bubble"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
@@ -355,7 +354,7 @@ func TestErrorsOfTheSocket(t *testing.T) {
 		"passing":    {slices.Concat(most, []any{[]byte{}}, most), net.ErrClosed, 2 * maxRetries, 2},
 		"a shortage": {slices.Repeat([]any{syscall.ENOMEM}, 9*maxRetries), syscall.ENOMEM, 3 * maxRetries, 1}, // until the server ends
 	} {
-		bubble.Test(t, func(t *testing.T) {
+		eventually.InVirtualTime(t, func(t *testing.T) {
 			var logged strings.Builder
 			client, began := New(Config{Log: slog.New(slog.NewTextHandler(&logged, nil))}).client(both), time.Now()
 			client.udp = &scriptedSocket{script: c.script}
@@ -371,7 +370,7 @@ func TestErrorsOfTheSocket(t *testing.T) {
 
 func TestStalledConnectionEnds(t *testing.T) {
 	for _, asksAfter := range []time.Duration{0, time.Second} {
-		bubble.Test(t, func(t *testing.T) {
+		eventually.InVirtualTime(t, func(t *testing.T) {
 			near, far := net.Pipe()
 			if asksAfter > 0 { // and does not read the answer
 				time.AfterFunc(asksAfter, func() { (&dns.Conn{Conn: far}).WriteMsg(question("box", dns.TypeA)) })

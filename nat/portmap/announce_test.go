@@ -6,12 +6,12 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ovnd/ovnd/internal/testutil/bubble"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 // A router may restart just after an announcement. Its next one counts when the pause is over.
 func TestAnnouncementsInARow(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	eventually.InVirtualTime(t, func(t *testing.T) {
 		router := path{gateway: netip.MustParseAddr("192.168.1.1")}
 		announced := make(chan netip.Addr, 3)
 		k := newKeeper(Config{})

@@ -9,7 +9,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ovnd/ovnd/internal/testutil/bubble"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
@@ -40,7 +39,7 @@ func TestRenewalsAndRetries(t *testing.T) {
 		return err
 	})
 	defer taken.Close()
-	bubble.Test(t, func(t *testing.T) {
+	eventually.InVirtualTime(t, func(t *testing.T) {
 		var events []any
 		began := time.Now()
 		k := newKeeper(Config{Internal: here, Gateway: here.Addr(), Changed: func(_ Mapping, ok bool) { events = append(events, ok) }})

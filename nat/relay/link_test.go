@@ -12,7 +12,6 @@ import (
 
 	"github.com/ovnd/ovnd/crypto"
 	"github.com/ovnd/ovnd/internal/proxy/liveness"
-	"github.com/ovnd/ovnd/internal/testutil/bubble"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
@@ -52,7 +51,7 @@ func TestEventsAtALink(t *testing.T) {
 // The credentials fail, so nothing is dialed.
 func TestAttemptsBackOff(t *testing.T) {
 	for failure, want := range map[error]int32{io.EOF: 6, ErrUnsupported: 1} {
-		bubble.Test(t, func(t *testing.T) {
+		eventually.InVirtualTime(t, func(t *testing.T) {
 			var attempts atomic.Int32
 			r := New(Config{
 				Addr: server1, Changed: func() { attempts.Add(1) },

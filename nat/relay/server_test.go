@@ -13,12 +13,12 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/ovnd/ovnd/internal/testutil/bubble"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 // piped runs a test in virtual time, with a relay and a client that has done the TLS handshake.
 func piped(t *testing.T, test func(t *testing.T, server *node, client *opened)) {
-	bubble.Test(t, func(t *testing.T) {
+	eventually.InVirtualTime(t, func(t *testing.T) {
 		s := newSwarm(t)
 		server := s.add("server", netip.Addr{})
 		cred, _ := s.ca.Worker("bob")

@@ -11,7 +11,7 @@ import (
 
 	"github.com/ovnd/ovnd/api"
 	"github.com/ovnd/ovnd/cluster"
-	"github.com/ovnd/ovnd/internal/testutil/bubble"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/sandbox"
 )
 
@@ -40,7 +40,7 @@ func TestStopOptions(t *testing.T) {
 // TestStopWhileEnding stops a task whose command has just ended by itself.
 func TestStopWhileEnding(t *testing.T) {
 	r := testRunner(t)
-	bubble.Test(t, func(t *testing.T) {
+	eventually.InVirtualTime(t, func(t *testing.T) {
 		task := addTask(r, serviceRecord())
 		close(task.connected)
 		refused := errors.New("refused")

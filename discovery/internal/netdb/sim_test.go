@@ -24,7 +24,6 @@ import (
 	"github.com/moby/moby/v2/daemon/libnetwork/networkdb"
 	"github.com/sirupsen/logrus"
 
-	"github.com/ovnd/ovnd/internal/testutil/bubble"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
@@ -72,7 +71,7 @@ type simNode struct {
 
 func simulate(t *testing.T, f func(*sim)) {
 	t.Helper()
-	bubble.Test(t, func(t *testing.T) {
+	eventually.InVirtualTime(t, func(t *testing.T) {
 		s := &sim{t: t}
 		defer s.close()
 		f(s)

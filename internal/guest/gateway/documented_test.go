@@ -7,8 +7,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/ovnd/ovnd/internal/testutil/bubble"
 	"github.com/ovnd/ovnd/internal/testutil/claimtest"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 func TestLimitsAreDocumented(t *testing.T) {
@@ -22,7 +22,7 @@ func TestLimitsAreDocumented(t *testing.T) {
 }
 
 func TestRateOfHandshakes(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	eventually.InVirtualTime(t, func(t *testing.T) {
 		d := newDoor()
 		entered := func(from netip.Addr) (n int) {
 			for range handshakeRate.burst {
@@ -45,7 +45,7 @@ func TestRateOfHandshakes(t *testing.T) {
 }
 
 func TestRateOfNewGuests(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	eventually.InVirtualTime(t, func(t *testing.T) {
 		secret := []byte("secret")
 		hash := sha256.Sum256(secret)
 		g, inv := &Gateway{door: newDoor()}, &invitation{ID: "i", SecretHash: hash[:]}

@@ -6,7 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/ovnd/ovnd/internal/testutil/bubble"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 const (
@@ -56,7 +56,7 @@ func inBudget(t *testing.T, test func(open func(stalled bool) *testQueue)) {
 	defer SetAvailable(0)
 	defer lastForMemory.Store(nil)
 	defer refused[Proxy].Store(refused[Proxy].Load())
-	bubble.Test(t, func(t *testing.T) {
+	eventually.InVirtualTime(t, func(t *testing.T) {
 		var all []*testQueue
 		test(func(stalled bool) *testQueue {
 			q := &testQueue{stalled: stalled}

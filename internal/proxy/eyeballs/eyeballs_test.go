@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ovnd/ovnd/internal/testutil/bubble"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 type conn struct {
@@ -65,7 +65,7 @@ func TestAllFail(t *testing.T) {
 
 // A service may have hundreds of tasks, and each way would take a turn of its round robin.
 func TestEndOfContextEndsTheAttempts(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	eventually.InVirtualTime(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
 		if got, err := First(ctx, fails(context.Canceled), works(new(conn))); !errors.Is(err, context.Canceled) {
@@ -76,7 +76,7 @@ func TestEndOfContextEndsTheAttempts(t *testing.T) {
 
 // A second way would count as a second refusal of one connection.
 func TestShortageEndsTheAttempts(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) { // so that the head start cannot pass
+	eventually.InVirtualTime(t, func(t *testing.T) { // so that the head start cannot pass
 		if got, err := First(t.Context(), fails(syscall.ENOMEM), works(new(conn))); !errors.Is(err, syscall.ENOMEM) {
 			t.Errorf("got %v, %v", got, err)
 		}

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ovnd/ovnd/internal/testutil/bubble"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 // A fakeEnd records what its peer sees.
@@ -44,7 +44,7 @@ func TestRules(t *testing.T) {
 		"a write takes B's timeout":  {WriteError{syscall.ETIMEDOUT}, io.EOF, reset, reset},
 		"A does not read B's rest":   {WriteError{syscall.EPIPE}, stuck, reset, reset},
 	} {
-		bubble.Test(t, func(t *testing.T) {
+		eventually.InVirtualTime(t, func(t *testing.T) {
 			a, b := newFakeEnd(), newFakeEnd()
 			p := &Pair{A: a, B: b}
 			p.Finish(b, test.toB)

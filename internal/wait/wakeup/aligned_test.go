@@ -8,11 +8,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ovnd/ovnd/internal/testutil/bubble"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 func TestTimersFireTogether(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	eventually.InVirtualTime(t, func(t *testing.T) {
 		fast := NewAlignedTicker(time.Second)
 		defer fast.Stop()
 		last := <-fast.C

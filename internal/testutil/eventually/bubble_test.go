@@ -1,4 +1,4 @@
-package bubble_test
+package eventually_test
 
 import (
 	"runtime"
@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ovnd/ovnd/internal/testutil/bubble"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 // With the race detector and plain synctest.Test, this crashes the process.
@@ -17,7 +17,7 @@ func TestTimersThatAreDueAtOnce(t *testing.T) {
 	for _, timers := range []int{100, 50_000} { // the end of the short bubble must not expose the long one
 		bubbles.Go(func() {
 			t.Run("", func(t *testing.T) {
-				bubble.Test(t, func(*testing.T) { fireDueTimers(procs, timers) })
+				eventually.InVirtualTime(t, func(*testing.T) { fireDueTimers(procs, timers) })
 			})
 		})
 	}
