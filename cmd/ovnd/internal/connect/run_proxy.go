@@ -75,7 +75,7 @@ func ReplaceService(ctx context.Context, c *cli.CLI, api *ovnd.Client, req types
 	if err != nil {
 		return nil, err
 	}
-	fmt.Fprintf(c.Err, "ovnd: connections to service %s reach this command until it ends. The tasks keep serving the ports on which the command does not listen.\n", req.Service)
+	fmt.Fprintf(c.Err, "ovnd: connections to service %s reach this command until it ends. The tasks keep the ports on which the command does not listen.\n", req.Service)
 	return watchSession(ctx, c, s, "the command no longer replaces service "+req.Service), nil
 }
 
