@@ -81,7 +81,7 @@ func TestBenchPeer(t *testing.T) {
 	leavesNothing()
 
 	router.NAT(lab.NAT{WAN: "wan", RandomPorts: true})
-	if notes := measure("veth wireguard ovnd-chacha20-poly1305", "--test", "tcp", "--subject", "ovnd,ovnd-chacha20-poly1305"); !strings.Contains(notes, "ovnd: not measured: through NAT") {
+	if notes := measure("veth wireguard ovnd-chacha20-poly1305", "--test", "tcp", "--subject", "ovnd,ovnd-chacha20-poly1305"); !strings.Contains(notes, "ovnd: not measured: nodes always encrypt through NAT") {
 		t.Errorf("the notes do not name NAT:\n%s", notes)
 	}
 	router.NAT(lab.NAT{WAN: "wan", TCPOnly: true})
