@@ -254,13 +254,14 @@ func TestHeaderThroughUpdatesWays(t *testing.T) {
 				change   []string
 				from, to string
 			}{{addHeader, expectsNone, expectsHeader}, {removeHeader, expectsHeader, expectsNone}} {
-				// The new task cannot start, so the old one goes on.
-				s.update(append([]string{"--constraint-add=node.labels.absent==true"}, step.change...)...)
+				// The new task cannot start, so the old one goes on. A constraint would not do: SwarmKit evicts the old
+				// task for it when the node restarts.
+				s.update(append([]string{"--reserve-memory=1000t"}, step.change...)...)
 				s.front.awaitTask("echo", "no suitable node")
 				s.waitSettings(way.at, step.from)
 				s.back.upgrade()
 				s.waitSettings(way.at, step.from)
-				s.update("--constraint-rm=node.labels.absent==true", "--update-order=stop-first")
+				s.update("--reserve-memory=0", "--update-order=stop-first")
 				s.waitSettings(way.at, step.to)
 				s.update("--update-order=start-first")
 			}
