@@ -278,7 +278,7 @@ func (d *stateDir) unprintedKey() []byte {
 
 // followUnprinted replaces the known unlock key, or the lack of one, by a later key that no command has printed.
 func (d *stateDir) followUnprinted() {
-	text, _ := os.ReadFile(d.file(statedir.UnprintedKeys)) // usually there is none
+	text, _ := os.ReadFile(d.file(statedir.UnprintedKeys)) // the file usually does not exist
 	keys := [][]byte{nil, d.unlockKey()}
 	for line := range strings.FieldsSeq(string(text)) {
 		sealed, _ := base64.StdEncoding.DecodeString(line) // then no key decrypts it

@@ -75,7 +75,7 @@ func (n *network) addWatchesLocked(s *Switch, old *network) {
 // A watchTicker ticks each second while a table has VTEPs to watch.
 type watchTicker struct {
 	table  *table
-	ticker *wakeup.AlignedTicker // nil: there are none
+	ticker *wakeup.AlignedTicker // nil while the table has no VTEPs to watch
 }
 
 func (w *watchTicker) ticks() <-chan time.Time {

@@ -164,7 +164,7 @@ func Enforced(all map[string]string) map[string]string {
 	return Labels(all)
 }
 
-// Labels returns the labels that are meant as rules, valid or not. It returns nil if there are none.
+// Labels returns the labels that are meant as rules, valid or not. It returns nil without such labels.
 func Labels(all map[string]string) (rules map[string]string) {
 	for key, value := range all {
 		if !isRuleKey(key) {

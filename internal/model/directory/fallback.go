@@ -13,7 +13,7 @@ type FallbackPort struct {
 	Protocol Protocol
 }
 
-// An PortOwner is the service or container that publishes a port. A service's name is empty while its first task starts.
+// A PortOwner is the service or container that publishes a port. A service's name is empty while its first task starts.
 type PortOwner struct {
 	Name        string
 	IsContainer bool

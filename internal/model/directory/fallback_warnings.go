@@ -9,7 +9,7 @@ import (
 // MaxFallbackWarnings limits the lines that [WarnOfFallbacks] writes. One more line counts the other ports.
 const MaxFallbackWarnings = 10
 
-// A FallbackMove says that a claim changes its fallback port from At to To. 0 is none.
+// A FallbackMove says that a claim changes its fallback port from At to To. 0 means no fallback port.
 type FallbackMove struct {
 	PortClaim
 	To    uint16

@@ -15,7 +15,7 @@ type DNSGuard interface {
 	Answered(DNSAnswer)
 }
 
-// An DNSAnswer is the end of one question.
+// A DNSAnswer is the end of one question.
 type DNSAnswer struct {
 	Name string
 	// Expanded is Name in the search domain in which the resolver has found it, or empty.

@@ -40,7 +40,7 @@ func NewRelay[K comparable, F RelayEntry](ctx context.Context, limits Config[K],
 	return r
 }
 
-// Flow returns the flow of key. If there is none, it starts the flow that open returns. [Table.GetOrOpen] has the rules
+// Flow returns the flow of key. For a new key, it starts the flow that open returns. [Table.GetOrOpen] has the rules
 // for open, and the errors.
 func (r *Relay[K, F]) Flow(key K, open func() (F, error)) (F, error) {
 	entry, isNew, err := r.GetOrOpen(key, func() (F, error) {
