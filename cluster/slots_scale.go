@@ -126,7 +126,7 @@ func awaitScaleDown(ctx context.Context, s *store.MemoryStore, serviceID string)
 
 // A census compares the slots of a service with its number of replicas.
 type census struct {
-	vacant  []uint64                    // the slots up to that number that have no task, or were removed
+	vacant  []uint64                    // the slots up to that number that have no current task, and should have one
 	high    map[uint64][]*swarmapi.Task // all tasks of the slots above that number
 	surplus []uint64                    // the high slots that have a current task
 }
@@ -138,7 +138,9 @@ func takeCensus(tasks []*swarmapi.Task, replicas uint64) (c census) {
 	}
 	for slot := uint64(1); slot <= replicas; slot++ {
 		// A slot is not vacant if its restart policy has merely left it without a current task.
-		if own := bySlot[slot]; len(own) == 0 || !slices.ContainsFunc(own, isCurrent) && slices.ContainsFunc(own, isRemoved) {
+		own := bySlot[slot]
+		mayHaveEnded := slices.ContainsFunc(own, func(t *swarmapi.Task) bool { return limitsRestarts(&t.Spec) })
+		if !slices.ContainsFunc(own, isCurrent) && (!mayHaveEnded || slices.ContainsFunc(own, isRemoved)) {
 			c.vacant = append(c.vacant, slot)
 		}
 		delete(bySlot, slot)
@@ -189,7 +191,8 @@ func planRenumbering(tx store.ReadTx, s *swarmapi.Service) (changes []storeChang
 			return change(tx)
 		})
 	}
-	recount := len(c.surplus) > 0
+	// The orchestrator may have removed a low slot while an earlier pass removed the high ones.
+	recount := len(c.surplus) > 0 || len(c.vacant) > 0 && isUpdating(s)
 	for _, t := range tasks {
 		// The orchestrator counts a slot whose last task may not be restarted, even if that task was removed. So the
 		// history of high slots goes too, and a removed task loses its restart policy if it could hide a vacant slot.
@@ -203,8 +206,10 @@ func planRenumbering(tx store.ReadTx, s *swarmapi.Service) (changes []storeChang
 		return changes
 	}
 	clusters, _ := store.FindClusters(tx, store.All) // it fails only for other selectors
-	switch {
-	case len(c.surplus) == len(c.vacant) && len(clusters) > 0: // the orchestrator is content with the number of slots
+	// During an update, SwarmKit's updater may still create tasks in the high slots. If the orchestrator counted too many
+	// slots then, it would delete a task that the updater waits for, and the update would never end.
+	switch excess := len(c.surplus) - len(c.vacant); {
+	case len(clusters) > 0 && (excess == 0 || excess > 0 && isUpdating(s)): // the orchestrator adds no slots
 		for _, slot := range c.vacant {
 			add(func(tx store.Tx) error { return store.CreateTask(tx, orchestrator.NewTask(clusters[0], s, slot, "")) })
 		}
@@ -212,6 +217,11 @@ func planRenumbering(tx store.ReadTx, s *swarmapi.Service) (changes []storeChang
 		add(func(tx store.Tx) error { return store.UpdateService(tx, s) })
 	}
 	return changes
+}
+
+func isUpdating(s *swarmapi.Service) bool {
+	status := s.UpdateStatus
+	return status != nil && (status.State == swarmapi.UpdateStatus_UPDATING || status.State == swarmapi.UpdateStatus_ROLLBACK_STARTED)
 }
 
 func isRemoved(t *swarmapi.Task) bool { return t.DesiredState == swarmapi.TaskStateRemove }

@@ -236,19 +236,24 @@ func TestScaleDownRemovesHighestSlots(t *testing.T) {
 	l.wantAddrs("after an update", addrs)
 }
 
+// The orchestrator keeps a slot on each node, so SwarmKit often rolls back a high slot that the leader is replacing.
 func TestAutomaticRollbackLeavesLowestSlots(t *testing.T) {
 	l := newSlotLab(t, "10.70.0.0/24", 3)
 	l.id = l.create(l.spec)
 	_, addrs := l.await(1, 2, 3)
 	startChild(t, l.join("127.0.0.3", swarm.NodeRoleWorker)).ready()
+	startChild(t, l.join("127.0.0.4", swarm.NodeRoleWorker)).ready()
 	c := l.spec.TaskTemplate.ContainerSpec
 	c.Image, c.Args = "end", []string{"1", "200ms"}
 	l.spec.UpdateConfig = &swarm.UpdateConfig{Parallelism: 1, Monitor: patience, FailureAction: swarm.UpdateFailureActionRollback}
 	l.wantText(l.scale(5), "several slots may restart")
-	eventually.True(t, "the rollback", func() bool {
+	eventually.NoError(t, "the rollback", func() error {
 		var s swarm.Service
 		l.must(request{Op: "inspect-service", Target: l.id}, &s)
-		return s.UpdateStatus != nil && s.UpdateStatus.State == swarm.UpdateStateRollbackCompleted
+		if s.UpdateStatus == nil || s.UpdateStatus.State != swarm.UpdateStateRollbackCompleted {
+			return fmt.Errorf("the update's status is %+v", s.UpdateStatus)
+		}
+		return nil
 	})
 	l.wantAddrs("after the rollback", addrs)
 }
@@ -307,6 +312,52 @@ func TestRefusedScaleDownChangesNothing(t *testing.T) {
 			t.Errorf("the error is %v, and the service has %d tasks", err, len(tasks))
 		}
 	})
+}
+
+// Slot 2 has lost its new task to the orchestrator's scale-down, and the updater has just created tasks in slots 3 and 4.
+func TestRenumberingLeavesUpdaterAlone(t *testing.T) {
+	s := store.NewMemoryStore(nil)
+	defer s.Close()
+	service := &swarmapi.Service{
+		ID: "db", UpdateStatus: &swarmapi.UpdateStatus{State: swarmapi.UpdateStatus_ROLLBACK_STARTED},
+		Spec: swarmapi.ServiceSpec{
+			Annotations: swarmapi.Annotations{Name: "db", Labels: stableLabel},
+			Mode:        &swarmapi.ServiceSpec_Replicated{Replicated: &swarmapi.ReplicatedService{Replicas: 2}},
+			Task:        swarmapi.TaskSpec{Runtime: &swarmapi.TaskSpec_Container{Container: new(swarmapi.ContainerSpec)}},
+		},
+	}
+	err := s.Update(func(tx store.Tx) error {
+		err := errors.Join(store.CreateCluster(tx, &swarmapi.Cluster{ID: "swarm"}), store.CreateService(tx, service))
+		for i, desired := range []swarmapi.TaskState{swarmapi.TaskStateRunning, swarmapi.TaskStateShutdown, swarmapi.TaskStateReady, swarmapi.TaskStateReady} {
+			err = errors.Join(err, store.CreateTask(tx, &swarmapi.Task{ID: fmt.Sprint(i), ServiceID: "db", Slot: uint64(i + 1), DesiredState: desired}))
+		}
+		return err
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	serviceChanges, cancel := state.Watch(s.WatchQueue(), swarmapi.EventUpdateService{}, swarmapi.EventDeleteService{})
+	defer cancel()
+	if err := new(localNode).renumberSlots(s); err != nil {
+		t.Fatal(err)
+	}
+	var slots []uint64
+	s.View(func(tx store.ReadTx) {
+		for _, task := range tasksOf(tx, "db") {
+			if isCurrent(task) {
+				slots = append(slots, task.Slot)
+			}
+		}
+	})
+	if slices.Sort(slots); !slices.Equal(slots, []uint64{1, 2}) {
+		t.Errorf("the slots %v have a current task, want 1 and 2", slots)
+	}
+	if err := s.Update(func(tx store.Tx) error { return store.DeleteService(tx, "db") }); err != nil {
+		t.Fatal(err)
+	}
+	if _, changed := (<-serviceChanges).(swarmapi.EventUpdateService); changed {
+		t.Error("the service has changed, which makes the orchestrator count its slots")
+	}
 }
 
 // The scheduler judges all waiting tasks of a spec by any one of them. A held task that was removed must not be that one.

@@ -155,11 +155,13 @@ func readVolumePlan(tx store.ReadTx) (*volumePlan, error) {
 		return nil, err
 	}
 	fresh = slices.DeleteFunc(fresh, func(t *swarmapi.Task) bool { return !IsHeld(t) })
-	plan := &volumePlan{policies: make(map[string]string), stable: make(map[string]bool), resumable: make(map[slotKey]*swarmapi.Task)}
+	plan := &volumePlan{policies: make(map[string]string), stable: make(map[string]*swarmapi.ReplicatedService), resumable: make(map[slotKey]*swarmapi.Task)}
 	for _, s := range services {
 		holds := slices.ContainsFunc(fresh, func(t *swarmapi.Task) bool { return t.ServiceID == s.ID })
-		plan.stable[s.ID] = model.HasStableSlots(s.Spec.Annotations.Labels) && s.Spec.GetReplicated() != nil
-		if !holds && !plan.stable[s.ID] && (spec.IsGlobal(&s.Spec) || len(spec.LocalVolumes(&s.Spec.Task)) == 0) {
+		if model.HasStableSlots(s.Spec.Annotations.Labels) {
+			plan.stable[s.ID] = s.Spec.GetReplicated()
+		}
+		if !holds && plan.stable[s.ID] == nil && (spec.IsGlobal(&s.Spec) || len(spec.LocalVolumes(&s.Spec.Task)) == 0) {
 			continue
 		}
 		tasks, err := store.FindTasks(tx, store.ByServiceID(s.ID))

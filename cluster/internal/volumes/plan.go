@@ -5,11 +5,9 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"time"
 
 	swarmapi "github.com/moby/swarmkit/v2/api"
 	"github.com/moby/swarmkit/v2/api/naming"
-	"github.com/moby/swarmkit/v2/protobuf/ptypes"
 
 	"github.com/ovnd/ovnd/cluster/internal/inspect"
 	"github.com/ovnd/ovnd/cluster/spec"
@@ -36,9 +34,9 @@ type volumePlan struct {
 
 	resumable map[slotKey]*swarmapi.Task // the tasks that may resume
 
-	stable    map[string]bool            // the IDs of the services with stable slots
-	addrs     map[string]Addrs           // of their held tasks, by ID
-	occupants map[slotKey]*swarmapi.Task // see findOccupants
+	stable    map[string]*swarmapi.ReplicatedService // the services with stable slots, by ID
+	addrs     map[string]Addrs                       // of their held tasks, by ID
+	occupants map[slotKey]*swarmapi.Task             // see findOccupants
 
 	creating map[string]*swarmapi.Task // by volume: the task whose node is going to have it
 
@@ -74,15 +72,13 @@ func (p *volumePlan) decide() {
 	for _, t := range p.tasks {
 		changed := p.markRanOn(t, previous[slotOf(t)])
 		switch {
+		case p.isStranded(t):
+			p.endStranded(t)
 		case IsHeld(t) && t.Status.State == swarmapi.TaskStatePending:
 			// The scheduler has it in its queue: see fence. The orchestrator creates another.
 			p.deletedTasks = append(p.deletedTasks, t)
-		case p.isStranded(t) && t.Status.State == swarmapi.TaskStatePending && t.NodeID == "":
-			// If it only ended, it would stay in the scheduler's queue, and take a node from its successor in each round.
-			p.deletedTasks = append(p.deletedTasks, t)
-		case p.isStranded(t):
-			t.Status = swarmapi.TaskStatus{State: swarmapi.TaskStateShutdown, Message: "shutdown", Timestamp: ptypes.MustTimestampProto(time.Now())}
-			p.changedTasks = append(p.changedTasks, t)
+		case IsHeld(t) && p.isSurplus(t):
+			// The next pass dismisses it. SwarmKit's updater would take a later removal for a failure, or wait forever.
 		case IsHeld(t) && p.place(t), changed:
 			p.changedTasks = append(p.changedTasks, t)
 		}

@@ -5,8 +5,10 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
+	"time"
 
 	swarmapi "github.com/moby/swarmkit/v2/api"
+	"github.com/moby/swarmkit/v2/protobuf/ptypes"
 
 	"github.com/ovnd/ovnd/internal/model"
 )
@@ -51,7 +53,7 @@ func IsDisplaced(t *swarmapi.Task) bool { return len(marks(t, markDisplaced)) > 
 func (p *volumePlan) findOccupants() map[slotKey]*swarmapi.Task {
 	occupants := make(map[slotKey]*swarmapi.Task)
 	for _, t := range p.tasks {
-		if !p.stable[t.ServiceID] || t.Status.State < swarmapi.TaskStateAssigned || t.Status.State > swarmapi.TaskStateRunning {
+		if p.stable[t.ServiceID] == nil || t.Status.State < swarmapi.TaskStateAssigned || t.Status.State > swarmapi.TaskStateRunning {
 			continue
 		}
 		if n := p.node(t.NodeID); n != nil && n.Status.State != swarmapi.NodeStatus_DOWN {
@@ -64,5 +66,21 @@ func (p *volumePlan) findOccupants() map[slotKey]*swarmapi.Task {
 // isStranded reports whether a task is no longer wanted, and has no node that would report its end. In a stable slot it
 // would keep the addresses from its successor.
 func (p *volumePlan) isStranded(t *swarmapi.Task) bool {
-	return !isWanted(t) && (IsHeld(t) || p.stable[t.ServiceID] && t.Status.State <= swarmapi.TaskStatePending)
+	return !isWanted(t) && (IsHeld(t) || p.stable[t.ServiceID] != nil && t.Status.State <= swarmapi.TaskStatePending)
+}
+
+// endStranded reports the end of a stranded task. Otherwise SwarmKit would delay the start of its successor by a minute.
+func (p *volumePlan) endStranded(t *swarmapi.Task) {
+	if t.Status.State == swarmapi.TaskStatePending && t.NodeID == "" {
+		// If it only ended, it would stay in the scheduler's queue, and take a node from its successor in each round.
+		p.deletedTasks = append(p.deletedTasks, t)
+	}
+	t.Status = swarmapi.TaskStatus{State: swarmapi.TaskStateShutdown, Message: "shutdown", Timestamp: ptypes.MustTimestampProto(time.Now())}
+	p.changedTasks = append(p.changedTasks, t)
+}
+
+// isSurplus reports whether a task is in a stable slot above its service's number of replicas.
+func (p *volumePlan) isSurplus(t *swarmapi.Task) bool {
+	service := p.stable[t.ServiceID]
+	return service != nil && t.Slot > service.Replicas
 }
