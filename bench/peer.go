@@ -15,6 +15,7 @@ import (
 
 	"github.com/ovnd/ovnd/bench/report"
 	"github.com/ovnd/ovnd/dataplane"
+	"github.com/ovnd/ovnd/internal/host/netmon"
 	"github.com/ovnd/ovnd/internal/proc/buildinfo"
 	"github.com/ovnd/ovnd/lab"
 )
@@ -150,7 +151,7 @@ func (l *realLink) survey(largest int) (err error) {
 	for port := l.port; port <= l.tunnelPort(tunnels[len(tunnels)-1]); port++ {
 		ports = append(ports, port)
 	}
-	if l.own[0], err = sourceFor(l.peer); err != nil {
+	if l.own[0], err = netmon.AddrTowards(netip.AddrPortFrom(l.peer, sinkPort).String()); err != nil {
 		return err
 	}
 	if l.own[0] == l.peer || l.peer.IsLoopback() {

@@ -166,13 +166,3 @@ func (p *prober) try(spec probeSpec) netip.AddrPort {
 	}
 	return netip.AddrPort{}
 }
-
-// sourceFor returns the address from which this machine sends to another.
-func sourceFor(to netip.Addr) (netip.Addr, error) {
-	conn, err := net.DialUDP("udp", nil, net.UDPAddrFromAddrPort(netip.AddrPortFrom(to, sinkPort))) // it sends nothing
-	if err != nil {
-		return netip.Addr{}, err
-	}
-	defer conn.Close()
-	return conn.LocalAddr().(*net.UDPAddr).AddrPort().Addr().Unmap(), nil
-}
