@@ -65,7 +65,11 @@ func newNamespace(ids *IDs, flags uintptr, name string) (*os.File, error) {
 		_ = cmd.Wait() // killed
 		_ = unix.Close(pidfd)
 	}()
-	dir := proctree.Dir(proctree.OfPIDFD(pidfd)) // /proc may still be the machine's, which has other process IDs
+	pid := proctree.OfPIDFD(pidfd) // /proc may still be the machine's, which has other process IDs
+	if pid == 0 {
+		return nil, errors.New("/proc does not show the process that holds the container's new namespace")
+	}
+	dir := proctree.Dir(pid)
 	if err := writeIDFiles(dir, commandIDs(ids)); err != nil {
 		return nil, fmt.Errorf("map the IDs of the container's commands: %w", err)
 	}
