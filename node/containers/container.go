@@ -124,7 +124,7 @@ func (c *Container) commitLocked() error {
 		return nil
 	}
 	if err := jsonfile.Update(c.store.recordFile(c.id), &c.rec, atomicfile.Forever); err != nil {
-		return fmt.Errorf("container %s has changed, but the change could not be saved, so a restart of the node will undo it: %w", c.rec.Name, err)
+		return fmt.Errorf("container %s has changed, but the change is not saved yet, and is lost if the node restarts before a retry succeeds: %w", c.rec.Name, err)
 	}
 	return nil
 }
