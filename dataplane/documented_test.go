@@ -89,7 +89,7 @@ func TestRefusalsAreRateLimited(t *testing.T) {
 		for _, from := range []string{"10.10.0.4:1", "10.10.0.5:1"} {
 			syn := encap.NewTCPSegment(netip.MustParseAddrPort(from), netip.AddrPortFrom(task.addr, 81), encap.TCPFlagSYN, 0, 0, 0)
 			for range 2 * refusalsPerSecond {
-				r.tell(task.port, g, firewall.Reject, syn, true)
+				r.queueAnswer(task.port, g, firewall.Reject, syn, true)
 			}
 		}
 		if len(r.refusals) != 2*refusalsPerSecond {

@@ -150,7 +150,7 @@ func (w *portWriter) refuse(g *guard, action firewall.Action, packets int, piece
 	if action == firewall.Reject {
 		w.cfg.Meter.In(head) // the log has denied attempts too
 	}
-	w.sw.guards.tell(w.Port, g, action, head, true)
+	w.sw.guards.queueAnswer(w.Port, g, action, head, true)
 }
 
 // hold keeps a copy of a super-packet until the rules know its source. It returns false if there is no room.
@@ -174,7 +174,7 @@ func (f *forwarder) permits(p *packet) bool {
 	if g := p.port.guard.Load(); g != nil {
 		if action := g.Out(p.ip.Packet); action != firewall.Pass {
 			f.dropPacket(p, writeDrop(actionError(action)))
-			f.sw.guards.tell(p.port, g, action, p.ip.Packet, false)
+			f.sw.guards.queueAnswer(p.port, g, action, p.ip.Packet, false)
 			return false
 		}
 	}
@@ -201,8 +201,8 @@ type refusal struct {
 	byFault bool        // the receiver's node applies the fault too, so a reset needs no repetition
 }
 
-// tell queues the answer to a denied packet, if the action has one and the limits allow it.
-func (r *guardRunner) tell(p *Port, g *guard, action firewall.Action, packet []byte, inbound bool) {
+// queueAnswer queues the answer to a denied packet, if the action has one and the limits allow it.
+func (r *guardRunner) queueAnswer(p *Port, g *guard, action firewall.Action, packet []byte, inbound bool) {
 	if action != firewall.Reject && action != firewall.Abort || !g.refusals[senderOf(packet).As4()[3]%refusalLimits].Allow() {
 		return
 	}

@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/udp/datagram"
 )
 
 // probeSocket opens a socket that sends with DF set, even beyond the path MTU that the
@@ -72,7 +73,8 @@ func (e *echo) send(n, size int) error {
 		b[0] = echoRequest6
 	}
 	binary.BigEndian.PutUint16(b[6:], uint16(n))
-	return unix.Sendto(e.socket, b, 0, sockaddr(netip.AddrPortFrom(e.addr, 0)))
+	_, to := datagram.Sockaddr(netip.AddrPortFrom(e.addr, 0))
+	return unix.Sendto(e.socket, b, 0, to)
 }
 
 func (e *echo) receive() (int, error) {
@@ -136,7 +138,7 @@ func openClosedPort(addr netip.Addr) (prober, error) {
 }
 
 func (c *closedPort) send(n, size int) error {
-	to := sockaddr(netip.AddrPortFrom(c.addr, firstClosed+uint16(n)))
+	_, to := datagram.Sockaddr(netip.AddrPortFrom(c.addr, firstClosed+uint16(n)))
 	var err error
 	for range c.batch() {
 		err = unix.Sendto(c.socket, make([]byte, size-headers(c.addr)), 0, to)

@@ -7,7 +7,6 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"net/netip"
 	"strconv"
 	"strings"
 
@@ -140,7 +139,7 @@ func loopbackSocket() (fd int, at unix.Sockaddr, err error) {
 	if err != nil {
 		return -1, nil, fmt.Errorf("UDP socket: %w", err)
 	}
-	if err = unix.Bind(fd, sockaddr(netip.AddrPortFrom(netip.AddrFrom4([4]byte{127, 0, 0, 1}), 0))); err == nil {
+	if err = unix.Bind(fd, &unix.SockaddrInet4{Addr: [4]byte{127, 0, 0, 1}}); err == nil {
 		at, err = unix.Getsockname(fd)
 	}
 	if err != nil {
@@ -174,11 +173,4 @@ func poll(fd int, events int16, ms int) error {
 			return nil
 		}
 	}
-}
-
-func sockaddr(ap netip.AddrPort) unix.Sockaddr {
-	if ap.Addr().Is4() {
-		return &unix.SockaddrInet4{Port: int(ap.Port()), Addr: ap.Addr().As4()}
-	}
-	return &unix.SockaddrInet6{Port: int(ap.Port()), Addr: ap.Addr().As16()}
 }

@@ -30,7 +30,7 @@ func (s *Store) watchDownload(l v1.Descriptor, o *PullOptions) (stop func()) {
 		for range wakeup.AlignedTicks(done, progressInterval) {
 			if n, ok := s.received.Load(l.Digest); ok && n != reported {
 				reported = n.(int64)
-				o.tell(Progress{ID: short(l.Digest), Status: statusDownloading, Current: reported, Total: l.Size})
+				o.report(Progress{ID: short(l.Digest), Status: statusDownloading, Current: reported, Total: l.Size})
 			}
 		}
 	})
@@ -59,7 +59,7 @@ func (s *Store) withSummary(o *PullOptions, layers []v1.Descriptor) *PullOptions
 	}
 	both := *o
 	both.Progress = func(p Progress) {
-		o.tell(p)
+		o.report(p)
 		sum.mu.Lock()
 		defer sum.mu.Unlock()
 		o.Summary(sum.addLocked(p))

@@ -57,7 +57,7 @@ type Progress struct {
 	Total   int64
 }
 
-func (o *PullOptions) tell(p Progress) {
+func (o *PullOptions) report(p Progress) {
 	if o.Progress != nil {
 		o.Progress(p)
 	}
@@ -147,7 +147,7 @@ func (s *Store) pullFrom(ctx context.Context, from source, n Name, o *PullOption
 	}
 	s.loading.RLock() // its layers have no reference yet
 	defer s.loading.RUnlock()
-	o.tell(Progress{ID: cmp.Or(n.Digest, n.Tag), Status: "Pulling from " + r.repo.RepositoryStr()})
+	o.report(Progress{ID: cmp.Or(n.Digest, n.Tag), Status: "Pulling from " + r.repo.RepositoryStr()})
 	if err := s.fetchImage(ctx, r, remoteImage, o); err != nil {
 		return nil, err
 	}
@@ -162,7 +162,7 @@ func (s *Store) pullFrom(ctx context.Context, from source, n Name, o *PullOption
 	if err := s.setReference(n.stored(), ref); err != nil {
 		return nil, err
 	}
-	o.tell(Progress{Status: "Digest: " + desc.Digest.String()})
+	o.report(Progress{Status: "Digest: " + desc.Digest.String()})
 	return s.Get(n.stored())
 }
 
@@ -196,7 +196,7 @@ func (s *Store) fetchImage(ctx context.Context, r *repository, img v1.Image, o *
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	for _, l := range m.Layers {
-		o.tell(Progress{ID: short(l.Digest), Status: "Pulling fs layer"})
+		o.report(Progress{ID: short(l.Digest), Status: "Pulling fs layer"})
 	}
 	for i, l := range m.Layers {
 		downloads.Go(func() error {
@@ -234,21 +234,21 @@ type wantedLayer struct {
 
 func (s *Store) fetchLayer(ctx context.Context, r *repository, l wantedLayer, o *PullOptions) error {
 	if s.hasIntact(l.Digest) {
-		o.tell(Progress{ID: short(l.Digest), Status: statusExists})
+		o.report(Progress{ID: short(l.Digest), Status: statusExists})
 		return nil
 	}
 	stop := s.watchDownload(l.Descriptor, o)
 	err := s.downloads.do(ctx, l.Digest.String(), func(ctx context.Context) error { return s.download(ctx, r, l) })
 	stop()
 	if err == nil {
-		o.tell(Progress{ID: short(l.Digest), Status: statusDownloaded})
+		o.report(Progress{ID: short(l.Digest), Status: statusDownloaded})
 	}
 	return err
 }
 
 // unpackFetched unpacks a layer, unless its download has done that, or repairs it.
 func (s *Store) unpackFetched(ctx context.Context, l wantedLayer, o *PullOptions) error {
-	o.tell(Progress{ID: short(l.Digest), Status: "Extracting"})
+	o.report(Progress{ID: short(l.Digest), Status: "Extracting"})
 	if l.existed {
 		if err := s.repairLayer(ctx, l.Digest, l.diff); err != nil {
 			return err
@@ -256,7 +256,7 @@ func (s *Store) unpackFetched(ctx context.Context, l wantedLayer, o *PullOptions
 	} else if s.unpackLayer(ctx, l.Digest, l.diff) != nil {
 		return nil //nolint:nilerr // Unpack does it again, and reports the error
 	}
-	o.tell(Progress{ID: short(l.Digest), Status: "Pull complete"})
+	o.report(Progress{ID: short(l.Digest), Status: "Pull complete"})
 	return nil
 }
 

@@ -64,13 +64,13 @@ func (s *Store) Push(ctx context.Context, image string, o PushOptions) (Pushed, 
 		return Pushed{}, err
 	}
 	for _, l := range img.Layers {
-		pull.tell(Progress{ID: short(l.Digest), Status: "Preparing"})
+		pull.report(Progress{ID: short(l.Digest), Status: "Preparing"})
 	}
 	if err := remote.Write(to.Tag(n.Tag), stored, remote.WithContext(ctx), remote.WithTransport(t)); err != nil {
 		return Pushed{}, explainPush(n, to, err)
 	}
 	for _, l := range img.Layers {
-		pull.tell(Progress{ID: short(l.Digest), Status: "Pushed"})
+		pull.report(Progress{ID: short(l.Digest), Status: "Pushed"})
 	}
 	manifest, err := s.describe(img.Manifest)
 	return Pushed{Tag: n.Tag, Digest: img.Manifest, Size: manifest.Size}, err

@@ -136,16 +136,9 @@ func (h *Host) DialContext(ctx context.Context, network string, to netip.AddrPor
 		err = net.UnknownNetworkError(network)
 	}
 	if err != nil {
-		return nil, &net.OpError{Op: "dial", Net: network, Addr: addrOf(network, to), Err: err}
+		return nil, &net.OpError{Op: "dial", Net: network, Addr: stacklink.NetAddr(network, to), Err: err}
 	}
 	return c, nil
-}
-
-func addrOf(network string, a netip.AddrPort) net.Addr {
-	if network == "udp" {
-		return net.UDPAddrFromAddrPort(a)
-	}
-	return net.TCPAddrFromAddrPort(a)
 }
 
 func (h *Host) dialTCP(ctx context.Context, to netip.AddrPort) (net.Conn, error) {

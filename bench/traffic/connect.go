@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/dataplane/sched"
+	"github.com/ovnd/ovnd/internal/udp/datagram"
 )
 
 // connectTimeout limits the life of one connection of a source that opens many.
@@ -143,11 +144,7 @@ func newOpener(spec *Spec) (*opener, error) {
 	if spec.Request {
 		o.request = append(o.request, '?')
 	}
-	if to.Addr().Is4() {
-		o.family, o.to = unix.AF_INET, &unix.SockaddrInet4{Port: int(to.Port()), Addr: to.Addr().As4()}
-	} else {
-		o.family, o.to = unix.AF_INET6, &unix.SockaddrInet6{Port: int(to.Port()), Addr: to.Addr().As16()}
-	}
+	o.family, o.to = datagram.Sockaddr(to)
 	return o, nil
 }
 

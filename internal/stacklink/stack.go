@@ -7,6 +7,7 @@ package stacklink
 import (
 	"errors"
 	"fmt"
+	"net"
 	"net/netip"
 	"syscall"
 	"time"
@@ -134,6 +135,14 @@ func FromAddr(addr tcpip.Address) netip.Addr {
 // ToFull converts addr to gVisor's type.
 func ToFull(addr netip.AddrPort) tcpip.FullAddress {
 	return tcpip.FullAddress{NIC: NIC, Addr: ToAddr(addr.Addr()), Port: addr.Port()}
+}
+
+// NetAddr returns a as a *net.UDPAddr if network is "udp", and else as a *net.TCPAddr.
+func NetAddr(network string, a netip.AddrPort) net.Addr {
+	if network == "udp" {
+		return net.UDPAddrFromAddrPort(a)
+	}
+	return net.TCPAddrFromAddrPort(a)
 }
 
 // ToError converts an error of gVisor to one of Go, a [syscall.Errno] if there is one.

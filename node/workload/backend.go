@@ -46,7 +46,7 @@ func (b Backend) running(ctx context.Context, id string) (*Task, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := t.tell(ctx, func(*sandbox.Session) error { return nil }); err != nil {
+	if err := t.callInit(ctx, func(*sandbox.Session) error { return nil }); err != nil {
 		return nil, err
 	}
 	switch session := t.initSession(); {

@@ -76,12 +76,12 @@ func (t *Task) terminalPID() int {
 
 // ConnectConsole gives the init of a restored task new streams for clients.
 func (t *Task) ConnectConsole(console *sandbox.Console) error {
-	return t.tell(context.Background(), func(init *sandbox.Session) error { return init.Connect(*console) })
+	return t.callInit(context.Background(), func(init *sandbox.Session) error { return init.Connect(*console) })
 }
 
 // Resize sets the size of the task's terminal.
 func (t *Task) Resize(ctx context.Context, rows, columns uint16) error {
-	return t.tell(ctx, func(init *sandbox.Session) error { return init.Resize(rows, columns) })
+	return t.callInit(ctx, func(init *sandbox.Session) error { return init.Resize(rows, columns) })
 }
 
 // openTerminal creates a pseudo terminal for the command, in the /dev/pts of process pid.

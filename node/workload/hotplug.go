@@ -25,7 +25,7 @@ func (t *Task) Connect(ctx context.Context, nw Network) error {
 		return cerrdefs.ErrInvalidArgument.WithMessage("a container that was started with --network none can be connected only while it is stopped: stop it first")
 	}
 	// After a restart of the node, wait for the init.
-	if err := t.tell(ctx, func(*sandbox.Session) error { return nil }); err != nil {
+	if err := t.callInit(ctx, func(*sandbox.Session) error { return nil }); err != nil {
 		return err
 	}
 	in, err := t.attach(ctx, nw)

@@ -71,7 +71,7 @@ func (t *Task) Kill(ctx context.Context, sig syscall.Signal) error {
 	if sig == unix.SIGKILL {
 		return t.terminate(ctx, sig, 0)
 	}
-	err := t.tell(ctx, func(init *sandbox.Session) error { return init.Signal(sig) })
+	err := t.callInit(ctx, func(init *sandbox.Session) error { return init.Signal(sig) })
 	stopSignal, _, _ := stopOptions(t.spec, model.StopOptions{}) // an invalid one matches no signal
 	if err == nil && sig == stopSignal {
 		t.Unpause()
@@ -140,7 +140,7 @@ func (t *Task) terminate(ctx context.Context, sig syscall.Signal, grace time.Dur
 	if t.endIf(func() bool { return t.state == statePreparing }) {
 		return nil
 	}
-	err := t.tell(ctx, func(init *sandbox.Session) error {
+	err := t.callInit(ctx, func(init *sandbox.Session) error {
 		if grace < 0 {
 			return init.Signal(sig)
 		}
@@ -201,9 +201,9 @@ func (t *Task) killSilentInit() {
 	}
 }
 
-// tell calls the task's init. After a restart of the node it waits for the init to
+// callInit calls the task's init. After a restart of the node it waits for the init to
 // reconnect. It does nothing if the task has ended.
-func (t *Task) tell(ctx context.Context, call func(init *sandbox.Session) error) error {
+func (t *Task) callInit(ctx context.Context, call func(init *sandbox.Session) error) error {
 	select {
 	case <-t.connected:
 		err := call(t.initSession())

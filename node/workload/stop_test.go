@@ -44,11 +44,11 @@ func TestStopWhileEnding(t *testing.T) {
 		task := addTask(r, serviceRecord())
 		close(task.connected)
 		refused := errors.New("refused")
-		if err := task.tell(t.Context(), func(*sandbox.Session) error { return refused }); !errors.Is(err, refused) {
+		if err := task.callInit(t.Context(), func(*sandbox.Session) error { return refused }); !errors.Is(err, refused) {
 			t.Errorf("a running task: %v", err)
 		}
 		time.AfterFunc(10*time.Millisecond, func() { finish(task, 0) })
-		if err := task.tell(t.Context(), func(*sandbox.Session) error { return sandbox.ErrDetached }); err != nil {
+		if err := task.callInit(t.Context(), func(*sandbox.Session) error { return sandbox.ErrDetached }); err != nil {
 			t.Errorf("its init has disconnected: %v", err)
 		}
 	})

@@ -142,9 +142,9 @@ func (s *faultSession) renew(l *faultLease, isLast bool) {
 	case gap != nil:
 		s.fail(gap)
 	case l.failure != nil && before.failure == nil:
-		s.tell(l.failure.Error())
+		s.notify(l.failure.Error())
 	case applied.New:
-		s.tell(l.name + " was without the fault, and has it now. It ran no task of FROM or TO in that time")
+		s.notify(l.name + " was without the fault, and has it now. It ran no task of FROM or TO in that time")
 	}
 }
 
@@ -204,7 +204,7 @@ func addCounts(a, b types.FaultCounts) types.FaultCounts {
 	return types.FaultCounts{Packets: a.Packets + b.Packets, Dropped: a.Dropped + b.Dropped, Overflowed: a.Overflowed + b.Overflowed}
 }
 
-func (s *faultSession) tell(text string) {
+func (s *faultSession) notify(text string) {
 	select {
 	case s.notices <- printable.Text(text):
 	default:

@@ -8,7 +8,6 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"sync"
 	"syscall"
 
 	"github.com/ovnd/ovnd/internal/disk/atomicfile"
@@ -153,23 +152,16 @@ func isLinkToProgram(file string) bool {
 
 var macros = strings.NewReplacer("#", strings.Repeat("[0-9a-f]", 64), "%", strings.Repeat("[0-9a-z]", 25))
 
-// expanded caches the results of expand.
-var expanded sync.Map
-
 // expand returns the patterns of [path.Match] that the NAME of a form stands for.
 func expand(form string) []string {
 	// A random number of package os has up to ten digits. The few short ones stay, because a user's builds/17 has to.
 	const minDigits, maxDigits = 5, 10
-	if patterns, ok := expanded.Load(form); ok {
-		return patterns.([]string)
-	}
+	form = macros.Replace(form)
 	var patterns []string
 	for digits := minDigits; digits <= maxDigits; digits++ {
-		patterns = append(patterns, strings.ReplaceAll(macros.Replace(form), "+", strings.Repeat("[0-9]", digits)))
+		patterns = append(patterns, strings.ReplaceAll(form, "+", strings.Repeat("[0-9]", digits)))
 	}
-	patterns = slices.Compact(patterns)
-	expanded.Store(form, patterns)
-	return patterns
+	return slices.Compact(patterns)
 }
 
 // matches reports whether a name has the NAME of a form.

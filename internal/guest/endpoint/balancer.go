@@ -42,9 +42,7 @@ type selection struct {
 	balancer *balancer
 	target   vipPort
 	backends []*directory.Endpoint // sorted by address, and not empty
-
-	mu    sync.Mutex         // taken before the balancer's
-	tried map[netip.Addr]int // the order in which next has returned them, from 1
+	tried    map[netip.Addr]int    // the order in which next has returned them, from 1; guarded by balancer.mu
 }
 
 func (b *balancer) selectFor(t vipPort, backends []*directory.Endpoint) *selection {
@@ -53,8 +51,6 @@ func (b *balancer) selectFor(t vipPort, backends []*directory.Endpoint) *selecti
 
 // next returns the next backend to try. It may be called once for each backend.
 func (s *selection) next(now time.Time) netip.AddrPort {
-	s.mu.Lock()
-	defer s.mu.Unlock()
 	b := s.balancer
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -79,8 +75,6 @@ func (s *selection) next(now time.Time) netip.AddrPort {
 // connected records that a backend has got the connection. The backends that were tried before it have refused, or
 // have not answered in time.
 func (s *selection) connected(backend netip.Addr, now time.Time) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
 	b := s.balancer
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -5,16 +5,15 @@ import (
 	"net/netip"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/ovnd/ovnd/internal/udp/datagram"
 )
 
 // isBound reports whether a program listens on an address. It tries to bind the address, and so cannot tell
 // for a port that needs privileges.
 func isBound(protocol string, at netip.AddrPort) bool {
-	family, kind := unix.AF_INET6, unix.SOCK_DGRAM
-	var addr unix.Sockaddr = &unix.SockaddrInet6{Addr: at.Addr().As16(), Port: int(at.Port())}
-	if at.Addr().Is4() {
-		family, addr = unix.AF_INET, &unix.SockaddrInet4{Addr: at.Addr().As4(), Port: int(at.Port())}
-	}
+	family, addr := datagram.Sockaddr(at)
+	kind := unix.SOCK_DGRAM
 	if protocol == "tcp" {
 		kind = unix.SOCK_STREAM
 	}

@@ -93,18 +93,10 @@ func (k *socket) bind(port uint16) error {
 // setAddrs records the socket's addresses. gVisor forgets them when a connection ends.
 func (k *socket) setAddrs(remote netip.AddrPort) {
 	local, _ := k.ep.GetLocalAddress() // never fails
-	k.local = Addr(k.network, netip.AddrPortFrom(k.stack.addr, local.Port))
+	k.local = stacklink.NetAddr(k.network, netip.AddrPortFrom(k.stack.addr, local.Port))
 	if remote.IsValid() {
-		k.remote = Addr(k.network, remote)
+		k.remote = stacklink.NetAddr(k.network, remote)
 	}
-}
-
-// Addr returns a as a *net.UDPAddr if network is "udp", and else as a *net.TCPAddr.
-func Addr(network string, a netip.AddrPort) net.Addr {
-	if network == "udp" {
-		return net.UDPAddrFromAddrPort(a)
-	}
-	return net.TCPAddrFromAddrPort(a)
 }
 
 func addrPortOf(a tcpip.FullAddress) netip.AddrPort {

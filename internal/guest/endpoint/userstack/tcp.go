@@ -39,7 +39,7 @@ func (s *Stack) DialContext(ctx context.Context, network string, to netip.AddrPo
 		err = net.UnknownNetworkError(network)
 	}
 	if err != nil {
-		return nil, &net.OpError{Op: "dial", Net: network, Addr: Addr(network, to), Err: err}
+		return nil, &net.OpError{Op: "dial", Net: network, Addr: stacklink.NetAddr(network, to), Err: err}
 	}
 	return c, nil
 }
@@ -195,7 +195,7 @@ func (s *Stack) Listen(port uint16) (net.Listener, error) {
 		err = k.listen(port)
 	}
 	if err != nil {
-		return nil, &net.OpError{Op: "listen", Net: "tcp", Addr: Addr("tcp", netip.AddrPortFrom(s.addr, port)), Err: err}
+		return nil, &net.OpError{Op: "listen", Net: "tcp", Addr: stacklink.NetAddr("tcp", netip.AddrPortFrom(s.addr, port)), Err: err}
 	}
 	return &listener{k}, nil
 }

@@ -41,7 +41,7 @@ func (s *Stack) ListenPacket(port uint16) (*UDPConn, error) {
 		}
 		k.abort()
 	}
-	return nil, &net.OpError{Op: "listen", Net: "udp", Addr: Addr("udp", netip.AddrPortFrom(s.addr, port)), Err: err}
+	return nil, &net.OpError{Op: "listen", Net: "udp", Addr: stacklink.NetAddr("udp", netip.AddrPortFrom(s.addr, port)), Err: err}
 }
 
 // Redirect connects the socket to another peer. It keeps its port, and RemoteAddr stays the same.
