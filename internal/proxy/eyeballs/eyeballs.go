@@ -17,12 +17,16 @@ import (
 // HeadStart is how long a way runs alone before the next one starts (RFC 8305 section 5).
 const HeadStart = 250 * time.Millisecond
 
+// Each failure from the patientFailures-th on starts fanOut further ways at once. So a far service with hundreds of tasks
+// that all refuse takes only a few round trips more than a small one.
+const patientFailures, fanOut = 7, 8
+
 // A Way makes a connection. It returns soon after ctx ends. The connection outlives ctx.
 type Way[C io.Closer] func(ctx context.Context) (C, error)
 
 // First returns the first connection that one of the ways makes, and closes later ones. A way
-// starts when the previous one has failed or has run for HeadStart. If all fail, the error joins
-// theirs in the order of the ways.
+// starts when the previous one has failed or has run for HeadStart. After many failures several ways
+// start together. If all fail, the error joins theirs in the order of the ways.
 func First[C io.Closer](ctx context.Context, ways ...Way[C]) (C, error) {
 	return FirstAfter(ctx, HeadStart, ways...)
 }
@@ -67,6 +71,7 @@ type wayDialer[C io.Closer] struct {
 	headStart time.Duration
 	waiting   []Way[C]
 	started   []*wayTry[C]
+	failures  int
 }
 
 type wayTry[C io.Closer] struct {
@@ -81,7 +86,11 @@ func (d *wayDialer[C]) Deadline() time.Time { return time.Time{} }
 func (d *wayDialer[C]) Start(now time.Time) {
 	way, t := d.waiting[0], &wayTry[C]{done: make(chan struct{})}
 	d.waiting, d.started = d.waiting[1:], append(d.started, t)
-	d.Add(t, now.Add(d.headStart))
+	if len(d.started) < patientFailures+(d.failures-patientFailures+1)*fanOut {
+		d.Add(t, now)
+	} else {
+		d.Add(t, now.Add(d.headStart))
+	}
 	go func() {
 		t.conn, t.err = way(d.ctx)
 		close(t.done)
@@ -98,6 +107,7 @@ func (d *wayDialer[C]) Check(t *wayTry[C], _ time.Time) State {
 	case d.ctx.Err() != nil, errors.Is(t.err, syscall.ENOMEM), errors.Is(t.err, syscall.EMFILE):
 		d.waiting = nil // the other ways would fail too, and a shortage would count as several refusals
 	}
+	d.failures++
 	return Failed
 }
 

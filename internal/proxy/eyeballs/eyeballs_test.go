@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
@@ -50,6 +51,25 @@ func TestLateConnectionIsClosed(t *testing.T) {
 		if time.Now().After(end) {
 			t.Fatal("the late connection stays open")
 		}
+	}
+}
+
+// The first eight ways have a round trip each to themselves.
+func TestManyRefusalsTakeFewRoundTrips(t *testing.T) {
+	const roundTrip = 200 * time.Millisecond
+	for ways, want := range map[int]time.Duration{2: 2, 8: 8, 60: 9, 500: 10} {
+		synctest.Test(t, func(t *testing.T) {
+			var tries atomic.Int64
+			began := time.Now()
+			_, err := FirstOf(t.Context(), make([]int, ways), func(context.Context, int) (*conn, error) {
+				tries.Add(1)
+				time.Sleep(roundTrip)
+				return nil, syscall.ECONNREFUSED
+			})
+			if took := time.Since(began); !errors.Is(err, syscall.ECONNREFUSED) || int(tries.Load()) != ways || took != want*roundTrip {
+				t.Errorf("%d of %d ways ran in %v, want %v: %v", tries.Load(), ways, took, want*roundTrip, err)
+			}
+		})
 	}
 }
 
