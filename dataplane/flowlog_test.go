@@ -9,7 +9,7 @@ import (
 	"github.com/ovnd/ovnd/internal/model/directory"
 )
 
-// The flow log says "ok" only about a datagram that the switch has passed on.
+// The flow log says "ok" only about a datagram that the switch has passed on, or is about to.
 func TestVerdictOfDroppedDatagram(t *testing.T) {
 	young := func(r *rig) {
 		r.change(func(s *directory.Snapshot) { s.YoungUntil = time.Now().Add(time.Hour) })
@@ -18,6 +18,7 @@ func TestVerdictOfDroppedDatagram(t *testing.T) {
 	for name, c := range map[string]struct {
 		to            string
 		before, after func(*rig)
+		endsAtOnce    bool
 		want          flowlog.Verdict
 	}{
 		"delivered":         {to: "10.0.0.20", want: flowlog.OK},
@@ -33,7 +34,10 @@ func TestVerdictOfDroppedDatagram(t *testing.T) {
 			to: "10.0.0.20", before: encrypt, want: flowlog.OK,
 			after: func(r *rig) { r.collect(); r.arrive("n2", <-r.node.handshakes) },
 		},
-		"no ARP answer": {to: "10.0.0.77", before: withExternalVTEP, want: flowlog.NoAnswer},
+		"short job, held":               {to: "10.0.0.77", before: young, endsAtOnce: true, want: flowlog.NoAnswer},
+		"short job, session to come":    {to: "10.0.0.20", before: encrypt, endsAtOnce: true, want: flowlog.OK},
+		"short job, ARP answer to come": {to: "10.0.0.77", before: withExternalVTEP, endsAtOnce: true, want: flowlog.OK},
+		"no ARP answer":                 {to: "10.0.0.77", before: withExternalVTEP, want: flowlog.NoAnswer},
 		"ARP answer": {
 			to: "10.0.0.77", before: withExternalVTEP, want: flowlog.OK,
 			after: func(r *rig) { r.receive("ext", "udp 10.0.0.77:1 > 10.0.0.3:1") },
@@ -51,7 +55,10 @@ func TestVerdictOfDroppedDatagram(t *testing.T) {
 				if c.after != nil {
 					c.after(r)
 				}
-				r.after(2 * time.Second).collect()
+				if !c.endsAtOnce {
+					r.after(2 * time.Second).collect()
+					must(log.Query(t.Context(), flowlog.Filter{})) // it sets the meter's clock
+				}
 				a.Close() // it ends the flow
 				r.after(5 * time.Second).collect()
 				var verdicts []flowlog.Verdict

@@ -395,6 +395,7 @@ func (f *forwarder) sendSealed(p *packet) {
 		f.dropPacket(p, DropHoldFull)
 		return
 	}
+	p.delivery.AwaitPeer()
 	f.sw.retrier.schedule()
 	if to.crypto.Sending() != nil {
 		f.sw.retrier.retrySoon() // the session came meanwhile
@@ -427,6 +428,7 @@ func (f *forwarder) sendToNeighbour(p *packet) {
 	queued, ask := p.net.neighbours.enqueue(dst, src, arpFrame{mac: p.src, frame: p.frame, packets: p.plan.Count(), delivery: p.delivery})
 	if queued {
 		p.delivery.Stop()
+		p.delivery.AwaitPeer()
 	} else {
 		f.dropPacket(p, DropHoldFull)
 	}

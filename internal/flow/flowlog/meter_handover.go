@@ -35,7 +35,7 @@ func (t *table) appendOpen(flows []flowtrack.Flow) []flowtrack.Flow {
 	defer t.mu.Unlock()
 	for k, f := range t.flows {
 		mayBeDenied := f.opener == flowtrack.Unknown && !f.progress.Has(flowtrack.Sent(flowtrack.Out, 0)) // the meter also sees denied packets
-		isOpen := f.state != failed && !mayBeDenied
+		isOpen := f.state != failed && f.state != undelivered && !mayBeDenied
 		if k.IsTCP() {
 			isOpen = f.answered() && !f.progress.Has(flowtrack.Closed)
 		}

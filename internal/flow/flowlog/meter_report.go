@@ -24,9 +24,11 @@ func (t *table) reportLocked(k key, f *flow, when occasion) {
 	waited := func(seconds int64) bool { return when == atEnd || t.clock-f.began >= seconds }
 	switch f.state {
 	case opening, unnamed:
+		// A short job may end before the peer of its datagram could answer.
+		mayArrive := t.clock-f.began < udpPatience && f.delivery.awaitsPeer.Load()
 		switch {
 		case when == eachSecond && f.awaitsHello(k, t.clock-f.began):
-		case f.answered(), !k.IsTCP() && waited(udpPatience) && !f.delivery.isFailing():
+		case f.answered(), !k.IsTCP() && waited(udpPatience) && (mayArrive || !f.delivery.isFailing()):
 			t.countLocked(k, f, OK)
 		case waited(patience):
 			t.countLocked(k, f, NoAnswer)
@@ -34,8 +36,8 @@ func (t *table) reportLocked(k key, f *flow, when occasion) {
 		return
 	case midstream:
 		t.resumeLocked(k, f, waited(patience))
-	case failed:
-		if f.answered() {
+	case failed, undelivered:
+		if f.answered() || f.state == undelivered && f.delivery.hasRecovered() {
 			f.state = logged
 		} else {
 			f.bytes = 0
@@ -81,6 +83,9 @@ func (t *table) countLocked(k key, f *flow, verdict Verdict) {
 	f.state = logged
 	if verdict != OK {
 		f.state, f.bytes = failed, 0
+	}
+	if verdict == NoAnswer && !k.IsTCP() && f.delivery.isFailing() {
+		f.state = undelivered
 	}
 	t.meter.log.Add(Key{Edge: f.edge, Verdict: verdict}, 1, f.bytes)
 	f.bytes = 0

@@ -23,13 +23,14 @@ const (
 type state uint8
 
 const (
-	opening   state = iota // not logged yet: the flow waits for an answer
-	unnamed                // like opening, but its edge was made before gossip announced the remote end
-	midstream              // not logged yet: the flow began before the meter, and waits for its opener and names
-	failed                 // logged as failed; a late answer changes the state to logged
-	refused                // a connection that got a reset, kept so that a repeated SYN does not count again
-	logged                 // logged as ok; the meter goes on adding bytes
-	ignored                // not logged, because another meter counts the flow
+	opening     state = iota // not logged yet: the flow waits for an answer
+	unnamed                  // like opening, but its edge was made before gossip announced the remote end
+	midstream                // not logged yet: the flow began before the meter, and waits for its opener and names
+	failed                   // logged as failed; a late answer changes the state to logged
+	undelivered              // like failed, for UDP that the switch has stopped; datagrams that pass change the state too
+	refused                  // a connection that got a reset, kept so that a repeated SYN does not count again
+	logged                   // logged as ok; the meter goes on adding bytes
+	ignored                  // not logged, because another meter counts the flow
 )
 
 // A flow is a TCP connection, or the datagrams between two ports.
@@ -131,7 +132,7 @@ func (t *table) datagram(p *packet) *Delivery {
 	f.last = t.clock
 	f.progress |= flowtrack.Sent(p.dir, 0)
 	f.bytes += uint64(p.DataLen())
-	if f.state != opening && f.state != unnamed {
+	if f.state != opening && f.state != unnamed && f.state != undelivered {
 		return nil
 	}
 	f.delivery.sent++
@@ -146,6 +147,8 @@ func (t *table) unreachable(k key, verdict Verdict) {
 	case f == nil, f.answered():
 	case f.state == ignored, f.state == midstream:
 		delete(t.flows, k)
+	case f.state == undelivered:
+		f.state = failed
 	default:
 		t.countLocked(k, f, verdict)
 	}

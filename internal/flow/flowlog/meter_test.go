@@ -113,6 +113,26 @@ func TestStoppedDatagrams(t *testing.T) {
 	}
 }
 
+// A one-way sender, such as a client of statsd, may begin during an outage.
+func TestStoppedFlowRecovers(t *testing.T) {
+	for to, want := range map[netip.AddrPort]string{
+		server:                                "out 80 no-answer 1 0; out 80 ok 0 20",
+		netip.AddrPortFrom(server.Addr(), 81): "out 81 denied 1 0",
+	} {
+		b, now := newBench(t), time.Now()
+		for second := range patience + 6 {
+			if d := b.Out(datagram(client, to, 10)); second < patience+4 {
+				d.Stop()
+			}
+			for i := range b.tables {
+				b.tables[i].Collect(now.Add(time.Duration(second)*time.Second), false)
+			}
+		}
+		b.Close()
+		b.expect(want)
+	}
+}
+
 // Segments that are repeated and reordered, with sequence numbers that wrap, on one pair of ports.
 func TestBytesAreThoseOfTheStream(t *testing.T) {
 	b, random, total := newBench(t), rand.New(rand.NewPCG(3, 4)), 0
