@@ -31,23 +31,18 @@ func (r *relayRole) run(ctx context.Context, ready func()) error {
 	g.Go(func() error { return server.Run(ctx) })
 	g.Go(func() error {
 		for {
-			conn, err := ln.Accept()
-			if err != nil {
-				return ignoreAfter(ctx, err)
+			switch conn, err := ln.Accept(); {
+			case err == nil:
+				server.Accept(conn)
+			case ctx.Err() != nil: // that has closed the listener
+				return nil
+			default:
+				return err
 			}
-			server.Accept(conn)
 		}
 	})
 	ready()
 	return g.Wait()
-}
-
-// ignoreAfter returns nil if ctx has ended, because err is then a consequence of that.
-func ignoreAfter(ctx context.Context, err error) error {
-	if ctx.Err() != nil {
-		return nil
-	}
-	return err
 }
 
 func (*relayRole) counters() traffic.Counters { return traffic.Counters{} }

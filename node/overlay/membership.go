@@ -202,24 +202,25 @@ func (m *Membership) wake() { m.wakeOnce.Do(func() { close(m.woken) }) }
 // Ended returns a channel that is closed when an essential subsystem has ended.
 func (m *Membership) Ended() <-chan struct{} { return m.ended }
 
-// Stop stops the subsystems and returns their errors. Gossip stops early, so that
-// the other nodes stop sending while the data plane still delivers.
+// Stop stops the subsystems and returns their errors.
 func (m *Membership) Stop() error {
+	return m.stop(m.network, m.policy, m.directory, m.gateway, m.sessions, m.paths, m.relay, m.dataPath)
+}
+
+// Retire stops the parts of a membership that talk to other nodes. The switch and the gateway
+// bridge go on serving the containers on this node's own networks, until Stop.
+func (m *Membership) Retire() error { return m.stop(m.network, m.policy, m.sessions, m.paths, m.relay) }
+
+// stop stops gossip and then the parts, so that the other nodes stop sending while the data plane still delivers.
+func (m *Membership) stop(parts ...*subsystem.Subsystem) error {
 	m.close() // first: the balancers' resets reach other nodes only while this one is in gossip
-	err := m.gossip.Stop(discoveryTimeout)
+	errs := []error{m.gossip.Stop(discoveryTimeout)}
 	m.overlay.relay.Store(nil)
 	defer m.forget()
-	return errors.Join(
-		err,
-		m.network.Stop(dataplaneTimeout),
-		m.policy.Stop(dataplaneTimeout),
-		m.directory.Stop(dataplaneTimeout),
-		m.gateway.Stop(dataplaneTimeout),
-		m.sessions.Stop(dataplaneTimeout),
-		m.paths.Stop(dataplaneTimeout),
-		m.relay.Stop(dataplaneTimeout),
-		m.dataPath.Stop(dataplaneTimeout),
-	)
+	for _, part := range parts {
+		errs = append(errs, part.Stop(dataplaneTimeout))
+	}
+	return errors.Join(errs...)
 }
 
 // HasCurrentAddrs reports whether the membership uses the node's current addresses. `swarm

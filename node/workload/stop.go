@@ -204,26 +204,20 @@ func (t *Task) killSilentInit() {
 // callInit calls the task's init. After a restart of the node it waits for the init to
 // reconnect. It does nothing if the task has ended.
 func (t *Task) callInit(ctx context.Context, call func(init *sandbox.Session) error) error {
-	select {
-	case <-t.connected:
-		err := call(t.initSession())
-		if !errors.Is(err, sandbox.ErrDetached) {
-			return err
+	for connected := t.connected; ; {
+		select {
+		case <-connected:
+			if err := call(t.initSession()); !errors.Is(err, sandbox.ErrDetached) {
+				return err
+			}
+			connected = nil // the connection has ended, so the task does in a moment
+		case <-t.ended:
+			return nil
+		case <-time.After(ReconnectWait):
+			return NotConnected(t.id)
+		case <-ctx.Done():
+			return ctx.Err()
 		}
-	case <-t.ended:
-		return nil
-	case <-time.After(ReconnectWait):
-		return NotConnected(t.id)
-	case <-ctx.Done():
-		return ctx.Err()
-	}
-	select { // the connection has ended, so the task does in a moment
-	case <-t.ended:
-		return nil
-	case <-time.After(ReconnectWait):
-		return NotConnected(t.id)
-	case <-ctx.Done():
-		return ctx.Err()
 	}
 }
 

@@ -86,10 +86,9 @@ func (d *wayDialer[C]) Deadline() time.Time { return time.Time{} }
 func (d *wayDialer[C]) Start(now time.Time) {
 	way, t := d.waiting[0], &wayTry[C]{done: make(chan struct{})}
 	d.waiting, d.started = d.waiting[1:], append(d.started, t)
+	d.Add(t, now.Add(d.headStart))
 	if len(d.started) < patientFailures+(d.failures-patientFailures+1)*fanOut {
-		d.Add(t, now)
-	} else {
-		d.Add(t, now.Add(d.headStart))
+		d.Due = now
 	}
 	go func() {
 		t.conn, t.err = way(d.ctx)
