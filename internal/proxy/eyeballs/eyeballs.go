@@ -17,9 +17,9 @@ import (
 // HeadStart is how long a way runs alone before the next one starts (RFC 8305 section 5).
 const HeadStart = 250 * time.Millisecond
 
-// Each failure from the patientFailures-th on starts fanOut further ways at once. So a far service with hundreds of tasks
-// that all refuse takes only a few round trips more than a small one.
-const patientFailures, fanOut = 7, 8
+// Once patientFailures ways have failed and patience has passed, each failure starts fanOut ways. So a far service with
+// hundreds of tasks refuses within a few more round trips. Not earlier, because servers also accept the tries that lose.
+const patientFailures, patience, fanOut = 8, time.Second, 8
 
 // A Way makes a connection. It returns soon after ctx ends. The connection outlives ctx.
 type Way[C io.Closer] func(ctx context.Context) (C, error)
@@ -47,7 +47,7 @@ func FirstAfter[C io.Closer](ctx context.Context, headStart time.Duration, ways 
 	if len(ways) == 1 {
 		return ways[0](ctx)
 	}
-	d := &wayDialer[C]{ctx: ctx, headStart: headStart, waiting: ways}
+	d := &wayDialer[C]{ctx: ctx, headStart: headStart, waiting: ways, began: time.Now()}
 	d.Race = NewRace(d, len(ways))
 	won, ok := d.Run(nil, nil) // the ways report the end of ctx in their own words
 	if !ok {
@@ -67,11 +67,12 @@ func FirstAfter[C io.Closer](ctx context.Context, headStart time.Duration, ways 
 // A wayDialer is the [Dialer] that runs each [Way] in a goroutine.
 type wayDialer[C io.Closer] struct {
 	Race[*wayTry[C]]
-	ctx       context.Context
-	headStart time.Duration
-	waiting   []Way[C]
-	started   []*wayTry[C]
-	failures  int
+	ctx             context.Context
+	headStart       time.Duration
+	waiting         []Way[C]
+	started         []*wayTry[C]
+	began           time.Time
+	failures, extra int // extra ways may start without waiting
 }
 
 type wayTry[C io.Closer] struct {
@@ -87,8 +88,8 @@ func (d *wayDialer[C]) Start(now time.Time) {
 	way, t := d.waiting[0], &wayTry[C]{done: make(chan struct{})}
 	d.waiting, d.started = d.waiting[1:], append(d.started, t)
 	d.Add(t, now.Add(d.headStart))
-	if len(d.started) < patientFailures+(d.failures-patientFailures+1)*fanOut {
-		d.Due = now
+	if d.extra > 0 {
+		d.Due, d.extra = now, d.extra-1
 	}
 	go func() {
 		t.conn, t.err = way(d.ctx)
@@ -97,7 +98,7 @@ func (d *wayDialer[C]) Start(now time.Time) {
 	}()
 }
 
-func (d *wayDialer[C]) Check(t *wayTry[C], _ time.Time) State {
+func (d *wayDialer[C]) Check(t *wayTry[C], now time.Time) State {
 	switch {
 	case !wakeup.Closed(t.done):
 		return Running
@@ -106,7 +107,9 @@ func (d *wayDialer[C]) Check(t *wayTry[C], _ time.Time) State {
 	case d.ctx.Err() != nil, errors.Is(t.err, syscall.ENOMEM), errors.Is(t.err, syscall.EMFILE):
 		d.waiting = nil // the other ways would fail too, and a shortage would count as several refusals
 	}
-	d.failures++
+	if d.failures++; d.failures >= patientFailures && now.Sub(d.began) >= patience {
+		d.extra += fanOut - 1
+	}
 	return Failed
 }
 

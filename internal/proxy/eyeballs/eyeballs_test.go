@@ -54,10 +54,14 @@ func TestLateConnectionIsClosed(t *testing.T) {
 	}
 }
 
-// The first eight ways have a round trip each to themselves.
+// The first eight ways have a round trip each to themselves, and so have all ways on a fast line.
 func TestManyRefusalsTakeFewRoundTrips(t *testing.T) {
-	const roundTrip = 200 * time.Millisecond
-	for ways, want := range map[int]time.Duration{2: 2, 8: 8, 60: 9, 500: 10} {
+	const near, far = 10 * time.Millisecond, 200 * time.Millisecond
+	for _, c := range []struct {
+		roundTrip   time.Duration
+		ways, trips int
+	}{{far, 2, 2}, {far, 8, 8}, {far, 60, 10}, {far, 500, 11}, {near, 60, 60}} {
+		ways, roundTrip, want := c.ways, c.roundTrip, time.Duration(c.trips)
 		synctest.Test(t, func(t *testing.T) {
 			var tries atomic.Int64
 			began := time.Now()
