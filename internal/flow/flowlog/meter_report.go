@@ -84,7 +84,7 @@ func (t *table) countLocked(k key, f *flow, verdict Verdict) {
 	if verdict != OK {
 		f.state, f.bytes = failed, 0
 	}
-	if verdict == NoAnswer && !k.IsTCP() && f.delivery.isFailing() {
+	if verdict != OK && verdict != Denied && f.delivery.isFailing() {
 		f.state = undelivered
 	}
 	t.meter.log.Add(Key{Edge: f.edge, Verdict: verdict}, 1, f.bytes)

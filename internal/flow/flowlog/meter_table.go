@@ -148,7 +148,7 @@ func (t *table) unreachable(k key, verdict Verdict) {
 	case f.state == ignored, f.state == midstream:
 		delete(t.flows, k)
 	case f.state == undelivered:
-		f.state = failed
+		f.delivery.Stop() // the server's port may open later
 	default:
 		t.countLocked(k, f, verdict)
 	}

@@ -133,6 +133,32 @@ func TestStoppedFlowRecovers(t *testing.T) {
 	}
 }
 
+// After the outage, the server's port opens a moment later than the way to it.
+func TestStoppedFlowRecoversFromRefusal(t *testing.T) {
+	sent, refusal := append(datagram(client, server, 10), make([]byte, 10)...), make([]byte, 256)
+	ip, err := encap.ParseIP(sent)
+	if err != nil {
+		t.Fatal(err)
+	}
+	refusal = refusal[:encap.PutUnreachable(refusal, ip, encap.PortUnreachable, server.Addr())]
+	for outage, want := range map[int]string{4: "out 80 ok 0 20; out 80 refused 1 0", 14: "out 80 no-answer 1 0; out 80 ok 0 20"} {
+		b, now := newBench(t), time.Now()
+		for second := range outage + 4 {
+			switch d := b.Out(sent); {
+			case second < outage:
+				d.Stop()
+			case second < outage+2:
+				b.In(refusal)
+			}
+			for i := range b.tables {
+				b.tables[i].Collect(now.Add(time.Duration(second)*time.Second), false)
+			}
+		}
+		b.Close()
+		b.expect(want)
+	}
+}
+
 // Segments that are repeated and reordered, with sequence numbers that wrap, on one pair of ports.
 func TestBytesAreThoseOfTheStream(t *testing.T) {
 	b, random, total := newBench(t), rand.New(rand.NewPCG(3, 4)), 0
