@@ -21,6 +21,7 @@ import (
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/proxy/serving"
+	"github.com/ovnd/ovnd/internal/udp/datagram"
 	"github.com/ovnd/ovnd/netstack/proxy"
 )
 
@@ -238,10 +239,7 @@ func (p *Port) bind(ns Namespace, addr netip.Addr) (io.Closer, error) {
 	}
 	file := os.NewFile(uintptr(fd), "published port")
 	defer file.Close()
-	var at unix.Sockaddr = &unix.SockaddrInet6{Addr: addr.As16(), Port: int(p.port.Published)}
-	if addr.Is4() {
-		at = &unix.SockaddrInet4{Addr: addr.As4(), Port: int(p.port.Published)}
-	}
+	_, at := datagram.Sockaddr(netip.AddrPortFrom(addr, p.port.Published))
 	if p.port.Protocol == directory.UDP {
 		return p.bindUDP(file, fd, at)
 	}
