@@ -7,7 +7,6 @@ import (
 	"sync/atomic"
 	"syscall"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
@@ -62,7 +61,7 @@ func TestManyRefusalsTakeFewRoundTrips(t *testing.T) {
 		ways, trips int
 	}{{far, 2, 2}, {far, 8, 8}, {far, 60, 10}, {far, 500, 11}, {near, 60, 60}} {
 		ways, roundTrip, want := c.ways, c.roundTrip, time.Duration(c.trips)
-		synctest.Test(t, func(t *testing.T) {
+		eventually.InVirtualTime(t, func(t *testing.T) {
 			var tries atomic.Int64
 			began := time.Now()
 			_, err := FirstOf(t.Context(), make([]int, ways), func(context.Context, int) (*conn, error) {
