@@ -214,13 +214,13 @@ func (m *Membership) Retire() error { return m.stop(m.network, m.policy, m.sessi
 // stop stops gossip and then the parts, so that the other nodes stop sending while the data plane still delivers.
 func (m *Membership) stop(parts ...*subsystem.Subsystem) error {
 	m.close() // first: the balancers' resets reach other nodes only while this one is in gossip
-	errs := []error{m.gossip.Stop(discoveryTimeout)}
+	err := m.gossip.Stop(discoveryTimeout)
 	m.overlay.relay.Store(nil)
 	defer m.forget()
 	for _, part := range parts {
-		errs = append(errs, part.Stop(dataplaneTimeout))
+		err = errors.Join(err, part.Stop(dataplaneTimeout))
 	}
-	return errors.Join(errs...)
+	return err
 }
 
 // HasCurrentAddrs reports whether the membership uses the node's current addresses. `swarm
