@@ -67,12 +67,12 @@ func FirstAfter[C io.Closer](ctx context.Context, headStart time.Duration, ways 
 // A wayDialer is the [Dialer] that runs each [Way] in a goroutine.
 type wayDialer[C io.Closer] struct {
 	Race[*wayTry[C]]
-	ctx             context.Context
-	headStart       time.Duration
-	waiting         []Way[C]
-	started         []*wayTry[C]
-	began           time.Time
-	failures, extra int // extra ways may start without waiting
+	ctx               context.Context
+	headStart         time.Duration
+	waiting           []Way[C]
+	started           []*wayTry[C]
+	began             time.Time
+	failures, hurried int // the ways up to number hurried start without waiting
 }
 
 type wayTry[C io.Closer] struct {
@@ -88,8 +88,8 @@ func (d *wayDialer[C]) Start(now time.Time) {
 	way, t := d.waiting[0], &wayTry[C]{done: make(chan struct{})}
 	d.waiting, d.started = d.waiting[1:], append(d.started, t)
 	d.Add(t, now.Add(d.headStart))
-	if d.extra > 0 {
-		d.Due, d.extra = now, d.extra-1
+	if len(d.started) < d.hurried {
+		d.Due = now
 	}
 	go func() {
 		t.conn, t.err = way(d.ctx)
@@ -108,7 +108,7 @@ func (d *wayDialer[C]) Check(t *wayTry[C], now time.Time) State {
 		d.waiting = nil // the other ways would fail too, and a shortage would count as several refusals
 	}
 	if d.failures++; d.failures >= patientFailures && now.Sub(d.began) >= patience {
-		d.extra += fanOut - 1
+		d.hurried = max(d.hurried, len(d.started)) + fanOut
 	}
 	return Failed
 }
