@@ -126,9 +126,13 @@ func (s *clientSwarm) waitSettings(to string, want ...string) {
 }
 
 // update updates the service echo, and does not wait.
-func (s *clientSwarm) update(args ...string) result {
+func (s *clientSwarm) update(args ...string) (r result) {
 	s.t.Helper()
-	r := s.front.run(slices.Concat([]string{"service", "update", "-d"}, args, []string{"echo"})...)
+	// As in Docker, the command fails if SwarmKit records the progress of an earlier update at the same moment.
+	eventually.True(s.t, "an update of the current spec", func() bool {
+		r = s.front.run(slices.Concat([]string{"service", "update", "-d"}, args, []string{"echo"})...)
+		return !strings.Contains(r.stderr, "update out of sequence")
+	})
 	s.front.wantResult(r, 0)
 	return r
 }
