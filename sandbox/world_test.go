@@ -32,6 +32,7 @@ var worlds = map[string]func() error{
 	"bare etc":      bareEtc,
 	"name services": nameServices,
 	"resolved":      withResolved,
+	"no new mounts": func() error { return unix.Mount("", "/", "", unix.MS_REC|unix.MS_PRIVATE, "") },
 }
 
 // maskProc hides a part of /proc like container runtimes, and of every other such mount:
@@ -294,11 +295,12 @@ func TestEtcReplaced(t *testing.T) {
 func TestRemountNosuid(t *testing.T) {
 	n := newFakeNode(t)
 	if lab.KernelSince(5, 12) {
-		for line := range strings.Lines(mustOutput(t, n.spec(3), "cat", "/proc/self/mounts")) {
-			if f := strings.Fields(line); len(f) > 3 && !strings.Contains(","+f[3]+",", ",nosuid,") {
-				t.Errorf("not nosuid: %s", line)
-			}
-		}
+		// What the machine mounts after the sandbox's start, as for another test's container, keeps its own flags.
+		c := startInWorld(t, "no new mounts", testRun{Spec: n.spec(3), Args: []string{
+			"sh", "-c", `grep -v '[ ,]nosuid[ ,]' /proc/self/mounts; echo "grep's status: $?"`,
+		}})
+		c.expect("grep's status: 1")
+		c.exits(0)
 	}
 	// Before Linux 5.12 only the mounts that can be reached are changed.
 	lab.FailCall(t, unix.SYS_MOUNT_SETATTR, 0, unix.ENOSYS)
