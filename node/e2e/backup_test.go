@@ -1,11 +1,13 @@
 package e2e
 
 import (
+	"io"
 	"os"
 	"path/filepath"
 	"runtime"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/ovnd/ovnd/internal/testutil/tier"
 	"github.com/ovnd/ovnd/lab"
@@ -104,10 +106,17 @@ func startStalledBackup(n *node, volume, task string) *lab.Process {
 		n.t.Fatal(err)
 	}
 	n.t.Cleanup(func() { unread.Close() })
-	defer out.Close()
 	cmd := n.command(n.t.Context(), "swarm", "backup", "--volume", volume, "-")
 	cmd.Stdout = out
 	client := n.host.Start(cmd)
-	n.waitMentions(") t ", "exec", task, "cat", "/proc/1/stat")
+	out.Close()
+	// Only the volume has this much data, so the pause has begun. An earlier exec could be paused with the task.
+	_ = unread.SetReadDeadline(time.Now().Add(patience)) // pipes have deadlines
+	if _, err := io.CopyN(io.Discard, unread, 1<<20); err != nil {
+		n.t.Fatalf("the backup has not reached the volume: %v", err)
+	}
+	if stat := n.must("exec", task, "cat", "/proc/1/stat"); !strings.Contains(stat, ") t ") {
+		n.t.Fatalf("the task is not paused: %s", stat)
+	}
 	return client
 }
