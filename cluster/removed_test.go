@@ -28,10 +28,12 @@ func TestExpelled(t *testing.T) {
 		w.must(request{Op: "info"}, &info)
 		return info.LocalNodeState == swarm.LocalNodeStateError && strings.Contains(info.Error, "was removed from its swarm")
 	})
-	var atts []Attachment
-	if w.must(request{Op: "attachments"}, &atts); len(atts) != 0 {
-		t.Errorf("attachments: %+v", atts)
-	}
+	// It reports the removal at once, but forgets its attachments only when SwarmKit has stopped.
+	eventually.True(t, "the worker has no attachments", func() bool {
+		var atts []Attachment
+		w.must(request{Op: "attachments"}, &atts)
+		return len(atts) == 0
+	})
 	w.stop()
 	if err := w.restarted().exited(); !strings.Contains(err, "was removed from its swarm") || !strings.Contains(err, startFile) {
 		t.Errorf("started again: %q", err)
