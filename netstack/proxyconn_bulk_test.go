@@ -138,9 +138,8 @@ func (j *joined) await(onLoop bool) {
 	})
 }
 
-// returnMessages is the number of small messages after which a connection is back on the loop. They are enough for two
-// tries, because a try fails if the budget or the gateway's keepalive uses the socket at that moment.
-const returnMessages = 3 * loopBytes / messageCredit
+// returnMessages is the number of small messages after which a connection is back on the loop, with a margin.
+const returnMessages = 2 * loopBytes / messageCredit
 
 // TestSmallMessagesStayOnLoop: gVisor's goroutines do nothing for small messages, however many they are, also after bulk
 // data in either direction.
