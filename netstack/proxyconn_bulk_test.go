@@ -3,6 +3,7 @@ package netstack
 import (
 	"bytes"
 	"errors"
+	"fmt"
 	"io"
 	"math/rand/v2"
 	"net"
@@ -131,11 +132,8 @@ func (j *joined) exchange(n int) {
 // await waits until the connection is on the loop, or has left it.
 func (j *joined) await(onLoop bool) {
 	j.t.Helper()
-	want := map[bool][2]int{true: {1, 1}}[onLoop]
-	eventually.Within(testTimeout).True(j.t, "the loop has the connection and its socket, or neither", func() bool {
-		conns, sockets := j.loop.count()
-		return [2]int{conns, sockets} == want
-	})
+	want := map[bool]string{true: "1 1", false: "0 0"}[onLoop]
+	awaitText(j.t, "connections and sockets on the loop", want, func() any { return fmt.Sprint(j.loop.count()) })
 }
 
 // returnMessages is the number of small messages after which a connection is back on the loop, with a margin.
