@@ -28,18 +28,24 @@ func TestDockerCLI(t *testing.T) {
 	run("leave and join", func(t *testing.T) { testLeaveAndJoin(t, m, w) })
 }
 
-// changeNode runs a `docker node` command. The CLI sends back the object that it has read. If
-// the swarm has changed the node in between, which happens shortly after a node has joined, it
-// must try again.
+// mustUpdate runs a command that reads an object of the swarm and sends it back changed. As in Docker, such a command
+// fails if SwarmKit changes the object in between, for example after a join or during an update. It then runs again.
+func (n *node) mustUpdate(command func() result) (r result) {
+	n.t.Helper()
+	eventually.True(n.t, "an update of the current version", func() bool {
+		r = command()
+		return !strings.Contains(r.stderr, "update out of sequence")
+	})
+	if r.code != 0 {
+		n.t.Fatalf("the update failed: %+v", r)
+	}
+	return r
+}
+
+// changeNode runs a `docker node` command.
 func (n *node) changeNode(args ...string) {
 	n.t.Helper()
-	eventually.NoError(n.t, strings.Join(args, " "), func() error {
-		r := dockerCLI(n, append([]string{"node"}, args...)...)
-		if r.code != 0 && !strings.Contains(r.stderr, "update out of sequence") {
-			n.t.Fatalf("docker node %s: %+v", strings.Join(args, " "), r)
-		}
-		return succeeded(r)
-	})
+	n.mustUpdate(func() result { return dockerCLI(n, append([]string{"node"}, args...)...) })
 }
 
 func testSwarmCommands(t *testing.T, m *node) {

@@ -126,15 +126,11 @@ func (s *clientSwarm) waitSettings(to string, want ...string) {
 }
 
 // update updates the service echo, and does not wait.
-func (s *clientSwarm) update(args ...string) (r result) {
+func (s *clientSwarm) update(args ...string) result {
 	s.t.Helper()
-	// As in Docker, the command fails if SwarmKit records the progress of an earlier update at the same moment.
-	eventually.True(s.t, "an update of the current spec", func() bool {
-		r = s.front.run(slices.Concat([]string{"service", "update", "-d"}, args, []string{"echo"})...)
-		return !strings.Contains(r.stderr, "update out of sequence")
+	return s.front.mustUpdate(func() result {
+		return s.front.run(slices.Concat([]string{"service", "update", "-d"}, args, []string{"echo"})...)
 	})
-	s.front.wantResult(r, 0)
-	return r
 }
 
 // halfway makes an update replace only the first task.
