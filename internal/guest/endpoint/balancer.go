@@ -43,6 +43,7 @@ type selection struct {
 	target   vipPort
 	backends []*directory.Endpoint // sorted by address, and not empty
 	tried    map[netip.Addr]int    // the order in which next has returned them, from 1; guarded by balancer.mu
+	cursor   balance.Cursor        // for the tries after the first; guarded by balancer.mu
 }
 
 func (b *balancer) selectFor(t vipPort, backends []*directory.Endpoint) *selection {
@@ -55,7 +56,11 @@ func (s *selection) next(now time.Time) netip.AddrPort {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	t := s.target
-	req := balance.Request{Backends: s.backends, Mode: balance.Mode(s.backends), Protocol: t.protocol, Client: t.client, Cursor: b.cursors.Cursor(t)}
+	req := balance.Request{Backends: s.backends, Mode: balance.Mode(s.backends), Protocol: t.protocol, Client: t.client, Cursor: &s.cursor}
+	// Only the first try uses the shared cursor. A further try may lose the race, and must not use up its backend's turn.
+	if len(s.tried) == 0 {
+		req.Cursor = b.cursors.Cursor(t)
+	}
 	addr := s.backends[req.Next(func(i int) balance.State {
 		switch addr := s.backends[i].Addr; {
 		case s.tried[addr] > 0:
@@ -65,9 +70,7 @@ func (s *selection) next(now time.Time) netip.AddrPort {
 		}
 		return balance.Ready
 	})].Addr
-	if len(s.tried) == 0 { // a further try may lose the race, and must not use up its backend's turn
-		req.Cursor.Last = addr
-	}
+	req.Cursor.Last, s.cursor.Last = addr, addr
 	s.tried[addr] = len(s.tried) + 1
 	return netip.AddrPortFrom(addr, t.vip.Port())
 }

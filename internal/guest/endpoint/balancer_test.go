@@ -72,3 +72,22 @@ func TestSpareDialKeepsRoundRobin(t *testing.T) {
 		last = first
 	}
 }
+
+// A burst of connections finds every other backend silent.
+func TestSecondTriesSpread(t *testing.T) {
+	b, backends := newBalancer(), backendsAt(1, 2, 3, 4, 5, 6)
+	web, now := vipPort{vip: netip.MustParseAddrPort("10.0.0.100:80")}, time.Now()
+	var waiting []*selection
+	for range backends {
+		if s := b.selectFor(web, backends); s.next(now).Addr().As4()[3]%2 == 1 {
+			waiting = append(waiting, s)
+		}
+	}
+	var second []byte
+	for _, s := range waiting {
+		second = append(second, s.next(now).Addr().As4()[3])
+	}
+	if slices.Sort(second); !slices.Equal(second, []byte{2, 4, 6}) {
+		t.Errorf("the second tries go to the backends %v, want one to each that answers", second)
+	}
+}
