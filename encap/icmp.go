@@ -23,12 +23,10 @@ const (
 	icmpParameter      = 12
 	icmpCodeFragNeeded = 4
 
-	icmpv6PacketTooBig   = 2
-	icmpv6FirstInfo      = 128 // types below it are errors (RFC 4443 §2.1)
-	icmpv6Redirect       = 137
-	icmpPrecedenceTOS    = 0xc0 // internetwork control (RFC 1812 §4.3.2.5)
-	icmpTooBigMTUOffset4 = 6    // RFC 1191 §4
-	icmpTooBigMTUOffset6 = 4
+	icmpv6PacketTooBig = 2
+	icmpv6FirstInfo    = 128 // types below it are errors (RFC 4443 §2.1)
+	icmpv6Redirect     = 137
+	icmpPrecedenceTOS  = 0xc0 // internetwork control (RFC 1812 §4.3.2.5)
 )
 
 // PutFragNeeded writes to dst the ICMP error "fragmentation needed" (RFC 792) for the
@@ -41,22 +39,10 @@ const (
 // unspecified address, and a fragment that is not the first. It also returns 0 if orig
 // or src is not IPv4, or if dst has no room for orig's header and eight more bytes.
 func PutFragNeeded(dst []byte, orig IP, mtu int, src netip.Addr) (n int) {
-	if orig.Is6() || !src.Is4() || !mayAnswer(orig) {
+	if orig.Is6() || !src.Is4() {
 		return 0
 	}
-	quote := quoted(dst, orig, IPv4HeaderLen, MaxFragNeededLen)
-	if quote == nil {
-		return 0
-	}
-	p := PutIPv4(dst, src, orig.Src(), ProtocolICMP, icmpHeaderLen+len(quote))
-	p[1] = icmpPrecedenceTOS
-	p.UpdateChecksum()
-	msg := p.Payload()
-	binary.BigEndian.PutUint64(msg, icmpUnreachable<<56|icmpCodeFragNeeded<<48)
-	binary.BigEndian.PutUint16(msg[icmpTooBigMTUOffset4:], uint16(min(max(mtu, MinMTU4), MaxMTU)))
-	copy(msg[icmpHeaderLen:], quote)
-	binary.BigEndian.PutUint16(msg[2:], Checksum(msg, 0))
-	return len(p)
+	return putError(dst, orig, icmpUnreachable, icmpCodeFragNeeded, min(max(mtu, MinMTU4), MaxMTU), src)
 }
 
 // PutPacketTooBig is [PutFragNeeded] for IPv6. It writes the error "packet too big"
@@ -66,21 +52,43 @@ func PutFragNeeded(dst []byte, orig IP, mtu int, src netip.Addr) (n int) {
 // It returns 0 in the same cases (RFC 4443 §2.4(e)). The RFC permits this error as an
 // answer to a multicast packet, but overlay networks do not carry those.
 func PutPacketTooBig(dst []byte, orig IP, mtu int, src netip.Addr) (n int) {
-	if !orig.Is6() || !src.Is6() || !mayAnswer(orig) {
+	if !orig.Is6() {
 		return 0
 	}
-	quote := quoted(dst, orig, IPv6HeaderLen, MaxPacketTooBigLen)
+	return putError(dst, orig, icmpv6PacketTooBig, 0, min(max(mtu, MinMTU6), MaxMTU), src)
+}
+
+// putError writes an error of orig's IP version. mtu ends its header (RFC 1191 §4, RFC 4443 §3.2), and is 0 in errors
+// that have none.
+func putError(dst []byte, orig IP, kind, code byte, mtu int, src netip.Addr) (n int) {
+	if orig.Is6() != src.Is6() || !mayAnswer(orig) {
+		return 0
+	}
+	if orig.Is6() {
+		quote := quoted(dst, orig, IPv6HeaderLen, MaxPacketTooBigLen)
+		if quote == nil {
+			return 0
+		}
+		length := icmpHeaderLen + len(quote)
+		p := PutIPv6(dst, src, orig.Src(), ProtocolICMPv6, defaultTTL, length)
+		putErrorMessage(p.Payload(), kind, code, mtu, quote, p.PseudoSum(ProtocolICMPv6, length))
+		return len(p)
+	}
+	quote := quoted(dst, orig, IPv4HeaderLen, MaxFragNeededLen)
 	if quote == nil {
 		return 0
 	}
-	length := icmpHeaderLen + len(quote)
-	p := PutIPv6(dst, src, orig.Src(), ProtocolICMPv6, defaultTTL, length)
-	msg := p.Payload()
-	binary.BigEndian.PutUint64(msg, icmpv6PacketTooBig<<56)
-	binary.BigEndian.PutUint32(msg[icmpTooBigMTUOffset6:], uint32(min(max(mtu, MinMTU6), MaxMTU)))
-	copy(msg[icmpHeaderLen:], quote)
-	binary.BigEndian.PutUint16(msg[2:], Checksum(msg, p.PseudoSum(ProtocolICMPv6, length)))
+	p := PutIPv4(dst, src, orig.Src(), ProtocolICMP, icmpHeaderLen+len(quote))
+	p[1] = icmpPrecedenceTOS
+	p.UpdateChecksum()
+	putErrorMessage(p.Payload(), kind, code, mtu, quote, 0)
 	return len(p)
+}
+
+func putErrorMessage(msg []byte, kind, code byte, mtu int, quote []byte, pseudo Sum) {
+	binary.BigEndian.PutUint64(msg, uint64(kind)<<56|uint64(code)<<48|uint64(mtu))
+	copy(msg[icmpHeaderLen:], quote)
+	binary.BigEndian.PutUint16(msg[2:], Checksum(msg, pseudo))
 }
 
 // quoted returns the part of orig that fits into an error in dst: at most limit bytes,

@@ -1,9 +1,6 @@
 package encap
 
-import (
-	"encoding/binary"
-	"net/netip"
-)
+import "net/netip"
 
 // An Unreachable is the reason why a packet did not arrive: the code of an ICMP
 // destination unreachable message (RFC 792, RFC 1812 §5.2.7.1).
@@ -42,47 +39,15 @@ func (u Unreachable) code6() byte {
 // the size of the error, or 0 if no error may be sent, see [PutFragNeeded].
 func PutUnreachable(dst []byte, orig IP, why Unreachable, src netip.Addr) (n int) {
 	if orig.Is6() {
-		return putError(dst, orig, icmpv6Unreachable, why.code6(), src)
+		return putError(dst, orig, icmpv6Unreachable, why.code6(), 0, src)
 	}
-	return putError(dst, orig, icmpUnreachable, byte(why), src)
+	return putError(dst, orig, icmpUnreachable, byte(why), 0, src)
 }
 
 // PutTimeExceeded is [PutUnreachable] for the error "time exceeded in transit" (RFC 792, RFC 4443 §3.3).
 func PutTimeExceeded(dst []byte, orig IP, src netip.Addr) (n int) {
 	if orig.Is6() {
-		return putError(dst, orig, icmpv6TimeExceeded, 0, src)
+		return putError(dst, orig, icmpv6TimeExceeded, 0, 0, src)
 	}
-	return putError(dst, orig, icmpTimeExceeded, 0, src)
-}
-
-// putError writes an error of orig's IP version whose header has only a type and a code.
-func putError(dst []byte, orig IP, kind, code byte, src netip.Addr) (n int) {
-	if orig.Is6() != src.Is6() || !mayAnswer(orig) {
-		return 0
-	}
-	if orig.Is6() {
-		quote := quoted(dst, orig, IPv6HeaderLen, MaxPacketTooBigLen)
-		if quote == nil {
-			return 0
-		}
-		length := icmpHeaderLen + len(quote)
-		p := PutIPv6(dst, src, orig.Src(), ProtocolICMPv6, defaultTTL, length)
-		putErrorMessage(p.Payload(), kind, code, quote, p.PseudoSum(ProtocolICMPv6, length))
-		return len(p)
-	}
-	quote := quoted(dst, orig, IPv4HeaderLen, MaxFragNeededLen)
-	if quote == nil {
-		return 0
-	}
-	p := PutIPv4(dst, src, orig.Src(), ProtocolICMP, icmpHeaderLen+len(quote))
-	p[1] = icmpPrecedenceTOS
-	p.UpdateChecksum()
-	putErrorMessage(p.Payload(), kind, code, quote, 0)
-	return len(p)
-}
-
-func putErrorMessage(msg []byte, kind, code byte, quote []byte, pseudo Sum) {
-	binary.BigEndian.PutUint64(msg, uint64(kind)<<56|uint64(code)<<48)
-	copy(msg[icmpHeaderLen:], quote)
-	binary.BigEndian.PutUint16(msg[2:], Checksum(msg, pseudo))
+	return putError(dst, orig, icmpTimeExceeded, 0, 0, src)
 }
