@@ -96,6 +96,24 @@ func TestOneOfTwelveBackendsListens(t *testing.T) {
 	}
 }
 
+// All tasks of a service have the same rules.
+func TestDenialEndsTheTries(t *testing.T) {
+	t.Parallel()
+	const tasks = 100
+	w := newWorld(t, "net")
+	w.rule = "the rule"
+	web := w.service("net", "web", true)
+	for range tasks {
+		web.start()
+	}
+	before := w.frames.Load()
+	_, err := endpointOf(w.stacks()).DialContext(t.Context(), "tcp", "web:99")
+	expect(t, "a forbidden port", err, neterr.ErrForbidden)
+	if tries := (w.frames.Load() - before) / 2; tries >= tasks { // a SYN and a reset
+		t.Errorf("%d of %d tasks were tried", tries, tasks)
+	}
+}
+
 func TestDatagramsFollowService(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, "net")

@@ -7,6 +7,7 @@ import (
 	"net/netip"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -24,6 +25,8 @@ const (
 	// guestHeadStart is how long a sidecar has before the next one is dialed. The sidecar's manager may be paused, and
 	// would later pass each waiting SYN to an application.
 	guestHeadStart = 1500 * time.Millisecond
+	// suspectRefusals is the number of refusals after which a dial asks whether a rule denies it, and stops if so.
+	suspectRefusals = 8
 	// maxVIPFlows limits the ports of VIPs for which one PacketConn remembers the backend.
 	maxVIPFlows = 1024
 )
@@ -56,12 +59,17 @@ func (h *host) dialBackends(ctx context.Context, t vipPort, backends []*director
 		net.Conn
 		backend netip.Addr
 	}
-	dialNext := []eyeballs.Way[try]{func(ctx context.Context) (try, error) {
+	var refusals atomic.Int64
+	ctx, giveUp := context.WithCancel(ctx)
+	defer giveUp()
+	won, err := eyeballs.FirstOfMany(ctx, headStart, backends, func(ctx context.Context, _ *directory.Endpoint) (try, error) {
 		to := selection.next(time.Now())
 		c, err := h.stack.DialContext(ctx, "tcp", to)
+		if neterr.Is(err, syscall.ECONNREFUSED) && refusals.Add(1) == suspectRefusals && Denial(ctx, h, "tcp", t.vip) != nil {
+			giveUp()
+		}
 		return try{c, to.Addr()}, err
-	}}
-	won, err := eyeballs.FirstAfter(ctx, headStart, slices.Repeat(dialNext, len(backends))...)
+	})
 	if err == nil {
 		selection.connected(won.backend, time.Now())
 	}

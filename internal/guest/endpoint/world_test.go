@@ -39,6 +39,9 @@ type world struct {
 	t     *testing.T
 	store *directory.Store
 
+	rule   string       // that its ports give as the reason for each refusal
+	frames atomic.Int64 // sent so far
+
 	mu       sync.Mutex
 	networks map[string]*network // by ID, which is also the name
 	ports    map[netip.Addr]*port
@@ -161,6 +164,8 @@ func (p *port) Done() <-chan struct{} { return p.done }
 func (p *port) Err() error            { return p.err }
 func (p *port) Close()                { p.end(net.ErrClosed) }
 
+func (p *port) Explain(context.Context, uint8, netip.AddrPort) string { return p.w.rule }
+
 func (p *port) end(reason error) {
 	p.ending.Do(func() {
 		p.w.change(p.network, func(n *network) { n.endpoints.Delete(p.addr) })
@@ -175,6 +180,7 @@ func (p *port) Send(frames [][]byte) {
 		return
 	}
 	for _, frame := range frames {
+		p.w.frames.Add(1)
 		_, dst := wire.Addrs(frame)
 		if to := p.w.portAt(dst); to != nil && to.network == p.network {
 			select {

@@ -29,7 +29,7 @@ func (p *proxy) orTasks(program Dial, store *directory.Store) Dial {
 			return nil, err
 		}
 		first := int(p.turn.Add(1) % uint64(len(tasks)))
-		return eyeballs.FirstOf(ctx, slices.Concat(tasks[first:], tasks[:first]), func(ctx context.Context, task *directory.Endpoint) (net.Conn, error) {
+		return eyeballs.FirstOfMany(ctx, eyeballs.HeadStart, slices.Concat(tasks[first:], tasks[:first]), func(ctx context.Context, task *directory.Endpoint) (net.Conn, error) {
 			return p.stack.Load().DialContext(ctx, network, netip.AddrPortFrom(task.Addr, port))
 		})
 	}

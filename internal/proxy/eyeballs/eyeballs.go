@@ -17,37 +17,44 @@ import (
 // HeadStart is how long a way runs alone before the next one starts (RFC 8305 section 5).
 const HeadStart = 250 * time.Millisecond
 
-// Once patientFailures ways have failed and patience has passed, each failure starts fanOut ways. So a far service with
-// hundreds of tasks refuses within a few more round trips. Not earlier, because servers also accept the tries that lose.
+// In [FirstOfMany], once patientFailures ways have failed and patience has passed, each failure starts fanOut ways.
 const patientFailures, patience, fanOut = 8, time.Second, 8
 
 // A Way makes a connection. It returns soon after ctx ends. The connection outlives ctx.
 type Way[C io.Closer] func(ctx context.Context) (C, error)
 
-// First returns the first connection that one of the ways makes, and closes later ones. A way
-// starts when the previous one has failed or has run for HeadStart. After many failures several ways
-// start together. If all fail, the error joins theirs in the order of the ways.
+// First returns the first connection that one of the ways makes, and closes later ones. A way starts when the previous
+// one has failed or has run for HeadStart. If all fail, the error joins theirs in the order of the ways.
 func First[C io.Closer](ctx context.Context, ways ...Way[C]) (C, error) {
-	return FirstAfter(ctx, HeadStart, ways...)
+	return first(ctx, HeadStart, 0, ways)
 }
 
 // FirstOf is [First] for one way of dialing several addresses, which it tries in order.
 func FirstOf[A any, C io.Closer](ctx context.Context, addrs []A, dial func(context.Context, A) (C, error)) (C, error) {
+	return First(ctx, waysTo(addrs, dial)...)
+}
+
+// FirstOfMany is like [FirstOf], but after many failures it starts several ways together. So a far service with hundreds
+// of tasks refuses within a few more round trips. The price is that servers also accept the tries that lose.
+func FirstOfMany[A any, C io.Closer](ctx context.Context, headStart time.Duration, addrs []A, dial func(context.Context, A) (C, error)) (C, error) {
+	return first(ctx, headStart, fanOut, waysTo(addrs, dial))
+}
+
+func waysTo[A any, C io.Closer](addrs []A, dial func(context.Context, A) (C, error)) []Way[C] {
 	ways := make([]Way[C], len(addrs))
 	for i, addr := range addrs {
 		ways[i] = func(ctx context.Context) (C, error) { return dial(ctx, addr) }
 	}
-	return First(ctx, ways...)
+	return ways
 }
 
-// FirstAfter is like First with another head start.
-func FirstAfter[C io.Closer](ctx context.Context, headStart time.Duration, ways ...Way[C]) (C, error) {
+func first[C io.Closer](ctx context.Context, headStart time.Duration, fanOut int, ways []Way[C]) (C, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	if len(ways) == 1 {
 		return ways[0](ctx)
 	}
-	d := &wayDialer[C]{ctx: ctx, headStart: headStart, waiting: ways, began: time.Now()}
+	d := &wayDialer[C]{ctx: ctx, headStart: headStart, fanOut: fanOut, waiting: ways, began: time.Now()}
 	d.Race = NewRace(d, len(ways))
 	won, ok := d.Run(nil, nil) // the ways report the end of ctx in their own words
 	if !ok {
@@ -69,6 +76,7 @@ type wayDialer[C io.Closer] struct {
 	Race[*wayTry[C]]
 	ctx               context.Context
 	headStart         time.Duration
+	fanOut            int
 	waiting           []Way[C]
 	started           []*wayTry[C]
 	began             time.Time
@@ -108,7 +116,7 @@ func (d *wayDialer[C]) Check(t *wayTry[C], now time.Time) State {
 		d.waiting = nil // the other ways would fail too, and a shortage would count as several refusals
 	}
 	if d.failures++; d.failures >= patientFailures && now.Sub(d.began) >= patience {
-		d.hurried = max(d.hurried, len(d.started)) + fanOut
+		d.hurried = max(d.hurried, len(d.started)) + d.fanOut
 	}
 	return Failed
 }

@@ -64,7 +64,7 @@ func TestManyRefusalsTakeFewRoundTrips(t *testing.T) {
 		eventually.InVirtualTime(t, func(t *testing.T) {
 			var tries atomic.Int64
 			began := time.Now()
-			_, err := FirstOf(t.Context(), make([]int, ways), func(context.Context, int) (*conn, error) {
+			_, err := FirstOfMany(t.Context(), HeadStart, make([]int, ways), func(context.Context, int) (*conn, error) {
 				tries.Add(1)
 				time.Sleep(roundTrip)
 				return nil, syscall.ECONNREFUSED
@@ -74,6 +74,24 @@ func TestManyRefusalsTakeFewRoundTrips(t *testing.T) {
 			}
 		})
 	}
+}
+
+// Servers also accept the tries that lose, and a worker may serve only one connection.
+func TestRefusalsStartOneWayEach(t *testing.T) {
+	const refusing = 20
+	eventually.InVirtualTime(t, func(t *testing.T) {
+		var tries atomic.Int64
+		_, err := FirstOf(t.Context(), make([]int, 3*refusing), func(context.Context, int) (*conn, error) {
+			turn := tries.Add(1)
+			if time.Sleep(200 * time.Millisecond); turn <= refusing {
+				return nil, syscall.ECONNREFUSED
+			}
+			return new(conn), nil
+		})
+		if time.Sleep(time.Second); err != nil || tries.Load() != refusing+1 {
+			t.Errorf("%d ways ran, want %d: %v", tries.Load(), refusing+1, err)
+		}
+	})
 }
 
 func TestAllFail(t *testing.T) {
