@@ -44,7 +44,7 @@ func TestTwoNodes(t *testing.T) {
 	eventually.True(t, "a knows b's balancer", func() bool { _, addr := a.IngressAddr("b"); return addr == on(ingressNet, 3) })
 	eventually.True(t, "b knows a service without tasks", func() bool { return b.o.HasServiceName(plainNet.ID, "Idle") })
 	eventually.True(t, "a reaches both", func() bool { return len(a.Reached()) == 2 })
-	eventually.True(t, "b is on all networks", func() bool { return len(a.status().Peers[0].Networks) == 3 })
+	eventually.True(t, "b is on all networks, and has a name", func() bool { p := a.status().Peers[0]; return len(p.Networks) == 3 && p.Name != "" })
 
 	p := a.status().Peers[0]
 	equal(t, "peer", []any{p.IP, p.Name, p.Hostname, p.NodeID, p.Packets, p.RxBytes > 0}, []any{b.addr, b.GossipName(), "b", "b", types.PacketsMixed, true})

@@ -127,7 +127,7 @@ func (m *Membership) addPeers(st *types.Status, stats dataplane.Stats, sessions 
 		for addr, name := range snap.Peers {
 			if addr != m.vtep {
 				p := find(addr)
-				p.Name, p.Hostname = name, hostnames[addr]
+				p.Name, p.Hostname = cmp.Or(name, p.Name), hostnames[addr] // name is "" while the peer joins this network
 				p.Networks = append(p.Networks, snap.Name)
 			}
 		}

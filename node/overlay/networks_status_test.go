@@ -92,3 +92,13 @@ func TestSharedAddressIsNamedAfterManager(t *testing.T) {
 	}
 	equal(t, "names", n.start().Hostnames(), want)
 }
+
+// A node's endpoints can arrive on a network before gossip lists that node as a member there.
+func TestPeerKeepsNameOnNewNetwork(t *testing.T) {
+	n := newNode(t, "a").start()
+	check(t, n.directory.Stop(dataplaneTimeout)) // the test takes its place
+	for id, name := range map[string]string{"first": "", "second": "ovndpeer0001", "third": ""} {
+		n.store.Publish(&directory.Snapshot{ID: id, Name: id, Peers: map[netip.Addr]string{peerAt(1): name}})
+	}
+	equal(t, "name", n.status().Peers[0].Name, "ovndpeer0001")
+}
