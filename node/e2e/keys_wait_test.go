@@ -54,6 +54,7 @@ func TestRestoreAndRemovals(t *testing.T) {
 	lost.must("node", "rm", "--force", stolenID)
 	eventually.NoError(t, "the removal is known", func() error { return errors.Join(closed(a, stolen, stolenID), closed(b, stolen, stolenID)) })
 	lost.kill()
+	lost.host.Down("eth0") // or its kernel would retransmit the news of the removal to the stolen node
 
 	m := newNode(t, net.machines["new"].host, "new", net.machines["new"].public).up("--restore", file)
 	before := m.status().Sealing.Epochs
