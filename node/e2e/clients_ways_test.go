@@ -19,6 +19,7 @@ import (
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/internal/testutil/tier"
 	"github.com/ovnd/ovnd/lab"
@@ -277,6 +278,13 @@ func TestClientAddressWithRelease(t *testing.T) {
 		s.waitWarns(s.front, "of service echo on old see")
 
 		old.upgrade()
+		// The node's last run may have saved the task on back, which has only just ended. A UDP flow to that task gets lost.
+		task := s.front.must("service", "ps", "-q", "--filter=desired-state=running", "echo")
+		eventually.True(t, "old knows only its own task", func() bool {
+			return slices.ContainsFunc(old.status().Services, func(s types.ServiceState) bool {
+				return s.Network == "ingress" && len(s.Backends) == 1 && strings.Contains(s.Backends[0].Name, task)
+			})
+		})
 		s.checkData(front4, third4)
 		s.front.waitHealthy()
 	})
