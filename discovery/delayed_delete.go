@@ -27,7 +27,7 @@ event is the same in both cases, so delayDelete looks at the node that has the r
 	was gone, and is back under the same gossip name    at once: it was only cut off, and has not restarted
 
 A node that was declared dead is unlikely to return. It still gets a short delay, because a leave that arrives late
-looks the same.
+looks the same. If the node does return in that time, restoreDelay gives its deletions the full delay.
 
 Deletions arrive as events, while the members are read at each tick, so either can show a departure first. After the
 tick, the members no longer have the run that left. So noteMembers and delayDelete both record the departure, by VTEP,
@@ -86,23 +86,10 @@ func (n *network) noteMembers(members map[netip.Addr]string, active func(name st
 // record's key in the table. active reports whether a gossip name is in gossip now. failed has the addresses of the
 // nodes that memberlist has declared dead.
 func (n *network) delayDelete(table, id string, active func(name string) bool, failed map[netip.Addr]bool, now time.Time) bool {
-	var vtep netip.Addr
 	if table == partTable {
 		id, _, _ = parsePartKey(id)
 	}
-	r := n.remote[id]
-	switch {
-	case table == identityTable:
-		if i := n.identities[id]; i != nil {
-			vtep = i.VTEP
-		}
-	case !slices.Contains(endpointTables, table):
-		return false
-	case r.location != nil:
-		vtep = r.location.vtep
-	case r.inForce != nil:
-		vtep = r.inForce.vtep
-	}
+	vtep := n.vtepOf(table, id)
 	if !vtep.IsValid() {
 		return false
 	}
@@ -127,6 +114,33 @@ func (n *network) delayDelete(table, id string, active func(name string) bool, f
 		n.delayedDeletes[id] = now.Add(delay)
 	}
 	return true
+}
+
+// vtepOf returns the VTEP of an identity's or an endpoint's record, or the zero address if it is unknown.
+func (n *network) vtepOf(table, id string) netip.Addr {
+	switch r := n.remote[id]; {
+	case table == identityTable && n.identities[id] != nil:
+		return n.identities[id].VTEP
+	case !slices.Contains(endpointTables, table):
+	case r.location != nil:
+		return r.location.vtep
+	case r.inForce != nil:
+		return r.inForce.vtep
+	}
+	return netip.Addr{}
+}
+
+// restoreDelay gives the full delay to the pending deletions of a node that is back in gossip.
+func (n *network) restoreDelay(vtep netip.Addr) {
+	full := n.departed[vtep].at.Add(n.deleteDelay)
+	for table, delayed := range map[string]map[string]time.Time{peerTable: n.delayedDeletes, identityTable: n.delayedIdentities} {
+		for id, until := range delayed {
+			// The time is zero for the endpoints of a removed node.
+			if !until.IsZero() && until.Before(full) && n.vtepOf(table, id) == vtep {
+				delayed[id] = full
+			}
+		}
+	}
 }
 
 // keepEarlyNames is delayDelete for the record of a starting task on a live node. When the task becomes ready, its names
@@ -212,8 +226,13 @@ func (l *loop) noteNode(ev networkdb.WatchEvent) {
 			clear(l.failed)
 		}
 		l.failed[addr] = true
-	} else {
+	} else if l.failed[addr] {
 		delete(l.failed, addr)
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		for _, n := range l.networks {
+			n.restoreDelay(addr)
+		}
 	}
 }
 

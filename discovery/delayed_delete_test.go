@@ -1,9 +1,12 @@
 package discovery
 
 import (
+	"fmt"
 	"net/netip"
 	"testing"
 	"time"
+
+	"github.com/moby/moby/v2/daemon/libnetwork/networkdb"
 
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/model/directory"
@@ -71,5 +74,36 @@ func TestEarlyNamesHaveNoGap(t *testing.T) {
 	learn(t, n, endpointTable, ep.ID, ready.naming)
 	if r := n.remote[ep.ID]; r.starting != nil || r.naming.ep.Hostname != ep.Hostname {
 		t.Errorf("the ready task has the records %+v", r)
+	}
+}
+
+// The leave of a restarting node can arrive like a failure. Its next run still gets the full delay.
+func TestReturnRestoresDelay(t *testing.T) {
+	owner, other, _ := trio(t)
+	n, now := newTestNetwork(t), time.Now()
+	l := newLoop(&Discovery{networks: map[string]*network{n.cfg.ID: n}})
+	n.setMembers(map[netip.Addr]string{owner.vtep: owner.name, other.vtep: other.name})
+	var events [][]byte
+	for i, node := range []*member{owner, other} {
+		ep := serviceEP(1, i+1)
+		ep.VTEP, ep.MAC = node.vtep, encap.EndpointMAC(ep.Addr)
+		e, _ := newEntry(&ep, 16)
+		learn(t, n, peerTable, ep.ID, e.location)
+		learn(t, n, identityTable, node.name, node.entry(n.cfg.ID))
+		events = append(events, fmt.Appendf(nil, `{"Addr":%q}`, node.vtep))
+		l.noteNode(networkdb.WatchEvent{Prev: events[i]})
+		for table, id := range map[string]string{peerTable: ep.ID, identityTable: node.name} {
+			n.delayDelete(table, id, func(string) bool { return false }, l.failed, now)
+		}
+	}
+	l.noteNode(networkdb.WatchEvent{Value: events[0]})
+
+	unconfirmed := func(_, _ string) bool { return false }
+	n.expire(now.Add(deleteDelay-1), unconfirmed)
+	if _, kept := n.remote[serviceEP(1, 1).ID]; !kept || n.identities[owner.name] == nil || len(n.remote)+len(n.identities) != 2 {
+		t.Errorf("the endpoints %v and the identities %v are left, want those of the node that is back", n.remote, n.identities)
+	}
+	if n.expire(now.Add(deleteDelay), unconfirmed); len(n.remote)+len(n.identities) > 0 {
+		t.Error("records that were not announced again outlive the delay")
 	}
 }

@@ -360,7 +360,7 @@ func TestWithdrawingADeletedRecord(t *testing.T) {
 }
 
 func TestFailedNodesAreRemembered(t *testing.T) {
-	l := newLoop(nil)
+	l := newLoop(new(Discovery))
 	l.noteNode(networkdb.WatchEvent{Prev: []byte("junk")})
 	l.noteNode(networkdb.WatchEvent{Prev: []byte("{}")})
 	addr, value := netip.MustParseAddr("10.0.0.0"), []byte(nil)
