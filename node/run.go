@@ -113,10 +113,7 @@ func (n *Node) serveHandover() (stop func()) {
 // adoptRuntimeDir hides a runtime directory that was removed and created again from tasks, and tells serve.
 func (n *Node) adoptRuntimeDir() {
 	n.dirs.Protect()
-	select {
-	case n.newRuntimeDir <- struct{}{}:
-	default:
-	}
+	wakeup.Signal(n.newRuntimeDir)
 }
 
 // running returns the subsystems that were started.

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/localswarm"
+	"github.com/ovnd/ovnd/internal/wait/backoff"
 )
 
 const (
@@ -116,10 +117,7 @@ func eventually(ctx context.Context, limit time.Duration, see func(ctx context.C
 		if ok || ctx.Err() != nil {
 			return last, ok, lastErr
 		}
-		select {
-		case <-ctx.Done():
-		case <-time.After(100 * time.Millisecond):
-		}
+		backoff.Sleep(ctx, 100*time.Millisecond)
 	}
 }
 

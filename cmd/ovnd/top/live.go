@@ -5,11 +5,11 @@ import (
 	"os"
 	"os/signal"
 	"strings"
-	"time"
 
 	"github.com/moby/term"
 
 	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/internal/wait/backoff"
 )
 
 const (
@@ -63,9 +63,7 @@ func (s *live) run(ctx context.Context, keys <-chan string, resized <-chan os.Si
 	readings := make(chan reading)
 	go func() {
 		for {
-			select {
-			case <-time.After(s.cfg.Interval):
-			case <-ctx.Done():
+			if !backoff.Sleep(ctx, s.cfg.Interval) {
 				return
 			}
 			c, err := s.cfg.Read(ctx)

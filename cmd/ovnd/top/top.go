@@ -15,6 +15,7 @@ import (
 	"github.com/moby/term"
 
 	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/internal/wait/backoff"
 )
 
 // Config says what to show, and where.
@@ -91,9 +92,7 @@ func each(ctx context.Context, cfg Config, once bool, do func(before, after *typ
 			return err
 		}
 		before = &after
-		select {
-		case <-time.After(cfg.Interval):
-		case <-ctx.Done():
+		if !backoff.Sleep(ctx, cfg.Interval) {
 			return nil
 		}
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/moby/moby/v2/errdefs"
 
 	"github.com/ovnd/ovnd/internal/build"
+	"github.com/ovnd/ovnd/internal/wait/wakeup"
 )
 
 // An upload is a context that comes by a request of its own: the CLI of Docker 20.10 sends its standard input that way.
@@ -52,10 +53,7 @@ func (x *exchange) takeUpload(ctx context.Context, job *build.Job) error {
 func (s *Server) postCancel(_ context.Context, _ http.ResponseWriter, r *http.Request) error {
 	x, release := s.exchangeOf(r.URL.Query().Get("id"))
 	defer release()
-	select {
-	case x.cancelled <- struct{}{}:
-	default: // it is cancelled already
-	}
+	wakeup.Signal(x.cancelled)
 	return nil
 }
 

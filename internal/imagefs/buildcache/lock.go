@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/internal/disk/statedir"
+	"github.com/ovnd/ovnd/internal/wait/backoff"
 )
 
 // lockInterval is the time between two attempts to lock a cache mount. A blocking flock(2) could not be cancelled.
@@ -22,9 +23,7 @@ func (c Cache) LockMount(ctx context.Context, key string, alone bool) (unlock fu
 		if unlock, err := c.tryLock(key, alone); unlock != nil || err != nil {
 			return unlock, err
 		}
-		select {
-		case <-time.After(lockInterval):
-		case <-ctx.Done():
+		if !backoff.Sleep(ctx, lockInterval) {
 			return nil, context.Cause(ctx)
 		}
 	}

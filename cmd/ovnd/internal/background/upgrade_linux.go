@@ -27,6 +27,7 @@ import (
 	"github.com/ovnd/ovnd/internal/host/envproxy"
 	"github.com/ovnd/ovnd/internal/proxy/handover"
 	"github.com/ovnd/ovnd/internal/text/tokentext"
+	"github.com/ovnd/ovnd/internal/wait/backoff"
 )
 
 const (
@@ -261,9 +262,7 @@ func awaitRestart(ctx context.Context, paths statedir.Paths) error {
 		if err == nil {
 			return nil
 		}
-		select {
-		case <-time.After(restartInterval):
-		case <-ctx.Done():
+		if !backoff.Sleep(ctx, restartInterval) {
 			return fmt.Errorf("systemd has not started the node again within %v: see \"systemctl --user status ovnd\"", restartTimeout)
 		}
 	}

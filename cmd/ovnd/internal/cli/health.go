@@ -14,6 +14,7 @@ import (
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/background"
 	"github.com/ovnd/ovnd/internal/proc/allowance"
+	"github.com/ovnd/ovnd/internal/wait/backoff"
 )
 
 const (
@@ -127,12 +128,7 @@ var Silence = 5 * time.Second
 func (c *CLI) WatchSilence(ctx context.Context) (end func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	go func() {
-		select {
-		case <-ctx.Done():
-			return
-		case <-time.After(Silence):
-		}
-		if !c.asks.Load() || c.Remote() {
+		if !backoff.Sleep(ctx, Silence) || !c.asks.Load() || c.Remote() {
 			return
 		}
 		asked, stop := context.WithTimeout(ctx, Silence)

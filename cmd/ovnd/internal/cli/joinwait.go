@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/internal/disk/statedir"
+	"github.com/ovnd/ovnd/internal/wait/backoff"
 	"github.com/ovnd/ovnd/nat/connect"
 )
 
@@ -38,16 +39,12 @@ func (c *CLI) WhileJoining(ctx context.Context, manager string, join func() erro
 // tellWaiting prints that the node waits for its manager: soon if nothing answers there, and
 // otherwise after joinNoticeDelay. It prints nothing if ctx ends before.
 func (c *CLI) tellWaiting(ctx context.Context, manager string) {
-	select {
-	case <-time.After(quickJoin):
-	case <-ctx.Done():
+	if !backoff.Sleep(ctx, quickJoin) {
 		return
 	}
 	if manager == "" { // a guest tries the addresses that it knows
-		select {
-		case <-time.After(joinNoticeDelay):
+		if backoff.Sleep(ctx, joinNoticeDelay) {
 			fmt.Fprintln(c.Err, "Waiting for a manager at the invitation's addresses")
-		case <-ctx.Done():
 		}
 		return
 	}
@@ -59,10 +56,7 @@ func (c *CLI) tellWaiting(ctx context.Context, manager string) {
 	why := ""
 	if err == nil {
 		_ = conn.Close() // nothing was written
-		select {
-		case <-time.After(joinNoticeDelay):
-		case <-ctx.Done():
-		}
+		backoff.Sleep(ctx, joinNoticeDelay)
 	} else if proxy, _ := connect.Proxy(addr); proxy != nil {
 		why = fmt.Sprintf(", which does not answer yet (%v)", err)
 	} else if op, ok := errors.AsType[*net.OpError](err); ok {
