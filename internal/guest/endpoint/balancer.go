@@ -10,14 +10,16 @@ import (
 	"github.com/ovnd/ovnd/internal/policy/balance"
 )
 
-// maxRoundRobins limits the ports of VIPs that have a round robin.
-const maxRoundRobins = 1024
+// maxRoundRobins limits the ports of VIPs that have a round robin, and maxReplies the backends' replies that are kept.
+const maxRoundRobins, maxReplies = 1024, 8192
 
 // A balancer chooses the backends for a guest's connections to VIPs. On a node the switch does that.
 type balancer struct {
 	mu      sync.Mutex
 	cursors balance.Table[vipPort]
 	skipped map[backendPort]time.Time // until when a backend that has failed is tried last
+	// The times of each backend's latest accepted connection and refused try. Concurrent dials learn from each other.
+	accepts, refusals map[backendPort]time.Time
 }
 
 // A vipPort is a port of a VIP, for one client.
@@ -34,7 +36,8 @@ type backendPort struct {
 }
 
 func newBalancer() *balancer {
-	return &balancer{cursors: balance.Table[vipPort]{Limit: maxRoundRobins}, skipped: make(map[backendPort]time.Time)}
+	type times = map[backendPort]time.Time
+	return &balancer{cursors: balance.Table[vipPort]{Limit: maxRoundRobins}, skipped: times{}, accepts: times{}, refusals: times{}}
 }
 
 // A selection finds the backend for one connection or UDP flow. Its methods are safe for concurrent use.
@@ -44,6 +47,8 @@ type selection struct {
 	backends []*directory.Endpoint // sorted by address, and not empty
 	tried    map[netip.Addr]int    // the order in which next has returned them, from 1; guarded by balancer.mu
 	cursor   balance.Cursor        // for the tries after the first; guarded by balancer.mu
+	began    time.Time             // of the first try; guarded by balancer.mu
+	refusing int                   // so many backends at the start of the list have refused; guarded by balancer.mu
 }
 
 func (b *balancer) selectFor(t vipPort, backends []*directory.Endpoint) *selection {
@@ -59,7 +64,7 @@ func (s *selection) next(now time.Time) netip.AddrPort {
 	req := balance.Request{Backends: s.backends, Mode: balance.Mode(s.backends), Protocol: t.protocol, Client: t.client, Cursor: &s.cursor}
 	// Only the first try uses the shared cursor. A further try may lose the race, and must not use up its backend's turn.
 	if len(s.tried) == 0 {
-		req.Cursor = b.cursors.Cursor(t)
+		req.Cursor, s.began = b.cursors.Cursor(t), now
 	}
 	addr := s.backends[req.Next(func(i int) balance.State {
 		switch addr := s.backends[i].Addr; {
@@ -75,8 +80,22 @@ func (s *selection) next(now time.Time) netip.AddrPort {
 	return netip.AddrPortFrom(addr, t.vip.Port())
 }
 
+// refused records that a backend has refused a try that began at start. It reports whether each backend has refused this
+// dial or another one, since this dial began.
+func (s *selection) refused(backend netip.Addr, start time.Time) (byAll bool) {
+	b := s.balancer
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	makeRoom(b.refusals, maxReplies)
+	b.refusals[backendPort{s.target, backend}] = start
+	for s.refusing < len(s.backends) && b.refusals[backendPort{s.target, s.backends[s.refusing].Addr}].After(s.began) {
+		s.refusing++
+	}
+	return s.refusing == len(s.backends)
+}
+
 // connected records that a backend has got the connection. The backends that were tried before it have refused, or
-// have not answered in time.
+// have not answered in time. They are skipped, unless they have accepted another connection meanwhile.
 func (s *selection) connected(backend netip.Addr, now time.Time) {
 	b := s.balancer
 	b.mu.Lock()
@@ -84,8 +103,10 @@ func (s *selection) connected(backend netip.Addr, now time.Time) {
 	maps.DeleteFunc(b.skipped, func(k backendPort, until time.Time) bool {
 		return !now.Before(until) || k == backendPort{s.target, backend}
 	})
+	makeRoom(b.accepts, maxReplies)
+	b.accepts[backendPort{s.target, backend}] = now
 	for addr, turn := range s.tried {
-		if turn < s.tried[backend] {
+		if turn < s.tried[backend] && !b.accepts[backendPort{s.target, addr}].After(s.began) {
 			b.skipped[backendPort{s.target, addr}] = now.Add(balance.SkipTime)
 			b.cursors.Cursor(s.target).Last = backend
 		}

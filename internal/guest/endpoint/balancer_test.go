@@ -91,3 +91,27 @@ func TestSecondTriesSpread(t *testing.T) {
 		t.Errorf("the second tries go to the backends %v, want one to each that answers", second)
 	}
 }
+
+// During an outage of the guest's line each dial of a burst tries all backends. Afterwards the latest try wins.
+func TestOutageSkipsNoBackend(t *testing.T) {
+	b, backends := newBalancer(), backendsAt(1, 2, 3, 4)
+	web, now := vipPort{vip: netip.MustParseAddrPort("10.0.0.100:80")}, time.Now()
+	latest := make(map[*selection]netip.Addr)
+	for range backends {
+		s := b.selectFor(web, backends)
+		for range backends {
+			latest[s] = s.next(now).Addr()
+		}
+	}
+	now = now.Add(time.Second)
+	for s, backend := range latest {
+		s.connected(backend, now)
+	}
+	used := make(map[netip.AddrPort]bool)
+	for range backends {
+		used[b.selectFor(web, backends).next(now)] = true
+	}
+	if len(used) != len(backends) {
+		t.Errorf("the next connections go to %v, want all backends", used)
+	}
+}

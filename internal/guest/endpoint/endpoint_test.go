@@ -96,6 +96,29 @@ func TestOneOfTwelveBackendsListens(t *testing.T) {
 	}
 }
 
+// A burst of dials to a closed port must not fill a slow line.
+func TestDialsShareRefusals(t *testing.T) {
+	t.Parallel()
+	const tasks, dials = 60, 60
+	w := newWorld(t, "net")
+	web := w.service("net", "web", true)
+	for range tasks {
+		web.start().listener.Close()
+	}
+	e, before := endpointOf(w.stacks()), w.frames.Load()
+	var burst sync.WaitGroup
+	for range dials {
+		burst.Go(func() {
+			_, err := e.DialContext(t.Context(), "tcp", "web:80")
+			expect(t, "a closed port", err, syscall.ECONNREFUSED)
+		})
+	}
+	burst.Wait()
+	if tries := (w.frames.Load() - before) / 2; tries >= tasks*dials { // a SYN and a reset
+		t.Errorf("%d dials have made %d tries, want fewer than one for each task", dials, tries)
+	}
+}
+
 // All tasks of a service have the same rules.
 func TestDenialEndsTheTries(t *testing.T) {
 	t.Parallel()

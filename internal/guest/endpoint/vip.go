@@ -60,18 +60,23 @@ func (h *host) dialBackends(ctx context.Context, t vipPort, backends []*director
 		backend netip.Addr
 	}
 	var refusals atomic.Int64
-	ctx, giveUp := context.WithCancel(ctx)
-	defer giveUp()
+	ctx, giveUp := context.WithCancelCause(ctx)
+	defer giveUp(nil)
 	won, err := eyeballs.FirstOfMany(ctx, headStart, backends, func(ctx context.Context, _ *directory.Endpoint) (try, error) {
-		to := selection.next(time.Now())
+		start := time.Now()
+		to := selection.next(start)
 		c, err := h.stack.DialContext(ctx, "tcp", to)
-		if neterr.Is(err, syscall.ECONNREFUSED) && refusals.Add(1) == suspectRefusals && Denial(ctx, h, "tcp", t.vip) != nil {
-			giveUp()
+		if neterr.Is(err, syscall.ECONNREFUSED) {
+			if selection.refused(to.Addr(), start) || refusals.Add(1) == suspectRefusals && Denial(ctx, h, "tcp", t.vip) != nil {
+				giveUp(err)
+			}
 		}
 		return try{c, to.Addr()}, err
 	})
 	if err == nil {
 		selection.connected(won.backend, time.Now())
+	} else if refusal := context.Cause(ctx); neterr.Is(refusal, syscall.ECONNREFUSED) {
+		err = refusal // the other tries were cancelled
 	}
 	return won.Conn, err
 }

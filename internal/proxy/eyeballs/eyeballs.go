@@ -20,6 +20,10 @@ const HeadStart = 250 * time.Millisecond
 // In [FirstOfMany], once patientFailures ways have failed and patience has passed, each failure starts fanOut ways.
 const patientFailures, patience, fanOut = 8, time.Second, 8
 
+// In [FirstOfMany], a way has slowHeadStart once manyWaiting ways wait: the dialer's own line may be down. The time is no
+// multiple of HeadStart, so that the SYNs of new ways do not leave together with the retransmissions of earlier ones.
+const manyWaiting, slowHeadStart = 8, 900 * time.Millisecond
+
 // A Way makes a connection. It returns soon after ctx ends. The connection outlives ctx.
 type Way[C io.Closer] func(ctx context.Context) (C, error)
 
@@ -98,6 +102,8 @@ func (d *wayDialer[C]) Start(now time.Time) {
 	d.Add(t, now.Add(d.headStart))
 	if len(d.started) < d.hurried {
 		d.Due = now
+	} else if d.fanOut > 0 && len(d.Tries) >= manyWaiting {
+		d.Due = now.Add(max(d.headStart, slowHeadStart))
 	}
 	go func() {
 		t.conn, t.err = way(d.ctx)

@@ -76,6 +76,25 @@ func TestManyRefusalsTakeFewRoundTrips(t *testing.T) {
 	}
 }
 
+// If the dialer's own line is down, all ways are silent, and their servers accept them when it returns.
+func TestSilenceSlowsTheTries(t *testing.T) {
+	eventually.InVirtualTime(t, func(t *testing.T) {
+		var tries atomic.Int64
+		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+		defer cancel()
+		_, err := FirstOfMany(ctx, HeadStart, make([]int, 100), func(ctx context.Context, _ int) (*conn, error) {
+			if ctx.Err() == nil {
+				tries.Add(1)
+			}
+			<-ctx.Done()
+			return nil, ctx.Err()
+		})
+		if err == nil || tries.Load() != 17 {
+			t.Errorf("%d ways ran in 10 s, want 17: %v", tries.Load(), err)
+		}
+	})
+}
+
 // Servers also accept the tries that lose, and a worker may serve only one connection.
 func TestRefusalsStartOneWayEach(t *testing.T) {
 	const refusing = 20
