@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/ovnd/ovnd/internal/wait/backoff"
 )
 
 // Ping configures [Host.Ping].
@@ -96,7 +98,7 @@ func pingLoop(ctx context.Context, conn *net.IPConn, request []byte) error {
 			if err != nil {
 				// After an answer that came at once, keep the interval.
 				if !errors.Is(err, os.ErrDeadlineExceeded) {
-					wait(ctx, pingRetry)
+					backoff.Sleep(ctx, pingRetry)
 				}
 				break
 			}
@@ -106,14 +108,6 @@ func pingLoop(ctx context.Context, conn *net.IPConn, request []byte) error {
 		}
 	}
 	return ctx.Err()
-}
-
-// wait sleeps for d or until ctx ends.
-func wait(ctx context.Context, d time.Duration) {
-	select {
-	case <-ctx.Done():
-	case <-time.After(d):
-	}
 }
 
 // echoRequest builds the ICMP message of an IP packet of size bytes.

@@ -18,6 +18,7 @@ import (
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/proc/budget"
 	"github.com/ovnd/ovnd/internal/proxy/serving"
+	"github.com/ovnd/ovnd/internal/wait/backoff"
 )
 
 const (
@@ -155,12 +156,7 @@ func (c *client) retries(ctx context.Context, failures int, err error) bool {
 	if failures == 1 {
 		c.s.log.Warn("cannot receive on a DNS socket", "error", err)
 	}
-	select {
-	case <-ctx.Done():
-		return false
-	case <-time.After(retryDelay):
-		return true
-	}
+	return backoff.Sleep(ctx, retryDelay)
 }
 
 // serveTCP uses one goroutine per connection. At the limit, new connections wait in the

@@ -12,6 +12,7 @@ import (
 	ovnd "github.com/ovnd/ovnd/api/client"
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
+	"github.com/ovnd/ovnd/internal/wait/backoff"
 )
 
 const (
@@ -58,9 +59,7 @@ func (f waitFlag) status(ctx context.Context, c *cli.CLI) (types.Status, error) 
 		if last == nil || within.Err() == nil {
 			last = err
 		}
-		select {
-		case <-time.After(waitInterval):
-		case <-within.Done():
+		if !backoff.Sleep(within, waitInterval) {
 			if ctx.Err() != nil {
 				return s, ctx.Err()
 			}
