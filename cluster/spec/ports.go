@@ -57,12 +57,7 @@ func (m *Manager) checkPublished(sw *Swarm, e *swarmapi.EndpointSpec) error {
 }
 
 func hasIngressPort(ports []*swarmapi.PortConfig) bool {
-	for _, p := range ports {
-		if p.PublishMode == swarmapi.PublishModeIngress {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(ports, func(p *swarmapi.PortConfig) bool { return p.PublishMode == swarmapi.PublishModeIngress })
 }
 
 // freshPorts returns the given ports that no service publishes yet. One in host mode is open

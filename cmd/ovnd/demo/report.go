@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"net/netip"
+	"slices"
 	"strings"
 	"time"
 	"unicode/utf8"
@@ -53,12 +54,7 @@ type Check struct {
 }
 
 func (s *Step) failed() bool {
-	for _, c := range s.Checks {
-		if !c.OK {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(s.Checks, func(c Check) bool { return !c.OK })
 }
 
 // A step has a function run, which reports its checks to the stepRun. If run returns an

@@ -260,10 +260,5 @@ func hasIPv6Interface(s *model.Spec) bool {
 }
 
 func hasIPv6Addr(in *model.Interface) bool {
-	for _, p := range in.Addrs {
-		if p.Addr().Is6() {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(in.Addrs, func(p netip.Prefix) bool { return p.Addr().Is6() })
 }

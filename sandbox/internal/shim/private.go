@@ -6,6 +6,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 
 	"golang.org/x/sys/unix"
 
@@ -62,12 +63,7 @@ func cover(dirs []string) error {
 // isPrivate reports whether path is in a directory that is covered.
 func isPrivate(t *protocol.Task, path string) bool {
 	path = resolved(path)
-	for _, dir := range t.Private {
-		if below(path, resolved(dir)) {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(t.Private, func(dir string) bool { return below(path, resolved(dir)) })
 }
 
 // resolved returns path without symbolic links if it exists, and otherwise unchanged.
