@@ -13,6 +13,9 @@ import (
 // maxRoundRobins limits the ports of VIPs that have a round robin, and maxReplies the backends' replies that are kept.
 const maxRoundRobins, maxReplies = 1024, 8192
 
+// A dial with more than outageTries tries may have met an outage of the guest's own line.
+const outageTries = 8
+
 // A balancer chooses the backends for a guest's connections to VIPs. On a node the switch does that.
 type balancer struct {
 	mu      sync.Mutex
@@ -95,7 +98,7 @@ func (s *selection) refused(backend netip.Addr, start time.Time) (byAll bool) {
 }
 
 // connected records that a backend has got the connection. The backends that were tried before it have refused, or
-// have not answered in time. They are skipped, unless they have accepted another connection meanwhile.
+// have not answered in time. They are skipped. After a likely outage, those that have since accepted a connection are not.
 func (s *selection) connected(backend netip.Addr, now time.Time) {
 	b := s.balancer
 	b.mu.Lock()
@@ -106,7 +109,8 @@ func (s *selection) connected(backend netip.Addr, now time.Time) {
 	makeRoom(b.accepts, maxReplies)
 	b.accepts[backendPort{s.target, backend}] = now
 	for addr, turn := range s.tried {
-		if turn < s.tried[backend] && !b.accepts[backendPort{s.target, addr}].After(s.began) {
+		recovered := len(s.tried) > outageTries && b.accepts[backendPort{s.target, addr}].After(s.began)
+		if turn < s.tried[backend] && !recovered {
 			b.skipped[backendPort{s.target, addr}] = now.Add(balance.SkipTime)
 			b.cursors.Cursor(s.target).Last = backend
 		}

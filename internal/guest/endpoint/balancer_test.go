@@ -94,7 +94,7 @@ func TestSecondTriesSpread(t *testing.T) {
 
 // During an outage of the guest's line each dial of a burst tries all backends. Afterwards the latest try wins.
 func TestOutageSkipsNoBackend(t *testing.T) {
-	b, backends := newBalancer(), backendsAt(1, 2, 3, 4)
+	b, backends := newBalancer(), backendsAt(1, 2, 3, 4, 5, 6, 7, 8, 9)
 	web, now := vipPort{vip: netip.MustParseAddrPort("10.0.0.100:80")}, time.Now()
 	latest := make(map[*selection]netip.Addr)
 	for range backends {
@@ -113,5 +113,24 @@ func TestOutageSkipsNoBackend(t *testing.T) {
 	}
 	if len(used) != len(backends) {
 		t.Errorf("the next connections go to %v, want all backends", used)
+	}
+}
+
+// An overloaded backend accepts some connections while others wait for it.
+func TestSlowBackendIsSkipped(t *testing.T) {
+	b, backends := newBalancer(), backendsAt(1, 2, 3)
+	web, now := vipPort{vip: netip.MustParseAddrPort("10.0.0.100:80")}, time.Now()
+	waiting := b.selectFor(web, backends)
+	slow := waiting.next(now)
+	for range backends {
+		now = now.Add(10 * time.Millisecond)
+		s := b.selectFor(web, backends)
+		s.connected(s.next(now).Addr(), now)
+	}
+	waiting.connected(waiting.next(now).Addr(), now)
+	for range backends {
+		if to := b.selectFor(web, backends).next(now); to == slow {
+			t.Errorf("a connection goes to %v, which has just missed its head start", to)
+		}
 	}
 }
