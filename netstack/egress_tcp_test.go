@@ -210,7 +210,10 @@ func TestConnectionIsForbiddenDuringHandshake(t *testing.T) {
 func TestEgressDialFailsOddly(t *testing.T) {
 	e, to := newRawEgress(t, EgressConfig{HostLoopback: true}), closedPort(t)
 	failing(t, unix.SYS_CONNECT, unix.EIO, func(t *testing.T) {
-		e.Deliver(synFrom(netip.AddrPortFrom(sandbox4, 7), to), 1) // an idle loop runs on its caller's thread
+		// The call fails only on this thread, so this thread has to run the loop. A timer may have claimed it.
+		eventually.Within(testTimeout).True(t, "the loop is idle", e.loop.claim)
+		e.Deliver(synFrom(netip.AddrPortFrom(sandbox4, 7), to), 1)
+		e.loop.flush()
 		prints(t, "failed, dialing and answers", "1 0 0", e.Stats().Failed, e.Stats().Dialing, len(e.answers))
 	})
 }
