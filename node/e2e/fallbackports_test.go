@@ -108,6 +108,8 @@ func testFallbacksOfServices(n *node) {
 	n.waitAt("8080", "service: admin")
 	step(back, "8080", "service", "rollback", "-d", "admin")
 	step(moves, "18080", "service", "rollback", "-d", "admin")
+	// SwarmKit tries only once to remove a task, and fails if the rollback changes that task at the same time.
+	n.waitPrints("rollback_completed", "service", "inspect", "--format", "{{.UpdateStatus.State}}", "admin")
 	step(back, "8080", "service", "scale", "-d", "admin=0")
 	step(moves, "18080", "service", "scale", "-d", "admin=1")
 	step("Service shop moves from port 18080 to port 28080", "28080", createWhoami("host", "-p", "mode=host,published=18080,target=80")...)
