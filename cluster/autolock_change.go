@@ -96,7 +96,10 @@ func (l *localNode) handOutKey() ([]byte, error) {
 	case err != nil:
 		return nil, err
 	}
-	return resp.UnlockKey, l.state.forgetUnprinted()
+	if err := l.state.forgetUnprinted(); err != nil { // the file may be gone all the same, so the user needs the key
+		l.log.Warn("this manager may still start without the new unlock key", "error", err)
+	}
+	return resp.UnlockKey, nil
 }
 
 // awaitFirstLock waits until a manager that was restored from a swarm with autolock has encrypted its key.

@@ -185,6 +185,14 @@ func TestUnprintedUnlockKey(t *testing.T) {
 	if statedir.HasUnprintedKey(second.cfg.StateDir) {
 		t.Error("the manager would start without the printed key")
 	}
+	// A removal that fails may have taken effect, so the user has to get the key.
+	if err := os.MkdirAll(filepath.Join(second.cfg.StateDir, statedir.UnprintedKeys, "obstacle"), 0o700); err != nil {
+		t.Fatal(err)
+	}
+	var again string
+	if second.must(request{Op: "unlockkey"}, &again); again != key {
+		t.Errorf("after a failed removal the key is %q, want %q", again, key)
+	}
 }
 
 func TestKeyDrafts(t *testing.T) {
