@@ -60,9 +60,9 @@ func checkDraining(c wayCell) error {
 		clients = append(slices.Repeat([]func(wayCell, net.Conn) error{drainQuestions}, resolvers), drainSession, drainMetrics)
 	}
 	var opened, finished sync.WaitGroup
+	opened.Add(len(clients)) // all at once, because the first client may wait before the last one starts
 	errs := make([]error, len(clients))
 	for i, client := range clients {
-		opened.Add(1)
 		isOpen, own := sync.OnceFunc(opened.Done), c
 		own.disrupt = func() <-chan struct{} { isOpen(); opened.Wait(); return c.disrupt() }
 		finished.Go(func() {
