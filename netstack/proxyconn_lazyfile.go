@@ -48,10 +48,14 @@ func (f *lazyFile) Control(do func(fd uintptr)) error {
 
 	f.mu.Lock()
 	f.users--
-	last := f.closed && f.users == 0
+	last, file := f.closed && f.users == 0, f.file
 	f.mu.Unlock()
-	if last {
-		_ = f.release()
+	switch {
+	case last && file != nil:
+		// Close waits until Read and Write have returned, and this call may be running inside one of them.
+		go file.Close()
+	case last:
+		_ = rawClose(fd)
 	}
 	return nil
 }
@@ -156,6 +160,7 @@ func (f *lazyFile) setDeadline(set func(*os.File, time.Time) error, t time.Time)
 func (f *lazyFile) close() error {
 	f.mu.Lock()
 	closed, inUse, user := f.closed, f.users > 0, f.user
+	file, fd := f.file, f.fd
 	f.closed = true
 	f.mu.Unlock()
 	if user != nil {
@@ -166,16 +171,7 @@ func (f *lazyFile) close() error {
 		return os.ErrClosed
 	case inUse:
 		return nil
-	}
-	return f.release()
-}
-
-// release closes the descriptor after its last use.
-func (f *lazyFile) release() error {
-	f.mu.Lock()
-	file, fd := f.file, f.fd
-	f.mu.Unlock()
-	if file != nil {
+	case file != nil:
 		return file.Close()
 	}
 	return os.NewSyscallError("close", rawClose(fd))

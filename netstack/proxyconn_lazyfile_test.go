@@ -91,6 +91,28 @@ func TestLazyFileClosesAfterUse(t *testing.T) {
 	}
 }
 
+// TestLazyFileClosesInsideCall: the last user of a closed descriptor may be a Control inside a Read or
+// Write, as when a copy asks for the size of the socket's buffer. It must not wait for that call.
+func TestLazyFileClosesInsideCall(t *testing.T) {
+	for name, call := range map[string]func(*lazyFile, func(uintptr) bool) error{"Read": (*lazyFile).Read, "Write": (*lazyFile).Write} {
+		s, peer := lazyPair(t)
+		_ = s.SetDeadline(time.Time{}) // joins the poller
+		result := make(chan error, 1)
+		go func() {
+			result <- call(&s.raw, func(uintptr) bool {
+				_ = s.raw.Control(func(uintptr) { _ = s.Close() })
+				return false
+			})
+		}()
+		if _, err := io.ReadAll(peer); err != nil {
+			t.Fatalf("%s: the peer saw no end: %v", name, err)
+		}
+		if err := <-result; err == nil {
+			t.Errorf("%s succeeded on a closed descriptor", name)
+		}
+	}
+}
+
 func TestHostSocketIsConn(t *testing.T) {
 	for _, at := range []string{"127.0.0.1:0", "[::1]:0"} {
 		l := must(net.Listen("tcp", at))
