@@ -329,7 +329,7 @@ func (p *proxied) internal(t *testing.T) {
 	s := m.attend(m.command(context.Background(), "proxy", "--network", "closed", "--listen", "1081"))
 	s.waitOutput("proxy at 127.0.0.1:1081 for closed")
 	outside := startHostAgent(p.nodes[1])
-	defer outside.stdin.Close()
+	defer outside.process.Kill()
 	r := m.curl("http://127.0.0.1:1081", "http://192.0.2.12:7001/", "-w", "%{http_code}")
 	if !strings.HasSuffix(r.stdout, "403") || !strings.Contains(r.stdout, "--internal") {
 		t.Errorf("to the world outside: %+v, want 403", r)

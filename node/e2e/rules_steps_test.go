@@ -118,7 +118,7 @@ func (s *ruleSwarm) ingress(t *testing.T) {
 		}
 	}
 	s.outsideAddresses(t, outside)
-	outside.stdin.Close()
+	outside.process.Kill()
 	for from, to := range map[string]string{"api": "web", "web": "api"} {
 		vips := strings.Fields(s.m.must("service", "inspect", "--format", "{{range .Endpoint.VirtualIPs}}{{.Addr}} {{end}}", to))
 		vip, _, _ := strings.Cut(vips[slices.IndexFunc(vips, func(a string) bool { return strings.HasPrefix(a, "10.0.") })], "/")

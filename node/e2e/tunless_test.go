@@ -119,7 +119,7 @@ func (p *proxied) byProxy() *sandbox {
 // task is killed.
 func (p *proxied) load(t *testing.T) {
 	client := p.byProxy()
-	defer client.stdin.Close()
+	defer client.process.Kill()
 	countTurns(t, p.nodes[0], client, 3, "by the proxy", "http://web/")
 	backendDies(t, p.nodes[0], client, 3_000)
 }
@@ -127,7 +127,7 @@ func (p *proxied) load(t *testing.T) {
 // deadNode: the task of a killed node is replaced.
 func (p *proxied) deadNode(t *testing.T) {
 	client := p.byProxy()
-	defer client.stdin.Close()
+	defer client.process.Kill()
 	p.nodes[1].kill()
 	returnsAfterReplacement(t, p.nodes[0], client, p.nodes[1], noTUN...)
 }
@@ -227,7 +227,7 @@ func (p *proxied) surroundings(t *testing.T) {
 		t.Errorf("a task without namespaces sees the client %s", client)
 	}
 	outside := startHostAgent(p.nodes[1])
-	defer outside.stdin.Close()
+	defer outside.process.Kill()
 	if r := m.run("exec", names[0], "curl", "-sS", "--max-time", "5", "--proxytunnel", "telnet://"+p.nodes[1].addr+":7001"); strings.Contains(r.stderr, "403") {
 		t.Errorf("a task does not reach the world outside: %+v", r)
 	}
