@@ -90,16 +90,37 @@ func (l *localNode) handOutKey() ([]byte, error) {
 		return nil, err
 	}
 	err = l.awaitKeyFile(context.Background(), resp.Version.Index)
+	if err != nil && !l.state.isLockedBy(resp.UnlockKey) && l.retryKeyFiles() == nil {
+		err = l.awaitKeyFile(context.Background(), resp.Version.Index)
+	}
 	switch {
 	case !l.state.has(statedir.UnprintedKeys): // the key is not new, so a failing disk does not withhold it
 		return resp.UnlockKey, nil
 	case err != nil:
 		return nil, err
 	}
-	if err := l.state.forgetUnprinted(); err != nil { // the file may be gone all the same, so the user needs the key
+	if err := l.state.forgetUnprinted(); err != nil {
+		if l.state.has(statedir.UnprintedKeys) {
+			return nil, fmt.Errorf(`this manager does not require the new unlock key yet: %w: keep the former key, `+
+				`repair the disk, and then run "docker swarm unlock-key"`, err)
+		}
+		// Only the sync has failed. The former key may no longer work, so the user needs the new one.
 		l.log.Warn("this manager may still start without the new unlock key", "error", err)
 	}
 	return resp.UnlockKey, nil
+}
+
+// retryKeyFiles updates the swarm's object with the spec that it has. After a manager has failed to write its key file,
+// SwarmKit tries again only at the next update.
+func (l *localNode) retryKeyFiles() error {
+	_, err := onManager(context.Background(), l, func(ctx context.Context, ctl swarmapi.ControlClient) (*swarmapi.UpdateClusterResponse, error) {
+		cl, err := getSwarm(ctx, ctl)
+		if err != nil {
+			return nil, err
+		}
+		return ctl.UpdateCluster(ctx, &swarmapi.UpdateClusterRequest{ClusterID: cl.ID, ClusterVersion: &cl.Meta.Version, Spec: &cl.Spec})
+	})
+	return err
 }
 
 // awaitFirstLock waits until a manager that was restored from a swarm with autolock has encrypted its key.

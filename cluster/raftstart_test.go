@@ -185,14 +185,42 @@ func TestUnprintedUnlockKey(t *testing.T) {
 	if statedir.HasUnprintedKey(second.cfg.StateDir) {
 		t.Error("the manager would start without the printed key")
 	}
-	// A removal that fails may have taken effect, so the user has to get the key.
-	if err := os.MkdirAll(filepath.Join(second.cfg.StateDir, statedir.UnprintedKeys, "obstacle"), 0o700); err != nil {
+	// While the file stays, the manager does not require the key, so the request must not succeed.
+	blockUnprintedKeys(t, second)
+	if err := second.call(request{Op: "unlockkey"}, nil); !strings.Contains(err, "does not require the new unlock key") {
+		t.Errorf("after a failed removal the error is %q", err)
+	}
+}
+
+// A manager has failed to write its key file. Once its disk works again, a request for the unlock key repairs the file.
+func TestUnlockKeyAfterFailedWrite(t *testing.T) {
+	tier.CI(t)
+	t.Parallel()
+	leader, second := twoManagers(t)
+	d := &stateDir{path: second.cfg.StateDir}
+	blocked := blockUnprintedKeys(t, second)
+	leader.must(request{Op: "autolock"}, nil)
+	if !d.isLockedBy(nil) {
+		t.Fatal("writing the key file has not failed")
+	}
+	if err := os.RemoveAll(blocked); err != nil {
 		t.Fatal(err)
 	}
-	var again string
-	if second.must(request{Op: "unlockkey"}, &again); again != key {
-		t.Errorf("after a failed removal the key is %q, want %q", again, key)
+	second.must(request{Op: "unlockkey"}, nil)
+	if d.isLockedBy(nil) {
+		t.Error("the manager's key is still not encrypted")
 	}
+}
+
+// blockUnprintedKeys puts a directory in the place of statedir.UnprintedKeys, so that the manager can neither write nor
+// remove that file. It returns the path.
+func blockUnprintedKeys(t *testing.T, m *child) string {
+	t.Helper()
+	path := filepath.Join(m.cfg.StateDir, statedir.UnprintedKeys)
+	if err := os.MkdirAll(filepath.Join(path, "obstacle"), 0o700); err != nil {
+		t.Fatal(err)
+	}
+	return path
 }
 
 func TestKeyDrafts(t *testing.T) {
