@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 
 	"github.com/ovnd/ovnd/dataplane/vip"
+	"github.com/ovnd/ovnd/internal/packet/drops"
 )
 
 // Stats contains the counters of a switch since its start. Packets are wire packets: a
@@ -46,12 +47,7 @@ type Ledger struct {
 }
 
 // Dropped returns the number of packets dropped for any reason.
-func (l Ledger) Dropped() (n uint64) {
-	for _, d := range l.Drops {
-		n += d
-	}
-	return n
-}
+func (l Ledger) Dropped() uint64 { return drops.Total(l.Drops) }
 
 // Closed reports whether the ledger's equation holds.
 func (l Ledger) Closed() bool {
@@ -133,9 +129,7 @@ func (p *Port) stats() PortStats {
 		NetworkID: p.cfg.NetworkID, EndpointID: p.cfg.EndpointID, Name: p.cfg.Name,
 		Addrs: p.cfg.Addrs, MTU: p.cfg.MTU, In: out, Out: in, Drops: byReason(&p.drops),
 	}
-	for _, n := range st.Drops {
-		st.Dropped += n
-	}
+	st.Dropped = drops.Total(st.Drops)
 	return st
 }
 

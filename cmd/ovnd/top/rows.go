@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/api/types"
+	dropcount "github.com/ovnd/ovnd/internal/packet/drops"
 )
 
 // A section groups the rows of one kind.
@@ -64,13 +65,6 @@ func (r rater) traffic(to *row, before, after types.Traffic) {
 	to.packets = r.rate(before.RxPackets+before.TxPackets, after.RxPackets+after.TxPackets)
 }
 
-func sum(counts map[string]uint64) (total uint64) {
-	for _, n := range counts {
-		total += n
-	}
-	return total
-}
-
 // index returns the elements of a list by key.
 func index[T any](list []T, key func(*T) string) map[string]T {
 	m := make(map[string]T, len(list))
@@ -108,7 +102,7 @@ func nodeRows(r rater, before, after *types.Counters) []row {
 		}
 		return t
 	}
-	own := row{section: nodes, name: after.Hostname + " (this node)", dropped: r.rate(sum(before.Drops), sum(after.Drops))}
+	own := row{section: nodes, name: after.Hostname + " (this node)", dropped: r.rate(dropcount.Total(before.Drops), dropcount.Total(after.Drops))}
 	for _, s := range after.Services {
 		own.connections += s.Connections
 	}
@@ -117,7 +111,7 @@ func nodeRows(r rater, before, after *types.Counters) []row {
 		was := cmp.Or(before.Link, link)
 		own.name = after.Hostname + " (this guest, " + cmp.Or(link.Path, "not connected") + ")"
 		own.roundTrip = seconds(link.RoundTrip)
-		own.dropped += r.rate(sum(was.Drops), sum(link.Drops))
+		own.dropped += r.rate(dropcount.Total(was.Drops), dropcount.Total(link.Drops))
 		r.traffic(&own, was.Traffic, link.Traffic)
 	}
 	list := make([]row, 0, 1+len(after.Peers))
@@ -151,7 +145,7 @@ func networkRows(r rater, before, after *types.Counters) (list []row) {
 	for _, n := range after.Networks {
 		next := row{
 			section: networks, name: n.Name, network: n.Name, connections: n.Connections,
-			dropped: r.rate(sum(old[n.ID].Drops), sum(n.Drops)),
+			dropped: r.rate(dropcount.Total(old[n.ID].Drops), dropcount.Total(n.Drops)),
 		}
 		r.traffic(&next, old[n.ID].Traffic, n.Traffic)
 		list = append(list, next)
@@ -185,10 +179,10 @@ func taskRows(r rater, before, after *types.Counters) (list []row) {
 			if n.ID != n.Name { // not the gateway bridge, on which all are
 				names = append(names, n.Name)
 			}
-			now += sum(n.Drops)
+			now += dropcount.Total(n.Drops)
 		}
 		for _, n := range old[t.ID].Networks {
-			was += sum(n.Drops)
+			was += dropcount.Total(n.Drops)
 		}
 		next.network, next.dropped = strings.Join(names, ","), r.rate(was, now)
 		r.traffic(&next, old[t.ID].Traffic, t.Traffic)
@@ -207,7 +201,7 @@ func guestRows(r rater, before, after *types.Counters) (list []row) {
 		was, link := cmp.Or(old[g.ID].Link, &types.GuestLink{}), cmp.Or(g.Link, &types.GuestLink{})
 		next := row{
 			section: guests, name: g.Name + " (" + g.Invitation + ", " + link.Path + ")", network: strings.Join(g.Networks, ","),
-			connections: -1, dropped: r.rate(sum(was.Drops), sum(link.Drops)),
+			connections: -1, dropped: r.rate(dropcount.Total(was.Drops), dropcount.Total(link.Drops)),
 		}
 		r.traffic(&next, was.Traffic, link.Traffic)
 		list = append(list, next)
@@ -259,18 +253,12 @@ func sortRows(list []row, order string) {
 		return r.in + r.out
 	}
 	slices.SortStableFunc(list, func(a, b row) int {
-		return cmp.Or(
-			cmp.Compare(a.section, b.section), cmp.Compare(value(&b), value(&a)),
-			cmp.Compare(b.dropped, a.dropped)*boolInt(a.section == drops), cmp.Compare(a.name, b.name), cmp.Compare(a.network, b.network),
-		)
+		order := cmp.Or(cmp.Compare(a.section, b.section), cmp.Compare(value(&b), value(&a)))
+		if a.section == drops {
+			order = cmp.Or(order, cmp.Compare(b.dropped, a.dropped))
+		}
+		return cmp.Or(order, cmp.Compare(a.name, b.name), cmp.Compare(a.network, b.network))
 	})
-}
-
-func boolInt(b bool) int {
-	if b {
-		return 1
-	}
-	return 0
 }
 
 // CheckOrder returns an error if s is not one of [Orders].

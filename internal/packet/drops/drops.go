@@ -170,3 +170,11 @@ func (c *Counters) Counts() (byReason map[string]uint64, outside uint64) {
 	}
 	return byReason, outside
 }
+
+// Total adds up the counts of all reasons.
+func Total(byReason map[string]uint64) (total uint64) {
+	for _, n := range byReason {
+		total += n
+	}
+	return total
+}

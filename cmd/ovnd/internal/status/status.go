@@ -169,7 +169,7 @@ func printNetworkStates(w io.Writer, networks []types.NetworkState) {
 	printHeader(w, len(networks), "NETWORK\tID\tVXLAN ID\tMTU\tSUBNET\tENDPOINTS\tHERE\tPEERS\tDROPPED")
 	for _, n := range networks {
 		fmt.Fprintf(w, "%s\t%.12s\t%d\t%d\t%s\t%d\t%d\t%d\t%d\n", n.Name, n.ID, n.VNI, n.MTU,
-			cli.Join(n.Subnets, ","), n.Endpoints, n.LocalEndpoints, n.Peers, sum(n.Drops))
+			cli.Join(n.Subnets, ","), n.Endpoints, n.LocalEndpoints, n.Peers, drops.Total(n.Drops))
 	}
 }
 
@@ -268,10 +268,10 @@ func dropped(byReason map[string]uint64) string {
 
 // printRelay prints the packets that went over TLS, gossip included.
 func printRelay(w io.Writer, r *types.RelayState) {
-	if r == nil || r.Sent+r.Received+r.Forwarded+sum(r.Drops) == 0 {
+	if r == nil || r.Sent+r.Received+r.Forwarded+drops.Total(r.Drops) == 0 {
 		return
 	}
-	fmt.Fprintf(w, "Relay: %d sent, %d received, %d forwarded, %d dropped\n%s", r.Sent, r.Received, r.Forwarded, sum(r.Drops), counts(r.Drops, drops.RelayHelp))
+	fmt.Fprintf(w, "Relay: %d sent, %d received, %d forwarded, %d dropped\n%s", r.Sent, r.Received, r.Forwarded, drops.Total(r.Drops), counts(r.Drops, drops.RelayHelp))
 }
 
 // counts returns a line for each reason, most frequent first, and below it the cause and the remedy.
@@ -297,11 +297,4 @@ func ledger(l types.Ledger) string {
 		return sums + ", " + strconv.FormatInt(missing, 10) + " being forwarded"
 	}
 	return sums
-}
-
-func sum(counts map[string]uint64) (total uint64) {
-	for _, n := range counts {
-		total += n
-	}
-	return total
 }
