@@ -192,6 +192,8 @@ func (s *splitter) putIP(w []byte, i int) {
 	h.SetChecksum(s.header4.Add(encap.Sum(len(w))).Add(encap.Sum(id)).Checksum())
 }
 
+const urgentPointerOffset = 18
+
 // putTCP writes the fields in which segments differ. Only the first has CWR (RFC
 // 3168 §6.1.2), only the last FIN and PSH.
 func (s *splitter) putTCP(b []byte, sum encap.Sum, i int) {
@@ -201,6 +203,19 @@ func (s *splitter) putTCP(b []byte, sum encap.Sum, i int) {
 	}
 	if i < s.count-1 {
 		flags &^= encap.TCPFlagFIN | encap.TCPFlagPSH
+	}
+	if flags&encap.TCPFlagURG != 0 {
+		// The pointer counts from each segment's own first byte. A copy would make an ordinary byte of each one urgent.
+		field := t[urgentPointerOffset:]
+		whole := binary.BigEndian.Uint16(field)
+		own := uint16(max(int(whole)-i*s.size, 0))
+		binary.BigEndian.PutUint16(field, own)
+		if own == 0 {
+			flags &^= encap.TCPFlagURG
+		}
+		if !s.partial {
+			sum = sum.Add(encap.Sum(^whole)).Add(encap.Sum(own)) // RFC 1624
+		}
 	}
 	t.SetSeq(seq)
 	t.SetFlags(flags)
