@@ -187,7 +187,8 @@ func NewBalancer(cfg BalancerConfig) (*Balancer, error) {
 	}
 	b.stack, b.link = b.loop.stack, b.loop.out.link
 	b.link.ControlCongestion()
-	b.dialer = stackDialer{stack: b.stack, timeout: cfg.DialTimeout, keepAlive: cfg.KeepAlive, done: b.done}
+	stacklink.ExpectGonePeers(b.link, b.isGone)
+	b.dialer = stackDialer{stack: b.stack, link: b.link, timeout: cfg.DialTimeout, keepAlive: cfg.KeepAlive, done: b.done}
 	if err := stacklink.AddAddr(b.stack, cfg.Addr.Addr(), true); err != nil {
 		b.loop.stop()
 		return nil, err
@@ -248,6 +249,7 @@ func (b *Balancer) Run(ctx context.Context) error {
 	for now := range wakeup.AlignedTicks(ctx.Done(), time.Second) {
 		b.expireHandshakes(now)
 		b.resetGone(now)
+		b.resetUnreachableClients(now)
 		b.saved.expire(now)
 		b.pins.Expire(now)
 		b.background.reap(now)

@@ -8,6 +8,8 @@ import (
 	"syscall"
 	"time"
 
+	"gvisor.dev/gvisor/pkg/tcpip"
+
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/proxy/clientaddr"
 )
@@ -18,6 +20,8 @@ type backendConn struct {
 	client, vip netip.AddrPort       // zero for a connection from outside the network
 	owner       interface{ reset() } // the connection; reset removes it from the table
 	gone        time.Time            // when the endpoint was removed; guarded by connTable.mu
+	front       tcpip.Endpoint       // that leads to the client; nil unless the client is an endpoint of the network
+	clientSeen  time.Time            // when the client's endpoint last existed; guarded by connTable.mu
 }
 
 func (c *backendConn) sender() netip.Addr { return c.client.Addr() }

@@ -34,6 +34,30 @@ func (b *Balancer) resetGone(now time.Time) {
 	})
 }
 
+// resetUnreachableClients resets the connections that have data for a client whose task ended GoneGrace ago. Its kernel
+// would answer that data with a reset, but it has gone with the task.
+func (b *Balancer) resetUnreachableClients(now time.Time) {
+	snap := b.snap.Load()
+	b.conns.each(func(c *backendConn) bool {
+		addr := c.client.Addr()
+		if c.front == nil || snap.Endpoints.At(addr) != nil || snap.IsLost(addr, "") {
+			c.clientSeen = now
+		}
+		return now.Sub(c.clientSeen) >= b.cfg.GoneGrace
+	}, func(c *backendConn) {
+		if stacklink.HasUnackedData(c.front) {
+			c.reset()
+		}
+	})
+}
+
+// isGone reports whether nobody on the network has an address. IPv6 addresses have no endpoint of their own. Nor have
+// the hosts behind a static VTEP, or behind a router on a bridge.
+func (b *Balancer) isGone(addr netip.Addr) bool {
+	snap := b.snap.Load()
+	return snap.Endpoints.At(addr) == nil && addr.Is4() && len(snap.StaticVTEPs) == 0 && !snap.Bridge
+}
+
 // isIdle reports whether c is a TCP connection through the stack whose backend has acknowledged all data.
 func (c *backendConn) isIdle() bool {
 	switch conn := c.owner.(type) {

@@ -1,6 +1,7 @@
 package netstack
 
 import (
+	"crypto/rand"
 	"errors"
 	"io"
 	"net"
@@ -118,4 +119,45 @@ func TestGoneBackendDeliversLastData(t *testing.T) {
 			t.Errorf("after %v the client got %q and %v, want %q", delay, got, err, want)
 		}
 	}
+}
+
+// A client closes its pooled connection after the task has ended. Nobody acknowledges that FIN.
+func TestClosedConnectionToGoneBackendEnds(t *testing.T) {
+	t.Parallel() // mostly waiting
+	l := newLAN(t)
+	backend := l.addBackend("10.10.0.11")
+	serveTCP(t, backend, 80, func(c net.Conn) { _ = c.Close() })
+	l.publishAt(webTCP.Published)
+	l.publish()
+	c := must(l.b.DialService(t.Context(), l.eps[backend.addr].ServiceID, webTCP))
+	must(io.ReadAll(c))
+	l.cut(backend.addr)
+	l.remove(backend)
+	l.publish()
+	c.Close()
+	eventually.Within(testTimeout).True(t, "the stack has no connection", func() bool { return len(l.b.Connections()) == 0 })
+}
+
+func TestDownloadOfGoneClientEnds(t *testing.T) {
+	l := newLAN(t)
+	backend, client := l.addBackend("10.10.0.11"), l.addHost("10.10.0.20")
+	l.eps[client.addr] = &directory.Endpoint{ID: "client", Addr: client.addr}
+	serveTCP(t, backend, 80, func(c net.Conn) { _, _ = io.Copy(c, rand.Reader) })
+	l.publish()
+	must(must(dialVIP(t, client, 80)).Read(make([]byte, 1)))
+	isOpenAnHourLater := func() bool {
+		l.b.resetUnreachableClients(time.Now())
+		l.b.resetUnreachableClients(time.Now().Add(time.Hour))
+		return l.b.Stats().Active > 0
+	}
+	l.cut(client.addr)
+	if !isOpenAnHourLater() {
+		t.Fatal("the connection of a silent client was reset")
+	}
+	l.remove(client)
+	l.publish()
+	eventually.Within(testTimeout).True(t, "the connection ends", func() bool {
+		l.b.resetUnreachableClients(time.Now().Add(2 * time.Hour))
+		return l.b.Stats().Active == 0
+	})
 }

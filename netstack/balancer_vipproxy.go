@@ -101,6 +101,9 @@ func (c *vipConn) established(ok bool) {
 		return
 	}
 	c.entry = backendConn{backend: c.back.backend, client: c.client.key.remote, vip: c.client.key.local}
+	if b.snap.Load().Endpoints.At(c.entry.client.Addr()) != nil {
+		c.entry.front, c.entry.clientSeen = c.client.ep, time.Now()
+	}
 	stacklink.SetKeepAlive(c.client.ep, b.cfg.KeepAlive)
 	if c.back.local != nil {
 		c.join(&c.client, c.back.local)

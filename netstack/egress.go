@@ -231,7 +231,8 @@ func newEgress(cfg EgressConfig) (*Egress, error) {
 	if e.loop, err = startLoop(cfg.MTU, cfg.Send, cfg.Poll, e.openFlowOf); err != nil {
 		return nil, fmt.Errorf("egress: %w", err)
 	}
-	e.stack, e.link, e.inward.stack = e.loop.stack, e.loop.out.link, e.loop.stack
+	e.stack, e.link = e.loop.stack, e.loop.out.link
+	e.inward.stack, e.inward.link = e.stack, e.link
 	if err := stacklink.AddAddr(e.stack, e.gateway, true); err != nil {
 		e.loop.stop()
 		return nil, fmt.Errorf("egress: %w", err)
@@ -286,6 +287,7 @@ func (e *Egress) Run(ctx context.Context) error {
 	for range wakeup.AlignedTicks(ctx.Done(), time.Second) {
 		e.local.count()
 		e.probe()
+		e.resetUnreachableClients()
 		e.loop.waits.tick()
 	}
 	e.shutdown()

@@ -229,6 +229,16 @@ func (e *Egress) probe() {
 	})
 }
 
+// resetUnreachableClients resets the connections that have data for a task that has ended. Its kernel would answer
+// that data with a reset, but it has gone with the task.
+func (e *Egress) resetUnreachableClients() {
+	e.conns.each(func(c *egressConn) bool { return e.cfg.Guards.HasLeft(&c.pass) }, func(c *egressConn) {
+		if stacklink.HasUnackedData(c.ep) {
+			c.reset()
+		}
+	})
+}
+
 func (c *egressConn) sender() netip.Addr { return ip6.BridgeAddr(c.from.Addr()) }
 func (c *egressConn) opened()            {}
 func (c *egressConn) closed()            {}

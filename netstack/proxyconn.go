@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/ovnd/ovnd/internal/proxy/splice"
 	"github.com/ovnd/ovnd/internal/stacklink"
 )
 
@@ -157,9 +158,9 @@ func (c *proxyConn) ended(d direction) *bool {
 func (c *proxyConn) finish(d direction, why error) {
 	*c.ended(d) = true
 	if d == toSocket {
-		c.Finish(c.B, why)
+		c.Finish(splice.SideB, why)
 	} else {
-		c.Finish(c.A, why)
+		c.Finish(splice.SideA, why)
 	}
 }
 
@@ -171,6 +172,7 @@ func (c *proxyConn) run() {
 		c.copyBoth()
 		switch {
 		case c.uploaded && c.downloaded:
+			c.Wait()
 			c.end()
 			return
 		case c.socket.raw.leavePoller():

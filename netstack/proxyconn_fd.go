@@ -29,9 +29,9 @@ func (w *fdWriter) Write(b []byte) (n int, err error) {
 	}
 	w.total += len(b)
 	for n < len(b) {
-		w.pair.WritesB.Begin()
+		w.pair.Writes[splice.SideB].Begin()
 		m, err := unix.Write(w.fd, b[n:])
-		w.pair.WritesB.End(err)
+		w.pair.Writes[splice.SideB].End(err)
 		switch {
 		case err == nil:
 			n += m

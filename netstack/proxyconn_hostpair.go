@@ -95,28 +95,19 @@ func (p *hostPair) upload(fd int) (n int, err error) {
 func (p *hostPair) download(fd int) (int, error) {
 	r := &p.reader
 	if err := r.find(fd, p.scratch, p.limit); err != nil {
-		return 0, p.WritesB.Check(p.B, err)
+		return 0, p.Writes[splice.SideB].Check(p.B, err)
 	}
 	n, err := writeEndpoint(p.ep, r)
 	p.Copied(n)
 	p.received.Moved(n)
+	if r.err != nil { // the direction may have to wait before it can return that
+		p.Fail(splice.SideB)
+	}
 	return n, cmp.Or(r.finish(), err)
 }
 
 // copyUp runs move, which calls upload, to the end of its direction.
-func (p *hostPair) copyUp(move mover) error {
-	// While the socket is full, a reset of the endpoint would go unnoticed.
-	check := func(waiter.EventMask) {
-		if broken(p.ep) {
-			p.Drain()
-		}
-	}
-	failure := waiter.NewFunctionEntry(failureEvents, check)
-	p.queue.EventRegister(&failure)
-	defer p.queue.EventUnregister(&failure)
-	check(0)
-	return p.repeat(move, p.raw.Write, readEvents)
-}
+func (p *hostPair) copyUp(move mover) error { return p.repeat(move, p.raw.Write, readEvents) }
 
 // copyDown runs move, which calls download, to the end of its direction.
 func (p *hostPair) copyDown(move mover) error { return p.repeat(move, p.raw.Read, writeEvents) }
@@ -171,7 +162,10 @@ func writeEndpoint(ep tcpip.Endpoint, data tcpip.Payloader) (int, error) {
 	case *tcpip.ErrWouldBlock:
 		return int(n), errStackWaits
 	}
-	return int(n), splice.WriteError{Err: errReset}
+	if broken(ep) {
+		return int(n), splice.WriteError{Err: syscall.ECONNRESET}
+	}
+	return int(n), splice.WriteError{Err: syscall.EPIPE} // a reset has followed the peer's FIN
 }
 
 // broken reports whether a connection was reset or has timed out.

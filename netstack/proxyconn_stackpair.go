@@ -22,10 +22,12 @@ type side struct {
 	out   *copier // writes to it
 }
 
-// CloseWrite, Close and Reset make a side an end of a [splice.Pair].
+// CloseWrite, Close, Reset and Status make a side an end of a [splice.Pair].
 func (s *side) CloseWrite() error { return stacklink.ToError(s.ep.Shutdown(tcpip.ShutdownWrite)) }
 func (s *side) Close() error      { s.ep.Close(); return nil }
 func (s *side) Reset()            { s.ep.Abort() }
+
+func (s *side) Status() splice.Status { return stacklink.StatusOf(s.ep) }
 
 // NotifyEvent implements [waiter.EventListener]. It is called with locks of gVisor
 // held.
@@ -50,8 +52,8 @@ type stackPair struct {
 // newStackPair takes ownership of two sides.
 func newStackPair(front, back *side) *stackPair {
 	c := &stackPair{Pair: splice.Pair{A: front, B: back}}
-	c.up.init(c, front, back)
-	c.down.init(c, back, front)
+	c.up.init(c, front, back, splice.SideB)
+	c.down.init(c, back, front, splice.SideA)
 	return c
 }
 
@@ -86,6 +88,7 @@ const (
 type copier struct {
 	conn     *stackPair
 	from, to *side
+	dst      splice.Side // of to
 	state    atomic.Uint32
 
 	// Only the goroutine that runs the copier uses these:
@@ -94,8 +97,8 @@ type copier struct {
 	rest   []byte  // read but not yet written
 }
 
-func (p *copier) init(c *stackPair, from, to *side) {
-	p.conn, p.from, p.to = c, from, to
+func (p *copier) init(c *stackPair, from, to *side, dst splice.Side) {
+	p.conn, p.from, p.to, p.dst = c, from, to, dst
 	from.in, to.out = p, p
 	p.budget.Init()
 }
@@ -151,10 +154,8 @@ func (p *copier) copy() error {
 		}
 		n, err := writeEndpoint(p.to.ep, bytes.NewReader(p.rest))
 		p.rest = p.rest[n:]
+		p.conn.Copied(n)
 		if err != nil {
-			if broken(p.from.ep) { // while the other side is full, no read reports that
-				p.conn.Drain()
-			}
 			return err
 		}
 	}
@@ -179,7 +180,8 @@ func (p *copier) read() error {
 func (p *copier) finish(why error) {
 	p.release()
 	p.budget.Close()
-	if p.conn.Finish(p.to, why) {
+	if p.conn.Finish(p.dst, why) {
+		p.conn.Wait()
 		p.from.queue.EventUnregister(&p.from.entry)
 		p.to.queue.EventUnregister(&p.to.entry)
 		p.conn.done()

@@ -1,13 +1,18 @@
 package netstack
 
 import (
+	"crypto/rand"
 	"errors"
+	"io"
 	"net"
+	"net/netip"
 	"strings"
 	"syscall"
 	"testing"
 	"time"
 
+	"github.com/ovnd/ovnd/internal/flow/flowlog"
+	"github.com/ovnd/ovnd/internal/policy/allowlist"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
@@ -112,4 +117,21 @@ func TestVIPResetWhileSilent(t *testing.T) {
 		ep.Abort()
 	}
 	eventually.Within(testTimeout).True(t, "no connection is open", func() bool { return l.b.Stats().Active == 0 })
+}
+
+func TestDownloadOfEndedTaskIsReset(t *testing.T) {
+	t.Parallel() // mostly waiting
+	table := new(allowlist.Table)
+	remove := table.Add(netip.MustParseAddr("172.18.0.2"), allowlist.NewGuard(allowlist.Config{Owner: new(flowlog.Owner)}), nil)
+	o := newOutlet(t, EgressConfig{HostLoopback: true, Guards: table})
+	ended := make(chan error, 1)
+	c := must(o.dial(serve(t, func(c *net.TCPConn) {
+		defer c.Close()
+		ended <- second(io.Copy(c, rand.Reader))
+	})))
+	must(c.Read(make([]byte, 1)))
+	o.resetUnreachableClients()
+	must(io.CopyN(io.Discard, c, 4<<20))
+	remove()
+	eventually.Within(testTimeout).True(t, "the server's write fails", func() bool { return len(ended) > 0 })
 }

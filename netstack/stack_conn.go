@@ -15,6 +15,7 @@ import (
 	"gvisor.dev/gvisor/pkg/waiter"
 
 	"github.com/ovnd/ovnd/internal/proc/budget"
+	"github.com/ovnd/ovnd/internal/proxy/splice"
 	"github.com/ovnd/ovnd/internal/stacklink"
 )
 
@@ -65,6 +66,9 @@ func (c *stackConn) SetLinger(seconds int) error {
 	c.ep.SocketOptions().SetLinger(tcpip.LingerOption{Enabled: seconds >= 0, Timeout: time.Duration(seconds) * time.Second})
 	return nil
 }
+
+// Status is for package splice.
+func (c *stackConn) Status() splice.Status { return stacklink.StatusOf(c.ep) }
 
 // WaitRead implements [budget.ReadWaiter].
 func (c *stackConn) WaitRead() {

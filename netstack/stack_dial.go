@@ -19,6 +19,7 @@ import (
 // A stackDialer opens connections in a stack.
 type stackDialer struct {
 	stack     *stack.Stack
+	link      *Link
 	timeout   time.Duration   // for a TCP handshake
 	keepAlive time.Duration   // silence after which a peer is probed
 	done      <-chan struct{} // closed when the stack ends
@@ -62,7 +63,7 @@ func (d *stackDialer) startTCP(queue *waiter.Queue, from, to netip.AddrPort, bou
 		ep.Abort()
 		return nil, stacklink.ToError(terr)
 	}
-	return stacklink.Budgeted(ep), nil
+	return stacklink.Budgeted(d.link, ep), nil
 }
 
 func (d *stackDialer) wait(ctx context.Context, ep tcpip.Endpoint, ready <-chan struct{}) error {

@@ -62,12 +62,13 @@ func (b *Balancer) listenTCP(at netip.AddrPort) (*gonet.TCPListener, error) {
 		ep.Close()
 		return nil, errors.New(err.String())
 	}
-	return gonet.NewTCPListener(b.stack, queue, keepAliveListener{ep, b.cfg.KeepAlive}), nil
+	return gonet.NewTCPListener(b.stack, queue, keepAliveListener{ep, b.link, b.cfg.KeepAlive}), nil
 }
 
 // A keepAliveListener turns on keepalives for accepted connections. In gVisor they do not inherit them.
 type keepAliveListener struct {
 	tcpip.Endpoint
+	link *Link
 	idle time.Duration
 }
 
@@ -78,7 +79,7 @@ func (l keepAliveListener) Accept(peer *tcpip.FullAddress) (tcpip.Endpoint, *wai
 		return nil, nil, err
 	}
 	stacklink.SetKeepAlive(ep, l.idle)
-	return stacklink.Budgeted(ep), queue, nil
+	return stacklink.Budgeted(l.link, ep), queue, nil
 }
 
 // A stackListener closes only once, whether its user or the balancer closes it.

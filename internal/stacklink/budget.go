@@ -23,9 +23,11 @@ const (
 
 // Budgeted returns a TCP endpoint whose buffers grow within the process's budget for memory. gVisor and the
 // [sender] still decide which sizes would be best. The caller must call Close or Abort, and ModerateRecvBuf
-// after each read.
-func Budgeted(ep tcpip.Endpoint) tcpip.Endpoint {
-	e := &budgeted{Endpoint: ep}
+// after each read. link is that of the endpoint's stack.
+//
+// The endpoint also mends gVisor's: Write takes no byte that it does not report, and Read skips urgent bytes.
+func Budgeted(link *Link, ep tcpip.Endpoint) tcpip.Endpoint {
+	e := &budgeted{Endpoint: ep, link: link}
 	e.send.init(ep, &e.send, FirstSendBuffer)
 	e.receive.init(ep, &e.receive, leastReceiveBuffer)
 	e.receive.allowed.Store(FirstReceiveBuffer)
@@ -56,11 +58,19 @@ func IsIdle(ep tcpip.Endpoint) bool {
 
 type budgeted struct {
 	tcpip.Endpoint
+	link    *Link
 	send    sendQueue
 	receive receiveQueue
+	filter  urgentFilter // here it needs no allocation for each read
+
+	closed     atomic.Bool
+	halfClosed atomic.Bool // counted by the link
 }
 
 // Write implements [tcpip.Endpoint].
+//
+// Unless a write is atomic, gVisor reads from p without its lock, and discards the part for which the send buffer no longer
+// has room then. A [sender] and gVisor's own tuning may shrink the buffer at any time, and a socket cannot be read twice.
 func (e *budgeted) Write(p tcpip.Payloader, opts tcpip.WriteOptions) (int64, tcpip.Error) {
 	options := e.SocketOptions()
 	now := options.GetSendBufferSize()
@@ -68,6 +78,7 @@ func (e *budgeted) Write(p tcpip.Payloader, opts tcpip.WriteOptions) (int64, tcp
 	if size := e.send.allowed.Load(); size != now {
 		options.SetSendBufferSize(size, false) // true would end gVisor's tuning
 	}
+	opts.Atomic = true
 	n, err := e.Endpoint.Write(p, opts)
 	e.send.buffer.Moved(int(n))
 	return n, err
@@ -92,14 +103,30 @@ func (e *budgeted) ModerateRecvBuf(copied int) {
 	}
 }
 
+// Shutdown implements [tcpip.Endpoint].
+func (e *budgeted) Shutdown(flags tcpip.ShutdownFlags) tcpip.Error {
+	if flags&tcpip.ShutdownWrite != 0 && !e.halfClosed.Swap(true) {
+		e.link.halfClosed.Add(1)
+	}
+	if e.closed.Load() {
+		e.uncount()
+	}
+	return e.Endpoint.Shutdown(flags)
+}
+
 // Close implements [tcpip.Endpoint].
 func (e *budgeted) Close() {
+	e.closed.Store(true)
 	e.Endpoint.Close()
 	e.release()
+	if AwaitsFINAck(tcp.EndpointState(e.State())) {
+		e.link.orphans.schedule()
+	}
 }
 
 // Abort implements [tcpip.Endpoint].
 func (e *budgeted) Abort() {
+	e.closed.Store(true)
 	e.Endpoint.Abort()
 	e.release()
 }
@@ -107,6 +134,13 @@ func (e *budgeted) Abort() {
 func (e *budgeted) release() {
 	e.send.buffer.Close()
 	e.receive.buffer.Close()
+	e.uncount()
+}
+
+func (e *budgeted) uncount() {
+	if e.halfClosed.Swap(false) {
+		e.link.halfClosed.Add(-1)
+	}
 }
 
 // An endpointQueue has what both directions of an endpoint need to be a [budget.Queue].

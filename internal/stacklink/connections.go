@@ -18,18 +18,20 @@ func Connections(s *stack.Stack, serves func(port uint16) bool) (flows []firewal
 		if !ok || t.EndpointState() == tcp.StateListen || t.EndpointState() == tcp.StateTimeWait {
 			continue
 		}
-		id := t.Info().(*stack.TransportEndpointInfo).ID
-		flows = append(flows, firewall.Flow{
-			Protocol: encap.ProtocolTCP, Inbound: serves(id.LocalPort),
-			Local:  netip.AddrPortFrom(FromAddr(id.LocalAddress), id.LocalPort),
-			Remote: netip.AddrPortFrom(FromAddr(id.RemoteAddress), id.RemotePort),
-		})
+		c := connectionOf(t)
+		flows = append(flows, firewall.Flow{Protocol: encap.ProtocolTCP, Inbound: serves(c.local.Port()), Local: c.local, Remote: c.remote})
 	}
 	return flows
 }
 
 // A connection is identified by its addresses as the stack sees them.
 type connection struct{ local, remote netip.AddrPort }
+
+// connectionOf takes the endpoint's lock.
+func connectionOf(ep *tcp.Endpoint) connection {
+	id := ep.Info().(*stack.TransportEndpointInfo).ID
+	return connection{netip.AddrPortFrom(FromAddr(id.LocalAddress), id.LocalPort), netip.AddrPortFrom(FromAddr(id.RemoteAddress), id.RemotePort)}
+}
 
 // outbound returns the connection of a TCP segment from the stack.
 func outbound(p *stack.PacketBuffer) connection {
@@ -48,8 +50,11 @@ func inbound(ip encap.IP, segment encap.TCP) connection {
 	return connection{netip.AddrPortFrom(ip.Dst(), segment.DstPort()), netip.AddrPortFrom(ip.Src(), segment.SrcPort())}
 }
 
-// endpoint returns the endpoint of c, or nil if the connection has ended.
+// endpoint returns the endpoint of c, or nil if the connection has ended. s is nil for a link that is not configured.
 func (c connection) endpoint(s *stack.Stack) *tcp.Endpoint {
+	if s == nil {
+		return nil
+	}
 	id := stack.TransportEndpointID{
 		LocalAddress: ToAddr(c.local.Addr()), LocalPort: c.local.Port(),
 		RemoteAddress: ToAddr(c.remote.Addr()), RemotePort: c.remote.Port(),

@@ -24,9 +24,13 @@ type Link struct {
 	send       func(frames [][]byte)
 	mtu        atomic.Uint32
 	dispatcher atomic.Pointer[attached]
-	scratch    sync.Pool // of *scratch
+	scratch    sync.Pool    // of *scratch
+	stack      *stack.Stack // set before the first packet; nil without [Configure]
+	halfClosed atomic.Int32 // open [Budgeted] endpoints that have sent their FIN
 	windows    zeroWindows
 	senders    senders
+	urgent     urgentBytes
+	orphans    orphans
 	fragments  fragments
 	stats      linkCounters
 }
@@ -66,14 +70,20 @@ var (
 func NewLink(mtu int, send func(frames [][]byte)) *Link {
 	l := &Link{send: send}
 	l.senders.init(l)
+	l.orphans.link = l
 	l.mtu.Store(uint32(mtu))
 	l.scratch.New = func() any { return &scratch{buf: make([]byte, 0, pkt.MaxSuper)} }
 	return l
 }
 
-// ControlCongestion makes the link do congestion control and loss recovery for connections to far
-// peers, in gVisor's place. Call it after [Configure], before the first packet.
-func (l *Link) ControlCongestion() { l.senders.enabled = true }
+// ControlCongestion makes the link do congestion control and loss recovery in gVisor's place, for connections to far
+// peers and for bulk data. Call it after [Configure], before the first packet.
+func (l *Link) ControlCongestion() {
+	l.senders.enabled = true
+	// Behind a sender gVisor has to stay in slow start, which the HyStart of its CUBIC would end.
+	reno := tcpip.CongestionControlOption("reno")
+	_ = l.stack.SetTransportProtocolOption(header.TCPProtocolNumber, &reno) // it fails only for unknown names
+}
 
 // Stats returns the packet counters since the link was created.
 func (l *Link) Stats() LinkStats {
@@ -126,8 +136,7 @@ func (l *Link) Deliver(frame []byte, packets int) {
 	if meta.GSO != pkt.GSOUDP {
 		v := buffer.NewViewWithData(ip.Packet)
 		ip.Packet = v.AsSlice()
-		l.windows.received(ip)
-		l.senders.received(ip)
+		l.inspect(ip)
 		d.deliver(v, ip)
 		return
 	}
@@ -140,6 +149,18 @@ func (l *Link) Deliver(frame []byte, packets int) {
 		v := buffer.NewViewSize(size)
 		plan.Put(v.AsSlice(), nil, 0, i, i+1)
 		d.deliver(v, ip)
+	}
+}
+
+// inspect looks at a packet for the stack, and may change it if it is a TCP segment. Its checksum is not verified afterwards.
+func (l *Link) inspect(ip encap.IP) {
+	if ip.Protocol != encap.ProtocolTCP || ip.IsFragment() {
+		return
+	}
+	if segment, err := encap.ParseTCP(ip.Payload()); err == nil {
+		l.windows.received(ip, segment)
+		l.urgent.received(l, ip, segment)
+		l.senders.received(ip, segment)
 	}
 }
 
@@ -183,7 +204,7 @@ func (l *Link) WritePackets(list stack.PacketBufferList) (int, tcpip.Error) {
 	packets := list.AsSlice()
 	size, wire := 0, 0
 	for _, p := range packets {
-		size += pkt.MetaLen + p.Size()
+		size += pkt.MetaLen + p.Size() + header.TCPOptionsMaximumSize // for appendSACK
 		l.windows.sent(p)
 	}
 	s := l.scratch.Get().(*scratch)
@@ -198,6 +219,9 @@ func (l *Link) WritePackets(list stack.PacketBufferList) (int, tcpip.Error) {
 		wire += wirePackets(p)
 		at := len(s.buf)
 		s.buf = appendFrame(s.buf, p)
+		if blocks := l.missingSACK(p); len(blocks) > 0 {
+			s.buf = appendSACK(s.buf, at, p, blocks)
+		}
 		s.frames = append(s.frames, s.buf[at:len(s.buf):len(s.buf)])
 	}
 	if wire > 0 {
@@ -275,6 +299,7 @@ func (l *Link) IsAttached() bool { return l.dispatcher.Load() != nil }
 func (l *Link) Close() {
 	l.dispatcher.Store(nil)
 	l.senders.removeAll()
+	l.orphans.stop()
 }
 
 // MTU implements [stack.NetworkLinkEndpoint].

@@ -45,24 +45,18 @@ type sender struct {
 	data       sendBuffer
 	header     template
 	advanced   time.Duration // when gVisor last restarted its retransmission timer
-	timer      *time.Timer   // runs expire
+	timer      *time.Timer   // runs expire; nil until it is needed
 	timerAt    time.Duration // 0 if the timer is not set
 	tuning     tuning        // that expire must apply
 	bufferSize int           // of the latest tuning
 	flushing   bool          // a goroutine is in flushLocked
+	inherited  bool          // data that gVisor has sent by itself is not acknowledged yet
 	closed     bool
 }
 
-// newSender returns the sender of a connection whose handshake took rtt.
-func newSender(t *senders, c connection, h handshake, rtt time.Duration) *sender {
-	s := &sender{
-		table: t, conn: c, scale: h.scale,
-		control: congestion.New(h.next, rtt), data: sendBuffer{end: h.next}, tuning: tuning{reno: true},
-	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.timer = time.AfterFunc(0, s.expire)
-	return s
+// newSender returns a sender whose first byte has the sequence number next. scale is that of the peer's windows.
+func newSender(t *senders, c connection, next uint32, scale int, rtt time.Duration, inherited bool) *sender {
+	return &sender{table: t, conn: c, scale: scale, control: congestion.New(next, rtt), data: sendBuffer{end: next}, inherited: inherited}
 }
 
 // take queues a segment of the stack. It returns false if the caller must send it: a pure ACK, a
@@ -126,6 +120,11 @@ func (s *sender) received(segment encap.TCP) {
 	case congestion.Before(unacked.End, ack): // gVisor will believe this ACK of unsent data
 		s.closeLocked()
 		return
+	case s.inherited && congestion.Before(ack, unacked.Start): // only gVisor can resend that data, so it has to see the loss
+		return
+	}
+	if s.inherited {
+		s.inherited, s.tuning.slowStart = false, true
 	}
 	now := s.table.now()
 	var blocks [maxSACKBlocks]congestion.Range
@@ -196,15 +195,20 @@ func (s *sender) setTimerLocked(now time.Duration) {
 	case !ok:
 		at = now + livenessInterval
 	}
-	if s.timerAt == 0 || at < s.timerAt {
-		s.timerAt = at
+	if s.timerAt != 0 && at >= s.timerAt {
+		return
+	}
+	s.timerAt = at
+	if s.timer == nil {
+		s.timer = time.AfterFunc(at-now, s.expire)
+	} else {
 		s.timer.Reset(at - now)
 	}
 }
 
 // expire runs on the timer's goroutine, where it may take gVisor's locks.
 func (s *sender) expire() {
-	ep := s.conn.endpoint(s.table.stack)
+	ep := s.conn.endpoint(s.table.link.stack)
 	if ep == nil {
 		s.close()
 		return
@@ -229,7 +233,9 @@ func (s *sender) closeLocked() {
 		return
 	}
 	s.closed = true
-	s.timer.Stop()
+	if s.timer != nil {
+		s.timer.Stop()
+	}
 	s.data.release(s.data.end)
 	s.table.remove(s)
 }

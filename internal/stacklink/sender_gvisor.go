@@ -4,7 +4,6 @@ import (
 	"encoding/binary"
 	"time"
 
-	"gvisor.dev/gvisor/pkg/tcpip"
 	"gvisor.dev/gvisor/pkg/tcpip/header"
 	"gvisor.dev/gvisor/pkg/tcpip/stack"
 	"gvisor.dev/gvisor/pkg/tcpip/transport/tcp"
@@ -31,17 +30,12 @@ const (
 
 // A tuning has changes to the options of gVisor's endpoint.
 type tuning struct {
-	reno       bool // unlike CUBIC it has no HyStart, which would end slow start
 	slowStart  bool
 	bufferSize int // in bytes; 0 for no change
 }
 
 // apply takes the endpoint's lock.
 func (t tuning) apply(ep *tcp.Endpoint) {
-	if t.reno {
-		reno := tcpip.CongestionControlOption("reno")
-		_ = ep.SetSockOpt(&reno) // it fails only for unknown names
-	}
 	if t.slowStart {
 		restartSlowStart(ep)
 	}
@@ -58,13 +52,24 @@ func (t tuning) apply(ep *tcp.Endpoint) {
 func restartSlowStart(ep *tcp.Endpoint) {
 	ep.LockUser()
 	defer ep.UnlockUser()
-	var snd *struct{ tcp.TCPSenderState }
-	// Programs that import ovnet choose the version of gVisor. snd is nil before the handshake.
-	if private.Read(&snd, ep, "snd") != nil || snd == nil {
-		return
+	if snd := senderStateOf(ep); snd != nil {
+		resetWindow(snd)
 	}
+}
+
+func resetWindow(snd *tcp.TCPSenderState) {
 	snd.SndCwnd = max(snd.SndCwnd, tcp.InitialCwnd)
 	snd.Ssthresh = tcp.InitialSsthresh
+}
+
+// senderStateOf returns the state of gVisor's sender, which needs the endpoint's lock. It is nil before the handshake, and
+// if this version of gVisor lacks the field: programs that import ovnet choose that version.
+func senderStateOf(ep *tcp.Endpoint) *tcp.TCPSenderState {
+	var snd *struct{ tcp.TCPSenderState }
+	if private.Read(&snd, ep, "snd") != nil || snd == nil {
+		return nil
+	}
+	return &snd.TCPSenderState
 }
 
 // isWindowProbe reports whether a segment of the stack probes a zero window: it has one byte, and lacks
@@ -76,11 +81,8 @@ func isWindowProbe(p *stack.PacketBuffer, segment encap.TCP) bool {
 // windowProbed restarts the slow start of a connection, with or without a sender. gVisor takes each
 // probe for a timeout, and would continue with a slow start threshold of two packets.
 func (t *senders) windowProbed(c connection) {
-	if t.stack == nil {
-		return
-	}
 	go func() { // the caller holds the endpoint's lock
-		if ep := c.endpoint(t.stack); ep != nil {
+		if ep := c.endpoint(t.link.stack); ep != nil {
 			restartSlowStart(ep)
 		}
 	}()

@@ -70,18 +70,11 @@ func (t *template) finish(frame []byte, seq uint32, flags uint16, now time.Durat
 	gso := pkt.GSOTCPv4
 	if header.IPVersion(packet) == header.IPv6Version {
 		gso = pkt.GSOTCPv6
-		header.IPv6(packet).SetPayloadLength(uint16(len(segment)))
-	} else {
-		ip := header.IPv4(packet)
-		ip.SetTotalLength(uint16(len(packet)))
-		ip.SetChecksum(0)
-		ip.SetChecksum(^ip.CalculateChecksum())
 	}
+	setLengths(packet, t.ipLen)
 	segment.SetSeq(seq)
 	segment.SetFlags(flags)
 	binary.BigEndian.PutUint32(segment[tsValOffset:], t.timestamp(now))
-	ip := encap.IP{Packet: packet, Protocol: encap.ProtocolTCP, Transport: t.ipLen}
-	segment.SetChecksum(uint16(ip.PseudoSum(len(segment))))
 	meta := pkt.Meta{
 		Flags: pkt.NeedsChecksum, HeaderLen: uint16(t.ipLen + templateTCPLen),
 		CsumStart: uint16(t.ipLen), CsumOffset: encap.TCPChecksumOffset,
@@ -92,6 +85,21 @@ func (t *template) finish(frame []byte, seq uint32, flags uint16, now time.Durat
 	}
 	meta.Put(frame)
 	return packets
+}
+
+// setLengths sets the fields that depend on the length of an IP packet with a TCP segment, whose checksum stays partial.
+func setLengths(packet []byte, ipLen int) {
+	segment := encap.TCP(packet[ipLen:])
+	if header.IPVersion(packet) == header.IPv6Version {
+		header.IPv6(packet).SetPayloadLength(uint16(len(segment)))
+	} else {
+		ip := header.IPv4(packet)
+		ip.SetTotalLength(uint16(len(packet)))
+		ip.SetChecksum(0)
+		ip.SetChecksum(^ip.CalculateChecksum())
+	}
+	ip := encap.IP{Packet: packet, Protocol: encap.ProtocolTCP, Transport: ipLen}
+	segment.SetChecksum(uint16(ip.PseudoSum(len(segment))))
 }
 
 // timestamp returns the stack's timestamp at a time.

@@ -9,14 +9,17 @@ import (
 
 	"gvisor.dev/gvisor/pkg/tcpip/header"
 	"gvisor.dev/gvisor/pkg/tcpip/stack"
+	"gvisor.dev/gvisor/pkg/tcpip/transport/tcp"
 
 	"github.com/ovnd/ovnd/encap"
 )
 
 const (
-	// farRTT is the shortest handshake for which a connection gets a sender. Below it gVisor's
-	// faults cost little, and the CPU is the limit.
-	farRTT = 5 * time.Millisecond
+	// farRTT is the shortest handshake after which a connection gets a sender at once. Others get one with their first
+	// segment of bulkPackets wire packets. Bulk data overflows queues, and each loss would cost gVisor a timeout. Small
+	// messages to a near peer are hardly ever lost, and save the sender's CPU time.
+	farRTT      = 5 * time.Millisecond
+	bulkPackets = 8
 	// maxHandshakes limits the handshakes that are timed. At the limit all are forgotten.
 	maxHandshakes = 4096
 	// maxSenders limits the senders of a link. Further connections use gVisor's congestion control.
@@ -25,19 +28,18 @@ const (
 	sweepEvery = 64
 )
 
-// senders times the handshakes of a link, and has a [sender] for each connection to a far peer.
+// senders times the handshakes of a link, and has a [sender] for each connection to a far peer or with bulk data.
 // Removing a sender is always safe: gVisor has the same data, and resends it after a timeout.
 type senders struct {
 	link    *Link
-	enabled bool // set before the first packet, like stack and buffers
-	stack   *stack.Stack
-	buffers TCPBuffers // of that stack
+	enabled bool       // set before the first packet, like buffers
+	buffers TCPBuffers // of the link's stack
 	start   time.Time
 	count   atomic.Int32 // entries of both maps; while it is 0 no lookup is needed
 
 	mu         sync.Mutex
 	handshakes map[connection]handshake
-	far        map[connection]*sender
+	active     map[connection]*sender
 	untilSweep int
 }
 
@@ -54,12 +56,12 @@ func (t *senders) init(l *Link) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.handshakes = make(map[connection]handshake)
-	t.far = make(map[connection]*sender)
+	t.active = make(map[connection]*sender)
 }
 
 func (t *senders) now() time.Duration { return time.Since(t.start) }
 
-func (t *senders) recountLocked() { t.count.Store(int32(len(t.handshakes) + len(t.far))) }
+func (t *senders) recountLocked() { t.count.Store(int32(len(t.handshakes) + len(t.active))) }
 
 // take looks at a packet of the stack. It returns false if the caller must send it.
 func (t *senders) take(p *stack.PacketBuffer) bool {
@@ -77,24 +79,53 @@ func (t *senders) take(p *stack.PacketBuffer) bool {
 		t.beginHandshake(outbound(p), segment)
 		return false
 	}
-	if t.count.Load() == 0 {
+	isBulk := wirePackets(p) >= bulkPackets
+	if t.count.Load() == 0 && !isBulk {
 		return false
 	}
 	c := outbound(p)
 	t.mu.Lock()
-	s := t.far[c]
+	s := t.active[c]
 	if segment.Flags()&encap.TCPFlagRST != 0 {
 		delete(t.handshakes, c)
 		t.recountLocked()
 	}
 	t.mu.Unlock()
+	if s == nil && isBulk {
+		s = t.adopt(c, segment)
+	}
 	return s != nil && s.take(p)
+}
+
+// adopt gives an established connection a sender, from a segment of the stack on. It returns nil if the connection
+// cannot have one, or not at this segment. It runs with the endpoint's lock held.
+func (t *senders) adopt(c connection, segment encap.TCP) *sender {
+	ep := c.endpoint(t.link.stack)
+	if ep == nil || !ep.SACKPermitted || !ep.SendTSOk {
+		return nil
+	}
+	snd := senderStateOf(ep)
+	if snd == nil || snd.FastRecovery.Active || uint32(snd.SndNxt) != segment.Seq() { // a retransmission
+		return nil
+	}
+	s := newSender(t, c, segment.Seq(), int(snd.SndWndScale), max(snd.RTTState.SRTT, tcp.MinSRTT), snd.SndUna != snd.SndNxt)
+	t.mu.Lock()
+	added, sweep := t.addLocked(s)
+	t.mu.Unlock()
+	if sweep {
+		t.sweep()
+	}
+	if !added {
+		return nil
+	}
+	resetWindow(snd)
+	return s
 }
 
 // beginHandshake records a SYN of the stack.
 func (t *senders) beginHandshake(c connection, syn encap.TCP) {
 	t.mu.Lock()
-	old := t.far[c]
+	old := t.active[c]
 	h := handshake{sent: true, sentAt: t.now(), next: syn.Seq() + 1, scale: -1}
 	if peer, ok := t.handshakes[c]; ok && windowScale(syn) >= 0 {
 		h.scale = peer.scale
@@ -123,21 +154,14 @@ func windowScale(syn encap.TCP) int {
 	return o.WS
 }
 
-// received looks at a packet for the stack, and may change its window and its TCP options.
-func (t *senders) received(ip encap.IP) {
-	if !t.enabled || ip.Protocol != encap.ProtocolTCP || ip.IsFragment() {
-		return
-	}
-	segment, err := encap.ParseTCP(ip.Payload())
-	if err != nil {
-		return
-	}
-	if t.count.Load() == 0 && segment.Flags()&encap.TCPFlagSYN == 0 {
+// received looks at a segment for the stack, and may change its window and its options.
+func (t *senders) received(ip encap.IP, segment encap.TCP) {
+	if !t.enabled || t.count.Load() == 0 && segment.Flags()&encap.TCPFlagSYN == 0 {
 		return
 	}
 	c := inbound(ip, segment)
 	t.mu.Lock()
-	s := t.far[c]
+	s := t.active[c]
 	sweep := t.followHandshakeLocked(c, segment)
 	t.mu.Unlock()
 	if s != nil {
@@ -175,21 +199,27 @@ func (t *senders) endHandshakeLocked(c connection, h handshake) (sweep bool) {
 	if rtt < farRTT || h.scale < 0 {
 		return false
 	}
-	if len(t.far) < maxSenders && t.far[c] == nil && t.link.IsAttached() {
-		t.far[c] = newSender(t, c, h, rtt)
+	_, sweep = t.addLocked(newSender(t, c, h.next, h.scale, rtt, false))
+	return sweep
+}
+
+// addLocked adds a new sender unless the table is full. It reports whether a sweep is due.
+func (t *senders) addLocked(s *sender) (added, sweep bool) {
+	if added = len(t.active) < maxSenders && t.active[s.conn] == nil && t.link.IsAttached(); added {
+		t.active[s.conn] = s
+		t.recountLocked()
 	}
 	t.untilSweep--
-	if t.untilSweep > 0 {
-		return false
+	if sweep = t.untilSweep <= 0; sweep {
+		t.untilSweep = max(len(t.active), sweepEvery)
 	}
-	t.untilSweep = max(len(t.far), sweepEvery)
-	return true
+	return added, sweep
 }
 
 // sweep removes the senders of connections that have ended without a FIN or a reset.
 func (t *senders) sweep() {
 	for _, s := range t.all() {
-		if s.conn.endpoint(t.stack) == nil {
+		if s.conn.endpoint(t.link.stack) == nil {
 			s.close()
 		}
 	}
@@ -204,13 +234,13 @@ func (t *senders) removeAll() {
 func (t *senders) all() []*sender {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return slices.Collect(maps.Values(t.far))
+	return slices.Collect(maps.Values(t.active))
 }
 
 // remove may be called with the sender's mutex held.
 func (t *senders) remove(s *sender) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	delete(t.far, s.conn)
+	delete(t.active, s.conn)
 	t.recountLocked()
 }

@@ -1,5 +1,5 @@
 // Package stacklink has what all gVisor stacks on a network share: the link with segmentation
-// offload, the TCP options, congestion control for far peers (sender.go), buffers within the budget
+// offload, the TCP options, congestion control (sender.go), buffers within the budget
 // for memory (budget.go), and conversions between gVisor's types and Go's. It is portable, and
 // changes nothing global.
 package stacklink
@@ -85,7 +85,7 @@ func ConfigureWith(s *stack.Stack, link stack.LinkEndpoint, buffers TCPBuffers) 
 		}
 	}
 	if l, ok := link.(*Link); ok {
-		l.senders.stack = s
+		l.stack = s
 		l.senders.buffers = buffers
 	}
 	if err := s.CreateNIC(NIC, link); err != nil {

@@ -24,7 +24,7 @@ const (
 // which has closed. RFC 9293 §3.10.7.4 tells receivers to process valid ones. gVisor
 // drops them ([header.Acceptable]), and with them the peer's window update. If the
 // program behind the stack reads only after it has written, like an echo server or a
-// proxy, both ends would wait for ever.
+// proxy, both ends would wait for ever. gVisor drops such a peer's reset too, without the challenge ACK of RFC 5961.
 type zeroWindows struct {
 	count atomic.Int32 // len(next); while it is 0 no lookup is needed
 	mu    sync.Mutex
@@ -63,14 +63,10 @@ func (w *zeroWindows) sent(p *stack.PacketBuffer) {
 	w.count.Store(int32(len(w.next)))
 }
 
-// received moves an ACK past a zero window to the beginning of the window, so that the
-// stack accepts it. The packet's checksum is not verified afterwards.
-func (w *zeroWindows) received(ip encap.IP) {
-	if w.count.Load() == 0 || ip.Protocol != encap.ProtocolTCP || ip.IsFragment() {
-		return
-	}
-	tcp, err := encap.ParseTCP(ip.Payload())
-	if err != nil || tcp.Flags()&(encap.TCPFlagSYN|encap.TCPFlagRST|encap.TCPFlagFIN|encap.TCPFlagACK) != encap.TCPFlagACK || len(tcp.Payload()) > 0 {
+// received moves an ACK or a reset past a zero window to the beginning of the window, so that the stack accepts it.
+func (w *zeroWindows) received(ip encap.IP, tcp encap.TCP) {
+	flags := tcp.Flags()
+	if w.count.Load() == 0 || flags&(encap.TCPFlagSYN|encap.TCPFlagFIN) != 0 || flags&(encap.TCPFlagACK|encap.TCPFlagRST) == 0 || len(tcp.Payload()) > 0 {
 		return
 	}
 	c := inbound(ip, tcp)

@@ -93,3 +93,12 @@ func (t *Table) IsInherited(p *Pass) bool {
 	g := t.guardOf(p.flow.Local.Addr())
 	return g != nil && g != p.guard && g.Egress().Enforced()
 }
+
+// HasLeft reports whether the task of a pass has been removed, and no other task has its address.
+func (t *Table) HasLeft(p *Pass) bool {
+	if p.guard == nil {
+		return false
+	}
+	g := t.guardOf(p.flow.Local.Addr())
+	return g == nil || g.port.Load() == nil
+}

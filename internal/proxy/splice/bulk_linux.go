@@ -1,8 +1,8 @@
 package splice
 
 import (
+	"cmp"
 	"errors"
-	"io"
 	"net"
 	"os"
 
@@ -37,8 +37,7 @@ func (p *Pair) copyBulk(dst, src net.Conn, buffers *streamBuffers, writes *Write
 	if !isSocket || !toSocket {
 		return nil
 	}
-	in, _ := from.SyscallConn() // fails only for a nil connection
-	out, _ := to.SyscallConn()
+	in, out := rawConn(from), rawConn(to)
 	c := &bulkCopy{pair: p, buffers: buffers, writes: writes, bulk: true}
 	defer c.release()
 	fill, drain := c.fill, c.drain // once, because each method value allocates
@@ -56,6 +55,9 @@ func (p *Pair) copyBulk(dst, src net.Conn, buffers *streamBuffers, writes *Write
 }
 
 // fill reads once. It returns false if there is nothing to read yet.
+//
+// splice(2) does not pass an urgent byte. There it returns EAGAIN, or 0 if a FIN waits behind that byte. So only the caller's
+// read can tell that the stream has ended.
 func (c *bulkCopy) fill(fd uintptr) bool {
 	if c.pipe == nil {
 		c.pipe = pipes.get()
@@ -69,13 +71,12 @@ func (c *bulkCopy) fill(fd uintptr) bool {
 	case errors.Is(err, unix.EINTR):
 	case errors.Is(err, unix.EAGAIN):
 		c.release()
-		return false
-	case errors.Is(err, unix.EINVAL): // a socket of Multipath TCP, for example
+		c.bulk = poll(fd, unix.POLLPRI)&unix.POLLPRI == 0
+		return !c.bulk
+	case errors.Is(err, unix.EINVAL), err == nil && n == 0: // EINVAL: a socket of Multipath TCP, for example
 		c.bulk = false
 	case err != nil:
 		c.err = os.NewSyscallError("splice", err)
-	case n == 0:
-		c.err = io.EOF
 	default:
 		c.left, c.bulk = int(n), n >= minBulk
 		c.buffers.own.Hold(c.left)
@@ -112,10 +113,7 @@ func shortWriteError(fd int) error {
 	if info, err := unix.GetsockoptTCPInfo(fd, unix.IPPROTO_TCP, unix.TCP_INFO); err != nil || info.State != unix.BPF_TCP_CLOSE {
 		return nil
 	}
-	if pending, _ := unix.GetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_ERROR); pending != 0 { // TCP_INFO has just worked
-		return unix.Errno(pending)
-	}
-	return unix.ECONNRESET
+	return cmp.Or(socketError(uintptr(fd)), error(unix.ECONNRESET))
 }
 
 // release returns the pipe to its pool.

@@ -5,135 +5,166 @@ import (
 	"io"
 	"sync"
 	"sync/atomic"
-	"syscall"
 	"time"
-
-	"github.com/ovnd/ovnd/internal/host/neterr"
 )
-
-// drainTime is how long the remaining end has to read the data that the failed end had sent.
-const drainTime = 2 * time.Second
 
 // A WriteError means that the destination of a direction has failed.
 type WriteError struct{ Err error }
 
 func (e WriteError) Error() string { return "write: " + e.Err.Error() }
 
+// A Side is one of the two ends of a [Pair].
+type Side int
+
+// The sides of Pair.A and Pair.B.
+const (
+	SideA Side = iota
+	SideB
+)
+
+// Other returns the opposite side.
+func (s Side) Other() Side { return 1 - s }
+
 // A Pair is two joined connections. It ends them by the package's rules, no matter which code copies their bytes. All
 // methods are safe for concurrent use.
 type Pair struct {
-	// A and B are the ends, for [CloseWrite] and [Reset]. Their owner has made them abortive.
+	// A and B are the ends, for [CloseWrite], [Reset] and [StatusOf]. Their owner has made them abortive.
 	A, B io.Closer
 	// Count gets the number of bytes of each write to either end. It may be nil.
 	Count func(n int)
+	// Writes watch the writes to an end that is a socket, by side.
+	Writes [2]Writes
 
-	finished  atomic.Int32 // directions
-	truncated atomic.Bool  // a write has consumed an end's error, so reads from that end see a false EOF
-	draining  atomic.Bool  // a timer will reset the pair
-	closed    atomic.Bool
+	closed   atomic.Bool
+	moved    atomic.Int64 // grows with each write
+	checked  atomic.Int64 // moved, at the last check
+	watching atomic.Bool  // a check is due
 
-	// WritesA and WritesB watch the writes to an end that is a socket.
-	WritesA, WritesB Writes
+	// Closing an end waits for calls that take the mutex, so nobody uses an end while holding it.
+	mu      sync.Mutex
+	ends    [2]endState
+	timer   *time.Timer   // of the next check, or of the drain's next step
+	drained chan struct{} // closed with the ends; nil unless an end has failed
 }
 
-// Writes tells a graceful end of a socket's data from a reset. The kernel reports a reset to only one system call. If that
-// call is a write, a concurrent read sees an EOF before the writer can report the error.
-type Writes struct {
-	mu      sync.Mutex // held during a write
-	aborted bool
+// An endState is what a pair knows about an end.
+type endState struct {
+	shut     bool // the direction that writes to it is ending
+	finished bool // that direction has ended
+
+	finAt     time.Time // when the pair saw its FIN; zero before that
+	failed    bool
+	truncated bool // it has failed before its FIN, so an EOF from it is false
+	refuses   bool // a write to it has failed
+	forgotten bool // see [endState.mayHaveForgotten]
 }
 
-// Begin precedes a write. The caller must call End.
-func (w *Writes) Begin() { w.mu.Lock() }
-
-// End follows a write.
-func (w *Writes) End(err error) {
-	w.aborted = w.aborted || err != nil && isAbort(err) //lockcheck:ignore Begin has locked the mutex
-	w.mu.Unlock()
+func (e *endState) sawFIN() {
+	if e.finAt.IsZero() {
+		e.finAt = time.Now()
+	}
 }
 
-// Check returns the error of a read from c, or ECONNRESET in place of a false [io.EOF].
-func (w *Writes) Check(c io.Closer, err error) error {
-	if !errors.Is(err, io.EOF) {
-		return err
+func (p *Pair) end(s Side) io.Closer {
+	if s == SideA {
+		return p.A
 	}
-	if !w.mu.TryLock() {
-		if !isDisconnected(c) { // a write to a connected socket may hold the lock for long
-			return err
-		}
-		w.mu.Lock()
-	}
-	defer w.mu.Unlock()
-	if w.aborted { //lockcheck:ignore both branches lock the mutex
-		return syscall.ECONNRESET
-	}
-	return err
+	return p.B
+}
+
+// update changes the state of an end, and returns a copy of both states.
+func (p *Pair) update(s Side, change func(*endState)) [2]endState {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	change(&p.ends[s])
+	return p.ends
+}
+
+func (p *Pair) states() [2]endState {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.ends
 }
 
 // Run copies both directions, and returns when both ends are closed. toA and toB each copy one direction until it ends,
 // and return an error for [Pair.Finish].
 func (p *Pair) Run(toA, toB func() error) {
 	var other sync.WaitGroup
-	other.Go(func() { p.Finish(p.A, toA()) })
-	p.Finish(p.B, toB())
+	other.Go(func() { p.Finish(SideA, toA()) })
+	p.Finish(SideB, toB())
 	other.Wait()
+	p.Wait()
 }
 
-// Copied counts n bytes that an end has accepted.
+// Copied counts n bytes that an end has accepted. Whoever copies has to call it, or a reset may go unnoticed.
 func (p *Pair) Copied(n int) {
+	p.advance(n)
 	if p.Count != nil {
 		p.Count(n)
 	}
 }
 
 // Finish ends the direction that writes to dst. why is [io.EOF] after the last byte of its source, a
-// [WriteError], or the source's failure. Finish reports whether this was the second direction; then
-// both ends are closed.
-func (p *Pair) Finish(dst io.Closer, why error) (last bool) {
-	write, writeFailed := errors.AsType[WriteError](why)
-	switch {
+// [WriteError], or the source's failure. Finish does not block. It reports whether this was the second direction;
+// then both ends are closed when [Pair.Wait] returns.
+func (p *Pair) Finish(dst Side, why error) (last bool) {
+	src := dst.Other()
+	ends := p.update(dst, func(e *endState) { e.shut = true })
+	switch write, writeFailed := errors.AsType[WriteError](why); {
 	case writeFailed:
-		if isAbort(write.Err) {
-			p.truncated.Store(true)
-		}
-		p.Drain()
-	case !errors.Is(why, io.EOF), p.truncated.Load():
-		p.Reset()
-	case p.finished.Load() == 0:
-		CloseWrite(dst)
-	default: // the second direction
-		complete(dst)
+		p.fail(dst, func(e *endState) { e.refuses, e.truncated = true, e.truncated || isAbort(write.Err) })
+	case !errors.Is(why, io.EOF), ends[src].truncated:
+		p.Fail(src)
+	case ends[src].finished && !ends[src].failed:
+		complete(p.end(dst))
+	default:
+		p.update(src, (*endState).sawFIN)
+		CloseWrite(p.end(dst))
 	}
-	if p.finished.Add(1) < 2 {
-		return false
+	ends = p.update(dst, func(e *endState) { e.finished = true })
+	from, to := ends[src], ends[dst]
+	switch {
+	case from.finished && !from.truncated && !from.refuses && !to.truncated && !to.refuses:
+		p.close(func(c io.Closer) { _ = c.Close() })
+	case from.failed:
+		p.resetIfDrained(src)
+	case to.failed:
+		p.resetIfDrained(dst)
+	default:
+		p.watch()
 	}
-	if p.truncated.Load() {
-		p.Reset()
-	} else if !p.closed.Swap(true) {
-		_, _ = p.A.Close(), p.B.Close()
-	}
-	return true
+	return from.finished
 }
 
-// isAbort reports whether a write has failed because the connection broke before the peer had ended
-// its stream. A socket reports that only once. After an orderly end the error is EPIPE.
-func isAbort(err error) bool {
-	return neterr.Is(err, syscall.ECONNRESET) || neterr.Is(err, syscall.ETIMEDOUT)
-}
+// Fail reports that a read from an end has failed, while its direction still has data to write. It does not block.
+func (p *Pair) Fail(s Side) { p.fail(s, func(e *endState) { e.truncated = true }) }
 
-// Drain resets the pair unless it ends within drainTime. Call it when an end has failed and a
-// direction may still wait for the other end to read. It does not block.
-func (p *Pair) Drain() {
-	if !p.closed.Load() && !p.draining.Swap(true) {
-		time.AfterFunc(drainTime, p.Reset)
+// Wait waits until the data of a failed end has been passed on, and both ends are closed. If no end has failed, it returns at once.
+func (p *Pair) Wait() {
+	p.mu.Lock()
+	drained := p.drained
+	p.mu.Unlock()
+	if drained != nil {
+		<-drained
 	}
 }
 
-// Reset resets both ends unless they are closed, which ends both directions.
-func (p *Pair) Reset() {
-	if !p.closed.Swap(true) {
-		Reset(p.A)
-		Reset(p.B)
+// Reset resets both ends unless they are closed, which ends both directions. It discards their queued data.
+func (p *Pair) Reset() { p.close(Reset) }
+
+func (p *Pair) close(how func(io.Closer)) {
+	if p.closed.Swap(true) {
+		return
+	}
+	how(p.A)
+	how(p.B)
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.timer != nil {
+		p.timer.Stop()
+	}
+	if p.drained != nil {
+		close(p.drained)
 	}
 }
 

@@ -35,23 +35,24 @@ func TestRules(t *testing.T) {
 		toB, toA error
 		a, b     string
 	}{
-		"both end":                   {io.EOF, io.EOF, "close ", "fin close "},
-		"a half-close has no limit":  {io.EOF, stuck, "", "fin "},
-		"A fails":                    {syscall.ECONNRESET, net.ErrClosed, reset, reset},
-		"B fails after a half-close": {io.EOF, syscall.ECONNRESET, reset, "fin " + reset},
-		"B has ended, and closes":    {WriteError{syscall.EPIPE}, io.EOF, "close ", "close "},
-		"a write takes B's reset":    {WriteError{syscall.ECONNRESET}, io.EOF, reset, reset},
-		"a write takes B's timeout":  {WriteError{syscall.ETIMEDOUT}, io.EOF, reset, reset},
-		"A does not read B's rest":   {WriteError{syscall.EPIPE}, stuck, reset, reset},
+		"both end":                    {io.EOF, io.EOF, "close ", "fin close "},
+		"a half-close has no limit":   {io.EOF, stuck, "", "fin "},
+		"A fails":                     {syscall.ECONNRESET, net.ErrClosed, reset, reset},
+		"B fails after a half-close":  {io.EOF, syscall.ECONNRESET, reset, "fin " + reset},
+		"B has ended, and closes":     {WriteError{syscall.EPIPE}, io.EOF, "fin " + reset, reset},
+		"a write takes B's reset":     {WriteError{syscall.ECONNRESET}, io.EOF, reset, reset},
+		"a write takes B's timeout":   {WriteError{syscall.ETIMEDOUT}, io.EOF, reset, reset},
+		"a write takes an ICMP error": {WriteError{syscall.EHOSTUNREACH}, io.EOF, reset, reset},
+		"A does not read B's rest":    {WriteError{syscall.EPIPE}, stuck, reset, reset},
 	} {
 		eventually.InVirtualTime(t, func(t *testing.T) {
 			a, b := newFakeEnd(), newFakeEnd()
 			p := &Pair{A: a, B: b}
-			p.Finish(b, test.toB)
+			p.Finish(SideB, test.toB)
 			if _, writeFailed := errors.AsType[WriteError](test.toB); writeFailed && p.Closed() {
 				t.Errorf("%s: closed before B's data was passed on", name)
 			}
-			if !errors.Is(test.toA, stuck) && !p.Finish(a, test.toA) {
+			if !errors.Is(test.toA, stuck) && !p.Finish(SideA, test.toA) {
 				t.Errorf("%s: the second direction is not the last", name)
 			}
 			time.Sleep(time.Hour)

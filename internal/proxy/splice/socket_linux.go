@@ -1,7 +1,6 @@
 package splice
 
 import (
-	"io"
 	"net"
 	"strings"
 	"syscall"
@@ -47,16 +46,6 @@ func tcpInfo(raw syscall.RawConn) (info unix.TCPInfo) {
 	return info
 }
 
-// isDisconnected reports whether c is a TCP socket whose connection has ended, so that no write waits.
-func isDisconnected(c io.Closer) bool {
-	socket, ok := c.(budget.LazyTCPSocket)
-	if !ok {
-		return false
-	}
-	raw, _ := socket.SyscallConn() // fails only for a nil connection
-	return tcpInfo(raw).State == unix.BPF_TCP_CLOSE
-}
-
 func roundTrip(raw syscall.RawConn) time.Duration {
 	return time.Duration(tcpInfo(raw).Min_rtt) * time.Microsecond
 }
@@ -74,15 +63,13 @@ func query(raw syscall.RawConn, get func(fd int) (int, error)) (value int) {
 // socketBuffers returns the kernel's buffers on the way from src to dst.
 func (p *Pair) socketBuffers(dst, src net.Conn) (list []*budget.Buffer) {
 	if socket, ok := src.(budget.LazyTCPSocket); ok {
-		raw, _ := socket.SyscallConn() // fails only for a nil connection
 		b := new(ReceiveBuffer)
-		b.Init(raw)
+		b.Init(rawConn(socket))
 		list = append(list, &b.Buffer)
 	}
 	if socket, ok := dst.(budget.LazyTCPSocket); ok {
-		raw, _ := socket.SyscallConn()
 		b := new(SendBuffer)
-		b.Init(raw, p)
+		b.Init(rawConn(socket), p)
 		list = append(list, &b.Buffer)
 	}
 	return list

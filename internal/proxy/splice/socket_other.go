@@ -3,7 +3,6 @@
 package splice
 
 import (
-	"io"
 	"net"
 	"syscall"
 
@@ -15,4 +14,9 @@ func LimitSegments(string, syscall.RawConn) {}
 
 func (*Pair) socketBuffers(_, _ net.Conn) []*budget.Buffer { return nil }
 
-func isDisconnected(io.Closer) bool { return false }
+// An urgentCopy does nothing: on this system a socket drops its urgent bytes.
+type urgentCopy struct{}
+
+func (*Pair) newUrgentCopy(_, _ net.Conn, _ *Writes) *urgentCopy { return nil }
+
+func (*urgentCopy) await() error { return nil }

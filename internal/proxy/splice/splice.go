@@ -4,8 +4,10 @@
 //   - The end of one direction is passed on as a half-close. The other direction goes on without a
 //     time limit.
 //   - A failure is passed on as a reset, so that truncated data does not look complete.
-//   - The data that an end has sent before it failed is passed on first, for at most two seconds.
+//   - The data that an end has sent before it failed is passed on first, while the other end accepts it (drain.go).
 //     So a client gets the answer of a server that has not read the whole request.
+//   - A reset is passed on within two seconds, also if the other end does not read, or has had the FIN (watch.go).
+//   - An urgent byte stays urgent between two sockets of Linux, and is dropped otherwise.
 //   - A cut is a failure too, also if this process is killed: an end is abortive (see [SetAbortive]) until the
 //     direction that writes to it has ended in good order.
 //
@@ -31,21 +33,20 @@ func Conns(a, b net.Conn) {
 func CountConns(a, b net.Conn, count func(n int)) {
 	p := &Pair{A: a, B: b, Count: count}
 	p.Run(
-		func() error { return p.WritesB.Check(b, p.copyStream(a, b, false)) },
-		func() error { return p.WritesA.Check(a, p.copyStream(b, a, true)) })
+		func() error { return p.Writes[SideB].Check(b, p.copyStream(a, b, &p.Writes[SideA])) },
+		func() error { return p.Writes[SideA].Check(a, p.copyStream(b, a, &p.Writes[SideB])) })
 }
 
-// copyStream copies one direction, and returns an error for [Pair.Finish].
-func (p *Pair) copyStream(dst, src net.Conn, fromA bool) error {
-	in, buffers := budget.LazyStream(src), p.newStreamBuffers(dst, src)
-	writes := &p.WritesA
-	if fromA {
-		writes = &p.WritesB
-	}
+// copyStream copies one direction, and returns an error for [Pair.Finish]. writes are those of dst.
+func (p *Pair) copyStream(dst, src net.Conn, writes *Writes) error {
+	in, buffers, urgent := budget.LazyStream(src), p.newStreamBuffers(dst, src), p.newUrgentCopy(dst, src, writes)
 	defer in.Release()
 	defer buffers.close()
 	for {
 		in.SetLarge(buffers.own.Large())
+		if err := urgent.await(); err != nil {
+			return err
+		}
 		data, err := in.Next()
 		if len(data) > 0 {
 			if err := p.write(dst, data, buffers, writes); err != nil {
@@ -67,6 +68,7 @@ func (p *Pair) write(dst net.Conn, data []byte, buffers *streamBuffers, writes *
 	buffers.moved(len(data))
 	buffers.own.Hold(cap(data))
 	writes.Begin()
+	p.advance(len(data)) // this very write may wait
 	n, err := dst.Write(data)
 	writes.End(err)
 	buffers.own.Hold(0)

@@ -1,7 +1,7 @@
 // Package congestion decides what a TCP sender transmits, and when: CUBIC (RFC 9438) with pacing and
 // RACK-TLP loss detection (RFC 8985). It knows sequence numbers and times, but no packets and no clock.
 //
-// A connection gets it if its handshake takes 5 ms or more. It differs from the kernel's CUBIC:
+// A connection gets it if its handshake takes 5 ms or more, or once it sends bulk data. It differs from the kernel's CUBIC:
 //
 //   - Slow start pauses while packets wait in a queue for 8 ms or more.
 //   - After a loss 0.7 of the window stays, and up to 0.85 if the path has no queue. With random

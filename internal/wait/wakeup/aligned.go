@@ -23,6 +23,9 @@ func until(d time.Duration) time.Duration {
 // AlignedAfter returns a channel that receives the time at the next multiple of d, which must be positive.
 func AlignedAfter(d time.Duration) <-chan time.Time { return time.After(until(d)) }
 
+// AlignedAfterFunc is [time.AfterFunc] for the next multiple of d, which must be positive.
+func AlignedAfterFunc(d time.Duration, f func()) *time.Timer { return time.AfterFunc(until(d), f) }
+
 // An AlignedTicker is like a [time.Ticker]. It drops ticks for a slow receiver.
 type AlignedTicker struct {
 	C <-chan time.Time

@@ -208,11 +208,7 @@ func (s *Stack) Drain(ctx context.Context) {
 // awaitsFINAck reports whether e is a TCP connection whose FIN is not acknowledged yet.
 func awaitsFINAck(e stack.TransportEndpoint) bool {
 	ep, ok := e.(*tcp.Endpoint)
-	if !ok {
-		return false
-	}
-	state := ep.EndpointState()
-	return state == tcp.StateFinWait1 || state == tcp.StateClosing || state == tcp.StateLastAck
+	return ok && stacklink.AwaitsFINAck(ep.EndpointState())
 }
 
 // Close resets all connections, closes all listeners, and waits for the stack's goroutines. Calls

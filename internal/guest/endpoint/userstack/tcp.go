@@ -14,6 +14,7 @@ import (
 	"gvisor.dev/gvisor/pkg/waiter"
 
 	"github.com/ovnd/ovnd/internal/proc/budget"
+	"github.com/ovnd/ovnd/internal/proxy/splice"
 	"github.com/ovnd/ovnd/internal/stacklink"
 )
 
@@ -187,6 +188,9 @@ func (c *TCPConn) SetLinger(seconds int) error {
 
 // Reset closes the connection with a RST, and discards unsent data.
 func (c *TCPConn) Reset() { c.abort() }
+
+// Status is for package splice.
+func (c *TCPConn) Status() splice.Status { return stacklink.StatusOf(c.ep) }
 
 // Listen accepts TCP connections to a port; 0 chooses a free one. The error is a *net.OpError.
 func (s *Stack) Listen(port uint16) (net.Listener, error) {
