@@ -31,6 +31,9 @@ type LocalSocket struct {
 	Carried func(sent, received Carried)
 	// Watch gets a function that resets the connection, and returns one that is called at its end. It may be nil.
 	Watch func(reset func()) (closed func())
+	// Abort takes over a duplicate of FD whose connection is to be reset while it has unacknowledged data. It must not
+	// block, and may be nil.
+	Abort func(fd int)
 }
 
 // Carried counts packets and bytes.
@@ -56,7 +59,8 @@ type localConn struct {
 	*hostSocket
 	dialer  *localDialer
 	carried func(sent, received Carried)
-	answer  chan error // result of race's handshake; nil if it ended at once
+	abort   func(fd int) // see LocalSocket.Abort; may be nil
+	answer  chan error   // result of race's handshake; nil if it ended at once
 
 	mu             sync.Mutex
 	closed         bool
@@ -123,7 +127,7 @@ func (d *localDialer) start(ctx context.Context, from, to netip.AddrPort) (c *lo
 	if socket == nil {
 		return nil, true, err
 	}
-	c = &localConn{hostSocket: socket, dialer: d, carried: s.Carried}
+	c = &localConn{hostSocket: socket, dialer: d, carried: s.Carried, abort: s.Abort}
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.closed {
@@ -236,8 +240,15 @@ func (c *localConn) Close() error {
 	return nil
 }
 
-// reset resets the connection.
+// Reset resets the connection, for package splice.
+func (c *localConn) Reset() { c.reset() }
+
 func (c *localConn) reset() {
 	_ = c.SetLinger(0)
+	if status := splice.StatusOf(c.hostSocket); c.abort != nil && status.Unacked > 0 && !status.Ended {
+		if fd, err := duplicate(c); err == nil {
+			c.abort(fd)
+		}
+	}
 	_ = c.Close()
 }

@@ -14,6 +14,9 @@ func (s *Session) Socket(ctx context.Context, from netip.AddrPort) (fd int, err 
 	return s.sockets.Take(ctx, from)
 }
 
+// AbortSocket resets the connection of a socket from Socket, and closes it: see [sockets.Pool.Abort].
+func (s *Session) AbortSocket(fd int) { s.sockets.Abort(fd) }
+
 // StopSockets makes later calls of Socket fail.
 func (s *Session) StopSockets() { s.sockets.Fail(sockets.ErrNone) }
 

@@ -172,7 +172,7 @@ func (l *localSockets) from(log *slog.Logger, source *bypassSource) netstack.Loc
 			to = netip.AddrPortFrom(end.alias, to.Port())
 		}
 		return netstack.LocalSocket{
-			FD: fd, To: to,
+			FD: fd, To: to, Abort: end.session.AbortSocket,
 			Watch: func(reset func()) (closed func()) { return l.watch(b, reset) },
 			Carried: func(sent, received netstack.Carried) {
 				if p := source.wire.port.Load(); p != nil {

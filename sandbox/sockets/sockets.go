@@ -40,6 +40,8 @@ const (
 	idleTimeout = 5 * time.Second
 	// shortagePause is how long a pool asks for no sockets after this process had no room for some.
 	shortagePause = time.Second
+	// standInTime is how long a listener of [Pool.Abort] stays. A server may delay its ACK by 200 ms.
+	standInTime = time.Second
 )
 
 // Errors of [Pool.Take].
@@ -137,6 +139,41 @@ func (p *Pool) TakePlain(ctx context.Context) (fd int, err error) {
 		return -1, fmt.Errorf("socket of another namespace: remove its mark: %w", err)
 	}
 	return fd, nil
+}
+
+// Abort resets the connection of a socket from Take that still has data on its way, and closes the socket. It does not block.
+//
+// On the loopback interface a reset can overtake data that another CPU is sending. The server then ignores the reset, and
+// asks for another with an ACK (RFC 5961). The kernel does not answer that for a closed socket, because the socket's address
+// is not its own. It does for a transparent listener, so one stands in for the socket for a moment.
+func (p *Pool) Abort(fd int) {
+	go func() {
+		listener, err := p.listenInPlaceOf(fd)
+		_ = unix.SetsockoptLinger(fd, unix.SOL_SOCKET, unix.SO_LINGER, &unix.Linger{Onoff: 1}) // every socket supports SO_LINGER
+		_ = unix.Close(fd)
+		if err == nil { // otherwise the sandbox has ended, or descriptors are short, and the one reset has to do
+			time.AfterFunc(standInTime, func() { _ = unix.Close(listener) })
+		}
+	}()
+}
+
+// listenInPlaceOf returns a listener on the local address of a connected socket. Only marked packets can reach it.
+func (p *Pool) listenInPlaceOf(fd int) (listener int, err error) {
+	at, err := unix.Getsockname(fd)
+	if err != nil {
+		return -1, err
+	}
+	if listener, err = p.take(context.Background()); err != nil {
+		return -1, err
+	}
+	share := func(fd int) error { return unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_REUSEADDR, 1) }
+	if err = errors.Join(share(fd), share(listener), unix.Bind(listener, at)); err == nil {
+		err = unix.Listen(listener, 0)
+	}
+	if err != nil {
+		_ = unix.Close(listener)
+	}
+	return listener, err
 }
 
 // A Pool has sockets that no connection has used yet. All methods are safe for concurrent
