@@ -126,15 +126,15 @@ func (r *fdReader) Read(b []byte) (int, error) {
 
 // readSocket reads a non-blocking socket. Its error is errSocketWaits, [io.EOF] or the socket's.
 func readSocket(fd int, b []byte) (int, error) {
-	return received(func() (int, error) { return unix.Read(fd, b) })
+	return received(fd, func() (int, error) { return unix.Read(fd, b) })
 }
 
 // pendingBytes returns how many bytes can be read from a socket without waiting. Its error is that of readSocket.
 func pendingBytes(fd int) (int, error) {
-	return received(func() (int, error) { return rawPeek(fd) })
+	return received(fd, func() (int, error) { return rawPeek(fd) })
 }
 
-func received(read func() (int, error)) (int, error) {
+func received(fd int, read func() (int, error)) (int, error) {
 	for {
 		switch n, err := read(); {
 		case err == nil && n > 0:
@@ -142,7 +142,9 @@ func received(read func() (int, error)) (int, error) {
 		case err == nil:
 			return 0, io.EOF
 		case errors.Is(err, unix.EAGAIN):
-			return 0, errSocketWaits
+			if !splice.IsBlockedByUrgent(fd) {
+				return 0, errSocketWaits
+			}
 		case !errors.Is(err, unix.EINTR):
 			return 0, os.NewSyscallError("read", err)
 		}

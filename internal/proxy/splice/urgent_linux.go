@@ -12,26 +12,30 @@ import (
 )
 
 // An urgentCopy passes the urgent bytes (MSG_OOB) of one socket on to another, as urgent and at their place in the stream.
+// If the destination is no socket, it drops them.
 //
 // A read stops before an urgent byte, but one that begins there passes it without a trace. So each read has to follow a
 // call of await. The source keeps its urgent bytes inline: otherwise a lone one would not wake Go's poller.
 type urgentCopy struct {
-	pair    *Pair
-	writes  *Writes // of out
-	in, out syscall.RawConn
-	look    func(fd uintptr) bool // once, because each method value allocates
-	data    [1]byte
-	taken   bool // data has an urgent byte
+	pair   *Pair
+	writes *Writes // of out
+	in     syscall.RawConn
+	out    syscall.RawConn       // may be nil
+	look   func(fd uintptr) bool // once, because each method value allocates
+	data   [1]byte
+	taken  bool // data has an urgent byte
 }
 
-// newUrgentCopy returns nil unless both connections are TCP sockets. A socket that is read without one drops its urgent bytes.
+// newUrgentCopy returns nil unless src is a TCP socket.
 func (p *Pair) newUrgentCopy(dst, src net.Conn, writes *Writes) *urgentCopy {
-	from, isSocket := src.(budget.LazyTCPSocket)
-	to, toSocket := dst.(budget.LazyTCPSocket)
-	if !isSocket || !toSocket {
+	from, ok := src.(budget.LazyTCPSocket)
+	if !ok {
 		return nil
 	}
-	u := &urgentCopy{pair: p, writes: writes, in: rawConn(from), out: rawConn(to)}
+	u := &urgentCopy{pair: p, writes: writes, in: rawConn(from)}
+	if to, ok := dst.(budget.LazyTCPSocket); ok {
+		u.out = rawConn(to)
+	}
 	u.look = u.take
 	setOption(u.in, unix.SOL_SOCKET, unix.SO_OOBINLINE, 1)
 	return u
@@ -57,11 +61,18 @@ func (u *urgentCopy) take(fd uintptr) bool {
 	u.taken = false
 	for events&unix.POLLPRI != 0 && isAtMark(fd) {
 		n, err := unix.Read(int(fd), u.data[:])
-		if u.taken = n == 1; !errors.Is(err, unix.EAGAIN) { // which a pending signal causes at the mark
+		if u.taken = n == 1; !errors.Is(err, unix.EAGAIN) { // see IsBlockedByUrgent
 			break
 		}
 	}
 	return events != 0
+}
+
+// IsBlockedByUrgent reports whether a read that has returned EAGAIN has to be repeated. Linux returns that at an urgent
+// byte while a signal is pending, although data follows, and no event reports that data again.
+func IsBlockedByUrgent(fd int) bool {
+	const both = unix.POLLIN | unix.POLLPRI
+	return poll(uintptr(fd), both)&both == both
 }
 
 func isAtMark(fd uintptr) bool {
@@ -70,6 +81,9 @@ func isAtMark(fd uintptr) bool {
 }
 
 func (u *urgentCopy) send() error {
+	if u.out == nil {
+		return nil
+	}
 	var err error
 	closed := u.out.Write(func(fd uintptr) bool {
 		u.writes.Begin()
