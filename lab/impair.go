@@ -18,6 +18,9 @@ type Impairment struct {
 	// Late is the extra delay of a reordered packet. With 0 such a packet has no delay at all, and
 	// overtakes the others.
 	Late time.Duration
+	// Spare exempts frames of at most this many bytes from Loss, such as TCP's resets, which nobody resends.
+	// Use it without rates: a frame that was spared passes their queue.
+	Spare int
 
 	// Up and Down are the rates from the first end to the second and back, in bits of Ethernet
 	// frames per second; 0: unlimited.
@@ -59,7 +62,7 @@ type ImpairedLink struct{ up, down *direction }
 // as this process can copy, about a gigabit a second, and its delays are exact to a millisecond.
 func (l *Lab) ImpairedVeth(mtu int, a, b End, how Impairment) *ImpairedLink {
 	l.tb.Helper()
-	middle := l.Host("between " + a.Host.name + " and " + b.Host.name)
+	middle := l.Host(fmt.Sprintf("between %s of %s and %s", a.Name, a.Host.name, b.Host.name))
 	var ports [2]*ringPort
 	for i, end := range []End{a, b} {
 		inner := fmt.Sprintf("port%d", i)
@@ -104,6 +107,7 @@ type direction struct {
 	from, to *ringPort
 
 	mu     sync.Mutex
+	how    Impairment
 	line   netem.Line
 	frames netem.Queue[[]byte]
 	stats  LinkStats
@@ -112,6 +116,7 @@ type direction struct {
 func (d *direction) set(how Impairment, rate float64, seed uint64) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
+	d.how = how
 	d.line.Set(netem.Config{Loss: how.Loss, Delay: how.Delay, Reorder: how.Reorder, Late: how.Late, Rate: rate, Queue: how.Queue}, seed)
 }
 
@@ -156,7 +161,11 @@ func (d *direction) addLocked(frame []byte, arrived time.Time) {
 		d.stats.QueueFull++
 		return
 	}
-	switch due, verdict := d.line.Send(len(frame), arrived); verdict {
+	due, verdict := d.line.Send(len(frame), arrived)
+	if verdict == netem.Lost && len(frame) <= d.how.Spare {
+		due, verdict = arrived.Add(d.how.Delay), netem.Arrives
+	}
+	switch verdict {
 	case netem.Arrives:
 		d.frames.Push(bytes.Clone(frame), due)
 	case netem.Lost:

@@ -89,10 +89,16 @@ func (h *Host) Bridge(name string, ports ...string) {
 	attrs := netlink.NewLinkAttrs()
 	attrs.Name = name
 	h.add(&netlink.Bridge{LinkAttrs: attrs})
-	for _, p := range ports {
-		h.must("add "+p+" to "+name, h.nl.LinkSetMaster(h.link(p), h.link(name)))
-	}
+	h.AddPorts(name, ports...)
 	h.Up(name)
+}
+
+// AddPorts makes interfaces ports of a bridge. They leave their former bridge.
+func (h *Host) AddPorts(bridge string, ports ...string) {
+	h.tb.Helper()
+	for _, p := range ports {
+		h.must("add "+p+" to "+bridge, h.nl.LinkSetMaster(h.link(p), h.link(bridge)))
+	}
 }
 
 // Addr adds addresses in CIDR notation to the interface. IPv6 addresses can be used

@@ -126,6 +126,10 @@ func (s *wayServer) listenTCP(addr string) error {
 				s.watch(framed, string(tag))
 				return
 			}
+			if key, ok := bytes.CutPrefix(buf[:n], []byte(commandPrefix+"hand over ")); ok {
+				handOverSocket(c.(*net.TCPConn), key)
+				return
+			}
 			r.message = buf[:n]
 			s.handle(r)
 		}

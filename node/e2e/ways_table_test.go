@@ -75,6 +75,7 @@ type wayRoute struct {
 	tasks      int    // that answer after the update; 0: two
 	bottleneck string // the node that the column "drops" suspends; empty: front
 	viaFront   bool   // front carries the connections, and runs neither the client nor the server
+	viaGVisor  bool   // a TCP connection passes gVisor's TCP, which has no urgent data
 }
 
 type wayRow struct {
@@ -117,7 +118,7 @@ var wayTable = []wayRow{
 	},
 	{
 		"a proxied VIP",
-		wayRoute{from: "sandbox", to: "proxied-PROTO.plain:7100"},
+		wayRoute{from: "sandbox", to: "proxied-PROTO.plain:7100", viaGVisor: true},
 		promises{yes, yes, yes, resets, yes, snat, snat, noMark, yes, yes, yes, na, yes},
 		promises{yes, yes, moves, yes, noCall, snat, snat, yes, yes, yes, yes, yes, na},
 	},
@@ -129,7 +130,7 @@ var wayTable = []wayRow{
 	},
 	{
 		"the mesh without a local task",
-		wayRoute{from: "outside", to: "front:8101", viaFront: true},
+		wayRoute{from: "outside", to: "front:8101", viaFront: true, viaGVisor: true},
 		promises{yes, yes, yes, resets, yes, snat, snat, noMark, yes, yes, yes, na, yes},
 		promises{yes, yes, moves, yes, noCall, snat, snat, yes, yes, yes, yes, yes, na},
 	},
@@ -141,7 +142,7 @@ var wayTable = []wayRow{
 	},
 	{
 		"the mesh with `ovnd.client-address=keep`",
-		wayRoute{from: "outside", to: "front:8106", viaFront: true},
+		wayRoute{from: "outside", to: "front:8106", viaFront: true, viaGVisor: true},
 		promises{yes, yes, yes, resets, yes, yes, yes, noMark, yes, yes, yes, na, yes},
 		promises{yes, yes, moves, yes, noCall, yes, yes, yes, yes, yes, yes, yes, na},
 	},
@@ -153,7 +154,7 @@ var wayTable = []wayRow{
 	},
 	{
 		"a VIP without TUN",
-		wayRoute{from: "sandbox", to: "bare-PROTO.plain:7100", bottleneck: "bare"},
+		wayRoute{from: "sandbox", to: "bare-PROTO.plain:7100", bottleneck: "bare", viaGVisor: true},
 		promises{yes, yes, yes, resets, yes, snat, snat, noMark, yes, yes, yes, na, yes},
 		promises{yes, yes, moves, rebind, noCall, snat, snat, yes, yes, yes, yes, asOne, na},
 	},
@@ -165,25 +166,25 @@ var wayTable = []wayRow{
 	},
 	{
 		"a sidecar",
-		wayRoute{from: "sandbox", to: "sidecar-PROTO.plain:7100"},
+		wayRoute{from: "sandbox", to: "sidecar-PROTO.plain:7100", viaGVisor: true},
 		promises{yes, yes, yes, resets, yes, snat, snat, noMark, yes, yes, yes, na, yes},
 		promises{yes, yes, moves, pauses, noCall, snat, snat, yes, yes, yes, yes, yes, na},
 	},
 	{
 		"a node's forward",
-		wayRoute{from: "front", to: "127.0.0.1:6100", viaFront: true},
+		wayRoute{from: "front", to: "127.0.0.1:6100", viaFront: true, viaGVisor: true},
 		promises{yes, yes, yes, resets, yes, snat, snat, noMark, yes, yes, yes, na, yes},
 		promises{yes, yes, moves, forget, noCall, snat, snat, yes, yes, yes, yes, yes, na},
 	},
 	{
 		"a guest's forward",
-		wayRoute{from: "laptop", to: "127.0.0.1:6100", bottleneck: "laptop", viaFront: true},
+		wayRoute{from: "laptop", to: "127.0.0.1:6100", bottleneck: "laptop", viaFront: true, viaGVisor: true},
 		promises{yes, yes, yes, resets, yes, snat, snat, noMark, yes, yes, yes, na, yes},
 		promises{yes, yes, moves, forget, noCall, snat, snat, yes, yes, yes, yes, yes, na},
 	},
 	{
 		"the gateway",
-		wayRoute{from: "sandbox", to: "outside:7100", secondPort: 7101, tasks: 1},
+		wayRoute{from: "sandbox", to: "outside:7100", secondPort: 7101, tasks: 1, viaGVisor: true},
 		promises{na, na, yes, resets, yes, snat, perDst, noMark, yes, yes, yes, na, yes},
 		promises{na, na, yes, rebind, noCall, snat, perDst, yes, yes, yes, yes, yes, na},
 	},

@@ -1,0 +1,282 @@
+package e2e
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"net"
+	"os"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/ovnd/ovnd/internal/testutil/tier"
+	"github.com/ovnd/ovnd/lab"
+)
+
+// TestStreams draws histories for both ends of a TCP connection, and plays each on every way of TestWays and on a bare
+// kernel connection. Every byte has to arrive, and both ends have to see what they see on the bare connection. Only
+// an urgent byte may reset both ends instead, on a way through gVisor. Each phase has other lines.
+//
+//	OVND_SEED       chooses other histories
+//	OVND_HISTORIES  the number of histories, which the phases share; each makes a connection on each way
+//	OVND_WAYS       a regular expression for the names of the ways to keep
+//	OVND_PHASES     the same for the phases
+//	OVND_KINDS      the same for the kinds of histories
+//	OVND_HISTORY    the number of a failed history, which then runs OVND_HISTORIES times on the lines of its phase
+//	OVND_AT_ONCE    the number of connections that are open at once
+func TestStreams(t *testing.T) {
+	tier.CI(t)
+	searchStreams(t, 120)
+}
+
+// TestMoreStreams is TestStreams with more histories. In the tier soak it makes 100,000 connections, and limits the time of a reset.
+func TestMoreStreams(t *testing.T) {
+	tier.Full(t)
+	histories := 1000
+	if tier.Soaking() {
+		histories = 6000
+	}
+	searchStreams(t, histories)
+}
+
+const (
+	// streamsPerPhase is the range of each phase's numbers, so that a history's number tells its phase.
+	streamsPerPhase = 1_000_000
+	// stallLimit only detects hangs. It allows for six retransmission timeouts in a row.
+	stallLimit = 20 * time.Second
+	// resetLimit is the promised two seconds, which a proxy uses up if its reader is idle, and a second for the way.
+	resetLimit = 3 * time.Second
+	// resetFrame is more than the bytes of a frame with a reset, in any encapsulation.
+	resetFrame = 250
+)
+
+// A streamPhase is a set of histories, and the lines that they run on.
+type streamPhase struct {
+	name    string
+	deck    []streamKind
+	percent int // of the histories
+	line    lab.Impairment
+	// far has the machines behind such a line. A phase has at least those of the one before.
+	far []string
+}
+
+func streamPhases() []streamPhase {
+	const delay = 3 * time.Millisecond // stacklink takes over from gVisor at a round trip of 5 ms
+	all := streamDeck(func(streamKind) bool { return true })
+	// A kernel does not repeat a reset that was lost.
+	orderly := streamDeck(func(k streamKind) bool { return !k.resets && !k.urgent })
+	// At first the clients outside stay near, so that their data reaches a node faster than it can leave.
+	nodes := []string{"back", "bare", "laptop", "pod1", "kernel"}
+	everybody := append(slices.Clone(nodes), "outside")
+	return []streamPhase{
+		{"clean", all, 60, lab.Impairment{}, nil},
+		{"delay", all, 16, lab.Impairment{Delay: delay}, nodes},
+		{"pool", []streamKind{pooledKind}, 1, lab.Impairment{Delay: delay}, nodes},
+		{"loss of data", all, 16, lab.Impairment{Delay: delay, Loss: 0.01, Spare: resetFrame}, everybody},
+		{"loss of any packet", orderly, 7, lab.Impairment{Delay: delay, Loss: 0.02}, everybody},
+	}
+}
+
+// A streamSearch plays histories on the ways of a swarm.
+type streamSearch struct {
+	*waySwarm
+	seed     uint64
+	ways     []*wayLine
+	servers  *serverSockets
+	loopback *lab.Host // of the bare connections
+	lines    map[string]*lab.ImpairedLink
+
+	mu          sync.Mutex
+	connections int
+	slowest     time.Duration // of this phase's resets
+	slowestWay  string
+	findings    map[streamFinding]*streamExample
+}
+
+// A streamFinding is a kind of difference on a way.
+type streamFinding struct{ what, way string }
+
+// A streamExample describes the first connection with a finding, and counts all by their phase and kind.
+type streamExample struct {
+	text   string
+	counts map[string]int
+}
+
+func searchStreams(t *testing.T, histories int) {
+	needsOrdinaryUser(t, "its sidecars must not be allowed to add devices")
+	t.Parallel()
+	began := time.Now()
+	s := newStreamSearch(t)
+	t.Logf("the swarm's start: %v", time.Since(began).Round(100*time.Millisecond))
+	defer s.report()
+	for i, phase := range streamPhases() {
+		if chosen := s.chooseHistories(i, phase, histories); len(chosen) > 0 {
+			s.impair(phase)
+			s.play(phase, chosen)
+		}
+	}
+}
+
+func newStreamSearch(t *testing.T) *streamSearch {
+	m := newWayMatrix(newWaySwarm(t))
+	return &streamSearch{
+		waySwarm: m.waySwarm, seed: chosenSeed(), servers: newServerSockets(t, m.journal), loopback: m.net.lab.Host("loopback"),
+		ways:  m.only(func(l *wayLine) bool { return l.proto == "tcp" && !l.broken && isChosen("OVND_WAYS", l.name) }).lines,
+		lines: make(map[string]*lab.ImpairedLink), findings: make(map[streamFinding]*streamExample),
+	}
+}
+
+func isChosen(variable, name string) bool {
+	return regexp.MustCompile(os.Getenv(variable)).MatchString(name)
+}
+
+// chooseHistories returns a phase's share of the histories. At least it has each kind in both roles.
+func (s *streamSearch) chooseHistories(index int, phase streamPhase, usual int) (chosen []streamHistory) {
+	first := (index + 1) * streamsPerPhase
+	if os.Getenv("OVND_HISTORY") != "" {
+		if number := chosenNumber(s.t, "OVND_HISTORY", 0); number/streamsPerPhase == index+1 {
+			return slices.Repeat([]streamHistory{drawStreamHistory(s.seed, number, phase.deck)}, chosenNumber(s.t, "OVND_HISTORIES", 1))
+		}
+		return nil
+	}
+	kinds := make(map[string]bool)
+	for _, kind := range phase.deck {
+		kinds[kind.name] = true
+	}
+	for i := range max(chosenNumber(s.t, "OVND_HISTORIES", usual)*phase.percent/100, 2*len(kinds)) {
+		if h := drawStreamHistory(s.seed, first+i, phase.deck); isChosen("OVND_PHASES", phase.name) && isChosen("OVND_KINDS", h.kind.name) {
+			chosen = append(chosen, h)
+		}
+	}
+	return chosen
+}
+
+func (s *streamSearch) impair(phase streamPhase) {
+	for i, name := range phase.far {
+		if s.lines[name] == nil {
+			s.lines[name] = s.net.impairLine(name)
+		}
+		s.lines[name].Set(phase.line, s.seed+uint64(i))
+	}
+}
+
+// impairLine puts a link of this process between a machine and the internet. Until then the kernel alone carries its packets.
+func (i *internet) impairLine(name string) *lab.ImpairedLink {
+	line := i.machines[name].line
+	near, far := lab.End{Host: i.core, Name: line + "near"}, lab.End{Host: i.core, Name: line + "far"}
+	link := i.lab.ImpairedVeth(1500, near, far, lab.Impairment{})
+	i.core.Bridge(line+"br", line, far.Name)
+	i.core.AddPorts("br0", near.Name)
+	return link
+}
+
+// play runs each history on a bare connection, and then on each way.
+func (s *streamSearch) play(phase streamPhase, histories []streamHistory) {
+	began := time.Now()
+	s.slowest, s.slowestWay = 0, "none"
+	var all errgroup.Group
+	all.SetLimit(chosenNumber(s.t, "OVND_AT_ONCE", 128))
+	for _, h := range histories {
+		reference := sync.OnceValue(func() string { return s.playBare(phase, h) })
+		for _, way := range s.ways {
+			all.Go(func() error {
+				s.playOn(way, phase, h, reference)
+				return nil
+			})
+		}
+	}
+	_ = all.Wait() // none fails
+	s.connections += len(histories) * len(s.ways)
+	s.t.Logf("%s: %d histories in %v; the slowest reset took %v (%s)", phase.name, len(histories),
+		time.Since(began).Round(100*time.Millisecond), s.slowest.Round(time.Millisecond), s.slowestWay)
+}
+
+// playBare returns the outcome of a history on a connection that only the kernel carries.
+func (s *streamSearch) playBare(phase streamPhase, h streamHistory) string {
+	const way = "a bare connection, so the test is wrong"
+	var conns [2]*net.TCPConn
+	if err := s.loopback.Do(func() (err error) { conns, err = connectLoopback(); return err }); err != nil {
+		s.record(way, phase, h, streamFailure{"no connection", err.Error()})
+		return err.Error()
+	}
+	run := runStream(h, conns, stallLimit)
+	if run.failure.kind != "" {
+		s.record(way, phase, h, run.failure)
+	}
+	return run.outcome()
+}
+
+func connectLoopback() (conns [2]*net.TCPConn, err error) {
+	l, err := net.ListenTCP("tcp4", &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)})
+	if err != nil {
+		return conns, err
+	}
+	defer l.Close()
+	if conns[0], err = net.DialTCP("tcp4", nil, l.Addr().(*net.TCPAddr)); err == nil {
+		conns[1], err = l.AcceptTCP()
+	}
+	return conns, err
+}
+
+func (s *streamSearch) playOn(way *wayLine, phase streamPhase, h streamHistory, reference func() string) {
+	conns, err := s.servers.connect(way)
+	if err != nil {
+		s.record(way.name, phase, h, streamFailure{"no connection", err.Error()})
+		return
+	}
+	switch run := runStream(h, conns, stallLimit); {
+	case run.failure.kind != "":
+		s.record(way.name, phase, h, run.failure)
+	case h.kind.urgent && way.viaGVisor && run.bothWereReset():
+	case run.outcome() != reference():
+		s.record(way.name, phase, h, streamFailure{"the ends differ from the kernel's",
+			fmt.Sprintf("%s; on a bare connection %s; %s", run.outcome(), reference(), run.positions())})
+	case tier.Soaking() && phase.line.Loss == 0 && run.resetTook > resetLimit:
+		s.record(way.name, phase, h, streamFailure{"the reset is late", run.resetTook.String()})
+	default:
+		s.timeReset(way.name+", "+h.kind.name, run.resetTook)
+	}
+}
+
+func (s *streamSearch) timeReset(way string, took time.Duration) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if took > s.slowest {
+		s.slowest, s.slowestWay = took, way
+	}
+}
+
+func (s *streamSearch) record(way string, phase streamPhase, h streamHistory, f streamFailure) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	finding := streamFinding{f.kind, way}
+	if s.findings[finding] == nil {
+		s.findings[finding] = &streamExample{counts: make(map[string]int), text: fmt.Sprintf(
+			"OVND_SEED=%d OVND_HISTORY=%d, in the phase %q (%v): %s\nclient: %v\nserver: %v",
+			s.seed, h.number, phase.name, phase.line, f.detail, h.scripts[0], h.scripts[1])}
+	}
+	s.findings[finding].counts[h.kind.name+" ("+phase.name+")"]++
+}
+
+// report fails the test once for each kind of difference on each way.
+func (s *streamSearch) report() {
+	s.t.Logf("%d connections on %d ways", s.connections, len(s.ways))
+	if s.connections == 0 {
+		s.t.Error("the environment variables choose no connection")
+	}
+	byKind := func(a, b streamFinding) int { return cmp.Or(cmp.Compare(a.what, b.what), cmp.Compare(a.way, b.way)) }
+	for _, finding := range slices.SortedFunc(maps.Keys(s.findings), byKind) {
+		example := s.findings[finding]
+		var counts []string
+		for _, kind := range slices.Sorted(maps.Keys(example.counts)) {
+			counts = append(counts, fmt.Sprintf("%d × %s", example.counts[kind], kind))
+		}
+		s.t.Errorf("%s, on %s: %s\n%s", finding.what, finding.way, strings.Join(counts, "; "), example.text)
+	}
+}
