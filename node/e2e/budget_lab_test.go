@@ -54,10 +54,7 @@ func passSocket(test net.Conn, address string) {
 		return
 	}
 	defer c.Close()
-	raw, _ := c.(*net.TCPConn).SyscallConn()
-	_ = raw.Control(func(fd uintptr) {
-		_, _, _ = test.(*net.UnixConn).WriteMsgUnix([]byte{0}, syscall.UnixRights(int(fd)), nil)
-	})
+	writeSocket(test, c, []byte{0})
 }
 
 // receiveSocket is the other end of passSocket.
@@ -67,13 +64,11 @@ func receiveSocket(path string) (net.Conn, error) {
 		return nil, err
 	}
 	defer task.Close()
-	rights := make([]byte, syscall.CmsgSpace(4))
-	if _, n, _, _, err := task.ReadMsgUnix([]byte{0}, rights); n == 0 {
+	c, _, err := readSocket(task)
+	if err != nil {
 		return nil, fmt.Errorf("the task cannot connect: %w", err)
 	}
-	file := os.NewFile(uintptr(binary.NativeEndian.Uint32(rights[syscall.CmsgLen(0):])), "socket")
-	defer file.Close()
-	return net.FileConn(file)
+	return c, nil
 }
 
 func serveBulk(c net.Conn) {

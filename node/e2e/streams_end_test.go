@@ -24,7 +24,9 @@ const (
 	patternPeriod = 4<<20 - 3
 	maxChunk      = 256 << 10
 	streamRequest = 50
-	urgentValue   = '!'
+	// streamPart fills four packets. With six, stacklink would take the connection for bulk.
+	streamPart  = 5000
+	urgentValue = '!'
 	// fullAfter is how long a write has to block until the buffers count as full. A wrong guess only fills them less.
 	fullAfter = 250 * time.Millisecond
 )
@@ -59,6 +61,8 @@ var streamVerbs = map[string]func(e *streamEnd, n int) error{
 	"send an urgent byte":          (*streamEnd).sendUrgent,
 	"fill":                         (*streamEnd).fill,
 	"ask":                          (*streamEnd).ask,
+	"upload in parts":              (*streamEnd).uploadParts,
+	"confirm parts":                (*streamEnd).confirmParts,
 	"answer":                       (*streamEnd).answer,
 	"read to the end":              (*streamEnd).readToEnd,
 	"await data":                   (*streamEnd).awaitData,
@@ -190,13 +194,24 @@ func (e *streamEnd) fill(int) error {
 	return streamFailure{kind: "the buffers have no limit"}
 }
 
-func (e *streamEnd) ask(n int) error { return inTurns(n, e.send, e.receive) }
+func (e *streamEnd) ask(n int) error {
+	return inTurns(n, e.send, streamRequest, e.receive, streamRequest)
+}
 
-func (e *streamEnd) answer(n int) error { return inTurns(n, e.receive, e.send) }
+func (e *streamEnd) answer(n int) error {
+	return inTurns(n, e.receive, streamRequest, e.send, streamRequest)
+}
 
-func inTurns(requests int, turns ...func(int) error) error {
-	for i := range requests * len(turns) {
-		if err := turns[i%len(turns)](streamRequest); err != nil {
+func (e *streamEnd) uploadParts(n int) error { return inTurns(n, e.send, streamPart, e.receive, 1) }
+
+func (e *streamEnd) confirmParts(n int) error { return inTurns(n, e.receive, streamPart, e.send, 1) }
+
+func inTurns(rounds int, first func(int) error, firstLen int, second func(int) error, secondLen int) error {
+	for range rounds {
+		if err := first(firstLen); err != nil {
+			return err
+		}
+		if err := second(secondLen); err != nil {
 			return err
 		}
 	}

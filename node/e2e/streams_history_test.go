@@ -58,6 +58,9 @@ type streamKind struct {
 	weight int  // its share of a long search; costly kinds are rare
 	resets bool // an end sends a reset
 	urgent bool
+	// race marks more attempts at a race in gVisor. The client is always the end a, and they run only on the ways
+	// on which a near client sends through gVisor to a far task.
+	race bool
 }
 
 var streamKinds = []streamKind{
@@ -78,15 +81,18 @@ var streamKinds = []streamKind{
 	{name: "reset after a half-close, with full buffers", draw: (*streamDraft).resetHalfClosedFull, weight: 1, resets: true},
 }
 
-// pooledKind has a phase of its own, because its requests take seconds on a long line.
-var pooledKind = streamKind{name: "bulk after many requests", draw: (*streamDraft).pooled, weight: 1}
+// pooledKinds have a phase of their own, because their requests take seconds on a long line.
+var pooledKinds = []streamKind{
+	{name: "bulk after many requests", draw: (*streamDraft).pooled, weight: 1},
+	{name: "upload after many requests", draw: (*streamDraft).pooled, weight: 8, race: true},
+}
 
 // streamDeck repeats each kind by its weight. Each kind comes once before any comes twice.
-func streamDeck(wanted func(streamKind) bool) (deck []streamKind) {
+func streamDeck(kinds []streamKind) (deck []streamKind) {
 	for round, size := 0, -1; size < len(deck); round++ {
 		size = len(deck)
-		for _, kind := range streamKinds {
-			if round < kind.weight && wanted(kind) {
+		for _, kind := range kinds {
+			if round < kind.weight {
 				deck = append(deck, kind)
 			}
 		}
@@ -97,7 +103,11 @@ func streamDeck(wanted func(streamKind) bool) (deck []streamKind) {
 // drawStreamHistory returns the history of a number. Each kind of the deck comes twice in a row, with opposite roles.
 func drawStreamHistory(seed uint64, number int, deck []streamKind) streamHistory {
 	h := streamHistory{number: number, kind: deck[number%streamsPerPhase/2%len(deck)]}
-	h.kind.draw(&streamDraft{rand.New(rand.NewPCG(seed, uint64(number))), &h.scripts[number%2], &h.scripts[1-number%2]})
+	a := number % 2
+	if h.kind.race {
+		a = 0
+	}
+	h.kind.draw(&streamDraft{rand.New(rand.NewPCG(seed, uint64(number))), &h.scripts[a], &h.scripts[1-a]})
 	return h
 }
 
@@ -344,10 +354,12 @@ func (d *streamDraft) resetHalfClosedFull() {
 	d.b.then("await the reset")
 }
 
-// pooled is a connection of a pool. Each request opens gVisor's congestion window further, and its send buffer grows
-// to megabytes. On a long line stacklink's sender shrinks that buffer once bulk begins, while a proxy writes to it.
+// pooled is a connection of a pool on a long line. Each packet of its requests opens gVisor's congestion window further.
+// The ACK of the last request finds the send buffer full of bulk, so gVisor enlarges it to megabytes and wakes the proxy.
+// At the next ACK stacklink's sender shrinks the buffer, in about one of four connections while the proxy writes to it.
 func (d *streamDraft) pooled() {
-	d.requests(d.between(700, 900))
-	d.transfer(d.between(2<<20, 3<<20))
+	parts, bulk := d.between(280, 320), d.between(5<<19, 3<<20)
+	d.a.add("upload in parts", parts).add("send", streamRequest).add("pause", d.between(1, 4)).add("send", bulk).add("receive", 1)
+	d.b.add("confirm parts", parts).add("receive", streamRequest).add("send", 1).add("receive", bulk)
 	d.lastAnswer()
 }

@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -21,7 +22,7 @@ import (
 func handOverPath(journal string) string { return journal + ".sock" }
 
 // handOverSocket is the server's part. If it fails, the test misses the socket.
-func handOverSocket(c *net.TCPConn, key []byte) {
+func handOverSocket(c net.Conn, key []byte) {
 	test, err := net.Dial("unix", handOverPath(os.Getenv(journalEnv)))
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "hand over:", err)
@@ -29,8 +30,26 @@ func handOverSocket(c *net.TCPConn, key []byte) {
 	}
 	defer test.Close() // after c: that tells the test that it has the only descriptor
 	defer c.Close()
-	raw, _ := c.SyscallConn()
-	_ = raw.Control(func(fd uintptr) { _, _, _ = test.(*net.UnixConn).WriteMsgUnix(key, unix.UnixRights(int(fd)), nil) })
+	writeSocket(test, c, key)
+}
+
+// writeSocket sends a short message with the socket of c over a Unix socket. Its reader notices a failure.
+func writeSocket(to, c net.Conn, message []byte) {
+	raw, _ := c.(*net.TCPConn).SyscallConn()
+	_ = raw.Control(func(fd uintptr) { _, _, _ = to.(*net.UnixConn).WriteMsgUnix(message, unix.UnixRights(int(fd)), nil) })
+}
+
+// readSocket is the other end of writeSocket.
+func readSocket(from net.Conn) (c net.Conn, message string, err error) {
+	buf, oob := make([]byte, 32), make([]byte, unix.CmsgSpace(4))
+	n, oobLen, _, _, err := from.(*net.UnixConn).ReadMsgUnix(buf, oob)
+	if oobLen == 0 {
+		return nil, "", cmp.Or(err, io.ErrUnexpectedEOF)
+	}
+	file := os.NewFile(uintptr(controlValue(oob[:oobLen], unix.SOL_SOCKET, unix.SCM_RIGHTS)), "socket")
+	defer file.Close()
+	c, err = net.FileConn(file)
+	return c, string(buf[:n]), err
 }
 
 // serverSockets receives the sockets of the servers.
@@ -47,7 +66,8 @@ func newServerSockets(t *testing.T, journal string) *serverSockets {
 	t.Cleanup(func() { l.Close() })
 	s := &serverSockets{}
 	go serve(l, func(c net.Conn) {
-		key, conn, err := takeOverSocket(c.(*net.UnixConn))
+		conn, key, err := readSocket(c)
+		_, _ = io.Copy(io.Discard, c) // until the server has closed its descriptor
 		if err != nil {
 			fmt.Fprintln(os.Stderr, "hand over:", err)
 		} else if arrived, ok := s.waiting.LoadAndDelete(key); ok {
@@ -57,19 +77,6 @@ func newServerSockets(t *testing.T, journal string) *serverSockets {
 		}
 	})
 	return s
-}
-
-func takeOverSocket(c *net.UnixConn) (key string, conn net.Conn, err error) {
-	buf, oob := make([]byte, 32), make([]byte, unix.CmsgSpace(4))
-	n, oobLen, _, _, err := c.ReadMsgUnix(buf, oob)
-	if err != nil || oobLen == 0 {
-		return "", nil, errors.Join(errors.New("no descriptor"), err)
-	}
-	file := os.NewFile(uintptr(controlValue(oob[:oobLen], unix.SOL_SOCKET, unix.SCM_RIGHTS)), "server's socket")
-	defer file.Close()
-	_, _ = io.Copy(io.Discard, c) // until the server has closed its descriptor
-	conn, err = net.FileConn(file)
-	return string(buf[:n]), conn, err
 }
 
 // connect opens a connection on a way, and returns the client's and the server's socket.

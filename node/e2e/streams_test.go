@@ -61,6 +61,7 @@ type streamPhase struct {
 	name    string
 	deck    []streamKind
 	percent int // of the histories
+	least   int // histories: enough for each kind in both roles
 	line    lab.Impairment
 	// far has the machines behind such a line. A phase has at least those of the one before.
 	far []string
@@ -68,44 +69,44 @@ type streamPhase struct {
 
 func streamPhases() []streamPhase {
 	const delay = 3 * time.Millisecond // stacklink takes over from gVisor at a round trip of 5 ms
-	all := streamDeck(func(streamKind) bool { return true })
+	all := streamDeck(streamKinds)
 	// A kernel does not repeat a reset that was lost.
-	orderly := streamDeck(func(k streamKind) bool { return !k.resets && !k.urgent })
+	orderly := slices.DeleteFunc(slices.Clone(all), func(k streamKind) bool { return k.resets || k.urgent })
 	// At first the clients outside stay near, so that their data reaches a node faster than it can leave.
 	nodes := []string{"back", "bare", "laptop", "pod1", "kernel"}
 	everybody := append(slices.Clone(nodes), "outside")
 	return []streamPhase{
-		{"clean", all, 60, lab.Impairment{}, nil},
-		{"delay", all, 16, lab.Impairment{Delay: delay}, nodes},
-		{"pool", []streamKind{pooledKind}, 1, lab.Impairment{Delay: delay}, nodes},
-		{"loss of data", all, 16, lab.Impairment{Delay: delay, Loss: 0.01, Spare: resetFrame}, everybody},
-		{"loss of any packet", orderly, 7, lab.Impairment{Delay: delay, Loss: 0.02}, everybody},
+		{"clean", all, 64, 2 * len(streamKinds), lab.Impairment{}, nil},
+		{"delay", all, 15, 2 * len(streamKinds), lab.Impairment{Delay: delay}, nodes},
+		{"pool", streamDeck(pooledKinds), 1, 18, lab.Impairment{Delay: 2 * delay}, nodes},
+		{"loss of data", all, 14, 2 * len(streamKinds), lab.Impairment{Delay: delay, Loss: 0.01, Spare: resetFrame}, everybody},
+		{"loss of any packet", orderly, 6, 10, lab.Impairment{Delay: delay, Loss: 0.02}, everybody},
 	}
 }
 
 // A streamSearch plays histories on the ways of a swarm.
 type streamSearch struct {
 	*waySwarm
-	seed     uint64
-	ways     []*wayLine
-	servers  *serverSockets
-	loopback *lab.Host // of the bare connections
-	lines    map[string]*lab.ImpairedLink
-
-	mu          sync.Mutex
+	seed        uint64
+	ways        []*wayLine
+	servers     *serverSockets
+	loopback    *lab.Host // of the bare connections
+	lines       map[string]*lab.ImpairedLink
 	connections int
-	slowest     time.Duration // of this phase's resets
-	slowestWay  string
-	findings    map[streamFinding]*streamExample
+
+	mu         sync.Mutex
+	slowest    time.Duration // of this phase's resets
+	slowestWay string
+	findings   map[streamFinding]*streamExample
 }
 
 // A streamFinding is a kind of difference on a way.
 type streamFinding struct{ what, way string }
 
-// A streamExample describes the first connection with a finding, and counts all by their phase and kind.
+// A streamExample describes the first connection with a finding, and has the numbers of all such histories by their kind.
 type streamExample struct {
-	text   string
-	counts map[string]int
+	text    string
+	numbers map[string][]int
 }
 
 func searchStreams(t *testing.T, histories int) {
@@ -136,7 +137,7 @@ func isChosen(variable, name string) bool {
 	return regexp.MustCompile(os.Getenv(variable)).MatchString(name)
 }
 
-// chooseHistories returns a phase's share of the histories. At least it has each kind in both roles.
+// chooseHistories returns a phase's share of the histories.
 func (s *streamSearch) chooseHistories(index int, phase streamPhase, usual int) (chosen []streamHistory) {
 	first := (index + 1) * streamsPerPhase
 	if os.Getenv("OVND_HISTORY") != "" {
@@ -145,11 +146,7 @@ func (s *streamSearch) chooseHistories(index int, phase streamPhase, usual int) 
 		}
 		return nil
 	}
-	kinds := make(map[string]bool)
-	for _, kind := range phase.deck {
-		kinds[kind.name] = true
-	}
-	for i := range max(chosenNumber(s.t, "OVND_HISTORIES", usual)*phase.percent/100, 2*len(kinds)) {
+	for i := range max(chosenNumber(s.t, "OVND_HISTORIES", usual)*phase.percent/100, phase.least) {
 		if h := drawStreamHistory(s.seed, first+i, phase.deck); isChosen("OVND_PHASES", phase.name) && isChosen("OVND_KINDS", h.kind.name) {
 			chosen = append(chosen, h)
 		}
@@ -185,6 +182,10 @@ func (s *streamSearch) play(phase streamPhase, histories []streamHistory) {
 	for _, h := range histories {
 		reference := sync.OnceValue(func() string { return s.playBare(phase, h) })
 		for _, way := range s.ways {
+			if h.kind.race && (!way.viaGVisor || !way.viaFront) {
+				continue
+			}
+			s.connections++
 			all.Go(func() error {
 				s.playOn(way, phase, h, reference)
 				return nil
@@ -192,7 +193,6 @@ func (s *streamSearch) play(phase streamPhase, histories []streamHistory) {
 		}
 	}
 	_ = all.Wait() // none fails
-	s.connections += len(histories) * len(s.ways)
 	s.t.Logf("%s: %d histories in %v; the slowest reset took %v (%s)", phase.name, len(histories),
 		time.Since(began).Round(100*time.Millisecond), s.slowest.Round(time.Millisecond), s.slowestWay)
 }
@@ -257,11 +257,12 @@ func (s *streamSearch) record(way string, phase streamPhase, h streamHistory, f 
 	defer s.mu.Unlock()
 	finding := streamFinding{f.kind, way}
 	if s.findings[finding] == nil {
-		s.findings[finding] = &streamExample{counts: make(map[string]int), text: fmt.Sprintf(
+		s.findings[finding] = &streamExample{numbers: make(map[string][]int), text: fmt.Sprintf(
 			"OVND_SEED=%d OVND_HISTORY=%d, in the phase %q (%v): %s\nclient: %v\nserver: %v",
 			s.seed, h.number, phase.name, phase.line, f.detail, h.scripts[0], h.scripts[1])}
 	}
-	s.findings[finding].counts[h.kind.name+" ("+phase.name+")"]++
+	numbers := s.findings[finding].numbers
+	numbers[h.kind.name] = append(numbers[h.kind.name], h.number)
 }
 
 // report fails the test once for each kind of difference on each way.
@@ -274,9 +275,10 @@ func (s *streamSearch) report() {
 	for _, finding := range slices.SortedFunc(maps.Keys(s.findings), byKind) {
 		example := s.findings[finding]
 		var counts []string
-		for _, kind := range slices.Sorted(maps.Keys(example.counts)) {
-			counts = append(counts, fmt.Sprintf("%d × %s", example.counts[kind], kind))
+		for _, kind := range slices.Sorted(maps.Keys(example.numbers)) {
+			numbers := example.numbers[kind]
+			counts = append(counts, fmt.Sprintf("%d of %q, such as %d", len(numbers), kind, numbers[:min(len(numbers), 3)]))
 		}
-		s.t.Errorf("%s, on %s: %s\n%s", finding.what, finding.way, strings.Join(counts, "; "), example.text)
+		s.t.Errorf("%s, on %s:\n%s\n%s", finding.what, finding.way, strings.Join(counts, "\n"), example.text)
 	}
 }

@@ -127,7 +127,7 @@ func (s *wayServer) listenTCP(addr string) error {
 				return
 			}
 			if key, ok := bytes.CutPrefix(buf[:n], []byte(commandPrefix+"hand over ")); ok {
-				handOverSocket(c.(*net.TCPConn), key)
+				handOverSocket(c, key)
 				return
 			}
 			r.message = buf[:n]
