@@ -26,7 +26,16 @@ func StatusOf(ep tcpip.Endpoint) splice.Status {
 	if AwaitsFINAck(state) {
 		s.Unacked++
 	}
+	s.InFlight = s.Unacked > 0 && hasDataInFlight(Unwrap(ep))
 	return s
+}
+
+// hasDataInFlight reports whether ep has sent data into an open window that is not acknowledged yet. It takes the endpoint's lock.
+func hasDataInFlight(ep *tcp.Endpoint) bool {
+	ep.LockUser()
+	defer ep.UnlockUser()
+	snd := senderStateOf(ep)
+	return snd != nil && snd.SndUna != snd.SndNxt && snd.SndWnd > 0
 }
 
 // HasUnackedData reports whether the peer of a [Budgeted] endpoint has not acknowledged all data. A FIN does not count.

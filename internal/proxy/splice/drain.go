@@ -6,8 +6,9 @@ import "time"
 // peer expects. So after one end has failed, the other is reset once its peer has acknowledged the failed end's data.
 
 const (
-	// stallTime is how long that peer may accept nothing, and drainTime how long it has for truncated data. With
-	// checkInterval, a reset takes less than two seconds, also to a stalled reader behind two proxies.
+	// stallTime is how long that peer may leave the data unread. drainTime is how long it may be silent while data is on
+	// its way, and how long it has for truncated data. With checkInterval, a reset takes less than two seconds, also to
+	// a stalled reader behind two proxies.
 	stallTime = 500 * time.Millisecond
 	drainTime = 1500 * time.Millisecond
 	// No event reports an acknowledgment, so a drain polls, with exponential backoff.
@@ -15,12 +16,13 @@ const (
 	lastDrainPause  = 32 * time.Millisecond
 )
 
-// A drain passes on the last data of a failed end. Its times add up its own pauses: while this process is suspended,
-// the peer has no chance to make progress.
+// A drain passes on the last data of a failed end. A step counts at most as checkInterval: while this process is
+// suspended, the peer has no chance to make progress.
 type drain struct {
 	pair   *Pair
 	failed Side
 
+	last                   time.Time // of the last step
 	pause, waited, stalled time.Duration
 	moved                  int64 // the pair's, at the last step
 	unacked                int   // the other end's, likewise
@@ -39,7 +41,7 @@ func (p *Pair) fail(s Side, change func(*endState)) {
 		p.timer.Stop()
 	}
 	p.drained = make(chan struct{})
-	d := &drain{pair: p, failed: s, pause: firstDrainPause}
+	d := &drain{pair: p, failed: s, last: time.Now(), pause: firstDrainPause}
 	p.timer = time.AfterFunc(d.pause, d.step)
 }
 
@@ -57,14 +59,14 @@ func (p *Pair) resetIfDrained(failed Side) Status {
 // step resets the pair if the drain is over, and otherwise schedules the next step.
 func (d *drain) step() {
 	p := d.pair
-	unacked := p.resetIfDrained(d.failed).Unacked
-	d.waited += d.pause
-	d.stalled += d.pause
-	if moved := p.moved.Load(); moved != d.moved || unacked != d.unacked {
-		d.moved, d.unacked, d.stalled = moved, unacked, 0
+	status, took := p.resetIfDrained(d.failed), min(time.Since(d.last), checkInterval)
+	d.last, d.waited, d.stalled = time.Now(), d.waited+took, d.stalled+took
+	if moved := p.moved.Load(); moved != d.moved || status.Unacked != d.unacked {
+		d.moved, d.unacked, d.stalled = moved, status.Unacked, 0
 	}
+	isStalled := d.stalled >= drainTime || d.stalled >= stallTime && !status.InFlight
 	// Data that has ended with a FIN is complete, and worth any time that it takes to arrive.
-	if d.stalled >= stallTime || d.waited >= drainTime && p.states()[d.failed].truncated {
+	if isStalled || d.waited >= drainTime && p.states()[d.failed].truncated {
 		p.Reset()
 	}
 	d.pause = min(2*d.pause, lastDrainPause)

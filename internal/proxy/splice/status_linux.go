@@ -13,6 +13,10 @@ func socketStatus(fd uintptr) Status {
 		HasFIN: events&(unix.POLLRDHUP|unix.POLLERR) == unix.POLLRDHUP,
 	}
 	s.Unacked, _ = unix.IoctlGetInt(int(fd), unix.SIOCOUTQ) // it fails for Multipath TCP on old kernels, and is 0 then
+	if s.Unacked > 0 {
+		info, err := unix.GetsockoptTCPInfo(int(fd), unix.IPPROTO_TCP, unix.TCP_INFO)
+		s.InFlight = err == nil && info.Unacked > 0
+	}
 	return s
 }
 

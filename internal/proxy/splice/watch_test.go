@@ -103,6 +103,12 @@ func TestLastDataPrecedesReset(t *testing.T) {
 		b.after(t, 50*time.Millisecond, "reset close ")
 		p.Wait()
 	})
+	withPair(t, "it is lost twice", func(t *testing.T, p *Pair, a, b *statusEnd) {
+		b.set(Status{Unacked: 12000, InFlight: true})
+		p.Finish(SideB, syscall.ECONNRESET)
+		b.after(t, 1200*time.Millisecond, "")
+		b.after(t, 500*time.Millisecond, "reset close ")
+	})
 	withPair(t, "B is too slow for truncated data", func(t *testing.T, p *Pair, a, b *statusEnd) {
 		b.set(Status{Unacked: 12000})
 		p.Finish(SideB, syscall.ECONNRESET)
