@@ -72,6 +72,11 @@ type budgeted struct {
 // Unless a write is atomic, gVisor reads from p without its lock, and discards the part for which the send buffer no longer
 // has room then. A [sender] and gVisor's own tuning may shrink the buffer at any time, and a socket cannot be read twice.
 func (e *budgeted) Write(p tcpip.Payloader, opts tcpip.WriteOptions) (int64, tcpip.Error) {
+	if e.send.roundTrip.Load() == 0 {
+		rtt := max(e.send.RoundTrip(), 1)
+		e.send.roundTrip.Store(int64(rtt))
+		e.receive.roundTrip.Store(int64(rtt))
+	}
 	options := e.SocketOptions()
 	now := options.GetSendBufferSize()
 	e.send.follow(now)
@@ -150,6 +155,8 @@ type endpointQueue struct {
 	least   int
 	wanted  atomic.Int64
 	allowed atomic.Int64
+	// roundTrip is the time that gVisor had measured before the first write; 0 until then. Later a [sender] may add rtoMargin.
+	roundTrip atomic.Int64
 }
 
 func (q *endpointQueue) init(ep tcpip.Endpoint, whole budget.Queue, least int) {
@@ -172,6 +179,9 @@ func (q *endpointQueue) Sizes() (least, wanted int) { return q.least, int(q.want
 
 // RoundTrip implements [budget.Queue].
 func (q *endpointQueue) RoundTrip() time.Duration {
+	if rtt := q.roundTrip.Load(); rtt != 0 {
+		return time.Duration(rtt)
+	}
 	var info tcpip.TCPInfoOption
 	_ = q.ep.GetSockOpt(&info) // each TCP endpoint has this option
 	return info.RTT

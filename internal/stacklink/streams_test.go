@@ -225,3 +225,17 @@ func TestOrphansOfSilentPeersEnd(t *testing.T) {
 		})
 	}
 }
+
+// The budget gives more memory to long lines, so it must not see what a sender adds to gVisor's round trips.
+func TestBudgetSeesTrueRoundTrip(t *testing.T) {
+	a, b := farHosts(t, "10.0.0.1", "10.0.0.2")
+	client, server := connect(a, b)
+	inner := a.endpointOf(client)
+	ep, handshake := Budgeted(a.link, inner), infoOf(inner).RTT
+	defer ep.Abort()
+	ep.Write(bytes.NewReader(make([]byte, 20<<10)), tcpip.WriteOptions{})
+	must(io.CopyN(io.Discard, server, 20<<10))
+	if got := ep.(*budgeted).receive.RoundTrip(); got != handshake || got < farRTT {
+		t.Errorf("the round trip is %v, want the handshake's %v", got, handshake)
+	}
+}
