@@ -253,11 +253,11 @@ func pendingError(fd int) error {
 	return err
 }
 
-// awaitData waits for data, and leaves it unread.
-func (e *streamEnd) awaitData(int) error {
+// awaitData waits for n bytes, and leaves them unread.
+func (e *streamEnd) awaitData(n int) error {
 	return e.awaitSocket(func(fd int) (bool, error) {
 		unread, err := unix.IoctlGetInt(fd, unix.SIOCINQ)
-		return unread > 0, errors.Join(err, pendingError(fd))
+		return unread >= n, errors.Join(err, pendingError(fd))
 	})
 }
 

@@ -265,8 +265,9 @@ func (d *streamDraft) answerBeforeReset() {
 // closeUnread is a server that refuses a request without reading it.
 func (d *streamDraft) closeUnread() {
 	d.opening()
-	d.b.add("send", d.between(1, 8<<10))
-	d.a.then("await data")
+	request := d.between(1, 8<<10)
+	d.b.add("send", request)
+	d.a.add("await data", request)
 	if d.oneIn(2) {
 		d.answerBeforeReset()
 	}
@@ -278,7 +279,7 @@ func (d *streamDraft) sendToClosed() {
 	d.opening()
 	d.a.then("close")
 	d.b.then("read to the end").add("send", d.between(1, 1000))
-	// A proxy learns of the close only when it passes data on, and may then wait for more.
+	// Only a write notices the reset that this data provokes.
 	d.b.then("send slowly")
 }
 

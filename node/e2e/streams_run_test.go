@@ -14,6 +14,13 @@ import (
 	"time"
 )
 
+const (
+	// stallLimit only detects hangs. It allows for six retransmission timeouts in a row.
+	stallLimit = 20 * time.Second
+	// lostResetLimit allows for a reset that a full queue drops on its way to a proxy, whose keepalives begin after a minute.
+	lostResetLimit = 100 * time.Second
+)
+
 var streamRoles = [2]string{"client", "server"}
 
 // streamKeepAlive finds a reset that a full queue has dropped, which happens without ovnd too. A proxy that has not
@@ -50,8 +57,9 @@ type streamEnd struct {
 	finished             atomic.Bool  // it has sent a FIN
 }
 
-// runStream plays a history on the client's and the server's socket, and closes them.
-func runStream(h streamHistory, conns [2]*net.TCPConn, stallLimit time.Duration) *streamRun {
+// runStream plays a history on the client's and the server's socket, and closes them. It calls idle each second
+// while it only waits for a reset that is overdue.
+func runStream(h streamHistory, conns [2]*net.TCPConn, idle func()) *streamRun {
 	r := &streamRun{}
 	for i, conn := range conns {
 		raw, _ := conn.SyscallConn()                 // it fails only for nil
@@ -66,7 +74,7 @@ func runStream(h streamHistory, conns [2]*net.TCPConn, stallLimit time.Duration)
 	for _, e := range r.ends {
 		go e.play()
 	}
-	r.watch(stallLimit)
+	r.watch(idle)
 	if at := r.resetAt.Load(); at != nil {
 		r.resetTook = time.Since(*at)
 	}
@@ -79,7 +87,7 @@ func runStream(h streamHistory, conns [2]*net.TCPConn, stallLimit time.Duration)
 func (r *streamRun) beginReset() { r.resetAt.Store(new(time.Now())) }
 
 // watch waits for both ends. It aborts them if they make no progress, or go on for too long after a reset.
-func (r *streamRun) watch(limit time.Duration) {
+func (r *streamRun) watch(idle func()) {
 	tick := time.NewTicker(time.Second)
 	defer tick.Stop()
 	progress, since := int64(0), time.Now()
@@ -89,11 +97,15 @@ func (r *streamRun) watch(limit time.Duration) {
 			waiting = waiting[1:]
 		case <-tick.C:
 			switch now, resetAt := r.ends[0].progress()+r.ends[1].progress(), r.resetAt.Load(); {
-			case resetAt != nil && time.Since(*resetAt) > limit:
+			case resetAt != nil && time.Since(*resetAt) > lostResetLimit:
 				r.fail(streamFailure{"the reset does not arrive", r.positions()})
+			case resetAt != nil:
+				if time.Since(*resetAt) > streamKeepAlive.Idle {
+					idle()
+				}
 			case now != progress:
 				progress, since = now, time.Now()
-			case time.Since(since) > limit:
+			case time.Since(since) > stallLimit:
 				r.fail(streamFailure{"stall", r.positions()})
 			}
 		}

@@ -1,19 +1,14 @@
 package e2e
 
 import (
-	"cmp"
 	"fmt"
-	"maps"
 	"net"
 	"os"
 	"regexp"
 	"slices"
-	"strings"
 	"sync"
 	"testing"
 	"time"
-
-	"golang.org/x/sync/errgroup"
 
 	"github.com/ovnd/ovnd/internal/testutil/tier"
 	"github.com/ovnd/ovnd/lab"
@@ -48,12 +43,12 @@ func TestMoreStreams(t *testing.T) {
 const (
 	// streamsPerPhase is the range of each phase's numbers, so that a history's number tells its phase.
 	streamsPerPhase = 1_000_000
-	// stallLimit only detects hangs. It allows for six retransmission timeouts in a row.
-	stallLimit = 20 * time.Second
 	// resetLimit is the promised two seconds, which a proxy uses up if its reader is idle, and a second for the way.
 	resetLimit = 3 * time.Second
 	// resetFrame is more than the bytes of a frame with a reset, in any encapsulation.
 	resetFrame = 250
+	// lateReset is the only finding of which a few are allowed: on a busy machine, full queues drop resets.
+	lateReset = "the reset is late"
 )
 
 // A streamPhase is a set of histories, and the lines that they run on.
@@ -93,20 +88,12 @@ type streamSearch struct {
 	loopback    *lab.Host // of the bare connections
 	lines       map[string]*lab.ImpairedLink
 	connections int
+	running     sync.WaitGroup // of all phases
 
 	mu         sync.Mutex
-	slowest    time.Duration // of this phase's resets
+	slowest    time.Duration // of the resets that were not late
 	slowestWay string
 	findings   map[streamFinding]*streamExample
-}
-
-// A streamFinding is a kind of difference on a way.
-type streamFinding struct{ what, way string }
-
-// A streamExample describes the first connection with a finding, and has the numbers of all such histories by their kind.
-type streamExample struct {
-	text    string
-	numbers map[string][]int
 }
 
 func searchStreams(t *testing.T, histories int) {
@@ -116,6 +103,7 @@ func searchStreams(t *testing.T, histories int) {
 	s := newStreamSearch(t)
 	t.Logf("the swarm's start: %v", time.Since(began).Round(100*time.Millisecond))
 	defer s.report()
+	defer s.running.Wait()
 	for i, phase := range streamPhases() {
 		if chosen := s.chooseHistories(i, phase, histories); len(chosen) > 0 {
 			s.impair(phase)
@@ -173,12 +161,10 @@ func (i *internet) impairLine(name string) *lab.ImpairedLink {
 	return link
 }
 
-// play runs each history on a bare connection, and then on each way.
+// play runs each history on each way. It does not wait for connections whose reset is overdue.
 func (s *streamSearch) play(phase streamPhase, histories []streamHistory) {
 	began := time.Now()
-	s.slowest, s.slowestWay = 0, "none"
-	var all errgroup.Group
-	all.SetLimit(chosenNumber(s.t, "OVND_AT_ONCE", 128))
+	slots := make(chan struct{}, chosenNumber(s.t, "OVND_AT_ONCE", 128))
 	for _, h := range histories {
 		reference := sync.OnceValue(func() string { return s.playBare(phase, h) })
 		for _, way := range s.ways {
@@ -186,15 +172,18 @@ func (s *streamSearch) play(phase streamPhase, histories []streamHistory) {
 				continue
 			}
 			s.connections++
-			all.Go(func() error {
-				s.playOn(way, phase, h, reference)
-				return nil
+			slots <- struct{}{}
+			release := sync.OnceFunc(func() { <-slots })
+			s.running.Go(func() {
+				defer release()
+				s.playOn(way, phase, h, reference, release)
 			})
 		}
 	}
-	_ = all.Wait() // none fails
-	s.t.Logf("%s: %d histories in %v; the slowest reset took %v (%s)", phase.name, len(histories),
-		time.Since(began).Round(100*time.Millisecond), s.slowest.Round(time.Millisecond), s.slowestWay)
+	for range cap(slots) {
+		slots <- struct{}{}
+	}
+	s.t.Logf("%s: %d histories in %v", phase.name, len(histories), time.Since(began).Round(100*time.Millisecond))
 }
 
 // playBare returns the outcome of a history on a connection that only the kernel carries.
@@ -205,7 +194,7 @@ func (s *streamSearch) playBare(phase streamPhase, h streamHistory) string {
 		s.record(way, phase, h, streamFailure{"no connection", err.Error()})
 		return err.Error()
 	}
-	run := runStream(h, conns, stallLimit)
+	run := runStream(h, conns, func() {})
 	if run.failure.kind != "" {
 		s.record(way, phase, h, run.failure)
 	}
@@ -224,61 +213,22 @@ func connectLoopback() (conns [2]*net.TCPConn, err error) {
 	return conns, err
 }
 
-func (s *streamSearch) playOn(way *wayLine, phase streamPhase, h streamHistory, reference func() string) {
+func (s *streamSearch) playOn(way *wayLine, phase streamPhase, h streamHistory, reference func() string, idle func()) {
 	conns, err := s.servers.connect(way)
 	if err != nil {
 		s.record(way.name, phase, h, streamFailure{"no connection", err.Error()})
 		return
 	}
-	switch run := runStream(h, conns, stallLimit); {
+	switch run := runStream(h, conns, idle); {
 	case run.failure.kind != "":
 		s.record(way.name, phase, h, run.failure)
 	case h.kind.urgent && way.viaGVisor && run.bothWereReset():
 	case run.outcome() != reference():
 		s.record(way.name, phase, h, streamFailure{"the ends differ from the kernel's",
 			fmt.Sprintf("%s; on a bare connection %s; %s", run.outcome(), reference(), run.positions())})
-	case tier.Soaking() && phase.line.Loss == 0 && run.resetTook > resetLimit:
-		s.record(way.name, phase, h, streamFailure{"the reset is late", run.resetTook.String()})
+	case run.resetTook > stallLimit, tier.Soaking() && phase.line.Loss == 0 && run.resetTook > resetLimit:
+		s.record(way.name, phase, h, streamFailure{lateReset, run.resetTook.String()})
 	default:
-		s.timeReset(way.name+", "+h.kind.name, run.resetTook)
-	}
-}
-
-func (s *streamSearch) timeReset(way string, took time.Duration) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if took > s.slowest {
-		s.slowest, s.slowestWay = took, way
-	}
-}
-
-func (s *streamSearch) record(way string, phase streamPhase, h streamHistory, f streamFailure) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	finding := streamFinding{f.kind, way}
-	if s.findings[finding] == nil {
-		s.findings[finding] = &streamExample{numbers: make(map[string][]int), text: fmt.Sprintf(
-			"OVND_SEED=%d OVND_HISTORY=%d, in the phase %q (%v): %s\nclient: %v\nserver: %v",
-			s.seed, h.number, phase.name, phase.line, f.detail, h.scripts[0], h.scripts[1])}
-	}
-	numbers := s.findings[finding].numbers
-	numbers[h.kind.name] = append(numbers[h.kind.name], h.number)
-}
-
-// report fails the test once for each kind of difference on each way.
-func (s *streamSearch) report() {
-	s.t.Logf("%d connections on %d ways", s.connections, len(s.ways))
-	if s.connections == 0 {
-		s.t.Error("the environment variables choose no connection")
-	}
-	byKind := func(a, b streamFinding) int { return cmp.Or(cmp.Compare(a.what, b.what), cmp.Compare(a.way, b.way)) }
-	for _, finding := range slices.SortedFunc(maps.Keys(s.findings), byKind) {
-		example := s.findings[finding]
-		var counts []string
-		for _, kind := range slices.Sorted(maps.Keys(example.numbers)) {
-			numbers := example.numbers[kind]
-			counts = append(counts, fmt.Sprintf("%d of %q, such as %d", len(numbers), kind, numbers[:min(len(numbers), 3)]))
-		}
-		s.t.Errorf("%s, on %s:\n%s\n%s", finding.what, finding.way, strings.Join(counts, "\n"), example.text)
+		s.timeReset(fmt.Sprintf("%s, history %d, %s", way.name, h.number, h.kind.name), run.resetTook)
 	}
 }
