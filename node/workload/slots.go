@@ -18,6 +18,7 @@ import (
 SwarmKit starts a successor without waiting for its predecessor if the node was down, if the leader has changed, if
 the stop takes over a minute, and if the service was removed and created again. Two databases then write to one
 directory. Only the node knows when the old processes have ended, so the node keeps the successor waiting.
+Read-only mounts do not count: a task that only reads its configuration neither waits nor delays another.
 
 A task does not carry its service's update order. But start-first is the only case in which the managers want two
 tasks of a slot to run at once, so that fact permits the overlap. The two may have the same spec: if the old task fails
@@ -100,11 +101,11 @@ func findAddrHolder(networks *directory.Store, spec *cluster.Task) (learning boo
 	return learning, nil
 }
 
-// needsSlot reports whether a service's task has lasting mounts, and has yet to take its slot.
+// needsSlot reports whether a service's task has writable mounts, and has yet to take its slot.
 func (t *Task) needsSlot() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.state == statePreparing && !t.hasSlot && len(lastingMounts(t.spec)) > 0
+	return t.state == statePreparing && !t.hasSlot && len(writableMounts(t.spec)) > 0
 }
 
 // occupiesSlot reports whether a task has processes or is about to, and whether it has begun to stop.
@@ -149,15 +150,15 @@ func (r *Runner) findPredecessor(t *Task) (err error) {
 	return r.remnants.conflict(t.spec) // last, because a task that ends meanwhile becomes a remnant
 }
 
-// slotConflict returns a [model.PredecessorError] if next takes the place of old, and both have lasting mounts. A service
+// slotConflict returns a [model.PredecessorError] if next takes the place of old, and both have writable mounts. A service
 // that was created again under its name may number its slots differently, so there a common mount is enough.
 func slotConflict(old, next *cluster.Task) error {
 	if old.ServiceName != next.ServiceName {
 		return nil
 	}
-	mounts, wanted := lastingMounts(old), lastingMounts(next)
+	mounts, wanted := writableMounts(old), writableMounts(next)
 	common := slices.IndexFunc(mounts, func(m cluster.TaskMount) bool {
-		return !m.ReadOnly && slices.ContainsFunc(wanted, func(w cluster.TaskMount) bool { return w.Source == m.Source })
+		return slices.ContainsFunc(wanted, func(w cluster.TaskMount) bool { return w.Source == m.Source })
 	})
 	sameSlot := old.Slot == next.Slot && len(mounts) > 0
 	if recreated := old.ServiceID != next.ServiceID && common >= 0; !sameSlot && !recreated {
@@ -166,9 +167,10 @@ func slotConflict(old, next *cluster.Task) error {
 	return model.PredecessorError{Task: old.Name, Uses: mounts[max(common, 0)].Source}
 }
 
-// lastingMounts returns a task's named volumes and bind mounts. Anonymous volumes and tmpfs have no source.
-func lastingMounts(spec *cluster.Task) []cluster.TaskMount {
-	return slices.DeleteFunc(slices.Clone(spec.Mounts), func(m cluster.TaskMount) bool { return m.Source == "" })
+// writableMounts returns the named volumes and bind mounts that a task can write to. Anonymous volumes and tmpfs have
+// no source.
+func writableMounts(spec *cluster.Task) []cluster.TaskMount {
+	return slices.DeleteFunc(slices.Clone(spec.Mounts), func(m cluster.TaskMount) bool { return m.Source == "" || m.ReadOnly })
 }
 
 // remnants are the sandboxes that the node has given up while they had processes, as when it changed its address or
@@ -180,7 +182,7 @@ type remnants struct {
 
 // add keeps a sandbox in the list until its processes have ended. spec is nil if the task is unknown.
 func (r *remnants) add(init process, spec *cluster.Task) {
-	if spec != nil && len(lastingMounts(spec)) == 0 || !init.hasChildren() {
+	if spec != nil && len(writableMounts(spec)) == 0 || !init.hasChildren() {
 		return
 	}
 	r.mu.Lock()

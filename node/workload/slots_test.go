@@ -1,6 +1,7 @@
 package workload_test
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"os"
@@ -48,6 +49,7 @@ func TestWhichTasksWait(t *testing.T) {
 		{"the same with its own directory", func(s *cluster.Task) { s.ServiceID, s.Slot, s.Mounts[0].Source = "s2", 3, other }, false},
 		{"other slot", func(s *cluster.Task) { s.Slot = 4 }, false},
 		{"other service", func(s *cluster.Task) { s.ServiceID, s.ServiceName = "s3", "db" }, false},
+		{"read-only mount", func(s *cluster.Task) { s.Mounts[0].ReadOnly = true }, false},
 		{"anonymous volume", func(s *cluster.Task) { s.Mounts[0] = cluster.TaskMount{Type: cluster.MountVolume, Target: "/data"} }, false},
 	} {
 		spec := slotTask(t, n, fmt.Sprint("t", i), dir)
@@ -60,6 +62,20 @@ func TestWhichTasksWait(t *testing.T) {
 		if err := s.RemoveTask(t.Context(), spec.ID); err != nil {
 			t.Fatal(err)
 		}
+	}
+}
+
+// A task that cannot write to its mounts keeps no successor waiting.
+func TestReaderDelaysNobody(t *testing.T) {
+	n := workloadtest.Start(t)
+	s, dir := n.Runner.Services(), t.TempDir()
+	for i, readOnly := range []bool{true, true, false} {
+		spec := slotTask(t, n, fmt.Sprint("t", i), dir)
+		spec.Args, spec.Mounts[0].ReadOnly = []string{"sleep", "1000"}, readOnly
+		if err := errors.Join(s.PrepareTask(t.Context(), spec), s.StartTask(t.Context(), spec.ID)); err != nil {
+			t.Errorf("task %d: %v", i, err)
+		}
+		t.Cleanup(func() { s.RemoveTask(context.Background(), spec.ID) })
 	}
 }
 
