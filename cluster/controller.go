@@ -22,8 +22,7 @@ const (
 	// nodeAddrTimeout limits how long a task waits for this node's own address on the
 	// task's networks, as in dockerd.
 	nodeAddrTimeout = 30 * time.Second
-	// removeTimeout limits the graceful stop of a running task that is removed, for
-	// example because the node stops or leaves its swarm.
+	// removeTimeout limits the graceful stop of a running task when the node stops or leaves its swarm.
 	removeTimeout = 11 * time.Second
 	// killTimeout limits the time for killing a task and removing it.
 	killTimeout = 3 * time.Second
@@ -49,6 +48,9 @@ type taskController struct {
 	beginStop context.CancelFunc
 	ended     atomic.Bool // the task has ended by itself, or before the node restarted
 
+	unhurried context.Context // ends when the node can no longer wait for the task's delay and grace period
+	hurry     context.CancelFunc
+
 	runningSince atomic.Pointer[gogotypes.Timestamp] // nil: the task has not reached the state "running"
 	draining     atomic.Pointer[string]              // its status message once its drain delay has begun
 
@@ -71,6 +73,7 @@ func newTaskController(e *executor, t *swarmapi.Task, task *Task) *taskControlle
 	}
 	tc.ctx, tc.cancel = context.WithCancel(context.Background())
 	tc.stopping, tc.beginStop = context.WithCancel(context.Background())
+	tc.unhurried, tc.hurry = context.WithCancel(context.Background())
 	if t.DesiredState > swarmapi.TaskStateCompleted {
 		tc.beginStop()
 	}
@@ -186,20 +189,51 @@ func (tc *taskController) takeOver(ctx context.Context) error {
 	if !tc.adopt {
 		return nil
 	}
-	task := *tc.task
-	task.Restored = true
-	if err := tc.runner.PrepareTask(ctx, &task); err != nil {
+	if err := tc.prepareRestored(ctx); err != nil {
 		return lostError{err}
 	}
 	tc.adopt, tc.prepared = false, true
 	return nil
 }
 
+// prepareRestored returns nil if the runner has the task from the node's last run.
+func (tc *taskController) prepareRestored(ctx context.Context) error {
+	task := *tc.task
+	task.Restored = true
+	return tc.runner.PrepareTask(ctx, &task)
+}
+
+// tryTakeOver is like takeOver, for a task that need not have a process. It fails only if ctx ends first. The caller
+// must not go on then: the runner may not have restored the task yet, and would report an unknown task as stopped.
+func (tc *taskController) tryTakeOver(ctx context.Context) error {
+	err := tc.takeOver(ctx)
+	if err == nil {
+		return nil
+	}
+	if ctx.Err() != nil {
+		return ctx.Err()
+	}
+	tc.e.c.log.Debug("the task has no process from the node's last run", "task", tc.task.Name, "error", err)
+	tc.adopt = false
+	return nil
+}
+
+// stopSurvivor stops a task that still runs although it counts as ended, so that SwarmKit makes no call for it. The
+// managers record that state for a node that is down, and an agent that has lost its database believes them.
+func (tc *taskController) stopSurvivor() {
+	_ = tc.do(tc.ctx, func(ctx context.Context) error { // it fails for a task without a record, as is usual
+		if err := tc.prepareRestored(ctx); err != nil {
+			return err
+		}
+		return tc.failed(ctx, tc.stop(ctx))
+	})
+}
+
 // Start implements exec.Controller. It prepares the task again if the node restarted
-// after Prepare.
+// after Prepare, or while the task waited for its predecessor.
 func (tc *taskController) Start(ctx context.Context) error {
 	return tc.doUntilStop(ctx, func(ctx context.Context) error {
-		if err := tc.takeOver(ctx); err != nil {
+		if err := tc.tryTakeOver(ctx); err != nil {
 			return err
 		}
 		err := tc.untilAdmitted(ctx, tc.start)
@@ -260,6 +294,9 @@ func (tc *taskController) displaced() bool { return tc.e.c.assignment(tc.task.ID
 // for its successor, and might tell its peers that the slot leaves their cluster.
 func (tc *taskController) stop(ctx context.Context) error {
 	defer tc.e.balancers.release(tc.e.c)
+	if err := tc.tryTakeOver(ctx); err != nil {
+		return err
+	}
 	if err := tc.delayStop(ctx); err != nil {
 		return err
 	}
@@ -328,25 +365,17 @@ func (tc *taskController) Shutdown(ctx context.Context) error {
 		if err := tc.untilAdmitted(ctx, tc.checkRecorded); err != nil {
 			return err
 		}
-		tc.tryTakeOver(ctx)
 		return tc.failed(ctx, tc.stop(ctx))
 	})
-}
-
-// tryTakeOver is like takeOver, for a task that is about to end. A task that cannot be
-// taken over has already ended.
-func (tc *taskController) tryTakeOver(ctx context.Context) {
-	if err := tc.takeOver(ctx); err != nil && ctx.Err() == nil {
-		tc.e.c.log.Debug("the task ended while the node was down", "task", tc.task.Name, "error", err)
-		tc.adopt = false
-	}
 }
 
 // Terminate implements exec.Controller.
 func (tc *taskController) Terminate(ctx context.Context) error {
 	tc.beginStop()
 	return tc.do(ctx, func(ctx context.Context) error {
-		tc.tryTakeOver(ctx)
+		if err := tc.tryTakeOver(ctx); err != nil {
+			return err
+		}
 		return tc.runner.TerminateTask(ctx, tc.task.ID)
 	})
 }
@@ -356,7 +385,7 @@ func (tc *taskController) Terminate(ctx context.Context) error {
 // of ctx, because the agent does not wait when it stops.
 func (tc *taskController) Remove(ctx context.Context) error {
 	tc.cancel()
-	tc.delayRemoval(ctx)
+	tc.stopIfDeleted()
 	defer tc.e.balancers.release(tc.e.c)
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), removeTimeout+2*killTimeout) // a cancelled stop still drains
 	defer cancel()
@@ -371,7 +400,7 @@ func (tc *taskController) Remove(ctx context.Context) error {
 	defer tc.e.c.tasks.forget(tc)
 	stopCtx, cancelStop := context.WithTimeout(ctx, removeTimeout)
 	defer cancelStop()
-	tc.tryTakeOver(stopCtx)
+	_ = tc.tryTakeOver(stopCtx) // if the runner restores the task later, it stops it as an unassigned one
 	id := tc.task.ID
 	if err := tc.runner.ShutdownTask(stopCtx, id); err != nil {
 		tc.e.c.log.Info("killing a task that does not stop", "task", tc.task.Name, "error", err)

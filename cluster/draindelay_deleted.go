@@ -1,12 +1,12 @@
 package cluster
 
 import (
-	"context"
 	"maps"
 	"slices"
 	"sync"
 	"time"
 
+	gogotypes "github.com/gogo/protobuf/types"
 	swarmapi "github.com/moby/swarmkit/v2/api"
 
 	"github.com/ovnd/ovnd/cluster/spec"
@@ -26,11 +26,14 @@ delay without a record, and keeps what it needs to serve:
 
 The allocator counts the task's addresses as free meanwhile. It hands addresses out in turn, so an early reuse is rare. */
 
-// delayRemoval waits for the drain delay of a task that the managers have deleted. A node that stops has waited already.
-func (tc *taskController) delayRemoval(ctx context.Context) {
-	if tc.e.c.isDeleted(tc.task.ID) && !tc.e.c.tasks.isEnding() {
-		_ = tc.delayStop(context.WithoutCancel(ctx)) // it fails only when its context ends
+// stopIfDeleted gives a task that the managers have deleted its drain delay and its whole grace period, unless
+// [Cluster.EndTasks] cuts them short. A new leader also deletes the stopping tasks of removed services.
+func (tc *taskController) stopIfDeleted() {
+	if !tc.e.c.isDeleted(tc.task.ID) || tc.lock(tc.unhurried) != nil {
+		return
 	}
+	defer tc.unlock()
+	_ = tc.stop(tc.unhurried) // Remove tries again, and then kills the task
 }
 
 // A balancerKeeper passes the node's addresses on to [Hooks.NodeConfigured].
@@ -97,7 +100,8 @@ func (r *policyReader) noteDeleted(t *swarmapi.Task) {
 	if r.deleted == nil {
 		r.deleted = make(map[string]deletedTask)
 	}
-	r.deleted[t.ID] = deletedTask{t, time.Now().Add(*s.DrainDelay + removeTimeout)}
+	grace, _ := gogotypes.DurationFromProto(t.Spec.GetContainer().StopGracePeriod) // zero for the default, which is shorter
+	r.deleted[t.ID] = deletedTask{t, time.Now().Add(*s.DrainDelay).Add(max(grace, removeTimeout))}
 }
 
 // nextExpiry returns a channel that fires when a deleted task has surely ended, or nil.

@@ -185,6 +185,9 @@ func (e *executor) Controller(t *swarmapi.Task) (exec.Controller, error) {
 	task.SpecVersion = specVersion(t.SpecVersion)
 	tc := newTaskController(e, t, task)
 	e.c.tasks.add(tc)
+	if tc.ended.Load() {
+		go tc.stopSurvivor()
+	}
 	return tc, nil
 }
 

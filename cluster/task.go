@@ -15,7 +15,8 @@ import (
 // returns the context's error soon, and may be called again.
 //
 // A new task gets PrepareTask, StartTask and WaitTask, in this order. A task that ran
-// before the node restarted gets PrepareTask, with Task.Restored set, and WaitTask. An
+// before the node restarted gets PrepareTask, with Task.Restored set, and WaitTask. If
+// it was starting and the runner does not have it, it begins again as a new task. An
 // error of StartTask, WaitTask or ShutdownTask fails the task, and TerminateTask
 // follows. If PrepareTask or StartTask returns an error that says that the task has to wait, for
 // resources or for its predecessor, the calls begin again with PrepareTask.

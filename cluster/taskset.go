@@ -90,12 +90,6 @@ func (s *taskSet) end() []*taskController {
 	return s.all()
 }
 
-func (s *taskSet) isEnding() bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.ending
-}
-
 func (s *taskSet) all() []*taskController {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -112,14 +106,16 @@ func (c *Cluster) EndTasks(ctx context.Context) {
 	stopped := make([]string, 0, len(tasks))
 	for _, tc := range tasks {
 		stopped = append(stopped, tc.task.ID)
+		tc.hurry()
 		wg.Go(func() {
 			if err := tc.Remove(ctx); err != nil {
 				c.log.Warn("cannot stop a task: it may still be running", "task", tc.task.Name, "error", err)
 			}
 		})
 	}
-	wg.Wait()
+	// Before the wait, so that the next run completes these stops if the node is killed meanwhile.
 	statedir.SaveStoppedTasks(c.cfg.StateDir, stopped)
+	wg.Wait()
 }
 
 // markIfStopped makes the agent report "shutdown" instead of "failed" for a task that this node
