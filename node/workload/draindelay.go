@@ -26,6 +26,16 @@ func (t *Task) delayLocked() time.Duration {
 	return length
 }
 
+// recordedDelayLocked returns the delay for the task's record. While beginDelay waits for the other nodes it counts as
+// begun, or the node's next run would take the task for one that stops without a delay.
+func (t *Task) recordedDelayLocked() drainDelay {
+	delay := t.delay
+	if t.leaving && delay.Began.IsZero() {
+		delay.Began = time.Now()
+	}
+	return delay
+}
+
 // applyDrainDelay records a new length of the delay. nil changes nothing.
 func (t *Task) applyDrainDelay(length *time.Duration) {
 	t.mu.Lock()
@@ -48,7 +58,7 @@ func (t *Task) remainingDelay() (length, left time.Duration) {
 	defer t.mu.Unlock()
 	length = t.delayLocked()
 	switch {
-	case !t.state.wasReady() || t.exitedLocked() || wakeup.Closed(t.unhealthy):
+	case !t.state.wasReady() || t.exitedLocked() || wakeup.Closed(t.unhealthy) || t.sentSignal != 0:
 		return length, 0
 	case !t.delay.Began.IsZero():
 		return length, min(max(length-time.Since(t.delay.Began), 0), length) // the clock may have been set back

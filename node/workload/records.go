@@ -10,6 +10,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/ovnd/ovnd/cluster"
@@ -82,6 +83,8 @@ type taskRecord struct {
 	Paused     bool           `json:",omitempty"` // a user has paused a service's task
 	Clients    *clientSetting `json:",omitempty"` // of a service's task
 	DrainDelay drainDelay     `json:",omitzero"`
+	Stopping   bool           `json:",omitempty"` // a service's task has left its service
+	SentSignal syscall.Signal `json:",omitempty"`
 	Exit       *sandbox.ExitStatus
 }
 
@@ -131,7 +134,8 @@ func (t *Task) recordLocked() *record {
 		Local: t.local, Device: t.ownDevice, Stored: t.owner == ownerContainer,
 	}
 	if t.owner == ownerService {
-		rec.Task.Paused, rec.Task.DrainDelay = t.pause.lasting.Load(), t.delay
+		rec.Task.Paused, rec.Task.DrainDelay = t.pause.lasting.Load(), t.recordedDelayLocked()
+		rec.Task.Stopping, rec.Task.SentSignal = t.state.stopping(), t.sentSignal
 		if setting := t.clients.Load(); setting.SpecVersion != 0 {
 			rec.Task.Clients = setting
 		}
@@ -162,6 +166,7 @@ func (rec *record) task(r *Runner, m *overlay.Membership) *Task {
 	t.noIPv6, t.directRoute = rec.NoIPv6, rec.DirectRoute
 	if saved != nil {
 		t.started, t.local, t.ownDevice, t.delay = saved.Started, saved.Local, saved.Device, saved.DrainDelay
+		t.sentSignal = saved.SentSignal
 		t.pause.lasting.Store(saved.Paused) // DetectPause checks it
 		t.restoreClientsLocked(saved.Clients)
 		for _, p := range saved.HostPorts {

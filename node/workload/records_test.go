@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"reflect"
+	"syscall"
 	"testing"
 	"time"
 
@@ -68,6 +69,8 @@ func TestRecordOfTask(t *testing.T) {
 	for name, edit := range map[string]func(*taskRecord){
 		"starting":    func(*taskRecord) {},
 		"ready":       func(r *taskRecord) { r.Ready, r.Started = true, time.Unix(7, 0) },
+		"abandoned":   func(r *taskRecord) { r.Stopping = true },
+		"signalled":   func(r *taskRecord) { r.Ready, r.Stopping, r.SentSignal = true, true, syscall.SIGQUIT },
 		"ended":       func(r *taskRecord) { r.Exit = &sandbox.ExitStatus{Code: 3} },
 		"container":   func(r *taskRecord) { r.Stored, r.Ready = true, true },
 		"host ports":  func(r *taskRecord) { r.HostPorts = []portRecord{{Port: directory.Port{Target: 53, Published: 32768}}} },

@@ -17,7 +17,7 @@ import (
 )
 
 // claimTimeout is how long after a restart the swarm may take to assign a restored task
-// again. Afterwards the task is removed.
+// again. Afterwards the task is stopped and removed.
 const claimTimeout = time.Minute
 
 var errUnknownTask = cerrdefs.ErrNotFound.WithMessage("the task ended while its node was down")
@@ -59,7 +59,6 @@ func (s Services) PrepareTask(ctx context.Context, spec *cluster.Task) error {
 	t.followLabels()
 	t.publish(events.ActionCreate, nil)
 	s.runner.awaitSlotHosts(ctx, spec)
-	// A task that waits here outlives a restart of the node. One that waits in StartTask counts as lost, and is replaced.
 	return t.checkSlot(ctx)
 }
 
@@ -233,8 +232,8 @@ func (s Services) TaskLogs(ctx context.Context, taskID string, o cluster.LogOpti
 	return s.runner.Logs(ctx, t.id, t.spec.Log, o, t.ended, each)
 }
 
-// adoptServiceTask takes back a task of an earlier run. It removes the task unless the swarm
-// assigns it again: then it was taken away while the node was down.
+// adoptServiceTask takes back a task of an earlier run, and continues its stop if that had begun. It removes the task
+// unless the swarm assigns it again: then it was taken away while the node was down.
 func (r *Runner) adoptServiceTask(t *Task) {
 	r.cfg.Images.Restore(t.id, t.spec)
 	t.markVolumes() // earlier versions did not
@@ -243,6 +242,7 @@ func (r *Runner) adoptServiceTask(t *Task) {
 			return
 		}
 		r.log.Info("removing task: no longer in the swarm", "task", t.Name())
+		t.finishStop()
 		t.warn("remove it", r.Services().RemoveTask(context.Background(), t.spec.ID))
 	})
 	if t.hasEnded() {
@@ -260,4 +260,22 @@ func (r *Runner) adoptServiceTask(t *Task) {
 		t.resumeAfterBackup()
 	}
 	t.reopenPorts()
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.state.stopping() {
+		go t.finishStop()
+	}
+}
+
+// finishStop ends a restored task after the rest of its drain delay and grace period. It does not rely on the swarm,
+// whose agent forgets a deleted task at once, and may not run while the managers are away.
+func (t *Task) finishStop() {
+	if t.hasEnded() {
+		return
+	}
+	s, ctx := t.runner.Services(), context.Background()
+	_ = s.DelayStop(ctx, t.spec.ID, func(time.Duration) {}) // it fails only when its context ends
+	if err := s.ShutdownTask(ctx, t.spec.ID); err != nil {
+		t.warn("stop it", errors.Join(err, s.TerminateTask(ctx, t.spec.ID)))
+	}
 }

@@ -91,8 +91,10 @@ func (t *Task) becomeRestoredLocked(rec *taskRecord) {
 		t.state = stateReady
 	case rec.Exit != nil:
 		t.becomeEndedLocked(*rec.Exit)
-	case !rec.DrainDelay.Began.IsZero():
+	case rec.Stopping && rec.Ready, !rec.DrainDelay.Began.IsZero():
 		t.state = stateDraining
+	case rec.Stopping:
+		t.state = stateAbandoned
 	case rec.Ready:
 		t.state = stateReady
 	default:

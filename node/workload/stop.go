@@ -118,10 +118,14 @@ func (t *Task) drain(caller context.Context) {
 	defer context.AfterFunc(caller, func() { time.AfterFunc(drainGrace, cancel) })()
 	t.mu.Lock()
 	endpoints := make(map[string]string)
-	if t.becomeStoppingLocked() && t.state == stateDraining {
+	begins := t.becomeStoppingLocked()
+	if begins && t.state == stateDraining {
 		for _, in := range t.interfaces.attached() {
 			endpoints[in.NetworkID] = in.EndpointID
 		}
+	}
+	if begins {
+		t.warn("save its record", t.saveLocked())
 	}
 	session, ownNetwork := t.session, !t.bare && !t.box.HostNetwork
 	t.mu.Unlock()
@@ -144,7 +148,7 @@ func (t *Task) terminate(ctx context.Context, sig syscall.Signal, grace time.Dur
 		if grace < 0 {
 			return init.Signal(sig)
 		}
-		return init.Stop(sig, grace)
+		return t.sendStop(init, sig, grace)
 	})
 	if cerrdefs.IsUnavailable(err) && grace >= 0 && t.hasSilentInit() {
 		return t.terminateSilent(ctx, sig, grace)
@@ -166,6 +170,31 @@ func (t *Task) terminate(ctx context.Context, sig syscall.Signal, grace time.Dur
 	}
 	_, err = t.Wait(ctx)
 	return err
+}
+
+// sendStop tells the init to send sig, and SIGKILL after grace. A service's task gets its stop signal only once, because
+// many programs quit at once at the second. The swarm repeats a stop after a restart of the node, and after each change
+// of the task. The init keeps the earliest deadline, so no repetition extends the grace period.
+func (t *Task) sendStop(init *sandbox.Session, sig syscall.Signal, grace time.Duration) error {
+	if t.owner != ownerService || sig == unix.SIGKILL {
+		return init.Stop(sig, grace)
+	}
+	t.leaveMu.Lock()
+	defer t.leaveMu.Unlock()
+	t.mu.Lock()
+	repeated := t.sentSignal == sig
+	t.mu.Unlock()
+	if repeated {
+		return init.Stop(unix.SIGCONT, grace) // which follows each stop signal anyway
+	}
+	if err := init.Stop(sig, grace); err != nil {
+		return err
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.sentSignal = sig // only now: after a crash, a second signal does less harm than none
+	t.warn("save its record", t.saveLocked())
+	return nil
 }
 
 // hasSilentInit reports whether the task's init ran before a restart of the node, and has not

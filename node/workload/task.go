@@ -4,6 +4,7 @@ import (
 	"net/netip"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"github.com/moby/moby/api/types/events"
@@ -81,7 +82,7 @@ type Task struct {
 	ended     chan struct{} // closed by becomeEndedLocked
 	removed   chan struct{} // closed by Remove
 
-	leaveMu sync.Mutex // held by beginDelay, which takes mu
+	leaveMu sync.Mutex // held by beginDelay and sendStop, which take mu
 
 	mu         sync.Mutex
 	state      state
@@ -97,6 +98,7 @@ type Task struct {
 	hasSlot     bool // see takeSlot
 	leaving     bool // beginDelay has been called
 	delay       drainDelay
+	sentSignal  syscall.Signal // the stop signal that a service's task has got; 0: none
 	interfaces  interfaceList
 	strays      []string // devices that a restored init has, but not its record; Replug removes them
 	ports       []hostPort
