@@ -24,9 +24,10 @@ func (s *swarmChanges) deck() []func() change {
 	if tier.Soaking() {
 		deck = append(slices.Repeat(deck, 4), s.lose, s.lose, s.partition, s.partition, s.restart, s.restart, s.remove, s.remove, s.rotate, s.restore,
 			s.pauseManager, s.pauseManager, s.killManager, s.killManager, s.restartManager, s.restartManager, s.invite, s.freezePod, s.killPods,
-			s.outage, s.redeploy, s.updateAndCrash, s.updateAndCrash, s.blackoutLeader, s.blackoutFollower, s.blackoutWorker)
+			s.outage, s.redeploy, s.updateAndCrash, s.updateAndCrash, s.blackoutLeader, s.blackoutFollower, s.blackoutWorker,
+			s.upgradeInStop, s.upgradeLeaderInStop, s.upgradeLeaderInStop, s.restartInStop, s.restartInStop)
 	}
-	return append(deck, s.invite, s.outage)
+	return append(deck, s.invite, s.outage, s.upgradeInStop)
 }
 
 // chosenFaults returns the steps of a deck whose methods match OVND_FAULTS.

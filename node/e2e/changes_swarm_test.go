@@ -21,7 +21,8 @@ import (
 // TestSwarmHeals takes random steps in a swarm of three managers, three workers, a guest and sidecars. One worker is
 // behind NAT, and one runs the newest release. Each step is a fault, during which a service comes, goes or moves. After
 // it, all tables have to agree, everybody has to reach exactly whom the model says, and the pods' pooled connections have
-// to work. No two tasks of a pinned writer may have run at once, or lost a row. The logs have to show each task, and a follower
+// to work. No two tasks of a pinned writer may have run at once, or lost a row. A writer that stops during an upgrade or a
+// restart has to get its drain delay, one stop signal and its grace period. The logs have to show each task, and a follower
 // of them each line once. At the end no node may have kept anything.
 //
 // OVND_SEED chooses other steps, OVND_SWARMS the number of swarms, and OVND_STEPS the steps of each. OVND_FAULTS is a
@@ -29,7 +30,7 @@ import (
 func TestSwarmHeals(t *testing.T) {
 	tier.CI(t)
 	t.Parallel()
-	swarms, steps := 1, 6
+	swarms, steps := 1, 7
 	if tier.Soaking() {
 		swarms, steps = 2, 250 // a swarm needs about one core
 	}

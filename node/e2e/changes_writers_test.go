@@ -9,8 +9,12 @@ import (
 
 // This file has the pinned writers of TestSwarmHeals, and the steps that aim at them.
 
-// writerStopTime is longer than a node needs to start a successor.
-const writerStopTime = 4 * time.Second
+const (
+	// writerStopTime is longer than a node needs to start a successor.
+	writerStopTime = 4 * time.Second
+	// writerDelay is a drain delay in which a test can interrupt a node.
+	writerDelay = 3 * time.Second
+)
 
 // startWriters starts a writer on a manager, a worker and the worker behind NAT. The release would not keep the promise.
 func (s *swarmChanges) startWriters() {
@@ -19,8 +23,12 @@ func (s *swarmChanges) startWriters() {
 	for _, n := range []*node{s.managers[1], s.workers[0], s.workers[2]} {
 		w := newWriter(s.t, "writer-"+n.name, n)
 		s.writers = append(s.writers, w)
-		s.insist(w.createArgs(writerStopTime, pinned)...)
+		s.createWriter(w)
 	}
+}
+
+func (s *swarmChanges) createWriter(w *writer) {
+	s.insist(w.createArgs(writerStopTime, pinned, drainDelayLabel(writerDelay))...)
 }
 
 func (s *swarmChanges) endWriters() {
@@ -71,7 +79,7 @@ func (s *swarmChanges) outage() change {
 func (s *swarmChanges) redeploy() change {
 	w := s.anyWriter()
 	s.insist("service", "rm", w.name)
-	s.insist(w.createArgs(writerStopTime, pinned)...)
+	s.createWriter(w)
 	return change{text: "redeploy " + w.name}
 }
 
@@ -80,4 +88,55 @@ func (s *swarmChanges) updateAndCrash() change {
 	w := s.anyWriter()
 	s.insist("service", "update", "-d", "--force", w.name)
 	return change{text: "update of " + w.name + " and " + s.crash().text}
+}
+
+// upgradeInStop replaces a writer's node as the manual says for a node in the foreground: it kills it, and starts it at
+// once. That falls into the drain delay, and again into the grace period, for which the successor waits.
+func (s *swarmChanges) upgradeInStop() change {
+	w := s.anyWriter()
+	upgrade := func() {
+		w.host.kill()
+		w.host.upAgain()
+	}
+	stop, text := s.stopWriter(w)
+	upgrade()
+	stop.awaitSignal()
+	upgrade()
+	stop.expectEnd()
+	return change{text: "upgrades of " + w.host.name + " in " + text}
+}
+
+// upgradeLeaderInStop is upgradeInStop for the leader, whose successor starts new tasks early and deletes old ones.
+func (s *swarmChanges) upgradeLeaderInStop() change {
+	leader := leaderOf(s.managers)
+	stop, text := s.stopWriter(s.anyWriter())
+	if s.random.IntN(2) == 0 {
+		stop.awaitSignal()
+	}
+	leader.kill()
+	leader.upAgain()
+	stop.awaitSignal()
+	stop.expectEnd()
+	return change{text: "upgrade of the leader " + leader.name + " in " + text}
+}
+
+// restartInStop stops and starts a writer's node in the drain delay or the grace period.
+func (s *swarmChanges) restartInStop() change {
+	w := s.anyWriter()
+	stop, text := s.stopWriter(w)
+	if s.random.IntN(2) == 0 {
+		stop.awaitSignal()
+	}
+	stop.expectEndWithNode(w.host.inBackground("down").expectSuccess)
+	<-w.host.process.Done()
+	w.host.upAgain()
+	return change{text: "restart of " + w.host.name + " in " + text}
+}
+
+// stopWriter replaces a writer's task, and returns when that task drains.
+func (s *swarmChanges) stopWriter(w *writer) (stop *writerStop, text string) {
+	if s.random.IntN(2) == 0 {
+		return w.watchStop(writerDelay).update(s.insist), "an update of " + w.name
+	}
+	return w.watchStop(writerDelay).scaleDownAndUp(s.insist), "a scale-down of " + w.name
 }

@@ -163,7 +163,7 @@ func TestSuccessorWaitsAfterFaults(t *testing.T) {
 	}
 }
 
-// TestSuccessorWaitsAfterRestore: the restored manager does not know the task that runs, and the worker kills it after 11 s.
+// TestSuccessorWaitsAfterRestore: the restored manager does not know the task that runs, so the worker stops it as a deleted one.
 func TestSuccessorWaitsAfterRestore(t *testing.T) {
 	tier.Full(t)
 	t.Parallel()
@@ -173,13 +173,13 @@ func TestSuccessorWaitsAfterRestore(t *testing.T) {
 	m.must("swarm", "backup", file)
 	m.must("service", "update", "--force", s.name)
 	s.waitWriting()
-	defer s.hold()()
-	m.kill()
-	if err := os.RemoveAll(m.stateDir); err != nil {
-		t.Fatal(err)
-	}
-	m.up("--restore", file)
-	s.expectNext()
+	s.expectWait(func() {
+		m.kill()
+		if err := os.RemoveAll(m.stateDir); err != nil {
+			t.Fatal(err)
+		}
+		m.up("--restore", file)
+	})
 }
 
 // TestSuccessorWaitsForUnknownTask: the node has lost its records, so the old task's init kills it after ten seconds.

@@ -16,9 +16,12 @@ const (
 	rowSize   = 32
 )
 
+// rowInterval is the time between two rows.
+const rowInterval = 100 * time.Millisecond
+
 // writerMain behaves like a database. It reads once where its slot's file in /data ends, and adds rows from there, so
-// two writers overwrite each other's rows. Its book is /book/log: a line for its start, and one for each row that it
-// acknowledges. After SIGTERM it goes on for stopTime, and then for as long as /book/hold exists.
+// two writers overwrite each other's rows. Its book is /book/log: a line for its start, its end, each SIGTERM, and
+// each row that it acknowledges. After SIGTERM it goes on for stopTime, and then for as long as /book/hold exists.
 func writerMain(stopTime string) {
 	must := func(err error) {
 		if err != nil {
@@ -51,13 +54,15 @@ func writerMain(stopTime string) {
 		note("ack", row)
 		select {
 		case <-stop:
+			note("signal", row)
 			if stopAt.IsZero() {
 				stopAt = time.Now().Add(slowness)
 			}
-		case <-time.After(100 * time.Millisecond):
+		case <-time.After(rowInterval):
 		}
 		if !stopAt.IsZero() && time.Now().After(stopAt) {
 			if _, err := os.Stat("/book/hold"); err != nil {
+				note("end", row)
 				os.Exit(0)
 			}
 		}
