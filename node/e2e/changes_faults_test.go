@@ -61,13 +61,18 @@ func (s *swarmChanges) during(fault string, absent ...*node) change {
 func (s *swarmChanges) lasting(lasts time.Duration, fault string, absent ...*node) change {
 	text := s.changeService(absent...)
 	time.Sleep(lasts)
-	if slices.Contains(absent, s.web.worker) { // it has the other end of each pooled connection
-		s.web.giveUp(func(pooled) bool { return true })
-	}
+	s.giveUpPoolOf(absent...)
 	for _, n := range absent {
 		fault += " " + n.name
 	}
 	return change{text: fmt.Sprintf("%s for %v: %s", fault, lasts, text)}
+}
+
+// giveUpPoolOf closes the pooled connections if an absent node has their other ends.
+func (s *swarmChanges) giveUpPoolOf(absent ...*node) {
+	if slices.Contains(absent, s.web.worker) {
+		s.web.giveUp(func(pooled) bool { return true })
+	}
 }
 
 // drop makes a machine drop the packets that match, until end is called. The rule is that of arriving packets.

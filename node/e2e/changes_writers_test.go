@@ -103,6 +103,7 @@ func (s *swarmChanges) upgradeInStop() change {
 	stop.awaitSignal()
 	upgrade()
 	stop.expectEnd()
+	s.giveUpPoolOf(w.host)
 	return change{text: "upgrades of " + w.host.name + " in " + text}
 }
 
@@ -130,6 +131,7 @@ func (s *swarmChanges) restartInStop() change {
 	stop.expectEndWithNode(w.host.inBackground("down").expectSuccess)
 	<-w.host.process.Done()
 	w.host.upAgain()
+	s.giveUpPoolOf(w.host)
 	return change{text: "restart of " + w.host.name + " in " + text}
 }
 
