@@ -32,6 +32,10 @@ So a follower that misses a heartbeat sends the leader a request:
 In the last two cases the follower forgets the leader, and asks the others for pre-votes. That cannot depose a leader
 which a majority still hears. Docker's managers and those up to 0.11 grant a pre-vote only after raft's ten ticks.
 
+Silence proves nothing on a congested line: behind a queue of 3 s, one lost segment holds up heartbeats and answers alike
+for 6 s or more. But a queue fills gradually, and delays heartbeats before it drops them. So a leader that was heard
+late keeps raft's time for a while, unless its machine refuses the connection.
+
 A leader that is cut off keeps its office for up to 20 s, so that a short outage of its followers costs no election. But
 it reports that it has no leader about when they replace it, so that its sidecars move. */
 
@@ -41,6 +45,10 @@ const (
 	// deadAfter is the silence after which a leader counts as dead. A pause of 3 s can follow a second without a
 	// heartbeat, and after a cut of 2 s TCP repeats that heartbeat at 4.3 s.
 	deadAfter = 4750 * time.Millisecond
+	// lateAfter is the silence, with an unanswered request, after which a leader that is then heard counts as slow.
+	lateAfter = 1500 * time.Millisecond
+	// slowFor is how long it counts as slow: longer than raft's longest timeout.
+	slowFor = 30 * time.Second
 	// silenceStep is the unit in which a follower counts the silence. A step that has taken longer still counts as one,
 	// since a follower that does not run hears nothing either.
 	silenceStep = 125 * time.Millisecond
@@ -91,6 +99,7 @@ func (s *notedStream) RecvMsg(request any) error {
 func (m *raftMember) keepLeader(ctx context.Context, log *slog.Logger) {
 	overdue := time.NewTimer(overdueAfter)
 	defer overdue.Stop()
+	var slow slowLeader
 	for last := m.node.Status(); ; overdue.Reset(overdueAfter) {
 		select {
 		case <-ctx.Done():
@@ -103,7 +112,7 @@ func (m *raftMember) keepLeader(ctx context.Context, log *slog.Logger) {
 		st := m.node.Status()
 		m.checkMajority(ctx, st)
 		if st.Lead != etcdraft.None && st.Lead != st.ID {
-			if cause := m.whyDead(ctx, st.Lead); cause != "" {
+			if cause := m.whyDead(ctx, st.Lead, &slow); cause != "" {
 				log.Warn("electing another leader", "reason", "the previous leader "+cause)
 				_ = m.node.ForgetLeader(ctx) // it fails only when raft or ctx has ended
 			}
@@ -135,32 +144,51 @@ func (m *raftMember) checkMajority(ctx context.Context, st etcdraft.Status) {
 // isIsolated reports whether this manager leads without a majority. m may be nil.
 func (m *raftMember) isIsolated() bool { return m != nil && m.failedChecks.Load() >= isolatedAfter }
 
-// whyDead returns why an overdue leader counts as dead, or "" as soon as it shows that it lives.
-func (m *raftMember) whyDead(ctx context.Context, leader uint64) string {
+// A slowLeader is the last leader that was heard late.
+type slowLeader struct {
+	id    uint64
+	until time.Time
+}
+
+// whyDead returns why an overdue leader counts as dead, or "" if it does not. It updates slow.
+func (m *raftMember) whyDead(ctx context.Context, leader uint64, slow *slowLeader) string {
+	silence, hasEnded := m.awaitSignOfLife(ctx, leader)
+	switch {
+	case hasEnded:
+		return "has ended"
+	case silence > deadAfter && (slow.id != leader || time.Now().After(slow.until)):
+		return "does not answer"
+	case silence > lateAfter && silence <= deadAfter:
+		*slow = slowLeader{id: leader, until: time.Now().Add(slowFor)}
+	}
+	return ""
+}
+
+// awaitSignOfLife asks an overdue leader until it answers or sends a message, and returns how long it has been silent.
+// It gives up beyond deadAfter, or when the leader's machine refuses the connection.
+func (m *raftMember) awaitSignOfLife(ctx context.Context, leader uint64) (silence time.Duration, hasEnded bool) {
 	asking, cancel := context.WithCancel(ctx)
 	defer cancel()
 	answers := make(chan error, 1)
 	ask := func() { answers <- m.askLeader(asking, leader) }
 	go ask()
-	for range (deadAfter - overdueAfter) / silenceStep {
-		if !backoff.Sleep(ctx, silenceStep) {
-			return ""
+	for silence = overdueAfter + silenceStep; silence <= deadAfter && backoff.Sleep(ctx, silenceStep); silence += silenceStep {
+		if len(m.heard) > 0 { // keepLeader takes the signal
+			return silence, false
 		}
 		select {
-		case <-m.heard:
-			return ""
 		case err := <-answers:
 			if err == nil {
-				return ""
+				return silence, false
 			}
 			if strings.Contains(err.Error(), "connection refused") { // gRPC passes on only the text
-				return "has ended"
+				return silence, true
 			}
 			go ask()
 		default:
 		}
 	}
-	return "does not answer"
+	return silence, false
 }
 
 // askLeader returns nil if a manager answers as the leader. A health check alone would also succeed after that manager

@@ -4,12 +4,14 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"log/slog"
 	"slices"
 	"sync"
 	"testing"
 	"time"
 
 	swarmapi "github.com/moby/swarmkit/v2/api"
+	"github.com/moby/swarmkit/v2/manager/state/raft/transport"
 	etcdraft "go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/quorum"
 	"go.etcd.io/raft/v3/raftpb"
@@ -17,6 +19,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"github.com/ovnd/ovnd/internal/wait/wakeup"
 )
 
 // A fakeRaft is voter 2 of three. Each campaign begins an election, which takes the time of voting.
@@ -49,6 +52,53 @@ func (r *fakeRaft) Campaign(context.Context) error {
 	defer r.mu.Unlock()
 	r.st.Term, r.since = r.st.Term+1, time.Now()
 	return nil
+}
+
+func (r *fakeRaft) ForgetLeader(context.Context) error {
+	r.follow(etcdraft.None)
+	return nil
+}
+
+func (r *fakeRaft) follow(leader uint64) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.st.Lead = leader
+}
+
+// A follower whose requests get no answer replaces a silent leader, unless that leader's heartbeats have been late before.
+func TestSilenceOfLeader(t *testing.T) {
+	const punctual, late, lost = time.Second, 2 * time.Second, 9 * time.Second
+	for name, c := range map[string]struct {
+		gaps       []time.Duration // between the heartbeats of leader 1
+		last       uint64          // the leader that then falls silent
+		isReplaced bool
+	}{
+		"after punctual heartbeats":   {[]time.Duration{punctual, punctual}, 1, true},
+		"after jitter":                {[]time.Duration{1400 * time.Millisecond}, 1, true},
+		"behind a queue that fills":   {[]time.Duration{punctual, late}, 1, false},
+		"behind a lasting queue":      {slices.Repeat([]time.Duration{late, late, lost}, 20), 1, false},
+		"after the queue has drained": {append([]time.Duration{late}, slices.Repeat([]time.Duration{punctual}, 30)...), 1, true},
+		"after a slow predecessor":    {[]time.Duration{late}, 3, true},
+	} {
+		eventually.InVirtualTime(t, func(t *testing.T) {
+			node := newFakeRaft(time.Hour)
+			node.follow(1)
+			m := &raftMember{node: node, peers: new(transport.Transport), heard: make(chan struct{}, 1)}
+			go m.keepLeader(t.Context(), slog.New(slog.DiscardHandler))
+			for _, gap := range c.gaps {
+				time.Sleep(gap + time.Millisecond) // not at the same instant as a step of the follower
+				wakeup.Signal(m.heard)
+			}
+			if node.Status().Lead != 1 {
+				t.Errorf("%s: the leader was replaced before its silence", name)
+			}
+			node.follow(c.last)
+			time.Sleep(lost)
+			if isReplaced := node.Status().Lead != c.last; isReplaced != c.isReplaced {
+				t.Errorf("%s: the leader was replaced: %v", name, isReplaced)
+			}
+		})
+	}
 }
 
 // A campaign cancels the election before it, so slow disks need ever longer pauses.
