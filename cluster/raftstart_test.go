@@ -129,6 +129,21 @@ func TestJoinOutlastsWorkersCertificate(t *testing.T) {
 	leader.awaitManagers(1)
 }
 
+// A promotion that overtakes the node's renewal after a demotion does not wait for SwarmKit's timeouts.
+func TestPromotionRightAfterDemotion(t *testing.T) {
+	tier.CI(t)
+	t.Parallel()
+	leader, second := twoManagers(t)
+	leader.must(request{Op: "role", Target: second.name, Role: swarm.NodeRoleWorker}, nil)
+	leader.must(request{Op: "role", Target: second.name, Role: swarm.NodeRoleManager}, nil)
+	began := time.Now()
+	leader.awaitManagers(2)
+	if took := time.Since(began); took >= roleChangeWait/2 {
+		t.Errorf("the promotion took %v", took)
+	}
+	second.awaitPreVote()
+}
+
 // The leader has added its second manager, and both crash before that one has a log.
 func TestCrashDuringPromotion(t *testing.T) {
 	tier.Full(t) // an election

@@ -332,6 +332,7 @@ func (r *runner) follow(ctx context.Context, node *swarmnode.Node) error {
 	watchCtx, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup
 	wg.Go(func() { r.watch(watchCtx, node) })
+	wg.Go(func() { r.followPromotions(watchCtx, node) })
 	stopErr := make(chan error, 1)
 	wg.Go(func() {
 		select {
