@@ -149,6 +149,50 @@ func testJobsKeepTheirGuests(t *testing.T, program string) {
 	}
 }
 
+// A job's processes find its guest with another HOME, and when they have neither its variables nor its ancestors.
+func TestJobsFindTheirGuests(t *testing.T) {
+	tier.CI(t)
+	t.Parallel()
+	needsOrdinaryUser(t, "root has one default node")
+	n := testUser(t)
+	_, tokens := n.invitations("staging")
+	n.env = append(n.env, "XDG_RUNTIME_DIR="+n.home()+"/runtime")
+	job, other, person := n.job("CI_JOB_ID=1"), n.job("CI_JOB_ID=2"), n.job()
+	const reach = "ovnd status -f '{{.Guest.Networks}}'"
+	n.wantResult(job.shell("mkdir -p -m 700 runtime empty work/sub; cd work; ovnd up --ephemeral --join "+tokens[0]), 0)
+	for name, script := range map[string]string{
+		"another HOME":           "HOME=$PWD/empty " + reach,
+		"another XDG_STATE_HOME": "XDG_STATE_HOME=$PWD/empty " + reach,
+		"as under tox":           "env -u CI_JOB_ID HOME=$PWD/empty " + reach + "; :",
+	} {
+		if r := job.shell(script); !strings.Contains(r.stdout, "[staging]") {
+			t.Errorf("%s: %+v", name, r)
+		}
+	}
+	const detached = "cd work/sub; setsid -w "
+	n.wantResult(person.shell(detached+reach), 0, "staging")
+	n.wantResult(person.shell("setsid -w "+reach), 1)
+	n.wantResult(person.shell(detached+"env OVND_JOB= "+reach), 1)
+	n.wantResult(person.shell(detached+"ovnd down"), 0, "No node is running")
+	n.wantResult(other.shell(detached+"env -u CI_JOB_ID "+reach+" || exit 1"), 1)
+	n.wantResult(other.shell("HOME=$PWD/empty "+reach), 1)
+	n.wantResult(job.shell("HOME=$PWD/empty ovnd down"), 0, "stopped\\.")
+	if left, _ := filepath.Glob(n.home() + "/runtime/*job*"); left != nil || n.jobDirs() != nil {
+		t.Errorf("%q and %q are left", left, n.jobDirs())
+	}
+}
+
+// A job that has stored an image on the shared node keeps that node, and one that has only looked gets its own.
+func TestJobsKeepTheNodeOfTheirImages(t *testing.T) {
+	tier.Full(t)
+	t.Parallel()
+	needsOrdinaryUser(t, "root has one default node")
+	n := testUser(t)
+	load := "ovnd image load -i " + saveImage(t, "team/app:1", runtime.GOARCH)
+	n.wantResult(n.job("CI_JOB_ID=1").shell("ovnd up; "+load+"; ovnd up --ephemeral; ovnd image inspect team/app:1"), 0, "Ignored: --ephemeral")
+	n.wantResult(n.job("CI_JOB_ID=2").shell("ovnd image ls; ovnd up --ephemeral; ovnd down"), 0, "a node of its own")
+}
+
 // Any job may use, replace and stop a lasting guest, but only its own ephemeral one.
 func TestJobsShareLastingGuest(t *testing.T) {
 	tier.Full(t)

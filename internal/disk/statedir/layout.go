@@ -30,7 +30,7 @@ const (
 	ID            Entry = "id"
 	Identity      Entry = "identity.json"
 	Images        Entry = "images"
-	Job           Entry = "ci-job.json" // of 0.11
+	Job           Entry = "ci-job.json" // about the CI job that has started the daemon
 	LocalNetworks Entry = "localnetworks.json"
 	LockFile      Entry = "lock" // locked while a daemon runs
 	Log           Entry = "ovnd.log"

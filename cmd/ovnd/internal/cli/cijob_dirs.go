@@ -17,20 +17,25 @@ import (
 const maxUnused = 24 * time.Hour
 
 // JobDir returns the state directory of this process's job, which need not exist, or "" if the job has no name. It is
-// inside the default directory, which may be the only writable one, or a link to a larger disk.
+// inside the default directory of the job's `up`, which may be the only writable one, or a link to a larger disk.
 func JobDir() string {
 	if _, isChosen := os.LookupEnv(JobEnv); isChosen {
 		return dirOf(os.LookupEnv)
 	}
-	if dir := dirOf(os.LookupEnv); dir != "" || len(JobDirs()) == 0 {
+	if dir := dirOf(os.LookupEnv); dir != "" || len(JobDirs())+len(jobLinks()) == 0 {
 		return dir
 	}
-	return dirOfAncestors()
+	if env := jobOfAncestors(); env != nil {
+		if dir := dirOf(env); exists(dir) {
+			return dir
+		}
+	}
+	return ""
 }
 
-// dirOfAncestors returns the existing directory of the job whose processes have started this one, or "". Tools such as
+// jobOfAncestors returns the environment of the nearest ancestor that names a job or sets [JobEnv], or nil. Tools such as
 // tox and sudo remove the runner's variables. It needs Linux.
-func dirOfAncestors() string {
+func jobOfAncestors() environment {
 	for pid := os.Getppid(); pid > 0; {
 		process, err := procfs.NewProc(pid)
 		if err != nil {
@@ -45,17 +50,13 @@ func dirOfAncestors() string {
 			}
 			return "", false
 		}
-		dir := dirOf(env)
-		if _, err := os.Lstat(dir); err == nil {
-			return dir
-		}
-		if _, isChosen := env(JobEnv); isChosen || dir != "" {
-			break
+		if _, isChosen := env(JobEnv); isChosen || dirOf(env) != "" {
+			return env
 		}
 		stat, _ := process.Stat() // after an error the parent is 0
 		pid = stat.PPID
 	}
-	return ""
+	return nil
 }
 
 func dirOf(env environment) string {
@@ -63,7 +64,16 @@ func dirOf(env environment) string {
 	if name == "" || name == nameless || statedir.Default() == "" {
 		return ""
 	}
-	return filepath.Join(statedir.Default(), fmt.Sprintf("%s%.6x", slotPrefix(slot), sha256.Sum256([]byte(name))))
+	dir := filepath.Join(statedir.Default(), fmt.Sprintf("%s%.6x", slotPrefix(slot), sha256.Sum256([]byte(name))))
+	if linked, _ := os.Readlink(jobLink(dir)); !exists(dir) && statedir.IsJobDir(linked) && statedir.IsOwn(linked) {
+		return linked
+	}
+	return dir
+}
+
+func exists(file string) bool {
+	_, err := os.Lstat(file)
+	return err == nil
 }
 
 func slotPrefix(slot string) string { return fmt.Sprintf("job-%.4x-", sha256.Sum256([]byte(slot))) }
@@ -100,10 +110,15 @@ func IsJobDirUnused(dir string) bool {
 // sharedSuffix ends the name of an empty file in the place of a job's directory.
 const sharedSuffix = ".shared"
 
-// NoteSharedUse records that this job has images or containers on the shared node. It forgets the jobs of earlier days.
-func NoteSharedUse() {
+// NoteSharedUse records that this job has images or containers on the shared node, if the command reaches that node. It
+// forgets the jobs of earlier days.
+func (c *CLI) NoteSharedUse() {
 	dir := JobDir()
-	if dir == "" {
+	if dir == "" || c.HostGiven() {
+		return
+	}
+	paths, err := c.Paths()
+	if _, running := paths.Running(); err != nil || !running || paths.StateDir != statedir.Default() {
 		return
 	}
 	entries, _ := os.ReadDir(filepath.Dir(dir)) // the node runs there
@@ -116,8 +131,5 @@ func NoteSharedUse() {
 	_ = os.WriteFile(dir+sharedSuffix, nil, 0o600) //nolint:forbidigo // it is empty, and commands have to work on a full disk
 }
 
-// HasUsedShared reports whether this job has called [NoteSharedUse].
-func HasUsedShared() bool {
-	_, err := os.Lstat(JobDir() + sharedSuffix)
-	return err == nil
-}
+// HasUsedShared reports whether this job has called [CLI.NoteSharedUse].
+func HasUsedShared() bool { return exists(JobDir() + sharedSuffix) }

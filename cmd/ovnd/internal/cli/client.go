@@ -25,6 +25,12 @@ func (c *CLI) APIHost() (string, error) {
 	if err != nil {
 		return "", err
 	}
+	// A workspace is weak evidence of a job, so it only helps a request that would otherwise fail. `up` and `down` ignore it.
+	if _, running := paths.Running(); !running && c.StateDirOrEnv() == "" {
+		if job, ok := jobOfWorkspace(); ok {
+			return job.APIHost(), nil
+		}
+	}
 	return paths.APIHost(), nil
 }
 

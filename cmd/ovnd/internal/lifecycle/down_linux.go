@@ -40,6 +40,9 @@ running, and removes the state of an ephemeral node.`,
 			if err != nil {
 				return err
 			}
+			if !c.HostGiven() {
+				host = paths.APIHost() // never that of a job in whose workspace this command runs
+			}
 			err = background.StopAt(cmd.Context(), host, c.Err)
 			if errors.Is(err, ovnd.ErrNoNode) && !c.HostGiven() {
 				err = background.StopBySignal(paths)

@@ -91,6 +91,7 @@ func (n storedNode) Remove() (err error) {
 	statedir.RemoveFlowFiles(n.Paths.RuntimeDir)
 	if statedir.IsJobDir(n.Paths.StateDir) {
 		_ = syscall.Rmdir(filepath.Dir(n.Paths.StateDir)) // the default directory, if it has nothing else
+		cli.RemoveStaleJobLinks()
 	}
 	if err != nil || n.entry == "" {
 		return err

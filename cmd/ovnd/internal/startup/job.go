@@ -79,11 +79,13 @@ func RemoveAfterDown(paths statedir.Paths) {
 			_ = background.AppendLog(shared, paths) // `down` has to work on a full disk
 		}
 		_ = statedir.Root.Clear(paths.StateDir, os.RemoveAll) // a later job tries again
+		cli.RemoveStaleJobLinks()
 	}
 }
 
 // runForJob calls up for a job's daemon in this process.
 func (u *Call) runForJob(ctx context.Context, up func(context.Context, *Call) error) error {
+	cli.RegisterJob(u.Paths)
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
 	go func() {

@@ -1,0 +1,110 @@
+package cli
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+
+	"github.com/prometheus/procfs"
+
+	"github.com/ovnd/ovnd/internal/disk/jsonfile"
+	"github.com/ovnd/ovnd/internal/disk/statedir"
+)
+
+// This file leads two kinds of a job's processes to its daemon:
+//
+//   - A test suite with another HOME computes another default directory. It follows a link in XDG_RUNTIME_DIR.
+//   - A detached process may have neither the runner's variables nor the job's ancestors. Its working directory tells.
+
+// jobLinkPrefix precedes the name of a job's directory in the name of its link.
+const jobLinkPrefix = "ovnd-"
+
+// A jobRecord is the content of [statedir.Job].
+type jobRecord struct {
+	Workspace string // the working directory of the job's `up`
+}
+
+// RegisterJob lets all processes of a job find the daemon that this process is about to run. It does nothing unless
+// the state directory is a job's. After an error, only the job's variables and HOME lead there.
+func RegisterJob(paths statedir.Paths) {
+	if !statedir.IsJobDir(paths.StateDir) || paths.Prepare() != nil {
+		return
+	}
+	RemoveStaleJobLinks()
+	_ = os.Symlink(paths.StateDir, jobLink(paths.StateDir))
+	// The user's other programs run in the home directory and above it too.
+	if workspace := resolved("."); workspace != "" && !isWithin(resolved(os.Getenv("HOME")), workspace) {
+		_ = jsonfile.SaveCache(statedir.Job.In(paths.StateDir), jobRecord{Workspace: workspace})
+	}
+}
+
+// RemoveStaleJobLinks removes the links to the directories of jobs that are gone.
+func RemoveStaleJobLinks() {
+	for _, link := range jobLinks() {
+		if _, err := os.Stat(link); os.IsNotExist(err) {
+			_ = os.Remove(link) // the next job tries again
+		}
+	}
+}
+
+// jobLink returns the path of the link to a job's directory, or "" if this user has no runtime directory.
+func jobLink(dir string) string {
+	if parent := os.Getenv("XDG_RUNTIME_DIR"); filepath.IsAbs(parent) && statedir.IsOwn(parent) {
+		return filepath.Join(parent, jobLinkPrefix+filepath.Base(dir))
+	}
+	return ""
+}
+
+// jobLinks returns the links of all jobs of this user.
+func jobLinks() (links []string) {
+	entries, _ := os.ReadDir(os.Getenv("XDG_RUNTIME_DIR")) // none: no job has a link
+	for _, e := range entries {
+		if name, ok := strings.CutPrefix(e.Name(), jobLinkPrefix); ok && statedir.IsJobDir(name) && jobLink(name) != "" {
+			links = append(links, jobLink(name))
+		}
+	}
+	return links
+}
+
+// jobOfWorkspace returns the files of the only running daemon of a job in whose workspace this detached process runs.
+func jobOfWorkspace() (paths statedir.Paths, ok bool) {
+	var found []statedir.Paths
+	for _, job := range JobDirs() {
+		var record jobRecord
+		_ = jsonfile.Read(statedir.Job.In(job.StateDir), &record) // then no directory is within its workspace
+		if _, running := job.Running(); running && isWithin(resolved("."), record.Workspace) {
+			found = append(found, job)
+		}
+	}
+	if len(found) != 1 || !isDetached() {
+		return paths, false
+	}
+	TouchJobDir(found[0].StateDir)
+	return found[0], true
+}
+
+// isDetached reports whether this process has no terminal, and neither it nor an ancestor names a job. It needs Linux.
+func isDetached() bool {
+	if _, isChosen := os.LookupEnv(JobEnv); isChosen || dirOf(os.LookupEnv) != "" || jobOfAncestors() != nil {
+		return false
+	}
+	self, err := procfs.Self()
+	if err != nil {
+		return false
+	}
+	stat, err := self.Stat()
+	return err == nil && stat.TTY == 0
+}
+
+// resolved returns the absolute path of a directory without links, or "".
+func resolved(dir string) string {
+	dir, _ = filepath.Abs(dir) // after an error it is empty
+	dir, _ = filepath.EvalSymlinks(dir)
+	return dir
+}
+
+// isWithin reports whether dir is parent, or below it.
+func isWithin(dir, parent string) bool {
+	rel, err := filepath.Rel(parent, dir)
+	return err == nil && filepath.IsAbs(parent) && filepath.IsLocal(rel)
+}
