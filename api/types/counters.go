@@ -120,7 +120,7 @@ type TaskCounters struct {
 	ServiceID string `json:"ServiceID,omitempty"`
 	Name      string `json:"Name"`
 	Traffic
-	// Connections are its established TCP connections, those of 127.0.0.1 included. A task
+	// Connections are its established TCP connections. One on 127.0.0.1 counts at both ends. A task
 	// without TUN has 0: it shares the machine's.
 	Connections int               `json:"Connections"`
 	Networks    []TaskNetCounters `json:"Networks"` // in the order of its interfaces

@@ -37,6 +37,7 @@ func TestCounters(t *testing.T) {
 	w := newNode(t, hosts[1], "n2", addrs[1]).up(m.joinArgs()...)
 	m.must("network", "create", "--attachable", "web_net")
 	m.must("service", "create", "--detach", "--replicas", "2", "--name", "web", "--network", "web_net", "ovnd/whoami")
+	m.must("service", "create", "--detach", "--name", "edge", "--constraint", "node.role==manager", "-p", "8080:80", "ovnd/whoami")
 	here, there := m.startAgent("--network", "web_net", "--name", "here"), w.startAgent("--network", "web_net", "--name", "there")
 	here.waitFetch("http://web/", 2)
 	here.open(there.addr())
@@ -45,6 +46,7 @@ func TestCounters(t *testing.T) {
 	if text := m.get("http://127.0.0.1:9323/metrics"); !strings.Contains(text, `ovnd_task_connections{service="",task="here"} 1`) {
 		t.Errorf("metrics:\n%s", text)
 	}
+	checkPublishedCounted(m, addrs[:2])
 	eventually.NoError(m.t, "ping shows the way to both tasks", func() error { // on a busy machine an answer may come too late for it
 		ways, err := m.try("ping", "web")
 		for _, want := range []string{"is service web: ", `(?m)^web\.\d\.\S+ .* this node .*(µs|ms) +1450$`, `(?m)^web\.\d\.\S+ .* n2 127\.0\.0\.3 .* 1450$`} {
@@ -61,6 +63,29 @@ func TestCounters(t *testing.T) {
 	i := slices.IndexFunc(far.Tasks, func(t types.TaskCounters) bool { return t.Name == "there" })
 	if i < 0 || far.Tasks[i].Connections != 1 || far.Tasks[i].RxBytes == 0 {
 		t.Errorf("the other end counts %+v", far.Tasks)
+	}
+}
+
+// checkPublishedCounted opens a connection to the published port of each node, and expects each one once at the task of m.
+func checkPublishedCounted(m *node, addrs []string) {
+	for i, addr := range addrs {
+		eventually.NoError(m.t, "an answer via "+addr, func() error { _, err := m.tryGet("http://" + addr + ":8080/"); return err })
+		var c net.Conn
+		if err := m.host.Do(func() (err error) { c, err = net.DialTimeout("tcp", addr+":8080", dialPatience); return err }); err != nil {
+			m.t.Fatal(err)
+		}
+		m.t.Cleanup(func() { c.Close() })
+		fmt.Fprint(c, "GET / HTTP/1.1\r\nHost: edge\r\n\r\n")
+		if _, err := c.Read(make([]byte, 1)); err != nil {
+			m.t.Fatal(err)
+		}
+		eventually.NoError(m.t, "the task counts the connection via "+addr, func() error {
+			tasks := m.counters().Tasks
+			if !slices.ContainsFunc(tasks, func(t types.TaskCounters) bool { return t.Service == "edge" && t.Connections == i+1 }) {
+				return fmt.Errorf("%+v", tasks)
+			}
+			return nil
+		})
 	}
 }
 

@@ -116,10 +116,12 @@ func (l *localSockets) watch(b *bypass, reset func()) (closed func()) {
 	}
 	l.open[b] = reset
 	l.openMu.Unlock()
+	b.host.AddNodeSockets(1)
 	if l.decide(b) == bypassForbidden { // a review may have run while the socket was opened
 		go reset()
 	}
 	return func() {
+		b.host.AddNodeSockets(-1)
 		l.openMu.Lock()
 		defer l.openMu.Unlock()
 		delete(l.open, b)

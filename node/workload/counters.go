@@ -24,7 +24,9 @@ func (r *Runner) Counters(stats dataplane.Stats) []types.TaskCounters {
 			continue
 		}
 		if !t.bare {
-			c.Connections = establishedTCP(t.InitPID())
+			// A connection that bypasses the switch has both ends in the task's namespace. The node's end is
+			// not established while it opens or closes, so the difference can be negative for a moment.
+			c.Connections = max(establishedTCP(t.InitPID())-t.host.NodeSockets(), 0)
 		}
 		list = append(list, c)
 	}
@@ -53,7 +55,7 @@ func (t *Task) counters(ports map[string]*dataplane.PortStats) (c types.TaskCoun
 	return c, t.interfaces.connected()
 }
 
-// establishedTCP returns the number of established TCP connections in a process's
+// establishedTCP returns the number of established TCP sockets in a process's
 // network namespace, or 0 if the process has ended. It does not list them, so the
 // number does not affect its duration.
 func establishedTCP(pid int) int {

@@ -13,9 +13,26 @@ type Host struct {
 	// Warn is called once for each kind of packet that the switch keeps dropping. It must not block, and may be nil.
 	Warn func(*Drops)
 
-	profile atomic.Pointer[Profile]
-	aborts  atomic.Pointer[func(local, remote netip.Addr) bool]
-	drops   [numReasons]Drops
+	profile     atomic.Pointer[Profile]
+	aborts      atomic.Pointer[func(local, remote netip.Addr) bool]
+	drops       [numReasons]Drops
+	nodeSockets atomic.Int64
+}
+
+// AddNodeSockets changes the number of sockets that the node holds in the host's namespace: one for each connection
+// that bypasses the switch.
+func (h *Host) AddNodeSockets(delta int) {
+	if h != nil {
+		h.nodeSockets.Add(int64(delta))
+	}
+}
+
+// NodeSockets returns the sum of the calls of [Host.AddNodeSockets].
+func (h *Host) NodeSockets() int {
+	if h == nil {
+		return 0
+	}
+	return int(h.nodeSockets.Load())
 }
 
 // Abort makes the switch reset the host's TCP connections whose addresses match, each at its next segment. The resets
