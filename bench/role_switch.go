@@ -13,6 +13,7 @@ import (
 	"github.com/ovnd/ovnd/internal/flow/flowlog"
 	"github.com/ovnd/ovnd/internal/flow/lan"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/packet/drops"
 	"github.com/ovnd/ovnd/internal/packet/ip6"
 	"github.com/ovnd/ovnd/netstack"
 )
@@ -80,7 +81,7 @@ type switchRole struct {
 
 func (r *switchRole) run(ctx context.Context, ready func()) error {
 	cfg := dataplane.Config{Underlay: r.spec.Underlay, NoUnderlay: r.spec.Guest != nil, Workers: r.spec.Workers}
-	cfg.RecvBuffer = min(r.buffer, passBuffer) // it adapts to what it gets at its start
+	cfg.RecvBuffer = min(r.buffer, drops.ReceiveBuffer) // it adapts to what it gets at its start
 	snap := r.spec.snapshot()
 	if r.spec.Sealed != nil {
 		sealer, err := newSealer(r.spec.Sealed)

@@ -54,7 +54,7 @@ func (w *worker) moveFlows(from []*udp.Receiver) {
 	s.isSpread, s.dropped = !s.isSpread, s.all[0].Dropped()
 	w.sw.under.Spread(s.isSpread)
 	for _, w.in.recv = range from {
-		for range defaultBuffer / turnBytes {
+		for range 2 * smallBuffer / turnBytes { // the kernel doubles a buffer's size
 			w.readSocket()
 		}
 	}

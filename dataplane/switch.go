@@ -22,6 +22,7 @@ import (
 	"github.com/ovnd/ovnd/internal/flow/firewall"
 	"github.com/ovnd/ovnd/internal/flow/flowfile"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/packet/drops"
 	"github.com/ovnd/ovnd/internal/policy/fault"
 	"github.com/ovnd/ovnd/internal/udp/sendq"
 )
@@ -48,8 +49,9 @@ type Config struct {
 	// entropy of the outer headers. 0 means 4 per worker.
 	SourcePorts int
 	// RecvBuffer and SendBuffer are socket buffer sizes in bytes; the kernel's
-	// limits apply. 0 means 1 MiB and 256 KiB: larger buffers make longer queues,
-	// not more throughput.
+	// limits apply. 0 means 4 MiB and 256 KiB. The receive buffer is for bursts, and
+	// active queue management keeps a standing queue in it short. A larger send
+	// buffer makes a longer queue, not more throughput.
 	RecvBuffer, SendBuffer int
 	// Sessions encrypts packets between nodes on encrypted networks. nil: such
 	// networks are refused.
@@ -73,7 +75,8 @@ type Config struct {
 }
 
 const (
-	defaultBuffer      = 1 << 20
+	// smallBuffer is the size in bytes below which a lone worker's socket gets spare ones.
+	smallBuffer        = 512 << 10
 	defaultSourcePorts = 4
 )
 
@@ -82,7 +85,7 @@ func (c Config) withDefaults() Config {
 		c.Workers = DefaultWorkers()
 	}
 	c.SourcePorts = cmp.Or(c.SourcePorts, defaultSourcePorts*c.Workers)
-	c.RecvBuffer = cmp.Or(c.RecvBuffer, defaultBuffer)
+	c.RecvBuffer = cmp.Or(c.RecvBuffer, drops.ReceiveBuffer)
 	c.SendBuffer = cmp.Or(c.SendBuffer, sendq.SocketBuffer)
 	c.PeerPort = cmp.Or(c.PeerPort, c.Underlay.Port())
 	c.VTEP = cmp.Or(c.VTEP, c.Underlay.Addr())
@@ -194,7 +197,7 @@ func openUnderlay(cfg Config) (*udp.Underlay, error) {
 	}
 	return udp.Listen(udp.Config{
 		Local: cfg.Underlay, Receivers: cfg.Workers, SourcePorts: cfg.SourcePorts,
-		RecvBuffer: cfg.RecvBuffer, SendBuffer: cfg.SendBuffer, SparesBelow: defaultBuffer / 2,
+		RecvBuffer: cfg.RecvBuffer, SendBuffer: cfg.SendBuffer, SparesBelow: smallBuffer,
 	})
 }
 

@@ -8,6 +8,8 @@ import (
 	"net/netip"
 	"os"
 	"slices"
+	"strconv"
+	"strings"
 	"sync"
 	"testing"
 
@@ -18,6 +20,7 @@ import (
 	"github.com/ovnd/ovnd/dataplane/tun"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/packet/drops"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/lab"
 )
@@ -296,4 +299,25 @@ func TestTurnOfQueueIsLimited(t *testing.T) {
 		r.turn()
 		r.expect(want[readSlots])
 	})
+}
+
+// The data port holds a burst of 3 MB while its worker is busy, if net.core.rmem_max follows the remedy for overflows.
+func TestDataPortHoldsBurst(t *testing.T) {
+	limit, _ := os.ReadFile("/proc/sys/net/core/rmem_max")
+	if bytes, _ := strconv.Atoi(strings.TrimSpace(string(limit))); bytes < drops.ReceiveBuffer {
+		t.Skipf("net.core.rmem_max is below %d", drops.ReceiveBuffer)
+	}
+	host := lab.New(t).Host("a")
+	var sw *Switch
+	if err := host.Do(func() (err error) {
+		sw, err = New(Config{Underlay: netip.MustParseAddrPort("127.0.0.1:4789"), Workers: 1})
+		return err
+	}); err != nil {
+		t.Fatal(err)
+	}
+	defer sw.Close()
+	fill(t, host, "127.0.0.1:4789", 15_000, 200)
+	if dropped := sw.Stats().ReceiveOverflow; dropped > 0 {
+		t.Errorf("the socket has dropped %d of 200 datagrams", dropped)
+	}
 }

@@ -11,10 +11,12 @@ import (
 	"strings"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/ovnd/ovnd/internal/packet/drops"
 )
 
-// wantedBuffer is the receive buffer size of a node's underlay sockets, in bytes.
-const wantedBuffer = 1 << 20
+// leastReceiveBuffer is enough for bulk flows, in bytes. Only large bursts need all of [drops.ReceiveBuffer].
+const leastReceiveBuffer = 1 << 20
 
 // leastSendBuffer is enough for sending, because a node queues the packets that do not fit.
 const leastSendBuffer = 208 << 10
@@ -58,27 +60,27 @@ func (h *host) buffers() Finding {
 	}
 	found := fmt.Sprintf("%d KiB to receive, %d KiB to send", receive>>10, send>>10)
 	var remedies []string
-	if receive < wantedBuffer {
-		remedies = append(remedies, "net.core.rmem_max="+strconv.Itoa(wantedBuffer))
+	if receive < leastReceiveBuffer {
+		remedies = append(remedies, "net.core.rmem_max="+strconv.Itoa(drops.ReceiveBuffer))
 	}
 	if send < leastSendBuffer {
-		remedies = append(remedies, "net.core.wmem_max="+strconv.Itoa(wantedBuffer))
+		remedies = append(remedies, "net.core.wmem_max="+strconv.Itoa(drops.ReceiveBuffer))
 	}
 	if remedies == nil {
 		return ok("socket buffers", "%s, enough for a node", found)
 	}
 	return warn("socket buffers", h.sysctls(remedies...),
-		"%s, but a node needs %d KiB: bursts of packets are dropped", found, wantedBuffer>>10)
+		"%s, but a node needs %d KiB: bursts of packets are dropped", found, leastReceiveBuffer>>10)
 }
 
-// bufferSize returns how many bytes a socket gets when it requests wantedBuffer.
+// bufferSize returns how many bytes a socket gets when it requests [drops.ReceiveBuffer].
 func bufferSize(option int) (int, error) {
 	fd, err := unix.Socket(unix.AF_INET, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
 		return 0, fmt.Errorf("UDP socket: %w", err)
 	}
 	defer unix.Close(fd) //nolint:errcheck // nothing was sent
-	if err := unix.SetsockoptInt(fd, unix.SOL_SOCKET, option, wantedBuffer); err != nil {
+	if err := unix.SetsockoptInt(fd, unix.SOL_SOCKET, option, drops.ReceiveBuffer); err != nil {
 		return 0, fmt.Errorf("socket buffer: %w", err)
 	}
 	got, err := unix.GetsockoptInt(fd, unix.SOL_SOCKET, option)

@@ -11,12 +11,8 @@ import (
 	"github.com/ovnd/ovnd/internal/packet/drops"
 )
 
-const (
-	// socketBuffer is the size of the kernel's receive buffer, if its limits allow that.
-	socketBuffer = 2 << 20
-	// readErrorPause keeps a lasting error from using a whole CPU.
-	readErrorPause = time.Millisecond
-)
+// readErrorPause keeps a lasting error from using a whole CPU.
+const readErrorPause = time.Millisecond
 
 // A Socket carries the datagrams of links: a manager's those of all its guests, a guest's those of one
 // link. One goroutine at a time receives.
@@ -38,7 +34,7 @@ type Poller interface {
 // the manager. counters gets the datagrams of no link.
 func NewSocket(conn *net.UDPConn, counters *Counters) (*Socket, error) {
 	s := &Socket{counters: counters, keys: make(map[uint32]*keys)}
-	_ = conn.SetReadBuffer(socketBuffer) // the default works too
+	_ = conn.SetReadBuffer(receiveBuffer) // the default works too
 	_ = conn.SetWriteBuffer(sendBuffer)
 	if err := s.udp.open(conn, s); err != nil {
 		return nil, err

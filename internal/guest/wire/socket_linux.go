@@ -17,7 +17,7 @@ import (
 	"github.com/ovnd/ovnd/internal/udp/sendq"
 )
 
-const sendBuffer = sendq.SocketBuffer
+const receiveBuffer, sendBuffer = drops.ReceiveBuffer, sendq.SocketBuffer
 
 // A udpSocket sends and receives runs of datagrams (UDP_SEGMENT, UDP_GRO), several with one system call.
 // Its descriptor is outside of Go's poller, where each datagram would wake a thread.

@@ -11,7 +11,8 @@ import (
 	"github.com/ovnd/ovnd/internal/udp/sendq"
 )
 
-const sendBuffer = socketBuffer
+// The sizes of the socket's buffers, in bytes. macOS refuses a size above its limit, where Linux reduces it.
+const receiveBuffer, sendBuffer = 2 << 20, 2 << 20
 
 // A udpSocket makes a system call for each datagram.
 type udpSocket struct {

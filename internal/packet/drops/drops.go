@@ -8,6 +8,10 @@ import (
 	"sync/atomic"
 )
 
+// ReceiveBuffer is the SO_RCVBUF in bytes of each UDP socket whose overflows count as drops. The remedy for those drops
+// names this size, because net.core.rmem_max caps it. It is also that limit's default since Linux 6.18.
+const ReceiveBuffer = 4 << 20
+
 // A Reason says why a packet was dropped.
 type Reason uint8
 

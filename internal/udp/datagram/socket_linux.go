@@ -13,17 +13,13 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/ovnd/ovnd/internal/packet/drops"
 	"github.com/ovnd/ovnd/internal/udp/gso"
 	"github.com/ovnd/ovnd/internal/udp/sendq"
 )
 
-const (
-	// receiveBuffer is the size of a socket's buffer in bytes, if net.core.rmem_max allows it. Linux's default holds
-	// three of the largest datagrams, or about a hundred of Ethernet's size.
-	receiveBuffer = 1 << 20
-	// readMessages is the number of runs that one system call receives.
-	readMessages = 32
-)
+// readMessages is the number of runs that one system call receives.
+const readMessages = 32
 
 // A Socket is a UDP or ping socket of the kernel. Its methods are safe for concurrent use.
 type Socket struct {
@@ -56,7 +52,8 @@ func newSocket(f file, is6, isUDP bool) *Socket {
 			_ = unix.SetsockoptInt(fd, unix.IPPROTO_IPV6, unix.IPV6_RECVTCLASS, 1)
 		}
 		if isUDP {
-			_ = unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_RCVBUF, receiveBuffer)
+			// Linux's default holds three of the largest datagrams, or about a hundred of Ethernet's size.
+			_ = unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_RCVBUF, drops.ReceiveBuffer)
 			s.segments = gso.CanSegment(fd)
 			// UDP_GRO stays off, because the kernel would count a dropped run as one datagram.
 		}
