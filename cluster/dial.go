@@ -24,17 +24,18 @@ func dialSwarmPort(ctx context.Context, addr string) (conn net.Conn, err error) 
 	} else {
 		conn, err = liveness.Dial(ctx, addr)
 	}
-	if err == nil {
-		watchConn(conn)
+	if err != nil {
+		return nil, err
 	}
-	return conn, err
+	return watchConn(conn), nil
 }
 
 // watchConn prepares either end of a gRPC connection between nodes. With little unsent data in the kernel, a heartbeat
 // does not wait behind megabytes of a snapshot or of logs.
-func watchConn(conn net.Conn) {
+func watchConn(conn net.Conn) net.Conn {
 	liveness.Watch(conn)
 	sendq.LimitUnsent(conn)
+	return liveness.Adapt(conn)
 }
 
 func dialViaProxy(ctx context.Context, manager string) (conn net.Conn, err error) {

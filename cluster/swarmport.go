@@ -106,7 +106,7 @@ func (p *swarmPort) route(socket *net.TCPConn) {
 		p.protocols[offered[i]](conn)
 		return
 	}
-	watchConn(socket)
+	conn = watchConn(conn)
 	if queue := p.waitServer(); queue == nil || !queue.put(conn) {
 		_ = socket.Close()
 	}

@@ -5,6 +5,7 @@
 //
 //   - A connection is dead when the other machine has acknowledged nothing for [Timeout]. The other kernel
 //     acknowledges also while its process is busy or paused. An idle connection sends nothing for this rule.
+//     On Linux, Adapt gives a connection more time while its line is slow.
 //   - A dial ends after the same time.
 //   - The next dial follows within [MaxPause].
 package liveness
