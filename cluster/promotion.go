@@ -45,11 +45,19 @@ func (r *runner) followPromotions(ctx context.Context, node *swarmnode.Node) {
 		case <-changed:
 		case <-removed:
 			if removed = nil; r.awaitStalledPromotion(ctx, node, last) {
-				r.c.log.Info("this node was promoted during its demotion: restarting the swarm node")
-				r.restart()
+				r.restartAsManager()
 			}
 		}
 	}
+}
+
+func (r *runner) restartAsManager() {
+	r.c.log.Info("this node was promoted during its demotion: restarting the swarm node")
+	// The removed manager may still be stopping. It gives 8 s to this node's own requests, which wait for a leader in vain.
+	if conn := r.snapshot().conn; conn != nil {
+		_ = conn.Close() // SwarmKit may have closed it
+	}
+	r.restart()
 }
 
 // awaitStalledPromotion reports whether a node whose manager raft has removed is promoted, and still starts no manager.
