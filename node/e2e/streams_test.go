@@ -43,8 +43,8 @@ func TestMoreStreams(t *testing.T) {
 const (
 	// streamsPerPhase is the range of each phase's numbers, so that a history's number tells its phase.
 	streamsPerPhase = 1_000_000
-	// resetLimit is the promised two seconds, which a proxy uses up if its reader is idle, and a second for the way.
-	resetLimit = 3 * time.Second
+	// resetLimit is the promise of docs/reference/tcp.md.
+	resetLimit = 2 * time.Second
 	// resetFrame is more than the bytes of a frame with a reset, in any encapsulation.
 	resetFrame = 250
 	// lateReset is the only finding of which a few are allowed: on a busy machine, full queues drop resets.
@@ -224,8 +224,8 @@ func (s *streamSearch) playOn(way *wayLine, phase streamPhase, h streamHistory, 
 		s.record(way.name, phase, h, run.failure)
 	case h.kind.urgent && way.viaGVisor && run.bothWereReset():
 	case run.outcome() != reference():
-		s.record(way.name, phase, h, streamFailure{"the ends differ from the kernel's",
-			fmt.Sprintf("%s; on a bare connection %s; %s", run.outcome(), reference(), run.positions())})
+		detail := fmt.Sprintf("%s; on a bare connection %s; %s", run.outcome(), reference(), run.positions())
+		s.record(way.name, phase, h, streamFailure{"the ends differ from the kernel's", detail})
 	case run.resetTook > stallLimit, tier.Soaking() && phase.line.Loss == 0 && run.resetTook > resetLimit:
 		s.record(way.name, phase, h, streamFailure{lateReset, run.resetTook.String()})
 	default:
