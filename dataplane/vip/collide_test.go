@@ -39,6 +39,19 @@ func TestNATPortIsEphemeral(t *testing.T) {
 	}
 }
 
+// The SYN-ACK was lost, and gVisor answers the repeated SYN with an ACK. From the backend's own address, that
+// would draw a valid reset from the client's kernel, and end the connection that the next SYN-ACK opens.
+func TestACKOfRepeatedSYN(t *testing.T) {
+	p := newPort(t, newRoundRobin("10.10.0.11"))
+	first, _ := p.send(message{from: client4, to: service4, flags: syn, seq: 7})
+	for _, flags := range []uint16{ack, synAck} {
+		if m, v := p.answer(message{from: first.to, to: client4, flags: flags, ack: 8}); v != Translated || m.from != service4 {
+			t.Errorf("flags %#x are delivered from %s: %v, want them from the service", flags, m.from, v)
+		}
+	}
+	p.idle()
+}
+
 // The client already has a direct connection to the backend from the same port,
 // which the table does not know. Packets that do not answer the SYN belong to that
 // connection, and the backend gets another SYN from a different port.

@@ -74,6 +74,10 @@ func (f *flow) synAnswer(p *packet) Verdict {
 			}
 			return Translated
 		}
+	case encap.TCPFlagACK:
+		if ours { // gVisor's answer to a repeated SYN. Without NAT the client would reset the handshake
+			return Translated
+		}
 	case encap.TCPFlagRST | encap.TCPFlagACK:
 		if ours && f.backend != nil && !f.rejected.Load() {
 			f.report(refused)
