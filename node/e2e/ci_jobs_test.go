@@ -176,13 +176,14 @@ func TestJobsFindTheirGuests(t *testing.T) {
 	n.wantResult(person.shell(detached+"ovnd down"), 0, "No node is running")
 	n.wantResult(other.shell(detached+"env -u CI_JOB_ID "+reach+" || exit 1"), 1)
 	n.wantResult(other.shell("HOME=$PWD/empty "+reach), 1)
-	n.wantResult(job.shell("HOME=$PWD/empty ovnd down"), 0, "stopped\\.")
+	n.wantResult(job.shell("HOME=$PWD/empty ovnd down"), 0, "No node is running")
+	n.wantResult(job.shell("ovnd down"), 0, "stopped\\.")
 	if left, _ := filepath.Glob(n.home() + "/runtime/*job*"); left != nil || n.jobDirs() != nil {
 		t.Errorf("%q and %q are left", left, n.jobDirs())
 	}
 }
 
-// A job that has stored an image on the shared node keeps that node, and one that has only looked gets its own.
+// A job that has started the shared node keeps that node, and one that only uses it gets its own.
 func TestJobsKeepTheNodeOfTheirImages(t *testing.T) {
 	tier.Full(t)
 	t.Parallel()
@@ -190,7 +191,7 @@ func TestJobsKeepTheNodeOfTheirImages(t *testing.T) {
 	n := testUser(t)
 	load := "ovnd image load -i " + saveImage(t, "team/app:1", runtime.GOARCH)
 	n.wantResult(n.job("CI_JOB_ID=1").shell("ovnd up; "+load+"; ovnd up --ephemeral; ovnd image inspect team/app:1"), 0, "Ignored: --ephemeral")
-	n.wantResult(n.job("CI_JOB_ID=2").shell("ovnd image ls; ovnd up --ephemeral; ovnd down"), 0, "a node of its own")
+	n.wantResult(n.job("CI_JOB_ID=2").shell("ovnd image tag team/app:1 team/app:2; ovnd up --ephemeral; ovnd down"), 0, "a node of its own")
 }
 
 // Any job may use, replace and stop a lasting guest, but only its own ephemeral one.

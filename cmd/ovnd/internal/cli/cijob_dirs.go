@@ -17,23 +17,27 @@ import (
 const maxUnused = 24 * time.Hour
 
 // JobDir returns the state directory of this process's job, which need not exist, or "" if the job has no name. It is
-// inside the default directory of the job's `up`, which may be the only writable one, or a link to a larger disk.
+// inside the default directory, which may be the only writable one, or a link to a larger disk.
 func JobDir() string {
 	if _, isChosen := os.LookupEnv(JobEnv); isChosen {
 		return dirOf(os.LookupEnv)
 	}
-	if dir := dirOf(os.LookupEnv); dir != "" || len(JobDirs())+len(jobLinks()) == 0 {
+	if dir := dirOf(os.LookupEnv); dir != "" || len(JobDirs()) == 0 {
 		return dir
 	}
-	if env := jobOfAncestors(); env != nil {
-		if dir := dirOf(env); exists(dir) {
-			return dir
-		}
+	if env := jobOfAncestors(); env != nil && exists(dirOf(env)) {
+		return dirOf(env)
 	}
 	return ""
 }
 
-// jobOfAncestors returns the environment of the nearest ancestor that names a job or sets [JobEnv], or nil. Tools such as
+// namesJob reports whether an environment names a job, or says that there is none.
+func namesJob(env environment) bool {
+	_, isChosen := env(JobEnv)
+	return isChosen || dirOf(env) != ""
+}
+
+// jobOfAncestors returns the environment of the nearest ancestor for which [namesJob] holds, or nil. Tools such as
 // tox and sudo remove the runner's variables. It needs Linux.
 func jobOfAncestors() environment {
 	for pid := os.Getppid(); pid > 0; {
@@ -50,7 +54,7 @@ func jobOfAncestors() environment {
 			}
 			return "", false
 		}
-		if _, isChosen := env(JobEnv); isChosen || dirOf(env) != "" {
+		if namesJob(env) {
 			return env
 		}
 		stat, _ := process.Stat() // after an error the parent is 0
@@ -59,21 +63,17 @@ func jobOfAncestors() environment {
 	return nil
 }
 
+func exists(file string) bool {
+	_, err := os.Lstat(file)
+	return err == nil
+}
+
 func dirOf(env environment) string {
 	name, slot := jobOf(env)
 	if name == "" || name == nameless || statedir.Default() == "" {
 		return ""
 	}
-	dir := filepath.Join(statedir.Default(), fmt.Sprintf("%s%.6x", slotPrefix(slot), sha256.Sum256([]byte(name))))
-	if linked, _ := os.Readlink(jobLink(dir)); !exists(dir) && statedir.IsJobDir(linked) && statedir.IsOwn(linked) {
-		return linked
-	}
-	return dir
-}
-
-func exists(file string) bool {
-	_, err := os.Lstat(file)
-	return err == nil
+	return filepath.Join(statedir.Default(), fmt.Sprintf("%s%.6x", slotPrefix(slot), sha256.Sum256([]byte(name))))
 }
 
 func slotPrefix(slot string) string { return fmt.Sprintf("job-%.4x-", sha256.Sum256([]byte(slot))) }
@@ -110,15 +110,10 @@ func IsJobDirUnused(dir string) bool {
 // sharedSuffix ends the name of an empty file in the place of a job's directory.
 const sharedSuffix = ".shared"
 
-// NoteSharedUse records that this job has images or containers on the shared node, if the command reaches that node. It
-// forgets the jobs of earlier days.
-func (c *CLI) NoteSharedUse() {
+// NoteSharedUse records that this job has started the shared node, or has images or containers there. It forgets the jobs of earlier days.
+func NoteSharedUse() {
 	dir := JobDir()
-	if dir == "" || c.HostGiven() {
-		return
-	}
-	paths, err := c.Paths()
-	if _, running := paths.Running(); err != nil || !running || paths.StateDir != statedir.Default() {
+	if dir == "" {
 		return
 	}
 	entries, _ := os.ReadDir(filepath.Dir(dir)) // the node runs there
@@ -131,5 +126,5 @@ func (c *CLI) NoteSharedUse() {
 	_ = os.WriteFile(dir+sharedSuffix, nil, 0o600) //nolint:forbidigo // it is empty, and commands have to work on a full disk
 }
 
-// HasUsedShared reports whether this job has called [CLI.NoteSharedUse].
+// HasUsedShared reports whether this job has called [NoteSharedUse].
 func HasUsedShared() bool { return exists(JobDir() + sharedSuffix) }

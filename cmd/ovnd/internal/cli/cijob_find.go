@@ -15,6 +15,8 @@ import (
 //
 //   - A test suite with another HOME computes another default directory. It follows a link in XDG_RUNTIME_DIR.
 //   - A detached process may have neither the runner's variables nor the job's ancestors. Its working directory tells.
+//
+// Both only help a request that would otherwise fail. `up` and `down` ignore them, because such a suite may run a node of its own.
 
 // jobLinkPrefix precedes the name of a job's directory in the name of its link.
 const jobLinkPrefix = "ovnd-"
@@ -66,6 +68,28 @@ func jobLinks() (links []string) {
 	return links
 }
 
+// findJob returns the files of the running daemon of this process's job, by its link or by its workspace.
+func findJob() (paths statedir.Paths, ok bool) {
+	if len(jobLinks())+len(JobDirs()) == 0 {
+		return paths, false
+	}
+	env := environment(os.LookupEnv)
+	if !namesJob(env) {
+		env = jobOfAncestors()
+	}
+	if env == nil {
+		return jobOfWorkspace()
+	}
+	dir, _ := os.Readlink(jobLink(dirOf(env))) // after an error it is no job's directory
+	if !statedir.IsJobDir(dir) || !statedir.IsOwn(dir) {
+		return paths, false
+	}
+	paths, _ = statedir.Resolve(dir) // after an error nothing runs there
+	paths = paths.OrRunningFallback()
+	_, ok = paths.Running()
+	return paths, ok
+}
+
 // jobOfWorkspace returns the files of the only running daemon of a job in whose workspace this detached process runs.
 func jobOfWorkspace() (paths statedir.Paths, ok bool) {
 	var found []statedir.Paths
@@ -79,15 +103,11 @@ func jobOfWorkspace() (paths statedir.Paths, ok bool) {
 	if len(found) != 1 || !isDetached() {
 		return paths, false
 	}
-	TouchJobDir(found[0].StateDir)
 	return found[0], true
 }
 
-// isDetached reports whether this process has no terminal, and neither it nor an ancestor names a job. It needs Linux.
+// isDetached reports whether this process has no terminal. It needs Linux.
 func isDetached() bool {
-	if _, isChosen := os.LookupEnv(JobEnv); isChosen || dirOf(os.LookupEnv) != "" || jobOfAncestors() != nil {
-		return false
-	}
 	self, err := procfs.Self()
 	if err != nil {
 		return false

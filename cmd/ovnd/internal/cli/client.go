@@ -25,9 +25,9 @@ func (c *CLI) APIHost() (string, error) {
 	if err != nil {
 		return "", err
 	}
-	// A workspace is weak evidence of a job, so it only helps a request that would otherwise fail. `up` and `down` ignore it.
 	if _, running := paths.Running(); !running && c.StateDirOrEnv() == "" {
-		if job, ok := jobOfWorkspace(); ok {
+		if job, ok := findJob(); ok {
+			TouchJobDir(job.StateDir)
 			return job.APIHost(), nil
 		}
 	}

@@ -41,7 +41,7 @@ running, and removes the state of an ephemeral node.`,
 				return err
 			}
 			if !c.HostGiven() {
-				host = paths.APIHost() // never that of a job in whose workspace this command runs
+				host = paths.APIHost() // never that of a job with another state directory
 			}
 			err = background.StopAt(cmd.Context(), host, c.Err)
 			if errors.Is(err, ovnd.ErrNoNode) && !c.HostGiven() {

@@ -40,8 +40,10 @@ func Client(ctx context.Context, c *cli.CLI) (*dockerclient.Client, error) {
 		if err := needNode(ctx, c); err != nil {
 			return nil, err
 		}
+		if paths, err := c.Paths(); err == nil && paths.StateDir == statedir.Default() {
+			cli.NoteSharedUse()
+		}
 	}
-	c.NoteSharedUse()
 	return dockerapi.Client(c)
 }
 
