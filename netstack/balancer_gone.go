@@ -4,6 +4,7 @@ import (
 	"net/netip"
 	"time"
 
+	"github.com/ovnd/ovnd/internal/proxy/splice"
 	"github.com/ovnd/ovnd/internal/stacklink"
 )
 
@@ -45,7 +46,7 @@ func (b *Balancer) resetUnreachableClients(now time.Time) {
 		}
 		return now.Sub(c.clientSeen) >= b.cfg.GoneGrace
 	}, func(c *backendConn) {
-		if stacklink.HasUnackedData(c.front) {
+		if stacklink.HasUnackedData(c.front) && !c.owner.(carrier).HasLastData(splice.SideA) {
 			c.reset()
 		}
 	})

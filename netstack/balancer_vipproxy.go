@@ -118,6 +118,7 @@ func (c *vipConn) established(ok bool) {
 type carrier interface {
 	carry(pool *pool, done func())
 	reset()
+	HasLastData(from splice.Side) bool
 }
 
 // proxy begins to copy, and keeps the connection in the balancer's table until it has ended.

@@ -233,7 +233,7 @@ func (e *Egress) probe() {
 // that data with a reset, but it has gone with the task.
 func (e *Egress) resetUnreachableClients() {
 	e.conns.each(func(c *egressConn) bool { return e.cfg.Guards.HasLeft(&c.pass) }, func(c *egressConn) {
-		if stacklink.HasUnackedData(c.ep) {
+		if stacklink.HasUnackedData(c.ep) && !c.HasLastData(splice.SideA) {
 			c.reset()
 		}
 	})

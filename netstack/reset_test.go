@@ -13,6 +13,7 @@ import (
 
 	"github.com/ovnd/ovnd/internal/flow/flowlog"
 	"github.com/ovnd/ovnd/internal/policy/allowlist"
+	"github.com/ovnd/ovnd/internal/stacklink"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
@@ -134,4 +135,34 @@ func TestDownloadOfEndedTaskIsReset(t *testing.T) {
 	must(io.CopyN(io.Discard, c, 4<<20))
 	remove()
 	eventually.Within(testTimeout).True(t, "the server's write fails", func() bool { return len(ended) > 0 })
+}
+
+// The server writes to a task that has ended, and only then reads its upload.
+func TestUploadOfEndedTaskArrives(t *testing.T) {
+	table := new(allowlist.Table)
+	remove := table.Add(netip.MustParseAddr("172.18.0.2"), allowlist.NewGuard(allowlist.Config{Owner: new(flowlog.Owner)}), nil)
+	o := newOutlet(t, EgressConfig{HostLoopback: true, Guards: table})
+	accepted := make(chan *net.TCPConn, 1)
+	c := must(o.dial(serve(t, func(c *net.TCPConn) { accepted <- c; <-t.Context().Done() })))
+	server := <-accepted
+	defer server.Close()
+	var conn *egressConn
+	await := func(what string, is func() bool) { eventually.Within(testTimeout).True(t, what, is) }
+	await("the connection", func() bool {
+		o.conns.each(func(*egressConn) bool { return true }, func(c *egressConn) { conn = c })
+		return conn != nil
+	})
+	_ = server.SetReadBuffer(16 << 10)
+	const size = 100 << 10
+	must(c.Write(make([]byte, size)))
+	_ = c.Close()
+	await("the task's FIN", func() bool { return stacklink.StatusOf(conn.ep).HasFIN })
+	o.sandbox.DisableNIC(stacklink.NIC)
+	remove()
+	must(server.Write([]byte("go on")))
+	await("the server's message", func() bool { return stacklink.HasUnackedData(conn.ep) })
+	o.resetUnreachableClients()
+	if n, err := io.Copy(io.Discard, server); n != size || err != nil {
+		t.Errorf("%d of %d bytes: %v", n, size, err)
+	}
 }

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"gvisor.dev/gvisor/pkg/tcpip"
+	"gvisor.dev/gvisor/pkg/tcpip/seqnum"
 	"gvisor.dev/gvisor/pkg/tcpip/transport/tcp"
 	"gvisor.dev/gvisor/pkg/waiter"
 
@@ -64,7 +65,8 @@ type budgeted struct {
 	filter  urgentFilter // here it needs no allocation for each read
 
 	closed     atomic.Bool
-	halfClosed atomic.Bool // counted by the link
+	halfClosed atomic.Bool                  // counted by the link
+	lateWrite  atomic.Pointer[seqnum.Value] // the end of the last write after the peer's FIN
 }
 
 // Write implements [tcpip.Endpoint].
@@ -84,7 +86,11 @@ func (e *budgeted) Write(p tcpip.Payloader, opts tcpip.WriteOptions) (int64, tcp
 		options.SetSendBufferSize(size, false) // true would end gVisor's tuning
 	}
 	opts.Atomic = true
+	start, isLate := e.nextLateByte()
 	n, err := e.Endpoint.Write(p, opts)
+	if isLate && n > 0 {
+		e.lateWrite.Store(new(start.Add(seqnum.Size(n))))
+	}
 	e.send.buffer.Moved(int(n))
 	return n, err
 }

@@ -2,6 +2,7 @@ package stacklink
 
 import (
 	"gvisor.dev/gvisor/pkg/tcpip"
+	"gvisor.dev/gvisor/pkg/tcpip/seqnum"
 	"gvisor.dev/gvisor/pkg/tcpip/transport/tcp"
 
 	"github.com/ovnd/ovnd/internal/proxy/splice"
@@ -18,7 +19,7 @@ func StatusOf(ep tcpip.Endpoint) splice.Status {
 	case tcp.StateError:
 		s.Ended, s.Failed = true, true
 	case tcp.StateTimeWait, tcp.StateClose:
-		s.Ended, s.HasFIN = true, true
+		s.Ended, s.HasFIN, s.Unacked = true, true, e.refusedBytes()
 	case tcp.StateCloseWait, tcp.StateLastAck, tcp.StateClosing:
 		s.HasFIN = true
 	default:
@@ -28,6 +29,41 @@ func StatusOf(ep tcpip.Endpoint) splice.Status {
 	}
 	s.InFlight = s.Unacked > 0 && hasDataInFlight(Unwrap(ep))
 	return s
+}
+
+// nextLateByte returns the sequence number of the next byte to write, if the peer has sent its FIN. A reset makes gVisor
+// forget how much was not acknowledged.
+func (e *budgeted) nextLateByte() (next seqnum.Value, isLate bool) {
+	if tcp.EndpointState(e.State()) != tcp.StateCloseWait {
+		return 0, false
+	}
+	if end := e.lateWrite.Load(); end != nil {
+		return *end, true
+	}
+	next, isLate = firstUnacked(Unwrap(e)) // first: an ACK in between must not make a later write look refused
+	return next.Add(seqnum.Size(e.send.Queued())), isLate
+}
+
+// refusedBytes returns how many bytes of an ended connection were not acknowledged, if some were written after the peer's FIN.
+func (e *budgeted) refusedBytes() int {
+	end := e.lateWrite.Load()
+	if end == nil {
+		return 0
+	}
+	if first, ok := firstUnacked(Unwrap(e)); ok && first.LessThan(*end) {
+		return int(first.Size(*end))
+	}
+	return 0
+}
+
+// firstUnacked returns SND.UNA. It takes the endpoint's lock.
+func firstUnacked(ep *tcp.Endpoint) (first seqnum.Value, ok bool) {
+	ep.LockUser()
+	defer ep.UnlockUser()
+	if snd := senderStateOf(ep); snd != nil {
+		return snd.SndUna, true
+	}
+	return 0, false
 }
 
 // hasDataInFlight reports whether ep has sent data into an open window that is not acknowledged yet. It takes the endpoint's lock.

@@ -17,6 +17,7 @@ import (
 	"gvisor.dev/gvisor/pkg/tcpip/transport/tcp"
 
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/proxy/splice"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
@@ -48,6 +49,24 @@ func TestWriteReportsAllThatItHasRead(t *testing.T) {
 	if n, err := ep.Write(payload, tcpip.WriteOptions{}); err != nil || int(n) != size-payload.Len() {
 		t.Errorf("wrote %d of the %d bytes that were read: %v", n, size-payload.Len(), err)
 	}
+}
+
+func TestStatusCountsRefusedBytes(t *testing.T) {
+	a, b := farHosts(t, "10.0.0.1", "10.0.0.2")
+	client, server := connect(a, b)
+	ep, peer := Budgeted(a.link, a.endpointOf(client)), b.endpointOf(server)
+	defer ep.Abort()
+	await := func(what string, is func(splice.Status) bool) {
+		eventually.Within(testTimeout).True(t, what, func() bool { return is(StatusOf(ep)) })
+	}
+	peer.Shutdown(tcpip.ShutdownWrite)
+	await("the FIN", func(s splice.Status) bool { return s.HasFIN })
+	ep.Write(bytes.NewReader(make([]byte, 100)), tcpip.WriteOptions{})
+	await("the ACK", func(s splice.Status) bool { return s.Unacked == 0 })
+	a.drop.Store(new(func(encap.TCP) bool { return true }))
+	ep.Write(bytes.NewReader(make([]byte, 7)), tcpip.WriteOptions{})
+	peer.Abort()
+	await("a reset with 7 bytes left", func(s splice.Status) bool { return s.Ended && s.Unacked == 7 })
 }
 
 // markUrgent makes the bytes at some offsets of the next stream urgent. Each has to be in a wire packet of its own.

@@ -11,6 +11,8 @@ const (
 	// a stalled reader behind two proxies.
 	stallTime = 500 * time.Millisecond
 	drainTime = 1500 * time.Millisecond
+	// closedStallTime replaces both for a peer that has itself provoked the reset: see [endState.mayHaveClosed].
+	closedStallTime = 5 * time.Second
 	// No event reports an acknowledgment, so a drain polls, with exponential backoff.
 	firstDrainPause = 500 * time.Microsecond
 	lastDrainPause  = 32 * time.Millisecond
@@ -64,9 +66,14 @@ func (d *drain) step() {
 	if moved := p.moved.Load(); moved != d.moved || status.Unacked != d.unacked {
 		d.moved, d.unacked, d.stalled = moved, status.Unacked, 0
 	}
-	isStalled := d.stalled >= drainTime || d.stalled >= stallTime && !status.InFlight
+	end, limit := p.states()[d.failed], stallTime
+	if end.mayHaveClosed(StatusOf(p.end(d.failed))) {
+		limit = closedStallTime
+	} else if status.InFlight {
+		limit = drainTime
+	}
 	// Data that has ended with a FIN is complete, and worth any time that it takes to arrive.
-	if isStalled || d.waited >= drainTime && p.states()[d.failed].truncated {
+	if d.stalled >= limit || d.waited >= drainTime && end.truncated {
 		p.Reset()
 	}
 	d.pause = min(2*d.pause, lastDrainPause)

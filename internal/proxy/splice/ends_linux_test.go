@@ -48,6 +48,21 @@ func TestResetFollowsFIN(t *testing.T) {
 	patience.True(t, "the server has a reset", func() bool { return StatusOf(server).Failed })
 }
 
+func TestHeartbeatToClosedSocket(t *testing.T) {
+	client, server := spliced(t)
+	const size = 300 << 10 // more than the client's buffer, and less than the others
+	client.SetReadBuffer(64 << 10)
+	server.Write(make([]byte, size))
+	server.CloseWrite()
+	patience.True(t, "the server's data is acknowledged", func() bool { return StatusOf(server).Unacked == 0 })
+	server.Close()
+	client.Write([]byte("?"))
+	time.Sleep(checkInterval + 2*stallTime) // the client is busy
+	if n, err := io.Copy(io.Discard, client); n != size || err != nil {
+		t.Errorf("%d of %d bytes: %v", n, size, err)
+	}
+}
+
 // An urgent byte arrives as such at its place, also if it follows bulk data, precedes the FIN, or is all that there is.
 func TestUrgentByteStaysUrgent(t *testing.T) {
 	for _, sizes := range [][2]int{{0, 0}, {100, 100}, {2 << 20, 2 << 20}, {2 << 20, 0}, {1 << 20, 10}} {

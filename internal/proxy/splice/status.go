@@ -13,7 +13,7 @@ type Status struct {
 	Ended   bool // both directions have ended, in good order or not
 	Failed  bool // by a reset or a timeout. A socket forgets that once a call has returned the error
 	HasFIN  bool // the peer's FIN has arrived. For a socket that has forgotten its failure, it is true too
-	Unacked int  // bytes that the peer has not acknowledged, sent or not; a FIN counts as one
+	Unacked int  // bytes that the peer has not acknowledged, sent or not, also after a reset; a FIN counts as one
 	// InFlight means that some of those bytes are on their way. Otherwise they wait until the peer reads.
 	InFlight bool
 }

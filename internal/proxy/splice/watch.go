@@ -2,8 +2,10 @@ package splice
 
 import (
 	"io"
+	"syscall"
 	"time"
 
+	"github.com/ovnd/ovnd/internal/host/neterr"
 	"github.com/ovnd/ovnd/internal/wait/wakeup"
 )
 
@@ -11,10 +13,12 @@ import (
 
 A direction learns of its source's reset from a read. But it does not read while its destination is full, or after the
 source's FIN. So while a pair has a direction in either state, it checks both ends on a timer. Idle connections and
-those with small messages need no checks. */
+those with small messages need no checks, and nor do those that have been half-closed for long. */
 
 const (
 	checkInterval = 250 * time.Millisecond
+	// idleCheckInterval replaces it some seconds after a FIN, because clients keep thousands of such connections in pools.
+	idleCheckInterval = 3 * checkInterval
 	// watchBytes is less than any send buffer: after a check has found an end's buffer empty, writes of so many bytes do not wait.
 	watchBytes = 4 << 10
 
@@ -33,14 +37,16 @@ func (p *Pair) advance(n int) {
 }
 
 // watch makes sure that a check is due.
-func (p *Pair) watch() {
+func (p *Pair) watch() { p.watchEvery(checkInterval) }
+
+func (p *Pair) watchEvery(interval time.Duration) {
 	if p.watching.Load() || p.watching.Swap(true) {
 		return
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.drained == nil && !p.Closed() {
-		p.timer = wakeup.AlignedAfterFunc(checkInterval, p.check)
+		p.timer = wakeup.AlignedAfterFunc(interval, p.check)
 	}
 }
 
@@ -49,39 +55,67 @@ func (p *Pair) check() {
 	p.checked.Store(p.moved.Load())
 	p.watching.Store(false) // first, so that a direction that stops after its end was checked calls for another check
 	status := [2]Status{StatusOf(p.A), StatusOf(p.B)}
+	var isBusy, isHalfClosed bool
 	for _, s := range [...]Side{SideA, SideB} {
-		end := p.update(s, func(e *endState) {
+		ends := p.update(s, func(e *endState) {
 			if status[s].HasFIN {
 				e.sawFIN()
 			}
-		})[s]
-		switch {
+		})
+		switch sinceFIN := time.Since(ends[s.Other()].finAt); {
 		case status[s].Closed:
 			p.Reset()
-		case status[s].Failed, status[s].Ended && !end.shut: // no connection ends in good order without our FIN
-			p.found(s, status[s.Other()])
-		case status[s].Unacked > 0, end.shut, p.Writes[s].inProgress():
-			p.watch()
+		case status[s].Failed, status[s].Ended && !ends[s].shut: // no connection ends in good order without our FIN
+			p.found(s, status[s])
+		case status[s].Unacked > 0, p.Writes[s].inProgress(), ends[s].shut && sinceFIN < forgetWithData:
+			isBusy = true
+		case ends[s].shut && sinceFIN < forgetWithoutData:
+			isHalfClosed = true
 		}
+	}
+	if isBusy {
+		p.watch()
+	} else if isHalfClosed {
+		p.watchEvery(idleCheckInterval)
 	}
 }
 
-// found handles an end whose failure a check has found. other is the status of the other end.
-func (p *Pair) found(s Side, other Status) {
-	ends := p.states()
-	isDelivered := ends[s.Other()].finished && other.Unacked == 0
-	switch {
-	case ends[s].finAt.IsZero():
-		err := p.takeError(s)
-		p.fail(s, func(e *endState) { e.truncated = e.truncated || isAbort(err) })
-	case !ends[s].mayHaveForgotten(isDelivered):
-		p.fail(s, func(*endState) {})
-	case ends[s.Other()].finished:
-		p.close(func(c io.Closer) { _ = c.Close() }) // a further byte from the other end gets a reset
-	default:
-		p.update(s, func(e *endState) { e.forgotten = true })
-		p.watch()
+// found handles an end whose failure a check has found.
+func (p *Pair) found(s Side, status Status) {
+	end := p.states()[s]
+	if end.finAt.IsZero() {
+		if err := p.takeError(s); !neterr.Is(err, syscall.EPIPE) {
+			p.fail(s, func(e *endState) { e.truncated = e.truncated || isAbort(err) })
+			return
+		}
+		end = p.update(s, (*endState).sawFIN)[s]
 	}
+	switch isDelivered := p.isDelivered(s); {
+	case !end.mayHaveForgotten(isDelivered) && (isDelivered || !end.mayHaveClosed(status)):
+		p.fail(s, func(*endState) {})
+	case isDelivered:
+		p.close(func(c io.Closer) { _ = c.Close() }) // a further byte from the other end gets a reset
+	default: // the checks go on for the other end, which has yet to take the data
+		p.update(s, func(e *endState) { e.forgotten = true })
+	}
+}
+
+// isDelivered reports whether the direction from an end has ended, and the other peer has acknowledged all of it.
+func (p *Pair) isDelivered(from Side) bool {
+	return p.states()[from.Other()].finished && StatusOf(p.end(from.Other())).Unacked == 0
+}
+
+// HasLastData reports whether the pair still has to deliver the complete data of an end, which has at most left a small
+// message unanswered. Such a pair is worth keeping although that end's peer has gone.
+func (p *Pair) HasLastData(from Side) bool {
+	status, end := StatusOf(p.end(from)), p.states()[from]
+	return status.HasFIN && end.mayHaveClosed(status) && !p.isDelivered(from)
+}
+
+// mayHaveClosed reports whether the failure of an end after its FIN may just be the answer of a closed socket to a small
+// message, such as a heartbeat. That peer has ended its stream in good order, and this process has acknowledged all of it.
+func (e *endState) mayHaveClosed(s Status) bool {
+	return !e.truncated && s.Unacked > 0 && s.Unacked < watchBytes
 }
 
 // mayHaveForgotten reports whether the failure of an end that has sent its FIN may just mean that its kernel has

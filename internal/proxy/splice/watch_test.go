@@ -78,7 +78,7 @@ func TestResetsThatNoCallReports(t *testing.T) {
 		p.Finish(SideB, io.EOF)
 		b.after(t, 30*time.Second, "fin ")
 		a.set(resetAfterFIN)
-		b.after(t, time.Second/2, "reset close ")
+		b.after(t, 800*time.Millisecond, "reset close ")
 	})
 	withPair(t, "B does not read data that has a FIN", func(t *testing.T, p *Pair, a, b *statusEnd) {
 		b.set(Status{Unacked: 1 << 20})
@@ -141,7 +141,33 @@ func TestForgottenEndIsNoFailure(t *testing.T) {
 		p.Finish(SideB, io.EOF)
 		time.Sleep(time.Minute)
 		a.set(resetAfterFIN)
-		b.after(t, time.Second, "fin close ")
+		b.after(t, time.Minute, "fin ")
+	})
+}
+
+// A closed socket answers a heartbeat with a reset.
+func TestHeartbeatCutsNoCompleteData(t *testing.T) {
+	provoke := func(p *Pair, a, b *statusEnd) {
+		a.set(Status{Ended: true, HasFIN: true, Unacked: 1})
+		b.set(Status{Unacked: 1 << 20})
+		p.Finish(SideB, io.EOF)
+	}
+	withPair(t, "B pauses", func(t *testing.T, p *Pair, a, b *statusEnd) {
+		provoke(p, a, b)
+		b.after(t, time.Hour, "fin ")
+		b.set(Status{})
+		b.after(t, time.Second, "close ")
+	})
+	withPair(t, "B goes on writing", func(t *testing.T, p *Pair, a, b *statusEnd) {
+		provoke(p, a, b)
+		p.Finish(SideA, WriteError{syscall.EPIPE})
+		b.after(t, 4*time.Second, "fin ")
+		b.after(t, 2*time.Second, "reset close ")
+	})
+	withPair(t, "B has all data", func(t *testing.T, p *Pair, a, b *statusEnd) {
+		provoke(p, a, b)
+		b.set(Status{})
+		b.after(t, time.Second/2, "fin reset close ")
 	})
 }
 
@@ -155,6 +181,15 @@ func TestIdlePairIsNotChecked(t *testing.T) {
 		defer a.mu.Unlock()
 		if a.asked != 1 {
 			t.Errorf("%d checks, want 1", a.asked)
+		}
+	})
+	withPair(t, "long after a FIN", func(t *testing.T, p *Pair, a, _ *statusEnd) {
+		p.Finish(SideB, io.EOF)
+		time.Sleep(time.Hour)
+		a.mu.Lock()
+		defer a.mu.Unlock()
+		if a.asked > 100 {
+			t.Errorf("%d checks, want 100 at most", a.asked)
 		}
 	})
 }
