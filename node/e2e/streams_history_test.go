@@ -360,6 +360,7 @@ func (d *streamDraft) resetHalfClosedFull() {
 // At the next ACK stacklink's sender shrinks the buffer, in about one of four connections while the proxy writes to it.
 func (d *streamDraft) pooled() {
 	parts, bulk := d.between(280, 320), d.between(5<<19, 3<<20)
+	d.a.add("pause", d.between(1, 5000)) // the race needs a free CPU, so the bulk of all connections must not come at once
 	d.a.add("upload in parts", parts).add("send", streamRequest).add("pause", d.between(1, 4)).add("send", bulk).add("receive", 1)
 	d.b.add("confirm parts", parts).add("receive", streamRequest).add("send", 1).add("receive", bulk)
 	d.lastAnswer()
