@@ -183,17 +183,6 @@ func TestJobsFindTheirGuests(t *testing.T) {
 	}
 }
 
-// A job that has started the shared node keeps that node, and one that only uses it gets its own.
-func TestJobsKeepTheNodeOfTheirImages(t *testing.T) {
-	tier.Full(t)
-	t.Parallel()
-	needsOrdinaryUser(t, "root has one default node")
-	n := testUser(t)
-	load := "ovnd image load -i " + saveImage(t, "team/app:1", runtime.GOARCH)
-	n.wantResult(n.job("CI_JOB_ID=1").shell("ovnd up; "+load+"; ovnd up --ephemeral; ovnd image inspect team/app:1"), 0, "Ignored: --ephemeral")
-	n.wantResult(n.job("CI_JOB_ID=2").shell("ovnd image tag team/app:1 team/app:2; ovnd up --ephemeral; ovnd down"), 0, "a node of its own")
-}
-
 // Any job may use, replace and stop a lasting guest, but only its own ephemeral one.
 func TestJobsShareLastingGuest(t *testing.T) {
 	tier.Full(t)

@@ -110,7 +110,7 @@ func IsJobDirUnused(dir string) bool {
 // sharedSuffix ends the name of an empty file in the place of a job's directory.
 const sharedSuffix = ".shared"
 
-// NoteSharedUse records that this job has started the shared node, or has images or containers there. It forgets the jobs of earlier days.
+// NoteSharedUse records that this job has images or containers on the shared node. It forgets the jobs of earlier days.
 func NoteSharedUse() {
 	dir := JobDir()
 	if dir == "" {

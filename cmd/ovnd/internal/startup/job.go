@@ -48,9 +48,6 @@ func (u *Call) chooseJobDir(f *Flags) (err error) {
 		_ = os.Setenv("OVND_STATE_DIR", own) // for the daemon too; the name is valid
 	}
 	u.Paths, err = u.CLI.Paths()
-	if startsShared := !running && !f.Join.Given() && u.Paths.StateDir == statedir.Default(); startsShared && u.Paths.Prepare() == nil {
-		cli.NoteSharedUse() // the job may load images next
-	}
 	return err
 }
 
