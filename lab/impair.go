@@ -18,7 +18,7 @@ type Impairment struct {
 	// Late is the extra delay of a reordered packet. With 0 such a packet has no delay at all, and
 	// overtakes the others.
 	Late time.Duration
-	// Spare exempts frames of at most this many bytes from Loss, such as TCP's resets, which nobody resends.
+	// Spare is a size in bytes. Loss drops only larger frames, because TCP does not resend a lost reset.
 	// Use it without rates: a frame that was spared passes their queue.
 	Spare int
 

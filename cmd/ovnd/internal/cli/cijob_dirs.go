@@ -31,7 +31,7 @@ func JobDir() string {
 	return ""
 }
 
-// namesJob reports whether an environment names a job, or says that there is none.
+// namesJob reports whether an environment has a job's name, or sets [JobEnv]. An empty [JobEnv] counts too.
 func namesJob(env environment) bool {
 	_, isChosen := env(JobEnv)
 	return isChosen || dirOf(env) != ""
