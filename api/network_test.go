@@ -276,8 +276,8 @@ func TestSwarmThroughClient(t *testing.T) {
 	if err != nil || v.Platform.Name != "ovnd" || v.Version != "0.1.0" || v.APIVersion != APIVersion || v.MinAPIVersion != MinAPIVersion {
 		t.Errorf("version: %+v, %v", v, err)
 	}
-	if client.MaxAPIVersion != APIVersion {
-		t.Errorf("moby's client speaks API %s, the server says %s", client.MaxAPIVersion, APIVersion)
+	if c.ClientVersion() != APIVersion { // it may know a later version than moby's daemon in go.mod
+		t.Errorf("moby's client has negotiated API %s, the server says %s", c.ClientVersion(), APIVersion)
 	}
 }
 

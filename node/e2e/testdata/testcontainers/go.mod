@@ -1,6 +1,6 @@
 module github.com/ovnd/ovnd/node/e2e/testdata/testcontainers
 
-go 1.26.8
+go 1.27.5
 
 require github.com/testcontainers/testcontainers-go v0.45.0
 
