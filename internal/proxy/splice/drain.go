@@ -13,6 +13,11 @@ const (
 	drainTime = 1500 * time.Millisecond
 	// closedStallTime replaces both for a peer that has itself provoked the reset: see [endState.mayHaveClosed].
 	closedStallTime = 5 * time.Second
+	// A last answer has answerTime while only the line or this process delays it. Its sender may have waited for the
+	// acknowledgment before its reset, and without a proxy the answer would then have arrived. A byte counts up to three
+	// times towards answerBytes: before its write, after it, and until it is acknowledged.
+	answerBytes = 3 * 64 << 10
+	answerTime  = 10 * time.Second
 	// No event reports an acknowledgment, so a drain polls, with exponential backoff.
 	firstDrainPause = 500 * time.Microsecond
 	lastDrainPause  = 32 * time.Millisecond
@@ -26,7 +31,7 @@ type drain struct {
 
 	last                   time.Time // of the last step
 	pause, waited, stalled time.Duration
-	moved                  int64 // the pair's, at the last step
+	firstMoved, moved      int64 // the pair's, at the failure and at the last step
 	unacked                int   // the other end's, likewise
 }
 
@@ -43,37 +48,47 @@ func (p *Pair) fail(s Side, change func(*endState)) {
 		p.timer.Stop()
 	}
 	p.drained = make(chan struct{})
-	d := &drain{pair: p, failed: s, last: time.Now(), pause: firstDrainPause}
+	d := &drain{pair: p, failed: s, last: time.Now(), pause: firstDrainPause, firstMoved: p.moved.Load()}
 	p.timer = time.AfterFunc(d.pause, d.step)
 }
 
-// resetIfDrained resets the pair unless the end opposite a failed one can still get data. It returns that end's status.
-func (p *Pair) resetIfDrained(failed Side) Status {
+// resetIfDrained resets the pair unless the end opposite a failed one can still get data. It returns the status of both ends.
+func (p *Pair) resetIfDrained(failed Side) (from, to Status) {
 	state := p.states()[failed.Other()] // before the status, which then includes the last write
-	status := StatusOf(p.end(failed.Other()))
-	isDelivered := state.finished && status.Unacked == 0
-	if isDelivered || state.failed || status.Failed || status.Closed || StatusOf(p.end(failed)).Closed {
+	from, to = StatusOf(p.end(failed)), StatusOf(p.end(failed.Other()))
+	if state.hasAllData(to) || state.failed || to.Failed || to.Closed || from.Closed {
 		p.Reset()
 	}
-	return status
+	return from, to
+}
+
+// isOverdue reports whether the other end has had enough time for the failed end's data.
+func (d *drain) isOverdue(from, to Status) bool {
+	end := d.pair.states()[d.failed]
+	waitsForCopy := (from.Ended || end.truncated) && to.Unacked == 0 && !d.pair.Writes[d.failed.Other()].inProgress()
+	switch isAnswer := d.moved-d.firstMoved+int64(to.Unacked) <= answerBytes; {
+	case isAnswer && (to.InFlight || waitsForCopy) && d.waited < answerTime:
+		return false
+	case end.truncated && d.waited >= drainTime: // data that has ended with a FIN is worth any time that it takes
+		return true
+	case end.mayHaveClosed(from):
+		return d.stalled >= closedStallTime
+	case to.InFlight:
+		return d.stalled >= drainTime
+	}
+	return d.stalled >= stallTime
 }
 
 // step resets the pair if the drain is over, and otherwise schedules the next step.
 func (d *drain) step() {
 	p := d.pair
-	status, took := p.resetIfDrained(d.failed), min(time.Since(d.last), checkInterval)
+	from, to := p.resetIfDrained(d.failed)
+	took := min(time.Since(d.last), checkInterval)
 	d.last, d.waited, d.stalled = time.Now(), d.waited+took, d.stalled+took
-	if moved := p.moved.Load(); moved != d.moved || status.Unacked != d.unacked {
-		d.moved, d.unacked, d.stalled = moved, status.Unacked, 0
+	if moved := p.moved.Load(); moved != d.moved || to.Unacked != d.unacked {
+		d.moved, d.unacked, d.stalled = moved, to.Unacked, 0
 	}
-	end, limit := p.states()[d.failed], stallTime
-	if end.mayHaveClosed(StatusOf(p.end(d.failed))) {
-		limit = closedStallTime
-	} else if status.InFlight {
-		limit = drainTime
-	}
-	// Data that has ended with a FIN is complete, and worth any time that it takes to arrive.
-	if d.stalled >= limit || d.waited >= drainTime && end.truncated {
+	if d.isOverdue(from, to) {
 		p.Reset()
 	}
 	d.pause = min(2*d.pause, lastDrainPause)

@@ -15,7 +15,7 @@ func socketStatus(fd uintptr) Status {
 	s.Unacked, _ = unix.IoctlGetInt(int(fd), unix.SIOCOUTQ) // it fails for Multipath TCP on old kernels, and is 0 then
 	if s.Unacked > 0 {
 		info, err := unix.GetsockoptTCPInfo(int(fd), unix.IPPROTO_TCP, unix.TCP_INFO)
-		s.InFlight = err == nil && info.Unacked > 0
+		s.InFlight = err == nil && info.Unacked > 0 && info.Snd_wnd > 0
 	}
 	return s
 }

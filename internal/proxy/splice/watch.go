@@ -102,8 +102,12 @@ func (p *Pair) found(s Side, status Status) {
 
 // isDelivered reports whether the direction from an end has ended, and the other peer has acknowledged all of it.
 func (p *Pair) isDelivered(from Side) bool {
-	return p.states()[from.Other()].finished && StatusOf(p.end(from.Other())).Unacked == 0
+	state := p.states()[from.Other()] // before the status, which then includes the last write
+	return state.hasAllData(StatusOf(p.end(from.Other())))
 }
+
+// hasAllData reports whether the direction to an end has ended, and that end's peer has acknowledged all of it.
+func (e *endState) hasAllData(s Status) bool { return e.finished && s.Unacked == 0 }
 
 // HasLastData reports whether the pair still has to deliver the complete data of an end, which has at most left a small
 // message unanswered. Such a pair is worth keeping although that end's peer has gone.

@@ -103,11 +103,29 @@ func TestLastDataPrecedesReset(t *testing.T) {
 		b.after(t, 50*time.Millisecond, "reset close ")
 		p.Wait()
 	})
-	withPair(t, "it is lost twice", func(t *testing.T, p *Pair, a, b *statusEnd) {
+	withPair(t, "it is lost again and again", func(t *testing.T, p *Pair, a, b *statusEnd) {
 		b.set(Status{Unacked: 12000, InFlight: true})
+		p.Finish(SideB, syscall.ECONNRESET)
+		b.after(t, 9*time.Second, "")
+		b.after(t, 2*time.Second, "reset close ")
+	})
+	withPair(t, "this process is slow to copy it", func(t *testing.T, p *Pair, a, b *statusEnd) {
+		p.Fail(SideA)
+		b.after(t, 3*time.Second, "")
+		p.Finish(SideB, syscall.ECONNRESET)
+		b.after(t, 0, "reset close ")
+	})
+	withPair(t, "bulk data is lost twice", func(t *testing.T, p *Pair, a, b *statusEnd) {
+		b.set(Status{Unacked: 1 << 20, InFlight: true})
 		p.Finish(SideB, syscall.ECONNRESET)
 		b.after(t, 1200*time.Millisecond, "")
 		b.after(t, 500*time.Millisecond, "reset close ")
+	})
+	withPair(t, "bulk data passes a small buffer", func(t *testing.T, p *Pair, a, b *statusEnd) {
+		b.set(Status{Unacked: 12000, InFlight: true})
+		p.Fail(SideA)
+		p.Copied(1 << 20)
+		b.after(t, 1700*time.Millisecond, "reset close ")
 	})
 	withPair(t, "B is too slow for truncated data", func(t *testing.T, p *Pair, a, b *statusEnd) {
 		b.set(Status{Unacked: 12000})
