@@ -183,6 +183,21 @@ func TestJobsFindTheirGuests(t *testing.T) {
 	}
 }
 
+// A job that has started the shared node and stored an image there keeps that node. Another job gets its own.
+func TestJobsKeepTheNodeOfTheirImages(t *testing.T) {
+	tier.CI(t)
+	t.Parallel()
+	needsOrdinaryUser(t, "root has one default node")
+	n := testUser(t)
+	load := "ovnd image load -i " + saveImage(t, "team/app:1", runtime.GOARCH)
+	const ownNode = "ovnd up --ephemeral; ovnd down"
+	first := n.job("CI_JOB_ID=1")
+	n.wantResult(first.shell("ovnd up; "+ownNode), 0, "a node of its own")
+	n.wantResult(first.shell(load+"; ovnd up --ephemeral; ovnd image inspect team/app:1"), 0, "Ignored: --ephemeral")
+	n.wantResult(n.job("CI_JOB_ID=2").shell("ovnd image tag team/app:1 team/app:2; "+ownNode), 0, "a node of its own")
+	n.wantResult(first.shell("ovnd down"), 0, "Node stopped")
+}
+
 // Any job may use, replace and stop a lasting guest, but only its own ephemeral one.
 func TestJobsShareLastingGuest(t *testing.T) {
 	tier.Full(t)

@@ -23,7 +23,33 @@ const jobLinkPrefix = "ovnd-"
 
 // A jobRecord is the content of [statedir.Job].
 type jobRecord struct {
-	Workspace string // the working directory of the job's `up`
+	Workspace string `json:",omitempty"` // in a job's own directory: the working directory of its `up`
+	Starter   string `json:",omitempty"` // in the default directory: the [JobDir] of the last job that has started the node
+}
+
+// NoteSharedStart records that this job has started a node, if that is the shared one.
+func NoteSharedStart(paths statedir.Paths) {
+	if dir := JobDir(); dir != "" && paths.StateDir == statedir.Default() {
+		_ = jsonfile.SaveCache(statedir.Job.In(paths.StateDir), jobRecord{Starter: dir}) // `up --ephemeral` then warns of lost images
+	}
+}
+
+// NoteStoredImage calls [NoteSharedUse] if the command reaches a shared node that this job has started. On another's
+// node an image is no reason to stay: the job's `down` would stop that node.
+func (c *CLI) NoteStoredImage() {
+	paths, err := c.Paths()
+	if err != nil || c.HostGiven() || paths.StateDir != statedir.Default() {
+		return
+	}
+	if starter := readJobRecord(paths).Starter; starter != "" && starter == JobDir() {
+		NoteSharedUse()
+	}
+}
+
+// readJobRecord returns an empty record if there is none.
+func readJobRecord(paths statedir.Paths) (record jobRecord) {
+	_ = jsonfile.Read(statedir.Job.In(paths.StateDir), &record) // it is only a hint
+	return record
 }
 
 // RegisterJob lets all processes of a job find the daemon that this process is about to run. It does nothing unless
@@ -94,9 +120,7 @@ func findJob() (paths statedir.Paths, ok bool) {
 func jobOfWorkspace() (paths statedir.Paths, ok bool) {
 	var found []statedir.Paths
 	for _, job := range JobDirs() {
-		var record jobRecord
-		_ = jsonfile.Read(statedir.Job.In(job.StateDir), &record) // then no directory is within its workspace
-		if _, running := job.Running(); running && isWithin(resolved("."), record.Workspace) {
+		if _, running := job.Running(); running && isWithin(resolved("."), readJobRecord(job).Workspace) {
 			found = append(found, job)
 		}
 	}

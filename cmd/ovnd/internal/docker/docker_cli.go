@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"slices"
 	"strings"
 
 	"github.com/docker/cli/cli/command"
@@ -85,7 +86,15 @@ func (d *dockerCLI) connect(cmd *cobra.Command, _ []string) error {
 	if cmd != nil && showsOutput(cmd) {
 		d.err = cli.OutStream(cli.Underlying(d.c.Err))
 	}
+	if cmd != nil && storesImage(cmd) {
+		d.c.NoteStoredImage()
+	}
 	return nil
+}
+
+// storesImage reports whether a command gives the node an image, or a name for one.
+func storesImage(cmd *cobra.Command) bool {
+	return slices.Contains([]string{"commit", "import", "load", "pull", "tag"}, cmd.Name())
 }
 
 // showsOutput reports whether a command prints the output of containers, which must stay

@@ -239,6 +239,7 @@ func (u *upCall) upNode(ctx context.Context, cfg *node.Config, join *cli.TokenSo
 	if err != nil {
 		return err
 	}
+	cli.NoteSharedStart(u.Paths)
 	tellOwnNode(c, u.Paths)
 	defer c.TellHealth(ctx, host)
 	defer tellTUN(ctx, c, host)
