@@ -19,11 +19,8 @@ const maxUnused = 24 * time.Hour
 // JobDir returns the state directory of this process's job, which need not exist, or "" if the job has no name. It is
 // inside the default directory, which may be the only writable one, or a link to a larger disk.
 func JobDir() string {
-	if _, isChosen := os.LookupEnv(JobEnv); isChosen {
+	if namesJob(os.LookupEnv) || len(JobDirs()) == 0 {
 		return dirOf(os.LookupEnv)
-	}
-	if dir := dirOf(os.LookupEnv); dir != "" || len(JobDirs()) == 0 {
-		return dir
 	}
 	if env := jobOfAncestors(); env != nil && exists(dirOf(env)) {
 		return dirOf(env)
