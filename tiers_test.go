@@ -22,7 +22,6 @@ var rules = []rule{
 	// Examples cannot skip themselves.
 	{regexp.MustCompile(`^flag\.Set\("test\.(run|skip)", ([^"]|"\^?[^E^])`), "let each test name its tier, with internal/testutil/tier"},
 	{regexp.MustCompile(`^exec\.Command(Context)?\((\S+, )?"go",`), "use internal/testutil/gocmd, or Go may cache a result that is no longer true"},
-	{regexp.MustCompile(`^synctest\.Test\(`), "use internal/testutil/eventually, or the race detector may crash"},
 }
 
 // inputs matches the variables without which a test may skip itself, because they give it something to work on.

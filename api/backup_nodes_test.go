@@ -5,13 +5,12 @@ import (
 	"errors"
 	"io"
 	"testing"
-
-	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"testing/synctest"
 )
 
 // Containers are paused during a copy, so neither end waits for the other without a limit.
 func TestStalledCopyEnds(t *testing.T) {
-	eventually.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		for _, reading := range []bool{true, false} {
 			ctx, cancel := context.WithCancelCause(t.Context())
 			r, w := io.Pipe()

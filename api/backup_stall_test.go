@@ -8,9 +8,9 @@ import (
 	"net/http/httptest"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"github.com/ovnd/ovnd/api/types"
-	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 // A stalledBackup is a backend, and a client that reads nothing until the backup's context ends.
@@ -34,7 +34,7 @@ func (s *stalledBackup) Write([]byte) (int, error) {
 
 // The end of the context lets paused containers continue.
 func TestBackupOfStalledClientEnds(t *testing.T) {
-	eventually.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		s := &stalledBackup{ResponseRecorder: httptest.NewRecorder()}
 		req := httptest.NewRequestWithContext(t.Context(), http.MethodPost, "/ovnd/backup", strings.NewReader("{}"))
 		req.Header.Set("Content-Type", "application/json")

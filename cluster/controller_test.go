@@ -11,8 +11,6 @@ import (
 	"time"
 
 	swarmapi "github.com/moby/swarmkit/v2/api"
-
-	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 // A restartedNode has one task from its last run. Like the real runner, it knows the task only after it has joined its
@@ -79,7 +77,7 @@ func (n *restartedNode) expectCalls(want string) {
 
 // SwarmKit cancels a call whenever the task changes, as it does when the only manager starts.
 func TestCancelledShutdownReportsNoEnd(t *testing.T) {
-	eventually.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		n := newRestartedNode(t)
 		tc := n.controller("web", swarmapi.TaskStateRunning)
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
@@ -97,7 +95,7 @@ func TestCancelledShutdownReportsNoEnd(t *testing.T) {
 
 // SwarmKit makes no call for a task that it counts as ended.
 func TestEndedTaskThatRunsIsStopped(t *testing.T) {
-	eventually.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		n := newRestartedNode(t)
 		n.controller("web", swarmapi.TaskStateShutdown)
 		close(n.joined)
@@ -107,7 +105,7 @@ func TestEndedTaskThatRunsIsStopped(t *testing.T) {
 
 // A task that waits for its predecessor may be in the state "starting", and has no process to take over.
 func TestWaitingTaskOutlivesNode(t *testing.T) {
-	eventually.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		n := newRestartedNode(t)
 		removeFile(t, n.file("t1"))
 		close(n.joined)
@@ -120,7 +118,7 @@ func TestWaitingTaskOutlivesNode(t *testing.T) {
 
 // A new leader deletes the stopping tasks of a scale-down or of a removed service.
 func TestDeletedTaskKeepsDelayAndGrace(t *testing.T) {
-	eventually.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		n := newRestartedNode(t)
 		tc := n.controller("stubborn", swarmapi.TaskStateRunning)
 		session := new(assignmentStream)
@@ -144,7 +142,7 @@ func TestDeletedTaskKeepsDelayAndGrace(t *testing.T) {
 
 // If the node is killed while it stops its tasks, its next run completes their stop.
 func TestEndTasksRecordsThemFirst(t *testing.T) {
-	eventually.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		n := newRestartedNode(t)
 		close(n.joined)
 		n.controller("stubborn", swarmapi.TaskStateRunning)

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/moby/moby/api/types/swarm"
@@ -38,7 +39,7 @@ func TestDiagnoseLeader(t *testing.T) {
 		for id := range c.managers {
 			st.Config.Voters[0][id+1] = struct{}{}
 		}
-		eventually.InVirtualTime(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			got := diagnoseLeader(t.Context(), st, c.former, func(ctx context.Context, id uint64) error {
 				if slices.Contains(c.silent, id) {
 					<-ctx.Done()

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	swarmapi "github.com/moby/swarmkit/v2/api"
@@ -18,7 +19,6 @@ import (
 	"go.etcd.io/raft/v3/tracker"
 	"google.golang.org/grpc"
 
-	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/internal/wait/wakeup"
 )
 
@@ -80,7 +80,7 @@ func TestSilenceOfLeader(t *testing.T) {
 		"after the queue has drained": {append([]time.Duration{late}, slices.Repeat([]time.Duration{punctual}, 30)...), 1, true},
 		"after a slow predecessor":    {[]time.Duration{late}, 3, true},
 	} {
-		eventually.InVirtualTime(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			node := newFakeRaft(time.Hour)
 			node.follow(1)
 			m := &raftMember{node: node, peers: new(transport.Transport), heard: make(chan struct{}, 1)}
@@ -104,7 +104,7 @@ func TestSilenceOfLeader(t *testing.T) {
 // A campaign cancels the election before it, so slow disks need ever longer pauses.
 func TestElectionsOutlastSlowDisks(t *testing.T) {
 	for voting, wantTerms := range map[time.Duration]uint64{0: 1, 3 * time.Second: 1, 4500 * time.Millisecond: 2, 15 * time.Second: 4} {
-		eventually.InVirtualTime(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 			defer cancel()
 			node := newFakeRaft(voting)
@@ -129,7 +129,7 @@ func sendRaft(t *testing.T, intercept grpc.StreamClientInterceptor, messages ...
 
 func TestSnapshotOnSlowLine(t *testing.T) {
 	const transfer = 40 * time.Second
-	eventually.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		node := newFakeRaft(0)
 		node.st.Progress = map[uint64]tracker.Progress{3: {Match: 5}}
 		defer active.Store(active.Swap(compose(&localNode{runner: &runner{st: runnerState{raft: &raftMember{node: node}}}})))

@@ -12,8 +12,6 @@ import (
 	swarmapi "github.com/moby/swarmkit/v2/api"
 	"github.com/moby/swarmkit/v2/manager/orchestrator/replicated"
 	"google.golang.org/grpc/metadata"
-
-	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 // startedController returns the controller of a task that runs.
@@ -56,7 +54,7 @@ func TestAgentListsRunningTasks(t *testing.T) {
 
 // SwarmKit may have a call in progress that it never cancels: see doUntilStop.
 func TestShutdownEndsForgottenWait(t *testing.T) {
-	eventually.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := compose(&localNode{cfg: Config{Tasks: newFakeRunner(t.TempDir(), func(string, any) {})}, log: slog.Default()})
 		tc, forgotten := startedController(t, c, "t1"), make(chan error, 1)
 		go func() { forgotten <- tc.Wait(t.Context()) }()

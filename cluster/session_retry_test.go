@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	swarmapi "github.com/moby/swarmkit/v2/api"
@@ -14,7 +15,6 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/ovnd/ovnd/internal/proxy/liveness"
-	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 // agentsTimeout is read before any test replaces it.
@@ -71,7 +71,7 @@ func TestSessionLastsThroughOutage(t *testing.T) {
 		"a certificate": {err: status.Error(codes.Unavailable, "handshake failed: x509: certificate signed by unknown authority"), passes: true},
 		"a removal":     {err: status.Error(codes.PermissionDenied, "node a was removed from swarm"), passes: true},
 	} {
-		eventually.InVirtualTime(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			actAsWorker(t, "")
 			began, request := time.Now(), &swarmapi.SessionRequest{SessionID: "old"}
 			intercept := retrySessions(scripted(func(ctx context.Context, requests []any) error {
@@ -104,7 +104,7 @@ func TestSessionLastsThroughOutage(t *testing.T) {
 }
 
 func TestHeartbeatsTimeOut(t *testing.T) {
-	eventually.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		began := time.Now()
 		err := limitHeartbeats(func(ctx context.Context, _ string, _, _ any, _ *grpc.ClientConn, _ grpc.UnaryInvoker, _ ...grpc.CallOption) error {
 			<-ctx.Done()

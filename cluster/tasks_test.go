@@ -194,7 +194,7 @@ func TestDrainedNodeStopsTasksAtOnce(t *testing.T) {
 		swarmapi.NodeAvailabilityPause:  false,
 		swarmapi.NodeAvailabilityDrain:  true,
 	} {
-		eventually.InVirtualTime(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			ignore := func(string, any) {}
 			runner := newFakeRunner(t.TempDir(), ignore)
 			cfg := Config{Tasks: runner, Hooks: childHooks{ignore}}

@@ -10,8 +10,6 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
-
-	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 func TestSessionBothWays(t *testing.T) {
@@ -392,7 +390,7 @@ func TestInvalidArguments(t *testing.T) {
 
 // Run repeats a lost initiation by its timer, takes a cookie, and closes the session at its end.
 func TestRunInVirtualTime(t *testing.T) {
-	eventually.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		s, sent := newSim(t, "a", "b"), make(chan []byte, 16)
 		a, b := s.nodes[0], s.nodes[1]
 		a.engine, _ = New(Config{Identity: func() *Identity { return a.identity }, Send: func(_ netip.Addr, d []byte) { sent <- bytes.Clone(d) }})

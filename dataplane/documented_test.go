@@ -9,6 +9,7 @@ import (
 	"slices"
 	"syscall"
 	"testing"
+	"testing/synctest"
 
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/flow/firewall"
@@ -84,7 +85,7 @@ func TestRefusalsAreRateLimited(t *testing.T) {
 	task := w.nodes[0].sandbox("task", "net", "10.10.0.3/16")
 	w.nodes[0].sw.SetRules("net", task.addr, portNamer{})
 	g := task.port.guard.Load()
-	eventually.InVirtualTime(t, func(t *testing.T) { // so that no time passes
+	synctest.Test(t, func(t *testing.T) { // so that no time passes
 		r := &guardRunner{forwarder: forwarder{sw: w.nodes[0].sw}, refusals: make(chan refusal, 4*refusalsPerSecond)}
 		for _, from := range []string{"10.10.0.4:1", "10.10.0.5:1"} {
 			syn := encap.NewTCPSegment(netip.MustParseAddrPort(from), netip.AddrPortFrom(task.addr, 81), encap.TCPFlagSYN, 0, 0, 0)

@@ -24,7 +24,6 @@ import (
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/flow/lan"
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/internal/wait/wakeup"
 )
 
@@ -92,7 +91,7 @@ func withRig(t *testing.T, test func(*testing.T, *rig), options ...func(*rig, *C
 	useLoopback(t)
 	anyDevice()
 	calltest.ChecksDescriptors(t)
-	eventually.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		time.Sleep(time.Until(started)) // copyLimits count from then
 		<-wakeup.AlignedAfter(time.Second)
 		time.Sleep(time.Second / 2)

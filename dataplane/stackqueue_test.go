@@ -70,7 +70,7 @@ func TestStackQueueFull(t *testing.T) {
 }
 
 func TestStackQueueLimitsBytes(t *testing.T) {
-	eventually.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		const fitting = 128
 		frame, intact := bytes.Repeat([]byte{7}, maxStackBytes/fitting), make(chan bool)
 		q := newStackQueue(func(got []byte, _ int) { intact <- bytes.Equal(got, frame) })

@@ -7,13 +7,13 @@ import (
 	"net/netip"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"google.golang.org/protobuf/proto"
 
 	"github.com/ovnd/ovnd/discovery/records"
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/internal/testutil/tier"
 )
 
@@ -58,7 +58,7 @@ func TestGroupsAtScale(t *testing.T) {
 	if tier.Soaking() {
 		size = 100
 	}
-	eventually.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancel(context.Background())
 		s, id := &simSwarm{t: t, ctx: ctx, ca: newTestSwarm(t)}, testNet(0).ID
 		defer time.Sleep(time.Hour) // as in TestScale

@@ -8,12 +8,12 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"pgregory.net/rapid"
 
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/internal/testutil/tier"
 )
 
@@ -134,7 +134,7 @@ type outcome struct {
 
 // play lets a history happen in virtual time.
 func (h history) play(t *testing.T) (r outcome) {
-	eventually.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		s := newModelSwarm(t, h.Nodes, h.Managers, h.Talking)
 		defer s.close()
 		calm := event{Action: "calm"}

@@ -14,11 +14,11 @@ import (
 	"strconv"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/internal/testutil/tier"
 )
 
@@ -133,7 +133,7 @@ func TestScale(t *testing.T) {
 	if more, err := strconv.Atoi(os.Getenv("OVND_SCALE")); err == nil {
 		sizes = append(sizes, more)
 	}
-	eventually.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancel(context.Background())
 		s := &simSwarm{t: t, ctx: ctx, ca: newTestSwarm(t)}
 		defer time.Sleep(time.Hour) // until all syncs have timed out

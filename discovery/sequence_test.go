@@ -7,6 +7,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/ovnd/ovnd/crypto"
@@ -17,7 +18,7 @@ import (
 func TestSequenceAfterClockWasAhead(t *testing.T) {
 	d := &Discovery{cfg: Config{StateDir: t.TempDir(), Log: slog.Default()}}
 	ahead := d.firstSequence()
-	eventually.InVirtualTime(t, func(t *testing.T) { // in the year 2000
+	synctest.Test(t, func(t *testing.T) { // in the year 2000
 		if next := d.firstSequence(); next <= ahead {
 			t.Errorf("a run begins at %d, after one that began at %d", next, ahead)
 		}

@@ -10,11 +10,10 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/memberlist"
-
-	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 // simNets has the network of each test that runs in virtual time, by its *testing.T.
@@ -24,7 +23,7 @@ var simNets sync.Map
 // passes there only while all goroutines wait, so a busy machine cannot delay a message or end a timeout.
 func inVirtualTime(t *testing.T, test func(*testing.T)) {
 	t.Parallel()
-	eventually.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		simNets.Store(t, new(simNet))
 		t.Cleanup(func() {
 			simNets.Delete(t)

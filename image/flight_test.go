@@ -7,15 +7,14 @@ package image
 import (
 	"context"
 	"testing"
+	"testing/synctest"
 	"time"
-
-	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 // TestFlightsDoNotOverlap: work that was cancelled may still use its files when the next
 // caller comes.
 func TestFlightsDoNotOverlap(t *testing.T) {
-	eventually.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var f flights
 		running, runs := 0, 0
 		work := func(ctx context.Context) error {

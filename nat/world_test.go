@@ -11,7 +11,6 @@ import (
 
 	"github.com/ovnd/ovnd/dataplane"
 	"github.com/ovnd/ovnd/encap"
-	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/nat/relay"
 )
 
@@ -78,7 +77,7 @@ type simPath struct {
 // simulate runs a test in a world with a server.
 func simulate(t *testing.T, test func(w *world, server *simNode)) {
 	t.Parallel()
-	eventually.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		w := &world{t: t, sentTo: make(map[netip.AddrPort]time.Time)}
 		test(w, w.add("198.51.100.1", ""))
 	})

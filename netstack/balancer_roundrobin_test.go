@@ -6,10 +6,10 @@ import (
 	"slices"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 // serviceOf returns a snapshot of one service with backends at 10.0.0.<host>.
@@ -160,7 +160,7 @@ func TestMovedFlowsHaveTurnsOfTheirOwn(t *testing.T) {
 
 // Each round robin begins at a random backend. In some orders each moved flow would meet the other closed port.
 func TestMovedFlowsAvoidClosedPorts(t *testing.T) {
-	eventually.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		for range 20 {
 			ts := newBackendTable()
 			ts.update(serviceOf(1, 1, 2, 3, 4))

@@ -11,12 +11,12 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 // withoutLowPorts makes this test's thread an ordinary user's, who may not bind ports below
@@ -261,7 +261,7 @@ func TestUDPPortInUseForIPv4Only(t *testing.T) {
 }
 
 func TestPortsAreRetried(t *testing.T) {
-	eventually.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 3*portRetryInterval) // three ticks, whatever their phase
 		defer cancel()
 		tries := 0

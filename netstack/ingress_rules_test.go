@@ -10,6 +10,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/ovnd/ovnd/internal/flow/firewall"
@@ -17,7 +18,6 @@ import (
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/packet/drops"
 	"github.com/ovnd/ovnd/internal/proxy/clientaddr"
-	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 // oneClient are rules that allow one address.
@@ -135,7 +135,7 @@ func (r lateRules) DecidePublished(id string, q firewall.Query) firewall.Verdict
 }
 
 func TestClientWaitsForRules(t *testing.T) {
-	eventually.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		rules := lateRules{&oneClient{changed: make(chan struct{})}}
 		c := hostPortConfig{rules: rules}
 		try := func(ctx context.Context, client netip.Addr, want string) {

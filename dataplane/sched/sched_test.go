@@ -5,11 +5,11 @@ import (
 	"os/exec"
 	"runtime"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"golang.org/x/sys/unix"
 
-	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/lab"
 )
 
@@ -54,7 +54,7 @@ func TestReserve(t *testing.T) {
 }
 
 func TestPaceWithoutShortSlices(t *testing.T) {
-	eventually.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		lab.FailCall(t, unix.SYS_SCHED_GETATTR, 0, unix.EPERM)
 		var p Pace
 		for _, want := range []time.Duration{0, interval / 2, 0} {

@@ -7,13 +7,14 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 func TestAliasFollowsUDPSockets(t *testing.T) {
-	eventually.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		addr, alias := netip.MustParseAddr("127.9.0.5"), netip.MustParseAddr("127.9.0.7")
 		a := NewAlias(addr, alias)
 		a.FollowSockets(os.Getpid)

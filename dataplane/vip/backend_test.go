@@ -4,12 +4,12 @@ import (
 	"net/netip"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/flow/flowtrack"
-	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 var firstSYN = message{from: client4, to: service4, flags: syn, seq: 7}
@@ -29,7 +29,7 @@ func (p *port) wantBackend(pause time.Duration, m message, i int) (sent message)
 }
 
 func TestFaultKeepsSYNAtItsBackend(t *testing.T) {
-	eventually.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		p, inForce := newPort(t, newRoundRobin("10.10.0.11", "10.10.0.12", "10.10.0.13")), true
 		p.all.Excuse(func(_ any, _, to netip.AddrPort) bool { return inForce && to.Addr() == p.b.backends[1].addr })
 		p.wantBackend(0, firstSYN, 0)
@@ -61,7 +61,7 @@ func TestRefusalOfFaultReachesClient(t *testing.T) {
 
 func TestSomeBackendsGetMoreTime(t *testing.T) {
 	for _, isGuest := range []bool{true, false} {
-		eventually.InVirtualTime(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			p := newPort(t, newRoundRobin("10.10.0.11", "10.10.0.12", "10.10.0.13"))
 			p.b.backends[1].guest = isGuest
 			p.wantBackend(0, firstSYN, 0)
@@ -82,7 +82,7 @@ func TestSomeBackendsGetMoreTime(t *testing.T) {
 }
 
 func TestClientRepeatsLongSYN(t *testing.T) {
-	eventually.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		p, long := newPort(t, newRoundRobin("10.10.0.11", "10.10.0.12")), firstSYN
 		long.data = maxSYN
 		p.wantBackend(0, firstSYN, 0)
@@ -172,7 +172,7 @@ func (a hookedAttempt) Next() (Backend, bool) {
 
 func TestAnswerAtTheLastMomentCounts(t *testing.T) {
 	for _, backends := range [][]string{{"10.10.0.11"}, {"10.10.0.11", "10.10.0.12"}} {
-		eventually.InVirtualTime(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			p := newPort(t, newRoundRobin(backends...))
 			answer := message{from: p.wantBackend(0, firstSYN, 0).to, to: client4, flags: synAck, ack: firstSYN.seq + 1}
 			f := p.find(new(outKeyOf(encap.ProtocolTCP, client4, service4)))

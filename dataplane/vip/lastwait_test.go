@@ -2,15 +2,14 @@ package vip
 
 import (
 	"testing"
+	"testing/synctest"
 	"time"
-
-	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 // The client of a silent last backend gets its reset after lastWait, whenever its kernel repeats the SYN.
 func TestLastBackendIsAwaited(t *testing.T) {
 	for kernel, pauses := range map[string][]time.Duration{"6.1": {0, 1, 2, 4}, "6.5": {0, 1, 1, 1, 1, 1, 2, 4}} {
-		eventually.InVirtualTime(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			p, began := newPort(t, newRoundRobin("10.10.0.11")), time.Now()
 			for _, seconds := range pauses {
 				time.Sleep(seconds * time.Second)

@@ -4,12 +4,12 @@ import (
 	"net/netip"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/flow/flowtrack"
-	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 // Each connection takes one turn and is counted once.
@@ -317,7 +317,7 @@ func TestTimeouts(t *testing.T) {
 // The client's second SYN shows that a backend is unresponsive. After that, the
 // table itself sends the SYN to the next backends, with a short timeout for each.
 func TestSilentBackends(t *testing.T) {
-	eventually.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		b := newRoundRobin("10.10.0.11", "10.10.0.12", "10.10.0.13", "10.10.0.14")
 		p := newPort(t, b)
 		client := message{from: client4, to: service4, flags: syn, seq: 7}

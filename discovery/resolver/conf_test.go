@@ -10,9 +10,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
-
-	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 func TestResolvConf(t *testing.T) {
@@ -153,7 +152,7 @@ func FuzzParseConf(f *testing.F) {
 }
 
 func TestFilesOfTheHostComeAndGo(t *testing.T) {
-	eventually.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var logged strings.Builder
 		log, file, reads := slog.New(slog.NewTextHandler(&logged, nil)), filepath.Join(t.TempDir(), "file"), 0
 		conf, hosts := NewHostConf(file, log), NewHostsFile(file, log)

@@ -11,12 +11,12 @@ import (
 	"slices"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/miekg/dns"
 
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 const guestAddr = "10.30.0.9"
@@ -149,7 +149,7 @@ func TestSRVOnGuests(t *testing.T) {
 }
 
 func TestOutranked(t *testing.T) {
-	eventually.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		s := New(Config{})
 		for i, step := range []struct {
 			name, addr string

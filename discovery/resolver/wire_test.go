@@ -12,6 +12,7 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/miekg/dns"
@@ -354,7 +355,7 @@ func TestErrorsOfTheSocket(t *testing.T) {
 		"passing":    {slices.Concat(most, []any{[]byte{}}, most), net.ErrClosed, 2 * maxRetries, 2},
 		"a shortage": {slices.Repeat([]any{syscall.ENOMEM}, 9*maxRetries), syscall.ENOMEM, 3 * maxRetries, 1}, // until the server ends
 	} {
-		eventually.InVirtualTime(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			var logged strings.Builder
 			client, began := New(Config{Log: slog.New(slog.NewTextHandler(&logged, nil))}).client(both), time.Now()
 			client.udp = &scriptedSocket{script: c.script}
@@ -370,7 +371,7 @@ func TestErrorsOfTheSocket(t *testing.T) {
 
 func TestStalledConnectionEnds(t *testing.T) {
 	for _, asksAfter := range []time.Duration{0, time.Second} {
-		eventually.InVirtualTime(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			near, far := net.Pipe()
 			if asksAfter > 0 { // and does not read the answer
 				time.AfterFunc(asksAfter, func() { (&dns.Conn{Conn: far}).WriteMsg(question("box", dns.TypeA)) })

@@ -10,7 +10,6 @@ import (
 	"unicode"
 
 	"github.com/ovnd/ovnd/internal/guest/wire"
-	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 func task(host byte) wire.Endpoint {
@@ -33,7 +32,7 @@ func backends(ns *networks) int {
 
 // A manager that has just restarted knows no tasks. Connections to them would be reset if the guest believed it.
 func TestEndpointsOutliveAYoungManager(t *testing.T) {
-	eventually.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		ns := newNetworks()
 		ns.apply(firstDirectory(0, task(3), task(4), task(5)))
 		ns.apply(firstDirectory(2000))

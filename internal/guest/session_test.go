@@ -7,6 +7,7 @@ import (
 	"net"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	cerrdefs "github.com/containerd/errdefs"
@@ -14,13 +15,12 @@ import (
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/internal/guest"
 	"github.com/ovnd/ovnd/internal/guest/guesttest"
-	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 // inVirtualTime runs a test with "a", the only manager of a new swarm, and the configuration of a guest.
 func inVirtualTime(t *testing.T, test func(*testing.T, *guesttest.Manager, guest.Config)) {
 	t.Parallel()
-	eventually.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		m := guesttest.NewSwarm(t).OfflineManager("a")
 		test(t, m, guest.Config{Token: m.Invite(types.InviteRequest{}), Dial: m.Swarm.Dial})
 	})

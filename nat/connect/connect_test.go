@@ -15,9 +15,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
-
-	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 // target is never dialed: the tests' proxy answers in its place.
@@ -154,7 +153,7 @@ func TestProxyFails(t *testing.T) {
 }
 
 func TestRefusalsBackOff(t *testing.T) {
-	eventually.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r, proxy := new(refusal), &url.URL{Host: "proxy"}
 		for delay := minRefusalDelay; delay < maxRefusalDelay; delay *= 2 {
 			r.note(proxy, ErrPassword)

@@ -4,14 +4,13 @@ import (
 	"net"
 	"net/netip"
 	"testing"
+	"testing/synctest"
 	"time"
-
-	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 // A router may restart just after an announcement. Its next one counts when the pause is over.
 func TestAnnouncementsInARow(t *testing.T) {
-	eventually.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		router := path{gateway: netip.MustParseAddr("192.168.1.1")}
 		announced := make(chan netip.Addr, 3)
 		k := newKeeper(Config{})

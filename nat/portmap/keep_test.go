@@ -7,6 +7,7 @@ import (
 	"net"
 	"net/netip"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
@@ -39,7 +40,7 @@ func TestRenewalsAndRetries(t *testing.T) {
 		return err
 	})
 	defer taken.Close()
-	eventually.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var events []any
 		began := time.Now()
 		k := newKeeper(Config{Internal: here, Gateway: here.Addr(), Changed: func(_ Mapping, ok bool) { events = append(events, ok) }})

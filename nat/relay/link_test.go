@@ -51,7 +51,7 @@ func TestEventsAtALink(t *testing.T) {
 // The credentials fail, so nothing is dialed.
 func TestAttemptsBackOff(t *testing.T) {
 	for failure, want := range map[error]int32{io.EOF: 6, ErrUnsupported: 1} {
-		eventually.InVirtualTime(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			var attempts atomic.Int32
 			r := New(Config{
 				Addr: server1, Changed: func() { attempts.Add(1) },

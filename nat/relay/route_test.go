@@ -8,11 +8,11 @@ import (
 	"net/netip"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/ovnd/ovnd/crypto"
 	"github.com/ovnd/ovnd/encap"
-	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/internal/udp/sendq"
 )
 
@@ -20,7 +20,7 @@ var aliceAddr, bobAddr = encap.NodeAddr("alice"), encap.NodeAddr("bob")
 
 // stepped runs a test in virtual time, with a relay whose rounds only the test starts. It dials nothing.
 func stepped(t *testing.T, test func(*testing.T, *Relay)) {
-	eventually.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		test(t, New(Config{Addr: server1, Serve: true, Credentials: func() (crypto.Credentials, error) { return crypto.Credentials{}, io.EOF }}))
 	})
 }

@@ -12,13 +12,11 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
-
-	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 // piped runs a test in virtual time, with a relay and a client that has done the TLS handshake.
 func piped(t *testing.T, test func(t *testing.T, server *node, client *opened)) {
-	eventually.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		s := newSwarm(t)
 		server := s.add("server", netip.Addr{})
 		cred, _ := s.ca.Worker("bob")

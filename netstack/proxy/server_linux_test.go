@@ -71,7 +71,7 @@ func TestSilentClientsAreDisconnected(t *testing.T) {
 		}
 	}
 	for input, want := range inputs {
-		eventually.InVirtualTime(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			began := time.Now()
 			io.ReadAll(sendPiped(t, Config{Anybody: true}, input))
 			if took := time.Since(began); took < want || took > want+lingerTimeout {
@@ -84,7 +84,7 @@ func TestSilentClientsAreDisconnected(t *testing.T) {
 func TestIdleConnectionsLastUntilServerStops(t *testing.T) {
 	const response = "HTTP/1.1 101 Go\r\n\r\n"
 	for _, input := range []string{socksConnect, httpConnect, httpGet} {
-		eventually.InVirtualTime(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			c := sendPiped(t, Config{Anybody: true}, input)
 			var up, down bytes.Buffer
 			var copying sync.WaitGroup
@@ -120,7 +120,7 @@ func TestRefusedRequests(t *testing.T) {
 		{true, "\x05\x01\x00\x05\x01\x00\x03\x00\x00\x50", "^\x05\x00$", ""},         // an empty name
 		{true, "\x05\x01\x00\x05\x03\x00\x03\x01x\x00\x00", "^\x05\x00\x05\x07", ""}, // UDP without an address
 	} {
-		eventually.InVirtualTime(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			c := sendPiped(t, Config{Anybody: tc.anybody, PAC: func(context.Context) (PAC, error) { return examplePAC, nil }}, tc.input)
 			answer, _ := io.ReadAll(c)
 			c.serving.Wait()
@@ -133,7 +133,7 @@ func TestRefusedRequests(t *testing.T) {
 
 // The proxy must not keep one end when a write to the other fails. synctest reports that as a deadlock.
 func TestOneEndHasClosed(t *testing.T) {
-	eventually.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := sendPiped(t, Config{Anybody: true}, httpConnect+"early")
 		c.far.Close()
 		expect(t, c, "HTTP/1.1 200 Connection established\r\n\r\n")
@@ -296,7 +296,7 @@ func TestForwardReportsEachReasonNowAndThen(t *testing.T) {
 		reports = append(reports, strings.TrimPrefix(err.Error(), errors.Unwrap(err).Error()))
 	}}
 	u := &udpForward{Forward: f, socket: loopbackUDP(t), dropped: map[string]uint64{}, reported: map[string]time.Time{}}
-	eventually.InVirtualTime(t, func(*testing.T) {
+	synctest.Test(t, func(*testing.T) {
 		for range 3 {
 			for _, err := range []error{udpflow.ErrFull, udpflow.ErrQueueFull, syscall.EMSGSIZE} {
 				u.lost(datagram.One(make([]byte, datagram.MaxSize4+1)), err)

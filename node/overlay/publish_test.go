@@ -7,12 +7,12 @@ import (
 	"net/netip"
 	"sync"
 	"testing"
+	"testing/synctest"
 
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/internal/flow/flowlog"
 	"github.com/ovnd/ovnd/internal/guest/guesttest"
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 func TestPublishAddrs(t *testing.T) {
@@ -35,7 +35,7 @@ func TestPublishedPorts(t *testing.T) {
 		serve(t, netip.AddrPortFrom(n.addr, p.Published), guesttest.ServeEcho)
 	}
 	check(t, n.CheckPorts(ports)) // unknown so far
-	eventually.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		wantError(t, errorOf(n.ReservePorts(t.Context(), ports)), "no address on the ingress network")
 	})
 	n.balance(2, ingressNet)

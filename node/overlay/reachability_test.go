@@ -53,7 +53,7 @@ func TestRoamingNodeKeepsItsPort(t *testing.T) {
 func TestNodeRestartsAtLastingAddress(t *testing.T) {
 	n := newNode(t, "a")
 	n.control.state.name = "a.example"
-	eventually.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		m := &Membership{overlay: n.o, networks: &networks{vtep: n.addr}, peering: peering{
 			addrs: [2]netip.Addr{n.addr, n.addr}, restart: make(chan string, 1), traverse: &traversal{networkNews: make(chan struct{})},
 		}}

@@ -9,14 +9,13 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/api"
-	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 // TestContainerErrors checks the errors for containers that do not exist or run.
 func TestContainerErrors(t *testing.T) {
 	r := testRunner(t)
 	task := addTask(r, serviceRecord())
-	eventually.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		b := r.Backend()
 		for _, tt := range []struct {
 			name, id, want string
@@ -43,7 +42,7 @@ func TestContainerErrors(t *testing.T) {
 // TestWaitTask waits for the end of a task and for its removal.
 func TestWaitTask(t *testing.T) {
 	r := testRunner(t)
-	eventually.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		task := addTask(r, serviceRecord())
 		wait := func(condition container.WaitCondition) chan api.ExitStatus {
 			wait, err := r.Backend().ContainerWait(task.ID(), condition)

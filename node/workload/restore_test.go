@@ -13,7 +13,6 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/node/overlay"
 	"github.com/ovnd/ovnd/sandbox"
 )
@@ -29,7 +28,7 @@ func TestRestoredFinishedTask(t *testing.T) {
 		if err := errors.Join(os.WriteFile(log, nil, 0o600), r.files.save(rec)); err != nil {
 			t.Fatal(err)
 		}
-		eventually.InVirtualTime(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			r.Join(new(overlay.Membership), nil)
 			time.Sleep(2 * claimTimeout)
 			synctest.Wait()

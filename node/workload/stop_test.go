@@ -5,13 +5,13 @@ import (
 	"os/exec"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/api"
 	"github.com/ovnd/ovnd/cluster"
-	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/sandbox"
 )
 
@@ -40,7 +40,7 @@ func TestStopOptions(t *testing.T) {
 // TestStopWhileEnding stops a task whose command has just ended by itself.
 func TestStopWhileEnding(t *testing.T) {
 	r := testRunner(t)
-	eventually.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		task := addTask(r, serviceRecord())
 		close(task.connected)
 		refused := errors.New("refused")

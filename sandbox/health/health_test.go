@@ -10,9 +10,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
-
-	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 // seen is a reported state and its time since the start.
@@ -26,7 +25,7 @@ type seen struct {
 // states. It ends after the last probe.
 func script(t *testing.T, cfg Config, codes ...int) (out []seen) {
 	t.Helper()
-	eventually.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		start := time.Now()
 		ctx, cancel := context.WithCancel(t.Context())
 		probe := func(context.Context) (int, string, error) {
@@ -103,7 +102,7 @@ func TestStates(t *testing.T) {
 
 // A restarted node continues the start period.
 func TestStartedEarlier(t *testing.T) {
-	eventually.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		start := time.Now()
 		cfg := Config{Interval: time.Second, StartPeriod: time.Minute, Retries: 1, Started: start.Add(-2 * time.Minute)}
@@ -122,7 +121,7 @@ func TestStartedEarlier(t *testing.T) {
 
 // The interval starts at the end of a probe.
 func TestIntervalAfterProbe(t *testing.T) {
-	eventually.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		var starts []time.Duration
 		start := time.Now()
@@ -141,7 +140,7 @@ func TestIntervalAfterProbe(t *testing.T) {
 }
 
 func TestTimeout(t *testing.T) {
-	eventually.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		var last State
 		_ = Run(ctx, Config{Timeout: 2 * time.Second, Retries: 1}, func(ctx context.Context) (int, string, error) {
@@ -164,7 +163,7 @@ func TestTimeout(t *testing.T) {
 // If Run must end during a probe, it cancels the probe, waits for it and ignores its
 // result.
 func TestEndDuringProbe(t *testing.T) {
-	eventually.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		ended, states := false, 0
 		done := make(chan error)
@@ -185,7 +184,7 @@ func TestEndDuringProbe(t *testing.T) {
 }
 
 func TestLog(t *testing.T) {
-	eventually.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		n := 0
 		var states []State

@@ -6,12 +6,12 @@ import (
 	"errors"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/policy/fault"
-	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 func TestStackOfEnd(t *testing.T) {
@@ -78,7 +78,7 @@ func TestFaultGaps(t *testing.T) {
 		"joins new-idle": false, "joins new": true, "joins silent tasks new-idle": false, "joins tasks silent": true, "joins 30s silent": true,
 		"0.6-new 0.6-has last 0.6-has": false, "0.6-new 0.6-has 0.6-new-idle": true, "joins 0.6-new-idle": false, "joins tasks 0.6-new-idle": true,
 	} {
-		eventually.InVirtualTime(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			l := &faultLease{began: time.Now()}
 			var gap error
 			hasTasks, isLast := false, false

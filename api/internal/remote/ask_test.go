@@ -11,13 +11,13 @@ import (
 	"net/url"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/v2/daemon/server/swarmbackend"
 
 	"github.com/ovnd/ovnd/internal/control/channel"
-	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 // answeringNodes are other nodes. Each answers any request with its document, by node ID; one with
@@ -53,7 +53,7 @@ func (a answeringNodes) client(ctx context.Context) *Client {
 }
 
 func TestSilentNode(t *testing.T) {
-	eventually.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		rm := answeringNodes{}.client(t.Context())
 		err := Ask[struct{}](t.Context(), rm, []swarm.Node{{ID: "silent"}}, url.URL{Path: "/"}, time.Second, 1)[0].Err
 		if !errors.Is(err, channel.ErrNoAnswer) || err.Error() != "it does not answer within 1s" {
@@ -67,7 +67,7 @@ func TestSilentNode(t *testing.T) {
 func TestCountersLimit(t *testing.T) {
 	document := func(size int) string { return `{"Pad":"` + strings.Repeat("x", size-len(`{"Pad":""}`)) + `"}` }
 	nodes := answeringNodes{documents: map[string]string{"fits": document(16 << 20), "too-long": document(16<<20 + 1)}}
-	eventually.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		list := nodes.client(t.Context()).OtherCounters(t.Context())
 		if len(list) != 2 {
 			t.Fatalf("%d answers, want 2", len(list))

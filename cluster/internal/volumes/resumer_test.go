@@ -18,7 +18,6 @@ import (
 
 	"github.com/ovnd/ovnd/cluster/spec"
 	"github.com/ovnd/ovnd/internal/private"
-	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 // A leader has SwarmKit's store and orchestrators, the nodes a and b, and the pinned service db, whose task runs on a.
@@ -227,7 +226,7 @@ func TestResume(t *testing.T) {
 		}, false},
 	} {
 		t.Run(name, func(t *testing.T) {
-			eventually.InVirtualTime(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				l := newLeader(t, c.prepare)
 				if got := l.outage(c.meanwhile); got != c.goesOn {
 					t.Fatalf("the task goes on: %v", got)
@@ -243,7 +242,7 @@ func TestResume(t *testing.T) {
 // A change of the service that leaves its tasks alone starts an update of the waiting ones. It must not fail.
 func TestUpdateOfWaitingSuccessor(t *testing.T) {
 	for _, order := range []swarmapi.UpdateConfig_UpdateOrder{swarmapi.UpdateConfig_STOP_FIRST, swarmapi.UpdateConfig_START_FIRST} {
-		eventually.InVirtualTime(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			l := newLeader(t, nil)
 			if !l.outage(func(l *leader) {
 				l.changeService(func(s *swarmapi.ServiceSpec) { s.Update = &swarmapi.UpdateConfig{Order: order} })
@@ -262,7 +261,7 @@ func TestUpdateOfWaitingSuccessor(t *testing.T) {
 
 // Failures count against max-attempts, and outages do not.
 func TestOutagesAreNoAttempts(t *testing.T) {
-	eventually.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		l := newLeader(t, func(s *swarmapi.ServiceSpec) {
 			s.Task.Restart = &swarmapi.RestartPolicy{Condition: swarmapi.RestartOnAny, MaxAttempts: 2}
 		})
@@ -285,7 +284,7 @@ func TestOutagesAreNoAttempts(t *testing.T) {
 
 // The dispatcher and the orchestrators act on what they have read earlier.
 func TestResumeRaces(t *testing.T) {
-	eventually.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		l := newLeader(t, everywhere)
 		l.setState(swarmapi.NodeStatus_DOWN)
 		order := l.get(l.task)
@@ -315,7 +314,7 @@ func TestResumeRaces(t *testing.T) {
 
 // The successor of a task that has ended in an outage starts when the node has reported that, without a new delay.
 func TestSuccessorAwaitsReport(t *testing.T) {
-	eventually.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		l := newLeader(t, nil)
 		l.StillRuns = func(string) bool { return false }
 		l.outage(nil)

@@ -18,6 +18,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/memberlist"
@@ -71,7 +72,7 @@ type simNode struct {
 
 func simulate(t *testing.T, f func(*sim)) {
 	t.Helper()
-	eventually.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		s := &sim{t: t}
 		defer s.close()
 		f(s)

@@ -6,9 +6,8 @@ import (
 	"path/filepath"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
-
-	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 func wantContent(t *testing.T, path, want string) {
@@ -20,7 +19,7 @@ func wantContent(t *testing.T, path, want string) {
 
 // TestUpdateTriesAgain: the latest content arrives when it can, and a removed file does not come back.
 func TestUpdateTriesAgain(t *testing.T) {
-	eventually.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		dir := t.TempDir()
 		kept, removed, overtaken := filepath.Join(dir, "kept"), filepath.Join(dir, "removed"), filepath.Join(dir, "overtaken")
 		roomAt := time.Now().Add(time.Minute)
@@ -53,7 +52,7 @@ func TestUpdateTriesAgain(t *testing.T) {
 
 // TestUpdateOnStalledDisk: only the first update of a file waits, the last one wins, and a removal beats them all.
 func TestUpdateOnStalledDisk(t *testing.T) {
-	eventually.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		kept, removed := filepath.Join(t.TempDir(), "kept"), filepath.Join(t.TempDir(), "removed")
 		began := time.Now()
 		stalled := func(path string, data []byte) error {

@@ -5,8 +5,6 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
-
-	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 // A stalledLog takes nothing until its disk is back.
@@ -22,7 +20,7 @@ func (l *stalledLog) Write(p []byte) (int, error) {
 
 // Only the first line waits for a stalled log. Later ones arrive in order, and the log says where some are missing.
 func TestWriterOnStalledDisk(t *testing.T) {
-	eventually.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		log, began := &stalledLog{back: make(chan struct{})}, time.Now()
 		w, long := &Writer{W: log}, strings.Repeat("x", maxPending)
 		for _, line := range []string{"first\n", "second\n", long, "lost\n"} {

@@ -9,9 +9,8 @@ import (
 	"path/filepath"
 	"reflect"
 	"testing"
+	"testing/synctest"
 	"time"
-
-	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 func edge(from, to string, port uint16) Key {
@@ -56,7 +55,7 @@ func mustSave(t *testing.T, l *Log) {
 
 // Random connections, saves, restarts and compactions in virtual time: the log has each connection once.
 func TestLogHasWhatWasAdded(t *testing.T) {
-	eventually.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		dir, random := t.TempDir(), rand.New(rand.NewPCG(1, 2))
 		l, want := New(dir, 0), make(rows)
 		for range 300 {
@@ -86,7 +85,7 @@ func TestLogHasWhatWasAdded(t *testing.T) {
 }
 
 func TestRunSavesAndExpires(t *testing.T) {
-	eventually.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		dir := filepath.Join(t.TempDir(), "log")
 		l := New(dir, time.Hour)
 		go l.Run(t.Context())
@@ -107,7 +106,7 @@ func TestRunSavesAndExpires(t *testing.T) {
 }
 
 func TestFilter(t *testing.T) {
-	eventually.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		l, start := New(t.TempDir(), 0), time.Now()
 		guest, client, denied := edge("", "shop_db", 5432), edge("", "web", 80), edge("web", "shop_db", 5432)
 		guest.From, guest.Source = Party{Guest, "Bob"}, "invite:carol"
@@ -133,7 +132,7 @@ func TestFilter(t *testing.T) {
 }
 
 func TestAfter(t *testing.T) {
-	eventually.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		l := New(t.TempDir(), 0)
 		l.Add(edge("a", "b", 1), 1, 0)
 		history := query(t, l, Filter{})
@@ -184,7 +183,7 @@ func TestScansAndFloodsAreSummedUp(t *testing.T) {
 }
 
 func TestDamageCostsOnePeriod(t *testing.T) {
-	eventually.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		l, first := New(t.TempDir(), 0), minuteOf(time.Now().Unix())
 		for range 3 {
 			l.Add(edge("a", "b", 1), 1, 0)
@@ -205,7 +204,7 @@ func TestDamageCostsOnePeriod(t *testing.T) {
 }
 
 func TestCrashDuringCompaction(t *testing.T) {
-	eventually.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		l, minute := New(t.TempDir(), 0), minuteOf(time.Now().Unix())
 		l.Add(edge("a", "b", 1), 1, 0)
 		mustSave(t, l)
@@ -243,7 +242,7 @@ func TestDiskThatTakesNothing(t *testing.T) {
 }
 
 func TestSizeLimit(t *testing.T) {
-	eventually.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		l := New(t.TempDir(), 0)
 		l.store.maxBytes = 200
 		for port := range uint16(20) {
@@ -260,7 +259,7 @@ func TestSizeLimit(t *testing.T) {
 
 // A flood costs the precision of the last day before it costs the history.
 func TestMinutesAreSummedUpBeforeHistoryGoes(t *testing.T) {
-	eventually.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		l := New(t.TempDir(), 0)
 		l.store.maxBytes = 6000
 		for range 5 * 60 {

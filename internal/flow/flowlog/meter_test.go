@@ -11,12 +11,12 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/flow/firewall"
 	"github.com/ovnd/ovnd/internal/flow/flowtrack"
-	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 var (
@@ -223,7 +223,7 @@ func TestLongConnectionCountsWhileItLasts(t *testing.T) {
 }
 
 func TestOpenerUnknown(t *testing.T) {
-	eventually.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		b := newBench(t)
 		b.Resume(nil)
 		b.down(ack, 500, 900, 20)
@@ -240,7 +240,7 @@ func TestOpenerUnknown(t *testing.T) {
 
 // The port is the server at the higher port. Sockets do not show that of UDP, nor after a listener was closed.
 func TestHandOver(t *testing.T) {
-	eventually.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		b, file := newBench(t), filepath.Join(t.TempDir(), "openers")
 		before := NewMeters(b.log, file)
 		b.Meter = before.New("port", b)
@@ -301,7 +301,7 @@ func TestNamesWaitForTheDirectory(t *testing.T) {
 }
 
 func TestSilentConnectionIsInEachMinute(t *testing.T) {
-	eventually.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		b, start := newBench(t), time.Now()
 		var running sync.WaitGroup
 		running.Go(func() { b.log.Run(t.Context()) })
@@ -321,7 +321,7 @@ func TestSilentConnectionIsInEachMinute(t *testing.T) {
 }
 
 func TestVerdicts(t *testing.T) {
-	eventually.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		b := newBench(t)
 		at := func(port uint16) netip.AddrPort { return netip.AddrPortFrom(server.Addr(), port) }
 		for port := uint16(80); port <= 82; port++ {
@@ -348,7 +348,7 @@ func TestVerdicts(t *testing.T) {
 
 // A client repeats its SYN if the reset is late, and Windows does so after each reset.
 func TestRefusedConnectionCountsOnce(t *testing.T) {
-	eventually.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		b := newBench(t)
 		for _, isn := range []uint32{7, 7, 7, 900} {
 			b.up(syn, isn, 0, 0)
@@ -378,7 +378,7 @@ func TestRefusedConnectionCountsOnce(t *testing.T) {
 }
 
 func TestUDP(t *testing.T) {
-	eventually.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		b := newBench(t)
 		at := func(port uint16) netip.AddrPort { return netip.AddrPortFrom(server.Addr(), port) }
 		for port := uint16(80); port <= 83; port++ {

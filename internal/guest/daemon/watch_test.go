@@ -4,10 +4,10 @@ import (
 	"net/netip"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/ovnd/ovnd/internal/guest"
-	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 // A machine is a guest's client, and its route to the manager.
@@ -36,7 +36,7 @@ func (m *machine) locked(f func()) {
 }
 
 func TestWatchMachine(t *testing.T) {
-	eventually.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		m := &machine{source: netip.MustParseAddr("192.168.1.2")}
 		go watchMachine(t.Context(), m, func(netip.AddrPort) (source netip.Addr) {
 			m.locked(func() { source = m.source })

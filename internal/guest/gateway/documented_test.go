@@ -6,9 +6,9 @@ import (
 	"net/netip"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"github.com/ovnd/ovnd/internal/testutil/claimtest"
-	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 func TestLimitsAreDocumented(t *testing.T) {
@@ -22,7 +22,7 @@ func TestLimitsAreDocumented(t *testing.T) {
 }
 
 func TestRateOfHandshakes(t *testing.T) {
-	eventually.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		d := newDoor()
 		entered := func(from netip.Addr) (n int) {
 			for range handshakeRate.burst {
@@ -45,7 +45,7 @@ func TestRateOfHandshakes(t *testing.T) {
 }
 
 func TestRateOfNewGuests(t *testing.T) {
-	eventually.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		secret := []byte("secret")
 		hash := sha256.Sum256(secret)
 		g, inv := &Gateway{door: newDoor()}, &invitation{ID: "i", SecretHash: hash[:]}

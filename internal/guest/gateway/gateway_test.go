@@ -6,11 +6,11 @@ import (
 	"net"
 	"sync"
 	"testing"
+	"testing/synctest"
 
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/internal/guest/guesttest"
 	"github.com/ovnd/ovnd/internal/guest/wire"
-	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 func TestMain(m *testing.M) { guesttest.Main(m) }
@@ -18,7 +18,7 @@ func TestMain(m *testing.M) { guesttest.Main(m) }
 // inVirtualTime runs a test with "a", the only manager of a new swarm. Its guests are rawGuests.
 func inVirtualTime(t *testing.T, test func(*testing.T, *guesttest.Manager)) {
 	t.Parallel()
-	eventually.InVirtualTime(t, func(t *testing.T) { test(t, guesttest.NewSwarm(t).OfflineManager("a")) })
+	synctest.Test(t, func(t *testing.T) { test(t, guesttest.NewSwarm(t).OfflineManager("a")) })
 }
 
 // A rawGuest sends what the test tells it to, over a pipe: also what the real client never would.

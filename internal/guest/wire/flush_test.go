@@ -3,13 +3,14 @@ package wire
 import (
 	"bytes"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 func TestBarrierWaits(t *testing.T) {
-	eventually.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		p, _ := newPath(new(Link), count(0, 64), 7, true)
 		b := &p.barrier
 		takes := func(what string, counter uint64, want time.Duration) {

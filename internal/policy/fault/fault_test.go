@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/ovnd/ovnd/api/types"
@@ -15,7 +16,6 @@ import (
 	"github.com/ovnd/ovnd/internal/flow/flowtrack"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/packet/netem"
-	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 const taskID = ".0123456789abcdefghijklmno"
@@ -274,7 +274,7 @@ func TestSeed(t *testing.T) {
 }
 
 func TestLeases(t *testing.T) {
-	eventually.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		installed := 0
 		set := NewSet(func(faults []*Fault) { installed = len(faults) })
 		put := func(id int) (bool, error) {

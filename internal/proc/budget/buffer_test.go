@@ -5,8 +5,6 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
-
-	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 const (
@@ -56,7 +54,7 @@ func inBudget(t *testing.T, test func(open func(stalled bool) *testQueue)) {
 	defer SetAvailable(0)
 	defer lastForMemory.Store(nil)
 	defer refused[Proxy].Store(refused[Proxy].Load())
-	eventually.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var all []*testQueue
 		test(func(stalled bool) *testQueue {
 			q := &testQueue{stalled: stalled}

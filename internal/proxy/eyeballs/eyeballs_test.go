@@ -7,9 +7,8 @@ import (
 	"sync/atomic"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
-
-	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 type conn struct {
@@ -61,7 +60,7 @@ func TestManyRefusalsTakeFewRoundTrips(t *testing.T) {
 		ways, trips int
 	}{{far, 2, 2}, {far, 8, 8}, {far, 60, 10}, {far, 500, 11}, {near, 60, 60}} {
 		ways, roundTrip, want := c.ways, c.roundTrip, time.Duration(c.trips)
-		eventually.InVirtualTime(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			var tries atomic.Int64
 			began := time.Now()
 			_, err := FirstOfMany(t.Context(), HeadStart, make([]int, ways), func(context.Context, int) (*conn, error) {
@@ -78,7 +77,7 @@ func TestManyRefusalsTakeFewRoundTrips(t *testing.T) {
 
 // If the dialer's own line is down, all ways are silent, and their servers accept them when it returns.
 func TestSilenceSlowsTheTries(t *testing.T) {
-	eventually.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var tries atomic.Int64
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 		defer cancel()
@@ -98,7 +97,7 @@ func TestSilenceSlowsTheTries(t *testing.T) {
 // Servers also accept the tries that lose, and a worker may serve only one connection.
 func TestRefusalsStartOneWayEach(t *testing.T) {
 	const refusing = 20
-	eventually.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var tries atomic.Int64
 		_, err := FirstOf(t.Context(), make([]int, 3*refusing), func(context.Context, int) (*conn, error) {
 			turn := tries.Add(1)
@@ -125,7 +124,7 @@ func TestAllFail(t *testing.T) {
 
 // A service may have hundreds of tasks, and each way would take a turn of its round robin.
 func TestEndOfContextEndsTheAttempts(t *testing.T) {
-	eventually.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
 		if got, err := First(ctx, fails(context.Canceled), works(new(conn))); !errors.Is(err, context.Canceled) {
@@ -136,7 +135,7 @@ func TestEndOfContextEndsTheAttempts(t *testing.T) {
 
 // A second way would count as a second refusal of one connection.
 func TestShortageEndsTheAttempts(t *testing.T) {
-	eventually.InVirtualTime(t, func(t *testing.T) { // so that the head start cannot pass
+	synctest.Test(t, func(t *testing.T) { // so that the head start cannot pass
 		if got, err := First(t.Context(), fails(syscall.ENOMEM), works(new(conn))); !errors.Is(err, syscall.ENOMEM) {
 			t.Errorf("got %v, %v", got, err)
 		}

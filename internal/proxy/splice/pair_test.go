@@ -6,9 +6,8 @@ import (
 	"net"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
-
-	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 // A fakeEnd records what its peer sees.
@@ -45,7 +44,7 @@ func TestRules(t *testing.T) {
 		"a write takes an ICMP error": {WriteError{syscall.EHOSTUNREACH}, io.EOF, reset, reset},
 		"A does not read B's rest":    {WriteError{syscall.EPIPE}, stuck, reset, reset},
 	} {
-		eventually.InVirtualTime(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			a, b := newFakeEnd(), newFakeEnd()
 			p := &Pair{A: a, B: b}
 			p.Finish(SideB, test.toB)

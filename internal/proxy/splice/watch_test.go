@@ -5,9 +5,8 @@ import (
 	"sync"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
-
-	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 // A statusEnd is a fakeEnd whose status the test sets.
@@ -40,7 +39,7 @@ var (
 // withPair runs a test in virtual time. In each test A fails, or sends to B.
 func withPair(t *testing.T, name string, test func(t *testing.T, p *Pair, a, b *statusEnd)) {
 	t.Run(name, func(t *testing.T) {
-		eventually.InVirtualTime(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			a, b := &statusEnd{fakeEnd: newFakeEnd()}, &statusEnd{fakeEnd: newFakeEnd()}
 			p := &Pair{A: a, B: b}
 			defer p.Reset()

@@ -1,4 +1,4 @@
-// Package eventually lets a test wait for a condition, in real time or in the virtual time of [InVirtualTime].
+// Package eventually lets a test wait for a condition, in real time or in the virtual time of package synctest.
 //
 // Wait for the very value that the test asserts, not for an event that usually comes with it. The time limit
 // only detects a hang: assert durations in virtual time.

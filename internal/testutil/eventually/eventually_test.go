@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"testing"
+	"testing/synctest"
 	"time"
 )
 
@@ -16,7 +17,7 @@ type recorder struct {
 func (r *recorder) Fatalf(format string, args ...any) { r.failure = fmt.Sprintf(format, args...) }
 
 func TestEventIsSeenSoon(t *testing.T) {
-	InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		for after, delay := range map[time.Duration]time.Duration{0: 0, 8 * time.Millisecond: 2 * time.Millisecond, time.Minute: 50 * time.Millisecond} {
 			began := time.Now()
 			True(t, "the time", func() bool { return time.Since(began) >= after })
@@ -28,7 +29,7 @@ func TestEventIsSeenSoon(t *testing.T) {
 }
 
 func TestFailureNamesConditionAndCause(t *testing.T) {
-	InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r := &recorder{TB: t}
 		True(r, "a peer", func() bool { return false })
 		if want := "not within 3m0s: a peer"; r.failure != want {
@@ -42,7 +43,7 @@ func TestFailureNamesConditionAndCause(t *testing.T) {
 }
 
 func TestPauseBeyondTheLimitIsNoFailure(t *testing.T) {
-	InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		began := time.Now()
 		Within(time.Second).True(t, "an event during the pause", func() bool {
 			defer time.Sleep(2 * time.Second)

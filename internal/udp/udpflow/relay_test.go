@@ -10,7 +10,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/internal/udp/datagram"
 )
 
@@ -58,7 +57,7 @@ func start(t *testing.T, f *RelayFlow) *Relay[int, *RelayFlow] {
 // Each datagram that is sent during a dial arrives in order, is refused, or is reported as lost.
 func TestQueue(t *testing.T) {
 	for _, outcome := range []string{"connects", "fails", "is closed"} {
-		eventually.InVirtualTime(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			c, dialed, lost := newFakeConn(), make(chan error), 0
 			f := &RelayFlow{
 				Dial: func(context.Context) (Conn, error) { return c, <-dialed },
@@ -107,7 +106,7 @@ func TestQueue(t *testing.T) {
 func TestICMPErrors(t *testing.T) {
 	for _, icmp := range []error{syscall.ECONNREFUSED, syscall.EMSGSIZE} {
 		for _, test := range []struct{ fragile, byWrite bool }{{false, false}, {false, true}, {true, false}, {true, true}} {
-			eventually.InVirtualTime(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				c, reports := newFakeConn(), make(chan error, 2)
 				f := &RelayFlow{End: datagram.EndOf(c), Fragile: test.fragile, Report: func(err error) { reports <- err }}
 				r := start(t, f)
@@ -134,7 +133,7 @@ func TestICMPErrors(t *testing.T) {
 // The relay expires its flows: an answered one later than a brief one.
 func TestExpiry(t *testing.T) {
 	for brief, want := range map[bool]time.Duration{true: 2 * time.Minute, false: 3 * time.Minute} {
-		eventually.InVirtualTime(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			c, ended, begin := newFakeConn(), make(chan struct{}), time.Now()
 			start(t, &RelayFlow{End: datagram.EndOf(c), Brief: brief, Client: datagram.EndOf(newFakeConn()), Ended: func() { close(ended) }})
 			c.reads <- nil
@@ -148,7 +147,7 @@ func TestExpiry(t *testing.T) {
 
 // A server's context ends first, and the server may start a flow before it closes the relay.
 func TestCloseWaitsForDialAfterCancel(t *testing.T) {
-	eventually.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		r, ended := NewRelay[int, *RelayFlow](ctx, Config[int]{}, nil), false
 		cancel()

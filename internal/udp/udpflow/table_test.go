@@ -4,9 +4,8 @@ import (
 	"errors"
 	"net/netip"
 	"testing"
+	"testing/synctest"
 	"time"
-
-	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 // A testFlow records whether the table has closed it.
@@ -43,7 +42,7 @@ func (t testTable) ask(client netip.Addr, port int) *testFlow {
 // has room for, each from a new port. None is refused, and none loses its flow
 // before its answer arrives.
 func TestQuestionsFromNewPorts(t *testing.T) {
-	eventually.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		const limit, waiting = 1000, 100
 		table := newTable(t, limit)
 		var asked []*testFlow
@@ -96,7 +95,7 @@ func countClosed(flows []*testFlow) (n int) {
 
 // Only streams in use refuse a new flow.
 func TestStreamsInUseStay(t *testing.T) {
-	eventually.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		table := newTable(t, 9)
 		streams := table.streams(clientA, Share(9))
 		if err := table.try(clientA, 1); !errors.Is(err, ErrFull) {
@@ -126,7 +125,7 @@ func TestCrowdEvictsItsOwnKind(t *testing.T) {
 		},
 	}
 	for name, goOn := range crowds {
-		eventually.InVirtualTime(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			table := newTable(t, limit)
 			others := table.streams(clientA, limit/5)
 			time.Sleep(20 * time.Second) // as between the keepalives of WireGuard
@@ -148,7 +147,7 @@ func TestCrowdEvictsItsOwnKind(t *testing.T) {
 
 // A flow is finished only if it was short and has its answer, however late that was.
 func TestIsFinished(t *testing.T) {
-	eventually.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := newTable(t, 10).ask(clientA, 1)
 		for i, step := range []struct {
 			after    time.Duration
@@ -165,7 +164,7 @@ func TestIsFinished(t *testing.T) {
 
 // Sessions that have ended do not keep new ones from growing up.
 func TestDeadStreamsMakeRoom(t *testing.T) {
-	eventually.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		table := newTable(t, 1500)
 		table.streams(clientA, Share(1500))
 		time.Sleep(time.Minute)
@@ -181,7 +180,7 @@ func TestDeadStreamsMakeRoom(t *testing.T) {
 
 // Streams to one port of a table leave room for another port.
 func TestPortsOfOneTable(t *testing.T) {
-	eventually.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		portOf := func(k netip.AddrPort) netip.AddrPort { return netip.AddrPortFrom(k.Addr(), 1) }
 		table := testTable{t, NewTable[netip.AddrPort, *testFlow](Config[netip.AddrPort]{Limit: 200, PortOf: portOf})}
 		table.streams(clientA, 200)
@@ -193,7 +192,7 @@ func TestPortsOfOneTable(t *testing.T) {
 
 // When the process's table is full, the largest part pays, even with streams in use.
 func TestSharedTable(t *testing.T) {
-	eventually.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		part := func() testTable {
 			table := testTable{t, NewShared[netip.AddrPort, *testFlow](Config[netip.AddrPort]{})}
 			table.pool = &pool{limit: func() int { return 100 }}
@@ -220,7 +219,7 @@ func TestSharedTable(t *testing.T) {
 }
 
 func TestExpire(t *testing.T) {
-	eventually.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		table := newTable(t, 10)
 		silent, served := table.ask(clientA, 1), table.ask(clientA, 2)
 		served.Received()

@@ -4,9 +4,8 @@ import (
 	"context"
 	"math"
 	"testing"
+	"testing/synctest"
 	"time"
-
-	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 func TestDelay(t *testing.T) {
@@ -18,7 +17,7 @@ func TestDelay(t *testing.T) {
 }
 
 func TestWait(t *testing.T) {
-	eventually.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 		defer cancel()
 		b, began := New(time.Second, 3*time.Second), time.Now()

@@ -6,13 +6,12 @@ package wakeup
 
 import (
 	"testing"
+	"testing/synctest"
 	"time"
-
-	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 func TestTimersFireTogether(t *testing.T) {
-	eventually.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		fast := NewAlignedTicker(time.Second)
 		defer fast.Stop()
 		last := <-fast.C

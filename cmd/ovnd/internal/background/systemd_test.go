@@ -12,11 +12,11 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
-	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 // A serviceManager is systemd's end of the socket. It reads the node's messages.
@@ -108,7 +108,7 @@ func TestPauseAfterFailure(t *testing.T) {
 	socket := t.TempDir() + "/notify"
 	manager := newServiceManager(t, socket)
 	t.Setenv("NOTIFY_SOCKET", socket)
-	eventually.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		began := time.Now()
 		if PauseAfterFailure()(errors.New("no interface\nREADY=1")); time.Since(began) <= 2*time.Second {
 			t.Errorf("the pause takes %v", time.Since(began))

@@ -5,11 +5,11 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
-	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 func TestJobsDaemonEndsADayAfterItsLastTraffic(t *testing.T) {
@@ -20,7 +20,7 @@ func TestJobsDaemonEndsADayAfterItsLastTraffic(t *testing.T) {
 	if err := os.WriteFile(statedir.LockFile.In(dir), nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	eventually.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		const busy = 2 * time.Hour
 		began := time.Now()
 		cli.TouchJobDir(dir)
@@ -36,7 +36,7 @@ func TestJobsDaemonNoticesAnEarlyDeletion(t *testing.T) {
 	if err := os.WriteFile(statedir.LockFile.In(dir), nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	eventually.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		time.AfterFunc(time.Millisecond, func() { _ = os.Remove(statedir.LockFile.In(dir)) })

@@ -18,7 +18,6 @@ import (
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/internal/proxy/listeners"
 	"github.com/ovnd/ovnd/internal/proxy/serving"
-	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 // serveAt opens a TCP or UDP socket on a free port of an address.
@@ -191,7 +190,7 @@ func TestLocalPortsLeadIntoTheSandbox(t *testing.T) {
 
 // A client does not wait for a suspended `ovnd run`: its load balancer would give up.
 func TestSlowListing(t *testing.T) {
-	eventually.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		sockets := []listeners.Socket{{Protocol: "tcp", Addr: netip.MustParseAddrPort("127.0.0.1:80"), Own: true}}
 		answers := make(chan []listeners.Socket, 1)
 		defer close(answers)
