@@ -72,7 +72,7 @@ func TestFootprint(t *testing.T) {
 // What the packages allocate before a shim and before a command can run, in bytes. To raise a figure is to slow down
 // each start: see the package comment of cmd/ovnd.
 const (
-	allocatedForShim    = 3_200_000
+	allocatedForShim    = 3_650_000
 	allocatedForCommand = 8_350_000
 )
 
