@@ -85,18 +85,19 @@ func TestWakeAndDetour(t *testing.T) {
 
 // On a narrow path packets without DF arrive in fragments, and the senders of others learn the MTU.
 func TestPathMTULimit(t *testing.T) {
+	const mtu = 1400 // Linux 7.3 does not lower a route's MTU below 1280
 	for _, encrypted := range []bool{false, true} {
 		w := probed(t, encrypted)
-		w.n1.sw.SetPathMTU(w.n2.vtep, 1000)
+		w.n1.sw.SetPathMTU(w.n2.vtep, mtu)
 		w.a.Sysctl("net.ipv4.ip_no_pmtu_disc", "1")
 		w.mustPing(lab.Ping{Size: 4000})
 		if n := drops(w.n1.sw)[dataplane.DropTooBig.String()]; n != 0 {
 			t.Errorf("%d packets without DF were dropped", n)
 		}
 		w.a.Sysctl("net.ipv4.ip_no_pmtu_disc", "0")
-		fits := 1000 - encap.PlainOverhead
+		fits := mtu - encap.PlainOverhead
 		if encrypted {
-			fits = 1000 - encap.SealedOverhead
+			fits = mtu - encap.SealedOverhead
 		}
 		w.mustPing(lab.Ping{Size: fits, DF: true})
 		if err := ping(t, w.a, "10.0.0.2", lab.Ping{Size: fits + 1, DF: true}, testTimeout); !errors.Is(err, syscall.EMSGSIZE) {
