@@ -186,7 +186,7 @@ func TestImageOfContainer(t *testing.T) {
 		"team/nosuch:1": base.ID,
 	} {
 		fc.order = []string{webID}
-		fc.byID[webID] = &fakeContainer{Container: Container{ID: webID, Image: name, ImageID: base.ID}}
+		fc.byID[webID] = &fakeContainer{ID: webID, Image: name, ImageID: base.ID}
 		_, _, body := request(t, serve(t, f).httpClient(t), "GET", "/containers/json?all=1", "", "")
 		var list []container.Summary
 		if err := json.Unmarshal([]byte(body), &list); err != nil || len(list) != 1 {

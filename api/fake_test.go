@@ -151,7 +151,7 @@ func ingressSnapshot() *directory.Snapshot {
 func fakeSwarmNode(id, host string, role swarm.NodeRole) swarm.Node {
 	n := swarm.Node{
 		ID:          id,
-		Meta:        swarm.Meta{Version: swarm.Version{Index: 90}},
+		Version:     swarm.Version{Index: 90},
 		Spec:        swarm.NodeSpec{Role: role, Availability: swarm.NodeAvailabilityActive},
 		Description: swarm.NodeDescription{Hostname: host, Engine: swarm.EngineDescription{EngineVersion: "0.1.0"}},
 		Status:      swarm.NodeStatus{State: swarm.NodeStateReady, Addr: "192.0.2.11"},
@@ -342,7 +342,7 @@ func (f *fakeNode) ovndStatus() types.Status {
 		NodeID: managerID, Hostname: "localhost", Role: "manager", State: "active", Version: "0.1.0",
 		Addresses: types.Addresses{Advertise: netip.MustParseAddr("192.0.2.11"), DataPath: netip.MustParseAddrPort("192.0.2.11:4789")},
 		Networks:  []types.NetworkState{{ID: usedID, Name: "plain_net", VNI: 4097, MTU: 1450, Subnets: []netip.Prefix{netip.MustParsePrefix("10.20.0.0/16")}}},
-		Ports:     []types.PortState{{Name: "a", Network: "plain_net", Traffic: types.Traffic{TxPackets: 3, TxBytes: 252}}},
+		Ports:     []types.PortState{{Name: "a", Network: "plain_net", TxPackets: 3, TxBytes: 252}},
 		Drops:     map[string]uint64{"no_peer": 1}, Ledger: types.Ledger{Sent: 3, Delivered: 2, Dropped: 1},
 	}
 }

@@ -25,8 +25,10 @@ type obedientContainers struct {
 }
 
 func (obedientContainers) ContainerKill(context.Context, string, syscall.Signal) error { return nil }
-func (obedientContainers) PauseContainer(string) error                                 { return nil }
-func (obedientContainers) UnpauseContainer(string) error                               { return nil }
+
+func (obedientContainers) PauseContainer(string) error { return nil }
+
+func (obedientContainers) UnpauseContainer(string) error { return nil }
 
 // A workerDialer connects to a worker's server. Without a server the worker has no channel.
 type workerDialer struct{ worker *httptest.Server }
@@ -58,7 +60,7 @@ func TestChannelKillsAndPausesOnlyTasks(t *testing.T) {
 	for action, status := range map[string]container.ContainerState{"kill": "running", "pause": "running", "unpause": "paused"} {
 		task, box := taskContainer("aaaaaaaaaaaa", "web.1.x"), Container{ID: "b", Name: "box"}
 		task.State.Status, box.State.Status = status, status
-		backend := obedientContainers{containerList: containerList{list: []Container{task, box}}}
+		backend := obedientContainers{list: []Container{task, box}}
 		var log strings.Builder
 		cfg := Config{Containers: backend, Stored: backend, Nodes: workerDialer{}, Events: NewEventLog(), Log: slog.New(slog.NewTextHandler(&log, nil))}
 		for name, want := range map[string]int{"web.1": http.StatusNoContent, "box": http.StatusNotFound} {

@@ -138,7 +138,7 @@ var Runtimes = []string{"runc", "io.containerd.runc.v2", "ovnd"}
 func runtimes() map[string]system.RuntimeWithStatus {
 	list := make(map[string]system.RuntimeWithStatus, len(Runtimes))
 	for _, name := range Runtimes {
-		list[name] = system.RuntimeWithStatus{Runtime: system.Runtime{Path: "ovnd"}}
+		list[name] = system.RuntimeWithStatus{Path: "ovnd"}
 	}
 	return list
 }

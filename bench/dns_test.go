@@ -11,7 +11,7 @@ import (
 // capacity, because this test is not about speed.
 func TestRunDNS(t *testing.T) {
 	r, err := bench.RunDNS(t.Context(), bench.DNSConfig{
-		Timing: bench.Timing{Rounds: 2, Window: 200 * time.Millisecond}, Rate: 1000,
+		Rounds: 2, Window: 200 * time.Millisecond, Rate: 1000,
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -32,8 +32,8 @@ func TestRunDNS(t *testing.T) {
 func TestDNSConfigCheck(t *testing.T) {
 	good := bench.Timing{Rounds: 1, Window: time.Second}
 	for _, cfg := range []bench.DNSConfig{
-		{Timing: bench.Timing{Window: time.Second}, Rate: 1000},
-		{Timing: bench.Timing{Rounds: 1, Window: time.Millisecond}, Rate: 1000},
+		{Window: time.Second, Rate: 1000},
+		{Rounds: 1, Window: time.Millisecond, Rate: 1000},
 		{Timing: good, Rate: 0},
 	} {
 		if cfg.Check() == nil {

@@ -11,7 +11,7 @@ import (
 
 // All steps have results, none allocates, and benchstat can read them.
 func TestRunEncap(t *testing.T) {
-	r, err := bench.RunEncap(t.Context(), bench.EncapConfig{Timing: bench.Timing{Rounds: 1, Window: 5 * time.Millisecond}})
+	r, err := bench.RunEncap(t.Context(), bench.EncapConfig{Rounds: 1, Window: 5 * time.Millisecond})
 	if err != nil {
 		t.Fatal(err)
 	}

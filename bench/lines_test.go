@@ -9,13 +9,12 @@ import (
 
 	"github.com/ovnd/ovnd/bench"
 	"github.com/ovnd/ovnd/internal/testutil/tier"
-	"github.com/ovnd/ovnd/lab"
 )
 
 // onLine returns the configuration of a short run on a slow line.
 func onLine() bench.PathConfig {
 	cfg := quick()
-	cfg.Lines = []bench.Line{{Name: "test", Impairment: lab.Impairment{Down: 8e6, Up: 2e6, Queue: 50 * time.Millisecond, Delay: 5 * time.Millisecond}}}
+	cfg.Lines = []bench.Line{{Name: "test", Down: 8e6, Up: 2e6, Queue: 50 * time.Millisecond, Delay: 5 * time.Millisecond}}
 	cfg.Tests, cfg.Baselines, cfg.Verify = nil, bench.DefaultLineBaselines, true
 	return cfg
 }

@@ -32,7 +32,7 @@ func TestMain(m *testing.M) {
 // briefly for useful values.
 func quick() bench.PathConfig {
 	return bench.PathConfig{
-		Timing:   bench.Timing{Rounds: 1, Window: longWindow, Warmup: 50 * time.Millisecond},
+		Rounds: 1, Window: longWindow, Warmup: 50 * time.Millisecond,
 		Subjects: bench.DefaultSubjects, Baselines: []string{bench.Kernel, bench.WireGuard, bench.Veth},
 		Tests: bench.DefaultPathTests, MTUs: []int{1500}, Flows: 4, UDPRate: 20_000, Sizes: []int{64}, Congestion: "cubic",
 	}

@@ -142,7 +142,7 @@ func open(ctx context.Context, s *setup, subject string) (*plane, error) {
 	}
 	p.close = func() {
 		close(closing)
-		<-ended
+		<-ended //nolint:errcheck // the plane is closed either way
 		p.lose(errors.New("closed"))
 	}
 	if err := p.warmUp(ctx); err != nil {

@@ -9,7 +9,7 @@ import (
 
 func TestRunScale(t *testing.T) {
 	r, err := bench.RunScale(t.Context(), bench.ScaleConfig{
-		Timing: bench.Timing{Rounds: 1, Window: 5 * time.Millisecond}, Endpoints: []int{1000, 20_000}, Nodes: []int{10, 300},
+		Rounds: 1, Window: 5 * time.Millisecond, Endpoints: []int{1000, 20_000}, Nodes: []int{10, 300},
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -37,7 +37,7 @@ func TestRunScale(t *testing.T) {
 func TestScaleConfigCheck(t *testing.T) {
 	good := bench.Timing{Rounds: 1, Window: time.Second}
 	for _, cfg := range []bench.ScaleConfig{
-		{Timing: bench.Timing{Rounds: 1}, Endpoints: []int{1}, Nodes: []int{2}},
+		{Rounds: 1, Endpoints: []int{1}, Nodes: []int{2}},
 		{Timing: good},
 		{Timing: good, Endpoints: []int{0}, Nodes: []int{2}},
 		{Timing: good, Endpoints: []int{1 << 30}, Nodes: []int{2}},

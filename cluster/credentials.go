@@ -71,15 +71,13 @@ func (d *stateDir) credentials() (keptCredentials, error) {
 		return keptCredentials{}, fmt.Errorf("%s is not the certificate of a swarm's node", paths.Node.Cert)
 	}
 	return keptCredentials{
-		Credentials: crypto.Credentials{
-			NodeID:    pair.Leaf.Subject.CommonName,
-			ClusterID: pair.Leaf.Subject.Organization[0],
-			Chain:     pair.Certificate,
-			Key:       key,
-			Roots:     roots,
-		},
-		certPEM: certPEM,
-		rootPEM: rootPEM,
+		NodeID:    pair.Leaf.Subject.CommonName,
+		ClusterID: pair.Leaf.Subject.Organization[0],
+		Chain:     pair.Certificate,
+		Key:       key,
+		Roots:     roots,
+		certPEM:   certPEM,
+		rootPEM:   rootPEM,
 	}, nil
 }
 

@@ -39,9 +39,9 @@ func (req *request) doService(ctx context.Context, c *Cluster) (any, error) {
 	case "logs":
 		return req.logs(ctx, c)
 	case "secret":
-		return c.CreateSecret(swarm.SecretSpec{Annotations: swarm.Annotations{Name: req.Target}, Data: []byte(req.Data), Templating: req.Templating})
+		return c.CreateSecret(swarm.SecretSpec{Name: req.Target, Data: []byte(req.Data), Templating: req.Templating})
 	case "config":
-		return c.CreateConfig(swarm.ConfigSpec{Annotations: swarm.Annotations{Name: req.Target}, Data: []byte(req.Data), Templating: req.Templating})
+		return c.CreateConfig(swarm.ConfigSpec{Name: req.Target, Data: []byte(req.Data), Templating: req.Templating})
 	case "heartbeat":
 		sw, err := c.Inspect()
 		if err != nil {
@@ -116,7 +116,7 @@ func (req *request) logs(ctx context.Context, c *Cluster) ([]string, error) {
 func testService(name, program string, replicas uint64, args ...string) swarm.ServiceSpec {
 	delay := 50 * time.Millisecond
 	return swarm.ServiceSpec{
-		Annotations: swarm.Annotations{Name: name},
+		Name: name,
 		TaskTemplate: swarm.TaskSpec{
 			ContainerSpec: &swarm.ContainerSpec{Image: program, Args: args},
 			RestartPolicy: &swarm.RestartPolicy{Condition: swarm.RestartPolicyConditionAny, Delay: &delay},

@@ -66,7 +66,7 @@ type taskLog struct {
 }
 
 func (r *logRequest) newTaskLog(task *swarmapi.Task) *taskLog {
-	t := &taskLog{logSource: logSource{request: r, nodeID: task.NodeID, taskIDs: []string{task.ID}}}
+	t := &taskLog{request: r, nodeID: task.NodeID, taskIDs: []string{task.ID}}
 	t.where = swarmapi.LogContext{NodeID: task.NodeID, ServiceID: task.ServiceID, TaskID: task.ID}
 	if r.opts.Since != nil {
 		t.cursor.floor, _ = gogotypes.TimestampFromProto(r.opts.Since) // subscription has made it

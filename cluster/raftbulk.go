@@ -39,7 +39,7 @@ func sendBulkAside(next grpc.StreamClientInterceptor) grpc.StreamClientIntercept
 			return next(ctx, desc, cc, method, streamer, opts...)
 		}
 		if m := raftMemberFor(method); m != nil {
-			return &raftStream{deferredStream: deferredStream{ctx: ctx, open: open}, member: m}, nil
+			return &raftStream{ctx: ctx, open: open, member: m}, nil
 		}
 		return open(ctx)
 	}

@@ -364,7 +364,7 @@ func (r *runner) waitEnd(node *swarmnode.Node, stopErr <-chan error) error {
 		if err != nil {
 			return fmt.Errorf("the swarm node did not stop within %v: %w", stopTimeout, err)
 		}
-		<-ended // Stop returned because the node ended; its error is not news
+		<-ended //nolint:errcheck // Stop returned because the node ended; its error is not news
 		return nil
 	}
 }

@@ -145,8 +145,8 @@ func checkMyTest(t *testing.T, got *Task, task swarm.Task) {
 		t.Errorf("aliases: %q", got.Networks[1].Aliases)
 	}
 	want := []TaskPort{
-		{Port: directory.Port{Protocol: directory.TCP, Target: 80, Published: 18080}},
-		{Port: directory.Port{Protocol: directory.UDP, Target: 53}, HostMode: true},
+		{Protocol: directory.TCP, Target: 80, Published: 18080},
+		{Protocol: directory.UDP, Target: 53, HostMode: true},
 	}
 	slices.SortFunc(got.Ports, func(a, b TaskPort) int { return int(b.Target) - int(a.Target) })
 	if !slices.Equal(got.Ports, want) {

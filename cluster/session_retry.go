@@ -50,7 +50,7 @@ func retrySessions(next grpc.StreamClientInterceptor) grpc.StreamClientIntercept
 		open := func(ctx context.Context) (grpc.ClientStream, error) {
 			return next(ctx, desc, cc, method, streamer, opts...)
 		}
-		return &sessionStream{deferredStream: deferredStream{ctx: ctx, open: open}, conn: cc}, nil
+		return &sessionStream{ctx: ctx, open: open, conn: cc}, nil
 	}
 }
 

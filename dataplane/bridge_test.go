@@ -263,7 +263,7 @@ func TestRandomFramesOnBridge(t *testing.T) {
 	})
 	from := b.ports['R']
 	from.SetDefault()
-	cut, err := fault.New(types.Fault{FaultRequest: types.FaultRequest{From: "R", To: "b", Cut: true}})
+	cut, err := fault.New(types.Fault{From: "R", To: "b", Cut: true})
 	tap, tapErr := sw.AddTap(TapConfig{Snaplen: 200})
 	if err := errors.Join(err, tapErr); err != nil {
 		t.Fatal(err)

@@ -36,7 +36,7 @@ type probedWorld struct {
 func probed(t *testing.T, encrypted bool, tune ...func(*sealedWorld)) *probedWorld {
 	w := new(probedWorld)
 	sealedAcross(t, 2, false, func(n *sealedNode) dataplane.Traversal {
-		return &watchingEnd{natEnd: natEnd{world: &w.natWorld, node: n}, woken: &w.woken[n.id[1]-'1']}
+		return &watchingEnd{world: &w.natWorld, node: n, woken: &w.woken[n.id[1]-'1']}
 	}, append(tune, func(sealed *sealedWorld) {
 		w.sealedWorld = sealed
 		if !encrypted {

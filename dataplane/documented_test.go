@@ -86,7 +86,7 @@ func TestRefusalsAreRateLimited(t *testing.T) {
 	w.nodes[0].sw.SetRules("net", task.addr, portNamer{})
 	g := task.port.guard.Load()
 	synctest.Test(t, func(t *testing.T) { // so that no time passes
-		r := &guardRunner{forwarder: forwarder{sw: w.nodes[0].sw}, refusals: make(chan refusal, 4*refusalsPerSecond)}
+		r := &guardRunner{sw: w.nodes[0].sw, refusals: make(chan refusal, 4*refusalsPerSecond)}
 		for _, from := range []string{"10.10.0.4:1", "10.10.0.5:1"} {
 			syn := encap.NewTCPSegment(netip.MustParseAddrPort(from), netip.AddrPortFrom(task.addr, 81), encap.TCPFlagSYN, 0, 0, 0)
 			for range 2 * refusalsPerSecond {

@@ -147,7 +147,7 @@ func (f *forwarder) masquerade(p *packet) bool {
 		}
 		return false
 	}
-	in := inside{Hop: lan.Hop{Addr: src, Gateway: p.device.port.cfg.Exit.HopFor(src).Gateway}, port: p.device.port}
+	in := inside{Addr: src, Gateway: p.device.port.cfg.Exit.HopFor(src).Gateway, port: p.device.port}
 	if dst == outside.Gateway {
 		in.Gateway = dst // host-gateway
 	}

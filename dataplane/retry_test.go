@@ -15,7 +15,7 @@ import (
 // dropped, even while others wait for an ARP answer.
 func TestRetryAllQueues(t *testing.T) {
 	s := tables(t)
-	s.retrier = &retrier{forwarder: forwarder{sw: s, epoch: &s.epochs[0], tx: &transmitter{}, tunWriter: &tunWriter{}}, changed: make(chan struct{}, 1)}
+	s.retrier = &retrier{sw: s, epoch: &s.epochs[0], tx: &transmitter{}, tunWriter: &tunWriter{}, changed: make(chan struct{}, 1)}
 	subnets := []directory.Subnet{{Prefix: netip.MustParsePrefix("10.10.0.0/16")}}
 	s.SetNetwork(&directory.Snapshot{ID: "plain", VNI: 4097, Subnets: subnets})
 	s.SetNetwork(&directory.Snapshot{ID: "sealed", VNI: 4098, Subnets: subnets, Encrypted: true})

@@ -68,7 +68,7 @@ func TestTooManyIdentities(t *testing.T) {
 	v.join(mallory)
 	for i := range maxNodes - 1 {
 		name := fmt.Sprintf("%012x", i)
-		v.addIdentity(&identity{Identity: directory.Identity{NodeID: "n" + name, Name: name, VTEP: mallory.vtep}})
+		v.addIdentity(&identity{NodeID: "n" + name, Name: name, VTEP: mallory.vtep})
 	}
 	v.join(owner)
 	if snap, _ := v.snapshot(1); snap.Identities[owner.node].Static != owner.identity().Static {

@@ -44,17 +44,15 @@ func parseClaim(networkID, endpointID string, r *records.PeerRecord) (*signedCla
 		return nil, fmt.Errorf("peer record: signature of %d bytes, want %d", len(r.Signature), ed25519.SignatureSize)
 	}
 	return &signedClaim{
-		EndpointClaim: crypto.EndpointClaim{
-			NetworkID:  networkID,
-			EndpointID: endpointID,
-			EndpointIP: r.EndpointIp,
-			MAC:        r.EndpointMac,
-			VTEP:       r.TunnelEndpointIp,
-			Owner:      r.Owner,
-			Released:   r.Released,
-			Sequence:   r.Sequence,
-		},
-		signature: r.Signature,
+		NetworkID:  networkID,
+		EndpointID: endpointID,
+		EndpointIP: r.EndpointIp,
+		MAC:        r.EndpointMac,
+		VTEP:       r.TunnelEndpointIp,
+		Owner:      r.Owner,
+		Released:   r.Released,
+		Sequence:   r.Sequence,
+		signature:  r.Signature,
 	}, nil
 }
 

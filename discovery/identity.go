@@ -92,7 +92,8 @@ func parseIdentity(networkID, name string, b []byte) (*identity, error) {
 	if err != nil || !isHost(vtep.Unmap()) {
 		return nil, fmt.Errorf("identity record: VTEP %q is not the address of one node", r.Vtep)
 	}
-	i := &identity{raw: b, Identity: directory.Identity{
+	i := &identity{
+		raw:       b,
 		NodeID:    r.NodeId,
 		Static:    [32]byte(r.StaticKey),
 		Record:    [32]byte(r.RecordKey),
@@ -101,7 +102,7 @@ func parseIdentity(networkID, name string, b []byte) (*identity, error) {
 		Name:      name,
 		Hostname:  directory.CleanHostname(string(r.Hostname)),
 		Features:  directory.Features(r.Features),
-	}}
+	}
 	if !crypto.VerifyEndpoint(i.Record, entryClaim(networkID, name, r.NodeId, r.Vtep), r.Signature) {
 		return nil, errors.New("identity record has a wrong signature")
 	}

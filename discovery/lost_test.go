@@ -5,8 +5,6 @@ import (
 	"net/netip"
 	"testing"
 	"time"
-
-	"github.com/ovnd/ovnd/internal/model/directory"
 )
 
 // fateOf returns what a node knows about the endpoint with a host part on network i.
@@ -99,7 +97,7 @@ func TestLostUntilAnnouncedAgain(t *testing.T) {
 func TestLostWithSeparateVTEP(t *testing.T) {
 	const name = "ovndbbbbbbbb"
 	n, vtep, now := newTestNetwork(t), netip.MustParseAddr("198.51.100.2"), time.Now()
-	n.identities[name] = &identity{Identity: directory.Identity{Name: name, VTEP: vtep}}
+	n.identities[name] = &identity{Name: name, VTEP: vtep}
 	n.remote["ep"] = remote{location: &locationRecord{addr: innerIP, vtep: vtep}}
 	for _, active := range []bool{true, false} {
 		if n.noteIfLost("ep", false, func(string) bool { return active }); (len(n.lost) == 0) != active {

@@ -79,7 +79,7 @@ func newNetwork(cfg NetworkConfig, s self) (*network, error) {
 		ownership:     newOwnership(),
 
 		departedNodes: newDepartedNodes(),
-		lostEndpoints: lostEndpoints{lost: make(map[netip.Addr]*lostEndpoint)},
+		lost:          make(map[netip.Addr]*lostEndpoint),
 	}, nil
 }
 

@@ -102,7 +102,7 @@ func (n *network) takeRemovedIdentities() (found bool) {
 	// Docker's nodes have no identity, so managers revoke their gossip names.
 	for addr, name := range n.gossiped {
 		if t.isRemoved(name) && n.removedRuns[name] == nil {
-			n.addRemovedRun(&identity{Identity: directory.Identity{Name: name, VTEP: addr}, order: n.arrivals})
+			n.addRemovedRun(&identity{Name: name, VTEP: addr, order: n.arrivals})
 		}
 	}
 	return found

@@ -294,7 +294,7 @@ func TestIndexOfPlatforms(t *testing.T) {
 	mine := build(t, PullOptions{}.arch(), layer(t, file{name: "a", text: "mine"}))
 	other := build(t, "s390x", layer(t, file{name: "a", text: "other"}))
 	add := func(img v1.Image, arch string) mutate.IndexAddendum {
-		return mutate.IndexAddendum{Add: img, Descriptor: v1.Descriptor{Platform: &v1.Platform{OS: "linux", Architecture: arch}}}
+		return mutate.IndexAddendum{Add: img, Platform: &v1.Platform{OS: "linux", Architecture: arch}}
 	}
 	index := mutate.AppendManifests(empty.Index, add(other, "s390x"), add(mine, PullOptions{}.arch()))
 	ref, err := name.ParseReference(r.host + "/multi:1")
@@ -509,7 +509,7 @@ func TestPullFromPeer(t *testing.T) {
 	r, first := newRegistry(t), open(t)
 	mine := build(t, PullOptions{}.arch(), layer(t, file{name: "a", text: "mine"}))
 	index := mutate.AppendManifests(empty.Index, mutate.IndexAddendum{
-		Add: mine, Descriptor: v1.Descriptor{Platform: &v1.Platform{OS: "linux", Architecture: PullOptions{}.arch()}},
+		Add: mine, Platform: &v1.Platform{OS: "linux", Architecture: PullOptions{}.arch()},
 	})
 	ref, err := name.ParseReference(r.host + "/multi:1")
 	if err != nil {

@@ -21,8 +21,8 @@ func layoutArchive(t *testing.T, architectures ...string) []byte {
 	var index v1.ImageIndex = empty.Index
 	for _, arch := range architectures {
 		index = mutate.AppendManifests(index, mutate.IndexAddendum{
-			Add:        build(t, arch, layer(t, file{name: "cpu", text: arch})),
-			Descriptor: v1.Descriptor{Platform: &v1.Platform{OS: "linux", Architecture: arch}},
+			Add:      build(t, arch, layer(t, file{name: "cpu", text: arch})),
+			Platform: &v1.Platform{OS: "linux", Architecture: arch},
 		})
 	}
 	dir, err := layout.Write(t.TempDir(), empty.Index)

@@ -13,8 +13,8 @@ func (h *Host) SlowCard(tb Skipper, dev string, bits uint64) {
 	tb.Helper()
 	const burst, queue = 16 << 10, 32 << 20 // bytes
 	err := h.nl.QdiscReplace(&netlink.Tbf{
-		QdiscAttrs: netlink.QdiscAttrs{LinkIndex: h.link(dev).Attrs().Index, Handle: netlink.MakeHandle(1, 0), Parent: netlink.HANDLE_ROOT},
-		Rate:       bits / 8, Buffer: netlink.Xmittime(bits/8, burst), Limit: queue,
+		LinkIndex: h.link(dev).Attrs().Index, Handle: netlink.MakeHandle(1, 0), Parent: netlink.HANDLE_ROOT,
+		Rate: bits / 8, Buffer: netlink.Xmittime(bits/8, burst), Limit: queue,
 	})
 	if errors.Is(err, unix.ENOENT) {
 		Lacking(tb, "the kernel lacks the qdisc tbf")

@@ -300,7 +300,8 @@ func (s simSwitch) SetRelay(vtep netip.Addr, to netip.AddrPort, indexes []uint32
 	s.w.do(func() { s.paths[vtep].relay, s.paths[vtep].indexes = to, indexes })
 }
 
-func (s simSwitch) Rest(vtep netip.Addr)                { s.w.do(func() { s.paths[vtep].awake = false }) }
+func (s simSwitch) Rest(vtep netip.Addr) { s.w.do(func() { s.paths[vtep].awake = false }) }
+
 func (s simSwitch) SetPathMTU(vtep netip.Addr, mtu int) { s.w.do(func() { s.paths[vtep].mtu = mtu }) }
 func (s simSwitch) UnderlayAddr() netip.AddrPort        { return s.local }
 func (s simSwitch) VTEP() netip.Addr                    { return s.self }

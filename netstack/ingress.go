@@ -225,7 +225,7 @@ func (i *Ingress) portLocked(port directory.Port) *ingressPort {
 // openLocked opens p. If p uses a fallback port, it tries to open a better number.
 func (i *Ingress) openLocked(p *ingressPort) error {
 	open, err := i.cfg.HostPorts.open(hostPortConfig{
-		listenAddrs: listenAddrs{addrs: i.cfg.Addrs, all: i.cfg.AllAddrs}, port: p.port, log: i.cfg.Log, drops: i.cfg.Drops, releaseUDP: i.cfg.ReleaseUDPPort,
+		addrs: i.cfg.Addrs, all: i.cfg.AllAddrs, port: p.port, log: i.cfg.Log, drops: i.cfg.Drops, releaseUDP: i.cfg.ReleaseUDPPort,
 		dial: func(ctx context.Context, client outsider) (net.Conn, error) { return i.dial(ctx, p, client) },
 		wake: i.wake, flows: i.cfg.Flows, server: func() (flowlog.Party, uint16) { return i.serverOf(p) },
 		rules: i.cfg.Rules, service: func() (string, uint16) { return i.serviceOf(p) },

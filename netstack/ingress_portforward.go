@@ -123,7 +123,7 @@ func anyFreePort(at listenAddrs, p directory.Protocol) (uint16, error) {
 	if err != nil {
 		return 0, err
 	}
-	h := &hostPort{hostPortConfig: hostPortConfig{owner: new(HostPorts), port: directory.Port{Protocol: p}}}
+	h := &hostPort{owner: new(HostPorts), port: directory.Port{Protocol: p}}
 	defer h.close()
 	if err := h.listen(addr); err != nil {
 		return 0, err

@@ -22,7 +22,7 @@ var errDenied = errors.New("the service's rules do not allow this client")
 func (c *hostPortConfig) query(client netip.AddrPort, target uint16) firewall.Query {
 	client = netip.AddrPortFrom(clientaddr.View{OnMachine: true}.Show(client.Addr()), client.Port())
 	local := netip.AddrPortFrom(netip.Addr{}, target)
-	return firewall.Query{Flow: firewall.Flow{Protocol: c.port.Protocol.Number(), Local: local, Remote: client, Inbound: true}}
+	return firewall.Query{Protocol: c.port.Protocol.Number(), Local: local, Remote: client, Inbound: true}
 }
 
 // dialAllowed dials for a client, or returns errDenied.

@@ -402,7 +402,7 @@ func TestPortForward(t *testing.T) {
 func TestHostPortWithoutDescriptors(t *testing.T) {
 	port := directory.Port{Protocol: directory.TCP, Published: freePort(t)}
 	h, err := new(HostPorts).listen(hostPortConfig{
-		listenAddrs: listenAddrs{addrs: []netip.Addr{loopback}}, port: port, log: slog.New(slog.DiscardHandler),
+		addrs: []netip.Addr{loopback}, port: port, log: slog.New(slog.DiscardHandler),
 		dial: func(context.Context, outsider) (net.Conn, error) {
 			near, far := net.Pipe()
 			go echo(far)

@@ -39,7 +39,7 @@ func spliceAbortive(a, b net.Conn) {
 		spliceOnLoop(near, socket, count)
 		return
 	}
-	p := &hostPair{Pair: splice.Pair{A: near, Count: count}}
+	p := &hostPair{A: near, Count: count}
 	p.join(near.ep, near.queue, far)
 	defer p.release()
 	p.Run(func() error { return p.copyDown(p.download) }, func() error { return p.copyUp(p.upload) })

@@ -51,7 +51,7 @@ type stackPair struct {
 
 // newStackPair takes ownership of two sides.
 func newStackPair(front, back *side) *stackPair {
-	c := &stackPair{Pair: splice.Pair{A: front, B: back}}
+	c := &stackPair{A: front, B: back}
 	c.up.init(c, front, back, splice.SideB)
 	c.down.init(c, back, front, splice.SideA)
 	return c

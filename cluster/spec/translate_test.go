@@ -66,12 +66,12 @@ func TestCheckTaskSpec(t *testing.T) {
 		"Seccomp is not supported": func(_ *swarmapi.TaskSpec, c *swarmapi.ContainerSpec) {
 			c.Privileges = &swarmapi.Privileges{Seccomp: &swarmapi.Privileges_SeccompOpts{Mode: swarmapi.Privileges_SeccompOpts_UNCONFINED}}
 		},
-		"only container images can have volumes":     bind(swarmapi.Mount{Type: swarmapi.MountTypeVolume, Source: "v", Target: "/v"}),
-		"invalid mount target":                       bind(swarmapi.Mount{Source: "/s", Target: "t"}),
-		"invalid bind mount source":                  bind(swarmapi.Mount{Source: "s", Target: "/t"}),
-		"    ":                                       bind(swarmapi.Mount{Source: "{{.Service.Name}}", Target: "/t"}),
-		"type=tmpfs":                                 bind(swarmapi.Mount{Type: swarmapi.MountTypeTmpfs, Target: "/t"}),
-		"bind-propagation":                           bind(swarmapi.Mount{Source: "/s", Target: "/t", BindOptions: &swarmapi.Mount_BindOptions{Propagation: swarmapi.MountPropagationShared}}),
+		"only container images can have volumes": bind(swarmapi.Mount{Type: swarmapi.MountTypeVolume, Source: "v", Target: "/v"}),
+		"invalid mount target":                   bind(swarmapi.Mount{Source: "/s", Target: "t"}),
+		"invalid bind mount source":              bind(swarmapi.Mount{Source: "s", Target: "/t"}),
+		"    ":                                   bind(swarmapi.Mount{Source: "{{.Service.Name}}", Target: "/t"}),
+		"type=tmpfs":                             bind(swarmapi.Mount{Type: swarmapi.MountTypeTmpfs, Target: "/t"}),
+		"bind-propagation":                       bind(swarmapi.Mount{Source: "/s", Target: "/t", BindOptions: &swarmapi.Mount_BindOptions{Propagation: swarmapi.MountPropagationShared}}),
 		"the only supported bind option is readonly": bind(swarmapi.Mount{Source: "/s", Target: "/t", BindOptions: &swarmapi.Mount_BindOptions{NonRecursive: true}}),
 		`--secret s: uid "www" is not a number`: func(_ *swarmapi.TaskSpec, c *swarmapi.ContainerSpec) {
 			c.Secrets = []*swarmapi.SecretReference{{SecretName: "s", Target: &swarmapi.SecretReference_File{File: &swarmapi.FileTarget{UID: "www"}}}}

@@ -89,7 +89,7 @@ func configureTAP(name string, queue *os.File, mac encap.MAC, mtu int) error {
 			return fmt.Errorf("TAP device %s: offloads: %w", name, err)
 		}
 	}
-	link := &netlink.Device{LinkAttrs: netlink.LinkAttrs{Name: name}}
+	link := &netlink.Device{Name: name}
 	if err := errors.Join(netlink.LinkSetHardwareAddr(link, mac[:]), netlink.LinkSetMTU(link, mtu)); err != nil {
 		return fmt.Errorf("TAP device %s: MAC %s and MTU %d: %w", name, mac, mtu, err)
 	}

@@ -17,7 +17,7 @@ import (
 
 // onLoopback returns a configuration for the namespace that [lab.Main] has made for the tests.
 func onLoopback(t *testing.T, local string) Config {
-	if err := netlink.LinkSetUp(&netlink.Device{LinkAttrs: netlink.LinkAttrs{Name: "lo"}}); err != nil {
+	if err := netlink.LinkSetUp(&netlink.Device{Name: "lo"}); err != nil {
 		t.Fatal(err)
 	}
 	return Config{Local: netip.MustParseAddrPort(local)}

@@ -250,5 +250,5 @@ func TestLimitsAndNameOfDevice(t *testing.T) {
 	if link, _ := netlink.LinkByName("down0"); int(link.Attrs().GSOMaxSize) != tun.GSOMaxSize(1450) || link.Attrs().MTU != 1450 {
 		t.Errorf("attributes %+v", link.Attrs())
 	}
-	netlink.LinkDel(&netlink.Device{LinkAttrs: netlink.LinkAttrs{Name: "down0"}})
+	netlink.LinkDel(&netlink.Device{Name: "down0"})
 }

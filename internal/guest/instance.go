@@ -10,7 +10,7 @@ import (
 
 // Servable describes a sidecar service. It returns an error if the guest may not be an instance of it.
 func (c *Client) Servable(ctx context.Context, service string) (*wire.Target, error) {
-	return targetOf(c.request(ctx, &wire.Message{Serve: &wire.Serve{Replace: wire.Replace{Service: service}}}))
+	return targetOf(c.request(ctx, &wire.Message{Serve: &wire.Serve{Service: service}}))
 }
 
 // Serve makes the guest an instance of a service that [Client.Servable] has described, at some ports. The instance gets

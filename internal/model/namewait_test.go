@@ -23,7 +23,7 @@ func TestNameDeadlocks(t *testing.T) {
 	}
 	failed := swarm.Task{ServiceID: "a", Status: swarm.TaskStatus{Err: "unhealthy; " + NameWait{"a.2", "a"}.String()}}
 	successor := func(state swarm.TaskState) swarm.Task {
-		return swarm.Task{Meta: swarm.Meta{CreatedAt: time.Now()}, ServiceID: "a", Status: swarm.TaskStatus{State: state}}
+		return swarm.Task{CreatedAt: time.Now(), ServiceID: "a", Status: swarm.TaskStatus{State: state}}
 	}
 	for name, c := range map[string]struct {
 		tasks []swarm.Task

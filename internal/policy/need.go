@@ -76,8 +76,8 @@ func Shorten(entries []string) []string {
 		list[entry] = true
 	}
 	for _, entry := range entries {
-		if i := strings.LastIndexByte(entry, ':'); i >= 0 {
-			delete(list, entry[:i])
+		if host, _, ok := strings.CutLast(entry, ":"); ok {
+			delete(list, host)
 		}
 	}
 	short := make([]string, 0, len(list))

@@ -65,7 +65,7 @@ func (u *UDP) Dial(local, remote netip.AddrPort) (*UDPConn, error) {
 	}
 	for range tries {
 		if key := (ends{local, remote}); local.Port() != 0 && u.conns[key] == nil {
-			u.conns[key] = &UDPConn{udpRoute: udpRoute{udp: u, ends: key}}
+			u.conns[key] = &UDPConn{udp: u, ends: key}
 			return u.conns[key], nil
 		}
 		local = netip.AddrPortFrom(local.Addr(), uint16(FirstPort+rand.IntN(1<<16-FirstPort)))

@@ -10,7 +10,7 @@ import (
 
 // FuzzControl parses answers from the control port. An accepted mapping is usable.
 func FuzzControl(f *testing.F) {
-	p := &pcp{path: path{local: here.Addr(), port: here.Port()}}
+	p := &pcp{local: here.Addr(), port: here.Port()}
 	answer := p.mapRequest(4789, wantedLease)
 	answer[1] |= pcpAnswerFlag
 	copy(answer[44:], []byte{0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0xff, 0xff, 198, 51, 100, 7})

@@ -61,7 +61,7 @@ func TestUPnPStaysAtGateway(t *testing.T) {
 				r.page = tc.page
 			}
 			r.mu.Unlock()
-			c := &upnp{path: path{gateway: r.addr, local: here.Addr(), port: here.Port()}}
+			c := &upnp{gateway: r.addr, local: here.Addr(), port: here.Port()}
 			if err := c.probe(t.Context()); err == nil || !strings.Contains(err.Error(), tc.err) {
 				t.Errorf("error %v, want one with %q", err, tc.err)
 			}

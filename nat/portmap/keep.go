@@ -42,14 +42,15 @@ type timing struct {
 }
 
 func newKeeper(cfg Config) *keeper {
-	k := &keeper{cfg: cfg, log: cfg.Log, now: wallClock, timing: timing{
+	k := &keeper{
+		cfg: cfg, log: cfg.Log, now: wallClock,
 		patience:   250 * time.Millisecond,
 		answer:     3 * time.Second,
 		routes:     5 * time.Second,
 		check:      30 * time.Second,
 		firstRetry: time.Minute,
 		lastRetry:  10 * time.Minute,
-	}}
+	}
 	if k.log == nil {
 		k.log = slog.New(slog.DiscardHandler)
 	}

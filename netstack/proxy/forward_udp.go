@@ -96,12 +96,12 @@ func (u *udpForward) admits(from netip.AddrPort) bool {
 // newFlow returns the flow of one client port.
 func (u *udpForward) newFlow(client datagram.Route) *forwardFlow {
 	u.conns.active.Add(1)
-	return &forwardFlow{RelayFlow: udpflow.RelayFlow{
+	return &forwardFlow{
 		Dial:   func(ctx context.Context) (udpflow.Conn, error) { return u.Dial(ctx) },
 		Lost:   u.lost,
 		Client: u.relay.To(client), AnswerLost: func(r datagram.Run, _ error) { u.Drops.Add(drops.ProxyAnswer, r.Count()) },
 		Ended: func() { u.conns.active.Add(-1) },
-	}}
+	}
 }
 
 func (u *udpForward) lost(r datagram.Run, err error) { u.drop(dropReason(r, err), r.Count(), err) }

@@ -142,7 +142,8 @@ func TestUnknownSender(t *testing.T) {
 // A remoteConn is a connection from another machine.
 type remoteConn struct{ net.Conn }
 
-func (remoteConn) LocalAddr() net.Addr  { return &net.TCPAddr{IP: net.IPv4(192, 0, 2, 1), Port: 1080} }
+func (remoteConn) LocalAddr() net.Addr { return &net.TCPAddr{IP: net.IPv4(192, 0, 2, 1), Port: 1080} }
+
 func (remoteConn) RemoteAddr() net.Addr { return &net.TCPAddr{IP: net.IPv4(192, 0, 2, 9), Port: 4711} }
 
 // udpSocket binds a port of 127.0.0.1.

@@ -18,7 +18,7 @@ func TestNamesOnOneMachine(t *testing.T) {
 	directories := userDirs{t.TempDir()}
 	for i, want := range []string{host, host + "-2", host + "-3"} {
 		dir := t.TempDir()
-		n := &Folders{cfg: &Config{Log: slog.New(slog.DiscardHandler)}, RunDir: dir, Paths: Paths{StateDir: dir, RuntimeDir: dir}, user: directories}
+		n := &Folders{cfg: &Config{Log: slog.New(slog.DiscardHandler)}, RunDir: dir, StateDir: dir, RuntimeDir: dir, user: directories}
 		if err := os.WriteFile(statedir.LockFile.In(dir), nil, 0o600); err != nil {
 			t.Fatal(err)
 		}

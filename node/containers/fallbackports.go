@@ -50,7 +50,7 @@ func (rec *record) succeeds(c directory.PortClaim) bool {
 func warnLowPorts(claims []directory.PortClaim, lowest uint16) []string {
 	needed, moves := lowest, make([]directory.FallbackMove, len(claims))
 	for i, c := range claims {
-		needed, moves[i] = min(needed, c.Port.Number), directory.FallbackMove{PortClaim: directory.PortClaim{Port: c.Port}, To: c.At}
+		needed, moves[i] = min(needed, c.Port.Number), directory.FallbackMove{Port: c.Port, To: c.At}
 	}
 	warnings := directory.WarnOfFallbacks(moves, func(m directory.FallbackMove) string {
 		subject, is, has := "Port", "is", "has"

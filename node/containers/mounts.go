@@ -123,8 +123,10 @@ func (s *Store) makeSources(list []mountRecord) error {
 }
 
 func volumeMount(name, target string, writable, noCopy bool) mountRecord {
-	m := mountRecord{Anonymous: name == ""}
-	m.Name = name
+	m := mountRecord{
+		Anonymous: name == "",
+		Name:      name,
+	}
 	if m.Anonymous {
 		m.Name = model.NewID()
 	}

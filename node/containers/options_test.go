@@ -102,7 +102,7 @@ func TestHarmlessOptionsAreAccepted(t *testing.T) {
 	linkLocal := &network.EndpointSettings{IPAMConfig: &network.EndpointIPAMConfig{LinkLocalIPs: []netip.Addr{netip.MustParseAddr("169.254.8.8")}}}
 	rec := &record{ID: model.NewID(), Config: &container.Config{}, Networks: map[string]*network.EndpointSettings{"bridge": linkLocal}, HostConfig: &container.HostConfig{
 		VolumeDriver: "foo", StorageOpt: map[string]string{"size": "1G"}, IpcMode: "container:db", SecurityOpt: []string{"writable-cgroups=true"},
-		Resources: container.Resources{CPURealtimePeriod: 1000, CPURealtimeRuntime: 500}, LogConfig: container.LogConfig{Config: map[string]string{"tag": "x"}},
+		CPURealtimePeriod: 1000, CPURealtimeRuntime: 500, LogConfig: container.LogConfig{Config: map[string]string{"tag": "x"}},
 	}}
 	s := &Store{cfg: Config{Runner: &workload.Runner{}}}
 	warnings, err := s.complete(rec)

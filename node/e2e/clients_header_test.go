@@ -404,6 +404,6 @@ func TestHostModeAndLocalShowClients(t *testing.T) {
 func (s *clientSwarm) addToLoopback(machine, addr string) {
 	own, _ := netlink.ParseAddr(addr + "/32")
 	if !own.IP.IsLoopback() {
-		s.check(s.host(machine).Netlink().AddrReplace(&netlink.Device{LinkAttrs: netlink.LinkAttrs{Index: 1}}, own))
+		s.check(s.host(machine).Netlink().AddrReplace(&netlink.Device{Index: 1}, own))
 	}
 }

@@ -64,7 +64,7 @@ func TestVolumeOptionsAtOnce(t *testing.T) {
 
 // Clients get an answer for each option of a volume that has no effect.
 func TestCheckedVolumeOptions(t *testing.T) {
-	b := volumeBackend{Volumes: Volumes{dir: t.TempDir()}}
+	b := volumeBackend{dir: t.TempDir()}
 	for _, name := range options.Volume.Checked() {
 		req, want := volume.CreateRequest{Name: "v", DriverOpts: map[string]string{"type": "nfs"}}, "type=nfs is not supported"
 		if name == "volume.CreateRequest.Driver" {

@@ -127,7 +127,7 @@ func (m *Membership) EnsureLeasedBalancer(ctx context.Context, networkID string)
 	if err != nil {
 		return fmt.Errorf("address for this machine's load balancer: %w", err)
 	}
-	lb := ownBalancer{LoadBalancer: cluster.LoadBalancer{Network: att.Network, Addr: att.Addrs[0]}, EndpointID: model.NewID()}
+	lb := ownBalancer{Network: att.Network, Addr: att.Addrs[0], EndpointID: model.NewID()}
 	m.setLease(networkID, &leasedBalancer{ownBalancer: lb, attachmentID: att.TaskID, overlay: m.overlay})
 	return nil
 }

@@ -29,7 +29,7 @@ func TestWarningsAboutManagers(t *testing.T) {
 	n.control.set(func(s *controlState) { s.managerErr = errors.New("electing a leader") })
 	wantWarnings(t, n.Warnings(), "^warning: The managers are electing")
 	n.control.set(func(s *controlState) { s.remotes = []string{n.swarmPort().String()} })
-	old, current := relay.Link{Manager: true, Err: relay.ErrUnsupported}, relay.Link{Manager: true, Connected: true, Observation: relay.Observation{DialsBack: true}}
+	old, current := relay.Link{Manager: true, Err: relay.ErrUnsupported}, relay.Link{Manager: true, Connected: true, DialsBack: true}
 	for _, tc := range []struct {
 		err   error
 		links []relay.Link

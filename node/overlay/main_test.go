@@ -34,7 +34,7 @@ import (
 func TestMain(m *testing.M) {
 	lab.Enter()
 	lab.Shared()
-	if err := netlink.LinkSetUp(&netlink.Device{LinkAttrs: netlink.LinkAttrs{Name: "lo"}}); err != nil {
+	if err := netlink.LinkSetUp(&netlink.Device{Name: "lo"}); err != nil {
 		log.Panic(err)
 	}
 	_ = flag.Set("test.parallel", "16") // parallel tests mostly wait for gossip
@@ -95,7 +95,7 @@ func wantWarnings(t *testing.T, got []types.Warning, want ...string) {
 // may call it.
 func giveMachine(t *testing.T, addrs ...string) (remove func()) {
 	t.Helper()
-	near, far := &netlink.Veth{LinkAttrs: netlink.LinkAttrs{Name: "near"}, PeerName: "far"}, &netlink.Veth{LinkAttrs: netlink.LinkAttrs{Name: "far"}}
+	near, far := &netlink.Veth{Name: "near", PeerName: "far"}, &netlink.Veth{Name: "far"}
 	check(t, netlink.LinkAdd(near))
 	remove = sync.OnceFunc(func() { check(t, netlink.LinkDel(near)) })
 	t.Cleanup(remove)

@@ -94,10 +94,8 @@ func (o *Overlay) StartMembership(ctx context.Context, keepBridge bool) (*Member
 	sealing.connect(sw, disc, o.Swarm.Credentials)
 	m := &Membership{
 		overlay: o, bridge: bridge, ownAddr: dataPath,
-		peering: peering{
-			addrs: [2]netip.Addr{advertise.Addr(), dataPath}, disc: disc, sealing: sealing, traverse: traverse,
-			restart: make(chan string, 1),
-		},
+		addrs: [2]netip.Addr{advertise.Addr(), dataPath}, disc: disc, sealing: sealing, traverse: traverse,
+		restart:  make(chan string, 1),
 		networks: newNetworks(o, disc, sw, at.vtep, drops, func() { sealing.updatePeers(); traverse.update() }),
 	}
 	bridge.machine.connect(m)

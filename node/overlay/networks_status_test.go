@@ -38,7 +38,7 @@ func TestStatusAndCountersOfService(t *testing.T) {
 	prints(t, "drops, ledger, flows, relay", "3 true true []", st.Drops[drops.Oversize.String()], st.Ledger.Sent > 0, st.Flows.Limit > 0, st.Relay.Via)
 
 	traffic := types.Traffic{RxPackets: 1, RxBytes: 2, TxPackets: 3, TxBytes: 4}
-	nets := []types.TaskNetCounters{{ID: plainNet.ID, Traffic: traffic}, {ID: "other", Traffic: types.Traffic{RxBytes: 99}}}
+	nets := []types.TaskNetCounters{{ID: plainNet.ID, Traffic: traffic}, {ID: "other", RxBytes: 99}}
 	var c types.Counters
 	n.AddCounters(&c, func(dataplane.Stats) []types.TaskCounters {
 		return []types.TaskCounters{{ServiceID: "web", Networks: nets}, {ServiceID: "web", Networks: nets}, {ServiceID: "db", Networks: nets}}

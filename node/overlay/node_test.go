@@ -323,7 +323,7 @@ func (c *controlPlane) GetNodes(swarmbackend.NodeListOptions) ([]swarm.Node, err
 }
 
 func (c *controlPlane) GetNetworks(context.Context) ([]network.Inspect, error) {
-	return []network.Inspect{{Network: network.Network{Name: plainNet.Name}}}, nil
+	return []network.Inspect{{Name: plainNet.Name}}, nil
 }
 
 func (c *controlPlane) AttachNetwork(_ context.Context, _, target string, addrs []string) (cluster.Attachment, error) {

@@ -54,9 +54,10 @@ func TestNodeRestartsAtLastingAddress(t *testing.T) {
 	n := newNode(t, "a")
 	n.control.state.name = "a.example"
 	synctest.Test(t, func(t *testing.T) {
-		m := &Membership{overlay: n.o, networks: &networks{vtep: n.addr}, peering: peering{
+		m := &Membership{
+			overlay: n.o, networks: &networks{vtep: n.addr},
 			addrs: [2]netip.Addr{n.addr, n.addr}, restart: make(chan string, 1), traverse: &traversal{networkNews: make(chan struct{})},
-		}}
+		}
 		go m.watchReachability(t.Context())
 		moveTo := func(addr netip.Addr) {
 			synctest.Wait()

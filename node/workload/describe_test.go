@@ -23,7 +23,7 @@ import (
 func TestDescribe(t *testing.T) {
 	r, rec := joinedRunner(t), serviceRecord()
 	m, _ := r.Membership()
-	rec.Task.HostPorts = []portRecord{{Port: directory.Port{Protocol: directory.UDP, Target: 53, Published: 32768}}}
+	rec.Task.HostPorts = []portRecord{{Protocol: directory.UDP, Target: 53, Published: 32768}}
 	rec.Task.Task.Init = true
 	addTask(r, rec)
 	got := r.Backend().Containers()[0]

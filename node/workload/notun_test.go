@@ -13,7 +13,7 @@ import (
 )
 
 func published(target uint16, p directory.Protocol) cluster.TaskPort {
-	return cluster.TaskPort{Port: directory.Port{Protocol: p, Target: target, Published: 30000 + target}}
+	return cluster.TaskPort{Protocol: p, Target: target, Published: 30000 + target}
 }
 
 // TestTargetPorts checks the ports of a task without TUN. PORT comes first.

@@ -89,7 +89,7 @@ func (t *Task) OpenPort(p Port) error {
 	}
 	var err error
 	for _, number := range t.numbersFor(p) {
-		port := hostPort{Port: directory.Port{Protocol: p.Protocol, Target: p.Target, Published: number}, hostIP: p.HostIP}
+		port := hostPort{Protocol: p.Protocol, Target: p.Target, Published: number, hostIP: p.HostIP}
 		if err = t.forwardLocked(&port); err == nil {
 			t.ports = append(t.ports, port)
 			return nil

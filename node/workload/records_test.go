@@ -73,7 +73,7 @@ func TestRecordOfTask(t *testing.T) {
 		"signalled":   func(r *taskRecord) { r.Ready, r.Stopping, r.SentSignal = true, true, syscall.SIGQUIT },
 		"ended":       func(r *taskRecord) { r.Exit = &sandbox.ExitStatus{Code: 3} },
 		"container":   func(r *taskRecord) { r.Stored, r.Ready = true, true },
-		"host ports":  func(r *taskRecord) { r.HostPorts = []portRecord{{Port: directory.Port{Target: 53, Published: 32768}}} },
+		"host ports":  func(r *taskRecord) { r.HostPorts = []portRecord{{Target: 53, Published: 32768}} },
 		"header":      func(r *taskRecord) { r.Clients = &clientSetting{Label: directory.ClientAddressProxy, SpecVersion: 7} },
 		"without TUN": func(r *taskRecord) { r.Local, r.Device = localPorts{{directory.TCP, 80, 20001}}, true },
 	} {

@@ -50,7 +50,7 @@ func TestRestorePorts(t *testing.T) {
 	r.log = slog.New(slog.NewTextHandler(&log, nil))
 	m, _ := r.Membership()
 	addr := netip.AddrPortFrom(m.PublishAddr(), 28080).String()
-	rec.Task.HostPorts = []portRecord{{Port: directory.Port{Protocol: directory.TCP, Target: 80, Published: 28080}}}
+	rec.Task.HostPorts = []portRecord{{Protocol: directory.TCP, Target: 80, Published: 28080}}
 	task := addTask(r, rec)
 	task.reopenPorts()
 	task.mu.Lock()

@@ -63,7 +63,7 @@ func serviceRecord() *record {
 			ID: strings.Repeat("ab", 32), Name: "my-test.1.js3kw89zbb09plu86jn1xnsy6", Hostname: "box", Token: "secret",
 			Interfaces: []sandbox.Interface{own, bridge},
 		},
-		Attachments: []attachment{{Attachment: cluster.Attachment{TaskID: "t1", Network: overlaytest.Network, Addrs: own.Addrs}, Aliases: []string{"www"}}},
+		Attachments: []attachment{{TaskID: "t1", Network: overlaytest.Network, Addrs: own.Addrs, Aliases: []string{"www"}}},
 		Bridge:      bridge.Addrs[0].Addr(),
 		Task: &taskRecord{Launched: true, Task: cluster.Task{
 			ID: "t1", Image: "nginx:latest", Command: "nginx", Args: []string{"-g", "daemon off;"}, Env: []string{"A=b"},
@@ -71,8 +71,8 @@ func serviceRecord() *record {
 			Health: &cluster.HealthConfig{Test: []string{"CMD", "true"}, Retries: 2},
 			Mounts: []cluster.TaskMount{{Source: "/srv", Target: "/data", ReadOnly: true}},
 			Ports: []cluster.TaskPort{
-				{Port: directory.Port{Protocol: directory.TCP, Target: 80, Published: 8080}},
-				{Port: directory.Port{Protocol: directory.UDP, Target: 53}, HostMode: true},
+				{Protocol: directory.TCP, Target: 80, Published: 8080},
+				{Protocol: directory.UDP, Target: 53, HostMode: true},
 			},
 		}},
 	}

@@ -158,7 +158,7 @@ func TestServiceTaskStopsBeforeItsStart(t *testing.T) {
 	n := workloadtest.Start(t)
 	s := n.Runner.Services()
 	spec := serviceTask(t, n, "exit 0")
-	spec.Ports = []cluster.TaskPort{{Port: directory.Port{Protocol: directory.TCP, Target: 80, Published: 28081}, HostMode: true}}
+	spec.Ports = []cluster.TaskPort{{Protocol: directory.TCP, Target: 80, Published: 28081, HostMode: true}}
 	if err := errors.Join(s.PrepareTask(t.Context(), spec), s.ShutdownTask(t.Context(), "t1")); err != nil {
 		t.Fatal(err)
 	}

@@ -56,7 +56,7 @@ func (s *server) serveHTTP(ctx context.Context) error {
 	// Shutdown would drop the requests of accepted clients that it has not read yet.
 	srv.SetKeepAlivesEnabled(false)
 	s.web.Close()
-	<-ended
+	<-ended //nolint:errcheck // the listener is closed
 	for open.Load() > 0 && end.Err() == nil {
 		time.Sleep(retryPause)
 	}

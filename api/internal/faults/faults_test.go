@@ -41,7 +41,7 @@ func TestComposeServiceNeedsNewNodes(t *testing.T) {
 		"com.docker.compose.project": "shop", "com.docker.compose.service": "db", "com.docker.compose.oneoff": "False",
 	}}}}
 	for to, wantRefusal := range map[string]bool{"shop_db": true, "shop-db-1": false, "*": false} {
-		f, err := fault.New(types.Fault{FaultRequest: types.FaultRequest{From: "web", To: to, Cut: true}})
+		f, err := fault.New(types.Fault{From: "web", To: to, Cut: true})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -21,7 +21,7 @@ func (s *faultView) addService(stack, name, hostname string) {
 		for age, hostname := range []string{hostname, "earlier"} {
 			s.tasks = append(s.tasks, swarm.Task{
 				ID: fmt.Sprintf("%025d", len(s.tasks)), ServiceID: service.ID, Slot: slot, NodeID: fmt.Sprint("n", slot),
-				Meta: swarm.Meta{CreatedAt: time.Unix(int64(-age), 0)}, Spec: swarm.TaskSpec{ContainerSpec: &swarm.ContainerSpec{Hostname: hostname}},
+				CreatedAt: time.Unix(int64(-age), 0), Spec: swarm.TaskSpec{ContainerSpec: &swarm.ContainerSpec{Hostname: hostname}},
 			})
 		}
 	}
@@ -42,7 +42,7 @@ func TestHostnamesAsEnds(t *testing.T) {
 		"etcd": "etcd", "etcd-3": "etcd-3", "earlier": "earlier", "*.example.com": "*.example.com", "mail.example.com.": "mail.example.com.",
 		"db1": "several services have the host name db1: write blog_db.1 or shop_db.1",
 	} {
-		f, err := view.findEnds(t.Context(), types.Fault{FaultRequest: types.FaultRequest{From: "primary", To: end, Cut: true}}, nil)
+		f, err := view.findEnds(t.Context(), types.Fault{From: "primary", To: end, Cut: true}, nil)
 		switch {
 		case err != nil && err.Error() != want:
 			t.Errorf("%s: %v, want %s", end, err, want)
@@ -71,7 +71,7 @@ func TestOutsideHostWithNameOfTask(t *testing.T) {
 		for i, network := range []string{c.network, "shared"} {
 			view.services[i].Spec.TaskTemplate.Networks = []swarm.NetworkAttachmentConfig{{Target: network}}
 		}
-		f, err := view.findEnds(t.Context(), types.Fault{FaultRequest: types.FaultRequest{From: "app", To: "pay.example.com", Cut: true}}, nil)
+		f, err := view.findEnds(t.Context(), types.Fault{From: "app", To: "pay.example.com", Cut: true}, nil)
 		if err != nil || f.To != c.want {
 			t.Errorf("%+v: %v, %v", c, f, err)
 		}

@@ -12,7 +12,7 @@ func TestGuestRows(t *testing.T) {
 	start := time.Now()
 	reading := func(second int, manager bool) *types.Counters {
 		n := uint64(second)
-		link := &types.GuestLink{Path: "udp", Traffic: types.Traffic{RxBytes: 300 * n, TxBytes: 100 * n}, Drops: map[string]uint64{"rate": 2 * n}}
+		link := &types.GuestLink{Path: "udp", RxBytes: 300 * n, TxBytes: 100 * n, Drops: map[string]uint64{"rate": 2 * n}}
 		c := &types.Counters{Hostname: "here", StartedAt: start, Time: start.Add(time.Duration(second) * time.Second), Link: link}
 		if manager {
 			c.Link, c.Guests = nil, &types.GuestCounters{Connected: []types.Guest{{ID: "g", Name: "laptop", Invitation: "carol", Link: link}}}

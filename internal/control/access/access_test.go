@@ -41,10 +41,11 @@ func stateWith(labels map[string]string) *policy.Change {
 	task := func(id string, addr netip.Addr) *policy.Owner {
 		return &policy.Owner{Kind: policy.KindTask, ServiceID: id, Addrs: map[string]netip.Addr{"net": addr}}
 	}
-	return &policy.Change{Reset: true, State: policy.State{
+	return &policy.Change{
+		Reset:    true,
 		Services: map[string]*policy.Service{"db": {Name: "db", Labels: labels}, "api": {Name: "api"}, "web": {Name: "web"}},
 		Owners:   map[string]*policy.Owner{"api.1": task("api", api), "web.1": task("web", web)},
-	}}
+	}
 }
 
 // run runs a part until the test ends, or stop is called.
@@ -88,7 +89,7 @@ func (n *node) verdict(port, from netip.Addr, to netip.AddrPort) firewall.Verdic
 	if r == nil {
 		return open
 	}
-	return r.(firewall.Rules).Decide(firewall.Query{Flow: firewall.Flow{Protocol: encap.ProtocolTCP, Local: to, Remote: netip.AddrPortFrom(from, 1), Inbound: true}})
+	return r.(firewall.Rules).Decide(firewall.Query{Protocol: encap.ProtocolTCP, Local: to, Remote: netip.AddrPortFrom(from, 1), Inbound: true})
 }
 
 // expect waits until port 80 of db has these verdicts for api and web.
@@ -108,7 +109,7 @@ func TestRulesFollowTheService(t *testing.T) {
 	n.expect("a service without rules is open", open, open)
 	n.receive(stateWith(labelsFor("web")))
 	n.expect("new rules hold", deny, allow)
-	n.receive(&policy.Change{State: policy.State{Services: map[string]*policy.Service{"db": nil}, Owners: map[string]*policy.Owner{"web.1": nil}}})
+	n.receive(&policy.Change{Services: map[string]*policy.Service{"db": nil}, Owners: map[string]*policy.Owner{"web.1": nil}})
 	eventually.Within(time.Minute).True(t, "the service is removed", func() bool { return n.Policy().Service("db") == nil })
 	n.expect("the tasks of a removed service keep their rules", deny, allow)
 	release()
@@ -269,7 +270,7 @@ func TestFeed(t *testing.T) {
 	s := NewSubscriber(n.Enforcer, feedOf(t, ca.Worker, store{}), func() []string { return []string{manager.Load().(string)} }, quiet)
 	run(t, s.Run)
 	n.expect("the state arrives", deny, allow)
-	first.report(&policy.Change{State: policy.State{Services: map[string]*policy.Service{"db": {Name: "db", Labels: labelsFor("api")}}}})
+	first.report(&policy.Change{Services: map[string]*policy.Service{"db": {Name: "db", Labels: labelsFor("api")}}})
 	n.expect("a change arrives", allow, deny)
 
 	first.report(nil)

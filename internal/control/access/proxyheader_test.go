@@ -21,7 +21,7 @@ func (n *node) learn(label directory.ClientAddress, staying ...uint64) {
 	if label == header {
 		s.ProxyPorts, s.Subnets = []uint16{80}, []netip.Prefix{netip.MustParsePrefix("10.0.0.0/24")}
 	}
-	n.receive(&policy.Change{Reset: true, State: policy.State{Services: map[string]*policy.Service{"db": s}}})
+	n.receive(&policy.Change{Reset: true, Services: map[string]*policy.Service{"db": s}})
 	eventually.Within(time.Minute).True(n.t, "the node has the policy", func() bool { return n.Policy().Service("db") == s })
 }
 

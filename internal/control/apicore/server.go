@@ -63,6 +63,6 @@ func (s Server) Run(ctx context.Context, ln net.Listener) error {
 		cancel()
 		_ = srv.Close() // the listener is closed already
 	}
-	<-served
+	<-served //nolint:errcheck // it is http.ErrServerClosed
 	return nil
 }

@@ -14,7 +14,7 @@ import (
 )
 
 func edge(from, to string, port uint16) Key {
-	return Key{Edge: Edge{From: Party{Service, from}, To: Party{Service, to}, Protocol: 6, Port: port, Source: from}}
+	return Key{From: Party{Service, from}, To: Party{Service, to}, Protocol: 6, Port: port, Source: from}
 }
 
 func query(t testing.TB, l *Log, f Filter) Result {
@@ -160,13 +160,13 @@ func TestScansAndFloodsAreSummedUp(t *testing.T) {
 			return Key{Edge{From: Party{Service, "a"}, To: Party{Outside, fmt.Sprint(i)}}, NoName}
 		}, maxFailedDestinations + 1},
 		"hosts and ports": {func(i int) Key {
-			return Key{Edge: Edge{From: Party{Service, "a"}, To: Party{Outside, fmt.Sprint(i / 100)}, Port: uint16(1 + i%100)}}
+			return Key{From: Party{Service, "a"}, To: Party{Outside, fmt.Sprint(i / 100)}, Port: uint16(1 + i%100)}
 		}, maxDestinations + 1},
 		"clients": {func(i int) Key {
-			return Key{Edge: Edge{From: Party{Outside, fmt.Sprint(i)}, To: Party{Service, "web"}, Port: 80}}
+			return Key{From: Party{Outside, fmt.Sprint(i)}, To: Party{Service, "web"}, Port: 80}
 		}, maxClients + 1},
 		"busy clients": {func(i int) Key {
-			return Key{Edge: Edge{From: Party{Outside, fmt.Sprint(i % (maxClients + 10))}, To: Party{Service, "web"}, Port: 80}}
+			return Key{From: Party{Outside, fmt.Sprint(i % (maxClients + 10))}, To: Party{Service, "web"}, Port: 80}
 		}, maxClients + 1},
 		"services": {func(i int) Key { return edge(fmt.Sprint(i), "db", 1) }, maxRows},
 	} {
@@ -288,7 +288,7 @@ func TestFormat(t *testing.T) {
 // Version 0.5 refuses a file with an unknown verdict or kind, so a note is part of the source.
 func TestNotesInFormat(t *testing.T) {
 	for note := range numNotes {
-		want, got := rows{Key{Edge: Edge{Source: "api", Note: note}}: {1, 2, 3, 4}}, make(rows)
+		want, got := rows{Key{Source: "api", Note: note}: {1, 2, 3, 4}}, make(rows)
 		if err := decode(encode(want, 0), 0, func(k Key, c Counts) { got[k] = &c }); err != nil || !reflect.DeepEqual(got, want) {
 			t.Errorf("note %d: got %v, %v", note, got, err)
 		}

@@ -77,7 +77,7 @@ func nonNil[T any](list []T) []T {
 func Link(g guest.Status) types.GuestLink {
 	link := types.GuestLink{
 		Path: "tls", RoundTrip: g.RoundTrip.Seconds(), Drops: g.Stats.Drops,
-		Traffic: types.Traffic{RxPackets: g.Stats.RxPackets, RxBytes: g.Stats.RxBytes, TxPackets: g.Stats.TxPackets, TxBytes: g.Stats.TxBytes},
+		RxPackets: g.Stats.RxPackets, RxBytes: g.Stats.RxBytes, TxPackets: g.Stats.TxPackets, TxBytes: g.Stats.TxBytes,
 	}
 	if g.UDP {
 		link.Path = "udp"

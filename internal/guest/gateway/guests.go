@@ -117,7 +117,7 @@ func (g *Gateway) isAtAnotherManager(rec *guest) bool {
 
 // linkOf turns a manager's counters to the guest's direction.
 func linkOf(s wire.Stats) types.GuestLink {
-	return types.GuestLink{Drops: s.Drops, Traffic: types.Traffic{RxPackets: s.TxPackets, RxBytes: s.TxBytes, TxPackets: s.RxPackets, TxBytes: s.RxBytes}}
+	return types.GuestLink{Drops: s.Drops, RxPackets: s.TxPackets, RxBytes: s.TxBytes, TxPackets: s.RxPackets, TxBytes: s.RxBytes}
 }
 
 // Counters returns this manager's counters, or nil if the swarm has had no invitation.

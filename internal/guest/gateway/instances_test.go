@@ -15,7 +15,7 @@ func TestServeNeedsTheInvitationsService(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, m *guesttest.Manager) {
 		m.Swarm.AddService(model.ServiceOutline{Name: "web", Sidecar: true}, "staging")
 		g := joinRaw(t, m, types.InviteRequest{Name: "colleague", Networks: []string{"staging"}})
-		_, err := g.request(wire.Message{Serve: &wire.Serve{Replace: wire.Replace{Service: "web"}}})
+		_, err := g.request(wire.Message{Serve: &wire.Serve{Service: "web"}})
 		guesttest.WantError(t, err, cerrdefs.ErrPermissionDenied, "no service")
 	})
 }

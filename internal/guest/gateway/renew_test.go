@@ -59,7 +59,7 @@ func TestRenewedGuestHasOnlyItsLatestRights(t *testing.T) {
 		g, prod := newRawGuest(t, wide), wire.Attach{Endpoint: "a", Network: a.Swarm.Network("prod").ID}
 		guesttest.Check(t, g.connect(a, wire.Hello{Secret: g.token.Secret[:], Revision: wire.Revision}))
 		guesttest.Check(t, g.attach(prod))
-		_, err := g.request(wire.Message{Serve: &wire.Serve{Replace: wire.Replace{Service: "shop"}, Direct: true}})
+		_, err := g.request(wire.Message{Serve: &wire.Serve{Service: "shop", Direct: true}})
 		guesttest.Check(t, err)
 		narrow, err := g.renew(b, b.Invite(types.InviteRequest{Name: "narrow"}))
 		guesttest.Check(t, err)

@@ -151,7 +151,7 @@ func (s *session) explain(req *wire.Explain) string {
 
 // explain says that the invitation does not allow a flow, or returns "".
 func (i *invitation) explain(snap *directory.Snapshot, protocol uint8, to netip.AddrPort) string {
-	if i.allows(snap, firewall.Query{Flow: firewall.Flow{Protocol: protocol, Remote: to}}) {
+	if i.allows(snap, firewall.Query{Protocol: protocol, Remote: to}) {
 		return ""
 	}
 	return fmt.Sprintf("invitation %s allows only %s: ask for one with another --allow", i.Name, strings.Join(i.grantTexts(), ", "))

@@ -42,7 +42,7 @@ func FitsRoute(src, dst netip.Addr) bool {
 	if nextHop == nil {
 		nextHop = dst.AsSlice()
 	}
-	link := &netlink.Device{LinkAttrs: netlink.LinkAttrs{Index: routes[0].LinkIndex}}
+	link := &netlink.Device{Index: routes[0].LinkIndex}
 	addrs, _ := netlink.AddrList(link, netlink.FAMILY_ALL) // an interrupted dump is followed by a notification
 	return slices.ContainsFunc(addrs, func(a netlink.Addr) bool {
 		return a.Contains(src.AsSlice()) && (!src.IsPrivate() || a.Contains(nextHop) || nextHop.IsLinkLocalUnicast()) // IPv6 routers have link-local addresses

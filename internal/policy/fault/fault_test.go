@@ -175,7 +175,7 @@ func TestHostsOutside(t *testing.T) {
 		{"2001:db8::1,[2001:db8:1::/48]:80", "[2001:db8::1]:1 [2001:db8:1::7]:80", "[2001:db8::2]:1 [2001:db8:1::7]:81"},
 		{"*", "", "192.0.2.1:80"},
 	} {
-		f, err := New(types.Fault{FaultRequest: types.FaultRequest{From: "api", To: c.to, Cut: true}, Outside: outside})
+		f, err := New(types.Fault{From: "api", To: c.to, Cut: true, Outside: outside})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -278,7 +278,7 @@ func TestLeases(t *testing.T) {
 		installed := 0
 		set := NewSet(func(faults []*Fault) { installed = len(faults) })
 		put := func(id int) (bool, error) {
-			_, isNew, err := set.Put(&Fault{Fault: types.Fault{ID: fmt.Sprint(id)}})
+			_, isNew, err := set.Put(&Fault{ID: fmt.Sprint(id)})
 			return isNew, err
 		}
 		for id := range Max + 1 {

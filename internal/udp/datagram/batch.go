@@ -82,7 +82,7 @@ func (b *Batch) add(to Sender, r Run, lost func(Run, error)) {
 	if n := len(m.queued); n == 0 || !m.queued[n-1].isContinuedBy(to, r) {
 		at := len(m.buf)
 		m.buf = m.buf[:at+Headroom]
-		m.queued = append(m.queued, Queued{Run: Run{Size: r.Size, TOS: r.TOS}, Frame: m.buf[at:], To: to, Lost: lost})
+		m.queued = append(m.queued, Queued{Size: r.Size, TOS: r.TOS, Frame: m.buf[at:], To: to, Lost: lost})
 	}
 	m.buf = append(m.buf, r.Data...)
 	last := &m.queued[len(m.queued)-1]

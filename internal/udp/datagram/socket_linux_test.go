@@ -174,8 +174,8 @@ func burstOnSlowLine(t *testing.T, mtu int) {
 	}
 	defer netlink.LinkSetMTU(lo, 1<<16)
 	slow := &netlink.Tbf{
-		QdiscAttrs: netlink.QdiscAttrs{LinkIndex: lo.Attrs().Index, Parent: netlink.HANDLE_ROOT},
-		Rate:       10e6, Limit: 8 << 20, Buffer: netlink.Xmittime(10e6, 4000),
+		LinkIndex: lo.Attrs().Index, Parent: netlink.HANDLE_ROOT,
+		Rate: 10e6, Limit: 8 << 20, Buffer: netlink.Xmittime(10e6, 4000),
 	}
 	if err := netlink.QdiscAdd(slow); err != nil {
 		t.Skip("the kernel has no tbf:", err)

@@ -240,7 +240,7 @@ func (s *Socket) destinationLocked(to netip.AddrPort, from gso.Source) *destinat
 		destinations.Add(-1)
 		return nil
 	}
-	d := &destination{Queue: Queue{Budget: waitingBudget, limit: maxWaiting, slack: standingDelay}, to: to, from: from}
+	d := &destination{Budget: waitingBudget, limit: maxWaiting, slack: standingDelay, to: to, from: from}
 	s.queues[to], s.turns = d, append(s.turns, d)
 	if !s.busy.Swap(true) {
 		s.drainer.Go(s.drain)

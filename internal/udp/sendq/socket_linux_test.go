@@ -19,7 +19,7 @@ import (
 
 func TestMain(m *testing.M) {
 	lab.Enter()
-	netlink.LinkSetUp(&netlink.Device{LinkAttrs: netlink.LinkAttrs{Name: "lo"}}) // for the tests of TCP
+	netlink.LinkSetUp(&netlink.Device{Name: "lo"}) // for the tests of TCP
 	lab.Shared()
 	m.Run()
 }

@@ -95,7 +95,7 @@ func (s *Swarm) DetachNetwork(_ context.Context, taskID string) error {
 
 // GetNetworks implements overlay.Swarm.
 func (s *Swarm) GetNetworks(context.Context) ([]network.Inspect, error) {
-	return []network.Inspect{{Network: network.Network{ID: Network.ID, Name: Network.Name, Attachable: true}}}, nil
+	return []network.Inspect{{ID: Network.ID, Name: Network.Name, Attachable: true}}, nil
 }
 
 // Addrs implements overlay.Swarm.

@@ -49,10 +49,10 @@ type Node struct {
 // Start returns a node that has Image. Its tasks end with the test.
 func Start(tb testing.TB) *Node {
 	tb.Helper()
-	n := &Node{Config: workload.Config{
+	n := &Node{
 		Node: &config.Config{Hostname: "test", Log: slog.New(slog.DiscardHandler)}, Folders: dirs(tb),
 		TUN: types.TUNState{Sandboxes: true}, Events: api.NewEventLog(),
-	}}
+	}
 	n.Overlay, n.Membership, n.Swarm = overlaytest.Start(tb, n.Events)
 	var err error
 	n.Images, err = images.Open(n.Node, n.Folders)

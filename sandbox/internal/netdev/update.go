@@ -70,7 +70,7 @@ func eachDevice(s *model.Spec, f func(in *model.Interface, link netlink.Link, ha
 			if have.Label != in.Name || len(in.Addrs) == 0 || !have.IP.Equal(in.Addrs[0].Addr().AsSlice()) {
 				continue
 			}
-			if err := f(in, &netlink.Device{LinkAttrs: netlink.LinkAttrs{Index: have.LinkIndex}}, &have); err != nil {
+			if err := f(in, &netlink.Device{Index: have.LinkIndex}, &have); err != nil {
 				return fmt.Errorf("interface %s of network %s: %w", in.Name, in.NetworkName, err)
 			}
 		}

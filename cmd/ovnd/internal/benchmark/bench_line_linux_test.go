@@ -26,7 +26,7 @@ func parseLineFlags(args string) (cfg bench.PathConfig, err error) {
 func TestLineFlags(t *testing.T) {
 	const ms = time.Millisecond
 	cfg, err := parseLineFlags("--line train,train --rate 8/2 --loss 0")
-	want := []bench.Line{{Name: "train", Impairment: lab.Impairment{Down: 8e6, Up: 2e6, Queue: 50 * ms, Delay: 30 * ms, Late: 3 * ms}}}
+	want := []bench.Line{{Name: "train", Down: 8e6, Up: 2e6, Queue: 50 * ms, Delay: 30 * ms, Late: 3 * ms}}
 	if err != nil || !slices.Equal(cfg.Lines, want) || cfg.Window != lineWindow || cfg.Link != bench.LinkWire {
 		t.Errorf("a line with overrides: %+v, error %v", cfg, err)
 	}

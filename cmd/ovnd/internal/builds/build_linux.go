@@ -29,7 +29,7 @@ import (
 
 // Build builds on the node of api, and shows the progress on c.Err.
 func Build(ctx context.Context, api client.APIClient, c *cli.CLI, o Options) (Metadata, error) {
-	req := &request{SolveOpt: buildkit.SolveOpt{Frontend: build.DockerfileFrontend, FrontendAttrs: o.frontendOptions(), LocalMounts: make(map[string]fsutil.FS)}}
+	req := &request{Frontend: build.DockerfileFrontend, FrontendAttrs: o.frontendOptions(), LocalMounts: make(map[string]fsutil.FS)}
 	defer req.close()
 	secrets, err := o.secrets()
 	if err != nil {

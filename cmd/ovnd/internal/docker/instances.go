@@ -68,11 +68,10 @@ func (s *apiClient) addInstances(ctx context.Context, tasks []swarm.Task, filter
 // so the guest's name stands there.
 func instanceTask(in types.Instance) swarm.Task {
 	t := swarm.Task{
-		ID: in.ID, ServiceID: in.ServiceID, NodeID: in.Guest + ".guest", DesiredState: swarm.TaskStateRunning,
+		ID: in.ID, ServiceID: in.ServiceID, NodeID: in.Guest + ".guest", DesiredState: swarm.TaskStateRunning, CreatedAt: in.Since,
 		Spec:   swarm.TaskSpec{ContainerSpec: &swarm.ContainerSpec{Image: sidecarImage}},
 		Status: swarm.TaskStatus{State: swarm.TaskStateRunning, Timestamp: in.Since},
 	}
-	t.CreatedAt = in.Since
 	switch in.State {
 	case types.InstanceStarting:
 		t.Status.State = swarm.TaskStateStarting

@@ -50,7 +50,7 @@ verify: Service x converged
 func TestProgressOnTerminal(t *testing.T) {
 	now := time.Now()
 	task := func(slot int, after time.Duration, state swarm.TaskState, text string) swarm.Task {
-		return swarm.Task{Slot: slot, Meta: swarm.Meta{CreatedAt: now.Add(after)}, Status: swarm.TaskStatus{State: state, Err: text}}
+		return swarm.Task{Slot: slot, CreatedAt: now.Add(after), Status: swarm.TaskStatus{State: state, Err: text}}
 	}
 	tasks := []swarm.Task{
 		task(1, time.Second, swarm.TaskStatePending, ""), task(1, 0, swarm.TaskStateFailed, "exit 1"),

@@ -94,7 +94,7 @@ func TestUITotals(t *testing.T) {
 			return &types.Counters{
 				NodeID: id, Time: start.Add(time.Duration(second) * time.Second), Drops: drops,
 				Networks: []types.NetworkCounters{{Name: "net", Drops: drops}},
-				Services: []types.ServiceCounters{{Name: "web", Network: "net", Connections: 3, Traffic: types.Traffic{RxBytes: 100 * second}}},
+				Services: []types.ServiceCounters{{Name: "web", Network: "net", Connections: 3, RxBytes: 100 * second}},
 			}
 		}
 		c := node("a")

@@ -17,10 +17,10 @@ func TestDeniedEdgeNamesRuleAndCommand(t *testing.T) {
 		return swarm.Service{ID: name, Spec: swarm.ServiceSpec{Annotations: swarm.Annotations{Name: name, Labels: labels}}}
 	}
 	denied := func(from string) ui.Flow {
-		return ui.Flow{Flow: types.Flow{
+		return ui.Flow{
 			From: from, FromKind: types.FlowService, To: "shop_db", ToKind: types.FlowService,
 			Port: 5432, Proto: "tcp", Verdict: types.VerdictDenied, Sources: []string{policy.SourceOfService(from)},
-		}}
+		}
 	}
 	var g ui.Graph
 	g.Parties, g.Edges = edgesOf([]ui.Flow{denied("shop_api"), denied("shop_web")}, func(*types.Flow) string { return ui.SealingLocal })
@@ -41,7 +41,7 @@ func TestDeniedEdgeNamesRuleAndCommand(t *testing.T) {
 
 func TestDeniedHostNamesListAndCommand(t *testing.T) {
 	denied := func(to, proto string, port uint16) ui.Flow {
-		return ui.Flow{Flow: types.Flow{From: "api", FromKind: types.FlowService, To: to, ToKind: types.FlowOutside, Port: port, Proto: proto, Verdict: types.VerdictDenied}}
+		return ui.Flow{From: "api", FromKind: types.FlowService, To: to, ToKind: types.FlowOutside, Port: port, Proto: proto, Verdict: types.VerdictDenied}
 	}
 	var g ui.Graph
 	flows := []ui.Flow{denied("a.test", "", 0), denied("a.test", "tcp", 22), denied("b'.test", "", 0)}

@@ -50,7 +50,7 @@ func (s *uiSource) follow(ctx context.Context) {
 			select {
 			case m := <-stream.Messages:
 				s.note(m)
-			case <-stream.Err:
+			case <-stream.Err: //nolint:errcheck // the loop subscribes again
 				open = false
 			}
 		}

@@ -104,8 +104,8 @@ func (w *unlistedWatch) note(entry string) {
 	}
 	w.entries[entry] = true
 	host, remark := entry, `, with ":PORT" unless the port is 443`
-	if i := strings.LastIndexByte(entry, ':'); i >= 0 {
-		host, remark = entry[:i], ""
+	if name, _, ok := strings.CutLast(entry, ":"); ok {
+		host, remark = name, ""
 	}
 	w.lines[host]++
 	if !w.audit && w.lines[host] <= maxDeniedPorts {

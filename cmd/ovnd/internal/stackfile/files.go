@@ -31,7 +31,7 @@ func (c *converter) addFiles() (err error) {
 
 // appendFile appends the spec of a secret or config, unless that is external.
 func (c *converter) appendFile(list []swarm.SecretSpec, key string, f types.FileObjectConfig) (_ []swarm.SecretSpec, err error) {
-	spec := swarm.SecretSpec{Annotations: swarm.Annotations{Name: c.scoped(key, f.Name, f.External), Labels: c.labels(f.Labels)}}
+	spec := swarm.SecretSpec{Name: c.scoped(key, f.Name, f.External), Labels: c.labels(f.Labels)}
 	if f.TemplateDriver != "" {
 		spec.Templating = &swarm.Driver{Name: f.TemplateDriver}
 	}

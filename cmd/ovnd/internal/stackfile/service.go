@@ -37,7 +37,7 @@ func (c *converter) service(s types.ServiceConfig) (service Service, err error) 
 	}
 	deploy := valueOf(s.Deploy)
 	service.Spec = swarm.ServiceSpec{
-		Annotations:    swarm.Annotations{Name: c.serviceName(s.Name), Labels: c.labels(deploy.Labels)},
+		Name: c.serviceName(s.Name), Labels: c.labels(deploy.Labels),
 		TaskTemplate:   swarm.TaskSpec{ContainerSpec: c.containerSpec(&s), Placement: placement(&deploy.Placement)},
 		EndpointSpec:   &swarm.EndpointSpec{Mode: swarm.ResolutionMode(strings.ToLower(deploy.EndpointMode))},
 		UpdateConfig:   updateConfig(deploy.UpdateConfig),

@@ -24,6 +24,7 @@ type emptyNetwork struct{ snap *directory.Snapshot }
 func (n emptyNetwork) Snapshots(context.Context) ([]*directory.Snapshot, error) {
 	return []*directory.Snapshot{n.snap}, nil
 }
+
 func (emptyNetwork) Host(context.Context, string) (endpoint.Host, error) { return nil, net.ErrClosed }
 func (emptyNetwork) Attach(context.Context) error                        { return nil }
 func (emptyNetwork) Names() []string                                     { return nil }
