@@ -9,7 +9,7 @@ require (
 	github.com/agext/levenshtein v1.2.3
 	github.com/chromedp/cdproto v0.162.8
 	github.com/chromedp/chromedp v0.25.0
-	github.com/compose-spec/compose-go/v2 v2.18.0
+	github.com/compose-spec/compose-go/v2 v2.16.2
 	github.com/containerd/continuity v0.5.0
 	github.com/containerd/errdefs v1.0.0
 	github.com/containerd/errdefs/pkg v0.3.0
@@ -19,7 +19,7 @@ require (
 	github.com/creack/pty v1.1.25
 	github.com/distribution/reference v0.7.0
 	github.com/docker/cli v29.10.2+incompatible
-	github.com/docker/compose/v5 v5.8.1
+	github.com/docker/compose/v5 v5.6.1
 	github.com/docker/go-connections v0.8.2
 	github.com/docker/go-events v0.1.0
 	github.com/docker/go-units v0.5.0
@@ -123,8 +123,6 @@ require (
 	github.com/docker/distribution v2.8.3+incompatible // indirect
 	github.com/docker/docker-credential-helpers v0.9.9 // indirect
 	github.com/docker/go-metrics v0.1.0 // indirect
-	github.com/docker/secrets-engine/client v1.0.0 // indirect
-	github.com/docker/secrets-engine/secrets v1.0.0 // indirect
 	github.com/dustin/go-humanize v1.0.1 // indirect
 	github.com/eiannone/keyboard v0.0.0-20220611211555-0d226195f203 // indirect
 	github.com/felixge/httpsnoop v1.1.0 // indirect
@@ -164,7 +162,6 @@ require (
 	github.com/mdlayher/socket v0.6.1 // indirect
 	github.com/mitchellh/go-ps v1.0.0 // indirect
 	github.com/moby/docker-image-spec v1.3.1 // indirect
-	github.com/moby/extensions v0.0.0-20261020100352-d2819d88bcbe // indirect
 	github.com/moby/locker v1.0.1 // indirect
 	github.com/moby/sys/atomicwriter v0.1.0 // indirect
 	github.com/moby/sys/capability v0.4.0 // indirect

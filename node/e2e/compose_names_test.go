@@ -2,9 +2,13 @@ package e2e
 
 import (
 	"fmt"
+	"io"
 	"runtime"
+	"strings"
 	"testing"
 
+	"github.com/creack/pty"
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/internal/testutil/tier"
 	"github.com/ovnd/ovnd/lab"
 )
@@ -111,4 +115,34 @@ func TestComposeUpEndsWithUnstartedServices(t *testing.T) {
 	if r := n.run("compose", "--profile", "side", "up", "--exit-code-from", "job"); r.code != 7 && r.code != 1 {
 		t.Errorf("with services on the job's network: %+v", r)
 	}
+}
+
+// On a terminal, up shows its menu below the first line of output.
+func TestComposeUpHasMenu(t *testing.T) {
+	tier.CI(t)
+	t.Parallel()
+	hosts, addrs := oneMachine(t)
+	n := newNode(t, hosts[0], "n1", addrs[0]).up()
+	n.must("image", "load", "-i", saveImage(t, "team/app:1", runtime.GOARCH))
+	const file = `{name: menu, services: {a: {image: "team/app:1", command: [sh, -c, "echo hello; sleep 600"], stop_grace_period: 0s}}}`
+	n.env = append(n.env, "TERM=xterm", "COMPOSE_FILE="+readableFile(t, "compose.yml", file))
+	up := n.command(t.Context(), "compose", "up")
+	screen, err := pty.StartWithSize(up, &pty.Winsize{Rows: 40, Cols: 160})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer screen.Close()
+	var seen lockedBuffer
+	go io.Copy(&seen, screen)
+	eventually.NoError(t, "the menu shows", func() error {
+		if s := seen.String(); !strings.Contains(s, "Detach") {
+			return fmt.Errorf("the terminal shows %q", s)
+		}
+		return nil
+	})
+	io.WriteString(screen, "d")
+	if err := up.Wait(); err != nil {
+		t.Errorf("%v: %s", err, seen.String())
+	}
+	n.must("compose", "down")
 }
