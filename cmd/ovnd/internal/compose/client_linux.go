@@ -13,6 +13,9 @@ import (
 
 const cliModule = "github.com/docker/cli"
 
+// engineRelease is a release of Docker whose API has the node's version, 1.56. The CLI in go.mod may be newer.
+const engineRelease = "29.8.2"
+
 // A compatClient adapts some answers of a node to Docker's programs.
 type compatClient struct {
 	client.APIClient
@@ -34,7 +37,7 @@ func (s *compatClient) ServerVersion(ctx context.Context, o client.ServerVersion
 	if err != nil || v.Platform.Name != "ovnd" {
 		return v, err
 	}
-	v.Version = moduleVersion(cliModule) + "+ovnd"
+	v.Version = engineRelease + "+ovnd"
 	for i := range v.Components {
 		if v.Components[i].Name == "Engine" {
 			v.Components[i].Version = v.Version
