@@ -6,10 +6,10 @@ import "time"
 // peer expects. So after one end has failed, the other is reset once its peer has acknowledged the failed end's data.
 
 const (
-	// stallTime is how long that peer may leave the data unread. drainTime is how long it may be silent while data is on
-	// its way, and how long it has for truncated data. With checkInterval, a reset takes less than two seconds, also to
-	// a stalled reader behind two proxies.
+	// stallTime is how long that peer may leave the data unread, and how long it has for truncated bulk data. With
+	// checkInterval, a reset takes less than two seconds, also behind two proxies.
 	stallTime = 500 * time.Millisecond
+	// drainTime is how long it may be silent while complete data is on its way, and how long it has to read a last answer.
 	drainTime = 1500 * time.Millisecond
 	// closedStallTime replaces both for a peer that has itself provoked the reset: see [endState.mayHaveClosed].
 	closedStallTime = 5 * time.Second
@@ -69,7 +69,9 @@ func (d *drain) isOverdue(from, to Status) bool {
 	switch isAnswer := d.moved-d.firstMoved+int64(to.Unacked) <= answerBytes; {
 	case isAnswer && (to.InFlight || waitsForCopy) && d.waited < answerTime:
 		return false
-	case end.truncated && d.waited >= drainTime: // data that has ended with a FIN is worth any time that it takes
+	case end.truncated && !isAnswer: // data that has ended with a FIN is worth any time that it takes
+		return d.waited >= stallTime
+	case end.truncated && d.waited >= drainTime:
 		return true
 	case end.mayHaveClosed(from):
 		return d.stalled >= closedStallTime

@@ -114,11 +114,11 @@ func TestLastDataPrecedesReset(t *testing.T) {
 		p.Finish(SideB, syscall.ECONNRESET)
 		b.after(t, 0, "reset close ")
 	})
-	withPair(t, "bulk data is lost twice", func(t *testing.T, p *Pair, a, b *statusEnd) {
+	withPair(t, "bulk data leaves time for a second proxy", func(t *testing.T, p *Pair, a, b *statusEnd) {
 		b.set(Status{Unacked: 1 << 20, InFlight: true})
 		p.Finish(SideB, syscall.ECONNRESET)
-		b.after(t, 1200*time.Millisecond, "")
-		b.after(t, 500*time.Millisecond, "reset close ")
+		b.after(t, 400*time.Millisecond, "")
+		b.after(t, 200*time.Millisecond, "reset close ")
 	})
 	withPair(t, "bulk data passes a small buffer", func(t *testing.T, p *Pair, a, b *statusEnd) {
 		b.set(Status{Unacked: 12000, InFlight: true})
