@@ -17,8 +17,9 @@ import (
 const (
 	// stallLimit only detects hangs. It allows for six retransmission timeouts in a row.
 	stallLimit = 20 * time.Second
-	// lostResetLimit allows for a reset that a full queue drops on its way to a proxy, whose keepalives begin after a minute.
-	lostResetLimit = 100 * time.Second
+	// lostResetLimit allows for a reset that a full queue drops on its way to a proxy, whose keepalives begin after one
+	// or two minutes. Such a reset counts as late.
+	lostResetLimit = 140 * time.Second
 )
 
 var streamRoles = [2]string{"client", "server"}
