@@ -11,7 +11,7 @@ import (
 type files = map[string]string
 
 var released = files{
-	"go.mod": "module example.com/m\n\ngo 1.26\n",
+	"go.mod": "module example.com/m\n\ngo 1.27\n",
 	"a/a.go": `package a
 		import "io"
 		type Config struct{ Name string; Out io.Writer }

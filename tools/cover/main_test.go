@@ -38,7 +38,7 @@ func write(t *testing.T, name, text string) {
 func TestCover(t *testing.T) {
 	t.Chdir(t.TempDir())
 	t.Setenv("TMPDIR", t.TempDir())
-	write(t, "go.mod", "module example.com/program\n\ngo 1.26\n")
+	write(t, "go.mod", "module example.com/program\n\ngo 1.27\n")
 	write(t, "main.go", program)
 	cover := func(name string, earlier []string, command ...string) (string, error) {
 		var out strings.Builder
@@ -48,7 +48,7 @@ func TestCover(t *testing.T) {
 	if out, err := cover("killed", nil, "go", "run", ".", "die"); err == nil || !strings.Contains(out, "50.0 %") {
 		t.Errorf("a killed process: %v\n%s", err, out)
 	}
-	const want = "main.go:12: block: if len(os.Args) > 2 {\nmain.go:19: function: func unused() { println() }\n\n"
+	const want = "main.go:13: block: unused()\nmain.go:19: function: func unused() { println() }\n\n"
 	if out, err := cover("plain", []string{"killed"}, "go", "run", "."); err != nil || !strings.HasPrefix(out, want) {
 		t.Errorf("two runs: %v\n%s", err, out)
 	}

@@ -26,7 +26,7 @@ const (
 // inRepository changes to a new repository, with the tested packages a and b in its only commit.
 func inRepository(t *testing.T) {
 	t.Chdir(t.TempDir())
-	for path, text := range map[string]string{"go.mod": "module m\n\ngo 1.26\n", "a/a_test.go": header, "b/b_test.go": header} {
+	for path, text := range map[string]string{"go.mod": "module m\n\ngo 1.27\n", "a/a_test.go": header, "b/b_test.go": header} {
 		write(t, path, text)
 	}
 	for _, command := range []string{"init", "add .", "-c user.name=test -c user.email=test@example.com commit -m first"} {
