@@ -224,6 +224,18 @@ func (m *raftMember) campaign(ctx context.Context, last etcdraft.Status) {
 			term, pause = st.Term, elections.Next()+stagger
 		case isVoter && st.Applied == st.Commit: // before that it may not know all managers
 			_ = m.node.Campaign(ctx)
+		case !isVoter:
+			m.checkRemoval(st.ID)
+		}
+	}
+}
+
+// checkRemoval sends each other manager a message that it drops. If they have removed this manager, they refuse the
+// message, and SwarmKit then stops the manager. One that was removed before it got its log would never send anything.
+func (m *raftMember) checkRemoval(self uint64) {
+	for id := range m.members() {
+		if id != self {
+			_ = m.send(raftpb.Message{Type: raftpb.MsgProp, From: self, To: id}) // the next round tries again
 		}
 	}
 }

@@ -116,6 +116,24 @@ func TestElectionsOutlastSlowDisks(t *testing.T) {
 	}
 }
 
+// A manager that is removed right after its join has no log, and so no voters to ask for votes.
+func TestManagerWithoutLogAsksOthers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
+		defer cancel()
+		node, asked := newFakeRaft(0), make(map[uint64]bool)
+		node.st.Config.Voters[0] = nil
+		(&raftMember{
+			node:    node,
+			members: func() map[uint64]*swarmapi.RaftMember { return map[uint64]*swarmapi.RaftMember{1: nil, 2: nil, 3: nil} },
+			send:    func(m raftpb.Message) error { asked[m.To] = m.From == 2; return nil },
+		}).campaign(ctx, node.Status())
+		if len(asked) != 2 || !asked[1] || !asked[3] {
+			t.Errorf("asked: %v, want the managers 1 and 3", asked)
+		}
+	})
+}
+
 // sendRaft sends the requests of one raft message as SwarmKit does, with its time limit.
 func sendRaft(t *testing.T, intercept grpc.StreamClientInterceptor, messages ...*raftpb.Message) error {
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)

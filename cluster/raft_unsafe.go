@@ -7,10 +7,12 @@ import (
 	"sync"
 	"sync/atomic"
 
+	swarmapi "github.com/moby/swarmkit/v2/api"
 	"github.com/moby/swarmkit/v2/manager/state/raft"
 	"github.com/moby/swarmkit/v2/manager/state/raft/transport"
 	swarmnode "github.com/moby/swarmkit/v2/node"
 	etcdraft "go.etcd.io/raft/v3"
+	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/ovnd/ovnd/internal/private"
 )
@@ -21,6 +23,8 @@ type raftMember struct {
 	peers *transport.Transport
 
 	// For failover.go.
+	members      func() map[uint64]*swarmapi.RaftMember
+	send         func(raftpb.Message) error
 	heard        chan struct{} // has a value if a leader has sent a message
 	followers    sync.Map      // has the raft IDs of those that have responded since the last check
 	failedChecks atomic.Int32
@@ -41,6 +45,7 @@ func adoptRaft(node *swarmnode.Node, known *raftMember, log *slog.Logger) (*raft
 	if err := errors.Join(private.Read(&m.node, started, "raftNode"), private.Read(&m.peers, started, "transport")); err != nil {
 		return nil, err
 	}
+	m.members, m.send = started.GetMemberlist, m.peers.Send
 	if known != nil && known.node == m.node {
 		return known, nil
 	}
