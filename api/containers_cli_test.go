@@ -21,6 +21,7 @@ import (
 
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/internal/testutil/tier"
+	"github.com/ovnd/ovnd/internal/wait/wakeup"
 	"github.com/ovnd/ovnd/lab"
 )
 
@@ -338,6 +339,11 @@ func TestExecTerminal(t *testing.T) {
 		t.Fatal(err)
 	}
 	c.send("while [ \"$(stty size)\" != '40 120' ]; do sleep 0.01; done; echo res''ized; exit 9\n")
+	go func() { // Docker's CLI ignores the signal until it has sent the first size
+		for range wakeup.AlignedTicks(t.Context().Done(), 100*time.Millisecond) {
+			_ = c.cmd.Process.Signal(syscall.SIGWINCH) // it may have ended
+		}
+	}()
 	c.expect("resized")
 	if code := c.exit(); code != 9 {
 		t.Errorf("exit code %d, want 9", code)
