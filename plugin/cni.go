@@ -113,11 +113,11 @@ func (conf *cniConfig) request(args *skel.CmdArgs) (Request, error) {
 // nerdctlName returns the name of a container that nerdctl has made, "" for any other
 // one. For nerdctl, a container's ID in CNI is NAMESPACE-ID.
 func nerdctlName(tasks, container string) string {
-	before, after, ok := strings.CutLast(container, "-")
+	namespace, id, ok := strings.CutLast(container, "-")
 	if !ok {
 		return ""
 	}
-	b, err := os.ReadFile(filepath.Join(tasks, before, after, "config.json"))
+	b, err := os.ReadFile(filepath.Join(tasks, namespace, id, "config.json"))
 	if err != nil {
 		return "" // another engine's
 	}

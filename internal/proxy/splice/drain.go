@@ -62,14 +62,15 @@ func (p *Pair) resetIfDrained(failed Side) (from, to Status) {
 	return from, to
 }
 
-// isOverdue reports whether the other end has had enough time for the failed end's data.
+// isOverdue reports whether the other end has had enough time for the failed end's data. Data that has ended with
+// a FIN is complete, so only a stall limits its time.
 func (d *drain) isOverdue(from, to Status) bool {
 	end := d.pair.states()[d.failed]
 	waitsForCopy := (from.Ended || end.truncated) && to.Unacked == 0 && !d.pair.Writes[d.failed.Other()].inProgress()
 	switch isAnswer := d.moved-d.firstMoved+int64(to.Unacked) <= answerBytes; {
 	case isAnswer && (to.InFlight || waitsForCopy) && d.waited < answerTime:
 		return false
-	case end.truncated && !isAnswer: // data that has ended with a FIN is worth any time that it takes
+	case end.truncated && !isAnswer:
 		return d.waited >= stallTime
 	case end.truncated && d.waited >= drainTime:
 		return true

@@ -46,7 +46,7 @@ func (c *CLI) NoteStoredImage() {
 	}
 }
 
-// readJobRecord returns an empty record if there is none.
+// readJobRecord reads a state directory's [jobRecord]. If the file is missing or damaged, the record is empty.
 func readJobRecord(paths statedir.Paths) (record jobRecord) {
 	_ = jsonfile.Read(statedir.Job.In(paths.StateDir), &record) // it is only a hint
 	return record
