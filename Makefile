@@ -16,7 +16,7 @@ CORE := dataplane encap crypto netstack discovery nat node/overlay
 # Each drawn fault that survives the tests of its own package costs a run of these. DRAWNODES= saves that time.
 DRAWNODES ?= ./node/e2e
 # The released commits, oldest first. node/e2e reads this line.
-RELEASES := 5a7e056 a5526c0 69bd0b2 3d3029a eb41d1d 2993e20d e057da1c 2223e8f5 c510f8b8 61ba51c1 47bbf25c
+RELEASES := 5a7e056 a5526c0 69bd0b2 3d3029a eb41d1d 2993e20d e057da1c 2223e8f5 c510f8b8 61ba51c1 47bbf25c a5cecb77
 # Their exported names may change.
 TESTHELPERS := lab,bench/lab,crypto/swarmtest,node/workload/workloadtest
 

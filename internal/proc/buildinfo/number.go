@@ -6,7 +6,7 @@ import (
 )
 
 // next is the number of the version that this source will be released as.
-const next = "0.12.0"
+const next = "0.13.0"
 
 // releases has the numbers of the released commits. Their programs know only their commit, or call themselves a preview.
 var releases = map[string]string{
@@ -21,6 +21,7 @@ var releases = map[string]string{
 	"c510f8b8": "0.9.0",
 	"61ba51c1": "0.10.0",
 	"47bbf25c": "0.11.0",
+	"a5cecb77": "0.12.0",
 }
 
 // shortCommit is the number of digits by which a version names its commit.
