@@ -13,6 +13,7 @@ import (
 	"github.com/ovnd/ovnd/api/internal/faults"
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/image"
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
 )
 
@@ -88,26 +89,26 @@ type ContainerBackend interface {
 	// Containers returns all containers in any order, including those that have not
 	// started and those that have ended. It must be cheap: every call that names a
 	// container uses it.
-	Containers() []Container
+	Containers() []model.Container
 	// ContainerLogs calls each for every line of the container's log, oldest first. It
 	// returns at the end of the log or, with opts.Follow, when the container has ended.
 	// The end of ctx is not an error; an error of each ends the call. The line is valid
 	// until each returns.
-	ContainerLogs(ctx context.Context, id string, opts LogOptions, each func(LogLine) error) error
+	ContainerLogs(ctx context.Context, id string, opts model.LogOptions, each func(model.LogLine) error) error
 	// ContainerExec starts another command in the container. The command continues when
 	// ctx ends. An error may have a method ExitCode() int with the exit code to report;
 	// the default is 126.
-	ContainerExec(ctx context.Context, id string, e ExecConfig) (ExecProcess, error)
+	ContainerExec(ctx context.Context, id string, e model.ExecConfig) (model.ExecProcess, error)
 	// ContainerStop sends the stop signal and, after the grace period, SIGKILL. It
 	// returns when the container has ended or ctx ends; the stop continues after that.
-	ContainerStop(ctx context.Context, id string, opts StopOptions) error
+	ContainerStop(ctx context.Context, id string, opts model.StopOptions) error
 	// ContainerKill sends a signal to the container's command. After SIGKILL
 	// it returns when the container has ended.
 	ContainerKill(ctx context.Context, id string, sig syscall.Signal) error
 	// ContainerWait returns a function that blocks until the condition holds or ctx
 	// ends. The function also works for a container that was removed after the call of
 	// ContainerWait.
-	ContainerWait(id string, condition container.WaitCondition) (wait func(ctx context.Context) (ExitStatus, error), err error)
+	ContainerWait(id string, condition container.WaitCondition) (wait func(ctx context.Context) (model.ExitStatus, error), err error)
 	// ContainerProcesses returns the PIDs of all processes in the container,
 	// in the node's PID namespace.
 	ContainerProcesses(id string) ([]int, error)

@@ -14,6 +14,7 @@ import (
 	"github.com/ovnd/ovnd/api/internal/remote"
 	"github.com/ovnd/ovnd/internal/control/apicore"
 	"github.com/ovnd/ovnd/internal/control/channel"
+	"github.com/ovnd/ovnd/internal/model"
 )
 
 // channelRoutes are all that a manager may call on another node. docs/reference/security.md lists them.
@@ -87,8 +88,8 @@ func (a *audit) logged(action string, next httputils.APIFunc) httputils.APIFunc 
 // tasksOnly hides the containers and commands of the node's user.
 type tasksOnly struct{ ContainerBackend }
 
-func (b tasksOnly) Containers() []Container {
-	return slices.DeleteFunc(slices.Clone(b.ContainerBackend.Containers()), func(c Container) bool { return !remote.IsTask(c) || c.Stored != nil })
+func (b tasksOnly) Containers() []model.Container {
+	return slices.DeleteFunc(slices.Clone(b.ContainerBackend.Containers()), func(c model.Container) bool { return !remote.IsTask(c) || c.Stored != nil })
 }
 
 // captureTask serves captures whose target is one task.

@@ -8,6 +8,7 @@ import (
 	"github.com/moby/moby/v2/daemon/server/swarmbackend"
 
 	"github.com/ovnd/ovnd/api/internal/remote"
+	"github.com/ovnd/ovnd/internal/model"
 )
 
 // taskSwarm has the service web with these tasks.
@@ -53,15 +54,15 @@ func TestLocateTask(t *testing.T) {
 
 type containerList struct {
 	ContainerBackend
-	list []Container
+	list []model.Container
 }
 
-func (l containerList) Containers() []Container { return l.list }
+func (l containerList) Containers() []model.Container { return l.list }
 
 func TestChannelShowsOnlyTasks(t *testing.T) {
-	task := Container{Name: "web.1.x", Labels: map[string]string{"com.docker.swarm.task.id": "x"}}
-	got := tasksOnly{containerList{list: []Container{{Name: "box"}, task}}}.Containers()
-	if !slices.EqualFunc(got, []Container{task}, func(a, b Container) bool { return a.Name == b.Name }) {
+	task := model.Container{Name: "web.1.x", Labels: map[string]string{"com.docker.swarm.task.id": "x"}}
+	got := tasksOnly{containerList{list: []model.Container{{Name: "box"}, task}}}.Containers()
+	if !slices.EqualFunc(got, []model.Container{task}, func(a, b model.Container) bool { return a.Name == b.Name }) {
 		t.Errorf("managers see %+v", got)
 	}
 }

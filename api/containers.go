@@ -19,6 +19,7 @@ import (
 	"github.com/moby/sys/signal"
 
 	"github.com/ovnd/ovnd/api/internal/remote"
+	"github.com/ovnd/ovnd/internal/model"
 )
 
 // maxGrace bounds the grace period of a stop, so that it fits a time.Duration.
@@ -28,7 +29,7 @@ const maxGrace = 365 * 24 * time.Hour
 type containerAPI struct {
 	backend ContainerBackend
 	swarm   SwarmBackend
-	events  *EventLog
+	events  *model.EventLog
 	execs   *execs
 	stored  StoredContainers // nil: none can be created
 	images  ImageBackend     // optional
@@ -41,8 +42,8 @@ type containerAPI struct {
 // "docker stop $(docker ps -q)" does not end the script itself.
 type withoutTestCommand struct{ ContainerBackend }
 
-func (b withoutTestCommand) Containers() []Container {
-	return slices.DeleteFunc(slices.Clone(b.ContainerBackend.Containers()), func(c Container) bool { return c.IsTestCommand })
+func (b withoutTestCommand) Containers() []model.Container {
+	return slices.DeleteFunc(slices.Clone(b.ContainerBackend.Containers()), func(c model.Container) bool { return c.IsTestCommand })
 }
 
 func containerRoutes(cfg Config, e *execs, rm *forwarder) []router.Route {
@@ -75,7 +76,7 @@ func (a *containerAPI) routes() []router.Route {
 
 // find returns the container with this ID, name (with or without Docker's slash), task
 // name as in `service ps`, or unique ID prefix, in this order.
-func (a *containerAPI) find(term string) (Container, error) {
+func (a *containerAPI) find(term string) (model.Container, error) {
 	list := a.backend.Containers()
 	c, err := remote.FindContainer(list, term)
 	switch {
@@ -85,7 +86,7 @@ func (a *containerAPI) find(term string) (Container, error) {
 		if host := a.hostOf(term); host != "" {
 			err = remote.NoSuchContainer(term + " on this node: it runs on " + host)
 		}
-	case slices.ContainsFunc(list, func(c Container) bool { return remote.ServiceOf(c) == term }):
+	case slices.ContainsFunc(list, func(c model.Container) bool { return remote.ServiceOf(c) == term }):
 		err = remote.NoSuchContainer(term + ` is a service: name one of its tasks ("docker ps" lists those on this node)`)
 	}
 	return c, err
@@ -102,7 +103,7 @@ func (a *containerAPI) hostOf(task string) string {
 }
 
 // findRunning is find, but fails for a container that is not running.
-func (a *containerAPI) findRunning(term string) (Container, error) {
+func (a *containerAPI) findRunning(term string) (model.Container, error) {
 	c, err := a.find(term)
 	if err == nil && !c.Running() {
 		err = remote.NotRunning(c.ID)
@@ -141,7 +142,7 @@ func (a *containerAPI) list(_ context.Context, w http.ResponseWriter, r *http.Re
 
 // imageName returns the name of the container's image, or the image's ID if the name has
 // moved to another image. ids has the results of earlier calls.
-func (a *containerAPI) imageName(c Container, ids map[string]string) string {
+func (a *containerAPI) imageName(c model.Container, ids map[string]string) string {
 	if a.images == nil || c.ImageID == "" {
 		return c.Image
 	}
@@ -196,8 +197,8 @@ func (a *containerAPI) stopOne(ctx context.Context, w http.ResponseWriter, r *ht
 	return nil
 }
 
-func parseStop(r *http.Request) (StopOptions, error) {
-	var opts StopOptions
+func parseStop(r *http.Request) (model.StopOptions, error) {
+	var opts model.StopOptions
 	query := r.URL.Query()
 	var err error
 	if s := query.Get("signal"); s != "" {

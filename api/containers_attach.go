@@ -13,6 +13,8 @@ import (
 	"github.com/moby/moby/v2/daemon/server/httputils"
 	"github.com/moby/term"
 	"golang.org/x/net/websocket"
+
+	"github.com/ovnd/ovnd/internal/model"
 )
 
 // attachOptions are the options of a request to attach to a container.
@@ -36,7 +38,7 @@ func parseAttach(r *http.Request) (o attachOptions, err error) {
 }
 
 // attachStored connects a client to the streams of a stored container.
-func (a *containerAPI) attachStored(ctx context.Context, w http.ResponseWriter, r *http.Request, c Container) error {
+func (a *containerAPI) attachStored(ctx context.Context, w http.ResponseWriter, r *http.Request, c model.Container) error {
 	o, err := parseAttach(r)
 	if err != nil {
 		return err
@@ -80,13 +82,13 @@ func (a *containerAPI) attachWebsocket(ctx context.Context, w http.ResponseWrite
 
 // serveStreams connects a client to the command's streams until the command ends or the
 // client detaches or disconnects.
-func (a *containerAPI) serveStreams(c Container, o attachOptions, s ContainerStreams, conn *hijacked, multiplexed bool) {
-	a.events.Publish(ContainerEvent(c, events.ActionAttach, nil))
+func (a *containerAPI) serveStreams(c model.Container, o attachOptions, s ContainerStreams, conn *hijacked, multiplexed bool) {
+	a.events.Publish(model.ContainerEvent(c, events.ActionAttach, nil))
 	ctx, cancel := context.WithCancel(a.execs.ctx)
 	defer cancel()
 	defer s.Close() //nolint:errcheck // all output was sent, or the client has disconnected
 	if o.logs && c.LogPath != "" {
-		a.copyLogs(ctx, c, LogOptions{Stdout: o.stdout, Stderr: o.stderr, Tail: -1}, logPrefix{}, conn)
+		a.copyLogs(ctx, c, model.LogOptions{Stdout: o.stdout, Stderr: o.stderr, Tail: -1}, logPrefix{}, conn)
 	}
 	reading := make(chan struct{})
 	if !o.stream {
@@ -101,7 +103,7 @@ func (a *containerAPI) serveStreams(c Container, o attachOptions, s ContainerStr
 	go func() {
 		defer close(reading)
 		if a.copyInput(ctx, c, o, s, conn) {
-			a.events.Publish(ContainerEvent(c, events.ActionDetach, nil))
+			a.events.Publish(model.ContainerEvent(c, events.ActionDetach, nil))
 		}
 		_ = s.Close() // ends the output below
 	}()
@@ -129,7 +131,7 @@ func (a *containerAPI) serveStreams(c Container, o attachOptions, s ContainerStr
 
 // copyInput copies the client's input until the client detaches, which it reports, or
 // disconnects.
-func (a *containerAPI) copyInput(ctx context.Context, c Container, o attachOptions, s ContainerStreams, conn *hijacked) (detached bool) {
+func (a *containerAPI) copyInput(ctx context.Context, c model.Container, o attachOptions, s ContainerStreams, conn *hijacked) (detached bool) {
 	if stdin := s.Stdin(); o.stdin && stdin != nil {
 		in := conn.in
 		if c.TTY {

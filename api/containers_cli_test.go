@@ -19,6 +19,7 @@ import (
 	"github.com/creack/pty"
 	"github.com/moby/moby/api/types/container"
 
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/internal/testutil/tier"
 	"github.com/ovnd/ovnd/internal/wait/wakeup"
@@ -37,7 +38,7 @@ func serveContainers(t *testing.T) (*testServer, *fakeContainers) {
 	second := taskContainer(webTwo, "my-test.2.rbmhtcqabx5tfiyux21qtd6g8")
 	second.Created = second.Created.Add(time.Second)
 	fc.run(t, second, "sleep", "1000")
-	fc.run(t, Container{ID: runID, Name: "lone", Image: "sh", Created: time.Now()}, "sh", "-c", "exit 3")
+	fc.run(t, model.Container{ID: runID, Name: "lone", Image: "sh", Created: time.Now()}, "sh", "-c", "exit 3")
 	<-fc.byID[runID].ended
 	eventually.True(t, "two lines", func() bool { return len(lines(fc, webID)) == 2 })
 	f := newFakeNode()
@@ -45,7 +46,7 @@ func serveContainers(t *testing.T) (*testServer, *fakeContainers) {
 	return serve(t, f), fc
 }
 
-func lines(fc *fakeContainers, id string) []LogLine {
+func lines(fc *fakeContainers, id string) []model.LogLine {
 	fc.mu.Lock()
 	defer fc.mu.Unlock()
 	return slices.Clone(fc.byID[id].lines)
@@ -212,7 +213,7 @@ func (s *testServer) docker(t *testing.T, args ...string) *exec.Cmd {
 func TestLogsFollow(t *testing.T) {
 	s, fc := serveContainers(t)
 	proceed := filepath.Join(t.TempDir(), "proceed")
-	fc.run(t, Container{ID: strings.Repeat("c", 64), Name: "talker", LogPath: "/x.log", Created: time.Now()},
+	fc.run(t, model.Container{ID: strings.Repeat("c", 64), Name: "talker", LogPath: "/x.log", Created: time.Now()},
 		"sh", "-c", "echo first; while [ ! -e \"$0\" ]; do sleep 0.01; done; echo second", proceed)
 	cmd := s.docker(t, "logs", "-f", "-t", "talker")
 	out, err := cmd.StdoutPipe()
@@ -421,7 +422,7 @@ func TestExecBackground(t *testing.T) {
 // ends.
 func TestAttachOutput(t *testing.T) {
 	s, fc := serveContainers(t)
-	fc.run(t, Container{ID: strings.Repeat("d", 64), Name: "clock", LogPath: "/x.log", Created: time.Now()}, "sh", "-c", "while [ ! -e \"$0\" ]; do echo tick; sleep 0.02; done; exit 2", t.TempDir()+"/stop")
+	fc.run(t, model.Container{ID: strings.Repeat("d", 64), Name: "clock", LogPath: "/x.log", Created: time.Now()}, "sh", "-c", "while [ ! -e \"$0\" ]; do echo tick; sleep 0.02; done; exit 2", t.TempDir()+"/stop")
 	cmd := s.docker(t, "attach", "--no-stdin", "clock")
 	out, err := cmd.StdoutPipe()
 	if err != nil {

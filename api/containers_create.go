@@ -14,6 +14,8 @@ import (
 	"github.com/moby/moby/api/types/mount"
 	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/v2/daemon/server/httputils"
+
+	"github.com/ovnd/ovnd/internal/model"
 )
 
 // legacyCreate has the field for a container's MAC address that Docker used before API
@@ -292,7 +294,7 @@ func (a *containerAPI) commit(ctx context.Context, w http.ResponseWriter, r *htt
 	if err != nil {
 		return err
 	}
-	a.events.Publish(ContainerEvent(c, "commit", map[string]string{"imageID": id, "imageRef": name}))
+	a.events.Publish(model.ContainerEvent(c, "commit", map[string]string{"imageID": id, "imageRef": name}))
 	return httputils.WriteJSON(w, http.StatusCreated, container.CommitResponse{ID: id})
 }
 

@@ -9,13 +9,15 @@ import (
 
 	"github.com/moby/moby/api/types/events"
 	"github.com/moby/moby/v2/daemon/server/httputils"
+
+	"github.com/ovnd/ovnd/internal/model"
 )
 
 // statHeader describes the file that `docker cp` copies, as JSON in base64.
 const statHeader = "X-Docker-Container-Path-Stat"
 
 // archivePath returns the container and the path that a request names.
-func (a *containerAPI) archivePath(r *http.Request, vars map[string]string) (c Container, path string, err error) {
+func (a *containerAPI) archivePath(r *http.Request, vars map[string]string) (c model.Container, path string, err error) {
 	if err := httputils.ParseForm(r); err != nil {
 		return c, "", err
 	}
@@ -56,7 +58,7 @@ func (a *containerAPI) getArchive(ctx context.Context, w http.ResponseWriter, r 
 	if err := a.stat(w, c.ID, path); err != nil {
 		return err
 	}
-	a.events.Publish(ContainerEvent(c, events.ActionArchivePath, nil))
+	a.events.Publish(model.ContainerEvent(c, events.ActionArchivePath, nil))
 	return sendFiles(w, "application/x-tar", func(w io.Writer) error { return a.stored.ArchiveFiles(ctx, c.ID, path, w) })
 }
 
@@ -68,7 +70,7 @@ func (a *containerAPI) putArchive(ctx context.Context, w http.ResponseWriter, r 
 	if err := a.stored.ExtractFiles(ctx, c.ID, path, r.Body, httputils.BoolValue(r, "noOverwriteDirNonDir")); err != nil {
 		return err
 	}
-	a.events.Publish(ContainerEvent(c, events.ActionExtractToDir, nil))
+	a.events.Publish(model.ContainerEvent(c, events.ActionExtractToDir, nil))
 	w.WriteHeader(http.StatusOK)
 	return nil
 }
@@ -78,7 +80,7 @@ func (a *containerAPI) export(ctx context.Context, w http.ResponseWriter, _ *htt
 	if err != nil {
 		return err
 	}
-	a.events.Publish(ContainerEvent(c, events.ActionExport, nil))
+	a.events.Publish(model.ContainerEvent(c, events.ActionExport, nil))
 	return sendFiles(w, "application/octet-stream", func(w io.Writer) error { return a.stored.ExportFiles(ctx, c.ID, w) })
 }
 

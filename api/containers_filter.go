@@ -10,6 +10,7 @@ import (
 	"github.com/moby/moby/api/types/network"
 
 	"github.com/ovnd/ovnd/api/internal/remote"
+	"github.com/ovnd/ovnd/internal/model"
 )
 
 // listQuery is the parsed query of GET /containers/json.
@@ -98,9 +99,9 @@ func (q *listQuery) parsePorts(key, s string) error {
 }
 
 // choose returns the matching containers, newest first.
-func (q listQuery) choose(list []Container) ([]Container, error) {
+func (q listQuery) choose(list []model.Container) ([]model.Container, error) {
 	list = slices.Clone(list)
-	slices.SortStableFunc(list, func(a, b Container) int { return b.Created.Compare(a.Created) })
+	slices.SortStableFunc(list, func(a, b model.Container) int { return b.Created.Compare(a.Created) })
 	before, after := -1, len(list)
 	for _, term := range q.filters["before"] {
 		c, err := remote.FindContainer(list, term)
@@ -117,7 +118,7 @@ func (q listQuery) choose(list []Container) ([]Container, error) {
 		after = min(after, indexOf(list, c.ID))
 	}
 	match := q.matcher()
-	var out []Container
+	var out []model.Container
 	for i, c := range list {
 		hasRoom := q.limit <= 0 || len(out) < q.limit
 		if i > before && i < after && match(c) && hasRoom {
@@ -127,14 +128,14 @@ func (q listQuery) choose(list []Container) ([]Container, error) {
 	return out, nil
 }
 
-func indexOf(list []Container, id string) int {
-	return slices.IndexFunc(list, func(c Container) bool { return c.ID == id })
+func indexOf(list []model.Container, id string) int {
+	return slices.IndexFunc(list, func(c model.Container) bool { return c.ID == id })
 }
 
-func (q listQuery) matcher() func(Container) bool {
+func (q listQuery) matcher() func(model.Container) bool {
 	f := q.filters
 	name, id := f.matcher("name"), f.matcher("id")
-	return func(c Container) bool {
+	return func(c model.Container) bool {
 		return (q.all || q.limit > 0 || isActive(c)) &&
 			(name(c.Name) || name("/"+c.Name)) && id(c.ID) && f.labels("label", c.Labels) && f.labels("annotation", c.Annotations) &&
 			f.exact("status", string(c.State.Status)) && f.exact("health", string(healthStatus(c.State.Health))) &&
@@ -143,7 +144,7 @@ func (q listQuery) matcher() func(Container) bool {
 			f.some("volume", func(term string) bool { return hasMount(c, term) }) &&
 			(q.task == nil || *q.task == remote.IsTask(c)) &&
 			(len(q.exited) == 0 || c.State.Status == container.StateExited && slices.Contains(q.exited, c.State.Code)) &&
-			(len(q.ports) == 0 || slices.ContainsFunc(c.Ports, func(p ContainerPort) bool {
+			(len(q.ports) == 0 || slices.ContainsFunc(c.Ports, func(p model.ContainerPort) bool {
 				return q.ports["expose"][portName(p.Target, p.Protocol)] || q.ports["publish"][portName(p.Published, p.Protocol)]
 			}))
 	}
@@ -190,14 +191,14 @@ func matchesProgram(image, term string) bool {
 	return term == image || term == untagged(image) || isLatest
 }
 
-func onNetwork(c Container, term string) bool {
-	return slices.ContainsFunc(c.Networks, func(n ContainerNetwork) bool {
+func onNetwork(c model.Container, term string) bool {
+	return slices.ContainsFunc(c.Networks, func(n model.ContainerNetwork) bool {
 		isPrefix := term != "" && strings.HasPrefix(n.NetworkID, term)
 		return n.Name == term || n.NetworkID == term || isPrefix
 	})
 }
 
-func hasMount(c Container, term string) bool {
+func hasMount(c model.Container, term string) bool {
 	return slices.ContainsFunc(c.Mounts, func(m container.MountPoint) bool {
 		named := m.Name != "" && m.Name == term
 		return m.Source == term || m.Destination == term || named

@@ -13,6 +13,8 @@ import (
 	cerrdefs "github.com/containerd/errdefs"
 	"github.com/moby/moby/api/pkg/stdcopy"
 	"github.com/moby/moby/api/types/container"
+
+	"github.com/ovnd/ovnd/internal/model"
 )
 
 func get(query string) *http.Request {
@@ -34,7 +36,7 @@ func FuzzListQuery(f *testing.F) {
 	f.Add(`filters={"before":["821f"],"since":["aaf"],"health":["none"],"is-task":["true"],"exited":["3"]}`)
 	f.Add(`filters={"publish":["80/tcp","8000-9000"],"expose":["1-65535/udp"],"ancestor":["nginx"],"network":[""],"volume":["/x"]}`)
 	f.Add(`limit=-9&all=maybe`)
-	list := []Container{taskContainer(webID, webName), taskContainer(webTwo, "my-test.2.rbmhtcqabx5tfiyux21qtd6g8"), {ID: runID, Name: "lone"}}
+	list := []model.Container{taskContainer(webID, webName), taskContainer(webTwo, "my-test.2.rbmhtcqabx5tfiyux21qtd6g8"), {ID: runID, Name: "lone"}}
 	list[0].State.Status = container.StateRunning
 	f.Fuzz(func(t *testing.T, query string) {
 		q, err := parseListQuery(get(query))

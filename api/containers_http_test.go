@@ -209,7 +209,7 @@ func TestExecHalfClose(t *testing.T) {
 }
 
 // actions returns the events of a container whose action begins with action.
-func actions(l *EventLog, id string, action events.Action) []events.Message {
+func actions(l *model.EventLog, id string, action events.Action) []events.Message {
 	past, _, cancel, _ := model.Subscribe(l) // the tests have few subscribers
 	defer cancel()
 	var list []events.Message
@@ -376,19 +376,19 @@ func TestIsImage(t *testing.T) {
 
 func TestStatusText(t *testing.T) {
 	now := time.Date(2026, 11, 22, 18, 0, 0, 0, time.UTC)
-	up := ContainerState{Status: container.StateRunning, StartedAt: now.Add(-5 * time.Minute)}
-	withHealth := func(h container.HealthStatus) ContainerState {
+	up := model.ContainerState{Status: container.StateRunning, StartedAt: now.Add(-5 * time.Minute)}
+	withHealth := func(h container.HealthStatus) model.ContainerState {
 		s := up
 		s.Health = &container.Health{Status: h}
 		return s
 	}
-	for want, s := range map[string]ContainerState{
+	for want, s := range map[string]model.ContainerState{
 		"Up 5 minutes":                    up,
 		"Up 5 minutes (health: starting)": withHealth(container.Starting),
 		"Up 5 minutes (healthy)":          withHealth(container.Healthy),
 		"Up 5 minutes (unhealthy)":        withHealth(container.Unhealthy),
 		"Created":                         {Status: container.StateCreated},
-		"Exited (137) 2 hours ago":        {Status: container.StateExited, StartedAt: now.Add(-3 * time.Hour), ExitStatus: ExitStatus{Code: 137, FinishedAt: now.Add(-2 * time.Hour)}},
+		"Exited (137) 2 hours ago":        {Status: container.StateExited, StartedAt: now.Add(-3 * time.Hour), ExitStatus: model.ExitStatus{Code: 137, FinishedAt: now.Add(-2 * time.Hour)}},
 	} {
 		if got := statusText(s, now); got != want {
 			t.Errorf("%q, want %q", got, want)

@@ -16,16 +16,19 @@ import (
 	"github.com/moby/moby/api/types/storage"
 
 	"github.com/ovnd/ovnd/api/internal/remote"
+	"github.com/ovnd/ovnd/internal/model"
 )
 
 // isActive reports whether the command runs or waits for its restart.
-func isActive(c Container) bool { return c.Running() || c.State.Status == container.StateRestarting }
+func isActive(c model.Container) bool {
+	return c.Running() || c.State.Status == container.StateRestarting
+}
 
 // portName returns a port as Docker writes it: "80/tcp".
 func portName(port uint16, protocol string) string { return fmt.Sprintf("%d/%s", port, protocol) }
 
 // summary returns the container's line of `docker ps`.
-func summary(c Container, now time.Time) container.Summary {
+func summary(c model.Container, now time.Time) container.Summary {
 	out := container.Summary{
 		ID: c.ID, Names: []string{"/" + c.Name}, Image: c.Image, ImageID: c.ImageID, Command: commandLine(c.Args),
 		Created: c.Created.Unix(), Ports: []container.PortSummary{}, Labels: notNil(c.Labels),
@@ -56,7 +59,7 @@ func commandLine(args []string) string {
 }
 
 // statusText returns the STATUS of `docker ps`.
-func statusText(s ContainerState, now time.Time) string {
+func statusText(s model.ContainerState, now time.Time) string {
 	switch {
 	case s.Status == container.StatePaused:
 		return "Up " + units.HumanDuration(now.Sub(s.StartedAt)) + " (Paused)"
@@ -89,7 +92,7 @@ func healthStatus(h *container.Health) container.HealthStatus {
 
 // inspectContainer returns the output of `docker inspect`. Fields without an equivalent
 // in ovnd, such as cgroups, are empty.
-func inspectContainer(c Container) container.InspectResponse {
+func inspectContainer(c model.Container) container.InspectResponse {
 	program, args := splitCommand(c.Args)
 	out := container.InspectResponse{
 		ID: c.ID, Name: "/" + c.Name, Created: c.Created.UTC().Format(time.RFC3339Nano),
@@ -157,7 +160,7 @@ func splitCommand(args []string) (program string, rest []string) {
 	return args[0], append([]string{}, args[1:]...)
 }
 
-func inspectState(s ContainerState) *container.State {
+func inspectState(s model.ContainerState) *container.State {
 	return &container.State{
 		Status: s.Status, Running: s.Status == container.StateRunning || s.Status == container.StatePaused || s.Status == container.StateRestarting,
 		Paused: s.Status == container.StatePaused, Restarting: s.Status == container.StateRestarting, Pid: s.PID,
@@ -166,7 +169,7 @@ func inspectState(s ContainerState) *container.State {
 	}
 }
 
-func containerConfig(c Container) *container.Config {
+func containerConfig(c model.Container) *container.Config {
 	if c.Stored != nil {
 		return c.Stored.Config
 	}
@@ -190,7 +193,7 @@ func containerConfig(c Container) *container.Config {
 	return cfg
 }
 
-func hostConfig(c Container) *container.HostConfig {
+func hostConfig(c model.Container) *container.HostConfig {
 	if c.Stored != nil {
 		return c.Stored.HostConfig
 	}
@@ -226,7 +229,7 @@ func hostConfig(c Container) *container.HostConfig {
 
 // networkMode returns the main network that `docker ps` and inspect show: "default" for
 // a task, as in Docker, else the first network.
-func networkMode(c Container) string {
+func networkMode(c model.Container) string {
 	if c.Stored != nil {
 		return string(c.Stored.HostConfig.NetworkMode)
 	}
@@ -238,7 +241,7 @@ func networkMode(c Container) string {
 	return c.Networks[0].Name
 }
 
-func endpointSettings(c Container) map[string]*network.EndpointSettings {
+func endpointSettings(c model.Container) map[string]*network.EndpointSettings {
 	out := make(map[string]*network.EndpointSettings, len(c.Networks))
 	for _, n := range c.Networks {
 		s := &network.EndpointSettings{
@@ -271,7 +274,7 @@ func endpointSettings(c Container) map[string]*network.EndpointSettings {
 }
 
 // portMap returns all ports. Ports that are only exposed have no binding.
-func portMap(ports []ContainerPort) network.PortMap {
+func portMap(ports []model.ContainerPort) network.PortMap {
 	out := published(ports)
 	for _, p := range ports {
 		if port, err := network.ParsePort(portName(p.Target, p.Protocol)); err == nil && out[port] == nil {
@@ -282,7 +285,7 @@ func portMap(ports []ContainerPort) network.PortMap {
 }
 
 // published returns the published ports.
-func published(ports []ContainerPort) network.PortMap {
+func published(ports []model.ContainerPort) network.PortMap {
 	out := network.PortMap{}
 	for _, p := range ports {
 		port, err := network.ParsePort(portName(p.Target, p.Protocol))

@@ -17,7 +17,7 @@ type containerLink struct {
 
 // defaultLinks returns the links that a container has on the default network. all are the
 // node's containers.
-func defaultLinks(c Container, all []Container) (links []containerLink) {
+func defaultLinks(c model.Container, all []model.Container) (links []containerLink) {
 	if c.Stored == nil || c.Stored.HostConfig.NetworkMode != network.NetworkBridge {
 		return nil
 	}
@@ -32,7 +32,7 @@ func defaultLinks(c Container, all []Container) (links []containerLink) {
 }
 
 // linkNames returns the further names that containers have by links, by their own names.
-func linkNames(all []Container) map[string][]string {
+func linkNames(all []model.Container) map[string][]string {
 	names := make(map[string][]string)
 	for _, c := range all {
 		for _, l := range defaultLinks(c, all) {
@@ -46,7 +46,7 @@ func linkNames(all []Container) map[string][]string {
 }
 
 // inspectLinks returns HostConfig.Links as `docker inspect` shows it.
-func (a *containerAPI) inspectLinks(c Container) []string {
+func (a *containerAPI) inspectLinks(c model.Container) []string {
 	if c.Stored == nil || len(c.Stored.HostConfig.Links) == 0 {
 		return nil
 	}

@@ -5,6 +5,8 @@ import (
 	"testing"
 
 	"github.com/moby/moby/api/types/container"
+
+	"github.com/ovnd/ovnd/internal/model"
 )
 
 // Links on the default network are shown as Docker shows them.
@@ -14,7 +16,7 @@ func TestLinksAreShown(t *testing.T) {
 	f.containers = containers
 	for name, links := range map[string][]string{"db": nil, "web": {"db:sql"}} {
 		c := taskContainer(strings.Repeat(name[1:2], 64), name)
-		c.Stored = &Stored{Config: &container.Config{}, HostConfig: &container.HostConfig{NetworkMode: "bridge", Links: links}}
+		c.Stored = &model.Stored{Config: &container.Config{}, HostConfig: &container.HostConfig{NetworkMode: "bridge", Links: links}}
 		containers.run(t, c, "true")
 	}
 	c := serve(t, f).httpClient(t)

@@ -12,6 +12,7 @@ import (
 	"github.com/moby/moby/v2/daemon/server/router"
 
 	"github.com/ovnd/ovnd/api/internal/remote"
+	"github.com/ovnd/ovnd/internal/model"
 )
 
 // storedRoutes returns the calls that need stored containers.
@@ -40,7 +41,7 @@ func (a *containerAPI) storedRoutes() []router.Route {
 
 // findStored is find, but fails for a container that belongs to a service or to `ovnd
 // run`. verb, a participle such as "renamed", is for the error.
-func (a *containerAPI) findStored(term, verb string) (Container, error) {
+func (a *containerAPI) findStored(term, verb string) (model.Container, error) {
 	c, err := a.find(term)
 	if err == nil && c.Stored == nil {
 		err = cerrdefs.ErrConflict.WithMessage("container " + c.Name + " cannot be " + verb + ": it belongs to a service or to `ovnd run`; " + instead[verb])
@@ -93,7 +94,7 @@ func (a *containerAPI) restart(ctx context.Context, w http.ResponseWriter, r *ht
 	if err := a.stored.RestartContainer(ctx, c.ID, opts); err != nil {
 		return err
 	}
-	a.events.Publish(ContainerEvent(c, events.ActionRestart, nil))
+	a.events.Publish(model.ContainerEvent(c, events.ActionRestart, nil))
 	w.WriteHeader(http.StatusNoContent)
 	return nil
 }
@@ -126,7 +127,7 @@ func (a *containerAPI) update(_ context.Context, w http.ResponseWriter, r *http.
 	if err != nil {
 		return err
 	}
-	a.events.Publish(ContainerEvent(c, events.ActionUpdate, nil))
+	a.events.Publish(model.ContainerEvent(c, events.ActionUpdate, nil))
 	return httputils.WriteJSON(w, http.StatusOK, container.UpdateResponse{Warnings: warnings})
 }
 
@@ -141,7 +142,7 @@ func (a *containerAPI) pause(_ context.Context, w http.ResponseWriter, _ *http.R
 	if err := a.stored.PauseContainer(c.ID); err != nil {
 		return err
 	}
-	a.events.Publish(ContainerEvent(c, events.ActionPause, nil))
+	a.events.Publish(model.ContainerEvent(c, events.ActionPause, nil))
 	w.WriteHeader(http.StatusNoContent)
 	return nil
 }
@@ -157,7 +158,7 @@ func (a *containerAPI) unpause(_ context.Context, w http.ResponseWriter, _ *http
 	if err := a.stored.UnpauseContainer(c.ID); err != nil {
 		return err
 	}
-	a.events.Publish(ContainerEvent(c, events.ActionUnPause, nil))
+	a.events.Publish(model.ContainerEvent(c, events.ActionUnPause, nil))
 	w.WriteHeader(http.StatusNoContent)
 	return nil
 }

@@ -10,6 +10,8 @@ import (
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/v2/daemon/server/httputils"
 	"github.com/prometheus/procfs"
+
+	"github.com/ovnd/ovnd/internal/model"
 )
 
 // statsInterval is the time between two samples.
@@ -60,7 +62,7 @@ func (a *containerAPI) stats(ctx context.Context, w http.ResponseWriter, r *http
 }
 
 // sample adds up the resource usage of a container's running processes.
-func (a *containerAPI) sample(c Container) container.StatsResponse {
+func (a *containerAPI) sample(c model.Container) container.StatsResponse {
 	out := container.StatsResponse{ID: c.ID, Name: "/" + c.Name, OSType: runtime.GOOS, Read: time.Now()}
 	if !c.Running() {
 		out.Read = time.Time{}

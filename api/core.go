@@ -8,20 +8,6 @@ import (
 	"github.com/ovnd/ovnd/internal/control/apicore"
 )
 
-// The backends that guests on macOS and Windows have too.
-type (
-	// A ProxyBackend connects programs that have no interface on a network.
-	ProxyBackend = apicore.ProxyBackend
-	// A ProxySession is a proxy, forward, expose or replacement that a backend has opened.
-	ProxySession = apicore.ProxySession
-	// A ProxyStream copies between a connection on the network and a client's.
-	ProxyStream = apicore.ProxyStream
-	// A ServiceBackend lists the services that can be reached, and lets programs take their place.
-	ServiceBackend = apicore.ServiceBackend
-	// A ReconnectBackend takes news about the way to the managers.
-	ReconnectBackend = apicore.ReconnectBackend
-)
-
 type routes = apicore.Routes
 
 func invalid(format string, args ...any) error { return apicore.Invalid(format, args...) }

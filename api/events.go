@@ -18,7 +18,7 @@ import (
 )
 
 // publishPrune publishes the end of a prune, which has freed some bytes.
-func publishPrune(l *EventLog, kind events.Type, freed uint64) {
+func publishPrune(l *model.EventLog, kind events.Type, freed uint64) {
 	l.Publish(events.Message{Type: kind, Action: events.ActionPrune, Actor: events.Actor{
 		Attributes: map[string]string{"reclaimed": strconv.FormatUint(freed, 10)},
 	}})

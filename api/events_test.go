@@ -225,7 +225,7 @@ func TestEventContentType(t *testing.T) {
 
 // TestEventsBounded: neither a slow reader nor too many readers block the node.
 func TestEventsBounded(t *testing.T) {
-	l := NewEventLog()
+	l := model.NewEventLog()
 	_, slow, cancel, err := model.Subscribe(l)
 	if err != nil {
 		t.Fatal(err)

@@ -19,6 +19,8 @@ import (
 	"github.com/moby/moby/api/types/events"
 	"github.com/moby/moby/v2/daemon/server/httputils"
 	"github.com/moby/term"
+
+	"github.com/ovnd/ovnd/internal/model"
 )
 
 // resizeTimeout is how long a resize waits for its command to start. Clients send the
@@ -203,7 +205,7 @@ const (
 )
 
 // launch starts the command of an exec that the caller has claimed.
-func (a *containerAPI) launch(ctx context.Context, c Container, x *execution, cfg ExecConfig) (ExecProcess, error) {
+func (a *containerAPI) launch(ctx context.Context, c model.Container, x *execution, cfg model.ExecConfig) (model.ExecProcess, error) {
 	a.publishExec(c, events.ActionExecStart, x, nil)
 	proc, err := a.backend.ContainerExec(ctx, c.ID, cfg)
 	if err == nil {
@@ -223,11 +225,11 @@ func (a *containerAPI) launch(ctx context.Context, c Container, x *execution, cf
 
 // publishExec publishes an event of an exec. As in Docker, the actions of its creation
 // and start contain the command.
-func (a *containerAPI) publishExec(c Container, action events.Action, x *execution, attributes map[string]string) {
+func (a *containerAPI) publishExec(c model.Container, action events.Action, x *execution, attributes map[string]string) {
 	if action == events.ActionExecCreate || action == events.ActionExecStart {
 		action += events.Action(": " + strings.Join(x.req.Cmd, " "))
 	}
 	all := map[string]string{"execID": x.id}
 	maps.Copy(all, attributes)
-	a.events.Publish(ContainerEvent(c, action, all))
+	a.events.Publish(model.ContainerEvent(c, action, all))
 }

@@ -13,6 +13,8 @@ import (
 
 	"github.com/moby/moby/api/types/events"
 	"github.com/moby/term"
+
+	"github.com/ovnd/ovnd/internal/model"
 )
 
 const (
@@ -29,7 +31,7 @@ const endOfTransmission = 0x04
 
 // serveExec connects a client to a command's streams until the command ends or the client
 // disconnects or detaches.
-func (a *containerAPI) serveExec(c Container, x *execution, cfg ExecConfig, conn *hijacked, multiplexed bool) {
+func (a *containerAPI) serveExec(c model.Container, x *execution, cfg model.ExecConfig, conn *hijacked, multiplexed bool) {
 	stdout, stderr := outputs(conn, multiplexed)
 	reading := make(chan struct{})
 	defer conn.finish(reading)
@@ -60,7 +62,7 @@ func (a *containerAPI) serveExec(c Container, x *execution, cfg ExecConfig, conn
 // watch copies a command's output until the command has ended, and records its exit
 // code. It discards the output if there are no writers or they fail, so that the
 // command does not block.
-func (a *containerAPI) watch(c Container, x *execution, proc ExecProcess, stdout, stderr io.Writer) {
+func (a *containerAPI) watch(c model.Container, x *execution, proc model.ExecProcess, stdout, stderr io.Writer) {
 	outs := []*output{{dst: stdout, src: proc.Stdout()}, {dst: stderr, src: proc.Stderr()}}
 	drained := make(chan struct{})
 	a.execs.spawn(func() {
@@ -152,7 +154,7 @@ func (o *output) expected(now time.Time) bool {
 // the detach keys, and reports whether it typed them. At the end of the input it closes
 // a pipe, and sends an end-of-file character to a terminal. The command continues after
 // a disconnect, which is how the docker CLI detaches.
-func (a *containerAPI) input(ctx context.Context, x *execution, proc ExecProcess, conn *hijacked) (detached bool) {
+func (a *containerAPI) input(ctx context.Context, x *execution, proc model.ExecProcess, conn *hijacked) (detached bool) {
 	in := conn.in
 	if x.req.Tty {
 		in = term.NewEscapeProxy(in, x.detachKeys)

@@ -12,6 +12,8 @@ import (
 
 	cerrdefs "github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/container"
+
+	"github.com/ovnd/ovnd/internal/model"
 )
 
 const (
@@ -44,9 +46,9 @@ type execution struct {
 
 	mu      sync.Mutex
 	claimed bool
-	proc    ExecProcess // nil until it runs
-	exit    *int        // set when it has ended
-	idle    time.Time   // since when it does not run
+	proc    model.ExecProcess // nil until it runs
+	exit    *int              // set when it has ended
+	idle    time.Time         // since when it does not run
 }
 
 func newExecs(ctx context.Context) *execs {
@@ -155,8 +157,8 @@ func (x *execution) claim() error {
 }
 
 // config returns the command in the backend's form.
-func (x *execution) config(req container.ExecStartRequest) ExecConfig {
-	cfg := ExecConfig{
+func (x *execution) config(req container.ExecStartRequest) model.ExecConfig {
+	cfg := model.ExecConfig{
 		Args: x.req.Cmd, Env: x.req.Env, Dir: x.req.WorkingDir, TTY: x.req.Tty, User: x.req.User,
 		Stdin: x.req.AttachStdin, Stdout: x.req.AttachStdout, Stderr: x.req.AttachStderr,
 	}
@@ -175,7 +177,7 @@ func (x *execution) config(req container.ExecStartRequest) ExecConfig {
 }
 
 // run records that the command runs.
-func (x *execution) run(proc ExecProcess) {
+func (x *execution) run(proc model.ExecProcess) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	x.proc = proc
@@ -197,7 +199,7 @@ func (x *execution) end(code int) {
 }
 
 // process returns the command, nil if it was never started.
-func (x *execution) process() ExecProcess {
+func (x *execution) process() model.ExecProcess {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	return x.proc

@@ -21,6 +21,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	cerrdefs "github.com/containerd/errdefs"
+
+	"github.com/ovnd/ovnd/internal/model"
 )
 
 // fakeContainers is a ContainerBackend whose commands are child processes of the test:
@@ -33,9 +35,9 @@ type fakeContainers struct {
 }
 
 type fakeContainer struct {
-	Container
+	model.Container
 	cmd     *exec.Cmd
-	lines   []LogLine
+	lines   []model.LogLine
 	changed chan struct{} // closed and replaced at each line
 	ended   chan struct{}
 }
@@ -49,8 +51,8 @@ const (
 )
 
 // taskContainer describes a task like the node.
-func taskContainer(id, name string) Container {
-	return Container{
+func taskContainer(id, name string) model.Container {
+	return model.Container{
 		ID: id, Name: name, Image: "nginx:latest", Env: []string{"A=b"}, LogPath: "/var/lib/ovnd/x.log",
 		Labels: map[string]string{
 			"tier": "front", "com.docker.swarm.node.id": managerID, "com.docker.swarm.task": "",
@@ -60,11 +62,11 @@ func taskContainer(id, name string) Container {
 		Hostname: id[:12], StopSignal: "SIGTERM", StopGrace: 10 * time.Second,
 		Created: time.Date(2026, 11, 22, 17, 27, 31, 0, time.UTC),
 		Mounts:  []container.MountPoint{{Type: "bind", Source: "/srv", Destination: "/data"}},
-		Networks: []ContainerNetwork{{
+		Networks: []model.ContainerNetwork{{
 			Name: "plain_net", NetworkID: usedID, EndpointID: "12af8f7f6c39", Addr: netip.MustParsePrefix("10.20.0.5/16"),
 			MAC: [6]byte{2, 0x42, 10, 20, 0, 5}, DNSNames: []string{name, id[:12]}, Static: true,
 		}},
-		Ports: []ContainerPort{
+		Ports: []model.ContainerPort{
 			{Protocol: "tcp", Target: 80},
 			{Protocol: "udp", Target: 53, Published: 5353, HostIP: netip.MustParseAddr("192.0.2.11")},
 		},
@@ -72,7 +74,7 @@ func taskContainer(id, name string) Container {
 }
 
 // run starts args as the container c.
-func (f *fakeContainers) run(t *testing.T, c Container, args ...string) {
+func (f *fakeContainers) run(t *testing.T, c model.Container, args ...string) {
 	t.Helper()
 	cmd := exec.Command(args[0], args[1:]...)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
@@ -88,7 +90,7 @@ func (f *fakeContainers) run(t *testing.T, c Container, args ...string) {
 		t.Fatal(err)
 	}
 	c.Args = args
-	c.State = ContainerState{Status: container.StateRunning, PID: cmd.Process.Pid, StartedAt: time.Now()}
+	c.State = model.ContainerState{Status: container.StateRunning, PID: cmd.Process.Pid, StartedAt: time.Now()}
 	fc := &fakeContainer{Container: c, cmd: cmd, changed: make(chan struct{}), ended: make(chan struct{})}
 	f.mu.Lock()
 	f.byID[c.ID] = fc
@@ -103,7 +105,7 @@ func (f *fakeContainers) run(t *testing.T, c Container, args ...string) {
 		f.mu.Lock()
 		defer f.mu.Unlock()
 		fc.State.Status, fc.State.PID = container.StateExited, 0
-		fc.State.ExitStatus = ExitStatus{Code: exitCode(err), FinishedAt: time.Now()}
+		fc.State.ExitStatus = model.ExitStatus{Code: exitCode(err), FinishedAt: time.Now()}
 		close(fc.ended)
 		close(fc.changed)
 	}()
@@ -132,7 +134,7 @@ func (f *fakeContainers) capture(fc *fakeContainer, r io.Reader, stderr bool) {
 		if n > 0 {
 			f.mu.Lock()
 			for line := range strings.Lines(string(buf[:n])) {
-				fc.lines = append(fc.lines, LogLine{Time: time.Now(), Stderr: stderr, Data: []byte(line)})
+				fc.lines = append(fc.lines, model.LogLine{Time: time.Now(), Stderr: stderr, Data: []byte(line)})
 			}
 			close(fc.changed)
 			fc.changed = make(chan struct{})
@@ -154,10 +156,10 @@ func (f *fakeContainers) killExecs() {
 	}
 }
 
-func (f *fakeContainers) Containers() []Container {
+func (f *fakeContainers) Containers() []model.Container {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	list := make([]Container, 0, len(f.order))
+	list := make([]model.Container, 0, len(f.order))
 	for _, id := range f.order {
 		list = append(list, f.byID[id].Container)
 	}
@@ -173,7 +175,7 @@ func (f *fakeContainers) get(id string) (*fakeContainer, error) {
 	return nil, cerrdefs.ErrNotFound.WithMessage("No such container: " + id)
 }
 
-func (f *fakeContainers) ContainerLogs(ctx context.Context, id string, opts LogOptions, each func(LogLine) error) error {
+func (f *fakeContainers) ContainerLogs(ctx context.Context, id string, opts model.LogOptions, each func(model.LogLine) error) error {
 	c, err := f.get(id)
 	if err != nil {
 		return err
@@ -208,7 +210,7 @@ func (f *fakeContainers) ContainerLogs(ctx context.Context, id string, opts LogO
 	}
 }
 
-func (f *fakeContainers) ContainerStop(ctx context.Context, id string, opts StopOptions) error {
+func (f *fakeContainers) ContainerStop(ctx context.Context, id string, opts model.StopOptions) error {
 	c, err := f.get(id)
 	if err != nil {
 		return err
@@ -243,19 +245,19 @@ func (f *fakeContainers) ContainerKill(_ context.Context, id string, sig syscall
 	return nil
 }
 
-func (f *fakeContainers) ContainerWait(id string, _ container.WaitCondition) (func(context.Context) (ExitStatus, error), error) {
+func (f *fakeContainers) ContainerWait(id string, _ container.WaitCondition) (func(context.Context) (model.ExitStatus, error), error) {
 	c, err := f.get(id)
 	if err != nil {
 		return nil, err
 	}
-	return func(ctx context.Context) (ExitStatus, error) {
+	return func(ctx context.Context) (model.ExitStatus, error) {
 		select {
 		case <-c.ended:
 			f.mu.Lock()
 			defer f.mu.Unlock()
 			return c.State.ExitStatus, nil
 		case <-ctx.Done():
-			return ExitStatus{}, ctx.Err()
+			return model.ExitStatus{}, ctx.Err()
 		}
 	}, nil
 }
@@ -279,7 +281,7 @@ type fakeExec struct {
 	code        int
 }
 
-func (f *fakeContainers) ContainerExec(_ context.Context, id string, e ExecConfig) (ExecProcess, error) {
+func (f *fakeContainers) ContainerExec(_ context.Context, id string, e model.ExecConfig) (model.ExecProcess, error) {
 	if _, err := f.get(id); err != nil {
 		return nil, err
 	}
@@ -318,7 +320,7 @@ func (e notStarted) ExitCode() int {
 }
 
 // open creates the streams and returns the command's ends.
-func (x *fakeExec) open(e ExecConfig) (theirs []io.Closer, err error) {
+func (x *fakeExec) open(e model.ExecConfig) (theirs []io.Closer, err error) {
 	if e.TTY {
 		master, slave, err := pty.Open()
 		if err != nil {

@@ -11,6 +11,7 @@ import (
 	cerrdefs "github.com/containerd/errdefs"
 
 	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/internal/control/apicore"
 )
 
 // fakeProxies implements ProxyBackend.
@@ -41,23 +42,23 @@ func (p *fakeProxies) open(req any) *fakeSession {
 	return s
 }
 
-func (p *fakeProxies) OpenProxy(_ context.Context, req types.ProxyRequest) (types.ProxySession, ProxySession, error) {
+func (p *fakeProxies) OpenProxy(_ context.Context, req types.ProxyRequest) (types.ProxySession, apicore.ProxySession, error) {
 	if req.Listen == "taken" {
 		return types.ProxySession{}, nil, cerrdefs.ErrInvalidArgument.WithMessage("address already in use")
 	}
 	return types.ProxySession{Listen: req.Listen, Networks: req.Networks, Env: []string{"ALL_PROXY=x"}}, p.open(req), nil
 }
 
-func (p *fakeProxies) OpenForward(_ context.Context, req types.ForwardRequest) (types.ProxySession, ProxySession, error) {
+func (p *fakeProxies) OpenForward(_ context.Context, req types.ForwardRequest) (types.ProxySession, apicore.ProxySession, error) {
 	return types.ProxySession{Listen: req.Listen, Networks: req.Networks}, p.open(req), nil
 }
 
-func (p *fakeProxies) OpenExpose(_ context.Context, req types.ExposeRequest) (types.ProxySession, ProxySession, error) {
+func (p *fakeProxies) OpenExpose(_ context.Context, req types.ExposeRequest) (types.ProxySession, apicore.ProxySession, error) {
 	return types.ProxySession{Networks: req.Networks, Address: netip.MustParseAddr("10.10.0.9")}, p.open(req), nil
 }
 
 // Connect returns a stream that sends the name, and then echoes all data.
-func (p *fakeProxies) Connect(_ context.Context, req types.ConnectRequest) (ProxyStream, error) {
+func (p *fakeProxies) Connect(_ context.Context, req types.ConnectRequest) (apicore.ProxyStream, error) {
 	if req.Target == "nowhere:1" {
 		return nil, cerrdefs.ErrNotFound.WithMessage("nowhere:1: no such name")
 	}
@@ -74,4 +75,4 @@ func (p *fakeProxies) ProxyEnv() (types.ProxyEnv, error) {
 	return types.ProxyEnv{Listen: "127.0.0.1:1080", Networks: []string{"net"}, Env: []string{"ALL_PROXY=x"}}, nil
 }
 
-var _ ProxyBackend = (*fakeProxies)(nil)
+var _ apicore.ProxyBackend = (*fakeProxies)(nil)

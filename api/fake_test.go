@@ -25,6 +25,8 @@ import (
 
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/control/apicore"
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/sandbox"
@@ -71,8 +73,8 @@ type fakeNode struct {
 	gone      chan struct{} // closed when a blocking Attach has noticed the disconnect
 	down      chan struct{}
 
-	containers ContainerBackend // nil: none
-	proxies    ProxyBackend     // nil: none
+	containers ContainerBackend     // nil: none
+	proxies    apicore.ProxyBackend // nil: none
 }
 
 func newFakeNode() *fakeNode {
@@ -362,7 +364,7 @@ const patience = time.Minute
 type testServer struct {
 	*Server
 	path   string
-	events *EventLog
+	events *model.EventLog
 	cancel context.CancelFunc
 	done   chan error
 }
@@ -370,7 +372,7 @@ type testServer struct {
 // serve runs a server with the backend f until the test ends.
 func serve(t *testing.T, f *fakeNode) *testServer {
 	t.Helper()
-	s := &testServer{path: filepath.Join(t.TempDir(), "run", "ovnd.sock"), events: NewEventLog(), done: make(chan error, 1)}
+	s := &testServer{path: filepath.Join(t.TempDir(), "run", "ovnd.sock"), events: model.NewEventLog(), done: make(chan error, 1)}
 	ln, err := Listen(s.path)
 	if err != nil {
 		t.Fatal(err)

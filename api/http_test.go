@@ -122,7 +122,7 @@ func TestPing(t *testing.T) {
 			t.Errorf("%s: status %d, body %q; want 200, %q", method, status, body, want)
 		}
 		for name, want := range map[string]string{
-			"Api-Version": APIVersion, "Ostype": "linux", "Swarm": "active/manager",
+			"Api-Version": apicore.APIVersion, "Ostype": "linux", "Swarm": "active/manager",
 			"Docker-Experimental": "false", "Cache-Control": "no-cache, no-store, must-revalidate",
 		} {
 			if got := h.Get(name); got != want {

@@ -25,6 +25,7 @@ import (
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 
 	"github.com/ovnd/ovnd/image"
+	"github.com/ovnd/ovnd/internal/model"
 )
 
 // ImageBackend stores the node's container images.
@@ -90,7 +91,7 @@ func imageRoutes(cfg Config) []router.Route {
 type imageServer struct {
 	images     ImageBackend
 	containers ContainerBackend // nil if the node has none
-	events     *EventLog
+	events     *model.EventLog
 }
 
 // publish publishes an event of an image with the image's labels. img is nil if the

@@ -165,7 +165,7 @@ func TestAncestor(t *testing.T) {
 	if baseErr != nil || appErr != nil {
 		t.Fatal(baseErr, appErr)
 	}
-	list := []Container{{ID: "1", Image: "team/base:1", ImageID: base.ID}, {ID: "2", Image: "renamed", ImageID: app.ID}, {ID: "3", Image: "host/sh"}}
+	list := []model.Container{{ID: "1", Image: "team/base:1", ImageID: base.ID}, {ID: "2", Image: "renamed", ImageID: app.ID}, {ID: "3", Image: "host/sh"}}
 	for term, want := range map[string]string{
 		base.ID: "12", strings.TrimPrefix(app.ID, "sha256:")[:12]: "2", "team/app:1": "2", "team/base": "", "renamed": "", "host/sh": "3",
 	} {

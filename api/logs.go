@@ -11,6 +11,8 @@ import (
 	cerrdefs "github.com/containerd/errdefs"
 	"github.com/moby/moby/api/pkg/stdcopy"
 	"github.com/moby/moby/api/types/events"
+
+	"github.com/ovnd/ovnd/internal/model"
 )
 
 // logTime is RFC 3339 with all nine decimals, so that the lines align.
@@ -21,7 +23,7 @@ type logPrefix struct{ timestamps, details bool }
 
 // append appends the prefix of l to buf. In place of the details, which Docker takes from
 // options of its log drivers, there is only the space that follows them.
-func (p logPrefix) append(buf []byte, l LogLine) []byte {
+func (p logPrefix) append(buf []byte, l model.LogLine) []byte {
 	if p.timestamps {
 		buf = append(l.Time.UTC().AppendFormat(buf, logTime), ' ')
 	}
@@ -61,7 +63,7 @@ func (a *containerAPI) logs(ctx context.Context, w http.ResponseWriter, r *http.
 }
 
 // findLogged is find, but fails for a container without a log.
-func (a *containerAPI) findLogged(term string) (Container, error) {
+func (a *containerAPI) findLogged(term string) (model.Container, error) {
 	c, err := a.find(term)
 	switch {
 	case err != nil || c.LogPath != "":
@@ -75,10 +77,10 @@ func (a *containerAPI) findLogged(term string) (Container, error) {
 
 // copyLogs writes a container's log to w, framed unless the container has a
 // TTY.
-func (a *containerAPI) copyLogs(ctx context.Context, c Container, opts LogOptions, prefix logPrefix, w io.Writer) {
+func (a *containerAPI) copyLogs(ctx context.Context, c model.Container, opts model.LogOptions, prefix logPrefix, w io.Writer) {
 	m := &multiplexer{w: w}
 	var buf []byte
-	err := a.backend.ContainerLogs(ctx, c.ID, opts, func(l LogLine) error {
+	err := a.backend.ContainerLogs(ctx, c.ID, opts, func(l model.LogLine) error {
 		wanted := opts.Stdout
 		if l.Stderr {
 			wanted = opts.Stderr
@@ -111,9 +113,9 @@ func (a *containerAPI) copyLogs(ctx context.Context, c Container, opts LogOption
 }
 
 // parseLogs reads the query of a request for logs.
-func parseLogs(r *http.Request, now time.Time) (opts LogOptions, prefix logPrefix, err error) {
+func parseLogs(r *http.Request, now time.Time) (opts model.LogOptions, prefix logPrefix, err error) {
 	query := r.URL.Query()
-	opts = LogOptions{
+	opts = model.LogOptions{
 		Stdout: isTrue(query.Get("stdout")), Stderr: isTrue(query.Get("stderr")),
 		Follow: isTrue(query.Get("follow")), Tail: parseTail(query.Get("tail")),
 	}
@@ -155,7 +157,7 @@ func (a *containerAPI) attach(ctx context.Context, w http.ResponseWriter, r *htt
 	if err != nil {
 		return err
 	}
-	opts := LogOptions{Stdout: isTrue(query.Get("stdout")), Stderr: isTrue(query.Get("stderr")), Follow: isTrue(query.Get("stream"))}
+	opts := model.LogOptions{Stdout: isTrue(query.Get("stdout")), Stderr: isTrue(query.Get("stderr")), Follow: isTrue(query.Get("stream"))}
 	if isTrue(query.Get("logs")) {
 		opts.Tail = -1
 	}
@@ -167,8 +169,8 @@ func (a *containerAPI) attach(ctx context.Context, w http.ResponseWriter, r *htt
 	return nil
 }
 
-func (a *containerAPI) serveAttach(c Container, opts LogOptions, conn *hijacked) {
-	a.events.Publish(ContainerEvent(c, events.ActionAttach, nil))
+func (a *containerAPI) serveAttach(c model.Container, opts model.LogOptions, conn *hijacked) {
+	a.events.Publish(model.ContainerEvent(c, events.ActionAttach, nil))
 	ctx, cancel := context.WithCancel(a.execs.ctx)
 	reading := make(chan struct{})
 	go func() {

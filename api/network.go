@@ -30,7 +30,7 @@ var errConnect = cerrdefs.ErrNotImplemented.WithMessage("ovnd cannot connect or 
 type networkAPI struct {
 	backend    NetworkBackend
 	containers *containerAPI // optional
-	events     *EventLog
+	events     *model.EventLog
 	log        *slog.Logger
 }
 
@@ -355,9 +355,9 @@ func (a *networkAPI) disconnect(ctx context.Context, w http.ResponseWriter, r *h
 
 // staleEndpoint is like endpoint for a network that only the container knows: it was removed
 // while the container was stopped, or this node is a worker. Otherwise it returns notFound.
-func (a *networkAPI) staleEndpoint(name, containerTerm string, notFound error) (network.Network, Container, error) {
+func (a *networkAPI) staleEndpoint(name, containerTerm string, notFound error) (network.Network, model.Container, error) {
 	c, err := a.containers.find(containerTerm)
-	i := slices.IndexFunc(c.Networks, func(n ContainerNetwork) bool { return n.Name == name })
+	i := slices.IndexFunc(c.Networks, func(n model.ContainerNetwork) bool { return n.Name == name })
 	if err != nil || c.Stored == nil || i < 0 {
 		return network.Network{}, c, notFound
 	}
@@ -366,7 +366,7 @@ func (a *networkAPI) staleEndpoint(name, containerTerm string, notFound error) (
 
 // endpoint returns the network and the container that a request to connect or
 // disconnect names.
-func (a *networkAPI) endpoint(ctx context.Context, networkTerm, containerTerm string) (n network.Network, c Container, err error) {
+func (a *networkAPI) endpoint(ctx context.Context, networkTerm, containerTerm string) (n network.Network, c model.Container, err error) {
 	if a.containers == nil {
 		return n, c, errConnect
 	}

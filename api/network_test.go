@@ -17,6 +17,7 @@ import (
 	"github.com/moby/moby/client"
 
 	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/internal/control/apicore"
 )
 
 // mobyClient returns moby's own client for the server.
@@ -273,11 +274,11 @@ func TestSwarmThroughClient(t *testing.T) {
 		t.Errorf("info: %+v", i)
 	}
 	v, err := c.ServerVersion(t.Context(), client.ServerVersionOptions{})
-	if err != nil || v.Platform.Name != "ovnd" || v.Version != "0.1.0" || v.APIVersion != APIVersion || v.MinAPIVersion != MinAPIVersion {
+	if err != nil || v.Platform.Name != "ovnd" || v.Version != "0.1.0" || v.APIVersion != apicore.APIVersion || v.MinAPIVersion != apicore.MinAPIVersion {
 		t.Errorf("version: %+v, %v", v, err)
 	}
-	if c.ClientVersion() != APIVersion { // it may know a later version than moby's daemon in go.mod
-		t.Errorf("moby's client has negotiated API %s, the server says %s", c.ClientVersion(), APIVersion)
+	if c.ClientVersion() != apicore.APIVersion { // it may know a later version than moby's daemon in go.mod
+		t.Errorf("moby's client has negotiated API %s, the server says %s", c.ClientVersion(), apicore.APIVersion)
 	}
 }
 

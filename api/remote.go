@@ -18,6 +18,7 @@ import (
 	"github.com/ovnd/ovnd/api/internal/remote"
 	"github.com/ovnd/ovnd/internal/control/apicore"
 	"github.com/ovnd/ovnd/internal/control/channel"
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/proxy/splice"
 	"github.com/ovnd/ovnd/internal/text/printable"
 )
@@ -70,7 +71,7 @@ func (rm *forwarder) dialTask(ctx context.Context, term string) (*taskConn, erro
 
 // isHere reports whether term means one of these containers. SERVICE.SLOT of a task that has ended may mean
 // its successor on another node.
-func isHere(list []Container, term string) bool {
+func isHere(list []model.Container, term string) bool {
 	c, err := remote.FindContainer(list, term)
 	if err != nil {
 		return !cerrdefs.IsNotFound(err)

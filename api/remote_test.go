@@ -16,6 +16,7 @@ import (
 
 	"github.com/ovnd/ovnd/internal/control/apicore"
 	"github.com/ovnd/ovnd/internal/control/channel"
+	"github.com/ovnd/ovnd/internal/model"
 )
 
 // obedientContainers accept each kill, pause and unpause.
@@ -58,11 +59,11 @@ func postTo(list []router.Route, path string) *httptest.ResponseRecorder {
 
 func TestChannelKillsAndPausesOnlyTasks(t *testing.T) {
 	for action, status := range map[string]container.ContainerState{"kill": "running", "pause": "running", "unpause": "paused"} {
-		task, box := taskContainer("aaaaaaaaaaaa", "web.1.x"), Container{ID: "b", Name: "box"}
+		task, box := taskContainer("aaaaaaaaaaaa", "web.1.x"), model.Container{ID: "b", Name: "box"}
 		task.State.Status, box.State.Status = status, status
-		backend := obedientContainers{list: []Container{task, box}}
+		backend := obedientContainers{list: []model.Container{task, box}}
 		var log strings.Builder
-		cfg := Config{Containers: backend, Stored: backend, Nodes: workerDialer{}, Events: NewEventLog(), Log: slog.New(slog.NewTextHandler(&log, nil))}
+		cfg := Config{Containers: backend, Stored: backend, Nodes: workerDialer{}, Events: model.NewEventLog(), Log: slog.New(slog.NewTextHandler(&log, nil))}
 		for name, want := range map[string]int{"web.1": http.StatusNoContent, "box": http.StatusNotFound} {
 			w := postTo(channelRoutes(t.Context(), cfg, nil), "/containers/"+name+"/"+action)
 			if w.Code != want || !strings.Contains(log.String(), "action="+action+" task="+name) {

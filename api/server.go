@@ -16,15 +16,8 @@ import (
 	"github.com/ovnd/ovnd/api/internal/faults"
 	"github.com/ovnd/ovnd/internal/control/apicore"
 	"github.com/ovnd/ovnd/internal/host/localsock"
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/policy"
-)
-
-const (
-	// APIVersion is the Docker Engine API version of the moby release in go.mod.
-	APIVersion = apicore.APIVersion
-	// MinAPIVersion is the oldest supported version. Docker 1.12 introduced it together
-	// with swarms, and clients that do not negotiate a version use it.
-	MinAPIVersion = apicore.MinAPIVersion
 )
 
 // Config configures a [Server]. Optional fields may be nil.
@@ -36,22 +29,22 @@ type Config struct {
 	Stored     StoredContainers // nil: clients cannot create containers
 	System     SystemBackend
 	Ovnd       OvndBackend
-	Proxies    ProxyBackend     // optional
-	Services   ServiceBackend   // optional
-	Guests     GuestSource      // optional
-	Images     ImageBackend     // optional
-	Volumes    VolumeBackend    // optional
-	Counters   CounterBackend   // optional
-	Reconnect  ReconnectBackend // optional
-	Capture    CaptureBackend   // optional
-	Check      CheckBackend     // optional
-	Backup     BackupBackend    // optional
-	Flows      FlowBackend      // optional; needs Nodes
-	Faults     FaultBackend     // optional; needs Nodes
-	Leader     LeaderBackend    // optional
-	Nodes      NodeDialer       // optional; nil on a guest
-	Metrics    http.Handler     // optional; serves /metrics
-	Events     *EventLog
+	Proxies    apicore.ProxyBackend     // optional
+	Services   apicore.ServiceBackend   // optional
+	Guests     GuestSource              // optional
+	Images     ImageBackend             // optional
+	Volumes    VolumeBackend            // optional
+	Counters   CounterBackend           // optional
+	Reconnect  apicore.ReconnectBackend // optional
+	Capture    CaptureBackend           // optional
+	Check      CheckBackend             // optional
+	Backup     BackupBackend            // optional
+	Flows      FlowBackend              // optional; needs Nodes
+	Faults     FaultBackend             // optional; needs Nodes
+	Leader     LeaderBackend            // optional
+	Nodes      NodeDialer               // optional; nil on a guest
+	Metrics    http.Handler             // optional; serves /metrics
+	Events     *model.EventLog
 	// CheckStack serves a [types.StackCheck]. It is optional.
 	CheckStack stackChecker
 	// Builds builds images. It is optional.
@@ -144,9 +137,9 @@ func New(cfg Config) (*Server, error) {
 func oldVersions(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		version, rest, _ := strings.Cut(strings.TrimPrefix(r.URL.Path, "/v"), "/")
-		if olderThan(version, MinAPIVersion) && !olderThan(version, "1.18") {
+		if olderThan(version, apicore.MinAPIVersion) && !olderThan(version, "1.18") {
 			r = r.Clone(r.Context())
-			r.URL.Path, r.URL.RawPath = "/v"+MinAPIVersion+"/"+rest, ""
+			r.URL.Path, r.URL.RawPath = "/v"+apicore.MinAPIVersion+"/"+rest, ""
 		}
 		next.ServeHTTP(w, r)
 	})

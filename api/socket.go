@@ -94,10 +94,6 @@ func removeStale(path string) error {
 
 type peerKey struct{}
 
-// PeerPID returns the ID of the process that opened a request's connection, 0 if it is
-// unknown.
-func PeerPID(ctx context.Context) int { return localsock.PeerPID(ctx) }
-
 // withPeer stores in the context whether the connection's client may use the node: nil,
 // or the reason to refuse its requests. others may be nil.
 func withPeer(ctx context.Context, c net.Conn, others localsock.Admitter) context.Context {

@@ -6,6 +6,8 @@ import (
 
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/network"
+
+	"github.com/ovnd/ovnd/internal/model"
 )
 
 // StoredContainers manages the containers that clients create. They exist until they
@@ -19,7 +21,7 @@ type StoredContainers interface {
 	// StartContainer starts a container, and returns when its command runs.
 	StartContainer(ctx context.Context, id string) error
 	// RestartContainer stops the container if it runs, and starts it.
-	RestartContainer(ctx context.Context, id string, opts StopOptions) error
+	RestartContainer(ctx context.Context, id string, opts model.StopOptions) error
 	// RemoveContainer removes a container. One that is running is removed only with
 	// force. If volumes is set, its anonymous volumes are removed too.
 	RemoveContainer(ctx context.Context, id string, force, volumes bool) error

@@ -22,6 +22,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/image"
+	"github.com/ovnd/ovnd/internal/control/apicore"
 	"github.com/ovnd/ovnd/internal/model"
 )
 
@@ -65,8 +66,8 @@ func (a *systemAPI) version(_ context.Context, w http.ResponseWriter, _ *http.Re
 	return httputils.WriteJSON(w, http.StatusOK, system.VersionResponse{
 		Platform:      system.PlatformInfo{Name: "ovnd"},
 		Version:       sys.Version,
-		APIVersion:    APIVersion,
-		MinAPIVersion: MinAPIVersion,
+		APIVersion:    apicore.APIVersion,
+		MinAPIVersion: apicore.MinAPIVersion,
 		Os:            runtime.GOOS,
 		Arch:          runtime.GOARCH,
 		GitCommit:     sys.Commit,
@@ -78,8 +79,8 @@ func (a *systemAPI) version(_ context.Context, w http.ResponseWriter, _ *http.Re
 			Name:    "Engine",
 			Version: sys.Version,
 			Details: map[string]string{
-				"ApiVersion":    APIVersion,
-				"MinAPIVersion": MinAPIVersion,
+				"ApiVersion":    apicore.APIVersion,
+				"MinAPIVersion": apicore.MinAPIVersion,
 				"GoVersion":     runtime.Version(),
 				"GitCommit":     sys.Commit,
 				"BuildTime":     sys.BuildTime,
@@ -219,7 +220,7 @@ func registryConfig(r image.Registries) *registry.ServiceConfig {
 }
 
 // countContainers sets the numbers of running, paused and other containers.
-func countContainers(info *system.Info, list []Container) {
+func countContainers(info *system.Info, list []model.Container) {
 	info.Containers, info.ContainersRunning, info.ContainersPaused = len(list), 0, 0
 	for _, c := range list {
 		switch c.State.Status {

@@ -16,6 +16,7 @@ import (
 	"github.com/moby/moby/v2/daemon/server/httputils"
 	"github.com/prometheus/procfs"
 
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/text/printable"
 )
 
@@ -62,7 +63,7 @@ func (a *containerAPI) top(_ context.Context, w http.ResponseWriter, r *http.Req
 		}
 		resp.Processes = append(resp.Processes, row)
 	}
-	a.events.Publish(ContainerEvent(c, events.ActionTop, nil))
+	a.events.Publish(model.ContainerEvent(c, events.ActionTop, nil))
 	return httputils.WriteJSON(w, http.StatusOK, resp)
 }
 

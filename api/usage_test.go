@@ -7,6 +7,9 @@ import (
 	"testing"
 
 	"github.com/moby/moby/api/types/events"
+
+	"github.com/ovnd/ovnd/internal/control/apicore"
+	"github.com/ovnd/ovnd/internal/model"
 )
 
 // TestEmptyLists: lists and prunes of unsupported objects return status 200 and an
@@ -28,7 +31,7 @@ func TestEmptyLists(t *testing.T) {
 	} {
 		paths := []string{tt.path}
 		if !strings.Contains(tt.path, "/system/") {
-			paths = []string{"/v" + MinAPIVersion + tt.path, "/v" + APIVersion + tt.path}
+			paths = []string{"/v" + apicore.MinAPIVersion + tt.path, "/v" + apicore.APIVersion + tt.path}
 		}
 		for _, path := range paths {
 			code, _, body := request(t, c, tt.method, path, "", "")
@@ -42,7 +45,7 @@ func TestEmptyLists(t *testing.T) {
 // TestLegacyEvents: clients before 1.52 find an event's ID, status and image in the old
 // fields.
 func TestLegacyEvents(t *testing.T) {
-	m := ContainerEvent(Container{ID: "abc", Name: "web", Image: "nginx"}, events.ActionDie, nil)
+	m := model.ContainerEvent(model.Container{ID: "abc", Name: "web", Image: "nginx"}, events.ActionDie, nil)
 	for version, want := range map[string]string{"1.41": "abc die nginx", "1.52": "  "} {
 		b, err := json.Marshal(eventFor(version, m))
 		if err != nil {

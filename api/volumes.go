@@ -11,6 +11,7 @@ import (
 	"github.com/moby/moby/v2/daemon/server/httputils"
 	"github.com/moby/moby/v2/daemon/server/router"
 
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/options"
 )
 
@@ -31,7 +32,7 @@ const anonymousVolume = "com.docker.volume.anonymous"
 
 // volumeRoutes serves Docker's calls about volumes. Without a backend, missingRoutes
 // answers them.
-func volumeRoutes(b VolumeBackend, log *EventLog) []router.Route {
+func volumeRoutes(b VolumeBackend, log *model.EventLog) []router.Route {
 	if b == nil {
 		return nil
 	}
@@ -47,7 +48,7 @@ func volumeRoutes(b VolumeBackend, log *EventLog) []router.Route {
 
 type volumeServer struct {
 	volumes VolumeBackend
-	events  *EventLog
+	events  *model.EventLog
 }
 
 func (s volumeServer) list(_ context.Context, w http.ResponseWriter, r *http.Request, _ map[string]string) error {

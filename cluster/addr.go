@@ -18,9 +18,6 @@ import (
 	"github.com/ovnd/ovnd/nat/connect"
 )
 
-// DefaultPort is the TCP port of SwarmKit's remote API.
-const DefaultPort = statedir.DefaultSwarmPort
-
 // dockerListenAddr is the listen address that the docker CLI sends if the user gave no
 // --listen-addr.
 const dockerListenAddr = "0.0.0.0:2377"
@@ -120,9 +117,6 @@ func defaultAddr(joinAddr string) (netip.Addr, error) {
 	return netmon.DefaultAddr(), nil
 }
 
-// ManagerAddr returns the address of a manager, with DefaultPort if hostport has no port.
-func ManagerAddr(hostport string) string { return statedir.ManagerAddr(hostport) }
-
 // completeAddrs sets missing addresses and ports. The listen and the advertised address
 // default to each other.
 func (s *startConfig) completeAddrs() error {
@@ -146,7 +140,7 @@ func (s *startConfig) completeAddrs() error {
 	if s.AdvertiseAddr.Port() == 0 {
 		port := s.ListenAddr.Port()
 		if port == 0 {
-			port = DefaultPort
+			port = statedir.DefaultSwarmPort
 		}
 		s.AdvertiseAddr = netip.AddrPortFrom(s.AdvertiseAddr.Addr(), port)
 	}

@@ -16,6 +16,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/ovnd/ovnd/cluster/spec"
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/wait/backoff"
 	"github.com/ovnd/ovnd/internal/wait/wakeup"
 )
@@ -44,7 +45,7 @@ type waiter struct {
 }
 
 type attachResult struct {
-	att Attachment
+	att model.Attachment
 	err error
 }
 
@@ -56,7 +57,7 @@ type attachments struct {
 
 	table   sync.Mutex // guards the maps
 	waiting map[waitKey]*waiter
-	running map[string]Attachment // by task ID
+	running map[string]model.Attachment // by task ID
 	// release has tasks whose addresses are still to be released.
 	release map[string]struct{}
 	pending chan struct{} // has an element when release grew
@@ -66,7 +67,7 @@ func newAttachments(l *localNode) *attachments {
 	a := &attachments{
 		localNode: l,
 		waiting:   make(map[waitKey]*waiter),
-		running:   make(map[string]Attachment),
+		running:   make(map[string]model.Attachment),
 		release:   make(map[string]struct{}),
 		pending:   make(chan struct{}, 1),
 	}
@@ -77,14 +78,14 @@ func newAttachments(l *localNode) *attachments {
 // AttachNetwork requests an address for containerID on the network target (ID or name):
 // one of addrs ("10.0.1.7") if there are any. It waits for the address for ten seconds
 // at most. After an error no address remains allocated.
-func (a *attachments) AttachNetwork(ctx context.Context, containerID, target string, addrs []string) (Attachment, error) {
+func (a *attachments) AttachNetwork(ctx context.Context, containerID, target string, addrs []string) (model.Attachment, error) {
 	explainLeader := a.leaderExplainer(ctx)
 	att, err := a.attachNetwork(ctx, containerID, target, addrs)
 	if isNotFound(err) && a.isHostNetwork(target) {
 		err = errdefs.Forbidden(errors.New("it is a local network, only for the containers that \"docker container run\" starts. \"docker network create -d overlay --attachable NAME\" creates a network that all programs can use"))
 	}
 	if err != nil {
-		return Attachment{}, fmt.Errorf("Could not attach to network %s: %w", target, explainLeader(err)) //nolint:staticcheck // Docker's words
+		return model.Attachment{}, fmt.Errorf("Could not attach to network %s: %w", target, explainLeader(err)) //nolint:staticcheck // Docker's words
 	}
 	return att, nil
 }
@@ -94,10 +95,10 @@ func (l *localNode) isHostNetwork(target string) bool {
 	return l.cfg.HostNetwork != nil && l.cfg.HostNetwork(target)
 }
 
-func (a *attachments) attachNetwork(ctx context.Context, containerID, target string, addrs []string) (Attachment, error) {
+func (a *attachments) attachNetwork(ctx context.Context, containerID, target string, addrs []string) (model.Attachment, error) {
 	ag, err := a.agent()
 	if err != nil {
-		return Attachment{}, err
+		return model.Attachment{}, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, attachTimeout)
 	defer cancel()
@@ -108,16 +109,16 @@ func (a *attachments) attachNetwork(ctx context.Context, containerID, target str
 	}
 	target, err = a.networks.checkTarget(ctx, target, addrs)
 	if err != nil {
-		return Attachment{}, err
+		return model.Attachment{}, err
 	}
 	return a.attachTo(ctx, ag, containerID, target, addrs)
 }
 
 // attachTo attaches to a network's name or full ID.
-func (a *attachments) attachTo(ctx context.Context, ag *agent.Agent, containerID, target string, addrs []string) (Attachment, error) {
+func (a *attachments) attachTo(ctx context.Context, ag *agent.Agent, containerID, target string, addrs []string) (model.Attachment, error) {
 	w, err := a.wait(waitKey{containerID, target})
 	if err != nil {
-		return Attachment{}, err
+		return model.Attachment{}, err
 	}
 	att, err := a.requestAttachment(ctx, ag, w, addrs)
 	if err != nil {
@@ -127,10 +128,10 @@ func (a *attachments) attachTo(ctx context.Context, ag *agent.Agent, containerID
 }
 
 // requestAttachment requests an attachment and waits for its task to arrive.
-func (a *attachments) requestAttachment(ctx context.Context, ag *agent.Agent, w *waiter, addrs []string) (Attachment, error) {
+func (a *attachments) requestAttachment(ctx context.Context, ag *agent.Agent, w *waiter, addrs []string) (model.Attachment, error) {
 	taskID, err := a.requestTask(ctx, ag, w, addrs)
 	if err != nil {
-		return Attachment{}, err
+		return model.Attachment{}, err
 	}
 	select {
 	case res := <-w.result:
@@ -144,12 +145,12 @@ func (a *attachments) requestAttachment(ctx context.Context, ag *agent.Agent, w 
 	}
 	a.releaseLater(taskID)
 	if warning := a.disk.refusal(); warning != "" {
-		return Attachment{}, errdefs.Unavailable(fmt.Errorf("this node gets no new address. %s", warning))
+		return model.Attachment{}, errdefs.Unavailable(fmt.Errorf("this node gets no new address. %s", warning))
 	}
 	if len(addrs) > 0 {
-		return Attachment{}, errdefs.Conflict(fmt.Errorf("the swarm allocated no address: %s is taken or outside the network's range (attaching to network failed, make sure your network options are correct and check manager logs)", strings.Join(addrs, ", ")))
+		return model.Attachment{}, errdefs.Conflict(fmt.Errorf("the swarm allocated no address: %s is taken or outside the network's range (attaching to network failed, make sure your network options are correct and check manager logs)", strings.Join(addrs, ", ")))
 	}
-	return Attachment{}, errdefs.Unavailable(errors.New("the swarm allocated no address: the network has none left, its manager is overloaded, or this node is drained or paused under a manager of an older version (attaching to network failed, make sure your network options are correct and check manager logs)"))
+	return model.Attachment{}, errdefs.Unavailable(errors.New("the swarm allocated no address: the network has none left, its manager is overloaded, or this node is drained or paused under a manager of an older version (attaching to network failed, make sure your network options are correct and check manager logs)"))
 }
 
 // requestTask lets a manager create the task. While no manager answers it retries until
@@ -234,12 +235,12 @@ func (a *attachments) detach(ctx context.Context, taskID string) error {
 }
 
 // Attachments returns the attachments of this node.
-func (a *attachments) Attachments() []Attachment { return a.list() }
+func (a *attachments) Attachments() []model.Attachment { return a.list() }
 
-func (a *attachments) list() []Attachment {
+func (a *attachments) list() []model.Attachment {
 	a.table.Lock()
 	defer a.table.Unlock()
-	out := make([]Attachment, 0, len(a.running))
+	out := make([]model.Attachment, 0, len(a.running))
 	for _, att := range a.running {
 		out = append(out, att)
 	}
@@ -286,7 +287,7 @@ func (a *attachments) claim(containerID, networkID, networkName string) (*waiter
 
 // add records an attachment. It returns false if the attachment is known, as after a
 // restart of the SwarmKit node.
-func (a *attachments) add(att Attachment) bool {
+func (a *attachments) add(att model.Attachment) bool {
 	a.table.Lock()
 	defer a.table.Unlock()
 	if _, known := a.running[att.TaskID]; known {
@@ -471,8 +472,8 @@ func (ac *attachmentController) network() (id, name string) {
 	return n.ID, n.Spec.Annotations.Name
 }
 
-func (ac *attachmentController) attachment() (Attachment, error) {
-	att := Attachment{TaskID: ac.task.ID, ContainerID: ac.containerID, Restored: ac.restored}
+func (ac *attachmentController) attachment() (model.Attachment, error) {
+	att := model.Attachment{TaskID: ac.task.ID, ContainerID: ac.containerID, Restored: ac.restored}
 	if len(ac.task.Networks) == 0 {
 		return att, errors.New("the attachment names no network")
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/moby/swarmkit/v2/manager/state/store"
 
 	"github.com/ovnd/ovnd/internal/disk/atomicfile"
+	"github.com/ovnd/ovnd/internal/disk/statedir"
 	"github.com/ovnd/ovnd/internal/wait/wakeup"
 )
 
@@ -141,7 +142,7 @@ func (r *runner) prepareCertificate(ctx context.Context, sc startConfig) error {
 	d := r.c.state
 	v := d.validity()
 	switch {
-	case sc.joinAddr == "" && !HasState(d.path):
+	case sc.joinAddr == "" && !statedir.HasSwarmState(d.path):
 		return d.createCA()
 	case d.needsReissue():
 		r.c.log.Warn("this manager's certificate is damaged: issuing a new one", "directory", d.path)

@@ -25,7 +25,7 @@ func CheckStart(cfg Config, anew bool, pid int, gossipPort uint16) error {
 		return err
 	}
 	c := compose(&localNode{cfg: cfg, log: cfg.Log, state: &stateDir{path: cfg.StateDir}})
-	if anew || !HasState(cfg.StateDir) {
+	if anew || !statedir.HasSwarmState(cfg.StateDir) {
 		return c.checkFirstStart()
 	}
 	if err := c.state.checkInUse(); err != nil {
@@ -54,7 +54,7 @@ func (c *Cluster) checkFirstStart() error {
 	}
 	var sc startConfig
 	if c.cfg.JoinAddr != "" {
-		sc.joinAddr = ManagerAddr(c.cfg.JoinAddr)
+		sc.joinAddr = statedir.ManagerAddr(c.cfg.JoinAddr)
 		if err := checkToken(c.cfg.JoinToken); err != nil {
 			return err
 		}

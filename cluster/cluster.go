@@ -21,6 +21,7 @@ import (
 	"github.com/moby/swarmkit/v2/manager"
 	"golang.org/x/sys/unix"
 
+	"github.com/ovnd/ovnd/cluster/spec"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/policy"
@@ -55,7 +56,7 @@ type Config struct {
 	Hostname      string // shown by `node ls`; empty: the host's name
 	EngineVersion string // shown by `node ls`
 	// Labels are this node's engine labels, engine.labels.NAME in placement
-	// constraints. New adds LabelOvnd, LabelAddr, LabelPortStart and LabelUlimits.
+	// constraints. New adds spec.LabelOvnd, LabelAddr, LabelPortStart and LabelUlimits.
 	Labels map[string]string
 	// Resources are the generic resources that services can reserve on this node:
 	// gpu=2, or gpu=ID for each one. Tasks find theirs in the variable
@@ -128,12 +129,12 @@ type Config struct {
 	// is a program of the nodes. notice is for the user. An error fails the request.
 	// The exception is ErrNoImage in a swarm with Docker nodes, because these may have
 	// the image. Nil: images are not pinned.
-	PinImage func(context.Context, ImageRequest) (image, notice string, err error) `json:"-"`
+	PinImage func(context.Context, spec.ImageRequest) (image, notice string, err error) `json:"-"`
 	// CheckTask returns all reasons why this node cannot run a task. A manager calls it
 	// before it creates or changes a service that only this node can run; nil: no
 	// check. The task has no ID, networks, ports and files.
-	CheckTask func(*Task) error `json:"-"`
-	Log       *slog.Logger      // nil: slog.Default
+	CheckTask func(*model.Task) error `json:"-"`
+	Log       *slog.Logger            // nil: slog.Default
 }
 
 // Hooks tell the node what the swarm decided. SwarmKit's goroutines call them, each
@@ -148,7 +149,7 @@ type Hooks interface {
 	NodeConfigured(NodeState)
 	// AttachmentAssigned delivers a new network attachment, once for each task while
 	// this process runs.
-	AttachmentAssigned(Attachment)
+	AttachmentAssigned(model.Attachment)
 	// AttachmentRemoved reports the end of an attachment: it was detached, the swarm
 	// removed it, or the node stops.
 	AttachmentRemoved(taskID string)
@@ -182,7 +183,7 @@ type NodeState struct {
 // A LoadBalancer is this node's own endpoint on a network (Docker's
 // lb-<network> and ingress-sbox).
 type LoadBalancer struct {
-	Network Network
+	Network model.Network
 	Addr    netip.Prefix // with the subnet's length
 }
 

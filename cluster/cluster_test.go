@@ -13,6 +13,7 @@ import (
 	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/api/types/swarm"
 
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
@@ -180,7 +181,7 @@ func TestAttach(t *testing.T) {
 	}
 	t.Logf("worker ready after %v", time.Since(start))
 
-	var a, b Attachment
+	var a, b model.Attachment
 	start = time.Now()
 	w.must(request{Op: "attach", Container: "c1", Target: "net"}, &a)
 	t.Logf("attached after %v", time.Since(start))
@@ -192,7 +193,7 @@ func TestAttach(t *testing.T) {
 		t.Errorf("static address: %+v", b)
 	}
 	w.event("assigned")
-	var byPrefix Attachment
+	var byPrefix model.Attachment
 	m.must(request{Op: "attach", Container: "c7", Target: a.Network.ID[:8]}, &byPrefix)
 	if byPrefix.Network.ID != a.Network.ID {
 		t.Errorf("by ID prefix: %+v", byPrefix)
@@ -239,7 +240,7 @@ func TestAttach(t *testing.T) {
 	eventually.True(t, "address free again", func() bool {
 		return m.call(request{Op: "attach", Container: "c4", Target: "net", Addrs: []string{a.Addrs[0].Addr().String()}}, nil) == ""
 	})
-	var atts []Attachment
+	var atts []model.Attachment
 	w.must(request{Op: "attachments"}, &atts)
 	if len(atts) != 0 {
 		t.Errorf("attachments left on the worker: %+v", atts)
@@ -278,7 +279,7 @@ func TestRestartWithoutManager(t *testing.T) {
 	m := startChild(t, testConfig(t, "127.0.0.2", testPort(t))).ready()
 	m.must(request{Op: "create", Create: network.CreateRequest{Name: "net", Attachable: true}}, nil)
 	w := startChild(t, m.join("127.0.0.3", swarm.NodeRoleWorker)).ready()
-	var a, b Attachment
+	var a, b model.Attachment
 	w.must(request{Op: "attach", Container: "c1", Target: "net"}, &a)
 	w.must(request{Op: "attach", Container: "c2", Target: "net"}, &b)
 	// The worker has saved what it reported to the manager.
@@ -295,7 +296,7 @@ func TestRestartWithoutManager(t *testing.T) {
 	w.kill()
 	w = w.restarted().ready()
 	for range 2 {
-		var got Attachment
+		var got model.Attachment
 		msg := w.event("assigned")
 		if err := json.Unmarshal(msg.Data, &got); err != nil {
 			t.Fatal(err)
@@ -304,7 +305,7 @@ func TestRestartWithoutManager(t *testing.T) {
 			t.Errorf("not restored: %+v", got)
 		}
 	}
-	var atts []Attachment
+	var atts []model.Attachment
 	eventually.True(t, "both attachments", func() bool {
 		w.must(request{Op: "attachments"}, &atts)
 		return len(atts) == 2
@@ -358,7 +359,7 @@ func TestManagers(t *testing.T) {
 			return got == status && (r == swarm.NodeRoleWorker || w.call(request{Op: "nodes"}, nil) == "")
 		})
 	}
-	var a Attachment
+	var a model.Attachment
 	w.must(request{Op: "attach", Container: "c1", Target: "net"}, &a)
 	role(swarm.NodeRoleManager, "active/manager")
 	for _, m := range []*child{m1, m2, w} { // after init, join and promotion
@@ -371,7 +372,7 @@ func TestManagers(t *testing.T) {
 		}
 	}
 	role(swarm.NodeRoleWorker, "active/worker")
-	var atts []Attachment
+	var atts []model.Attachment
 	if w.must(request{Op: "attachments"}, &atts); len(atts) != 1 {
 		t.Errorf("attachments after promotion and demotion: %+v", atts)
 	}
@@ -571,7 +572,7 @@ func TestNameThatStartsAnotherID(t *testing.T) {
 	t.Parallel()
 	m := startChild(t, testConfig(t, "127.0.0.2", testPort(t))).ready()
 	w := startChild(t, m.join("127.0.0.3", swarm.NodeRoleWorker)).ready()
-	var known, named Attachment
+	var known, named model.Attachment
 	m.must(request{Op: "create", Create: network.CreateRequest{Name: "known", Driver: "overlay", Attachable: true}}, nil)
 	w.must(request{Op: "attach", Container: "c1", Target: "known"}, &known)
 	name := known.Network.ID[:2]

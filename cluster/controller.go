@@ -15,7 +15,6 @@ import (
 
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/wait/backoff"
-	"github.com/ovnd/ovnd/task"
 )
 
 const (
@@ -37,7 +36,7 @@ const (
 type taskController struct {
 	e      *executor
 	api    *swarmapi.Task // as assigned, for its secrets and configs
-	task   *Task
+	task   *model.Task
 	runner TaskRunner
 
 	busy   chan struct{} // has an element while the runner is called
@@ -66,7 +65,7 @@ type taskController struct {
 	knownOnce sync.Once
 }
 
-func newTaskController(e *executor, t *swarmapi.Task, task *Task) *taskController {
+func newTaskController(e *executor, t *swarmapi.Task, task *model.Task) *taskController {
 	tc := &taskController{
 		e: e, api: t, task: task, runner: e.c.cfg.Tasks,
 		busy: make(chan struct{}, 1), known: make(chan struct{}),
@@ -329,7 +328,7 @@ func (tc *taskController) judge(ctx context.Context, err error) error {
 		return tc.failed(ctx, err)
 	}
 	st, _ := tc.runner.TaskStatus(tc.task.ID)
-	return &task.ExitError{Code: st.ExitCode, Cause: ErrUnhealthy}
+	return &model.ExitError{Code: st.ExitCode, Cause: ErrUnhealthy}
 }
 
 // A finalError is an error after which SwarmKit does not repeat the call. It would do so

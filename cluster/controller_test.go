@@ -11,6 +11,8 @@ import (
 	"time"
 
 	swarmapi "github.com/moby/swarmkit/v2/api"
+
+	"github.com/ovnd/ovnd/internal/model"
 )
 
 // A restartedNode has one task from its last run. Like the real runner, it knows the task only after it has joined its
@@ -33,7 +35,7 @@ func newRestartedNode(t *testing.T) *restartedNode {
 	return n
 }
 
-func (n *restartedNode) PrepareTask(ctx context.Context, task *Task) error {
+func (n *restartedNode) PrepareTask(ctx context.Context, task *model.Task) error {
 	select {
 	case <-n.joined:
 		return n.fakeRunner.PrepareTask(ctx, task)

@@ -33,7 +33,7 @@ const walDir = "raft/wal-v3-encrypted"
 // CheckState returns the error with which a node would refuse a damaged state directory. It changes nothing.
 func CheckState(dir string) error {
 	d := &stateDir{path: dir}
-	if !HasState(dir) || d.isFounding() {
+	if !statedir.HasSwarmState(dir) || d.isFounding() {
 		return nil
 	}
 	sc, startErr := d.load()
@@ -48,7 +48,7 @@ func (d *stateDir) repair(log *slog.Logger) error {
 	if err := d.finishKeyDrafts(); err != nil {
 		return err
 	}
-	if err := d.finishFounding(); err != nil || !HasState(d.path) {
+	if err := d.finishFounding(); err != nil || !statedir.HasSwarmState(d.path) {
 		return err
 	}
 	if err := CheckState(d.path); err != nil {
@@ -75,7 +75,7 @@ func (d *stateDir) isFounding() bool {
 
 // finishFounding completes or undoes such a start. No command has succeeded before the raft log has the swarm.
 func (d *stateDir) finishFounding() error {
-	if !HasState(d.path) || !d.isFounding() {
+	if !statedir.HasSwarmState(d.path) || !d.isFounding() {
 		return nil
 	}
 	_, _, err := d.readRaftLog(context.Background(), d.nodeKeys())

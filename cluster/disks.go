@@ -103,7 +103,7 @@ func (l *localNode) isOnlyNode() (only bool) {
 
 // diskWarning returns the warning about a node's disk among its engine labels, or "".
 func diskWarning(labels map[string]string) string {
-	for line := range strings.Lines(labels[LabelWarnings]) {
+	for line := range strings.Lines(labels[model.LabelWarnings]) {
 		if strings.HasPrefix(line, model.DiskWarning) {
 			return strings.TrimSpace(line)
 		}
@@ -121,7 +121,7 @@ func explainDisks(ctx context.Context, ctl swarmapi.ControlClient, tasks []*swar
 	if len(waiting) == 0 {
 		return nil
 	}
-	nodes, err := ctl.ListNodes(ctx, &swarmapi.ListNodesRequest{Filters: &swarmapi.ListNodesRequest_Filters{Labels: map[string]string{LabelWarnings: ""}}})
+	nodes, err := ctl.ListNodes(ctx, &swarmapi.ListNodesRequest{Filters: &swarmapi.ListNodesRequest_Filters{Labels: map[string]string{model.LabelWarnings: ""}}})
 	if err != nil {
 		return err
 	}

@@ -30,7 +30,7 @@
 //
 // A manager checks a service (package spec), makes tasks of it, allocates their
 // addresses (addresses.go) and assigns each to a node. There the executor translates
-// it to a [Task], and a controller (controller.go) runs it through the TaskRunner. Its
+// it to a [model.Task], and a controller (controller.go) runs it through the TaskRunner. Its
 // output returns through a manager's log broker (logs.go). Package internal/volumes
 // keeps a task on the node that has its volumes.
 //

@@ -10,6 +10,7 @@ import (
 	swarmapi "github.com/moby/swarmkit/v2/api"
 
 	"github.com/ovnd/ovnd/cluster/spec"
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/policy"
 )
 
@@ -81,7 +82,7 @@ func (k *balancerKeeper) applyLocked(c *Cluster) {
 // delaysOn reports whether a task on a network has some of its drain delay left.
 func (s *taskSet) delaysOn(networkID string) bool {
 	return slices.ContainsFunc(s.all(), func(tc *taskController) bool {
-		return slices.ContainsFunc(tc.task.Networks, func(n TaskNetwork) bool { return n.Network.ID == networkID }) && tc.drainDelay() > 0
+		return slices.ContainsFunc(tc.task.Networks, func(n model.TaskNetwork) bool { return n.Network.ID == networkID }) && tc.drainDelay() > 0
 	})
 }
 

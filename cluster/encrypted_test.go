@@ -12,6 +12,8 @@ import (
 	swarmapi "github.com/moby/swarmkit/v2/api"
 	swarmnode "github.com/moby/swarmkit/v2/node"
 
+	"github.com/ovnd/ovnd/cluster/spec"
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
@@ -24,7 +26,7 @@ type dockerExecutor struct{ exec.Executor }
 func (e dockerExecutor) Describe(ctx context.Context) (*swarmapi.NodeDescription, error) {
 	d, err := e.Executor.Describe(ctx)
 	if err == nil {
-		maps.DeleteFunc(d.Engine.Labels, func(k, _ string) bool { return strings.HasPrefix(k, LabelOvnd) })
+		maps.DeleteFunc(d.Engine.Labels, func(k, _ string) bool { return strings.HasPrefix(k, spec.LabelOvnd) })
 	}
 	return d, err
 }
@@ -77,7 +79,7 @@ func TestEncryptedNetwork(t *testing.T) {
 			t.Errorf("%s: option %q, %v; want %q", name, got, ok, value)
 		}
 	}
-	var att Attachment
+	var att model.Attachment
 	n.must(request{Op: "attach", Container: "c", Target: "chacha"}, &att)
 	if got := att.Network.Options["encrypted"]; got != "chacha20-poly1305" {
 		t.Errorf("the attachment's network: %q", got)

@@ -4,6 +4,8 @@ import (
 	"net/netip"
 
 	etcdraft "go.etcd.io/raft/v3"
+
+	"github.com/ovnd/ovnd/internal/disk/statedir"
 )
 
 /* The entry
@@ -25,7 +27,7 @@ func (l *localNode) SetEntry(manager string) error {
 	if r == nil {
 		return errNoSwarm
 	}
-	r.update(func(s *runnerState) { s.config.JoinedBy = ManagerAddr(manager) })
+	r.update(func(s *runnerState) { s.config.JoinedBy = statedir.ManagerAddr(manager) })
 	return l.state.save(r.config)
 }
 

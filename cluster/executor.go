@@ -54,7 +54,7 @@ func (e *executor) engine() *swarmapi.EngineDescription {
 	if labels == nil {
 		labels = make(map[string]string)
 	}
-	labels[LabelOvnd] = "true"
+	labels[spec.LabelOvnd] = "true"
 	labels[spec.LabelRules] = "true"
 	labels[spec.LabelRulesVersion] = "2"
 	labels[policy.LabelEgress] = "true"
@@ -74,12 +74,12 @@ func (e *executor) engine() *swarmapi.EngineDescription {
 	labels[model.EngineLabelGuestMoves] = "true"
 	labels[model.EngineLabelKeyWait] = "true"
 	labels[spec.LabelChannel] = "true"
-	labels[LabelAddr] = e.advertise.String()
-	labels[LabelPortStart] = strconv.Itoa(int(LowestPort()))
+	labels[spec.LabelAddr] = e.advertise.String()
+	labels[spec.LabelPortStart] = strconv.Itoa(int(LowestPort()))
 	if e.c.cfg.AnyPort {
-		labels[LabelPortStart] = "0"
+		labels[spec.LabelPortStart] = "0"
 	}
-	labels[LabelUlimits] = ownUlimits()
+	labels[spec.LabelUlimits] = ownUlimits()
 	if e.c.cfg.Warnings != nil {
 		setWarnings(labels, e.c.cfg.Warnings())
 	}
@@ -174,7 +174,7 @@ func (e *executor) Controller(t *swarmapi.Task) (exec.Controller, error) {
 		}, nil
 	}
 	if e.c.cfg.Tasks == nil {
-		return nil, fmt.Errorf("this node runs ovnd without tasks: constrain the service with engine.labels.%s!=true", LabelOvnd)
+		return nil, fmt.Errorf("this node runs ovnd without tasks: constrain the service with engine.labels.%s!=true", spec.LabelOvnd)
 	}
 	e.c.markIfStopped(t)
 	t = t.Copy()
@@ -233,10 +233,10 @@ func (d taskDeps) Volumes() exec.VolumeGetter { return nil }
 // taskFiles returns a task's secrets and configs, with their templates expanded. It
 // returns a temporary error if one has not arrived: after a restart of the node they
 // come with the first message of a manager.
-func (e *executor) taskFiles(t *swarmapi.Task) ([]TaskFile, error) {
+func (e *executor) taskFiles(t *swarmapi.Task) ([]model.TaskFile, error) {
 	c := t.Spec.GetContainer()
 	deps := taskDeps{secrets.Restrict(e.c.secrets, t), configs.Restrict(e.c.configs, t)}
-	files := make([]TaskFile, 0, len(c.Secrets)+len(c.Configs))
+	files := make([]model.TaskFile, 0, len(c.Secrets)+len(c.Configs))
 	for _, ref := range c.Secrets {
 		s, err := deps.secrets.Get(ref.SecretID)
 		if err != nil {

@@ -14,6 +14,7 @@ import (
 	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/api/types/swarm"
 
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/internal/testutil/tier"
 )
@@ -105,7 +106,7 @@ func TestRemoveDeadNode(t *testing.T) {
 	m := startChild(t, testConfig(t, "127.0.0.2", testPort(t))).ready()
 	m.must(request{Op: "create", Create: network.CreateRequest{Name: "net", Attachable: true}}, nil)
 	w := startChild(t, m.join("127.0.0.3", swarm.NodeRoleWorker)).ready()
-	var a Attachment
+	var a model.Attachment
 	w.must(request{Op: "attach", Container: "c1", Target: "net", Addrs: []string{"10.0.1.50"}}, &a)
 	w.kill()
 	sameAddr := request{Op: "attach", Container: "c2", Target: "net", Addrs: []string{"10.0.1.50"}}
@@ -128,7 +129,7 @@ func TestAttachMany(t *testing.T) {
 	)
 	for i := range 40 {
 		wg.Go(func() {
-			var a Attachment
+			var a model.Attachment
 			name := fmt.Sprintf("c%d", i)
 			if err := m.attachPatiently(name, "net", &a); err != "" {
 				t.Errorf("%s: %s", name, err)
@@ -154,7 +155,7 @@ func TestAttachMany(t *testing.T) {
 		t.Skipf("busy machine: the stop took %v, and gives up releasing addresses after %v", took, detachTimeout)
 	}
 	m = m.restarted().ready()
-	var atts []Attachment
+	var atts []model.Attachment
 	if m.must(request{Op: "attachments"}, &atts); len(atts) != 0 {
 		t.Errorf("%d attachments after a graceful stop", len(atts))
 	}
@@ -162,7 +163,7 @@ func TestAttachMany(t *testing.T) {
 
 // attachPatiently attaches a container, and returns the error. On a busy machine the manager
 // may need longer than a call waits: then it calls again, except in the long form.
-func (c *child) attachPatiently(container, target string, a *Attachment) (err string) {
+func (c *child) attachPatiently(container, target string, a *model.Attachment) (err string) {
 	c.t.Helper()
 	for range 10 {
 		began := time.Now()

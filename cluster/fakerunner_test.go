@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
 )
 
@@ -41,10 +42,10 @@ type fakeRunner struct {
 }
 
 type fakeTask struct {
-	*Task
+	*model.Task
 	running bool
 	ended   chan struct{}
-	exit    TaskExit
+	exit    model.Exit
 	busy    atomic.Int32
 }
 
@@ -53,7 +54,7 @@ type taskEvent struct {
 	Op   string
 	ID   string
 	Name string
-	Task *Task `json:",omitempty"`
+	Task *model.Task `json:",omitempty"`
 	At   time.Time
 }
 
@@ -63,7 +64,7 @@ func newFakeRunner(dir string, send func(string, any)) *fakeRunner {
 }
 
 // enter reports a call, and calls that overlap.
-func (r *fakeRunner) enter(op, id string, task *Task) (*fakeTask, func()) {
+func (r *fakeRunner) enter(op, id string, task *model.Task) (*fakeTask, func()) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	t := r.tasks[id]
@@ -83,7 +84,7 @@ func (r *fakeRunner) enter(op, id string, task *Task) (*fakeTask, func()) {
 
 func (r *fakeRunner) file(id string) string { return filepath.Join(r.dir, id) }
 
-func (r *fakeRunner) PrepareTask(ctx context.Context, task *Task) error {
+func (r *fakeRunner) PrepareTask(ctx context.Context, task *model.Task) error {
 	_, leave := r.enter("prepare", task.ID, task)
 	defer leave()
 	if task.Command == "reject" {
@@ -153,16 +154,16 @@ func (r *fakeRunner) finish(t *fakeTask, code int) {
 	if !t.running {
 		return
 	}
-	t.running, t.exit = false, TaskExit{Code: code, FinishedAt: time.Now()}
+	t.running, t.exit = false, model.Exit{Code: code, FinishedAt: time.Now()}
 	_ = os.Remove(r.file(t.ID))
 	close(t.ended)
 }
 
-func (r *fakeRunner) WaitTask(ctx context.Context, id string) (TaskExit, error) {
+func (r *fakeRunner) WaitTask(ctx context.Context, id string) (model.Exit, error) {
 	t, leave := r.enter("wait", id, nil)
 	defer leave()
 	if t == nil {
-		return TaskExit{}, errors.New("wait: unknown task")
+		return model.Exit{}, errors.New("wait: unknown task")
 	}
 	var unhealthy <-chan time.Time
 	if t.Command == "faint" {
@@ -173,9 +174,9 @@ func (r *fakeRunner) WaitTask(ctx context.Context, id string) (TaskExit, error) 
 	case <-t.ended:
 		return t.exit, nil
 	case <-unhealthy:
-		return TaskExit{}, fmt.Errorf("probe: %w", ErrUnhealthy)
+		return model.Exit{}, fmt.Errorf("probe: %w", ErrUnhealthy)
 	case <-ctx.Done():
-		return TaskExit{}, fmt.Errorf("waiting: %w", ctx.Err())
+		return model.Exit{}, fmt.Errorf("waiting: %w", ctx.Err())
 	}
 }
 
@@ -238,7 +239,7 @@ func (r *fakeRunner) TaskStatus(id string) (TaskStatus, bool) {
 }
 
 // TaskLogs returns ten lines, the odd ones from stderr, and one more every 20 ms.
-func (r *fakeRunner) TaskLogs(ctx context.Context, id string, o LogOptions, each func(LogMessage) error) error {
+func (r *fakeRunner) TaskLogs(ctx context.Context, id string, o model.LogOptions, each func(model.LogLine) error) error {
 	r.mu.Lock()
 	t := r.tasks[id]
 	r.mu.Unlock()
@@ -246,7 +247,7 @@ func (r *fakeRunner) TaskLogs(ctx context.Context, id string, o LogOptions, each
 		return nil
 	}
 	line := func(n int) error {
-		m := LogMessage{Time: time.Unix(1700000000+int64(n), 0), Stderr: n%2 == 1, Data: fmt.Appendf(nil, "slot %d line %d\n", t.Slot, n)}
+		m := model.LogLine{Time: time.Unix(1700000000+int64(n), 0), Stderr: n%2 == 1, Data: fmt.Appendf(nil, "slot %d line %d\n", t.Slot, n)}
 		if m.Stderr && !o.Stderr || !m.Stderr && !o.Stdout || m.Time.Before(o.Since) {
 			return nil
 		}

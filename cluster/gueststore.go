@@ -277,7 +277,7 @@ func outlineNode(o *model.Outline, n *swarmapi.Node, addr string) {
 	if n.Role == swarmapi.NodeRoleManager {
 		o.Managers = append(o.Managers, model.ManagerOutline{
 			ID: n.ID, Hostname: spec.Hostname(n), Addr: addr, Down: isDown(n),
-			Old: !spec.EnforcesRules(n), NoRenewals: old && inspect.EngineLabel(n, LabelOvnd) == "true",
+			Old: !spec.EnforcesRules(n), NoRenewals: old && inspect.EngineLabel(n, spec.LabelOvnd) == "true",
 		})
 	}
 }

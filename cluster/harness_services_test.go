@@ -14,6 +14,7 @@ import (
 	"github.com/moby/moby/v2/daemon/server/backend"
 	"github.com/moby/moby/v2/daemon/server/swarmbackend"
 
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
@@ -201,7 +202,7 @@ func (c *child) ops(id string) string {
 }
 
 // prepared returns the Task that the runner got.
-func (c *child) prepared(id string) *Task {
+func (c *child) prepared(id string) *model.Task {
 	c.t.Helper()
 	for _, ev := range c.taskEvents() {
 		if ev.ID == id && ev.Task != nil {

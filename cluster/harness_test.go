@@ -28,6 +28,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/ovnd/ovnd/crypto"
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/lab"
 )
@@ -60,11 +61,11 @@ type message struct {
 
 type childHooks struct{ send func(event string, data any) }
 
-func (h childHooks) Keys(k []Key)                    { h.send("keys", k) }
-func (h childHooks) NodeConfigured(s NodeState)      { h.send("configured", s) }
-func (h childHooks) AttachmentAssigned(a Attachment) { h.send("assigned", a) }
-func (h childHooks) AttachmentRemoved(id string)     { h.send("removed", id) }
-func (h childHooks) Left()                           { h.send("left", nil) }
+func (h childHooks) Keys(k []Key)                          { h.send("keys", k) }
+func (h childHooks) NodeConfigured(s NodeState)            { h.send("configured", s) }
+func (h childHooks) AttachmentAssigned(a model.Attachment) { h.send("assigned", a) }
+func (h childHooks) AttachmentRemoved(id string)           { h.send("removed", id) }
+func (h childHooks) Left()                                 { h.send("left", nil) }
 
 func (h childHooks) ServicesChanged(s []ServiceNames)           { h.send("services", s) }
 func (h childHooks) NodesRemoved(nodes map[string]time.Time)    { h.send("nodes", nodes) }

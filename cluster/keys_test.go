@@ -9,6 +9,8 @@ import (
 	swarmapi "github.com/moby/swarmkit/v2/api"
 	"github.com/moby/swarmkit/v2/manager/keymanager"
 	"github.com/moby/swarmkit/v2/manager/state/store"
+
+	"github.com/ovnd/ovnd/cluster/spec"
 )
 
 // keyStore returns a store whose first keys SwarmKit has made, and a function that returns the keys.
@@ -105,7 +107,7 @@ func TestKeysAreReplacedAfterRemoval(t *testing.T) {
 func TestDockerAddr(t *testing.T) {
 	node := func(id, hostname, addr, ovnd string) *swarmapi.Node {
 		return &swarmapi.Node{ID: id, Status: swarmapi.NodeStatus{Addr: addr}, Description: &swarmapi.NodeDescription{
-			Hostname: hostname, Engine: &swarmapi.EngineDescription{Labels: map[string]string{LabelOvnd: ovnd}},
+			Hostname: hostname, Engine: &swarmapi.EngineDescription{Labels: map[string]string{spec.LabelOvnd: ovnd}},
 		}}
 	}
 	docker, ovnd := node("a", "docker", "192.0.2.1", ""), node("b", "ovnd", "192.0.2.2", "true")

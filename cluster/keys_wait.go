@@ -76,7 +76,7 @@ func awaited(nodes []*swarmapi.Node, present func(*swarmapi.Node) bool, reached 
 
 // gossipAddr returns the address of a node that is not behind NAT. Docker's nodes do not tell theirs.
 func gossipAddr(n *swarmapi.Node) netip.Addr {
-	addr, err := netip.ParseAddr(inspect.EngineLabel(n, LabelAddr))
+	addr, err := netip.ParseAddr(inspect.EngineLabel(n, spec.LabelAddr))
 	if err != nil {
 		addr, _ = netip.ParseAddr(n.Status.Addr) // else it is invalid
 	}

@@ -9,13 +9,14 @@ import (
 	swarmapi "github.com/moby/swarmkit/v2/api"
 	"github.com/moby/swarmkit/v2/manager/state/store"
 
+	"github.com/ovnd/ovnd/cluster/spec"
 	"github.com/ovnd/ovnd/encap"
 )
 
 func TestAwaited(t *testing.T) {
 	node := func(id, label, seen string) *swarmapi.Node {
 		return &swarmapi.Node{ID: id, Status: swarmapi.NodeStatus{Addr: seen}, Description: &swarmapi.NodeDescription{
-			Engine: &swarmapi.EngineDescription{Labels: map[string]string{LabelAddr: label}},
+			Engine: &swarmapi.EngineDescription{Labels: map[string]string{spec.LabelAddr: label}},
 		}}
 	}
 	nodes := []*swarmapi.Node{

@@ -153,20 +153,20 @@ func (l *localNode) removeLease(ctx context.Context, id string) error {
 
 // LeaseOwn returns an address for this manager on a network, attachable or not, given by ID or name.
 // DetachNetwork releases it.
-func (g *guestStore) LeaseOwn(ctx context.Context, network string) (Attachment, error) {
-	nw, err := onManager(ctx, g.localNode, func(ctx context.Context, ctl swarmapi.ControlClient) (Network, error) {
+func (g *guestStore) LeaseOwn(ctx context.Context, network string) (model.Attachment, error) {
+	nw, err := onManager(ctx, g.localNode, func(ctx context.Context, ctl swarmapi.ControlClient) (model.Network, error) {
 		all, err := spec.NewSwarm(ctx, ctl).Networks()
 		if err != nil {
-			return Network{}, err
+			return model.Network{}, err
 		}
 		n, err := spec.PickNetwork(usersOnly(all), network)
 		if err != nil {
-			return Network{}, err
+			return model.Network{}, err
 		}
 		return spec.NetworkFromAPI(n)
 	})
 	if err != nil {
-		return Attachment{}, err
+		return model.Attachment{}, err
 	}
 	l, err := g.CreateLease(ctx, model.Lease{
 		Name: ownLeasePrefix + g.NodeID() + "-" + identity.NewID(), Networks: []string{nw.ID}, Data: fmt.Appendf(nil, `{"Manager":%q}`, g.NodeID()),
@@ -175,9 +175,9 @@ func (g *guestStore) LeaseOwn(ctx context.Context, network string) (Attachment, 
 		err = errors.Join(err, g.abandonLease(ctx, l.ID))
 	}
 	if err != nil {
-		return Attachment{}, fmt.Errorf("network %s: %w", nw.Name, err)
+		return model.Attachment{}, fmt.Errorf("network %s: %w", nw.Name, err)
 	}
-	att := Attachment{TaskID: ownLeaseTask + l.ID, Network: nw, Addrs: []netip.Prefix{l.Addrs[nw.ID]}}
+	att := model.Attachment{TaskID: ownLeaseTask + l.ID, Network: nw, Addrs: []netip.Prefix{l.Addrs[nw.ID]}}
 	g.attachments.add(att)
 	return att, nil
 }
@@ -186,7 +186,7 @@ func (g *guestStore) LeaseOwn(ctx context.Context, network string) (Attachment, 
 // no sandbox has.
 func (g *guestStore) adoptOwn(leases []model.Lease) {
 	for _, l := range leases {
-		att := Attachment{TaskID: ownLeaseTask + l.ID, Restored: true}
+		att := model.Attachment{TaskID: ownLeaseTask + l.ID, Restored: true}
 		if strings.HasPrefix(l.Name, ownLeasePrefix+g.NodeID()+"-") && !g.attachments.known(att.TaskID) {
 			g.cfg.Hooks.AttachmentAssigned(att)
 		}

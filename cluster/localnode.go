@@ -13,6 +13,7 @@ import (
 	swarmapi "github.com/moby/swarmkit/v2/api"
 
 	"github.com/ovnd/ovnd/crypto"
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/proxy/serving"
 )
 
@@ -150,7 +151,7 @@ func (l *localNode) Credentials() (crypto.Credentials, error) {
 
 // waitAttached waits until this node has its own address on each of the networks. Its
 // tasks there need these addresses.
-func (l *localNode) waitAttached(ctx context.Context, nets []TaskNetwork) error {
+func (l *localNode) waitAttached(ctx context.Context, nets []model.TaskNetwork) error {
 	ctx, cancel := context.WithTimeout(ctx, nodeAddrTimeout)
 	defer cancel()
 	for {
@@ -168,7 +169,7 @@ func (l *localNode) waitAttached(ctx context.Context, nets []TaskNetwork) error 
 
 // missingNetwork returns the name of a network on which this node has no address,
 // and a channel that is closed when that may have changed.
-func (l *localNode) missingNetwork(nets []TaskNetwork) (name string, changed <-chan struct{}) {
+func (l *localNode) missingNetwork(nets []model.TaskNetwork) (name string, changed <-chan struct{}) {
 	l.mu.RLock()
 	defer l.mu.RUnlock()
 	own := make(map[string]bool, len(l.nodeState.LoadBalancers))

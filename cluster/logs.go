@@ -17,6 +17,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/ovnd/ovnd/cluster/spec"
+	"github.com/ovnd/ovnd/internal/model"
 )
 
 // logRate limits the output that one task sends to a manager, which buffers it for slow
@@ -45,10 +46,10 @@ func (tc *taskController) Logs(ctx context.Context, pub exec.LogPublisher, o swa
 	return nil
 }
 
-func (tc *taskController) publish(ctx context.Context, pub exec.LogPublisher, opts LogOptions) error {
+func (tc *taskController) publish(ctx context.Context, pub exec.LogPublisher, opts model.LogOptions) error {
 	where := swarmapi.LogContext{NodeID: tc.task.NodeID, ServiceID: tc.task.ServiceID, TaskID: tc.task.ID}
 	limiter := rate.NewLimiter(logRate, logRate)
-	return tc.runner.TaskLogs(ctx, tc.task.ID, opts, func(m LogMessage) error {
+	return tc.runner.TaskLogs(ctx, tc.task.ID, opts, func(m model.LogLine) error {
 		if err := limiter.WaitN(ctx, min(len(m.Data), logRate)); err != nil {
 			return err
 		}
@@ -64,8 +65,8 @@ func (tc *taskController) publish(ctx context.Context, pub exec.LogPublisher, op
 	})
 }
 
-func logOptions(o swarmapi.LogSubscriptionOptions) (LogOptions, error) {
-	opts := LogOptions{
+func logOptions(o swarmapi.LogSubscriptionOptions) (model.LogOptions, error) {
+	opts := model.LogOptions{
 		Follow: o.Follow,
 		Stdout: len(o.Streams) == 0 || slices.Contains(o.Streams, swarmapi.LogStreamStdout),
 		Stderr: len(o.Streams) == 0 || slices.Contains(o.Streams, swarmapi.LogStreamStderr),

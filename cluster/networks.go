@@ -198,8 +198,8 @@ func (a *networkAPI) RemoveNetwork(ctx context.Context, input string) error {
 
 // Networks returns the networks that this node uses, through an attachment or an
 // address of its own, except those that ovnd does not support.
-func (a *networkAPI) Networks() []Network {
-	byID := make(map[string]Network)
+func (a *networkAPI) Networks() []model.Network {
+	byID := make(map[string]model.Network)
 	a.mu.RLock()
 	for _, lb := range a.nodeState.LoadBalancers {
 		byID[lb.Network.ID] = lb.Network
@@ -208,11 +208,11 @@ func (a *networkAPI) Networks() []Network {
 	for _, att := range a.attachments.list() {
 		byID[att.Network.ID] = att.Network
 	}
-	out := make([]Network, 0, len(byID))
+	out := make([]model.Network, 0, len(byID))
 	for _, n := range byID {
 		out = append(out, n)
 	}
-	slices.SortFunc(out, func(a, b Network) int { return strings.Compare(a.Name, b.Name) })
+	slices.SortFunc(out, func(a, b model.Network) int { return strings.Compare(a.Name, b.Name) })
 	return out
 }
 
@@ -257,8 +257,8 @@ func (a *networkAPI) mayBeUnknownName(target string) bool {
 		return false
 	}
 	known := a.Networks()
-	return !slices.ContainsFunc(known, func(n Network) bool { return n.Name == target || n.ID == target }) &&
-		slices.ContainsFunc(known, func(n Network) bool { return strings.HasPrefix(n.ID, target) })
+	return !slices.ContainsFunc(known, func(n model.Network) bool { return n.Name == target || n.ID == target }) &&
+		slices.ContainsFunc(known, func(n model.Network) bool { return strings.HasPrefix(n.ID, target) })
 }
 
 // checkTarget checks an attachment as far as this node can, because the allocator does

@@ -72,11 +72,11 @@ func nodeFromAPI(n *swarmapi.Node) swarm.Node {
 	node := convert.NodeFromGRPC(*n)
 	model.MakeNodePrintable(&node)
 	if seen, err := netip.ParseAddr(node.Status.Addr); err == nil && seen.IsLoopback() {
-		if addr, err := netip.ParseAddr(node.Description.Engine.Labels[LabelAddr]); err == nil {
+		if addr, err := netip.ParseAddr(node.Description.Engine.Labels[spec.LabelAddr]); err == nil {
 			node.Status.Addr = addr.String()
 		}
 	}
-	if warnings := Warnings(node); len(warnings) > 0 && node.Status.State == swarm.NodeStateReady {
+	if warnings := model.NodeWarnings(node); len(warnings) > 0 && node.Status.State == swarm.NodeStateReady {
 		node.Status.Message = strings.Join(warnings, "; ")
 	}
 	return node
@@ -167,7 +167,7 @@ func dockerAddr(removed *swarmapi.Node, members []*swarmapi.Node) netip.Addr {
 	isSuccessor := func(n *swarmapi.Node) bool {
 		return n.ID != removed.ID && (n.Status.Addr == removed.Status.Addr || spec.Hostname(n) == spec.Hostname(removed))
 	}
-	if nodeFromAPI(removed).Description.Engine.Labels[LabelOvnd] == "true" || slices.ContainsFunc(members, isSuccessor) {
+	if nodeFromAPI(removed).Description.Engine.Labels[spec.LabelOvnd] == "true" || slices.ContainsFunc(members, isSuccessor) {
 		return netip.Addr{}
 	}
 	return addr
@@ -193,26 +193,15 @@ func managerCounts(ctx context.Context, ctl swarmapi.ControlClient, self string)
 	return active, reachable, unreachable, nil
 }
 
-const (
-	// LabelWarnings is the engine label in which a node reports its health warnings, one a line.
-	LabelWarnings = model.LabelWarnings
-	// maxWarningsLen limits that label, in bytes.
-	maxWarningsLen = model.MaxWarningsLen
-)
-
 // setWarnings adds as many warnings to a node's labels as fit.
 func setWarnings(labels map[string]string, warnings []string) {
 	text := ""
 	for _, w := range warnings {
-		if len(text)+len(w) < maxWarningsLen {
+		if len(text)+len(w) < model.MaxWarningsLen {
 			text += w + "\n"
 		}
 	}
 	if text != "" {
-		labels[LabelWarnings] = strings.TrimSuffix(text, "\n")
+		labels[model.LabelWarnings] = strings.TrimSuffix(text, "\n")
 	}
 }
-
-// Warnings returns the health warnings that a node has reported to the managers, without control
-// characters.
-func Warnings(node swarm.Node) []string { return model.NodeWarnings(node) }

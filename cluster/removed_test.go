@@ -7,6 +7,7 @@ import (
 	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/api/types/swarm"
 
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/internal/testutil/tier"
 )
@@ -30,7 +31,7 @@ func TestExpelled(t *testing.T) {
 	})
 	// It reports the removal at once, but forgets its attachments only when SwarmKit has stopped.
 	eventually.True(t, "the worker has no attachments", func() bool {
-		var atts []Attachment
+		var atts []model.Attachment
 		w.must(request{Op: "attachments"}, &atts)
 		return len(atts) == 0
 	})

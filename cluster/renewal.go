@@ -17,6 +17,7 @@ import (
 	"github.com/moby/swarmkit/v2/connectionbroker"
 	"github.com/moby/swarmkit/v2/remotes"
 
+	"github.com/ovnd/ovnd/internal/disk/statedir"
 	"github.com/ovnd/ovnd/internal/proxy/clienthello"
 	"github.com/ovnd/ovnd/internal/proxy/liveness"
 	"github.com/ovnd/ovnd/internal/wait/backoff"
@@ -62,7 +63,7 @@ const asNewNode = `"ovnd down", "ovnd swarm leave" and "ovnd up --join TOKEN %s"
 
 // joinToken returns the token of the command line if it is for this node's swarm.
 func (l *localNode) joinToken() string {
-	if l.cfg.JoinAddr == "" || !HasJoined(l.state.path, l.cfg.JoinToken, l.cfg.JoinAddr) {
+	if l.cfg.JoinAddr == "" || !statedir.HasJoined(l.state.path, l.cfg.JoinToken, l.cfg.JoinAddr) {
 		return ""
 	}
 	return l.cfg.JoinToken

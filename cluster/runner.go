@@ -19,6 +19,7 @@ import (
 
 	"github.com/ovnd/ovnd/internal/disk/atomicfile"
 	"github.com/ovnd/ovnd/internal/disk/reserve"
+	"github.com/ovnd/ovnd/internal/disk/statedir"
 	"github.com/ovnd/ovnd/internal/wait/backoff"
 )
 
@@ -75,7 +76,7 @@ type runnerState struct {
 func newRunner(c *Cluster, sc startConfig) *runner {
 	r := &runner{
 		c:         c,
-		wasMember: HasState(c.state.path),
+		wasMember: statedir.HasSwarmState(c.state.path),
 		stopped:   make(chan struct{}),
 		done:      make(chan struct{}),
 		ready:     make(chan struct{}),
@@ -282,7 +283,7 @@ func (r *runner) runOnce(ctx context.Context) error {
 	r.update(func(s *runnerState) { s.abort = abort })
 	err = r.follow(ctx, node)
 	r.c.state.holdSegment()
-	if err != nil && HasState(r.c.state.path) && !r.c.state.isWorker() {
+	if err != nil && statedir.HasSwarmState(r.c.state.path) && !r.c.state.isWorker() {
 		err = cmp.Or(port.end(), err) // the cause, if the leader did not reach this manager
 	}
 	r.update(func(s *runnerState) {
@@ -318,7 +319,7 @@ func (r *runner) openPort(sc startConfig, node *swarmnode.Node) (*swarmPort, err
 	maps.Copy(protocols, r.c.cfg.Protocols)
 	port := &swarmPort{addr: sc.ListenAddr, protocols: protocols, manager: node.Manager}
 	err := port.setOpen(!r.c.state.isWorker())
-	if err != nil && (sc.joinAddr == "" || HasState(r.c.state.path)) {
+	if err != nil && (sc.joinAddr == "" || statedir.HasSwarmState(r.c.state.path)) {
 		return nil, err
 	}
 	r.update(func(s *runnerState) { s.port = port })

@@ -14,6 +14,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/v2/daemon/server/backend"
 
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/internal/testutil/tier"
@@ -114,7 +115,7 @@ func (c *child) awaitServices(what string, match func([]ServiceNames) bool) {
 }
 
 // checkMyTest checks the Task that the runner got for TestServiceLifecycle.
-func checkMyTest(t *testing.T, got *Task, task swarm.Task) {
+func checkMyTest(t *testing.T, got *model.Task, task swarm.Task) {
 	t.Helper()
 	slot := string('0' + rune(task.Slot))
 	if got.Name != "my-test."+slot+"."+task.ID || got.ServiceName != "my-test" || got.ServiceID != task.ServiceID || got.NodeID != task.NodeID || got.Slot != uint64(task.Slot) || got.Restored {
@@ -129,7 +130,7 @@ func checkMyTest(t *testing.T, got *Task, task swarm.Task) {
 	if got.Labels["mine"] != "yes" || got.Labels["com.docker.swarm.task.name"] != got.Name || got.ServiceLabels["tier"] != "front" {
 		t.Errorf("labels: %q, %q", got.Labels, got.ServiceLabels)
 	}
-	if len(got.Ulimits) != 1 || got.Ulimits[0] != (Ulimit{Name: "nofile", Soft: 100, Hard: 200}) {
+	if len(got.Ulimits) != 1 || got.Ulimits[0] != (model.Ulimit{Name: "nofile", Soft: 100, Hard: 200}) {
 		t.Errorf("ulimits: %+v", got.Ulimits)
 	}
 	if len(got.Networks) != 2 || !got.Networks[0].Network.Ingress || got.Networks[1].Network.Name != "ngx_net" {
@@ -144,11 +145,11 @@ func checkMyTest(t *testing.T, got *Task, task swarm.Task) {
 	if !slices.Equal(got.Networks[1].Aliases, []string{"web"}) {
 		t.Errorf("aliases: %q", got.Networks[1].Aliases)
 	}
-	want := []TaskPort{
+	want := []model.TaskPort{
 		{Protocol: directory.TCP, Target: 80, Published: 18080},
 		{Protocol: directory.UDP, Target: 53, HostMode: true},
 	}
-	slices.SortFunc(got.Ports, func(a, b TaskPort) int { return int(b.Target) - int(a.Target) })
+	slices.SortFunc(got.Ports, func(a, b model.TaskPort) int { return int(b.Target) - int(a.Target) })
 	if !slices.Equal(got.Ports, want) {
 		t.Errorf("ports: %+v", got.Ports)
 	}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/moby/moby/api/types/swarm"
 
+	"github.com/ovnd/ovnd/internal/disk/statedir"
 	"github.com/ovnd/ovnd/internal/host/netmon"
 	"github.com/ovnd/ovnd/internal/wait/backoff"
 )
@@ -58,7 +59,7 @@ func (c *Cluster) startFirst(ctx context.Context) error {
 // told to join another. It reads left from the state directory.
 func (c *Cluster) staysOutsideLocked() bool {
 	last, err := c.state.load() // firstConfig reports errors
-	if err != nil || !last.Left || HasState(c.state.path) {
+	if err != nil || !last.Left || statedir.HasSwarmState(c.state.path) {
 		return false
 	}
 	c.left = last
@@ -100,7 +101,7 @@ func (c *Cluster) firstConfigLocked() (sc startConfig, restored bool, err error)
 			if err := checkToken(sc.joinToken); err != nil { // check this first: users may have swapped token and address
 				return sc, false, err
 			}
-			sc.joinAddr, sc.JoinOption = ManagerAddr(c.cfg.JoinAddr), c.cfg.JoinAddr
+			sc.joinAddr, sc.JoinOption = statedir.ManagerAddr(c.cfg.JoinAddr), c.cfg.JoinAddr
 		}
 		sc.DataPathPort = c.cfg.DataPathPort
 		sc.availability = c.cfg.Availability
@@ -114,10 +115,10 @@ func (c *Cluster) firstConfigLocked() (sc startConfig, restored bool, err error)
 func (c *Cluster) takeJoinOption(sc *startConfig) {
 	switch {
 	case c.cfg.JoinAddr == "":
-	case !HasJoined(c.state.path, c.cfg.JoinToken, c.cfg.JoinAddr):
+	case !statedir.HasJoined(c.state.path, c.cfg.JoinToken, c.cfg.JoinAddr):
 		c.log.Warn("ignoring --join: this node is in another swarm; leave that swarm first", "state", c.state.path)
 	case c.cfg.JoinAddr != sc.JoinOption:
-		sc.JoinedBy, sc.JoinOption = ManagerAddr(c.cfg.JoinAddr), c.cfg.JoinAddr
+		sc.JoinedBy, sc.JoinOption = statedir.ManagerAddr(c.cfg.JoinAddr), c.cfg.JoinAddr
 	}
 }
 

@@ -151,7 +151,7 @@ func (d *stateDir) file(name string) string { return filepath.Join(d.path, name)
 func (d *stateDir) hasMembership() (bool, error) {
 	_, err := os.Stat(d.file(nodeCert))
 	if errors.Is(err, fs.ErrNotExist) {
-		return HasState(d.path), nil
+		return statedir.HasSwarmState(d.path), nil
 	}
 	return err == nil, err
 }
@@ -166,17 +166,6 @@ func (d *stateDir) isWorker() bool {
 	cert, err := x509.ParseCertificate(block.Bytes)
 	return err == nil && slices.Contains(cert.Subject.OrganizationalUnit, ca.WorkerRole)
 }
-
-// HasState reports whether the state directory contains a membership of a swarm.
-func HasState(stateDir string) bool { return statedir.HasSwarmState(stateDir) }
-
-// ForgetLeft makes a node that has left its swarm start a new one the next time it starts.
-func ForgetLeft(dir string) error { return statedir.ForgetSwarmLeft(dir) }
-
-// HasJoined reports whether a state directory belongs to the swarm of a join token and a
-// manager's address. The token has a digest of the swarm's CA. After a rotation of the
-// CA the manager's address decides.
-func HasJoined(dir, token, manager string) bool { return statedir.HasJoined(dir, token, manager) }
 
 func (d *stateDir) load() (s startConfig, err error) {
 	if err = jsonfile.Load(d.file(startFile), &s); errors.Is(err, jsonfile.ErrDamaged) {
@@ -219,7 +208,7 @@ func (d *stateDir) forgetSelf(own ...netip.AddrPort) error {
 // manager without a raft log would start a second swarm.
 func (d *stateDir) knowEntry(entry string) error {
 	return d.editPeers(func(peers []swarmapi.Peer) []swarmapi.Peer {
-		if len(peers) == 0 && entry != "" && HasState(d.path) && !d.holdsCA() {
+		if len(peers) == 0 && entry != "" && statedir.HasSwarmState(d.path) && !d.holdsCA() {
 			return []swarmapi.Peer{{Addr: entry}}
 		}
 		return peers
@@ -250,7 +239,7 @@ func (d *stateDir) clear(next startConfig) error {
 		return cmp.Or(statedir.ClearSwarm(d.path), atomicfile.RemoveCache(d.file(startFile)))
 	}
 	// The mark comes first, or a power cut would leave a node that starts a new swarm. A member ignores the mark.
-	if last, err := d.load(); err == nil && HasState(d.path) {
+	if last, err := d.load(); err == nil && statedir.HasSwarmState(d.path) {
 		last.Left, last.Expelled = next.Left, next.Expelled
 		_ = d.save(func() startConfig { return last }) // a full disk has room after Clear
 	}

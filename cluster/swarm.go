@@ -10,6 +10,7 @@ import (
 
 	"github.com/moby/moby/api/types/swarm"
 
+	"github.com/ovnd/ovnd/internal/disk/statedir"
 	"github.com/ovnd/ovnd/internal/host/netmon"
 )
 
@@ -172,7 +173,7 @@ func (s *startConfig) reachesLoopback(manager string) bool {
 // address, which the docker CLI sends when the user gave none.
 func (s *startConfig) setAddrs(listen, advertise, dataPath string) error {
 	if listen != "" && listen != dockerListenAddr {
-		ap, err := ResolveAddr(listen, DefaultPort)
+		ap, err := ResolveAddr(listen, statedir.DefaultSwarmPort)
 		if err != nil {
 			return fmt.Errorf("listen address: %w", err)
 		}
@@ -217,7 +218,7 @@ func (c *Cluster) Join(req swarm.JoinRequest) error {
 	if err := checkToken(req.JoinToken); err != nil {
 		return err
 	}
-	sc, err := c.requestAddrsLocked(req.ListenAddr, req.AdvertiseAddr, req.DataPathAddr, ManagerAddr(req.RemoteAddrs[0]))
+	sc, err := c.requestAddrsLocked(req.ListenAddr, req.AdvertiseAddr, req.DataPathAddr, statedir.ManagerAddr(req.RemoteAddrs[0]))
 	if err != nil {
 		return err
 	}

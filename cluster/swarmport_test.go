@@ -7,6 +7,8 @@ import (
 
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/swarmkit/v2/manager"
+
+	"github.com/ovnd/ovnd/internal/model"
 )
 
 func TestManagerFields(t *testing.T) {
@@ -34,10 +36,10 @@ func TestSplitHostName(t *testing.T) {
 
 func TestWarningsLabel(t *testing.T) {
 	labels := map[string]string{}
-	setWarnings(labels, []string{"first \x1b[2Jone", strings.Repeat("x", maxWarningsLen), "last"})
+	setWarnings(labels, []string{"first \x1b[2Jone", strings.Repeat("x", model.MaxWarningsLen), "last"})
 	var n swarm.Node
 	n.Description.Engine.Labels = labels
-	if got := strings.Join(Warnings(n), "|"); got != "first [2Jone|last" {
+	if got := strings.Join(model.NodeWarnings(n), "|"); got != "first [2Jone|last" {
 		t.Errorf("got %q", got)
 	}
 }

@@ -4,8 +4,8 @@ import (
 	"context"
 	"errors"
 
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/task"
 )
 
 // A TaskRunner runs the tasks of services on this node; package node implements it. For
@@ -29,16 +29,16 @@ type TaskRunner interface {
 	// With Task.Restored it takes over a task from before the restart, and may wait
 	// some seconds for its sandbox to reconnect. An error then reports that the task
 	// has ended.
-	PrepareTask(ctx context.Context, t *Task) error
+	PrepareTask(ctx context.Context, t *model.Task) error
 	// StartTask starts the task. It returns when the process runs and, if there is a
-	// health check, is healthy. An error fails the task: [TaskExit.Err] if the process
+	// health check, is healthy. An error fails the task: [model.Exit.Err] if the process
 	// has ended, [ErrUnhealthy] if it never became healthy. An unhealthy task is then
 	// shut down.
 	StartTask(ctx context.Context, id string) error
 	// WaitTask waits until a started task has ended and returns its exit status. It
 	// returns [ErrUnhealthy] when the health check has failed for good: the task is
 	// then shut down. Any other error fails the task, also the one for an unknown task.
-	WaitTask(ctx context.Context, id string) (TaskExit, error)
+	WaitTask(ctx context.Context, id string) (model.Exit, error)
 	// ShutdownTask stops the task gracefully: no new connections, the stop signal, and
 	// a kill after StopGrace. It returns when all its processes have ended, and at once
 	// for a task that is unknown or does not run. The logs remain.
@@ -55,15 +55,12 @@ type TaskRunner interface {
 	// returns at the end of the log or, with Follow, when the task has ended or ctx
 	// ends. It stops and returns the error if each returns one. A log that is still
 	// empty is not an error.
-	TaskLogs(ctx context.Context, id string, o LogOptions, each func(LogMessage) error) error
+	TaskLogs(ctx context.Context, id string, o model.LogOptions, each func(model.LogLine) error) error
 }
 
 // ErrUnhealthy is returned by a TaskRunner for a task whose health check has failed for
 // good. The text is the one that `service ps` shows with Docker.
 var ErrUnhealthy = errors.New("unhealthy container")
-
-// A TaskExit describes how a task ended.
-type TaskExit = task.Exit
 
 // A TaskStatus is a runner's information about a task.
 type TaskStatus struct {
@@ -74,9 +71,3 @@ type TaskStatus struct {
 	// Published of 0.
 	Ports []directory.Port
 }
-
-// LogOptions select lines of a task's log.
-type LogOptions = task.LogOptions
-
-// A LogMessage is a line of a task's output, or a part of a very long one.
-type LogMessage = task.LogLine

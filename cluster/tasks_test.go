@@ -17,6 +17,7 @@ import (
 	"github.com/moby/swarmkit/v2/agent/exec"
 	swarmapi "github.com/moby/swarmkit/v2/api"
 
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/internal/testutil/tier"
 )
@@ -262,8 +263,8 @@ func TestHasTask(t *testing.T) {
 
 func TestWaitAttached(t *testing.T) {
 	c := &localNode{changed: make(chan struct{})}
-	nets := []TaskNetwork{{Network: Network{ID: "a", Name: "net"}}, {Network: Network{ID: "b"}}}
-	c.nodeState.LoadBalancers = []LoadBalancer{{Network: Network{ID: "b"}}}
+	nets := []model.TaskNetwork{{Network: model.Network{ID: "a", Name: "net"}}, {Network: model.Network{ID: "b"}}}
+	c.nodeState.LoadBalancers = []LoadBalancer{{Network: model.Network{ID: "b"}}}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	if err := c.waitAttached(ctx, nets); err == nil || !strings.Contains(err.Error(), "network net has no address for this node") {
@@ -272,7 +273,7 @@ func TestWaitAttached(t *testing.T) {
 	done := make(chan error)
 	go func() { done <- c.waitAttached(t.Context(), nets) }()
 	c.mu.Lock()
-	c.nodeState.LoadBalancers = append(c.nodeState.LoadBalancers, LoadBalancer{Network: Network{ID: "a"}})
+	c.nodeState.LoadBalancers = append(c.nodeState.LoadBalancers, LoadBalancer{Network: model.Network{ID: "a"}})
 	c.wakeLocked()
 	c.mu.Unlock()
 	if err := <-done; err != nil {

@@ -53,13 +53,13 @@ func TestResolveAddr(t *testing.T) {
 		"no-such-interface:1": "",
 		"":                    "",
 	} {
-		got, err := ResolveAddr(in, DefaultPort)
+		got, err := ResolveAddr(in, statedir.DefaultSwarmPort)
 		if want == "" && err == nil || want != "" && (err != nil || got.String() != want) {
 			t.Errorf("%q: %v, %v, want %q", in, got, err, want)
 		}
 	}
 	for in, want := range map[string]string{"m": "m:2377", "m:1": "m:1", "::1": "[::1]:2377", "[::1]": "[::1]:2377", "[::1]:7": "[::1]:7"} {
-		if got := ManagerAddr(in); got != want {
+		if got := statedir.ManagerAddr(in); got != want {
 			t.Errorf("ManagerAddr(%q) = %q, want %q", in, got, want)
 		}
 	}
@@ -87,7 +87,7 @@ func TestCompleteAddrs(t *testing.T) {
 		}
 	}
 	var sc startConfig // no settings: any address, with the default port
-	if err := sc.completeAddrs(); err != nil || !sc.AdvertiseAddr.IsValid() || sc.AdvertiseAddr.Addr().IsUnspecified() || sc.AdvertiseAddr.Port() != DefaultPort {
+	if err := sc.completeAddrs(); err != nil || !sc.AdvertiseAddr.IsValid() || sc.AdvertiseAddr.Addr().IsUnspecified() || sc.AdvertiseAddr.Port() != statedir.DefaultSwarmPort {
 		t.Errorf("nothing said: %+v, %v", sc, err)
 	}
 }
@@ -177,7 +177,7 @@ func TestHasJoined(t *testing.T) {
 		t.Fatal(err)
 	}
 	token, foreign := ca.GenerateJoinToken(&root, false), ca.GenerateJoinToken(&other, false)
-	if HasJoined(dir, token, "127.0.0.2:2377") {
+	if statedir.HasJoined(dir, token, "127.0.0.2:2377") {
 		t.Error("a new directory is in a swarm")
 	}
 	if err := os.Mkdir(filepath.Join(dir, "certificates"), 0o700); err != nil {
@@ -198,7 +198,7 @@ func TestHasJoined(t *testing.T) {
 		{foreign, "localhost:2377", true},
 		{"badtoken", "127.0.0.2:2377", false},
 	} {
-		if got := HasJoined(dir, tt.token, tt.manager); got != tt.want {
+		if got := statedir.HasJoined(dir, tt.token, tt.manager); got != tt.want {
 			t.Errorf("%.20s by %s: %v", tt.token, tt.manager, got)
 		}
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/ovnd/ovnd/cluster/spec"
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
@@ -121,7 +122,7 @@ func TestAttachWithoutTasks(t *testing.T) {
 		m.setAvailability("node-2", availability)
 		m.must(request{Op: "attach", Container: availability, Target: "net"}, nil)
 	}
-	var atts []Attachment
+	var atts []model.Attachment
 	if m.must(request{Op: "attachments"}, &atts); len(atts) != 2 {
 		t.Errorf("attachments: %+v, want two", atts)
 	}

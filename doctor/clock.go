@@ -12,14 +12,16 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/ovnd/ovnd/internal/diagnose"
 )
 
 // clock checks this machine's clock, on which the validity of certificates depends.
-func (h *host) clock(context.Context) []Finding {
+func (h *host) clock(context.Context) []diagnose.Finding {
 	now := time.Now()
 	var t unix.Timex
 	state, err := unix.Adjtimex(&t) // no mode is set, so this only reads
-	return []Finding{h.judgeClock(now, err == nil && state != unix.TIME_ERROR && t.Status&unix.STA_UNSYNC == 0, err)}
+	return []diagnose.Finding{h.judgeClock(now, err == nil && state != unix.TIME_ERROR && t.Status&unix.STA_UNSYNC == 0, err)}
 }
 
 // synchronise returns how to synchronise the machine's clock.
@@ -30,7 +32,7 @@ func (h *host) synchronise() string {
 	return h.onHost("sudo timedatectl set-ntp true")
 }
 
-func (h *host) judgeClock(now time.Time, synchronised bool, err error) Finding {
+func (h *host) judgeClock(now time.Time, synchronised bool, err error) diagnose.Finding {
 	text := now.UTC().Format(time.RFC3339)
 	remedy := h.synchronise()
 	switch {
@@ -47,7 +49,7 @@ func (h *host) judgeClock(now time.Time, synchronised bool, err error) Finding {
 // compareClock compares the clock with a manager's certificate, which is valid from an
 // hour before its issue: a clock outside of its validity is wrong. compared is false if
 // no manager answers.
-func (h *host) compareClock(ctx context.Context, check string, p Peer) (f Finding, compared bool) {
+func (h *host) compareClock(ctx context.Context, check string, p Peer) (f diagnose.Finding, compared bool) {
 	port := p.Control
 	if port == 0 {
 		port = h.cfg.Control
@@ -59,7 +61,7 @@ func (h *host) compareClock(ctx context.Context, check string, p Peer) (f Findin
 	return judgeCertificate(check, h.synchronise(), cert, time.Now()), true
 }
 
-func judgeCertificate(check, remedy string, cert *x509.Certificate, now time.Time) Finding {
+func judgeCertificate(check, remedy string, cert *x509.Certificate, now time.Time) diagnose.Finding {
 	const day = 24 * time.Hour
 	switch {
 	case now.Before(cert.NotBefore):

@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/ovnd/ovnd/internal/diagnose"
 	"github.com/ovnd/ovnd/internal/host/netmon"
 )
 
@@ -41,7 +42,7 @@ type Config struct {
 	// Roaming is set if the running node is behind NAT or a firewall, and needs no ports.
 	Roaming bool
 	// Health has the running node's own findings; nil if none runs.
-	Health []Finding
+	Health []diagnose.Finding
 	Peers  []Peer
 }
 
@@ -96,20 +97,20 @@ func (c Config) withDefaults() Config {
 
 // Examine runs all checks at the same time, in less than three seconds unless this machine is slow. Checks that ctx
 // ends report that the result is unknown.
-func Examine(ctx context.Context, cfg Config) Report {
+func Examine(ctx context.Context, cfg Config) diagnose.DoctorReport {
 	return newHost(cfg).examine(ctx, examineTimeout)
 }
 
-func (h *host) examine(ctx context.Context, timeout time.Duration) Report {
+func (h *host) examine(ctx context.Context, timeout time.Duration) diagnose.DoctorReport {
 	slow, cancelSlow := context.WithTimeout(ctx, sandboxTimeout)
 	defer cancelSlow()
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	sandboxes := func(context.Context) []Finding { return h.sandboxes(slow) }
-	checks := []func(context.Context) []Finding{
+	sandboxes := func(context.Context) []diagnose.Finding { return h.sandboxes(slow) }
+	checks := []func(context.Context) []diagnose.Finding{
 		h.system, sandboxes, h.sockets, h.ports, h.underlay, h.nat, h.neighbours, h.clock,
 	}
-	found := make([][]Finding, len(checks)+len(h.cfg.Peers))
+	found := make([][]diagnose.Finding, len(checks)+len(h.cfg.Peers))
 	var wg sync.WaitGroup
 	for i, check := range checks {
 		wg.Go(func() { found[i] = check(ctx) })
@@ -118,5 +119,5 @@ func (h *host) examine(ctx context.Context, timeout time.Duration) Report {
 		wg.Go(func() { found[len(checks)+i] = h.peer(ctx, p) })
 	}
 	wg.Wait()
-	return NewReport(append(slices.Concat(found...), h.cfg.Health...))
+	return diagnose.NewDoctorReport(append(slices.Concat(found...), h.cfg.Health...))
 }

@@ -9,6 +9,8 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+
+	"github.com/ovnd/ovnd/internal/diagnose"
 )
 
 // A host is the machine that is checked.
@@ -103,14 +105,14 @@ func (h *host) onHost(format string, args ...any) string {
 	return command
 }
 
-func ok(check, format string, args ...any) Finding {
-	return Finding{Check: check, Level: OK, Found: fmt.Sprintf(format, args...)}
+func ok(check, format string, args ...any) diagnose.Finding {
+	return diagnose.Finding{Check: check, Level: diagnose.OK, Found: fmt.Sprintf(format, args...)}
 }
 
-func warn(check, remedy, format string, args ...any) Finding {
-	return Finding{Check: check, Level: Warn, Remedy: remedy, Found: fmt.Sprintf(format, args...)}
+func warn(check, remedy, format string, args ...any) diagnose.Finding {
+	return diagnose.Finding{Check: check, Level: diagnose.Warn, Remedy: remedy, Found: fmt.Sprintf(format, args...)}
 }
 
-func fail(check, remedy, format string, args ...any) Finding {
-	return Finding{Check: check, Level: Fail, Remedy: remedy, Found: fmt.Sprintf(format, args...)}
+func fail(check, remedy, format string, args ...any) diagnose.Finding {
+	return diagnose.Finding{Check: check, Level: diagnose.Fail, Remedy: remedy, Found: fmt.Sprintf(format, args...)}
 }

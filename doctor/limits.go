@@ -9,11 +9,12 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/ovnd/ovnd/internal/diagnose"
 	"github.com/ovnd/ovnd/sandbox/cgroup"
 )
 
 // limits checks whether a node enforces the CPU and memory limits of services.
-func (h *host) limits() Finding {
+func (h *host) limits() diagnose.Finding {
 	pid := os.Getpid()
 	if h.cfg.NodePID != 0 {
 		pid = h.cfg.NodePID

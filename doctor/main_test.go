@@ -15,6 +15,7 @@ import (
 
 	"go.uber.org/goleak"
 
+	"github.com/ovnd/ovnd/internal/diagnose"
 	"github.com/ovnd/ovnd/lab"
 )
 
@@ -53,7 +54,7 @@ func examineMain(config string) error {
 	ctx, cancel := context.WithTimeout(context.Background(), enough)
 	defer cancel()
 	began := time.Now()
-	var r Report
+	var r diagnose.DoctorReport
 	if os.Getenv(hurryEnv) != "" {
 		r = Examine(ctx, cfg)
 	} else {
@@ -71,7 +72,7 @@ func examineMain(config string) error {
 }
 
 // examineIn examines a host of the lab in a separate process.
-func examineIn(t *testing.T, h *lab.Host, cfg Config, env ...string) Report {
+func examineIn(t *testing.T, h *lab.Host, cfg Config, env ...string) diagnose.DoctorReport {
 	t.Helper()
 	text, err := json.Marshal(cfg)
 	if err != nil {
@@ -84,7 +85,7 @@ func examineIn(t *testing.T, h *lab.Host, cfg Config, env ...string) Report {
 	if err := h.Start(cmd).Wait(); err != nil {
 		t.Fatalf("%v: %s", err, errs.String())
 	}
-	var r Report
+	var r diagnose.DoctorReport
 	if err := json.Unmarshal([]byte(out.String()), &r); err != nil {
 		t.Fatalf("%v: %q", err, out.String())
 	}
@@ -93,18 +94,18 @@ func examineIn(t *testing.T, h *lab.Host, cfg Config, env ...string) Report {
 }
 
 // check checks the properties that every report has.
-func checkReport(t *testing.T, r Report) {
+func checkReport(t *testing.T, r diagnose.DoctorReport) {
 	t.Helper()
-	sum := NewReport(r.Findings)
+	sum := diagnose.NewDoctorReport(r.Findings)
 	var names []string
 	for _, f := range r.Findings {
 		if f.Check == "" || f.Found == "" || strings.Contains(f.Found+f.Remedy, "\n") || strings.Contains(f.Found+f.Remedy, "%!") {
 			t.Errorf("finding %+v", f)
 		}
-		if f.Level == Fail && f.Remedy == "" {
+		if f.Level == diagnose.Fail && f.Remedy == "" {
 			t.Errorf("%s fails without a remedy: %s", f.Check, f.Found)
 		}
-		if f.Level == OK && f.Remedy != "" {
+		if f.Level == diagnose.OK && f.Remedy != "" {
 			t.Errorf("%s is ok and has a remedy: %s", f.Check, f.Remedy)
 		}
 		if slices.Contains(names, f.Check) {
@@ -118,7 +119,7 @@ func checkReport(t *testing.T, r Report) {
 }
 
 // finding returns the finding with this name.
-func findingOf(t *testing.T, r Report, check string) Finding {
+func findingOf(t *testing.T, r diagnose.DoctorReport, check string) diagnose.Finding {
 	t.Helper()
 	for _, f := range r.Findings {
 		if f.Check == check {
@@ -126,10 +127,10 @@ func findingOf(t *testing.T, r Report, check string) Finding {
 		}
 	}
 	t.Fatalf("no finding %q in %+v", check, r.Findings)
-	return Finding{}
+	return diagnose.Finding{}
 }
 
-func wantFinding(t *testing.T, f Finding, level Level, found, remedy string) {
+func wantFinding(t *testing.T, f diagnose.Finding, level diagnose.Level, found, remedy string) {
 	t.Helper()
 	if f.Level != level || !strings.Contains(f.Found, found) || !strings.Contains(f.Remedy, remedy) || remedy == "" && f.Remedy != "" {
 		t.Errorf("%+v\nwant %s with %q and remedy %q", f, level, found, remedy)

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/ovnd/ovnd/internal/diagnose"
 	"github.com/ovnd/ovnd/lab"
 )
 
@@ -16,12 +17,12 @@ func TestNAT(t *testing.T) {
 	l := lab.New(t)
 	h, router := l.Host("h"), l.Host("router")
 	l.Veth(1500, lab.End{Host: h, Name: "eth0", Addrs: []string{"192.168.1.2/24"}}, lab.End{Host: router, Name: "lan", Addrs: []string{"192.168.1.1/24"}})
-	examineNAT := func() Finding {
+	examineNAT := func() diagnose.Finding {
 		return findingOf(t, examineIn(t, h, Config{Mode: Never, Addr: netip.MustParseAddr("192.168.1.2")}), "nat")
 	}
-	wantFinding(t, examineNAT(), OK, "192.168.1.2 is a private address: no default gateway", "")
+	wantFinding(t, examineNAT(), diagnose.OK, "192.168.1.2 is a private address: no default gateway", "")
 	h.Route("0.0.0.0/0", "eth0", netip.MustParseAddr("192.168.1.1"))
-	wantFinding(t, examineNAT(), OK, "the gateway 192.168.1.1 maps no ports", "")
+	wantFinding(t, examineNAT(), diagnose.OK, "the gateway 192.168.1.1 maps no ports", "")
 
 	var conn *net.UDPConn
 	if err := router.Do(func() (err error) {

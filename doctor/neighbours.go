@@ -12,12 +12,13 @@ import (
 	"github.com/vishvananda/netlink"
 
 	"github.com/ovnd/ovnd/addrpool"
+	"github.com/ovnd/ovnd/internal/diagnose"
 	"github.com/ovnd/ovnd/internal/host/subnets"
 )
 
 // neighbours checks for other overlay networks on this machine.
-func (h *host) neighbours(context.Context) []Finding {
-	var findings []Finding
+func (h *host) neighbours(context.Context) []diagnose.Finding {
+	var findings []diagnose.Finding
 	if links, err := netlink.LinkList(); err != nil {
 		findings = append(findings, warn("other overlays", "", "interfaces cannot be listed: %v", err))
 	} else {
@@ -55,7 +56,7 @@ var kinds = []struct{ prefix, by string }{
 // linkTypes identifies devices by type (rtnetlink(7)), whatever their names.
 var linkTypes = map[string]string{"vxlan": "VXLAN", "geneve": "Geneve", "wireguard": "WireGuard", "openvswitch": "Open vSwitch"}
 
-func overlays(links []netlink.Link) Finding {
+func overlays(links []netlink.Link) diagnose.Finding {
 	var found []string
 	for _, l := range links {
 		name, by := l.Attrs().Name, linkTypes[l.Type()]
@@ -101,7 +102,7 @@ func vxlanAt(port uint16) string {
 }
 
 // addressPool reports from which addresses a new swarm takes its subnets.
-func addressPool() Finding {
+func addressPool() diagnose.Finding {
 	used, err := addrpool.MachineRoutes()
 	if err != nil {
 		return warn("address pool", "", "unknown: %v", err)
@@ -110,7 +111,7 @@ func addressPool() Finding {
 }
 
 // judgePool evaluates the networks that this machine uses itself.
-func judgePool(used []netip.Prefix) Finding {
+func judgePool(used []netip.Prefix) diagnose.Finding {
 	pool, hides := subnets.ChoosePool(used)
 	switch {
 	case hides:

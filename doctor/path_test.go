@@ -14,6 +14,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/ovnd/ovnd/internal/diagnose"
 	"github.com/ovnd/ovnd/internal/testutil/tier"
 	"github.com/ovnd/ovnd/lab"
 )
@@ -205,14 +206,14 @@ func TestJudgePath(t *testing.T) {
 	for _, tc := range []struct {
 		m      pathMTU
 		v6     bool
-		level  Level
+		level  diagnose.Level
 		found  string
 		remedy string
 	}{
-		{pathMTU{least: 1500, most: 1500, by: "echo"}, false, OK, "MTU 1500 (by echo)", ""},
-		{pathMTU{least: largestProbe, most: largestProbe, open: true, by: "echo"}, false, OK, "MTU at least 9216", ""},
-		{pathMTU{least: 1420, most: 1459, by: "x"}, false, Warn, "MTU 1420 to 1459", "mtu=1370 NAME (1344 with --opt encrypted)"},
-		{pathMTU{least: 1280, most: 1280, by: "x"}, true, Warn, "MTU 1280", "mtu=1210 NAME (1184 with --opt encrypted)"},
+		{pathMTU{least: 1500, most: 1500, by: "echo"}, false, diagnose.OK, "MTU 1500 (by echo)", ""},
+		{pathMTU{least: largestProbe, most: largestProbe, open: true, by: "echo"}, false, diagnose.OK, "MTU at least 9216", ""},
+		{pathMTU{least: 1420, most: 1459, by: "x"}, false, diagnose.Warn, "MTU 1420 to 1459", "mtu=1370 NAME (1344 with --opt encrypted)"},
+		{pathMTU{least: 1280, most: 1280, by: "x"}, true, diagnose.Warn, "MTU 1280", "mtu=1210 NAME (1184 with --opt encrypted)"},
 	} {
 		wantFinding(t, judgePath("path", tc.m, tc.v6), tc.level, tc.found, tc.remedy)
 	}

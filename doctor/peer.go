@@ -12,6 +12,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/ovnd/ovnd/internal/diagnose"
 	"github.com/ovnd/ovnd/internal/host/netmon"
 )
 
@@ -19,15 +20,15 @@ import (
 const dialTimeout = 1200 * time.Millisecond
 
 // peer checks whether another node can be reached, and the path MTU to it.
-func (h *host) peer(ctx context.Context, p Peer) []Finding {
+func (h *host) peer(ctx context.Context, p Peer) []diagnose.Finding {
 	name := p.Addr.String()
 	if p.Name != "" {
 		name = p.Name + " " + name
 	}
 	if p.Device { // the running node's own findings say whether it answers
-		return []Finding{h.pathMTU(ctx, "path to "+name, p.Addr)}
+		return []diagnose.Finding{h.pathMTU(ctx, "path to "+name, p.Addr)}
 	}
-	findings := make([]Finding, 3)
+	findings := make([]diagnose.Finding, 3)
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
@@ -41,15 +42,15 @@ func (h *host) peer(ctx context.Context, p Peer) []Finding {
 	}
 	<-done
 	for i := range findings[:2] {
-		if p.Connected && findings[i].Level == Fail {
-			findings[i].Level = Warn
+		if p.Connected && findings[i].Level == diagnose.Fail {
+			findings[i].Level = diagnose.Warn
 		}
 	}
 	return findings[:n]
 }
 
 // reach connects to the peer's gossip port.
-func (h *host) reach(ctx context.Context, check string, p Peer) Finding {
+func (h *host) reach(ctx context.Context, check string, p Peer) diagnose.Finding {
 	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
 	defer cancel()
 	at := netip.AddrPortFrom(p.Addr, h.cfg.Gossip)
@@ -77,7 +78,7 @@ func timedOut(err error) bool {
 }
 
 // pathMTU checks the path MTU to a peer.
-func (h *host) pathMTU(ctx context.Context, check string, addr netip.Addr) Finding {
+func (h *host) pathMTU(ctx context.Context, check string, addr netip.Addr) diagnose.Finding {
 	from, err := netmon.AddrTowards(net.JoinHostPort(addr.String(), "9"))
 	if err != nil {
 		return fail(check, "see \"ip route get "+addr.String()+"\"", "no route: %v", err)
@@ -93,7 +94,7 @@ func (h *host) pathMTU(ctx context.Context, check string, addr netip.Addr) Findi
 	return judgePath(check, m, addr.Is6())
 }
 
-func judgePath(check string, m pathMTU, v6 bool) Finding {
+func judgePath(check string, m pathMTU, v6 bool) diagnose.Finding {
 	found := fmt.Sprintf("MTU %d", m.least)
 	switch {
 	case m.open:

@@ -17,16 +17,17 @@ import (
 	"github.com/prometheus/procfs"
 	"golang.org/x/sys/unix"
 
+	"github.com/ovnd/ovnd/internal/diagnose"
 	"github.com/ovnd/ovnd/internal/proc/proctree"
 )
 
 // ports checks the node's ports by listening on them, and finds the programs that use
 // them.
-func (h *host) ports(ctx context.Context) []Finding {
+func (h *host) ports(ctx context.Context) []diagnose.Finding {
 	if h.cfg.Roaming {
-		return []Finding{ok("ports", "none needed: the node is behind NAT or a firewall, and opens all connections itself")}
+		return []diagnose.Finding{ok("ports", "none needed: the node is behind NAT or a firewall, and opens all connections itself")}
 	}
-	findings := make([]Finding, 0, 4)
+	findings := make([]diagnose.Finding, 0, 4)
 	for _, p := range []struct {
 		number         uint16
 		protocol, what string
@@ -41,7 +42,7 @@ func (h *host) ports(ctx context.Context) []Finding {
 	return findings
 }
 
-func (h *host) port(ctx context.Context, at netip.AddrPort, protocol, what string) Finding {
+func (h *host) port(ctx context.Context, at netip.AddrPort, protocol, what string) diagnose.Finding {
 	check := fmt.Sprintf("port %d/%s", at.Port(), protocol)
 	err := listen(at, protocol)
 	switch {

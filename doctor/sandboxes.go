@@ -12,6 +12,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/ovnd/ovnd/internal/diagnose"
 	"github.com/ovnd/ovnd/internal/proc/allowance"
 	"github.com/ovnd/ovnd/sandbox"
 	"github.com/ovnd/ovnd/sandbox/container"
@@ -21,12 +22,12 @@ const tunPath = "/dev/net/tun"
 
 // sandboxes checks the parts of a sandbox: TUN device, namespaces, and /proc and ports
 // inside them.
-func (h *host) sandboxes(ctx context.Context) []Finding {
+func (h *host) sandboxes(ctx context.Context) []diagnose.Finding {
 	t, err := try(ctx, allNamespaces)
 	if h.cfg.Mode == Never {
-		return []Finding{ok("sandboxes", "not checked because of --tun never: programs are ordinary processes and use proxies"), h.containers(ctx, t, err)}
+		return []diagnose.Finding{ok("sandboxes", "not checked because of --tun never: programs are ordinary processes and use proxies"), h.containers(ctx, t, err)}
 	}
-	findings := []Finding{h.tunDevice(), h.ids()}
+	findings := []diagnose.Finding{h.tunDevice(), h.ids()}
 	if errors.Is(err, errLate) {
 		return append(findings, warn("sandboxes", tryAgain, "unknown: %v", err), h.containers(ctx, t, err))
 	}
@@ -36,7 +37,7 @@ func (h *host) sandboxes(ctx context.Context) []Finding {
 		findings = append(findings, h.ownNamespace())
 	}
 	switch {
-	case possible && findings[0].Level == OK:
+	case possible && findings[0].Level == diagnose.OK:
 		findings = append(findings, ok("sandboxes", "work: tasks and \"ovnd run\" have their own interfaces"))
 	default:
 		findings = append(findings, h.lack("sandboxes", "see above, or start the node without them: ovnd up --tun never",
@@ -48,7 +49,7 @@ func (h *host) sandboxes(ctx context.Context) []Finding {
 const tryAgain = "run \"ovnd doctor\" again"
 
 // containers runs a container, unless t and err, the result of [try], show a missing requirement. A TUN device is not one.
-func (h *host) containers(ctx context.Context, t trial, err error) Finding {
+func (h *host) containers(ctx context.Context, t trial, err error) diagnose.Finding {
 	const cannot = "container images cannot run: "
 	if err == nil && t.Mount != 0 {
 		err = t.Mount
@@ -76,14 +77,14 @@ func (h *host) containers(ctx context.Context, t trial, err error) Finding {
 
 // lack returns a finding about a missing part: a failure in mode Require, and a warning
 // otherwise.
-func (h *host) lack(check, remedy, format string, args ...any) Finding {
+func (h *host) lack(check, remedy, format string, args ...any) diagnose.Finding {
 	if h.cfg.Mode == Require {
 		return fail(check, remedy, format, args...)
 	}
 	return warn(check, remedy, format, args...)
 }
 
-func (h *host) tunDevice() Finding {
+func (h *host) tunDevice() diagnose.Finding {
 	path := filepath.Join(h.root, tunPath)
 	fd, err := unix.Open(path, unix.O_RDWR|unix.O_CLOEXEC, 0)
 	if err == nil {
@@ -121,7 +122,7 @@ func mode(path string) string {
 }
 
 // ids reports the user and group of a sandbox, and whether containers get subordinate IDs too.
-func (h *host) ids() Finding {
+func (h *host) ids() diagnose.Finding {
 	found := fmt.Sprintf("user %d, group %d", os.Geteuid(), os.Getegid())
 	if s := strings.Join(strings.Fields(h.read("proc/self/uid_map")), " "); s != "" && s != "0 0 4294967295" {
 		found += fmt.Sprintf(", in a user namespace that maps %q", s)
@@ -133,7 +134,7 @@ func (h *host) ids() Finding {
 }
 
 // namespaces checks the namespaces of a sandbox. t and err are the result of [try].
-func (h *host) namespaces(ctx context.Context, t trial, err error) (findings []Finding, possible bool) {
+func (h *host) namespaces(ctx context.Context, t trial, err error) (findings []diagnose.Finding, possible bool) {
 	pid := true
 	if refused(err) {
 		if less, lessErr := try(ctx, lessNamespaces); lessErr == nil {
@@ -142,12 +143,12 @@ func (h *host) namespaces(ctx context.Context, t trial, err error) (findings []F
 	}
 	if err != nil {
 		found, remedy := h.whyNoNamespaces(err)
-		return []Finding{h.lack("namespaces", remedy, "%s", found)}, false
+		return []diagnose.Finding{h.lack("namespaces", remedy, "%s", found)}, false
 	}
 	if t.Mount != 0 {
 		// AppArmor allows the namespaces and denies everything in them.
 		found, remedy := h.whyNoNamespaces(t.Mount)
-		return []Finding{h.lack("namespaces", remedy, "%s", found)}, false
+		return []diagnose.Finding{h.lack("namespaces", remedy, "%s", found)}, false
 	}
 	if pid {
 		findings = append(findings, ok("namespaces", "user, network, mount, PID and UTS namespaces work"))
@@ -164,8 +165,8 @@ func refused(err error) bool {
 }
 
 // inside evaluates /proc, low ports, NAT and the TUN device in a sandbox's namespaces.
-func (h *host) inside(t trial, pid bool) []Finding {
-	var findings []Finding
+func (h *host) inside(t trial, pid bool) []diagnose.Finding {
+	var findings []diagnose.Finding
 	switch {
 	case t.Proc == 0 && pid:
 		findings = append(findings, ok("proc", "/proc can be mounted inside"))
@@ -179,7 +180,7 @@ func (h *host) inside(t trial, pid bool) []Finding {
 }
 
 // dnsPort reports whether the resolver can leave port 53 to a task.
-func (h *host) dnsPort(t trial) Finding {
+func (h *host) dnsPort(t trial) diagnose.Finding {
 	const check = "port 53 inside"
 	if t.NAT == "" {
 		return ok(check, "a task can be a name server: NAT redirects 127.0.0.11:53 to ovnd's resolver")
@@ -197,7 +198,7 @@ func (h *host) unmask() string {
 }
 
 // offloads evaluates the abilities of a TUN device.
-func (h *host) offloads(check string, t tunTrial) Finding {
+func (h *host) offloads(check string, t tunTrial) diagnose.Finding {
 	switch {
 	case t.Open != 0:
 		return h.lack(check, "", "no device: %s does not open (%v)", tunPath, t.Open)
@@ -228,7 +229,7 @@ func (t tunTrial) calls() string {
 
 // ownNamespace tries a TUN device in this process's namespace. A sidecar uses such a
 // device if it shares the namespace with an application.
-func (h *host) ownNamespace() Finding {
+func (h *host) ownNamespace() diagnose.Finding {
 	t := tryTUN("ovnd-doctor0")
 	if t.Open == 0 && t.Create == 0 {
 		return ok("tun here", "this container may create devices: an application beside a sidecar needs no proxy; %s", t.calls())

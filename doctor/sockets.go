@@ -12,6 +12,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/ovnd/ovnd/internal/diagnose"
 	"github.com/ovnd/ovnd/internal/packet/drops"
 )
 
@@ -22,11 +23,11 @@ const leastReceiveBuffer = 1 << 20
 const leastSendBuffer = 208 << 10
 
 // sockets checks low ports, echo sockets, buffers and UDP offloads.
-func (h *host) sockets(context.Context) []Finding {
-	return []Finding{h.lowPorts(), h.pingRange(), h.buffers(), segmentation()}
+func (h *host) sockets(context.Context) []diagnose.Finding {
+	return []diagnose.Finding{h.lowPorts(), h.pingRange(), h.buffers(), segmentation()}
 }
 
-func (h *host) lowPorts() Finding {
+func (h *host) lowPorts() diagnose.Finding {
 	const name = "net.ipv4.ip_unprivileged_port_start"
 	s := h.read("proc/sys/net/ipv4/ip_unprivileged_port_start")
 	first, err := strconv.Atoi(s)
@@ -41,7 +42,7 @@ func (h *host) lowPorts() Finding {
 
 // pingRange checks for echo sockets. Tasks need them to ping outside addresses, and
 // they give the best measurement of path MTUs.
-func (h *host) pingRange() Finding {
+func (h *host) pingRange() diagnose.Finding {
 	fd, err := unix.Socket(unix.AF_INET, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, unix.IPPROTO_ICMP)
 	if err == nil {
 		_ = unix.Close(fd) // nothing was sent
@@ -52,7 +53,7 @@ func (h *host) pingRange() Finding {
 		"this user may not open echo sockets (net.ipv4.ping_group_range is %q): tasks cannot ping outside, and path MTUs are estimates", allowed)
 }
 
-func (h *host) buffers() Finding {
+func (h *host) buffers() diagnose.Finding {
 	receive, err1 := bufferSize(unix.SO_RCVBUF)
 	send, err2 := bufferSize(unix.SO_SNDBUF)
 	if err := errors.Join(err1, err2); err != nil {
@@ -90,7 +91,7 @@ func bufferSize(option int) (int, error) {
 
 // segmentation tries UDP_SEGMENT and UDP_GRO on loopback, with which one system call
 // carries many datagrams.
-func segmentation() Finding {
+func segmentation() diagnose.Finding {
 	gso, gro, err := trySegments()
 	switch {
 	case err != nil:

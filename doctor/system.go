@@ -14,16 +14,17 @@ import (
 	"golang.org/x/sys/cpu"
 	"golang.org/x/sys/unix"
 
+	"github.com/ovnd/ovnd/internal/diagnose"
 	"github.com/ovnd/ovnd/internal/proc/allowance"
 )
 
 const mega = 1 << 20
 
 // system checks kernel, container, CPUs, memory, open files and disk.
-func (h *host) system(context.Context) []Finding {
+func (h *host) system(context.Context) []diagnose.Finding {
 	var uts unix.Utsname
 	_ = unix.Uname(&uts) // fails only for a bad pointer
-	findings := []Finding{
+	findings := []diagnose.Finding{
 		kernel(unix.ByteSliceToString(uts.Release[:])),
 		h.confinement(),
 		h.processors(),
@@ -39,7 +40,7 @@ func (h *host) system(context.Context) []Finding {
 }
 
 // kernel evaluates a release as returned by uname(2).
-func kernel(release string) Finding {
+func kernel(release string) diagnose.Finding {
 	major, minor := version(release)
 	name := fmt.Sprintf("Linux %s on %s", release, runtime.GOARCH)
 	switch {
@@ -71,7 +72,7 @@ func older(major, minor, thanMajor, thanMinor int) bool {
 
 // confinement reports the container, user and seccomp filter, which explain other
 // findings.
-func (h *host) confinement() Finding {
+func (h *host) confinement() diagnose.Finding {
 	user := fmt.Sprintf("user %d", os.Geteuid())
 	if h.capable(unix.CAP_NET_ADMIN) {
 		user += " with CAP_NET_ADMIN"
@@ -94,7 +95,7 @@ func (h *host) capable(capability int) bool {
 
 // CPUs checks how many CPUs this process may use, by its affinity and the
 // quota of its control group.
-func (h *host) processors() Finding {
+func (h *host) processors() diagnose.Finding {
 	quota := allowance.ReadCPUQuota(h.read)
 	if quota >= float64(runtime.NumCPU()) {
 		return ok("processors", "%d", runtime.NumCPU())
@@ -112,7 +113,7 @@ const (
 	fairMemory  = 256 * mega
 )
 
-func (h *host) memory() Finding {
+func (h *host) memory() diagnose.Finding {
 	size, byGroup, err := allowance.ReadMemory(h.read)
 	if err != nil {
 		return warn("memory", "", "its size cannot be read: %v", err)
@@ -139,7 +140,7 @@ const (
 	amplyFiles = 65536
 )
 
-func (h *host) openFiles() Finding {
+func (h *host) openFiles() diagnose.Finding {
 	var limit unix.Rlimit
 	if err := unix.Getrlimit(unix.RLIMIT_NOFILE, &limit); err != nil {
 		return warn("open files", "", "their limit cannot be read: %v", err)
@@ -152,7 +153,7 @@ func (h *host) openFiles() Finding {
 }
 
 // ciphers reports which instructions encrypted networks can use.
-func ciphers() Finding {
+func ciphers() diagnose.Finding {
 	aes, vectors := cpu.X86.HasAES && cpu.X86.HasPCLMULQDQ, cpu.X86.HasAVX2
 	if runtime.GOARCH == "arm64" {
 		aes, vectors = cpu.ARM64.HasAES && cpu.ARM64.HasPMULL, cpu.ARM64.HasASIMD
@@ -174,7 +175,7 @@ const (
 	fairSpace = 16 * mega
 )
 
-func (h *host) stateDir() Finding {
+func (h *host) stateDir() diagnose.Finding {
 	dir := h.cfg.StateDir
 	for !h.exists(dir) && dir != filepath.Dir(dir) {
 		dir = filepath.Dir(dir)
@@ -192,7 +193,7 @@ func (h *host) stateDir() Finding {
 }
 
 // judgeSpace evaluates the free space of the state directory, in bytes.
-func (h *host) judgeSpace(dir string, free uint64) Finding {
+func (h *host) judgeSpace(dir string, free uint64) diagnose.Finding {
 	manager := h.exists(filepath.Join(h.cfg.StateDir, "swarm", "raft"))
 	switch {
 	case free < raftSpace && !manager && h.cfg.NodePID == 0:

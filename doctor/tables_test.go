@@ -13,24 +13,25 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/ovnd/ovnd/internal/diagnose"
 	"github.com/ovnd/ovnd/internal/proc/allowance"
 )
 
 func TestKernel(t *testing.T) {
 	for _, tc := range []struct {
 		release string
-		level   Level
+		level   diagnose.Level
 		found   string
 		remedy  string
 	}{
-		{"6.18.44-generic", OK, "Linux 6.18.44-generic", ""},
-		{"6.2", OK, "Linux 6.2", ""},
-		{"6.1.0-31-amd64", Warn, "(6.2)", "6.2"},
-		{"5.10.0", Warn, "copies its image", "6.2"},
-		{"5.4.0", Warn, "older than", "6.2"},
-		{"4.15.0", Fail, "UDP_SEGMENT", "5.10"},
-		{"", Warn, "cannot read the version", ""},
-		{"next", Warn, "cannot read the version", ""},
+		{"6.18.44-generic", diagnose.OK, "Linux 6.18.44-generic", ""},
+		{"6.2", diagnose.OK, "Linux 6.2", ""},
+		{"6.1.0-31-amd64", diagnose.Warn, "(6.2)", "6.2"},
+		{"5.10.0", diagnose.Warn, "copies its image", "6.2"},
+		{"5.4.0", diagnose.Warn, "older than", "6.2"},
+		{"4.15.0", diagnose.Fail, "UDP_SEGMENT", "5.10"},
+		{"", diagnose.Warn, "cannot read the version", ""},
+		{"next", diagnose.Warn, "cannot read the version", ""},
 	} {
 		wantFinding(t, kernel(tc.release), tc.level, tc.found, tc.remedy)
 	}
@@ -60,7 +61,7 @@ func TestWhyNoNamespaces(t *testing.T) {
 		h := tree(t, Config{}, tc.files)
 		h.container = h.findContainer()
 		found, remedy := h.whyNoNamespaces(tc.err)
-		wantFinding(t, warn(tc.name, remedy, "%s", found), Warn, "", tc.remedy)
+		wantFinding(t, warn(tc.name, remedy, "%s", found), diagnose.Warn, "", tc.remedy)
 	}
 }
 
@@ -91,46 +92,46 @@ func TestRemediesOfContainers(t *testing.T) {
 		"Kubernetes": `sysctls: [{name: net.ipv4.ip_unprivileged_port_start, value: "80"}]`,
 	} {
 		h.container = container
-		wantFinding(t, h.lowPorts(), Warn, "from 1024 on", remedy)
+		wantFinding(t, h.lowPorts(), diagnose.Warn, "from 1024 on", remedy)
 	}
 }
 
 func TestMissingDevice(t *testing.T) {
 	h := tree(t, Config{Mode: Require}, nil)
-	wantFinding(t, h.tunDevice(), Fail, "no such file", "modprobe tun")
+	wantFinding(t, h.tunDevice(), diagnose.Fail, "no such file", "modprobe tun")
 	h.container = "Docker"
-	wantFinding(t, h.tunDevice(), Fail, "not in this container", "--device /dev/net/tun")
+	wantFinding(t, h.tunDevice(), diagnose.Fail, "not in this container", "--device /dev/net/tun")
 	h.container = ovndContainer
-	wantFinding(t, h.tunDevice(), Fail, "not in this container", "")
+	wantFinding(t, h.tunDevice(), diagnose.Fail, "not in this container", "")
 	h.cfg.Mode = Auto
 	h.container = "Kubernetes"
-	wantFinding(t, h.tunDevice(), Warn, "not in this container", "hostPath")
+	wantFinding(t, h.tunDevice(), diagnose.Warn, "not in this container", "hostPath")
 }
 
 func TestDeviceWithout(t *testing.T) {
 	h := tree(t, Config{}, nil)
 	for _, tc := range []struct {
 		trial tunTrial
-		level Level
+		level diagnose.Level
 		found string
 	}{
-		{tunTrial{Open: unix.EACCES}, Warn, "does not open"},
-		{tunTrial{Create: unix.EPERM}, Warn, "no device can be created"},
-		{tunTrial{}, Warn, "virtio_net_hdr"},
-		{tunTrial{VnetHeader: true}, Warn, "no segmentation offload"},
-		{tunTrial{VnetHeader: true, TSO: true}, Warn, "but not for UDP"},
-		{tunTrial{VnetHeader: true, TSO: true, USO: true}, OK, "(io_uring)"},
-		{tunTrial{VnetHeader: true, TSO: true, USO: true, Refuses: true}, Warn, "one by one"},
-		{tunTrial{VnetHeader: true, TSO: true, USO: true, Ring: unix.EPERM}, OK, "(io_uring: operation not permitted)"},
-		{tunTrial{VnetHeader: true, TSO: true, USO: true, Ring: unix.EOPNOTSUPP}, OK, "Linux 6.4"},
+		{tunTrial{Open: unix.EACCES}, diagnose.Warn, "does not open"},
+		{tunTrial{Create: unix.EPERM}, diagnose.Warn, "no device can be created"},
+		{tunTrial{}, diagnose.Warn, "virtio_net_hdr"},
+		{tunTrial{VnetHeader: true}, diagnose.Warn, "no segmentation offload"},
+		{tunTrial{VnetHeader: true, TSO: true}, diagnose.Warn, "but not for UDP"},
+		{tunTrial{VnetHeader: true, TSO: true, USO: true}, diagnose.OK, "(io_uring)"},
+		{tunTrial{VnetHeader: true, TSO: true, USO: true, Refuses: true}, diagnose.Warn, "one by one"},
+		{tunTrial{VnetHeader: true, TSO: true, USO: true, Ring: unix.EPERM}, diagnose.OK, "(io_uring: operation not permitted)"},
+		{tunTrial{VnetHeader: true, TSO: true, USO: true, Ring: unix.EOPNOTSUPP}, diagnose.OK, "Linux 6.4"},
 	} {
 		if f := h.offloads("tun inside", tc.trial); f.Level != tc.level || !strings.Contains(f.Found, tc.found) {
 			t.Errorf("%+v: %+v", tc.trial, f)
 		}
 	}
 	got := h.inside(trial{Proc: unix.EPERM, Sys: unix.EROFS, TUN: tunTrial{VnetHeader: true, TSO: true, USO: true}}, true)
-	wantFinding(t, got[0], Warn, "process ids", "systempaths=unconfined")
-	wantFinding(t, got[1], Warn, "below 1024", "systempaths=unconfined")
+	wantFinding(t, got[0], diagnose.Warn, "process ids", "systempaths=unconfined")
+	wantFinding(t, got[1], diagnose.Warn, "below 1024", "systempaths=unconfined")
 }
 
 func TestQuota(t *testing.T) {
@@ -156,8 +157,8 @@ func TestQuota(t *testing.T) {
 		}
 	}
 	h := tree(t, Config{}, map[string]string{"proc/self/cgroup": "0::/\n", "sys/fs/cgroup/cpu.max": "10000 100000", "sys/fs/cgroup/memory.max": "33554432"})
-	wantFinding(t, h.processors(), Warn, "allows 0.1", "docker run --cpus")
-	wantFinding(t, h.memory(), Fail, "32 MiB", "--memory")
+	wantFinding(t, h.processors(), diagnose.Warn, "allows 0.1", "docker run --cpus")
+	wantFinding(t, h.memory(), diagnose.Fail, "32 MiB", "--memory")
 }
 
 func TestSpace(t *testing.T) {
@@ -166,13 +167,13 @@ func TestSpace(t *testing.T) {
 		free    uint64
 		pid     int
 		manager bool
-		level   Level
+		level   diagnose.Level
 		found   string
 	}{
-		{"a node starts well", 30 * mega, 0, false, OK, "30 MiB free"},
-		{"no room for a new manager", 23 * mega, 0, false, Fail, "a new manager needs 24"},
-		{"a manager that has its log", 23 * mega, 0, true, OK, "23 MiB free"},
-		{"a full disk under a node", 0, 4242, true, Warn, "0 MiB free"},
+		{"a node starts well", 30 * mega, 0, false, diagnose.OK, "30 MiB free"},
+		{"no room for a new manager", 23 * mega, 0, false, diagnose.Fail, "a new manager needs 24"},
+		{"a manager that has its log", 23 * mega, 0, true, diagnose.OK, "23 MiB free"},
+		{"a full disk under a node", 0, 4242, true, diagnose.Warn, "0 MiB free"},
 	} {
 		files := map[string]string{}
 		if tc.manager {
@@ -208,15 +209,15 @@ func TestFreePort(t *testing.T) {
 func TestAddressPool(t *testing.T) {
 	for _, tc := range []struct {
 		name, used string
-		level      Level
+		level      diagnose.Level
 		found      string
 		remedy     string
 	}{
-		{"none", "", OK, "subnets from 10.0.0.0/8", ""},
-		{"an office that the swarm never reaches", "10.77.0.0/16", OK, "subnets from 10.0.0.0/8", ""},
-		{"a cloud's", "10.0.1.0/24", OK, "subnets from 10.128.0.0/9, because this machine has routes in 10.0.0.0/8", ""},
-		{"a VPN", "10.0.0.0/8 172.16.0.0/12 192.168.0.0/16", OK, "subnets from 100.80.0.0/12", ""},
-		{"all", "10.0.0.0/8 172.16.0.0/12 192.168.0.0/16 100.64.0.0/10", Warn, "in all ranges", "--default-addr-pool RANGE"},
+		{"none", "", diagnose.OK, "subnets from 10.0.0.0/8", ""},
+		{"an office that the swarm never reaches", "10.77.0.0/16", diagnose.OK, "subnets from 10.0.0.0/8", ""},
+		{"a cloud's", "10.0.1.0/24", diagnose.OK, "subnets from 10.128.0.0/9, because this machine has routes in 10.0.0.0/8", ""},
+		{"a VPN", "10.0.0.0/8 172.16.0.0/12 192.168.0.0/16", diagnose.OK, "subnets from 100.80.0.0/12", ""},
+		{"all", "10.0.0.0/8 172.16.0.0/12 192.168.0.0/16 100.64.0.0/10", diagnose.Warn, "in all ranges", "--default-addr-pool RANGE"},
 	} {
 		var used []netip.Prefix
 		for s := range strings.FieldsSeq(tc.used) {
@@ -229,15 +230,15 @@ func TestAddressPool(t *testing.T) {
 func TestClock(t *testing.T) {
 	now := time.Date(2026, 11, 1, 12, 0, 0, 0, time.UTC)
 	h := tree(t, Config{Built: now.Add(-time.Hour)}, nil)
-	wantFinding(t, h.judgeClock(now, true, nil), OK, "2026-11-01T12:00:00Z, synchronised", "")
-	wantFinding(t, h.judgeClock(now, false, nil), Warn, "not synchronised", h.synchronise())
-	wantFinding(t, h.judgeClock(now, false, unix.EPERM), OK, "the kernel does not say", "")
-	wantFinding(t, h.judgeClock(now.Add(-2*time.Hour), true, nil), Fail, "before this program was built", h.synchronise())
+	wantFinding(t, h.judgeClock(now, true, nil), diagnose.OK, "2026-11-01T12:00:00Z, synchronised", "")
+	wantFinding(t, h.judgeClock(now, false, nil), diagnose.Warn, "not synchronised", h.synchronise())
+	wantFinding(t, h.judgeClock(now, false, unix.EPERM), diagnose.OK, "the kernel does not say", "")
+	wantFinding(t, h.judgeClock(now.Add(-2*time.Hour), true, nil), diagnose.Fail, "before this program was built", h.synchronise())
 
 	cert := &x509.Certificate{NotBefore: now.Add(-time.Hour), NotAfter: now.Add(90 * 24 * time.Hour)}
-	wantFinding(t, judgeCertificate("clock", "set it", cert, now), OK, "90 more days", "")
-	wantFinding(t, judgeCertificate("clock", "set it", cert, now.Add(-3*time.Hour)), Fail, "at least 2h0m0s ahead", "set it")
-	wantFinding(t, judgeCertificate("clock", "set it", cert, now.Add(100*24*time.Hour)), Fail, "expired 240h0m0s ago", "set it")
+	wantFinding(t, judgeCertificate("clock", "set it", cert, now), diagnose.OK, "90 more days", "")
+	wantFinding(t, judgeCertificate("clock", "set it", cert, now.Add(-3*time.Hour)), diagnose.Fail, "at least 2h0m0s ahead", "set it")
+	wantFinding(t, judgeCertificate("clock", "set it", cert, now.Add(100*24*time.Hour)), diagnose.Fail, "expired 240h0m0s ago", "set it")
 }
 
 func TestAppArmorRemedy(t *testing.T) {

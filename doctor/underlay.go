@@ -9,24 +9,25 @@ import (
 	"net/netip"
 
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/diagnose"
 )
 
 // wantedMTU is the underlay MTU in bytes that the default MTU of networks needs.
 var wantedMTU = encap.DefaultMTU + encap.Overhead(false)
 
 // underlay checks the interface that carries the overlay.
-func (h *host) underlay(context.Context) []Finding {
+func (h *host) underlay(context.Context) []diagnose.Finding {
 	name, mtu := interfaceOf(h.cfg.Addr)
 	switch {
 	case name == "":
-		return []Finding{fail("underlay", "name an address of this machine: --advertise-addr ADDR", "%s is not an address of this machine", h.cfg.Addr)}
+		return []diagnose.Finding{fail("underlay", "name an address of this machine: --advertise-addr ADDR", "%s is not an address of this machine", h.cfg.Addr)}
 	case h.cfg.Addr.IsLoopback():
-		return []Finding{warn("underlay", "connect the machine, or name another address: --advertise-addr ADDR",
+		return []diagnose.Finding{warn("underlay", "connect the machine, or name another address: --advertise-addr ADDR",
 			"%s on %s: only nodes of this machine can join", h.cfg.Addr, name)}
 	case mtu < wantedMTU:
-		return []Finding{warn("underlay", smallerMTU(mtu, h.cfg.Addr.Is6()), "%s on %s, MTU %d: too small for the default MTU of networks", h.cfg.Addr, name, mtu)}
+		return []diagnose.Finding{warn("underlay", smallerMTU(mtu, h.cfg.Addr.Is6()), "%s on %s, MTU %d: too small for the default MTU of networks", h.cfg.Addr, name, mtu)}
 	}
-	return []Finding{ok("underlay", "%s on %s, MTU %d: networks have MTU %d, encrypted ones %d by default, and %d at most", h.cfg.Addr, name, mtu,
+	return []diagnose.Finding{ok("underlay", "%s on %s, MTU %d: networks have MTU %d, encrypted ones %d by default, and %d at most", h.cfg.Addr, name, mtu,
 		defaultInner(h.cfg.Addr.Is6()), defaultInner(h.cfg.Addr.Is6())-encryptedLess, encap.InnerMTU(mtu, h.cfg.Addr.Is6()))}
 }
 

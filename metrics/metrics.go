@@ -9,7 +9,6 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
 	"github.com/ovnd/ovnd/api/types"
-	"github.com/ovnd/ovnd/internal/proxy/serving"
 )
 
 // maxObjects limits the networks, services, tasks, peers and guests, each, that have metrics.
@@ -35,10 +34,6 @@ func NewHandler(read func() types.Counters, build Build) http.Handler {
 	// moment. The other metrics must not fail because of that.
 	return promhttp.HandlerFor(r, promhttp.HandlerOpts{ErrorHandling: promhttp.ContinueOnError})
 }
-
-// CheckHost passes on requests whose Host header is an address or localhost. This
-// blocks web pages that resolve their own domain name to 127.0.0.1 (DNS rebinding).
-func CheckHost(next http.Handler) http.Handler { return serving.CheckHost(next) }
 
 // A collector turns counters into metrics.
 type collector struct{ read func() types.Counters }

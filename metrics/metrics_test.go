@@ -15,6 +15,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/testutil/promlint"
 
 	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/internal/proxy/serving"
 	"github.com/ovnd/ovnd/lab"
 )
 
@@ -114,7 +115,7 @@ func TestPackaging(t *testing.T) {
 }
 
 func TestCheckHost(t *testing.T) {
-	h := CheckHost(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
+	h := serving.CheckHost(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
 	for host, want := range map[string]int{"localhost:9323": 200, "127.0.0.1:9323": 200, "[::1]:9323": 200, "example.com:9323": 403} {
 		if got := scrape(t, h, host).Code; got != want {
 			t.Errorf("host %s: status %d, want %d", host, got, want)

@@ -20,6 +20,7 @@ import (
 	"github.com/ovnd/ovnd/internal/flow/firewall"
 	"github.com/ovnd/ovnd/internal/flow/flowfile"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/packet/drops"
 	"github.com/ovnd/ovnd/internal/stacklink"
 	"github.com/ovnd/ovnd/internal/udp/udpflow"
 	"github.com/ovnd/ovnd/internal/wait/wakeup"
@@ -35,8 +36,8 @@ type BalancerConfig struct {
 	Send func(frames [][]byte)
 	// Poll is as in [EgressConfig].
 	Poll  func(fd int, read func() (bytes int, more bool)) (stop func(), err error)
-	Log   *slog.Logger // nil: the default one
-	Drops *Drops       // counts dropped packets; may be nil
+	Log   *slog.Logger    // nil: the default one
+	Drops *drops.Counters // counts dropped packets; may be nil
 	// Local connects to backends on this node without packets. It may be nil.
 	Local LocalSockets
 	// FlowFile keeps UDP flows for the next process. It may be nil, and is for the node: its type is internal.
@@ -100,7 +101,7 @@ func (c *BalancerConfig) setDefaults() {
 type Balancer struct {
 	cfg      BalancerConfig
 	log      *slog.Logger
-	link     *Link
+	link     *stacklink.Link
 	stack    *stack.Stack
 	dialer   stackDialer // to backends
 	local    localDialer // to backends on this node
@@ -152,7 +153,7 @@ type BalancerStats struct {
 	DirectConnections, DirectFlows uint64
 	DirectActive                   int // open connections and flows of the data plane
 
-	Link     LinkStats
+	Link     stacklink.LinkStats
 	Services []ServiceStats // sorted by name
 }
 

@@ -269,7 +269,7 @@ func TestVIPDrains(t *testing.T) {
 func TestVIPCapsHandshakes(t *testing.T) {
 	t.Parallel() // mostly waiting
 	l := newLAN(t, func(c *BalancerConfig) {
-		c.MaxHandshakes, c.DialTimeout, c.Drops = 6, 50*time.Millisecond, new(Drops)
+		c.MaxHandshakes, c.DialTimeout, c.Drops = 6, 50*time.Millisecond, new(drops.Counters)
 	})
 	h := l.addBackend("10.10.0.11")
 	flooder, other := l.addHost("10.10.0.20"), l.addHost("10.10.0.21")

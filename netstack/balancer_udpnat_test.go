@@ -213,7 +213,7 @@ func TestUDPFlowsExpire(t *testing.T) {
 // streams.
 func TestUDPFlowsAreLimited(t *testing.T) {
 	t.Parallel()
-	drops := &Drops{}
+	drops := &drops.Counters{}
 	l := newLAN(t, func(c *BalancerConfig) { c.MaxFlows, c.Drops = 6, drops })
 	h := l.addBackend("10.10.0.11")
 	serveUDP(t, h, 53, func(b []byte) []byte { return slices.Clone(b) })
@@ -358,7 +358,7 @@ func TestRewriteInPlace(t *testing.T) {
 }
 
 func TestUDPWithoutFreePort(t *testing.T) {
-	counted := new(Drops)
+	counted := new(drops.Counters)
 	l := newLAN(t, func(c *BalancerConfig) { c.Drops = counted })
 	h := l.addBackend("10.10.0.11")
 	l.publish()

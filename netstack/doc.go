@@ -25,7 +25,7 @@
 // sandbox's loopback interface, and TCP_INFO counts them as if the switch had carried them. UDP,
 // IPv6, sandboxes of older versions or other engines, and kernels without policy routing use packets.
 //
-// A [Link] carries super-packets of up to 64 KiB with their offload metadata both ways, as
+// A [stacklink.Link] carries super-packets of up to 64 KiB with their offload metadata both ways, as
 // a TUN device does. Between two ports of a node TCP data is neither segmented nor
 // summed up.
 //

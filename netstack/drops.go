@@ -4,13 +4,8 @@ import (
 	"github.com/ovnd/ovnd/internal/packet/drops"
 )
 
-// Drops counts the packets that the stacks and relays of this package drop. Several of
-// them may share one Drops. The zero value is ready to use, and a nil *Drops counts
-// nothing. All methods are safe for concurrent use.
-type Drops = drops.Counters
-
 // watchStack adds the packets that gVisor and its link drop to d, until stop is called.
-func watchStack(d *Drops, l *eventLoop) (stop func()) {
+func watchStack(d *drops.Counters, l *eventLoop) (stop func()) {
 	stats, link := l.stack.Stats(), l.out.link
 	stops := []func(){
 		d.Watch(drops.StackBufferFull, l.udp.Overflows),

@@ -13,7 +13,7 @@ import (
 
 // The balancer and its stack count each datagram that they do not pass on.
 func TestBalancerCountsDrops(t *testing.T) {
-	dropped := new(Drops)
+	dropped := new(drops.Counters)
 	l := newLAN(t, func(c *BalancerConfig) { c.Drops = dropped })
 	backend := l.addBackend("10.10.0.11")
 	l.drain(backend)

@@ -21,6 +21,7 @@ import (
 	"gvisor.dev/gvisor/pkg/waiter"
 
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/packet/drops"
 	"github.com/ovnd/ovnd/internal/packet/ip6"
 	"github.com/ovnd/ovnd/internal/policy/allowlist"
 	"github.com/ovnd/ovnd/internal/proc/budget"
@@ -35,7 +36,7 @@ import (
 type EgressConfig struct {
 	Gateway netip.Prefix          // the hub's address and the sandboxes' subnet: 172.18.0.1/16
 	MTU     int                   // of the network, in bytes: 1500
-	Send    func(frames [][]byte) // as in [NewLink]
+	Send    func(frames [][]byte) // as in [stacklink.NewLink]
 	// Poll is the method Poll of the switch to which Send leads. Its workers then handle the events of the stack's sockets
 	// too. With nil a goroutine does so, which costs each request a wake-up.
 	Poll func(fd int, read func() (bytes int, more bool)) (stop func(), err error)
@@ -58,8 +59,8 @@ type EgressConfig struct {
 	VXLANPort uint16
 	// IsVTEP reports whether another UDP port receives VXLAN from this node. It may be nil, and is called like Refuse.
 	IsVTEP func(netip.AddrPort) bool
-	Log    *slog.Logger // nil discards
-	Drops  *Drops       // counts dropped packets; may be nil
+	Log    *slog.Logger    // nil discards
+	Drops  *drops.Counters // counts dropped packets; may be nil
 	// Local connects to sandboxes without packets. It may be nil.
 	Local LocalSockets
 	// Guards limit sandboxes to their allowed hosts. It may be nil, and is for the node: its type is internal.
@@ -118,7 +119,7 @@ type Egress struct {
 	cfg     EgressConfig
 	log     *slog.Logger
 	gateway netip.Addr
-	link    *Link
+	link    *stacklink.Link
 	stack   *stack.Stack
 	loop    *eventLoop
 	inward  stackDialer // to sandboxes
@@ -171,7 +172,7 @@ type EgressStats struct {
 	PingsDenied   uint64 `json:"pings_denied"`   // echo requests that this user may not send
 	DatagramsLost uint64 `json:"datagrams_lost"` // the host's socket buffer was full, or the datagram malformed
 
-	Link LinkStats `json:"link"`
+	Link stacklink.LinkStats `json:"link"`
 }
 
 // NewEgress returns an egress that serves sandboxes immediately. Its goroutines end

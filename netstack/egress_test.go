@@ -330,7 +330,7 @@ func TestEgressReset(t *testing.T) {
 
 // TestEgressConnCap: a connection beyond the limit waits until another one ends.
 func TestEgressConnCap(t *testing.T) {
-	o := newOutlet(t, EgressConfig{HostLoopback: true, MaxConnections: 3, Drops: new(Drops)})
+	o := newOutlet(t, EgressConfig{HostLoopback: true, MaxConnections: 3, Drops: new(drops.Counters)})
 	at := serve(t, func(c *net.TCPConn) {
 		_, _ = io.Copy(io.Discard, c)
 		c.Close()
@@ -422,7 +422,7 @@ func TestEgressEnds(t *testing.T) {
 	})
 	uat := echoUDP(t)
 	defer goleak.VerifyNone(t, goleak.IgnoreCurrent())
-	var sandbox *Link
+	var sandbox *stacklink.Link
 	e, err := NewEgress(EgressConfig{
 		Gateway: gateway, MTU: 1500, HostLoopback: true,
 		Send: func(frames [][]byte) { carryTo(sandbox.Deliver, frames) },
@@ -430,7 +430,7 @@ func TestEgressEnds(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	sandbox = NewLink(1500, func(frames [][]byte) { carryTo(e.Deliver, frames) })
+	sandbox = stacklink.NewLink(1500, func(frames [][]byte) { carryTo(e.Deliver, frames) })
 	s, err := newStack(sandbox, nil)
 	if err != nil {
 		t.Fatal(err)

@@ -32,7 +32,7 @@ var (
 func newRawEgress(t *testing.T, cfg EgressConfig) *rawEgress {
 	needsNoWayOut(t)
 	e := &rawEgress{t: t, answers: make(chan []byte, 64)}
-	cfg.Gateway, cfg.MTU, cfg.Drops, cfg.Send = gateway, 1500, new(Drops), func(frames [][]byte) {
+	cfg.Gateway, cfg.MTU, cfg.Drops, cfg.Send = gateway, 1500, new(drops.Counters), func(frames [][]byte) {
 		for _, f := range frames {
 			e.answers <- bytes.Clone(f[pkt.MetaLen:])
 		}

@@ -16,6 +16,7 @@ import (
 	"github.com/ovnd/ovnd/internal/flow/firewall"
 	"github.com/ovnd/ovnd/internal/flow/flowlog"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/packet/drops"
 	"github.com/ovnd/ovnd/internal/proxy/clientaddr"
 	"github.com/ovnd/ovnd/internal/stacklink"
 )
@@ -36,8 +37,8 @@ type HostConfig struct {
 	Refused func(port uint16)
 	// Clients binds the sockets that lead to Target. It may be nil.
 	Clients *clientaddr.Source
-	Log     *slog.Logger // nil discards
-	Drops   *Drops       // counts dropped packets; may be nil
+	Log     *slog.Logger    // nil discards
+	Drops   *drops.Counters // counts dropped packets; may be nil
 	// Local connects to sandboxes of this node without packets. It may be nil.
 	Local LocalSockets
 	// DialedLocal is called with the result of each such connection, which no meter of the switch sees. It

@@ -14,6 +14,7 @@ import (
 	"github.com/ovnd/ovnd/internal/flow/firewall"
 	"github.com/ovnd/ovnd/internal/flow/flowlog"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/packet/drops"
 	"github.com/ovnd/ovnd/internal/wait/wakeup"
 )
 
@@ -28,10 +29,10 @@ type IngressConfig struct {
 	// AllAddrs opens ports at every address of the machine. If another program uses the
 	// port at one of them, Addrs apply.
 	AllAddrs bool
-	Balancer *Balancer    // of the ingress network
-	Node     string       // host name, for errors
-	Log      *slog.Logger // nil: the default one
-	Drops    *Drops       // counts dropped packets; may be nil
+	Balancer *Balancer       // of the ingress network
+	Node     string          // host name, for errors
+	Log      *slog.Logger    // nil: the default one
+	Drops    *drops.Counters // counts dropped packets; may be nil
 	// ReleaseUDPPort is called for a UDP port that is in use. It makes the node's own
 	// sockets release the port, and reports whether one had used it. It may be nil.
 	ReleaseUDPPort func(port uint16) bool

@@ -45,7 +45,7 @@ type hostPortConfig struct {
 	// wake is called when a fallback port was closed, see [HostPorts]. It must not block.
 	wake  func()
 	log   *slog.Logger
-	drops *Drops // may be nil
+	drops *drops.Counters // may be nil
 	// releaseUDP makes the node's own sockets release a port. It reports whether one of
 	// them had used it. It may be nil.
 	releaseUDP func(port uint16) bool

@@ -13,6 +13,7 @@ import (
 	"github.com/ovnd/ovnd/internal/flow/firewall"
 	"github.com/ovnd/ovnd/internal/flow/flowlog"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/packet/drops"
 	"github.com/ovnd/ovnd/internal/proxy/clientaddr"
 	"github.com/ovnd/ovnd/internal/wait/wakeup"
 )
@@ -43,8 +44,8 @@ type PortForwardConfig struct {
 	// DialFrom replaces Dial if it is set. With [Egress.DialFrom] the task sees the
 	// client's address.
 	DialFrom func(ctx context.Context, network string, client netip.AddrPort) (net.Conn, error)
-	Log      *slog.Logger // nil: the default one
-	Drops    *Drops       // counts dropped packets; may be nil
+	Log      *slog.Logger    // nil: the default one
+	Drops    *drops.Counters // counts dropped packets; may be nil
 	// ReleaseUDPPort is as in [IngressConfig].
 	ReleaseUDPPort func(port uint16) bool
 	// HostPorts is as in [IngressConfig].

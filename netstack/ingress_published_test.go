@@ -13,14 +13,15 @@ import (
 	"gvisor.dev/gvisor/pkg/tcpip/adapters/gonet"
 
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/packet/drops"
 	"github.com/ovnd/ovnd/internal/packet/ip6"
 	"github.com/ovnd/ovnd/internal/testutil/tier"
 )
 
 // forwardTo publishes a port of the machine that leads to a server at to.
-func forwardTo(t *testing.T, p directory.Protocol, to net.Addr, change func(*PortForwardConfig)) (uint16, *Drops) {
+func forwardTo(t *testing.T, p directory.Protocol, to net.Addr, change func(*PortForwardConfig)) (uint16, *drops.Counters) {
 	t.Helper()
-	drops := &Drops{}
+	drops := &drops.Counters{}
 	cfg := PortForwardConfig{
 		Addrs: []netip.Addr{loopback}, Port: directory.Port{Protocol: p, Published: freePort(t)},
 		Dial: func(ctx context.Context, network string) (net.Conn, error) {

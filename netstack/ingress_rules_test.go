@@ -59,7 +59,7 @@ func TestRulesAtPublishedPort(t *testing.T) {
 	h := l.addBackend("10.10.0.11")
 	serveTCP(t, h, 80, func(c net.Conn) { io.Copy(c, c) })
 	serveUDP(t, h, 53, named(h))
-	rules, counted := &oneClient{client: loopback, changed: make(chan struct{})}, new(Drops)
+	rules, counted := &oneClient{client: loopback, changed: make(chan struct{})}, new(drops.Counters)
 	i := NewIngress(IngressConfig{Addrs: []netip.Addr{loopback}, Balancer: l.b, Log: slog.New(slog.DiscardHandler), Rules: rules, Drops: counted})
 	run(t, i.Run)
 	port := freePort(t)

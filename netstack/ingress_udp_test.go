@@ -318,7 +318,7 @@ func TestPublishPortOfOutboundFlow(t *testing.T) {
 
 func TestPublishedUDPNamesItsDrops(t *testing.T) {
 	cfg := echoForward(t, directory.Port{Protocol: directory.UDP}, nil)
-	cfg.Drops = new(Drops)
+	cfg.Drops = new(drops.Counters)
 	f := must(NewPortForward(cfg))
 	r, one, client := f.open.relays[0], datagram.One([]byte("x")), datagram.Route{Peer: netip.AddrPortFrom(loopback, freePort(t))}
 	must(r.open(client)).AnswerLost(one, syscall.EAGAIN)

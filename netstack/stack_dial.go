@@ -19,7 +19,7 @@ import (
 // A stackDialer opens connections in a stack.
 type stackDialer struct {
 	stack     *stack.Stack
-	link      *Link
+	link      *stacklink.Link
 	timeout   time.Duration   // for a TCP handshake
 	keepAlive time.Duration   // silence after which a peer is probed
 	done      <-chan struct{} // closed when the stack ends

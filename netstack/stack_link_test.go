@@ -27,19 +27,20 @@ import (
 
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/stacklink"
 )
 
 // A host is a plain gVisor stack with a link.
 type host struct {
 	*stack.Stack
-	link *Link
+	link *stacklink.Link
 	addr netip.Addr
 }
 
 // newHost returns a host with one address and a default route.
 func newHost(t testing.TB, addr string, mtu int, send func([][]byte)) *host {
 	t.Helper()
-	h := &host{link: NewLink(mtu, send), addr: netip.MustParseAddr(addr)}
+	h := &host{link: stacklink.NewLink(mtu, send), addr: netip.MustParseAddr(addr)}
 	h.Stack = stack.New(stack.Options{
 		NetworkProtocols:   []stack.NetworkProtocolFactory{ipv4.NewProtocol, ipv6.NewProtocol},
 		TransportProtocols: []stack.TransportProtocolFactory{tcp.NewProtocol, udp.NewProtocol, icmp.NewProtocol4, icmp.NewProtocol6},
@@ -343,7 +344,7 @@ func FuzzDeliver(f *testing.F) {
 		TransportProtocols: []stack.TransportProtocolFactory{tcp.NewProtocol, udp.NewProtocol, icmp.NewProtocol4, icmp.NewProtocol6},
 	})
 	defer s.Destroy()
-	l := NewLink(1450, func(frames [][]byte) {
+	l := stacklink.NewLink(1450, func(frames [][]byte) {
 		for _, b := range frames {
 			ip, err := encap.ParseIP(b[pkt.MetaLen:])
 			if err != nil {

@@ -68,7 +68,7 @@ func (b *Balancer) listenTCP(at netip.AddrPort) (*gonet.TCPListener, error) {
 // A keepAliveListener turns on keepalives for accepted connections. In gVisor they do not inherit them.
 type keepAliveListener struct {
 	tcpip.Endpoint
-	link *Link
+	link *stacklink.Link
 	idle time.Duration
 }
 

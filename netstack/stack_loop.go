@@ -94,7 +94,7 @@ type loopFrame struct {
 	conn    *loopConn // nil for the SYN of a new connection
 }
 
-// startLoop creates a stack with its link and its loop. The parameters are those of [NewLink],
+// startLoop creates a stack with its link and its loop. The parameters are those of [stacklink.NewLink],
 // [newPoller] and [stacklink.NewUDP]. The caller calls stop.
 func startLoop(mtu int, send func(frames [][]byte), poll pollFunc, flows func(stacklink.Datagram) datagram.Receiver) (*eventLoop, error) {
 	l := &eventLoop{

@@ -9,6 +9,7 @@ import (
 
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/stacklink"
 	"github.com/ovnd/ovnd/internal/wait/wakeup"
 )
 
@@ -33,7 +34,7 @@ const (
 // The queue loses nothing, but it merges an ACK and a FIN into the data beside them. The segments
 // of a connection stay in order.
 type sendQueue struct {
-	link *Link
+	link *stacklink.Link
 	out  func(frames [][]byte)
 	wake chan struct{}
 	busy atomic.Bool // frames are waiting or being sent, or the queue is held; changed with mu held
@@ -54,10 +55,10 @@ type frameList struct {
 }
 
 // newSendQueue returns a queue with the link that fills it. The parameters are those of
-// [NewLink]. The caller calls run.
+// [stacklink.NewLink]. The caller calls run.
 func newSendQueue(mtu int, out func(frames [][]byte)) *sendQueue {
 	q := &sendQueue{out: out, wake: make(chan struct{}, 1)}
-	q.link = NewLink(mtu, q.send)
+	q.link = stacklink.NewLink(mtu, q.send)
 	return q
 }
 

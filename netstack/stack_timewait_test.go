@@ -65,7 +65,7 @@ func hasTimeWait(s *stack.Stack) bool {
 // TestTimeWaitIsLimited: connections beyond the limit of a second skip TIME-WAIT, and those
 // of the next second enter it again.
 func TestTimeWaitIsLimited(t *testing.T) {
-	s, err := newStack(NewLink(1500, func([][]byte) {}), nil)
+	s, err := newStack(stacklink.NewLink(1500, func([][]byte) {}), nil)
 	if err != nil {
 		t.Fatal(err)
 	}

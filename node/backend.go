@@ -18,6 +18,7 @@ import (
 	"github.com/ovnd/ovnd/internal/control/apicore"
 	"github.com/ovnd/ovnd/internal/guest/sidecar"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/proc/buildinfo"
 	"github.com/ovnd/ovnd/node/internal/subsystem"
 	"github.com/ovnd/ovnd/node/overlay"
 )
@@ -245,7 +246,7 @@ func (n *Node) Release(req types.ReleaseRequest) error {
 
 // System implements api.SystemBackend.
 func (n *Node) System() api.System {
-	version, commit, buildTime := Build()
+	version, commit, buildTime := buildinfo.Read()
 	sys := api.System{
 		Controllers: n.cgroup.Controllers(), Registries: n.cfg.Registries,
 		ID: n.dirs.Installation, Hostname: n.cfg.Hostname, StateDir: n.paths.StateDir,

@@ -17,6 +17,7 @@ import (
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/internal/control/backup"
+	"github.com/ovnd/ovnd/internal/proc/buildinfo"
 	"github.com/ovnd/ovnd/node/images"
 )
 
@@ -40,7 +41,7 @@ func (n *Node) BackupSwarm(ctx context.Context, req types.BackupRequest, others 
 	if err != nil {
 		return types.BackupResult{}, nil, err
 	}
-	version, _, _ := Build()
+	version, _, _ := buildinfo.Read()
 	m := backup.Manifest{
 		Version: version, Created: time.Now().UTC().Truncate(time.Second), NodeID: state.NodeID, Hostname: n.cfg.Hostname,
 		Labels: n.cfg.Labels, Locked: state.Locked, Volumes: plan.Own, Omitted: plan.Omitted, Copies: plan.Copies, Lacking: plan.Lacking,

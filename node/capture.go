@@ -18,6 +18,7 @@ import (
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/proc/buildinfo"
 	"github.com/ovnd/ovnd/internal/proxy/clientaddr"
 	"github.com/ovnd/ovnd/node/overlay"
 )
@@ -138,7 +139,7 @@ type capturer struct {
 }
 
 func (c *capturer) run(ctx context.Context, w io.Writer, ended <-chan struct{}) error {
-	version, _, _ := Build()
+	version, _, _ := buildinfo.Read()
 	blocks := &collector{w: w}
 	out, err := capture.NewWriter(blocks, "ovnd "+version)
 	if err != nil {

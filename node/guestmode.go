@@ -5,11 +5,11 @@ import (
 	"errors"
 	"time"
 
-	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
 	"github.com/ovnd/ovnd/internal/guest"
 	"github.com/ovnd/ovnd/internal/guest/daemon"
 	"github.com/ovnd/ovnd/internal/host/netmon"
+	"github.com/ovnd/ovnd/internal/proc/buildinfo"
 	"github.com/ovnd/ovnd/node/internal/subsystem"
 	"github.com/ovnd/ovnd/node/overlay"
 )
@@ -35,7 +35,7 @@ func (n *Node) isGuest() bool {
 // run is [Node.Run] for a guest. See [daemon.Backend.Follow] for the end of its access.
 func (g *guestNode) run(ctx context.Context, ready func()) error {
 	switch {
-	case cluster.HasState(g.dirs.ClusterDir()):
+	case statedir.HasSwarmState(g.dirs.ClusterDir()):
 		return errors.New(`this node is a member of a swarm and cannot be a guest too: leave with "ovnd swarm leave", or give the guest its own --state-dir`)
 	case g.cfg.JoinToken != "" && !guest.IsToken(g.cfg.JoinToken):
 		return errors.New(`this node is a guest and cannot be a member of a swarm too: leave with "ovnd swarm leave", or give the member its own --state-dir`)
@@ -59,7 +59,7 @@ func (g *guestNode) run(ctx context.Context, ready func()) error {
 // joinAndBuild connects to a manager, and meanwhile creates the node's parts. After a success the
 // caller must close the client.
 func (g *guestNode) joinAndBuild(ctx context.Context) error {
-	version, _, _ := Build()
+	version, _, _ := buildinfo.Read()
 	cfg := guest.Config{Token: g.cfg.JoinToken, Hostname: g.cfg.Hostname, Version: version, Log: g.log}
 	cfg.Moves = g.cfg.Sidecar.IsSidecar || len(g.cfg.Services) > 0
 	if !g.cfg.Ephemeral {

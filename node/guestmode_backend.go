@@ -10,6 +10,7 @@ import (
 
 	"github.com/ovnd/ovnd/api"
 	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/internal/control/apicore"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
 	"github.com/ovnd/ovnd/internal/guest/daemon"
 	"github.com/ovnd/ovnd/internal/model/directory"
@@ -77,8 +78,8 @@ type guestServices struct {
 	node *guestNode
 }
 
-// OpenReplace implements api.ServiceBackend.
-func (s guestServices) OpenReplace(ctx context.Context, req types.ReplaceRequest) (types.ProxySession, api.ProxySession, error) {
+// OpenReplace implements apicore.ServiceBackend.
+func (s guestServices) OpenReplace(ctx context.Context, req types.ReplaceRequest) (types.ProxySession, apicore.ProxySession, error) {
 	box, err := s.node.sandboxOf(req)
 	if err != nil {
 		return types.ProxySession{}, nil, err

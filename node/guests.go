@@ -8,6 +8,7 @@ import (
 
 	"github.com/ovnd/ovnd/api"
 	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/internal/control/apicore"
 	"github.com/ovnd/ovnd/internal/guest/endpoint/sessions"
 	"github.com/ovnd/ovnd/internal/guest/gateway"
 	"github.com/ovnd/ovnd/internal/model/directory"
@@ -81,7 +82,7 @@ func (n *Node) managingGateway() (*gateway.Gateway, error) {
 }
 
 // replace makes connections to a service arrive at dial, until the session is closed.
-func (n *Node) replace(ctx context.Context, service string, dial gateway.Dial) (api.ProxySession, error) {
+func (n *Node) replace(ctx context.Context, service string, dial gateway.Dial) (apicore.ProxySession, error) {
 	g, err := n.managingGateway()
 	if err != nil {
 		return nil, err
@@ -89,13 +90,13 @@ func (n *Node) replace(ctx context.Context, service string, dial gateway.Dial) (
 	return g.Replace(ctx, service, dial)
 }
 
-// serviceBackend implements api.ServiceBackend and api.GuestSource on a member.
+// serviceBackend implements apicore.ServiceBackend and api.GuestSource on a member.
 type serviceBackend struct{ *Node }
 
 // GuestBackend implements api.GuestSource.
 func (b serviceBackend) GuestBackend() (api.GuestBackend, error) { return b.currentGateway() }
 
-// Services implements api.ServiceBackend.
+// Services implements apicore.ServiceBackend.
 func (b serviceBackend) Services(_ context.Context, networks []string) ([]types.ReachableService, error) {
 	g, err := b.currentGateway()
 	if err != nil {
@@ -104,7 +105,7 @@ func (b serviceBackend) Services(_ context.Context, networks []string) ([]types.
 	return g.Services(networks)
 }
 
-// Replaceable implements api.ServiceBackend.
+// Replaceable implements apicore.ServiceBackend.
 func (b serviceBackend) Replaceable(ctx context.Context, service string) (types.ReplaceTarget, error) {
 	target, _, err := b.replaceable(ctx, service)
 	return target, err
@@ -118,8 +119,8 @@ func (b serviceBackend) replaceable(ctx context.Context, service string) (target
 	return g.Replaceable(ctx, service)
 }
 
-// OpenReplace implements api.ServiceBackend.
-func (b serviceBackend) OpenReplace(ctx context.Context, req types.ReplaceRequest) (types.ProxySession, api.ProxySession, error) {
+// OpenReplace implements apicore.ServiceBackend.
+func (b serviceBackend) OpenReplace(ctx context.Context, req types.ReplaceRequest) (types.ProxySession, apicore.ProxySession, error) {
 	target, ports, err := b.replaceable(ctx, req.Service)
 	if err != nil {
 		return types.ProxySession{}, nil, err

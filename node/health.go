@@ -29,7 +29,7 @@ func (n *Node) warningsForManagers() (lines []string) {
 	return lines
 }
 
-// Reconnect implements api.ReconnectBackend.
+// Reconnect implements apicore.ReconnectBackend.
 func (n *Node) Reconnect(req types.ReconnectRequest) error {
 	var errs []error
 	if req.Proxy != "" {

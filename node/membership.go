@@ -12,6 +12,7 @@ import (
 
 	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/crypto"
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/wait/wakeup"
 	"github.com/ovnd/ovnd/node/internal/subsystem"
 	"github.com/ovnd/ovnd/node/overlay"
@@ -61,7 +62,7 @@ func (h *swarmHooks) NodeConfigured(state cluster.NodeState) {
 
 // AttachmentAssigned implements cluster.Hooks. Only attachments of an earlier run
 // matter here: AttachNetwork returns the new ones.
-func (h *swarmHooks) AttachmentAssigned(a cluster.Attachment) {
+func (h *swarmHooks) AttachmentAssigned(a model.Attachment) {
 	if a.Restored {
 		h.update(func(c *swarmChanges) { c.orphans = append(c.orphans, a.TaskID) })
 	}

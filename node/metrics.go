@@ -9,10 +9,11 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/internal/host/localsock"
 	"github.com/ovnd/ovnd/internal/proc/budget"
+	"github.com/ovnd/ovnd/internal/proc/buildinfo"
 	"github.com/ovnd/ovnd/internal/proxy/serving"
 	"github.com/ovnd/ovnd/metrics"
-	"github.com/ovnd/ovnd/node/config"
 )
 
 // metricsTimeout limits how long a client may take to send its request.
@@ -20,7 +21,7 @@ const metricsTimeout = 10 * time.Second
 
 // metricsOf returns the handler that serves the counters, and the verdict of the status, in Prometheus's format.
 func (n *Node) metricsOf(counters func() types.Counters, status func(context.Context) (types.Status, error)) http.Handler {
-	version, commit, _ := Build()
+	version, commit, _ := buildinfo.Read()
 	return metrics.NewHandler(func() types.Counters {
 		c := counters()
 		if s, err := status(context.Background()); err == nil {
@@ -37,12 +38,12 @@ func (n *Node) openMetrics(handler http.Handler) (serve func(ctx context.Context
 		return func(context.Context) {}, nil
 	}
 	addr := n.cfg.MetricsAddr.String()
-	ln, err := net.Listen(config.Family("tcp", addr), addr)
+	ln, err := net.Listen(localsock.Family("tcp", addr), addr)
 	if err != nil {
 		return nil, fmt.Errorf("--metrics: %w: choose another address or port", err)
 	}
 	mux := http.NewServeMux()
-	mux.Handle("GET /metrics", metrics.CheckHost(handler))
+	mux.Handle("GET /metrics", serving.CheckHost(handler))
 	srv := &http.Server{Handler: mux, ReadTimeout: metricsTimeout, WriteTimeout: metricsTimeout}
 	return func(ctx context.Context) {
 		defer context.AfterFunc(ctx, func() { _ = srv.Close() })() // a request that is cut off loses nothing

@@ -27,7 +27,6 @@ import (
 
 	"github.com/moby/moby/api/types/swarm"
 
-	"github.com/ovnd/ovnd/api"
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/internal/control/access"
@@ -38,8 +37,10 @@ import (
 	"github.com/ovnd/ovnd/internal/guest/gateway"
 	"github.com/ovnd/ovnd/internal/guest/wire"
 	"github.com/ovnd/ovnd/internal/model"
+	"github.com/ovnd/ovnd/internal/proc/buildinfo"
 	"github.com/ovnd/ovnd/internal/proxy/handover"
-	"github.com/ovnd/ovnd/netstack"
+	"github.com/ovnd/ovnd/internal/stacklink/stacklog"
+	"github.com/ovnd/ovnd/nat/relay"
 	"github.com/ovnd/ovnd/node/config"
 	"github.com/ovnd/ovnd/node/containers"
 	"github.com/ovnd/ovnd/node/images"
@@ -64,7 +65,7 @@ type Node struct {
 	paths   config.Paths
 	started time.Time
 
-	events *api.EventLog
+	events *model.EventLog
 	swarm  *swarmHooks
 
 	// Run creates these.
@@ -110,7 +111,7 @@ func New(cfg config.Config) (*Node, error) {
 		cfg.Log = slog.Default()
 	}
 	return &Node{
-		cfg: cfg, log: cfg.Log, paths: paths, events: api.NewEventLog(),
+		cfg: cfg, log: cfg.Log, paths: paths, events: model.NewEventLog(),
 		stopping: make(chan struct{}), newRuntimeDir: make(chan struct{}, 1), swarm: newSwarmHooks(),
 		membershipOver: make(chan struct{}), membershipChanged: make(chan struct{}),
 	}, nil
@@ -124,7 +125,7 @@ func (n *Node) Down() { n.stopOnce.Do(func() { close(n.stopping) }) }
 // socket; a node that has left its swarm stays outside. Run may be called only once.
 func (n *Node) Run(ctx context.Context, ready func()) error {
 	n.started = time.Now()
-	netstack.SilenceLog() // for the stacks of gossip and guests too
+	stacklog.Silence() // for the stacks of gossip and guests too
 	dirs, err := config.OpenFolders(&n.cfg, n.paths)
 	if err != nil {
 		return err
@@ -166,10 +167,10 @@ func (n *Node) build() (err error) {
 	}
 	n.openFlowLog()
 	pool := n.cfg.DefaultAddrPool
-	if n.cfg.JoinAddr == "" && !cluster.HasState(n.dirs.ClusterDir()) {
+	if n.cfg.JoinAddr == "" && !statedir.HasSwarmState(n.dirs.ClusterDir()) {
 		pool = n.overlay.NewSwarmPool(pool)
 	}
-	version, _, _ := Build()
+	version, _, _ := buildinfo.Read()
 	n.swarm.membership = n.current
 	n.cluster, err = cluster.New(cluster.Config{
 		StateDir: n.dirs.ClusterDir(), ControlSocket: n.paths.SwarmSocket,
@@ -177,7 +178,7 @@ func (n *Node) build() (err error) {
 		ListenAddr: n.cfg.ListenAddr, AdvertiseAddr: n.cfg.AdvertiseAddr,
 		AdvertiseInterface: n.cfg.AdvertiseInterface, AdvertiseName: n.cfg.AdvertiseName,
 		Protocols: map[string]func(net.Conn){
-			overlay.RelayProtocol: n.overlay.AcceptRelay, wire.Protocol: n.acceptGuest, access.Protocol: n.overlay.AcceptRules,
+			relay.Protocol: n.overlay.AcceptRelay, wire.Protocol: n.acceptGuest, access.Protocol: n.overlay.AcceptRules,
 		},
 		LeaseOwners: gateway.NewLeaseOwners().Of, Invitations: n.invitationNames,
 		Warnings:     n.warningsForManagers,

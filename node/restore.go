@@ -50,7 +50,7 @@ type RestoredCopy struct {
 // Restore turns the state directory of cfg into that of a backup's manager. The next Run is that
 // node, at the addresses of cfg. Restore overwrites neither a swarm nor a volume, and adds nothing
 // of an archive that is damaged. unlockKey is for the backup of a swarm with autolock.
-func Restore(ctx context.Context, cfg Config, archive io.Reader, unlockKey string) (Restored, error) {
+func Restore(ctx context.Context, cfg config.Config, archive io.Reader, unlockKey string) (Restored, error) {
 	paths, err := config.ResolvePaths(cfg.StateDir)
 	if err != nil {
 		return Restored{}, err
@@ -84,7 +84,7 @@ func Restore(ctx context.Context, cfg Config, archive io.Reader, unlockKey strin
 
 // A restoreJob unpacks a backup into a staging directory, and then moves the parts to their places.
 type restoreJob struct {
-	cfg                 *Config
+	cfg                 *config.Config
 	archive             *backup.Reader
 	images              *images.Images
 	clusterDir, staging string

@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ovnd/ovnd/cluster"
+	"github.com/ovnd/ovnd/internal/disk/statedir"
 	"github.com/ovnd/ovnd/internal/guest/sidecar"
 	"github.com/ovnd/ovnd/internal/proxy/handover"
 	"github.com/ovnd/ovnd/internal/wait/wakeup"
@@ -27,7 +27,7 @@ type subsystems struct {
 func (n *Node) runSubsystems(ctx context.Context, ready func()) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	fresh := !cluster.HasState(n.dirs.ClusterDir())
+	fresh := !statedir.HasSwarmState(n.dirs.ClusterDir())
 	if fresh {
 		if err := n.forgetSwarm(); err != nil {
 			return err

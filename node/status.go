@@ -11,6 +11,7 @@ import (
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/internal/control/limits"
 	"github.com/ovnd/ovnd/internal/host/envproxy"
+	"github.com/ovnd/ovnd/internal/proc/buildinfo"
 )
 
 // Status implements api.OvndBackend.
@@ -45,7 +46,7 @@ func (n *Node) addLimits(st *types.Status) {
 
 // processStatus returns the part of the status that members and guests share.
 func (n *Node) processStatus() types.Status {
-	version, _, _ := Build()
+	version, _, _ := buildinfo.Read()
 	return types.Status{
 		Hostname: n.cfg.Hostname, Version: version, PID: os.Getpid(), StartedAt: n.started, Uptime: int64(time.Since(n.started).Seconds()),
 		StateDir: n.paths.StateDir, Addresses: types.Addresses{API: n.paths.APISocket},

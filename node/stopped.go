@@ -18,8 +18,8 @@ type Leftovers struct {
 
 // CleanUp does for a node that does not run what it would have done when it stopped: it ends the sandboxes,
 // and removes an ephemeral state. With leave it also deletes the node's membership or a guest's identity.
-// Images, volumes and containers stay. The error wraps [ErrRunning] if the node runs.
-func CleanUp(paths Paths, leave bool) (found Leftovers, err error) {
+// Images, volumes and containers stay. The error wraps [config.ErrRunning] if the node runs.
+func CleanUp(paths config.Paths, leave bool) (found Leftovers, err error) {
 	found.Ephemeral, err = paths.Reclaim(func(dirs *config.Folders) error {
 		count, tasks, err := workload.EndLeftovers(dirs, slog.New(slog.DiscardHandler))
 		found.Sandboxes += count

@@ -14,7 +14,7 @@ import (
 	"github.com/moby/sys/mountinfo"
 
 	"github.com/ovnd/ovnd/api/types"
-	"github.com/ovnd/ovnd/cluster"
+	"github.com/ovnd/ovnd/cluster/spec"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/proc/allowance"
 	"github.com/ovnd/ovnd/node/config"
@@ -137,7 +137,7 @@ func (n *Node) engineLabels() map[string]string {
 	if count := len(n.cfg.PublishAddrs); count > 0 {
 		labels[model.EngineLabelPublishAddrs] = strconv.Itoa(count)
 	}
-	labels[cluster.LabelCgroup] = strings.Join(n.cgroup.Controllers(), ",")
+	labels[spec.LabelCgroup] = strings.Join(n.cgroup.Controllers(), ",")
 	labels[config.LabelTUN] = strconv.FormatBool(n.tun.Sandboxes)
 	labels[config.LabelContainers] = strconv.FormatBool(n.tun.NoContainers == "" && !n.cfg.SharedPIDs.RefusesTasks(n.tun.SharedPIDs))
 	return labels

@@ -13,5 +13,5 @@
 //	limits.go, fallbackports.go, nodes.go warnings
 //
 // On the node that gets a task, [TaskFromAPI] checks the task's options, because a
-// Docker manager may have accepted them, and converts it to a [Task].
+// Docker manager may have accepted them, and converts it to a [model.Task].
 package spec

@@ -7,13 +7,15 @@ import (
 	"strconv"
 
 	swarmapi "github.com/moby/swarmkit/v2/api"
+
+	"github.com/ovnd/ovnd/internal/model"
 )
 
 // SecretsDir is the directory for secrets whose target names no directory.
 const SecretsDir = "/run/secrets"
 
 // FileFromAPI converts a secret or config that has been checked. A relative target is in dir.
-func FileFromAPI(dir string, f *swarmapi.FileTarget, data []byte) TaskFile {
+func FileFromAPI(dir string, f *swarmapi.FileTarget, data []byte) model.TaskFile {
 	target := f.Name
 	if !path.IsAbs(target) {
 		target = path.Join(dir, target)
@@ -24,7 +26,7 @@ func FileFromAPI(dir string, f *swarmapi.FileTarget, data []byte) TaskFile {
 	}
 	uid, _ := fileOwner(f.UID) // checked by checkFiles
 	gid, _ := fileOwner(f.GID)
-	return TaskFile{Target: path.Clean(target), Data: data, Mode: mode, UID: uid, GID: gid}
+	return model.TaskFile{Target: path.Clean(target), Data: data, Mode: mode, UID: uid, GID: gid}
 }
 
 // fileOwner parses the user or group ID of a file; empty means root.

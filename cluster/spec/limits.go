@@ -6,11 +6,13 @@ import (
 	"strings"
 
 	swarmapi "github.com/moby/swarmkit/v2/api"
+
+	"github.com/ovnd/ovnd/internal/model"
 )
 
 // resourceLimits returns the limits of a service's tasks.
-func resourceLimits(t *swarmapi.TaskSpec) ResourceLimits {
-	var l ResourceLimits
+func resourceLimits(t *swarmapi.TaskSpec) model.ResourceLimits {
+	var l model.ResourceLimits
 	if t.Resources != nil && t.Resources.Limits != nil {
 		l.NanoCPUs, l.Memory = t.Resources.Limits.NanoCPUs, t.Resources.Limits.MemoryBytes
 		if swap := t.Resources.SwapBytes; swap != nil && l.Memory > 0 {
@@ -50,7 +52,7 @@ func warnLimits(sw *Swarm, s *swarmapi.ServiceSpec) (warnings []string) {
 
 // warnResources returns a warning that names the nodes which do not enforce the
 // service's limits.
-func warnResources(l ResourceLimits, nodes []*swarmapi.Node) string {
+func warnResources(l model.ResourceLimits, nodes []*swarmapi.Node) string {
 	var flags, controllers []string
 	for _, f := range []struct {
 		set              bool

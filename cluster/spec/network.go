@@ -18,12 +18,12 @@ const OverlayDriver = "overlay"
 
 // NetworkFromAPI translates an allocated network. It returns an error for one that ovnd
 // does not support.
-func NetworkFromAPI(n *swarmapi.Network) (Network, error) {
+func NetworkFromAPI(n *swarmapi.Network) (model.Network, error) {
 	if n == nil || n.DriverState == nil || n.IPAM == nil {
-		return Network{}, fmt.Errorf("the swarm has not allocated the network yet")
+		return model.Network{}, fmt.Errorf("the swarm has not allocated the network yet")
 	}
 	n = ShowOptions(n)
-	nw := Network{
+	nw := model.Network{
 		ID:         n.ID,
 		Name:       n.Spec.Annotations.Name,
 		Options:    maps.Clone(n.DriverState.Options),
@@ -34,7 +34,7 @@ func NetworkFromAPI(n *swarmapi.Network) (Network, error) {
 	}
 	nw.Created, _ = gogotypes.TimestampFromProto(n.Meta.CreatedAt)
 	if n.DriverState.Name != OverlayDriver {
-		return Network{}, fmt.Errorf("network %s has driver %q: ovnd supports overlay networks only", nw.Name, n.DriverState.Name)
+		return model.Network{}, fmt.Errorf("network %s has driver %q: ovnd supports overlay networks only", nw.Name, n.DriverState.Name)
 	}
 	if d := n.Spec.DriverConfig; d != nil {
 		// Keep this option even if the allocator drops it.
@@ -44,18 +44,18 @@ func NetworkFromAPI(n *swarmapi.Network) (Network, error) {
 	}
 	opts, err := directory.ParseOptions(nw.Options)
 	if err != nil {
-		return Network{}, fmt.Errorf("network %s: %w", nw.Name, err)
+		return model.Network{}, fmt.Errorf("network %s: %w", nw.Name, err)
 	}
 	for _, ic := range n.IPAM.Configs {
 		s, err := SubnetFromAPI(ic)
 		if err != nil {
-			return Network{}, fmt.Errorf("network %s: %w", nw.Name, err)
+			return model.Network{}, fmt.Errorf("network %s: %w", nw.Name, err)
 		}
 		nw.Subnets = append(nw.Subnets, s)
 	}
 	// Docker allocates a VXLAN ID for each subnet.
 	if len(nw.Subnets) != 1 || len(opts.VNIs) != 1 {
-		return Network{}, fmt.Errorf("network %s has %d subnets and %d VXLAN IDs: ovnd supports one of each", nw.Name, len(nw.Subnets), len(opts.VNIs))
+		return model.Network{}, fmt.Errorf("network %s has %d subnets and %d VXLAN IDs: ovnd supports one of each", nw.Name, len(nw.Subnets), len(opts.VNIs))
 	}
 	nw.VNI = opts.VNIs[0]
 	nw.IPRange, _ = netip.ParsePrefix(n.IPAM.Configs[0].Range) // most networks have none
@@ -91,7 +91,7 @@ func PrefixesFromAPI(addrs []string) ([]netip.Prefix, error) {
 }
 
 // NetworkToAPI reverses NetworkFromAPI, for the networks that a worker knows.
-func NetworkToAPI(n Network) *swarmapi.Network {
+func NetworkToAPI(n model.Network) *swarmapi.Network {
 	out := &swarmapi.Network{
 		ID: n.ID,
 		Spec: swarmapi.NetworkSpec{

@@ -16,6 +16,7 @@ import (
 	swarmapi "github.com/moby/swarmkit/v2/api"
 	"github.com/moby/swarmkit/v2/manager/allocator/networkallocator"
 
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/options"
 )
@@ -28,7 +29,7 @@ type Manager struct {
 
 	PinImage    func(context.Context, ImageRequest) (image, notice string, err error)
 	CheckPorts  func([]directory.Port) error
-	CheckTask   func(*Task) error
+	CheckTask   func(*model.Task) error
 	HostNetwork func(target string) bool
 	Invitations func() []string
 }

@@ -11,6 +11,7 @@ import (
 	swarmapi "github.com/moby/swarmkit/v2/api"
 	"google.golang.org/grpc"
 
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
 )
 
@@ -66,7 +67,7 @@ func TestOneViewOfTheSwarm(t *testing.T) {
 	req.Spec.TaskTemplate.Networks = []swarm.NetworkAttachmentConfig{{Target: "net"}}
 	req.Spec.TaskTemplate.Resources = &swarm.ResourceRequirements{Limits: &swarm.Limit{Pids: 5}}
 	checked := 0
-	m := Manager{NodeID: "n1", CheckTask: func(*Task) error { checked++; return nil }}
+	m := Manager{NodeID: "n1", CheckTask: func(*model.Task) error { checked++; return nil }}
 	s, warnings, err := m.Service(t.Context(), NewSwarm(t.Context(), ctl), req)
 	if err != nil || s.Task.Networks[0].Target != "id" || len(warnings) != 2 || checked != 1 {
 		t.Fatalf("%v: warnings %q, %d checks of the task, error %v", s, warnings, checked, err)

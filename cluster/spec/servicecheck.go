@@ -28,10 +28,6 @@ const (
 	maxName         = 255
 	maxHostname     = 64 // __NEW_UTS_LEN in the kernel
 
-	// HostGateway, in Task.Hosts, stands for the address at which a task reaches its
-	// node's machine, as in Docker.
-	HostGateway = model.HostGateway
-
 	// dockerOptions is the prefix of the option names that Docker's drivers know.
 	dockerOptions = "com.docker.network."
 
@@ -241,8 +237,8 @@ func checkHosts(lines []string) error {
 			p.addf("--host %q: want an address and a name", line)
 			continue
 		}
-		if _, err := netip.ParseAddr(fields[0]); err != nil && fields[0] != HostGateway {
-			p.addf("--host %s:%s: want an IP address or %s after the name", fields[1], fields[0], HostGateway)
+		if _, err := netip.ParseAddr(fields[0]); err != nil && fields[0] != model.HostGateway {
+			p.addf("--host %s:%s: want an IP address or %s after the name", fields[1], fields[0], model.HostGateway)
 		}
 		for _, name := range fields[1:] {
 			p.add(checkName("--host", name, maxName))

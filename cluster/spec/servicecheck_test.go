@@ -12,6 +12,8 @@ import (
 	cerrdefs "github.com/containerd/errdefs"
 	gogotypes "github.com/gogo/protobuf/types"
 	swarmapi "github.com/moby/swarmkit/v2/api"
+
+	"github.com/ovnd/ovnd/internal/model"
 )
 
 // containerService returns a service with one container, after edit has changed it.
@@ -204,14 +206,14 @@ func TestWarnLimits(t *testing.T) {
 	}
 	bare, full := node("bare", LabelOvnd, "true"), node("full", LabelOvnd, "true", LabelCgroup, "cpu,memory,pids")
 	for _, tt := range []struct {
-		limits ResourceLimits
+		limits model.ResourceLimits
 		nodes  []*swarmapi.Node
 		want   string
 	}{
-		{ResourceLimits{}, []*swarmapi.Node{bare}, ""},
-		{ResourceLimits{Memory: 1 << 20}, []*swarmapi.Node{full, old}, ""},
-		{ResourceLimits{Memory: 1 << 20, NanoCPUs: 1}, []*swarmapi.Node{full, bare}, "--limit-cpu, --limit-memory: not enforced on node bare, "},
-		{ResourceLimits{PIDs: 5}, []*swarmapi.Node{bare, bare, bare, bare, bare}, "nodes bare, bare, bare and 2 more"},
+		{model.ResourceLimits{}, []*swarmapi.Node{bare}, ""},
+		{model.ResourceLimits{Memory: 1 << 20}, []*swarmapi.Node{full, old}, ""},
+		{model.ResourceLimits{Memory: 1 << 20, NanoCPUs: 1}, []*swarmapi.Node{full, bare}, "--limit-cpu, --limit-memory: not enforced on node bare, "},
+		{model.ResourceLimits{PIDs: 5}, []*swarmapi.Node{bare, bare, bare, bare, bare}, "nodes bare, bare, bare and 2 more"},
 	} {
 		if got := warnResources(tt.limits, tt.nodes); (tt.want == "") != (got == "") || !strings.Contains(got, tt.want) {
 			t.Errorf("%+v: %q, want %q", tt.limits, got, tt.want)

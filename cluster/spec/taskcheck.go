@@ -158,7 +158,7 @@ func checkTmpfs(m *swarmapi.Mount) error {
 		return nil
 	}
 	for _, o := range tmpfsOptions(m.TmpfsOptions) {
-		if err := new(TaskMount).SetTmpfs(o); err != nil {
+		if err := new(model.TaskMount).SetTmpfs(o); err != nil {
 			return fmt.Errorf("--mount type=tmpfs,target=%s: %w", m.Target, err)
 		}
 	}

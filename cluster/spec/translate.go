@@ -18,6 +18,7 @@ import (
 	"github.com/moby/swarmkit/v2/manager/allocator/networkallocator"
 	"github.com/moby/swarmkit/v2/template"
 
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
 )
 
@@ -33,7 +34,7 @@ const (
 
 // TaskFromAPI converts a task of the swarm, without its secrets and configs. desc
 // describes this node. The error says why this node cannot run the task.
-func TaskFromAPI(t *swarmapi.Task, desc *swarmapi.NodeDescription) (*Task, error) {
+func TaskFromAPI(t *swarmapi.Task, desc *swarmapi.NodeDescription) (*model.Task, error) {
 	t, err := expand(t, desc)
 	if err != nil {
 		return nil, err
@@ -59,9 +60,9 @@ func expand(t *swarmapi.Task, desc *swarmapi.NodeDescription) (*swarmapi.Task, e
 }
 
 // translate converts a task that has been expanded and checked.
-func translate(t *swarmapi.Task) (_ *Task, err error) {
+func translate(t *swarmapi.Task) (_ *model.Task, err error) {
 	spec := t.Spec.GetContainer()
-	task := &Task{
+	task := &model.Task{
 		ID:            t.ID,
 		Name:          naming.Task(t),
 		ServiceID:     t.ServiceID,
@@ -104,7 +105,7 @@ func translate(t *swarmapi.Task) (_ *Task, err error) {
 		task.Mounts = append(task.Mounts, mountFromAPI(&m))
 	}
 	for _, u := range spec.Ulimits {
-		task.Ulimits = append(task.Ulimits, Ulimit{Name: u.Name, Soft: u.Soft, Hard: u.Hard})
+		task.Ulimits = append(task.Ulimits, model.Ulimit{Name: u.Name, Soft: u.Soft, Hard: u.Hard})
 	}
 	task.OOMScoreAdj = int(spec.OomScoreAdj)
 	setPrivileges(task, spec.Privileges)
@@ -122,7 +123,7 @@ func translate(t *swarmapi.Task) (_ *Task, err error) {
 	return task, nil
 }
 
-func setPrivileges(task *Task, p *swarmapi.Privileges) {
+func setPrivileges(task *model.Task, p *swarmapi.Privileges) {
 	if p == nil {
 		return
 	}
@@ -168,21 +169,21 @@ func isPinned(image string) bool {
 const dockerHub = "docker.io"
 
 // mountFromAPI converts a mount that checkMount has accepted.
-func mountFromAPI(m *swarmapi.Mount) TaskMount {
-	out := TaskMount{Source: m.Source, Target: m.Target, ReadOnly: m.ReadOnly}
+func mountFromAPI(m *swarmapi.Mount) model.TaskMount {
+	out := model.TaskMount{Source: m.Source, Target: m.Target, ReadOnly: m.ReadOnly}
 	switch m.Type {
 	case swarmapi.MountTypeVolume:
-		out.Type = MountVolume
+		out.Type = model.MountVolume
 		if o := m.VolumeOptions; o != nil {
 			out.NoCopy, out.Subpath = o.NoCopy, o.Subpath
 			if o.DriverConfig != nil {
-				out.New = &NewVolume{Labels: o.Labels, Options: o.DriverConfig.Options}
+				out.New = &model.NewVolume{Labels: o.Labels, Options: o.DriverConfig.Options}
 			} else if len(o.Labels) > 0 {
-				out.New = &NewVolume{Labels: o.Labels}
+				out.New = &model.NewVolume{Labels: o.Labels}
 			}
 		}
 	case swarmapi.MountTypeTmpfs:
-		out.Type = MountTmpfs
+		out.Type = model.MountTmpfs
 		if o := m.TmpfsOptions; o != nil {
 			out.Size, out.Mode = o.SizeBytes, o.Mode
 			_ = out.SetTmpfs(strings.Join(tmpfsOptions(o), ",")) // checkMount has accepted them
@@ -199,7 +200,7 @@ func stopGrace(spec *swarmapi.ContainerSpec) time.Duration {
 	return max(d, 0)
 }
 
-func healthFromAPI(h *swarmapi.HealthConfig) *HealthConfig {
+func healthFromAPI(h *swarmapi.HealthConfig) *model.HealthConfig {
 	if h == nil || len(h.Test) == 0 {
 		return nil
 	}
@@ -207,7 +208,7 @@ func healthFromAPI(h *swarmapi.HealthConfig) *HealthConfig {
 		d, _ := gogotypes.DurationFromProto(p)
 		return d
 	}
-	return &HealthConfig{
+	return &model.HealthConfig{
 		Test:          h.Test,
 		Interval:      duration(h.Interval),
 		Timeout:       duration(h.Timeout),
@@ -242,13 +243,13 @@ func containerLabels(t *swarmapi.Task, spec *swarmapi.ContainerSpec, name string
 const SwarmLabelPrefix = "com.docker.swarm."
 
 // logLimits parses the options max-size and max-file of Docker's log drivers.
-func logLimits(d *swarmapi.Driver) (LogLimits, error) {
-	var limits LogLimits
+func logLimits(d *swarmapi.Driver) (model.LogLimits, error) {
+	var limits model.LogLimits
 	if d == nil {
 		return limits, nil
 	}
 	if d.Name == "none" { // keep the end of the log, which may say why the task has failed
-		return LogLimits{MaxSize: 64 << 10, MaxFiles: 1}, nil
+		return model.LogLimits{MaxSize: 64 << 10, MaxFiles: 1}, nil
 	}
 	if d.Name != "" && d.Name != "json-file" && d.Name != "local" {
 		return limits, fmt.Errorf("--log-driver %s is not supported: leave it out or use json-file", d.Name)
@@ -267,15 +268,15 @@ func logLimits(d *swarmapi.Driver) (LogLimits, error) {
 		}
 		if err != nil || limits.MaxSize < 0 || limits.MaxFiles < 0 {
 			p.addf("--log-opt %s=%s: want a positive number (max-size is in bytes, and may end in k, m or g)", k, v)
-			limits = LogLimits{}
+			limits = model.LogLimits{}
 		}
 	}
 	return limits, p.err()
 }
 
 // taskNetworks returns the task's networks, ingress first.
-func taskNetworks(t *swarmapi.Task) ([]TaskNetwork, error) {
-	var nets []TaskNetwork
+func taskNetworks(t *swarmapi.Task) ([]model.TaskNetwork, error) {
+	var nets []model.TaskNetwork
 	for _, na := range t.Networks {
 		if na.Network == nil {
 			continue
@@ -291,7 +292,7 @@ func taskNetworks(t *swarmapi.Task) ([]TaskNetwork, error) {
 		if err != nil {
 			return nil, err
 		}
-		tn := TaskNetwork{Network: nw, Aliases: na.Aliases, VIP: virtualIP(t.Endpoint, nw.ID)}
+		tn := model.TaskNetwork{Network: nw, Aliases: na.Aliases, VIP: virtualIP(t.Endpoint, nw.ID)}
 		if tn.Addrs, err = PrefixesFromAPI(na.Addresses); err != nil {
 			return nil, err
 		}
@@ -300,7 +301,7 @@ func taskNetworks(t *swarmapi.Task) ([]TaskNetwork, error) {
 		}
 		nets = append(nets, tn)
 	}
-	slices.SortStableFunc(nets, func(a, b TaskNetwork) int {
+	slices.SortStableFunc(nets, func(a, b model.TaskNetwork) int {
 		switch {
 		case a.Network.Ingress == b.Network.Ingress:
 			return 0
@@ -334,18 +335,18 @@ func virtualIP(e *swarmapi.Endpoint, networkID string) netip.Addr {
 }
 
 // taskPorts returns a port for each address at which it opens. labels are the container's.
-func taskPorts(e *swarmapi.Endpoint, labels map[string]string) ([]TaskPort, error) {
+func taskPorts(e *swarmapi.Endpoint, labels map[string]string) ([]model.TaskPort, error) {
 	if e == nil {
 		return nil, nil
 	}
-	ports := make([]TaskPort, 0, len(e.Ports))
+	ports := make([]model.TaskPort, 0, len(e.Ports))
 	for _, p := range e.Ports {
 		addrs, err := hostIPs(p, labels)
 		if err != nil {
 			return nil, err
 		}
 		for _, addr := range addrs {
-			ports = append(ports, TaskPort{Port: portFromAPI(p), HostMode: p.PublishMode == swarmapi.PublishModeHost, HostIP: addr})
+			ports = append(ports, model.TaskPort{Port: portFromAPI(p), HostMode: p.PublishMode == swarmapi.PublishModeHost, HostIP: addr})
 		}
 	}
 	return ports, nil

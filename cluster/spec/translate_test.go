@@ -11,6 +11,8 @@ import (
 	"github.com/moby/moby/v2/daemon/cluster/convert"
 	swarmapi "github.com/moby/swarmkit/v2/api"
 	"github.com/moby/swarmkit/v2/api/genericresource"
+
+	"github.com/ovnd/ovnd/internal/model"
 )
 
 func TestImageNames(t *testing.T) {
@@ -139,7 +141,7 @@ func TestContainerImageSpec(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	want := []TaskMount{{Source: "data", Target: "/data", Type: MountVolume}, {Target: "/tmp", Type: MountTmpfs, Size: 5, Exec: true}, {Source: "/srv", Target: "/srv", ReadOnly: true}}
+	want := []model.TaskMount{{Source: "data", Target: "/data", Type: model.MountVolume}, {Target: "/tmp", Type: model.MountTmpfs, Size: 5, Exec: true}, {Source: "/srv", Target: "/srv", ReadOnly: true}}
 	if !slices.Equal(task.Mounts, want) || task.Image != pinned || task.User != "www" || !task.ReadOnly || len(task.CapAdd) != 1 || len(task.CapDrop) != 1 {
 		t.Errorf("%+v", task)
 	}

@@ -6,13 +6,15 @@ import (
 	"path"
 	"slices"
 	"strings"
+
+	"github.com/ovnd/ovnd/internal/model"
 )
 
 // LocalVolume returns a mount that has the content of a volume with the options of
 // Docker's driver "local". Without options it is a MountVolume: a directory of the node.
 // With type=none and o=bind it is a MountBind, and with type=tmpfs a MountTmpfs. Other file
 // systems are refused, because only root may mount them.
-func LocalVolume(options map[string]string) (m TaskMount, err error) {
+func LocalVolume(options map[string]string) (m model.TaskMount, err error) {
 	for _, name := range slices.Sorted(maps.Keys(options)) {
 		if name != "type" && name != "device" && name != "o" {
 			return m, fmt.Errorf("volume option %s=%s is not supported: use type, device and o", name, options[name])
@@ -21,16 +23,16 @@ func LocalVolume(options map[string]string) (m TaskMount, err error) {
 	kind, device, list := options["type"], options["device"], strings.Split(options["o"], ",")
 	switch {
 	case kind == "" && device == "" && options["o"] == "":
-		m.Type = MountVolume
+		m.Type = model.MountVolume
 		return m, nil
 	case slices.Contains(list, "bind"), slices.Contains(list, "rbind"):
-		m.Type, m.Source = MountBind, device
+		m.Type, m.Source = model.MountBind, device
 		if !isPath(device) {
 			return m, fmt.Errorf("volume option device=%s: want the absolute path of a directory that the node has", device)
 		}
 		return m, setBind(&m, list)
 	case kind == "tmpfs":
-		m.Type = MountTmpfs
+		m.Type = model.MountTmpfs
 		return m, m.SetTmpfs(options["o"])
 	case kind == "" || kind == "none":
 		return m, fmt.Errorf("volume options type=%s,o=%s are not supported: use type=none,o=bind,device=DIR, or type=tmpfs", kind, options["o"])
@@ -39,7 +41,7 @@ func LocalVolume(options map[string]string) (m TaskMount, err error) {
 }
 
 // setBind reads the mount options of a volume that is a directory of the machine.
-func setBind(m *TaskMount, options []string) error {
+func setBind(m *model.TaskMount, options []string) error {
 	for _, o := range options {
 		switch o {
 		case "", "bind", "rbind", "rw", "defaults", "private", "rprivate":

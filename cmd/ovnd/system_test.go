@@ -19,7 +19,7 @@ import (
 	"github.com/creack/pty"
 
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
-	"github.com/ovnd/ovnd/doctor"
+	"github.com/ovnd/ovnd/internal/diagnose"
 	"github.com/ovnd/ovnd/internal/proc/buildinfo"
 )
 
@@ -171,7 +171,7 @@ func TestDoctor(t *testing.T) {
 	})
 	r := ovndCommand(t, "--state-dir", dir, "doctor", "--advertise-addr", "127.0.0.77", "--tun", "never", "--json")
 	running.Wait()
-	var report doctor.Report
+	var report diagnose.DoctorReport
 	if err := json.Unmarshal([]byte(r.out), &report); err != nil {
 		t.Fatalf("%v: %+v", err, r)
 	}
@@ -179,7 +179,7 @@ func TestDoctor(t *testing.T) {
 		t.Errorf("%+v", r)
 	}
 	for _, f := range report.Findings {
-		if f.Check == "start" && f.Level != doctor.OK { // the check runs only if all others have passed
+		if f.Check == "start" && f.Level != diagnose.OK { // the check runs only if all others have passed
 			t.Errorf("%+v", f)
 		}
 	}

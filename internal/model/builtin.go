@@ -8,7 +8,9 @@ const (
 	ImageHost = "host"
 	// ImageWhoami is a small web server.
 	ImageWhoami = "ovnd/whoami"
-	// ImageSidecar stands for an application beside a node or guest.
+	// ImageSidecar stands for an application beside a node or guest, in its network namespace. The node starts only an
+	// idle process for such a task. If the node may create a TUN device in that namespace, the application uses the
+	// device; otherwise the node forwards the endpoint's ports to the application.
 	ImageSidecar = "ovnd/sidecar"
 )
 

@@ -2,5 +2,4 @@
 // tasks, containers, networks, attachments, exit statuses, events and the specification of a sandbox.
 //
 // It imports neither SwarmKit, the API's server nor anything that starts processes.
-// Released packages name its types by aliases.
 package model

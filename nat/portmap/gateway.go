@@ -49,11 +49,8 @@ func findPath(cfg Config) (path, error) {
 	return p, nil
 }
 
-// Shared is the address space between customers' routers and a provider's (RFC 6598).
-var Shared = subnets.Shared
-
 // behindNAT reports whether addr is an address that home and provider NAT use.
-func behindNAT(addr netip.Addr) bool { return addr.IsPrivate() || Shared.Contains(addr) }
+func behindNAT(addr netip.Addr) bool { return addr.IsPrivate() || subnets.Shared.Contains(addr) }
 
 // gatewayFor returns the gateway of the best default route, among those through the interface
 // that has the address local. All interfaces count if local is 0.0.0.0.

@@ -13,13 +13,6 @@ import (
 	"github.com/ovnd/ovnd/internal/proc/budget"
 )
 
-// Errors that a [Dialer] wraps, besides the [syscall.Errno] of a failed connection.
-var (
-	ErrNoName      = neterr.ErrNoName
-	ErrUnavailable = neterr.ErrUnavailable
-	ErrForbidden   = neterr.ErrForbidden
-)
-
 // Replies of RFC 1928 §6.
 const (
 	replySucceeded          = 0
@@ -44,11 +37,11 @@ type failure struct {
 func failureOf(err error) failure {
 	var netErr net.Error
 	switch {
-	case errors.Is(err, ErrNoName):
+	case errors.Is(err, neterr.ErrNoName):
 		return failure{replyHostUnreachable, http.StatusBadGateway, "dns_error"}
-	case errors.Is(err, ErrUnavailable), cerrdefs.IsUnavailable(err):
+	case errors.Is(err, neterr.ErrUnavailable), cerrdefs.IsUnavailable(err):
 		return failure{replyHostUnreachable, http.StatusServiceUnavailable, "destination_unavailable"}
-	case errors.Is(err, ErrForbidden), cerrdefs.IsPermissionDenied(err):
+	case errors.Is(err, neterr.ErrForbidden), cerrdefs.IsPermissionDenied(err):
 		return failure{replyNotAllowed, http.StatusForbidden, "destination_ip_prohibited"}
 	case neterr.Is(err, syscall.ECONNREFUSED), neterr.Is(err, syscall.ECONNRESET):
 		return failure{replyRefused, http.StatusBadGateway, "connection_refused"}

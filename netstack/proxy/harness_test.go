@@ -20,6 +20,8 @@ import (
 	"time"
 
 	"go.uber.org/goleak"
+
+	"github.com/ovnd/ovnd/internal/host/neterr"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -37,15 +39,15 @@ func (w world) DialContext(ctx context.Context, network, addr string) (net.Conn,
 	case error:
 		return nil, fmt.Errorf("connect to %s: %w", addr, to)
 	}
-	return nil, fmt.Errorf("%s: %w", addr, ErrNoName)
+	return nil, fmt.Errorf("%s: %w", addr, neterr.ErrNoName)
 }
 
 // failures returns a dialer that fails with a different error for each name.
 func failures() world {
 	return world{
-		"refused:1": syscall.ECONNREFUSED, "absent:1": ErrUnavailable, "silent:1": syscall.ETIMEDOUT,
+		"refused:1": syscall.ECONNREFUSED, "absent:1": neterr.ErrUnavailable, "silent:1": syscall.ETIMEDOUT,
 		"slow:1": context.DeadlineExceeded, "nohost:1": syscall.EHOSTUNREACH, "nonet:1": syscall.ENETUNREACH,
-		"secret:1": ErrForbidden, "odd:1": errors.New("odd"),
+		"secret:1": neterr.ErrForbidden, "odd:1": errors.New("odd"),
 	}
 }
 

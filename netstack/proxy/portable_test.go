@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ovnd/ovnd/internal/host/neterr"
 	"github.com/ovnd/ovnd/internal/proxy/serving"
 )
 
@@ -119,7 +120,7 @@ func TestForwardUDPReportsDrops(t *testing.T) {
 	_, _ = gone.WriteTo([]byte("x"), socket.LocalAddr())
 	_ = gone.Close()
 	f := &Forward{
-		Dial:    func(context.Context) (net.Conn, error) { return nil, ErrNoName },
+		Dial:    func(context.Context) (net.Conn, error) { return nil, neterr.ErrNoName },
 		Refused: func(err error) { refused <- err },
 	}
 	background(t, func(ctx context.Context) error { return f.ServeUDP(ctx, socket) })
@@ -127,7 +128,7 @@ func TestForwardUDPReportsDrops(t *testing.T) {
 		t.Fatalf("from a closed socket: %v", err)
 	}
 	_, _ = client.WriteTo([]byte("x"), socket.LocalAddr())
-	if err := <-refused; !errors.Is(err, ErrNoName) {
+	if err := <-refused; !errors.Is(err, neterr.ErrNoName) {
 		t.Errorf("to an unknown name: %v", err)
 	}
 }

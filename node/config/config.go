@@ -201,10 +201,6 @@ func ResolvePaths(stateDir string) (Paths, error) {
 	return Paths(p), err
 }
 
-// DefaultStateDir returns the state directory of this user's default node (XDG Base
-// Directory Specification; root: /var/lib/ovnd).
-func DefaultStateDir() string { return statedir.Default() }
-
 // What a node does on a machine that allows no sandboxes.
 const (
 	TUNAuto    = "auto"    // run tasks as ordinary processes

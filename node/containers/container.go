@@ -11,10 +11,9 @@ import (
 	"github.com/moby/moby/api/types/events"
 	"github.com/moby/moby/api/types/network"
 
-	"github.com/ovnd/ovnd/api"
-	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/internal/disk/atomicfile"
 	"github.com/ovnd/ovnd/internal/disk/jsonfile"
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/node/workload"
 )
 
@@ -31,7 +30,7 @@ type record struct {
 	HostConfig *container.HostConfig
 	Networks   map[string]*network.EndpointSettings // as requested, by name
 	Mounts     []mountRecord
-	Ports      []api.ContainerPort // published while it runs
+	Ports      []model.ContainerPort // published while it runs
 	// DirectRoute is set if its networks lead to the outside themselves. Containers of 0.7 and older have a further
 	// interface for that.
 	DirectRoute bool `json:",omitempty"`
@@ -40,19 +39,19 @@ type record struct {
 
 	RestartCount          int
 	StartedAt, FinishedAt time.Time
-	Exit                  api.ExitStatus
+	Exit                  model.ExitStatus
 	Stopped               bool // by a user: do not restart it
 	Up                    bool // it was running or about to restart when the record was saved
 
 	// The next run of the node completes a start or a stop that was in progress.
-	Starting bool             `json:",omitempty"`
-	Stopping *api.StopOptions `json:",omitempty"`
+	Starting bool               `json:",omitempty"`
+	Stopping *model.StopOptions `json:",omitempty"`
 }
 
 // A mountRecord is a mount in the form for API clients and in the form for tasks.
 type mountRecord struct {
 	container.MountPoint
-	Task      cluster.TaskMount
+	Task      model.TaskMount
 	Anonymous bool // a volume without a name: it may be removed with the container
 }
 
@@ -84,17 +83,17 @@ type Container struct {
 // A run is the time from a container's start until its end.
 type run struct {
 	done chan struct{}
-	exit api.ExitStatus // valid once done is closed
+	exit model.ExitStatus // valid once done is closed
 }
 
 func newRun() *run { return &run{done: make(chan struct{})} }
 
-func (r *run) wait(ctx context.Context) (api.ExitStatus, error) {
+func (r *run) wait(ctx context.Context) (model.ExitStatus, error) {
 	select {
 	case <-r.done:
 		return r.exit, nil
 	case <-ctx.Done():
-		return api.ExitStatus{}, context.Cause(ctx)
+		return model.ExitStatus{}, context.Cause(ctx)
 	}
 }
 
@@ -136,8 +135,8 @@ func (c *Container) publish(action events.Action, attributes map[string]string) 
 }
 
 func (c *Container) publishLocked(action events.Action, attributes map[string]string) {
-	d := api.Container{ID: c.id, Name: c.rec.Name, Image: c.rec.Image, Labels: c.rec.Config.Labels}
-	c.store.cfg.Events.Publish(api.ContainerEvent(d, action, attributes))
+	d := model.Container{ID: c.id, Name: c.rec.Name, Image: c.rec.Image, Labels: c.rec.Config.Labels}
+	c.store.cfg.Events.Publish(model.ContainerEvent(d, action, attributes))
 }
 
 // warn logs an error that the container survives. It does nothing if err is nil.

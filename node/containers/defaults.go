@@ -16,7 +16,6 @@ import (
 	"github.com/moby/moby/api/types/network"
 
 	"github.com/ovnd/ovnd/api"
-	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/node/images"
 	"github.com/ovnd/ovnd/sandbox/container/confine"
@@ -156,10 +155,10 @@ const (
 )
 
 // logLimits reads the options of Docker's json-file driver.
-func logLimits(l container.LogConfig) (limits cluster.LogLimits) {
+func logLimits(l container.LogConfig) (limits model.LogLimits) {
 	limits.MaxSize, _ = units.RAMInBytes(l.Config["max-size"])
 	if limits.MaxSize <= 0 {
-		return cluster.LogLimits{MaxSize: storedLogSize, MaxFiles: storedLogFiles}
+		return model.LogLimits{MaxSize: storedLogSize, MaxFiles: storedLogFiles}
 	}
 	limits.MaxFiles, _ = strconv.Atoi(l.Config["max-file"]) // 0: the default
 	return limits

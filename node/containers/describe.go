@@ -10,10 +10,11 @@ import (
 	"github.com/moby/moby/api/types/mount"
 
 	"github.com/ovnd/ovnd/api"
+	"github.com/ovnd/ovnd/internal/model"
 )
 
 // Containers implements api.ContainerBackend.
-func (s *Store) Containers() []api.Container {
+func (s *Store) Containers() []model.Container {
 	s.awaitResume()
 	list := s.tasks.Containers()
 	for _, c := range s.all() {
@@ -23,7 +24,7 @@ func (s *Store) Containers() []api.Container {
 }
 
 // describe returns the container in the form of Docker's API.
-func (c *Container) describe() api.Container {
+func (c *Container) describe() model.Container {
 	c.mu.Lock()
 	rec, t, status := c.rec, c.task, c.statusLocked()
 	c.mu.Unlock()
@@ -41,18 +42,18 @@ func (c *Container) describe() api.Container {
 		out.State.Health.Status = container.Starting
 	}
 	out.State.Health = cmp.Or(state.Health, out.State.Health)
-	published := make(map[api.ContainerPort]bool, len(out.Ports))
+	published := make(map[model.ContainerPort]bool, len(out.Ports))
 	for _, p := range out.Ports {
-		published[api.ContainerPort{Protocol: p.Protocol, Target: p.Target}] = true
+		published[model.ContainerPort{Protocol: p.Protocol, Target: p.Target}] = true
 	}
 	for port := range rec.Config.ExposedPorts {
-		if exposed := (api.ContainerPort{Protocol: string(port.Proto()), Target: port.Num()}); !published[exposed] {
+		if exposed := (model.ContainerPort{Protocol: string(port.Proto()), Target: port.Num()}); !published[exposed] {
 			out.Ports = append(out.Ports, exposed)
 		}
 	}
-	slices.SortStableFunc(out.Ports, func(a, b api.ContainerPort) int { return cmp.Compare(a.Target, b.Target) })
+	slices.SortStableFunc(out.Ports, func(a, b model.ContainerPort) int { return cmp.Compare(a.Target, b.Target) })
 	for _, n := range t.Networks() {
-		if i := slices.IndexFunc(out.Networks, func(o api.ContainerNetwork) bool { return o.Name == n.Name }); i >= 0 {
+		if i := slices.IndexFunc(out.Networks, func(o model.ContainerNetwork) bool { return o.Name == n.Name }); i >= 0 {
 			out.Networks[i] = n
 		}
 	}
@@ -75,14 +76,14 @@ func (c *Container) statusLocked() container.ContainerState {
 }
 
 // describeRecord describes a container as if it had no task.
-func (s *Store) describeRecord(rec *record) api.Container {
+func (s *Store) describeRecord(rec *record) model.Container {
 	cfg, hc := *rec.Config, *rec.HostConfig
-	out := api.Container{
+	out := model.Container{
 		ID: rec.ID, Name: rec.Name, Image: rec.Image, ImageID: rec.ImageID, Args: slices.Concat(cfg.Entrypoint, cfg.Cmd), Env: cfg.Env, Dir: cfg.WorkingDir,
 		User: cfg.User, Created: rec.Created, Labels: cfg.Labels, Hostname: cfg.Hostname, TTY: cfg.Tty, OpenStdin: cfg.OpenStdin,
 		ReadOnly: hc.ReadonlyRootfs, StopSignal: cfg.StopSignal, Health: cfg.Healthcheck, Annotations: hc.Annotations,
-		State:  api.ContainerState{StartedAt: rec.StartedAt, ExitStatus: rec.Exit},
-		Stored: &api.Stored{Config: &cfg, HostConfig: &hc, RestartCount: rec.RestartCount, Networks: maps.Clone(rec.Networks)},
+		State:  model.ContainerState{StartedAt: rec.StartedAt, ExitStatus: rec.Exit},
+		Stored: &model.Stored{Config: &cfg, HostConfig: &hc, RestartCount: rec.RestartCount, Networks: maps.Clone(rec.Networks)},
 		Ports:  slices.Clone(rec.Ports),
 		Sizes:  func() (written, all int64) { return s.sizes(rec) },
 	}
@@ -104,7 +105,7 @@ func (s *Store) describeRecord(rec *record) api.Container {
 	}
 	for _, name := range rec.networkOrder() {
 		nw, _ := s.cfg.Overlay.Local.Find(name) // the task knows the IDs of the swarm's networks
-		out.Networks = append(out.Networks, api.ContainerNetwork{Name: name, NetworkID: nw.ID})
+		out.Networks = append(out.Networks, model.ContainerNetwork{Name: name, NetworkID: nw.ID})
 	}
 	return out
 }

@@ -77,8 +77,8 @@ func TestEventsFollowState(t *testing.T) {
 
 	id = s.run("exec sleep 1000", func(c *api.CreateContainer) { c.Config.StopSignal = "KILL" })
 	w.expect("start")
-	w.while(func() error { return s.RestartContainer(t.Context(), id, api.StopOptions{}) }, "die137 back=true", "stop back=true", "start")
-	w.while(func() error { return s.ContainerStop(t.Context(), id, api.StopOptions{}) }, "die137 back=false", "stop back=false")
+	w.while(func() error { return s.RestartContainer(t.Context(), id, model.StopOptions{}) }, "die137 back=true", "stop back=true", "start")
+	w.while(func() error { return s.ContainerStop(t.Context(), id, model.StopOptions{}) }, "die137 back=false", "stop back=false")
 
 	id = s.run("exec sleep 1000", func(c *api.CreateContainer) { c.HostConfig.RestartPolicy.Name = container.RestartPolicyAlways })
 	c := s.get(id)
@@ -90,5 +90,5 @@ func TestEventsFollowState(t *testing.T) {
 	task.Abort()
 	w.expect("start")
 	w.next() // its end
-	w.while(func() error { return s.ContainerStop(t.Context(), id, api.StopOptions{}) }, "stop back=false")
+	w.while(func() error { return s.ContainerStop(t.Context(), id, model.StopOptions{}) }, "stop back=false")
 }

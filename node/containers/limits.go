@@ -10,12 +10,12 @@ import (
 	"github.com/moby/moby/api/types/container"
 	"golang.org/x/sys/unix"
 
-	"github.com/ovnd/ovnd/cluster"
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/options"
 )
 
-func limitsOf(r *container.Resources) cluster.ResourceLimits {
-	l := cluster.ResourceLimits{NanoCPUs: r.NanoCPUs, Memory: r.Memory, Swap: r.MemorySwap, Reserved: r.MemoryReservation, Shares: r.CPUShares}
+func limitsOf(r *container.Resources) model.ResourceLimits {
+	l := model.ResourceLimits{NanoCPUs: r.NanoCPUs, Memory: r.Memory, Swap: r.MemorySwap, Reserved: r.MemoryReservation, Shares: r.CPUShares}
 	if r.CPUQuota > 0 && l.NanoCPUs == 0 {
 		l.NanoCPUs = r.CPUQuota * 1e9 / cmp.Or(r.CPUPeriod, 100_000)
 	}

@@ -9,7 +9,6 @@ import (
 	cerrdefs "github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/network"
 
-	"github.com/ovnd/ovnd/api"
 	"github.com/ovnd/ovnd/internal/model"
 )
 
@@ -54,7 +53,7 @@ func (s *Store) links(rec *record) (env, hosts []string, err error) {
 			return nil, nil, cerrdefs.ErrNotFound.WithMessage("could not get container for " + name + ": No such container: " + name)
 		}
 		to, t := c.snapshot()
-		var networks []api.ContainerNetwork
+		var networks []model.ContainerNetwork
 		if t != nil {
 			networks = t.Networks()
 		}

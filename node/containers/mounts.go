@@ -11,7 +11,6 @@ import (
 	cerrdefs "github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/mount"
 
-	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/internal/disk/inode"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/node/images"
@@ -87,7 +86,7 @@ func (s *Store) resolveMounts(rec *record) ([]mountRecord, error) {
 
 // isNewVolume reports whether a mount is a volume that does not exist yet.
 func (s *Store) isNewVolume(m mountRecord) bool {
-	if m.Task.Type != cluster.MountVolume {
+	if m.Task.Type != model.MountVolume {
 		return false
 	}
 	_, err := s.cfg.Images.Volumes.Get(m.Name)
@@ -99,11 +98,11 @@ func (s *Store) isNewVolume(m mountRecord) bool {
 func (s *Store) makeSources(list []mountRecord) error {
 	for i := range list {
 		m := &list[i]
-		if m.Task.Type != cluster.MountVolume {
+		if m.Task.Type != model.MountVolume {
 			continue
 		}
 		if m.Task.New == nil {
-			m.Task.New = &cluster.NewVolume{}
+			m.Task.New = &model.NewVolume{}
 		}
 		if m.Anonymous {
 			m.Task.New.Labels = images.AnonymousLabels(m.Task.New.Labels)
@@ -131,14 +130,14 @@ func volumeMount(name, target string, writable, noCopy bool) mountRecord {
 		m.Name = model.NewID()
 	}
 	m.Type, m.Destination, m.Driver, m.Mode, m.RW = mount.TypeVolume, target, "local", "z", writable
-	m.Task = cluster.TaskMount{Type: cluster.MountVolume, Source: m.Name, ReadOnly: !writable, NoCopy: noCopy}
+	m.Task = model.TaskMount{Type: model.MountVolume, Source: m.Name, ReadOnly: !writable, NoCopy: noCopy}
 	return m
 }
 
 func bindMount(source, target, mode string, writable bool) mountRecord {
 	var m mountRecord
 	m.Type, m.Source, m.Destination, m.Mode, m.RW, m.Propagation = mount.TypeBind, source, target, mode, writable, mount.PropagationRPrivate
-	m.Task = cluster.TaskMount{Source: source, ReadOnly: !writable}
+	m.Task = model.TaskMount{Source: source, ReadOnly: !writable}
 	return m
 }
 
@@ -227,7 +226,7 @@ func (s *Store) mountOf(m mount.Mount) (mountRecord, error) {
 		if o.Subpath != "" && !filepath.IsLocal(o.Subpath) {
 			return problem("subpath must be a relative path within the volume")
 		}
-		out.Task.NoCopy, out.Task.Subpath, out.Task.New = o.NoCopy, o.Subpath, &cluster.NewVolume{Labels: o.Labels}
+		out.Task.NoCopy, out.Task.Subpath, out.Task.New = o.NoCopy, o.Subpath, &model.NewVolume{Labels: o.Labels}
 		if d := o.DriverConfig; d != nil {
 			out.Task.New.Options = d.Options
 			return out, images.CheckVolumeDriver(d.Name)
@@ -255,7 +254,7 @@ func (s *Store) mountOf(m mount.Mount) (mountRecord, error) {
 
 func tmpfsMount(target string) (m mountRecord) {
 	m.Type, m.Destination, m.RW = mount.TypeTmpfs, target, true
-	m.Task.Type = cluster.MountTmpfs
+	m.Task.Type = model.MountTmpfs
 	return m
 }
 

@@ -14,7 +14,6 @@ import (
 	"github.com/moby/moby/api/types/network"
 	"golang.org/x/sys/unix"
 
-	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/internal/imagefs/owners"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/policy"
@@ -63,7 +62,7 @@ func (s *Store) checkOptions(rec *record) (warnings []string, err error) {
 	if err := s.checkReferences(hc); err != nil {
 		return nil, err
 	}
-	task := &cluster.Task{}
+	task := &model.Task{}
 	more, err := setSecurity(task, hc)
 	if err != nil {
 		return nil, err
@@ -130,7 +129,7 @@ func (s *Store) checkReferences(hc *container.HostConfig) error {
 
 // setSecurity sets the capabilities of a task, and what --security-opt means for it. It skips
 // options that return an error: containers of earlier versions may have them.
-func setSecurity(task *cluster.Task, hc *container.HostConfig) (warnings []string, err error) {
+func setSecurity(task *model.Task, hc *container.HostConfig) (warnings []string, err error) {
 	task.CapAdd, task.CapDrop, task.Unconfined = hc.CapAdd, hc.CapDrop, hc.Privileged
 	if hc.Privileged {
 		task.CapAdd, task.CapDrop = []string{"ALL"}, nil // all that its user namespace has
@@ -146,7 +145,7 @@ func setSecurity(task *cluster.Task, hc *container.HostConfig) (warnings []strin
 }
 
 // setSecurityOption reads one option. Docker accepts "=" and ":" between name and value.
-func setSecurityOption(task *cluster.Task, option string) (warning string, err error) {
+func setSecurityOption(task *model.Task, option string) (warning string, err error) {
 	name, value, ok := option, "", false
 	if i := strings.IndexAny(option, "=:"); i >= 0 {
 		name, value, ok = option[:i], option[i+1:], true

@@ -10,6 +10,7 @@ import (
 	"github.com/moby/moby/api/types/container"
 
 	"github.com/ovnd/ovnd/api"
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
@@ -39,7 +40,7 @@ func TestPauseForBackup(t *testing.T) {
 	if err := resume(); err == nil || !s.node.Runner.Task(id).Paused() {
 		t.Errorf("after unpause and pause the backup ends with %v, or has ended the user's pause", err)
 	}
-	s.must(s.ContainerStop(t.Context(), id, api.StopOptions{Signal: 9}))
+	s.must(s.ContainerStop(t.Context(), id, model.StopOptions{Signal: 9}))
 	if log := s.logOf(id); strings.Contains(log, "CONT") {
 		t.Errorf("the container has noticed: %q", log)
 	}

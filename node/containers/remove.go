@@ -9,8 +9,8 @@ import (
 	"github.com/moby/moby/api/types/events"
 	"golang.org/x/sys/unix"
 
-	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/internal/disk/atomicfile"
+	"github.com/ovnd/ovnd/internal/model"
 )
 
 // RemoveContainer implements api.StoredContainers.
@@ -106,7 +106,7 @@ func (s *Store) VolumeUsers() map[string][]string {
 	users := s.cfg.Runner.VolumeUsers()
 	for _, c := range s.all() {
 		for _, m := range c.record().Mounts {
-			if m.Task.Type == cluster.MountVolume {
+			if m.Task.Type == model.MountVolume {
 				users[m.Name] = append(users[m.Name], c.id)
 			}
 		}

@@ -15,7 +15,7 @@ import (
 	cerrdefs "github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/network"
 
-	"github.com/ovnd/ovnd/cluster"
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/node/workload"
 )
@@ -57,9 +57,9 @@ func (s *Store) networkOwner(name string) (*workload.Task, error) {
 }
 
 // taskSpec returns the options that tasks of services have too.
-func (rec *record) taskSpec() *cluster.Task {
+func (rec *record) taskSpec() *model.Task {
 	cfg, hc := rec.Config, rec.HostConfig
-	spec := &cluster.Task{
+	spec := &model.Task{
 		ID: rec.ID, Name: rec.Name, Image: rec.Image, Program: slices.Concat(cfg.Entrypoint, cfg.Cmd), Env: cfg.Env, Dir: cfg.WorkingDir, User: cfg.User,
 		Hostname: cfg.Hostname, TTY: cfg.Tty, OpenStdin: cfg.OpenStdin, ReadOnly: hc.ReadonlyRootfs, StopSignal: cfg.StopSignal,
 		StopGrace: workload.DefaultGrace, Groups: hc.GroupAdd, Limits: limitsOf(&hc.Resources), Sysctls: hc.Sysctls, Log: logLimits(hc.LogConfig),
@@ -83,7 +83,7 @@ func (rec *record) taskSpec() *cluster.Task {
 		spec.Mounts = append(spec.Mounts, m.Task)
 	}
 	for _, u := range hc.Ulimits {
-		spec.Ulimits = append(spec.Ulimits, cluster.Ulimit{Name: u.Name, Soft: u.Soft, Hard: u.Hard})
+		spec.Ulimits = append(spec.Ulimits, model.Ulimit{Name: u.Name, Soft: u.Soft, Hard: u.Hard})
 	}
 	for _, addr := range hc.DNS {
 		spec.DNS = append(spec.DNS, addr.String())

@@ -8,8 +8,7 @@ import (
 
 	cerrdefs "github.com/containerd/errdefs"
 
-	"github.com/ovnd/ovnd/api"
-	"github.com/ovnd/ovnd/cluster"
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/wait/wakeup"
 	"github.com/ovnd/ovnd/node/workload"
 )
@@ -30,7 +29,7 @@ func (s *Store) Adopt(t *workload.Task) {
 			t.Abort()
 			_ = t.Remove()            // the next start tries again
 			if !s.hasRecord(t.ID()) { // a step of a build
-				_ = s.cfg.Runner.RemoveFiles(t.ID(), cluster.LogLimits{}) // the same
+				_ = s.cfg.Runner.RemoveFiles(t.ID(), model.LogLimits{}) // the same
 			}
 		}()
 		return
@@ -103,7 +102,7 @@ func (c *Container) reattach(t *workload.Task) (output <-chan struct{}) {
 		return output
 	}
 	for _, name := range rec.networkOrder() {
-		if !slices.ContainsFunc(has, func(n api.ContainerNetwork) bool { return n.Name == name }) {
+		if !slices.ContainsFunc(has, func(n model.ContainerNetwork) bool { return n.Name == name }) {
 			c.warn("connect it again to "+name, connectAgain(t, networkRequest(name, rec.Networks[name])))
 		}
 	}
@@ -158,9 +157,9 @@ func (s *Store) Resume(ctx context.Context) {
 // task is lost too. Status 0 would keep the restart policy on-failure from starting it.
 func (c *Container) recordLostRunLocked() {
 	const exitUnknown = 255 // as in Docker
-	if rec := &c.rec; c.state == stateStopped && rec.Up && rec.Exit == (api.ExitStatus{}) {
+	if rec := &c.rec; c.state == stateStopped && rec.Up && rec.Exit == (model.ExitStatus{}) {
 		rec.FinishedAt, rec.Ports, rec.Stopping = time.Now(), nil, nil
-		rec.Exit = api.ExitStatus{Code: exitUnknown, FinishedAt: rec.FinishedAt}
+		rec.Exit = model.ExitStatus{Code: exitUnknown, FinishedAt: rec.FinishedAt}
 		c.saveLocked()
 	}
 }
@@ -202,7 +201,7 @@ func (s *Store) StopAll(ctx context.Context) {
 			if t == nil {
 				return
 			}
-			var opts api.StopOptions
+			var opts model.StopOptions
 			if timeout := c.record().Config.StopTimeout; timeout != nil && *timeout < 0 {
 				opts.Grace = new(time.Duration(0)) // the node cannot wait for ever
 			}

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/api"
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/node/workload"
 )
 
@@ -65,7 +66,7 @@ func (s *Store) AttachContainer(id string) (api.ContainerStreams, error) {
 }
 
 // ContainerExec implements api.ContainerBackend.
-func (s *Store) ContainerExec(ctx context.Context, id string, e api.ExecConfig) (api.ExecProcess, error) {
+func (s *Store) ContainerExec(ctx context.Context, id string, e model.ExecConfig) (model.ExecProcess, error) {
 	return s.tasks.ContainerExec(ctx, id, e)
 }
 
@@ -77,7 +78,7 @@ func (s *Store) ContainerProcesses(id string) ([]int, error) { return s.tasks.Co
 const firstOutput = 250 * time.Millisecond
 
 // ContainerLogs implements api.ContainerBackend. A container's log has the lines of all its runs.
-func (s *Store) ContainerLogs(ctx context.Context, id string, o api.LogOptions, each func(api.LogLine) error) error {
+func (s *Store) ContainerLogs(ctx context.Context, id string, o model.LogOptions, each func(model.LogLine) error) error {
 	c := s.get(id)
 	if c == nil {
 		return s.tasks.ContainerLogs(ctx, id, o, each)

@@ -11,7 +11,7 @@ import (
 	"github.com/moby/moby/api/types/events"
 	"golang.org/x/sys/unix"
 
-	"github.com/ovnd/ovnd/api"
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/node/overlay"
 	"github.com/ovnd/ovnd/node/workload"
 	"github.com/ovnd/ovnd/sandbox"
@@ -141,29 +141,29 @@ func (c *Container) started(t *workload.Task) {
 
 func (c *Container) startedLocked(t *workload.Task) {
 	c.rec.Starting = false
-	c.rec.StartedAt, c.rec.Ports, c.rec.Up, c.rec.Exit = t.Started(), t.Ports(), true, api.ExitStatus{}
+	c.rec.StartedAt, c.rec.Ports, c.rec.Up, c.rec.Exit = t.Started(), t.Ports(), true, model.ExitStatus{}
 	c.saveLocked()
 	c.publishLocked(events.ActionStart, nil)
 }
 
 // startFailure returns the exit status of a container whose start has failed, and the error
 // in Docker's words.
-func startFailure(err error) (api.ExitStatus, error) {
+func startFailure(err error) (model.ExitStatus, error) {
 	if port, ok := errors.AsType[workload.PortError](err); ok {
 		err = portFailure(port)
 	}
 	failed, ok := errors.AsType[*workload.StartError](err)
 	switch {
 	case !ok:
-		return api.ExitStatus{Code: exitStartFailed, Error: err.Error()}, err
+		return model.ExitStatus{Code: exitStartFailed, Error: err.Error()}, err
 	case failed.Exit.Code == sandbox.ExitFailure: // not the program's fault, but for example that of --user
-		return api.ExitStatus{Code: exitStartFailed, Error: err.Error()}, cerrdefs.ErrInvalidArgument.WithMessage(err.Error())
+		return model.ExitStatus{Code: exitStartFailed, Error: err.Error()}, cerrdefs.ErrInvalidArgument.WithMessage(err.Error())
 	}
 	text := "failed to create task for container: " + err.Error()
 	if denied := unix.EACCES.Error(); failed.Exit.Code == sandbox.ExitNotExecutable && !strings.Contains(text, denied) {
 		text += ": " + denied // clients derive the exit code from it
 	}
-	return api.ExitStatus{Code: failed.Exit.Code, Error: err.Error()}, cerrdefs.ErrInvalidArgument.WithMessage(text)
+	return model.ExitStatus{Code: failed.Exit.Code, Error: err.Error()}, cerrdefs.ErrInvalidArgument.WithMessage(text)
 }
 
 // supervise waits for the end of the container's task. output may be nil.
@@ -179,7 +179,7 @@ func (c *Container) supervise(t *workload.Task, output <-chan struct{}) {
 }
 
 // exited records the end of a run. It reports whether the caller has to delete the container.
-func (c *Container) exited(exit api.ExitStatus) (remove bool) {
+func (c *Container) exited(exit model.ExitStatus) (remove bool) {
 	c.releaseTmpfs()
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -191,14 +191,14 @@ func (c *Container) exited(exit api.ExitStatus) (remove bool) {
 		return c.becomeExitedLocked(exit)
 	}
 	// Waiting clients get the code alone: the call that started the container has the error.
-	remove = c.becomeExitedLocked(api.ExitStatus{Code: exit.Code})
+	remove = c.becomeExitedLocked(model.ExitStatus{Code: exit.Code})
 	c.rec.Exit = exit
 	return remove
 }
 
 // publishEndLocked publishes the end of a run. The caller changes the state before it releases the mutex: Compose
 // inspects the container after this event, and waits for a restart if it still runs.
-func (c *Container) publishEndLocked(exit api.ExitStatus) {
+func (c *Container) publishEndLocked(exit model.ExitStatus) {
 	if exit.OOMKilled {
 		c.publishLocked(events.ActionOOM, nil)
 	}

@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/api"
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
@@ -89,7 +90,7 @@ func TestPortOfRange(t *testing.T) {
 		c.Config.StopSignal = "KILL"
 		c.HostConfig.PortBindings = network.PortMap{network.MustParsePort("80"): {{HostPort: "28084-28086"}}}
 	})
-	want := []api.ContainerPort{{Protocol: "tcp", Target: 80, Published: 28085, HostIP: at}}
+	want := []model.ContainerPort{{Protocol: "tcp", Target: 80, Published: 28085, HostIP: at}}
 	if got := s.inspect(id).Ports; !slices.Equal(got, want) {
 		t.Errorf("ports %+v, want %+v", got, want)
 	}
@@ -116,7 +117,7 @@ func TestAutoRemove(t *testing.T) {
 	s := newTestStore(t)
 	id := s.run(forever, func(c *api.CreateContainer) { c.HostConfig.AutoRemove, c.Config.StopTimeout = true, new(0) })
 	removed, err := s.ContainerWait(id, container.WaitConditionRemoved)
-	s.must(errors.Join(err, s.RestartContainer(t.Context(), id, api.StopOptions{})))
+	s.must(errors.Join(err, s.RestartContainer(t.Context(), id, model.StopOptions{})))
 	s.must(s.ContainerKill(t.Context(), id, unix.SIGKILL))
 	if exit, err := removed(t.Context()); err != nil || exit.Code != 137 || s.get(id) != nil {
 		t.Errorf("exit %+v, %v", exit, err)
@@ -140,7 +141,7 @@ func TestStopWhilePaused(t *testing.T) {
 	if err := s.RemoveContainer(t.Context(), id, false, false); err == nil || !strings.Contains(err.Error(), "paused") {
 		t.Errorf("removal without force: %v", err)
 	}
-	s.must(s.ContainerStop(t.Context(), id, api.StopOptions{}))
+	s.must(s.ContainerStop(t.Context(), id, model.StopOptions{}))
 	if state := s.inspect(id).State; state.Status != container.StateExited || state.Code != 7 {
 		t.Errorf("%+v, want the code of the signal's handler", state)
 	}

@@ -3,7 +3,7 @@ package containers
 import (
 	"time"
 
-	"github.com/ovnd/ovnd/api"
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/wait/backoff"
 	"github.com/ovnd/ovnd/node/workload"
 )
@@ -98,7 +98,7 @@ func (c *Container) becomeRunningLocked(t *workload.Task) {
 
 // becomeExitedLocked records the end of a run or of a failed start, and applies the restart
 // policy. It reports whether the caller has to delete the container, because of --rm.
-func (c *Container) becomeExitedLocked(exit api.ExitStatus) (remove bool) {
+func (c *Container) becomeExitedLocked(exit model.ExitStatus) (remove bool) {
 	byPolicy := c.state != stateStarting // a client learns of its failed start
 	var ran time.Duration
 	if c.state == stateRunning {

@@ -6,7 +6,7 @@ import (
 
 	"github.com/moby/moby/api/types/container"
 
-	"github.com/ovnd/ovnd/api"
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/wait/wakeup"
 	"github.com/ovnd/ovnd/node/overlay"
 )
@@ -54,7 +54,7 @@ func TestRestartPolicies(t *testing.T) {
 				tt.before(c)
 			}
 			run := c.run
-			c.becomeExitedLocked(api.ExitStatus{Code: tt.code})
+			c.becomeExitedLocked(model.ExitStatus{Code: tt.code})
 			if c.state != tt.want || c.rec.Up != tt.up {
 				t.Errorf("state %d, up %t; want %d, %t", c.state, c.rec.Up, tt.want, tt.up)
 			}
@@ -70,7 +70,7 @@ func TestRestartDelays(t *testing.T) {
 	c := idleContainer(t, stateStopped, container.RestartPolicyAlways)
 	delayAfter := func(ran time.Duration) time.Duration {
 		c.becomeRunningLocked(nil)
-		c.becomeExitedLocked(api.ExitStatus{FinishedAt: c.rec.StartedAt.Add(ran)})
+		c.becomeExitedLocked(model.ExitStatus{FinishedAt: c.rec.StartedAt.Add(ran)})
 		return c.restartDelayLocked()
 	}
 	for _, ms := range []time.Duration{100, 200, 400, 800, 1600, 3200, 6400, 12800, 25600, 51200, 60000, 60000} {
@@ -86,7 +86,7 @@ func TestRestartDelays(t *testing.T) {
 // A stop cancels a planned restart, also if its timer has just fired.
 func TestStopCancelsRestart(t *testing.T) {
 	c := idleContainer(t, stateRunning, container.RestartPolicyAlways)
-	c.becomeExitedLocked(api.ExitStatus{Code: 1})
+	c.becomeExitedLocked(model.ExitStatus{Code: 1})
 	run := c.run
 	c.becomeUnwantedLocked()
 	if c.becomeStartingLocked() || c.state != stateStopped || !wakeup.Closed(run.done) {

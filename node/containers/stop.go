@@ -11,12 +11,12 @@ import (
 	"github.com/moby/moby/api/types/events"
 	"golang.org/x/sys/unix"
 
-	"github.com/ovnd/ovnd/api"
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/node/workload"
 )
 
 // ContainerStop implements api.ContainerBackend.
-func (s *Store) ContainerStop(ctx context.Context, id string, opts api.StopOptions) error {
+func (s *Store) ContainerStop(ctx context.Context, id string, opts model.StopOptions) error {
 	if c := s.get(id); c != nil {
 		return c.stop(ctx, opts)
 	}
@@ -25,7 +25,7 @@ func (s *Store) ContainerStop(ctx context.Context, id string, opts api.StopOptio
 
 // RestartContainer implements api.StoredContainers. The restart continues if the client
 // disconnects.
-func (s *Store) RestartContainer(ctx context.Context, id string, opts api.StopOptions) error {
+func (s *Store) RestartContainer(ctx context.Context, id string, opts model.StopOptions) error {
 	c, err := s.find(id)
 	if err != nil {
 		return err
@@ -56,7 +56,7 @@ func (c *Container) finishRestart() {
 }
 
 // stop stops a container without a restart.
-func (c *Container) stop(ctx context.Context, opts api.StopOptions) error {
+func (c *Container) stop(ctx context.Context, opts model.StopOptions) error {
 	t, run, err := c.preventStarts(ctx, &opts)
 	if t == nil {
 		return err
@@ -73,7 +73,7 @@ func (c *Container) stop(ctx context.Context, opts api.StopOptions) error {
 
 // preventStarts records that a client wants the container to end, and returns as current does.
 // stop is nil if the container may ignore that.
-func (c *Container) preventStarts(ctx context.Context, stop *api.StopOptions) (*workload.Task, *run, error) {
+func (c *Container) preventStarts(ctx context.Context, stop *model.StopOptions) (*workload.Task, *run, error) {
 	c.mu.Lock()
 	if c.state == stateRestartPlanned && c.removal == removalNone {
 		c.publishLocked(events.ActionStop, nil) // no process ends, so there is no other event
@@ -126,9 +126,9 @@ func (s *Store) ContainerKill(ctx context.Context, id string, sig syscall.Signal
 // kill sends a signal that is meant to end the container, which therefore ends restarts too.
 // After SIGKILL it waits for the end.
 func (c *Container) kill(ctx context.Context, sig syscall.Signal) error {
-	var stop *api.StopOptions
+	var stop *model.StopOptions
 	if sig == unix.SIGKILL {
-		stop = &api.StopOptions{Signal: sig, Grace: new(time.Duration(0))}
+		stop = &model.StopOptions{Signal: sig, Grace: new(time.Duration(0))}
 	}
 	t, run, err := c.preventStarts(ctx, stop)
 	if t == nil {
@@ -144,7 +144,7 @@ func (c *Container) kill(ctx context.Context, sig syscall.Signal) error {
 }
 
 // ContainerWait implements api.ContainerBackend.
-func (s *Store) ContainerWait(id string, condition container.WaitCondition) (func(context.Context) (api.ExitStatus, error), error) {
+func (s *Store) ContainerWait(id string, condition container.WaitCondition) (func(context.Context) (model.ExitStatus, error), error) {
 	c := s.get(id)
 	if c == nil {
 		return s.tasks.ContainerWait(id, condition)
@@ -152,13 +152,13 @@ func (s *Store) ContainerWait(id string, condition container.WaitCondition) (fun
 	c.mu.Lock()
 	run, active := c.run, c.state == stateRunning || c.state.restarts()
 	c.mu.Unlock()
-	return func(ctx context.Context) (api.ExitStatus, error) {
+	return func(ctx context.Context) (model.ExitStatus, error) {
 		switch {
 		case condition == container.WaitConditionRemoved:
 			select {
 			case <-c.removed:
 			case <-ctx.Done():
-				return api.ExitStatus{}, ctx.Err()
+				return model.ExitStatus{}, ctx.Err()
 			}
 		case active || condition != container.WaitConditionNotRunning:
 			defer c.record()     // it waits for the mutex, and so until the exit status is on the disk

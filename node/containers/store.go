@@ -19,6 +19,7 @@ import (
 	"github.com/ovnd/ovnd/api"
 	"github.com/ovnd/ovnd/internal/disk/atomicfile"
 	"github.com/ovnd/ovnd/internal/disk/jsonfile"
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/node/images"
 	"github.com/ovnd/ovnd/node/overlay"
 	"github.com/ovnd/ovnd/node/workload"
@@ -35,7 +36,7 @@ type Config struct {
 	Overlay *overlay.Overlay
 	Images  *images.Images
 	Cgroup  *cgroup.Group
-	Events  *api.EventLog
+	Events  *model.EventLog
 	// NewSwarm starts a swarm on this node, and returns when tasks can run.
 	NewSwarm func() error
 	Log      *slog.Logger

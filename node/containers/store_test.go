@@ -12,6 +12,7 @@ import (
 	"github.com/moby/moby/api/types/network"
 
 	"github.com/ovnd/ovnd/api"
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/node/overlay/overlaytest"
 	"github.com/ovnd/ovnd/node/workload/workloadtest"
@@ -69,7 +70,7 @@ func (s *testStore) run(script string, edit func(*api.CreateContainer)) string {
 	return id
 }
 
-func (s *testStore) inspect(id string) api.Container { return s.get(id).describe() }
+func (s *testStore) inspect(id string) model.Container { return s.get(id).describe() }
 
 func (s *testStore) awaitStatus(id string, want container.ContainerState) {
 	s.t.Helper()
@@ -78,7 +79,7 @@ func (s *testStore) awaitStatus(id string, want container.ContainerState) {
 
 func (s *testStore) logOf(id string) (log string) {
 	s.t.Helper()
-	s.must(s.ContainerLogs(s.t.Context(), id, api.LogOptions{Stdout: true, Tail: -1}, func(l api.LogLine) error {
+	s.must(s.ContainerLogs(s.t.Context(), id, model.LogOptions{Stdout: true, Tail: -1}, func(l model.LogLine) error {
 		log += string(l.Data)
 		return nil
 	}))
@@ -119,7 +120,7 @@ func TestChangesAtOnce(t *testing.T) {
 	nw := network.Network{ID: overlaytest.Network.ID, Name: overlaytest.Network.Name}
 	var all sync.WaitGroup
 	for _, change := range []func(i int) error{
-		func(int) error { return s.RestartContainer(t.Context(), id, api.StopOptions{}) },
+		func(int) error { return s.RestartContainer(t.Context(), id, model.StopOptions{}) },
 		func(i int) error { return s.RenameContainer(id, fmt.Sprint("name", i)) },
 		func(int) error { s.Containers(); s.VolumeUsers(); return nil },
 		func(int) error {

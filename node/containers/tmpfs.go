@@ -6,7 +6,6 @@ import (
 	"os"
 	"slices"
 
-	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/wait/wakeup"
 )
@@ -15,11 +14,11 @@ import (
 // them ends. If a container has started with a tmpfs, it lends that to later ones.
 
 func (m mountRecord) isTmpfsVolume() bool {
-	return m.Task.Type == cluster.MountVolume && m.Source == ""
+	return m.Task.Type == model.MountVolume && m.Source == ""
 }
 
 // shareTmpfs says how a starting container shares the tmpfs volumes among its mounts.
-func (c *Container) shareTmpfs(ctx context.Context, rec *record, mounts []cluster.TaskMount) {
+func (c *Container) shareTmpfs(ctx context.Context, rec *record, mounts []model.TaskMount) {
 	for i, earlier := range c.chooseTmpfs(rec, mounts) {
 		for _, other := range earlier {
 			theirs := other.record().Mounts
@@ -33,7 +32,7 @@ func (c *Container) shareTmpfs(ctx context.Context, rec *record, mounts []cluste
 
 // chooseTmpfs marks the mounts that are directories. For the others it returns the containers that have chosen a tmpfs
 // before, by the index of the mount. These do not wait for this one.
-func (c *Container) chooseTmpfs(rec *record, mounts []cluster.TaskMount) map[int][]*Container {
+func (c *Container) chooseTmpfs(rec *record, mounts []model.TaskMount) map[int][]*Container {
 	s, lenders := c.store, make(map[int][]*Container)
 	s.emptying.Lock()
 	defer s.emptying.Unlock()

@@ -13,7 +13,7 @@ import (
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 
 	"github.com/ovnd/ovnd/api"
-	"github.com/ovnd/ovnd/cluster"
+	"github.com/ovnd/ovnd/cluster/spec"
 	"github.com/ovnd/ovnd/image"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/node/config"
@@ -42,7 +42,7 @@ func (n *namedImage) pinned(digest string) string {
 // It looks for an image of this node, of another manager, of the registry, and then for a
 // program, in this order. It pins images by their digest and records programs as host/NAME.
 // The notice tells the user if the choice may be a surprise.
-func (im *Images) PinImage(ctx context.Context, req cluster.ImageRequest) (pinned, notice string, err error) {
+func (im *Images) PinImage(ctx context.Context, req spec.ImageRequest) (pinned, notice string, err error) {
 	name, err := image.ParseName(req.Image)
 	if err != nil || name.Digest != "" || isProgram(name) {
 		return req.Image, "", nil
@@ -55,16 +55,16 @@ func (im *Images) PinImage(ctx context.Context, req cluster.ImageRequest) (pinne
 		return n.pinned(digest), "", nil
 	}
 	current, _ := image.ParseName(req.Current)
-	wasProgram := req.Current != "" && n.program != "" && image.Familiar(current.Repository) == Host+"/"+n.program
+	wasProgram := req.Current != "" && n.program != "" && image.Familiar(current.Repository) == model.ImageHost+"/"+n.program
 	prefersProgram := im.programsFirst || wasProgram
 	if n.program != "" && prefersProgram {
-		return Host + "/" + n.program, "", nil
+		return model.ImageHost + "/" + n.program, "", nil
 	}
 	remote, registryErr := im.ofRegistry(ctx, &n)
 	if registryErr == nil {
 		if n.program != "" {
 			notice = fmt.Sprintf("%s is a container image of %s. For the program %s of this machine write %s/%s, or start the managers with \"ovnd up --images=%s\".",
-				image.Familiar(n.String()), registryName(n.Repository), n.program, Host, n.program, config.ProgramsFirst)
+				image.Familiar(n.String()), registryName(n.Repository), n.program, model.ImageHost, n.program, config.ProgramsFirst)
 		}
 		return n.pinned(remote.Digest), notice, nil
 	}
@@ -74,19 +74,19 @@ func (im *Images) PinImage(ctx context.Context, req cluster.ImageRequest) (pinne
 		return req.Current, "", nil // it is the registry that cannot be reached now
 	case image.IsTemporary(registryErr): // there may be an image that the user means
 	case n.program != "":
-		return Host + "/" + n.program, fmt.Sprintf("%s: no such image here, and %s. The service runs the program %s of its nodes: %s/%s.",
-			image.Familiar(n.String()), registryReason(n.Repository, registryErr), n.program, Host, n.program), nil
+		return model.ImageHost + "/" + n.program, fmt.Sprintf("%s: no such image here, and %s. The service runs the program %s of its nodes: %s/%s.",
+			image.Familiar(n.String()), registryReason(n.Repository, registryErr), n.program, model.ImageHost, n.program), nil
 	case im.mayBeProgram(ctx, name, req):
 		return req.Image, fmt.Sprintf("%s: no such image here, and %s. Only nodes with a program of that name can run the service. %s",
 			image.Familiar(n.String()), registryReason(n.Repository, registryErr), howToGet(n.String())), nil
 	}
-	return "", "", fmt.Errorf("%w: %s: no manager has it, and %s. %s", cluster.ErrNoImage,
+	return "", "", fmt.Errorf("%w: %s: no manager has it, and %s. %s", spec.ErrNoImage,
 		image.Familiar(n.String()), registryReason(n.Repository, registryErr), n.remedy())
 }
 
 // mayBeProgram reports whether a name that this node does not know may be a program of
 // another one.
-func (im *Images) mayBeProgram(ctx context.Context, n image.Name, req cluster.ImageRequest) bool {
+func (im *Images) mayBeProgram(ctx context.Context, n image.Name, req spec.ImageRequest) bool {
 	program, plain := strings.CutPrefix(n.Repository, officialImages)
 	if !plain {
 		return false
@@ -100,10 +100,10 @@ func (n *namedImage) remedy() string {
 	case len(n.workers) > 0:
 		return fmt.Sprintf("Worker %s has an image of that name. To use it: %s", nodeOf(&n.workers[0]), n.pinned(n.workers[0].Digest))
 	case n.program != "":
-		return fmt.Sprintf("For the program of this machine write %s/%s.", Host, n.program)
+		return fmt.Sprintf("For the program of this machine write %s/%s.", model.ImageHost, n.program)
 	}
 	if program, plain := strings.CutPrefix(n.Repository, officialImages); plain {
-		return fmt.Sprintf("This manager has no program %q either: for one of other nodes write %s/%s. %s", program, Host, program, howToGet(n.String()))
+		return fmt.Sprintf("This manager has no program %q either: for one of other nodes write %s/%s. %s", program, model.ImageHost, program, howToGet(n.String()))
 	}
 	return howToGet(n.String())
 }

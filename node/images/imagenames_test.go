@@ -26,7 +26,7 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/random"
 	"github.com/google/go-containerregistry/pkg/v1/remote"
 
-	"github.com/ovnd/ovnd/cluster"
+	"github.com/ovnd/ovnd/cluster/spec"
 	"github.com/ovnd/ovnd/crypto"
 	"github.com/ovnd/ovnd/crypto/swarmtest"
 	"github.com/ovnd/ovnd/image"
@@ -96,9 +96,9 @@ func TestWhatNamesMean(t *testing.T) {
 		{offline, "only", old, old, ""},
 		{offline, "traefik/whoami", "", "", ""},
 	} {
-		got, notice, err := tt.im.PinImage(t.Context(), cluster.ImageRequest{Image: tt.image, Current: tt.current})
+		got, notice, err := tt.im.PinImage(t.Context(), spec.ImageRequest{Image: tt.image, Current: tt.current})
 		if tt.want == "" {
-			if !errors.Is(err, cluster.ErrNoImage) || !strings.Contains(err.Error(), "ovnd image pull traefik/whoami") {
+			if !errors.Is(err, spec.ErrNoImage) || !strings.Contains(err.Error(), "ovnd image pull traefik/whoami") {
 				t.Errorf("%s: %s, %v, want an error with its remedy", tt.image, got, err)
 			}
 			continue
@@ -112,10 +112,10 @@ func TestWhatNamesMean(t *testing.T) {
 	}
 
 	// A mistyped name is refused, unless other nodes are to run the service.
-	if got, _, err := offline.PinImage(t.Context(), cluster.ImageRequest{Image: "nothing"}); !errors.Is(err, cluster.ErrNoImage) || !strings.Contains(err.Error(), "write host/nothing") {
+	if got, _, err := offline.PinImage(t.Context(), spec.ImageRequest{Image: "nothing"}); !errors.Is(err, spec.ErrNoImage) || !strings.Contains(err.Error(), "write host/nothing") {
 		t.Errorf("a mistyped name: %s, %v", got, err)
 	}
-	if got, notice, err := offline.PinImage(t.Context(), cluster.ImageRequest{Image: "nothing", AllowUnknown: true}); got != "nothing" || !strings.Contains(notice, "ovnd image pull nothing") {
+	if got, notice, err := offline.PinImage(t.Context(), spec.ImageRequest{Image: "nothing", AllowUnknown: true}); got != "nothing" || !strings.Contains(notice, "ovnd image pull nothing") {
 		t.Errorf("a program of other nodes: %s, %q, %v", got, notice, err)
 	}
 
@@ -126,7 +126,7 @@ func TestWhatNamesMean(t *testing.T) {
 		}
 	}))
 	defer busy.Close()
-	if got, _, err := open("", strings.TrimPrefix(busy.URL, "http://")).PinImage(t.Context(), cluster.ImageRequest{Image: "both"}); err == nil || !strings.Contains(err.Error(), "write host/both") {
+	if got, _, err := open("", strings.TrimPrefix(busy.URL, "http://")).PinImage(t.Context(), spec.ImageRequest{Image: "both"}); err == nil || !strings.Contains(err.Error(), "write host/both") {
 		t.Errorf("with a busy registry: %s, %v", got, err)
 	}
 
@@ -135,7 +135,7 @@ func TestWhatNamesMean(t *testing.T) {
 	if _, err := online.Pull(context.Background(), "both", image.PullOptions{}); err != nil {
 		t.Fatal(err)
 	}
-	if got, _, err := online.PinImage(t.Context(), cluster.ImageRequest{Image: "both", Current: "host/both"}); err != nil || !strings.HasPrefix(got, "both:latest"+pinned) {
+	if got, _, err := online.PinImage(t.Context(), spec.ImageRequest{Image: "both", Current: "host/both"}); err != nil || !strings.HasPrefix(got, "both:latest"+pinned) {
 		t.Errorf("with the image here: %s, %v", got, err)
 	}
 	if _, err := Open(&config.Config{Images: "any"}, testDirs(t)); err == nil || !strings.Contains(err.Error(), config.ProgramsFirst) {
@@ -218,7 +218,7 @@ func TestNamesOfOtherNodes(t *testing.T) {
 	if _, _, err := pulls(ofWorker); err == nil {
 		t.Error("a worker's image is pulled by its name")
 	}
-	_, _, err = im.PinImage(t.Context(), cluster.ImageRequest{Image: ofWorker})
+	_, _, err = im.PinImage(t.Context(), spec.ImageRequest{Image: ofWorker})
 	if err == nil {
 		t.Fatal("a service gets a worker's image by its name")
 	}
@@ -258,8 +258,8 @@ func TestProgramOfOtherNodes(t *testing.T) {
 		{"a node cannot be asked", otherNodes{lacks}, 2, false},
 	} {
 		im.sharing = tt.peers
-		_, _, err := im.PinImage(t.Context(), cluster.ImageRequest{Image: "ngnix", OtherNodes: tt.others})
-		if errors.Is(err, cluster.ErrNoImage) != tt.refused {
+		_, _, err := im.PinImage(t.Context(), spec.ImageRequest{Image: "ngnix", OtherNodes: tt.others})
+		if errors.Is(err, spec.ErrNoImage) != tt.refused {
 			t.Errorf("%s: %v", tt.name, err)
 		}
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/ovnd/ovnd/api"
 	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/image"
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/node/internal/dockersocket"
 	"github.com/ovnd/ovnd/sandbox"
 	"github.com/ovnd/ovnd/sandbox/container"
@@ -70,7 +71,7 @@ func (im *Images) peers() []image.Peer {
 
 // RunsImage reports whether a task runs from a container image. Images are pinned by a
 // digest when the service is created; all other names are programs of the node.
-func RunsImage(task *cluster.Task) bool {
+func RunsImage(task *model.Task) bool {
 	n, err := image.ParseName(task.Image)
 	return err == nil && n.Digest != ""
 }
@@ -124,7 +125,7 @@ func (im *Images) pullShared(ctx context.Context, pinned string, peers []image.P
 
 // Fetch returns a task's image. If the node lacks it, Fetch pulls it from another node or
 // from its registry.
-func (im *Images) Fetch(ctx context.Context, task *cluster.Task) (*image.Image, error) {
+func (im *Images) Fetch(ctx context.Context, task *model.Task) (*image.Image, error) {
 	img, err := im.Get(task.Image)
 	if !errors.Is(err, image.ErrNotFound) {
 		return img, err
@@ -147,7 +148,7 @@ func (im *Images) Fetch(ctx context.Context, task *cluster.Task) (*image.Image, 
 
 // OpenRoot unpacks an image, and returns the file system of the container id that runs a
 // task from it. The container uses the image until RemoveFiles, also after an error.
-func (im *Images) OpenRoot(ctx context.Context, id string, img *image.Image, task *cluster.Task) (*sandbox.Container, error) {
+func (im *Images) OpenRoot(ctx context.Context, id string, img *image.Image, task *model.Task) (*sandbox.Container, error) {
 	cluster.ReportActivity(ctx, image.Unpacking)
 	layers, release, err := im.Unpack(ctx, img)
 	cluster.ReportActivity(ctx, "")
@@ -179,7 +180,7 @@ func (im *Images) FilesDir(id string) string { return filepath.Join(im.dir, id) 
 func (im *Images) Use(id string, img *image.Image) { im.hold(id, heldImage{img, im.Hold(img)}) }
 
 // Restore keeps the image of a container that survived an earlier run of the node.
-func (im *Images) Restore(id string, task *cluster.Task) {
+func (im *Images) Restore(id string, task *model.Task) {
 	if !RunsImage(task) {
 		return
 	}

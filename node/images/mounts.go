@@ -13,22 +13,22 @@ import (
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/mount"
 
-	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/image"
 	"github.com/ovnd/ovnd/internal/disk/inode"
+	"github.com/ovnd/ovnd/internal/model"
 	rootfs "github.com/ovnd/ovnd/sandbox/container"
 )
 
 // MountPoint describes a mount of a task.
-func (im *Images) MountPoint(m cluster.TaskMount) container.MountPoint {
+func (im *Images) MountPoint(m model.TaskMount) container.MountPoint {
 	out := container.MountPoint{Type: mount.TypeBind, Source: m.Source, Destination: m.Target, RW: !m.ReadOnly}
 	switch m.Type {
-	case cluster.MountVolume:
+	case model.MountVolume:
 		out.Type, out.Name, out.Driver, out.Mode = mount.TypeVolume, m.Source, "local", "z"
 		if v, err := im.Volumes.Get(m.Source); err == nil {
 			out.Source = v.Mountpoint
 		}
-	case cluster.MountTmpfs:
+	case model.MountTmpfs:
 		out.Type, out.Source = mount.TypeTmpfs, ""
 	default:
 		out.Propagation = mount.PropagationRPrivate
@@ -38,17 +38,17 @@ func (im *Images) MountPoint(m cluster.TaskMount) container.MountPoint {
 
 // withImageVolumes returns a task's mounts, plus an anonymous volume for each VOLUME of
 // its image that the task does not mount.
-func withImageVolumes(task *cluster.Task, img *image.Image) ([]cluster.TaskMount, error) {
+func withImageVolumes(task *model.Task, img *image.Image) ([]model.TaskMount, error) {
 	list := slices.Clone(task.Mounts)
 	for target := range img.Config.Config.Volumes {
 		if !path.IsAbs(target) {
 			return nil, fmt.Errorf("image %s: volume %q is not an absolute path", task.Image, target)
 		}
-		if !slices.ContainsFunc(list, func(m cluster.TaskMount) bool { return path.Clean(m.Target) == path.Clean(target) }) {
-			list = append(list, cluster.TaskMount{Type: cluster.MountVolume, Target: target})
+		if !slices.ContainsFunc(list, func(m model.TaskMount) bool { return path.Clean(m.Target) == path.Clean(target) }) {
+			list = append(list, model.TaskMount{Type: model.MountVolume, Target: target})
 		}
 	}
-	slices.SortStableFunc(list, func(a, b cluster.TaskMount) int { return cmp.Compare(depth(a.Target), depth(b.Target)) })
+	slices.SortStableFunc(list, func(a, b model.TaskMount) int { return cmp.Compare(depth(a.Target), depth(b.Target)) })
 	return list, nil
 }
 
@@ -58,18 +58,18 @@ func depth(target string) int { return strings.Count(strings.TrimSuffix(path.Cle
 // mounts returns a container's mounts: binds, volumes and tmpfs. It creates a named
 // volume on first use. Anonymous volumes are in the directory own, which is removed with
 // the container.
-func (im *Images) mounts(own string, wanted []cluster.TaskMount) (list []rootfs.Mount, err error) {
+func (im *Images) mounts(own string, wanted []model.TaskMount) (list []rootfs.Mount, err error) {
 	for _, m := range wanted {
-		copyUp, lender := m.Type == cluster.MountVolume && !m.NoCopy, m.Lender
-		if m.Type == cluster.MountVolume {
+		copyUp, lender := m.Type == model.MountVolume && !m.NoCopy, m.Lender
+		if m.Type == model.MountVolume {
 			if m, err = im.openVolume(own, m); err != nil {
 				return nil, err
 			}
 		}
 		mount := rootfs.Mount{Source: m.Source, Subpath: m.Subpath, Target: m.Target, ReadOnly: m.ReadOnly, CopyUp: copyUp}
 		switch m.Type {
-		case cluster.MountVolume:
-		case cluster.MountTmpfs:
+		case model.MountVolume:
+		case model.MountTmpfs:
 			mount.Source, mount.Exec, mount.Lender = "", m.Exec, lender
 			mount.Options = im.tmpfsOptions(m)
 		default:
@@ -87,7 +87,7 @@ func (im *Images) mounts(own string, wanted []cluster.TaskMount) (list []rootfs.
 
 // openVolume returns the mount that has a volume's content. A volume without a name is a
 // directory in own.
-func (im *Images) openVolume(own string, m cluster.TaskMount) (cluster.TaskMount, error) {
+func (im *Images) openVolume(own string, m model.TaskMount) (model.TaskMount, error) {
 	if m.Source != "" {
 		if v, err := im.Volumes.Get(m.Source); err == nil && m.New != nil && CheckSameOptions(v, m.New.Options) != nil {
 			im.log.Warn("a volume exists with options that differ from the service's: the container uses the existing volume unchanged", "volume", m.Source, "options", v.Options, "wanted", m.New.Options)
@@ -99,13 +99,13 @@ func (im *Images) openVolume(own string, m cluster.TaskMount) (cluster.TaskMount
 		return m, err
 	}
 	if m.New == nil {
-		m.New = &cluster.NewVolume{}
+		m.New = &model.NewVolume{}
 	}
 	return mountContent(m, dir, m.New.Options)
 }
 
 // tmpfsOptions returns the mount options of a tmpfs.
-func (im *Images) tmpfsOptions(m cluster.TaskMount) string {
+func (im *Images) tmpfsOptions(m model.TaskMount) string {
 	var options []string
 	if m.Mode != 0 {
 		options = append(options, fmt.Sprintf("mode=%o", m.Mode))

@@ -5,14 +5,6 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
-
-	"github.com/ovnd/ovnd/internal/model"
-)
-
-// Images that do not name a program of the node.
-const (
-	Host   = model.ImageHost   // the command itself
-	Whoami = model.ImageWhoami // built in
 )
 
 // extraPath has the directories of system services, which a user's PATH may lack.
@@ -32,10 +24,3 @@ func OnPath(name string) bool {
 func TaskPath() string {
 	return strings.Trim(os.Getenv("PATH")+":"+extraPath, ":")
 }
-
-// Sidecar is the image of sidecars. A sidecar is a task that represents an
-// application which already runs in the node's network namespace, usually that of a
-// container. The node starts only an idle process for it. If the node may create a TUN
-// device in that namespace, the application uses the device; otherwise the node
-// forwards the endpoint's ports to the application.
-const Sidecar = model.ImageSidecar

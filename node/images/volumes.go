@@ -19,7 +19,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/api"
-	"github.com/ovnd/ovnd/cluster"
+	"github.com/ovnd/ovnd/cluster/spec"
 	"github.com/ovnd/ovnd/internal/disk/atomicfile"
 	"github.com/ovnd/ovnd/internal/disk/inode"
 	"github.com/ovnd/ovnd/internal/disk/jsonfile"
@@ -30,13 +30,13 @@ import (
 // A volumeBackend implements api.VolumeBackend.
 type volumeBackend struct {
 	Volumes
-	events *api.EventLog
+	events *model.EventLog
 	users  func() map[string][]string
 }
 
 // VolumeBackend returns the volumes for Docker's API. users returns the IDs of the containers
 // that use each volume.
-func (im *Images) VolumeBackend(events *api.EventLog, users func() map[string][]string) api.VolumeBackend {
+func (im *Images) VolumeBackend(events *model.EventLog, users func() map[string][]string) api.VolumeBackend {
 	return volumeBackend{im.Volumes, events, users}
 }
 
@@ -127,7 +127,7 @@ func (v Volumes) create(name string, labels, options map[string]string) error {
 	if !VolumeName.MatchString(name) || len(name) > 255 {
 		return cerrdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf("create %s: %q includes invalid characters for a local volume name, only \"[a-zA-Z0-9][a-zA-Z0-9_.-]\" are allowed. If you intended to pass a host directory, use absolute path", name, name))
 	}
-	content, err := cluster.LocalVolume(options)
+	content, err := spec.LocalVolume(options)
 	if err != nil {
 		return cerrdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf("create %s: %v", name, err))
 	}
@@ -144,7 +144,7 @@ func (v Volumes) create(name string, labels, options map[string]string) error {
 	if err := cmp.Or(atomicfile.MkdirWith(v.dir, inode.MkdirAll), inode.MkdirAll(draft)); err != nil {
 		return fmt.Errorf("volume %s: %w", name, err)
 	}
-	if content.Type == cluster.MountBind {
+	if content.Type == model.MountBind {
 		err = os.Symlink(content.Source, filepath.Join(draft, volumeData))
 	} else {
 		err = inode.MkdirAll(filepath.Join(draft, volumeData))
@@ -166,7 +166,7 @@ func (v Volumes) create(name string, labels, options map[string]string) error {
 
 // repair replaces those of a volume's labels and options that are damaged.
 func (v Volumes) repair(name string, labels, options map[string]string) error {
-	if _, err := cluster.LocalVolume(options); err != nil {
+	if _, err := spec.LocalVolume(options); err != nil {
 		return cerrdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf("create %s: %v", name, err))
 	}
 	for file, values := range map[string]map[string]string{volumeLabels: labels, volumeOptions: options} {
@@ -186,9 +186,9 @@ func (v Volumes) repair(name string, labels, options map[string]string) error {
 
 // Mount returns a mount that has the content of a volume: a bind of its directory, or a
 // tmpfs. It creates the volume if there is none.
-func (v Volumes) Mount(m cluster.TaskMount) (cluster.TaskMount, error) {
+func (v Volumes) Mount(m model.TaskMount) (model.TaskMount, error) {
 	if m.New == nil {
-		m.New = &cluster.NewVolume{}
+		m.New = &model.NewVolume{}
 	}
 	if err := v.create(m.Source, m.New.Labels, m.New.Options); err != nil {
 		return m, err
@@ -204,10 +204,10 @@ func (v Volumes) Mount(m cluster.TaskMount) (cluster.TaskMount, error) {
 		return m, err
 	}
 	content, err := mountContent(m, vol.Mountpoint, vol.Options)
-	if err != nil || !m.Shared || content.Type != cluster.MountTmpfs {
+	if err != nil || !m.Shared || content.Type != model.MountTmpfs {
 		return content, err
 	}
-	content.Type, content.Source = cluster.MountVolume, v.SharedDir(m.Source)
+	content.Type, content.Source = model.MountVolume, v.SharedDir(m.Source)
 	if _, err := os.Stat(content.Source); err == nil {
 		return content, nil
 	}
@@ -222,19 +222,19 @@ func (v Volumes) SharedDir(name string) string { return filepath.Join(v.sharedDi
 
 // mountContent returns a volume's mount as a bind or tmpfs. dir is the directory of a
 // volume without options.
-func mountContent(m cluster.TaskMount, dir string, options map[string]string) (cluster.TaskMount, error) {
-	content, err := cluster.LocalVolume(options)
+func mountContent(m model.TaskMount, dir string, options map[string]string) (model.TaskMount, error) {
+	content, err := spec.LocalVolume(options)
 	if err != nil {
 		return m, fmt.Errorf("volume %s: %w", m.Source, err)
 	}
 	switch content.Type {
-	case cluster.MountVolume:
+	case model.MountVolume:
 		content.Source = dir
-	case cluster.MountBind:
+	case model.MountBind:
 		if st, err := os.Stat(content.Source); err != nil || !st.IsDir() {
 			return m, cerrdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf("volume %s: this node has no directory %s, which the volume's option device names: create it, or choose another", m.Source, content.Source))
 		}
-	case cluster.MountTmpfs:
+	case model.MountTmpfs:
 		if m.Subpath != "" {
 			return m, cerrdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf("volume %s is a tmpfs, which is empty at first: leave subpath %s out", m.Source, m.Subpath))
 		}

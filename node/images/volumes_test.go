@@ -12,7 +12,7 @@ import (
 	"github.com/moby/moby/api/types/volume"
 	"golang.org/x/sync/errgroup"
 
-	"github.com/ovnd/ovnd/cluster"
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/options"
 )
 
@@ -43,8 +43,8 @@ func TestVolumeOptionsAtOnce(t *testing.T) {
 	var all errgroup.Group
 	for range 16 {
 		all.Go(func() error {
-			m, err := v.Mount(cluster.TaskMount{Type: cluster.MountVolume, Source: "db", Target: "/data", New: &cluster.NewVolume{Options: options}})
-			if err == nil && (m.Type != cluster.MountBind || m.Source != dirPath) {
+			m, err := v.Mount(model.TaskMount{Type: model.MountVolume, Source: "db", Target: "/data", New: &model.NewVolume{Options: options}})
+			if err == nil && (m.Type != model.MountBind || m.Source != dirPath) {
 				err = fmt.Errorf("the volume is %+v", m)
 			}
 			return err

@@ -7,7 +7,6 @@ import (
 
 	"github.com/moby/moby/api/types/network"
 
-	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/internal/model"
 )
 
@@ -28,12 +27,12 @@ type AttachRequest struct {
 // manager on a guest.
 type allocator interface {
 	networks(ctx context.Context) ([]network.Inspect, error)
-	attach(ctx context.Context, req AttachRequest) (cluster.Attachment, error)
+	attach(ctx context.Context, req AttachRequest) (model.Attachment, error)
 	detach(ctx context.Context, attachmentID string) error
 	// leases reports whether attach leases the addresses of a sandbox that replaces this service, or
 	// none. The swarm gives a node no load balancer for leases, so the node leases that address too.
 	leases(replace string) bool
-	lease(ctx context.Context, networkID string) (cluster.Attachment, error)
+	lease(ctx context.Context, networkID string) (model.Attachment, error)
 }
 
 // A Leaser gives a manager addresses on networks that are not attachable.
@@ -42,7 +41,7 @@ type Leaser interface {
 	// none of them. It fails if the service cannot be replaced.
 	ServiceNetwork(ctx context.Context, service, target string) (id string, err error)
 	// LeaseOwn returns an address that [Swarm.DetachNetwork] releases.
-	LeaseOwn(ctx context.Context, networkID string) (cluster.Attachment, error)
+	LeaseOwn(ctx context.Context, networkID string) (model.Attachment, error)
 }
 
 // Networks returns the networks of the swarm that this node knows.
@@ -51,7 +50,7 @@ func (o *Overlay) Networks(ctx context.Context) ([]network.Inspect, error) {
 }
 
 // Attach returns an address for a sandbox. The caller must call ReleaseAddress with its TaskID.
-func (o *Overlay) Attach(ctx context.Context, req AttachRequest) (cluster.Attachment, error) {
+func (o *Overlay) Attach(ctx context.Context, req AttachRequest) (model.Attachment, error) {
 	return o.addrs.attach(ctx, req)
 }
 
@@ -62,14 +61,14 @@ func (a swarmAllocator) networks(ctx context.Context) ([]network.Inspect, error)
 	return a.Swarm.GetNetworks(ctx)
 }
 
-func (a swarmAllocator) attach(ctx context.Context, req AttachRequest) (cluster.Attachment, error) {
+func (a swarmAllocator) attach(ctx context.Context, req AttachRequest) (model.Attachment, error) {
 	if req.IP.IsValid() {
 		return a.Swarm.AttachNetwork(ctx, req.SandboxID, req.Target, []string{req.IP.String()})
 	}
 	if a.leases(req.Replace) {
 		id, err := a.Leaser.ServiceNetwork(ctx, req.Replace, req.Target)
 		if err != nil {
-			return cluster.Attachment{}, err
+			return model.Attachment{}, err
 		}
 		if id != "" {
 			return a.lease(ctx, id)
@@ -84,7 +83,7 @@ func (a swarmAllocator) detach(ctx context.Context, attachmentID string) error {
 
 func (a swarmAllocator) leases(replace string) bool { return replace != "" && a.Leaser != nil }
 
-func (a swarmAllocator) lease(ctx context.Context, networkID string) (cluster.Attachment, error) {
+func (a swarmAllocator) lease(ctx context.Context, networkID string) (model.Attachment, error) {
 	return a.Leaser.LeaseOwn(ctx, networkID)
 }
 

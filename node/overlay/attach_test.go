@@ -4,9 +4,8 @@ import (
 	"context"
 	"testing"
 
-	"github.com/ovnd/ovnd/api"
 	"github.com/ovnd/ovnd/api/types"
-	"github.com/ovnd/ovnd/cluster"
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/node/overlay"
@@ -19,13 +18,13 @@ type leaser struct {
 	swarm *overlaytest.Swarm
 }
 
-func (l leaser) LeaseOwn(ctx context.Context, networkID string) (cluster.Attachment, error) {
+func (l leaser) LeaseOwn(ctx context.Context, networkID string) (model.Attachment, error) {
 	return l.swarm.AttachNetwork(ctx, "", networkID, nil)
 }
 
 // The swarm may give the address to a task, so the load balancer has to leave it.
 func TestLostLeaseEndsBalancer(t *testing.T) {
-	o, m, swarm := overlaytest.Start(t, api.NewEventLog())
+	o, m, swarm := overlaytest.Start(t, model.NewEventLog())
 	o.Leaser = leaser{swarm: swarm}
 	id := overlaytest.Network.ID
 	if _, err := m.Acquire(overlaytest.Network); err != nil {
@@ -50,7 +49,7 @@ func TestLostLeaseEndsBalancer(t *testing.T) {
 }
 
 func TestNodeIsNotItsOwnPeer(t *testing.T) {
-	o, m, _ := overlaytest.Start(t, api.NewEventLog())
+	o, m, _ := overlaytest.Start(t, model.NewEventLog())
 	if _, err := m.Acquire(overlaytest.Network); err != nil {
 		t.Fatal(err)
 	}

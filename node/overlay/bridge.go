@@ -14,6 +14,7 @@ import (
 	"github.com/ovnd/ovnd/internal/host/subnets"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/packet/drops"
 	"github.com/ovnd/ovnd/internal/packet/ip6"
 	"github.com/ovnd/ovnd/internal/policy/allowlist"
 	"github.com/ovnd/ovnd/netstack"
@@ -67,7 +68,7 @@ type bridge struct {
 	isMachine    func(netip.Addr) bool // for addresses outside the subnet
 }
 
-func newBridge(log *slog.Logger, sw *dataplane.Switch, overlays *overlayAddrs, subnet netip.Prefix, hostLoopback bool, drops *netstack.Drops, sockets *localSockets, ports *netstack.HostPorts) (*bridge, error) {
+func newBridge(log *slog.Logger, sw *dataplane.Switch, overlays *overlayAddrs, subnet netip.Prefix, hostLoopback bool, drops *drops.Counters, sockets *localSockets, ports *netstack.HostPorts) (*bridge, error) {
 	b := &bridge{subnet: subnet, hostLoopback: hostLoopback, isMachine: overlays.isBridgeGateway}
 	var err error
 	b.Egress, err = netstack.NewEgress(netstack.EgressConfig{
@@ -118,7 +119,7 @@ func (b *bridge) connect(name string, addr netip.Addr, queues int) sandbox.Inter
 	}
 }
 
-func (o *Overlay) openBridge(sw *dataplane.Switch, self netip.Addr, drops *netstack.Drops, keep bool) (*bridge, error) {
+func (o *Overlay) openBridge(sw *dataplane.Switch, self netip.Addr, drops *drops.Counters, keep bool) (*bridge, error) {
 	subnet, err := chooseBridge(o.bridgeFile(), bridgePools(o.cfg.Test.Isolated), o.Local.subnets(), o.machineRoutes(), keep)
 	if err != nil {
 		return nil, err

@@ -20,7 +20,6 @@ import (
 	"github.com/ovnd/ovnd/internal/packet/drops"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/lab"
-	"github.com/ovnd/ovnd/netstack"
 )
 
 func TestSandboxOnGatewayBridge(t *testing.T) {
@@ -67,7 +66,7 @@ func TestFullGatewayBridge(t *testing.T) {
 // Nobody reads these devices, so the kernel drops what the sandbox sends.
 func TestFullDeviceQueueIsCounted(t *testing.T) {
 	for _, isVeth := range []bool{false, true} {
-		m := &Membership{networks: &networks{drops: new(netstack.Drops)}}
+		m := &Membership{networks: &networks{drops: new(drops.Counters)}}
 		box, mac := lab.New(t).Host("box"), encap.EndpointMAC(ip("10.0.0.1"))
 		var queue *os.File
 		check(t, box.Do(func() error {

@@ -10,6 +10,7 @@ import (
 	"github.com/ovnd/ovnd/internal/guest"
 	"github.com/ovnd/ovnd/internal/host/netmon"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/packet/drops"
 	"github.com/ovnd/ovnd/internal/wait/wakeup"
 	"github.com/ovnd/ovnd/netstack"
 	"github.com/ovnd/ovnd/node/config"
@@ -38,7 +39,7 @@ func (o *Overlay) StartGuest(ctx context.Context, client *guest.Client, lost fun
 	if err != nil {
 		return nil, err
 	}
-	drops := new(netstack.Drops)
+	drops := new(drops.Counters)
 	bridge, err := o.openBridge(sw, loopback, drops, true)
 	if err != nil {
 		sw.Close()

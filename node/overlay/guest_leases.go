@@ -13,7 +13,6 @@ import (
 
 	cerrdefs "github.com/containerd/errdefs"
 
-	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/dataplane"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/guest"
@@ -78,9 +77,9 @@ func newGuestLeases(o *Overlay, client *guest.Client, sw *dataplane.Switch) *gue
 
 func (g *guestLeases) leases(string) bool { return true }
 
-func (g *guestLeases) attach(ctx context.Context, req AttachRequest) (cluster.Attachment, error) {
+func (g *guestLeases) attach(ctx context.Context, req AttachRequest) (model.Attachment, error) {
 	if req.IP.IsValid() {
-		return cluster.Attachment{}, cerrdefs.ErrInvalidArgument.WithMessage("a guest cannot choose its address: leave --ip out")
+		return model.Attachment{}, cerrdefs.ErrInvalidArgument.WithMessage("a guest cannot choose its address: leave --ip out")
 	}
 	att, err := g.leaseBy(ctx, req.Target, (*guest.Client).AttachMulticast)
 	if err != nil {
@@ -88,7 +87,7 @@ func (g *guestLeases) attach(ctx context.Context, req AttachRequest) (cluster.At
 	}
 	att.ContainerID = req.SandboxID
 	if err := g.find(att.TaskID).name(ctx, req); err != nil {
-		return cluster.Attachment{}, errors.Join(fmt.Errorf("network %s: %w", att.Network.Name, err), g.detach(ctx, att.TaskID))
+		return model.Attachment{}, errors.Join(fmt.Errorf("network %s: %w", att.Network.Name, err), g.detach(ctx, att.TaskID))
 	}
 	return att, nil
 }
@@ -101,27 +100,27 @@ func (g *guestLeases) setPoller(p wire.Poller) {
 	g.client.Load().SetPoller(p)
 }
 
-func (g *guestLeases) lease(ctx context.Context, target string) (cluster.Attachment, error) {
+func (g *guestLeases) lease(ctx context.Context, target string) (model.Attachment, error) {
 	return g.leaseBy(ctx, target, (*guest.Client).Attach)
 }
 
-func (g *guestLeases) leaseBy(ctx context.Context, target string, attach func(*guest.Client, context.Context, string) (*guest.Endpoint, error)) (cluster.Attachment, error) {
+func (g *guestLeases) leaseBy(ctx context.Context, target string, attach func(*guest.Client, context.Context, string) (*guest.Endpoint, error)) (model.Attachment, error) {
 	client := g.client.Load()
 	snap, err := client.Network(ctx, target)
 	if err != nil {
-		return cluster.Attachment{}, err
+		return model.Attachment{}, err
 	}
 	ep, err := attach(client, ctx, snap.ID)
 	if err != nil {
-		return cluster.Attachment{}, err
+		return model.Attachment{}, err
 	}
 	l := &guestLease{id: model.NewID(), endpoint: ep, released: make(chan struct{})}
 	if err := g.add(client, l); err != nil {
 		ep.Close()
-		return cluster.Attachment{}, err
+		return model.Attachment{}, err
 	}
 	go g.watch(l)
-	return cluster.Attachment{TaskID: l.id, Addrs: []netip.Prefix{ep.Addr()}, Network: cluster.Network{
+	return model.Attachment{TaskID: l.id, Addrs: []netip.Prefix{ep.Addr()}, Network: model.Network{
 		ID: snap.ID, Name: snap.Name, VNI: snap.VNI, Subnets: snap.Subnets, Options: snap.Options, Labels: snap.Labels,
 		Internal: snap.Internal, Attachable: true, Created: snap.Created,
 	}}, nil

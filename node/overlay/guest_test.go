@@ -10,7 +10,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/api/types"
-	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/dataplane"
 	"github.com/ovnd/ovnd/internal/guest"
 	"github.com/ovnd/ovnd/internal/guest/guesttest"
@@ -49,12 +48,12 @@ func startGuest(t *testing.T) *testGuest {
 
 const sandboxID = "0123456789abcdef"
 
-func (g *testGuest) attach(hostname string, names ...string) (cluster.Attachment, error) {
+func (g *testGuest) attach(hostname string, names ...string) (model.Attachment, error) {
 	return g.o.Attach(g.t.Context(), AttachRequest{SandboxID: sandboxID, Target: "staging", Names: names, Hostname: hostname})
 }
 
 // awaitNames waits until the swarm knows an attachment by these names.
-func (g *testGuest) awaitNames(att cluster.Attachment, want ...string) {
+func (g *testGuest) awaitNames(att model.Attachment, want ...string) {
 	g.t.Helper()
 	eventually.NoError(g.t, fmt.Sprint("the names ", want), func() error {
 		var names []string

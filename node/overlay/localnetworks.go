@@ -16,7 +16,6 @@ import (
 	"github.com/moby/moby/api/types/events"
 	"github.com/moby/moby/api/types/network"
 
-	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/disk/jsonfile"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
@@ -252,34 +251,34 @@ func mtuOf(n network.Network) (int, error) {
 
 // Acquire assigns a container an address in each subnet of a network. It uses the
 // addresses in want that are in a subnet. The caller must call release.
-func (l *LocalNetworks) Acquire(id, containerID string, want ...netip.Addr) (cluster.Attachment, error) {
+func (l *LocalNetworks) Acquire(id, containerID string, want ...netip.Addr) (model.Attachment, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	n := l.byID[id]
 	if n == nil {
-		return cluster.Attachment{}, cerrdefs.ErrNotFound.WithMessage("network " + id + " not found")
+		return model.Attachment{}, cerrdefs.ErrNotFound.WithMessage("network " + id + " not found")
 	}
 	addrs, err := n.addresses(want)
 	if err != nil {
-		return cluster.Attachment{}, err
+		return model.Attachment{}, err
 	}
 	for _, addr := range addrs {
 		n.used[addr.Addr()] = containerID
 	}
 	if n.snap == nil {
 		if err := l.beginLocked(n); err != nil {
-			return cluster.Attachment{}, err
+			return model.Attachment{}, err
 		}
 	}
-	return cluster.Attachment{ContainerID: containerID, Network: n.forSandbox(), Addrs: addrs}, nil
+	return model.Attachment{ContainerID: containerID, Network: n.forSandbox(), Addrs: addrs}, nil
 }
 
-func (n *localNetwork) forSandbox() cluster.Network {
+func (n *localNetwork) forSandbox() model.Network {
 	subnets := make([]directory.Subnet, 0, len(n.IPAM.Config))
 	for _, c := range n.IPAM.Config {
 		subnets = append(subnets, directory.Subnet{Prefix: c.Subnet, Gateway: c.Gateway})
 	}
-	return cluster.Network{
+	return model.Network{
 		ID: n.ID, Name: n.Name, VNI: n.vni, Subnets: subnets,
 		Options: n.Options, Labels: n.Labels, Internal: n.Internal, Attachable: true, Created: n.Created,
 	}

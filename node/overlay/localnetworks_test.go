@@ -10,7 +10,6 @@ import (
 
 	"github.com/moby/moby/api/types/network"
 
-	"github.com/ovnd/ovnd/api"
 	"github.com/ovnd/ovnd/internal/disk/jsonfile"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
@@ -19,7 +18,7 @@ import (
 func TestLocalNetworks(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "networks.json")
 	open := func() *LocalNetworks {
-		l, err := openLocalNetworks(slog.New(slog.DiscardHandler), directory.NewStore(), api.NewEventLog(), file, func() (_, _ []netip.Prefix) {
+		l, err := openLocalNetworks(slog.New(slog.DiscardHandler), directory.NewStore(), model.NewEventLog(), file, func() (_, _ []netip.Prefix) {
 			return nil, []netip.Prefix{netip.MustParsePrefix("172.17.0.0/16")}
 		})
 		if err != nil {
@@ -67,7 +66,7 @@ func TestLocalNetworks(t *testing.T) {
 // TestLocalNetworkIPv6 assigns containers IPv4 and IPv6 addresses.
 func TestLocalNetworkIPv6(t *testing.T) {
 	store := directory.NewStore()
-	l, err := openLocalNetworks(slog.New(slog.DiscardHandler), store, api.NewEventLog(), filepath.Join(t.TempDir(), "networks.json"), func() (_, _ []netip.Prefix) { return nil, nil })
+	l, err := openLocalNetworks(slog.New(slog.DiscardHandler), store, model.NewEventLog(), filepath.Join(t.TempDir(), "networks.json"), func() (_, _ []netip.Prefix) { return nil, nil })
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -16,7 +16,7 @@ import (
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/control/access"
 	"github.com/ovnd/ovnd/internal/disk/atomicfile"
-	"github.com/ovnd/ovnd/netstack"
+	"github.com/ovnd/ovnd/internal/packet/drops"
 	"github.com/ovnd/ovnd/node/internal/subsystem"
 )
 
@@ -85,7 +85,7 @@ func (o *Overlay) StartMembership(ctx context.Context, keepBridge bool) (*Member
 		sw.Close()
 		return nil, err
 	}
-	drops := new(netstack.Drops)
+	drops := new(drops.Counters)
 	bridge, err := o.openBridge(sw, at.vtep, drops, keepBridge)
 	if err != nil {
 		sw.Close()

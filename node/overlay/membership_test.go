@@ -17,6 +17,7 @@ import (
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/dataplane"
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/lab"
@@ -35,7 +36,7 @@ func TestTwoNodes(t *testing.T) {
 	a.withKeys()
 	eventually.True(t, "a gossips", func() bool { return len(a.disc.Status().Nodes) > 0 })
 	b.withKeys()
-	for _, nw := range []cluster.Network{plainNet, secretNet} {
+	for _, nw := range []model.Network{plainNet, secretNet} {
 		a.awaitEndpoint(nw, on(nw, 11), true)
 		b.awaitEndpoint(nw, on(nw, 2), true)
 	}

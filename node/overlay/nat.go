@@ -21,9 +21,6 @@ import (
 	"github.com/ovnd/ovnd/nat/relay"
 )
 
-// RelayProtocol is the ALPN name of the connections for [Overlay.AcceptRelay].
-const RelayProtocol = relay.Protocol
-
 // AcceptRelay takes a connection of another node to this manager's swarm port.
 func (o *Overlay) AcceptRelay(conn net.Conn) {
 	if r := o.relay.Load(); r != nil {

@@ -20,6 +20,7 @@ import (
 	"github.com/ovnd/ovnd/internal/flow/flowlog"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/packet/drops"
 	"github.com/ovnd/ovnd/internal/policy/fault"
 	"github.com/ovnd/ovnd/netstack"
 )
@@ -46,7 +47,7 @@ type networks struct {
 	sw       *dataplane.Switch
 	vtep     netip.Addr
 	hostname string
-	drops    *netstack.Drops
+	drops    *drops.Counters
 	sockets  *localSockets
 	rules    *access.Enforcer
 	faults   *fault.Set
@@ -90,7 +91,7 @@ type joinedNetwork struct {
 // sameNode reports whether a node has the same key and address.
 func sameNode(a, b directory.Identity) bool { return a.Static == b.Static && a.VTEP == b.VTEP }
 
-func newNetworks(o *Overlay, from source, sw *dataplane.Switch, vtep netip.Addr, drops *netstack.Drops, nodesChanged func()) *networks {
+func newNetworks(o *Overlay, from source, sw *dataplane.Switch, vtep netip.Addr, drops *drops.Counters, nodesChanged func()) *networks {
 	rules := access.NewEnforcer(sw, o.Store, filepath.Join(o.gossipDir(), "rules.json"), o.log)
 	rules.Changed = o.sockets.review
 	return &networks{
@@ -103,13 +104,13 @@ func newNetworks(o *Overlay, from source, sw *dataplane.Switch, vtep netip.Addr,
 
 // Acquire counts one more use of a network and returns its snapshot. The first use
 // joins the network. The caller must call release once.
-func (n *networks) Acquire(net cluster.Network) (*directory.Snapshot, error) {
+func (n *networks) Acquire(net model.Network) (*directory.Snapshot, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.acquireLocked(net)
 }
 
-func (n *networks) acquireLocked(net cluster.Network) (*directory.Snapshot, error) {
+func (n *networks) acquireLocked(net model.Network) (*directory.Snapshot, error) {
 	if n.closed {
 		return nil, errors.New("the node is leaving its swarm")
 	}
@@ -166,7 +167,7 @@ func (n *networks) ReleaseFor(id, sandboxID string) {
 
 // Restore is like Acquire for a sandbox that survived a restart of the node. On a local
 // network it also takes the sandbox's addresses. The caller must call ReleaseFor once.
-func (n *networks) Restore(att cluster.Attachment, sandboxID string) error {
+func (n *networks) Restore(att model.Attachment, sandboxID string) error {
 	if IsLocalNetwork(att.Network.ID) {
 		if _, err := n.local.restore(att.Network.ID, sandboxID, att.Addrs); err != nil {
 			return err
@@ -268,7 +269,7 @@ func (n *networks) restoreBalancers() {
 }
 
 // useIngressLocked counts the node itself as a user of the ingress network.
-func (n *networks) useIngressLocked(net cluster.Network) {
+func (n *networks) useIngressLocked(net model.Network) {
 	if j := n.joined[net.ID]; j != nil && j.ingressUse {
 		return
 	}
@@ -417,7 +418,7 @@ func (n *networks) syncLocked(id string) {
 	}
 }
 
-func networkConfig(net cluster.Network) discovery.NetworkConfig {
+func networkConfig(net model.Network) discovery.NetworkConfig {
 	return discovery.NetworkConfig{
 		ID: net.ID, Name: net.Name, VNI: net.VNI, Subnets: net.Subnets,
 		Options: net.Options, Labels: net.Labels,

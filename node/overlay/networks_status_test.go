@@ -56,7 +56,7 @@ func TestStatusAndCountersOfService(t *testing.T) {
 
 // The switch has counted a stack's drops as delivered, and has never seen those of its socket.
 func TestLedgerHasDropsOutsideSwitch(t *testing.T) {
-	m := &Membership{networks: &networks{drops: new(netstack.Drops)}, overlay: new(Overlay)}
+	m := &Membership{networks: &networks{drops: new(drops.Counters)}, overlay: new(Overlay)}
 	m.drops.Add(drops.PortClosed, 2)
 	ten, reasons := dataplane.Count{Packets: 10}, map[string]uint64{}
 	got := m.addDrops(reasons, dataplane.Stats{Total: dataplane.Ledger{PortIn: ten, PortOut: ten}, ReceiveOverflow: 5})

@@ -6,8 +6,8 @@ import (
 
 	"github.com/moby/moby/api/types/network"
 
-	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/internal/guest/guesttest"
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
@@ -17,7 +17,7 @@ func TestNetworkLastsUntilLastRelease(t *testing.T) {
 	prints(t, "unused", "[]", n.switchHas())
 	must(n.Acquire(plainNet))
 	prints(t, "used", "[lb-plain plain]", n.switchHas())
-	check(t, n.Restore(cluster.Attachment{Network: plainNet}, "box"))
+	check(t, n.Restore(model.Attachment{Network: plainNet}, "box"))
 	n.Release(plainNet.ID)
 	prints(t, "still used", "[lb-plain plain]", n.switchHas())
 	for range 2 {

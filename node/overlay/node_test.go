@@ -35,16 +35,16 @@ import (
 
 // The networks of all test swarms.
 var (
-	ingressNet = cluster.Network{ID: "id0", Name: "ingress", VNI: 4096, Ingress: true, Subnets: []directory.Subnet{{Prefix: prefix("10.0.0.0/24")}}}
-	plainNet   = cluster.Network{ID: "id1", Name: "plain", VNI: 4097, Subnets: []directory.Subnet{{Prefix: prefix("10.0.1.0/24")}}}
-	secretNet  = cluster.Network{ID: "id2", Name: "secret", VNI: 4098, Subnets: []directory.Subnet{{Prefix: prefix("10.0.2.0/24")}}, Options: map[string]string{directory.OptionEncrypted: ""}}
+	ingressNet = model.Network{ID: "id0", Name: "ingress", VNI: 4096, Ingress: true, Subnets: []directory.Subnet{{Prefix: prefix("10.0.0.0/24")}}}
+	plainNet   = model.Network{ID: "id1", Name: "plain", VNI: 4097, Subnets: []directory.Subnet{{Prefix: prefix("10.0.1.0/24")}}}
+	secretNet  = model.Network{ID: "id2", Name: "secret", VNI: 4098, Subnets: []directory.Subnet{{Prefix: prefix("10.0.2.0/24")}}, Options: map[string]string{directory.OptionEncrypted: ""}}
 )
 
 // vipHost is the last byte of the VIP of the service "web".
 const vipHost = 100
 
 // on returns an address of a network by its last byte.
-func on(nw cluster.Network, host byte) netip.Addr {
+func on(nw model.Network, host byte) netip.Addr {
 	a := nw.Subnets[0].Prefix.Addr().As4()
 	a[3] = host
 	return netip.AddrFrom4(a)
@@ -128,7 +128,7 @@ func (n *testNode) start() *testNode {
 func (n *testNode) wantNoPeering() {
 	n.t.Helper()
 	prints(n.t, "relay and feed", "<nil> <nil>", n.o.relay.Load(), n.o.feed.Load())
-	for _, nw := range []cluster.Network{ingressNet, plainNet, secretNet} {
+	for _, nw := range []model.Network{ingressNet, plainNet, secretNet} {
 		prints(n.t, "snapshot and balancer of "+nw.Name, "<nil> <nil>", n.store.Load(nw.ID), n.BalancerOf(nw.ID))
 	}
 	wantError(n.t, errorOf(n.Acquire(plainNet)), "leaving its swarm")
@@ -158,7 +158,7 @@ func (n *testNode) withKeys() *testNode {
 }
 
 // balance gives the node an address for its load balancer on these networks, and on no other.
-func (n *testNode) balance(host byte, list ...cluster.Network) *testNode {
+func (n *testNode) balance(host byte, list ...model.Network) *testNode {
 	state := new(cluster.NodeState)
 	for _, nw := range list {
 		state.LoadBalancers = append(state.LoadBalancers, cluster.LoadBalancer{Network: nw, Addr: netip.PrefixFrom(on(nw, host), 24)})
@@ -168,7 +168,7 @@ func (n *testNode) balance(host byte, list ...cluster.Network) *testNode {
 }
 
 // endpoint starts an endpoint that echoes TCP on port 80. Its ID and that of its sandbox are its name.
-func (n *testNode) endpoint(nw cluster.Network, ep directory.Endpoint) *StackHost {
+func (n *testNode) endpoint(nw model.Network, ep directory.Endpoint) *StackHost {
 	server := serve(n.t, netip.AddrPortFrom(n.addr, 0), guesttest.ServeEcho)
 	h := must(n.StartHost(HostConfig{
 		NetworkID: nw.ID, EndpointID: ep.Name, Name: ep.Name, Addr: netip.PrefixFrom(ep.Addr, 24), MTU: must(n.Acquire(nw)).MTU,
@@ -188,18 +188,18 @@ func ownerNamed(name string) *flowlog.Owner {
 	return &flowlog.Owner{Identity: func() flowlog.Identity { return flowlog.NodeIdentity(name) }}
 }
 
-func (n *testNode) client(nw cluster.Network, host byte) *StackHost {
+func (n *testNode) client(nw model.Network, host byte) *StackHost {
 	return n.endpoint(nw, directory.Endpoint{Name: "client", Addr: on(nw, host)})
 }
 
 // web starts a task of the service "web".
-func (n *testNode) web(nw cluster.Network, host byte, ports ...directory.Port) *StackHost {
+func (n *testNode) web(nw model.Network, host byte, ports ...directory.Port) *StackHost {
 	return n.endpoint(nw, directory.Endpoint{
 		Name: fmt.Sprint("web.", host), Addr: on(nw, host), ServiceID: "web", ServiceName: "web", VIP: on(nw, vipHost), Way: directory.Proxied, Ports: ports,
 	})
 }
 
-func (n *testNode) awaitEndpoint(nw cluster.Network, addr netip.Addr, want bool) {
+func (n *testNode) awaitEndpoint(nw model.Network, addr netip.Addr, want bool) {
 	n.t.Helper()
 	eventually.True(n.t, fmt.Sprint("an endpoint at ", addr, ": ", want), func() bool { return (n.store.Load(nw.ID).Endpoints.At(addr) != nil) == want })
 }
@@ -326,8 +326,8 @@ func (c *controlPlane) GetNetworks(context.Context) ([]network.Inspect, error) {
 	return []network.Inspect{{Name: plainNet.Name}}, nil
 }
 
-func (c *controlPlane) AttachNetwork(_ context.Context, _, target string, addrs []string) (cluster.Attachment, error) {
-	return cluster.Attachment{TaskID: fmt.Sprint("attached ", target, addrs)}, nil
+func (c *controlPlane) AttachNetwork(_ context.Context, _, target string, addrs []string) (model.Attachment, error) {
+	return model.Attachment{TaskID: fmt.Sprint("attached ", target, addrs)}, nil
 }
 
 func (c *controlPlane) DetachNetwork(_ context.Context, taskID string) error {
@@ -339,8 +339,8 @@ func (c *controlPlane) ServiceNetwork(_ context.Context, _, target string) (stri
 	return map[string]string{plainNet.Name: plainNet.ID}[target], c.get().err
 }
 
-func (c *controlPlane) LeaseOwn(_ context.Context, id string) (cluster.Attachment, error) {
-	return cluster.Attachment{TaskID: "leased " + id, Network: plainNet, Addrs: prefixes("10.0.1.50/24")}, c.get().err
+func (c *controlPlane) LeaseOwn(_ context.Context, id string) (model.Attachment, error) {
+	return model.Attachment{TaskID: "leased " + id, Network: plainNet, Addrs: prefixes("10.0.1.50/24")}, c.get().err
 }
 
 func (c *controlPlane) StoreVersion() (index uint64, leader, ok bool) {

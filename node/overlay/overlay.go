@@ -56,7 +56,7 @@ type Swarm interface {
 	GetNodes(swarmbackend.NodeListOptions) ([]swarm.Node, error)
 
 	GetNetworks(ctx context.Context) ([]network.Inspect, error)
-	AttachNetwork(ctx context.Context, containerID, target string, addrs []string) (cluster.Attachment, error)
+	AttachNetwork(ctx context.Context, containerID, target string, addrs []string) (model.Attachment, error)
 	DetachNetwork(ctx context.Context, taskID string) error
 }
 

@@ -8,8 +8,8 @@ import (
 
 	cerrdefs "github.com/containerd/errdefs"
 
-	"github.com/ovnd/ovnd/api"
 	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/internal/control/apicore"
 	"github.com/ovnd/ovnd/internal/guest/endpoint/sessions"
 	"github.com/ovnd/ovnd/internal/model/directory"
 )
@@ -20,8 +20,8 @@ var ErrNotManager = cerrdefs.ErrPermissionDenied.WithMessage("a worker cannot ta
 
 var errEndpointLost = errors.New("the node left its swarm, or the swarm took the address away")
 
-// OpenExpose implements api.ProxyBackend.
-func (p *Proxies) OpenExpose(ctx context.Context, req types.ExposeRequest) (types.ProxySession, api.ProxySession, error) {
+// OpenExpose implements apicore.ProxyBackend.
+func (p *Proxies) OpenExpose(ctx context.Context, req types.ExposeRequest) (types.ProxySession, apicore.ProxySession, error) {
 	return p.hub.OpenExpose(ctx, req)
 }
 
@@ -29,12 +29,12 @@ func (p *Proxies) OpenExpose(ctx context.Context, req types.ExposeRequest) (type
 // as "80/tcp".
 //
 // Deprecated: Use [Proxies.ReplaceByCommand].
-func (p *Proxies) OpenReplace(ctx context.Context, service string, ports []string) (types.ProxySession, api.ProxySession, error) {
+func (p *Proxies) OpenReplace(ctx context.Context, service string, ports []string) (types.ProxySession, apicore.ProxySession, error) {
 	return p.ReplaceByCommand(ctx, sessions.ReplaceConfig{Target: types.ReplaceTarget{Service: service}, Ports: ports})
 }
 
 // ReplaceByCommand makes a command take a service's place.
-func (p *Proxies) ReplaceByCommand(ctx context.Context, cfg sessions.ReplaceConfig) (types.ProxySession, api.ProxySession, error) {
+func (p *Proxies) ReplaceByCommand(ctx context.Context, cfg sessions.ReplaceConfig) (types.ProxySession, apicore.ProxySession, error) {
 	return p.hub.Replace(ctx, cfg)
 }
 

@@ -13,7 +13,6 @@ import (
 
 	cerrdefs "github.com/containerd/errdefs"
 
-	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/flow/flowlog"
 	"github.com/ovnd/ovnd/internal/model"
@@ -35,7 +34,7 @@ const (
 type nodeEndpoint struct {
 	*overlay.StackHost
 	membership *overlay.Membership // the membership that it belongs to
-	att        cluster.Attachment
+	att        model.Attachment
 	leased     bool // the network is not attachable
 	name       string
 	id         string        // of the endpoint
@@ -112,7 +111,7 @@ func (e *nodeEndpoints) open(ctx context.Context, cfg endpointConfig) (*nodeEndp
 
 // attach returns an address for an endpoint. On a network that is not attachable a manager leases one, if the
 // endpoint only connects to others.
-func (e *nodeEndpoints) attach(ctx context.Context, containerID string, cfg endpointConfig) (att cluster.Attachment, leased bool, err error) {
+func (e *nodeEndpoints) attach(ctx context.Context, containerID string, cfg endpointConfig) (att model.Attachment, leased bool, err error) {
 	o := e.overlay
 	att, err = o.Swarm.AttachNetwork(ctx, containerID+policy.ProxySuffix, cfg.network, nil)
 	if err == nil || cfg.target != nil || o.Leaser == nil || !o.Swarm.IsManager() {

@@ -11,12 +11,13 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ovnd/ovnd/api"
 	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/internal/control/apicore"
 	"github.com/ovnd/ovnd/internal/disk/jsonfile"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
 	"github.com/ovnd/ovnd/internal/guest/endpoint/sessions"
 	"github.com/ovnd/ovnd/internal/model"
+	"github.com/ovnd/ovnd/internal/packet/drops"
 	"github.com/ovnd/ovnd/netstack"
 	"github.com/ovnd/ovnd/netstack/proxy"
 	"github.com/ovnd/ovnd/node/config"
@@ -28,12 +29,12 @@ import (
 const proxyTimeout = 5 * time.Second
 
 // Proxies holds the proxies, forwards and exposed ports that this node offers to
-// its user's programs outside of sandboxes. It implements api.ProxyBackend.
+// its user's programs outside of sandboxes. It implements apicore.ProxyBackend.
 type Proxies struct {
 	log       *slog.Logger
 	endpoints *nodeEndpoints
 	hub       *sessions.Hub
-	drops     *netstack.Drops
+	drops     *drops.Counters
 	file      string // of savedProxy
 	savedProxy
 	// TaskHosts returns the endpoints of the task without TUN that has this user name, or nil.
@@ -41,7 +42,7 @@ type Proxies struct {
 	TaskHosts func(user string) HostsFunc
 	// Replace makes connections to a service arrive at dial, until the session is closed. On a node that
 	// is not a manager it is nil, or returns [ErrNotManager]. Set it before the first call.
-	Replace func(ctx context.Context, service string, dial func(ctx context.Context, network string, port uint16) (net.Conn, error)) (api.ProxySession, error)
+	Replace func(ctx context.Context, service string, dial func(ctx context.Context, network string, port uint16) (net.Conn, error)) (apicore.ProxySession, error)
 
 	mu    sync.Mutex
 	tasks *subsystem.Subsystem // proxy for tasks without TUN; nil: not started
@@ -147,22 +148,22 @@ func (p *Proxies) closeTasks() {
 // addr.
 func (p *Proxies) Env(addr netip.AddrPort, user string) []string { return p.hub.Env(addr, user) }
 
-// OpenProxy implements api.ProxyBackend.
-func (p *Proxies) OpenProxy(ctx context.Context, req types.ProxyRequest) (types.ProxySession, api.ProxySession, error) {
+// OpenProxy implements apicore.ProxyBackend.
+func (p *Proxies) OpenProxy(ctx context.Context, req types.ProxyRequest) (types.ProxySession, apicore.ProxySession, error) {
 	return p.hub.OpenProxy(ctx, req)
 }
 
-// OpenForward implements api.ProxyBackend.
-func (p *Proxies) OpenForward(ctx context.Context, req types.ForwardRequest) (types.ProxySession, api.ProxySession, error) {
+// OpenForward implements apicore.ProxyBackend.
+func (p *Proxies) OpenForward(ctx context.Context, req types.ForwardRequest) (types.ProxySession, apicore.ProxySession, error) {
 	return p.hub.OpenForward(ctx, req)
 }
 
-// Connect implements api.ProxyBackend.
-func (p *Proxies) Connect(ctx context.Context, req types.ConnectRequest) (api.ProxyStream, error) {
+// Connect implements apicore.ProxyBackend.
+func (p *Proxies) Connect(ctx context.Context, req types.ConnectRequest) (apicore.ProxyStream, error) {
 	return p.hub.Connect(ctx, req)
 }
 
-// ProxyEnv implements api.ProxyBackend.
+// ProxyEnv implements apicore.ProxyBackend.
 func (p *Proxies) ProxyEnv() (types.ProxyEnv, error) { return p.hub.ProxyEnv() }
 
 // OpenOwn opens the proxy of `up --proxy`, unless addr is empty. The returned function
@@ -174,4 +175,4 @@ func (p *Proxies) OpenOwn(addr string, networks []string) (serve func(ctx contex
 // States describes the sessions, for status.
 func (p *Proxies) States() []types.ProxyState { return p.hub.States() }
 
-var _ api.ProxyBackend = (*Proxies)(nil)
+var _ apicore.ProxyBackend = (*Proxies)(nil)

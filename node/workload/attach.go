@@ -10,7 +10,6 @@ import (
 	cerrdefs "github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/network"
 
-	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/node/images"
@@ -204,7 +203,7 @@ func (t *Task) releaseAddresses(attachmentIDs ...string) {
 }
 
 // Attachments returns the task's addresses on networks of the swarm, in the order of its interfaces.
-func (t *Task) Attachments() (list []cluster.Attachment) {
+func (t *Task) Attachments() (list []model.Attachment) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, in := range t.interfaces.own() {

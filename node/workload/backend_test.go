@@ -8,7 +8,7 @@ import (
 	"github.com/moby/moby/api/types/container"
 	"golang.org/x/sys/unix"
 
-	"github.com/ovnd/ovnd/api"
+	"github.com/ovnd/ovnd/internal/model"
 )
 
 // TestContainerErrors checks the errors for containers that do not exist or run.
@@ -26,10 +26,10 @@ func TestContainerErrors(t *testing.T) {
 			{"not connected", task.ID(), "is not connected to its node", func() { addTask(r, serviceRecord()) }},
 		} {
 			tt.prepare()
-			_, execErr := b.ContainerExec(t.Context(), tt.id, api.ExecConfig{Args: []string{"true"}})
+			_, execErr := b.ContainerExec(t.Context(), tt.id, model.ExecConfig{Args: []string{"true"}})
 			_, topErr := b.ContainerProcesses(tt.id)
 			for _, err := range []error{
-				execErr, topErr, b.ContainerKill(t.Context(), tt.id, unix.SIGHUP), b.ContainerStop(t.Context(), tt.id, api.StopOptions{}),
+				execErr, topErr, b.ContainerKill(t.Context(), tt.id, unix.SIGHUP), b.ContainerStop(t.Context(), tt.id, model.StopOptions{}),
 			} {
 				if err == nil || !strings.Contains(err.Error(), tt.want) {
 					t.Errorf("%s: %v, want %q", tt.name, err, tt.want)
@@ -44,12 +44,12 @@ func TestWaitTask(t *testing.T) {
 	r := testRunner(t)
 	synctest.Test(t, func(t *testing.T) {
 		task := addTask(r, serviceRecord())
-		wait := func(condition container.WaitCondition) chan api.ExitStatus {
+		wait := func(condition container.WaitCondition) chan model.ExitStatus {
 			wait, err := r.Backend().ContainerWait(task.ID(), condition)
 			if err != nil {
 				t.Fatal(err)
 			}
-			done := make(chan api.ExitStatus, 1)
+			done := make(chan model.ExitStatus, 1)
 			go func() {
 				exit, _ := wait(t.Context())
 				done <- exit

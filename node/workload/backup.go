@@ -7,7 +7,7 @@ import (
 
 	cerrdefs "github.com/containerd/errdefs"
 
-	"github.com/ovnd/ovnd/cluster"
+	"github.com/ovnd/ovnd/internal/model"
 )
 
 // A backupRun is a copy of volumes in progress.
@@ -82,15 +82,15 @@ func (t *Task) waitForBackup(ctx context.Context) (done func(), err error) {
 }
 
 func (t *Task) writesTo(volumes []string) bool {
-	return t.spec != nil && slices.ContainsFunc(t.spec.Mounts, func(m cluster.TaskMount) bool {
-		return m.Type == cluster.MountVolume && !m.ReadOnly && slices.Contains(volumes, m.Source)
+	return t.spec != nil && slices.ContainsFunc(t.spec.Mounts, func(m model.TaskMount) bool {
+		return m.Type == model.MountVolume && !m.ReadOnly && slices.Contains(volumes, m.Source)
 	})
 }
 
 // markVolumes lets the managers back up the named volumes of a service's task.
 func (t *Task) markVolumes() {
 	for _, m := range t.spec.Mounts {
-		if m.Type == cluster.MountVolume && m.Source != "" {
+		if m.Type == model.MountVolume && m.Source != "" {
 			t.warn("mark its volume for backups", t.runner.cfg.Images.Volumes.MarkService(m.Source))
 		}
 	}
@@ -99,7 +99,7 @@ func (t *Task) markVolumes() {
 // resumeAfterBackup lets a restored task of a service continue if a node of an earlier version was killed
 // during a backup.
 func (t *Task) resumeAfterBackup() {
-	if slices.ContainsFunc(t.spec.Mounts, func(m cluster.TaskMount) bool { return m.Type == cluster.MountVolume }) {
+	if slices.ContainsFunc(t.spec.Mounts, func(m model.TaskMount) bool { return m.Type == model.MountVolume }) {
 		t.DetectPause()
 		t.Unpause()
 	}

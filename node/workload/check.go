@@ -10,7 +10,7 @@ import (
 
 	cerrdefs "github.com/containerd/errdefs"
 
-	"github.com/ovnd/ovnd/cluster"
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/proc/allowance"
 	"github.com/ovnd/ovnd/node/config"
 	"github.com/ovnd/ovnd/node/images"
@@ -28,7 +28,7 @@ func (r *Runner) checkRequest(req *Request) error {
 	if _, _, err := r.program(req.Spec); err != nil {
 		return err
 	}
-	if err := r.checkOptions(req.Spec); err != nil || req.Spec.Command != images.Sidecar {
+	if err := r.checkOptions(req.Spec); err != nil || req.Spec.Command != model.ImageSidecar {
 		return err
 	}
 	return r.checkSidecar(req.Spec)
@@ -36,7 +36,7 @@ func (r *Runner) checkRequest(req *Request) error {
 
 // CheckNew returns everything that keeps this node, the only one for a new service, from
 // running its tasks.
-func (r *Runner) CheckNew(spec *cluster.Task) error {
+func (r *Runner) CheckNew(spec *model.Task) error {
 	err := errors.Join(r.checkOptions(spec), r.checkEgress(&Request{Spec: spec}))
 	if !images.RunsImage(spec) {
 		_, _, missing := r.program(spec)
@@ -47,7 +47,7 @@ func (r *Runner) CheckNew(spec *cluster.Task) error {
 
 // checkOptions returns everything that keeps this node from running a task, a missing
 // program aside.
-func (r *Runner) checkOptions(spec *cluster.Task) error {
+func (r *Runner) checkOptions(spec *model.Task) error {
 	errs := []error{sandbox.CheckUlimits(taskUlimits(spec))}
 	if images.RunsImage(spec) { // an image has its own users and directories
 		errs = append(errs, r.checkContainers(true))
@@ -55,7 +55,7 @@ func (r *Runner) checkOptions(spec *cluster.Task) error {
 		errs = append(errs, checkUser(spec.User), r.checkDir(spec))
 	}
 	for _, m := range spec.Mounts {
-		if m.Type != cluster.MountBind || images.IsDockerPath(m.Source) {
+		if m.Type != model.MountBind || images.IsDockerPath(m.Source) {
 			continue
 		}
 		if _, err := os.Stat(m.Source); err != nil {
@@ -67,7 +67,7 @@ func (r *Runner) checkOptions(spec *cluster.Task) error {
 
 // checkDir returns an error if the working directory of a task exists neither on this
 // node nor below one of its mounts.
-func (r *Runner) checkDir(task *cluster.Task) error {
+func (r *Runner) checkDir(task *model.Task) error {
 	if task.Dir == "" {
 		return nil
 	}

@@ -11,8 +11,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/image"
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/sandbox"
 	rootfs "github.com/ovnd/ovnd/sandbox/container"
 	"github.com/ovnd/ovnd/sandbox/container/confine"
@@ -67,7 +67,7 @@ func (r *Runner) commandOf(ctx context.Context, req *Request, bare bool) (*sandb
 }
 
 // useProgram makes cmd run a program of the machine.
-func (r *Runner) useProgram(cmd *sandbox.Task, spec *cluster.Task, bare bool) (err error) {
+func (r *Runner) useProgram(cmd *sandbox.Task, spec *model.Task, bare bool) (err error) {
 	if cmd.Args, cmd.Path, err = r.program(spec); err != nil {
 		return err
 	}
@@ -116,7 +116,7 @@ func (r *Runner) useImage(ctx context.Context, cmd *sandbox.Task, req *Request, 
 }
 
 // Confinement returns what the processes of a task from an image may do.
-func Confinement(spec *cluster.Task) (rootfs.Confinement, error) {
+func Confinement(spec *model.Task) (rootfs.Confinement, error) {
 	rights, err := confine.Docker(spec.CapAdd, spec.CapDrop)
 	if err != nil {
 		return rights, err
@@ -137,7 +137,7 @@ func Confinement(spec *cluster.Task) (rootfs.Confinement, error) {
 
 // containerEnv returns the environment of a container: the image's, overridden by the
 // service's.
-func containerEnv(task *cluster.Task, img *image.Image, node string) []string {
+func containerEnv(task *model.Task, img *image.Image, node string) []string {
 	env := slices.Clone(img.Config.Config.Env)
 	if task.ServiceName != "" {
 		env = overrideEnv(env, identityEnv(task, node))
@@ -174,7 +174,7 @@ func overrideEnv(env, by []string) []string {
 	return env
 }
 
-func taskUlimits(task *cluster.Task) []sandbox.Ulimit {
+func taskUlimits(task *model.Task) []sandbox.Ulimit {
 	list := make([]sandbox.Ulimit, 0, len(task.Ulimits))
 	for _, u := range task.Ulimits {
 		list = append(list, sandbox.Ulimit{Name: u.Name, Soft: u.Soft, Hard: u.Hard})

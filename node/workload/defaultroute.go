@@ -8,10 +8,10 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/dataplane"
 	"github.com/ovnd/ovnd/internal/flow/lan"
 	"github.com/ovnd/ovnd/internal/host/netmon"
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/packet/ip6"
 	"github.com/ovnd/ovnd/node/overlay"
@@ -42,13 +42,13 @@ gateway bridge, and moveDefaultRoute changes the routes in the sandbox. */
 const minMTU6 = 1280
 
 // leadsOut reports whether a network's own gateway leads to the outside.
-func leadsOut(n *cluster.Network) bool {
+func leadsOut(n *model.Network) bool {
 	asked, _ := strconv.ParseBool(n.Options[directory.OptionDefaultRoute]) // checked at its creation
 	return !n.Internal && (asked || overlay.IsLocalNetwork(n.ID))
 }
 
 // withGateways returns a new interface of a task with directRoute. It is on standby until assignRoutesLocked.
-func withGateways(in sandbox.Interface, n *cluster.Network) sandbox.Interface {
+func withGateways(in sandbox.Interface, n *model.Network) sandbox.Interface {
 	in.Bridge = overlay.IsLocalNetwork(n.ID)
 	if !leadsOut(n) {
 		return in
@@ -231,7 +231,7 @@ func (t *Task) unshadowHostGateway() {
 		return
 	}
 	for i, line := range t.spec.Hosts { // they are the first of box.Hosts
-		if strings.HasPrefix(line, cluster.HostGateway) && t.box.Hosts[i].Addr == machine {
+		if strings.HasPrefix(line, model.HostGateway) && t.box.Hosts[i].Addr == machine {
 			t.box.Hosts[i].Addr = exit.Gateway
 		}
 	}

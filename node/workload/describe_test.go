@@ -11,9 +11,9 @@ import (
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 	"github.com/moby/moby/api/types/container"
 
-	"github.com/ovnd/ovnd/api"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/image"
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/sandbox"
 	"github.com/ovnd/ovnd/sandbox/health"
@@ -39,14 +39,14 @@ func TestDescribe(t *testing.T) {
 	if init := got.Host.Init; init == nil || !*init {
 		t.Error("Init is missing")
 	}
-	wantPorts := []api.ContainerPort{
+	wantPorts := []model.ContainerPort{
 		{Protocol: "tcp", Target: 80},
 		{Protocol: "udp", Target: 53, Published: 32768, HostIP: m.PublishAddr()},
 	}
 	if !slices.Equal(got.Ports, wantPorts) {
 		t.Errorf("ports %+v, want %+v", got.Ports, wantPorts)
 	}
-	wantNetworks := []api.ContainerNetwork{{
+	wantNetworks := []model.ContainerNetwork{{
 		Name: "my_net", NetworkID: "net1", EndpointID: "ep-eth0", Addr: netip.MustParsePrefix("10.10.0.5/24"),
 		MAC: encap.EndpointMAC(netip.MustParseAddr("10.10.0.5")), Aliases: []string{"www"},
 		DNSNames: []string{"my-test.1.js3kw89zbb09plu86jn1xnsy6", "www", "abababababab", "box"}, Static: true,

@@ -8,8 +8,8 @@ import (
 	cerrdefs "github.com/containerd/errdefs"
 
 	"github.com/ovnd/ovnd/api/types"
-	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/internal/control/apicore"
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/policy"
 	"github.com/ovnd/ovnd/internal/policy/allowlist"
 	"github.com/ovnd/ovnd/node/config"
@@ -19,7 +19,7 @@ import (
 // This file gives a task its list of allowed hosts.
 
 // egressOf returns the list with which a task begins. spec is nil for a command.
-func egressOf(owner owner, spec *cluster.Task) policy.Egress {
+func egressOf(owner owner, spec *model.Task) policy.Egress {
 	switch owner {
 	case ownerService:
 		return policy.EgressOf(spec.ServiceLabels)
@@ -43,7 +43,7 @@ func (r *Runner) firstEgress(req *Request) policy.Egress {
 
 // recordedEgress returns the list of a task whose record has none. Version 0.6 has enforced the list of a container
 // in spite of the label ovnd.audit, and an upgrade does not change that while the container runs.
-func recordedEgress(owner owner, spec *cluster.Task) policy.Egress {
+func recordedEgress(owner owner, spec *model.Task) policy.Egress {
 	e := egressOf(owner, spec)
 	e.Audited = e.Audited && owner != ownerContainer
 	return e
@@ -118,7 +118,7 @@ func (t *Task) applyEgress(e *policy.Egress) {
 }
 
 // blameEgress adds the hosts that the list has denied to the exit of a service's task that has failed.
-func (t *Task) blameEgress(exit cluster.TaskExit) cluster.TaskExit {
+func (t *Task) blameEgress(exit model.Exit) model.Exit {
 	const maxNamed = 5
 	denied := t.guard.Denied()
 	if t.owner != ownerService || exit.Code == 0 || exit.Error != "" || len(denied) == 0 {

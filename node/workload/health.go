@@ -10,8 +10,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/cluster"
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/wait/wakeup"
-	"github.com/ovnd/ovnd/node/images"
 	"github.com/ovnd/ovnd/node/internal/subsystem"
 	"github.com/ovnd/ovnd/sandbox"
 	"github.com/ovnd/ovnd/sandbox/health"
@@ -48,7 +48,7 @@ func (t *Task) startHealthCheckLocked() {
 func (t *Task) healthCheckLocked() (cfg health.Config, check checkFunc) {
 	h := t.spec.Health
 	if h == nil {
-		if t.spec.Command == images.Sidecar {
+		if t.spec.Command == model.ImageSidecar {
 			return sidecarHealth, t.sidecarCheckLocked()
 		}
 		return cfg, nil

@@ -10,8 +10,8 @@ import (
 
 	cerrdefs "github.com/containerd/errdefs"
 
-	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/containerfs"
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/node/overlay"
 	"github.com/ovnd/ovnd/sandbox"
 )
@@ -191,7 +191,7 @@ func (t *Task) interfacesChangedLocked() error {
 // updateHosts writes the present addresses of a running task to its /etc/hosts, as Docker does.
 func (t *Task) updateHosts(ctx context.Context) {
 	const file = "/etc/hosts"
-	if t.spec == nil || t.spec.ReadOnly || slices.ContainsFunc(t.spec.Mounts, func(m cluster.TaskMount) bool { return m.Target == file }) {
+	if t.spec == nil || t.spec.ReadOnly || slices.ContainsFunc(t.spec.Mounts, func(m model.TaskMount) bool { return m.Target == file }) {
 		return
 	}
 	t.mu.Lock()

@@ -11,8 +11,8 @@ import (
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/network"
 
-	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/image"
+	"github.com/ovnd/ovnd/internal/model"
 )
 
 // ApplyImageDefaults sets the options that a container's configuration leaves to its
@@ -82,7 +82,7 @@ func mergeHealth(c *container.Config, img *v1.HealthConfig, startInterval time.D
 
 // withImageDefaults returns the options of a task that its image can supply, completed by the
 // image.
-func withImageDefaults(spec *cluster.Task, img *image.Image) *container.Config {
+func withImageDefaults(spec *model.Task, img *image.Image) *container.Config {
 	c := &container.Config{User: spec.User, WorkingDir: spec.Dir, StopSignal: spec.StopSignal, Cmd: spec.Args, Healthcheck: healthConfig(spec.Health)}
 	if len(spec.Program) > 0 {
 		c.Entrypoint = spec.Program
@@ -92,17 +92,17 @@ func withImageDefaults(spec *cluster.Task, img *image.Image) *container.Config {
 }
 
 // HealthSpec converts a health check of Docker's API for a task. Nil stays nil.
-func HealthSpec(h *container.HealthConfig) *cluster.HealthConfig {
+func HealthSpec(h *container.HealthConfig) *model.HealthConfig {
 	if h == nil {
 		return nil
 	}
-	return &cluster.HealthConfig{
+	return &model.HealthConfig{
 		Test: h.Test, Interval: h.Interval, Timeout: h.Timeout, StartPeriod: h.StartPeriod, StartInterval: h.StartInterval, Retries: h.Retries,
 	}
 }
 
 // healthConfig is the inverse of HealthSpec.
-func healthConfig(h *cluster.HealthConfig) *container.HealthConfig {
+func healthConfig(h *model.HealthConfig) *container.HealthConfig {
 	if h == nil {
 		return nil
 	}

@@ -9,8 +9,8 @@ import (
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 	"github.com/moby/moby/api/types/container"
 
-	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/image"
+	"github.com/ovnd/ovnd/internal/model"
 )
 
 // TestMergeHealth: options of a container's health check replace those of its image.
@@ -31,15 +31,15 @@ func TestImageDefaultsOfServices(t *testing.T) {
 		Entrypoint: []string{"/entry"}, Cmd: []string{"serve"}, Healthcheck: &v1.HealthConfig{Test: []string{"CMD", "probe"}, Retries: 3},
 	}}}
 	for _, tt := range []struct {
-		spec cluster.Task
+		spec model.Task
 		want string
 	}{
-		{cluster.Task{}, "[/entry serve] [CMD probe] 3"},
-		{cluster.Task{Args: []string{"x"}}, "[/entry x] [CMD probe] 3"},
-		{cluster.Task{Program: []string{"sh"}}, "[sh] [CMD probe] 3"},
-		{cluster.Task{Program: []string{""}, Args: []string{"x"}}, "[x] [CMD probe] 3"},
-		{cluster.Task{Health: &cluster.HealthConfig{Retries: 9}}, "[/entry serve] [CMD probe] 9"},
-		{cluster.Task{Health: &cluster.HealthConfig{Test: []string{"NONE"}}}, "[/entry serve] [NONE] 3"},
+		{model.Task{}, "[/entry serve] [CMD probe] 3"},
+		{model.Task{Args: []string{"x"}}, "[/entry x] [CMD probe] 3"},
+		{model.Task{Program: []string{"sh"}}, "[sh] [CMD probe] 3"},
+		{model.Task{Program: []string{""}, Args: []string{"x"}}, "[x] [CMD probe] 3"},
+		{model.Task{Health: &model.HealthConfig{Retries: 9}}, "[/entry serve] [CMD probe] 9"},
+		{model.Task{Health: &model.HealthConfig{Test: []string{"NONE"}}}, "[/entry serve] [NONE] 3"},
 	} {
 		c := withImageDefaults(&tt.spec, img)
 		if got := fmt.Sprint(slices.Concat(c.Entrypoint, c.Cmd), c.Healthcheck.Test, c.Healthcheck.Retries); got != tt.want {

@@ -7,10 +7,10 @@ import (
 	"net/netip"
 	"slices"
 
-	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/dataplane"
 	"github.com/ovnd/ovnd/internal/flow/firewall"
 	"github.com/ovnd/ovnd/internal/flow/flowlog"
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/packet/ip6"
 	"github.com/ovnd/ovnd/sandbox"
@@ -18,7 +18,7 @@ import (
 
 // An attachment is a sandbox's endpoint on a network of the swarm.
 type attachment struct {
-	cluster.Attachment
+	model.Attachment
 	Aliases []string // of this sandbox alone
 	// Links are names that this sandbox alone has for others on the network: the name that
 	// each stands for.

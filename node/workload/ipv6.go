@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/api/types"
-	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/internal/host/netmon"
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/packet/ip6"
 	"github.com/ovnd/ovnd/internal/policy"
 	"github.com/ovnd/ovnd/node/overlay"
@@ -79,7 +79,7 @@ func disablesIPv6(sysctls map[string]string, device string) bool {
 }
 
 // labelDisablesIPv6 reports whether a task's service had IPv6 turned off when the task was created.
-func labelDisablesIPv6(spec *cluster.Task) bool {
+func labelDisablesIPv6(spec *model.Task) bool {
 	on, _ := policy.AllowsIPv6(spec.ServiceLabels) // an older manager may have accepted an invalid value
 	return !on
 }

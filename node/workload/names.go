@@ -40,10 +40,10 @@ const (
 
 // awaitSlotHosts waits until the node knows the host names of a new task's peers. A task can arrive before gossip
 // brings them, and its first queries would then go outside.
-func (r *Runner) awaitSlotHosts(ctx context.Context, spec *cluster.Task) {
+func (r *Runner) awaitSlotHosts(ctx context.Context, spec *model.Task) {
 	ctx, cancel := context.WithTimeout(ctx, slotHostsTimeout)
 	defer cancel()
-	lacksHosts := func(on cluster.TaskNetwork) bool {
+	lacksHosts := func(on model.TaskNetwork) bool {
 		snap := r.cfg.Overlay.Store.Load(on.Network.ID)
 		return snap != nil && !snap.Ingress && !snap.IsSlotHost(strings.ToLower(spec.Hostname))
 	}

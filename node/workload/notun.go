@@ -10,12 +10,11 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/ovnd/ovnd/cluster"
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/proc/budget"
 	"github.com/ovnd/ovnd/internal/proxy/clientaddr"
 	"github.com/ovnd/ovnd/node/config"
-	"github.com/ovnd/ovnd/node/images"
 )
 
 // On a machine without sandboxes, a task is an ordinary process without a TUN
@@ -60,7 +59,7 @@ var whoamiPorts = []directory.Port{
 
 // checkWithoutTUN returns an error if the task needs namespaces; reason is why
 // this node has none.
-func checkWithoutTUN(task *cluster.Task, reason string) error {
+func checkWithoutTUN(task *model.Task, reason string) error {
 	refuse := func(what string) error {
 		return fmt.Errorf("this node has no sandboxes (%s) and cannot run a task with %s: constrain the service to nodes with sandboxes: --constraint engine.labels.%s==true", reason, what, config.LabelTUN)
 	}
@@ -84,7 +83,7 @@ func checkWithoutTUN(task *cluster.Task, reason string) error {
 // first one. In this order they are: PORT in the service's environment, at which the
 // task listens on nodes with sandboxes; the published ports; the ports of the built-in
 // server.
-func targetPorts(task *cluster.Task) ([]directory.Port, error) {
+func targetPorts(task *model.Task) ([]directory.Port, error) {
 	var ports []directory.Port
 	seen := make(map[directory.Port]bool)
 	add := func(p directory.Port) {
@@ -108,7 +107,7 @@ func targetPorts(task *cluster.Task) ([]directory.Port, error) {
 		}
 		add(p.Port)
 	}
-	if task.Command == images.Whoami {
+	if task.Command == model.ImageWhoami {
 		for _, p := range whoamiPorts {
 			add(p)
 		}

@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/internal/flow/firewall"
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/node/images"
 	"github.com/ovnd/ovnd/node/overlay"
 	"github.com/ovnd/ovnd/node/proxies"
 	"github.com/ovnd/ovnd/sandbox"
@@ -27,7 +27,7 @@ const taskUserPrefix = "task-"
 
 // prepareWithoutTUN gives a task without TUN its ports and its environment.
 func (t *Task) prepareWithoutTUN() error {
-	if t.spec.Command == images.Sidecar {
+	if t.spec.Command == model.ImageSidecar {
 		return t.prepareSidecar()
 	}
 	targets, err := targetPorts(t.spec)
@@ -47,14 +47,14 @@ func (t *Task) prepareWithoutTUN() error {
 	if t.local, err = t.runner.claims.takeLocalPorts(targets); err != nil {
 		return err
 	}
-	t.command.Env = envWithoutTUN(t.command.Env, t.spec.Command == images.Whoami, t.local, proxy.Env(at, taskUserPrefix+t.id[:12]))
+	t.command.Env = envWithoutTUN(t.command.Env, t.spec.Command == model.ImageWhoami, t.local, proxy.Env(at, taskUserPrefix+t.id[:12]))
 	return nil
 }
 
 // claimedPortsLocked returns the ports that the node has chosen for the task. Those of a
 // sidecar are its application's.
 func (t *Task) claimedPortsLocked() localPorts {
-	if t.spec == nil || t.spec.Command == images.Sidecar {
+	if t.spec == nil || t.spec.Command == model.ImageSidecar {
 		return nil
 	}
 	return t.local
@@ -98,7 +98,7 @@ func (t *Task) warnNotListening(ports localPorts) func(port uint16) {
 	began := time.Now()
 	return func(port uint16) {
 		to, ok := ports.target(directory.TCP, port)
-		if !ok || time.Since(began) < listenWarnDelay || t.spec.Command == images.Sidecar {
+		if !ok || time.Since(began) < listenWarnDelay || t.spec.Command == model.ImageSidecar {
 			return
 		}
 		once.Do(func() {

@@ -11,9 +11,9 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/proc/proctree"
 	"github.com/ovnd/ovnd/internal/wait/backoff"
-	"github.com/ovnd/ovnd/node/images"
 )
 
 // A task without TUN listens on the machine, often on all addresses, where no rule applies. So the node binds the
@@ -29,7 +29,7 @@ const (
 
 // startConfiningLocked starts to confine a running task without TUN, once.
 func (t *Task) startConfiningLocked() {
-	if t.bare && t.spec.Command != images.Sidecar && len(t.local) > 0 && !t.confining {
+	if t.bare && t.spec.Command != model.ImageSidecar && len(t.local) > 0 && !t.confining {
 		t.confining = true
 		go t.confine(t.local)
 	}

@@ -6,30 +6,29 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/ovnd/ovnd/cluster"
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/node/config"
-	"github.com/ovnd/ovnd/node/images"
 )
 
-func published(target uint16, p directory.Protocol) cluster.TaskPort {
-	return cluster.TaskPort{Protocol: p, Target: target, Published: 30000 + target}
+func published(target uint16, p directory.Protocol) model.TaskPort {
+	return model.TaskPort{Protocol: p, Target: target, Published: 30000 + target}
 }
 
 // TestTargetPorts checks the ports of a task without TUN. PORT comes first.
 func TestTargetPorts(t *testing.T) {
 	for _, tc := range []struct {
 		name string
-		task cluster.Task
+		task model.Task
 		want string // protocol and target of each, or a part of the error
 	}{
-		{"none", cluster.Task{Command: "nginx"}, ""},
-		{"published, in order", cluster.Task{Ports: []cluster.TaskPort{published(443, directory.TCP), published(80, directory.TCP), published(443, directory.TCP)}}, "tcp443 tcp80"},
-		{"its own PORT goes first", cluster.Task{Env: []string{"A=b", "PORT=8000"}, Ports: []cluster.TaskPort{published(80, directory.UDP), published(8000, directory.TCP)}}, "tcp8000 udp80"},
-		{"built in", cluster.Task{Command: images.Whoami}, "tcp80 tcp7 udp7"},
-		{"no port", cluster.Task{Env: []string{"PORT=http"}}, "want 1 to 65535"},
-		{"zero", cluster.Task{Env: []string{"PORT=0"}}, "want 1 to 65535"},
-		{"SCTP", cluster.Task{Ports: []cluster.TaskPort{published(80, directory.SCTP)}}, "sctp"},
+		{"none", model.Task{Command: "nginx"}, ""},
+		{"published, in order", model.Task{Ports: []model.TaskPort{published(443, directory.TCP), published(80, directory.TCP), published(443, directory.TCP)}}, "tcp443 tcp80"},
+		{"its own PORT goes first", model.Task{Env: []string{"A=b", "PORT=8000"}, Ports: []model.TaskPort{published(80, directory.UDP), published(8000, directory.TCP)}}, "tcp8000 udp80"},
+		{"built in", model.Task{Command: model.ImageWhoami}, "tcp80 tcp7 udp7"},
+		{"no port", model.Task{Env: []string{"PORT=http"}}, "want 1 to 65535"},
+		{"zero", model.Task{Env: []string{"PORT=0"}}, "want 1 to 65535"},
+		{"SCTP", model.Task{Ports: []model.TaskPort{published(80, directory.SCTP)}}, "sctp"},
 	} {
 		ports, err := targetPorts(&tc.task)
 		got := make([]string, 0, len(ports))
@@ -81,16 +80,16 @@ func TestAssignPorts(t *testing.T) {
 
 func TestCheckWithoutTUN(t *testing.T) {
 	for _, tc := range []struct {
-		task cluster.Task
+		task model.Task
 		ok   bool
 	}{
-		{cluster.Task{}, true},
-		{cluster.Task{Mounts: []cluster.TaskMount{{Source: "/srv", Target: "/srv"}}}, true},
-		{cluster.Task{Mounts: []cluster.TaskMount{{Source: "/srv", Target: "/srv", ReadOnly: true}}}, false},
-		{cluster.Task{Mounts: []cluster.TaskMount{{Source: "/srv", Target: "/mnt"}}}, false},
-		{cluster.Task{Files: []cluster.TaskFile{{Target: "/run/secrets/x"}}}, false},
-		{cluster.Task{Hosts: []string{"10.0.0.1 x"}}, false},
-		{cluster.Task{DNS: []string{"10.0.0.1"}}, false},
+		{model.Task{}, true},
+		{model.Task{Mounts: []model.TaskMount{{Source: "/srv", Target: "/srv"}}}, true},
+		{model.Task{Mounts: []model.TaskMount{{Source: "/srv", Target: "/srv", ReadOnly: true}}}, false},
+		{model.Task{Mounts: []model.TaskMount{{Source: "/srv", Target: "/mnt"}}}, false},
+		{model.Task{Files: []model.TaskFile{{Target: "/run/secrets/x"}}}, false},
+		{model.Task{Hosts: []string{"10.0.0.1 x"}}, false},
+		{model.Task{DNS: []string{"10.0.0.1"}}, false},
 	} {
 		err := checkWithoutTUN(&tc.task, "why")
 		if (err == nil) != tc.ok || err != nil && (!strings.Contains(err.Error(), "(why)") || !strings.Contains(err.Error(), config.LabelTUN)) {
@@ -100,16 +99,16 @@ func TestCheckWithoutTUN(t *testing.T) {
 }
 
 func TestSidecarPorts(t *testing.T) {
-	web := cluster.Task{ServiceName: "app", Ports: []cluster.TaskPort{published(80, directory.TCP), published(443, directory.TCP)}}
+	web := model.Task{ServiceName: "app", Ports: []model.TaskPort{published(80, directory.TCP), published(443, directory.TCP)}}
 	for _, tc := range []struct {
-		task  cluster.Task
+		task  model.Task
 		named uint16
 		want  []localPort
 	}{
 		{web, 0, []localPort{{directory.TCP, 80, 80}, {directory.TCP, 443, 443}}},
 		{web, 3000, []localPort{{directory.TCP, 80, 3000}, {directory.TCP, 443, 443}}},
-		{cluster.Task{ServiceName: "app"}, 3000, []localPort{{directory.TCP, 3000, 3000}}},
-		{cluster.Task{ServiceName: "app"}, 0, nil},
+		{model.Task{ServiceName: "app"}, 3000, []localPort{{directory.TCP, 3000, 3000}}},
+		{model.Task{ServiceName: "app"}, 0, nil},
 	} {
 		got, err := sidecarPorts(&tc.task, tc.named)
 		if !slices.Equal(got, tc.want) || err != nil {

@@ -241,7 +241,7 @@ func (t *Task) portsLocked() (list []model.ContainerPort) {
 }
 
 // ingressPorts returns the ports that a task's service publishes on every node.
-func ingressPorts(task *cluster.Task) []directory.Port {
+func ingressPorts(task *model.Task) []directory.Port {
 	var ports []directory.Port
 	for _, p := range task.Ports {
 		if !p.HostMode {

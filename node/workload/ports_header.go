@@ -4,8 +4,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/internal/control/access"
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/proxy/clientaddr"
 )
@@ -113,7 +113,7 @@ func (t *Task) headerPorts() *access.HeaderPorts {
 }
 
 // tcpTargets returns the sorted TCP ports of a task to which published ports lead.
-func tcpTargets(spec *cluster.Task) (ports []uint16) {
+func tcpTargets(spec *model.Task) (ports []uint16) {
 	for _, p := range spec.Ports {
 		if p.Protocol == directory.TCP {
 			ports = append(ports, p.Target)

@@ -12,7 +12,6 @@ import (
 
 	cerrdefs "github.com/containerd/errdefs"
 
-	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/image"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/node/images"
@@ -27,10 +26,10 @@ const attachTimeout = time.Minute
 
 // A Request describes a task of a service or of a container.
 type Request struct {
-	ID       string        // of its container
-	Spec     *cluster.Task // Prepare completes it by the image, and keeps a copy
-	Networks []Network     // in the order of the interfaces
-	Ports    []Port        // of this machine, which lead to this task alone
+	ID       string      // of its container
+	Spec     *model.Task // Prepare completes it by the image, and keeps a copy
+	Networks []Network   // in the order of the interfaces
+	Ports    []Port      // of this machine, which lead to this task alone
 	// Container is nil for a task of a service.
 	Container *ContainerOptions
 }
@@ -208,7 +207,7 @@ func (r *Runner) sandboxOf(req *Request) (box sandbox.Spec, err error) {
 
 // withoutSandbox reports whether a task runs as an ordinary process, and why.
 func (r *Runner) withoutSandbox(req *Request) (reason string, bare bool) {
-	if req.Spec.Command == images.Sidecar {
+	if req.Spec.Command == model.ImageSidecar {
 		return "a sidecar's application runs outside of the node's control", true
 	}
 	return r.cfg.TUN.Reason, !r.cfg.TUN.Sandboxes && !req.runsImage()
@@ -251,7 +250,7 @@ func hostEntries(lines []string, host netip.Addr) (list []sandbox.HostEntry, err
 			return nil, fmt.Errorf("--host %q: want an address and names", line)
 		}
 		addr := host
-		if fields[0] != cluster.HostGateway {
+		if fields[0] != model.HostGateway {
 			if addr, err = netip.ParseAddr(fields[0]); err != nil {
 				return nil, fmt.Errorf("--host %q: %w", line, err)
 			}

@@ -9,9 +9,8 @@ import (
 	"testing"
 
 	"github.com/ovnd/ovnd/api"
-	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/image"
-	"github.com/ovnd/ovnd/node/images"
+	"github.com/ovnd/ovnd/internal/model"
 )
 
 // TestFailedTaskReleasesImage: the swarm starts a task that this node cannot run again and
@@ -32,8 +31,8 @@ func TestFailedTaskReleasesImage(t *testing.T) {
 	if err := os.MkdirAll(unpacked, 0o700); err != nil { // the store finds the layer there
 		t.Fatal(err)
 	}
-	task := &cluster.Task{Image: "img@" + img.Digest(), Mounts: []cluster.TaskMount{
-		{Type: cluster.MountVolume, Target: "/data"}, {Source: filepath.Join(dir, "missing"), Target: "/mnt"},
+	task := &model.Task{Image: "img@" + img.Digest(), Mounts: []model.TaskMount{
+		{Type: model.MountVolume, Target: "/data"}, {Source: filepath.Join(dir, "missing"), Target: "/mnt"},
 	}}
 	if _, err := r.Prepare(t.Context(), Request{ID: "c1", Spec: task}); err == nil || !strings.Contains(err.Error(), "bind source path does not exist") {
 		t.Fatalf("a task with a missing mount: %v", err)
@@ -52,7 +51,7 @@ func TestFailedTaskReleasesImage(t *testing.T) {
 // TestPrepareChecksUlimits checks that a task is refused before it gets any resources if no
 // node could set its limits.
 func TestPrepareChecksUlimits(t *testing.T) {
-	spec := &cluster.Task{Command: images.Whoami, Ulimits: []cluster.Ulimit{{Name: "nofile", Soft: 2, Hard: 1}}}
+	spec := &model.Task{Command: model.ImageWhoami, Ulimits: []model.Ulimit{{Name: "nofile", Soft: 2, Hard: 1}}}
 	if _, err := testRunner(t).Prepare(t.Context(), Request{Spec: spec}); err == nil || !strings.Contains(err.Error(), "--ulimit nofile: the soft limit") {
 		t.Error(err)
 	}

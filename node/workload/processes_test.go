@@ -7,7 +7,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/ovnd/ovnd/api"
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/sandbox"
 )
 
@@ -37,7 +37,7 @@ func TestAddProcess(t *testing.T) {
 	if len(below) != 1 {
 		t.Fatalf("below the shell: %v", below)
 	}
-	c := api.Container{State: api.ContainerState{PID: below[0]}}
+	c := model.Container{State: model.ContainerState{PID: below[0]}}
 	addProcess(&c, cmd.Process.Pid)
 	if c.State.PID != below[0] || !slices.Equal(c.Args, []string{"sleep", "100"}) || c.Image != "sleep" {
 		t.Errorf("asked: %+v", c)

@@ -8,7 +8,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/ovnd/ovnd/cluster"
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/node/images"
 	"github.com/ovnd/ovnd/sandbox"
 )
@@ -26,8 +26,8 @@ var programSignals = map[string]string{
 
 // namedProgram returns the arguments of the program that a task's image names. With
 // host/NAME the command may begin with NAME, as in stack files for container images.
-func namedProgram(name string, task *cluster.Task) []string {
-	if strings.HasPrefix(task.Command, images.Host+"/") && len(task.Args) > 0 && task.Args[0] == name {
+func namedProgram(name string, task *model.Task) []string {
+	if strings.HasPrefix(task.Command, model.ImageHost+"/") && len(task.Args) > 0 && task.Args[0] == name {
 		return task.Args
 	}
 	return slices.Concat([]string{name}, task.Args)
@@ -38,7 +38,7 @@ const whoamiName = "ovnd-whoami"
 
 // taskEnv returns a task's whole environment. Of the node's own variables it has
 // only PATH, HOME, USER and LANG.
-func taskEnv(task *cluster.Task, node string) []string {
+func taskEnv(task *model.Task, node string) []string {
 	env := append([]string{"PATH=" + images.TaskPath()}, identityEnv(task, node)...)
 	for _, name := range []string{"HOME", "USER", "LANG"} {
 		if v, ok := os.LookupEnv(name); ok {
@@ -49,7 +49,7 @@ func taskEnv(task *cluster.Task, node string) []string {
 }
 
 // identityEnv returns the variables that tell a service's task who and where it is.
-func identityEnv(task *cluster.Task, node string) []string {
+func identityEnv(task *model.Task, node string) []string {
 	return []string{
 		"OVND_NODE_NAME=" + node,
 		"OVND_SERVICE_NAME=" + task.ServiceName,
@@ -61,18 +61,18 @@ func identityEnv(task *cluster.Task, node string) []string {
 
 // program returns the arguments to execute for a task's image. file is the program, or empty
 // if it is argv[0] on the PATH. If the node lacks the program, argv is valid despite the error.
-func (r *Runner) program(spec *cluster.Task) (argv []string, file string, err error) {
+func (r *Runner) program(spec *model.Task) (argv []string, file string, err error) {
 	switch {
 	case len(spec.Program) > 0:
 		argv = slices.Concat(spec.Program, spec.Args)
-	case spec.Command == images.Whoami:
+	case spec.Command == model.ImageWhoami:
 		return slices.Concat([]string{whoamiName}, spec.Args), "/proc/self/exe", nil
-	case spec.Command == images.Sidecar:
+	case spec.Command == model.ImageSidecar:
 		file, argv = sandbox.Waiter(spec.Name)
 		return argv, file, nil
-	case spec.Command == images.Host && len(spec.Args) == 0:
+	case spec.Command == model.ImageHost && len(spec.Args) == 0:
 		return nil, "", errors.New("image host needs a command: service create … host COMMAND")
-	case spec.Command == images.Host:
+	case spec.Command == model.ImageHost:
 		argv = spec.Args
 	default:
 		argv = namedProgram(path.Base(spec.Command), spec)

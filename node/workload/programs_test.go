@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/ovnd/ovnd/cluster"
+	"github.com/ovnd/ovnd/internal/model"
 )
 
 func TestNamedProgram(t *testing.T) {
@@ -17,7 +17,7 @@ func TestNamedProgram(t *testing.T) {
 		{"host/sleep", "sleep", nil},
 		{"sleep", "sleep sleep 9", []string{"sleep", "9"}}, // stored by an earlier version
 	} {
-		if got := strings.Join(namedProgram("sleep", &cluster.Task{Command: tt.command, Args: tt.args}), " "); got != tt.want {
+		if got := strings.Join(namedProgram("sleep", &model.Task{Command: tt.command, Args: tt.args}), " "); got != tt.want {
 			t.Errorf("%s %q runs %q", tt.command, tt.args, got)
 		}
 	}

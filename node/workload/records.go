@@ -13,10 +13,10 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/internal/disk/atomicfile"
 	"github.com/ovnd/ovnd/internal/disk/jsonfile"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/policy"
 	"github.com/ovnd/ovnd/internal/proc/budget"
@@ -71,7 +71,7 @@ func (rec *record) interfaces() (list interfaceList) {
 
 // A taskRecord is the part of a record that tasks of services and containers have.
 type taskRecord struct {
-	Task     cluster.Task
+	Task     model.Task
 	Launched bool // always set; earlier versions start the init without it
 	Started  time.Time
 	Ready    bool
@@ -151,7 +151,7 @@ func (t *Task) recordLocked() *record {
 
 // task returns the task of a record, which is on no network yet.
 func (rec *record) task(r *Runner, m *overlay.Membership) *Task {
-	owner, spec, saved := ownerCommand, (*cluster.Task)(nil), rec.Task
+	owner, spec, saved := ownerCommand, (*model.Task)(nil), rec.Task
 	if saved != nil {
 		owner, spec = ownerService, &saved.Task
 		if saved.Stored {

@@ -9,7 +9,7 @@ import (
 	"github.com/moby/moby/api/types/events"
 	"golang.org/x/sys/unix"
 
-	"github.com/ovnd/ovnd/cluster"
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/sandbox"
 )
 
@@ -108,7 +108,7 @@ func (t *Task) Remove() error {
 
 // RemoveFiles deletes the log of a container and the files that it wrote, and releases its
 // image.
-func (r *Runner) RemoveFiles(id string, log cluster.LogLimits) error {
+func (r *Runner) RemoveFiles(id string, log model.LogLimits) error {
 	r.cfg.Images.RemoveFiles(id)
 	return sandbox.RemoveLogs(r.files.logConfig(id, log))
 }

@@ -12,8 +12,8 @@ import (
 
 	"github.com/moby/moby/api/types/network"
 
-	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/discovery/resolver"
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/node/internal/subsystem"
 	"github.com/ovnd/ovnd/node/overlay"
 	"github.com/ovnd/ovnd/sandbox"
@@ -109,7 +109,7 @@ func (t *Task) resolvConf() resolver.Conf {
 // hostResolvConf returns the resolv.conf of a task that has no resolver of the node,
 // because it uses the machine's network or none: the machine's file at path, changed by
 // the DNS settings of the task. It is nil if there is neither.
-func hostResolvConf(path string, task *cluster.Task) ([]byte, error) {
+func hostResolvConf(path string, task *model.Task) ([]byte, error) {
 	file, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		err = nil
@@ -121,7 +121,7 @@ func hostResolvConf(path string, task *cluster.Task) ([]byte, error) {
 }
 
 // withDNSOf returns conf with the DNS settings of a task, which take precedence.
-func withDNSOf(task *cluster.Task, conf resolver.Conf) resolver.Conf {
+func withDNSOf(task *model.Task, conf resolver.Conf) resolver.Conf {
 	if len(task.DNS) > 0 {
 		conf.Servers = nil
 	}

@@ -11,7 +11,7 @@ import (
 
 	"github.com/miekg/dns"
 
-	"github.com/ovnd/ovnd/cluster"
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/node/internal/subsystem"
 	"github.com/ovnd/ovnd/sandbox"
 )
@@ -20,8 +20,8 @@ import (
 // no resolv.conf.
 func TestMachineNames(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "resolv.conf")
-	withServer := &cluster.Task{DNS: []string{"192.0.2.5"}}
-	if got, err := hostResolvConf(path, &cluster.Task{}); got != nil || err != nil {
+	withServer := &model.Task{DNS: []string{"192.0.2.5"}}
+	if got, err := hostResolvConf(path, &model.Task{}); got != nil || err != nil {
 		t.Errorf("without a file: %q, %v", got, err)
 	}
 	if got, err := hostResolvConf(path, withServer); string(got) != "nameserver 192.0.2.5\n" || err != nil {
@@ -31,7 +31,7 @@ func TestMachineNames(t *testing.T) {
 	if err := os.WriteFile(path, []byte(file), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if got, err := hostResolvConf(path, &cluster.Task{}); string(got) != file || err != nil {
+	if got, err := hostResolvConf(path, &model.Task{}); string(got) != file || err != nil {
 		t.Errorf("%q, %v", got, err)
 	}
 }

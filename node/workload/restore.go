@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/ovnd/ovnd/cluster"
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/node/overlay"
 	"github.com/ovnd/ovnd/sandbox"
 )
@@ -152,7 +152,7 @@ func (r *Runner) ForgetSwarm() error {
 	for _, rec := range r.files.load(r.log) {
 		if id := rec.Spec.ID; r.byID[id] == nil {
 			r.remnants.addRecord(rec)
-			errs = append(errs, r.files.remove(id), os.RemoveAll(r.files.lookupFile(id)), sandbox.RemoveLogs(r.files.logConfig(id, cluster.LogLimits{})))
+			errs = append(errs, r.files.remove(id), os.RemoveAll(r.files.lookupFile(id)), sandbox.RemoveLogs(r.files.logConfig(id, model.LogLimits{})))
 		}
 	}
 	return errors.Join(errs...)

@@ -9,10 +9,10 @@ import (
 	"github.com/prometheus/procfs"
 	"golang.org/x/sys/unix"
 
-	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/control/access"
 	"github.com/ovnd/ovnd/internal/flow/firewall"
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/policy"
 	"github.com/ovnd/ovnd/internal/proc/proctree"
 )
@@ -21,7 +21,7 @@ import (
 const firstEphemeral = 32768
 
 // awaitRules returns when the node has the rules of a new task's service.
-func (r *Runner) awaitRules(ctx context.Context, spec *cluster.Task) error {
+func (r *Runner) awaitRules(ctx context.Context, spec *model.Task) error {
 	m, err := r.Membership()
 	if err != nil {
 		return err

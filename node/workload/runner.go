@@ -15,7 +15,6 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"github.com/ovnd/ovnd/api/types"
-	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/wait/wakeup"
@@ -176,7 +175,7 @@ func (r *Runner) namedLocked(name string, isTest bool) *Task {
 }
 
 // reserve registers a new task, whose ID and name must be free.
-func (r *Runner) reserve(id string, box sandbox.Spec, owner owner, spec *cluster.Task) (*Task, error) {
+func (r *Runner) reserve(id string, box sandbox.Spec, owner owner, spec *model.Task) (*Task, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.membership == nil {
@@ -278,7 +277,7 @@ func (r *Runner) VolumeUsers() map[string][]string {
 			continue
 		}
 		for _, m := range t.spec.Mounts {
-			if m.Type == cluster.MountVolume && m.Source != "" {
+			if m.Type == model.MountVolume && m.Source != "" {
 				users[m.Source] = append(users[m.Source], t.id)
 			}
 		}

@@ -8,10 +8,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ovnd/ovnd/api"
 	"github.com/ovnd/ovnd/api/types"
-	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/node/config"
 	"github.com/ovnd/ovnd/node/images"
@@ -30,7 +29,7 @@ func testRunner(t testing.TB) *Runner {
 	if err != nil {
 		t.Fatal(err)
 	}
-	r, err := New(Config{Node: cfg, Folders: dirs, TUN: types.TUNState{Sandboxes: true}, Overlay: new(overlay.Overlay), Images: im, Events: api.NewEventLog()})
+	r, err := New(Config{Node: cfg, Folders: dirs, TUN: types.TUNState{Sandboxes: true}, Overlay: new(overlay.Overlay), Images: im, Events: model.NewEventLog()})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -65,12 +64,12 @@ func serviceRecord() *record {
 		},
 		Attachments: []attachment{{TaskID: "t1", Network: overlaytest.Network, Addrs: own.Addrs, Aliases: []string{"www"}}},
 		Bridge:      bridge.Addrs[0].Addr(),
-		Task: &taskRecord{Launched: true, Task: cluster.Task{
+		Task: &taskRecord{Launched: true, Task: model.Task{
 			ID: "t1", Image: "nginx:latest", Command: "nginx", Args: []string{"-g", "daemon off;"}, Env: []string{"A=b"},
 			StopSignal: "SIGQUIT", StopGrace: 3 * time.Second,
-			Health: &cluster.HealthConfig{Test: []string{"CMD", "true"}, Retries: 2},
-			Mounts: []cluster.TaskMount{{Source: "/srv", Target: "/data", ReadOnly: true}},
-			Ports: []cluster.TaskPort{
+			Health: &model.HealthConfig{Test: []string{"CMD", "true"}, Retries: 2},
+			Mounts: []model.TaskMount{{Source: "/srv", Target: "/data", ReadOnly: true}},
+			Ports: []model.TaskPort{
 				{Protocol: directory.TCP, Target: 80, Published: 8080},
 				{Protocol: directory.UDP, Target: 53, HostMode: true},
 			},

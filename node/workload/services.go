@@ -38,7 +38,7 @@ func (s Services) find(taskID string) *Task {
 }
 
 // PrepareTask implements cluster.TaskRunner.
-func (s Services) PrepareTask(ctx context.Context, spec *cluster.Task) error {
+func (s Services) PrepareTask(ctx context.Context, spec *model.Task) error {
 	if err := s.runner.WaitJoined(ctx); err != nil {
 		return err
 	}
@@ -64,7 +64,7 @@ func (s Services) PrepareTask(ctx context.Context, spec *cluster.Task) error {
 
 // serviceRequest returns the request for a service's task, whose addresses the swarm has
 // chosen.
-func serviceRequest(spec *cluster.Task) Request {
+func serviceRequest(spec *model.Task) Request {
 	req := Request{ID: model.NewID(), Spec: spec}
 	networks := slices.Clone(spec.Networks)
 	if len(networks) > 1 && networks[0].Network.Ingress && leadsOut(&networks[1].Network) {
@@ -78,7 +78,7 @@ func serviceRequest(spec *cluster.Task) Request {
 		if nw.Network.Ingress {
 			b.Ports = ingressPorts(spec)
 		}
-		att := cluster.Attachment{TaskID: spec.ID, Network: nw.Network, Addrs: nw.Addrs}
+		att := model.Attachment{TaskID: spec.ID, Network: nw.Network, Addrs: nw.Addrs}
 		req.Networks = append(req.Networks, Network{assigned: &attachment{Attachment: att, Service: b}})
 	}
 	for _, p := range spec.Ports {
@@ -123,10 +123,10 @@ func (s Services) StartTask(ctx context.Context, taskID string) error {
 // WaitTask implements cluster.TaskRunner. It starts the health check of a restored task, for
 // which StartTask is not called. It returns only when the task's last data is delivered,
 // because the swarm reuses the address then.
-func (s Services) WaitTask(ctx context.Context, taskID string) (cluster.TaskExit, error) {
+func (s Services) WaitTask(ctx context.Context, taskID string) (model.Exit, error) {
 	t := s.find(taskID)
 	if t == nil {
-		return cluster.TaskExit{}, errUnknownTask
+		return model.Exit{}, errUnknownTask
 	}
 	var exited <-chan struct{}
 	if t.WaitRunning(ctx) == nil { // otherwise the reason follows below
@@ -144,9 +144,9 @@ func (s Services) WaitTask(ctx context.Context, taskID string) (cluster.TaskExit
 		case <-t.ended:
 			return t.Exit(), nil
 		case <-unhealthy:
-			return cluster.TaskExit{}, cluster.ErrUnhealthy
+			return model.Exit{}, cluster.ErrUnhealthy
 		case <-ctx.Done():
-			return cluster.TaskExit{}, ctx.Err()
+			return model.Exit{}, ctx.Err()
 		}
 	}
 }
@@ -221,7 +221,7 @@ func (s Services) TaskStatus(taskID string) (cluster.TaskStatus, bool) {
 }
 
 // TaskLogs implements cluster.TaskRunner.
-func (s Services) TaskLogs(ctx context.Context, taskID string, o cluster.LogOptions, each func(cluster.LogMessage) error) error {
+func (s Services) TaskLogs(ctx context.Context, taskID string, o model.LogOptions, each func(model.LogLine) error) error {
 	if err := s.runner.WaitJoined(ctx); err != nil { // after a restart a request can come before the tasks are restored
 		return err
 	}

@@ -13,9 +13,8 @@ import (
 	cerrdefs "github.com/containerd/errdefs"
 	"golang.org/x/sys/unix"
 
-	"github.com/ovnd/ovnd/api"
 	"github.com/ovnd/ovnd/api/types"
-	"github.com/ovnd/ovnd/cluster"
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/node/overlay/overlaytest"
@@ -27,15 +26,15 @@ func TestMain(m *testing.M) { workloadtest.Main(m) }
 var taskAddr = netip.MustParseAddr("10.10.0.200")
 
 // serviceTask returns a service's task that runs a script in the test image.
-func serviceTask(t *testing.T, n *workloadtest.Node, script string) *cluster.Task {
+func serviceTask(t *testing.T, n *workloadtest.Node, script string) *model.Task {
 	img, err := n.Images.Get(workloadtest.Image)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return &cluster.Task{
+	return &model.Task{
 		ID: "t1", Name: "web.1.t1", ServiceID: "s1", ServiceName: "web", Image: "busybox@" + img.Digest(),
 		Args: []string{"sh", "-c", script}, StopGrace: time.Minute,
-		Networks: []cluster.TaskNetwork{{Network: overlaytest.Network, Addrs: []netip.Prefix{netip.PrefixFrom(taskAddr, 24)}}},
+		Networks: []model.TaskNetwork{{Network: overlaytest.Network, Addrs: []netip.Prefix{netip.PrefixFrom(taskAddr, 24)}}},
 	}
 }
 
@@ -51,7 +50,7 @@ func endpoint(n *workloadtest.Node) *directory.Endpoint {
 func touch(t *testing.T, n *workloadtest.Node, file string) {
 	t.Helper()
 	status, _ := n.Runner.Services().TaskStatus("t1")
-	p, err := n.Runner.Backend().ContainerExec(t.Context(), status.ContainerID, api.ExecConfig{Args: []string{"touch", file}})
+	p, err := n.Runner.Backend().ContainerExec(t.Context(), status.ContainerID, model.ExecConfig{Args: []string{"touch", file}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -63,7 +62,7 @@ func TestServiceTaskGetsTrafficWhileReady(t *testing.T) {
 	n := workloadtest.Start(t)
 	s := n.Runner.Services()
 	spec := serviceTask(t, n, `trap 'trap "exit 7" USR1' TERM; touch /up; while :; do sleep 0.01; done`)
-	spec.Health = &cluster.HealthConfig{Test: []string{"CMD", "test", "-e", "/up", "-a", "-e", "/healthy"}, Interval: 20 * time.Millisecond, Retries: 1 << 20}
+	spec.Health = &model.HealthConfig{Test: []string{"CMD", "test", "-e", "/up", "-a", "-e", "/healthy"}, Interval: 20 * time.Millisecond, Retries: 1 << 20}
 	if err := s.PrepareTask(t.Context(), spec); err != nil {
 		t.Fatal(err)
 	}
@@ -106,7 +105,7 @@ func TestCancelledShutdownStillDrains(t *testing.T) {
 		kill -STOP $!; await ') T ' /proc/$!/stat
 		sleep 1000 | busybox nc 127.0.0.1 80 & await ' 0A 00000000:00000001 ' /proc/net/tcp
 		touch /up; wait`)
-	spec.Health = &cluster.HealthConfig{Test: []string{"CMD", "test", "-e", "/up"}, Interval: 20 * time.Millisecond, Retries: 1 << 20}
+	spec.Health = &model.HealthConfig{Test: []string{"CMD", "test", "-e", "/up"}, Interval: 20 * time.Millisecond, Retries: 1 << 20}
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	if err := errors.Join(s.PrepareTask(ctx, spec), s.StartTask(ctx, "t1")); err != nil {
@@ -135,7 +134,7 @@ func TestServiceTaskIsKeptUntilRemoved(t *testing.T) {
 		t.Fatalf("exit %+v, %v", exit, err)
 	}
 	var log string
-	err := s.TaskLogs(t.Context(), "t1", cluster.LogOptions{Stdout: true, Tail: -1}, func(l cluster.LogMessage) error { log += string(l.Data); return nil })
+	err := s.TaskLogs(t.Context(), "t1", model.LogOptions{Stdout: true, Tail: -1}, func(l model.LogLine) error { log += string(l.Data); return nil })
 	if err != nil || log != "done\n" {
 		t.Errorf("log %q, %v", log, err)
 	}
@@ -158,7 +157,7 @@ func TestServiceTaskStopsBeforeItsStart(t *testing.T) {
 	n := workloadtest.Start(t)
 	s := n.Runner.Services()
 	spec := serviceTask(t, n, "exit 0")
-	spec.Ports = []cluster.TaskPort{{Protocol: directory.TCP, Target: 80, Published: 28081, HostMode: true}}
+	spec.Ports = []model.TaskPort{{Protocol: directory.TCP, Target: 80, Published: 28081, HostMode: true}}
 	if err := errors.Join(s.PrepareTask(t.Context(), spec), s.ShutdownTask(t.Context(), "t1")); err != nil {
 		t.Fatal(err)
 	}

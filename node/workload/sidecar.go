@@ -16,7 +16,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/api/types"
-	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/discovery/resolver"
 	"github.com/ovnd/ovnd/internal/flow/firewall"
 	"github.com/ovnd/ovnd/internal/guest/sidecar"
@@ -26,7 +25,6 @@ import (
 	"github.com/ovnd/ovnd/internal/proxy/clientaddr"
 	"github.com/ovnd/ovnd/internal/wait/backoff"
 	"github.com/ovnd/ovnd/node/config"
-	"github.com/ovnd/ovnd/node/images"
 	"github.com/ovnd/ovnd/node/overlay"
 	"github.com/ovnd/ovnd/sandbox"
 	"github.com/ovnd/ovnd/sandbox/health"
@@ -44,7 +42,7 @@ var sidecarHealth = health.Config{
 
 // checkSidecar returns an error if the application of the task's service does not run
 // beside this node.
-func (r *Runner) checkSidecar(task *cluster.Task) error {
+func (r *Runner) checkSidecar(task *model.Task) error {
 	if _, ok := r.cfg.Node.Services[task.ServiceName]; !ok {
 		return fmt.Errorf("node %s is not a sidecar of service %s: start the node with \"ovnd up --service %s\", or constrain the service with --constraint engine.labels.%s%s==true", r.cfg.Node.Hostname, task.ServiceName, task.ServiceName, config.LabelService, task.ServiceName)
 	}
@@ -53,7 +51,7 @@ func (r *Runner) checkSidecar(task *cluster.Task) error {
 
 // sidecarPorts returns the ports of a service's application. named is the port of `up
 // --service` and replaces the first one; 0 replaces none.
-func sidecarPorts(task *cluster.Task, named uint16) ([]localPort, error) {
+func sidecarPorts(task *model.Task, named uint16) ([]localPort, error) {
 	published := make([]directory.Port, 0, len(task.Ports))
 	for _, p := range task.Ports {
 		published = append(published, p.Port)
@@ -149,7 +147,7 @@ func (t *Task) clientSource() *clientaddr.Source {
 	return nil
 }
 
-func (t *Task) isSidecar() bool { return t.spec != nil && t.spec.Command == images.Sidecar }
+func (t *Task) isSidecar() bool { return t.spec != nil && t.spec.Command == model.ImageSidecar }
 
 // awaitApplication waits for the connections of a sidecar's application, which gets no signal from the
 // node and cannot go on without it.

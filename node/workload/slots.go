@@ -6,7 +6,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/wait/backoff"
@@ -87,7 +86,7 @@ func (t *Task) awaitAddrs(ctx context.Context) error {
 
 // findAddrHolder returns a [model.PredecessorError] for another task that has one of a task's addresses. learning is
 // true if the node has just joined one of the networks, and may not know all its endpoints.
-func findAddrHolder(networks *directory.Store, spec *cluster.Task) (learning bool, err error) {
+func findAddrHolder(networks *directory.Store, spec *model.Task) (learning bool, err error) {
 	for _, nw := range spec.Networks {
 		snap := networks.Load(nw.Network.ID)
 		if snap == nil || len(nw.Addrs) == 0 {
@@ -152,13 +151,13 @@ func (r *Runner) findPredecessor(t *Task) (err error) {
 
 // slotConflict returns a [model.PredecessorError] if next takes the place of old, and both have writable mounts. A service
 // that was created again under its name may number its slots differently, so there a common mount is enough.
-func slotConflict(old, next *cluster.Task) error {
+func slotConflict(old, next *model.Task) error {
 	if old.ServiceName != next.ServiceName {
 		return nil
 	}
 	mounts, wanted := writableMounts(old), writableMounts(next)
-	common := slices.IndexFunc(mounts, func(m cluster.TaskMount) bool {
-		return slices.ContainsFunc(wanted, func(w cluster.TaskMount) bool { return w.Source == m.Source })
+	common := slices.IndexFunc(mounts, func(m model.TaskMount) bool {
+		return slices.ContainsFunc(wanted, func(w model.TaskMount) bool { return w.Source == m.Source })
 	})
 	sameSlot := old.Slot == next.Slot && len(mounts) > 0
 	if recreated := old.ServiceID != next.ServiceID && common >= 0; !sameSlot && !recreated {
@@ -169,19 +168,19 @@ func slotConflict(old, next *cluster.Task) error {
 
 // writableMounts returns the named volumes and bind mounts that a task can write to. Anonymous volumes and tmpfs have
 // no source.
-func writableMounts(spec *cluster.Task) []cluster.TaskMount {
-	return slices.DeleteFunc(slices.Clone(spec.Mounts), func(m cluster.TaskMount) bool { return m.Source == "" || m.ReadOnly })
+func writableMounts(spec *model.Task) []model.TaskMount {
+	return slices.DeleteFunc(slices.Clone(spec.Mounts), func(m model.TaskMount) bool { return m.Source == "" || m.ReadOnly })
 }
 
 // remnants are the sandboxes that the node has given up while they had processes, as when it changed its address or
 // its swarm. Their inits stop these processes by themselves, and report to nobody.
 type remnants struct {
 	mu     sync.Mutex
-	byInit map[process]*cluster.Task // nil: the node has no record of the task
+	byInit map[process]*model.Task // nil: the node has no record of the task
 }
 
 // add keeps a sandbox in the list until its processes have ended. spec is nil if the task is unknown.
-func (r *remnants) add(init process, spec *cluster.Task) {
+func (r *remnants) add(init process, spec *model.Task) {
 	if spec != nil && len(writableMounts(spec)) == 0 || !init.hasChildren() {
 		return
 	}
@@ -191,7 +190,7 @@ func (r *remnants) add(init process, spec *cluster.Task) {
 		return
 	}
 	if r.byInit == nil {
-		r.byInit = make(map[process]*cluster.Task)
+		r.byInit = make(map[process]*model.Task)
 	}
 	r.byInit[init] = spec
 	go r.watch(init)
@@ -222,7 +221,7 @@ func (r *remnants) watch(init process) {
 }
 
 // conflict returns a [model.PredecessorError] for a remnant that next has to wait for, or nil.
-func (r *remnants) conflict(next *cluster.Task) error {
+func (r *remnants) conflict(next *model.Task) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, old := range r.byInit {

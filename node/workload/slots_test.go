@@ -8,17 +8,16 @@ import (
 	"path/filepath"
 	"testing"
 
-	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/node/workload/workloadtest"
 )
 
 // slotTask returns a task of slot 1 that mounts dir, ignores SIGTERM, and ends when dir has the file "end".
-func slotTask(t *testing.T, n *workloadtest.Node, id, dir string) *cluster.Task {
+func slotTask(t *testing.T, n *workloadtest.Node, id, dir string) *model.Task {
 	spec := serviceTask(t, n, `trap : TERM; touch /data/up; until test -e /data/end; do sleep 0.02; done`)
 	spec.ID, spec.Name, spec.Slot, spec.Networks = id, "web.1."+id, 1, nil
-	spec.Mounts = []cluster.TaskMount{{Source: dir, Target: "/data"}}
+	spec.Mounts = []model.TaskMount{{Source: dir, Target: "/data"}}
 	return spec
 }
 
@@ -40,17 +39,17 @@ func TestWhichTasksWait(t *testing.T) {
 	other := t.TempDir()
 	for i, c := range []struct {
 		name   string
-		change func(*cluster.Task)
+		change func(*model.Task)
 		waits  bool
 	}{
-		{"same slot", func(*cluster.Task) {}, true},
-		{"same slot, other directory", func(s *cluster.Task) { s.Mounts[0].Source = other }, true},
-		{"service created again, other slot", func(s *cluster.Task) { s.ServiceID, s.Slot = "s2", 2 }, true},
-		{"the same with its own directory", func(s *cluster.Task) { s.ServiceID, s.Slot, s.Mounts[0].Source = "s2", 3, other }, false},
-		{"other slot", func(s *cluster.Task) { s.Slot = 4 }, false},
-		{"other service", func(s *cluster.Task) { s.ServiceID, s.ServiceName = "s3", "db" }, false},
-		{"read-only mount", func(s *cluster.Task) { s.Mounts[0].ReadOnly = true }, false},
-		{"anonymous volume", func(s *cluster.Task) { s.Mounts[0] = cluster.TaskMount{Type: cluster.MountVolume, Target: "/data"} }, false},
+		{"same slot", func(*model.Task) {}, true},
+		{"same slot, other directory", func(s *model.Task) { s.Mounts[0].Source = other }, true},
+		{"service created again, other slot", func(s *model.Task) { s.ServiceID, s.Slot = "s2", 2 }, true},
+		{"the same with its own directory", func(s *model.Task) { s.ServiceID, s.Slot, s.Mounts[0].Source = "s2", 3, other }, false},
+		{"other slot", func(s *model.Task) { s.Slot = 4 }, false},
+		{"other service", func(s *model.Task) { s.ServiceID, s.ServiceName = "s3", "db" }, false},
+		{"read-only mount", func(s *model.Task) { s.Mounts[0].ReadOnly = true }, false},
+		{"anonymous volume", func(s *model.Task) { s.Mounts[0] = model.TaskMount{Type: model.MountVolume, Target: "/data"} }, false},
 	} {
 		spec := slotTask(t, n, fmt.Sprint("t", i), dir)
 		c.change(spec)

@@ -14,7 +14,6 @@ import (
 	"github.com/moby/sys/signal"
 	"golang.org/x/sys/unix"
 
-	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/wait/wakeup"
 	"github.com/ovnd/ovnd/sandbox"
@@ -85,7 +84,7 @@ func (t *Task) publishKill(sig syscall.Signal) {
 
 // stopOptions returns a task's stop signal and the time until SIGKILL; a negative time means
 // no SIGKILL. spec may be nil.
-func stopOptions(spec *cluster.Task, opts model.StopOptions) (sig syscall.Signal, grace time.Duration, err error) {
+func stopOptions(spec *model.Task, opts model.StopOptions) (sig syscall.Signal, grace time.Duration, err error) {
 	sig, grace = unix.SIGTERM, DefaultGrace
 	if spec != nil {
 		grace = spec.StopGrace

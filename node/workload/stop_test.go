@@ -10,8 +10,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/ovnd/ovnd/api"
-	"github.com/ovnd/ovnd/cluster"
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/sandbox"
 )
 
@@ -19,16 +18,16 @@ func TestStopOptions(t *testing.T) {
 	forever, short := -time.Second, time.Second
 	spec := &serviceRecord().Task.Task
 	for _, tt := range []struct {
-		spec  *cluster.Task
-		opts  api.StopOptions
+		spec  *model.Task
+		opts  model.StopOptions
 		sig   syscall.Signal
 		grace time.Duration
 	}{
-		{spec, api.StopOptions{}, unix.SIGQUIT, 3 * time.Second},
-		{spec, api.StopOptions{Signal: unix.SIGINT, Grace: &short}, unix.SIGINT, short},
-		{spec, api.StopOptions{Grace: &forever}, unix.SIGQUIT, forever},
-		{&cluster.Task{}, api.StopOptions{}, unix.SIGTERM, 0},
-		{nil, api.StopOptions{}, unix.SIGTERM, DefaultGrace},
+		{spec, model.StopOptions{}, unix.SIGQUIT, 3 * time.Second},
+		{spec, model.StopOptions{Signal: unix.SIGINT, Grace: &short}, unix.SIGINT, short},
+		{spec, model.StopOptions{Grace: &forever}, unix.SIGQUIT, forever},
+		{&model.Task{}, model.StopOptions{}, unix.SIGTERM, 0},
+		{nil, model.StopOptions{}, unix.SIGTERM, DefaultGrace},
 	} {
 		sig, grace, err := stopOptions(tt.spec, tt.opts)
 		if sig != tt.sig || grace != tt.grace || err != nil {
@@ -72,7 +71,7 @@ func TestStopSilentInit(t *testing.T) {
 			rec := serviceRecord()
 			rec.Init, rec.Task.Ready = processOf(init.Process.Pid), true
 			task := addTask(joinedRunner(t), rec)
-			if err := task.Stop(t.Context(), api.StopOptions{Grace: new(time.Millisecond)}); err != nil || !task.hasEnded() {
+			if err := task.Stop(t.Context(), model.StopOptions{Grace: new(time.Millisecond)}); err != nil || !task.hasEnded() {
 				t.Errorf("stop: %v; ended: %t", err, task.hasEnded())
 			}
 			_ = init.Process.Signal(unix.SIGTERM) // it may have been killed

@@ -9,7 +9,6 @@ import (
 
 	"github.com/moby/moby/api/types/events"
 
-	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/internal/control/access"
 	"github.com/ovnd/ovnd/internal/flow/flowlog"
 	"github.com/ovnd/ovnd/internal/flow/lan"
@@ -46,9 +45,9 @@ type Task struct {
 	runner  *Runner
 	id      string // of its container
 	owner   owner
-	spec    *cluster.Task // nil for ownerCommand; without Files, which must not reach the disk
-	bare    bool          // it has no namespaces: see sandbox.Spec
-	isTest  bool          // it is the command of `ovnd test`
+	spec    *model.Task // nil for ownerCommand; without Files, which must not reach the disk
+	bare    bool        // it has no namespaces: see sandbox.Spec
+	isTest  bool        // it is the command of `ovnd test`
 	created time.Time
 	flows   *flowlog.Owner // of its ports, for the flow log
 	guard   *allowlist.Guard
@@ -119,7 +118,7 @@ type Task struct {
 	exit        sandbox.ExitStatus   // once it has ended
 }
 
-func newTask(r *Runner, m *overlay.Membership, box sandbox.Spec, owner owner, spec *cluster.Task, created time.Time) *Task {
+func newTask(r *Runner, m *overlay.Membership, box sandbox.Spec, owner owner, spec *model.Task, created time.Time) *Task {
 	t := &Task{
 		runner: r, membership: m, id: box.ID, owner: owner, spec: spec, bare: box.Bare, isTest: box.Test, created: created, box: box,
 		connected: make(chan struct{}), healthy: make(chan struct{}), unhealthy: make(chan struct{}),
@@ -211,7 +210,7 @@ func (t *Task) warn(action string, err error) {
 
 // SetLimits changes the limits of a running task. It reports false if the task was started
 // without limits, and so has no cgroup.
-func (t *Task) SetLimits(limits cluster.ResourceLimits) (applied bool, err error) {
+func (t *Task) SetLimits(limits model.ResourceLimits) (applied bool, err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if !t.hasCgroup || !t.state.live() {

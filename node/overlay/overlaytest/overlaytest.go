@@ -16,23 +16,22 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/v2/daemon/server/swarmbackend"
 
-	"github.com/ovnd/ovnd/api"
-	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/crypto"
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/node/config"
 	"github.com/ovnd/ovnd/node/overlay"
 )
 
 // Network is the only network of the swarm.
-var Network = cluster.Network{
+var Network = model.Network{
 	ID: "net1", Name: "my_net", VNI: 4097, Attachable: true,
 	Subnets: []directory.Subnet{{Prefix: netip.MustParsePrefix("10.10.0.0/24"), Gateway: netip.MustParseAddr("10.10.0.1")}},
 }
 
 // Start returns the networks of a manager that is alone in its swarm. They stop at the end
 // of the test. The manager publishes ports at its own address.
-func Start(tb testing.TB, events *api.EventLog) (*overlay.Overlay, *overlay.Membership, *Swarm) {
+func Start(tb testing.TB, events *model.EventLog) (*overlay.Overlay, *overlay.Membership, *Swarm) {
 	tb.Helper()
 	s := &Swarm{
 		addr: netip.AddrFrom4([4]byte{127, byte(100 + rand.IntN(100)), byte(rand.IntN(256)), byte(1 + rand.IntN(250))}),
@@ -73,16 +72,16 @@ func (s *Swarm) Attached() int {
 }
 
 // AttachNetwork implements overlay.Swarm.
-func (s *Swarm) AttachNetwork(_ context.Context, containerID, target string, _ []string) (cluster.Attachment, error) {
+func (s *Swarm) AttachNetwork(_ context.Context, containerID, target string, _ []string) (model.Attachment, error) {
 	if target != Network.Name && target != Network.ID {
-		return cluster.Attachment{}, cerrdefs.ErrNotFound.WithMessage("network " + target + " not found")
+		return model.Attachment{}, cerrdefs.ErrNotFound.WithMessage("network " + target + " not found")
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.last = s.last.Next()
 	s.attached[s.last.String()] = true
 	addr := netip.PrefixFrom(s.last, Network.Subnets[0].Prefix.Bits())
-	return cluster.Attachment{TaskID: s.last.String(), ContainerID: containerID, Network: Network, Addrs: []netip.Prefix{addr}}, nil
+	return model.Attachment{TaskID: s.last.String(), ContainerID: containerID, Network: Network, Addrs: []netip.Prefix{addr}}, nil
 }
 
 // DetachNetwork implements overlay.Swarm.

@@ -17,6 +17,7 @@ import (
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/containerfs"
 	"github.com/ovnd/ovnd/image"
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/lab"
 	"github.com/ovnd/ovnd/node/config"
 	"github.com/ovnd/ovnd/node/images"
@@ -51,7 +52,7 @@ func Start(tb testing.TB) *Node {
 	tb.Helper()
 	n := &Node{
 		Node: &config.Config{Hostname: "test", Log: slog.New(slog.DiscardHandler)}, Folders: dirs(tb),
-		TUN: types.TUNState{Sandboxes: true}, Events: api.NewEventLog(),
+		TUN: types.TUNState{Sandboxes: true}, Events: model.NewEventLog(),
 	}
 	n.Overlay, n.Membership, n.Swarm = overlaytest.Start(tb, n.Events)
 	var err error

@@ -19,6 +19,7 @@ import (
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/startup"
 	"github.com/ovnd/ovnd/doctor"
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/diagnose"
 	"github.com/ovnd/ovnd/internal/proc/buildinfo"
 )
 
@@ -77,7 +78,7 @@ func runDoctor(ctx context.Context, c *cli.CLI, f doctorFlags) error {
 		cfg.Addr, cfg.Control = own.Addr(), own.Port()
 	}
 	report := doctor.Examine(ctx, cfg)
-	report = doctor.NewReport(append(report.Findings, t.run(ctx, cfg, report)...))
+	report = diagnose.NewDoctorReport(append(report.Findings, t.run(ctx, cfg, report)...))
 	return startup.WriteReport(c, report, "node", f.asJSON)
 }
 
@@ -172,8 +173,8 @@ func withNode(cfg doctor.Config, s types.Status) doctor.Config {
 	cfg.Gossip, cfg.DataPath = s.Addresses.Gossip.Port(), s.Addresses.DataPath.Port()
 	cfg.Health, cfg.Roaming = startup.HealthFindings(s.Warnings), s.Addresses.Roaming
 	if s.TUN.NoContainers != "" || !s.TUN.Sandboxes && s.TUN.Mode == string(doctor.Auto) {
-		cfg.Health = append(cfg.Health, doctor.Finding{
-			Check: "running node", Level: doctor.Warn, Found: "has started without namespaces or TUN devices, and checks them only at its start",
+		cfg.Health = append(cfg.Health, diagnose.Finding{
+			Check: "running node", Level: diagnose.Warn, Found: "has started without namespaces or TUN devices, and checks them only at its start",
 			Remedy: `once "sandboxes" and "containers" are ok: ovnd down && ovnd up`,
 		})
 	}

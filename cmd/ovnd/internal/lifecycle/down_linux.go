@@ -13,6 +13,7 @@ import (
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/startup"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
 	"github.com/ovnd/ovnd/node"
+	"github.com/ovnd/ovnd/node/config"
 )
 
 // NewDownCommand returns `down`.
@@ -47,7 +48,7 @@ running, and removes the state of an ephemeral node.`,
 			if errors.Is(err, ovnd.ErrNoNode) && !c.HostGiven() {
 				err = background.StopBySignal(paths)
 				if errors.Is(err, os.ErrNotExist) {
-					return downKilled(c, node.Paths(paths))
+					return downKilled(c, config.Paths(paths))
 				}
 			}
 			if err == nil {
@@ -59,7 +60,7 @@ running, and removes the state of an ephemeral node.`,
 }
 
 // downKilled is `down` for a node that does not run.
-func downKilled(c *cli.CLI, paths node.Paths) (err error) {
+func downKilled(c *cli.CLI, paths config.Paths) (err error) {
 	var found node.Leftovers
 	if _, elsewhere := statedir.Paths(paths).Running(); !elsewhere { // on another machine with this home directory
 		found, err = node.CleanUp(paths, false)
@@ -85,7 +86,7 @@ func endKilledJobs(c *cli.CLI, own statedir.Paths) {
 		if job.StateDir == own.StateDir || statedir.Shared(job.StateDir) != statedir.Shared(own.StateDir) || !job.WasKilled() {
 			continue
 		}
-		if found, err := node.CleanUp(node.Paths(job), false); err != nil {
+		if found, err := node.CleanUp(config.Paths(job), false); err != nil {
 			c.Warn([]string{fmt.Sprintf("cannot remove what a CI job has left in %s: %v", job.StateDir, err)})
 		} else if found.Sandboxes > 0 {
 			fmt.Fprintf(c.Err, "The node of a CI job was killed. Stopped the tasks, containers and commands that still ran: %d.\n", found.Sandboxes)

@@ -12,7 +12,7 @@ import (
 	"github.com/ovnd/ovnd/internal/disk/statedir"
 	"github.com/ovnd/ovnd/internal/guest"
 	"github.com/ovnd/ovnd/internal/wait/backoff"
-	"github.com/ovnd/ovnd/node"
+	"github.com/ovnd/ovnd/node/config"
 )
 
 // The replicas of a StatefulSet all have the same options, but only one of them may start the swarm. The others need
@@ -42,7 +42,7 @@ func (f *upFlags) checkFounder(u *upCall) error {
 }
 
 // awaitSwarm sets in cfg whether the node joins or starts a swarm. It waits while the node can do neither.
-func (f *upFlags) awaitSwarm(ctx context.Context, u *upCall, cfg *node.Config) error {
+func (f *upFlags) awaitSwarm(ctx context.Context, u *upCall, cfg *config.Config) error {
 	hostname, _ := os.Hostname() // then it is not the founder
 	isFounder := cmp.Or(f.Hostname, hostname) == f.node.Founder
 	for told := false; ; told = true {
@@ -51,7 +51,7 @@ func (f *upFlags) awaitSwarm(ctx context.Context, u *upCall, cfg *node.Config) e
 			cfg.JoinToken = found.Token
 			return nil
 		}
-		isMember := node.Paths(u.Paths).HasSwarm() && !cfg.Ephemeral
+		isMember := config.Paths(u.Paths).HasSwarm() && !cfg.Ephemeral
 		if isMember || isFounder && errors.Is(err, os.ErrNotExist) && !answers(ctx, u.Manager) {
 			cfg.JoinToken, cfg.JoinAddr = "", ""
 			return nil

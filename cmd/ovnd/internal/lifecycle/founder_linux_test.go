@@ -11,7 +11,7 @@ import (
 
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/startup"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
-	"github.com/ovnd/ovnd/node"
+	"github.com/ovnd/ovnd/node/config"
 )
 
 func TestOnlyTheFounderStartsASwarm(t *testing.T) {
@@ -47,7 +47,7 @@ func TestOnlyTheFounderStartsASwarm(t *testing.T) {
 		}
 		ctx, cancel := context.WithCancel(t.Context())
 		log := slog.New(slog.NewTextHandler(cancelOnWrite(cancel), nil)) // it says that it waits
-		cfg, got := node.Config{JoinAddr: l.Addr().String()}, "start"
+		cfg, got := config.Config{JoinAddr: l.Addr().String()}, "start"
 		if f.awaitSwarm(ctx, &upCall{&startup.Call{Manager: cfg.JoinAddr, Paths: paths, Log: log}}, &cfg) != nil {
 			got = "wait"
 		} else if cfg.JoinToken == token && cfg.JoinAddr != "" {

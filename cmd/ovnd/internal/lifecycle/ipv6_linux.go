@@ -21,7 +21,7 @@ import (
 	"github.com/ovnd/ovnd/internal/disk/inode"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
 	"github.com/ovnd/ovnd/internal/host/netmon"
-	"github.com/ovnd/ovnd/node"
+	"github.com/ovnd/ovnd/node/config"
 )
 
 // IPv6 changes the source addresses of running applications. So it is on for a new node, and a node from before
@@ -29,7 +29,7 @@ import (
 
 // applyIPv6 chooses the default for a node that is about to start. It passes --ipv6 and --no-ipv6 to one that runs,
 // and takes them from u.given.
-func (u *upCall) applyIPv6(ctx context.Context, cfg *node.Config, foreground bool) error {
+func (u *upCall) applyIPv6(ctx context.Context, cfg *config.Config, foreground bool) error {
 	if _, running := u.Paths.Running(); !running {
 		if !cfg.Ephemeral {
 			u.setDefaultIPv6(cfg, !hasRun(u.Paths) || ranWithIPv6(u.Paths))
@@ -48,7 +48,7 @@ func (u *upCall) applyIPv6(ctx context.Context, cfg *node.Config, foreground boo
 }
 
 // setDefaultIPv6 remembers a default unless the node has one. It applies to cfg unless an option says otherwise.
-func (u *upCall) setDefaultIPv6(cfg *node.Config, on bool) {
+func (u *upCall) setDefaultIPv6(cfg *config.Config, on bool) {
 	if !rememberDefaultIPv6(u.CLI, u.Paths, on) || u.Flags.Changed(startup.NoIPv6Flag) {
 		return
 	}

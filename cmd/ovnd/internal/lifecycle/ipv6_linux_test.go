@@ -10,7 +10,7 @@ import (
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/startup"
-	"github.com/ovnd/ovnd/node"
+	"github.com/ovnd/ovnd/node/config"
 )
 
 // startsWithIPv6 does what `up` does before a node starts, and reports whether that node has IPv6.
@@ -26,7 +26,7 @@ func startsWithIPv6(t *testing.T, stateDir string, args ...string) bool {
 	if err != nil {
 		t.Fatal(err)
 	}
-	cfg := node.Config{NoIPv6: up.Flag(startup.NoIPv6Flag).Value.String() == "true"}
+	cfg := config.Config{NoIPv6: up.Flag(startup.NoIPv6Flag).Value.String() == "true"}
 	if err := (&upCall{u}).applyIPv6(t.Context(), &cfg, true); err != nil {
 		t.Fatal(err)
 	}

@@ -6,6 +6,7 @@ import (
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
 	"github.com/ovnd/ovnd/node"
+	"github.com/ovnd/ovnd/node/config"
 )
 
 // LeaveStopped is the [startup.LeaveFunc] of a program that can be a node.
@@ -14,7 +15,7 @@ func LeaveStopped(c *cli.CLI, paths statedir.Paths, force bool) error {
 		return errors.New(`this node is a manager: if it is the last one, leaving erases the swarm's services and secrets. ` +
 			`"ovnd up" starts the node and keeps them; "ovnd swarm leave --force" deletes them`)
 	}
-	found, err := node.CleanUp(node.Paths(paths), true)
+	found, err := node.CleanUp(config.Paths(paths), true)
 	tellLeftovers(c, found)
 	return err
 }

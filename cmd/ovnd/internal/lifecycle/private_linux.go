@@ -24,7 +24,7 @@ import (
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/tokenarg"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
 	"github.com/ovnd/ovnd/internal/wait/backoff"
-	"github.com/ovnd/ovnd/node"
+	"github.com/ovnd/ovnd/node/config"
 	"github.com/ovnd/ovnd/sandbox"
 )
 
@@ -121,7 +121,7 @@ func awaitOtherStart(ctx context.Context, paths statedir.Paths) types.Status {
 
 // makePrivate limits a node to loopback. One that has a swarm keeps its address, which needNode has checked. A new one
 // passes over the addresses of other users' nodes.
-func makePrivate(cfg *node.Config, paths statedir.Paths) error {
+func makePrivate(cfg *config.Config, paths statedir.Paths) error {
 	cfg.AdvertiseAddr, cfg.AdvertiseName, cfg.AdvertiseInterface = netip.AddrPort{}, "", false
 	first := netip.AddrFrom4([4]byte{127, 0, 0, 1})
 	cfg.PublishAddrs = nil
@@ -130,7 +130,7 @@ func makePrivate(cfg *node.Config, paths statedir.Paths) error {
 		// port on localhost, or its tests would reach that job's server.
 		first, cfg.PublishAddrs = localswarm.RandomLoopback(), []netip.Addr{first, netip.IPv6Loopback()}
 	}
-	if cfg.Ephemeral || !node.Paths(paths).HasSwarm() {
+	if cfg.Ephemeral || !config.Paths(paths).HasSwarm() {
 		free, err := localswarm.DefaultPorts.Addrs(first, 1)
 		if err != nil {
 			return fmt.Errorf(`%w. "ovnd test" needs none of them`, err)
@@ -144,7 +144,7 @@ func makePrivate(cfg *node.Config, paths statedir.Paths) error {
 
 // startOnLoopback starts the new swarm of a CI job again, after another node had the default ports. If the user has chosen
 // an address, or the node joins a swarm, it returns inUse.
-func (u *upCall) startOnLoopback(ctx context.Context, cfg *node.Config, inUse error) error {
+func (u *upCall) startOnLoopback(ctx context.Context, cfg *config.Config, inUse error) error {
 	if !statedir.IsJobDir(u.Paths.StateDir) || cfg.JoinToken != "" || slices.ContainsFunc([]string{"advertise-addr", "listen-addr", "data-path-addr"}, u.Flags.Changed) {
 		return inUse
 	}

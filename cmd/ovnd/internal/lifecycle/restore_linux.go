@@ -17,6 +17,7 @@ import (
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/startup"
 	"github.com/ovnd/ovnd/internal/control/backup"
 	"github.com/ovnd/ovnd/node"
+	"github.com/ovnd/ovnd/node/config"
 )
 
 // maxUnlockKey limits the file of --unlock-key-file, in bytes.
@@ -32,7 +33,7 @@ func (f *restoreFlags) add(flags *pflag.FlagSet) {
 
 // run restores the backup, if there is one to restore. A supervisor starts a node in the foreground
 // again and again with one command line, so there a swarm that exists is no error.
-func (f *restoreFlags) run(ctx context.Context, u *upCall, cfg *node.Config, foreground bool) error {
+func (f *restoreFlags) run(ctx context.Context, u *upCall, cfg *config.Config, foreground bool) error {
 	if f.file == "" {
 		if f.keyFile != "" {
 			return errors.New(`--unlock-key-file needs --restore: "ovnd swarm unlock" unlocks a node that runs`)
@@ -42,7 +43,7 @@ func (f *restoreFlags) run(ctx context.Context, u *upCall, cfg *node.Config, for
 	if cfg.JoinToken != "" || cfg.Ephemeral {
 		return errors.New("--restore starts the swarm of the backup: leave out --join and --ephemeral")
 	}
-	if foreground && (node.Paths(u.Paths).HasSwarm() || os.Getenv(background.OutsideEnv) != "") {
+	if foreground && (config.Paths(u.Paths).HasSwarm() || os.Getenv(background.OutsideEnv) != "") {
 		cfg.Log.Warn("ignoring --restore: this node has a state of its own", "state", u.Paths.StateDir)
 		return nil
 	}
@@ -56,9 +57,9 @@ func (f *restoreFlags) run(ctx context.Context, u *upCall, cfg *node.Config, for
 	return nil
 }
 
-func (f *restoreFlags) restore(ctx context.Context, u *upCall, cfg *node.Config) error {
+func (f *restoreFlags) restore(ctx context.Context, u *upCall, cfg *config.Config) error {
 	options, _ := background.LoadOptions(u.Paths) // the call has read them before
-	if node.Paths(u.Paths).HasSwarm() && options[startup.RestoreMark] == nil {
+	if config.Paths(u.Paths).HasSwarm() && options[startup.RestoreMark] == nil {
 		return node.ErrHasSwarm
 	}
 	key, err := f.readKey()
@@ -82,7 +83,7 @@ func (f *restoreFlags) restore(ctx context.Context, u *upCall, cfg *node.Config)
 	if err != nil {
 		return err
 	}
-	if node.Paths(u.Paths).HasSwarm() && slices.Equal(options[startup.RestoreMark], markOf(&r.Manifest)) {
+	if config.Paths(u.Paths).HasSwarm() && slices.Equal(options[startup.RestoreMark], markOf(&r.Manifest)) {
 		fmt.Fprintf(u.CLI.Out, "An interrupted command has restored the swarm as of %s already.\n", r.Manifest.Created.Local().Format(time.DateTime))
 		return nil
 	}
@@ -108,8 +109,8 @@ func markOf(m *backup.Manifest) []string {
 }
 
 // restore stores the options before the swarm, so that a power cut leaves no swarm without them.
-func (u *upCall) restore(ctx context.Context, cfg *node.Config, m *backup.Manifest, archive io.Reader, unlockKey string) error {
-	if node.Paths(u.Paths).HasSwarm() {
+func (u *upCall) restore(ctx context.Context, cfg *config.Config, m *backup.Manifest, archive io.Reader, unlockKey string) error {
+	if config.Paths(u.Paths).HasSwarm() {
 		return node.ErrHasSwarm
 	}
 	undo := u.RememberFirst()

@@ -20,11 +20,12 @@ import (
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/startup"
 	"github.com/ovnd/ovnd/doctor"
 	"github.com/ovnd/ovnd/image"
+	"github.com/ovnd/ovnd/internal/diagnose"
 	"github.com/ovnd/ovnd/internal/disk/reserve"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
 	"github.com/ovnd/ovnd/internal/host/localsock"
 	"github.com/ovnd/ovnd/internal/proc/allowance"
-	"github.com/ovnd/ovnd/node"
+	"github.com/ovnd/ovnd/node/config"
 )
 
 // trialTimeout limits the start and the stop of doctor's node. Each takes less than a second on an idle machine.
@@ -38,7 +39,7 @@ var trialOptions = []string{"dns", "metrics", "probes", "proxy"}
 // causes of a failed start.
 type trial struct {
 	paths   statedir.Paths
-	options node.Config    // as `ovnd up` would read them
+	options config.Config  // as `ovnd up` would read them
 	flags   *pflag.FlagSet // of those options
 	invalid error          // why `ovnd up` would refuse its options
 }
@@ -70,39 +71,39 @@ func (t *trial) address() netip.AddrPort {
 }
 
 // run returns the findings. It starts a node unless one runs, or report has a failure already.
-func (t *trial) run(ctx context.Context, cfg doctor.Config, report doctor.Report) (found []doctor.Finding) {
-	runsContainers := func(f doctor.Finding) bool {
-		return f.Check == "containers" && (f.Level == doctor.OK || strings.HasSuffix(f.Found, allowance.SharedPIDs))
+func (t *trial) run(ctx context.Context, cfg doctor.Config, report diagnose.DoctorReport) (found []diagnose.Finding) {
+	runsContainers := func(f diagnose.Finding) bool {
+		return f.Check == "containers" && (f.Level == diagnose.OK || strings.HasSuffix(f.Found, allowance.SharedPIDs))
 	}
 	if slices.ContainsFunc(report.Findings, runsContainers) {
 		found = t.overlays()
 	}
 	found = append(found, t.files()...)
-	result := doctor.Finding{Check: "start", Level: doctor.OK, Found: "a temporary node with this user's options has started on loopback"}
+	result := diagnose.Finding{Check: "start", Level: diagnose.OK, Found: "a temporary node with this user's options has started on loopback"}
 	switch _, running := t.paths.Running(); {
 	case t.invalid != nil:
-		result.Level, result.Found, result.Remedy = doctor.Fail, `"ovnd up" refuses its options: `+t.invalid.Error(), "correct that option"
-	case running || !report.OK || !doctor.NewReport(found).OK:
+		result.Level, result.Found, result.Remedy = diagnose.Fail, `"ovnd up" refuses its options: `+t.invalid.Error(), "correct that option"
+	case running || !report.OK || !diagnose.NewDoctorReport(found).OK:
 		return found
 	default:
 		err := cmp.Or(checkPrivate(t.paths), t.startNode(ctx, cfg.Mode))
 		if errors.Is(err, errNotTried) {
-			result.Level, result.Found, result.Remedy = doctor.Warn, err.Error(), "set TMPDIR to a writable directory"
+			result.Level, result.Found, result.Remedy = diagnose.Warn, err.Error(), "set TMPDIR to a writable directory"
 		} else if err != nil {
-			result.Level, result.Found = doctor.Fail, "no node starts: "+strings.ReplaceAll(err.Error(), "\n", "; ")
+			result.Level, result.Found = diagnose.Fail, "no node starts: "+strings.ReplaceAll(err.Error(), "\n", "; ")
 		}
 	}
 	return append(found, result)
 }
 
 // files returns the findings about the files of the real node, which the temporary one does not read.
-func (t *trial) files() (found []doctor.Finding) {
+func (t *trial) files() (found []diagnose.Finding) {
 	dir := t.paths.StateDir
 	errs := []error{reserve.NewWatch(statedir.NearestDir(dir)).Check()} // it writes, so it finds a used-up quota too
 	if _, running := t.paths.Running(); !running {                      // a running node has warnings for the rest
 		errs = append(errs, startup.CheckFiles(t.paths), cluster.CheckState(t.paths.SwarmDir()))
 		for _, d := range statedir.FindDamage(dir) {
-			found = append(found, doctor.Finding{Check: "files", Level: doctor.Warn, Found: d.Cause, Remedy: d.Remedy})
+			found = append(found, diagnose.Finding{Check: "files", Level: diagnose.Warn, Found: d.Cause, Remedy: d.Remedy})
 		}
 	}
 	return append(found, startup.FileFindings(errs...)...)
@@ -173,16 +174,16 @@ func (t *trial) startNode(ctx context.Context, mode doctor.Mode) (err error) {
 }
 
 // overlays mounts an overlay where the node keeps its images, and where `ovnd test` does.
-func (t *trial) overlays() (found []doctor.Finding) {
+func (t *trial) overlays() (found []diagnose.Finding) {
 	cache, fallback := localswarm.CacheDirs()
 	for _, place := range []struct{ check, dir, remedy string }{
 		{"images", cmp.Or(t.options.ImageDir, t.paths.StateDir), "ovnd up --image-dir DIR"},
 		{"images of tests", cmp.Or(cache, fallback), `set XDG_CACHE_HOME=DIR for "ovnd test"`},
 	} {
-		f := doctor.Finding{Check: place.check, Level: doctor.OK, Found: "overlay mounts work in " + place.dir}
+		f := diagnose.Finding{Check: place.check, Level: diagnose.OK, Found: "overlay mounts work in " + place.dir}
 		switch kind, err := tryOverlay(statedir.NearestDir(place.dir)); {
 		case kind == image.Copied:
-			f.Level, f.Remedy = doctor.Warn, "with Linux 5.11 or later, choose a directory on a local disk or a volume: "+place.remedy
+			f.Level, f.Remedy = diagnose.Warn, "with Linux 5.11 or later, choose a directory on a local disk or a volume: "+place.remedy
 			f.Found = fmt.Sprintf("no overlay mounts in %s (%v): each container and each step of a build copies its image", place.dir, err)
 		case err != nil:
 			continue // other checks report a state directory that is not writable, and tests then use another

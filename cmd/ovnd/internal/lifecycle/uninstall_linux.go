@@ -19,6 +19,7 @@ import (
 	"github.com/ovnd/ovnd/internal/disk/inode"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
 	"github.com/ovnd/ovnd/node"
+	"github.com/ovnd/ovnd/node/config"
 	"github.com/ovnd/ovnd/plugin"
 )
 
@@ -190,7 +191,7 @@ func (u *uninstall) stop(ctx context.Context) error {
 		if _, running := n.Paths.Running(); running {
 			return fmt.Errorf(`the node of %s runs on another machine or in a container: stop it there with "ovnd down"`, n.Paths.StateDir)
 		}
-		if _, err := node.CleanUp(node.Paths(n.Paths), false); err != nil {
+		if _, err := node.CleanUp(config.Paths(n.Paths), false); err != nil {
 			fmt.Fprintf(u.c.Err, "WARNING: containers that the node of %s has left may still run: %v\n", n.Paths.StateDir, err)
 		}
 	}

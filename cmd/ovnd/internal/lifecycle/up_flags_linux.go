@@ -12,13 +12,14 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/spf13/cobra"
 
+	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/startup"
 	"github.com/ovnd/ovnd/image"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/proc/allowance"
-	"github.com/ovnd/ovnd/node"
+	"github.com/ovnd/ovnd/node/config"
 )
 
 // upFlags are the flags of `up`.
@@ -50,8 +51,8 @@ func (f *upFlags) add(cmd *cobra.Command) {
 }
 
 // config checks the options, and returns them as a node's configuration.
-func (f *upFlags) config(u *upCall) (cfg node.Config, err error) {
-	cfg = node.Config{
+func (f *upFlags) config(u *upCall) (cfg config.Config, err error) {
+	cfg = config.Config{
 		JoinToken:      u.Token,
 		JoinAddr:       u.Manager,
 		Ephemeral:      f.Ephemeral,
@@ -120,8 +121,8 @@ func (f *upFlags) config(u *upCall) (cfg node.Config, err error) {
 }
 
 // guestConfig returns the part of a node's configuration that applies to a guest.
-func guestConfig(cfg *node.Config) node.Config {
-	return node.Config{
+func guestConfig(cfg *config.Config) config.Config {
+	return config.Config{
 		StateDir: cfg.StateDir, ImageDir: cfg.ImageDir, Ephemeral: cfg.Ephemeral, Hostname: cfg.Hostname,
 		JoinAddr: cfg.JoinAddr, JoinToken: cfg.JoinToken, PublishAddrs: cfg.PublishAddrs, Services: cfg.Services, Sidecar: cfg.Sidecar,
 		DNSAddr: cfg.DNSAddr, MetricsAddr: cfg.MetricsAddr, HostLoopback: cfg.HostLoopback, NoIPv6: cfg.NoIPv6, SharedPIDs: cfg.SharedPIDs,
@@ -152,14 +153,14 @@ func parseRetention(text string) (time.Duration, error) {
 	return d, nil
 }
 
-func (f *upFlags) addresses(cfg *node.Config) (err error) {
-	if name, port, ok := node.SplitHostName(f.node.Advertise); ok {
+func (f *upFlags) addresses(cfg *config.Config) (err error) {
+	if name, port, ok := cluster.SplitHostName(f.node.Advertise); ok {
 		cfg.AdvertiseName, cfg.AdvertiseAddr = name, netip.AddrPortFrom(netip.Addr{}, port)
 	} else if f.node.Advertise != "" {
 		if cfg.AdvertiseAddr, err = parseNodeAddr("--advertise-addr", f.node.Advertise); err != nil {
 			return err
 		}
-		cfg.AdvertiseInterface = !node.IsAddress(f.node.Advertise)
+		cfg.AdvertiseInterface = !cluster.IsAddress(f.node.Advertise)
 	}
 	if f.node.Listen != "" {
 		if cfg.ListenAddr, err = parseNodeAddr("--listen-addr", f.node.Listen); err != nil {

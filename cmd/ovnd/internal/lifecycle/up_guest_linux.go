@@ -9,17 +9,17 @@ import (
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/startup"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/tokenarg"
 	"github.com/ovnd/ovnd/internal/guest"
-	"github.com/ovnd/ovnd/node"
+	"github.com/ovnd/ovnd/node/config"
 )
 
 // startsGuest reports whether cfg starts a guest. It returns an error if the token does not fit the
 // state directory.
-func (u *upCall) startsGuest(cfg *node.Config) (bool, error) {
+func (u *upCall) startsGuest(cfg *config.Config) (bool, error) {
 	wasGuest := startup.HasGuest(u.Paths) && !cfg.Ephemeral
 	switch {
 	case cfg.JoinToken == "":
 		return wasGuest, nil
-	case guest.IsToken(cfg.JoinToken) && node.Paths(u.Paths).HasSwarm() && !cfg.Ephemeral:
+	case guest.IsToken(cfg.JoinToken) && config.Paths(u.Paths).HasSwarm() && !cfg.Ephemeral:
 		return false, u.MemberError()
 	case guest.IsToken(cfg.JoinToken):
 		return true, nil
@@ -35,7 +35,7 @@ var errNoAddress = errors.New("a join token needs the address of a manager: ovnd
 
 // limitToGuest removes a member's options from cfg. It refuses those of the command line, and names
 // those of other sources, which may be meant for other nodes.
-func (u *upCall) limitToGuest(cfg *node.Config) error {
+func (u *upCall) limitToGuest(cfg *config.Config) error {
 	var refused, ignored []string
 	for _, name := range startup.MembersOnly.Of(u.Flags) {
 		if slices.Contains(u.Given, name) {

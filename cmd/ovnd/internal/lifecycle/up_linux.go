@@ -27,6 +27,7 @@ import (
 	"github.com/ovnd/ovnd/internal/guest"
 	"github.com/ovnd/ovnd/internal/proc/startmem"
 	"github.com/ovnd/ovnd/node"
+	"github.com/ovnd/ovnd/node/config"
 )
 
 // NewUpCommand returns `up`.
@@ -139,7 +140,7 @@ func (f *upFlags) needsToken(u *upCall) bool {
 	if f.Ephemeral {
 		return true
 	}
-	return !startup.HasGuest(u.Paths) && !node.Paths(u.Paths).HasSwarm()
+	return !startup.HasGuest(u.Paths) && !config.Paths(u.Paths).HasSwarm()
 }
 
 // args accepts a manager's address only with a token or for a guest, and requires the address
@@ -147,7 +148,7 @@ func (f *upFlags) needsToken(u *upCall) bool {
 // another node.
 func (f *upFlags) args(c *cli.CLI, cmd *cobra.Command, args []string) error {
 	paths, err := c.Paths()
-	member, wasGuest := err == nil && node.Paths(paths).HasSwarm(), err == nil && startup.HasGuest(paths)
+	member, wasGuest := err == nil && config.Paths(paths).HasSwarm(), err == nil && startup.HasGuest(paths)
 	found := f.Join.Peek()
 	given, invited := f.Join.Given(), guest.IsToken(found.Token)
 	inEnv := given && f.Join.Value == "" && f.Join.File == ""
@@ -170,7 +171,7 @@ func (f *upFlags) args(c *cli.CLI, cmd *cobra.Command, args []string) error {
 }
 
 // stayOutside cancels the join of a node that has left its swarm before an upgrade.
-func (u *upCall) stayOutside(cfg *node.Config) {
+func (u *upCall) stayOutside(cfg *config.Config) {
 	if tokenarg.TakeEnv(background.OutsideEnv) != "" {
 		cfg.JoinAddr, cfg.JoinToken = "", ""
 		u.Token = ""
@@ -178,7 +179,7 @@ func (u *upCall) stayOutside(cfg *node.Config) {
 }
 
 // checkStart returns the error with which runNode would fail in the place of the running node.
-func (u *upCall) checkStart(ctx context.Context, cfg node.Config, isGuest bool) error {
+func (u *upCall) checkStart(ctx context.Context, cfg config.Config, isGuest bool) error {
 	u.stayOutside(&cfg)
 	n, err := node.New(cfg)
 	if err == nil && isGuest {
@@ -191,7 +192,7 @@ func (u *upCall) checkStart(ctx context.Context, cfg node.Config, isGuest bool) 
 }
 
 // runNode runs the node in this process.
-func (f *upFlags) runNode(ctx context.Context, u *upCall, cfg node.Config) error {
+func (f *upFlags) runNode(ctx context.Context, u *upCall, cfg config.Config) error {
 	u.stayOutside(&cfg)
 	var n *node.Node
 	restart := background.Restarter(u.PassedToken())
@@ -217,8 +218,8 @@ func (f *upFlags) runNode(ctx context.Context, u *upCall, cfg node.Config) error
 }
 
 // upNode starts the node in the background and prints its role.
-func (u *upCall) upNode(ctx context.Context, cfg *node.Config, join *cli.TokenSource) error {
-	c, paths := u.CLI, node.Paths(u.Paths)
+func (u *upCall) upNode(ctx context.Context, cfg *config.Config, join *cli.TokenSource) error {
+	c, paths := u.CLI, config.Paths(u.Paths)
 	host := u.Paths.APIHost()
 	status, err := cli.Status(ctx, host)
 	switch {
@@ -266,8 +267,8 @@ func (u *upCall) upNode(ctx context.Context, cfg *node.Config, join *cli.TokenSo
 }
 
 // alreadyUp is `up` for a node that runs.
-func (u *upCall) alreadyUp(ctx context.Context, cfg *node.Config, join *cli.TokenSource, status types.Status) error {
-	c, paths := u.CLI, node.Paths(u.Paths)
+func (u *upCall) alreadyUp(ctx context.Context, cfg *config.Config, join *cli.TokenSource, status types.Status) error {
+	c, paths := u.CLI, config.Paths(u.Paths)
 	manager := knownManager(paths, cfg)
 	u.Reconnect(ctx, manager)
 	hasExpired := slices.ContainsFunc(status.Warnings, func(w types.Warning) bool { return w.Code == types.WarnCertificate })
@@ -299,7 +300,7 @@ func (u *upCall) renewCertificate(ctx context.Context) error {
 }
 
 // knownManager returns the address on the command line if it is that of a manager of the node's swarm.
-func knownManager(paths node.Paths, cfg *node.Config) string {
+func knownManager(paths config.Paths, cfg *config.Config) string {
 	if cfg.JoinToken != "" && paths.Joined(cfg) {
 		return cfg.JoinAddr
 	}
@@ -307,7 +308,7 @@ func knownManager(paths node.Paths, cfg *node.Config) string {
 }
 
 // printNew prints the role of a new node.
-func printNew(ctx context.Context, c *cli.CLI, cfg *node.Config, host string) error {
+func printNew(ctx context.Context, c *cli.CLI, cfg *config.Config, host string) error {
 	api, err := dockerapi.NewClient(host)
 	if err != nil {
 		return err
@@ -321,7 +322,7 @@ func printNew(ctx context.Context, c *cli.CLI, cfg *node.Config, host string) er
 }
 
 // tellPublishing says that other machines reach the ports of a new node. Users of a laptop may not expect that.
-func tellPublishing(c *cli.CLI, cfg *node.Config, s types.Status) {
+func tellPublishing(c *cli.CLI, cfg *config.Config, s types.Status) {
 	if len(cfg.PublishAddrs) == 0 && !s.Addresses.Advertise.IsLoopback() {
 		fmt.Fprintf(c.Out, "\nPublished ports, also those of Compose, are open to everybody in this machine's networks, such as a Wi-Fi. To keep them local:\n\n"+
 			"    %s down && %[1]s up --publish-addr 127.0.0.1\n", c.Program())
@@ -356,7 +357,7 @@ func tellUp(c *cli.CLI, how string, s types.Status) {
 // checkSameSwarm returns an error if the running node is not in the swarm that cfg names.
 // The error says how to move the node there. If cfg names none and the node has none,
 // it prints how to start one.
-func checkSameSwarm(c *cli.CLI, paths node.Paths, cfg *node.Config, f *cli.TokenSource, s types.Status) error {
+func checkSameSwarm(c *cli.CLI, paths config.Paths, cfg *config.Config, f *cli.TokenSource, s types.Status) error {
 	if cfg.JoinToken == "" && s.NodeID == "" && s.State != string(swarm.LocalNodeStateLocked) {
 		fmt.Fprintf(c.Out, "To start one: %s swarm init\n", c.Program())
 	}

@@ -17,7 +17,7 @@ import (
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/tokenarg"
 	"github.com/ovnd/ovnd/image"
 	"github.com/ovnd/ovnd/internal/guest/sidecar"
-	"github.com/ovnd/ovnd/node"
+	"github.com/ovnd/ovnd/node/config"
 )
 
 func TestUpConfig(t *testing.T) {
@@ -26,22 +26,22 @@ func TestUpConfig(t *testing.T) {
 	tests := []struct {
 		name string
 		args []string
-		want node.Config
+		want config.Config
 	}{
-		{"nothing", nil, node.Config{Availability: swarm.NodeAvailabilityActive, SubnetSize: 24, TUN: node.TUNAuto, Images: node.ImagesFirst}},
+		{"nothing", nil, config.Config{Availability: swarm.NodeAvailabilityActive, SubnetSize: 24, TUN: config.TUNAuto, Images: config.ImagesFirst}},
 		{"everything", []string{
 			"--join", "SWMTKN-1-w", "--hostname", "h", "--advertise-addr", "127.0.0.3", "--listen-addr", "127.0.0.4:2378",
 			"--data-path-addr", "127.0.0.5", "--data-path-port", "5000", "--ephemeral", "--label", "a=b", "--availability", "drain",
 			"--default-addr-pool", "10.20.0.0/16", "--default-addr-pool-mask-length", "26", "--dns", "127.0.0.6", "--host-loopback",
 			"--tun", "require", "--publish-addr", "127.0.0.7,::1", "--image-dir", "/var/tmp/images",
 			"--images", "programs-first", "--registry-mirror", "https://mirror.test/hub/", "--insecure-registry", "registry.test:5000",
-		}, node.Config{
+		}, config.Config{
 			JoinToken: "SWMTKN-1-w", JoinAddr: "127.0.0.2:2377", Hostname: "h",
 			AdvertiseAddr: netip.MustParseAddrPort("127.0.0.3:0"), ListenAddr: netip.MustParseAddrPort("127.0.0.4:2378"),
 			DataPathAddr: netip.MustParseAddr("127.0.0.5"), DataPathPort: 5000, Ephemeral: true, Labels: map[string]string{"a": "b"},
 			Availability: swarm.NodeAvailabilityDrain, DefaultAddrPool: []netip.Prefix{netip.MustParsePrefix("10.20.0.0/16")}, SubnetSize: 26,
-			StateDir: "/tmp/s", ImageDir: "/var/tmp/images", DNSAddr: netip.MustParseAddrPort("127.0.0.6:5353"), HostLoopback: true, TUN: node.TUNRequire,
-			PublishAddrs: []netip.Addr{netip.MustParseAddr("127.0.0.7"), netip.IPv6Loopback()}, Images: node.ProgramsFirst,
+			StateDir: "/tmp/s", ImageDir: "/var/tmp/images", DNSAddr: netip.MustParseAddrPort("127.0.0.6:5353"), HostLoopback: true, TUN: config.TUNRequire,
+			PublishAddrs: []netip.Addr{netip.MustParseAddr("127.0.0.7"), netip.IPv6Loopback()}, Images: config.ProgramsFirst,
 			Registries: image.Registries{Mirrors: []string{"mirror.test/hub"}, Insecure: []string{"registry.test:5000"}},
 		}},
 	}

@@ -15,7 +15,7 @@ import (
 	"github.com/ovnd/ovnd/cmd/ovnd/demo"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 	"github.com/ovnd/ovnd/internal/proc/allowance"
-	"github.com/ovnd/ovnd/node"
+	"github.com/ovnd/ovnd/node/config"
 	"github.com/ovnd/ovnd/sandbox"
 )
 
@@ -44,7 +44,7 @@ tasks are ordinary processes, and the demo shows what works for them.`,
 			ctx, stop := signal.NotifyContext(cmd.Context(), unix.SIGINT, unix.SIGTERM, unix.SIGHUP)
 			defer stop()
 			cfg := demo.Config{Keep: keep, TUN: tun}
-			cfg.Bare = tun == node.TUNNever || tun == node.TUNAuto && sandbox.Check(ctx) != nil
+			cfg.Bare = tun == config.TUNNever || tun == config.TUNAuto && sandbox.Check(ctx) != nil
 			if cfg.Bare && encrypted {
 				return errors.New("demo: --encrypted needs namespaces and TUN devices, which this machine or --tun does not allow")
 			}
@@ -68,8 +68,8 @@ tasks are ordinary processes, and the demo shows what works for them.`,
 	cmd.Flags().BoolVar(&asJSON, "json", false, "Print a report in JSON format at the end, and nothing else")
 	cmd.Flags().BoolVar(&keep, "keep", false, "Leave the nodes running at the end")
 	cmd.Flags().BoolVar(&encrypted, "encrypted", false, "Use --opt encrypted, and capture the packets between the nodes")
-	cmd.Flags().StringVar(&tun, "tun", node.TUNAuto, `How the nodes run tasks ("auto", "require", "never"), as in "ovnd up"`)
-	cli.CompleteValues(cmd, "tun", node.TUNAuto, node.TUNRequire, node.TUNNever)
+	cmd.Flags().StringVar(&tun, "tun", config.TUNAuto, `How the nodes run tasks ("auto", "require", "never"), as in "ovnd up"`)
+	cli.CompleteValues(cmd, "tun", config.TUNAuto, config.TUNRequire, config.TUNNever)
 	return cmd
 }
 

@@ -1,7 +1,0 @@
-package config
-
-import "github.com/ovnd/ovnd/internal/host/localsock"
-
-// Family returns "tcp4" or "udp4" for an IPv4 address, and network for any other.
-// Otherwise Go would listen on all IPv6 addresses too when the address is 0.0.0.0.
-func Family(network, addr string) string { return localsock.Family(network, addr) }
