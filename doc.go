@@ -10,7 +10,7 @@
 //	commands       cmd, doctor, bench
 //	node           node, ovnet, api, metrics, internal/guest, internal/diagnose
 //	control plane  cluster, discovery, internal/control, internal/build, internal/guest/endpoint
-//	tasks          sandbox, image, containerfs, plugin, task, internal/imagefs
+//	tasks          sandbox, image, containerfs, plugin, internal/imagefs
 //	packets        dataplane, netstack, nat, crypto, internal/stacklink, internal/policy/allowlist
 //	model          api/types, options, docs, internal/model, internal/policy, internal/flow/flowlog
 //	network        encap, addrpool, lab, internal/flow, internal/proxy, internal/udp, internal/packet
