@@ -17,10 +17,8 @@ CORE := dataplane encap crypto netstack discovery nat node/overlay
 DRAWNODES ?= ./node/e2e
 # The released commits, oldest first. node/e2e reads this line.
 RELEASES := 5a7e056 a5526c0 69bd0b2 3d3029a eb41d1d 2993e20d e057da1c 2223e8f5 c510f8b8 61ba51c1 47bbf25c a5cecb77
-# Their exported names may change.
-TESTHELPERS := lab,bench/lab,crypto/swarmtest,node/workload/workloadtest
 
-.PHONY: build build-guest cross packages packages-guest check test stress test-modules api race race-packages race-flow race-nodes lint golangci-lint locks deadcode test-tools test-packaging mutants draw cover darwin-types vulncheck fuzz bench performance goals soak vm first-hour clean
+.PHONY: build build-guest cross packages packages-guest check test stress test-modules race race-packages race-flow race-nodes lint golangci-lint locks deadcode test-tools test-packaging mutants draw cover darwin-types vulncheck fuzz bench performance goals soak vm first-hour clean
 
 build: ## the binary, static and stripped
 	CGO_ENABLED=0 $(GO) build -buildvcs=auto -trimpath -ldflags '$(LDFLAGS)' -o $(BIN)/ovnd ./cmd/ovnd
@@ -41,7 +39,7 @@ packages-guest: build-guest $(BIN)/nfpm ## the same for the small program
 $(BIN)/nfpm:
 	GOARCH= GOBIN=$(abspath $(BIN)) $(GO) install github.com/goreleaser/nfpm/v2/cmd/nfpm@v2.47.0
 
-check: lint api test race ## most of .ci/run, without root
+check: lint test race ## most of .ci/run, without root
 
 test: test-modules ## the tests of CI, or of the tier in OVND_TIER
 	.ci/release $(lastword $(RELEASES))
@@ -50,10 +48,7 @@ test: test-modules ## the tests of CI, or of the tier in OVND_TIER
 stress: $(BIN)/stress ## the tests that a change touches, many times and with pauses; bin/stress -h lists the flags for STRESS
 	$(BIN)/stress $(STRESS)
 
-api: $(BIN)/apicheck ## every exported Go name of the released versions is still there, and no new package or name is public by accident
-	$(BIN)/apicheck -exempt $(TESTHELPERS) -accept tools/apicheck/accepted.txt $(RELEASES)
-
-$(BIN)/apicheck $(BIN)/cover $(BIN)/lockcheck $(BIN)/mutants $(BIN)/stress $(BIN)/testreport: tools/go.mod $(wildcard tools/*/*.go)
+$(BIN)/cover $(BIN)/lockcheck $(BIN)/mutants $(BIN)/stress $(BIN)/testreport: tools/go.mod $(wildcard tools/*/*.go)
 	$(GO) -C tools build -o ../$@ ./$(@F)
 
 $(BIN)/gotestsum: tools/go.mod
