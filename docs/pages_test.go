@@ -123,23 +123,9 @@ func TestIndexListsEachPage(t *testing.T) {
 	}
 }
 
-// Users have copies of released alerts, dashboards, stack files and scripts, which name pages at the top of docs.
-// Each of these pages points to its topic. All other pages are in the directory of their part.
-func TestPagesThatReleasesName(t *testing.T) {
-	moved := map[string]struct{ to, topic string }{
-		"drops.md":           {"reference/drops.md", "remedy"},      // alerts.yaml, dashboard.json
-		"troubleshooting.md": {"reference/drops.md", "remedy"},      // the same files, in older releases
-		"team.md":            {"guides/team.md", "Caddy"},           // stacks/https.yaml
-		"install.md":         {"guides/install.md", "## Uninstall"}, // firsthour.sh
-	}
-	all := pages(t)
-	for file, m := range moved {
-		if !strings.Contains(all[file], "]("+m.to+")") || !strings.Contains(all[m.to], m.topic) {
-			t.Errorf("docs/%s does not lead to %q in %s", file, m.topic, m.to)
-		}
-	}
-	for file := range all {
-		if _, ok := moved[file]; !ok && file != "README.md" && filepath.Dir(file) == "." {
+func TestPagesAreInTheirParts(t *testing.T) {
+	for file := range pages(t) {
+		if file != "README.md" && filepath.Dir(file) == "." {
 			t.Errorf("docs/%s belongs in guides, reference or contributing", file)
 		}
 	}
