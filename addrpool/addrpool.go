@@ -1,5 +1,5 @@
-// Package addrpool chooses the addresses from which a new swarm takes its subnets, so
-// that they do not hide networks that the machine uses itself.
+// Package addrpool lists the networks that the machine uses itself, which the subnets of a
+// new swarm must not hide. Package subnets chooses the pool.
 package addrpool
 
 import (
@@ -9,22 +9,10 @@ import (
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
-
-	"github.com/ovnd/ovnd/internal/host/subnets"
 )
 
 // Default is Docker's default address pool.
 var Default = netip.MustParsePrefix("10.0.0.0/8")
-
-// Choose returns the first pool whose first subnets the machine does not use. ok is
-// false if the machine uses all of them.
-func Choose(used []netip.Prefix) (pool netip.Prefix, ok bool) {
-	pool, hides := subnets.ChoosePool(used)
-	if hides {
-		return netip.Prefix{}, false
-	}
-	return pool, true
-}
 
 // shortestRoute is the prefix length below which an IPv4 route counts as a default
 // route: VPNs split the default route into two or more.

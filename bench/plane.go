@@ -326,12 +326,9 @@ func (p *plane) taps(queues int, hosts []*lab.Host, addrs []netip.Addr) (files [
 				files = append(files, fs)
 				return err
 			}
-			fs, watcher, err := tun.Create("ov0", p.mtu, queues)
-			if err != nil {
-				return err
-			}
+			fs, err := tun.Create("ov0", p.mtu, queues)
 			files = append(files, fs)
-			return watcher.Close()
+			return err
 		})
 		if err != nil {
 			return files, err

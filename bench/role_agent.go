@@ -207,13 +207,13 @@ func receiveRights(socket, count int) ([]int, error) {
 }
 
 func (s agentSpec) sendDevice() error {
-	queues, watcher, err := tun.Create("ov0", s.MTU, s.Queues)
+	queues, err := tun.Create("ov0", s.MTU, s.Queues)
 	if err != nil {
 		return err
 	}
 	defer closeFiles(queues)
 	link, err := netlink.LinkByName("ov0")
-	if err := errors.Join(err, watcher.Close()); err != nil {
+	if err != nil {
 		return err
 	}
 	addr, _ := netlink.ParseAddr(netip.PrefixFrom(s.Addr, innerSubnet.Bits()).String()) // it is valid

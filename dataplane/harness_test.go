@@ -133,13 +133,9 @@ func (n *node) attach(h *lab.Host, dev, network, prefix string, queues int) *san
 	t.Helper()
 	p := netip.MustParsePrefix(prefix)
 	sb := &sandbox{host: h, node: n, addr: p.Addr()}
-	err := h.Do(func() error {
-		files, watcher, err := tun.Create(dev, snap.MTU, queues)
-		if err != nil {
-			return err
-		}
-		sb.files = files
-		return watcher.Close()
+	err := h.Do(func() (err error) {
+		sb.files, err = tun.Create(dev, snap.MTU, queues)
+		return err
 	})
 	if err != nil {
 		t.Fatal(err)

@@ -93,11 +93,10 @@ func startSwitch(t testing.TB, h *lab.Host, local netip.Addr) *dataplane.Switch 
 func plug(t testing.TB, sw *dataplane.Switch, tap *lab.Host, dev string, snap *directory.Snapshot, addrs ...netip.Addr) {
 	t.Helper()
 	err := tap.Do(func() error {
-		queues, watcher, err := tun.Create(dev, snap.MTU, 1)
+		queues, err := tun.Create(dev, snap.MTU, 1)
 		if err != nil {
 			return err
 		}
-		defer watcher.Close()
 		_, err = sw.AddPort(dataplane.PortConfig{
 			NetworkID: snap.ID, EndpointID: dev, Name: tap.Name() + "-" + dev,
 			Addrs: addrs, MAC: encap.EndpointMAC(addrs[0]), Queues: queues, MTU: snap.MTU,

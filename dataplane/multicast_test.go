@@ -141,11 +141,8 @@ func (w *groupLAN) task(node int, last byte) *member {
 			files, err = tun.CreateTAP("eth0", mac, snap.MTU, 1)
 			return err
 		}
-		var watcher *tun.Watcher
-		if files, watcher, err = tun.Create("eth0", snap.MTU, 1); err != nil {
-			return err
-		}
-		return watcher.Close()
+		files, err = tun.Create("eth0", snap.MTU, 1)
+		return err
 	}); err != nil {
 		w.t.Fatal(err)
 	}

@@ -71,7 +71,7 @@ func newVIPWorld(t *testing.T, encrypted bool) *vipWorld {
 	var port atomic.Pointer[dataplane.StackPort]
 	b, err := netstack.NewBalancer(netstack.BalancerConfig{
 		Name: "net", Addr: webLB, MTU: w.snap.MTU, Log: slog.New(slog.DiscardHandler),
-		GoneGrace: time.Second, //nolint:staticcheck // the test would wait for the default
+		GoneGrace: time.Second, // the test would wait for the default
 		Send: func(frames [][]byte) {
 			if p := port.Load(); p != nil {
 				p.Inject(frames)

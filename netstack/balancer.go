@@ -42,55 +42,28 @@ type BalancerConfig struct {
 	Local LocalSockets
 	// FlowFile keeps UDP flows for the next process. It may be nil, and is for the node: its type is internal.
 	FlowFile *flowfile.File
-
-	// The following fields still work, but their defaults suit every network.
-
-	// MaxConnections limits the open TCP connections.
-	//
-	// Deprecated: Use the default of 32,768, by leaving the field zero.
-	MaxConnections int
-	// MaxHandshakes limits the TCP connections that are not established yet.
-	//
-	// Deprecated: Use the default of 8,192, by leaving the field zero.
-	MaxHandshakes int
-	// MaxFlows limits the UDP flows.
-	//
-	// Deprecated: Use the default of 16,384, by leaving the field zero.
-	MaxFlows int
-	// DialTimeout is the time for a backend to answer. Other backends are dialed meanwhile. When none is
-	// left, the silent ones get eight times as long.
-	//
-	// Deprecated: Use the default of 1.5 s, by leaving the field zero.
-	DialTimeout time.Duration
-	// HandshakeTimeout is the time for a client to complete its handshake.
-	//
-	// Deprecated: Use the default of 10 s, by leaving the field zero.
-	HandshakeTimeout time.Duration
-	// KeepAlive is the idle time after which both ends of a connection are probed.
-	//
-	// Deprecated: Use the default of 1 min, by leaving the field zero.
-	KeepAlive time.Duration
-	// GoneGrace is the time after which connections to a removed endpoint are reset.
-	//
-	// Deprecated: Use the default of 5 s, by leaving the field zero.
+	// GoneGrace is the time after which connections to a removed endpoint are reset; 0: 5 s.
 	GoneGrace time.Duration
-	// FlowTimeout is the idle time that ends a UDP flow without an answer.
-	//
-	// Deprecated: Use the default of 2 min, by leaving the field zero.
-	FlowTimeout time.Duration
-	// FlowIdleTimeout is the idle time that ends any other UDP flow.
-	//
-	// Deprecated: Use the default of 3 min, by leaving the field zero.
-	FlowIdleTimeout time.Duration
+
+	// Only tests set the following limits.
+
+	maxConnections int // open TCP connections; 0: 32,768
+	maxHandshakes  int // TCP connections that are not established yet; 0: 8,192
+	maxFlows       int // UDP flows; 0: 16,384
+	// dialTimeout is the time for a backend to answer; 0: 1.5 s. Other backends are dialed meanwhile. When none is
+	// left, the silent ones get eight times as long.
+	dialTimeout      time.Duration
+	handshakeTimeout time.Duration // for a client to complete its handshake; 0: 10 s
+	keepAlive        time.Duration // idle time after which both ends of a connection are probed; 0: 1 min
 }
 
 func (c *BalancerConfig) setDefaults() {
 	c.Log = cmp.Or(c.Log, slog.Default())
-	c.MaxConnections = cmp.Or(c.MaxConnections, 32<<10)
-	c.MaxHandshakes = cmp.Or(c.MaxHandshakes, 8<<10)
-	c.DialTimeout = cmp.Or(c.DialTimeout, 1500*time.Millisecond)
-	c.HandshakeTimeout = cmp.Or(c.HandshakeTimeout, 10*time.Second)
-	c.KeepAlive = cmp.Or(c.KeepAlive, time.Minute)
+	c.maxConnections = cmp.Or(c.maxConnections, 32<<10)
+	c.maxHandshakes = cmp.Or(c.maxHandshakes, 8<<10)
+	c.dialTimeout = cmp.Or(c.dialTimeout, 1500*time.Millisecond)
+	c.handshakeTimeout = cmp.Or(c.handshakeTimeout, 10*time.Second)
+	c.keepAlive = cmp.Or(c.keepAlive, time.Minute)
 	c.GoneGrace = cmp.Or(c.GoneGrace, 5*time.Second)
 }
 
@@ -176,11 +149,11 @@ func NewBalancer(cfg BalancerConfig) (*Balancer, error) {
 	b.work.Add(1)
 	b.pool = newPool(&b.work)
 	b.snap.Store(&directory.Snapshot{})
-	b.conns = newConnTable[*backendConn](cfg.MaxHandshakes, cfg.MaxConnections)
+	b.conns = newConnTable[*backendConn](cfg.maxHandshakes, cfg.maxConnections)
 	b.local.open = cfg.Local
 	b.saved.load(cfg.FlowFile, cfg.Name)
 	b.udp.init(&b.cfg)
-	b.pins = udpflow.NewTable[pinKey, *pin](udpflow.Config[pinKey]{Limit: cfg.MaxConnections, UnansweredTimeout: pinTimeout})
+	b.pins = udpflow.NewTable[pinKey, *pin](udpflow.Config[pinKey]{Limit: cfg.maxConnections, UnansweredTimeout: pinTimeout})
 	b.vips.init()
 	var err error
 	if b.loop, err = startLoop(cfg.MTU, b.send, cfg.Poll, nil); err != nil {
@@ -189,7 +162,7 @@ func NewBalancer(cfg BalancerConfig) (*Balancer, error) {
 	b.stack, b.link = b.loop.stack, b.loop.out.link
 	b.link.ControlCongestion()
 	stacklink.ExpectGonePeers(b.link, b.isGone)
-	b.dialer = stackDialer{stack: b.stack, link: b.link, timeout: cfg.DialTimeout, keepAlive: cfg.KeepAlive, done: b.done}
+	b.dialer = stackDialer{stack: b.stack, link: b.link, timeout: cfg.dialTimeout, keepAlive: cfg.keepAlive, done: b.done}
 	if err := stacklink.AddAddr(b.stack, cfg.Addr.Addr(), true); err != nil {
 		b.loop.stop()
 		return nil, err

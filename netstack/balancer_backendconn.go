@@ -44,17 +44,11 @@ func (b *Balancer) usedVIPs() map[netip.Addr]bool {
 	return used
 }
 
-// DialService connects, from the balancer's own address, to the next backend of a
-// service that publishes port, at the backend's target port. It skips backends that
-// cannot be reached. The balancer resets the connection some seconds after its endpoint
-// was removed, a UDP flow at once.
-func (b *Balancer) DialService(ctx context.Context, serviceID string, port directory.Port) (net.Conn, error) {
-	return b.dialPublished(ctx, serviceID, port, outsider{})
-}
-
-// DialWithHeader is DialService for a service whose tasks may expect the PROXY protocol. header returns the bytes with
-// which a TCP connection to a backend begins, or nil. It is for the node: its argument's type is internal.
-func (b *Balancer) DialWithHeader(ctx context.Context, serviceID string, port directory.Port, header func(clientaddr.Backend) []byte) (net.Conn, error) {
+// DialService connects, from the balancer's own address, to the next backend of a service that publishes port, at
+// the backend's target port. It skips backends that cannot be reached. The balancer resets the connection some
+// seconds after its endpoint was removed, a UDP flow at once. header may be nil. It returns the PROXY header with
+// which a TCP connection to a backend begins, or nil.
+func (b *Balancer) DialService(ctx context.Context, serviceID string, port directory.Port, header func(clientaddr.Backend) []byte) (net.Conn, error) {
 	return b.dialPublished(ctx, serviceID, port, outsider{header: header})
 }
 
@@ -66,7 +60,7 @@ func (b *Balancer) dialPublished(ctx context.Context, serviceID string, port dir
 	}
 	if port.Protocol == directory.TCP && b.conns.full() {
 		b.counters.overCap.Add(1)
-		return nil, fmt.Errorf("network %s has reached its limit of %d connections", b.cfg.Name, b.cfg.MaxConnections)
+		return nil, fmt.Errorf("network %s has reached its limit of %d connections", b.cfg.Name, b.cfg.maxConnections)
 	}
 	a := s.selectPublished(port, client.addr.Addr())
 	client.local = s.prefersLocal()
@@ -91,7 +85,7 @@ func (b *Balancer) DialContext(ctx context.Context, network string, to netip.Add
 	bk := newBackend(ep)
 	switch network {
 	case "tcp":
-		local, ok, err := b.local.dial(ctx, b.own(), to, b.cfg.DialTimeout)
+		local, ok, err := b.local.dial(ctx, b.own(), to, b.cfg.dialTimeout)
 		if err != nil {
 			return nil, fmt.Errorf("dial %s on network %s: %w", to, b.cfg.Name, err)
 		}

@@ -151,7 +151,7 @@ func (r *race) pick(now time.Time) *try {
 	}
 	header, mark := r.outsider.headerFor(bk)
 	return &try{
-		backend: bk, to: addr, begun: now, deadline: now.Add(r.b.cfg.DialTimeout),
+		backend: bk, to: addr, begun: now, deadline: now.Add(r.b.cfg.dialTimeout),
 		client: cmp.Or(r.client, mark), shown: r.outsider.shownTo(bk), header: header,
 	}
 }
@@ -163,7 +163,7 @@ func (r *race) started(t *try, err error) {
 		return
 	}
 	// The head start is two fifths of the dial timeout, and halves with each further try that is under way.
-	r.Add(t, t.begun.Add(max(r.b.cfg.DialTimeout*2/5>>len(r.Tries), minTryDelay)))
+	r.Add(t, t.begun.Add(max(r.b.cfg.dialTimeout*2/5>>len(r.Tries), minTryDelay)))
 }
 
 // startLocal is start for a backend in a sandbox of this node. ok is false if the connection
@@ -172,7 +172,7 @@ func (t *try) startLocal(r *race) (ok bool, err error) {
 	if t.shown.IsValid() { // only a packet can name the client
 		return false, nil
 	}
-	t.local, ok, err = r.b.local.race(r.ctx, r.b.own(), t.to, lastTryTimeouts*r.b.cfg.DialTimeout, r.Notify)
+	t.local, ok, err = r.b.local.race(r.ctx, r.b.own(), t.to, lastTryTimeouts*r.b.cfg.dialTimeout, r.Notify)
 	return ok, err
 }
 
@@ -209,7 +209,7 @@ func (r *race) Check(t *try, now time.Time) eyeballs.State {
 	case errors.Is(err, errSilent) && r.IsDue(now):
 		// The node was paused. Start has to find out first whether another backend is left.
 	case errors.Is(err, errSilent) && r.waitsFor(t, now):
-		t.extend(now.Add(r.b.cfg.DialTimeout))
+		t.extend(now.Add(r.b.cfg.dialTimeout))
 	case !errors.Is(err, syscall.ECONNREFUSED) || !t.hasOtherWay():
 		r.failed(t, err)
 		return eyeballs.Failed
@@ -225,7 +225,7 @@ func (r *race) Check(t *try, now time.Time) eyeballs.State {
 
 // waitsFor reports whether a silent backend gets more time.
 func (r *race) waitsFor(t *try, now time.Time) bool {
-	return r.done && t.backend.serving.Load() && now.Sub(t.begun) < lastTryTimeouts*r.b.cfg.DialTimeout
+	return r.done && t.backend.serving.Load() && now.Sub(t.begun) < lastTryTimeouts*r.b.cfg.dialTimeout
 }
 
 // extend gives a silent backend a new deadline. Other connections skip it meanwhile.

@@ -19,7 +19,7 @@ import (
 // one works.
 func TestVIPSkipsDeadBackends(t *testing.T) {
 	t.Parallel() // mostly waiting
-	l := newLAN(t, func(c *BalancerConfig) { c.DialTimeout = time.Second })
+	l := newLAN(t, func(c *BalancerConfig) { c.dialTimeout = time.Second })
 	alive, refusing, silent := l.addBackend("10.10.0.11"), l.addBackend("10.10.0.12"), l.addBackend("10.10.0.13")
 	serveTCP(t, alive, 80, nameOf(alive))
 	client := l.addHost("10.10.0.20")
@@ -46,7 +46,7 @@ func TestVIPManySilentBackends(t *testing.T) {
 	tier.CI(t)
 	t.Parallel() // mostly waiting
 	const timeout = 2 * time.Second
-	l := newLAN(t, func(c *BalancerConfig) { c.DialTimeout = timeout })
+	l := newLAN(t, func(c *BalancerConfig) { c.dialTimeout = timeout })
 	alive := l.addBackend("10.10.0.11")
 	serveTCP(t, alive, 80, nameOf(alive))
 	var silent []*host
@@ -79,7 +79,7 @@ func TestVIPManySilentBackends(t *testing.T) {
 // TestVIPWaitsForLateBackend: the only backend answers after the dial timeout, as one on a busy node does.
 func TestVIPWaitsForLateBackend(t *testing.T) {
 	t.Parallel() // mostly waiting
-	l := newLAN(t, func(c *BalancerConfig) { c.DialTimeout = 700 * time.Millisecond })
+	l := newLAN(t, func(c *BalancerConfig) { c.dialTimeout = 700 * time.Millisecond })
 	late := l.addBackend("10.10.0.11")
 	serveTCP(t, late, 80, nameOf(late))
 	client := l.addHost("10.10.0.20")
@@ -108,7 +108,7 @@ func TestVIPWaitsForLateBackendAfterPause(t *testing.T) {
 	defer func() { l.b.background.add(r.Tries) }()
 	began := time.Now()
 	r.StartDue(began)
-	woken := began.Add(2 * l.b.cfg.DialTimeout)
+	woken := began.Add(2 * l.b.cfg.dialTimeout)
 	r.Reap(woken) // the order of Race.Run
 	r.StartDue(woken)
 	r.Reap(woken)
@@ -132,7 +132,7 @@ func runningTime(t *testing.T) func() time.Duration {
 
 // A paused manager would pass each SYN to an application when it goes on.
 func TestGuestsOfOneManagerDoNotRace(t *testing.T) {
-	l := newLAN(t, func(c *BalancerConfig) { c.DialTimeout = time.Hour })
+	l := newLAN(t, func(c *BalancerConfig) { c.dialTimeout = time.Hour })
 	var serviceID string
 	for i := range 6 {
 		h := l.addBackend(fmt.Sprint("10.10.0.", 11+i))

@@ -19,7 +19,7 @@ func TestLostBackend(t *testing.T) {
 	for name, dial := range map[string]func(l *lan, client, backend *host) (net.Conn, error){
 		"VIP": func(_ *lan, client, _ *host) (net.Conn, error) { return dialVIP(t, client, 80) },
 		"mesh": func(l *lan, _, backend *host) (net.Conn, error) {
-			return l.b.DialService(t.Context(), l.eps[backend.addr].ServiceID, port)
+			return l.b.DialService(t.Context(), l.eps[backend.addr].ServiceID, port, nil)
 		},
 		"DialContext": func(l *lan, _, backend *host) (net.Conn, error) {
 			return l.b.DialContext(t.Context(), "tcp", netip.AddrPortFrom(backend.addr, 80))
@@ -105,7 +105,7 @@ func TestGoneBackendDeliversLastData(t *testing.T) {
 		serveTCP(t, backend, 80, func(c net.Conn) { _, _ = io.WriteString(c, "all"); _ = c.Close() })
 		l.publishAt(port.Published)
 		l.publish()
-		c, err := l.b.DialService(t.Context(), l.eps[backend.addr].ServiceID, port)
+		c, err := l.b.DialService(t.Context(), l.eps[backend.addr].ServiceID, port, nil)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -129,7 +129,7 @@ func TestClosedConnectionToGoneBackendEnds(t *testing.T) {
 	serveTCP(t, backend, 80, func(c net.Conn) { _ = c.Close() })
 	l.publishAt(webTCP.Published)
 	l.publish()
-	c := must(l.b.DialService(t.Context(), l.eps[backend.addr].ServiceID, webTCP))
+	c := must(l.b.DialService(t.Context(), l.eps[backend.addr].ServiceID, webTCP, nil))
 	must(io.ReadAll(c))
 	l.cut(backend.addr)
 	l.remove(backend)

@@ -78,7 +78,7 @@ func TestPacketsNameClientOfPublishedPort(t *testing.T) {
 
 // The handshakes of a client that has given up go on, and their connections are closed.
 func TestAbandonedDialThroughGateway(t *testing.T) {
-	l := newLAN(t, func(c *BalancerConfig) { c.DialTimeout = time.Hour })
+	l := newLAN(t, func(c *BalancerConfig) { c.dialTimeout = time.Hour })
 	h := l.addBackend("10.10.0.11")
 	l.eps[h.addr].Balance = directory.BalanceLocal
 	l.publish()

@@ -269,7 +269,7 @@ func TestVIPDrains(t *testing.T) {
 func TestVIPCapsHandshakes(t *testing.T) {
 	t.Parallel() // mostly waiting
 	l := newLAN(t, func(c *BalancerConfig) {
-		c.MaxHandshakes, c.DialTimeout, c.Drops = 6, 50*time.Millisecond, new(drops.Counters)
+		c.maxHandshakes, c.dialTimeout, c.Drops = 6, 50*time.Millisecond, new(drops.Counters)
 	})
 	h := l.addBackend("10.10.0.11")
 	flooder, other := l.addHost("10.10.0.20"), l.addHost("10.10.0.21")
@@ -320,7 +320,7 @@ func TestVIPGivesUpClients(t *testing.T) {
 		}
 	}()
 	eventually.Within(testTimeout).True(t, "the handshake is given up", func() bool {
-		l.b.expireHandshakes(time.Now().Add(l.b.cfg.HandshakeTimeout + time.Second))
+		l.b.expireHandshakes(time.Now().Add(l.b.cfg.handshakeTimeout + time.Second))
 		return l.b.Stats().Abandoned > 0
 	})
 	eventually.Within(testTimeout).True(t, "the backend's connection ends", func() bool { return ended.Load() > 0 })
@@ -333,7 +333,7 @@ func TestVIPKeepsIdleConnections(t *testing.T) {
 	t.Parallel() // mostly waiting
 	// Five keepalives must take longer than half a second, because a stack answers
 	// such segments only once in that time.
-	l := newLAN(t, func(c *BalancerConfig) { c.KeepAlive = 600 * time.Millisecond })
+	l := newLAN(t, func(c *BalancerConfig) { c.keepAlive = 600 * time.Millisecond })
 	h := l.addBackend("10.10.0.11")
 	ended := make(chan error, 1)
 	serveTCP(t, h, 80, func(c net.Conn) {
@@ -443,7 +443,7 @@ func TestDialService(t *testing.T) {
 	port := directory.Port{Protocol: directory.TCP, Target: 80, Published: 8080}
 	got := make(map[string]int)
 	for range 12 {
-		c, err := l.b.DialService(t.Context(), "id-web", port)
+		c, err := l.b.DialService(t.Context(), "id-web", port, nil)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -461,12 +461,12 @@ func TestDialService(t *testing.T) {
 	if st := l.b.Stats(); st.Active != 0 || st.Connections != 12 {
 		t.Errorf("balancer counters %+v, want 12 connections, none active", st)
 	}
-	if _, err := l.b.DialService(t.Context(), "id-gone", port); !errors.Is(err, errNoBackend) {
+	if _, err := l.b.DialService(t.Context(), "id-gone", port, nil); !errors.Is(err, errNoBackend) {
 		t.Errorf("service that does not exist: %v, want errNoBackend", err)
 	}
 	l.cut(netip.MustParseAddr("10.10.0.11"))
 	port.Published = 9999
-	if _, err := l.b.DialService(t.Context(), "id-web", port); !errors.Is(err, errNoBackend) {
+	if _, err := l.b.DialService(t.Context(), "id-web", port, nil); !errors.Is(err, errNoBackend) {
 		t.Errorf("port that no backend publishes: %v, want errNoBackend", err)
 	}
 }
@@ -500,7 +500,7 @@ func TestStacksReportFailedStart(t *testing.T) {
 }
 
 func TestBalancerEndsItsDials(t *testing.T) {
-	l, servers := newLocalLAN(t, func(c *BalancerConfig) { c.MaxConnections = 2 })
+	l, servers := newLocalLAN(t, func(c *BalancerConfig) { c.maxConnections = 2 })
 	h := l.addBackend("10.10.0.11")
 	serveTCP(t, h, 80, echo)
 	servers.serve(h, 81, echoAndClose)
@@ -510,12 +510,12 @@ func TestBalancerEndsItsDials(t *testing.T) {
 	}
 	wantError(t, second(dial("sctp", 80)), "unknown network")
 	wantError(t, second(dial("tcp", 82)), "refused")
-	wantError(t, second(l.b.DialService(t.Context(), "id-web", directory.Port{Protocol: directory.SCTP})), "not supported")
+	wantError(t, second(l.b.DialService(t.Context(), "id-web", directory.Port{Protocol: directory.SCTP}, nil)), "not supported")
 	wantError(t, second(l.b.Listen("udp", 80)), "unknown network")
 	prints(t, "ping", "10.10.0.2 <nil>", l.b.Addr(), second(l.b.Ping(t.Context(), h.addr, 100)))
 
 	conns := []net.Conn{must(dial("tcp", 80)), must(dial("tcp", 81)), must(dial("udp", 53))}
-	wantError(t, second(l.b.DialService(t.Context(), "id-web", webTCP)), "limit of 2 connections")
+	wantError(t, second(l.b.DialService(t.Context(), "id-web", webTCP, nil)), "limit of 2 connections")
 	st := l.b.Stats()
 	prints(t, "counters", "3 2 1 1 10.10.0.11:80", st.Active, st.Connections, st.Flows, st.OverCap, l.b.Connections()[0].Remote)
 
@@ -534,7 +534,7 @@ func TestBalancerEndsItsDials(t *testing.T) {
 	wantError(t, second(dial("tcp", 81)), "closed")
 	wantError(t, second(dial("udp", 53)), "closed")
 	wantError(t, second(l.b.Listen("tcp", 80)), "closed")
-	wantError(t, second(l.b.DialService(t.Context(), "id-web", webUDP)), "no backend")
+	wantError(t, second(l.b.DialService(t.Context(), "id-web", webUDP, nil)), "no backend")
 	l.remove(h)
 	l.publish() // too late
 	prints(t, "failures", "1 1", l.b.Stats().FlowsNoBackend, backendStats(t, l, h).Failures)
@@ -561,12 +561,12 @@ func TestEndpointTakesAddressOfVIP(t *testing.T) {
 // Run ends handshakes and counts the packets of local connections by itself.
 func TestBalancerTidiesUpEverySecond(t *testing.T) {
 	t.Parallel() // mostly waiting
-	l, servers := newLocalLAN(t, func(c *BalancerConfig) { c.HandshakeTimeout = time.Millisecond })
+	l, servers := newLocalLAN(t, func(c *BalancerConfig) { c.handshakeTimeout = time.Millisecond })
 	h := l.addBackend("10.10.0.11")
 	servers.serve(h, 80, echoAndClose)
 	serveTCP(t, h, 81, echo)
 	l.publish()
-	must(l.b.DialService(t.Context(), "id-web", webTCP))
+	must(l.b.DialService(t.Context(), "id-web", webTCP, nil))
 	l.b.Deliver(synFrom(netip.MustParseAddrPort("10.10.0.99:1"), netip.AddrPortFrom(vipA, 81)), 1)
 	awaitText(t, "packets are counted", "true", func() any {
 		servers.mu.Lock()
@@ -585,9 +585,9 @@ func TestServicesInStats(t *testing.T) {
 		l.eps[addr] = &directory.Endpoint{ID: name, Addr: addr, ServiceID: fmt.Sprint(i), ServiceName: name}
 	}
 	l.publish()
-	must(l.b.DialService(t.Context(), "id-web", webUDP))
-	must(l.b.DialService(t.Context(), "id-web", webUDP))
-	wantError(t, second(l.b.DialService(t.Context(), "id-web", webTCP)), "refused")
+	must(l.b.DialService(t.Context(), "id-web", webUDP, nil))
+	must(l.b.DialService(t.Context(), "id-web", webUDP, nil))
+	wantError(t, second(l.b.DialService(t.Context(), "id-web", webTCP, nil)), "refused")
 	l.remove(h) // its counts stay
 	l.publish()
 	var got []any
@@ -606,7 +606,7 @@ func TestPingToEmptyIPv6VIPIsIgnored(t *testing.T) {
 }
 
 func TestDocumentedDefaults(t *testing.T) {
-	b, e := newLAN(t, func(c *BalancerConfig) { c.Log, c.DialTimeout = nil, 0 }).b.cfg, newOutlet(t, EgressConfig{}).cfg
-	prints(t, "balancer", "32768 8192 1.5s 10s 1m0s 5s", b.MaxConnections, b.MaxHandshakes, b.DialTimeout, b.HandshakeTimeout, b.KeepAlive, b.GoneGrace)
+	b, e := newLAN(t, func(c *BalancerConfig) { c.Log, c.dialTimeout = nil, 0 }).b.cfg, newOutlet(t, EgressConfig{}).cfg
+	prints(t, "balancer", "32768 8192 1.5s 10s 1m0s 5s", b.maxConnections, b.maxHandshakes, b.dialTimeout, b.handshakeTimeout, b.keepAlive, b.GoneGrace)
 	prints(t, "egress", "8192 1024 30s 3m0s true", e.MaxConnections, e.MaxDials, e.DialTimeout, e.FlowTimeout, e.MaxFlows > 0)
 }

@@ -99,8 +99,7 @@ func (n *udpNAT) init(cfg *BalancerConfig) {
 	n.byBackend = make(map[backendKey]*flow)
 	n.mu.Unlock()
 	n.Table = udpflow.NewShared[flowKey, *flow](udpflow.Config[flowKey]{
-		Limit: cfg.MaxFlows, ClientOf: flowKey.sender, PortOf: flowKey.server,
-		UnansweredTimeout: cfg.FlowTimeout, IdleTimeout: cfg.FlowIdleTimeout,
+		Limit: cfg.maxFlows, ClientOf: flowKey.sender, PortOf: flowKey.server,
 	})
 }
 

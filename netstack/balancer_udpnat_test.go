@@ -214,7 +214,7 @@ func TestUDPFlowsExpire(t *testing.T) {
 func TestUDPFlowsAreLimited(t *testing.T) {
 	t.Parallel()
 	drops := &drops.Counters{}
-	l := newLAN(t, func(c *BalancerConfig) { c.MaxFlows, c.Drops = 6, drops })
+	l := newLAN(t, func(c *BalancerConfig) { c.maxFlows, c.Drops = 6, drops })
 	h := l.addBackend("10.10.0.11")
 	serveUDP(t, h, 53, func(b []byte) []byte { return slices.Clone(b) })
 	greedy, other := l.addHost("10.10.0.20"), l.addHost("10.10.0.21")
@@ -315,7 +315,7 @@ func TestUDPDialService(t *testing.T) {
 	h := l.addBackend("10.10.0.11")
 	serveUDP(t, h, 53, named(h))
 	l.publish()
-	c, err := l.b.DialService(t.Context(), "id-web", directory.Port{Protocol: directory.UDP, Target: 53, Published: 5353})
+	c, err := l.b.DialService(t.Context(), "id-web", directory.Port{Protocol: directory.UDP, Target: 53, Published: 5353}, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -399,7 +399,7 @@ func TestDialedFlowsGetFragments(t *testing.T) {
 	h := l.addBackend("10.10.0.11")
 	l.publish()
 	for server, c := range map[*host]net.Conn{
-		h: must(l.b.DialService(t.Context(), "id-web", webUDP)), o.sandbox: must(o.DialContext(t.Context(), "udp", "172.18.0.2:53")),
+		h: must(l.b.DialService(t.Context(), "id-web", webUDP, nil)), o.sandbox: must(o.DialContext(t.Context(), "udp", "172.18.0.2:53")),
 	} {
 		serveUDP(t, server, 53, func([]byte) []byte { return make([]byte, 4000) })
 		prints(t, "size", "4000", len(exchange(t, c, []byte("?"), testTimeout)))

@@ -104,7 +104,7 @@ func (c *vipConn) established(ok bool) {
 	if b.snap.Load().Endpoints.At(c.entry.client.Addr()) != nil {
 		c.entry.front, c.entry.clientSeen = c.client.ep, time.Now()
 	}
-	stacklink.SetKeepAlive(c.client.ep, b.cfg.KeepAlive)
+	stacklink.SetKeepAlive(c.client.ep, b.cfg.keepAlive)
 	if c.back.local != nil {
 		c.join(&c.client, c.back.local)
 		c.proxy(&c.proxyConn)
@@ -153,7 +153,7 @@ func (b *Balancer) own() netip.AddrPort { return netip.AddrPortFrom(b.cfg.Addr.A
 
 // expireHandshakes ends the handshakes that clients have not completed in time.
 func (b *Balancer) expireHandshakes(now time.Time) {
-	for _, id := range b.conns.overdue(now.Add(-b.cfg.HandshakeTimeout)) {
+	for _, id := range b.conns.overdue(now.Add(-b.cfg.handshakeTimeout)) {
 		ep := b.stack.FindTransportEndpoint(stacklink.ProtocolOf(stacklink.FromAddr(id.LocalAddress)), tcp.ProtocolNumber, id, nic)
 		if t, ok := ep.(*tcp.Endpoint); ok && t.EndpointState() == tcp.StateSynRecv {
 			t.Abort() // the loop then ends the connection

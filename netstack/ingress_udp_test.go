@@ -182,7 +182,7 @@ func TestUDPOutlivesTheProcess(t *testing.T) {
 
 // The flows of a published port take no room from TCP connections.
 func TestPublishedUDPLeavesRoomForTCP(t *testing.T) {
-	l := newLAN(t, func(c *BalancerConfig) { c.MaxConnections = 3 })
+	l := newLAN(t, func(c *BalancerConfig) { c.maxConnections = 3 })
 	h := l.addBackend("10.10.0.11")
 	serveUDP(t, h, 53, named(h))
 	serveTCP(t, h, 80, nameOf(h))

@@ -50,7 +50,7 @@ func newLAN(t testing.TB, change ...func(*BalancerConfig)) *lan {
 	l := &lan{t: t, ports: make(map[netip.Addr]*lanPort), eps: make(map[netip.Addr]*directory.Endpoint)}
 	cfg := BalancerConfig{
 		Name: "net", Addr: lbAddr, MTU: 1450, Send: l.forward, Log: slog.New(slog.DiscardHandler),
-		DialTimeout: 5 * time.Second, // long enough for all backends that answer, even on a busy machine
+		dialTimeout: 5 * time.Second, // long enough for all backends that answer, even on a busy machine
 	}
 	for _, f := range change {
 		f(&cfg)

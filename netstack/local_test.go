@@ -150,7 +150,7 @@ func TestLocalBackend(t *testing.T) {
 // last one is removed, the client is refused.
 func TestLocalBackendFails(t *testing.T) {
 	t.Parallel() // mostly waiting
-	l, servers := newLocalLAN(t, func(cfg *BalancerConfig) { cfg.DialTimeout = time.Second })
+	l, servers := newLocalLAN(t, func(cfg *BalancerConfig) { cfg.dialTimeout = time.Second })
 	refuses, silent, answers := l.addBackend("10.10.0.11"), l.addBackend("10.10.0.12"), l.addBackend("10.10.0.13")
 	servers.serve(refuses, 80, nil).Close()
 	full := servers.serve(silent, 80, nil)

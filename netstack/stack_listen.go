@@ -62,7 +62,7 @@ func (b *Balancer) listenTCP(at netip.AddrPort) (*gonet.TCPListener, error) {
 		ep.Close()
 		return nil, errors.New(err.String())
 	}
-	return gonet.NewTCPListener(b.stack, queue, keepAliveListener{ep, b.link, b.cfg.KeepAlive}), nil
+	return gonet.NewTCPListener(b.stack, queue, keepAliveListener{ep, b.link, b.cfg.keepAlive}), nil
 }
 
 // A keepAliveListener turns on keepalives for accepted connections. In gVisor they do not inherit them.

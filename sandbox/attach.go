@@ -85,14 +85,11 @@ func RemoveInterface(pid int, name string) error {
 	return attach.RemoveInterface(pid, name)
 }
 
-// ErrOthersNames is returned by OwnNames if other programs of the machine use the file.
-var ErrOthersNames = attach.ErrOthersNames
-
 // OwnNames opens a resolver's sockets in this process's network namespace, and replaces
 // /etc/resolv.conf by conf, the file for a sandbox, with the address of these sockets.
 // It is for containers that share the namespace and the file. restore restores the
 // original; the caller closes the sockets. OwnNames does not change the machine's own
-// file, but returns ErrOthersNames.
+// file, but returns an error.
 func OwnNames(conf []byte) (r *Resolver, restore func(), err error) {
 	return attach.OwnNames(conf)
 }

@@ -77,7 +77,7 @@ func TestBareTaskHasNoFiles(t *testing.T) {
 		{Args: []string{"true"}, Files: []File{{Target: "/run/secrets/x"}}},
 	} {
 		task.Log.Path = filepath.Join(t.TempDir(), "log")
-		if _, err := Start(t.Context(), bareSpec(n), task); err == nil {
+		if _, err := Start(t.Context(), bareSpec(n), task, nil); err == nil {
 			t.Errorf("%+v was started", task)
 		}
 	}

@@ -19,6 +19,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/ovnd/ovnd/internal/proc/proctree"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/sandbox/internal/protocol"
 )
@@ -97,7 +98,7 @@ func (c *cli) expect(want string) {
 func (c *cli) waitFor(name string) {
 	c.t.Helper()
 	eventually.Within(patience).True(c.t, name+" starts", func() bool {
-		return slices.ContainsFunc(Descendants(c.cmd.Process.Pid), func(pid int) bool {
+		return slices.ContainsFunc(proctree.Below(c.cmd.Process.Pid), func(pid int) bool {
 			comm, err := os.ReadFile(fmt.Sprintf("/proc/%d/comm", pid))
 			return err == nil && strings.TrimSpace(string(comm)) == name
 		})
@@ -254,7 +255,7 @@ func TestInterruptEndsBackground(t *testing.T) {
 	n := newFakeNode(t)
 	c := startCLI(t, testRun{Spec: n.spec(3), Args: []string{"sh", "-c", "setsid sleep 1000 & exit 5"}})
 	c.waitFor("sleep")
-	for len(Descendants(c.cmd.Process.Pid)) > 3 { // the witness, the shim and the sleep
+	for len(proctree.Below(c.cmd.Process.Pid)) > 3 { // the witness, the shim and the sleep
 		time.Sleep(5 * time.Millisecond)
 	}
 	c.signal(unix.SIGINT)

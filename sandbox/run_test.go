@@ -14,6 +14,7 @@ import (
 
 	"go.uber.org/goleak"
 
+	"github.com/ovnd/ovnd/internal/proc/proctree"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
@@ -257,7 +258,7 @@ func TestNothingLeaks(t *testing.T) {
 	if after := openDescriptors(t); len(after) > len(before) {
 		t.Errorf("descriptors before: %q\nafter: %q", before, after)
 	}
-	if left := Descendants(os.Getpid()); len(left) > 0 {
+	if left := proctree.Below(os.Getpid()); len(left) > 0 {
 		t.Errorf("processes %d are left", left)
 	}
 }

@@ -24,27 +24,17 @@ const startTimeout = time.Minute
 
 // A Child is a task's shim, for the process that started it.
 type Child struct {
-	pid  int
-	done chan struct{}
+	PID int // on the host
+	// Done is closed when the shim has ended. The Session has the command's exit status.
+	Done <-chan struct{}
 }
-
-// PID returns the host's process ID of the shim.
-func (c *Child) PID() int { return c.pid }
-
-// Done returns a channel that is closed when the shim has ended. The Session has the
-// command's exit status.
-func (c *Child) Done() <-chan struct{} { return c.done }
 
 // Start creates a sandbox and returns when its shim runs. The shim connects to the
 // node's Server, and starts the task when the server has attached it. The shim has its
 // own session and does not depend on this process: neither its death nor its signals
-// affect it. If ctx ends before the shim is ready, the shim is killed.
-func Start(ctx context.Context, spec Spec, t Task) (*Child, error) {
-	return StartWith(ctx, spec, t, nil)
-}
-
-// StartWith is like Start, with a console for the command; nil: none.
-func StartWith(ctx context.Context, spec Spec, t Task, c *Console) (*Child, error) {
+// affect it. If ctx ends before the shim is ready, the shim is killed. c is a console for
+// the command, or nil.
+func Start(ctx context.Context, spec Spec, t Task, c *Console) (*Child, error) {
 	if len(t.Args) == 0 {
 		return nil, errors.New("no command given")
 	}
@@ -111,18 +101,18 @@ func startTask(ctx context.Context, spec Spec, t Task, with *Console, pidns bool
 	if len(lent) > 0 && control.Send(protocol.ControlMessage{Kind: protocol.ControlMounts}, lent...) != nil {
 		_ = proc.Process.Kill() // awaitShim reports that
 	}
-	c := &Child{pid: proc.Process.Pid, done: make(chan struct{})}
+	done := make(chan struct{})
 	go func() {
-		defer close(c.done)
-		awaitExit(c.pid)
+		defer close(done)
+		awaitExit(proc.Process.Pid)
 		_ = proc.Wait() // the status says nothing: see Session
 	}()
 	if err := awaitShim(ctx, control, startTimeout); err != nil {
 		_ = proc.Process.Kill()
-		<-c.done
+		<-done
 		return nil, err
 	}
-	return c, nil
+	return &Child{PID: proc.Process.Pid, Done: done}, nil
 }
 
 // awaitShim waits until the shim has set up its sandbox. The error is

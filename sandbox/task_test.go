@@ -17,6 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/sandbox/internal/protocol"
+	"github.com/ovnd/ovnd/sandbox/internal/sys"
 )
 
 // startTestTask starts a task and returns its session when the node has accepted it.
@@ -26,13 +27,13 @@ func startTestTask(t *testing.T, n *fakeNode, s Spec, task Task) *Session {
 		task.Log.Path = filepath.Join(t.TempDir(), "log")
 	}
 	task.Env = append(task.Env, "PATH="+os.Getenv("PATH")+":/usr/sbin:/sbin")
-	c, err := Start(t.Context(), s, task)
+	c, err := Start(t.Context(), s, task, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
-		_ = syscall.Kill(c.PID(), unix.SIGKILL)
-		<-c.Done()
+		_ = syscall.Kill(c.PID, unix.SIGKILL)
+		<-c.Done
 	})
 	return n.session(s.ID)
 }
@@ -253,7 +254,7 @@ func TestExecTerminal(t *testing.T) {
 	n := newFakeNode(t)
 	s := startTestTask(t, n, n.spec(3), Task{Args: []string{"sleep", "1000"}})
 	waitFor(t, "the task runs", s.Started())
-	master, slave, err := OpenTerminal()
+	master, slave, err := sys.OpenPTY()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -341,7 +342,7 @@ ls /usr/bin/env /proc/self/exe; touch "$0"/written; ls -A /tmp >/dev/null && hos
 		t.Errorf("the host has now %q, had %q", after, before)
 	}
 	bad := Task{Args: []string{"true"}, Files: []File{{Target: "/tmp/x"}}, Log: log}
-	if _, err := Start(t.Context(), n.spec(4), bad); err == nil || !strings.Contains(err.Error(), "choose another") {
+	if _, err := Start(t.Context(), n.spec(4), bad, nil); err == nil || !strings.Contains(err.Error(), "choose another") {
 		t.Errorf("a file in /tmp: %v", err)
 	}
 }
@@ -470,7 +471,7 @@ func TestUlimits(t *testing.T) {
 		t.Errorf("limits are %q, want %d", got, own.Max)
 	}
 	for _, u := range []Ulimit{{Name: "nofile", Soft: 2, Hard: 1}, {Name: "speed", Soft: 1, Hard: 1}} {
-		if _, err := Start(t.Context(), n.spec(4), Task{Args: []string{"true"}, Ulimits: []Ulimit{u}}); err == nil || !strings.Contains(err.Error(), "--ulimit "+u.Name) {
+		if _, err := Start(t.Context(), n.spec(4), Task{Args: []string{"true"}, Ulimits: []Ulimit{u}}, nil); err == nil || !strings.Contains(err.Error(), "--ulimit "+u.Name) {
 			t.Errorf("%+v: %v", u, err)
 		}
 	}
@@ -493,7 +494,7 @@ func TestTaskWorkdir(t *testing.T) {
 	if _, err := s.Exec(t.Context(), Exec{Args: []string{"true"}, Dir: opened}); err == nil || !strings.Contains(err.Error(), "--workdir") {
 		t.Errorf("exec: %v", err)
 	}
-	if _, err := Start(t.Context(), n.spec(6), Task{Args: []string{"true"}, Mounts: []Mount{{Source: "/srv", Target: opened + "/new"}}}); err == nil || !strings.Contains(err.Error(), "open "+opened) {
+	if _, err := Start(t.Context(), n.spec(6), Task{Args: []string{"true"}, Mounts: []Mount{{Source: "/srv", Target: opened + "/new"}}}, nil); err == nil || !strings.Contains(err.Error(), "open "+opened) {
 		t.Errorf("mount: %v", err)
 	}
 }

@@ -80,21 +80,6 @@ func namesWhere(nodes []*swarmapi.Node, match func(*swarmapi.Node) bool) (names 
 	return names
 }
 
-// HideMulticast is the earlier name of [HideOptions].
-//
-// Deprecated: use HideOptions.
-func HideMulticast(s *swarmapi.NetworkSpec) { HideOptions(s) }
-
-// ShowMulticast is the earlier name of [ShowOptions].
-//
-// Deprecated: use ShowOptions.
-func ShowMulticast(n *swarmapi.Network) *swarmapi.Network { return ShowOptions(n) }
-
-// WarnMulticast is the earlier name of [Swarm.WarnOptions].
-//
-// Deprecated: use WarnOptions.
-func (sw *Swarm) WarnMulticast(options map[string]string) []string { return sw.WarnOptions(options) }
-
 func with(m map[string]string, key, value string) map[string]string {
 	out := make(map[string]string, len(m)+1)
 	maps.Copy(out, m)

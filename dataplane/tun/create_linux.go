@@ -33,41 +33,50 @@ const MaxQueues = 256
 //
 // Create returns one file per queue. They are in blocking mode and not in the runtime's
 // poller, so traffic does not wake a process that only keeps them open. The device
-// exists until the last file, or duplicate of one, is closed. The watcher has its own
-// descriptor: close it too.
-func Create(name string, mtu, queues int) (files []*os.File, w *Watcher, err error) {
-	if files, err = openQueues(name, unix.IFF_TUN, queues); err != nil {
-		return nil, nil, err
+// exists until the last file, or duplicate of one, is closed.
+func Create(name string, mtu, queues int) ([]*os.File, error) {
+	files, err := openQueues(name, unix.IFF_TUN, queues)
+	if err != nil {
+		return nil, err
 	}
-	if w, err = configureTUN(name, files[0], mtu); err != nil {
+	if err := configureTUN(name, files[0], mtu); err != nil {
 		closeAll(files)
-		return nil, nil, err
+		return nil, err
 	}
-	return files, w, nil
+	return files, nil
 }
 
 // configureTUN sets the offloads, MTU and limits of a new TUN device, by one of its queues.
-func configureTUN(name string, queue *os.File, mtu int) (*Watcher, error) {
+func configureTUN(name string, queue *os.File, mtu int) error {
 	own, err := Duplicate(queue)
 	if err != nil {
-		return nil, fmt.Errorf("TUN device %s: duplicate descriptor: %w", name, err)
+		return fmt.Errorf("TUN device %s: duplicate descriptor: %w", name, err)
 	}
 	dev, err := wgtun.CreateTUNFromFile(own, mtu)
 	if err != nil {
 		_ = own.Close()
-		return nil, fmt.Errorf("TUN device %s: offloads and MTU %d: %w", name, mtu, err)
+		return fmt.Errorf("TUN device %s: offloads and MTU %d: %w", name, mtu, err)
 	}
-	if err := setLimits(name, mtu); err != nil {
-		_ = dev.Close()
-		return nil, err
+	return errors.Join(setLimits(name, mtu), closeDevice(dev))
+}
+
+// closeDevice closes the descriptor of dev, and waits until its listener for events has ended.
+func closeDevice(dev wgtun.Device) error {
+	err := dev.Close()
+	for range dev.Events() { //nolint:revive // the listener closes the channel when it ends
 	}
-	return newWatcher(dev), nil
+	// wireguard/tun wakes its listener through a pipe. The listener may have ended
+	// by itself and closed it.
+	if errors.Is(err, unix.EPIPE) || errors.Is(err, os.ErrClosed) {
+		return nil
+	}
+	return err
 }
 
 // maxTAPMTU is the kernel's limit for the MTU of a TAP device.
 const maxTAPMTU = 65535 - encap.EthernetHeaderLen
 
-// CreateTAP is like [Create] for an Ethernet device, and returns no watcher. It fails if the name is taken.
+// CreateTAP is like [Create] for an Ethernet device. It fails if the name is taken.
 func CreateTAP(name string, mac encap.MAC, mtu, queues int) ([]*os.File, error) {
 	files, err := openQueues(name, unix.IFF_TAP|unix.IFF_TUN_EXCL, queues)
 	if err != nil {

@@ -22,12 +22,11 @@ import (
 // namespace. The caller needs CAP_NET_ADMIN there.
 func RefusesSuperPackets() (bool, error) {
 	const name = "ovnd-probe"
-	files, w, err := Create(name, 1500, 1)
+	files, err := Create(name, 1500, 1)
 	if err != nil {
 		return false, err
 	}
 	defer closeAll(files)
-	defer func() { _ = w.Close() }()
 	link, err := netlink.LinkByName(name)
 	if err == nil {
 		err = netlink.LinkSetUp(link)

@@ -8,7 +8,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"go.uber.org/goleak"
 	"golang.org/x/sys/unix"
@@ -24,24 +23,23 @@ import (
 func TestMain(m *testing.M) { lab.Main(m) }
 
 // createOnHost creates a TUN device on a host of its own.
-func createOnHost(t *testing.T, mtu, queues int) (*lab.Host, []*os.File, *Watcher) {
+func createOnHost(t *testing.T, mtu, queues int) (*lab.Host, []*os.File) {
 	t.Helper()
 	h := lab.New(t).Host("a")
 	var files []*os.File
-	var w *Watcher
 	if err := h.Do(func() (err error) {
-		files, w, err = Create("eth0", mtu, queues)
+		files, err = Create("eth0", mtu, queues)
 		return err
 	}); err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { closeAll(files) })
-	return h, files, w
+	return h, files
 }
 
 func TestCreate(t *testing.T) {
 	for _, queues := range []int{1, 4} {
-		h, files, w := createOnHost(t, 1450, queues)
+		h, files := createOnHost(t, 1450, queues)
 		link, err := h.Netlink().LinkByName("eth0")
 		if err != nil {
 			t.Fatal(err)
@@ -60,29 +58,16 @@ func TestCreate(t *testing.T) {
 				}
 			})
 		}
-		h.Up("eth0")
-		select {
-		case <-w.Events():
-		case <-time.After(time.Minute):
-			t.Error("the watcher did not report the device's change")
-		}
-		if err := w.Close(); err != nil {
-			t.Errorf("close watcher: %v", err)
-		}
 	}
 }
 
-// When the watcher is closed, its goroutine ends.
-func TestWatcherEnds(t *testing.T) {
+func TestCreateLeavesNoGoroutine(t *testing.T) {
 	h := lab.New(t).Host("a")
 	opts := goleak.IgnoreCurrent()
 	if err := h.Do(func() error {
-		files, w, err := Create("eth0", 1450, 2)
-		if err != nil {
-			return err
-		}
-		defer closeAll(files)
-		return w.Close()
+		files, err := Create("eth0", 1450, 2)
+		closeAll(files)
+		return err
 	}); err != nil {
 		t.Fatal(err)
 	}
@@ -103,8 +88,8 @@ func (d *racedDevice) Close() error {
 	return d.err
 }
 
-// Close does not fail if the listener did not need to be woken.
-func TestWatcherRaced(t *testing.T) {
+// closeDevice does not fail if the listener did not need to be woken.
+func TestCloseRacedDevice(t *testing.T) {
 	r, w, err := os.Pipe()
 	if err != nil {
 		t.Fatal(err)
@@ -116,7 +101,7 @@ func TestWatcherRaced(t *testing.T) {
 	other := errors.New("another")
 	for _, tc := range []struct{ err, want error }{{broken, nil}, {closed, nil}, {other, other}, {nil, nil}} {
 		dev := &racedDevice{events: make(chan wgtun.Event), err: tc.err}
-		if got := newWatcher(dev).Close(); !errors.Is(got, tc.want) {
+		if got := closeDevice(dev); !errors.Is(got, tc.want) {
 			t.Errorf("Close of a device with error %v: %v", tc.err, got)
 		}
 	}
@@ -141,8 +126,7 @@ func TestGSOMaxSize(t *testing.T) {
 }
 
 func TestAdopt(t *testing.T) {
-	h, files, w := createOnHost(t, 1450, 1)
-	defer w.Close()
+	h, files := createOnHost(t, 1450, 1)
 	dup, err := Duplicate(files[0])
 	if err != nil {
 		t.Fatal(err)
@@ -183,8 +167,7 @@ func TestAdopt(t *testing.T) {
 }
 
 func TestCreateRefuses(t *testing.T) {
-	_, _, w := createOnHost(t, 1450, 1)
-	defer w.Close()
+	createOnHost(t, 1450, 1)
 	for _, tt := range []struct {
 		name   string
 		queues int
@@ -193,7 +176,7 @@ func TestCreateRefuses(t *testing.T) {
 		{"eth1", 0, "queues"},
 		{"a-name-that-is-too-long", 1, "name"},
 	} {
-		if _, _, err := Create(tt.name, 1450, tt.queues); err == nil || !strings.Contains(err.Error(), tt.want) {
+		if _, err := Create(tt.name, 1450, tt.queues); err == nil || !strings.Contains(err.Error(), tt.want) {
 			t.Errorf("Create(%q, %d queues): %v, want an error", tt.name, tt.queues, err)
 		}
 	}
@@ -284,7 +267,7 @@ func TestErrorsLeaveNoDescriptor(t *testing.T) {
 		return err
 	})
 	for _, call := range []uint32{unix.SYS_FCNTL, unix.SYS_SENDTO} {
-		calltest.Fails(t, call, func() error { _, _, err := Create("tun0", 1400, 1); return err })
+		calltest.Fails(t, call, func() error { _, err := Create("tun0", 1400, 1); return err })
 	}
 	for _, call := range []uint32{unix.SYS_FCNTL, unix.SYS_IOCTL} {
 		calltest.Fails(t, call, func() error {
@@ -327,24 +310,5 @@ func TestProbeIsAValidSuperPacket(t *testing.T) {
 	ip, _ := encap.ParseIP(frame[pkt.MetaLen:])
 	if plan, err := pkt.NewPlan(pkt.ParseMeta(frame), ip); err != nil || plan.Count() != 2 || plan.LastLen() >= plan.Len() {
 		t.Errorf("plan %+v, error %v", plan, err)
-	}
-}
-
-func (*racedDevice) MTU() (int, error) { return 1400, nil }
-
-func TestWatcherReportsEvents(t *testing.T) {
-	dev := &racedDevice{events: make(chan wgtun.Event)}
-	w := newWatcher(dev)
-	for _, e := range []wgtun.Event{wgtun.EventUp, wgtun.EventDown, wgtun.EventMTUUpdate} {
-		dev.events <- e
-	}
-	mtu, _ := w.MTU()
-	w.Close()
-	var got []Event
-	for e := range w.Events() {
-		got = append(got, e)
-	}
-	if !slices.Equal(got, []Event{Up, Down, MTUChanged}) || mtu != 1400 {
-		t.Errorf("events %v, MTU %d", got, mtu)
 	}
 }

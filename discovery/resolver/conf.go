@@ -125,9 +125,6 @@ func join(servers []netip.Addr) string {
 	return b.String()
 }
 
-// ResolvConf returns the resolv.conf of a sandbox on a host with this resolv.conf.
-func ResolvConf(host []byte) []byte { return ParseConf(host).withoutNdots().Sandbox() }
-
 // A HostConf is the host's resolv.conf. It checks for changes at most once a second,
 // and reads the file again after one. It is safe for concurrent use.
 type HostConf struct {

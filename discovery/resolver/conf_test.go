@@ -45,7 +45,7 @@ func TestResolvConf(t *testing.T) {
 		},
 	} {
 		c := ParseConf([]byte(tc.host))
-		comment, body, _ := strings.Cut(string(ResolvConf([]byte(tc.host))), "\n")
+		comment, body, _ := strings.Cut(string(c.withoutNdots().Sandbox()), "\n")
 		if body != tc.want || !strings.HasPrefix(comment, "# ") || c.NdotsSet() != tc.ndots {
 			t.Errorf("%s: got\n%s\n%swant\n%s", tc.name, comment, body, tc.want)
 		}

@@ -67,11 +67,6 @@ type Replacement struct {
 
 const oldManagerWarning = "the manager has an older version of ovnd, so the ports that this program does not serve are closed: upgrade it to leave them with the tasks"
 
-// Replace takes a service's place at all ports.
-func (e *Endpoint) Replace(ctx context.Context, service string) (*Replacement, error) {
-	return e.ReplacePorts(ctx, service, wire.Ports{})
-}
-
 // ReplacePorts takes a service's place at some ports. The tasks keep the other ports, and get the TCP
 // connections that the endpoint refuses.
 func (e *Endpoint) ReplacePorts(ctx context.Context, service string, ports wire.Ports) (*Replacement, error) {

@@ -15,6 +15,7 @@ import (
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/internal/guest"
 	"github.com/ovnd/ovnd/internal/guest/guesttest"
+	"github.com/ovnd/ovnd/internal/guest/wire"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
@@ -26,7 +27,7 @@ func replaceWeb(t *testing.T, m *guesttest.Manager) (*guest.Client, *guest.Endpo
 	m.Swarm.AddService(model.ServiceOutline{Name: "web", Env: []string{"A=1"}, HostPorts: []directory.Port{{Target: 80}}}, "staging", "prod")
 	c := m.Join(types.InviteRequest{Replace: []string{"web"}})
 	e := guesttest.Attach(t, c, "staging")
-	r, err := e.Replace(t.Context(), "web")
+	r, err := e.ReplacePorts(t.Context(), "web", wire.Ports{})
 	guesttest.Check(t, err)
 	return c, e, r
 }
@@ -46,7 +47,7 @@ func TestReplaceAndClose(t *testing.T) {
 		t.Errorf("%+v, %v; want %+v", got, err, want)
 	}
 	for _, second := range []*guest.Endpoint{e, guesttest.Attach(t, c, "staging")} {
-		_, err := second.Replace(t.Context(), "web")
+		_, err := second.ReplacePorts(t.Context(), "web", wire.Ports{})
 		guesttest.WantError(t, err, cerrdefs.ErrConflict, "has replaced service web already")
 	}
 	r.Close()
@@ -91,7 +92,7 @@ func TestReplacementOutlivesARestartDuringARequest(t *testing.T) {
 	m.Swarm.AddService(model.ServiceOutline{Name: "db"}, "staging")
 	c := m.Join(types.InviteRequest{Replace: []string{"web", "db"}})
 	e := guesttest.Attach(t, c, "staging")
-	r, err := e.Replace(t.Context(), "web")
+	r, err := e.ReplacePorts(t.Context(), "web", wire.Ports{})
 	guesttest.Check(t, err)
 
 	var running sync.WaitGroup
@@ -100,7 +101,7 @@ func TestReplacementOutlivesARestartDuringARequest(t *testing.T) {
 		running.Go(func() { m.Stop(); close(stopped) })
 		<-proceed
 	}))
-	running.Go(func() { _, _ = e.Replace(t.Context(), "db") }) // it may fail, or wait for the restart
+	running.Go(func() { _, _ = e.ReplacePorts(t.Context(), "db", wire.Ports{}) }) // it may fail, or wait for the restart
 	eventually.Within(guesttest.Patience).True(t, "the tasks serve again", func() bool { return !isReplaced(m.Swarm) })
 	close(proceed)
 	<-stopped

@@ -85,13 +85,3 @@ func Ask(ctx context.Context, addrs []string, cred crypto.Credentials, dialBack 
 	defer o.stream.Close()
 	return Observation{Seen: o.seen, Local: addrPort(o.stream.LocalAddr()), Server: o.server, DialsBack: o.features&featureExtended != 0}, nil
 }
-
-// Observe connects to a relay. It returns the address from which this machine's connection
-// arrives there, and the local one: they differ behind NAT. err is not nil if no relay of
-// this swarm answers, for example because that node runs an older version, or Docker.
-//
-// Deprecated: Use [Ask].
-func Observe(ctx context.Context, relay netip.AddrPort, cred crypto.Credentials) (seen, local netip.AddrPort, err error) {
-	o, err := Ask(ctx, []string{relay.String()}, cred, nil)
-	return o.Seen, o.Local, err
-}

@@ -384,7 +384,7 @@ func TestStrangersAndRemovedNodesAreRefused(t *testing.T) {
 			t.Fatal(err)
 		}
 		cred.Roots, cred.ClusterID = s.ca.Roots, s.ca.ClusterID // it accepts the server
-		if _, _, err := Observe(t.Context(), server.port, cred); err == nil {
+		if _, _, err := observe(t.Context(), server.port, cred); err == nil {
 			t.Errorf("a node with a certificate of %s was accepted", what)
 		}
 	}
@@ -395,7 +395,7 @@ func TestStrangersAndRemovedNodesAreRefused(t *testing.T) {
 	server.Forget("bob")
 	eventually.Within(testTimeout).True(t, "bob is disconnected", func() bool { return server.Stats().Connections == 0 })
 	cred, _ := s.ca.Worker("bob")
-	if _, _, err := Observe(t.Context(), server.port, cred); err == nil {
+	if _, _, err := observe(t.Context(), server.port, cred); err == nil {
 		t.Error("a removed node was accepted")
 	}
 }
@@ -457,7 +457,7 @@ func TestProxy(t *testing.T) {
 	t.Setenv("HTTPS_PROXY", "http://user:pass@"+proxy.Listener.Addr().String())
 	t.Setenv("NO_PROXY", "")
 	const to = "0.0.0.0:1"
-	seen, local, err := Observe(t.Context(), netip.MustParseAddrPort(to), cred)
+	seen, local, err := observe(t.Context(), netip.MustParseAddrPort(to), cred)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -468,7 +468,7 @@ func TestProxy(t *testing.T) {
 	direct := addrPort(newPipe(t, netip.MustParseAddr("127.0.0.1"), server.port).Addr())
 	// On a busy machine the direct connection can lose its head start.
 	eventually.Within(testTimeout).True(t, "a reachable relay is reached without the proxy", func() bool {
-		if _, _, err := Observe(t.Context(), netip.AddrPortFrom(netip.IPv4Unspecified(), direct.Port()), cred); err != nil {
+		if _, _, err := observe(t.Context(), netip.AddrPortFrom(netip.IPv4Unspecified(), direct.Port()), cred); err != nil {
 			t.Fatal(err)
 		}
 		select {
@@ -479,9 +479,15 @@ func TestProxy(t *testing.T) {
 		}
 	})
 	t.Setenv("HTTPS_PROXY", "http://"+proxy.Listener.Addr().String())
-	if _, _, err := Observe(t.Context(), netip.MustParseAddrPort(to), cred); err == nil || !strings.Contains(err.Error(), "407") {
+	if _, _, err := observe(t.Context(), netip.MustParseAddrPort(to), cred); err == nil || !strings.Contains(err.Error(), "407") {
 		t.Errorf("without a password: %v, want status 407", err)
 	}
+}
+
+// observe returns the address from which a relay sees this machine, and the local one.
+func observe(ctx context.Context, relay netip.AddrPort, cred crypto.Credentials) (seen, local netip.AddrPort, err error) {
+	o, err := Ask(ctx, []string{relay.String()}, cred, nil)
+	return o.Seen, o.Local, err
 }
 
 func TestObserve(t *testing.T) {
@@ -491,11 +497,11 @@ func TestObserve(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	seen, local, err := Observe(t.Context(), server.port, cred)
+	seen, local, err := observe(t.Context(), server.port, cred)
 	if err != nil || seen != local || !seen.IsValid() {
 		t.Errorf("seen %s, local %s, %v", seen, local, err)
 	}
-	seen, local, err = Observe(t.Context(), addrPort(newPipe(t, server2, server.port).Addr()), cred)
+	seen, local, err = observe(t.Context(), addrPort(newPipe(t, server2, server.port).Addr()), cred)
 	if err != nil || seen == local {
 		t.Errorf("behind another address: seen %s, local %s, %v", seen, local, err)
 	}

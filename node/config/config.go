@@ -187,10 +187,6 @@ func (cfg *Config) runDir(p Paths) string {
 	return p.StateDir
 }
 
-// Prepare creates the directories with mode 0700. It returns an error if one exists and
-// other users own or may enter it, because it will hold keys.
-func (p Paths) Prepare() error { return statedir.Paths(p).Prepare() }
-
 // ResolvePaths returns the paths of the node whose state is in stateDir. An empty
 // stateDir means the default node: its state is in /var/lib/ovnd for root, or else in
 // the XDG state directory, and its sockets are in the XDG runtime directory. If that node

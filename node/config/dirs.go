@@ -102,7 +102,7 @@ func CheckFolders(cfg *Config, p Paths) (*Folders, error) {
 	if err := reserve.NewWatch(p.StateDir).Check(); err != nil && !atomicfile.IsDiskFull(err) { // first, because it may have stalled
 		return nil, err
 	}
-	if err := p.Prepare(); err != nil {
+	if err := statedir.Paths(p).Prepare(); err != nil {
 		return nil, err
 	}
 	f := &Folders{Paths: p, RunDir: cfg.runDir(p), ImageDir: cfg.runDir(p), cfg: cfg}

@@ -79,14 +79,14 @@ func TestDirsAreLocked(t *testing.T) {
 // is taken for it.
 func TestHolder(t *testing.T) {
 	p := testPaths(t)
-	if _, err := p.Holder(); !errors.Is(err, os.ErrNotExist) {
+	if _, _, err := statedir.Paths(p).Holder(); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("before the first start: %v", err)
 	}
 	f, err := lockDirs(p)
 	if err != nil {
 		t.Fatal(err)
 	}
-	pidfd, err := p.Holder()
+	pidfd, _, err := statedir.Paths(p).Holder()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -100,7 +100,7 @@ func TestHolder(t *testing.T) {
 	if err := os.WriteFile(statedir.LockFile.In(p.StateDir), []byte("1\n/run\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := p.Holder(); !errors.Is(err, os.ErrNotExist) {
+	if _, _, err := statedir.Paths(p).Holder(); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("after a crash: %v", err)
 	}
 }

@@ -28,11 +28,3 @@ func lockDirs(p Paths) (*statedir.Lock, error) {
 	}
 	return lock, nil
 }
-
-// Holder returns a pidfd of the process that runs the node of these directories, even
-// if its sockets are gone. The caller closes it. The error wraps [os.ErrNotExist]
-// if no node runs.
-func (p Paths) Holder() (pidfd int, err error) {
-	pidfd, _, err = statedir.Paths(p).Holder()
-	return pidfd, err
-}

@@ -7,7 +7,6 @@ import (
 
 	"github.com/ovnd/ovnd/internal/disk/inode"
 	"github.com/ovnd/ovnd/node/internal/dockersocket"
-	"github.com/ovnd/ovnd/sandbox/container"
 )
 
 // dockerSockets are the paths at which programs look for Docker. A task that mounts one
@@ -44,12 +43,4 @@ func (im *Images) ReplaceSource(path string) (source, entry string, err error) {
 		return filepath.Join(im.Volumes.dir, part), "", inode.MkdirAll(im.Volumes.dir)
 	}
 	return path, "", nil
-}
-
-// ShareSocket links the API's socket into a directory of its own, for tasks.
-//
-// Deprecated: a node does that by itself, and gives the socket a group if containers have subordinate IDs.
-func ShareSocket(apiSocket string) error {
-	_, err := dockersocket.New(apiSocket, func() *container.IDs { return nil }, nil).Share()
-	return err
 }

@@ -1,8 +1,6 @@
 package overlay
 
 import (
-	"io"
-
 	"github.com/ovnd/ovnd/dataplane"
 	"github.com/ovnd/ovnd/sandbox"
 )
@@ -12,17 +10,6 @@ type SandboxPort struct {
 	*dataplane.Port
 	unregister func() // ends new connections by sockets of the kernel
 	unwatch    func() // ends the counting of the kernel's drops
-}
-
-// ConnectDevice is ConnectSandbox with another type of result.
-//
-// Deprecated: use ConnectSandbox.
-func (m *Membership) ConnectDevice(cfg dataplane.PortConfig, isVeth bool, session *sandbox.Session) (io.Closer, error) {
-	port, err := m.ConnectSandbox(cfg, isVeth, session)
-	if err != nil {
-		return nil, err
-	}
-	return port, nil
 }
 
 // ConnectSandbox connects the queues of a sandbox's device to the switch, until the result is closed. On the gateway

@@ -40,7 +40,7 @@ func TestSandboxOnGatewayBridge(t *testing.T) {
 		}))
 		box.Addr("eth0", eth.Addrs[0].String())
 		box.Up("eth0")
-		port := must(n.ConnectDevice(cfg, isVeth, nil))
+		port := must(n.ConnectSandbox(cfg, isVeth, nil))
 		server := serve(t, netip.AddrPortFrom(loopback, 0), guesttest.ServeEcho)
 		echo(t, func(ctx context.Context, network string, to netip.AddrPort) (c net.Conn, err error) {
 			err = box.Do(func() (err error) { c, err = fromMachine(ctx, network, to); return err })
@@ -51,7 +51,7 @@ func TestSandboxOnGatewayBridge(t *testing.T) {
 		c.Close()
 
 		cfg.Queues = nil // a NAT port
-		wantError(t, errorOf(n.ConnectDevice(cfg, isVeth, nil)), "in use by port box")
+		wantError(t, errorOf(n.ConnectSandbox(cfg, isVeth, nil)), "in use by port box")
 		prints(t, "ports and sockets", "[box] 1", n.switchHas(), len(n.sockets.at))
 		check(t, port.Close())
 		prints(t, "after Close", "[] 0", n.switchHas(), len(n.sockets.at))

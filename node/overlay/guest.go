@@ -163,14 +163,3 @@ func idleServices(snap *directory.Snapshot) (list []types.ServiceCounters) {
 	}
 	return list
 }
-
-// Replace makes a sandbox's address, given by its attachment, the only backend of a service.
-//
-// Deprecated: It does not reach programs on the sandbox's loopback addresses. Use POST /ovnd/replace.
-func (g *Guest) Replace(ctx context.Context, attachmentID, service string) (*guest.Replacement, error) {
-	l := g.leases.find(attachmentID)
-	if l == nil {
-		return nil, ErrNotConnected
-	}
-	return l.endpoint.Replace(ctx, service)
-}

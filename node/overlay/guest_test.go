@@ -89,7 +89,6 @@ func TestGuestReachesSwarm(t *testing.T) {
 	var st types.Status
 	g.guest.AddStatus(&st)
 	prints(t, "status", "staging 0 1 2", st.Networks[0].Name, st.Networks[0].VNI, st.Networks[0].LocalEndpoints, len(st.Ports))
-	must(g.guest.Replace(t.Context(), att.TaskID, "db")).Close()
 
 	check(t, g.RemoveEndpoint(id, "box"))
 	if now := g.store.Load(id); now.Version <= snap.Version || now.Endpoints.At(addr) == snap.Endpoints.At(addr) {
@@ -104,7 +103,6 @@ func TestGuestReachesSwarm(t *testing.T) {
 	prints(t, "afterwards", "[box] 0", g.switchHas(), len(g.lost))
 	wantError(t, errorOf(g.Acquire(att.Network)), errNoLease.Error())
 	equal(t, "endpoint", g.AddEndpoint(id, directory.Endpoint{Addr: addr}), errNoLease)
-	equal(t, "replacement", errorOf(g.guest.Replace(t.Context(), att.TaskID, "db")), ErrNotConnected)
 }
 
 func TestNamesOfGuestSandbox(t *testing.T) {

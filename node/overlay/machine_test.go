@@ -28,7 +28,7 @@ func TestGatewayLeadsToMachine(t *testing.T) {
 	}
 	prints(t, "aliases", "[192.0.2.2] []", aliases(gateway), aliases(ip("192.0.2.1")))
 
-	defer must(n.Forward(directory.Port{Protocol: directory.UDP, Published: 53}, netip.Addr{}, nil)).Close()
+	defer must(n.forward("", directory.Port{Protocol: directory.UDP, Published: 53}, netip.Addr{}, nil)).Close()
 	equal(t, "a published port", n.bridge.machine.addrFor(encap.ProtocolUDP, 53), n.addr)
 	equal(t, "the same port of TCP", n.bridge.machine.addrFor(encap.ProtocolTCP, 53), ip("192.0.2.2"))
 	equal(t, "the node does not ask from loopback", server(gateway.String()), "192.0.2.2")
@@ -45,7 +45,7 @@ func TestGatewayOfOfflineMachine(t *testing.T) {
 	for publish, want := range map[string]netip.Addr{"0.0.0.0": loopback, "::1": {}} {
 		n := newNode(t, "a")
 		n.o.cfg.PublishAddrs = []netip.Addr{ip(publish)}
-		f := must(n.start().Forward(directory.Port{}, netip.Addr{}, nil))
+		f := must(n.start().forward("", directory.Port{}, netip.Addr{}, nil))
 		equal(t, "port on "+publish, n.bridge.machine.addrFor(encap.ProtocolTCP, f.Number()), want)
 		check(t, f.Close())
 	}

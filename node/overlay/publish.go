@@ -114,27 +114,6 @@ type Forward struct {
 // A DialFunc connects a client outside to a task.
 type DialFunc = func(ctx context.Context, network string, client netip.AddrPort) (net.Conn, error)
 
-// Forward is ForwardTo with the node as the server in the flow log.
-//
-// Deprecated: use ForwardToBackend.
-func (m *Membership) Forward(p directory.Port, at netip.Addr, dial DialFunc) (*Forward, error) {
-	return m.ForwardTo(&flowlog.Owner{Identity: func() flowlog.Identity { return flowlog.NodeIdentity(m.hostname) }}, p, at, dial)
-}
-
-// ForwardTo is ForwardToTask without rules.
-//
-// Deprecated: use ForwardToBackend.
-func (m *Membership) ForwardTo(task *flowlog.Owner, p directory.Port, at netip.Addr, dial DialFunc) (*Forward, error) {
-	return m.ForwardToTask(task, "", p, at, dial)
-}
-
-// ForwardToTask is ForwardToBackend for a task that gets a PROXY header exactly if its service has the label.
-//
-// Deprecated: use ForwardToBackend.
-func (m *Membership) ForwardToTask(task *flowlog.Owner, serviceID string, p directory.Port, at netip.Addr, dial DialFunc) (*Forward, error) {
-	return m.ForwardToBackend(task, func() clientaddr.Backend { return clientaddr.Backend{ServiceID: serviceID} }, p, at, dial)
-}
-
 // ForwardToBackend serves a port of a task at an address of the machine. If the address is unspecified or zero,
 // it uses those of all published ports. backend describes the task, and must not block. The rules of its service
 // apply, if it has one.

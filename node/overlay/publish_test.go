@@ -13,6 +13,7 @@ import (
 	"github.com/ovnd/ovnd/internal/flow/flowlog"
 	"github.com/ovnd/ovnd/internal/guest/guesttest"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/proxy/clientaddr"
 )
 
 func TestPublishAddrs(t *testing.T) {
@@ -70,10 +71,10 @@ func TestForwardToTask(t *testing.T) {
 	equal(t, "without a balancer", errorOf(dial(t.Context(), "tcp", netip.AddrPort{})), ErrNotConnected)
 	n.balance(2, plainNet)
 	for at, want := range map[netip.Addr]netip.Addr{{}: n.addr, netip.IPv4Unspecified(): n.addr, loopback: loopback} {
-		f := must(n.Forward(directory.Port{Target: 80}, at, dial))
+		f := must(n.forward("", directory.Port{Target: 80}, at, dial))
 		equal(t, "address", f.OnlyAt, want)
 		c := echo(t, fromMachine, want, f.Number())
-		wantError(t, errorOf(n.Forward(f.Port(), at, dial)), "cannot publish port")
+		wantError(t, errorOf(n.forward("", f.Port(), at, dial)), "cannot publish port")
 		check(t, f.Close())
 		wantReset(t, c)
 	}
@@ -113,4 +114,10 @@ func TestServeOnIngressFollowsBalancer(t *testing.T) {
 	for range 2 { // a server that fails frees its port
 		equal(t, "error", serveOn(ctx, b, 98, func(net.Listener) error { return io.EOF }), io.EOF)
 	}
+}
+
+// forward serves a port of a task. serviceID may be empty.
+func (n *testNode) forward(serviceID string, p directory.Port, at netip.Addr, dial DialFunc) (*Forward, error) {
+	task := &flowlog.Owner{Identity: func() flowlog.Identity { return flowlog.NodeIdentity(n.hostname) }}
+	return n.ForwardToBackend(task, func() clientaddr.Backend { return clientaddr.Backend{ServiceID: serviceID} }, p, at, dial)
 }

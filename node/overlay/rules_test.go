@@ -77,7 +77,7 @@ func TestRulesApplyToPortInHostMode(t *testing.T) {
 		"web": {Name: "web", Labels: map[string]string{"ovnd.allow.80": "198.51.100.0/24"}, Subnets: prefixes("10.0.1.0/24")},
 	}}
 	eventually.True(t, "rules", func() bool { return n.rules.Health().HasRules })
-	f := must(n.ForwardToTask(nil, "web", directory.Port{Target: 80}, netip.Addr{}, nil))
+	f := must(n.forward("web", directory.Port{Target: 80}, netip.Addr{}, nil))
 	defer f.Close()
 	if c, err := fromMachine(t.Context(), "tcp", netip.AddrPortFrom(n.addr, f.Number())); err == nil {
 		defer c.Close()

@@ -25,14 +25,6 @@ func (p *Proxies) OpenExpose(ctx context.Context, req types.ExposeRequest) (type
 	return p.hub.OpenExpose(ctx, req)
 }
 
-// OpenReplace makes a program on localhost take a service's place at the service's declared ports, such
-// as "80/tcp".
-//
-// Deprecated: Use [Proxies.ReplaceByCommand].
-func (p *Proxies) OpenReplace(ctx context.Context, service string, ports []string) (types.ProxySession, apicore.ProxySession, error) {
-	return p.ReplaceByCommand(ctx, sessions.ReplaceConfig{Target: types.ReplaceTarget{Service: service}, Ports: ports})
-}
-
 // ReplaceByCommand makes a command take a service's place.
 func (p *Proxies) ReplaceByCommand(ctx context.Context, cfg sessions.ReplaceConfig) (types.ProxySession, apicore.ProxySession, error) {
 	return p.hub.Replace(ctx, cfg)

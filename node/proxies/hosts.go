@@ -24,8 +24,6 @@ type HostsFunc func(ctx context.Context) ([]DialHost, error)
 type DialHost struct {
 	*overlay.StackHost
 	NetworkID, Network string
-	// Deprecated: Use the field Internal of the network's directory.Snapshot.
-	Internal bool
 }
 
 var errChanging = errors.New("the proxy is joining or leaving a network: try again")

@@ -201,15 +201,3 @@ func (t *Task) releaseAddresses(attachmentIDs ...string) {
 		}
 	}
 }
-
-// Attachments returns the task's addresses on networks of the swarm, in the order of its interfaces.
-func (t *Task) Attachments() (list []model.Attachment) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	for _, in := range t.interfaces.own() {
-		if !overlay.IsLocalNetwork(in.NetworkID) {
-			list = append(list, in.attachment.Attachment)
-		}
-	}
-	return list
-}

@@ -16,17 +16,6 @@ type backupRun struct {
 	done    chan struct{}
 }
 
-// PauseUsers is like PauseWriters, but does not tell whether the tasks have stayed paused.
-//
-// Deprecated: Use PauseWriters.
-func (r *Runner) PauseUsers(volumes []string) (resume func(), err error) {
-	resumeAll, err := r.PauseWriters(volumes)
-	if err != nil {
-		return nil, err
-	}
-	return func() { _ = resumeAll() }, nil
-}
-
 // PauseWriters pauses the tasks that may write to these volumes, and keeps others from starting, for one
 // backup at a time. The caller must call resume once, unless there is an error. resume returns an error
 // if a task has continued earlier.

@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/ovnd/ovnd/internal/model"
-	"github.com/ovnd/ovnd/sandbox"
+	"github.com/ovnd/ovnd/internal/proc/proctree"
 )
 
 // TestAddProcess describes a command by its process. If the command has ended and left a
@@ -33,7 +33,7 @@ func TestAddProcess(t *testing.T) {
 	if _, err := bufio.NewReader(out).ReadString('\n'); err != nil {
 		t.Fatal(err)
 	}
-	below := sandbox.Descendants(cmd.Process.Pid)
+	below := proctree.Below(cmd.Process.Pid)
 	if len(below) != 1 {
 		t.Fatalf("below the shell: %v", below)
 	}

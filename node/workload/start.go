@@ -81,13 +81,13 @@ func (t *Task) launch(ctx context.Context, console *sandbox.Console) error {
 		return err
 	}
 	cmd.Private = t.runner.cfg.Folders.Private() // at the last moment: another node may have just started
-	_, err = sandbox.StartWith(ctx, box, *cmd, console)
+	_, err = sandbox.Start(ctx, box, *cmd, console)
 	// A machine that is too slow may still allow a device: the swarm replaces the task.
 	slow := errors.Is(err, os.ErrDeadlineExceeded) || ctx.Err() != nil
 	if err != nil && !slow && t.bare && len(box.Interfaces) > 0 {
 		t.giveUpDevice(err)
 		box.Interfaces = nil
-		_, err = sandbox.StartWith(ctx, box, *cmd, console)
+		_, err = sandbox.Start(ctx, box, *cmd, console)
 	}
 	return err
 }

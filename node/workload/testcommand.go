@@ -142,7 +142,7 @@ func (c *testCommand) dialAsNode(ctx context.Context, server model.NetworkAddr, 
 	if b, snap := m.IngressBalancer(); b != nil && snap != nil {
 		for _, s := range snap.SortedServices() {
 			if s.VIP == server.Addr {
-				return b.DialWithHeader(ctx, s.ID, p, header)
+				return b.DialService(ctx, s.ID, p, header)
 			}
 		}
 	}

@@ -21,10 +21,6 @@ type Confinement struct {
 	// and identities, if the container has one user ID and the shim cannot answer them. The
 	// second is a profile.
 	Filters []Filter
-	// Groups is not used.
-	//
-	// Deprecated: Leave it empty. The shim makes the filter for its listener itself.
-	Groups Filter
 	// Init puts a small init in front of the container's command, as with --init.
 	Init bool
 	// Attributes are missing in the records of versions that had none.

@@ -50,7 +50,7 @@ func runTask(t *testing.T, c sandbox.Container, terminal bool, script string) st
 		t.Fatal(err)
 	}
 	defer r.Close()
-	child, err := sandbox.StartWith(ctx,
+	child, err := sandbox.Start(ctx,
 		sandbox.Spec{ID: strings.Repeat("a", 64), NodeSocket: socket, Token: "token"},
 		sandbox.Task{Args: []string{"sh", "-c", script}, TTY: terminal, Container: &c, Log: sandbox.LogConfig{Path: filepath.Join(dir, "log")}},
 		&sandbox.Console{Stdout: w, Stderr: w})
@@ -62,7 +62,7 @@ func runTask(t *testing.T, c sandbox.Container, terminal bool, script string) st
 	if err != nil {
 		t.Fatal(err)
 	}
-	<-child.Done()
+	<-child.Done
 	_ = os.Chmod(filepath.Join(c.Root.Dir, "work/work"), 0o700) // belongs to the overlay, and nobody may enter it
 	select {
 	case s := <-sessions:

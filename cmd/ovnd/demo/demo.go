@@ -18,10 +18,6 @@ import (
 type Config struct {
 	// Self is the path of the ovnd program.
 	Self string
-	// ReadyEnv is not used.
-	//
-	// Deprecated: Leave it empty. The demo knows the variable by which ovnd reports its start.
-	ReadyEnv string
 	// Out receives the steps while they run; nil: no output. Width is its number of
 	// columns; 0: 100.
 	Out   io.Writer

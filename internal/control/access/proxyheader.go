@@ -167,17 +167,3 @@ func (e *Enforcer) takesHeader(to clientaddr.Backend, known *policy.Service) boo
 	hasLabel := known != nil && known.ClientAddress != nil && *known.ClientAddress == directory.ClientAddressProxy
 	return to.ExpectsHeader || hasLabel && known.HeaderLabelApplies(to.SpecVersion)
 }
-
-// ProxyHeader implements [firewall.PublishedRules].
-//
-// Deprecated: use HeaderFor.
-func (e *Enforcer) ProxyHeader(serviceID string, client, server netip.AddrPort) []byte {
-	return e.HeaderFor(clientaddr.Backend{ServiceID: serviceID}, client, server)
-}
-
-// ClientAddressLabel returns a service's label ovnd.client-address, or nil if it is unknown.
-//
-// Deprecated: use ClientAddressOfTask.
-func (e *Enforcer) ClientAddressLabel(serviceID string) *directory.ClientAddress {
-	return e.current(serviceID).ClientAddress
-}

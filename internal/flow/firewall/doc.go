@@ -70,10 +70,6 @@ type PublishedRules interface {
 	DecidePublished(serviceID string, q Query) Verdict
 	// HeaderFor returns the header of the PROXY protocol for a client's TCP connection, or nil if the backend takes none.
 	HeaderFor(to clientaddr.Backend, client, server netip.AddrPort) []byte
-	// ProxyHeader is HeaderFor for a backend that follows its service's label.
-	//
-	// Deprecated: use HeaderFor.
-	ProxyHeader(serviceID string, client, server netip.AddrPort) []byte
 	// NextChange returns a channel that is closed when a verdict may have changed.
 	NextChange() <-chan struct{}
 }

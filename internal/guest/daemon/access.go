@@ -47,7 +47,7 @@ func (b *Backend) Follow(ctx context.Context, mayExit func() bool) error {
 				<-ctx.Done()
 				return nil
 			}
-			if !b.options.WaitsForInvitation() && mayExit() || b.options.WantsRestart() {
+			if !b.options.WaitsForInvitation() && mayExit() {
 				return err
 			}
 			f.tellWaiting(client)

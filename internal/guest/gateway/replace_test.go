@@ -41,7 +41,7 @@ func TestGuestServesClientsOfAllNetworks(t *testing.T) {
 	c := m.Join(types.InviteRequest{Replace: []string{"web"}})
 	e := guesttest.Attach(t, c, "staging")
 	guesttest.GuestHost(t, c, e)
-	_, err := e.Replace(t.Context(), "web")
+	_, err := e.ReplacePorts(t.Context(), "web", wire.Ports{})
 	guesttest.Check(t, err)
 	for _, network := range []string{"staging", "prod", "ingress"} {
 		proxies := proxiesOn(m.Swarm, network)
@@ -71,15 +71,15 @@ func TestRefusedReplacements(t *testing.T) {
 	for _, service := range []string{"db", "absent"} {
 		_, err := c.Replaceable(t.Context(), service)
 		guesttest.WantError(t, err, cerrdefs.ErrPermissionDenied, "lets its guests replace only web")
-		_, err = e.Replace(t.Context(), service)
+		_, err = e.ReplacePorts(t.Context(), service, wire.Ports{})
 		guesttest.WantError(t, err, cerrdefs.ErrPermissionDenied, "lets its guests replace only web")
 	}
-	_, err := guesttest.Attach(t, c, "prod").Replace(t.Context(), "web")
+	_, err := guesttest.Attach(t, c, "prod").ReplacePorts(t.Context(), "web", wire.Ports{})
 	guesttest.WantError(t, err, cerrdefs.ErrInvalidArgument, "has to be on one of its networks: staging")
 
 	_, err = b.Replace(t.Context(), "web", dialEcho)
 	guesttest.Check(t, err)
-	_, err = e.Replace(t.Context(), "web")
+	_, err = e.ReplacePorts(t.Context(), "web", wire.Ports{})
 	guesttest.WantError(t, err, cerrdefs.ErrConflict, "has been replaced by b")
 }
 

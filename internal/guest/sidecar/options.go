@@ -25,10 +25,6 @@ type Options struct {
 	Forwards []types.ForwardRequest
 	// AllUsers opens the proxy of `up --proxy` to all users, without a password.
 	AllUsers bool
-	// HasNewInvitation may be nil. A guest whose access has ended stops as soon as this function returns true.
-	//
-	// Deprecated: Set TokenFile, with which the guest need not stop.
-	HasNewInvitation func() bool
 	// IsSidecar is set if the process has an application to serve: a service, a forward or probes.
 	IsSidecar bool
 	// TokenFile is the file with a guest's invitation, or nil.
@@ -43,9 +39,6 @@ func (o *Options) Drain() time.Duration { return max(cmp.Or(o.DrainTimeout, Defa
 // WaitsForInvitation reports whether a guest whose access has ended keeps running until its token file changes. A restart
 // would read the same file and fail again, and the platform would back off before each further restart.
 func (o *Options) WaitsForInvitation() bool { return o.IsSidecar && o.TokenFile != nil }
-
-// WantsRestart reports whether the caller of a guest whose access has ended would start it with another invitation.
-func (o *Options) WantsRestart() bool { return o.HasNewInvitation != nil && o.HasNewInvitation() }
 
 // A TokenFile can get another invitation while the guest runs.
 type TokenFile struct {

@@ -112,11 +112,6 @@ func (c *Counters) Add(why Reason, packets int) {
 	}
 }
 
-// SocketFull counts packets for which a socket of the host had no room.
-//
-// Deprecated: use Add.
-func (c *Counters) SocketFull(packets int) { c.Add(SocketFull, packets) }
-
 // Watch adds a counter that the kernel or gVisor keeps, so counting costs nothing per packet. read returns the counter's
 // value, or 0 if the counter is gone. stop reads it for the last time, and may be called more than once.
 func (c *Counters) Watch(why Reason, read func() uint64) (stop func()) {

@@ -7,14 +7,9 @@ import (
 
 // Activity records the use of a flow. Its methods are safe for concurrent use.
 type Activity struct {
-	Exchange
-	first, last atomic.Int64 // Unix times of the flow's start and of its latest datagram, in nanoseconds
-}
-
-// An Exchange records which ends of a flow have sent.
-type Exchange struct {
-	answered     atomic.Bool // the server has sent a datagram
-	serverIsLast atomic.Bool // the server has sent the latest datagram
+	first, last  atomic.Int64 // Unix times of the flow's start and of its latest datagram, in nanoseconds
+	answered     atomic.Bool  // the server has sent a datagram
+	serverIsLast atomic.Bool  // the server has sent the latest datagram
 }
 
 func (a *Activity) activity() *Activity { return a }
@@ -44,38 +39,3 @@ func (a *Activity) Answered() bool { return a.answered.Load() }
 
 // IsFinished reports whether the flow was short, and has ended with an answer.
 func (a *Activity) IsFinished() bool { return a.kind() == finished }
-
-// Version 0.11 has released the following methods via netstack/udpflow.
-
-// SentRun records datagrams from the client.
-//
-// Deprecated: Use Sent.
-func (a *Activity) SentRun(int) { a.Sent() }
-
-// ReceivedRun records datagrams for the client.
-//
-// Deprecated: Use Received.
-func (a *Activity) ReceivedRun(int) { a.Received() }
-
-// CountSent records datagrams from the client.
-//
-// Deprecated: Use Sent.
-func (e *Exchange) CountSent(int) { e.serverIsLast.Store(false) }
-
-// CountReceived records datagrams for the client.
-//
-// Deprecated: Use Received.
-func (e *Exchange) CountReceived(int) {
-	e.answered.Store(true)
-	e.serverIsLast.Store(true)
-}
-
-// IsSession reports whether the flow stays with a task that drains.
-//
-// Deprecated: Use Answered.
-func (e *Exchange) IsSession(bool) bool { return e.answered.Load() }
-
-// IsFinished reports whether the server has sent the latest datagram.
-//
-// Deprecated: Use [Activity.IsFinished].
-func (e *Exchange) IsFinished() bool { return e.serverIsLast.Load() }

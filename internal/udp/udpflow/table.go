@@ -14,8 +14,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
-
-	"github.com/ovnd/ovnd/internal/wait/wakeup"
 )
 
 // Config describes a [Table]. Limit is required.
@@ -122,18 +120,6 @@ func (t *Table[K, F]) GetOrOpen(key K, open func() (F, error)) (f F, isNew bool,
 	return f, true, nil
 }
 
-// Replace replaces f by next, if f is still in the table.
-func (t *Table[K, F]) Replace(key K, f, next F) bool {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if now, ok := t.flows[key]; !ok || now != f {
-		return false
-	}
-	next.activity().first.Store(f.activity().first.Load())
-	t.flows[key] = next
-	return true
-}
-
 // Remove removes f, if it is still in the table, without closing it.
 func (t *Table[K, F]) Remove(key K, f F) bool {
 	t.mu.Lock()
@@ -189,13 +175,6 @@ func (t *Table[K, F]) Expire(now time.Time) {
 		}
 		return now.Sub(f.activity().Last()) >= timeout
 	})
-}
-
-// ExpireUntil calls Expire every second until done is closed.
-func (t *Table[K, F]) ExpireUntil(done <-chan struct{}) {
-	for now := range wakeup.AlignedTicks(done, time.Second) {
-		t.Expire(now)
-	}
 }
 
 // Close closes all flows. Later calls of GetOrOpen return [ErrClosed].

@@ -17,6 +17,7 @@ import (
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/containerfs"
 	"github.com/ovnd/ovnd/image"
+	"github.com/ovnd/ovnd/internal/disk/statedir"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/lab"
 	"github.com/ovnd/ovnd/node/config"
@@ -81,7 +82,7 @@ func dirs(tb testing.TB) *config.Folders {
 	must(tb, err)
 	paths, err := config.ResolvePaths(dir)
 	must(tb, err)
-	must(tb, paths.Prepare())
+	must(tb, statedir.Paths(paths).Prepare())
 	return &config.Folders{Paths: paths, RunDir: dir, ImageDir: dir}
 }
 

@@ -157,11 +157,7 @@ func createDevice(in *model.Interface) ([]*os.File, error) {
 	if in.Ethernet {
 		return tun.CreateTAP(in.Name, in.MAC, in.MTU, in.Queues)
 	}
-	queues, watcher, err := tun.Create(in.Name, in.MTU, in.Queues)
-	if err != nil {
-		return nil, err
-	}
-	return queues, watcher.Close() // no other process changes the device
+	return tun.Create(in.Name, in.MTU, in.Queues)
 }
 
 // setLinkUp sets the device up, and returns when it carries packets in both directions.

@@ -3,8 +3,8 @@
 // command, reaps processes and keeps the exit status.
 //
 // This code runs in the shim, and in the helper processes to which [MaybeInit] dispatches.
-// The node calls only [CheckWorkdir] and [Descendants]. The shim starts before the rest of
-// the program is initialised (package early), so this package must import nothing heavy.
+// The shim starts before the rest of the program is initialised (package early), so this
+// package must import nothing heavy.
 //
 // Start reading at init.go (set-up), then shim.go (the event loop) and task.go.
 package shim

@@ -91,15 +91,6 @@ func startTaskCommand(cfg *config, log *logs.Writer) (pid, pidfd int, err error)
 	return pid, pidfd, nil
 }
 
-// CheckWorkdir returns an error if a task cannot start in dir on this machine. It does
-// not consider the task's mounts.
-func CheckWorkdir(dir string) error {
-	if dir == "" {
-		return nil
-	}
-	return checkDir(dir)
-}
-
 // checkDir distinguishes a missing working directory from a missing program.
 func checkDir(dir string) error {
 	f, err := container.OpenFolder(dir)
