@@ -4,6 +4,7 @@ import (
 	"context"
 	"net/netip"
 	"syscall"
+	"time"
 
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/network"
@@ -13,6 +14,7 @@ import (
 	"github.com/ovnd/ovnd/api/internal/faults"
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/image"
+	"github.com/ovnd/ovnd/internal/control/apicore"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
 )
@@ -24,11 +26,8 @@ import (
 // CLI prints the error's text behind "Error response from daemon: ". All methods may be
 // called from several goroutines.
 
-// Backends for the node that runs the server: their methods have internal types.
-type (
-	// A FaultBackend applies faults to this node's packets.
-	FaultBackend = faults.Backend
-)
+// A FaultBackend applies faults to this node's packets.
+type FaultBackend = faults.Backend
 
 // NetworkBackend manages the networks. This package resolves names, ID prefixes and
 // filters: methods get whole IDs, and return lists unfiltered.
@@ -155,4 +154,13 @@ type OvndBackend interface {
 	// Down makes the node stop, and returns at once. It is called after the response
 	// was sent. Further calls do nothing.
 	Down()
+	// DrainDelay returns how long the node would wait for the drain delays of its tasks if it began to stop now.
+	DrainDelay() time.Duration
+	// OpenUnlisted follows the hosts that a sandbox is denied because its list of allowed hosts lacks them.
+	OpenUnlisted(id string) (apicore.ProxySession, error)
+	// SetIPv6 turns IPv6 on or off for the node's tasks.
+	SetIPv6(ctx context.Context, on bool) types.IPv6Response
+	// Keys describes the swarm's shared keys, and ReplaceKeys replaces them.
+	Keys() types.Keys
+	ReplaceKeys(ctx context.Context) error
 }

@@ -17,22 +17,10 @@ const maxTrailerError = 512
 
 // A BackupBackend makes backups of a manager.
 type BackupBackend interface {
-	// Backup checks the request. It returns the result of a complete backup, and a function that
-	// writes the archive.
-	Backup(req types.BackupRequest) (result types.BackupResult, write func(context.Context, io.Writer) error, err error)
-}
-
-// A SwarmBackupBackend is a [BackupBackend] whose archives have the volumes of other nodes too.
-type SwarmBackupBackend interface {
-	// BackupSwarm is like Backup. ctx limits only the check.
-	BackupSwarm(ctx context.Context, req types.BackupRequest, others NodeVolumes) (result types.BackupResult, write func(context.Context, io.Writer) error, err error)
-}
-
-func planBackup(ctx context.Context, backend BackupBackend, req types.BackupRequest, rm *forwarder) (types.BackupResult, func(context.Context, io.Writer) error, error) {
-	if b, ok := backend.(SwarmBackupBackend); ok && rm.Nodes != nil {
-		return b.BackupSwarm(ctx, req, nodeVolumes{rm})
-	}
-	return backend.Backup(req)
+	// Backup checks the request. It returns the result of a complete backup, and a function that writes the archive.
+	// ctx limits only the check. If others is not nil, the archive has the volumes of other nodes too.
+	Backup(ctx context.Context, req types.BackupRequest, others NodeVolumes) (result types.BackupResult, write func(context.Context, io.Writer) error, err error)
+	VolumeSource
 }
 
 func backupRoutes(stop context.Context, backend BackupBackend, rm *forwarder) []router.Route {
@@ -47,7 +35,11 @@ func backupRoutes(stop context.Context, backend BackupBackend, rm *forwarder) []
 		ctx, cancel := context.WithCancelCause(ctx)
 		defer cancel(nil)
 		defer context.AfterFunc(stop, func() { cancel(nil) })()
-		result, write, err := planBackup(ctx, backend, req, rm)
+		var others NodeVolumes
+		if rm.Nodes != nil {
+			others = nodeVolumes{rm}
+		}
+		result, write, err := backend.Backup(ctx, req, others)
 		if err != nil {
 			return err
 		}

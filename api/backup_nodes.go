@@ -41,7 +41,7 @@ type VolumeList struct {
 	Err     error    `json:"-"`          // why a node has sent no list; its text calls the node "it"
 }
 
-// A VolumeSource is a [BackupBackend] that gives the volumes of services to the managers.
+// A VolumeSource gives the volumes of services to the managers.
 type VolumeSource interface {
 	// ServiceVolumes lists them, and looks the expected ones up.
 	ServiceVolumes(expected []string) (VolumeList, error)
@@ -59,11 +59,10 @@ type NodeVolumes interface {
 
 // backupRoutesForManagers are the routes that a manager calls on other nodes for its backup.
 func backupRoutesForManagers(streams context.Context, cfg Config, a *audit) []router.Route {
-	source, ok := cfg.Backup.(VolumeSource)
-	if !ok {
+	if cfg.Backup == nil {
 		return nil
 	}
-	s := backupServer{streams: streams, source: source, audit: a}
+	s := backupServer{streams: streams, source: cfg.Backup, audit: a}
 	return []router.Route{router.NewGetRoute(volumeListPath, s.list), router.NewGetRoute(volumeFilesPath, s.files)}
 }
 

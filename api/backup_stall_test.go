@@ -10,16 +10,18 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"github.com/ovnd/ovnd/api/internal/remote"
 	"github.com/ovnd/ovnd/api/types"
 )
 
 // A stalledBackup is a backend, and a client that reads nothing until the backup's context ends.
 type stalledBackup struct {
 	*httptest.ResponseRecorder
+	VolumeSource
 	ctx context.Context
 }
 
-func (s *stalledBackup) Backup(types.BackupRequest) (types.BackupResult, func(context.Context, io.Writer) error, error) {
+func (s *stalledBackup) Backup(context.Context, types.BackupRequest, NodeVolumes) (types.BackupResult, func(context.Context, io.Writer) error, error) {
 	return types.BackupResult{}, func(ctx context.Context, w io.Writer) error {
 		s.ctx = ctx
 		_, err := w.Write([]byte("archive"))
@@ -38,7 +40,7 @@ func TestBackupOfStalledClientEnds(t *testing.T) {
 		s := &stalledBackup{ResponseRecorder: httptest.NewRecorder()}
 		req := httptest.NewRequestWithContext(t.Context(), http.MethodPost, "/ovnd/backup", strings.NewReader("{}"))
 		req.Header.Set("Content-Type", "application/json")
-		err := backupRoutes(t.Context(), s, &forwarder{})[0].Handler()(t.Context(), s, req, nil)
+		err := backupRoutes(t.Context(), s, &forwarder{Client: new(remote.Client)})[0].Handler()(t.Context(), s, req, nil)
 		if err != nil || !errors.Is(context.Cause(s.ctx), errStalled) {
 			t.Errorf("the backup ends with %v, %v", err, context.Cause(s.ctx))
 		}

@@ -55,8 +55,7 @@ func channelRoutes(streams context.Context, cfg Config, e *execs) []router.Route
 	return list
 }
 
-// RunChannel serves the managers that ln has admitted, until ctx ends. It is for the node that runs the
-// server: the listener's type is internal.
+// RunChannel serves the managers that ln has admitted, until ctx ends.
 func (s *Server) RunChannel(ctx context.Context, ln *channel.Listener) error {
 	return apicore.Server{Handler: s.forManagers, ConnContext: withManager, EndStreams: s.endStreams, Grace: s.grace, Log: s.log}.Run(ctx, ln)
 }

@@ -70,8 +70,8 @@ func (a *containerAPI) traceTask(backend CheckBackend) httputils.APIFunc {
 // traceHere tries the connection of req from a source on this node. If instanceID is set, the source is that sidecar
 // instance, whose guest must be connected to this manager. Otherwise the source is the running task req.From.
 func (a *containerAPI) traceHere(ctx context.Context, backend CheckBackend, instanceID string, req types.CheckRequest) (*diagnose.Trace, error) {
-	if tracer, ok := backend.(diagnose.InstanceTracer); ok && instanceID != "" {
-		return tracer.TraceInstance(ctx, instanceID, req)
+	if instanceID != "" {
+		return backend.TraceInstance(ctx, instanceID, req)
 	}
 	c, err := a.findRunning(req.From)
 	if err != nil {

@@ -50,6 +50,10 @@ type CheckBackend interface {
 	Trace(ctx context.Context, id string, req types.CheckRequest) (*diagnose.Trace, error)
 	// OpenPorts returns those of a running container.
 	OpenPorts(id string) (diagnose.Ports, error)
+	// Instances returns the instances of sidecar services at all managers. It fails on other nodes.
+	Instances(ctx context.Context) ([]types.Instance, error)
+	// TraceInstance tries a connection for an instance of this manager.
+	TraceInstance(ctx context.Context, id string, req types.CheckRequest) (*diagnose.Trace, error)
 }
 
 // A GuestChecker is the [CheckBackend] of a guest.
@@ -228,11 +232,7 @@ func (c *checker) serviceOrigins(s *swarm.Service) (list []origin, err error) {
 
 // instanceOrigins returns one instance of a sidecar service at each manager.
 func (c *checker) instanceOrigins(ctx context.Context, serviceID string) (list []origin) {
-	tracer, ok := c.Backend.(diagnose.InstanceTracer)
-	if !ok {
-		return nil
-	}
-	instances, _ := tracer.Instances(ctx) // after an error the tasks remain
+	instances, _ := c.Backend.Instances(ctx) // after an error the tasks remain
 	for _, in := range instances {
 		sameManager := func(o origin) bool { return o.nodeID == in.ManagerID }
 		if in.ServiceID == serviceID && !slices.ContainsFunc(list, sameManager) {
@@ -251,8 +251,8 @@ func (c *checker) trace(ctx context.Context, o origin, req types.CheckRequest) d
 	if c.Swarm != nil {
 		s.Node = c.Hostname()
 	}
-	if tracer, ok := c.Backend.(diagnose.InstanceTracer); ok && o.instanceID != "" {
-		s.Trace, s.Err = tracer.TraceInstance(ctx, o.instanceID, req)
+	if o.instanceID != "" {
+		s.Trace, s.Err = c.Backend.TraceInstance(ctx, o.instanceID, req)
 		return s
 	}
 	one, err := remote.FindContainer(c.Containers.Containers(), cmp.Or(o.containerID, o.name))

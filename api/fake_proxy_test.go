@@ -76,3 +76,7 @@ func (p *fakeProxies) ProxyEnv() (types.ProxyEnv, error) {
 }
 
 var _ apicore.ProxyBackend = (*fakeProxies)(nil)
+
+func (*fakeProxies) OpenOwn(string, []string) (func(context.Context), error) {
+	return nil, errors.ErrUnsupported
+}

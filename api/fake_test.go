@@ -2,6 +2,7 @@ package api
 
 import (
 	"context"
+	"errors"
 	"flag"
 	"fmt"
 	"net"
@@ -351,9 +352,16 @@ func (f *fakeNode) ovndStatus() types.Status {
 
 func (f *fakeNode) Down() { close(f.down) }
 
-// ovndFake is a fakeNode with the method Status of OvndBackend. SwarmBackend has a
+// ovndFake is a fakeNode with the methods of OvndBackend. SwarmBackend has a
 // method of the same name.
 type ovndFake struct{ *fakeNode }
+
+func (ovndFake) DrainDelay() time.Duration                        { return 0 }
+func (ovndFake) Keys() types.Keys                                 { return types.Keys{} }
+func (ovndFake) ReplaceKeys(context.Context) error                { return errors.ErrUnsupported }
+func (ovndFake) SetIPv6(context.Context, bool) types.IPv6Response { return types.IPv6Response{} }
+
+func (ovndFake) OpenUnlisted(string) (apicore.ProxySession, error) { return nil, errors.ErrUnsupported }
 
 func (o ovndFake) Status(context.Context) (types.Status, error) { return o.ovndStatus(), nil }
 

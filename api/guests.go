@@ -21,6 +21,8 @@ type GuestBackend interface {
 	Guest(ctx context.Context, term string) (types.Guest, error)
 	RemoveGuest(ctx context.Context, term string) error
 	Replacements(ctx context.Context) ([]types.Replacement, error)
+	// Instances returns the guests that serve sidecar services.
+	Instances(ctx context.Context) ([]types.Instance, error)
 }
 
 // A GuestSource returns the backend of the node's present swarm, or an error outside one.
@@ -42,20 +44,8 @@ func guestRoutes(source GuestSource) []router.Route {
 		router.NewGetRoute("/ovnd/guests/{id:.+}", oneOf(a, GuestBackend.Guest)),
 		router.NewDeleteRoute("/ovnd/guests/{id:.+}", a.remove(GuestBackend.RemoveGuest)),
 		router.NewGetRoute("/ovnd/replacements", listOf(a, GuestBackend.Replacements)),
-		router.NewGetRoute("/ovnd/instances", listOf(a, instances)),
+		router.NewGetRoute("/ovnd/instances", listOf(a, GuestBackend.Instances)),
 	}
-}
-
-// An InstanceBackend is a [GuestBackend] whose guests can serve sidecar services.
-type InstanceBackend interface {
-	Instances(ctx context.Context) ([]types.Instance, error)
-}
-
-func instances(b GuestBackend, ctx context.Context) ([]types.Instance, error) { //nolint:revive // the order of a method expression
-	if b, ok := b.(InstanceBackend); ok {
-		return b.Instances(ctx)
-	}
-	return []types.Instance{}, nil
 }
 
 type guestAPI func() (GuestBackend, error)

@@ -37,7 +37,8 @@ type ImageBackend interface {
 	// are those for which the image exists, if known.
 	Digest(ctx context.Context, name, encodedAuth string) (digest string, platforms []ocispec.Platform, err error)
 	Pull(ctx context.Context, name string, o image.PullOptions) (*image.Image, error)
-	Load(ctx context.Context, r io.Reader) ([]string, error)
+	// Load stores the images of an archive that are for the wanted platforms, or all without platforms.
+	Load(ctx context.Context, r io.Reader, wanted ...ocispec.Platform) ([]string, error)
 	Save(ctx context.Context, w io.Writer, images []string) error
 	Tag(image, name string) error
 	Remove(name string, force bool) ([]image.Removed, error)
@@ -245,7 +246,7 @@ func (s imageServer) load(ctx context.Context, w http.ResponseWriter, r *http.Re
 	if err != nil {
 		return err
 	}
-	names, err := s.loadPlatforms(ctx, r.Body, wanted)
+	names, err := s.images.Load(ctx, r.Body, wanted...)
 	out := newProgressWriter(w)
 	if err != nil {
 		out.failed(err) // clients look for it there

@@ -1,9 +1,7 @@
 package api
 
 import (
-	"context"
 	"fmt"
-	"io"
 	"net/http"
 
 	cerrdefs "github.com/containerd/errdefs"
@@ -13,11 +11,6 @@ import (
 
 	"github.com/ovnd/ovnd/image"
 )
-
-// A platformLoader is an ImageBackend that can load only the images of some platforms.
-type platformLoader interface {
-	LoadPlatforms(ctx context.Context, r io.Reader, wanted []ocispec.Platform) ([]string, error)
-}
 
 // queryPlatforms returns the platforms in a query parameter, each of which is JSON.
 func queryPlatforms(r *http.Request, key string) ([]ocispec.Platform, error) {
@@ -88,17 +81,4 @@ func newImagePlatform(platform string) (ocispec.Platform, error) {
 		return p, invalid("platform %s: ovnd pulls and imports only images for linux", platform)
 	}
 	return p, err
-}
-
-// loadPlatforms loads the images of an archive that are for the wanted platforms, or all
-// images if there are none.
-func (s imageServer) loadPlatforms(ctx context.Context, archive io.Reader, wanted []ocispec.Platform) ([]string, error) {
-	if len(wanted) == 0 {
-		return s.images.Load(ctx, archive)
-	}
-	loader, ok := s.images.(platformLoader)
-	if !ok {
-		return nil, cerrdefs.ErrNotImplemented.WithMessage("this node cannot load by platform: leave out --platform")
-	}
-	return loader.LoadPlatforms(ctx, archive, wanted)
 }

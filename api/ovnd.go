@@ -5,7 +5,6 @@ import (
 	"net/http"
 	"regexp"
 	"sync"
-	"time"
 
 	cerrdefs "github.com/containerd/errdefs"
 	"github.com/moby/moby/v2/daemon/server/httputils"
@@ -43,15 +42,11 @@ type ovndAPI struct {
 
 func ovndRoutes(cfg Config) []router.Route {
 	a := &ovndAPI{backend: cfg.Ovnd, networks: &networkAPI{backend: cfg.Networks, log: cfg.Log}}
-	var drainDelay func() time.Duration
-	if backend, ok := cfg.Ovnd.(interface{ DrainDelay() time.Duration }); ok { // OvndBackend was released without it
-		drainDelay = backend.DrainDelay
-	}
 	return []router.Route{
 		router.NewPostRoute("/ovnd/attach", a.attach),
 		router.NewPostRoute("/ovnd/release", a.release),
 		apicore.StatusRoute(cfg.Ovnd.Status),
-		apicore.DownRoute(cfg.Ovnd.Down, drainDelay),
+		apicore.DownRoute(cfg.Ovnd.Down, cfg.Ovnd.DrainDelay),
 		router.NewGetRoute("/ovnd/networks/{id:.+}/verbose", a.verbose),
 	}
 }
@@ -151,16 +146,7 @@ func (a *ovndAPI) verbose(ctx context.Context, w http.ResponseWriter, _ *http.Re
 	return httputils.WriteJSON(w, http.StatusOK, out)
 }
 
-// An unlistedBackend is an [OvndBackend] whose sandboxes can have lists of allowed hosts.
-type unlistedBackend interface {
-	OpenUnlisted(id string) (apicore.ProxySession, error)
-}
-
-func unlistedRoutes(streams context.Context, backend OvndBackend) []router.Route {
-	b, ok := backend.(unlistedBackend)
-	if !ok {
-		return nil
-	}
+func unlistedRoutes(streams context.Context, b OvndBackend) []router.Route {
 	open := func(_ context.Context, req types.UnlistedRequest) (struct{}, apicore.ProxySession, error) {
 		s, err := b.OpenUnlisted(req.ID)
 		return struct{}{}, s, err
@@ -169,17 +155,8 @@ func unlistedRoutes(streams context.Context, backend OvndBackend) []router.Route
 	return []router.Route{router.NewPostRoute("/ovnd/unlisted", apicore.Session(streams, check, open))}
 }
 
-// An ipv6Backend turns IPv6 on and off for a node's tasks.
-type ipv6Backend interface {
-	SetIPv6(ctx context.Context, on bool) types.IPv6Response
-}
-
-// ipv6Routes serves /ovnd/ipv6, if the backend is an ipv6Backend.
-func ipv6Routes(backend OvndBackend) []router.Route {
-	b, ok := backend.(ipv6Backend)
-	if !ok {
-		return nil
-	}
+// ipv6Routes serves /ovnd/ipv6.
+func ipv6Routes(b OvndBackend) []router.Route {
 	return []router.Route{router.NewPostRoute("/ovnd/ipv6", func(ctx context.Context, w http.ResponseWriter, r *http.Request, _ map[string]string) error {
 		var req types.IPv6Request
 		if err := httputils.ReadJSON(r, &req); err != nil {

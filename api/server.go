@@ -45,7 +45,7 @@ type Config struct {
 	Nodes      NodeDialer               // optional; nil on a guest
 	Metrics    http.Handler             // optional; serves /metrics
 	Events     *model.EventLog
-	// CheckStack serves a [types.StackCheck]. It is optional.
+	// CheckStack serves a [types.StackCheck] and a [types.Reservation]. It is optional.
 	CheckStack stackChecker
 	// Builds builds images. It is optional.
 	Builds buildServer

@@ -11,14 +11,11 @@ import (
 )
 
 // stackRoutes serves the check of a stack, and the reservation of its addresses. check may be nil.
-func stackRoutes(check stackChecker) (list []router.Route) {
-	if check != nil {
-		list = append(list, stackRoute("/ovnd/stack/check", check.CheckStack))
+func stackRoutes(check stackChecker) []router.Route {
+	if check == nil {
+		return nil
 	}
-	if r, ok := check.(addressReserver); ok {
-		list = append(list, stackRoute("/ovnd/stack/reserve", r.ReserveAddresses))
-	}
-	return list
+	return []router.Route{stackRoute("/ovnd/stack/check", check.CheckStack), stackRoute("/ovnd/stack/reserve", check.ReserveAddresses)}
 }
 
 func stackRoute[T any](path string, serve func(context.Context, T) error) router.Route {
@@ -35,12 +32,10 @@ func stackRoute[T any](path string, serve func(context.Context, T) error) router
 	})
 }
 
-// An addressReserver is a stackChecker that keeps addresses free for a stack's services.
-type addressReserver interface {
-	ReserveAddresses(context.Context, types.Reservation) error
-}
-
-// A stackChecker returns why the swarm would refuse a stack.
+// A stackChecker prepares the deployment of a stack.
 type stackChecker interface {
+	// CheckStack returns why the swarm would refuse a stack.
 	CheckStack(context.Context, types.StackCheck) error
+	// ReserveAddresses keeps addresses free for a stack's services.
+	ReserveAddresses(context.Context, types.Reservation) error
 }

@@ -11,6 +11,7 @@ import (
 	"fmt"
 	"io/fs"
 	"maps"
+	"net/netip"
 	"os"
 	"path/filepath"
 	"time"
@@ -206,6 +207,14 @@ type TrustHooks interface {
 	// expiry of its certificate (zero: unknown): initially, if there are any, and after
 	// each change. Only managers get this call. The callee owns the map.
 	NodesRemoved(map[string]time.Time)
+	// DockerNodeRemoved delivers the address of a Docker node that a user of this manager has removed. Gossip does not
+	// know the IDs of such nodes.
+	DockerNodeRemoved(netip.Addr)
+
+	// Reached returns the addresses of the members in gossip. It and IsRevoked may be called at any time.
+	Reached() []netip.Addr
+	// IsRevoked reports whether gossip has a manager's signature on the removal of a node.
+	IsRevoked(nodeID string) bool
 }
 
 // A removedWatcher reports removed nodes to TrustHooks.

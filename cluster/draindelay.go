@@ -23,34 +23,21 @@ stops, and an agent cannot change a desired state. Nor may it report the task's 
 address away. So the task stays in the state "running" with a message that says that it drains, and each manager's API
 shows such a task with the desired state "shutdown": see showDraining. */
 
-// A delayingRunner is a [TaskRunner] that knows the label ovnd.drain-delay. Its methods may be called at any time.
-type delayingRunner interface {
-	// DrainDelay returns how long DelayStop would wait for a task now.
-	DrainDelay(id string) time.Duration
-	// DelayStop takes a task with a delay out of its service, calls report, and returns when the delay is over.
-	DelayStop(ctx context.Context, id string, report func(delay time.Duration)) error
-}
-
-// delayer returns the task's runner, or nil if the task's stop never waits. The tasks of jobs serve nobody.
-func (tc *taskController) delayer() delayingRunner {
-	if runner, ok := tc.runner.(delayingRunner); ok && tc.api.JobIteration == nil {
-		return runner
-	}
-	return nil
-}
+// mayDelay reports whether the task's stop can wait. The tasks of jobs serve nobody.
+func (tc *taskController) mayDelay() bool { return tc.api.JobIteration == nil && !tc.displaced() }
 
 // drainDelay returns how long delayStop would wait now.
 func (tc *taskController) drainDelay() time.Duration {
-	if runner := tc.delayer(); runner != nil && !tc.displaced() {
-		return runner.DrainDelay(tc.task.ID)
+	if tc.mayDelay() {
+		return tc.runner.DrainDelay(tc.task.ID)
 	}
 	return 0
 }
 
 // delayStop returns when the task's drain delay is over.
 func (tc *taskController) delayStop(ctx context.Context) error {
-	if runner := tc.delayer(); runner != nil && !tc.displaced() {
-		return runner.DelayStop(ctx, tc.task.ID, tc.reportDraining)
+	if tc.mayDelay() {
+		return tc.runner.DelayStop(ctx, tc.task.ID, tc.reportDraining)
 	}
 	return nil
 }

@@ -9,13 +9,9 @@ import (
 	"github.com/ovnd/ovnd/cluster/internal/volumes"
 )
 
-// endedTaskHooks are [ServiceHooks] that want the sorted result of [endedTasks] after each change, while this node is
-// the leader, and nil afterwards.
-type endedTaskHooks interface{ TasksEnded(ids []string) }
-
 // reportEndedTasks calls the hooks if the tasks differ from those of the last call.
 func (r *reaper) reportEndedTasks(ids []string) {
-	if hooks, ok := r.cfg.Services.(endedTaskHooks); ok && !slices.Equal(ids, r.ended) {
+	if hooks := r.cfg.Services; hooks != nil && !slices.Equal(ids, r.ended) {
 		r.ended = ids
 		r.whileMember(func() { hooks.TasksEnded(ids) })
 	}

@@ -319,3 +319,7 @@ func removeFile(t *testing.T, name string) {
 		t.Fatal(err)
 	}
 }
+
+func (*fakeRunner) DrainDelay(string) time.Duration { return 0 }
+
+func (*fakeRunner) DelayStop(context.Context, string, func(time.Duration)) error { return nil }

@@ -71,6 +71,11 @@ func (h childHooks) ServicesChanged(s []ServiceNames)           { h.send("servic
 func (h childHooks) NodesRemoved(nodes map[string]time.Time)    { h.send("nodes", nodes) }
 func (h childHooks) CredentialsChanged(cred crypto.Credentials) { h.send("credentials", testify(cred)) }
 
+func (childHooks) TasksEnded([]string)          {}
+func (childHooks) DockerNodeRemoved(netip.Addr) {}
+func (childHooks) Reached() []netip.Addr        { return nil }
+func (childHooks) IsRevoked(string) bool        { return false }
+
 func childMain(conf string) int {
 	var cfg Config
 	if err := json.Unmarshal([]byte(conf), &cfg); err != nil {

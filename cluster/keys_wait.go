@@ -33,14 +33,6 @@ The wait ends at the latest with the regular rotation after twelve hours, or whe
 // the request for a node that has been removed.
 const forcedRequest = requestPrefix + "now"
 
-// gossipHooks are [TrustHooks] that tell what this node knows from gossip.
-type gossipHooks interface {
-	// Reached returns the addresses of the members in gossip.
-	Reached() []netip.Addr
-	// IsRevoked reports whether a manager has signed the removal of a node.
-	IsRevoked(nodeID string) bool
-}
-
 // markRestored gives inspect.LabelRestored to all nodes of a backup but its manager.
 func markRestored(nodes []*swarmapi.Node, manager string) {
 	for _, n := range nodes {
@@ -84,7 +76,7 @@ func gossipAddr(n *swarmapi.Node) netip.Addr {
 }
 
 func (l *localNode) reached() []netip.Addr {
-	if hooks, ok := l.cfg.Trust.(gossipHooks); ok {
+	if hooks := l.cfg.Trust; hooks != nil {
 		return hooks.Reached()
 	}
 	return nil
@@ -143,9 +135,9 @@ func (c *Cluster) ReplaceKeys(ctx context.Context) error {
 // removeRevoked removes the workers whose removal a restore has undone. The other nodes never take a removal back, so
 // their tasks would be out of reach.
 func (r *reaper) removeRevoked(ctx context.Context, ctl swarmapi.ControlClient, nodes []*swarmapi.Node) {
-	hooks, ok := r.cfg.Trust.(gossipHooks)
+	hooks := r.cfg.Trust
 	for _, n := range nodes {
-		if !ok || n.Spec.DesiredRole != swarmapi.NodeRoleWorker || !hooks.IsRevoked(n.ID) {
+		if hooks == nil || n.Spec.DesiredRole != swarmapi.NodeRoleWorker || !hooks.IsRevoked(n.ID) {
 			continue
 		}
 		if err := removeAndReplaceKeys(ctx, ctl, &swarmapi.RemoveNodeRequest{NodeID: n.ID, Force: true}); err == nil {

@@ -143,13 +143,9 @@ func (a *nodeAPI) RemoveNode(input string, force bool) error {
 	})
 }
 
-// dockerHooks are [TrustHooks] that want the address of a Docker node that a user of this manager has removed.
-// Gossip does not know the IDs of such nodes.
-type dockerHooks interface{ DockerNodeRemoved(netip.Addr) }
-
 func (a *nodeAPI) reportDockerNode(ctx context.Context, ctl swarmapi.ControlClient, removed *swarmapi.Node) {
-	hooks, ok := a.cfg.Trust.(dockerHooks)
-	if !ok {
+	hooks := a.cfg.Trust
+	if hooks == nil {
 		return
 	}
 	resp, err := ctl.ListNodes(ctx, &swarmapi.ListNodesRequest{})

@@ -23,6 +23,9 @@ type ServiceHooks interface {
 	// each change of their names or networks, and nil when this node is no longer a
 	// manager. Calls come one at a time. The callee owns the slice.
 	ServicesChanged([]ServiceNames)
+	// TasksEnded delivers the sorted result of [endedTasks] after each change, while this node is the leader, and nil
+	// afterwards.
+	TasksEnded(ids []string)
 }
 
 // ServiceNames are the names of a service.
@@ -31,7 +34,7 @@ type ServiceNames struct {
 	// Networks maps the IDs of the service's networks, except ingress, to its aliases
 	// there.
 	Networks map[string][]string
-	// Hosts are the host names of its slots. Their type is internal.
+	// Hosts are the host names of its slots.
 	Hosts directory.SlotHosts
 }
 

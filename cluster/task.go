@@ -3,6 +3,7 @@ package cluster
 import (
 	"context"
 	"errors"
+	"time"
 
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
@@ -10,7 +11,7 @@ import (
 
 // A TaskRunner runs the tasks of services on this node; package node implements it. For
 // one task, calls of PrepareTask, StartTask, WaitTask, ShutdownTask, TerminateTask and
-// RemoveTask come one at a time; TaskStatus and TaskLogs may be called at any time.
+// RemoveTask come one at a time; the other methods may be called at any time.
 // When the swarm no longer wants the result of a call, it cancels ctx: the method then
 // returns the context's error soon, and may be called again.
 //
@@ -56,6 +57,11 @@ type TaskRunner interface {
 	// ends. It stops and returns the error if each returns one. A log that is still
 	// empty is not an error.
 	TaskLogs(ctx context.Context, id string, o model.LogOptions, each func(model.LogLine) error) error
+	// DrainDelay returns how long DelayStop would wait for a task now.
+	DrainDelay(id string) time.Duration
+	// DelayStop takes a task with the label ovnd.drain-delay out of its service, calls report, and returns when the
+	// delay is over.
+	DelayStop(ctx context.Context, id string, report func(delay time.Duration)) error
 }
 
 // ErrUnhealthy is returned by a TaskRunner for a task whose health check has failed for

@@ -42,7 +42,7 @@ type Overlay struct {
 	Own []string
 	// Owners gives the owners of a layer's files. If it is nil, stat(2) does.
 	Owners *owners.Table
-	// Before is not nil if Upper began as a copy of the layers. It is for builds: its type is internal.
+	// Before is not nil if Upper began as a copy of the layers.
 	Before layers.Index
 }
 

@@ -39,7 +39,7 @@ func (f *forwarder) toDevice(p *Port, packet []byte) {
 
 // ProbeConnections makes TCP connections of a host send a segment, and returns how many of them are on its networks.
 // The answer is a reset if the other end has gone, or if the host aborts the connection. attempt counts the calls for
-// the same connections. It is for the node: its types are internal.
+// the same connections.
 func (s *Switch) ProbeConnections(ctx context.Context, host *lan.Host, flows []flowtrack.Flow, attempt int) (probed int) {
 	hasAddr := func(e entry, a netip.Addr) bool { return e.port.has(a) || e.net.isOnLink(a) }
 	for _, e := range s.table.Load().ports {

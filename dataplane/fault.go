@@ -148,11 +148,7 @@ func (s *Switch) faultTableLocked(snap *directory.Snapshot) *fault.Table {
 
 // lineOf returns the line of a packet after NAT, on a network with faults. ok is false if none applies.
 func (n *network) lineOf(ip encap.IP) (line fault.Line, ok bool) {
-	var balancer fault.Balancer
-	if port := n.from.balancer; port != nil {
-		balancer, _ = port.stack.balancer.(fault.Balancer)
-	}
-	return n.faults.LineOf(ip, balancer)
+	return n.faults.LineOf(ip, n.balancer())
 }
 
 // line is like lineOf. On a bridge the ports count, because the addresses may be anybody's.

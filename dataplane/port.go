@@ -41,7 +41,7 @@ type PortConfig struct {
 	PID func() int
 	// Meter counts the port's flows for the node's flow log. It may be nil. The port closes it.
 	Meter *flowlog.Meter
-	// Sandbox tells faults what lies behind the port. It may be nil, and is for the node: its type is internal.
+	// Sandbox tells faults what lies behind the port. It may be nil.
 	Sandbox fault.Sandbox
 	// Host has the sandbox's privileges on bridges. It may be nil, and is for the node too.
 	Host *lan.Host

@@ -9,7 +9,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/dataplane/internal/ether"
-	"github.com/ovnd/ovnd/dataplane/vip"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/flow/flowlog"
 	"github.com/ovnd/ovnd/internal/policy/fault"
@@ -29,7 +28,7 @@ type StackPortConfig struct {
 	VIPs bool
 	// Balancer, with VIPs, picks the backends of flows that the switch translates
 	// itself. nil: all flows to VIPs go to the stack.
-	Balancer vip.Balancer
+	Balancer Balancer
 	// Hub makes the port the hub of a star network. It receives all packets that other
 	// ports send, to any address, and may send from any address that no other port has.
 	// On any other network the hub is the uplink: the default route for the addresses of the
@@ -76,7 +75,7 @@ type stackEnd struct {
 	batch     BatchReceiver                        // may be nil
 	rewrite   func(frame []byte, packets int) bool // may be nil
 	vips      bool
-	balancer  vip.Balancer // of flows to the VIPs; may be nil
+	balancer  Balancer // of flows to the VIPs; may be nil
 	hub       bool
 	multicast bool
 	queue     *stackQueue // packets of other stacks

@@ -269,7 +269,7 @@ func (s *Switch) UnderlayAddr() netip.AddrPort { return s.local }
 // PeerPort returns the data port of the other VTEPs.
 func (s *Switch) PeerPort() uint16 { return s.cfg.PeerPort }
 
-// FlowFile returns the open [Config.FlowFile], or nil. It is for the node: its type is internal.
+// FlowFile returns the open [Config.FlowFile], or nil.
 func (s *Switch) FlowFile() *flowfile.File { return s.vips.tables.File() }
 
 // ReleaseUDPPort releases a local UDP port that the switch sends from, so that another

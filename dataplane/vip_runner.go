@@ -10,6 +10,7 @@ import (
 	"github.com/ovnd/ovnd/dataplane/vip"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/policy/fault"
 	"github.com/ovnd/ovnd/internal/wait/wakeup"
 )
 
@@ -170,11 +171,8 @@ func (v *vipRunner) IsLost(owner any, addr netip.Addr, endpointID string) bool {
 
 // keepsVIP reports whether addr, which has no route, is a former VIP at which the balancer still has connections.
 func (n *network) keepsVIP(addr netip.Addr) bool {
-	if n.from.balancer == nil {
-		return false
-	}
-	b, ok := n.from.balancer.stack.balancer.(interface{ HasVIP(addr netip.Addr) bool })
-	return ok && b.HasVIP(addr)
+	b := n.balancer()
+	return b != nil && b.HasVIP(addr)
 }
 
 // Reset implements [vip.Owner].
@@ -188,24 +186,29 @@ func (v *vipRunner) Reset(owner any, frame []byte) {
 	p.writers[v.shard].write(frame, 1, size)
 }
 
-// A resumer is a [vip.Balancer] that knows the backends of restored flows.
-type resumer interface {
+// A Balancer is the load balancer of a network: *netstack.Balancer, which documents the methods.
+type Balancer interface {
+	vip.Balancer
+	fault.Balancer
+	HasVIP(addr netip.Addr) bool
 	Resume(service, backend netip.Addr) vip.Backend
 }
 
-// Resume implements [vip.Resumer].
-func (v *vipRunner) Resume(owner any, service, backend netip.Addr) vip.Backend {
-	n := v.network(owner.(*Port))
-	if n == nil || n.from.balancer == nil {
+// balancer returns the network's load balancer on this node, or nil.
+func (n *network) balancer() Balancer {
+	if n.from.balancer == nil {
 		return nil
 	}
-	if b, ok := n.from.balancer.stack.balancer.(resumer); ok {
-		return b.Resume(service, backend)
-	}
-	return nil
+	return n.from.balancer.stack.balancer
 }
 
-var (
-	_ vip.Owner   = (*vipRunner)(nil)
-	_ vip.Resumer = (*vipRunner)(nil)
-)
+// Resume implements [vip.Owner].
+func (v *vipRunner) Resume(owner any, service, backend netip.Addr) vip.Backend {
+	n := v.network(owner.(*Port))
+	if n == nil || n.balancer() == nil {
+		return nil
+	}
+	return n.balancer().Resume(service, backend)
+}
+
+var _ vip.Owner = (*vipRunner)(nil)

@@ -25,6 +25,10 @@ func (b orderedBalancer) Begin(uint8, netip.AddrPort, netip.AddrPort) vip.Attemp
 func (b orderedBalancer) HasVIP(addr netip.Addr) bool                             { return addr == webBackend.VIP }
 func (b orderedBalancer) Exhausted()                                              {}
 
+func (orderedBalancer) BackendOf(uint8, netip.AddrPort, netip.AddrPort, bool) netip.Addr {
+	return netip.Addr{}
+}
+
 func (b orderedBalancer) Resume(_, backend netip.Addr) vip.Backend {
 	b.r.note("resumed", backend)
 	return fixedBackend(backend.String())
@@ -44,6 +48,7 @@ func (b fixedBackend) EndpointID() string { return string(b) }
 func (fixedBackend) Opened()              {}
 func (fixedBackend) Closed()              {}
 func (fixedBackend) Failed(bool)          {}
+func (fixedBackend) Releases(bool) bool   { return false }
 func (fixedBackend) Serving() bool        { return true }
 
 // balance adds backends of 10.0.0.100 on n2, of which only the first is called "far", and a load balancer.

@@ -57,14 +57,9 @@ type imageArchive struct {
 
 // Load stores the images of an archive written by `docker save`, `podman save`,
 // buildx or skopeo, compressed or not. It returns their names, and the IDs of
-// images without a name.
-func (s *Store) Load(ctx context.Context, r io.Reader) (loaded []string, err error) {
-	return s.LoadPlatforms(ctx, r, nil)
-}
-
-// LoadPlatforms is like Load, but skips the images that are for none of the wanted
-// platforms. It returns an error if no image is left. Without platforms it skips none.
-func (s *Store) LoadPlatforms(ctx context.Context, r io.Reader, wanted []ocispec.Platform) (loaded []string, err error) {
+// images without a name. With wanted platforms it skips the images that are for none
+// of them, and returns an error if no image is left.
+func (s *Store) Load(ctx context.Context, r io.Reader, wanted ...ocispec.Platform) (loaded []string, err error) {
 	plain, err := decompress(r)
 	if err != nil {
 		return nil, fmt.Errorf("read the archive: %w", err)

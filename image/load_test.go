@@ -50,7 +50,7 @@ func TestLoadPlatformsOfIndex(t *testing.T) {
 			wanted = append(wanted, ocispec.Platform{OS: "linux", Architecture: arch})
 		}
 		s := open(t)
-		_, err := s.LoadPlatforms(t.Context(), bytes.NewReader(archive), wanted)
+		_, err := s.Load(t.Context(), bytes.NewReader(archive), wanted...)
 		if problem != "" {
 			if left := remains(t, s); err == nil || !strings.Contains(err.Error(), problem) || len(left) > 0 {
 				t.Errorf("%s: error %v, want %q; left %v", architectures, err, problem, left)

@@ -172,13 +172,12 @@ func (t *Traversal) apply(p *peer, now time.Time) {
 	}
 }
 
-// rest lets a path rest. It reports false, and keeps the path awake, if a packet has come meanwhile or if the switch
-// cannot wake paths.
+// rest lets a path rest. It reports false, and keeps the path awake, if a packet has come meanwhile.
 func (t *Traversal) rest(p *peer, now time.Time) bool {
 	// The switch reports packets only from this call on. So read the counter again afterwards, for a packet that has
 	// passed since check read it.
 	t.sw.Rest(p.vtep)
-	if packets, _ := t.sw.Exchanged(p.vtep); packets != p.packets || t.restless {
+	if packets, _ := t.sw.Exchanged(p.vtep); packets != p.packets {
 		p.packets = packets
 		t.wake(p, activeTime, now)
 		return false

@@ -96,9 +96,6 @@ func (t *Traversal) updatePeers(now time.Time) {
 		}
 		p.info = info
 		peers[info.VTEP], t.list = p, append(t.list, p)
-		if t.restless {
-			t.wake(p, activeTime, now)
-		}
 	}
 	t.peers.Store(&peers)
 	for vtep := range old {

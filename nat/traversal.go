@@ -43,15 +43,14 @@ type Config struct {
 // A Traversal finds a path to each ovnd node for which there are packets, and keeps it while they
 // flow. It is safe for concurrent use.
 type Traversal struct {
-	cfg      Config
-	vtep     netip.Addr // of this node
-	sw       pathSwitch
-	restless bool // sw cannot wake paths, so they never rest
-	relay    Relay
-	relays   relayWatch
-	peers    atomic.Pointer[map[netip.Addr]*peer] // by VTEP; Run replaces it
-	events   chan event
-	signal   chan struct{} // there are requests
+	cfg    Config
+	vtep   netip.Addr // of this node
+	sw     Switch
+	relay  Relay
+	relays relayWatch
+	peers  atomic.Pointer[map[netip.Addr]*peer] // by VTEP; Run replaces it
+	events chan event
+	signal chan struct{} // there are requests
 
 	// Only Run uses these.
 	list  []*peer      // the values of peers
@@ -96,13 +95,9 @@ func New(cfg Config) *Traversal {
 
 // Connect sets the parts that carry the packets. Call it before they run.
 func (t *Traversal) Connect(sw Switch, r Relay) {
-	full, ok := sw.(pathSwitch)
-	if !ok {
-		full = &basicSwitch{Switch: sw, cfg: t.cfg}
-	}
-	t.sw, t.restless, t.relay, t.vtep = full, !ok, r, full.VTEP()
+	t.sw, t.relay, t.vtep = sw, r, sw.VTEP()
 	if t.cfg.Data.Port() == 0 {
-		t.cfg.Data = full.UnderlayAddr()
+		t.cfg.Data = sw.UnderlayAddr()
 	}
 }
 
@@ -154,15 +149,6 @@ func (t *Traversal) NetworkChanged() {
 		r.network = true
 		t.reflexive = nil
 	})
-}
-
-// SetPeers names the nodes to have paths to, by their addresses in gossip. It never blocks; a
-// later call replaces an earlier one. A [dataplane.Switch] names them by itself.
-func (t *Traversal) SetPeers(vteps []netip.Addr) {
-	if basic, ok := t.sw.(*basicSwitch); ok {
-		basic.setPeers(slices.DeleteFunc(slices.Clone(vteps), func(a netip.Addr) bool { return !t.Crosses(a) }))
-		t.PathsChanged()
-	}
 }
 
 // PathsChanged implements [dataplane.PathWatcher].

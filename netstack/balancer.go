@@ -40,7 +40,7 @@ type BalancerConfig struct {
 	Drops *drops.Counters // counts dropped packets; may be nil
 	// Local connects to backends on this node without packets. It may be nil.
 	Local LocalSockets
-	// FlowFile keeps UDP flows for the next process. It may be nil, and is for the node: its type is internal.
+	// FlowFile keeps UDP flows for the next process. It may be nil.
 	FlowFile *flowfile.File
 	// GoneGrace is the time after which connections to a removed endpoint are reset; 0: 5 s.
 	GoneGrace time.Duration

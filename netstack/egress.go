@@ -63,7 +63,7 @@ type EgressConfig struct {
 	Drops  *drops.Counters // counts dropped packets; may be nil
 	// Local connects to sandboxes without packets. It may be nil.
 	Local LocalSockets
-	// Guards limit sandboxes to their allowed hosts. It may be nil, and is for the node: its type is internal.
+	// Guards limit sandboxes to their allowed hosts. It may be nil.
 	Guards *allowlist.Table
 	// HostPorts has the ports in host mode, from which the datagrams of their servers leave. It may be nil.
 	HostPorts *HostPorts

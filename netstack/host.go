@@ -52,12 +52,11 @@ type HostConfig struct {
 // ports to sockets of this machine, and opens connections into the network for programs
 // of this machine. All methods are safe for concurrent use.
 type Host struct {
-	e      *Egress // dials Target
-	addr   netip.Addr
-	dialer stackDialer
-	dialed atomic.Int64 // open connections of DialContext
-	// dialedLocal is a pointer, so that Host stays comparable.
-	dialedLocal *func(to netip.AddrPort, err error) *flowlog.Conn
+	e           *Egress // dials Target
+	addr        netip.Addr
+	dialer      stackDialer
+	dialed      atomic.Int64 // open connections of DialContext
+	dialedLocal func(to netip.AddrPort, err error) *flowlog.Conn
 }
 
 // NewHost returns a host that serves its ports immediately. Its goroutines end with
@@ -83,7 +82,7 @@ func NewHost(cfg HostConfig) (*Host, error) {
 		e.refused = func(to netip.AddrPort) { cfg.Refused(to.Port()) }
 	}
 	e.handle()
-	h := &Host{e: e, addr: cfg.Addr.Addr(), dialer: e.inward, dialedLocal: &cfg.DialedLocal}
+	h := &Host{e: e, addr: cfg.Addr.Addr(), dialer: e.inward, dialedLocal: cfg.DialedLocal}
 	h.dialer.timeout = cmp.Or(cfg.DialTimeout, inwardDialTimeout)
 	return h, nil
 }
@@ -145,7 +144,7 @@ func (h *Host) DialContext(ctx context.Context, network string, to netip.AddrPor
 func (h *Host) dialTCP(ctx context.Context, to netip.AddrPort) (net.Conn, error) {
 	local, ok, err := h.e.local.dial(ctx, netip.AddrPortFrom(h.addr, 0), to, h.dialer.timeout)
 	var flow *flowlog.Conn
-	if count := *h.dialedLocal; ok && count != nil {
+	if count := h.dialedLocal; ok && count != nil {
 		flow = count(to, err)
 	}
 	if err != nil {

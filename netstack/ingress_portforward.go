@@ -56,8 +56,7 @@ type PortForwardConfig struct {
 	// Rules decide about clients as for the service with ServiceID. nil lets all in.
 	Rules     firewall.PublishedRules
 	ServiceID string
-	// Backend says whether the task gets a PROXY header. With nil the service's label decides. It is for the node: its
-	// type is internal.
+	// Backend says whether the task gets a PROXY header. With nil the service's label decides.
 	Backend func() clientaddr.Backend
 }
 

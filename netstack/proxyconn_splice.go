@@ -77,7 +77,7 @@ func (*stackConn) Splice(a, b net.Conn) { Splice(a, b) }
 func (*countedConn) Splice(a, b net.Conn) { Splice(a, b) }
 
 // Counted returns a connection whose bytes count for the flow log until it is closed. [Splice] copies it
-// as fast as c. It is for the node: the type of flow is internal.
+// as fast as c.
 func Counted(c net.Conn, flow *flowlog.Conn) net.Conn {
 	if flow == nil {
 		return c

@@ -222,7 +222,7 @@ func (n *Node) Attach(ctx context.Context, req types.AttachRequest) (types.Attac
 	return resp, nil
 }
 
-// OpenUnlisted follows the hosts that the list of a command lacks. It is for the API: its result's type is internal.
+// OpenUnlisted follows the hosts that the list of a command lacks.
 func (n *Node) OpenUnlisted(id string) (apicore.ProxySession, error) { return n.tasks.OpenUnlisted(id) }
 
 // isHostNetwork reports whether target is the name or ID of one of this node's own networks.

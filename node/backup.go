@@ -24,15 +24,10 @@ import (
 // maxOffered limits the volumes in another node's list.
 const maxOffered = 100 * api.MaxNodeVolumes
 
-var _ api.SwarmBackupBackend = (*Node)(nil)
+var _ api.BackupBackend = (*Node)(nil)
 
-// Backup implements api.BackupBackend. The archive has no volumes of other nodes.
-func (n *Node) Backup(req types.BackupRequest) (types.BackupResult, func(context.Context, io.Writer) error, error) {
-	return n.BackupSwarm(context.Background(), req, nil)
-}
-
-// BackupSwarm implements api.SwarmBackupBackend.
-func (n *Node) BackupSwarm(ctx context.Context, req types.BackupRequest, others api.NodeVolumes) (types.BackupResult, func(context.Context, io.Writer) error, error) {
+// Backup implements api.BackupBackend.
+func (n *Node) Backup(ctx context.Context, req types.BackupRequest, others api.NodeVolumes) (types.BackupResult, func(context.Context, io.Writer) error, error) {
 	state, err := n.cluster.Backup()
 	if err != nil {
 		return types.BackupResult{}, nil, err

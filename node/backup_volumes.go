@@ -15,8 +15,6 @@ import (
 	"github.com/ovnd/ovnd/internal/control/backup"
 )
 
-var _ api.VolumeSource = (*Node)(nil)
-
 // ServiceVolumes implements api.VolumeSource.
 func (n *Node) ServiceVolumes(expected []string) (api.VolumeList, error) {
 	names, err := n.images.Volumes.OfServices()

@@ -57,8 +57,6 @@ func (b checkBackend) trace(ctx context.Context, source *diagnose.Prober, id str
 	return source.Trace(ctx, req)
 }
 
-var _ diagnose.InstanceTracer = checkBackend{}
-
 func (b checkBackend) Instances(ctx context.Context) ([]types.Instance, error) {
 	g, err := b.node.managingGateway()
 	if err != nil {

@@ -3,13 +3,14 @@ package node
 import (
 	"errors"
 
+	"github.com/ovnd/ovnd/api"
 	"github.com/ovnd/ovnd/internal/policy/fault"
 )
 
 // faultBackend implements api.FaultBackend.
 type faultBackend struct{ node *Node }
 
-var _ fault.Surveyor = faultBackend{}
+var _ api.FaultBackend = faultBackend{}
 
 func (b faultBackend) SurveyFault(f *fault.Fault) fault.Survey {
 	survey := b.node.tasks.SurveyFault(f)

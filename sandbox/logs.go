@@ -27,11 +27,5 @@ func RemoveLogs(c LogConfig) error {
 	return logs.Remove(c)
 }
 
-// A Stream is an output stream of a process.
-type Stream = logs.Stream
-
-// The streams have the numbers of their descriptors.
-const (
-	Stdout = logs.Stdout
-	Stderr = logs.Stderr
-)
+// Stderr is the Stream of a [LogLine] from standard error.
+const Stderr = logs.Stderr

@@ -18,7 +18,7 @@ type Alias struct {
 	alias   netip.Addr
 	in      flowtrack.Rewrite // addr → alias
 	out     flowtrack.Rewrite // alias → addr
-	sockets *udpSockets       // a pointer, so that Alias stays comparable
+	sockets *udpSockets
 
 	mu         sync.Mutex
 	fragmented flowtrack.Fragments[bool] // whether the first fragment went to alias

@@ -24,6 +24,7 @@ func (b *countingBackend) EndpointID() string { return b.addr.String() }
 func (b *countingBackend) Opened()            { b.opened.Add(1) }
 func (b *countingBackend) Closed()            { b.closed.Add(1) }
 func (b *countingBackend) Failed(bool)        {}
+func (b *countingBackend) Releases(bool) bool { return false }
 func (b *countingBackend) Serving() bool      { return !b.gone.Load() }
 
 // A concurrentPort is a sandbox whose packets are handled by several workers at
@@ -42,6 +43,8 @@ func (c *concurrentPort) Begin(uint8, netip.AddrPort, netip.AddrPort) Attempt {
 }
 
 func (c *concurrentPort) Has(any, netip.Addr, string) (has, known bool) { return !c.gone.Load(), true }
+func (c *concurrentPort) IsLost(any, netip.Addr, string) bool           { return false }
+func (c *concurrentPort) Resume(_ any, _, _ netip.Addr) Backend         { return nil }
 func (c *concurrentPort) Reset(any, []byte)                             {}
 
 type concurrentAttempt struct {

@@ -65,6 +65,9 @@ type Backend interface {
 	Failed(silent bool)
 	// Serving reports whether the backend may keep its flows.
 	Serving() bool
+	// Releases reports whether a UDP flow has to move to another backend, because this one drains or ends. It runs on
+	// the packet path.
+	Releases(answered bool) bool
 }
 
 // A Verdict is the result for a packet.

@@ -1,15 +1,8 @@
 package vip
 
-// A releaser is a [Backend] that hands UDP flows over to other backends when it drains or ends.
-type releaser interface {
-	// Releases reports whether a flow has to move. It runs on the packet path.
-	Releases(answered bool) bool
-}
-
 // releases reports whether b, which may be nil, hands a UDP flow over.
 func releases(b Backend, answered bool) bool {
-	r, ok := b.(releaser)
-	return ok && r.Releases(answered)
+	return b != nil && b.Releases(answered)
 }
 
 func (r *restoredBackend) Releases(answered bool) bool {

@@ -220,6 +220,8 @@ func (p *port) checkAccounts() {
 
 func (p *port) Has(_ any, addr netip.Addr, _ string) (has, known bool) { return !p.removed[addr], true }
 
+func (p *port) Resume(_ any, _, _ netip.Addr) Backend { return nil }
+
 func (p *port) Reset(_ any, frame []byte) { p.resets = append(p.resets, slices.Clone(frame)) }
 
 // parse returns the message in a frame and verifies its checksums.

@@ -1,7 +1,6 @@
 package vip
 
 import (
-	"net/netip"
 	"time"
 
 	"github.com/ovnd/ovnd/dataplane/pkt"
@@ -187,15 +186,7 @@ func (f *flow) endpointGone(now uint32, owner any, o Owner) bool {
 	return f.goneSince != 0 && now-f.goneSince >= goneDelay
 }
 
-// A lossReporter is an [Owner] that tells endpoints of silent nodes from those that have ended.
-type lossReporter interface {
-	// IsLost reports whether an endpoint is missing only because its node is silent. The ID of a restored flow's
-	// endpoint may be "".
-	IsLost(owner any, addr netip.Addr, endpointID string) bool
-}
-
 // idlesAtLost reports whether a connection has no unacknowledged data, and its backend may still run.
 func (f *flow) idlesAtLost(owner any, o Owner) bool {
-	r, ok := o.(lossReporter)
-	return ok && !f.unacked.Load() && r.IsLost(owner, f.backend.Addr(), f.backend.EndpointID())
+	return !f.unacked.Load() && o.IsLost(owner, f.backend.Addr(), f.backend.EndpointID())
 }

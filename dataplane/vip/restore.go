@@ -64,13 +64,6 @@ func (t *Table) restoreLocked(s flowfile.Flow) {
 	t.insert(f)
 }
 
-// A Resumer finds the backends of restored flows. An [Owner] may implement it.
-type Resumer interface {
-	// Resume returns the backend with an address, of the service with a VIP on the network
-	// of a table's owner. It returns nil if it knows none yet.
-	Resume(owner any, vip, backend netip.Addr) Backend
-}
-
 // A restoredBackend is the backend of a restored flow. A new process forwards before gossip
 // has told it the services, so it starts with nothing but the address.
 type restoredBackend struct {
@@ -109,11 +102,9 @@ func (f *flow) awaitsBackend(now uint32, o Owner) bool {
 	if !restored || r.found.Load() != nil {
 		return false
 	}
-	if resumer, ok := o.(Resumer); ok {
-		if b := resumer.Resume(f.table.owner, f.outKey.Remote().Addr(), r.addr); b != nil {
-			f.resume(r, b)
-			return false
-		}
+	if b := o.Resume(f.table.owner, f.outKey.Remote().Addr(), r.addr); b != nil {
+		f.resume(r, b)
+		return false
 	}
 	if !f.outKey.IsTCP() {
 		return now-r.since < datagramTimeout

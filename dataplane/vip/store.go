@@ -27,5 +27,5 @@ func (f *flow) saved() flowfile.Flow {
 	}
 }
 
-// File returns the file of [Tables.Persist], or nil. It is for the node: its type is internal.
+// File returns the file of [Tables.Persist], or nil.
 func (a *Tables) File() *flowfile.File { return a.store.File }

@@ -125,6 +125,12 @@ type Owner interface {
 	// Reset delivers a reset, or a fragment that has waited, to the sandbox of a table's
 	// owner. frame begins with metadata and is lent.
 	Reset(owner any, frame []byte)
+	// IsLost reports whether an endpoint is missing only because its node is silent. The ID of a restored flow's
+	// endpoint may be "".
+	IsLost(owner any, addr netip.Addr, endpointID string) bool
+	// Resume returns the backend of a restored flow: the one with an address, of the service with a VIP on the network
+	// of a table's owner. It returns nil if it knows none yet.
+	Resume(owner any, vip, backend netip.Addr) Backend
 }
 
 // Look removes flows that had no packet for too long, or whose backend is gone. now

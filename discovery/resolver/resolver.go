@@ -77,7 +77,7 @@ type Scope struct {
 	// Answered, if not nil, is called before the answer to each question for IPv4 addresses is sent. name is in
 	// lower case and without the final dot. addrs is empty if the name did not resolve.
 	Answered func(name string, addrs []netip.Addr)
-	// Guard, if not nil, decides which names may be asked outside. It is for the node: its type is internal.
+	// Guard, if not nil, decides which names may be asked outside.
 	Guard directory.DNSGuard
 }
 

@@ -6,7 +6,6 @@
 package diagnose
 
 import (
-	"context"
 	"net/netip"
 
 	"github.com/ovnd/ovnd/api/types"
@@ -73,12 +72,4 @@ type Ports struct {
 	WithoutTUN bool
 	// Sidecar means that the task is an application beside its node.
 	Sidecar bool `json:",omitempty"`
-}
-
-// An InstanceTracer tries connections for the guests that are instances of sidecar services.
-type InstanceTracer interface {
-	// Instances returns those of all managers. It fails on other nodes.
-	Instances(ctx context.Context) ([]types.Instance, error)
-	// TraceInstance tries a connection for an instance of this manager.
-	TraceInstance(ctx context.Context, id string, req types.CheckRequest) (*Trace, error)
 }

@@ -120,7 +120,7 @@ type Config struct {
 	// TUN selects the behaviour on a machine that allows no sandboxes: TUNAuto (the
 	// default), TUNRequire or TUNNever.
 	TUN string
-	// SharedPIDs is for `ovnd up --shared-pids`: its type is internal.
+	// SharedPIDs is for `ovnd up --shared-pids`.
 	SharedPIDs allowance.Consent
 
 	// Moved, if not nil, is called when the machine no longer has the node's address.

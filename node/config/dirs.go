@@ -33,7 +33,7 @@ type Folders struct {
 	ImageDir string
 	// Installation is an ID that is the same for all runs over one state directory.
 	Installation string
-	// Disk watches the disks of these directories. It is for the node: its type is internal.
+	// Disk watches the disks of these directories.
 	Disk *reserve.Watch
 
 	cfg    *Config

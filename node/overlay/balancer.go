@@ -63,7 +63,7 @@ type Balancer struct {
 	onIngress bool
 	ingress   *netstack.Ingress    // nil except on the ingress network, if its ports listen on the machine
 	ports     *subsystem.Subsystem // of ingress
-	unprotect *func()              // a pointer, so that Balancer stays comparable
+	unprotect func()
 }
 
 // startBalancer starts a load balancer with the endpoint lb on the network of snap.
@@ -78,7 +78,7 @@ func (n *networks) startBalancer(snap *directory.Snapshot, lb *directory.Endpoin
 		return nil, fmt.Errorf("balancer of network %s: %w", snap.Name, err)
 	}
 	b.stack = subsystem.Start(context.Background(), "balancer of "+snap.Name, b.Run)
-	b.unprotect = new(n.rules.ProtectVIPs(snap.ID, addr.Addr(), b.Connections))
+	b.unprotect = n.rules.ProtectVIPs(snap.ID, addr.Addr(), b.Connections)
 	err = b.wire.connect(n.sw, dataplane.StackPortConfig{
 		NetworkID: snap.ID, EndpointID: lb.ID, Name: lb.Name, MAC: encap.EndpointMAC(addr.Addr()),
 		Addrs: []netip.Addr{addr.Addr()}, VIPs: true, Balancer: b, MTU: snap.MTU, Deliver: b.Deliver, Batch: b, Rewrite: b.Rewrite,
@@ -113,6 +113,6 @@ func (b *Balancer) stop() error {
 	}
 	// The stack first: its last packets, resets, leave through the port.
 	errs = append(errs, b.stack.Stop(stackTimeout), b.wire.close())
-	(*b.unprotect)()
+	b.unprotect()
 	return errors.Join(errs...)
 }

@@ -11,7 +11,6 @@ import (
 	"github.com/moby/moby/v2/daemon/server/swarmbackend"
 
 	"github.com/ovnd/ovnd/api/types"
-	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/dataplane"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/model/directory"
@@ -39,17 +38,11 @@ func (m *Membership) addSwitchCounters(c *types.Counters, tasks func(dataplane.S
 	return stats
 }
 
-// A raftMember is a swarm that knows whether this node is a manager with a leader.
-type raftMember interface{ HasLeader() bool }
-
-var _ raftMember = (*cluster.Cluster)(nil)
-
 // Hostnames returns the host names of the swarm's nodes by address. A worker knows those
 // of the nodes on its networks, except for Docker's nodes and older versions of ovnd.
 func (m *Membership) Hostnames() map[netip.Addr]string {
 	names := make(map[netip.Addr]string)
-	raft, knows := m.overlay.Swarm.(raftMember)
-	if knows && raft.HasLeader() { // only on a manager; without a leader the request would wait for 20 s
+	if m.overlay.Swarm != nil && m.overlay.Swarm.HasLeader() { // only on a manager; without a leader the request would wait for 20 s
 		nodes, _ := m.overlay.Swarm.GetNodes(swarmbackend.NodeListOptions{})
 		addListedHostnames(names, nodes)
 	}

@@ -5,23 +5,12 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/api/types"
-	"github.com/ovnd/ovnd/cluster"
 )
-
-// A certificateHolder is a [Control] that knows the dates of the node's certificates.
-type certificateHolder interface {
-	CertificateProblem() (cause, remedy string)
-}
-
-var _ certificateHolder = (*cluster.Cluster)(nil)
 
 // checkCertificate reports certificates that are not valid at this machine's time or at the managers'. It
 // returns whether it has found one: that explains why no manager answers.
 func (h *health) checkCertificate() bool {
-	var cause, remedy string
-	if holder, ok := h.overlay.Control.(certificateHolder); ok {
-		cause, remedy = holder.CertificateProblem()
-	}
+	cause, remedy := h.overlay.Control.CertificateProblem()
 	if err := h.overlay.Control.ManagerError(); cause == "" && isAboutDates(err) {
 		cause = "This node and its managers disagree about the time: this machine's clock shows " + time.Now().UTC().Format("2006-01-02 15:04 UTC")
 		remedy = `Set the clock that is wrong. If both are right, the manager's certificate has expired: "ovnd upgrade" to this version renews it there`

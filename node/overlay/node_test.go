@@ -322,6 +322,10 @@ func (c *controlPlane) GetNodes(swarmbackend.NodeListOptions) ([]swarm.Node, err
 	return c.get().nodes, nil
 }
 
+func (*controlPlane) GetServices(swarmbackend.ServiceListOptions) ([]swarm.Service, error) {
+	return nil, nil
+}
+
 func (c *controlPlane) GetNetworks(context.Context) ([]network.Inspect, error) {
 	return []network.Inspect{{Name: plainNet.Name}}, nil
 }

@@ -48,12 +48,14 @@ const ResolvConfPath = "/etc/resolv.conf"
 type Swarm interface {
 	NodeID() string
 	IsManager() bool
+	HasLeader() bool
 	Credentials() (crypto.Credentials, error)
 	Addrs() (listen, advertise netip.AddrPort, dataPath netip.Addr)
 	ChoseAddr() bool
 	DataPathPort() uint16
 	Remotes() []string
 	GetNodes(swarmbackend.NodeListOptions) ([]swarm.Node, error)
+	GetServices(swarmbackend.ServiceListOptions) ([]swarm.Service, error)
 
 	GetNetworks(ctx context.Context) ([]network.Inspect, error)
 	AttachNetwork(ctx context.Context, containerID, target string, addrs []string) (model.Attachment, error)

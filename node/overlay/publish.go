@@ -108,7 +108,7 @@ func (n *networks) taskDialer(endpointID string) netstack.TaskDialer {
 type Forward struct {
 	*netstack.PortForward
 	OnlyAt netip.Addr // the first of its addresses; zero if it has all of the machine
-	stop   *func()    // a pointer, so that Forward stays comparable
+	stop   func()
 }
 
 // A DialFunc connects a client outside to a task.
@@ -138,13 +138,13 @@ func (m *Membership) ForwardToBackend(task *flowlog.Owner, backend func() client
 	if !all && len(addrs) > 0 {
 		onlyAt = addrs[0]
 	}
-	return &Forward{f, onlyAt, new(sync.OnceFunc(f.Start()))}, nil
+	return &Forward{f, onlyAt, sync.OnceFunc(f.Start())}, nil
 }
 
 // Close closes the port and its connections.
 func (f *Forward) Close() error {
 	return subsystem.Start(context.Background(), fmt.Sprintf("port %d", f.Port().Published), func(context.Context) error {
-		(*f.stop)()
+		f.stop()
 		return nil
 	}).Stop(stackTimeout)
 }

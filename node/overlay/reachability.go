@@ -61,6 +61,7 @@ type Control interface {
 	Moved() (now netip.Addr, moved bool)
 	ManagerError() error
 	Changed() <-chan struct{}
+	CertificateProblem() (cause, remedy string)
 }
 
 // A natState is the last verdict on this node's address.

@@ -10,7 +10,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/v2/daemon/server/swarmbackend"
 
 	"github.com/ovnd/ovnd/api/types"
@@ -133,10 +132,8 @@ func (p *Proxies) networkOf(name string) string {
 // networkOfService returns the ID of the first network on which a service has this name or alias, or "". A
 // manager knows it even if all tasks run on other nodes.
 func (p *Proxies) networkOfService(name string) string {
-	manager, ok := p.endpoints.overlay.Swarm.(interface {
-		GetServices(swarmbackend.ServiceListOptions) ([]swarm.Service, error)
-	})
-	if !ok {
+	manager := p.endpoints.overlay.Swarm
+	if manager == nil {
 		return ""
 	}
 	services, _ := manager.GetServices(swarmbackend.ServiceListOptions{}) // a worker gets none

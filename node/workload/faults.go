@@ -54,7 +54,7 @@ func (t *Task) FaultsOutside(protocol uint8, to netip.AddrPort) (list []types.Fa
 	return list
 }
 
-// SurveyFault implements [fault.Surveyor] for the node's tasks.
+// SurveyFault returns what the node's tasks show of the ends of a fault.
 func (r *Runner) SurveyFault(f *fault.Fault) (survey fault.Survey) {
 	for _, t := range r.all() {
 		names := faultSandbox{t}.Names()

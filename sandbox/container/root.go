@@ -50,7 +50,7 @@ type Root struct {
 	OwnCgroup bool
 	// Step is not nil for a step of a build, whose root gets none of ovnd's files, and is mounted only once.
 	Step *Step
-	// Users has an effect only with one user ID. It is for the node: its type is internal.
+	// Users has an effect only with one user ID.
 	Users owners.Emulation
 }
 
@@ -79,7 +79,7 @@ type Mount struct {
 	// link stays valid when the entry is replaced, for example a socket by a restart of
 	// its server.
 	Entry string
-	// Lender has the files of a tmpfs already. It is for the node: its type is internal.
+	// Lender has the files of a tmpfs already.
 	Lender model.Lender
 
 	owners bool // CopyUp keeps them

@@ -40,6 +40,8 @@ type Backend interface {
 	PutFault(f *fault.Fault) (fault.Applied, error)
 	// RemoveFault returns when the fault has ended on this node.
 	RemoveFault(id string)
+	// SurveyFault returns what this node knows of the ends of a fault.
+	SurveyFault(f *fault.Fault) fault.Survey
 }
 
 // Containers lists the containers of this node.
@@ -129,10 +131,8 @@ type localFaults struct {
 }
 
 // survey returns what this node knows of the ends of a fault.
-func (l localFaults) survey(_ context.Context, f *fault.Fault) (survey fault.Survey, _ error) {
-	if surveyor, ok := l.backend.(fault.Surveyor); ok {
-		survey = surveyor.SurveyFault(f)
-	}
+func (l localFaults) survey(_ context.Context, f *fault.Fault) (fault.Survey, error) {
+	survey := l.backend.SurveyFault(f)
 	survey.Parties = append(survey.Parties, l.stopped(f)...)
 	survey.Parties = survey.Parties[:min(len(survey.Parties), fault.MaxParties)]
 	return survey, nil

@@ -33,6 +33,8 @@ type ProxyBackend interface {
 	// Connect returns when the connection is established.
 	Connect(ctx context.Context, req types.ConnectRequest) (ProxyStream, error)
 	ProxyEnv() (types.ProxyEnv, error)
+	// OpenOwn opens the proxy of `up --proxy`.
+	OpenOwn(addr string, networks []string) (serve func(context.Context), err error)
 }
 
 // A ProxySession is a proxy, forward or expose that a ProxyBackend has opened.
@@ -177,11 +179,6 @@ func (a *proxyAPI) env(_ context.Context, w http.ResponseWriter, _ *http.Request
 	return httputils.WriteJSON(w, http.StatusOK, env)
 }
 
-// An ownProxyOpener is a [ProxyBackend] that can open the proxy of `up --proxy` while it runs.
-type ownProxyOpener interface {
-	OpenOwn(addr string, networks []string) (serve func(context.Context), err error)
-}
-
 // startOwn starts the proxy of `up --proxy`, which lasts as long as the server, and answers as env does.
 func (a *proxyAPI) startOwn(ctx context.Context, w http.ResponseWriter, r *http.Request, vars map[string]string) error {
 	var req types.ProxyRequest
@@ -194,16 +191,12 @@ func (a *proxyAPI) startOwn(ctx context.Context, w http.ResponseWriter, r *http.
 	if req.AllUsers {
 		return Invalid("the node's own proxy does not accept all users: POST /ovnd/proxy opens one that does")
 	}
-	opener, ok := a.backend.(ownProxyOpener)
-	if !ok {
-		return cerrdefs.ErrNotImplemented.WithMessage("this node can start its proxy only at its own start")
-	}
 	a.starting.Lock()
 	defer a.starting.Unlock()
 	if env, err := a.backend.ProxyEnv(); err == nil {
 		return cerrdefs.ErrConflict.WithMessage("this node has a proxy on " + env.Listen)
 	}
-	serve, err := opener.OpenOwn(req.Listen, req.Networks)
+	serve, err := a.backend.OpenOwn(req.Listen, req.Networks)
 	if err != nil {
 		return err
 	}

@@ -39,9 +39,6 @@ type Survey struct {
 	Hosts []string
 }
 
-// A Surveyor is a node that answers surveys.
-type Surveyor interface{ SurveyFault(f *Fault) Survey }
-
 // Matches reports whether either end matches the task, command or container with the names n.
 func (f *Fault) Matches(n Names) bool { return f.Ends[0].Matches(n) || f.Ends[1].Matches(n) }
 

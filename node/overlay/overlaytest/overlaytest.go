@@ -125,3 +125,11 @@ func (s *Swarm) Remotes() []string { return nil }
 
 // GetNodes implements overlay.Swarm.
 func (s *Swarm) GetNodes(swarmbackend.NodeListOptions) ([]swarm.Node, error) { return nil, nil }
+
+// GetServices implements overlay.Swarm.
+func (s *Swarm) GetServices(swarmbackend.ServiceListOptions) ([]swarm.Service, error) {
+	return nil, nil
+}
+
+// HasLeader implements overlay.Swarm.
+func (s *Swarm) HasLeader() bool { return true }
