@@ -74,10 +74,12 @@
 //     format of docs/contributing/protocol.md.
 //   - [github.com/ovnd/ovnd/bench/report] reads the results of ovnd bench.
 //
-// # Other packages
+// # What stays
 //
-// All other packages are parts of the program. Those outside internal/ were released that way, so
-// their exported names keep working, but they are not designed for use elsewhere. The test helpers
-// lab and crypto/swarmtest may change. A new package or exported name goes below internal/ unless
-// it belongs to the list above; "make api" checks both rules.
+// A program that follows the user manual of 0.12 keeps working. So these packages keep their paths,
+// all of ovnet stays, and of the others the names that the manual, their package comments and their
+// examples show. TestManualOfRelease in cmd/ovnd checks that.
+//
+// All other names and packages are parts of the program, and change freely. A new package goes
+// below internal/ unless it is meant for other programs.
 package ovnd

@@ -1,6 +1,6 @@
 // Package types has the requests and answers of ovnd's own API calls, those under
-// /ovnd/ on the node's socket. They are stable, and `ovnd status --format json`
-// prints them unchanged. Fields that Docker has too use Docker's names.
+// /ovnd/ on the node's socket. `ovnd status --format json` prints them unchanged.
+// The names that the user manual shows are stable. Fields that Docker has too use Docker's names.
 package types
 
 import (
