@@ -101,6 +101,8 @@ func runRole(name string, args []string) {
 		memberMain(args[0])
 	case "bulk":
 		bulkMain(args)
+	case "long-stream":
+		longStreamMain(args[0])
 	}
 }
 

@@ -97,66 +97,36 @@ func restoredNode(n *node, file string) *node {
 	return n
 }
 
-// TestBackupAcrossReleases restores the archive of 3d3029a. That release refuses one with another
-// node's volumes, and reads one without.
+// TestBackupAcrossReleases makes backups during an upgrade from the previous release, and pauses the tasks that the
+// release has started. Each version restores the other's archive.
 func TestBackupAcrossReleases(t *testing.T) {
-	tier.Soak(t)
+	tier.Full(t)
 	t.Parallel()
-	earlier := earlierProgram(t, fourthRelease)
+	earlier := newestRelease(t)
 	hosts, addrs := threeMachines(t, "192.0.2.%d", 24)
-	old := newNode(t, hosts[0], "n1", addrs[0]).upInBackground(earlier).tolerateAbsence()
-	w := newNode(t, hosts[1], "n2", addrs[1]).upInBackground(earlier, old.joinArgs()...)
-	image := withDatabases(old, w)
-	dir := filepath.Dir(old.stateDir)
-	released, without, with := filepath.Join(dir, "released"), filepath.Join(dir, "without"), filepath.Join(dir, "with")
-	old.byOwner(earlier, "swarm", "backup", "--volumes", released)
-	old.upgrade()
-	expectBackup(old, without, "data on n2 (it is Docker's node, or runs an earlier version")
+	m := newNode(t, hosts[0], "n1", addrs[0]).upInBackground(earlier).tolerateAbsence()
+	w := newNode(t, hosts[1], "n2", addrs[1]).upInBackground(earlier, m.joinArgs()...)
+	withDatabases(m, w)
+	disk := func(n *node) string { return filepath.Join(n.stateDir, "volumes/data/_data/file") }
+	if err := os.Truncate(disk(w), 1<<26); err != nil {
+		t.Fatal(err)
+	}
+	before, after := filepath.Join(m.home(), "before.tar.gz"), filepath.Join(m.home(), "after.tar.gz")
+	expectBackup(m, before, "on other nodes: data on n2.")
+	m.upgrade()
+	m.waitSucceeds("swarm", "backup", "--volumes", after)
 	w.upgrade()
-	old.waitMentions("ovnd.channel", "node", "inspect", w.name)
-	expectBackup(old, with, "on other nodes: data on n2.")
-	old.byOwner(ovndPath, "down")
-
-	m := restoredNode(newNode(t, hosts[2], "new", addrs[2]), released)
-	m.must("image", "load", "-i", image)
-	m.waitPrints("files", "exec", "own.1", "cat", "/data/file")
+	m.waitSucceeds("swarm", "backup", "--volumes", filepath.Join(m.home(), "last.tar.gz"))
+	w.must("exec", "db.1", "sh", "-c", "cat /bin/ovnd >/data/large")
+	startStalledBackup(m, "data", "db.1").Kill()
 	m.byOwner(ovndPath, "down")
 
-	m = newNode(t, hosts[2], "earlier", addrs[2])
-	m.exe = earlier
-	expectRefusal(t, m.run("up", "--advertise-addr", m.addr, "--restore", with), "the backup has format 2")
-	m.upInBackground(earlier, "--restore", without).waitPrints("files", "volume", "ls", "-q")
-}
-
-// TestBackupWithReleaseAsWorker: a backup names what an earlier worker leaves out, and pauses the tasks
-// that it has started. The release restores the archive.
-func TestBackupWithReleaseAsWorker(t *testing.T) {
-	tier.Soak(t)
-	t.Parallel()
-	fromEarlier(t, fifthRelease, func(t *testing.T, earlier string) {
-		hosts, addrs := threeMachines(t, "192.0.2.%d", 24)
-		m := newNode(t, hosts[0], "n1", addrs[0]).upInBackground(ovndPath).tolerateAbsence()
-		w := newNode(t, hosts[1], "n2", addrs[1]).upInBackground(earlier, m.joinArgs()...)
-		withDatabases(m, w)
-		disk := func(n *node) string { return filepath.Join(n.stateDir, "volumes/data/_data/file") }
-		if err := os.Truncate(disk(w), 1<<26); err != nil {
-			t.Fatal(err)
+	for file, program := range map[string]string{before: ovndPath, after: earlier} {
+		n := newNode(t, hosts[2], "restored", addrs[2]).upInBackground(program, "--restore", file)
+		n.waitPrints("db\nown", "service", "ls", "--format", "{{.Name}}")
+		if content, err := os.ReadFile(disk(n)); err != nil || len(content) != 1<<26 || string(content[:5]) != "data\n" {
+			t.Errorf("%s restores %d bytes of the sparse file, %v", program, len(content), err)
 		}
-		file := filepath.Join(filepath.Dir(m.stateDir), "swarm.tar.gz")
-		texts := []string{"on other nodes: data on n2."}
-		if strings.HasSuffix(earlier, fifthRelease) { // later ones keep holes
-			texts = append(texts, "node n2 runs an earlier version")
-		}
-		expectBackup(m, file, texts...)
-		w.upgrade()
-		m.waitSucceeds("swarm", "backup", "--volumes", file)
-		w.must("exec", "db.1", "sh", "-c", "cat /bin/ovnd >/data/large")
-		startStalledBackup(m, "data", "db.1").Kill()
-		m.byOwner(ovndPath, "down")
-
-		restored := newNode(t, hosts[2], "earlier", addrs[2]).upInBackground(earlier, "--restore", file)
-		if content, err := os.ReadFile(disk(restored)); err != nil || len(content) != 1<<26 || string(content[:5]) != "data\n" {
-			t.Errorf("the release restores %d bytes of the sparse file, %v", len(content), err)
-		}
-	})
+		n.byOwner(program, "down")
+	}
 }

@@ -294,38 +294,37 @@ func TestTestCommandNetworks(t *testing.T) {
 	n.wantTest(r, 0, "^served", `^default via 10\.\S+ dev eth0`, `^WARNING: Packets of \S*app.1\S* are dropped .* from 192.0.2.7`)
 }
 
-// TestUpgradeBridges: containers keep their interfaces until they are created anew, and both kinds keep their ports,
-// lists, faults and IPv6 across upgrades.
+// TestUpgradeBridges: containers of 0.7 keep their interfaces until they are created anew. They and new containers keep
+// their ports, lists, faults and IPv6 across upgrades.
 func TestUpgradeBridges(t *testing.T) {
-	tier.Full(t)
+	tier.Soak(t)
 	t.Parallel()
-	fromReleases(t, []string{seventhRelease}, func(t *testing.T, earlier string) {
-		for _, tun := range []string{"auto", "never"} {
-			n, outside := nodeWithOutside(t)
-			serveClientAddr(t, outside.node.host)
-			n.upInBackground(earlier, "--tun", tun).loadTools("ip", "redis-server", "redis-cli")
-			n.createBridge("net")
-			n.createBridge("another")
-			const list = " --label ovnd.egress=" + outside4 + ":80,[" + outside6 + "]:80"
-			n.runOn("old", "net -p 8080:80"+list)
-			n.must("container", "run", "-d", "--name", "redis", "--network", "net", "tools", "redis-server", "--protected-mode", "no", "--save", "")
-			n.upgrade()
-			n.runOn("new", "net -p 8081:80"+list)
-			check := func(devices ...string) {
-				for i, name := range []string{"old", "new"} {
-					n.waitScript(name, "ip route show default; redis-cli -h redis ping; "+fetchOutside, devices[i]+" \nPONG\n"+bothFamilies)
-					n.wantFailure(name, "busybox nc -w 1 "+outside4+" "+fmt.Sprint(agentPort)+" </dev/null")
-					outside.node.waitURL(hostPort(machine6, 8080+i), "served")
-					n.waitURL(hostPort(machine4, 8080+i), "served")
-					n.wantResult(n.run("fault", name, outside4, "--reset", "--", ovndPath, "exec", name, "curl", outside4), 7)
-				}
+	earlier := earlierProgram(t, "e057da1c")
+	for _, tun := range []string{"auto", "never"} {
+		n, outside := nodeWithOutside(t)
+		serveClientAddr(t, outside.node.host)
+		n.upInBackground(earlier, "--tun", tun).loadTools("ip", "redis-server", "redis-cli")
+		n.createBridge("net")
+		n.createBridge("another")
+		const list = " --label ovnd.egress=" + outside4 + ":80,[" + outside6 + "]:80"
+		n.runOn("old", "net -p 8080:80"+list)
+		n.must("container", "run", "-d", "--name", "redis", "--network", "net", "tools", "redis-server", "--protected-mode", "no", "--save", "")
+		n.upgradeStepwise()
+		n.runOn("new", "net -p 8081:80"+list)
+		check := func(devices ...string) {
+			for i, name := range []string{"old", "new"} {
+				n.waitScript(name, "ip route show default; redis-cli -h redis ping; "+fetchOutside, devices[i]+" \nPONG\n"+bothFamilies)
+				n.wantFailure(name, "busybox nc -w 1 "+outside4+" "+fmt.Sprint(agentPort)+" </dev/null")
+				outside.node.waitURL(hostPort(machine6, 8080+i), "served")
+				n.waitURL(hostPort(machine4, 8080+i), "served")
+				n.wantResult(n.run("fault", name, outside4, "--reset", "--", ovndPath, "exec", name, "curl", outside4), 7)
 			}
-			check("eth1", "eth0")
-			n.must("container", "restart", "old")
-			n.must("network", "connect", "another", "old")
-			n.must("network", "connect", "another", "new")
-			n.upgrade()
-			check("172.18.0.1 dev eth1", "eth0")
 		}
-	})
+		check("eth1", "eth0")
+		n.must("container", "restart", "old")
+		n.must("network", "connect", "another", "old")
+		n.must("network", "connect", "another", "new")
+		n.upgrade()
+		check("172.18.0.1 dev eth1", "eth0")
+	}
 }

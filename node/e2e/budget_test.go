@@ -46,13 +46,13 @@ func TestBudgetOnLongLine(t *testing.T) {
 	}
 }
 
-// TestBudgetSpeed compares transfers over a long line with those of 0.8, which had no budget. The programs have a
+// TestBudgetSpeed compares transfers over a long line with those of the previous release. The programs have a
 // line each and run at the same time, so other load on the machine slows all of them.
 func TestBudgetSpeed(t *testing.T) {
 	tier.Soak(t)
 	line := lab.Impairment{Delay: 50 * time.Millisecond, Up: 100e6, Down: 100e6, Queue: 100 * time.Millisecond}
 	labs := []*budgetLab{
-		{program: earlierProgram(t, eighthRelease), mebibytes: 512, line: line},
+		{program: newestRelease(t), mebibytes: 512, line: line},
 		{program: ovndPath, mebibytes: 512, line: line},
 		{program: ovndPath, mebibytes: 256, line: line},
 		{program: ovndPath, mebibytes: 256, line: line, oldKernel: true},
@@ -92,7 +92,7 @@ func compareSpeeds(t *testing.T, labs []*budgetLab, measure func(*budgetLab) (fl
 	}
 	for i, b := range labs {
 		if ratio := median(ratios[i]); ratio < 0.95 {
-			t.Errorf("%d MiB, old kernel %v: %.2f times the speed of 0.8", b.mebibytes, b.oldKernel, ratio)
+			t.Errorf("%d MiB, old kernel %v: %.2f times the speed of the previous release", b.mebibytes, b.oldKernel, ratio)
 		}
 	}
 }

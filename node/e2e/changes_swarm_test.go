@@ -275,7 +275,7 @@ func (s *swarmChanges) compareTables() error {
 		}
 		keys = status.Sealing.Epochs
 		for _, service := range status.Services {
-			if want := s.backendsOf(service.Name); n.exe == ovndPath && (want == 0 || len(service.Backends) != want) {
+			if want := s.backendsOf(service.Name); want == 0 || len(service.Backends) != want {
 				return fmt.Errorf("%s has the service %+v", n.name, service)
 			}
 		}
@@ -305,9 +305,6 @@ func compareViews(views map[*node]types.NetworkState) error {
 		tasks += nw.LocalEndpoints
 	}
 	for n, nw := range views {
-		if n.exe != ovndPath {
-			continue // 0.9 keeps dead endpoints
-		}
 		if endpoints < 0 {
 			endpoints = min(max(nw.Endpoints, tasks), tasks+len(views))
 		}

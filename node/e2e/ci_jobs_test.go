@@ -293,7 +293,7 @@ func TestJobsEndTheTasksOfKilledNodes(t *testing.T) {
 	}
 }
 
-// A job of 0.11, or one without a name, has its ephemeral node in the default directory. A lasting node there takes its
+// A job without a name has its ephemeral node in the default directory. A lasting node there takes its
 // tasks over when it starts again, so they stay.
 func TestJobsEndOnlyEphemeralTasksOfTheDefaultNode(t *testing.T) {
 	tier.Full(t)

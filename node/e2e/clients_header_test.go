@@ -340,35 +340,32 @@ func (s *clientSwarm) withoutGossipTo(addr string) (restore func()) {
 	}
 }
 
-// TestHeaderWithRelease has a node of 0.11, first as the one that is asked, and then with the tasks.
+// TestHeaderWithRelease has a node of the previous release, first as the one that is asked, and then with the tasks.
+// They keep their header over an upgrade and the way back, in the middle of an update that removes it.
 func TestHeaderWithRelease(t *testing.T) {
 	tier.Full(t)
 	t.Parallel()
-	fromReleases(t, []string{"47bbf25c"}, func(t *testing.T, earlier string) {
-		s := newClientSwarm(t, site{})
-		old := newNode(t, s.host("third"), "old", third4).upInBackground(earlier, s.front.joinArgs()...)
-		s.serveHeaderEcho(expectsHeader, "--replicas=2", "--update-order=start-first")
-		s.waitSettings(echoAt(third4), expectsHeader)
-		s.front.wantResult(s.update(halfway(removeHeader)...), 0, "node old cannot keep the PROXY header")
-		s.waitSettings(echoAt(front4), expectsHeader, expectsNone)
-		s.waitSettings(echoAt(third4), expectsNone) // the old task refuses that node
+	earlier := newestRelease(t)
+	s := newClientSwarm(t, site{})
+	old := newNode(t, s.host("third"), "old", third4).upInBackground(earlier, s.front.joinArgs()...)
+	s.serveHeaderEcho(expectsHeader, "--replicas=2", "--update-order=start-first")
+	s.waitSettings(echoAt(third4), expectsHeader)
+	s.keepAsking(s.client, isWrongHeader, echoAt(front4), echoAt(third4))
 
-		// The tasks are started without the label, and keep their header over an upgrade and a further update.
-		s.front.must("service", "update", "-q", "--update-delay=0s", "--env-add=SETTING="+expectsHeader,
-			"--constraint-rm=node.hostname==back", "--constraint-add=node.hostname==old", "echo")
-		s.label(proxyLabel)
-		s.waitSettings(echoAt(front4), expectsHeader)
-		s.waitSettings(echoAt(third4), expectsHeader)
-		s.keepAsking(s.client, isWrongHeader, echoAt(front4), echoAt(third4))
-		old.upgrade()
-		s.waitSettings(echoAt(third4), expectsHeader)
-		s.waitSettings(echoAt(front4), expectsHeader)
-		s.update(halfway(removeHeader)...)
+	s.front.must("service", "update", "-q", "--constraint-rm=node.hostname==back", "--constraint-add=node.hostname==old", "echo")
+	s.update(halfway(removeHeader)...)
+	expectBoth := func() {
 		s.waitSettings(echoAt(front4), expectsHeader, expectsNone)
-	})
+		s.waitSettings(echoAt(third4), expectsHeader, expectsNone)
+	}
+	expectBoth()
+	old.upgrade()
+	expectBoth()
+	old.replaceBy(earlier)
+	expectBoth()
 }
 
-// TestHostModeAndLocalShowClients has the rows of security.md in which these two ways differ from keep, as in 0.11.
+// TestHostModeAndLocalShowClients has the rows of security.md in which these two ways differ from keep.
 func TestHostModeAndLocalShowClients(t *testing.T) {
 	tier.Full(t)
 	t.Parallel()

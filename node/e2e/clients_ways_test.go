@@ -19,7 +19,6 @@ import (
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 	"golang.org/x/sync/errgroup"
 
-	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/internal/testutil/tier"
 	"github.com/ovnd/ovnd/lab"
@@ -254,38 +253,4 @@ func TestProxyProtocolUnderTest(t *testing.T) {
 	const file = `services: {echo: {image: ovnd/whoami, ports: ["7007:7"], deploy: {labels: [` + proxyLabel + `]}}}`
 	const script = `exec 3<>/dev/tcp/127.0.0.1/7007 && echo hello >&3 && timeout 20 head -n 5 <&3`
 	n.wantResult(n.runWith(strings.NewReader(file), "test", "-c", "-", "--", lab.Program(t, "bash"), "-c", script), 0, "^QUIT$")
-}
-
-// TestClientAddressWithRelease has a node of 0.10, first as the one that is asked, and then with the task.
-func TestClientAddressWithRelease(t *testing.T) {
-	tier.Full(t)
-	t.Parallel()
-	fromReleases(t, []string{"61ba51c1"}, func(t *testing.T, earlier string) {
-		s := newClientSwarm(t, site{})
-		old := newNode(t, s.host("third"), "old", third4).upInBackground(earlier, s.front.joinArgs()...)
-		s.front.serve("echo", s.echoArgs("back", "--network=net")...)
-		s.waitSeesNode(third4)
-		s.front.wantResult(s.label(proxyLabel), 0, "node old cannot apply label")
-		s.waitHeader(s.client, "", echoAt(front4))
-		s.waitRefused(s.client, third4)
-
-		s.front.wantResult(s.label(keepLabel), 0, "node old cannot apply label")
-		s.checkData(front4)
-		s.waitSeesNode(third4)
-		s.waitWarns(s.back, "clients that ask old")
-		s.front.must("service", "update", "-q", "--constraint-rm=node.hostname==back", "--constraint-add=node.hostname==old", "echo")
-		s.waitSeesNode(front4)
-		s.waitWarns(s.front, "of service echo on old see")
-
-		old.upgrade()
-		// The node's last run may have saved the task on back, which has only just ended. A UDP flow to that task gets lost.
-		task := s.front.must("service", "ps", "-q", "--filter=desired-state=running", "echo")
-		eventually.True(t, "old knows only its own task", func() bool {
-			return slices.ContainsFunc(old.status().Services, func(s types.ServiceState) bool {
-				return s.Network == "ingress" && len(s.Backends) == 1 && strings.Contains(s.Backends[0].Name, task)
-			})
-		})
-		s.checkData(front4, third4)
-		s.front.waitHealthy()
-	})
 }

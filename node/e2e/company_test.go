@@ -171,37 +171,36 @@ func TestNodeFollowsProxyAndCAs(t *testing.T) {
 	expect("at home, without the CA", "unknown authority", false)
 }
 
-// An upgrade keeps what has changed since the node's start, also from a release that tells less about it.
+// An upgrade keeps what has changed since the node's start.
 func TestUpgradeKeepsSettings(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
-	fromEarlier(t, "61ba51c1", func(t *testing.T, earlier string) {
-		n := newNode(t, lab.New(t).Host("machine"), "u", "127.0.0.2")
-		t.Cleanup(func() { n.run("down") })
-		inShell := func(proxy string, args ...string) {
-			n.env = []string{"HTTPS_PROXY=" + proxy, "https_proxy=", "HTTP_PROXY=", "http_proxy="}
-			n.byOwner(n.exe, args...)
+	n := newNode(t, lab.New(t).Host("machine"), "u", "127.0.0.2")
+	t.Cleanup(func() { n.run("down") })
+	inShell := func(proxy string, args ...string) {
+		n.env = []string{"HTTPS_PROXY=" + proxy, "https_proxy=", "HTTP_PROXY=", "http_proxy="}
+		n.byOwner(n.exe, args...)
+	}
+	upgrade := func(shell, want string) {
+		t.Helper()
+		n.exe = ovndPath
+		inShell(shell, "upgrade")
+		if got := n.must("status", "-f", "{{.UpstreamProxy}} {{.Addresses.Advertise}}"); got != want {
+			t.Errorf("the node has %q, want %q", got, want)
 		}
-		upgrade := func(shell, want string) {
-			t.Helper()
-			n.exe = ovndPath
-			inShell(shell, "upgrade")
-			if got := n.must("status", "-f", "{{.UpstreamProxy}} {{.Addresses.Advertise}}"); got != want {
-				t.Errorf("the node has %q, want %q", got, want)
-			}
-		}
-		n.exe = earlier
-		inShell("http://127.0.0.1:1", "up", "--advertise-addr", n.addr, "--proxy", "")
-		inShell("http://127.0.0.1:2", "up")
-		upgrade("http://127.0.0.1:2", "127.0.0.1:2 127.0.0.2")
-		upgrade("", "127.0.0.1:2 127.0.0.2")
+	}
+	n.exe = newestRelease(t)
+	inShell("http://127.0.0.1:1", "up", "--advertise-addr", n.addr, "--proxy", "")
+	inShell("http://127.0.0.1:2", "up")
+	upgrade("http://127.0.0.1:2", "127.0.0.1:2 127.0.0.2")
+	upgrade("", "127.0.0.1:2 127.0.0.2")
 
-		n.must("swarm", "leave", "--force")
-		n.must("swarm", "init", "--advertise-addr", "127.0.0.3")
-		n.must("network", "create", "--attachable", "net")
-		inShell("", "up", "--proxy", "1080")
-		upgrade("http://127.0.0.1:3", " 127.0.0.3")
-		n.wantResult(n.run("env"), 0, ":1080")
-	})
+	n.must("swarm", "leave", "--force")
+	n.must("swarm", "init", "--advertise-addr", "127.0.0.3")
+	n.must("network", "create", "--attachable", "net")
+	inShell("", "up", "--proxy", "1080")
+	upgrade("http://127.0.0.1:3", " 127.0.0.3")
+	n.wantResult(n.run("env"), 0, ":1080")
 }
 
 // A name that is built in, or whose registry was not asked, must not lead to other code.

@@ -45,24 +45,22 @@ func TestNetworkChangesSurvive(t *testing.T) {
 }
 
 // TestUpgradeChangedNetworks upgrades a node whose containers have changed their networks. The
-// second release did not write such changes to the records of tasks, so the test undoes them
-// there for any program.
+// records of tasks that 0.2 has started lack such changes, so the test undoes them there.
 func TestUpgradeChangedNetworks(t *testing.T) {
 	tier.Full(t)
 	t.Parallel()
-	fromEarlier(t, secondRelease, func(t *testing.T, earlier string) {
-		hosts, addrs := oneMachine(t)
-		n := newNode(t, hosts[0], "n1", addrs[0]).upInBackground(earlier)
-		startChangedContainers(n)
-		writeBack := keepFiles(t, filepath.Join(n.stateDir, "sandboxes", "*.json"))
-		changeNetworks(n)
-		writeBack()
-		before := describeChanged(n, processOf)
-		n.upgrade()
-		checkChangedNetworks(n)
-		n.waitAsBefore(before, func() string { return describeChanged(n, processOf) })
-		n.expectDocker("10.9.0.77", "inspect", "-f", "{{.NetworkSettings.Networks.net.IPAddress}}", "joined")
-	})
+	earlier := newestRelease(t)
+	hosts, addrs := oneMachine(t)
+	n := newNode(t, hosts[0], "n1", addrs[0]).upInBackground(earlier)
+	startChangedContainers(n)
+	writeBack := keepFiles(t, filepath.Join(n.stateDir, "sandboxes", "*.json"))
+	changeNetworks(n)
+	writeBack()
+	before := describeChanged(n, processOf)
+	n.upgrade()
+	checkChangedNetworks(n)
+	n.waitAsBefore(before, func() string { return describeChanged(n, processOf) })
+	n.expectDocker("10.9.0.77", "inspect", "-f", "{{.NetworkSettings.Networks.net.IPAddress}}", "joined")
 }
 
 // TestConnectToOutside: a running container reaches the outside as long as one of its networks

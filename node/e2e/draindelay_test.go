@@ -365,22 +365,3 @@ func TestDrainDelayOutlivesNode(t *testing.T) {
 		})
 	}
 }
-
-// TestDrainDelayWithRelease has a manager that does not know the label. The task's own labels count then.
-func TestDrainDelayWithRelease(t *testing.T) {
-	tier.Full(t)
-	t.Parallel()
-	hosts, addrs := oneMachine(t)
-	m := newNode(t, hosts[0], "n1", addrs[0])
-	m.exe = earlierProgram(t, "47bbf25c")
-	w := newNode(t, hosts[1], "n2", addrs[1]).up(m.up().joinArgs()...)
-	v := newProxyView(m)
-	old := v.serve(1, "--constraint=node.role==worker", "--label", longDelay)
-	v.update("--replicas=0")
-	v.waitListed(0)
-	m.waitPrints(longMessage, "inspect", "--type", "task", "--format", "{{.Status.Message}}", old[0].id)
-	if who := v.client.answerer(old[0].addr); !strings.HasSuffix(who, old[0].id) {
-		t.Errorf("a draining task does not answer: %s", who)
-	}
-	v.remove(w)
-}

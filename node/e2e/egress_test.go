@@ -270,67 +270,31 @@ func TestAllowedHostsOfTests(t *testing.T) {
 	n.wantTest(n.run("test", "-c", "compose.yml", "--egress", addrs[1], "--", bash, "-c", script), 1, `^api +\S+ +7001 +denied`, `:7001 for service api: .* --egress`)
 }
 
-// An older node gets no task with a list that it cannot read. After its upgrade the audit reports the addresses whose
-// lookups that node has not kept. From then on they outlast upgrades, and a later list applies to the running task.
+// A task's lookups outlast upgrades, also from the previous release, and a later list applies to the running task.
 func TestAllowedHostsThroughUpgrade(t *testing.T) {
 	tier.Full(t)
 	t.Parallel()
-	fromEarlier(t, fifthRelease, func(t *testing.T, program string) {
-		hosts, addrs := threeMachines(t, "192.0.2.%d", 24)
-		m := newNode(t, hosts[0], "n1", addrs[0]).up().tolerateAbsence()
-		w := newNode(t, hosts[1], "old", addrs[1]).upInBackground(program, m.joinArgs()...)
-		outside := startOutsideHost(t, hosts[2], addrs[2])
-		m.serve("api", "--dns", outside.addr, "--constraint", "node.hostname==old", "host", "sleep", "1000")
-		task, isOlder := m.must("service", "ps", "-q", "api"), m.engineLabel("old", "ovnd.egress-any") != "true"
-		w.askOnce("api.1", "tls", "a.test.", "a.test")
-		if isOlder {
-			expectOlderNode(m, w)
-		}
-		w.upgrade()
-		eventually.NoError(m.t, "the node is upgraded", func() error {
-			if m.engineLabel("old", "ovnd.egress-any") != "true" {
-				return errors.New("it lacks the label")
-			}
-			return nil
-		})
-		m.must("service", "update", "-d", "--label-add", "ovnd.egress=a.test", "--label-add", "ovnd.audit=true", "api")
-		w.waitChecks("api.1 a.test:7000", `warn +rules`)
-		w.askOnce("api.1", "tls", outside.addr, "a.test")
-		if isOlder {
-			m.waitMentions("a.test ["+outside.addr+"]", "flows", "--denied", "--format", "{{.To}} {{.Missing}}")
-			m.waitMentions(`"a.test, `+outside.addr+`"`, "flows", "--suggest")
-			m.mustPrint("may miss denials", "flows", "--denied") // for the rows from before the upgrade
-			w.waitChecks("api.1 a.test:443", `warn +rules .*without a lookup`)
-		}
+	program := newestRelease(t)
+	hosts, addrs := threeMachines(t, "192.0.2.%d", 24)
+	m := newNode(t, hosts[0], "n1", addrs[0]).up().tolerateAbsence()
+	w := newNode(t, hosts[1], "old", addrs[1]).upInBackground(program, m.joinArgs()...)
+	outside := startOutsideHost(t, hosts[2], addrs[2])
+	m.serve("api", "--dns", outside.addr, "--constraint", "node.hostname==old", "host", "sleep", "1000")
+	task := m.must("service", "ps", "-q", "api")
+	w.askOnce("api.1", "tls", "a.test.", "a.test")
+	w.upgrade()
+	m.must("service", "update", "-d", "--label-add", "ovnd.egress=a.test", "--label-add", "ovnd.audit=true", "api")
+	w.waitChecks("api.1 a.test:7000", `warn +rules`)
+	w.askOnce("api.1", "tls", outside.addr, "a.test")
 
-		m.must("service", "update", "-d", "--label-rm", "ovnd.egress", "--label-rm", "ovnd.audit", "api")
-		w.waitChecks("api.1 a.test:7000", `ok +name[^\n]*\nok +port`)
-		w.askOnce("api.1", "lookup", "b.test.")
-		w.upgrade()
-		m.must("service", "update", "-d", "--label-add", "ovnd.egress=b.test", "api")
-		w.waitChecks("api.1 "+outside.addr+":7000", `fail +rules`)
-		w.askOnce("api.1", "tls", outside.addr, "b.test")
-		if now := m.must("service", "ps", "-q", "api"); now != task {
-			t.Errorf("the task %s was replaced: %s", task, now)
-		}
-	})
-}
-
-func (n *node) engineLabel(node, key string) string {
-	n.t.Helper()
-	return n.must("node", "inspect", "-f", `{{index .Description.Engine.Labels "`+key+`"}}`, node)
-}
-
-// expectOlderNode checks that the manager m and this program say what the node old cannot do.
-func expectOlderNode(m, old *node) {
-	m.t.Helper()
-	m.waitMentions("a.test 443", "flows", "--format", "{{.To}} {{.Port}}")
-	warning := "cannot read the entry *"
-	if m.engineLabel("old", "ovnd.egress") != "true" {
-		warning = "cannot enforce the label ovnd.egress"
+	m.must("service", "update", "-d", "--label-rm", "ovnd.egress", "--label-rm", "ovnd.audit", "api")
+	w.waitChecks("api.1 a.test:7000", `ok +name[^\n]*\nok +port`)
+	w.askOnce("api.1", "lookup", "b.test.")
+	w.upgrade()
+	m.must("service", "update", "-d", "--label-add", "ovnd.egress=b.test", "api")
+	w.waitChecks("api.1 "+outside.addr+":7000", `fail +rules`)
+	w.askOnce("api.1", "tls", outside.addr, "b.test")
+	if now := m.must("service", "ps", "-q", "api"); now != task {
+		t.Errorf("the task %s was replaced: %s", task, now)
 	}
-	m.mustPrint(warning, "service", "create", "-d", "--name", "all", "--mode", "global", "--label", "ovnd.egress=*", "host", "sleep", "1000")
-	m.waitPrints("n1", "service", "ps", "--format", "{{.Node}}", "all")
-	old.exe = ovndPath
-	old.refuses("ovnd upgrade", "run", "--egress", "*", "true")
 }

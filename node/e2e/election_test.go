@@ -78,12 +78,12 @@ func TestFollowerKeepsRaftConnection(t *testing.T) {
 	a.waitSucceeds("node", "ls")
 }
 
-// TestLostLeader follows managers.md: it replaces the leader, right after the election. A manager of 0.11 makes that
+// TestLostLeader follows managers.md: it replaces the leader, right after the election. A manager of Docker makes that
 // last long enough for a status.
 func TestLostLeader(t *testing.T) {
 	tier.Full(t)
 	t.Parallel()
-	s := newManagers(t, "", "", oldFailover)
+	s := newManagers(t, "", "", "docker")
 	leader, a := s.nodes[0], s.nodes[1]
 	leader.kill()
 	const electing = "The managers are electing a leader"

@@ -181,43 +181,48 @@ func testNetAdminGainsNothing(t *testing.T, n *node, forbidden string) {
 func TestUpgradeInterfaces(t *testing.T) {
 	tier.Full(t)
 	t.Parallel()
-	fromEarlier(t, sixthRelease, func(t *testing.T, earlier string) {
-		hosts, addrs := oneMachine(t)
-		n := newNode(t, hosts[0], "n1", addrs[0]).upInBackground(earlier)
-		n.loadTools("ip", "nginx", "redis-server", "redis-cli")
-		n.must("network", "create", "--attachable", "--subnet", "10.10.0.0/24", "net")
-		n.must("network", "create", "--attachable", "later")
-		conf := readableFile(t, "nginx.conf", `daemon off; pid /pid; error_log stderr; events {} http { access_log off; server { root /www; }
-			client_body_temp_path /a; proxy_temp_path /b; fastcgi_temp_path /c; uwsgi_temp_path /d; scgi_temp_path /e; }`)
-		run := func(name string, args ...string) {
-			n.must(slices.Concat([]string{"container", "run", "-d", "--name", name, "--network", "net"}, args)...)
-		}
-		// A subscriber ends with its connection.
-		subscribe := func(name string) {
-			run(name, "tools", "redis-cli", "-h", "redis", "subscribe", name)
-			n.waitScript("redis", "redis-cli pubsub numsub "+name, `\n1\n`)
-		}
-		run("redis", "tools", "redis-server", "--protected-mode", "no", "--save", "")
-		run("web", "-v", conf+":/nginx.conf:ro", "tools", "nginx", "-e", "stderr", "-c", "/nginx.conf")
-		n.waitScript("web", "redis-cli -h redis ping", "PONG")
-		subscribe("old")
-
-		n.upgrade()
-		subscribe("new")
-		if strings.HasSuffix(earlier, sixthRelease) { // later ones have Ethernet
-			n.waitScript("web", "ip link show eth0", "POINTOPOINT")
-		}
-		n.waitScript("new", "ip link show eth0; "+fetchPage+"web/large | busybox wc -c", "link/ether.*1000000")
-		n.must("network", "connect", "later", "old")
-		n.waitScript("old", "ip link show eth2", "link/ether")
-		n.must("container", "restart", "web")
-		n.waitScript("web", "ip link show eth0", "link/ether")
-
-		n.upgrade()
-		for _, name := range []string{"old", "new"} {
-			n.waitScript(name, fetchPage+"web/large | busybox wc -c", "1000000")
-			n.waitScript("web", "redis-cli -h redis publish "+name+" still-there", "^1\n")
-			n.waitMentions("still-there", "logs", name)
-		}
+	t.Run("release", func(t *testing.T) { upgradeInterfaces(t, newestRelease(t), (*node).upgrade, "link/ether") })
+	t.Run("0.6", func(t *testing.T) {
+		tier.Soak(t)
+		upgradeInterfaces(t, earlierProgram(t, "2993e20d"), (*node).upgradeStepwise, "POINTOPOINT")
 	})
+}
+
+// upgradeInterfaces starts with a program whose containers have a kind of device, as `ip link` names it.
+func upgradeInterfaces(t *testing.T, earlier string, upgrade func(*node), device string) {
+	hosts, addrs := oneMachine(t)
+	n := newNode(t, hosts[0], "n1", addrs[0]).upInBackground(earlier)
+	n.loadTools("ip", "nginx", "redis-server", "redis-cli")
+	n.must("network", "create", "--attachable", "--subnet", "10.10.0.0/24", "net")
+	n.must("network", "create", "--attachable", "later")
+	conf := readableFile(t, "nginx.conf", `daemon off; pid /pid; error_log stderr; events {} http { access_log off; server { root /www; }
+		client_body_temp_path /a; proxy_temp_path /b; fastcgi_temp_path /c; uwsgi_temp_path /d; scgi_temp_path /e; }`)
+	run := func(name string, args ...string) {
+		n.must(slices.Concat([]string{"container", "run", "-d", "--name", name, "--network", "net"}, args)...)
+	}
+	// A subscriber ends with its connection.
+	subscribe := func(name string) {
+		run(name, "tools", "redis-cli", "-h", "redis", "subscribe", name)
+		n.waitScript("redis", "redis-cli pubsub numsub "+name, `\n1\n`)
+	}
+	run("redis", "tools", "redis-server", "--protected-mode", "no", "--save", "")
+	run("web", "-v", conf+":/nginx.conf:ro", "tools", "nginx", "-e", "stderr", "-c", "/nginx.conf")
+	n.waitScript("web", "redis-cli -h redis ping", "PONG")
+	subscribe("old")
+
+	upgrade(n)
+	subscribe("new")
+	n.waitScript("web", "ip link show eth0", device)
+	n.waitScript("new", "ip link show eth0; "+fetchPage+"web/large | busybox wc -c", "link/ether.*1000000")
+	n.must("network", "connect", "later", "old")
+	n.waitScript("old", "ip link show eth2", "link/ether")
+	n.must("container", "restart", "web")
+	n.waitScript("web", "ip link show eth0", "link/ether")
+
+	n.upgrade()
+	for _, name := range []string{"old", "new"} {
+		n.waitScript(name, fetchPage+"web/large | busybox wc -c", "1000000")
+		n.waitScript("web", "redis-cli -h redis publish "+name+" still-there", "^1\n")
+		n.waitMentions("still-there", "logs", name)
+	}
 }

@@ -22,12 +22,8 @@ import (
 	"github.com/ovnd/ovnd/lab"
 )
 
-const (
-	// oldFailover is the last release that waits for raft's timeout.
-	oldFailover = "47bbf25c"
-	// raftTimeout is the least time after which raft itself replaces a leader: ten ticks, of which one may have passed.
-	raftTimeout = 9 * time.Second
-)
+// raftTimeout is the least time after which raft itself replaces a leader: ten ticks, of which one may have passed.
+const raftTimeout = 9 * time.Second
 
 // managers are machines on a switch, each with a line that a test can impair. The first one leads.
 type managers struct {
@@ -36,7 +32,7 @@ type managers struct {
 	lines []*lab.ImpairedLink
 }
 
-// newManagers starts a node of each kind: a manager of this version (""), of a release or of "docker", or a "worker".
+// newManagers starts a node of each kind: a manager of this version (""), of the previous "release" or of "docker", or a "worker".
 func newManagers(t *testing.T, kinds ...string) *managers {
 	t.Helper()
 	l := lab.New(t)
@@ -66,8 +62,8 @@ func (s *managers) start(n *node, kind string) {
 		n.up(first.joinArgs()...)
 		return
 	}
-	if kind != "" {
-		n.exe = earlierProgram(s.t, kind)
+	if kind == "release" {
+		n.exe = newestRelease(s.t)
 	}
 	if n == first {
 		n.up()
@@ -127,7 +123,7 @@ func (n *node) engineAPI() *client.Client {
 	return api
 }
 
-// An old manager grants its vote only after raft's timeout, but must not prevent the election.
+// Docker's manager grants its vote only after raft's timeout, but must not prevent the election.
 func TestDeadLeaderIsReplaced(t *testing.T) {
 	tier.Full(t)
 	t.Parallel()
@@ -138,7 +134,7 @@ func TestDeadLeaderIsReplaced(t *testing.T) {
 		"frozen":    func(s *managers) { s.nodes[0].suspend(); s.t.Cleanup(s.nodes[0].resume) },
 	}
 	for name, die := range deaths {
-		for third, limit := range map[string]time.Duration{"": raftTimeout, oldFailover: 2 * electionTimeout, "docker": 2 * electionTimeout} {
+		for third, limit := range map[string]time.Duration{"": raftTimeout, "release": raftTimeout, "docker": 2 * electionTimeout} {
 			if third != "" && name != "cut off" {
 				continue
 			}
@@ -244,7 +240,7 @@ func TestSlowLeaderStays(t *testing.T) {
 	tier.Full(t)
 	t.Parallel()
 	for condition, bear := range slowLeaders {
-		for _, third := range []string{"", oldFailover, "docker"} {
+		for _, third := range []string{"", "docker"} {
 			t.Run(strings.TrimSpace(condition+" "+third), func(t *testing.T) {
 				if third != "" {
 					tier.Soak(t)

@@ -282,64 +282,25 @@ func testFaultHoldsLater(m, late *node, join []string, api *sandbox) {
 	m.must("node", "rm", "--force", "n3")
 }
 
-// TestFaultWithRelease: a node refuses the faults that it does not know, until it is upgraded.
+// TestFaultWithRelease has a manager of this version and one of the previous release. Each applies the other's faults.
 func TestFaultWithRelease(t *testing.T) {
 	tier.Full(t)
 	t.Parallel()
-	fromReleases(t, []string{fifthRelease, sixthRelease}, func(t *testing.T, program string) {
-		hosts, addrs := oneMachine(t)
-		m := newNode(t, hosts[0], "n1", addrs[0]).up().tolerateAbsence()
-		old := newNode(t, hosts[1], "old", addrs[1]).upInBackground(program, m.joinArgs()...)
-		m.waitPrints("Ready\nReady", "node", "ls", "--format", "{{.Status}}")
-		m.must("network", "create", "--attachable", "net")
-		m.must("service", "create", "-d", "--name", "db", "--network", "net", "--replicas", "0", "ovnd/whoami")
-		unknown := [][]string{{"db", "db,d*", "--cut"}, {"db", "db", "--reset"}, {"db", "192.0.2.1", "--cut"}, {"db", "*.example.com", "--cut"}}
-		if strings.HasSuffix(program, fifthRelease) {
-			unknown = append(unknown, []string{"db", "db", "--cut"})
-		} else {
-			testFaultBesideRelease(t, m, old)
+	hosts, addrs := oneMachine(t)
+	m := newNode(t, hosts[0], "n1", addrs[0]).up()
+	old := newNode(t, hosts[1], "old", addrs[1]).upInBackground(newestRelease(t), m.managerArgs()...)
+	m.must("network", "create", "--attachable", "net")
+	agents := map[*node]*sandbox{m: m.startAgent("--network", "net", "--name", "at-n1"), old: old.startAgent("--network", "net", "--name", "at-old")}
+	for maker, other := range map[*node]*node{m: old, old: m} {
+		from, to := "at-"+other.name, "at-"+maker.name
+		agents[other].open(to)
+		fault := maker.openFault(t.Context(), types.FaultRequest{From: from, To: to, Cut: true, OneWay: true})
+		agents[other].expectSilence(to)
+		if report, err := fault.End(); err != nil || report.Dropped == 0 {
+			t.Errorf("the report of %s is %+v, %v", maker.name, report, err)
 		}
-		for _, args := range unknown {
-			expectError(t, m.run(append([]string{"fault", "--for", "1ms"}, args...)...), 125, "node old cannot apply the fault: it runs an earlier version")
-		}
-		old.upgrade()
-		for _, args := range unknown {
-			m.waitSucceeds(append([]string{"fault", "--for", "1ms"}, args...)...)
-		}
-	})
-}
-
-// testFaultBesideRelease: a node of 0.6 applies the faults that it knows, and makes them as a manager.
-func testFaultBesideRelease(t *testing.T, m, old *node) {
-	api, job := m.startAgent("--network", "net", "--name", "api"), old.startAgent("--network", "net", "--name", "job")
-	job.open("api")
-	fault := m.openFault(t.Context(), types.FaultRequest{From: "job", To: "api", Cut: true, OneWay: true})
-	job.expectSilence("api")
-	if report, err := fault.End(); err != nil || fmt.Sprint(report.Uncounted) != "[node old]" {
-		t.Errorf("the report is %+v, %v", report, err)
+		maker.must("fault", from, to, "--reset", "--for", "1ms")
 	}
-
-	m.must("node", "promote", "old")
-	old.waitSucceeds("fault", "api", "job", "--cut", "--for", "1ms")
-	program := old.exe
-	old.exe = ovndPath // as a client
-	fault = old.openFault(t.Context(), types.FaultRequest{From: "api", To: "job", Cut: true, OneWay: true})
-	api.expectSilence("job")
-	if report, err := fault.End(); err != nil || len(report.Uncounted) == 0 {
-		t.Errorf("the report of the old manager is %+v, %v", report, err)
-	}
-	for want, args := range map[string]string{"cannot reset connections": "job --reset", "invalid end": "job,db --cut", "not found": "192.0.2.1 --cut"} {
-		expectError(t, old.run(append([]string{"fault", "--for", "1ms", "api"}, strings.Fields(args)...)...), 125, want)
-	}
-	old.exe = program
-	m.must("node", "demote", "old")
-	eventually.NoError(old.t, "it is a worker", func() error {
-		if r := old.run("node", "ls"); r.code == 0 {
-			return errors.New("it lists the nodes")
-		}
-		return nil
-	})
-	m.waitSucceeds("fault", "api", "job", "--cut", "--for", "1ms")
 }
 
 // localhostScript cuts the command of "ovnd test" off from published ports. The node connects to those of alone.

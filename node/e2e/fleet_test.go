@@ -112,30 +112,29 @@ func TestFirstRequest(t *testing.T) {
 	}
 }
 
-// In a large swarm new nodes introduce themselves, also to those of a release. All reach a task on
+// In a large swarm new nodes introduce themselves, also to those of the previous release. All reach a task on
 // the last one.
 func TestIntroductionsWithRelease(t *testing.T) {
 	tier.Full(t)
 	t.Parallel()
-	fromEarlier(t, fourthRelease, func(t *testing.T, earlier string) {
-		const laptops = 18 // swarms of 16 or more do not rebroadcast an introduction
-		f := newFleet(t, laptops)
-		f.server.tolerateAbsence()
-		f.server.serve("web", "--network", "sealed", "--constraint", "node.role==manager", "ovnd/whoami")
-		for i := range laptops {
-			program := ovndPath
-			if i%8 == 0 {
-				program = earlier
-			}
-			n := f.joinWith(program)
-			eventually.NoError(n.t, n.name+" reaches the manager's task", func() error { return n.request("web") })
+	earlier := newestRelease(t)
+	const laptops = 18 // swarms of 16 or more do not rebroadcast an introduction
+	f := newFleet(t, laptops)
+	f.server.tolerateAbsence()
+	f.server.serve("web", "--network", "sealed", "--constraint", "node.role==manager", "ovnd/whoami")
+	for i := range laptops {
+		program := ovndPath
+		if i%8 == 0 {
+			program = earlier
 		}
-		last := f.laptops[laptops-1]
-		f.server.serve("late", "--network", "sealed", "--constraint", "node.hostname=="+last.name, "ovnd/whoami")
-		for _, n := range f.laptops {
-			eventually.NoError(n.t, n.name+" reaches the task on "+last.name, func() error { return n.request("late") })
-		}
-	})
+		n := f.joinWith(program)
+		eventually.NoError(n.t, n.name+" reaches the manager's task", func() error { return n.request("web") })
+	}
+	last := f.laptops[laptops-1]
+	f.server.serve("late", "--network", "sealed", "--constraint", "node.hostname=="+last.name, "ovnd/whoami")
+	for _, n := range f.laptops {
+		eventually.NoError(n.t, n.name+" reaches the task on "+last.name, func() error { return n.request("late") })
+	}
 }
 
 // idleCost returns the bytes per second on the first laptop's line, and its CPU time per second.

@@ -23,7 +23,6 @@ type laptop struct {
 	manager *node
 	// ovnd and user are the programs ovnd and testdata/userprogram for the laptop's system.
 	ovnd, user string
-	released   bool // ovnd is an earlier version
 	// launch returns a command of the laptop's user.
 	launch func(program string, args ...string) *exec.Cmd
 	// boot runs `ovnd up`, and returns when the daemon answers.
@@ -49,7 +48,6 @@ func TestGuestDaemon(t *testing.T) {
 func (l *laptop) runOnLinux(ovnd string) {
 	l.env = []string{"OVND_GUEST_ONLY=1"}
 	l.exe, l.ovnd = ovnd, ovnd
-	l.released = ovnd != ovndPath
 	l.user = filepath.Join(l.t.TempDir(), "userprogram")
 	gocmd.Run(l.t, nil, "build", "-ldflags", "-s -w", "-o", l.user, "./testdata/userprogram")
 	l.launch = func(program string, args ...string) *exec.Cmd {
@@ -292,11 +290,7 @@ func (l *laptop) restart(t *testing.T) {
 	withPassword := l.proxyURL()
 	l.prints("stopped", l.ovnd, "down")
 	l.fails("ovnd up", "nc", "web", "80")
-	if l.released { // its running guest takes no options
-		l.boot("--proxy", "1080")
-	} else {
-		l.startProxyLater(t)
-	}
+	l.startProxyLater(t)
 	if r := l.curl(withPassword, "http://web/"); line(r.stdout, "task") == "" {
 		t.Errorf("with the last run's password: %+v", r)
 	}

@@ -164,45 +164,38 @@ func testLastUse(t *testing.T, inviting *node, managers ...*node) {
 	}
 }
 
-// TestGuestsWithReleaseAsLeader has an earlier release lead the swarm, allocate the guest's address and run the task.
+// TestGuestsWithReleaseAsLeader has the previous release lead the swarm, allocate the guest's address and run the task.
 func TestGuestsWithReleaseAsLeader(t *testing.T) {
-	tier.CI(t)
-	t.Parallel()
 	tier.Full(t)
-	fromEarlier(t, firstRelease, func(t *testing.T, earlier string) {
-		hosts, addrs := threeMachines(t, "192.0.2.%d", 24)
-		old := newNode(t, hosts[0], "old", addrs[0]).upInBackground(earlier).tolerateAbsence()
-		m := newNode(t, hosts[1], "new", addrs[1]).up(old.managerArgs()...)
-		old.must("network", "create", "-d", "overlay", "plain")
-		old.must("network", "create", "-d", "overlay", "--opt", "encrypted", "sealed")
-		old.serve("a", "--network", "plain", "--constraint", "node.hostname==old", "ovnd/whoami")
-		old.serve("b", "--network", "sealed", "--constraint", "node.hostname==old", "ovnd/whoami")
-		// The guest tries the old manager first.
-		g := laptopOf(t, hosts[2], "laptop", m.must("invite", "create", "-q", "--network", "plain", "--network", "sealed", "--replace", "a", "--addr", old.addr, "--addr", m.addr, "team"))
-		g.waitSucceeds("run", "--network", "plain", "--", "curl", "-fsS", "-m", "3", "http://a/")
-		g.waitSucceeds("run", "--network", "sealed", "--", "curl", "-fsS", "-m", "3", "http://b/")
-		r := g.run("run", "--replace", "a", "--", "sleep", "1")
-		if warned := strings.Contains(r.stderr, "share their connections"); r.code != 0 || warned == hasGuests(t, earlier) {
-			t.Errorf("a replacement has to warn of nodes that do not know guests, and of no others: %+v", r)
-		}
-		old.waitPrints("a\nb", "service", "ls", "--format", "{{.Name}}")
+	t.Parallel()
+	earlier := newestRelease(t)
+	hosts, addrs := threeMachines(t, "192.0.2.%d", 24)
+	old := newNode(t, hosts[0], "old", addrs[0]).upInBackground(earlier).tolerateAbsence()
+	m := newNode(t, hosts[1], "new", addrs[1]).up(old.managerArgs()...)
+	old.must("network", "create", "-d", "overlay", "plain")
+	old.must("network", "create", "-d", "overlay", "--opt", "encrypted", "sealed")
+	old.serve("a", "--network", "plain", "--constraint", "node.hostname==old", "ovnd/whoami")
+	old.serve("b", "--network", "sealed", "--constraint", "node.hostname==old", "ovnd/whoami")
+	// The guest tries the old manager first.
+	g := laptopOf(t, hosts[2], "laptop", m.must("invite", "create", "-q", "--network", "plain", "--network", "sealed", "--replace", "a", "--addr", old.addr, "--addr", m.addr, "team"))
+	g.waitSucceeds("run", "--network", "plain", "--", "curl", "-fsS", "-m", "3", "http://a/")
+	g.waitSucceeds("run", "--network", "sealed", "--", "curl", "-fsS", "-m", "3", "http://b/")
+	if r := g.run("run", "--replace", "a", "--", "sleep", "1"); r.code != 0 || strings.Contains(r.stderr, "share their connections") {
+		t.Errorf("a replacement fails, or takes the release's node for Docker's: %+v", r)
+	}
+	old.waitPrints("a\nb", "service", "ls", "--format", "{{.Name}}")
 
-		// Managers without guests take a lease for a service. Any newer one removes the network.
-		g.startAgent("--network", "sealed")
-		old.waitSucceeds("service", "rm", "b")
-		if !hasGuests(t, earlier) {
-			old.refuses("in use by service", "network", "rm", "sealed")
-		}
-		m.waitSucceeds("network", "rm", "sealed")
+	// A guest's lease does not keep a network in use.
+	g.startAgent("--network", "sealed")
+	old.waitSucceeds("service", "rm", "b")
+	m.waitSucceeds("network", "rm", "sealed")
 
-		newNode(t, hosts[2], "third", addrs[2]).up(old.managerArgs()...) // keeps the quorum
-		old.must("down")
-		m.waitSucceeds("node", "ls") // a release's "up" may fail while there is no leader
-		old.upInBackground(earlier)  // it reads the records from its log
-		old.waitSucceeds("service", "scale", "-d", "a=2")
-		m.waitSucceeds("invite", "inspect", "team")
-		g.waitSucceeds("run", "--network", "plain", "--", "curl", "-fsS", "-m", "3", "http://a/")
-	})
+	newNode(t, hosts[2], "third", addrs[2]).up(old.managerArgs()...) // keeps the quorum
+	old.must("down")
+	old.upInBackground(earlier) // it reads the records from its log
+	old.waitSucceeds("service", "scale", "-d", "a=2")
+	m.waitSucceeds("invite", "inspect", "team")
+	g.waitSucceeds("run", "--network", "plain", "--", "curl", "-fsS", "-m", "3", "http://a/")
 }
 
 // guests lets a guest of the ovnd manager reach the container on Docker's node.

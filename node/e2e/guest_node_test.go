@@ -172,14 +172,10 @@ func testRunReplace(t *testing.T, n, w *node) {
 	}
 	lab.Program(t, "python3")
 	dir := filepath.Dir(readableFile(t, "index.html", "my version"))
-	bind, says := "127.0.0.1", "leads to the command's port 80"
-	if n.exe != ovndPath { // a release reaches no server on the sandbox's loopback
-		bind, says = "0.0.0.0", ""
-	}
 	s := n.sandbox([]string{"--replace", "web", "--network", "staging"}, "sh", "-c",
-		`python3 -m http.server 80 -b "$1" -d "$0" & read line; curl -sS http://web/; echo " at the VIP"; read line; kill $!`, dir, bind)
+		`python3 -m http.server 80 -b 127.0.0.1 -d "$0" & read line; curl -sS http://web/; echo " at the VIP"; read line; kill $!`, dir)
 	answers("my version")
-	s.waitOutput(says)
+	s.waitOutput("leads to the command's port 80")
 	fmt.Fprintln(s.stdin)
 	s.waitOutput("my version at the VIP")
 	fmt.Fprintln(s.stdin)

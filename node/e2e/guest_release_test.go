@@ -7,27 +7,26 @@ import (
 	"github.com/ovnd/ovnd/lab"
 )
 
-// TestGuestsAcrossReleases runs guests of a release with a manager of this version, and the reverse.
+// TestGuestsAcrossReleases runs guests of the previous release with a manager of this version, and the reverse.
 func TestGuestsAcrossReleases(t *testing.T) {
 	tier.Full(t)
 	t.Parallel()
-	fromEarlier(t, fourthRelease, func(t *testing.T, earlier string) {
-		for name, programs := range map[string]struct{ manager, guest string }{
-			"old guests":  {ovndPath, earlier},
-			"old manager": {earlier, ovndPath},
-		} {
-			t.Run(name+", daemon", func(t *testing.T) {
-				t.Parallel()
-				l := newLaptop(t, programs.manager)
-				l.runOnLinux(programs.guest)
-				l.scenario(t)
-			})
-			t.Run(name+", upgrade", func(t *testing.T) {
-				t.Parallel()
-				upgradeWithGuests(t, programs.manager, programs.guest)
-			})
-		}
-	})
+	earlier := newestRelease(t)
+	for name, programs := range map[string]struct{ manager, guest string }{
+		"old guests":  {ovndPath, earlier},
+		"old manager": {earlier, ovndPath},
+	} {
+		t.Run(name+", daemon", func(t *testing.T) {
+			t.Parallel()
+			l := newLaptop(t, programs.manager)
+			l.runOnLinux(programs.guest)
+			l.scenario(t)
+		})
+		t.Run(name+", upgrade", func(t *testing.T) {
+			t.Parallel()
+			upgradeWithGuests(t, programs.manager, programs.guest)
+		})
+	}
 }
 
 // upgradeWithGuests uses both kinds of guests on an encrypted network, before and after each

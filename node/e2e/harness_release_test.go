@@ -7,84 +7,46 @@ import (
 	"strings"
 	"sync"
 	"testing"
-
-	"github.com/ovnd/ovnd/internal/testutil/tier"
 )
 
-// The releases that brought a feature. RELEASES in the Makefile lists all of them.
-const (
-	firstRelease   = "5a7e056"
-	secondRelease  = "a5526c0"  // images and containers
-	thirdRelease   = "69bd0b2"  // nodes behind NAT
-	fourthRelease  = "3d3029a"  // guests
-	fifthRelease   = "eb41d1d"  // rules, sealing by default, backups of other nodes
-	sixthRelease   = "2993e20d" // faults, allowed hosts, IPv6 for tasks
-	seventhRelease = "e057da1c" // builds, multicast, fixed addresses
-	eighthRelease  = "2223e8f5" // containers' routes and users
-	ninthRelease   = "c510f8b8" // sidecars' forwards and checks
-)
-
-// releasesSince returns the commit of a release, and those of all later ones.
-func releasesSince(t *testing.T, oldest string) []string {
+// releases returns the commits of all releases, the oldest first.
+func releases(t *testing.T) []string {
 	t.Helper()
 	makefile, err := os.ReadFile("../../Makefile")
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, rest, _ := strings.Cut(string(makefile), "\nRELEASES :=")
-	list, _, _ := strings.Cut(rest, "\n")
-	releases := strings.Fields(list)
-	i := slices.Index(releases, oldest)
-	if i < 0 {
-		t.Fatalf("RELEASES in the Makefile is %q, without %s", releases, oldest)
+	_, rest, found := strings.Cut(string(makefile), "\nRELEASES :=")
+	if !found {
+		t.Fatal("the Makefile lacks RELEASES")
 	}
-	return releases[i:]
+	list, _, _ := strings.Cut(rest, "\n")
+	return strings.Fields(list)
 }
 
-// newestRelease returns the program of the newest release.
+// newestRelease returns the program of the previous release. A running swarm can upgrade from it, and go back to it.
 func newestRelease(t *testing.T) string {
 	t.Helper()
-	releases := releasesSince(t, firstRelease)
-	return earlierProgram(t, releases[len(releases)-1])
+	all := releases(t)
+	return earlierProgram(t, all[len(all)-1])
 }
 
-// fromCopy runs a test of an upgrade with a copy of the program under test as the earlier one. That needs no git
-// history, and shows that the next version can take over from this one.
-func fromCopy(t *testing.T, test func(t *testing.T, program string)) {
-	t.Run("copy", func(t *testing.T) { test(t, earlierProgram(t, "copy")) })
-}
-
-// fromEarlier is fromReleases for the oldest release and all later ones.
-func fromEarlier(t *testing.T, oldest string, test func(t *testing.T, program string)) {
-	fromReleases(t, releasesSince(t, oldest), test)
-}
-
-// fromReleases runs a test with the program of each release, the oldest first. All but the last are left to `make soak`.
-func fromReleases(t *testing.T, releases []string, test func(t *testing.T, program string)) {
-	for i, release := range releases {
-		t.Run(release, func(t *testing.T) {
-			if i < len(releases)-1 {
-				tier.Soak(t)
-			}
-			tier.CI(t)
-			test(t, earlierProgram(t, release))
-		})
+// upgradeStepwise takes a node of any release to the program under test: first to 0.12, which upgrades all older
+// ones, and then to each later release. Its tasks keep the init processes of the release that has started them.
+func (n *node) upgradeStepwise() {
+	n.t.Helper()
+	all := releases(n.t)
+	for _, release := range all[slices.Index(all, "a5cecb77"):] {
+		n.replaceBy(earlierProgram(n.t, release))
 	}
-}
-
-// hasGuests reports whether the program of a release knows guests.
-func hasGuests(t *testing.T, program string) bool {
-	t.Helper()
-	return slices.ContainsFunc(releasesSince(t, fourthRelease), func(release string) bool {
-		return strings.HasSuffix(program, release)
-	})
+	n.upgrade()
 }
 
 // makingProgram is held while earlierProgram makes a file that tests share.
 var makingProgram sync.Mutex
 
-// earlierProgram returns the program of a release, or for "copy" the one under test in
-// another file.
+// earlierProgram returns the program of a commit, or for "copy" the one under test in another file. An upgrade from
+// the copy needs no git history, and shows that the next version can take over from this one.
 func earlierProgram(t *testing.T, release string) string {
 	t.Helper()
 	makingProgram.Lock()

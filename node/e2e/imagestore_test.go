@@ -109,17 +109,13 @@ func TestWaitingForImage(t *testing.T) {
 	}
 }
 
-// TestImagesOfEarlierVersions upgrades a manager whose store has each layer twice. Its images
-// go on working, also for a worker of the earlier version and without the registry.
-func TestImagesOfEarlierVersions(t *testing.T) {
-	tier.Soak(t)                                                 // it builds earlier versions
-	for _, version := range []string{secondRelease, "87db9a8"} { // a release, and a later commit without recipes
-		t.Run(version, func(t *testing.T) { checkImagesOf(t, earlierProgram(t, version)) })
-	}
-}
-
-func checkImagesOf(t *testing.T, earlier string) {
-	const size = 20 << 20
+// TestImagesAcrossReleases upgrades a manager of the previous release. Its old and new images work, also for a worker
+// of that release and without the registry.
+func TestImagesAcrossReleases(t *testing.T) {
+	tier.Full(t)
+	t.Parallel()
+	const size = 1 << 20
+	earlier := newestRelease(t)
 	hosts, addrs := oneMachine(t)
 	m, w := newNode(t, hosts[0], "n1", addrs[0]), newNode(t, hosts[1], "n2", addrs[1])
 	run := func(service, image string, on *node) {
@@ -138,11 +134,7 @@ func checkImagesOf(t *testing.T, earlier string) {
 
 	m.byOwner(ovndPath, "upgrade")
 	run("after", "team/old:1", m)
-	twice := diskUsage(t, filepath.Join(m.stateDir, "images"))
 	m.must("image", "prune", "--force")
-	if freed := twice - diskUsage(t, filepath.Join(m.stateDir, "images")); freed < size {
-		t.Errorf("prune frees %d bytes", freed)
-	}
 	m.must("image", "load", "-i", archive)
 	pulled, server := pausingRegistry(t, hosts[0], saveSleeper(t, "pulled", 1), func() {})
 	m.must("image", "pull", pulled)

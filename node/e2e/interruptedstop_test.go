@@ -203,12 +203,12 @@ func TestGracePeriodEndsDuringUpgrades(t *testing.T) {
 	s.expectNext()
 }
 
-// TestStopOutlivesUpgradeFromRelease begins the drain delay with 0.12. That version may also have reported the end of a
-// task that still runs, if it was restarted during the delay.
+// TestStopOutlivesUpgradeFromRelease begins the drain delay with the previous release. 0.12 may also have reported
+// the end of a task that still runs, if it was restarted during the delay.
 func TestStopOutlivesUpgradeFromRelease(t *testing.T) {
 	tier.Full(t)
 	t.Parallel()
-	old := earlierProgram(t, "a5cecb77")
+	old := newestRelease(t)
 	for name, restarts := range map[string]bool{"update": true, "stable slot": false, "scale-down": false} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -289,72 +289,69 @@ func testOnlyIPv6Leads(n *node, outside *sandbox) {
 	n.waitPrints(far4, first...)
 }
 
-// TestUpgradeToIPv6: tasks have IPv6 after an upgrade only if they had it before, or if the user asks. The node
-// remembers that.
-func TestUpgradeToIPv6(t *testing.T) {
+// TestUpgradeKeepsIPv6: tasks keep IPv6 over an upgrade, unless the user turns it off. The node remembers that.
+func TestUpgradeKeepsIPv6(t *testing.T) {
 	tier.Full(t)
 	t.Parallel()
-	fromEarlier(t, fifthRelease, func(t *testing.T, earlier string) {
-		machine, outside := machineAndOutside(t)
-		machine.Addr("ens3", machine6+"/64")
-		n := newNode(t, machine, "n1", machine4).upInBackground(earlier)
-		expect := func(on bool) {
-			t.Helper()
-			if s := n.status(); *s.IPv6 != on {
-				t.Fatalf("IPv6 is %t, want %t", *s.IPv6, on)
-			}
-			outside.waitSeenAs(map[bool]string{true: outside6, false: outsideStandIn}[on], machine6, bothFamiliesPort)
-			outside.waitSeenAs(outside4, machine4, bothFamiliesPort)
+	earlier := newestRelease(t)
+	machine, outside := machineAndOutside(t)
+	machine.Addr("ens3", machine6+"/64")
+	n := newNode(t, machine, "n1", machine4).upInBackground(earlier)
+	expect := func(on bool) {
+		t.Helper()
+		if s := n.status(); *s.IPv6 != on {
+			t.Fatalf("IPv6 is %t, want %t", *s.IPv6, on)
 		}
-		had := !strings.HasSuffix(earlier, fifthRelease)
-		n.must("network", "create", "net")
-		n.serveClientAddrs("--network", "net")
-		n.serve("plain", "--network", "net", "--label", "ovnd.ipv6=false", "host", "sleep", "1000") // 0.6 ignores the label
-		before := taskPIDs(n)
-		n.upgrade()
-		expect(had)
-		plain := n.netOf("plain.1")
-		eventually.NoError(n.t, "the label has an effect", func() error {
-			if left := plain.ip("-6", "addr", "show", "scope", "global"); left != "" {
-				return fmt.Errorf("the task has\n%s", left)
-			}
-			return nil
-		})
-		n.byOwner(ovndPath, "upgrade", fmt.Sprint("--ipv6=", !had))
-		expect(!had)
-		n.netOf("edge.1").wantIPv4Form(map[bool]string{true: usualForm, false: peerForm}[had])
-		if after := taskPIDs(n); after != before {
-			t.Errorf("the tasks were\n%s\nand are\n%s", before, after)
+		outside.waitSeenAs(map[bool]string{true: outside6, false: outsideStandIn}[on], machine6, bothFamiliesPort)
+		outside.waitSeenAs(outside4, machine4, bothFamiliesPort)
+	}
+	n.must("network", "create", "net")
+	n.serveClientAddrs("--network", "net")
+	n.serve("plain", "--network", "net", "--label", "ovnd.ipv6=false", "host", "sleep", "1000")
+	before := taskPIDs(n)
+	n.upgrade()
+	expect(true)
+	plain := n.netOf("plain.1")
+	eventually.NoError(n.t, "the label has an effect", func() error {
+		if left := plain.ip("-6", "addr", "show", "scope", "global"); left != "" {
+			return fmt.Errorf("the task has\n%s", left)
 		}
-		n.must("service", "rm", "plain")
-		n.byOwner(ovndPath, "down")
-		n.upInBackground(ovndPath)
-		expect(!had)
-
-		// The state directory of a stopped node of 0.6 lacks the first file, and that of 0.5 both.
-		files := []string{"options.json", "discovery/claim-sequence.json"}
-		for count := 1; count <= len(files); count++ {
-			n.byOwner(ovndPath, "down")
-			for _, file := range files[:count] {
-				if err := os.Remove(filepath.Join(n.stateDir, file)); err != nil {
-					t.Fatal(err)
-				}
-			}
-			n.upInBackground(ovndPath)
-			expect(count == 1)
-		}
-
-		// An upgrade repeats the node's command line, but not a flag that the user has overruled since.
-		n.byOwner(ovndPath, "down")
-		n.upInBackground(ovndPath, "--no-ipv6").must("up", "--ipv6")
-		n.upgrade()
-		expect(true)
-
-		// A service's label outlasts an upgrade, and its removal still reaches the task.
-		n.must("service", "update", "-d", "--label-add", "ovnd.ipv6=false", "edge")
-		n.upgrade()
-		outside.waitSeenAs(outsideStandIn, machine6, bothFamiliesPort)
-		n.must("service", "update", "-d", "--label-rm", "ovnd.ipv6", "edge")
-		expect(true)
+		return nil
 	})
+	n.byOwner(ovndPath, "upgrade", "--ipv6=false")
+	expect(false)
+	n.netOf("edge.1").wantIPv4Form(usualForm)
+	if after := taskPIDs(n); after != before {
+		t.Errorf("the tasks were\n%s\nand are\n%s", before, after)
+	}
+	n.must("service", "rm", "plain")
+	n.byOwner(ovndPath, "down")
+	n.upInBackground(ovndPath)
+	expect(false)
+
+	// The state directory of a stopped node of 0.6 lacks the first file, and that of 0.5 both.
+	files := []string{"options.json", "discovery/claim-sequence.json"}
+	for count := 1; count <= len(files); count++ {
+		n.byOwner(ovndPath, "down")
+		for _, file := range files[:count] {
+			if err := os.Remove(filepath.Join(n.stateDir, file)); err != nil {
+				t.Fatal(err)
+			}
+		}
+		n.upInBackground(ovndPath)
+		expect(count == 1)
+	}
+
+	// An upgrade repeats the node's command line, but not a flag that the user has overruled since.
+	n.byOwner(ovndPath, "down")
+	n.upInBackground(ovndPath, "--no-ipv6").must("up", "--ipv6")
+	n.upgrade()
+	expect(true)
+
+	// A service's label outlasts an upgrade, and its removal still reaches the task.
+	n.must("service", "update", "-d", "--label-add", "ovnd.ipv6=false", "edge")
+	n.upgrade()
+	outside.waitSeenAs(outsideStandIn, machine6, bothFamiliesPort)
+	n.must("service", "update", "-d", "--label-rm", "ovnd.ipv6", "edge")
+	expect(true)
 }

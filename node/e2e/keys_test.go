@@ -16,21 +16,17 @@ import (
 )
 
 // TestRemovalAmongReleases removes a node that reaches no manager, and so never hears of it. The others
-// stop talking to it, and replace the swarm's keys under steady requests. One of them runs an earlier version, and
+// stop talking to it, and replace the swarm's keys under steady requests. One of them runs the previous release, and
 // one reaches no manager, so that the keys wait for the user.
 func TestRemovalAmongReleases(t *testing.T) {
 	tier.Full(t)
 	t.Parallel()
-	fromEarlier(t, sixthRelease, testRemoval)
-}
-
-func testRemoval(t *testing.T, earlier string) {
 	hosts, addrs := threeMachines(t, privateLAN, 24)
 	m := newNode(t, hosts[0], "n1", addrs[0]).up()
 	join := m.joinArgs()
 	hosts[0].Addr("ens3", "192.168.50.14/24")
 	old := newNode(t, hosts[0], "old", "192.168.50.14")
-	old.exe = earlier
+	old.exe = newestRelease(t)
 	old.up(join...)
 	away, removed := newNode(t, hosts[1], "away", addrs[1]).up(join...), newNode(t, hosts[2], "removed", addrs[2]).up(join...)
 	m.must("network", "create", "--attachable", "plain")

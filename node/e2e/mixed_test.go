@@ -15,11 +15,12 @@ import (
 // A mixed swarm has one node with ovnd and a stock Docker engine.
 type mixed struct {
 	*testing.T
-	ovnd   *node
-	docker *engine
-	manage func(args ...string) string // runs a command on the manager; both CLIs have the same commands
-	ours   *sandbox                    // agents on network net, one on each node
-	theirs *sandbox
+	ovnd    *node
+	docker  *engine
+	manage  func(args ...string) string // runs a command on the manager; both CLIs have the same commands
+	ours    *sandbox                    // agents on network net, one on each node
+	theirs  *sandbox
+	ingress *sandbox // see [engine.ingress]
 }
 
 // newMixed starts the engine on one of two machines, and prepares a node on the other.
@@ -47,6 +48,9 @@ func TestDockerNode(t *testing.T) {
 		m.check()
 		m.sealed()
 		m.guestsOfFollower()
+		m.inFullTier("rules", (*mixed).rulesWithoutManager)
+		m.inFullTier("slot names", (*mixed).slotNames)
+		m.inFullTier("drain delay", (*mixed).drainDelay)
 		m.ovnd.must("swarm", "leave")
 		m.gone("ovnd1", m.docker.addr)
 	})
@@ -61,8 +65,27 @@ func TestDockerNode(t *testing.T) {
 			t.Errorf("a service that may land on either: exit %d, %s", r.code, r.stderr)
 		}
 		expectError(t, m.ovnd.run("network", "create", "-d", "overlay", "--opt", "encrypted", "sealed"), 1, "node docker1", "is not an ovnd node")
+		m.inFullTier("network options", (*mixed).networkOptions)
+		m.inFullTier("labels", (*mixed).labels)
+		m.inFullTier("client address", (*mixed).clientAddress)
+		m.inFullTier("remote commands", (*mixed).remoteCommands)
+		m.inFullTier("replacement", (*mixed).replacement)
+		m.inFullTier("stable slots", (*mixed).stableSlots)
+		m.inFullTier("path drops VXLAN", (*mixed).pathDropsVXLAN)
+		m.inFullTier("pinned tasks", (*mixed).pinnedTasks)
 		m.docker.leave()
 		m.gone("docker1", m.ovnd.addr)
+		m.inFullTier("stable slots with its manager", (*mixed).stableSlotsWithManager)
+	})
+}
+
+// inFullTier runs a subtest on the swarm.
+func (m *mixed) inFullTier(name string, test func(*mixed)) {
+	subtests(m.T, m.ovnd, m.docker.node)(name, func(t *testing.T) {
+		tier.Full(t)
+		sub := *m
+		sub.T = t
+		test(&sub)
 	})
 }
 
@@ -129,10 +152,10 @@ func (m *mixed) services() {
 	if len(tasks) != 2 {
 		m.Errorf("%d of 4 tasks on ovnd's node", len(tasks))
 	}
-	ingress := m.docker.ingress()
+	m.ingress = m.docker.ingress()
 	for _, task := range tasks {
 		addr, _, _ := strings.Cut(task, "/")
-		ingress.waitFetch("http://"+addr+":8080/", 1)
+		m.ingress.waitFetch("http://"+addr+":8080/", 1)
 	}
 	m.manage("service", "rm", "web")
 }

@@ -99,15 +99,11 @@ func TestPathsRest(t *testing.T) {
 	nodes[0].waitPath(nodes[1], "direct")
 }
 
-// Nodes of a release go on with nodes whose paths rest: as the relay, and behind NAT. The third
-// release keeps sessions and paths ahead of need.
+// Nodes of the previous release go on with nodes whose paths rest: as the relay, and behind NAT.
 func TestPathsWithEarlierRelease(t *testing.T) {
 	tier.Full(t)
 	t.Parallel()
-	fromEarlier(t, thirdRelease, pathsWithRelease)
-}
-
-func pathsWithRelease(t *testing.T, earlier string) {
+	earlier := newestRelease(t)
 	net := newInternet(t, "198.51.100", site{name: "server"}, site{name: "old", lan: "192.168.1"}, home, runner, site{name: "public"})
 	server := newNode(t, net.machines["server"].host, "server", net.machines["server"].public).upInBackground(earlier)
 	server.must("network", "create", "--attachable", "--subnet", "10.10.0.0/16", "plain")
@@ -118,7 +114,7 @@ func pathsWithRelease(t *testing.T, earlier string) {
 	t.Cleanup(old.killByPID)
 	nodes := append([]*node{server, old}, net.join(t, server, "home", "runner", "public")...)
 	agents := connect(nodes)
-	time.Sleep(30 * time.Second) // the new nodes' paths rest
+	time.Sleep(30 * time.Second) // the paths rest
 	for i, a := range agents {
 		for _, b := range agents[i+1:] {
 			b.exchangeLarge(a)

@@ -147,23 +147,21 @@ func TestUpdateEndsIfNewTaskIsPaused(t *testing.T) {
 	n.waitMentions("failure or early termination", "service", "inspect", "-f", "{{.UpdateStatus.Message}}", "db")
 }
 
+// A private worker refuses, and one of the previous release does not.
 func TestKillAndPauseRefused(t *testing.T) {
 	tier.Full(t)
 	t.Parallel()
-	const lastWithoutKill = "47bbf25c" // 0.11
 	hosts, addrs := oneMachine(t)
-	m := newNode(t, hosts[0], "n1", addrs[0]).up().tolerateAbsence()
-	old := newNode(t, hosts[1], "old", addrs[1]).upInBackground(earlierProgram(t, lastWithoutKill), m.joinArgs()...)
+	m := newNode(t, hosts[0], "n1", addrs[0]).up()
+	newNode(t, hosts[1], "old", addrs[1]).upInBackground(newestRelease(t), m.joinArgs()...)
 	newNode(t, hosts[2], "private", addrs[2]).up(m.joinArgs("--no-remote-access")...)
-	for name, want := range map[string]string{"old": `run "ovnd upgrade" on old`, "private": "on private, but it was started with --no-remote-access"} {
+	for _, name := range []string{"old", "private"} {
 		m.serve(name, "--constraint", "node.hostname=="+name, "host", "sleep", "1000")
-		for _, action := range []string{"kill", "pause", "unpause"} {
-			m.refuses(want, action, name+".1")
-		}
 	}
-	old.upgrade()
-	m.waitSucceeds("pause", "old.1")
-	m.must("kill", "old.1")
+	for _, action := range []string{"pause", "unpause", "kill"} {
+		m.refuses("on private, but it was started with --no-remote-access", action, "private.1")
+		m.must(action, "old.1")
+	}
 
 	m.must("network", "create", "--attachable", "net")
 	m.startAgent("--network", "net", "--name", "box").addr()

@@ -59,7 +59,7 @@ func (w *pinnedNode) waitGivenUp() {
 func (w *pinnedNode) expectSame(names ...string) {
 	w.t.Helper()
 	eventually.Within(healPatience).True(w.t, "the canary is replaced", func() bool { return w.canary.count("start") > w.canary.starts })
-	w.canary.waitWriting() // no audit: an old node lets it overlap with its predecessor
+	w.canary.waitWriting()
 	for name, s := range w.writers {
 		if len(names) > 0 && !slices.Contains(names, name) {
 			continue
@@ -183,20 +183,4 @@ func TestPinnedTaskOfLeader(t *testing.T) {
 		_, _ = askNode(n, (*client.Client).HandOver) // only the leader can
 	}
 	w.expectSame()
-}
-
-// TestPinnedTaskOfOldWorker: the leader alone decides, also if the worker does not say which tasks it runs.
-func TestPinnedTaskOfOldWorker(t *testing.T) {
-	tier.Full(t)
-	t.Parallel()
-	hosts, addrs := threeMachines(t, privateLAN, 24)
-	m, host := newNode(t, hosts[0], "n1", addrs[0]).up(), newNode(t, hosts[1], "n2", addrs[1])
-	host.exe = newestRelease(t)
-	w := newPinnedNode(t, m, host.up(m.joinArgs()...), map[string][]string{"one": nil, "killed": {"--restart-max-attempts=1"}})
-	host.host.Down("ens3")
-	w.waitGivenUp()
-	w.kill("killed")
-	host.host.Up("ens3")
-	w.writers["killed"].expectNext()
-	w.expectSame("one")
 }

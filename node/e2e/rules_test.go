@@ -244,3 +244,30 @@ func (s *ruleSwarm) newTask(t *testing.T) {
 	}
 	s.converge(never)
 }
+
+// echoService returns the arguments that create the service db, whose tasks are agents.
+func echoService(t *testing.T) []string {
+	return []string{"--name", "db", "--network", "net", "--env", agentEnv + "=1", "host", testProgram(t), "serve"}
+}
+
+// expectRules checks that an agent reaches the echo port of another one, and is refused at its other port.
+func (s *sandbox) expectRules(host string) {
+	s.node.t.Helper()
+	s.open(host)
+	s.mustAsk(nil, "exchange")
+	s.expectRefused(hostPort(host, agentPort))
+}
+
+// expectRefused waits until an agent's connections to an address are refused.
+func (s *sandbox) expectRefused(addr string) {
+	s.node.t.Helper()
+	eventually.NoError(s.node.t, addr+" refuses", func() error {
+		switch err := s.ask(nil, "dial", addr); {
+		case err == nil:
+			return errors.New("it accepts")
+		case !strings.Contains(err.Error(), "connection refused"):
+			return fmt.Errorf("another error: %w", err)
+		}
+		return nil
+	})
+}

@@ -65,36 +65,33 @@ func TestSidecarInFullIngress(t *testing.T) {
 func TestSidecarsAcrossReleases(t *testing.T) {
 	tier.Full(t)
 	t.Parallel()
-	fromEarlier(t, ninthRelease, func(t *testing.T, earlier string) {
-		d := newDeployment(t, earlier, 3)
-		d.program = ovndPath
-		d.startPods(3)
+	earlier := newestRelease(t)
+	d := newDeployment(t, earlier, 3)
+	d.program = ovndPath
+	d.startPods(3)
+	d.waitServing()
+	d.rotate("first", "second")
+	d.program = earlier
+	d.startPods(1)
+	restart := func(n *node, program string) {
+		n.down()
+		n.exe = program
+		n.up()
+		d.managers[0].waitPrints("Ready\nReady\nReady\nReady", "node", "ls", "--format", "{{.Status}}")
 		d.waitServing()
-		d.rotate("first", "second")
-		d.program = earlier
-		d.startPods(1)
-		restart := func(n *node, program string) {
-			n.down()
-			n.exe = program
-			n.up()
-			d.managers[0].waitPrints("Ready\nReady\nReady\nReady", "node", "ls", "--format", "{{.Status}}")
-			d.waitServing()
-		}
-		for _, n := range append(d.managers, d.worker) {
-			restart(n, ovndPath)
-		}
-		d.restartManagers()
-		d.waitServing()
+	}
+	for _, n := range append(d.managers, d.worker) {
+		restart(n, ovndPath)
+	}
+	d.restartManagers()
+	d.waitServing()
 
-		d.pods[3].down() // 0.9 does not follow its token file
-		delete(d.pods, 3)
-		cut := d.pool()
-		d.rotate("second", "third")
-		d.wantNoneCut(cut)
-		for _, m := range d.managers {
-			restart(m, earlier)
-		}
-	})
+	cut := d.pool()
+	d.rotate("second", "third")
+	d.wantNoneCut(cut)
+	for _, m := range d.managers {
+		restart(m, earlier)
+	}
 }
 
 // A load balancer that tried one sidecar after another would queue a SYN for each at the paused manager.

@@ -112,22 +112,6 @@ func TestSlotNamesAdvice(t *testing.T) {
 	m.attend(m.command(t.Context(), "stack", "deploy", "--detach=false", "-c", file, "app")).waitOutput(advice + "app_db")
 }
 
-// TestSlotNamesBesideEarlierRelease: an older manager sends neither the label nor host names, and reads the new records.
-func TestSlotNamesBesideEarlierRelease(t *testing.T) {
-	tier.Full(t)
-	t.Parallel()
-	fromEarlier(t, "47bbf25c", func(t *testing.T, earlier string) {
-		hosts, addrs := oneMachine(t)
-		m := newNode(t, hosts[0], "n1", addrs[0]).upInBackground(earlier)
-		w := newNode(t, hosts[1], "n2", addrs[1]).up(m.joinArgs()...)
-		m.must("network", "create", "--attachable", "net")
-		check := lab.Program(t, "getent") + " hosts store.1 store.2"
-		m.must(createMembers(check, "exec sleep 1000", "--label", "ovnd.slots=stable", "--constraint", "node.hostname==n2")...)
-		m.startAgent("--network", "net").waitNames("db-2", 1)
-		w.startAgent("--network", "net").waitNoName("db.3")
-	})
-}
-
 // TestSlotNamesWithoutTUN: the proxy and the name server of a node without TUN lead to its unhealthy task.
 func TestSlotNamesWithoutTUN(t *testing.T) {
 	tier.Full(t)

@@ -281,31 +281,3 @@ func TestStableSlotHasOneTask(t *testing.T) {
 		return workers[0].must("ps", "-q") == ""
 	})
 }
-
-func TestStableSlotsBesideOldNodes(t *testing.T) {
-	tier.Full(t)
-	t.Parallel()
-	hosts, addrs := threeMachines(t, "192.0.2.%d", 24)
-	m, w, oldManager := newNode(t, hosts[0], "n1", addrs[0]).up(), newNode(t, hosts[1], "n2", addrs[1]), newNode(t, hosts[2], "n3", addrs[2])
-	w.exe = earlierProgram(t, "47bbf25c")
-	oldManager.exe = w.exe
-	w.up(m.joinArgs()...)
-	m.createPlainAndSealed()
-	create := func(name string) result {
-		return m.run("service", "create", "-d", "--name", name, withStableSlots, "--replicas=2", "--network=sealed", "ovnd/whoami")
-	}
-	m.wantResult(create("db"), 0, "node n2 cannot apply the label ovnd.slots=stable")
-	slots, client := m.waitSlots("db", 2), w.startAgent("--network", "sealed")
-	m.waitPrints("n1\nn1", "service", "ps", "--format", "{{.Node}}", "db")
-	client.reachSlots("db", slots)
-
-	m.serve("there", "--constraint=node.hostname==n2", "ovnd/whoami")
-	m.wantResult(m.run("service", "update", "-d", "--label-add=ovnd.slots=stable", "there"), 1, "node n2 runs a task of service there")
-	m.wantResult(m.run("node", "promote", "n2"), 1, "node n2 cannot be a manager")
-
-	oldManager.up("--join", m.token("manager"), hostPort(m.addr, 2377))
-	m.waitMentions("Manager n3 cannot apply the label", "status")
-	m.wantResult(create("other"), 1, "manager n3 cannot apply the label")
-	m.wantResult(m.run("service", "update", "-d", "--force", "db"), 0, "manager n3 cannot apply the label")
-	client.reachSlots("db", m.waitSuccessors("db", slots))
-}

@@ -2,20 +2,6 @@ package e2e
 
 import "slices"
 
-// The reasons for differences that several forms have. docs/guides/upgrade.md has those that change a service.
-const (
-	isComposeOnly = "0.5 refuses what only Compose has"
-	wasRefused    = "0.6 refuses what Docker's stacks ignore"
-	wasErased     = "0.6 lets an empty value of a later file erase that of an earlier one"
-	wasExtension  = `0.6 takes each key that begins with "x-" for an extension`
-	wasMisread    = "0.5 misreads variables as Docker's stacks do"
-	wasDropped    = "0.5 drops the key"
-	wasAppended   = "0.5 appends the list of a later file to that of an earlier one"
-
-	saysKept   = "the value of the earlier file stays"
-	saysReread = "this value changes in service"
-)
-
 var fileForms = slices.Concat(plainForms, variableForms, overrideForms, toleratedForms, composeForms)
 
 var (
@@ -46,19 +32,16 @@ var plainForms = []fileForm{
 	{keys: `x-own: {a: b}, privileged: true, container_name: own, expose: [80], links: [b], network_mode: bridge, security_opt: [no-new-privileges]`, top: "version: '3.8'\nx-top: 1"},
 	{keys: `depends_on: [elsewhere]`, top: "---\nservices: {b: {image: IMAGE}}"},
 
-	{keys: `environment: {x-api-key: k}, labels: {x-a: b}, deploy: {labels: {x-team: shop}}`, with6: wasExtension},
-	{keys: `networks: {x-net: }, volumes: ["x-v:/v"]`, top: "networks: {x-net: }\nvolumes: {x-v: {labels: {x-a: b}}}", with6: wasExtension},
-	{
-		keys: `networks: {n: {ipv4_address: 10.78.0.9}}`, top: "networks: {n: {ipam: {config: [{subnet: 10.78.0.0/24}]}}}",
-		with5: wasDropped, with6: "0.6 drops ipv4_address", says: "changes to 10.78.0.9",
-	},
+	{keys: `environment: {x-api-key: k}, labels: {x-a: b}, deploy: {labels: {x-team: shop}}`},
+	{keys: `networks: {x-net: }, volumes: ["x-v:/v"]`, top: "networks: {x-net: }\nvolumes: {x-v: {labels: {x-a: b}}}"},
+	{keys: `networks: {n: {ipv4_address: 10.78.0.9}}`, top: "networks: {n: {ipam: {config: [{subnet: 10.78.0.0/24}]}}}"},
 	{keys: `restart: always`},
-	{keys: `restart: "no"`, with5: wasDropped, says: "it stays down"},
+	{keys: `restart: "no"`},
 	{keys: `restart: "on-failure:3"`},
-	{keys: `tmpfs: ["/t:size=1m,noexec,uid=1"]`, with5: wasDropped},
-	{keys: `oom_score_adj: 5`, with5: wasDropped},
-	{keys: `secrets: [{source: pw, mode: "0440"}]`, top: secretTop, files: secretFile, with5: "0.5 takes a mode in quotes for a decimal number"},
-	{keys: `depends_on: [b]`, top: "  b: {image: IMAGE, depends_on: [a]}", with5: "0.5 has no start order, so it accepts a cycle", says: "depends_on has a cycle", isRefused: true},
+	{keys: `tmpfs: ["/t:size=1m,noexec,uid=1"]`},
+	{keys: `oom_score_adj: 5`},
+	{keys: `secrets: [{source: pw, mode: "0440"}]`, top: secretTop, files: secretFile},
+	{keys: `depends_on: [b]`, top: "  b: {image: IMAGE, depends_on: [a]}", refusal: "depends_on has a cycle"},
 }
 
 var variableForms = []fileForm{
@@ -66,12 +49,12 @@ var variableForms = []fileForm{
 	{keys: `deploy: {replicas: $NUMBER}, ports: ["801$NUMBER:80"], ulimits: {nproc: $NUMBER}, read_only: "${UNSET:-true}"`},
 	{keys: `user: "$UNSET", hostname: "$UNSET", working_dir: "$UNSET", restart: "$UNSET", stop_signal: "$UNSET", command: "$UNSET"`},
 	{keys: `environment: [A=$IN_FILE]`, files: []string{".env", "IN_FILE=1"}},
-	{keys: `environment: {A: "${UNSET:-a\nb}"}`, with6: "0.6 refuses a default of several lines"},
-	{keys: `volumes: ["vv:/v"]`, top: "volumes: {vv: {name: $STAGE-data}}", with5: wasMisread, says: "/v changes from volume prod to volume prod-data"},
-	{keys: `environment: ["A=${UNSET:-a$$b}"]`, with5: wasMisread, says: saysReread},
-	{keys: `environment: ["A=${UNSET:-${STAGE}}"]`, with5: wasMisread, says: saysReread},
-	{keys: `command: "run --name $STAGE-db now"`, with5: wasMisread, says: saysReread},
-	{keys: `environment: ["A=${STAGE:+on}", "B=5$"]`, with5: isComposeOnly},
+	{keys: `environment: {A: "${UNSET:-a\nb}"}`},
+	{keys: `volumes: ["vv:/v"]`, top: "volumes: {vv: {name: $STAGE-data}}"},
+	{keys: `environment: ["A=${UNSET:-a$$b}"]`},
+	{keys: `environment: ["A=${UNSET:-${STAGE}}"]`},
+	{keys: `command: "run --name $STAGE-db now"`},
+	{keys: `environment: ["A=${STAGE:+on}", "B=5$"]`},
 }
 
 var overrideForms = []fileForm{
@@ -84,56 +67,56 @@ var overrideForms = []fileForm{
 	{keys: `ulimits: {nofile: {soft: 1, hard: 2}}, cap_add: [CHOWN], extra_hosts: ["a:10.0.0.1"]`, later: `ulimits: {nofile: 3}, cap_add: [KILL], extra_hosts: ["b:10.0.0.2"]`},
 	{keys: `volumes: ["vv:/v"]`, top: "volumes: {vv: {name: first}}", files: []string{"b.yaml", "volumes: {vv: {labels: [a=b]}}"}},
 
-	{keys: `user: app, working_dir: /w, hostname: h, stop_signal: SIGINT`, later: `user: "${UNSET:-}", working_dir: "", hostname: "", stop_signal: ""`, with6: wasErased, says: saysKept},
-	{keys: `environment: [A=a, B=b, C=c]`, later: `environment: [A, B=]`, with6: wasErased, says: saysKept},
-	{keys: `env_file: e`, later: `env_file: f, environment: {B: ""}`, files: []string{"e", "A=a\nB=b", "f", "A="}, with6: wasErased, says: saysKept},
-	{keys: `command: [a], entrypoint: b`, later: `command: [], entrypoint: ""`, with6: wasErased, says: saysKept},
-	{keys: `read_only: true, tty: true, init: true, stop_grace_period: 3s`, later: `read_only: false, tty: false, init: false, stop_grace_period: 0s`, with6: wasErased, says: saysKept},
-	{keys: `healthcheck: {test: a, interval: 1s}`, later: `healthcheck: {test: [], interval: 0s}`, with6: wasErased, says: saysKept},
-	{keys: `healthcheck: {disable: true}`, later: `healthcheck: {disable: false}`, with6: wasErased, says: saysKept},
+	{keys: `user: app, working_dir: /w, hostname: h, stop_signal: SIGINT`, later: `user: "${UNSET:-}", working_dir: "", hostname: "", stop_signal: ""`},
+	{keys: `environment: [A=a, B=b, C=c]`, later: `environment: [A, B=]`},
+	{keys: `env_file: e`, later: `env_file: f, environment: {B: ""}`, files: []string{"e", "A=a\nB=b", "f", "A="}},
+	{keys: `command: [a], entrypoint: b`, later: `command: [], entrypoint: ""`},
+	{keys: `read_only: true, tty: true, init: true, stop_grace_period: 3s`, later: `read_only: false, tty: false, init: false, stop_grace_period: 0s`},
+	{keys: `healthcheck: {test: a, interval: 1s}`, later: `healthcheck: {test: [], interval: 0s}`},
+	{keys: `healthcheck: {disable: true}`, later: `healthcheck: {disable: false}`},
 	{
 		keys:  `deploy: {endpoint_mode: dnsrr, placement: {max_replicas_per_node: 1}, resources: {limits: {memory: 9m}}, update_config: {order: start-first, delay: 1s}}`,
-		later: `deploy: {endpoint_mode: "", placement: {max_replicas_per_node: 0}, resources: {limits: {memory: "0"}}, update_config: {delay: 0s}}`, with6: wasErased, says: saysKept,
+		later: `deploy: {endpoint_mode: "", placement: {max_replicas_per_node: 0}, resources: {limits: {memory: "0"}}, update_config: {delay: 0s}}`,
 	},
-	{keys: `tty: true`, later: `image: "$UNSET"`, with6: wasErased},
+	{keys: `tty: true`, later: `image: "$UNSET"`},
 
-	{keys: `healthcheck: {test: [CMD, a]}`, later: `healthcheck: {test: [CMD, b]}`, with5: wasAppended},
-	{keys: `dns: [10.0.0.1], deploy: {placement: {constraints: [node.role==manager]}}`, later: `dns: [10.0.0.1], deploy: {placement: {constraints: [node.role==manager]}}`, with5: wasAppended},
-	{keys: `ports: ["8022:53/udp"]`, later: `ports: ["8022:53"]`, with5: "0.5 keeps one port of each number, whatever its protocol"},
-	{keys: `networks: {default: {aliases: [a]}}`, later: `networks: {default: {}}`, with5: "0.5 drops aliases that a later file does not repeat"},
+	{keys: `healthcheck: {test: [CMD, a]}`, later: `healthcheck: {test: [CMD, b]}`},
+	{keys: `dns: [10.0.0.1], deploy: {placement: {constraints: [node.role==manager]}}`, later: `dns: [10.0.0.1], deploy: {placement: {constraints: [node.role==manager]}}`},
+	{keys: `ports: ["8022:53/udp"]`, later: `ports: ["8022:53"]`},
+	{keys: `networks: {default: {aliases: [a]}}`, later: `networks: {default: {}}`},
 }
 
 var toleratedForms = []fileForm{
-	{keys: `environment: ["MODE = prod"]`, with6: wasRefused},
-	{keys: `deploy: {resources: {limits: {cpus: "$UNSET"}, reservations: {cpus: "$UNSET"}}}`, with6: wasRefused},
-	{keys: `container_name: "$UNSET", shm_size: "$UNSET", extra_hosts: ["$UNSET"], tmpfs: "$UNSET", depends_on: ["$UNSET"], devices: ["$UNSET"]`, with6: wasRefused},
-	{keys: `container_name: a, shm_size: much, devices: ["a:b:c:d"], cgroupns_mode: host`, with6: wasRefused},
-	{keys: `extra_hosts: [name, "a:10.0.0.1"]`, with6: wasRefused},
-	{keys: `extra_hosts: {name: , a: 10.0.0.1}`, with6: wasRefused},
-	{keys: `build: {context: ., args: ["A = 1"]}`, with6: wasRefused},
-	{keys: `build: {context: ., env_file: x}`, with6: wasRefused},
-	{keys: `tmpfs: [relative]`, with6: wasRefused},
-	{keys: `tmpfs: ["/t:size=50%,mpol=local"]`, with5: wasDropped, with6: wasRefused},
-	{keys: `secrets: [{source: pw, owner: a}], volumes: [{type: volume, target: /v, volume: {copy: false}}]`, top: secretTop, files: secretFile, with6: wasRefused},
-	{keys: `volumes: ["vv:/v"]`, top: `volumes: {vv: {external: true, driver: "$UNSET"}}`, with6: wasRefused},
+	{keys: `environment: ["MODE = prod"]`},
+	{keys: `deploy: {resources: {limits: {cpus: "$UNSET"}, reservations: {cpus: "$UNSET"}}}`},
+	{keys: `container_name: "$UNSET", shm_size: "$UNSET", extra_hosts: ["$UNSET"], tmpfs: "$UNSET", depends_on: ["$UNSET"], devices: ["$UNSET"]`},
+	{keys: `container_name: a, shm_size: much, devices: ["a:b:c:d"], cgroupns_mode: host`},
+	{keys: `extra_hosts: [name, "a:10.0.0.1"]`},
+	{keys: `extra_hosts: {name: , a: 10.0.0.1}`},
+	{keys: `build: {context: ., args: ["A = 1"]}`},
+	{keys: `build: {context: ., env_file: x}`},
+	{keys: `tmpfs: [relative]`},
+	{keys: `tmpfs: ["/t:size=50%,mpol=local"]`},
+	{keys: `secrets: [{source: pw, owner: a}], volumes: [{type: volume, target: /v, volume: {copy: false}}]`, top: secretTop, files: secretFile},
+	{keys: `volumes: ["vv:/v"]`, top: `volumes: {vv: {external: true, driver: "$UNSET"}}`},
 }
 
 var composeForms = []fileForm{
-	{keys: `mem_limit: 9m, cpus: 0.5, scale: 2, group_add: ["1"], label_file: l`, files: []string{"l", "a=1\nb=${a}2"}, with5: isComposeOnly},
-	{keys: `env_file: [{path: missing, required: false}], profiles: []`, top: "  b: {image: IMAGE, profiles: [p], env_file: missing}", with5: isComposeOnly},
-	{keys: `secrets: [s], configs: [c]`, top: "secrets: {s: {environment: STAGE}}\nconfigs: {c: {content: $STAGE}}", with5: isComposeOnly},
-	{keys: `deploy: {labels: {ovnd.allow: {80: [a, any]}, ovnd.allow.81: [a]}}`, with5: isComposeOnly},
-	{keys: `user: a, ports: ["8030:80"], environment: {A: a, B: b}`, later: `user: !reset null, ports: !override ["8031:80"], environment: {A: !reset null, B: !override ""}`, with5: "0.5 ignores !reset and !override"},
-	{keys: `extends: b, environment: [A=a], dns: !reset []`, top: "  b: {image: IMAGE, user: b, environment: {A: b, B: b}, dns: [10.0.0.1]}", with5: isComposeOnly},
+	{keys: `mem_limit: 9m, cpus: 0.5, scale: 2, group_add: ["1"], label_file: l`, files: []string{"l", "a=1\nb=${a}2"}},
+	{keys: `env_file: [{path: missing, required: false}], profiles: []`, top: "  b: {image: IMAGE, profiles: [p], env_file: missing}"},
+	{keys: `secrets: [s], configs: [c]`, top: "secrets: {s: {environment: STAGE}}\nconfigs: {c: {content: $STAGE}}"},
+	{keys: `deploy: {labels: {ovnd.allow: {80: [a, any]}, ovnd.allow.81: [a]}}`},
+	{keys: `user: a, ports: ["8030:80"], environment: {A: a, B: b}`, later: `user: !reset null, ports: !override ["8031:80"], environment: {A: !reset null, B: !override ""}`},
+	{keys: `extends: b, environment: [A=a], dns: !reset []`, top: "  b: {image: IMAGE, user: b, environment: {A: b, B: b}, dns: [10.0.0.1]}"},
 	{
-		keys: `extends: {file: sub/x.yaml, service: x}, volumes: [/own]`, with5: isComposeOnly,
+		keys: `extends: {file: sub/x.yaml, service: x}, volumes: [/own]`,
 		files: []string{
 			"sub/x.yaml", "services: {x: {extends: {file: deep/y.yaml, service: y}, env_file: e, user: $STAGE}, unused: {extends: missing}}", "sub/e", "A=a",
 			"sub/deep/y.yaml", "services: {y: {extends: z, volumes: ['./:/y']}, z: {tty: '${UNSET:-true}'}}",
 		},
 	},
 	{
-		keys: `user: own`, top: "include: [sub/i.yaml, {path: [sub/j.yaml, sub/k.yaml], project_directory: ., env_file: sub/e}]", with5: isComposeOnly,
+		keys: `user: own`, top: "include: [sub/i.yaml, {path: [sub/j.yaml, sub/k.yaml], project_directory: ., env_file: sub/e}]",
 		files: []string{
 			"sub/i.yaml", "include: [l.yaml]\nservices: {a: {user: i, hostname: $H}, i: {image: IMAGE, environment: [H, STAGE], volumes: ['./:/i']}}", "sub/.env", "H=h\nSTAGE=dev",
 			"sub/j.yaml", "services: {j: {image: IMAGE, user: $U, volumes: ['./:/j']}}", "sub/k.yaml", "services: {j: {hostname: k}}", "sub/e", "U=u",

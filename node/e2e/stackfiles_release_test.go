@@ -18,7 +18,7 @@ import (
 	"github.com/ovnd/ovnd/internal/testutil/tier"
 )
 
-// A fileForm is one way to write a stack. Both programs have to deploy it with the same specs, unless it lists a difference.
+// A fileForm is one way to write a stack. Both programs have to deploy it with the same specs.
 // All forms stay deployed, so each has ports of its own.
 type fileForm struct {
 	keys  string   // of the service a, in YAML's flow style
@@ -26,24 +26,31 @@ type fileForm struct {
 	later string   // the keys of a in a second file, if there is one
 	files []string // names and contents of other files
 
-	// with5 and with6 are the reasons why 0.5 and 0.6 give another result than this program.
-	with5, with6 string
-	says         string // what this program prints then, if the difference changes a service or refuses a file
-	isRefused    bool   // by this program
+	refusal string // the error of both programs, if they refuse the file
 }
 
-// TestStackFilesOfRelease deploys each form with a release, and then again with this program.
+// TestStackFilesOfRelease deploys each form with the previous release, and then again with this program.
 func TestStackFilesOfRelease(t *testing.T) {
 	tier.Full(t)
 	t.Parallel()
-	fromEarlier(t, fifthRelease, func(t *testing.T, program string) {
-		n := nodeWithImage(t)
-		n.env = []string{"STAGE=prod", "EMPTY=", "NUMBER=2"}
-		n.must("node", "update", "--availability", "drain", n.must("node", "ls", "-q")) // specs need no tasks
-		for i, form := range fileForms {
-			t.Run(fmt.Sprint(i), func(t *testing.T) { form.compare(n.of(t), program, fmt.Sprint("s", i)) })
-		}
-	})
+	program := newestRelease(t)
+	n := nodeWithImage(t)
+	n.env = []string{"STAGE=prod", "EMPTY=", "NUMBER=2"}
+	n.must("node", "update", "--availability", "drain", n.must("node", "ls", "-q")) // specs need no tasks
+	for i, form := range fileForms {
+		t.Run(fmt.Sprint(i), func(t *testing.T) { form.compare(n.of(t), program, fmt.Sprint("s", i)) })
+	}
+}
+
+// TestStackFileAfterDocker deploys a file over the values that the docker CLI reads from it.
+func TestStackFileAfterDocker(t *testing.T) {
+	tier.Full(t)
+	t.Parallel()
+	n := singleNode(t)
+	n.env = []string{"STAGE=prod"}
+	const file = `services: {a: {image: ovnd/whoami, deploy: {replicas: 0}, environment: ["A=%s"]}}`
+	n.wantResult(n.deployFile("s", fmt.Sprintf(file, "prod"), "--detach"), 0)
+	n.wantResult(n.deployFile("s", fmt.Sprintf(file, "$STAGE-db"), "--detach"), 0, "this value changes in service s_a")
 }
 
 // networkWarning matches what `stack deploy` says of a network that the file now describes in another way.
@@ -63,18 +70,11 @@ func (f fileForm) compare(n *node, program, stack string) {
 	before, saidBefore := deploy(program)
 	after, said := deploy(ovndPath)
 
-	_, release, _ := strings.Cut(strings.TrimPrefix(filepath.Base(program), "ovnd"), "-")
-	reason := map[string]string{fifthRelease: f.with5, sixthRelease: f.with6}[release]
-	diff := cmp.Diff(before, after) + networkWarning.FindString(said)
-	switch {
-	case f.isRefused != (after == "refused"):
+	if (f.refusal != "") != (after == "refused") || !strings.Contains(said, f.refusal) {
 		n.t.Errorf("%+v: this program says %q", f, said)
-	case reason == "" && diff != "":
-		n.t.Errorf("%+v: an unlisted difference, -release +this:\n%s\n%s%s", f, diff, saidBefore, said)
-	case reason != "" && diff == "":
-		n.t.Errorf("%+v: the listed difference is gone", f)
-	case reason != "" && before != "refused" && !strings.Contains(said, f.says):
-		n.t.Errorf("%+v: the command says only %q", f, said)
+	}
+	if diff := cmp.Diff(before, after) + networkWarning.FindString(said); diff != "" {
+		n.t.Errorf("%+v: a difference, -release +this:\n%s\n%s%s", f, diff, saidBefore, said)
 	}
 }
 

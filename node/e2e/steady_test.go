@@ -1,10 +1,12 @@
 package e2e
 
 import (
+	"errors"
 	"fmt"
 	"net/http"
 	"strings"
 	"sync"
+	"syscall"
 	"testing"
 	"time"
 
@@ -25,6 +27,7 @@ type steadyLoad struct {
 // steadyResult is the result of the requests.
 type steadyResult struct {
 	Sent, Failed int
+	Resets       int    // the failures that were resets
 	Error        string // the first error
 	Slow         []time.Duration
 }
@@ -66,6 +69,9 @@ func (l *steadyLoad) request(client *http.Client, url string) {
 	}
 	if err != nil {
 		l.result.Failed++
+		if errors.Is(err, syscall.ECONNRESET) {
+			l.result.Resets++
+		}
 		if l.result.Error == "" {
 			l.result.Error = fmt.Sprintf("after %v: %v", took, err)
 		}

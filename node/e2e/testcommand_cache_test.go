@@ -75,10 +75,8 @@ func TestRestoreBesideContainer(t *testing.T) {
 		tier.Full(t)
 		try(t, ovndPath, ovndPath, `for i in 1 2 3; do rm -rf cache; `+clean+`; tar -xf ~/saved; `+clean+`; done`)
 		try(t, ovndPath, ovndPath, `unset OVND_STATE_DIR; ! ovnd uninstall --force && ! HOME=~/app ovnd uninstall --force`, `"ovnd test" is running`)
-		fromEarlier(t, ninthRelease, func(t *testing.T, earlier string) {
-			try(t, earlier, ovndPath, `tar -xf ~/saved; `+clean)
-			try(t, ovndPath, earlier, `tar -xf ~/saved; `+clean)
-		})
+		try(t, newestRelease(t), ovndPath, `tar -xf ~/saved; `+clean)
+		try(t, ovndPath, newestRelease(t), `tar -xf ~/saved; `+clean)
 	})
 }
 
@@ -113,18 +111,17 @@ func TestCacheSurvivesRunners(t *testing.T) {
 	job(`ovnd test -- sh -c 'ovnd image prune -af && ovnd builder prune -f'; echo left: $(ls cache/ovnd/test/images/blobs/sha256)`, "^left:$")
 }
 
+// TestCacheOfRelease shares a cache with the previous release, also at the same time.
 func TestCacheOfRelease(t *testing.T) {
 	tier.Full(t)
 	t.Parallel()
-	fromEarlier(t, eighthRelease, func(t *testing.T, program string) {
-		n, job := cacheRunner(t)
-		n.env = append(n.env, "earlier="+program)
-		job(`(program=$earlier; build --load $base; look >~/first); unshare -r tar -cf ~/saved cache; build; same
-			printf 'FROM app\nRUN --mount=type=cache,target=/c ls /c/d/e' | ovnd test -- ovnd build -q -`)
-		job(`(program=$earlier; look | diff ~/first -) & same; wait $!; forget; same; rm -rf cache`)
-		job(`tar -xf ~/saved; forget; build 2>~/said; same; rm -rf cache
-			if tar -tf ~/saved | grep -q /mounts/; then grep 'has lost cache mounts' ~/said; fi`) // 0.11 keeps them outside
-	})
+	program := newestRelease(t)
+	n, job := cacheRunner(t)
+	n.env = append(n.env, "earlier="+program)
+	job(`(program=$earlier; build --load $base; look >~/first); unshare -r tar -cf ~/saved cache; build; same
+		printf 'FROM app\nRUN --mount=type=cache,target=/c ls /c/d/e' | ovnd test -- ovnd build -q -`)
+	job(`(program=$earlier; look | diff ~/first -) & same; wait $!; forget; same; rm -rf cache`)
+	job(`tar -xf ~/saved; forget; build; same; rm -rf cache`)
 }
 
 // TestImagesOnOverlays: the root file system of a container has its own whiteouts.

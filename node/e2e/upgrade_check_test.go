@@ -20,10 +20,10 @@ import (
 func TestSecondAddress(t *testing.T) {
 	tier.CI(t)
 	t.Parallel()
-	fromCopy(t, secondAddress)
-	fromEarlier(t, fourthRelease, func(t *testing.T, earlier string) {
+	t.Run("copy", func(t *testing.T) { secondAddress(t, earlierProgram(t, "copy")) })
+	t.Run("release", func(t *testing.T) {
 		tier.Full(t)
-		secondAddress(t, earlier)
+		secondAddress(t, newestRelease(t))
 	})
 }
 
@@ -55,7 +55,7 @@ func secondAddress(t *testing.T, earlier string) {
 	hosts[0].Addr("ens3", "192.0.2.5/24")
 	n.upgrade()
 	wantSame("an upgrade", true)
-	_, _ = n.tryByOwner(earlier, "upgrade") // 0.11 and earlier fail, and start this version again
+	n.replaceBy(earlier)
 	wantSame("the way back", true)
 
 	_ = syscall.Kill(n.status().PID, syscall.SIGKILL)

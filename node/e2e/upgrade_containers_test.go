@@ -16,9 +16,7 @@ import (
 func TestUpgradeContainers(t *testing.T) {
 	tier.Full(t)
 	t.Parallel()
-	fromEarlier(t, secondRelease, func(t *testing.T, earlier string) {
-		replaceWithContainers(t, earlier, ovndPath)
-	})
+	replaceWithContainers(t, newestRelease(t), ovndPath)
 }
 
 // TestGoBackWithContainers lets the newest release take over the containers of this version.
@@ -45,28 +43,27 @@ func replaceWithContainers(t *testing.T, from, to string) {
 	)
 }
 
-// TestUpgradeStateDir starts the new version in the state directory of an earlier one that
+// TestUpgradeStateDir starts the new version in the state directory of the previous release, which
 // was stopped, as after a reboot.
 func TestUpgradeStateDir(t *testing.T) {
 	tier.Full(t)
 	t.Parallel()
-	fromEarlier(t, secondRelease, func(t *testing.T, earlier string) {
-		n := nodeWithContainers(t, earlier)
-		n.mustDocker("unpause", "paused")
-		n.byOwner(earlier, "down")
-		n.upInBackground(ovndPath)
-		for name, want := range map[string]string{
-			"server": "running", "crashing": "running", "talker": "exited", "paused": "exited", "stopped": "exited", "created": "created",
-		} {
-			n.waitDocker(want, "inspect", "-f", "{{.State.Status}}", name)
-		}
-		n.runSubtests(
-			subtest{"server", testKeptServer},
-			subtest{"stopped", testKeptStopped},
-			subtest{"services", testKeptServices},
-			subtest{"removal", testKeptRemoval},
-		)
-	})
+	earlier := newestRelease(t)
+	n := nodeWithContainers(t, earlier)
+	n.mustDocker("unpause", "paused")
+	n.byOwner(earlier, "down")
+	n.upInBackground(ovndPath)
+	for name, want := range map[string]string{
+		"server": "running", "crashing": "running", "talker": "exited", "paused": "exited", "stopped": "exited", "created": "created",
+	} {
+		n.waitDocker(want, "inspect", "-f", "{{.State.Status}}", name)
+	}
+	n.runSubtests(
+		subtest{"server", testKeptServer},
+		subtest{"stopped", testKeptStopped},
+		subtest{"services", testKeptServices},
+		subtest{"removal", testKeptRemoval},
+	)
 }
 
 // untilTerm is the end of a script that waits for SIGTERM and then exits with status 7.
@@ -127,13 +124,11 @@ func (n *node) waitAsBefore(before string, describe func() string) {
 }
 
 // describeContainers returns the facts about all containers that an upgrade must not change.
-// It leaves out talker's address on net: the second release did not record the address of a
-// network that was connected while a container ran.
 func describeContainers(n *node) string {
 	n.t.Helper()
 	const format = `{{.Name}} {{.ID}} {{.Image}} {{.State.Running}} pid={{.State.Pid}} exit={{.State.ExitCode}} started={{.State.StartedAt}}` +
 		` restarts={{.RestartCount}} {{.HostConfig.RestartPolicy.Name}} {{json .NetworkSettings.Ports}}` +
-		`{{range $name, $n := .NetworkSettings.Networks}} {{$name}}={{if or (ne $.Name "/talker") (ne $name "net")}}{{$n.IPAddress}}{{end}}{{end}}` +
+		`{{range $name, $n := .NetworkSettings.Networks}} {{$name}}={{$n.IPAddress}}{{end}}` +
 		`{{range .Mounts}} {{.Destination}}:{{.RW}}{{end}}`
 	return sortLines(n.mustDocker(append([]string{"inspect", "-f", format}, strings.Fields(n.mustDocker("ps", "-aq"))...)...))
 }

@@ -65,11 +65,14 @@ func TestUpgradeKeepsPortsOpen(t *testing.T) {
 func TestUpgradeWaitsForDevices(t *testing.T) {
 	tier.CI(t)
 	t.Parallel()
-	fromCopy(t, upgradeWithDevices)
-	fromReleases(t, []string{seventhRelease, eighthRelease}, upgradeWithDevices)
+	t.Run("copy", func(t *testing.T) { upgradeWithDevices(t, earlierProgram(t, "copy"), false) })
+	t.Run("0.8", func(t *testing.T) {
+		tier.Soak(t)
+		upgradeWithDevices(t, earlierProgram(t, "2223e8f5"), true)
+	})
 }
 
-func upgradeWithDevices(t *testing.T, earlier string) {
+func upgradeWithDevices(t *testing.T, earlier string, isOld bool) {
 	n, _ := nodeWithOutside(t) // clients from loopback would only repeat their SYN
 	n.upInBackground(earlier)
 	n.must("image", "load", "-i", saveImage(t, "team/app:1", runtime.GOARCH))
@@ -77,6 +80,9 @@ func upgradeWithDevices(t *testing.T, earlier string) {
 	n.createBridge("app") // 0.8 moves the default route to the first name
 	n.must("container", "run", "-d", "--name", "echo", "--network", "mine", "-p", "7000:7", "team/app:1")
 	n.must("network", "connect", "app", "echo")
+	if isOld {
+		n.upgradeStepwise()
+	}
 	eventually.NoError(n.t, "the server answers", func() error {
 		c, err := n.openEcho("tcp", 7000)
 		if err == nil {

@@ -1,93 +1,110 @@
 package e2e
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
 	"testing"
 
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/internal/testutil/tier"
 	"github.com/ovnd/ovnd/lab"
 )
 
-// TestUpgrade replaces the nodes of a swarm one by one, while tasks, commands of `ovnd run`
-// and a connection continue.
+// TestUpgrade replaces two managers, a worker and a guest one by one, under load on an encrypted network. No task
+// restarts, and only the connections end that "Connections" in docs/guides/upgrade.md lists.
 func TestUpgrade(t *testing.T) {
 	t.Parallel()
-	fromCopy(t, upgradeSwarm)
-	fromEarlier(t, firstRelease, upgradeSwarm)
+	t.Run("copy", func(t *testing.T) {
+		s := newLoadedSwarm(t, earlierProgram(t, "copy"))
+		s.rollOut("upgrade", ovndPath, s.nodes)
+		s.controlOldTask()
+		s.finish()
+	})
+	t.Run("release", func(t *testing.T) {
+		tier.CI(t)
+		earlier := newestRelease(t)
+		s := newLoadedSwarm(t, earlier)
+		s.rollOut("upgrade", ovndPath, s.nodes)
+		s.controlOldTask()
+		slices.Reverse(s.nodes)
+		s.rollOut("way back", earlier, s.nodes)
+		s.finish()
+	})
 }
 
-func upgradeSwarm(t *testing.T, earlier string) {
+// TestFailedUpgradeStepsBack kills the new version late in its start. The previous release then runs again in the same
+// state directory, with the same task and the same socket for its published port.
+func TestFailedUpgradeStepsBack(t *testing.T) {
+	tier.Full(t)
+	t.Parallel()
+	earlier := newestRelease(t)
 	hosts, addrs := oneMachine(t)
-	m := newNode(t, hosts[0], "n1", addrs[0]).upInBackground(earlier).tolerateAbsence()
-	w := newNode(t, hosts[1], "n2", addrs[1]).upInBackground(earlier, "--join", m.token("worker"), hostPort(m.addr, 2377))
-	m.must("network", "create", "--attachable", "net")
-	m.serve("web", "--replicas", "2", "--network", "net", "-p", "8080:80", "ovnd/whoami")
-	m.serve("talk", "--constraint", "node.hostname==n2", "--env", "WORD=hello", "host", "sh", "-c", "echo $WORD; exec sleep 10000")
-	here, there := m.startAgent("--network", "net", "--name", "here"), w.startAgent("--network", "net", "--name", "there")
-	outside := startHostAgent(m)
-	here.waitFetch("http://web/", 2)
-	here.open(there.addr())
-	here.mustAsk(nil, "exchange")
-	tasks := func() string {
-		return sortLines(m.must("service", "ps", "web", "talk", "--format", "{{.ID}} {{.DesiredState}}")) + "\n" + taskPIDs(m) + "\n" + taskPIDs(w)
-	}
-	before := tasks()
+	n := newNode(t, hosts[0], "n1", addrs[0]).upInBackground(earlier)
+	n.serve("echo", "-p", "7000:7", "ovnd/whoami")
+	before := taskPIDs(n)
 
-	for _, n := range []*node{w, m} {
-		n.upgrade()
-		here.mustAsk(nil, "exchange")
-		here.waitFetch("http://web/", 2)
-		outside.waitFetch("http://"+n.addr+":8080/", 2)
+	// The test gets the lock of the agent's database when the old node ends, so the new one has to wait for it.
+	db, err := os.Open(filepath.Join(n.stateDir, "swarm", "worker", "tasks.db"))
+	if err != nil {
+		t.Fatal(err)
 	}
-	testUpgradeKeepsServiceConnections(m, w)
-	m.waitPrints("Ready\nReady", "node", "ls", "--format", "{{.Status}}")
-	if after := tasks(); after != before {
-		t.Errorf("the tasks were\n%s\nand are\n%s", before, after)
-	}
-
-	m.waitPrints("hello", "service", "logs", "--raw", "talk")
-	if got := w.must("exec", "talk.1", "sh", "-c", "echo $WORD"); got != "hello" {
-		t.Errorf("exec in a task of the earlier version prints %q", got)
-	}
-	m.must("service", "update", "-q", "--force", "web")
-	here.waitFetch("http://web/", 2)
-	m.must("service", "rm", "web", "talk")
-	for _, n := range []*node{m, w} {
-		n.waitPrints("", "ps", "-q", "--filter", "label=com.docker.swarm.task")
-	}
-}
-
-// testUpgradeKeepsServiceConnections upgrades the client's node once more, because the releases
-// did not save their flows. The client has a connection to each task of the service web. The flow log still
-// knows who opened them.
-func testUpgradeKeepsServiceConnections(client, other *node) {
-	const script = `until exec 3<>/dev/tcp/web/7 4<>/dev/tcp/web/7; do sleep 0.2; done; echo open
-		while read word; do for fd in 3 4; do echo $word >&$fd; until [ "$got" = $word ]; do read got <&$fd || exit; done; got=; done; echo "heard $word"; done`
-	s := client.sandbox([]string{"--network", "net", "--name", "pool"}, lab.Program(client.t, "bash"), "-c", script)
-	defer func() {
-		s.stdin.Close()
-		<-s.process.Done()
+	defer db.Close()
+	locked := make(chan error, 1)
+	go func() { locked <- syscall.Flock(int(db.Fd()), syscall.LOCK_EX) }()
+	upgrade := n.attend(n.ownerCommand(ovndPath, "upgrade", "--no-check")) // the check would open the database too
+	eventually.True(t, "the old node ends", func() bool { return len(locked) > 0 })
+	var pid int
+	eventually.True(t, "the new node opens the database", func() bool {
+		pid = processWithFile(ovndPath, db.Name())
+		return pid > 0
+	})
+	waiting := make(chan error, 1)
+	go func() {
+		c, err := n.openEcho("tcp", 7000)
+		if err == nil {
+			err = c.Close()
+		}
+		waiting <- err
 	}()
-	exchange := func(word string) {
-		fmt.Fprintln(s.stdin, word)
-		s.waitOutput("heard " + word)
+	if err := errors.Join(<-locked, syscall.Kill(pid, syscall.SIGKILL), db.Close()); err != nil {
+		t.Fatal(err)
 	}
-	exchange("before")
-	before, _ := strconv.Atoi(client.must("flows", "--from", "pool", "--to", "web", "--format", "{{.Bytes}}"))
-	client.upgrade()
-	exchange("after")
-	other.upgrade()
-	exchange("again")
-	client.waitFlows([]string{fmt.Sprint("container:pool web 7 ok 2 ", before+4*len("after\nagain\n"))}, "--from", "pool", "--to", "web")
+
+	upgrade.waitOutput("The previous version runs again")
+	n.wantProgram(earlier)
+	if err := <-waiting; err != nil {
+		t.Errorf("a client of the published port: %v", err)
+	}
+	n.waitAsBefore(before, func() string { return taskPIDs(n) })
+	n.must("service", "update", "-q", "--force", "echo")
+	n.upgrade()
 }
 
-// TestGoBack takes a swarm and its guest back to the newest release, as docs/guides/upgrade.md describes.
+// processWithFile returns the ID of a process that runs a program and has a file open, or 0.
+func processWithFile(program, file string) (pid int) {
+	links, _ := filepath.Glob("/proc/[0-9]*/exe") // the pattern is valid
+	for _, link := range links {
+		if exe, _ := os.Readlink(link); exe != program {
+			continue
+		}
+		fds, _ := filepath.Glob(filepath.Join(filepath.Dir(link), "fd", "*"))
+		if slices.ContainsFunc(fds, func(fd string) bool { path, _ := os.Readlink(fd); return path == file }) {
+			_, _ = fmt.Sscanf(link, "/proc/%d", &pid) // the pattern has matched
+			return pid
+		}
+	}
+	return 0
+}
+
+// TestGoBack takes a swarm and a guest that this version has created back to the previous release, as
+// docs/guides/upgrade.md describes.
 func TestGoBack(t *testing.T) {
 	tier.Full(t)
 	t.Parallel()
@@ -161,6 +178,11 @@ func (n *node) replaceBy(program string) {
 	n.t.Helper()
 	n.exe = program
 	n.byOwner(program, "upgrade")
+	n.wantProgram(program)
+}
+
+func (n *node) wantProgram(program string) {
+	n.t.Helper()
 	if path, err := os.Readlink(fmt.Sprintf("/proc/%d/exe", n.status().PID)); path != program {
 		n.t.Fatalf("after the upgrade %s runs %q: %v", n.name, path, err)
 	}

@@ -147,21 +147,3 @@ func TestDeviceIsNamed(t *testing.T) {
 	n.wantResult(n.run("ping", "--network", "net", behindDevice), 1, `VXLAN device lab 192.168.50.13 .* no answer`)
 	n.waitMentions(behindDevice+" 02:00:00:00:00:c8", "network", "inspect", "--verbose", "-f", listDevices, "net")
 }
-
-// A node of a release runs the tasks of a network whose device has its own port.
-func TestDevicePortWithRelease(t *testing.T) {
-	tier.Full(t)
-	t.Parallel()
-	fromReleases(t, []string{seventhRelease, eighthRelease}, func(t *testing.T, earlier string) {
-		hosts, addrs := threeMachines(t, "192.168.50.%d", 24)
-		m := newNode(t, hosts[0], "n1", addrs[0]).up()
-		old := newNode(t, hosts[1], "n2", addrs[1]).upInBackground(earlier, m.joinArgs()...)
-		m.createDeviceNetwork(addrs[2] + ":8472,learn")
-		a, b := m.startAgent("--network", "net"), old.startAgent("--network", "net")
-		eventually.NoError(m.t, "the old node's task answers", func() error { return a.ask(nil, "ping", b.addr(), "100", "200ms") })
-
-		old.upgrade()
-		bootDevice(hosts[2], lab.VXLAN{VNI: 42, Port: 8472}, addrs[0], addrs[1])
-		eventually.NoError(m.t, "the upgraded node reaches the device", func() error { return b.ask(nil, "ping", behindDevice, "100", "200ms") })
-	})
-}

@@ -62,25 +62,3 @@ func TestPathDropsVXLAN(t *testing.T) {
 	}
 	a.exchangeLarge(b)
 }
-
-// A node of a release is not blamed on a path that works, and is named on one that drops VXLAN.
-func TestPathDropsVXLANWithRelease(t *testing.T) {
-	tier.Full(t)
-	t.Parallel()
-	fromReleases(t, []string{seventhRelease, eighthRelease}, func(t *testing.T, earlier string) {
-		hosts, addrs := threeMachines(t, "192.168.50.%d", 24)
-		old := newNode(t, hosts[0], "n1", addrs[0]).upInBackground(earlier)
-		n := newNode(t, hosts[1], "n2", addrs[1]).up(old.joinArgs()...)
-		old.must("network", "create", "--attachable", "net")
-		a, b := n.startAgent("--network", "net"), old.startAgent("--network", "net")
-		eventually.NoError(n.t, "bulk data reaches the old node", func() error { return a.ask(nil, "send", b.addr(), "1000000") })
-		if warnings, drops := n.status().Warnings, old.status().Drops; len(warnings) > 0 || drops["ethertype"] > 0 {
-			t.Errorf("the new node warns of %v, and the old one has dropped %v", warnings, drops)
-		}
-		heal := dropVXLAN(t, hosts[0])
-		ping := func() { _ = a.ask(nil, "ping", b.addr(), "100", "200ms") }
-		n.waitWarningWhile(ping, types.WarnVXLANBlocked, "n1")
-		heal()
-		n.waitWarningWhile(ping, types.WarnVXLANBlocked, "")
-	})
-}

@@ -4,7 +4,6 @@ import (
 	"errors"
 	"io"
 	"net"
-	"os"
 	"os/exec"
 	"strings"
 	"syscall"
@@ -12,26 +11,20 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 )
 
-// TestUpgradeResets: the connections of published ports end with a reset at an upgrade, also if the old node does not
-// arrange that itself, and on the way back. The old node then ends its own connections in good order.
+// TestUpgradeResets: the connections of published ports end with a reset at an upgrade from the previous release, and on
+// the way back. That release then ends its own connections in good order.
 func TestUpgradeResets(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
-	fromEarlier(t, ninthRelease, resetsAcrossReleases)
-}
-
-func resetsAcrossReleases(t *testing.T, earlier string) {
+	earlier := newestRelease(t)
 	hosts, addrs := oneMachine(t)
 	n := newNode(t, hosts[0], "n1", addrs[0]).upInBackground(earlier)
 	n.must("network", "create", "-d", "overlay", "--attachable", "net")
 	n.serve("echo", "--network", "net", "-p", "7000:7", "-p", "mode=host,published=7001,target=7", "ovnd/whoami")
-	if scope, _ := os.ReadFile("/proc/sys/kernel/yama/ptrace_scope"); len(scope) == 0 || scope[0] == '0' {
-		n.expectResets("the upgrade", n.upgrade)
-	} else {
-		t.Log("the upgrade's resets are not checked: this kernel does not let it change the old node's sockets")
-		n.upgrade()
-	}
+	n.expectResets("the upgrade", n.upgrade)
 
 	nc := n.attend(n.command(t.Context(), "nc", "--network", "net", "echo", "7"))
 	io.WriteString(nc.stdin, "first half\n")
