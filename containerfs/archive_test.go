@@ -95,7 +95,7 @@ func TestCapabilities(t *testing.T) {
 		t.Fatal(err)
 	}
 	var b bytes.Buffer
-	if err := (Child{}).Export(t.Context(), root, &b); err != nil {
+	if err := (Child{}).Export(t.Context(), root, nil, &b); err != nil {
 		t.Fatal(err)
 	}
 	if h, err := tar.NewReader(&b).Next(); err != nil || h.PAXRecords[capabilityRecord] != bind {

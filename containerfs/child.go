@@ -67,13 +67,8 @@ func (c Child) Restore(ctx context.Context, r *Root, in io.Reader) (losses []str
 	return losses, err
 }
 
-// Export is [Root.Export].
-func (c Child) Export(ctx context.Context, r *Root, w io.Writer) error {
-	return c.run(ctx, r, request{Export: true}, nil, w)
-}
-
-// ExportImage is like Export, with the programs of the image's layers in place of ovnd's replacements.
-func (c Child) ExportImage(ctx context.Context, r *Root, layers []string, w io.Writer) error {
+// Export is [Root.Export], with the programs of the image's layers in place of ovnd's replacements. layers may be nil.
+func (c Child) Export(ctx context.Context, r *Root, layers []string, w io.Writer) error {
 	return c.run(ctx, r, request{Export: true, Originals: layers}, nil, w)
 }
 

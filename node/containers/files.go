@@ -180,5 +180,5 @@ func (s *Store) ExportFiles(ctx context.Context, id string, w io.Writer) error {
 		defer release()
 		layers = o.Layers
 	}
-	return s.cfg.Images.FileWorker().ExportImage(ctx, root, layers, w)
+	return s.cfg.Images.FileWorker().Export(ctx, root, layers, w)
 }
