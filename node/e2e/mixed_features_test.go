@@ -143,14 +143,18 @@ func (m *mixed) replacement() {
 	g.down()
 }
 
-// stableSlots: such tasks stay off Docker's node, whose containers reach them by their names. It leaves the service
-// slots for stableSlotsWithManager.
+// stableSlots: such tasks stay off Docker's node, whose containers reach them by their host names. It leaves the
+// service slots for stableSlotsWithManager.
 func (m *mixed) stableSlots() {
 	n := m.ovnd
-	n.wantResult(n.run(createArgs("slots", withStableSlots, "--replicas=2", "--network=net")...), 0, "docker1.* ovnd.slots=stable.* do not run there")
+	r := n.run(createArgs("slots", withStableSlots, "--replicas=2", "--network=net", "--hostname=slot-{{.Task.Slot}}")...)
+	n.wantResult(r, 0, "docker1.* ovnd.slots=stable.* do not run there")
 	slots := n.waitSlots("slots", 2)
 	n.waitPrints("ovnd1\novnd1", "service", "ps", "--format", "{{.Node}}", "slots")
-	m.theirs.reachSlots("slots", slots)
+	for i, slot := range slots { // Docker's name server does not know SERVICE.SLOT
+		name := fmt.Sprint("slot-", i+1)
+		eventually.True(m.T, name+" answers", func() bool { return strings.HasSuffix(m.theirs.answerer(name), slot.task) })
+	}
 
 	m.manage(createArgs("there", onDocker)...)
 	m.removeLater("there")
@@ -189,7 +193,7 @@ func (m *mixed) pathDropsVXLAN() {
 func (m *mixed) pinnedTasks() {
 	n, first := m.ovnd, make(map[string]string)
 	for _, name := range []string{"stays", "killed"} {
-		m.createWithVolume(name, "--restart-max-attempts=1")
+		m.createWithVolume(name, "--network=net", "--restart-max-attempts=1")
 		first[name] = m.manage("service", "ps", "-q", "--no-trunc", name)
 	}
 	m.docker.host.Down("ens3")
