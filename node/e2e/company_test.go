@@ -173,7 +173,7 @@ func TestNodeFollowsProxyAndCAs(t *testing.T) {
 
 // An upgrade keeps what has changed since the node's start.
 func TestUpgradeKeepsSettings(t *testing.T) {
-	tier.CI(t)
+	tier.Full(t)
 	t.Parallel()
 	n := newNode(t, lab.New(t).Host("machine"), "u", "127.0.0.2")
 	t.Cleanup(func() { n.run("down") })

@@ -63,7 +63,7 @@ func TestUpgradeKeepsPortsOpen(t *testing.T) {
 // TestUpgradeWaitsForDevices: clients of a published port also wait for the devices of `network connect`, which the new
 // node creates again for the shims of 0.8 and older.
 func TestUpgradeWaitsForDevices(t *testing.T) {
-	tier.CI(t)
+	tier.Full(t)
 	t.Parallel()
 	t.Run("copy", func(t *testing.T) { upgradeWithDevices(t, earlierProgram(t, "copy"), false) })
 	t.Run("0.8", func(t *testing.T) {

@@ -22,6 +22,7 @@ import (
 func TestUpgrade(t *testing.T) {
 	t.Parallel()
 	t.Run("copy", func(t *testing.T) {
+		t.Parallel()
 		s := newLoadedSwarm(t, earlierProgram(t, "copy"))
 		s.rollOut("upgrade", ovndPath, s.nodes)
 		s.controlOldTask()
@@ -29,6 +30,7 @@ func TestUpgrade(t *testing.T) {
 	})
 	t.Run("release", func(t *testing.T) {
 		tier.CI(t)
+		t.Parallel()
 		earlier := newestRelease(t)
 		s := newLoadedSwarm(t, earlier)
 		s.rollOut("upgrade", ovndPath, s.nodes)
