@@ -44,6 +44,7 @@ type loss struct {
 var losses = []loss{
 	{`^identity.json`, "name", "--hostname", false},
 	{`^options.json`, "", "remove it", true},
+	{`^state-version.json`, "", "remove it", true},
 	{`^localnetworks.json`, "bridge", "network create", false},
 	{`^images/references.json`, "image container", "image tag", false},
 	{`^images/(blobs|layers|recipes)`, "image container", "", false},

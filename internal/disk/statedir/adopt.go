@@ -20,7 +20,7 @@ var marks = map[Entry]string{
 }
 
 // otherFiles are the further files whose beginning shows that they are ovnd's.
-var otherFiles = map[Entry]string{Options: `\{.*"no-ipv6":\[`, Log: logPattern, Log + ".1": logPattern}
+var otherFiles = map[Entry]string{Options: `\{.*"no-ipv6":\[`, VersionFile: `\{"Version"`, Log: logPattern, Log + ".1": logPattern}
 
 const logPattern = `time=|\{"time"|WARNING`
 

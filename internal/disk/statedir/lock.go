@@ -66,13 +66,16 @@ func (p Paths) openLock() (*os.File, error) {
 	return f, nil
 }
 
-// Sign writes the process ID and the directory of the sockets into the lock file. It needs disk space.
+// Sign writes the process ID and the directory of the sockets into the lock file, and records the directory's
+// [Version]. It needs disk space.
 func (l *Lock) Sign() error {
 	if err := l.file.Truncate(0); err != nil {
 		return err
 	}
-	_, err := fmt.Fprintf(l.file, "%d\n%s\n", os.Getpid(), l.paths.RuntimeDir)
-	return err
+	if _, err := fmt.Fprintf(l.file, "%d\n%s\n", os.Getpid(), l.paths.RuntimeDir); err != nil {
+		return err
+	}
+	return raiseVersion(l.paths.StateDir)
 }
 
 // Close empties the lock file and unlocks it.

@@ -76,9 +76,9 @@ func (p Paths) SwarmDir() string { return Swarm.In(p.StateDir) }
 func (p Paths) APIHost() string { return "unix://" + p.APISocket }
 
 // Prepare creates the directories with mode 0700. It returns an error if one exists and
-// other users own or may enter it, because it will hold keys. But see [Paths.Tighten] and [CheckFree].
+// other users own or may enter it, because it will hold keys. But see [Paths.Tighten], [CheckFree] and [CheckVersion].
 func (p Paths) Prepare() error {
-	if err := CheckFree(p.StateDir); err != nil {
+	if err := cmp.Or(CheckVersion(p.StateDir), CheckFree(p.StateDir)); err != nil {
 		return err
 	}
 	p.Tighten()

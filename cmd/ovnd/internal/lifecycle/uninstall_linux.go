@@ -79,6 +79,9 @@ func planUninstall(c *cli.CLI) (*uninstall, error) {
 	configDir, configHome := startup.ConfigDirs()
 	stateDirs := []string{chosen} // a unit may be older than its node
 	for _, n := range u.nodes {
+		if err := statedir.CheckVersion(n.Paths.StateDir); err != nil { // this program would not know all of its files
+			return nil, fmt.Errorf("nothing was deleted: %w", err)
+		}
 		if n.Paths.StateDir != chosen {
 			stateDirs = append(stateDirs, n.Paths.StateDir)
 		}

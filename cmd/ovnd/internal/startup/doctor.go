@@ -56,7 +56,7 @@ func HealthFindings(warnings []types.Warning) []diagnose.Finding {
 
 // CheckFiles returns the error with which a guest would refuse its state directory.
 func CheckFiles(paths statedir.Paths) error {
-	return cmp.Or(statedir.CheckFree(paths.StateDir), guest.CheckState(paths.GuestDir()))
+	return cmp.Or(statedir.CheckVersion(paths.StateDir), statedir.CheckFree(paths.StateDir), guest.CheckState(paths.GuestDir()))
 }
 
 // FileFindings converts the errors about a state directory that are not nil. They include their remedies.

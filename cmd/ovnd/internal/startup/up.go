@@ -176,6 +176,9 @@ func (f *Flags) newCall(c *cli.CLI, cmd *cobra.Command, args []string, starts bo
 	if err != nil {
 		return nil, err
 	}
+	if err := statedir.CheckVersion(u.Paths.StateDir); err != nil { // before its files are read
+		return nil, err
+	}
 	if err := u.recallOptions(); err != nil {
 		return nil, err
 	}
