@@ -5,12 +5,9 @@
 //
 // Both steps use one Unix socket in the runtime directory. The process that listens on it sends one byte with each socket,
 // and a last byte without a socket. No socket is inherited through exec, so it does not matter who starts the new node,
-// and no socket leaks into a task. Earlier versions lack the Unix socket, and hand nothing over.
+// and no socket leaks into a task.
 //
-// The receiver first sends a byte that asks for dual-stack sockets too. A node up to 0.10 does not send this byte. Such a
-// node opens one socket for each address family, which would fail if it had inherited a dual-stack socket.
-//
-// The sender's last byte is resetsItself. Up to 0.11 it is 0.
+// The receiver first sends one byte. Only 0.12 waits for that byte, and tests the value of the last one.
 package handover
 
 import (
@@ -18,11 +15,9 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"log/slog"
 	"net"
 	"os"
 	"path/filepath"
-	"sync"
 	"syscall"
 	"time"
 
@@ -37,8 +32,6 @@ const (
 	socketName = "ports.sock"
 	// transferTimeout limits one transfer, at both ends.
 	transferTimeout = 5 * time.Second
-	// requestTimeout is how long the sender waits for the receiver's first byte.
-	requestTimeout = 2 * time.Second
 	// resetsItself says that the sender's connections end with a reset if it is killed.
 	resetsItself = 1
 )
@@ -47,23 +40,12 @@ const (
 type Sockets struct {
 	files []*os.File
 	owner net.Conn // nil: the directory had no listener
-	last  byte     // of the transfer
 }
 
 // Fetch gets the sockets of the node that has the runtime directory dir. That node accepts no clients until Close is
 // called. Fetch gives it a moment to answer the clients that it has already accepted. After an error the result has the
 // sockets that have arrived. The caller must kill the node, whose connections then end with a reset, and call Close.
 func Fetch(ctx context.Context, dir string) (*Sockets, error) {
-	s, err := fetch(ctx, dir)
-	if s.owner != nil && s.last != resetsItself {
-		if err := makeAbortive(s.owner); err != nil {
-			slog.Warn("the old version ends its connections without a reset, so an interrupted download may look complete to its client", "error", err)
-		}
-	}
-	return s, err
-}
-
-func fetch(ctx context.Context, dir string) (*Sockets, error) {
 	s := new(Sockets)
 	conn, err := localsock.Dial(ctx, filepath.Join(dir, socketName))
 	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ECONNREFUSED) {
@@ -81,7 +63,7 @@ func fetch(ctx context.Context, dir string) (*Sockets, error) {
 
 func (s *Sockets) receive(conn *net.UnixConn) error {
 	_ = conn.SetDeadline(time.Now().Add(transferTimeout)) // if this fails, the read fails too
-	_, _ = conn.Write([]byte{0})                          // an earlier version may have finished already
+	_, _ = conn.Write([]byte{0})                          // the sender may have finished already
 	data, oob := make([]byte, 1), make([]byte, unix.CmsgSpace(4))
 	for {
 		_, n, flags, _, err := conn.ReadMsgUnix(data, oob) // descriptors are close-on-exec
@@ -91,7 +73,6 @@ func (s *Sockets) receive(conn *net.UnixConn) error {
 		case flags&unix.MSG_CTRUNC != 0:
 			return syscall.EMFILE
 		case n == 0:
-			s.last = data[0]
 			return nil
 		}
 		messages, err := unix.ParseSocketControlMessage(oob[:n])
@@ -114,9 +95,8 @@ func (s *Sockets) Offer(dir string) (stop func(), err error) {
 		return func() {}, nil
 	}
 	return serve(dir, func(conn *net.UnixConn) {
-		send := sender(conn)
 		for _, f := range s.files {
-			send(f)
+			send(conn, f)
 		}
 		finish(conn)
 	})
@@ -164,21 +144,9 @@ func serve(dir string, handle func(*net.UnixConn)) (stop func(), err error) {
 	}, nil
 }
 
-// sender returns a function that sends a socket, unless the socket is closed or of no use to the receiver. The function
-// reports no error, because the receiver notices a broken connection.
-func sender(conn *net.UnixConn) func(syscall.Conn) {
-	takesDualStack := sync.OnceValue(func() bool {
-		_ = conn.SetReadDeadline(time.Now().Add(requestTimeout)) // if this fails, the read fails too
-		n, _ := conn.Read(make([]byte, 1))
-		return n == 1
-	})
-	return func(socket syscall.Conn) {
-		_ = control(socket, func(fd int) {
-			if only, err := unix.GetsockoptInt(fd, unix.IPPROTO_IPV6, unix.IPV6_V6ONLY); err != nil || only == 1 || takesDualStack() {
-				_, _, _ = conn.WriteMsgUnix([]byte{0}, unix.UnixRights(fd), nil)
-			}
-		})
-	}
+// send sends a socket, unless it is closed. It reports no error, because the receiver notices a broken connection.
+func send(conn *net.UnixConn, socket syscall.Conn) {
+	_ = control(socket, func(fd int) { _, _, _ = conn.WriteMsgUnix([]byte{0}, unix.UnixRights(fd), nil) })
 }
 
 // finish ends a transfer.

@@ -5,7 +5,6 @@ import (
 	"net"
 	"net/netip"
 	"os"
-	"path/filepath"
 	"syscall"
 	"testing"
 	"time"
@@ -100,24 +99,5 @@ func TestNodeGoesOnIfNotReplaced(t *testing.T) {
 		if time.Now().After(end) {
 			t.Fatal(err)
 		}
-	}
-}
-
-// A release up to 0.10 could not open a port for IPv4 beside an inherited socket for both families.
-func TestDualStackNeedsRequest(t *testing.T) {
-	dir := t.TempDir()
-	udp := must(ListenUDP(netip.AddrPortFrom(netip.IPv6Unspecified(), freePort().Port()), true))
-	defer udp.Close()
-	defer must(Serve(dir))()
-	old := must(net.Dial("unix", filepath.Join(dir, socketName))).(*net.UnixConn)
-	_ = old.CloseWrite() // instead of silence, which takes longer
-	if _, n, _, _, err := old.ReadMsgUnix(make([]byte, 1), make([]byte, 64)); n > 0 || err != nil {
-		t.Errorf("an earlier release gets %d bytes of descriptors, error %v", n, err)
-	}
-	old.Close()
-	s := must(Fetch(t.Context(), dir))
-	defer s.Close()
-	if len(s.files) != 1 {
-		t.Errorf("this release gets %d sockets, want 1", len(s.files))
 	}
 }

@@ -56,7 +56,7 @@ var own = table{inherited: make(map[address]*os.File), open: make(map[address]so
 // Inherit takes the sockets that `ovnd upgrade` offers in dir, for ListenTCP and ListenUDP. The caller must
 // hold the directory's lock, and call release in the end.
 func Inherit(ctx context.Context, dir string) (release func(), err error) {
-	s, err := fetch(ctx, dir)
+	s, err := Fetch(ctx, dir)
 	if s.owner != nil {
 		_ = s.owner.Close()
 	}
@@ -191,14 +191,13 @@ func (t *table) handOver(conn *net.UnixConn) {
 	t.mu.Lock()
 	open, unclaimed := slices.Collect(maps.Values(t.open)), slices.Collect(maps.Values(t.inherited))
 	t.mu.Unlock()
-	send := sender(conn)
 	for _, f := range unclaimed {
-		send(f)
+		send(conn, f)
 	}
 	for _, s := range open {
 		_ = s.SetDeadline(time.Unix(1, 0)) // it fails if s is closed; UDP can still send its last answers
 		defer s.SetDeadline(time.Time{})   //nolint:errcheck // likewise
-		send(s)
+		send(conn, s)
 	}
 	if len(open) > 0 {
 		time.Sleep(lastAnswers)
