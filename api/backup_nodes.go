@@ -37,7 +37,7 @@ var errStalled = fmt.Errorf("the copy has made no progress for %v", stallTimeout
 type VolumeList struct {
 	Volumes []string // the named volumes that tasks of services have used
 	Absent  []string // those in the manager's request that do not exist, or have no files of their own
-	Exact   bool     `json:",omitempty"` // the node's archives have extended attributes, holes and nanoseconds
+	Exact   bool     `json:",omitempty"` // always set, or a manager of 0.12 would warn that the archives lack attributes
 	Err     error    `json:"-"`          // why a node has sent no list; its text calls the node "it"
 }
 

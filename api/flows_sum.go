@@ -154,8 +154,8 @@ func (s *flowSum) updateDecision(f *types.Flow) {
 			s.guessed = make(map[string]bool)
 		}
 		s.guessed[f.From] = true
-		s.warn(fmt.Sprintf("the audit of service %s may miss denials: some of its flows have only the server's name, as version 0.6 logs them. "+
-			"Upgrade its nodes, and leave older flows out with --since", f.From))
+		s.warn(fmt.Sprintf("the audit of service %s may miss denials: some of its flows have only the server's name, as version 0.6 logged them. "+
+			"Leave older flows out with --since", f.From))
 	}
 }
 

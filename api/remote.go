@@ -89,12 +89,7 @@ func (rm *forwarder) forTask(action string, local httputils.APIFunc) httputils.A
 		if conn == nil {
 			return local(ctx, w, r, vars)
 		}
-		err = rm.forward(ctx, w, conn, passOn(ctx, r, "/containers/"+conn.task+"/"+action))
-		if errors.Is(err, errNoRoute) {
-			return cerrdefs.ErrNotImplemented.WithMessage(fmt.Sprintf(
-				"%s runs on %s, whose version of ovnd does not accept %s from a manager: run \"ovnd upgrade\" on %[2]s", vars["name"], conn.node, action))
-		}
-		return err
+		return rm.forward(ctx, w, conn, passOn(ctx, r, "/containers/"+conn.task+"/"+action))
 	}
 }
 
@@ -153,7 +148,7 @@ func lacksRoute(resp *http.Response) bool {
 	if resp.StatusCode != http.StatusNotFound {
 		return false
 	}
-	const answer = `{"message":"page not found"}` // of all released versions
+	const answer = `{"message":"page not found"}` // see apicore.NewMux
 	body := bufio.NewReader(resp.Body)
 	resp.Body = io.NopCloser(body)
 	start, _ := body.Peek(len(answer)) // a shorter body is another answer

@@ -82,8 +82,8 @@ func TestKillNamesNodeAndRemedy(t *testing.T) {
 	defer old.Close()
 	defer withoutTask.Close()
 	for worker, want := range map[*httptest.Server]string{
-		nil:         "it is Docker's node, or runs an earlier version of ovnd. Run the command on n2, for container web.1.x",
-		old:         `does not accept kill from a manager: run \"ovnd upgrade\" on n2`,
+		nil:         "it is Docker's node. Run the command on n2, for container web.1.x",
+		old:         "the other node runs an earlier version of ovnd: upgrade it",
 		withoutTask: `{"message":"cannot kill container: web.1.x: No such container`,
 	} {
 		cfg.Nodes = workerDialer{worker}

@@ -154,7 +154,6 @@ func (m *manager) serve(ctx context.Context, conn *tls.Conn, index uint32) error
 		answers := []*wire.Message{{ID: request.ID}}
 		switch {
 		case request.Hello != nil:
-			link.EnableRekey()
 			if err := link.UseUDP(m.socket, index, request.Hello.AES); err != nil {
 				return err
 			}

@@ -150,7 +150,7 @@ func (a *attachments) requestAttachment(ctx context.Context, ag *agent.Agent, w 
 	if len(addrs) > 0 {
 		return model.Attachment{}, errdefs.Conflict(fmt.Errorf("the swarm allocated no address: %s is taken or outside the network's range (attaching to network failed, make sure your network options are correct and check manager logs)", strings.Join(addrs, ", ")))
 	}
-	return model.Attachment{}, errdefs.Unavailable(errors.New("the swarm allocated no address: the network has none left, its manager is overloaded, or this node is drained or paused under a manager of an older version (attaching to network failed, make sure your network options are correct and check manager logs)"))
+	return model.Attachment{}, errdefs.Unavailable(errors.New("the swarm allocated no address: the network has none left, its manager is overloaded, or this node is drained or paused under a manager of Docker (attaching to network failed, make sure your network options are correct and check manager logs)"))
 }
 
 // requestTask lets a manager create the task. While no manager answers it retries until

@@ -39,7 +39,7 @@ user. After a crash at any moment, the last key that the user has seen has to un
 
 const (
 	// keyFileService, followed by a version of the swarm's object, is a service in a health check between managers. The
-	// answer comes when that version's unlock key is on the disk. Docker's managers and ovnd up to 0.11 know no such service.
+	// answer comes when that version's unlock key is on the disk. Docker's managers know no such service.
 	keyFileService = "ovnd.unlock-key/"
 	// keyFileTimeout limits the wait for one manager's key file.
 	keyFileTimeout = 10 * time.Second

@@ -13,6 +13,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	lru "github.com/hashicorp/golang-lru/v2"
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/swarmkit/v2/agent/configs"
 	"github.com/moby/swarmkit/v2/agent/exec"
@@ -209,6 +210,8 @@ type Cluster struct {
 	// See logs_streams.go.
 	logListeners logListeners
 	logFollowers sync.Map
+	// refused has the new nodes that were too old, by ID.
+	refused *lru.Cache[string, refusedNode]
 
 	// control serialises starts and stops of the SwarmKit node.
 	control sync.Mutex
@@ -220,7 +223,9 @@ type Cluster struct {
 // compose returns a Cluster around l.
 func compose(l *localNode) *Cluster {
 	a := newAttachments(l)
+	refused, _ := lru.New[string, refusedNode](maxRefusals) // it fails only without a size
 	return &Cluster{
+		refused:     refused,
 		localNode:   l,
 		swarmAPI:    &swarmAPI{l},
 		nodeAPI:     &nodeAPI{l},

@@ -30,7 +30,7 @@ So a follower that misses a heartbeat sends the leader a request:
   - Nothing comes for deadAfter: its machine or the network has failed.
 
 In the last two cases the follower forgets the leader, and asks the others for pre-votes. That cannot depose a leader
-which a majority still hears. Docker's managers and those up to 0.11 grant a pre-vote only after raft's ten ticks.
+which a majority still hears. Docker's managers grant a pre-vote only after raft's ten ticks.
 
 Silence proves nothing on a congested line: behind a queue of 3 s, one lost segment holds up heartbeats and answers alike
 for 6 s or more. But a queue fills gradually, and delays heartbeats before it drops them. So a leader that was heard

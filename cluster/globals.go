@@ -45,7 +45,7 @@ var replaceGlobals = sync.OnceFunc(func() {
 	prometheus.StreamClientInterceptor = forwardStreamsOnce(interceptSession(retrySessions(sendBulkAside(interceptLogStreams(prometheus.StreamClientInterceptor)))))
 	// And its servers use these.
 	prometheus.UnaryServerInterceptor = interceptHeartbeats(interceptJoins(interceptKeyFileChecks(interceptScaling(prometheus.UnaryServerInterceptor))))
-	prometheus.StreamServerInterceptor = interceptElection(interceptRemoved(noteSenders(interceptLogListeners(interceptAssignments(prometheus.StreamServerInterceptor)))))
+	prometheus.StreamServerInterceptor = interceptElection(interceptRemoved(interceptOldNodes(noteSenders(interceptLogListeners(interceptAssignments(prometheus.StreamServerInterceptor))))))
 	grpclog.SetLoggerV2(grpclog.NewLoggerV2(io.Discard, io.Discard, grpcLog{}))
 })
 

@@ -26,7 +26,7 @@ import (
 )
 
 // recordKind is the name of the extension whose resources are ovnd's records. SwarmKit replicates
-// resources without looking at them, also in Docker and in older versions of ovnd.
+// resources without looking at them, also in Docker.
 const recordKind = "ovnd.guests"
 
 // storeDelay is the pause before a manager whose store is not there yet is asked again.
@@ -272,13 +272,10 @@ func (g *guestStore) Outline() *model.Outline {
 
 // outlineNode adds a node to an outline. addr is that of a manager.
 func outlineNode(o *model.Outline, n *swarmapi.Node, addr string) {
-	old := inspect.EngineLabel(n, model.EngineLabelGuestMoves) != "true"
-	o.HasOldNodes = o.HasOldNodes || old && isUp(n)
+	isDocker := inspect.EngineLabel(n, spec.LabelOvnd) != "true"
+	o.HasDockerNodes = o.HasDockerNodes || isDocker && isUp(n)
 	if n.Role == swarmapi.NodeRoleManager {
-		o.Managers = append(o.Managers, model.ManagerOutline{
-			ID: n.ID, Hostname: spec.Hostname(n), Addr: addr, Down: isDown(n),
-			Old: !spec.EnforcesRules(n), NoRenewals: old && inspect.EngineLabel(n, spec.LabelOvnd) == "true",
-		})
+		o.Managers = append(o.Managers, model.ManagerOutline{ID: n.ID, Hostname: spec.Hostname(n), Addr: addr, Down: isDown(n), IsDocker: isDocker})
 	}
 }
 

@@ -29,8 +29,7 @@ leader's gossip has not met the workers yet, so all workers of the backup count 
 
 The wait ends at the latest with the regular rotation after twelve hours, or when a user forces the replacement. */
 
-// forcedRequest is the name of the request to replace all keys without waiting. To older leaders it is
-// the request for a node that has been removed.
+// forcedRequest is the name of the request to replace all keys without waiting.
 const forcedRequest = requestPrefix + "now"
 
 // markRestored gives inspect.LabelRestored to all nodes of a backup but its manager.

@@ -24,7 +24,7 @@ more lines for it, and a node that restarts sends all lines again.
 So the manager on which a request follows subscribes to each task separately, and remembers the task's last line. When the
 stream breaks or the task's node has a new session, it subscribes again from there. The store shows a new session,
 because the leader writes the node before it accepts one. This needs nothing from the leader or the task's node, so it
-works with older versions and with Docker. */
+works with Docker too. */
 
 // incompleteLogs begins SwarmKit's error for a request that lacks some tasks. The reasons follow.
 const incompleteLogs = "warning: incomplete log stream. some logs could not be retrieved for the following reasons: "

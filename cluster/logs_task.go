@@ -99,7 +99,7 @@ func (t *taskLog) seekTail(ctx context.Context) {
 
 // follow sends the task's lines until ctx ends, or the last one is sent.
 func (t *taskLog) follow(ctx context.Context, nodeVersion uint64) {
-	// After a restart, a node of 0.11 ignores the subscriptions that come before it has restored its tasks. So after
+	// SwarmKit's agent reports no error for a subscription that it cannot serve, as just after its restart. So after
 	// each new session, one that brings nothing is renewed a few times.
 	var renewAfter time.Duration
 	for pause := backoff.New(logRetryInterval, maxLogRetryInterval); ctx.Err() == nil; {

@@ -86,6 +86,9 @@ func interceptJoins(next grpc.UnaryServerInterceptor) grpc.UnaryServerIntercepto
 		if err != nil || !isManagerCall(ctx, caller) { // SwarmKit refuses it
 			return next(ctx, req, info, handler)
 		}
+		if err := c.checkNewManager(ctx, caller.NodeID); err != nil {
+			return nil, err
+		}
 		for {
 			switch node := c.raftNode(); {
 			case node == nil:

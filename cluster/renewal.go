@@ -149,7 +149,7 @@ func (l *localNode) renewByManager(ctx context.Context, sc startConfig, token st
 	e := invalidCertificate(l.state.validity(), manager, "worker")
 	switch {
 	case clienthello.IsALPNRefused(failure):
-		e.remedy = fmt.Sprintf("The manager at %s runs Docker or an earlier version of ovnd, and cannot replace the certificate. Upgrade that manager, or "+asNewNode, manager, manager)
+		e.remedy = fmt.Sprintf("The manager at %s runs Docker, and cannot replace the certificate. Give the address of a manager that runs ovnd, or "+asNewNode, manager, manager)
 	case token != "":
 		e.cause += fmt.Sprintf(". No manager has replaced it (%v)", failure)
 		e.remedy = fmt.Sprintf("Start a manager, and run this command again. If the swarm at that address is another one, "+asNewNode, manager)

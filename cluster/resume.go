@@ -26,7 +26,7 @@ func (c *Cluster) withRunningTasks(ctx context.Context) context.Context {
 	return metadata.AppendToOutgoingContext(ctx, runningTasksKey, strings.Join(c.tasks.running(), ","))
 }
 
-// stillRuns returns a function that reports whether the agent behind a request runs a task. Agents up to 0.11 do not
+// stillRuns returns a function that reports whether the agent behind a request runs a task. Docker's agents do not
 // say, so their tasks count as running. If one has ended, the agent reports that next, and SwarmKit replaces it.
 func stillRuns(ctx context.Context) func(taskID string) bool {
 	lists := metadata.ValueFromIncomingContext(ctx, runningTasksKey)

@@ -22,7 +22,7 @@ The managers do not always know that a task has ended, so the successor's node l
 // A storeChange is one step of a batch on the leader's store.
 type storeChange = func(store.Tx) error
 
-// hasStableSlots reports whether a service has stable slots. An older manager accepts the label for any service.
+// hasStableSlots reports whether a service has stable slots. A manager of Docker accepts the label for any service.
 func hasStableSlots(s *swarmapi.ServiceSpec) bool {
 	return model.HasStableSlots(s.Annotations.Labels) && s.GetReplicated() != nil && s.GetReplicated().Replicas <= model.MaxStableSlots
 }

@@ -73,9 +73,9 @@ func (c *slotCheck) checkNodes() (warnings []string, err error) {
 			continue
 		}
 		if n.Spec.DesiredRole == swarmapi.NodeRoleManager {
-			warnings = append(warnings, "manager "+spec.Hostname(n)+oldManagerEffect+": upgrade or demote it")
+			warnings = append(warnings, "manager "+spec.Hostname(n)+oldManagerEffect+": demote it")
 		} else if slices.ContainsFunc(c.tasks, func(t *swarmapi.Task) bool { return isCurrent(t) && t.NodeID == n.ID }) {
-			warnings = append(warnings, fmt.Sprintf("node %s runs a task of service %s, and cannot apply the %s: upgrade ovnd there, or move the task first",
+			warnings = append(warnings, fmt.Sprintf("node %s runs a task of service %s, and cannot apply the %s: move the task to a node of ovnd first",
 				spec.Hostname(n), c.spec.Annotations.Name, slotsLabel))
 		}
 	}
@@ -223,14 +223,14 @@ func checkKnowsSlots(sw *spec.Swarm, n *swarmapi.Node) error {
 	services, err := sw.Services()
 	for _, s := range services {
 		if hasStableSlots(&s.Spec) {
-			return errdefs.Conflict(fmt.Errorf("node %s cannot be a manager, because it cannot apply the %s of service %s: upgrade ovnd there first",
+			return errdefs.Conflict(fmt.Errorf("node %s cannot be a manager, because it cannot apply the %s of service %s: that needs ovnd instead of Docker",
 				spec.Hostname(n), slotsLabel, s.Spec.Annotations.Name))
 		}
 	}
 	return err
 }
 
-// SlotWarnings names the managers that cannot keep the swarm's stable slots. Such a manager has joined or was downgraded
+// SlotWarnings names the managers that cannot keep the swarm's stable slots. Such a manager has joined
 // after the services were created. Only managers know of any.
 func (c *Cluster) SlotWarnings() (warnings []types.Warning) {
 	c.view(func(tx store.ReadTx) {
@@ -239,7 +239,7 @@ func (c *Cluster) SlotWarnings() (warnings []types.Warning) {
 			if inspect.LacksStableSlots(n) && len(stableServices(tx)) > 0 {
 				warnings = append(warnings, types.Warning{
 					Code: types.WarnOldManager, Level: types.LevelWarning,
-					Cause: "Manager " + printable.Text(spec.Hostname(n)) + oldManagerEffect, Remedy: "Upgrade or demote it",
+					Cause: "Manager " + printable.Text(spec.Hostname(n)) + oldManagerEffect, Remedy: "Demote it",
 				})
 			}
 		}

@@ -62,7 +62,7 @@ func TestFirstDatagramOnNarrowInterface(t *testing.T) {
 	checkLedger(t, w.n1.sw)
 }
 
-// The guests of earlier releases set DF in their fragments. Those stay one datagram when they are split again.
+// A sender may set DF in its fragments. Those stay one datagram when they are split again.
 func TestFragmentsWithDF(t *testing.T) {
 	w := probed(t, false)
 	w.n1.sw.SetPathMTU(w.n2.vtep, 1000)

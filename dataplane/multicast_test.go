@@ -53,7 +53,7 @@ func newLAN(t *testing.T, names []string, options ...netOption) *groupLAN {
 		}
 		name = gossipName(name)
 		w.snap.Peers[under4(i+1)] = name
-		w.snap.Identities[name] = directory.Identity{NodeID: name, Name: name, VTEP: under4(i + 1), Features: directory.FeatureMulticast}
+		w.snap.Identities[name] = directory.Identity{NodeID: name, Name: name, VTEP: under4(i + 1)}
 		cfg := dataplane.Config{
 			Underlay: netip.AddrPortFrom(under4(i+1), encap.VXLANPort),
 			Groups:   groupsFunc(func(groups []netip.Addr) { w.announce(name, groups) }),
@@ -352,22 +352,21 @@ func TestQuerier(t *testing.T) {
 	w.waitGroups("n1", someGroup)
 }
 
-// A node gets all groups while its own are unknown, and nothing without the feature.
-func TestMulticastToOtherVersions(t *testing.T) {
-	w := newLAN(t, []string{"n1", "unlisted", "old"})
+// A node gets all groups while its own are unknown, and Docker's node, which has no identity, gets nothing.
+func TestMulticastToOtherNodes(t *testing.T) {
+	w := newLAN(t, []string{"n1", "unlisted", "docker"})
 	sender := w.task(0, 2)
 	w.publish(func(s *directory.Snapshot) {
-		unlisted, old := gossipName("unlisted"), gossipName("old")
-		s.Peers[under4(2)], s.Peers[under4(3)] = unlisted, old
-		s.Identities[unlisted] = directory.Identity{Name: unlisted, VTEP: under4(2), Features: directory.FeatureMulticast}
-		s.Identities[old] = directory.Identity{Name: old, VTEP: under4(3)}
+		unlisted := gossipName("unlisted")
+		s.Peers[under4(2)], s.Peers[under4(3)] = unlisted, "5cd547ec3efb"
+		s.Identities[unlisted] = directory.Identity{Name: unlisted, VTEP: under4(2)}
 	})
 	sender.send(someGroup, "group")
 	sender.send("10.0.0.255", "all")
 	var peers []dataplane.PeerStats
 	eventually.Within(testTimeout).True(t, "two packets", func() bool { peers = w.nodes[0].Stats().Peers; return peers[0].Out.Packets == 2 })
 	if peers[1].Out.Packets != 0 {
-		t.Errorf("the old node got %+v", peers[1].Out)
+		t.Errorf("Docker's node got %+v", peers[1].Out)
 	}
 }
 
@@ -488,10 +487,6 @@ func TestMulticastSealed(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			w := sealed(t, 3, false, tune, func(w *sealedWorld) {
 				w.snap.Multicast = true
-				for id, node := range w.snap.Identities {
-					node.Features |= directory.FeatureMulticast
-					w.snap.Identities[id] = node
-				}
 			})
 			var members []*member
 			for i, n := range w.nodes {

@@ -70,8 +70,7 @@ type path struct {
 type pathNode struct {
 	peers       []*sealedPeer // by cipher policy
 	plain       *plainPeer    // nil: the node is no VTEP of a plain network
-	probes      bool          // it has directory.FeaturePathProbes
-	probeVNI    encap.VNI     // of a network that sends it VXLAN, if it answers probes inside VXLAN; else 0
+	probeVNI    encap.VNI     // of a network that sends it VXLAN; else 0
 	maxDatagram int           // bytes that its networks need on the native way
 	maxSealed   int           // the same if all packets are sealed
 }
@@ -81,9 +80,7 @@ type PathInfo struct {
 	VTEP netip.Addr
 	// Serial differs from that of an earlier path to the VTEP, whose settings are gone.
 	Serial uint64
-	// Probes is true if the node has directory.FeaturePathProbes.
-	Probes bool
-	// VXLANProbes is true if the node gets VXLAN, and has directory.FeatureVXLANProbes.
+	// VXLANProbes is true if the node gets VXLAN, so that probes can travel inside it.
 	VXLANProbes bool
 	// MaxNative and MaxSealed are the sizes of the largest UDP payloads that the networks with the
 	// node need: without a detour, and through NAT or on a detour.
@@ -97,7 +94,7 @@ func (s *Switch) Paths() []PathInfo {
 	for _, p := range t.paths {
 		n := p.node.Load()
 		list = append(list, PathInfo{
-			VTEP: p.vtep, Serial: p.serial, Probes: n.probes, VXLANProbes: n.probeVNI != 0, MaxNative: n.maxDatagram, MaxSealed: n.maxSealed,
+			VTEP: p.vtep, Serial: p.serial, VXLANProbes: n.probeVNI != 0, MaxNative: n.maxDatagram, MaxSealed: n.maxSealed,
 		})
 	}
 	return list
@@ -125,7 +122,7 @@ func (s *Switch) linkPathsLocked(t, old *table) (changed bool) {
 		}
 		node.plain = s.plainPeers[netip.AddrPortFrom(vtep, s.cfg.PeerPort)]
 		was := p.node.Swap(node)
-		changed = changed || was == nil || was.probes != node.probes || was.probeVNI != node.probeVNI ||
+		changed = changed || was == nil || was.probeVNI != node.probeVNI ||
 			was.maxDatagram != node.maxDatagram || was.maxSealed != node.maxSealed
 		t.paths[vtep] = p
 		for _, peer := range node.peers {
@@ -170,8 +167,7 @@ func pathNodes(t *table) map[netip.Addr]*pathNode {
 			if !slices.Contains(node.peers, peer) {
 				node.peers = append(node.peers, peer)
 			}
-			node.probes = node.probes || peer.probes
-			if _, getsVXLAN := n.vteps[vtep]; getsVXLAN && peer.vxlan {
+			if _, getsVXLAN := n.vteps[vtep]; getsVXLAN {
 				node.probeVNI = max(node.probeVNI, n.snap.VNI)
 			}
 			node.maxDatagram = max(node.maxDatagram, n.mtu+overhead)

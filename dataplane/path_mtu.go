@@ -56,7 +56,7 @@ func (f *forwarder) tooBigForPath(p *packet, mtu int) {
 	f.fragment(p, mtu)
 }
 
-// isAtomic reports whether an IPv4 packet is whole and has DF. The fragments of earlier releases' stacks have DF too.
+// isAtomic reports whether an IPv4 packet is whole and has DF.
 func (p *packet) isAtomic() bool { return !p.ip.IsFragment() && encap.IPv4(p.ip.Packet).DontFragment() }
 
 // fragment sends a packet in fragments of up to mtu bytes. One of IPv6 has to be from a stack of this process.

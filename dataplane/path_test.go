@@ -23,7 +23,7 @@ func TestPathsFollowTheNetwork(t *testing.T) {
 		r.SetPathMTU(n2, 1000)
 		r.SetRelay(n2, rigPeers["n7"], r.Indexes(n2))
 		check(0)
-		info := PathInfo{VTEP: n2, Serial: 1, Probes: true, VXLANProbes: true, MaxNative: 1472, MaxSealed: natMTU + encap.SealedOverhead}
+		info := PathInfo{VTEP: n2, Serial: 1, VXLANProbes: true, MaxNative: 1472, MaxSealed: natMTU + encap.SealedOverhead}
 		r.change(withIdentity)
 		check(1, info)
 		r.change(withIdentity)
@@ -32,7 +32,7 @@ func TestPathsFollowTheNetwork(t *testing.T) {
 		check(1)
 		equal(t, "peers without a network", len(r.Stats().Peers), 0)
 		r.change(func(s *directory.Snapshot) { s.Encrypted, s.MTU = true, 1000 })
-		check(1, PathInfo{VTEP: n2, Serial: 2, Probes: true, MaxNative: 1046, MaxSealed: 1046})
+		check(1, PathInfo{VTEP: n2, Serial: 2, MaxNative: 1046, MaxSealed: 1046})
 	}, withSessions)
 }
 

@@ -58,7 +58,7 @@ func withNAT(r *rig, cfg *Config) {
 
 // withIdentity tells a network about the identity of n2.
 func withIdentity(s *directory.Snapshot) {
-	const features = directory.FeaturePathProbes | directory.FeatureVXLANProbes | directory.FeatureSeal
+	const features = directory.OwnFeatures | directory.FeatureSeal
 	s.Identities = map[string]directory.Identity{"n2": {NodeID: "n2", Name: "ovnd2", VTEP: n2, Features: features}}
 }
 

@@ -16,10 +16,8 @@ import (
 type sealedPeer struct {
 	crypto  *crypto.Peer
 	vtep    netip.Addr           // from gossip, for Stats; guarded by Switch.mu
-	probes  bool                 // it has directory.FeaturePathProbes; guarded by Switch.mu
-	vxlan   bool                 // it has directory.FeatureVXLANProbes; guarded by Switch.mu
 	traffic []traffic            // by shard
-	path    atomic.Pointer[path] // nil: an older node that NAT does not separate from this one
+	path    atomic.Pointer[path] // nil: none; see addSealedPeersLocked
 	addr    atomic.Pointer[udp.Addr]
 	pending pendingSession
 	pathMTU atomic.Pointer[pathMTU] // nil unless the underlay refused packets as too big
@@ -63,7 +61,7 @@ func (p *sealedPeer) addrFor(session *crypto.Session, port uint16) *udp.Addr {
 // addSealedPeersLocked adds the nodes with which sealed packets are exchanged: all nodes of an
 // encrypted network, and on a plain one those that have a path or seal (sealed_public.go).
 //
-// A node has a path, which package nat maintains, if NAT lies between or if the node answers path probes. Probes are
+// A node has a path, which package nat maintains, for NAT traversal and for path probes. Probes are
 // sealed, so even a node that gets plain VXLAN needs a sealedPeer for them. Paths are keyed by VTEP, and several
 // identities may name one VTEP. Without NAT, an identity gets no path if gossip has another name at its VTEP.
 func (n *network) addSealedPeersLocked(s *Switch) {
@@ -73,21 +71,19 @@ func (n *network) addSealedPeersLocked(s *Switch) {
 	policy := PolicyOf(n.snap.Cipher)
 	for id, identity := range n.snap.Identities {
 		crosses := s.crosses(identity.VTEP)
-		probes := s.watcher != nil && identity.Features.Has(directory.FeaturePathProbes)
 		// An earlier node at the same address may still have a record.
 		name, member := n.snap.Peers[identity.VTEP]
 		// After a restart a member has no name until gossip has it again.
 		unnamed := member && name == "" && s.needsProbe(identity.VTEP)
 		mayBeCurrent := !member || name == identity.Name || unnamed
-		probed := probes && mayBeCurrent
+		probed := s.watcher != nil && mayBeCurrent
 		hasPath := crosses || probed
 		needsSession := n.snap.Encrypted || hasPath || n.sealsWith(identity)
 		if !s.foreign(identity.VTEP) || !needsSession {
 			continue
 		}
 		p := s.sealedPeerLocked(id, policy)
-		p.vtep, p.probes = identity.VTEP, probes
-		p.vxlan = probes && identity.Features.Has(directory.FeatureVXLANProbes)
+		p.vtep = identity.VTEP
 		n.sealedPeers[p.crypto] = p
 		if n.snap.Encrypted || crosses {
 			n.from.owners[id] = p

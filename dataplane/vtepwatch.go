@@ -15,7 +15,7 @@ import (
 
 /* VTEPs that do not answer
 
-External devices and older nodes know no probes inside VXLAN, but they answer ARP. If one gets packets and sends none,
+External devices and Docker's nodes know no probes inside VXLAN, but they answer ARP. If one gets packets and sends none,
 the retrier asks it for an address behind it. The VXLAN devices of Docker's nodes drop ARP replies, so
 their endpoints get a ping instead. */
 
@@ -55,8 +55,7 @@ func (n *network) addWatchesLocked(s *Switch, old *network) {
 		hasIdentity[identity.VTEP] = true
 	}
 	for addr, v := range n.vteps {
-		node := n.from.withPath[addr]
-		isProbed := node != nil && node.vxlan && !s.cfg.SeparateVTEP
+		isProbed := n.from.withPath[addr] != nil && !s.cfg.SeparateVTEP
 		isOurs := n.snap.Peers[addr] != "" || hasIdentity[addr]
 		answersARP := isOurs && !isProbed && s.watcher != nil
 		if !v.static && !v.docker && !answersARP {

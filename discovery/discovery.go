@@ -113,7 +113,7 @@ type Status struct {
 type Node struct {
 	Name   string // gossip name, 12 characters
 	Addr   netip.Addr
-	Legacy bool // it is Docker's, or runs an earlier version
+	Legacy bool // it is Docker's
 }
 
 // New returns a Discovery with the keys and endpoints of its last run, if there was

@@ -14,7 +14,7 @@
 // Docker nodes have no second one. Records are input from outside: they are checked,
 // and bad ones are dropped and counted.
 //
-// Docker's nodes and older ones of ovnd pass on the other tables, which are ovnd's
+// Docker's nodes pass on the other tables, which are ovnd's
 // own, and do not read them:
 //
 //	ovnd_endpoint_part_table  long endpoint records, compressed and in parts that fit
@@ -114,7 +114,7 @@
 // A node that joins a network syncs with one other node, one with tasks if possible. A
 // node that knows of another one on a network but lacks its records asks it for them. Digests
 // find other losses within seconds, or within a minute while gossip never pauses. Docker's
-// nodes and older ones of ovnd do neither, so entries are repeated for them for five seconds.
+// nodes do neither, so entries are repeated for them for five seconds.
 //
 // A network is young ([directory.Snapshot.Young]) until its first sync has ended and the
 // records of all its nodes are there: for 4 s at most, or 15 s if the sync is slow.

@@ -32,7 +32,7 @@ const (
 )
 
 // resyncDelays are the delays after which a node that has joined the others syncs the membership
-// with legacy nodes again. Older versions of ovnd do the same with all nodes.
+// with legacy nodes again.
 var resyncDelays = [...]time.Duration{time.Second, 3 * time.Second}
 
 // resync makes sure that legacy nodes know this one, which has just joined.

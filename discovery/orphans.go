@@ -15,9 +15,7 @@ orphan ends only with its owner, or with a release that the owner has signed.
 The release normally is the value of the deleted entry. But a node that was away for a second may have missed it, and
 gossip forgets it as soon as the owner leaves the network. The owner cannot know who has missed it. So the node that has
 the orphan asks the owner, until it gets an answer. The owner needs no memory for that: it recognises its own signature
-in the question, and signs a new release. Nobody else can, so a member still cannot end the claim of a live owner.
-
-Releases before 0.10 answer with the deleted entries that they still have, for half an hour. */
+in the question, and signs a new release. Nobody else can, so a member still cannot end the claim of a live owner. */
 
 // A node asks askDelay after it has found an orphan, and then every askInterval. Most releases arrive within the delay.
 const askDelay, askInterval = time.Second, 2 * time.Second

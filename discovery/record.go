@@ -25,7 +25,7 @@ const (
 
 // startingTable is ovnd's own table of the names of pending endpoints, which are
 // starting or unhealthy: records.EndpointRecord by endpoint ID. In endpointTable
-// Docker's nodes and older ones of ovnd would resolve them.
+// Docker's nodes would resolve them.
 const startingTable = "ovnd_starting_table"
 
 // Limits for one record. Gossip sends records of up to 1,400 bytes, a bulk sync also

@@ -39,7 +39,7 @@ func defaultInner(v6 bool) int { return encap.InnerMTU(wantedMTU, v6) }
 // smallerMTU returns the network option that fits an underlay of this MTU.
 func smallerMTU(mtu int, v6 bool) string {
 	inner := encap.InnerMTU(mtu, v6)
-	return fmt.Sprintf("nodes of this version adapt by themselves; for Docker's nodes, nodes of earlier versions and external devices: ovnd network create --opt com.docker.network.driver.mtu=%d NAME (%d with --opt encrypted)", inner, inner-encryptedLess)
+	return fmt.Sprintf("ovnd's nodes adapt by themselves; for Docker's nodes and external devices: ovnd network create --opt com.docker.network.driver.mtu=%d NAME (%d with --opt encrypted)", inner, inner-encryptedLess)
 }
 
 // interfaceOf returns the interface that has an address, and its MTU in bytes.

@@ -167,7 +167,7 @@ func (e *extractor) whiteout(dir int, base string, h *tar.Header) error {
 }
 
 // whiteoutEscaper returns a function that renames whiteouts if the empty directory root refuses their names.
-// fuse-overlayfs keeps those for its own. Elsewhere the names stay, because earlier versions know no others.
+// fuse-overlayfs keeps those for its own. Elsewhere the names stay, because stored layers have them.
 func whiteoutEscaper(kind Kind, root string) func(*tar.Header) {
 	probe := path.Join(root, archive.WhiteoutPrefix+"probe")
 	if kind != Copied || os.Mkdir(probe, 0o700) == nil && os.Remove(probe) == nil {

@@ -262,7 +262,7 @@ func (t *Traversal) handle(p *peer, e event, now time.Time) {
 	case kind == kindCall, kind == kindCandidates:
 		t.handleCandidates(p, parseCandidates(body), kind == kindCall, now)
 	case kind == kindGossip:
-		t.handleGossip(p, e.from, body, now)
+		t.cfg.Gossip(p.vtep, body)
 	case kind == kindRelayRequest:
 		t.handleRelayRequest(p, e.from, body, now)
 	case kind == kindRelayResponse:

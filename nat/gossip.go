@@ -19,8 +19,6 @@ const (
 	// echo requests test them. They count as down after answerTime more.
 	relaySilence = 800 * time.Millisecond
 	maxEchoes    = 3
-	// mirrorTime is how long gossip for an older node goes to where its own gossip came from.
-	mirrorTime = 10 * time.Second
 )
 
 // A relayWatch notices that the relays are down.
@@ -49,21 +47,9 @@ func (w *relayWatch) received() {
 	}
 }
 
-// A mirror is the source of an older node's direct gossip. Such a node keeps its paths open.
-type mirror struct {
-	addr netip.AddrPort
-	at   time.Time
-}
-
 // Send sends a packet of gossip via a relay. If the relays are down it wakes the path and uses that.
 func (t *Traversal) Send(to netip.Addr, packet []byte) {
 	p := t.peerTable()[to]
-	if p != nil {
-		m := p.mirror.Load()
-		if m != nil && time.Since(m.at) < mirrorTime && t.sw.SendMessage(to, m.addr, append([]byte{kindGossip}, packet...)) {
-			return
-		}
-	}
 	if p != nil && p.remembered.Load() && t.relays.down.Load() {
 		t.Wake(to)
 		path := p.status.Load()
@@ -82,23 +68,12 @@ func (t *Traversal) Receive(from netip.Addr, kind relay.Kind, b []byte) {
 	case relay.Sealed:
 		t.sw.ReceiveRelayed(from, b)
 	case relay.Gossip:
-		if p := t.peerTable()[from]; p != nil {
-			p.mirror.Store(nil)
-		}
 		t.cfg.Gossip(from, b)
 	case relay.Path:
 		if len(b) > 0 && len(b) <= 1+maxSiteAddrs*addrLen {
 			t.queue(event{vtep: from, b: slices.Clone(b), unsealed: true})
 		}
 	}
-}
-
-// handleGossip passes on gossip that came as a message about paths.
-func (t *Traversal) handleGossip(p *peer, from netip.AddrPort, packet []byte, now time.Time) {
-	if !p.info.Probes && from.IsValid() {
-		p.mirror.Store(&mirror{addr: from, at: now})
-	}
-	t.cfg.Gossip(p.vtep, packet)
 }
 
 // handleUnsealed handles a message that only the relay's TLS protects.
@@ -141,7 +116,7 @@ func (t *Traversal) checkRelays(now time.Time) {
 // remember sets the direct route to try when no relay reaches a peer. r may be nil.
 func (t *Traversal) remember(p *peer, r *route) {
 	p.last = r
-	watch := r != nil && p.info.Probes && encap.IsNodeAddr(p.vtep) && encap.IsNodeAddr(t.cfg.Self)
+	watch := r != nil && encap.IsNodeAddr(p.vtep) && encap.IsNodeAddr(t.cfg.Self)
 	p.remembered.Store(watch)
 	if watch {
 		t.relays.needed.Store(true)

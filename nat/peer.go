@@ -32,8 +32,7 @@ type peer struct {
 	info    dataplane.PathInfo
 
 	status     atomic.Pointer[Path]
-	remembered atomic.Bool            // gossip may use last while the relays are down
-	mirror     atomic.Pointer[mirror] // nil: gossip does not come directly
+	remembered atomic.Bool // gossip may use last while the relays are down
 
 	awake      bool
 	awakeSince time.Time

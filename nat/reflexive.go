@@ -160,7 +160,7 @@ func (t *Traversal) greet() {
 	}
 	message := putSite(t.sites)
 	for _, p := range t.list {
-		if !p.greeted && p.info.Probes && encap.IsNodeAddr(p.vtep) {
+		if !p.greeted && encap.IsNodeAddr(p.vtep) {
 			p.greeted = t.relay.Send(p.vtep, relay.Path, message)
 		}
 	}

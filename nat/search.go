@@ -63,9 +63,6 @@ func (t *Traversal) searchIfDue(p *peer, now time.Time) {
 
 // sendCandidates sends this node's candidates via a relay.
 func (t *Traversal) sendCandidates(p *peer, kind byte, now time.Time) {
-	if !p.info.Probes {
-		kind = kindCall // older nodes know no other
-	}
 	if encap.IsNodeAddr(p.vtep) {
 		t.refreshReflexive(now)
 	}
@@ -87,11 +84,7 @@ func (t *Traversal) handleCandidates(p *peer, candidates []netip.AddrPort, call 
 		return
 	}
 	s.assistUntil = now.Add(checkTime)
-	// An older node takes the answer for another call.
-	mayAnswer := p.current == nil && now.Sub(s.lastCall) > searchDelay/2
-	if p.info.Probes || mayAnswer {
-		t.sendCandidates(p, kindCandidates, now)
-	}
+	t.sendCandidates(p, kindCandidates, now)
 }
 
 // candidatesChanged sends this node's new candidates to the peers that search for it, or that it

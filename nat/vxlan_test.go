@@ -55,10 +55,10 @@ func TestVXLANIsNotBlamed(t *testing.T) {
 				}
 			}
 		}
-		w.do(func() { b.older, b.noVXLAN = true, true })
+		w.do(func() { b.noProbes, b.noVXLAN = true, true })
 		a.PathsChanged()
 		if w.talk(a, b, 10*time.Second); a.told(b).noVXLAN {
-			t.Error("an older node is blamed")
+			t.Error("a node without probes is blamed")
 		}
 	})
 }

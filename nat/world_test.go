@@ -40,7 +40,7 @@ type simNode struct {
 
 	public    netip.Addr
 	symmetric bool                         // its router takes a new port for each destination
-	older     bool                         // it knows no probes inside VXLAN
+	noProbes  bool                         // no network sends it VXLAN, so it gets no probes inside VXLAN
 	offline   bool                         // only its LAN works
 	noUDP     bool                         // none comes in
 	noVXLAN   bool                         // none comes in
@@ -50,7 +50,6 @@ type simNode struct {
 	paths     map[netip.Addr]*simPath
 	forwards  map[netip.Addr]bool // VTEPs to which it forwards
 
-	legacy    bool         // it probes no paths
 	noSession bool         // its handshakes fail
 	noRelay   bool         // it knows that no relay reaches the others
 	linkMTU   int          // of its interface, as UDP payload; 0: unknown
@@ -260,7 +259,7 @@ func (s simSwitch) SendMessage(vtep netip.Addr, to netip.AddrPort, b []byte) boo
 func (s simSwitch) Paths() (list []dataplane.PathInfo) {
 	s.w.do(func() {
 		for vtep := range s.paths {
-			list = append(list, dataplane.PathInfo{VTEP: vtep, Probes: !s.w.node(vtep).legacy, VXLANProbes: !s.Crosses(vtep) && !s.w.node(vtep).older, MaxNative: 1472 - s.slack, MaxSealed: 1470 - s.slack})
+			list = append(list, dataplane.PathInfo{VTEP: vtep, VXLANProbes: !s.Crosses(vtep) && !s.w.node(vtep).noProbes, MaxNative: 1472 - s.slack, MaxSealed: 1470 - s.slack})
 		}
 	})
 	return list

@@ -42,7 +42,7 @@ func (o outsider) headerFor(bk *backend) (header []byte, mark netip.Addr) {
 		return nil, mark
 	}
 	to := directory.BackendOf(bk.announced.Load())
-	if header = o.header(to); header != nil && to.SpecVersion != 0 { // 0.11 would refuse the mark
+	if header = o.header(to); header != nil && to.SpecVersion != 0 { // without it the label alone decides
 		mark = firewall.HeaderFollows
 	}
 	return header, mark

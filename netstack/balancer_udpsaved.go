@@ -16,7 +16,7 @@ const (
 	backendWait = 5 * time.Second
 	// savedLife is how long a saved flow waits for its client, as long as an idle flow lives.
 	savedLife = udpflow.IdleTimeout
-	// stateAnswered is the saved state of a flow that its backend has answered. Version 0.11 writes 0, and ignores the state.
+	// stateAnswered is the saved state of a flow that its backend has answered.
 	stateAnswered = 1
 )
 

@@ -367,8 +367,6 @@ func (h *hostPort) accept(l *net.TCPListener) {
 			<-h.slots
 			return
 		}
-		// An option of the listener would save this call. But the listener may go to an earlier version, which would then
-		// reset every connection.
 		splice.SetAbortive(c, true)
 		h.work.Go(func() {
 			defer func() { <-h.slots }()

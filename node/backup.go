@@ -110,7 +110,6 @@ func askSources(ctx context.Context, nodes []cluster.BackupNode, others api.Node
 		}
 		if s.Err == nil {
 			s.Offered, s.Absent = validVolumes(list.Volumes), list.Absent
-			s.Exact = list.Exact
 		}
 	}
 	return sources

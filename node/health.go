@@ -47,10 +47,10 @@ func (n *Node) Reconnect(req types.ReconnectRequest) error {
 	return errors.Join(errs...)
 }
 
-// slotWarnings reports the managers that cannot keep stable slots.
-func (n *Node) slotWarnings() []types.Warning {
+// memberWarnings reports the managers that cannot keep stable slots, and the nodes that were refused.
+func (n *Node) memberWarnings() []types.Warning {
 	if n.cluster == nil { // a guest
 		return nil
 	}
-	return n.cluster.SlotWarnings()
+	return append(n.cluster.SlotWarnings(), n.cluster.RefusalWarnings()...)
 }

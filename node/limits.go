@@ -22,7 +22,7 @@ func (n *Node) withShortages(warnings []types.Warning, l *types.Limits) []types.
 	warnings = append(warnings, n.addressWarnings()...)
 	warnings = append(warnings, n.damageWarnings()...)
 	warnings = append(warnings, n.keyWarnings()...)
-	warnings = append(warnings, n.slotWarnings()...)
+	warnings = append(warnings, n.memberWarnings()...)
 	if g := n.gateway.Load(); g != nil {
 		warnings = append(warnings, g.Warnings()...)
 	}

@@ -30,7 +30,7 @@ const maxAnswer = 64 << 20
 // ErrNoNode means that no process listens on the socket: the node is not running.
 var ErrNoNode = errors.New("no node is running here: start one with `ovnd up`")
 
-// ErrUnknownCall means that the node's API lacks a call, usually because the node is older than the client.
+// ErrUnknownCall means that the API lacks a call: it is that of a guest, or of a node of the previous release.
 // Such an error is also of the class "not found".
 var ErrUnknownCall = errors.New("the node does not know this call")
 
@@ -62,9 +62,13 @@ func NewWithDialer(dial func(context.Context) (net.Conn, error)) *Client {
 	}
 }
 
-// dial opens a connection to the node.
-func (c *Client) dial(ctx context.Context) (net.Conn, error) {
-	return c.http.Transport.(*http.Transport).DialContext(ctx, "", "")
+// Dial opens a connection to the node's API. Its errors are those of a call.
+func (c *Client) Dial(ctx context.Context) (net.Conn, error) {
+	conn, err := c.http.Transport.(*http.Transport).DialContext(ctx, "", "")
+	if err != nil {
+		return nil, c.dialError(err)
+	}
+	return conn, nil
 }
 
 // Close closes idle connections.

@@ -4,18 +4,15 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"net/http"
 	"net/url"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	cerrdefs "github.com/containerd/errdefs"
 
 	"github.com/ovnd/ovnd/api/types"
-	"github.com/ovnd/ovnd/internal/proc/buildinfo"
 )
 
 const (
@@ -32,7 +29,6 @@ type Fault struct {
 	session Session
 
 	notices chan string
-	noticed atomic.Bool   // the manager has sent one
 	ended   chan struct{} // closed after the last event
 	reason  error         // why it has ended; nil: by the context of OpenFault
 
@@ -44,17 +40,7 @@ type Fault struct {
 // OpenFault makes a fault, and returns when it is in force on all nodes. It lasts until ctx ends or it is closed,
 // which the caller must do. The node has to be a manager.
 func (c *Client) OpenFault(ctx context.Context, req types.FaultRequest) (*Fault, error) {
-	if req.Reset {
-		if err := checkReset(req); err != nil {
-			return nil, err
-		}
-	}
 	answer, err := c.open(ctx, "/ovnd/faults", req)
-	if req.Reset && cerrdefs.IsInvalidArgument(err) {
-		if s, statusErr := c.Status(ctx); statusErr == nil && buildinfo.IsBefore(s.Version, 7) {
-			return nil, cerrdefs.ErrNotImplemented.WithMessage("the manager runs an earlier version of ovnd, which cannot reset connections: upgrade it")
-		}
-	}
 	if err != nil {
 		return nil, err
 	}
@@ -70,19 +56,10 @@ func (c *Client) OpenFault(ctx context.Context, req types.FaultRequest) (*Fault,
 	return f, nil
 }
 
-// checkReset refuses a reset with another effect. A manager of version 0.6 would apply only that one.
-func checkReset(req types.FaultRequest) error {
-	if req.Cut || req.Delay != 0 || req.Jitter != 0 || req.Loss != 0 || req.Rate != 0 {
-		return cerrdefs.ErrInvalidArgument.WithMessage("Reset cannot be combined with Cut, Delay, Jitter, Loss or Rate")
-	}
-	return nil
-}
-
 // follow reads the manager's events, so that End knows of an early end without a call of Wait.
 func (f *Fault) follow(ctx context.Context) {
 	defer close(f.ended)
 	f.reason = f.session.Wait(ctx, func(text string) {
-		f.noticed.Store(true)
 		select {
 		case f.notices <- text:
 		default:
@@ -124,15 +101,10 @@ func (f *Fault) end() (*types.FaultReport, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), faultEndTimeout)
 	defer cancel()
 	report, err := call[*types.FaultReport](ctx, f.client, http.MethodDelete, "/ovnd/faults/"+url.PathEscape(f.ID)+"?report=1", nil)
-	switch {
-	case cerrdefs.IsNotFound(err): // it has ended before
+	if cerrdefs.IsNotFound(err) { // it has ended before
 		return nil, f.Wait(ctx, func(string) {})
-	case err != nil, report != nil:
-		return report, err
-	case f.noticed.Load(): // version 0.6 has no other messages
-		return nil, errors.New("a node was without the fault for a time: packets may have passed without it")
 	}
-	return &types.FaultReport{Uncounted: []string{"the manager"}}, nil
+	return report, err
 }
 
 // Close is [Fault.End] without the counts.

@@ -139,9 +139,9 @@ func (c *Client) Connect(ctx context.Context, body types.ConnectRequest) (*Strea
 	if err != nil {
 		return nil, err
 	}
-	conn, err := c.dial(ctx)
+	conn, err := c.Dial(ctx)
 	if err != nil {
-		return nil, c.dialError(err)
+		return nil, err
 	}
 	stop := context.AfterFunc(ctx, func() { _ = conn.Close() })
 	defer stop()

@@ -14,7 +14,7 @@ func (c *Client) Reconnect(ctx context.Context, req types.ReconnectRequest) erro
 }
 
 // UpstreamProxies returns the node's proxies to the outside, with their passwords. The last element is the current
-// one. The node may still reach its managers by an earlier one. Versions before 0.11 answer "not found".
+// one. The node may still reach its managers by an earlier one.
 func (c *Client) UpstreamProxies(ctx context.Context) ([]types.UpstreamProxy, error) {
 	return call[[]types.UpstreamProxy](ctx, c, http.MethodGet, "/ovnd/upstream", nil)
 }

@@ -20,6 +20,4 @@ type (
 // A FaultReport says what a fault has done on all nodes.
 type FaultReport struct {
 	FaultCounts
-	// Uncounted has the nodes whose packets are missing because they run version 0.6, such as "node n2".
-	Uncounted []string `json:"Uncounted,omitempty"`
 }

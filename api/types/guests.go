@@ -13,11 +13,10 @@ type InviteRequest struct {
 	Networks []string `json:"Networks"`
 	// Replace names the services whose place guests may take.
 	Replace []string `json:"Replace,omitempty"`
-	// Services names the sidecar services of which guests may be instances. Earlier versions ignore the field:
-	// check that the answer has it.
+	// Services names the sidecar services of which guests may be instances.
 	Services []string `json:"Services,omitempty"`
 	// Allow limits guests to some ports of services, each as SERVICE:PORT. PORT may be a range, end in "/udp", or
-	// be "all". Earlier versions ignore the field: check that the answer has it.
+	// be "all".
 	Allow []string `json:"Allow,omitempty"`
 	// Expires is the number of seconds after which access ends. 0: a week; negative: never.
 	Expires int64 `json:"Expires,omitempty"`

@@ -33,6 +33,7 @@ const (
 	WarnNoKeys             = "no-keys"
 	WarnKeysWaiting        = "keys-waiting"
 	WarnOldManager         = "old-manager"
+	WarnOldNode            = "old-node"
 	WarnUnlockKey          = "unlock-key"
 	WarnRemoved            = "removed"
 	WarnAccessEnded        = "access-ended"
@@ -106,7 +107,7 @@ type ReconnectRequest struct {
 	// Proxy and NoProxy replace the node's HTTPS_PROXY and NO_PROXY, if Proxy is set.
 	Proxy   string `json:"Proxy,omitempty"`
 	NoProxy string `json:"NoProxy,omitempty"`
-	// Upstream replaces all of the node's proxy variables, also with empty ones. Version 0.9 reads only Proxy.
+	// Upstream replaces all of the node's proxy variables, also with empty ones.
 	Upstream *UpstreamProxy `json:"Upstream,omitempty"`
 	// JoinToken lets a worker replace its expired certificate.
 	JoinToken string `json:"JoinToken,omitempty"`

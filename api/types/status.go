@@ -39,7 +39,7 @@ type Status struct {
 	Flows    FlowState      `json:"Flows"`
 	// TUN tells whether tasks run in namespaces with TUN devices.
 	TUN TUNState `json:"TUN"`
-	// IPv6 tells whether tasks get IPv6 if the machine has it. It is nil on macOS and Windows, and before version 0.7.
+	// IPv6 tells whether tasks get IPv6 if the machine has it. It is nil on macOS and Windows.
 	IPv6 *bool `json:"IPv6,omitempty"`
 	// UpstreamProxy is the host and port of the proxy that pulls and builds use, or empty.
 	UpstreamProxy string `json:"UpstreamProxy,omitempty"`
@@ -54,9 +54,9 @@ type Status struct {
 	Sealing *Sealing `json:"Sealing,omitempty"`
 	// Relay is nil outside a swarm.
 	Relay *RelayState `json:"Relay,omitempty"`
-	// Limits is nil on macOS and Windows, and from earlier versions.
+	// Limits is nil on macOS and Windows.
 	Limits *Limits `json:"Limits,omitempty"`
-	// Health is the verdict of the probes. It is nil from 0.9 and earlier versions.
+	// Health is the verdict of the probes.
 	Health *Health `json:"Health,omitempty"`
 	// Warnings are what is wrong with the node now, errors first.
 	Warnings []Warning `json:"Warnings,omitempty"`
@@ -138,7 +138,7 @@ type NetworkState struct {
 type PeerState struct {
 	// Name of the node at this address in gossip, empty if it is unknown.
 	Name string `json:"Name"`
-	// Hostname is empty on a worker if the peer is Docker's or runs an older version.
+	// Hostname is empty on a worker if the peer is Docker's.
 	Hostname string     `json:"Hostname,omitempty"`
 	IP       netip.Addr `json:"IP"`
 	// Device is true for an external VXLAN device.

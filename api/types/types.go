@@ -31,7 +31,7 @@ type AttachRequest struct {
 	// service's networks, attachable or not.
 	Replace string `json:"Replace,omitempty"`
 	// Egress lists the hosts outside that the sandbox may reach, or is "audit". With it Networks may be empty.
-	// Nil: all. A node of version 0.5 ignores it, and leaves Private empty in the Spec of its answer.
+	// Nil: all.
 	Egress *string `json:"Egress,omitempty"`
 }
 
@@ -133,7 +133,7 @@ type Endpoint struct {
 type Peer struct {
 	Name string     `json:"Name"`
 	IP   netip.Addr `json:"IP"`
-	// Hostname is empty for this node, for Docker's nodes and for older versions.
+	// Hostname is empty for this node, and for Docker's nodes.
 	Hostname string `json:"Hostname,omitempty"`
 	// Packets is [PacketsSealed] or [PacketsClear], in verbose answers. It is empty for this node.
 	Packets string `json:"Packets,omitempty"`

@@ -19,5 +19,5 @@ func warnBalance(sw *Swarm, s, current *swarmapi.ServiceSpec) []string {
 	if balance == directory.BalanceRoundRobin || isKnown {
 		return nil
 	}
-	return sw.warnOlderThan(8, "and clients there keep using round robin, in spite of label "+directory.LabelBalance)
+	return sw.warnDockerNodes("and clients there keep using round robin, in spite of label " + directory.LabelBalance)
 }

@@ -54,8 +54,8 @@ func warnClientAddress(sw *Swarm, s *swarmapi.ServiceSpec) (texts []string) {
 			texts = append(texts, fmt.Sprintf("%s=keep has no effect on tasks on %s, which have no TUN device%s", label, someNodes(bare), useProxy))
 		}
 	}
-	if old := sw.nodesBefore(11); len(old) > 0 {
-		texts = append(texts, fmt.Sprintf("%s cannot apply %s, so %s: that needs ovnd 0.11 or later", someNodes(old), label, effect))
+	if docker := sw.nodesWhere(isDocker); len(docker) > 0 {
+		texts = append(texts, fmt.Sprintf("%s cannot apply %s, so %s: that needs ovnd instead of Docker", someNodes(docker), label, effect))
 	}
 	return texts
 }
@@ -71,9 +71,9 @@ func warnHeaderChange(sw *Swarm, s, current *swarmapi.ServiceSpec) []string {
 		return []string{fmt.Sprintf("the running servers of service %s get no PROXY header from now on, so a server that still expects the header lets any client "+
 			"claim any address: change the server's setting first, or set %s=proxy-protocol again", s.Annotations.Name, directory.LabelClientAddress)}
 	case !keepsServers && len(targetPorts(current, swarmapi.ProtocolTCP)) > 0:
-		if old := sw.nodesBefore(12); len(old) > 0 {
+		if docker := sw.nodesWhere(isDocker); len(docker) > 0 {
 			return []string{fmt.Sprintf("%s cannot keep the PROXY header setting of the old tasks of service %s. Until the update ends, requests can fail, "+
-				"and clients can claim any address. Preventing that needs an ovnd newer than 0.11", someNodes(old), s.Annotations.Name)}
+				"and clients can claim any address. Preventing that needs ovnd instead of Docker", someNodes(docker), s.Annotations.Name)}
 		}
 	}
 	return nil

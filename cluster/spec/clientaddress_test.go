@@ -20,24 +20,26 @@ func TestHeaderChangeWarns(t *testing.T) {
 	fromCLI := service("nginx")
 	fromCLI.TaskTemplate.ContainerSpec.Env = []string{}
 	for name, c := range map[string]struct {
-		from, to      swarm.ServiceSpec
-		version, want string
+		from, to  swarm.ServiceSpec
+		hasDocker bool
+		want      string
 	}{
-		"removed alone":             {service("nginx", header), service("nginx"), "0.12.0", believes},
-		"removed with empty lists":  {service("nginx", header), fromCLI, "0.12.0", believes},
-		"changed to keep":           {service("nginx", header), service("nginx", "ovnd.client-address=keep"), "0.12.0", believes},
-		"removed with a new rule":   {service("nginx", header), service("nginx", "ovnd.allow.81=any"), "0.12.0", believes},
-		"removed from a sidecar":    {service(sidecarImage, header), newSidecar, "0.12.0", believes},
-		"added alone":               {service("nginx"), service("nginx", header), "0.11.0", ""},
-		"removed with the tasks":    {service("nginx", header), service("caddy"), "0.12.0", ""},
-		"kept":                      {service("nginx", header), service("caddy", header), "0.11.0", ""},
-		"removed beside 0.11":       {service("nginx", header), service("caddy"), "0.11.0", old},
-		"added beside 0.11":         {service("nginx"), service("caddy", header), "0.11.0", old},
-		"removed alone beside 0.11": {service("nginx", header), service("nginx"), "0.11.0", believes},
+		"removed alone":               {service("nginx", header), service("nginx"), false, believes},
+		"removed with empty lists":    {service("nginx", header), fromCLI, false, believes},
+		"changed to keep":             {service("nginx", header), service("nginx", "ovnd.client-address=keep"), false, believes},
+		"removed with a new rule":     {service("nginx", header), service("nginx", "ovnd.allow.81=any"), false, believes},
+		"removed from a sidecar":      {service(sidecarImage, header), newSidecar, false, believes},
+		"added alone":                 {service("nginx"), service("nginx", header), false, ""},
+		"removed with the tasks":      {service("nginx", header), service("caddy"), false, ""},
+		"kept":                        {service("nginx", header), service("caddy", header), true, ""},
+		"removed beside Docker":       {service("nginx", header), service("caddy"), true, old},
+		"added beside Docker":         {service("nginx"), service("caddy", header), true, old},
+		"removed alone beside Docker": {service("nginx", header), service("nginx"), true, believes},
 	} {
-		node := enforcingNode("n1")
-		node.Description.Engine.EngineVersion = c.version
-		ctl := &fakeControl{nodes: []*swarmapi.Node{node}}
+		ctl := &fakeControl{nodes: []*swarmapi.Node{enforcingNode("n1")}}
+		if c.hasDocker {
+			ctl.nodes[0] = dockerNode("n1")
+		}
 		from, _, err := submit(t, ctl, Request{Spec: c.from})
 		if err != nil {
 			t.Fatal(name, err)

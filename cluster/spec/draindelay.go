@@ -39,21 +39,15 @@ func warnDrainDelay(sw *Swarm, s, current *swarmapi.ServiceSpec) []string {
 	case isJob(s):
 		return []string{label + " has no effect on jobs"}
 	}
-	texts := sw.warnOlderThan(12, "stop without the wait of "+label)
-	if old := slices.DeleteFunc(sw.nodesBefore(12), func(name string) bool { return !sw.hasManager(name) }); len(old) > 0 {
-		texts = append(texts, fmt.Sprintf("%s cannot pass changes of %s on to running tasks, and a reverse proxy that reads the API there keeps using the tasks of a node that is stopping: upgrade all managers",
-			someNodes(old), label))
+	texts := sw.warnDockerNodes("stop without the wait of " + label)
+	if managers := sw.nodesWhere(func(n *swarmapi.Node) bool { return isDocker(n) && n.Role == swarmapi.NodeRoleManager }); len(managers) > 0 {
+		texts = append(texts, fmt.Sprintf("%s cannot pass changes of %s on to running tasks, and a reverse proxy that reads the API there keeps using the tasks of a node that is stopping: demote the managers that run Docker",
+			someNodes(managers), label))
 	}
 	if c := s.Task.GetContainer(); c != nil && IsSidecar(c.Image) {
 		texts = append(texts, fmt.Sprintf("%s has no effect on sidecars that are guests: start such sidecars with \"ovnd up --stop-delay %v\"", label, drainDelayOf(s)))
 	}
 	return texts
-}
-
-// hasManager reports whether a manager has a host name.
-func (sw *Swarm) hasManager(hostname string) bool {
-	nodes, _ := sw.Nodes() // without them there is no warning
-	return slices.ContainsFunc(nodes, func(n *swarmapi.Node) bool { return n.Role == swarmapi.NodeRoleManager && Hostname(n) == hostname })
 }
 
 // A reverseProxy finds services by their labels, and polls the API for the addresses of their tasks.

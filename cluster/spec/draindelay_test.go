@@ -16,9 +16,8 @@ func onNet(network string, labels ...string) swarm.ServiceSpec {
 	return s
 }
 
-func swarmOfVersion(version string) *fakeControl {
-	n := testNode("n1", "1024")
-	n.Role, n.Description.Engine.EngineVersion = swarmapi.NodeRoleManager, version
+func swarmOfManager(n *swarmapi.Node) *fakeControl {
+	n.Role = swarmapi.NodeRoleManager
 	return &fakeControl{nodes: []*swarmapi.Node{n}, networks: []*swarmapi.Network{testNetwork("id1", "net"), testNetwork("id2", HostNetwork)}}
 }
 
@@ -57,7 +56,7 @@ func TestDrainDelayIsAdvised(t *testing.T) {
 		"has the label":      {onNet("net", enable, "ovnd.drain-delay=20s"), ""},
 		"silenced":           {onNet("net", enable, "ovnd.drain-delay=0s"), ""},
 	} {
-		ctl := swarmOfVersion("0.12.0")
+		ctl := swarmOfManager(enforcingNode("n1"))
 		s, got, err := submit(t, ctl, Request{Spec: tt.spec})
 		if got != tt.want || err != nil {
 			t.Errorf("%s: %q, %v; want %q", name, got, err, tt.want)
@@ -71,7 +70,7 @@ func TestDrainDelayIsAdvised(t *testing.T) {
 			t.Errorf("%s: an update of the tasks says %q", name, got)
 		}
 	}
-	ctl := swarmOfVersion("0.12.0")
+	ctl := swarmOfManager(enforcingNode("n1"))
 	for _, before := range []swarm.ServiceSpec{onNet("net"), onNet("net", enable, "ovnd.drain-delay=20s")} {
 		s, _, _ := submit(t, ctl, Request{Spec: before})
 		if _, got, _ := submit(t, ctl, Request{Spec: onNet("net", enable), Current: &swarmapi.Service{Spec: *s}}); got != advice {
@@ -87,22 +86,22 @@ func TestDrainDelayWarnings(t *testing.T) {
 	sidecar.TaskTemplate.ContainerSpec.Image = sidecarImage
 	misplaced.TaskTemplate.ContainerSpec.Labels = map[string]string{"ovnd.drain-delay": "20s"}
 	for _, tt := range []struct {
-		version string
+		manager *swarmapi.Node
 		spec    swarm.ServiceSpec
 		want    string
 	}{
-		{"0.11.0", labelled(label), "tasks on node n1 stop without the wait of label ovnd.drain-delay"},
-		{"0.11.0", labelled(label), "upgrade all managers"},
-		{"0.12.0", job, "no effect on jobs"},
-		{"0.12.0", sidecar, "--stop-delay 20s"},
-		{"0.12.0", misplaced, "deploy.labels"},
-		{"0.12.0", labelled("ovnd.drain_delay=20s"), "did you mean ovnd.drain-delay?"},
+		{dockerNode("n1"), labelled(label), "tasks on node n1 stop without the wait of label ovnd.drain-delay"},
+		{dockerNode("n1"), labelled(label), "demote the managers"},
+		{enforcingNode("n1"), job, "no effect on jobs"},
+		{enforcingNode("n1"), sidecar, "--stop-delay 20s"},
+		{enforcingNode("n1"), misplaced, "deploy.labels"},
+		{enforcingNode("n1"), labelled("ovnd.drain_delay=20s"), "did you mean ovnd.drain-delay?"},
 	} {
-		if _, got, err := submit(t, swarmOfVersion(tt.version), Request{Spec: tt.spec}); !strings.Contains(got, tt.want) || err != nil {
+		if _, got, err := submit(t, swarmOfManager(tt.manager), Request{Spec: tt.spec}); !strings.Contains(got, tt.want) || err != nil {
 			t.Errorf("%q, %v; want %q", got, err, tt.want)
 		}
 	}
-	if _, _, err := submit(t, swarmOfVersion("0.12.0"), Request{Spec: labelled("ovnd.drain-delay=20")}); err == nil {
+	if _, _, err := submit(t, swarmOfManager(enforcingNode("n1")), Request{Spec: labelled("ovnd.drain-delay=20")}); err == nil {
 		t.Error("a delay without a unit is accepted")
 	}
 }

@@ -6,7 +6,6 @@ import (
 	"github.com/moby/moby/v2/errdefs"
 	swarmapi "github.com/moby/swarmkit/v2/api"
 
-	"github.com/ovnd/ovnd/cluster/internal/inspect"
 	"github.com/ovnd/ovnd/internal/policy"
 )
 
@@ -39,35 +38,15 @@ func checkEgress(s *swarmapi.ServiceSpec, networks []*swarmapi.Network) error {
 	return p.err()
 }
 
-// warnEgress names the nodes that cannot enforce a service's list of allowed hosts, or cannot read it.
-func warnEgress(sw *Swarm, s *swarmapi.ServiceSpec) (warnings []string) {
-	egress, name := policy.EgressOf(s.Annotations.Labels), s.Annotations.Name
-	if !egress.Limited {
+// warnEgress names the nodes that cannot enforce a service's list of allowed hosts.
+func warnEgress(sw *Swarm, s *swarmapi.ServiceSpec) []string {
+	if !policy.EgressOf(s.Annotations.Labels).Enforced() {
 		return nil
 	}
-	hasAnyPublic := egress.HasAnyPublic()
-	nodes, _ := sw.Nodes() // without them there is no warning
-	var unable, old []string
-	for _, n := range nodes {
-		enforces := inspect.EngineLabel(n, policy.LabelEgress)
-		readsAnyPublic := inspect.EngineLabel(n, policy.EngineLabelAnyPublic)
-		switch {
-		case n.Description == nil:
-		case enforces != "true":
-			unable = append(unable, Hostname(n))
-		case hasAnyPublic && readsAnyPublic != "true":
-			old = append(old, Hostname(n))
-		}
+	unable := sw.nodesWhere(isDocker)
+	if len(unable) == 0 {
+		return nil
 	}
-	if len(unable) > 0 && egress.Enforced() {
-		warnings = append(warnings, fmt.Sprintf("%s cannot enforce the label %s, so tasks of service %s do not run there: upgrade ovnd there", someNodes(unable), policy.LabelEgress, name))
-	}
-	if len(old) > 0 {
-		effect := fmt.Sprintf("tasks of service %s do not run there", name)
-		if egress.Audited {
-			effect = fmt.Sprintf("the audit of service %s there reports public hosts too", name)
-		}
-		warnings = append(warnings, fmt.Sprintf("%s cannot read the entry * of the label %s, so %s: upgrade ovnd there", someNodes(old), policy.LabelEgress, effect))
-	}
-	return warnings
+	return []string{fmt.Sprintf("%s cannot enforce the label %s, so tasks of service %s do not run there: that needs ovnd instead of Docker",
+		someNodes(unable), policy.LabelEgress, s.Annotations.Name)}
 }

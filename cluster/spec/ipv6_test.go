@@ -5,14 +5,10 @@ import (
 	"testing"
 
 	swarmapi "github.com/moby/swarmkit/v2/api"
-
-	"github.com/ovnd/ovnd/internal/policy"
 )
 
 func TestIPv6LabelIsChecked(t *testing.T) {
-	current, oldWorker, oldManager := enforcingNode("n1"), enforcingNode("w"), enforcingNode("m")
-	current.Description.Engine.Labels[policy.EngineLabelIPv6] = "true"
-	oldManager.Role = swarmapi.NodeRoleManager
+	current, docker := enforcingNode("n1"), dockerNode("w")
 	for _, c := range []struct {
 		label string
 		node  *swarmapi.Node
@@ -23,9 +19,7 @@ func TestIPv6LabelIsChecked(t *testing.T) {
 		{"ovnd.ipv6=never", current, "want true or false"},
 		{"ovnd.ipv6=", current, "want true or false"},
 		{"ovnd.ip6=false", current, "did you mean ovnd.ipv6?"},
-		{"ovnd.ipv6=false", oldWorker, "node w cannot read the label"},
-		{"ovnd.ipv6=false", oldManager, "node m cannot send the label"},
-		{"tier=back", oldManager, ""},
+		{"ovnd.ipv6=false", docker, "tasks on node w ignore the label"},
 	} {
 		_, got, err := submit(t, &fakeControl{nodes: []*swarmapi.Node{c.node}}, Request{Spec: labelled(c.label)})
 		if err != nil {

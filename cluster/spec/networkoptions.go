@@ -7,10 +7,9 @@ import (
 	swarmapi "github.com/moby/swarmkit/v2/api"
 
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/internal/proc/buildinfo"
 )
 
-// HideOptions turns those options of a new network into labels that older nodes would refuse.
+// HideOptions turns those options of a new network into labels, which is their stored form.
 func HideOptions(s *swarmapi.NetworkSpec) {
 	for option, value := range s.DriverConfig.Options {
 		if label, ok := directory.LabelOf(option, value); ok {
@@ -36,33 +35,26 @@ func ShowOptions(n *swarmapi.Network) *swarmapi.Network {
 func (sw *Swarm) WarnOptions(options map[string]string) (warnings []string) {
 	opts, _ := directory.ParseOptions(options)
 	if opts.Multicast {
-		warnings = sw.warnOlderThan(7, "neither get nor send multicast and broadcast")
+		warnings = sw.warnDockerNodes("neither get nor send multicast and broadcast")
 	}
 	if opts.DefaultRoute {
-		warnings = append(warnings, sw.warnOlderThan(8, "do not get their default route on this network")...)
+		warnings = append(warnings, sw.warnDockerNodes("do not get their default route on this network")...)
 	}
 	for _, v := range opts.StaticVTEPs {
 		if v.Port != 0 {
-			warnings = append(warnings, sw.warnOlderThan(9, "do not reach the VXLAN device "+v.Name+" at its own port")...)
+			warnings = append(warnings, sw.warnDockerNodes("do not reach the VXLAN device "+v.Name+" at its own port")...)
 		}
 	}
 	return warnings
 }
 
-// warnOlderThan says what the tasks do on Docker's nodes, and on those before version 0.minor.
-func (sw *Swarm) warnOlderThan(minor int, effect string) []string {
-	names := sw.nodesBefore(minor)
+// warnDockerNodes says what the tasks do on Docker's nodes, if the swarm has any.
+func (sw *Swarm) warnDockerNodes(effect string) []string {
+	names := sw.nodesWhere(isDocker)
 	if len(names) == 0 {
 		return nil
 	}
-	return []string{fmt.Sprintf("tasks on %s %s: that needs ovnd 0.%d or later", someNodes(names), effect, minor)}
-}
-
-// nodesBefore names the nodes of Docker, and those of ovnd before version 0.minor.
-func (sw *Swarm) nodesBefore(minor int) []string {
-	return sw.nodesWhere(func(n *swarmapi.Node) bool {
-		return !isOvnd(n) || buildinfo.IsBefore(n.Description.Engine.EngineVersion, minor)
-	})
+	return []string{fmt.Sprintf("tasks on %s %s: that needs ovnd instead of Docker", someNodes(names), effect)}
 }
 
 // nodesWhere names the nodes that have described themselves, and match.

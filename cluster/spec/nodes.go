@@ -40,6 +40,9 @@ func isOvnd(n *swarmapi.Node) bool {
 	return inspect.EngineLabel(n, LabelOvnd) == "true"
 }
 
+// isDocker is true also for a node that has not described itself yet.
+func isDocker(n *swarmapi.Node) bool { return !isOvnd(n) }
+
 // dockerNodes returns the swarm's nodes that do not run ovnd, up or down.
 func (sw *Swarm) dockerNodes() ([]*swarmapi.Node, error) {
 	nodes, err := sw.Nodes()
@@ -76,8 +79,7 @@ func Candidates(nodes []*swarmapi.Node, placement *swarmapi.Placement) []*swarma
 	return slices.DeleteFunc(slices.Clone(nodes), func(n *swarmapi.Node) bool { return !constraint.NodeMatches(constraints, n) })
 }
 
-// nodeUlimit returns a node's hard limit. known is false for Docker nodes and earlier
-// versions of ovnd.
+// nodeUlimit returns a node's hard limit. known is false for Docker nodes.
 func nodeUlimit(n *swarmapi.Node, name string) (limit uint64, known bool) {
 	label, known := inspect.EngineLabels(n)[LabelUlimits]
 	if !known {

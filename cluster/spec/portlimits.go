@@ -21,9 +21,6 @@ import (
 const (
 	portRangesConstraint = "engine.labels." + model.EngineLabelPortRanges + "==true"
 
-	// Releases up to 0.10 open at most legacyOpenPorts ports in ingress mode, and one for each legacyFilesPerPort of
-	// their limit of open files.
-	legacyOpenPorts, legacyFilesPerPort = 4096, 12
 	// maxNamedNodes limits the nodes that get a message of their own.
 	maxNamedNodes = 3
 )
@@ -51,13 +48,9 @@ func countPorts(s *swarmapi.ServiceSpec, mode swarmapi.PortConfig_PublishMode) (
 	return c
 }
 
-// hasLargeRange reports whether nodes of 0.10 and earlier would reject the endpoints of a service.
+// hasLargeRange reports whether Docker's nodes would reject the endpoints of a service.
 func hasLargeRange(s *swarmapi.ServiceSpec) bool {
 	return countPorts(s, swarmapi.PublishModeIngress).total() > directory.MaxLegacyPorts && !forOthers(s)
-}
-
-func knowsRanges(n *swarmapi.Node) bool {
-	return inspect.EngineLabel(n, model.EngineLabelPortRanges) == "true"
 }
 
 // checkPortLimits names the nodes that cannot open the ports of a service. short has their IDs. It is an error if no
@@ -89,12 +82,12 @@ func checkPortLimits(sw *Swarm, s *swarmapi.ServiceSpec, current *swarmapi.Servi
 
 // legacyNodes returns a message if nodes of the swarm, up or down, would reject the endpoints of a service.
 func legacyNodes(nodes []*swarmapi.Node, s *swarmapi.ServiceSpec) string {
-	names := namesWhere(nodes, func(n *swarmapi.Node) bool { return !knowsRanges(n) })
+	names := namesWhere(nodes, isDocker)
 	if len(names) == 0 || !hasLargeRange(s) {
 		return ""
 	}
-	return fmt.Sprintf("%s cannot serve more than %d ports of one service, because Docker or ovnd 0.10 or earlier runs there: "+
-		"upgrade ovnd there, or publish the ports with mode=host", someNodes(names), directory.MaxLegacyPorts)
+	return fmt.Sprintf("%s cannot serve more than %d ports of one service, because Docker runs there: "+
+		"publish the ports with mode=host", someNodes(names), directory.MaxLegacyPorts)
 }
 
 // shortNodes returns messages about the nodes whose limits are too low for the ports of s and the other
@@ -119,14 +112,14 @@ func shortNodes(nodes []*swarmapi.Node, others []*swarmapi.Service, s *swarmapi.
 		} else if ownMesh.total() == 0 {
 			continue
 		}
-		text := portShortage(n, mesh, host[n], ownMesh.total() > 0)
+		text := portShortage(n, mesh, host[n])
 		if text == "" {
 			continue
 		}
 		if short[n.ID] = true; len(short) <= maxNamedNodes {
 			texts = append(texts, fmt.Sprintf("node %s cannot open all published ports: %s", Hostname(n), text))
 		}
-		if isCandidate && knowsRanges(n) {
+		if isCandidate {
 			rejecting++
 		}
 	}
@@ -136,9 +129,8 @@ func shortNodes(nodes []*swarmapi.Node, others []*swarmapi.Service, s *swarmapi.
 	return texts, short, rejecting > 0 && rejecting == len(candidates)
 }
 
-// portShortage returns the limit that keeps a node from opening ports, with the remedy, or "". inMesh says whether the
-// service in question has ports in ingress mode.
-func portShortage(n *swarmapi.Node, mesh, host portCount, inMesh bool) string {
+// portShortage returns the limit that keeps a node from opening ports, with the remedy, or "".
+func portShortage(n *swarmapi.Node, mesh, host portCount) string {
 	hard, known := nodeUlimit(n, "nofile")
 	if !known {
 		return ""
@@ -147,15 +139,6 @@ func portShortage(n *swarmapi.Node, mesh, host portCount, inMesh bool) string {
 	sockets := all.udp + 2*all.tcp
 	if addrs, err := strconv.ParseUint(inspect.EngineLabel(n, model.EngineLabelPublishAddrs), 10, 8); err == nil {
 		sockets = int(addrs) * all.total()
-	}
-	if !knowsRanges(n) {
-		if most := min(legacyOpenPorts, limit/legacyFilesPerPort); inMesh && mesh.total() > most {
-			return fmt.Sprintf("the services have %d ports, and its version of ovnd opens only about %d with a limit of %d open files: upgrade ovnd there", mesh.total(), most, limit)
-		}
-		if 2*host.total() > limit { // it opens each for IPv4 and IPv6
-			return fmt.Sprintf("its version of ovnd needs more than the limit of %d open files for %d ports: upgrade ovnd there", limit, host.total())
-		}
-		return ""
 	}
 	// Go's runtime raises the soft limit to one below the hard limit.
 	enough := func(limit int) bool { return budget.MaxPortSockets(limit-1) >= sockets }

@@ -12,7 +12,7 @@ import (
 
 func TestPortLimits(t *testing.T) {
 	node := func(name string, files int, labels ...string) *swarmapi.Node {
-		l := map[string]string{LabelUlimits: fmt.Sprint("nofile=", files), model.EngineLabelPortRanges: "true"}
+		l := map[string]string{LabelUlimits: fmt.Sprint("nofile=", files), LabelOvnd: "true"}
 		for i := 0; i < len(labels); i += 2 {
 			l[labels[i]] = labels[i+1]
 		}
@@ -28,7 +28,6 @@ func TestPortLimits(t *testing.T) {
 	}
 	const udp, tcp, mesh, host = swarmapi.ProtocolUDP, swarmapi.ProtocolTCP, swarmapi.PublishModeIngress, swarmapi.PublishModeHost
 	small, large := node("small", 1024), node("large", 19097)
-	old := node("old", 1024, model.EngineLabelPortRanges, "")
 	type nodes = []*swarmapi.Node
 	for what, tc := range map[string]struct {
 		nodes                   nodes
@@ -48,8 +47,7 @@ func TestPortLimits(t *testing.T) {
 		"replaces its ports": {nodes: nodes{small}, service: service(500, udp, mesh), current: service(400, udp, mesh)},
 		"keeps its ports":    {nodes: nodes{small}, service: service(600, udp, mesh), current: service(600, udp, mesh), want: "node small"},
 		"no limit helps":     {nodes: nodes{node("a", 1<<20)}, service: service(20000, tcp, host), want: "limit is 32768", refused: true},
-		"earlier release":    {nodes: nodes{old}, service: service(150, udp, mesh), want: "about 85 with a limit of 1024"},
-		"it cannot read it":  {nodes: nodes{large, old}, service: service(1025, udp, mesh), want: "node old cannot serve more than 1024", refused: true},
+		"it cannot read it":  {nodes: nodes{large, dockerNode("docker")}, service: service(1025, udp, mesh), want: "node docker cannot serve more than 1024", refused: true},
 	} {
 		var services []*swarmapi.Service
 		for _, s := range []*swarmapi.Service{tc.other, tc.current} {

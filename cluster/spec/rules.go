@@ -16,8 +16,7 @@ import (
 const (
 	// LabelRules is "true" on nodes that enforce the rules of services.
 	LabelRules = "ovnd.rules"
-	// LabelRulesVersion is "2" on nodes that know the source service:NAME, and apply rules to published ports.
-	// Version 0.5 lacks the label.
+	// LabelRulesVersion is "2" on all of ovnd's nodes. Only 0.12 reads it.
 	LabelRulesVersion = "ovnd.rules-version"
 	// rulesConstraint keeps a service with rules away from other nodes. A task whose node fulfils a new
 	// constraint is not restarted.

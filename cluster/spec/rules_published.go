@@ -7,7 +7,6 @@ import (
 
 	swarmapi "github.com/moby/swarmkit/v2/api"
 
-	"github.com/ovnd/ovnd/cluster/internal/inspect"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/policy"
@@ -16,7 +15,7 @@ import (
 // PolicyOf returns a service as rules see it. networks are all of the swarm.
 func PolicyOf(s *swarmapi.Service, networks func() ([]*swarmapi.Network, error)) *policy.Service {
 	own := policyOf(&s.Spec)
-	ipv6, _ := policy.AllowsIPv6(s.Spec.Annotations.Labels)            // an older manager may have accepted an invalid value
+	ipv6, _ := policy.AllowsIPv6(s.Spec.Annotations.Labels)            // Docker or an earlier release may have accepted an invalid value
 	balance, _ := directory.BalanceOf(s.Spec.Annotations.Labels)       // the same
 	clients, _ := directory.ClientAddressOf(s.Spec.Annotations.Labels) // the same
 	own.IPv6, own.Balance, own.ClientAddress = &ipv6, &balance, &clients
@@ -119,16 +118,11 @@ func warnUnlimited(s *swarmapi.ServiceSpec, p ruledPort) (texts []string) {
 }
 
 // warnOpenNodes names the nodes that let everybody in at a limited port.
-func warnOpenNodes(sw *Swarm, service string, p ruledPort) (texts []string) {
-	isOld := func(n *swarmapi.Node) bool { return inspect.EngineLabel(n, LabelRulesVersion) == "" }
-	open := sw.nodesWhere(func(n *swarmapi.Node) bool { return isOld(n) && (!p.hostMode || EnforcesRules(n)) }) // other nodes get no task
-	managers := sw.nodesWhere(func(n *swarmapi.Node) bool { return isOld(n) && n.Role == swarmapi.NodeRoleManager && EnforcesRules(n) })
-	if len(open) > 0 {
-		texts = append(texts, fmt.Sprintf("%s cannot apply rules to published ports, so everybody reaches port %s of service %s there: "+
-			"upgrade ovnd there, or close the published port in a firewall", someNodes(open), p.target, service))
+func warnOpenNodes(sw *Swarm, service string, p ruledPort) []string {
+	open := sw.nodesWhere(isDocker)
+	if len(open) == 0 || p.hostMode { // they get no task
+		return nil
 	}
-	if len(managers) > 0 {
-		texts = append(texts, fmt.Sprintf("the same holds for nodes that get their rules from %s: upgrade all managers", someNodes(managers)))
-	}
-	return texts
+	return []string{fmt.Sprintf("%s cannot apply rules to published ports, so everybody reaches port %s of service %s there: "+
+		"run ovnd instead of Docker there, or close the published port in a firewall", someNodes(open), p.target, service)}
 }

@@ -14,7 +14,6 @@ import (
 func enforcingNode(name string) *swarmapi.Node {
 	n := testNode(name, "1024")
 	n.Description.Engine.Labels[LabelRules] = "true"
-	n.Description.Engine.Labels[LabelRulesVersion] = "2"
 	return n
 }
 
@@ -118,16 +117,13 @@ func TestOpenPublishedPortsAreNamed(t *testing.T) {
 	expect(Request{Spec: published("ovnd.allow.80=nodes")}, "does not limit the clients there")
 	expect(Request{Spec: published(office + ",any")}, "it lists any")
 	expect(Request{Spec: published("ovnd.allow.80=nodes"), Current: limited}, "no longer limited")
-	old := enforcingNode("old")
-	delete(old.Description.Engine.Labels, LabelRulesVersion)
-	ctl.nodes = append(ctl.nodes, old)
-	expect(Request{Spec: published(office), Current: unpublished}, "old cannot apply rules to published ports")
-	expect(Request{Spec: labelled(office)}, "old cannot read IPv6")
+	ctl.nodes = append(ctl.nodes, dockerNode("docker"))
+	expect(Request{Spec: published(office), Current: unpublished}, "docker cannot apply rules to published ports")
 }
 
 // The first rule moves only the tasks on nodes that cannot enforce it, and the removal of the last one moves none.
 func TestRulesConstrainTasks(t *testing.T) {
-	current, old := enforcingNode("current"), testNode("old", "1024")
+	current, old := enforcingNode("current"), dockerNode("old")
 	ctl := &fakeControl{nodes: []*swarmapi.Node{current, old}}
 	update := func(before *swarmapi.Service, spec swarm.ServiceSpec) (*swarmapi.Service, string) {
 		s, warning, err := submit(t, ctl, Request{Spec: spec, Current: before})

@@ -110,34 +110,15 @@ func (m *Manager) warnRules(sw *Swarm, s *swarmapi.ServiceSpec) (warnings []stri
 		}
 		warnings = policy.New(state).Warnings(own, m.Invitations())
 	}
-	nodes, _ := sw.Nodes() // without them there is no warning
-	return append(warnings, warnOldNodes(nodes, own)...)
+	return append(warnings, warnUnenforced(sw, own)...)
 }
 
-// warnOldNodes names the nodes that cannot enforce a service's rules.
-func warnOldNodes(nodes []*swarmapi.Node, s *policy.Service) (warnings []string) {
-	var unable, old []string
-	for _, n := range nodes {
-		switch version := inspect.EngineLabel(n, LabelRulesVersion); {
-		case n.Description == nil, len(s.Labels) == 0:
-		case !EnforcesRules(n):
-			unable = append(unable, Hostname(n))
-		case version == "":
-			old = append(old, Hostname(n))
-		}
+// warnUnenforced names the nodes that cannot enforce a service's rules.
+func warnUnenforced(sw *Swarm, s *policy.Service) []string {
+	unable := sw.nodesWhere(isDocker)
+	if len(unable) == 0 || len(s.Labels) == 0 {
+		return nil
 	}
-	if len(unable) > 0 {
-		warnings = append(warnings, fmt.Sprintf("%s cannot enforce rules: tasks of service %s do not run there, and the service refuses connections from the load balancers there; "+
-			"upgrade ovnd there, or let clients on Docker's nodes use the name tasks.%[2]s", someNodes(unable), s.Name))
-	}
-	rules, _ := policy.ParseRules(s.Labels) // checkRules reports the error
-	for _, r := range rules {
-		if len(old) > 0 && r.HasFullNames() {
-			warnings = append(warnings, fmt.Sprintf("%s cannot read service:NAME, so label %s allows nobody there: upgrade ovnd there", someNodes(old), r.Key))
-		}
-		if len(old) > 0 && r.HasIPv6() {
-			warnings = append(warnings, fmt.Sprintf("%s cannot read IPv6 addresses, so label %s allows nobody on the networks there: upgrade ovnd there", someNodes(old), r.Key))
-		}
-	}
-	return warnings
+	return []string{fmt.Sprintf("%s cannot enforce rules: tasks of service %s do not run there, and the service refuses connections from the load balancers there; "+
+		"run ovnd instead of Docker there, or let clients there use the name tasks.%[2]s", someNodes(unable), s.Name)}
 }

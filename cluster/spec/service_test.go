@@ -49,6 +49,13 @@ func testNode(name, portStart string) *swarmapi.Node {
 	}
 }
 
+// dockerNode returns a node without ovnd's engine labels.
+func dockerNode(name string) *swarmapi.Node {
+	n := testNode(name, "")
+	clear(n.Description.Engine.Labels)
+	return n
+}
+
 // publishing returns a service that publishes the ports.
 func publishing(ports ...uint32) swarm.ServiceSpec {
 	s := swarm.ServiceSpec{TaskTemplate: swarm.TaskSpec{ContainerSpec: &swarm.ContainerSpec{Image: "nginx"}}, EndpointSpec: &swarm.EndpointSpec{}}

@@ -34,7 +34,10 @@ func TestNcIsInterrupted(t *testing.T) {
 			return
 		}
 		defer conn.Close()
-		if _, err := http.ReadRequest(bufio.NewReader(conn)); err == nil {
+		requests := bufio.NewReader(conn)
+		_, _ = http.ReadRequest(requests) // the question for the version; an error ends the next one too
+		_, _ = io.WriteString(conn, "HTTP/1.1 204 No Content\r\n\r\n")
+		if _, err := http.ReadRequest(requests); err == nil {
 			_, _ = io.WriteString(conn, "HTTP/1.1 101 UPGRADED\r\nConnection: Upgrade\r\nUpgrade: tcp\r\n"+localsock.ChunkedHeader+": 1\r\n\r\n5\r\nhello\r\n")
 			_, err = io.Copy(io.Discard, localsock.NewChunked(conn, conn))
 			upload <- err

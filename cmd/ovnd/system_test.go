@@ -99,10 +99,10 @@ func TestStatusOfSessions(t *testing.T) {
 
 func TestStatusOfAnEmptyNode(t *testing.T) {
 	n := newFakeNode(t)
-	n.on("GET /ovnd/status", 0, `{"Hostname":"vm","State":"inactive","Version":"dev","PID":7,"Uptime":3,"StateDir":"/s","Addresses":{"API":"/s/run/ovnd.sock"}}`)
+	n.on("GET /ovnd/status", 0, `{"Hostname":"vm","State":"inactive","Version":"0.13.0","PID":7,"Uptime":3,"StateDir":"/s","Addresses":{"API":"/s/run/ovnd.sock"}}`)
 	n.run(t, "status").want(t, `Node:      vm
 Swarm:     inactive
-Running:   3 seconds (pid 7, version dev)
+Running:   3 seconds (pid 7, version 0.13.0)
 State:     /s
 API:       unix:///s/run/ovnd.sock
 

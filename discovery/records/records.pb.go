@@ -7,11 +7,12 @@
 package records
 
 import (
-	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
-	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	reflect "reflect"
 	sync "sync"
 	unsafe "unsafe"
+
+	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
+	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 )
 
 const (
@@ -709,8 +710,8 @@ func (x *AppliedRecord) GetListsGroups() bool {
 
 // EndpointPart is an entry of the table "ovnd_endpoint_part_table", keyed by
 // <endpoint ID>.<index>. An EndpointRecord that is too long for a packet of gossip
-// is in that table too, compressed and in parts. Docker's nodes and older ones of
-// ovnd learn of it by NetworkDB's next bulk sync.
+// is in that table too, compressed and in parts. Docker's nodes
+// learn of it by NetworkDB's next bulk sync.
 type EndpointPart struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The first eight bytes of the record's SHA-256: parts of one record have the same.
@@ -792,7 +793,7 @@ type ServiceRecord struct {
 	Networks []*ServiceRecord_Network `protobuf:"bytes,2,rep,name=networks,proto3" json:"networks,omitempty"`
 	// Always true, so that the record has bytes.
 	Present bool `protobuf:"varint,3,opt,name=present,proto3" json:"present,omitempty"`
-	// The ID of such a task. The record then has no names, so older nodes ignore it.
+	// The ID of such a task. The record then has no names, so Docker's nodes ignore it.
 	EndedTask string `protobuf:"bytes,4,opt,name=ended_task,json=endedTask,proto3" json:"ended_task,omitempty"`
 	// The host name of the service's tasks in lower case, with # for their slot.
 	HostPattern string `protobuf:"bytes,5,opt,name=host_pattern,json=hostPattern,proto3" json:"host_pattern,omitempty"`

@@ -35,7 +35,7 @@ type Trace struct {
 // Unlisted has the list of allowed hosts that lacks a destination.
 type Unlisted struct {
 	policy.Egress
-	// Lacking is the node's decision. Version 0.6 leaves it out.
+	// Lacking is the node's decision.
 	Lacking []policy.Need `json:",omitempty"`
 }
 

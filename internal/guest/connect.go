@@ -11,6 +11,7 @@ import (
 	cerrdefs "github.com/containerd/errdefs"
 
 	"github.com/ovnd/ovnd/internal/guest/wire"
+	"github.com/ovnd/ovnd/internal/proc/buildinfo"
 	"github.com/ovnd/ovnd/internal/proxy/eyeballs"
 	"github.com/ovnd/ovnd/internal/proxy/liveness"
 	"github.com/ovnd/ovnd/internal/wait/backoff"
@@ -34,7 +35,10 @@ const (
 	forgottenAfter = 10 * time.Second
 )
 
-var errUnknown = errors.New("it does not know the invitation, which belongs to another swarm or ended long ago")
+var (
+	errUnknown    = errors.New("it does not know the invitation, which belongs to another swarm or ended long ago")
+	errOldManager = buildinfo.TooOld("the manager", wire.ReleasesWithoutRevision)
+)
 
 // noManager returns the error of a guest without a connection.
 func noManager(cause error) error {
@@ -108,7 +112,7 @@ func (c *Client) isFinal(err error, round int) bool {
 		isMistaken := refusal.Code == wire.CodeSuperseded && c.cfg.Moves && c.cfg.Dir == ""
 		return !cerrdefs.IsUnavailable(refusal) && !isMistaken
 	}
-	wrong := errors.Is(err, errUnknown) || errors.Is(err, wire.ErrWrongManager)
+	wrong := errors.Is(err, errUnknown) || errors.Is(err, wire.ErrWrongManager) || errors.Is(err, errOldManager)
 	if errors.Is(err, errNotSaved) {
 		return true
 	}
@@ -160,7 +164,6 @@ func (c *Client) open(ctx context.Context, managers []string, hasLink bool) (*se
 		c.identity.postpone(conn.manager)
 		return nil, err
 	}
-	s.revision = w.Revision
 	if err := c.identity.setWelcome(conn.manager, *w); err != nil && first {
 		s.abandon()
 		return nil, fmt.Errorf("%w: %w", err, errNotSaved)
@@ -207,6 +210,8 @@ func (s *session) greet(ctx context.Context) (*wire.Welcome, error) {
 		return nil, m.Error
 	case m.Welcome == nil || m.Welcome.GuestID == "":
 		return nil, fmt.Errorf("%w: the manager has sent no welcome message", wire.ErrProtocol)
+	case m.Welcome.Revision < wire.Revision:
+		return nil, errOldManager
 	}
 	return cleanWelcome(m.Welcome), nil
 }

@@ -49,7 +49,7 @@ func (e *Endpoint) Explain(ctx context.Context, protocol uint8, to netip.AddrPor
 func (c *Client) AnnounceProbe(ctx context.Context, protocol uint8, to netip.AddrPort) {
 	ctx, cancel := context.WithTimeout(ctx, explainTimeout)
 	defer cancel()
-	_, _ = c.request(ctx, &wire.Message{Probe: &wire.Explain{Protocol: protocol, To: to}}) // an older manager counts the probe
+	_, _ = c.request(ctx, &wire.Message{Probe: &wire.Explain{Protocol: protocol, To: to}}) // then the log has the probe as a flow
 }
 
 // get returns the function that answers a question. Equal questions share one call of ask.

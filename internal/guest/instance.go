@@ -16,28 +16,12 @@ func (c *Client) Servable(ctx context.Context, service string) (*wire.Target, er
 // Serve makes the guest an instance of a service that [Client.Servable] has described, at some ports. The instance gets
 // connections once [Replacement.SetState] has made it ready. They arrive at the endpoints, which the caller closes first.
 func (c *Client) Serve(ctx context.Context, t *wire.Target, ports wire.Ports) (*Replacement, []*Endpoint, error) {
-	s, err := c.waitReady(ctx)
-	if err != nil {
-		return nil, nil, err
-	}
 	r := &Replacement{service: t.Service, instance: true, ports: &ports}
-	if s.revision > 0 {
-		_, err := c.start(ctx, r)
-		return r, r.direct, err
-	}
-	if len(t.Networks) == 0 {
-		return nil, nil, fmt.Errorf("%w: the manager's answer names no network", wire.ErrProtocol)
-	}
-	if r.endpoint, err = c.Attach(ctx, t.Networks[0]); err != nil { // an older manager proxies the connections
-		return nil, nil, err
-	}
-	if _, err = c.start(ctx, r); err != nil {
-		r.endpoint.Close()
-	}
-	return r, []*Endpoint{r.endpoint}, err
+	_, err := c.start(ctx, r)
+	return r, r.direct, err
 }
 
-// addDirectEndpoints gives a direct instance an endpoint for each of its addresses.
+// addDirectEndpoints gives an instance an endpoint for each of its addresses.
 func (r *Replacement) addDirectEndpoints() error {
 	if r.endpoint != nil {
 		return nil
@@ -56,10 +40,6 @@ func (r *Replacement) addDirectEndpoints() error {
 func (c *Client) resumeInstances(ctx context.Context, s *session) error {
 	for _, r := range c.allReplacements() {
 		if !r.instance {
-			continue
-		}
-		if isDirect := r.endpoint == nil; isDirect != (s.revision > 0) {
-			r.end(errors.New("the guest has connected to a manager with another version of ovnd"))
 			continue
 		}
 		err := r.resume(ctx, s)

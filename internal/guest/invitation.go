@@ -24,7 +24,7 @@ import (
 const renewalLag = 10 * time.Second
 
 // ErrJoinAnew means that only a second guest can use an invitation: it is one of another swarm or for other networks,
-// the guest's access has ended, or a manager has an older version.
+// or the guest's access has ended.
 var ErrJoinAnew = errors.New("this guest cannot switch to the new invitation, and has to join again as a new guest")
 
 // HasInvitation reports whether a token is one of the guest's own invitation.
@@ -49,7 +49,7 @@ func (c *Client) Renew(ctx context.Context, token string, managers, services []s
 		c.log.Warn("cannot save the pending invitation: a crash during this renewal may waste one of its uses", "error", err)
 	}
 	w, err := c.askToRenew(ctx, t, services)
-	if errors.Is(err, io.EOF) || errors.Is(err, errLinkLost) { // the manager is old, or has just stopped
+	if errors.Is(err, io.EOF) || errors.Is(err, errLinkLost) { // the manager has just stopped
 		w, err = c.askToRenew(ctx, t, services)
 	}
 	switch {

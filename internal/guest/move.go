@@ -3,7 +3,6 @@ package guest
 import (
 	"context"
 	"errors"
-	"io"
 	"math/rand/v2"
 	"slices"
 	"time"
@@ -150,7 +149,7 @@ func (s *session) findLeader() string {
 // A candidate is a closed connection to a manager that may have a leader.
 type candidate struct {
 	*managerConn
-	name string // see [wire.Leader.Manager]; older versions have none
+	name string // see [wire.Leader.Manager]
 }
 
 func (c *Client) askForLeader(ctx context.Context, addr string) (*candidate, error) {
@@ -159,8 +158,6 @@ func (c *Client) askForLeader(ctx context.Context, addr string) (*candidate, err
 		return nil, err
 	}
 	switch m, err := conn.ask(ctx, &wire.Message{AskLeader: true}); {
-	case errors.Is(err, io.EOF): // a version that does not know the question is worth a try
-		return &candidate{managerConn: conn}, nil
 	case err != nil:
 		return nil, err
 	case m.Leader == nil || !m.Leader.Known:

@@ -109,12 +109,12 @@ func TestSidecarsPreferANearManager(t *testing.T) {
 			}
 			return line.wrap(conn), err
 		}
-		near.Swarm.Edit(func(o *model.Outline) { o.HasOldNodes = true })
+		near.Swarm.Edit(func(o *model.Outline) { o.HasDockerNodes = true })
 		at := startSidecars(t, cfg, 15)
 		if time.Sleep(30 * time.Second); at(near) == 15 {
 			t.Error("they have moved beside an old node, which would reset their connections")
 		}
-		near.Swarm.Edit(func(o *model.Outline) { o.HasOldNodes = false })
+		near.Swarm.Edit(func(o *model.Outline) { o.HasDockerNodes = false })
 		cfg.Managers = []string{managers[0].Addr()}
 		given := startSidecars(t, cfg, 1)
 		if time.Sleep(30 * time.Second); at(near) != 15 || given(managers[0]) != 1 {

@@ -289,15 +289,12 @@ func (n *network) setServices(list []wire.Service) {
 			n.base.SlotHosts = append(n.base.SlotHosts, directory.SlotHosts{Service: out.Name, Pattern: s.HostPattern, Last: s.LastSlot})
 		}
 		n.services[i] = out
-		n.base.ServicePorts[out.Name] = ingressPorts(s, out.Ports)
+		n.base.ServicePorts[out.Name] = ingressPorts(s)
 	}
 }
 
-// ingressPorts returns the ports for a service's SRV records. An older manager sends only the declared ones.
-func ingressPorts(s wire.Service, declared []directory.Port) (ports []directory.Port) {
-	if s.Ingress == nil {
-		return declared
-	}
+// ingressPorts returns the ports for a service's SRV records.
+func ingressPorts(s wire.Service) (ports []directory.Port) {
 	for _, p := range s.Ingress {
 		ports = append(ports, directory.Port{Name: p.Name, Protocol: directory.Protocol(p.Protocol), Target: p.Target})
 	}

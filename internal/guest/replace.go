@@ -7,7 +7,6 @@ import (
 	"maps"
 	"net"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -50,7 +49,7 @@ func targetOf(m *wire.Message, err error) (*wire.Target, error) {
 // ask for. The tasks serve while the guest is silent, and the next connection takes their place again.
 type Replacement struct {
 	c        *Client
-	endpoint *Endpoint    // nil for a direct instance
+	endpoint *Endpoint    // nil for an instance
 	direct   []*Endpoint  // its addresses
 	target   *wire.Target // the first answer
 	service  string
@@ -64,8 +63,6 @@ type Replacement struct {
 	state      wire.State // of an instance
 	told       *session   // has these ports and this state; nil: none
 }
-
-const oldManagerWarning = "the manager has an older version of ovnd, so the ports that this program does not serve are closed: upgrade it to leave them with the tasks"
 
 // ReplacePorts takes a service's place at some ports. The tasks keep the other ports, and get the TCP
 // connections that the endpoint refuses.
@@ -81,9 +78,6 @@ func (c *Client) start(ctx context.Context, r *Replacement) (*Replacement, error
 	r.requesting.Unlock()
 	if err != nil {
 		return nil, err
-	}
-	if !t.Partial && !r.instance {
-		t.Warning = strings.TrimPrefix(t.Warning+"; "+oldManagerWarning, "; ")
 	}
 	r.target, r.service, r.warning = t, t.Service, wire.Printable(t.Warning)
 	if err := r.addDirectEndpoints(); err != nil {
@@ -114,7 +108,7 @@ func (r *Replacement) messageLocked() *wire.Message {
 		req.Endpoint = r.endpoint.key
 	}
 	if r.instance {
-		return &wire.Message{Serve: &wire.Serve{Replace: req, State: r.state, Direct: r.endpoint == nil}}
+		return &wire.Message{Serve: &wire.Serve{Replace: req, State: r.state, Direct: true}}
 	}
 	return &wire.Message{Replace: &req}
 }
@@ -151,7 +145,7 @@ func (r *Replacement) Close() {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), goodbyeTimeout)
 	defer cancel()
-	s.link.Flush(goodbyeTimeout / 2) // the last packets of a direct instance
+	s.link.Flush(goodbyeTimeout / 2) // the last packets of an instance
 	// If it fails the connection is dead, and that ends the replacement too.
 	_, _ = s.request(ctx, &wire.Message{Restore: &wire.Replace{Service: r.service}})
 }

@@ -41,7 +41,6 @@ type session struct {
 	distance       time.Duration // at its handshake; see [managerConn]
 	gauge          *gauge
 	fault          atomic.Pointer[linkFault] // of a sidecar; nil: none
-	revision       int                       // of its welcome
 	hasLink        bool                      // see [wire.Hello.HasLink]
 	kept           []string                  // keys of the endpoints in its hello
 	greeted        chan struct{}             // closed when its hello is sent, or will not be
@@ -101,9 +100,6 @@ func (s *session) openUDP(manager net.Addr, w *wire.Welcome) error {
 		return err
 	}
 	s.c.polling.setSocket(s.socket)
-	if w.Rekey {
-		s.link.EnableRekey()
-	}
 	return s.link.UseUDP(s.socket, w.Index&wire.MaxIndex, w.AES)
 }
 

@@ -9,8 +9,7 @@ import (
 	"github.com/ovnd/ovnd/internal/model/directory"
 )
 
-// EngineLabelGuestMoves is "true" on nodes whose load balancers keep connections to an instance that changes managers,
-// and that as managers know guests that have changed their invitation.
+// EngineLabelGuestMoves is "true" on all of ovnd's nodes. Only 0.12 reads it.
 const EngineLabelGuestMoves = "ovnd.guest-moves"
 
 // A FullError says that a limit of addresses or guests is reached. Its texts have no figures that change.
@@ -60,8 +59,8 @@ type Outline struct {
 	Networks []Network        // allocated, with the ingress network
 	Services []ServiceOutline // by name
 	Managers []ManagerOutline // by ID
-	// HasOldNodes means that a node that is up lacks [EngineLabelGuestMoves].
-	HasOldNodes bool
+	// HasDockerNodes means that one of Docker's nodes is up.
+	HasDockerNodes bool
 }
 
 // A ServiceOutline describes a service.
@@ -90,6 +89,5 @@ type ManagerOutline struct {
 	ID, Hostname string
 	Addr         string // HOST:PORT; empty while it joins
 	Down         bool
-	Old          bool // it is Docker's, or runs a version without rules
-	NoRenewals   bool // it runs a version of ovnd without [EngineLabelGuestMoves]
+	IsDocker     bool
 }

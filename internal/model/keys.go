@@ -26,7 +26,7 @@ func KeyReplacementWarnings(nodes []swarm.Node, awaited map[string]string) (warn
 	for _, n := range nodes {
 		name, labels := n.Description.Hostname, n.Description.Engine.Labels
 		if n.ManagerStatus != nil && n.ManagerStatus.Leader && labels[EngineLabelKeyRotation] != "true" {
-			return []string{fmt.Sprintf("the removed node keeps the swarm's keys for up to 36 hours, because the leader %s cannot replace them: upgrade ovnd there, or demote it", name)}
+			return []string{fmt.Sprintf("the removed node keeps the swarm's keys for up to 36 hours, because the leader %s cannot replace them: demote the managers that run Docker", name)}
 		}
 		switch {
 		case n.Status.State == swarm.NodeStateReady, name == "", awaited[n.ID] != "":

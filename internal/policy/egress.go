@@ -9,7 +9,7 @@ import (
 const (
 	// LabelEgress lists the hosts outside that a service or a container may reach, as for [ParseHosts].
 	LabelEgress = "ovnd.egress"
-	// EngineLabelAnyPublic is "true" on nodes that can read the entry *. Version 0.6 lacks it.
+	// EngineLabelAnyPublic is "true" on nodes that can read the entry *. Stored services have a constraint on it.
 	EngineLabelAnyPublic = "ovnd.egress-any"
 	// Audit is the value of --egress that asks for an audit instead of a list. It allows all hosts.
 	Audit = "audit"
@@ -80,7 +80,7 @@ func isEgressLabel(key string) bool { return strings.EqualFold(strings.TrimSpace
 // Entries returns the entries of the list, as the user wrote them.
 func (e Egress) Entries() []string { return splitList(e.Hosts) }
 
-// HasAnyPublic reports whether the list has the entry *. Version 0.6 treats that entry as invalid.
+// HasAnyPublic reports whether the list has the entry *.
 func (e Egress) HasAnyPublic() bool {
 	return slices.ContainsFunc(e.Entries(), func(entry string) bool {
 		host, _, _ := cutPorts(entry) // an invalid entry has no host

@@ -3,7 +3,7 @@ package policy
 const (
 	// LabelIPv6 is "false" on a service whose tasks go without IPv6.
 	LabelIPv6 = "ovnd.ipv6"
-	// EngineLabelIPv6 is "true" on nodes that know [LabelIPv6]. Version 0.6 lacks it.
+	// EngineLabelIPv6 is "true" on all of ovnd's nodes. Only 0.12 reads it.
 	EngineLabelIPv6 = "ovnd.ipv6-label"
 )
 

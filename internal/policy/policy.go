@@ -232,7 +232,7 @@ func (p *Policy) Protected() (list []*Service) {
 }
 
 // Unenforced returns the sorted names of the services that have rules, and a task on a node that cannot enforce
-// them. A manager of an earlier version may have set the labels.
+// them. Docker or an earlier release may have set the labels.
 func (p *Policy) Unenforced() []string {
 	return slices.Compact(slices.Sorted(slices.Values(p.unenforced)))
 }

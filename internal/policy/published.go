@@ -66,7 +66,7 @@ func Guards(labels map[string]string) bool {
 
 // HeaderLabelApplies reports whether the service's current label decides if the tasks of a spec version get a PROXY
 // header. Tasks of other versions run a server that was configured for another spec, so they keep their setting.
-// specVersion is 0 if it is unknown. The label then applies, as in ovnd 0.11.
+// specVersion is 0 if it is unknown. The label then applies.
 func (s *Service) HeaderLabelApplies(specVersion uint64) bool {
 	_, stays := slices.BinarySearch(s.SpecVersions, specVersion)
 	return stays || specVersion == 0 || s.SpecVersions == nil

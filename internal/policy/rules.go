@@ -128,16 +128,6 @@ func (r *Rule) Sources() []string {
 	return sources
 }
 
-// HasFullNames reports whether the rule has a source service:NAME. Version 0.5 treats such a rule as invalid.
-func (r *Rule) HasFullNames() bool {
-	return slices.ContainsFunc(r.Services, func(pattern string) bool { return strings.HasPrefix(pattern, servicePrefix) })
-}
-
-// HasIPv6 reports whether the rule has an IPv6 address. Version 0.5 treats such a rule as invalid.
-func (r *Rule) HasIPv6() bool {
-	return slices.ContainsFunc(r.Prefixes, func(prefix netip.Prefix) bool { return prefix.Addr().Is6() })
-}
-
 // IsAudited reports whether a service's labels turn on audit mode. With an error, it returns false.
 func IsAudited(labels map[string]string) (bool, error) { return boolLabel(labels, LabelAudit, false) }
 

@@ -20,33 +20,27 @@ type State struct {
 	Owners map[string]*Owner `json:",omitempty"`
 }
 
-// A Service is a source of connections, and may have rules.
+// A Service is a source of connections, and may have rules. Its pointers, Subnets and SpecVersions are nil if they are
+// unknown, because the saved rules of an earlier release lack them.
 type Service struct {
 	Name   string
 	Stack  string            `json:",omitempty"`
 	Labels map[string]string `json:",omitempty"` // only its enforced rules
-	// Audited are its rules while it has [LabelAudit]. Version 0.5 ignores them, and so lets everything pass too.
+	// Audited are its rules while it has [LabelAudit].
 	Audited map[string]string `json:",omitempty"`
 	// Subnets are those of its networks and the ingress network, if its rules list addresses or it has ProxyPorts.
-	// A manager of version 0.5 leaves them nil.
 	Subnets []netip.Prefix `json:",omitzero"`
-	// Egress is nil if it is unknown: a manager of version 0.5 does not send it.
-	Egress *Egress `json:",omitempty"`
-	// IPv6 is the value of [LabelIPv6], or nil if it is unknown: a manager of version 0.6 does not send it.
-	IPv6 *bool `json:",omitempty"`
-	// Balance is nil if it is unknown: a manager of version 0.7 does not send it.
-	Balance *directory.Balance `json:",omitempty"`
-	// ClientAddress is nil if it is unknown: a manager of version 0.10 does not send it.
+	Egress  *Egress        `json:",omitempty"`
+	// IPv6 is the value of [LabelIPv6].
+	IPv6          *bool                    `json:",omitempty"`
+	Balance       *directory.Balance       `json:",omitempty"`
 	ClientAddress *directory.ClientAddress `json:",omitempty"`
 	// ProxyPorts are the TCP ports of its tasks that expect the PROXY protocol, in ascending order.
 	ProxyPorts []uint16 `json:",omitempty"`
-	// SpecVersions are the versions of its spec for [Service.HeaderLabelApplies], in ascending order. They are nil if
-	// they are unknown: a manager of version 0.11 does not send them.
-	SpecVersions []uint64 `json:",omitempty"`
-	// StableSlots is nil if it is unknown: a manager of version 0.11 does not send it.
-	StableSlots *bool `json:",omitempty"`
-	// DrainDelay is nil if it is unknown: a manager of version 0.11 does not send it.
-	DrainDelay *time.Duration `json:",omitempty"`
+	// SpecVersions are the versions of its spec for [Service.HeaderLabelApplies], in ascending order.
+	SpecVersions []uint64       `json:",omitempty"`
+	StableSlots  *bool          `json:",omitempty"`
+	DrainDelay   *time.Duration `json:",omitempty"`
 }
 
 // isGuarded reports whether the service refuses some connections. s may be nil.

@@ -12,7 +12,7 @@ const (
 	lengthLen  = 2
 	headerLen  = lengthLen + 1 + 16
 	maxPayload = 9216
-	welcomeLen = 16 + 2 + 1 // without the features, which the first version lacks
+	welcomeLen = 16 + 2 + 1 + 1
 )
 
 // The upper half of the kind of a client's packet counts how often relays have returned it.
@@ -66,7 +66,7 @@ type welcomeMessage struct {
 type features uint8
 
 const (
-	featureExtended features = 1 << iota // it dials back, and knows the kinds after absent
+	featureExtended features = 1 << iota // always set, or 0.12 would not ask it to dial back
 	featureNoRelay                       // it forwards no packets of other nodes
 )
 
@@ -84,14 +84,10 @@ func parseWelcome(b []byte) (m welcomeMessage, ok bool) {
 		return m, false
 	}
 	addr := netip.AddrFrom16([16]byte(b[:16])).Unmap()
-	m = welcomeMessage{seen: netip.AddrPortFrom(addr, binary.BigEndian.Uint16(b[16:])), accepted: b[18] == 1}
-	if len(b) > welcomeLen {
-		m.features = features(b[welcomeLen])
-	}
-	return m, true
+	return welcomeMessage{seen: netip.AddrPortFrom(addr, binary.BigEndian.Uint16(b[16:])), accepted: b[18] == 1, features: features(b[19])}, true
 }
 
-// helloMessage is the payload of hello. The first version sends none, and ignores it.
+// helloMessage is the payload of hello.
 type helloMessage struct {
 	instance uint64    // tells the processes that use one certificate apart; 0: unknown
 	dialBack *DialBack // nil: none is wanted

@@ -106,7 +106,7 @@ func TestConnectionIsRenewed(t *testing.T) {
 	server := s.add("server", server1)
 	alice.SetRelays([]netip.AddrPort{server.port})
 	alice.connected(t, 1)
-	if l := alice.Links()[0]; !l.Serves || !l.DialsBack || l.RTT <= 0 || l.Local != l.Seen || l.Remote != server.port {
+	if l := alice.Links()[0]; !l.Serves || l.RTT <= 0 || l.Local != l.Seen || l.Remote != server.port {
 		t.Errorf("the link is %+v", l)
 	}
 	alice.mu.Lock()

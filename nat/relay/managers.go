@@ -48,7 +48,7 @@ func (r *Relay) SetManagers(m Managers) {
 }
 
 // Ways returns the addresses of a manager's relay, given the host and port of its swarm port: that
-// port, and the gossip port, where earlier versions listen.
+// port, and the gossip port, where every reachable node listens.
 func Ways(swarmPort string) []string {
 	host, _, err := net.SplitHostPort(swarmPort)
 	if err != nil {
@@ -186,7 +186,7 @@ func (r *Relay) describeLocked(l *link, now int64) Link {
 		return d
 	}
 	d.Connected = true
-	d.Observation = Observation{Seen: c.welcome.seen, Local: c.local, Server: c.addr, DialsBack: c.welcome.features&featureExtended != 0}
+	d.Observation = Observation{Seen: c.welcome.seen, Local: c.local, Server: c.addr}
 	d.Serves, d.Duplicate = c.serves(), c.duplicate.Load()
 	d.RTT = time.Duration(c.rtt.Load())
 	if !c.proxied {

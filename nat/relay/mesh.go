@@ -21,7 +21,7 @@ const (
 
 // meshesLocked reports whether a connection of this node leads to another manager of the mesh.
 func (r *Relay) meshesLocked(c *conn) bool {
-	return c != nil && r.managers.Self && r.cfg.Serve && c.manager && c.welcome.features&featureExtended != 0
+	return c != nil && r.managers.Self && r.cfg.Serve && c.manager
 }
 
 // announce tells the other managers whether the addresses of a client lead to this relay now.

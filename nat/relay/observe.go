@@ -65,7 +65,6 @@ func (d *DialBack) run(ctx context.Context, seen, local netip.Addr) {
 type Observation struct {
 	Seen, Local netip.AddrPort // its source at the relay, and here: they differ behind NAT or a proxy
 	Server      netip.Addr     // the relay's address in gossip
-	DialsBack   bool           // the relay's version follows a [DialBack]
 }
 
 // Ask connects to a node's relay by the first of its addresses (host:port) that works.
@@ -83,5 +82,5 @@ func Ask(ctx context.Context, addrs []string, cred crypto.Credentials, dialBack 
 		return Observation{}, err
 	}
 	defer o.stream.Close()
-	return Observation{Seen: o.seen, Local: addrPort(o.stream.LocalAddr()), Server: o.server, DialsBack: o.features&featureExtended != 0}, nil
+	return Observation{Seen: o.seen, Local: addrPort(o.stream.LocalAddr()), Server: o.server}, nil
 }

@@ -12,7 +12,7 @@ import (
 const Protocol = "ovnd-relay/1"
 
 // ErrUnsupported reports a TLS server that does not speak the protocol on that port: a manager of
-// Docker, or of an earlier version.
+// Docker.
 var ErrUnsupported = errors.New("the other end does not speak " + Protocol)
 
 // handshakeError returns ErrUnsupported for the alert of a server that knows other protocols only.

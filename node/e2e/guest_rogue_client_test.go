@@ -74,7 +74,7 @@ func greetManager(t *testing.T, host *lab.Host, manager string, token *wire.Toke
 		}
 	}})
 	t.Cleanup(r.link.Close)
-	if err := r.link.Write(&wire.Message{Hello: &wire.Hello{Secret: secret, Hostname: "rogue\x1b[2J", Ephemeral: true}}); err != nil {
+	if err := r.link.Write(&wire.Message{Hello: &wire.Hello{Secret: secret, Hostname: "rogue\x1b[2J", Ephemeral: true, Revision: wire.Revision}}); err != nil {
 		return nil, nil, err
 	}
 	first, err := r.link.Read()

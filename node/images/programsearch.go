@@ -12,7 +12,7 @@ import (
 )
 
 // programsPath, followed by a name, tells another node whether this one has that program. The
-// answer for a missing program is 410 Gone, since earlier versions answer 404 to every name.
+// answer for a missing program is 410 Gone, because 404 means that a route is missing.
 const programsPath = "/programs/"
 
 // programTimeout limits the question to the other nodes, and parallelQuestions the number of

@@ -39,7 +39,7 @@ func (m *Membership) addSwitchCounters(c *types.Counters, tasks func(dataplane.S
 }
 
 // Hostnames returns the host names of the swarm's nodes by address. A worker knows those
-// of the nodes on its networks, except for Docker's nodes and older versions of ovnd.
+// of the nodes on its networks, except for Docker's nodes.
 func (m *Membership) Hostnames() map[netip.Addr]string {
 	names := make(map[netip.Addr]string)
 	if m.overlay.Swarm != nil && m.overlay.Swarm.HasLeader() { // only on a manager; without a leader the request would wait for 20 s

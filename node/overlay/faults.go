@@ -24,13 +24,8 @@ func (m *Membership) PutFault(f *fault.Fault) (applied fault.Applied, err error)
 			m.faults.Remove(f.ID)
 			return fault.Applied{}, err
 		}
-		for _, p := range m.FaultParties(f) {
-			for i, end := range f.Ends {
-				applied.Known[i] = applied.Known[i] || end.Matches(p.Names())
-			}
-		}
 	}
-	applied.Idle, applied.Counts = !m.sw.HasFaultEnd(f, applied.New), new(f.Counts())
+	applied.Idle, applied.Counts = !m.sw.HasFaultEnd(f, applied.New), f.Counts()
 	return applied, nil
 }
 

@@ -36,7 +36,7 @@ func TestFaults(t *testing.T) {
 	equal(t, "bypass without a fault", n.sockets.decide(b), bypassAllowed)
 	closed()
 	applied := must(n.PutFault(delay))
-	prints(t, "applied", "true [true true] false true", applied.New, applied.Known, applied.Idle, applied.Counts != nil)
+	prints(t, "applied", "true false", applied.New, applied.Idle)
 	equal(t, "new when renewed", must(n.PutFault(delay)).New, false)
 	equal(t, "bypass with a delay", n.sockets.decide(b), bypassNotNew)
 	parties := n.FaultParties(delay)

@@ -45,6 +45,7 @@ func (m *Membership) Warnings() []types.Warning {
 		h.checkConnection()
 		h.checkIdentity()
 	}
+	h.checkOldNodes()
 	h.checkPeers()
 	h.checkVXLAN()
 	h.checkExposed()
@@ -122,10 +123,10 @@ func (h *health) managerFailure() string {
 }
 
 func (h *health) aloneRemedy() string {
-	current := slices.ContainsFunc(h.links, func(l relay.Link) bool { return l.Manager && l.Connected && l.DialsBack })
+	current := slices.ContainsFunc(h.links, func(l relay.Link) bool { return l.Manager && l.Connected })
 	unsupported := slices.ContainsFunc(h.links, func(l relay.Link) bool { return l.Manager && l.Unsupported() })
 	if unsupported && !current {
-		return fmt.Sprintf("Open TCP and UDP %d of the managers, or run this version of ovnd there", config.DefaultGossipPort)
+		return fmt.Sprintf("Open TCP and UDP %d of the managers, or run ovnd instead of Docker there", config.DefaultGossipPort)
 	}
 	return "Check that a manager runs and that this network lets the connection out; the node keeps trying"
 }
@@ -157,7 +158,7 @@ func (h *health) checkPeers() {
 			fmt.Sprintf("Open TCP and UDP %d between the nodes, so that they do not depend on a manager", config.DefaultGossipPort))
 	}
 	if peers := h.unreachablePeers(); len(peers) > 0 && h.Roams() {
-		h.add(types.WarnPeerUnreachable, types.LevelWarning, "No packets reach "+h.list(peers)+": Docker's nodes, external devices and the first versions of ovnd reach no node behind NAT or a firewall",
+		h.add(types.WarnPeerUnreachable, types.LevelWarning, "No packets reach "+h.list(peers)+": Docker's nodes and external devices reach no node behind NAT or a firewall",
 			fmt.Sprintf("Let TCP and UDP %d and UDP %d in to this machine, or run this version of ovnd there", config.DefaultGossipPort, h.sw.PeerPort()))
 	}
 }

@@ -13,7 +13,7 @@ func (h *health) checkCertificate() bool {
 	cause, remedy := h.overlay.Control.CertificateProblem()
 	if err := h.overlay.Control.ManagerError(); cause == "" && isAboutDates(err) {
 		cause = "This node and its managers disagree about the time: this machine's clock shows " + time.Now().UTC().Format("2006-01-02 15:04 UTC")
-		remedy = `Set the clock that is wrong. If both are right, the manager's certificate has expired: "ovnd upgrade" to this version renews it there`
+		remedy = `Set the clock that is wrong. If both are right, the manager's certificate has expired: "ovnd down" and "ovnd up" there renew it`
 	}
 	if cause != "" {
 		h.add(types.WarnCertificate, types.LevelError, cause, remedy)

@@ -21,8 +21,8 @@ func (h *health) checkClientAddresses() {
 		wanted := h.rules.ClientAddress(s.ID)
 		if wanted != directory.ClientAddressNode && len(old) > 0 {
 			h.add(types.WarnClientAddress, types.LevelWarning,
-				fmt.Sprintf("Service %s does not get the addresses of clients that ask %s: Docker or ovnd 0.10 or earlier runs there", s.Name, h.list(old)),
-				"Run this version of ovnd there, or send the clients to other nodes")
+				fmt.Sprintf("Service %s does not get the addresses of clients that ask %s: Docker runs there", s.Name, h.list(old)),
+				"Run ovnd there, or send the clients to other nodes")
 		}
 		unable := make(map[netip.Addr]bool)
 		for _, ep := range s.Backends {

@@ -29,7 +29,7 @@ func TestWarningsAboutManagers(t *testing.T) {
 	n.control.set(func(s *controlState) { s.managerErr = errors.New("electing a leader") })
 	wantWarnings(t, n.Warnings(), "^warning: The managers are electing")
 	n.control.set(func(s *controlState) { s.remotes = []string{n.swarmPort().String()} })
-	old, current := relay.Link{Manager: true, Err: relay.ErrUnsupported}, relay.Link{Manager: true, Connected: true, DialsBack: true}
+	old, current := relay.Link{Manager: true, Err: relay.ErrUnsupported}, relay.Link{Manager: true, Connected: true}
 	for _, tc := range []struct {
 		err   error
 		links []relay.Link
@@ -72,7 +72,7 @@ func TestWarningAboutRemovedManager(t *testing.T) {
 	wantWarnings(t, n.Warnings(), "^error: .*it was removed from the swarm", "^warning: ")
 }
 
-// mixedNetwork has one of Docker's nodes, an old node, one that does not seal, a current one and a device.
+// mixedNetwork has one of Docker's nodes, a node without an identity, one that does not seal, one that does, and a device.
 func mixedNetwork() *directory.Snapshot {
 	old, open, current := directory.NewName(), directory.NewName(), directory.NewName()
 	return &directory.Snapshot{
@@ -80,8 +80,8 @@ func mixedNetwork() *directory.Snapshot {
 		Peers:  map[netip.Addr]string{peerAt(1): dockerName, peerAt(2): old, peerAt(3): open, peerAt(4): current},
 		Legacy: map[string]bool{old: true},
 		Identities: map[string]directory.Identity{
-			"open":    {NodeID: "open", Name: open, Hostname: "open", VTEP: peerAt(3), Features: directory.FeatureSealNone},
-			"current": {NodeID: "current", Name: current, VTEP: peerAt(4), Features: directory.FeatureSeal | directory.FeatureMulticast},
+			"open":    {NodeID: "open", Name: open, Hostname: "open", VTEP: peerAt(3), Features: directory.OwnFeatures | directory.FeatureSealNone},
+			"current": {NodeID: "current", Name: current, VTEP: peerAt(4), Features: directory.OwnFeatures | directory.FeatureSeal},
 		},
 		StaticVTEPs: []directory.StaticVTEP{{Name: "switch", VTEP: peerAt(5), Learn: true}},
 	}
@@ -95,10 +95,28 @@ func TestWarningsAboutMixedNetwork(t *testing.T) {
 		"^error: No packets can be encrypted",
 		"Packets to 127.8.0.1, 127.8.0.5 travel in clear text.* / Docker's nodes",
 		`Packets to open travel in clear text.* / It runs with "--seal none"`,
-		"Packets to 127.8.0.2 travel in clear text.* / Upgrade",
-		"Tasks on 127.8.0.1, 127.8.0.2, open neither get nor send multicast")
+		"Packets to 127.8.0.2 travel in clear text.* / Use networks",
+		"Tasks on 127.8.0.1 neither get nor send multicast")
 	device := n.status().Peers[4]
 	prints(t, "device", "switch true [mixed] "+types.PacketsClear, device.Name, device.Device, device.Networks, device.Packets)
+}
+
+func TestWarningAboutOldNode(t *testing.T) {
+	n := newNode(t, "a").start()
+	old, current, gone := directory.NewName(), directory.NewName(), directory.NewName()
+	const before12 = directory.OwnFeatures &^ directory.FeatureTaskHeaders
+	n.store.Publish(&directory.Snapshot{
+		ID: "net", Name: "net", VNI: 5000, MTU: 1450,
+		Peers: map[netip.Addr]string{peerAt(1): dockerName, peerAt(2): old, peerAt(3): current},
+		Identities: map[string]directory.Identity{
+			"old":     {NodeID: "old", Name: old, Hostname: "n2", VTEP: peerAt(2), Features: before12},
+			"current": {NodeID: "current", Name: current, VTEP: peerAt(3), Features: directory.OwnFeatures},
+			"gone":    {NodeID: "gone", Name: gone, VTEP: peerAt(3), Features: before12},
+		},
+	})
+	h := health{Membership: n.Membership, names: n.announcedHostnames()}
+	h.checkOldNodes()
+	wantWarnings(t, h.found, "ovnd on n2 is too old.* / There, upgrade it to 0.12 first")
 }
 
 func TestWarningsAboutVXLAN(t *testing.T) {

@@ -47,7 +47,7 @@ func (h *health) checkSilentNodes(paths map[netip.Addr]nat.Path, problems []dire
 	for _, p := range problems {
 		isDown := paths[p.VTEP].State == nat.None && h.addrs[0] == h.addrs[1] // nobody answers the pings of a separate VTEP
 		if !p.Unknown && !isDown && h.isNode(p.VTEP) {
-			remedy := `If the path drops only VXLAN, run "ovnd down" and "ovnd up --seal all" here, or upgrade ovnd there. `
+			remedy := `If the path drops only VXLAN, run "ovnd down" and "ovnd up --seal all" here. `
 			if h.isDocker(p.VTEP) {
 				remedy = "Docker's nodes cannot encrypt instead. Check that the node runs, and that firewalls pass that port both ways. "
 			}

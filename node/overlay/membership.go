@@ -159,7 +159,7 @@ func (o *Overlay) openDataPath(at memberAddrs, sealing *sealing, disc func() *di
 		_ = o.editNATState(func(s *natState) { s.Port = sw.UnderlayAddr().Port() }) // logged
 	}
 	traverse.Connect(sw, traverse.relay)
-	sealing.roster.Crosses, sealing.disconnect = traverse.Crosses, traverse.relay.Forget
+	sealing.disconnect = traverse.relay.Forget
 	return traverse, sw, nil
 }
 

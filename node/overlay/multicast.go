@@ -1,7 +1,6 @@
 package overlay
 
 import (
-	"maps"
 	"net/netip"
 	"slices"
 
@@ -17,24 +16,19 @@ func (h *health) checkMulticast() {
 		}
 		if nodes := withoutMulticast(snap); len(nodes) > 0 {
 			h.add(types.WarnNoMulticast, types.LevelWarning, "Tasks on "+h.list(nodes)+" neither get nor send multicast and broadcast on network "+snap.Name,
-				"Upgrade ovnd there. Docker's nodes have no multicast: keep such tasks off them with --constraint engine.labels.ovnd==true")
+				"Docker's nodes have no multicast: keep such tasks off them with --constraint engine.labels.ovnd==true")
 		}
 	}
 }
 
-// withoutMulticast returns the VTEPs of Docker's nodes and of older ones on a network, sorted.
+// withoutMulticast returns the VTEPs of Docker's nodes on a network, sorted.
 func withoutMulticast(snap *directory.Snapshot) []netip.Addr {
-	lacking := make(map[netip.Addr]bool)
+	var nodes []netip.Addr
 	for vtep, name := range snap.Peers {
-		if snap.Legacy[name] || directory.IsDocker(name) {
-			lacking[vtep] = true
+		if directory.IsDocker(name) {
+			nodes = append(nodes, vtep)
 		}
 	}
-	able := snap.MulticastNodes()
-	for _, node := range snap.Identities {
-		if _, ok := able[node.VTEP]; !ok {
-			lacking[node.VTEP] = true
-		}
-	}
-	return slices.SortedFunc(maps.Keys(lacking), netip.Addr.Compare)
+	slices.SortFunc(nodes, netip.Addr.Compare)
+	return nodes
 }

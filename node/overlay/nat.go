@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
-	"maps"
 	"net"
 	"net/netip"
 	"path/filepath"
@@ -165,7 +164,7 @@ func (m *Membership) PathTo(vtep netip.Addr, names map[netip.Addr]string) (text 
 	switch {
 	case !ok:
 		return "", 0
-	case why != "" && (why != olderVersion || m.isLegacy(vtep)):
+	case why != "":
 		return "unreachable: " + why, 0
 	case path.State == nat.Idle:
 		return "idle", 0
@@ -179,28 +178,17 @@ func (m *Membership) PathTo(vtep netip.Addr, names map[netip.Addr]string) (text 
 	return text, path.RTT.Seconds()
 }
 
-// olderVersion is the reason for a peer without an identity.
-const olderVersion = "older version"
-
-// isLegacy reports whether a node in gossip is Docker's, or runs an earlier version.
-func (m *Membership) isLegacy(addr netip.Addr) bool {
-	return slices.ContainsFunc(m.disc.Status().Nodes, func(n discovery.Node) bool { return n.Addr == addr && n.Legacy })
-}
-
 // unreachable returns why no path through NAT can lead to a VTEP, or "".
 func unreachable(networks []*directory.Snapshot, vtep netip.Addr) string {
 	for _, snap := range networks {
 		name, on := snap.Peers[vtep]
 		static := slices.ContainsFunc(snap.StaticVTEPs, func(v directory.StaticVTEP) bool { return v.VTEP == vtep })
-		known := func(i directory.Identity) bool { return i.VTEP == vtep }
 		switch {
 		case static:
 			return "external device"
 		case !on:
 		case directory.IsDocker(name):
 			return "Docker's node"
-		case !snap.Encrypted && !slices.ContainsFunc(slices.Collect(maps.Values(snap.Identities)), known):
-			return olderVersion // newer ones announce their identity on plain networks too
 		}
 	}
 	return ""

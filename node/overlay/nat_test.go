@@ -26,7 +26,7 @@ func TestUnreachable(t *testing.T) {
 		Identities:  map[string]directory.Identity{"n1": {VTEP: at(1)}},
 		StaticVTEPs: []directory.StaticVTEP{{VTEP: at(4)}},
 	}}
-	for addr, want := range map[netip.Addr]string{at(1): "", at(2): "older version", at(3): "Docker's node", at(4): "external device", at(5): ""} {
+	for addr, want := range map[netip.Addr]string{at(1): "", at(2): "", at(3): "Docker's node", at(4): "external device", at(5): ""} {
 		if got := unreachable(networks, addr); got != want {
 			t.Errorf("%s: %q, want %q", addr, got, want)
 		}

@@ -60,7 +60,7 @@ type answer struct {
 
 func (answer) Close() error { return nil }
 
-// Measure asks the first manager that answers. Managers of Docker and of versions without relays
+// Measure asks the first manager that answers. Managers of Docker
 // cannot tell, and know only reachable nodes: the verdict is then verdictReachable.
 func (n reachProbe) Measure(ctx context.Context) reachVerdict {
 	a, err := n.ask(ctx)
@@ -71,8 +71,6 @@ func (n reachProbe) Measure(ctx context.Context) reachVerdict {
 		return verdictUnknown
 	case !n.Possible(a.Observation):
 		return verdictUnreachable
-	case !a.DialsBack:
-		return verdict(n.Chosen || a.Seen.Addr() == a.Local.Addr())
 	}
 	return n.dialBack(ctx, a.manager)
 }

@@ -51,7 +51,7 @@ func (h *health) checkExposed() {
 			if peer.Sealing != directory.Exposed || h.sw.Seals(snap.ID, addr) {
 				continue
 			}
-			remedy := "Upgrade ovnd there, or use networks with --opt encrypted"
+			remedy := "Use networks with --opt encrypted"
 			if name, member := snap.Peers[addr]; !member || directory.IsDocker(name) {
 				remedy = "Docker's nodes and external VTEPs cannot decrypt ovnd's packets: connect them by a private network or a VPN"
 			} else if snap.Identities[peer.NodeID].Features.Has(directory.FeatureSealNone) {

@@ -227,17 +227,16 @@ func TestSealingUpdatesPeers(t *testing.T) {
 		}
 		return list
 	}
-	s.roster.Crosses = encap.IsNodeAddr
 	hidden := directory.Identity{NodeID: "n6", Static: [32]byte{6}, VTEP: encap.NodeAddr("n6")}
 	publish("a", directory.Auto, true, identity("n2", 2), identity("n3", 3))
 	publish("b", directory.ChaCha20Poly1305, true, identity("n3", 3), identity("n4", 4))
 	publish("c", directory.Auto, false, identity("n5", 5), hidden)
-	want := []string{"n2 auto", "n3 auto", "n3 chacha20-poly1305", "n4 chacha20-poly1305", "n6 auto"}
+	want := []string{"n2 auto", "n3 auto", "n3 chacha20-poly1305", "n4 chacha20-poly1305", "n5 auto", "n6 auto"}
 	if got := wanted(); !slices.Equal(got, want) {
 		t.Errorf("sessions with %q, want %q", got, want)
 	}
 	s.revoke([]string{"n4"})
-	if got := wanted(); !slices.Equal(got, append(want[:3:3], "n6 auto")) {
+	if got := wanted(); !slices.Equal(got, append(want[:3:3], want[4:]...)) {
 		t.Errorf("after a removal with %q, want %q without n4", got, want)
 	}
 	s.store.Remove("a")

@@ -22,7 +22,7 @@ func (t *Task) delayLocked() time.Duration {
 	if t.delay.Length != nil {
 		return *t.delay.Length
 	}
-	length, _ := model.DrainDelayOf(t.spec.ServiceLabels) // an older manager may have accepted an invalid value
+	length, _ := model.DrainDelayOf(t.spec.ServiceLabels) // Docker or an earlier release may have accepted an invalid value
 	return length
 }
 

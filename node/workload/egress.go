@@ -63,7 +63,7 @@ func egressOfCommand(req *types.AttachRequest) (policy.Egress, error) {
 	return egress, nil
 }
 
-// checkEgress refuses a task whose list cannot hold. An older manager may have accepted it.
+// checkEgress refuses a task whose list cannot hold. Docker or an earlier release may have accepted it.
 func (r *Runner) checkEgress(req *Request) error {
 	if !egressOf(req.owner(), req.Spec).Enforced() {
 		return nil

@@ -36,7 +36,7 @@ type serviceBinding struct {
 	Aliases  []string
 	Ports    []directory.Port // on the ingress network
 
-	// ClientAddress is a copy of the task's clientSetting, for version 0.11.
+	// ClientAddress is only in the records of 0.11. Later ones have a clientSetting.
 	ClientAddress directory.ClientAddress `json:",omitempty"`
 	StableSlots   bool                    `json:",omitempty"`
 }

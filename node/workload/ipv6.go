@@ -80,7 +80,7 @@ func disablesIPv6(sysctls map[string]string, device string) bool {
 
 // labelDisablesIPv6 reports whether a task's service had IPv6 turned off when the task was created.
 func labelDisablesIPv6(spec *model.Task) bool {
-	on, _ := policy.AllowsIPv6(spec.ServiceLabels) // an older manager may have accepted an invalid value
+	on, _ := policy.AllowsIPv6(spec.ServiceLabels) // Docker or an earlier release may have accepted an invalid value
 	return !on
 }
 

@@ -33,7 +33,7 @@ func (t *Task) namingLocked(b *serviceBinding) (_ directory.Naming, hostname str
 }
 
 const (
-	// slotHostsTimeout limits awaitSlotHosts, because Docker's managers and those of version 0.11 publish no host names.
+	// slotHostsTimeout limits awaitSlotHosts, because Docker's managers publish no host names.
 	slotHostsTimeout  = time.Second
 	slotHostsInterval = 20 * time.Millisecond
 )

@@ -30,7 +30,7 @@ func (c *clientSetting) expectsHeader() bool { return c.Label == directory.Clien
 func (t *Task) initClients() {
 	setting, view := new(clientSetting), new(clientaddr.View)
 	if t.owner == ownerService {
-		setting.Label, _ = directory.ClientAddressOf(t.spec.ServiceLabels) // an older manager may have accepted an invalid value
+		setting.Label, _ = directory.ClientAddressOf(t.spec.ServiceLabels) // Docker or an earlier release may have accepted an invalid value
 		setting.SpecVersion = t.spec.SpecVersion
 		for _, nw := range t.spec.Networks {
 			view.Subnets = append(view.Subnets, nw.Addrs...)
@@ -87,9 +87,6 @@ func (t *Task) setClientsLocked(next clientSetting) {
 	}
 	t.clients.Store(&next)
 	for _, in := range t.interfaces.attached() {
-		if b := in.attachment.Service; b != nil {
-			b.ClientAddress = next.Label
-		}
 		if in.unprotect != nil {
 			t.protectLocked(in, in.connections)
 		}

@@ -72,8 +72,7 @@ func serviceRequest(spec *model.Task) Request {
 	}
 	for _, nw := range networks {
 		b := &serviceBinding{ID: spec.ServiceID, Name: spec.ServiceName, VIP: nw.VIP, Aliases: nw.Aliases, Way: spec.Way}
-		b.Balance, _ = directory.BalanceOf(spec.ServiceLabels)             // an older manager may have accepted an invalid value
-		b.ClientAddress, _ = directory.ClientAddressOf(spec.ServiceLabels) // the same
+		b.Balance, _ = directory.BalanceOf(spec.ServiceLabels) // Docker or an earlier release may have accepted an invalid value
 		b.StableSlots = model.HasStableSlots(spec.ServiceLabels)
 		if nw.Network.Ingress {
 			b.Ports = ingressPorts(spec)

@@ -45,29 +45,27 @@ type faultView struct {
 	// containers are those of this node. Only they can be named without their project.
 	containers []model.Container
 	fault.Survey
-	// oldNodes are those that answer no survey, such as "node n2". They may know more parties.
-	oldNodes []string
 }
 
 // resolve completes a valid request, and refuses a fault that cannot hold.
-func (a *faultAPI) resolve(ctx context.Context, req types.FaultRequest, nodes []*faultLease) (*fault.Fault, *faultView, error) {
+func (a *faultAPI) resolve(ctx context.Context, req types.FaultRequest, nodes []*faultLease) (*fault.Fault, error) {
 	view, err := a.readView(ctx)
 	if err != nil {
-		return nil, nil, err
+		return nil, err
 	}
 	spec := types.Fault{ID: model.NewID(), FaultRequest: req}
 	spec.Seed = cmp.Or(spec.Seed, new(rand.Uint64N(maxRandomSeed)))
 	spec.From, spec.To = a.local.byContainerID(spec.From), a.local.byContainerID(spec.To)
 	f, err := view.findEnds(ctx, spec, nodes)
 	if err != nil {
-		return nil, nil, err
+		return nil, err
 	}
 	spec = f.Fault
 	spec.Outside = view.findHosts(ctx, f.Ends[1])
 	if f, err = fault.New(spec); err != nil {
-		return nil, nil, apicore.Invalid("%v", err)
+		return nil, apicore.Invalid("%v", err)
 	}
-	return f, view, view.check(f)
+	return f, view.check(f)
 }
 
 // findEnds is like surveyEnds, and replaces the host names of tasks. All other names go first, and only a survey
@@ -99,7 +97,7 @@ func (s *faultView) surveyEnds(ctx context.Context, spec types.Fault, nodes []*f
 	if err := errors.Join(errs[0], errs[1], err); err != nil {
 		return nil, apicore.Invalid("%v", err)
 	}
-	s.Survey, s.oldNodes = fault.Survey{}, nil
+	s.Survey = fault.Survey{}
 	for i := range s.services {
 		s.Parties = append(s.Parties, partiesOf(&s.services[i], s.tasks)...)
 	}
@@ -213,13 +211,10 @@ func (s *faultView) survey(ctx context.Context, f *fault.Fault, nodes []*faultLe
 	for range nodes {
 		a := <-answers
 		s.Parties, s.Hosts = append(s.Parties, a.Parties...), append(s.Hosts, a.Hosts...)
-		if errors.Is(a.err, errOldNode) {
-			s.oldNodes = append(s.oldNodes, a.from.name)
-		} else if a.err != nil {
+		if a.err != nil {
 			failure = cerrdefs.ErrUnavailable.WithMessage(a.from.refusal(a.err).Error())
 		}
 	}
-	slices.Sort(s.oldNodes)
 	return failure
 }
 
@@ -269,18 +264,8 @@ func (s *faultView) ownerOfAlias(t fault.Target) string {
 
 // check refuses a fault that cannot hold.
 func (s *faultView) check(f *fault.Fault) error {
-	if len(s.oldNodes) > 0 && !f.IsBasic() {
-		return cerrdefs.ErrUnavailable.WithMessage(s.oldNodes[0] +
-			" cannot apply the fault: it runs an earlier version of ovnd, which does not support groups, resets or outside hosts: upgrade it")
-	}
-	if c := s.onlyByService(f); len(s.oldNodes) > 0 && c != "" {
-		return cerrdefs.ErrUnavailable.WithMessage(s.oldNodes[0] +
-			" runs an earlier version of ovnd, which does not know the services of Compose: upgrade it, or name the container, such as " + c)
-	}
-	if len(s.oldNodes) == 0 {
-		if err := s.checkKnown(f, [2]bool{}); err != nil {
-			return err
-		}
+	if err := s.checkKnown(f); err != nil {
+		return err
 	}
 	for i, end := range f.Ends {
 		for _, t := range end {
@@ -295,23 +280,11 @@ func (s *faultView) check(f *fault.Fault) error {
 	return nil
 }
 
-// onlyByService returns a container of Compose that an end means by its service and not by its name, or "".
-func (s *faultView) onlyByService(f *fault.Fault) string {
-	for _, c := range s.containers {
-		for _, end := range f.Ends {
-			if end.Matches(partyOf(c).Names()) && !end.Matches(fault.NamesOf(c.Name, "")) {
-				return c.Name
-			}
-		}
-	}
-	return ""
-}
-
-// checkKnown refuses a target that means nothing. onNodes says for each end whether an old node knows it.
-func (s *faultView) checkKnown(f *fault.Fault, onNodes [2]bool) error {
+// checkKnown refuses a target that means nothing.
+func (s *faultView) checkKnown(f *fault.Fault) error {
 	for i, end := range f.Ends {
 		for _, t := range end {
-			if s.has(t) || onNodes[i] {
+			if s.has(t) {
 				continue
 			}
 			text := fmt.Sprintf("service %s not found, and no task, command or container has that name", t.Pattern)

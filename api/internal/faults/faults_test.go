@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/api/types"
-	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/policy/fault"
 )
 
@@ -35,22 +34,6 @@ func TestStackOfEnd(t *testing.T) {
 	}
 }
 
-// Version 0.6 would let the packets of a service of Compose pass, because it knows only its containers.
-func TestComposeServiceNeedsNewNodes(t *testing.T) {
-	view := &faultView{oldNodes: []string{"node n2"}, containers: []model.Container{{Name: "shop-db-1", Labels: map[string]string{
-		"com.docker.compose.project": "shop", "com.docker.compose.service": "db", "com.docker.compose.oneoff": "False",
-	}}}}
-	for to, wantRefusal := range map[string]bool{"shop_db": true, "shop-db-1": false, "*": false} {
-		f, err := fault.New(types.Fault{From: "web", To: to, Cut: true})
-		if err != nil {
-			t.Fatal(err)
-		}
-		if err := view.check(f); (err != nil) != wantRefusal {
-			t.Errorf("%s: %v", to, err)
-		}
-	}
-}
-
 // A scriptedNode answers each request to apply a fault in the same way.
 type scriptedNode struct {
 	faultNode
@@ -63,11 +46,10 @@ func (n scriptedNode) put(context.Context, *fault.Fault) (fault.Applied, error) 
 }
 
 func TestFaultGaps(t *testing.T) {
-	counts := &types.FaultCounts{Packets: 1}
+	counts := types.FaultCounts{Packets: 1}
 	answers := map[string]scriptedNode{
 		"new": {applied: fault.Applied{New: true, Counts: counts}}, "new-idle": {applied: fault.Applied{New: true, Idle: true, Counts: counts}},
 		"has": {applied: fault.Applied{Counts: counts}}, "has-idle": {applied: fault.Applied{Idle: true, Counts: counts}},
-		"0.6-new": {applied: fault.Applied{New: true, Known: [2]bool{true}}}, "0.6-new-idle": {applied: fault.Applied{New: true}}, "0.6-has": {},
 		"silent": {err: errors.New("no answer")},
 	}
 	// Each story begins with the node's first answer, or with its joining. "tasks" puts an end's task on the node, and
@@ -76,7 +58,6 @@ func TestFaultGaps(t *testing.T) {
 		"new has last has": false, "new silent has": false, "new new-idle": true, "new-idle new": true, "new has-idle new-idle": false,
 		"new silent 5s silent": true, "new last silent": true, "new-idle 5s silent last silent": false, "new-idle tasks 5s silent": true,
 		"joins new-idle": false, "joins new": true, "joins silent tasks new-idle": false, "joins tasks silent": true, "joins 30s silent": true,
-		"0.6-new 0.6-has last 0.6-has": false, "0.6-new 0.6-has 0.6-new-idle": true, "joins 0.6-new-idle": false, "joins tasks 0.6-new-idle": true,
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			l := &faultLease{began: time.Now()}

@@ -15,8 +15,7 @@ import (
 	"github.com/ovnd/ovnd/internal/policy/fault"
 )
 
-// The manager replaces a task's host name by SERVICE.SLOT. So the fault follows the slot's next task, and nodes of
-// earlier versions apply it too.
+// The manager replaces a task's host name by SERVICE.SLOT. So the fault follows the slot's next task.
 
 // byHostname replaces the host names of tasks in the text of an end. from is the first end if this is the second, else nil.
 //

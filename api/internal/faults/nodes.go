@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"io"
 	"net"
 	"net/http"
@@ -22,9 +23,6 @@ import (
 
 // maxFaultAnswer limits the size of a node's answer, in bytes. A survey is the largest.
 const maxFaultAnswer = 4 << 20
-
-// errOldNode means that a node does not have a route.
-var errOldNode = errors.New("it runs an earlier version of ovnd: upgrade it")
 
 // A faultNode is a node that applies faults. Errors call it "it".
 type faultNode interface {
@@ -144,8 +142,8 @@ func (r *remoteFaults) call(req *http.Request, deadline time.Time, answer any) (
 	}
 	r.until = time.Now() // a node that refuses does not have the fault
 	var refusal struct{ Message string }
-	if resp.StatusCode == http.StatusNotFound || json.Unmarshal(body, &refusal) != nil {
-		return errOldNode
+	if json.Unmarshal(body, &refusal) != nil {
+		return fmt.Errorf("it has answered with status %d", resp.StatusCode)
 	}
 	return errors.New(printable.Text(refusal.Message))
 }

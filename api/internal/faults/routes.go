@@ -88,7 +88,7 @@ func (a *faultAPI) open(ctx context.Context, req types.FaultRequest) (types.Faul
 	if err != nil {
 		return types.Fault{}, nil, err
 	}
-	f, view, err := a.resolve(ctx, req, nodes)
+	f, err := a.resolve(ctx, req, nodes)
 	if err != nil {
 		for _, l := range nodes {
 			l.node.remove("") // it has no fault
@@ -96,11 +96,7 @@ func (a *faultAPI) open(ctx context.Context, req types.FaultRequest) (types.Faul
 		return types.Fault{}, nil, err
 	}
 	s := a.newSession(ctx, f)
-	onNodes, err := s.start(nodes)
-	if err == nil {
-		err = view.checkKnown(f, onNodes)
-	}
-	if err != nil {
+	if err := s.start(nodes); err != nil {
 		s.Close()
 		return types.Fault{}, nil, err
 	}
@@ -154,19 +150,8 @@ func partyOf(c model.Container) fault.Party {
 	return fault.Party{Name: c.Name, Service: directory.ComposeServiceOf(c.Labels).Name(), AnyNetwork: true}
 }
 
-// put is [Backend.PutFault]. It also knows the containers that are on no network.
 func (l localFaults) put(_ context.Context, f *fault.Fault) (fault.Applied, error) {
-	applied, err := l.backend.PutFault(f)
-	if err != nil || !applied.New {
-		return applied, err
-	}
-	for _, c := range l.containers.Containers() {
-		for i, end := range f.Ends {
-			matches := !remote.IsTask(c) && end.Matches(partyOf(c).Names())
-			applied.Known[i] = applied.Known[i] || matches
-		}
-	}
-	return applied, nil
+	return l.backend.PutFault(f)
 }
 
 func (l localFaults) remove(id string) { l.backend.RemoveFault(id) }

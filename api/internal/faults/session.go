@@ -47,37 +47,28 @@ type faultSession struct {
 	gap    error             // the first one
 }
 
-// A firstAnswer is the result of lending a fault to a node for the first time.
-type firstAnswer struct {
-	fault.Applied
-	err error
-}
-
 func (a *faultAPI) newSession(ctx context.Context, f *fault.Fault) *faultSession {
 	s := &faultSession{api: a, fault: f, began: time.Now(), ending: make(chan struct{}), notices: make(chan string, maxFaultNotices)}
 	s.ctx, s.cancel = context.WithCancelCause(ctx)
 	return s
 }
 
-// start returns when some nodes have the fault, or one has refused it. known says for each end whether a node knows
-// something with its name.
-func (s *faultSession) start(nodes []*faultLease) (known [2]bool, err error) {
-	answers := make(chan firstAnswer, len(nodes))
+// start returns when some nodes have the fault, or one has refused it.
+func (s *faultSession) start(nodes []*faultLease) error {
+	answers := make(chan error, len(nodes))
 	served := make(map[string]bool)
 	for _, l := range nodes {
 		served[l.nodeID] = true
 		s.lenders.Go(func() { s.lend(l, answers) })
 	}
 	for range nodes {
-		answer := <-answers
-		if answer.err != nil {
-			return known, cerrdefs.ErrUnavailable.WithMessage(answer.err.Error())
+		if err := <-answers; err != nil {
+			return cerrdefs.ErrUnavailable.WithMessage(err.Error())
 		}
-		known = [2]bool{known[0] || answer.Known[0], known[1] || answer.Known[1]}
 	}
 	s.lenders.Go(func() { s.followNodes(served) })
 	s.api.sessions.Store(s.fault.ID, s)
-	return known, nil
+	return nil
 }
 
 // pause waits for the next renewal. With isLast that is the one before the fault's end.
@@ -108,16 +99,16 @@ func (s *faultSession) followNodes(served map[string]bool) {
 	}
 }
 
-// lend keeps the fault in force on a node until the session ends, and then ends it there. first gets the first
-// answer, unless it is nil.
-func (s *faultSession) lend(l *faultLease, first chan<- firstAnswer) {
+// lend keeps the fault in force on a node until the session ends, and then ends it there. first gets the error of
+// the first request, unless it is nil.
+func (s *faultSession) lend(l *faultLease, first chan<- error) {
 	defer s.addToReport(l)
 	defer l.node.remove(s.fault.ID)
 	if first == nil {
 		s.renew(l, false)
 	} else {
-		applied, err := l.put(s.ctx, s.fault)
-		first <- firstAnswer{applied, err}
+		_, err := l.put(s.ctx, s.fault)
+		first <- err
 	}
 	for again, isLast := s.pause(); again; again, isLast = s.pause() {
 		s.renew(l, isLast)
@@ -194,10 +185,6 @@ func (s *faultSession) addToReport(l *faultLease) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.report.FaultCounts = addCounts(s.report.FaultCounts, addCounts(l.earlier, l.counts))
-	if l.isOld {
-		s.report.Uncounted = append(s.report.Uncounted, printable.Text(l.name))
-		slices.Sort(s.report.Uncounted)
-	}
 }
 
 func addCounts(a, b types.FaultCounts) types.FaultCounts {
@@ -247,7 +234,6 @@ type faultLease struct {
 type leaseState struct {
 	renewed time.Time // when the last request was sent that the node has accepted; zero: none
 	hasEnd  bool      // by the answer to that request
-	isOld   bool      // it runs version 0.6, and so has hasEnd only from its first answer
 	failure error     // of the last request
 }
 
@@ -264,15 +250,10 @@ func (l *faultLease) put(ctx context.Context, f *fault.Fault) (fault.Applied, er
 		return fault.Applied{}, l.failure
 	}
 	l.renewed, l.failure = sent, nil
-	l.isOld = applied.Counts == nil
 	if applied.New {
 		l.earlier, l.counts = addCounts(l.earlier, l.counts), types.FaultCounts{}
 	}
-	if l.isOld {
-		l.hasEnd = l.hasEnd || applied.Known[0] || applied.Known[1]
-	} else {
-		l.hasEnd, l.counts = !applied.Idle, *applied.Counts
-	}
+	l.hasEnd, l.counts = !applied.Idle, applied.Counts
 	return applied, nil
 }
 
@@ -281,7 +262,7 @@ func (l *faultLease) put(ctx context.Context, f *fault.Fault) (fault.Applied, er
 func (l *faultLease) gapSince(before leaseState, isNew, isLast bool, hasTasks func() bool) error {
 	const effect = "packets may have passed without it"
 	if l.failure == nil {
-		if isNew && (before.hasEnd || l.hasEnd || l.isOld && hasTasks()) {
+		if isNew && (before.hasEnd || l.hasEnd) {
 			return fmt.Errorf("%s was without the fault for a time, and may have run a task of FROM or TO: %s", l.name, effect)
 		}
 		return nil

@@ -17,7 +17,7 @@ import (
 )
 
 // Keys of the custom indices with which the leader marks tasks that are pinned or have local volumes. Docker's
-// API does not show indices, and older versions ignore them.
+// API does not show indices, and Docker ignores them.
 const (
 	// markPlaced lets a task of a service with spec.VolumesPin go on to the scheduler.
 	markPlaced = "ovnd.placed"

@@ -2,7 +2,7 @@
 //
 // NetworkDB and its memberlist have fixed timers for a LAN. [Open] stops them and calls the
 // libraries' own functions instead (library_unsafe.go). The messages are the libraries', so
-// Docker's nodes and older versions of ovnd take part as before, on their own timers.
+// Docker's nodes take part on their own timers.
 //
 //	                  libraries                       here
 //	gossip rounds     every 200 ms                    at once, then every 200 ms until the queues are empty

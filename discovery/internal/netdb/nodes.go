@@ -97,7 +97,7 @@ func (db *DB) liveNodesOn(id string) []nodeState {
 	return db.liveNodesWith(func(n *nodeState) bool { return on[n.Name] })
 }
 
-// LegacyNodes returns the names of the live nodes that are Docker's or run an older version.
+// LegacyNodes returns the names of the live nodes that lack this package's extensions: Docker's.
 func (db *DB) LegacyNodes() map[string]bool {
 	names := make(map[string]bool)
 	for _, n := range db.liveNodesWith((*nodeState).isLegacy) {

@@ -83,16 +83,16 @@ func (v *view) decideHeaderPort(snap *directory.Snapshot, s *Service, q firewall
 	if label := v.clientAddress(s.ID); label != nil && *label != directory.ClientAddressProxy {
 		return firewall.Deny // a balancer that sets no mark follows the label, and so writes no header
 	}
-	if time.Now().After(s.Header.MarkedFrom) && marksHeaders(snap, snap.Endpoints.At(q.Remote.Addr())) {
+	if time.Now().After(s.Header.MarkedFrom) && isOnOtherNode(snap, snap.Endpoints.At(q.Remote.Addr())) {
 		return firewall.Deny
 	}
 	return firewall.Allow
 }
 
-// marksHeaders reports whether a load balancer is on another node that is newer than 0.11.
-func marksHeaders(snap *directory.Snapshot, balancer *directory.Endpoint) bool {
+// isOnOtherNode reports whether a load balancer is on another node of ovnd. Only those need the mark.
+func isOnOtherNode(snap *directory.Snapshot, balancer *directory.Endpoint) bool {
 	for _, node := range snap.Identities {
-		if node.VTEP == balancer.VTEP && node.Features.Has(directory.FeatureTaskHeaders) {
+		if node.VTEP == balancer.VTEP {
 			return true
 		}
 	}
@@ -150,7 +150,7 @@ func (e *Enforcer) HeaderFor(to clientaddr.Backend, client, server netip.AddrPor
 		return nil
 	}
 	view := to.View
-	if view.Subnets == nil && known != nil { // guests and old nodes announce none
+	if view.Subnets == nil && known != nil { // guests announce none
 		view.Subnets = known.Subnets
 	}
 	return clientaddr.ProxyHeader(netip.AddrPortFrom(view.Show(client.Addr()), client.Port()), server)

@@ -85,19 +85,21 @@ func TestHeaderHidesNeighbours(t *testing.T) {
 }
 
 // addBalancer puts the load balancer of another node on the network.
-func (n *node) addBalancer(addr netip.Addr, namesClients bool, features directory.Features) {
+func (n *node) addBalancer(addr netip.Addr, namesClients bool, hasIdentity bool) {
 	snap := *n.networks.Load("net")
 	snap.Version++
 	snap.Endpoints = snap.Endpoints.With(addr, &directory.Endpoint{Addr: addr, VTEP: addr, NamesClients: namesClients})
 	if snap.Identities == nil {
 		snap.Identities = make(map[string]directory.Identity)
 	}
-	snap.Identities[addr.String()] = directory.Identity{VTEP: addr, Features: features}
+	if hasIdentity { // as the other nodes of ovnd have
+		snap.Identities[addr.String()] = directory.Identity{VTEP: addr}
+	}
 	n.networks.Publish(&snap)
 }
 
 func TestWhoReachesHeaderPort(t *testing.T) {
-	current, release11, docker := netip.MustParseAddr("10.0.0.97"), netip.MustParseAddr("10.0.0.96"), netip.MustParseAddr("10.0.0.95")
+	current, own, docker := netip.MustParseAddr("10.0.0.97"), netip.MustParseAddr("10.0.0.96"), netip.MustParseAddr("10.0.0.95")
 	mark, inGrace := firewall.HeaderFollows, time.Now().Add(time.Hour)
 	for name, c := range map[string]struct {
 		label        directory.ClientAddress
@@ -111,8 +113,8 @@ func TestWhoReachesHeaderPort(t *testing.T) {
 		"a balancer that lags":                     {label: header, from: current, want: deny},
 		"one that lags behind the label alone":     {label: header, from: current, markedFrom: inGrace, want: allow},
 		"an open connection after a restart":       {label: noHeader, from: current, open: true, want: allow},
-		"a balancer of 0.11":                       {label: header, from: release11, want: allow},
-		"one of 0.11 after the label has gone":     {label: noHeader, from: release11, want: deny},
+		"this node's balancer":                     {label: header, from: own, want: allow},
+		"that one after the label has gone":        {label: noHeader, from: own, want: deny},
 		"a balancer of Docker":                     {label: header, from: docker, want: deny},
 		"a balancer for a client of the VIP":       {label: noHeader, from: current, client: web, want: deny},
 		"a task":                                   {label: noHeader, from: web, want: deny},
@@ -120,9 +122,9 @@ func TestWhoReachesHeaderPort(t *testing.T) {
 		"an address that gossip has not announced": {label: header, from: api, client: mark, want: unknown},
 	} {
 		n := newNode(t, "", true)
-		n.addBalancer(current, true, directory.OwnFeatures)
-		n.addBalancer(release11, true, directory.OwnFeatures&^directory.FeatureTaskHeaders)
-		n.addBalancer(docker, false, 0)
+		n.addBalancer(current, true, true)
+		n.addBalancer(own, true, false)
+		n.addBalancer(docker, false, false)
 		n.learn(c.label, 5)
 		n.Protect("net", db, Service{ID: "db", Header: &HeaderPorts{TCP: []uint16{80}, MarkedFrom: c.markedFrom}})
 		rules, _ := n.rules.Load(db)

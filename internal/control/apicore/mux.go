@@ -15,6 +15,9 @@ import (
 	"github.com/moby/moby/v2/daemon/server/httputils"
 	"github.com/moby/moby/v2/daemon/server/router"
 	"github.com/moby/moby/v2/errdefs"
+
+	"github.com/ovnd/ovnd/internal/proc/buildinfo"
+	"github.com/ovnd/ovnd/internal/text/printable"
 )
 
 const (
@@ -101,6 +104,9 @@ func withVersion(engineVersion string, next httputils.APIFunc) httputils.APIFunc
 		w.Header().Set("Api-Version", APIVersion)
 		w.Header().Set("Ostype", runtime.GOOS)
 		w.Header().Set("Docker-Experimental", "false")
+		if err := refuseOldCommand(r); err != nil {
+			return err
+		}
 		version := vars["version"]
 		switch {
 		case version == "":
@@ -112,6 +118,15 @@ func withVersion(engineVersion string, next httputils.APIFunc) httputils.APIFunc
 		}
 		return next(context.WithValue(ctx, httputils.APIVersionKey{}, version), w, r, vars)
 	}
+}
+
+// refuseOldCommand returns an error for a command of a release that is too old. It may still ask for the node's version.
+func refuseOldCommand(r *http.Request) error {
+	version, isOvnd := strings.CutPrefix(r.UserAgent(), buildinfo.UserAgentPrefix)
+	if first := FirstElement(r.URL.Path); !isOvnd || !buildinfo.IsTooOld(version) || first == "_ping" || first == "version" {
+		return nil
+	}
+	return errdefs.InvalidParameter(buildinfo.CommandTooOld(printable.Text(version)))
 }
 
 // OlderThan reports whether API version a is lower than b. Both are numbers with dots between

@@ -5,7 +5,7 @@
 //	volumes/NAME/…  each volume as it is in the state directory, with the containers' user IDs
 //
 // in this order. The volumes of the manager come first, then the copies of other nodes' volumes.
-// Entries have PAX records for extended attributes, nanoseconds and holes, which older programs skip.
+// Entries have PAX records for extended attributes, nanoseconds and holes.
 // The checksum at the end of the gzip stream shows that an archive is complete.
 //
 // The archive's format number is 2 if it has volumes of other nodes, and 1 otherwise.
@@ -30,7 +30,7 @@ import (
 )
 
 const (
-	// Versions of the archive's layout. An archive without copies has the first, which older programs read.
+	// Versions of the archive's layout. An archive without copies has the first.
 	formatOwn    = 1
 	formatCopies = 2
 

@@ -15,7 +15,6 @@ type Source struct {
 	Expected     []string // by the swarm's state
 	Offered      []string // by its answer; the names are valid and sorted
 	Absent       []string // by its answer
-	Exact        bool     // its archives have extended attributes, holes and nanoseconds
 	Err          error    // why there is no answer
 }
 
@@ -110,10 +109,7 @@ func (p *Plan) addSource(want Selection, s Source, maxCopies int) {
 			p.missing = append(p.missing, text)
 		}
 	}
-	switch {
-	case len(taken) > 0 && !s.Exact:
-		p.Warnings = append(p.Warnings, fmt.Sprintf("node %s runs an earlier version, so the backup lacks the extended attributes, ACLs, holes of sparse files and sub-second timestamps of its volumes", s.Node))
-	case want.All && s.Err != nil && len(lacking) == 0:
+	if want.All && s.Err != nil && len(lacking) == 0 {
 		p.Warnings = append(p.Warnings, fmt.Sprintf("the backup lacks any volumes that former services have left on node %s (%.*s)", s.Node, maxReason, s.Err))
 	}
 }

@@ -30,8 +30,8 @@ const (
 	maxRefusal = 512
 )
 
-// ErrUnsupported means that a node has no channel: it is Docker's, or runs an earlier version.
-var ErrUnsupported = errors.New("it is Docker's node, or runs an earlier version of ovnd")
+// ErrUnsupported means that a node has no channel: it is Docker's.
+var ErrUnsupported = errors.New("it is Docker's node")
 
 // ErrNoAnswer means that a node has not answered in time.
 var ErrNoAnswer = errors.New("it does not answer")

@@ -4,7 +4,6 @@ package roster
 
 import (
 	"maps"
-	"net/netip"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -16,9 +15,6 @@ import (
 
 // A Roster is the list of the nodes with which this one may have sessions. It is safe for concurrent use.
 type Roster struct {
-	// Crosses reports whether NAT lies between this node and a VTEP. Set it before the first update.
-	Crosses func(vtep netip.Addr) bool
-
 	engine   *crypto.Engine
 	store    *directory.Store
 	standing atomic.Pointer[map[string]standing] // of the other nodes, by ID; nil: none yet
@@ -31,11 +27,11 @@ type Roster struct {
 
 // New returns an empty roster for the networks in store.
 func New(engine *crypto.Engine, store *directory.Store) *Roster {
-	return &Roster{Crosses: func(netip.Addr) bool { return false }, engine: engine, store: store, removed: make(map[string]bool)}
+	return &Roster{engine: engine, store: store, removed: make(map[string]bool)}
 }
 
-// Update tells the engine with which nodes it may need sessions: those on the encrypted networks
-// of this node, and those that have a path. Call it after a snapshot has changed.
+// Update tells the engine with which nodes it may need sessions: those on the networks
+// of this node. Call it after a snapshot has changed.
 func (r *Roster) Update() {
 	r.updating.Lock()
 	defer r.updating.Unlock()
@@ -43,9 +39,7 @@ func (r *Roster) Update() {
 	networks := r.store.Networks()
 	for _, snap := range networks {
 		for id, identity := range snap.Identities {
-			if snap.Encrypted || r.Crosses(identity.VTEP) || identity.Features.Has(directory.FeaturePathProbes) {
-				r.want(peers, id, identity, dataplane.PolicyOf(snap.Cipher))
-			}
+			r.want(peers, id, identity, dataplane.PolicyOf(snap.Cipher))
 		}
 	}
 	standings := r.updateStandings(networks)

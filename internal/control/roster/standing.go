@@ -21,16 +21,12 @@ type standing struct {
 	doubted time.Time // since when the node is watched
 }
 
-// updateStandings computes the standing of each node on the networks. Older nodes, whose sessions
-// never rest, get the zero value.
+// updateStandings computes the standing of each node on the networks.
 func (r *Roster) updateStandings(networks []*directory.Snapshot) map[string]standing {
 	next := make(map[string]standing)
 	for _, snap := range networks {
 		var owners map[string]bool // made when first needed
 		for id, identity := range snap.Identities {
-			if !identity.Features.Has(directory.FeaturePathProbes) {
-				continue
-			}
 			st := next[id]
 			st.upkeep = max(st.upkeep, crypto.OnDemand)
 			member := snap.Peers[identity.VTEP] == identity.Name

@@ -7,13 +7,11 @@ import (
 	"strings"
 
 	"golang.org/x/sys/unix"
-
-	"github.com/ovnd/ovnd/internal/disk/inode"
 )
 
 // The data plane writes its flows to a mapped file, for the node's next process. On a stalled disk such a write would
 // stop the whole node, and on a working one it would cause steady writes. So a runtime directory on a disk has
-// only a link, which earlier releases follow too. It leads to a directory in memory, whose name has the runtime directory.
+// only a link. It leads to a directory in memory, whose name has the runtime directory.
 const (
 	flowsName     = "flows"
 	memoryDir     = "/dev/shm"
@@ -38,24 +36,9 @@ func FlowFile(runtimeDir string) string {
 		return link
 	}
 	target = filepath.Join(dir, flowsName)
-	moveFlows(link, target)
+	_ = os.Remove(link)          // a node that had no /dev/shm has left its file there
 	_ = os.Symlink(target, link) // without it the next process lacks the flows
 	return target
-}
-
-// moveFlows takes over the file of an earlier release, if there is one.
-func moveFlows(from, to string) {
-	old, err := os.Open(from)
-	if err != nil {
-		return
-	}
-	defer old.Close()
-	defer os.Remove(from)
-	info, statErr := old.Stat()
-	if f, err := os.Create(to); err == nil && statErr == nil {
-		_ = inode.Copy(f, old, info.Size()) // the data plane checks what it reads
-		f.Close()
-	}
 }
 
 func isInMemory(dir string) bool {

@@ -50,7 +50,7 @@ func (p Paths) linkAPISocket() {
 	}
 }
 
-// unlinkAPISocket removes that link. Version 0.10 does not start with it.
+// unlinkAPISocket removes that link.
 func (p Paths) unlinkAPISocket() {
 	if IsShortRuntimeDir(p.RuntimeDir) {
 		_ = os.Remove(p.usualAPISocket()) // it may be missing

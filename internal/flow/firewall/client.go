@@ -9,7 +9,7 @@ import (
 )
 
 // A load balancer names its client in an experimental TCP option (RFC 6994) of the SYN to a backend. The option
-// comes first, and has the client's IPv4 address after its header. Servers and earlier versions ignore it.
+// comes first, and has the client's IPv4 address after its header. Servers ignore it.
 var clientOption = []byte{254, clientOptionLen, 'o', 'v'} // kind, length, experiment
 
 // HeaderFollows replaces the client's address in the TCP option if the connection is for a published port, and begins with a

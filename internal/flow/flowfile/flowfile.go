@@ -38,7 +38,6 @@ const (
 	slotSize = 72
 
 	// maxSlots leaves room for the flows of the previous process beside the full tables of package vip and of udpflow.
-	// Earlier releases use only the first 131,072.
 	maxSlots = 2 * (65536 + udpflow.MaxFlows)
 	fileSize = headerSize + maxSlots*slotSize
 )

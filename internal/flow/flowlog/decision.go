@@ -47,7 +47,6 @@ func (d Decision) Needs(protocol uint8, port uint16) (all, lacking []policy.Need
 func (d Decision) summed() Decision { return Decision{Made: d.Made, LacksHost: d.Lacks()} }
 
 // In a file a decision is "+FLAGS HOST TLSNAME". It takes the place of the origin, which a row to the outside lacks.
-// Version 0.6 reads it as the ID of a node that has not answered, and shows the row as any other.
 const decisionMark = "+"
 
 // flags returns the fields that are letters in a file.

@@ -101,8 +101,7 @@ const (
 
 var noteWords = [numNotes]string{"", "opener-unknown", "probe", "no-data"}
 
-// sourceField returns the source and the note as one string of a file. Version 0.5 reads a source with a note as an
-// invalid source, and suggests no rule for it.
+// sourceField returns the source and the note as one string of a file.
 func (e *Edge) sourceField() string {
 	if e.Note == NoNote {
 		return e.Source

@@ -285,7 +285,7 @@ func TestFormat(t *testing.T) {
 	}
 }
 
-// Version 0.5 refuses a file with an unknown verdict or kind, so a note is part of the source.
+// In a file a note is part of the source.
 func TestNotesInFormat(t *testing.T) {
 	for note := range numNotes {
 		want, got := rows{Key{Source: "api", Note: note}: {1, 2, 3, 4}}, make(rows)

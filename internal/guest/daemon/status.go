@@ -129,7 +129,7 @@ func (b *Backend) warnings(g guest.Status) (list []types.Warning) {
 			Code: types.WarnBadLink, Level: types.LevelWarning,
 			Cause: fmt.Sprintf("The link to the manager at %s %s, so connections are slow or stall", g.Manager, g.BadLink),
 			Remedy: `Check the network between them ("ping" shows loss and delay), or run the sidecar nearer to a manager. ` +
-				"It moves by itself if another manager has a good link, unless the swarm has nodes of Docker or of ovnd 0.10",
+				"It moves by itself if another manager has a good link, unless the swarm has nodes of Docker",
 		})
 	}
 	list = append(list, b.sidecarWarnings()...)

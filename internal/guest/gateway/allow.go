@@ -177,9 +177,8 @@ func (i *invitation) seenPorts(service string, protocol directory.Protocol, decl
 // managersFor returns the addresses of the managers that can serve the invitation's guests.
 func (i *invitation) managersFor(o *model.Outline) (addrs []string) {
 	for _, m := range o.Managers {
-		needsNewManager := i.limited() || len(i.Services) > 0
-		tooOld := m.Old && needsNewManager
-		if m.Addr != "" && !tooOld {
+		needsOvnd := i.limited() || len(i.Services) > 0
+		if m.Addr != "" && (!m.IsDocker || !needsOvnd) {
 			addrs = append(addrs, m.Addr)
 		}
 	}

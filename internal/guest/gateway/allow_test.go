@@ -1,7 +1,6 @@
 package gateway_test
 
 import (
-	"encoding/json"
 	"errors"
 	"net"
 	"net/netip"
@@ -53,24 +52,6 @@ func TestInvitationForOnePort(t *testing.T) {
 	}
 }
 
-// A manager that does not know the limits must not find the networks.
-func TestEarlierManagersAdmitToNothing(t *testing.T) {
-	m := guesttest.Start(t)
-	m.Swarm.AddService(model.ServiceOutline{Name: "web"}, "staging")
-	m.Swarm.Edit(func(o *model.Outline) {
-		o.Managers = append(o.Managers, model.ManagerOutline{ID: "old", Addr: "old.test:2377", Old: true})
-	})
-	c := m.Join(types.InviteRequest{Name: "contractor", Networks: []string{"staging"}, Allow: []string{"web:80"}})
-	var old struct {
-		Name     string
-		Networks []string
-	}
-	guesttest.Check(t, json.Unmarshal(m.Swarm.Records()["ovnd/invitation/contractor/0"].Data, &old))
-	if old.Name != "contractor" || len(old.Networks) > 0 || slices.Contains(c.Status().Managers, "old.test:2377") {
-		t.Errorf("an earlier version reads %+v, and the guest knows the managers %v", old, c.Status().Managers)
-	}
-}
-
 func TestInvalidGrants(t *testing.T) {
 	m := guesttest.Start(t)
 	m.Swarm.AddService(model.ServiceOutline{Name: "web"}, "staging")
@@ -111,4 +92,16 @@ func TestNarrowerInvitationWhileTheManagerIsLost(t *testing.T) {
 	wantReset(t, forbidden)
 	guesttest.Echo(t, allowed)
 	guesttest.Echo(t, incoming)
+}
+
+func TestLimitedGuestsAvoidDockersManagers(t *testing.T) {
+	m := guesttest.Start(t)
+	m.Swarm.AddService(model.ServiceOutline{Name: "web"}, "staging")
+	m.Swarm.Edit(func(o *model.Outline) {
+		o.Managers = append(o.Managers, model.ManagerOutline{ID: "docker", Addr: "docker.test:2377", IsDocker: true})
+	})
+	c := m.Join(types.InviteRequest{Name: "contractor", Networks: []string{"staging"}, Allow: []string{"web:80"}})
+	if managers := c.Status().Managers; slices.Contains(managers, "docker.test:2377") {
+		t.Errorf("the guest knows the managers %v", managers)
+	}
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/ovnd/ovnd/internal/guest/wire"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/proc/buildinfo"
 	"github.com/ovnd/ovnd/internal/wait/wakeup"
 )
 
@@ -145,8 +146,10 @@ func (g *Gateway) handshake(conn net.Conn, from netip.Addr) (*session, *wire.Mes
 func (g *Gateway) admit(s *session, hello *wire.Hello) (reason string, err error) {
 	ctx, cancel := context.WithTimeout(g.ctx, 2*storeTimeout)
 	defer cancel()
-	s.name = cmp.Or(directory.CleanHostname(hello.Hostname), "guest")
-	s.moves, s.revision = hello.Moves, hello.Revision
+	s.name, s.moves = cmp.Or(directory.CleanHostname(hello.Hostname), "guest"), hello.Moves
+	if hello.Revision < wire.Revision { // before it uses up its invitation
+		return refusedOld, refusal(wire.CodeDenied, "%v", buildinfo.TooOld("guest "+s.name, wire.ReleasesWithoutRevision))
+	}
 	s.os, s.version = directory.CleanHostname(hello.OS), directory.CleanHostname(hello.Version)
 	if reason, err := g.identify(ctx, s, hello); err != nil {
 		return reason, err

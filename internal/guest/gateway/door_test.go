@@ -26,6 +26,17 @@ func TestWrongSecret(t *testing.T) {
 	})
 }
 
+// The refusal costs no use of the invitation, so the guest can join after its upgrade.
+func TestGuestWithoutRevision(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, m *guesttest.Manager) {
+		g := newRawGuest(t, m.Invite(types.InviteRequest{Uses: 1}))
+		old := &wire.Message{Hello: &wire.Hello{Secret: g.token.Secret[:], Hostname: "laptop"}}
+		guesttest.WantError(t, g.open(m, old), cerrdefs.ErrPermissionDenied, "guest laptop runs ovnd 0.10 or older")
+		wantInvitation(t, m, "team", types.InvitationActive, 0)
+		guesttest.Check(t, g.join(m))
+	})
+}
+
 // A manager that may lack a guest's record must not send it away for good.
 func TestUnknownKey(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, m *guesttest.Manager) {

@@ -149,7 +149,7 @@ func (s *session) attach(req *wire.Attach) (*wire.Attached, error) {
 }
 
 // checkNames refuses the names of services, on any network. The resolver ranks a guest's names last, but
-// Docker's and older nodes do not, and a name is free while its task restarts.
+// Docker's nodes do not, and a name is free while its task restarts.
 func (s *session) checkNames(now *swarmView, view *view, names []string) error {
 	if len(names) > wire.MaxNames || len(strings.Join(names, "")) > maxNameBytes {
 		return invalid("an endpoint of a guest can have at most %d names, with %d bytes in total", wire.MaxNames, maxNameBytes)

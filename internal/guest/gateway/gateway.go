@@ -120,14 +120,13 @@ type Gateway struct {
 	past      wire.Counters // of sessions that have ended, and of datagrams for none
 	started   time.Time
 
-	ctx             context.Context // ends with Run
-	stop            context.CancelFunc
-	connections     sync.WaitGroup // their goroutines
-	outdated        chan struct{}  // has an element if the views need a refresh
-	registered      chan struct{}  // has an element after a new session
-	leaving         atomic.Bool    // since the call of Leave
-	hasRoomToDouble atomic.Bool    // set by Leave; see [addressPool.canDouble]
-	noLeader        atomic.Bool    // as of watchLeader's last look
+	ctx         context.Context // ends with Run
+	stop        context.CancelFunc
+	connections sync.WaitGroup // their goroutines
+	outdated    chan struct{}  // has an element if the views need a refresh
+	registered  chan struct{}  // has an element after a new session
+	leaving     atomic.Bool    // since the call of Leave
+	noLeader    atomic.Bool    // as of watchLeader's last look
 
 	mu           sync.Mutex
 	sessions     map[string]*session     // by guest ID

@@ -57,6 +57,7 @@ func (g *rawGuest) join(m *guesttest.Manager) error {
 
 // connect returns the manager's refusal, or nil. An earlier connection stays open.
 func (g *rawGuest) connect(m *guesttest.Manager, hello wire.Hello) error {
+	hello.Revision = wire.Revision
 	return g.open(m, &wire.Message{Hello: &hello})
 }
 

@@ -7,7 +7,6 @@ import (
 	"regexp"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/internal/guest/wire"
@@ -68,8 +67,6 @@ func (i *invitation) servable(o *model.Outline, name string) (*model.ServiceOutl
 	return service, i.checkSidecar(o, service)
 }
 
-func isInquiry(req *wire.Serve) bool { return req.Endpoint == "" && !req.Direct }
-
 // serveInstance makes the guest an instance of a service, or changes the instance's state.
 func (s *session) serveInstance(req *wire.Serve) (*wire.Target, error) {
 	o := s.g.views.outline()
@@ -78,7 +75,7 @@ func (s *session) serveInstance(req *wire.Serve) (*wire.Target, error) {
 		return nil, err
 	}
 	target := &wire.Target{Service: service.Name, Networks: sharedNetworks(o, service, s.inv().Networks), Ports: sidecarPorts(service)}
-	if isInquiry(req) || req.Direct && s.revision == 0 { // see [holder.countsFor]
+	if !req.Direct {
 		return target, nil
 	}
 	r, err := s.route(o, service, &req.Replace, true)
@@ -96,7 +93,7 @@ func (s *session) serveInstance(req *wire.Serve) (*wire.Target, error) {
 
 // sidecarPorts returns the ports of a service's application, the main one first.
 func sidecarPorts(s *model.ServiceOutline) (ports []wire.ServicePort) {
-	declared, _ := model.SidecarPorts(s.Env, slices.Concat(s.Ports, s.HostPorts)) // older managers have not checked them
+	declared, _ := model.SidecarPorts(s.Env, slices.Concat(s.Ports, s.HostPorts)) // an earlier release may have stored invalid ones
 	for _, p := range declared {
 		ports = append(ports, wire.ServicePort{Protocol: p.Protocol.String(), Port: p.Target})
 	}
@@ -136,9 +133,7 @@ func (r *Replacement) setState(state wire.State) error {
 			return fmt.Errorf("network %s: %w", p.network.Name, err)
 		}
 	}
-	if r.state = &state; state == wire.Draining {
-		r.drainingSince.Store(new(time.Now()))
-	}
+	r.state = &state
 	return nil
 }
 

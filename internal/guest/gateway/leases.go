@@ -26,7 +26,7 @@ func (g *Gateway) createLease(ctx context.Context, name string, by holder, netwo
 			continue
 		}
 		want.Networks = append(want.Networks, n.ID)
-		if s != nil && by.countsFor(s.revision) {
+		if s != nil && by.isGuest() {
 			shared = append(shared, n)
 		}
 	}
@@ -59,7 +59,7 @@ func (g *Gateway) storeLease(ctx context.Context, want model.Lease) error {
 	}
 	if full, ok := errors.AsType[model.FullError](err); ok {
 		for _, l := range g.registry.allLeases() {
-			if rec := g.registry.guest(l.Guest); l.Addrs[full.NetworkID].IsValid() && rec != nil && g.isSidecar(rec) {
+			if rec := g.registry.guest(l.Guest); l.Addrs[full.NetworkID].IsValid() && rec != nil && rec.Sidecar {
 				g.evict(ctx, l)
 			}
 		}

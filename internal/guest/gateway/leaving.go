@@ -15,8 +15,7 @@ import (
 // manager goes, if the swarm has others.
 //
 // A manager that stops asks its sidecars to move first, and waits for them. Each connects to another manager, resumes
-// its addresses there, and then closes its link here. A sidecar of revision 0 joins there as a second guest instead, and
-// drains its instance here.
+// its addresses there, and then closes its link here.
 //
 // A manager that is killed cannot ask. Its guests notice, and connect to another one. That needs no write to raft, which
 // may have no leader then: an instance's lease belongs to its guest, and any manager goes on with it. The lease's field
@@ -38,41 +37,22 @@ func (g *Gateway) Leave(ctx context.Context) {
 	if !g.cfg.Swarm.HasLeader() || !slices.ContainsFunc(g.cfg.Swarm.Outline().Managers, isOther) {
 		return
 	}
-	g.hasRoomToDouble.Store(g.hasSessions() && g.addresses.canDouble(g.allSessions()))
 	g.leaving.Store(true) // also without guests, or sidecars would spread to this manager while it stops
 	for _, s := range g.allSessions() {
 		wakeup.Signal(s.wake)
 	}
-	waits := func() bool {
-		return slices.ContainsFunc(g.allSessions(), (*session).roams) || slices.ContainsFunc(g.allReplacements(), (*Replacement).hasToMove)
-	}
+	waits := func() bool { return slices.ContainsFunc(g.allSessions(), func(s *session) bool { return s.moves }) }
 	if !waits() {
 		return
 	}
 	for waits() && backoff.Sleep(ctx, leaveInterval) { //nolint:revive // it only waits
 	}
-	backoff.Sleep(ctx, announceTime) // older nodes give an address to the next manager only when they have its withdrawal
-}
-
-// roams reports whether the guest changes managers by itself, and keeps its identity.
-func (s *session) roams() bool { return s.moves && s.revision > 0 }
-
-// mayMove reports whether a manager that stops asks the guest to move. A sidecar of revision 0 would move even if it got
-// no second addresses, and lose its forwards.
-func (s *session) mayMove() bool { return s.roams() || s.moves && s.g.hasRoomToDouble.Load() }
-
-// hasToMove reports whether r is an instance that will move, and may still get or have connections.
-func (r *Replacement) hasToMove() bool {
-	if !r.by.Instance || !r.guest.mayMove() {
-		return false
-	}
-	since := r.drainingSince.Load()
-	return since == nil || time.Since(*since) < announceTime || r.Active() > 0
+	backoff.Sleep(ctx, announceTime) // Docker's nodes give an address to the next manager only when they have its withdrawal
 }
 
 // leavingNews returns the message that asks the guest to move, or none.
 func (s *session) leavingNews() []*wire.Message {
-	if s.toldLeaving || !s.g.leaving.Load() || !s.mayMove() {
+	if s.toldLeaving || !s.g.leaving.Load() || !s.moves {
 		return nil
 	}
 	s.toldLeaving = true

@@ -75,6 +75,7 @@ const (
 	refusedBusy      = "limit"
 	refusedHandshake = "handshake"
 	refusedSecret    = "secret"
+	refusedOld       = "old_version"
 	refusedEnded     = "ended"
 	refusedUsedUp    = "used_up"
 	refusedStore     = "unavailable"

@@ -32,7 +32,7 @@ type proxy struct {
 	closed bool
 }
 
-// openProxies opens the proxies, and does not announce them. dial is nil for a direct instance.
+// openProxies opens the proxies, and does not announce them. dial is nil for an instance.
 func (r *Replacement) openProxies(networks []model.Network, dial Dial) error {
 	for _, n := range networks {
 		p := r.newProxy(n)
@@ -42,11 +42,7 @@ func (r *Replacement) openProxies(networks []model.Network, dial Dial) error {
 		r.proxies = append(r.proxies, p)
 	}
 	for _, p := range r.proxies {
-		switch {
-		case dial == nil:
-		case r.by.Instance: // instances that passed refused connections on would pass them in a circle
-			p.stack.Load().Forward(dial)
-		default:
+		if dial != nil {
 			p.stack.Load().Forward(p.orTasks(dial, r.g.cfg.Store))
 		}
 	}

@@ -79,7 +79,7 @@ type guest struct {
 	Since                time.Time
 	From                 netip.Addr
 	Manager, ManagerName string
-	Revision             int  `json:",omitempty"`
+	Revision             int  `json:",omitempty"` // only 0.12 reads it
 	Sidecar              bool `json:",omitempty"`
 
 	Ended     time.Time `json:",omitzero"`

@@ -280,9 +280,8 @@ func (r *registry) claimsOn(networkID string) map[string]claim {
 	defer r.mu.Unlock()
 	claims, gone := make(map[string]claim), new(guest)
 	for _, l := range r.leases {
-		rec := cmp.Or(r.guests[l.Guest], gone)
-		if l.countsFor(rec.Revision) && slices.Contains(l.Networks, networkID) {
-			claims[l.Name] = claim{guest: rec, lease: l}
+		if l.isGuest() && slices.Contains(l.Networks, networkID) {
+			claims[l.Name] = claim{guest: cmp.Or(r.guests[l.Guest], gone), lease: l}
 		}
 	}
 	return claims

@@ -11,7 +11,6 @@ import (
 
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/internal/guest/wire"
-	"github.com/ovnd/ovnd/internal/model"
 )
 
 // A guest changes its invitation without a break: it keeps its ID, its addresses and its link.
@@ -97,16 +96,10 @@ func (g *Gateway) checkRenewal(rec *guest, inv *invitation, services []string) e
 			return err
 		}
 	}
-	if former := g.registry.invitation(rec.InvitationID); former == nil || !overlap(former.Networks, inv.Networks) || !allRenew(o) {
+	if former := g.registry.invitation(rec.InvitationID); former == nil || !overlap(former.Networks, inv.Networks) {
 		return errJoinAnew
 	}
 	return nil
-}
-
-// allRenew reports whether all managers know renewals. An older one would release a guest's addresses with its first
-// invitation.
-func allRenew(o *model.Outline) bool {
-	return !slices.ContainsFunc(o.Managers, func(m model.ManagerOutline) bool { return m.NoRenewals })
 }
 
 func overlap(a, b []string) bool {

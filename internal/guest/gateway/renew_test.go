@@ -57,7 +57,7 @@ func TestRenewedGuestHasOnlyItsLatestRights(t *testing.T) {
 		a.Swarm.AddService(model.ServiceOutline{Name: "shop", Sidecar: true}, "staging")
 		wide := a.Invite(types.InviteRequest{Name: "wide", Networks: []string{"staging", "prod"}, Services: []string{"shop"}})
 		g, prod := newRawGuest(t, wide), wire.Attach{Endpoint: "a", Network: a.Swarm.Network("prod").ID}
-		guesttest.Check(t, g.connect(a, wire.Hello{Secret: g.token.Secret[:], Revision: wire.Revision}))
+		guesttest.Check(t, g.connect(a, wire.Hello{Secret: g.token.Secret[:]}))
 		guesttest.Check(t, g.attach(prod))
 		_, err := g.request(wire.Message{Serve: &wire.Serve{Service: "shop", Direct: true}})
 		guesttest.Check(t, err)
@@ -84,21 +84,6 @@ func TestRenewedGuestHasOnlyItsLatestRights(t *testing.T) {
 		_, err = g.renew(a, a.Invite(types.InviteRequest{Name: "brief", Expires: 3}))
 		guesttest.Check(t, err)
 		guesttest.WantError(t, g.end(), wire.ErrEnded, "brief has expired")
-	})
-}
-
-func TestRenewalsBesideAnOlderManager(t *testing.T) {
-	inVirtualTime(t, func(t *testing.T, m *guesttest.Manager) {
-		g := joinRaw(t, m, types.InviteRequest{})
-		next, err := g.renew(m, m.Invite(types.InviteRequest{Name: "second"}))
-		guesttest.Check(t, err)
-		m.Swarm.Edit(func(o *model.Outline) {
-			o.Managers = append(o.Managers, model.ManagerOutline{ID: "b", NoRenewals: true})
-		})
-		guesttest.WantError(t, g.end(), cerrdefs.ErrUnavailable, "new ID")
-		guesttest.Check(t, next.connect(m, wire.Hello{}))
-		_, err = next.renew(m, m.Invite(types.InviteRequest{Name: "third"}))
-		guesttest.WantError(t, err, cerrdefs.ErrNotFound, "cannot keep its identity")
 	})
 }
 

@@ -32,19 +32,18 @@ type Dial = func(ctx context.Context, network string, port uint16) (net.Conn, er
 // An instance of a sidecar service is a replacement that displaces nobody: its proxies are backends among others.
 // A direct instance needs no proxying: see direct.go.
 type Replacement struct {
-	g             *Gateway
-	service       model.ServiceOutline
-	by            holder
-	guest         *session     // nil for a program of the manager
-	direct        *servedPorts // nil: it is no direct instance
-	state         *wire.State  // that gossip has, or nil; owned by its session
-	lease         model.Lease
-	proxies       []*proxy
-	warning       string
-	notices       chan string
-	target        netip.Addr                 // of a guest's endpoint
-	ports         atomic.Pointer[wire.Ports] // that lead to target
-	drainingSince atomic.Pointer[time.Time]  // nil: it does not drain
+	g       *Gateway
+	service model.ServiceOutline
+	by      holder
+	guest   *session     // nil for a program of the manager
+	direct  *servedPorts // nil: it is no direct instance
+	state   *wire.State  // that gossip has, or nil; owned by its session
+	lease   model.Lease
+	proxies []*proxy
+	warning string
+	notices chan string
+	target  netip.Addr                 // of a guest's endpoint
+	ports   atomic.Pointer[wire.Ports] // that lead to target
 
 	announcing sync.Mutex // held while the proxies are announced again or withdrawn
 

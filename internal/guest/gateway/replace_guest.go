@@ -70,11 +70,11 @@ func (s *session) replace(req *wire.Replace) (*wire.Target, error) {
 // route returns the guest's replacement or instance of a service, with the request's ports. It starts one if
 // there is none. A direct instance has no endpoint, and starts again if its ports change.
 func (s *session) route(o *model.Outline, service *model.ServiceOutline, req *wire.Replace, instance bool) (*Replacement, error) {
-	ep, direct, target := s.endpoints[req.Endpoint], instance && req.Endpoint == "", netip.Addr{}
+	ep, target := s.endpoints[req.Endpoint], netip.Addr{}
 	// By ID: a network of the same name may have been created since the endpoint's was removed.
-	if ep != nil && slices.ContainsFunc(networksOf(o, service), func(n model.Network) bool { return n.ID == ep.network.ID }) {
+	if !instance && ep != nil && slices.ContainsFunc(networksOf(o, service), func(n model.Network) bool { return n.ID == ep.network.ID }) {
 		target = ep.addr.Addr()
-	} else if !direct {
+	} else if !instance {
 		return nil, invalid("a program that replaces service %s has to be on one of its networks: %s", service.Name,
 			strings.Join(sharedNetworks(o, service, s.inv().Networks), ", "))
 	}
@@ -85,7 +85,7 @@ func (s *session) route(o *model.Outline, service *model.ServiceOutline, req *wi
 		if old.target != target {
 			return nil, refusal(wire.CodeConflict, "this guest has replaced service %s already: stop that program first, or give all ports to one command", service.Name)
 		}
-		if !direct || reflect.DeepEqual(old.direct, newServedPorts(req.Ports)) {
+		if !instance || reflect.DeepEqual(old.direct, newServedPorts(req.Ports)) {
 			old.ports.Store(&req.Ports)
 			return old, nil
 		}
@@ -95,7 +95,7 @@ func (s *session) route(o *model.Outline, service *model.ServiceOutline, req *wi
 	r.guest, r.target = s, target
 	s.instancesChanged.Store(new(time.Now()))
 	r.ports.Store(&req.Ports)
-	if direct {
+	if instance {
 		r.direct = newServedPorts(req.Ports)
 		return s.start(r, o, nil)
 	}

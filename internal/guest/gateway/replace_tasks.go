@@ -51,9 +51,9 @@ func (r *Replacement) caveats() string {
 	}
 	var texts []string
 	if slices.ContainsFunc(r.proxies, func(p *proxy) bool {
-		return hasOldNodes(r.g.cfg.Store.Load(p.network.ID), r.g.cfg.Networks.Switch().VTEP())
+		return hasDockerNodes(r.g.cfg.Store.Load(p.network.ID), r.g.cfg.Networks.Switch().VTEP())
 	}) {
-		texts = append(texts, "Docker's nodes and those with an older version of ovnd share their connections between this program and the tasks")
+		texts = append(texts, "Docker's nodes share their connections between this program and the tasks")
 	}
 	if len(r.service.HostPorts) > 0 {
 		texts = append(texts, "ports that are published in host mode still lead to the tasks")
@@ -67,14 +67,14 @@ func (r *Replacement) caveats() string {
 	return strings.Join(texts, "; ")
 }
 
-// hasOldNodes reports whether a node on a network ignores [directory.Endpoint.Replaces].
-func hasOldNodes(snap *directory.Snapshot, self netip.Addr) bool {
+// hasDockerNodes reports whether a node on a network has no identity, and so ignores [directory.Endpoint.Replaces].
+func hasDockerNodes(snap *directory.Snapshot, self netip.Addr) bool {
 	if snap == nil {
 		return false
 	}
 	able := map[netip.Addr]bool{self: true}
 	for _, id := range snap.Identities {
-		able[id.VTEP] = able[id.VTEP] || id.Features.Has(directory.FeatureReplace)
+		able[id.VTEP] = true
 	}
 	for vtep := range snap.Peers {
 		if !able[vtep] {

@@ -37,7 +37,7 @@ func (s *session) handle(m *wire.Message) (answer *wire.Message, err error) {
 // answer handles and answers a request. It returns an error only if the session is over.
 func (s *session) answer(m *wire.Message) error {
 	answer, err := s.handle(m)
-	mayResume := m.Attach != nil && m.Attach.Resume || m.Serve != nil && !isInquiry(m.Serve) || m.Replace != nil
+	mayResume := m.Attach != nil && m.Attach.Resume || m.Serve != nil && m.Serve.Direct || m.Replace != nil
 	if mayResume && cerrdefs.IsNotFound(err) { // the guest would end connections because of it
 		if err = s.g.catchUp(s.ctx); err == nil {
 			s.g.views.refresh()

@@ -39,7 +39,6 @@ type session struct {
 	from              netip.Addr
 	since             time.Time
 	moves             bool // see [wire.Hello.Moves]
-	revision          int
 
 	link          *wire.Link
 	counters      wire.Counters
@@ -86,7 +85,7 @@ func newSession(g *Gateway, conn *tls.Conn, inv *invitation, key ed25519.PublicK
 func (s *session) describe(rec *guest) {
 	rec.Name, rec.OS, rec.Version = s.name, s.os, s.version
 	rec.Connected, rec.Since, rec.From = true, s.since, s.from
-	rec.Revision, rec.Sidecar = s.revision, s.moves
+	rec.Revision, rec.Sidecar = wire.Revision, s.moves
 	rec.Manager, rec.ManagerName = s.g.cfg.Swarm.NodeID(), s.g.cfg.Hostname
 }
 
@@ -112,17 +111,14 @@ func (s *session) checkAccess() {
 		s.end(refusal(wire.CodeUnavailable, "node %s is no longer a manager", s.g.cfg.Hostname))
 		return
 	}
-	a := s.admission.Load()
-	own, inv := s.g.registry.record(a.keyID), s.g.registry.invitation(a.inv.ID)
+	inv := s.g.registry.invitation(s.inv().ID)
 	switch why := s.endReason(); {
-	case own != nil && own.ID != s.guestID:
-		s.end(refusal(wire.CodeUnavailable, "the guest has a new ID, because a manager runs an older version"))
 	case why != "":
 		s.end(ended(why))
 	case inv == nil || !inv.live(time.Now()): // a guest that reads nothing can delay followRenewal
 		s.end(refusal(wire.CodeUnavailable, "the guest has another invitation now"))
 	case !s.hasMoved():
-	case s.roams():
+	case s.moves:
 		time.AfterFunc(moveTime, func() {
 			if s.hasMoved() { // or else the move has failed
 				s.end(errSuperseded)
@@ -259,10 +255,7 @@ func (s *session) describeInvitation() *wire.Welcome {
 // welcome also lets the link use UDP, if the manager has a socket.
 func (s *session) welcome(hello *wire.Hello) *wire.Welcome {
 	w := s.describeInvitation()
-	w.AES, w.Rekey = hello.AES && wire.HasAES(), hello.Rekey
-	if w.Rekey {
-		s.link.EnableRekey()
-	}
+	w.AES, w.Rekey = hello.AES && wire.HasAES(), true
 	s.g.mu.Lock()
 	socket := s.g.socket
 	s.g.mu.Unlock()
@@ -297,7 +290,7 @@ func (s *session) sync(first ...*wire.Message) error {
 	renewal := s.followRenewal()
 	s.endForbidden()
 	now := s.g.views.current()
-	messages := slices.Concat(first, renewal, s.dropLost(now), now.changes(s.sent, s.inv(), s.revision), s.leaderNews(), s.leavingNews())
+	messages := slices.Concat(first, renewal, s.dropLost(now), now.changes(s.sent, s.inv()), s.leaderNews(), s.leavingNews())
 	s.sent = now
 	if len(messages) == 0 {
 		return nil

@@ -35,12 +35,7 @@ func (g *Gateway) isIdle(rec *guest) bool {
 	if rec.Connected || g.session(rec.ID) != nil {
 		return false
 	}
-	return time.Since(rec.Since) > idleAfter || g.isSidecar(rec) && time.Since(rec.arrived) > sidecarIdleAfter
-}
-
-// isSidecar also knows the sidecars of old versions, by their invitation.
-func (g *Gateway) isSidecar(rec *guest) bool {
-	return rec.Sidecar || rec.Revision == 0 && len(g.servicesOf(rec)) > 0
+	return time.Since(rec.Since) > idleAfter || rec.Sidecar && time.Since(rec.arrived) > sidecarIdleAfter
 }
 
 // servicesOf returns the services that a guest may serve.
@@ -93,11 +88,8 @@ func (g *Gateway) checkSessionsLocked(inv *invitation) error {
 	return refusal(wire.CodeUnavailable, "manager %s has %d guests, of which %d use invitation %s, which is its limit", g.cfg.Hostname, len(g.sessions), own, inv.Name)
 }
 
-// countsFor reports whether a holder's lease counts as the addresses of a guest with a revision. A sidecar of revision 0
-// has an endpoint for each instance, and only that counts: otherwise fewer of those sidecars would fit after an upgrade.
-func (h holder) countsFor(revision int) bool {
-	return h.Endpoint != "" || h.Guest != "" && revision > 0
-}
+// isGuest reports whether a holder's lease counts as the addresses of a guest.
+func (h holder) isGuest() bool { return h.Guest != "" }
 
 // A claim is a guest's address on a network, or its request for one.
 type claim struct {
@@ -200,26 +192,6 @@ func (p *addressPool) confirm(l *lease, networks []model.Network) error {
 		}
 	}
 	return nil
-}
-
-// canDouble reports whether the sidecars of revision 0 among some sessions could all have their addresses twice.
-func (p *addressPool) canDouble(sessions []*session) bool {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	needed, networks := make(map[string]int), p.g.views.current().networks
-	for _, s := range sessions {
-		if s.moves && !s.roams() {
-			for _, ep := range *s.ports.Load() {
-				needed[ep.network.ID]++
-			}
-		}
-	}
-	for id, v := range networks {
-		if needed[id] > 0 && len(p.claimsLocked(id))+needed[id] > share(halfOf(v.network), 0) {
-			return false
-		}
-	}
-	return true
 }
 
 // claimsLocked returns the claims on a network as they are once all requests have succeeded.

@@ -110,7 +110,7 @@ func (u *upkeep) record(ctx context.Context, id string) error {
 		switch {
 		case reason != "":
 			rec.disconnect()
-		case s != nil && s.roams() && rec.Manager == self && rec.Connected && u.expectsBack(rec): // only its time is old: serving the others comes first
+		case s != nil && s.moves && rec.Manager == self && rec.Connected && u.expectsBack(rec): // only its time is old: serving the others comes first
 		// A session takes the record from another manager only once. If that manager writes later, the guest has moved there.
 		case s != nil && (rec.Manager == self || !rec.Connected || s.recordVersion.Load() == 0 && !s.mayHaveMoved(rec)):
 			s.describe(rec)
@@ -198,8 +198,6 @@ func (u *upkeep) choreFor(o *model.Outline, rec *guest) chore {
 			rec.Ended, rec.EndReason, rec.Final = time.Now(), "the guest has another invitation", true
 			rec.disconnect()
 		})
-	case rec.Renewals > 0 && !allRenew(o): // it becomes the new guest that an older manager takes it for
-		return u.change(rec, func(rec *guest) { rec.ID, rec.Renewals = rec.KeyID, 0 })
 	case s != nil && (s.recordVersion.Load() == 0 || !rec.Connected),
 		here && rec.Connected && (s == nil || !rec.Since.Equal(s.since)) && !u.expectsBack(rec):
 		return func(ctx context.Context) error { return u.record(ctx, rec.ID) }

@@ -136,7 +136,7 @@ func (v *views) buildLocked(outline *model.Outline, invited map[string]bool) *sw
 		if m.ID == v.g.cfg.Swarm.NodeID() {
 			next.self = m.Addr
 		}
-		if m.Addr != "" && !m.Down && !outline.HasOldNodes {
+		if m.Addr != "" && !m.Down && !outline.HasDockerNodes {
 			next.spread = append(next.spread, m.Addr)
 		}
 	}

@@ -11,7 +11,7 @@ import (
 
 // changes returns the messages that bring a guest of an invitation from an older swarmView, or from nil,
 // to this one.
-func (p *swarmView) changes(old *swarmView, inv *invitation, revision int) (messages []*wire.Message) {
+func (p *swarmView) changes(old *swarmView, inv *invitation) (messages []*wire.Message) {
 	first, names := old == nil, inv.Networks
 	if first {
 		old = new(swarmView)
@@ -19,7 +19,7 @@ func (p *swarmView) changes(old *swarmView, inv *invitation, revision int) (mess
 	ids := p.idsOf(names)
 	for _, id := range ids {
 		if p.networks[id] != old.networks[id] {
-			messages = append(messages, p.networks[id].changes(old.networks[id], inv, revision)...)
+			messages = append(messages, p.networks[id].changes(old.networks[id], inv)...)
 		}
 	}
 	if first || !slices.Equal(ids, old.idsOf(names)) || !p.hasManagersOf(old) {
@@ -39,15 +39,14 @@ func (p *swarmView) idsOf(names []string) (ids []string) {
 }
 
 // changes is like [swarmView.changes] for one network.
-func (v *view) changes(old *view, inv *invitation, revision int) (messages []*wire.Message) {
+func (v *view) changes(old *view, inv *invitation) (messages []*wire.Message) {
 	d := &wire.Directory{ID: v.network.ID}
 	if old == nil {
 		old, d.Network = new(view), v.info
-	}
-	d.SetServices, d.DeleteServices = v.changedServices(old, inv)
-	if d.Network != nil || revision == 0 && len(d.SetServices)+len(d.DeleteServices) > 0 {
-		all, _ := v.changedServices(new(view), inv)
-		d.Services, d.SetServices, d.DeleteServices = append([]wire.Service{}, all...), nil, nil
+		all, _ := v.changedServices(old, inv)
+		d.Services = append([]wire.Service{}, all...)
+	} else {
+		d.SetServices, d.DeleteServices = v.changedServices(old, inv)
 	}
 	seen := func(ep *wire.Endpoint) bool { return ep != nil && inv.sees(ep.ServiceName) }
 	for addr := range v.endpoints.Changes(&old.endpoints, func(a, b *wire.Endpoint) bool { return a == b }) {

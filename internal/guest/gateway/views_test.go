@@ -29,23 +29,18 @@ func TestGuestsAreSentWhatHasChanged(t *testing.T) {
 		for i := range services {
 			m.Swarm.AddService(model.ServiceOutline{Name: fmt.Sprint("s", i)}, "staging")
 		}
-		old := joinRaw(t, m, types.InviteRequest{})
-		g := newRawGuest(t, old.token.Encode())
-		guesttest.Check(t, g.connect(m, wire.Hello{Secret: g.token.Secret[:], Revision: wire.Revision}))
-		next := func(g *rawGuest) *wire.Directory {
+		g := joinRaw(t, m, types.InviteRequest{})
+		next := func() *wire.Directory {
 			m, err := g.await(func(m *wire.Message) bool { return m.Directory != nil && m.Directory.Network == nil })
 			guesttest.Check(t, err)
 			return m.Directory
 		}
 		m.Swarm.AddService(model.ServiceOutline{Name: "new"}, "staging")
-		if d := next(g); len(d.SetServices) != 1 || d.Services != nil {
+		if d := next(); len(d.SetServices) != 1 || d.Services != nil {
 			t.Errorf("a guest gets %d changes and a list of %d", len(d.SetServices), len(d.Services))
 		}
-		if d := next(old); len(d.Services) != services+1 {
-			t.Errorf("a guest of 0.10 gets a list of %d", len(d.Services))
-		}
 		m.Swarm.RemoveService("s1")
-		if d := next(g); !slices.Equal(d.DeleteServices, []string{"s1"}) || len(d.SetServices)+len(d.Services) > 0 {
+		if d := next(); !slices.Equal(d.DeleteServices, []string{"s1"}) || len(d.SetServices)+len(d.Services) > 0 {
 			t.Errorf("after a removal a guest gets %+v", d)
 		}
 	})

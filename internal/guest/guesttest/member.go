@@ -74,7 +74,7 @@ func (m *member) Outline() *model.Outline {
 	defer s.mu.Unlock()
 	return &model.Outline{
 		Networks: slices.Clone(s.outline.Networks), Services: slices.Clone(s.outline.Services), Managers: slices.Clone(s.outline.Managers),
-		HasOldNodes: s.outline.HasOldNodes,
+		HasDockerNodes: s.outline.HasDockerNodes,
 	}
 }
 

@@ -18,7 +18,7 @@ import (
 
 /* The keys of datagrams
 
-The first keys come from the TLS connection. If both ends can, the manager replaces them with three frames:
+The first keys come from the TLS connection. The manager replaces them with three frames:
 
 	offer    from the manager: | index 4 | X25519 key 32 |   the guest can then receive with the new keys
 	answer   from the guest:   | X25519 key 32 |             the manager receives and sends with them
@@ -59,10 +59,6 @@ type rekeyState struct {
 	previous *keys
 	closed   bool
 }
-
-// EnableRekey makes the link replace the keys of its datagrams. Call it before [Link.UseUDP], if the other end
-// has announced that it can.
-func (l *Link) EnableRekey() { l.rekeys.Store(true) }
 
 // newKeys takes the guest's key for sending, followed by the manager's.
 func (p *path) newKeys(material []byte, index uint32) (k *keys, err error) {
@@ -110,7 +106,7 @@ func (p *path) agree(own *ecdh.PrivateKey, public []byte, index uint32) (*keys, 
 // maySeal reports whether the keys may seal datagrams with counters below end.
 func (k *keys) maySeal(end uint64) bool {
 	l := k.path.link
-	expired := l.rekeys.Load() && l.now()-k.since >= int64(keylife.RejectAfter)
+	expired := l.now()-k.since >= int64(keylife.RejectAfter)
 	return end-k.firstSent <= k.path.limits.Refuse && !expired && !l.clockJumped()
 }
 
@@ -142,7 +138,7 @@ func (p *path) maintainKeys() {
 	}
 	used := max(p.counter.Load()-k.firstSent, p.received.Load()-k.firstReceived)
 	due := age >= int64(keylife.RekeyAfter) || used >= p.limits.Rekey
-	if !due || !l.cfg.Manager || !l.rekeys.Load() || r.offer != nil || r.closed {
+	if !due || !l.cfg.Manager || r.offer != nil || r.closed {
 		return
 	}
 	own, err := ecdh.X25519().GenerateKey(rand.Reader)

@@ -13,12 +13,8 @@ import (
 )
 
 // udpPair returns two ends that use UDP, and a channel that is closed when the link has ended.
-func udpPair(t *testing.T, rekey bool) (guest, manager *end, ended chan struct{}) {
+func udpPair(t *testing.T) (guest, manager *end, ended chan struct{}) {
 	guest, manager = newPair(t, nil)
-	if rekey {
-		guest.EnableRekey()
-		manager.EnableRekey()
-	}
 	manager.useUDP(t, listenUDP(t), true)
 	guest.useUDP(t, dialUDP(t, manager.udp), true)
 	eventually.Within(patience).True(t, "both ends use UDP", func() bool { return guest.UDP() && manager.UDP() })
@@ -67,7 +63,7 @@ func (e *end) sealedByte() []byte {
 }
 
 func TestRekeyLosesNoPacket(t *testing.T) {
-	guest, manager, _ := udpPair(t, true)
+	guest, manager, _ := udpPair(t)
 	limit := manager.path.Load().limits.Rekey
 	for _, makeDue := range slices.Repeat([]func(){
 		func() { manager.age(keylife.RekeyAfter) },
@@ -101,7 +97,7 @@ func TestRekeyLosesNoPacket(t *testing.T) {
 
 // A datagram that was on its way while the keys changed still arrives after further pings.
 func TestOldKeysOutliveTheChange(t *testing.T) {
-	guest, manager, _ := udpPair(t, true)
+	guest, manager, _ := udpPair(t)
 	old, late := guest.index(), guest.sealedByte()
 	manager.age(keylife.RekeyAfter)
 	guest.Ping()
@@ -118,7 +114,7 @@ func TestOldKeysOutliveTheChange(t *testing.T) {
 
 // The kernel joins a datagram of the old keys and one of the new.
 func TestRunOfTwoKeys(t *testing.T) {
-	guest, manager, _ := udpPair(t, true)
+	guest, manager, _ := udpPair(t)
 	old, first := guest.index(), guest.sealedByte()
 	manager.age(keylife.RekeyAfter)
 	guest.Ping()
@@ -139,49 +135,34 @@ func TestKeysEnd(t *testing.T) {
 		*(*uint64)(unsafe.Pointer(&checked)) -= 10 << 30 // the seconds of the wall clock alone
 		e.clockChecked.Store(&checked)
 	}
-	for name, c := range map[string]struct {
-		rekey bool
-		do    func(guest, manager *end)
-	}{
-		"too many datagrams to an old end": {false, func(_, m *end) { m.path.Load().counter.Store(safe); m.sendByte() }},
-		"too many datagrams from an old end": {false, func(g, _ *end) {
+	for name, do := range map[string]func(guest, manager *end){
+		"too many datagrams sent": func(_, m *end) { m.path.Load().counter.Store(safe); m.sendByte() },
+		"too many datagrams received": func(g, _ *end) {
 			g.path.Load().counter.Store(safe)
 			g.changeKeys(func(k *keys) { k.firstSent = safe }) // it does not know the limit
 			g.sendByte()
-		}},
-		"too many forgeries": {true, func(g, m *end) {
+		},
+		"too many forgeries": func(g, m *end) {
 			m.path.Load().keys.Load().failed.Store(1<<52 - 1)
 			d := g.sealedByte()
 			d[20] ^= 1
 			dialUDP(t, m.udp).Write(d)
-		}},
-		"expired keys":                  {true, func(g, _ *end) { g.age(keylife.RejectAfter); g.sendByte() }},
-		"a jump before a datagram":      {true, func(g, _ *end) { jump(g); g.sendByte() }},
-		"a jump before a TLS record":    {true, func(g, _ *end) { jump(g); g.Ping() }},
-		"a jump before one is received": {true, func(g, m *end) { jump(m); g.sendByte() }},
+		},
+		"expired keys":                  func(g, _ *end) { g.age(keylife.RejectAfter); g.sendByte() },
+		"a jump before a datagram":      func(g, _ *end) { jump(g); g.sendByte() },
+		"a jump before a TLS record":    func(g, _ *end) { jump(g); g.Ping() },
+		"a jump before one is received": func(g, m *end) { jump(m); g.sendByte() },
 	} {
 		t.Run(name, func(t *testing.T) {
-			guest, manager, ended := udpPair(t, c.rekey)
-			c.do(guest, manager)
+			guest, manager, ended := udpPair(t)
+			do(guest, manager)
 			eventually.Within(patience).True(t, "the link ends", func() bool { return wakeup.Closed(ended) })
 		})
 	}
 }
 
-// An end of an earlier version would take an offer for a protocol error.
-func TestOldGuestGetsNoOffer(t *testing.T) {
-	guest, manager, _ := udpPair(t, false)
-	manager.age(time.Hour)
-	guest.Ping()
-	eventually.Within(patience).True(t, "a pong", func() bool { return guest.RoundTrip() > 0 })
-	exchange(t, guest, manager)
-	if manager.indexes() != 1 {
-		t.Error("the manager has offered new keys")
-	}
-}
-
 func TestAnswerWithoutOffer(t *testing.T) {
-	guest, _, ended := udpPair(t, true)
+	guest, _, ended := udpPair(t)
 	guest.write(append(appendHeader(nil, frameAnswer, publicKeyLen), count(1, publicKeyLen)...))
 	eventually.Within(patience).True(t, "the link ends", func() bool { return wakeup.Closed(ended) })
 }

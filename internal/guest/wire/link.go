@@ -78,7 +78,6 @@ type Link struct {
 	held  heldBatch
 	path  atomic.Pointer[path] // nil: no UDP
 
-	rekeys       atomic.Bool // both ends can replace the keys of datagrams
 	clockChecked atomic.Pointer[time.Time]
 
 	heard     atomic.Uint64 // frames

@@ -326,7 +326,7 @@ func TestVectors(t *testing.T) {
 	token := exampleToken()
 	vectors := []string{token.Encode(), hex.EncodeToString(token.Pin[:]), invitationID + serverSuffix, KeyID(invitationID, key)}
 	for _, aes := range []bool{false, true} {
-		p, err := newPath(new(Link), count(0, 64), 7, aes)
+		p, err := newPath(&Link{born: time.Now()}, count(0, 64), 7, aes)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -384,7 +384,7 @@ func FuzzDatagrams(f *testing.F) {
 	r := newReceiver()
 	f.Fuzz(func(t *testing.T, b []byte, size uint16) {
 		l := checkedLink(t)
-		guest, _ := newPath(new(Link), count(0, 64), 7, true)
+		guest, _ := newPath(&Link{born: time.Now()}, count(0, 64), 7, true)
 		manager, _ := newPath(l, count(0, 64), 7, true)
 		s := &Socket{counters: l.cfg.Counters, keys: map[uint32]*keys{7: manager.keys.Load()}}
 		s.handle(r, slices.Clone(b), int(size), netip.AddrPort{})
@@ -424,7 +424,7 @@ func TestBatchKeepsLinksApart(t *testing.T) {
 				ends[index] = e
 				p, _ := newPath(e.Link, count(0, 64), index, true)
 				s.add(p.keys.Load())
-				guests[index], _ = newPath(new(Link), count(0, 64), index, true)
+				guests[index], _ = newPath(&Link{born: time.Now()}, count(0, 64), index, true)
 			}
 			sealed := slices.Concat(make([]byte, 12), run[i*size:][:size], make([]byte, 16))
 			guests[index].seal(datagramPacket, sealed, len(sealed))

@@ -22,9 +22,15 @@ const (
 	MaxOpened = 100
 )
 
-// Revision is in the hello and the welcome of this version. Revision 1 has [Renew], [Serve.Direct], changes of single
-// services, and guests that keep their identity when they move. Versions up to 0.10 omit it.
-const Revision = 1
+const (
+	// Revision is in the hello and the welcome. Each end refuses a lower one. The release would not tell, because a program
+	// that uses ovnet may not know its own.
+	Revision = 1
+	// RevisionMinor is the second number of the first release that has it.
+	RevisionMinor = 11
+	// ReleasesWithoutRevision names the releases that omit it.
+	ReleasesWithoutRevision = "0.10 or older"
+)
 
 // A Message is one JSON object on the connection. Besides ID it has at most one field. Receivers
 // ignore fields that they do not know.
@@ -75,10 +81,9 @@ type Hello struct {
 	Version   string `json:"version,omitempty"`
 	Ephemeral bool   `json:"ephemeral,omitempty"`
 	AES       bool   `json:"aes,omitempty"`   // its CPU has it
-	Rekey     bool   `json:"rekey,omitempty"` // it can replace the keys of datagrams
+	Rekey     bool   `json:"rekey,omitempty"` // always set, for 0.12
 	Revision  int    `json:"revision,omitempty"`
-	// Moves means that the guest is a sidecar, and answers [Message.Leaving] by moving to another manager. In revision 0
-	// it joins there as a second guest, and drains its instances here.
+	// Moves means that the guest is a sidecar, and answers [Message.Leaving] by moving to another manager.
 	Moves bool `json:"moves,omitempty"`
 	// HasLink means that the guest has a link that works. A manager that is not in touch with the swarm refuses it.
 	HasLink bool `json:"hasLink,omitempty"`
@@ -115,7 +120,7 @@ type Welcome struct {
 	// Index is in the header of the link's datagrams. 0: the manager has no UDP socket.
 	Index    uint32 `json:"index,omitempty"`
 	AES      bool   `json:"aes,omitempty"`   // or else ChaCha20-Poly1305
-	Rekey    bool   `json:"rekey,omitempty"` // the manager will replace the keys of datagrams
+	Rekey    bool   `json:"rekey,omitempty"` // always set, for 0.12
 	Revision int    `json:"revision,omitempty"`
 }
 
@@ -166,12 +171,12 @@ type Replace struct {
 	Ports
 }
 
-// Serve makes an endpoint one instance of a sidecar service. The same request with another state changes the
-// state. Without an endpoint and Direct it only asks whether that would work.
+// Serve makes the guest one instance of a sidecar service. The same request with another state changes the state. It
+// names no endpoint.
 type Serve struct {
 	Replace
 	State State `json:"state,omitempty"`
-	// Direct asks for the packets of [Target.Addrs], instead of proxied connections to an endpoint.
+	// Direct asks for the packets of [Target.Addrs]. Without it the request only asks whether that would work.
 	Direct bool `json:"direct,omitempty"`
 }
 
@@ -183,7 +188,7 @@ const (
 	Starting State = ""
 	Ready    State = "ready"
 	Draining State = "draining"
-	// ReadyForTCP means that the application has not bound a UDP port yet. Managers up to 0.11 take it for Starting.
+	// ReadyForTCP means that the application has not bound a UDP port yet.
 	ReadyForTCP State = "ready-tcp"
 )
 
@@ -199,7 +204,7 @@ type Target struct {
 	Networks []string `json:"networks"` // names; those of the invitation only
 	Env      []string `json:"env,omitempty"`
 	Warning  string   `json:"warning,omitempty"`
-	// Partial means that the tasks keep the ports that the endpoint does not serve.
+	// Partial is always set for a replacement, or a guest of 0.12 would warn that the tasks lose their other ports.
 	Partial bool `json:"partial,omitempty"`
 	// Ports are those of a sidecar service, the main one first.
 	Ports []ServicePort `json:"ports,omitempty"`
@@ -312,7 +317,7 @@ type Service struct {
 	LastSlot    uint64 `json:"lastSlot,omitempty"`
 	// HasRules means that it accepts only some connections.
 	HasRules bool `json:"rules,omitempty"`
-	// Ingress are the ports that it publishes in ingress mode, for SRV records. Older managers omit the field.
+	// Ingress are the ports that it publishes in ingress mode, for SRV records.
 	Ingress []IngressPort `json:"ingress,omitzero"`
 }
 

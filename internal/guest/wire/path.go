@@ -31,8 +31,6 @@ const (
 
 	// MaxIndex is the largest index of a link.
 	MaxIndex = 1<<24 - 1
-	// maxWithoutRekey is the counter from which an end that cannot replace its keys refuses datagrams.
-	maxWithoutRekey = 1 << 31
 
 	// While packets flow, the guest probes once in probeInterval. UDP is used for pathLifetime after
 	// a probe has passed. An idle link sends no datagram, and its next packet takes the TLS connection.
@@ -98,9 +96,6 @@ func newPath(l *Link, material []byte, index uint32, aes bool) (*path, error) {
 	p := &path{link: l, cipher: "chacha20-poly1305", newAEAD: aead.NewChaCha20Poly1305, limits: keylife.ChaCha20Poly1305()}
 	if aes {
 		p.cipher, p.newAEAD, p.limits = "aes-256-gcm", aead.NewAES256GCM, keylife.AESGCM(keylife.SmallDatagram)
-	}
-	if !l.rekeys.Load() {
-		p.limits.Refuse = min(p.limits.Refuse, maxWithoutRekey)
 	}
 	k, err := p.newKeys(material, index)
 	if err != nil {

@@ -73,7 +73,8 @@ func (l *Link) route(b *batch, frame []byte) {
 }
 
 // staysInOrder reports whether a valid frame takes the TLS connection at any size. A task's fragments are
-// larger than MTU, except for the last one, which would overtake them. Released guests lose it then.
+// larger than MTU, except for the last one, which would overtake them. A guest can hold only
+// a few fragments that come early.
 func (l *Link) staysInOrder(frame []byte) bool {
 	ip := encap.IPv4(frame[pkt.MetaLen:])
 	if !l.cfg.Manager {

@@ -12,8 +12,7 @@ import (
 	"github.com/ovnd/ovnd/encap"
 )
 
-// labelVTEPPrefix replaces [OptionVTEPPrefix] in the swarm's store for a VTEP with a port. Nodes of 0.8 and older
-// would refuse the network. They run its tasks, and ignore that VTEP.
+// labelVTEPPrefix replaces [OptionVTEPPrefix] in the swarm's store for a VTEP with a port.
 const labelVTEPPrefix = "ovnd.option.vtep."
 
 // DeviceRemedy lists the usual causes for an external VXLAN device that does not answer.

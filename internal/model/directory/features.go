@@ -1,7 +1,6 @@
 package directory
 
 import (
-	"maps"
 	"net/netip"
 	"strings"
 	"unicode"
@@ -11,12 +10,16 @@ import (
 // those of newer versions.
 type Features uint64
 
-// FeaturePathProbes is set by nodes that answer path MTU probes on every path, with and
-// without NAT.
-const FeaturePathProbes Features = 1 << 0
-
-// FeatureReplace is set by nodes that obey [Endpoint.Replaces].
-const FeatureReplace Features = 1 << 1
+// All nodes have the features of [OwnFeatures]. Only 0.12 tests most of these bits.
+const (
+	FeaturePathProbes  Features = 1 << 0 // it answers path MTU probes on every path, with and without NAT
+	FeatureReplace     Features = 1 << 1 // it obeys [Endpoint.Replaces]
+	FeatureMulticast   Features = 1 << 6 // it takes multicast and broadcast on the networks that have them
+	FeatureVXLANProbes Features = 1 << 7 // it answers the probes that travel inside VXLAN
+	// FeatureTaskHeaders says that its load balancer decides for each task whether it gets a PROXY header. It came with
+	// 0.12, so a node without it is too old.
+	FeatureTaskHeaders Features = 1 << 8
+)
 
 // Nodes that can seal plain networks on any path announce their [SealMode].
 const (
@@ -27,16 +30,6 @@ const (
 
 // FeatureFlowLog is set by nodes that count the connections of their clients in a flow log.
 const FeatureFlowLog Features = 1 << 5
-
-// FeatureMulticast is set by nodes that take multicast and broadcast packets on the networks that have them.
-const FeatureMulticast Features = 1 << 6
-
-// FeatureVXLANProbes is set by nodes that answer the probes that travel inside VXLAN.
-const FeatureVXLANProbes Features = 1 << 7
-
-// FeatureTaskHeaders is set by nodes whose load balancer decides for each task whether it gets a PROXY header, and says
-// so in the SYN.
-const FeatureTaskHeaders Features = 1 << 8
 
 // OwnFeatures are the features of this version, apart from those that depend on its settings.
 const OwnFeatures = FeaturePathProbes | FeatureReplace | FeatureMulticast | FeatureVXLANProbes | FeatureTaskHeaders
@@ -59,7 +52,7 @@ func CleanHostname(name string) string {
 	return strings.ToValidUTF8(name[:min(len(name), MaxHostname)], "")
 }
 
-// MulticastNodes returns the other nodes on the network that have [FeatureMulticast], by VTEP.
+// MulticastNodes returns the other nodes on the network that take multicast, by VTEP: those of ovnd.
 func (s *Snapshot) MulticastNodes() map[netip.Addr]Identity {
 	nodes := make(map[netip.Addr]Identity, len(s.Identities))
 	for _, identity := range s.Identities {
@@ -68,7 +61,6 @@ func (s *Snapshot) MulticastNodes() map[netip.Addr]Identity {
 			nodes[identity.VTEP] = identity
 		}
 	}
-	maps.DeleteFunc(nodes, func(_ netip.Addr, node Identity) bool { return !node.Features.Has(FeatureMulticast) })
 	return nodes
 }
 

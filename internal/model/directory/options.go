@@ -26,8 +26,8 @@ const (
 	OptionVTEPPrefix = "ovnd.vtep."
 )
 
-// LabelMulticast holds the value of [OptionMulticast] in the swarm's store. Nodes of 0.6 and
-// older refuse a network with a driver option that they do not know, and would run none of its tasks.
+// LabelMulticast holds the value of [OptionMulticast] in the swarm's store. A node refuses a network
+// with a driver option that it does not know, but ignores such a label.
 const LabelMulticast = "ovnd.option.multicast"
 
 // OptionLabels has the label of each option that is stored like [OptionMulticast].

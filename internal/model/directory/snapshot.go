@@ -69,7 +69,7 @@ type Snapshot struct {
 	Peers map[netip.Addr]string
 
 	// Identities are the other ovnd nodes on the network, by node ID. They are unverified
-	// until a handshake confirms them. Nodes older than NAT traversal are missing on plain networks.
+	// until a handshake confirms them.
 	Identities map[string]Identity
 
 	// Groups are the sorted multicast groups that other nodes have joined, by gossip name. A node that is
@@ -193,8 +193,7 @@ type Identity struct {
 	VTEP      netip.Addr
 	Name      string // gossip name
 
-	// Hostname and Features are hints: no signature covers them, and older nodes announce
-	// neither. Hostname has passed [CleanHostname].
+	// Hostname and Features are hints: no signature covers them. Hostname has passed [CleanHostname].
 	Hostname string
 	Features Features
 }

@@ -38,7 +38,7 @@ type Cursor struct {
 	used uint64     // Table.clock at its last use
 }
 
-// Mode returns the balance of a service. Tasks on older nodes announce none, so one that does decides.
+// Mode returns the balance of a service. Tasks on Docker's nodes announce none, so one that does decides.
 func Mode(backends []*directory.Endpoint) directory.Balance {
 	for _, ep := range backends {
 		if ep.Balance != directory.BalanceRoundRobin {

@@ -85,11 +85,6 @@ func (e End) setHosts(outside *netem.FaultOutside) {
 	}
 }
 
-// IsBasic reports whether version 0.6 knows this kind of fault: it has no group, no reset and no host outside.
-func (f *Fault) IsBasic() bool {
-	return len(f.Ends[0]) == 1 && len(f.Ends[1]) == 1 && !f.Reset && !f.Ends[1].HasHost()
-}
-
 // Counts returns what the fault has done on this node.
 func (f *Fault) Counts() netem.FaultCounts {
 	return netem.FaultCounts{Packets: f.packets.Load(), Dropped: f.dropped.Load(), Overflowed: f.overflowed.Load()}

@@ -20,12 +20,10 @@ const (
 type Applied struct {
 	// New is set if the node did not have the fault.
 	New bool
-	// Known says for each end of a new fault whether the node knows a name that matches the end.
-	Known [2]bool
 	// Idle is set if nothing on the node matches an end. For a new fault it also means that no match has ended there recently.
 	Idle bool
-	// Counts begin when the node gets the fault. Version 0.6 sends neither Counts nor Idle.
-	Counts *netem.FaultCounts
+	// Counts begin when the node gets the fault.
+	Counts netem.FaultCounts
 }
 
 // A Set has the faults of a node. All methods are safe for concurrent use.

@@ -7,6 +7,8 @@ import (
 	"time"
 )
 
+const module = "github.com/ovnd/ovnd"
+
 // pseudoVersion matches the end of a version that go made from a commit: its time and
 // the first digits of its hash.
 var pseudoVersion = regexp.MustCompile(`[-.](\d{14})-([0-9a-f]{12})(\+.*)?$`)
@@ -15,7 +17,7 @@ var pseudoVersion = regexp.MustCompile(`[-.](\d{14})-([0-9a-f]{12})(\+.*)?$`)
 // The version is the module's tag, or else the next number with "-dev".
 func Read() (version, commit, buildTime string) {
 	info, ok := debug.ReadBuildInfo()
-	if !ok {
+	if !ok || info.Main.Path != module { // the version of a program that embeds a node would pass for one of ovnd
 		return unreleased(""), "", ""
 	}
 	if v := info.Main.Version; v != "" && v != "(devel)" {

@@ -5,8 +5,12 @@ import (
 	"strings"
 )
 
-// next is the number of the version that this source will be released as.
-const next = "0.13.0"
+const (
+	// next is the number of the version that this source will be released as.
+	next = "0.13.0"
+	// previousMinor is the second number of the last release.
+	previousMinor = 12
+)
 
 // releases has the numbers of the released commits. Their programs know only their commit, or call themselves a preview.
 var releases = map[string]string{
@@ -23,6 +27,9 @@ var releases = map[string]string{
 	"47bbf25c": "0.11.0",
 	"a5cecb77": "0.12.0",
 }
+
+// UserAgentPrefix and its version make the User-Agent of a command in the Docker part of the API.
+const UserAgentPrefix = "ovnd/"
 
 // shortCommit is the number of digits by which a version names its commit.
 const shortCommit = 7
@@ -45,12 +52,35 @@ func Number(version string) string {
 	return version
 }
 
-// IsBefore reports whether a version that a node reports is older than 0.minor and its previews. It is exact from 0.7
-// on: earlier programs may not know their number.
+// IsBefore reports whether a version that a program reports is older than 0.minor and its previews. Programs up to 0.6
+// may call themselves "dev". Any other text without a number is not a version of ovnd.
 func IsBefore(version string, minor int) bool {
 	var hasMajor, hasMinor int
-	_, _ = fmt.Sscanf(version, "%d.%d", &hasMajor, &hasMinor) // "dev" counts as 0.0
-	return hasMajor == 0 && hasMinor < minor
+	_, err := fmt.Sscanf(version, "%d.%d", &hasMajor, &hasMinor)
+	return version == "dev" || err == nil && hasMajor == 0 && hasMinor < minor
+}
+
+// IsTooOld reports whether a version is older than the previous release, which is the oldest that runs beside this one.
+func IsTooOld(version string) bool { return IsBefore(version, previousMinor) }
+
+// TooOld returns the refusal of a node or guest of an old version. name is the subject of a sentence, such as "node n2".
+// The text names both releases, because either program may print it.
+func TooOld(name, version string) error {
+	if version = Number(version); IsBefore(version, 1) {
+		version = "0.6 or older" // it has reported only a commit, or nothing
+	}
+	return fmt.Errorf("%s runs ovnd %s, but 0.%d works only with 0.%d or later: %s", name, version, previousMinor+1, previousMinor, UpgradeStep())
+}
+
+// UpgradeStep returns the remedy for a node or guest that is too old.
+func UpgradeStep() string {
+	return fmt.Sprintf(`upgrade it to 0.%d first, or stop it with "ovnd down" and start it with 0.%d, which keeps its data`, previousMinor, previousMinor+1)
+}
+
+// CommandTooOld is [TooOld] for a command, which has no data and needs no step in between.
+func CommandTooOld(version string) error {
+	return fmt.Errorf("this command is ovnd %s, but the node runs 0.%d, which works only with 0.%d or later: install 0.%[2]d",
+		Number(version), previousMinor+1, previousMinor)
 }
 
 // unreleased returns the version of a build without a tag.

@@ -3,7 +3,7 @@
 //
 //	quick  go test ./...   the default: every test that calls no function of this package
 //	ci     .ci/run         tests that take many seconds, and most tests of whole nodes
-//	full   .ci/run full    backups, other engines, older releases, and whole matrices of cases
+//	full   .ci/run full    backups, other engines, refused releases, and whole matrices of cases
 //
 // Beyond them, OVND_TIER=soak (make soak) adds what takes hours or needs an idle machine.
 //

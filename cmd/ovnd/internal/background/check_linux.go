@@ -30,17 +30,11 @@ func checkStart(ctx context.Context, start *exec.Cmd) error {
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
 	said, err := outputOf(ctx, start, "--"+CheckFlag)
-	isEarlier := strings.Contains(said, "unknown flag: --"+CheckFlag)
-	if isEarlier {
-		// 0.11 and earlier cannot check. But their start reads all options and interfaces before it gets to the
-		// running node's port for probes, and to the lock of its state directory.
-		said, err = outputOf(ctx, start)
-	}
 	switch {
 	case err == nil && strings.HasSuffix(said, CheckPassed):
 		return nil
-	case isEarlier && (strings.Contains(said, "is already running") || strings.Contains(said, "address already in use")):
-		return nil
+	case strings.Contains(said, "unknown flag: --"+CheckFlag): // it came with 0.12
+		return fmt.Errorf("%s is ovnd 0.11 or older, to which a running node cannot go back: install this version there", start.Path)
 	case ctx.Err() != nil:
 		return fmt.Errorf("the check whether it would start has not finished: %w", ctx.Err())
 	case err == nil:

@@ -21,11 +21,11 @@ func TestCheckUnit(t *testing.T) {
 		return path
 	}
 	good, failing := script("good", "echo "+CheckPassed), script("failing", "echo no address; exit 1")
-	earlier := script("earlier", `if [ -n "$3" ]; then echo unknown flag: $3; else echo a node is already running; fi; exit 1`)
+	earlier := script("earlier", "echo unknown flag: $3; exit 1")
 	n := &runningNode{pid: os.Getpid(), args: []string{"/gone/ovnd", "up", "--foreground"}}
 	for _, c := range []struct{ program, args, restart, want string }{
 		{good, "up --foreground", "on-failure", ""},
-		{earlier, "up --foreground", "always", ""},
+		{earlier, "up --foreground", "always", "is ovnd 0.11 or older"},
 		{failing, "up --foreground $OPTIONS", "always", ""},
 		{failing, "up --foreground", "always", "no address"},
 		{script("older", "echo unknown flag: $2; exit 125"), "up --foreground", "always", "unknown flag: --foreground"},

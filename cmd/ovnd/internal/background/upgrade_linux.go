@@ -241,10 +241,6 @@ func (n *runningNode) reStartCommand(program string, paths statedir.Paths, outsi
 	if outside {
 		cmd.Env = append(cmd.Env, OutsideEnv+"=1")
 	}
-	// The first release leaves a token that was an argument in the variable for users.
-	if token := n.variable(tokenarg.Env); token != "" && n.variable(tokenarg.MovedEnv) == "" {
-		cmd.Env = append(cmd.Env, tokenarg.MovedEnv+"="+token)
-	}
 	if dir := n.variable("PWD"); dir != "" {
 		if info, err := os.Stat(dir); err == nil && info.IsDir() {
 			cmd.Dir = dir

@@ -100,7 +100,7 @@ func connect(ctx context.Context, api client.APIClient) (*buildkit.Client, error
 	}
 	probe, err := api.DialHijack(ctx, "/grpc", "h2c", nil)
 	if err != nil {
-		return nil, fmt.Errorf(`this node cannot build images (%w): if it is older than 0.7, run "ovnd upgrade"`, err)
+		return nil, fmt.Errorf("this node cannot build images: %w", err)
 	}
 	probe.Close()
 	logrus.SetOutput(io.Discard) // BuildKit's client logs what it also returns

@@ -24,8 +24,11 @@ type CLI struct {
 	Small    bool   // the program is ovnd-guest
 	Engine   Engine // nil: the program has no client of Docker's API
 
-	asks     atomic.Bool // whether this command asks a node
-	Host     string      // of the API, "unix:///path", "ssh://user@server" or "tcp://host:port"; empty: the socket of StateDir
+	asks         atomic.Bool           // whether this command asks a node
+	nodeAccepted atomic.Bool           // see [CLI.RefuseOldNode]
+	refusal      atomic.Pointer[error] // of an old node; nil: none
+
+	Host     string // of the API, "unix:///path", "ssh://user@server" or "tcp://host:port"; empty: the socket of StateDir
 	StateDir string
 	LogLevel string
 }

@@ -43,10 +43,14 @@ func (c *CLI) API() (*ovnd.Client, error) {
 	if err != nil {
 		return nil, err
 	}
-	return NewClient(host)
+	api, err := NewClient(host)
+	if err != nil {
+		return nil, err
+	}
+	return ovnd.NewWithDialer(c.RefuseOldNode(api.Dial)), nil
 }
 
-// NewClient returns a client for ovnd's own part of the API at host.
+// NewClient returns a client for ovnd's own part of the API at host. Unlike [CLI.API] it accepts a node of any release.
 func NewClient(host string) (*ovnd.Client, error) {
 	if !IsSSH(host) {
 		return ovnd.New(host)

@@ -48,6 +48,9 @@ func WithoutGRPC(text string) string { return grpcPrefix.ReplaceAllString(text, 
 
 // Explain returns the text that the user sees for err.
 func (c *CLI) Explain(err error) string {
+	if refusal := c.refusal.Load(); refusal != nil { // Docker's client takes it for a node that does not answer
+		return c.ForThisNode((*refusal).Error())
+	}
 	if text, ok := c.explainSSH(err.Error()); ok {
 		return text
 	}

@@ -2,7 +2,6 @@ package connect
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"net"
 	"net/netip"
@@ -64,12 +63,7 @@ func openExpose(ctx context.Context, api *ovnd.Client, req *types.ExposeRequest)
 		}
 		req.Name = target.Service
 	}
-	s, err := api.OpenExpose(ctx, *req)
-	if err == nil && len(req.More) > 0 && len(s.Ports) == 0 {
-		_ = s.Close() // nothing was written to it
-		return nil, errors.New(`the running ovnd is an older version, which exposes one port: restart it with "ovnd upgrade", or "ovnd down" and "ovnd up"`)
-	}
-	return s, err
+	return api.OpenExpose(ctx, *req)
 }
 
 // describeExposed says where each port leads.

@@ -103,7 +103,7 @@ The other nodes stop exchanging packets with them, and the swarm's keys are repl
 		nodes, _ := d.Client().NodeList(cmd.Context(), client.NodeListOptions{}) // the command has done its work
 		var keys types.Keys
 		if api, err := d.c.API(); err == nil {
-			keys, _ = api.Keys(cmd.Context()) // an older node lacks this route, and never delays the replacement
+			keys, _ = api.Keys(cmd.Context()) // likewise
 		}
 		d.c.Warn(keyWarnings(nodes.Items, keys.Awaited))
 	}

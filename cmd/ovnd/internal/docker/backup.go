@@ -13,7 +13,6 @@ import (
 	"strings"
 	"syscall"
 
-	cerrdefs "github.com/containerd/errdefs"
 	"github.com/spf13/cobra"
 
 	"github.com/ovnd/ovnd/api/types"
@@ -63,12 +62,6 @@ func backUp(ctx context.Context, c *cli.CLI, req types.BackupRequest, file strin
 		result, err = api.Backup(ctx, req, w)
 		if err != nil && ctx.Err() != nil {
 			return fmt.Errorf("the backup is incomplete: %w", context.Cause(ctx))
-		}
-		if cerrdefs.IsNotFound(err) {
-			return fmt.Errorf("the running node is of a version without backups: run \"%s upgrade\" first", c.Program())
-		}
-		if err == nil && req.AllVolumes && !req.AllowMissing && result.Lacking > 0 { // an earlier version does not check that
-			return backup.MissingError(result.LackingNames)
 		}
 		return err
 	}

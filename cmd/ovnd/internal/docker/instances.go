@@ -14,8 +14,7 @@ import (
 
 // This file shows the guests that serve sidecar services among the tasks. Docker's API does not have them.
 
-// instances returns the guests that serve sidecar services. A manager of an earlier version has none.
-// Other errors are printed as a warning.
+// instances returns the guests that serve sidecar services. Errors are printed as a warning.
 func (s *apiClient) instances(ctx context.Context) (list []types.Instance) {
 	api, err := s.cli.API()
 	if err == nil {

@@ -42,6 +42,7 @@ func (d *dockerCLI) adoptVersion(cmd *cobra.Command) {
 	cmd.Short = "Show the version of this program and of the node"
 	cmd.Example = `  ovnd version --format '{{.Server.Version}}'`
 	before(cmd, func(cmd *cobra.Command, _ []string) error {
+		d.c.AcceptOldNode()
 		// Client and node agree on a version of the API. If the node does not answer,
 		// the command reports that below its own version.
 		_, _ = d.client.Ping(cmd.Context(), client.PingOptions{NegotiateAPIVersion: true})

@@ -25,11 +25,15 @@ func Client(c *cli.CLI) (*client.Client, error) {
 	if err != nil {
 		return nil, err
 	}
-	return NewClient(host)
+	return newClient(host, c.RefuseOldNode)
 }
 
-// NewClient returns a client for the Docker part of the API at host.
+// NewClient returns a client for the Docker part of the API at host. Unlike [Client] it accepts a node of any release.
 func NewClient(host string) (*client.Client, error) {
+	return newClient(host, func(dial cli.Dialer) cli.Dialer { return dial })
+}
+
+func newClient(host string, check func(cli.Dialer) cli.Dialer) (*client.Client, error) {
 	version, _, _ := buildinfo.Read()
 	options := []client.Opt{client.WithHost(host)}
 	dial, err := dialerOf(host)
@@ -37,11 +41,15 @@ func NewClient(host string) (*client.Client, error) {
 		return nil, err
 	}
 	if dial != nil {
+		dial = check(dial)
 		// A transport of our own, which ignores the proxies of the environment.
 		transport := &http.Transport{DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) { return dial(ctx) }}
-		options = []client.Opt{client.WithHost("tcp://ovnd"), client.WithHTTPClient(&http.Client{Transport: transport})}
+		if cli.IsSSH(host) || runtime.GOOS == "windows" {
+			options = []client.Opt{client.WithHost("tcp://ovnd")}
+		}
+		options = append(options, client.WithHTTPClient(&http.Client{Transport: transport}))
 	}
-	api, err := client.New(append(options, client.WithUserAgent("ovnd/"+version))...)
+	api, err := client.New(append(options, client.WithUserAgent(buildinfo.UserAgentPrefix+version))...)
 	if err != nil {
 		return nil, fmt.Errorf("--host: %w", err)
 	}
@@ -50,10 +58,10 @@ func NewClient(host string) (*client.Client, error) {
 
 // dialerOf returns nil for a host that Docker's client can reach by itself.
 func dialerOf(host string) (cli.Dialer, error) {
-	if socket, ok := strings.CutPrefix(host, "unix://"); ok && runtime.GOOS == "windows" {
+	if socket, ok := strings.CutPrefix(host, "unix://"); ok {
 		return func(ctx context.Context) (net.Conn, error) {
 			conn, err := localsock.Dial(ctx, socket)
-			if err != nil {
+			if err != nil && runtime.GOOS == "windows" { // elsewhere Docker's client knows the errors of a socket
 				err = errors.Join(ovnd.ErrNoNode, err)
 			}
 			return conn, err

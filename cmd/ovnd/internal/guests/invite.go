@@ -95,10 +95,6 @@ tasks and gets no secrets. The token is printed only once.`,
 			switch {
 			case err != nil:
 				return err
-			case len(req.Allow) > 0 && len(made.Allow) == 0:
-				return errors.Join(errors.New(`--allow: this manager runs an earlier version, which would ignore it: run "ovnd upgrade" there`), api.RemoveInvitation(ctx, made.ID))
-			case len(req.Services) > 0 && len(made.Services) == 0:
-				return errors.Join(errors.New(`--service: this manager runs an earlier version, which would ignore it: run "ovnd upgrade" there`), api.RemoveInvitation(ctx, made.ID))
 			case f.quiet:
 				fmt.Fprintln(c.Out, made.Token)
 				return nil

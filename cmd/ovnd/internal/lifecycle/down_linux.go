@@ -77,7 +77,7 @@ func downKilled(c *cli.CLI, paths config.Paths) (err error) {
 // commands of a job that goes on would reach the shared node.
 func endKilledJobs(c *cli.CLI, own statedir.Paths) {
 	jobs := cli.JobDirs()
-	// A job of 0.11, or one without a name, has its ephemeral node in the default directory. The tasks of a lasting node
+	// A job without a name has its ephemeral node in the default directory. The tasks of a lasting node
 	// wait for its next start.
 	if shared, err := statedir.Resolve(""); err == nil && statedir.IsOwn(statedir.Ephemeral.In(shared.StateDir)) {
 		jobs = append(jobs, shared)

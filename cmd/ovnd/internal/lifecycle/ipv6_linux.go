@@ -10,11 +10,9 @@ import (
 	"slices"
 	"strconv"
 
-	cerrdefs "github.com/containerd/errdefs"
 	"github.com/spf13/pflag"
 
 	ovnd "github.com/ovnd/ovnd/api/client"
-	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/background"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/startup"
@@ -58,13 +56,6 @@ func (u *upCall) setDefaultIPv6(cfg *config.Config, on bool) {
 	}
 }
 
-// keepIPv6 makes the node that replaces a running one default to that one's IPv6.
-func keepIPv6(c *cli.CLI, paths statedir.Paths, old types.Status) {
-	if hasRun(paths) {
-		rememberDefaultIPv6(c, paths, hasIPv6Version(old))
-	}
-}
-
 // rememberDefaultIPv6 remembers a setting unless the node has one, and reports whether it had none.
 func rememberDefaultIPv6(c *cli.CLI, paths statedir.Paths, on bool) (isNew bool) {
 	if last, err := background.LoadOptions(paths); err != nil || last[startup.NoIPv6Flag] != nil { // recall reports a damaged file
@@ -105,15 +96,12 @@ func switchIPv6(ctx context.Context, c *cli.CLI, paths statedir.Paths, upFlags *
 	}
 	defer api.Close()
 	res, err := api.SetIPv6(ctx, on)
-	state, flag := "off", "--no-ipv6"
-	if on {
-		state, flag = "on", "--ipv6"
-	}
-	if cerrdefs.IsNotFound(err) {
-		return fmt.Errorf("the running version cannot turn IPv6 %s: \"%s upgrade %s\" replaces it and keeps its tasks", state, c.Program(), flag)
-	}
 	if err != nil {
 		return err
+	}
+	state := "off"
+	if on {
+		state = "on"
 	}
 	fmt.Fprintf(c.Out, "IPv6 is %s for new tasks. Running tasks that have changed: %d.\n", state, res.Changed)
 	if on && !res.MachineHasIPv6 {
@@ -135,15 +123,11 @@ func contraryIPv6Option(upFlags *pflag.FlagSet, on bool) (source string) {
 	return source
 }
 
-// hasIPv6Version reports whether a running node has version 0.6 or later, which brought Limits. Its version
-// does not tell: a program that was built without git's information calls itself "dev".
-func hasIPv6Version(s types.Status) bool { return s.Limits != nil }
-
 // hasRun reports whether a node or guest that was not ephemeral has run in a state directory. All versions
 // save the subnet of the gateway bridge.
 func hasRun(paths statedir.Paths) bool { return inode.Exists(statedir.Bridge.In(paths.StateDir)) }
 
-// ranWithIPv6 reports whether version 0.6 has run in a state directory. No version writes its number there, so this
+// ranWithIPv6 reports whether 0.6 or a later release has run in a state directory. Up to 0.12 none wrote its number there, so this
 // looks for a file that 0.6 brought to all members of a swarm, and for a sandbox with a ULA. A guest that was
 // stopped has neither.
 func ranWithIPv6(paths statedir.Paths) bool {

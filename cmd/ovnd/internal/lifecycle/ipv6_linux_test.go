@@ -7,7 +7,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/startup"
 	"github.com/ovnd/ovnd/node/config"
@@ -78,22 +77,6 @@ func TestDefaultOfIPv6(t *testing.T) {
 		}
 		if second := startsWithIPv6(t, dir); first != c.want || second != c.want {
 			t.Errorf("%s: IPv6 is %t and then %t, want %t", name, first, second, c.want)
-		}
-	}
-}
-
-// `upgrade` decides by the status of the running node, whatever its files are.
-func TestDefaultOfIPv6AtUpgrade(t *testing.T) {
-	t.Setenv("XDG_CONFIG_HOME", t.TempDir())
-	for want, old := range map[bool]types.Status{false: {Version: "dev"}, true: {Version: "dev", Limits: new(types.Limits)}} {
-		c := &cli.CLI{StateDir: stateDirWith(t, map[string]string{"bridge.json": ""}), Err: io.Discard}
-		paths, err := c.Paths()
-		if err != nil {
-			t.Fatal(err)
-		}
-		keepIPv6(c, paths, old)
-		if got := startsWithIPv6(t, c.StateDir); got != want {
-			t.Errorf("after a node with limits %v, IPv6 is %t", old.Limits, got)
 		}
 	}
 }

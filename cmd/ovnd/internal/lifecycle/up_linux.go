@@ -25,6 +25,7 @@ import (
 	"github.com/ovnd/ovnd/internal/disk/atomicfile"
 	"github.com/ovnd/ovnd/internal/disk/reserve"
 	"github.com/ovnd/ovnd/internal/guest"
+	"github.com/ovnd/ovnd/internal/proc/buildinfo"
 	"github.com/ovnd/ovnd/internal/proc/startmem"
 	"github.com/ovnd/ovnd/node"
 	"github.com/ovnd/ovnd/node/config"
@@ -268,6 +269,9 @@ func (u *upCall) upNode(ctx context.Context, cfg *config.Config, join *cli.Token
 
 // alreadyUp is `up` for a node that runs.
 func (u *upCall) alreadyUp(ctx context.Context, cfg *config.Config, join *cli.TokenSource, status types.Status) error {
+	if buildinfo.IsTooOld(status.Version) {
+		return cli.NodeTooOld(status.Version)
+	}
 	c, paths := u.CLI, config.Paths(u.Paths)
 	manager := knownManager(paths, cfg)
 	u.Reconnect(ctx, manager)

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 
-	cerrdefs "github.com/containerd/errdefs"
 	"github.com/spf13/cobra"
 
 	"github.com/ovnd/ovnd/api/client"
@@ -36,8 +35,8 @@ Upgrade one node after the other, managers first. A leader hands the leadership
 over to another manager. On a guest, commands and connections end, and containers
 with a restart policy start again.
 
-A node that comes from version 0.5 or earlier keeps IPv6 off for its tasks until
-you give --ipv6, here or to "ovnd up".`,
+The running node, and on a manager all running nodes of its swarm, must have the
+previous release or a later version.`,
 		Example: `  go install ./cmd/ovnd && ovnd upgrade`,
 		Args:    cli.NoArgs,
 		PreRunE: startup.NeedLocal(c),
@@ -46,8 +45,7 @@ you give --ipv6, here or to "ovnd up".`,
 			if err != nil {
 				return err
 			}
-			switches := cmd.Flags().Changed(startup.NoIPv6Flag)
-			if err := upgrade(cmd.Context(), c, paths, switches, !noCheck); err != nil || !switches {
+			if err := upgrade(cmd.Context(), c, paths, !noCheck); err != nil || !cmd.Flags().Changed(startup.NoIPv6Flag) {
 				return err
 			}
 			return switchIPv6(cmd.Context(), c, paths, cli.Find(cmd.Root(), "up").Flags(), !noIPv6)
@@ -58,10 +56,12 @@ you give --ipv6, here or to "ovnd up".`,
 	return cmd
 }
 
-// upgrade replaces the node. switchesIPv6 is set if the user has chosen a setting for IPv6.
-func upgrade(ctx context.Context, c *cli.CLI, paths statedir.Paths, switchesIPv6, check bool) error {
-	if s, err := background.Status(ctx, paths); err == nil && s.Guest != nil && !startup.HasGuest(paths) {
-		return fmt.Errorf("an ephemeral guest cannot be upgraded, because it keeps no identity: run \"%[1]s down\", and \"%[1]s up --join TOKEN\" with this version", c.Program())
+// upgrade replaces the node.
+func upgrade(ctx context.Context, c *cli.CLI, paths statedir.Paths, check bool) error {
+	if s, err := background.Status(ctx, paths); err == nil { // Upgrade reports the error
+		if err := checkUpgradable(ctx, c, paths, s, check); err != nil {
+			return err
+		}
 	}
 	var settings *startup.LiveSettings
 	before, err := background.Upgrade(ctx, paths, check, func(s types.Status) {
@@ -70,7 +70,6 @@ func upgrade(ctx context.Context, c *cli.CLI, paths statedir.Paths, switchesIPv6
 			handOver(ctx, c, paths)
 		}
 		saveFlows(ctx, paths)
-		keepIPv6(c, paths, s)
 	})
 	if _, running := paths.Running(); running && settings != nil { // also the previous version, after a failure
 		if err := settings.Apply(ctx, paths); err != nil {
@@ -98,14 +97,26 @@ func upgrade(ctx context.Context, c *cli.CLI, paths statedir.Paths, switchesIPv6
 	} else {
 		fmt.Fprintf(c.Out, "The node runs version %s now, after %s. Its tasks go on.\n", after.Version, buildinfo.Number(before.Version))
 	}
-	if isOff := after.IPv6 != nil && !*after.IPv6; isOff && !hasIPv6Version(before) && !switchesIPv6 {
-		tellIPv6StaysOff(c)
-	}
 	if after.Error != "" { // for example, the swarm is locked
 		fmt.Fprintf(c.Err, "WARNING: %s\n", cli.InOwnName(after.Error))
 	}
 	if other := background.OtherProgram(after.PID); other != "" {
 		fmt.Fprintf(c.Err, "WARNING: systemd has started another program than this one, %s. Install this version there, or run \"%s enable\", then upgrade again.\n", other, c.Program())
+	}
+	return nil
+}
+
+// checkUpgradable returns why the running node, which has the status s, cannot be replaced by this version.
+func checkUpgradable(ctx context.Context, c *cli.CLI, paths statedir.Paths, s types.Status, checkSwarm bool) error {
+	switch {
+	case s.Guest != nil && !startup.HasGuest(paths):
+		return fmt.Errorf("an ephemeral guest cannot be upgraded, because it keeps no identity: run \"%[1]s down\", and \"%[1]s up --join TOKEN\" with this version", c.Program())
+	case buildinfo.IsTooOld(s.Version):
+		return cli.NodeTooOld(s.Version)
+	case checkSwarm && s.Role == "manager":
+		if err := checkPeers(ctx, paths); err != nil {
+			return fmt.Errorf("this manager was left running, because its swarm is not ready for this version:\n%w", err)
+		}
 	}
 	return nil
 }
@@ -119,8 +130,6 @@ func handOver(ctx context.Context, c *cli.CLI, paths statedir.Paths) {
 		res, err = api.HandOver(ctx)
 	}
 	switch {
-	case cerrdefs.IsNotFound(err):
-		fmt.Fprintln(c.Out, "The running version cannot hand the leadership over: if this manager is the leader, the others need about 10 s to elect a new one.")
 	case err != nil:
 		fmt.Fprintf(c.Err, "WARNING: %v. The managers need about 10 s to elect a leader.\n", err)
 	case res.Leader != "":
@@ -128,7 +137,7 @@ func handOver(ctx context.Context, c *cli.CLI, paths statedir.Paths) {
 	}
 }
 
-// saveFlows makes the node write its flow log. Guests and earlier versions have none, and a node that cannot
+// saveFlows makes the node write its flow log. Guests have none, and a node that cannot
 // write it has a health warning.
 func saveFlows(ctx context.Context, paths statedir.Paths) {
 	if api, err := client.New(paths.APIHost()); err == nil {

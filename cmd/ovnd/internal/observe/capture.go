@@ -71,7 +71,7 @@ hands them over: up to 64 KiB, with checksums left to the network.`,
 				out = f
 			}
 			if req.Underlay {
-				out = &decryptionNotice{Writer: out, c: c, wire: req.Wire}
+				out = &decryptionNotice{Writer: out, c: c}
 			}
 			return copyCapture(ctx, c, out, in, count)
 		}),
@@ -92,15 +92,11 @@ hands them over: up to 64 KiB, with checksums left to the network.`,
 type decryptionNotice struct {
 	io.Writer
 	c    *cli.CLI
-	wire bool // the user has asked for the wire
 	told bool
 }
 
 func (d *decryptionNotice) Write(block []byte) (int, error) {
 	if !d.told && isDecrypted(block) {
-		if d.wire {
-			return 0, errors.New(`the node is too old for --wire, and would show packets decrypted: run "ovnd upgrade"`)
-		}
 		d.told = true
 		fmt.Fprintf(d.c.Err, "Packets with the comment %q are shown decrypted, as plain VXLAN. Use --wire to see them as they travel.\n", model.CommentSealed)
 	}

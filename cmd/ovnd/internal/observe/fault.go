@@ -139,7 +139,7 @@ func (f *faultFlags) open(ctx context.Context, api *ovnd.Client) (*ovnd.Fault, e
 	}
 	made, err := api.OpenFault(ctx, f.FaultRequest)
 	if errors.Is(err, ovnd.ErrUnknownCall) {
-		return nil, errors.New(`only a manager with this version of ovnd can inject a fault: run the command there, or "ovnd upgrade"`)
+		return nil, errors.New(`a guest cannot inject a fault: run the command on a manager`)
 	}
 	return made, err
 }
@@ -174,10 +174,7 @@ func describeReport(f types.FaultRequest, r types.FaultReport) []string {
 	case r.Dropped > 0:
 		met += fmt.Sprintf(", and dropped %d", r.Dropped)
 	}
-	switch {
-	case len(r.Uncounted) > 0:
-		met += ". The counts leave out the nodes with an earlier version of ovnd: " + strings.Join(r.Uncounted, ", ")
-	case r.Packets == 0:
+	if r.Packets == 0 {
 		met = fmt.Sprintf(`warning: the fault met no packet, so it had no effect. "ovnd flows" shows whether %s talks to %s, and on which port`, f.From, f.To)
 	}
 	if r.Overflowed == 0 {

@@ -42,7 +42,6 @@ func TestFaultReport(t *testing.T) {
 		"warning: the fault met no packet":   {},
 		"met 5 packets, and dropped 2":       {FaultCounts: types.FaultCounts{Packets: 5, Dropped: 2}},
 		"it lost 2 packets instead of delay": {FaultCounts: types.FaultCounts{Packets: 5, Dropped: 2, Overflowed: 2}},
-		"earlier version of ovnd: node old":  {Uncounted: []string{"node old"}},
 	} {
 		if got := strings.Join(describeReport(types.FaultRequest{}, report), "\n"); !strings.Contains(got, want) {
 			t.Errorf("%+v: %q, want %q", report, got, want)

@@ -155,17 +155,13 @@ func (f *flowsCall) expandShortNames(ctx context.Context, api *ovnd.Client) erro
 // isResolved is false for the failed lookups of a name, which a service's clients make while it starts.
 func isResolved(f types.Flow) bool { return f.Verdict != types.VerdictNoName }
 
-// explainNoFlows says why a guest or an earlier version has no flow log.
+// explainNoFlows says that a guest has no flow log.
 func explainNoFlows(ctx context.Context, api *ovnd.Client, err error) error {
 	if !cerrdefs.IsNotFound(err) && !cerrdefs.IsNotImplemented(err) && !cerrdefs.IsPermissionDenied(err) && !cerrdefs.IsUnavailable(err) {
 		return err
 	}
-	switch s, statusErr := api.Status(ctx); {
-	case statusErr != nil:
-	case s.Guest != nil:
+	if s, statusErr := api.Status(ctx); statusErr == nil && s.Guest != nil {
 		return errors.New(`a guest has no flow log: the swarm logs its connections, so run "ovnd flows" on a manager`)
-	case cerrdefs.IsNotFound(err):
-		return fmt.Errorf(`the node runs version %s, which has no flow log: run "ovnd upgrade"`, s.Version)
 	}
 	return err
 }

@@ -2,7 +2,6 @@ package sandboxed
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -15,7 +14,6 @@ import (
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/flow/flowlog/flowrows"
 	"github.com/ovnd/ovnd/internal/policy"
-	"github.com/ovnd/ovnd/internal/proc/buildinfo"
 	"github.com/ovnd/ovnd/sandbox"
 )
 
@@ -27,24 +25,6 @@ const (
 	// maxDeniedPorts limits the lines about one host.
 	maxDeniedPorts = 3
 )
-
-var (
-	errEgressOldNode    = errors.New(`the running node is older than --egress: run "ovnd upgrade"`)
-	errAnyPublicOldNode = errors.New(`the running node is older than the entry * of --egress: run "ovnd upgrade"`)
-)
-
-// checkKnowsEgress returns an error if the node is too old for the value of --egress.
-func checkKnowsEgress(ctx context.Context, api *ovnd.Client, option string) error {
-	egress, _ := policy.ParseEgress(option) // the flag has checked it
-	switch s, err := api.Status(ctx); {
-	case err != nil, !buildinfo.IsBefore(s.Version, 7):
-	case s.Limits == nil: // they came with --egress, in 0.6
-		return errEgressOldNode
-	case egress.HasAnyPublic():
-		return errAnyPublicOldNode
-	}
-	return nil
-}
 
 // An unlistedWatch follows the hosts that a command's list lacks. It prints them as they are denied, or collects
 // them for an audit.

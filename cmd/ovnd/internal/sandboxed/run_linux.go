@@ -1,17 +1,13 @@
 package sandboxed
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"slices"
 	"time"
 
-	cerrdefs "github.com/containerd/errdefs"
-
 	ovnd "github.com/ovnd/ovnd/api/client"
-	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/connect"
 	"github.com/ovnd/ovnd/internal/model"
@@ -25,7 +21,7 @@ func Start(ctx context.Context, c *cli.CLI, api *ovnd.Client, f *connect.RunFlag
 			return cli.ExitOwnFailure, err
 		}
 	}
-	answer, err := attach(ctx, api, job.Attach)
+	answer, err := api.Attach(ctx, job.Attach)
 	switch {
 	case err == nil:
 		c.Warn(answer.Warnings)
@@ -60,20 +56,6 @@ func useDefaultNetworks(ctx context.Context, api *ovnd.Client, f *connect.RunFla
 		return cli.EndedError(s)
 	}
 	return f.Connect(&job.Attach, existingNetworks(ctx, api, s.Guest.Networks))
-}
-
-// attach asks the node for a sandbox. It fails if the node does not know the request's list of hosts.
-func attach(ctx context.Context, api *ovnd.Client, req types.AttachRequest) (types.AttachResponse, error) {
-	answer, err := api.Attach(ctx, req)
-	switch {
-	case req.Egress == nil:
-	case cerrdefs.IsInvalidArgument(err):
-		err = cmp.Or(checkKnowsEgress(ctx, api, *req.Egress), err)
-	case err == nil && len(answer.Spec.Private) == 0:
-		release(ctx, api, answer.Spec)
-		err = errEgressOldNode
-	}
-	return answer, err
 }
 
 // existingNetworks returns a guest's networks without those that were removed. If none is left it

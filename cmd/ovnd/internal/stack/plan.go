@@ -18,7 +18,6 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
 
-	ovnd "github.com/ovnd/ovnd/api/client"
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/stackfile"
@@ -164,8 +163,6 @@ func (d *deployment) checkOnManager(ctx context.Context) error {
 	}
 	defer api.Close()
 	switch err := api.CheckStack(ctx, request); {
-	case errors.Is(err, ovnd.ErrUnknownCall), cerrdefs.IsNotImplemented(err):
-		d.CLI.Warn([]string{"the manager is too old to check the whole stack first: if it refuses a service, the earlier services stay deployed"})
 	case err != nil && d.stack.Dialect == stackfile.Compose && strings.Contains(err.Error(), "No such image"): // Docker's words
 		return fmt.Errorf("%s\nA test has a cache of its own: load an image into it by docker save IMAGE | ovnd test --load - …", cli.WithoutDaemon(err))
 	case err != nil:

@@ -55,7 +55,7 @@ func (c *converter) addPorts(spec *swarm.ServiceSpec, s *types.ServiceConfig) er
 	return nil
 }
 
-// bindPorts adds the labels for the addresses of ports. It adds the constraint too, because an earlier manager would not.
+// bindPorts adds the labels for the addresses of ports. It adds the constraint too, because a manager of Docker would not.
 func (c *converter) bindPorts(spec *swarm.ServiceSpec, name string, addrs map[string][]string) {
 	c.warn("service %s: a port with an address opens only on the node that runs the task, so each node can run only one task of the service", name)
 	task := &spec.TaskTemplate

@@ -3,15 +3,12 @@ package startup
 import (
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/background"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
-	"github.com/ovnd/ovnd/internal/host/envproxy"
-	"github.com/ovnd/ovnd/internal/proc/buildinfo"
 )
 
 // LiveSettings are what a later `up` may have changed in a running node: see [Call.Reconnect]. The node's command line
@@ -49,9 +46,8 @@ func (l *LiveSettings) Apply(ctx context.Context, paths statedir.Paths) error {
 		return err
 	}
 	has, _ := api.UpstreamProxies(ctx) // then it gets all
-	upstream, err := l.wantedUpstream(now)
-	for _, to := range upstream {
-		if !slices.Equal(upstream, has) {
+	for _, to := range l.upstream {
+		if !slices.Equal(l.upstream, has) {
 			err = errors.Join(err, api.Reconnect(ctx, types.ReconnectRequest{Upstream: &to, Proxy: to.HTTPS, NoProxy: to.NoProxy}))
 		}
 	}
@@ -63,19 +59,4 @@ func (l *LiveSettings) Apply(ctx context.Context, paths statedir.Paths) error {
 		err = errors.Join(err, proxyErr)
 	}
 	return err
-}
-
-// wantedUpstream returns the proxies to set. Version 0.10 tells only the address of its proxy, so the rest has to come
-// from this shell. Earlier versions tell nothing.
-func (l *LiveSettings) wantedUpstream(now types.Status) ([]types.UpstreamProxy, error) {
-	had := l.status.UpstreamProxy
-	switch shell, _ := shellProxies(); {
-	case l.upstream != nil || had == now.UpstreamProxy || buildinfo.IsBefore(l.status.Version, 10):
-		return l.upstream, nil
-	case had == "":
-		return []types.UpstreamProxy{{}}, nil
-	case had == envproxy.Current():
-		return []types.UpstreamProxy{shell}, nil
-	}
-	return nil, fmt.Errorf("it has used the proxy %s, which this shell's HTTPS_PROXY does not name", had)
 }

@@ -3,7 +3,6 @@ package status
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -37,9 +36,6 @@ address, also one outside the swarm. The exit code is 1 if a step fails.`,
 				return err
 			}
 			result, err := api.Check(ctx, req)
-			if errors.Is(err, ovnd.ErrUnknownCall) {
-				return errNoCheck
-			}
 			if err != nil {
 				return err
 			}
@@ -50,8 +46,6 @@ address, also one outside the swarm. The exit code is 1 if a step fails.`,
 	cmd.Flags().BoolVar(&asJSON, "json", false, "Print in JSON format")
 	return cmd
 }
-
-var errNoCheck = errors.New(`the running node is older than "ovnd check": run "ovnd upgrade"`)
 
 // parseCheck reads [FROM] TO:PORT[/PROTOCOL].
 func parseCheck(args []string) (req types.CheckRequest, err error) {

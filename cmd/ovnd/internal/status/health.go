@@ -11,7 +11,6 @@ import (
 	ovnd "github.com/ovnd/ovnd/api/client"
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
-	"github.com/ovnd/ovnd/internal/guest/sidecar"
 )
 
 // healthTimeout is shorter than the timeout of the images' health check, so that its log has the reason.
@@ -70,8 +69,8 @@ func askHealth(ctx context.Context, c *cli.CLI) (types.Health, error) {
 		return types.Health{NotStarted: "starting", NotReady: "starting"}, nil
 	case err != nil:
 		return types.Health{}, err
-	case s.Health == nil: // a node of 0.9 or older
-		return *new(sidecar.Options).Judge(&s), nil
+	case s.Health == nil:
+		return types.Health{}, errors.New("the node has not reported its health")
 	}
 	return *s.Health, nil
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 	"github.com/ovnd/ovnd/internal/packet/drops"
+	"github.com/ovnd/ovnd/internal/proc/buildinfo"
 )
 
 // NewCommand returns `status`.
@@ -39,9 +40,13 @@ func NewCommand(c *cli.CLI) *cobra.Command {
 			if err != nil {
 				return err
 			}
+			c.AcceptOldNode()
 			s, err := wait.status(cmd.Context(), c)
 			if err != nil {
 				return err
+			}
+			if buildinfo.IsTooOld(s.Version) {
+				c.Warn([]string{c.ForThisNode(cli.NodeTooOld(s.Version).Error())})
 			}
 			if format == "" {
 				s.Warnings, s.Error = c.OwnWarnings(s.Warnings), c.ForThisNode(cli.InOwnName(s.Error))

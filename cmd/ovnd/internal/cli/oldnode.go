@@ -1,0 +1,54 @@
+package cli
+
+import (
+	"bufio"
+	"context"
+	"io"
+	"net"
+	"net/http"
+	"strings"
+
+	"github.com/ovnd/ovnd/internal/proc/buildinfo"
+)
+
+// NodeTooOld returns the refusal of the node or guest that a command addresses.
+func NodeTooOld(version string) error { return buildinfo.TooOld("the node", version) }
+
+// AcceptOldNode lets the command use a node of any release. It is for the commands that follow a refusal's advice.
+func (c *CLI) AcceptOldNode() { c.nodeAccepted.Store(true) }
+
+// RefuseOldNode returns a dialer that fails if the node is too old, because such a node may ignore a part of a request in
+// silence. It asks on the first connection itself: through ssh, one more would cost a login.
+func (c *CLI) RefuseOldNode(dial Dialer) Dialer {
+	return func(ctx context.Context) (net.Conn, error) {
+		conn, err := dial(ctx)
+		if err != nil || c.nodeAccepted.Load() {
+			return conn, err
+		}
+		version, err := askVersion(ctx, conn)
+		if err == nil && buildinfo.IsTooOld(version) {
+			err = NodeTooOld(version)
+			c.refusal.Store(&err)
+		}
+		if err != nil {
+			_ = conn.Close() // it has carried only the question
+			return nil, err
+		}
+		c.nodeAccepted.Store(true)
+		return conn, nil
+	}
+}
+
+// askVersion returns the version in the header "Server: Docker/VERSION (OS)", which all releases send.
+func askVersion(ctx context.Context, conn net.Conn) (string, error) {
+	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
+	if _, err := io.WriteString(conn, "GET /_ping HTTP/1.1\r\nHost: ovnd\r\n\r\n"); err != nil {
+		return "", err
+	}
+	resp, err := http.ReadResponse(bufio.NewReader(conn), nil) // nothing follows the answer, so the buffer takes no more
+	if err != nil {
+		return "", err
+	}
+	version, _, _ := strings.Cut(strings.TrimPrefix(resp.Header.Get("Server"), "Docker/"), " ")
+	return version, resp.Body.Close() // it reads the rest
+}
