@@ -41,7 +41,7 @@ func TestNumber(t *testing.T) {
 	}
 }
 
-// TestReleases holds the Makefile, the manual's table and this package together.
+// TestReleases holds the Makefile, the changelog and this package together.
 func TestReleases(t *testing.T) {
 	read := func(path string) string {
 		text, err := os.ReadFile(path)
@@ -51,14 +51,14 @@ func TestReleases(t *testing.T) {
 		return string(text)
 	}
 	commits := strings.Fields(regexp.MustCompile(`(?m)^RELEASES := (.*)$`).FindStringSubmatch(read("../../../Makefile"))[1])
-	if want := fmt.Sprintf("0.%d.0", len(commits)+1); len(commits) != len(releases) || next != want {
+	if want := fmt.Sprintf("0.%d.0", len(commits)+1); len(commits) != len(releases) || next != want || previousMinor != len(commits) {
 		t.Errorf("the Makefile has %d releases, this package %d, and the next is %s", len(commits), len(releases), next)
 	}
-	page := read("../../../docs/guides/upgrade.md")
+	page := read("../../../docs/reference/versions.md")
 	for i, commit := range commits {
-		row := fmt.Sprintf("| 0.%d | %s |", i+1, commit)
+		row := fmt.Sprintf("## 0.%d\n\nCommit %s", i+1, commit)
 		if releases[commit] != fmt.Sprintf("0.%d.0", i+1) || !strings.Contains(page, row) {
-			t.Errorf("%s is %q here; upgrade.md needs %q", commit, releases[commit], row)
+			t.Errorf("%s is %q here; versions.md needs %q", commit, releases[commit], row)
 		}
 	}
 }
@@ -66,6 +66,7 @@ func TestReleases(t *testing.T) {
 func TestIsBefore(t *testing.T) {
 	for version, want := range map[string]bool{
 		"dev": true, "0.0.0-20261228120000-2993e20d0000+dirty": true, "0.6.0": true, "0.7.0-dev+1234567": false, "0.10.0": false, "1.0.0": false,
+		"": false, "ovnet v0.3.0": false, "28.2.2": false,
 	} {
 		if IsBefore(version, 7) != want {
 			t.Errorf("IsBefore(%q, 7) is not %v", version, want)
