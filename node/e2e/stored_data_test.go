@@ -3,11 +3,13 @@ package e2e
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
 	"runtime"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -55,6 +57,30 @@ func TestStoredDataLasts(t *testing.T) {
 	needsClock(t)
 	late := time.Date(2046, time.December, 1, 0, 0, 0, 0, time.UTC)
 	openFixtures(t, cmp.Or(os.Getenv(fixturesEnv), fixtureDir), int(time.Until(late).Hours()/24))
+}
+
+// TestFixturesAreListed compares the table of formats with the fixtures.
+func TestFixturesAreListed(t *testing.T) {
+	t.Parallel()
+	page, err := os.ReadFile("../../docs/contributing/stored-data.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	listed := make(map[string]bool)
+	for _, match := range regexp.MustCompile("`([a-z]+-0\\.[0-9]+)`").FindAllStringSubmatch(string(page), -1) {
+		listed[match[1]] = true
+	}
+	present, unused := make(map[string]bool), maps.Clone(scenes)
+	for _, f := range listFixtures(t, fixtureDir) {
+		present[f.name()] = true
+		delete(unused, f.scene)
+	}
+	if !maps.Equal(listed, present) {
+		t.Errorf("the table names %q, but the fixtures are %q", slices.Sorted(maps.Keys(listed)), slices.Sorted(maps.Keys(present)))
+	}
+	if len(unused) > 0 {
+		t.Errorf("the scenes %q have no fixture", slices.Sorted(maps.Keys(unused)))
+	}
 }
 
 // A fixture is the result of one scene with one release.
