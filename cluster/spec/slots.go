@@ -61,7 +61,7 @@ func warnSlots(sw *Swarm, s, current *swarmapi.ServiceSpec) (texts []string) {
 		return texts
 	}
 	if old := sw.nodesWhere(inspect.LacksStableSlots); len(old) > 0 {
-		texts = append(texts, fmt.Sprintf("%s cannot apply the %s: tasks of service %s do not run there, and clients there resolve a slot's names only while its task is healthy. That needs ovnd instead of Docker",
+		texts = append(texts, fmt.Sprintf("%s cannot apply the %s: tasks of service %s do not run there, and clients there resolve only a task's host name, and only while the task is healthy. That needs ovnd instead of Docker",
 			someNodes(old), slotsLabel, name))
 	}
 	replicas := s.GetReplicated().Replicas
