@@ -21,6 +21,7 @@ import (
 	"context"
 	"log/slog"
 	"net"
+	"path/filepath"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -70,6 +71,7 @@ type Node struct {
 
 	// Run creates these.
 	dirs       *config.Folders
+	flowsMark  *statedir.UseMark // of the directory with the flow file; may be nil
 	damage     []statedir.Damage // in dirs, at the start
 	tun        types.TUNState
 	cgroup     *cgroup.Group
@@ -132,7 +134,10 @@ func (n *Node) Run(ctx context.Context, ready func()) error {
 	}
 	defer dirs.Close()
 	n.dirs = dirs
-	defer statedir.RemoveFlowFiles(n.paths.RuntimeDir)
+	defer func() {
+		n.flowsMark.Close()
+		statedir.RemoveFlowFiles(n.paths.RuntimeDir)
+	}()
 	defer subsystem.Start(ctx, "refusals", func(ctx context.Context) error { limits.LogRefusals(ctx, n.log); return nil }).Stop(apiTimeout) //nolint:errcheck // it returns none
 	defer subsystem.Start(ctx, "memory", limits.WatchMemory).Stop(apiTimeout)                                                               //nolint:errcheck // it returns none
 	if n.isGuest() {
@@ -210,6 +215,7 @@ func (n *Node) buildParts() (err error) {
 		return err
 	}
 	n.overlay.FlowFile = statedir.FlowFile(n.paths.RuntimeDir)
+	n.flowsMark, _ = statedir.MarkInUse(filepath.Dir(n.overlay.FlowFile), 0) // the data plane reports a missing directory
 	if n.proxies, err = proxies.Open(&n.cfg, n.overlay, n.dirs.RunDir); err != nil {
 		return err
 	}

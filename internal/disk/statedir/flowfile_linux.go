@@ -47,12 +47,13 @@ func isInMemory(dir string) bool {
 }
 
 // RemoveFlowFiles removes the directory of a stopped node's [FlowFile] unless it has flows for the next process. It
-// also removes those of killed nodes whose runtime directories are gone.
+// also removes those of killed nodes whose runtime directories are gone. The directory of a running node may look gone
+// from another mount namespace, so each node calls [MarkInUse] for the directory of its file.
 func RemoveFlowFiles(runtimeDir string) {
 	dirs, _ := filepath.Glob(filepath.Join(memoryDir, flowDirPrefix+"*.*")) // the pattern is valid
 	for _, dir := range dirs {
 		owner, err := base64.RawURLEncoding.DecodeString(strings.Split(filepath.Base(dir), ".")[1])
-		if err != nil || !isPrivate(dir) {
+		if err != nil || !isPrivate(dir) || IsInUse(dir, 0) {
 			continue
 		}
 		link := filepath.Join(string(owner), flowsName)

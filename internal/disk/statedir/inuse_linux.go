@@ -10,7 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// This file tells which directories of the test cache other processes use.
+// This file tells which directories, above all of the test cache, other processes use.
 //
 // A lock file alone is not enough. An archiver that restores the cache replaces each file, and the next process
 // then locks the new one. The archiver keeps the directories, so a mark is a lock on a directory. Marks work between the containers
