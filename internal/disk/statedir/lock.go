@@ -75,7 +75,8 @@ func (l *Lock) Sign() error {
 	if _, err := fmt.Fprintf(l.file, "%d\n%s\n", os.Getpid(), l.paths.RuntimeDir); err != nil {
 		return err
 	}
-	return raiseVersion(l.paths.StateDir)
+	raiseVersion(l.paths.StateDir)
+	return nil
 }
 
 // Close empties the lock file and unlocks it.

@@ -45,10 +45,13 @@ func CheckVersion(dir string) error {
 
 // raiseVersion records this program's version in a state directory that it has locked. 0.12 ignores the file, so a node
 // can go back to it. A later version must be recorded only once the start has succeeded: see background.Upgrade.
-func raiseVersion(dir string) error {
-	if stored, err := readVersion(dir); err != nil || stored == Version {
-		return err
+//
+// A CI job's directory gets no version. It ends with its job, and the `down` of 0.12 would not remove it.
+func raiseVersion(dir string) {
+	if stored, err := readVersion(dir); err != nil || stored == Version || IsJobDir(dir) {
+		return
 	}
 	program, _, _ := buildinfo.Read()
-	return jsonfile.Save(VersionFile.In(dir), versionFile{Version: Version, Program: program})
+	// A full disk must not stop the start. Versions 0 and 1 have the same formats, and the next start tries again.
+	_ = jsonfile.Save(VersionFile.In(dir), versionFile{Version: Version, Program: program})
 }

@@ -2,8 +2,12 @@ package statedir
 
 import (
 	"os"
+	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/ovnd/ovnd/internal/disk/atomicfile"
+	"github.com/ovnd/ovnd/internal/disk/inode"
 )
 
 func TestVersion(t *testing.T) {
@@ -37,5 +41,23 @@ func TestVersion(t *testing.T) {
 				t.Errorf("no clean-up would remove %q", foreign)
 			}
 		})
+	}
+}
+
+// The `down` of 0.12 would leave a job's directory with that file, and a full disk must not stop a start.
+func TestStartWithoutVersion(t *testing.T) {
+	job, full := filepath.Join(t.TempDir(), "job-01234567-0123456789ab"), testPaths(t).StateDir
+	if err := os.MkdirAll(filepath.Join(VersionFile.In(full)+atomicfile.TempSuffix, "in the way"), 0o700); err != nil {
+		t.Fatal(err)
+	}
+	for _, dir := range []string{job, full} {
+		lock, err := pathsIn(dir, Run.In(dir)).Lock(errRunning)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := lock.Sign(); err != nil || inode.Exists(VersionFile.In(dir)) {
+			t.Errorf("%s: %v, or it has a version", dir, err)
+		}
+		lock.Close()
 	}
 }
