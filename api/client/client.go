@@ -34,9 +34,13 @@ var ErrNoNode = errors.New("no node is running here: start one with `ovnd up`")
 // Such an error is also of the class "not found".
 var ErrUnknownCall = errors.New("the node does not know this call")
 
+// A Dialer opens a connection to a node's API.
+type Dialer = func(context.Context) (net.Conn, error)
+
 // Client makes calls to one node. [New] returns one. It is safe for concurrent use.
 type Client struct {
 	http   *http.Client
+	dial   Dialer
 	socket string // empty for a client of NewWithDialer
 }
 
@@ -54,22 +58,17 @@ func New(host string) (*Client, error) {
 
 // NewWithDialer returns a client that opens its connections with dial, for example through ssh. For
 // [Stream.CloseWrite] they need a method of that name.
-func NewWithDialer(dial func(context.Context) (net.Conn, error)) *Client {
-	return &Client{
-		http: &http.Client{Transport: &http.Transport{
-			DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) { return dial(ctx) },
-		}},
-	}
+func NewWithDialer(dial Dialer) *Client {
+	c := &Client{dial: dial}
+	c.http = &http.Client{Transport: &http.Transport{
+		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) { return c.dial(ctx) },
+	}}
+	return c
 }
 
-// Dial opens a connection to the node's API. Its errors are those of a call.
-func (c *Client) Dial(ctx context.Context) (net.Conn, error) {
-	conn, err := c.http.Transport.(*http.Transport).DialContext(ctx, "", "")
-	if err != nil {
-		return nil, c.dialError(err)
-	}
-	return conn, nil
-}
+// WrapDialer replaces the function that opens the client's connections by what wrap makes of it. Call it before the
+// first request.
+func (c *Client) WrapDialer(wrap func(Dialer) Dialer) { c.dial = wrap(c.dial) }
 
 // Close closes idle connections.
 func (c *Client) Close() { c.http.CloseIdleConnections() }

@@ -139,9 +139,9 @@ func (c *Client) Connect(ctx context.Context, body types.ConnectRequest) (*Strea
 	if err != nil {
 		return nil, err
 	}
-	conn, err := c.Dial(ctx)
+	conn, err := c.dial(ctx)
 	if err != nil {
-		return nil, err
+		return nil, c.dialError(err)
 	}
 	stop := context.AfterFunc(ctx, func() { _ = conn.Close() })
 	defer stop()

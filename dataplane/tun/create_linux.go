@@ -63,7 +63,7 @@ func configureTUN(name string, queue *os.File, mtu int) error {
 // closeDevice closes the descriptor of dev, and waits until its listener for events has ended.
 func closeDevice(dev wgtun.Device) error {
 	err := dev.Close()
-	for range dev.Events() { //nolint:revive // the listener closes the channel when it ends
+	for range dev.Events() { // the listener closes the channel when it ends
 	}
 	// wireguard/tun wakes its listener through a pipe. The listener may have ended
 	// by itself and closed it.

@@ -3,7 +3,6 @@ package cli
 import (
 	"cmp"
 	"context"
-	"net"
 	"os"
 
 	"github.com/spf13/cobra"
@@ -34,9 +33,6 @@ func (c *CLI) APIHost() (string, error) {
 	return paths.APIHost(), nil
 }
 
-// A Dialer opens a connection to a node's API.
-type Dialer = func(context.Context) (net.Conn, error)
-
 // API returns a client for ovnd's own part of the node's API.
 func (c *CLI) API() (*ovnd.Client, error) {
 	host, err := c.APIHost()
@@ -47,7 +43,8 @@ func (c *CLI) API() (*ovnd.Client, error) {
 	if err != nil {
 		return nil, err
 	}
-	return ovnd.NewWithDialer(c.RefuseOldNode(api.Dial)), nil
+	api.WrapDialer(c.RefuseOldNode)
+	return api, nil
 }
 
 // NewClient returns a client for ovnd's own part of the API at host. Unlike [CLI.API] it accepts a node of any release.

@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"strings"
 
+	ovnd "github.com/ovnd/ovnd/api/client"
 	"github.com/ovnd/ovnd/internal/proc/buildinfo"
 )
 
@@ -19,36 +20,41 @@ func (c *CLI) AcceptOldNode() { c.nodeAccepted.Store(true) }
 
 // RefuseOldNode returns a dialer that fails if the node is too old, because such a node may ignore a part of a request in
 // silence. It asks on the first connection itself: through ssh, one more would cost a login.
-func (c *CLI) RefuseOldNode(dial Dialer) Dialer {
+func (c *CLI) RefuseOldNode(dial ovnd.Dialer) ovnd.Dialer {
 	return func(ctx context.Context) (net.Conn, error) {
 		conn, err := dial(ctx)
 		if err != nil || c.nodeAccepted.Load() {
 			return conn, err
 		}
-		version, err := askVersion(ctx, conn)
+		version, isClosed, err := askVersion(ctx, conn)
 		if err == nil && buildinfo.IsTooOld(version) {
 			err = NodeTooOld(version)
 			c.refusal.Store(&err)
 		}
-		if err != nil {
+		if err != nil || isClosed {
 			_ = conn.Close() // it has carried only the question
+		}
+		if err != nil {
 			return nil, err
 		}
-		c.nodeAccepted.Store(true)
+		if c.nodeAccepted.Store(true); isClosed {
+			return dial(ctx)
+		}
 		return conn, nil
 	}
 }
 
-// askVersion returns the version in the header "Server: Docker/VERSION (OS)", which all releases send.
-func askVersion(ctx context.Context, conn net.Conn) (string, error) {
+// askVersion returns the version in the header "Server: Docker/VERSION (OS)", which all releases send. isClosed
+// reports that the connection takes no further request, as behind some proxies.
+func askVersion(ctx context.Context, conn net.Conn) (version string, isClosed bool, err error) {
 	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
 	if _, err := io.WriteString(conn, "GET /_ping HTTP/1.1\r\nHost: ovnd\r\n\r\n"); err != nil {
-		return "", err
+		return "", true, err
 	}
 	resp, err := http.ReadResponse(bufio.NewReader(conn), nil) // nothing follows the answer, so the buffer takes no more
 	if err != nil {
-		return "", err
+		return "", true, err
 	}
-	version, _, _ := strings.Cut(strings.TrimPrefix(resp.Header.Get("Server"), "Docker/"), " ")
-	return version, resp.Body.Close() // it reads the rest
+	version, _, _ = strings.Cut(strings.TrimPrefix(resp.Header.Get("Server"), "Docker/"), " ")
+	return version, resp.Close, resp.Body.Close() // it reads the rest
 }

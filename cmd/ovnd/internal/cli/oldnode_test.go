@@ -48,3 +48,18 @@ func TestRefuseOldNode(t *testing.T) {
 		}
 	}
 }
+
+func TestNodeBehindProxyWithoutKeepAlive(t *testing.T) {
+	node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("Connection", "close")
+		_, _ = w.Write([]byte("{}"))
+	}))
+	defer node.Close()
+	api := ovnd.NewWithDialer(func(ctx context.Context) (net.Conn, error) {
+		return new(net.Dialer).DialContext(ctx, "tcp", node.Listener.Addr().String())
+	})
+	api.WrapDialer(new(CLI).RefuseOldNode)
+	if _, err := api.Status(t.Context()); err != nil {
+		t.Error(err)
+	}
+}

@@ -12,6 +12,8 @@ import (
 
 	"github.com/docker/cli/cli/connhelper/commandconn"
 	"github.com/docker/cli/cli/connhelper/ssh"
+
+	ovnd "github.com/ovnd/ovnd/api/client"
 )
 
 // remoteProgram runs ovnd on the other machine. An SSH command reads no profile, so its PATH lacks
@@ -35,7 +37,7 @@ func (c *CLI) NeedLocal(command string) error {
 
 // SSHDialer returns a dialer for ssh://[USER@]HOST[:PORT][/SOCKET]. As in Docker's CLI, each
 // connection is an ssh process that runs `system dial-stdio` there.
-func SSHDialer(host string) (Dialer, error) {
+func SSHDialer(host string) (ovnd.Dialer, error) {
 	spec, err := ssh.ParseURL(host)
 	if err != nil {
 		return nil, fmt.Errorf("--host: %w", err)

@@ -30,10 +30,10 @@ func Client(c *cli.CLI) (*client.Client, error) {
 
 // NewClient returns a client for the Docker part of the API at host. Unlike [Client] it accepts a node of any release.
 func NewClient(host string) (*client.Client, error) {
-	return newClient(host, func(dial cli.Dialer) cli.Dialer { return dial })
+	return newClient(host, func(dial ovnd.Dialer) ovnd.Dialer { return dial })
 }
 
-func newClient(host string, check func(cli.Dialer) cli.Dialer) (*client.Client, error) {
+func newClient(host string, check func(ovnd.Dialer) ovnd.Dialer) (*client.Client, error) {
 	version, _, _ := buildinfo.Read()
 	options := []client.Opt{client.WithHost(host)}
 	dial, err := dialerOf(host)
@@ -57,7 +57,7 @@ func newClient(host string, check func(cli.Dialer) cli.Dialer) (*client.Client, 
 }
 
 // dialerOf returns nil for a host that Docker's client can reach by itself.
-func dialerOf(host string) (cli.Dialer, error) {
+func dialerOf(host string) (ovnd.Dialer, error) {
 	if socket, ok := strings.CutPrefix(host, "unix://"); ok {
 		return func(ctx context.Context) (net.Conn, error) {
 			conn, err := localsock.Dial(ctx, socket)

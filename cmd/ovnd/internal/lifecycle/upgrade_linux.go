@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/spf13/cobra"
 
@@ -113,9 +114,10 @@ func checkUpgradable(ctx context.Context, c *cli.CLI, paths statedir.Paths, s ty
 		return fmt.Errorf("an ephemeral guest cannot be upgraded, because it keeps no identity: run \"%[1]s down\", and \"%[1]s up --join TOKEN\" with this version", c.Program())
 	case buildinfo.IsTooOld(s.Version):
 		return cli.NodeTooOld(s.Version)
-	case checkSwarm && s.Role == "manager":
+	case checkSwarm && s.Role == "manager" && !slices.ContainsFunc(s.Warnings, func(w types.Warning) bool { return w.Code == types.WarnNoManager }):
 		if err := checkPeers(ctx, paths); err != nil {
-			return fmt.Errorf("this manager was left running, because its swarm is not ready for this version:\n%w", err)
+			return fmt.Errorf("this manager was left running, because its swarm is not ready for this version:\n%w\n"+
+				"A node that has just stopped counts until \"%s node ls\" shows it as Down", err, c.Program())
 		}
 	}
 	return nil
