@@ -66,6 +66,7 @@ func TestOldMemberIsRefused(t *testing.T) {
 	old, previous := earlierProgram(t, refusedRelease), newestRelease(t)
 	hosts, addrs := threeMachines(t, "192.0.2.%d", 24)
 	m := newNode(t, hosts[0], "n1", addrs[0]).upInBackground(previous).tolerateAbsence()
+	m.must("swarm", "update", "--dispatcher-heartbeat", "5s") // or the worker may get the long period of a single node
 	w := newNode(t, hosts[1], "n2", addrs[1]).upInBackground(old, m.joinArgs()...)
 	m.expectRefusal(ovndPath, "upgrade", "node n2 runs ovnd 0.11.0", upgradeStep)
 	w.byOwner(ovndPath, "down")
