@@ -5,12 +5,11 @@ import (
 	"strings"
 )
 
-const (
-	// next is the number of the version that this source will be released as.
-	next = "0.13.0"
-	// previousMinor is the second number of the last release.
-	previousMinor = 12
-)
+// next is the number of the version that this source will be released as. packaging/packages.sh reads this line.
+const next = "0.13.0"
+
+// previousMinor is the second number of the last release.
+const previousMinor = 12
 
 // releases has the numbers of the released commits. Their programs know only their commit, or call themselves a preview.
 var releases = map[string]string{
