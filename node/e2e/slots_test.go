@@ -241,13 +241,15 @@ func TestStableSlotHasOneTask(t *testing.T) {
 	db = m.waitSuccessors("db", db)
 	noOverlap()
 
-	// The scale to 2 makes SwarmKit delete the task of slot 3 while it stops. Its node kills it 11 s later.
+	// The scale to 2 makes SwarmKit delete the task of slot 3 while it stops. It keeps its grace period all the same.
 	m.must("service", "scale", "-d", "db=3")
 	three := m.waitSlots("db", 3)
 	for _, replicas := range []string{"db=1", "db=2", "db=3"} {
 		m.must("service", "scale", "-d", replicas)
 	}
 	workers[1].must("kill", "db.2."+three[1].task)
+	waitsFor("db.3." + three[2].task)
+	workers[1].must("kill", "db.3."+three[2].task)
 	if now := m.waitSlots("db", 3, three[1:]...); now[2].addrs != three[2].addrs {
 		t.Errorf("the slots were %v, and are %v", three, now)
 	}
