@@ -216,7 +216,7 @@ func (s *storedSwarm) checkRules(t *testing.T) {
 	}
 }
 
-// serveOutside listens at the address that the scene's name server gave for api.example.com.
+// serveOutside listens on the address that the scene's name server gave for api.example.com.
 func (s *storedSwarm) serveOutside(t *testing.T) (addr string) {
 	t.Helper()
 	machine := s.net.machines["guest"]
