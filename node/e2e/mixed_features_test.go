@@ -163,7 +163,7 @@ func (m *mixed) stableSlots() {
 	n.wantResult(n.run("node", "promote", "docker1"), 1, "docker1.* cannot be a manager")
 }
 
-// stableSlotsWithManager lets the engine join as a manager, which nobody can refuse. Existing slots keep their addresses.
+// stableSlotsWithManager lets the engine join as a manager, which ovnd cannot refuse. Existing slots keep their addresses.
 func (m *mixed) stableSlotsWithManager() {
 	n := m.ovnd
 	slots := n.waitSlots("slots", 2)

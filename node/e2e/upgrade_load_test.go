@@ -151,7 +151,7 @@ func (s *loadedSwarm) finish() {
 	for _, l := range s.loads {
 		s.t.Logf("in all: %s: %d requests, %d resets", l.way, l.sent, l.resets)
 	}
-	// The flow log still knows who has opened the pool's connections.
+	// The flow log still names the pool as the client of its connections.
 	s.m.waitFlows([]string{fmt.Sprint("container:pool web 7 ok 2 ", s.poolBytes)}, "--from", "pool", "--to", "web")
 	s.m.must("kill", "-s", "USR1", "stream.1")
 	s.m.waitMentions("echoed", "service", "logs", "--raw", "stream")

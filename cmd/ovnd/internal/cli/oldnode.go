@@ -12,8 +12,13 @@ import (
 	"github.com/ovnd/ovnd/internal/proc/buildinfo"
 )
 
-// NodeTooOld returns the refusal of the node or guest that a command addresses.
-func NodeTooOld(version string) error { return buildinfo.TooOld("the node", version) }
+// CheckNodeVersion returns the refusal of the node or guest that a command addresses, or nil if it is recent enough.
+func CheckNodeVersion(version string) error {
+	if buildinfo.IsTooOld(version) {
+		return buildinfo.TooOld("the node", version)
+	}
+	return nil
+}
 
 // AcceptOldNode lets the command use a node of any release. It is for the commands that follow a refusal's advice.
 func (c *CLI) AcceptOldNode() { c.nodeAccepted.Store(true) }
@@ -27,9 +32,9 @@ func (c *CLI) RefuseOldNode(dial ovnd.Dialer) ovnd.Dialer {
 			return conn, err
 		}
 		version, isClosed, err := askVersion(ctx, conn)
-		if err == nil && buildinfo.IsTooOld(version) {
-			err = NodeTooOld(version)
-			c.refusal.Store(&err)
+		if refusal := CheckNodeVersion(version); err == nil && refusal != nil {
+			err = refusal
+			c.refusal.Store(&refusal)
 		}
 		if err != nil || isClosed {
 			_ = conn.Close() // it has carried only the question

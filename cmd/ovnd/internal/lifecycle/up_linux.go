@@ -25,7 +25,6 @@ import (
 	"github.com/ovnd/ovnd/internal/disk/atomicfile"
 	"github.com/ovnd/ovnd/internal/disk/reserve"
 	"github.com/ovnd/ovnd/internal/guest"
-	"github.com/ovnd/ovnd/internal/proc/buildinfo"
 	"github.com/ovnd/ovnd/internal/proc/startmem"
 	"github.com/ovnd/ovnd/node"
 	"github.com/ovnd/ovnd/node/config"
@@ -269,8 +268,8 @@ func (u *upCall) upNode(ctx context.Context, cfg *config.Config, join *cli.Token
 
 // alreadyUp is `up` for a node that runs.
 func (u *upCall) alreadyUp(ctx context.Context, cfg *config.Config, join *cli.TokenSource, status types.Status) error {
-	if buildinfo.IsTooOld(status.Version) {
-		return cli.NodeTooOld(status.Version)
+	if err := cli.CheckNodeVersion(status.Version); err != nil {
+		return err
 	}
 	c, paths := u.CLI, config.Paths(u.Paths)
 	manager := knownManager(paths, cfg)

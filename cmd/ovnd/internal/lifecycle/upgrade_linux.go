@@ -109,11 +109,11 @@ func upgrade(ctx context.Context, c *cli.CLI, paths statedir.Paths, check bool) 
 
 // checkUpgradable returns why the running node, which has the status s, cannot be replaced by this version.
 func checkUpgradable(ctx context.Context, c *cli.CLI, paths statedir.Paths, s types.Status, checkSwarm bool) error {
-	switch {
+	switch refusal := cli.CheckNodeVersion(s.Version); {
 	case s.Guest != nil && !startup.HasGuest(paths):
 		return fmt.Errorf("an ephemeral guest cannot be upgraded, because it keeps no identity: run \"%[1]s down\", and \"%[1]s up --join TOKEN\" with this version", c.Program())
-	case buildinfo.IsTooOld(s.Version):
-		return cli.NodeTooOld(s.Version)
+	case refusal != nil:
+		return refusal
 	case checkSwarm && s.Role == "manager" && !slices.ContainsFunc(s.Warnings, func(w types.Warning) bool { return w.Code == types.WarnNoManager }):
 		if err := checkPeers(ctx, paths); err != nil {
 			return fmt.Errorf("this manager was left running, because its swarm is not ready for this version:\n%w\n"+

@@ -14,7 +14,6 @@ import (
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
 	"github.com/ovnd/ovnd/internal/guest"
-	"github.com/ovnd/ovnd/internal/proc/buildinfo"
 )
 
 // HasGuest reports whether a state directory has a guest's identity.
@@ -91,8 +90,8 @@ func (u *Call) MemberError() error {
 
 // AlreadyGuest is `up` for a guest that runs with the wanted invitation.
 func (u *Call) AlreadyGuest(ctx context.Context, s types.Status) error {
-	if buildinfo.IsTooOld(s.Version) {
-		return cli.NodeTooOld(s.Version)
+	if err := cli.CheckNodeVersion(s.Version); err != nil {
+		return err
 	}
 	if !cli.AccessEnded(s) {
 		u.Reconnect(ctx, u.Manager)

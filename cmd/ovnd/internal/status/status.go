@@ -18,7 +18,6 @@ import (
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 	"github.com/ovnd/ovnd/internal/packet/drops"
-	"github.com/ovnd/ovnd/internal/proc/buildinfo"
 )
 
 // NewCommand returns `status`.
@@ -45,8 +44,8 @@ func NewCommand(c *cli.CLI) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if buildinfo.IsTooOld(s.Version) {
-				c.Warn([]string{c.ForThisNode(cli.NodeTooOld(s.Version).Error())})
+			if refusal := cli.CheckNodeVersion(s.Version); refusal != nil {
+				c.Warn([]string{c.ForThisNode(refusal.Error())})
 			}
 			if format == "" {
 				s.Warnings, s.Error = c.OwnWarnings(s.Warnings), c.ForThisNode(cli.InOwnName(s.Error))
