@@ -23,6 +23,8 @@ type VolumeBackend interface {
 	CreateVolume(req volume.CreateRequest) (*volume.Volume, error)
 	GetVolume(name string) (*volume.Volume, error)
 	RemoveVolume(name string) error
+	// DescribeVolumes returns the volumes with these names, or all, sorted and without users and sizes.
+	DescribeVolumes(names []string) ([]model.NodeVolume, error)
 	// VolumeUsers returns the IDs of the containers that use each volume.
 	VolumeUsers() map[string][]string
 }

@@ -116,6 +116,8 @@ type Config struct {
 	AnyPort bool
 	// HasVolume reports whether this node has a volume; may be nil.
 	HasVolume func(name string) bool `json:"-"`
+	// Volumes asks the swarm's nodes for their volumes; may be nil.
+	Volumes model.VolumeFinder `json:"-"`
 	// MayManage returns why a node cannot become a manager; may be nil.
 	MayManage func(nodeID string) error `json:"-"`
 	// LeaseOwners returns the owners of leases, by ID, and Invitations the names of the

@@ -189,6 +189,7 @@ func (n *Node) build() (err error) {
 		Warnings:     n.warningsForManagers,
 		DiskFails:    func() bool { return len(n.diskWarnings()) > 0 },
 		HasVolume:    n.images.Volumes.Has,
+		Volumes:      n.volumeFinder(),
 		DataPathAddr: n.cfg.DataPathAddr, DataPathPort: n.cfg.DataPathPort,
 		JoinAddr: n.cfg.JoinAddr, JoinToken: n.cfg.JoinToken, Availability: n.cfg.Availability,
 		DefaultAddrPool: pool, SubnetSize: n.cfg.SubnetSize,

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"regexp"
 	"time"
 )
 
@@ -11,13 +12,18 @@ import (
 // with the service's name.
 const LabelSlotVolume = "ovnd.slot"
 
+var volumeName = regexp.MustCompile(`^[a-zA-Z0-9][a-zA-Z0-9_.-]{0,254}$`)
+
+// IsVolumeName reports whether a name follows Docker's rule for volumes, and has at most 255 bytes.
+func IsVolumeName(name string) bool { return volumeName.MatchString(name) }
+
 // A NodeVolume is one node's copy of a volume.
 type NodeVolume struct {
 	Name      string
 	CreatedAt time.Time
 	Labels    map[string]string `json:",omitempty"`
 	Options   map[string]string `json:",omitempty"` // a volume with options has no files of its own
-	Size      int64             // in bytes, or -1 if the query has not asked
+	Size      int64             // in bytes, or -1 if the query has not asked or the node has not finished counting
 	// Users are the names of the containers that mount it, and Tasks those of the services' tasks that have not ended.
 	Users []string `json:",omitempty"`
 	Tasks []string `json:",omitempty"`
@@ -30,8 +36,10 @@ type NodeVolume struct {
 
 // A VolumeQuery asks nodes for their volumes.
 type VolumeQuery struct {
-	Names []string // empty for all
-	Sizes bool     // it takes a walk through each volume
+	// Names has at most 1,000 names, or none for all volumes. Of another node's volumes that no service has used, a
+	// manager sees only those that it names, and neither their labels nor their sizes.
+	Names []string
+	Sizes bool // it takes a walk through each volume
 }
 
 // A VolumeAnswer has the volumes of one node.

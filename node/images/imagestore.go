@@ -40,6 +40,7 @@ func Open(cfg *config.Config, f *config.Folders) (*Images, error) {
 		im.log.Debug("containers have one user ID", "error", err)
 	}
 	im.Volumes = Volumes{dir: statedir.Volumes.In(f.RunDir), sharedDir: filepath.Join(f.RuntimeDir, "tmpfs"), removeTree: store.RemoveTree}
+	im.Volumes.use = openUseRecord(statedir.VolumeUse.In(f.RunDir), im.Volumes.Has)
 	if err := errors.Join(store.RemoveLeftovers(), im.Volumes.removeLeftovers()); err != nil {
 		im.log.Warn("cannot remove the leftovers of an interrupted operation: they only take disk space", "error", err)
 	}

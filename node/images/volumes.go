@@ -109,6 +109,7 @@ type Volumes struct {
 	dir        string
 	sharedDir  string                 // has the shared tmpfs volumes
 	removeTree func(dir string) error // also files of other users of containers
+	use        *useRecord
 }
 
 // Each volume is a directory with these entries.
@@ -260,6 +261,7 @@ func (v Volumes) hiddenPath() string { return filepath.Join(v.dir, hiddenVolumeP
 
 // Remove deletes a volume with its files.
 func (v Volumes) Remove(name string) error {
+	defer v.use.forget(name)
 	return atomicfile.RemoveDir(filepath.Join(v.dir, name), v.hiddenPath(), v.removeTree)
 }
 

@@ -60,6 +60,9 @@ func (t *Task) endLocked() {
 	if t.checker != nil {
 		t.warn("stop its health check", t.checker.Stop(helperTimeout))
 	}
+	if t.session != nil {
+		t.recordVolumeUse()
+	}
 	t.closePortsLocked()
 	t.guard.Remove()
 	t.runner.claims.release(t.interfaces.hiddenAddr(), nil, false)

@@ -276,10 +276,8 @@ func (r *Runner) VolumeUsers() map[string][]string {
 		if t.owner != ownerService {
 			continue
 		}
-		for _, m := range t.spec.Mounts {
-			if m.Type == model.MountVolume && m.Source != "" {
-				users[m.Source] = append(users[m.Source], t.id)
-			}
+		for _, name := range t.volumeNames() {
+			users[name] = append(users[name], t.id)
 		}
 	}
 	return users

@@ -163,6 +163,7 @@ func (t *Task) connectInit(a sandbox.Attachment) error {
 	if t.owner == ownerCommand {
 		t.publish(events.ActionStart, nil)
 	}
+	go t.followVolumeUse()
 	close(t.connected)
 	return nil
 }

@@ -27,6 +27,9 @@ const (
 	MaxAnswer = 64 << 20
 )
 
+// ErrOldNode means that another node does not know a route.
+var ErrOldNode = errors.New("it runs an earlier version of ovnd: upgrade it")
+
 // An Answer is the result of a request to another node.
 type Answer[T any] struct {
 	ID, Hostname string
@@ -108,6 +111,9 @@ func refusalOf(resp *http.Response) error {
 	var body struct{ Message string }
 	if json.NewDecoder(io.LimitReader(resp.Body, maxAnswerHeader)).Decode(&body) != nil || body.Message == "" {
 		return fmt.Errorf("it answered with HTTP status %d", resp.StatusCode)
+	}
+	if resp.StatusCode == http.StatusNotFound && body.Message == "page not found" { // see apicore.NewMux
+		return ErrOldNode
 	}
 	return fmt.Errorf("it answers %q", body.Message)
 }

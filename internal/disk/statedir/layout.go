@@ -46,6 +46,7 @@ const (
 	Stored        Entry = "stored" // the records of containers
 	Swarm         Entry = "swarm"
 	VersionFile   Entry = "state-version.json"
+	VolumeUse     Entry = "volume-use.json"
 	Volumes       Entry = "volumes"
 )
 
@@ -84,7 +85,7 @@ const (
 // SwarmKit, and + for a random number. TestDamagedFiles and TestUninstall fail if a node writes a file without a form.
 var layout = map[Entry]string{
 	Root: `bridge.json ci-job.json id identity.json localnetworks.json lock machine.json options.json ovnd.log ovnd.log.1 proxy.json proxy.secret
-		job-????????-????????????.shared reserve state-version.json .probe-+ builds/builds cli-plugins/cli-plugins containers/containers discovery/discovery flow-log/flow-log guest/guest
+		job-????????-????????????.shared reserve state-version.json volume-use.json .probe-+ builds/builds cli-plugins/cli-plugins containers/containers discovery/discovery flow-log/flow-log guest/guest
 		images/images reserve-inodes/reserve-inodes run/run sandboxes/sandboxes stored/stored swarm/swarm volumes/volumes
 		ephemeral/<state> ephemeral.old-????????/<state> restoring/restoring`,
 	Builds:     BuildPrefix + `*/ +/<build>`,
