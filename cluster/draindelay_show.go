@@ -9,14 +9,15 @@ import (
 	gogotypes "github.com/gogo/protobuf/types"
 	swarmapi "github.com/moby/swarmkit/v2/api"
 
+	"github.com/ovnd/ovnd/cluster/internal/volumes"
 	"github.com/ovnd/ovnd/internal/model"
 )
 
 // listTasks lists tasks as the API shows them: see showDraining. The filter of desired states applies to that form.
 func listTasks(ctx context.Context, ctl swarmapi.ControlClient, f swarmapi.ListTasksRequest_Filters) ([]*swarmapi.Task, error) {
 	wanted := f.DesiredStates
-	if slices.Contains(wanted, swarmapi.TaskStateShutdown) {
-		f.DesiredStates = append(slices.Clone(wanted), swarmapi.TaskStateRunning)
+	if slices.Contains(wanted, swarmapi.TaskStateShutdown) || slices.Contains(wanted, swarmapi.TaskStateRunning) {
+		f.DesiredStates = append(slices.Clone(wanted), swarmapi.TaskStateRunning, swarmapi.TaskStateShutdown)
 	}
 	resp, err := ctl.ListTasks(ctx, &swarmapi.ListTasksRequest{Filters: &f})
 	if err != nil {
@@ -24,10 +25,18 @@ func listTasks(ctx context.Context, ctl swarmapi.ControlClient, f swarmapi.ListT
 	}
 	now := time.Now()
 	for _, t := range resp.Tasks {
+		showDeferred(t)
 		showDraining(t, now)
 	}
 	tasks := slices.DeleteFunc(resp.Tasks, func(t *swarmapi.Task) bool { return len(wanted) > 0 && !slices.Contains(wanted, t.DesiredState) })
 	return tasks, explainSuccessors(ctx, ctl, tasks, now)
+}
+
+// showDeferred keeps a task among the running ones while its stop waits. Proxies such as Traefik send only to those.
+func showDeferred(t *swarmapi.Task) {
+	if volumes.IsDeferred(t) {
+		t.DesiredState = swarmapi.TaskStateRunning
+	}
 }
 
 // showDraining takes a task whose drain delay has begun out of the running ones, and shows the wait where `service ps`

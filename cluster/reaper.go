@@ -11,6 +11,7 @@ import (
 	"github.com/moby/swarmkit/v2/manager/state/store"
 
 	"github.com/ovnd/ovnd/cluster/internal/inspect"
+	"github.com/ovnd/ovnd/cluster/internal/volumes"
 	"github.com/ovnd/ovnd/cluster/spec"
 	"github.com/ovnd/ovnd/internal/wait/wakeup"
 )
@@ -42,7 +43,7 @@ type reaper struct {
 // run removes ephemeral workers that have left or stay down, while this node is the
 // leader, until ctx ends. Otherwise their addresses would never be released. It does not
 // remove managers, which takes a majority of the others. The last manager compacts its log, and
-// the leader rotates the swarm's keys and reports the tasks that have ended with their node.
+// the leader rotates the swarm's keys, lets waiting updates go on, and reports the tasks that have ended with their node.
 func (r *reaper) run(ctx context.Context) {
 	down, log, keys := make(downNodes), compactor{}, keyRotator{}
 	for range wakeup.AlignedTicks(ctx.Done(), reapInterval) {
@@ -71,7 +72,7 @@ func (r *reaper) run(ctx context.Context) {
 			if node := r.raftNode(); node != nil && node.IsLeader() {
 				r.removeRevoked(ctx, ctl, resp.Nodes)
 				r.rotateKeys(&keys, node.MemoryStore(), resp.Nodes)
-				err = releaseLostAddrs(node.MemoryStore(), resp.Nodes)
+				err = errors.Join(releaseLostAddrs(node.MemoryStore(), resp.Nodes), volumes.ReviewUpdates(node.MemoryStore()))
 				r.reportEndedTasks(endedTasks(node.MemoryStore(), resp.Nodes, r.ended))
 			}
 			return struct{}{}, errors.Join(err, log.look(ctx, ctl, resp.Nodes))

@@ -263,6 +263,7 @@ func (a *serviceAPI) GetTask(input string) (swarm.Task, error) {
 			return swarm.Task{}, err
 		}
 		volumes.ExplainMoved([]*swarmapi.Task{t})
+		showDeferred(t)
 		showDraining(t, time.Now())
 		return taskFromAPI(t)
 	})

@@ -11,10 +11,11 @@ import (
 
 The label ovnd.slots=stable gives each slot of a replicated service a lasting identity. The managers' part is here:
 
-	slots_check.go             refuses requests that the swarm cannot serve, and says what the label restarts
-	slots_addresses.go         records the address of each slot, which then counts as a fixed address
-	slots_scale.go             makes a scale-down remove the highest slots
-	internal/volumes/slots.go  holds a new task back until its predecessor has ended
+	slots_check.go               refuses requests that the swarm cannot serve, and says what the label restarts
+	slots_addresses.go           records the address of each slot, which then counts as a fixed address
+	slots_scale.go               makes a scale-down remove the highest slots
+	internal/volumes/slots.go    holds a new task back until its predecessor has ended
+	internal/volumes/updates.go  makes an update wait while a member is missing
 
 The managers do not always know that a task has ended, so the successor's node looks at gossip too
 (node/workload/slots.go). The names of slots are in discovery/resolver. */

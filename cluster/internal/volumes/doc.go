@@ -9,6 +9,7 @@
 //	slots.go    the tasks of stable slots, which are held even without volumes
 //	outage.go   which pinned tasks go on after their node's outage
 //	resumer.go  how the leader lets them
+//	updates.go  how an update of stable slots waits for missing members
 //	copies.go   a restored manager's copies of other nodes' volumes
 //	restore.go  the changes to a backup's store
 //

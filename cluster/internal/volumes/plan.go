@@ -187,7 +187,7 @@ func (p *volumePlan) place(t *swarmapi.Task) bool {
 		wait = fmt.Sprintf("waiting for task %s to end, or to resume after an outage", naming.Task(previous))
 	}
 	if previous := p.occupants[slotOf(t)]; previous != nil && wait == "" {
-		wait = fmt.Sprintf("waiting for task %s to end: a stable slot has one task at a time", naming.Task(previous))
+		wait = awaitOccupant(previous)
 	}
 	if wait != "" {
 		changed := t.Status.Err != wait

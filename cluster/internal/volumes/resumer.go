@@ -71,12 +71,14 @@ func (r *Resumer) pinnedAssignments(m *swarmapi.AssignmentsMessage) (pinned []*s
 }
 
 // correct gives an assignment the desired state of the store, if its task has resumed or is removed. The dispatcher
-// makes messages from events, which may be older than that decision.
+// makes messages from events, which may be older than that decision. It also takes out a stop that is deferred.
 func correct(tx store.ReadTx, a *swarmapi.Assignment) {
 	t := a.GetTask()
 	desired := swarmapi.TaskStateRemove
 	if now := store.GetTask(tx, t.ID); now != nil {
-		desired = now.DesiredState
+		if desired = now.DesiredState; IsDeferred(now) {
+			desired = swarmapi.TaskStateRunning
+		}
 	}
 	if desired < t.DesiredState || desired == swarmapi.TaskStateRemove {
 		t = t.Copy() // the original is the store's
@@ -85,7 +87,8 @@ func correct(tx store.ReadTx, a *swarmapi.Assignment) {
 	}
 }
 
-// review resumes a task if it can, and removes the needless successors in its slot.
+// review resumes a task if it can, and removes the needless successors in its slot. It defers a stop that an update must
+// not make yet.
 func (r *Resumer) review(tx store.Tx, taskID string) error {
 	t := store.GetTask(tx, taskID)
 	if t == nil {
@@ -103,7 +106,7 @@ func (r *Resumer) review(tx store.Tx, taskID string) error {
 			}
 		}
 	}
-	return nil
+	return reviewStop(tx, taskID)
 }
 
 // resume withdraws the order to stop a task, if its node has returned with it.
@@ -118,9 +121,7 @@ func (r *Resumer) resume(tx store.Tx, t *swarmapi.Task) error {
 		return err
 	}
 	r.Log.Info("a pinned task resumes after its node's outage", "task", naming.Task(t), "node", t.NodeID)
-	t.DesiredState = swarmapi.TaskStateRunning
-	setMarks(t, markResumed, "true")
-	return store.UpdateTask(tx, t)
+	return withdrawStop(tx, t)
 }
 
 // refundAttempt keeps an outage from counting against the restart policy's max-attempts. The supervisor cannot forget
