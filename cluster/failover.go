@@ -65,7 +65,7 @@ const (
 	minElection, maxElection = 2 * time.Second, 16 * time.Second
 )
 
-// noteSenders records the sender of each raft message, for keepLeader.
+// noteSenders records the sender of each raft message, for keepLeader. It refuses messages for another manager.
 func noteSenders(next grpc.StreamServerInterceptor) grpc.StreamServerInterceptor {
 	return func(server any, stream grpc.ServerStream, info *grpc.StreamServerInfo, handler grpc.StreamHandler) error {
 		if m := raftMemberFor(info.FullMethod); m != nil {
@@ -87,6 +87,9 @@ func (s *notedStream) RecvMsg(request any) error {
 	}
 	switch m := raftMessageOf(request); {
 	case m == nil:
+	case m.To != s.member.id:
+		// SwarmKit drops the message without an error, so its sender would count the lost manager as reachable.
+		return status.Error(codes.FailedPrecondition, `the message is for a former manager at this address: remove it with "ovnd node demote ID" and "ovnd node rm ID"`)
 	case m.Type == raftpb.MsgHeartbeat || m.Type == raftpb.MsgApp || m.Type == raftpb.MsgSnap:
 		wakeup.Signal(s.member.heard)
 	case m.Type == raftpb.MsgHeartbeatResp || m.Type == raftpb.MsgAppResp:

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/moby/moby/v2/errdefs"
 	swarmapi "github.com/moby/swarmkit/v2/api"
@@ -15,20 +16,28 @@ type object interface{ GetID() string }
 type kind[T object] struct {
 	name string
 	list func(context.Context, swarmapi.ControlClient, filter) ([]T, error)
-	// prefer decides between objects of one name, if it is true for exactly one. It may be nil.
-	prefer func(T) bool
+	// describe helps a user to choose among the objects that fit a name. Nil: their IDs have to do.
+	describe func(T) string
 }
 
-// A node that has left its swarm and joined again is listed twice under its name.
+// maxCandidates limits the objects that the error for an ambiguous name lists.
+const maxCandidates = 10
+
 func isDown(n *swarmapi.Node) bool { return n.Status.State == swarmapi.NodeStatus_DOWN }
 func isUp(n *swarmapi.Node) bool   { return !isDown(n) }
+
+// describeNode tells a node from others of its name. A machine that has joined again is listed twice, and a guess could
+// hit the replacement of a lost node.
+func describeNode(n *swarmapi.Node) string {
+	return strings.ToLower(fmt.Sprintf("%s (%s, %s)", n.ID, n.Status.State, n.Spec.DesiredRole))
+}
 
 // A filter selects objects. Nodes, services and tasks use only Names and IDPrefixes of it.
 type filter = swarmapi.ListSecretsRequest_Filters
 
 // SwarmKit has generated types for each kind, which share no interface.
 var (
-	nodeKind = kind[*swarmapi.Node]{name: "node", prefer: isUp, list: func(ctx context.Context, ctl swarmapi.ControlClient, f filter) ([]*swarmapi.Node, error) {
+	nodeKind = kind[*swarmapi.Node]{name: "node", describe: describeNode, list: func(ctx context.Context, ctl swarmapi.ControlClient, f filter) ([]*swarmapi.Node, error) {
 		resp, err := ctl.ListNodes(ctx, &swarmapi.ListNodesRequest{Filters: &swarmapi.ListNodesRequest_Filters{Names: f.Names, IDPrefixes: f.IDPrefixes}})
 		if err != nil {
 			return nil, err
@@ -82,11 +91,6 @@ func (k kind[T]) find(ctx context.Context, ctl swarmapi.ControlClient, input str
 	if err != nil {
 		return zero, err
 	}
-	if k.prefer != nil {
-		if preferred := slices.DeleteFunc(slices.Clone(matches), func(obj T) bool { return !k.prefer(obj) }); len(preferred) == 1 {
-			return preferred[0], nil
-		}
-	}
 	if len(matches) == 0 {
 		matches = byPrefix
 	}
@@ -96,7 +100,18 @@ func (k kind[T]) find(ctx context.Context, ctl swarmapi.ControlClient, input str
 	case 1:
 		return matches[0], nil
 	}
-	return zero, invalid("%s %s is ambiguous (%d matches found): use its ID", k.name, input, len(matches))
+	return zero, k.ambiguous(input, matches)
+}
+
+// ambiguous returns the error for a name or a prefix that fits several objects.
+func (k kind[T]) ambiguous(input string, matches []T) error {
+	candidates := make([]string, min(len(matches), maxCandidates))
+	for i := range candidates {
+		if candidates[i] = matches[i].GetID(); k.describe != nil {
+			candidates[i] = k.describe(matches[i])
+		}
+	}
+	return invalid("%s %s is ambiguous (%d matches found): use one of the IDs %s", k.name, input, len(matches), strings.Join(candidates, ", "))
 }
 
 // change finds an object on the local manager and calls f with it.

@@ -119,12 +119,9 @@ func (a *nodeAPI) checkPromotion(ctx context.Context, ctl swarmapi.ControlClient
 }
 
 // RemoveNode removes a node, releases its addresses and has the swarm's keys replaced. A node
-// that is not down needs force, and so does one for whose volumes a task waits. Of two nodes
-// with one name, it removes the one that is down.
+// that is not down needs force, and so does one for whose volumes a task waits.
 func (a *nodeAPI) RemoveNode(input string, force bool) error {
-	downFirst := nodeKind
-	downFirst.prefer = isDown
-	return downFirst.change(a.localNode, input, func(ctx context.Context, ctl swarmapi.ControlClient, found *swarmapi.Node) (any, error) {
+	return nodeKind.change(a.localNode, input, func(ctx context.Context, ctl swarmapi.ControlClient, found *swarmapi.Node) (any, error) {
 		if !force {
 			if err := volumes.CheckNonePinned(ctx, ctl, found); err != nil {
 				return nil, err

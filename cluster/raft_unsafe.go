@@ -19,6 +19,7 @@ import (
 
 // A raftMember has the unexported parts of SwarmKit's raft node, for one run of a manager.
 type raftMember struct {
+	id    uint64
 	node  etcdraft.Node
 	peers *transport.Transport
 
@@ -41,7 +42,7 @@ func adoptRaft(node *swarmnode.Node, known *raftMember, log *slog.Logger) (*raft
 	if started == nil {
 		return nil, nil
 	}
-	m := &raftMember{heard: make(chan struct{}, 1)}
+	m := &raftMember{id: started.Config.ID, heard: make(chan struct{}, 1)}
 	if err := errors.Join(private.Read(&m.node, started, "raftNode"), private.Read(&m.peers, started, "transport")); err != nil {
 		return nil, err
 	}

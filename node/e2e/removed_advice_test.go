@@ -6,7 +6,7 @@ import (
 	"github.com/ovnd/ovnd/internal/testutil/tier"
 )
 
-// TestJoinAgain follows the advice of a removed node, and uses the name of a node that has left
+// TestJoinAgain follows the advice of a removed node, and removes the former entry of a node that has left
 // and joined again.
 func TestJoinAgain(t *testing.T) {
 	tier.CI(t)
@@ -18,10 +18,12 @@ func TestJoinAgain(t *testing.T) {
 	w.down()
 	w.up(m.joinArgs()...)
 
+	former := w.status().NodeID
 	w.must("swarm", "leave")
 	w.must("swarm", "join", "--token", m.token("worker"), hostPort(m.addr, 2377))
 	id := w.status().NodeID
-	m.waitPrints(id, "node", "inspect", "--format", "{{.ID}}", w.name)
-	m.must("node", "rm", w.name)
+	m.waitPrints(w.name, "node", "inspect", "--format", "{{.Description.Hostname}}", id)
+	m.wantResult(m.run("node", "rm", w.name), 1, "is ambiguous.*"+former)
+	m.waitSucceeds("node", "rm", former)
 	m.waitPrints(id, "node", "ls", "-q", "--filter", "name="+w.name)
 }
