@@ -25,6 +25,8 @@ const (
 	taskFindDamage = "find-damage" // also has the recipe
 	taskAddOwners  = "add-owners"  // also has the recipe
 	taskRemove     = "remove"
+	taskMove       = "move" // also has the new path
+	taskSize       = "size"
 	taskTry        = "try"
 )
 
@@ -116,6 +118,12 @@ func runTask(task string, kind Kind, dir string, args []string) error {
 		return err
 	case task == taskRemove:
 		return RemoveTree(dir)
+	case task == taskMove && len(args) == 1:
+		return moveTree(dir, args[0])
+	case task == taskSize:
+		size, _ := treeSize(dir)
+		fmt.Print(size)
+		return nil
 	case task == taskTry:
 		return tryOverlay(kind, dir)
 	}

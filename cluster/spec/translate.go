@@ -69,6 +69,7 @@ func translate(t *swarmapi.Task) (_ *model.Task, err error) {
 		ServiceName:   t.ServiceAnnotations.Name,
 		NodeID:        t.NodeID,
 		Slot:          t.Slot,
+		IsJob:         t.JobIteration != nil,
 		Program:       spec.Command,
 		Args:          spec.Args,
 		Env:           slices.Concat(spec.Env, genericresource.EnvFormat(t.AssignedGenericResources, "DOCKER_RESOURCE")),

@@ -23,6 +23,7 @@ type Task struct {
 	ServiceName string
 	NodeID      string
 	Slot        uint64 // from 1; 0 for a task of a global service
+	IsJob       bool   `json:",omitempty"`
 	// Restored marks a task that ran before this node restarted. Its Files are empty,
 	// because the swarm sends secrets and configs later.
 	Restored bool

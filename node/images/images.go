@@ -164,7 +164,7 @@ func (im *Images) OpenRoot(ctx context.Context, id string, img *image.Image, tas
 	if err != nil {
 		return nil, err
 	}
-	mounts, err := im.mounts(filepath.Join(im.FilesDir(id), "volumes"), wanted)
+	mounts, err := im.mounts(im.ownVolumes(id), wanted)
 	if err != nil {
 		return nil, err
 	}

@@ -56,8 +56,8 @@ func withImageVolumes(task *model.Task, img *image.Image) ([]model.TaskMount, er
 func depth(target string) int { return strings.Count(strings.TrimSuffix(path.Clean(target), "/"), "/") }
 
 // mounts returns a container's mounts: binds, volumes and tmpfs. It creates a named
-// volume on first use. Anonymous volumes are in the directory own, which is removed with
-// the container.
+// volume on first use. The anonymous volumes that no slot keeps are in the directory
+// own, which is removed with the container.
 func (im *Images) mounts(own string, wanted []model.TaskMount) (list []rootfs.Mount, err error) {
 	for _, m := range wanted {
 		copyUp, lender := m.Type == model.MountVolume && !m.NoCopy, m.Lender
@@ -94,7 +94,7 @@ func (im *Images) openVolume(own string, m model.TaskMount) (model.TaskMount, er
 		}
 		return im.Volumes.Mount(m)
 	}
-	dir := filepath.Join(own, url.PathEscape(path.Clean(m.Target)))
+	dir := ownVolume(own, m.Target)
 	if err := inode.MkdirAll(dir); err != nil {
 		return m, err
 	}
@@ -102,6 +102,14 @@ func (im *Images) openVolume(own string, m model.TaskMount) (model.TaskMount, er
 		m.New = &model.NewVolume{}
 	}
 	return mountContent(m, dir, m.New.Options)
+}
+
+// ownVolumes returns the directory of a container's anonymous volumes.
+func (im *Images) ownVolumes(id string) string { return filepath.Join(im.FilesDir(id), "volumes") }
+
+// ownVolume returns the directory of the anonymous volume at a target.
+func ownVolume(own, target string) string {
+	return filepath.Join(own, url.PathEscape(path.Clean(target)))
 }
 
 // tmpfsOptions returns the mount options of a tmpfs.

@@ -105,6 +105,11 @@ func (r *Runner) useImage(ctx context.Context, cmd *sandbox.Task, req *Request, 
 	if err != nil {
 		return err
 	}
+	if req.owner() == ownerService {
+		if err := r.useSlotVolumes(req.ID, spec, img); err != nil {
+			return err
+		}
+	}
 	if cmd.Container, err = r.cfg.Images.OpenRoot(ctx, req.ID, img, spec); err != nil {
 		return err
 	}

@@ -110,9 +110,10 @@ func (r *Runner) Prepare(ctx context.Context, req Request) (*Task, error) {
 	return t, nil
 }
 
-// undoCommand releases the image of a task that failed with err before it was registered.
+// undoCommand releases the image and the volumes of a task that failed with err before it was registered.
 func (r *Runner) undoCommand(req *Request, err error) error {
 	if req.owner() == ownerService {
+		r.releaseSlotVolumes(req.ID, req.Spec)
 		r.cfg.Images.RemoveFiles(req.ID)
 	}
 	return err

@@ -86,8 +86,12 @@ func (t *Task) endLocked() {
 }
 
 // Remove deletes the record of a task that has ended, and gives its addresses back to the
-// swarm. A service's task also loses its files and log. Further calls do nothing.
+// swarm. A service's task also loses its files and log, but its slot keeps the volumes
+// that have data. Further calls do nothing.
 func (t *Task) Remove() error {
+	if err := t.fillSlotVolumes(); err != nil { // else its files would be lost
+		return err
+	}
 	t.mu.Lock()
 	first := t.becomeRemovedLocked()
 	t.mu.Unlock()
@@ -106,6 +110,7 @@ func (t *Task) Remove() error {
 		return err
 	}
 	t.publish(events.ActionDestroy, nil)
+	r.releaseSlotVolumes(t.id, t.spec)
 	return errors.Join(err, r.RemoveFiles(t.id, t.spec.Log))
 }
 

@@ -51,10 +51,11 @@ func (r *Runner) restoreAll(m *overlay.Membership) (list []*Task) {
 	// younger task that has got this address comes later, and takes it over.
 	records := r.files.load(r.log)
 	slices.SortFunc(records, func(a, b *record) int { return a.Created.Compare(b.Created) })
-	for _, rec := range records {
+	for i, rec := range records {
 		if r.byID[rec.Spec.ID] != nil {
 			continue
 		}
+		r.adoptSlotVolumes(rec, records[i+1:])
 		t := rec.task(r, m)
 		if err := t.rejoinNetworks(); err != nil {
 			r.log.Warn("cannot restore a sandbox", "sandbox", t.Name(), "error", err)

@@ -47,7 +47,7 @@ type Config struct {
 
 // A Runner holds the tasks of this node. It implements sandbox.Handler.
 //
-// Lock order: slotMu, then Runner.mu, then Task.mu, then claims.mu or remnants.mu.
+// Lock order: slotMu, then slotVolumes.mu, then Runner.mu, then Task.mu, then claims.mu or remnants.mu.
 type Runner struct {
 	cfg     Config
 	log     *slog.Logger
@@ -62,6 +62,8 @@ type Runner struct {
 	backup   atomic.Pointer[backupRun] // nil: none pauses tasks
 	noIPv6   atomic.Bool
 	remnants remnants
+
+	slotVolumes slotVolumes
 
 	slotMu sync.Mutex // held while a task takes its slot
 

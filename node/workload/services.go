@@ -141,7 +141,7 @@ func (s Services) WaitTask(ctx context.Context, taskID string) (model.Exit, erro
 			exited = nil
 			t.withdraw()
 		case <-t.ended:
-			return t.Exit(), nil
+			return t.Exit(), t.awaitSuccessor(ctx)
 		case <-unhealthy:
 			return model.Exit{}, cluster.ErrUnhealthy
 		case <-ctx.Done():

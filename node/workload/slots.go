@@ -126,6 +126,9 @@ func (t *Task) isWanted() bool {
 
 // findPredecessor returns a [model.PredecessorError] for a task that t has to wait for, or nil.
 func (r *Runner) findPredecessor(t *Task) (err error) {
+	if err := r.awaitSlotVolumes(t); err != nil {
+		return err
+	}
 	for _, other := range r.all() {
 		if other == t || other.owner != ownerService {
 			continue

@@ -49,7 +49,7 @@ func TestWhichTasksWait(t *testing.T) {
 		{"other slot", func(s *model.Task) { s.Slot = 4 }, false},
 		{"other service", func(s *model.Task) { s.ServiceID, s.ServiceName = "s3", "db" }, false},
 		{"read-only mount", func(s *model.Task) { s.Mounts[0].ReadOnly = true }, false},
-		{"anonymous volume", func(s *model.Task) { s.Mounts[0] = model.TaskMount{Type: model.MountVolume, Target: "/data"} }, false},
+		{"tmpfs", func(s *model.Task) { s.Mounts[0] = model.TaskMount{Type: model.MountTmpfs, Target: "/data"} }, false},
 	} {
 		spec := slotTask(t, n, fmt.Sprint("t", i), dir)
 		c.change(spec)

@@ -10,6 +10,7 @@ import (
 	"log/slog"
 	"os"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -46,6 +47,8 @@ type Node struct {
 	Runner     *workload.Runner
 	Membership *overlay.Membership
 	Swarm      *overlaytest.Swarm
+	// Wanted has the IDs of the tasks that the managers want to run, as keys.
+	Wanted sync.Map
 }
 
 // Start returns a node that has Image. Its tasks end with the test.
@@ -62,6 +65,7 @@ func Start(tb testing.TB) *Node {
 	tb.Cleanup(func() { must(tb, n.Images.RemoveTree(n.Folders.StateDir)) })
 	_, err = n.Images.Import(tb.Context(), busybox(tb), api.ImportImage{Name: Image, Changes: []string{"ENV PATH=/bin"}})
 	must(tb, err)
+	n.WantsRunning = func(taskID string) bool { _, wanted := n.Wanted.Load(taskID); return wanted }
 	n.Runner, err = workload.New(n.Config)
 	must(tb, err)
 	server, err := n.Runner.Listen()

@@ -1,0 +1,35 @@
+package model
+
+import (
+	"fmt"
+	"strings"
+)
+
+// Further labels of a volume with [LabelSlotVolume], by which users find the data that an earlier image has left.
+const (
+	LabelSlotImage = "ovnd.slot.image" // as in the service's spec, with its digest
+	LabelSlotPath  = "ovnd.slot.path"  // in the container
+)
+
+// slotDigestLen is the number of hexadecimal digits of the image's digest in the name of a slot's volume.
+const slotDigestLen = 12
+
+// SlotVolumePrefix begins the names of the volumes that a slot has while it runs an image: "SERVICE.SLOT_DIGEST_". The
+// slot of a global service is 0.
+func SlotVolumePrefix(service string, slot uint64, image string) string {
+	return fmt.Sprintf("%s.%d_%s_", service, slot, shortDigest(image))
+}
+
+// IsSlotVolumeOf reports whether a slot of a service uses the volume of this name while the service runs an image. The
+// volumes of its earlier images return only with a rollback.
+func IsSlotVolumeOf(volume, service, image string) bool {
+	rest, ofService := strings.CutPrefix(volume, service+".")
+	slot, _, ofImage := strings.Cut(rest, "_"+shortDigest(image)+"_")
+	return ofService && ofImage && slot != "" && strings.Trim(slot, "0123456789") == ""
+}
+
+func shortDigest(image string) string {
+	_, digest, _ := strings.Cut(image, "@")
+	_, hex, _ := strings.Cut(digest, ":")
+	return hex[:min(len(hex), slotDigestLen)]
+}
