@@ -29,6 +29,8 @@ type Backup struct {
 	// swarm's unlock key.
 	Store  []byte
 	Locked bool
+	// Services says what the store lacks. Restore ignores it.
+	Services []BackupService
 	// Nodes are the other nodes, and Spares this manager's unused copies from an earlier restore. Restore
 	// ignores both.
 	Nodes  []BackupNode
@@ -59,6 +61,7 @@ func (c *Cluster) Backup() (*Backup, error) {
 		return nil, fmt.Errorf("a backup of this swarm would be impossible to restore: %w", err)
 	}
 	b.SwarmID = snapshot.Clusters[0].ID
+	b.Services = backupServices(snapshot.Services)
 	b.describeVolumes(snapshot)
 	if b.Store, err = snapshot.Marshal(); err != nil {
 		return nil, err

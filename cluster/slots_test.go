@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/api/types/swarm"
@@ -374,4 +375,34 @@ func TestRetiredTaskNeverReachesScheduler(t *testing.T) {
 	if seen := (<-updates).(swarmapi.EventUpdateTask).Task; seen.NodeID == "" && seen.Status.State >= swarmapi.TaskStatePending {
 		t.Errorf("the scheduler sees a task in state %v without a node", seen.Status.State)
 	}
+}
+
+// The third member finds no node. An update leaves the other two running, until it mends the third.
+func TestUpdateWaitsForMissingMember(t *testing.T) {
+	l := newSlotLab(t, "10.70.0.0/24", 2)
+	l.spec.UpdateConfig.Parallelism = 1
+	l.spec.TaskTemplate.Placement = &swarm.Placement{MaxReplicas: 2}
+	l.id = l.create(l.spec)
+	ids, _ := l.await(1, 2)
+	l.scale(3)
+	l.awaitWaiting(l.id, 1, "max replicas per node")
+
+	waits := func(t swarm.Task) bool { return strings.Contains(t.Status.Err, "the update waits for db.3") }
+	eventually.True(t, "an update comes to a member that runs", func() bool { // it takes the slots in random order
+		if len(l.tasks(l.id, waits)) > 0 {
+			return true
+		}
+		l.spec.TaskTemplate.ForceUpdate++
+		l.scale(3)
+		time.Sleep(300 * time.Millisecond)
+		return false
+	})
+	current := l.tasks(l.id, func(t swarm.Task) bool { return running(t) && t.DesiredState == swarm.TaskStateRunning })
+	if current[ids[1]].ID == "" || current[ids[2]].ID == "" {
+		t.Errorf("of the tasks %v, these are listed as running: %v", ids, slices.Collect(maps.Keys(current)))
+	}
+	l.spec.TaskTemplate.Placement = nil
+	l.spec.TaskTemplate.ForceUpdate++
+	l.scale(3)
+	l.await(1, 2, 3)
 }

@@ -21,13 +21,20 @@ import (
 	"github.com/ovnd/ovnd/node/images"
 )
 
-// maxOffered limits the volumes in another node's list.
-const maxOffered = 100 * api.MaxNodeVolumes
+const (
+	// maxOffered limits the volumes in another node's list.
+	maxOffered = 100 * api.MaxNodeVolumes
+	// maxImageNames limits the names of images in a manifest, in bytes.
+	maxImageNames = 64 << 10
+)
 
 var _ api.BackupBackend = (*Node)(nil)
 
 // Backup implements api.BackupBackend.
 func (n *Node) Backup(ctx context.Context, req types.BackupRequest, others api.NodeVolumes) (types.BackupResult, func(context.Context, io.Writer) error, error) {
+	if req.NoVolumes && (req.AllVolumes || len(req.Volumes) > 0) {
+		return types.BackupResult{}, nil, cerrdefs.ErrInvalidArgument.WithMessage("--no-volumes cannot be combined with --volumes or --volume")
+	}
 	state, err := n.cluster.Backup()
 	if err != nil {
 		return types.BackupResult{}, nil, err
@@ -36,13 +43,14 @@ func (n *Node) Backup(ctx context.Context, req types.BackupRequest, others api.N
 	if err != nil {
 		return types.BackupResult{}, nil, err
 	}
+	unpublished := n.unpublishedImages(ctx, state.Services)
 	version, _, _ := buildinfo.Read()
 	m := backup.Manifest{
 		Version: version, Created: time.Now().UTC().Truncate(time.Second), NodeID: state.NodeID, Hostname: n.cfg.Hostname,
 		Labels: n.cfg.Labels, Locked: state.Locked, Volumes: plan.Own, Omitted: plan.Omitted, Copies: plan.Copies, Lacking: plan.Lacking,
-		SwarmID: state.SwarmID, Warnings: plan.Warnings, NoIPv6: !n.IPv6(),
+		SwarmID: state.SwarmID, Warnings: append(imagesWarning(unpublished, maxImageNames), plan.Warnings...), Coverage: plan.Coverage, NoIPv6: !n.IPv6(),
 	}
-	return backupResult(plan, state.Locked), func(ctx context.Context, to io.Writer) error {
+	return backupResult(plan, state.Locked, unpublished), func(ctx context.Context, to io.Writer) error {
 		w, err := backup.NewWriter(to, m, state.Store)
 		if err != nil {
 			return err
@@ -64,20 +72,25 @@ func (n *Node) planBackup(ctx context.Context, req types.BackupRequest, state *c
 	if err != nil {
 		return nil, err
 	}
-	for _, name := range req.Volumes { // it may be anonymous
+	ofServices, err := n.images.Volumes.OfServices()
+	if err != nil {
+		return nil, err
+	}
+	named = slices.DeleteFunc(named, n.images.Volumes.IsEmptySlotVolume)
+	for _, name := range slices.Concat(req.Volumes, ofServices) { // it may be anonymous
 		if n.images.Volumes.Has(name) {
 			named = append(named, name)
 		}
 	}
 	slices.Sort(named)
-	self := backup.Manager{Name: n.cfg.Hostname, Volumes: slices.Compact(named)}
+	self := backup.Manager{NodeID: state.NodeID, Name: n.cfg.Hostname, Volumes: slices.Compact(named), OfServices: ofServices}
 	for _, c := range state.Spares {
 		self.Spares = append(self.Spares, backup.Copy{NodeID: c.NodeID, Volume: c.Volume, As: c.As})
 	}
-	if !req.AllVolumes && len(req.Volumes) == 0 {
+	if req.NoVolumes {
 		others = nil
 	}
-	want := backup.Selection{All: req.AllVolumes, Volumes: req.Volumes, AllowMissing: req.AllowMissing}
+	want := backup.Selection{Services: req.WantsDefault(), Needs: state.Needs, All: req.AllVolumes, Volumes: req.Volumes, AllowMissing: req.AllowMissing}
 	plan, err := backup.NewPlan(want, self, askSources(ctx, state.Nodes, others), api.MaxNodeVolumes)
 	if err != nil {
 		return nil, cerrdefs.ErrInvalidArgument.WithMessage(err.Error())
@@ -96,7 +109,7 @@ func askSources(ctx context.Context, nodes []cluster.BackupNode, others api.Node
 	var expected []string
 	for i := range nodes {
 		n := &nodes[i]
-		sources[i] = backup.Source{NodeID: n.Node.ID, Node: n.Name, Expected: validVolumes(n.Volumes), Err: errors.New("it was not asked")}
+		sources[i] = backup.Source{NodeID: n.Node.ID, Node: n.Name, Expected: validVolumes(n.Volumes), Err: errors.New("it was not asked"), Unreliable: !n.KeepsData()}
 		targets[i] = n.Node
 		expected = append(expected, n.Volumes...)
 	}
@@ -140,16 +153,17 @@ func fetchVolumes(ctx context.Context, w *backup.Writer, others api.NodeVolumes,
 	return err
 }
 
-func backupResult(p *backup.Plan, locked bool) types.BackupResult {
+func backupResult(p *backup.Plan, locked bool, unpublished []string) types.BackupResult {
 	copies := make([]string, len(p.Copies))
 	for i, c := range p.Copies {
 		copies[i] = c.Volume + " on " + c.Node
 	}
 	// Together the texts fit into the 4 KiB of an HTTP trailer.
 	return types.BackupResult{
-		Locked: locked, Volumes: len(p.Own), Omitted: len(p.Omitted) + len(p.Superseded), Copies: len(p.Copies), Lacking: p.LackingCount,
-		CopyNames: joinFirst(copies, ", ", 500), LackingNames: joinFirst(p.Lacking, "; ", 1400),
-		Ambiguous: joinFirst(p.Ambiguous, "; ", 600), Superseded: joinFirst(p.Superseded, ", ", 300), Warnings: joinFirst(p.Warnings, "\n", 700),
+		Locked: locked, ByDefault: p.Coverage.ByDefault, Volumes: len(p.Own), Omitted: len(p.Omitted) + len(p.Superseded), Copies: len(p.Copies), Lacking: p.LackingCount,
+		CopyNames: joinFirst(copies, ", ", 500), LackingNames: joinFirst(p.Lacking, "; ", 850),
+		Ambiguous: joinFirst(p.Ambiguous, "; ", 600), Superseded: joinFirst(p.Superseded, ", ", 300),
+		Warnings: joinFirst(append(imagesWarning(unpublished, 700), p.Warnings...), "\n", 1300),
 	}
 }
 

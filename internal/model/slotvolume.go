@@ -28,6 +28,13 @@ func IsSlotVolumeOf(volume, service, image string) bool {
 	return ofService && ofImage && slot != "" && strings.Trim(slot, "0123456789") == ""
 }
 
+// IsSlotVolumeName reports whether a name has the form of those of slots' volumes.
+func IsSlotVolumeName(volume string) bool {
+	_, rest, _ := strings.Cut(volume, ".")
+	parts := strings.Split(rest, "_")
+	return len(parts) >= 3 && len(parts[1]) == slotDigestLen && strings.Trim(parts[0], "0123456789") == ""
+}
+
 func shortDigest(image string) string {
 	_, digest, _ := strings.Cut(image, "@")
 	_, hex, _ := strings.Cut(digest, ":")

@@ -41,7 +41,7 @@ func TestBackup(t *testing.T) {
 	}
 	expectRefusal(t, old.run("swarm", "backup", "--volume", "missing", file), "no such volume")
 	expectRefusal(t, w.run("swarm", "backup", file), "not a swarm manager")
-	expectRefusal(t, old.run("swarm", "backup", file), "has volumes that the new backup lacks (data on n1)")
+	expectRefusal(t, old.run("swarm", "backup", "--no-volumes", file), "has volumes that the new backup lacks (data on n1)")
 	if now, _ := os.ReadFile(file); string(now) != string(archive) {
 		t.Error("a failed backup has replaced the archive")
 	}

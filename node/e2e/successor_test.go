@@ -170,7 +170,7 @@ func TestSuccessorWaitsAfterRestore(t *testing.T) {
 	m, w := managerAndWorker(t)
 	s := startSuccession(t, m, w, 1, pinned)
 	file := filepath.Join(t.TempDir(), "swarm.tar.gz")
-	m.must("swarm", "backup", file)
+	m.must("swarm", "backup", "--no-volumes", file)
 	m.must("service", "update", "--force", s.name)
 	s.waitWriting()
 	s.expectWait(func() {

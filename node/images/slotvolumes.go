@@ -115,8 +115,8 @@ func (im *Images) tellLeftBehind(task *model.Task, m model.TaskMount) {
 	}
 }
 
-// isEmptySlotVolume reports whether a volume is of a slot, and has no files.
-func (v Volumes) isEmptySlotVolume(name string) bool {
+// IsEmptySlotVolume reports whether a volume is of a slot, and has no files. Backups leave it out.
+func (v Volumes) IsEmptySlotVolume(name string) bool {
 	vol, err := v.Get(name)
 	return err == nil && vol.Labels[model.LabelSlotVolume] != "" && isEmptyDir(vol.Mountpoint)
 }

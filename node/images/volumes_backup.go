@@ -78,7 +78,7 @@ func (v Volumes) isMarked(name string) bool {
 // OfServices returns the sorted names of the volumes that MarkService has marked. It leaves out those with
 // options, which have no files of their own, and the empty volumes of slots, which come and go.
 func (v Volumes) OfServices() (names []string, err error) {
-	return v.namesIf(func(name string) bool { return v.isMarked(name) && !v.HasOptions(name) && !v.isEmptySlotVolume(name) })
+	return v.namesIf(func(name string) bool { return v.isMarked(name) && !v.HasOptions(name) && !v.IsEmptySlotVolume(name) })
 }
 
 // anonymousLabel is Docker's label for a volume whose name the engine has chosen.

@@ -58,6 +58,7 @@ type Manifest struct {
 	Copies   []Copy            `json:",omitempty"` // volumes of other nodes
 	Lacking  []string          `json:",omitempty"` // see Plan
 	Warnings []string          `json:",omitempty"` // likewise
+	Coverage Coverage          `json:",omitzero"`
 	NoIPv6   bool              `json:",omitempty"` // the node had IPv6 turned off: see LacksIPv6
 }
 
@@ -88,7 +89,7 @@ func (m *Manifest) Exceeds(other *Manifest) string {
 	}
 	var lacking []string
 	for _, v := range m.origins() {
-		if !has[place{v.NodeID, v.Volume}] {
+		if !has[place{v.NodeID, v.Volume}] && !m.mayLose(v, other) {
 			lacking = append(lacking, v.Volume+" on "+v.Node)
 		}
 	}

@@ -16,16 +16,35 @@ type Source struct {
 	Offered      []string // by its answer; the names are valid and sorted
 	Absent       []string // by its answer
 	Err          error    // why there is no answer
+	Unreliable   bool     // it is Docker's, or ephemeral
 }
 
 // A Selection is what a user has asked for.
 type Selection struct {
+	// Services is the default: the volumes that services use or have used. Such a backup fails only if it lacks a volume
+	// that a service needs, from a node that is not Unreliable.
+	Services     bool
+	Needs        func(volume string) bool // nil: all
 	All          bool
 	Volumes      []string
 	AllowMissing bool // the backup may lack those that other nodes do not give
 }
 
-func (s Selection) has(volume string) bool { return s.All || slices.Contains(s.Volumes, volume) }
+// has reports whether the selection has a volume of another node.
+func (s Selection) has(volume string) bool {
+	return s.All || s.Services || slices.Contains(s.Volumes, volume)
+}
+
+func (s Selection) hasOwn(m Manager, volume string) bool {
+	return s.has(volume) && (!s.Services || slices.Contains(m.OfServices, volume) || s.needs(volume))
+}
+
+func (s Selection) needs(volume string) bool { return s.Needs == nil || s.Needs(volume) }
+
+// requires reports whether a backup fails without a volume of another node.
+func (s Selection) requires(from Source, volume string) bool {
+	return s.has(volume) && (!s.Services || !from.Unreliable && s.needs(volume))
+}
 
 // A Plan says which volumes an archive gets, and under which names.
 type Plan struct {
@@ -37,21 +56,23 @@ type Plan struct {
 	Warnings     []string // what else the archive may lack
 	// Ambiguous has the volumes of the archive that several nodes have, as "VOLUME on NODE, NODE".
 	Ambiguous []string
+	Coverage  Coverage
 
-	missing []string            // the part of Lacking that was asked for
+	missing []string            // the part of Lacking that is required
 	holders map[string][]string // the nodes that have each volume, or may have it
 }
 
 // A Manager is the node that makes a backup.
 type Manager struct {
-	Name    string
-	Volumes []string // sorted
-	Spares  []Copy   // its unused copies from an earlier restore
+	NodeID, Name string
+	Volumes      []string // sorted
+	OfServices   []string // those that a service has used
+	Spares       []Copy   // its unused copies from an earlier restore
 }
 
 // NewPlan chooses the volumes of a backup. maxCopies limits those of one source.
 func NewPlan(want Selection, m Manager, sources []Source, maxCopies int) (*Plan, error) {
-	p := &Plan{holders: make(map[string][]string)}
+	p := &Plan{holders: make(map[string][]string), Coverage: Coverage{ByDefault: want.Services}}
 	for _, s := range sources {
 		p.addSource(want, s, maxCopies)
 	}
@@ -60,13 +81,14 @@ func NewPlan(want Selection, m Manager, sources []Source, maxCopies int) (*Plan,
 		case p.supersedes(m.Spares, name):
 			p.Superseded = append(p.Superseded, name)
 			continue
-		case want.has(name):
+		case want.hasOwn(m, name):
 			p.Own = append(p.Own, name)
 		default:
 			p.Omitted = append(p.Omitted, name)
 		}
 		p.holders[name] = slices.Insert(p.holders[name], 0, m.Name)
 	}
+	p.cover(want, m.NodeID, p.Own, true)
 	p.nameCopies()
 	if len(p.missing) > 0 && !want.AllowMissing {
 		return p, MissingError(firstNames(p.missing))
@@ -103,15 +125,21 @@ func (p *Plan) addSource(want Selection, s Source, maxCopies int) {
 		}
 	}
 	for _, reason := range slices.Sorted(maps.Keys(lacking)) {
-		text := fmt.Sprintf("%s on %s (%.*s)", firstNames(lacking[reason]), s.Node, maxReason, reason)
-		p.Lacking = append(p.Lacking, text)
-		if reason != notAsked {
-			p.missing = append(p.missing, text)
+		p.Lacking = append(p.Lacking, s.describe(lacking[reason], reason))
+		if required := slices.DeleteFunc(lacking[reason], func(name string) bool { return !want.requires(s, name) }); len(required) > 0 {
+			p.missing = append(p.missing, s.describe(required, reason))
 		}
 	}
-	if want.All && s.Err != nil && len(lacking) == 0 {
-		p.Warnings = append(p.Warnings, fmt.Sprintf("the backup lacks any volumes that former services have left on node %s (%.*s)", s.Node, maxReason, s.Err))
+	switch {
+	case s.Err == nil:
+		p.cover(want, s.NodeID, taken, !s.Unreliable)
+	case len(lacking) == 0 && (want.All || want.Services && !s.Unreliable):
+		p.Warnings = append(p.Warnings, fmt.Sprintf("the backup lacks any volumes that images or former services have left on node %s (%.*s)", s.Node, maxReason, s.Err))
 	}
+}
+
+func (s Source) describe(volumes []string, reason string) string {
+	return fmt.Sprintf("%s on %s (%.*s)", firstNames(volumes), s.Node, maxReason, reason)
 }
 
 func whyLacking(want Selection, s Source, volume string) string {

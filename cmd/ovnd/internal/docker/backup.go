@@ -1,6 +1,7 @@
 package docker
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -9,6 +10,7 @@ import (
 	"os"
 	"os/signal"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"strings"
 	"syscall"
@@ -30,12 +32,12 @@ func newBackupCommand(c *cli.CLI) *cobra.Command {
 networks, secrets, configs, join tokens and the key of the swarm's CA. Run it on
 a manager. "ovnd up --restore FILE" brings that manager back, on any machine.
 
-On request, the backup includes this node's volumes and the volumes of services
-on other nodes. Containers that may write to a volume are paused during the
-copy. The backup fails if a requested volume is missing. It never overwrites a
-FILE that has volumes which the new backup lacks. Images are not included.`,
-		Example: `  ovnd swarm backup --volumes "swarm-$(date +%F).tar.gz"
-  ovnd swarm backup --volumes - | ssh other 'umask 077; cat >swarm.tar.gz'`,
+The backup includes the services' volumes on all nodes. Containers that may write
+to a volume are paused briefly. The backup fails if a volume is missing. It does
+not overwrite a FILE that has the volumes of a lost node. Images are not included:
+the backup names those that no registry has.`,
+		Example: `  ovnd swarm backup "swarm-$(date +%F).tar.gz"
+  ovnd swarm backup - | ssh other 'umask 077; cat >swarm.tar.gz'`,
 		Args: cli.OneArg,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			signals := slices.DeleteFunc(slices.Clone(cli.StopSignals), signal.Ignored)           // as by nohup
@@ -45,8 +47,9 @@ FILE that has volumes which the new backup lacks. Images are not included.`,
 		},
 	}
 	flags := cmd.Flags()
-	flags.BoolVar(&req.AllVolumes, "volumes", false, "Include all named volumes of this node, and those of services on other nodes")
-	flags.StringSliceVar(&req.Volumes, "volume", nil, "Include this volume, from each node that has it; repeat for more")
+	flags.BoolVar(&req.AllVolumes, "volumes", false, "Also include this node's other named volumes")
+	flags.StringSliceVar(&req.Volumes, "volume", nil, "Include only this volume, from each node that has it; repeat for more")
+	flags.BoolVar(&req.NoVolumes, "no-volumes", false, "Include no volumes, only the swarm's state")
 	flags.BoolVar(&req.NoPause, "no-pause", false, "Keep containers running while their volumes are copied: a database's copy may be unusable")
 	flags.BoolVar(&req.AllowMissing, "allow-missing", false, "Succeed even if some nodes are down or refuse to send their volumes")
 	return cmd
@@ -71,12 +74,37 @@ func backUp(ctx context.Context, c *cli.CLI, req types.BackupRequest, file strin
 	case cli.OutStream(c.Out).IsTerminal():
 		err = errors.New("a backup is binary data: name a file, or redirect the output")
 	default:
-		err = write(c.Out)
+		if err = makePrivate(c.Out); err == nil {
+			err = write(c.Out)
+		}
 	}
 	if err != nil {
 		return err
 	}
 	tellBackedUp(c, result)
+	if req.WantsDefault() && !result.ByDefault {
+		c.Warn([]string{"the backup has no volumes, because the node runs an earlier version: upgrade it, or add --volumes"})
+	}
+	return nil
+}
+
+// makePrivate gives the mode 0600 to a regular file behind an output. Files on Windows have no such mode.
+func makePrivate(out io.Writer) error {
+	f, isFile := cli.Underlying(out).(*os.File)
+	if !isFile || runtime.GOOS == "windows" {
+		return nil
+	}
+	info, err := f.Stat()
+	if err != nil || !info.Mode().IsRegular() || info.Mode()&0o077 == 0 {
+		return err
+	}
+	if err = f.Chmod(0o600); err == nil {
+		info, err = f.Stat() // some file systems ignore the call
+	}
+	if err != nil || info.Mode()&0o077 != 0 {
+		return fmt.Errorf(`other users could read the swarm's keys in the output file (%w): choose a file of your own, or pipe the backup to a command`,
+			cmp.Or(err, errors.New("its file system keeps no modes")))
+	}
 	return nil
 }
 
