@@ -122,6 +122,9 @@ func benign(e *logrus.Entry) bool {
 	if e.Message == "error removing de-assigned task" { // the successor of a resumed task goes before its node has got it
 		return ok && err.Error() == "bucket not found"
 	}
+	if e.Message == "update failed" { // the update has come to a slot whose task was replaced meanwhile
+		return ok && (strings.HasSuffix(err.Error(), "not found while trying to shut it down") || strings.Contains(err.Error(), "was already shut down"))
+	}
 	return ok && (strings.HasPrefix(err.Error(), "could not find network allocator state for network ") ||
 		strings.HasSuffix(err.Error(), "dispatcher is stopped") || errors.As(err, new(lostError)) || errors.Is(err, volumes.ErrHeld) || errors.Is(err, errAddrTaken) ||
 		e.Message == "failed to retrieve remote root CA certificate" && managerAway(err))

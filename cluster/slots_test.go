@@ -18,6 +18,7 @@ import (
 
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 )
 
 // A slotLab is a manager with the network "net", and a service "db" on it that has yet to be created.
@@ -379,13 +380,16 @@ func TestRetiredTaskNeverReachesScheduler(t *testing.T) {
 
 // The third member finds no node. An update leaves the other two running, until it mends the third.
 func TestUpdateWaitsForMissingMember(t *testing.T) {
+	tier.CI(t)
 	l := newSlotLab(t, "10.70.0.0/24", 2)
 	l.spec.UpdateConfig.Parallelism = 1
-	l.spec.TaskTemplate.Placement = &swarm.Placement{MaxReplicas: 2}
+	var node swarm.Node
+	l.must(request{Op: "node", Target: l.name}, &node)
+	l.spec.TaskTemplate.Resources = &swarm.ResourceRequirements{Reservations: &swarm.Resources{NanoCPUs: node.Description.Resources.NanoCPUs * 2 / 5}}
 	l.id = l.create(l.spec)
 	ids, _ := l.await(1, 2)
 	l.scale(3)
-	l.awaitWaiting(l.id, 1, "max replicas per node")
+	l.awaitWaiting(l.id, 1, "insufficient resources")
 
 	waits := func(t swarm.Task) bool { return strings.Contains(t.Status.Err, "the update waits for db.3") }
 	eventually.True(t, "an update comes to a member that runs", func() bool { // it takes the slots in random order
@@ -401,7 +405,7 @@ func TestUpdateWaitsForMissingMember(t *testing.T) {
 	if current[ids[1]].ID == "" || current[ids[2]].ID == "" {
 		t.Errorf("of the tasks %v, these are listed as running: %v", ids, slices.Collect(maps.Keys(current)))
 	}
-	l.spec.TaskTemplate.Placement = nil
+	l.spec.TaskTemplate.Resources = nil
 	l.spec.TaskTemplate.ForceUpdate++
 	l.scale(3)
 	l.await(1, 2, 3)

@@ -61,7 +61,7 @@ func TestBackup(t *testing.T) {
 	m.waitPrints(id+" n1 "+hostPort(m.addr, 2377), "node", "inspect", "--format", "{{.ID}} {{.Description.Hostname}} {{.ManagerStatus.Addr}}", "self")
 	m.must("image", "load", "-i", image)
 	m.waitPrints("rows\nopen sesame", "exec", "db.1", "cat", "/data/file", "/run/secrets/password")
-	m.waitPrints("data", "volume", "ls", "-q")
+	m.waitPrints("data", "volume", "ls", "-q", "--filter", "name=^[a-z]+$") // not those of slots
 
 	worker := w.status().NodeID
 	w.must("up", "--join", m.token("worker"), hostPort(m.addr, 2377))
