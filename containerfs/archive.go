@@ -24,13 +24,6 @@ import (
 // with the last element of the path. Symbolic links are treated as in [Root.Stat].
 func (r *Root) Archive(name string, w io.Writer) error { return newArchiver(w).path(r, name) }
 
-// backUp is Archive with all that an extraction needs to make equal files.
-func (r *Root) backUp(name string, w io.Writer) error {
-	a := newArchiver(w)
-	a.exact = true
-	return a.path(r, name)
-}
-
 func (a *archiver) path(r *Root, name string) error {
 	var err error
 	if parent, last := path.Split(path.Clean("/" + name)); follows(name) || last == "" {
@@ -58,9 +51,6 @@ type fileID struct{ dev, ino uint64 }
 type archiver struct {
 	tar  *tarfile.Writer
 	seen map[fileID]string // names of files with several hard links
-	// exact adds what Docker's archives lack, and their readers may refuse: holes, all extended
-	// attributes, nanoseconds and access times.
-	exact bool
 	// oneDevice omits the contents of directories on other file systems than device.
 	oneDevice bool
 	device    uint64
@@ -125,12 +115,7 @@ func (a *archiver) open(dir *os.File, st *unix.Stat_t, as string) (err error) {
 	slices.SortFunc(entries, func(a, b fs.DirEntry) int { return strings.Compare(a.Name(), b.Name()) })
 	if as != "" {
 		h := a.header(st, below(as, ""), tar.TypeDir)
-		if err := a.addAttributes(h, int(dir.Fd())); err != nil {
-			return fmt.Errorf("%s: %w", as, err)
-		}
-		if omitted := specialFiles(entries); a.exact && omitted != "" {
-			h.PAXRecords[omittedRecord] = omitted
-		}
+		a.addAttributes(h, int(dir.Fd()))
 		if err := a.add(h); err != nil {
 			return err
 		}
@@ -141,18 +126,6 @@ func (a *archiver) open(dir *os.File, st *unix.Stat_t, as string) (err error) {
 		}
 	}
 	return nil
-}
-
-// specialFiles returns the names of the first sockets and devices, with slashes between them.
-func specialFiles(entries []fs.DirEntry) string {
-	const limit = 100
-	var names []string
-	for _, e := range entries {
-		if e.Type()&(fs.ModeSocket|fs.ModeDevice) != 0 && len(names) < limit {
-			names = append(names, e.Name())
-		}
-	}
-	return strings.Join(names, "/")
 }
 
 // below returns the name of an entry in a directory. As in Docker's archives, entries of
@@ -225,9 +198,7 @@ func (a *archiver) fifo(dir int, name string, st *unix.Stat_t, as string) error 
 	}
 	defer unix.Close(fd) //nolint:errcheck // only looked at
 	h := a.header(st, as, tar.TypeFifo)
-	if err := a.addAttributes(h, fd); err != nil {
-		return fmt.Errorf("%s: %w", as, err)
-	}
+	a.addAttributes(h, fd)
 	return a.add(h)
 }
 
@@ -269,14 +240,7 @@ func (a *archiver) file(dir int, name, as string) error {
 	plain := a.header(&st, as, tar.TypeReg)
 	plain.Size = st.Size
 	h := tarfile.Dense(plain)
-	if err := a.addAttributes(&h.Header, int(f.Fd())); err != nil {
-		return fmt.Errorf("%s: %w", as, err)
-	}
-	if a.exact {
-		if h.Extents, err = inode.Extents(f, st.Size); err != nil {
-			return err
-		}
-	}
+	a.addAttributes(&h.Header, int(f.Fd()))
 	return a.tar.Add(h, io.MultiReader(inode.Data(f, h.Extents), zeros{}))
 }
 
@@ -307,16 +271,11 @@ func (zeros) Read(p []byte) (int, error) {
 
 // header describes a file.
 func (a *archiver) header(st *unix.Stat_t, name string, kind byte) *tar.Header {
-	h := &tar.Header{Name: name, Typeflag: kind, Uid: int(st.Uid), Gid: int(st.Gid), Mode: int64(st.Mode & 0o7777), ModTime: time.Unix(st.Mtim.Unix())}
+	h := &tar.Header{Name: name, Typeflag: kind, Uid: int(st.Uid), Gid: int(st.Gid), Mode: int64(st.Mode & 0o7777), ModTime: time.Unix(st.Mtim.Sec, 0)}
 	if a.ownerOf != nil {
 		if owner, known := a.ownerOf(name); known {
 			h.Uid, h.Gid = int(owner.UID), int(owner.GID)
 		}
-	}
-	if a.exact {
-		h.AccessTime = time.Unix(st.Atim.Unix())
-	} else {
-		h.ModTime = h.ModTime.Truncate(time.Second)
 	}
 	return h
 }

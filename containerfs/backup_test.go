@@ -106,7 +106,7 @@ func openTestRoot(t *testing.T) (*Root, string) {
 
 func backUpAndRestore(t *testing.T, from *Root) (archive []byte, dir string, losses []string) {
 	var b bytes.Buffer
-	must(t, Child{}.BackUp(t.Context(), from, "volume", &b))
+	must(t, Child{}.BackUp(t.Context(), from, "volume", "volume", &b))
 	to, dir := openTestRoot(t)
 	must(t, unix.Setxattr(dir, inode.DefaultACL, acl(), 0)) // nothing may inherit it
 	losses, err := Child{}.Restore(t.Context(), to, bytes.NewReader(b.Bytes()))

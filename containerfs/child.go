@@ -10,7 +10,6 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/ovnd/ovnd/internal/disk/inode"
 	"github.com/ovnd/ovnd/internal/proc/nschild"
 )
 
@@ -36,8 +35,7 @@ const (
 // A request tells a child what to do. One of its fields is set.
 type request struct {
 	Archive, Stat *string
-	BackUp        *string
-	Restore       bool
+	Volume        *volumeRequest
 	Extract       *extraction
 	Export        bool
 	Originals     []string // of Export
@@ -53,18 +51,6 @@ type extraction struct {
 // Archive is [Root.Archive].
 func (c Child) Archive(ctx context.Context, r *Root, name string, w io.Writer) error {
 	return c.run(ctx, r, request{Archive: &name}, nil, w)
-}
-
-// BackUp is like Archive, and keeps holes, extended attributes, ACLs and times in nanoseconds.
-func (c Child) BackUp(ctx context.Context, r *Root, name string, w io.Writer) error {
-	return c.run(ctx, r, request{BackUp: &name}, nil, w)
-}
-
-// Restore unpacks archives of BackUp into an empty root. It returns a line for each kind of thing that
-// files have not got back.
-func (c Child) Restore(ctx context.Context, r *Root, in io.Reader) (losses []string, err error) {
-	err = c.ask(ctx, r, request{Restore: true}, in, &losses)
-	return losses, err
 }
 
 // Export is [Root.Export], with the programs of the image's layers in place of ovnd's replacements. layers may be nil.
@@ -102,7 +88,7 @@ func (c Child) ask(ctx context.Context, r *Root, req request, in io.Reader, answ
 	return json.Unmarshal(out.data.Bytes(), answer)
 }
 
-func (c Child) run(ctx context.Context, r *Root, req request, in io.Reader, out io.Writer) error {
+func (c Child) run(ctx context.Context, r *Root, req request, in io.Reader, out io.Writer, more ...*os.File) error {
 	text, err := json.Marshal(req)
 	if err != nil {
 		return err
@@ -115,7 +101,7 @@ func (c Child) run(ctx context.Context, r *Root, req request, in io.Reader, out 
 		}
 		root := os.NewFile(uintptr(fd), "root directory")
 		defer root.Close()
-		cmd.Files = []*os.File{root}
+		cmd.Files = append([]*os.File{root}, more...)
 	}
 	wait, err := cmd.Start(ctx)
 	if err != nil {
@@ -144,13 +130,8 @@ func (q *request) serve(r *Root, in io.Reader, out io.Writer) error {
 	switch {
 	case q.Archive != nil:
 		return r.Archive(*q.Archive, out)
-	case q.BackUp != nil:
-		return r.backUp(*q.BackUp, out)
-	case q.Restore:
-		_ = unix.Removexattr(inode.Path(r.fd), inode.DefaultACL) // files would inherit it; usually there is none
-		x := newExtractor(r, "/", false)
-		err := x.run(in)
-		return errors.Join(err, json.NewEncoder(out).Encode(x.describeLosses()))
+	case q.Volume != nil:
+		return q.Volume.serve(r, in, out)
 	case q.Export:
 		return r.export(q.Originals, out)
 	case q.Extract != nil:

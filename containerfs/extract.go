@@ -82,12 +82,11 @@ type extractor struct {
 	keepKind bool
 	each     func(*tar.Header) error // may be nil
 	files    tarfile.Extractor
-	losses   map[string]loss // by their kind
 }
 
 func newExtractor(r *Root, dir string, keepKind bool) *extractor {
-	x := &extractor{root: r, dir: dir, keepKind: keepKind, losses: make(map[string]loss)}
-	x.files = tarfile.Extractor{Find: x.find, OwnerFailed: x.ownerFailed, AttributeFailed: x.attributeFailed}
+	x := &extractor{root: r, dir: dir, keepKind: keepKind}
+	x.files = tarfile.Extractor{Find: x.find, OwnerFailed: ownerFailed, AttributeFailed: attributeFailed}
 	return x
 }
 
@@ -112,22 +111,13 @@ func (x *extractor) entry(h *tarfile.Header, content io.Reader) error {
 		return err
 	}
 	fill := func(f *os.File) error { return inode.Fill(f, h.Size, h.Extents, content) }
-	if h.Typeflag == tar.TypeDir {
-		x.loseOmitted(&h.Header)
-	} else if kept {
+	if kept && h.Typeflag != tar.TypeDir {
 		return overwrite(dir, name, fill)
 	}
 	if err := x.files.Create(dir, name, &h.Header, fill); !errors.Is(err, tarfile.ErrType) {
 		return err
 	}
 	return nil
-}
-
-// loseOmitted records the files of a directory that its archive lacks.
-func (x *extractor) loseOmitted(h *tar.Header) {
-	for name := range strings.FieldsFuncSeq(h.PAXRecords[omittedRecord], func(r rune) bool { return r == '/' }) {
-		x.lose("a socket or device", path.Join(h.Name, name))
-	}
 }
 
 // replace removes an existing file that an entry replaces. kept is true if it stays: a

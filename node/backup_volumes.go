@@ -63,7 +63,7 @@ func (n *Node) backUpVolumes(ctx context.Context, w *backup.Writer, names []stri
 	defer resumeOnce()                                          //nolint:errcheck // the copy has failed, or the result is returned below
 	defer context.AfterFunc(ctx, func() { _ = resumeOnce() })() // a write may block for longer
 	for _, name := range names {
-		err := w.AddVolume(func(to io.Writer) error { return n.images.FileWorker().BackUp(ctx, root, name, to) })
+		err := w.AddVolume(func(to io.Writer) error { return n.images.FileWorker().BackUp(ctx, root, name, name, to) })
 		if err != nil {
 			return fmt.Errorf("volume %s: %w", name, err)
 		}

@@ -16,15 +16,38 @@ import (
 	"github.com/ovnd/ovnd/internal/disk/inode"
 )
 
-// This file creates the files of tar entries, for the layers of images, copies into containers
-// and backups. It works relative to open directories, and neither replaces a file nor follows a
+// This file creates the files of tar entries, for the layers of images and copies into
+// containers. It works relative to open directories, and neither replaces a file nor follows a
 // symbolic link. The caller decides where a name leads, and what happens to a file that exists.
 
 // AttributeRecord begins the key of a PAX record with an extended attribute.
 const AttributeRecord = "SCHILY.xattr."
 
-// unescape undoes GNU tar's escapes in the name of an attribute.
-var unescape = strings.NewReplacer("%25", "%", "%3D", "=")
+// GNU tar's escapes in the name of an attribute: "=" would end the key of its record.
+var (
+	escape   = strings.NewReplacer("%", "%25", "=", "%3D")
+	unescape = strings.NewReplacer("%25", "%", "%3D", "=")
+)
+
+// AttributeRecords returns the PAX records for extended attributes.
+func AttributeRecords(attributes map[string]string) map[string]string {
+	records := make(map[string]string, len(attributes))
+	for name, value := range attributes {
+		records[AttributeRecord+escape.Replace(name)] = value
+	}
+	return records
+}
+
+// Attributes returns the extended attributes of an entry.
+func Attributes(h *tar.Header) map[string]string {
+	attributes := make(map[string]string)
+	for key, value := range h.PAXRecords {
+		if escaped, ok := strings.CutPrefix(key, AttributeRecord); ok {
+			attributes[unescape.Replace(escaped)] = value
+		}
+	}
+	return attributes
+}
 
 // ErrType means that an entry is a device, or of an unknown type.
 var ErrType = errors.New("unsupported type of entry")
@@ -134,13 +157,9 @@ func (x *Extractor) setMetadata(fd int, h *tar.Header, chmod func(mode uint32) e
 	if err := x.SetOwner(fd, "", h); err != nil {
 		return err
 	}
-	for _, key := range slices.Sorted(maps.Keys(h.PAXRecords)) {
-		escaped, ok := strings.CutPrefix(key, AttributeRecord)
-		if !ok {
-			continue
-		}
-		name := unescape.Replace(escaped)
-		err := unix.Setxattr(inode.Path(fd), name, []byte(h.PAXRecords[key]), 0)
+	attributes := Attributes(h)
+	for _, name := range slices.Sorted(maps.Keys(attributes)) {
+		err := unix.Setxattr(inode.Path(fd), name, []byte(attributes[name]), 0)
 		if err != nil {
 			err = x.AttributeFailed(h, name, err)
 		}
