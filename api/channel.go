@@ -46,6 +46,7 @@ func channelRoutes(streams context.Context, cfg Config, e *execs) []router.Route
 	list = append(list, checkRoutesForManagers(a, cfg.Check)...)
 	list = append(list, backupRoutesForManagers(streams, cfg, a.forManager)...)
 	list = append(list, volumeRoutesForManagers(cfg, a.forManager)...)
+	list = append(list, volumeCopyRoutesForManagers(streams, cfg.VolumeAgent, a.forManager)...)
 	list = append(list, flowRoutesForManagers(cfg.Flows, cfg.Nodes, a.forManager.record)...)
 	list = append(list, faults.RoutesForManagers(cfg.Faults, cfg.Containers, a.forManager.record)...)
 	if cfg.Counters != nil { // not logged: top asks every second

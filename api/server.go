@@ -15,6 +15,7 @@ import (
 
 	"github.com/ovnd/ovnd/api/internal/faults"
 	"github.com/ovnd/ovnd/internal/control/apicore"
+	"github.com/ovnd/ovnd/internal/control/volumecopy"
 	"github.com/ovnd/ovnd/internal/host/localsock"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/policy"
@@ -47,6 +48,8 @@ type Config struct {
 	Events     *model.EventLog
 	// CheckStack serves a [types.StackCheck] and a [types.Reservation]. It is optional.
 	CheckStack stackChecker
+	// VolumeAgent copies volumes for managers. It is optional.
+	VolumeAgent *volumecopy.Agent
 	// Builds builds images. It is optional.
 	Builds buildServer
 	// Policy returns the rules of services, for Check and Flows. It is optional.

@@ -32,9 +32,10 @@ func (n *Node) openAPI(ctx context.Context) (*subsystem.Subsystem, error) {
 	cfg.Nodes, cfg.Check = nodeDialer{n}, checkBackend{n}
 	cfg.Flows, cfg.Faults = flowBackend{n}, faultBackend{n}
 	cfg.CheckStack = n.cluster
+	cfg.VolumeAgent = n.volumeAgent
 	cfg.Policy = currentPolicy(n.policy)
 	cfg.Guests, cfg.Services = serviceBackend{n}, serviceBackend{n}
-	return n.serveAPI(ctx, cfg, n.proxies.OpenOwn, n.followEvents)
+	return n.serveAPI(ctx, cfg, n.proxies.OpenOwn, n.followEvents, n.volumeAgent.ExpireStaged)
 }
 
 // localAPI returns the backends that members and guests share.

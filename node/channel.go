@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"net"
@@ -31,7 +32,7 @@ var (
 
 // newChannel returns this node's end of the channel from managers.
 func (n *Node) newChannel() *channel.Listener {
-	cfg := channel.Config{IsManager: n.cluster.KnowsManager, Log: n.log}
+	cfg := channel.Config{IsManager: n.cluster.KnowsManager, Grants: &n.grants, Log: n.log}
 	if n.cfg.NoRemoteAccess {
 		cfg.Refusal = errRemoteAccessOff
 	}
@@ -58,21 +59,43 @@ func (d nodeDialer) DialNode(ctx context.Context, to *swarm.Node) (net.Conn, err
 	case to.Status.State == swarm.NodeStateDown:
 		return nil, errors.New("it is down")
 	}
+	c, err := openChannel(ctx, m, to.ID, channel.Open)
+	if err != nil {
+		return nil, err
+	}
+	return c, nil
+}
+
+// DialGrant implements volumecopy.Node.
+func (d nodeDialer) DialGrant(ctx context.Context, nodeID, token string) (channel.Stream, error) {
+	m := d.node.current()
+	if m == nil {
+		return nil, overlay.ErrNoSwarm
+	}
+	c, err := openChannel(ctx, m, nodeID, func(ctx context.Context, conn net.Conn, config *tls.Config, nodeID string) (*channel.Conn, error) {
+		return channel.OpenGranted(ctx, conn, config, nodeID, token)
+	})
+	if err != nil {
+		return nil, err
+	}
+	return c, nil
+}
+
+// An openFunc is [channel.Open], or like it.
+type openFunc func(ctx context.Context, conn net.Conn, config *tls.Config, nodeID string) (*channel.Conn, error)
+
+func openChannel(ctx context.Context, m *overlay.Membership, nodeID string, open openFunc) (*channel.Conn, error) {
 	config, err := m.TLSConfig()
 	if err != nil {
 		return nil, err
 	}
 	ctx, cancel := context.WithTimeoutCause(ctx, channelTimeout, fmt.Errorf("%w within %v", channel.ErrNoAnswer, channelTimeout))
 	defer cancel()
-	conn, err := dialChannelPort(ctx, m, to.ID)
+	conn, err := dialChannelPort(ctx, m, nodeID)
 	if err != nil {
 		return nil, err
 	}
-	c, err := channel.Open(ctx, conn, config, to.ID)
-	if err != nil {
-		return nil, err
-	}
-	return c, nil
+	return open(ctx, conn, config, nodeID)
 }
 
 // dialChannelPort connects to a node. It waits for one that has just started, until ctx ends.

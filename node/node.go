@@ -33,6 +33,7 @@ import (
 	"github.com/ovnd/ovnd/internal/control/access"
 	"github.com/ovnd/ovnd/internal/control/channel"
 	"github.com/ovnd/ovnd/internal/control/limits"
+	"github.com/ovnd/ovnd/internal/control/volumecopy"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
 	"github.com/ovnd/ovnd/internal/flow/flowlog"
 	"github.com/ovnd/ovnd/internal/guest/gateway"
@@ -87,6 +88,9 @@ type Node struct {
 	sharing    *subsystem.Subsystem // serves images and channel to other nodes; only runMembership uses it
 	guests     *subsystem.Subsystem // runs gateway; likewise
 	retired    *overlay.Membership  // of the last swarm, while containers use its switch; only runMembership uses it
+
+	grants      channel.Grants    // for the nodes that copy a volume from this one
+	volumeAgent *volumecopy.Agent // nil on a guest
 
 	gateway atomic.Pointer[gateway.Gateway] // nil: in no swarm
 
@@ -171,6 +175,7 @@ func (n *Node) build() (err error) {
 		return err
 	}
 	n.openFlowLog()
+	n.volumeAgent = n.newVolumeAgent()
 	pool := n.cfg.DefaultAddrPool
 	if n.cfg.JoinAddr == "" && !statedir.HasSwarmState(n.dirs.ClusterDir()) {
 		pool = n.overlay.NewSwarmPool(pool)

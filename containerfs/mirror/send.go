@@ -207,6 +207,9 @@ func (s *sender) putEntry(o op, f *file) {
 	if s.out.entry(o, &f.entry); strings.HasPrefix(f.path, dataPath) {
 		s.addToDigest(appendEntry(append(s.digestBuf, 'e'), &f.entry))
 	}
+	if f.path == dataPath { // a copy that has come back under the name is another volume
+		s.addToDigest(appendNumbers(append(s.digestBuf, 'i'), int64(f.stat.Ino), f.stat.Ctim.Nano()))
+	}
 }
 
 // putBlock leaves zeros out of the digest: whether allocated zeros count as a hole depends on the page cache.

@@ -89,7 +89,9 @@ func appendEntry(b []byte, e *entry) []byte {
 
 func appendBlock(to []byte, b *block) []byte { return append(appendNumbers(to, b.number), b.sum[:]...) }
 
-func appendText(b []byte, text string) []byte { return append(appendNumbers(b, int64(len(text))), text...) }
+func appendText(b []byte, text string) []byte {
+	return append(appendNumbers(b, int64(len(text))), text...)
+}
 
 func appendNumbers(b []byte, numbers ...int64) []byte {
 	for _, n := range numbers {
@@ -104,7 +106,9 @@ type decoder struct {
 	err  error
 }
 
-func newDecoder(from io.Reader) *decoder { return &decoder{from: bufio.NewReaderSize(from, bufferSize)} }
+func newDecoder(from io.Reader) *decoder {
+	return &decoder{from: bufio.NewReaderSize(from, bufferSize)}
+}
 
 func (r *decoder) fail(err error) {
 	if r.err == nil && err != nil {

@@ -16,7 +16,9 @@ func (im *Images) RemoveOrphans(exists func(id string) bool) error {
 
 // removeLeftovers removes volumes whose creation or removal was interrupted.
 func (v Volumes) removeLeftovers() error {
-	return removeEntries(statedir.Volumes, v.dir, v.removeTree, func(name string) bool { return strings.HasPrefix(name, hiddenVolumePrefix) })
+	return removeEntries(statedir.Volumes, v.dir, v.removeTree, func(name string) bool {
+		return strings.HasPrefix(name, hiddenVolumePrefix) && !statedir.IsStagedVolume(filepath.Join(v.dir, name))
+	})
 }
 
 // removeEntries removes the selected ones of ovnd's entries in a directory.

@@ -83,3 +83,6 @@ func (v Volumes) OfServices() (names []string, err error) {
 
 // anonymousLabel is Docker's label for a volume whose name the engine has chosen.
 const anonymousLabel = "com.docker.volume.anonymous"
+
+// IsOfService implements volumecopy.Volumes.
+func (v Volumes) IsOfService(name string) bool { return v.describe(name).OfService }

@@ -93,3 +93,13 @@ func (t *Task) resumeAfterBackup() {
 		t.Unpause()
 	}
 }
+
+// MountedBy returns the names of the tasks and containers that mount a volume and have not ended.
+func (r *Runner) MountedBy(volume string) (names []string) {
+	for _, t := range r.all() {
+		if !t.hasEnded() && slices.Contains(t.volumeNames(), volume) {
+			names = append(names, t.Name())
+		}
+	}
+	return names
+}

@@ -88,12 +88,18 @@ func (rm *Client) getJSON(ctx context.Context, node *swarm.Node, target url.URL,
 
 // Get sends a GET request to another node, and passes the body of a successful response to read.
 func (rm *Client) Get(ctx context.Context, node *swarm.Node, target url.URL, read func(io.Reader) error) error {
+	return rm.Do(ctx, node, &http.Request{Method: http.MethodGet, URL: &target}, read)
+}
+
+// Do is Get for any request.
+func (rm *Client) Do(ctx context.Context, node *swarm.Node, req *http.Request, read func(io.Reader) error) error {
+	req.Host = "node"
 	conn, err := rm.Nodes.DialNode(ctx, node)
 	if err != nil {
 		return err
 	}
 	defer rm.CloseWith(ctx, conn)()
-	resp, _, err := RoundTrip(conn, &http.Request{Method: http.MethodGet, Host: "node", URL: &target}) //nolint:bodyclose // conn is closed
+	resp, _, err := RoundTrip(conn, req) //nolint:bodyclose // conn is closed
 	switch {
 	case err == nil && resp.StatusCode != http.StatusOK:
 		return refusalOf(resp)

@@ -38,6 +38,9 @@ const (
 	swarmName    = "swarm"
 	volumesDir   = "volumes/"
 
+	// bufferSize is the size of the buffers for output, in bytes.
+	bufferSize = 256 << 10
+
 	// Limits of the entries that are read into memory, in bytes.
 	maxManifest = 16 << 20
 	maxSwarm    = 1 << 30
@@ -299,6 +302,9 @@ func copyEntries(to *tarfile.Writer, from *tarfile.Reader, edit func(*tarfile.He
 		}
 		if err == nil {
 			err = edit(h)
+		}
+		if errors.Is(err, errSkip) {
+			continue
 		}
 		if err != nil {
 			return err

@@ -30,6 +30,11 @@ const (
 	serviceFile = "service"
 )
 
+// IsMetadata reports whether another node's volume may have a file of this name and size beside its data.
+func IsMetadata(name string, size int64) bool {
+	return (name == labelsFile || name == serviceFile) && size <= maxMetadata
+}
+
 // A streamCheck checks the entries that another node sends. Each has to be new, and in a directory that
 // came before it. So no path leads through a symbolic link, and unpacking touches no other volume.
 type streamCheck struct {
@@ -98,9 +103,7 @@ func checkType(name string, h *tar.Header) error {
 	case tar.TypeDir:
 		ok = isData || name == dataDir
 	case tar.TypeReg:
-		isMetadata := name == labelsFile || name == serviceFile
-		isSmallMetadata := isMetadata && h.Size <= maxMetadata
-		ok = isData || isSmallMetadata
+		ok = isData || IsMetadata(name, h.Size)
 	case tar.TypeSymlink:
 		ok = isData && h.Linkname != "" && len(h.Linkname) <= maxLinkTarget
 	case tar.TypeLink, tar.TypeFifo:

@@ -3,6 +3,8 @@
 // A connection is TLS with the swarm's certificates at both ends. After the handshake the node sends one
 // line: an empty one if it accepts the manager, or else the reason for its refusal. Then the connection
 // carries HTTP. Package api decides which routes it serves there.
+//
+// Any node can open a connection for which it has a [Grant].
 package channel
 
 import (
@@ -96,12 +98,16 @@ func (c *rawConn) Close() error {
 // Open opens the channel on a manager's TCP connection to a node. config verifies the swarm's certificates.
 // ctx limits only the handshake. After an error conn is closed.
 func Open(ctx context.Context, conn net.Conn, config *tls.Config, nodeID string) (*Conn, error) {
+	return open(ctx, conn, config, nodeID, protocol, "")
+}
+
+func open(ctx context.Context, conn net.Conn, config *tls.Config, nodeID, alpn, token string) (*Conn, error) {
 	config = config.Clone()
-	config.NextProtos = []string{protocol}
+	config.NextProtos = []string{alpn}
 	raw := &rawConn{Conn: conn}
 	c := &Conn{Conn: tls.Client(raw, config), raw: raw}
 	stop := context.AfterFunc(ctx, func() { _ = c.Close() })
-	err := c.awaitAdmission(ctx, nodeID)
+	err := c.awaitAdmission(ctx, nodeID, token)
 	if !stop() {
 		err = context.Cause(ctx)
 	}
@@ -112,14 +118,15 @@ func Open(ctx context.Context, conn net.Conn, config *tls.Config, nodeID string)
 	return c, nil
 }
 
-func (c *Conn) awaitAdmission(ctx context.Context, nodeID string) error {
+func (c *Conn) awaitAdmission(ctx context.Context, nodeID, token string) error {
 	if err := c.HandshakeContext(ctx); err != nil {
 		return err
 	}
 	if c.Peer() != nodeID {
 		return fmt.Errorf("another node, %s, answers at its address", c.Peer())
 	}
-	// The node sends nothing after this line until it has a request.
+	_, _ = io.WriteString(c, token) // the read fails too
+	// This line is a TLS record of its own, so the buffer gets nothing that follows.
 	line, err := bufio.NewReader(io.LimitReader(c, maxRefusal)).ReadString('\n')
 	if err != nil {
 		return fmt.Errorf("it has closed the connection: %w", err)

@@ -1,6 +1,7 @@
 package channel
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -43,7 +44,9 @@ type Config struct {
 	IsManager func(nodeID string) bool
 	// Refusal, if not nil, is the answer to every manager.
 	Refusal error
-	Log     *slog.Logger
+	// Grants admit other connections, also in spite of Refusal: this node has asked for them.
+	Grants *Grants
+	Log    *slog.Logger
 }
 
 // A Listener is a node's end of the channel. Its Accept returns the connections of managers, each a [*Conn].
@@ -61,6 +64,7 @@ type Listener struct {
 // NewListener returns a listener that has no connections before Serve.
 func NewListener(cfg Config) *Listener {
 	l := &Listener{cfg: cfg, slots: make(chan struct{}, maxConnections), admitted: make(chan *Conn)}
+	l.cfg.Grants = cmp.Or(cfg.Grants, new(Grants))
 	l.refusals.First, l.refusals.Interval = loggedRefusals, time.Minute
 	l.closed, l.close = context.WithCancel(context.Background())
 	return l
@@ -88,14 +92,17 @@ func (l *Listener) serve(ctx context.Context, conn net.Conn, config func() (*tls
 	defer cancel()
 	raw := &rawConn{Conn: conn, onClose: cancel}
 	context.AfterFunc(ctx, func() { _ = raw.Close() })
-	c, err := l.handshake(ctx, raw, config)
+	c, token, err := l.handshake(ctx, raw, config)
 	if err != nil {
 		l.cfg.Log.Debug("handshake on the managers' channel failed", "from", conn.RemoteAddr(), "error", err)
 		return
 	}
+	if token != "" {
+		l.serveGranted(ctx, c, token)
+		return
+	}
 	if err := l.admit(c); err != nil {
-		l.refusals.Do(func() { l.cfg.Log.Info("refused a request of another node", "node", c.Peer(), "error", err) })
-		_, _ = io.WriteString(c, err.Error()+"\n") // the connection ends either way
+		l.refuse(c, err)
 		return
 	}
 	defer func() { <-l.slots }()
@@ -107,18 +114,30 @@ func (l *Listener) serve(ctx context.Context, conn net.Conn, config func() (*tls
 	}
 }
 
-func (l *Listener) handshake(ctx context.Context, raw *rawConn, newConfig func() (*tls.Config, error)) (*Conn, error) {
+func (l *Listener) refuse(c *Conn, reason error) {
+	l.refusals.Do(func() { l.cfg.Log.Info("refused a request of another node", "node", c.Peer(), "error", reason) })
+	_, _ = io.WriteString(c, reason.Error()+"\n") // the connection ends either way
+}
+
+// handshake also returns the token of a connection that claims a grant.
+func (l *Listener) handshake(ctx context.Context, raw *rawConn, newConfig func() (*tls.Config, error)) (*Conn, string, error) {
 	config, err := newConfig()
 	if err != nil {
-		return nil, err
+		return nil, "", err
 	}
-	config.NextProtos, config.SessionTicketsDisabled = []string{protocol}, true
+	config.NextProtos, config.SessionTicketsDisabled = []string{protocol, grantProtocol}, true
 	l.handshakes.Enter(raw, maxHandshakes, maxHandshakesOfAddr)
 	defer l.handshakes.Leave(raw)
 	ctx, cancel := context.WithTimeout(ctx, handshakeTimeout)
 	defer cancel()
 	c := &Conn{Conn: tls.Server(raw, config), raw: raw}
-	return c, c.HandshakeContext(ctx)
+	if err := c.HandshakeContext(ctx); err != nil || c.ConnectionState().NegotiatedProtocol != grantProtocol {
+		return c, "", err
+	}
+	defer context.AfterFunc(ctx, func() { _ = c.Close() })()
+	var token [tokenSize]byte
+	_, err = io.ReadFull(c, token[:])
+	return c, string(token[:]), err
 }
 
 // admit takes a slot for a connection, or returns the reason to refuse it.

@@ -194,6 +194,14 @@ func (e Entry) kindOf(file string, isDir bool) (inner Entry, ok bool) {
 // VolumeData is the entry of a volume's directory that has its files.
 const VolumeData = "_data"
 
+// StagedRecord is in each hidden directory of [Volumes] that has the copy of a move or restore. A start keeps those.
+const StagedRecord = "staged.json"
+
+// IsStagedVolume reports whether a directory in [Volumes] has such a copy.
+func IsStagedVolume(dir string) bool {
+	return matches(".#", filepath.Base(dir)) && inode.Exists(filepath.Join(dir, StagedRecord))
+}
+
 // IsVolume reports whether a directory in [Volumes] is a volume. Its name does not tell, because users choose it.
 // The error of a failing disk does not make a volume vanish.
 func IsVolume(dir string) bool {
