@@ -97,7 +97,7 @@ func (im *Images) copyVolume(from, to string) error {
 	ctx, name := context.Background(), filepath.Base(from)
 	r, w := io.Pipe()
 	defer r.Close() //nolint:errcheck // it cannot fail
-	go func() { _ = w.CloseWithError(im.FileWorker().BackUp(ctx, source, name, w)) }()
+	go func() { _ = w.CloseWithError(im.FileWorker().BackUp(ctx, source, name, name, w)) }()
 	if _, err := im.FileWorker().Restore(ctx, target, r); err != nil {
 		return err
 	}
