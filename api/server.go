@@ -42,6 +42,7 @@ type Config struct {
 	Backup     BackupBackend            // optional
 	Flows      FlowBackend              // optional; needs Nodes
 	Faults     FaultBackend             // optional; needs Nodes
+	Moves      MoveBackend              // optional
 	Leader     LeaderBackend            // optional
 	Nodes      NodeDialer               // optional; nil on a guest
 	Metrics    http.Handler             // optional; serves /metrics
@@ -126,6 +127,7 @@ func New(cfg Config) (*Server, error) {
 		routes(backupRoutes(streams, cfg.Backup, rm)),
 		routes(flowRoutes(cfg.Flows, cfg.Policy, rm.Client)),
 		routes(faults.Routes(cfg.Faults, cfg.Containers, cfg.Networks, rm.Client)),
+		routes(moveRoutes(streams, cfg.Moves)),
 		routes(handOverRoutes(cfg.Leader)),
 		routes(stackRoutes(cfg.CheckStack)),
 		routes(missingRoutes()), // last: its patterns match everything
@@ -163,13 +165,13 @@ func dockerDriverCalls(driver, next http.Handler) http.Handler {
 	})
 }
 
-// limitBody bounds the bodies of requests, except for uploads of images, files and build contexts.
+// limitBody bounds the bodies of requests, except for uploads of images, files, volumes and build contexts.
 func limitBody(next http.Handler) http.Handler {
 	limited := http.MaxBytesHandler(next, apicore.MaxBody)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		putsArchive := r.Method == http.MethodPut && strings.HasSuffix(r.URL.Path, "/archive")
 		hasSuffix := func(suffix string) bool { return strings.HasSuffix(r.URL.Path, suffix) }
-		if hasSuffix("/images/load") || hasSuffix("/images/create") || apicore.FirstElement(r.URL.Path) == "build" || putsArchive {
+		if hasSuffix("/images/load") || hasSuffix("/images/create") || apicore.FirstElement(r.URL.Path) == "build" || putsArchive || hasSuffix(restorePath) {
 			next.ServeHTTP(w, r)
 			return
 		}

@@ -35,6 +35,8 @@ type Backup struct {
 	// ignores both.
 	Nodes  []BackupNode
 	Spares []VolumeCopy
+	// IsOutdated reports whether a service has used another copy of a volume later than a node's.
+	IsOutdated func(nodeID, volume string) bool `json:"-"`
 }
 
 // Backup returns the store of this manager. It needs no quorum.

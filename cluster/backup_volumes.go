@@ -26,6 +26,7 @@ type Placement = volumes.Placement
 
 // describeVolumes fills in what the store knows about volumes.
 func (b *Backup) describeVolumes(s *swarmapi.StoreSnapshot) {
+	b.IsOutdated = volumes.Outdated(s)
 	for _, n := range s.Nodes {
 		if n.ID == b.NodeID {
 			b.Spares = volumes.Spares(n, s.Tasks)
@@ -36,9 +37,17 @@ func (b *Backup) describeVolumes(s *swarmapi.StoreSnapshot) {
 	slices.SortFunc(b.Nodes, func(x, y BackupNode) int { return cmp.Compare(x.Name, y.Name) })
 }
 
+// ReadVolumes fills in what a stored backup says about volumes.
+func (b *Backup) ReadVolumes(unlockKey string) error {
+	s, err := b.open(unlockKey)
+	if err == nil {
+		b.describeVolumes(s)
+	}
+	return err
+}
+
 // PlaceVolumes records in the store that the restored manager has its own volumes, and copies of other
-// nodes' volumes. It pins their services, which would otherwise move to a node without the data, or away from a
-// node that returns with newer data. Call it before Restore. Afterwards the backup is not Locked.
+// nodes' volumes. Services whose volumes are among neither wait. Call it before Restore. Afterwards the backup is not Locked.
 func (b *Backup) PlaceVolumes(unlockKey string, own []string, copies []VolumeCopy) (Placement, error) {
 	s, err := b.open(unlockKey)
 	if err != nil {

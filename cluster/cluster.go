@@ -114,10 +114,9 @@ type Config struct {
 	FallbackPorts func() directory.FallbackMachine `json:"-"`
 	// AnyPort is set if published ports do not listen on the machine, so [LowestPort] does not limit them.
 	AnyPort bool
-	// HasVolume reports whether this node has a volume; may be nil.
-	HasVolume func(name string) bool `json:"-"`
-	// Volumes asks the swarm's nodes for their volumes; may be nil.
+	// Volumes asks the swarm's nodes for their volumes, and Copier moves volumes between them. Both may be nil.
 	Volumes model.VolumeFinder `json:"-"`
+	Copier  model.VolumeCopier `json:"-"`
 	// MayManage returns why a node cannot become a manager; may be nil.
 	MayManage func(nodeID string) error `json:"-"`
 	// LeaseOwners returns the owners of leases, by ID, and Invitations the names of the

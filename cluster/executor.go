@@ -19,6 +19,7 @@ import (
 	"github.com/moby/swarmkit/v2/template"
 	"golang.org/x/sys/unix"
 
+	"github.com/ovnd/ovnd/cluster/internal/inspect"
 	"github.com/ovnd/ovnd/cluster/spec"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/policy"
@@ -74,6 +75,7 @@ func (e *executor) engine() *swarmapi.EngineDescription {
 	labels[model.EngineLabelGuestMoves] = "true"
 	labels[model.EngineLabelKeyWait] = "true"
 	labels[spec.LabelChannel] = "true"
+	labels[inspect.LabelMoves] = "true"
 	labels[spec.LabelAddr] = e.advertise.String()
 	labels[spec.LabelPortStart] = strconv.Itoa(int(LowestPort()))
 	if e.c.cfg.AnyPort {

@@ -19,7 +19,7 @@ import (
 const (
 	// LabelEphemeral is "true" on nodes that never return under their ID after they
 	// have ended.
-	LabelEphemeral = "ovnd.ephemeral"
+	LabelEphemeral = inspect.LabelEphemeral
 	// ephemeralLeft is the value of LabelEphemeral on a node that has reported that it
 	// left.
 	ephemeralLeft = "left"

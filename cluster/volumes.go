@@ -3,13 +3,17 @@ package cluster
 import (
 	"context"
 
+	"github.com/moby/swarmkit/v2/manager/state/store"
+
+	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cluster/internal/volumes"
+	"github.com/ovnd/ovnd/internal/text/printable"
 	"github.com/ovnd/ovnd/internal/wait/wakeup"
 )
 
 // placeVolumeTasks keeps tasks with their volumes and stable slots while this node is the leader, until ctx ends.
 func (l *localNode) placeVolumeTasks(ctx context.Context) {
-	placer := volumes.Placer{Log: l.log, RaftNode: l.raftNode, IsDeleted: l.lacksVolume, Renumber: l.renumberSlots, PlanAddrs: planSlotAddrs}
+	placer := volumes.Placer{Log: l.log, RaftNode: l.raftNode, Finder: l.cfg.Volumes, Copier: l.cfg.Copier, Renumber: l.renumberSlots, PlanAddrs: planSlotAddrs}
 	for {
 		if node := l.raftNode(); node != nil && node.IsLeader() {
 			placer.Lead(ctx, node)
@@ -24,7 +28,16 @@ func (l *localNode) placeVolumeTasks(ctx context.Context) {
 	}
 }
 
-// lacksVolume reports whether a node lacks a volume. The leader knows only its own.
-func (l *localNode) lacksVolume(nodeID, volume string) bool {
-	return l.cfg.HasVolume != nil && nodeID == l.NodeID() && !l.cfg.HasVolume(volume)
+// VolumeWarnings names the clusters whose members share a node without need. Only managers know of any.
+func (c *Cluster) VolumeWarnings() (warnings []types.Warning) {
+	c.view(func(tx store.ReadTx) {
+		for _, found := range volumes.FindCrowding(tx) {
+			warnings = append(warnings, types.Warning{
+				Code: types.WarnSharedNode, Level: types.LevelWarning,
+				Cause:  printable.Text(found.Slot + " shares node " + found.Node + " with another member of its cluster, although node " + found.FreeNode + " has none"),
+				Remedy: printable.Text(`Run "ovnd volume move ` + found.Volume + " " + found.FreeNode + `"`),
+			})
+		}
+	})
+	return warnings
 }

@@ -28,7 +28,7 @@ func (n *Node) openAPI(ctx context.Context) (*subsystem.Subsystem, error) {
 	cfg := n.localAPI(n.Counters, n.Status)
 	cfg.Networks, cfg.Swarm = networkBackend{n.cluster, n}, swarmBackend{n.cluster, n}
 	cfg.Ovnd, cfg.Counters, cfg.Reconnect = n, n, n
-	cfg.Proxies, cfg.Backup, cfg.Leader = n.proxies, n, n.cluster
+	cfg.Proxies, cfg.Backup, cfg.Leader, cfg.Moves = n.proxies, n, n.cluster, n.cluster
 	cfg.Nodes, cfg.Check = nodeDialer{n}, checkBackend{n}
 	cfg.Flows, cfg.Faults = flowBackend{n}, faultBackend{n}
 	cfg.CheckStack = n.cluster

@@ -50,6 +50,7 @@ func (n *Node) Backup(ctx context.Context, req types.BackupRequest, others api.N
 		Labels: n.cfg.Labels, Locked: state.Locked, Volumes: plan.Own, Omitted: plan.Omitted, Copies: plan.Copies, Lacking: plan.Lacking,
 		SwarmID: state.SwarmID, Warnings: append(imagesWarning(unpublished, maxImageNames), plan.Warnings...), Coverage: plan.Coverage, NoIPv6: !n.IPv6(),
 	}
+	m.MarkOutdated(state.IsOutdated)
 	return backupResult(plan, state.Locked, unpublished), func(ctx context.Context, to io.Writer) error {
 		w, err := backup.NewWriter(to, m, state.Store)
 		if err != nil {

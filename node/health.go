@@ -2,6 +2,7 @@ package node
 
 import (
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/ovnd/ovnd/api/types"
@@ -52,5 +53,5 @@ func (n *Node) memberWarnings() []types.Warning {
 	if n.cluster == nil { // a guest
 		return nil
 	}
-	return append(n.cluster.SlotWarnings(), n.cluster.RefusalWarnings()...)
+	return slices.Concat(n.cluster.SlotWarnings(), n.cluster.VolumeWarnings(), n.cluster.RefusalWarnings())
 }

@@ -8,6 +8,7 @@ import (
 	"io"
 	"io/fs"
 	"log/slog"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -45,6 +46,8 @@ type RestoredCopy struct {
 	Node   string // its host name, or its ID if that is not unique
 	Volume string // the name on that node
 	As     string // the name on this node
+	// Outdated means that a service has used another copy of the volume later, so none gets this one. It may be the manager's own.
+	Outdated bool
 }
 
 // Restore turns the state directory of cfg into that of a backup's manager. The next Run is that
@@ -89,53 +92,54 @@ type restoreJob struct {
 	images              *images.Images
 	clusterDir, staging string
 
-	copies    []backup.Copy // those of the manifest, with their names on this node
-	placement cluster.Placement
-	losses    []string // see containerfs.Child.Restore
+	names      map[string]backup.Copy // see backup.Manifest.Names
+	isOutdated func(nodeID, volume string) bool
+	placement  cluster.Placement
+	losses     []string // see containerfs.Child.Restore
 }
 
 func (j *restoreJob) result() Restored {
 	m := &j.archive.Manifest
-	r := Restored{Created: m.Created, Volumes: m.Volumes, Lacking: m.Lacking, Placement: j.placement, NoIPv6: m.LacksIPv6()}
+	r := Restored{Created: m.Created, Lacking: m.Lacking, Placement: j.placement, NoIPv6: m.LacksIPv6()}
 	r.Missing = slices.DeleteFunc(m.Omitted, j.images.Volumes.Has)
 	r.Warnings = m.Warnings
 	for _, loss := range j.losses {
 		r.Warnings = append(r.Warnings, "not restored: "+loss)
 	}
-	for _, c := range j.copies {
-		r.Copies = append(r.Copies, RestoredCopy{Node: c.Node, Volume: c.Volume, As: c.As})
+	for _, name := range slices.Sorted(maps.Keys(j.names)) {
+		c := j.names[name]
+		if outdated := j.isOutdated(c.NodeID, c.Volume); outdated || c.NodeID != m.NodeID {
+			r.Copies = append(r.Copies, RestoredCopy{Node: c.Node, Volume: c.Volume, As: c.As, Outdated: outdated})
+		} else {
+			r.Volumes = append(r.Volumes, c.As)
+		}
 	}
 	return r
 }
 
-// nameCopies renames the copies whose names this node has: it may be one of the former workers, with newer data.
-func (j *restoreJob) nameCopies() {
-	m := &j.archive.Manifest
-	taken := make(map[string]bool)
-	for _, name := range slices.Concat(m.Volumes, m.Omitted) {
-		taken[name] = true
-	}
-	for _, c := range m.Copies {
-		taken[c.As] = true
-	}
-	j.copies = slices.Clone(m.Copies)
-	for i := range j.copies {
-		if c := &j.copies[i]; j.images.Volumes.Has(c.As) {
-			c.Rename(func(name string) bool { return taken[name] || j.images.Volumes.Has(name) })
-			taken[c.As] = true
-		}
-	}
-}
-
-// restoreSwarm writes the manager's state to a directory.
+// restoreSwarm names the volumes, and writes the manager's state to a directory.
 func (j *restoreJob) restoreSwarm(dir, unlockKey string) (err error) {
 	m := &j.archive.Manifest
-	copies := make([]cluster.VolumeCopy, len(j.copies))
-	for i, c := range j.copies {
-		copies[i] = cluster.VolumeCopy{NodeID: c.NodeID, Volume: c.Volume, As: c.As, Created: m.Created}
-	}
 	swarm := cluster.Backup{NodeID: m.NodeID, Store: j.archive.Swarm, Locked: m.Locked}
-	if j.placement, err = swarm.PlaceVolumes(unlockKey, m.Volumes, copies); err != nil {
+	if err := swarm.ReadVolumes(unlockKey); err != nil {
+		return err
+	}
+	j.names, j.isOutdated = m.Names(swarm.IsOutdated, j.images.Volumes.Has), swarm.IsOutdated
+	own, err := j.images.Volumes.Named() // the machine may be the manager's own
+	if err != nil {
+		return err
+	}
+	var copies []cluster.VolumeCopy
+	for _, c := range j.names {
+		switch {
+		case j.isOutdated(c.NodeID, c.Volume):
+		case c.NodeID == m.NodeID:
+			own = append(own, c.As)
+		default:
+			copies = append(copies, cluster.VolumeCopy{NodeID: c.NodeID, Volume: c.Volume, As: c.As, Created: m.Created})
+		}
+	}
+	if j.placement, err = swarm.PlaceVolumes(unlockKey, own, copies); err != nil {
 		return err
 	}
 	return swarm.Restore(cluster.Config{
@@ -158,7 +162,6 @@ func (j *restoreJob) run(ctx context.Context, unlockKey string) (err error) {
 	if err := cmp.Or(os.MkdirAll(j.staging, 0o700), atomicfile.MkdirWith(volumes, inode.MkdirAll)); err != nil {
 		return err
 	}
-	j.nameCopies()
 	if err := j.restoreSwarm(state, unlockKey); err != nil {
 		return err
 	}
@@ -197,11 +200,8 @@ func (j *restoreJob) commit(volumes, state string) error {
 		return err
 	}
 	moves := make(map[string]string)
-	for _, name := range j.archive.Manifest.Volumes {
-		moves[name] = name
-	}
-	for i, c := range j.archive.Manifest.Copies {
-		moves[c.As] = j.copies[i].As
+	for name, c := range j.names {
+		moves[name] = c.As
 	}
 	if err := jsonfile.Save(filepath.Join(volumes, movesFile), moves); err != nil {
 		return err

@@ -33,6 +33,7 @@ const (
 	WarnNoKeys             = "no-keys"
 	WarnKeysWaiting        = "keys-waiting"
 	WarnOldManager         = "old-manager"
+	WarnSharedNode         = "shared-node"
 	WarnOldNode            = "old-node"
 	WarnUnlockKey          = "unlock-key"
 	WarnRemoved            = "removed"

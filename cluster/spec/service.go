@@ -142,7 +142,7 @@ func warn(sw *Swarm, s *swarmapi.ServiceSpec, current *swarmapi.Service) (warnin
 	if current == nil || !reflect.DeepEqual(current.Spec.Task, s.Task) {
 		warnings = append(warnings, warnLimits(sw, s)...)
 	}
-	return append(warnings, warnVolumes(sw, s)...)
+	return warnings
 }
 
 // formerPullOptions returns the service's previous credentials for its registry.

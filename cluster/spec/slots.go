@@ -66,7 +66,7 @@ func warnSlots(sw *Swarm, s, current *swarmapi.ServiceSpec) (texts []string) {
 	}
 	replicas := s.GetReplicated().Replicas
 	if shared := sharedVolumes(s); len(shared) > 0 && replicas > 1 {
-		texts = append(texts, fmt.Sprintf("all slots of service %s use the volume %s, so they run only on a node that has it, and share its files there. To give each slot its own volume, name it %s-{{.Task.Slot}}",
+		texts = append(texts, fmt.Sprintf("all slots of service %s name the volume %s, so slots on the same node share its files. To give each slot its own volume, name it %s-{{.Task.Slot}}",
 			name, shared[0], shared[0]))
 	}
 	if wasStable && current.GetReplicated() != nil && replicas > current.GetReplicated().Replicas && mayRollBack(s, current) {
@@ -75,10 +75,10 @@ func warnSlots(sw *Swarm, s, current *swarmapi.ServiceSpec) (texts []string) {
 	return texts
 }
 
-// sharedVolumes returns the volumes that have the same name in each slot.
+// sharedVolumes returns the writable volumes that have the same name in each slot.
 func sharedVolumes(s *swarmapi.ServiceSpec) []string {
 	of := func(slot uint64) []string {
-		return TaskVolumes(&swarmapi.Task{Slot: slot, Spec: s.Task, ServiceAnnotations: s.Annotations})
+		return PinnedVolumes(&swarmapi.Task{Slot: slot, Spec: s.Task, ServiceAnnotations: s.Annotations}, "")
 	}
 	second := of(2)
 	return slices.DeleteFunc(of(1), func(volume string) bool { return !slices.Contains(second, volume) })

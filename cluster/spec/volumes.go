@@ -9,35 +9,28 @@ import (
 	"strings"
 
 	swarmapi "github.com/moby/swarmkit/v2/api"
-
-	"github.com/ovnd/ovnd/internal/model"
 )
 
 const (
 	// LabelVolumes is the label of a service that says what its named volumes mean for the
-	// placement of its tasks: VolumesPin or VolumesAny.
+	// placement of its tasks: VolumesPin or VolumesAny. Without it each slot stays with the volumes that it can write to.
 	LabelVolumes = "ovnd.volumes"
-	// VolumesPin keeps each task on the node that has its volumes.
+	// VolumesPin keeps a slot also with the volumes that it only reads, and lets all slots share one copy of a volume.
 	VolumesPin = "pin"
-	// VolumesAny says that any node's copy of the volumes will do, as for caches. Placement
-	// is Swarm's, without warnings.
+	// VolumesAny says that any node's copy of the volumes will do, as for caches. Placement is Swarm's.
 	VolumesAny = "any"
 	// LabelVolumePrefix and the name of a volume are the label of a node that has the volume.
 	LabelVolumePrefix = "ovnd.volume."
 )
 
 // VolumePolicy returns the value of LabelVolumes among the labels of a service, or else of its
-// containers: stack files have both, and people mix them up. Stable slots imply VolumesPin.
+// containers: stack files have both, and people mix them up.
 func VolumePolicy(service *swarmapi.Annotations, t *swarmapi.TaskSpec) string {
 	c := t.GetContainer()
 	if c == nil {
 		return ""
 	}
-	policy := cmp.Or(service.Labels[LabelVolumes], c.Labels[LabelVolumes])
-	if policy == "" && model.HasStableSlots(service.Labels) {
-		return VolumesPin
-	}
-	return policy
+	return cmp.Or(service.Labels[LabelVolumes], c.Labels[LabelVolumes])
 }
 
 // perRun matches templates that give each node or each task a volume of its own.
@@ -46,14 +39,16 @@ var perRun = regexp.MustCompile(`{{.*\.(Node\b|Task\.ID|Task\.Name)`)
 // LocalVolumes returns the sorted names of the volumes whose files stay on a task's node and
 // that its successor needs. Templates are not expanded. Volumes with options are left out: they
 // are a tmpfs, or a directory that the nodes may share.
-func LocalVolumes(t *swarmapi.TaskSpec) (names []string) {
+func LocalVolumes(t *swarmapi.TaskSpec) []string { return localVolumes(t, true) }
+
+func localVolumes(t *swarmapi.TaskSpec, withReadOnly bool) (names []string) {
 	c := t.GetContainer()
 	if c == nil {
 		return nil
 	}
 	for i := range c.Mounts {
 		m := &c.Mounts[i]
-		if m.Type != swarmapi.MountTypeVolume || m.Source == "" || perRun.MatchString(m.Source) {
+		if m.Type != swarmapi.MountTypeVolume || m.Source == "" || m.ReadOnly && !withReadOnly || perRun.MatchString(m.Source) {
 			continue
 		}
 		if o := m.VolumeOptions; o != nil && o.DriverConfig != nil {
@@ -69,8 +64,25 @@ func LocalVolumes(t *swarmapi.TaskSpec) (names []string) {
 
 // TaskVolumes is LocalVolumes with templates expanded. A task of a global service has none,
 // because it never moves.
-func TaskVolumes(t *swarmapi.Task) []string {
-	names := LocalVolumes(&t.Spec)
+func TaskVolumes(t *swarmapi.Task) []string { return expandVolumes(t, LocalVolumes(&t.Spec)) }
+
+// PinnedVolumes returns those of TaskVolumes that keep a task's slot on their node. policy is its service's VolumePolicy.
+func PinnedVolumes(t *swarmapi.Task, policy string) []string {
+	if policy == VolumesAny {
+		return nil
+	}
+	return expandVolumes(t, localVolumes(&t.Spec, policy == VolumesPin))
+}
+
+// PinsTasks reports whether a service's tasks may be tied to their nodes, so that they should go on after an outage.
+func PinsTasks(s *swarmapi.ServiceSpec) bool {
+	if policy := VolumePolicy(&s.Annotations, &s.Task); policy != "" {
+		return policy == VolumesPin
+	}
+	return hasStableSlots(s) || !IsGlobal(s) && len(localVolumes(&s.Task, false)) > 0
+}
+
+func expandVolumes(t *swarmapi.Task, names []string) []string {
 	isGlobal := t.Slot == 0 && t.JobIteration == nil
 	if isGlobal || len(names) == 0 {
 		return nil
@@ -112,25 +124,6 @@ func checkVolumePolicy(s *swarmapi.ServiceSpec) error {
 		return fmt.Errorf("label %s=%s: want %s or %s", LabelVolumes, v, VolumesPin, VolumesAny)
 	}
 	return nil
-}
-
-// warnVolumes returns a warning for a service whose tasks may move away from their volumes.
-func warnVolumes(sw *Swarm, s *swarmapi.ServiceSpec) []string {
-	volumes := LocalVolumes(&s.Task)
-	if len(volumes) == 0 || IsGlobal(s) || VolumePolicy(&s.Annotations, &s.Task) != "" {
-		return nil
-	}
-	nodes, err := sw.Nodes()
-	if err != nil || len(Candidates(nodes, s.Task.Placement)) < 2 {
-		return nil
-	}
-	name, pin := s.Annotations.Name, LabelVolumes+"="+VolumesPin
-	remedy := fmt.Sprintf(`"ovnd service update --label-add %s %s"`, pin, name)
-	if s.Annotations.Labels[stackLabel] != "" {
-		remedy = fmt.Sprintf("add %s to the service's deploy.labels in the stack file", pin)
-	}
-	return []string{fmt.Sprintf("service %s may run on several nodes, but volume %s stays on one: a task that moves starts with an empty volume. To keep tasks with their data: %s. If any node's copy will do, use %s=%s",
-		name, firstNames(volumes), remedy, LabelVolumes, VolumesAny)}
 }
 
 // warnOtherVolumes returns a warning for each target at which an update replaces a named volume.

@@ -25,7 +25,7 @@ func TestBackup(t *testing.T) {
 	old.must("image", "load", "-i", image)
 	old.runWith(strings.NewReader("open sesame"), "secret", "create", "password", "-")
 	old.must("network", "create", "-d", "overlay", "--attachable", "--opt", "encrypted", "net")
-	old.serve("db", "--secret", "password", "--network", "net", "--label", "ovnd.volumes=pin", "--constraint", "engine.labels.disk==ssd",
+	old.serve("db", "--secret", "password", "--network", "net", "--constraint", "engine.labels.disk==ssd",
 		"--mount", "src=data,dst=/data", "--no-healthcheck", "team/app:1")
 	old.must("exec", "db.1", "sh", "-c", "echo rows >/data/file")
 	old.must("volume", "create", "other")

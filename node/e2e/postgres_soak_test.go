@@ -33,7 +33,7 @@ func TestPostgreSQL(t *testing.T) {
 	old := newNode(t, hosts[0], "n1", addrs[0]).upInBackground(ovndPath)
 	old.must("image", "load", "-i", savePostgres(t, bin))
 	old.must("network", "create", "-d", "overlay", "--attachable", "net")
-	old.serve("db", "--network", "net", "--label", "ovnd.volumes=pin", "--mount", "src=pgdata,dst=/data", "postgres:debian")
+	old.serve("db", "--network", "net", "--mount", "src=pgdata,dst=/data", "postgres:debian")
 	old.waitSucceeds(query("create table rows as select id, md5(random()::text) body from generate_series(1, 100000) id; create table log (id serial)")...)
 	rows := old.must(query(sum)...)
 
@@ -64,35 +64,10 @@ func TestPostgreSQL(t *testing.T) {
 func TestPostgreSQLThroughOutages(t *testing.T) {
 	tier.Soak(t)
 	t.Parallel()
-	bin, sockets := postgresDir(t), t.TempDir()
 	net := newInternet(t, "198.51.100", site{name: "m"}, site{name: "w"})
 	m := net.first(t, "m")
 	w := newNode(t, net.machines["w"].host, "w", net.machines["w"].public).up(m.joinArgs()...)
-	m.must("image", "load", "-i", savePostgres(t, bin))
-	m.serve("db", pinned, "--constraint", "node.hostname==w", "--stop-signal", "SIGTERM", "--stop-grace-period", "20s",
-		"--mount", "src=pgdata,dst=/data", "--mount", "type=bind,dst=/sockets,src="+sockets,
-		"postgres:debian", "/bin/sh", "-c", "[ -d /data/pg ] || initdb -A trust /data/pg; exec postgres -D /data/pg -k /sockets")
-	psql := fmt.Sprintf("%s/psql -XqAt -v ON_ERROR_STOP=1 -h %s -U postgres", bin, sockets)
-	query := func(sql string) (rows []string) {
-		eventually.Within(healPatience).NoError(t, sql, func() error {
-			out, err := exec.Command("sh", "-c", psql+` -c "$0"`, sql).Output()
-			rows = strings.Fields(string(out))
-			return err
-		})
-		return rows
-	}
-	query("create table rows (id uuid default gen_random_uuid())")
-	const insert = "insert into rows default values returning id"
-	stop := filepath.Join(sockets, "stop")
-	repeat := func(command string) *sandbox {
-		cmd := exec.Command("sh", "-c", fmt.Sprintf("until [ -e %s ]; do %s 2>/dev/null; sleep 0.2; done", stop, command))
-		cmd.WaitDelay = time.Second // after a failure psql outlives the shell
-		return w.attend(cmd)
-	}
-	clients := []*sandbox{
-		repeat(fmt.Sprintf(`printf '%%s\n' '%s \watch 0.02' | %s`, insert, psql)),
-		repeat(fmt.Sprintf("%s -c '%s'", psql, insert)),
-	}
+	db := startBook(m, w, "db", "--constraint", "node.hostname==w", "--stop-signal", "SIGTERM", "--stop-grace-period", "20s")
 	for _, seconds := range []time.Duration{20, 30, 45, 60, 90} {
 		plugIn := net.unplug(t, "w")
 		time.Sleep(seconds * time.Second)
@@ -104,21 +79,71 @@ func TestPostgreSQLThroughOutages(t *testing.T) {
 			}
 			return err
 		})
-		query("select 1")
+		db.query("select 1")
 	}
-	writeFile(t, stop)
-	m.must("service", "update", "--force", "db") // that ends the pooled connection, and the rows come from the disk
+	db.check(1000, func() { m.must("service", "update", "--force", "db") }) // that ends the pooled connection, and the rows come from the disk
+}
+
+// A book has the rows that a PostgreSQL server has acknowledged. Its clients use a unix socket in a directory that all
+// nodes see, so they do not depend on any node. One keeps its connection, and the other connects for each row.
+type book struct {
+	t          *testing.T
+	psql, stop string
+	clients    []*sandbox
+}
+
+// startBook creates a service with the volume NAME-data on a manager, and starts its clients on a machine.
+func startBook(m, machine *node, name string, options ...string) *book {
+	bin, sockets := postgresDir(m.t), m.t.TempDir()
+	m.must("image", "load", "-i", savePostgres(m.t, bin))
+	m.serve(name, append(options, "--mount", "src="+name+"-data,dst=/data", "--mount", "type=bind,dst=/sockets,src="+sockets,
+		"postgres:debian", "/bin/sh", "-c", "[ -d /data/pg ] || initdb -A trust /data/pg; exec postgres -D /data/pg -k /sockets")...)
+	b := &book{t: m.t, psql: fmt.Sprintf("%s/psql -XqAt -v ON_ERROR_STOP=1 -h %s -U postgres", bin, sockets), stop: filepath.Join(sockets, "stop")}
+	b.query("create table if not exists rows (id uuid default gen_random_uuid())")
+	const insert = "insert into rows default values returning id"
+	for _, command := range []string{fmt.Sprintf(`printf '%%s\n' '%s \watch 0.02' | %s`, insert, b.psql), fmt.Sprintf("%s -c '%s'", b.psql, insert)} {
+		cmd := exec.Command("sh", "-c", fmt.Sprintf("until [ -e %s ]; do %s 2>/dev/null; sleep 0.2; done", b.stop, command))
+		cmd.WaitDelay = time.Second // after a failure psql outlives the shell
+		b.clients = append(b.clients, machine.attend(cmd))
+	}
+	return b
+}
+
+// query repeats a statement until the server answers.
+func (b *book) query(sql string) (rows []string) {
+	b.t.Helper()
+	eventually.Within(healPatience).NoError(b.t, sql, func() error {
+		out, err := exec.Command("sh", "-c", b.psql+` -c "$0"`, sql).Output()
+		rows = strings.Fields(string(out))
+		return err
+	})
+	return rows
+}
+
+// awaitRows waits until the server has acknowledged some more rows.
+func (b *book) awaitRows() {
+	b.t.Helper()
+	const more = 20 * len("00000000-0000-0000-0000-000000000000")
+	before := len(b.clients[0].out.String())
+	eventually.Within(healPatience).True(b.t, "new rows", func() bool { return len(b.clients[0].out.String()) > before+more })
+}
+
+// check stops the clients, and fails if the server lacks a row or has acknowledged too few. restart has to end their connections.
+func (b *book) check(least int, restart func()) {
+	b.t.Helper()
+	writeFile(b.t, b.stop)
+	restart()
 	var ids []string
-	for _, c := range clients {
+	for _, c := range b.clients {
 		<-c.process.Done()
 		ids = append(ids, strings.Fields(c.out.String())...)
 	}
-	stored := query("select id from rows order by id")
+	stored := b.query("select id from rows order by id")
 	total := len(ids)
 	lost := slices.DeleteFunc(ids, func(id string) bool { _, found := slices.BinarySearch(stored, id); return found })
-	t.Logf("%d of %d acknowledged rows are lost", len(lost), total)
-	if len(lost) > 0 || total < 1000 {
-		t.Fail()
+	b.t.Logf("%d of %d acknowledged rows are lost", len(lost), total)
+	if len(lost) > 0 || total < least {
+		b.t.Fail()
 	}
 }
 

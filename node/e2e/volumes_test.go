@@ -2,6 +2,8 @@ package e2e
 
 import (
 	"fmt"
+	"os"
+	"path/filepath"
 	"runtime"
 	"strconv"
 	"strings"
@@ -11,7 +13,7 @@ import (
 	"github.com/ovnd/ovnd/internal/testutil/tier"
 )
 
-// TestServiceAndItsVolume follows a service with a named volume from the warning to the remedy.
+// TestServiceAndItsVolume follows a service with a named volume, and no label, through a drain and a move.
 func TestServiceAndItsVolume(t *testing.T) {
 	tier.CI(t)
 	t.Parallel()
@@ -29,35 +31,41 @@ func TestServiceAndItsVolume(t *testing.T) {
 	}
 
 	set(w, "pause")
-	if r := deploy("a=b"); r.code != 0 || !strings.Contains(r.stderr, "add ovnd.volumes=pin to the service's deploy.labels") {
+	if r := deploy("ovnd.volumes=pinned"); r.code == 0 || !strings.Contains(r.stderr, "want pin or any") {
+		t.Errorf("deploy with a wrong value: %+v", r)
+	}
+	if r := deploy("a=b"); r.code != 0 || r.stderr != "" {
 		t.Fatalf("deploy without the label: %+v", r)
 	}
 	m.waitSucceeds("exec", "s_db.1", "sh", "-c", "echo rows >/data/file")
 	set(w, "active")
-	set(m, "drain")
-	shows(`n2 "new, empty volume s_data`)
+	if r := m.run("node", "update", "--availability", "drain", m.name); !strings.Contains(r.stderr, `keeps s_db.1 on node n1`) || !strings.Contains(r.stderr, "volume move s_data NODE") {
+		t.Errorf("drain: %+v", r)
+	}
+	shows(`waiting for node n1, which has volume s_data: its availability is drain`)
 	m.must("network", "create", "-d", "overlay", "--attachable", "net")
 	m.must("run", "--network", "net", "--", "true") // a drained node can use networks
+
+	if out := m.must("volume", "move", "s_data", w.name); !strings.HasSuffix(out, "s_db.1 runs on node n2.") {
+		t.Errorf("volume move: %s", out)
+	}
+	shows("n2 |")
+	m.waitPrints("rows", "exec", "s_db.1", "cat", "/data/file")
+	if _, err := os.Stat(filepath.Join(m.stateDir, "volumes/s_data")); err == nil {
+		t.Error("the original is still there")
+	}
+	if out := m.must("volume", "move", "s_data", w.name); out != "Volume s_data is on node n2 already." {
+		t.Errorf("the same command again: %s", out)
+	}
+
+	set(m, "active")
+	w.down()
+	m.waitSucceeds("node", "rm", "--force", w.name)
+	shows(`n1 "new, empty volume s_data`)
 	until := strconv.FormatInt(time.Now().Unix()+1, 10)
 	if got := m.must("events", "--since", "1", "--until", until, "--filter", "event=task-moved", "--format", "{{.Actor.Attributes.name}} {{.Actor.Attributes.volumes}}"); got != "s_db s_data" {
 		t.Errorf("events: %q", got)
 	}
-	set(m, "active")
-	set(w, "drain")
-	shows(`n1 "older copy of volume s_data`)
-	set(w, "active")
-
-	if r := deploy("ovnd.volumes=pinned"); r.code == 0 || !strings.Contains(r.stderr, "want pin or any") {
-		t.Errorf("deploy with a wrong value: %+v", r)
-	}
-	if r := deploy("ovnd.volumes=pin"); r.code != 0 || r.stderr != "" {
-		t.Fatalf("deploy with the label: %+v", r)
-	}
-	set(m, "drain")
-	shows(`"waiting for node n1, which has volume s_data: its availability is drain"`)
-	set(m, "active")
-	shows("n1 |")
-	m.waitPrints("rows", "exec", "s_db.1", "cat", "/data/file")
 }
 
 const volumeStack = `services:

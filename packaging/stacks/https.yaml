@@ -10,7 +10,7 @@ services:
     volumes: [certificates:/data]
     networks: [shop_net]
     deploy:
-      labels: [ovnd.volumes=pin, ovnd.balance=local] # Caddy sees the clients' addresses
+      labels: [ovnd.balance=local] # Caddy sees the clients' addresses
       update_config: {order: start-first}
       placement: {constraints: [node.role == manager]}
 configs:

@@ -37,3 +37,13 @@ func IsPresumedUp(n *swarmapi.Node) bool {
 func LacksStableSlots(n *swarmapi.Node) bool {
 	return n.Description != nil && EngineLabel(n, model.EngineLabelSlots) != "true"
 }
+
+const (
+	// LabelEphemeral is set on nodes that never return under their ID after they have ended, and delete their volumes.
+	LabelEphemeral = "ovnd.ephemeral"
+	// LabelMoves is "true" on nodes that take part in the moves of volumes.
+	LabelMoves = "ovnd.volume-moves"
+)
+
+// CanMoveVolumes reports whether a node has LabelMoves.
+func CanMoveVolumes(n *swarmapi.Node) bool { return EngineLabel(n, LabelMoves) == "true" }

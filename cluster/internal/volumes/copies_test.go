@@ -1,150 +1,208 @@
 package volumes
 
 import (
+	"maps"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
-	gogotypes "github.com/gogo/protobuf/types"
 	swarmapi "github.com/moby/swarmkit/v2/api"
+	"github.com/moby/swarmkit/v2/manager/state/store"
 
 	"github.com/ovnd/ovnd/cluster/internal/inspect"
 	"github.com/ovnd/ovnd/cluster/spec"
+	"github.com/ovnd/ovnd/internal/control/backup"
+	"github.com/ovnd/ovnd/internal/model"
 )
 
-// A restoredSwarm has the manager m, the worker w, and the service db, whose task has run on w with the
-// volume data.
-type restoredSwarm struct {
-	*swarmapi.StoreSnapshot
-	t         *testing.T
-	placement Placement
-	deleted   bool // the manager's copy
-}
-
-func namedNode(id, hostname string, state swarmapi.NodeStatus_State) *swarmapi.Node {
-	return &swarmapi.Node{ID: id, Description: &swarmapi.NodeDescription{Hostname: hostname, Platform: &swarmapi.Platform{}}, Status: swarmapi.NodeStatus{State: state}}
-}
-
-// restoreWith restores the swarm with a copy of the volume under the name as.
-func restoreWith(t *testing.T, as string, constraints ...string) *restoredSwarm {
-	service := &swarmapi.Service{ID: "db", Spec: swarmapi.ServiceSpec{Annotations: swarmapi.Annotations{Name: "db"}}}
-	service.Spec.Task.Placement = &swarmapi.Placement{Constraints: constraints}
-	service.Spec.Task.Runtime = &swarmapi.TaskSpec_Container{Container: &swarmapi.ContainerSpec{Mounts: []swarmapi.Mount{{Type: swarmapi.MountTypeVolume, Source: "data"}}}}
-	s := &restoredSwarm{t: t, StoreSnapshot: &swarmapi.StoreSnapshot{
-		Nodes:    []*swarmapi.Node{namedNode("m", "m", swarmapi.NodeStatus_READY), namedNode("w", "w", swarmapi.NodeStatus_DOWN)},
-		Services: []*swarmapi.Service{service},
-	}}
-	s.Nodes[0].Role = swarmapi.NodeRoleManager
-	ran := s.addTask()
-	ran.NodeID, ran.DesiredState, ran.Status.State = "w", swarmapi.TaskStateShutdown, swarmapi.TaskStateRunning
-	for _, n := range s.Nodes { // the manager had the volume once, or has one of that name
-		setLabel(&n.Spec.Annotations, spec.LabelVolumePrefix+"data", automatic)
+// restore makes a backup without some volumes, and restores it on a new machine for node a. The other nodes are down.
+func (s *testSwarm) restore(lacking ...string) (result Placement) {
+	var snapshot *swarmapi.StoreSnapshot
+	s.store.View(func(tx store.ReadTx) { snapshot, _ = s.store.Save(tx) })
+	m, before := backup.Manifest{NodeID: "a", Hostname: "a"}, maps.Clone(s.rows)
+	for _, at := range slices.SortedFunc(maps.Keys(before), func(a, b model.VolumeAt) int { return strings.Compare(a.NodeID, b.NodeID) }) {
+		switch {
+		case slices.Contains(lacking, at.Name):
+		case at.NodeID == "a":
+			m.Volumes = append(m.Volumes, at.Name)
+		default:
+			m.Copies = append(m.Copies, backup.Copy{NodeID: at.NodeID, Node: at.NodeID, Volume: at.Name, As: at.Name + ".in-" + at.NodeID})
+		}
+		if at.NodeID == "a" {
+			s.erase(at)
+		}
 	}
-	s.placement = Restore(s.StoreSnapshot, "m", nil, []Copy{{NodeID: "w", Volume: "data", As: as, Created: time.Unix(0, 0)}})
-	return s
-}
-
-func (s *restoredSwarm) addTask() *swarmapi.Task {
-	service := s.Services[0].Spec.Copy()
-	task := &swarmapi.Task{ServiceID: "db", Slot: 1, Spec: service.Task, ServiceAnnotations: service.Annotations, DesiredState: swarmapi.TaskStateRunning}
-	task.Meta.CreatedAt = &gogotypes.Timestamp{Seconds: int64(len(s.Tasks))}
-	s.Tasks = append(s.Tasks, task)
-	return task
-}
-
-// expect places a new task, and checks its node and why it waits.
-func (s *restoredSwarm) expect(node, wait string) *swarmapi.Task {
-	s.t.Helper()
-	s.Tasks = s.Tasks[:1]
-	task := s.addTask()
-	plan := &volumePlan{nodes: s.Nodes, tasks: s.Tasks, policies: map[string]string{"db": spec.VolumesPin}}
-	plan.isDeleted = func(string, string) bool { return s.deleted }
-	if plan.decide(); task.NodeID != node || !strings.Contains(task.Status.Err, wait) {
-		s.t.Fatalf("the task goes to %q and says %q, want %q and %q", task.NodeID, task.Status.Err, node, wait)
+	var own []string
+	var copies []Copy
+	isOutdated := Outdated(snapshot)
+	for _, c := range m.Names(isOutdated, func(string) bool { return false }) {
+		switch s.fill("a", c.As, before[model.VolumeAt{NodeID: c.NodeID, Name: c.Volume}]...); {
+		case isOutdated(c.NodeID, c.Volume):
+		case c.NodeID == "a":
+			own = append(own, c.As)
+		default:
+			copies = append(copies, Copy{NodeID: c.NodeID, Volume: c.Volume, As: c.As, Created: time.Unix(0, 0)})
+		}
 	}
-	return task
+	result = Restore(snapshot, "a", own, copies)
+	for _, n := range snapshot.Nodes {
+		if n.ID != "a" {
+			n.Status.State, n.Description.Engine.Labels[inspect.LabelRestored] = down, "true"
+		}
+	}
+	s.stepDown()
+	s.stepDown = nil
+	if err := s.store.Restore(snapshot); err != nil {
+		s.t.Fatal(err)
+	}
+	s.elect()
+	s.settle()
+	return result
 }
 
-func (s *restoredSwarm) spares() []Copy {
-	return Spares(s.Nodes[0], s.Tasks)
+// firstRows returns the first row that the task of each slot sees.
+func (s *testSwarm) firstRows(service string) (rows []string) {
+	for _, t := range s.current(service) {
+		rows = append(rows, append(s.content(t.NodeID, spec.TaskVolumes(t)[0]), "")[0])
+	}
+	return rows
 }
 
 func TestCopyWaitsForTheRemovalOfItsNode(t *testing.T) {
-	s := restoreWith(t, "data")
-	if !slices.Equal(s.placement.Pinned, []string{"db"}) || len(s.placement.Constraints) > 0 {
-		t.Errorf("placement: %+v", s.placement)
-	}
-	s.expect("", `"ovnd node rm --force w" starts the service on node m, with the backup of 1970-01-01`)
-	s.Nodes[1].Status.State = swarmapi.NodeStatus_READY
-	if s.expect("w", ""); len(s.spares()) != 1 {
-		t.Errorf("spares while the worker lives: %v", s.spares())
-	}
-
-	s.Nodes = s.Nodes[:1]
-	task := s.expect("m", "")
-	task.Status.State = swarmapi.TaskStateRunning
-	if _, notice := movedFrom(task); notice != "" || len(s.spares()) > 0 {
-		t.Errorf("the task says %q, and the spares are %v", notice, s.spares())
-	}
-}
-
-func TestNoRemovalIsAdvisedAfterAnElection(t *testing.T) {
-	s := restoreWith(t, "data")
-	s.Nodes[1].Status.State = swarmapi.NodeStatus_UNKNOWN
-	if task := s.expect("", "has not reported to the new leader"); strings.Contains(task.Status.Err, "node rm") {
-		t.Errorf("the task says %q", task.Status.Err)
-	}
-	s.Nodes[1].Description.Engine = &swarmapi.EngineDescription{Labels: map[string]string{inspect.LabelRestored: "true"}}
-	s.expect("", "node rm --force w")
+	inSwarm(t, "a b", func(s *testSwarm) {
+		s.deploy("db", withData, placed(0, "node.id==b", "node.id!=x"))
+		rows := s.firstRows("db")
+		if result := s.restore(); len(result.Waiting) > 0 || !slices.Equal(result.Constraints["db"], []string{"node.id==b"}) {
+			t.Errorf("the restore says %+v", result)
+		}
+		s.deploy("db", placed(0))
+		s.expect("db", "-", `"ovnd node rm --force b" starts the service with the backup of 1970-01-01`)
+		s.setState("b", swarmapi.NodeStatus_UNKNOWN)
+		s.expect("db", "-", "node rm --force b")
+		s.changeNode("b", func(n *swarmapi.Node) { delete(n.Description.Engine.Labels, inspect.LabelRestored) })
+		if s.expect("db", "-", "has not reported to the new leader"); strings.Contains(s.current("db")[0].Status.Err, "node rm") {
+			t.Error("the task advises a removal after an election")
+		}
+		s.removeNode("b")
+		if s.expect("db", "a"); !slices.Equal(s.firstRows("db"), rows) {
+			t.Errorf("the task sees %v, want %v", s.firstRows("db"), rows)
+		}
+	})
 }
 
 func TestCopyYieldsToARejoinedNode(t *testing.T) {
-	s := restoreWith(t, "data")
-	again := namedNode("w2", "w", swarmapi.NodeStatus_READY)
-	s.Nodes = append(s.Nodes, again)
-	s.expect("", `"ovnd node update --label-add ovnd.volume.data w2"`)
-	setLabel(&again.Spec.Annotations, spec.LabelVolumePrefix+"data", "")
-	s.expect("w2", "")
-	s.Nodes = slices.Delete(s.Nodes, 1, 2)
-	s.expect("w2", "")
+	inSwarm(t, "a b", func(s *testSwarm) {
+		s.deployOn("b", "db", withData)
+		s.restore()
+		s.join("b2")
+		s.changeNode("b2", func(n *swarmapi.Node) { n.Description.Hostname = "b" })
+		s.expect("db", "-", `"ovnd node update --label-add ovnd.volume.data b2"`)
+		s.choose("b2", "data")
+		s.expect("db", "b2")
+		s.removeNode("b")
+		s.deploy("db", restarted)
+		s.expect("db", "b2")
+	})
 }
 
-func TestRenamedCopyIsTheUsersChoice(t *testing.T) {
-	s := restoreWith(t, "data.w")
-	s.expect("", "lets you choose among the copies")
-	s.Nodes = s.Nodes[:1]
-	s.expect("", "the copy from a removed node is now volume data.w on node m")
-	mount := &s.Services[0].Spec.Task.GetContainer().Mounts[0]
-	mount.Source = "data.w"
-	s.expect("m", "")
-	mount.Source = "data"
-	setLabel(&s.Nodes[0].Spec.Annotations, spec.LabelVolumePrefix+"data", "")
-	s.expect("m", "")
+// Each member gets its own data back, on a node that can take it.
+func TestRestoredCopiesGoToNewNodes(t *testing.T) {
+	for name, volumes := range map[string]option{"own names": perSlot, "one name": withData} {
+		t.Run(name, func(t *testing.T) {
+			inSwarm(t, "a b c", func(s *testSwarm) {
+				s.deploy("db", volumes, scale(3), placed(1))
+				rows := s.firstRows("db")
+				s.restore()
+				s.removeNode("b")
+				s.removeNode("c")
+				s.expect("db", s.expectSpread("db", "- - a"), "waiting for a node that can take the task and its restored volume")
+				s.join("d")
+				s.join("e")
+				if s.expect("db", s.expectSpread("db", "a d e")); !slices.Equal(s.firstRows("db"), rows) {
+					t.Errorf("the slots see %v, want %v", s.firstRows("db"), rows)
+				}
+				if left := len(s.disks); left != 5 { // two are on the lost nodes
+					t.Errorf("the nodes have the volumes %v", s.rows)
+				}
+			})
+		})
+	}
+}
+
+func TestRestoreChoosesTheCopyThatWasUsedLast(t *testing.T) {
+	for _, replicas := range []uint64{0, 1} {
+		inSwarm(t, "a b c", func(s *testSwarm) {
+			s.deployOn("a", "db", withData)
+			for _, next := range []string{"b", "c"} { // moved by hand
+				last := s.places("db")[0]
+				s.deploy("db", scale(0))
+				s.fill(next, "data", "on "+next)
+				s.choose(next, "data")
+				s.changeNode(last, func(n *swarmapi.Node) { delete(n.Spec.Annotations.Labels, spec.LabelVolumePrefix+"data") })
+				s.deploy("db", scale(1))
+			}
+			s.deploy("db", scale(replicas))
+			s.restore()
+			s.removeNode("b")
+			s.removeNode("c")
+			s.deploy("db", scale(1))
+			if s.expect("db", "a"); s.firstRows("db")[0] != "on c" {
+				t.Errorf("with %d replicas the task sees %v", replicas, s.content("a", "data"))
+			}
+		})
+	}
+}
+
+func TestMissingDataIsAwaited(t *testing.T) {
+	inSwarm(t, "a b c", func(s *testSwarm) {
+		s.deployOn("a", "own", mounting("files"))
+		s.deployOn("b", "db", withData)
+		s.deployOn("c", "queue", mounting("jobs"))
+		if result := s.restore("files", "data", "jobs"); !slices.Equal(result.Waiting, []string{"db", "own", "queue"}) {
+			t.Errorf("the restore says %+v", result)
+		}
+		s.expect("own", "-", "waiting for volume files, which the restored backup lacks", "--label-add ovnd.volume.files")
+		s.remove("own")
+		s.deploy("own", mounting("files"))
+		s.expect("own", "-", "which the restored backup lacks")
+		s.choose("a", "files")
+		s.expect("own", "a")
+
+		s.expect("db", "-", "leaves the service waiting")
+		s.removeNode("b")
+		s.expect("db", "-", "which the restored backup lacks")
+		if err := s.restoreVolume(MoveRequest{Volume: "data"}, "old"); err != nil {
+			t.Fatal(err)
+		}
+		if s.expect("db", "a"); s.firstRows("db")[0] != "old" {
+			t.Errorf("the task sees %v", s.content("a", "data"))
+		}
+
+		s.changeNode("c", func(n *swarmapi.Node) { n.Status.State, n.Description.Engine.Labels = up, nil })
+		s.expect("queue", "c")
+		s.removeNode("c")
+		s.expect("queue", "a", "new, empty volume")
+	})
 }
 
 func TestDeletedCopyIsForgotten(t *testing.T) {
-	s := restoreWith(t, "data")
-	s.Nodes, s.deleted = s.Nodes[:1], true
-	task := s.expect("", "")
-	task.NodeID, task.Status.State = "m", swarmapi.TaskStateRunning
-	if _, notice := movedFrom(task); !strings.HasPrefix(notice, "new, empty volume data") {
-		t.Errorf("the task says %q", notice)
-	}
-}
-
-func TestConstraintsAgainstACopy(t *testing.T) {
-	s := restoreWith(t, "data", "node.hostname == w", "node.hostname != x", "node.role == manager")
-	if got := s.placement.Constraints["db"]; !slices.Equal(got, []string{"node.hostname == w"}) {
-		t.Errorf("constraints to remove: %q", got)
-	}
+	inSwarm(t, "a b", func(s *testSwarm) {
+		s.deployOn("b", "db", withData)
+		s.restore()
+		s.erase(model.VolumeAt{NodeID: "a", Name: "data"})
+		s.deploy("db", restarted)
+		s.removeNode("b")
+		s.expect("db", "a", "new, empty volume data")
+	})
 }
 
 func TestBackupKnowsTheVolumesOfNodes(t *testing.T) {
-	s := restoreWith(t, "data")
-	s.Nodes[1].Description.Hostname = "w\x1b[2J"
-	s.Tasks[0].Spec.GetContainer().Mounts[0].Source = "logs-{{.Node.ID}}"
-	if name, known := UniqueName(s.Nodes, s.Nodes[1]), OnNode(s.Nodes[1], s.Tasks); name != "w" || !slices.Equal(known, []string{"data", "logs-w"}) {
+	n := &swarmapi.Node{ID: "w", Description: &swarmapi.NodeDescription{Hostname: "w\x1b[2J", Platform: new(swarmapi.Platform)}}
+	setLabel(n, spec.LabelVolumePrefix+"data", valueUsed)
+	task := slotTask("task", "w", swarmapi.TaskStateRunning, swarmapi.TaskStateRunning)
+	task.Spec.GetContainer().Mounts = []swarmapi.Mount{{Type: swarmapi.MountTypeVolume, Source: "logs-{{.Node.ID}}"}}
+	if name, known := UniqueName([]*swarmapi.Node{n}, n), OnNode(n, []*swarmapi.Task{task}); name != "w" || !slices.Equal(known, []string{"data", "logs-w"}) {
 		t.Errorf("node %q has %q", name, known)
 	}
 }

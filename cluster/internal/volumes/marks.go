@@ -1,7 +1,6 @@
 package volumes
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -19,17 +18,21 @@ import (
 // Keys of the custom indices with which the leader marks tasks that are pinned or have local volumes. Docker's
 // API does not show indices, and Docker ignores them.
 const (
-	// markPlaced lets a task of a service with spec.VolumesPin go on to the scheduler.
+	// markPlaced lets a held task go on to the scheduler.
 	markPlaced = "ovnd.placed"
 	// markRanOn has "ID NAME" of a node on which an earlier task of the slot ran. There is an
 	// entry for each node, the latest first.
 	markRanOn = "ovnd.ran-on"
 	// maxRanOn limits these entries.
 	maxRanOn = 8
+	// markBlocked is on a held task that only a user, or the return of a node, can let go on.
+	markBlocked = "ovnd.blocked"
+	// markLabelled is on a task that has ended, once its node has got the labels of its volumes.
+	markLabelled = "ovnd.labelled"
 	// markResumed is on a pinned task that has gone on after an outage.
 	markResumed = "ovnd.resumed"
-	// markSuperseded is on a pinned task that was updated, scaled away, moved or drained while its node was down. It
-	// ends even if the user takes that change back.
+	// markSuperseded is on a pinned task that was updated, scaled away, moved or drained while its node was down, or
+	// that a move has stopped. It ends even if the user takes that change back.
 	markSuperseded = "ovnd.superseded"
 	// markAddr has "NETWORK-ID ADDRESS" for each address of a task's stable slot.
 	markAddr = "ovnd.slot-address"
@@ -63,7 +66,6 @@ func setMarks(t *swarmapi.Task, key string, values ...string) {
 // IsHeld reports whether a task must not be scheduled before the Placer has placed it.
 func IsHeld(t *swarmapi.Task) bool {
 	return t.NodeID == "" && t.Status.State <= swarmapi.TaskStatePending &&
-		spec.VolumePolicy(&t.ServiceAnnotations, &t.Spec) == spec.VolumesPin &&
 		len(marks(t, markPlaced)) == 0 && (isStable(t) || len(spec.TaskVolumes(t)) > 0)
 }
 
@@ -78,6 +80,19 @@ func hasRun(t *swarmapi.Task) bool {
 	return t.Status.GetContainer() != nil
 }
 
+// ranLastOn returns the ID of the node on which a task's predecessor ran, or "".
+func ranLastOn(t *swarmapi.Task) string {
+	id, _ := lastNodeOf(t)
+	return id
+}
+
+func lastNodeOf(t *swarmapi.Task) (id, name string) {
+	if ranOn := marks(t, markRanOn); len(ranOn) > 0 {
+		id, name, _ = strings.Cut(ranOn[0], " ")
+	}
+	return id, name
+}
+
 // movedFrom returns the ID of the node on which a task's predecessor ran, and a notice for the
 // user. Both are empty unless the task has started on another node. The managers do not know
 // the nodes' volumes, so the notice says only what they do know.
@@ -90,23 +105,23 @@ func movedFrom(t *swarmapi.Task) (nodeID, notice string) {
 	if len(ranOn) == 0 || here == 0 {
 		return "", ""
 	}
-	nodeID, name, _ := strings.Cut(ranOn[0], " ")
+	nodeID, name := lastNodeOf(t)
 	volumes := strings.Join(spec.TaskVolumes(t), ", ")
 	what := fmt.Sprintf("new, empty volume %s, unless this node had one", volumes)
 	if here > 0 {
 		what = "older copy of volume " + volumes
 	}
-	notice = fmt.Sprintf("%s: the task ran on node %s before, and its files stay there", what, name)
-	if len(marks(t, markPlaced)) == 0 {
-		notice += fmt.Sprintf(". The label %s=%s keeps tasks with their volumes", spec.LabelVolumes, spec.VolumesPin)
-	}
-	return nodeID, notice
+	return nodeID, fmt.Sprintf("%s: the task ran on node %s before, and its files stay there", what, name)
 }
 
-// ExplainMoved shows in `service ps` that a task has left its volumes behind.
+// ExplainMoved shows in `service ps` that a task has left its volumes behind, or finds no room on their node.
 func ExplainMoved(tasks []*swarmapi.Task) {
 	for _, t := range tasks {
 		switch _, notice := movedFrom(t); {
+		case t.Status.State == swarmapi.TaskStatePending && t.NodeID != "" && t.Status.Err != "" && len(spec.TaskVolumes(t)) > 0:
+			volume := spec.TaskVolumes(t)[0]
+			t.Status.Err = fmt.Sprintf("waiting for room on the node that has volume %s: %s. If the task's predecessor takes that room, use the update order stop-first. %s",
+				volume, t.Status.Err, moveAdvice(volume))
 		case notice == "":
 		case t.Status.Err == "":
 			t.Status.Err = notice
@@ -163,21 +178,11 @@ func pinnedError(ctx context.Context, ctl swarmapi.ControlClient, n *swarmapi.No
 	if err != nil {
 		return err
 	}
-	effect := cmp.Or(afterRemoval(resp.Nodes, n.ID, volume), "starts the service on another node, with an empty volume")
-	return errdefs.Conflict(fmt.Errorf("node %s has volume %s, for which service %s waits: --force %s", spec.Hostname(n), volume, service, effect))
+	return errdefs.Conflict(fmt.Errorf(`node %s has volume %s, for which service %s waits: use "ovnd volume move" or "ovnd volume restore" first. --force %s`,
+		spec.Hostname(n), volume, service, afterRemoval(resp.Nodes, n.ID, volume)))
 }
 
-func hasVolume(n *swarmapi.Node, volume string) bool {
-	_, ok := n.Spec.Annotations.Labels[spec.LabelVolumePrefix+volume]
-	return ok
-}
-
-// volumesOf returns the volumes that a node has by its labels.
-func volumesOf(n *swarmapi.Node) (volumes []string) {
-	for key := range n.Spec.Annotations.Labels {
-		if volume, ok := strings.CutPrefix(key, spec.LabelVolumePrefix); ok {
-			volumes = append(volumes, volume)
-		}
-	}
-	return volumes
+// WaitsForUser reports whether a task waits for a node, a volume or room, and not for a move or for another task.
+func WaitsForUser(t *swarmapi.Task) bool {
+	return IsHeld(t) && len(marks(t, markBlocked)) > 0 || t.Status.State == swarmapi.TaskStatePending && t.Status.Err != ""
 }

@@ -18,9 +18,7 @@ all members return at once. So the leader withdraws the order before the node he
 
 All that the decision needs is in the store, so it does not matter which manager led during the outage. */
 
-func isPinned(s *swarmapi.Service) bool {
-	return s != nil && spec.VolumePolicy(&s.Spec.Annotations, &s.Spec.Task) == spec.VolumesPin
-}
+func isPinned(s *swarmapi.Service) bool { return s != nil && spec.PinsTasks(&s.Spec) }
 
 // isRunning reports whether a task had started and not ended when its node last reported.
 func isRunning(t *swarmapi.Task) bool {
@@ -90,15 +88,13 @@ func isTiedToNode(tx store.ReadTx, s *swarmapi.Service, t *swarmapi.Task) bool {
 		return true
 	}
 	nodes, _ := store.FindNodes(tx, store.All)
-	volumes := spec.TaskVolumes(t)
+	volumes := spec.PinnedVolumes(t, spec.VolumePolicy(&s.Spec.Annotations, &s.Spec.Task))
 	if len(volumes) == 0 {
 		return len(spec.Candidates(nodes, s.Spec.Task.Placement)) == 1
 	}
-	p, next := &volumePlan{nodes: nodes}, t.Copy()
-	setMarks(next, markRanOn, p.ranOnValue(t.NodeID))
-	known := slices.DeleteFunc(volumes, func(volume string) bool { return !p.isKnown(volume) }) // the next pass labels t's node with the others
-	homes := p.homes(next, known)
-	return len(homes) == 1 && homes[0].ID == t.NodeID
+	// If a user's label sends the successor to another node, the Placer marks t as superseded.
+	isKnown := slices.ContainsFunc(nodes, func(n *swarmapi.Node) bool { return hasAny(n, volumes) }) // else the next pass labels t's node
+	return !isKnown || hasAny(findNode(nodes, t.NodeID), volumes)
 }
 
 // needlessSuccessors returns the tasks that were to replace t, if t has resumed. An orchestrator reads and writes

@@ -4,7 +4,9 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"maps"
 	"slices"
+	"sync"
 	"time"
 
 	swarmapi "github.com/moby/swarmkit/v2/api"
@@ -32,13 +34,16 @@ type Placer struct {
 	Log *slog.Logger
 	// RaftNode returns this node's raft node, or nil.
 	RaftNode func() *raft.Node
-	// IsDeleted reports whether a node is known to lack a volume; may be nil.
-	IsDeleted func(nodeID, volume string) bool
+	// Finder asks the nodes for their volumes, and Copier moves volumes. Without them only labels count.
+	Finder model.VolumeFinder
+	Copier model.VolumeCopier
 	// Renumber begins each pass. It removes the stable slots above a service's number of replicas.
 	Renumber func(*store.MemoryStore) error
 	// PlanAddrs returns the addresses for the held tasks of stable slots, by task ID, and the changes that keep these
 	// addresses reserved; may be nil.
 	PlanAddrs func(store.ReadTx) (map[string]Addrs, []func(store.Tx) error)
+
+	surveys map[string]*survey // by the ID of a held task
 }
 
 // Lead makes a pass after each change that may matter, while node is the leader.
@@ -46,8 +51,14 @@ func (p *Placer) Lead(ctx context.Context, node *raft.Node) {
 	s := node.MemoryStore()
 	changes, cancel := state.Watch(s.WatchQueue(),
 		swarmapi.EventCreateTask{}, swarmapi.EventUpdateTask{}, swarmapi.EventDeleteTask{}, swarmapi.EventUpdateService{},
-		swarmapi.EventDeleteService{}, swarmapi.EventUpdateNode{}, swarmapi.EventDeleteNode{})
+		swarmapi.EventDeleteService{}, swarmapi.EventUpdateNode{}, swarmapi.EventDeleteNode{},
+		swarmapi.EventCreateResource{}, swarmapi.EventUpdateResource{}, swarmapi.EventDeleteResource{})
 	defer cancel()
+	var movers sync.WaitGroup
+	defer movers.Wait()
+	ctx, stop := context.WithCancel(ctx)
+	defer stop()
+	begun := make(map[string]bool)
 	due := time.After(0)
 	tick := wakeup.NewAlignedTicker(LeaderInterval)
 	defer tick.Stop()
@@ -65,7 +76,11 @@ func (p *Placer) Lead(ctx context.Context, node *raft.Node) {
 			}
 		case <-due:
 			due = nil
-			if err := errors.Join(p.Renumber(s), markOutages(s), p.placeTasks(s)); err != nil {
+			err := errors.Join(p.Renumber(s), markOutages(s), p.placeTasks(ctx, s))
+			for _, m := range dueMoves(s, begun) {
+				movers.Go(func() { (&mover{Move: m, log: p.Log, store: s, finder: p.Finder, copier: p.Copier}).run(ctx) })
+			}
+			if err != nil {
 				p.Log.Debug("cannot place tasks at their volumes yet", "error", err)
 				due = time.After(retryDelay)
 			}
@@ -91,6 +106,12 @@ func concernsVolumes(ev any) bool {
 			return true
 		}
 		service, task = &ev.Service.Spec.Annotations, &ev.Service.Spec.Task
+	case swarmapi.EventCreateResource:
+		return ev.Resource.Kind == MoveKind
+	case swarmapi.EventUpdateResource:
+		return ev.Resource.Kind == MoveKind
+	case swarmapi.EventDeleteResource:
+		return ev.Resource.Kind == MoveKind
 	default:
 		return true
 	}
@@ -104,32 +125,59 @@ func markOutages(s *store.MemoryStore) error {
 	return Apply(s, changes)
 }
 
-// placeTasks makes a plan and carries it out. Tasks come last, and the first error ends it: the
-// places of tasks rely on the reserved addresses and the nodes' labels.
-func (p *Placer) placeTasks(s *store.MemoryStore) error {
-	var plan *volumePlan
-	var changes []func(store.Tx) error
-	var err error
-	s.View(func(tx store.ReadTx) {
-		if plan, err = readVolumePlan(tx); err == nil && p.PlanAddrs != nil {
-			plan.addrs, changes = p.PlanAddrs(tx)
-		}
+// dueMoves returns the moves that can begin, and adds them to begun. A move waits for the earlier ones that use the same
+// copy of a volume.
+func dueMoves(s *store.MemoryStore, begun map[string]bool) (due []*Move) {
+	var moves []*Move
+	s.View(func(tx store.ReadTx) { moves = ReadMoves(tx) })
+	maps.DeleteFunc(begun, func(id string, _ bool) bool {
+		return !slices.ContainsFunc(moves, func(m *Move) bool { return m.ID == id })
 	})
-	if err != nil {
-		return err
+	for i, m := range moves {
+		if !begun[m.ID] && !slices.ContainsFunc(moves[:i], m.overlaps) {
+			begun[m.ID], due = true, append(due, m)
+		}
 	}
-	plan.isDeleted = p.IsDeleted
-	plan.decide()
-	for _, n := range plan.changedNodes {
-		changes = append(changes, func(tx store.Tx) error { return store.UpdateNode(tx, n) })
+	return due
+}
+
+// placeTasks makes plans and carries them out, until none needs a survey. The first error ends it.
+func (p *Placer) placeTasks(ctx context.Context, s *store.MemoryStore) error {
+	for {
+		var plan *volumePlan
+		var changes []func(store.Tx) error
+		var err error
+		s.View(func(tx store.ReadTx) {
+			if plan, err = readVolumePlan(tx); err == nil && p.PlanAddrs != nil {
+				plan.addrs, changes = p.PlanAddrs(tx)
+			}
+		})
+		if err != nil {
+			return err
+		}
+		if p.Finder != nil {
+			plan.surveys = p.surveysOf(plan.tasks)
+		}
+		plan.decide()
+		if err := Apply(s, append(changes, plan.changes()...)); err != nil || len(plan.unsurveyed) == 0 {
+			return err
+		}
+		if err := p.surveyFor(ctx, s, plan.unsurveyed); err != nil {
+			return err
+		}
 	}
-	for _, t := range plan.changedTasks {
-		changes = append(changes, func(tx store.Tx) error { return store.UpdateTask(tx, t) })
+}
+
+// surveysOf forgets the surveys of all tasks but the held ones among these, and returns the rest.
+func (p *Placer) surveysOf(tasks []*swarmapi.Task) map[string]*survey {
+	kept := make(map[string]*survey)
+	for _, t := range tasks {
+		if s := p.surveys[t.ID]; s != nil && IsHeld(t) {
+			kept[t.ID] = s
+		}
 	}
-	for _, t := range plan.deletedTasks {
-		changes = append(changes, func(tx store.Tx) error { return store.DeleteTask(tx, t.ID) })
-	}
-	return Apply(s, changes)
+	p.surveys = kept
+	return kept
 }
 
 // Apply makes changes in their order, until one fails.
@@ -145,39 +193,4 @@ func Apply(s *store.MemoryStore, changes []func(store.Tx) error) error {
 		}
 		return nil
 	})
-}
-
-// readVolumePlan returns a plan for the services that have local volumes, stable slots, or tasks that are held.
-func readVolumePlan(tx store.ReadTx) (*volumePlan, error) {
-	services, err := store.FindServices(tx, store.All)
-	fresh, freshErr := store.FindTasks(tx, store.ByTaskState(swarmapi.TaskStateNew))
-	if err := errors.Join(err, freshErr); err != nil {
-		return nil, err
-	}
-	fresh = slices.DeleteFunc(fresh, func(t *swarmapi.Task) bool { return !IsHeld(t) })
-	plan := &volumePlan{policies: make(map[string]string), stable: make(map[string]*swarmapi.ReplicatedService), resumable: make(map[slotKey]*swarmapi.Task)}
-	for _, s := range services {
-		holds := slices.ContainsFunc(fresh, func(t *swarmapi.Task) bool { return t.ServiceID == s.ID })
-		if model.HasStableSlots(s.Spec.Annotations.Labels) {
-			plan.stable[s.ID] = s.Spec.GetReplicated()
-		}
-		if !holds && plan.stable[s.ID] == nil && (spec.IsGlobal(&s.Spec) || len(spec.LocalVolumes(&s.Spec.Task)) == 0) {
-			continue
-		}
-		tasks, err := store.FindTasks(tx, store.ByServiceID(s.ID))
-		if err != nil {
-			return nil, err
-		}
-		plan.policies[s.ID] = spec.VolumePolicy(&s.Spec.Annotations, &s.Spec.Task)
-		plan.tasks = append(plan.tasks, tasks...)
-	}
-	for _, t := range plan.tasks {
-		if MayResume(tx, t) {
-			plan.resumable[slotOf(t)] = t
-		}
-	}
-	if len(plan.tasks) > 0 {
-		plan.nodes, err = store.FindNodes(tx, store.All)
-	}
-	return plan, err
 }

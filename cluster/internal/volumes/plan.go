@@ -2,26 +2,28 @@ package volumes
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
 
 	swarmapi "github.com/moby/swarmkit/v2/api"
 	"github.com/moby/swarmkit/v2/api/naming"
+	"github.com/moby/swarmkit/v2/manager/state/store"
 
 	"github.com/ovnd/ovnd/cluster/internal/inspect"
 	"github.com/ovnd/ovnd/cluster/spec"
+	"github.com/ovnd/ovnd/internal/model"
 )
 
-// fence is a constraint that no node meets. A waiting task has it, because a new leader's
-// allocator passes tasks without networks to the scheduler without asking.
-const fence = "node.id==waiting-for-its-volume"
-
-// automatic is the value of the labels of nodes that the plan has set, and not a user.
-const automatic = "auto"
-
-// maxNodeLabels is the number of labels from which a node gets none for services that are not pinned.
-const maxNodeLabels = 1000
+// Constraints that the leader adds to tasks.
+const (
+	// fence is met by no node. A waiting task has it, because a new leader's
+	// allocator passes tasks without networks to the scheduler without asking.
+	fence = "node.id==waiting-for-its-volume"
+	// lastingOnly keeps a new volume off the nodes that delete theirs, until the scheduler has found no other node.
+	lastingOnly = "engine.labels." + inspect.LabelEphemeral + "!=true"
+)
 
 // A volumePlan has the decisions of one pass of the Placer. It changes its copies of the
 // nodes and tasks, and lists those that it has changed.
@@ -29,8 +31,9 @@ type volumePlan struct {
 	nodes    []*swarmapi.Node
 	tasks    []*swarmapi.Task
 	policies map[string]string // by service ID
-	// isDeleted reports whether a node is known to lack a volume; may be nil.
-	isDeleted func(nodeID, volume string) bool
+	moves    []*Move
+	// surveys has what the nodes have said about the volumes of held tasks, by task ID. If it is nil, only labels count.
+	surveys map[string]*survey
 
 	resumable map[slotKey]*swarmapi.Task // the tasks that may resume
 
@@ -38,16 +41,30 @@ type volumePlan struct {
 	addrs     map[string]Addrs                       // of their held tasks, by ID
 	occupants map[slotKey]*swarmapi.Task             // see findOccupants
 
-	creating map[string]*swarmapi.Task // by volume: the task whose node is going to have it
+	// The following index the wanted tasks.
+	users    map[model.VolumeAt][]*swarmapi.Task // those that have a copy, or are going to
+	slotsOn  map[serviceOn]map[uint64]bool
+	namedBy  map[serviceVolume]map[uint64]bool // the slots that mount a volume
+	creating map[string]*swarmapi.Task         // by volume: a task for which the scheduler is choosing a node
+
+	mountsOf map[*swarmapi.Task]taskMounts // a cache, because templates are slow
 
 	changedNodes               []*swarmapi.Node
 	changedTasks, deletedTasks []*swarmapi.Task
+	isChanged                  map[*swarmapi.Task]bool
+	newMoves                   []*Move
+	unsurveyed                 []*swarmapi.Task // they stay held until the nodes have been asked
 }
 
-type slotKey struct {
-	serviceID string
-	slot      uint64
-}
+type (
+	slotKey struct {
+		serviceID string
+		slot      uint64
+	}
+	serviceOn     struct{ serviceID, nodeID string }
+	serviceVolume struct{ serviceID, volume string }
+	taskMounts    struct{ all, pinned []string }
+)
 
 func slotOf(t *swarmapi.Task) slotKey { return slotKey{t.ServiceID, t.Slot} }
 
@@ -57,20 +74,46 @@ func isWanted(t *swarmapi.Task) bool {
 
 func byCreation(a, b *swarmapi.Task) int { return a.Meta.CreatedAt.Compare(b.Meta.CreatedAt) }
 
-func (p *volumePlan) decide() {
-	slices.SortFunc(p.tasks, byCreation)
-	p.labelNodes()
-	p.updateCopies()
-	p.occupants = p.findOccupants()
-	p.creating = make(map[string]*swarmapi.Task)
-	for _, t := range p.tasks {
-		if isWanted(t) && !hasRun(t) && len(marks(t, markPlaced)) > 0 {
-			p.noteCreating(t)
+// readVolumePlan returns a plan for the services that have local volumes, stable slots, or tasks that are held.
+func readVolumePlan(tx store.ReadTx) (*volumePlan, error) {
+	services, err := store.FindServices(tx, store.All)
+	fresh, freshErr := store.FindTasks(tx, store.ByTaskState(swarmapi.TaskStateNew))
+	nodes, nodesErr := store.FindNodes(tx, store.All)
+	if err := errors.Join(err, freshErr, nodesErr); err != nil {
+		return nil, err
+	}
+	fresh = slices.DeleteFunc(fresh, func(t *swarmapi.Task) bool { return !IsHeld(t) })
+	plan := &volumePlan{
+		nodes: nodes, moves: ReadMoves(tx), policies: make(map[string]string),
+		stable: make(map[string]*swarmapi.ReplicatedService), resumable: make(map[slotKey]*swarmapi.Task),
+	}
+	for _, s := range services {
+		holds := slices.ContainsFunc(fresh, func(t *swarmapi.Task) bool { return t.ServiceID == s.ID })
+		if model.HasStableSlots(s.Spec.Annotations.Labels) {
+			plan.stable[s.ID] = s.Spec.GetReplicated()
+		}
+		if !holds && plan.stable[s.ID] == nil && (spec.IsGlobal(&s.Spec) || len(spec.LocalVolumes(&s.Spec.Task)) == 0) {
+			continue
+		}
+		tasks, err := store.FindTasks(tx, store.ByServiceID(s.ID))
+		if err != nil {
+			return nil, err
+		}
+		plan.policies[s.ID] = spec.VolumePolicy(&s.Spec.Annotations, &s.Spec.Task)
+		plan.tasks = append(plan.tasks, tasks...)
+	}
+	for _, t := range plan.tasks {
+		if MayResume(tx, t) {
+			plan.resumable[slotOf(t)] = t
 		}
 	}
-	previous := make(map[slotKey]*swarmapi.Task)
+	return plan, nil
+}
+
+func (p *volumePlan) decide() {
+	p.takeStock()
+	p.occupants = p.findOccupants()
 	for _, t := range p.tasks {
-		changed := p.markRanOn(t, previous[slotOf(t)])
 		switch {
 		case p.isStranded(t):
 			p.endStranded(t)
@@ -79,36 +122,122 @@ func (p *volumePlan) decide() {
 			p.deletedTasks = append(p.deletedTasks, t)
 		case IsHeld(t) && p.isSurplus(t):
 			// The next pass dismisses it. SwarmKit's updater would take a later removal for a failure, or wait forever.
-		case IsHeld(t) && p.place(t), changed:
-			p.changedTasks = append(p.changedTasks, t)
-		}
-		if hasRun(t) || len(marks(t, markRanOn)) > 0 {
-			previous[slotOf(t)] = t
+		case IsHeld(t):
+			p.place(t)
+		case t.NodeID == "" && t.Status.Err != "" && t.Spec.Placement != nil && slices.Contains(t.Spec.Placement.Constraints, lastingOnly):
+			t.Spec.Placement = placementOf(t)
+			p.changeTask(t)
 		}
 	}
 }
 
-// labelNodes records where the slots of services ran last. Volumes of services that are not pinned are
-// recorded for a later pin.
-func (p *volumePlan) labelNodes() {
-	last := make(map[slotKey]*swarmapi.Task)
+// changes returns the plan's decisions for the store. The order matters: the places of tasks rely on the nodes' labels
+// and on the moves.
+func (p *volumePlan) changes() (changes []func(store.Tx) error) {
+	for _, n := range p.changedNodes {
+		changes = append(changes, func(tx store.Tx) error { return store.UpdateNode(tx, n) })
+	}
+	for _, m := range p.newMoves {
+		changes = append(changes, m.create)
+	}
+	for _, t := range p.changedTasks {
+		changes = append(changes, func(tx store.Tx) error { return store.UpdateTask(tx, t) })
+	}
+	for _, t := range p.deletedTasks {
+		changes = append(changes, func(tx store.Tx) error { return store.DeleteTask(tx, t.ID) })
+	}
+	return changes
+}
+
+// takeStock brings the nodes' labels and the tasks' marks up to date, and indexes the tasks.
+func (p *volumePlan) takeStock() {
+	slices.SortStableFunc(p.tasks, byCreation)
+	p.labelNodes()
+	p.updateCopies()
+	p.users, p.creating = make(map[model.VolumeAt][]*swarmapi.Task), make(map[string]*swarmapi.Task)
+	p.slotsOn, p.namedBy = make(map[serviceOn]map[uint64]bool), make(map[serviceVolume]map[uint64]bool)
+	previous := make(map[slotKey]*swarmapi.Task)
 	for _, t := range p.tasks {
-		if p.policies[t.ServiceID] != spec.VolumesAny && hasRun(t) {
-			last[slotOf(t)] = t
+		p.markRanOn(t, previous[slotOf(t)])
+		if hasRun(t) || len(marks(t, markRanOn)) > 0 {
+			previous[slotOf(t)] = t
+		}
+		if isWanted(t) {
+			p.index(t)
 		}
 	}
-	labels := make(map[*swarmapi.Node][]string)
-	for _, t := range last {
-		if n := p.node(t.NodeID); n != nil {
-			labels[n] = append(labels[n], slices.DeleteFunc(spec.TaskVolumes(t), func(volume string) bool { return !p.needsLabel(n, t, volume) })...)
+	p.rankCopies()
+}
+
+func (p *volumePlan) index(t *swarmapi.Task) {
+	for _, volume := range p.mounts(t).all {
+		addSlot(p.namedBy, serviceVolume{t.ServiceID, volume}, t.Slot)
+	}
+	if n := p.homeOf(t); n != nil {
+		p.claim(t, n)
+	} else if !IsHeld(t) && t.Status.Err == "" {
+		p.noteCreating(t)
+	}
+	if m := p.moveOf(t); m != nil && m.holdsTasks() && IsHeld(t) {
+		addSlot(p.slotsOn, serviceOn{t.ServiceID, m.To}, t.Slot)
+	}
+}
+
+func addSlot[K comparable](slots map[K]map[uint64]bool, key K, slot uint64) {
+	if slots[key] == nil {
+		slots[key] = make(map[uint64]bool)
+	}
+	slots[key][slot] = true
+}
+
+// claim records that a task's slot has a node's copies of its volumes.
+func (p *volumePlan) claim(t *swarmapi.Task, n *swarmapi.Node) {
+	addSlot(p.slotsOn, serviceOn{t.ServiceID, n.ID}, t.Slot)
+	for _, volume := range p.mounts(t).all {
+		at := model.VolumeAt{NodeID: n.ID, Name: volume}
+		p.users[at] = append(p.users[at], t)
+	}
+}
+
+func (p *volumePlan) noteCreating(t *swarmapi.Task) {
+	for _, volume := range p.pinned(t) {
+		if p.creating[volume] == nil && !p.isKnown(volume) {
+			p.creating[volume] = t
 		}
 	}
-	for n, volumes := range labels {
-		for _, volume := range volumes {
-			setLabel(&n.Spec.Annotations, spec.LabelVolumePrefix+volume, automatic)
-			p.noteChanged(n)
+}
+
+// writers returns the tasks that a node's copy of a volume pins, in a new slice.
+func (p *volumePlan) writers(n *swarmapi.Node, volume string) []*swarmapi.Task {
+	users := slices.Clone(p.users[model.VolumeAt{NodeID: n.ID, Name: volume}])
+	return slices.DeleteFunc(users, func(t *swarmapi.Task) bool { return !slices.Contains(p.pinned(t), volume) })
+}
+
+func (p *volumePlan) mounts(t *swarmapi.Task) taskMounts {
+	m, ok := p.mountsOf[t]
+	if !ok {
+		m = taskMounts{all: spec.TaskVolumes(t), pinned: spec.PinnedVolumes(t, p.policies[t.ServiceID])}
+		if p.mountsOf == nil {
+			p.mountsOf = make(map[*swarmapi.Task]taskMounts)
 		}
+		p.mountsOf[t] = m
 	}
+	return m
+}
+
+// pinned returns the volumes that tie a task to a node. The caller must not change the slice.
+func (p *volumePlan) pinned(t *swarmapi.Task) []string { return p.mounts(t).pinned }
+
+// homeOf returns the node of a task. For a task without one, it is the node on which its slot ran last, if the slot's
+// volumes are still there.
+func (p *volumePlan) homeOf(t *swarmapi.Task) *swarmapi.Node {
+	if t.NodeID != "" {
+		return p.node(t.NodeID)
+	}
+	if n := p.node(ranLastOn(t)); n != nil && hasAny(n, p.pinned(t)) {
+		return n
+	}
+	return nil
 }
 
 func (p *volumePlan) noteChanged(n *swarmapi.Node) {
@@ -117,14 +246,13 @@ func (p *volumePlan) noteChanged(n *swarmapi.Node) {
 	}
 }
 
-// needsLabel reports whether the node on which a task has run gets the label of a volume. A user who has moved
-// the volume and its label does not get the label back from a task that has ended.
-func (p *volumePlan) needsLabel(n *swarmapi.Node, t *swarmapi.Task, volume string) bool {
-	if p.policies[t.ServiceID] == spec.VolumesPin {
-		return !p.isKnown(volume)
+func (p *volumePlan) changeTask(t *swarmapi.Task) {
+	if p.isChanged == nil {
+		p.isChanged = make(map[*swarmapi.Task]bool)
 	}
-	due := isWanted(t) || !p.isKnown(volume)
-	return !hasVolume(n, volume) && len(n.Spec.Annotations.Labels) < maxNodeLabels && due
+	if !p.isChanged[t] {
+		p.isChanged[t], p.changedTasks = true, append(p.changedTasks, t)
+	}
 }
 
 func (p *volumePlan) node(id string) *swarmapi.Node { return findNode(p.nodes, id) }
@@ -136,26 +264,18 @@ func findNode(nodes []*swarmapi.Node, id string) *swarmapi.Node {
 	return nil
 }
 
-// isKnown reports whether a node has a volume.
-func (p *volumePlan) isKnown(volume string) bool {
-	return slices.ContainsFunc(p.nodes, func(n *swarmapi.Node) bool { return hasVolume(n, volume) })
+// nodesWhere returns some of the nodes, in a new slice.
+func (p *volumePlan) nodesWhere(wanted func(*swarmapi.Node) bool) []*swarmapi.Node {
+	return slices.DeleteFunc(slices.Clone(p.nodes), func(n *swarmapi.Node) bool { return !wanted(n) })
 }
 
-func (p *volumePlan) noteCreating(t *swarmapi.Task) {
-	for _, volume := range slices.DeleteFunc(spec.TaskVolumes(t), p.isKnown) {
-		p.creating[volume] = t
+// markRanOn gives a new task the nodes of its slot's earlier tasks, whose history SwarmKit prunes. previous may be nil.
+func (p *volumePlan) markRanOn(t, previous *swarmapi.Task) {
+	if previous == nil || !isWanted(t) || len(marks(t, markRanOn)) > 0 {
+		return
 	}
-}
-
-// markRanOn gives a new task the nodes of its slot's earlier tasks, whose history SwarmKit
-// prunes. It reports whether it has changed t. previous may be nil.
-func (p *volumePlan) markRanOn(t, previous *swarmapi.Task) bool {
-	if previous == nil || !isWanted(t) || len(marks(t, markRanOn)) > 0 || p.policies[t.ServiceID] == spec.VolumesAny {
-		return false
-	}
-	before := spec.TaskVolumes(previous)
-	if !slices.ContainsFunc(spec.TaskVolumes(t), func(volume string) bool { return slices.Contains(before, volume) }) {
-		return false
+	if !slices.ContainsFunc(p.pinned(t), func(volume string) bool { return slices.Contains(p.pinned(previous), volume) }) {
+		return
 	}
 	nodes := marks(previous, markRanOn)
 	if hasRun(previous) {
@@ -163,7 +283,7 @@ func (p *volumePlan) markRanOn(t, previous *swarmapi.Task) bool {
 		nodes = slices.Insert(nodes, 0, p.ranOnValue(previous.NodeID))
 	}
 	setMarks(t, markRanOn, nodes[:min(len(nodes), maxRanOn)]...)
-	return true
+	p.changeTask(t)
 }
 
 func (p *volumePlan) ranOnValue(nodeID string) string {
@@ -174,94 +294,81 @@ func (p *volumePlan) ranOnValue(nodeID string) string {
 	return nodeID + " " + name
 }
 
-// place releases a held task, or says why it waits. It reports whether it has changed t.
-func (p *volumePlan) place(t *swarmapi.Task) bool {
+// placementOf returns a copy of a task's placement, without the leader's constraints.
+func placementOf(t *swarmapi.Task) *swarmapi.Placement {
 	placement := cmp.Or(t.Spec.Placement.Copy(), &swarmapi.Placement{})
-	placement.Constraints = slices.DeleteFunc(placement.Constraints, func(c string) bool { return c == fence })
-	var home *swarmapi.Node
-	var wait string
-	if p.policies[t.ServiceID] == spec.VolumesPin {
-		home, wait = p.choose(t, placement)
+	placement.Constraints = slices.DeleteFunc(placement.Constraints, func(c string) bool { return c == fence || c == lastingOnly })
+	return placement
+}
+
+// place releases a held task, or says why it waits.
+func (p *volumePlan) place(t *swarmapi.Task) {
+	c := p.choose(t)
+	if c.needsSurvey {
+		p.unsurveyed = append(p.unsurveyed, t)
+		return
 	}
-	if previous := p.resumable[slotOf(t)]; previous != nil && wait == "" {
-		wait = fmt.Sprintf("waiting for task %s to end, or to resume after an outage", naming.Task(previous))
+	if c.node != nil && c.node != p.homeOf(t) {
+		p.claim(t, c.node) // also if the task waits for that node, so that the other slots do not
 	}
-	if previous := p.occupants[slotOf(t)]; previous != nil && wait == "" {
-		wait = awaitOccupant(previous)
+	wait := c.wait
+	if wait == "" {
+		wait = p.awaitPredecessor(t, c.node)
 	}
-	if wait != "" {
-		changed := t.Status.Err != wait
-		placement.Constraints = append(placement.Constraints, fence)
-		t.Spec.Placement, t.Status.Err = placement, wait
-		return changed
+	if wait == "" {
+		p.release(t, c)
+		return
 	}
-	if t.Spec.Placement != nil {
+	if t.Status.Err != wait {
+		t.Spec.Placement, t.Status.Err = placementOf(t), wait
+		t.Spec.Placement.Constraints = append(t.Spec.Placement.Constraints, fence)
+		if setMarks(t, markBlocked); c.wait != "" && !c.isBrief {
+			setMarks(t, markBlocked, "true")
+		}
+		p.changeTask(t)
+	}
+}
+
+// awaitPredecessor returns why a task has to wait for the one before it, or "". home may be nil.
+func (p *volumePlan) awaitPredecessor(t *swarmapi.Task, home *swarmapi.Node) string {
+	if previous := p.resumable[slotOf(t)]; previous != nil {
+		if home == nil || home.ID == previous.NodeID {
+			return fmt.Sprintf("waiting for task %s to end, or to resume after an outage", naming.Task(previous))
+		}
+		setMarks(previous, markSuperseded, "true")
+		p.changeTask(previous)
+	}
+	if previous := p.occupants[slotOf(t)]; previous != nil {
+		return awaitOccupant(previous)
+	}
+	return ""
+}
+
+// release passes a task on to the scheduler.
+func (p *volumePlan) release(t *swarmapi.Task, c choice) {
+	placement := placementOf(t)
+	switch {
+	case c.node != nil:
+		t.NodeID = c.node.ID
+		if c.hasFiles && len(marks(t, markRanOn)) > 0 { // the task leaves none behind
+			setMarks(t, markRanOn, p.ranOnValue(c.node.ID))
+		}
+	case len(p.pinned(t)) > 0 && slices.ContainsFunc(p.nodes, isEphemeral):
+		placement.Constraints = append(placement.Constraints, lastingOnly)
+		fallthrough
+	default:
+		p.noteCreating(t)
+	}
+	if t.Spec.Placement != nil || len(placement.Constraints) > 0 {
 		t.Spec.Placement = placement
 	}
 	t.Status.Err = ""
 	setMarks(t, markPlaced, "true")
 	setSlotAddrs(t, p.addrs[t.ID])
-	if home != nil {
-		t.NodeID = home.ID
-		if isUsersChoice(home, t) || inherits(home, t) { // the files have moved, so the task leaves none behind
-			setMarks(t, markRanOn, p.ranOnValue(home.ID))
-		}
-	}
-	p.noteCreating(t)
-	return true
+	p.changeTask(t)
 }
 
-// isUsersChoice reports whether a user has labelled a node with one of a task's volumes.
-func isUsersChoice(n *swarmapi.Node, t *swarmapi.Task) bool {
-	return slices.ContainsFunc(spec.TaskVolumes(t), func(volume string) bool {
-		value, ok := n.Spec.Annotations.Labels[spec.LabelVolumePrefix+volume]
-		return ok && value != automatic && value != inherited
-	})
-}
-
-// choose returns the node for a task, or why the task has to wait. Without either, no node has
-// its volumes yet, and the scheduler chooses.
-func (p *volumePlan) choose(t *swarmapi.Task, placement *swarmapi.Placement) (home *swarmapi.Node, wait string) {
-	if wait := p.renamedCopy(t); wait != "" {
-		return nil, wait
-	}
-	var known []string
-	for _, volume := range spec.TaskVolumes(t) {
-		if first := p.creating[volume]; first != nil {
-			return nil, fmt.Sprintf("waiting for task %s, which creates volume %s", naming.Task(first), volume)
-		}
-		if p.isKnown(volume) {
-			known = append(known, volume)
-		}
-	}
-	if len(known) == 0 {
-		return nil, ""
-	}
-	homes, volumes := p.homes(t, known), strings.Join(known, ", ")
-	if len(homes) == 0 {
-		return nil, fmt.Sprintf("no node has all of the volumes %s: see the labels %sNAME of the nodes", volumes, spec.LabelVolumePrefix)
-	}
-	if eligible := spec.Candidates(homes, placement); len(eligible) > wantedSlots(p.tasks, t.ServiceID) && !isUsersChoice(homes[0], t) {
-		return nil, fmt.Sprintf(`nodes %s each have a volume %s: choose one with "ovnd node update --label-add %s%s NODE"`,
-			hostnames(eligible), volumes, spec.LabelVolumePrefix, known[0])
-	}
-	for _, n := range homes {
-		if obstacle(n, placement) == "" {
-			return n, ""
-		}
-	}
-	return nil, fmt.Sprintf("waiting for node %s, which has volume %s: %s%s",
-		spec.Hostname(homes[0]), volumes, obstacle(homes[0], placement), p.remedies(homes[0], known))
-}
-
-func hostnames(nodes []*swarmapi.Node) string {
-	names := make([]string, len(nodes))
-	for i, n := range nodes {
-		names[i] = spec.Hostname(n)
-	}
-	slices.Sort(names)
-	return strings.Join(names, ", ")
-}
+func isEphemeral(n *swarmapi.Node) bool { return inspect.EngineLabel(n, inspect.LabelEphemeral) != "" }
 
 // wantedSlots counts the slots of a service that are to have a task.
 func wantedSlots(tasks []*swarmapi.Task, serviceID string) int {
@@ -272,54 +379,4 @@ func wantedSlots(tasks []*swarmapi.Task, serviceID string) int {
 		}
 	}
 	return len(slots)
-}
-
-// homes returns the nodes that have all volumes; only those that a user has labelled, if there are any. If the
-// slot's last node is among them, it is the only one.
-func (p *volumePlan) homes(t *swarmapi.Task, volumes []string) (homes []*swarmapi.Node) {
-	homes = slices.DeleteFunc(slices.Clone(p.nodes), func(n *swarmapi.Node) bool {
-		return slices.ContainsFunc(volumes, func(volume string) bool { return !hasVolume(n, volume) })
-	})
-	if chosen := slices.DeleteFunc(slices.Clone(homes), func(n *swarmapi.Node) bool { return !isUsersChoice(n, t) }); len(chosen) > 0 {
-		homes = chosen
-	}
-	for _, n := range homes {
-		if ranLastOn(t, n) {
-			return []*swarmapi.Node{n}
-		}
-	}
-	// Several nodes have a volume of one name if its tasks were spread before they were pinned.
-	slices.SortStableFunc(homes, func(a, b *swarmapi.Node) int { return cmp.Compare(p.siblingsOn(a, t), p.siblingsOn(b, t)) })
-	return homes
-}
-
-// ranLastOn reports whether a task's predecessor ran on a node.
-func ranLastOn(t *swarmapi.Task, n *swarmapi.Node) bool {
-	ranOn := marks(t, markRanOn)
-	return len(ranOn) > 0 && strings.HasPrefix(ranOn[0], n.ID+" ")
-}
-
-// siblingsOn counts the tasks of t's service on a node.
-func (p *volumePlan) siblingsOn(n *swarmapi.Node, t *swarmapi.Task) (count int) {
-	for _, other := range p.tasks {
-		if other.ServiceID == t.ServiceID && other.NodeID == n.ID && isWanted(other) {
-			count++
-		}
-	}
-	return count
-}
-
-// obstacle returns why a node cannot take a task now, or "".
-func obstacle(n *swarmapi.Node, placement *swarmapi.Placement) string {
-	switch {
-	case !inspect.IsPresumedUp(n):
-		return "it is down"
-	case n.Status.State != swarmapi.NodeStatus_READY:
-		return "it has not reported to the new leader yet"
-	case n.Spec.Availability != swarmapi.NodeAvailabilityActive:
-		return "its availability is " + strings.ToLower(n.Spec.Availability.String())
-	case len(spec.Candidates([]*swarmapi.Node{n}, placement)) == 0:
-		return "it does not meet the service's constraints"
-	}
-	return ""
 }

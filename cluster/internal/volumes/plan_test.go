@@ -1,40 +1,245 @@
 package volumes
 
 import (
+	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
 	swarmapi "github.com/moby/swarmkit/v2/api"
+	"github.com/moby/swarmkit/v2/manager/state/store"
 
+	"github.com/ovnd/ovnd/cluster/internal/inspect"
 	"github.com/ovnd/ovnd/cluster/spec"
+	"github.com/ovnd/ovnd/internal/model"
+	"github.com/ovnd/ovnd/internal/testutil/claimtest"
 )
 
-// A service that is pinned later, also after its removal, finds its data. Between two copies the user chooses.
-func TestLaterPin(t *testing.T) {
-	newNode := func(id string) *swarmapi.Node {
-		return &swarmapi.Node{ID: id, Description: &swarmapi.NodeDescription{Hostname: id}, Status: swarmapi.NodeStatus{State: swarmapi.NodeStatus_READY}}
-	}
-	nodes := []*swarmapi.Node{newNode("a"), newNode("b")}
-	pass := func(policy, node string, state swarmapi.TaskState) *swarmapi.Task {
-		task := &swarmapi.Task{ServiceID: "db", Slot: 1, NodeID: node, DesiredState: swarmapi.TaskStateRunning, Status: swarmapi.TaskStatus{State: state}}
-		task.ServiceAnnotations.Labels = map[string]string{spec.LabelVolumes: policy}
-		task.Spec.Runtime = &swarmapi.TaskSpec_Container{Container: &swarmapi.ContainerSpec{Mounts: []swarmapi.Mount{{Type: swarmapi.MountTypeVolume, Source: "data"}}}}
-		(&volumePlan{nodes: nodes, tasks: []*swarmapi.Task{task}, policies: map[string]string{"db": policy}}).decide()
-		return task
-	}
-	pass("", "b", swarmapi.TaskStateRunning)
-	if task := pass(spec.VolumesPin, "", swarmapi.TaskStateNew); task.NodeID != "b" {
-		t.Fatalf("with the volume on b the task goes to %q: %s", task.NodeID, task.Status.Err)
-	}
-	pass("", "a", swarmapi.TaskStateRunning)
-	for _, state := range []swarmapi.NodeStatus_State{swarmapi.NodeStatus_DOWN, swarmapi.NodeStatus_READY} {
-		nodes[1].Status.State = state
-		if task := pass(spec.VolumesPin, "", swarmapi.TaskStateNew); task.NodeID != "" || !strings.Contains(task.Status.Err, "nodes a, b each have a volume data") {
-			t.Fatalf("with two copies, and b %s, the task goes to %q: %s", state, task.NodeID, task.Status.Err)
+const (
+	up, down      = swarmapi.NodeStatus_READY, swarmapi.NodeStatus_DOWN
+	active, drain = swarmapi.NodeAvailabilityActive, swarmapi.NodeAvailabilityDrain
+)
+
+var (
+	stable   = labelled(model.LabelSlots, model.SlotsStable)
+	perSlot  = mounting("db-{{.Task.Slot}}")
+	withData = mounting("data")
+)
+
+func TestSlotReturnsOrWaits(t *testing.T) {
+	inSwarm(t, "a", func(s *testSwarm) {
+		s.deploy("db", withData)
+		s.deploy("web", scale(3))
+		s.join("b")
+		s.deploy("db", restarted)
+		s.expect("db", "a")
+		s.setAvailability("a", drain)
+		s.expect("db", "-", "waiting for node a, which has volume data: its availability is drain", "ovnd volume move data NODE", "ovnd.volumes=any")
+		s.setAvailability("a", active)
+		s.elect()
+		s.setState("a", down)
+		s.expect("db", "-", "it is down", "ovnd volume restore FILE data", `"ovnd node rm --force a" starts the service on another node, without`)
+		s.removeNode("a")
+		s.expect("db", "b", "new, empty volume data")
+	})
+}
+
+func TestWhatMayMove(t *testing.T) {
+	bind := func(s *testSwarm) {
+		for _, node := range []string{"a", "b"} {
+			s.fill(node, "data").Options = map[string]string{"o": "bind"}
 		}
 	}
-	nodes[1].Spec.Annotations.Labels[spec.LabelVolumePrefix+"data"] = ""
-	if task := pass(spec.VolumesPin, "", swarmapi.TaskStateNew); task.NodeID != "b" {
-		t.Errorf("the user has chosen b, and the task goes to %q: %s", task.NodeID, task.Status.Err)
+	for name, c := range map[string]struct {
+		prepare func(*testSwarm)
+		options []option
+	}{
+		"a cache":                     {options: []option{withData, labelled(spec.LabelVolumes, spec.VolumesAny)}},
+		"a reader":                    {options: []option{mounting("data:ro")}},
+		"a directory of the machines": {prepare: bind, options: []option{withData}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inSwarm(t, "a b", func(s *testSwarm) {
+				if c.prepare != nil {
+					c.prepare(s)
+				}
+				s.deployOn("b", "db", c.options...)
+				s.setState("b", down)
+				s.expect("db", "a")
+			})
+		})
 	}
 }
+
+func TestReplicasSpreadAndKeepTheirCopies(t *testing.T) {
+	inSwarm(t, "a b c", func(s *testSwarm) {
+		s.deploy("db", withData, scale(3))
+		homes := s.expectSpread("db", "a b c")
+		s.deploy("db", restarted)
+		s.expect("db", homes)
+
+		s.join("d")
+		s.remove("db")
+		s.setState("c", down)
+		s.deploy("db", withData, scale(3))
+		s.expectSpread("db", "- a b")
+		s.choose("d", "data") // only the waiting slot follows
+		homes = s.expectSpread("db", "a b d")
+		s.deploy("db", restarted)
+		s.expect("db", homes)
+	})
+}
+
+func TestScalingNeverWaitsForAnOldCopy(t *testing.T) {
+	inSwarm(t, "a b c", func(s *testSwarm) {
+		s.deploy("db", withData, scale(3))
+		s.deploy("db", scale(1))
+		kept := s.places("db")[0]
+		s.deploy("db", scale(0))
+		s.deploy("db", scale(1))
+		s.expect("db", kept)
+		for _, node := range []string{"a", "b", "c"} {
+			if node != kept {
+				s.setState(node, down)
+			}
+		}
+		s.deploy("db", scale(2))
+		s.expect("db", kept+" "+kept)
+	})
+}
+
+func TestPinSharesOneCopy(t *testing.T) {
+	inSwarm(t, "a b c", func(s *testSwarm) {
+		s.deploy("db", withData, scale(3), labelled(spec.LabelVolumes, spec.VolumesPin))
+		node := s.places("db")[0]
+		s.expect("db", strings.Join(slices.Repeat([]string{node}, 3), " "))
+	})
+}
+
+func TestServicesShareAVolumeIfTheyCan(t *testing.T) {
+	inSwarm(t, "a b c", func(s *testSwarm) {
+		s.deployOn("b", "db", withData)
+		s.deploy("dump", withData)
+		s.expect("dump", "b")
+		s.deploy("viewer", mounting("data:ro"))
+		s.expect("viewer", "b")
+		s.deploy("other", withData, placed(0, "node.id==c"))
+		s.expect("other", "c")
+		s.deployOn("a", "logger", mounting("logs"))
+		s.deploy("both", mounting("data", "logs"))
+		if s.places("both")[0] == "-" {
+			t.Errorf("a new service waits for two others: %s", s.current("both")[0].Status.Err)
+		}
+	})
+}
+
+func TestNewSlotFindsItsData(t *testing.T) {
+	inSwarm(t, "a b c", func(s *testSwarm) {
+		s.fill("a", "data")
+		s.fill("c", "data", "imported")
+		s.deploy("db", withData)
+		s.expect("db", "c")
+		s.remove("db")
+		s.deploy("db", withData, placed(0, "node.id==b"))
+		s.expect("db", "-", "waiting for node c, which has volume data: it does not meet the service's constraints")
+		s.remove("db")
+		s.erase(model.VolumeAt{NodeID: "c", Name: "data"})
+		s.deploy("db", withData, placed(0, "node.id==b"))
+		s.expect("db", "b")
+
+		s.deployOn("c", "old", mounting("logs"))
+		s.remove("old")
+		s.deploy("db", mounting("logs"))
+		s.expect("db", "-", "no node has all of the volumes data, logs")
+		s.move("logs", "b")
+		s.expect("db", "b")
+	})
+}
+
+// 0.12 has labelled each node on which a service's task ran.
+func TestLabelsOfTheLastRelease(t *testing.T) {
+	older := func(s *testSwarm, nodes ...string) {
+		for _, node := range nodes {
+			s.fill(node, "data", "row")
+			s.changeNode(node, func(n *swarmapi.Node) { setLabel(n, spec.LabelVolumePrefix+"data", valueOlder) })
+		}
+	}
+	inSwarm(t, "a b c", func(s *testSwarm) {
+		older(s, "a", "b")
+		s.deploy("db", withData)
+		s.expect("db", "-", "nodes a, b each have a volume data")
+		s.choose("b", "data")
+		s.expect("db", "b")
+	})
+	inSwarm(t, "a b c", func(s *testSwarm) {
+		s.deployOn("b", "db", withData)
+		older(s, "a", "b", "c")
+		s.remove("db")
+		s.setState("a", down)
+		s.deploy("db", withData)
+		s.expect("db", "b")
+	})
+}
+
+func TestEphemeralNodesComeLast(t *testing.T) {
+	inSwarm(t, "a", func(s *testSwarm) {
+		s.join("e", inspect.LabelEphemeral)
+		s.deploy("db", perSlot, scale(2))
+		s.expect("db", "a a")
+		s.deploy("cache", mounting("cache"), scale(2), labelled(spec.LabelVolumes, spec.VolumesAny))
+		s.expectSpread("cache", "a e")
+		s.deploy("large", mounting("large-{{.Task.Slot}}"), scale(2), func(s *swarmapi.ServiceSpec) {
+			s.Task.Resources = &swarmapi.ResourceRequirements{Reservations: &swarmapi.Resources{MemoryBytes: 1 << 30}}
+		})
+		s.expectSpread("large", "a e")
+	})
+}
+
+func TestReplacedMemberGetsANodeOfItsOwn(t *testing.T) {
+	crowding := func(s *testSwarm) (found []Crowding) {
+		s.store.View(func(tx store.ReadTx) { found = FindCrowding(tx) })
+		return found
+	}
+	inSwarm(t, "a b c", func(s *testSwarm) {
+		s.deploy("db", perSlot, scale(3), stable)
+		homes := s.expectSpread("db", "a b c")
+		s.setState("b", down)
+		s.removeNode("b")
+		s.expect("db", strings.Replace(homes, "b", "-", 1), "waiting for a node without another member, because node b was removed")
+		s.join("d")
+		s.expect("db", strings.Replace(homes, "b", "d", 1), "new, empty volume")
+
+		s.setState("d", down)
+		s.removeNode("d")
+		s.choose("a", fmt.Sprint("db-", slices.Index(s.places("db"), "-")+1))
+		s.expectSpread("db", "a a c")
+		if found := crowding(s); len(found) > 0 {
+			t.Errorf("without a free node: %v", found)
+		}
+		s.join("e")
+		found := crowding(s)
+		if len(found) != 1 || found[0].Node != "a" {
+			t.Fatalf("with a free node: %v", found)
+		}
+		s.move(found[0].Volume, found[0].FreeNode)
+		s.expectSpread("db", "a c e")
+	})
+}
+
+func TestLabelsAreLimited(t *testing.T) {
+	inSwarm(t, "a", func(s *testSwarm) {
+		s.deploy("db", withData)
+		s.changeNode("a", func(n *swarmapi.Node) {
+			for i := range 2 * maxVolumeLabels {
+				setLabel(n, fmt.Sprint(spec.LabelVolumePrefix, "former-", i), valueUsed)
+			}
+		})
+		s.store.View(func(tx store.ReadTx) {
+			if n := store.GetNode(tx, "a"); len(volumesOf(n)) != maxVolumeLabels || !hasVolume(n, "data") {
+				t.Errorf("the node has %d labels, and that of the service: %v", len(volumesOf(n)), hasVolume(n, "data"))
+			}
+		})
+	})
+}
+
+func TestLimitsAreDocumented(t *testing.T) { claimtest.Documented(t, "volume-labels", maxVolumeLabels) }

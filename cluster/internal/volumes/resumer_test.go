@@ -71,7 +71,7 @@ func (l *leader) write(change func(store.Tx) error) {
 	err := l.Store.Update(change)
 	for range 2 {
 		time.Sleep(10 * time.Second) // longer than the restart delay
-		err = errors.Join(err, markOutages(l.Store), new(Placer).placeTasks(l.Store))
+		err = errors.Join(err, markOutages(l.Store), new(Placer).placeTasks(l.t.Context(), l.Store))
 	}
 	if synctest.Wait(); err != nil {
 		l.t.Fatal(err)
@@ -183,11 +183,11 @@ func everywhere(s *swarmapi.ServiceSpec) {
 }
 
 func TestResume(t *testing.T) {
-	const drain, pause, active = swarmapi.NodeAvailabilityDrain, swarmapi.NodeAvailabilityPause, swarmapi.NodeAvailabilityActive
+	const pause = swarmapi.NodeAvailabilityPause
 	never := func(s *swarmapi.ServiceSpec) {
 		s.Task.Restart = &swarmapi.RestartPolicy{Condition: swarmapi.RestartOnNone}
 	}
-	unpin := func(s *swarmapi.ServiceSpec) { s.Annotations.Labels = nil }
+	unpin := func(s *swarmapi.ServiceSpec) { s.Annotations.Labels[spec.LabelVolumes] = spec.VolumesAny }
 	bare := func(s *swarmapi.ServiceSpec) { s.Task.GetContainer().Mounts = nil }
 	change := func(changes ...func(*swarmapi.ServiceSpec)) func(*leader) {
 		return func(l *leader) { l.changeService(changes...) }
@@ -198,6 +198,7 @@ func TestResume(t *testing.T) {
 		goesOn    bool
 	}{
 		"plain":                   {nil, nil, true},
+		"without a label":         {func(s *swarmapi.ServiceSpec) { s.Annotations.Labels = nil }, nil, true},
 		"global":                  {everywhere, nil, true},
 		"no restarts":             {never, nil, true},
 		"no volume, but one node": {func(s *swarmapi.ServiceSpec) { bare(s); constrain("node.id==a")(s) }, nil, true},
@@ -222,7 +223,7 @@ func TestResume(t *testing.T) {
 		"removed":                  {nil, func(l *leader) { l.write(func(tx store.Tx) error { return store.DeleteService(tx, "db") }) }, false},
 		"ended":                    {nil, func(l *leader) { l.StillRuns = func(string) bool { return false } }, false},
 		"moved": {nil, func(l *leader) {
-			l.changeNode("b", func(n *swarmapi.Node) { setLabel(&n.Spec.Annotations, spec.LabelVolumePrefix+"data", "") })
+			l.changeNode("b", func(n *swarmapi.Node) { setLabel(n, spec.LabelVolumePrefix+"data", "") })
 		}, false},
 	} {
 		t.Run(name, func(t *testing.T) {

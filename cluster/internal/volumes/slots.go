@@ -66,7 +66,7 @@ func (p *volumePlan) findOccupants() map[slotKey]*swarmapi.Task {
 // isStranded reports whether a task is no longer wanted, and has no node that would report its end. In a stable slot it
 // would keep the addresses from its successor.
 func (p *volumePlan) isStranded(t *swarmapi.Task) bool {
-	return !isWanted(t) && (IsHeld(t) || p.stable[t.ServiceID] != nil && t.Status.State <= swarmapi.TaskStatePending)
+	return !isWanted(t) && (IsHeld(t) || t.Status.State <= swarmapi.TaskStatePending && (p.stable[t.ServiceID] != nil || t.NodeID != ""))
 }
 
 // endStranded reports the end of a stranded task. Otherwise SwarmKit would delay the start of its successor by a minute.
@@ -76,7 +76,7 @@ func (p *volumePlan) endStranded(t *swarmapi.Task) {
 		p.deletedTasks = append(p.deletedTasks, t)
 	}
 	t.Status = swarmapi.TaskStatus{State: swarmapi.TaskStateShutdown, Message: "shutdown", Timestamp: ptypes.MustTimestampProto(time.Now())}
-	p.changedTasks = append(p.changedTasks, t)
+	p.changeTask(t)
 }
 
 // isSurplus reports whether a task is in a stable slot above its service's number of replicas.

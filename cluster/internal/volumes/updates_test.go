@@ -123,7 +123,7 @@ func (q *quorum) run() {
 	for range 40 {
 		time.Sleep(time.Second)
 		q.check(ReviewUpdates(q.Store))
-		q.check(errors.Join(markOutages(q.Store), new(Placer).placeTasks(q.Store)))
+		q.check(errors.Join(markOutages(q.Store), new(Placer).placeTasks(q.t.Context(), q.Store)))
 		for _, t := range q.tasks() {
 			q.advance(t.ID)
 		}
@@ -264,7 +264,9 @@ func TestUpdateMendsMissingMembers(t *testing.T) {
 
 func TestUpdateMendsMemberWithoutRestarts(t *testing.T) {
 	inQuorum(t, func(q *quorum) {
-		q.changeService(func(s *swarmapi.ServiceSpec) { s.Task.Restart = &swarmapi.RestartPolicy{Condition: swarmapi.RestartOnNone} })
+		q.changeService(func(s *swarmapi.ServiceSpec) {
+			s.Task.Restart = &swarmapi.RestartPolicy{Condition: swarmapi.RestartOnNone}
+		})
 		q.expect("0 0 0")
 		q.fate = crashes(1)
 		q.expect("0 0 -")

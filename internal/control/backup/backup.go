@@ -59,6 +59,7 @@ type Manifest struct {
 	Volumes  []string          `json:",omitempty"`
 	Omitted  []string          `json:",omitempty"` // the node's other named volumes
 	Copies   []Copy            `json:",omitempty"` // volumes of other nodes
+	Outdated []string          `json:",omitempty"` // the archive's volumes of which a service has used another copy later
 	Lacking  []string          `json:",omitempty"` // see Plan
 	Warnings []string          `json:",omitempty"` // likewise
 	Coverage Coverage          `json:",omitzero"`
@@ -106,7 +107,7 @@ func (m *Manifest) Exceeds(other *Manifest) string {
 func (m *Manifest) origins() []Copy {
 	all := slices.Clone(m.Copies)
 	for _, name := range m.Volumes {
-		all = append(all, Copy{NodeID: m.NodeID, Node: m.Hostname, Volume: name})
+		all = append(all, Copy{NodeID: m.NodeID, Node: m.Hostname, Volume: name, As: name})
 	}
 	return all
 }

@@ -73,6 +73,7 @@ func (d *dockerCLI) adoptNode(group *cobra.Command) {
 	d.adoptNodeRemove(cli.Find(group, "rm"))
 	cli.Find(group, "promote").PostRunE = d.warnOfTwoManagers
 	cli.Find(group, "update").PostRunE = func(cmd *cobra.Command, args []string) error {
+		d.warnOfHeldTasks(cmd, args)
 		if role, _ := cmd.Flags().GetString("role"); role != string(swarm.NodeRoleManager) {
 			return nil
 		}

@@ -59,6 +59,7 @@ func AddCommands(root *cobra.Command, c *cli.CLI) {
 	d.adoptNetwork(cmds["network"])
 	d.adoptNode(cmds["node"])
 	d.adoptSwarm(cmds["swarm"])
+	cmds["volume"].AddCommand(newVolumeMoveCommand(c), newVolumeRestoreCommand(c))
 	keepOutputOnError(cli.Find(cmds["image"], "save"))
 	keepOutputOnError(cli.Find(cmds["container"], "export"))
 	before(cmds["login"], d.loadConfig)

@@ -20,30 +20,39 @@ func tellRestored(c *cli.CLI, r node.Restored) {
 	}
 	fmt.Fprintf(c.Out, "Restored the swarm as of %s. Volumes: %s.\n", r.Created.Local().Format(time.DateTime), cmp.Or(strings.Join(volumes, ", "), "none"))
 	fmt.Fprintf(c.Out, "If its address has changed, run on each worker the command that \"%s swarm join-token worker\" prints here.\n", c.Program())
-	if len(r.Pinned) > 0 {
-		fmt.Fprintf(c.Out, "These services now have the label ovnd.volumes=pin, so that they stay with their data: %s.\n", strings.Join(r.Pinned, ", "))
-	}
 	tellCopies(c, r)
 	c.Warn(r.Warnings)
 	if len(r.Missing) > 0 {
-		fmt.Fprintf(c.Err, "WARNING: the backup lacks volumes that the manager had, so services start with empty ones: %s\n", strings.Join(r.Missing, ", "))
+		c.Warn([]string{"the backup lacks volumes that the manager had: " + strings.Join(r.Missing, ", ")})
 	}
 	if len(r.Lacking) > 0 {
-		fmt.Fprintf(c.Err, "WARNING: the backup lacks volumes of other nodes, so services that move from there start with empty ones: %s\n", strings.Join(r.Lacking, "; "))
+		c.Warn([]string{"the backup lacks volumes of other nodes: " + strings.Join(r.Lacking, "; ")})
+	}
+	if len(r.Waiting) > 0 {
+		c.Warn([]string{fmt.Sprintf(`these services wait for their data, unless it comes back with its node: %s. "%s service ps --no-trunc SERVICE" says how to go on`,
+			strings.Join(r.Waiting, ", "), c.Program())})
 	}
 }
 
 // tellCopies says how services get to the copies of other nodes' volumes.
 func tellCopies(c *cli.CLI, r node.Restored) {
-	if len(r.Copies) == 0 {
+	var nodes []string
+	for _, v := range r.Copies {
+		if v.Outdated {
+			fmt.Fprintf(c.Out, "Volume %s of node %s is named %s here. No service gets it, because another node's copy was used later.\n", v.Volume, v.Node, v.As)
+		} else if !slices.Contains(nodes, v.Node) {
+			nodes = append(nodes, v.Node)
+		}
+	}
+	if len(nodes) == 0 {
 		return
 	}
-	fmt.Fprint(c.Out, "\nServices wait for the nodes that had their volumes, because those may have newer data.\nIf a node is lost, remove it, and its services start here with the backup's data:\n\n")
-	for _, v := range slices.CompactFunc(slices.Clone(r.Copies), func(a, b node.RestoredCopy) bool { return a.Node == b.Node }) {
-		fmt.Fprintf(c.Out, "    %s node rm --force %s\n", c.Program(), v.Node)
+	fmt.Fprint(c.Out, "\nServices wait for the nodes that had their volumes, because those may have newer data.\nIf a node is lost, remove it, and its services start with the backup's data:\n\n")
+	for _, name := range nodes {
+		fmt.Fprintf(c.Out, "    %s node rm --force %s\n", c.Program(), name)
 	}
 	if len(r.Constraints) > 0 {
-		fmt.Fprint(c.Out, "\nThen also remove the constraints that keep them off this node:\n\n")
+		fmt.Fprint(c.Out, "\nThen add nodes that meet their constraints, or remove those:\n\n")
 	}
 	for _, service := range slices.Sorted(maps.Keys(r.Constraints)) {
 		fmt.Fprintf(c.Out, "    %s service update", c.Program())
@@ -53,10 +62,4 @@ func tellCopies(c *cli.CLI, r node.Restored) {
 		fmt.Fprintln(c.Out, "", service)
 	}
 	fmt.Fprintln(c.Out)
-	for _, v := range r.Copies {
-		if v.As != v.Volume {
-			fmt.Fprintf(c.Err, "WARNING: several nodes have a volume %s, so the volume of %s is named %s here. If that node is lost, a service that is pinned to it waits until you choose a volume: see \"%s service ps --no-trunc SERVICE\".\n",
-				v.Volume, v.Node, v.As, c.Program())
-		}
-	}
 }
