@@ -144,7 +144,7 @@ func testTaskVolume(t *testing.T, n *node) {
 	if got := n.must("exec", "app.1", "cat", "/volumes/kept/_data/first"); got != first {
 		t.Errorf("in the directory for Docker's volumes the file is %q, want %q", got, first)
 	}
-	if got := n.must("inspect", "-f", "{{range .Mounts}}{{.Type}} {{end}}{{.HostConfig.Sysctls}}", n.must("container", "ls", "-q", "--filter", "name=app")); got != "volume bind bind tmpfs map[net.ipv4.ip_default_ttl:77]" {
+	if got := n.must("inspect", "-f", "{{range .Mounts}}{{.Type}} {{end}}{{.HostConfig.Sysctls}}", n.must("container", "ls", "-q", "--filter", "name=app")); got != "volume bind bind tmpfs volume map[net.ipv4.ip_default_ttl:77]" {
 		t.Errorf("the task's container has %q", got)
 	}
 	n.must("service", "update", "-q", "--force", "app")

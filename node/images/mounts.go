@@ -3,6 +3,7 @@ package images
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"net/url"
 	"os"
 	"path"
@@ -40,7 +41,7 @@ func (im *Images) MountPoint(m model.TaskMount) container.MountPoint {
 // its image that the task does not mount.
 func withImageVolumes(task *model.Task, img *image.Image) ([]model.TaskMount, error) {
 	list := slices.Clone(task.Mounts)
-	for target := range img.Config.Config.Volumes {
+	for _, target := range slices.Sorted(maps.Keys(img.Config.Config.Volumes)) {
 		if !path.IsAbs(target) {
 			return nil, fmt.Errorf("image %s: volume %q is not an absolute path", task.Image, target)
 		}
@@ -48,7 +49,6 @@ func withImageVolumes(task *model.Task, img *image.Image) ([]model.TaskMount, er
 			list = append(list, model.TaskMount{Type: model.MountVolume, Target: target})
 		}
 	}
-	slices.SortStableFunc(list, func(a, b model.TaskMount) int { return cmp.Compare(depth(a.Target), depth(b.Target)) })
 	return list, nil
 }
 
@@ -59,7 +59,8 @@ func depth(target string) int { return strings.Count(strings.TrimSuffix(path.Cle
 // volume on first use. The anonymous volumes that no slot keeps are in the directory
 // own, which is removed with the container.
 func (im *Images) mounts(own string, wanted []model.TaskMount) (list []rootfs.Mount, err error) {
-	for _, m := range wanted {
+	byDepth := func(a, b model.TaskMount) int { return cmp.Compare(depth(a.Target), depth(b.Target)) }
+	for _, m := range slices.SortedStableFunc(slices.Values(wanted), byDepth) {
 		copyUp, lender := m.Type == model.MountVolume && !m.NoCopy, m.Lender
 		if m.Type == model.MountVolume {
 			if m, err = im.openVolume(own, m); err != nil {
