@@ -31,6 +31,9 @@ func (l *localNode) placeVolumeTasks(ctx context.Context) {
 // VolumeWarnings names the clusters whose members share a node without need. Only managers know of any.
 func (c *Cluster) VolumeWarnings() (warnings []types.Warning) {
 	c.view(func(tx store.ReadTx) {
+		if len(stableServices(tx)) == 0 {
+			return
+		}
 		for _, found := range volumes.FindCrowding(tx) {
 			warnings = append(warnings, types.Warning{
 				Code: types.WarnSharedNode, Level: types.LevelWarning,

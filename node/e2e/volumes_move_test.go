@@ -2,12 +2,14 @@ package e2e
 
 import (
 	"fmt"
+	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"runtime"
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/internal/testutil/tier"
@@ -43,13 +45,14 @@ func TestMovesLoseNoRow(t *testing.T) {
 	const copying, stopping = "Moving volume", "Stopping the tasks"
 	interruptions := []struct {
 		name, after string
+		within      time.Duration
 		do          func(command *sandbox, from, to *node)
 	}{
-		{"the command is killed", copying, func(command *sandbox, _, _ *node) { command.process.Kill() }},
-		{"the target loses power", stopping, func(_ *sandbox, _, to *node) { restart(to) }},
-		{"the source loses power", stopping, func(_ *sandbox, from, _ *node) { restart(from) }},
-		{"the manager loses power", stopping, func(_ *sandbox, _, _ *node) { restart(m) }},
-		{"all nodes lose power", "Volume db-data is on", func(_ *sandbox, _, _ *node) {
+		{"the command is killed", copying, time.Second, func(command *sandbox, _, _ *node) { command.process.Kill() }},
+		{"the target loses power", stopping, 2 * time.Second, func(_ *sandbox, _, to *node) { restart(to) }},
+		{"the source loses power", stopping, 2 * time.Second, func(_ *sandbox, from, _ *node) { restart(from) }},
+		{"the manager loses power", stopping, 2 * time.Second, func(_ *sandbox, _, _ *node) { restart(m) }},
+		{"all nodes lose power", stopping, 3 * time.Second, func(_ *sandbox, _, _ *node) {
 			for _, n := range nodes {
 				n.cutPower()
 			}
@@ -66,6 +69,7 @@ func TestMovesLoseNoRow(t *testing.T) {
 		if interruption := interruptions[i/2]; i%2 == 1 {
 			command := m.attend(m.command(t.Context(), "volume", "move", "db-data", to.name))
 			command.waitOutput(interruption.after)
+			time.Sleep(rand.N(interruption.within)) // so that the runs of this test hit different phases
 			interruption.do(command, from, to)
 			<-command.process.Done()
 			t.Logf("%s:\n%s", interruption.name, command.out.String())

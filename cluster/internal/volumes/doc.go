@@ -17,6 +17,7 @@
 //	move.go       the record of a move, and its phases
 //	move_plan.go  which moves are possible, and what they take along
 //	mover.go      how the leader carries a move out
+//	report.go     what volumes keep on a node, for warnings
 //	copies.go     a restored manager's copies of other nodes' volumes, and those that its backup lacked
 //	restore.go    the changes to a backup's store
 package volumes

@@ -127,6 +127,7 @@ func (c *moveCheck) closure(from *swarmapi.Node, req MoveRequest) (names []strin
 	local := slices.DeleteFunc(slices.Clone(c.tasks), func(t *swarmapi.Task) bool {
 		return !isWanted(t) || c.homeOf(t) != from || len(c.mounts(t).all) == 0
 	})
+	local = append(local, c.idleSlots()...)
 	names = []string{req.Volume}
 	for i := 0; i < len(names); i++ {
 		for _, t := range local {
@@ -137,36 +138,56 @@ func (c *moveCheck) closure(from *swarmapi.Node, req MoveRequest) (names []strin
 			for _, name := range slices.Concat(c.mounts(t).all, ofSlot[SlotName(t)]) {
 				v, there := c.copyAt(from, name), c.find(model.VolumeAt{NodeID: req.To, Name: name})
 				// The target's copy will do for a volume that is only read, or is a directory of the machine.
-				stays := there.Name != "" && (len(v.Options) > 0 || len(c.writers(from, name)) == 0 && v.Labels[model.LabelSlotVolume] == "")
+				onlyRead := len(c.writers(from, name)) == 0 && !slices.Contains(c.pinned(t), name) && v.Labels[model.LabelSlotVolume] == ""
+				stays := there.Name != "" && (len(v.Options) > 0 || onlyRead)
 				if v.Name != "" && !stays && !slices.Contains(names, name) {
 					names = append(names, name)
 				}
 			}
 		}
 	}
-	return names, tasks
+	return names, slices.DeleteFunc(tasks, func(t *swarmapi.Task) bool { return t.ID == "" })
+}
+
+// idleSlots returns a task without an ID for the first slot of each service that is scaled to 0.
+func (c *moveCheck) idleSlots() (tasks []*swarmapi.Task) {
+	for id := range c.policies {
+		if s := store.GetService(c.tx, id); s.Spec.GetReplicated() != nil && s.Spec.GetReplicated().Replicas == 0 {
+			tasks = append(tasks, &swarmapi.Task{ServiceID: id, Slot: 1, ServiceAnnotations: s.Spec.Annotations, Spec: s.Spec.Task})
+		}
+	}
+	return tasks
 }
 
 // checkMovable returns an error if something uses a volume that cannot move with it.
 func (c *moveCheck) checkMovable(from *swarmapi.Node, volume string, tasks []*swarmapi.Task) error {
-	v, node := c.copyAt(from, volume), spec.Hostname(from)
-	if len(v.Options) > 0 {
-		return conflict("volume %s on node %s is a tmpfs or a directory of the machine, so it has no files of its own: create it on the other node with the same options", volume, node)
+	v := c.copyAt(from, volume)
+	switch {
+	case len(v.Options) > 0:
+		return conflict("volume %s on node %s is a tmpfs or a directory of the machine, so it has no files of its own: create it on the other node with the same options",
+			volume, spec.Hostname(from))
+	case v.Labels[model.LabelSlotVolume] != "" && len(v.Tasks) > 0 && len(tasks) == 0:
+		return conflict(`volume %s is for a VOLUME line of the image of task %s, which follows only named volumes: mount it by name first, with "ovnd service update --mount-add src=%[1]s,dst=PATH SERVICE"`,
+			volume, v.Tasks[0])
 	}
+	return c.checkStoppable(from, volume, tasks)
+}
+
+// checkStoppable returns an error if a node's volume has other users than the tasks that a move stops.
+func (c *moveCheck) checkStoppable(n *swarmapi.Node, volume string, tasks []*swarmapi.Task) error {
+	v := c.copyAt(n, volume)
 	for _, name := range v.Tasks {
 		i := slices.IndexFunc(c.tasks, func(t *swarmapi.Task) bool { return strings.HasSuffix(name, "."+t.ID) })
 		switch {
 		case i >= 0 && c.tasks[i].JobIteration != nil:
 			return conflict("the job %s uses volume %s: wait for its end", name, volume)
 		case i >= 0 && (!isWanted(c.tasks[i]) || slices.Contains(tasks, c.tasks[i])):
-		case v.Labels[model.LabelSlotVolume] != "":
-			return conflict(`volume %s is for a VOLUME line of the image of task %s, which follows only named volumes: mount it by name first, with "ovnd service update --mount-add src=%[1]s,dst=PATH SERVICE"`, volume, name)
 		default:
-			return conflict("task %s uses volume %s, and belongs to a global service or to one that was removed: stop it first", name, volume)
+			return conflict("task %s uses volume %s, and ovnd cannot hold it back meanwhile: scale its service to 0, or remove it if it is global", name, volume)
 		}
 	}
 	if len(v.Users) > 0 {
-		return conflict("volume %s is mounted by %s on node %s, which cannot move: remove that container first", volume, v.Users[0], node)
+		return conflict("volume %s is mounted by %s on node %s: remove that container first", volume, v.Users[0], spec.Hostname(n))
 	}
 	return nil
 }
@@ -261,7 +282,9 @@ func PlanRestore(tx store.ReadTx, req MoveRequest, self string) (*Move, []*swarm
 	case isLive && from != to && slices.ContainsFunc(tasks, func(t *swarmapi.Task) bool { return len(c.pinned(t)) > 1 }):
 		return nil, nil, conflict("the tasks of volume %s have more volumes on node %s: restore it there, and then move them together", req.Volume, spec.Hostname(from))
 	}
-	return m, tasks, nil
+	_, users := c.closure(to, MoveRequest{Volume: req.Volume})
+	users = slices.DeleteFunc(users, func(t *swarmapi.Task) bool { return !slices.Contains(c.mounts(t).all, req.Volume) })
+	return m, tasks, c.checkStoppable(to, req.Volume, users)
 }
 
 // restoredOver returns the ID of the node whose copy a backup's volume supersedes, or "". That node may have been removed.
@@ -296,47 +319,4 @@ func (c *moveCheck) restoredOver(req MoveRequest) (string, error) {
 		}
 	}
 	return "", nil
-}
-
-// Holding returns the tasks that volumes hold on a node, by volume.
-func Holding(tx store.ReadTx, nodeID string) (map[string][]string, error) {
-	p, err := readVolumePlan(tx)
-	if err != nil {
-		return nil, err
-	}
-	p.takeStock()
-	held := make(map[string][]string)
-	for at, tasks := range p.users {
-		for _, t := range tasks {
-			if at.NodeID == nodeID && slices.Contains(p.pinned(t), at.Name) && !slices.Contains(held[at.Name], SlotName(t)) {
-				held[at.Name] = append(held[at.Name], SlotName(t))
-			}
-		}
-	}
-	return held, nil
-}
-
-// A Crowding is a stable slot that shares its node with another, although a node without any could take it.
-type Crowding struct{ Slot, Volume, Node, FreeNode string }
-
-// FindCrowding returns a Crowding for each service that has one. Volumes keep such slots where they are.
-func FindCrowding(tx store.ReadTx) (found []Crowding) {
-	p, err := readVolumePlan(tx)
-	if err != nil || len(p.stable) == 0 {
-		return nil
-	}
-	p.takeStock()
-	told := make(map[string]bool)
-	for _, t := range slices.Backward(p.tasks) {
-		n := p.node(t.NodeID)
-		if p.stable[t.ServiceID] == nil || told[t.ServiceID] || !isWanted(t) || n == nil || p.siblingsOn(n, t) == 0 {
-			continue
-		}
-		free := p.nodesWhere(func(o *swarmapi.Node) bool { return p.siblingsOn(o, t) == 0 && obstacle(o, t) == "" && !isEphemeral(o) })
-		if volumes := p.pinned(t); len(free) > 0 && len(volumes) > 0 && !slices.ContainsFunc(volumes, func(v string) bool { return p.hasSiblings(t, v) }) {
-			told[t.ServiceID] = true
-			found = append(found, Crowding{Slot: SlotName(t), Volume: volumes[0], Node: spec.Hostname(n), FreeNode: UniqueName(p.nodes, free[0])})
-		}
-	}
-	return found
 }

@@ -38,6 +38,12 @@ func TestMoveTakesTasksAndTheirVolumesAlong(t *testing.T) {
 		}
 		s.deploy("db", restarted)
 		s.expect("db", "b b")
+
+		s.deploy("db", scale(0))
+		s.move("wal", "c")
+		if nodes := s.nodesWith("data") + s.nodesWith("image-volume"); nodes != "cc" {
+			t.Errorf("the other volumes of a service without tasks are on %q", nodes)
+		}
 	})
 }
 

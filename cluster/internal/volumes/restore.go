@@ -51,7 +51,7 @@ func Restore(s *swarmapi.StoreSnapshot, nodeID string, own []string, copies []Co
 		for _, t := range tasks {
 			service := t.ServiceAnnotations.Name
 			switch {
-			case !slices.Contains(p.pinned(t), at.Name):
+			case !slices.Contains(p.pinned(t), at.Name), isEphemeral(p.node(at.NodeID)):
 			case !has[at] && hasVolume(p.node(at.NodeID), at.Name):
 				result.Waiting = append(result.Waiting, service)
 				if at.NodeID == nodeID && t.NodeID != "" { // the node would start a task that it was preparing
@@ -80,7 +80,7 @@ func (p *volumePlan) markMissing(self *swarmapi.Node, has map[model.VolumeAt]boo
 	var missing []model.VolumeAt
 	for _, n := range p.nodes {
 		for _, volume := range volumesOf(n) {
-			if at := (model.VolumeAt{NodeID: n.ID, Name: volume}); !has[at] && !p.isOutdated(n.ID, volume) {
+			if at := (model.VolumeAt{NodeID: n.ID, Name: volume}); !has[at] && !p.isOutdated(n.ID, volume) && !isEphemeral(n) {
 				missing = append(missing, at)
 			}
 		}

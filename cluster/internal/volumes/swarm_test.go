@@ -40,6 +40,7 @@ type testSwarm struct {
 	mu     sync.Mutex
 	disks  map[model.VolumeAt]*model.NodeVolume
 	rows   map[model.VolumeAt][]string
+	labels map[string]map[string]string // of the volumes that have been copied, by name
 	staged map[model.VolumeAt][]string
 	// receipts has the receipt of each staged or committed copy.
 	receipts map[model.VolumeAt]string
@@ -54,6 +55,7 @@ func inSwarm(t *testing.T, nodes string, test func(*testSwarm)) {
 		s := &testSwarm{
 			t: t, store: store.NewMemoryStore(new(testutils.MockProposer)), disks: make(map[model.VolumeAt]*model.NodeVolume),
 			rows: make(map[model.VolumeAt][]string), staged: make(map[model.VolumeAt][]string), receipts: make(map[model.VolumeAt]string),
+			labels: make(map[string]map[string]string),
 		}
 		s.elect()
 		defer func() { s.stepDown(); _ = s.store.Close() }()
@@ -351,6 +353,9 @@ func (s *testSwarm) Finish(ctx context.Context, from, to model.VolumeAt) (receip
 			}
 		})
 		receipt = s.stage(to, s.content(from.NodeID, from.Name))
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.labels[to.Name] = s.disks[from].Labels
 		return nil
 	})
 }
@@ -373,7 +378,7 @@ func (s *testSwarm) Commit(ctx context.Context, to model.VolumeAt, receipt strin
 		case isStaged && s.disks[to] != nil && !replace:
 			return cerrdefs.ErrConflict
 		case isStaged:
-			s.disks[to], s.rows[to] = &model.NodeVolume{Name: to.Name, OfService: true}, rows
+			s.disks[to], s.rows[to] = &model.NodeVolume{Name: to.Name, OfService: true, Labels: s.labels[to.Name]}, rows
 			delete(s.staged, to)
 		}
 		return nil
