@@ -26,6 +26,7 @@
 //	a proxy's or a guest's connection     internal/guest/endpoint/dial.go, internal/guest/wire/doc.go
 //	how a node starts and stops           node/run.go
 //	how an image is built                 internal/build/doc.go
+//	where a task's volumes keep it        cluster/internal/volumes/doc.go
 //	how a task starts                     node/workload/start.go
 //
 // docs/contributing/architecture.md tells each of these stories.
