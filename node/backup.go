@@ -92,7 +92,7 @@ func (n *Node) planBackup(ctx context.Context, req types.BackupRequest, state *c
 		others = nil
 	}
 	want := backup.Selection{Services: req.WantsDefault(), Needs: state.Needs, All: req.AllVolumes, Volumes: req.Volumes, AllowMissing: req.AllowMissing}
-	plan, err := backup.NewPlan(want, self, askSources(ctx, state.Nodes, others), api.MaxNodeVolumes)
+	plan, err := backup.NewPlan(want, self, askSources(ctx, state, others), api.MaxNodeVolumes)
 	if err != nil {
 		return nil, cerrdefs.ErrInvalidArgument.WithMessage(err.Error())
 	}
@@ -105,12 +105,14 @@ func (n *Node) planBackup(ctx context.Context, req types.BackupRequest, state *c
 }
 
 // askSources asks the other nodes for their volumes, unless others is nil.
-func askSources(ctx context.Context, nodes []cluster.BackupNode, others api.NodeVolumes) []backup.Source {
+func askSources(ctx context.Context, state *cluster.Backup, others api.NodeVolumes) []backup.Source {
+	nodes := state.Nodes
 	sources, targets := make([]backup.Source, len(nodes)), make([]swarm.Node, len(nodes))
 	var expected []string
 	for i := range nodes {
 		n := &nodes[i]
 		sources[i] = backup.Source{NodeID: n.Node.ID, Node: n.Name, Expected: validVolumes(n.Volumes), Err: errors.New("it was not asked"), Unreliable: !n.KeepsData()}
+		sources[i].Outdated = slices.DeleteFunc(slices.Clone(n.Volumes), func(name string) bool { return !state.IsOutdated(n.Node.ID, name) })
 		targets[i] = n.Node
 		expected = append(expected, n.Volumes...)
 	}

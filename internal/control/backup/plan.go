@@ -16,6 +16,7 @@ type Source struct {
 	Offered      []string // by its answer; the names are valid and sorted
 	Absent       []string // by its answer
 	Err          error    // why there is no answer
+	Outdated     []string // those of Expected of which services have used another node's copy since
 	Unreliable   bool     // it is Docker's, or ephemeral
 }
 
@@ -43,7 +44,7 @@ func (s Selection) needs(volume string) bool { return s.Needs == nil || s.Needs(
 
 // requires reports whether a backup fails without a volume of another node.
 func (s Selection) requires(from Source, volume string) bool {
-	return s.has(volume) && (!s.Services || !from.Unreliable && s.needs(volume))
+	return s.has(volume) && (!s.Services || !from.Unreliable && s.needs(volume) && !slices.Contains(from.Outdated, volume))
 }
 
 // A Plan says which volumes an archive gets, and under which names.

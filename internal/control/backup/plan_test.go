@@ -14,8 +14,8 @@ func TestPlan(t *testing.T) {
 	}
 	down := Source{NodeID: "b", Node: "b", Expected: names("db"), Err: errors.New("it is down")}
 	byDefault := Selection{Services: true, Needs: func(volume string) bool { return volume == "db" }}
-	cache, docker := down, down
-	cache.Expected, docker.Unreliable = names("cache"), true
+	cache, docker, stale := down, down, down
+	cache.Expected, docker.Unreliable, stale.Outdated = names("cache"), true, names("db")
 	spare := Manager{Name: "m", Volumes: names("db"), Spares: []Copy{{NodeID: "b", Volume: "db", As: "db"}}}
 	for name, tt := range map[string]struct {
 		want    Selection
@@ -23,24 +23,25 @@ func TestPlan(t *testing.T) {
 		sources []Source
 		plan    string
 	}{
-		"all":                  {all, Manager{Volumes: names("own")}, []Source{node("a", "db", "db logs")}, "[own] [db logs] [] []"},
-		"one":                  {Selection{Volumes: names("db")}, Manager{Volumes: names("own")}, []Source{node("a", "", "db logs")}, "[] [db] [logs on a (--volumes includes them)] []"},
-		"one name":             {all, Manager{Name: "m", Volumes: names("db db.a")}, []Source{node("a", "", "db"), node("b", "", "db")}, "[db db.a] [db.a.2 db.b] [] [db on m, a, b]"},
-		"a node is down":       {all, Manager{}, []Source{node("a", "", "db"), down}, "[] [db.a] [db on b (it is down)] [db on a, b]"},
-		"deleted":              {all, Manager{}, []Source{{Node: "a", Expected: names("db"), Absent: names("db")}}, "[] [] [] []"},
-		"private":              {all, Manager{}, []Source{node("a", "db", "")}, "[] [] [db on a (it gives only"},
-		"too many":             {all, Manager{}, []Source{node("a", "", "x y z")}, "[] [] [x, y, z on a (it has more than 2"},
-		"a spare":              {all, spare, []Source{node("b", "db", "db")}, "[] [db] [] []"},
-		"only the spare":       {all, spare, []Source{down}, "[db] [] [db on b (it is down)]"},
-		"unknown":              {Selection{Volumes: names("x")}, Manager{}, []Source{down}, "--volume x: no such volume"},
-		"only on a downed":     {Selection{Volumes: names("db")}, Manager{}, []Source{down}, "the backup would lack db on b (it is down)"},
-		"whole or nothing":     {Selection{All: true}, Manager{}, []Source{node("a", "", "x"), down}, "the backup would lack db on b (it is down)"},
-		"one of two":           {Selection{Volumes: names("db")}, Manager{}, []Source{node("a", "", "db"), down}, "the backup would lack db on b"},
-		"by default":           {byDefault, Manager{Volumes: names("db old own"), OfServices: names("old")}, []Source{node("a", "", "logs")}, "[db old] [logs] [] []"},
-		"a needed one is down": {byDefault, Manager{}, []Source{down}, "the backup would lack db on b"},
-		"a cache is down":      {byDefault, Manager{}, []Source{cache}, "[] [] [cache on b (it is down)]"},
-		"Docker's node":        {byDefault, Manager{}, []Source{docker}, "[] [] [db on b (it is down)]"},
-		"not asked for":        {Selection{Volumes: names("x")}, Manager{}, []Source{node("a", "", "x"), down}, "[] [x] [db on b (--volumes"},
+		"all":                   {all, Manager{Volumes: names("own")}, []Source{node("a", "db", "db logs")}, "[own] [db logs] [] []"},
+		"one":                   {Selection{Volumes: names("db")}, Manager{Volumes: names("own")}, []Source{node("a", "", "db logs")}, "[] [db] [logs on a (--volumes includes them)] []"},
+		"one name":              {all, Manager{Name: "m", Volumes: names("db db.a")}, []Source{node("a", "", "db"), node("b", "", "db")}, "[db db.a] [db.a.2 db.b] [] [db on m, a, b]"},
+		"a node is down":        {all, Manager{}, []Source{node("a", "", "db"), down}, "[] [db.a] [db on b (it is down)] [db on a, b]"},
+		"deleted":               {all, Manager{}, []Source{{Node: "a", Expected: names("db"), Absent: names("db")}}, "[] [] [] []"},
+		"private":               {all, Manager{}, []Source{node("a", "db", "")}, "[] [] [db on a (it gives only"},
+		"too many":              {all, Manager{}, []Source{node("a", "", "x y z")}, "[] [] [x, y, z on a (it has more than 2"},
+		"a spare":               {all, spare, []Source{node("b", "db", "db")}, "[] [db] [] []"},
+		"only the spare":        {all, spare, []Source{down}, "[db] [] [db on b (it is down)]"},
+		"unknown":               {Selection{Volumes: names("x")}, Manager{}, []Source{down}, "--volume x: no such volume"},
+		"only on a downed":      {Selection{Volumes: names("db")}, Manager{}, []Source{down}, "the backup would lack db on b (it is down)"},
+		"whole or nothing":      {Selection{All: true}, Manager{}, []Source{node("a", "", "x"), down}, "the backup would lack db on b (it is down)"},
+		"one of two":            {Selection{Volumes: names("db")}, Manager{}, []Source{node("a", "", "db"), down}, "the backup would lack db on b"},
+		"by default":            {byDefault, Manager{Volumes: names("db old own"), OfServices: names("old")}, []Source{node("a", "", "logs")}, "[db old] [logs] [] []"},
+		"a needed one is down":  {byDefault, Manager{}, []Source{down}, "the backup would lack db on b"},
+		"a cache is down":       {byDefault, Manager{}, []Source{cache}, "[] [] [cache on b (it is down)]"},
+		"an older copy is down": {byDefault, Manager{}, []Source{stale}, "[] [] [db on b (it is down)]"},
+		"Docker's node":         {byDefault, Manager{}, []Source{docker}, "[] [] [db on b (it is down)]"},
+		"not asked for":         {Selection{Volumes: names("x")}, Manager{}, []Source{node("a", "", "x"), down}, "[] [x] [db on b (--volumes"},
 	} {
 		p, err := NewPlan(tt.want, tt.manager, tt.sources, 2)
 		var copies []string
