@@ -29,6 +29,7 @@ func channelRoutes(streams context.Context, cfg Config, e *execs) []router.Route
 		router.NewGetRoute("/containers/{name:.*}/json", logged("inspect", a.inspect)),
 		router.NewGetRoute("/containers/{name:.*}/logs", logged("logs", a.logs)),
 		router.NewGetRoute("/containers/{name:.*}/top", logged("top", a.top)),
+		router.NewPostRoute("/containers/{name:.*}/stop", logged("stop", a.stopOne)),
 		router.NewPostRoute("/containers/{name:.*}/kill", logged("kill", a.kill)),
 		router.NewPostRoute("/containers/{name:.*}/exec", a.execCreate), // it logs the command
 		router.NewGetRoute("/exec/{id:.*}/json", a.execInspect),
@@ -37,6 +38,10 @@ func channelRoutes(streams context.Context, cfg Config, e *execs) []router.Route
 	}
 	if cfg.Stored != nil {
 		list = append(list,
+			router.NewGetRoute("/containers/{name:.*}/stats", logged("stats", a.stats)),
+			router.NewHeadRoute("/containers/{name:.*}/archive", logged("stat file", a.statArchive)),
+			router.NewGetRoute("/containers/{name:.*}/archive", logged("copy from", a.getArchive)),
+			router.NewPutRoute("/containers/{name:.*}/archive", logged("copy to", a.putArchive)),
 			router.NewPostRoute("/containers/{name:.*}/pause", logged("pause", a.pause)),
 			router.NewPostRoute("/containers/{name:.*}/unpause", logged("unpause", a.unpause)))
 	}

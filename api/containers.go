@@ -63,7 +63,7 @@ func (a *containerAPI) routes() []router.Route {
 		router.NewGetRoute("/containers/{name:.*}/json", a.remote.forTask("json", a.inspect)),
 		router.NewGetRoute("/containers/{name:.*}/logs", a.remote.forTask("logs", a.logs)),
 		router.NewGetRoute("/containers/{name:.*}/top", a.remote.forTask("top", a.top)),
-		router.NewPostRoute("/containers/{name:.*}/stop", a.stopOne),
+		router.NewPostRoute("/containers/{name:.*}/stop", a.remote.forTask("stop", a.stopOne)),
 		router.NewPostRoute("/containers/{name:.*}/kill", a.remote.forTask("kill", a.kill)),
 		router.NewPostRoute("/containers/{name:.*}/wait", a.wait),
 		router.NewPostRoute("/containers/{name:.*}/attach", a.attach),

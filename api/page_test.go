@@ -50,7 +50,7 @@ func TestRoutesPage(t *testing.T) {
 	served := make(map[string]bool)
 	for _, list := range [][]router.Route{
 		systemRoutes(cfg, nil), server.New(nil).Routes(t.Context()), usageRoutes(cfg), networkRoutes(cfg), containerRoutes(cfg, nil, nil),
-		imageRoutes(cfg), volumeRoutes(cfg.Volumes, nil), swarmrouter.NewRouter(nil).Routes(),
+		imageRoutes(cfg), volumeRoutes(cfg, nil), swarmrouter.NewRouter(nil).Routes(),
 	} {
 		for _, r := range list {
 			call := r.Method() + " " + strings.TrimSuffix(routeSyntax.ReplaceAllString(r.Path(), ""), "/")

@@ -1,7 +1,6 @@
 package api
 
 import (
-	"bufio"
 	"context"
 	"errors"
 	"fmt"
@@ -134,7 +133,7 @@ func (rm *forwarder) forward(ctx context.Context, w http.ResponseWriter, conn ne
 	if err != nil {
 		return err
 	}
-	if lacksRoute(resp) {
+	if remote.LacksRoute(resp) {
 		return errNoRoute
 	}
 	return rm.copyResponse(w, resp)
@@ -143,20 +142,8 @@ func (rm *forwarder) forward(ctx context.Context, w http.ResponseWriter, conn ne
 // errNoRoute means that another node does not know a call.
 var errNoRoute = errors.New("the other node runs an earlier version of ovnd: upgrade it")
 
-// lacksRoute tells the 404 for an unknown route from the 404 for an unknown container. The body stays readable.
-func lacksRoute(resp *http.Response) bool {
-	if resp.StatusCode != http.StatusNotFound {
-		return false
-	}
-	const answer = `{"message":"page not found"}` // see apicore.NewMux
-	body := bufio.NewReader(resp.Body)
-	resp.Body = io.NopCloser(body)
-	start, _ := body.Peek(len(answer)) // a shorter body is another answer
-	return string(start) == answer
-}
-
 func (rm *forwarder) copyResponse(w http.ResponseWriter, resp *http.Response) error {
-	w.Header()["Content-Type"] = resp.Header["Content-Type"]
+	w.Header()["Content-Type"], w.Header()[statHeader] = resp.Header["Content-Type"], resp.Header[statHeader]
 	w.WriteHeader(resp.StatusCode)
 	out := flushing{w, http.NewResponseController(w)}
 	err := out.Flush()

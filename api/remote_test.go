@@ -19,13 +19,15 @@ import (
 	"github.com/ovnd/ovnd/internal/model"
 )
 
-// obedientContainers accept each kill, pause and unpause.
+// obedientContainers accept each stop, kill, pause and unpause.
 type obedientContainers struct {
 	containerList
 	StoredContainers
 }
 
 func (obedientContainers) ContainerKill(context.Context, string, syscall.Signal) error { return nil }
+
+func (obedientContainers) ContainerStop(context.Context, string, model.StopOptions) error { return nil }
 
 func (obedientContainers) PauseContainer(string) error { return nil }
 
@@ -58,7 +60,7 @@ func postTo(list []router.Route, path string) *httptest.ResponseRecorder {
 }
 
 func TestChannelKillsAndPausesOnlyTasks(t *testing.T) {
-	for action, status := range map[string]container.ContainerState{"kill": "running", "pause": "running", "unpause": "paused"} {
+	for action, status := range map[string]container.ContainerState{"kill": "running", "pause": "running", "unpause": "paused", "stop": "running"} {
 		task, box := taskContainer("aaaaaaaaaaaa", "web.1.x"), model.Container{ID: "b", Name: "box"}
 		task.State.Status, box.State.Status = status, status
 		backend := obedientContainers{list: []model.Container{task, box}}

@@ -47,6 +47,8 @@ type Config struct {
 	Nodes      NodeDialer               // optional; nil on a guest
 	Metrics    http.Handler             // optional; serves /metrics
 	Events     *model.EventLog
+	// VolumeClaims returns the volumes that services name, or why the node does not know them. It is optional.
+	VolumeClaims func() (model.VolumeClaims, error)
 	// CheckStack serves a [types.StackCheck] and a [types.Reservation]. It is optional.
 	CheckStack stackChecker
 	// VolumeAgent copies volumes for managers. It is optional.
@@ -121,7 +123,8 @@ func New(cfg Config) (*Server, error) {
 		routes(apicore.ServiceRoutes(streams, cfg.Services)),
 		routes(guestRoutes(cfg.Guests)),
 		routes(imageRoutes(docker)),
-		routes(volumeRoutes(cfg.Volumes, cfg.Events)),
+		routes(volumeRoutes(cfg, rm)),
+		routes(swarmVolumeRoutes(cfg, rm)),
 		routes(captureRoutes(streams, cfg.Capture, rm)),
 		routes(checkRoutes(checkerConfig(cfg), rm.Client)),
 		routes(backupRoutes(streams, cfg.Backup, rm)),
@@ -133,7 +136,7 @@ func New(cfg Config) (*Server, error) {
 		routes(missingRoutes()), // last: its patterns match everything
 	)
 	s.handler = checkPeer(limitBody(dockerDriverCalls(cfg.DockerDriver, oldVersions(mux))))
-	s.forManagers = http.MaxBytesHandler(apicore.NewMux(cfg.Log, cfg.System.System().Version, routes(channelRoutes(streams, cfg, s.execs))), apicore.MaxBody)
+	s.forManagers = limitBody(apicore.NewMux(cfg.Log, cfg.System.System().Version, routes(channelRoutes(streams, cfg, s.execs))))
 	return s, nil
 }
 

@@ -2,11 +2,11 @@ package api
 
 import (
 	"context"
+	"log/slog"
 	"net/http"
 	"slices"
 
 	cerrdefs "github.com/containerd/errdefs"
-	"github.com/moby/moby/api/types/events"
 	"github.com/moby/moby/api/types/volume"
 	"github.com/moby/moby/v2/daemon/server/httputils"
 	"github.com/moby/moby/v2/daemon/server/router"
@@ -22,23 +22,23 @@ type VolumeBackend interface {
 	// volume, as Docker does. Without a name it chooses one.
 	CreateVolume(req volume.CreateRequest) (*volume.Volume, error)
 	GetVolume(name string) (*volume.Volume, error)
-	RemoveVolume(name string) error
-	// DescribeVolumes returns the volumes with these names, or all, sorted and without users and sizes.
-	DescribeVolumes(names []string) ([]model.NodeVolume, error)
+	// RemoveVolume returns a conflict if a container uses the volume, other than those with the IDs in despite.
+	RemoveVolume(name string, despite ...string) error
+	// DescribeVolumes returns the volumes that a query wants, sorted and without users and sizes.
+	DescribeVolumes(model.VolumeQuery) ([]model.NodeVolume, error)
+	// TreeSize returns the bytes below a volume's Mountpoint, also those of other users of containers.
+	TreeSize(ctx context.Context, dir string) int64
 	// VolumeUsers returns the IDs of the containers that use each volume.
 	VolumeUsers() map[string][]string
 }
 
-// anonymousVolume is the label of volumes that were created without a name.
-const anonymousVolume = "com.docker.volume.anonymous"
-
-// volumeRoutes serves Docker's calls about volumes. Without a backend, missingRoutes
+// volumeRoutes serves Docker's calls about the node's own volumes. Without a backend, missingRoutes
 // answers them.
-func volumeRoutes(b VolumeBackend, log *model.EventLog) []router.Route {
-	if b == nil {
+func volumeRoutes(cfg Config, rm *forwarder) []router.Route {
+	if cfg.Volumes == nil {
 		return nil
 	}
-	s := volumeServer{b, log}
+	s := newVolumeServer(cfg, rm)
 	return []router.Route{
 		router.NewGetRoute("/volumes", s.list),
 		router.NewPostRoute("/volumes/create", s.create),
@@ -49,24 +49,48 @@ func volumeRoutes(b VolumeBackend, log *model.EventLog) []router.Route {
 }
 
 type volumeServer struct {
-	volumes VolumeBackend
-	events  *model.EventLog
+	volumeFinder
+	claims func() (model.VolumeClaims, error)
+	swarm  SwarmBackend // nil on a guest
+	system SystemBackend
+	events *model.EventLog
+	log    *slog.Logger
 }
 
-func (s volumeServer) list(_ context.Context, w http.ResponseWriter, r *http.Request, _ map[string]string) error {
+func newVolumeServer(cfg Config, rm *forwarder) volumeServer {
+	s := volumeServer{volumeFinder{rm, cfg.Volumes}, cfg.VolumeClaims, cfg.Swarm, cfg.System, cfg.Events, cfg.Log}
+	if s.claims == nil {
+		s.claims = func() (model.VolumeClaims, error) { return model.VolumeClaims{}, nil }
+	}
+	return s
+}
+
+// parseVolumeFilters parses a request's form, and returns its filters as a test. free says that nothing uses the volume.
+func parseVolumeFilters(r *http.Request) (matches func(v *volume.Volume, free bool) bool, err error) {
 	if err := httputils.ParseForm(r); err != nil {
-		return err
+		return nil, err
 	}
 	f, err := parseFilters(r.Form.Get("filters"), "dangling", "driver", "label", "name")
 	if err != nil {
-		return err
+		return nil, err
 	}
 	dangling, byUse, err := f.one("dangling")
 	if err != nil {
-		return err
+		return nil, err
 	}
 	if byUse && !slices.Contains([]string{"true", "1", "false", "0"}, dangling) {
-		return invalid("invalid filter 'dangling=[%s]'", dangling)
+		return nil, invalid("invalid filter 'dangling=[%s]'", dangling)
+	}
+	nameMatches := f.matcher("name")
+	return func(v *volume.Volume, free bool) bool {
+		return nameMatches(v.Name) && f.exact("driver", v.Driver) && f.labels("label", v.Labels) && (!byUse || free == isTrue(dangling))
+	}, nil
+}
+
+func (s volumeServer) list(_ context.Context, w http.ResponseWriter, r *http.Request, _ map[string]string) error {
+	matches, err := parseVolumeFilters(r)
+	if err != nil {
+		return err
 	}
 	all, err := s.volumes.ListVolumes()
 	if err != nil {
@@ -74,11 +98,8 @@ func (s volumeServer) list(_ context.Context, w http.ResponseWriter, r *http.Req
 	}
 	users := s.volumes.VolumeUsers()
 	out := volume.ListResponse{Volumes: []volume.Volume{}, Warnings: []string{}}
-	matches := f.matcher("name")
 	for _, v := range all {
-		free := len(users[v.Name]) == 0
-		useMatches := !byUse || free == isTrue(dangling)
-		if matches(v.Name) && f.exact("driver", v.Driver) && f.labels("label", v.Labels) && useMatches {
+		if matches(&v, len(users[v.Name]) == 0) {
 			out.Volumes = append(out.Volumes, v)
 		}
 	}
@@ -108,53 +129,15 @@ func (s volumeServer) inspect(_ context.Context, w http.ResponseWriter, _ *http.
 	return httputils.WriteJSON(w, http.StatusOK, v)
 }
 
-func (s volumeServer) remove(_ context.Context, w http.ResponseWriter, r *http.Request, vars map[string]string) error {
+func (s volumeServer) remove(ctx context.Context, w http.ResponseWriter, r *http.Request, vars map[string]string) error {
 	err := s.volumes.RemoveVolume(vars["name"])
 	ignored := cerrdefs.IsNotFound(err) && isTrue(r.URL.Query().Get("force"))
 	if err != nil && !ignored {
 		return err
 	}
+	if err == nil {
+		s.unlabel(ctx, s.self().ID, vars["name"])
+	}
 	w.WriteHeader(http.StatusNoContent)
 	return nil
-}
-
-// prune removes the volumes that no container uses and that have no name. With
-// all=true, and for clients before API version 1.42, it also removes named ones.
-func (s volumeServer) prune(ctx context.Context, w http.ResponseWriter, r *http.Request, _ map[string]string) error {
-	if err := httputils.ParseForm(r); err != nil {
-		return err
-	}
-	f, err := parseFilters(r.Form.Get("filters"), "all", "label", "label!")
-	if err != nil {
-		return err
-	}
-	named, _, err := f.one("all")
-	if err != nil {
-		return err
-	}
-	all, err := s.volumes.ListVolumes()
-	if err != nil {
-		return err
-	}
-	withNames := isTrue(named) || olderThan(httputils.VersionFromContext(ctx), "1.42")
-	users := s.volumes.VolumeUsers()
-	out := volume.PruneReport{VolumesDeleted: []string{}}
-	for _, v := range all {
-		_, anonymous := v.Labels[anonymousVolume]
-		spared := !withNames && !anonymous || v.Status != nil // a damaged one may have lost the label that protects it
-		if len(users[v.Name]) > 0 || spared || !f.wantsLabels(v.Labels) {
-			continue
-		}
-		size := FolderSize(v.Mountpoint)
-		if err := s.volumes.RemoveVolume(v.Name); err != nil {
-			if cerrdefs.IsConflict(err) || cerrdefs.IsNotFound(err) {
-				continue // another request has taken or removed it
-			}
-			return err
-		}
-		out.VolumesDeleted = append(out.VolumesDeleted, v.Name)
-		out.SpaceReclaimed += uint64(size)
-	}
-	publishPrune(s.events, events.VolumeEventType, out.SpaceReclaimed)
-	return httputils.WriteJSON(w, http.StatusOK, out)
 }

@@ -4,10 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"net/http"
 	"net/url"
-	"path/filepath"
 	"slices"
 	"strings"
 	"time"
@@ -51,7 +49,10 @@ func NewVolumeFinder(cfg Config) model.VolumeFinder {
 func (f volumeFinder) FindVolumes(ctx context.Context, nodeIDs []string, q model.VolumeQuery) map[string]model.VolumeAnswer {
 	ctx, cancel := context.WithTimeout(ctx, findTimeout)
 	defer cancel()
-	self := f.rm.Nodes.NodeID()
+	self := "" // a guest has no ID
+	if f.rm.Nodes != nil {
+		self = f.rm.Nodes.NodeID()
+	}
 	own := make(chan model.VolumeAnswer, 1)
 	if slices.Contains(nodeIDs, self) {
 		go func() {
@@ -112,6 +113,9 @@ func (f volumeFinder) askOthers(ctx context.Context, nodeIDs []string, q model.V
 
 func queryURL(q model.VolumeQuery) url.URL {
 	query := url.Values{"names": {strings.Join(q.Names, " ")}}
+	if q.All {
+		query.Set("all", "1")
+	}
 	if q.Sizes {
 		query.Set("sizes", "1")
 	}
@@ -121,16 +125,14 @@ func queryURL(q model.VolumeQuery) url.URL {
 // plausibleVolumes returns the volumes of another node's answer that have a valid name and that the query has asked for,
 // sorted and each once.
 func plausibleVolumes(list []model.NodeVolume, q model.VolumeQuery) []model.NodeVolume {
-	list = slices.DeleteFunc(list, func(v model.NodeVolume) bool {
-		return !model.IsVolumeName(v.Name) || len(q.Names) > 0 && !slices.Contains(q.Names, v.Name)
-	})
+	list = slices.DeleteFunc(list, func(v model.NodeVolume) bool { return !model.IsVolumeName(v.Name) || !q.Wants(v.Name) })
 	slices.SortFunc(list, func(a, b model.NodeVolume) int { return strings.Compare(a.Name, b.Name) })
 	return slices.CompactFunc(list, func(a, b model.NodeVolume) bool { return a.Name == b.Name })
 }
 
 // local returns this node's volumes, as its own user sees them.
 func (f volumeFinder) local(ctx context.Context, q model.VolumeQuery) ([]model.NodeVolume, error) {
-	list, err := f.describe(q.Names)
+	list, err := f.describe(q)
 	if q.Sizes {
 		f.measure(ctx, list)
 	}
@@ -138,8 +140,8 @@ func (f volumeFinder) local(ctx context.Context, q model.VolumeQuery) ([]model.N
 }
 
 // describe returns this node's volumes with their users, but without sizes.
-func (f volumeFinder) describe(names []string) ([]model.NodeVolume, error) {
-	list, err := f.volumes.DescribeVolumes(names)
+func (f volumeFinder) describe(q model.VolumeQuery) ([]model.NodeVolume, error) {
+	list, err := f.volumes.DescribeVolumes(q)
 	if err != nil || len(list) == 0 {
 		return list, err
 	}
@@ -170,7 +172,7 @@ func addUser(v *model.NodeVolume, c *model.Container) {
 		v.OfService = true
 	}
 	if c.Running() {
-		v.LastUsed = time.Now().UTC()
+		v.LastUsed, v.InUse = time.Now().UTC(), true
 	}
 }
 
@@ -179,36 +181,24 @@ func (f volumeFinder) measure(ctx context.Context, list []model.NodeVolume) {
 	ctx, cancel := context.WithTimeout(ctx, sizeTimeout)
 	defer cancel()
 	for i := range list {
-		if v, err := f.volumes.GetVolume(list[i].Name); err == nil {
-			list[i].Size = sizeUntil(ctx, v.Mountpoint)
+		dir := list[i].Mountpoint
+		if dir == "" || ctx.Err() != nil {
+			continue
+		}
+		size, _ := untilDone(ctx, func() (int64, error) { return f.volumes.TreeSize(ctx, dir), nil })
+		if ctx.Err() == nil { // or it is only a part
+			list[i].Size = size
 		}
 	}
 }
 
-// sizeUntil returns the bytes in a directory, or -1 if ctx ends first. It skips files that it cannot read.
-func sizeUntil(ctx context.Context, dir string) (size int64) {
-	err := filepath.WalkDir(dir, func(_ string, e fs.DirEntry, err error) error {
-		if err != nil {
-			return ctx.Err()
-		}
-		if info, err := e.Info(); err == nil && info.Mode().IsRegular() {
-			size += info.Size()
-		}
-		return ctx.Err()
-	})
-	if err != nil {
-		return -1
-	}
-	return size
-}
-
-// volumeRoutesForManagers are the routes by which a manager sees the volumes of another node.
+// volumeRoutesForManagers are the routes by which a manager sees and deletes the volumes of another node.
 func volumeRoutesForManagers(cfg Config, a *audit) []router.Route {
 	if cfg.Volumes == nil {
 		return nil
 	}
 	s := managersVolumes{volumeFinder{newForwarder(context.Background(), cfg), cfg.Volumes}, a}
-	return []router.Route{router.NewGetRoute(nodeVolumesPath, s.list)}
+	return []router.Route{router.NewGetRoute(nodeVolumesPath, s.list), router.NewDeleteRoute(nodeVolumesPath, s.remove)}
 }
 
 // managersVolumes answers a manager's volumeFinder.
@@ -225,7 +215,7 @@ func (s managersVolumes) list(ctx context.Context, w http.ResponseWriter, r *htt
 		return err
 	}
 	s.audit.record(ctx, "list volumes", "")
-	all, err := s.finder.describe(names)
+	all, err := s.finder.describe(model.VolumeQuery{Names: names, All: httputils.BoolValue(r, "all")})
 	if err != nil {
 		return err
 	}
@@ -234,7 +224,7 @@ func (s managersVolumes) list(ctx context.Context, w http.ResponseWriter, r *htt
 		v.Users = slices.Repeat([]string{privateUser}, len(v.Users))
 		if v.OfService {
 			shown = append(shown, v)
-		} else if len(names) > 0 {
+		} else if slices.Contains(names, v.Name) {
 			v.Labels = nil
 			private = append(private, v)
 		}

@@ -8,16 +8,13 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
-	"os"
-	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
-	cerrdefs "github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/swarm"
-	"github.com/moby/moby/api/types/volume"
 	"github.com/moby/moby/v2/daemon/server/swarmbackend"
 
 	"github.com/ovnd/ovnd/api/internal/remote"
@@ -25,25 +22,24 @@ import (
 	"github.com/ovnd/ovnd/internal/model"
 )
 
-// listedVolumes are volumes that all have the files of one directory.
+// listedVolumes are volumes without a node.
 type listedVolumes struct {
 	VolumeBackend
 	list  []model.NodeVolume
 	users map[string][]string
-	dir   string
 }
 
-func (l *listedVolumes) DescribeVolumes(names []string) ([]model.NodeVolume, error) {
-	return slices.DeleteFunc(slices.Clone(l.list), func(v model.NodeVolume) bool { return len(names) > 0 && !slices.Contains(names, v.Name) }), nil
+func (l *listedVolumes) DescribeVolumes(q model.VolumeQuery) ([]model.NodeVolume, error) {
+	return slices.DeleteFunc(slices.Clone(l.list), func(v model.NodeVolume) bool { return !q.Wants(v.Name) }), nil
 }
 
 func (l *listedVolumes) VolumeUsers() map[string][]string { return l.users }
 
-func (l *listedVolumes) GetVolume(name string) (*volume.Volume, error) {
-	if found, _ := l.DescribeVolumes([]string{name}); len(found) == 0 {
-		return nil, cerrdefs.ErrNotFound
-	}
-	return &volume.Volume{Name: name, Mountpoint: l.dir}, nil
+func (*listedVolumes) TreeSize(_ context.Context, dir string) int64 { return int64(len(dir)) }
+
+func (l *listedVolumes) RemoveVolume(name string, _ ...string) error {
+	l.list = slices.DeleteFunc(l.list, func(v model.NodeVolume) bool { return v.Name == name })
+	return nil
 }
 
 // nodeServers are the other nodes of the manager n1, by ID. A node without a server is Docker's.
@@ -76,11 +72,8 @@ func nodeWithVolumes(t *testing.T) Config {
 	task, ended, box := taskContainer("aaaaaaaaaaaa", "db.1.new"), taskContainer("bbbbbbbbbbbb", "db.1.old"), model.Container{ID: "c", Name: "box"}
 	task.State.Status, ended.State.Status = container.StateRunning, container.StateExited
 	volumes := &listedVolumes{
-		list:  []model.NodeVolume{{Name: "data", Size: -1, OfService: true}, {Name: "diary", Size: -1, Labels: map[string]string{"a": "b"}}},
-		users: map[string][]string{"data": {task.ID, ended.ID, box.ID}, "diary": {box.ID}}, dir: t.TempDir(),
-	}
-	if err := os.WriteFile(filepath.Join(volumes.dir, "file"), []byte("rows"), 0o600); err != nil {
-		t.Fatal(err)
+		list:  []model.NodeVolume{{Name: "data", Mountpoint: "/dir", Size: -1, OfService: true}, {Name: "diary", Mountpoint: "/dir", Size: -1, Labels: map[string]string{"a": "b"}}},
+		users: map[string][]string{"data": {task.ID, ended.ID, box.ID}, "diary": {box.ID}},
 	}
 	return Config{
 		Containers: containerList{list: []model.Container{task, ended, box}}, Volumes: volumes,
@@ -141,5 +134,26 @@ func TestFindVolumesDistrustsAnswers(t *testing.T) {
 		if a := finder.FindVolumes(t.Context(), []string{"n2"}, model.VolumeQuery{Names: names})["n2"]; len(a.Volumes) != want {
 			t.Errorf("for %q: %+v, want %d volumes", names, a, want)
 		}
+	}
+}
+
+func TestManagerRemovesOnlyUnusedVolumesOfServices(t *testing.T) {
+	cfg := nodeWithVolumes(t)
+	volumes := cfg.Volumes.(*listedVolumes)
+	remove := func(name string, want int) {
+		t.Helper()
+		w := httptest.NewRecorder()
+		muxOf(channelRoutes(t.Context(), cfg, nil)).ServeHTTP(w, httptest.NewRequest(http.MethodDelete, nodeVolumesPath+"?name="+name, nil))
+		if w.Code != want || strings.Contains(w.Body.String(), "box") {
+			t.Errorf("%s: %d %s, want %d", name, w.Code, w.Body, want)
+		}
+	}
+	remove("data", http.StatusConflict)
+	volumes.users = map[string][]string{"data": volumes.users["data"][1:2]} // the task that has ended
+	remove("diary", http.StatusForbidden)
+	remove("", http.StatusNotFound)
+	remove("data", http.StatusNoContent)
+	if len(volumes.list) != 1 || volumes.list[0].Name != "diary" {
+		t.Errorf("the node has %+v", volumes.list)
 	}
 }

@@ -339,7 +339,7 @@ func (a *serviceAPI) serviceSpec(ctx context.Context, ctl swarmapi.ControlClient
 	m := spec.Manager{
 		NodeID: a.NodeID(), Node: a.nodeDescription(),
 		PinImage: a.cfg.PinImage, CheckPorts: a.cfg.CheckPorts, CheckTask: a.cfg.CheckTask, HostNetwork: a.cfg.HostNetwork,
-		Invitations: a.cfg.Invitations,
+		Invitations: a.cfg.Invitations, Volumes: a.cfg.Volumes,
 	}
 	s, warnings, err := m.Service(ctx, sw, req)
 	if err != nil {
@@ -411,7 +411,7 @@ func assumeNetworks(sw *spec.Swarm, requests []network.CreateRequest) error {
 
 // checkService makes the checks of CreateService or UpdateService, except that for ports in use.
 func (a *serviceAPI) checkService(ctx context.Context, sw *spec.Swarm, wanted model.StackService, existing []*swarmapi.Service) error {
-	req := spec.Request{Spec: wanted.Spec, EncodedRegistryAuth: wanted.EncodedRegistryAuth}
+	req := spec.Request{Spec: wanted.Spec, EncodedRegistryAuth: wanted.EncodedRegistryAuth, FromFile: true}
 	if i := slices.IndexFunc(existing, func(s *swarmapi.Service) bool { return strings.EqualFold(s.Spec.Annotations.Name, wanted.Spec.Name) }); i >= 0 {
 		req.Current = existing[i]
 	}

@@ -32,7 +32,7 @@ func (n *Node) openAPI(ctx context.Context) (*subsystem.Subsystem, error) {
 	cfg.Nodes, cfg.Check = nodeDialer{n}, checkBackend{n}
 	cfg.Flows, cfg.Faults = flowBackend{n}, faultBackend{n}
 	cfg.CheckStack = n.cluster
-	cfg.VolumeAgent = n.volumeAgent
+	cfg.VolumeAgent, cfg.VolumeClaims = n.volumeAgent, n.volumeClaims
 	cfg.Policy = currentPolicy(n.policy)
 	cfg.Guests, cfg.Services = serviceBackend{n}, serviceBackend{n}
 	return n.serveAPI(ctx, cfg, n.proxies.OpenOwn, n.followEvents, n.volumeAgent.ExpireStaged)

@@ -2,6 +2,9 @@ package node
 
 import (
 	"context"
+	"errors"
+
+	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/ovnd/ovnd/api"
 	"github.com/ovnd/ovnd/internal/model"
@@ -20,4 +23,26 @@ func (f lazyVolumeFinder) FindVolumes(ctx context.Context, nodeIDs []string, q m
 		Swarm: swarmBackend{n.cluster, n}, Nodes: nodeDialer{n}, Containers: n.containers,
 		Volumes: n.images.VolumeBackend(n.events, n.containers.VolumeUsers),
 	}).FindVolumes(ctx, nodeIDs, q)
+}
+
+// volumeClaims returns the volumes that the swarm's services name. Workers know them too, from the feed of rules.
+func (n *Node) volumeClaims() (model.VolumeClaims, error) {
+	claims, m := model.VolumeClaims{}, n.current()
+	switch {
+	case n.cluster.Status() == string(swarm.LocalNodeStateInactive):
+		return claims, nil
+	case m == nil:
+		return nil, errors.New("it has not joined its swarm yet")
+	}
+	services, err := m.Rules().CurrentServices()
+	if err != nil {
+		return nil, err
+	}
+	for _, s := range services {
+		if s.Volumes == nil {
+			return nil, errors.New("its manager runs an earlier version of ovnd")
+		}
+		claims[s.Name] = s.Volumes
+	}
+	return claims, nil
 }

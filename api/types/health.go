@@ -51,6 +51,7 @@ const (
 	WarnDiskFull           = "disk-full"
 	WarnDiskFailed         = "disk-failed"
 	WarnDamagedFile        = "damaged-file"
+	WarnVolumeOptions      = "volume-options"
 	WarnStandIn            = "stand-in-address"
 	WarnClientAddress      = "client-address"
 	WarnUnsupportedTraffic = "unsupported-traffic"

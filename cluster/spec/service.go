@@ -32,6 +32,7 @@ type Manager struct {
 	CheckTask   func(*model.Task) error
 	HostNetwork func(target string) bool
 	Invitations func() []string
+	Volumes     model.VolumeFinder
 }
 
 // A Request asks for a new service or for a change of one.
@@ -40,6 +41,8 @@ type Request struct {
 	Current *swarmapi.Service // the service to change; nil for a new one
 	// Rollback means that Current returns to its previous spec, whatever Spec says.
 	Rollback bool
+	// FromFile means that Spec is all that a stack file says, and not Current with some changes.
+	FromFile bool
 	// EncodedRegistryAuth is as in Docker's API. If it is empty, a service keeps the
 	// credentials of the spec that AuthFrom names.
 	EncodedRegistryAuth string
@@ -64,7 +67,11 @@ func (m *Manager) Service(ctx context.Context, sw *Swarm, req Request) (s *swarm
 		if err != nil {
 			return nil, nil, inUsersWords(err, s.Annotations.Labels)
 		}
-		warnings = append(warnings, more...)
+		aboutVolumes, err := m.checkVolumes(ctx, sw, s, req)
+		if err != nil {
+			return nil, nil, err
+		}
+		warnings = slices.Concat(warnings, more, aboutVolumes)
 	}
 	if err := chooseDynamicPorts(sw, s.Endpoint, req.Current); err != nil {
 		return nil, nil, err

@@ -46,7 +46,7 @@ var audiences = map[string]string{
 	"cmd/ovnd/internal/builds":         "build, docker bake",
 	"cmd/ovnd/internal/compose":        "docker, docker buildx ls",
 	"cmd/ovnd/internal/connect":        "run, forward, expose, proxy, env",
-	"cmd/ovnd/internal/docker":         services + ", stack deploy, network create, top",
+	"cmd/ovnd/internal/docker":         services + ", stack deploy, network create, top, volume ls",
 	"cmd/ovnd/internal/dockerapi":      "up",
 	"cmd/ovnd/internal/guests":         "invite create, up",
 	"cmd/ovnd/internal/lifecycle":      "up, doctor, uninstall, swarm join, service update",

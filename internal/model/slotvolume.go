@@ -20,6 +20,11 @@ func SlotVolumePrefix(service string, slot uint64, image string) string {
 	return fmt.Sprintf("%s.%d_%s_", service, slot, shortDigest(image))
 }
 
+// SlotVolumePattern returns a pattern of [path.Match] for the volumes of all slots of a service that runs an image.
+func SlotVolumePattern(service, image string) string {
+	return fmt.Sprintf("%s.[0-9]*_%s_*", service, shortDigest(image))
+}
+
 // IsSlotVolumeOf reports whether a slot of a service uses the volume of this name while the service runs an image. The
 // volumes of its earlier images return only with a rollback.
 func IsSlotVolumeOf(volume, service, image string) bool {

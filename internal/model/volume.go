@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io"
 	"regexp"
+	"slices"
 	"time"
 )
 
@@ -19,17 +20,22 @@ func IsVolumeName(name string) bool { return volumeName.MatchString(name) }
 
 // A NodeVolume is one node's copy of a volume.
 type NodeVolume struct {
-	Name      string
-	CreatedAt time.Time
-	Labels    map[string]string `json:",omitempty"`
-	Options   map[string]string `json:",omitempty"` // a volume with options has no files of its own
-	Size      int64             // in bytes, or -1 if the query has not asked or the node has not finished counting
+	Name       string
+	Mountpoint string `json:",omitempty"` // on its node
+	CreatedAt  time.Time
+	Labels     map[string]string `json:",omitempty"`
+	Options    map[string]string `json:",omitempty"` // a volume with options has no files of its own
+	Size       int64             // in bytes, or -1 if the query has not asked or the node has not finished counting
 	// Users are the names of the containers that mount it, and Tasks those of the services' tasks that have not ended.
 	Users []string `json:",omitempty"`
 	Tasks []string `json:",omitempty"`
 	// LastUsed is when a container or a task last had it mounted, by the node's clock. It is zero if the node has
 	// no record.
 	LastUsed time.Time `json:",omitzero"`
+	// InUse is true while a container or a task with the volume runs.
+	InUse bool `json:",omitempty"`
+	// Damaged names the damaged ones of the files with its labels and options.
+	Damaged []string `json:",omitempty"`
 	// OfService is true if a service's task has ever used it.
 	OfService bool `json:",omitempty"`
 }
@@ -39,7 +45,13 @@ type VolumeQuery struct {
 	// Names has at most 1,000 names, or none for all volumes. Of another node's volumes that no service has used, a
 	// manager sees only those that it names, and neither their labels nor their sizes.
 	Names []string
+	All   bool // the other volumes too
 	Sizes bool // it takes a walk through each volume
+}
+
+// Wants reports whether the query asks for a volume.
+func (q VolumeQuery) Wants(name string) bool {
+	return q.All || len(q.Names) == 0 || slices.Contains(q.Names, name)
 }
 
 // A VolumeAnswer has the volumes of one node.

@@ -28,7 +28,7 @@ func TestOneLogin(t *testing.T) {
 	c.expect("sleep 1000", "", 0, "top", c.task)
 	c.expect("", "bad\n", 7, "exec", c.task, "sh", "-c", "echo bad >&2; exit 7")
 	c.expect("", "", 0, "exec", "--detach", c.task, "true")
-	c.expect("", "it runs on n2", 1, "stop", c.task)
+	c.expect("", "it runs on n2", 1, "wait", c.task)
 	c.echoes()
 	c.terminal()
 	w.waitLog("action=exec task=talk.1.")

@@ -90,8 +90,8 @@ func (im *Images) mounts(own string, wanted []model.TaskMount) (list []rootfs.Mo
 // directory in own.
 func (im *Images) openVolume(own string, m model.TaskMount) (model.TaskMount, error) {
 	if m.Source != "" {
-		if v, err := im.Volumes.Get(m.Source); err == nil && m.New != nil && CheckSameOptions(v, m.New.Options) != nil {
-			im.log.Warn("a volume exists with options that differ from the service's: the container uses the existing volume unchanged", "volume", m.Source, "options", v.Options, "wanted", m.New.Options)
+		if err := im.Volumes.checkFirstUse(m); err != nil {
+			return m, err
 		}
 		return im.Volumes.Mount(m)
 	}

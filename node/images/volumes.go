@@ -2,6 +2,7 @@ package images
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -20,6 +21,7 @@ import (
 
 	"github.com/ovnd/ovnd/api"
 	"github.com/ovnd/ovnd/cluster/spec"
+	"github.com/ovnd/ovnd/image"
 	"github.com/ovnd/ovnd/internal/disk/atomicfile"
 	"github.com/ovnd/ovnd/internal/disk/inode"
 	"github.com/ovnd/ovnd/internal/disk/jsonfile"
@@ -32,12 +34,13 @@ type volumeBackend struct {
 	Volumes
 	events *model.EventLog
 	users  func() map[string][]string
+	store  *image.Store
 }
 
 // VolumeBackend returns the volumes for Docker's API. users returns the IDs of the containers
 // that use each volume.
 func (im *Images) VolumeBackend(events *model.EventLog, users func() map[string][]string) api.VolumeBackend {
-	return volumeBackend{im.Volumes, events, users}
+	return volumeBackend{im.Volumes, events, users, im.Store}
 }
 
 // ListVolumes implements api.VolumeBackend.
@@ -86,11 +89,11 @@ func AnonymousLabels(labels map[string]string) map[string]string {
 }
 
 // RemoveVolume implements api.VolumeBackend.
-func (b volumeBackend) RemoveVolume(name string) error {
+func (b volumeBackend) RemoveVolume(name string, despite ...string) error {
 	if _, err := b.Get(name); err != nil {
 		return err
 	}
-	if users := b.VolumeUsers()[name]; len(users) > 0 {
+	if users := slices.DeleteFunc(b.VolumeUsers()[name], func(id string) bool { return slices.Contains(despite, id) }); len(users) > 0 {
 		return cerrdefs.ErrConflict.WithMessage(fmt.Sprintf("remove %s: volume is in use - [%s]", name, strings.Join(users, ", ")))
 	}
 	if err := b.Remove(name); err != nil {
@@ -98,6 +101,11 @@ func (b volumeBackend) RemoveVolume(name string) error {
 	}
 	b.announce(name, events.ActionDestroy)
 	return nil
+}
+
+// TreeSize implements api.VolumeBackend.
+func (b volumeBackend) TreeSize(ctx context.Context, dir string) int64 {
+	return b.store.TreeSize(ctx, dir)
 }
 
 // VolumeUsers implements api.VolumeBackend.

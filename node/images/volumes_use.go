@@ -74,8 +74,8 @@ func (v Volumes) RecordUse(names []string) error {
 }
 
 // DescribeVolumes implements api.VolumeBackend.
-func (v Volumes) DescribeVolumes(names []string) ([]model.NodeVolume, error) {
-	names, err := v.namesIf(func(name string) bool { return len(names) == 0 || slices.Contains(names, name) })
+func (v Volumes) DescribeVolumes(q model.VolumeQuery) ([]model.NodeVolume, error) {
+	names, err := v.namesIf(q.Wants)
 	list := make([]model.NodeVolume, len(names))
 	for i, name := range names {
 		list[i] = v.describe(name)
@@ -90,7 +90,7 @@ func (v Volumes) describe(name string) model.NodeVolume {
 		return out // its labels cannot be read, but perhaps its files
 	}
 	out.CreatedAt, _ = time.Parse(time.RFC3339, vol.CreatedAt) // Get has formatted it
-	out.Labels, out.Options = vol.Labels, vol.Options
+	out.Mountpoint, out.Labels, out.Options, out.Damaged = vol.Mountpoint, vol.Labels, vol.Options, slices.Sorted(maps.Keys(vol.Status))
 	out.OfService = out.OfService || vol.Labels[model.LabelSlotVolume] != ""
 	if last := v.use.get(name); !last.Before(out.CreatedAt) { // or it is about an earlier volume of this name
 		out.LastUsed = last

@@ -23,6 +23,10 @@ A task does not carry its service's update order. But start-first is the only ca
 tasks of a slot to run at once, so that fact permits the overlap. The two may have the same spec: if the old task fails
 during the update, its replacement gets the new one.
 
+A renamed service is a new one to the managers. So the first task of a slot on this node also waits for the stopping tasks
+of other services that write to one of its mounts. Later tasks do not: two services that share a volume must not prolong
+each other's updates.
+
 The task of a stable slot also waits while gossip has its predecessor on any node. The managers give the slot's addresses
 away without proof of that task's end if they cannot reach its node, or if SwarmKit has deleted the task early. */
 
@@ -129,16 +133,16 @@ func (r *Runner) findPredecessor(t *Task) (err error) {
 	if err := r.awaitSlotVolumes(t); err != nil {
 		return err
 	}
-	for _, other := range r.all() {
+	all := r.all()
+	isFirst := !slices.ContainsFunc(all, t.follows)
+	for _, other := range all {
 		if other == t || other.owner != ownerService {
 			continue
 		}
-		conflict := slotConflict(other.spec, t.spec)
-		if conflict == nil {
-			continue
-		}
 		occupies, stopping := other.occupiesSlot()
-		if !occupies {
+		leaves := stopping || r.cfg.WantsRunning != nil && !other.isWanted()
+		conflict := slotConflict(other.spec, t.spec, isFirst && leaves)
+		if !occupies || conflict == nil {
 			continue
 		}
 		if other.spec.ServiceID == t.spec.ServiceID && !stopping && other.isWanted() && t.isWanted() {
@@ -149,20 +153,32 @@ func (r *Runner) findPredecessor(t *Task) (err error) {
 	if err != nil {
 		return err
 	}
-	return r.remnants.conflict(t.spec) // last, because a task that ends meanwhile becomes a remnant
+	return r.remnants.conflict(t.spec, isFirst) // last, because a task that ends meanwhile becomes a remnant
+}
+
+// follows reports whether another task has had t's slot on this node.
+func (t *Task) follows(other *Task) bool {
+	if other == t || other.owner != ownerService || other.spec.ServiceID != t.spec.ServiceID || other.spec.Slot != t.spec.Slot {
+		return false
+	}
+	other.mu.Lock()
+	defer other.mu.Unlock()
+	return other.hasSlot || !other.started.IsZero()
 }
 
 // slotConflict returns a [model.PredecessorError] if next takes the place of old, and both have writable mounts. A service
-// that was created again under its name may number its slots differently, so there a common mount is enough.
-func slotConflict(old, next *model.Task) error {
-	if old.ServiceName != next.ServiceName {
+// that was created again under its name may number its slots differently, so there a common mount is enough. With
+// anyName it is enough for a service of another name too.
+func slotConflict(old, next *model.Task, anyName bool) error {
+	sameName := old.ServiceName == next.ServiceName
+	if !sameName && !anyName {
 		return nil
 	}
 	mounts, wanted := writableMounts(old), writableMounts(next)
 	common := slices.IndexFunc(mounts, func(m model.TaskMount) bool {
 		return slices.ContainsFunc(wanted, func(w model.TaskMount) bool { return w.Source == m.Source })
 	})
-	sameSlot := old.Slot == next.Slot && len(mounts) > 0
+	sameSlot := sameName && old.Slot == next.Slot && len(mounts) > 0
 	if recreated := old.ServiceID != next.ServiceID && common >= 0; !sameSlot && !recreated {
 		return nil
 	}
@@ -224,14 +240,14 @@ func (r *remnants) watch(init process) {
 }
 
 // conflict returns a [model.PredecessorError] for a remnant that next has to wait for, or nil.
-func (r *remnants) conflict(next *model.Task) error {
+func (r *remnants) conflict(next *model.Task, anyName bool) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, old := range r.byInit {
 		if old == nil {
 			return model.PredecessorError{}
 		}
-		if err := slotConflict(old, next); err != nil {
+		if err := slotConflict(old, next, anyName); err != nil {
 			return err
 		}
 	}

@@ -23,6 +23,7 @@ func slotTask(t *testing.T, n *workloadtest.Node, id, dir string) *model.Task {
 
 func startFirstTask(t *testing.T, n *workloadtest.Node) (dir string, end func()) {
 	dir, s := t.TempDir(), n.Runner.Services()
+	n.Wanted.Store("first", true)
 	if err := errors.Join(s.PrepareTask(t.Context(), slotTask(t, n, "first", dir)), s.StartTask(t.Context(), "first")); err != nil {
 		t.Fatal(err)
 	}
@@ -62,6 +63,31 @@ func TestWhichTasksWait(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+}
+
+// The first task of a service may be that of a renamed one. Its later tasks do not wait for other services.
+func TestRenamedServiceWaits(t *testing.T) {
+	n := workloadtest.Start(t)
+	s := n.Runner.Services()
+	dir, end := startFirstTask(t, n)
+	start := func(id, service string) error {
+		spec := slotTask(t, n, id, dir)
+		spec.ServiceID, spec.ServiceName, spec.Args = service, service, []string{"sleep", "1000"}
+		t.Cleanup(func() { s.RemoveTask(context.Background(), id) })
+		return errors.Join(s.PrepareTask(t.Context(), spec), s.StartTask(t.Context(), id))
+	}
+	if err := errors.Join(start("sharing", "worker"), s.TerminateTask(t.Context(), "sharing")); err != nil {
+		t.Fatal(err)
+	}
+	n.Wanted.Delete("first")
+	if err := errors.Join(start("updated", "worker"), s.TerminateTask(t.Context(), "updated")); err != nil {
+		t.Errorf("a service that shares the directory: %v", err)
+	}
+	if err := start("renamed", "db"); !errors.As(err, new(model.PredecessorError)) {
+		t.Fatalf("a start beside the old service's task: %v", err)
+	}
+	end()
+	eventually.NoError(t, "the renamed service starts", func() error { return s.StartTask(t.Context(), "renamed") })
 }
 
 // A task that cannot write to its mounts keeps no successor waiting.

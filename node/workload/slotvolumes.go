@@ -128,7 +128,7 @@ func (r *Runner) releaseSlotVolumes(id string, spec *model.Task) {
 		}
 	}
 	for _, m := range slotMounts(spec) {
-		if findVolume(inUse, m.Source) >= 0 || r.remnants.conflict(spec) != nil || !r.cfg.Images.IsUnwritten(id, m) {
+		if findVolume(inUse, m.Source) >= 0 || r.remnants.conflict(spec, false) != nil || !r.cfg.Images.IsUnwritten(id, m) {
 			continue
 		}
 		if err := r.cfg.Images.Volumes.Remove(m.Source); err != nil {
@@ -171,7 +171,7 @@ func (t *Task) fillSlotVolumes() error {
 	if occupies, _ := t.occupiesSlot(); occupies {
 		return nil
 	}
-	if err := t.runner.remnants.conflict(t.spec); err != nil {
+	if err := t.runner.remnants.conflict(t.spec, false); err != nil {
 		return err
 	}
 	v := &t.runner.slotVolumes

@@ -1,8 +1,10 @@
 package workload
 
 import (
+	"fmt"
 	"time"
 
+	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/internal/model"
 )
 
@@ -42,4 +44,20 @@ func (t *Task) recordVolumeUse() {
 	if names := t.volumeNames(); len(names) > 0 {
 		t.warn("record the use of its volumes", t.runner.cfg.Images.Volumes.RecordUse(names))
 	}
+}
+
+// volumeWarnings reports the volumes that a service's task uses although they have other options than it asks for.
+func (t *Task) volumeWarnings() (warnings []types.Warning) {
+	if t.owner != ownerService {
+		return nil
+	}
+	for _, m := range t.spec.Mounts {
+		if mismatch := t.runner.cfg.Images.Volumes.Mismatch(m); mismatch != "" {
+			warnings = append(warnings, types.Warning{
+				Code: types.WarnVolumeOptions, Level: types.LevelWarning, Cause: fmt.Sprintf("Service %s: %s", t.spec.ServiceName, mismatch),
+				Remedy: "Give the service the volume's options, or a volume of another name",
+			})
+		}
+	}
+	return warnings
 }

@@ -114,12 +114,12 @@ func (rm *Client) Do(ctx context.Context, node *swarm.Node, req *http.Request, r
 
 // refusalOf returns the error in another node's response.
 func refusalOf(resp *http.Response) error {
+	if LacksRoute(resp) {
+		return ErrOldNode
+	}
 	var body struct{ Message string }
 	if json.NewDecoder(io.LimitReader(resp.Body, maxAnswerHeader)).Decode(&body) != nil || body.Message == "" {
 		return fmt.Errorf("it answered with HTTP status %d", resp.StatusCode)
-	}
-	if resp.StatusCode == http.StatusNotFound && body.Message == "page not found" { // see apicore.NewMux
-		return ErrOldNode
 	}
 	return fmt.Errorf("it answers %q", body.Message)
 }

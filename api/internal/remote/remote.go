@@ -14,6 +14,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"path"
 
 	cerrdefs "github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/swarm"
@@ -62,7 +63,7 @@ func SetJSON(req *http.Request, v any) {
 func RoundTrip(conn net.Conn, req *http.Request) (resp *http.Response, rest io.Reader, err error) {
 	limited := &io.LimitedReader{R: conn, N: maxAnswerHeader}
 	in := bufio.NewReader(limited)
-	if err = req.Write(conn); err == nil {
+	if err = send(conn, req); err == nil {
 		resp, err = http.ReadResponse(in, req)
 	}
 	if err != nil {
@@ -70,6 +71,24 @@ func RoundTrip(conn net.Conn, req *http.Request) (resp *http.Response, rest io.R
 	}
 	limited.N = 1<<63 - 1
 	return resp, in, nil
+}
+
+// send writes a request. It writes an upload of files in the background, because the other node may refuse that before its end.
+func send(conn net.Conn, req *http.Request) error {
+	if req.Method != http.MethodPut || path.Base(req.URL.Path) != "archive" {
+		return req.Write(conn)
+	}
+	go func() {
+		if req.Write(conn) != nil {
+			_ = conn.Close() // the other node must not take the upload for complete
+		}
+	}()
+	return nil
+}
+
+// LacksRoute tells the 404 for an unknown route from the 404 for an unknown object. Each route sets this header.
+func LacksRoute(resp *http.Response) bool {
+	return resp.StatusCode == http.StatusNotFound && resp.Header.Get("Api-Version") == ""
 }
 
 // CloseWith closes conn when ctx ends or the server ends its streams. The caller must call release, which

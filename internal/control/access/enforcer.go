@@ -150,6 +150,16 @@ func load(file string) (policy.Change, error) {
 // Policy returns the current policy.
 func (e *Enforcer) Policy() *policy.Policy { return e.view.Load().policy }
 
+// CurrentServices returns the swarm's services, or why no manager keeps them current.
+func (e *Enforcer) CurrentServices() ([]*policy.Service, error) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if e.lost != nil || e.heard.IsZero() {
+		return nil, errors.New("no manager with a quorum answers")
+	}
+	return slices.Collect(maps.Values(e.state.Services)), nil
+}
+
 // checkVersion refuses the state of a manager that lags behind what the node knows. The leader is always
 // right: a restored backup has earlier versions.
 func (e *Enforcer) checkVersion(c *policy.Change) error {

@@ -60,6 +60,7 @@ func AddCommands(root *cobra.Command, c *cli.CLI) {
 	d.adoptNode(cmds["node"])
 	d.adoptSwarm(cmds["swarm"])
 	cmds["volume"].AddCommand(newVolumeMoveCommand(c), newVolumeRestoreCommand(c))
+	d.adoptVolume(cmds["volume"])
 	keepOutputOnError(cli.Find(cmds["image"], "save"))
 	keepOutputOnError(cli.Find(cmds["container"], "export"))
 	before(cmds["login"], d.loadConfig)

@@ -2,8 +2,11 @@ package docker
 
 import (
 	"context"
+	"encoding/json"
+	"io"
 
 	"github.com/docker/cli/cli/streams"
+	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/events"
 	"github.com/moby/moby/client"
 	"github.com/spf13/cobra"
@@ -35,6 +38,34 @@ func (p printableClient) ContainerDiff(ctx context.Context, id string, o client.
 // ContainerList implements client.ContainerAPIClient.
 func (p printableClient) ContainerList(ctx context.Context, o client.ContainerListOptions) (client.ContainerListResult, error) {
 	return cleaned(p.APIClient.ContainerList(ctx, o))
+}
+
+// ContainerStats implements client.ContainerAPIClient.
+func (p printableClient) ContainerStats(ctx context.Context, id string, o client.ContainerStatsOptions) (client.ContainerStatsResult, error) {
+	res, err := p.APIClient.ContainerStats(ctx, id, o)
+	if err != nil {
+		return res, err
+	}
+	r, w := io.Pipe()
+	go func() {
+		defer res.Body.Close() //nolint:errcheck // only read
+		w.CloseWithError(cleanStats(w, res.Body))
+	}()
+	return client.ContainerStatsResult{Body: r}, nil
+}
+
+// cleanStats copies samples until an error, which is io.EOF at their end.
+func cleanStats(to io.Writer, from io.Reader) error {
+	for in, out := json.NewDecoder(from), json.NewEncoder(to); ; {
+		var sample container.StatsResponse
+		if err := in.Decode(&sample); err != nil {
+			return err
+		}
+		printable.Fields(&sample)
+		if err := out.Encode(sample); err != nil {
+			return err
+		}
+	}
 }
 
 // NodeList implements client.NodeAPIClient. It also gives released versions their numbers.

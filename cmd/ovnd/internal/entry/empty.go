@@ -19,7 +19,7 @@ var (
 	sweeping = []string{"uninstall", "prune", "leave"}
 	deleting = append([]string{"rm", "down"}, sweeping...)
 	// narrowing are the options that choose what they hit.
-	narrowing = []string{"--state-dir", "--host", "-H", "--context", "--filter", "--project-name", "-p", "--project-directory"}
+	narrowing = []string{"--state-dir", "--host", "-H", "--context", "--filter", "--node", "--project-name", "-p", "--project-directory"}
 )
 
 // refuseEmptyOptions adds that check to the commands.

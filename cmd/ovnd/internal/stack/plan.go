@@ -68,12 +68,18 @@ func (d *deployment) planServices(ctx context.Context) error {
 		d.rollouts = append(d.rollouts, r)
 	}
 	for _, s := range seen.services {
-		isInFiles := d.rollout(s.Spec.Name) != nil || slices.Contains(d.stack.Inactive, s.Spec.Name)
-		if d.Prune && !isInFiles {
+		if d.Prune && !d.isInFiles(s.Spec.Name) {
 			d.pruned = append(d.pruned, s)
 		}
 	}
+	if err := d.checkRenames(seen); err != nil {
+		return fmt.Errorf("%w\nNothing was deployed", err)
+	}
 	return nil
+}
+
+func (d *deployment) isInFiles(service string) bool {
+	return d.rollout(service) != nil || slices.Contains(d.stack.Inactive, service)
 }
 
 // rollout returns the rollout of a service, or nil.

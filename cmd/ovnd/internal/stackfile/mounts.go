@@ -61,7 +61,7 @@ func (c *converter) mount(v *types.ServiceVolumeConfig) (mount.Mount, error) {
 	}
 	m.Source = c.scoped(v.Source, defined.Name, defined.External)
 	m.VolumeOptions = &mount.VolumeOptions{NoCopy: valueOf(v.Volume).NoCopy, Subpath: valueOf(v.Volume).Subpath}
-	if !defined.External {
+	if !bool(defined.External) || c.isCompose { // the new swarm of a test has no volumes, so it creates external ones too
 		m.VolumeOptions.Labels = c.labels(defined.Labels)
 	}
 	if defined.Driver != "" || defined.DriverOpts != nil {
