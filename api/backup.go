@@ -15,11 +15,14 @@ import (
 // maxTrailerError limits the error in a trailer, in bytes: Go's client reads trailers of 4 KiB.
 const maxTrailerError = 512
 
+// A BackupFunc writes an archive, and describes it.
+type BackupFunc func(context.Context, io.Writer) (types.BackupResult, error)
+
 // A BackupBackend makes backups of a manager.
 type BackupBackend interface {
-	// Backup checks the request. It returns the result of a complete backup, and a function that writes the archive.
-	// ctx limits only the check. If others is not nil, the archive has the volumes of other nodes too.
-	Backup(ctx context.Context, req types.BackupRequest, others NodeVolumes) (result types.BackupResult, write func(context.Context, io.Writer) error, err error)
+	// Backup checks the request. ctx limits only the check.
+	// If others is not nil, the archive has the volumes of other nodes too.
+	Backup(ctx context.Context, req types.BackupRequest, others NodeVolumes) (BackupFunc, error)
 	VolumeSource
 }
 
@@ -39,14 +42,15 @@ func backupRoutes(stop context.Context, backend BackupBackend, rm *forwarder) []
 		if rm.Nodes != nil {
 			others = nodeVolumes{rm}
 		}
-		result, write, err := backend.Backup(ctx, req, others)
+		write, err := backend.Backup(ctx, req, others)
 		if err != nil {
 			return err
 		}
 		w.Header().Set("Content-Type", "application/gzip")
 		w.Header().Set("Trailer", types.BackupResultTrailer)
 		w.WriteHeader(http.StatusOK)
-		if err := write(ctx, watchedWriter{w, cancel}); err != nil { // a client behind ssh can vanish unnoticed
+		result, err := write(ctx, watchedWriter{w, cancel}) // a client behind ssh can vanish unnoticed
+		if err != nil {
 			result = types.BackupResult{Error: err.Error()[:min(len(err.Error()), maxTrailerError)]}
 		}
 		text, _ := json.Marshal(result) // it has only plain fields

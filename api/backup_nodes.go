@@ -97,8 +97,20 @@ func (s backupServer) files(ctx context.Context, w http.ResponseWriter, r *http.
 	defer cancel(nil)
 	defer context.AfterFunc(s.streams, func() { cancel(nil) })()
 	return sendFiles(w, "application/gzip", func(to io.Writer) error {
-		return s.source.SendVolumes(ctx, names, pause, watchedWriter{to, cancel})
+		return s.source.SendVolumes(ctx, names, pause, watchedWriter{flushingWriter{to, w}, cancel})
 	})
+}
+
+// A flushingWriter sends each write of a response at once, so that the manager notices a short one.
+type flushingWriter struct {
+	to       io.Writer
+	response http.ResponseWriter
+}
+
+func (w flushingWriter) Write(b []byte) (int, error) {
+	n, err := w.to.Write(b)
+	_ = http.NewResponseController(w.response).Flush() // the next write fails too
+	return n, err
 }
 
 func volumeNames(r *http.Request) ([]string, error) {

@@ -21,11 +21,11 @@ type stalledBackup struct {
 	ctx context.Context
 }
 
-func (s *stalledBackup) Backup(context.Context, types.BackupRequest, NodeVolumes) (types.BackupResult, func(context.Context, io.Writer) error, error) {
-	return types.BackupResult{}, func(ctx context.Context, w io.Writer) error {
+func (s *stalledBackup) Backup(context.Context, types.BackupRequest, NodeVolumes) (BackupFunc, error) {
+	return func(ctx context.Context, w io.Writer) (types.BackupResult, error) {
 		s.ctx = ctx
 		_, err := w.Write([]byte("archive"))
-		return err
+		return types.BackupResult{}, err
 	}, nil
 }
 

@@ -78,8 +78,8 @@ func (c Child) Matches(ctx context.Context, r *Root, name, fingerprint string, p
 }
 
 // CopySize is [mirror.Size].
-func (c Child) CopySize(ctx context.Context, r *Root, name string) (int64, error) {
-	status, err := c.runVolume(ctx, r, volumeRequest{Call: "Size", Name: name}, nil, nil, nil)
+func (c Child) CopySize(ctx context.Context, r *Root, name string, progress func(model.CopyProgress)) (int64, error) {
+	status, err := c.runVolume(ctx, r, volumeRequest{Call: "Size", Name: name}, nil, nil, progress)
 	return status.Size, err
 }
 
@@ -141,7 +141,7 @@ func (q *volumeRequest) call(root int, in io.Reader, out io.Writer, m *mirror.Me
 	case "Matches":
 		s.Matches, err = mirror.Matches(root, q.Name, q.Fingerprint, m)
 	case "Size":
-		s.Size, err = mirror.Size(root, q.Name)
+		s.Size, err = mirror.Size(root, q.Name, m)
 	default:
 		err = errors.New("nothing to do")
 	}

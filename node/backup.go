@@ -31,17 +31,17 @@ const (
 var _ api.BackupBackend = (*Node)(nil)
 
 // Backup implements api.BackupBackend.
-func (n *Node) Backup(ctx context.Context, req types.BackupRequest, others api.NodeVolumes) (types.BackupResult, func(context.Context, io.Writer) error, error) {
+func (n *Node) Backup(ctx context.Context, req types.BackupRequest, others api.NodeVolumes) (api.BackupFunc, error) {
 	if req.NoVolumes && (req.AllVolumes || len(req.Volumes) > 0) {
-		return types.BackupResult{}, nil, cerrdefs.ErrInvalidArgument.WithMessage("--no-volumes cannot be combined with --volumes or --volume")
+		return nil, cerrdefs.ErrInvalidArgument.WithMessage("--no-volumes cannot be combined with --volumes or --volume")
 	}
 	state, err := n.cluster.Backup()
 	if err != nil {
-		return types.BackupResult{}, nil, err
+		return nil, err
 	}
 	plan, err := n.planBackup(ctx, req, state, others)
 	if err != nil {
-		return types.BackupResult{}, nil, err
+		return nil, err
 	}
 	unpublished := n.unpublishedImages(ctx, state.Services)
 	version, _, _ := buildinfo.Read()
@@ -51,21 +51,30 @@ func (n *Node) Backup(ctx context.Context, req types.BackupRequest, others api.N
 		SwarmID: state.SwarmID, Warnings: append(imagesWarning(unpublished, maxImageNames), plan.Warnings...), Coverage: plan.Coverage, NoIPv6: !n.IPv6(),
 	}
 	m.MarkOutdated(state.IsOutdated)
-	return backupResult(plan, state.Locked, unpublished), func(ctx context.Context, to io.Writer) error {
+	return func(ctx context.Context, to io.Writer) (types.BackupResult, error) {
 		w, err := backup.NewWriter(to, m, state.Store)
+		if err == nil {
+			err = n.addVolumes(ctx, w, &m, state.Nodes, others, !req.NoPause)
+		}
 		if err != nil {
-			return err
+			return types.BackupResult{}, err
 		}
-		if err := n.backUpVolumes(ctx, w, m.Volumes, !req.NoPause); err != nil {
-			return err
-		}
-		for i := range state.Nodes {
-			if err := fetchVolumes(ctx, w, others, &state.Nodes[i].Node, m.Copies, !req.NoPause); err != nil {
-				return fmt.Errorf("the volumes of node %s: %w", state.Nodes[i].Name, err)
-			}
-		}
-		return w.Close()
+		plan.Warnings = append(plan.Warnings, w.Warnings()...)
+		return backupResult(plan, state.Locked, unpublished), w.Close()
 	}, nil
+}
+
+// addVolumes adds all volumes of a manifest.
+func (n *Node) addVolumes(ctx context.Context, w *backup.Writer, m *backup.Manifest, nodes []cluster.BackupNode, others api.NodeVolumes, pause bool) error {
+	if err := n.backUpVolumes(ctx, w, m.Volumes, pause); err != nil {
+		return err
+	}
+	for i := range nodes {
+		if err := fetchVolumes(ctx, w, others, &nodes[i].Node, m.Copies, pause); err != nil {
+			return fmt.Errorf("the volumes of node %s: %w", nodes[i].Name, err)
+		}
+	}
+	return nil
 }
 
 func (n *Node) planBackup(ctx context.Context, req types.BackupRequest, state *cluster.Backup, others api.NodeVolumes) (*backup.Plan, error) {

@@ -75,14 +75,21 @@ func CheckRoom(fd int, size int64) error {
 	if unix.Fstatfs(fd, &fs) != nil || fs.Blocks == 0 {
 		return nil // writes will tell
 	}
-	headroom := min(int64(fs.Blocks)*fs.Bsize/20, maxHeadroom)
 	switch {
-	case int64(fs.Bavail)*fs.Bsize < size+headroom:
-		return fmt.Errorf("%w, beside the %d MiB that a copy leaves free", unix.ENOSPC, headroom>>20)
+	case int64(fs.Bavail)*fs.Bsize < size+headroom(&fs):
+		return fmt.Errorf("%w, beside the %d MiB that a copy leaves free", unix.ENOSPC, headroom(&fs)>>20)
 	case fs.Files > 0 && fs.Ffree < spareInodes+spaceInterval/pageSize:
 		return fmt.Errorf("%w: too few inodes are free", unix.ENOSPC)
 	}
 	return nil
+}
+
+func headroom(fs *unix.Statfs_t) int64 { return min(int64(fs.Blocks)*fs.Bsize/20, maxHeadroom) }
+
+// IsNearlyFull reports whether less than half of the headroom is left on a directory's disk.
+func IsNearlyFull(dir string) bool {
+	var fs unix.Statfs_t
+	return unix.Statfs(dir, &fs) == nil && int64(fs.Bavail)*fs.Bsize < headroom(&fs)/2
 }
 
 // A spaceGuard keeps a copy from filling its disk.

@@ -66,9 +66,9 @@ func Matches(root int, name, fingerprint string, m *Meter) (bool, error) {
 }
 
 // Size returns the disk space that a copy of the directory name in root takes, in bytes.
-func Size(root int, name string) (size int64, err error) {
+func Size(root int, name string, m *Meter) (size int64, err error) {
 	err = walk(root, name, Top, func(f *file) error {
-		if f.kind() != hardLink { // a file system that compresses counts fewer blocks, also for the copy
+		if m.files.Add(1); f.kind() != hardLink {
 			size += f.stat.Blocks * 512
 		}
 		return nil

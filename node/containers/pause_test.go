@@ -20,8 +20,9 @@ func TestPauseForBackup(t *testing.T) {
 	withVolume := func(c *api.CreateContainer) { c.HostConfig.Binds = []string{"data:/data"} }
 	id := s.run("trap 'echo CONT' CONT; echo up; while :; do sleep 0.01; done", withVolume)
 	eventually.True(t, "the handler is set", func() bool { return s.logOf(id) != "" })
-	resume, err := s.node.Runner.PauseWriters([]string{"data"})
+	pause, err := s.node.Runner.PauseWriters([]string{"data", "idle", "other"})
 	s.must(err)
+	pause.Release(func(volume string) bool { return volume == "other" })
 	if status := s.inspect(id).State.Status; status != container.StatePaused {
 		t.Errorf("the container is %s", status)
 	}
@@ -33,11 +34,12 @@ func TestPauseForBackup(t *testing.T) {
 		t.Fatalf("a container starts during the copy: %v", err)
 	case <-time.After(300 * time.Millisecond):
 	}
-	s.must(errors.Join(resume(), <-started))
+	pause.Release(func(volume string) bool { return volume == "data" })
+	s.must(errors.Join(<-started, pause.End()))
 
-	resume, err = s.node.Runner.PauseWriters([]string{"data"})
+	pause, err = s.node.Runner.PauseWriters([]string{"data"})
 	s.must(errors.Join(err, s.UnpauseContainer(id), s.PauseContainer(id)))
-	if err := resume(); err == nil || !s.node.Runner.Task(id).Paused() {
+	if err := pause.End(); err == nil || !s.node.Runner.Task(id).Paused() {
 		t.Errorf("after unpause and pause the backup ends with %v, or has ended the user's pause", err)
 	}
 	s.must(s.ContainerStop(t.Context(), id, model.StopOptions{Signal: 9}))

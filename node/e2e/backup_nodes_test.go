@@ -118,7 +118,8 @@ func TestBackupAcrossReleases(t *testing.T) {
 	w.upgrade()
 	m.waitSucceeds("swarm", "backup", "--volumes", filepath.Join(m.home(), "last.tar.gz"))
 	w.must("exec", "db.1", "sh", "-c", "cat /bin/ovnd >/data/large")
-	startStalledBackup(m, "data", "db.1").Kill()
+	client, _ := startStalledBackup(m, "data")
+	client.Kill()
 	m.byOwner(ovndPath, "down")
 
 	for file, program := range map[string]string{before: ovndPath, after: earlier} {

@@ -1,16 +1,13 @@
 package e2e
 
 import (
-	"io"
 	"os"
 	"path/filepath"
 	"runtime"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/ovnd/ovnd/internal/testutil/tier"
-	"github.com/ovnd/ovnd/lab"
 )
 
 // TestBackup restores a manager with its secrets and a volume on another machine. Its worker
@@ -45,7 +42,6 @@ func TestBackup(t *testing.T) {
 	if now, _ := os.ReadFile(file); string(now) != string(archive) {
 		t.Error("a failed backup has replaced the archive")
 	}
-	testBackupPauses(old)
 	id := old.status().NodeID
 	old.down()
 	expectRefusal(t, old.run("up", "--restore", file), "in a swarm already")
@@ -77,46 +73,4 @@ func expectRefusal(t *testing.T, r result, text string) {
 	if r.code == 0 || !strings.Contains(r.stderr, text) {
 		t.Errorf("want an error with %q: %+v", text, r)
 	}
-}
-
-// testBackupPauses holds a backup up by not reading it. The task that has the volume is paused
-// meanwhile, gets no health checks and no signal, and continues when the client or the node is killed.
-func testBackupPauses(n *node) {
-	n.serve("writer", "--constraint", "node.hostname=="+n.name, "--mount", "src=big,dst=/data", "--entrypoint", "sh",
-		"--health-cmd", `read _ _ state _ </proc/1/stat; [ $state != t ]`, "--health-interval", "10ms", "--health-retries", "1",
-		"team/app:1", "-c", "cat /bin/ovnd >/data/file; trap exit CONT; : >/data/ready; sleep 10000 & wait")
-	task := n.must("service", "ps", "-q", "writer")
-	n.waitSucceeds("exec", "writer.1", "cat", "/data/ready")
-	for _, interrupt := range []func(client *lab.Process){
-		(*lab.Process).Kill,
-		func(*lab.Process) { n.kill(); n.up() },
-	} {
-		interrupt(startStalledBackup(n, "big", "writer.1"))
-		n.waitMentions("(sh) S", "exec", "writer.1", "cat", "/proc/1/stat")
-	}
-	if now := n.must("service", "ps", "-q", "writer"); now != task {
-		n.t.Errorf("the backup has replaced task %s: %s", task, now)
-	}
-}
-
-// startStalledBackup returns when the task is paused.
-func startStalledBackup(n *node, volume, task string) *lab.Process {
-	unread, out, err := os.Pipe()
-	if err != nil {
-		n.t.Fatal(err)
-	}
-	n.t.Cleanup(func() { unread.Close() })
-	cmd := n.command(n.t.Context(), "swarm", "backup", "--volume", volume, "-")
-	cmd.Stdout = out
-	client := n.host.Start(cmd)
-	out.Close()
-	// Only the volume has this much data, so the pause has begun. An earlier exec could be paused with the task.
-	_ = unread.SetReadDeadline(time.Now().Add(patience)) // pipes have deadlines
-	if _, err := io.CopyN(io.Discard, unread, 1<<20); err != nil {
-		n.t.Fatalf("the backup has not reached the volume: %v", err)
-	}
-	if stat := n.must("exec", task, "cat", "/proc/1/stat"); !strings.Contains(stat, ") t ") {
-		n.t.Fatalf("the task is not paused: %s", stat)
-	}
-	return client
 }

@@ -4,51 +4,90 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"sync"
 
 	cerrdefs "github.com/containerd/errdefs"
 
 	"github.com/ovnd/ovnd/internal/model"
 )
 
-// A backupRun is a copy of volumes in progress.
+// A backupRun has the volumes that a backup holds. done is closed when that changes.
 type backupRun struct {
 	volumes []string
 	done    chan struct{}
 }
 
+// A WriterPause keeps volumes from changing. Its methods are safe for concurrent use.
+type WriterPause struct {
+	runner *Runner
+
+	mu     sync.Mutex
+	run    *backupRun            // nil after the end
+	paused map[*Task]func() bool // resumes each task
+	err    error
+}
+
 // PauseWriters pauses the tasks that may write to these volumes, and keeps others from starting, for one
-// backup at a time. The caller must call resume once, unless there is an error. resume returns an error
-// if a task has continued earlier.
-func (r *Runner) PauseWriters(volumes []string) (resume func() error, err error) {
+// backup at a time. The caller must end the pause, unless there is an error.
+func (r *Runner) PauseWriters(volumes []string) (*WriterPause, error) {
 	run := &backupRun{volumes: volumes, done: make(chan struct{})}
 	if !r.backup.CompareAndSwap(nil, run) {
 		return nil, cerrdefs.ErrConflict.WithMessage("another backup is copying volumes: wait for its end")
 	}
-	paused := make(map[*Task]func() bool)
-	resume = func() (err error) {
-		for t, resumeTask := range paused {
-			if !resumeTask() {
-				err = fmt.Errorf("container %s was stopped or unpaused during the copy, and may have changed its volumes: try again", t.Name())
-			}
-		}
-		r.backup.Store(nil)
-		close(run.done)
-		return err
-	}
-	for _, t := range r.all() {
-		if t.hasEnded() || !t.writesTo(volumes) {
-			continue
-		}
+	p := &WriterPause{runner: r, run: run, paused: make(map[*Task]func() bool)}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, t := range r.writersOf(volumes) {
 		t.pause.starting.Lock()
-		resumeTask, err := t.PauseBriefly()
+		resume, err := t.PauseBriefly()
 		t.pause.starting.Unlock()
 		if err != nil {
-			_ = resume() // nothing has been copied
+			p.holdOnlyLocked(nil)
 			return nil, err
 		}
-		paused[t] = resumeTask
+		p.paused[t] = resume
 	}
-	return resume, nil
+	return p, nil
+}
+
+// Release lets the tasks continue that are paused only because of the volumes for which copied is true.
+func (p *WriterPause) Release(copied func(volume string) bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.run != nil {
+		p.holdOnlyLocked(slices.DeleteFunc(slices.Clone(p.run.volumes), copied))
+	}
+}
+
+// End releases all volumes. It returns an error if a task has continued before its volumes were released.
+func (p *WriterPause) End() error {
+	p.Release(func(string) bool { return true })
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.err
+}
+
+func (p *WriterPause) holdOnlyLocked(volumes []string) {
+	for t, resume := range p.paused {
+		if t.writesTo(volumes) {
+			continue
+		}
+		if delete(p.paused, t); !resume() {
+			p.err = fmt.Errorf("container %s was stopped or unpaused during the copy, and may have changed its volumes: try again", t.Name())
+		}
+	}
+	defer close(p.run.done)
+	if p.run = nil; len(volumes) > 0 {
+		p.run = &backupRun{volumes: volumes, done: make(chan struct{})}
+	}
+	p.runner.backup.Store(p.run)
+}
+
+// HasWriters reports whether a task that has not ended may write to a volume.
+func (r *Runner) HasWriters(volume string) bool { return len(r.writersOf([]string{volume})) > 0 }
+
+func (r *Runner) writersOf(volumes []string) []*Task {
+	return slices.DeleteFunc(slices.Clone(r.all()), func(t *Task) bool { return t.hasEnded() || !t.writesTo(volumes) })
 }
 
 // waitForBackup waits while a backup copies the task's volumes. Until done is called, a backup waits for the task.

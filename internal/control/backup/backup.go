@@ -13,6 +13,7 @@ package backup
 
 import (
 	"archive/tar"
+	"bufio"
 	"bytes"
 	"cmp"
 	"encoding/json"
@@ -25,6 +26,7 @@ import (
 	"time"
 
 	"github.com/klauspost/compress/gzip"
+	"golang.org/x/time/rate"
 
 	"github.com/ovnd/ovnd/internal/imagefs/tarfile"
 )
@@ -133,8 +135,14 @@ func (m *Manifest) checkNames() error {
 
 // A Writer writes an archive. Without Close the archive is incomplete, and readers refuse it.
 type Writer struct {
+	out *bufio.Writer
 	zip *gzip.Writer
 	tar *tarfile.Writer
+
+	forManager bool // it has no manifest
+	keepAlive  rate.Sometimes
+	warnings   []string
+	unsent     string // a warning for the manager
 }
 
 // NewWriter begins an archive. The caller adds each of m.Volumes and m.Copies.
@@ -154,6 +162,7 @@ func NewWriter(to io.Writer, m Manifest, swarm []byte) (*Writer, error) {
 	if err != nil {
 		return nil, err
 	}
+	w.forManager = false
 	if err := w.add(manifestName, manifest, m.Created); err != nil {
 		return nil, err
 	}
@@ -168,7 +177,11 @@ func (w *Writer) add(name string, content []byte, modified time.Time) error {
 // AddVolume adds a volume. write produces a tar stream whose names begin with the volume's.
 func (w *Writer) AddVolume(write func(io.Writer) error) error {
 	return pipe(write, func(r io.Reader) error {
-		return copyEntries(w.tar, tarfile.NewReader(r), renaming(func(name string) (string, error) { return volumesDir + name, nil }))
+		rename := renaming(func(name string) (string, error) { return volumesDir + name, nil })
+		return copyEntries(w.tar, tarfile.NewReader(r), func(h *tarfile.Header) error {
+			w.attachWarning(h)
+			return rename(h)
+		})
 	})
 }
 
@@ -177,7 +190,7 @@ func (w *Writer) Close() error {
 	if err := w.tar.Close(); err != nil {
 		return err
 	}
-	return w.zip.Close()
+	return cmp.Or(w.zip.Close(), w.out.Flush())
 }
 
 // A Reader reads an archive.
