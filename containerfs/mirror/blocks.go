@@ -1,6 +1,7 @@
 package mirror
 
 import (
+	"bytes"
 	"crypto/aes"
 	"crypto/cipher"
 	"encoding/binary"
@@ -13,8 +14,11 @@ import (
 // Sizes in bytes.
 const (
 	pageSize  = 4096         // the smallest hole
-	blockSize = 8 * pageSize // the unit of comparing and sending
+	blockSize = 2 * pageSize // the unit of comparing and sending: a page of PostgreSQL
 )
+
+// allPages are the pages of a block without holes.
+const allPages = 1<<(blockSize/pageSize) - 1
 
 // A block is a part of a regular file that is not all hole.
 type block struct {
@@ -61,21 +65,55 @@ func (h *hasher) sum(data []byte) checksum {
 	return checksum(h.gcm.Seal(h.tag[:0], h.nonce[:], nil, data))
 }
 
-// readBlock reads a block into buf. If the file has shrunk meanwhile, the rest is zeros.
-func readBlock(fd int, size int64, b *block, buf *[blockSize]byte) ([]byte, error) {
-	offset, length := b.span(size)
-	for done := 0; done < length; {
-		n, err := unix.Pread(fd, buf[done:length], offset+int64(done))
-		if err != nil {
-			return nil, os.NewSyscallError("read", err)
-		}
-		if n == 0 {
-			clear(buf[done:length])
-			break
-		}
-		done += n
+// A blockReader reads the blocks of files. It reads ahead while they follow each other.
+type blockReader struct {
+	buf    [bufferSize]byte
+	file   *file
+	offset int64
+	data   []byte // in buf
+}
+
+// read returns data that is valid until the next call. If the file has shrunk meanwhile, the rest is zeros.
+func (r *blockReader) read(f *file, b *block) ([]byte, error) {
+	if r.file != f {
+		r.file, r.offset, r.data = f, 0, nil
 	}
-	return buf[:length], nil
+	offset, length := b.span(f.size)
+	if end := r.offset + int64(len(r.data)); offset < r.offset || offset >= end {
+		wanted := int64(length)
+		if offset == end {
+			wanted = min(bufferSize, f.size-offset)
+		}
+		r.offset, r.data = offset, r.buf[:wanted]
+		if err := readAt(f.fd, r.data, offset); err != nil {
+			return nil, err
+		}
+	}
+	return r.data[offset-r.offset:][:length], nil
+}
+
+func readAt(fd int, data []byte, offset int64) error {
+	for len(data) > 0 {
+		n, err := unix.Pread(fd, data, offset)
+		if err != nil || n == 0 {
+			clear(data)
+			return os.NewSyscallError("read", err)
+		}
+		data, offset = data[n:], offset+int64(n)
+	}
+	return nil
+}
+
+var zeroPage [pageSize]byte
+
+// addFilledHoles adds the pages that a program has filled since a blockFinder saw them.
+func (b *block) addFilledHoles(data []byte) {
+	for i := 0; i*pageSize < len(data); i++ {
+		page := data[i*pageSize : min((i+1)*pageSize, len(data))]
+		if b.pages&(1<<i) == 0 && !bytes.Equal(page, zeroPage[:len(page)]) {
+			b.pages |= 1 << i
+		}
+	}
 }
 
 // A blockFinder lists the blocks of an open file.

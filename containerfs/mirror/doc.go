@@ -11,7 +11,7 @@
 //
 // The receiver deletes its index before it changes a file. So after an interruption or a power cut it has none, and
 // makes one by reading the copy. The sender keeps no state. It skips a file only if a [stamp] proves that it has not
-// changed. A renamed file is sent again.
+// changed. A renamed file is sent again, unless the [stash] has it.
 //
 // Both ends stream, so their memory does not grow with the number or size of files.
 //

@@ -13,6 +13,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/iotest"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -167,7 +168,11 @@ func TestPassSendsOnlyChanges(t *testing.T) {
 	if progress, _ := p.pass(); progress.Sent != blockSize {
 		t.Errorf("a pass after a change that keeps time and size: %+v", progress)
 	}
-	must(t, os.Remove(filepath.Join(p.to, indexFile)), writeTo(filepath.Join(p.copied(), "table"), 0, make([]byte, 10)))
+	must(t, os.Rename(p.path("table"), p.path("table2")))
+	if progress, _ := p.pass(); progress.Sent > 0 {
+		t.Errorf("a pass after a rename: %+v", progress)
+	}
+	must(t, os.Remove(filepath.Join(p.to, indexFile)), writeTo(filepath.Join(p.copied(), "table2"), 0, make([]byte, 10)))
 	if progress, _ := p.pass(); progress.Sent != blockSize {
 		t.Errorf("a pass after a power cut that has lost a block: %+v", progress)
 	}
@@ -226,6 +231,18 @@ func TestDamagedDataIsNoticed(t *testing.T) {
 		t.Errorf("got %v", err)
 	}
 	p.edit = nil
+	p.pass()
+}
+
+func TestShortReads(t *testing.T) {
+	p := newPair(t, t.TempDir())
+	must(t, writeTo(p.path("file"), pageSize, bytes.Repeat([]byte("x"), blockSize)))
+	p.edit = func(to io.Writer) io.Writer {
+		return writerFunc(func(b []byte) (int, error) {
+			n, err := io.Copy(to, iotest.OneByteReader(bytes.NewReader(b)))
+			return int(n), err
+		})
+	}
 	p.pass()
 }
 

@@ -139,22 +139,23 @@ func (c changer) race(p *pair) {
 	must(p.t, err)
 }
 
-func TestRandomChanges(t *testing.T) { randomChanges(t, 0, 4) }
+func TestRandomChanges(t *testing.T) { randomChanges(t, 0, 3) }
 
 func TestMoreRandomChanges(t *testing.T) {
 	tier.Full(t)
-	randomChanges(t, 4, 100)
+	randomChanges(t, 3, 100)
 }
 
 func randomChanges(t *testing.T, first, end uint64) {
 	set(t, &racyWindow, tick)
 	set(t, &maxNames, 2)
+	set(t, &minStashed, 1)
 	set(t, &maxLinkBytes, 200)
 	base, _ := strconv.ParseUint(os.Getenv("OVND_SEED"), 10, 32)
 	for seed := base + first; seed < base+end; seed++ {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			p := newPair(t, t.TempDir())
-			p.durable = seed%4 == 0
+			p.durable = seed%4 == 3
 			c := changer{rand.New(rand.NewPCG(seed, 0)), p.data}
 			for range 20 {
 				c.round(p)

@@ -20,12 +20,13 @@ import (
 const (
 	// TreeDir has the copy, as [Top].
 	TreeDir   = "tree"
+	stashDir  = "stash"
 	indexFile = "index"
 	draftFile = indexFile + atomicfile.TempSuffix
 )
 
 // writebackBlocks is the number of written blocks after which the disk begins to work on them.
-const writebackBlocks = 256
+const writebackBlocks = 1024
 
 // A receiver applies a sender's stream to a tree, and writes the new index.
 type receiver struct {
@@ -39,6 +40,7 @@ type receiver struct {
 	tree   *tree
 	syncer syncer
 	space  spaceGuard
+	joined []byte // blocks that follow each other, for one write
 }
 
 // Receive is the receiver of a pass. It keeps the copy and its index in dir, which is empty at first. peer leads to
@@ -125,7 +127,7 @@ func (r *receiver) pass(key Key) error {
 		r.tree.done = r.syncer.add
 	}
 	r.index.header(header{key, r.in.header().epoch})
-	if err := r.applyAll(); err != nil {
+	if err := cmp.Or(os.RemoveAll(r.path(stashDir)), r.applyAll(), os.RemoveAll(r.path(stashDir))); err != nil {
 		return err
 	}
 	if !r.durable {
@@ -159,8 +161,11 @@ func (r *receiver) applyAll() error {
 }
 
 func (r *receiver) apply(o op, e *entry) error {
-	if o == opRemove {
+	switch o {
+	case opRemove:
 		return r.tree.remove(e.name)
+	case opStash, opUnstash:
+		return r.applyStash(o, e)
 	}
 	if err := r.space.take(pageSize); err != nil {
 		return err
@@ -179,10 +184,11 @@ func (r *receiver) apply(o op, e *entry) error {
 // A fileWriter applies the blocks of one regular file.
 type fileWriter struct {
 	*receiver
-	entry   *entry
-	isNew   bool
-	fd      int // -1 until the file has to change
-	written int // blocks
+	entry    *entry
+	isNew    bool
+	fd       int   // -1 until the file has to change
+	written  int   // blocks
+	joinedAt int64 // the offset of joined
 }
 
 func (w *fileWriter) fill(o op) error {
@@ -204,7 +210,7 @@ func (w *fileWriter) fill(o op) error {
 	if w.index.end(); w.in.err != nil || w.fd < 0 {
 		return w.in.err
 	}
-	return w.resize()
+	return cmp.Or(w.flush(), w.resize())
 }
 
 func (w *fileWriter) open() (err error) {
@@ -225,7 +231,7 @@ func (w *fileWriter) resize() error {
 }
 
 func (w *fileWriter) write(b *block) error {
-	_, length := b.span(w.entry.size)
+	offset, length := b.span(w.entry.size)
 	if err := cmp.Or(w.open(), w.space.take(int64(length))); err != nil {
 		return err
 	}
@@ -239,5 +245,21 @@ func (w *fileWriter) write(b *block) error {
 		startWriteback(w.fd)
 	}
 	w.meter.sent.Add(int64(length))
-	return writeBlock(w.fd, b, data, w.isNew)
+	if b.pages != allPages {
+		return writeBlock(w.fd, b, data, w.isNew)
+	}
+	if offset != w.joinedAt+int64(len(w.joined)) || len(w.joined) >= bufferSize {
+		if err := w.flush(); err != nil {
+			return err
+		}
+		w.joinedAt = offset
+	}
+	w.joined = append(w.joined, data...)
+	return nil
+}
+
+func (w *fileWriter) flush() error {
+	err := writeAt(w.fd, w.joined, w.joinedAt)
+	w.joined = w.joined[:0]
+	return err
 }

@@ -22,7 +22,8 @@ type sender struct {
 	out    *encoder
 	hasher *hasher
 	meter  *Meter
-	buf    [blockSize]byte
+	reader blockReader
+	stash  stash
 
 	withData    bool   // of the blocks that differ
 	trustStamps bool   // those of old
@@ -95,7 +96,11 @@ func (s *sender) run(root int, name string) error {
 // removeBefore removes the old entries that come before e.
 func (s *sender) removeBefore(e *entry) {
 	for old := s.old.current; old != nil && (old.depth > e.depth || old.depth == e.depth && old.name < e.name); old = s.old.current {
-		s.out.entry(opRemove, &entry{depth: old.depth, name: old.name})
+		if slot, ok := s.stash.add(s.old); ok {
+			s.out.entry(opStash, &entry{depth: old.depth, name: old.name, size: slot})
+		} else {
+			s.out.entry(opRemove, &entry{depth: old.depth, name: old.name})
+		}
 		s.old.skipTree()
 	}
 }
@@ -119,7 +124,7 @@ func (s *sender) visit(f *file) (err error) {
 }
 
 func (s *sender) isUnchanged(f *file, old *entry) bool {
-	return s.trustStamps && old != nil && f.kind() == unix.S_IFREG && old.stamp == stampOf(&f.stat) && f.statDifference(old) == ""
+	return s.trustStamps && old != nil && f.kind() == unix.S_IFREG && old.stamp.proves(&f.stat) && f.statDifference(old) == ""
 }
 
 // repeat sends the old entry of a regular file again, with its checksums.
@@ -137,12 +142,19 @@ func (s *sender) repeat(f *file, old *entry) {
 
 // send sends an open file. old may be nil.
 func (s *sender) send(f *file, old *entry) (err error) {
+	if old == nil {
+		if stashed, slot := s.stash.take(f); stashed != nil {
+			defer func(index *cursor) { s.old = index }(s.old)
+			s.old, old = stashed, stashed.current
+			s.out.entry(opUnstash, &entry{depth: f.depth, name: f.name, size: slot})
+		}
+	}
 	o := f.opAfter(old)
 	if o == opCreate && old != nil {
 		s.old.skipTree()
 	}
-	if f.kind() == unix.S_IFREG && s.makeStamps && f.stat.Dev == s.device {
-		f.stamp = newStamp(f.fd, &f.stat)
+	if f.kind() == unix.S_IFREG {
+		f.stamp = newStamp(f, s.makeStamps && f.stat.Dev == s.device)
 	}
 	s.putEntry(o, f)
 	if f.kind() == unix.S_IFREG {
@@ -164,11 +176,12 @@ func (s *sender) sendBlocks(f *file, hasOld bool) error {
 		if b.pages == 0 {
 			break
 		}
-		data, err := readBlock(f.fd, f.size, &b, &s.buf)
+		data, err := s.reader.read(f, &b)
 		if err != nil {
 			return err
 		}
 		s.meter.read.Add(int64(len(data)))
+		b.addFilledHoles(data)
 		b.op, b.sum = opUpdate, s.hasher.sum(data)
 		if hasOld && s.passOld(&b) {
 			b.op = opKeep

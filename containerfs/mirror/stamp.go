@@ -18,30 +18,38 @@ const (
 	minFlushed = 1 << 20
 )
 
-// A stamp identifies a version of a regular file: each later change gives the file another ctime, which no program can
-// set. The zero value proves nothing.
+// A stamp identifies a version of a regular file: each later change gives the file another ctime, which no program can set.
 type stamp struct {
-	device, inode uint64
-	changed       int64 // ctime, in nanoseconds
+	fileID
+	changed int64 // ctime, in nanoseconds; with 0 the stamp proves nothing
 }
 
-func stampOf(st *unix.Stat_t) stamp { return stamp{st.Dev, st.Ino, st.Ctim.Nano()} }
+type fileID struct{ device, inode uint64 }
 
-// newStamp returns the stamp of an open file whose content has not been read yet, or the zero value.
-//
-// A write through a shared mapping changes ctime only if its page is clean. So newStamp writes the dirty pages back.
-func newStamp(fd int, st *unix.Stat_t) stamp {
-	if time.Since(time.Unix(st.Ctim.Unix())) < racyWindow {
-		return stamp{}
+func idOf(st *unix.Stat_t) fileID { return fileID{st.Dev, st.Ino} }
+
+// proves reports whether a file has not changed since it got the stamp.
+func (s stamp) proves(st *unix.Stat_t) bool {
+	return s.changed != 0 && s == stamp{idOf(st), st.Ctim.Nano()}
+}
+
+// newStamp returns the stamp of an open file whose content has not been read yet.
+func newStamp(f *file, withProof bool) stamp {
+	s := stamp{fileID: idOf(&f.stat)}
+	if withProof && time.Since(time.Unix(f.stat.Ctim.Unix())) > racyWindow && makeClean(f) {
+		s.changed = f.stat.Ctim.Nano()
 	}
+	return s
+}
+
+// makeClean writes a file's dirty pages back, if that is worth it: a write through a shared mapping changes ctime only
+// if its page is clean.
+func makeClean(f *file) bool {
 	var cached unix.Cachestat_t
-	if st.Size < minFlushed && unix.Cachestat(uint(fd), &unix.CachestatRange{}, &cached, 0) == nil && cached.Dirty > 0 {
-		return stamp{}
+	if f.size < minFlushed && unix.Cachestat(uint(f.fd), &unix.CachestatRange{}, &cached, 0) == nil {
+		return cached.Dirty == 0
 	}
-	if unix.SyncFileRange(fd, 0, 0, unix.SYNC_FILE_RANGE_WRITE_AND_WAIT) != nil {
-		return stamp{}
-	}
-	return stampOf(st)
+	return unix.SyncFileRange(f.fd, 0, 0, unix.SYNC_FILE_RANGE_WRITE_AND_WAIT) == nil
 }
 
 // stampsWork reports whether a file system takes ctime from this machine's clock, and changes it when a mapped page

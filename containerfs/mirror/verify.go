@@ -16,7 +16,7 @@ type verifier struct {
 	index  *cursor
 	hasher *hasher
 	meter  *Meter
-	buf    [blockSize]byte
+	reader blockReader
 }
 
 // verify checks the names and the stat(2) of all files, and reads back all that the latest pass has written.
@@ -74,7 +74,7 @@ func (v *verifier) contentDifference(f *file) (string, error) {
 		if err := f.open(); err != nil {
 			return "", err
 		}
-		data, err := readBlock(f.fd, f.size, b, &v.buf)
+		data, err := v.reader.read(f, b)
 		if err != nil || v.hasher.sum(data) != b.sum {
 			return "content", err
 		}

@@ -18,7 +18,7 @@ import (
 // blocks and opEnd. In a stream, a block with opUpdate is followed by its data. Numbers are varints.
 
 // magic begins a header. Another format needs another text: a receiver then makes its index again.
-const magic = "ovnd-mirror/1"
+const magic = "ovnd-mirror/2"
 
 // bufferSize is the size of the buffers for streams, in bytes.
 const bufferSize = 256 << 10
@@ -32,6 +32,8 @@ const (
 	opUpdate    // in place
 	opCreate    // in place of any file of that name
 	opRemove
+	opStash   // set a file aside; the entry's size is a number for it
+	opUnstash // give that file the entry's name
 )
 
 // ErrCut means that the other end of a pass has stopped. That end knows why.
@@ -142,6 +144,8 @@ func (r *decoder) bytes(n int) []byte {
 	return make([]byte, n)
 }
 
+func (r *decoder) byte() byte { return r.bytes(1)[0] }
+
 func (r *decoder) number() int64 {
 	if r.err != nil {
 		return 0
@@ -165,8 +169,8 @@ func (r *decoder) text(limit int64) string { return string(r.bytes(int(r.upTo(li
 func (r *decoder) time() time.Time { return time.Unix(r.number(), r.upTo(int64(time.Second)-1)) }
 
 func (r *decoder) op() op {
-	o := op(r.bytes(1)[0])
-	if r.require(o >= opEnd && o <= opRemove); r.err != nil {
+	o := op(r.byte())
+	if r.require(o >= opEnd && o <= opUnstash); r.err != nil {
 		return opEnd
 	}
 	return o
@@ -191,7 +195,7 @@ func (r *decoder) entry() (op, *entry) {
 	e.uid, e.gid = uint32(r.upTo(math.MaxUint32)), uint32(r.upTo(math.MaxUint32))
 	e.size, e.device, e.modified = r.upTo(math.MaxInt64), uint64(r.number()), r.time()
 	e.attributes = r.attributes()
-	e.accessed, e.stamp = r.time(), stamp{uint64(r.number()), uint64(r.number()), r.number()}
+	e.accessed, e.stamp = r.time(), stamp{fileID{uint64(r.number()), uint64(r.number())}, r.number()}
 	if r.err != nil {
 		return opEnd, nil
 	}
@@ -219,7 +223,8 @@ func (r *decoder) block(size int64) (b block) {
 	if b.op = r.op(); b.op == opEnd {
 		return b
 	}
-	b.pages, b.number = r.bytes(1)[0], r.upTo((size-1)/blockSize)
+	b.pages = r.byte()
+	b.number = r.upTo((size - 1) / blockSize)
 	b.sum = checksum(r.bytes(len(b.sum)))
 	if r.require(size > 0); r.err != nil {
 		b.op = opEnd

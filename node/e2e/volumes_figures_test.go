@@ -76,7 +76,7 @@ func (f *volumeFigures) postgres(t *testing.T) {
 		return strings.TrimSpace(f.m.resultOf(client(fmt.Sprintf("psql -XqAt -c %q", sql))).stdout)
 	}
 	eventually.True(t, "the server answers", func() bool { return query("select 1") == "1" })
-	if r := f.m.resultOf(client("pgbench -q -i -I dtGp -s 68 && psql -c 'create table commits (at timestamptz)' -c checkpoint")); r.code != 0 {
+	if r := f.m.resultOf(client("pgbench -q -i -s 68 && psql -c 'create table commits (at timestamptz)' -c checkpoint")); r.code != 0 {
 		t.Fatalf("%+v", r)
 	}
 	t.Logf("the database has %s, and its volume %d MB", query("select pg_size_pretty(pg_database_size('postgres'))"), diskUsage(t, f.data("db"))>>20)
