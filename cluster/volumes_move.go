@@ -255,7 +255,7 @@ func (j *moveJob) carryOut(ctx context.Context, m *volumes.Move, tasks []*swarma
 // follow returns when the leader has completed a move, or given it up. It does not wait for a node that is slow to
 // delete the original.
 func (j *moveJob) follow(ctx context.Context, id string) (failure string, err error) {
-	told := ""
+	told, switched := "", false
 	for backoff.Sleep(ctx, moveInterval) {
 		// The leader answers. This manager's own store may not have the record yet.
 		resp, err := onManager(ctx, j.localNode, func(ctx context.Context, ctl swarmapi.ControlClient) (*swarmapi.GetResourceResponse, error) {
@@ -272,6 +272,10 @@ func (j *moveJob) follow(ctx context.Context, id string) (failure string, err er
 			case m.Phase == volumes.PhaseMoved && m.Error != "":
 				j.warn("%s. It no longer counts, and the leader deletes it when it can", m.Error)
 				return "", nil
+			case m.Phase == volumes.PhaseMoved && !m.FromBackup && !switched:
+				j.step("Starting the tasks, and deleting the original")
+				switched = true
+				fallthrough
 			default:
 				delay = m.Error
 			}

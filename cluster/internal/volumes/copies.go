@@ -75,7 +75,9 @@ func isInUse(tasks []*swarmapi.Task, n *swarmapi.Node, volume string) bool {
 // isSetAside reports whether a node's copy of a volume is a spare, or has been moved and awaits its deletion.
 func (p *volumePlan) isSetAside(n *swarmapi.Node, volume string) bool {
 	_, isSpare := n.Spec.Annotations.Labels[labelCopyPrefix+volume]
-	return isSpare || slices.ContainsFunc(p.moves, func(m *Move) bool { return m.Phase == PhaseMoved && m.From == n.ID && m.has(volume) })
+	return isSpare || slices.ContainsFunc(p.moves, func(m *Move) bool {
+		return m.Phase == PhaseMoved && m.From == n.ID && m.has(volume) && p.node(m.To) != nil
+	})
 }
 
 // updateCopies lets spares take the place of their removed nodes. A copy that a slot uses is no longer a spare, and a volume

@@ -55,6 +55,9 @@ func (m *mover) run(ctx context.Context) {
 		}
 		before := m.Error
 		if m.Error = err.Error()[:min(len(err.Error()), maxMoveError)]; errors.As(err, new(failure)) {
+			if m.Phase != PhaseMoved && !m.isAutomatic() {
+				m.Error += ". The copy that counted before still does, and the command can be repeated"
+			}
 			m.Phase = PhaseFailed
 		}
 		if m.Error != before || m.Phase == PhaseFailed {
@@ -301,14 +304,21 @@ func (p *volumePlan) redirect(t *swarmapi.Task, to *swarmapi.Node) {
 	p.changeTask(t)
 }
 
-// retire deletes the originals.
+// retire deletes the originals, unless they may be all that is left.
 func (m *mover) retire(ctx context.Context) error {
 	for _, v := range m.Volumes {
-		from := m.node(m.From)
-		if m.FromBackup || from == nil {
+		from, to := m.node(m.From), m.node(m.To)
+		var err error
+		switch {
+		case m.FromBackup || from == nil:
 			return nil
+		case to == nil:
+			err = conflict("its new node was removed")
+		case !inspect.IsPresumedUp(to):
+			err = errors.New("its new node is down")
+		default:
+			err = m.copier.Retire(ctx, m.Source(v), v.Receipt)
 		}
-		err := m.copier.Retire(ctx, m.Source(v), v.Receipt)
 		if cerrdefs.IsConflict(err) {
 			return failure{fmt.Errorf(`volume %s has moved, but its former copy stays on node %s: %w. If you do not need that copy, run "ovnd volume rm --node %[2]s %[4]s"`,
 				v.Name, spec.Hostname(from), err, v.FromName)}

@@ -161,3 +161,26 @@ func TestRestoreOfOneVolume(t *testing.T) {
 		s.expect("db", "c")
 	})
 }
+
+func TestOriginalStaysIfTheTargetIsLost(t *testing.T) {
+	inSwarm(t, "a b c", func(s *testSwarm) {
+		s.deployOn("b", "db", withData)
+		calls := 0
+		s.fault = func() error {
+			if calls++; calls > 4 { // after Finish and Commit
+				return errors.New("it does not answer")
+			}
+			return nil
+		}
+		s.move("data", "c")
+		s.expect("db", "c")
+		s.setState("c", down)
+		s.fault = nil
+		s.settle()
+		s.removeNode("c")
+		s.expect("db", "b", "volume data")
+		if rows := s.content("b", "data"); len(rows) != 2 {
+			t.Errorf("the task has the rows %v", rows)
+		}
+	})
+}
