@@ -207,8 +207,8 @@ type managersVolumes struct {
 	audit  *audit
 }
 
-// list hides the volumes that no service has used. If the manager names such a volume, it gets only the facts that
-// decide whether a service can use it.
+// list hides the volumes that no service has used. If the manager names such a volume, it gets the facts that
+// decide whether and where a service can use it, but not the labels.
 func (s managersVolumes) list(ctx context.Context, w http.ResponseWriter, r *http.Request, _ map[string]string) error {
 	names, err := volumeNames(r)
 	if err != nil {
@@ -219,18 +219,18 @@ func (s managersVolumes) list(ctx context.Context, w http.ResponseWriter, r *htt
 	if err != nil {
 		return err
 	}
-	var shown, private []model.NodeVolume
+	var shown []model.NodeVolume
 	for _, v := range all {
 		v.Users = slices.Repeat([]string{privateUser}, len(v.Users))
 		if v.OfService {
 			shown = append(shown, v)
 		} else if slices.Contains(names, v.Name) {
 			v.Labels = nil
-			private = append(private, v)
+			shown = append(shown, v)
 		}
 	}
 	if httputils.BoolValue(r, "sizes") {
 		s.finder.measure(ctx, shown)
 	}
-	return httputils.WriteJSON(w, http.StatusOK, append(shown, private...))
+	return httputils.WriteJSON(w, http.StatusOK, shown)
 }

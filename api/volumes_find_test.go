@@ -96,7 +96,7 @@ func TestFindVolumesHidesPrivateOnes(t *testing.T) {
 	}{
 		{"n1", nil, "data 4 map[] [box] [db.1.new] true;diary 4 map[a:b] [box] [] false;"},
 		{"n2", nil, "data 4 map[] [(private container)] [db.1.new] true;"},
-		{"n2", []string{"diary", "other"}, "diary -1 map[] [(private container)] [] false;"},
+		{"n2", []string{"diary", "other"}, "diary 4 map[] [(private container)] [] false;"},
 	} {
 		a, got := finder.FindVolumes(t.Context(), []string{c.node}, model.VolumeQuery{Names: c.names, Sizes: true})[c.node], ""
 		for _, v := range a.Volumes {
@@ -152,7 +152,7 @@ func TestManagerRemovesOnlyUnusedVolumesOfServices(t *testing.T) {
 	volumes.users = map[string][]string{"data": volumes.users["data"][1:2]} // the task that has ended
 	remove("diary", http.StatusForbidden)
 	remove("", http.StatusNotFound)
-	remove("data", http.StatusNoContent)
+	remove("data", http.StatusOK)
 	if len(volumes.list) != 1 || volumes.list[0].Name != "diary" {
 		t.Errorf("the node has %+v", volumes.list)
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"net/http"
 	"net/url"
 	"slices"
@@ -110,18 +111,23 @@ func (f volumeFinder) endedTasks() (ids []string) {
 
 // removeThere has no time limit but that of the connection, because a large volume takes long.
 func (s volumeServer) removeThere(ctx context.Context, n *swarm.Node, name string) error {
-	err := s.rm.Delete(ctx, n, url.URL{Path: nodeVolumesPath, RawQuery: url.Values{"name": {name}}.Encode()})
+	req := &http.Request{Method: http.MethodDelete, URL: &url.URL{Path: nodeVolumesPath, RawQuery: url.Values{"name": {name}}.Encode()}}
+	err := s.rm.Do(ctx, n, req, func(io.Reader) error { return nil })
 	if err == nil {
 		return nil
 	}
-	if errors.As(err, new(remote.Refusal)) {
-		return fmt.Errorf("node %s: %w", nodeName(n), err)
+	if refusal, ok := errors.AsType[remote.Refusal](err); ok {
+		text := fmt.Sprintf("node %s: %s", nodeName(n), printable.Text(refusal.Message))
+		if refusal.Status == http.StatusNotFound {
+			return cerrdefs.ErrNotFound.WithMessage(text)
+		}
+		return cerrdefs.ErrConflict.WithMessage(text)
 	}
 	return cerrdefs.ErrUnavailable.WithMessage(fmt.Sprintf("cannot delete volume %s on node %s: %v", name, nodeName(n), err))
 }
 
 // remove deletes a volume for a manager, if a service has used it.
-func (s managersVolumes) remove(ctx context.Context, w http.ResponseWriter, r *http.Request, _ map[string]string) error {
+func (s managersVolumes) remove(ctx context.Context, _ http.ResponseWriter, r *http.Request, _ map[string]string) error {
 	name := r.URL.Query().Get("name")
 	s.audit.record(ctx, "remove volume", "", "volume", name)
 	found, err := s.finder.describe(model.VolumeQuery{Names: []string{name}})
@@ -136,11 +142,7 @@ func (s managersVolumes) remove(ctx context.Context, w http.ResponseWriter, r *h
 	if users := append(found[0].Tasks, slices.Repeat([]string{privateUser}, len(found[0].Users))...); len(users) > 0 {
 		return cerrdefs.ErrConflict.WithMessage(fmt.Sprintf("remove %s: volume is in use - [%s]", name, strings.Join(users, ", ")))
 	}
-	if err := s.finder.volumes.RemoveVolume(name, s.finder.endedTasks()...); err != nil {
-		return err
-	}
-	w.WriteHeader(http.StatusNoContent)
-	return nil
+	return s.finder.volumes.RemoveVolume(name, s.finder.endedTasks()...)
 }
 
 // unlabel removes a node's labels for deleted volumes, so that no task waits for them. Only a manager can.

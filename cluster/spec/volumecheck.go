@@ -293,9 +293,11 @@ func (c *volumeCheck) checkExternal(w *wantedVolume) (warning string, err error)
 
 // mayLeave reports whether a task may start on a node without its volume, although another node has that.
 func (c *volumeCheck) mayLeave(w *wantedVolume) bool {
+	if policy := VolumePolicy(&c.spec.Annotations, &c.spec.Task); policy != "" {
+		return policy == VolumesAny
+	}
 	r := c.spec.GetReplicated()
-	shared := r != nil && r.Replicas > 1 && !w.mentions(".Task.Slot")
-	return shared || w.ReadOnly || VolumePolicy(&c.spec.Annotations, &c.spec.Task) == VolumesAny
+	return !w.ReadOnly && r != nil && r.Replicas > 1 && !w.mentions(".Task.Slot")
 }
 
 func nodeNames(nodes []*swarmapi.Node) string {

@@ -43,7 +43,7 @@ type NodeVolume struct {
 // A VolumeQuery asks nodes for their volumes.
 type VolumeQuery struct {
 	// Names has at most 1,000 names, or none for all volumes. Of another node's volumes that no service has used, a
-	// manager sees only those that it names, and neither their labels nor their sizes.
+	// manager sees only those that it names, and not their labels.
 	Names []string
 	All   bool // the other volumes too
 	Sizes bool // it takes a walk through each volume

@@ -121,5 +121,13 @@ func refusalOf(resp *http.Response) error {
 	if json.NewDecoder(io.LimitReader(resp.Body, maxAnswerHeader)).Decode(&body) != nil || body.Message == "" {
 		return fmt.Errorf("it answered with HTTP status %d", resp.StatusCode)
 	}
-	return fmt.Errorf("it answers %q", body.Message)
+	return Refusal{resp.StatusCode, body.Message}
 }
+
+// A Refusal is the error with which another node has answered.
+type Refusal struct {
+	Status  int    // of HTTP
+	Message string // may have control characters
+}
+
+func (r Refusal) Error() string { return fmt.Sprintf("it answers %q", r.Message) }
