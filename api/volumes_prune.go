@@ -31,7 +31,7 @@ func (s volumeServer) prune(ctx context.Context, w http.ResponseWriter, r *http.
 	if err != nil {
 		return err
 	}
-	out := types.VolumePruneReport{PruneReport: volume.PruneReport{VolumesDeleted: []string{}}}
+	out := types.VolumePruneReport{VolumesDeleted: []string{}}
 	unused, out.Warnings = s.spareClaimed(ctx, unused)
 	err = s.removeUnused(ctx, unused, &out.PruneReport)
 	s.unlabel(ctx, s.self().ID, out.VolumesDeleted...)

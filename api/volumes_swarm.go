@@ -12,7 +12,6 @@ import (
 
 	cerrdefs "github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/swarm"
-	"github.com/moby/moby/api/types/volume"
 	"github.com/moby/moby/v2/daemon/server/httputils"
 	"github.com/moby/moby/v2/daemon/server/router"
 	"github.com/moby/moby/v2/daemon/server/swarmbackend"
@@ -154,8 +153,8 @@ func labelledVolumes(n *swarm.Node, name string) (list []model.NodeVolume) {
 // showVolume returns empty lists and maps instead of nil, as Docker's call does.
 func showVolume(n *swarm.Node, v *model.NodeVolume) types.Volume {
 	out := types.Volume{
-		Volume: volume.Volume{Name: v.Name, Driver: "local", Scope: "local", Mountpoint: v.Mountpoint, Labels: map[string]string{}, Options: map[string]string{}},
-		Node:   nodeName(n), NodeID: n.ID, Size: max(v.Size, -1), LastUsed: v.LastUsed, InUse: v.InUse,
+		Name: v.Name, Driver: "local", Scope: "local", Mountpoint: v.Mountpoint, Labels: map[string]string{}, Options: map[string]string{},
+		Node: nodeName(n), NodeID: n.ID, Size: max(v.Size, -1), LastUsed: v.LastUsed, InUse: v.InUse,
 		Containers: append([]string{}, v.Users...), Tasks: append([]string{}, v.Tasks...),
 	}
 	maps.Copy(out.Labels, v.Labels)

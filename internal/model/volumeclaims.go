@@ -55,10 +55,8 @@ func (c VolumeClaims) Services(volume string) (services []string) {
 }
 
 // Names returns the sorted names that are not patterns.
-func (c VolumeClaims) Names() (names []string) {
-	for _, patterns := range c {
-		names = append(names, patterns...)
-	}
+func (c VolumeClaims) Names() []string {
+	names := slices.Concat(slices.Collect(maps.Values(c))...)
 	slices.Sort(names)
 	return slices.DeleteFunc(slices.Compact(names), func(name string) bool { return !IsVolumeName(name) })
 }

@@ -48,8 +48,8 @@ func (p printableClient) ContainerStats(ctx context.Context, id string, o client
 	}
 	r, w := io.Pipe()
 	go func() {
-		defer res.Body.Close() //nolint:errcheck // only read
-		w.CloseWithError(cleanStats(w, res.Body))
+		defer res.Body.Close()                        //nolint:errcheck // only read
+		_ = w.CloseWithError(cleanStats(w, res.Body)) // it returns nil
 	}()
 	return client.ContainerStatsResult{Body: r}, nil
 }

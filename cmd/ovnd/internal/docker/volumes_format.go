@@ -40,7 +40,7 @@ func writeVolumes(out io.Writer, volumes []types.Volume, format string, quiet bo
 	}
 	slices.SortStableFunc(volumes, func(a, b types.Volume) int { return sortorder.NaturalCompare(a.Name, b.Name) })
 	ctx := formatter.Context{Output: out, Format: formatter.NewVolumeFormat(format, quiet)}
-	return ctx.Write(&volumeRow{HeaderContext: formatter.HeaderContext{Header: volumeHeaders}}, func(write func(formatter.SubContext) error) error {
+	return ctx.Write(&volumeRow{Header: volumeHeaders}, func(write func(formatter.SubContext) error) error {
 		for _, v := range volumes {
 			if err := write(&volumeRow{v: v}); err != nil {
 				return err
@@ -73,7 +73,7 @@ func (*volumeRow) Availability() string { return notAvailable }
 func (*volumeRow) Status() string       { return notAvailable }
 
 func (r *volumeRow) Labels() string {
-	var list []string
+	list := make([]string, 0, len(r.v.Labels))
 	for _, key := range slices.Sorted(maps.Keys(r.v.Labels)) {
 		list = append(list, key+"="+r.v.Labels[key])
 	}
@@ -90,7 +90,7 @@ func (r *volumeRow) Size() string {
 
 // Users names tasks as SERVICE.SLOT. If nothing mounts the volume, it names the services that would.
 func (r *volumeRow) Users() string {
-	var users []string
+	users := make([]string, 0, len(r.v.Tasks)+len(r.v.Containers))
 	for _, task := range r.v.Tasks {
 		slot, _, _ := strings.CutLast(task, ".")
 		users = append(users, slot)
