@@ -69,7 +69,7 @@ func (a usageAPI) diskUsage(ctx context.Context, w http.ResponseWriter, r *http.
 			legacy.Images = new(summariesFor(version, list))
 			legacy.LayersSize = now.ImageUsage.TotalSize
 		case system.VolumeObject:
-			now.VolumeUsage, legacy.Volumes, err = a.volumes(verbose)
+			now.VolumeUsage, legacy.Volumes, err = a.volumes(ctx, verbose)
 		case system.BuildCacheObject:
 			now.BuildCacheUsage, legacy.BuildCache, err = a.buildCache(verbose)
 		default:

@@ -1,6 +1,7 @@
 package api
 
 import (
+	"context"
 	"io/fs"
 	"path/filepath"
 	"time"
@@ -84,7 +85,7 @@ func (a usageAPI) images(verbose bool) (*imagetypes.DiskUsage, []imagetypes.Summ
 }
 
 // volumes counts the volumes. Volumes that no container uses can be reclaimed.
-func (a usageAPI) volumes(verbose bool) (*volume.DiskUsage, *[]volume.Volume, error) {
+func (a usageAPI) volumes(ctx context.Context, verbose bool) (*volume.DiskUsage, *[]volume.Volume, error) {
 	usage, list := &volume.DiskUsage{}, []volume.Volume{}
 	if a.cfg.Volumes == nil {
 		return usage, &list, nil
@@ -102,7 +103,7 @@ func (a usageAPI) volumes(verbose bool) (*volume.DiskUsage, *[]volume.Volume, er
 		}
 	}
 	for _, v := range volumes {
-		size := FolderSize(v.Mountpoint)
+		size := a.cfg.Volumes.TreeSize(ctx, v.Mountpoint)
 		v.UsageData = &volume.UsageData{RefCount: users[v.Name], Size: size}
 		usage.TotalCount++
 		usage.TotalSize += size

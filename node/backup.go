@@ -33,7 +33,7 @@ var _ api.BackupBackend = (*Node)(nil)
 // Backup implements api.BackupBackend.
 func (n *Node) Backup(ctx context.Context, req types.BackupRequest, others api.NodeVolumes) (api.BackupFunc, error) {
 	if req.NoVolumes && (req.AllVolumes || len(req.Volumes) > 0) {
-		return nil, cerrdefs.ErrInvalidArgument.WithMessage("--no-volumes cannot be combined with --volumes or --volume")
+		return nil, cerrdefs.ErrInvalidArgument.WithMessage(`"ovnd swarm backup --no-volumes" cannot also choose volumes: leave one of the options out`)
 	}
 	state, err := n.cluster.Backup()
 	if err != nil {

@@ -83,7 +83,7 @@ func backUp(ctx context.Context, c *cli.CLI, req types.BackupRequest, file strin
 	}
 	tellBackedUp(c, result)
 	if req.WantsDefault() && !result.ByDefault {
-		c.Warn([]string{"the backup has no volumes, because the node runs an earlier version: upgrade it, or add --volumes"})
+		c.Warn([]string{`the backup has no volumes, because the node runs an earlier version: upgrade it, or run "ovnd swarm backup --volumes FILE"`})
 	}
 	return nil
 }
