@@ -1,8 +1,6 @@
 package cluster
 
 import (
-	"path"
-	"regexp"
 	"slices"
 
 	swarmapi "github.com/moby/swarmkit/v2/api"
@@ -15,11 +13,8 @@ import (
 type BackupService struct {
 	Name, Image  string
 	RegistryAuth string   // as in Docker's API; may be empty
-	volumes      []string // patterns of [path.Match]
-	isCache      bool     // any node's copy of its volumes will do, so their data may be lost
+	volumes      []string // patterns of those with data that it needs
 }
-
-var anyTemplate = regexp.MustCompile(`{{.*?}}`)
 
 func backupServices(services []*swarmapi.Service) (list []BackupService) {
 	for _, s := range services {
@@ -27,14 +22,12 @@ func backupServices(services []*swarmapi.Service) (list []BackupService) {
 		if c == nil || isLease(s) {
 			continue
 		}
-		b := BackupService{Name: s.Spec.Annotations.Name, Image: c.Image, isCache: spec.VolumePolicy(&s.Spec.Annotations, &s.Spec.Task) == spec.VolumesAny}
+		b := BackupService{Name: s.Spec.Annotations.Name, Image: c.Image}
 		if c.PullOptions != nil {
 			b.RegistryAuth = c.PullOptions.RegistryAuth
 		}
-		for i := range c.Mounts {
-			if m := &c.Mounts[i]; m.Type == swarmapi.MountTypeVolume && m.Source != "" {
-				b.volumes = append(b.volumes, anyTemplate.ReplaceAllString(m.Source, "*"))
-			}
+		if spec.VolumePolicy(&s.Spec.Annotations, &s.Spec.Task) != spec.VolumesAny { // a cache may lose its data
+			b.volumes = spec.VolumePatterns(&s.Spec)
 		}
 		list = append(list, b)
 	}
@@ -43,12 +36,8 @@ func backupServices(services []*swarmapi.Service) (list []BackupService) {
 
 // Needs reports whether a service has data in the volumes of this name.
 func (b *Backup) Needs(volume string) bool {
-	matches := func(pattern string) bool {
-		ok, _ := path.Match(pattern, volume) // an invalid pattern is no valid name either
-		return ok
-	}
 	return slices.ContainsFunc(b.Services, func(s BackupService) bool {
-		return !s.isCache && (slices.ContainsFunc(s.volumes, matches) || model.IsSlotVolumeOf(volume, s.Name, s.Image))
+		return len(model.VolumeClaims{s.Name: s.volumes}.Services(volume)) > 0
 	})
 }
 

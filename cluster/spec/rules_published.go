@@ -20,7 +20,7 @@ func PolicyOf(s *swarmapi.Service, networks func() ([]*swarmapi.Network, error))
 	clients, _ := directory.ClientAddressOf(s.Spec.Annotations.Labels) // the same
 	own.IPv6, own.Balance, own.ClientAddress = &ipv6, &balance, &clients
 	own.StableSlots = new(model.HasStableSlots(s.Spec.Annotations.Labels))
-	own.DrainDelay, own.Volumes = new(drainDelayOf(&s.Spec)), volumePatterns(&s.Spec)
+	own.DrainDelay, own.Volumes = new(drainDelayOf(&s.Spec)), VolumePatterns(&s.Spec)
 	if clients == directory.ClientAddressProxy {
 		own.ProxyPorts = targetPorts(&s.Spec, swarmapi.ProtocolTCP)
 	}

@@ -127,7 +127,7 @@ func TestServicesClaimVolumes(t *testing.T) {
 		"plain data{{if(.Node.ID)}}-7{{end}}": "data data-7 data-n1",
 		"plain data-{{.Task.ID}}":             "",
 	} {
-		claims := model.VolumeClaims{"db": volumePatterns(serviceWithVolume(service))}
+		claims := model.VolumeClaims{"db": VolumePatterns(serviceWithVolume(service))}
 		got := slices.DeleteFunc(slices.Clone(volumes), func(name string) bool { return len(claims.Services(name)) == 0 })
 		if strings.Join(got, " ") != want {
 			t.Errorf("%s claims %q, want %q", service, got, want)
@@ -139,7 +139,7 @@ func TestServicesClaimVolumesOfSlots(t *testing.T) {
 	const image, earlier = "pg@sha256:0123456789abcdef", "pg@sha256:fedcba9876543210"
 	s := serviceWithVolume("plain data 0")
 	s.Task.GetContainer().Image = image
-	claims := model.VolumeClaims{"db": volumePatterns(s)}
+	claims := model.VolumeClaims{"db": VolumePatterns(s)}
 	for prefix, want := range map[string]int{
 		model.SlotVolumePrefix("db", 12, image): 1, model.SlotVolumePrefix("db", 1, earlier): 0, model.SlotVolumePrefix("db2", 1, image): 0,
 	} {

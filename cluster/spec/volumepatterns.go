@@ -20,9 +20,9 @@ var (
 	allActions = regexp.MustCompile(`(?s)\s*{{.*}}\s*`)
 )
 
-// volumePatterns returns patterns of [path.Match] for all volumes that a later task of a service may mount, at any scale
+// VolumePatterns returns patterns of [path.Match] for all volumes that a later task of a service may mount, at any scale
 // and on any node. They may match more. The result is not nil.
-func volumePatterns(s *swarmapi.ServiceSpec) []string {
+func VolumePatterns(s *swarmapi.ServiceSpec) []string {
 	patterns, c := []string{}, cmp.Or(s.Task.GetContainer(), &swarmapi.ContainerSpec{})
 	if strings.Contains(c.Image, "@") { // or it is a program
 		patterns = append(patterns, model.SlotVolumePattern(s.Annotations.Name, c.Image))

@@ -25,14 +25,6 @@ func SlotVolumePattern(service, image string) string {
 	return fmt.Sprintf("%s.[0-9]*_%s_*", service, shortDigest(image))
 }
 
-// IsSlotVolumeOf reports whether a slot of a service uses the volume of this name while the service runs an image. The
-// volumes of its earlier images return only with a rollback.
-func IsSlotVolumeOf(volume, service, image string) bool {
-	rest, ofService := strings.CutPrefix(volume, service+".")
-	slot, _, ofImage := strings.Cut(rest, "_"+shortDigest(image)+"_")
-	return ofService && ofImage && slot != "" && strings.Trim(slot, "0123456789") == ""
-}
-
 // IsSlotVolumeName reports whether a name has the form of those of slots' volumes.
 func IsSlotVolumeName(volume string) bool {
 	_, rest, _ := strings.Cut(volume, ".")

@@ -112,6 +112,11 @@ func (l *slot) wantVolumes(count int) []string {
 	return names
 }
 
+// claims reports whether prune spares a volume for the present image.
+func (l *slot) claims(volume string) bool {
+	return len(model.VolumeClaims{"web": {model.SlotVolumePattern("web", l.image)}}.Services(volume)) > 0
+}
+
 func TestSlotKeepsItsVolume(t *testing.T) {
 	l := newSlot(t)
 	l.run(l.spec(`echo row >/data/row`))
@@ -120,7 +125,7 @@ func TestSlotKeepsItsVolume(t *testing.T) {
 	l.run(again)
 	name := l.wantVolumes(1)[0]
 	v, _ := l.Images.Volumes.Get(name)
-	if offered, _ := l.Images.Volumes.OfServices(); v.Labels[model.LabelSlotVolume] != "web.1" || !slices.Contains(offered, name) || !model.IsSlotVolumeOf(name, "web", l.image) {
+	if offered, _ := l.Images.Volumes.OfServices(); v.Labels[model.LabelSlotVolume] != "web.1" || !slices.Contains(offered, name) || !l.claims(name) {
 		t.Errorf("volume %s has the labels %v, and backups get %v", name, v.Labels, offered)
 	}
 
@@ -131,7 +136,7 @@ func TestSlotKeepsItsVolume(t *testing.T) {
 	first := l.image
 	l.newImage("two")
 	l.run(l.spec(`test ! -e /data/row`))
-	if l.wantVolumes(1); model.IsSlotVolumeOf(name, "web", l.image) {
+	if l.wantVolumes(1); l.claims(name) {
 		t.Error("the volume counts as one of the new image")
 	}
 	l.image = first
