@@ -82,31 +82,16 @@ func (j *moveJob) plan(ctx context.Context, decide func(store.ReadTx, volumes.Mo
 			ids, j.names[n.ID] = append(ids, n.ID), spec.Hostname(n)
 		}
 	})
-	// A node lists the volumes that no service has used only if it is asked for them by name.
-	j.req.Answers = j.cfg.Volumes.FindVolumes(ctx, ids, model.VolumeQuery{})
+	// A node lists the volumes that no service has used only if it is asked for them by name. The plan may need more names.
 	err = errManagerNotReady
 	for asked, wanted := 0, []string{j.req.Volume}; len(wanted) > asked; {
-		j.addAnswers(ctx, wanted)
+		j.req.Answers = j.cfg.Volumes.FindVolumes(ctx, ids, model.VolumeQuery{Names: wanted, All: true})
 		j.view(func(tx store.ReadTx) { m, tasks, err = decide(tx, j.req) })
 		if asked = len(wanted); m != nil {
 			wanted = m.Names()
 		}
 	}
 	return m, tasks, err
-}
-
-// addAnswers asks the nodes that have answered for some volumes by name.
-func (j *moveJob) addAnswers(ctx context.Context, names []string) {
-	var ids []string
-	for id, answer := range j.req.Answers {
-		if answer.Err == nil {
-			ids = append(ids, id)
-		}
-	}
-	for id, answer := range j.cfg.Volumes.FindVolumes(ctx, ids, model.VolumeQuery{Names: names}) {
-		answer.Volumes = append(answer.Volumes, j.req.Answers[id].Volumes...)
-		j.req.Answers[id] = answer
-	}
 }
 
 // MoveVolume moves a volume and its tasks to another node, and returns when they run there. If ctx ends while the tasks

@@ -230,7 +230,7 @@ type need int
 
 const (
 	needNone     need = iota // nothing: the copy is empty, or left from a scale-down
-	needShared               // files that another service keeps, perhaps under the same name only by chance
+	needShared               // files that another service or the machine keeps, perhaps under the same name only by chance
 	needRequired             // its data
 )
 
@@ -254,9 +254,9 @@ func (p *volumePlan) copyOn(t *swarmapi.Task, n *swarmapi.Node, volume string) v
 	}
 	switch {
 	case c.rank == rankChosen, p.sharesCopy(t) && c.rank > rankFound:
-	case len(c.Options) > 0, c.rank == rankFound && c.Size == 0, c.rank < rankUsed && p.hasSiblings(t, volume):
+	case c.rank == rankFound && c.Size == 0 && len(c.Options) == 0, c.rank < rankUsed && p.hasSiblings(t, volume):
 		c.need = needNone
-	case len(writers) > 0, c.rank == rankFound && len(c.Tasks) > 0:
+	case len(writers) > 0, len(c.Options) > 0, c.rank == rankFound && len(c.Tasks) > 0:
 		c.need = needShared
 	}
 	return c

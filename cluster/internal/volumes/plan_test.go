@@ -181,6 +181,15 @@ func TestLabelsOfTheLastRelease(t *testing.T) {
 	})
 }
 
+func TestVolumeWithOptionsIsAwaited(t *testing.T) {
+	inSwarm(t, "a b", func(s *testSwarm) {
+		s.fill("b", "data").Options = map[string]string{"o": "bind"}
+		s.setAvailability("b", drain)
+		s.deploy("db", withData)
+		s.expect("db", "-", "waiting for node b")
+	})
+}
+
 func TestEphemeralNodesComeLast(t *testing.T) {
 	inSwarm(t, "a", func(s *testSwarm) {
 		s.join("e", inspect.LabelEphemeral)

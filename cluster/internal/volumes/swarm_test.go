@@ -320,7 +320,7 @@ func (s *testSwarm) FindVolumes(_ context.Context, ids []string, q model.VolumeQ
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for at, v := range s.disks {
-		if a, asked := answers[at.NodeID]; asked && a.Err == nil && (len(q.Names) == 0 || slices.Contains(q.Names, at.Name)) {
+		if a, asked := answers[at.NodeID]; asked && a.Err == nil && (q.All || slices.Contains(q.Names, at.Name)) {
 			v.Size = int64(len(s.rows[at]))
 			answers[at.NodeID] = model.VolumeAnswer{Volumes: append(a.Volumes, *v)}
 		}
@@ -410,7 +410,7 @@ func (s *testSwarm) request(req MoveRequest, plan func(store.ReadTx, MoveRequest
 	for _, n := range nodes {
 		ids = append(ids, n.ID)
 	}
-	req.Answers = s.FindVolumes(s.term, ids, model.VolumeQuery{})
+	req.Answers = s.FindVolumes(s.term, ids, model.VolumeQuery{All: true})
 	s.store.View(func(tx store.ReadTx) { m, _, err = plan(tx, req) })
 	return m, err
 }

@@ -71,7 +71,9 @@ func ReviewUpdates(s *store.MemoryStore) error {
 		changes = append(changes, func(tx store.Tx) error { return reviewStop(tx, t.ID) })
 		if !slices.Contains(services, t.ServiceID) {
 			services = append(services, t.ServiceID)
-			changes = append(changes, func(tx store.Tx) error { return updateMissing(tx, t.ServiceID) })
+			changes = append(changes,
+				func(tx store.Tx) error { return updateMissing(tx, t.ServiceID) },
+				func(tx store.Tx) error { return rollBackIfAddedFail(tx, t.ServiceID) })
 		}
 	}
 	return Apply(s, changes)
@@ -238,6 +240,31 @@ func updateMissing(tx store.Tx, serviceID string) error {
 	next := orchestrator.NewTask(cluster, m.service, uint64(i+1), "")
 	setMarks(next, markResumed, "true") // the updater's own task for this slot is needless
 	return store.CreateTask(tx, next)
+}
+
+// rollBackIfAddedFail begins the rollback that a service asks for, if the members that its update has added crash. The
+// updater watches only the tasks that it has replaced itself, and it would wait for those members forever.
+func rollBackIfAddedFail(tx store.Tx, serviceID string) error {
+	m := readMembers(tx, serviceID)
+	if m == nil || m.config().FailureAction != swarmapi.UpdateConfig_ROLLBACK {
+		return nil
+	}
+	s := m.service
+	if s.UpdateStatus == nil || s.UpdateStatus.State != swarmapi.UpdateStatus_UPDATING || s.PreviousSpec.GetReplicated() == nil {
+		return nil
+	}
+	failures := 0
+	for _, slot := range m.slots[min(s.PreviousSpec.GetReplicated().Replicas, uint64(len(m.slots))):] {
+		if slices.ContainsFunc(slot, func(t *swarmapi.Task) bool { return hasCrashed(t) && !m.isDirty(t) }) {
+			failures++
+		}
+	}
+	if float32(failures) <= m.config().MaxFailureRatio*float32(len(m.slots)) {
+		return nil
+	}
+	s.UpdateStatus.State, s.UpdateStatus.Message = swarmapi.UpdateStatus_ROLLBACK_STARTED, "update rolled back due to failure of a new member"
+	s.Spec, s.SpecVersion, s.PreviousSpec, s.PreviousSpecVersion = *s.PreviousSpec, s.PreviousSpecVersion, nil, nil
+	return store.UpdateService(tx, s)
 }
 
 // isOutdatedAndMissing reports whether the last task of a slot has an old spec, and neither runs nor gets a successor.
