@@ -21,6 +21,8 @@ import (
 const (
 	// channelTimeout limits a manager's wait for a connection to a node, hole punching included.
 	channelTimeout = 10 * time.Second
+	// directTimeout limits the wait for a gossip port, which a firewall may block. A service may be stopped meanwhile.
+	directTimeout = 300 * time.Millisecond
 	// channelRetry is the time between two attempts at a node that has just started.
 	channelRetry = 100 * time.Millisecond
 )
@@ -59,39 +61,64 @@ func (d nodeDialer) DialNode(ctx context.Context, to *swarm.Node) (net.Conn, err
 	case to.Status.State == swarm.NodeStateDown:
 		return nil, errors.New("it is down")
 	}
-	c, err := openChannel(ctx, m, to.ID, channel.Open)
+	c, err := openChannel(ctx, m, to.ID, dialChannelPort, channel.Open)
 	if err != nil {
 		return nil, err
 	}
 	return c, nil
 }
 
-// DialGrant implements volumecopy.Node.
+// takeGranted serves the connections to the gossip port that have a grant.
+func (n *Node) takeGranted(conn net.Conn) (other net.Conn) {
+	if m := n.current(); m != nil {
+		return n.channel.TakeGranted(conn, m.TLSConfig)
+	}
+	return conn
+}
+
+// DialGrant implements volumecopy.Node. It prefers the gossip port, where the kernel's TCP needs half the CPU of the overlay.
 func (d nodeDialer) DialGrant(ctx context.Context, nodeID, token string) (channel.Stream, error) {
 	m := d.node.current()
 	if m == nil {
 		return nil, overlay.ErrNoSwarm
 	}
-	c, err := openChannel(ctx, m, nodeID, func(ctx context.Context, conn net.Conn, config *tls.Config, nodeID string) (*channel.Conn, error) {
+	open := func(ctx context.Context, conn net.Conn, config *tls.Config, nodeID string) (*channel.Conn, error) {
 		return channel.OpenGranted(ctx, conn, config, nodeID, token)
-	})
+	}
+	c, err := openChannel(ctx, m, nodeID, dialGossipPort, open)
+	if err != nil {
+		d.node.log.Debug("a volume's data goes over the ingress network", "node", nodeID, "error", err)
+		c, err = openChannel(ctx, m, nodeID, dialChannelPort, open)
+	}
 	if err != nil {
 		return nil, err
 	}
 	return c, nil
 }
 
+func dialGossipPort(ctx context.Context, m *overlay.Membership, nodeID string) (net.Conn, error) {
+	addr, ok := m.GossipAddr(nodeID)
+	if !ok {
+		return nil, errors.New("there is no direct path to its gossip port")
+	}
+	dialer := net.Dialer{Timeout: directTimeout}
+	return dialer.DialContext(ctx, "tcp", addr.String())
+}
+
+// A dialFunc connects to a node.
+type dialFunc func(ctx context.Context, m *overlay.Membership, nodeID string) (net.Conn, error)
+
 // An openFunc is [channel.Open], or like it.
 type openFunc func(ctx context.Context, conn net.Conn, config *tls.Config, nodeID string) (*channel.Conn, error)
 
-func openChannel(ctx context.Context, m *overlay.Membership, nodeID string, open openFunc) (*channel.Conn, error) {
+func openChannel(ctx context.Context, m *overlay.Membership, nodeID string, dial dialFunc, open openFunc) (*channel.Conn, error) {
 	config, err := m.TLSConfig()
 	if err != nil {
 		return nil, err
 	}
 	ctx, cancel := context.WithTimeoutCause(ctx, channelTimeout, fmt.Errorf("%w within %v", channel.ErrNoAnswer, channelTimeout))
 	defer cancel()
-	conn, err := dialChannelPort(ctx, m, nodeID)
+	conn, err := dial(ctx, m, nodeID)
 	if err != nil {
 		return nil, err
 	}

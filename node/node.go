@@ -208,7 +208,7 @@ func (n *Node) build() (err error) {
 	}
 	n.overlay.Swarm, n.overlay.Control, n.overlay.Policy = n.cluster, n.cluster, n.cluster
 	n.overlay.Invitations, n.proxies.Replace = n.invitationNames, n.replace
-	n.channel = n.newChannel()
+	n.channel, n.overlay.TakeTLS = n.newChannel(), n.takeGranted
 	n.overlay.Leaser = leaser{n.cluster}
 	n.sandboxd, err = n.tasks.Listen()
 	return err

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"net"
 	"net/netip"
 	"sync/atomic"
 	"time"
@@ -80,6 +81,9 @@ type Overlay struct {
 	// PeerRestarted is called when the node with a VTEP runs in a new process, for each network that it is on. before is
 	// the last snapshot without that process. It must not block. Set it before the first membership, or leave it nil.
 	PeerRestarted func(before *directory.Snapshot, vtep netip.Addr)
+	// TakeTLS may serve a TLS connection to the gossip port. Otherwise it returns the connection, unread. Set it before the
+	// first membership, or leave it nil.
+	TakeTLS func(net.Conn) net.Conn
 	// ProxyDrops counts the datagrams that the node's proxies and forwards drop.
 	ProxyDrops drops.Counters
 	// HostPorts are the ports of the machine that services and containers have asked for.

@@ -7,7 +7,10 @@ import (
 	"errors"
 	"io"
 	"net"
+	"slices"
 	"sync"
+
+	"github.com/ovnd/ovnd/internal/proxy/clienthello"
 )
 
 const (
@@ -97,6 +100,33 @@ func (g *Grant) Revoke() {
 // OpenGranted is [Open] for the connection that a grant admits.
 func OpenGranted(ctx context.Context, conn net.Conn, config *tls.Config, nodeID, token string) (*Conn, error) {
 	return open(ctx, conn, config, nodeID, grantProtocol, token)
+}
+
+// TakeGranted serves a TCP connection to another port of the node, if it asks only for a grant, until it ends. It returns
+// any other connection unread. While the node has issued no grant, it does not look at the connection.
+func (l *Listener) TakeGranted(conn net.Conn, config func() (*tls.Config, error)) (other net.Conn) {
+	tcp, ok := conn.(*net.TCPConn)
+	if !ok || !l.cfg.Grants.anyOpen() {
+		return conn
+	}
+	l.handshakes.Enter(conn, maxHandshakes, maxHandshakesOfAddr)
+	protocols, unread, err := clienthello.PeekALPN(tcp)
+	l.handshakes.Leave(conn)
+	switch {
+	case err != nil:
+		_ = conn.Close() // it is of no use to others either
+	case slices.Equal(protocols, []string{grantProtocol}):
+		l.serve(l.closed, unread, config)
+	default:
+		return unread
+	}
+	return nil
+}
+
+func (g *Grants) anyOpen() bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return len(g.open) > 0
 }
 
 // serveGranted returns when a connection that began with a token has ended.
