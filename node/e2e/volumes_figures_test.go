@@ -76,13 +76,15 @@ func (f *volumeFigures) postgres(t *testing.T) {
 		return strings.TrimSpace(f.m.resultOf(client(fmt.Sprintf("psql -XqAt -c %q", sql))).stdout)
 	}
 	eventually.True(t, "the server answers", func() bool { return query("select 1") == "1" })
+	query("alter system set max_wal_size = '256MB'") // or the log of the initialization doubles the volume
+	query("select pg_reload_conf()")
 	if r := f.m.resultOf(client("pgbench -q -i -s 68 && psql -c 'create table commits (at timestamptz)' -c checkpoint")); r.code != 0 {
 		t.Fatalf("%+v", r)
 	}
 	t.Logf("the database has %s, and its volume %d MB", query("select pg_size_pretty(pg_database_size('postgres'))"), diskUsage(t, f.data("db"))>>20)
-	f.m.attend(client(`while :; do printf '%s\n' 'insert into commits values (now()) \watch 0.02' | psql -Xq >/dev/null 2>&1; sleep 0.05; done`))
-	load := f.m.attend(client("while :; do pgbench -n -N -R 50 -T 1000 >/dev/null 2>&1; sleep 0.5; done"))
-	defer load.process.Kill()
+	for _, load := range []string{`printf '%s\n' 'insert into commits values (now()) \watch 0.02' | psql -Xq`, "pgbench -n -N -R 50 -T 1000"} {
+		defer f.m.attend(client("while :; do " + load + " >/dev/null 2>&1; sleep 0.1; done")).process.Kill()
+	}
 	interruption := func(do func()) float64 {
 		awaitCommit := func() (at string) {
 			eventually.True(t, "a new commit", func() bool {
@@ -121,15 +123,20 @@ func (f *volumeFigures) files(t *testing.T, volume string, count, size int) {
 		return func() float64 {
 			defer os.RemoveAll(target)
 			script := fmt.Sprintf("tar -C %s -c . | %s/bin/ssh -p 2222 me@%s 'mkdir %s && tar -C %[4]s -x %s'", f.data(volume), f.from.home(), f.to.addr, target, then)
-			return afterSync(func() { f.from.mustShell(script) })
+			return f.afterSync(func() { f.from.mustShell(script) })
 		}
 	}
-	printMedians(t, "s", f.rounds, subject{"move", func() float64 { return afterSync(func() { f.move(volume) }) }},
+	printMedians(t, "s", f.rounds, subject{"move", func() float64 { return f.afterSync(func() { f.move(volume) }) }},
 		subject{"tar", tar("")}, subject{"tar, sync", tar("&& sync -f " + target)})
 }
 
 // afterSync returns the seconds of do, which begins with an idle disk.
-func afterSync(do func()) float64 {
+func (f *volumeFigures) afterSync(do func()) float64 {
+	eventually.True(f.m.t, "the last original is deleted", func() bool {
+		first, _ := filepath.Glob(f.from.stateDir + "/volumes/.*/_data") // the patterns are valid
+		second, _ := filepath.Glob(f.to.stateDir + "/volumes/.*/_data")
+		return len(first)+len(second) == 0
+	})
 	syscall.Sync()
 	return timed(do).Seconds()
 }

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"log/slog"
 	"os"
+	"path/filepath"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -16,6 +17,7 @@ import (
 
 	"github.com/ovnd/ovnd/containerfs"
 	"github.com/ovnd/ovnd/internal/control/channel"
+	"github.com/ovnd/ovnd/internal/disk/atomicfile"
 	"github.com/ovnd/ovnd/internal/model"
 )
 
@@ -219,7 +221,24 @@ func (j *job) retire(ctx context.Context) error {
 		return err
 	}
 	defer j.Node.VolumeChanged(j.Volume, false)
-	return j.Volumes.Remove(j.Volume)
+	return j.removeLater(j.Volume)
+}
+
+// removeLater removes a volume at once, and its files in the background. The node's next start completes that.
+func (a *Agent) removeLater(volume string) error {
+	aside := filepath.Join(a.Volumes.Dir(), "."+model.NewID())
+	if atomicfile.Rename(filepath.Join(a.Volumes.Dir(), volume), aside) != nil { // as on a full disk
+		return a.Volumes.Remove(volume)
+	}
+	go a.removeTree(aside)
+	return nil
+}
+
+// removeTree removes a hidden directory of the volumes that has no record.
+func (a *Agent) removeTree(dir string) {
+	if err := a.Node.RemoveTree(dir); err != nil {
+		a.Log.Warn("cannot remove an unused copy of a volume: it takes disk space until the node's next start", "error", err)
+	}
 }
 
 func withRoot(dir string, use func(*containerfs.Root) error) error {

@@ -152,11 +152,11 @@ func (s *Snapshot) WriteTar(ctx context.Context, name string, to io.Writer) erro
 			if mirror.IsNearlyFull(s.dir) {
 				s.dropped.Store(true)
 				cancel()
-				s.remove(s.dir) // a write may block for longer
+				s.agent.removeTree(s.dir) // a write may block for longer
 			}
 		}
 	}()
-	defer s.remove(filepath.Join(s.dir, name))
+	defer s.agent.removeTree(filepath.Join(s.dir, name))
 	err := withRoot(filepath.Join(s.dir, name, mirror.TreeDir), func(tree *containerfs.Root) error {
 		return s.agent.Node.FileWorker().BackUp(ctx, tree, mirror.Top, name, to)
 	})
@@ -169,11 +169,5 @@ func (s *Snapshot) WriteTar(ctx context.Context, name string, to io.Writer) erro
 // Close deletes the copies. Afterwards the snapshot has no volumes.
 func (s *Snapshot) Close() {
 	s.names = nil
-	s.remove(s.dir)
-}
-
-func (s *Snapshot) remove(dir string) {
-	if err := s.agent.Node.RemoveTree(dir); err != nil {
-		s.agent.Log.Warn("cannot remove the snapshot of a backup: it takes disk space until the node's next start", "error", err)
-	}
+	s.agent.removeTree(s.dir)
 }
