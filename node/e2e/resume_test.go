@@ -32,7 +32,7 @@ func newPinnedNode(t *testing.T, m, host *node, options map[string][]string) *pi
 		m.must(s.createArgs(0, options...)...)
 		return s
 	}
-	w.canary = create("canary")
+	w.canary = create("canary", unpinned)
 	for name, options := range options {
 		w.writers[name] = create(name, append(options, pinned)...)
 	}

@@ -11,7 +11,10 @@ import (
 	"github.com/ovnd/ovnd/internal/testutil/tier"
 )
 
-const pinned = "--label=ovnd.volumes=pin"
+const (
+	pinned   = "--label=ovnd.volumes=pin"
+	unpinned = "--label=ovnd.volumes=any"
+)
 
 // A succession is a manager and a writer, whose tasks are about to be replaced.
 type succession struct {
@@ -115,7 +118,7 @@ func TestSuccessorWaitsAfterFaults(t *testing.T) {
 		options  []string
 		replace  func(*succession)
 	}{
-		"outage": {1, nil, outage},
+		"outage": {1, []string{unpinned}, outage},
 		"outage with an update": {1, []string{pinned}, func(s *succession) {
 			s.host.suspend()
 			s.waitGivenUp()
@@ -123,9 +126,9 @@ func TestSuccessorWaitsAfterFaults(t *testing.T) {
 			s.host.resume()
 		}},
 		"outage of a global service": {1, []string{"--mode=global"}, outage},
-		"outage with start-first":    {1, []string{"--update-order=start-first"}, outage},
-		"outage of twenty replicas":  {20, []string{"--replicas=20"}, outage},
-		"crash": {1, nil, func(s *succession) {
+		"outage with start-first":    {1, []string{unpinned, "--update-order=start-first"}, outage},
+		"outage of twenty replicas":  {20, []string{unpinned, "--replicas=20"}, outage},
+		"crash": {1, []string{unpinned}, func(s *succession) {
 			s.host.kill()
 			s.waitGivenUp()
 			s.host.upAgain()
