@@ -51,7 +51,7 @@ func TestBackup(t *testing.T) {
 	expectRefusal(t, m.runWith(strings.NewReader(string(archive[:len(archive)-4])), "up", "--advertise-addr", m.addr, "--restore", "-"), "incomplete or damaged")
 	m.byOwner(ovndPath, "up", "--advertise-addr", m.addr, "--restore", file)
 	t.Cleanup(m.killByPID)
-	if err := m.logged("services start with empty ones: other\n"); err != nil {
+	if err := m.logged("lacks volumes that the manager had: other\n"); err != nil {
 		t.Errorf("up does not name the missing volume: %s", m.said())
 	}
 	m.waitPrints(id+" n1 "+hostPort(m.addr, 2377), "node", "inspect", "--format", "{{.ID}} {{.Description.Hostname}} {{.ManagerStatus.Addr}}", "self")

@@ -37,7 +37,9 @@ func TestStackFilesOfRelease(t *testing.T) {
 	n := nodeWithImage(t)
 	n.env = []string{"STAGE=prod", "EMPTY=", "NUMBER=2"}
 	n.must("node", "update", "--availability", "drain", n.must("node", "ls", "-q")) // specs need no tasks
-	n.must("volume", "create", "vv") // a form has it as an external volume
+	for _, external := range []string{"vv", "outer"} {
+		n.must("volume", "create", external)
+	}
 	for i, form := range fileForms {
 		t.Run(fmt.Sprint(i), func(t *testing.T) { form.compare(n.of(t), program, fmt.Sprint("s", i)) })
 	}
