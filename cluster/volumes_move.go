@@ -25,9 +25,10 @@ import (
 // This file has a user's side of moves and restores. The leader's is in internal/volumes/move.go.
 
 const (
-	// A move copies while its tasks run until a pass takes less than quickPass, or sends no less than the one before, but
-	// at most maxPasses times.
+	// A move copies while its tasks run until a pass takes less than quickPass, or sends less than smallPass bytes or no less
+	// than the one before, but at most maxPasses times.
 	quickPass = time.Second
+	smallPass = 8 << 20
 	maxPasses = 6
 	// moveInterval is the time between two looks at a move's record, and progressInterval between two reports of a pass.
 	moveInterval     = 25 * time.Millisecond
@@ -151,6 +152,7 @@ func (j *moveJob) prepare(ctx context.Context, m *volumes.Move, tasks []*swarmap
 	}
 	j.step("Moving volume %s from node %s to node %s%s", strings.Join(m.Names(), ", "), j.names[m.From], j.names[m.To], with)
 	g, ctx := errgroup.WithContext(ctx)
+	running := slices.ContainsFunc(tasks, func(t *swarmapi.Task) bool { return t.NodeID != "" })
 	fetched := make(chan struct{})
 	g.Go(func() error { defer close(fetched); return j.fetchImages(ctx, m.To, tasks) })
 	g.Go(func() error {
@@ -160,7 +162,7 @@ func (j *moveJob) prepare(ctx context.Context, m *volumes.Move, tasks []*swarmap
 			if err != nil {
 				return err
 			}
-			if <-fetched; time.Since(start) < quickPass || pass > 1 && sent >= before {
+			if <-fetched; !running || time.Since(start) < quickPass || pass > 1 && (sent < smallPass || sent >= before) {
 				break
 			}
 			before = sent

@@ -129,7 +129,8 @@ func describeContainers(n *node) string {
 	const format = `{{.Name}} {{.ID}} {{.Image}} {{.State.Running}} pid={{.State.Pid}} exit={{.State.ExitCode}} started={{.State.StartedAt}}` +
 		` restarts={{.RestartCount}} {{.HostConfig.RestartPolicy.Name}} {{json .NetworkSettings.Ports}}` +
 		`{{range $name, $n := .NetworkSettings.Networks}} {{$name}}={{$n.IPAddress}}{{end}}` +
-		`{{range .Mounts}} {{.Destination}}:{{.RW}}{{end}}`
+		// A task of 0.12 does not list its image's VOLUME.
+		`{{range .Mounts}}{{if or (ne .Destination "/kept") (not (index $.Config.Labels "com.docker.swarm.task.id"))}} {{.Destination}}:{{.RW}}{{end}}{{end}}`
 	return sortLines(n.mustDocker(append([]string{"inspect", "-f", format}, strings.Fields(n.mustDocker("ps", "-aq"))...)...))
 }
 

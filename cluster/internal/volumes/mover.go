@@ -13,6 +13,7 @@ import (
 	swarmapi "github.com/moby/swarmkit/v2/api"
 	"github.com/moby/swarmkit/v2/manager/orchestrator"
 	"github.com/moby/swarmkit/v2/manager/state/store"
+	"golang.org/x/sync/errgroup"
 
 	"github.com/ovnd/ovnd/cluster/internal/inspect"
 	"github.com/ovnd/ovnd/cluster/spec"
@@ -23,6 +24,8 @@ import (
 const (
 	// stopInterval is the time between two looks at the tasks that a move stops. The service is down meanwhile.
 	stopInterval = 10 * time.Millisecond
+	// parallelVolumes is the number of volumes whose last changes are copied at a time.
+	parallelVolumes = 4
 	// failedTTL is how long the record of a failed move stays, for its command to read.
 	failedTTL = 15 * time.Second
 	// maxMoveError limits the error in a record, in bytes. Other nodes choose part of it.
@@ -109,16 +112,26 @@ func (m *mover) stopAndCopy(ctx context.Context) error {
 			return failure{err}
 		}
 	}
+	all, ctx := errgroup.WithContext(ctx)
+	all.SetLimit(parallelVolumes)
 	for i := range m.Volumes {
-		if v := &m.Volumes[i]; !m.FromBackup {
-			var err error
-			if v.Receipt, err = m.copier.Finish(ctx, m.Source(*v), m.Target(*v)); err != nil {
-				return failure{fmt.Errorf("volume %s: %w", v.Name, err)}
-			}
+		if !m.FromBackup {
+			all.Go(func() error { return m.finish(ctx, &m.Volumes[i]) })
 		}
+	}
+	if err := all.Wait(); err != nil {
+		return err
 	}
 	m.Phase, m.Error = PhaseCopied, ""
 	return m.store.Update(m.update)
+}
+
+// finish copies the last changes of a volume, and sets its receipt.
+func (m *mover) finish(ctx context.Context, v *MovedVolume) (err error) {
+	if v.Receipt, err = m.copier.Finish(ctx, m.Source(*v), m.Target(*v)); err != nil {
+		return failure{fmt.Errorf("volume %s: %w", v.Name, err)}
+	}
+	return nil
 }
 
 // addImageVolumes adds the restored volumes that the slot of an automatic move has for the VOLUME lines of its image.
@@ -194,13 +207,19 @@ func (m *Move) isUsedBy(t *swarmapi.Task) bool {
 	})
 }
 
+// byMove is the value of markSuperseded on the tasks that a move stops.
+const byMove = "move"
+
+// IsMoving reports whether a move has stopped a task. Its successor starts only after its end.
+func IsMoving(t *swarmapi.Task) bool { return slices.Contains(marks(t, markSuperseded), byMove) }
+
 // replaceTask stops a task and creates its successor, as an update does: without the delay and the attempt of a restart.
 func replaceTask(tx store.Tx, id string) error {
 	t := store.GetTask(tx, id)
 	if t == nil {
 		return nil
 	}
-	setMarks(t, markSuperseded, "true")              // or it would resume
+	setMarks(t, markSuperseded, byMove)              // or it would resume
 	clusters, _ := store.FindClusters(tx, store.All) // it fails only for other selectors
 	if s := store.GetService(tx, t.ServiceID); s != nil && t.DesiredState <= swarmapi.TaskStateRunning {
 		t.DesiredState = swarmapi.TaskStateShutdown
@@ -224,8 +243,8 @@ func (m *mover) commit(ctx context.Context) error {
 		v := &m.Volumes[i]
 		err := m.copier.Commit(ctx, m.Target(*v), v.Receipt, m.Replace)
 		if errors.Is(err, model.ErrNotStaged) && !m.FromBackup { // an earlier leader has begun another pass, for example
-			if v.Receipt, err = m.copier.Finish(ctx, m.Source(*v), m.Target(*v)); err != nil {
-				return failure{fmt.Errorf("volume %s: %w", v.Name, err)}
+			if err := m.finish(ctx, v); err != nil {
+				return err
 			}
 			return m.store.Update(m.update)
 		}

@@ -5,6 +5,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -83,10 +84,11 @@ func TestInterruptedMoves(t *testing.T) {
 		inSwarm(t, "a b c", func(s *testSwarm) {
 			random := rand.New(rand.NewPCG(seed, 0))
 			s.deployOn("b", "db", mounting("data", "wal"))
-			book, calls, at := s.content("b", "data"), 0, random.IntN(12)
+			var calls atomic.Int64
+			book, at := s.content("b", "data"), 1+random.Int64N(12)
 			reached := make(chan struct{}, 1)
 			s.fault = func() error {
-				if calls++; calls-1 != at {
+				if calls.Add(1) != at {
 					return nil
 				}
 				reached <- struct{}{}
