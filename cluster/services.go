@@ -17,6 +17,7 @@ import (
 	"github.com/moby/moby/v2/errdefs"
 	swarmapi "github.com/moby/swarmkit/v2/api"
 	"github.com/moby/swarmkit/v2/identity"
+	"github.com/moby/swarmkit/v2/manager/state/store"
 	"golang.org/x/sync/errgroup"
 	"google.golang.org/grpc/status"
 
@@ -344,6 +345,11 @@ func (a *serviceAPI) serviceSpec(ctx context.Context, ctl swarmapi.ControlClient
 	s, warnings, err := m.Service(ctx, sw, req)
 	if err != nil {
 		return nil, nil, err
+	}
+	if req.Current != nil && !req.Rollback {
+		if a.view(func(tx store.ReadTx) { err = volumes.CheckUpdate(tx, req.Current.ID, s) }); err != nil {
+			return nil, nil, err
+		}
 	}
 	check := fixedAddrCheck{ctl: ctl, sw: sw, spec: s, current: req.Current}
 	if req.Rollback && req.Current.PreviousSpec != nil {

@@ -60,7 +60,10 @@ func (c *Cluster) findNodeID(ctx context.Context, input string) (string, error) 
 			return "", nil
 		}
 		n, err := nodeKind.find(ctx, ctl, input)
-		return n.GetID(), err
+		if err != nil {
+			return "", err
+		}
+		return n.ID, nil
 	})
 }
 

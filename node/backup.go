@@ -6,17 +6,20 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"path/filepath"
 	"slices"
 	"strings"
 	"time"
 
 	cerrdefs "github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/swarm"
+	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/api"
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/internal/control/backup"
+	"github.com/ovnd/ovnd/internal/disk/statedir"
 	"github.com/ovnd/ovnd/internal/proc/buildinfo"
 	"github.com/ovnd/ovnd/node/images"
 )
@@ -101,6 +104,7 @@ func (n *Node) planBackup(ctx context.Context, req types.BackupRequest, state *c
 		others = nil
 	}
 	want := backup.Selection{Services: req.WantsDefault(), Needs: state.Needs, All: req.AllVolumes, Volumes: req.Volumes, AllowMissing: req.AllowMissing}
+	want.Target = n.volumeAmong(self.Volumes, req.Target)
 	plan, err := backup.NewPlan(want, self, askSources(ctx, state, others), api.MaxNodeVolumes)
 	if err != nil {
 		return nil, cerrdefs.ErrInvalidArgument.WithMessage(err.Error())
@@ -111,6 +115,18 @@ func (n *Node) planBackup(ctx context.Context, req types.BackupRequest, state *c
 		}
 	}
 	return plan, nil
+}
+
+// volumeAmong returns the first of some volumes whose files are in one of some directories, or "".
+func (n *Node) volumeAmong(names []string, dirs []types.FileID) string {
+	for _, name := range names {
+		var st unix.Stat_t
+		err := unix.Stat(filepath.Join(n.images.Volumes.Dir(), name, statedir.VolumeData), &st)
+		if err == nil && !n.images.Volumes.HasOptions(name) && slices.Contains(dirs, types.FileID{Device: st.Dev, Inode: st.Ino}) {
+			return name
+		}
+	}
+	return ""
 }
 
 // askSources asks the other nodes for their volumes, unless others is nil.

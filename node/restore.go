@@ -32,6 +32,7 @@ var ErrHasSwarm = errors.New("this node is in a swarm already")
 type Restored struct {
 	Created time.Time
 	Volumes []string
+	Kept    []string // volumes of the backup that this machine still had, with newer data
 	Missing []string // volumes that the manager had, and that neither the backup nor this node has
 	// Copies are the volumes of other nodes. Their services use them when those nodes have been removed.
 	Copies   []RestoredCopy
@@ -94,13 +95,14 @@ type restoreJob struct {
 
 	names      map[string]backup.Copy // see backup.Manifest.Names
 	isOutdated func(nodeID, volume string) bool
+	kept       []string // see keepOriginals
 	placement  cluster.Placement
 	losses     []string // see containerfs.Child.Restore
 }
 
 func (j *restoreJob) result() Restored {
 	m := &j.archive.Manifest
-	r := Restored{Created: m.Created, Lacking: m.Lacking, Placement: j.placement, NoIPv6: m.LacksIPv6()}
+	r := Restored{Created: m.Created, Kept: j.kept, Lacking: m.Lacking, Placement: j.placement, NoIPv6: m.LacksIPv6()}
 	r.Missing = slices.DeleteFunc(m.Omitted, j.images.Volumes.Has)
 	r.Warnings = m.Warnings
 	for _, loss := range j.losses {
@@ -152,11 +154,6 @@ func (j *restoreJob) run(ctx context.Context, unlockKey string) (err error) {
 	if err := j.clearStaging(); err != nil { // of an interrupted restore
 		return err
 	}
-	for _, name := range j.archive.Manifest.Volumes {
-		if _, err := j.images.Volumes.Get(name); err == nil {
-			return fmt.Errorf("this node has a volume %s already: restore with another --state-dir, or remove %s", name, filepath.Join(j.images.Volumes.Dir(), name))
-		}
-	}
 	defer func() { err = errors.Join(err, j.clearStaging()) }()
 	volumes, state := j.stagedVolumes(), filepath.Join(j.staging, "swarm")
 	if err := cmp.Or(os.MkdirAll(j.staging, 0o700), atomicfile.MkdirWith(volumes, inode.MkdirAll)); err != nil {
@@ -168,7 +165,32 @@ func (j *restoreJob) run(ctx context.Context, unlockKey string) (err error) {
 	if err := j.archive.Finish(func(in io.Reader) error { return j.extract(ctx, volumes, in) }); err != nil {
 		return err
 	}
+	if err := j.keepOriginals(volumes); err != nil {
+		return err
+	}
 	return j.commit(volumes, state)
+}
+
+// keepOriginals leaves out the manager's volumes that this machine still has, because their data is newer than the
+// backup's. A volume's directory keeps the time of its creation, which tells it from another volume of that name.
+func (j *restoreJob) keepOriginals(staged string) error {
+	for _, name := range j.archive.Manifest.Volumes {
+		if !j.images.Volumes.Has(name) {
+			continue
+		}
+		path := filepath.Join(j.images.Volumes.Dir(), name)
+		here, err := os.Stat(path)
+		saved, savedErr := os.Stat(filepath.Join(staged, name))
+		if err := cmp.Or(err, savedErr); err != nil {
+			return err
+		}
+		if !here.ModTime().Equal(saved.ModTime()) {
+			return fmt.Errorf("this node has another volume %s already: restore with another --state-dir, or move %s away", name, path)
+		}
+		delete(j.names, name)
+		j.kept = append(j.kept, name)
+	}
+	return nil
 }
 
 // stagedVolumes returns the staging directory of the volumes. It is among the node's volumes, which may be on another disk.

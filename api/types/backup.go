@@ -8,7 +8,13 @@ type BackupRequest struct {
 	NoVolumes    bool     `json:",omitempty"` // only the swarm's state
 	NoPause      bool     // containers keep running while their volumes are copied
 	AllowMissing bool     `json:",omitempty"` // the backup succeeds without the volumes that other nodes do not give
+	// Target has the directories above the archive. By default the backup leaves out a volume that is among them, or each
+	// backup would contain the earlier ones.
+	Target []FileID `json:",omitempty"`
 }
+
+// A FileID identifies a file on the node's machine, as stat(2) does.
+type FileID struct{ Device, Inode uint64 }
 
 // WantsDefault reports whether a request leaves the choice of volumes to the node.
 func (r BackupRequest) WantsDefault() bool {

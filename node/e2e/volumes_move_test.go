@@ -160,6 +160,8 @@ func TestRestoreOneVolume(t *testing.T) {
 	m.must("exec", "db.1", "sh", "-c", "echo newer >/data/file")
 	expectRefusal(t, m.run("volume", "restore", file, "none"), "has no volume none, but")
 	expectRefusal(t, m.run("volume", "restore", file, "data"), "node n2 has a volume data already")
+	expectRefusal(t, m.run("volume", "restore", "--node", "nosuch", file, "data"), "node nosuch not found")
+	expectRefusal(t, m.run("volume", "move", "data", "nosuch"), "node nosuch not found")
 	expectRefusal(t, w.run("volume", "restore", file, "data"), "not a swarm manager")
 	archive, err := os.ReadFile(file)
 	if err != nil {
@@ -209,4 +211,31 @@ func TestClusterAfterTheLossOfAllNodes(t *testing.T) {
 	m.waitMentions("waiting for a node that can take the task and its restored volume", "service", "ps", "--no-trunc", "own")
 	withTwoWorkers(m, hosts, addrs)
 	eachMember(func(member string) { m.waitPrints(member+"\n"+member, "exec", member, "cat", "/data/row", "/kept/row") })
+}
+
+// TestNightlyBackups keeps writing one file: from a task into its own volume, and after the removal of a node. Then the
+// manager restores it on its own machine.
+func TestNightlyBackups(t *testing.T) {
+	tier.Full(t)
+	t.Parallel()
+	m, w := managerAndWorker(t)
+	withDatabases(m, w)
+	m.serve("cron", "--constraint=node.role==manager", "--mount=src=backups,dst=/data", "--mount=type=bind,src=/var/run/docker.sock,dst=/var/run/docker.sock", "team/app:1")
+	if r := m.run("exec", "cron.1", "ovnd", "-H", "unix:///var/run/docker.sock", "swarm", "backup", "/data/swarm.tar.gz"); r.code != 0 || !strings.Contains(r.stderr, "lacks volume backups, because it is written there") {
+		t.Errorf("a backup into a volume: %+v", r)
+	}
+
+	file := filepath.Join(filepath.Dir(m.stateDir), "swarm.tar.gz")
+	m.must("swarm", "backup", file)
+	w.down()
+	m.waitSucceeds("node", "rm", "--force", w.name)
+	r := m.run("swarm", "backup", file)
+	if kept, _ := filepath.Glob(file + ".*"); r.code != 0 || len(kept) != 1 || !strings.Contains(r.stderr, "(data on n2), so it stays as "+kept[0]) {
+		t.Errorf("a backup after the removal of a node keeps %v: %+v", kept, r)
+	}
+
+	m.must("exec", "own.1", "sh", "-c", "echo newer >/data/file")
+	m.must("swarm", "leave", "--force")
+	m.down()
+	restoredNode(m, file).waitPrints("newer", "exec", "own.1", "cat", "/data/file")
 }

@@ -20,7 +20,7 @@ A service's slot keeps the files in its image's VOLUME, and in its anonymous mou
 are ordinary volumes, named SERVICE.SLOT_DIGEST_PATH. PATH is a hash, and no part depends on the node, so that a volume
 can move. Each run of a job starts afresh, as a new container does.
 
-If two tasks of a slot have to run at once, the second gets the next generation, whose name ends in _2, _3 and so on.
+If a task of 0.12 has files of its own, they become the next generation, whose name ends in _2, _3 and so on.
 Later tasks use the newest generation. */
 
 // IsSlotMount reports whether a mount of a service's task is a volume of its slot.

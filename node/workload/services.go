@@ -141,7 +141,7 @@ func (s Services) WaitTask(ctx context.Context, taskID string) (model.Exit, erro
 			exited = nil
 			t.withdraw()
 		case <-t.ended:
-			return t.Exit(), t.awaitSuccessor(ctx)
+			return t.Exit(), nil
 		case <-unhealthy:
 			return model.Exit{}, cluster.ErrUnhealthy
 		case <-ctx.Done():

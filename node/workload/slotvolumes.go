@@ -1,7 +1,6 @@
 package workload
 
 import (
-	"context"
 	"slices"
 	"sync"
 
@@ -9,15 +8,6 @@ import (
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/node/images"
 )
-
-/* One writer for each volume of a slot
-
-In an update with start-first, the managers stop the old task only when the new one runs. If both run the same image on
-one node, both want the slot's volumes (see images.SlotMounts). It then depends on what the old task has done:
-
-  - It has not written to a volume, as with most web servers. The new task gets a new one, and the two overlap.
-  - It has. The node stops the old task itself, and the new one starts with the files. The managers learn of that end when
-    they order it, or if the new task fails. Any earlier, they would start a third task in the slot. */
 
 // slotVolumes keeps a volume from vanishing between its choice and the registration of its task.
 type slotVolumes struct {
@@ -39,7 +29,7 @@ func (r *Runner) useSlotVolumes(id string, spec *model.Task, img *image.Image) e
 	v := &r.slotVolumes
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	mounts, err := r.cfg.Images.SlotMounts(spec, img, r.isIdleButTaken)
+	mounts, err := r.cfg.Images.SlotMounts(spec, img, r.isStillToFill)
 	if err != nil {
 		return err
 	}
@@ -50,14 +40,11 @@ func (r *Runner) useSlotVolumes(id string, spec *model.Task, img *image.Image) e
 	return nil
 }
 
-// isIdleButTaken reports whether a task that is to keep running has a slot's volume, and has not written to it.
-func (r *Runner) isIdleButTaken(volume string) bool {
+// isStillToFill reports whether a slot's volume gets its files only when a task ends that is to keep running. See
+// adoptSlotVolumes.
+func (r *Runner) isStillToFill(volume string) bool {
 	return slices.ContainsFunc(r.all(), func(t *Task) bool {
-		if t.owner != ownerService {
-			return false
-		}
-		i := findVolume(t.spec.Mounts, volume)
-		return i >= 0 && t.keepsRunning() && r.cfg.Images.IsUnwritten(t.id, t.spec.Mounts[i])
+		return t.owner == ownerService && findVolume(t.spec.Mounts, volume) >= 0 && t.keepsRunning() && r.cfg.Images.HasOwnVolumes(t.id, t.spec)
 	})
 }
 
@@ -67,7 +54,8 @@ func (t *Task) keepsRunning() bool {
 	return occupies && !stopping && t.isWanted()
 }
 
-// awaitSlotVolumes returns a [model.PredecessorError] while another task can write to a volume of t's slot.
+// awaitSlotVolumes returns a [model.PredecessorError] while another task can write to a volume of t's slot. In an
+// update with start-first the two share it, as they would share a named volume.
 func (r *Runner) awaitSlotVolumes(t *Task) error {
 	wanted := slotMounts(t.spec)
 	for _, other := range r.all() {
@@ -75,11 +63,10 @@ func (r *Runner) awaitSlotVolumes(t *Task) error {
 			continue
 		}
 		i := slices.IndexFunc(wanted, func(m model.TaskMount) bool { return findVolume(slotMounts(other.spec), m.Source) >= 0 })
-		if i < 0 {
+		if i < 0 || other.spec.ServiceID == t.spec.ServiceID && other.keepsRunning() && t.isWanted() {
 			continue
 		}
 		if occupies, _ := other.occupiesSlot(); occupies {
-			other.yieldTo(t)
 			return model.PredecessorError{Task: other.Name(), Uses: "volume " + wanted[i].Source}
 		}
 		if err := other.fillSlotVolumes(); err != nil {
@@ -87,29 +74,6 @@ func (r *Runner) awaitSlotVolumes(t *Task) error {
 		}
 	}
 	return nil
-}
-
-// yieldTo stops a task if an update with start-first is to replace it by next.
-func (t *Task) yieldTo(next *Task) {
-	isUpdate := t.created.Before(next.created) && t.clients.Load().SpecVersion != next.spec.SpecVersion
-	if isUpdate && next.isWanted() && t.keepsRunning() && t.successor.CompareAndSwap(nil, next) {
-		t.runner.log.Info("stopping a task before its successor starts, because both would write to one volume", "task", t.Name(), "successor", next.Name())
-		go t.finishStop()
-	}
-}
-
-// awaitSuccessor delays the report of a task's end while the successor to which it has yielded is alive.
-func (t *Task) awaitSuccessor(ctx context.Context) error {
-	next := t.successor.Load()
-	if next == nil {
-		return nil
-	}
-	select {
-	case <-next.ended:
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
 }
 
 // releaseSlotVolumes deletes those volumes of a removed task's slot that are unwritten, and that no other task has.

@@ -164,36 +164,17 @@ func TestOnlyUnwrittenVolumesVanish(t *testing.T) {
 	l.wantVolumes(1)
 }
 
-func TestStartFirstWithData(t *testing.T) {
+// If the new task failed, the old one would have to go on serving.
+func TestStartFirstSharesTheVolume(t *testing.T) {
 	l := newSlot(t)
-	old := l.serve(`touch /data/row`, `sleep 0.2; touch /data/last`)
-	ended := make(chan error, 1)
-	go func() { _, err := l.s.WaitTask(t.Context(), old.ID); ended <- err }()
-	next := l.spec(`test -e /data/last && exec sleep 1000`)
-	if err := l.start(next); !errors.As(err, new(model.PredecessorError)) {
-		t.Fatalf("a start beside the writer: %v", err)
-	}
-	eventually.NoError(t, "the successor starts", func() error { return l.start(next) })
-	l.wantVolumes(1)
-	select {
-	case <-ended:
-		t.Fatal("the managers learn of the old task's end, and would replace it once more")
-	case <-time.After(200 * time.Millisecond):
-	}
-	l.check(l.s.TerminateTask(t.Context(), next.ID))
-	l.check(<-ended)
-}
-
-func TestStartFirstWithUnusedVolume(t *testing.T) {
-	l := newSlot(t)
-	old := l.serve(`:`, `touch /data/dump`)
-	next := l.serve(`touch /data/row`, `:`)
+	old := l.serve(`touch /data/row`, `touch /data/last`)
+	next := l.serve(`test -e /data/row || exit 1`, `:`)
 	if status, _ := l.s.TaskStatus(old.ID); status.PID == 0 {
 		t.Error("the old task has ended")
 	}
 	for _, id := range []string{old.ID, next.ID} {
 		l.check(errors.Join(l.s.ShutdownTask(t.Context(), id), l.s.RemoveTask(t.Context(), id)))
 	}
-	l.run(l.spec(`test -e /data/row -a ! -e /data/dump`))
-	l.wantVolumes(2)
+	l.run(l.spec(`test -e /data/row -a -e /data/last`))
+	l.wantVolumes(1)
 }

@@ -62,10 +62,8 @@ type Task struct {
 	hostAddr atomic.Pointer[taskAddr]     // where its ports in host mode lead
 	netPID   atomic.Int32                 // a process in its network namespace; 0 before the init has connected
 	nameWait atomic.Pointer[nameWait]     // nil: none
-	// successor is the task for which the node has stopped this one: see yieldTo.
-	successor atomic.Pointer[Task]
-	clients   atomic.Pointer[clientSetting]
-	view      atomic.Pointer[clientaddr.View]
+	clients  atomic.Pointer[clientSetting]
+	view     atomic.Pointer[clientaddr.View]
 	// standInPort is the port of its first server that has seen a stand-in for an IPv6 client; 0: none.
 	standInPort  atomic.Uint32
 	keepsClients atomic.Bool                // it has announced ovnd.client-address=keep

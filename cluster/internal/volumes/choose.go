@@ -116,11 +116,8 @@ func (p *volumePlan) returnHome(t *swarmapi.Task, home *swarmapi.Node) choice {
 
 // placeReader sends a task that only reads its volumes to a node that has them, but never lets it wait.
 func (p *volumePlan) placeReader(t *swarmapi.Task) choice {
-	if mayNotFit(t) {
-		return choice{}
-	}
 	for _, o := range p.offers(t, p.mounts(t).all) {
-		if obstacle(o.node, t) == "" && !p.isFull(o.node, t) {
+		if obstacle(o.node, t) == "" && p.hasRoom(o.node, t) {
 			return choice{node: o.node}
 		}
 	}
@@ -143,7 +140,7 @@ func (p *volumePlan) placeNewSlot(t *swarmapi.Task) choice {
 	required := requiredVolumes(offers)
 	offers = slices.DeleteFunc(offers, func(o offer) bool {
 		lacksOne := slices.ContainsFunc(required, func(volume string) bool { return p.copyOn(t, o.node, volume).rank == rankNone })
-		return lacksOne || o.need == needNone && obstacle(o.node, t) != "" || o.need < needRequired && (misfit(o.node, t) != "" || p.isFull(o.node, t))
+		return lacksOne || o.need == needNone && obstacle(o.node, t) != "" || o.need < needRequired && (misfit(o.node, t) != "" || !p.hasRoom(o.node, t))
 	})
 	switch {
 	case len(offers) > 0:
@@ -217,7 +214,7 @@ func (p *volumePlan) awaitOwnNode(t *swarmapi.Task) choice {
 		switch members := p.siblingsOn(n, t); {
 		case members > 1:
 			return choice{}
-		case members == 0 && obstacle(n, t) == "" && !isEphemeral(n):
+		case members == 0 && obstacle(n, t) == "" && p.hasRoom(n, t) && !isEphemeral(n):
 			return choice{node: n}
 		}
 	}
@@ -230,7 +227,7 @@ type need int
 
 const (
 	needNone     need = iota // nothing: the copy is empty, or left from a scale-down
-	needShared               // files that another service or the machine keeps, perhaps under the same name only by chance
+	needShared               // files that another service, a user or an earlier job keeps, perhaps under the same name only by chance
 	needRequired             // its data
 )
 
@@ -256,7 +253,7 @@ func (p *volumePlan) copyOn(t *swarmapi.Task, n *swarmapi.Node, volume string) v
 	case c.rank == rankChosen, p.sharesCopy(t) && c.rank > rankFound:
 	case c.rank == rankFound && c.Size == 0 && len(c.Options) == 0, c.rank < rankUsed && p.hasSiblings(t, volume):
 		c.need = needNone
-	case len(writers) > 0, len(c.Options) > 0, c.rank == rankFound && len(c.Tasks) > 0:
+	case len(writers) > 0, len(c.Options) > 0, t.JobIteration != nil, c.rank == rankFound && (len(c.Tasks) > 0 || !c.OfService):
 		c.need = needShared
 	}
 	return c

@@ -130,11 +130,11 @@ func missingOn(nodes []*swarmapi.Node, volume string) (ids []string) {
 	return ids
 }
 
-// hasCurrent reports whether a node offers a copy of a volume that was in use at the end.
+// hasCurrent reports whether a node offers a copy of a volume that was in use at the end, and is not another service's.
 func hasCurrent(offers []offer, volume string) bool {
 	return slices.ContainsFunc(offers, func(o offer) bool {
 		i := slices.Index(o.volumes, volume)
-		return i >= 0 && o.copies[i].rank >= rankUsed
+		return i >= 0 && o.copies[i].rank >= rankUsed && o.copies[i].need == needRequired
 	})
 }
 
@@ -186,7 +186,7 @@ func (p *volumePlan) deliver(t *swarmapi.Task, manager *swarmapi.Node, spares ma
 		}
 	}
 	targets := p.nodesWhere(func(n *swarmapi.Node) bool {
-		return obstacle(n, t) == "" && !p.isFull(n, t) && inspect.CanMoveVolumes(n) && !isEphemeral(n) &&
+		return obstacle(n, t) == "" && p.hasRoom(n, t) && inspect.CanMoveVolumes(n) && !isEphemeral(n) &&
 			!slices.ContainsFunc(m.Volumes, func(v MovedVolume) bool { return p.isTaken(t, n, v, manager) })
 	})
 	if len(targets) == 0 {

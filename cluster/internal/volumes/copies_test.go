@@ -1,6 +1,7 @@
 package volumes
 
 import (
+	"errors"
 	"maps"
 	"slices"
 	"strings"
@@ -17,7 +18,9 @@ import (
 )
 
 // restore makes a backup without some volumes, and restores it on a new machine for node a. The other nodes are down.
-func (s *testSwarm) restore(lacking ...string) (result Placement) {
+func (s *testSwarm) restore(lacking ...string) Placement { return s.restoreAs(down, lacking...) }
+
+func (s *testSwarm) restoreAs(others swarmapi.NodeStatus_State, lacking ...string) (result Placement) {
 	var snapshot *swarmapi.StoreSnapshot
 	s.store.View(func(tx store.ReadTx) { snapshot, _ = s.store.Save(tx) })
 	m, before := backup.Manifest{NodeID: "a", Hostname: "a"}, maps.Clone(s.rows)
@@ -48,7 +51,7 @@ func (s *testSwarm) restore(lacking ...string) (result Placement) {
 	result = Restore(snapshot, "a", own, copies)
 	for _, n := range snapshot.Nodes {
 		if n.ID != "a" {
-			n.Status.State, n.Description.Engine.Labels[inspect.LabelRestored] = down, "true"
+			n.Status.State, n.Description.Engine.Labels[inspect.LabelRestored] = others, "true"
 		}
 	}
 	s.stepDown()
@@ -204,5 +207,29 @@ func TestBackupKnowsTheVolumesOfNodes(t *testing.T) {
 	task.Spec.GetContainer().Mounts = []swarmapi.Mount{{Type: swarmapi.MountTypeVolume, Source: "logs-{{.Node.ID}}"}}
 	if name, known := UniqueName([]*swarmapi.Node{n}, n), OnNode(n, []*swarmapi.Task{task}); name != "w" || !slices.Equal(known, []string{"data", "logs-w"}) {
 		t.Errorf("node %q has %q", name, known)
+	}
+}
+
+// The node is removed before it counts as down, and the manager has a copy of the same name for another service.
+func TestRestoredSlotDoesNotTakeAnotherCopy(t *testing.T) {
+	for _, keepsHistory := range []bool{true, false} {
+		inSwarm(t, "a b", func(s *testSwarm) {
+			s.deployOn("b", "db", withData)
+			s.deploy("helper", withData, placed(0, "node.id==a"))
+			old := s.current("db")[0].ID
+			s.restoreAs(swarmapi.NodeStatus_UNKNOWN)
+			if s.write(func(tx store.Tx) error {
+				if keepsHistory {
+					return errors.Join(store.DeleteNode(tx, "b"), s.runTasks(tx))
+				}
+				return errors.Join(store.DeleteNode(tx, "b"), store.DeleteTask(tx, old))
+			}); s.places("db")[0] != "-" {
+				t.Fatalf("the task runs with the rows %v", s.content("a", "data"))
+			}
+			s.join("c")
+			if s.expect("db", "c"); s.firstRows("db")[0] != old {
+				t.Errorf("the task sees %v", s.content("c", "data"))
+			}
+		})
 	}
 }

@@ -8,6 +8,7 @@
 //	labels.go     the nodes' labels, which say where the copies of a volume are, and which one counts
 //	choose.go     the node for a task, or why it waits
 //	obstacles.go  what keeps a task from a node, and the remedies
+//	room.go       whether a task fits on a node
 //	survey.go     what the nodes themselves say about their volumes
 //	marks.go      what the leader records in tasks, and tells users about moved ones
 //	slots.go      the tasks of stable slots, which are held even without volumes

@@ -74,7 +74,7 @@ func hasRun(t *swarmapi.Task) bool {
 	switch state := t.Status.State; {
 	case t.NodeID == "" || state < swarmapi.TaskStateStarting || state == swarmapi.TaskStateRejected:
 		return false
-	case state <= swarmapi.TaskStateRunning:
+	case state <= swarmapi.TaskStateRunning, state == swarmapi.TaskStateOrphaned: // SwarmKit erases an orphan's status
 		return true
 	}
 	return t.Status.GetContainer() != nil

@@ -7,6 +7,7 @@ import (
 
 	swarmapi "github.com/moby/swarmkit/v2/api"
 	"github.com/moby/swarmkit/v2/manager/scheduler"
+	"github.com/moby/swarmkit/v2/manager/state/store"
 
 	"github.com/ovnd/ovnd/cluster/internal/inspect"
 	"github.com/ovnd/ovnd/cluster/spec"
@@ -42,16 +43,6 @@ func misfit(n *swarmapi.Node, t *swarmapi.Task) string {
 		return "the service's image is for another platform"
 	}
 	return ""
-}
-
-// mayNotFit reports whether a task needs resources or ports of its node, of which only the scheduler keeps count.
-func mayNotFit(t *swarmapi.Task) bool {
-	if r := t.Spec.Resources; r != nil && r.Reservations != nil && r.Reservations.Size() > 0 {
-		return true
-	}
-	return t.Endpoint != nil && t.Endpoint.Spec != nil && slices.ContainsFunc(t.Endpoint.Spec.Ports, func(p *swarmapi.PortConfig) bool {
-		return p.PublishMode == swarmapi.PublishModeHost && p.PublishedPort != 0
-	})
 }
 
 // compareEphemeral sorts lasting nodes first.
@@ -90,4 +81,29 @@ func (p *volumePlan) remedies(home *swarmapi.Node, t *swarmapi.Task, volumes []s
 	}
 	return text + fmt.Sprintf(`. If the node is lost, "ovnd volume restore FILE %s" takes the volume from a backup, and "ovnd node rm --force %s" %s`,
 		volumes[0], UniqueName(p.nodes, home), afterRemoval(p.nodes, home.ID, volumes[0]))
+}
+
+// CheckUpdate refuses new constraints that would stop a task and leave its successor waiting, because they exclude the
+// node that has its volumes.
+func CheckUpdate(tx store.ReadTx, serviceID string, next *swarmapi.ServiceSpec) error {
+	nodes, _ := store.FindNodes(tx, store.All)                                                                // it fails only for other selectors
+	tasks, _ := store.FindTasks(tx, store.ByServiceID(serviceID))                                             // likewise
+	if next.GetReplicated() == nil || next.GetReplicated().Replicas < uint64(wantedSlots(tasks, serviceID)) { // the excluded slots may go
+		return nil
+	}
+	for _, t := range tasks {
+		n := findNode(nodes, t.NodeID)
+		if n == nil || !isWanted(t) || !hasRun(t) || len(unmetConstraints(n, next)) == 0 {
+			continue
+		}
+		successor := *t
+		successor.Spec = next.Task
+		volumes := spec.PinnedVolumes(&successor, spec.VolumePolicy(&next.Annotations, &next.Task))
+		volumes = slices.DeleteFunc(volumes, func(volume string) bool { return !hasVolume(n, volume) })
+		if len(volumes) > 0 && !slices.ContainsFunc(nodes, func(o *swarmapi.Node) bool { return o != n && isUsersChoice(o, volumes) }) {
+			return conflict("the constraint %s excludes node %s, where %s has volume %s, so the task would stop and wait. Remove the service's constraints first, and add the new ones after a move. %s",
+				unmetConstraints(n, next)[0], spec.Hostname(n), SlotName(t), volumes[0], moveAdvice(volumes[0]))
+		}
+	}
+	return nil
 }

@@ -32,6 +32,7 @@ type volumePlan struct {
 	tasks    []*swarmapi.Task
 	policies map[string]string // by service ID
 	moves    []*Move
+	demands  map[string]*demand // of the tasks on each node; nil unless a held task has a demand
 	// surveys has what the nodes have said about the volumes of held tasks, by task ID. If it is nil, only labels count.
 	surveys map[string]*survey
 
@@ -86,6 +87,9 @@ func readVolumePlan(tx store.ReadTx) (*volumePlan, error) {
 	plan := &volumePlan{
 		nodes: nodes, moves: ReadMoves(tx), policies: make(map[string]string),
 		stable: make(map[string]*swarmapi.ReplicatedService), resumable: make(map[slotKey]*swarmapi.Task),
+	}
+	if slices.ContainsFunc(fresh, hasDemand) {
+		plan.readDemands(tx)
 	}
 	for _, s := range services {
 		holds := slices.ContainsFunc(fresh, func(t *swarmapi.Task) bool { return t.ServiceID == s.ID })
@@ -350,6 +354,9 @@ func (p *volumePlan) release(t *swarmapi.Task, c choice) {
 	switch {
 	case c.node != nil:
 		t.NodeID = c.node.ID
+		if taken := p.demands[t.NodeID]; taken != nil {
+			taken.add(t)
+		}
 		if c.hasFiles && len(marks(t, markRanOn)) > 0 { // the task leaves none behind
 			setMarks(t, markRanOn, p.ranOnValue(c.node.ID))
 		}

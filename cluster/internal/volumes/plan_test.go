@@ -1,6 +1,7 @@
 package volumes
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -129,6 +130,48 @@ func TestServicesShareAVolumeIfTheyCan(t *testing.T) {
 		s.deploy("both", mounting("data", "logs"))
 		if s.places("both")[0] == "-" {
 			t.Errorf("a new service waits for two others: %s", s.current("both")[0].Status.Err)
+		}
+	})
+}
+
+func TestSharingYieldsToConstraintsAndRoom(t *testing.T) {
+	inSwarm(t, "a b", func(s *testSwarm) {
+		large := func(s *swarmapi.ServiceSpec) {
+			s.Task.Resources = &swarmapi.ResourceRequirements{Reservations: &swarmapi.Resources{MemoryBytes: 500 << 20}}
+		}
+		s.deployOn("a", "first", mounting("logs"), large)
+		s.deploy("second", mounting("logs"), large)
+		s.expect("second", "a")
+		s.deploy("third", mounting("logs"), large)
+		s.expect("third", "b")
+
+		s.fill("a", "data", "of a container")
+		s.deploy("db", withData, placed(0, "node.id==b"))
+		s.expect("db", "b")
+	})
+}
+
+func TestConstraintAgainstTheDataIsRefused(t *testing.T) {
+	inSwarm(t, "a b", func(s *testSwarm) {
+		s.deployOn("a", "db", withData)
+		refusal := func(options ...option) (err error) {
+			s.store.View(func(tx store.ReadTx) {
+				service := store.GetService(tx, "db")
+				for _, o := range options {
+					o(&service.Spec)
+				}
+				err = CheckUpdate(tx, "db", &service.Spec)
+			})
+			return err
+		}
+		elsewhere := placed(0, "node.id==b")
+		if err := refusal(elsewhere); err == nil || !strings.Contains(err.Error(), "ovnd volume move data") {
+			t.Errorf("a constraint that excludes the data: %v", err)
+		}
+		err := errors.Join(refusal(placed(0, "node.id==a")), refusal(elsewhere, scale(0)), refusal(elsewhere, labelled(spec.LabelVolumes, spec.VolumesAny)))
+		s.choose("b", "data")
+		if err := errors.Join(err, refusal(elsewhere)); err != nil {
+			t.Error(err)
 		}
 	})
 }

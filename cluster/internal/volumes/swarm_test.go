@@ -120,7 +120,7 @@ func (s *testSwarm) runTasks(tx store.Tx) error {
 		case state == swarmapi.TaskStateNew && !IsHeld(t):
 			t.Status.State = swarmapi.TaskStatePending
 		case n == nil && t.NodeID != "" && state <= swarmapi.TaskStateRunning:
-			t.Status.State = swarmapi.TaskStateOrphaned
+			t.Status = swarmapi.TaskStatus{State: swarmapi.TaskStateOrphaned}
 		case n == nil || n.Status.State != swarmapi.NodeStatus_READY || state < swarmapi.TaskStateAssigned || state > swarmapi.TaskStateRunning:
 			continue
 		case t.DesiredState > swarmapi.TaskStateRunning:
@@ -195,7 +195,7 @@ func (s *testSwarm) choose(name, volume string) {
 }
 
 func (s *testSwarm) removeNode(name string) {
-	s.write(func(tx store.Tx) error { return store.DeleteNode(tx, name) })
+	s.write(func(tx store.Tx) error { return errors.Join(store.DeleteNode(tx, name), s.runTasks(tx)) })
 }
 
 type option = func(*swarmapi.ServiceSpec)

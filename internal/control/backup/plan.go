@@ -26,6 +26,7 @@ type Selection struct {
 	// that a service needs, from a node that is not Unreliable.
 	Services     bool
 	Needs        func(volume string) bool // nil: all
+	Target       string                   // the manager's volume to which the archive is written; the default leaves it out
 	All          bool
 	Volumes      []string
 	AllowMissing bool // the backup may lack those that other nodes do not give
@@ -82,6 +83,9 @@ func NewPlan(want Selection, m Manager, sources []Source, maxCopies int) (*Plan,
 		case p.supersedes(m.Spares, name):
 			p.Superseded = append(p.Superseded, name)
 			continue
+		case want.Services && name == want.Target:
+			p.Omitted = append(p.Omitted, name)
+			p.Warnings = append(p.Warnings, fmt.Sprintf("the backup lacks volume %s, because it is written there", name))
 		case want.hasOwn(m, name):
 			p.Own = append(p.Own, name)
 		default:

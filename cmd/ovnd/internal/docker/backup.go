@@ -60,6 +60,7 @@ func backUp(ctx context.Context, c *cli.CLI, req types.BackupRequest, file strin
 	if err != nil {
 		return err
 	}
+	req.Target = directoriesOf(file)
 	var result types.BackupResult
 	write := func(w io.Writer) (err error) {
 		result, err = api.Backup(ctx, req, w)
@@ -70,7 +71,7 @@ func backUp(ctx context.Context, c *cli.CLI, req types.BackupRequest, file strin
 	}
 	switch {
 	case file != "-":
-		err = replaceArchive(file, write)
+		err = replaceArchive(c, file, write)
 	case cli.OutStream(c.Out).IsTerminal():
 		err = errors.New("a backup is binary data: name a file, or redirect the output")
 	default:
@@ -132,7 +133,7 @@ func tellBackedUp(c *cli.CLI, r types.BackupResult) {
 }
 
 // replaceArchive replaces a file by one with mode 0600, once write has succeeded.
-func replaceArchive(path string, write func(io.Writer) error) error {
+func replaceArchive(c *cli.CLI, path string, write func(io.Writer) error) error {
 	if target, err := filepath.EvalSymlinks(path); err == nil {
 		path = target
 	}
@@ -147,14 +148,15 @@ func replaceArchive(path string, write func(io.Writer) error) error {
 	if err := write(draft); err != nil {
 		return err
 	}
-	if err := checkNoLoss(path, draft.Content()); err != nil {
+	if err := checkNoLoss(c, path, draft.Content()); err != nil {
 		return err
 	}
 	return draft.Commit()
 }
 
-// checkNoLoss returns an error if the file at path is a backup with something that a new archive lacks.
-func checkNoLoss(path string, archive io.Reader) error {
+// checkNoLoss returns an error if the file at path is a backup with something that a new archive lacks. If
+// both have the default volumes, a nightly job has to go on, so the file gets a second name instead.
+func checkNoLoss(c *cli.CLI, path string, archive io.Reader) error {
 	next, err := backup.ReadManifest(archive)
 	if err != nil {
 		return err
@@ -171,8 +173,14 @@ func checkNoLoss(path string, archive io.Reader) error {
 	if err != nil {
 		return nil //nolint:nilerr // it is no backup
 	}
-	if more := previous.Exceeds(next); more != "" {
+	more := previous.Exceeds(next)
+	if more == "" {
+		return nil
+	}
+	kept := path + "." + previous.Created.UTC().Format("20060102T150405Z")
+	if !previous.Coverage.ByDefault || !next.Coverage.ByDefault || previous.SwarmID != next.SwarmID || os.Link(path, kept) != nil {
 		return fmt.Errorf("%s has %s, and stays as it is: choose another name, or remove the file", path, more)
 	}
+	c.Warn([]string{fmt.Sprintf("the previous backup has %s, so it stays as %s", more, kept)})
 	return nil
 }

@@ -20,6 +20,10 @@ func tellRestored(c *cli.CLI, r node.Restored) {
 	}
 	fmt.Fprintf(c.Out, "Restored the swarm as of %s. Volumes: %s.\n", r.Created.Local().Format(time.DateTime), cmp.Or(strings.Join(volumes, ", "), "none"))
 	fmt.Fprintf(c.Out, "If its address has changed, run on each worker the command that \"%s swarm join-token worker\" prints here.\n", c.Program())
+	if len(r.Kept) > 0 {
+		fmt.Fprintf(c.Out, "This machine still has these volumes, and they keep their data: %s. To get the backup's, use \"%s volume restore --replace FILE NAME\".\n",
+			strings.Join(r.Kept, ", "), c.Program())
+	}
 	tellCopies(c, r)
 	c.Warn(r.Warnings)
 	if len(r.Missing) > 0 {

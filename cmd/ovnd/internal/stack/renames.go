@@ -20,7 +20,7 @@ Without --prune, a service that has left the stack file goes on. If the file has
 to one directory. But a stack may also consist of several files that are deployed one by one, and their services may share
 a volume. A file does not say which case it is, so a service counts as renamed if it resembles the old one: it mounts a
 volume at the same path, or has the same image. Unrelated services often share a bind mount, such as Docker's socket, so
-there both have to agree. */
+there both have to agree, and the command too. */
 
 // checkRenames refuses a service that begins to write to a volume beside its former self.
 func (d *deployment) checkRenames(seen *view) error {
@@ -45,8 +45,9 @@ func (d *deployment) checkRename(old *swarm.Service, r *rollout) error {
 			continue
 		}
 		samePath, sameImage := path.Clean(was.Target) == path.Clean(m.Target), repository(before.Image) == repository(after.Image)
+		sameCommand := slices.Equal(before.Command, after.Command) && slices.Equal(before.Args, after.Args)
 		switch {
-		case samePath && sameImage, m.Type == mount.TypeVolume && (samePath || sameImage):
+		case samePath && sameImage && sameCommand, m.Type == mount.TypeVolume && (samePath || sameImage):
 			return fmt.Errorf(`service %s would write to %s beside service %s, which is no longer in the stack file. If you have renamed it, add --prune, `+
 				`or run "ovnd service rm %[3]s" first. If both are meant to run, deploy their files together once, each with -c`, r.name(), m.Source, old.Spec.Name)
 		case m.Type == mount.TypeVolume:
