@@ -336,7 +336,7 @@ func (c *Cluster) RestoreVolume(ctx context.Context, req types.VolumeRestore, ar
 	decide := func(tx store.ReadTx, req volumes.MoveRequest) (*volumes.Move, []*swarmapi.Task, error) {
 		return volumes.PlanRestore(tx, req, self)
 	}
-	m, tasks, err := j.plan(ctx, decide)
+	m, _, err := j.plan(ctx, decide)
 	if err != nil || req.DryRun {
 		return err
 	}
@@ -345,7 +345,8 @@ func (c *Cluster) RestoreVolume(ctx context.Context, req types.VolumeRestore, ar
 		return fmt.Errorf("node %s: %w", j.names[m.To], err)
 	}
 	j.req.To = m.To
-	if m, tasks, err = j.plan(ctx, decide); err != nil { // a task may have created the volume meanwhile
+	m, tasks, err := j.plan(ctx, decide) // a task may have created the volume meanwhile
+	if err != nil {
 		return err
 	}
 	for _, loss := range losses {

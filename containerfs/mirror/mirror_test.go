@@ -180,7 +180,7 @@ func TestPassSendsOnlyChanges(t *testing.T) {
 
 func TestWritesThroughMapping(t *testing.T) {
 	dirs := []string{t.TempDir()}
-	if inMemory, err := os.MkdirTemp("/dev/shm", "ovnd-mirror"); err == nil {
+	if inMemory, err := os.MkdirTemp("/dev/shm", "ovnd-mirror"); err == nil { //nolint:usetesting // it has to be a tmpfs
 		defer os.RemoveAll(inMemory)
 		dirs = append(dirs, inMemory)
 	}

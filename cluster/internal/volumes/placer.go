@@ -159,7 +159,7 @@ func (p *Placer) placeTasks(ctx context.Context, s *store.MemoryStore) error {
 			plan.surveys = p.surveysOf(plan.tasks)
 		}
 		plan.decide()
-		if err := Apply(s, append(changes, plan.changes()...)); err != nil || len(plan.unsurveyed) == 0 {
+		if err := Apply(s, slices.Concat(changes, plan.changes())); err != nil || len(plan.unsurveyed) == 0 {
 			return err
 		}
 		if err := p.surveyFor(ctx, s, plan.unsurveyed); err != nil {
