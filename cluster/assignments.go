@@ -21,7 +21,6 @@ type assignmentTable struct {
 type assignment struct {
 	wanted    bool // it is to run now
 	displaced bool // see [volumes.MarkDisplaced]
-	moving    bool // see [volumes.IsMoving]
 }
 
 // apply records a message. The first one of a session has all tasks.
@@ -38,7 +37,7 @@ func (a *assignmentTable) apply(m *swarmapi.AssignmentsMessage) {
 			delete(a.tasks, t.ID)
 		default:
 			wanted := t.DesiredState == swarmapi.TaskStateRunning || t.DesiredState == swarmapi.TaskStateCompleted // the latter for jobs
-			a.tasks[t.ID] = assignment{wanted, volumes.IsDisplaced(t), volumes.IsMoving(t)}
+			a.tasks[t.ID] = assignment{wanted, volumes.IsDisplaced(t)}
 		}
 	}
 }

@@ -273,13 +273,13 @@ func (tc *taskController) Wait(ctx context.Context) error {
 	err := tc.wait(ctx)
 	if ctx.Err() == nil {
 		tc.ended.Store(true)
-	} else if (tc.e.drained.Load() || tc.e.c.assignment(tc.task.ID).moving) && tc.drainDelay() == 0 || tc.displaced() {
+	} else if tc.e.drained.Load() && tc.drainDelay() == 0 || tc.displaced() {
 		go tc.shutdownEarly()
 	}
 	return err
 }
 
-// shutdownEarly begins to stop a displaced task, or one without a drain delay that is drained or moved. SwarmKit cancels Wait
+// shutdownEarly begins to stop a displaced task, or one of a drained node that has no drain delay. SwarmKit cancels Wait
 // when it gets the order, but calls Shutdown a second later; connections from that second would be cut soon. Any other
 // task keeps that second, in which gossip spreads the address of its replacement.
 func (tc *taskController) shutdownEarly() {

@@ -207,19 +207,13 @@ func (m *Move) isUsedBy(t *swarmapi.Task) bool {
 	})
 }
 
-// byMove is the value of markSuperseded on the tasks that a move stops.
-const byMove = "move"
-
-// IsMoving reports whether a move has stopped a task. Its successor starts only after its end.
-func IsMoving(t *swarmapi.Task) bool { return slices.Contains(marks(t, markSuperseded), byMove) }
-
 // replaceTask stops a task and creates its successor, as an update does: without the delay and the attempt of a restart.
 func replaceTask(tx store.Tx, id string) error {
 	t := store.GetTask(tx, id)
 	if t == nil {
 		return nil
 	}
-	setMarks(t, markSuperseded, byMove)              // or it would resume
+	setMarks(t, markSuperseded, "true")              // or it would resume
 	clusters, _ := store.FindClusters(tx, store.All) // it fails only for other selectors
 	if s := store.GetService(tx, t.ServiceID); s != nil && t.DesiredState <= swarmapi.TaskStateRunning {
 		t.DesiredState = swarmapi.TaskStateShutdown
