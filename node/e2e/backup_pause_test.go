@@ -62,16 +62,17 @@ func TestBackupPauses(t *testing.T) {
 		t.Error("a backup has succeeded without its snapshot")
 	}
 
+	eventually.True(t, "a backup says why it has paused the task", func() bool {
+		r := m.run("swarm", "backup", filepath.Join(m.home(), "swarm.tar.gz"))
+		return r.code == 0 && strings.Contains(r.stderr, "on node n2, containers were paused until their volumes were written, because the node has no room")
+	})
+	// The restart comes last: in the lab it puts the node into another user namespace, from which it cannot trace the task.
 	for _, interrupt := range []func(client *lab.Process){(*lab.Process).Kill, func(*lab.Process) { w.kill(); w.up() }} {
 		client, _ := startStalledBackup(m, "big")
 		expectState("t")
 		interrupt(client)
 		expectState("S")
 	}
-	eventually.True(t, "a backup says why it has paused the task", func() bool {
-		r := m.run("swarm", "backup", filepath.Join(m.home(), "swarm.tar.gz"))
-		return r.code == 0 && strings.Contains(r.stderr, "on node n2, containers were paused until their volumes were written, because the node has no room")
-	})
 	if now := m.must("service", "ps", "-q", "writer"); now != task {
 		t.Errorf("a backup has replaced task %s: %s", task, now)
 	}
