@@ -79,6 +79,14 @@ func TestReplicasSpreadAndKeepTheirCopies(t *testing.T) {
 		s.deploy("db", restarted)
 		s.expect("db", homes)
 
+		for _, node := range []string{"a", "b", "c"} {
+			s.setAvailability(node, drain)
+		}
+		for _, node := range slices.Backward(strings.Fields(homes)) { // so the first slot could take another's copy
+			s.setAvailability(node, active)
+		}
+		s.expect("db", homes)
+
 		s.join("d")
 		s.remove("db")
 		s.setState("c", down)

@@ -123,6 +123,8 @@ func (s *testSwarm) runTasks(tx store.Tx) error {
 			t.Status = swarmapi.TaskStatus{State: swarmapi.TaskStateOrphaned}
 		case n == nil || n.Status.State != swarmapi.NodeStatus_READY || state < swarmapi.TaskStateAssigned || state > swarmapi.TaskStateRunning:
 			continue
+		case t.DesiredState > swarmapi.TaskStateRunning && state == swarmapi.TaskStateRunning && t.Status.Message != "stopping":
+			t.Status.Message = "stopping" // it takes a round
 		case t.DesiredState > swarmapi.TaskStateRunning:
 			t.Status.State = swarmapi.TaskStateShutdown
 		case t.DesiredState == swarmapi.TaskStateRunning && state < swarmapi.TaskStateRunning:

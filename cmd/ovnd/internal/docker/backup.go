@@ -119,7 +119,7 @@ func tellBackedUp(c *cli.CLI, r types.BackupResult) {
 		fmt.Fprintf(c.Err, "It leaves out the older copies that a restore has put on this node. \"%s volume rm\" deletes them: %s.\n", c.Program(), r.Superseded)
 	}
 	if r.Ambiguous != "" {
-		c.Warn([]string{fmt.Sprintf("several nodes have a volume of one name: %s. The volumes of other nodes are named VOLUME.NODE in the archive, and keep that name after a restore", r.Ambiguous)})
+		c.Warn([]string{fmt.Sprintf("several nodes have a volume of one name: %s. The volumes of other nodes are named VOLUME.NODE in the archive", r.Ambiguous)})
 	}
 	if r.Lacking > 0 {
 		c.Warn([]string{"the backup lacks volumes of other nodes: " + r.LackingNames})
