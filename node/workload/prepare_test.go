@@ -31,7 +31,7 @@ func TestFailedTaskReleasesImage(t *testing.T) {
 	if err := os.MkdirAll(unpacked, 0o700); err != nil { // the store finds the layer there
 		t.Fatal(err)
 	}
-	task := &model.Task{Image: "img@" + img.Digest(), Mounts: []model.TaskMount{
+	task := &model.Task{ServiceName: "web", Image: "img@" + img.Digest(), Mounts: []model.TaskMount{
 		{Type: model.MountVolume, Target: "/data"}, {Source: filepath.Join(dir, "missing"), Target: "/mnt"},
 	}}
 	if _, err := r.Prepare(t.Context(), Request{ID: "c1", Spec: task}); err == nil || !strings.Contains(err.Error(), "bind source path does not exist") {

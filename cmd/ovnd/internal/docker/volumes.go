@@ -25,7 +25,8 @@ A manager also lists the volumes of services on other nodes. With --quiet it
 lists only its own, unless --node names another node.`
 	volumeInspectHelp = `Display detailed information on one or more volumes.
 
-A manager shows each node's copy. With --format it shows only its own, if it has one.`
+A manager shows each node's copy. With --format it shows only its own, if it
+has one.`
 	volumeRemoveHelp = `Remove one or more volumes that no container or task uses.
 
 A manager also removes a service's volume from another node. If services have
