@@ -72,7 +72,7 @@ func TestImageVolumeLasts(t *testing.T) {
 
 // TestImageVolumeAcrossReleases upgrades a node whose task has its VOLUME in its container's directory, and goes back.
 func TestImageVolumeAcrossReleases(t *testing.T) {
-	tier.CI(t)
+	tier.Full(t)
 	t.Parallel()
 	testImageVolumeAcrossReleases(t)
 }

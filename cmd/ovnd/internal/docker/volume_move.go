@@ -158,11 +158,11 @@ type stepPrinter struct {
 
 func newStepPrinter(c *cli.CLI) *stepPrinter {
 	p := &stepPrinter{c: c, terminal: cli.OutStream(c.Out).IsTerminal()}
-	p.postpone()
+	p.postponeLocked()
 	return p
 }
 
-func (p *stepPrinter) postpone() {
+func (p *stepPrinter) postponeLocked() {
 	if p.due = time.Now().Add(loggedProgress); p.terminal {
 		p.due = time.Now().Add(terminalProgress / 2) // a manager's reports come no faster
 	}
@@ -184,7 +184,7 @@ func (p *stepPrinter) print(ev types.VolumeEvent) {
 		fmt.Fprint(p.c.Out, "\r\x1b[K")
 	}
 	p.lineOpen = p.terminal && ev.Progress != ""
-	p.postpone()
+	p.postponeLocked()
 	switch {
 	case p.lineOpen:
 		fmt.Fprint(p.c.Out, ev.Progress)
