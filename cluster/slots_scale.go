@@ -192,7 +192,7 @@ func planRenumbering(tx store.ReadTx, s *swarmapi.Service) (changes []storeChang
 		})
 	}
 	// The orchestrator may have removed a low slot while an earlier pass removed the high ones.
-	recount := len(c.surplus) > 0 || len(c.vacant) > 0 && isUpdating(s)
+	recount := len(c.surplus) > 0 || len(c.vacant) > 0 && volumes.IsUpdating(s)
 	for _, t := range tasks {
 		// The orchestrator counts a slot whose last task may not be restarted, even if that task was removed. So the
 		// history of high slots goes too, and a removed task loses its restart policy if it could hide a vacant slot.
@@ -209,7 +209,7 @@ func planRenumbering(tx store.ReadTx, s *swarmapi.Service) (changes []storeChang
 	// During an update, SwarmKit's updater may still create tasks in the high slots. If the orchestrator counted too many
 	// slots then, it would delete a task that the updater waits for, and the update would never end.
 	switch excess := len(c.surplus) - len(c.vacant); {
-	case len(clusters) > 0 && (excess == 0 || excess > 0 && isUpdating(s)): // the orchestrator adds no slots
+	case len(clusters) > 0 && (excess == 0 || excess > 0 && volumes.IsUpdating(s)): // the orchestrator adds no slots
 		for _, slot := range c.vacant {
 			add(func(tx store.Tx) error { return store.CreateTask(tx, orchestrator.NewTask(clusters[0], s, slot, "")) })
 		}
@@ -217,11 +217,6 @@ func planRenumbering(tx store.ReadTx, s *swarmapi.Service) (changes []storeChang
 		add(func(tx store.Tx) error { return store.UpdateService(tx, s) })
 	}
 	return changes
-}
-
-func isUpdating(s *swarmapi.Service) bool {
-	status := s.UpdateStatus
-	return status != nil && (status.State == swarmapi.UpdateStatus_UPDATING || status.State == swarmapi.UpdateStatus_ROLLBACK_STARTED)
 }
 
 func isRemoved(t *swarmapi.Task) bool { return t.DesiredState == swarmapi.TaskStateRemove }

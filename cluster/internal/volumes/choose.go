@@ -180,7 +180,7 @@ func (p *volumePlan) takeBest(t *swarmapi.Task, offers []offer) choice {
 	return c
 }
 
-// firstAvailable returns the first node that can take a task now. If there is none, the task waits for the first.
+// firstAvailable returns the first node that can take a task now. If no node can, the task waits for nodes[0].
 func (p *volumePlan) firstAvailable(t *swarmapi.Task, nodes []*swarmapi.Node, volumes []string) choice {
 	for _, n := range nodes {
 		if obstacle(n, t) == "" {

@@ -242,9 +242,7 @@ func (c *moveCheck) checkFit(to *swarmapi.Node, s *swarmapi.Service, t *swarmapi
 	if c.isFull(to, t) {
 		return conflict("node %s has as many tasks of service %s as --replicas-max-per-node allows: choose another node", node, service)
 	}
-	status := s.UpdateStatus
-	isUpdating := status != nil && (status.State == swarmapi.UpdateStatus_UPDATING || status.State == swarmapi.UpdateStatus_ROLLBACK_STARTED)
-	if isUpdating && t.NodeID != "" && t.Status.State >= swarmapi.TaskStateAssigned { // the updater would take the stop for a failure
+	if IsUpdating(s) && t.NodeID != "" && t.Status.State >= swarmapi.TaskStateAssigned { // the updater would take the stop for a failure
 		return conflict("service %s is being updated: try again when that has ended", service)
 	}
 	return nil

@@ -213,19 +213,23 @@ func replaceTask(tx store.Tx, id string) error {
 	if t == nil {
 		return nil
 	}
-	setMarks(t, markSuperseded, "true")              // or it would resume
-	clusters, _ := store.FindClusters(tx, store.All) // it fails only for other selectors
+	setMarks(t, markSuperseded, "true") // or it would resume
 	if s := store.GetService(tx, t.ServiceID); s != nil && t.DesiredState <= swarmapi.TaskStateRunning {
 		t.DesiredState = swarmapi.TaskStateShutdown
-		var cluster *swarmapi.Cluster
-		if len(clusters) > 0 {
-			cluster = clusters[0]
-		}
-		if err := store.CreateTask(tx, orchestrator.NewTask(cluster, s, t.Slot, "")); err != nil {
+		if err := store.CreateTask(tx, newTask(tx, s, t.Slot)); err != nil {
 			return err
 		}
 	}
 	return store.UpdateTask(tx, t)
+}
+
+// newTask returns a task for a slot, as the orchestrator would create it.
+func newTask(tx store.ReadTx, s *swarmapi.Service, slot uint64) *swarmapi.Task {
+	var cluster *swarmapi.Cluster
+	if clusters, _ := store.FindClusters(tx, store.All); len(clusters) > 0 { // it fails only for other selectors
+		cluster = clusters[0]
+	}
+	return orchestrator.NewTask(cluster, s, slot, "")
 }
 
 // commit makes the staged copies the target's volumes, and switches to them.

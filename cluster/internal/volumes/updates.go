@@ -233,11 +233,7 @@ func updateMissing(tx store.Tx, serviceID string) error {
 			return err
 		}
 	}
-	var cluster *swarmapi.Cluster
-	if clusters, _ := store.FindClusters(tx, store.All); len(clusters) > 0 { // it fails only for other selectors
-		cluster = clusters[0]
-	}
-	next := orchestrator.NewTask(cluster, m.service, uint64(i+1), "")
+	next := newTask(tx, m.service, uint64(i+1))
 	setMarks(next, markResumed, "true") // the updater's own task for this slot is needless
 	return store.CreateTask(tx, next)
 }
@@ -285,4 +281,10 @@ func (m *members) isOutdatedAndMissing(slot []*swarmapi.Task) bool {
 func isPaused(s *swarmapi.Service) bool {
 	status := s.UpdateStatus
 	return status != nil && (status.State == swarmapi.UpdateStatus_PAUSED || status.State == swarmapi.UpdateStatus_ROLLBACK_PAUSED)
+}
+
+// IsUpdating reports whether an update or a rollback of a service is under way.
+func IsUpdating(s *swarmapi.Service) bool {
+	status := s.UpdateStatus
+	return status != nil && (status.State == swarmapi.UpdateStatus_UPDATING || status.State == swarmapi.UpdateStatus_ROLLBACK_STARTED)
 }
