@@ -108,7 +108,7 @@ func (c *churn) ports() {
 		if c.IntN(2) == 0 {
 			p.stack = &stackEnd{vips: true}
 		}
-		if c.s.mayAddLocked(p) == nil {
+		if c.s.makeRoomLocked(p) == nil {
 			c.s.ports = append(c.s.ports, p)
 		}
 	case 1:

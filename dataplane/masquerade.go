@@ -43,7 +43,7 @@ func (s *Switch) AddNATPort(cfg PortConfig) (*Port, error) {
 	p := &Port{sw: s, cfg: cfg, masquerade: new(masquerade)}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if err := s.mayAddLocked(p); err != nil {
+	if err := s.makeRoomLocked(p); err != nil {
 		return nil, err
 	}
 	s.insertLocked(p)

@@ -135,7 +135,7 @@ func (s *Switch) AddPort(cfg PortConfig) (_ *Port, err error) {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if err := s.mayAddLocked(p); err != nil {
+	if err := s.makeRoomLocked(p); err != nil {
 		return nil, err
 	}
 	s.insertLocked(p)
@@ -220,6 +220,9 @@ func (s *Switch) removeLocked(p *Port) {
 		s.lastRemoved = time.Now()
 	}
 	s.closeAccountLocked(p.cfg.NetworkID)
+	if p.stack != nil {
+		p.stack.queue.close()
+	}
 }
 
 // Close stops forwarding and closes the switch's descriptors of the device.
@@ -233,17 +236,14 @@ func (p *Port) Close() error {
 	return p.closeErr
 }
 
-// remove returns false if Close has closed the port.
+// remove returns false if the switch has already closed the port, in its own Close or by an eviction.
 func (s *Switch) remove(p *Port) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.closed {
+	if s.closed || s.ports[p.slot] != p {
 		return false
 	}
 	s.removeLocked(p)
-	if p.stack != nil {
-		p.stack.queue.close()
-	}
 	return true
 }
 

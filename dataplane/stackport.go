@@ -54,6 +54,9 @@ type StackPortConfig struct {
 	Meter *flowlog.Meter
 	// Sandbox is as in [PortConfig].
 	Sandbox fault.Sandbox
+	// OnEvict makes the port give way to a later port with one of its addresses: the switch then closes this port, and
+	// calls OnEvict, which must not block or call the switch. nil: the later port is refused.
+	OnEvict func()
 }
 
 // A BatchReceiver is a stack that processes the packets of a worker's turn together.
@@ -78,6 +81,7 @@ type stackEnd struct {
 	balancer  Balancer // of flows to the VIPs; may be nil
 	hub       bool
 	multicast bool
+	onEvict   func()      // may be nil
 	queue     *stackQueue // packets of other stacks
 }
 
@@ -115,12 +119,12 @@ func (s *Switch) AddStackPort(cfg StackPortConfig) (*StackPort, error) {
 		},
 		stack: &stackEnd{
 			deliver: cfg.Deliver, batch: cfg.Batch, rewrite: cfg.Rewrite, vips: cfg.VIPs, balancer: cfg.Balancer, hub: cfg.Hub,
-			multicast: cfg.Multicast,
+			multicast: cfg.Multicast, onEvict: cfg.OnEvict,
 		},
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if err := s.mayAddLocked(p); err != nil {
+	if err := s.makeRoomLocked(p); err != nil {
 		return nil, err
 	}
 	p.stack.queue = newStackQueue(cfg.Deliver)
@@ -129,8 +133,8 @@ func (s *Switch) AddStackPort(cfg StackPortConfig) (*StackPort, error) {
 	return &StackPort{port: p}, nil
 }
 
-// mayAddLocked returns an error if p conflicts with an existing port. s.mu is held.
-func (s *Switch) mayAddLocked(p *Port) error {
+// makeRoomLocked evicts the ports that give way to p, and returns an error if p conflicts with another. s.mu is held.
+func (s *Switch) makeRoomLocked(p *Port) error {
 	if s.closed {
 		return errClosed
 	}
@@ -138,7 +142,12 @@ func (s *Switch) mayAddLocked(p *Port) error {
 		if o == nil || o.cfg.NetworkID != p.cfg.NetworkID {
 			continue
 		}
-		if slices.ContainsFunc(p.cfg.Addrs, o.has) {
+		switch overlaps := slices.ContainsFunc(p.cfg.Addrs, o.has); {
+		case overlaps && o.stack != nil && o.stack.onEvict != nil:
+			s.removeLocked(o)
+			o.stack.onEvict()
+			continue
+		case overlaps:
 			return fmt.Errorf("data plane: port %s: an address of %v is in use by port %s", p.cfg.Name, p.cfg.Addrs, o.cfg.Name)
 		}
 		if a, b := p.stack, o.stack; a != nil && b != nil && (a.vips && b.vips || a.hub && b.hub) {

@@ -161,6 +161,22 @@ func TestBatchReceiver(t *testing.T) {
 	}
 }
 
+func TestStackPortGivesWayToASandbox(t *testing.T) {
+	w := twoNodes(t, 1500, false)
+	w.network("net", 4097, 1450, "10.10.0.0/16")
+	n, addr, evictions := w.nodes[0], netip.MustParseAddr("10.10.0.5"), 0
+	old := n.stack(StackPortConfig{NetworkID: "net", Addrs: []netip.Addr{addr}, OnEvict: func() { evictions++ }}, false)
+	client := n.sandbox("client", "net", "10.10.0.6/16")
+	if evictions != 0 {
+		t.Fatal("a port with another address has evicted the stack")
+	}
+	n.sandbox("next", "net", "10.10.0.5/16")
+	_ = old.port.Close() // the sandbox has its slot now
+	if err := client.tryPing(addr, lab.Ping{}, testTimeout); err != nil || evictions != 1 || old.count(addr.String()) != 0 {
+		t.Errorf("after %d evictions the stack has got %d packets; ping: %v", evictions, old.count(addr.String()), err)
+	}
+}
+
 const starID = "docker_gwbridge"
 
 // newStar returns a star network with two sandboxes on the first node, which have a

@@ -218,16 +218,20 @@ func (p *parking) sweep(ctx context.Context, all map[place]parked) {
 }
 
 // reset opens an endpoint once more, without names: nodes accept sealed packets only from addresses that
-// gossip has.
+// gossip has. The swarm may give the address out at any moment, so the endpoint gives way to any other.
 func (p *parking) reset(ep endpoint) {
 	g := p.g
 	defer g.cfg.Networks.Release(ep.network.ID)
 	if g.announcedAt(ep.network.ID, ep.addr.Addr()) != nil {
 		return // the guest is at another manager, or somebody else has the address now
 	}
-	ep.record = directory.Endpoint{ID: model.NewID(), Name: ep.record.Name, Addr: ep.record.Addr, MAC: ep.record.MAC}
+	ctx, evict := context.WithCancel(g.ctx)
+	defer evict()
+	ep.record = directory.Endpoint{ID: directory.YieldingID(model.NewID()), Name: ep.record.Name, Addr: ep.record.Addr, MAC: ep.record.MAC}
 	var err error
-	ep.port, err = g.openPort(ep.network, &ep.record, dataplane.StackPortConfig{Deliver: func(frame []byte, _ int) { ep.conns.Received(frame) }})
+	ep.port, err = g.openPort(ep.network, &ep.record, dataplane.StackPortConfig{
+		Deliver: func(frame []byte, _ int) { ep.conns.Received(frame) }, OnEvict: evict,
+	})
 	if err == nil {
 		defer g.closePort(ep.network.ID, ep.port)
 		defer g.withdraw(ep.network.ID, &ep.record)
@@ -237,7 +241,7 @@ func (p *parking) reset(ep endpoint) {
 		g.log.Info("cannot reset the connections of a guest that is gone", "endpoint", ep.record.Name, "error", err)
 		return
 	}
-	resetConnections(g.ctx, []*endpoint{&ep}, lateResetInterval)
+	resetConnections(ctx, []*endpoint{&ep}, lateResetInterval)
 }
 
 // close releases all networks. No session or sweep may run.

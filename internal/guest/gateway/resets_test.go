@@ -5,6 +5,7 @@ import (
 	"errors"
 	"net"
 	"net/netip"
+	"strings"
 	"syscall"
 	"testing"
 	"time"
@@ -81,6 +82,32 @@ func TestPeersLearnOfTheEnd(t *testing.T) {
 			})
 		}
 	}
+}
+
+// The manager sends its resets from the old address for over a second. The swarm may give that address out meanwhile.
+func TestResetsLeaveTheAddressToItsNextOwner(t *testing.T) {
+	m := guesttest.Start(t)
+	c := m.Join(types.InviteRequest{})
+	conn := openSession(t, c, m)
+	addr := netip.MustParseAddrPort(conn.RemoteAddr().String()).Addr()
+	other := m.Swarm.Task("staging", "cache", m).Addr()
+	vanish(m, c)
+	m.Swarm.RemoveLease(m.Swarm.Leases()[0])
+	m.Swarm.AllocateNext("staging", addr)
+	wantReset(t, conn)
+	for _, ep := range m.Swarm.Endpoints("staging") {
+		if ep.Addr == addr && ep.ID < strings.Repeat("z", 64) {
+			t.Errorf("other nodes prefer endpoint %s to a new one with a larger ID", ep.ID)
+		}
+	}
+
+	m.SetUnreachable(false)
+	next := m.Join(types.InviteRequest{Name: "next"})
+	e := guesttest.Attach(t, next, "staging")
+	if e.Addr().Addr() != addr {
+		t.Fatalf("the next guest has %v, want %v", e.Addr(), addr)
+	}
+	guesttest.Echo(t, guesttest.GuestHost(t, next, e).Dial(other))
 }
 
 // The second manager sees no packet of the connection, unless the guest shows it.

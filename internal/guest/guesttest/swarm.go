@@ -108,7 +108,14 @@ func (s *Swarm) networkLocked(name string) model.Network {
 	return s.outline.Networks[i]
 }
 
-// allocateLocked never returns an address twice. It does not notice the end of the subnet.
+// AllocateNext makes an address the next one that a network gives out, as a new leader may.
+func (s *Swarm) AllocateNext(network string, addr netip.Addr) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.lastAddr[s.networkLocked(network).ID] = addr.Prev()
+}
+
+// allocateLocked returns the address after the last one. It does not notice the end of the subnet.
 func (s *Swarm) allocateLocked(n model.Network) netip.Prefix {
 	s.lastAddr[n.ID] = s.lastAddr[n.ID].Next()
 	return netip.PrefixFrom(s.lastAddr[n.ID], n.Subnets[0].Prefix.Bits())

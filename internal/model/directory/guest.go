@@ -30,6 +30,9 @@ func MovingID(stable, previous string, now time.Time) string {
 	return fmt.Sprintf("%s@%016x", stable, order)
 }
 
+// YieldingID returns an ID that sorts after all ordinary ones, so its endpoint loses a conflict over an address.
+func YieldingID(id string) string { return "~" + id }
+
 // StableID returns the part of an endpoint's ID that stays when the endpoint moves. Load balancers know a backend by it.
 func StableID(id string) string {
 	stable, _, _ := strings.Cut(id, "@")
