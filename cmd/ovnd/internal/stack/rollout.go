@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/docker/cli/cli/compose/convert"
+	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/stackfile"
@@ -65,6 +66,7 @@ type rollout struct {
 	ended         map[string]bool      // IDs of the tasks that had ended before the deployment
 	runningSince  map[string]time.Time // by task ID; zero for those that ran before the deployment
 	isChecked     map[string]bool      // by task ID; see findChecked
+	isConfirmed   map[string]bool      // by task ID; see hasExited
 	troubledSince time.Time
 	status        status
 	printed       string
@@ -77,6 +79,7 @@ func newRollout(s *stackfile.Service, seen *view) *rollout {
 	r := &rollout{
 		Service: s, before: seen.service(s.Spec.Name),
 		ended: make(map[string]bool), runningSince: make(map[string]time.Time), isChecked: make(map[string]bool),
+		isConfirmed: make(map[string]bool),
 	}
 	if r.before == nil {
 		return r
@@ -85,7 +88,7 @@ func newRollout(s *stackfile.Service, seen *view) *rollout {
 	for _, t := range tasks {
 		r.ended[t.ID] = hasEnded(&t)
 		if t.Status.State == swarm.TaskStateRunning {
-			r.runningSince[t.ID] = time.Time{}
+			r.runningSince[t.ID], r.isConfirmed[t.ID] = time.Time{}, true
 		}
 	}
 	isIdle := len(tasks) > 0 && !slices.ContainsFunc(tasks, func(t swarm.Task) bool { return t.DesiredState != swarm.TaskStateShutdown })
@@ -239,7 +242,7 @@ func (r *rollout) judgeSlot(seen *view, tasks []swarm.Task, monitor time.Duratio
 	if !seen.upToDate[last.ID] {
 		return status{text: awaitsUpdate}
 	}
-	s := r.judgeTask(last, seen.at, monitor)
+	s := r.judgeTask(seen, last, monitor)
 	for i := range len(tasks) - 1 {
 		earlier := &tasks[i]
 		if !seen.upToDate[earlier.ID] || !hasEnded(earlier) || r.ended[earlier.ID] {
@@ -254,7 +257,7 @@ func (r *rollout) judgeSlot(seen *view, tasks []swarm.Task, monitor time.Duratio
 	return s
 }
 
-func (r *rollout) judgeTask(t *swarm.Task, now time.Time, monitor time.Duration) status {
+func (r *rollout) judgeTask(seen *view, t *swarm.Task, monitor time.Duration) status {
 	// The manager sets this when it decides on a restart, and creates the next task in the same transaction.
 	isFinal := t.DesiredState == swarm.TaskStateShutdown
 	switch state := t.Status.State; {
@@ -269,19 +272,7 @@ func (r *rollout) judgeTask(t *swarm.Task, now time.Time, monitor time.Duration)
 	case hasFailed(t):
 		return status{phase: phaseTroubled, text: endOf(t), task: t, started: true}
 	case state == swarm.TaskStateRunning:
-		if _, ok := r.runningSince[t.ID]; !ok {
-			r.runningSince[t.ID] = now
-		}
-		// A task that ends with 0 while it starts is reported as running first, but without a process.
-		mayHaveEnded := t.Status.ContainerStatus != nil && t.Status.ContainerStatus.PID == 0
-		if mayHaveEnded && now.Sub(r.runningSince[t.ID]) < endReportTime {
-			return status{text: "starting", task: t, started: true}
-		}
-		s := status{text: "running", task: t, started: true, healthy: true}
-		if now.Sub(r.runningSince[t.ID]) >= monitor && !r.isJob() {
-			s.phase = phaseReady
-		}
-		return s
+		return r.judgeRunning(seen, t, monitor)
 	case t.Status.Err == model.SuccessorWaits:
 		return status{text: t.Status.Err, task: t}
 	case state == swarm.TaskStatePending && t.Status.Err != "" && t.DesiredState != swarm.TaskStateReady:
@@ -294,9 +285,38 @@ func (r *rollout) judgeTask(t *swarm.Task, now time.Time, monitor time.Duration)
 		// Its name answers once it is healthy, so dependents wait for the first check. They wait no longer, because
 		// the check may need them.
 		interval := cmp.Or(r.Spec.TaskTemplate.ContainerSpec.Healthcheck.Interval, defaultHealthInterval)
-		return status{text: "waiting for its health check", task: t, started: now.Sub(r.submitted) > interval+time.Second}
+		return status{text: "waiting for its health check", task: t, started: seen.at.Sub(r.submitted) > interval+time.Second}
 	}
 	return status{text: cmp.Or(t.Status.Err, t.Status.Message), task: t}
+}
+
+// judgeRunning judges a task that runs, as far as the manager knows.
+func (r *rollout) judgeRunning(seen *view, t *swarm.Task, monitor time.Duration) status {
+	if _, ok := r.runningSince[t.ID]; !ok {
+		r.runningSince[t.ID] = seen.at
+	}
+	age := seen.at.Sub(r.runningSince[t.ID])
+	isStable := age >= monitor && !r.isJob()
+	// A task that ends with 0 while it starts is reported as running first, but without a process.
+	mayHaveEnded := t.Status.ContainerStatus != nil && t.Status.ContainerStatus.PID == 0 && age < endReportTime
+	if mayHaveEnded || isStable && r.hasExited(seen, t) {
+		return status{text: "starting", task: t, started: true}
+	}
+	s := status{text: "running", task: t, started: true, healthy: true}
+	if isStable {
+		s.phase = phaseReady
+	}
+	return s
+}
+
+// hasExited asks a task's node whether its process has ended. On a busy machine the manager hears of that much later.
+// After one answer of no, the node is not asked again.
+func (r *rollout) hasExited(seen *view, t *swarm.Task) bool {
+	if !r.isConfirmed[t.ID] {
+		state := seen.stateOf(t)
+		r.isConfirmed[t.ID] = state == nil || state.Status != container.StateExited
+	}
+	return !r.isConfirmed[t.ID]
 }
 
 // endOf says how a task has ended.

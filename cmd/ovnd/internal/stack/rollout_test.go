@@ -35,6 +35,7 @@ func TestJudging(t *testing.T) {
 		tasks                  []swarm.Task
 		after                  time.Duration
 		hasCheck, othersStart  bool
+		onNode                 container.ContainerState
 		want                   phase
 		wantStarted, isHealthy bool
 	}{
@@ -50,6 +51,8 @@ func TestJudging(t *testing.T) {
 		{name: "may need another", tasks: []swarm.Task{failed, delayed}, after: long, othersStart: true, want: phaseTroubled, wantStarted: true},
 		{name: "ended before it was healthy", tasks: []swarm.Task{ended}, hasCheck: true, want: phaseReady, wantStarted: true},
 		{name: "about to be reported as ended", tasks: []swarm.Task{gone}, hasCheck: true, want: phaseStarting, wantStarted: true},
+		{name: "exited, and not reported yet", tasks: []swarm.Task{running}, after: monitor, onNode: container.StateExited, want: phaseStarting, wantStarted: true},
+		{name: "exited before its check, and reported late", tasks: []swarm.Task{gone}, after: long, hasCheck: true, onNode: container.StateExited, want: phaseStarting, wantStarted: true},
 		{name: "given up", tasks: []swarm.Task{failed}, want: phaseFailed, wantStarted: true},
 		{name: "after a drain delay", tasks: []swarm.Task{needsPort}, after: long, want: phaseStarting},
 		{name: "no node", tasks: []swarm.Task{unassigned}, after: long, want: phaseFailed, wantStarted: true},
@@ -61,6 +64,7 @@ func TestJudging(t *testing.T) {
 		r := newRollout(&stackfile.Service{Spec: spec}, &view{})
 		r.submitted = time.Now()
 		seen := &view{at: r.submitted, services: []swarm.Service{{}}, tasks: map[string][]swarm.Task{"": c.tasks}, upToDate: make(map[string]bool)}
+		seen.stateOf = func(*swarm.Task) *container.State { return &container.State{Status: c.onNode} }
 		for i := range c.tasks {
 			c.tasks[i].ID = fmt.Sprint(i)
 			seen.upToDate[c.tasks[i].ID] = true

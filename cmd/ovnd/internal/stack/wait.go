@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
 
@@ -31,11 +32,14 @@ type view struct {
 	services []swarm.Service
 	tasks    map[string][]swarm.Task // by the service's ID, oldest first
 	upToDate map[string]bool         // IDs of the tasks that have their service's spec
+	// stateOf asks a task's node. It returns nil if the state is unknown.
+	stateOf func(*swarm.Task) *container.State
 }
 
 // look reads the services last: if a task is up to date because of a rollback, its service shows that.
 func (d *deployment) look(ctx context.Context) (*view, error) {
 	v := &view{at: time.Now(), tasks: make(map[string][]swarm.Task), upToDate: make(map[string]bool)}
+	v.stateOf = func(t *swarm.Task) *container.State { return d.StateOf(ctx, t) }
 	all, err := d.Docker.TaskList(ctx, client.TaskListOptions{Filters: ofStack(d.stack.Name)})
 	if err != nil {
 		return nil, err
@@ -149,7 +153,7 @@ func (d *deployment) observe(ctx context.Context) error {
 		return err
 	}
 	if d.stack.Dialect == stackfile.Compose { // their names answer already, so dependents need not wait
-		d.findChecked(ctx, seen)
+		d.findChecked(seen)
 	}
 	submitted := slices.DeleteFunc(slices.Clone(d.rollouts), func(r *rollout) bool { return r.submitted.IsZero() })
 	d.adviseStableSlots(seen, submitted)
@@ -191,11 +195,11 @@ func (d *deployment) adviseStableSlots(seen *view, submitted []*rollout) {
 }
 
 // findChecked marks the starting tasks that run, and wait for their health check.
-func (d *deployment) findChecked(ctx context.Context, seen *view) {
+func (d *deployment) findChecked(seen *view) {
 	for _, r := range d.rollouts {
 		for _, t := range seen.tasks[r.id] {
 			if t.Status.State == swarm.TaskStateStarting && !r.isChecked[t.ID] {
-				state := d.StateOf(ctx, &t)
+				state := seen.stateOf(&t)
 				r.isChecked[t.ID] = state != nil && state.Running && state.Health != nil
 			}
 		}

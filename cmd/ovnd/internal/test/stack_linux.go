@@ -27,7 +27,7 @@ const (
 	// defaultTestNetwork is the command's network if the files have none.
 	defaultTestNetwork = model.TestStack + "_default"
 	// testMonitor is how long a task without a health check has to run before it is ready. A program that fails at
-	// once has been reported by then: managers record the states of tasks every 100 ms.
+	// once has ended by then.
 	testMonitor = 150 * time.Millisecond
 	// volumesLabel says whether a service's tasks stay with their volumes.
 	volumesLabel = "ovnd.volumes"
