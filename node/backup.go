@@ -20,8 +20,8 @@ import (
 	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/internal/control/backup"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/proc/buildinfo"
-	"github.com/ovnd/ovnd/node/images"
 )
 
 const (
@@ -158,8 +158,7 @@ func askSources(ctx context.Context, state *cluster.Backup, others api.NodeVolum
 
 // validVolumes returns the valid names of volumes, sorted and each once.
 func validVolumes(names []string) []string {
-	const maxLen = 255
-	names = slices.DeleteFunc(slices.Clone(names), func(name string) bool { return len(name) > maxLen || !images.VolumeName.MatchString(name) })
+	names = slices.DeleteFunc(slices.Clone(names), func(name string) bool { return !model.IsVolumeName(name) })
 	slices.Sort(names)
 	return slices.Compact(names)
 }

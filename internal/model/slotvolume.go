@@ -2,6 +2,7 @@ package model
 
 import (
 	"fmt"
+	"strconv"
 	"strings"
 )
 
@@ -23,6 +24,11 @@ func SlotVolumePrefix(service string, slot uint64, image string) string {
 // SlotVolumePattern returns a pattern of [path.Match] for the volumes of all slots of a service that runs an image.
 func SlotVolumePattern(service, image string) string {
 	return fmt.Sprintf("%s.[0-9]*_%s_*", service, shortDigest(image))
+}
+
+// SlotName returns SERVICE.SLOT, which is also the value of [LabelSlotVolume].
+func SlotName(service string, slot uint64) string {
+	return service + "." + strconv.FormatUint(slot, 10)
 }
 
 // IsSlotVolumeName reports whether a name has the form of those of slots' volumes.

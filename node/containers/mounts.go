@@ -173,7 +173,7 @@ func parseBind(spec string) (mountRecord, error) {
 		}
 	}
 	if !path.IsAbs(source) {
-		if source != "" && !images.VolumeName.MatchString(source) {
+		if source != "" && !model.IsVolumeName(source) {
 			return mountRecord{}, invalidMount("create %s: %q includes invalid characters for a local volume name, only \"[a-zA-Z0-9][a-zA-Z0-9_.-]\" are allowed. If you intended to pass a host directory, use absolute path", source, source)
 		}
 		return volumeMount(source, target, writable, noCopy), nil
@@ -215,7 +215,7 @@ func (s *Store) mountOf(m mount.Mount) (mountRecord, error) {
 		}
 		return bindMount(m.Source, m.Target, "", !m.ReadOnly), nil
 	case mount.TypeVolume:
-		if m.Source != "" && !images.VolumeName.MatchString(m.Source) {
+		if m.Source != "" && !model.IsVolumeName(m.Source) {
 			return problem(fmt.Sprintf("%q is not a valid volume name", m.Source))
 		}
 		out := volumeMount(m.Source, m.Target, !m.ReadOnly, false)

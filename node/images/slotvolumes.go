@@ -68,7 +68,7 @@ func (im *Images) slotMount(task *model.Task, m model.TaskMount, isTaken func(vo
 	}
 	labels := make(map[string]string)
 	maps.Copy(labels, cmp.Or(m.New, new(model.NewVolume)).Labels)
-	labels[model.LabelSlotVolume] = fmt.Sprintf("%s.%d", task.ServiceName, task.Slot)
+	labels[model.LabelSlotVolume] = model.SlotName(task.ServiceName, task.Slot)
 	labels[model.LabelSlotImage], labels[model.LabelSlotPath] = task.Image, target
 	m.Source, m.New = generationName(base, newest), &model.NewVolume{Labels: labels}
 	if !im.Volumes.Has(m.Source) {

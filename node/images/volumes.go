@@ -9,7 +9,6 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -127,13 +126,10 @@ const (
 	volumeOptions = "options.json"
 )
 
-// VolumeName is Docker's rule for names.
-var VolumeName = regexp.MustCompile(`^[a-zA-Z0-9][a-zA-Z0-9_.-]*$`)
-
 // create makes a volume with labels and options of Docker's driver "local". An existing
 // volume stays as it is.
 func (v Volumes) create(name string, labels, options map[string]string) error {
-	if !VolumeName.MatchString(name) || len(name) > 255 {
+	if !model.IsVolumeName(name) {
 		return cerrdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf("create %s: %q includes invalid characters for a local volume name, only \"[a-zA-Z0-9][a-zA-Z0-9_.-]\" are allowed. If you intended to pass a host directory, use absolute path", name, name))
 	}
 	content, err := spec.LocalVolume(options)

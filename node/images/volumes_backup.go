@@ -9,6 +9,7 @@ import (
 
 	"github.com/ovnd/ovnd/internal/disk/atomicfile"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
+	"github.com/ovnd/ovnd/internal/model"
 )
 
 // volumeService is an empty file in the directory of a volume that a task of a service has used.
@@ -51,7 +52,7 @@ func (v Volumes) HasOptions(name string) bool {
 
 // Has reports whether a volume exists, even if it is damaged.
 func (v Volumes) Has(name string) bool {
-	return VolumeName.MatchString(name) && statedir.IsVolume(filepath.Join(v.dir, name))
+	return model.IsVolumeName(name) && statedir.IsVolume(filepath.Join(v.dir, name))
 }
 
 // MarkService records that a task of a service uses a volume, if that exists. The managers may then back it up.

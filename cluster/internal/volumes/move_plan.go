@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strconv"
 	"strings"
 
 	cerrdefs "github.com/containerd/errdefs"
@@ -110,10 +109,8 @@ func (c *moveCheck) source(req MoveRequest) (*swarmapi.Node, error) {
 	return nil, conflict("nodes %s each have a volume %s: choose one with --from NODE", hostnames(holders), req.Volume)
 }
 
-// SlotName returns SERVICE.SLOT, which is also the value of model.LabelSlotVolume.
-func SlotName(t *swarmapi.Task) string {
-	return t.ServiceAnnotations.Name + "." + strconv.FormatUint(t.Slot, 10)
-}
+// SlotName returns the [model.SlotName] of a task.
+func SlotName(t *swarmapi.Task) string { return model.SlotName(t.ServiceAnnotations.Name, t.Slot) }
 
 // closure returns the volumes that have to move with one of a node, because a task mounts both, and those tasks. The
 // first volume is the given one.

@@ -140,7 +140,7 @@ func (m *mover) addImageVolumes(ctx context.Context) error {
 	if m.store.View(func(tx store.ReadTx) { s = store.GetService(tx, m.Service) }); s == nil {
 		return errors.New("the service was removed")
 	}
-	slot := SlotName(&swarmapi.Task{ServiceAnnotations: s.Spec.Annotations, Slot: m.Slot})
+	slot := model.SlotName(s.Spec.Annotations.Name, m.Slot)
 	found := survey{answers: m.finder.FindVolumes(ctx, []string{m.From, m.To}, model.VolumeQuery{All: true})}
 	for _, v := range found.answers[m.From].Volumes {
 		if v.Labels[model.LabelSlotVolume] == slot && !m.has(v.Name) && found.find(model.VolumeAt{NodeID: m.To, Name: v.Name}).Name == "" {
