@@ -2,6 +2,14 @@ module github.com/ovnd/ovnd
 
 go 1.27.5
 
+// These stay behind their latest release:
+//   - SwarmKit 2.1.3 lacks the variables by which package cluster installs its gRPC interceptors. moby, memberlist,
+//     serf, etcd and raft stay with SwarmKit.
+//   - The latest gVisor breaks the build of wireguard-go's netstack, a baseline of package bench.
+//   - Compose 5.8 does not start a service whose recreation was interrupted. compose-go 2.17 recreates containers
+//     after an upgrade, and loses their files.
+//   - pflag 1.1 writes [=true|false] behind each switch in the help.
+
 require (
 	codeberg.org/go-fonts/liberation v0.6.0
 	github.com/HdrHistogram/hdrhistogram-go v1.4.0
