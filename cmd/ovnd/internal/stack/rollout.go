@@ -66,7 +66,7 @@ type rollout struct {
 	ended         map[string]bool      // IDs of the tasks that had ended before the deployment
 	runningSince  map[string]time.Time // by task ID; zero for those that ran before the deployment
 	isChecked     map[string]bool      // by task ID; see findChecked
-	isConfirmed   map[string]bool      // by task ID; see hasExited
+	isConfirmed   map[string]bool      // by task ID; see hasDied
 	troubledSince time.Time
 	status        status
 	printed       string
@@ -297,9 +297,7 @@ func (r *rollout) judgeRunning(seen *view, t *swarm.Task, monitor time.Duration)
 	}
 	age := seen.at.Sub(r.runningSince[t.ID])
 	isStable := age >= monitor && !r.isJob()
-	// A task that ends with 0 while it starts is reported as running first, but without a process.
-	mayHaveEnded := t.Status.ContainerStatus != nil && t.Status.ContainerStatus.PID == 0 && age < endReportTime
-	if mayHaveEnded || isStable && r.hasExited(seen, t) {
+	if lacksProcess(t) && age < endReportTime || isStable && r.hasDied(seen, t) {
 		return status{text: "starting", task: t, started: true}
 	}
 	s := status{text: "running", task: t, started: true, healthy: true}
@@ -309,14 +307,22 @@ func (r *rollout) judgeRunning(seen *view, t *swarm.Task, monitor time.Duration)
 	return s
 }
 
-// hasExited asks a task's node whether its process has ended. On a busy machine the manager hears of that much later.
-// After one answer of no, the node is not asked again.
-func (r *rollout) hasExited(seen *view, t *swarm.Task) bool {
-	if !r.isConfirmed[t.ID] {
-		state := seen.stateOf(t)
-		r.isConfirmed[t.ID] = state == nil || state.Status != container.StateExited
+// lacksProcess reports whether a running task may have ended with 0 while it started. Its node then reports it as
+// running first, but without a process.
+func lacksProcess(t *swarm.Task) bool {
+	return t.Status.ContainerStatus != nil && t.Status.ContainerStatus.PID == 0
+}
+
+// hasDied asks a task's node whether the task has failed, or has ended while it started. On a busy machine the manager
+// hears of that much later. After one answer of no, the node is not asked again.
+func (r *rollout) hasDied(seen *view, t *swarm.Task) bool {
+	if r.isConfirmed[t.ID] {
+		return false
 	}
-	return !r.isConfirmed[t.ID]
+	state := seen.stateOf(t)
+	isDead := state != nil && state.Status == container.StateExited && (state.ExitCode != 0 || lacksProcess(t))
+	r.isConfirmed[t.ID] = !isDead
+	return isDead
 }
 
 // endOf says how a task has ended.

@@ -1,8 +1,10 @@
 package stack
 
 import (
+	"context"
 	"fmt"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/moby/moby/api/types/container"
@@ -10,6 +12,7 @@ import (
 
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/stackfile"
 	"github.com/ovnd/ovnd/internal/model"
+	"github.com/ovnd/ovnd/internal/wait/backoff"
 )
 
 func task(slot int, state, desired swarm.TaskState, err string) swarm.Task {
@@ -28,6 +31,8 @@ func TestJudging(t *testing.T) {
 		unassigned = task(1, swarm.TaskStatePending, swarm.TaskStateRunning, "no suitable node")
 		needsPort  = task(1, swarm.TaskStatePending, swarm.TaskStateRunning, model.SuccessorWaits)
 		gone       = running
+		exit0      = container.State{Status: container.StateExited}
+		exit3      = container.State{Status: container.StateExited, ExitCode: 3}
 	)
 	gone.Status.ContainerStatus = &swarm.ContainerStatus{}
 	for _, c := range []struct {
@@ -35,7 +40,7 @@ func TestJudging(t *testing.T) {
 		tasks                  []swarm.Task
 		after                  time.Duration
 		hasCheck, othersStart  bool
-		onNode                 container.ContainerState
+		onNode                 container.State
 		want                   phase
 		wantStarted, isHealthy bool
 	}{
@@ -51,8 +56,9 @@ func TestJudging(t *testing.T) {
 		{name: "may need another", tasks: []swarm.Task{failed, delayed}, after: long, othersStart: true, want: phaseTroubled, wantStarted: true},
 		{name: "ended before it was healthy", tasks: []swarm.Task{ended}, hasCheck: true, want: phaseReady, wantStarted: true},
 		{name: "about to be reported as ended", tasks: []swarm.Task{gone}, hasCheck: true, want: phaseStarting, wantStarted: true},
-		{name: "exited, and not reported yet", tasks: []swarm.Task{running}, after: monitor, onNode: container.StateExited, want: phaseStarting, wantStarted: true},
-		{name: "exited before its check, and reported late", tasks: []swarm.Task{gone}, after: long, hasCheck: true, onNode: container.StateExited, want: phaseStarting, wantStarted: true},
+		{name: "failed, and not reported yet", tasks: []swarm.Task{running}, after: monitor, onNode: exit3, want: phaseStarting, wantStarted: true},
+		{name: "just ended with 0", tasks: []swarm.Task{running}, after: monitor, onNode: exit0, want: phaseReady, wantStarted: true, isHealthy: true},
+		{name: "exited before its check, and reported late", tasks: []swarm.Task{gone}, after: long, hasCheck: true, onNode: exit0, want: phaseStarting, wantStarted: true},
 		{name: "given up", tasks: []swarm.Task{failed}, want: phaseFailed, wantStarted: true},
 		{name: "after a drain delay", tasks: []swarm.Task{needsPort}, after: long, want: phaseStarting},
 		{name: "no node", tasks: []swarm.Task{unassigned}, after: long, want: phaseFailed, wantStarted: true},
@@ -64,7 +70,7 @@ func TestJudging(t *testing.T) {
 		r := newRollout(&stackfile.Service{Spec: spec}, &view{})
 		r.submitted = time.Now()
 		seen := &view{at: r.submitted, services: []swarm.Service{{}}, tasks: map[string][]swarm.Task{"": c.tasks}, upToDate: make(map[string]bool)}
-		seen.stateOf = func(*swarm.Task) *container.State { return &container.State{Status: c.onNode} }
+		seen.stateOf = func(*swarm.Task) *container.State { return &c.onNode }
 		for i := range c.tasks {
 			c.tasks[i].ID = fmt.Sprint(i)
 			seen.upToDate[c.tasks[i].ID] = true
@@ -76,4 +82,20 @@ func TestJudging(t *testing.T) {
 			t.Errorf("%s: %+v", c.name, s)
 		}
 	}
+}
+
+func TestSilentNodeDelaysALookOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d := &deployment{Options: Options{StateOf: func(ctx context.Context, _ *swarm.Task) *container.State {
+			backoff.Sleep(ctx, failureTimeout)
+			return nil
+		}}}
+		began, stateOf := time.Now(), d.askNodes(t.Context())
+		for range 10 {
+			stateOf(new(swarm.Task))
+		}
+		if took := time.Since(began); took > time.Second {
+			t.Errorf("the questions about ten tasks took %v", took)
+		}
+	})
 }

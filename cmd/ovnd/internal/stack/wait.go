@@ -24,6 +24,8 @@ const (
 	maxInterval = 200 * time.Millisecond
 	// progressInterval is the least time between two lines about a service that is not ready yet.
 	progressInterval = 2 * time.Second
+	// askTime limits the questions to the tasks' nodes in one look. After it, the manager's word counts.
+	askTime = time.Second
 )
 
 // A view is the stack's services and tasks at one moment.
@@ -39,7 +41,6 @@ type view struct {
 // look reads the services last: if a task is up to date because of a rollback, its service shows that.
 func (d *deployment) look(ctx context.Context) (*view, error) {
 	v := &view{at: time.Now(), tasks: make(map[string][]swarm.Task), upToDate: make(map[string]bool)}
-	v.stateOf = func(t *swarm.Task) *container.State { return d.StateOf(ctx, t) }
 	all, err := d.Docker.TaskList(ctx, client.TaskListOptions{Filters: ofStack(d.stack.Name)})
 	if err != nil {
 		return nil, err
@@ -56,8 +57,18 @@ func (d *deployment) look(ctx context.Context) (*view, error) {
 		v.upToDate[t.ID] = true
 	}
 	services, err := d.Docker.ServiceList(ctx, client.ServiceListOptions{Filters: ofStack(d.stack.Name)})
-	v.services = services.Items
+	v.services, v.stateOf = services.Items, d.askNodes(ctx)
 	return v, err
+}
+
+// askNodes returns a view's stateOf. Its calls share askTime, so a silent node with many tasks delays a look only once.
+func (d *deployment) askNodes(ctx context.Context) func(*swarm.Task) *container.State {
+	deadline := time.Now().Add(askTime)
+	return func(t *swarm.Task) *container.State {
+		ctx, cancel := context.WithDeadline(ctx, deadline)
+		defer cancel()
+		return d.StateOf(ctx, t)
+	}
 }
 
 // service returns the service of a name, or nil.
