@@ -86,10 +86,10 @@ func TestJudging(t *testing.T) {
 
 func TestSilentNodeDelaysALookOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		d := &deployment{Options: Options{StateOf: func(ctx context.Context, _ *swarm.Task) *container.State {
+		d := &deployment{StateOf: func(ctx context.Context, _ *swarm.Task) *container.State {
 			backoff.Sleep(ctx, failureTimeout)
 			return nil
-		}}}
+		}}
 		began, stateOf := time.Now(), d.askNodes(t.Context())
 		for range 10 {
 			stateOf(new(swarm.Task))
