@@ -114,6 +114,8 @@ type Config struct {
 	FallbackPorts func() directory.FallbackMachine `json:"-"`
 	// AnyPort is set if published ports do not listen on the machine, so [LowestPort] does not limit them.
 	AnyPort bool
+	// ForTests says that the swarm is that of "ovnd test".
+	ForTests bool
 	// Volumes asks the swarm's nodes for their volumes, and Copier moves volumes between them. Both may be nil.
 	Volumes model.VolumeFinder `json:"-"`
 	Copier  model.VolumeCopier `json:"-"`

@@ -13,6 +13,7 @@ import (
 
 	"github.com/ovnd/ovnd/cluster/spec"
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
 )
 
@@ -46,22 +47,24 @@ func checkNetworkRequest(req *network.CreateRequest) (warnings []string, err err
 			return nil, invalid("label %s is reserved: use option %s", label, option)
 		}
 	}
+	if err := model.CheckLabels(model.OnNetwork, req.Labels, nil); err != nil {
+		return nil, errdefs.InvalidParameter(err)
+	}
 	if len(opts.VNIs) > 1 {
 		return nil, invalid("option %s names %d VXLAN IDs: a network has one subnet and takes one", directory.OptionVNIs, len(opts.VNIs))
 	}
 	if req.IPAM == nil || len(req.IPAM.Config) == 0 {
-		return append(warnings, warnVTEPs(opts, netip.Prefix{}, netip.Prefix{})...), nil
+		return nil, checkVTEPAddrs(opts, netip.Prefix{})
 	}
 	if n := len(req.IPAM.Config); n > 1 {
 		return nil, invalid("network %s has %d subnets: a network takes one --subnet", req.Name, n)
 	}
 	req.IPAM = &network.IPAM{Driver: req.IPAM.Driver, Options: req.IPAM.Options, Config: slices.Clone(req.IPAM.Config)}
 	cfg := &req.IPAM.Config[0]
-	ipamWarnings, err := checkIPAM(cfg)
+	warnings, err = checkIPAM(cfg)
 	if err != nil {
 		return nil, errdefs.InvalidParameter(fmt.Errorf("invalid network config:\n%w", err))
 	}
-	warnings = append(warnings, ipamWarnings...)
 	subnet := directory.Subnet{Prefix: cfg.Subnet, Gateway: cfg.Gateway}
 	if !subnet.Gateway.IsValid() {
 		subnet.Gateway = cfg.Subnet.Addr().Next() // as the allocator does
@@ -69,7 +72,7 @@ func checkNetworkRequest(req *network.CreateRequest) (warnings []string, err err
 	if err := opts.CheckSubnets([]directory.Subnet{subnet}); err != nil {
 		return nil, errdefs.InvalidParameter(err)
 	}
-	return append(warnings, warnVTEPs(opts, cfg.Subnet, cfg.IPRange)...), nil
+	return warnings, checkVTEPAddrs(opts, cfg.IPRange)
 }
 
 // checkKind refuses kinds of networks that ovnd does not support.
@@ -165,19 +168,14 @@ func checkGateway(gw netip.Addr, subnet netip.Prefix) error {
 	return nil
 }
 
-// warnVTEPs returns warnings for addresses behind static VTEPs that the allocator may
-// give to a task, because it does not know them.
-func warnVTEPs(opts directory.Options, subnet, ipRange netip.Prefix) (warnings []string) {
+// checkVTEPAddrs refuses addresses behind static VTEPs that the allocator may give to a task, because it does not know them.
+func checkVTEPAddrs(opts directory.Options, ipRange netip.Prefix) error {
 	for _, v := range opts.StaticVTEPs {
-		switch {
-		case v.Learn:
-		case !subnet.IsValid():
-			warnings = append(warnings, fmt.Sprintf("option %s%s: without --subnet the network may not contain %s", directory.OptionVTEPPrefix, v.Name, v.Addr))
-		case !ipRange.IsValid() || ipRange.Contains(v.Addr):
-			warnings = append(warnings, fmt.Sprintf("option %s%s: %s may be given to a task as well; keep it out of --ip-range", directory.OptionVTEPPrefix, v.Name, v.Addr))
+		if !v.Learn && (!ipRange.IsValid() || ipRange.Contains(v.Addr)) {
+			return invalid("option %s%s: a task could get the address %s too: give --subnet, and an --ip-range that leaves the address out", directory.OptionVTEPPrefix, v.Name, v.Addr)
 		}
 	}
-	return warnings
+	return nil
 }
 
 // checkNetworkConflicts checks a request against the networks that exist.

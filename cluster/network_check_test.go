@@ -75,10 +75,11 @@ func TestCheckCreate(t *testing.T) {
 		{req: network.CreateRequest{Name: "x", IPAM: &network.IPAM{Driver: "dhcp"}}, want: `plugin "dhcp" not found`},
 		{req: network.CreateRequest{Name: "x", IPAM: &network.IPAM{Config: make([]network.IPAMConfig, 2)}}, want: "a network takes one --subnet"},
 		{req: network.CreateRequest{Name: "x", Options: map[string]string{"com.docker.network.driver.overlay.vxlanid_list": "5,6"}}, want: "names 2 VXLAN IDs"},
-		{req: network.CreateRequest{Name: "x", IPAM: subnet, Options: map[string]string{"ovnd.vtep.k": "192.0.2.9,ip=10.10.0.200,mac=02:00:00:00:00:01"}}, warning: "10.10.0.200 may be given to a task as well"},
+		{req: network.CreateRequest{Name: "x", IPAM: subnet, Options: map[string]string{"ovnd.vtep.k": "192.0.2.9,ip=10.10.0.200,mac=02:00:00:00:00:01"}}, want: "could get the address 10.10.0.200"},
 		{req: network.CreateRequest{Name: "x", IPAM: subnet, Options: map[string]string{"ovnd.vtep.k": "192.0.2.9,ip=10.10.0.1,mac=02:00:00:00:00:01"}}, want: "is the gateway"},
 		{req: network.CreateRequest{Name: "x", IPAM: subnet, Options: map[string]string{"ovnd.vtep.k": "192.0.2.9,ip=10.9.0.1,mac=02:00:00:00:00:01"}}, want: "is in no subnet"},
-		{req: network.CreateRequest{Name: "x", Options: map[string]string{"ovnd.vtep.k": "192.0.2.9,ip=10.9.0.1,mac=02:00:00:00:00:01"}}, warning: "without --subnet"},
+		{req: network.CreateRequest{Name: "x", Options: map[string]string{"ovnd.vtep.k": "192.0.2.9,ip=10.9.0.1,mac=02:00:00:00:00:01"}}, want: "give --subnet"},
+		{req: network.CreateRequest{Name: "x", Labels: map[string]string{"ovnd.egress": ""}}, want: "set it on a service"},
 	} {
 		warnings, err := checkNetworkRequest(&tt.req)
 		if tt.want == "" && err != nil || tt.want != "" && (err == nil || !strings.Contains(err.Error(), tt.want)) {

@@ -43,7 +43,6 @@ func (a *networkAPI) CreateNetwork(ctx context.Context, req network.CreateReques
 	if err != nil {
 		return "", "", err
 	}
-	warnings = append(warnings, model.CheckLabels(model.OnNetwork, req.Labels)...)
 	id, err = onManager(ctx, a.localNode, func(ctx context.Context, ctl swarmapi.ControlClient) (string, error) {
 		sw := spec.NewSwarm(ctx, ctl)
 		nets, err := sw.Networks()

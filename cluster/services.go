@@ -65,6 +65,7 @@ func (a *serviceAPI) GetServices(opts swarmbackend.ServiceListOptions) ([]swarm.
 			if err != nil {
 				return nil, err
 			}
+			spec.ShowDeployed(&svc.Spec)
 			services = append(services, svc)
 		}
 		if err := a.withOwnPorts(ctx, ctl).ShowStandIns(services); err != nil {
@@ -164,6 +165,7 @@ func (a *serviceAPI) GetService(input string, insertDefaults bool) (swarm.Servic
 		if err != nil {
 			return svc, err
 		}
+		spec.ShowDeployed(&svc.Spec)
 		shown := []swarm.Service{svc}
 		err = a.withOwnPorts(ctx, ctl).ShowStandIns(shown)
 		return shown[0], err
@@ -340,7 +342,7 @@ func (a *serviceAPI) serviceSpec(ctx context.Context, ctl swarmapi.ControlClient
 	m := spec.Manager{
 		NodeID: a.NodeID(), Node: a.nodeDescription(),
 		PinImage: a.cfg.PinImage, CheckPorts: a.cfg.CheckPorts, CheckTask: a.cfg.CheckTask, HostNetwork: a.cfg.HostNetwork,
-		Invitations: a.cfg.Invitations, Volumes: a.cfg.Volumes,
+		Invitations: a.cfg.Invitations, Volumes: a.cfg.Volumes, ForTests: a.cfg.ForTests,
 	}
 	s, warnings, err := m.Service(ctx, sw, req)
 	if err != nil {

@@ -201,6 +201,7 @@ func (n *Node) build() (err error) {
 		Tasks: n.tasks.Services(), MayManage: n.overlay.MayManage, CheckPorts: n.checkPorts, HostNetwork: n.isHostNetwork,
 		FallbackPorts: n.overlay.FallbackPorts,
 		AnyPort:       n.cfg.Test.Isolated,
+		ForTests:      n.cfg.Test.Active(),
 		CheckTask:     n.tasks.CheckNew, PinImage: n.images.PinImage, Hooks: n.swarm, Trust: n.swarm, Services: n.swarm, Log: n.log,
 	})
 	if err != nil {

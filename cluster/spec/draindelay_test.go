@@ -81,10 +81,9 @@ func TestDrainDelayIsAdvised(t *testing.T) {
 
 func TestDrainDelayWarnings(t *testing.T) {
 	const label = "ovnd.drain-delay=20s"
-	job, sidecar, misplaced := labelled(label), labelled(label), labelled()
+	job, sidecar := labelled(label), labelled(label)
 	job.Mode = swarm.ServiceMode{GlobalJob: &swarm.GlobalJob{}}
 	sidecar.TaskTemplate.ContainerSpec.Image = sidecarImage
-	misplaced.TaskTemplate.ContainerSpec.Labels = map[string]string{"ovnd.drain-delay": "20s"}
 	for _, tt := range []struct {
 		manager *swarmapi.Node
 		spec    swarm.ServiceSpec
@@ -94,8 +93,6 @@ func TestDrainDelayWarnings(t *testing.T) {
 		{dockerNode("n1"), labelled(label), "demote the managers"},
 		{enforcingNode("n1"), job, "no effect on jobs"},
 		{enforcingNode("n1"), sidecar, "--stop-delay 20s"},
-		{enforcingNode("n1"), misplaced, "deploy.labels"},
-		{enforcingNode("n1"), labelled("ovnd.drain_delay=20s"), "did you mean ovnd.drain-delay?"},
 	} {
 		if _, got, err := submit(t, swarmOfManager(tt.manager), Request{Spec: tt.spec}); !strings.Contains(got, tt.want) || err != nil {
 			t.Errorf("%q, %v; want %q", got, err, tt.want)

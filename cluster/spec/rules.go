@@ -10,6 +10,7 @@ import (
 	swarmapi "github.com/moby/swarmkit/v2/api"
 
 	"github.com/ovnd/ovnd/cluster/internal/inspect"
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/policy"
 )
 
@@ -122,6 +123,34 @@ func checkRules(s *swarmapi.ServiceSpec, networks []*swarmapi.Network) error {
 		p.add(invalid("the labels %s* protect only overlay networks, and the service uses the host's network: remove the labels or --network host", policy.LabelPrefix))
 	}
 	return p.err()
+}
+
+// checkSlips refuses labels that ovnd does not know, and rules that may be meant to close a published port but do not.
+// An edit of a service that has such a slip already passes, so the service can still be scaled and updated.
+func (m *Manager) checkSlips(sw *Swarm, s *swarmapi.ServiceSpec, req Request) error {
+	if req.Rollback {
+		return nil
+	}
+	var excused *swarmapi.ServiceSpec
+	var onService, onTasks map[string]string
+	if req.Current != nil && req.Current.Spec.Task.GetContainer() != nil && !isDeploy(req.Spec.Labels) {
+		excused = &req.Current.Spec
+		onService, onTasks = excused.Annotations.Labels, excused.Task.GetContainer().Labels
+	}
+	var p problems
+	p.add(errdefs.InvalidParameter(model.CheckLabels(model.OnService, withoutRules(s.Annotations.Labels), onService)))
+	p.add(errdefs.InvalidParameter(model.CheckLabels(model.OnTask, s.Task.GetContainer().Labels, onTasks)))
+	if !m.ForTests { // only the tests reach their published ports
+		p.add(checkPublishedRules(sw, s, excused))
+	}
+	return p.err()
+}
+
+// withoutRules returns the labels that are neither rules nor allowlists. Those may have any spelling that package policy reads.
+func withoutRules(labels map[string]string) map[string]string {
+	labels = maps.Clone(labels)
+	maps.DeleteFunc(labels, func(key, _ string) bool { return policy.Subject(key) != "" })
+	return labels
 }
 
 func isOnHost(s *swarmapi.ServiceSpec, networks []*swarmapi.Network) bool {

@@ -5,6 +5,7 @@ import (
 	"net/netip"
 	"slices"
 
+	"github.com/moby/moby/v2/errdefs"
 	swarmapi "github.com/moby/swarmkit/v2/api"
 
 	"github.com/ovnd/ovnd/internal/model"
@@ -45,6 +46,9 @@ func PolicyOf(s *swarmapi.Service, networks func() ([]*swarmapi.Network, error))
 	return own
 }
 
+// mostPorts limits the messages about a service's published ports: a range has one for each of its ports.
+const mostPorts = 10
+
 // A ruledPort is a published port of a service with its rules.
 type ruledPort struct {
 	target   policy.Ports
@@ -71,58 +75,108 @@ func portsOf(p *swarmapi.PortConfig, number uint32) policy.Ports {
 	return policy.Ports{Protocol: directory.Protocol(p.Protocol).Number(), First: uint16(number), Last: uint16(number)}
 }
 
-// warnPublished names the published ports at which rules do not do what they seem to. current is nil for a new
-// service.
+// warnPublished names the published ports that an update opens by removing their rules. current is nil for a new service.
 func warnPublished(sw *Swarm, s, current *swarmapi.ServiceSpec) (texts []string) {
 	wasLimited := make(map[policy.Ports]bool)
-	if current != nil {
+	if current != nil && hasRules(current) {
 		for _, p := range ruledPorts(sw, current) {
 			wasLimited[p.target] = p.limited
 		}
 	}
-	ports, name := ruledPorts(sw, s), s.Annotations.Name
-	for _, p := range ports {
+	name := s.Annotations.Name
+	for _, p := range ruledPorts(sw, s) {
 		switch {
 		case p.limited && hasRules(s):
-			texts = append(texts, warnOpenNodes(sw, name, p)...)
-		case wasLimited[p.target] && hasRules(current):
+			texts = append(texts, warnDockerEntries(sw, name, p)...)
+		case wasLimited[p.target]:
 			texts = append(texts, fmt.Sprintf("the published port %s of service %s is no longer limited to some addresses: everybody gets in", p.target, name))
-		case !p.limited:
-			texts = append(texts, warnUnlimited(s, p)...)
 		}
 	}
-	const most = 10 // a range has a warning for each of its ports
-	if texts = slices.Compact(texts); len(texts) > most {
-		return append(texts[:most], fmt.Sprintf("%d more warnings about the published ports of service %s", len(texts)-most, name))
+	if texts = slices.Compact(texts); len(texts) > mostPorts {
+		return append(texts[:mostPorts], fmt.Sprintf("%d more warnings about the published ports of service %s", len(texts)-mostPorts, name))
 	}
 	return texts
 }
 
-// warnUnlimited names the rules that seem to limit a published port.
-func warnUnlimited(s *swarmapi.ServiceSpec, p ruledPort) (texts []string) {
-	rules, _ := policy.ParseRules(s.Annotations.Labels) // checkRules reports the error
-	for _, r := range rules {
-		var why string
-		switch {
-		case r.Any && len(r.Prefixes) > 0 && r.Ports.Contains(p.target.Protocol, p.target.First):
-			why = "it lists any"
-		case !r.Any && r.Ports == p.target:
-			why = "only outside addresses limit them, and only in a label without the source \"any\""
-		default:
-			continue
-		}
-		texts = append(texts, fmt.Sprintf("port %s of service %s is published, and label %s does not limit the clients there: %s",
-			p.target, s.Annotations.Name, r.Key, why))
-	}
-	return texts
-}
-
-// warnOpenNodes names the nodes that let everybody in at a limited port.
-func warnOpenNodes(sw *Swarm, service string, p ruledPort) []string {
-	open := sw.nodesWhere(isDocker)
-	if len(open) == 0 || p.hostMode { // they get no task
+// warnDockerEntries names the nodes that cannot serve a limited port.
+func warnDockerEntries(sw *Swarm, service string, p ruledPort) []string {
+	unable := sw.nodesWhere(isDocker)
+	if len(unable) == 0 || p.hostMode { // they get no task
 		return nil
 	}
-	return []string{fmt.Sprintf("%s cannot apply rules to published ports, so everybody reaches port %s of service %s there: "+
-		"run ovnd instead of Docker there, or close the published port in a firewall", someNodes(open), p.target, service)}
+	return []string{fmt.Sprintf("%s cannot apply rules to published ports, so nobody reaches port %s of service %s there: "+
+		"let the listed clients connect to ovnd's nodes", someNodes(unable), p.target, service)}
+}
+
+// A slip is a rule that leaves a published port open, although it may be meant to close it.
+type slip struct {
+	ports policy.Ports // of the rule, or of the port's target
+	outer bool         // the rule names the published number
+	err   error
+}
+
+// checkPublishedRules refuses the slips of a spec, except those that excused has too. excused may be nil.
+func checkPublishedRules(sw *Swarm, s, excused *swarmapi.ServiceSpec) error {
+	slips := slipsOf(sw, s)
+	if excused != nil {
+		known := make(map[slip]bool)
+		for _, old := range slipsOf(sw, excused) {
+			known[slip{ports: old.ports, outer: old.outer}] = true
+		}
+		slips = slices.DeleteFunc(slips, func(s slip) bool { return known[slip{ports: s.ports, outer: s.outer}] })
+	}
+	var p problems
+	for _, s := range slips[:min(len(slips), mostPorts)] {
+		p.add(errdefs.InvalidParameter(s.err))
+	}
+	return p.err()
+}
+
+func slipsOf(sw *Swarm, s *swarmapi.ServiceSpec) (slips []slip) {
+	rules, _ := policy.ParseRules(s.Annotations.Labels) // checkRules reports the error
+	if s.Endpoint == nil || len(rules) == 0 {
+		return nil
+	}
+	own, seen := PolicyOf(&swarmapi.Service{Spec: *s}, sw.Networks), make(map[policy.Ports]bool)
+	for _, p := range s.Endpoint.Ports {
+		if target := portsOf(p, p.TargetPort); !seen[target] && !opensOnLoopback(s, p) {
+			seen[target] = true
+			if err := own.CheckPublished(rules, target); err != nil {
+				slips = append(slips, slip{ports: target, err: err})
+			}
+		}
+	}
+	for _, r := range rules {
+		if meant, ok := innerPorts(s.Endpoint.Ports, r.Ports); ok && !slices.ContainsFunc(rules, func(other policy.Rule) bool { return other.Ports == meant }) {
+			inner := r
+			inner.Key = policy.LabelPrefix + meant.String()
+			slips = append(slips, slip{ports: r.Ports, outer: true, err: fmt.Errorf("label %s names a published port by its outer number, "+
+				"but rules are for the tasks' ports: write %s instead of %s. If the tasks listen on %s too, write both", r.Key, &inner, &r, r.Ports)})
+		}
+	}
+	return slips
+}
+
+// innerPorts returns the targets of a range that begins and ends with published numbers, and includes no target.
+func innerPorts(ports []*swarmapi.PortConfig, outer policy.Ports) (inner policy.Ports, ok bool) {
+	inner.Protocol = outer.Protocol
+	for _, p := range ports {
+		target := portsOf(p, p.TargetPort)
+		if outer.Contains(target.Protocol, target.First) {
+			return inner, false
+		}
+		if target.Protocol == outer.Protocol && p.PublishedPort == uint32(outer.First) {
+			inner.First = target.First
+		}
+		if target.Protocol == outer.Protocol && p.PublishedPort == uint32(outer.Last) {
+			inner.Last = target.First
+		}
+	}
+	return inner, inner.First != 0 && inner.Last >= inner.First
+}
+
+// opensOnLoopback reports whether only the node's own machine can reach a published port.
+func opensOnLoopback(s *swarmapi.ServiceSpec, p *swarmapi.PortConfig) bool {
+	addrs, err := hostIPs(p, s.Task.GetContainer().Labels)
+	return err == nil && !slices.ContainsFunc(addrs, func(addr netip.Addr) bool { return !addr.IsLoopback() })
 }

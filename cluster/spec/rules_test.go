@@ -1,11 +1,14 @@
 package spec
 
 import (
+	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
 
 	"github.com/moby/moby/api/types/swarm"
+	"github.com/moby/moby/v2/daemon/cluster/convert"
 	swarmapi "github.com/moby/swarmkit/v2/api"
 	"github.com/moby/swarmkit/v2/manager/orchestrator"
 )
@@ -38,6 +41,8 @@ func submit(t *testing.T, ctl *fakeControl, req Request) (*swarmapi.ServiceSpec,
 func TestRulesAreChecked(t *testing.T) {
 	onContainers, onDocker := labelled(), labelled("ovnd.allow.80=any")
 	onContainers.TaskTemplate.ContainerSpec.Labels = map[string]string{"ovnd.allow.80": "any"}
+	misplaced := labelled()
+	misplaced.TaskTemplate.ContainerSpec.Labels = map[string]string{"ovnd.drain-delay": "20s"}
 	onDocker.TaskTemplate.Placement = &swarm.Placement{Constraints: []string{"engine.labels.ovnd!=true"}}
 	for name, tt := range map[string]struct {
 		spec         swarm.ServiceSpec
@@ -48,8 +53,11 @@ func TestRulesAreChecked(t *testing.T) {
 		"typing error":       {spec: labelled("ovnd.allow80=any"), err: "want ovnd.allow.PORT"},
 		"invisible":          {spec: labelled("\u200bovnd.allow.80=any"), err: "invisible character"},
 		"on containers":      {spec: onContainers, err: "deploy.labels"},
+		"misplaced":          {spec: misplaced, err: "deploy.labels"},
 		"on Docker's nodes":  {spec: onDocker, err: "Docker's nodes cannot enforce"},
-		"mistyped":           {spec: labelled("ovnd.alow.80=web"), warning: "did you mean ovnd.allow.80?"},
+		"mistyped":           {spec: labelled("ovnd.alow.80=web"), err: "did you mean ovnd.allow.80?"},
+		"other spelling":     {spec: labelled("OVND.Allow.80=web", "OVND.egress=example.com")},
+		"unknown":            {spec: labelled("ovnd.drain=5s"), err: "nearest name is ovnd.drain-delay"},
 		"repeated":           {spec: labelled("ovnd.allow.80=web", "ovnd.allow.80/tcp=nodes"), warning: "for the same ports"},
 		"audit":              {spec: labelled("ovnd.allow.80=web", "ovnd.audit=true")},
 		"audit alone":        {spec: labelled("ovnd.audit=true"), warning: "no effect without rules"},
@@ -97,12 +105,74 @@ func TestLostRulesAreNamed(t *testing.T) {
 	}
 }
 
-func TestOpenPublishedPortsAreNamed(t *testing.T) {
-	published := func(labels ...string) swarm.ServiceSpec {
-		s := labelled(labels...)
-		s.EndpointSpec = &swarm.EndpointSpec{Ports: []swarm.PortConfig{{Protocol: "tcp", TargetPort: 80, PublishedPort: 8080}}}
-		return s
+// published returns the service db with labels, and its port 80 published as 8080.
+func published(labels ...string) swarm.ServiceSpec {
+	s := labelled(labels...)
+	s.EndpointSpec = &swarm.EndpointSpec{Ports: []swarm.PortConfig{{Protocol: "tcp", TargetPort: 80, PublishedPort: 8080}}}
+	return s
+}
+
+func TestRulesSayWhoMayUsePublishedPorts(t *testing.T) {
+	ctl := &fakeControl{nodes: []*swarmapi.Node{enforcingNode("n1")}}
+	spelling := regexp.MustCompile(`ovnd\.allow\.[^ =]+=\S*[^. ]`)
+	for labels, want := range map[string][]string{ // the spellings in the error
+		"ovnd.allow.80=nodes,outside":                      nil,
+		"ovnd.allow.80=nodes,192.0.2.1":                    nil,
+		"ovnd.allow.80=any":                                nil,
+		"ovnd.allow.81=nodes":                              nil,
+		"ovnd.allow.80/udp=nodes ovnd.allow.8080/udp=":     nil,
+		"ovnd.allow.all=nodes ovnd.allow.80=outside":       nil,
+		"ovnd.allow.8080=nodes ovnd.allow.80=outside":      nil,
+		"ovnd.allow.8000-9000=nodes":                       nil,
+		"ovnd.allow.80=nodes":                              {"ovnd.allow.80=nodes,outside", "ovnd.allow.80=127.0.0.1/32,nodes"},
+		"ovnd.allow.80=nodes ovnd.audit=true":              {"ovnd.allow.80=nodes,outside", "ovnd.allow.80=127.0.0.1/32,nodes"},
+		"ovnd.allow.all=":                                  {"ovnd.allow.all=outside", "ovnd.allow.all=127.0.0.1/32"},
+		"ovnd.allow.80=outside,192.0.2.1":                  {"ovnd.allow.80=192.0.2.1/32", "ovnd.allow.80=outside"},
+		"ovnd.allow.80=any,192.0.2.1":                      {"ovnd.allow.80=service:*,invite:*,192.0.2.1/32,nodes", "ovnd.allow.80=any"},
+		"ovnd.allow.8080=192.0.2.1":                        {"ovnd.allow.80=192.0.2.1/32", "ovnd.allow.8080=192.0.2.1/32"},
+		"ovnd.allow.8080/tcp=192.0.2.1 ovnd.allow.all=any": {"ovnd.allow.80=192.0.2.1/32", "ovnd.allow.8080/tcp=192.0.2.1/32"},
+	} {
+		_, _, err := submit(t, ctl, Request{Spec: published(strings.Fields(labels)...)})
+		if got := spelling.FindAllString(fmt.Sprint(err), -1); (err == nil) != (want == nil) || !slices.Equal(got, want) {
+			t.Errorf("%s: %v, want the spellings %q", labels, err, want)
+		}
+		if len(want) > 0 && !strings.Contains(labels, " ") {
+			if _, _, err := submit(t, ctl, Request{Spec: published(want[0])}); err != nil {
+				t.Errorf("the advice for %s is refused: %v", labels, err)
+			}
+		}
 	}
+	local := published("ovnd.allow.80=nodes")
+	local.EndpointSpec.Ports[0].PublishMode = swarm.PortConfigPublishModeHost
+	local.TaskTemplate.ContainerSpec.Labels = map[string]string{"ovnd.host-ip.8080": "127.0.0.1"}
+	if _, _, err := submit(t, ctl, Request{Spec: local}); err != nil {
+		t.Errorf("a port on loopback: %v", err)
+	}
+}
+
+func TestServicesWithSlipsCanBeEdited(t *testing.T) {
+	ctl := &fakeControl{nodes: []*swarmapi.Node{enforcingNode("n1")}}
+	for _, slip := range []string{"ovnd.alow.80=nodes", "ovnd.allow.8080=192.0.2.1", "ovnd.allow.80=nodes"} {
+		old := published(slip, "com.docker.stack.namespace=shop")
+		stored, err := convert.ServiceSpecToGRPC(old)
+		if err != nil {
+			t.Fatal(err)
+		}
+		current := &swarmapi.Service{Spec: stored}
+		if _, _, err := submit(t, ctl, Request{Spec: old, Current: current}); err == nil {
+			t.Errorf("a deploy with %s is accepted", slip)
+		}
+		ShowDeployed(&old)
+		if _, _, err := submit(t, ctl, Request{Spec: old, Current: current}); err != nil {
+			t.Errorf("an edit with %s: %v", slip, err)
+		}
+		if old.Labels["ovnd.egres"] = "example.com"; !strings.Contains(fmt.Sprint(submit(t, ctl, Request{Spec: old, Current: current})), "ovnd.egress?") {
+			t.Errorf("an edit with %s and a new slip is accepted", slip)
+		}
+	}
+}
+
+func TestOpenedPortsAreNamed(t *testing.T) {
 	const office = "ovnd.allow.80=192.0.2.1,2001:db8::1"
 	ctl := &fakeControl{nodes: []*swarmapi.Node{enforcingNode("n1")}}
 	expect := func(req Request, want string) *swarmapi.Service {
@@ -114,9 +184,8 @@ func TestOpenPublishedPortsAreNamed(t *testing.T) {
 		return &swarmapi.Service{Spec: *s}
 	}
 	limited, unpublished := expect(Request{Spec: published(office)}, ""), expect(Request{Spec: labelled(office)}, "")
-	expect(Request{Spec: published("ovnd.allow.80=nodes")}, "does not limit the clients there")
-	expect(Request{Spec: published(office + ",any")}, "it lists any")
-	expect(Request{Spec: published("ovnd.allow.80=nodes"), Current: limited}, "no longer limited")
+	expect(Request{Spec: published("ovnd.allow.80=outside")}, "")
+	expect(Request{Spec: published("ovnd.allow.81=nodes"), Current: limited}, "no longer limited")
 	ctl.nodes = append(ctl.nodes, dockerNode("docker"))
 	expect(Request{Spec: published(office), Current: unpublished}, "docker cannot apply rules to published ports")
 }

@@ -2,14 +2,12 @@ package spec
 
 import (
 	"fmt"
-	"maps"
 	"reflect"
 	"slices"
 
 	swarmapi "github.com/moby/swarmkit/v2/api"
 
 	"github.com/ovnd/ovnd/cluster/internal/inspect"
-	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/policy"
 )
@@ -55,14 +53,9 @@ func mayRollBack(s, current *swarmapi.ServiceSpec) bool {
 }
 
 // ineffectiveLabels names the labels of a service that do not do what they seem to.
-func ineffectiveLabels(s *swarmapi.ServiceSpec) []string {
-	labels := maps.Clone(s.Annotations.Labels)
+func ineffectiveLabels(s *swarmapi.ServiceSpec) (texts []string) {
+	labels := s.Annotations.Labels
 	own := policy.Labels(labels)
-	maps.DeleteFunc(labels, func(key, _ string) bool { _, isRule := own[key]; return isRule }) // checkRules has them
-	texts := model.CheckLabels(model.OnService, labels)
-	if c := s.Task.GetContainer(); c != nil {
-		texts = append(texts, model.CheckLabels(model.OnTask, c.Labels)...)
-	}
 	if audited, _ := policy.IsAudited(labels); audited && len(own) == 0 && !policy.EgressOf(labels).Limited {
 		texts = append(texts, fmt.Sprintf(`label %s has no effect without rules: "ovnd flows --suggest" prints some`, policy.LabelAudit))
 	}
@@ -75,21 +68,6 @@ func ineffectiveLabels(s *swarmapi.ServiceSpec) []string {
 	for i, r := range rules {
 		if j := slices.IndexFunc(rules[:i], func(other policy.Rule) bool { return other.Ports == r.Ports }); j >= 0 {
 			texts = append(texts, fmt.Sprintf("labels %s and %s are for the same ports, so the sources of both may connect: keep one of the labels", rules[j].Key, r.Key))
-		}
-		texts = append(texts, warnPublishedNumber(s, &r)...)
-	}
-	return texts
-}
-
-// warnPublishedNumber names a rule for a published port's number, where that of the tasks is needed.
-func warnPublishedNumber(s *swarmapi.ServiceSpec, r *policy.Rule) (texts []string) {
-	if s.Endpoint == nil {
-		return nil
-	}
-	isTarget := slices.ContainsFunc(s.Endpoint.Ports, func(p *swarmapi.PortConfig) bool { return r.Ports == portsOf(p, p.TargetPort) })
-	for _, p := range s.Endpoint.Ports {
-		if !isTarget && r.Ports == portsOf(p, p.PublishedPort) {
-			texts = append(texts, fmt.Sprintf("label %s names a published port, but rules are for the tasks' ports: did you mean port %d?", r.Key, p.TargetPort))
 		}
 	}
 	return texts

@@ -33,6 +33,8 @@ type Manager struct {
 	HostNetwork func(target string) bool
 	Invitations func() []string
 	Volumes     model.VolumeFinder
+	// ForTests says that the swarm is that of "ovnd test".
+	ForTests bool
 }
 
 // A Request asks for a new service or for a change of one.
@@ -52,8 +54,15 @@ type Request struct {
 // Service converts and checks a request. The error lists all problems, and the warnings
 // are for the user.
 func (m *Manager) Service(ctx context.Context, sw *Swarm, req Request) (s *swarmapi.ServiceSpec, warnings []string, err error) {
+	sent := req
+	if !req.Rollback {
+		req.Spec.Labels, warnings = keepProtections(req.Spec.Labels, req.Current)
+	}
 	if s, err = m.convert(sw, req); err != nil {
 		return nil, nil, err
+	}
+	if err := m.checkSlips(sw, s, sent); err != nil {
+		return nil, nil, inUsersWords(err, s.Annotations.Labels)
 	}
 	if !forOthers(s) {
 		notice, err := m.pinImage(ctx, sw, &s.Task, req.Current, req.EncodedRegistryAuth)

@@ -228,7 +228,7 @@ func (s nameSet) addSource(file *ast.File) {
 				text += "80"
 			}
 			for name, place := range places {
-				if model.CheckLabels(place, map[string]string{text: ""}) == nil {
+				if model.CheckLabels(place, map[string]string{text: ""}, nil) == nil {
 					s.add("label of a "+name, text)
 				}
 			}

@@ -1,6 +1,7 @@
 package model
 
 import (
+	"errors"
 	"fmt"
 	"maps"
 	"regexp"
@@ -25,6 +26,9 @@ const (
 )
 
 const prefix = "ovnd"
+
+// LabelDeployed is ovnd's own label on the services of stacks. It records which protections a deploy has set.
+const LabelDeployed = prefix + ".deployed"
 
 // A label describes one of ovnd's labels that users may set.
 type label struct {
@@ -51,14 +55,17 @@ var labels = []label{
 // keyRE splits a key in lower case into a prefix, a name and the rest, at any separator.
 var keyRE = regexp.MustCompile(`^(?:(?:com|io|org|dev)\.)?(ovnd|[a-z]+)[._/: -]*((?:client|drain)[._ -][a-z]+|[a-z]+(?:-ip|6\b)?)?[._/: -]*(.*)$`)
 
-// CheckLabels returns a sentence for each of an object's labels that has no effect there.
-func CheckLabels(place LabelPlace, all map[string]string) (warnings []string) {
+// CheckLabels returns an error that names each of an object's labels that has no effect there, with the remedy. It
+// passes the keys in excused, which may be nil.
+func CheckLabels(place LabelPlace, all, excused map[string]string) error {
+	var errs []error
 	for _, key := range slices.Sorted(maps.Keys(all)) {
-		if remedy := check(place, key); remedy != "" {
-			warnings = append(warnings, fmt.Sprintf("label %+q has no effect: %s", key, remedy))
+		_, isExcused := excused[key]
+		if remedy := check(place, key); remedy != "" && !isExcused && key != LabelDeployed {
+			errs = append(errs, fmt.Errorf("label %+q would have no effect: %s", key, remedy))
 		}
 	}
-	return warnings
+	return errors.Join(errs...)
 }
 
 // check returns the remedy for a key, or "" if the key is right or is not meant for ovnd.
@@ -73,7 +80,7 @@ func check(place LabelPlace, key string) string {
 	case name == "deny" || name == "block":
 		return "rules list only the clients that may connect, as in ovnd.allow.PORT=CLIENTS, and deny all others"
 	case i < 0 && m[1] == prefix:
-		return "ovnd knows " + known()
+		return "the nearest name is " + nearest(name).key("") + ", and ovnd knows " + known()
 	case i < 0:
 		return ""
 	}
@@ -114,6 +121,17 @@ func (l label) key(ports string) string {
 		ports = "PORT"
 	}
 	return prefix + "." + l.name + "." + ports
+}
+
+// nearest returns the label whose name needs the fewest edits. A name that begins with the typed one comes first.
+func nearest(typed string) label {
+	distance := func(l label) int {
+		if strings.HasPrefix(l.name, typed) || strings.HasPrefix(typed, l.name) {
+			return 0
+		}
+		return levenshtein.Distance(typed, l.name, nil)
+	}
+	return slices.MinFunc(labels, func(a, b label) int { return distance(a) - distance(b) })
 }
 
 func known() string {

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestWarnings(t *testing.T) {
+func TestLabelsWithoutEffect(t *testing.T) {
 	for _, c := range []struct {
 		place     LabelPlace
 		key, want string
@@ -39,6 +39,9 @@ func TestWarnings(t *testing.T) {
 		{OnTask, "ovnd.ipv6", "deploy.labels"},
 		{OnService, "ovnd.deny.80", "ovnd.allow.PORT"},
 		{OnService, "ovnd.firewall", "ovnd knows ovnd.allow.PORT, "},
+		{OnService, "ovnd.allowed-hosts", "ovnd.allow."},
+		{OnService, "ovnd.drain", "nearest name is ovnd.drain-delay,"},
+		{OnService, LabelDeployed, ""},
 		{OnService, "ovnd.host-ip.80", "--container-label"},
 		{OnTask, "ovnd.vip", "deploy.labels"},
 		{OnContainer, "ovnd.audit", ""},
@@ -50,7 +53,13 @@ func TestWarnings(t *testing.T) {
 		{OnService, "größe", ""},
 		{OnNetwork, "ovnd.allow.80", "set it on a service"},
 	} {
-		got := strings.Join(CheckLabels(c.place, map[string]string{c.key: "x"}), "")
+		labels, got := map[string]string{c.key: "x"}, ""
+		if err := CheckLabels(c.place, labels, nil); err != nil {
+			got = err.Error()
+		}
+		if err := CheckLabels(c.place, labels, labels); err != nil {
+			t.Errorf("%s is excused: %v", c.key, err)
+		}
 		if (got == "") != (c.want == "") || !strings.Contains(got, c.want) {
 			t.Errorf("%s at place %d: %q, want %q", c.key, c.place, got, c.want)
 		}

@@ -41,7 +41,7 @@ func ruleLosses(before, after *Service) (texts []string) {
 func labelList(rules []Rule) string {
 	labels := make([]string, len(rules))
 	for i, r := range rules {
-		labels[i] = r.Key + "=" + strings.Join(r.Sources(), ",")
+		labels[i] = r.String()
 	}
 	return strings.Join(labels, " ")
 }

@@ -34,3 +34,15 @@ func keepVisible(c rune) rune {
 func isInvisible(c rune) bool {
 	return c != ' ' && unicode.In(c, unicode.C, unicode.Z, unicode.Variation_Selector, unicode.Other_Default_Ignorable_Code_Point)
 }
+
+// Subject returns one spelling for all keys of the allowlist, and for those of the rule for some ports. It returns ""
+// for other keys.
+func Subject(key string) string {
+	if r, err := parseRule(key, ""); err == nil {
+		return LabelPrefix + r.Ports.String()
+	}
+	if isEgressLabel(key) {
+		return LabelEgress
+	}
+	return ""
+}

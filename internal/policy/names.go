@@ -12,7 +12,7 @@ import (
 
 // SourceOfService returns the source for a service's tasks.
 func SourceOfService(name string) string {
-	if strings.EqualFold(name, sourceAny) || strings.EqualFold(name, SourceNodes) {
+	if slices.Contains([]string{sourceAny, SourceNodes, SourceOutside}, strings.ToLower(name)) {
 		return servicePrefix + name
 	}
 	return name
@@ -130,7 +130,7 @@ func (p *Policy) HowToAllow(service, source string, protocol uint8, port uint16)
 func (s *Service) HowToRun(command string) string {
 	text := "Run: " + command
 	if s != nil && s.Stack != "" {
-		text = "Put this label into the file of stack " + s.Stack + " too, or the next deploy removes it. " + text
+		text = "Put this label into the file of stack " + s.Stack + " too, or a deploy may undo the change. " + text
 	}
 	return text
 }

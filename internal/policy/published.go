@@ -1,6 +1,7 @@
 package policy
 
 import (
+	"fmt"
 	"net/netip"
 	"slices"
 	"strings"
@@ -39,6 +40,65 @@ func (s *Service) PublishedTo(rules []Rule, protocol uint8, target uint16) (clie
 		}
 	}
 	return clients
+}
+
+// CheckPublished returns an error if the rules for a published port's target leave it unclear who may use the port from
+// outside. The error shows both ways to say it. A port that no rule covers is open.
+func (s *Service) CheckPublished(rules []Rule, target Ports) error {
+	var last, opening, limiting *Rule
+	for i := range rules {
+		r := &rules[i]
+		if !r.Ports.Contains(target.Protocol, target.First) {
+			continue
+		}
+		if last == nil || last.Ports != target {
+			last = r
+		}
+		if r.Any || r.Outside {
+			opening = r
+		}
+		if len(s.Outside(r)) > 0 {
+			limiting = r
+		}
+	}
+	switch {
+	case opening != nil && limiting != nil:
+		return fmt.Errorf("port %s is published, and its rules both let everybody in there and list outside addresses. "+
+			"For those addresses only, write %s. For everybody, write %s", target, opening.withoutOutside(), s.withoutAddresses(*limiting))
+	case last != nil && opening == nil && limiting == nil:
+		open, closed := *last, *last
+		open.Outside, closed.Prefixes = true, append(slices.Clip(last.Prefixes), netip.MustParsePrefix("127.0.0.1/32"))
+		return fmt.Errorf("port %s is published, and label %s does not say who may use it from outside. For everybody, write %s. "+
+			"Or list the clients' addresses, such as the nodes' own machines: %s", target, last.Key, &open, &closed)
+	}
+	return nil
+}
+
+// withoutOutside returns a rule that lets the same clients in on the service's networks, but does not open published ports.
+func (r *Rule) withoutOutside() *Rule {
+	inner := *r
+	if r.Any {
+		inner.Services, inner.Invitations, inner.Nodes = []string{servicePrefix + "*"}, []string{"*"}, true
+	}
+	inner.Any, inner.Outside = false, false
+	return &inner
+}
+
+// withoutAddresses returns a rule without its outside addresses.
+func (s *Service) withoutAddresses(r Rule) *Rule {
+	outside := s.Outside(&r)
+	r.Prefixes = slices.DeleteFunc(slices.Clone(r.Prefixes), func(prefix netip.Prefix) bool { return slices.Contains(outside, prefix) })
+	return &r
+}
+
+// LimitsPublished reports whether a service's rules accept only some clients at a published port.
+func (p *Policy) LimitsPublished(serviceID string, protocol uint8, target uint16) bool {
+	if !p.HasRules(serviceID) {
+		return false
+	}
+	s := p.services[serviceID]
+	p.rulesOf(s) // it sets s.parsed
+	return s.PublishedTo(s.parsed, protocol, target) != nil
 }
 
 // AllowsPublished reports whether a service accepts a client of a published port.

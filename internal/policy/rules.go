@@ -27,8 +27,13 @@ const (
 	maxSources = 256 // of a rule
 )
 
-// SourceNodes stands for commands, proxies and containers on members.
-const SourceNodes = "nodes"
+const (
+	// SourceNodes stands for commands, proxies and containers on members.
+	SourceNodes = "nodes"
+	// SourceOutside says that a published port is meant to be open to everybody. Nodes need not know the word: they
+	// limit a published port only by the addresses that its rules list, and managers refuse those beside this word.
+	SourceOutside = "outside"
+)
 
 const (
 	sourceAny     = "any"
@@ -104,6 +109,7 @@ type Rule struct {
 	Ports Ports
 
 	Any         bool
+	Outside     bool     // see SourceOutside
 	Nodes       bool     // commands, proxies and containers on members
 	Services    []string // patterns in lower case, in which * stands for any text
 	Invitations []string // likewise
@@ -122,11 +128,17 @@ func (r *Rule) Sources() []string {
 	if r.Nodes {
 		sources = append(sources, SourceNodes)
 	}
+	if r.Outside {
+		sources = append(sources, SourceOutside)
+	}
 	if r.Any {
 		sources = append(sources, sourceAny)
 	}
 	return sources
 }
+
+// String returns the rule as a label, KEY=SOURCES.
+func (r *Rule) String() string { return r.Key + "=" + strings.Join(r.Sources(), ",") }
 
 // IsAudited reports whether a service's labels turn on audit mode. With an error, it returns false.
 func IsAudited(labels map[string]string) (bool, error) { return boolLabel(labels, LabelAudit, false) }
@@ -226,6 +238,8 @@ func (r *Rule) addSource(source string) error {
 	switch {
 	case source == sourceAny:
 		r.Any = true
+	case source == SourceOutside:
+		r.Outside = true
 	case source == SourceNodes:
 		r.Nodes = true
 	case isInvitation && invitationRE.MatchString(invitation):

@@ -34,7 +34,7 @@ func (s *Store) CreateContainer(ctx context.Context, req api.CreateContainer) (i
 		return "", nil, cerrdefs.ErrInvalidArgument.WithMessage("no command specified")
 	}
 	s.nameNetworks(ctx, &rec)
-	if warnings, err = s.complete(&rec); err != nil {
+	if warnings, err = s.complete(&rec, img.Config.Config.Labels); err != nil {
 		return "", nil, err
 	}
 	if req.Name == "" {

@@ -27,9 +27,9 @@ var logDrivers = []string{"json-file", "local", "none"}
 
 // complete sets the defaults that `inspect` shows, and checks the options that Docker's
 // clients leave to the engine. The warnings name options that have no effect.
-func (s *Store) complete(rec *record) (warnings []string, err error) {
+func (s *Store) complete(rec *record, imageLabels map[string]string) (warnings []string, err error) {
 	cfg, hc := rec.Config, rec.HostConfig
-	if warnings, err = s.checkOptions(rec); err != nil {
+	if warnings, err = s.checkOptions(rec, imageLabels); err != nil {
 		return nil, err
 	}
 	if cfg.Hostname == "" && !hc.NetworkMode.IsContainer() {

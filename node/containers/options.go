@@ -26,8 +26,9 @@ func invalidOption(format string, args ...any) error {
 }
 
 // checkOptions returns an error for options of a new container that ovnd does not
-// support, and a warning for each that has no effect here.
-func (s *Store) checkOptions(rec *record) (warnings []string, err error) {
+// support, and a warning for each that has no effect here. It excuses the labels of the image, which the user may
+// be unable to change.
+func (s *Store) checkOptions(rec *record, imageLabels map[string]string) (warnings []string, err error) {
 	request := container.CreateRequest{Config: rec.Config, HostConfig: rec.HostConfig}
 	warnings, err = options.Container.Check(&request, s.cfg.Cgroup.Controllers())
 	if err != nil {
@@ -42,7 +43,9 @@ func (s *Store) checkOptions(rec *record) (warnings []string, err error) {
 	if err := checkEgress(rec); err != nil {
 		return nil, err
 	}
-	warnings = append(warnings, model.CheckLabels(model.OnContainer, rec.Config.Labels)...)
+	if err := model.CheckLabels(model.OnContainer, rec.Config.Labels, imageLabels); err != nil {
+		return nil, invalidOption("%v", err)
+	}
 	for _, settings := range rec.Networks {
 		more, err := options.Container.Check(settings, nil)
 		if err != nil {

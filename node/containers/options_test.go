@@ -79,7 +79,7 @@ func TestCheckedOptions(t *testing.T) {
 		c := &Store{cfg: Config{Images: im, Runner: &workload.Runner{}}}
 		rec := &record{ID: model.NewID(), Config: &container.Config{}, HostConfig: &container.HostConfig{NetworkMode: network.NetworkBridge}}
 		s.edit(rec)
-		answers, err := c.complete(rec)
+		answers, err := c.complete(rec, nil)
 		if err == nil {
 			_, err = c.resolveMounts(rec)
 		}
@@ -105,7 +105,7 @@ func TestHarmlessOptionsAreAccepted(t *testing.T) {
 		CPURealtimePeriod: 1000, CPURealtimeRuntime: 500, LogConfig: container.LogConfig{Config: map[string]string{"tag": "x"}},
 	}}
 	s := &Store{cfg: Config{Runner: &workload.Runner{}}}
-	warnings, err := s.complete(rec)
+	warnings, err := s.complete(rec, nil)
 	if err == nil {
 		_, err = s.resolveMounts(rec)
 	}
@@ -122,7 +122,7 @@ func TestHarmlessOptionsAreAccepted(t *testing.T) {
 func TestRulesAreRefused(t *testing.T) {
 	config := &container.Config{Labels: map[string]string{"ovnd.allow.80": "web"}}
 	rec := &record{Config: config, HostConfig: &container.HostConfig{NetworkMode: network.NetworkBridge}}
-	if _, err := new(Store).checkOptions(rec); err == nil || !strings.Contains(err.Error(), "only services have rules") {
+	if _, err := new(Store).checkOptions(rec, nil); err == nil || !strings.Contains(err.Error(), "only services have rules") {
 		t.Errorf("a container with a rule: %v", err)
 	}
 }

@@ -319,7 +319,7 @@ func (s *clientSwarm) testProxyProtocol(neighbour meshClient) {
 	s.open(neighbour, "udp", vip)
 	s.front.wantResult(s.front.run("check", "neighbour", "echo:"+bothFamiliesPort), 1, `expects the PROXY protocol`)
 	s.back.refuses("expects the PROXY protocol", "nc", "--network", "net", "echo", bothFamiliesPort)
-	s.label("ovnd.allow." + bothFamiliesPort + "=neighbour")
+	s.label("ovnd.allow." + bothFamiliesPort + "=neighbour,outside")
 	eventually.NoError(s.t, "a listed client gets in", func() error { return neighbour.expectSeen("tcp", echoAt(task), "") })
 	s.waitRefused(neighbour, onIngress)
 }

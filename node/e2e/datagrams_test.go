@@ -57,7 +57,7 @@ func newDatagramSwarm(t *testing.T) *datagramSwarm {
 	s.home, s.office = worker("home"), worker("office")
 	s.nodes = []*node{s.server, s.clear, s.bare, s.home, s.office}
 	s.createService("open", "8")
-	s.createService("guarded", "9", "--label", "ovnd.vip=proxy", "--label", "ovnd.allow.7100-7102/udp=nodes,invite:*")
+	s.createService("guarded", "9", "--label", "ovnd.vip=proxy", "--label", "ovnd.allow.7100-7102/udp=nodes,invite:*,outside")
 	for _, n := range s.nodes {
 		n.waitReady()
 	}

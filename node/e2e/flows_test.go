@@ -41,7 +41,7 @@ func TestFlows(t *testing.T) {
 	m := newNode(t, hosts[0], "n1", addrs[0]).up().tolerateAbsence()
 	w := newNode(t, hosts[1], "n2", addrs[1]).up(m.joinArgs()...)
 	m.must("network", "create", "--attachable", "net")
-	m.serve("echo", "--network", "net", "--constraint", "node.hostname==n2", "--env", agentEnv+"=1", "--label", "ovnd.allow.7001=nodes,invite:carol",
+	m.serve("echo", "--network", "net", "--constraint", "node.hostname==n2", "--env", agentEnv+"=1", "--label", "ovnd.allow.7001=nodes,invite:carol,outside",
 		"-p", "7101:7001", "-p", "mode=host,published=7102,target=7001", "host", testProgram(t), "serve")
 	eventually.NoError(m.t, "a ping is answered", func() error { // the first one attaches the manager to the network
 		_, err := m.try("ping", "--network", "net", "echo")
@@ -74,7 +74,7 @@ func TestFlows(t *testing.T) {
 	}
 	m.waitFlows(all)
 	follower.waitOutput(all[4])
-	if got := m.must("flows", "--suggest"); !strings.HasSuffix(got, `ovnd.allow.7001: "invite:carol, nodes"`) {
+	if got := m.must("flows", "--suggest"); !strings.Contains(got, `ovnd.allow.7001: "invite:carol, nodes, outside"`) {
 		t.Errorf("it suggests\n%s", got)
 	}
 	w.waitFlows(all[4:], "--denied") // as the server's node has seen it

@@ -101,7 +101,11 @@ func randomRules(r *rand.Rand) modelRules {
 // labels returns the rules as KEY=VALUE.
 func (rules modelRules) labels() (list []string) {
 	for _, ports := range slices.Sorted(maps.Keys(rules)) {
-		list = append(list, "ovnd.allow."+ports+"="+strings.Join(rules[ports], ","))
+		sources := rules[ports]
+		if covers(ports, target{Proto: "tcp", Port: 7000}) { // some services publish that port
+			sources = append(slices.Clip(sources), "outside")
+		}
+		list = append(list, "ovnd.allow."+ports+"="+strings.Join(sources, ","))
 	}
 	return list
 }

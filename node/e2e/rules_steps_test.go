@@ -107,7 +107,7 @@ func hostilePackets(from, to netip.Addr) (packets [][]byte) {
 	return packets
 }
 
-// ingress: published ports work in spite of rules without outside addresses, and the ingress network is no way around them.
+// ingress: published ports work for the source "outside", and the ingress network is no way around them.
 func (s *ruleSwarm) ingress(t *testing.T) {
 	s.setAll(ruleModel{"web": {"7000": nil}, "api": {"7000": nil}})
 	outside := startHostAgent(s.nodes[1])
@@ -163,17 +163,17 @@ func (s *ruleSwarm) outsideAddresses(t *testing.T, outside *sandbox) {
 			return nil
 		})
 	}
-	s.m.must("service", "update", "-d", "--label-add", "ovnd.allow.all=10.10.0.0/31", "web") // on its network
+	s.m.refuses("ovnd.allow.7000=10.10.0.0/31,outside", "service", "update", "-d", "--label-add", "ovnd.allow.7000=10.10.0.0/31", "web") // on its network
 	expect(true)
-	s.m.must("service", "update", "-d", "--label-add", "ovnd.allow.all=2001:db8::/32,192.0.2.99", "--label-add", "ovnd.audit=true", "web")
+	s.m.must("service", "update", "-d", "--label-add", "ovnd.allow.7000=2001:db8::/32,192.0.2.99", "--label-add", "ovnd.audit=true", "web")
 	listed("would be denied")
 	expect(true)
 	s.m.must("service", "update", "-d", "--label-rm", "ovnd.audit", "web")
 	expect(false)
 	listed("  denied")
-	s.m.must("service", "update", "-d", "--label-add", "ovnd.allow.all="+own, "web")
+	s.m.must("service", "update", "-d", "--label-add", "ovnd.allow.7000="+own, "web")
 	expect(true)
-	s.m.must("service", "update", "-d", "--label-rm", "ovnd.allow.all", "web")
+	s.m.must("service", "update", "-d", "--label-add", "ovnd.allow.7000=outside", "web")
 }
 
 // gatewayBridge: the bridge to the outside is no way around the rules either.

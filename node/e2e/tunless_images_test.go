@@ -46,14 +46,14 @@ func TestImagesWithoutTUN(t *testing.T) {
 func testTunlessRules(m, n *node) {
 	clients := []*sandbox{m.startAgent("--network", "net"), n.startAgent("--network", "net")}
 	hosts := append(clients[0].waitNames("tasks.app", 2), "app")
-	m.must("service", "update", "-d", "--label-add", "ovnd.allow.80=far", "app")
+	m.must("service", "update", "-d", "--label-add", "ovnd.allow.80=far,outside", "app")
 	for _, c := range clients {
 		for _, host := range hosts {
 			c.expectRefused(hostPort(host, 80))
 		}
 	}
 	testTunlessConnections(n.t, n)
-	m.must("service", "update", "-d", "--label-add", "ovnd.allow.80=nodes", "app")
+	m.must("service", "update", "-d", "--label-add", "ovnd.allow.80=nodes,outside", "app")
 	for _, c := range clients {
 		for _, host := range hosts {
 			c.open(hostPort(host, 80))

@@ -18,7 +18,7 @@ func (w *walk) addRule(ctx context.Context, s *stepRun) error {
 	if err != nil {
 		return err
 	}
-	if _, err := w.ovnd(ctx, s, m, "service", "update", "--detach", "--label-add", "ovnd.allow.80="+service, dnsrr); err != nil {
+	if _, err := w.ovnd(ctx, s, m, "service", "update", "--detach", "--label-add", "ovnd.allow.80="+service+",outside", dnsrr); err != nil {
 		return err
 	}
 	if _, err := w.ovnd(ctx, s, m, "service", "create", "--detach", "--name", stranger, "--network", network, image); err != nil {

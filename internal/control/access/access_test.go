@@ -173,6 +173,24 @@ func TestIngress(t *testing.T) {
 	}
 }
 
+// Only ovnd's load balancers check the address of a published port's client.
+func TestLimitedPortRefusesDockersBalancer(t *testing.T) {
+	snap := &directory.Snapshot{Ingress: true}
+	snap.Endpoints = snap.Endpoints.With(lb, &directory.Endpoint{Addr: lb, NamesClients: true})
+	snap.Endpoints = snap.Endpoints.With(web, &directory.Endpoint{Addr: web})
+	s := &Service{ID: "db", Published: []directory.Port{{Protocol: directory.TCP, Target: 80}}}
+	for sources, want := range map[string][3]firewall.Verdict{"outside": {allow, allow, allow}, "192.0.2.1": {allow, deny, firewall.Unknown}} {
+		service := &policy.Service{Labels: map[string]string{"ovnd.allow.80": sources}, Subnets: []netip.Prefix{}}
+		p := policy.New(policy.State{Services: map[string]*policy.Service{"db": service}})
+		for i, from := range []netip.Addr{lb, web, api} { // ovnd's, Docker's, and one that gossip has not announced
+			q := firewall.Query{Protocol: encap.ProtocolTCP, Local: netip.AddrPortFrom(db, 80), Remote: netip.AddrPortFrom(from, 1), Inbound: true}
+			if got := decideIngress(snap, p, s, q); got != want[i] {
+				t.Errorf("%s, from %v: %v, want %v", sources, from, got, want[i])
+			}
+		}
+	}
+}
+
 // A guest that serves db and a service without rules has db's rules wherever db's program may listen.
 func TestSeveralServices(t *testing.T) {
 	n := newNode(t, "", false)

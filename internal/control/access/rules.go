@@ -6,6 +6,7 @@ import (
 
 	"github.com/ovnd/ovnd/internal/flow/firewall"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/policy"
 )
 
 // portRules are the [firewall.Rules] of one port.
@@ -70,7 +71,7 @@ func (v *view) decideService(snap *directory.Snapshot, s *Service, q firewall.Qu
 	case snap.Ingress && p != nil && p.TakesProxyHeader(s.ID, q.Flow):
 		return decideProxyPort(snap, q)
 	case snap.Ingress && (p == nil || p.HasRules(s.ID)):
-		return decideIngress(snap, s, q)
+		return decideIngress(snap, p, s, q)
 	case p == nil:
 		return firewall.Unknown
 	case s.Header.covers(q.Flow) && !p.HasRules(s.ID):
@@ -81,18 +82,23 @@ func (v *view) decideService(snap *directory.Snapshot, s *Service, q firewall.Qu
 }
 
 // decideIngress accepts only what may have arrived at a published port. Tasks of other services are on the
-// ingress network too.
-func decideIngress(snap *directory.Snapshot, s *Service, q firewall.Query) firewall.Verdict {
-	if ep := snap.Endpoints.At(q.Remote.Addr()); ep != nil && ep.ServiceID != "" && ep.ServiceID != s.ID {
+// ingress network too. p may be nil.
+func decideIngress(snap *directory.Snapshot, p *policy.Policy, s *Service, q firewall.Query) firewall.Verdict {
+	ep := snap.Endpoints.At(q.Remote.Addr())
+	isPublished := slices.ContainsFunc(s.Published, func(port directory.Port) bool {
+		return q.AnyPort || q.Protocol == port.Protocol.Number() && q.Local.Port() == port.Target
+	})
+	switch {
+	case !isPublished, ep != nil && ep.ServiceID != "" && ep.ServiceID != s.ID:
 		return firewall.Deny
+	case p == nil, q.AnyPort, !p.LimitsPublished(s.ID, q.Protocol, q.Local.Port()):
+		return firewall.Allow
+	case ep == nil:
+		return firewall.Unknown
+	case ep.NamesClients, ep.ServiceID == s.ID:
+		return firewall.Allow
 	}
-	for _, p := range s.Published {
-		published := q.Protocol == p.Protocol.Number() && q.Local.Port() == p.Target
-		if q.AnyPort || published {
-			return firewall.Allow
-		}
-	}
-	return firewall.Deny
+	return firewall.Deny // Docker's load balancer has not checked the client's address
 }
 
 // decideVIP decides about a flow at a load balancer. A VIP opens no flows, so the direction does not matter.

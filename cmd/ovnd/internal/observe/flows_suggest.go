@@ -54,6 +54,15 @@ func subnetsOf(s *swarm.Service) []netip.Prefix {
 	return subnets
 }
 
+func publishedTargets(s *swarm.Service) (targets []policy.Ports) {
+	for _, p := range cmp.Or(s.Spec.EndpointSpec, new(swarm.EndpointSpec)).Ports {
+		port := uint16(p.TargetPort)
+		targets = append(targets, policy.Ports{Protocol: diagnose.ProtocolOf(string(cmp.Or(p.Protocol, "tcp"))), First: port, Last: port})
+	}
+	slices.SortFunc(targets, comparePorts)
+	return slices.Compact(targets)
+}
+
 // printSuggestion prints the rules that would allow the flows of a report.
 func (f *flowsCall) printSuggestion(ctx context.Context, api *ovnd.Client, report types.FlowReport) error {
 	if !report.Swarm {
@@ -87,6 +96,7 @@ func (f *flowsCall) printSuggestion(ctx context.Context, api *ovnd.Client, repor
 		case selected && !s.partial:
 			s.include(service.Spec.Name)
 		}
+		s.published[service.Spec.Name] = publishedTargets(&service)
 	}
 	s.print(f.c.Out)
 	f.c.Warn(s.warnings)
@@ -116,14 +126,15 @@ type suggestion struct {
 	hosts    map[string][]string  // likewise: the entries that its list of allowed hosts lacks
 	warnings []string
 
-	containers map[string][]string // the entries that they need, by their names in the log
+	published  map[string][]policy.Ports // the targets of a service's published ports, sorted
+	containers map[string][]string       // the entries that they need, by their names in the log
 }
 
 func newSuggestion(state policy.State, partial bool) *suggestion {
 	s := &suggestion{
 		swarm: policy.New(state), partial: partial,
 		used: make(map[string]usedPorts), leftOut: make(map[string][]string), hosts: make(map[string][]string),
-		containers: make(map[string][]string),
+		published: make(map[string][]policy.Ports), containers: make(map[string][]string),
 	}
 	if partial {
 		s.warn("these labels have only some clients: add them to the existing rules, or the other clients will be denied")
@@ -172,7 +183,7 @@ func (s *suggestion) leaveOut(service, format string, args ...any) {
 // isOneSource reports whether a rule with this text allows no more than one client. Other nodes have written it.
 func isOneSource(text string) bool {
 	rules, err := policy.ParseRules(map[string]string{policy.LabelPrefix + "all": text})
-	return err == nil && len(rules[0].Sources()) == 1 && !rules[0].Any && !strings.ContainsAny(text, "*/")
+	return err == nil && len(rules[0].Sources()) == 1 && !rules[0].Any && !rules[0].Outside && !strings.ContainsAny(text, "*/")
 }
 
 // print writes a document of YAML for each stack.
@@ -254,9 +265,15 @@ func (s *suggestion) ruleLines(service *policy.Service) (lines []string) {
 			}
 		}
 	}
+	for _, ports := range openRanges(service, current, s.published[service.Name]) {
+		rules[ports] = append(slices.Clip(rules[ports]), policy.SourceOutside)
+	}
 	for _, ports := range slices.SortedFunc(maps.Keys(rules), comparePorts) {
 		comment := ""
-		if ports.First != ports.Last {
+		switch {
+		case slices.Contains(rules[ports], policy.SourceOutside):
+			comment = " # published to everybody: to limit it, write addresses instead of outside"
+		case ports.First != ports.Last:
 			comment = " # changing ports: compare the range with the server's settings"
 		}
 		set(policy.LabelPrefix+ports.String(), joinSources(rules[ports]), comment)
@@ -278,6 +295,20 @@ func (s *suggestion) ruleLines(service *policy.Service) (lines []string) {
 		}
 	}
 	return lines
+}
+
+// openRanges returns the targets of published ports that the current rules do not limit. Neighbours become one range.
+func openRanges(service *policy.Service, current []policy.Rule, targets []policy.Ports) (ranges []policy.Ports) {
+	for _, p := range targets {
+		switch last := len(ranges) - 1; {
+		case service.PublishedTo(current, p.Protocol, p.First) != nil:
+		case last >= 0 && ranges[last].Protocol == p.Protocol && ranges[last].Last+1 == p.First:
+			ranges[last].Last = p.First
+		default:
+			ranges = append(ranges, p)
+		}
+	}
+	return ranges
 }
 
 // joinSources returns sources as a rule lists them.

@@ -67,6 +67,21 @@ services:
 	}
 }
 
+func TestSuggestionKeepsPublishedPortsAsTheyAre(t *testing.T) {
+	web := &policy.Service{Name: "web", Subnets: []netip.Prefix{}, Labels: map[string]string{"ovnd.allow.9000": "192.0.2.1"}}
+	s := newSuggestion(policy.State{Services: map[string]*policy.Service{"1": web}}, false)
+	for _, port := range []uint16{80, 81, 443, 9000} {
+		s.published["web"] = append(s.published["web"], policy.Ports{Protocol: diagnose.ProtocolOf("tcp"), First: port, Last: port})
+	}
+	s.add(flowTo("web", "tcp", 443, "nodes"))
+	got := strings.Join(s.ruleLines(web), "\n")
+	for _, want := range []string{`ovnd.allow.80-81: "outside"`, `ovnd.allow.443: "nodes, outside"`, `ovnd.allow.9000: "192.0.2.1/32"`} {
+		if !strings.Contains(got, want) {
+			t.Errorf("the labels lack %s:\n%s", want, got)
+		}
+	}
+}
+
 // A randomSwarm has stacks whose names are easily confused, and one client of each kind. IDs are names.
 type randomSwarm struct {
 	policy.State
