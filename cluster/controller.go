@@ -273,7 +273,7 @@ func (tc *taskController) Wait(ctx context.Context) error {
 	err := tc.wait(ctx)
 	if ctx.Err() == nil {
 		tc.ended.Store(true)
-	} else if tc.e.drained.Load() && tc.drainDelay() == 0 || tc.displaced() {
+	} else if tc.e.drained.Load() && !tc.mustWait() || tc.displaced() {
 		go tc.shutdownEarly()
 	}
 	return err

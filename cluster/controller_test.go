@@ -44,7 +44,7 @@ func (n *restartedNode) PrepareTask(ctx context.Context, task *model.Task) error
 	}
 }
 
-func (n *restartedNode) DrainDelay(string) time.Duration { return 0 }
+func (n *restartedNode) DrainDelay(string, bool) (least, most time.Duration) { return 0, 0 }
 
 func (n *restartedNode) DelayStop(_ context.Context, id string, _ func(time.Duration)) error {
 	_, leave := n.enter("delay", id, nil)

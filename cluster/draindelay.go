@@ -3,6 +3,7 @@ package cluster
 import (
 	"cmp"
 	"context"
+	"slices"
 	"sync"
 	"time"
 
@@ -26,12 +27,24 @@ shows such a task with the desired state "shutdown": see showDraining. */
 // mayDelay reports whether the task's stop can wait. The tasks of jobs serve nobody.
 func (tc *taskController) mayDelay() bool { return tc.api.JobIteration == nil && !tc.displaced() }
 
-// drainDelay returns how long delayStop would wait now.
-func (tc *taskController) drainDelay() time.Duration {
+// drainDelay returns the bounds of how long delayStop would wait now: see [TaskRunner.DrainDelay].
+func (tc *taskController) drainDelay(nodeStops bool) (least, most time.Duration) {
 	if tc.mayDelay() {
-		return tc.runner.DrainDelay(tc.task.ID)
+		return tc.runner.DrainDelay(tc.task.ID, nodeStops)
 	}
-	return 0
+	return 0, 0
+}
+
+// mayWait reports whether delayStop may wait.
+func (tc *taskController) mayWait(nodeStops bool) bool {
+	_, most := tc.drainDelay(nodeStops)
+	return most > 0
+}
+
+// mustWait reports whether delayStop will wait.
+func (tc *taskController) mustWait() bool {
+	least, _ := tc.drainDelay(false)
+	return least > 0
 }
 
 // delayStop returns when the task's drain delay is over.
@@ -90,35 +103,41 @@ func (s *taskSet) withDraining(report *swarmapi.UpdateTaskStatusRequest) *swarma
 	return report
 }
 
-// DrainDelay returns how long [Cluster.DrainTasks] would wait now.
+// DrainDelay returns how long [Cluster.DrainTasks] would wait at least. Cached DNS answers can extend that to
+// directory.AnswerLife.
 func (c *Cluster) DrainDelay() (longest time.Duration) {
 	for _, tc := range c.tasks.all() {
-		longest = max(longest, tc.drainDelay())
+		least, _ := tc.drainDelay(true)
+		longest = max(longest, least)
 	}
 	return longest
 }
 
-// DrainTasks takes the tasks with the label ovnd.drain-delay out of their services, and returns when their delays are
+// DrainTasks takes the tasks that may have a drain delay out of their services, and returns when their delays are
 // over or ctx ends. No further task starts, so [Cluster.EndTasks] has to follow. The other tasks keep running until
 // then, because the draining ones may need them, and a reverse proxy may be among them.
 func (c *Cluster) DrainTasks(ctx context.Context) {
-	if c.DrainDelay() == 0 {
+	if !slices.ContainsFunc(c.tasks.all(), func(tc *taskController) bool { return tc.mayWait(true) }) {
 		return // a stop without a delay keeps its order: the managers' handover comes first
 	}
-	tasks := c.tasks.end()
+	var leaving []*taskController
 	var draining []string
-	for _, tc := range tasks {
-		if tc.runningSince.Load() == nil {
+	for _, tc := range c.tasks.end() {
+		isStarting, mayWait := tc.runningSince.Load() == nil, tc.mayWait(true)
+		if isStarting {
 			tc.cancel()
 		}
-		if tc.drainDelay() > 0 {
+		if isStarting || mayWait {
+			leaving = append(leaving, tc)
+		}
+		if mayWait {
 			draining = append(draining, tc.task.ID)
 		}
 	}
 	// If the node is killed meanwhile, its next run completes the stop of these tasks: see markIfStopped.
 	statedir.SaveStoppedTasks(c.cfg.StateDir, draining)
 	var wg sync.WaitGroup
-	for _, tc := range tasks {
+	for _, tc := range leaving {
 		wg.Go(func() { _ = tc.delayStop(ctx) }) // it fails only when ctx ends
 	}
 	wg.Wait()

@@ -11,6 +11,7 @@ import (
 
 	"github.com/ovnd/ovnd/cluster/spec"
 	"github.com/ovnd/ovnd/internal/model"
+	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/policy"
 )
 
@@ -79,10 +80,10 @@ func (k *balancerKeeper) applyLocked(c *Cluster) {
 	c.cfg.Hooks.NodeConfigured(st)
 }
 
-// delaysOn reports whether a task on a network has some of its drain delay left.
+// delaysOn reports whether a task on a network may have some of its drain delay left.
 func (s *taskSet) delaysOn(networkID string) bool {
 	return slices.ContainsFunc(s.all(), func(tc *taskController) bool {
-		return slices.ContainsFunc(tc.task.Networks, func(n model.TaskNetwork) bool { return n.Network.ID == networkID }) && tc.drainDelay() > 0
+		return slices.ContainsFunc(tc.task.Networks, func(n model.TaskNetwork) bool { return n.Network.ID == networkID }) && tc.mayWait(false)
 	})
 }
 
@@ -92,17 +93,28 @@ type deletedTask struct {
 	until time.Time
 }
 
-// noteDeleted keeps a task that was deleted while it ran, if its service has a drain delay.
+// noteDeleted keeps a task that was deleted while it ran, if it may have a drain delay.
 func (r *policyReader) noteDeleted(t *swarmapi.Task) {
-	s := r.state.Services[t.ServiceID]
-	if s == nil || s.DrainDelay == nil || *s.DrainDelay == 0 || t.Status.State != swarmapi.TaskStateRunning {
+	delay := longestDelay(r.state.Services[t.ServiceID])
+	if delay == 0 || t.Status.State != swarmapi.TaskStateRunning {
 		return
 	}
 	if r.deleted == nil {
 		r.deleted = make(map[string]deletedTask)
 	}
 	grace, _ := gogotypes.DurationFromProto(t.Spec.GetContainer().StopGracePeriod) // zero for the default, which is shorter
-	r.deleted[t.ID] = deletedTask{t, time.Now().Add(*s.DrainDelay).Add(max(grace, removeTimeout))}
+	r.deleted[t.ID] = deletedTask{t, time.Now().Add(delay).Add(max(grace, removeTimeout))}
+}
+
+// longestDelay returns the longest drain delay that a task of a service may have. s may be nil.
+func longestDelay(s *policy.Service) time.Duration {
+	switch {
+	case s == nil || s.DrainDelay == nil:
+		return 0
+	case s.DefaultDrainDelay != nil:
+		return max(*s.DefaultDrainDelay, directory.AnswerLife)
+	}
+	return *s.DrainDelay
 }
 
 // nextExpiry returns a channel that fires when a deleted task has surely ended, or nil.

@@ -28,9 +28,11 @@ func TestDeletedTaskStaysOwner(t *testing.T) {
 		Runtime:  &swarmapi.TaskSpec_Container{Container: &swarmapi.ContainerSpec{Image: "nginx"}},
 		Networks: []*swarmapi.NetworkAttachmentConfig{{Target: "net"}},
 	}
-	for name, label := range map[string][2]string{"web": {"ovnd.drain-delay", "20s"}, "db": {"ovnd.allow.80", "web"}} {
+	for name, labels := range map[string]map[string]string{
+		"web": {"ovnd.drain-delay": "20s"}, "api": nil, "db": {"ovnd.allow.80": "web", "ovnd.drain-delay": "0s"},
+	} {
 		service := &swarmapi.Service{ID: name, Spec: swarmapi.ServiceSpec{Task: container}}
-		service.Spec.Annotations = swarmapi.Annotations{Name: name, Labels: map[string]string{label[0]: label[1]}}
+		service.Spec.Annotations = swarmapi.Annotations{Name: name, Labels: labels}
 		write(swarmapi.EventCreateService{Service: service}, func(tx store.Tx) error { return store.CreateService(tx, service) })
 	}
 	start := func(id, service, addr string) (remove func()) {
@@ -48,7 +50,7 @@ func TestDeletedTaskStaysOwner(t *testing.T) {
 		}
 	}
 	start("web1", "web", "10.0.0.1")()
-	start("web2", "web", "10.0.0.2")()
+	start("web2", "api", "10.0.0.2")()
 	start("db1", "db", "10.0.0.3")()
 	expect("after the deletion", "[web1 web2]")
 	start("db2", "db", "10.0.0.1")

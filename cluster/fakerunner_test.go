@@ -320,6 +320,6 @@ func removeFile(t *testing.T, name string) {
 	}
 }
 
-func (*fakeRunner) DrainDelay(string) time.Duration { return 0 }
+func (*fakeRunner) DrainDelay(string, bool) (least, most time.Duration) { return 0, 0 }
 
 func (*fakeRunner) DelayStop(context.Context, string, func(time.Duration)) error { return nil }

@@ -57,10 +57,12 @@ type TaskRunner interface {
 	// ends. It stops and returns the error if each returns one. A log that is still
 	// empty is not an error.
 	TaskLogs(ctx context.Context, id string, o model.LogOptions, each func(model.LogLine) error) error
-	// DrainDelay returns how long DelayStop would wait for a task now.
-	DrainDelay(id string) time.Duration
-	// DelayStop takes a task with the label ovnd.drain-delay out of its service, calls report, and returns when the
-	// delay is over.
+	// DrainDelay returns the bounds of how long DelayStop would wait for a task now. They differ until the task has left
+	// its service, because only then do the other nodes say whether their clients have cached its address. nodeStops
+	// means that the node's other tasks stop too.
+	DrainDelay(id string, nodeStops bool) (least, most time.Duration)
+	// DelayStop takes a task that may have a drain delay out of its service, calls report if it has one, and returns when
+	// the delay is over.
 	DelayStop(ctx context.Context, id string, report func(delay time.Duration)) error
 }
 

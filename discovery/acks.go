@@ -25,7 +25,7 @@ const (
 	maxDraining = 128
 	// maxListed limits the endpoints in this node's record. A network's gossip is one
 	// packet in 200 ms, and the records of the draining endpoints need room in it too. If
-	// more endpoints drain, they take turns in the record.
+	// more endpoints drain, they take turns in the record. AppliedRecord.Cached has a bit for each.
 	maxListed = 64
 	// turnDuration is the time of one turn: two rounds of gossip.
 	turnDuration = 400 * time.Millisecond
@@ -156,6 +156,7 @@ func (a *acks) learn(node string, r *records.AppliedRecord) {
 	for w := range a.drains {
 		if w.note(node, r.Draining) {
 			a.progress[node] = time.Now()
+			w.cached = w.cached || r.Cached>>slices.Index(r.Draining, w.id)&1 != 0
 		}
 	}
 }
@@ -180,9 +181,25 @@ func parseApplied(b []byte) (*records.AppliedRecord, error) {
 
 // marshalApplied encodes this node's entry.
 func (n *network) marshalApplied() ([]byte, error) {
-	r := &records.AppliedRecord{Draining: n.acks.listed, Present: true}
+	r := &records.AppliedRecord{Draining: n.acks.listed, Cached: n.cachedBits(), Present: true}
 	if n.opts.Multicast {
 		n.groups.list(r)
 	}
 	return proto.Marshal(r)
+}
+
+// cachedBits returns AppliedRecord.Cached for this node's record.
+func (n *network) cachedBits() (bits uint64) {
+	if len(n.acks.listed) == 0 {
+		return 0
+	}
+	for ep := range n.builder.Disabled() {
+		if !n.answers.IsCached(ep.ID) {
+			continue
+		}
+		if i, isListed := slices.BinarySearch(n.acks.listed, drainID(ep.ID)); isListed {
+			bits |= 1 << i
+		}
+	}
+	return bits
 }

@@ -20,6 +20,9 @@ that have not heard of that would still send it new connections. So the task's n
  3. That node then lists the endpoint in its entry of appliedTable (acks.go).
  4. Drain returns when it has seen the endpoint in the entry of every other node, and this node has applied it too.
 
+An acknowledgement also says whether that node's DNS has named the endpoint in an answer that is still valid. Drain notes
+that in this node's directory.Answers, which then speaks for the whole network.
+
 Docker's nodes have no such entry, and an ovnd node may hang, so the wait needs timeouts. They cannot count from the
 call: if many endpoints drain at once, the record waits in gossip's queue for seconds. They count from drain.sent, an
 estimate of when that queue is empty. Acknowledgements can be late too, because an entry lists only maxListed endpoints
@@ -50,6 +53,7 @@ type drain struct {
 	began   time.Time
 	acked   map[string]bool // by gossip name; a node's record may list the endpoint only for a turn
 	sent    time.Time       // when gossip will have sent the endpoint's record, by estimate
+	cached  bool            // an acknowledgement has said that a client may have cached the endpoint's address
 }
 
 // note reads the record of a node, and reports whether it has a new acknowledgement.
@@ -150,6 +154,9 @@ func (d *Discovery) endDrain(w *drain) {
 	defer d.mu.Unlock()
 	if n, ok := d.networks[w.networkID]; ok {
 		delete(n.acks.drains, w)
+		if ep, ok := n.local[w.endpointID]; ok && w.cached {
+			n.answers.Note(&ep)
+		}
 	}
 }
 

@@ -117,6 +117,32 @@ func testDrain(t *testing.T) {
 	}
 }
 
+// After Drain, an endpoint's node knows whether another node has named the endpoint in a DNS answer that is still valid.
+func TestDrainLearnsOfCachedAnswers(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T) {
+		const expired, named, unnamed = 1, 10, 11
+		nodes := threeOnNetwork(t)
+		for _, n := range nodes {
+			follow(n, 0)
+		}
+		for _, host := range []int{named, unnamed} {
+			nodes[0].add(0, host)
+			nodes[2].waitNamed(0, host)
+		}
+		nodes[0].waitSpeakers(2)
+		answers := func(n *testNode) *directory.Answers { return n.store.Load(testNet(0).ID).Answers }
+		answers(nodes[2]).Note(nodes[2].find(0, expired))
+		time.Sleep(directory.AnswerLife)
+		answers(nodes[2]).Note(nodes[2].find(0, named))
+		for _, host := range []int{expired, named, unnamed} {
+			_, err := draining(t.Context(), t, nodes[0], host)
+			if got := answers(nodes[0]).IsCached(testEP(0, host).ID); got != (host == named) || err != nil {
+				t.Errorf("endpoint %d is cached: %t, %v", host, got, err)
+			}
+		}
+	})
+}
+
 // Any number of endpoints may drain at once, far more than one record lists, and for longer
 // than the time that a node has for an acknowledgement.
 func TestDrainMany(t *testing.T) { inVirtualTime(t, testDrainMany) }
@@ -335,7 +361,7 @@ func TestAcks(t *testing.T) {
 }
 
 func appliedRecord(draining []uint64) ([]byte, error) {
-	return (&network{acks: acks{listed: draining}}).marshalApplied()
+	return (&network{acks: acks{listed: draining}, snapshotState: newSnapshotState()}).marshalApplied()
 }
 
 // FuzzAppliedRecord: an accepted record is limited and does not change when it is

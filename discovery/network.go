@@ -50,6 +50,7 @@ type network struct {
 	legacy    map[string]bool               // see directory.Snapshot
 	members   map[netip.Addr]string         // gossip names of the nodes on the network, by gossip address, without removed ones
 	acks      acks
+	answers   *directory.Answers
 	groups    groups
 	published publishedNames
 
@@ -75,6 +76,7 @@ func newNetwork(cfg NetworkConfig, s self) (*network, error) {
 		local:         make(map[string]directory.Endpoint),
 		entries:       make(map[string]entry),
 		remote:        make(map[string]remote),
+		answers:       new(directory.Answers),
 		snapshotState: newSnapshotState(),
 		ownership:     newOwnership(),
 

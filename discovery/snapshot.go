@@ -67,6 +67,7 @@ func (n *network) snapshot(version uint64) (snap *directory.Snapshot, conflicts 
 		Lost:        n.lostIDs,
 		Ended:       n.endedIDs,
 		YoungUntil:  n.learningUntil,
+		Answers:     n.answers,
 
 		ServiceNames: n.published.services,
 		SlotHosts:    n.published.hosts,

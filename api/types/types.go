@@ -76,7 +76,7 @@ type ReleaseRequest struct {
 type DownResponse struct {
 	// PID of the node's process, in the node's PID namespace.
 	PID int `json:"PID"`
-	// DrainDelay is how many seconds the node first waits for tasks with the label ovnd.drain-delay.
+	// DrainDelay is how many seconds the node first waits at least for the drain delays of its tasks.
 	DrainDelay int64 `json:"DrainDelay,omitempty"`
 }
 

@@ -1,6 +1,7 @@
 package spec
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 
@@ -21,60 +22,37 @@ func swarmOfManager(n *swarmapi.Node) *fakeControl {
 	return &fakeControl{nodes: []*swarmapi.Node{n}, networks: []*swarmapi.Network{testNetwork("id1", "net"), testNetwork("id2", HostNetwork)}}
 }
 
-func TestDrainDelayIsAdvised(t *testing.T) {
-	const (
-		enable, port = "traefik.enable=true", "traefik.http.services.db.loadbalancer.server.port=80"
-		advice       = "Traefik loses requests when a task of service db stops: add the service label ovnd.drain-delay=20s"
-	)
-	single, startFirst, job, published := onNet("net", enable), onNet("net", enable), onNet("net", enable), labelled(enable)
-	*single.Mode.Replicated.Replicas, *startFirst.Mode.Replicated.Replicas = 1, 1
-	startFirst.UpdateConfig = &swarm.UpdateConfig{Order: swarm.UpdateOrderStartFirst}
-	job.Mode = swarm.ServiceMode{GlobalJob: &swarm.GlobalJob{}}
-	published.EndpointSpec, published.Mode = publishing(8080).EndpointSpec, swarm.ServiceMode{Global: &swarm.GlobalService{}}
+// The managers tell the nodes the delay that a service's reverse proxy needs, and warn nobody.
+func TestDefaultDrainDelay(t *testing.T) {
+	const enable, port = "traefik.enable=true", "traefik.http.services.db.loadbalancer.server.port=80"
+	const caddy = "caddy_0.reverse_proxy={{upstreams 80}}"
 	for name, tt := range map[string]struct {
-		spec swarm.ServiceSpec
-		want string
+		labels []string
+		want   string
 	}{
-		"enabled":            {onNet("net", enable, port), advice},
-		"exposed by default": {onNet("net", port), advice},
-		"other spelling":     {onNet("net", "Traefik.Enable=1", "traefik.swarm.lbswarm=false"), advice},
-		"only ingress":       {published, advice},
-		"one replica":        {single, advice + ", and for one replica the update order start-first"},
-		"start-first":        {startFirst, advice},
-		"own router too":     {onNet("net", port, "traefik.http.routers.a.service=api@internal", "traefik.http.routers.b.rule=Host(`b`)"), advice},
-		"caddy":              {onNet("net", "caddy_0.reverse_proxy={{upstreams 80}}"), strings.NewReplacer("Traefik", "caddy-docker-proxy", "20s", "35s").Replace(advice)},
-		"caddy by the VIP":   {onNet("net", "caddy.reverse_proxy=db:80"), ""},
-		"no proxy":           {onNet("net"), ""},
-		"disabled":           {onNet("net", "traefik.enable=false", port), ""},
-		"by the VIP":         {onNet("net", enable, "traefik.swarm.LBSwarm=true"), ""},
-		"by the VIP, v2":     {onNet("net", enable, "traefik.docker.lbswarm=true"), ""},
-		"by a URL":           {onNet("net", enable, "traefik.http.services.db.loadbalancer.server.url=http://db"), ""},
-		"dashboard":          {onNet("net", enable, port, "traefik.http.routers.a.service=api@internal", "traefik.http.routers.a.rule=Host(`a`)"), ""},
-		"host's network":     {onNet(HostNetwork, enable), ""},
-		"no network":         {labelled(enable), ""},
-		"job":                {job, ""},
-		"has the label":      {onNet("net", enable, "ovnd.drain-delay=20s"), ""},
-		"silenced":           {onNet("net", enable, "ovnd.drain-delay=0s"), ""},
+		"enabled":            {[]string{enable, port}, "20s"},
+		"exposed by default": {[]string{port}, "20s"},
+		"other spelling":     {[]string{"Traefik.Enable=1", "traefik.swarm.lbswarm=false"}, "20s"},
+		"own router too":     {[]string{port, "traefik.http.routers.a.service=api@internal", "traefik.http.routers.b.rule=Host(`b`)"}, "20s"},
+		"caddy":              {[]string{caddy}, "35s"},
+		"both":               {[]string{enable, caddy}, "35s"},
+		"caddy by the VIP":   {[]string{"caddy.reverse_proxy=db:80"}, "0s"},
+		"no proxy":           {nil, "0s"},
+		"disabled":           {[]string{"traefik.enable=false", port}, "0s"},
+		"by the VIP":         {[]string{enable, "traefik.swarm.LBSwarm=true"}, "0s"},
+		"by the VIP, v2":     {[]string{enable, "traefik.docker.lbswarm=true"}, "0s"},
+		"by a URL":           {[]string{enable, "traefik.http.services.db.loadbalancer.server.url=http://db"}, "0s"},
+		"dashboard":          {[]string{enable, port, "traefik.http.routers.a.service=api@internal", "traefik.http.routers.a.rule=Host(`a`)"}, "0s"},
+		"has the label":      {[]string{enable, "ovnd.drain-delay=3s"}, "<nil>"},
+		"turned off":         {[]string{enable, "ovnd.drain-delay=0s"}, "<nil>"},
 	} {
-		ctl := swarmOfManager(enforcingNode("n1"))
-		s, got, err := submit(t, ctl, Request{Spec: tt.spec})
-		if got != tt.want || err != nil {
-			t.Errorf("%s: %q, %v; want %q", name, got, err, tt.want)
+		s, warnings, err := submit(t, swarmOfManager(enforcingNode("n1")), Request{Spec: onNet("net", tt.labels...)})
+		if warnings != "" || err != nil {
+			t.Errorf("%s: %q, %v", name, warnings, err)
 			continue
 		}
-		if _, got, _ := submit(t, ctl, Request{Spec: tt.spec, Current: &swarmapi.Service{Spec: *s}}); got != "" {
-			t.Errorf("%s: an update repeats %q", name, got)
-		}
-		tt.spec.TaskTemplate.ForceUpdate++
-		if _, got, _ := submit(t, ctl, Request{Spec: tt.spec, Current: &swarmapi.Service{Spec: *s}}); got != tt.want {
-			t.Errorf("%s: an update of the tasks says %q", name, got)
-		}
-	}
-	ctl := swarmOfManager(enforcingNode("n1"))
-	for _, before := range []swarm.ServiceSpec{onNet("net"), onNet("net", enable, "ovnd.drain-delay=20s")} {
-		s, _, _ := submit(t, ctl, Request{Spec: before})
-		if _, got, _ := submit(t, ctl, Request{Spec: onNet("net", enable), Current: &swarmapi.Service{Spec: *s}}); got != advice {
-			t.Errorf("after %v: %q", before.Labels, got)
+		if got := fmt.Sprint(PolicyOf(&swarmapi.Service{Spec: *s}, nil).DefaultDrainDelay); got != tt.want {
+			t.Errorf("%s: the default is %s, want %s", name, got, tt.want)
 		}
 	}
 }

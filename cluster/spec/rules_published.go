@@ -22,6 +22,7 @@ func PolicyOf(s *swarmapi.Service, networks func() ([]*swarmapi.Network, error))
 	own.IPv6, own.Balance, own.ClientAddress = &ipv6, &balance, &clients
 	own.StableSlots = new(model.HasStableSlots(s.Spec.Annotations.Labels))
 	own.DrainDelay, own.Volumes = new(drainDelayOf(&s.Spec)), VolumePatterns(&s.Spec)
+	own.DefaultDrainDelay = model.DefaultDrainDelayOf(s.Spec.Annotations.Labels)
 	if clients == directory.ClientAddressProxy {
 		own.ProxyPorts = targetPorts(&s.Spec, swarmapi.ProtocolTCP)
 	}

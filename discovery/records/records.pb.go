@@ -645,7 +645,10 @@ type AppliedRecord struct {
 	// own would add to each sync.
 	Groups []byte `protobuf:"bytes,3,opt,name=groups,proto3" json:"groups,omitempty"`
 	// groups is complete. Otherwise the node gets all groups.
-	ListsGroups   bool `protobuf:"varint,4,opt,name=lists_groups,json=listsGroups,proto3" json:"lists_groups,omitempty"`
+	ListsGroups bool `protobuf:"varint,4,opt,name=lists_groups,json=listsGroups,proto3" json:"lists_groups,omitempty"`
+	// Bit i, counted from the lowest, is set if a DNS answer of this node or of one of
+	// its guests with the address of draining[i] may still be in a client's cache.
+	Cached        uint64 `protobuf:"fixed64,5,opt,name=cached,proto3" json:"cached,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -706,6 +709,13 @@ func (x *AppliedRecord) GetListsGroups() bool {
 		return x.ListsGroups
 	}
 	return false
+}
+
+func (x *AppliedRecord) GetCached() uint64 {
+	if x != nil {
+		return x.Cached
+	}
+	return 0
 }
 
 // EndpointPart is an entry of the table "ovnd_endpoint_part_table", keyed by
@@ -992,12 +1002,13 @@ const file_discovery_records_records_proto_rawDesc = "" +
 	"\x04vtep\x18\x05 \x01(\tR\x04vtep\x12\x1c\n" +
 	"\tsignature\x18\x06 \x01(\fR\tsignature\x12\x1a\n" +
 	"\bhostname\x18\a \x01(\fR\bhostname\x12\x1a\n" +
-	"\bfeatures\x18\b \x01(\x04R\bfeatures\"\x80\x01\n" +
+	"\bfeatures\x18\b \x01(\x04R\bfeatures\"\x98\x01\n" +
 	"\rAppliedRecord\x12\x1a\n" +
 	"\bdraining\x18\x01 \x03(\x06R\bdraining\x12\x18\n" +
 	"\apresent\x18\x02 \x01(\bR\apresent\x12\x16\n" +
 	"\x06groups\x18\x03 \x01(\fR\x06groups\x12!\n" +
-	"\flists_groups\x18\x04 \x01(\bR\vlistsGroups\"f\n" +
+	"\flists_groups\x18\x04 \x01(\bR\vlistsGroups\x12\x16\n" +
+	"\x06cached\x18\x05 \x01(\x06R\x06cached\"f\n" +
 	"\fEndpointPart\x12\x16\n" +
 	"\x06digest\x18\x01 \x01(\x06R\x06digest\x12\x14\n" +
 	"\x05index\x18\x02 \x01(\rR\x05index\x12\x14\n" +

@@ -60,7 +60,7 @@ func (c *client) known(q *query) (reply *dns.Msg, learning bool) {
 	}
 	r, on, learning := meaning(networks, name)
 	if r != nil && !learning {
-		reply = c.addresses(q, r.addresses(), on.snap.Version)
+		reply = c.fromRecord(q, r, on)
 		if r == &vacantSlot || r.empty() && len(r.owners()) > 0 {
 			forbidCaching(reply)
 		}
@@ -87,7 +87,7 @@ func (c *client) known(q *query) (reply *dns.Msg, learning bool) {
 // those so that a browser and containers have one URL for a service.
 func (c *client) belowLocalhost(q *query, networks []*index) *dns.Msg {
 	if r, on := find(networks, q.name); r != nil && q.name != localhost && !c.scope.All {
-		return c.addresses(q, r.addresses(), on.snap.Version)
+		return c.fromRecord(q, r, on)
 	}
 	return c.addresses(q, loopback[:], 0)
 }

@@ -28,6 +28,9 @@
 // record. Other types of a known name, above all AAAA, are NOERROR with a SOA record
 // for caches: musl takes any other code as the result of the A question too.
 //
+// Each answer with a task's own address is noted in [directory.Answers]. The task then
+// keeps serving after its drain, until that answer has expired.
+//
 // libnetwork has code for SRV but no data for it. Here PORT is the name or the
 // target number of a port that the service publishes in ingress mode, since
 // SwarmKit knows of no others. NAME gives one record that points at the VIP;

@@ -2,6 +2,7 @@ package resolver
 
 import (
 	"fmt"
+	"net/netip"
 	"os"
 	"strings"
 	"testing"
@@ -69,5 +70,40 @@ func TestAnswerLocally(t *testing.T) {
 	}
 	if b, _ := s.AnswerLocally(scope, []byte("short")); b != nil {
 		t.Errorf("a message that is no query gets %x", b)
+	}
+}
+
+// Each answer with a task's own address is noted, unless a wait of that task would help nobody.
+func TestAnswersAreNoted(t *testing.T) {
+	web, rr, slot := task("web", "10.50.0.2", 1, "10.50.0.3"), task("rr", "10.50.0.4", 1, "10.50.0.5"), task("db", "10.50.0.6", 1, "10.50.0.7")
+	rr.VIP, slot.Naming = netip.Addr{}, directory.NamedAlways
+	store := directory.NewStore()
+	network(store, "net", "10.50.0.0/24", 1, web, rr, slot)
+	s := New(Config{Store: store})
+	for _, tt := range []struct {
+		name  string
+		qtype uint16
+		want  string
+	}{
+		{"web", dns.TypeA, ""},
+		{"tasks.web", dns.TypeAAAA, ""},
+		{"tasks.web", dns.TypeA, "web"},
+		{"members.web.net", dns.TypeA, "web"},
+		{"web.1", dns.TypeA, "web"},
+		{"rr", dns.TypeA, "rr"},
+		{"_80._tcp.web", dns.TypeSRV, ""},
+		{"_80._tcp.tasks.web", dns.TypeSRV, "web"},
+		{"db.1", dns.TypeA, ""},
+		{"tasks.db", dns.TypeA, "db"},
+	} {
+		var got string
+		publishWith(store, "id-net", func(snap *directory.Snapshot) {
+			snap.Answers = &directory.Answers{Report: func(ep *directory.Endpoint) { got += ep.ServiceName }}
+			snap.ServicePorts = map[string][]directory.Port{"web": {{Protocol: directory.TCP, Target: 80}}}
+		})
+		s.AnswerLocally(Scope{Networks: []string{"id-net"}}, mustPack(t, question(tt.name, tt.qtype)))
+		if got != tt.want {
+			t.Errorf("%s %s notes %q, want %q", dns.TypeToString[tt.qtype], tt.name, got, tt.want)
+		}
 	}
 }

@@ -9,9 +9,8 @@ import (
 	"github.com/ovnd/ovnd/internal/model/directory"
 )
 
-// ttl is the time to live of answers from the directory, in seconds. A cache may return
-// a task that has ended for that long. Docker uses 600.
-const ttl = 5
+// ttl is the time to live of answers from the directory, in seconds.
+const ttl = directory.TTL
 
 // Config configures a Server. Store is required.
 type Config struct {

@@ -73,6 +73,7 @@ func (c *client) addService(q *query, reply *dns.Msg, svc *directory.Service, p 
 	for i, ep := range shuffled(svc.Backends) {
 		if target, ok := c.nameOf(ep.Addr, on); ok && i < q.maxRecords() {
 			addTarget(reply, target, p.Target, ep.Addr)
+			on.snap.Answers.Note(ep)
 		}
 	}
 }

@@ -117,8 +117,9 @@ func (c *Client) IsVIP(networkID string, addr netip.Addr) bool {
 
 // networks makes snapshots of the managers' directories. They stay while there is no connection.
 type networks struct {
-	store   *directory.Store
-	invited func() []string // the names in the invitation, in its order
+	store      *directory.Store
+	invited    func() []string // the names in the invitation, in its order
+	unreported unreported
 
 	mu      sync.Mutex
 	byID    map[string]*network
@@ -129,6 +130,7 @@ type network struct {
 	base      directory.Snapshot // without endpoints
 	endpoints *directory.Builder
 	addrs     map[netip.Addr]bool // of the endpoints; false if only an earlier connection has named it
+	answers   *directory.Answers
 	services  []Service
 	described map[string]wire.Service // the same, as the manager has sent them
 	stale     bool                    // addrs may have unconfirmed ones
@@ -136,7 +138,10 @@ type network struct {
 }
 
 func newNetworks() *networks {
-	return &networks{store: directory.NewStore(), invited: func() []string { return nil }, byID: make(map[string]*network)}
+	return &networks{
+		store: directory.NewStore(), invited: func() []string { return nil }, byID: make(map[string]*network),
+		unreported: unreported{news: make(chan struct{}, 1)},
+	}
 }
 
 // apply applies changes of a network.
@@ -178,11 +183,13 @@ func (ns *networks) beginLocked(id string, info *wire.Network) {
 			return
 		}
 		n = &network{endpoints: directory.NewBuilder(0), addrs: make(map[netip.Addr]bool), described: make(map[string]wire.Service)}
+		n.answers = ns.unreported.answersOf(id)
 		ns.byID[id] = n
 	}
 	n.base = directory.Snapshot{
 		ID: id, VNI: nominalVNI, Name: wire.Printable(info.Name), MTU: max(info.MTU, minMTU), Created: info.Created,
 		Internal: info.Internal, Encrypted: info.Encrypted, Multicast: info.Multicast, Attachable: true,
+		Answers: n.answers,
 	}
 	n.base.Rank = slices.Index(ns.invited(), n.base.Name)
 	for _, p := range info.Subnets {

@@ -129,6 +129,7 @@ func (s *session) serve() {
 	helpers.Go(func() {
 		switch err := s.c.resume(ctx, s); {
 		case err == nil:
+			helpers.Go(func() { s.reportAnswers(ctx) })
 			s.showConnections(ctx)
 		case !errors.Is(err, errLinkLost):
 			s.c.identity.postpone(s.manager)

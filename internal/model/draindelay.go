@@ -6,10 +6,10 @@ import (
 	"time"
 )
 
-// This file has the label ovnd.drain-delay, and the texts by which a task's status shows the delay.
+// This file has the label ovnd.drain-delay, its default, and the texts by which a task's status shows the delay.
 //
-// A task of a service with the label keeps serving for that time after it has left DNS, the load balancers and the API's list of
-// running tasks. This gives clients that have cached its address time to notice. Then the task gets its stop signal.
+// A task keeps serving for its drain delay after it has left DNS, the load balancers and the API's list of running tasks.
+// This gives clients that have cached its address time to notice. Then the task gets its stop signal.
 
 const (
 	// LabelDrainDelay is the service's label. Its value is a duration, such as 20s.
@@ -29,6 +29,27 @@ func DrainDelayOf(labels map[string]string) (time.Duration, error) {
 		return 0, fmt.Errorf("label %s=%q: want a duration with a unit, such as 20s, from 0s to %.0fm", LabelDrainDelay, value, MaxDrainDelay.Minutes())
 	}
 	return delay, nil
+}
+
+// The default delays for reverse proxies that poll the API for the addresses of tasks. Each covers the proxy's default
+// interval between two polls, and the time until it has applied the result.
+const (
+	traefikDelay = 20 * time.Second
+	caddyDelay   = 35 * time.Second
+)
+
+// DefaultDrainDelayOf returns the delay that the reverse proxies in a service's labels need, which may be zero. It returns
+// nil if the service has the label ovnd.drain-delay. A task's node adapts the default: see workload.Task.delayLocked.
+func DefaultDrainDelayOf(labels map[string]string) *time.Duration {
+	switch _, hasLabel := labels[LabelDrainDelay]; {
+	case hasLabel:
+		return nil
+	case CaddyUsesTasks(labels):
+		return new(caddyDelay)
+	case TraefikUsesTasks(labels):
+		return new(traefikDelay)
+	}
+	return new(time.Duration(0))
 }
 
 // The parts of a status message around the delay. Managers of other versions parse them, so they must not change.

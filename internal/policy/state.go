@@ -41,6 +41,8 @@ type Service struct {
 	SpecVersions []uint64       `json:",omitempty"`
 	StableSlots  *bool          `json:",omitempty"`
 	DrainDelay   *time.Duration `json:",omitempty"`
+	// DefaultDrainDelay takes the place of DrainDelay if the service lacks that label. It is nil if the manager runs 0.12.
+	DefaultDrainDelay *time.Duration `json:",omitempty"`
 	// Volumes has a pattern of [path.Match] for each named volume of its tasks. It is nil if the manager runs 0.12.
 	Volumes []string `json:",omitzero"`
 }

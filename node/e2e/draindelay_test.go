@@ -2,6 +2,8 @@ package e2e
 
 import (
 	"fmt"
+	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"syscall"
@@ -127,6 +129,51 @@ func TestDrainDelay(t *testing.T) {
 	}
 	v.expectDraining(without(both, stays)...)
 	v.remove(v.m)
+}
+
+// TestDefaultDrainDelay: without the label, a task outlasts the DNS answers with its address, whether its own node, another
+// one or a guest has given them. A task that nobody has looked up does not wait, nor does a lone one.
+func TestDefaultDrainDelay(t *testing.T) {
+	tier.Full(t)
+	t.Parallel()
+	hosts, addrs := threeMachines(t, privateLAN, 24)
+	m := newNode(t, hosts[0], "n1", addrs[0]).up()
+	w := newNode(t, hosts[1], "n2", addrs[1]).up(m.joinArgs()...)
+	m.must("network", "create", "--attachable", "net")
+	g := newNode(t, hosts[2], "carol", "")
+	g.log = filepath.Join(g.stateDir, "ovnd.log")
+	t.Cleanup(func() { g.run("down") })
+	g.must("up", "--join", m.must("invite", "create", "-q", "dev", "--network", "net"))
+	clients := map[*node]*sandbox{m: m.startAgent("--network", "net"), w: w.startAgent("--network", "net"), g: g.startAgent()}
+	for service, tt := range map[string]struct {
+		asker          *node
+		name, replicas string
+		waits          bool
+	}{
+		"own":   {w, "tasks.own", "2", true},
+		"other": {m, "tasks.other", "2", true},
+		"guest": {g, "tasks.guest", "2", true},
+		"vip":   {m, "vip", "2", false},
+		"lone":  {m, "tasks.lone", "1", false},
+	} {
+		m.serve(service, "--network=net", "--constraint=node.role==worker", "--replicas", tt.replicas, "--health-interval", brief, "ovnd/whoami")
+		id := m.must("service", "ps", "-q", "--no-trunc", "--filter", "name="+service+".1", service)
+		lookUp := func() (found []string) {
+			_ = clients[tt.asker].ask(&found, "lookup", tt.name) // a name without tasks is an error
+			return found
+		}
+		eventually.True(t, tt.name+" resolves", func() bool { return len(lookUp()) > 0 })
+		m.must("service", "update", "-d", "--force", service)
+		eventually.Within(healPatience).True(t, "the first task of "+service+" ends", func() bool {
+			lookUp()
+			return w.must("ps", "-q", "--filter", "name="+id) == ""
+		})
+		hasWaited := regexp.MustCompile("keeps serving for its drain delay.*" + id).MatchString(w.said())
+		if hasWaited != tt.waits {
+			t.Errorf("the task of %s has waited: %t", service, hasWaited)
+		}
+		m.must("service", "rm", service)
+	}
 }
 
 // TestDrainDelayWays has the managers' other orders to stop a task. Each task is the last one on its node.

@@ -18,7 +18,6 @@ services:
     deploy:
       endpoint_mode: dnsrr
       replicas: 3
-      labels: [ovnd.drain-delay=5s] # HAProxy resolves tasks.galera every second
       update_config: {parallelism: 1, delay: 1s}
   proxy:
     image: haproxy:3.0

@@ -26,7 +26,6 @@ services:
       replicas: 2
       update_config: {order: start-first}
       labels:
-        - ovnd.drain-delay=20s # Traefik lists the tasks every 15 s
         - traefik.enable=true
         - traefik.http.routers.whoami.rule=Host(`whoami.localhost`)
         - traefik.http.services.whoami.loadbalancer.server.port=80

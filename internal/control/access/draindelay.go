@@ -1,14 +1,18 @@
 package access
 
-import "time"
+import (
+	"cmp"
+	"time"
+)
 
-// DrainDelay returns the last value of a service's label ovnd.drain-delay, or nil if no manager has sent it.
-func (e *Enforcer) DrainDelay(serviceID string) *time.Duration {
+// DrainDelay returns the last value of a service's label ovnd.drain-delay, or else its default. length is nil if no
+// manager has sent either.
+func (e *Enforcer) DrainDelay(serviceID string) (length *time.Duration, isDefault bool) {
 	v := e.view.Load()
 	if s := v.policy.Service(serviceID); s != nil && v.heard {
-		return s.DrainDelay
+		return cmp.Or(s.DefaultDrainDelay, s.DrainDelay), s.DefaultDrainDelay != nil
 	}
-	return nil
+	return nil, false
 }
 
 // IsRemoved reports whether the managers have removed a service that has a running task. Only that tells a removal from

@@ -1,6 +1,8 @@
 package gateway
 
 import (
+	"slices"
+
 	cerrdefs "github.com/containerd/errdefs"
 
 	"github.com/ovnd/ovnd/internal/guest/wire"
@@ -26,12 +28,27 @@ func (s *session) handle(m *wire.Message) (answer *wire.Message, err error) {
 		s.probes.Expect(m.Probe.Protocol, m.Probe.To)
 	case m.Opened != nil:
 		s.expectOpened(m.Opened)
+	case m.Answered != nil:
+		s.noteAnswers(m.Answered)
 	case m.Restore != nil:
 		s.giveUp(m.Restore.Service)
 	default:
 		err = invalid("manager %s does not know this request: it may run an older version", s.g.cfg.Hostname)
 	}
 	return answer, err
+}
+
+// noteAnswers counts a guest's DNS answers as this node's, if they are about one of its networks.
+func (s *session) noteAnswers(a *wire.Answered) {
+	snap := s.g.cfg.Store.Load(a.Network)
+	if snap == nil || !slices.Contains(s.inv().Networks, snap.Name) {
+		return
+	}
+	for _, addr := range a.Tasks {
+		if ep := snap.Endpoints.At(addr); ep != nil {
+			snap.Answers.Note(ep)
+		}
+	}
 }
 
 // answer handles and answers a request. It returns an error only if the session is over.

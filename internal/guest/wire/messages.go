@@ -20,6 +20,8 @@ const (
 	MaxNetworks = 32
 	// MaxOpened is the number of connections in one message.
 	MaxOpened = 100
+	// MaxAnswered is the number of tasks in one [Answered].
+	MaxAnswered = 400
 )
 
 const (
@@ -51,6 +53,8 @@ type Message struct {
 	Goodbye *Goodbye `json:"goodbye,omitempty"`
 	// Opened lists at most MaxOpened TCP connections that the guest opened before this link. It has no ID.
 	Opened []Connection `json:"opened,omitempty"`
+	// Answered has no ID.
+	Answered *Answered `json:"answered,omitempty"`
 	// AskLeader takes the place of Hello. Leader answers it, and then the connection ends.
 	AskLeader bool `json:"askLeader,omitempty"`
 	// Renew takes the place of Hello. Welcome or Error answers it, and then the connection ends.
@@ -89,6 +93,13 @@ type Hello struct {
 	HasLink bool `json:"hasLink,omitempty"`
 	// Endpoints are the keys of the endpoints that it still has. Its other addresses are released.
 	Endpoints []string `json:"endpoints,omitempty"`
+}
+
+// Answered lists tasks whose own addresses the guest has just given in DNS answers. The manager counts these answers as
+// its own, so the tasks keep serving until they have expired.
+type Answered struct {
+	Network string       `json:"network"` // ID
+	Tasks   []netip.Addr `json:"tasks"`
 }
 
 // Renew gives a guest the invitation of this connection, in place of the one that the same key has now. The guest's

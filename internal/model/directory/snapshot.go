@@ -81,6 +81,9 @@ type Snapshot struct {
 
 	StaticVTEPs []StaticVTEP
 
+	// Answers is the same in all snapshots of the network, and changes. It is nil on a network of this node alone.
+	Answers *Answers
+
 	// YoungUntil is set while gossip may not have delivered all endpoints yet, because
 	// this node has just joined the network; see [Snapshot.Young].
 	YoungUntil time.Time
