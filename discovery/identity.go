@@ -140,6 +140,9 @@ func (n *network) identityEntry() []byte {
 	if n.ownIdentity == nil {
 		own := t.own
 		own.Name, own.VTEP = n.self.name, n.self.vtep
+		if n.cfg.Ingress && own.Features.Has(directory.FeatureSeal) { // only this bit makes 0.12 seal there too
+			own.Features |= directory.FeatureSealAll
+		}
 		// Cannot fail: SetIdentity has checked the text in it.
 		n.ownIdentity, _ = marshalIdentity(n.cfg.ID, &own, t.sign)
 	}

@@ -69,6 +69,6 @@ type NetworkSealing struct {
 const (
 	PacketsSealed = "sealed"
 	PacketsClear  = "clear"
-	// PacketsMixed means that those of encrypted networks are sealed, and the others clear.
+	// PacketsMixed means that those of encrypted networks and of the ingress network are sealed, and the others clear.
 	PacketsMixed = "partly clear"
 )

@@ -6,8 +6,8 @@ import (
 	"strings"
 )
 
-// A SealMode says with which other nodes a node seals the packets of plain networks. Through NAT it always does.
-// The zero value seals with none, and is that of versions without this choice.
+// A SealMode says with which other nodes a node seals the packets of plain networks. Through NAT and on the
+// ingress network it always does. The zero value seals with none, and is that of versions without this choice.
 type SealMode uint8
 
 const (
@@ -67,6 +67,9 @@ type PeerSealing struct {
 
 // Sealings returns the sealing with the peers and external VTEPs of a plain network, for a node with a VTEP and a
 // mode. Those that are Clear are left out. Both ends come to the same result.
+//
+// The ingress network also carries the requests for services on encrypted networks. So it is sealed with every node that
+// can seal, whatever the modes, and waits for a node that may be able to.
 func (s *Snapshot) Sealings(self netip.Addr, mode SealMode) map[netip.Addr]PeerSealing {
 	if mode == 0 {
 		return nil
@@ -74,13 +77,16 @@ func (s *Snapshot) Sealings(self netip.Addr, mode SealMode) map[netip.Addr]PeerS
 	wanted := func(peer netip.Addr) bool {
 		return mode == SealAll || mode == SealPublic && (!IsPrivate(self) || !IsPrivate(peer))
 	}
+	always := mode == SealAll || s.Ingress
 	all, identities := make(map[netip.Addr]PeerSealing), s.identitiesOfPeers()
 	for addr := range s.Peers {
 		id, known := identities[addr]
 		switch {
 		case addr == self:
-		case known && id.Features.Has(FeatureSeal) && (mode == SealAll || id.Features.Has(FeatureSealAll) || wanted(addr) && !id.Features.Has(FeatureSealNone)):
+		case known && id.Features.Has(FeatureSeal) && (always || id.Features.Has(FeatureSealAll) || wanted(addr) && !id.Features.Has(FeatureSealNone)):
 			all[addr] = PeerSealing{Sealed, id.NodeID}
+		case s.Ingress && s.awaitsIdentity(addr, id, known):
+			all[addr] = PeerSealing{Sealing: AwaitsKey}
 		case !wanted(addr) && mode == SealPublic && s.awaitsIdentity(addr, id, known):
 			all[addr] = PeerSealing{Sealing: AwaitsProbe}
 		case !wanted(addr):

@@ -53,6 +53,32 @@ func TestSealings(t *testing.T) {
 	}
 }
 
+func TestSealingsOnIngress(t *testing.T) {
+	self, peer := netip.MustParseAddr("192.168.1.1"), netip.MustParseAddr("192.168.1.2")
+	for what, c := range map[string]struct {
+		name     string
+		features Features // 0: no identity
+		want     Sealing
+	}{
+		"a LAN":               {"ovndb", SealPublic.Features(), Sealed},
+		"none there":          {"ovndb", SealNone.Features(), Sealed},
+		"after a restart":     {"ovndc", SealPublic.Features(), Sealed},
+		"before the identity": {"ovndb", 0, AwaitsKey},
+		"before the name":     {"", 0, AwaitsKey},
+		"Docker":              {"0123456789ab", 0, Clear},
+	} {
+		s := &Snapshot{Ingress: true, Peers: map[netip.Addr]string{self: "ovnda", peer: c.name}}
+		if c.features != 0 {
+			s.Identities = map[string]Identity{"b": {NodeID: "b", Name: "ovndb", VTEP: peer, Features: c.features}}
+		}
+		for _, mode := range []SealMode{SealPublic, SealNone} {
+			if got := s.Sealings(self, mode)[peer].Sealing; got != c.want {
+				t.Errorf("%s, with mode %d: %d, want %d", what, mode, got, c.want)
+			}
+		}
+	}
+}
+
 func TestSealingsOfExternalVTEPs(t *testing.T) {
 	near, far := netip.MustParseAddr("10.1.1.1"), netip.MustParseAddr("203.0.113.1")
 	s := &Snapshot{StaticVTEPs: []StaticVTEP{{VTEP: near}, {VTEP: far}}}

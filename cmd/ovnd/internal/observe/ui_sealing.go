@@ -225,7 +225,7 @@ func (m *sealingMap) betweenNodes(a, b, networks string) string {
 		return types.PacketsSealed
 	case there == types.PacketsClear, back == types.PacketsClear:
 		return types.PacketsClear
-	case there == types.PacketsMixed, back == types.PacketsMixed: // they seal only encrypted networks
+	case there == types.PacketsMixed, back == types.PacketsMixed: // they seal no plain network of the user's
 		return networks
 	}
 	return ui.SealingUnknown
