@@ -100,6 +100,8 @@ type Addresses struct {
 	// Roaming is set if other nodes do not reach the node at Advertise. It then has no gossip
 	// port, and a data port of its own on all addresses.
 	Roaming bool `json:"Roaming,omitempty"`
+	// MeshOnLoopback is set on a roaming worker without --publish-addr. It serves the routing mesh only on loopback.
+	MeshOnLoopback bool `json:"MeshOnLoopback,omitempty"`
 	// Control is the port of the swarm's managers (TCP), set on managers.
 	Control netip.AddrPort `json:"Control,omitzero"`
 	// Gossip is NetworkDB's port (TCP and UDP).

@@ -50,7 +50,7 @@ func (o *Overlay) StartGuest(ctx context.Context, client *guest.Client, lost fun
 	bridge.machine.connect(m)
 	m.publish = o.cfg.PublishAddrs
 	if len(m.publish) == 0 { // a laptop's Wi-Fi is no place for ports
-		m.publish = []netip.Addr{loopback, netip.IPv6Loopback()}
+		m.publish = loopbacks
 	}
 	g := &Guest{membership: m, leases: leases}
 	leases.lost = func(attachmentID string, reason error) {

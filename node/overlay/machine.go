@@ -37,6 +37,9 @@ func (h *machine) addrFor(protocol uint8, port uint16) netip.Addr {
 	if protocol == encap.ProtocolUDP {
 		kind = directory.UDP
 	}
+	if m.meshOnLoopback && m.hostPorts.Serves(kind, port, loopbacks) {
+		return loopback
+	}
 	if m.publishAll || !m.hostPorts.Serves(kind, port, m.publish) {
 		return h.publicAddr()
 	}

@@ -100,6 +100,7 @@ func (o *Overlay) StartMembership(ctx context.Context, keepBridge bool) (*Member
 	}
 	bridge.machine.connect(m)
 	m.publish, m.publishAll = o.publishAddrs()
+	m.meshOnLoopback = o.keepsMeshOnLoopback(at.vtep)
 	m.noIngress = o.cfg.Test.Isolated
 	m.address.Store(&m.addrs[0])
 	m.connectRules()

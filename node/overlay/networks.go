@@ -54,14 +54,15 @@ type networks struct {
 	flows    *flowlog.Log // may be nil
 	// publish are the machine's addresses at which published ports are served. With
 	// publishAll they are served at all other addresses too.
-	publish       []netip.Addr
-	publishAll    bool
-	noIngress     bool     // ports in ingress mode do not listen on the machine: see model.TestRun
-	taskDialers   sync.Map // netstack.TaskDialer, by the ID of an endpoint on the ingress network
-	hostPorts     *netstack.HostPorts
-	file          string                                            // keeps lbs for a start without managers
-	nodesChanged  func()                                            // is called when the nodes on a network changed
-	peerRestarted func(before *directory.Snapshot, vtep netip.Addr) // see Overlay
+	publish        []netip.Addr
+	publishAll     bool
+	meshOnLoopback bool     // see Overlay.keepsMeshOnLoopback
+	noIngress      bool     // ports in ingress mode do not listen on the machine: see model.TestRun
+	taskDialers    sync.Map // netstack.TaskDialer, by the ID of an endpoint on the ingress network
+	hostPorts      *netstack.HostPorts
+	file           string                                            // keeps lbs for a start without managers
+	nodesChanged   func()                                            // is called when the nodes on a network changed
+	peerRestarted  func(before *directory.Snapshot, vtep netip.Addr) // see Overlay
 
 	mu     sync.Mutex
 	joined map[string]*joinedNetwork
@@ -324,8 +325,9 @@ func (n *networks) startBalancerLocked(id string, j *joinedNetwork, addr netip.P
 		return
 	}
 	if snap.Ingress && !n.noIngress {
+		addrs, all := n.meshAddrs()
 		b.publishPorts(netstack.IngressConfig{
-			Addrs: n.publish, AllAddrs: n.publishAll, Balancer: b.Balancer, Node: n.hostname, Log: n.log, Drops: n.drops,
+			Addrs: addrs, AllAddrs: all, Balancer: b.Balancer, Node: n.hostname, Log: n.log, Drops: n.drops,
 			ReleaseUDPPort: n.sw.ReleaseUDPPort, HostPorts: n.hostPorts, Flows: n.flows, Rules: n.rules, TaskDialer: n.taskDialer,
 		}, snap)
 	}

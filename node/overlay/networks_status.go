@@ -183,7 +183,7 @@ func (m *Membership) addAddresses(a *types.Addresses, manager bool) {
 	if m.Roams() {
 		a.Advertise, a.Gossip, a.DataPath = *m.address.Load(), netip.AddrPort{}, m.sw.UnderlayAddr()
 	}
-	a.Roaming = m.Roams()
+	a.Roaming, a.MeshOnLoopback = m.Roams(), m.meshOnLoopback
 	if o.Control != nil {
 		a.Name = o.Control.AdvertisedName()
 	}

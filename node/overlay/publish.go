@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/flow/flowlog"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/proxy/clientaddr"
@@ -22,6 +23,9 @@ import (
 // its address on the ingress network.
 const ingressTimeout = 10 * time.Second
 
+// loopbacks are the addresses at which only the machine's own programs reach a port.
+var loopbacks = []netip.Addr{loopback, netip.IPv6Loopback()}
+
 // publishAddrs returns the machine's addresses at which this node serves published
 // ports, its own first. With all it serves them at every other address, too.
 func (o *Overlay) publishAddrs() (addrs []netip.Addr, all bool) {
@@ -31,12 +35,27 @@ func (o *Overlay) publishAddrs() (addrs []netip.Addr, all bool) {
 	_, advertise, _ := o.Swarm.Addrs()
 	own := o.gossipBind(advertise.Addr())
 	addrs = []netip.Addr{own}
-	for _, loopback := range []netip.Addr{netip.AddrFrom4([4]byte{127, 0, 0, 1}), netip.IPv6Loopback()} {
+	for _, loopback := range loopbacks {
 		if loopback != own && !own.IsUnspecified() {
 			addrs = append(addrs, loopback)
 		}
 	}
 	return addrs, !own.IsLoopback()
+}
+
+// keepsMeshOnLoopback reports whether a node with a VTEP serves the routing mesh only to its own machine. The mesh leads
+// to the tasks of all nodes, past the firewalls of their machines, and a worker behind NAT may be a laptop in any Wi-Fi.
+// A worker that no manager has measured yet roams too, and it restarts when the verdict changes (reachability.go).
+func (o *Overlay) keepsMeshOnLoopback(vtep netip.Addr) bool {
+	return len(o.cfg.PublishAddrs) == 0 && encap.IsNodeAddr(vtep) && o.Control.HasWorkerRole()
+}
+
+// meshAddrs is like [Overlay.publishAddrs] for the ports of the routing mesh.
+func (n *networks) meshAddrs() (addrs []netip.Addr, all bool) {
+	if n.meshOnLoopback {
+		return loopbacks, false
+	}
+	return n.publish, n.publishAll
 }
 
 // PublishesEverywhere reports whether a member serves published ports at all addresses of its machine.

@@ -326,7 +326,11 @@ func printNew(ctx context.Context, c *cli.CLI, cfg *config.Config, host string) 
 
 // tellPublishing says that other machines reach the ports of a new node. Users of a laptop may not expect that.
 func tellPublishing(c *cli.CLI, cfg *config.Config, s types.Status) {
-	if len(cfg.PublishAddrs) == 0 && !s.Addresses.Advertise.IsLoopback() {
+	switch {
+	case s.Addresses.MeshOnLoopback:
+		fmt.Fprint(c.Out, "\nThis worker is behind NAT or a firewall, so it serves the routing mesh only on loopback. Ports in host mode and those of\n"+
+			"containers are open to this machine's networks. The option --publish-addr chooses the addresses of both.\n")
+	case len(cfg.PublishAddrs) == 0 && !s.Addresses.Advertise.IsLoopback():
 		fmt.Fprintf(c.Out, "\nPublished ports, also those of Compose, are open to everybody in this machine's networks, such as a Wi-Fi. To keep them local:\n\n"+
 			"    %s down && %[1]s up --publish-addr 127.0.0.1\n", c.Program())
 	}

@@ -99,7 +99,7 @@ func (f *NodeFlags) Add(cmd *cobra.Command, labels pflag.Value) {
 	Declare(s, s.StringVar, &f.FlowRetention, "flow-retention", "", "How long the flow log is kept, such as 12h or 90d (default 30d)", MembersOnly, Remembered)
 	Declare(s, s.StringVar, &f.Metrics, "metrics", "", "Serve metrics for Prometheus at a PORT of 127.0.0.1, or at another loopback ADDR[:PORT] (default port 9323)", Remembered)
 	Declare(s, s.StringVar, &f.Workers, "workers", "", "The `number` of threads that forward packets (default by CPUs and memory)", Remembered)
-	Declare(s, s.StringSliceVar, &f.Publish, "publish-addr", nil, "Address of this machine on which published ports listen; repeat for more (default all addresses)", Remembered)
+	Declare(s, s.StringSliceVar, &f.Publish, "publish-addr", nil, "Address of this machine on which published ports listen; repeat for more (default all addresses, but loopback for the routing mesh of a worker behind NAT)", Remembered)
 	Declare(s, s.BoolVar, &f.HostLoopback, "host-loopback", false, "Let tasks reach this machine's 127.0.0.1, at the address of their gateway", Remembered, ForTests)
 	AddIPv6Flags(s, &f.NoIPv6)
 

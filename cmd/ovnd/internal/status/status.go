@@ -125,6 +125,9 @@ func printNode(w io.Writer, s types.Status) {
 	} else if s.Addresses.Advertise.IsValid() {
 		line("Address", s.Addresses.Advertise)
 	}
+	if s.Addresses.MeshOnLoopback {
+		line("Routing mesh", "only on loopback, unless the node starts with --publish-addr")
+	}
 	printPort(w, "Swarm port", s.Addresses.Control, "tcp")
 	printPort(w, "Gossip port", s.Addresses.Gossip, "tcp+udp")
 	printPort(w, "Data port", s.Addresses.DataPath, "udp")
