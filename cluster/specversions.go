@@ -40,12 +40,13 @@ func labelledVersions(tx store.ReadTx, s *swarmapi.Service) []uint64 {
 func followsHeaderLabel(s *swarmapi.Service) func(*swarmapi.Task, *swarmapi.Node) bool {
 	isSidecar := spec.IsSidecar(s.Spec.Task.GetContainer().Image) // no update replaces its application
 	before := s.PreviousSpec
-	labelAlone := before != nil && inspect.TakesHeader(before) != inspect.TakesHeader(&s.Spec) && !inspect.ReplacesTasks(&s.Spec, before)
+	labelAlone := before != nil && !inspect.TakesHeader(before) && inspect.TakesHeader(&s.Spec) && !inspect.ReplacesTasks(&s.Spec, before)
 	return func(t *swarmapi.Task, n *swarmapi.Node) bool {
 		if isSidecar || !orchestrator.IsTaskDirty(s, t, n) {
 			return true
 		}
-		// An earlier update may have left the task behind, because it has failed or the task's node is paused.
+		// An earlier update may have left the task behind, because it has failed or the task's node is paused. Such
+		// a task may gain the header, but never loses it.
 		return labelAlone && orchestrator.IsTaskDirty(&swarmapi.Service{Spec: *before}, t, n)
 	}
 }

@@ -73,6 +73,10 @@ func TestLabelledVersions(t *testing.T) {
 	label = "proxy-protocol"
 	update(70, func(*swarmapi.TaskSpec) {})
 	expect("the label alone, while an old task is left", "[1 51 71]")
+	label = "node"
+	update(75, func(*swarmapi.TaskSpec) {})
+	expect("an old task never loses its header", "[51 76]")
+	label = "proxy-protocol"
 	update(40, func(t *swarmapi.TaskSpec) { t.ForceUpdate-- })
 	expect("a rollback", "[1 41]")
 	label = "node"

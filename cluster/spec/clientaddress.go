@@ -33,22 +33,26 @@ func targetPorts(s *swarmapi.ServiceSpec, protocol swarmapi.PortConfig_Protocol)
 // warnClientAddress says where the label ovnd.client-address has no effect.
 func warnClientAddress(sw *Swarm, s *swarmapi.ServiceSpec) (texts []string) {
 	const label, useProxy = "label " + directory.LabelClientAddress, ": use the value proxy-protocol"
+	_, isSet := s.Annotations.Labels[directory.LabelClientAddress]
 	mode, _ := directory.ClientAddressOf(s.Annotations.Labels) // checkClientAddress reports the error
-	effect := "tasks see a node's address instead of the client's if they run there, or if the client connects there"
+	effect := "tasks do not see the client's address if they run there, or if the client connects there"
 	switch c := s.Task.GetContainer(); {
-	case mode == directory.ClientAddressNode:
+	case !isSet || mode == directory.ClientAddressNode:
 		return nil
 	case s.Endpoint == nil || len(s.Endpoint.Ports) == 0:
 		return []string{label + " has no effect without a published port"}
 	case mode == directory.ClientAddressProxy:
-		effect = "clients that connect there are refused, and tasks there accept a forged PROXY header"
+		effect = "clients that connect there are refused, and no task runs there"
+		if forOthers(s) {
+			effect = "the tasks there accept a forged PROXY header"
+		}
 		if len(targetPorts(s, swarmapi.ProtocolUDP)) > 0 {
 			texts = append(texts, label+"=proxy-protocol has no effect on UDP ports: only the value keep works for UDP")
 		}
 	case c != nil && IsSidecar(c.Image):
 		return []string{label + "=keep has no effect on sidecars" + useProxy}
 	case isInternal(sw, s):
-		return []string{label + "=keep has no effect, because all networks of the service are internal" + useProxy}
+		return []string{label + "=keep cannot show the clients' own addresses, because all networks of the service are internal" + useProxy}
 	case c != nil && !isPinned(c.Image): // containers get veth pairs instead
 		if bare := sw.nodesWhere(func(n *swarmapi.Node) bool { return inspect.EngineLabel(n, model.EngineLabelTUN) == "false" }); len(bare) > 0 {
 			texts = append(texts, fmt.Sprintf("%s=keep has no effect on tasks on %s, which have no TUN device%s", label, someNodes(bare), useProxy))
@@ -58,25 +62,6 @@ func warnClientAddress(sw *Swarm, s *swarmapi.ServiceSpec) (texts []string) {
 		texts = append(texts, fmt.Sprintf("%s cannot apply %s, so %s: that needs ovnd instead of Docker", someNodes(docker), label, effect))
 	}
 	return texts
-}
-
-// warnHeaderChange returns the warnings for an update that gives a service's tasks the PROXY header, or takes it away.
-func warnHeaderChange(sw *Swarm, s, current *swarmapi.ServiceSpec) []string {
-	had, has := inspect.TakesHeader(current), inspect.TakesHeader(s)
-	c := s.Task.GetContainer()
-	keepsServers := !inspect.ReplacesTasks(s, current) || c != nil && IsSidecar(c.Image)
-	switch {
-	case had == has:
-	case keepsServers && had && len(targetPorts(s, swarmapi.ProtocolTCP)) > 0:
-		return []string{fmt.Sprintf("the running servers of service %s get no PROXY header from now on, so a server that still expects the header lets any client "+
-			"claim any address: change the server's setting first, or set %s=proxy-protocol again", s.Annotations.Name, directory.LabelClientAddress)}
-	case !keepsServers && len(targetPorts(current, swarmapi.ProtocolTCP)) > 0:
-		if docker := sw.nodesWhere(isDocker); len(docker) > 0 {
-			return []string{fmt.Sprintf("%s cannot keep the PROXY header setting of the old tasks of service %s. Until the update ends, requests can fail, "+
-				"and clients can claim any address. Preventing that needs ovnd instead of Docker", someNodes(docker), s.Annotations.Name)}
-		}
-	}
-	return nil
 }
 
 // isInternal reports whether a service has networks, and none leads to the outside.

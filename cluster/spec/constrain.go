@@ -15,7 +15,7 @@ var protections = []struct {
 	constraint string
 	usedBy     func(*swarmapi.ServiceSpec) bool
 }{
-	{rulesConstraint, hasRules},
+	{rulesConstraint, needsFirewall},
 	{egressConstraint, limitsEgress},
 	{anyPublicConstraint, limitsEgressToPublic},
 	{model.ConstraintHostIP, hasHostIPs},

@@ -29,7 +29,7 @@ func (m *Manager) warnLabels(sw *Swarm, s *swarmapi.ServiceSpec, req Request) (w
 	known := append(ineffectiveLabels(current), warnClientAddress(sw, current)...)
 	warnings = slices.DeleteFunc(append(ineffectiveLabels(s), warnClientAddress(sw, s)...), func(text string) bool { return slices.Contains(known, text) })
 	warnings = slices.Concat(warnings, warnIPv6(sw, s, current), warnBalance(sw, s, current), warnSlots(sw, s, current),
-		warnHeaderChange(sw, s, current), warnDrainDelay(sw, s, current))
+		warnDrainDelay(sw, s, current))
 	before, after := policyOf(current), policyOf(s)
 	sameRules := reflect.DeepEqual(before, after)
 	if !sameRules || !slices.Equal(ruledPorts(sw, s), ruledPorts(sw, current)) {

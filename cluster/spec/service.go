@@ -92,6 +92,9 @@ func (m *Manager) Service(ctx context.Context, sw *Swarm, req Request) (s *swarm
 	if req.Rollback && req.Current.PreviousSpec != nil {
 		next = req.Current.PreviousSpec
 	}
+	if err := checkHeaderRemoval(sw, next, req.Current); err != nil {
+		return nil, nil, err
+	}
 	warnings = slices.Concat(warnings, warnFallbackPorts(sw, next, req.Current), warn(sw, s, req.Current), warnSidecar(s), m.warnLabels(sw, s, req))
 	return s, warnings, nil
 }

@@ -21,6 +21,7 @@ type fakeControl struct {
 	networks []*swarmapi.Network
 	nodes    []*swarmapi.Node
 	services []*swarmapi.Service
+	tasks    []*swarmapi.Task
 	asked    []string
 }
 
