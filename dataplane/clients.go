@@ -8,6 +8,7 @@ import (
 
 	"github.com/ovnd/ovnd/dataplane/internal/clientnat"
 	"github.com/ovnd/ovnd/dataplane/internal/ether"
+	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/proxy/clientaddr"
 )
 
@@ -55,9 +56,24 @@ func (p *Port) namesClients(src netip.AddrPort) bool {
 	return ep != nil && ep.NamesClients
 }
 
+// hidesClients reports whether a source on the port's network is the load balancer of a Docker node, and the port's task
+// has ovnd.client-address=keep. That balancer names no client, and its own address is private.
+func (p *Port) hidesClients(src netip.Addr) bool {
+	e := p.sw.entryOf(p)
+	if e == nil || e.net == nil {
+		return false
+	}
+	from := e.net.snap.Endpoints.At(src)
+	if from == nil || from.ServiceID != "" || !e.net.vteps[from.VTEP].docker {
+		return false
+	}
+	own := e.net.snap.Endpoints.At(p.cfg.Host.Profile().Ingress)
+	return own != nil && own.ClientAddress == directory.ClientAddressKeep
+}
+
 // showClient is the end of deviceFor at the port that serves clients. Packets without NAT go to the device own.
 func (w *portWriter) showClient(own device, frame []byte, packets int) (device, []byte) {
-	switch shown, err := w.clients.In(frame, w.namesClients); {
+	switch shown, err := w.clients.In(frame, w.namesClients, w.hidesClients); {
 	case err != nil:
 		w.count(err, packets, 0)
 		w.tap(err, frame)

@@ -15,7 +15,7 @@ import (
 func (r *rig) showsClients() *lan.Host {
 	r.announce("10.0.0.20", directory.Endpoint{NamesClients: true})
 	return r.host(lan.Profile{Ingress: ipOf("10.0.0.2"), ShowClient: func(_ uint8, client netip.Addr, server netip.AddrPort) (_, _ netip.Addr) {
-		return client, server.Addr()
+		return clientaddr.View{}.Show(client), server.Addr()
 	}})
 }
 
@@ -71,6 +71,32 @@ func TestOnlyLoadBalancersNameClients(t *testing.T) {
 			r.expect("drop spoofed_source 1")
 			tap("ingress in udp " + from + " > 10.0.0.2:80 spoofed_source")
 		}
+	})
+}
+
+func TestClientsOfDockerAppearAsStandIn(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		const asked, shown = "udp 10.0.0.21:40000 > 10.0.0.2:80", "udp 192.88.99.2:40000 > 10.0.0.2:80"
+		p := r.port("ingress", "10.0.0.2", PortConfig{Host: r.showsClients()})
+		r.announce("10.0.0.21", directory.Endpoint{})
+		r.announce("10.0.0.22", directory.Endpoint{ServiceID: "neighbour"})
+		r.announce("10.0.0.2", directory.Endpoint{ClientAddress: directory.ClientAddressKeep})
+		r.receive("n2", asked)
+		r.expect("ingress: " + asked) // n2 is no Docker node yet
+
+		r.change(func(s *directory.Snapshot) { s.Peers[n2] = "5cd547ec3efb" })
+		r.announce("10.0.0.2", directory.Endpoint{ClientAddress: directory.ClientAddressNode})
+		r.receive("n2", asked)
+		r.expect("ingress: " + asked)
+
+		r.announce("10.0.0.2", directory.Endpoint{ClientAddress: directory.ClientAddressKeep})
+		for range 2 {
+			r.receive("n2", asked)
+			r.send(p, "udp 10.0.0.2:80 > 192.88.99.2:40000")
+			r.expect("ingress: "+shown, "n2: udp 10.0.0.2:80 > 10.0.0.21:40000")
+		}
+		r.receive("n2", "udp 10.0.0.22:40000 > 10.0.0.2:80")
+		r.expect("ingress: udp 10.0.0.22:40000 > 10.0.0.2:80")
 	})
 }
 

@@ -11,6 +11,7 @@ import (
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/flow/lan"
+	"github.com/ovnd/ovnd/internal/proxy/clientaddr"
 )
 
 /* Ethernet ports
@@ -137,6 +138,8 @@ func (f *forwarder) resolve(e *entry, target netip.Addr, size int) (mac encap.MA
 		return mac, false
 	case e.port.cfg.Exit.NAT != nil && e.net.isGateway(target):
 		mac, ok = e.net.gatewayMAC, true
+	case e.port.servesClients() && clientaddr.IsStandIn(target): // a task without a gateway has them on its link
+		mac, ok = encap.EndpointMAC(target), true
 	case !e.net.mayHave(target):
 		f.drop(e.port, DropNoEndpoint, 1)
 		return mac, false

@@ -7,7 +7,6 @@ import (
 
 	"github.com/ovnd/ovnd/internal/flow/firewall"
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/internal/packet/ip6"
 	"github.com/ovnd/ovnd/internal/proxy/clientaddr"
 	"github.com/ovnd/ovnd/internal/proxy/splice"
 	"github.com/ovnd/ovnd/internal/wait/wakeup"
@@ -75,7 +74,7 @@ func (t *try) takeOtherWay() {
 	t.unregister()
 	t.abort()
 	if t.own == nil { // the IPv6 address was refused, not the gateway
-		t.shown = netip.AddrPortFrom(ip6.StandIn(t.shown.Addr()), t.shown.Port())
+		t.shown = netip.AddrPortFrom(clientaddr.StandIn(t.shown.Addr()), t.shown.Port())
 	}
 	t.own, t.side, t.err, t.ownRefused = nil, nil, nil, true
 }

@@ -14,7 +14,6 @@ import (
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/internal/packet/ip6"
 	"github.com/ovnd/ovnd/internal/proxy/clientaddr"
 )
 
@@ -70,7 +69,7 @@ func TestPacketsNameClientOfPublishedPort(t *testing.T) {
 	four, six := netip.MustParseAddrPort("198.51.100.9:1"), netip.MustParseAddrPort("[2001:db8::9]:2")
 	wantError(t, second(l.b.dialPublished(t.Context(), "id-web", webTCP, outsider{addr: six})), "refused")
 	sayHello(t, must(l.b.dialPublished(t.Context(), "id-web", webUDP, outsider{addr: four})))
-	for _, client := range []netip.AddrPort{four, six, netip.AddrPortFrom(ip6.StandIn(six.Addr()), 2)} {
+	for _, client := range []netip.AddrPort{four, six, netip.AddrPortFrom(clientaddr.StandIn(six.Addr()), 2)} {
 		awaitText(t, client.String()+" is named", "true", func() any { _, ok := clients.Load(client); return ok })
 	}
 	prints(t, "handshakes in the table", "0", len(l.b.clients.byPort))

@@ -337,7 +337,7 @@ func (e *Egress) DialContext(ctx context.Context, network, addr string) (net.Con
 // and those of overlay networks.
 //
 // An IPv6 client keeps its address if to is the sandbox's ULA. If to is its IPv4 address, or the server
-// refuses the ULA, the sandbox sees a stand-in from 240.0.0.0/4.
+// refuses the ULA, the sandbox sees its stand-in. A client that is a stand-in appears as it is.
 func (e *Egress) DialFrom(ctx context.Context, network string, client, to netip.AddrPort) (c net.Conn, err error) {
 	if !e.inSubnet(to.Addr()) || e.isGateway(to.Addr()) {
 		return nil, fmt.Errorf("egress: dial %s: not a sandbox's address in %s", to, e.cfg.Gateway.Masked())

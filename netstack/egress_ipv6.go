@@ -8,6 +8,7 @@ import (
 
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/packet/ip6"
+	"github.com/ovnd/ovnd/internal/proxy/clientaddr"
 )
 
 // Each IPv4 address of an egress's subnet has a ULA beside it, see [ip6.OnBridge]. The egress serves these whether
@@ -55,8 +56,10 @@ func (e *Egress) inwardConnections(client, to netip.AddrPort) []connection {
 	// A server may trust the gateway's private address, so no IPv6 client of another machine gets it.
 	needsStandIn := client.Addr().Is6() && !client.Addr().IsLoopback() && to4.Addr().Is4()
 	switch {
+	case clientaddr.IsStandIn(client.Addr()) && to4.Addr().Is4():
+		return []connection{{client, to4}}
 	case needsStandIn:
-		standIn := connection{netip.AddrPortFrom(ip6.StandIn(client.Addr()), client.Port()), to4}
+		standIn := connection{netip.AddrPortFrom(clientaddr.StandIn(client.Addr()), client.Port()), to4}
 		if routed && to != to4 {
 			return []connection{{client, to}, standIn}
 		}

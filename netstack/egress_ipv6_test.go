@@ -7,6 +7,7 @@ import (
 
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/packet/ip6"
+	"github.com/ovnd/ovnd/internal/proxy/clientaddr"
 )
 
 // decider returns an egress without a stack: it decides, and can neither receive nor send a packet.
@@ -57,7 +58,7 @@ func TestPermitsIPv6(t *testing.T) {
 // TestInwardConnections: which addresses a server sees, in the order of the attempts.
 func TestInwardConnections(t *testing.T) {
 	const v4, ula = "172.18.0.2:80", "[fd6f:766e:6400::ac12:2]:80"
-	standIn := func(a string) string { return ip6.StandIn(netip.MustParseAddr(a)).String() + ":7 " + v4 }
+	standIn := func(a string) string { return clientaddr.StandIn(netip.MustParseAddr(a)).String() + ":7 " + v4 }
 	for _, test := range []struct{ client, to, want string }{
 		{"[2001:db8::2]:7", ula, "[2001:db8::2]:7 " + ula + ", " + standIn("2001:db8::") + ", "},
 		{"[2001:db8::2]:7", v4, standIn("2001:db8::") + ", "},

@@ -14,7 +14,7 @@ import (
 
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/packet/drops"
-	"github.com/ovnd/ovnd/internal/packet/ip6"
+	"github.com/ovnd/ovnd/internal/proxy/clientaddr"
 	"github.com/ovnd/ovnd/internal/testutil/tier"
 )
 
@@ -231,7 +231,7 @@ func TestEgressDialFrom(t *testing.T) {
 		"127.0.0.1:4711":             "172.18.0.1:",
 		"10.0.1.7:4711":              "172.18.0.1:",
 		"172.18.0.9:4711":            "172.18.0.1:",
-		"[2001:db8::1]:4711":         ip6.StandIn(netip.MustParseAddr("2001:db8::2")).String() + ":4711",
+		"[2001:db8::1]:4711":         clientaddr.StandIn(netip.MustParseAddr("2001:db8::2")).String() + ":4711",
 	} {
 		c, err := o.DialFrom(t.Context(), "tcp", netip.MustParseAddrPort(client), to)
 		if err != nil {

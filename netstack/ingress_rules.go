@@ -20,7 +20,7 @@ var errDenied = errors.New("the service's rules do not allow this client")
 
 // query returns the question about a client of a port of the tasks.
 func (c *hostPortConfig) query(client netip.AddrPort, target uint16) firewall.Query {
-	client = netip.AddrPortFrom(clientaddr.View{OnMachine: true}.Show(client.Addr()), client.Port())
+	client = netip.AddrPortFrom(clientaddr.ForRules(client.Addr()), client.Port())
 	local := netip.AddrPortFrom(netip.Addr{}, target)
 	return firewall.Query{Protocol: c.port.Protocol.Number(), Local: local, Remote: client, Inbound: true}
 }

@@ -20,7 +20,6 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"github.com/ovnd/ovnd/internal/packet/ip6"
 	"github.com/ovnd/ovnd/internal/proxy/clientaddr"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/internal/testutil/tier"
@@ -177,13 +176,7 @@ func TestHeaderThroughUpdates(t *testing.T) {
 	stop()
 	stopNeighbour()
 
-	s.front.wantResult(s.update("--label-rm=ovnd.client-address"), 0, "lets any client claim any address")
-	eventually.NoError(t, "the label alone applies at once", func() error {
-		if _, err := s.client.askSetting(echoAt(front4)); !isWrongHeader(err) {
-			return fmt.Errorf("the header is right: %w", err)
-		}
-		return nil
-	})
+	s.front.refuses("could claim any address", "service", "update", "--label-rm=ovnd.client-address", "echo")
 }
 
 // TestHeaderLabelReachesOldTask: the label alone also applies to a task that an earlier update has left behind.
@@ -192,11 +185,10 @@ func TestHeaderLabelReachesOldTask(t *testing.T) {
 	t.Parallel()
 	s := newClientSwarm(t, site{})
 	s.serveHeaderEcho(expectsHeader, "--mode=global")
+	s.front.must("service", "update", "-q", "--force", "--label-rm=ovnd.client-address", "echo")
 	s.front.must("node", "update", "--availability=pause", "back")
 	s.update("--force")
-	s.waitSettings(echoAt(front4), expectsHeader)
-	s.update("--label-rm=ovnd.client-address")
-	eventually.True(t, "the task loses its header", func() bool {
+	eventually.True(t, "the task has no header", func() bool {
 		_, err := s.client.askSetting(echoAt(front4))
 		return isWrongHeader(err)
 	})
@@ -210,11 +202,11 @@ func (s *clientSwarm) testHiddenInHeader() {
 	front := meshClient{inside: s.host("front").Do}
 	for _, addr := range []string{onBridge, linkLocal, clientInSubnet} {
 		s.addToLoopback("front", addr)
-		s.waitShown(front.from(addr+":0"), echoAt(front4), ip6.StandIn(netip.MustParseAddr(addr)).String())
+		s.waitShown(front.from(addr+":0"), echoAt(front4), standInOf(addr))
 	}
-	s.waitShown(front, echoAt("127.0.0.1"), "172.18.0.1")
-	s.waitShown(front, echoAt("::1"), "172.18.0.1")
-	s.waitShown(front.from(clientaddr.GatewayAddr.String()+":0"), echoAt("127.0.0.1"), "255.0.0.7")
+	s.waitShown(front, echoAt("127.0.0.1"), loopbackStandIn)
+	s.waitShown(front, echoAt("::1"), loopbackStandIn)
+	s.waitShown(front.from(clientaddr.GatewayAddr.String()+":0"), echoAt("127.0.0.1"), "192.88.99.7")
 }
 
 // waitShown waits until a header names a client by an address.
@@ -371,7 +363,7 @@ func TestHostModeAndLocalShowClients(t *testing.T) {
 	t.Parallel()
 	const gateway, unrouted = "172.18.0.1", "10.10.0.78"
 	s := newClientSwarm(t, site{})
-	s.front.serve("echo", s.echoArgs("back", "--network=net", "--label=ovnd.balance=local",
+	s.front.serve("echo", s.echoArgs("back", "--network=net", "--label=ovnd.balance=local", "--label=ovnd.client-address=node",
 		"-p", "mode=host,published=7400,target=7200", "-p", "mode=host,published=7400,target=7200,protocol=udp")...)
 	s.host("client").Addr("eth0", clientInSubnet+"/32")
 	s.host("back").Route(clientInSubnet+"/32", "eth0", netip.MustParseAddr(client4))
@@ -393,8 +385,12 @@ func TestHostModeAndLocalShowClients(t *testing.T) {
 		}
 	}
 	s.label(keepLabel)
-	waitSeen(inSubnet, back4+":7400", gateway)
 	waitSeen(inSubnet, echoAt(back4), itsStandIn)
+	waitSeen(inSubnet, back4+":7400", clientInSubnet)
+	waitSeen(back.from("127.0.0.1:0"), back4+":7400", gateway)
+	for _, addr := range []string{clientaddr.GatewayAddr.String(), "172.18.0.77", "169.254.0.77", unrouted} {
+		waitSeen(back.from(addr+":0"), back4+":7400", standInOf(addr))
+	}
 }
 
 // addToLoopback gives a machine an address without a route in its main table.

@@ -16,7 +16,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/api/types"
-	"github.com/ovnd/ovnd/internal/packet/ip6"
 	"github.com/ovnd/ovnd/internal/proxy/clientaddr"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/internal/testutil/tier"
@@ -38,13 +37,19 @@ type clientSwarm struct {
 	client      meshClient
 }
 
-func newClientSwarm(t *testing.T, third site, backArgs ...string) *clientSwarm {
+// newClientMachines returns a clientSwarm without nodes.
+func newClientMachines(t *testing.T, third site) *clientSwarm {
 	third.name = "third"
 	s := &clientSwarm{t: t, net: newInternet(t, "192.168.7", site{name: "front", ipv6: true}, site{name: "back", ipv6: true}, third, site{name: "client", ipv6: true})}
 	for _, m := range s.net.machines {
 		m.host.Sysctl("net.ipv4.conf.all.arp_ignore", "1") // both lines are on one Ethernet
 	}
 	s.client = meshClient{inside: s.host("client").Do}
+	return s
+}
+
+func newClientSwarm(t *testing.T, third site, backArgs ...string) *clientSwarm {
+	s := newClientMachines(t, third)
 	s.front = newNode(t, s.host("front"), "front", front4).up().tolerateAbsence()
 	s.back = newNode(t, s.host("back"), "back", back4).upInBackground(ovndPath, s.front.joinArgs(backArgs...)...)
 	s.front.must("network", "create", "--attachable", "--subnet", "10.10.0.0/24", "net")
@@ -114,7 +119,7 @@ func (s *clientSwarm) checkData(nodes ...string) {
 	s.waitSeen(s.client, "", bothFamiliesPort, nodes...)
 	for _, node := range nodes {
 		s.check(s.open(s.client, "tcp", node).echoToEnd(nil, 3<<20))
-		sizes := append(datagramSizes(), 1402, 1403, 1414, 1415) // the largest that have room for the options
+		sizes := append(datagramSizes(), 1376, 1377, 1388, 1389) // the largest that have room for the options
 		s.check(checkFlow(func() (net.Conn, error) { return s.client.dial("udp", echoAt(node)) }, sizes, maxDatagram))
 	}
 }
@@ -127,6 +132,9 @@ func TestClientAddress(t *testing.T) {
 	s.front.serve("echo", s.echoArgs("back", "--network=net", "--label=ovnd.vip=proxy",
 		"-p", "mode=host,published=7400,target=7200", "-p", "mode=host,published=7400,target=7200,protocol=udp", "--sysctl=net.ipv4.conf.all.rp_filter=1")...)
 	task := s.front.must("service", "ps", "-q", "echo")
+	s.waitSeen(s.client, "", bothFamiliesPort, front4)
+	s.expectSealedMesh(s.front, s.back)
+	s.label("ovnd.client-address=node")
 	s.waitSeesNode(front4)
 	before := s.open(s.client, "tcp", front4)
 	s.front.refuses("want keep, proxy-protocol or node", "service", "update", "--label-add", "ovnd.client-address=yes", "echo")
@@ -135,10 +143,11 @@ func TestClientAddress(t *testing.T) {
 	s.checkData(front4, back4, front6, back6)
 	s.check(before.echoToEnd(nil, 1000))
 	s.waitSeen(s.client, "", overlayOnlyPort, front4, back4)
-	s.waitSeen(meshClient{inside: s.host("front").Do}, "172.18.0.1", bothFamiliesPort, "127.0.0.1", "::1")
+	for _, n := range []*node{s.front, s.back} {
+		s.waitSeen(meshClient{inside: n.host.Do}, loopbackStandIn, bothFamiliesPort, "127.0.0.1", "::1")
+	}
+	s.waitSeen(s.client, standInOf(client6), onlyIPv4Port, front6, back6)
 	s.back.waitHealthy()
-	s.waitSeen(s.client, ip6.StandIn(netip.MustParseAddr(client6)).String(), onlyIPv4Port, front6, back6)
-	s.back.waitWarning(types.WarnStandIn)
 	s.testOnePortForTwoNodes()
 	s.testClientInSubnet()
 	neighbour := s.startNeighbourOn(s.front)
@@ -146,8 +155,7 @@ func TestClientAddress(t *testing.T) {
 
 	kept := s.open(s.client, "tcp", front4)
 	s.testProxyProtocol(neighbour)
-	s.label("ovnd.client-address=node")
-	s.waitSeesNode(front4)
+	s.front.refuses("could claim any address", "service", "update", "--label-add", "ovnd.client-address=node", "echo")
 	s.check(kept.echoToEnd(nil, 1000))
 	s.front.waitPrints(task, "service", "ps", "-q", "echo")
 }
@@ -177,7 +185,9 @@ func (s *clientSwarm) testOnePortForTwoNodes() {
 	s.check(answers.Wait())
 }
 
-const clientInSubnet, itsStandIn = "10.10.0.77", "250.10.0.77"
+const clientInSubnet = "10.10.0.77"
+
+var itsStandIn = standInOf(clientInSubnet)
 
 // testClientInSubnet: an outside client does not become a neighbour of the task.
 func (s *clientSwarm) testClientInSubnet() {
@@ -194,7 +204,7 @@ func (s *clientSwarm) waitWarns(n *node, text string) {
 	eventually.NoError(s.t, n.name+" warns: "+text, func() error {
 		warnings := n.status().Warnings
 		if !slices.ContainsFunc(warnings, func(w types.Warning) bool {
-			return w.Code == types.WarnClientAddress && strings.Contains(w.Cause, text)
+			return w.Code == types.WarnStandIn && strings.Contains(w.Cause, text)
 		}) {
 			return fmt.Errorf("it has %v", warnings)
 		}

@@ -95,7 +95,7 @@ func TestClientAddressBehindNAT(t *testing.T) {
 	tier.Full(t)
 	t.Parallel()
 	s := newClientSwarm(t, site{lan: "172.30.0", ipv6: true, nat: lab.NAT{Forward: []uint16{7200}, Server: netip.MustParseAddr("172.30.0.2")}})
-	s.net.join(t, s.front, "third")
+	newNode(t, s.host("third"), "third", "").up(s.front.joinArgs("--hostname=third", "--publish-addr=0.0.0.0")...)
 	s.front.serve("echo", s.echoArgs("third", "--network=net", "--label", keepLabel)...)
 	for _, balance := range []string{"client", "local"} {
 		s.label("ovnd.balance=" + balance)
@@ -210,7 +210,6 @@ func TestProxyProtocolWithoutTUN(t *testing.T) {
 	}
 	s.front.waitPrints("Ready\nReady", "node", "ls", "--format", "{{.Status}}")
 	s.front.wantResult(create(s.echoArgs("back", "-p", "mode=host,published=7400,target="+bothFamiliesPort)...), 0, "no effect on tasks on node back")
-	s.waitWarns(s.front, "of service echo on back see a node's address")
 	s.label(proxyLabel)
 	s.waitHeader(s.client, "", echoAt(front4), echoAt(back6), back4+":7400")
 	s.front.waitHealthy()
@@ -222,7 +221,6 @@ func TestProxyProtocolWithoutTUN(t *testing.T) {
 	s.host("third").Start(app)
 	token := s.front.must("invite", "create", "-q", "pods", "--network", "net", "--service", "echo")
 	newNode(t, s.host("third"), "pod", "").start("up", "--foreground", "--ephemeral", "--hostname", "pod", "--join", token, "--service", "echo")
-	s.waitWarns(s.front, "of service echo on front see a node's address")
 	s.label(proxyLabel)
 	s.waitHeader(s.client, "", front4+":7500", back4+":7500")
 
@@ -230,18 +228,6 @@ func TestProxyProtocolWithoutTUN(t *testing.T) {
 	guest.start("up", "--foreground", "--hostname", "laptop", "--join", s.front.must("invite", "create", "-q", "team", "--network", "net"))
 	guest.waitReady()
 	guest.refuses("expects the PROXY protocol", "nc", "--network", "net", "echo", bothFamiliesPort)
-}
-
-// TestClientAddressWithoutEffect: a task without a default route still gets its clients.
-func TestClientAddressWithoutEffect(t *testing.T) {
-	tier.Full(t)
-	t.Parallel()
-	s := newClientSwarm(t, site{})
-	s.front.wantResult(s.front.run("service", "create", "-d", "--label", keepLabel, "ovnd/whoami"), 0, "without a published port")
-	s.front.must("network", "create", "--internal", "closed")
-	s.front.wantResult(s.front.run(s.echoArgs("back", "service", "create", "-d", "--name=echo", "--network=closed", "--label", keepLabel)...), 0, "are internal")
-	s.waitSeesNode(front4)
-	s.waitWarns(s.front, "of service echo on back see")
 }
 
 // TestProxyProtocolUnderTest: the ports at the command's localhost send the header too.

@@ -90,7 +90,7 @@ func (s *sandbox) waitSeenAs(want, host, port string) {
 	}
 }
 
-var outsideStandIn = ip6.StandIn(netip.MustParseAddr(outside6)).String()
+var outsideStandIn = standInOf(outside6)
 
 // TestIPv6 follows a machine that gets IPv6 while its node runs, and loses it.
 func TestIPv6(t *testing.T) {
@@ -114,13 +114,7 @@ func TestIPv6(t *testing.T) {
 	n.serveClientAddrs("--network", "net")
 	outside.waitSeenAs(outside6, machine6, bothFamiliesPort)
 	outside.waitSeenAs(outside6, machine6, onlyIPv6Port)
-	if s := n.status(); hasWarningCode(s, types.WarnStandIn) {
-		t.Errorf("before the first stand-in the node warns: %v", s.Warnings)
-	}
 	outside.waitSeenAs(outsideStandIn, machine6, onlyIPv4Port)
-	if w := n.waitWarning(types.WarnStandIn); !strings.Contains(w.Cause, "Port "+onlyIPv4Port+" of edge.1.") {
-		t.Errorf("the warning is %q", w)
-	}
 	outside.waitSeenAs(outside4, machine4, bothFamiliesPort)
 
 	const edge = "fd6f:766e:6400::ac12:4"

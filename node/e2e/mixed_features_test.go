@@ -105,22 +105,21 @@ func (m *mixed) labels() {
 
 // clientAddress: Docker's node names no client. So a task that expects a PROXY header refuses that node.
 func (m *mixed) clientAddress() {
-	m.ovnd.wantResult(m.ovnd.run(createArgs("front", onOvnd, "-p", "8081:80", "--label", keepLabel)...), 0, "docker1.* a node's address")
+	m.ovnd.wantResult(m.ovnd.run(createArgs("front", onOvnd, "-p", "8081:80", "--label", keepLabel)...), 0, "docker1.* do not see the client's address")
 	m.removeLater("front")
 	m.ovnd.awaitTask("front", "Running")
 	task := m.manage("service", "ps", "-q", "front")
 	addr := hostPort(m.manage("inspect", "--type", "task", "--format", "{{range .NetworksAttachments}}{{(index .Addresses 0).Addr}}{{end}}", task), 8081)
 	m.ingress.waitFetch("http://"+addr+"/", 1)
-	if cause := m.ovnd.waitWarning(types.WarnClientAddress).Cause; !strings.Contains(cause, "clients that ask "+m.docker.addr) {
-		m.Errorf("the warning is %q", cause)
-	}
 
 	update := func(args ...string) result {
 		return m.ovnd.mustUpdate(func() result { return m.ovnd.run(append([]string{"service", "update", "-d", "front"}, args...)...) })
 	}
 	m.ovnd.wantResult(update("--label-add", proxyLabel), 0, "docker1.* are refused")
 	m.ingress.expectRefused(addr)
-	m.ovnd.wantResult(update(removeHeader...), 0, "docker1.* PROXY header setting")
+	if cause := m.ovnd.waitWarning(types.WarnClientAddress).Cause; !strings.Contains(cause, "clients that ask "+m.docker.addr) {
+		m.Errorf("the warning is %q", cause)
+	}
 }
 
 // remoteCommands: a manager names Docker's node in each command that would need ovnd there.

@@ -103,7 +103,7 @@ func (s *waySwarm) createServices() {
 		s.createService("far", proto, "back", port("8101"), "--network=sealed")
 		s.createService("proxied", proto, "back", port("8102"), "--label=ovnd.vip=proxy")
 		s.createService("local", proto, "front", port("8103"), "--label=ovnd.balance=local")
-		s.createService("keep", proto, "back", port("8106"), "--label="+keepLabel)
+		s.createService("snat", proto, "back", port("8106"), "--label=ovnd.client-address=node")
 		s.createService("bare", proto, "bare", port("8104"))
 		s.createService("host", proto, "front", hostMode+"8200,target="+wayPort, hostMode+"8201,target="+secondWayPort, "--replicas=1", "--update-order=stop-first")
 		s.front.must("service", "create", "-d", "--sidecar", "--name", "sidecar-"+proto, "--network", "plain", port("8105"))

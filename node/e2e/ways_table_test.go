@@ -125,14 +125,14 @@ var wayTable = []wayRow{
 	{
 		"the mesh with a local task",
 		wayRoute{from: "outside", to: "front:8100"},
-		promises{yes, yes, yes, resets, yes, snat, snat, noMark, yes, yes, yes, na, yes},
-		promises{yes, yes, yes, yes, noCall, snat, snat, yes, yes, yes, yes, yes, na},
+		promises{yes, yes, yes, resets, yes, yes, yes, noMark, yes, yes, yes, na, yes},
+		promises{yes, yes, yes, yes, noCall, yes, yes, yes, yes, yes, yes, yes, na},
 	},
 	{
 		"the mesh without a local task",
 		wayRoute{from: "outside", to: "front:8101", viaFront: true, viaGVisor: true},
-		promises{yes, yes, yes, resets, yes, snat, snat, noMark, yes, yes, yes, na, yes},
-		promises{yes, yes, moves, yes, noCall, snat, snat, yes, yes, yes, yes, yes, na},
+		promises{yes, yes, yes, resets, yes, yes, yes, noMark, yes, yes, yes, na, yes},
+		promises{yes, yes, moves, yes, noCall, yes, yes, yes, yes, yes, yes, yes, na},
 	},
 	{
 		"the mesh with `ovnd.balance=local`",
@@ -141,10 +141,10 @@ var wayTable = []wayRow{
 		promises{yes, yes, yes, yes, noCall, yes, yes, yes, yes, yes, yes, yes, na},
 	},
 	{
-		"the mesh with `ovnd.client-address=keep`",
+		"the mesh with `ovnd.client-address=node`",
 		wayRoute{from: "outside", to: "front:8106", viaFront: true, viaGVisor: true},
-		promises{yes, yes, yes, resets, yes, yes, yes, noMark, yes, yes, yes, na, yes},
-		promises{yes, yes, moves, yes, noCall, yes, yes, yes, yes, yes, yes, yes, na},
+		promises{yes, yes, yes, resets, yes, snat, snat, noMark, yes, yes, yes, na, yes},
+		promises{yes, yes, moves, yes, noCall, snat, snat, yes, yes, yes, yes, yes, na},
 	},
 	{
 		"host mode",

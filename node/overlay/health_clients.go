@@ -10,7 +10,7 @@ import (
 	"github.com/ovnd/ovnd/internal/model/directory"
 )
 
-// checkClientAddresses names the nodes on which the label ovnd.client-address of a service has no effect.
+// checkClientAddresses names the nodes that cannot write the PROXY header that a service expects.
 func (h *health) checkClientAddresses() {
 	_, snap := h.IngressBalancer()
 	if snap == nil {
@@ -18,22 +18,10 @@ func (h *health) checkClientAddresses() {
 	}
 	old := oldBalancers(snap)
 	for _, s := range snap.SortedServices() {
-		wanted := h.rules.ClientAddress(s.ID)
-		if wanted != directory.ClientAddressNode && len(old) > 0 {
+		if len(old) > 0 && h.rules.ClientAddress(s.ID) == directory.ClientAddressProxy {
 			h.add(types.WarnClientAddress, types.LevelWarning,
-				fmt.Sprintf("Service %s does not get the addresses of clients that ask %s: Docker runs there", s.Name, h.list(old)),
+				fmt.Sprintf("Service %s expects a PROXY header, so it refuses the clients that ask %s: Docker runs there", s.Name, h.list(old)),
 				"Run ovnd there, or send the clients to other nodes")
-		}
-		unable := make(map[netip.Addr]bool)
-		for _, ep := range s.Backends {
-			if wanted == directory.ClientAddressKeep && ep.ClientAddress == directory.ClientAddressNode { // an old task may keep its header
-				unable[ep.VTEP] = true
-			}
-		}
-		if len(unable) > 0 {
-			h.add(types.WarnClientAddress, types.LevelWarning,
-				fmt.Sprintf("Tasks or sidecars of service %s on %s see a node's address instead of the client's", s.Name, h.list(slices.Collect(maps.Keys(unable)))),
-				"A task needs this version of ovnd, a TUN device, and a network that is not internal. Otherwise use the label ovnd.client-address=proxy-protocol")
 		}
 	}
 }

@@ -181,15 +181,15 @@ func TestWarningsBehindNAT(t *testing.T) {
 func TestWarningsAboutClientAddresses(t *testing.T) {
 	snap, b := &directory.Snapshot{ID: "n"}, directory.NewBuilder(0)
 	b.Set(&directory.Endpoint{ID: "lb", Addr: on(ingressNet, 2), VTEP: peerAt(1), Kind: directory.LoadBalancer, NamesClients: true})
-	b.Set(&directory.Endpoint{ID: "1", Addr: on(ingressNet, 11), VTEP: peerAt(1), ServiceID: "web", ServiceName: "web", ClientAddress: directory.ClientAddressKeep})
+	b.Set(&directory.Endpoint{ID: "1", Addr: on(ingressNet, 11), VTEP: peerAt(1), ServiceID: "web", ServiceName: "web", ClientAddress: directory.ClientAddressProxy})
 	b.Set(&directory.Endpoint{ID: "2", Addr: on(ingressNet, 12), VTEP: peerAt(2), ServiceID: "web", ServiceName: "web"})
-	b.Set(&directory.Endpoint{ID: "3", Addr: on(ingressNet, 13), VTEP: peerAt(3), ServiceID: "db", ServiceName: "db"})
+	b.Set(&directory.Endpoint{ID: "3", Addr: on(ingressNet, 13), VTEP: peerAt(3), ServiceID: "db", ServiceName: "db", ClientAddress: directory.ClientAddressKeep})
 	b.Fill(snap)
 	n := newNode(t, "a").start().balance(2, ingressNet)
 	check(t, n.gossip.Stop(discoveryTimeout)) // it would publish its own snapshot
 	snap.ID, snap.MTU, snap.VNI = ingressNet.ID, 1450, ingressNet.VNI
 	n.store.Publish(snap)
-	wantWarnings(t, n.Warnings(), "Service web does not get the addresses of clients that ask 127.8.0.2, 127.8.0.3:", "service web on 127.8.0.2 see a node's address")
+	wantWarnings(t, n.Warnings(), "Service web .* refuses the clients that ask 127.8.0.2, 127.8.0.3:")
 }
 
 func TestWarningsAboutOverlaps(t *testing.T) {

@@ -49,10 +49,10 @@ func (t *Task) attachAll(ctx context.Context, networks []Network) error {
 	if t.bare {
 		return nil // it uses the machine's, and a proxy
 	}
-	if t.reachesOutsideLocked() {
-		if _, err := t.addBridgeLocked(); err != nil {
-			return err
-		}
+	if !t.reachesOutsideLocked() {
+		t.routeStandInsLocked()
+	} else if _, err := t.addBridgeLocked(); err != nil {
+		return err
 	}
 	t.box.Resolver, t.box.ResolvConf = true, t.resolvConf().Sandbox()
 	t.hostAddr.Store(t.interfaces.hostAddr())

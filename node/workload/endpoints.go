@@ -106,7 +106,7 @@ func (t *Task) announceLocked(in *networkInterface, port io.Closer) error {
 	if in.attachment == nil {
 		return nil // the gateway bridge: other nodes do not know it
 	}
-	if b := in.attachment.Service; b != nil && len(b.Ports) > 0 && t.canSeeClientsLocked() {
+	if b := in.attachment.Service; b != nil && len(b.Ports) > 0 && t.hasGatewayLocked() {
 		t.membership.SetTaskDialer(in.EndpointID, t.dialerFor(t.membership))
 	}
 	if err := t.membership.AddEndpoint(in.NetworkID, t.endpointLocked(in)); err != nil {

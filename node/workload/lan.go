@@ -36,7 +36,7 @@ func (t *Task) setProfileLocked() {
 		}
 	}
 	view := clientaddr.View{Subnets: p.Addrs}
-	if bridge := t.interfaces.bridge(); t.canSeeClientsLocked() {
+	if bridge := t.interfaces.bridge(); t.hasGatewayLocked() {
 		view.Gateway = netip.PrefixFrom(bridge.Gateway, bridge.Addrs[0].Bits())
 	}
 	t.view.Store(&view)

@@ -145,7 +145,7 @@ func (r *Runner) Warnings() (warnings []types.Warning) {
 		if t.hasEnded() {
 			continue
 		}
-		warnings = slices.Concat(warnings, t.standInWarnings(), t.hiddenClientWarnings(), t.volumeWarnings())
+		warnings = slices.Concat(warnings, t.hiddenClientWarnings(), t.volumeWarnings())
 		if !t.bare {
 			continue
 		}

@@ -10,7 +10,7 @@ import (
 	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/internal/packet/ip6"
+	"github.com/ovnd/ovnd/internal/proxy/clientaddr"
 	"github.com/ovnd/ovnd/netstack"
 	"github.com/ovnd/ovnd/node/overlay"
 	"github.com/ovnd/ovnd/node/workload/internal/localhost"
@@ -124,7 +124,7 @@ func (t *Task) forwardLocked(p *hostPort) (err error) {
 	launched := t.state != statePreparing
 	p.forward, err = m.ForwardToBackend(t.flows, t.backend, port, p.hostIP, func(ctx context.Context, network string, client netip.AddrPort) (net.Conn, error) {
 		if t.bare {
-			return local.dial(ctx, network, port, t.clientSource())
+			return local.dial(ctx, network, port, t.clientSource(!client.Addr().IsLoopback()))
 		}
 		if launched { // a restored task gets its devices a moment after its ports were opened
 			select {
@@ -133,7 +133,7 @@ func (t *Task) forwardLocked(p *hostPort) (err error) {
 				return nil, ctx.Err()
 			}
 		}
-		return t.dialServer(ctx, m, port, client)
+		return t.dialServer(ctx, m, port, t.viaGateway(m, client))
 	})
 	if err == nil {
 		p.Port = p.forward.Port()
@@ -150,44 +150,41 @@ func (t *Task) bridgeAddr() (addr netip.Addr) {
 	return addr
 }
 
-// dialServer connects a client of a published port to the task, which sees the client's address.
+// dialServer connects a client of a published port to the task, which sees the client's address if the gateway can
+// show it.
 func (t *Task) dialServer(ctx context.Context, m *overlay.Membership, port directory.Port, client netip.AddrPort) (net.Conn, error) {
 	to := t.hostAddr.Load()
 	if to == nil {
 		return nil, overlay.ErrNotConnected
 	}
-	client = t.viaGateway(client)
 	addr := t.addrFor(client.Addr(), to, port)
-	conn, err := m.DialTask(ctx, port.Protocol.String(), client, to.networkID, netip.AddrPortFrom(addr, port.Target))
-	if err == nil && client.Addr().Unmap().Is6() && t.standInPort.Load() == 0 {
-		if from, _ := netip.ParseAddrPort(conn.LocalAddr().String()); ip6.IsStandIn(from.Addr()) { // both kinds of address have this form
-			t.noteStandIn(port.Target)
-		}
-	}
-	return conn, err
+	return m.DialTask(ctx, port.Protocol.String(), client, to.networkID, netip.AddrPortFrom(addr, port.Target))
 }
 
 // dialerFor returns dialServer for the ports of the routing mesh. The caller holds t.mu.
 func (t *Task) dialerFor(m *overlay.Membership) netstack.TaskDialer {
 	exit := cmp.Or(t.interfaces.exit(), t.interfaces.bridge()).addr() //lockcheck:ignore announceLocked is the only caller
 	return func(ctx context.Context, protocol directory.Protocol, target uint16, client netip.AddrPort) (net.Conn, error) {
-		if t.keepsClients.Load() && (protocol != directory.TCP || !t.mayBypassNAT(m, exit, client)) {
-			return nil, syscall.ECONNREFUSED // the balancer then names the client in its packets
+		port := directory.Port{Protocol: protocol, Target: target}
+		if t.keepsClients.Load() {
+			shown := netip.AddrPortFrom(t.shownAddr(client.Addr().Unmap()), client.Port())
+			if protocol != directory.TCP || !t.mayBypassNAT(m, exit, shown) {
+				return nil, syscall.ECONNREFUSED // the balancer then names the client in its packets
+			}
+			return t.dialServer(ctx, m, port, shown)
 		}
 		if protocol == directory.UDP && t.missesUDP(netip.AddrPortFrom(exit, target)) {
 			return nil, errBoundToOverlay
 		}
-		return t.dialServer(ctx, m, directory.Port{Protocol: protocol, Target: target}, client)
+		return t.dialServer(ctx, m, port, t.viaGateway(m, client))
 	}
 }
 
-// mayBypassNAT reports whether the gateway shows a TCP client as the NAT of ovnd.client-address=keep would. The task's end
+// mayBypassNAT reports whether the gateway can show a TCP client as the NAT of ovnd.client-address=keep would. The task's end
 // has to differ, because the client may use the same port for a connection via another node. So exit must not be the
 // task's address on an overlay.
-func (t *Task) mayBypassNAT(m *overlay.Membership, exit netip.Addr, client netip.AddrPort) bool {
-	view, addr := t.view.Load(), client.Addr().Unmap()
-	routed, ok := m.Permits(directory.TCP.Number(), client)
-	return ok && routed.Addr() == addr && addr.Is4() && view.Show(addr) == addr && !view.OnNetwork(exit)
+func (t *Task) mayBypassNAT(m *overlay.Membership, exit netip.Addr, shown netip.AddrPort) bool {
+	return shown.Addr().Is4() && (clientaddr.IsStandIn(shown.Addr()) || isRouted(m, shown)) && !t.view.Load().OnNetwork(exit)
 }
 
 // reopenPorts serves the recorded ports of a restored task again, with the same numbers.

@@ -139,9 +139,10 @@ func (t *Task) sidecarState() types.SidecarState {
 	return state
 }
 
-// clientSource returns where the clients of a task without TUN appear to come from.
-func (t *Task) clientSource() *clientaddr.Source {
-	if t.isSidecar() {
+// clientSource returns where the clients of a task without TUN appear to come from. Without root that can only be an
+// address of the machine, but a stranger at a published port at least does not come from 127.0.0.1.
+func (t *Task) clientSource(mayBeStranger bool) *clientaddr.Source {
+	if mayBeStranger || t.isSidecar() {
 		return clientaddr.Find()
 	}
 	return nil

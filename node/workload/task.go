@@ -56,16 +56,14 @@ type Task struct {
 
 	// Health checks and published ports use these. They must not wait for the mutex, which
 	// is held while they are stopped.
-	name     atomic.Pointer[string]
-	replaces atomic.Pointer[string]       // the name of standsFor
-	health   atomic.Pointer[health.State] // nil before the first check
-	hostAddr atomic.Pointer[taskAddr]     // where its ports in host mode lead
-	netPID   atomic.Int32                 // a process in its network namespace; 0 before the init has connected
-	nameWait atomic.Pointer[nameWait]     // nil: none
-	clients  atomic.Pointer[clientSetting]
-	view     atomic.Pointer[clientaddr.View]
-	// standInPort is the port of its first server that has seen a stand-in for an IPv6 client; 0: none.
-	standInPort  atomic.Uint32
+	name         atomic.Pointer[string]
+	replaces     atomic.Pointer[string]       // the name of standsFor
+	health       atomic.Pointer[health.State] // nil before the first check
+	hostAddr     atomic.Pointer[taskAddr]     // where its ports in host mode lead
+	netPID       atomic.Int32                 // a process in its network namespace; 0 before the init has connected
+	nameWait     atomic.Pointer[nameWait]     // nil: none
+	clients      atomic.Pointer[clientSetting]
+	view         atomic.Pointer[clientaddr.View]
 	keepsClients atomic.Bool                // it has announced ovnd.client-address=keep
 	hiddenClient atomic.Pointer[netip.Addr] // the last client that it could not be shown in spite of that
 	hasOwn6      procCache[bool]

@@ -73,7 +73,7 @@ func (w *walk) steps() []step {
 		{"The virtual address: each task in turn", false, w.throughVIP},
 		{"The published port, on every node", false, w.throughIngress},
 		{"A label keeps clients on their own node", false, w.balanceLocal},
-		{"A label shows tasks their clients, via every node", false, w.keepClients},
+		{"Tasks see their clients, via every node", false, w.keepClients},
 		{"Outside addresses, through the gateway bridge", false, w.outside},
 		{"A laptop is invited, and its access ends", false, w.inviteGuest},
 		{"A service without a virtual address", false, w.createDNSRR},

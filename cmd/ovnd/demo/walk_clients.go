@@ -10,14 +10,11 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/internal/host/netmon"
-	"github.com/ovnd/ovnd/internal/packet/ip6"
+	"github.com/ovnd/ovnd/internal/proxy/clientaddr"
 )
 
-// keepClients adds the label ovnd.client-address=keep for a moment.
+// keepClients asks the tasks for their client, via each node.
 func (w *walk) keepClients(ctx context.Context, s *stepRun) error {
-	if _, err := w.ovnd(ctx, s, w.manager(), "service", "update", "--detach", "--label-add", "ovnd.client-address=keep", service); err != nil {
-		return err
-	}
 	from, expected := netip.AddrFrom4([4]byte{127, 0, 0, 1}), "the port of a client on loopback"
 	for _, a := range netmon.Addrs() { // the packets stay on loopback all the same
 		if a.Is4() && a.IsGlobalUnicast() {
@@ -38,8 +35,7 @@ func (w *walk) keepClients(ctx context.Context, s *stepRun) error {
 			return err
 		}
 	}
-	_, err := w.ovnd(ctx, s, w.manager(), "service", "update", "--detach", "--label-rm", "ovnd.client-address", service)
-	return err
+	return nil
 }
 
 // seesClient asks the built-in server for its client, and reports whether that is the caller. A client on loopback keeps
@@ -59,6 +55,6 @@ func seesClient(ctx context.Context, from netip.Addr, server string) (text strin
 	_, text, _ = strings.Cut(string(page), "\nclient: ")
 	text, _, _ = strings.Cut(text, "\n")
 	seen, _ := netip.ParseAddrPort(text) // the zero value matches no client
-	sameAddr := from.IsLoopback() || seen.Addr() == from || seen.Addr() == ip6.StandIn(from)
+	sameAddr := from.IsLoopback() || seen.Addr() == from || seen.Addr() == clientaddr.StandIn(from)
 	return text, sameAddr && seen.Port() == c.LocalAddr().(*net.TCPAddr).AddrPort().Port()
 }

@@ -29,6 +29,7 @@ var (
 const syn, ack, fin, rst = encap.TCPFlagSYN, encap.TCPFlagACK, encap.TCPFlagFIN | encap.TCPFlagACK, encap.TCPFlagRST
 
 func anybody(netip.AddrPort) bool { return true }
+func nobody(netip.Addr) bool      { return false }
 
 type fixture struct {
 	*Table
@@ -79,7 +80,7 @@ func framed(packet []byte) []byte { return slices.Concat(make([]byte, pkt.MetaLe
 // in and out return the translated packet, or nil.
 func (x fixture) in(packet []byte) []byte {
 	x.t.Helper()
-	frame, err := x.In(framed(packet), anybody)
+	frame, err := x.In(framed(packet), anybody, nobody)
 	if err != nil {
 		x.t.Fatal(err)
 	}
@@ -137,7 +138,7 @@ func TestForgedNames(t *testing.T) {
 		"damaged":           damaged,
 		"of another length": clientaddr.AppendOption(nil, datagram(balancer, task), []byte{30, 4, 0, 80}),
 	} {
-		if _, err := x.In(framed(packet), func(a netip.AddrPort) bool { return a == balancer }); !errors.Is(err, ErrForged) {
+		if _, err := x.In(framed(packet), func(a netip.AddrPort) bool { return a == balancer }, nobody); !errors.Is(err, ErrForged) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
@@ -183,7 +184,7 @@ func TestLimitAndSweep(t *testing.T) {
 	x := newFixture(t, nil)
 	open := func(i int) error {
 		from := netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, 1, 0, byte(i >> 16)}), uint16(i))
-		_, err := x.In(framed(named(segment(from, task, syn), from)), anybody)
+		_, err := x.In(framed(named(segment(from, task, syn), from)), anybody, nobody)
 		return err
 	}
 	x.in(named(segment(balancer, task, syn), client))
@@ -265,7 +266,7 @@ func TestDamagedPackets(t *testing.T) {
 		}
 		frame = slices.Clip(frame[:min(len(frame), pkt.MetaLen+random.IntN(400))])
 		if f := x.Answered(frame); f == nil {
-			_, _ = x.In(frame, anybody)
+			_, _ = x.In(frame, anybody, nobody)
 		} else if ip, err := encap.ParseIP(f.Out(frame)[pkt.MetaLen:]); err == nil && (ip.Src() != task.Addr() || ip.Dst() != balancer.Addr()) {
 			t.Fatalf("packet %d leaves from %s to %s", i, ip.Src(), ip.Dst())
 		}
@@ -331,7 +332,7 @@ func superPacket(from, to netip.AddrPort, size int) []byte {
 func TestSuperPacketsChangeTheirVersion(t *testing.T) {
 	x := newFixture(t, nil)
 	x.in(named(segment(balancer, task, syn), client6))
-	if got, _ := x.In(superPacket(balancer, task, 1000), anybody); !bytes.Equal(got, superPacket(client6, task6, 1000)) {
+	if got, _ := x.In(superPacket(balancer, task, 1000), anybody, nobody); !bytes.Equal(got, superPacket(client6, task6, 1000)) {
 		t.Errorf("the task gets %.70x", got)
 	}
 	for _, c := range []struct{ size, id, flags int }{{1220, 0, 0}, {1221, 3, dontFragment}} {
@@ -380,7 +381,7 @@ func TestEndedFlowsAreNotRestored(t *testing.T) {
 func TestClosedTableTakesNoDatagram(t *testing.T) {
 	x := newFixture(t, nil)
 	x.Close()
-	if _, err := x.In(framed(named(datagram(balancer, task), client)), anybody); !errors.Is(err, ErrFull) {
+	if _, err := x.In(framed(named(datagram(balancer, task), client)), anybody, nobody); !errors.Is(err, ErrFull) {
 		t.Errorf("error %v, want %v", err, ErrFull)
 	}
 }
@@ -393,7 +394,7 @@ func TestClientWithoutFreePort(t *testing.T) {
 		key.RemotePort = uint16(port)
 		x.flows[flowtrack.Out][key] = &Flow{}
 	}
-	if _, err := x.In(framed(named(datagram(otherBalancer, task), client)), anybody); !errors.Is(err, ErrFull) || x.udp.Len() != 1 {
+	if _, err := x.In(framed(named(datagram(otherBalancer, task), client)), anybody, nobody); !errors.Is(err, ErrFull) || x.udp.Len() != 1 {
 		t.Errorf("error %v, %d flows", err, x.udp.Len())
 	}
 	clear(x.flows[flowtrack.Out])

@@ -1,6 +1,7 @@
 package clientnat
 
 import (
+	"cmp"
 	"errors"
 	"net/netip"
 
@@ -15,18 +16,22 @@ var ErrForged = errors.New("only a load balancer may name a client")
 
 // In translates a super-packet for the task, behind its metadata. frame may lack the packet's end, and is changed. The
 // result takes its place, and is nil if the packet needs no NAT. mayName reports whether a source may name clients.
-func (t *Table) In(frame []byte, mayName func(netip.AddrPort) bool) ([]byte, error) {
+// hides reports whether a source has clients that it does not name.
+func (t *Table) In(frame []byte, mayName func(netip.AddrPort) bool, hides func(netip.Addr) bool) ([]byte, error) {
 	var p flowtrack.Parsed
-	named := clientaddr.HasOption(frame[pkt.MetaLen:])
-	if !named && !t.live.Load() || !p.Parse(frame[pkt.MetaLen:]) {
+	if !p.Parse(frame[pkt.MetaLen:]) {
 		return nil, nil
 	}
 	var f *Flow
 	var err error
-	if named {
-		f, err = t.findOrOpen(&p, mayName)
-	} else {
+	switch {
+	case clientaddr.HasOption(p.Packet):
+		f, err = t.findNamed(&p, mayName)
+	case t.live.Load():
 		f = t.find(&p, flowtrack.In)
+	}
+	if f == nil && err == nil && opens(&p) && hides(p.Src()) {
+		f, err = t.open(&p, unknownClient)
 	}
 	switch {
 	case f == nil:
@@ -69,8 +74,11 @@ func (t *Table) Yield(frame []byte) {
 	}
 }
 
-// findOrOpen is find for a packet that names its client. It adds the flow if the table lacks it.
-func (t *Table) findOrOpen(p *flowtrack.Parsed, mayName func(netip.AddrPort) bool) (*Flow, error) {
+// unknownClient is the client of a flow from a load balancer that names none.
+var unknownClient = netip.AddrPortFrom(netip.IPv4Unspecified(), 0)
+
+// findNamed is find for a packet that names its client. It adds the flow if the table lacks it.
+func (t *Table) findNamed(p *flowtrack.Parsed, mayName func(netip.AddrPort) bool) (*Flow, error) {
 	var key flowtrack.Key
 	key.SetPacket(p, flowtrack.In)
 	client, ok := clientaddr.ParseOption(p.Packet)
@@ -80,10 +88,17 @@ func (t *Table) findOrOpen(p *flowtrack.Parsed, mayName func(netip.AddrPort) boo
 	if f := t.find(p, flowtrack.In); f != nil && f.client == client && !f.closed.Load() {
 		return f, nil
 	}
+	return t.open(p, client)
+}
+
+// open adds the flow that a packet begins. A client without a port gets that of the load balancer.
+func (t *Table) open(p *flowtrack.Parsed, client netip.AddrPort) (*Flow, error) {
+	var key flowtrack.Key
+	key.SetPacket(p, flowtrack.In)
 	shown, server := t.show(p.Protocol, client.Addr(), key.Local())
 	err := t.add(&Flow{
 		table: t, protocol: p.Protocol, balancer: key.Remote(), client: client,
-		shown: netip.AddrPortFrom(shown, client.Port()), server: netip.AddrPortFrom(server, key.LocalPort),
+		shown: netip.AddrPortFrom(shown, cmp.Or(client.Port(), key.Remote().Port())), server: netip.AddrPortFrom(server, key.LocalPort),
 	})
 	if err == nil {
 		if f := t.find(p, flowtrack.In); f != nil { // else it was evicted meanwhile
@@ -137,7 +152,7 @@ func (t *Table) findLocked(p *flowtrack.Parsed, dir flowtrack.Direction) *Flow {
 		return nil
 	case key.IsTCP() && p.IsSYN() && p.TCP().Seq() == f.isn:
 		// A repeated SYN. It has no name if the handshake has ended while it was in the load balancer's queue.
-	case dir == flowtrack.In && opens(p) && !clientaddr.HasOption(p.Packet):
+	case dir == flowtrack.In && opens(p) && !clientaddr.HasOption(p.Packet) && (key.IsTCP() || f.client != unknownClient):
 		t.removeLocked(f) // the label is gone, and another client has the load balancer's port
 		return nil
 	case key.IsTCP():

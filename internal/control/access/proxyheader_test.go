@@ -65,16 +65,17 @@ func TestHeaderHidesNeighbours(t *testing.T) {
 		Gateway: netip.MustParsePrefix("172.19.0.1/16"), Subnets: []netip.Prefix{netip.MustParsePrefix("10.0.7.3/24")},
 	}}
 	guest := clientaddr.Backend{ServiceID: "db"}
+	standIn := func(a string) string { return clientaddr.StandIn(netip.MustParseAddr(a)).String() + ":1" }
 	for _, c := range []struct {
 		to           clientaddr.Backend
 		client, want string
 	}{
-		{task, "127.0.0.1:1", "172.19.0.1:1"},
-		{task, "172.19.0.9:1", "252.19.0.9:1"},
-		{task, "10.0.7.9:1", "250.0.7.9:1"},
-		{guest, "127.0.0.1:1", "255.0.0.1:1"},
+		{task, "127.0.0.1:1", "192.88.99.1:1"},
+		{task, "172.19.0.9:1", standIn("172.19.0.9")},
+		{task, "10.0.7.9:1", standIn("10.0.7.9")},
+		{guest, "127.0.0.1:1", "192.88.99.1:1"},
 		{guest, "172.19.0.9:1", "172.19.0.9:1"},
-		{guest, "10.0.0.9:1", "250.0.0.9:1"},
+		{guest, "10.0.0.9:1", standIn("10.0.0.9")},
 	} {
 		server := netip.MustParseAddrPort("192.0.2.1:80")
 		got, want := n.HeaderFor(c.to, netip.MustParseAddrPort(c.client), server), clientaddr.ProxyHeader(netip.MustParseAddrPort(c.want), server)

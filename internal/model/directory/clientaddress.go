@@ -12,13 +12,18 @@ type ClientAddress uint32
 // The values of [LabelClientAddress].
 const (
 	ClientAddressNode  ClientAddress = iota // they do not: the source is a node
-	ClientAddressKeep                       // the source is the client
+	ClientAddressKeep                       // the source is the client, or its stand-in; the default
 	ClientAddressProxy                      // TCP connections begin with a header of the PROXY protocol
 )
 
-// ClientAddressOf returns the value of [LabelClientAddress] among the labels of a service.
+// ClientAddressOf returns the value of [LabelClientAddress] among the labels of a service. Without a valid label that
+// is ClientAddressKeep.
 func ClientAddressOf(labels map[string]string) (ClientAddress, error) {
-	return choiceOf[ClientAddress](labels, LabelClientAddress, "node", "keep", "proxy-protocol")
+	mode, err := choiceOf[ClientAddress](labels, LabelClientAddress, "node", "keep", "proxy-protocol")
+	if _, isSet := labels[LabelClientAddress]; !isSet || err != nil {
+		return ClientAddressKeep, err
+	}
+	return mode, nil
 }
 
 // BackendOf describes an endpoint on the ingress network as the receiver of PROXY headers.

@@ -1,10 +1,8 @@
-// Package ip6 maps between IPv4 and IPv6 addresses for the gateway bridge: a sandbox's ULA, the stand-in
-// for an IPv6 client, and the IPv4 address inside a NAT64 address.
+// Package ip6 maps between IPv4 and IPv6 addresses for the gateway bridge: a sandbox's ULA,
+// and the IPv4 address inside a NAT64 address.
 package ip6
 
 import (
-	"crypto/sha256"
-	"encoding/binary"
 	"net/netip"
 )
 
@@ -36,25 +34,6 @@ func BridgeAddr(a netip.Addr) netip.Addr {
 
 // IsOnBridge reports whether a is a result of [OnBridge].
 func IsOnBridge(a netip.Addr) bool { return bridge.Contains(a) }
-
-// StandIn returns the address in 240.0.0.0/4 that stands for an IPv6 client at a server without IPv6. It is a hash
-// of the client's /64, so a client cannot evade a ban by changing its interface ID. An IPv4 client keeps its last 28 bits.
-func StandIn(client netip.Addr) netip.Addr {
-	const first, broadcast = 240 << 24, 1<<32 - 1
-	b := client.As16()
-	sum := sha256.Sum256(b[:8])
-	if client.Is4() {
-		copy(sum[:], b[12:])
-	}
-	var v4 [4]byte
-	binary.BigEndian.PutUint32(v4[:], min(first|binary.BigEndian.Uint32(sum[:]), broadcast-1))
-	return netip.AddrFrom4(v4)
-}
-
-// IsStandIn reports whether a may be a result of [StandIn].
-func IsStandIn(a netip.Addr) bool { return standIns.Contains(a.Unmap()) }
-
-var standIns = netip.MustParsePrefix("240.0.0.0/4")
 
 // LinkLocal returns the link-local address that Linux makes from a device's MAC (modified EUI-64, RFC 4291 appendix A).
 func LinkLocal(mac [6]byte) netip.Addr {

@@ -18,11 +18,3 @@ func TestOnBridge(t *testing.T) {
 		}
 	}
 }
-
-func TestStandIn(t *testing.T) {
-	of := func(a string) netip.Addr { return StandIn(netip.MustParseAddr(a)) }
-	a := of("2001:db8::2")
-	if !netip.MustParsePrefix("240.0.0.0/4").Contains(a) || a != of("2001:db8::ffff:1:2:3") || a == of("2001:db8:0:1::2") {
-		t.Errorf("stand-in %s; of the same /64 %s; of the next %s", a, of("2001:db8::ffff:1:2:3"), of("2001:db8:0:1::2"))
-	}
-}

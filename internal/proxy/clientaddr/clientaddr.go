@@ -2,6 +2,7 @@
 // and their own subnets, so a stranger must not come from there.
 //
 //	view.go         the clients of published ports: [View.Show]
+//	standin.go      the addresses that replace theirs
 //	proxyheader.go  the PROXY protocol
 //	clientopt.go    the IPv4 option that carries a client's address
 //	clientaddr.go   the source of connections that lead a network's clients to an application on localhost

@@ -13,26 +13,30 @@ type View struct {
 	Gateway netip.Prefix
 	// Subnets are those of the task's networks. Their host bits do not matter.
 	Subnets []netip.Prefix
-	// OnMachine is set for the node that has accepted the client. Only there do loopback and link-local addresses
-	// say where a client is.
-	OnMachine bool
 }
 
+// reserved is private to some servers. The load balancers of 0.12 take their stand-ins from it.
+var reserved = netip.MustParsePrefix("240.0.0.0/4")
+
 // Show returns the address under which the client of a published port appears in the view. That is the client's own
-// address, unless it would give the client the rights of a neighbour, or of the server's own loopback. A client on
-// loopback then appears as the gateway, and any other client as a stand-in from 240.0.0.0/4.
+// address, unless it would give the client the rights of a neighbour, or of the server's own loopback. Such a client
+// appears as its [StandIn].
 func (v View) Show(client netip.Addr) netip.Addr {
 	client = client.Unmap().WithZone("")
-	switch {
-	case client == GatewayAddr: // the client is a task, and must not be trusted like a local user
-	case v.OnMachine:
-		return client
-	case client.IsLoopback() && v.Gateway.IsValid() && !v.OnNetwork(v.Gateway.Addr()):
-		return v.Gateway.Addr()
-	case client.IsGlobalUnicast() && !v.OnNetwork(client) && !v.Gateway.Contains(client) && !ip6.IsOnBridge(client):
+	isOrdinary := client.IsGlobalUnicast() && !IsStandIn(client) && !reserved.Contains(client)
+	if isOrdinary && !v.OnNetwork(client) && !v.Gateway.Contains(client) && !ip6.IsOnBridge(client) {
 		return client
 	}
-	return ip6.StandIn(client)
+	return StandIn(client)
+}
+
+// ForRules returns the address by which rules know the client of a published port. That is the client's own address,
+// but a task must not match a rule for the machine's loopback.
+func ForRules(client netip.Addr) netip.Addr {
+	if client = client.Unmap().WithZone(""); client == GatewayAddr {
+		return netip.AddrFrom4([4]byte{255, 0, 0, 7})
+	}
+	return client
 }
 
 // OnNetwork reports whether an address lies in one of Subnets.
@@ -42,5 +46,5 @@ func (v View) OnNetwork(a netip.Addr) bool {
 
 // Equal reports whether two views have the same fields.
 func (v View) Equal(o View) bool {
-	return v.Gateway == o.Gateway && v.OnMachine == o.OnMachine && slices.Equal(v.Subnets, o.Subnets)
+	return v.Gateway == o.Gateway && slices.Equal(v.Subnets, o.Subnets)
 }
