@@ -58,11 +58,7 @@ func TestNewIngress(t *testing.T) {
 			n.waitNetworks(tc.name)
 			outside.waitFetch("http://"+n.addr+":8080/", 1)
 		}
-		if tc.options == nil {
-			wire.expectSeen("VXLAN of " + tc.name)
-		} else {
-			wire.expectUnseen("VXLAN of " + tc.name)
-		}
+		wire.expectUnseen("VXLAN of " + tc.name)
 		m.must("service", "rm", "web")
 	}
 }

@@ -15,12 +15,11 @@ const (
 )
 
 // Names of the byte patterns that the demo looks for in captured frames. Tasks send the
-// canary to each other. The ingress network is plain: its frames show that the capture
-// works.
+// canary to each other. The ingress network is sealed too.
 const (
 	clearFrames  = "frames of " + network + " in clear"
 	clearCanary  = "frames with its tasks' messages"
-	ingressMarks = "frames of ingress"
+	ingressMarks = "frames of ingress in clear"
 	canary       = "canary-7f1c03d95e"
 )
 
@@ -170,11 +169,7 @@ func (w *walk) heard(ctx context.Context, s *stepRun) error {
 		if err != nil {
 			return err
 		}
-		want, ok := "no "+name, marked == 0
-		if name == ingressMarks {
-			want, ok = "some "+name+", which is not encrypted", marked > 0
-		}
-		s.check(want, fmt.Sprintf("%d of %d %s", marked, all, name), ok)
+		s.check("no "+name, fmt.Sprintf("%d of %d %s", marked, all, name), marked == 0 && all > 0)
 	}
 	return nil
 }
