@@ -8,13 +8,14 @@ import (
 
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/internal/testutil/tier"
+	"github.com/ovnd/ovnd/node/overlay"
 )
 
 var clientLine = regexp.MustCompile(`(?m)^client: +(\S+)$`)
 
 // TestPublishedToOwnTask: a published port reaches a task on the same node through the
 // kernel, from the first connection on, although the task's program takes a while until it
-// listens. The task sees the node's ingress address, and the node counts the packets. A
+// listens. The task sees a stand-in, and the node counts the packets on the gateway bridge. A
 // capture shows them, because connections use the switch while one is running.
 func TestPublishedToOwnTask(t *testing.T) {
 	tier.CI(t)
@@ -38,13 +39,13 @@ func TestPublishedToOwnTask(t *testing.T) {
 		c := n.counters()
 		for _, t := range c.Tasks {
 			for _, nw := range t.Networks {
-				if t.Service == "web" && nw.Name == "ingress" {
+				if t.Service == "web" && nw.Name == overlay.BridgeID {
 					task += nw.RxPackets
 				}
 			}
 		}
 		for _, nw := range c.Networks {
-			if nw.Name == "ingress" {
+			if nw.Name == overlay.BridgeID {
 				network = nw.RxPackets
 			}
 		}
@@ -58,7 +59,7 @@ func TestPublishedToOwnTask(t *testing.T) {
 		return nil
 	})
 
-	n.captureFour("ingress", func() {
+	n.captureFour(overlay.BridgeID, func() {
 		if by := seen(); by != direct {
 			t.Fatalf("the task sees %s as its client, and %s while packets are captured", direct, by)
 		}
