@@ -312,6 +312,13 @@ func (a *serviceAPI) UpdateService(input string, version uint64, wanted swarm.Se
 		if err != nil {
 			return nil, err
 		}
+		if first := spec.ClosedFirst(s, current); first != nil && !req.Rollback {
+			stored, err := ctl.UpdateService(ctx, &swarmapi.UpdateServiceRequest{ServiceID: current.ID, Spec: first, ServiceVersion: &swarmapi.Version{Index: version}})
+			if err != nil {
+				return nil, err
+			}
+			version = stored.Service.Meta.Version.Index
+		}
 		_, err = ctl.UpdateService(ctx, &swarmapi.UpdateServiceRequest{
 			ServiceID:      current.ID,
 			Spec:           s,

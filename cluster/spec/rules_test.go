@@ -2,6 +2,7 @@ package spec
 
 import (
 	"fmt"
+	"maps"
 	"regexp"
 	"slices"
 	"strings"
@@ -11,6 +12,8 @@ import (
 	"github.com/moby/moby/v2/daemon/cluster/convert"
 	swarmapi "github.com/moby/swarmkit/v2/api"
 	"github.com/moby/swarmkit/v2/manager/orchestrator"
+
+	"github.com/ovnd/ovnd/cluster/internal/inspect"
 )
 
 // enforcingNode returns a node of a version with rules.
@@ -93,14 +96,41 @@ func TestLostRulesAreNamed(t *testing.T) {
 	for want, req := range map[string]Request{
 		"": {Spec: labelled("ovnd.allow.80-81=db,nodes,invite:dba"), Current: current},
 		"it had ovnd.allow.80=db,nodes ovnd.allow.81=invite:dba": {Spec: labelled(), Current: current},
-		"loses its last rule":                                   {Spec: labelled(web, dba), Current: current, Rollback: true},
-		"ovnd.allow.80 of service db no longer lists nodes":     {Spec: labelled("ovnd.allow.80=db", dba), Current: current},
-		"loses the rule ovnd.allow.81, which let in invite:dba": {Spec: labelled(web), Current: current},
-		"ovnd.audit turns its rules off":                        {Spec: labelled(web, dba, "ovnd.audit=true"), Current: current},
-		"rolls back, service db loses its last rule":            {Spec: risky, Current: &swarmapi.Service{Spec: *open}},
+		"loses its last rule":                                    {Spec: labelled(web, dba), Current: current, Rollback: true},
+		"ovnd.allow.80 of service db no longer lists nodes":      {Spec: labelled("ovnd.allow.80=db", dba), Current: current},
+		"loses the rule ovnd.allow.81, which let in invite:dba":  {Spec: labelled(web), Current: current},
+		"ovnd.audit turns its rules off":                         {Spec: labelled(web, dba, "ovnd.audit=true"), Current: current},
+		"rolls back, rule ovnd.allow.80 of service db no longer": {Spec: risky, Current: &swarmapi.Service{Spec: *stored(labelled("ovnd.allow.80=db"))}},
 	} {
 		if _, got, err := submit(t, ctl, req); err != nil || (got == "") != (want == "") || !strings.Contains(got, want) {
 			t.Errorf("warning %q, %v; want %q", got, err, want)
+		}
+	}
+}
+
+func TestRollbackKeepsFirstProtections(t *testing.T) {
+	ctl := &fakeControl{nodes: []*swarmapi.Node{enforcingNode("n1")}}
+	const rule, list, audit = "ovnd.allow.80=db", "ovnd.egress=a.test", "ovnd.audit=true"
+	for _, c := range []struct{ before, update, want []string }{
+		{[]string{"a=1"}, []string{"a=2", rule}, []string{"a=1", rule}},
+		{[]string{list}, []string{rule}, []string{rule, list}},
+		{[]string{rule}, []string{"ovnd.allow.80=any", list}, []string{rule, list}},
+		{[]string{rule, list, audit}, []string{rule}, []string{rule}},
+		{[]string{rule}, nil, nil},
+		{nil, []string{rule, audit}, nil},
+	} {
+		before, _, _ := submit(t, ctl, Request{Spec: labelled(c.before...)})
+		update, current := labelled(c.update...), &swarmapi.Service{Spec: *before}
+		update.TaskTemplate.ForceUpdate, update.UpdateConfig = 1, &swarm.UpdateConfig{FailureAction: swarm.UpdateFailureActionRollback}
+		s, _, err := submit(t, ctl, Request{Spec: update, Current: current})
+		if err != nil {
+			t.Fatal(err)
+		}
+		switch first := ClosedFirst(s, current); {
+		case (first == nil) != (c.want == nil):
+			t.Errorf("%v: it stores %v first", c, first)
+		case first != nil && (!maps.Equal(first.Annotations.Labels, labelled(c.want...).Labels) || inspect.ReplacesTasks(first, before)):
+			t.Errorf("%v: it stores %v first", c, first)
 		}
 	}
 }

@@ -1,6 +1,7 @@
 package spec
 
 import (
+	"cmp"
 	"fmt"
 	"reflect"
 	"slices"
@@ -40,7 +41,7 @@ func (m *Manager) warnLabels(sw *Swarm, s *swarmapi.ServiceSpec, req Request) (w
 	}
 	warnings = slices.Concat(warnings, policy.Losses(before, after), m.warnRules(sw, s), warnEgress(sw, s))
 	if !req.Rollback && mayRollBack(s, current) {
-		for _, text := range policy.Losses(after, before) {
+		for _, text := range policy.Losses(after, policyOf(cmp.Or(ClosedFirst(s, req.Current), current))) {
 			warnings = append(warnings, "if this update fails and rolls back, "+text+"; to prevent that, set rules in an earlier update")
 		}
 	}

@@ -41,4 +41,8 @@ func TestDeployKeepsRules(t *testing.T) {
 		run("service", "update", "--detach", "--label-rm", "ovnd.allow.81", stack+"_db")
 		expect("/")
 	}
+
+	n.serve("web", "--update-failure-action", "rollback", "host", "sleep", "1000")
+	n.must("service", "update", "--detach", "--update-monitor", "1m", "--label-add", "ovnd.allow.80=nodes", "--args", "false", "web")
+	n.waitPrints("[sleep 1000] nodes", "service", "inspect", "-f", `{{.Spec.TaskTemplate.ContainerSpec.Args}} {{index .Spec.Labels "ovnd.allow.80"}}`, "web")
 }
