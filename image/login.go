@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"slices"
 	"strings"
 
 	"github.com/google/go-containerregistry/pkg/authn"
@@ -52,6 +53,20 @@ func IsUnauthorized(err error) bool {
 		return false
 	}
 	return te.StatusCode == http.StatusUnauthorized || te.StatusCode == http.StatusForbidden
+}
+
+// IsAbsent reports whether each registry that was asked for an image has answered that it lacks the image. Docker Hub
+// says so with 401. An answer to another request than that for the manifest may be about a login, or from a proxy.
+func IsAbsent(err error) bool {
+	sources := []error{err}
+	if joined, ok := err.(interface{ Unwrap() []error }); ok { //nolint:errorlint // fromSources joins them
+		sources = joined.Unwrap()
+	}
+	return !slices.ContainsFunc(sources, func(err error) bool {
+		te, ok := transportError(err)
+		isAboutImage := ok && te.Request != nil && strings.Contains(te.Request.URL.Path, "/manifests/")
+		return !isAboutImage || te.StatusCode != http.StatusNotFound && te.StatusCode != http.StatusUnauthorized
+	})
 }
 
 // IsTemporary reports whether err means that a registry could not answer now: it limits how

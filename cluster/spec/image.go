@@ -3,6 +3,7 @@ package spec
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 
 	"github.com/moby/moby/v2/errdefs"
@@ -13,6 +14,9 @@ import (
 // name exists.
 var ErrNoImage = errors.New("No such image") //nolint:staticcheck // Docker's words
 
+// ErrOnlyImage is an [ErrNoImage] for a name that must not become a program: it has a version, or its registry may have it.
+var ErrOnlyImage = fmt.Errorf("%w", ErrNoImage)
+
 // An ImageRequest asks for the meaning of a service's image.
 type ImageRequest struct {
 	Image   string // without a digest
@@ -20,7 +24,7 @@ type ImageRequest struct {
 	// EncodedRegistryAuth is as in Docker's API.
 	EncodedRegistryAuth string
 	// AllowUnknown accepts a name that may be a program although this node has none of
-	// that name: the service has an entrypoint, or runs only on other nodes.
+	// that name: the service runs only on other nodes.
 	AllowUnknown bool
 	// OtherNodes is the number of the swarm's other nodes, each of which may have the program.
 	OtherNodes int
@@ -49,11 +53,18 @@ func (m *Manager) pinImage(ctx context.Context, sw *Swarm, t *swarmapi.TaskSpec,
 	if err != nil {
 		return "", err
 	}
-	req.AllowUnknown, req.OtherNodes = len(c.Command) > 0 || !m.mayRun(nodes, t), len(nodes)-1
+	if len(c.Command) == 0 { // an entrypoint such as sh would run on any node, whatever the name is
+		req.AllowUnknown, req.OtherNodes = !m.mayRun(nodes, t), len(nodes)-1
+	}
 	image, notice, err := m.PinImage(ctx, req)
 	isProgram := err == nil && image != c.Image && !isPinned(image)
 	if errors.Is(err, ErrNoImage) || isProgram {
-		if docker, derr := sw.dockerNodes(); derr == nil && len(docker) > 0 {
+		docker, derr := sw.dockerNodes()
+		switch {
+		case derr != nil, len(docker) == 0:
+		case errors.Is(err, ErrOnlyImage) && slices.ContainsFunc(Candidates(nodes, t.Placement), isOvnd):
+			err = fmt.Errorf("%w If Docker's nodes have it, add --constraint engine.labels.%s!=true", err, LabelOvnd)
+		default:
 			return "", nil // Docker's nodes run the image, ovnd's a program of that name
 		}
 	}

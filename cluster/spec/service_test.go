@@ -137,7 +137,7 @@ func TestUnknownName(t *testing.T) {
 		"all nodes":       {func(*swarm.TaskSpec, *fakeControl) {}, ErrNoImage},
 		"the manager too": {constrain("engine.labels.ovnd==true"), ErrNoImage},
 		"only the worker": {constrain("node.hostname==worker"), nil},
-		"entrypoint":      {func(t *swarm.TaskSpec, _ *fakeControl) { t.ContainerSpec.Command = []string{"/bin/x"} }, nil},
+		"entrypoint":      {func(t *swarm.TaskSpec, _ *fakeControl) { t.ContainerSpec.Command = []string{"/bin/x"} }, ErrNoImage},
 		"drained manager": {func(_ *swarm.TaskSpec, c *fakeControl) { c.nodes[0].Spec.Availability = swarmapi.NodeAvailabilityDrain }, nil},
 		"a Docker node":   {func(_ *swarm.TaskSpec, c *fakeControl) { c.nodes[1].Description.Engine.Labels = nil }, nil},
 	} {

@@ -36,7 +36,7 @@ func TestDockerServices(t *testing.T) {
 	lab.Program(t, "docker")
 	m, w := managerAndWorker(t)
 	m.mustDocker("network", "create", "--driver", "overlay", "--attachable", "--subnet", "10.10.0.0/16", "ngx_net")
-	out := m.mustDocker("service", "create", "--update-monitor", brief, "--replicas", "3", "--network", "ngx_net", "--name", "my-test", "-p", "8080:80", "nginx")
+	out := m.mustDocker("service", "create", "--update-monitor", brief, "--replicas", "3", "--network", "ngx_net", "--name", "my-test", "-p", "8080:80", "host/nginx")
 	id, _, _ := strings.Cut(out, "\n")
 	for _, want := range []string{"overall progress: 3 out of 3 tasks", "verify: Service (" + id + " )?converged"} { // older CLIs print no ID
 		if !regexp.MustCompile(want).MatchString(out) {

@@ -7,6 +7,7 @@ import (
 	"crypto/x509/pkix"
 	"errors"
 	"fmt"
+	"path"
 	"slices"
 	"strings"
 
@@ -40,7 +41,8 @@ func (n *namedImage) pinned(digest string) string {
 
 // PinImage decides what a service's image name means, so that all nodes run the same.
 // It looks for an image of this node, of another manager, of the registry, and then for a
-// program, in this order. It pins images by their digest and records programs as host/NAME.
+// program, in this order. Only the registry's answer that it lacks the image leads to a program, and a name with a
+// version never does: a program has the user's files. It pins images by their digest and records programs as host/NAME.
 // The notice tells the user if the choice may be a surprise.
 func (im *Images) PinImage(ctx context.Context, req spec.ImageRequest) (pinned, notice string, err error) {
 	name, err := image.ParseName(req.Image)
@@ -55,12 +57,12 @@ func (im *Images) PinImage(ctx context.Context, req spec.ImageRequest) (pinned, 
 		return n.pinned(digest), "", nil
 	}
 	current, _ := image.ParseName(req.Current)
-	wasProgram := req.Current != "" && n.program != "" && image.Familiar(current.Repository) == model.ImageHost+"/"+n.program
+	wasProgram := req.Current != "" && isPlain(name) && n.program != "" && image.Familiar(current.Repository) == model.ImageHost+"/"+n.program
 	prefersProgram := im.programsFirst || wasProgram
 	if n.program != "" && prefersProgram {
 		return model.ImageHost + "/" + n.program, "", nil
 	}
-	remote, registryErr := im.ofRegistry(ctx, &n)
+	remote, registryErr := ofRegistry(ctx, &n, im.Resolve)
 	if registryErr == nil {
 		if n.program != "" {
 			notice = fmt.Sprintf("%s is a container image of %s. For the program %s of this machine write %s/%s, or start the managers with \"ovnd up --images=%s\".",
@@ -69,10 +71,12 @@ func (im *Images) PinImage(ctx context.Context, req spec.ImageRequest) (pinned, 
 		return n.pinned(remote.Digest), notice, nil
 	}
 	im.log.Info("no node and no registry has the image", "image", req.Image, "error", registryErr)
+	notFound := spec.ErrNoImage
 	switch {
 	case current.Digest != "" && current.String() == n.String():
 		return req.Current, "", nil // it is the registry that cannot be reached now
-	case image.IsTemporary(registryErr): // there may be an image that the user means
+	case !image.IsAbsent(registryErr), !isPlain(name):
+		notFound = spec.ErrOnlyImage
 	case n.program != "":
 		return model.ImageHost + "/" + n.program, fmt.Sprintf("%s: no such image here, and %s. The service runs the program %s of its nodes: %s/%s.",
 			image.Familiar(n.String()), registryReason(n.Repository, registryErr), n.program, model.ImageHost, n.program), nil
@@ -80,18 +84,14 @@ func (im *Images) PinImage(ctx context.Context, req spec.ImageRequest) (pinned, 
 		return req.Image, fmt.Sprintf("%s: no such image here, and %s. Only nodes with a program of that name can run the service. %s",
 			image.Familiar(n.String()), registryReason(n.Repository, registryErr), howToGet(n.String())), nil
 	}
-	return "", "", fmt.Errorf("%w: %s: no manager has it, and %s. %s", spec.ErrNoImage,
+	return "", "", fmt.Errorf("%w: %s: no manager has it, and %s. %s", notFound,
 		image.Familiar(n.String()), registryReason(n.Repository, registryErr), n.remedy())
 }
 
-// mayBeProgram reports whether a name that this node does not know may be a program of
+// mayBeProgram reports whether a plain name that this node does not know may be a program of
 // another one.
 func (im *Images) mayBeProgram(ctx context.Context, n image.Name, req spec.ImageRequest) bool {
-	program, plain := strings.CutPrefix(n.Repository, officialImages)
-	if !plain {
-		return false
-	}
-	return req.AllowUnknown || im.countLacking(ctx, program) < req.OtherNodes
+	return req.AllowUnknown || im.countLacking(ctx, strings.TrimPrefix(n.Repository, officialImages)) < req.OtherNodes
 }
 
 // remedy tells users how to create the service.
@@ -100,7 +100,7 @@ func (n *namedImage) remedy() string {
 	case len(n.workers) > 0:
 		return fmt.Sprintf("Worker %s has an image of that name. To use it: %s", nodeOf(&n.workers[0]), n.pinned(n.workers[0].Digest))
 	case n.program != "":
-		return fmt.Sprintf("For the program of this machine write %s/%s.", model.ImageHost, n.program)
+		return fmt.Sprintf("For the program of this machine write %s/%s. %s", model.ImageHost, n.program, howToGet(n.String()))
 	}
 	if program, plain := strings.CutPrefix(n.Repository, officialImages); plain {
 		return fmt.Sprintf("This manager has no program %q either: for one of other nodes write %s/%s. %s", program, model.ImageHost, program, howToGet(n.String()))
@@ -139,15 +139,11 @@ func subjectOf(known *image.Known) (none pkix.Name) {
 	return none
 }
 
-// ofRegistry asks the image's registry. If the name can mean something else, an
-// unreachable registry delays the answer by a second at most.
-func (im *Images) ofRegistry(ctx context.Context, n *namedImage) (image.Resolved, error) {
+// ofRegistry asks the image's registry, within resolveTimeout.
+func ofRegistry(ctx context.Context, n *namedImage, resolve func(context.Context, string, image.PullOptions) (image.Resolved, error)) (image.Resolved, error) {
 	ctx, cancel := context.WithTimeout(ctx, resolveTimeout)
 	defer cancel()
-	if n.program != "" {
-		return im.ResolveSoon(ctx, n.String(), n.auth)
-	}
-	return im.Resolve(ctx, n.String(), n.auth)
+	return resolve(ctx, n.String(), n.auth)
 }
 
 // Digest implements api.ImageBackend. Clients pin an image with it before they create a
@@ -178,7 +174,11 @@ func (im *Images) Digest(ctx context.Context, name, encodedAuth string) (digest 
 		}
 	}
 	n.auth.Platforms = true
-	remote, err := im.ofRegistry(ctx, &n)
+	resolve := im.Resolve
+	if n.program != "" {
+		resolve = im.ResolveSoon // only the platforms are of use
+	}
+	remote, err := ofRegistry(ctx, &n, resolve)
 	if n.program != "" {
 		remote.Digest = ""
 	}
@@ -187,6 +187,22 @@ func (im *Images) Digest(ctx context.Context, name, encodedAuth string) (digest 
 
 // isProgram reports whether a name always means a program.
 func isProgram(n image.Name) bool { return model.IsBuiltInImage(image.Familiar(n.Repository)) }
+
+// isPlain reports whether a name may be that of a program: it has neither a path nor a version.
+func isPlain(n image.Name) bool {
+	return strings.HasPrefix(n.Repository, officialImages) && n.Tag == "latest"
+}
+
+// CheckProgram refuses to run a program in place of an image that a manager has not pinned. Docker's managers leave
+// the digest out if the registry does not answer.
+func (im *Images) CheckProgram(name string) error {
+	n, err := image.ParseName(name)
+	if err != nil || n.Digest != "" || isProgram(n) || isPlain(n) || im.programsFirst {
+		return nil //nolint:nilerr // a path is no image's name
+	}
+	return fmt.Errorf("image %s has no digest, because its manager has not found it: update the service when the registry answers. For a program of the nodes write %s/%s",
+		name, model.ImageHost, path.Base(n.Repository))
+}
 
 // programOf returns the program of this node that an image name may mean, or "". A name
 // with a path, such as traefik/whoami, never means a program.

@@ -89,10 +89,10 @@ func TestWhatNamesMean(t *testing.T) {
 		{online, "team/app", "", "team/app:latest" + pinned, ""},
 		{online, "both:latest", "", "both:latest" + pinned, "write host/both"},
 		{online, "both", "host/both", "host/both", ""}, // deployed again
-		{online, "web:1", "", "host/web", "no such image"},
+		{open(config.ProgramsFirst), "web:1", "", "host/web", ""},
+		{offline, "both", "host/both", "host/both", ""},
 		{open(config.ProgramsFirst, host), "both", "", "host/both", ""},
 		{open(config.ProgramsFirst, host), "only", "", "only:latest" + pinned, ""},
-		{offline, "both", "", "host/both", "Docker Hub cannot be reached"},
 		{offline, "only", old, old, ""},
 		{offline, "traefik/whoami", "", "", ""},
 	} {
@@ -111,25 +111,9 @@ func TestWhatNamesMean(t *testing.T) {
 		}
 	}
 
-	// A mistyped name is refused, unless other nodes are to run the service.
 	if got, _, err := offline.PinImage(t.Context(), spec.ImageRequest{Image: "nothing"}); !errors.Is(err, spec.ErrNoImage) || !strings.Contains(err.Error(), "write host/nothing") {
 		t.Errorf("a mistyped name: %s, %v", got, err)
 	}
-	if got, notice, err := offline.PinImage(t.Context(), spec.ImageRequest{Image: "nothing", AllowUnknown: true}); got != "nothing" || !strings.Contains(notice, "ovnd image pull nothing") {
-		t.Errorf("a program of other nodes: %s, %q, %v", got, notice, err)
-	}
-
-	// A registry that cannot answer now may have the image that the user means.
-	busy := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.URL.Path != "/v2/" {
-			w.WriteHeader(http.StatusTooManyRequests)
-		}
-	}))
-	defer busy.Close()
-	if got, _, err := open("", strings.TrimPrefix(busy.URL, "http://")).PinImage(t.Context(), spec.ImageRequest{Image: "both"}); err == nil || !strings.Contains(err.Error(), "write host/both") {
-		t.Errorf("with a busy registry: %s, %v", got, err)
-	}
-
 	// An image on this node has priority over a program, even for a service that has
 	// run the program.
 	if _, err := online.Pull(context.Background(), "both", image.PullOptions{}); err != nil {
@@ -140,6 +124,80 @@ func TestWhatNamesMean(t *testing.T) {
 	}
 	if _, err := Open(&config.Config{Images: "any"}, testDirs(t)); err == nil || !strings.Contains(err.Error(), config.ProgramsFirst) {
 		t.Errorf("an unknown order: %v", err)
+	}
+}
+
+// hubAnswers returns a transport on which Docker Hub answers with ping at /v2/, and with manifest otherwise. 0 is no answer.
+func hubAnswers(t *testing.T, ping, manifest int) http.RoundTripper {
+	hub := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/v2/" {
+			w.WriteHeader(ping)
+		} else {
+			w.WriteHeader(manifest)
+		}
+	}))
+	t.Cleanup(hub.Close)
+	return &http.Transport{
+		TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, //nolint:gosec // the test's own server
+		DialContext: func(ctx context.Context, network, addr string) (net.Conn, error) {
+			if ping != 0 && strings.HasSuffix(addr, "docker.io:443") {
+				addr = hub.Listener.Addr().String()
+			}
+			return loopbackOnly.DialContext(ctx, network, addr)
+		},
+	}
+}
+
+// A name becomes a program only if it has no version, and each registry has said that it lacks the image.
+func TestImageIsNotReplaced(t *testing.T) {
+	t.Setenv("HOME", t.TempDir())
+	bin := t.TempDir()
+	t.Setenv("PATH", bin)
+	if err := os.WriteFile(filepath.Join(bin, "web"), []byte("#!/bin/sh\n"), 0o755); err != nil {
+		t.Fatal(err)
+	}
+	mirror := httptest.NewServer(registry.New(registry.Logger(log.New(io.Discard, "", 0))))
+	t.Cleanup(mirror.Close)
+	web, elsewhere := spec.ImageRequest{Image: "web"}, spec.ImageRequest{Image: "other", AllowUnknown: true}
+	for name, tt := range map[string]struct {
+		ping, manifest int
+		mirrors        []string
+		req            spec.ImageRequest
+		want           string // empty: refused
+	}{
+		"not found":                   {200, 404, nil, web, "host/web"},
+		"unknown to Docker Hub":       {200, 401, nil, web, "host/web"},
+		"unknown to a mirror too":     {200, 404, []string{mirror.URL}, web, "host/web"},
+		"for other nodes":             {200, 404, nil, elsewhere, "other"},
+		"unreachable":                 {0, 0, nil, web, ""},
+		"only a mirror answers":       {0, 0, []string{mirror.URL}, web, ""},
+		"unreachable for other nodes": {0, 0, nil, elsewhere, ""},
+		"busy":                        {200, 429, nil, web, ""},
+		"blocked":                     {200, 403, nil, web, ""},
+		"not a registry":              {404, 404, nil, web, ""},
+		"a version":                   {200, 404, nil, spec.ImageRequest{Image: "web:1"}, ""},
+		"a version after a program":   {0, 0, nil, spec.ImageRequest{Image: "web:1", Current: "host/web"}, ""},
+	} {
+		registries := image.Registries{Mirrors: tt.mirrors, Transport: hubAnswers(t, tt.ping, tt.manifest)}
+		im, err := Open(&config.Config{Registries: registries, Log: slog.New(slog.DiscardHandler)}, testDirs(t))
+		if err != nil {
+			t.Fatal(err)
+		}
+		got, _, err := im.PinImage(t.Context(), tt.req)
+		program, _, _ := strings.Cut(tt.req.Image, ":")
+		isRefused := errors.Is(err, spec.ErrOnlyImage) && strings.Contains(err.Error(), "write host/"+program)
+		if got != tt.want || isRefused != (tt.want == "") {
+			t.Errorf("%s: %q, %v, want %q", name, got, err, tt.want)
+		}
+	}
+}
+
+// A worker runs no program in place of an image that Docker's manager has left without a digest.
+func TestCheckProgram(t *testing.T) {
+	for name, ok := range map[string]bool{"host/web:1": true, "host:latest": true, "/bin/sh": true, "web:latest": true, "web:1": false, "team/web": false} {
+		if err := new(Images).CheckProgram(name); (err == nil) != ok || err != nil && !strings.Contains(err.Error(), "write host/web") {
+			t.Errorf("%s: %v", name, err)
+		}
 	}
 }
 
@@ -237,7 +295,7 @@ func testDirs(t *testing.T) *config.Folders {
 func TestProgramOfOtherNodes(t *testing.T) {
 	t.Setenv("HOME", t.TempDir())
 	t.Setenv("PATH", t.TempDir())
-	im, err := Open(&config.Config{Registries: image.Registries{Transport: loopbackOnly}, Log: slog.New(slog.DiscardHandler)}, testDirs(t))
+	im, err := Open(&config.Config{Registries: image.Registries{Transport: hubAnswers(t, 200, 404)}, Log: slog.New(slog.DiscardHandler)}, testDirs(t))
 	if err != nil {
 		t.Fatal(err)
 	}
