@@ -5,6 +5,8 @@ import (
 
 	"github.com/moby/moby/v2/errdefs"
 	swarmapi "github.com/moby/swarmkit/v2/api"
+
+	"github.com/ovnd/ovnd/internal/model"
 )
 
 // checkNodes refuses a service if only this node may get its tasks, and would refuse
@@ -30,6 +32,15 @@ func (m *Manager) checkNodes(sw *Swarm, s *swarmapi.ServiceSpec, current *swarma
 	task, err := translate(expanded)
 	if err != nil {
 		return nil
+	}
+	networks, err := sw.Networks()
+	if err != nil {
+		return err
+	}
+	for _, a := range s.Task.Networks {
+		if n, err := PickNetwork(networks, a.Target); err == nil { // convert has found it
+			task.Networks = append(task.Networks, model.TaskNetwork{Network: model.Network{ID: n.ID, Internal: n.Spec.Internal}})
+		}
 	}
 	return errdefs.InvalidParameter(m.CheckTask(task))
 }

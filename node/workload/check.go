@@ -25,6 +25,9 @@ func (r *Runner) checkRequest(req *Request) error {
 		}
 		return nil
 	}
+	if err := r.cfg.Images.CheckProgram(req.Spec.Image); err != nil {
+		return err
+	}
 	if _, _, err := r.program(req.Spec); err != nil {
 		return err
 	}
@@ -41,6 +44,9 @@ func (r *Runner) CheckNew(spec *model.Task) error {
 	if !images.RunsImage(spec) {
 		_, _, missing := r.program(spec)
 		err = errors.Join(missing, err)
+	}
+	if reason, bare := r.withoutSandbox(&Request{Spec: spec}); bare {
+		err = errors.Join(err, checkWithoutTUN(spec, reason))
 	}
 	return err
 }

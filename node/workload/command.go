@@ -76,6 +76,8 @@ func (r *Runner) useProgram(cmd *sandbox.Task, spec *model.Task, bare bool) (err
 	}
 	cmd.Env, cmd.Dir = taskEnv(spec, r.cfg.Node.Hostname), cmp.Or(spec.Dir, "/")
 	if bare {
+		// A set-user-ID program would bring the dropped capabilities back.
+		cmd.NoNewPrivileges = spec.NoNewPrivileges || len(spec.CapDrop) > 0
 		return nil // its mounts are paths on themselves
 	}
 	for _, m := range spec.Mounts {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
+	"os"
 	"slices"
 	"strconv"
 	"strings"
@@ -70,6 +71,13 @@ func checkWithoutTUN(task *model.Task, reason string) error {
 		return refuse("--host")
 	case len(task.DNS)+len(task.DNSSearch)+len(task.DNSOptions) > 0:
 		return refuse("--dns options")
+	case task.Command == model.ImageSidecar: // its application is confined where it runs
+	case isEnclosed(task):
+		return refuse("only internal networks")
+	case len(task.Sysctls) > 0:
+		return refuse("--sysctl")
+	case len(task.CapDrop) > 0 && os.Geteuid() == 0:
+		return refuse("--cap-drop")
 	}
 	for _, m := range task.Mounts {
 		if m.Source != m.Target || m.ReadOnly {
@@ -77,6 +85,12 @@ func checkWithoutTUN(task *model.Task, reason string) error {
 		}
 	}
 	return nil
+}
+
+// isEnclosed reports whether a task's networks promise that it does not reach the outside.
+func isEnclosed(task *model.Task) bool {
+	own := slices.DeleteFunc(slices.Clone(task.Networks), func(n model.TaskNetwork) bool { return n.Network.Ingress })
+	return len(own) > 0 && !slices.ContainsFunc(own, func(n model.TaskNetwork) bool { return !n.Network.Internal })
 }
 
 // targetPorts returns the ports of a task's service. The variable PORT stands for the

@@ -16,8 +16,9 @@ import (
 	"github.com/ovnd/ovnd/internal/wait/backoff"
 )
 
-// A task without TUN listens on the machine, often on all addresses, where no rule applies. So the node binds the
-// sockets of a task with rules to the loopback device. That cannot be undone without privileges.
+// A task without TUN listens on the machine, often on all addresses, where no rule applies and even a port that is
+// not published is open. So the node binds the task's sockets to the loopback device. That cannot be undone without
+// privileges.
 
 const (
 	// The time between two searches for new sockets doubles up to confineInterval. On a machine with many
@@ -35,29 +36,48 @@ func (t *Task) startConfiningLocked() {
 	}
 }
 
-// confine keeps the task's ports on the loopback device while its service has rules, until the task ends.
+// confine keeps the task's ports on the loopback device until the task ends. A task on the machine's network needs that
+// only while its service has rules.
 func (t *Task) confine(ports localPorts) {
 	rules, delays := t.currentMembership().Rules(), backoff.New(listenInterval, confineInterval)
+	first := time.Now()
 	var bound map[uint64]bool
 	for {
 		var again <-chan time.Time
 		var err error
 		changed := rules.NextChange()
-		if rules.Policy().IsGuarded(t.spec.ServiceID) || t.headerPorts() != nil {
+		isGuarded := rules.Policy().IsGuarded(t.spec.ServiceID) || t.headerPorts() != nil
+		if isGuarded || !t.spec.HostNetwork {
 			began := time.Now()
 			bound, err = bindToLoopback(ports, t.processes, bound)
-			rest := min(confineRest*time.Since(began), maxConfineInterval)
-			again, changed = time.After(max(delays.Next(), rest)), nil
+			delay := delays.Next()
+			if !isGuarded && time.Since(first) > time.Minute {
+				delay = maxConfineInterval // most programs open their sockets once
+			}
+			again = time.After(max(delay, min(confineRest*time.Since(began), maxConfineInterval)))
 		}
-		t.mu.Lock()
-		t.unconfined = err
-		t.mu.Unlock()
+		if !isGuarded {
+			err = nil
+		}
+		t.noteUnconfined(err)
 		select {
 		case <-again:
 		case <-changed:
 		case <-t.ended:
 			return
 		}
+	}
+}
+
+// noteUnconfined ends a task with rules whose sockets the node may not bind. A restored task only gets a warning,
+// because an upgrade stops no task.
+func (t *Task) noteUnconfined(err error) {
+	t.mu.Lock()
+	t.unconfined = err
+	restored := t.restored
+	t.mu.Unlock()
+	if isLasting := errors.Is(err, os.ErrPermission) || errors.Is(err, unix.ENOSYS); isLasting && !restored {
+		t.evict(fmt.Sprintf("its rules cannot hold, because it listens on all addresses of the machine (%v): make it listen on 127.0.0.1:$PORT", err))
 	}
 }
 
@@ -90,7 +110,12 @@ func bindToLoopback(ports localPorts, processes func() []int, earlier map[uint64
 			err = failed
 		}
 	}
-	return bound, err
+	for _, inode := range open {
+		if !bound[inode] {
+			return bound, err
+		}
+	}
+	return bound, nil // a process that refuses has none of them
 }
 
 // bindSocketsOf binds those of a process's sockets that are in open, which has their inodes by their names in

@@ -79,6 +79,7 @@ func TestAssignPorts(t *testing.T) {
 }
 
 func TestCheckWithoutTUN(t *testing.T) {
+	ingress, internal := model.TaskNetwork{Network: model.Network{Ingress: true}}, model.TaskNetwork{Network: model.Network{Internal: true}}
 	for _, tc := range []struct {
 		task model.Task
 		ok   bool
@@ -90,6 +91,12 @@ func TestCheckWithoutTUN(t *testing.T) {
 		{model.Task{Files: []model.TaskFile{{Target: "/run/secrets/x"}}}, false},
 		{model.Task{Hosts: []string{"10.0.0.1 x"}}, false},
 		{model.Task{DNS: []string{"10.0.0.1"}}, false},
+		{model.Task{Sysctls: map[string]string{"net.ipv4.ip_forward": "0"}}, false},
+		{model.Task{Networks: []model.TaskNetwork{ingress}}, true},
+		{model.Task{Networks: []model.TaskNetwork{internal, {}}}, true},
+		{model.Task{Networks: []model.TaskNetwork{internal}}, false},
+		{model.Task{Networks: []model.TaskNetwork{ingress, internal}}, false},
+		{model.Task{Networks: []model.TaskNetwork{internal}, Command: model.ImageSidecar}, true},
 	} {
 		err := checkWithoutTUN(&tc.task, "why")
 		if (err == nil) != tc.ok || err != nil && (!strings.Contains(err.Error(), "(why)") || !strings.Contains(err.Error(), config.LabelTUN)) {

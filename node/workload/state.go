@@ -86,6 +86,7 @@ func (t *Task) becomeRemovedLocked() bool {
 
 // becomeRestoredLocked gives a new task the state of its record. rec is nil for ownerCommand.
 func (t *Task) becomeRestoredLocked(rec *taskRecord) {
+	t.restored = true
 	switch {
 	case rec == nil:
 		t.state = stateReady

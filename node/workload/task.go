@@ -110,6 +110,7 @@ type Task struct {
 	noIPv6      bool                 // its service has turned IPv6 off, by a label
 	confining   bool                 // the goroutine of confine was started
 	unconfined  error                // why its last attempt has failed
+	restored    bool                 // it ran before the node started
 	standsFor   *access.Service      // the service whose place a command takes; nil: none
 	expelled    string               // why the node has ended it; empty: it has not
 	started     time.Time            // of its command; zero before

@@ -26,6 +26,8 @@ type Task struct {
 	// Single ends all processes with the command, as in a container. Otherwise a daemon
 	// that the command leaves behind takes its place.
 	Single bool
+	// NoNewPrivileges is for a task without namespaces. Programs in a sandbox always have it, and Container has its own.
+	NoNewPrivileges bool
 
 	// Private are the nodes' private directories as absolute paths, inner ones first. The
 	// task sees them empty. A mount may still have its source in one: that is how

@@ -10,6 +10,7 @@ import (
 	"slices"
 
 	"golang.org/x/sys/unix"
+	"kernel.org/pub/linux/libs/security/libcap/psx"
 
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/sandbox/container"
@@ -104,6 +105,11 @@ func setup() (cfg config, fds []int, err error) {
 		return cfg, nil, err
 	}
 	if cfg.Spec.Bare {
+		if cfg.Task != nil && cfg.Task.NoNewPrivileges {
+			if err := setNoNewPrivileges(psx.Syscall6); err != nil {
+				return cfg, nil, err
+			}
+		}
 		files, err := netdev.AddDevices(&cfg.Spec, "", false)
 		if err != nil {
 			return cfg, nil, netdev.ExplainDevices(err)
