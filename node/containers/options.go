@@ -168,7 +168,7 @@ func setSecurityOption(task *model.Task, option string) (warning string, err err
 	case option == "disable", name == "label" && value == "disable", name == "apparmor" && value == "unconfined":
 		// Containers have no label of SELinux and no profile of AppArmor.
 	case name == "label" && ok:
-		return fmt.Sprintf("Containers have no SELinux label of their own: --security-opt %s has no effect.", option), nil
+		return "", invalidOption("--security-opt %s is not supported: containers have no SELinux label of their own; leave it out, or use a seccomp profile", option)
 	case name == "apparmor" && ok:
 		return "", invalidOption("--security-opt %s is not supported: only root may apply a profile of AppArmor; use apparmor=unconfined, or a seccomp profile", option)
 	case name == "writable-cgroups":

@@ -2,6 +2,7 @@ package containers
 
 import (
 	"maps"
+	"net/netip"
 	"slices"
 
 	"github.com/moby/moby/api/types/network"
@@ -16,7 +17,8 @@ func isFixed(p workload.Port) bool { return p.First != 0 && p.First == p.Last }
 // warnOpenPorts says that other machines reach a port of Compose. They do not on the node that Compose starts itself,
 // so a user may not expect it after `ovnd up`. A port with an address, also 0.0.0.0, is the user's decision.
 func (s *Store) warnOpenPorts(rec *record) []string {
-	isOpen := func(b network.PortBinding) bool { return !b.HostIP.IsValid() }
+	binding, _ := s.hostBinding(rec) // its start reports that
+	isOpen := func(b network.PortBinding) bool { return !b.HostIP.IsValid() && binding.IsUnspecified() }
 	hasOpen := slices.ContainsFunc(slices.Concat(slices.Collect(maps.Values(rec.HostConfig.PortBindings))...), isOpen)
 	if !hasOpen || !directory.ComposeServiceOf(rec.Config.Labels).IsValid() || !s.cfg.Overlay.PublishesEverywhere() {
 		return nil
@@ -32,7 +34,7 @@ func (s *Store) reservePorts(rec *record) (release func()) {
 
 // fixedPorts returns the ports of the machine that a container asks for by their number.
 func (rec *record) fixedPorts() (ports []directory.Port) {
-	requests, _ := rec.portRequests() // its start reports that
+	requests, _ := rec.portRequests(netip.Addr{}) // its start reports that
 	for _, p := range requests {
 		if isFixed(p) {
 			ports = append(ports, directory.Port{Protocol: p.Protocol, Published: p.First})
@@ -42,8 +44,8 @@ func (rec *record) fixedPorts() (ports []directory.Port) {
 }
 
 // portsToRestore returns the ports of a restored task. Those whose numbers the node has chosen keep them.
-func (rec *record) portsToRestore() []workload.Port {
-	requests, _ := rec.portRequests() // the task was prepared with them
+func (s *Store) portsToRestore(rec *record) []workload.Port {
+	requests, _ := s.portRequests(rec) // the task was prepared with them
 	if rec.Starting && !rec.isolated() {
 		return requests
 	}

@@ -18,6 +18,7 @@ import (
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/node/workload"
+	"github.com/ovnd/ovnd/options"
 )
 
 // request converts a container to the request for its next task.
@@ -40,7 +41,7 @@ func (s *Store) request(rec *record) (req workload.Request, err error) {
 	for _, name := range rec.networkOrder() {
 		req.Networks = append(req.Networks, networkRequest(name, rec.Networks[name]))
 	}
-	req.Ports, err = rec.portRequests()
+	req.Ports, err = s.portRequests(rec)
 	return req, err
 }
 
@@ -122,8 +123,32 @@ func networkRequest(name string, settings *network.EndpointSettings) workload.Ne
 	return nw
 }
 
-// portRequests returns the ports of --publish and --publish-all.
-func (rec *record) portRequests() (list []workload.Port, err error) {
+// portRequests returns a container's ports.
+func (s *Store) portRequests(rec *record) ([]workload.Port, error) {
+	binding, err := s.hostBinding(rec)
+	if err != nil {
+		return nil, err
+	}
+	return rec.portRequests(binding)
+}
+
+// hostBinding returns the address that a container's networks give to its ports without one.
+func (s *Store) hostBinding(rec *record) (netip.Addr, error) {
+	for _, name := range rec.networkOrder() {
+		nw, _ := s.cfg.Overlay.Local.Find(name) // overlays have no such option
+		addr, err := options.HostBinding(nw.Options)
+		if err != nil {
+			return addr, invalidOption("network %s: %v", name, err)
+		}
+		if addr.IsValid() && !addr.IsUnspecified() {
+			return addr, nil
+		}
+	}
+	return netip.IPv4Unspecified(), nil
+}
+
+// portRequests returns the ports of --publish and --publish-all. Those without an address get defaultAddr.
+func (rec *record) portRequests(defaultAddr netip.Addr) (list []workload.Port, err error) {
 	bindings := network.PortMap{}
 	if rec.HostConfig.PublishAllPorts {
 		for port := range rec.Config.ExposedPorts {
@@ -133,7 +158,7 @@ func (rec *record) portRequests() (list []workload.Port, err error) {
 	maps.Copy(bindings, rec.HostConfig.PortBindings)
 	for _, port := range slices.SortedFunc(maps.Keys(bindings), func(a, b network.Port) int { return strings.Compare(a.String(), b.String()) }) {
 		for _, b := range bindings[port] {
-			p := workload.Port{Target: port.Num(), HostIP: cmp.Or(b.HostIP, netip.IPv4Unspecified())}
+			p := workload.Port{Target: port.Num(), HostIP: cmp.Or(b.HostIP, defaultAddr)}
 			if p.Protocol, err = portProtocol(string(port.Proto())); err != nil {
 				return nil, err
 			}

@@ -75,7 +75,7 @@ func (c *Container) restoreTask(t *workload.Task, rec *record) {
 	t.DetectPause()
 	_, err := t.SetLimits(limitsOf(&rec.HostConfig.Resources)) // a client may have updated them
 	c.warn("enforce its limits again", err)
-	for _, p := range rec.portsToRestore() {
+	for _, p := range c.store.portsToRestore(rec) {
 		if err := t.OpenPort(p); err != nil {
 			c.store.log.Error("cannot publish a port of a container again", "container", rec.Name, "port", p.First, "error", err)
 		}

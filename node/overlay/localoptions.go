@@ -2,8 +2,6 @@ package overlay
 
 import (
 	"fmt"
-	"maps"
-	"slices"
 	"strings"
 
 	cerrdefs "github.com/containerd/errdefs"
@@ -21,14 +19,9 @@ func CheckLocalNetwork(req *network.CreateRequest) (warning string, err error) {
 	if req.Scope != "" && req.Scope != ScopeLocal {
 		return "", invalidNetwork("invalid scope %q: a network of driver bridge has scope local", req.Scope)
 	}
-	var ignored []string
-	for _, name := range slices.Sorted(maps.Keys(req.Options)) {
-		switch {
-		case name == "com.docker.network.bridge.enable_icc" && req.Options[name] != "true":
-			return "", invalidNetwork("option %s=%s is not supported: the containers of a network always reach each other. To separate them, give each a network of its own", name, req.Options[name])
-		case strings.HasPrefix(name, "com.docker.network.") && name != optionMTU && name != "com.docker.network.bridge.enable_icc":
-			ignored = append(ignored, name)
-		}
+	ignored, err := options.CheckBridge(req.Options, req.Internal)
+	if err != nil {
+		return "", invalidNetwork("%v", err)
 	}
 	if len(ignored) > 0 {
 		warning = fmt.Sprintf("These options have no effect, because the machine has no bridge device for the network: %s", strings.Join(ignored, ", "))
