@@ -22,15 +22,14 @@ var plainForms = []fileForm{
 	{keys: `volumes: ["vv:/v"]`, top: "volumes: {vv: {external: {name: outer}}}"},
 	{keys: `networks: {n: {aliases: [x, y]}, m: }`, top: "networks: {n: {internal: true, ipam: {config: [{subnet: 10.77.0.0/24}]}}, m: {attachable: true}, unused: }"},
 	{keys: `secrets: [pw, {source: pw, target: b, mode: 0400, uid: "1"}], configs: [c, {source: c, target: /d, mode: 292}]`, top: secretTop, files: secretFile},
-	{keys: `secrets: [{source: pw, mode: 440}]`, top: secretTop, files: secretFile},
 	{keys: `healthcheck: {test: "a || b", interval: 1s, retries: 2, start_period: 1m}, ulimits: {nofile: {soft: 10, hard: 20}, nproc: 30}`},
 	{keys: `healthcheck: {disable: true}, cap_add: [net_admin, CAP_CHOWN], cap_drop: [ALL], sysctls: [net.core.somaxconn=9]`},
 	{keys: `extra_hosts: ["b:10.0.0.2", "a=10.0.0.1", "c:::1"], dns: 10.0.0.3, dns_search: [a.example, b.example], logging: {driver: json-file, options: {max-file: 2}}`},
 	{keys: `deploy: {mode: global, endpoint_mode: dnsrr, resources: {limits: {cpus: 0.3, memory: 1.5g, pids: 9}, reservations: {cpus: "0.001"}}}`},
 	{keys: `deploy: {replicas: "2", update_config: {delay: 1s}, rollback_config: {parallelism: 0}, restart_policy: {condition: on-failure, max_attempts: 2}}`},
 	{keys: `x-1: &x {user: x, tty: true}, x-2: &y {<<: *x, tty: false, hostname: y}, <<: [*x, *y], user: own, labels: &l {a: b}, environment: *l`},
-	{keys: `x-own: {a: b}, privileged: true, container_name: own, expose: [80], links: [b], network_mode: bridge, security_opt: [no-new-privileges]`, top: "version: '3.8'\nx-top: 1"},
-	{keys: `depends_on: [elsewhere]`, top: "---\nservices: {b: {image: IMAGE}}"},
+	{keys: `x-own: {a: b}, privileged: true, container_name: own, expose: [80], links: [b], network_mode: bridge`, top: "version: '3.8'\nx-top: 1"},
+	{keys: `depends_on: [elsewhere]`},
 
 	{keys: `environment: {x-api-key: k}, labels: {x-a: b}, deploy: {labels: {x-team: shop}}`},
 	{keys: `networks: {x-net: }, volumes: ["x-v:/v"]`, top: "networks: {x-net: }\nvolumes: {x-v: {labels: {x-a: b}}}"},
@@ -47,8 +46,8 @@ var plainForms = []fileForm{
 var variableForms = []fileForm{
 	{keys: `environment: {A: "$STAGE/${STAGE}$UNSET", B: "${EMPTY:-a}${EMPTY-b}${UNSET-c}", C: "$$a $${b}", D: "${STAGE:?x}", E: "${UNSET:-a:b-c}"}`},
 	{keys: `deploy: {replicas: $NUMBER}, ports: ["801$NUMBER:80"], ulimits: {nproc: $NUMBER}, read_only: "${UNSET:-true}"`},
-	{keys: `user: "$UNSET", hostname: "$UNSET", working_dir: "$UNSET", restart: "$UNSET", stop_signal: "$UNSET", command: "$UNSET"`},
-	{keys: `environment: [A=$IN_FILE]`, files: []string{".env", "IN_FILE=1"}},
+	{keys: `user: "${UNSET:-}", hostname: "$UNSET", working_dir: "$UNSET", restart: "$UNSET", stop_signal: "$UNSET", command: "$UNSET"`},
+	{keys: `environment: [A=$STAGE]`, files: []string{".env", "STAGE=dev\nIN_FILE=1"}},
 	{keys: `environment: {A: "${UNSET:-a\nb}"}`},
 	{keys: `volumes: ["vv:/v"]`, top: "volumes: {vv: {name: $STAGE-data}}"},
 	{keys: `environment: ["A=${UNSET:-a$$b}"]`},
@@ -96,8 +95,7 @@ var toleratedForms = []fileForm{
 	{keys: `build: {context: ., args: ["A = 1"]}`},
 	{keys: `build: {context: ., env_file: x}`},
 	{keys: `tmpfs: [relative]`},
-	{keys: `tmpfs: ["/t:size=50%,mpol=local"]`},
-	{keys: `secrets: [{source: pw, owner: a}], volumes: [{type: volume, target: /v, volume: {copy: false}}]`, top: secretTop, files: secretFile},
+	{keys: `tmpfs: ["/t:mpol=local"]`},
 	{keys: `volumes: ["vv:/v"]`, top: `volumes: {vv: {external: true, driver: "$UNSET"}}`},
 }
 

@@ -26,22 +26,40 @@ Services start in the order of their depends_on, so the command waits for each
 dependency. With --detach=false it waits for all services, and fails if a
 service fails. An invalid file changes nothing.`
 
-// adoptStack gives `stack deploy` and `stack config` ovnd's own bodies, behind Docker's flags, and adds `stack logs`.
+// adoptStack gives `stack` ovnd's own bodies, and adds `stack logs`.
 func (d *dockerCLI) adoptStack(group *cobra.Command) {
+	d.adoptStackFiles(group)
+	group.AddCommand(d.newStackLogsCommand(cli.Find(group, "deploy").ValidArgsFunction))
+}
+
+// AdoptStackFiles makes `stack` under the name docker read files as ovnd does. Docker's loader drops settings that
+// close a service, such as the address of a port. engine provides the client and the user's logins.
+func AdoptStackFiles(group *cobra.Command, c *cli.CLI, engine command.Cli) {
+	d := newDockerCLI(c)
+	d.adoptStackFiles(group)
+	before(cli.Find(group, "deploy"), func(cmd *cobra.Command, args []string) error {
+		d.client = &apiClient{APIClient: engine.Client(), cli: c, cmd: cmd}
+		return d.loadCredentials(cmd, args)
+	})
+}
+
+// adoptStackFiles gives `stack deploy` and `stack config` ovnd's own bodies, behind Docker's flags.
+func (d *dockerCLI) adoptStackFiles(group *cobra.Command) {
 	deploy, config := cli.Find(group, "deploy"), cli.Find(group, "config")
 	for _, cmd := range []*cobra.Command{deploy, config} {
 		cmd.Flags().StringSlice("profile", nil, "Include the services of a profile; repeat for more (env COMPOSE_PROFILES)")
+		cmd.Flags().StringArray("env-file", nil, "Read variables for the stack files from a file such as .env; repeat for more")
 	}
 	deploy.Flags().Duration("timeout", defaultDeployTimeout, "Time after which to stop waiting for services; 0 for no limit")
 	deploy.Long, deploy.RunE = deployHelp, d.deployStack
 	config.RunE = d.printStackFile
-	group.AddCommand(d.newStackLogsCommand(deploy.ValidArgsFunction))
 }
 
 // loadProject reads the files of a command. Its flags exist, so reading them cannot fail.
 func (d *dockerCLI) loadProject(cmd *cobra.Command) (*stackfile.Project, error) {
 	o := stackfile.Options{Stdin: d.in, Dialect: stackfile.Swarm, Warn: d.c.Warn}
 	o.Files, _ = cmd.Flags().GetStringSlice("compose-file")
+	o.EnvFiles, _ = cmd.Flags().GetStringArray("env-file")
 	o.Profiles, _ = cmd.Flags().GetStringSlice("profile")
 	o.SkipInterpolation, _ = cmd.Flags().GetBool("skip-interpolation") // only `stack config` has it
 	return stackfile.Load(o)

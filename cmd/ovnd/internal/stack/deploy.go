@@ -8,6 +8,7 @@ import (
 	"net/netip"
 	"time"
 
+	cerrdefs "github.com/containerd/errdefs"
 	"github.com/docker/cli/cli/compose/convert"
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/network"
@@ -86,6 +87,9 @@ func Deploy(ctx context.Context, s *stackfile.Stack, o Options) error {
 		secrets: versions{kind: "secret", maxSize: maxSecretSize, api: secretAPI{o.Docker}, out: o.Out},
 		configs: versions{kind: "config", maxSize: maxConfigSize, api: configAPI{o.Docker}, out: o.Out},
 	}
+	if err := d.checkNeverPulled(ctx); err != nil {
+		return err
+	}
 	if err := d.plan(ctx); err != nil {
 		return err
 	}
@@ -100,6 +104,28 @@ func Deploy(ctx context.Context, s *stackfile.Stack, o Options) error {
 		d.CLI.Warn([]string{"earlier versions of configs or secrets stay until the next deployment: " + err.Error()})
 	}
 	return nil
+}
+
+// checkNeverPulled refuses an image with "pull_policy: never" that the manager would have to take from a registry.
+func (d *deployment) checkNeverPulled(ctx context.Context) error {
+	for _, s := range d.stack.Services {
+		if !s.NeverPull {
+			continue
+		}
+		image := s.Spec.TaskTemplate.ContainerSpec.Image
+		if _, err := d.Docker.ImageInspect(ctx, image); cerrdefs.IsNotFound(err) {
+			return fmt.Errorf("service %s has pull_policy: never, but this manager lacks the image %s: build or load it first", s.Spec.Name, image)
+		} else if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// isDocker reports whether the manager is Docker's engine, which cannot check a stack in advance.
+func (d *deployment) isDocker(ctx context.Context) bool {
+	v, err := d.Docker.ServerVersion(ctx, client.ServerVersionOptions{})
+	return err == nil && v.Platform.Name != "ovnd"
 }
 
 func ofStack(name string) client.Filters {

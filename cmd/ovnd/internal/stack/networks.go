@@ -12,13 +12,14 @@ import (
 	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/client"
 
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/stackfile"
 	"github.com/ovnd/ovnd/internal/model/directory"
 )
 
 // planNetworks returns the stack's networks that do not exist yet, and checks the others.
 func (d *deployment) planNetworks(ctx context.Context) (missing []network.CreateRequest, err error) {
-	for _, name := range d.stack.ExternalNetworks {
-		if err := d.checkExternal(ctx, name); err != nil {
+	for _, want := range d.stack.ExternalNetworks {
+		if err := d.checkExternal(ctx, want); err != nil {
 			return nil, err
 		}
 	}
@@ -37,13 +38,19 @@ func (d *deployment) planNetworks(ctx context.Context) (missing []network.Create
 	return missing, nil
 }
 
-func (d *deployment) checkExternal(ctx context.Context, name string) error {
+func (d *deployment) checkExternal(ctx context.Context, want stackfile.ExternalNetwork) error {
+	name := want.Name
 	res, err := d.Docker.NetworkInspect(ctx, name, client.NetworkInspectOptions{})
+	_, isEncrypted := res.Network.Options[directory.OptionEncrypted]
 	switch {
 	case cerrdefs.IsNotFound(err):
 		return fmt.Errorf(`network %s is external, but the swarm does not have it: create it with "ovnd network create %[1]s"`, name)
 	case err == nil && res.Network.Scope != "swarm":
 		return fmt.Errorf("network %s is external, but belongs to this node alone: services need one of driver overlay", name)
+	case err == nil && want.Internal && !res.Network.Internal:
+		return fmt.Errorf(`network %s is not internal, as the stack file says: create it again with "ovnd network create --internal", or remove that key`, name)
+	case err == nil && want.Encrypted && !isEncrypted:
+		return fmt.Errorf(`network %s is not encrypted, as the stack file says: create it again with "ovnd network create --opt encrypted", or remove that option`, name)
 	}
 	return err
 }
@@ -57,15 +64,23 @@ func (d *deployment) compareNetwork(have *network.Network, want *network.CreateR
 	}
 	text := fmt.Sprintf(`network %s exists and cannot be changed, but the stack file has %s. To apply that, give the network another name in the file, or remove the stack first with "ovnd stack rm", which keeps its volumes`,
 		want.Name, strings.Join(differences, ", "))
-	_, wantsEncrypted := want.Options[directory.OptionEncrypted]
-	_, isEncrypted := have.Options[directory.OptionEncrypted]
-	lacksEncryption := wantsEncrypted && !isEncrypted
-	lacksIsolation := want.Internal && !have.Internal
-	if lacksEncryption || lacksIsolation {
+	if isMoreOpen(have, want) {
 		return errors.New(text)
 	}
 	d.CLI.Warn([]string{text})
 	return nil
+}
+
+// isMoreOpen reports whether a network lets in or shows more than the stack file says.
+func isMoreOpen(have *network.Network, want *network.CreateRequest) bool {
+	for option, value := range have.Options {
+		if strings.HasPrefix(option, directory.OptionVTEPPrefix) && want.Options[option] != value {
+			return true
+		}
+	}
+	_, wantsEncrypted := want.Options[directory.OptionEncrypted]
+	_, isEncrypted := have.Options[directory.OptionEncrypted]
+	return wantsEncrypted && !isEncrypted || want.Internal && !have.Internal || have.Attachable && !want.Attachable
 }
 
 func (d *deployment) createNetwork(ctx context.Context, n *network.CreateRequest) error {

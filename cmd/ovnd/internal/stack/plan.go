@@ -169,6 +169,7 @@ func (d *deployment) checkOnManager(ctx context.Context) error {
 	}
 	defer api.Close()
 	switch err := api.CheckStack(ctx, request); {
+	case err != nil && d.isDocker(ctx):
 	case err != nil && d.stack.Dialect == stackfile.Compose && strings.Contains(err.Error(), "No such image"): // Docker's words
 		return fmt.Errorf("%s\nA test has a cache of its own: load an image into it by docker save IMAGE | ovnd test --load - …", cli.WithoutDaemon(err))
 	case err != nil:

@@ -28,7 +28,7 @@ func convertFiles(o Options) (s *Stack, warnings []string, err error) {
 	return s, warnings, err
 }
 
-// A fileCase converts a.yaml, and b.yaml if there is one.
+// A fileCase converts a.yaml, and b.yaml if there is one. Files whose names begin with "given" are those of --env-file.
 type fileCase struct {
 	name    string
 	dialect Dialect
@@ -46,6 +46,9 @@ func (c fileCase) run(t *testing.T) {
 		check(t, os.WriteFile(name, []byte(c.files[i+1]), 0o600))
 		if name == "a.yaml" || name == "b.yaml" {
 			o.Files = append(o.Files, name)
+		}
+		if strings.HasPrefix(name, "given") {
+			o.EnvFiles = append(o.EnvFiles, name)
 		}
 	}
 	s, warnings, err := convertFiles(o)
@@ -101,7 +104,7 @@ func TestConversion(t *testing.T) {
 		{"rules as YAML", Swarm, web("command: [\"\\n  a\\n\"], deploy: {labels: {ovnd.allow: {80: [a, b]}, ovnd.allow.81: [c]}}"), []string{
 			`"ovnd.allow.80":"a, b"`, `"ovnd.allow.81":"c"`, `["\n  a\n"]`,
 		}},
-		{"a repeated rule", Swarm, web("deploy: {labels: [ovnd.allow.80=a, ovnd.allow.80=b]}"), []string{"label ovnd.allow.80 replaces an earlier one"}},
+		{"a repeated rule", Swarm, web("deploy: {labels: [ovnd.allow.80=a, ovnd.allow.80=b]}"), []string{"error: a.yaml:1: label ovnd.allow.80 appears twice"}},
 		{".env", Compose, append(web("user: $FROM_FILE, env_file: e}, off: {image: x, profiles: [a]}, on: {image: x, profiles: [b]"), ".env", "FROM_FILE=1\nCOMPOSE_PROFILES=b", "e", `Q="a b" # c`), []string{
 			`"User":"1"`, `"Q=a b"`, `"Name":"on"`, `"Inactive":["off"]`,
 		}},
@@ -149,14 +152,13 @@ func TestOldFiles(t *testing.T) {
 		}},
 		{"a left-over restart", Swarm, web(`restart: "no"`), []string{`service web: with restart "no" it stays down`}},
 		{"a migration", Swarm, web(`depends_on: {m: {condition: service_completed_successfully}}}, m: {image: x, restart: "no"`), []string{"!stays down"}},
-		{"what Docker ignores", Swarm, web(`cgroupns_mode: host, devices: ["a:b:c:d"], build: {a: b}, extra_hosts: [a], tmpfs: ["/t:size=5%"], environment: ["A = 1"]`), []string{
-			"cgroupns_mode has no effect", "devices has no effect", "build has no effect", "extra_hosts a has no effect", "size=5% has no effect", `"A " has a blank`, `"Target":"/t"`,
+		{"what Docker ignores", Swarm, web(`cgroupns_mode: host, devices: ["a:b:c:d"], build: {a: b}, extra_hosts: [a], tmpfs: ["/t:mpol=local"], environment: ["A = 1"]`), []string{
+			"cgroupns_mode has no effect", "devices has no effect", "build has no effect", "extra_hosts a has no effect", "mpol=local has no effect", `"A " has a blank`, `"Target":"/t"`,
 		}},
 		{"unset where Docker allows it", Swarm, web(`container_name: $UNSET, shm_size: $UNSET, deploy: {resources: {limits: {cpus: $UNSET}}}`), []string{"a.yaml:1: variable UNSET is not set"}},
 		{"another reading", Swarm, web(`command: "a $STAGE-b c", user: "${STAGE}-b"`), []string{`"Rereadings":[{"Place":"a.yaml:1","Docker":"prod","Own":"prod-b"}]`}},
-		{"a decimal mode", Swarm, web("volumes: [{type: tmpfs, target: /a, tmpfs: {mode: 1777}}, {type: tmpfs, target: /b, tmpfs: {mode: 0700}}]"), []string{
-			"a.yaml:1: mode 1777 is a decimal number, and means 03361", "!mode 0700",
-		}},
+		{"a decimal mode", Swarm, web("volumes: [{type: tmpfs, target: /a, tmpfs: {mode: 1777}}]"), []string{"error: a.yaml:1: mode 1777 is a decimal number, and means 03361"}},
+		{"modes that are meant", Swarm, web("volumes: [{type: tmpfs, target: /a, tmpfs: {mode: 1023}}, {type: tmpfs, target: /b, tmpfs: {mode: 0700}}]"), []string{"!decimal"}},
 		{"a dollar sign in env files", Compose, append(web("env_file: e"), ".env", "A=pa$word", "e", "# $other\nB=a$other\nC='$quoted'\nD=${UNSET:-d}\nE=$B"), []string{
 			".env:1: variable word is not set", "e:2: variable other is not set", "!e:1", "!e:3", "!e:4", "!e:5", `"E=a"`,
 		}},

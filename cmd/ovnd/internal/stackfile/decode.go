@@ -108,8 +108,7 @@ func (d decoder) list(n *yaml.Node, path tree.Path, depth int) ([]any, error) {
 			list = append(list, value)
 		}
 	}
-	d.project.warnRepeatedRules(d.file, n)
-	return list, nil
+	return list, checkRepeatedRules(d.file, n)
 }
 
 func (d decoder) mapping(n *yaml.Node, path tree.Path, depth int) (mapping, error) {
@@ -178,30 +177,34 @@ func (d decoder) scalar(n *yaml.Node, path tree.Path) (value any, err error) {
 	}
 	text, isText := value.(string)
 	if !isText {
-		d.warnRespelled(n, path, value)
-		return value, nil
+		return value, d.checkRespelled(n, path, value)
 	}
-	return d.project.substitute(d.place(n), text, d.variables)
+	return d.project.substitute(d.place(n), path, text, d.variables)
 }
 
 // decimalMode matches a number that is meant as an octal mode, or cannot be a decimal one.
 var decimalMode = regexp.MustCompile(`^([1-7][0-7]{2,3}|[6-9]\d\d)$`)
 
-// warnRespelled warns of values that are numbers or dates to YAML, and so mean something else than they seem to: a
-// variable of 1.10 or 0123, and a mode of 440. No message has a variable's value, which may be a password.
-func (d decoder) warnRespelled(n *yaml.Node, path tree.Path, value any) {
+// usualModes are the modes that match decimalMode if a tool has written them as decimal numbers.
+var usualModes = []int{0o400, 0o500, 0o555, 0o640, 0o644, 0o660, 0o664, 0o770, 0o777, 0o1777}
+
+// checkRespelled looks for values that are numbers or dates to YAML, and so mean something else than they seem to. It
+// warns of a variable of 1.10 or 0123, without the value, which may be a password. It refuses a mode of 440.
+func (d decoder) checkRespelled(n *yaml.Node, path tree.Path, value any) error {
 	parts := path.Parts()
 	if parts[0] != "services" || len(parts) < 4 {
-		return
+		return nil
 	}
 	isTyped := slices.Contains([]string{"!!int", "!!float", "!!timestamp"}, n.Tag)
 	name := tree.Path(path.Last()).String()
+	number, _ := value.(int)
 	switch section := parts[2]; {
 	case section == "environment" && isTyped && fmt.Sprint(value) != n.Value:
 		d.project.warn("%s: YAML takes the value of %s for a number or date, which changes its text: put it in quotes", d.place(n), name)
-	case name == "mode" && slices.Contains([]string{"secrets", "configs", "volumes"}, section) && decimalMode.MatchString(n.Value):
-		d.project.warn("%s: mode %s is a decimal number, and means %#o: an octal mode begins with 0, as in 0440", d.place(n), n.Value, value)
+	case name == "mode" && hasWord("secrets configs volumes", section) && decimalMode.MatchString(n.Value) && !slices.Contains(usualModes, number):
+		return fmt.Errorf("mode %s is a decimal number, and means %#o: an octal mode begins with 0, as in 0440", n.Value, value)
 	}
+	return nil
 }
 
 // removeReplaced removes the values that the document resets or overrides from earlier content.

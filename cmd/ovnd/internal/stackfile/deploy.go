@@ -19,6 +19,9 @@ import (
 // composeRestartDelay is the time before a restart. Compose begins with 100 ms and doubles it; a swarm waits 5 s.
 const composeRestartDelay = time.Second
 
+// defaultCPUPeriod is the kernel's default for cpu_period, in microseconds.
+const defaultCPUPeriod = 100_000
+
 func setMode(spec *swarm.ServiceSpec, s *types.ServiceConfig) error {
 	deploy := valueOf(s.Deploy)
 	var replicas *uint64
@@ -78,6 +81,9 @@ func setResources(task *swarm.TaskSpec, s *types.ServiceConfig) error {
 	task.Resources = &swarm.ResourceRequirements{}
 
 	limit := swarm.Limit{NanoCPUs: limitCPUs, MemoryBytes: int64(cmp.Or(limits.MemoryBytes, s.MemLimit)), Pids: cmp.Or(limits.Pids, max(s.PidsLimit, 0))}
+	if s.CPUQuota > 0 && limit.NanoCPUs == 0 {
+		limit.NanoCPUs = s.CPUQuota * 1e9 / cmp.Or(s.CPUPeriod, defaultCPUPeriod)
+	}
 	if given.Limits != nil || limit != (swarm.Limit{}) {
 		task.Resources.Limits = &limit
 	}
@@ -90,7 +96,21 @@ func setResources(task *swarm.TaskSpec, s *types.ServiceConfig) error {
 	if given.Reservations != nil || reservation.MemoryBytes != 0 {
 		task.Resources.Reservations = &reservation
 	}
-	return errors.Join(limitErr, reservedErr)
+	return errors.Join(limitErr, reservedErr, setSwap(task.Resources, limit.MemoryBytes, int64(s.MemSwapLimit)))
+}
+
+// setSwap converts memswap_limit, which counts memory and swap together.
+func setSwap(r *swarm.ResourceRequirements, memory, total int64) error {
+	switch {
+	case total == 0, total < 0 && memory == 0:
+	case total < 0:
+		r.SwapBytes = new(int64(-1))
+	case memory == 0, total < memory:
+		return errors.New("memswap_limit includes the memory: set a memory limit that is no larger")
+	default:
+		r.SwapBytes = new(total - memory)
+	}
+	return nil
 }
 
 // nanoCPUs converts by the shortest decimal number, which is the user's: 0.1 has no exact float.

@@ -3,7 +3,8 @@
 //
 // [Load] opens every file itself, within the limits of limits.go. It parses it (source.go), replaces its aliases and
 // variables (decode.go), and follows include and extends. compose-go merges, checks and types the result (merge.go).
-// [Project.Stack] converts that. Each key either reaches a spec or draws a warning (ignored.go).
+// [Project.Stack] converts that. Each key has a verdict (keys.go): it reaches a spec, is refused because it confines
+// a service (confine.go), or draws a warning (ignored.go).
 //
 // # Dialects
 //

@@ -59,7 +59,10 @@ func TestSameAsDocker(t *testing.T) {
 // stored returns a stack as a manager stores it, by name. It leaves out the differences for which package stack keeps
 // the spec that a service has: the order of hosts and mounts, and the spelling of paths.
 func stored(t *testing.T, s *Stack) (objects map[string]any) {
-	all := mapping{"external networks": slices.Sorted(slices.Values(s.ExternalNetworks))}
+	all := make(mapping)
+	for _, n := range s.ExternalNetworks {
+		all["external network "+n.Name] = true
+	}
 	for _, n := range s.Networks {
 		all["network "+n.Name] = swarmconvert.BasicNetworkCreateToGRPC(n)
 	}
@@ -143,7 +146,9 @@ func addNetworksOfDocker(s *Stack, config *dockertypes.Config) {
 		}
 	}
 	networks, external := convert.Networks(convert.NewNamespace(testStack), config.Networks, used)
-	s.ExternalNetworks = slices.DeleteFunc(external, func(name string) bool { return name == "host" })
+	for _, name := range slices.DeleteFunc(external, func(name string) bool { return name == "host" }) {
+		s.ExternalNetworks = append(s.ExternalNetworks, ExternalNetwork{Name: name})
+	}
 	for name, o := range networks {
 		if o.Driver == "" {
 			o.Driver = "overlay"

@@ -100,6 +100,9 @@ func (p *Project) variablesOf(service string, keys mapping) (types.MappingWithEq
 		if value, isSet := p.variables[name]; isSet {
 			return value, true
 		}
+		if own[name] == nil {
+			p.noteUnset("service "+service+": env_file", name)
+		}
 		return valueOf(own[name]), own[name] != nil
 	}
 	inFiles := make(types.Mapping)

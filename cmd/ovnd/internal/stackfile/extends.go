@@ -133,6 +133,7 @@ func (e extender) read(path string, from scope) (documents []*document, err erro
 	if err != nil {
 		return nil, err
 	}
+	e.addUnread(filepath.Dir(path))
 	for _, s := range sources {
 		d, err := e.decode(s, scope{dir: filepath.Dir(path), variables: from.variables})
 		if err != nil {

@@ -6,27 +6,6 @@ import (
 	"strings"
 )
 
-// applied has the keys that reach a spec, by the path of their mapping. "*" stands for each entry of a mapping or
-// list. All keys of a mapping that is not listed count as applied.
-var applied = map[string]string{
-	"": "name version services networks volumes secrets configs",
-	"services.*": "build cap_add cap_drop command configs cpus credential_spec depends_on deploy dns dns_opt dns_search entrypoint env_file " +
-		"environment extra_hosts group_add healthcheck hostname image init isolation label_file labels logging mem_limit mem_reservation name " +
-		"networks oom_score_adj pids_limit ports profiles read_only restart scale secrets stdin_open stop_grace_period stop_signal sysctls " +
-		"tmpfs tty ulimits user volumes working_dir " +
-		"container_name links network_mode security_opt shm_size", // the conversion warns of these, where it drops them
-	"services.*.depends_on.*":                  "condition required",
-	"services.*.deploy.resources.reservations": "cpus memory generic_resources",
-	"services.*.networks.*":                    "aliases driver_opts ipv4_address",
-	"services.*.ports.*":                       "host_ip mode name protocol published target",
-	"services.*.volumes.*":                     "bind consistency read_only source target tmpfs type volume",
-	"services.*.volumes.*.bind":                "create_host_path propagation",
-	"services.*.volumes.*.volume":              "nocopy subpath",
-	"networks.*":                               "attachable driver driver_opts external internal ipam labels name",
-	"networks.*.ipam":                          "config driver",
-	"networks.*.ipam.config.*":                 "gateway ip_range subnet",
-}
-
 // reasons says why some keys have no effect, by their last name.
 var reasons = map[string]string{
 	"build":          `a stack runs the image that the key image names: build it with "ovnd build"`,
@@ -68,8 +47,8 @@ func (c *converter) findIgnored(path, owner string, node any) {
 		}
 	}
 	keys, _ := node.(mapping)
-	_, hasNamesAsKeys := applied[path+".*"]
-	known, isChecked := applied[path]
+	_, hasNamesAsKeys := keyVerdicts[path+".*"]
+	known, isChecked := keyVerdicts[path]
 	for _, key := range sortedKeys(keys) {
 		_, isInactive := c.typed.DisabledServices[key]
 		keyPath := strings.TrimPrefix(path+"."+key, ".")
@@ -77,8 +56,8 @@ func (c *converter) findIgnored(path, owner string, node any) {
 		case path == "services" && isInactive:
 		case hasNamesAsKeys:
 			c.findIgnored(path+".*", cmp.Or(owner, key), keys[key])
-		case isExtension(key):
-		case !isChecked, slices.Contains(strings.Fields(known), key):
+		case isExtension(key), hasWord(known.unused, key):
+		case !isChecked, hasWord(known.applied, key):
 			c.findIgnored(keyPath, owner, keys[key])
 		case path == "":
 			c.warn("%s has no effect: a swarm has only services, networks, volumes, secrets and configs", key)

@@ -37,6 +37,9 @@ type Options struct {
 	// Files has paths, or "-" for Stdin. Later files override earlier ones.
 	Files []string
 	Stdin io.Reader
+	// EnvFiles add to the variables of the environment in the dialect Swarm. Later files override earlier ones.
+	// [os.DevNull] says that the files .env do not count.
+	EnvFiles []string
 	// Profiles are the active profiles. Empty: those of COMPOSE_PROFILES.
 	Profiles []string
 	Dialect  Dialect
@@ -56,7 +59,7 @@ type Project struct {
 	name    string
 	quotas  *quotas
 
-	unreadVariables types.Mapping // those of .env, if that does not count
+	unread          []unreadFile
 	warnedVariables map[string]bool
 	warned          map[string]bool
 	rereadings      map[Rereading]bool
@@ -83,18 +86,24 @@ func Load(o Options) (_ *Project, err error) {
 		options: o, quotas: newQuotas(),
 		warnedVariables: make(map[string]bool), warned: make(map[string]bool), rereadings: make(map[Rereading]bool),
 	}
+	err = p.load()
+	return p, cmp.Or(p.checkUnread(), err) // a missing value causes other errors
+}
+
+func (p *Project) load() error {
 	documents, err := p.readArguments()
 	if err != nil {
-		return nil, err
+		return err
 	}
-	m := &merger{Project: p, isStack: o.Dialect == Swarm}
-	if p.model, err = m.mergeAll(documents); err != nil || o.SkipInterpolation {
-		return p, err
+	m := &merger{Project: p, isStack: p.options.Dialect == Swarm}
+	if p.model, err = m.mergeAll(documents); err != nil || p.options.SkipInterpolation {
+		return err
 	}
 	if err := p.bind(m.layers); err != nil {
-		return nil, at(filesOf(documents), err)
+		return at(filesOf(documents), err)
 	}
-	return p, p.checkProfiles()
+	p.noteImplicitVariables()
+	return p.checkProfiles()
 }
 
 // readArguments reads the files of the command line, and those that they include.
@@ -129,7 +138,7 @@ func (p *Project) chooseName(sources []source) error {
 				continue
 			}
 			place := fmt.Sprint(s.file, ":", s.root.Content[i].Line)
-			name, err := p.substitute(place, dereference(s.root.Content[i]).Value, p.variables)
+			name, err := p.substitute(place, "name", dereference(s.root.Content[i]).Value, p.variables)
 			if err != nil {
 				return at(place, err)
 			}

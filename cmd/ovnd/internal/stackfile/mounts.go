@@ -1,7 +1,6 @@
 package stackfile
 
 import (
-	"errors"
 	"fmt"
 	"os"
 	"path"
@@ -14,10 +13,13 @@ import (
 	"github.com/ovnd/ovnd/internal/model"
 )
 
+// defaultShmSize is the size of a task's /dev/shm.
+const defaultShmSize = 64 << 20
+
 // addMounts adds a service's volumes, bind mounts and tmpfs.
 func (c *converter) addMounts(service *Service, s *types.ServiceConfig) error {
-	if len(s.VolumesFrom) > 0 {
-		return errors.New(`volumes_from is not supported: define a volume under "volumes:", and mount it in both services`)
+	if IsProgram(s.Image) && len(s.Tmpfs) > 0 {
+		return unsupported("tmpfs", onlyForImages+": remove it")
 	}
 	spec := service.Spec.TaskTemplate.ContainerSpec
 	for _, v := range s.Volumes {
@@ -31,8 +33,10 @@ func (c *converter) addMounts(service *Service, s *types.ServiceConfig) error {
 		}
 	}
 	for _, entry := range c.tmpfsOf(s) {
-		m := c.tmpfs(s.Name, entry)
+		m, err := c.tmpfs(s.Name, entry)
 		switch {
+		case err != nil:
+			return err
 		case !path.IsAbs(m.Target) || path.Clean(m.Target) == "/":
 			c.ignore(s.Name, fmt.Sprintf("tmpfs %q", m.Target), "want an absolute path below /")
 		case slices.ContainsFunc(spec.Mounts, func(o mount.Mount) bool { return path.Clean(o.Target) == path.Clean(m.Target) }):
@@ -72,15 +76,11 @@ func (c *converter) mount(v *types.ServiceVolumeConfig) (mount.Mount, error) {
 
 // tmpfsOf returns the entries of a service's tmpfs, and one for shm_size.
 func (c *converter) tmpfsOf(s *types.ServiceConfig) []string {
-	if IsProgram(s.Image) && len(s.Tmpfs) > 0 {
-		c.ignore(s.Name, "tmpfs", onlyForImages)
-		s.Tmpfs = nil
-	}
 	switch {
 	case s.ShmSize == 0:
 	case IsProgram(s.Image):
 		c.ignore(s.Name, "shm_size", onlyForImages)
-	case !c.isCompose:
+	case !c.isCompose && s.ShmSize >= defaultShmSize: // as in Docker's stacks; a smaller size is a limit
 		c.ignore(s.Name, "shm_size", "")
 	default:
 		return append(slices.Clone(s.Tmpfs), fmt.Sprint("/dev/shm:size=", int64(s.ShmSize)))
@@ -88,17 +88,21 @@ func (c *converter) tmpfsOf(s *types.ServiceConfig) []string {
 	return s.Tmpfs
 }
 
-// tmpfs reads TARGET[:OPTION,...]. It leaves out the options that a manager would refuse: Docker deploys such a file.
-func (c *converter) tmpfs(service, entry string) mount.Mount {
+// tmpfs reads TARGET[:OPTION,...]. It leaves out unknown options, because Docker deploys such a file.
+func (c *converter) tmpfs(service, entry string) (mount.Mount, error) {
 	target, options, _ := strings.Cut(entry, ":")
 	m := mount.Mount{Type: mount.TypeTmpfs, Target: target, TmpfsOptions: &mount.TmpfsOptions{}}
 	for option := range strings.SplitSeq(options, ",") {
 		var parsed model.TaskMount
-		if err := parsed.SetTmpfs(option); err != nil {
-			c.ignore(service, "tmpfs option "+option, "use size in bytes as in 64m, mode, uid, gid, exec and ro")
+		const usage = "use size in bytes as in 64m, mode, uid, gid, exec and ro"
+		name, _, _ := strings.Cut(option, "=")
+		if err := parsed.SetTmpfs(option); err != nil && hasWord("size mode uid gid nr_inodes nr_blocks nosymfollow", name) {
+			return m, unsupported("tmpfs option "+option, usage)
+		} else if err != nil {
+			c.ignore(service, "tmpfs option "+option, usage)
 			continue
 		}
-		switch name, _, _ := strings.Cut(option, "="); name {
+		switch name {
 		case "", "rw":
 		case "ro":
 			m.ReadOnly = true
@@ -110,5 +114,5 @@ func (c *converter) tmpfs(service, entry string) mount.Mount {
 			m.TmpfsOptions.Options = append(m.TmpfsOptions.Options, strings.SplitN(option, "=", 2))
 		}
 	}
-	return m
+	return m, nil
 }

@@ -14,26 +14,32 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/ovnd/ovnd/internal/model"
+	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/options"
 )
 
-const (
-	defaultNetwork = "default"
-	// bridgeOptions begins the options of Docker's bridge driver.
-	bridgeOptions = "com.docker.network.bridge."
-)
+const defaultNetwork = "default"
+
+// networksOf returns the networks that a service joins, by their keys.
+func networksOf(s *types.ServiceConfig) map[string]*types.ServiceNetworkConfig {
+	if len(s.Networks) == 0 {
+		return map[string]*types.ServiceNetworkConfig{defaultNetwork: nil}
+	}
+	return s.Networks
+}
 
 // attachments returns the networks of a service.
 func (c *converter) attachments(s *types.ServiceConfig) (list []swarm.NetworkAttachmentConfig, err error) {
-	if c.isCompose && s.NetworkMode == "none" {
-		return nil, nil
-	}
-	if s.NetworkMode != "" {
+	switch s.NetworkMode {
+	case "":
+	case network.NetworkNone:
+		return c.attachToNone(s)
+	case network.NetworkHost, network.NetworkBridge, network.NetworkDefault:
 		c.ignore(s.Name, "network_mode", "")
+	default:
+		return nil, unsupported("network_mode: "+s.NetworkMode, `each task has its own network namespace: use the key networks, or run the file with "ovnd compose"`)
 	}
-	networks := s.Networks
-	if len(networks) == 0 {
-		networks = map[string]*types.ServiceNetworkConfig{defaultNetwork: nil}
-	}
+	networks := networksOf(s)
 	names := c.namesOf(s)
 	for _, key := range sortedKeys(networks) {
 		defined, isDefined := c.typed.Networks[key]
@@ -53,6 +59,20 @@ func (c *converter) attachments(s *types.ServiceConfig) (list []swarm.NetworkAtt
 	}
 	slices.SortFunc(list, func(a, b swarm.NetworkAttachmentConfig) int { return strings.Compare(a.Target, b.Target) })
 	return list, nil
+}
+
+// attachToNone gives a service an internal network of its own. A task without any network would reach the outside.
+func (c *converter) attachToNone(s *types.ServiceConfig) ([]swarm.NetworkAttachmentConfig, error) {
+	deploy := valueOf(s.Deploy)
+	switch {
+	case len(s.Networks) > 0:
+		return nil, errors.New("network_mode: none and networks exclude each other: remove one")
+	case s.GetScale() > 1, strings.HasPrefix(deploy.Mode, "global"):
+		return nil, unsupported("network_mode: none with several tasks", "they would reach each other: use a network with internal: true")
+	}
+	key := strings.ReplaceAll(s.Name, ".", "-") + "_none"
+	c.closedNetworks = append(c.closedNetworks, key)
+	return []swarm.NetworkAttachmentConfig{{Target: c.scoped(key, "", false)}}, nil
 }
 
 // fixAddr gives a service the address of the key ipv4_address, if there is one.
@@ -106,20 +126,45 @@ func (c *converter) addNetworks() error {
 		name := c.scoped(key, defined.Name, defined.External)
 		isPredefined := !container.NetworkMode(name).IsUserDefined()
 		isExternal := bool(defined.External) && !c.isCompose // a new swarm has no networks
+		request, err := c.network(key, name, &defined)
 		switch {
+		case err != nil:
+		case isPredefined && defined.Internal:
+			err = fmt.Errorf("%s cannot be internal: give the network another name", name)
 		case isPredefined && bool(defined.External):
 		case isExternal:
-			c.stack.ExternalNetworks = append(c.stack.ExternalNetworks, name)
-		case slices.ContainsFunc(c.stack.Networks, func(n network.CreateRequest) bool { return n.Name == name }):
+			c.stack.ExternalNetworks = append(c.stack.ExternalNetworks, ExternalNetwork{name, request.Internal, isEncrypted(&request)})
 		default:
-			request, err := c.network(key, name, &defined)
-			if err != nil {
-				return fmt.Errorf("network %s: %w", key, err)
-			}
-			c.stack.Networks = append(c.stack.Networks, request)
+			err = c.addNetwork(&request)
+		}
+		if err != nil {
+			return fmt.Errorf("network %s: %w", key, err)
 		}
 	}
+	for _, key := range c.closedNetworks {
+		name := c.scoped(key, "", false)
+		if slices.ContainsFunc(c.stack.Networks, func(n network.CreateRequest) bool { return n.Name == name }) {
+			return fmt.Errorf("network %s has the name that network_mode: none needs: rename it", name)
+		}
+		c.stack.Networks = append(c.stack.Networks, network.CreateRequest{Name: name, Driver: "overlay", Labels: c.labels(nil), Internal: true})
+	}
 	return nil
+}
+
+// addNetwork adds a network, unless another key of the files has the same name and protection.
+func (c *converter) addNetwork(request *network.CreateRequest) error {
+	i := slices.IndexFunc(c.stack.Networks, func(n network.CreateRequest) bool { return n.Name == request.Name })
+	if i < 0 {
+		c.stack.Networks = append(c.stack.Networks, *request)
+	} else if first := &c.stack.Networks[i]; request.Internal && !first.Internal || isEncrypted(request) && !isEncrypted(first) {
+		return fmt.Errorf("another network has the name %s too, but is not as internal or encrypted: give both the same settings", request.Name)
+	}
+	return nil
+}
+
+func isEncrypted(request *network.CreateRequest) bool {
+	_, ok := request.Options[directory.OptionEncrypted]
+	return ok
 }
 
 func (c *converter) network(key, name string, n *types.NetworkConfig) (request network.CreateRequest, err error) {
@@ -130,13 +175,22 @@ func (c *converter) network(key, name string, n *types.NetworkConfig) (request n
 	if n.Driver == "" || n.Driver == "bridge" {
 		request.Driver = "overlay" // services can use no other
 	}
-	if n.Driver == "bridge" && !c.isCompose {
+	if n.Driver == "bridge" && !c.isCompose && !bool(n.External) {
 		c.warn("network %s: driver bridge becomes overlay, so that services on all nodes can use it", key)
 	}
+	if n.EnableIPv4 != nil && !*n.EnableIPv4 {
+		return request, unsupported("enable_ipv4: false", reasons["enable_ipv6"]+": remove it")
+	}
+	ignored, err := options.CheckBridge(n.DriverOpts, n.Internal)
+	if err != nil {
+		return request, err
+	}
 	for option := range n.DriverOpts {
-		if strings.HasPrefix(option, bridgeOptions) && n.Driver == "bridge" {
+		if strings.HasPrefix(option, options.BridgePrefix) {
 			delete(request.Options, option)
-			c.ignoreIn(ignoredKey{"networks", "driver_opts." + option, "the network is an overlay"}, key)
+			if slices.Contains(ignored, option) {
+				c.ignoreIn(ignoredKey{"networks", "driver_opts." + option, "the network is an overlay"}, key)
+			}
 		}
 	}
 	if n.Ipam.Driver != "" || len(n.Ipam.Config) > 0 {

@@ -3,18 +3,27 @@ package stackfile
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/compose-spec/compose-go/v2/transform"
 	"github.com/compose-spec/compose-go/v2/tree"
+
+	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/options"
 )
 
 // overrideAsStack prepares the merged content and a later document, so that Compose's merge gives what Docker's stack
 // commands do.
 func (m *merger) overrideAsStack(d *document) {
-	for _, section := range []string{"networks", "volumes", "secrets", "configs"} {
+	for name := range mappingAt(d.content, "networks") {
+		if earlier := mappingAt(m.merged, "networks", name); earlier != nil {
+			keepProtection(earlier, mappingAt(d.content, "networks", name))
+		}
+	}
+	for _, section := range []string{"volumes", "secrets", "configs"} {
 		for name := range mappingAt(d.content, section) {
 			delete(mappingAt(m.merged, section), name)
 		}
@@ -29,6 +38,19 @@ func (m *merger) overrideAsStack(d *document) {
 		d.removeReplaced(l.content)
 	}
 	m.layers = append(m.layers, newLayer(d.content, d.replaced))
+}
+
+// keepProtection reduces a network that a later file replaces to the settings that close it. Docker's stack commands
+// drop those too, although the later file does not mention them.
+func keepProtection(earlier, later mapping) {
+	maps.DeleteFunc(mappingAt(earlier, "driver_opts"), func(option string, _ any) bool {
+		return option != directory.OptionEncrypted && !strings.HasPrefix(option, options.BridgePrefix)
+	})
+	isExternal := later["external"] != nil && later["external"] != false
+	maps.DeleteFunc(earlier, func(key string, _ any) bool { return isExternal || key != "internal" && key != "driver_opts" })
+	if len(mappingAt(earlier, "driver_opts")) == 0 {
+		delete(earlier, "driver_opts")
+	}
 }
 
 // structures are the keys of a service whose own keys are fixed, unlike those of labels.

@@ -13,23 +13,29 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/ovnd/ovnd/internal/model"
+	"github.com/ovnd/ovnd/options"
 )
 
 func protocolOf(p types.ServicePortConfig) string { return cmp.Or(strings.ToLower(p.Protocol), "tcp") }
 
 // addPorts publishes a service's ports. One with an address is in host mode, with [model.LabelHostIP].
 func (c *converter) addPorts(spec *swarm.ServiceSpec, s *types.ServiceConfig) error {
-	addrs := make(map[string][]string) // by label
+	if s.NetworkMode == network.NetworkNone && len(s.Ports) > 0 {
+		c.ignore(s.Name, "ports", "the service has network_mode: none")
+		return nil
+	}
+	addrs, binding := make(map[string][]string), c.hostBinding(s) // addrs are by label
 	for _, p := range s.Ports {
 		first, last, err := nat.ParsePortRange(cmp.Or(p.Published, "0"))
 		if err != nil {
 			return fmt.Errorf("ports: published %q: want a number up to 65535, or a range such as 8000-8010", p.Published)
 		}
 		addr, _ := netip.ParseAddr(p.HostIP) // the library has checked it, unless it is empty
+		addr = cmp.Or(addr, binding)
 		// Under `ovnd test` each port listens at localhost only.
 		isBound := addr.IsValid() && !addr.IsUnspecified() && !c.isCompose
 		if isBound && first != last {
-			return fmt.Errorf("ports: %s:%s is a range of published ports for one target: choose one", p.HostIP, p.Published)
+			return fmt.Errorf("ports: %s:%s is a range of published ports for one target: choose one", addr, p.Published)
 		}
 		port := swarm.PortConfig{Name: p.Name, Protocol: network.IPProtocol(protocolOf(p)), TargetPort: p.Target, PublishMode: swarm.PortConfigPublishMode(cmp.Or(p.Mode, "ingress"))}
 		if c.isCompose && spec.EndpointSpec.Mode == swarm.ResolutionModeDNSRR {
@@ -53,6 +59,17 @@ func (c *converter) addPorts(spec *swarm.ServiceSpec, s *types.ServiceConfig) er
 	}
 	c.checkUpdateOrder(spec, s.Name, len(addrs) > 0)
 	return nil
+}
+
+// hostBinding returns the address that a service's networks give to its ports without one, or the zero Addr.
+func (c *converter) hostBinding(s *types.ServiceConfig) netip.Addr {
+	for _, key := range sortedKeys(networksOf(s)) {
+		addr, _ := options.HostBinding(c.typed.Networks[key].DriverOpts) // addNetworks reports it
+		if addr.IsValid() && !addr.IsUnspecified() {
+			return addr
+		}
+	}
+	return netip.Addr{}
 }
 
 // bindPorts adds the labels for the addresses of ports. It adds the constraint too, because a manager of Docker would not.

@@ -37,16 +37,17 @@ func isList(key string) bool {
 	return strings.HasPrefix(key, policy.LabelPrefix) || key == policy.LabelEgress
 }
 
-// warnRepeatedRules warns of a rule that a list of labels has twice. The library keeps only the last.
-func (p *Project) warnRepeatedRules(path string, list *yaml.Node) {
+// checkRepeatedRules refuses a rule that a list of labels has twice. The library would keep only the last.
+func checkRepeatedRules(path string, list *yaml.Node) error {
 	seen := make(map[string]bool)
 	for _, entry := range list.Content {
 		key, _, _ := strings.Cut(dereference(entry).Value, "=")
 		if seen[key] && isList(key) {
-			p.warn("%s:%d: label %s replaces an earlier one: give it once, with commas between its entries", path, entry.Line, key)
+			return fmt.Errorf("%s:%d: label %s appears twice: give it once, with commas between its entries", path, entry.Line, key)
 		}
 		seen[key] = true
 	}
+	return nil
 }
 
 // joinSources returns a list of texts as one text. It leaves other values for the library to refuse.

@@ -53,9 +53,14 @@ func (c *converter) service(s types.ServiceConfig) (service Service, err error) 
 	}
 	var dependsErr, networksErr error
 	service.DependsOn, dependsErr = c.dependencies(&s)
+	service.NeverPull = s.PullPolicy == types.PullPolicyNever && !IsProgram(s.Image)
+	if s.PullPolicy != "" && s.PullPolicy != types.PullPolicyNever {
+		c.ignore(s.Name, "pull_policy", "")
+	}
 	task.Networks, networksErr = c.attachments(&s)
 	return service, errors.Join(
 		dependsErr, networksErr, setMode(spec, &s), setResources(task, &s), c.setRestart(spec, &s),
+		checkConfinement(&s), c.setPrivileges(task.ContainerSpec, &s), setDNS(task.ContainerSpec, &s),
 		c.addPorts(spec, &s), c.addMounts(&service, &s), c.addFileReferences(task.ContainerSpec, &s),
 	)
 }
@@ -82,10 +87,10 @@ func (c *converter) containerSpec(s *types.ServiceConfig) *swarm.ContainerSpec {
 	spec := &swarm.ContainerSpec{
 		Image: s.Image, Command: s.Entrypoint, Args: s.Command, Env: environment(s.Environment), Dir: s.WorkingDir,
 		User: s.User, Groups: s.GroupAdd, Hostname: s.Hostname, Labels: c.labels(s.Labels),
-		Hosts: hosts(s.ExtraHosts), DNSConfig: c.dnsConfig(s), Healthcheck: healthcheck(s.HealthCheck),
+		Hosts: hosts(s.ExtraHosts), Healthcheck: healthcheck(s.HealthCheck),
 		StopSignal: s.StopSignal, StopGracePeriod: (*time.Duration)(s.StopGracePeriod),
 		TTY: s.Tty, OpenStdin: s.StdinOpen, ReadOnly: s.ReadOnly, Init: s.Init, Isolation: container.Isolation(s.Isolation),
-		Privileges: c.privileges(s), Sysctls: s.Sysctls, Ulimits: ulimits(s.Ulimits),
+		Sysctls: s.Sysctls, Ulimits: ulimits(s.Ulimits),
 	}
 	if h := spec.Healthcheck; h != nil && len(h.Test) > 2 && h.Test[0] == "CMD-SHELL" {
 		c.warn(`service %s: the health check runs only %q, as in Docker: write the whole command in one string after CMD-SHELL`, s.Name, h.Test[1])
@@ -127,19 +132,19 @@ func hosts(addrs types.HostsList) (lines []string) {
 	return lines
 }
 
-func (c *converter) dnsConfig(s *types.ServiceConfig) *swarm.DNSConfig {
+func setDNS(spec *swarm.ContainerSpec, s *types.ServiceConfig) error {
 	if len(s.DNS)+len(s.DNSSearch)+len(s.DNSOpts) == 0 {
 		return nil
 	}
-	config := &swarm.DNSConfig{Search: s.DNSSearch, Options: s.DNSOpts}
+	spec.DNSConfig = &swarm.DNSConfig{Search: s.DNSSearch, Options: s.DNSOpts}
 	for _, text := range s.DNS {
-		if addr, err := netip.ParseAddr(text); err == nil {
-			config.Nameservers = append(config.Nameservers, addr)
-		} else {
-			c.ignore(s.Name, "dns "+text, "it is not an IP address")
+		addr, err := netip.ParseAddr(text)
+		if err != nil {
+			return fmt.Errorf("dns %q: want an IP address", text)
 		}
+		spec.DNSConfig.Nameservers = append(spec.DNSConfig.Nameservers, addr)
 	}
-	return config
+	return nil
 }
 
 func healthcheck(h *types.HealthCheckConfig) *container.HealthConfig {
@@ -154,27 +159,6 @@ func healthcheck(h *types.HealthCheckConfig) *container.HealthConfig {
 		Timeout: time.Duration(valueOf(h.Timeout)), Interval: time.Duration(valueOf(h.Interval)),
 		StartPeriod: time.Duration(valueOf(h.StartPeriod)), StartInterval: time.Duration(valueOf(h.StartInterval)),
 	}
-}
-
-func (c *converter) privileges(s *types.ServiceConfig) *swarm.Privileges {
-	p := &swarm.Privileges{}
-	if spec := s.CredentialSpec; spec != nil {
-		p.CredentialSpec = &swarm.CredentialSpec{Config: spec.Config, File: spec.File, Registry: spec.Registry}
-	}
-	for _, option := range s.SecurityOpt {
-		normal := strings.Replace(option, ":", "=", 1)
-		switch {
-		case !c.isCompose:
-			c.ignore(s.Name, "security_opt", "Docker's stacks do not support it")
-		case normal == "no-new-privileges", normal == "no-new-privileges=true":
-			p.NoNewPrivileges = true
-		case normal == "seccomp=unconfined" && !IsProgram(s.Image):
-			p.Seccomp = &swarm.SeccompOpts{Mode: swarm.SeccompModeUnconfined}
-		default:
-			c.ignore(s.Name, "security_opt "+option, "only no-new-privileges and seccomp=unconfined are supported")
-		}
-	}
-	return p
 }
 
 func ulimits(limits map[string]*types.UlimitsConfig) (list []*container.Ulimit) {

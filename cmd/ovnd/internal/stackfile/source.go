@@ -71,8 +71,7 @@ func (p *Project) parse(file string, data []byte, onlyFirst bool) (sources []sou
 		case !isFirst && node.Content[0].Kind == yaml.ScalarNode: // a "---" at the end
 			return sources, nil
 		case !isFirst && onlyFirst:
-			p.warn(`%s:%d: everything after "---" is ignored: move it to a file of its own, and add another --compose-file`, file, node.Line)
-			return sources, nil
+			return nil, fmt.Errorf(`%s:%d: a stack file has only one document: move everything after "---" to a file of its own, and add another --compose-file`, file, node.Line)
 		}
 		sources = append(sources, source{file, node.Content[0]})
 	}

@@ -25,7 +25,7 @@ type Stack struct {
 
 	Networks []network.CreateRequest
 	// ExternalNetworks have to exist.
-	ExternalNetworks []string
+	ExternalNetworks []ExternalNetwork
 	// Secrets and Configs lack the external ones. A config's fields are a subset of a secret's.
 	Secrets, Configs []swarm.SecretSpec
 	Services         []Service
@@ -35,6 +35,12 @@ type Stack struct {
 	Rereadings []Rereading
 }
 
+// An ExternalNetwork is a network that the stack does not create, with the protection that the files ascribe to it.
+type ExternalNetwork struct {
+	Name                string
+	Internal, Encrypted bool
+}
+
 // A Service is a service of a [Stack].
 type Service struct {
 	// Spec refers to secrets and configs by name, without their IDs.
@@ -42,6 +48,8 @@ type Service struct {
 	DependsOn []Dependency
 	// BindDirs are the sources of bind mounts that are to be created if they are missing.
 	BindDirs []string
+	// NeverPull means that the image must not come from a registry.
+	NeverPull bool `json:",omitempty"`
 	// Build is nil unless the image is built, and so must not come from a registry.
 	Build *Build `json:",omitempty"`
 }
@@ -52,6 +60,8 @@ type converter struct {
 	stack     *Stack
 	isCompose bool
 	ignored   map[ignoredKey][]string // the services or networks that have each key
+
+	closedNetworks []string // the keys of the networks that stand for network_mode: none
 
 	usedNetworks, usedSecrets, usedConfigs map[string]bool // by their keys in the files
 }

@@ -16,21 +16,11 @@ import (
 // unchecked are the keys of a service whose values Docker's stack commands neither use nor check closely.
 var unchecked = []string{"build", "cgroupns_mode", "container_name", "depends_on", "devices", "expose", "shm_size"}
 
-// openMappings has the keys that compose-go knows in the mappings in which Docker's stack commands accept any key.
-var openMappings = map[string]string{
-	"secrets": "source target uid gid mode",
-	"configs": "source target uid gid mode",
-	"bind":    "create_host_path propagation recursive selinux",
-	"volume":  "labels nocopy subpath",
-	"tmpfs":   "mode size",
-}
-
 func (p *Project) tolerate(file string, content mapping) {
 	for name, service := range entriesOf(content, "services") {
 		drop := func(what, reason string) { p.warn("%s: service %s: %s has no effect: %s", file, name, what, reason) }
 		dropUnset(service)
 		p.dropUnchecked(service, drop)
-		dropUnknownKeys(service, drop)
 		dropIncompleteHosts(service, drop)
 	}
 	for _, volume := range entriesOf(content, "volumes") {
@@ -84,27 +74,6 @@ func isValid(service mapping) bool {
 	}
 	content, err := transform.Canonical(content, false)
 	return err == nil && schema.Validate(content) == nil && loader.Transform(content, new(types.Project)) == nil
-}
-
-func dropUnknownKeys(service mapping, drop func(what, reason string)) {
-	check := func(kind string, m mapping) {
-		for _, key := range sortedKeys(m) {
-			if !isExtension(key) && !slices.Contains(strings.Fields(openMappings[kind]), key) {
-				delete(m, key)
-				drop(kind+"."+key, "the keys there are "+strings.ReplaceAll(openMappings[kind], " ", ", "))
-			}
-		}
-	}
-	for _, kind := range []string{"secrets", "configs"} {
-		for _, reference := range mappingsOf(service[kind]) {
-			check(kind, reference)
-		}
-	}
-	for _, volume := range mappingsOf(service["volumes"]) {
-		for _, kind := range []string{"bind", "volume", "tmpfs"} {
-			check(kind, mappingAt(volume, kind))
-		}
-	}
 }
 
 func dropIncompleteHosts(service mapping, drop func(what, reason string)) {

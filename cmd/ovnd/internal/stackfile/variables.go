@@ -3,35 +3,14 @@ package stackfile
 import (
 	"errors"
 	"fmt"
-	"os"
-	"path/filepath"
 	"regexp"
 	"strings"
 
 	"github.com/compose-spec/compose-go/v2/template"
+	"github.com/compose-spec/compose-go/v2/tree"
 	"github.com/compose-spec/compose-go/v2/types"
 	dockertemplate "github.com/docker/cli/cli/compose/template"
 )
-
-// readVariables reads the environment and the file .env of the project's directory. Only [Compose] uses the values
-// of that file; [Swarm] warns of them.
-func (p *Project) readVariables() error {
-	p.variables = types.NewMapping(os.Environ())
-	path, inFile := p.abs(".env"), make(types.Mapping)
-	switch info, err := os.Stat(path); {
-	case err != nil, info.IsDir(): // the file is optional
-	case p.options.Dialect == Compose:
-		if err := p.readDotEnv(path, inFile, p.variables.Resolve); err != nil {
-			return err
-		}
-		p.variables.Merge(inFile)
-	case info.Mode().IsRegular():
-		silent := &Project{options: Options{Warn: func([]string) {}}, quotas: newQuotas(), warned: make(map[string]bool)}
-		_ = silent.readDotEnv(path, inFile, p.variables.Resolve) // its mistakes do not count either
-		p.unreadVariables = inFile
-	}
-	return nil
-}
 
 // A countedLookUp looks variables up within the quota of bytes, so that they cannot double without end.
 type countedLookUp struct {
@@ -70,7 +49,7 @@ func (c *countedLookUp) unsetIn(text string) (names []string) {
 }
 
 // substitute replaces the variables in a value, and warns of those that are not set. place is "FILE:LINE".
-func (p *Project) substitute(place, text string, variables types.Mapping) (string, error) {
+func (p *Project) substitute(place string, path tree.Path, text string, variables types.Mapping) (string, error) {
 	if !strings.Contains(text, "$") || p.options.SkipInterpolation {
 		return text, nil
 	}
@@ -85,23 +64,28 @@ func (p *Project) substitute(place, text string, variables types.Mapping) (strin
 	if _, isInvalid := errors.AsType[*template.InvalidTemplateError](err); isInvalid {
 		err = errors.New(`a "${" does not begin a valid variable: write ${NAME} or ${NAME:-DEFAULT}, or "$$" for a dollar sign`)
 	}
-	for _, name := range sortedKeys(counted.unset) {
-		if _, isUnread := p.unreadVariables[name]; isUnread {
-			path := filepath.Join(filepath.Dir(p.options.Files[0]), ".env")
-			p.warnUnset(place, name, fmt.Sprintf(`: %s has it, but is not read. Export its variables first, as with "set -a; . %s; set +a"`, path, shellPath(path)))
+	for name := range counted.unset {
+		if p.noteUnset(place, name) {
+			p.warnedVariables[name] = true // Load refuses it
 		}
 	}
 	for _, name := range counted.unsetIn(text) {
-		p.warnUnset(place, name, `, and becomes an empty string: set it, or write "$$" for a dollar sign`)
+		if p.options.Dialect == Swarm && opensIfEmpty(path) {
+			return "", fmt.Errorf("variable %s is not set, and an empty value may leave the service more open: set it, or write ${%[1]s:-} to allow that", name)
+		}
+		if !p.warnedVariables[name] {
+			p.warnedVariables[name] = true
+			p.warn(`%s: variable %s is not set, and becomes an empty string: set it, or write "$$" for a dollar sign`, place, name)
+		}
 	}
 	return result, errors.Join(counted.err, err)
 }
 
-func (p *Project) warnUnset(place, name, remedy string) {
-	if !p.warnedVariables[name] {
-		p.warnedVariables[name] = true
-		p.warn("%s: variable %s is not set%s", place, name, remedy)
-	}
+// opensIfEmpty reports whether a value that lacks a part may open a service: "${BIND}:80:80" listens on all addresses,
+// "${UID}:${GID}" is root, and "${DATA}/:/data" mounts the machine.
+func opensIfEmpty(path tree.Path) bool {
+	parts := path.Parts()
+	return len(parts) > 2 && parts[0] == "services" && hasWord("cap_drop network_mode ports security_opt user volumes", parts[2])
 }
 
 // A Rereading is a value whose variables Docker's stack commands, and ovnd up to 0.5, replace in another way, such as
@@ -135,12 +119,4 @@ func firstWord(words []string) string {
 		return ""
 	}
 	return words[0]
-}
-
-// shellPath returns a path for the shell's ".", which searches PATH for a name without a slash.
-func shellPath(path string) string {
-	if strings.Contains(path, "/") {
-		return path
-	}
-	return "./" + path
 }

@@ -51,11 +51,21 @@ func (r *testRun) readFiles() error {
 		keepVolumesTogether(r.stack)
 	}
 	nameAsCompose(r.stack)
-	if len(r.stack.Networks) == 0 {
-		r.stack.Networks = []network.CreateRequest{{Name: defaultTestNetwork, Driver: "overlay", Attachable: true}}
+	if len(commandNetworks(r.stack)) == 0 {
+		r.stack.Networks = append(r.stack.Networks, network.CreateRequest{Name: defaultTestNetwork, Driver: "overlay", Attachable: true})
 	}
 	imitateBridges(r.stack)
 	return r.limitServices()
+}
+
+// commandNetworks returns the networks that the command joins: all but those of services with network_mode: none.
+func commandNetworks(s *stackfile.Stack) (names []string) {
+	for _, n := range s.Networks {
+		if n.Attachable {
+			names = append(names, n.Name)
+		}
+	}
+	return names
 }
 
 // imitateBridges gives the networks multicast, broadcast and the default route, which Compose's bridges have, unless the file decides.
@@ -161,13 +171,9 @@ func (r *testRun) deploy(ctx context.Context) (command *sandboxed.TestCommand, e
 	}
 	nodes := r.connectNodes()
 	defer nodes.close()
-	networks := make([]string, len(r.stack.Networks))
-	for i, n := range r.stack.Networks {
-		networks[i] = n.Name
-	}
 	var attaching errgroup.Group
 	attach := func() (err error) {
-		command, err = sandboxed.AttachTest(ctx, r.manager, networks, r.flags.egress, r.keepsPodNetwork())
+		command, err = sandboxed.AttachTest(ctx, r.manager, commandNetworks(r.stack), r.flags.egress, r.keepsPodNetwork())
 		return err
 	}
 	err = stack.Deploy(ctx, r.stack, stack.Options{

@@ -24,7 +24,7 @@ services:
     cap_drop: [ALL]
     container_name: one
     links: [long]
-    security_opt: ["no-new-privileges:true"]
+    security_opt: ["seccomp:unconfined"]
     shm_size: 1g
     network_mode: host
     depends_on: [long, elsewhere]

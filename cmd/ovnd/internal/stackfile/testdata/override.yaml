@@ -14,7 +14,7 @@ services:
     deploy: {replicas: 0, placement: {constraints: [node.labels.a == b]}}
   more: {image: more}
 networks:
-  front: &front {labels: {c: d}}
+  front: &front {labels: {c: d}, internal: true, driver_opts: {encrypted: ""}}
   back: *front
 volumes:
   data:
