@@ -137,8 +137,8 @@ func (d *dockerCLI) fixAddresses(cmd *cobra.Command, _ []string) error {
 const createHelp = `Create a new service.
 
 IMAGE is a container image: of the swarm's nodes (see "ovnd image") or of a registry.
-If no image has that name, the nodes run their own program of that name, with COMMAND
-and ARG as its arguments. "host/NAME", "host COMMAND" and paths are always programs.
+If the registry says that it has no such image, a name without a version means the
+nodes' own program. "host/NAME", "host COMMAND" and paths are always programs.
 "ovnd/whoami" is built in: a small server that says which task answered.`
 
 const createExample = `  ovnd service create --replicas 5 --network my_net --name web -p 8080:80 nginx
