@@ -152,6 +152,8 @@ type ReachableService struct {
 	Ports []string `json:"Ports"`
 	// Tasks is the number of tasks that accept connections.
 	Tasks int `json:"Tasks"`
+	// Homes has those of its names, in lower case, that mean another network on this guest, with that network.
+	Homes map[string]string `json:"Homes,omitempty"`
 }
 
 // ReplaceTarget is the answer to GET /ovnd/replaceable/{service}: what a program needs to take a

@@ -23,6 +23,8 @@ type AttachRequest struct {
 	// Networks in the order of the interfaces, beginning with eth0. There must be
 	// at least one.
 	Networks []AttachNetwork `json:"Networks"`
+	// DefaultNetworks is true if Networks are all those of a guest, because the user has named none.
+	DefaultNetworks bool `json:"DefaultNetworks,omitempty"`
 	// Elsewhere is true if the devices are created in an existing network
 	// namespace, such as a container's. The node then works without the right to
 	// create namespaces.

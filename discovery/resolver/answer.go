@@ -58,10 +58,10 @@ func (c *client) known(q *query) (reply *dns.Msg, learning bool) {
 	if target, ok := c.aliases[name]; ok {
 		name = target
 	}
-	r, on, learning := meaning(networks, name)
+	r, on, learning := c.meaning(networks, name)
 	if r != nil && !learning {
 		reply = c.fromRecord(q, r, on)
-		if r == &vacantSlot || r.empty() && len(r.owners()) > 0 {
+		if r == &vacantSlot || r.home != "" || r.empty() && len(r.owners()) > 0 {
 			forbidCaching(reply)
 		}
 	} else if r == nil {
@@ -87,6 +87,7 @@ func (c *client) known(q *query) (reply *dns.Msg, learning bool) {
 // those so that a browser and containers have one URL for a service.
 func (c *client) belowLocalhost(q *query, networks []*index) *dns.Msg {
 	if r, on := find(networks, q.name); r != nil && q.name != localhost && !c.scope.All {
+		r, on = c.atHome(networks, q.name, r, on)
 		return c.fromRecord(q, r, on)
 	}
 	return c.addresses(q, loopback[:], 0)

@@ -47,6 +47,11 @@
 // one label that they have never answered. NAME.NETWORK needs no name server, unless
 // NETWORK is a domain outside too. The names below a guest's are not the swarm's.
 //
+// # Lookups of guests
+//
+// On a guest, a name without a network stays on the network that it has meant first
+// ([directory.Homes]). While only another network has it, its answer is empty.
+//
 // # What stays inside
 //
 // Nobody outside is asked about the swarm's names, whatever the type: a wildcard

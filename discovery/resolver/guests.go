@@ -120,7 +120,10 @@ func (c *client) guestName(name string, networks []*index) (g guestName, ok bool
 	if g.record == nil || incomplete || isLocalhost(name) {
 		return g, false
 	}
-	if linked {
+	if !mayLearn(networks, name) {
+		g.record, g.on = c.atHome(networks, name, g.record, g.on)
+	}
+	if linked || g.record.home != "" {
 		return g, true
 	}
 	domains := c.searchDomains()

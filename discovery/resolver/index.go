@@ -88,6 +88,8 @@ type record struct {
 	tasks     []*directory.Service  // NAME of tasks.NAME
 	members   []*directory.Endpoint // of service NAME of members.NAME
 	notReady  []*directory.Endpoint // starting or unhealthy, of services that have the name
+
+	home string // if set, the record is empty because a guest's name belongs to this other network; see homes.go
 }
 
 // noRecord is the record of a service without tasks.

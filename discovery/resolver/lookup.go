@@ -19,10 +19,12 @@ type Meaning struct {
 	// Contested is set if only a guest has the name, and it may exist outside. A caller that can connect
 	// outside must prefer that; see [Server.Outranked].
 	Contested bool
-	// Others are the later networks on which the name means another service or container.
+	// Others are the other networks on which the name means another service or container.
 	Others []*directory.Snapshot
 	// Starting is a task whose own name this is, if the name has no address until that task is ready.
 	Starting *directory.Endpoint
+	// Away is set instead of Network if a guest's name is missing on its own network, and exists on another. It says so.
+	Away string
 }
 
 // Meaning looks a name up on scope's networks, as a DNS question does. It does not use upstreams.
@@ -30,7 +32,7 @@ func (s *Server) Meaning(scope Scope, name string) Meaning {
 	c := &client{s: s, scope: scope}
 	var room [8]*index
 	name, networks := directory.CanonicalName(name), c.networks(room[:0])
-	r, on, learning := meaning(networks, name)
+	r, on, learning := c.meaning(networks, name)
 	m := Meaning{Learning: learning}
 	if r == nil {
 		g, ok := c.guestName(name, networks)
@@ -38,6 +40,9 @@ func (s *Server) Meaning(scope Scope, name string) Meaning {
 			return m
 		}
 		r, on, m.Contested = g.record, g.on, g.contested
+	}
+	if r.home != "" {
+		return Meaning{Learning: learning, Away: directory.AwayFromHome(name, r.home, on.snap.Name)}
 	}
 	m.Network, m.Addrs, m.Others = on.snap, shuffled(r.addresses()), others(networks, name, r, on)
 	for _, ep := range r.owners() {
@@ -51,7 +56,7 @@ func (s *Server) Meaning(scope Scope, name string) Meaning {
 // others returns the networks on which name has another owner than that of r, which is on network on.
 func others(networks []*index, name string, r *record, on *index) (list []*directory.Snapshot) {
 	for _, ix := range networks {
-		other := cmp.Or(ix.lookup(name), ix.lookupGuest(name))
+		other := ix.lookupAny(name)
 		if ix != on && other != nil && other != &vacantSlot && (r.ranksLow() || !other.ranksLow()) && other.owner(name) != r.owner(name) {
 			list = append(list, ix.snap)
 		}
@@ -83,7 +88,15 @@ func (s *Server) Lookup(scope Scope, name string) (addrs []netip.Addr, networkID
 // meaning decides what a name means, for DNS and for every other way to a service. It returns the
 // name's record and its network, or nil. learning is true if a network that was just joined may still
 // change the result. name must be in lower case and without the final dot.
-func meaning(networks []*index, name string) (r *record, on *index, learning bool) {
+func (c *client) meaning(networks []*index, name string) (r *record, on *index, learning bool) {
+	if r, on, learning = firstMeaning(networks, name); !learning {
+		r, on = c.atHome(networks, name, r, on)
+	}
+	return r, on, learning
+}
+
+// firstMeaning is meaning by the order of the networks alone.
+func firstMeaning(networks []*index, name string) (r *record, on *index, learning bool) {
 	if isLocalhost(name) {
 		return nil, nil, false
 	}

@@ -45,6 +45,8 @@ type Scope struct {
 	// All selects every network of the store, in the store's order. It is for
 	// the host. Upstreams with the served address are then ignored.
 	All bool
+	// IsDefault is set if Networks are all those of a guest, because the user has named none.
+	IsDefault bool
 
 	Names map[string][]netip.Addr // further names (--add-host), which have priority
 	// Aliases are this client's own names for tasks (--link). The value is the task's

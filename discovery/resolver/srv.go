@@ -20,6 +20,9 @@ func (c *client) service(q *query, networks []*index) *dns.Msg {
 		return nil
 	}
 	r, on := find(networks, name)
+	if !mayLearn(networks, name) {
+		r, on = c.atHome(networks, name, r, on)
+	}
 	if r == nil || len(r.services)+len(r.tasks) == 0 {
 		return nil
 	}

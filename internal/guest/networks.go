@@ -120,6 +120,7 @@ type networks struct {
 	store      *directory.Store
 	invited    func() []string // the names in the invitation, in its order
 	unreported unreported
+	homes      directory.Homes
 
 	mu      sync.Mutex
 	byID    map[string]*network
@@ -163,6 +164,7 @@ func (ns *networks) apply(d *wire.Directory) {
 	}
 	if d.Services != nil || len(d.SetServices)+len(d.DeleteServices) > 0 {
 		n.changeServices(d)
+		ns.homes.Note(&n.base)
 	}
 	if d.More {
 		return
@@ -189,7 +191,7 @@ func (ns *networks) beginLocked(id string, info *wire.Network) {
 	n.base = directory.Snapshot{
 		ID: id, VNI: nominalVNI, Name: wire.Printable(info.Name), MTU: max(info.MTU, minMTU), Created: info.Created,
 		Internal: info.Internal, Encrypted: info.Encrypted, Multicast: info.Multicast, Attachable: true,
-		Answers: n.answers,
+		Answers: n.answers, Homes: &ns.homes,
 	}
 	n.base.Rank = slices.Index(ns.invited(), n.base.Name)
 	for _, p := range info.Subnets {

@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -160,4 +161,57 @@ func TestGuestForgetsFailedOption(t *testing.T) {
 	}
 	g.start("up", "--foreground", "--join", invitation)
 	g.waitLog("guest is ready")
+}
+
+// TestGuestNameStays: while staging's db is removed, and then its network, no way of a guest leads to production's.
+func TestGuestNameStays(t *testing.T) {
+	tier.Full(t)
+	t.Parallel()
+	hosts, addrs := threeMachines(t, "192.0.2.%d", 24)
+	lab.Program(t, "curl")
+	m := newNode(t, hosts[0], "server", addrs[0]).up()
+	deploy := func(network string) {
+		m.must("network", "create", network)
+		m.serve(network+"_db", "--network", "name="+network+",alias=db", "ovnd/whoami")
+	}
+	deploy("staging")
+	deploy("prod")
+	token := m.must("invite", "create", "-q", "dev", "--network", "staging", "--network", "prod")
+	var guests []*node
+	for i, env := range []string{"OVND_GUEST_ONLY=", "OVND_GUEST_ONLY=1"} {
+		g := newNode(t, hosts[1+i], fmt.Sprint("guest", i), "")
+		g.env, g.log = []string{env}, filepath.Join(g.stateDir, "ovnd.log")
+		t.Cleanup(func() { g.run("down") })
+		g.must("up", "--join", token)
+		guests = append(guests, g)
+	}
+	get := func(name string, options ...string) []string {
+		return slices.Concat([]string{"run"}, options, []string{"--", "curl", "-fsS", "-m", "10", "http://" + name + "/"})
+	}
+	expectStaging := func() {
+		for _, g := range guests {
+			g.waitMentions("service: staging_db", get("db")...)
+		}
+	}
+	expectNone := func(why string) {
+		for _, g := range guests {
+			eventually.True(t, "the guest learns of the removal", func() bool {
+				return strings.Contains(g.run("nc", "--network", "staging", "db", "80").stderr, why)
+			})
+			if r := g.run(get("db")...); r.code == 0 {
+				t.Errorf("%s reaches %s", g.name, r.stdout)
+			}
+			g.mustRefuse("write db.prod", "nc", "db", "80")
+			g.mustRefuse("write db.prod", "forward", "db")
+			g.mustPrint("service: prod_db", get("db.prod")...)
+			g.mustPrint("service: prod_db", get("db", "--network", "prod")...)
+		}
+	}
+	expectStaging()
+	m.must("service", "rm", "staging_db")
+	expectNone("no such name")
+	m.waitSucceeds("network", "rm", "staging")
+	expectNone("was removed")
+	deploy("staging")
+	expectStaging()
 }

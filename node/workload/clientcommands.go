@@ -43,7 +43,7 @@ func (r *Runner) PrepareCommand(ctx context.Context, req types.AttachRequest) (s
 	}
 	t.setEgress(egress)
 	t.mu.Lock()
-	t.foreign = req.Elsewhere
+	t.foreign, t.defaultNetworks = req.Elsewhere, req.DefaultNetworks
 	t.directRoute = !req.Elsewhere && !isTest // the test's command joins and leaves networks all the time
 	t.mu.Unlock()
 	networks := make([]Network, len(req.Networks))

@@ -146,7 +146,7 @@ func (t *Task) resolverScopeLocked() resolver.Scope {
 	// If the file of the node's own container was replaced, the resolver in the
 	// original file knows names without a dot.
 	sc := resolver.Scope{Internal: !t.reachesOutsideLocked(), NdotsSet: conf.NdotsSet() && t.resolver.restoreFile == nil, Guard: t.guard}
-	sc.HasRoute = t.hasRoute
+	sc.HasRoute, sc.IsDefault = t.hasRoute, t.defaultNetworks
 	if t.spec != nil && len(t.spec.DNS) > 0 {
 		sc.Upstreams, sc.Redirect = conf.Upstreams(), t.redirectLocked()
 	}

@@ -88,6 +88,7 @@ type Task struct {
 	command    *sandbox.Task       // nil after the launch
 	// pendingProtocols are those on which a ready task does not listen yet: see Task.serveExcept.
 	pendingProtocols directory.Protocols
+	defaultNetworks  bool // see [types.AttachRequest]
 	// foreign is set if the devices are in a namespace that ovnd did not create.
 	foreign     bool
 	directRoute bool // its networks may lead to the outside themselves: see defaultroute.go

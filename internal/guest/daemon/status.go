@@ -155,7 +155,26 @@ func sentence(err error) string {
 // Services implements [apicore.ServiceBackend].
 func (b *Backend) Services(ctx context.Context, terms []string) ([]types.ReachableService, error) {
 	snaps, err := b.networks(terms).Snapshots(ctx)
-	return b.reachable(snaps), err
+	list := b.reachable(snaps)
+	markHomes(list, directory.Search{Networks: snaps, IsDefault: len(terms) == 0})
+	return list, err
+}
+
+// markHomes sets [types.ReachableService.Homes] for the services of a search's networks.
+func markHomes(services []types.ReachableService, search directory.Search) {
+	for i := range services {
+		s := &services[i]
+		snap := search.Networks[slices.IndexFunc(search.Networks, func(n *directory.Snapshot) bool { return n.Name == s.Network })]
+		for _, name := range append([]string{s.Name}, s.Aliases...) {
+			name = strings.ToLower(name)
+			if home := snap.Homes.Of(name, snap, search); home != s.Network {
+				if s.Homes == nil {
+					s.Homes = make(map[string]string)
+				}
+				s.Homes[name] = home
+			}
+		}
+	}
 }
 
 // reachable lists the services of networks.

@@ -41,6 +41,12 @@ type Networks interface {
 	Host(ctx context.Context, networkID string) (Host, error)
 }
 
+// A Defaulter is a [Networks] that may be all those of a guest: see [resolver.Scope.IsDefault].
+type Defaulter interface {
+	// IsDefault reports whether the user has named no networks.
+	IsDefault() bool
+}
+
 // An Observer is a [Networks] that wants to know about the dials that reach no [Host]: dials to the outside, and dials
 // whose name does not resolve.
 type Observer interface {
@@ -89,12 +95,13 @@ func (s scope) String() string {
 	return "network " + strings.Join(NetworkNames(s), ", ")
 }
 
-func (s scope) forResolver() resolver.Scope {
+func (e *Endpoint) resolverScope(s scope) resolver.Scope {
 	ids := make([]string, len(s))
 	for i, snap := range s {
 		ids[i] = snap.ID
 	}
-	return resolver.Scope{Networks: ids}
+	d, ok := e.Networks.(Defaulter)
+	return resolver.Scope{Networks: ids, IsDefault: ok && d.IsDefault()}
 }
 
 // young reports whether a network was joined so recently that it may not know all names.

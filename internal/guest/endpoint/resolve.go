@@ -79,6 +79,8 @@ func (e *Endpoint) resolve(ctx context.Context, name string, otherwise fallback)
 		young := s.young() // read before the lookup, so that the last lookup sees all names
 		switch m := e.meaning(ctx, s, name); {
 		case m.Learning:
+		case m.Away != "":
+			return Target{}, fmt.Errorf("%w: %s", neterr.ErrUnavailable, m.Away)
 		case m.Network != nil:
 			return e.target(name, m)
 		default:
@@ -95,7 +97,7 @@ func (e *Endpoint) resolve(ctx context.Context, name string, otherwise fallback)
 
 // meaning looks a name up on the networks. As in DNS, an outside name takes precedence over a guest's name.
 func (e *Endpoint) meaning(ctx context.Context, s scope, name string) resolver.Meaning {
-	m := e.Names.Meaning(s.forResolver(), name)
+	m := e.Names.Meaning(e.resolverScope(s), name)
 	if m.Contested && e.resolvesOutside(s) && e.Names.Outranked(ctx, name, net.DefaultResolver.LookupNetIP) {
 		return resolver.Meaning{Learning: m.Learning}
 	}
@@ -170,7 +172,7 @@ func (e *Endpoint) serveDNS(ctx context.Context, c net.Conn) {
 		if err != nil {
 			return
 		}
-		reply, learning := e.Names.AnswerLocally(s.forResolver(), query)
+		reply, learning := e.Names.AnswerLocally(e.resolverScope(s), query)
 		if !learning {
 			_, _ = c.Write(append(binary.BigEndian.AppendUint16(nil, uint16(len(reply))), reply...))
 			return

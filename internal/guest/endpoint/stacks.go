@@ -158,6 +158,9 @@ func (n Selection) Snapshots(ctx context.Context) ([]*directory.Snapshot, error)
 	return n.stacks.link.Networks(ctx, n.terms)
 }
 
+// IsDefault implements [Defaulter].
+func (n Selection) IsDefault() bool { return len(n.terms) == 0 }
+
 // Host implements [Networks]. All selections share one address on each network.
 func (n Selection) Host(ctx context.Context, networkID string) (Host, error) {
 	return n.stacks.sharedHost(ctx, networkID)

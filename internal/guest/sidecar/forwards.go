@@ -2,6 +2,7 @@ package sidecar
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"net"
@@ -14,6 +15,7 @@ import (
 
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/internal/control/apicore"
+	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/wait/backoff"
 )
 
@@ -97,7 +99,10 @@ func (f *forward) ports(ctx context.Context) ([]types.ForwardRequest, error) {
 	if err != nil {
 		return nil, err
 	}
-	i := slices.IndexFunc(services, func(s types.ReachableService) bool { return HasName(s, f.req.Target) })
+	i, err := FindService(services, f.req.Target)
+	if err != nil {
+		return nil, err
+	}
 	if i < 0 {
 		return nil, fmt.Errorf("%s is not a service on the networks: to forward to a name that is not a service, give %[1]s:PORT", f.req.Target)
 	}
@@ -106,6 +111,22 @@ func (f *forward) ports(ctx context.Context) ([]types.ForwardRequest, error) {
 
 // IsWholeService reports whether req names no port, and so means all ports of a service.
 func IsWholeService(req types.ForwardRequest) bool { return !strings.Contains(req.Target, ":") }
+
+// FindService returns the index of the service that a name means, or -1. It returns an error if a guest's name is missing
+// on its own network, and exists on another.
+func FindService(services []types.ReachableService, name string) (i int, err error) {
+	for i, s := range services {
+		if !HasName(s, name) {
+			continue
+		}
+		home, isAway := s.Homes[strings.ToLower(name)]
+		if !isAway {
+			return i, nil
+		}
+		err = errors.New(directory.AwayFromHome(name, home, s.Network))
+	}
+	return -1, err
+}
 
 // HasName reports whether name is that of a service, or one of its aliases.
 func HasName(s types.ReachableService, name string) bool {

@@ -84,6 +84,9 @@ type Snapshot struct {
 	// Answers is the same in all snapshots of the network, and changes. It is nil on a network of this node alone.
 	Answers *Answers
 
+	// Homes is the same in all snapshots of a guest's networks, and changes. It is nil on a member.
+	Homes *Homes
+
 	// YoungUntil is set while gossip may not have delivered all endpoints yet, because
 	// this node has just joined the network; see [Snapshot.Young].
 	YoungUntil time.Time

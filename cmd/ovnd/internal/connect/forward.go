@@ -119,7 +119,10 @@ func declaredPorts(ctx context.Context, c *cli.CLI, api *ovnd.Client, req types.
 	if err != nil {
 		return nil, err
 	}
-	i := slices.IndexFunc(services, func(s types.ReachableService) bool { return sidecar.HasName(s, name) })
+	i, err := sidecar.FindService(services, name)
+	if err != nil {
+		return nil, err
+	}
 	if i < 0 {
 		return nil, fmt.Errorf("%s is not a service on the networks: if it is a task or host, add the port, as in %[1]s:PORT%s", name, cli.Suggest(name, "", cli.ServiceNames(services)))
 	}

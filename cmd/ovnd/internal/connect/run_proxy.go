@@ -27,7 +27,9 @@ func RunWithProxy(ctx context.Context, c *cli.CLI, api *ovnd.Client, f *RunFlags
 	req := types.ProxyRequest{Listen: "127.0.0.1:0", Upstream: callersProxies()}
 	named := job.Attach.Name != "" || job.Attach.Hostname != ""
 	for _, n := range job.Attach.Networks {
-		req.Networks = append(req.Networks, n.Target)
+		if !job.Attach.DefaultNetworks {
+			req.Networks = append(req.Networks, n.Target)
+		}
 		named = named || n.IP.IsValid() || len(n.Aliases) > 0
 	}
 	if named && c.Small {

@@ -55,6 +55,7 @@ func useDefaultNetworks(ctx context.Context, api *ovnd.Client, f *connect.RunFla
 	case cli.AccessEnded(s):
 		return cli.EndedError(s)
 	}
+	job.Attach.DefaultNetworks = true
 	return f.Connect(&job.Attach, existingNetworks(ctx, api, s.Guest.Networks))
 }
 
