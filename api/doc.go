@@ -17,4 +17,5 @@
 //
 // A process that can connect to the socket has full control of the node. So the socket has
 // mode 0600 in a directory of mode 0700, and accepts only the node's own uid and root.
+// Only a task that has mounted the socket read-only is limited: see readonly.go.
 package api

@@ -113,8 +113,12 @@ func (a *systemAPI) events(ctx context.Context, w http.ResponseWriter, r *http.R
 	version := httputils.VersionFromContext(ctx)
 	encodeAny := httputils.NewJSONStreamEncoder(w, contentType)
 	encode := func(m events.Message) error { return encodeAny(eventFor(version, m)) }
+	shown := func(m events.Message) events.Message { return m }
+	if isReadOnly(ctx) {
+		shown = withoutCommand // before the filters, which could test a guess
+	}
 	for _, m := range past {
-		if q.wantsPast(m) {
+		if m = shown(m); q.wantsPast(m) {
 			if err := encode(m); err != nil {
 				return nil // the client has disconnected
 			}
@@ -138,7 +142,7 @@ func (a *systemAPI) events(ctx context.Context, w http.ResponseWriter, r *http.R
 				a.cfg.Log.Warn("events: disconnected a client that reads too slowly", "unread", model.EventsBehind)
 				return nil
 			}
-			if !q.match(m) {
+			if m = shown(m); !q.match(m) {
 				continue
 			}
 			if encode(m) != nil || flush() != nil {

@@ -8,6 +8,7 @@ import (
 	"net"
 	"net/http"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/moby/moby/api/types/build"
@@ -60,7 +61,10 @@ type Config struct {
 	// DockerDriver serves the calls of a dockerd that uses the node as its network
 	// driver. It is optional.
 	DockerDriver http.Handler
-	Log          *slog.Logger // slog.Default if nil
+	// ReadsOnly is called with each new connection, and must not block. Its result is called for each request, and
+	// reports whether the client has mounted the socket read-only. It is optional.
+	ReadsOnly func(net.Conn) func() bool
+	Log       *slog.Logger // slog.Default if nil
 }
 
 // Server serves the API. Create one with [New].
@@ -68,6 +72,7 @@ type Server struct {
 	log         *slog.Logger
 	handler     http.Handler
 	forManagers http.Handler
+	readsOnly   func(net.Conn) func() bool
 	execs       *execs
 	endStreams  context.CancelFunc
 	grace       time.Duration // for pending requests
@@ -100,19 +105,29 @@ func New(cfg Config) (*Server, error) {
 		cfg.Log = slog.Default()
 	}
 	streams, endStreams := context.WithCancel(context.Background())
-	s := &Server{log: cfg.Log, execs: newExecs(streams), endStreams: endStreams, grace: apicore.Grace}
+	s := &Server{log: cfg.Log, readsOnly: cfg.ReadsOnly, execs: newExecs(streams), endStreams: endStreams, grace: apicore.Grace}
+	version, routers := cfg.System.System().Version, allRoutes(streams, cfg, s.execs)
+	full := dockerDriverCalls(cfg.DockerDriver, oldVersions(apicore.NewMux(cfg.Log, version, routers...)))
+	limited := sync.OnceValue(func() http.Handler { return oldVersions(apicore.NewMux(cfg.Log, version, readOnlyRoutes(routers))) })
+	s.handler = checkPeer(limitBody(byAccess(full, limited)))
+	s.forManagers = limitBody(apicore.NewMux(cfg.Log, version, routes(channelRoutes(streams, cfg, s.execs))))
+	return s, nil
+}
+
+// allRoutes returns the routes of the node's socket, in the order in which they are tried.
+func allRoutes(streams context.Context, cfg Config, execs *execs) []router.Router {
 	rm := newForwarder(streams, cfg)
 	docker := cfg // for Docker's own routes
 	if cfg.Containers != nil {
 		docker.Containers = withoutTestCommand{cfg.Containers}
 	}
-	mux := apicore.NewMux(cfg.Log, cfg.System.System().Version,
+	return []router.Router{
 		routes(systemRoutes(docker, streams.Done())),
 		routes(buildRoutes(streams, cfg.Builds)),
 		routes(usageRoutes(docker)),
 		routes(networkRoutes(docker)),
 		swarmRoutes(cfg),
-		routes(containerRoutes(docker, s.execs, rm)),
+		routes(containerRoutes(docker, execs, rm)),
 		routes(ovndRoutes(cfg)),
 		routes(unlistedRoutes(streams, cfg.Ovnd)),
 		routes(ipv6Routes(cfg.Ovnd)),
@@ -134,10 +149,7 @@ func New(cfg Config) (*Server, error) {
 		routes(handOverRoutes(cfg.Leader)),
 		routes(stackRoutes(cfg.CheckStack)),
 		routes(missingRoutes()), // last: its patterns match everything
-	)
-	s.handler = checkPeer(limitBody(dockerDriverCalls(cfg.DockerDriver, oldVersions(mux))))
-	s.forManagers = limitBody(apicore.NewMux(cfg.Log, cfg.System.System().Version, routes(channelRoutes(streams, cfg, s.execs))))
-	return s, nil
+	}
 }
 
 // oldVersions serves the versions 1.18 to 1.23 as 1.24. Clients such as skopeo of Debian
@@ -187,7 +199,9 @@ func limitBody(next http.Handler) http.Handler {
 func (s *Server) Run(ctx context.Context, ln net.Listener) error {
 	defer s.execs.wait()
 	others, _ := ln.(localsock.Admitter)
-	connContext := func(ctx context.Context, c net.Conn) context.Context { return withPeer(ctx, c, others) }
+	connContext := func(ctx context.Context, c net.Conn) context.Context {
+		return withAccess(withPeer(ctx, c, others), c, s.readsOnly)
+	}
 	return apicore.Server{Handler: s.handler, ConnContext: connContext, EndStreams: s.endStreams, Grace: s.grace, Log: s.log}.Run(ctx, ln)
 }
 

@@ -50,14 +50,12 @@ func listenAPI(path string, shared *dockersocket.Dir, log *slog.Logger, recreate
 	return s, nil
 }
 
-// apiListeners are the listeners of an apiSocket. ofTasks is nil if tasks have a link of the own socket.
+// apiListeners are the listeners of an apiSocket.
 type apiListeners struct{ own, ofTasks net.Listener }
 
 // close removes the own socket.
 func (l apiListeners) close() {
-	if l.ofTasks != nil {
-		_ = l.ofTasks.Close()
-	}
+	_ = l.ofTasks.Close()
 	_ = l.own.Close()
 }
 
@@ -105,9 +103,7 @@ func (s *apiSocket) serve(lns apiListeners) {
 
 func (s *apiSocket) startAccepting(lns apiListeners) {
 	s.work.Go(func() { s.accept(lns.own) })
-	if lns.ofTasks != nil {
-		s.work.Go(func() { s.accept(lns.ofTasks) })
-	}
+	s.work.Go(func() { s.accept(lns.ofTasks) })
 }
 
 func (s *apiSocket) accept(ln net.Listener) {
@@ -147,3 +143,9 @@ func (s *apiSocket) Addr() net.Addr { return &net.UnixAddr{Name: s.path, Net: "u
 
 // Admits implements localsock.Admitter.
 func (s *apiSocket) Admits(conn net.Conn, peer *unix.Ucred) bool { return s.shared.Admits(conn, peer) }
+
+// readsOnly implements [api.Config.ReadsOnly].
+func (n *Node) readsOnly(conn net.Conn) func() bool {
+	client := dockersocket.ClientOf(conn)
+	return func() bool { return n.images.Socket.ReadsOnly(client, n.tasks.BindsOf(client.Lineage)) }
+}

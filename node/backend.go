@@ -43,7 +43,7 @@ func (n *Node) localAPI(counters func() types.Counters, status func(context.Cont
 	return api.Config{
 		Containers: n.containers, Stored: n.containers, Images: n.images, System: n, Metrics: n.metricsOf(counters, status), Capture: n,
 		Volumes: n.images.VolumeBackend(n.events, n.containers.VolumeUsers), Events: n.events, DockerDriver: n.tasks.DockerDriver(), Log: n.log,
-		Builds: n.newBuilds(),
+		Builds: n.newBuilds(), ReadsOnly: n.readsOnly,
 	}
 }
 

@@ -56,3 +56,9 @@ func CaddyUsesTasks(labels map[string]string) bool {
 	}
 	return false
 }
+
+// IsProxyConfig reports whether a config's labels make caddy-docker-proxy read it from the API, as a part of its Caddyfile.
+func IsProxyConfig(labels map[string]string) bool {
+	_, ok := labels["caddy"]
+	return ok
+}

@@ -121,9 +121,9 @@ func testImageEnvironment(t *testing.T, n *node) {
 }
 
 func testDockerSocketInTask(t *testing.T, n *node) {
-	// This must be the same file as the node's socket. Do not connect before that is
+	// This must be the same file as the node's socket for tasks. Do not connect before that is
 	// certain, because the machine may have a socket with this name.
-	own, err := os.Stat(filepath.Join(n.stateDir, "run/ovnd.sock"))
+	own, err := os.Stat(filepath.Join(n.stateDir, "run/docker/docker.sock"))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -2,19 +2,12 @@ package images
 
 import (
 	"path/filepath"
-	"slices"
 	"strings"
 
 	"github.com/ovnd/ovnd/internal/disk/inode"
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/node/internal/dockersocket"
 )
-
-// dockerSockets are the paths at which programs look for Docker. A task that mounts one
-// of them gets this node's API socket instead, whatever file the machine has at that
-// path.
-var dockerSockets = []string{"/var/run/docker.sock", "/run/docker.sock"}
-
-func isDockerSocket(path string) bool { return slices.Contains(dockerSockets, filepath.Clean(path)) }
 
 // dockerVolumes is the directory in which tools such as Portainer's agent look for volumes. A
 // task that mounts it gets the directory with this node's volumes.
@@ -29,18 +22,18 @@ func inDockerVolumes(path string) (part string, ok bool) {
 // machine's file.
 func IsDockerPath(path string) bool {
 	_, volumes := inDockerVolumes(path)
-	return volumes || isDockerSocket(path)
+	return volumes || dockersocket.IsUsualPath(path)
 }
 
 // ReplaceSource returns the source of a bind mount on this machine. If it is a socket,
 // entry is its name in the directory source.
-func (im *Images) ReplaceSource(path string) (source, entry string, err error) {
-	if isDockerSocket(path) {
+func (im *Images) ReplaceSource(m model.TaskMount) (source, entry string, err error) {
+	if im.Socket.Replaces(m) {
 		_, err := im.Socket.Prepare() // a task may start before the API
 		return im.Socket.Path(), dockersocket.Name, err
 	}
-	if part, ok := inDockerVolumes(path); ok {
+	if part, ok := inDockerVolumes(m.Source); ok {
 		return filepath.Join(im.Volumes.dir, part), "", inode.MkdirAll(im.Volumes.dir)
 	}
-	return path, "", nil
+	return m.Source, "", nil
 }

@@ -74,7 +74,7 @@ func (im *Images) mounts(own string, wanted []model.TaskMount) (list []rootfs.Mo
 			mount.Source, mount.Exec, mount.Lender = "", m.Exec, lender
 			mount.Options = im.tmpfsOptions(m)
 		default:
-			if mount.Source, mount.Entry, err = im.ReplaceSource(m.Source); err != nil {
+			if mount.Source, mount.Entry, err = im.ReplaceSource(m); err != nil {
 				return nil, err
 			}
 			if _, err := os.Stat(mount.Source); err != nil {

@@ -82,7 +82,7 @@ func (r *Runner) useProgram(cmd *sandbox.Task, spec *model.Task, bare bool) (err
 	}
 	for _, m := range spec.Mounts {
 		mount := sandbox.Mount{Target: m.Target, ReadOnly: m.ReadOnly}
-		if mount.Source, mount.Entry, err = r.cfg.Images.ReplaceSource(m.Source); err != nil {
+		if mount.Source, mount.Entry, err = r.cfg.Images.ReplaceSource(m); err != nil {
 			return err
 		}
 		cmd.Mounts = append(cmd.Mounts, mount)

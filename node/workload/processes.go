@@ -2,8 +2,10 @@ package workload
 
 import (
 	"os"
+	"slices"
 	"syscall"
 
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/proc/budget"
 	"github.com/ovnd/ovnd/internal/proc/proctree"
 	"github.com/ovnd/ovnd/sandbox"
@@ -68,4 +70,24 @@ func (t *Task) processes() []int {
 		return proctree.Below(init)
 	}
 	return nil
+}
+
+// BindsOf returns the bind mounts of the task whose init is among some processes, or nil.
+func (r *Runner) BindsOf(lineage []proctree.Process) []model.TaskMount {
+	isOther := func(m model.TaskMount) bool { return m.Type != model.MountBind }
+	for _, t := range r.all() {
+		if t.spec == nil {
+			continue
+		}
+		if binds := slices.DeleteFunc(slices.Clone(t.spec.Mounts), isOther); len(binds) > 0 && t.hasInitAmong(lineage) {
+			return binds
+		}
+	}
+	return nil
+}
+
+func (t *Task) hasInitAmong(list []proctree.Process) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return slices.ContainsFunc(list, func(p proctree.Process) bool { return t.init == process{p.PID, p.Started} })
 }

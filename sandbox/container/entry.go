@@ -23,6 +23,11 @@ func (m *Mount) attachEntry(source int) error {
 	if err := unix.MoveMount(source, "", unix.AT_FDCWD, mountPoint, unix.MOVE_MOUNT_F_EMPTY_PATH); err != nil {
 		return err
 	}
+	if m.ReadOnly { // or the container could replace the entry for all others
+		if err := makeReadOnly(source, mountPoint, 0); err != nil {
+			return err
+		}
+	}
 	link, err := OpenLink(filepath.Join(mountPoint, m.Entry), mountPoint+".link")
 	if err != nil {
 		return err

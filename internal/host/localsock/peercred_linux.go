@@ -13,22 +13,42 @@ import (
 
 // PeerOf returns the credentials of the process at the other end: the client, or on the client's side the listening process.
 func PeerOf(conn net.Conn) (*unix.Ucred, error) {
-	socket, ok := conn.(*net.UnixConn)
-	if !ok {
-		return nil, fmt.Errorf("%T is not a unix socket", conn)
-	}
-	raw, err := socket.SyscallConn()
-	if err != nil {
-		return nil, err
-	}
 	var cred *unix.Ucred
-	controlErr := raw.Control(func(fd uintptr) {
-		cred, err = unix.GetsockoptUcred(int(fd), unix.SOL_SOCKET, unix.SO_PEERCRED)
+	err := control(conn, func(fd int) (err error) {
+		cred, err = unix.GetsockoptUcred(fd, unix.SOL_SOCKET, unix.SO_PEERCRED)
+		return err
 	})
-	if err := errors.Join(controlErr, err); err != nil {
+	if err != nil {
 		return nil, fmt.Errorf("peer's credentials: %w", err)
 	}
 	return cred, nil
+}
+
+// PeerHasEnded reports whether the process that has connected is gone, so that its ID may now be that of another.
+// Before Linux 6.5 the kernel cannot tell, and the result is false.
+func PeerHasEnded(conn net.Conn) bool {
+	err := control(conn, func(fd int) error {
+		pidfd, err := unix.GetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_PEERPIDFD)
+		if err != nil {
+			return err
+		}
+		return errors.Join(unix.PidfdSendSignal(pidfd, 0, nil, 0), unix.Close(pidfd))
+	})
+	return errors.Is(err, unix.ESRCH) || errors.Is(err, unix.EINVAL) // the kernels differ
+}
+
+// control calls f with the descriptor of a Unix socket.
+func control(conn net.Conn, f func(fd int) error) error {
+	socket, ok := conn.(*net.UnixConn)
+	if !ok {
+		return fmt.Errorf("%T is not a unix socket", conn)
+	}
+	raw, err := socket.SyscallConn()
+	if err != nil {
+		return err
+	}
+	controlErr := raw.Control(func(fd uintptr) { err = f(int(fd)) })
+	return errors.Join(controlErr, err)
 }
 
 // An Admitter is a listener that can admit clients which the server would otherwise refuse because of their user ID.

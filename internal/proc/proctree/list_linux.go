@@ -94,3 +94,16 @@ func HasVariable(pid int, variable string) bool {
 	environment, err := p.Environ()
 	return err == nil && slices.Contains(environment, variable)
 }
+
+// Lineage returns a process and its ancestors, as far as they still run. A parent is never younger than its child, which
+// tells it from a later process with the same ID.
+func Lineage(pid int) (found []Process) {
+	for pid != 0 {
+		s, err := StatOf(pid)
+		if err != nil || len(found) > 0 && s.Started > found[len(found)-1].Started {
+			break
+		}
+		found, pid = append(found, s.Process), s.Parent
+	}
+	return found
+}

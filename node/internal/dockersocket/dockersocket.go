@@ -1,8 +1,8 @@
 // Package dockersocket provides the socket that tasks get if they mount Docker's. It is alone in a directory beside the
 // API's socket. Tasks mount that directory, because they outlive the node and continue with the next one's socket.
 //
-// If containers have one user ID, the socket is a hard link of the API's. With subordinate IDs it is a second
-// socket with the mode 0660 and the group [Group], so that the API's own keeps its mode and its check of the user.
+// It is a second socket, so that the node can tell the tasks from its user: see access.go. With subordinate IDs it has
+// the mode 0660 and the group [Group], while the API's own keeps its mode and its check of the user.
 // The directory above keeps the machine's other users out, and [Dir.Admits] refuses them too.
 package dockersocket
 
@@ -123,19 +123,18 @@ func contains(r container.IDRange, id uint32) bool {
 }
 
 // Share replaces the socket in the directory. Call it each time that the API's socket was created. The caller
-// serves the API on ln too, and closes it. ln is nil if the socket is a link of the API's.
+// serves the API on ln too, and closes it.
 func (d *Dir) Share() (ln net.Listener, err error) {
 	hasGroup, err := d.Prepare()
 	if err != nil {
 		return nil, err
 	}
-	path := filepath.Join(d.Path(), Name)
-	switch err = os.Remove(path); {
-	case err != nil && !errors.Is(err, fs.ErrNotExist):
-	case hasGroup:
-		ln, err = d.listen()
-	default:
-		err = os.Link(d.apiSocket, path)
+	mode := fs.FileMode(0o600)
+	if hasGroup {
+		mode = 0o660
+	}
+	if err = os.Remove(filepath.Join(d.Path(), Name)); err == nil || errors.Is(err, fs.ErrNotExist) {
+		ln, err = d.listen(mode)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("share the node's socket with tasks: %w", err)
@@ -143,8 +142,8 @@ func (d *Dir) Share() (ln net.Listener, err error) {
 	return ln, nil
 }
 
-// listen creates the socket for [Group]. Like the link it stays after the node's end, so that programs still find its group.
-func (d *Dir) listen() (net.Listener, error) {
+// listen creates the socket. It stays after the node's end, so that programs still find its group.
+func (d *Dir) listen(mode fs.FileMode) (net.Listener, error) {
 	dir, err := os.Open(d.Path())
 	if err != nil {
 		return nil, err
@@ -161,7 +160,7 @@ func (d *Dir) listen() (net.Listener, error) {
 		return nil, err
 	}
 	ln.(*net.UnixListener).SetUnlinkOnClose(false)
-	if err := os.Chmod(path, 0o660); err != nil {
+	if err := os.Chmod(path, mode); err != nil {
 		return nil, errors.Join(err, ln.Close())
 	}
 	return ln, nil
@@ -170,7 +169,7 @@ func (d *Dir) listen() (net.Listener, error) {
 // Admits reports whether a client is a user of one of this user's containers, and has connected to the socket for
 // [Group]. The kernel has then checked its groups.
 func (d *Dir) Admits(conn net.Conn, peer *unix.Ucred) bool {
-	if filepath.Base(conn.LocalAddr().String()) != Name { // the link has the address of the API's socket
+	if !isShared(conn) {
 		return false
 	}
 	ids := d.ids()

@@ -45,7 +45,7 @@ func TestOwnGroupIsNotEnough(t *testing.T) {
 func TestAdmitsOnlySubordinateIDs(t *testing.T) {
 	d := New(filepath.Join(t.TempDir(), strings.Repeat("x", 110), "api"), notOwnIDs, nil)
 	noError(t, os.MkdirAll(d.Path(), 0o700))
-	ln, err := d.listen()
+	ln, err := d.listen(0o660)
 	noError(t, err)
 	defer ln.Close()
 	t.Chdir(d.Path())
