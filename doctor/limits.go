@@ -26,7 +26,7 @@ func (h *host) limits() diagnose.Finding {
 	if h.userSystemd() {
 		remedy = "to enforce them, let systemd start the node: ovnd enable, or once: systemd-run --user --scope -p Delegate=yes ovnd up"
 	}
-	return warn("limits", remedy, "CPU and memory limits cannot be enforced: this node has no cgroup of its own")
+	return warn("limits", remedy, "CPU and memory limits of services have no effect: this node has no cgroup of its own")
 }
 
 // userSystemd reports whether systemd runs services of this user, so that its commands work.

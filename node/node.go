@@ -242,7 +242,7 @@ func (n *Node) buildParts() (err error) {
 	n.proxies.TaskHosts = n.tasks.ProxyHosts
 	n.containers, err = containers.Open(containers.Config{
 		Dir: statedir.Stored.In(n.dirs.RunDir), Runner: n.tasks, Overlay: n.overlay, Images: n.images,
-		Cgroup: n.cgroup, IgnoreLimits: n.cfg.IgnoreLimits, Events: n.events, Log: n.log,
+		Cgroup: n.cgroup, Events: n.events, Log: n.log,
 		NewSwarm: func() error {
 			_, err := swarmBackend{n.cluster, n}.Init(swarm.InitRequest{})
 			return err

@@ -137,9 +137,6 @@ func (n *Node) engineLabels() map[string]string {
 	if count := len(n.cfg.PublishAddrs); count > 0 {
 		labels[model.EngineLabelPublishAddrs] = strconv.Itoa(count)
 	}
-	if n.cfg.IgnoreLimits {
-		labels[spec.LabelIgnoreLimits] = "true"
-	}
 	labels[spec.LabelCgroup] = strings.Join(n.cgroup.Controllers(), ",")
 	labels[config.LabelTUN] = strconv.FormatBool(n.tun.Sandboxes)
 	labels[config.LabelContainers] = strconv.FormatBool(n.tun.NoContainers == "" && !n.cfg.SharedPIDs.RefusesTasks(n.tun.SharedPIDs))

@@ -15,7 +15,7 @@ var Container = Table{
 		checked: "VolumeDriver VolumesFrom CgroupnsMode IpcMode Links OomScoreAdj PidMode SecurityOpt UTSMode UsernsMode Sysctls Runtime",
 		warns: map[string]answer{
 			"Cgroup":     {text: "Containers have cgroups below the node's: HostConfig.Cgroup has no effect."},
-			"StorageOpt": {text: "A container may use all space of the state directory: --storage-opt has no effect.", isLimit: true},
+			"StorageOpt": {text: "A container may use all space of the state directory: --storage-opt has no effect."},
 		},
 		refuses: map[string]answer{"Umask": {text: "HostConfig.Umask is not supported: call umask in the container"}},
 	},
@@ -68,25 +68,25 @@ var resources = fields{
 	checked: "CpusetCpus Devices",
 	ignored: "CPUCount CPUPercent IOMaximumIOps IOMaximumBandwidth",
 	warns: map[string]answer{
-		"Memory":            {noMemoryLimit, "memory", true},
-		"MemorySwap":        {noMemoryLimit, "memory", true},
-		"MemoryReservation": {"This node cannot reserve memory: its cgroup is not delegated. --memory-reservation has no effect.", "memory", false},
-		"NanoCPUs":          {noCPULimit, "cpu", true},
-		"CPUQuota":          {noCPULimit, "cpu", true},
-		"CPUPeriod":         {"This node cannot schedule CPU time: its cgroup is not delegated. --cpu-period has no effect.", "cpu", false},
-		"CPUShares":         {"This node cannot share out CPU time: its cgroup is not delegated. --cpu-shares has no effect.", "cpu", false},
-		"PidsLimit":         {"This node cannot limit processes: its cgroup is not delegated. --pids-limit has no effect.", "pids", true},
+		"Memory":            {"This node cannot limit memory: its cgroup is not delegated. Limitation discarded.", "memory"},
+		"MemorySwap":        {"This node cannot limit memory: its cgroup is not delegated. Limitation discarded.", "memory"},
+		"MemoryReservation": {"This node cannot reserve memory: its cgroup is not delegated. --memory-reservation has no effect.", "memory"},
+		"NanoCPUs":          {"This node cannot limit CPU time: its cgroup is not delegated. Limitation discarded.", "cpu"},
+		"CPUQuota":          {"This node cannot limit CPU time: its cgroup is not delegated. Limitation discarded.", "cpu"},
+		"CPUPeriod":         {"This node cannot limit CPU time: its cgroup is not delegated. Limitation discarded.", "cpu"},
+		"CPUShares":         {"This node cannot share out CPU time: its cgroup is not delegated. --cpu-shares has no effect.", "cpu"},
+		"PidsLimit":         {"This node cannot limit processes: its cgroup is not delegated. Limitation discarded.", "pids"},
 
-		"CgroupParent":         {text: "Containers have cgroups below the node's: --cgroup-parent has no effect.", isLimit: true},
+		"CgroupParent":         {text: "Containers have cgroups below the node's: --cgroup-parent has no effect."},
 		"CpusetMems":           {text: "Containers use the memory of all NUMA nodes: --cpuset-mems has no effect."},
 		"MemorySwappiness":     {text: "The kernel sets swappiness for the whole machine: --memory-swappiness has no effect."},
 		"OomKillDisable":       {text: "The kernel ends processes when memory is short: --oom-kill-disable has no effect."},
 		"BlkioWeight":          {text: noBlockIO},
 		"BlkioWeightDevice":    {text: noBlockIO},
-		"BlkioDeviceReadBps":   {text: noBlockLimit, isLimit: true},
-		"BlkioDeviceWriteBps":  {text: noBlockLimit, isLimit: true},
-		"BlkioDeviceReadIOps":  {text: noBlockLimit, isLimit: true},
-		"BlkioDeviceWriteIOps": {text: noBlockLimit, isLimit: true},
+		"BlkioDeviceReadBps":   {text: noBlockIO},
+		"BlkioDeviceWriteBps":  {text: noBlockIO},
+		"BlkioDeviceReadIOps":  {text: noBlockIO},
+		"BlkioDeviceWriteIOps": {text: noBlockIO},
 		"DeviceRequests":       {text: noDevices},
 		"DeviceCgroupRules":    {text: noDevices},
 		"CPURealtimePeriod":    {text: noRealtime},
@@ -95,10 +95,7 @@ var resources = fields{
 }
 
 const (
-	noMemoryLimit = "This node cannot limit memory: its cgroup is not delegated. --memory has no effect."
-	noCPULimit    = "This node cannot limit CPU time: its cgroup is not delegated. --cpus and --cpu-quota have no effect."
-	noBlockLimit  = "This node cannot limit block I/O: the rates of --device-… have no effect."
-	noBlockIO     = "This node cannot share out block I/O: --blkio-weight has no effect."
-	noRealtime    = "Only root may grant real-time scheduling: --cpu-rt-period and --cpu-rt-runtime have no effect."
-	noDevices     = "Without root ovnd cannot give devices to containers: --gpus and --device-cgroup-rule have no effect."
+	noBlockIO  = "This node cannot limit block I/O: --blkio-weight and --device-… limits have no effect."
+	noRealtime = "Only root may grant real-time scheduling: --cpu-rt-period and --cpu-rt-runtime have no effect."
+	noDevices  = "Without root ovnd cannot give devices to containers: --gpus and --device-cgroup-rule have no effect."
 )

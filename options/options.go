@@ -28,8 +28,6 @@ type fields struct {
 type answer struct {
 	text  string
 	needs string // no answer on a node with this controller of cgroups
-	// isLimit marks a warning about a field that confines a container. See [Table.Unenforced].
-	isLimit bool
 }
 
 // Check returns a warning for each field of a request that has no effect here, and an
@@ -41,19 +39,10 @@ func (t Table) Check(request any, controllers []string) (warnings []string, err 
 	return c.warnings, errors.Join(c.refused...)
 }
 
-// Unenforced returns those warnings of [Table.Check] that are about limits. A node refuses such a request, unless its
-// user has allowed it to drop them.
-func (t Table) Unenforced(request any, controllers []string) []string {
-	c := checker{table: t, controllers: controllers}
-	c.visit(reflect.ValueOf(request))
-	return c.unenforced
-}
-
 type checker struct {
 	table       Table
 	controllers []string
 	warnings    []string
-	unenforced  []string
 	refused     []error
 }
 
@@ -74,7 +63,7 @@ func (c *checker) visit(v reflect.Value) {
 	case reflect.Struct:
 		known, ok := c.table[v.Type().String()]
 		for i := range v.NumField() {
-			if name := v.Type().Field(i).Name; ok && !unset(v.Field(i)) && !c.answer(known, name, v.Field(i)) {
+			if name := v.Type().Field(i).Name; ok && !unset(v.Field(i)) && !c.answer(known, name) {
 				c.visit(v.Field(i))
 			}
 		}
@@ -82,7 +71,7 @@ func (c *checker) visit(v reflect.Value) {
 }
 
 // answer adds the answer for a field that is set, and reports whether there is one.
-func (c *checker) answer(known fields, name string, v reflect.Value) bool {
+func (c *checker) answer(known fields, name string) bool {
 	if a, ok := known.refuses[name]; ok {
 		c.refused = append(c.refused, errors.New(a.text))
 		return true
@@ -92,13 +81,8 @@ func (c *checker) answer(known fields, name string, v reflect.Value) bool {
 		return false
 	}
 	lacking := a.needs == "" || !slices.Contains(c.controllers, a.needs)
-	v = reflect.Indirect(v)
-	isUnlimited := a.isLimit && v.CanInt() && v.Int() < 0
-	if lacking && !isUnlimited && !slices.Contains(c.warnings, a.text) {
+	if lacking && !slices.Contains(c.warnings, a.text) {
 		c.warnings = append(c.warnings, a.text)
-		if a.isLimit {
-			c.unenforced = append(c.unenforced, a.text)
-		}
 	}
 	return true
 }

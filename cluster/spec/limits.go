@@ -7,7 +7,6 @@ import (
 
 	swarmapi "github.com/moby/swarmkit/v2/api"
 
-	"github.com/ovnd/ovnd/cluster/internal/inspect"
 	"github.com/ovnd/ovnd/internal/model"
 )
 
@@ -27,35 +26,6 @@ func resourceLimits(t *swarmapi.TaskSpec) model.ResourceLimits {
 		l.PIDs = c.PidsLimit
 	}
 	return l
-}
-
-// checkLimits refuses a new kind of limit that an active node would drop. A service keeps the kinds that it has, so
-// that it can be updated and rolled back.
-func checkLimits(sw *Swarm, s *swarmapi.ServiceSpec, req Request) error {
-	added := resourceLimits(&s.Task)
-	if req.Current != nil {
-		had := resourceLimits(&req.Current.Spec.Task)
-		added.NanoCPUs, added.Memory, added.PIDs = ifNew(had.NanoCPUs, added.NanoCPUs), ifNew(had.Memory, added.Memory), ifNew(had.PIDs, added.PIDs)
-	}
-	nodes, err := sw.Nodes()
-	if err != nil || req.Rollback {
-		return err
-	}
-	nodes = slices.DeleteFunc(slices.Clone(Candidates(nodes, s.Task.Placement)), func(n *swarmapi.Node) bool {
-		return n.Spec.Availability != swarmapi.NodeAvailabilityActive || inspect.EngineLabel(n, LabelIgnoreLimits) == "true"
-	})
-	if unenforced := warnResources(added, nodes); unenforced != "" {
-		return invalid("%s. Keep the service on other nodes with --constraint. Or, for tasks without these limits there, %s", unenforced, model.RestartWith("ignore-limits", "true"))
-	}
-	return nil
-}
-
-// ifNew returns a limit, or 0 if there was one before.
-func ifNew(before, limit int64) int64 {
-	if before > 0 {
-		return 0
-	}
-	return limit
 }
 
 // warnLimits returns a warning for each kind of limit that a node cannot enforce or

@@ -34,8 +34,6 @@ const (
 	// "cpu,memory,pids"; it is missing if the node's cgroup is not delegated. Package
 	// node sets it.
 	LabelCgroup = "ovnd.cgroup"
-	// LabelIgnoreLimits is "true" on nodes that run tasks without the limits that they cannot enforce.
-	LabelIgnoreLimits = "ovnd.ignore-limits"
 )
 
 func isOvnd(n *swarmapi.Node) bool {

@@ -139,7 +139,6 @@ func (m *Manager) check(sw *Swarm, s *swarmapi.ServiceSpec, req Request) (warnin
 	var p problems
 	p.add(errdefs.InvalidParameter(errors.Join(checkOptions(&req.Spec), unsupported, checkServiceSpec(s))))
 	p.add(checkEncrypted(sw, s, req.Current))
-	p.add(checkLimits(sw, s, req))
 	if unsupported == nil {
 		p.add(m.checkNodes(sw, s, req.Current))
 	}

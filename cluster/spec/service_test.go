@@ -74,7 +74,6 @@ func TestOneViewOfTheSwarm(t *testing.T) {
 	req := Request{Spec: publishing(80)}
 	req.Spec.TaskTemplate.Networks = []swarm.NetworkAttachmentConfig{{Target: "net"}}
 	req.Spec.TaskTemplate.Resources = &swarm.ResourceRequirements{Limits: &swarm.Limit{Pids: 5}}
-	ctl.nodes[0].Description.Engine.Labels[LabelIgnoreLimits] = "true"
 	checked := 0
 	m := Manager{NodeID: "n1", CheckTask: func(*model.Task) error { checked++; return nil }}
 	s, warnings, err := m.Service(t.Context(), NewSwarm(t.Context(), ctl), req)

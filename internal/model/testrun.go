@@ -60,9 +60,5 @@ func VariableOf(option string) string {
 // RestartWith returns the advice to give the node an option of `ovnd up`. The user may meet it under `ovnd test`,
 // which has no such flags, but passes some variables to its nodes.
 func RestartWith(option, value string) string {
-	flag := option + " " + value
-	if value == "true" {
-		flag = option
-	}
-	return fmt.Sprintf(`run "ovnd down" and "ovnd up --%s", or set %s=%s for "ovnd test"`, flag, VariableOf(option), value)
+	return fmt.Sprintf(`run "ovnd down" and "ovnd up --%s %s", or set %s=%[2]s for "ovnd test"`, option, value, VariableOf(option))
 }

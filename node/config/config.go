@@ -122,8 +122,6 @@ type Config struct {
 	TUN string
 	// SharedPIDs is for `ovnd up --shared-pids`.
 	SharedPIDs allowance.Consent
-	// IgnoreLimits accepts resource limits that the node cannot enforce.
-	IgnoreLimits bool
 
 	// Moved, if not nil, is called when the machine no longer has the node's address.
 	// It must start the node again without stopping it first; the sandboxes then

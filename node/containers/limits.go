@@ -54,16 +54,6 @@ func updateResources(r, by *container.Resources) (changed bool) {
 	return changed
 }
 
-// checkEnforced refuses limits that this node would drop.
-func (s *Store) checkEnforced(hc *container.HostConfig) error {
-	unenforced := options.Container.Unenforced(hc, s.cfg.Cgroup.Controllers())
-	if len(unenforced) == 0 || s.cfg.IgnoreLimits {
-		return nil
-	}
-	return invalidOption(`%s "ovnd doctor" says how to delegate a cgroup. For containers without such limits, %s`,
-		strings.Join(unenforced, " "), model.RestartWith("ignore-limits", "true"))
-}
-
 // minMemory is Docker's smallest limit of memory.
 const minMemory = 6 << 20
 
@@ -135,9 +125,6 @@ func (s *Store) UpdateContainer(id string, req container.UpdateConfig) ([]string
 	warnings, err := options.Container.Check(&container.HostConfig{Resources: req.Resources}, s.cfg.Cgroup.Controllers())
 	if err != nil {
 		return nil, cerrdefs.ErrInvalidArgument.WithMessage(err.Error())
-	}
-	if err := s.checkEnforced(&container.HostConfig{Resources: req.Resources}); err != nil {
-		return nil, err
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()

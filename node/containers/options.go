@@ -34,9 +34,6 @@ func (s *Store) checkOptions(rec *record, imageLabels map[string]string) (warnin
 	if err != nil {
 		return nil, invalidOption("%v", err)
 	}
-	if err := s.checkEnforced(rec.HostConfig); err != nil {
-		return nil, err
-	}
 	if keys := slices.Sorted(maps.Keys(policy.Labels(rec.Config.Labels))); len(keys) > 0 {
 		return nil, invalidOption("label %q protects nothing on a container, because only services have rules: remove it, or run the container as a service with this label", keys[0])
 	}

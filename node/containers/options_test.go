@@ -101,7 +101,7 @@ func TestCheckedOptions(t *testing.T) {
 func TestHarmlessOptionsAreAccepted(t *testing.T) {
 	linkLocal := &network.EndpointSettings{IPAMConfig: &network.EndpointIPAMConfig{LinkLocalIPs: []netip.Addr{netip.MustParseAddr("169.254.8.8")}}}
 	rec := &record{ID: model.NewID(), Config: &container.Config{}, Networks: map[string]*network.EndpointSettings{"bridge": linkLocal}, HostConfig: &container.HostConfig{
-		VolumeDriver: "foo", IpcMode: "container:db", SecurityOpt: []string{"writable-cgroups=true"},
+		VolumeDriver: "foo", StorageOpt: map[string]string{"size": "1G"}, IpcMode: "container:db", SecurityOpt: []string{"writable-cgroups=true"},
 		CPURealtimePeriod: 1000, CPURealtimeRuntime: 500, LogConfig: container.LogConfig{Config: map[string]string{"tag": "x"}},
 	}}
 	s := &Store{cfg: Config{Runner: &workload.Runner{}}}
@@ -112,30 +112,9 @@ func TestHarmlessOptionsAreAccepted(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for option := range strings.FieldsSeq("--volume-driver --link-local-ip --cpu-rt-period --ipc writable-cgroups --log-opt") {
+	for option := range strings.FieldsSeq("--volume-driver --storage-opt --link-local-ip --cpu-rt-period --ipc writable-cgroups --log-opt") {
 		if !strings.Contains(strings.Join(warnings, " "), option) {
 			t.Errorf("no warning about %s in %q", option, warnings)
-		}
-	}
-}
-
-// What confines a container is applied or refused. Only the node's user can allow it to drop limits.
-func TestConfinementIsNotDropped(t *testing.T) {
-	for _, c := range []struct {
-		hc                container.HostConfig
-		refused, ignoring bool // by an ordinary node, and by one that ignores limits
-	}{
-		{container.HostConfig{Memory: 1 << 30}, true, false},
-		{container.HostConfig{PidsLimit: new(int64(9))}, true, false},
-		{container.HostConfig{StorageOpt: map[string]string{"size": "1G"}}, true, false},
-		{container.HostConfig{SecurityOpt: []string{"label=level:s0:c1"}}, true, true},
-		{container.HostConfig{PidsLimit: new(int64(-1)), CPUShares: 2, MemoryReservation: 1 << 30, SecurityOpt: []string{"label=disable"}}, false, false},
-	} {
-		for ignores, want := range map[bool]bool{false: c.refused, true: c.ignoring} {
-			s := &Store{cfg: Config{IgnoreLimits: ignores}}
-			if _, err := s.checkOptions(&record{Config: &container.Config{}, HostConfig: &c.hc}); (err != nil) != want {
-				t.Errorf("%+v, ignoring limits %t: %v", c.hc, ignores, err)
-			}
 		}
 	}
 }

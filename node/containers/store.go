@@ -37,8 +37,6 @@ type Config struct {
 	Images  *images.Images
 	Cgroup  *cgroup.Group
 	Events  *model.EventLog
-	// IgnoreLimits accepts limits that the node cannot enforce, with a warning.
-	IgnoreLimits bool
 	// NewSwarm starts a swarm on this node, and returns when tasks can run.
 	NewSwarm func() error
 	Log      *slog.Logger

@@ -87,8 +87,7 @@ var publicStacks = []publicStack{
 func TestPublicStacks(t *testing.T) {
 	tier.Full(t)
 	t.Parallel()
-	hosts, addrs := oneMachine(t)
-	n := newNode(t, hosts[0], "n1", addrs[0]).up("--ignore-limits") // it has no cgroup
+	n := singleNode(t)
 	n.must("image", "load", "-i", savePublicImages(t))
 	// Before version 26 the stock CLI lacks --detach, and before 23 it refuses a file without a version.
 	help, _ := exec.Command("docker", "stack", "deploy", "--help").Output() // the machine may have none

@@ -1,8 +1,6 @@
 # Elasticsearch, Logstash and Kibana, with their settings as configs and memory limits.
 #
 #   ovnd stack deploy -c elk.yaml logs    # http://127.0.0.1:5601/
-#
-# Its limits need nodes with a cgroup, as "ovnd enable" gives them, or "ovnd up --ignore-limits".
 services:
   elasticsearch:
     image: docker.elastic.co/elasticsearch/elasticsearch:8.15.0

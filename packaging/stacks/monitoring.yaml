@@ -1,8 +1,6 @@
 # Prometheus, which asks the exporters of all nodes, and Grafana.
 #
 #   ovnd stack deploy -c monitoring.yaml watch    # http://127.0.0.1:9090/ and :3000
-#
-# Its limits need nodes with a cgroup, as "ovnd enable" gives them, or "ovnd up --ignore-limits".
 services:
   prometheus:
     image: prom/prometheus:v2.54.1

@@ -69,7 +69,6 @@ func (f *upFlags) config(u *upCall) (cfg config.Config, err error) {
 		NoPortMapping:  f.node.NoPortMapping,
 		TUN:            f.node.TUN,
 		SharedPIDs:     f.consentToSharedPIDs(u),
-		IgnoreLimits:   f.node.IgnoreLimits,
 		Images:         f.node.Images,
 		ProxyNetworks:  f.ProxyNetworks,
 		Resources:      f.node.Resources,
@@ -128,7 +127,6 @@ func guestConfig(cfg *config.Config) config.Config {
 		JoinAddr: cfg.JoinAddr, JoinToken: cfg.JoinToken, PublishAddrs: cfg.PublishAddrs, Services: cfg.Services, Sidecar: cfg.Sidecar,
 		DNSAddr: cfg.DNSAddr, MetricsAddr: cfg.MetricsAddr, HostLoopback: cfg.HostLoopback, NoIPv6: cfg.NoIPv6, SharedPIDs: cfg.SharedPIDs,
 		ProxyAddr: cfg.ProxyAddr, ProxyNetworks: cfg.ProxyNetworks, TUN: cfg.TUN, Registries: cfg.Registries, Workers: cfg.Workers, Log: cfg.Log,
-		IgnoreLimits: cfg.IgnoreLimits,
 	}
 }
 

@@ -69,7 +69,7 @@ type NodeFlags struct {
 	NoPortMapping, NoRelay      bool
 	NoRemoteAccess, NoFlowLog   bool
 	HostLoopback, NoIPv6        bool
-	SharedPIDs, IgnoreLimits    bool
+	SharedPIDs                  bool
 	Metrics, Workers, TUN       string
 	ImageDir                    string
 	Publish, Mirrors, Insecure  []string
@@ -105,7 +105,6 @@ func (f *NodeFlags) Add(cmd *cobra.Command, labels pflag.Value) {
 
 	Declare(s, s.StringVar, &f.TUN, "tun", "auto", `If namespaces or TUN devices are missing, run tasks as ordinary processes ("auto") or refuse to start ("require"); "never" always runs ordinary processes`, ForTests)
 	Declare(s, s.BoolVar, &f.SharedPIDs, "shared-pids", false, "If parts of /proc are masked, as in a pod, run containers without PID namespaces; they then see the processes around the node", Remembered, ForTests)
-	Declare(s, s.BoolVar, &f.IgnoreLimits, "ignore-limits", false, "Run containers and services without the resource limits that this node cannot enforce, instead of refusing them", Remembered, ForTests)
 	Declare(s, s.StringVar, &f.ImageDir, "image-dir", "", "Directory on a local disk for container images and the files of containers, if the state directory is on NFS (default the state directory)", Remembered)
 	Declare(s, s.StringVar, &f.Images, "images", "images-first", `On a manager: if a name is both an image and a program of this machine, run the image ("images-first") or the program ("programs-first")`, MembersOnly, ForTests)
 	Declare(s, s.StringSliceVar, &f.Mirrors, "registry-mirror", nil, "Registry to ask for Docker Hub's images first; repeat for more", Remembered, ForTests)
