@@ -74,7 +74,11 @@ func (r *Runner) useProgram(cmd *sandbox.Task, spec *model.Task, bare bool) (err
 	if len(spec.Program) == 0 {
 		spec.StopSignal = cmp.Or(spec.StopSignal, programSignals[path.Base(spec.Command)])
 	}
-	cmd.Env, cmd.Dir = taskEnv(spec, r.cfg.Node.Hostname), cmp.Or(spec.Dir, "/")
+	if cmd.Env, cmd.Dir = taskEnv(spec, r.cfg.Node.Hostname), spec.Dir; cmd.Dir == "" {
+		if cmd.Dir, err = r.files.emptyDir(); err != nil { // file servers serve their working directory, and / has the user's files
+			return fmt.Errorf("create the task's working directory: %w", err)
+		}
+	}
 	if bare {
 		// A set-user-ID program would bring the dropped capabilities back.
 		cmd.NoNewPrivileges = spec.NoNewPrivileges || len(spec.CapDrop) > 0

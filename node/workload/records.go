@@ -256,3 +256,12 @@ func (f recordFiles) lookupFile(id string) string { return filepath.Join(f.dir, 
 
 // logDir is the directory of the containers' logs.
 func (f recordFiles) logDir() string { return filepath.Join(f.dir, "logs") }
+
+// emptyDir returns a directory that has no files, and takes none.
+func (f recordFiles) emptyDir() (string, error) {
+	dir := filepath.Join(f.dir, "empty")
+	if err := os.MkdirAll(f.dir, 0o700); err != nil {
+		return "", err
+	}
+	return dir, os.MkdirAll(dir, 0o500)
+}

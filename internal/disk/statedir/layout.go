@@ -107,7 +107,7 @@ var layout = map[Entry]string{
 	Restoring:     `swarm/ volumes/`,
 	Run:           `ovnd.sock sandbox.sock swarm.sock ports.sock flows openers.json docker/<docker> tmpfs/`,
 	"<docker>":    `docker.sock`,
-	Sandboxes:     `#.json %.json logs/<by-task> lookups/<by-task>`,
+	Sandboxes:     `#.json %.json empty/ logs/<by-task> lookups/<by-task>`,
 	"<by-task>":   `# % #.* %.log.*`,
 	Stored:        `#.json`,
 	Swarm: `lock ovnd-node.json ovnd-stopped-tasks state.json .tmp-state.json+ .probe-+

@@ -1,6 +1,7 @@
 package shim
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -64,6 +65,7 @@ func newTargets(cfg *config) (*targets, error) {
 		return ts, confineCommand(cfg.Spec.Private, cfg.Spec.KeptSocket)
 	}
 	ts.sources = make([]mountSource, len(t.Mounts))
+	cfg.Dir = cmp.Or(visibleMountPoint(t, cfg.Dir), cfg.Dir) // of a private directory the task sees only the empty cover
 	if err := errors.Join(ts.openSources(t, true), cover(t.Private), ts.openSources(t, false)); err != nil {
 		return nil, err
 	}
