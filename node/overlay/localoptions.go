@@ -7,6 +7,7 @@ import (
 	cerrdefs "github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/network"
 
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/options"
 )
 
@@ -18,6 +19,9 @@ func CheckLocalNetwork(req *network.CreateRequest) (warning string, err error) {
 	}
 	if req.Scope != "" && req.Scope != ScopeLocal {
 		return "", invalidNetwork("invalid scope %q: a network of driver bridge has scope local", req.Scope)
+	}
+	if err := model.CheckLabels(model.OnNetwork, req.Labels, nil); err != nil {
+		return "", invalidNetwork("%v", err)
 	}
 	ignored, err := options.CheckBridge(req.Options, req.Internal)
 	if err != nil {
