@@ -59,7 +59,7 @@ func TestPublishedToOwnTask(t *testing.T) {
 		return nil
 	})
 
-	n.captureFour(overlay.BridgeID, func() {
+	n.captureFour("web.1", func() {
 		if by := seen(); by != direct {
 			t.Fatalf("the task sees %s as its client, and %s while packets are captured", direct, by)
 		}
