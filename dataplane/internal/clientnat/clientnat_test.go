@@ -128,6 +128,23 @@ func TestBothDirections(t *testing.T) {
 	}
 }
 
+func TestConnectionOfUnknownClient(t *testing.T) {
+	standIn := netip.AddrPortFrom(clientaddr.StandIn(unknownClient.Addr()), balancer.Port())
+	x := newFixture(t, nil)
+	x.show = func(_ uint8, client netip.Addr, server netip.AddrPort) (_, _ netip.Addr) {
+		return clientaddr.StandIn(client), server.Addr()
+	}
+	for _, isn := range []uint32{7, 7, 9000} { // a repeated SYN, and the next connection from that port
+		frame, err := x.In(framed(encap.NewTCPSegment(balancer, task, syn, isn, 0, 0)), anybody, func(netip.Addr) bool { return true })
+		if err != nil {
+			t.Fatal(err)
+		}
+		x.want(frame[pkt.MetaLen:], standIn, task)
+		x.want(x.out(segment(task, standIn, syn|ack)), task, balancer)
+		x.want(x.in(segment(balancer, task, ack)), standIn, task)
+	}
+}
+
 func TestForgedNames(t *testing.T) {
 	x := newFixture(t, nil)
 	damaged := named(datagram(balancer, task), client)
@@ -266,7 +283,7 @@ func TestDamagedPackets(t *testing.T) {
 		}
 		frame = slices.Clip(frame[:min(len(frame), pkt.MetaLen+random.IntN(400))])
 		if f := x.Answered(frame); f == nil {
-			_, _ = x.In(frame, anybody, nobody)
+			_, _ = x.In(frame, anybody, func(a netip.Addr) bool { return a == balancer.Addr() })
 		} else if ip, err := encap.ParseIP(f.Out(frame)[pkt.MetaLen:]); err == nil && (ip.Src() != task.Addr() || ip.Dst() != balancer.Addr()) {
 			t.Fatalf("packet %d leaves from %s to %s", i, ip.Src(), ip.Dst())
 		}

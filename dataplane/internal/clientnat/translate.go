@@ -96,11 +96,14 @@ func (t *Table) open(p *flowtrack.Parsed, client netip.AddrPort) (*Flow, error) 
 	var key flowtrack.Key
 	key.SetPacket(p, flowtrack.In)
 	shown, server := t.show(p.Protocol, client.Addr(), key.Local())
-	err := t.add(&Flow{
+	f := &Flow{
 		table: t, protocol: p.Protocol, balancer: key.Remote(), client: client,
 		shown: netip.AddrPortFrom(shown, cmp.Or(client.Port(), key.Remote().Port())), server: netip.AddrPortFrom(server, key.LocalPort),
-	})
-	if err == nil {
+	}
+	if key.IsTCP() { // or find would take an unnamed SYN for that of the next connection
+		f.isn = p.TCP().Seq()
+	}
+	if t.add(f) == nil {
 		if f := t.find(p, flowtrack.In); f != nil { // else it was evicted meanwhile
 			return f, nil
 		}
