@@ -148,3 +148,19 @@ func TestUnknownName(t *testing.T) {
 		}
 	}
 }
+
+// Docker's nodes may have an image whose registry does not answer. ovnd's nodes must not run a program in its place.
+func TestOnlyImageWithDockerNodes(t *testing.T) {
+	m := Manager{PinImage: func(context.Context, ImageRequest) (string, string, error) { return "", "", ErrOnlyImage }}
+	docker := testNode("docker", "0")
+	delete(docker.Description.Engine.Labels, LabelOvnd)
+	ctl := &fakeControl{nodes: []*swarmapi.Node{testNode("n1", "0"), docker}}
+	for constraint, isRefused := range map[string]bool{"node.hostname!=none": true, "node.hostname==docker": false} {
+		task := containerService(func(s *swarmapi.ServiceSpec, _ *swarmapi.ContainerSpec) {
+			s.Task.Placement = &swarmapi.Placement{Constraints: []string{constraint}}
+		}).Task
+		if _, err := m.pinImage(t.Context(), NewSwarm(t.Context(), ctl), &task, nil, ""); (err != nil) != isRefused {
+			t.Errorf("%s: %v", constraint, err)
+		}
+	}
+}

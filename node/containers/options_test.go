@@ -136,3 +136,12 @@ func TestIPCModeHasID(t *testing.T) {
 		t.Errorf("mode %s", mode)
 	}
 }
+
+// A label of SELinux would confine a container, so it is not dropped.
+func TestSELinuxLabelIsRefused(t *testing.T) {
+	for option, isRefused := range map[string]bool{"label=level:s0:c1": true, "label=disable": false} {
+		if _, err := setSecurityOption(new(model.Task), option); (err != nil) != isRefused {
+			t.Errorf("%s: %v", option, err)
+		}
+	}
+}
