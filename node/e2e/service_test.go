@@ -44,7 +44,7 @@ func TestDockerServices(t *testing.T) {
 		}
 	}
 	for _, tc := range []struct{ command, pattern string }{
-		{"service ls", `(?m)^\S+ +my-test +replicated +3/3 +host/nginx +\*:8080->80/tcp`},
+		{"service ls", `(?m)^\S+ +my-test +replicated +3/3 +host/nginx:latest +\*:8080->80/tcp`},
 		{"service ps my-test", `n1 +Running +Running`},
 		{"service ps my-test", `n2 +Running +Running`},
 		{"network inspect ngx_net", `my-test\.[1-3]\.[a-z0-9]{25}`},

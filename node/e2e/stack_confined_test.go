@@ -21,7 +21,7 @@ networks:
 
 // A file confines its services as a stack under the name docker, and as a Compose project.
 func TestConfinedFile(t *testing.T) {
-	tier.CI(t)
+	tier.Full(t)
 	t.Parallel()
 	n := nodeWithImage(t)
 	docker := n.as("docker")
