@@ -9,6 +9,7 @@ import (
 	cerrdefs "github.com/containerd/errdefs"
 
 	"github.com/ovnd/ovnd/internal/model"
+	"github.com/ovnd/ovnd/internal/proxy/handover"
 	"github.com/ovnd/ovnd/internal/wait/wakeup"
 	"github.com/ovnd/ovnd/node/workload"
 )
@@ -76,9 +77,21 @@ func (c *Container) restoreTask(t *workload.Task, rec *record) {
 	_, err := t.SetLimits(limitsOf(&rec.HostConfig.Resources)) // a client may have updated them
 	c.warn("enforce its limits again", err)
 	for _, p := range c.store.portsToRestore(rec) {
-		if err := t.OpenPort(p); err != nil {
-			c.store.log.Error("cannot publish a port of a container again", "container", rec.Name, "port", p.First, "error", err)
+		if t.OpenPort(p) != nil {
+			go c.retryPort(t, p, rec.Name)
 		}
+	}
+}
+
+// retryPort opens a port of a restored task as soon as it is free. Until the node is ready, "ovnd upgrade" holds the old
+// node's sockets, which are in the way of a port that now has another address.
+func (c *Container) retryPort(t *workload.Task, p workload.Port, name string) {
+	err := t.OpenPort(p)
+	for ; err != nil && handover.Resuming() && !wakeup.Closed(t.Ended()); err = t.OpenPort(p) {
+		time.Sleep(100 * time.Millisecond)
+	}
+	if err != nil {
+		c.store.log.Error("cannot publish a port of a container again", "container", name, "port", p.First, "error", err)
 	}
 }
 

@@ -43,6 +43,22 @@ func replaceWithContainers(t *testing.T, from, to string) {
 	)
 }
 
+// 0.12 has ignored host_binding_ipv4, so the port moves while "ovnd upgrade" still holds its old socket.
+func TestUpgradeMovesPortToItsAddress(t *testing.T) {
+	tier.Full(t)
+	t.Parallel()
+	lab.Program(t, "docker")
+	lab.Program(t, "curl")
+	hosts, addrs := oneMachine(t)
+	n := newNode(t, hosts[0], "n1", addrs[0]).upInBackground(newestRelease(t))
+	n.must("image", "load", "-i", saveImage(t, "team/app:1", runtime.GOARCH))
+	n.mustDocker("network", "create", "-o", "com.docker.network.bridge.host_binding_ipv4=127.0.0.9", "local")
+	n.mustDocker("run", "-d", "--pull", "never", "--name", "server", "--network", "local", "-p", "8077:80", "--entrypoint", "ovnd-whoami", "team/app:1")
+	n.upgrade()
+	n.waitDocker("127.0.0.9:8077", "port", "server", "80")
+	n.waitAnswer("http://127.0.0.9:8077/")
+}
+
 // TestUpgradeStateDir starts the new version in the state directory of the previous release, which
 // was stopped, as after a reboot.
 func TestUpgradeStateDir(t *testing.T) {
