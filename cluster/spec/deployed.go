@@ -22,8 +22,11 @@ The manager keeps those, whichever client deploys. For that it has to tell a dep
 same call of Docker's API. An edit reads the service, changes it and sends it back, and a deploy builds it from the file.
 So the manager shows the label ovnd.deployed on each service of a stack, and a request that lacks the label is a deploy.
 
-The label's value has a digest of each protection that the last deploy's file had. Without a value, as after an upgrade,
-all protections count as set by hand. */
+The label's value has a digest of each protection that the last deploy's file had. It is empty until the first deploy
+after an upgrade, and the manager then keeps whatever may close the service. */
+
+// noDigests is the label's value after the deploy of a file without protections.
+const noDigests = "none"
 
 // ShowDeployed gives a stack's service the label by which the manager recognizes an edit of it.
 func ShowDeployed(s *swarm.ServiceSpec) {
@@ -85,13 +88,14 @@ func recordOf(file map[string]string) string {
 		}
 	}
 	slices.Sort(digests)
-	return strings.Join(digests, ",")
+	return cmp.Or(strings.Join(digests, ","), noDigests)
 }
 
 // keepHandSet adds a service's protections that no deploy has set to a file's labels. One that the file has too
 // stays only if it was narrowed by hand, and the file's value has not changed since.
 func keepHandSet(file map[string]string, have swarmapi.Annotations) (notices []string) {
 	deployed := strings.Split(have.Labels[model.LabelDeployed], ",")
+	fileHasRules, isFirst := len(policy.Labels(file)) > 0, have.Labels[model.LabelDeployed] == ""
 	inFile := make(map[string]string) // keys, by their subjects
 	for key := range file {
 		if subject := subjectOf(key); subject != "" {
@@ -108,12 +112,21 @@ func keepHandSet(file map[string]string, have swarmapi.Annotations) (notices []s
 				continue
 			}
 			delete(file, rival)
+		} else if fileHasRules && onlyOpens(key, value, isFirst) {
+			continue
 		}
 		file[key] = value
 		notices = append(notices, fmt.Sprintf(`service %s keeps its label %s=%s, which is not known to come from its stack file. `+
 			`Put it into the file, or remove it with "ovnd service update --label-rm %[2]s %[1]s"`, have.Name, key, value))
 	}
 	return notices
+}
+
+// onlyOpens reports whether a label that a deploy drops is a rule without which the file's other rules should apply. That
+// is one for everybody. If the label may have come from the file, it is any rule that cannot limit a published port.
+func onlyOpens(key, value string, mayBeFiles bool) bool {
+	rules, _ := policy.ParseRules(map[string]string{key: value}) // other labels are no rules
+	return len(rules) == 1 && (rules[0].Any || mayBeFiles && len(rules[0].Prefixes) == 0)
 }
 
 // hasPolicy reports whether labels include a rule or an allowlist.

@@ -1,6 +1,7 @@
 package spec
 
 import (
+	"cmp"
 	"maps"
 	"net/netip"
 	"slices"
@@ -126,22 +127,26 @@ func checkRules(s *swarmapi.ServiceSpec, networks []*swarmapi.Network) error {
 }
 
 // checkSlips refuses labels that ovnd does not know, and rules that may be meant to close a published port but do not.
-// An edit of a service that has such a slip already passes, so the service can still be scaled and updated.
-func (m *Manager) checkSlips(sw *Swarm, s *swarmapi.ServiceSpec, req Request) error {
-	if req.Rollback {
-		return nil
+// A slip that a service has already passes, so the service can still be scaled and updated. But a deploy's file must
+// have none. sent are the labels of the request, and s also has those that a deploy keeps.
+func (m *Manager) checkSlips(sw *Swarm, s *swarmapi.ServiceSpec, sent map[string]string, current *swarmapi.Service) error {
+	if isDeploy(sent) {
+		file := *s
+		file.Annotations.Labels = sent
+		if err := m.checkNewSlips(sw, &file, new(swarmapi.ServiceSpec)); err != nil {
+			return err
+		}
 	}
-	var excused *swarmapi.ServiceSpec
-	var onService, onTasks map[string]string
-	if req.Current != nil && req.Current.Spec.Task.GetContainer() != nil && !isDeploy(req.Spec.Labels) {
-		excused = &req.Current.Spec
-		onService, onTasks = excused.Annotations.Labels, excused.Task.GetContainer().Labels
-	}
+	return m.checkNewSlips(sw, s, &cmp.Or(current, new(swarmapi.Service)).Spec)
+}
+
+func (m *Manager) checkNewSlips(sw *Swarm, s, before *swarmapi.ServiceSpec) error {
+	tasksBefore := cmp.Or(before.Task.GetContainer(), new(swarmapi.ContainerSpec))
 	var p problems
-	p.add(errdefs.InvalidParameter(model.CheckLabels(model.OnService, withoutRules(s.Annotations.Labels), onService)))
-	p.add(errdefs.InvalidParameter(model.CheckLabels(model.OnTask, s.Task.GetContainer().Labels, onTasks)))
+	p.add(errdefs.InvalidParameter(model.CheckLabels(model.OnService, withoutRules(s.Annotations.Labels), before.Annotations.Labels)))
+	p.add(errdefs.InvalidParameter(model.CheckLabels(model.OnTask, s.Task.GetContainer().Labels, tasksBefore.Labels)))
 	if !m.ForTests { // only the tests reach their published ports
-		p.add(checkPublishedRules(sw, s, excused))
+		p.add(checkPublishedRules(sw, s, before))
 	}
 	return p.err()
 }

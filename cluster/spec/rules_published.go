@@ -1,6 +1,8 @@
 package spec
 
 import (
+	"cmp"
+	"errors"
 	"fmt"
 	"net/netip"
 	"slices"
@@ -34,10 +36,11 @@ func PolicyOf(s *swarmapi.Service, networks func() ([]*swarmapi.Network, error))
 	own.Subnets = []netip.Prefix{}
 	for _, n := range all {
 		isOn := n.Spec.Ingress || slices.Contains(NetworksOf(s), n.ID)
-		if !isOn || n.IPAM == nil {
+		ipam := cmp.Or(n.IPAM, n.Spec.IPAM) // a stack is checked before its networks exist
+		if !isOn || ipam == nil {
 			continue
 		}
-		for _, config := range n.IPAM.Configs {
+		for _, config := range ipam.Configs {
 			if subnet, err := netip.ParsePrefix(config.Subnet); err == nil {
 				own.Subnets = append(own.Subnets, subnet)
 			}
@@ -111,21 +114,18 @@ func warnDockerEntries(sw *Swarm, service string, p ruledPort) []string {
 
 // A slip is a rule that leaves a published port open, although it may be meant to close it.
 type slip struct {
-	ports policy.Ports // of the rule, or of the port's target
-	outer bool         // the rule names the published number
-	err   error
+	ports  policy.Ports // of the rule, or of the port's target
+	misses bool         // the rule covers no published port
+	err    error
 }
 
-// checkPublishedRules refuses the slips of a spec, except those that excused has too. excused may be nil.
-func checkPublishedRules(sw *Swarm, s, excused *swarmapi.ServiceSpec) error {
-	slips := slipsOf(sw, s)
-	if excused != nil {
-		known := make(map[slip]bool)
-		for _, old := range slipsOf(sw, excused) {
-			known[slip{ports: old.ports, outer: old.outer}] = true
-		}
-		slips = slices.DeleteFunc(slips, func(s slip) bool { return known[slip{ports: s.ports, outer: s.outer}] })
+// checkPublishedRules refuses the slips of a spec, except those that the spec before it has too.
+func checkPublishedRules(sw *Swarm, s, before *swarmapi.ServiceSpec) error {
+	known := make(map[slip]bool)
+	for _, old := range slipsOf(sw, before) {
+		known[slip{ports: old.ports, misses: old.misses}] = true
 	}
+	slips := slices.DeleteFunc(slipsOf(sw, s), func(s slip) bool { return known[slip{ports: s.ports, misses: s.misses}] })
 	var p problems
 	for _, s := range slips[:min(len(slips), mostPorts)] {
 		p.add(errdefs.InvalidParameter(s.err))
@@ -135,37 +135,67 @@ func checkPublishedRules(sw *Swarm, s, excused *swarmapi.ServiceSpec) error {
 
 func slipsOf(sw *Swarm, s *swarmapi.ServiceSpec) (slips []slip) {
 	rules, _ := policy.ParseRules(s.Annotations.Labels) // checkRules reports the error
-	if s.Endpoint == nil || len(rules) == 0 {
+	if s.Endpoint == nil || len(rules) == 0 || s.Task.GetContainer() == nil {
 		return nil
 	}
 	own, seen := PolicyOf(&swarmapi.Service{Spec: *s}, sw.Networks), make(map[policy.Ports]bool)
+	var unruled []*swarmapi.PortConfig // open to everybody, because no rule covers them
 	for _, p := range s.Endpoint.Ports {
-		if target := portsOf(p, p.TargetPort); !seen[target] && !opensOnLoopback(s, p) {
-			seen[target] = true
-			if err := own.CheckPublished(rules, target); err != nil {
-				slips = append(slips, slip{ports: target, err: err})
-			}
+		target := portsOf(p, p.TargetPort)
+		if opensOnLoopback(s, p) {
+			continue
 		}
+		if !slices.ContainsFunc(rules, func(r policy.Rule) bool { return r.Ports.Contains(target.Protocol, target.First) }) {
+			unruled = append(unruled, p)
+		} else if err := own.CheckPublished(rules, target); err != nil && !seen[target] {
+			slips = append(slips, slip{ports: target, err: err})
+		}
+		seen[target] = true
 	}
 	for _, r := range rules {
-		if meant, ok := innerPorts(s.Endpoint.Ports, r.Ports); ok && !slices.ContainsFunc(rules, func(other policy.Rule) bool { return other.Ports == meant }) {
-			inner := r
-			inner.Key = policy.LabelPrefix + meant.String()
-			slips = append(slips, slip{ports: r.Ports, outer: true, err: fmt.Errorf("label %s names a published port by its outer number, "+
-				"but rules are for the tasks' ports: write %s instead of %s. If the tasks listen on %s too, write both", r.Key, &inner, &r, r.Ports)})
+		if meant, problem := missedPorts(own, s.Endpoint.Ports, unruled, &r); problem != "" &&
+			!slices.ContainsFunc(rules, func(other policy.Rule) bool { return other.Ports == meant }) {
+			right := r
+			right.Key, right.Ports = policy.LabelPrefix+meant.String(), meant
+			err := fmt.Errorf("label %s %s: write %s instead of %s. If the tasks listen on %s too, write both", r.Key, problem, &right, &r, r.Ports)
+			slips = append(slips, slip{ports: r.Ports, misses: true, err: errors.Join(err, own.CheckPublished([]policy.Rule{right}, meant))})
 		}
 	}
 	return slips
 }
 
-// innerPorts returns the targets of a range that begins and ends with published numbers, and includes no target.
+// missedPorts returns the targets for which a rule may be meant although it covers none, and why. unruled are those
+// of the service's published ports that no rule covers.
+func missedPorts(own *policy.Service, all, unruled []*swarmapi.PortConfig, r *policy.Rule) (meant policy.Ports, problem string) {
+	if slices.ContainsFunc(all, func(p *swarmapi.PortConfig) bool {
+		target := portsOf(p, p.TargetPort)
+		return r.Ports.Contains(target.Protocol, target.First)
+	}) {
+		return meant, ""
+	}
+	if inner, ok := innerPorts(all, r.Ports); ok {
+		return inner, "names a published port by its outer number, but rules are for the tasks' ports"
+	}
+	for _, p := range unruled {
+		if number := uint32(r.Ports.First); r.Ports.First == r.Ports.Last && (number == p.TargetPort || number == p.PublishedPort) {
+			return portsOf(p, p.TargetPort), "has another protocol than the published port, which stays open to everybody"
+		}
+	}
+	isForeign := func(prefix netip.Prefix) bool {
+		mayBeNetwork := prefix.Addr().IsPrivate() && !prefix.IsSingleIP() // one whose subnet the swarm has not chosen yet
+		return !mayBeNetwork && !slices.ContainsFunc(own.Subnets, prefix.Overlaps)
+	}
+	if len(unruled) > 0 && slices.ContainsFunc(r.Prefixes, isForeign) {
+		return portsOf(unruled[0], unruled[0].TargetPort), "lists outside addresses, but is not for a published port, which stays open to everybody"
+	}
+	return meant, ""
+}
+
+// innerPorts returns the targets of a range that begins and ends with published numbers.
 func innerPorts(ports []*swarmapi.PortConfig, outer policy.Ports) (inner policy.Ports, ok bool) {
 	inner.Protocol = outer.Protocol
 	for _, p := range ports {
 		target := portsOf(p, p.TargetPort)
-		if outer.Contains(target.Protocol, target.First) {
-			return inner, false
-		}
 		if target.Protocol == outer.Protocol && p.PublishedPort == uint32(outer.First) {
 			inner.First = target.First
 		}

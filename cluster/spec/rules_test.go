@@ -150,7 +150,11 @@ func TestRulesSayWhoMayUsePublishedPorts(t *testing.T) {
 		"ovnd.allow.80=nodes,192.0.2.1":                    nil,
 		"ovnd.allow.80=any":                                nil,
 		"ovnd.allow.81=nodes":                              nil,
-		"ovnd.allow.80/udp=nodes ovnd.allow.8080/udp=":     nil,
+		"ovnd.allow.80/udp=nodes ovnd.allow.80=outside":    nil,
+		"ovnd.allow.81=10.0.0.0/8":                         nil,
+		"ovnd.allow.80/udp=192.0.2.1":                      {"ovnd.allow.80=192.0.2.1/32", "ovnd.allow.80/udp=192.0.2.1/32"},
+		"ovnd.allow.8080/udp=192.0.2.1":                    {"ovnd.allow.80=192.0.2.1/32", "ovnd.allow.8080/udp=192.0.2.1/32"},
+		"ovnd.allow.8000-8100=192.0.2.1":                   {"ovnd.allow.80=192.0.2.1/32", "ovnd.allow.8000-8100=192.0.2.1/32"},
 		"ovnd.allow.all=nodes ovnd.allow.80=outside":       nil,
 		"ovnd.allow.8080=nodes ovnd.allow.80=outside":      nil,
 		"ovnd.allow.8000-9000=nodes":                       nil,
@@ -191,6 +195,9 @@ func TestServicesWithSlipsCanBeEdited(t *testing.T) {
 		current := &swarmapi.Service{Spec: stored}
 		if _, _, err := submit(t, ctl, Request{Spec: old, Current: current}); err == nil {
 			t.Errorf("a deploy with %s is accepted", slip)
+		}
+		if _, _, err := submit(t, ctl, Request{Spec: published("com.docker.stack.namespace=shop"), Current: current}); err != nil {
+			t.Errorf("a deploy of a file without %s: %v", slip, err)
 		}
 		ShowDeployed(&old)
 		if _, _, err := submit(t, ctl, Request{Spec: old, Current: current}); err != nil {

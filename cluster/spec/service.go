@@ -54,14 +54,17 @@ type Request struct {
 // Service converts and checks a request. The error lists all problems, and the warnings
 // are for the user.
 func (m *Manager) Service(ctx context.Context, sw *Swarm, req Request) (s *swarmapi.ServiceSpec, warnings []string, err error) {
-	sent := req
+	sent := req.Spec.Labels
 	if !req.Rollback {
-		req.Spec.Labels, warnings = keepProtections(req.Spec.Labels, req.Current)
+		req.Spec.Labels, warnings = keepProtections(sent, req.Current)
 	}
 	if s, err = m.convert(sw, req); err != nil {
 		return nil, nil, err
 	}
-	if err := m.checkSlips(sw, s, sent); err != nil {
+	if err := m.checkSlips(sw, s, sent, req.Current); err != nil && !req.Rollback {
+		for _, kept := range warnings { // the cause may be a label that the file does not have
+			err = fmt.Errorf("%w\n%s", err, kept)
+		}
 		return nil, nil, inUsersWords(err, s.Annotations.Labels)
 	}
 	if !forOthers(s) {
