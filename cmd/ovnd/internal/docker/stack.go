@@ -57,7 +57,7 @@ func (d *dockerCLI) adoptStackFiles(group *cobra.Command) {
 
 // loadProject reads the files of a command. Its flags exist, so reading them cannot fail.
 func (d *dockerCLI) loadProject(cmd *cobra.Command) (*stackfile.Project, error) {
-	o := stackfile.Options{Stdin: d.in, Dialect: stackfile.Swarm, Warn: d.c.Warn}
+	o := stackfile.Options{Stdin: d.in, Dialect: stackfile.Swarm, AsDocker: d.c.AsDocker, Warn: d.c.Warn}
 	o.Files, _ = cmd.Flags().GetStringSlice("compose-file")
 	o.EnvFiles, _ = cmd.Flags().GetStringArray("env-file")
 	o.Profiles, _ = cmd.Flags().GetStringSlice("profile")

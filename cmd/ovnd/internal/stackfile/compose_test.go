@@ -158,7 +158,7 @@ func TestOldFiles(t *testing.T) {
 		{"unset where Docker allows it", Swarm, web(`container_name: $UNSET, shm_size: $UNSET, deploy: {resources: {limits: {cpus: $UNSET}}}`), []string{"a.yaml:1: variable UNSET is not set"}},
 		{"another reading", Swarm, web(`command: "a $STAGE-b c", user: "${STAGE}-b"`), []string{`"Rereadings":[{"Place":"a.yaml:1","Docker":"prod","Own":"prod-b"}]`}},
 		{"a decimal mode", Swarm, web("volumes: [{type: tmpfs, target: /a, tmpfs: {mode: 1777}}]"), []string{"error: a.yaml:1: mode 1777 is a decimal number, and means 03361"}},
-		{"modes that are meant", Swarm, web("volumes: [{type: tmpfs, target: /a, tmpfs: {mode: 1023}}, {type: tmpfs, target: /b, tmpfs: {mode: 0700}}]"), []string{"!decimal"}},
+		{"modes that are meant", Swarm, web("volumes: [{type: tmpfs, target: /a, tmpfs: {mode: 1023}}, {type: tmpfs, target: /c, tmpfs: {mode: 1016}}, {type: tmpfs, target: /b, tmpfs: {mode: 0700}}]"), []string{"!decimal"}},
 		{"a dollar sign in env files", Compose, append(web("env_file: e"), ".env", "A=pa$word", "e", "# $other\nB=a$other\nC='$quoted'\nD=${UNSET:-d}\nE=$B"), []string{
 			".env:1: variable word is not set", "e:2: variable other is not set", "!e:1", "!e:3", "!e:4", "!e:5", `"E=a"`,
 		}},
@@ -196,4 +196,22 @@ func FuzzFile(f *testing.F) {
 		}
 		_, _, _ = convertFiles(o)
 	})
+}
+
+func TestDockerIgnoresPlainStartOrder(t *testing.T) {
+	const text = "services: {a: {image: x, depends_on: [b]}, b: {image: x, depends_on: {a: {condition: service_healthy}}}}"
+	s, _, err := convertFiles(Options{Files: []string{"-"}, Stdin: strings.NewReader(text), AsDocker: true})
+	if err != nil || len(s.Services[0].DependsOn) != 0 || len(s.Services[1].DependsOn) != 1 {
+		t.Errorf("%+v, %v", s, err)
+	}
+}
+
+func TestDockerGetsPortsAsNumbers(t *testing.T) {
+	p, err := Load(Options{Files: []string{"-"}, Stdin: strings.NewReader("services: {a: {image: x, ports: ['8080:80', 81]}}"), AsDocker: true, Warn: func([]string) {}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if text, err := p.YAML(); err != nil || !strings.Contains(string(text), "published: 8080\n") {
+		t.Errorf("%s, %v", text, err)
+	}
 }

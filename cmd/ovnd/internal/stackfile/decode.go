@@ -186,7 +186,10 @@ func (d decoder) scalar(n *yaml.Node, path tree.Path) (value any, err error) {
 var decimalMode = regexp.MustCompile(`^([1-7][0-7]{2,3}|[6-9]\d\d)$`)
 
 // usualModes are the modes that match decimalMode if a tool has written them as decimal numbers.
-var usualModes = []int{0o400, 0o500, 0o555, 0o640, 0o644, 0o660, 0o664, 0o770, 0o777, 0o1777}
+var usualModes = []int{
+	0o400, 0o500, 0o540, 0o544, 0o550, 0o555, 0o640, 0o644, 0o660, 0o664, 0o710, 0o711, 0o770, 0o777,
+	0o1700, 0o1733, 0o1750, 0o1755, 0o1770, 0o1775, 0o1777, 0o2775,
+}
 
 // checkRespelled looks for values that are numbers or dates to YAML, and so mean something else than they seem to. It
 // warns of a variable of 1.10 or 0123, without the value, which may be a password. It refuses a mode of 440.

@@ -43,6 +43,8 @@ type Options struct {
 	// Profiles are the active profiles. Empty: those of COMPOSE_PROFILES.
 	Profiles []string
 	Dialect  Dialect
+	// AsDocker ignores the entries of depends_on that have no condition, as Docker's stack commands do.
+	AsDocker bool
 	// SkipInterpolation leaves variables as they are. Such a project can only be printed.
 	SkipInterpolation bool
 	// Warn gets each warning once.

@@ -39,6 +39,9 @@ func (c *converter) dependsOn(s *types.ServiceConfig) types.DependsOnConfig {
 		}
 	}
 	maps.Copy(all, s.DependsOn)
+	if c.options.AsDocker {
+		maps.DeleteFunc(all, func(_ string, d types.ServiceDependency) bool { return Condition(d.Condition) == Started })
+	}
 	return all
 }
 

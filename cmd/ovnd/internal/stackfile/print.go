@@ -3,6 +3,8 @@ package stackfile
 import (
 	"bytes"
 	"encoding/json"
+	"fmt"
+	"strconv"
 	"strings"
 
 	"go.yaml.in/yaml/v3"
@@ -25,7 +27,25 @@ func (p *Project) YAML() ([]byte, error) {
 		return nil, err
 	}
 	delete(content, "name") // the command names the stack
+	if p.options.AsDocker {
+		unquotePorts(content)
+	}
 	return encodeYAML(tidy(content))
+}
+
+// unquotePorts writes published ports as numbers, because Docker's CLI refuses a text there.
+func unquotePorts(content mapping) {
+	services, _ := content["services"].(mapping)
+	for _, value := range services {
+		service, _ := value.(mapping)
+		ports, _ := service["ports"].([]any)
+		for _, entry := range ports {
+			port, _ := entry.(mapping)
+			if number, err := strconv.Atoi(fmt.Sprint(port["published"])); err == nil {
+				port["published"] = number
+			}
+		}
+	}
 }
 
 // tidy removes the keys that the library's JSON has even if a file does not, and quotes texts of several lines.
