@@ -68,6 +68,7 @@ func changeRandomly(tx store.Tx, r *rand.Rand) error {
 	case 0:
 		s := &swarmapi.Service{ID: pick("service"), Spec: swarmapi.ServiceSpec{Task: container}}
 		s.Spec.Annotations = swarmapi.Annotations{Name: s.ID, Labels: map[string]string{[]string{"other", "ovnd.allow.80"}[r.IntN(2)]: pick("service")}}
+		s.Spec.Annotations.Labels["ovnd.drain-delay"] = "0s" // or the follower alone would remember deleted tasks for a while
 		s.Spec.Task.Networks = []*swarmapi.NetworkAttachmentConfig{{Target: pick("net")}}
 		return putOrDelete(tx, s, store.GetService(tx, s.ID) != nil, remove, store.CreateService, store.UpdateService, store.DeleteService)
 	case 1:

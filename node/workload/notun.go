@@ -62,7 +62,7 @@ var whoamiPorts = []directory.Port{
 // this node has none.
 func checkWithoutTUN(task *model.Task, reason string) error {
 	refuse := func(what string) error {
-		return fmt.Errorf("this node has no sandboxes (%s) and cannot run a task with %s: constrain the service to nodes with sandboxes: --constraint engine.labels.%s==true", reason, what, config.LabelTUN)
+		return fmt.Errorf("this node has no sandboxes (%s) and cannot run a task with %s: remove that setting, or constrain the service to nodes with sandboxes: --constraint engine.labels.%s==true", reason, what, config.LabelTUN)
 	}
 	switch {
 	case len(task.Files) > 0:

@@ -77,7 +77,7 @@ func (t *Task) connectWithoutTUNLocked(a sandbox.Attachment) error {
 		h, err := t.membership.StartHost(overlay.HostConfig{
 			NetworkID: in.NetworkID, EndpointID: in.EndpointID, Name: t.Name(),
 			Addr: in.Addrs[0], MTU: in.MTU, Target: t.local.target, Refused: t.warnNotListening(t.local), Owner: t.flows,
-			Clients: t.clientSource(in.onIngress()),
+			Clients: t.clientSource(in.onIngress() && t.clients.Load().Label != directory.ClientAddressNode),
 		})
 		if err != nil {
 			return fmt.Errorf("interface %s: %w", in.Name, err)

@@ -126,7 +126,7 @@ func printNode(w io.Writer, s types.Status) {
 		line("Address", s.Addresses.Advertise)
 	}
 	if s.Addresses.MeshOnLoopback {
-		line("Routing mesh", "only on loopback, unless the node starts with --publish-addr")
+		line("Routing mesh", `only on loopback, unless the node starts with "ovnd up --publish-addr"`)
 	}
 	printPort(w, "Swarm port", s.Addresses.Control, "tcp")
 	printPort(w, "Gossip port", s.Addresses.Gossip, "tcp+udp")
