@@ -198,7 +198,7 @@ func rowOf(n *node, s socket) string {
 	switch s.proto {
 	case "unix":
 		switch filepath.Base(s.path) {
-		case "ovnd.sock":
+		case "ovnd.sock", "docker.sock":
 			return "API"
 		case "sandbox.sock":
 			return "sandboxes"
