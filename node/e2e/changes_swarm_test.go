@@ -267,6 +267,9 @@ func (s *swarmChanges) compareTables() error {
 		if err != nil {
 			return err
 		}
+		if n.name == "old" { // 0.12 takes the new default for a label, and says that it has no effect on sidecars
+			status.Warnings = slices.DeleteFunc(status.Warnings, func(w types.Warning) bool { return w.Code == types.WarnClientAddress })
+		}
 		if status.Sealing == nil || len(status.Warnings) > 0 {
 			return fmt.Errorf("%s warns: %v", n.name, status.Warnings)
 		}
