@@ -116,6 +116,7 @@ func TestConfinement(t *testing.T) {
 		{name: "AppArmor", files: web("security_opt: [apparmor=strict]"), want: []string{"error: ", "security_opt apparmor=strict"}},
 		{name: "SELinux", files: web("security_opt: ['label:level:s0:c1']"), want: []string{"error: ", "SELinux"}},
 		{name: "limits", files: web("cpu_quota: 50000, mem_limit: 1k, memswap_limit: 1k, shm_size: 1k"), want: []string{`"NanoCPUs":500000000`, `"SwapBytes":0`, "/dev/shm"}},
+		{name: "a tmpfs's default size", files: web("tmpfs: ['/t:size=50%']"), want: []string{"size=50% has no effect"}},
 		{name: "a tmpfs's size", files: web("tmpfs: ['/t:size=5%']"), want: []string{"error: ", "size=5%"}},
 		{name: "a program's tmpfs", files: program("tmpfs: [/tmp]"), want: []string{"error: ", "tmpfs is not supported"}},
 		{name: "a misplaced key", files: web("volumes: [{type: bind, source: /, target: /a, bind: {read_only: true}}]"), want: []string{"error: ", "read_only"}},

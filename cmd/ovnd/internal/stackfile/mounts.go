@@ -88,6 +88,13 @@ func (c *converter) tmpfsOf(s *types.ServiceConfig) []string {
 	return s.Tmpfs
 }
 
+// isLooseSize reports whether a tmpfs option allows no less than the kernel's default, which is half of the memory.
+func isLooseSize(option string) bool {
+	var percent int
+	_, err := fmt.Sscanf(option, "size=%d%%", &percent)
+	return err == nil && percent >= 50
+}
+
 // tmpfs reads TARGET[:OPTION,...]. It leaves out unknown options, because Docker deploys such a file.
 func (c *converter) tmpfs(service, entry string) (mount.Mount, error) {
 	target, options, _ := strings.Cut(entry, ":")
@@ -96,7 +103,7 @@ func (c *converter) tmpfs(service, entry string) (mount.Mount, error) {
 		var parsed model.TaskMount
 		const usage = "use size in bytes as in 64m, mode, uid, gid, exec and ro"
 		name, _, _ := strings.Cut(option, "=")
-		if err := parsed.SetTmpfs(option); err != nil && hasWord("size mode uid gid nr_inodes nr_blocks nosymfollow", name) {
+		if err := parsed.SetTmpfs(option); err != nil && hasWord("size mode uid gid nr_inodes nr_blocks nosymfollow", name) && !isLooseSize(option) {
 			return m, unsupported("tmpfs option "+option, usage)
 		} else if err != nil {
 			c.ignore(service, "tmpfs option "+option, usage)
