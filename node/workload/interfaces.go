@@ -170,6 +170,7 @@ func (l interfaceList) aliasOf(in *networkInterface) netip.Addr {
 type taskAddr struct {
 	networkID string
 	addr      netip.Addr
+	own4      netip.Addr     // the address by which the task knows addr
 	ula       netip.Addr     // on the gateway bridge; zero: none
 	own6      netip.Addr     // the address by which the task knows ula
 	routes6   []netip.Prefix // see sandbox.Interface
@@ -191,11 +192,12 @@ func (l interfaceList) hostAddr() *taskAddr {
 	if in == nil {
 		return nil
 	}
-	to := &taskAddr{networkID: in.NetworkID, addr: in.addr()}
+	exit := cmp.Or(l.exit(), in)
+	to := &taskAddr{networkID: in.NetworkID, addr: in.addr(), own4: exit.addr()}
 	if in.attachment == nil && len(in.Addrs) > 1 {
 		to.ula = in.Addrs[1].Addr()
 		to.routes6 = in.Routes6
-		_, hop := cmp.Or(l.exit(), in).hops()
+		_, hop := exit.hops()
 		to.own6 = hop.Addr
 	}
 	return to

@@ -46,7 +46,7 @@ func (t *Task) shownAddr(client netip.Addr) netip.Addr {
 // showClient implements lan.ShowClient for flows with ovnd.client-address=keep. It does not take the mutex.
 func (t *Task) showClient(protocol uint8, client netip.Addr, server netip.AddrPort) (src, dst netip.Addr) {
 	if shown := t.shownAddr(client); shown.Is4() {
-		return shown, server.Addr()
+		return shown, t.serverAddr4(protocol, server)
 	}
 	port := directory.Port{Protocol: directory.TCP, Target: server.Port()}
 	if protocol == encap.ProtocolUDP {
@@ -55,7 +55,17 @@ func (t *Task) showClient(protocol uint8, client netip.Addr, server netip.AddrPo
 	if to := t.hostAddr.Load(); to != nil && t.addrFor(client, to, port).Is6() {
 		return client, to.own6
 	}
-	return clientaddr.StandIn(client), server.Addr() // the server has no IPv6
+	return clientaddr.StandIn(client), t.serverAddr4(protocol, server) // the server has no IPv6
+}
+
+// serverAddr4 returns the IPv4 address at which a client's flow arrives. A UDP server that connects its socket to the
+// client is then bound to the address of the default route, and would miss all later datagrams to another one.
+func (t *Task) serverAddr4(protocol uint8, server netip.AddrPort) netip.Addr {
+	to := t.hostAddr.Load()
+	if protocol != encap.ProtocolUDP || to == nil || !t.view.Load().Gateway.IsValid() || t.missesUDP(netip.AddrPortFrom(to.own4, server.Port())) {
+		return server.Addr()
+	}
+	return to.own4
 }
 
 // viaGateway returns the client to pass to the gateway, for a port in host mode, or with ovnd.balance=local and

@@ -33,11 +33,8 @@ func (t *Table) In(frame []byte, mayName func(netip.AddrPort) bool, hides func(n
 	if f == nil && err == nil && opens(&p) && hides(p.Src()) {
 		f, err = t.open(&p, unknownClient)
 	}
-	switch {
-	case f == nil:
+	if f == nil {
 		return nil, err
-	case f.server.Addr().Is4(): // the alias chooses the address for each packet
-		return t.translate(frame, &p, f.shown, netip.AddrPortFrom(p.Dst(), f.server.Port())), nil
 	}
 	return t.translate(frame, &p, f.shown, f.server), nil
 }
