@@ -6,6 +6,7 @@ import (
 	"net/netip"
 	"slices"
 	"sync"
+	"sync/atomic"
 
 	"golang.org/x/sys/unix"
 )
@@ -13,7 +14,7 @@ import (
 // A Conn is the socket of one flow. It implements [End].
 type Conn struct {
 	*Socket
-	*peer
+	to    atomic.Pointer[peer] // only a loose socket changes it
 	local netip.AddrPort
 	// loose means that the socket is not connected, and takes answers from two addresses.
 	loose bool
@@ -40,7 +41,8 @@ func socketEnd(c io.ReadWriteCloser) End {
 func newConn(f file, to netip.AddrPort, isUDP bool) *Conn {
 	to = netip.AddrPortFrom(to.Addr().Unmap(), to.Port())
 	s := newSocket(f, to.Addr().Is6(), isUDP)
-	c := &Conn{Socket: s, peer: s.peer(Route{Peer: to})}
+	c := &Conn{Socket: s}
+	c.to.Store(s.peer(Route{Peer: to}))
 	if !isUDP {
 		return c
 	}
@@ -66,7 +68,21 @@ func (c *Conn) loosen() {
 		_ = unix.SetsockoptInt(fd, unix.IPPROTO_IPV6, unix.IPV6_RECVERR, 1)
 	})
 	_ = c.Socket.Close()
-	c.Socket, c.peer, c.local, c.loose = s, s.peer(c.route), s.LocalAddr(), true
+	c.Socket, c.local, c.loose = s, s.LocalAddr(), true
+	c.to.Store(s.peer(c.self().route))
+}
+
+func (c *Conn) self() *peer { return c.to.Load() }
+
+// SendRuns implements [Sender].
+func (c *Conn) SendRuns(list []Queued) int { return c.self().SendRuns(list) }
+
+// follow sends later datagrams to the address from which the server has answered. If the server has connected its
+// socket to the client, it no longer receives at loopback.
+func (c *Conn) follow(server netip.AddrPort) {
+	if c.self().route.Peer != server {
+		c.to.Store(c.peer(Route{Peer: server}))
+	}
 }
 
 // An errorQueue is the listener of a socket with IP_RECVERR. It empties the socket's error queue, which would otherwise
@@ -90,10 +106,15 @@ func (c *Conn) Listen(l Listener) {
 	if c.listener = l; c.loose {
 		c.listener = errorQueue{l, c.Socket}
 	}
+	dialed := c.self().route.Peer
 	err := c.Poll(func(out *Batch, from Route, r Run) {
-		if !c.loose || from.Peer == c.route.Peer || from.Peer == netip.AddrPortFrom(c.local.Addr(), c.route.Peer.Port()) {
-			l.Receive(out, r)
+		if c.loose {
+			if from.Peer != dialed && from.Peer != netip.AddrPortFrom(c.local.Addr(), dialed.Port()) {
+				return
+			}
+			c.follow(from.Peer)
 		}
+		l.Receive(out, r)
 	})
 	if err != nil {
 		l.Fail(err)

@@ -15,6 +15,7 @@ import (
 
 	"github.com/vishvananda/netlink"
 	"go.uber.org/goleak"
+	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/internal/packet/drops"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
@@ -138,6 +139,35 @@ func TestAnswerFromOwnAddress(t *testing.T) {
 		send(t, closed, One(nil))
 		if err := next(t, in.errors); !errors.Is(err, syscall.ECONNREFUSED) {
 			t.Errorf("from %s to a closed port: %v", from, err)
+		}
+	}
+}
+
+// A server that connects its socket to the client is bound to the client's address, and no longer receives at loopback.
+func TestServerConnectsToClient(t *testing.T) {
+	server, err := net.ListenUDP("udp4", nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer server.Close()
+	port := server.LocalAddr().(*net.UDPAddr).AddrPort().Port()
+	end, in := dial(t, own4, netip.AddrPortFrom(netip.MustParseAddr("127.0.0.1"), port))
+	raw, _ := server.SyscallConn()
+	for _, text := range []string{"first", "second"} {
+		send(t, end, One([]byte(text)))
+		buf := make([]byte, len(text))
+		_ = server.SetReadDeadline(time.Now().Add(10 * time.Second))
+		_, client, err := server.ReadFromUDPAddrPort(buf)
+		if err != nil {
+			t.Fatalf("the %s datagram: %v", text, err)
+		}
+		_, to := Sockaddr(client)
+		_ = raw.Control(func(fd uintptr) { err = unix.Connect(int(fd), to) })
+		if _, writeErr := server.Write(buf); err != nil || writeErr != nil {
+			t.Fatal(err, writeErr)
+		}
+		if got := next(t, in.runs); string(got.Data) != text {
+			t.Errorf("the answer to %q is %q", text, got.Data)
 		}
 	}
 }
