@@ -33,7 +33,7 @@ func (n *node) checkSaysSealed(network, name string, sealed bool) {
 	if out := n.must("network", "inspect", "--verbose", network); !strings.Contains(out, `"Packets": "`+want) || strings.Contains(out, `"Packets": "`+other) {
 		n.t.Errorf("network inspect --verbose does not say %s:\n%s", want, out)
 	}
-	if out := n.must("status"); !strings.Contains(out, "   "+want+"   ") {
+	if out := n.must("status"); !strings.Contains(out, "   "+withMesh(want)+"   ") {
 		n.t.Errorf("status does not say %s:\n%s", want, out)
 	}
 	if out := n.run("ping", "--network", network, name).stdout; !strings.Contains(out, "SEALED WITH") || strings.Contains(out, "nothing: clear") == sealed {
@@ -78,12 +78,20 @@ func (p *tappedPair) expectWire(packets string) {
 	p.wire.expectUnseen(text)
 }
 
+// withMesh returns what status says of a peer with such packets on plain networks. The routing mesh is always sealed.
+func withMesh(packets string) string {
+	if packets == types.PacketsClear {
+		return types.PacketsMixed
+	}
+	return packets
+}
+
 // expectBoth is expectWire after both nodes say so.
 func (p *tappedPair) expectBoth(packets string) {
 	m, w := p.here.node, p.there.node
 	m.t.Helper()
-	m.waitPackets(w.addr, packets)
-	w.waitPackets(m.addr, packets)
+	m.waitPackets(w.addr, withMesh(packets))
+	w.waitPackets(m.addr, withMesh(packets))
 	p.expectWire(packets)
 }
 
