@@ -59,7 +59,7 @@ func IsUnauthorized(err error) bool {
 // says so with 401. An answer to another request than that for the manifest may be about a login, or from a proxy.
 func IsAbsent(err error) bool {
 	sources := []error{err}
-	if joined, ok := err.(interface{ Unwrap() []error }); ok { //nolint:errorlint // fromSources joins them
+	if joined, ok := err.(interface{ Unwrap() []error }); ok { // fromSources joins them
 		sources = joined.Unwrap()
 	}
 	return !slices.ContainsFunc(sources, func(err error) bool {

@@ -68,7 +68,7 @@ func (c *converter) setPrivileges(spec *swarm.ContainerSpec, s *types.ServiceCon
 	if given := s.CredentialSpec; given != nil {
 		spec.Privileges.CredentialSpec = &swarm.CredentialSpec{Config: given.Config, File: given.File, Registry: given.Registry}
 	}
-	var errs []error
+	errs := make([]error, 0, len(s.SecurityOpt))
 	for _, option := range s.SecurityOpt {
 		errs = append(errs, at("security_opt "+option, c.setSecurityOption(spec.Privileges, s, option)))
 	}

@@ -125,9 +125,12 @@ func TestConfinement(t *testing.T) {
 		{name: "no ICC", files: onNetwork("", "driver: bridge, "+bridge("enable_icc: 'false'")), want: []string{"error: ", "enable_icc=false"}},
 		{name: "no NAT", files: onNetwork("", bridge("enable_ip_masquerade: 0")), want: []string{"error: ", "enable_ip_masquerade=0"}},
 		{name: "no NAT inside", files: onNetwork("", "internal: true, "+bridge("enable_ip_masquerade: 0")), want: []string{"!masquerade"}},
-		{name: "what only widens", files: web(`security_opt: [apparmor=unconfined, 'label:disable', seccomp=unconfined], network_mode: host, pid: host, ipc: host, ` +
-			`userns_mode: host, cgroup: host, runtime: runc, umask: 0002, privileged: true, cpu_shares: 2, blkio_config: {weight: 10}, post_start: [{command: a}]`),
-			want: []string{"network_mode has no effect", "ipc has no effect"}},
+		{
+			name: "what only widens",
+			files: web(`security_opt: [apparmor=unconfined, 'label:disable', seccomp=unconfined], network_mode: host, pid: host, ipc: host, ` +
+				`userns_mode: host, cgroup: host, runtime: runc, umask: 0002, privileged: true, cpu_shares: 2, blkio_config: {weight: 10}, post_start: [{command: a}]`),
+			want: []string{"network_mode has no effect", "ipc has no effect"},
+		},
 	} {
 		bothDialects(t, c)
 	}
