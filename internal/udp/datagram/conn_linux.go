@@ -20,6 +20,9 @@ type Conn struct {
 	loose bool
 }
 
+// loopbackIndex is the index of the loopback device, in network byte order.
+var loopbackIndex = [4]byte{3: 1}
+
 // conns has the open Conns of UDP by their local port.
 var conns = struct {
 	sync.Mutex
@@ -66,6 +69,8 @@ func (c *Conn) loosen() {
 	s.Control(func(fd int) { // for ICMP errors, although it is not connected; one of the two fails
 		_ = unix.SetsockoptInt(fd, unix.IPPROTO_IP, unix.IP_RECVERR, 1)
 		_ = unix.SetsockoptInt(fd, unix.IPPROTO_IPV6, unix.IPV6_RECVERR, 1)
+		// A server that is bound to the loopback device gets datagrams to the machine's address only by that device.
+		_ = unix.SetsockoptInet4Addr(fd, unix.IPPROTO_IP, unix.IP_UNICAST_IF, loopbackIndex)
 	})
 	_ = c.Socket.Close()
 	c.Socket, c.local, c.loose = s, s.LocalAddr(), true
