@@ -88,9 +88,15 @@ func TestUrgentByteStaysUrgent(t *testing.T) {
 		if len(after) == 0 {
 			client.CloseWrite()
 		}
+		urgent := make([]byte, 1)
+		patience.True(t, "the urgent byte is read", func() bool { // package net could wait for ever: see IsBlockedByUrgent
+			var n int
+			control(server, func(fd uintptr) { n, _ = unix.Read(int(fd), urgent) })
+			return n == 1
+		})
 		rest, err := io.ReadAll(server)
-		if err != nil || !bytes.Equal(append(got, rest...), slices.Concat(before, []byte("!"), after)) {
-			t.Errorf("%v: %d bytes from the urgent one on, or wrong ones: %v", sizes, len(rest), err)
+		if err != nil || !bytes.Equal(slices.Concat(got, urgent, rest), slices.Concat(before, []byte("!"), after)) {
+			t.Errorf("%v: %d bytes after the urgent one, or wrong ones: %v", sizes, len(rest), err)
 		}
 	}
 }
