@@ -232,7 +232,7 @@ func (s *ruleSwarm) checkEndTimes(t *testing.T) {
 
 // newTask: the first connections of a new task have the right results, and so have the first ones to it.
 func (s *ruleSwarm) newTask(t *testing.T) {
-	s.setAll(ruleModel{"api": {"7000": {"web"}}, "web": {"7001": {"api"}, "7000/udp": {"api"}}, "shop_db": {"all": {"web"}}})
+	s.setAll(ruleModel{"api": {"7000": {"web"}}, "web": {"7001": {"api"}, "7001/udp": {"api"}}, "shop_db": {"all": {"web"}}})
 	s.m.must("service", "scale", "-d", "api=2")
 	c := s.accept()
 	never := func(*ruleClient, probe, outcome) bool { return false }
