@@ -16,9 +16,11 @@ func (c *client) permits(name string) bool {
 	return c.scope.Guard == nil || c.scope.Guard.Permits(directory.CanonicalName(name))
 }
 
+func (c *client) isLimited() bool { return c.scope.Guard != nil && c.scope.Guard.Limited() }
+
 // limit returns the answer to a question that the client's list keeps from leaving, otherwise nil.
 func (c *client) limit(q *query) *dns.Msg {
-	if c.scope.Guard == nil || !c.scope.Guard.Limited() {
+	if !c.isLimited() {
 		return nil
 	}
 	if !c.permits(q.name) && !c.expandToListed(q) {
@@ -34,7 +36,7 @@ func (c *client) limit(q *query) *dns.Msg {
 
 // expandToListed reports whether a short name is listed in a search domain, and makes q ask only there.
 func (c *client) expandToListed(q *query) bool {
-	listed := slices.DeleteFunc(slices.Clone(c.expansions(q)), func(name string) bool { return !c.permits(name) })
+	listed := slices.DeleteFunc(c.expansions(q), func(name string) bool { return !c.permits(name) })
 	if len(listed) > 0 {
 		q.listed = listed
 	}
@@ -48,7 +50,7 @@ func (c *client) deny(q *query) *dns.Msg {
 		q.source = searching
 	}
 	if !slices.ContainsFunc(withDomains(q.name, c.searchDomains()), c.permits) {
-		c.unanswered.note(q) // the same name in the search domains is no new denial
+		c.searches.expect(q) // the same name in the search domains is no new denial
 	}
 	return nameError(q, 0)
 }

@@ -19,6 +19,14 @@ func (c *client) answer(q *query) *dns.Msg {
 		return nil
 	}
 	if reply == nil {
+		if q.continuesSearch = c.searches.take(q, c.searchDomains()); q.continuesSearch {
+			if q.q.Qtype == dns.TypeAAAA {
+				return nil // see endSearch
+			}
+			reply = c.emptyForSearch(q)
+		}
+	}
+	if reply == nil {
 		var pending bool
 		if reply, pending = c.answerGuest(q); pending {
 			return nil
@@ -78,7 +86,7 @@ func (c *client) known(q *query) (reply *dns.Msg, learning bool) {
 		reply = c.nonexistent(q, networks)
 	}
 	if reply != nil && len(reply.Answer) == 0 {
-		c.unanswered.note(q)
+		c.searches.expect(q)
 	}
 	return reply, false
 }
@@ -116,7 +124,7 @@ func (c *client) networks(list []*index) []*index {
 // refuse returns the answer if a question about an unknown name must not be forwarded,
 // otherwise nil.
 func (c *client) refuse(q *query) *dns.Msg {
-	if c.scope.Internal && c.inside == nil {
+	if !c.forwards() {
 		return q.failure(dns.RcodeServerFailure)
 	}
 	if strings.Contains(q.name, ".") {
@@ -132,15 +140,17 @@ func (c *client) refuse(q *query) *dns.Msg {
 	return c.limit(q)
 }
 
+// forwards reports whether any question may leave the node.
+func (c *client) forwards() bool {
+	return !c.scope.Internal || c.inside != nil || c.scope.Upstreams != nil
+}
+
 // fromHosts answers from the host's /etc/hosts. It returns nil if the file does not
 // contain the name.
 func (c *client) fromHosts(q *query) *dns.Msg {
 	if addrs := c.hostsEntry(q); len(addrs) > 0 {
 		q.source = fromOutside
 		return c.addresses(q, c.routable(addrs), 0)
-	}
-	if c.inside == nil && c.scope.NdotsSet && q.asksAddress() && !strings.Contains(q.name, ".") {
-		return q.reply() // the client continues with its search domains
 	}
 	return nil
 }

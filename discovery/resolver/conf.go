@@ -5,10 +5,14 @@ import (
 	"fmt"
 	"log/slog"
 	"net/netip"
+	"os"
 	"slices"
 	"strconv"
 	"strings"
 	"sync"
+	"time"
+
+	"github.com/ovnd/ovnd/internal/model/directory"
 )
 
 // Addr is the address of the resolver in each sandbox.
@@ -31,8 +35,10 @@ type Conf struct {
 var noSearch = []string{"."}
 
 // ParseConf reads a resolv.conf. It skips invalid lines, like the C library.
-func ParseConf(file []byte) Conf {
-	var c Conf
+func ParseConf(file []byte) Conf { return Conf{}.with(file) }
+
+// with returns c changed by the lines of a file.
+func (c Conf) with(file []byte) Conf {
 	for line := range strings.Lines(string(file)) {
 		fields := strings.Fields(line)
 		if len(fields) < 2 {
@@ -54,6 +60,9 @@ func ParseConf(file []byte) Conf {
 	}
 	return c
 }
+
+// defaultServer is the name server of a resolv.conf that names none.
+var defaultServer = netip.AddrPortFrom(loopback[0], dnsPort)
 
 // Upstreams returns the addresses and ports of the name servers.
 func (c Conf) Upstreams() []netip.AddrPort {
@@ -81,6 +90,20 @@ func (c Conf) withoutNdots() Conf {
 	return c
 }
 
+// WithTimeoutOfAll returns c with a timeout that covers all its name servers, unless own, the options that the user
+// gave a sandbox, set one. A program in a sandbox sees one server, and has to wait while the node tries each in turn.
+func (c Conf) WithTimeoutOfAll(own []string) Conf {
+	if len(c.Servers) < 2 || slices.ContainsFunc(own, isTimeoutOption) {
+		return c
+	}
+	each := options{timeout: defaultTimeout}.with(c.Options).timeout
+	all := min(each*time.Duration(min(len(c.Servers), maxUpstreams)), maxTimeout)
+	c.Options = append(slices.DeleteFunc(slices.Clone(c.Options), isTimeoutOption), fmt.Sprint("timeout:", all.Seconds()))
+	return c
+}
+
+func isTimeoutOption(option string) bool { return strings.HasPrefix(option, "timeout:") }
+
 // Sandbox returns the resolv.conf of a sandbox. It contains the sandbox's own resolver,
 // c's search domains and options, and ndots:0 unless c has an ndots option. With
 // ndots:0, clients first look up a name as it is, before they try the search domains.
@@ -96,7 +119,18 @@ func (c Conf) Sandbox() []byte {
 		options = append(options, "ndots:0")
 	}
 	c.Servers, c.Options = []netip.Addr{netip.MustParseAddr(Addr)}, options
+	c.Search = withoutRepeats(c.Search) // the resolver expects one question for each domain: see searches
 	return append([]byte(comment), c.File()...)
+}
+
+// withoutRepeats returns the first spelling of each domain.
+func withoutRepeats(domains []string) (out []string) {
+	for _, d := range domains {
+		if !slices.ContainsFunc(out, func(o string) bool { return directory.CanonicalName(o) == directory.CanonicalName(d) }) {
+			out = append(out, d)
+		}
+	}
+	return out
 }
 
 // File returns a resolv.conf with these settings.
@@ -116,7 +150,7 @@ func (c Conf) File() []byte {
 
 func join(servers []netip.Addr) string {
 	if len(servers) == 0 {
-		return " nobody"
+		return " " + defaultServer.Addr().String()
 	}
 	var b strings.Builder
 	for _, a := range servers {
@@ -132,23 +166,25 @@ type HostConf struct {
 	// may be nil. Set it before the first use.
 	Original func(file []byte) []byte
 
-	log *slog.Logger
+	log      *slog.Logger
+	hostname func() (string, error)
 
 	mu        sync.Mutex
 	file      watchedFile
 	failed    bool // the last attempt to read the file failed, and was logged
-	conf      Conf
+	conf      Conf // without ndots
+	options   []string
 	upstreams []netip.AddrPort
 }
 
 // NewHostConf returns the settings in path, usually /etc/resolv.conf. While the file
-// cannot be read there are no name servers, and a warning is written to log unless log
+// cannot be read it counts as empty, and a warning is written to log unless log
 // is nil.
 func NewHostConf(path string, log *slog.Logger) *HostConf {
 	if log == nil {
 		log = slog.New(slog.DiscardHandler)
 	}
-	return &HostConf{file: watchedFile{path: path, limit: maxConfLen}, log: log}
+	return &HostConf{file: watchedFile{path: path, limit: maxConfLen}, log: log, hostname: os.Hostname}
 }
 
 // Conf returns the file's current settings for sandboxes, without its ndots option.
@@ -170,6 +206,14 @@ func (h *HostConf) Upstreams() []netip.AddrPort {
 	return h.upstreams
 }
 
+// Options returns the options in the file, for [Config]. The caller must not change the slice.
+func (h *HostConf) Options() []string {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.refreshLocked()
+	return h.options
+}
+
 // Search returns the search domains in the file, for [Config]. The caller must
 // not change the slice.
 func (h *HostConf) Search() []string { return h.Conf().Search }
@@ -180,12 +224,21 @@ func (h *HostConf) refreshLocked() {
 		return
 	}
 	if err != nil && !h.failed {
-		h.log.Warn("no name servers: names outside the swarm will not resolve", "error", err)
+		h.log.Warn("no name servers: names outside the swarm resolve only if one runs on this machine", "error", err)
 	}
 	h.failed = err != nil
 	if h.Original != nil {
 		file = h.Original(file)
 	}
-	h.conf = ParseConf(file).withoutNdots()
-	h.upstreams = h.conf.Upstreams()
+	conf := Conf{Search: h.localDomain()}.with(file)
+	h.conf, h.options, h.upstreams = conf.withoutNdots(), conf.Options, conf.Upstreams()
+}
+
+// localDomain returns the search list of a file without one: the domain in the host's name. A sandbox has another name.
+func (h *HostConf) localDomain() []string {
+	name, _ := h.hostname() // without a name there is no domain
+	if _, domain, _ := strings.Cut(name, "."); domain != "" {
+		return []string{domain}
+	}
+	return nil
 }

@@ -72,10 +72,27 @@ func TestNoSearchDomain(t *testing.T) {
 	}
 }
 
+func TestTimeoutOfSandbox(t *testing.T) {
+	const two = "nameserver 192.0.2.1\nnameserver 192.0.2.2\n"
+	for _, tc := range []struct{ file, own, want string }{
+		{"nameserver 192.0.2.1\n", "", "options ndots:0"},
+		{two, "", "options timeout:10 ndots:0"},
+		{two + "nameserver 192.0.2.3\noptions timeout:2 rotate\n", "", "options rotate timeout:6 ndots:0"},
+		{two + "options timeout:99\n", "", "options timeout:30 ndots:0"},
+		{two + "options timeout:2\n", "timeout:2", "options timeout:2 ndots:0"},
+		{"search a.test b.test A.test.\n", "", "search a.test b.test\noptions ndots:0"},
+	} {
+		if got := string(ParseConf([]byte(tc.file)).WithTimeoutOfAll(strings.Fields(tc.own)).Sandbox()); !strings.HasSuffix(got, "\n"+tc.want+"\n") {
+			t.Errorf("%q gives %q, want %q", tc.file, got, tc.want)
+		}
+	}
+}
+
 // The file is read again when it was changed or replaced, or exists again.
 func TestHostConf(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "resolv.conf")
 	h := NewHostConf(path, nil)
+	h.hostname = func() (string, error) { return "laptop.office.example", nil }
 	look := func() string {
 		h.mu.Lock()
 		h.file.polled = time.Time{} // as if a second had passed
@@ -100,8 +117,11 @@ func TestHostConf(t *testing.T) {
 		t.Errorf("new file: upstream %s", got)
 	}
 	write(path, "nameserver 192.0.2.22\noptions rotate ndots:1\n")
-	if got := look(); got != "192.0.2.22" || !slices.Equal(h.Conf().Options, []string{"rotate"}) {
+	if got := look(); got != "192.0.2.22" || !slices.Equal(h.Conf().Options, []string{"rotate"}) || len(h.Options()) != 2 {
 		t.Errorf("changed file: upstream %s, options %q", got, h.Conf().Options)
+	}
+	if got := h.Search(); !slices.Equal(got, []string{"office.example"}) {
+		t.Errorf("without a search line the domains are %q, want that of the host's name", got)
 	}
 	// Within one tick of the clock the file is replaced by one of the same size.
 	info, err := os.Stat(path)
@@ -145,7 +165,7 @@ func FuzzParseConf(f *testing.F) {
 			t.Errorf("the file is parsed as %+v, want %+v", again, c)
 		}
 		again := ParseConf(c.Sandbox())
-		if len(again.Servers) != 1 || again.Servers[0].String() != Addr || !again.NdotsSet() || !slices.Equal(again.Search, c.Search) {
+		if len(again.Servers) != 1 || again.Servers[0].String() != Addr || !again.NdotsSet() || !slices.Equal(again.Search, withoutRepeats(c.Search)) {
 			t.Errorf("the sandbox's file is parsed as %+v", again)
 		}
 	})
@@ -156,6 +176,7 @@ func TestFilesOfTheHostComeAndGo(t *testing.T) {
 		var logged strings.Builder
 		log, file, reads := slog.New(slog.NewTextHandler(&logged, nil)), filepath.Join(t.TempDir(), "file"), 0
 		conf, hosts := NewHostConf(file, log), NewHostsFile(file, log)
+		conf.hostname = func() (string, error) { return "laptop", nil }
 		conf.Original = func(b []byte) []byte { reads++; return bytes.ReplaceAll(b, []byte("ours"), []byte("corp")) }
 		expect := func(want string, wantReads, warnings int) {
 			t.Helper()

@@ -61,28 +61,30 @@
 //   - services without a task that is ready, and without any task, which managers
 //     publish ([directory.Snapshot.ServiceNames])
 //   - slots without a task: NAME.SLOT, and [directory.Snapshot.SlotHosts]
-//   - names below one of the swarm's, such as gRPC's _grpc_config.NAME, and unknown
-//     names of a network; but not example.app where a service is called app, since
-//     that is a domain outside
-//   - reverse names in the ranges of the client's networks, the ingress network and
-//     the gateway bridge
+//   - names with an underscore below one of the swarm's, such as gRPC's _grpc_config.NAME.
+//     Other unknown names below a service or network may exist outside, as
+//     db.service.consul does, and are forwarded
+//   - reverse names in the ranges of the client's networks and the gateway bridge
 //   - a name that was just answered without records, with a search domain appended
-//     by the C library
+//     by the C library (searches.go)
+//
+// A name with names of the swarm below it never gets NXDOMAIN (RFC 8020).
 //
 // # Other names
 //
 // The host's /etc/hosts comes first. Other questions go to the host's name servers,
-// from the host, as those of a stub resolver: to the first three in resolv.conf, in
-// order, unhealthy ones last. Names of a single label are looked for in the host's
-// search domains. Both files are read again when they change.
+// from the host, as those of the C library: to the first three in resolv.conf, in
+// order, with its options (options.go) and, for short names, its search domains
+// (forward.go). Both files are read again when they change. health.go says when a
+// server is passed over.
 //
 // Every query has a new socket, hence a source port of the kernel's choosing, and a
 // random ID; an answer that does not match query, ID and server is ignored. A
 // truncated answer is fetched again over TCP. A server that rejects EDNS is asked
 // without it. After SERVFAIL, REFUSED, NOTIMP and FORMERR the next server is asked.
-// Without any answer the client gets SERVFAIL, as it does beyond the limit of
-// questions in flight. A sandbox all of whose networks are internal gets SERVFAIL
-// for all other names, as in Docker since CVE-2024-29018.
+// Without any answer the client gets SERVFAIL. Questions beyond the limit wait
+// (queue.go). A sandbox all of whose networks are internal gets SERVFAIL for all
+// other names, as in Docker since CVE-2024-29018, unless it has a name server there.
 //
 // A client with a list of allowed hosts gets NXDOMAIN for other names, which are not forwarded.
 // Its HTTPS and SVCB answers are empty.

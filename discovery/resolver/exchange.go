@@ -8,13 +8,10 @@ import (
 	"fmt"
 	"io"
 	"net"
-	"net/netip"
 	"strings"
 	"time"
 
 	"github.com/miekg/dns"
-
-	"github.com/ovnd/ovnd/internal/proc/budget"
 )
 
 // After maxBogus wrong answers, which look like attempts to guess the ID, the question
@@ -48,26 +45,29 @@ func (q *query) forUpstream(edns bool) (*upstreamQuery, error) {
 		return &upstreamQuery{msg: m, wire: wire}, err
 	}
 	plain := wire
-	m.SetEdns0(ednsSize, q.opt != nil && q.opt.Do())
+	m.SetEdns0(ednsSize, q.validates())
 	wire, err = m.Pack()
 	return &upstreamQuery{msg: m, wire: wire, plain: plain}, err
 }
 
-// exchange sends the question to one upstream. If the upstream does not support EDNS,
+// exchange sends the question to the server. If the server does not support EDNS,
 // exchange repeats the question without it. If the answer is truncated and TCP fails,
 // it repeats the question with EDNS, which allows longer answers over UDP.
-func (s *Server) exchange(ctx context.Context, server netip.AddrPort, q *query) (*dns.Msg, error) {
-	ctx, cancel := context.WithTimeout(ctx, s.cfg.Timeout)
+func (ns *nameServer) exchange(ctx context.Context, q *query) (*dns.Msg, error) {
+	if ns.inside != nil {
+		return ns.inside.exchange(ctx, ns.addr, ns.timeout, q)
+	}
+	ctx, cancel := context.WithTimeout(ctx, ns.timeout)
 	defer cancel()
 	edns := q.opt != nil
-	answer, err := s.exchangeOnce(ctx, server, q, edns)
+	answer, err := ns.exchangeOnce(ctx, q, edns)
 	switch {
 	case err != nil:
 		return nil, err
 	case edns && rejectsEDNS(answer):
-		answer, err = s.exchangeOnce(ctx, server, q, false)
+		answer, err = ns.exchangeOnce(ctx, q, false)
 	case !edns && answer.Truncated:
-		if longer, err := s.exchangeOnce(ctx, server, q, true); err == nil && longer.Rcode == answer.Rcode && !longer.Truncated {
+		if longer, err := ns.exchangeOnce(ctx, q, true); err == nil && longer.Rcode == answer.Rcode && !longer.Truncated {
 			answer = longer
 		}
 	}
@@ -89,6 +89,12 @@ func isFailure(rcode int) bool {
 	return false
 }
 
+// isReferral reports whether an answer says nothing about the name, because its server does not recurse. The C
+// library then asks the next server.
+func isReferral(m *dns.Msg) bool {
+	return m.Rcode == dns.RcodeSuccess && len(m.Answer) == 0 && !m.Authoritative && !m.RecursionAvailable
+}
+
 // rejectsEDNS reports whether an answer comes from a server without EDNS, or with
 // another version of it (RFC 6891 §7, §6.1.3).
 func rejectsEDNS(answer *dns.Msg) bool {
@@ -99,16 +105,19 @@ func rejectsEDNS(answer *dns.Msg) bool {
 	return false
 }
 
-// exchangeOnce sends the question over UDP and, if the answer is truncated, over TCP.
-func (s *Server) exchangeOnce(ctx context.Context, server netip.AddrPort, q *query, edns bool) (*dns.Msg, error) {
+// exchangeOnce sends the question over UDP and, if the answer is truncated, over TCP. With use-vc it skips UDP.
+func (ns *nameServer) exchangeOnce(ctx context.Context, q *query, edns bool) (*dns.Msg, error) {
 	ask, err := q.forUpstream(edns)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", errNoAnswer, err) // this would fail for any server
 	}
-	answer, err := s.overUDP(ctx, server, ask)
+	if ns.useVC {
+		return ns.overTCP(ctx, ask)
+	}
+	answer, err := ns.overUDP(ctx, ask)
 	truncated := err == nil && answer.Truncated
 	if errors.Is(err, errBogus) || truncated {
-		if long, tcpErr := s.overTCP(ctx, server, ask); tcpErr == nil {
+		if long, tcpErr := ns.overTCP(ctx, ask); tcpErr == nil {
 			return long, nil
 		}
 	}
@@ -116,10 +125,10 @@ func (s *Server) exchangeOnce(ctx context.Context, server netip.AddrPort, q *que
 }
 
 // overUDP sends a query from a new socket and returns the first answer that matches. It
-// repeats the query after a third of the timeout, and after two thirds without EDNS,
+// repeats the query after a quarter of the timeout, and after two thirds without EDNS,
 // which some servers and firewalls drop.
-func (s *Server) overUDP(ctx context.Context, server netip.AddrPort, ask *upstreamQuery) (*dns.Msg, error) {
-	conn, err := budget.DNS.Dialer().DialContext(ctx, "udp", server.String())
+func (ns *nameServer) overUDP(ctx context.Context, ask *upstreamQuery) (*dns.Msg, error) {
+	conn, err := ns.dial(ctx, "udp", ns.addr)
 	if err != nil {
 		return nil, err
 	}
@@ -133,13 +142,13 @@ func (s *Server) overUDP(ctx context.Context, server netip.AddrPort, ask *upstre
 		sends[len(sends)-1] = ask.plain
 	}
 	// The times count from the start, so that a pause of this process does not push the last query beyond the timeout.
-	began, interval := time.Now(), s.cfg.Timeout/time.Duration(len(sends))
+	began, ends := time.Now(), [len(sends)]time.Duration{ns.timeout / 4, ns.timeout * 2 / 3, ns.timeout}
 	for i, wire := range sends {
 		if _, err := conn.Write(wire); err != nil {
 			return nil, err
 		}
-		_ = conn.SetReadDeadline(began.Add(time.Duration(i+1) * interval))
-		answer, err := s.readAnswer(conn, ask.msg, buf, &bogus)
+		_ = conn.SetReadDeadline(began.Add(ends[i]))
+		answer, err := ns.readAnswer(conn, ask.msg, buf, &bogus)
 		if answer != nil || !isTimeout(err) {
 			return answer, err
 		}
@@ -148,7 +157,7 @@ func (s *Server) overUDP(ctx context.Context, server netip.AddrPort, ask *upstre
 }
 
 // readAnswer reads until it gets an answer to ask. It counts all others in bogus.
-func (s *Server) readAnswer(conn net.Conn, ask *dns.Msg, buf []byte, bogus *int) (*dns.Msg, error) {
+func (ns *nameServer) readAnswer(conn net.Conn, ask *dns.Msg, buf []byte, bogus *int) (*dns.Msg, error) {
 	const truncated = 1 << 1 // TC, in the third byte
 	for {
 		n, err := conn.Read(buf)
@@ -161,7 +170,7 @@ func (s *Server) readAnswer(conn net.Conn, ask *dns.Msg, buf []byte, bogus *int)
 		if answer := parseAnswer(ask, buf[:n]); answer != nil {
 			return answer, nil
 		}
-		s.stats.bogus.Add(1)
+		ns.stats.bogus.Add(1)
 		*bogus++
 		if *bogus == maxBogus {
 			return nil, errBogus
@@ -174,8 +183,8 @@ func isTimeout(err error) bool {
 	return errors.As(err, &timeout) && timeout.Timeout()
 }
 
-func (s *Server) overTCP(ctx context.Context, server netip.AddrPort, ask *upstreamQuery) (*dns.Msg, error) {
-	conn, err := budget.DNS.Dialer().DialContext(ctx, "tcp", server.String())
+func (ns *nameServer) overTCP(ctx context.Context, ask *upstreamQuery) (*dns.Msg, error) {
+	conn, err := ns.dial(ctx, "tcp", ns.addr)
 	if err != nil {
 		return nil, err
 	}
@@ -196,7 +205,7 @@ func (s *Server) overTCP(ctx context.Context, server netip.AddrPort, ask *upstre
 	}
 	answer := parseAnswer(ask.msg, buf)
 	if answer == nil {
-		s.stats.bogus.Add(1)
+		ns.stats.bogus.Add(1)
 		return nil, errBogus
 	}
 	return answer, nil

@@ -1,10 +1,8 @@
 package resolver
 
 import (
-	"cmp"
 	"context"
-	"net"
-	"net/netip"
+	"slices"
 	"strings"
 	"time"
 
@@ -15,9 +13,6 @@ import (
 )
 
 const (
-	// forwardTimeout is the time limit for all upstreams together. By then a client has
-	// sent its question twice and given up.
-	forwardTimeout = 10 * time.Second
 	// learningInterval is the time between two checks whether a name has become known.
 	learningInterval = 20 * time.Millisecond
 	// maxLearningWait limits that wait. Clients give a server 5 s, and ask again after SERVFAIL.
@@ -25,7 +20,7 @@ const (
 )
 
 // resolve answers a question for which answer returned nil. It always returns an
-// answer. The caller has called acquire.
+// answer.
 func (c *client) resolve(ctx context.Context, q *query) *dns.Msg {
 	reply, learning := c.known(q)
 	for begin := time.Now(); learning && ctx.Err() == nil; {
@@ -34,6 +29,9 @@ func (c *client) resolve(ctx context.Context, q *query) *dns.Msg {
 		}
 		backoff.Sleep(ctx, learningInterval)
 		reply, learning = c.known(q)
+	}
+	if reply == nil {
+		reply = c.endSearch(ctx, q)
 	}
 	if reply == nil {
 		reply = c.rankGuest(ctx, q)
@@ -47,70 +45,59 @@ func (c *client) resolve(ctx context.Context, q *query) *dns.Msg {
 	if reply == nil {
 		reply = c.withoutUnroutable(ctx, q, c.forward(ctx, q))
 	}
-	return reply
+	return c.keepParent(q, reply)
 }
 
-// forward sends the question to the upstreams. A short name is first tried in each
-// search domain. If there is no answer, forward returns SERVFAIL.
+// forward asks the name servers for the name, and for a short one in each search domain, in the order of the host's C
+// library. If there is no answer, forward returns SERVFAIL.
 func (c *client) forward(ctx context.Context, q *query) *dns.Msg {
-	ctx, cancel := context.WithTimeout(ctx, forwardTimeout)
-	defer cancel()
 	q.source = fromOutside
-	if c.inside != nil {
-		answer, silent := c.inside.ask(ctx, c.s, q)
-		if answer != nil {
+	var best *dns.Msg    // the reply if no candidate has records
+	var searchEnded bool // as in glibc, silence ends the search, but the name itself is still asked
+	for _, name := range c.candidates(q) {
+		if searchEnded && name != q.q.Name {
+			continue
+		}
+		candidate := *q
+		candidate.q.Name = name
+		answer, silent := c.ask(ctx, &candidate, false)
+		switch {
+		case silent && c.allDown():
+			return c.noUpstream(q)
+		case answer == nil:
+			searchEnded = silent && name != q.q.Name
+			answer = q.failure(dns.RcodeServerFailure)
+		case len(answer.Answer) > 0:
+			return q.relayAs(name, answer)
+		case answer.Rcode == dns.RcodeSuccess && name != q.q.Name && c.hasOtherFamily(ctx, &candidate):
 			return q.relay(answer)
 		}
-		if !silent || c.scope.Internal {
-			return c.noUpstream(q)
+		if best == nil || rankOfEmpty(answer) >= rankOfEmpty(best) {
+			best = answer
 		}
 	}
-	reply, found := c.inSearchDomains(ctx, q)
-	if found {
-		return reply
-	}
-	if q.listed != nil {
-		return cmp.Or(reply, nameError(q, 0))
-	}
-	answer, _ := c.ask(ctx, q, false)
-	switch {
-	case reply != nil && (answer == nil || answer.Rcode == dns.RcodeNameError):
-		return reply
-	case answer == nil:
+	if best.Rcode == dns.RcodeServerFailure {
 		return c.noUpstream(q)
 	}
-	return q.relay(answer)
+	return q.relay(best)
 }
 
-// inSearchDomains tries a short name in each search domain. If it is not found, reply is
-// the answer for the case that the name itself does not exist either: no records if a
-// domain has the name with others, since musl takes NXDOMAIN for AAAA as the result for A
-// too; SERVFAIL if the upstreams failed for a domain; otherwise nil.
-func (c *client) inSearchDomains(ctx context.Context, q *query) (reply *dns.Msg, found bool) {
-	for _, full := range c.expansions(q) {
-		expanded := *q
-		expanded.q.Name = full
-		answer, silent := c.ask(ctx, &expanded, true)
-		switch {
-		case silent:
-			return c.noUpstream(q), true
-		case answer == nil && reply == nil:
-			reply = q.failure(dns.RcodeServerFailure)
-		case answer == nil:
-		case len(answer.Answer) > 0:
-			q.expanded = directory.CanonicalName(full)
-			reply = q.relay(answer)
-			alias := &dns.CNAME{
-				Hdr:    dns.RR_Header{Name: q.q.Name, Rrtype: dns.TypeCNAME, Class: dns.ClassINET, Ttl: ttl},
-				Target: full,
-			}
-			reply.Answer = append([]dns.RR{alias}, reply.Answer...)
-			return reply, true
-		case answer.Rcode == dns.RcodeSuccess:
-			reply = q.relay(answer)
-		}
-	}
-	return reply, false
+// rankOfEmpty orders the answers without records. A name does not exist only if no candidate may exist. And one that
+// exists must not fail, since musl takes an error for AAAA as the result for A too.
+func rankOfEmpty(answer *dns.Msg) int {
+	return slices.Index([]int{dns.RcodeNameError, dns.RcodeServerFailure, dns.RcodeSuccess}, answer.Rcode)
+}
+
+// hasOtherFamily reports whether a name without addresses of q's type has some of the other. The search ends at such a
+// host. Otherwise a client that asks for both types would get the addresses of two hosts.
+func (c *client) hasOtherFamily(ctx context.Context, q *query) bool {
+	answer, _ := c.ask(ctx, q.otherFamily(), false)
+	return answer != nil && len(answer.Answer) > 0
+}
+
+// allDown reports whether none of the client's name servers responds.
+func (c *client) allDown() bool {
+	return !slices.ContainsFunc(c.nameServers(c.options()), func(ns *nameServer) bool { return !ns.health.isDown() })
 }
 
 func (c *client) noUpstream(q *query) *dns.Msg {
@@ -118,17 +105,32 @@ func (c *client) noUpstream(q *query) *dns.Msg {
 	return q.failure(dns.RcodeServerFailure)
 }
 
-// expansions returns a name of a single label with each search domain appended. The
-// client does so itself, but only with the domains at its start, not those of a VPN
-// that was connected later; and musl does not do it with ndots:0.
-func (c *client) expansions(q *query) (names []string) {
+// candidates returns the names that the node asks for in q's place, in order. There is at least one.
+func (c *client) candidates(q *query) []string {
 	if q.listed != nil {
 		return q.listed
 	}
-	if c.scope.All || c.scope.NdotsSet || q.name == "" || strings.Contains(q.name, ".") || !q.asksAddress() {
+	if c.options().ndots == 0 {
+		return append([]string{q.q.Name}, c.expansions(q)...)
+	}
+	return append(c.expansions(q), q.q.Name)
+}
+
+// expansions returns a short name with each search domain appended. A name is short if it has no dot, or fewer than the
+// host's ndots. The client has ndots:0, and so would try its domains too late. It also knows only the domains at its
+// start, not those of a VPN that was connected later; and musl does not search at all with ndots:0.
+func (c *client) expansions(q *query) (names []string) {
+	if c.scope.All || c.scope.NdotsSet || c.inside != nil || q.name == "" || !q.asksAddress() {
+		return nil
+	}
+	dots := strings.Count(q.name, ".")
+	if dots > 0 && (dots >= c.options().ndots || q.validates()) {
 		return nil
 	}
 	for _, domain := range c.searchDomains() {
+		if strings.HasSuffix(q.name, "."+domain) {
+			return nil // the client is searching by itself
+		}
 		name := strings.TrimSuffix(q.q.Name, ".") + "." + domain + "."
 		if _, ok := dns.IsDomainName(name); ok {
 			names = append(names, name)
@@ -137,55 +139,15 @@ func (c *client) expansions(q *query) (names []string) {
 	return names
 }
 
-// ask sends the question to the upstreams; see [upstreamHealth.ask].
-func (c *client) ask(ctx context.Context, q *query, hurry bool) (answer *dns.Msg, silent bool) {
-	return c.s.health.ask(ctx, c.s, c.upstreams(), hurry, func(server netip.AddrPort) (*dns.Msg, error) {
-		return c.s.exchange(ctx, server, q)
-	})
-}
-
-// upstreams returns the name servers for the client, at most three.
-func (c *client) upstreams() []netip.AddrPort {
-	list := c.scope.Upstreams
-	if list == nil && c.s.cfg.Upstreams != nil {
-		list = c.s.cfg.Upstreams()
+// relayAs converts an upstream's answer about name, which may be in a search domain, to an answer to q.
+func (q *query) relayAs(name string, answer *dns.Msg) *dns.Msg {
+	reply := q.relay(answer)
+	if name != q.q.Name {
+		q.expanded = directory.CanonicalName(name)
+		alias := &dns.CNAME{Hdr: dns.RR_Header{Name: q.q.Name, Rrtype: dns.TypeCNAME, Class: dns.ClassINET, Ttl: ttl}, Target: name}
+		reply.Answer, reply.AuthenticatedData = append([]dns.RR{alias}, reply.Answer...), false
 	}
-	out := make([]netip.AddrPort, 0, maxUpstreams)
-	for _, a := range list {
-		insideSandbox := c.scope.Upstreams != nil && (a.Addr().IsLoopback() || a.Addr().IsUnspecified())
-		reached := true
-		if c.scope.Redirect != nil {
-			a, reached = c.scope.Redirect(a)
-		}
-		if len(out) < maxUpstreams && reached && !insideSandbox && !c.isOwn(a) {
-			out = append(out, a)
-		}
-	}
-	return out
-}
-
-// isOwn reports whether a question sent to a would come back to this server. This can
-// happen because the host's resolv.conf may contain the served address.
-func (c *client) isOwn(a netip.AddrPort) bool {
-	if !c.own.IsValid() || a.Port() != c.own.Port() {
-		return false
-	}
-	if !c.own.Addr().IsUnspecified() {
-		return a.Addr() == c.own.Addr()
-	}
-	if a.Addr().IsLoopback() || a.Addr().IsUnspecified() {
-		return true
-	}
-	addrs, err := net.InterfaceAddrs()
-	if err != nil {
-		return false
-	}
-	for _, own := range addrs {
-		if p, err := netip.ParsePrefix(own.String()); err == nil && p.Addr() == a.Addr() {
-			return true
-		}
-	}
-	return false
+	return reply
 }
 
 // relay converts an upstream's answer to an answer to q.

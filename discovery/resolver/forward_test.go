@@ -54,7 +54,7 @@ func TestForward(t *testing.T) {
 	if got := len(up.queries()); got != n {
 		t.Errorf("upstream got %d queries for the swarm's names, want none", got-n)
 	}
-	if st := s.Stats(); st.Forwarded != 4 || st.Local != 9 || st.Queries != 13 || st.TCP != 2 || st.InFlight != 0 || st.Failed != 0 {
+	if st := s.Stats(); st.Forwarded != 4 || st.Local != 9 || st.Queries != 13 || st.TCP != 2 || st.Failed != 0 {
 		t.Errorf("unexpected counters: %+v", st)
 	}
 }
@@ -108,51 +108,6 @@ func TestUpstreamCodes(t *testing.T) {
 	}
 }
 
-// An unresponsive upstream costs one timeout, not one for each query.
-func TestFailover(t *testing.T) {
-	t.Parallel()
-	unresponsive := upstream(t, func(*dns.Msg) *dns.Msg { return nil })
-	good := upstream(t, func(q *dns.Msg) *dns.Msg { return answerA(q, outside) })
-	for name, first := range map[string]netip.AddrPort{"unresponsive": unresponsive.addr, "nothing listens": deadUpstream(t)} {
-		list := func() []netip.AddrPort { return []netip.AddrPort{first, good.addr} }
-		s := New(Config{Store: world(), Upstreams: list, Timeout: longTimeout})
-		server := serve(t, s, both)
-		for range 5 {
-			if got := exchange(t, "udp", server, question("example.com", dns.TypeA)); !slices.Equal(addresses(got), []string{outside}) {
-				t.Errorf("%s: got %v", name, got)
-			}
-		}
-		if st := s.Stats(); st.Silent != 1 {
-			t.Errorf("%s: counters %+v, want 1 timeout", name, st)
-		}
-	}
-	if n := len(unresponsive.queries()); n != 3 {
-		t.Errorf("unresponsive upstream got %d queries, want one and two repeats", n)
-	}
-}
-
-// A server that did not answer is tried again after a while, by one question alone.
-func TestOneQuestionTriesAgain(t *testing.T) {
-	dead, good := netip.MustParseAddrPort("192.0.2.1:53"), netip.MustParseAddrPort("192.0.2.2:53")
-	list, reversed := []netip.AddrPort{dead, good}, []netip.AddrPort{good, dead}
-	var h upstreamHealth
-	now := time.Now()
-	h.markDown(dead, now)
-	later := now.Add(unhealthyTTL)
-	for i, tc := range []struct {
-		at   time.Time
-		want []netip.AddrPort
-	}{{now, reversed}, {later, list}, {later, reversed}, {later.Add(time.Second), reversed}, {later.Add(unhealthyTTL), list}} {
-		if got, _ := h.order(list, tc.at); !slices.Equal(got, tc.want) {
-			t.Errorf("question %d: order %v, want %v", i, got, tc.want)
-		}
-	}
-	h.markUp(dead)
-	if got, _ := h.order(list, later); !slices.Equal(got, list) {
-		t.Errorf("after an answer: order %v", got)
-	}
-}
-
 // A lost query is repeated.
 func TestLostQuery(t *testing.T) {
 	t.Parallel()
@@ -171,7 +126,8 @@ func TestLostQuery(t *testing.T) {
 	if got := exchange(t, "udp", server, question("example.com", dns.TypeA)); !slices.Equal(addresses(got), []string{outside}) {
 		t.Errorf("got %v, want the upstream's address", got)
 	}
-	if q := up.queries(); len(q) != 2 || q[0].msg.Id != q[1].msg.Id {
+	isProbe := func(a asked) bool { return a.msg.Question[0].Name == "localhost." }
+	if q := slices.DeleteFunc(up.queries(), isProbe); len(q) != 2 || q[0].msg.Id != q[1].msg.Id {
 		t.Errorf("upstream got %d queries, want 2 with the same ID", len(q))
 	}
 }
@@ -322,37 +278,16 @@ func TestInternalAsksNobody(t *testing.T) {
 	}
 }
 
+// A client with its own ndots searches by itself, and at last asks for the name as it is.
 func TestNdots(t *testing.T) {
-	up := upstream(t, func(q *dns.Msg) *dns.Msg { return answerA(q, outside) })
+	up := zone(t, "single.", "example.com.", "single.corp.example.")
 	scope := both
-	scope.NdotsSet = true
+	scope.NdotsSet, scope.Search = true, []string{"corp.example"}
 	server := serve(t, New(Config{Store: world(), Upstreams: up.list}), scope)
-	if got := exchange(t, "udp", server, question("single", dns.TypeA)); got.Rcode != dns.RcodeSuccess || len(got.Answer) != 0 {
-		t.Errorf("single: got %v, want no records", got)
-	}
-	for _, name := range []string{"my-test", "example.com"} {
+	for _, name := range []string{"my-test", "single", "example.com"} {
 		if got := exchange(t, "udp", server, question(name, dns.TypeA)); len(got.Answer) != 1 {
 			t.Errorf("%s: %v", name, got)
 		}
-	}
-}
-
-// Upstreams given with --dns replace the host's servers, but the host's loopback
-// addresses are never used.
-func TestScopeUpstreams(t *testing.T) {
-	up := upstream(t, func(q *dns.Msg) *dns.Msg { return answerA(q, outside) })
-	scope := both
-	scope.Upstreams = up.list() // 127.0.0.1
-	server := serve(t, New(Config{Store: world(), Upstreams: up.list}), scope)
-	if got := exchange(t, "udp", server, question("example.com", dns.TypeA)); got.Rcode != dns.RcodeServerFailure || len(up.queries()) != 0 {
-		t.Errorf("got %v, want SERVFAIL without a query", got)
-	}
-	c := New(Config{Store: world(), Upstreams: up.list}).client(Scope{Upstreams: []netip.AddrPort{
-		netip.MustParseAddrPort("192.0.2.1:53"), netip.MustParseAddrPort("127.0.0.11:53"), netip.MustParseAddrPort("0.0.0.0:53"), netip.MustParseAddrPort("192.0.2.2:53"),
-		netip.MustParseAddrPort("192.0.2.3:53"), netip.MustParseAddrPort("192.0.2.4:53"),
-	}})
-	if got := c.upstreams(); len(got) != 3 || got[1] != netip.MustParseAddrPort("192.0.2.2:53") {
-		t.Errorf("upstreams %v, want 3", got)
 	}
 }
 
@@ -378,63 +313,14 @@ func TestOwnAddressIsNoUpstream(t *testing.T) {
 }
 
 func TestNoUpstreams(t *testing.T) {
-	for name, list := range map[string]func() []netip.AddrPort{"nil": nil, "none": func() []netip.AddrPort { return nil }} {
-		server := serve(t, New(Config{Store: world(), Upstreams: list}), both)
-		if got := exchange(t, "udp", server, question("example.com", dns.TypeA)); got.Rcode != dns.RcodeServerFailure {
-			t.Errorf("%s: got %v, want SERVFAIL", name, got)
-		}
+	server := serve(t, New(Config{Store: world()}), both)
+	if got := exchange(t, "udp", server, question("example.com", dns.TypeA)); got.Rcode != dns.RcodeServerFailure {
+		t.Errorf("got %v, want SERVFAIL", got)
 	}
-}
-
-// Beyond the limit of forwarded queries SERVFAIL is returned at once. Known names
-// are still answered.
-func TestCap(t *testing.T) {
-	release := make(chan struct{})
-	up := upstream(t, func(q *dns.Msg) *dns.Msg {
-		<-release
-		return answerA(q, outside)
-	})
-	const limit = 16
-	s := New(Config{Store: world(), Upstreams: up.list, Timeout: testTimeout, InFlight: 2 * limit, ScopeInFlight: limit})
-	one, two, three := serve(t, s, both), serve(t, s, both), serve(t, s, both)
-	var wg sync.WaitGroup
-	ask := func(server string) {
-		wg.Go(func() {
-			if got := exchange(t, "udp", server, question("example.com", dns.TypeA)); len(got.Answer) != 1 {
-				t.Errorf("within the limit: got %v", got)
-			}
-		})
-	}
-	for range limit {
-		ask(one)
-	}
-	eventually.Within(testTimeout).True(t, "the scope's cap is reached", func() bool { return s.Stats().InFlight == limit })
-	for range limit {
-		ask(two) // has its own share
-	}
-	eventually.Within(testTimeout).True(t, "the cap is reached", func() bool { return s.Stats().InFlight == 2*limit })
-	ask(three) // the others cannot use its share
-	eventually.Within(testTimeout).True(t, "the share is used", func() bool { return s.Stats().InFlight == 2*limit+1 })
-	for _, server := range []string{one, two, three} {
-		for _, network := range []string{"udp", "tcp"} {
-			if got := exchange(t, network, server, question("example.com", dns.TypeA)); got.Rcode != dns.RcodeServerFailure {
-				t.Errorf("beyond the limit: got %v, want SERVFAIL", got)
-			}
-		}
-		if got := exchange(t, "udp", server, question("my-test", dns.TypeA)); len(got.Answer) != 1 {
-			t.Errorf("my-test: %v", got)
-		}
-	}
-	close(release)
-	wg.Wait()
-	eventually.Within(testTimeout).True(t, "none is in flight", func() bool { return s.Stats().InFlight == 0 })
-	for _, server := range []string{one, two, three} {
-		if got := exchange(t, "udp", server, question("example.com", dns.TypeA)); len(got.Answer) != 1 {
-			t.Errorf("after the other queries ended: got %v", got)
-		}
-	}
-	if st := s.Stats(); st.Refused != 6 {
-		t.Errorf("counters %+v, want 6 refused queries", st)
+	// A resolv.conf without a server means localhost.
+	c := New(Config{Upstreams: func() []netip.AddrPort { return nil }}).client(both)
+	if got := c.nameServers(c.options()); len(got) != 1 || got[0].addr.String() != "127.0.0.1:53" || !c.hasNoServers() {
+		t.Errorf("the servers are %v", got)
 	}
 }
 
@@ -466,7 +352,7 @@ func TestServeEnds(t *testing.T) {
 	if err := <-done; err != nil {
 		t.Errorf("Serve: %v", err)
 	}
-	if took := time.Since(start); took > forwardTimeout/2 {
+	if took := time.Since(start); took > testTimeout/2 {
 		t.Errorf("Serve took %v to end", took)
 	}
 	if _, err := udp.WriteTo([]byte{0}, udp.LocalAddr()); err == nil || !strings.Contains(err.Error(), "closed") {
@@ -507,17 +393,6 @@ func TestFlagsAndSectionsAreRelayed(t *testing.T) {
 	}
 }
 
-func TestUpstreamsAreRedirected(t *testing.T) {
-	at := func(port uint16) netip.AddrPort { return netip.AddrPortFrom(addr(outside), port) }
-	c := New(Config{}).client(Scope{
-		Upstreams: []netip.AddrPort{at(1), at(2)},
-		Redirect:  func(a netip.AddrPort) (netip.AddrPort, bool) { return at(a.Port() + 10), a == at(2) },
-	})
-	if got := c.upstreams(); !slices.Equal(got, []netip.AddrPort{at(12)}) {
-		t.Errorf("the upstreams are %v", got)
-	}
-}
-
 func TestWildcardOwnsAllAddressesOfTheMachine(t *testing.T) {
 	c := &client{own: netip.MustParseAddrPort("0.0.0.0:53")}
 	want := map[netip.Addr]bool{addr("127.0.0.53"): true, addr("0.0.0.0"): true, addr(outside): false}
@@ -532,23 +407,6 @@ func TestWildcardOwnsAllAddressesOfTheMachine(t *testing.T) {
 	}
 }
 
-func TestUnhealthyUpstreams(t *testing.T) {
-	s, now := New(Config{}), time.Now()
-	h, at := &s.health, func(port uint16) netip.AddrPort { return netip.AddrPortFrom(addr(outside), port) }
-	for port := range uint16(maxUnhealthy + 1) {
-		if noted := h.markDown(at(port), now); noted != (port < maxUnhealthy) {
-			t.Errorf("server %d is noted: %t", port, noted)
-		}
-	}
-	for _, response := range []error{nil, errNoAnswer} {
-		noted := h.markDown(at(100), now.Add(unhealthyTTL))
-		_, silent := h.ask(t.Context(), s, []netip.AddrPort{at(100)}, false, func(netip.AddrPort) (*dns.Msg, error) { return nil, response })
-		if !noted || silent || len(h.unhealthy) > 0 {
-			t.Errorf("after the response %v: noted: %t, silent: %t, unhealthy: %v", response, noted, silent, h.unhealthy)
-		}
-	}
-}
-
 func TestBadAnswersOverTCP(t *testing.T) {
 	defer debug.SetGCPercent(debug.SetGCPercent(-1)) // a finalizer would close the connection
 	s := New(Config{})
@@ -556,6 +414,7 @@ func TestBadAnswersOverTCP(t *testing.T) {
 	udp, tcp := sockets(t)
 	defer udp.Close()
 	defer tcp.Close()
+	ns := &nameServer{addr: serving.AddrPort(tcp.Addr()), dial: DialFromHost, stats: &s.stats}
 	for answer, want := range map[string]error{"\x00\x02x": io.ErrUnexpectedEOF, "\x00\x01x": errBogus, "": net.ErrClosed} {
 		ctx, cancel := context.WithCancel(t.Context())
 		var server sync.WaitGroup
@@ -573,12 +432,12 @@ func TestBadAnswersOverTCP(t *testing.T) {
 				t.Errorf("%q: the connection is not closed: %v", answer, err)
 			}
 		})
-		if _, err := s.overTCP(ctx, serving.AddrPort(tcp.Addr()), ask); !errors.Is(err, want) {
+		if _, err := ns.overTCP(ctx, ask); !errors.Is(err, want) {
 			t.Errorf("%q: %v, want %v", answer, err, want)
 		}
 		server.Wait()
 		cancel()
-		if _, err := s.overTCP(ctx, serving.AddrPort(tcp.Addr()), ask); !errors.Is(err, context.Canceled) {
+		if _, err := ns.overTCP(ctx, ask); !errors.Is(err, context.Canceled) {
 			t.Errorf("after the end: %v", err)
 		}
 	}
@@ -592,7 +451,7 @@ func TestSearchEndsEarly(t *testing.T) {
 	dead, up := deadUpstream(t), zone(t)
 	scope := Scope{Search: []string{"a.test", "b.test"}}
 	s := New(Config{Store: world(), Upstreams: func() []netip.AddrPort { return []netip.AddrPort{dead} }})
-	if got := brief(exchange(t, "tcp", serve(t, s, scope), question("db", dns.TypeA))); got != "SERVFAIL" || s.Stats() != (Stats{Queries: 1, TCP: 1, Forwarded: 1, Failed: 1, Silent: 1}) {
+	if got := brief(exchange(t, "tcp", serve(t, s, scope), question("db", dns.TypeA))); got != "SERVFAIL" || s.Stats().Failed != 1 || s.Stats().Silent != 1 {
 		t.Errorf("%s, %+v", got, s.Stats())
 	}
 	scope.Guard = &listGuard{names: []string{"db.b.test"}}
@@ -604,7 +463,7 @@ func TestSearchEndsEarly(t *testing.T) {
 
 // A question that has waited for a young network meets the same rules as others.
 func TestRulesAfterWaiting(t *testing.T) {
-	for want, scope := range map[string]Scope{"SERVFAIL": {Internal: true}, "NOERROR": {NdotsSet: true}} {
+	for want, scope := range map[string]Scope{"SERVFAIL": {Internal: true}, "NXDOMAIN": {Guard: new(listGuard)}} {
 		up := zone(t, "db.")
 		c := New(Config{Store: world(), Upstreams: up.list}).client(scope)
 		if got := brief(c.resolve(t.Context(), parsed(t, c, question("db", dns.TypeA)))); got != want {
@@ -620,12 +479,13 @@ func TestSecondTryWithoutEDNSIsLost(t *testing.T) {
 		}
 		return new(dns.Msg).SetRcode(q, dns.RcodeFormatError)
 	})
-	s := New(Config{Timeout: 60 * time.Millisecond})
+	s := New(Config{})
 	q := parsed(t, s.client(both), question("a.test", dns.TypeA).SetEdns0(ednsSize, false))
-	if answer, err := s.exchange(t.Context(), up.addr, q); err == nil || errors.Is(err, errNoAnswer) {
+	ns := &nameServer{addr: up.addr, dial: DialFromHost, timeout: 60 * time.Millisecond, stats: &s.stats}
+	if answer, err := ns.exchange(t.Context(), q); err == nil || errors.Is(err, errNoAnswer) {
 		t.Errorf("%v, %v; want the server to count as silent", answer, err)
 	}
-	if _, err := s.exchangeOnce(t.Context(), up.addr, q, false); err != context.DeadlineExceeded {
+	if _, err := ns.exchangeOnce(t.Context(), q, false); err != context.DeadlineExceeded {
 		t.Errorf("after the last repeat: %v", err)
 	}
 }

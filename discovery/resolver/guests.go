@@ -19,10 +19,8 @@ import (
 // nothing else answers.
 
 const (
-	// probeTimeout limits the search for a guest's name outside. Clients give a server 5 s.
-	probeTimeout = 4 * time.Second
-	// probeServerTimeout is the share of one name server, so that a dead one hides no other.
-	probeServerTimeout = 1500 * time.Millisecond
+	// outsideTimeout limits the search for a guest's name outside. Clients give a server 5 s.
+	outsideTimeout = 4 * time.Second
 	// silentFactor lengthens the life of a verdict that took a timeout to reach.
 	silentFactor = 6
 	// maxVerdicts limits the names in a [verdicts].
@@ -66,7 +64,7 @@ func (v *verdicts) outside(ctx context.Context, name string, ttl time.Duration, 
 	if fresh {
 		return outside
 	}
-	limited, cancel := context.WithTimeout(ctx, probeTimeout)
+	limited, cancel := context.WithTimeout(ctx, outsideTimeout)
 	defer cancel()
 	found := search(limited)
 	if ctx.Err() != nil {
@@ -132,8 +130,8 @@ func (c *client) guestName(name string, networks []*index) (g guestName, ok bool
 			return g, false
 		}
 	}
-	forwards := !c.scope.Internal || c.inside != nil
-	g.contested = forwards && ownParent(networks, name, domains) == nil
+	parent := parentOf(networks, name)
+	g.contested = c.forwards() && (parent.on == nil || existsOutside(parent.name, domains))
 	return g, true
 }
 
@@ -150,7 +148,7 @@ func withDomains(name string, domains []string) []string {
 func (c *client) fromGuest(q *query, g guestName) *dns.Msg {
 	reply := c.addresses(q, g.record.addresses(), g.on.snap.Version)
 	if len(reply.Answer) == 0 {
-		c.unanswered.note(q)
+		c.searches.expect(q)
 	}
 	return reply
 }
@@ -185,9 +183,9 @@ func (c *client) rankGuest(ctx context.Context, q *query) *dns.Msg {
 		return nil
 	}
 	if !q.asksAddress() { // a top-level domain has other records, but no address
-		ctx, cancel := context.WithTimeout(ctx, probeServerTimeout)
+		ctx, cancel := context.WithTimeout(ctx, hurriedWait)
 		defer cancel()
-		if answer, _ := c.probe(ctx, q); answer != nil && len(answer.Answer) > 0 {
+		if answer, _ := c.askPermitted(ctx, q); answer != nil && len(answer.Answer) > 0 {
 			return q.relay(answer)
 		}
 	}
@@ -215,16 +213,14 @@ func (c *client) searchOutside(ctx context.Context, name string) finding {
 }
 
 func (c *client) searchFor(ctx context.Context, name string, qtype uint16) finding {
-	nobodyToAsk := c.inside == nil && len(c.upstreams()) == 0
-	if _, valid := dns.IsDomainName(name); !valid || nobodyToAsk {
+	if _, valid := dns.IsDomainName(name); !valid {
 		return absent
 	}
-	msg := new(dns.Msg).SetQuestion(name+".", qtype)
-	answer, noResponse := c.probe(ctx, &query{msg: msg, name: name, q: msg.Question[0]})
+	answer, noResponse := c.askPermitted(ctx, newQuery(name+".", qtype))
 	switch {
 	case answer != nil && len(answer.Answer) > 0:
 		return present
-	case answer != nil:
+	case answer != nil, noResponse && c.hasNoServers():
 		return absent
 	case noResponse:
 		return silent
@@ -234,22 +230,17 @@ func (c *client) searchFor(ctx context.Context, name string, qtype uint16) findi
 	return absent // systemd-resolved refuses names of a single label
 }
 
-// probe sends a question to the client's name servers as it is, and gives each a short time.
-func (c *client) probe(ctx context.Context, q *query) (answer *dns.Msg, noResponse bool) {
+// hasNoServers reports whether nobody has given the client a name server.
+func (c *client) hasNoServers() bool {
+	return c.inside == nil && !slices.ContainsFunc(c.nameServers(c.options()), func(ns *nameServer) bool { return !ns.isGuess })
+}
+
+// askPermitted sends a question to the client's name servers as it is, and in a hurry.
+func (c *client) askPermitted(ctx context.Context, q *query) (answer *dns.Msg, noResponse bool) {
 	if !c.permits(q.name) {
 		return nameError(q, 0), false
 	}
-	if c.inside != nil {
-		answer, noResponse = c.inside.ask(ctx, c.s, q)
-		if !noResponse || c.scope.Internal {
-			return answer, noResponse
-		}
-	}
-	return c.s.health.ask(ctx, c.s, c.upstreams(), true, func(server netip.AddrPort) (*dns.Msg, error) {
-		ctx, cancel := context.WithTimeout(ctx, probeServerTimeout)
-		defer cancel()
-		return c.s.exchange(ctx, server, q)
-	})
+	return c.ask(ctx, q, true)
 }
 
 // A HostLookup is [net.Resolver.LookupNetIP].

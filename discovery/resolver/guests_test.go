@@ -230,8 +230,8 @@ func TestSearchAmongSilentNameServers(t *testing.T) {
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()
 	for want, ctx := range []context.Context{ended, t.Context()} { // a search that was given up blames no server
-		if got := c.searchOutside(ctx, "db"); got != silent || len(c.s.health.unhealthy) != want {
-			t.Errorf("finding %d, unhealthy servers %v", got, c.s.health.unhealthy)
+		if got := c.searchOutside(ctx, "db"); got != silent || c.allDown() != (want == 1) {
+			t.Errorf("finding %d; the server is down: %t", got, c.allDown())
 		}
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"net/netip"
+	"slices"
 	"sync"
 	"time"
 
@@ -12,96 +13,170 @@ import (
 	"github.com/ovnd/ovnd/internal/proc/budget"
 )
 
+/* Dead name servers
+
+The C library waits for a dead first server on every lookup. The node spares its clients that, but must not take a
+slow name for a dead server: the company's names would then go to the second, public server, and fail there.
+
+So while a question stays unanswered, the node probes the server with questions that need no recursion. A server is
+down only if it has responded to nothing for a whole timeout. It still gets every question first, with a probe, but
+the next server's turn comes after downWait. Any response ends that state. */
+
 const (
-	// unhealthyTTL is how long an upstream that did not answer is tried last.
-	unhealthyTTL = 15 * time.Second
-	maxUnhealthy = 64 // maximum number of remembered upstreams
+	// downWait is how long a question waits for a sign of life from a server that is down.
+	downWait = 200 * time.Millisecond
+	// hurriedWait is the same for other servers, if the question is in a hurry.
+	hurriedWait = 1500 * time.Millisecond
+	// maxHealthRecords limits a healthTable. It grows only when resolv.conf changes.
+	maxHealthRecords = 64
 )
 
-// upstreamHealth remembers the upstreams that did not answer. The zero value is ready to
-// use.
-type upstreamHealth struct {
-	mu        sync.Mutex
-	unhealthy map[netip.AddrPort]time.Time // end of the unhealthy time; at most maxUnhealthy
+// A healthTable has a record for each name server. The zero value is ready to use.
+type healthTable struct {
+	mu      sync.Mutex
+	servers map[netip.AddrPort]*health
 }
 
-// ask asks servers in turn, those that did not answer recently last, and not at all if
-// hurry is set and another has responded. It returns nil if none has an answer; silent is
-// true if none responded.
-func (h *upstreamHealth) ask(ctx context.Context, s *Server, servers []netip.AddrPort, hurry bool, exchange func(netip.AddrPort) (*dns.Msg, error)) (answer *dns.Msg, silent bool) {
-	silent = true
-	servers, healthy := h.order(servers, time.Now())
-	for i, server := range servers {
-		if hurry && !silent && i >= healthy {
-			break
+func (t *healthTable) of(server netip.AddrPort) *health {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.servers[server] == nil {
+		if t.servers == nil || len(t.servers) == maxHealthRecords {
+			t.servers = make(map[netip.AddrPort]*health)
 		}
-		answer, err := exchange(server)
-		switch {
-		case err == nil:
-			h.markUp(server)
-			return answer, false
-		case errors.Is(err, errNoAnswer):
-			h.markUp(server)
-			silent = false
-		case ctx.Err() == nil && !budget.IsShortage(err): // a shortage here says nothing about the server
-			s.stats.silent.Add(1)
-			if h.markDown(server, time.Now()) {
-				s.log.Warn("name server does not answer", "server", server, "error", err)
+		t.servers[server] = new(health)
+	}
+	return t.servers[server]
+}
+
+// health is what the node knows about one name server.
+type health struct {
+	mu           sync.Mutex
+	down         bool
+	probing      bool
+	lastResponse time.Time
+	lastAnswered dns.Question // zero: none yet
+}
+
+func (h *health) isDown() bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.down
+}
+
+func (h *health) respondedSince(t time.Time) bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return !h.lastResponse.Before(t)
+}
+
+// note records the result of an exchange that began at a time. It reports whether the server has just gone down.
+func (h *health) note(began time.Time, q dns.Question, err error) (wentDown bool) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if err == nil {
+		h.lastAnswered = q
+	}
+	if err == nil || errors.Is(err, errNoAnswer) {
+		h.down, h.lastResponse = false, time.Now()
+	} else if h.lastResponse.Before(began) && !h.down {
+		h.down, wentDown = true, true
+	}
+	return wentDown
+}
+
+// startProbe returns the questions of a probe, or none if a probe is under way or the server has responded since a
+// time. Servers answer for localhost by themselves (RFC 6761 §6.3), and have their last answer in the cache.
+func (h *health) startProbe(since time.Time) []dns.Question {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.probing || !h.lastResponse.Before(since) {
+		return nil
+	}
+	h.probing = true
+	questions := []dns.Question{{Name: localhost + ".", Qtype: dns.TypeA, Qclass: dns.ClassINET}}
+	if h.lastAnswered.Name != "" {
+		questions = append(questions, h.lastAnswered)
+	}
+	return slices.Compact(questions)
+}
+
+func (h *health) endProbe() {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.probing = false
+}
+
+// waitForLife returns after how long a question gives ns up if that responds to nothing; 0: at its timeout.
+func waitForLife(ns *nameServer, all []*nameServer, hurry bool) time.Duration {
+	switch {
+	case ns.health.isDown() && slices.ContainsFunc(all, func(other *nameServer) bool { return !other.health.isDown() }):
+		return downWait
+	case hurry:
+		return hurriedWait
+	}
+	return 0
+}
+
+// askWatching asks one server, and probes it if the answer is late. For lifeWait see waitForLife.
+func (c *client) askWatching(ctx context.Context, ns *nameServer, q *query, lifeWait time.Duration) (*dns.Msg, error) {
+	began, probeDelay := time.Now(), min(ns.timeout/5, time.Second)
+	if ns.health.isDown() {
+		probeDelay = 0
+	}
+	defer time.AfterFunc(probeDelay, func() { c.probe(ns, began) }).Stop()
+	if lifeWait > 0 {
+		var giveUp context.CancelFunc
+		ctx, giveUp = context.WithCancel(ctx)
+		defer giveUp()
+		defer time.AfterFunc(lifeWait, func() {
+			if !ns.health.respondedSince(began) {
+				giveUp()
 			}
-		}
+		}).Stop()
 	}
-	return nil, silent
+	answer, err := c.exchangeNoting(ctx, ns, q)
+	if isSilence(ctx, err) {
+		c.s.stats.silent.Add(1)
+	}
+	return answer, err
 }
 
-// order returns servers with the unhealthy ones last, and the number of the others. Once
-// their time is over, only one question tries them again first, so that a dead server
-// delays no other.
-func (h *upstreamHealth) order(servers []netip.AddrPort, now time.Time) (all []netip.AddrPort, healthy int) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	if len(h.unhealthy) == 0 {
-		return servers, len(servers)
-	}
-	var first, last []netip.AddrPort
-	for _, a := range servers {
-		until, unhealthy := h.unhealthy[a]
-		if unhealthy && now.Before(until) {
-			last = append(last, a)
-			continue
-		}
-		if unhealthy {
-			h.unhealthy[a] = now.Add(unhealthyTTL)
-		}
-		first = append(first, a)
-	}
-	return append(first, last...), len(first)
+// isSilence reports whether an exchange has failed because of the server or the way to it.
+func isSilence(ctx context.Context, err error) bool {
+	return err != nil && !errors.Is(err, errNoAnswer) && ctx.Err() == nil && !budget.IsShortage(err)
 }
 
-// markDown records that a did not answer. It reports whether a was healthy before.
-func (h *upstreamHealth) markDown(a netip.AddrPort, now time.Time) (changed bool) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	_, known := h.unhealthy[a]
-	if !known && len(h.unhealthy) >= maxUnhealthy {
-		for other, until := range h.unhealthy {
-			if !now.Before(until) {
-				delete(h.unhealthy, other)
-			}
-		}
-		if len(h.unhealthy) >= maxUnhealthy {
-			return false
-		}
+// exchangeNoting asks one server, and records what that shows about its health.
+func (c *client) exchangeNoting(ctx context.Context, ns *nameServer, q *query) (*dns.Msg, error) {
+	began := time.Now()
+	answer, err := ns.exchange(ctx, q)
+	telling := err == nil || errors.Is(err, errNoAnswer) || isSilence(ctx, err)
+	if telling && ns.health.note(began, q.q, err) && !ns.isGuess {
+		c.s.log.Warn("name server does not answer", "server", ns.addr, "error", err)
 	}
-	if h.unhealthy == nil {
-		h.unhealthy = make(map[netip.AddrPort]time.Time)
-	}
-	h.unhealthy[a] = now.Add(unhealthyTTL)
-	return !known
+	return answer, err
 }
 
-// markUp records that a answered.
-func (h *upstreamHealth) markUp(a netip.AddrPort) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	delete(h.unhealthy, a)
+// probe looks for a sign of life from a server, unless there was one since a time. The probe outlasts the question
+// that has caused it, so that a distant server can come back too.
+func (c *client) probe(ns *nameServer, since time.Time) {
+	c.workers.start(func(ctx context.Context) {
+		questions := ns.health.startProbe(since)
+		if len(questions) == 0 {
+			return
+		}
+		defer ns.health.endProbe()
+		ctx, cancel := context.WithCancel(ctx)
+		defer cancel()
+		var asking sync.WaitGroup
+		for _, question := range questions {
+			asking.Go(func() {
+				if _, err := c.exchangeNoting(ctx, ns, newQuery(question.Name, question.Qtype)); !isSilence(ctx, err) {
+					cancel() // one response is enough
+				}
+			})
+		}
+		asking.Wait()
+	})
 }

@@ -75,6 +75,7 @@ type index struct {
 	name    string // of the network, in lower case
 	records directory.Map[string, *record]
 	guests  directory.Map[string, *record] // the names that guests have chosen; see guests.go
+	parents func() map[string]bool         // parentDomains, computed when a client first needs it
 }
 
 // A record contains the answers for a name. If no task of the name accepts new
@@ -107,6 +108,7 @@ func (r *record) addresses() []netip.Addr { return append(slices.Clip(r.v4), r.v
 // from old, which may be nil.
 func newIndex(snap *directory.Snapshot, old *index) *index {
 	ix := &index{snap: snap, name: strings.ToLower(snap.Name)}
+	ix.parents = sync.OnceValue(ix.parentDomains)
 	if ix.routesOnly() {
 		return ix
 	}

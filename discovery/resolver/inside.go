@@ -27,7 +27,6 @@ type Inside struct {
 // all questions.
 type insideClient struct {
 	Inside
-	health upstreamHealth
 
 	mu      sync.Mutex
 	waiting map[insideQuestion]chan *dns.Msg
@@ -74,15 +73,8 @@ func (i *insideClient) receive(s *Server) {
 	}
 }
 
-// ask sends the question to the servers; see [upstreamHealth.ask].
-func (i *insideClient) ask(ctx context.Context, s *Server, q *query) (answer *dns.Msg, silent bool) {
-	return i.health.ask(ctx, s, i.Servers, false, func(server netip.AddrPort) (*dns.Msg, error) {
-		return i.exchange(ctx, s, server, q)
-	})
-}
-
 // exchange sends the question to one server, the second time without EDNS.
-func (i *insideClient) exchange(ctx context.Context, s *Server, server netip.AddrPort, q *query) (*dns.Msg, error) {
+func (i *insideClient) exchange(ctx context.Context, server netip.AddrPort, timeout time.Duration, q *query) (*dns.Msg, error) {
 	ask, err := q.forUpstream(true)
 	if err != nil {
 		return nil, err
@@ -104,7 +96,7 @@ func (i *insideClient) exchange(ctx context.Context, s *Server, server netip.Add
 			if !rejectsEDNS(answer) {
 				return checkAnswer(ask.msg, answer)
 			}
-		case <-time.After(s.cfg.Timeout / 2):
+		case <-time.After(timeout / 2):
 		case <-ctx.Done():
 			return nil, ctx.Err()
 		}

@@ -91,11 +91,11 @@ func TestInsideCountsBogusAnswers(t *testing.T) {
 func TestInsideQuestionsEnd(t *testing.T) {
 	udp, tcp := sockets(t)
 	tcp.Close()
-	c := New(Config{Timeout: time.Hour}).client(Scope{Inside: &Inside{Conn: udp}})
+	c := New(Config{}).client(Scope{Inside: &Inside{Conn: udp}})
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()
 	for _, want := range []error{context.Canceled, net.ErrClosed} {
-		if _, err := c.inside.exchange(ended, c.s, deadUpstream(t), parsed(t, c, question("db", dns.TypeA))); !errors.Is(err, want) || len(c.inside.waiting) > 0 {
+		if _, err := c.inside.exchange(ended, deadUpstream(t), time.Hour, parsed(t, c, question("db", dns.TypeA))); !errors.Is(err, want) || len(c.inside.waiting) > 0 {
 			t.Errorf("%v, want %v; waiting: %v", err, want, c.inside.waiting)
 		}
 		udp.Close()

@@ -46,7 +46,6 @@ func TestAnswerLocally(t *testing.T) {
 	auth.Aliases = []string{"auth.localhost", ""}
 	early.Aliases, early.Disabled = []string{directory.AliasEarly}, true
 	network(store, "front", "10.50.0.0/24", 1, auth, early)
-	network(store, "ingress", "10.0.0.0/24", 1)
 	scope.Networks, scope.Aliases = append(scope.Networks, "id-front"), map[string]string{"Link": "Laptop"}
 	s := New(Config{Store: store, Hosts: NewHostsFile(os.DevNull, nil)})
 	for name, want := range map[string]string{
@@ -57,8 +56,8 @@ func TestAnswerLocally(t *testing.T) {
 		"early":                  "NOERROR, ours",
 		"example.test":           "NXDOMAIN",
 		"1.0.0.127.in-addr.arpa": "NOERROR localhost.",
-		"0.127.in-addr.arpa":     "NXDOMAIN, ours",
-		"9.0.0.10.in-addr.arpa":  "NXDOMAIN, ours",
+		"0.127.in-addr.arpa":     "NOERROR, ours",
+		"9.0.50.10.in-addr.arpa": "NXDOMAIN, ours",
 		"1.2.0.192.in-addr.arpa": "NXDOMAIN",
 	} {
 		b, learning := s.AnswerLocally(scope, mustPack(t, question(name, dns.TypeANY)))

@@ -230,7 +230,7 @@ func TestSRV(t *testing.T) {
 		{"_http._tcp.only", nil, 0}, // publishes no ports
 		{"_http._tcp.nosuch", nil, dns.RcodeServerFailure},
 		{"_http._tcp.box", nil, dns.RcodeNameError},
-		{"http.tcp.my-test", nil, dns.RcodeNameError},
+		{"http.tcp.my-test", nil, dns.RcodeServerFailure}, // it may exist outside
 	} {
 		got := exchange(t, "udp", server, question(tc.name, dns.TypeSRV))
 		var found []string

@@ -3,29 +3,96 @@ package resolver
 import (
 	"slices"
 	"strings"
-	"sync"
-	"time"
 
 	"github.com/miekg/dns"
 	"golang.org/x/net/publicsuffix"
 )
 
-// nonexistent answers NXDOMAIN to questions about names that can only belong to the
-// swarm and that do not exist. They must not be forwarded: an external server would see
-// them, or answer them with a wildcard. It returns nil for other names, and for those in
-// the host's /etc/hosts.
+// nonexistent answers a question about an unknown name below one of the swarm's, unless the name may exist outside: a
+// service may be called consul, and its clients must still find db.service.consul. It returns nil for all other names.
 func (c *client) nonexistent(q *query, networks []*index) *dns.Msg {
-	if len(c.hostsEntry(q)) > 0 {
+	p := parentOf(networks, q.name)
+	if p.on == nil || len(c.hostsEntry(q)) > 0 || !c.ownsBelow(p, q.name) {
 		return nil
 	}
+	return c.keepParent(q, nameError(q, p.on.snap.Version))
+}
+
+// A parent is the nearest parent domain of a name that is the swarm's.
+type parent struct {
+	name      string
+	on        *index // nil: there is none
+	isNetwork bool   // it is only the name of that network
+}
+
+// parentOf returns web for _grpc_config.web, and staging for nosuch.staging.
+func parentOf(networks []*index, name string) parent {
+	for {
+		var ok bool
+		if _, name, ok = strings.Cut(name, "."); !ok {
+			return parent{}
+		}
+		if _, on := find(networks, name); on != nil {
+			return parent{name: name, on: on}
+		}
+		if i := slices.IndexFunc(networks, func(ix *index) bool { return ix.name == name && !ix.routesOnly() }); i >= 0 {
+			return parent{name: name, on: networks[i], isNetwork: true}
+		}
+	}
+}
+
+// ownsBelow reports whether a name below p can only be the swarm's.
+func (c *client) ownsBelow(p parent, name string) bool {
 	domains := c.searchDomains()
-	var version uint64
-	if on := ownParent(networks, q.name, domains); on != nil {
-		version = on.snap.Version
-	} else if !c.unanswered.expands(q, domains) {
-		return nil
+	// Labels with an underscore describe their parent (RFC 8552), and gRPC waits for them before it connects. But there
+	// are such records outside for a search domain, and for an alias such as example.com.
+	isDomain := slices.Contains(domains, p.name) || strings.Contains(p.name, ".") && p.on.lookup(p.name) != nil && existsOutside(p.name, domains)
+	if !p.isNetwork && !isDomain && strings.HasPrefix(topLevel(strings.TrimSuffix(name, "."+p.name)), "_") {
+		return true
 	}
-	return nameError(q, version)
+	if existsOutside(p.name, domains) {
+		return false
+	}
+	// The host may send a network's domain here, and would send the question back.
+	wouldLoop := c.scope.All && (p.isNetwork || strings.Contains(p.name, "."))
+	mayAsk := c.forwards() && slices.ContainsFunc(withDomains(name, domains), c.permits)
+	return wouldLoop || !mayAsk || !isHostLabel(topLevel(name))
+}
+
+// isHostLabel reports whether a host's name may end in label (RFC 1123 §2.1), which rules out web.1 and shop_default.
+func isHostLabel(label string) bool {
+	return !strings.Contains(label, "_") && strings.Trim(label, "0123456789") != ""
+}
+
+// keepParent turns NXDOMAIN into an empty answer if the swarm has names below q's. Caches take NXDOMAIN for all of
+// those too (RFC 8020), and resolvers that minimise their questions stop at it.
+func (c *client) keepParent(q *query, reply *dns.Msg) *dns.Msg {
+	if reply.Rcode != dns.RcodeNameError || len(reply.Answer) > 0 || q.source == denied || !hasNamesBelow(c.networks(nil), q.name) {
+		return reply
+	}
+	return withSOA(q.reply(), 0)
+}
+
+// hasNamesBelow reports whether a name is a parent domain of one on the networks.
+func hasNamesBelow(networks []*index, name string) bool {
+	if label, service, _ := strings.Cut(name, "."); label == "_tcp" || label == "_udp" {
+		r, _ := find(networks, service)
+		return r != nil && len(r.services)+len(r.tasks) > 0
+	}
+	return slices.ContainsFunc(networks, func(ix *index) bool {
+		return !ix.routesOnly() && (strings.HasSuffix("."+ix.name, "."+name) || ix.parents()[strings.TrimSuffix(name, "."+ix.name)])
+	})
+}
+
+// parentDomains returns the set of the parent domains of the network's names.
+func (ix *index) parentDomains() map[string]bool {
+	set := make(map[string]bool)
+	for name := range ix.records.All() {
+		for _, parent, ok := strings.Cut(name, "."); ok; _, parent, ok = strings.Cut(parent, ".") {
+			set[parent] = true
+		}
+	}
+	return set
 }
 
 func nameError(q *query, version uint64) *dns.Msg {
@@ -34,44 +101,11 @@ func nameError(q *query, version uint64) *dns.Msg {
 	return withSOA(reply, version)
 }
 
-// ownParent returns the network on which a parent domain of name is a name, such as web
-// for _grpc_config.web, or whose own name it is. It returns nil if there is none, or if
-// the parent also exists outside: a service may be called app, and its clients must
-// still reach example.app.
-func ownParent(networks []*index, name string, domains []string) *index {
-	for {
-		label, parent, ok := strings.Cut(name, ".")
-		if !ok {
-			return nil
-		}
-		r, on := find(networks, parent)
-		if r == nil {
-			i := slices.IndexFunc(networks, func(ix *index) bool { return ix.name == parent && !ix.routesOnly() })
-			if i < 0 {
-				name = parent
-				continue
-			}
-			on = networks[i]
-		}
-		if !existsOutside(parent, domains) {
-			return on
-		}
-		// Registered domains have no underscore. Below an alias such as example.com
-		// there may be records outside, for example for ACME.
-		isDomainAlias := strings.Contains(parent, ".") && on.lookup(parent) != nil
-		if r != nil && strings.HasPrefix(label, "_") && !isDomainAlias {
-			return on
-		}
-		return nil
-	}
-}
-
 // privateDomains are the top-level domains that companies and routers use without
 // registration (RFC 6762 appendix G, RFC 6761).
 var privateDomains = []string{"corp", "home", "internal", "intranet", "lan", "local", "localdomain", "private", "test"}
 
-// existsOutside reports whether there may be names outside the swarm with the same end
-// as name.
+// existsOutside reports whether name ends in a top-level domain that is known to be in use outside the swarm.
 func existsOutside(name string, searchDomains []string) bool {
 	top := topLevel(name)
 	_, registered := publicsuffix.PublicSuffix(top)
@@ -96,53 +130,4 @@ func (c *client) searchDomains() []string {
 		}
 	}
 	return out
-}
-
-const (
-	// expansionWindow is how long after an answer without records the C library may
-	// still try its search domains.
-	expansionWindow = 5 * time.Second
-	maxUnanswered   = 2048 // A and AAAA for 1,000 slots
-)
-
-// unanswered remembers one client's questions about names of the swarm that got no
-// records, for example for AAAA or a service without tasks. The C library then repeats
-// the question with each search domain appended. A wildcard record there would lead it
-// to another server.
-type unanswered struct {
-	mu sync.Mutex
-	// Each has at most maxUnanswered. When at is full it replaces older, so the latest questions are never forgotten.
-	at, older map[unansweredKey]time.Time
-}
-
-type unansweredKey struct {
-	name  string
-	qtype uint16
-}
-
-func (u *unanswered) note(q *query) {
-	u.mu.Lock()
-	defer u.mu.Unlock()
-	if u.at == nil || len(u.at) >= maxUnanswered {
-		u.at, u.older = make(map[unansweredKey]time.Time), u.at
-	}
-	u.at[unansweredKey{q.name, q.q.Qtype}] = time.Now()
-}
-
-// expands reports whether q repeats a question that got no records, with a search
-// domain appended.
-func (u *unanswered) expands(q *query, domains []string) bool {
-	u.mu.Lock()
-	defer u.mu.Unlock()
-	for _, d := range domains {
-		name, ok := strings.CutSuffix(q.name, "."+d)
-		if !ok {
-			continue
-		}
-		key := unansweredKey{name, q.q.Qtype}
-		if time.Since(u.at[key]) < expansionWindow || time.Since(u.older[key]) < expansionWindow {
-			return true
-		}
-	}
-	return false
 }

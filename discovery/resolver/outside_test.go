@@ -40,13 +40,14 @@ func TestOwnNamesStayInside(t *testing.T) {
 		{dns.RcodeSuccess, []string{
 			"idle", "tasks.idle", "members.idle", "IDLE-alias", "idle.ngx_net", "tasks.idle.ngx_net", // without tasks
 			"slow", "tasks.slow", "slow.1.id1", "slow.ngx_net", // starting
+			"_tcp.my-test", "_udp.tasks.rr.ngx_net", "id1.ngx_net", "10.10.in-addr.arpa", "0.0.10.in-addr.arpa", // with names below them
 		}},
 		{dns.RcodeNameError, []string{
 			"_grpc_config.my-test", "_grpc_config.my-test.ngx_net", "_grpc_config.tasks.my-test", "_grpc_config.web",
 			"_grpc_config.idle", "_grpc_config.slow", "_acme.my-test.1.id1", "_grpclb._tcp.box",
-			"x.my-test", "a.b.my-test", "tasks.0123456789ab", "only.ngx_net", "nosuch.ngx_net", "tasks.nosuch.ngx_net",
-			"9.9.10.10.in-addr.arpa", "10.10.in-addr.arpa", "b._dns-sd._udp.0.9.10.10.in-addr.arpa", // on ngx_net
-			"77.0.0.10.in-addr.arpa", "0.0.10.in-addr.arpa", // on ingress
+			"x.my-test.1", "only.ngx_net", "nosuch.ngx_net", "tasks.nosuch.ngx_net",
+			"9.9.10.10.in-addr.arpa", "b._dns-sd._udp.0.9.10.10.in-addr.arpa", // on ngx_net
+			"77.0.0.10.in-addr.arpa",  // on ingress
 			"1.0.18.172.in-addr.arpa", // on the gateway bridge
 		}},
 	} {
@@ -71,13 +72,17 @@ func TestNamesLikeDomains(t *testing.T) {
 	s := directory.NewStore()
 	app, corp, api := task("app", "10.10.0.2", 1, "10.10.0.3"), task("corp", "10.10.0.4", 1, "10.10.0.5"), task("api", "10.10.0.6", 1, "10.10.0.7")
 	api.Aliases = []string{"api.example.com"}
-	network(s, "dev", "10.10.0.0/16", 1, app, corp, api, task("office", "10.10.0.8", 1, "10.10.0.9"))
+	network(s, "dev", "10.10.0.0/16", 1, app, corp, api, task("office", "10.10.0.8", 1, "10.10.0.9"), task("consul", "10.10.0.10", 1, "10.10.0.11"))
+	network(s, "staging", "10.20.0.0/16", 1)
+	network(s, "ingress", "10.0.0.0/24", 1)
 	server := serve(t, New(Config{Store: s, Upstreams: up.list, Search: func() []string { return []string{"Berlin.OFFICE."} }}),
-		Scope{Networks: []string{"id-dev"}})
+		Scope{Networks: []string{"id-dev", "id-staging"}})
 	for name, want := range map[string]string{
 		"app": "10.10.0.2", "app.dev": "10.10.0.2", "api.example.com": "10.10.0.6",
 		"example.app": outside, "go.dev": outside, "git.corp": outside, "example.com": outside,
 		"git.berlin.office": outside, "_acme-challenge.api.example.com": outside, "x.api.example.com": outside,
+		"db.service.consul": outside, "_db._tcp.service.consul": outside, "db.staging": outside,
+		"2.0.0.10.in-addr.arpa": outside, // the client is not on ingress
 	} {
 		if got := addresses(exchange(t, "udp", server, question(name, dns.TypeA))); !slices.Equal(got, []string{want}) {
 			t.Errorf("%s: got %v, want %s", name, got, want)
@@ -87,30 +92,6 @@ func TestNamesLikeDomains(t *testing.T) {
 		if got := exchange(t, "udp", server, question(name, dns.TypeTXT)); got.Rcode != dns.RcodeNameError {
 			t.Errorf("%s: got %v", name, got)
 		}
-	}
-}
-
-// After an answer without records the C library tries its search domains. A
-// wildcard record there must not answer for a service without tasks.
-func TestSearchDomainsAfterNoRecords(t *testing.T) {
-	up := upstream(t, func(q *dns.Msg) *dns.Msg { return answerA(q, outside) })
-	store := world()
-	publishWith(store, "id-ngx_net", func(snap *directory.Snapshot) { snap.ServiceNames = map[string]struct{}{"idle": {}} })
-	server := serve(t, New(Config{Store: store, Upstreams: up.list, Search: func() []string { return []string{"corp.example"} }}), both)
-	ask := func(name string) *dns.Msg { return exchange(t, "udp", server, question(name, dns.TypeA)) }
-	if got := ask("idle.corp.example"); !slices.Equal(addresses(got), []string{outside}) {
-		t.Errorf("external host with the name of a service: got %v", got)
-	}
-	for _, name := range []string{"idle", "tasks.idle", "_x.idle"} {
-		if got := ask(name); len(got.Answer) != 0 {
-			t.Errorf("%s: got %v, want no records", name, got)
-		}
-		if got := ask(name + ".corp.example"); got.Rcode != dns.RcodeNameError {
-			t.Errorf("%s in the search domain: got %v, want NXDOMAIN", name, got)
-		}
-	}
-	if got := ask("my-test.corp.example"); !slices.Equal(addresses(got), []string{outside}) {
-		t.Errorf("external host with the name of a running service: got %v", got)
 	}
 }
 
@@ -163,7 +144,7 @@ func TestSearchDomainFails(t *testing.T) {
 		Upstreams: func() []netip.AddrPort { return []netip.AddrPort{up.addr, dead.addr} },
 		Search:    func() []string { return []string{"broken.example"} },
 	})
-	s.health.markDown(dead.addr, time.Now())
+	s.health.of(dead.addr).down = true
 	server := serve(t, s, both)
 	if got := exchange(t, "udp", server, question("nas", dns.TypeA)); !slices.Equal(addresses(got), []string{outside}) {
 		t.Errorf("got %v, want the host's address", got)
@@ -174,8 +155,8 @@ func TestSearchDomainFails(t *testing.T) {
 	if got := exchange(t, "udp", server, question("nosuch", dns.TypeA)); got.Rcode != dns.RcodeServerFailure {
 		t.Errorf("a name that may be in the search domain: got %v, want SERVFAIL", got)
 	}
-	if n := len(dead.queries()); n != 0 {
-		t.Errorf("short names waited for %d answers of a dead server", n)
+	if n := s.Stats().Silent; n != 0 {
+		t.Errorf("short names waited %d times for the timeout of a dead server", n)
 	}
 }
 

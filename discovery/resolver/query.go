@@ -27,6 +27,8 @@ type query struct {
 
 	tcpPort uint16 // of the client; 0: it uses UDP
 
+	continuesSearch bool // see [searches]
+
 	source   source   // of its answer
 	listed   []string // the only names that may be asked in its place; nil: any
 	expanded string   // the name in the search domain that has answered; empty: none has
@@ -79,6 +81,22 @@ func (c *client) read(packet []byte, tcp bool) (q *query, reply *dns.Msg) {
 	}
 	return q, nil
 }
+
+// newQuery returns a question of the node itself.
+func newQuery(fqdn string, qtype uint16) *query {
+	msg := new(dns.Msg).SetQuestion(fqdn, qtype)
+	return &query{msg: msg, name: directory.CanonicalName(fqdn), q: msg.Question[0]}
+}
+
+// otherFamily returns q for AAAA if it asks for A, and the reverse.
+func (q *query) otherFamily() *query {
+	other := *q
+	other.q.Qtype = dns.TypeA + dns.TypeAAAA - q.q.Qtype
+	return &other
+}
+
+// validates reports whether the client checks DNSSEC signatures, and so needs answers as they are.
+func (q *query) validates() bool { return q.opt != nil && q.opt.Do() }
 
 func (q *query) asksAddress() bool { return q.q.Qtype == dns.TypeA || q.q.Qtype == dns.TypeAAAA }
 

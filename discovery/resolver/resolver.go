@@ -1,40 +1,51 @@
 package resolver
 
 import (
+	"context"
 	"log/slog"
+	"net"
 	"net/netip"
 	"sync/atomic"
 	"time"
 
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/proc/budget"
 )
 
 // ttl is the time to live of answers from the directory, in seconds.
 const ttl = directory.TTL
 
+// The range of the default of [Config.InFlight].
+const minInFlight, maxInFlight = 1024, 4096
+
 // Config configures a Server. Store is required.
 type Config struct {
 	Store *directory.Store
-	// Upstreams returns the host's name servers, in order. It is called for each
-	// forwarded question and must not block. If nil, no questions are forwarded. See
-	// [HostConf].
+	// Upstreams returns the host's name servers, in order; none means the one on
+	// localhost. It is called for each forwarded question and must not block. If nil, no
+	// questions are forwarded. See [HostConf].
 	Upstreams func() []netip.AddrPort
-	// Search returns the host's search domains, which are tried for names of a single
-	// label. Nil means none. See [HostConf].
-	Search func() []string
+	// Search and Options return those lines of the host's resolv.conf. Both may be nil.
+	Search, Options func() []string
 	// Hosts is the host's /etc/hosts, which has priority over the upstreams. It may be
 	// nil.
 	Hosts *HostsFile
 	Log   *slog.Logger // nil discards
 
-	Timeout  time.Duration // per upstream; 0: 4 s
-	InFlight int           // questions being forwarded, of all scopes; 0: 1024
+	Timeout time.Duration // per upstream, unless an option sets it; 0: 5 s
+	// InFlight limits the questions being forwarded, of all scopes. Each has a socket.
+	// 0: a quarter of the limit of open files, within a range.
+	InFlight int
 	// ScopeInFlight is the same for one scope; 0: a quarter of InFlight, at least 1. A
 	// scope may use a sixteenth of it even when InFlight is reached, so that other
 	// sandboxes cannot block it.
 	ScopeInFlight int
-	Connections   int // TCP connections per scope; 0: 32
+	Queued        int // further questions of one scope, which wait; 0: 8,192
+	Connections   int // TCP connections per scope; 0: ScopeInFlight
 }
+
+// A DialFunc connects to a name server. network is "udp" or "tcp".
+type DialFunc func(ctx context.Context, network string, to netip.AddrPort) (net.Conn, error)
 
 // A Scope defines the names that a client can look up.
 type Scope struct {
@@ -55,22 +66,23 @@ type Scope struct {
 	// Subnets are further address ranges whose reverse names are not forwarded, such as
 	// that of the gateway bridge.
 	Subnets []netip.Prefix
-	// Internal is set if every network is --internal: no question is forwarded.
+	// Internal is set if every network is --internal: the host's name servers are not asked.
 	Internal bool
-	// Upstreams replace the host's name servers if not nil (--dns). The questions are
-	// still sent from the host. Loopback addresses are ignored, since they would mean
-	// the sandbox itself.
+	// Upstreams replace the host's name servers if not nil (--dns), even if Internal is set.
 	Upstreams []netip.AddrPort
-	// Redirect, if not nil, returns the address at which the host reaches one of Upstreams, or false if it does not.
-	Redirect func(netip.AddrPort) (netip.AddrPort, bool)
+	// Route returns the address and the way by which the node reaches one of Upstreams. dial is nil if there is
+	// none. Route is required with Upstreams.
+	Route func(server netip.AddrPort) (to netip.AddrPort, dial DialFunc)
 	// Inside, if not nil, replaces the host's name servers, Hosts and Upstreams, even
 	// if Internal is set.
 	Inside *Inside
 	// Search, if not nil, replaces the host's search domains (--dns-search).
 	Search []string
+	// Options are the client's own (--dns-option). They take precedence over the host's.
+	Options []string
 	// NdotsSet is true if the client's resolv.conf has its own ndots option
-	// ([Conf.NdotsSet]). Unknown names of a single label then get an empty answer,
-	// after which the client tries its search domains, as in Docker.
+	// ([Conf.NdotsSet]). The client then tries its search domains in its own order, and
+	// the node tries none.
 	NdotsSet bool
 	// HasRoute, if not nil, reports whether the client may reach an address outside. A name that it reaches
 	// only over IPv6 gets no IPv4 addresses.
@@ -88,7 +100,7 @@ type Server struct {
 	cfg      Config
 	log      *slog.Logger
 	indexes  *indexes
-	health   upstreamHealth
+	health   healthTable  // of the host's name servers
 	inFlight atomic.Int64 // questions being forwarded
 	stats    counters
 
@@ -102,16 +114,19 @@ func New(cfg Config) *Server {
 		cfg.Log = slog.New(slog.DiscardHandler)
 	}
 	if cfg.Timeout == 0 {
-		cfg.Timeout = 4 * time.Second
+		cfg.Timeout = defaultTimeout
 	}
 	if cfg.InFlight == 0 {
-		cfg.InFlight = 1024
+		cfg.InFlight = min(max(budget.MaxDescriptors()/4, minInFlight), maxInFlight)
 	}
 	if cfg.ScopeInFlight == 0 {
 		cfg.ScopeInFlight = max(1, cfg.InFlight/4)
 	}
+	if cfg.Queued == 0 {
+		cfg.Queued = 8192
+	}
 	if cfg.Connections == 0 {
-		cfg.Connections = 32
+		cfg.Connections = cfg.ScopeInFlight
 	}
 	return &Server{cfg: cfg, log: cfg.Log, indexes: newIndexes(cfg.Store), verdictTTL: ttl * time.Second}
 }
@@ -127,13 +142,13 @@ type Stats struct {
 
 	Local     uint64 // answered from the directory or /etc/hosts
 	Forwarded uint64 // forwarded, or delayed until the name was known; answered or not
-	Refused   uint64 // beyond the limit, not allowed to be forwarded, or of an unsupported kind
+	Refused   uint64 // beyond the queue, not allowed to be forwarded, or of an unsupported kind
 	Malformed uint64 // not a query
 
 	Failed   uint64 // part of Forwarded for which no upstream had an answer
 	Silent   uint64 // times that an upstream did not answer in time
 	Bogus    uint64 // answers of upstreams that did not match the question
-	InFlight int    // forwarded and not yet answered
+	InFlight int    // forwarded, not queued, and not yet answered
 }
 
 type counters struct {

@@ -75,7 +75,7 @@ func (c *client) reverse(q *query, networks []*index, p netip.Prefix) *dns.Msg {
 		if isAddress {
 			return c.pointer(q, localhost+".", 0)
 		}
-		return c.noPointer(q, 0)
+		return c.noPointer(q, p, 0)
 	}
 	for _, ix := range networks {
 		if name, ok := c.nameOf(p.Addr(), ix); ok && isAddress {
@@ -83,7 +83,7 @@ func (c *client) reverse(q *query, networks []*index, p netip.Prefix) *dns.Msg {
 		}
 	}
 	if version, ok := c.ownRange(networks, p); ok {
-		reply := c.noPointer(q, version)
+		reply := c.noPointer(q, p, version)
 		forbidCaching(reply)
 		return reply
 	}
@@ -116,8 +116,8 @@ func (c *client) nameOf(addr netip.Addr, on *index) (fqdn string, ok bool) {
 	return on.reverse(addr)
 }
 
-// ownRange reports whether p is in an address range of the client's networks, the
-// ingress network or the gateway bridge.
+// ownRange reports whether p is in an address range of the client's networks or the gateway bridge. A
+// company may use the range of another network, such as ingress.
 func (c *client) ownRange(networks []*index, p netip.Prefix) (version uint64, ok bool) {
 	covers := func(own netip.Prefix) bool { return own.Bits() <= p.Bits() && own.Contains(p.Addr()) }
 	if slices.ContainsFunc(c.scope.Subnets, covers) {
@@ -126,11 +126,6 @@ func (c *client) ownRange(networks []*index, p netip.Prefix) (version uint64, ok
 	for _, ix := range networks {
 		if slices.ContainsFunc(ix.snap.Subnets, func(s directory.Subnet) bool { return covers(s.Prefix) }) {
 			return ix.snap.Version, true
-		}
-	}
-	for _, snap := range c.s.indexes.store.Load().Networks() {
-		if snap.Ingress && slices.ContainsFunc(snap.Subnets, func(s directory.Subnet) bool { return covers(s.Prefix) }) {
-			return snap.Version, true
 		}
 	}
 	return 0, false
@@ -148,8 +143,15 @@ func (c *client) pointer(q *query, name string, version uint64) *dns.Msg {
 	return withSOA(reply, version)
 }
 
-func (c *client) noPointer(q *query, version uint64) *dns.Msg {
-	reply := q.reply()
-	reply.Rcode = dns.RcodeNameError
-	return withSOA(reply, version)
+// noPointer answers for a reverse name in p that belongs to nobody. The name of a whole range has names below it, and
+// so exists (RFC 8020).
+func (c *client) noPointer(q *query, p netip.Prefix, version uint64) *dns.Msg {
+	labels := p.Bits() / 8
+	if p.Addr().Is6() {
+		labels = p.Bits() / 4
+	}
+	if !p.IsSingleIP() && strings.Count(q.name, ".") == labels+1 {
+		return withSOA(q.reply(), version)
+	}
+	return nameError(q, version)
 }

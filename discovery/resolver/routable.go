@@ -32,16 +32,13 @@ func (c *client) routable(addrs []netip.Addr) []netip.Addr {
 // only if no IPv4 address has a route. A client that validates DNSSEC gets the reply as it is, and so does
 // a container of another engine, which has routes of its own.
 func (c *client) withoutUnroutable(ctx context.Context, q *query, reply *dns.Msg) *dns.Msg {
-	validates := q.opt != nil && q.opt.Do()
-	if q.q.Qtype != dns.TypeA || validates || c.inside != nil {
+	if q.q.Qtype != dns.TypeA || q.validates() || c.inside != nil {
 		return reply
 	}
 	if v4 := addressesIn(reply); len(v4) == 0 || slices.ContainsFunc(v4, c.hasRoute) {
 		return reply
 	}
-	other := *q
-	other.q.Qtype = dns.TypeAAAA
-	if slices.ContainsFunc(addressesIn(c.forward(ctx, &other)), c.hasRoute) {
+	if slices.ContainsFunc(addressesIn(c.forward(ctx, q.otherFamily())), c.hasRoute) {
 		return c.addresses(q, nil, 0)
 	}
 	return reply

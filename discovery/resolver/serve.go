@@ -9,7 +9,7 @@ import (
 	"net"
 	"net/netip"
 	"strings"
-	"sync/atomic"
+	"sync"
 	"time"
 
 	"github.com/miekg/dns"
@@ -23,6 +23,8 @@ import (
 
 const (
 	maxQuery = 4096 // bytes; enough for all usual EDNS options
+	// receiveBuffer holds a burst of questions, in bytes. A lost question costs its client a whole timeout.
+	receiveBuffer = 4 << 20
 	// idleTimeout is how long a TCP client may be silent, between queries or
 	// within one (RFC 7766 §6.2.3).
 	idleTimeout = 10 * time.Second
@@ -42,14 +44,15 @@ type client struct {
 	own     netip.AddrPort // the served address, if the client is the host
 	// search are the search domains at the time when the client was started; its
 	// resolv.conf contains them.
-	search     []string
-	unanswered unanswered
-	verdicts   verdicts
-	inside     *insideClient // nil: use the host's name servers
+	search   []string
+	searches searches
+	verdicts verdicts
+	inside   *insideClient // nil: use the host's name servers
+	health   healthTable   // of the client's own name servers
 
-	udp      net.PacketConn
-	tcp      net.Listener
-	inFlight atomic.Int64 // questions being forwarded
+	udp     net.PacketConn
+	tcp     net.Listener
+	workers workers
 }
 
 // Serve answers queries from both sockets until ctx ends, then returns nil. It returns
@@ -61,8 +64,13 @@ func (s *Server) Serve(ctx context.Context, scope Scope, udp net.PacketConn, tcp
 	if scope.All {
 		c.own = serving.AddrPort(udp.LocalAddr())
 	}
+	if socket, ok := udp.(*net.UDPConn); ok {
+		_ = socket.SetReadBuffer(receiveBuffer) // the kernel grants at most net.core.rmem_max
+	}
 
 	g, gctx := errgroup.WithContext(ctx)
+	c.workers.ctx, c.workers.cancel = context.WithCancel(gctx)
+	defer c.workers.stop()
 	g.Go(func() error {
 		<-gctx.Done()
 		err := errors.Join(udp.Close(), tcp.Close()) // unblocks both
@@ -74,7 +82,7 @@ func (s *Server) Serve(ctx context.Context, scope Scope, udp net.PacketConn, tcp
 	if c.inside != nil {
 		g.Go(func() error { c.inside.receive(s); return nil })
 	}
-	g.Go(func() error { return c.serveUDP(gctx, g) })
+	g.Go(func() error { return c.serveUDP(gctx) })
 	g.Go(func() error { return c.serveTCP(gctx, g) })
 	err := g.Wait()
 	if ctx.Err() != nil {
@@ -99,9 +107,8 @@ func (s *Server) client(scope Scope) *client {
 	return c
 }
 
-// serveUDP answers questions immediately if possible. Each forwarded question has a
-// goroutine; acquire limits their number.
-func (c *client) serveUDP(ctx context.Context, g *errgroup.Group) error {
+// serveUDP answers questions immediately if possible, and enqueues the others.
+func (c *client) serveUDP(ctx context.Context) error {
 	in, out := make([]byte, maxQuery), make([]byte, 0, maxQuery)
 	for failures := 0; ; {
 		n, from, err := c.udp.ReadFrom(in)
@@ -120,19 +127,11 @@ func (c *client) serveUDP(ctx context.Context, g *errgroup.Group) error {
 			c.sendUDP(reply, dns.MinMsgSize, from, out)
 			continue
 		}
-		reply = c.answer(q)
-		if reply == nil && !c.acquire() {
-			reply = q.failure(dns.RcodeServerFailure)
-		}
-		if reply != nil {
+		if reply = c.answer(q); reply != nil {
 			c.sendUDP(c.observe(q, reply), q.size, from, out)
 			continue
 		}
-		g.Go(func() error {
-			defer c.release()
-			c.sendUDP(c.observe(q, c.resolve(ctx, q)), q.size, from, nil)
-			return nil
-		})
+		c.enqueue(q, func(reply *dns.Msg) { c.sendUDP(c.observe(q, reply), q.size, from, nil) })
 	}
 }
 
@@ -181,15 +180,16 @@ func (c *client) serveTCP(ctx context.Context, g *errgroup.Group) error {
 	}
 }
 
-// serveConn answers the queries of one connection in order, until the client closes it
-// or sends a message that is not a query.
+// serveConn answers the queries of one connection, until the client closes it or sends a
+// message that is not a query. A slow answer delays no other (RFC 7766 §6.2.1.1).
 func (c *client) serveConn(ctx context.Context, conn net.Conn) {
 	defer conn.Close()
-	stop := context.AfterFunc(ctx, func() { conn.Close() })
-	defer stop()
+	defer context.AfterFunc(ctx, func() { conn.Close() })()
+	var unanswered sync.WaitGroup
+	defer unanswered.Wait() // the client may have closed only its own direction
 	in := make([]byte, maxQuery)
 	for {
-		_ = conn.SetDeadline(time.Now().Add(idleTimeout))
+		_ = conn.SetReadDeadline(time.Now().Add(idleTimeout))
 		n, err := readFrame(conn, in)
 		if err != nil {
 			return
@@ -198,34 +198,38 @@ func (c *client) serveConn(ctx context.Context, conn net.Conn) {
 		c.s.stats.tcp.Add(1)
 
 		q, reply := c.read(in[:n], true)
-		if q != nil {
-			q.tcpPort = serving.AddrPort(conn.RemoteAddr()).Port()
-			reply = c.answer(q)
+		if q == nil {
 			if reply == nil {
-				reply = c.resolveTCP(ctx, q)
+				return
 			}
-			c.observe(q, reply)
+			sendTCP(conn, reply)
+			continue
 		}
-		if reply == nil {
-			return
+		q.tcpPort = serving.AddrPort(conn.RemoteAddr()).Port()
+		if reply = c.answer(q); reply != nil {
+			sendTCP(conn, c.observe(q, reply))
+			continue
 		}
-		packed := pack(reply, dns.MaxMsgSize, nil)
-		if packed == nil {
-			return
-		}
-		_ = conn.SetDeadline(time.Now().Add(idleTimeout))
-		if _, err := conn.Write(append(binary.BigEndian.AppendUint16(nil, uint16(len(packed))), packed...)); err != nil {
-			return
-		}
+		unanswered.Add(1)
+		c.enqueue(q, func(reply *dns.Msg) {
+			defer unanswered.Done()
+			sendTCP(conn, c.observe(q, reply))
+		})
 	}
 }
 
-func (c *client) resolveTCP(ctx context.Context, q *query) *dns.Msg {
-	if !c.acquire() {
-		return q.failure(dns.RcodeServerFailure)
+// sendTCP sends an answer with one call of Write, which concurrent calls do not interrupt. It closes the connection
+// if that fails.
+func sendTCP(conn net.Conn, reply *dns.Msg) {
+	packed := pack(reply, dns.MaxMsgSize, nil)
+	if packed == nil {
+		conn.Close()
+		return
 	}
-	defer c.release()
-	return c.resolve(ctx, q)
+	_ = conn.SetDeadline(time.Now().Add(idleTimeout))
+	if _, err := conn.Write(append(binary.BigEndian.AppendUint16(nil, uint16(len(packed))), packed...)); err != nil {
+		conn.Close()
+	}
 }
 
 // readFrame reads a length and a message of that length (RFC 1035 §4.2.2).
@@ -238,23 +242,4 @@ func readFrame(r io.Reader, buf []byte) (int, error) {
 		return 0, fmt.Errorf("the query is too large: %d bytes", n)
 	}
 	return io.ReadFull(r, buf[:n])
-}
-
-// acquire reports whether another question may be forwarded. If it returns true the
-// caller must call release afterwards.
-func (c *client) acquire() bool {
-	own, all, cfg := int(c.inFlight.Add(1)), int(c.s.inFlight.Add(1)), &c.s.cfg
-	hasRoom := all <= cfg.InFlight || own <= cfg.ScopeInFlight/16
-	if own <= cfg.ScopeInFlight && hasRoom {
-		c.s.stats.forwarded.Add(1)
-		return true
-	}
-	c.release()
-	c.s.stats.refused.Add(1)
-	return false
-}
-
-func (c *client) release() {
-	c.s.inFlight.Add(-1)
-	c.inFlight.Add(-1)
 }

@@ -143,11 +143,11 @@ func TestVacantSlotsStayInside(t *testing.T) {
 
 // A client may ask for many slots before it tries its search domains.
 func TestManyVacantSlots(t *testing.T) {
-	var u unanswered
-	for i := range maxUnanswered + 1 {
-		u.note(&query{name: fmt.Sprint("db-", i)})
+	var s searches
+	for i := range maxSearches + 1 {
+		s.expect(&query{name: fmt.Sprint("db-", i)})
 	}
-	if !u.expands(&query{name: "db-1.corp"}, []string{"corp"}) {
+	if !s.take(&query{name: "db-1.corp"}, []string{"corp"}) {
 		t.Error("a recent question is forgotten")
 	}
 }

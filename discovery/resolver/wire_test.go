@@ -361,7 +361,7 @@ func TestErrorsOfTheSocket(t *testing.T) {
 			client.udp = &scriptedSocket{script: c.script}
 			ctx, cancel := context.WithTimeout(t.Context(), 3*maxRetries*retryDelay+1)
 			defer cancel()
-			err := client.serveUDP(ctx, nil)
+			err := client.serveUDP(ctx)
 			if retries := int(time.Since(began) / retryDelay); !errors.Is(err, c.want) || retries != c.retries || strings.Count(logged.String(), "WARN") != c.warnings {
 				t.Errorf("%s: %v after %d retries; log: %s", name, err, retries, &logged)
 			}

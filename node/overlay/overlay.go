@@ -111,7 +111,7 @@ func Open(cfg *config.Config, stateDir string, events *model.EventLog) (*Overlay
 	o.HostConf = resolver.NewHostConf(ResolvConfPath, o.log)
 	o.HostConf.Original = sandbox.OriginalResolv
 	o.Names = resolver.New(resolver.Config{
-		Store: o.Store, Upstreams: o.HostConf.Upstreams, Search: o.HostConf.Search,
+		Store: o.Store, Upstreams: o.HostConf.Upstreams, Search: o.HostConf.Search, Options: o.HostConf.Options,
 		Hosts: resolver.NewHostsFile("/etc/hosts", o.log), Log: o.log,
 	})
 	o.Local, err = openLocalNetworks(o.log, o.Store, events, statedir.LocalNetworks.In(stateDir), o.takenSubnets)

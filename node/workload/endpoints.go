@@ -26,6 +26,7 @@ func (t *Task) connectLocked(a sandbox.Attachment) error {
 	if err := t.connectDevicesLocked(a.Devices, a.Session); err != nil {
 		return err
 	}
+	t.resolver.dial = a.Session.Dial
 	switch {
 	case t.ownDevice:
 		t.startSidecarResolverLocked()

@@ -8,6 +8,7 @@ import (
 	"net"
 	"net/netip"
 	"os"
+	"slices"
 	"time"
 
 	"github.com/moby/moby/api/types/network"
@@ -26,6 +27,7 @@ const helperTimeout = time.Second
 type taskResolver struct {
 	server  *subsystem.Subsystem
 	sockets *sandbox.Resolver // for starting server again; only for tasks of containers
+	dial    resolver.DialFunc // from the sandbox
 	// restoreFile restores the resolv.conf of the node's own container; nil: it was not
 	// replaced.
 	restoreFile func()
@@ -101,9 +103,9 @@ func (t *Task) renewResolverLocked() error {
 func (t *Task) resolvConf() resolver.Conf {
 	conf := t.runner.cfg.Overlay.HostConf.Conf()
 	if t.spec == nil {
-		return conf
+		return conf.WithTimeoutOfAll(nil)
 	}
-	return withDNSOf(t.spec, conf)
+	return withDNSOf(t.spec, conf).WithTimeoutOfAll(t.spec.DNSOptions)
 }
 
 // hostResolvConf returns the resolv.conf of a task that has no resolver of the node,
@@ -148,7 +150,10 @@ func (t *Task) resolverScopeLocked() resolver.Scope {
 	sc := resolver.Scope{Internal: !t.reachesOutsideLocked(), NdotsSet: conf.NdotsSet() && t.resolver.restoreFile == nil, Guard: t.guard}
 	sc.HasRoute, sc.IsDefault = t.hasRoute, t.defaultNetworks
 	if t.spec != nil && len(t.spec.DNS) > 0 {
-		sc.Upstreams, sc.Redirect = conf.Upstreams(), t.redirectLocked()
+		sc.Upstreams, sc.Route = conf.Upstreams(), t.nameServerRouteLocked()
+	}
+	if t.spec != nil {
+		sc.Options = t.spec.DNSOptions
 	}
 	if t.spec != nil && len(t.spec.DNSSearch) > 0 {
 		sc.Search = conf.Search
@@ -174,17 +179,31 @@ func (t *Task) resolverScopeLocked() resolver.Scope {
 	return sc
 }
 
-// redirectLocked returns [resolver.Scope.Redirect]: a name server at a gateway's address is one of the machine.
-func (t *Task) redirectLocked() func(netip.AddrPort) (netip.AddrPort, bool) {
-	m := t.membership
-	if m == nil {
-		return nil
-	}
+// nameServerRouteLocked returns [resolver.Scope.Route]. A name server on the task's loopback or networks is asked from
+// its sandbox, so the networks' rules apply. One at a gateway's address is the machine. All others are asked from the
+// machine, because the task's allowlist need not list them.
+func (t *Task) nameServerRouteLocked() func(netip.AddrPort) (netip.AddrPort, resolver.DialFunc) {
+	m, fromSandbox, isInternal := t.membership, t.resolver.dial, !t.reachesOutsideLocked()
 	var gateways []netip.Addr
-	for _, in := range t.interfaces {
+	var subnets []netip.Prefix
+	for _, in := range t.interfaces.own() { // not ingress, whose usual range has the name server of many a cloud
+		subnets = append(subnets, in.portAddrs()...)
 		if in.LeadsOut {
 			gateways = append(gateways, in.Gateway, in.Gateway6)
 		}
 	}
-	return func(server netip.AddrPort) (netip.AddrPort, bool) { return m.NameServer(server, gateways) }
+	return func(server netip.AddrPort) (netip.AddrPort, resolver.DialFunc) {
+		addr := server.Addr()
+		onLink := slices.ContainsFunc(subnets, func(p netip.Prefix) bool { return p.Contains(addr) })
+		if isInternal || addr.IsLoopback() || addr.IsUnspecified() || onLink && !slices.Contains(gateways, addr) {
+			return server, fromSandbox
+		}
+		if m == nil {
+			return server, resolver.DialFromHost
+		}
+		if to, ok := m.NameServer(server, gateways); ok {
+			return to, resolver.DialFromHost
+		}
+		return server, nil
+	}
 }

@@ -22,7 +22,7 @@ func (b *Backend) OpenDNS(addr netip.AddrPort) (serve func(ctx context.Context) 
 	cfg := resolver.Config{Store: b.Client().Store(), Log: b.log}
 	if runtime.GOOS != "windows" {
 		host := resolver.NewHostConf("/etc/resolv.conf", b.log)
-		cfg.Upstreams, cfg.Search = host.Upstreams, host.Search
+		cfg.Upstreams, cfg.Search, cfg.Options = host.Upstreams, host.Search, host.Options
 		cfg.Hosts = resolver.NewHostsFile("/etc/hosts", b.log)
 	}
 	names := resolver.New(cfg)
