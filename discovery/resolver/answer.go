@@ -19,11 +19,8 @@ func (c *client) answer(q *query) *dns.Msg {
 		return nil
 	}
 	if reply == nil {
-		if q.continuesSearch = c.searches.take(q, c.searchDomains()); q.continuesSearch {
-			if q.q.Qtype == dns.TypeAAAA {
-				return nil // see endSearch
-			}
-			reply = c.emptyForSearch(q)
+		if reply = c.checkSearch(q); reply == nil && q.continuesSearch {
+			return nil
 		}
 	}
 	if reply == nil {

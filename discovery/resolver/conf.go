@@ -90,16 +90,18 @@ func (c Conf) withoutNdots() Conf {
 	return c
 }
 
-// WithTimeoutOfAll returns c with a timeout that covers all its name servers, unless own, the options that the user
-// gave a sandbox, set one. A program in a sandbox sees one server, and has to wait while the node tries each in turn.
-func (c Conf) WithTimeoutOfAll(own []string) Conf {
-	if len(c.Servers) < 2 || slices.ContainsFunc(own, isTimeoutOption) {
-		return c
+// sandboxTimeout returns the option for the timeout of a sandbox, or "" if c's is long enough. A program there sends one
+// question, and waits while the node tries each server: for a search domain that is silent, and then for the name itself.
+func (c Conf) sandboxTimeout() string {
+	steps := min(len(c.Servers), maxUpstreams)
+	if len(c.Search) > 0 && !slices.Equal(c.Search, noSearch) {
+		steps *= 2
+	}
+	if steps < 2 {
+		return ""
 	}
 	each := options{timeout: defaultTimeout}.with(c.Options).timeout
-	all := min(each*time.Duration(min(len(c.Servers), maxUpstreams)), maxTimeout)
-	c.Options = append(slices.DeleteFunc(slices.Clone(c.Options), isTimeoutOption), fmt.Sprint("timeout:", all.Seconds()))
-	return c
+	return fmt.Sprint("timeout:", min(each*time.Duration(steps), maxTimeout).Seconds())
 }
 
 func isTimeoutOption(option string) bool { return strings.HasPrefix(option, "timeout:") }
@@ -107,7 +109,8 @@ func isTimeoutOption(option string) bool { return strings.HasPrefix(option, "tim
 // Sandbox returns the resolv.conf of a sandbox. It contains the sandbox's own resolver,
 // c's search domains and options, and ndots:0 unless c has an ndots option. With
 // ndots:0, clients first look up a name as it is, before they try the search domains.
-func (c Conf) Sandbox() []byte {
+// Its timeout is longer than c's, unless own, the options that the user gave the sandbox, set one.
+func (c Conf) Sandbox(own ...string) []byte {
 	comment := fmt.Sprintf("# Made by ovnd. The node answers here. It forwards other names to:%s\n", join(c.Servers))
 	options := make([]string, 0, len(c.Options)+1)
 	for _, o := range c.Options {
@@ -117,6 +120,9 @@ func (c Conf) Sandbox() []byte {
 	}
 	if !c.NdotsSet() {
 		options = append(options, "ndots:0")
+	}
+	if timeout := c.sandboxTimeout(); timeout != "" && !slices.ContainsFunc(own, isTimeoutOption) {
+		options = append(slices.DeleteFunc(options, isTimeoutOption), timeout)
 	}
 	c.Servers, c.Options = []netip.Addr{netip.MustParseAddr(Addr)}, options
 	c.Search = withoutRepeats(c.Search) // the resolver expects one question for each domain: see searches

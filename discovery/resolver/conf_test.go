@@ -25,7 +25,7 @@ func TestResolvConf(t *testing.T) {
 		{
 			"usual",
 			"# made by hand\nnameserver 192.0.2.53\nnameserver 127.0.0.53\nsearch example.com corp.example\noptions edns0 trust-ad\n",
-			"nameserver 127.0.0.11\nsearch example.com corp.example\noptions edns0 trust-ad ndots:0\n",
+			"nameserver 127.0.0.11\nsearch example.com corp.example\noptions edns0 trust-ad ndots:0 timeout:20\n",
 			[]string{"192.0.2.53", "127.0.0.53"},
 			false,
 		},
@@ -33,7 +33,7 @@ func TestResolvConf(t *testing.T) {
 			"ndots is the host's alone, the last search counts, three servers do",
 			"nameserver 192.0.2.1\nnameserver nonsense\nnameserver 2001:db8::1\nnameserver fe80::1%eth0\nnameserver 192.0.2.4\n" +
 				"domain a.example\nsearch b.example\noptions ndots:2\n",
-			"nameserver 127.0.0.11\nsearch b.example\noptions ndots:0\n",
+			"nameserver 127.0.0.11\nsearch b.example\noptions ndots:0 timeout:30\n",
 			[]string{"192.0.2.1", "2001:db8::1", "fe80::1%eth0"},
 			true,
 		},
@@ -76,13 +76,14 @@ func TestTimeoutOfSandbox(t *testing.T) {
 	const two = "nameserver 192.0.2.1\nnameserver 192.0.2.2\n"
 	for _, tc := range []struct{ file, own, want string }{
 		{"nameserver 192.0.2.1\n", "", "options ndots:0"},
-		{two, "", "options timeout:10 ndots:0"},
-		{two + "nameserver 192.0.2.3\noptions timeout:2 rotate\n", "", "options rotate timeout:6 ndots:0"},
-		{two + "options timeout:99\n", "", "options timeout:30 ndots:0"},
+		{two, "", "options ndots:0 timeout:10"},
+		{two + "nameserver 192.0.2.3\noptions timeout:2 rotate\n", "", "options rotate ndots:0 timeout:6"},
+		{two + "options timeout:99\n", "", "options ndots:0 timeout:30"},
+		{two + "search a.test\n", "", "options ndots:0 timeout:20"},
 		{two + "options timeout:2\n", "timeout:2", "options timeout:2 ndots:0"},
 		{"search a.test b.test A.test.\n", "", "search a.test b.test\noptions ndots:0"},
 	} {
-		if got := string(ParseConf([]byte(tc.file)).WithTimeoutOfAll(strings.Fields(tc.own)).Sandbox()); !strings.HasSuffix(got, "\n"+tc.want+"\n") {
+		if got := string(ParseConf([]byte(tc.file)).Sandbox(strings.Fields(tc.own)...)); !strings.HasSuffix(got, "\n"+tc.want+"\n") {
 			t.Errorf("%q gives %q, want %q", tc.file, got, tc.want)
 		}
 	}

@@ -13,6 +13,8 @@ import (
 )
 
 const (
+	// hostPairWait is how long a question waits for its pair if the families lead to different hosts, which is rare.
+	hostPairWait = 100 * time.Millisecond
 	// learningInterval is the time between two checks whether a name has become known.
 	learningInterval = 20 * time.Millisecond
 	// maxLearningWait limits that wait. Clients give a server 5 s, and ask again after SERVFAIL.
@@ -45,6 +47,9 @@ func (c *client) resolve(ctx context.Context, q *query) *dns.Msg {
 	if reply == nil {
 		reply = c.withoutUnroutable(ctx, q, c.forward(ctx, q))
 	}
+	if q.expanded != "" {
+		c.pairs.note(q) // some clients ask for the other family only now
+	}
 	return c.keepParent(q, reply)
 }
 
@@ -52,9 +57,11 @@ func (c *client) resolve(ctx context.Context, q *query) *dns.Msg {
 // library. If there is no answer, forward returns SERVFAIL.
 func (c *client) forward(ctx context.Context, q *query) *dns.Msg {
 	q.source = fromOutside
-	var best *dns.Msg    // the reply if no candidate has records
-	var searchEnded bool // as in glibc, silence ends the search, but the name itself is still asked
-	for _, name := range c.candidates(q) {
+	var best *dns.Msg      // the reply if no candidate has records
+	var otherHost *dns.Msg // the empty answer about a candidate with addresses of the other family
+	var searchEnded bool   // as in glibc, silence ends the search, but the name itself is still asked
+	candidates := c.candidates(q)
+	for i, name := range candidates {
 		if searchEnded && name != q.q.Name {
 			continue
 		}
@@ -67,10 +74,14 @@ func (c *client) forward(ctx context.Context, q *query) *dns.Msg {
 		case answer == nil:
 			searchEnded = silent && name != q.q.Name
 			answer = q.failure(dns.RcodeServerFailure)
+		case len(answer.Answer) > 0 && otherHost != nil && c.pairs.await(ctx, q, hostPairWait):
+			return q.relay(otherHost)
 		case len(answer.Answer) > 0:
 			return q.relayAs(name, answer)
-		case answer.Rcode == dns.RcodeSuccess && name != q.q.Name && c.hasOtherFamily(ctx, &candidate):
-			return q.relay(answer)
+		case answer.Rcode == dns.RcodeSuccess && i < len(candidates)-1 && c.hasOtherFamily(ctx, &candidate):
+			if otherHost = answer; c.pairs.has(q) {
+				return q.relay(otherHost)
+			}
 		}
 		if best == nil || rankOfEmpty(answer) >= rankOfEmpty(best) {
 			best = answer
@@ -88,8 +99,8 @@ func rankOfEmpty(answer *dns.Msg) int {
 	return slices.Index([]int{dns.RcodeNameError, dns.RcodeServerFailure, dns.RcodeSuccess}, answer.Rcode)
 }
 
-// hasOtherFamily reports whether a name without addresses of q's type has some of the other. The search ends at such a
-// host. Otherwise a client that asks for both types would get the addresses of two hosts.
+// hasOtherFamily reports whether a name without addresses of q's type has some of the other. A lookup for both families
+// has to end at such a host, or it would get the addresses of two hosts.
 func (c *client) hasOtherFamily(ctx context.Context, q *query) bool {
 	answer, _ := c.ask(ctx, q.otherFamily(), false)
 	return answer != nil && len(answer.Answer) > 0

@@ -2,6 +2,7 @@ package resolver
 
 import (
 	"encoding/binary"
+	"time"
 
 	"github.com/miekg/dns"
 
@@ -25,7 +26,8 @@ type query struct {
 	size int          // maximum length of the answer in bytes
 	q    dns.Question // as received
 
-	tcpPort uint16 // of the client; 0: it uses UDP
+	tcpPort uint16    // of the client; 0: it uses UDP
+	arrived time.Time // set only if the question is enqueued
 
 	continuesSearch bool // see [searches]
 

@@ -21,9 +21,8 @@ type workers struct {
 
 // A job is a question that cannot be answered at once.
 type job struct {
-	q       *query
-	arrived time.Time
-	send    func(reply *dns.Msg) // is called once
+	q    *query
+	send func(reply *dns.Msg) // is called once
 }
 
 // start runs f in a new goroutine, unless the workers have stopped.
@@ -46,7 +45,8 @@ func (w *workers) stop() {
 // enqueue resolves a question in another goroutine. At the limit of questions in flight it waits for one of the
 // client's own to end. Only if the queue is full too, it gets SERVFAIL.
 func (c *client) enqueue(q *query, send func(*dns.Msg)) {
-	if !c.admit(job{q, time.Now(), send}) {
+	q.arrived = time.Now()
+	if !c.admit(job{q, send}) {
 		c.s.stats.refused.Add(1)
 		send(q.failure(dns.RcodeServerFailure))
 	}
@@ -74,7 +74,7 @@ func (c *client) admit(j job) bool {
 // work answers a question, and then the waiting ones.
 func (c *client) work(j job) {
 	for more := true; more; j, more = c.nextJob() {
-		ctx, cancel := context.WithDeadline(c.workers.ctx, j.arrived.Add(c.options().patience()))
+		ctx, cancel := context.WithDeadline(c.workers.ctx, j.q.arrived.Add(c.options().patience()))
 		j.send(c.resolve(ctx, j.q))
 		cancel()
 	}

@@ -44,11 +44,13 @@ func TestClientsOwnSearch(t *testing.T) {
 		"on purpose, AAAA first":  {"web AAAA" + empty, "web.corp AAAA" + v6 + "+web.corp A" + v4},
 		"on purpose, and earlier": {"web AAAA" + empty + "+web.corp A" + v4, "web.corp AAAA" + empty},
 		"a name below a service":  {"_x.idle A=NXDOMAIN", "_x.idle.corp A" + empty},
+		"two hosts":               {"nas A=NOERROR nas.corp. 192.0.2.1+nas AAAA" + empty, "nas AAAA" + empty + "+nas A=NOERROR nas.corp. 192.0.2.1", "nas AAAA" + v6},
 		"much later":              {"idle A" + empty, "", "", "", "", "idle.corp A" + v4},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				c := searchingClient(t, "idle.corp. A 192.0.2.1", "idle.corp. AAAA 2001:db8::1", "web.corp. A 192.0.2.1", "web.corp. AAAA 2001:db8::1")
+				c := searchingClient(t, "idle.corp. A 192.0.2.1", "idle.corp. AAAA 2001:db8::1", "web.corp. A 192.0.2.1", "web.corp. AAAA 2001:db8::1",
+					"nas.corp. A 192.0.2.1", "nas. AAAA 2001:db8::1")
 				for _, step := range steps {
 					for part := range strings.SplitSeq(step, "+") {
 						if part != "" {
@@ -111,7 +113,7 @@ func TestOrderOfSearch(t *testing.T) {
 		want          string
 	}{
 		{"", "db", dns.TypeA, "NOERROR db.a. 192.0.2.2"},
-		{"", "db", dns.TypeAAAA, "NOERROR"}, // db.b is another host
+		{"", "db", dns.TypeAAAA, "NOERROR db.b. 2001:db8::3"},
 		{"", "git", dns.TypeA, "NOERROR git.b. 192.0.2.6"},
 		{"", "db.eu", dns.TypeA, "NOERROR 192.0.2.4"},
 		{"", "nosuch", dns.TypeA, "NXDOMAIN"},

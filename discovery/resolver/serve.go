@@ -46,6 +46,7 @@ type client struct {
 	// resolv.conf contains them.
 	search   []string
 	searches searches
+	pairs    pairs
 	verdicts verdicts
 	inside   *insideClient // nil: use the host's name servers
 	health   healthTable   // of the client's own name servers

@@ -144,7 +144,7 @@ func TestVacantSlotsStayInside(t *testing.T) {
 // A client may ask for many slots before it tries its search domains.
 func TestManyVacantSlots(t *testing.T) {
 	var s searches
-	for i := range maxSearches + 1 {
+	for i := range maxRecent + 1 {
 		s.expect(&query{name: fmt.Sprint("db-", i)})
 	}
 	if !s.take(&query{name: "db-1.corp"}, []string{"corp"}) {

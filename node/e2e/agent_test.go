@@ -87,6 +87,10 @@ func runRole(name string, args []string) {
 		writerMain(args[0])
 	case "count":
 		counterMain(args[0])
+	case "nameserver":
+		nameServerMain()
+	case "look-up":
+		lookUpMain(args)
 	case "datagrams":
 		datagramServerMain()
 	case "ways":

@@ -2,15 +2,20 @@ package e2e
 
 import (
 	"fmt"
+	"log"
 	"net"
 	"testing"
 
 	"github.com/miekg/dns"
 
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"github.com/ovnd/ovnd/internal/testutil/tier"
 )
 
-// serveAllNames listens on port 53 of all addresses, as dnsmasq does, and refuses every query.
+// ownServersAnswer is the address of mx.example.test at serveAllNames.
+const ownServersAnswer = "10.0.0.25"
+
+// serveAllNames listens on port 53 of all addresses, as dnsmasq does. It refuses all names but one.
 func serveAllNames() error {
 	udp, err := net.ListenPacket("udp", ":53")
 	if err != nil {
@@ -20,10 +25,23 @@ func serveAllNames() error {
 	if err != nil {
 		return err
 	}
-	refuse := dns.HandlerFunc(func(w dns.ResponseWriter, q *dns.Msg) { _ = w.WriteMsg(new(dns.Msg).SetRcode(q, dns.RcodeRefused)) })
-	go func() { _ = dns.ActivateAndServe(nil, udp, refuse) }()
-	go func() { _ = dns.ActivateAndServe(tcp, nil, refuse) }()
+	answer := dns.HandlerFunc(func(w dns.ResponseWriter, q *dns.Msg) {
+		reply := new(dns.Msg).SetRcode(q, dns.RcodeRefused)
+		if q.Question[0].Name == "mx.example.test." {
+			reply.Rcode, reply.Answer = dns.RcodeSuccess, drawnRecords(q.Question[0], "both", [3]byte{0, 0, 25})
+		}
+		_ = w.WriteMsg(reply)
+	})
+	go func() { _ = dns.ActivateAndServe(nil, udp, answer) }()
+	go func() { _ = dns.ActivateAndServe(tcp, nil, answer) }()
 	return nil
+}
+
+func nameServerMain() {
+	if err := serveAllNames(); err != nil {
+		log.Fatal(err)
+	}
+	select {}
 }
 
 // askNameServer asks port 53 of a host for a name by UDP and by TCP. It returns both response codes.
@@ -66,4 +84,22 @@ func TestNameServerInTask(t *testing.T) {
 		server.waitRcode("127.0.0.11", "NOERROR")
 		server.waitNames("client", 1)
 	}
+}
+
+// A task's --dns may be a server on its own network, even an internal one, or on its own loopback.
+func TestNameServerOnOwnNetwork(t *testing.T) {
+	tier.CI(t)
+	t.Parallel()
+	n := singleNode(t)
+	n.must("network", "create", "--attachable", "open")
+	n.must("network", "create", "--attachable", "--internal", "closed")
+	for _, network := range []string{"open", "closed"} {
+		server := n.startAgent("--network", network, "--name", "dns-"+network)
+		server.mustAsk(nil, "nameserver")
+		client := "client-" + network
+		n.serve(client, "--network", network, "--dns", server.addr(), "--dns-option", "use-vc", "host", "sleep", "1000")
+		n.waitMentions(ownServersAnswer, "exec", client+".1", "getent", "ahostsv4", "mx.example.test")
+	}
+	n.serve("self", "--network", "open", "--dns", "127.0.0.1", "--env", agentEnv+"=1", "host", testProgram(t), "nameserver")
+	n.waitMentions(ownServersAnswer, "exec", "self.1", "getent", "ahostsv4", "mx.example.test")
 }

@@ -95,6 +95,13 @@ func randomRules(r *rand.Rand) modelRules {
 		}
 		rules[ports[r.IntN(len(ports))]] = list
 	}
+	// Some services publish TCP port 7000. A rule for that number with UDP alone would be refused as a slip.
+	names := func(protocol string) bool {
+		return slices.ContainsFunc(slices.Collect(maps.Keys(rules)), func(ports string) bool { return covers(ports, target{Proto: protocol, Port: 7000}) })
+	}
+	if names("udp") && !names("tcp") {
+		rules["7000"] = []string{"any"}
+	}
 	return rules
 }
 

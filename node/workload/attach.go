@@ -54,7 +54,7 @@ func (t *Task) attachAll(ctx context.Context, networks []Network) error {
 	} else if _, err := t.addBridgeLocked(); err != nil {
 		return err
 	}
-	t.box.Resolver, t.box.ResolvConf = true, t.resolvConf().Sandbox()
+	t.box.Resolver, t.box.ResolvConf = true, t.resolvConf().Sandbox(t.dnsOptions()...)
 	t.hostAddr.Store(t.interfaces.hostAddr())
 	return nil
 }

@@ -103,9 +103,17 @@ func (t *Task) renewResolverLocked() error {
 func (t *Task) resolvConf() resolver.Conf {
 	conf := t.runner.cfg.Overlay.HostConf.Conf()
 	if t.spec == nil {
-		return conf.WithTimeoutOfAll(nil)
+		return conf
 	}
-	return withDNSOf(t.spec, conf).WithTimeoutOfAll(t.spec.DNSOptions)
+	return withDNSOf(t.spec, conf)
+}
+
+// dnsOptions returns the task's own options for resolv.conf.
+func (t *Task) dnsOptions() []string {
+	if t.spec == nil {
+		return nil
+	}
+	return t.spec.DNSOptions
 }
 
 // hostResolvConf returns the resolv.conf of a task that has no resolver of the node,
@@ -152,9 +160,7 @@ func (t *Task) resolverScopeLocked() resolver.Scope {
 	if t.spec != nil && len(t.spec.DNS) > 0 {
 		sc.Upstreams, sc.Route = conf.Upstreams(), t.nameServerRouteLocked()
 	}
-	if t.spec != nil {
-		sc.Options = t.spec.DNSOptions
-	}
+	sc.Options = t.dnsOptions()
 	if t.spec != nil && len(t.spec.DNSSearch) > 0 {
 		sc.Search = conf.Search
 	}

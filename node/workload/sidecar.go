@@ -244,7 +244,7 @@ func withOwnNdots(conf resolver.Conf, file []byte) resolver.Conf {
 // networks, if the container's resolv.conf is writable.
 func (t *Task) startSidecarResolverLocked() {
 	own, _ := os.ReadFile("/etc/resolv.conf") // OwnNames fails too
-	socks, restore, err := sandbox.OwnNames(withOwnNdots(t.resolvConf(), own).Sandbox())
+	socks, restore, err := sandbox.OwnNames(withOwnNdots(t.resolvConf(), own).Sandbox(t.dnsOptions()...))
 	if err == nil {
 		t.resolver.restoreFile = restore
 		if err = t.startResolverLocked(socks); err != nil {
