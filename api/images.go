@@ -45,6 +45,8 @@ type ImageBackend interface {
 	// Prune removes the images that no container uses and for which selected returns
 	// true. It returns the number of bytes freed.
 	Prune(selected func(*image.Image) bool) ([]image.Removed, int64, error)
+	// Leftovers returns the size in bytes of the files that belong to no image, which Prune removes too.
+	Leftovers() (int64, error)
 	// Tags returns the tags of a repository in the registry.
 	Tags(ctx context.Context, name string, o image.PullOptions) ([]string, error)
 	// Import creates an image from an archive of files.

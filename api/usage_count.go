@@ -49,6 +49,10 @@ func (a usageAPI) images(verbose bool) (*imagetypes.DiskUsage, []imagetypes.Summ
 	if err != nil {
 		return usage, nil, err
 	}
+	if usage.Reclaimable, err = a.cfg.Images.Leftovers(); err != nil {
+		return usage, nil, err
+	}
+	usage.TotalSize = usage.Reclaimable
 	users := imageUsers(a.cfg.Containers)
 	seen := make(map[string]bool)               // layers, by digest
 	for _, inUse := range []bool{true, false} { // a shared layer cannot be reclaimed

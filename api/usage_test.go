@@ -7,7 +7,9 @@ import (
 	"testing"
 
 	"github.com/moby/moby/api/types/events"
+	"github.com/moby/moby/api/types/system"
 
+	"github.com/ovnd/ovnd/image"
 	"github.com/ovnd/ovnd/internal/control/apicore"
 	"github.com/ovnd/ovnd/internal/model"
 )
@@ -61,5 +63,27 @@ func TestLegacyEvents(t *testing.T) {
 		if s := got.ID + " " + got.Status + " " + got.From; s != want || got.Action != "die" {
 			t.Errorf("version %s: %s", version, b)
 		}
+	}
+}
+
+// TestUsageOfRemovedImages: the images that were removed during a build count until its end.
+func TestUsageOfRemovedImages(t *testing.T) {
+	s, images := serveTwoImages(t)
+	reclaimable := func() int64 {
+		var usage system.DiskUsage
+		_, _, out := request(t, s.httpClient(t), "GET", "/system/df?type=image", "", "")
+		if err := json.Unmarshal([]byte(out), &usage); err != nil || usage.ImageUsage == nil {
+			t.Fatal(out, err)
+		}
+		return usage.ImageUsage.Reclaimable
+	}
+	before, build := reclaimable(), images.(imageStore).BeginBuild()
+	if _, _, err := images.Prune(func(*image.Image) bool { return true }); err != nil {
+		t.Fatal(err)
+	}
+	during := reclaimable()
+	build.End()
+	if after := reclaimable(); during < before || after != 0 {
+		t.Errorf("%d bytes before the removal, %d after it, %d after the build", before, during, after)
 	}
 }

@@ -24,8 +24,7 @@ var ErrNoArchive = errors.New("this is not a tar archive of files")
 // gives the image a name unless name is empty. The layer is a tar archive, compressed
 // or not. AddLayer adds the layers to config.
 func (s *Store) AddLayer(ctx context.Context, base *Image, config *v1.ConfigFile, layer io.Reader, name string) (*Image, error) {
-	s.loading.RLock() // the blobs have no reference yet
-	defer s.loading.RUnlock()
+	defer s.beginAdding()()
 	added, err := s.ingestLayer(ctx, layer)
 	if err != nil {
 		return nil, fmt.Errorf("store the layer: %w", err)

@@ -12,19 +12,20 @@ import (
 )
 
 // A Build adds layers and images to a store. Until its End, the store removes no files.
-type Build struct{ store *Store }
+type Build struct {
+	store     *Store
+	endAdding func()
+}
 
 // BeginBuild returns a new Build.
-func (s *Store) BeginBuild() Build {
-	s.loading.RLock()
-	return Build{s}
-}
+func (s *Store) BeginBuild() Build { return Build{s, s.beginAdding()} }
 
 // BuildCache returns the store's build cache, whose layers the store keeps.
 func (s *Store) BuildCache() buildcache.Cache { return buildcache.In(s.dir, s.unpacked) }
 
-// End ends the build. Layers that neither an image nor the cache has go with the next removal.
-func (b Build) End() { b.store.loading.RUnlock() }
+// End ends the build, and removes the files of the images that were removed meanwhile. Layers that neither an image nor
+// the cache has go with the next removal.
+func (b Build) End() { b.endAdding() }
 
 // Config returns the configuration of an image as it is stored.
 func (b Build) Config(img *Image) ([]byte, error) {

@@ -67,7 +67,7 @@ func (s *Store) Load(ctx context.Context, r io.Reader, wanted ...ocispec.Platfor
 	defer plain.Close() //nolint:errcheck // it was read to the end
 	a := &imageArchive{store: s, wanted: wanted, files: make(map[string]v1.Descriptor), links: make(map[string]string), plain: make(map[v1.Hash]v1.Descriptor)}
 	a.commits.SetLimit(parallelCommits)
-	s.loading.RLock() // protects blobs without a reference from Prune
+	endAdding := s.beginAdding()
 	err = a.read(ctx, tar.NewReader(plain))
 	if err = errors.Join(err, a.commits.Wait()); err == nil {
 		loaded, err = a.images()
@@ -78,7 +78,7 @@ func (s *Store) Load(ctx context.Context, r io.Reader, wanted ...ocispec.Platfor
 	for i := 0; s.early && err == nil && i < len(a.named); i++ {
 		err = s.repairWithoutRecipes(ctx, a.named[i])
 	}
-	s.loading.RUnlock()
+	endAdding()
 	if err != nil {
 		_, serr := s.sweep() // images that are complete have names
 		return nil, fmt.Errorf("load images: %w", errors.Join(err, serr))

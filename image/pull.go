@@ -145,8 +145,7 @@ func (s *Store) pullFrom(ctx context.Context, from source, n Name, o *PullOption
 	if err != nil {
 		return nil, err
 	}
-	s.loading.RLock() // its layers have no reference yet
-	defer s.loading.RUnlock()
+	defer s.beginAdding()()
 	o.report(Progress{ID: cmp.Or(n.Digest, n.Tag), Status: "Pulling from " + r.repo.RepositoryStr()})
 	if err := s.fetchImage(ctx, r, remoteImage, o); err != nil {
 		return nil, err

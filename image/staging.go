@@ -38,7 +38,7 @@ type stagedLayer struct {
 }
 
 // stage starts a child process with a task that unpacks a layer. The diff ID protects the
-// directory from a sweep; if it is not known, the caller must hold s.loading.
+// directory from a sweep; if it is not known, the caller must have called beginAdding.
 func (s *Store) stage(task string, diff v1.Hash) (_ *stagedLayer, err error) {
 	kind, _ := s.Kind()
 	if err := os.MkdirAll(s.path(kind.dirPath()), 0o700); err != nil {

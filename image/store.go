@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	v1 "github.com/google/go-containerregistry/pkg/v1"
@@ -47,15 +48,17 @@ type Store struct {
 	refs  map[string]target // by complete name
 	inUse map[string]*use   // images of containers and running operations, by the manifest's digest
 
-	loading sync.RWMutex // read-locked while blobs without a reference are added
-	naming  sync.Mutex   // held while a layer and its recipe get their names
+	loading  sync.RWMutex // read-locked while blobs without a reference are added
+	sweeping sync.Mutex   // held during a sweep
+	sweepDue atomic.Bool  // a sweep waits for the readers of loading
+	naming   sync.Mutex   // held while a layer and its recipe get their names
 
 	users Users // nil: containers have one user
 	kind  func() (Kind, error)
 	early bool // unpack layers as they arrive
 
 	downloads flights  // by digest
-	received  sync.Map // bytes that each running download has, an int64 by v1.Hash
+	received  sync.Map // the state of each running download, a Progress by v1.Hash
 	unpacking flights  // by diff ID
 	checking  flights  // by diff ID
 	checked   sync.Map // when Check found each layer intact, a time.Time by diff ID
@@ -187,7 +190,7 @@ type use struct {
 }
 
 // Hold protects an image from being removed until release is called, for example
-// while a container uses it.
+// while a container uses it. The last release of an image that was removed by force removes its files.
 func (s *Store) Hold(img *Image) (release func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -196,14 +199,22 @@ func (s *Store) Hold(img *Image) (release func()) {
 	}
 	s.inUse[img.Manifest].users++
 	return sync.OnceFunc(func() {
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		if u := s.inUse[img.Manifest]; u.users > 1 {
-			u.users--
-		} else {
-			delete(s.inUse, img.Manifest)
+		if s.dropUser(img) {
+			_, _ = s.sweep() // Leftovers counts what stays
 		}
 	})
+}
+
+// dropUser ends one use of an image, and reports whether that was the last use of an image that has been removed.
+func (s *Store) dropUser(img *Image) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if u := s.inUse[img.Manifest]; u.users > 1 {
+		u.users--
+		return false
+	}
+	delete(s.inUse, img.Manifest)
+	return !slices.ContainsFunc(slices.Collect(maps.Values(s.refs)), func(t target) bool { return t.Manifest == img.Manifest })
 }
 
 // List returns all images that can be used, the newest first. An image with several names
