@@ -104,8 +104,10 @@ func (in *ingest) install(got v1.Hash) error {
 	return nil
 }
 
+var errWrongDigest = errors.New("the source or the connection changed it")
+
 func wrongDigest(got, want v1.Hash) error {
-	return fmt.Errorf("content has digest %s, but %s was expected: the source or the connection changed it", got, want)
+	return fmt.Errorf("content has digest %s, but %s was expected: %w", got, want, errWrongDigest)
 }
 
 // writeBlob stores a small blob, or repairs it.

@@ -25,10 +25,16 @@
 //
 // A blob or layer gets its name when it is on the disk and its digest was verified.
 // [Store.Check] and [Store.Save] report later damage; [Store.Load] and [Store.Pull] repair it.
-// [Store.Remove] and [Store.Prune] remove blobs and layers that no reference needs.
+// [Store.Remove] and [Store.Prune] remove blobs and layers that no reference needs, as soon as no
+// operation is adding any.
 //
 // Only one process may use a store at a time, unless all use [OpenShared]. Its methods are safe for
 // concurrent use. Concurrent pulls of the same blob share one download.
+//
+// # Registries
+//
+// A request passes redirectTransport, authTransport, schemeTransport and registryTransport, in this order. The last
+// one decides which hosts are allowed and which errors are transient. A retrier repeats a step after these errors.
 //
 // # Recipes and damage
 //

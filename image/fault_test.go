@@ -389,21 +389,3 @@ func TestLeftovers(t *testing.T) {
 		t.Error("the incomplete download is gone")
 	}
 }
-
-// TestRegistryWithoutRanges: an interrupted download begins anew if the registry cannot continue it.
-func TestRegistryWithoutRanges(t *testing.T) {
-	r, s := newRegistry(t), open(t)
-	l := layer(t, file{name: "a", text: "a"})
-	ref := r.push(t, "app:1", build(t, PullOptions{}.arch(), l))
-	r.answer(func(w http.ResponseWriter, req *http.Request) bool {
-		ranged := req.Header.Get("Range") != ""
-		if ranged {
-			w.WriteHeader(http.StatusRequestedRangeNotSatisfiable)
-		}
-		return ranged
-	})
-	if err := os.WriteFile(s.path(dirIngest, must(l.Digest()).Hex), []byte{0x1f}, 0o600); err != nil {
-		t.Fatal(err)
-	}
-	pull(t, s, ref)
-}

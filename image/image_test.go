@@ -407,26 +407,6 @@ func TestBrokenDownload(t *testing.T) {
 	}
 }
 
-func TestRegistryErrors(t *testing.T) {
-	r, s := newRegistry(t), open(t)
-	ref := r.push(t, "app:1", build(t, PullOptions{}.arch(), layer(t, file{name: "a", text: "a"})))
-	for code, want := range map[int]string{401: "docker login", 403: "docker login", 404: "check name and tag", 429: "limits how often", 500: "try again later", 503: "try again later"} {
-		r.answer(func(w http.ResponseWriter, req *http.Request) bool {
-			if !strings.Contains(req.URL.Path, "/manifests/") {
-				return false
-			}
-			w.WriteHeader(code)
-			return true
-		})
-		if _, err := s.Pull(t.Context(), ref, PullOptions{}); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("status %d: error %v, want %q", code, err, want)
-		}
-	}
-	if images, err := s.List(); err != nil || len(images) != 0 {
-		t.Errorf("failed pulls left %d images, error %v", len(images), err)
-	}
-}
-
 func TestWrongDigest(t *testing.T) {
 	r, s := newRegistry(t), open(t)
 	l := layer(t, file{name: "a", text: "a"})

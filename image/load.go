@@ -84,7 +84,7 @@ func (s *Store) Load(ctx context.Context, r io.Reader, wanted ...ocispec.Platfor
 		return nil, fmt.Errorf("load images: %w", errors.Join(err, serr))
 	}
 	if len(a.plain)+len(a.skipped) > 0 {
-		_, _ = s.sweep() // layers that no manifest names; else the next sweep removes them
+		_, _ = s.sweep() // layers that no manifest names
 	}
 	return loaded, nil
 }
@@ -325,7 +325,7 @@ func (a *imageArchive) fromLayout(d v1.Descriptor) ([]string, error) {
 	if _, err := ParseName(names[0]); names[0] == "" || err != nil || isTag(names[0]) {
 		names = nil
 	}
-	for d.MediaType.IsIndex() {
+	if d.MediaType.IsIndex() {
 		chosen, err := a.fromIndex(d)
 		if err != nil || chosen == nil {
 			return nil, err
@@ -361,18 +361,18 @@ func (a *imageArchive) fromIndex(d v1.Descriptor) (*v1.Descriptor, error) {
 	if err != nil {
 		return nil, err
 	}
-	index, err := v1.ParseIndexManifest(bytes.NewReader(b))
+	images, err := newIndexWalk(storedBlobs{a.store}).images(b)
 	if err != nil {
 		return nil, err
 	}
-	complete := slices.DeleteFunc(index.Manifests, func(m v1.Descriptor) bool { return !a.store.hasBlob(m.Digest) })
+	complete := slices.DeleteFunc(images, func(m v1.Descriptor) bool { return !a.store.hasBlob(m.Digest) })
 	if len(a.wanted) == 0 {
 		if d, err = (&PullOptions{}).choose(complete); err != nil {
 			return nil, fmt.Errorf("the archive: %w", err)
 		}
 		return &d, nil
 	}
-	matching := slices.DeleteFunc(complete, func(m v1.Descriptor) bool { return m.Platform == nil || !a.accept(specOf(m.Platform)) })
+	matching := slices.DeleteFunc(complete, func(m v1.Descriptor) bool { return !a.accept(specOf(m.Platform)) })
 	switch len(matching) {
 	case 0:
 		return nil, nil

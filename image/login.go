@@ -28,22 +28,20 @@ func (s *Store) Login(ctx context.Context, server string, auth authn.AuthConfig)
 	if err != nil {
 		return fmt.Errorf("invalid registry %q: want HOST[:PORT]", server)
 	}
-	t, registry, err := s.connect(ctx, source{repo: name.Repository{Registry: registry}}, authn.FromConfig(auth), false, "")
-	if err != nil {
+	r := &repository{repo: name.Repository{Registry: registry}, retries: shortRetries, report: func(string) {}}
+	if err := s.connect(ctx, r, authn.FromConfig(auth)); err != nil {
 		return err
 	}
 	// Some registries refuse unknown users when the token is requested, others only
 	// here.
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, registry.Scheme()+"://"+registry.RegistryStr()+"/v2/", nil)
-	if err != nil {
-		return err
-	}
-	resp, err := (&http.Client{Transport: t}).Do(req)
-	if err != nil {
-		return err
-	}
-	defer resp.Body.Close() //nolint:errcheck // only the status matters
-	return transport.CheckError(resp, http.StatusOK)
+	return r.retry(ctx, func() error {
+		resp, err := r.get(ctx, "", http.Header{})
+		if err != nil {
+			return err
+		}
+		defer resp.Body.Close() //nolint:errcheck // only the status matters
+		return transport.CheckError(resp, http.StatusOK)
+	})
 }
 
 // IsUnauthorized reports whether err means that a registry has refused the credentials.

@@ -65,7 +65,7 @@ func specOf(p *v1.Platform) ocispec.Platform {
 func platformNames(index []v1.Descriptor) string {
 	var names []string
 	for _, d := range index {
-		if d.Platform != nil && d.Platform.OS != "unknown" { // the platform of attestations
+		if d.Platform != nil && d.Platform.OS != unknownOS {
 			names = append(names, d.Platform.String())
 		}
 	}
@@ -76,7 +76,7 @@ func platformNames(index []v1.Descriptor) string {
 func formatPlatforms(list []ocispec.Platform) string {
 	var names []string
 	for _, p := range list {
-		if p.OS != "unknown" { // the platform of attestations
+		if p.OS != unknownOS {
 			names = append(names, platforms.Format(p))
 		}
 	}

@@ -2,6 +2,7 @@ package image
 
 import (
 	"fmt"
+	"strings"
 	"sync"
 	"time"
 
@@ -18,6 +19,7 @@ const (
 	statusExists      = "Already exists"
 	statusDownloading = "Downloading"
 	statusDownloaded  = "Download complete"
+	statusRetrying    = "Retrying in " // and the seconds
 )
 
 // watchDownload reports the progress of a layer until stop is called. Each pull that waits for
@@ -26,11 +28,13 @@ func (s *Store) watchDownload(l v1.Descriptor, o *PullOptions) (stop func()) {
 	done := make(chan struct{})
 	var watching sync.WaitGroup
 	watching.Go(func() {
-		reported := int64(0)
+		var reported any
 		for range wakeup.AlignedTicks(done, progressInterval) {
-			if n, ok := s.received.Load(l.Digest); ok && n != reported {
-				reported = n.(int64)
-				o.report(Progress{ID: short(l.Digest), Status: statusDownloading, Current: reported, Total: l.Size})
+			if state, ok := s.received.Load(l.Digest); ok && state != reported {
+				reported = state
+				p := state.(Progress)
+				p.ID = short(l.Digest)
+				o.report(p)
 			}
 		}
 	})
@@ -76,17 +80,22 @@ func (s *summary) addLocked(p Progress) string {
 		case statusDownloaded, statusExists:
 			l.Current = l.Total
 		}
+		l.Status = p.Status
 		s.layers[p.ID] = l
 	}
 	var current, total int64
+	retrying := ""
 	for _, l := range s.layers {
 		current, total = current+l.Current, total+l.Total
+		if strings.HasPrefix(l.Status, statusRetrying) {
+			retrying = max(retrying, ", "+strings.ToLower(l.Status)) // the same choice in any order of the map
+		}
 	}
 	if current == total {
 		return Unpacking
 	}
 	const mb = 1_000_000
-	return fmt.Sprintf("downloading: %d of %d MB", current/mb, (total+mb-1)/mb)
+	return fmt.Sprintf("downloading: %d of %d MB%s", current/mb, (total+mb-1)/mb, retrying)
 }
 
 // Unpacking is the summary of a pull whose layers have all arrived: see [PullOptions].

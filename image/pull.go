@@ -1,7 +1,6 @@
 package image
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"crypto/tls"
@@ -11,11 +10,11 @@ import (
 	"net/url"
 	"runtime"
 	"slices"
+	"strings"
 
 	"github.com/docker/cli/cli/config/configfile"
 	"github.com/google/go-containerregistry/pkg/authn"
 	v1 "github.com/google/go-containerregistry/pkg/v1"
-	"github.com/google/go-containerregistry/pkg/v1/remote"
 	"github.com/google/go-containerregistry/pkg/v1/remote/transport"
 	"golang.org/x/sync/errgroup"
 
@@ -60,6 +59,14 @@ type Progress struct {
 func (o *PullOptions) report(p Progress) {
 	if o.Progress != nil {
 		o.Progress(p)
+	}
+}
+
+// reportRetry reports that a step for the whole image n is waiting for its next attempt.
+func (o *PullOptions) reportRetry(n Name, status string) {
+	o.report(Progress{ID: cmp.Or(n.Digest, n.Tag), Status: status})
+	if o.Summary != nil {
+		o.Summary(strings.ToLower(status))
 	}
 }
 
@@ -108,55 +115,36 @@ func fromSources[T any](ctx context.Context, s *Store, n Name, get func(source) 
 
 // pullFrom pulls the image n from one repository.
 func (s *Store) pullFrom(ctx context.Context, from source, n Name, o *PullOptions) (*Image, error) {
-	r, err := s.openRepository(ctx, from, o)
+	r, err := s.openRepository(ctx, from, n, o)
 	if err != nil {
 		return nil, err
 	}
-	options := []remote.Option{remote.WithContext(ctx), remote.WithTransport(r.transport)}
-	desc, err := remote.Get(r.reference(n), options...)
+	desc, err := r.fetchManifest(ctx, r.reference(n))
 	if err != nil {
 		return nil, err
 	}
-	own := desc // for this platform
-	if desc.MediaType.IsIndex() {
-		index, err := v1.ParseIndexManifest(bytes.NewReader(desc.Manifest))
+	own, ref := desc, target{Manifest: desc.Digest.String()} // for this platform
+	walk := newIndexWalk(remoteBlobs{ctx, r})
+	if manifestType(desc.Manifest).IsIndex() {
+		walk.indexes[desc.Digest] = desc.Manifest
+		chosen, err := walk.choose(desc.Manifest, o)
 		if err != nil {
 			return nil, err
 		}
-		chosen, err := o.choose(index.Manifests)
-		if err != nil {
+		if own, err = r.fetchManifest(ctx, r.repo.Digest(chosen.Digest.String())); err != nil {
 			return nil, err
 		}
-		if own, err = remote.Get(r.repo.Digest(chosen.Digest.String()), options...); err != nil {
-			return nil, err
-		}
-	}
-	if len(desc.Manifest) > maxManifest {
-		return nil, errTooLarge
-	}
-	if own.MediaType.IsSchema1() {
-		return nil, errors.New("the image has Docker's manifest schema 1, which engines no longer support: build and push it again")
-	}
-	remoteImage, err := own.Image()
-	if err != nil {
-		return nil, err
-	}
-	digest, err := remoteImage.Digest()
-	if err != nil {
-		return nil, err
+		ref = target{Manifest: own.Digest.String(), Index: desc.Digest.String()}
 	}
 	defer s.beginAdding()()
 	o.report(Progress{ID: cmp.Or(n.Digest, n.Tag), Status: "Pulling from " + r.repo.RepositoryStr()})
-	if err := s.fetchImage(ctx, r, remoteImage, o); err != nil {
+	if err := s.fetchImage(ctx, r, own.Manifest, own.Digest, o); err != nil {
 		return nil, err
 	}
-	ref := target{Manifest: digest.String()}
-	if desc.Digest != digest {
-		// Stored for other nodes, which request the image by this digest.
-		if err := s.writeBlob(desc.Manifest, desc.Digest); err != nil {
+	for digest, index := range walk.indexes { // other nodes request the image through them
+		if err := s.writeBlob(index, digest); err != nil {
 			return nil, err
 		}
-		ref.Index = desc.Digest.String()
 	}
 	if err := s.setReference(n.stored(), ref); err != nil {
 		return nil, err
@@ -166,20 +154,12 @@ func (s *Store) pullFrom(ctx context.Context, from source, n Name, o *PullOption
 }
 
 // fetchImage stores the blobs of an image, and its manifest last.
-func (s *Store) fetchImage(ctx context.Context, r *repository, img v1.Image, o *PullOptions) error {
-	raw, err := img.RawManifest()
-	if err != nil {
-		return err
-	}
-	digest, err := img.Digest()
-	if err != nil {
-		return err
-	}
-	m, err := parseManifest(raw) // with the size of the configuration, which the library reads into memory
+func (s *Store) fetchImage(ctx context.Context, r *repository, raw []byte, digest v1.Hash, o *PullOptions) error {
+	m, err := parseManifest(raw)
 	if err != nil {
 		return fmt.Errorf("manifest of the image: %w", err)
 	}
-	config, err := img.RawConfigFile()
+	config, err := remoteBlobs{ctx, r}.readConfig(m.Config)
 	if err != nil {
 		return err
 	}
@@ -325,6 +305,8 @@ func IsUnanswered(err error) bool {
 	_, failed := errors.AsType[*url.Error](err)
 	return failed && !answered
 }
+
+func transportError(err error) (*transport.Error, bool) { return errors.AsType[*transport.Error](err) }
 
 func isUnknownRepository(err error) bool {
 	te, ok := transportError(err)

@@ -12,14 +12,18 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/remote"
 	"github.com/google/go-containerregistry/pkg/v1/remote/transport"
 	"github.com/google/go-containerregistry/pkg/v1/types"
+	"golang.org/x/sync/errgroup"
 )
+
+// parallelUploads is the number of layers that are uploaded at the same time, as in Docker.
+const parallelUploads = 5
 
 // PushOptions configures a push.
 type PushOptions struct {
 	// Auth contains the credentials for the registry. If nil, the user's docker
 	// configuration and its credential helpers are used.
 	Auth *authn.AuthConfig
-	// Progress is called for each layer. It may be nil.
+	// Progress is called for each layer, possibly from several goroutines. It may be nil.
 	Progress func(Progress)
 }
 
@@ -54,26 +58,52 @@ func (s *Store) Push(ctx context.Context, image string, o PushOptions) (Pushed, 
 	if err != nil {
 		return Pushed{}, fmt.Errorf("credentials for %s: %w", to.RegistryStr(), err)
 	}
-	t, registry, err := s.connect(ctx, source{repo: to}, auth, true, transport.PushScope)
+	r := &repository{repo: to, retries: longRetries, report: func(status string) { pull.reportRetry(n, status) }}
+	if err = s.connect(ctx, r, auth, to.Scope(transport.PushScope)); err == nil {
+		err = s.upload(ctx, r, img, n, &pull)
+	}
 	if err != nil {
 		return Pushed{}, explainPush(n, to, err)
-	}
-	to.Registry = registry
-	stored, err := partial.CompressedToImage(storedManifest{s, img})
-	if err != nil {
-		return Pushed{}, err
-	}
-	for _, l := range img.Layers {
-		pull.report(Progress{ID: short(l.Digest), Status: "Preparing"})
-	}
-	if err := remote.Write(to.Tag(n.Tag), stored, remote.WithContext(ctx), remote.WithTransport(t)); err != nil {
-		return Pushed{}, explainPush(n, to, err)
-	}
-	for _, l := range img.Layers {
-		pull.report(Progress{ID: short(l.Digest), Status: "Pushed"})
 	}
 	manifest, err := s.describe(img.Manifest)
 	return Pushed{Tag: n.Tag, Digest: img.Manifest, Size: manifest.Size}, err
+}
+
+// upload sends an image. Its layers go first, each with its own retries, so that one failure does not end the others.
+func (s *Store) upload(ctx context.Context, r *repository, img *Image, n Name, o *PullOptions) error {
+	stored, err := partial.CompressedToImage(storedManifest{s, img})
+	if err != nil {
+		return err
+	}
+	layers := make(map[v1.Hash]v1.Descriptor) // an image may have a layer twice
+	for _, l := range img.Layers {
+		layers[l.Digest] = l
+		o.report(Progress{ID: short(l.Digest), Status: "Preparing"})
+	}
+	uploads, uploading := errgroup.WithContext(ctx)
+	uploads.SetLimit(parallelUploads)
+	for _, l := range layers {
+		uploads.Go(func() error { return s.uploadLayer(uploading, r, l, o) })
+	}
+	if err := uploads.Wait(); err != nil {
+		return err
+	}
+	return r.retry(ctx, func() error { return remote.Write(r.reference(n), stored, r.options(ctx)...) })
+}
+
+// uploadLayer sends a layer, unless the registry has it.
+func (s *Store) uploadLayer(ctx context.Context, r *repository, l v1.Descriptor, o *PullOptions) error {
+	layer, err := partial.CompressedToLayer(storedLayer{s, l})
+	if err != nil {
+		return err
+	}
+	report := func(status string) { o.report(Progress{ID: short(l.Digest), Status: status}) }
+	retries := retrier{limit: longRetries, report: report}
+	if err := retries.do(ctx, func() error { return remote.WriteLayer(r.repo, layer, r.options(ctx)...) }); err != nil {
+		return err
+	}
+	report("Pushed")
+	return nil
 }
 
 func explainPush(n Name, to name.Repository, err error) error {

@@ -89,30 +89,41 @@ func (s *Store) resolve(ctx context.Context, image string, ask func(source, Name
 }
 
 func (s *Store) askRegistry(ctx context.Context, from source, n Name, o *PullOptions) (found Resolved, err error) {
-	r, err := s.openRepository(ctx, from, o)
+	r, err := s.openRepository(ctx, from, n, o)
 	if err != nil {
 		return found, err
 	}
-	options := []remote.Option{remote.WithContext(ctx), remote.WithTransport(r.transport)}
 	if !o.Platforms {
-		desc, err := remote.Head(r.reference(n), options...) // registries do not count it as a pull
-		if err == nil {
-			return Resolved{Digest: desc.Digest.String()}, nil
-		}
-		if _, failed := errors.AsType[*url.Error](err); failed {
+		if found.Digest, err = r.headDigest(ctx, n); found.Digest != "" || err != nil {
 			return found, err
 		}
-		// Some registries refuse such requests, or answer without the digest.
 	}
-	desc, err := remote.Get(r.reference(n), options...)
+	desc, err := r.fetchManifest(ctx, r.reference(n))
 	if err != nil {
 		return found, err
 	}
 	found.Digest = desc.Digest.String()
 	if o.Platforms {
-		found.Platforms, err = remotePlatforms(desc)
+		found.Platforms, err = newIndexWalk(remoteBlobs{ctx, r}).platforms(desc.Manifest)
 	}
 	return found, err
+}
+
+// headDigest asks for an image's digest with HEAD, which registries do not count as a pull. It returns neither a digest
+// nor an error if the registry refuses such requests, or answers without the digest.
+func (r *repository) headDigest(ctx context.Context, n Name) (digest string, err error) {
+	err = r.retry(ctx, func() error {
+		desc, err := remote.Head(r.reference(n), r.options(ctx)...)
+		failure, transient := errors.AsType[*transientError](err)
+		switch {
+		case err == nil:
+			digest = desc.Digest.String()
+		case IsUnanswered(err), transient && failure.retryAfter > 0:
+			return err
+		}
+		return nil
+	})
+	return digest, err
 }
 
 // askReachable is like askRegistry, but returns an error if the registry does not

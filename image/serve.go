@@ -52,11 +52,14 @@ func (s *Store) serveManifest(w http.ResponseWriter, r *http.Request) {
 // is optional.
 func manifestType(b []byte) types.MediaType {
 	var m struct {
-		MediaType types.MediaType   `json:"mediaType"`
-		Manifests []json.RawMessage `json:"manifests"`
+		SchemaVersion int               `json:"schemaVersion"`
+		MediaType     types.MediaType   `json:"mediaType"`
+		Manifests     []json.RawMessage `json:"manifests"`
 	}
 	_ = json.Unmarshal(b, &m) // the receiver will refuse invalid JSON
 	switch {
+	case m.SchemaVersion == 1:
+		return types.DockerManifestSchema1
 	case m.MediaType != "":
 		return m.MediaType
 	case m.Manifests != nil:
@@ -121,7 +124,7 @@ func (s *Store) PullFromPeers(ctx context.Context, image string, peers []Peer, o
 		if err != nil {
 			return nil, fmt.Errorf("node %s: %w", p.Host, err)
 		}
-		if img, err := s.pullFrom(ctx, source{repo: repo, transport: p.Transport}, n, &o); err == nil {
+		if img, err := s.pullFrom(ctx, source{repo: repo, peer: p.Transport}, n, &o); err == nil {
 			return img, nil
 		}
 		if ctx.Err() != nil {

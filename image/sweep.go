@@ -10,6 +10,8 @@ import (
 	"strings"
 	"time"
 
+	v1 "github.com/google/go-containerregistry/pkg/v1"
+
 	"github.com/ovnd/ovnd/internal/disk/atomicfile"
 	"github.com/ovnd/ovnd/internal/disk/reserve"
 )
@@ -141,15 +143,21 @@ func (s *Store) reachable() (blobs, layers map[string]bool, err error) {
 		blobs[e.Layer], layers[e.Layer] = true, true
 	}
 	delete(layers, "") // which begins the name of a layer that is being received
+	var indexes []v1.Hash
 	s.mu.Lock()
 	for _, r := range slices.AppendSeq(slices.Collect(maps.Values(others)), maps.Values(s.refs)) {
 		images[r.Manifest] = nil
-		blobs[strings.TrimPrefix(r.Index, "sha256:")] = true
+		if index, err := v1.NewHash(r.Index); err == nil {
+			indexes = append(indexes, index)
+		}
 	}
 	for m, u := range s.inUse {
 		images[m] = u.Image
 	}
 	s.mu.Unlock()
+	for _, index := range indexes {
+		s.markIndexes(index, blobs)
+	}
 	for m, img := range images {
 		if img == nil {
 			if img, err = s.byDigest(m); errors.Is(err, errBroken) {

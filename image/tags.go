@@ -1,7 +1,6 @@
 package image
 
 import (
-	"bytes"
 	"context"
 
 	v1 "github.com/google/go-containerregistry/pkg/v1"
@@ -15,29 +14,17 @@ func (s *Store) Tags(ctx context.Context, name string, o PullOptions) ([]string,
 	if err != nil {
 		return nil, err
 	}
-	return fromSources(ctx, s, n, func(from source) ([]string, error) {
-		r, err := s.openRepository(ctx, from, &o)
+	return fromSources(ctx, s, n, func(from source) (tags []string, err error) {
+		r, err := s.openRepository(ctx, from, n, &o)
 		if err != nil {
 			return nil, err
 		}
-		return remote.List(r.repo, remote.WithContext(ctx), remote.WithTransport(r.transport))
+		err = r.retry(ctx, func() (err error) {
+			tags, err = remote.List(r.repo, r.options(ctx)...)
+			return err
+		})
+		return tags, err
 	})
-}
-
-// remotePlatforms returns the platforms for which the registry has an image.
-func remotePlatforms(desc *remote.Descriptor) ([]ocispec.Platform, error) {
-	if desc.MediaType.IsIndex() {
-		return platformsOf(desc.Manifest)
-	}
-	img, err := desc.Image()
-	if err != nil {
-		return nil, err
-	}
-	c, err := img.ConfigFile()
-	if err != nil {
-		return nil, err
-	}
-	return []ocispec.Platform{configPlatform(c)}, nil
 }
 
 // Platforms returns the platforms for which an image exists, in the store or in its
@@ -60,19 +47,5 @@ func (s *Store) indexedPlatforms(digest string) ([]ocispec.Platform, error) {
 	if err != nil {
 		return nil, err
 	}
-	return platformsOf(b)
-}
-
-// platformsOf returns the platforms in an index of images.
-func platformsOf(b []byte) (list []ocispec.Platform, err error) {
-	index, err := v1.ParseIndexManifest(bytes.NewReader(b))
-	if err != nil {
-		return nil, err
-	}
-	for _, m := range index.Manifests {
-		if p := m.Platform; p != nil && p.OS != "unknown" { // the platform of attestations
-			list = append(list, ocispec.Platform{OS: p.OS, Architecture: p.Architecture, Variant: p.Variant, OSVersion: p.OSVersion})
-		}
-	}
-	return list, nil
+	return newIndexWalk(storedBlobs{s}).platforms(b)
 }

@@ -2,33 +2,32 @@ package image
 
 import (
 	"context"
+	"crypto/tls"
 	"crypto/x509"
 	"errors"
 	"fmt"
 	"io"
 	"net"
 	"net/http"
+	"net/http/httptrace"
 	"net/netip"
-	"slices"
-	"strconv"
+	"net/url"
+	"os"
+	"path"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"time"
+
+	"github.com/google/go-containerregistry/pkg/v1/remote/transport"
 
 	"github.com/ovnd/ovnd/internal/host/envproxy"
 	"github.com/ovnd/ovnd/internal/host/netmon"
 	"github.com/ovnd/ovnd/internal/model"
 )
 
-const (
-	// maxRetryAfter is the longest time that a registry may ask for between two requests.
-	// Pulls that would have to wait longer fail.
-	maxRetryAfter = time.Minute
-	// patientTries is the number of such requests in succession.
-	patientTries = 5
-)
-
-// A registryTransport sends requests to a registry and to the servers that it names, and
-// copes with answers that the registry library does not accept.
+// A registryTransport sends the requests of one operation to a registry and to the servers that it names. It returns
+// a [transientError] for each failure or status that may pass.
 //
 // It refuses unencrypted requests, except to loopback addresses and to registries that the
 // user has declared insecure. The library would use unencrypted HTTP, with the
@@ -37,51 +36,43 @@ type registryTransport struct {
 	next       http.RoundTripper
 	host       string // of the registry, with its port
 	registries *Registries
-	patient    bool // waits if the registry asks for that
+	answered   sync.Map // has the hosts that have sent a response, with their ports
 }
 
 // RoundTrip implements http.RoundTripper.
 func (t *registryTransport) RoundTrip(r *http.Request) (*http.Response, error) {
-	resp, err := t.sendWithRetry(r)
+	if err := t.checkDestination(r.URL); err != nil {
+		if r.Body != nil {
+			_ = r.Body.Close() // it was not read
+		}
+		return nil, err
+	}
+	resp, err := t.send(r)
+	if _, unknown := errors.AsType[x509.UnknownAuthorityError](err); unknown {
+		return nil, fmt.Errorf("%w: add the certificate of its CA to the system's, or put it into %s", err, certificateOf(t.host))
+	}
 	if err != nil {
 		return nil, err
 	}
+	t.answered.Store(r.URL.Host, true)
+	if isTransientStatus(resp.StatusCode) {
+		defer resp.Body.Close() //nolint:errcheck // an error message
+		return nil, &transientError{error: transport.CheckError(resp), retryAfter: retryAfter(resp.Header)}
+	}
 	preferBearer(resp.Header)
-	if to := storageServer(r, resp); to != nil {
-		_ = resp.Body.Close() // of a redirection
-		if resp, err = t.sendWithRetry(to); err != nil {
-			return nil, err
-		}
-	}
-	if strings.Contains(r.URL.Path, "/manifests/") {
-		resp.Body = struct {
-			io.Reader
-			io.Closer
-		}{io.LimitReader(resp.Body, maxManifest+1), resp.Body}
-	}
 	return resp, nil
 }
 
-// storageServer returns the request to which a registry redirects r, if it goes to a private
-// address: the library refuses these, but registries in a LAN have their storage there.
-func storageServer(r *http.Request, resp *http.Response) *http.Request {
-	isRead := r.Method == http.MethodGet || r.Method == http.MethodHead
-	if resp.StatusCode/100 != 3 || !isRead {
-		return nil
+// checkDestination returns an error if the registry may not lead a request to a URL.
+func (t *registryTransport) checkDestination(to *url.URL) error {
+	if !t.mayAsk(to.Hostname()) {
+		return fmt.Errorf("registry %s redirects to %s, which is refused", t.host, to.Host)
 	}
-	to, err := resp.Location()
-	if err != nil || to.Host == r.URL.Host {
-		return nil
+	besideInsecure := to.Hostname() == hostOf(t.host) && t.registries.allowsClear(t.host) // such as GitLab's token server
+	if to.Scheme != "https" && !besideInsecure && !t.registries.allowsClear(to.Host) {
+		return fmt.Errorf("registry %s has no TLS: to use it anyway, %s", to.Host, model.RestartWith("insecure-registry", to.Host))
 	}
-	addr, err := netip.ParseAddr(to.Hostname())
-	inLAN := addr.IsPrivate() || addr.IsLoopback()
-	if err != nil || !inLAN {
-		return nil
-	}
-	next := r.Clone(r.Context())
-	next.URL, next.Host = to, ""
-	next.Header.Del("Authorization")
-	return next
+	return nil
 }
 
 // mayAsk reports whether a registry may lead requests to a host. It may not lead them to this
@@ -92,75 +83,68 @@ func (t *registryTransport) mayAsk(host string) bool {
 	if err != nil || host == registry {
 		return true
 	}
-	if addr.IsLoopback() {
+	if addr.IsLoopback() || addr.Unmap().IsUnspecified() {
 		return isLoopback(registry)
 	}
 	return !addr.IsLinkLocalUnicast()
 }
 
-// preferBearer removes other ways to log in if the registry offers tokens: the library takes
-// the first one, and anonymous pulls work with tokens only.
-func preferBearer(h http.Header) {
-	const header = "Www-Authenticate"
-	other := func(s string) bool { return !strings.HasPrefix(strings.ToLower(s), "bearer ") }
-	if ways := h[header]; !slices.ContainsFunc(ways, other) || len(ways) < 2 {
-		return
-	}
-	if tokens := slices.DeleteFunc(slices.Clone(h[header]), other); len(tokens) > 0 {
-		h[header] = tokens
-	}
-}
-
-// sendWithRetry sends a request, and sends it again later if the registry asks for that.
-func (t *registryTransport) sendWithRetry(r *http.Request) (*http.Response, error) {
-	for try := 1; ; try++ {
-		resp, err := t.send(r)
-		if err != nil || !t.patient || r.Body != nil || try == patientTries {
-			return resp, err
-		}
-		wait := retryAfter(resp)
-		end, ok := r.Context().Deadline()
-		pastDeadline := ok && time.Until(end) < wait
-		if wait <= 0 || wait > maxRetryAfter || pastDeadline {
-			return resp, nil
-		}
-		_ = resp.Body.Close() // an error message
-		select {
-		case <-time.After(wait):
-		case <-r.Context().Done():
-			return nil, r.Context().Err()
-		}
-	}
-}
-
-// retryAfter returns how long a registry wants to have no requests, 0 if it does not say.
-func retryAfter(resp *http.Response) time.Duration {
-	if resp.StatusCode != http.StatusTooManyRequests && resp.StatusCode != http.StatusServiceUnavailable {
-		return 0
-	}
-	text := resp.Header.Get("Retry-After")
-	if at, err := http.ParseTime(text); err == nil {
-		return time.Until(at)
-	}
-	seconds, err := strconv.ParseUint(text, 10, 31)
-	if err != nil {
-		return 0
-	}
-	return time.Duration(seconds) * time.Second
-}
-
+// send sends a request, ends it if it stalls, and marks the network's transient errors.
 func (t *registryTransport) send(r *http.Request) (*http.Response, error) {
-	if !t.mayAsk(r.URL.Hostname()) {
-		return nil, fmt.Errorf("registry %s redirects to %s, which is refused", t.host, r.URL.Host)
-	}
-	if r.URL.Scheme != "https" && !t.registries.allowsClear(r.URL.Host) {
-		return nil, fmt.Errorf("registry %s has no TLS: to use it anyway, %s", r.URL.Host, model.RestartWith("insecure-registry", r.URL.Host))
-	}
-	resp, err := t.next.RoundTrip(r)
-	if _, unknown := errors.AsType[x509.UnknownAuthorityError](err); unknown {
-		return nil, fmt.Errorf("%w: add the certificate of its CA to the system's, or put it into %s", err, certificateOf(r.URL.Host))
+	var connected atomic.Bool
+	trace := &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { connected.Store(true) }}
+	r, watchdog := watch(r.WithContext(httptrace.WithClientTrace(r.Context(), trace)), t.next)
+	resp, err := watchdog.finish(t.next.RoundTrip(r))
+	if err != nil && !watchdog.uploadFailed.Load() && t.isTransient(err, r.URL.Host, connected.Load()) {
+		err = &transientError{error: err, firstContact: !t.hasAnswered(t.host)}
 	}
 	return resp, err
+}
+
+// isTransient reports whether a request that got no response from a host may get one later.
+func (t *registryTransport) isTransient(err error, host string, connected bool) bool {
+	op, isOp := errors.AsType[*net.OpError](err)
+	dns, isDNS := errors.AsType[*net.DNSError](err)
+	_, noTLS := errors.AsType[tls.RecordHeaderError](err)
+	switch {
+	case isCertificateError(err), noTLS:
+		return false
+	case t.hasAnswered(host): // a restart may remove even its name for a while
+		return true
+	case isDNS && dns.IsNotFound, isOp && op.Op == "remote error": // a TLS alert, such as for a client's certificate
+		return false
+	case isOp && (op.Op == "dial" || op.Op == "proxyconnect"):
+		return t.hasAnswered(t.host) // else the name is wrong, or the machine is offline
+	}
+	// The remaining errors without a connection are those of the TLS handshake, and a proxy's refusal.
+	return connected || isOp || errors.Is(err, io.EOF) || os.IsTimeout(err)
+}
+
+func (t *registryTransport) hasAnswered(host string) bool {
+	_, ok := t.answered.Load(host)
+	return ok
+}
+
+// A redirectTransport follows the redirects of downloads. The registry library refuses those to a private address,
+// where registries in a LAN have their storage.
+type redirectTransport struct{ next http.RoundTripper }
+
+// RoundTrip implements http.RoundTripper.
+func (t redirectTransport) RoundTrip(r *http.Request) (*http.Response, error) {
+	if r.Method != http.MethodGet && r.Method != http.MethodHead {
+		return t.next.RoundTrip(r)
+	}
+	resp, err := (&http.Client{Transport: t.next}).Do(r)
+	if err != nil {
+		return nil, errors.Unwrap(err) // without the storage's URL, which may have a signature
+	}
+	if strings.HasSuffix(path.Dir(r.URL.Path), "/manifests") { // the library would read 100 MiB
+		resp.Body = struct {
+			io.Reader
+			io.Closer
+		}{io.LimitReader(resp.Body, maxManifest+1), resp.Body}
+	}
+	return resp, nil
 }
 
 func isLoopback(host string) bool {
@@ -173,13 +157,14 @@ func isLoopback(host string) bool {
 
 func newTransport() *http.Transport {
 	return &http.Transport{
-		Proxy:                 envproxy.ForRequest,
-		DialContext:           dialRegistry,
-		ForceAttemptHTTP2:     true,
-		MaxIdleConnsPerHost:   parallelLayers,
-		IdleConnTimeout:       time.Minute,
-		TLSHandshakeTimeout:   10 * time.Second,
-		ResponseHeaderTimeout: stallTimeout,
+		Proxy:               envproxy.ForRequest,
+		DialContext:         dialRegistry,
+		ForceAttemptHTTP2:   true,
+		MaxIdleConnsPerHost: parallelLayers,
+		IdleConnTimeout:     time.Minute,
+		TLSHandshakeTimeout: 10 * time.Second,
+		// Cancelling a request leaves its HTTP/2 connection in use. The ping closes a dead one before stallTimeout.
+		HTTP2: &http.HTTP2Config{SendPingTimeout: 10 * time.Second, PingTimeout: 15 * time.Second},
 	}
 }
 

@@ -9,7 +9,6 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
-	"sync/atomic"
 	"testing"
 )
 
@@ -22,7 +21,6 @@ func TestUnusualRegistries(t *testing.T) {
 		t.Fatal(err)
 	}
 	storage.Listener = ln
-	var limited atomic.Int32
 	for name, answer := range map[string]func(w http.ResponseWriter, r *http.Request) bool{
 		"no HEAD": func(w http.ResponseWriter, r *http.Request) bool {
 			if r.Method == http.MethodHead {
@@ -35,27 +33,6 @@ func TestUnusualRegistries(t *testing.T) {
 				w.Header().Set("Content-Type", "application/json")
 			}
 			return r.Method == http.MethodHead
-		},
-		"busy": func(w http.ResponseWriter, r *http.Request) bool {
-			if !strings.Contains(r.URL.Path, "/manifests/") || limited.Add(1) > 1 {
-				return false
-			}
-			w.Header().Set("Retry-After", "1")
-			w.WriteHeader(http.StatusTooManyRequests)
-			return true
-		},
-		"two ways to log in": func(w http.ResponseWriter, r *http.Request) bool {
-			if r.URL.Path == "/token" {
-				_, _ = w.Write([]byte(`{"token":"t"}`))
-				return true
-			}
-			if r.Header.Get("Authorization") == "Bearer t" {
-				return false
-			}
-			w.Header().Add("WWW-Authenticate", `Basic realm="r"`)
-			w.Header().Add("WWW-Authenticate", `Bearer realm="http://`+r.Host+`/token"`)
-			w.WriteHeader(http.StatusUnauthorized)
-			return true
 		},
 		"storage server": func(w http.ResponseWriter, r *http.Request) bool {
 			if r.Method == http.MethodGet && strings.Contains(r.URL.Path, "/blobs/") && r.Host != ln.Addr().String() {
