@@ -58,6 +58,7 @@ func authenticate(ctx context.Context, base *registryTransport, registry name.Re
 		return nil, err
 	}
 	if strings.EqualFold(ping.Scheme, "bearer") {
+		delete(ping.Parameters, "scope") // some registries name an example, for which they give no token
 		err = t.fetchToken(ctx, t.next.host, ping.Parameters)
 	}
 	return t, err
@@ -115,7 +116,7 @@ func (t *authTransport) grantOf(host string) grant {
 func (t *authTransport) fetchToken(ctx context.Context, host string, challenge map[string]string) error {
 	login, scopes := authn.Anonymous, strings.Fields(challenge["scope"])
 	if t.next.isRegistry(host) {
-		login, scopes = t.login, slices.Compact(slices.Concat(t.scopes, scopes))
+		login, scopes = t.login, slices.Compact(slices.Concat(scopes, t.scopes)) // some token servers read only the first
 	}
 	token, err := t.exchange(ctx, login, scopes, challenge)
 	if err != nil {

@@ -11,7 +11,7 @@ import (
 
 // tokenServer gives a token for the login of testNetwork.pull and the repository app.
 func tokenServer(w http.ResponseWriter, r *http.Request, answer string) {
-	if _, password, _ := r.BasicAuth(); password != "secret" || r.FormValue("scope") != "repository:app:pull" {
+	if _, password, _ := r.BasicAuth(); password != "secret" || strings.Join(r.URL.Query()["scope"], " ") != "repository:app:pull" {
 		w.WriteHeader(http.StatusForbidden)
 		return
 	}
@@ -27,18 +27,19 @@ func TestTokenServers(t *testing.T) {
 		answer, refusal    string
 		openPing, insecure bool
 	}{
-		"another port":          {challenges: []string{`Bearer realm="https://10.1.1.1/token",service="gitlab"`}},
-		"another private host":  {challenges: []string{`Bearer realm="https://192.168.1.1:8443/token"`}},
-		"access_token":          {challenges: []string{usual}, answer: `{"access_token":"t"}`},
-		"two headers":           {challenges: []string{`Basic realm="r"`, usual}},
-		"two in one header":     {challenges: []string{`Negotiate, Basic realm="r", ` + usual + `, Digest realm="d"`}},
-		"no challenge for ping": {challenges: []string{usual}, openPing: true},
-		"insecure registry":     {challenges: []string{`Bearer realm="http://10.1.1.1/token"`}, insecure: true},
-		"clear text":            {challenges: []string{`Bearer realm="http://10.1.1.1/token"`}, refusal: "use https"},
-		"clear text elsewhere":  {challenges: []string{`Bearer realm="http://10.1.1.2/token"`}, insecure: true, refusal: "has no TLS"},
-		"loopback":              {challenges: []string{`Bearer realm="https://127.0.0.1/token"`}, refusal: "refused"},
-		"unspecified":           {challenges: []string{`Bearer realm="https://0.0.0.0/token"`}, refusal: "refused"},
-		"link-local":            {challenges: []string{`Bearer realm="https://169.254.7.7/token"`}, refusal: "refused"},
+		"another port":           {challenges: []string{`Bearer realm="https://10.1.1.1/token",service="gitlab"`}},
+		"another private host":   {challenges: []string{`Bearer realm="https://192.168.1.1:8443/token"`}},
+		"access_token":           {challenges: []string{usual}, answer: `{"access_token":"t"}`},
+		"example scope for ping": {challenges: []string{usual + `,scope="repository:user/image:pull"`}},
+		"two headers":            {challenges: []string{`Basic realm="r"`, usual}},
+		"two in one header":      {challenges: []string{`Negotiate, Basic realm="r", ` + usual + `, Digest realm="d"`}},
+		"no challenge for ping":  {challenges: []string{usual}, openPing: true},
+		"insecure registry":      {challenges: []string{`Bearer realm="http://10.1.1.1/token"`}, insecure: true},
+		"clear text":             {challenges: []string{`Bearer realm="http://10.1.1.1/token"`}, refusal: "use https"},
+		"clear text elsewhere":   {challenges: []string{`Bearer realm="http://10.1.1.2/token"`}, insecure: true, refusal: "has no TLS"},
+		"loopback":               {challenges: []string{`Bearer realm="https://127.0.0.1/token"`}, refusal: "refused"},
+		"unspecified":            {challenges: []string{`Bearer realm="https://0.0.0.0/token"`}, refusal: "refused"},
+		"link-local":             {challenges: []string{`Bearer realm="https://169.254.7.7/token"`}, refusal: "refused"},
 	} {
 		onNetwork(t, name, false, func(w http.ResponseWriter, r *http.Request) {
 			switch {
