@@ -137,3 +137,49 @@ configs:
 secrets:
   password: {file: ./password}
 `
+
+// A stack that uses a secret and a config of another stack as external gets their current content with each deployment.
+func TestRotationReachesOtherStack(t *testing.T) {
+	tier.CI(t)
+	t.Parallel()
+	m := singleNode(t)
+	const services = "services: {main: {image: ovnd/whoami, deploy: {replicas: 0}, secrets: [s], configs: [c]}}\n"
+	deploy := func(stack, files, content string) {
+		t.Helper()
+		for name, text := range map[string]string{"stack.yaml": services + files, "content": content} {
+			if err := os.WriteFile(filepath.Join(filepath.Dir(m.stateDir), name), []byte(text), 0o644); err != nil {
+				t.Fatal(err)
+			}
+		}
+		m.must("stack", "deploy", "--detach", "-c", "stack.yaml", stack)
+	}
+	rotate := func(content string) {
+		t.Helper()
+		deploy("db", "secrets: {s: {file: content}}\nconfigs: {c: {file: content}}", content)
+	}
+	expect := func(stack, version string) {
+		t.Helper()
+		deploy(stack, "secrets: {s: {external: true, name: db_s}}\nconfigs: {c: {external: true, name: db_c}}", "")
+		const format = "{{with .Spec.TaskTemplate.ContainerSpec}}{{(index .Secrets 0).SecretName}} {{(index .Configs 0).ConfigName}}{{end}}"
+		if got, want := m.must("service", "inspect", "--format", format, stack+"_main"), "db_s"+version+" db_c"+version; got != want {
+			t.Fatalf("stack %s has %q, want %q", stack, got, want)
+		}
+	}
+	rotate("first")
+	expect("web", "")
+	rotate("second")
+	expect("web", "-v2")
+	rotate("first")
+	expect("web", "")
+	rotate("second")
+	rotate("third")
+	expect("web", "-v3")
+	expect("web", "-v3") // now no rollback needs the first version
+	rotate("third")
+	if left := m.must("secret", "ls", "--format", "{{.Name}}"); left != "db_s-v3" {
+		t.Fatalf("the secrets are %q, want only the last version", left)
+	}
+	expect("new", "-v3")
+	m.run("stack", "rm", "db") // it cannot remove the versions that others use
+	expect("web", "-v3")
+}

@@ -47,6 +47,7 @@ func (d *deployment) plan(ctx context.Context) (err error) {
 	for _, r := range d.rollouts {
 		d.CLI.Warn(r.warnRereadings(d.stack.Rereadings))
 	}
+	d.CLI.Warn(d.externalWarnings())
 	return nil
 }
 

@@ -11,7 +11,6 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/docker/cli/cli/compose/convert"
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
 )
@@ -117,15 +116,12 @@ func (v *versions) plan(ctx context.Context, wanted []swarm.SecretSpec) (err err
 	return nil
 }
 
-// find returns the current version of one of the stack's files, or an external file.
+// find returns the current version of one of the stack's files, or of an external file.
 func (v *versions) find(name string) (storedFile, error) {
 	if f, ok := v.current[name]; ok {
 		return f, nil
 	}
-	if i := slices.IndexFunc(v.all, func(f storedFile) bool { return f.Name == name }); i >= 0 {
-		return v.all[i], nil
-	}
-	return storedFile{}, fmt.Errorf(`%s %s is external, but the swarm does not have it: create it with "ovnd %[1]s create", or give it a file`, v.kind, name)
+	return v.external(name)
 }
 
 // deployAll calls deploy for each of the stack's files.
@@ -166,7 +162,8 @@ func (v *versions) deploy(ctx context.Context, want swarm.SecretSpec) error {
 }
 
 // adopt gives have the labels of want if both have the same content. Only the manager can tell, because it
-// shows no secret; and a hash in a name or label would give a weak password away.
+// shows no secret; and a hash in a name or label would give a weak password away. The update also marks have as
+// the last deployed version, see versionsOf.
 func (v *versions) adopt(ctx context.Context, have storedFile, want swarm.SecretSpec) (same bool, err error) {
 	if driverName(have.Templating) != driverName(want.Templating) {
 		return false, nil // the manager does not compare it
@@ -200,18 +197,28 @@ func (v *versions) nextName(name string) string {
 	last := 1
 	for _, f := range v.all {
 		if f.Labels[labelVersionOf] == name {
-			number, _ := strconv.Atoi(f.Name[strings.LastIndex(f.Name, "v")+1:]) // 0: not named by us
-			last = max(last, number)
+			last = max(last, f.number())
 		}
 	}
 	known := slices.AppendSeq(slices.Clone(v.all), maps.Values(v.current))
 	for number := last + 1; ; number++ {
-		suffix := fmt.Sprint("-v", number)
-		next := name[:min(len(name), maxFileName-len(suffix))] + suffix
+		next := versionName(name, number)
 		if !slices.ContainsFunc(known, func(f storedFile) bool { return f.Name == next }) {
 			return next
 		}
 	}
+}
+
+// versionName returns the name of a later version.
+func versionName(name string, number int) string {
+	suffix := fmt.Sprint("-v", number)
+	return name[:min(len(name), maxFileName-len(suffix))] + suffix
+}
+
+// number returns the number in the name of a later version, or 0 if the name has none.
+func (f storedFile) number() int {
+	number, _ := strconv.Atoi(f.Name[strings.LastIndex(f.Name, "v")+1:])
+	return number
 }
 
 // earlier returns a stack's other versions of what was deployed.
@@ -221,7 +228,7 @@ func (v *versions) earlier(stack string) (list []storedFile) {
 		if !deployed {
 			current, deployed = v.current[f.Labels[labelVersionOf]]
 		}
-		if deployed && f.ID != current.ID && f.Labels[convert.LabelNamespace] == stack {
+		if deployed && f.ID != current.ID && f.stack() == stack {
 			list = append(list, f)
 		}
 	}
