@@ -108,7 +108,7 @@ func (h *host) examine(ctx context.Context, timeout time.Duration) diagnose.Doct
 	defer cancel()
 	sandboxes := func(context.Context) []diagnose.Finding { return h.sandboxes(slow) }
 	checks := []func(context.Context) []diagnose.Finding{
-		h.system, sandboxes, h.sockets, h.ports, h.underlay, h.nat, h.neighbours, h.clock,
+		h.system, h.shutdown, sandboxes, h.sockets, h.ports, h.underlay, h.nat, h.neighbours, h.clock,
 	}
 	found := make([][]diagnose.Finding, len(checks)+len(h.cfg.Peers))
 	var wg sync.WaitGroup

@@ -4,12 +4,14 @@ package doctor
 
 import (
 	"cmp"
+	"context"
 	"os"
 	"path/filepath"
 	"strconv"
 	"strings"
 
 	"github.com/ovnd/ovnd/internal/diagnose"
+	"github.com/ovnd/ovnd/internal/host/stoplimit"
 	"github.com/ovnd/ovnd/sandbox/cgroup"
 )
 
@@ -27,6 +29,17 @@ func (h *host) limits() diagnose.Finding {
 		remedy = "to enforce them, let systemd start the node: ovnd enable, or once: systemd-run --user --scope -p Delegate=yes ovnd up"
 	}
 	return warn("limits", remedy, "CPU and memory limits of services have no effect: this node has no cgroup of its own")
+}
+
+// shutdown warns if systemd would kill a node of this user before its tasks have stopped.
+func (h *host) shutdown(ctx context.Context) []diagnose.Finding {
+	if !h.userSystemd() {
+		return nil
+	}
+	if warning, remedy := stoplimit.Check(ctx); warning != "" {
+		return []diagnose.Finding{warn("shutdown", remedy, "%s", warning)}
+	}
+	return nil
 }
 
 // userSystemd reports whether systemd runs services of this user, so that its commands work.

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"net"
 	"os"
 	"strconv"
@@ -17,6 +18,7 @@ import (
 	"github.com/ovnd/ovnd/internal/disk/atomicfile"
 	"github.com/ovnd/ovnd/internal/disk/stall"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
+	"github.com/ovnd/ovnd/internal/host/stoplimit"
 	"github.com/ovnd/ovnd/internal/text/tokentext"
 	"github.com/ovnd/ovnd/internal/wait/backoff"
 )
@@ -71,6 +73,16 @@ func (s *systemd) ready(ctx context.Context, paths statedir.Paths, describe func
 	s.send("READY=1", "STATUS=ready")
 	if s != nil && s.watchdog > 0 {
 		go s.watch(ctx, paths, describe)
+	}
+	if s != nil && os.Getenv("MANAGERPID") != "" { // a user's systemd sets it (systemd.exec(5))
+		go logStopLimit(ctx)
+	}
+}
+
+// logStopLimit warns if the node would have too little time to stop. "systemctl --user status" shows the log.
+func logStopLimit(ctx context.Context) {
+	if warning, remedy := stoplimit.Check(ctx); warning != "" {
+		slog.Warn(warning + ". To raise the limit: " + remedy)
 	}
 }
 

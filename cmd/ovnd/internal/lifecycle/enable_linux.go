@@ -12,6 +12,7 @@ import (
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/background"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/startup"
+	"github.com/ovnd/ovnd/internal/host/stoplimit"
 )
 
 // NewEnableCommand returns `enable`.
@@ -119,6 +120,9 @@ func enable(ctx context.Context, c *cli.CLI) error {
 	} else {
 		fmt.Fprintf(c.Out, "The node starts at login and ends at logout: %s\n", u.Path)
 		fmt.Fprintln(c.Err, "To start it with the machine, an administrator has to run: loginctl enable-linger "+os.Getenv("USER"))
+	}
+	if warning, remedy := stoplimit.Check(ctx); warning != "" {
+		c.Warn([]string{warning + ". To raise the limit:\n  " + remedy})
 	}
 	if running {
 		fmt.Fprintf(c.Err, "The node is already running without systemd. To let systemd run it: %s down && systemctl --user start %s\n", c.Program(), u.Name)

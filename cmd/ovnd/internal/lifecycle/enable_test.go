@@ -65,7 +65,8 @@ func TestEnable(t *testing.T) {
 	}
 	uid := fmt.Sprint(os.Getuid())
 	diff(t, "enable", told(), "systemctl --user show-environment\nloginctl show-user "+uid+" --property=Linger\nloginctl enable-linger\n"+
-		"systemctl --user daemon-reload\nsystemctl --user enable --now "+u.Name+"\n")
+		"systemctl --user daemon-reload\nsystemctl --user enable --now "+u.Name+"\n"+
+		"systemctl show --property=TimeoutStopUSec --value user@"+uid+".service\n")
 	ovnd("enable") // the second call must remember that lingering was off at first
 	told()
 	ovnd("disable")
@@ -89,6 +90,22 @@ func TestEnableRefused(t *testing.T) {
 	t.Setenv("PATH", t.TempDir())
 	if got = ovndCommand(t, "--state-dir", dir, "enable"); got.code != 1 ||
 		!strings.Contains(got.err, "~/.profile") || !strings.Contains(got.err, "@reboot /opt/bin/ovnd --state-dir "+dir+" up\n") {
+		t.Errorf("%+v", got)
+	}
+}
+
+// With Ubuntu's limit for the stop of a user's services, enable prints the command that raises it.
+func TestShortStopLimit(t *testing.T) {
+	fakeSystemd(t, true)
+	script, err := exec.LookPath("systemctl")
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := os.WriteFile(script, []byte("#!/bin/sh\necho 5s\n"), 0o755); err != nil { //nolint:gosec // a program
+		t.Fatal(err)
+	}
+	got := ovndCommand(t, "--state-dir", shortDir(t), "enable")
+	if got.code != 0 || !strings.Contains(got.err, "after 5s") || !strings.Contains(got.err, "TimeoutStopSec=6min") {
 		t.Errorf("%+v", got)
 	}
 }
