@@ -60,12 +60,14 @@ type PacketsBackend interface {
 }
 
 // A SwarmNetworkBackend is a [NetworkBackend] that also knows the predefined networks
-// bridge and host.
+// bridge and host, and the swarm's allocated addresses.
 type SwarmNetworkBackend interface {
 	// GetNetwork returns a network of the swarm by its ID, name or ID prefix. Bridge
 	// and host have an ID too, because the docker CLI looks them up before it creates a
 	// service on them.
 	GetNetwork(ctx context.Context, id string) (network.Inspect, error)
+	// NetworkStatus returns the use of a network's addresses, or nil if it is unknown. It fails on a worker.
+	NetworkStatus(ctx context.Context, id string) (*network.Status, error)
 }
 
 // SwarmBackend is moby's own backend for /swarm, /nodes, /services, /tasks, /secrets

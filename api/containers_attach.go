@@ -10,6 +10,7 @@ import (
 	"sync"
 
 	"github.com/moby/moby/api/types/events"
+	"github.com/moby/moby/client/pkg/versions"
 	"github.com/moby/moby/v2/daemon/server/httputils"
 	"github.com/moby/term"
 	"golang.org/x/net/websocket"
@@ -61,7 +62,7 @@ func (a *containerAPI) attachWebsocket(ctx context.Context, w http.ResponseWrite
 	if err != nil {
 		return err
 	}
-	if olderThan(httputils.VersionFromContext(ctx), "1.42") {
+	if versions.LessThan(httputils.VersionFromContext(ctx), "1.42") {
 		o.stdin, o.stdout, o.stderr = true, true, true
 	}
 	c, err := a.findStored(vars["name"], "attached to by websocket")

@@ -13,6 +13,7 @@ import (
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/mount"
 	"github.com/moby/moby/api/types/network"
+	"github.com/moby/moby/client/pkg/versions"
 	"github.com/moby/moby/v2/daemon/server/httputils"
 
 	"github.com/ovnd/ovnd/internal/model"
@@ -100,7 +101,7 @@ func readCreate(r *http.Request, version string) (*CreateContainer, []string, er
 	var legacy legacyCreate
 	if json.Unmarshal(body, &legacy) == nil && len(legacy.MacAddress) > 0 {
 		req.setMAC(legacy.MacAddress)
-		if !olderThan(version, "1.44") {
+		if versions.GreaterThanOrEqualTo(version, "1.44") {
 			warnings = append(warnings, "The container-wide MacAddress field is now deprecated. It should be specified in EndpointsConfig instead.")
 		}
 	}
@@ -140,7 +141,7 @@ func checkCreate(req *CreateContainer, version string) error {
 			return err
 		}
 	}
-	if len(req.Networks) > 1 && olderThan(version, "1.44") {
+	if len(req.Networks) > 1 && versions.LessThan(version, "1.44") {
 		names := make([]string, 0, len(req.Networks))
 		for name := range req.Networks {
 			names = append(names, name)
@@ -148,7 +149,7 @@ func checkCreate(req *CreateContainer, version string) error {
 		slices.Sort(names)
 		return invalid("Container cannot be created with multiple network endpoints: %s", strings.Join(names, ", "))
 	}
-	if olderThan(version, "1.42") {
+	if versions.LessThan(version, "1.42") {
 		return nil
 	}
 	for _, m := range req.HostConfig.Mounts {

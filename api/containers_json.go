@@ -14,6 +14,7 @@ import (
 	"github.com/moby/moby/api/types/mount"
 	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/api/types/storage"
+	"github.com/moby/moby/client/pkg/versions"
 
 	"github.com/ovnd/ovnd/api/internal/remote"
 	"github.com/ovnd/ovnd/internal/model"
@@ -137,7 +138,7 @@ type legacyNetworkSettings struct {
 
 // inspectFor returns the response for clients of an API version.
 func inspectFor(version string, out container.InspectResponse) any {
-	if olderThan(version, "1.45") && len(out.ID) > 12 {
+	if versions.LessThan(version, "1.45") && len(out.ID) > 12 {
 		for name, ep := range out.NetworkSettings.Networks {
 			if name != network.NetworkBridge {
 				ep.Aliases = append(slices.Clone(ep.Aliases), out.ID[:12])

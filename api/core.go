@@ -12,8 +12,6 @@ type routes = apicore.Routes
 
 func invalid(format string, args ...any) error { return apicore.Invalid(format, args...) }
 
-func olderThan(a, b string) bool { return apicore.OlderThan(a, b) }
-
 func isTrue(s string) bool { return apicore.IsTrue(s) }
 
 func writeError(w http.ResponseWriter, status int, message string) {

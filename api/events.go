@@ -11,6 +11,7 @@ import (
 	"github.com/distribution/reference"
 	mobytypes "github.com/moby/moby/api/types"
 	"github.com/moby/moby/api/types/events"
+	"github.com/moby/moby/client/pkg/versions"
 	"github.com/moby/moby/v2/daemon/server/httputils"
 	"github.com/moby/moby/v2/daemon/server/httputils/contenttype"
 
@@ -170,7 +171,7 @@ type legacyEvent struct {
 // eventFor returns the event in the form that clients of an API version expect.
 func eventFor(version string, m events.Message) any {
 	hasLegacyFields := m.Type == events.ContainerEventType || m.Type == events.ImageEventType
-	if !olderThan(version, "1.52") || !hasLegacyFields {
+	if versions.GreaterThanOrEqualTo(version, "1.52") || !hasLegacyFields {
 		return m
 	}
 	return legacyEvent{Status: m.Action, ID: m.Actor.ID, From: m.Actor.Attributes["image"], Message: m}
@@ -184,7 +185,7 @@ func eventContentType(ctx context.Context, r *http.Request) string {
 	if t := contenttype.MatchAcceptStrict(r.Header, offers); t != "" {
 		return t
 	}
-	if olderThan(httputils.VersionFromContext(ctx), "1.52") {
+	if versions.LessThan(httputils.VersionFromContext(ctx), "1.52") {
 		return mobytypes.MediaTypeJSON
 	}
 	return mobytypes.MediaTypeJSONLines

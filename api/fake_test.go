@@ -192,6 +192,13 @@ func (f *fakeNode) GetNetwork(ctx context.Context, id string) (network.Inspect, 
 	return network.Inspect{Network: n}, err
 }
 
+func (f *fakeNode) NetworkStatus(context.Context, string) (*network.Status, error) {
+	if f.worker {
+		return nil, errNotManager
+	}
+	return &network.Status{}, nil
+}
+
 func (f *fakeNode) RemoveNetwork(_ context.Context, id string) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -13,6 +13,7 @@ import (
 
 	"github.com/moby/moby/api/pkg/stdcopy"
 	mobytypes "github.com/moby/moby/api/types"
+	"github.com/moby/moby/client/pkg/versions"
 	"github.com/moby/moby/v2/daemon/server/httputils"
 	"golang.org/x/sys/unix"
 
@@ -96,7 +97,7 @@ func (h *hijacked) control(f func(fd int)) error {
 // streamType returns the content type of a container's output. Clients before API
 // version 1.42 know only that of raw streams.
 func streamType(ctx context.Context, multiplexed bool) string {
-	if multiplexed && !olderThan(httputils.VersionFromContext(ctx), "1.42") {
+	if multiplexed && versions.GreaterThanOrEqualTo(httputils.VersionFromContext(ctx), "1.42") {
 		return mobytypes.MediaTypeMultiplexedStream
 	}
 	return mobytypes.MediaTypeRawStream

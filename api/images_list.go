@@ -7,6 +7,7 @@ import (
 
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 	imagetypes "github.com/moby/moby/api/types/image"
+	"github.com/moby/moby/client/pkg/versions"
 	"github.com/moby/moby/v2/daemon/server/httputils"
 	"github.com/opencontainers/go-digest"
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
@@ -29,7 +30,7 @@ func (s imageServer) list(ctx context.Context, w http.ResponseWriter, r *http.Re
 	}
 	version := httputils.VersionFromContext(ctx)
 	users := map[string][]string{}
-	if !olderThan(version, "1.51") {
+	if versions.GreaterThanOrEqualTo(version, "1.51") {
 		users = imageUsers(s.containers)
 	}
 	other := func(name string) bool { return !f.matchReference(name) }
@@ -38,7 +39,7 @@ func (s imageServer) list(ctx context.Context, w http.ResponseWriter, r *http.Re
 		if f.match(img) {
 			one := imageSummary(img)
 			one.SharedSize = shared(img)
-			if !olderThan(version, "1.51") {
+			if versions.GreaterThanOrEqualTo(version, "1.51") {
 				one.Containers = int64(len(users[img.ID]))
 			}
 			if isTrue(r.URL.Query().Get("manifests")) {
@@ -62,7 +63,7 @@ type legacySummary struct {
 func summariesFor(version string, list []imagetypes.Summary) []legacySummary {
 	out := make([]legacySummary, 0, len(list))
 	for _, s := range list {
-		if len(s.RepoTags)+len(s.RepoDigests) == 0 && olderThan(version, "1.43") {
+		if len(s.RepoTags)+len(s.RepoDigests) == 0 && versions.LessThan(version, "1.43") {
 			s.RepoTags, s.RepoDigests = []string{"<none>:<none>"}, []string{"<none>@<none>"}
 		}
 		out = append(out, legacySummary{s, s.Size})

@@ -15,6 +15,7 @@ import (
 	"github.com/moby/moby/api/types/events"
 	"github.com/moby/moby/api/types/jsonstream"
 	"github.com/moby/moby/api/types/registry"
+	"github.com/moby/moby/client/pkg/versions"
 	"github.com/moby/moby/v2/daemon/server/httputils"
 	"github.com/opencontainers/go-digest"
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
@@ -193,7 +194,7 @@ func (s imageServer) push(ctx context.Context, w http.ResponseWriter, r *http.Re
 			return err
 		}
 	}
-	if r.Form.Get("platform") != "" && !olderThan(httputils.VersionFromContext(ctx), "1.46") { // earlier clients send it without a meaning
+	if r.Form.Get("platform") != "" && versions.GreaterThanOrEqualTo(httputils.VersionFromContext(ctx), "1.46") { // earlier clients send it without a meaning
 		for _, name := range names {
 			if _, err := s.getFor(r, "platform", name); err != nil {
 				return err

@@ -34,6 +34,7 @@ type inspect struct {
 	Labels     map[string]string
 	Peers      []types.Peer                   `json:",omitempty"`
 	Services   map[string]network.ServiceInfo `json:",omitempty"`
+	Status     *network.Status                `json:",omitempty"`
 	// Sealing and Devices are ovnd's own fields. Sealing has the state of the encrypted sessions with the other nodes.
 	Sealing *types.NetworkSealing `json:",omitempty"`
 	Devices []device              `json:",omitempty"`

@@ -15,6 +15,7 @@ import (
 	cerrdefs "github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/events"
 	"github.com/moby/moby/api/types/network"
+	"github.com/moby/moby/client/pkg/versions"
 	"github.com/moby/moby/v2/daemon/server/httputils"
 	"github.com/moby/moby/v2/daemon/server/router"
 
@@ -140,6 +141,9 @@ func (a *networkAPI) inspect(ctx context.Context, w http.ResponseWriter, r *http
 	}
 	snap, self := a.backend.Snapshot(n.ID)
 	out := inspectNetwork(n, snap, self, verbose)
+	if versions.GreaterThanOrEqualTo(httputils.VersionFromContext(ctx), "1.52") {
+		out.Status = a.status(ctx, n, snap)
+	}
 	if verbose {
 		out.Sealing = a.backend.Sealing(n.ID)
 		addPackets(a.backend, n.ID, out.Peers)

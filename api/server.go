@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/moby/moby/api/types/build"
+	"github.com/moby/moby/client/pkg/versions"
 	"github.com/moby/moby/v2/daemon/server/router"
 
 	"github.com/ovnd/ovnd/api/internal/faults"
@@ -157,7 +158,7 @@ func allRoutes(streams context.Context, cfg Config, execs *execs) []router.Route
 func oldVersions(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		version, rest, _ := strings.Cut(strings.TrimPrefix(r.URL.Path, "/v"), "/")
-		if olderThan(version, apicore.MinAPIVersion) && !olderThan(version, "1.18") {
+		if versions.LessThan(version, apicore.MinAPIVersion) && versions.GreaterThanOrEqualTo(version, "1.18") {
 			r = r.Clone(r.Context())
 			r.URL.Path, r.URL.RawPath = "/v"+apicore.MinAPIVersion+"/"+rest, ""
 		}

@@ -17,6 +17,7 @@ import (
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/registry"
 	"github.com/moby/moby/api/types/system"
+	"github.com/moby/moby/client/pkg/versions"
 	"github.com/moby/moby/v2/daemon/server/httputils"
 	"github.com/moby/moby/v2/daemon/server/router"
 	"golang.org/x/sys/unix"
@@ -108,7 +109,7 @@ func (a *systemAPI) info(ctx context.Context, w http.ResponseWriter, _ *http.Req
 		info.Images = len(images)
 	}
 	info.Warnings = append(info.Warnings, info.Swarm.Warnings...)
-	if olderThan(httputils.VersionFromContext(ctx), "1.50") {
+	if versions.LessThan(httputils.VersionFromContext(ctx), "1.50") {
 		return httputils.WriteJSON(w, http.StatusOK, legacyInfo{
 			Info: info, BridgeNfIptables: true, BridgeNfIP6tables: true,
 			ContainerdCommit: legacyCommit{}, RuncCommit: legacyCommit{}, InitCommit: legacyCommit{},

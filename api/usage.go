@@ -10,6 +10,7 @@ import (
 	"github.com/moby/moby/api/types/plugin"
 	"github.com/moby/moby/api/types/system"
 	"github.com/moby/moby/api/types/volume"
+	"github.com/moby/moby/client/pkg/versions"
 	"github.com/moby/moby/v2/daemon/server/httputils"
 	"github.com/moby/moby/v2/daemon/server/router"
 )
@@ -52,7 +53,7 @@ func (a usageAPI) diskUsage(ctx context.Context, w http.ResponseWriter, r *http.
 	}
 	version := httputils.VersionFromContext(ctx)
 	types := r.Form["type"]
-	if len(types) == 0 || olderThan(version, "1.42") {
+	if len(types) == 0 || versions.LessThan(version, "1.42") {
 		types = []string{"container", "image", "volume", "build-cache"}
 	}
 	verbose := httputils.BoolValue(r, "verbose")
@@ -80,7 +81,7 @@ func (a usageAPI) diskUsage(ctx context.Context, w http.ResponseWriter, r *http.
 		}
 	}
 	switch {
-	case olderThan(version, "1.52"):
+	case versions.LessThan(version, "1.52"):
 		return httputils.WriteJSON(w, http.StatusOK, legacy)
 	case verbose:
 		return httputils.WriteJSON(w, http.StatusOK, now)

@@ -9,6 +9,7 @@ import (
 	cerrdefs "github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/events"
 	"github.com/moby/moby/api/types/volume"
+	"github.com/moby/moby/client/pkg/versions"
 	"github.com/moby/moby/v2/daemon/server/httputils"
 
 	"github.com/ovnd/ovnd/api/types"
@@ -56,7 +57,7 @@ func (s volumeServer) unusedVolumes(ctx context.Context, r *http.Request) (unuse
 		return nil, err
 	}
 	all, err := s.volumes.ListVolumes()
-	withNames := isTrue(named) || olderThan(httputils.VersionFromContext(ctx), "1.42")
+	withNames := isTrue(named) || versions.LessThan(httputils.VersionFromContext(ctx), "1.42")
 	users := s.volumes.VolumeUsers()
 	for _, v := range all {
 		spared := !withNames && !isAnonymous(&v) || v.Status != nil // a damaged one may have lost the label that protects it

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
+	"sync"
 	"time"
 
 	gogotypes "github.com/gogo/protobuf/types"
@@ -35,20 +36,33 @@ func (p networkProvider) NewAllocator(cfg *networkallocator.Config) (networkallo
 	if err != nil {
 		return nil, err
 	}
-	return &allocator{na, newAddressBook(), make(map[string]*fixedService)}, nil
+	return &allocator{NetworkAllocator: na, book: newAddressBook(), fixed: make(map[string]*fixedService)}, nil
 }
 
 // An allocator is moby's allocator with a record of the allocated addresses. SwarmKit
-// calls it from one goroutine.
+// calls it from one goroutine, except for OnGetNetwork.
 type allocator struct {
 	networkallocator.NetworkAllocator
 	book  *addressBook
 	fixed map[string]*fixedService // by ID; see fixedaddrs.go
+
+	// networksMu guards the map of networks in moby's allocator, which has no lock. OnGetNetwork reads it, and only
+	// Allocate and Deallocate change it.
+	networksMu sync.Mutex
+}
+
+// Allocate implements networkallocator.NetworkAllocator.
+func (a *allocator) Allocate(n *swarmapi.Network) error {
+	a.networksMu.Lock()
+	defer a.networksMu.Unlock()
+	return a.NetworkAllocator.Allocate(n)
 }
 
 // Deallocate implements networkallocator.NetworkAllocator.
 func (a *allocator) Deallocate(n *swarmapi.Network) error {
 	delete(a.book.networks, n.ID)
+	a.networksMu.Lock()
+	defer a.networksMu.Unlock()
 	return a.NetworkAllocator.Deallocate(n)
 }
 

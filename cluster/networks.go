@@ -141,9 +141,7 @@ func allocated(n *swarmapi.Network) bool {
 
 // GetNetworks returns the networks that this node knows, sorted by name: all networks
 // of the swarm on a manager, those in use on a worker. Containers and peers are
-// missing, because the node adds them. The status of the address pool is missing too:
-// moby's allocator reads it from maps without the necessary lock, which can crash the
-// process.
+// missing, because the node adds them. [networkAPI.NetworkStatus] has the status.
 func (a *networkAPI) GetNetworks(ctx context.Context) ([]network.Inspect, error) {
 	nets, err := a.apiNetworks(ctx)
 	if err != nil {

@@ -7,11 +7,11 @@ import (
 	"net/http"
 	"runtime"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
 
 	"github.com/gorilla/mux"
+	"github.com/moby/moby/client/pkg/versions"
 	"github.com/moby/moby/v2/daemon/server/httputils"
 	"github.com/moby/moby/v2/daemon/server/router"
 	"github.com/moby/moby/v2/errdefs"
@@ -111,9 +111,9 @@ func withVersion(engineVersion string, next httputils.APIFunc) httputils.APIFunc
 		switch {
 		case version == "":
 			version = APIVersion
-		case OlderThan(version, MinAPIVersion):
+		case versions.LessThan(version, MinAPIVersion):
 			return errdefs.InvalidParameter(fmt.Errorf("client version %s is too old. Minimum supported API version is %s, please upgrade your client to a newer version", version, MinAPIVersion))
-		case OlderThan(APIVersion, version):
+		case versions.GreaterThan(version, APIVersion):
 			return errdefs.InvalidParameter(fmt.Errorf("client version %s is too new. Maximum supported API version is %s", version, APIVersion))
 		}
 		return next(context.WithValue(ctx, httputils.APIVersionKey{}, version), w, r, vars)
@@ -127,19 +127,6 @@ func refuseOldCommand(r *http.Request) error {
 		return nil
 	}
 	return errdefs.InvalidParameter(buildinfo.CommandTooOld(printable.Text(version)))
-}
-
-// OlderThan reports whether API version a is lower than b. Both are numbers with dots between
-// them. Missing numbers and other text count as zero.
-func OlderThan(a, b string) bool {
-	parse := func(version string) []int {
-		numbers := make([]int, 1+max(strings.Count(a, "."), strings.Count(b, ".")))
-		for i, s := range strings.Split(version, ".") {
-			numbers[i], _ = strconv.Atoi(s)
-		}
-		return numbers
-	}
-	return slices.Compare(parse(a), parse(b)) < 0
 }
 
 // IsTrue parses a boolean of a query as Docker does: everything except an explicit

@@ -1,15 +1,20 @@
 package apicore
 
 import (
+	"context"
 	"net/http"
 	"net/http/httptest"
 	"testing"
 )
 
-func TestOlderThan(t *testing.T) {
-	for version, order := range map[string]int{"1.24": 0, "1.24.0": 0, "1.24.": 0, "1.9": -1, "1": -1, ".": -1, "1.24.1": 1, "1.100": 1, "2": 1} {
-		if older, newer := OlderThan(version, "1.24"), OlderThan("1.24", version); older != (order < 0) || newer != (order > 0) {
-			t.Errorf("%s and 1.24: older %t, newer %t, want the order %d", version, older, newer, order)
+func TestSupportedVersions(t *testing.T) {
+	serve := withVersion("", func(context.Context, http.ResponseWriter, *http.Request, map[string]string) error { return nil })
+	for version, supported := range map[string]bool{
+		"": true, "1.24": true, "1.24.0": true, "1.24.": true, APIVersion: true, "1.9": false, "1": false, ".": false, "1.100": false, "2": false,
+	} {
+		r := httptest.NewRequest(http.MethodGet, "/info", nil)
+		if err := serve(t.Context(), httptest.NewRecorder(), r, map[string]string{"version": version}); (err == nil) != supported {
+			t.Errorf("version %q: %v", version, err)
 		}
 	}
 }
