@@ -144,10 +144,11 @@ func (n *network) restoreDelay(vtep netip.Addr) {
 }
 
 // keepEarlyNames is delayDelete for the record of a starting task on a live node. When the task becomes ready, its names
-// move to another table, and gossip may bring the deletion first. Names that already resolve must not fail in between.
+// move to another table, and gossip may bring the deletion first. Names that already resolve must not fail in between, nor
+// may published ports close.
 func (n *network) keepEarlyNames(id string, now time.Time) bool {
 	r := n.remote[id]
-	if names, pending := r.names(); !pending || !names.ep.Naming.IsEarly() {
+	if names, pending := r.names(); !pending || !names.ep.Naming.IsEarly() && names.ep.PendingProtocols == 0 {
 		return false
 	}
 	n.delayedDeletes[id] = now.Add(n.deleteDelay)

@@ -54,11 +54,11 @@ func newEntry(ep *directory.Endpoint, bits int) (e entry, err error) {
 	if e.location, err = marshalLocation(ep, bits); err != nil || ep.Kind == directory.LoadBalancer {
 		return e, err
 	}
-	names := *ep
+	marshal := marshalNames
 	if ep.Pending {
-		names.Ports = nil // its ports are announced when it is ready
+		marshal = marshalPendingNames
 	}
-	record, err := marshalNames(&names)
+	record, err := marshal(ep)
 	if err != nil {
 		return e, err
 	}
@@ -73,6 +73,22 @@ func newEntry(ep *directory.Endpoint, bits int) (e entry, err error) {
 	}
 	e.naming, e.parts = record, splitRecord(record)
 	return e, nil
+}
+
+// marshalPendingNames encodes the record of a pending endpoint. It has ports only if load balancers may try the endpoint,
+// and only as many as fit, because this record does not travel in parts. The others are announced when the task is ready.
+func marshalPendingNames(ep *directory.Endpoint) ([]byte, error) {
+	names := *ep
+	if !ep.AwaitsListener() {
+		names.Ports = nil
+	}
+	for {
+		record, err := marshalNames(&names)
+		if len(record) <= maxGossiped || len(names.Ports) == 0 {
+			return record, err
+		}
+		names.Ports = names.Ports[:len(names.Ports)/2]
+	}
 }
 
 // remove removes a local endpoint. It reports whether the endpoint existed.

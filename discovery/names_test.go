@@ -221,3 +221,29 @@ func marshal(t *testing.T, m proto.Message) []byte {
 	}
 	return b
 }
+
+// Other nodes learn the ports of a task that awaits its listener, and keep them until they learn that it is ready.
+func TestPortsOfStartingTask(t *testing.T) {
+	for _, ports := range []int{1, directory.MaxLegacyPorts} {
+		owner := ingressNetwork(t, "aaaaaaaaaaaa", netip.MustParseAddr("192.0.2.11"))
+		reader := ingressNetwork(t, "bbbbbbbbbbbb", ownVTEP)
+		ep := publishedTask(ports, func(int) uint16 { return 80 })
+		ep.Pending, ep.PendingProtocols = true, directory.Only(directory.TCP)
+		if err := owner.add(ep); err != nil {
+			t.Fatal(err)
+		}
+		e := owner.entries[ep.ID]
+		if e.naming != nil || len(e.starting) > maxGossiped {
+			t.Errorf("%d ports: Docker's nodes get %d bytes, and ovnd's %d", ports, len(e.naming), len(e.starting))
+		}
+		reader.setMembers(map[netip.Addr]string{owner.self.vtep: owner.self.name})
+		learn(t, reader, peerTable, ep.ID, e.location)
+		learn(t, reader, startingTable, ep.ID, e.starting)
+		if got, _ := lookup(reader); got == nil || !got.AwaitsListener() || len(got.Ports) == 0 {
+			t.Errorf("%d ports: the other node has %+v", ports, got)
+		}
+		if !reader.delayDelete(startingTable, ep.ID, func(string) bool { return true }, nil, time.Now()) {
+			t.Errorf("%d ports: they close if the deletion of this record overtakes the next record", ports)
+		}
+	}
+}

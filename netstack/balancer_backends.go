@@ -161,10 +161,11 @@ func (s *backendSet) update(info *directory.Service) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	before := s.known
-	s.info, s.ready, s.known = info, nil, make(map[string]*backend)
+	s.info, s.candidates, s.ready, s.known = info, nil, nil, make(map[string]*backend)
 	if info != nil {
-		s.mode = balance.Mode(info.Backends)
-		for _, ep := range info.Backends {
+		s.candidates = info.Candidates()
+		s.mode = balance.Mode(s.candidates)
+		for _, ep := range s.candidates {
 			s.ready = append(s.ready, s.keepLocked(before, ep, false))
 		}
 		for _, ep := range info.Draining {
@@ -249,6 +250,9 @@ func (s *backendSet) stats() ServiceStats {
 	for _, b := range s.known {
 		st.Connections += b.connections.Load()
 		st.Failures += b.failures.Load()
+		if b.announced.Load().Pending {
+			continue // the list would show it as ready
+		}
 		st.Backends = append(st.Backends, BackendStats{
 			EndpointID: b.announced.Load().ID, Name: b.announced.Load().Name, Addr: b.addr,
 			Draining:    !slices.Contains(s.ready, b),

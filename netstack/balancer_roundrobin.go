@@ -22,7 +22,9 @@ type backendSet struct {
 	mu   sync.Mutex
 	info *directory.Service // from the latest snapshot
 	mode directory.Balance
-	// ready are the backends that accept new connections, sorted by address. known also
+	// candidates are the endpoints of ready, in the same order.
+	candidates []*directory.Endpoint
+	// ready are the backends that may get new connections, sorted by address. Some may be starting. known also
 	// contains those that drain, by endpoint ID.
 	ready []*backend
 	known map[string]*backend
@@ -42,7 +44,7 @@ type portKind struct {
 	moved bool
 }
 
-// isReady reports whether a backend accepts new connections. s may be nil.
+// isReady reports whether a backend may get new connections. s may be nil.
 func (s *backendSet) isReady() bool {
 	if s == nil {
 		return false
@@ -105,7 +107,7 @@ func (a *selection) nextFor(client netip.Addr) (b *backend, addr netip.AddrPort,
 		left.leftPort, left.leftAt = a.key, now
 	}
 	cursor := s.ports.Cursor(kind)
-	i := balance.Request{Backends: s.info.Backends, Mode: s.mode, Protocol: a.key.protocol, Client: a.client, Cursor: cursor}.Next(func(i int) balance.State {
+	i := balance.Request{Backends: s.candidates, Mode: s.mode, Protocol: a.key.protocol, Client: a.client, Cursor: cursor}.Next(func(i int) balance.State {
 		return a.stateLocked(s.ready[i], now)
 	})
 	if i < 0 {
@@ -127,6 +129,8 @@ func (a *selection) nextFor(client netip.Addr) (b *backend, addr netip.AddrPort,
 func (a *selection) stateLocked(b *backend, now time.Time) balance.State {
 	switch _, serves := a.port(b); {
 	case !serves || slices.Contains(a.tried, b) || slices.ContainsFunc(a.awaited, b.sharesManager):
+		return balance.Excluded
+	case a.key.protocol != directory.TCP && b.announced.Load().Pending: // only a handshake shows whether it listens
 		return balance.Excluded
 	case b.unresponsive.Load() > now.UnixNano():
 		return balance.Unresponsive

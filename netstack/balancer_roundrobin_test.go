@@ -347,3 +347,28 @@ func TestRoundTripIsSmoothed(t *testing.T) {
 		}
 	}
 }
+
+// A task that may not listen yet is the last resort of a TCP connection. It gets no UDP flow, and is not shown as a backend.
+func TestStartingTaskIsTriedLast(t *testing.T) {
+	for _, ready := range [][]byte{nil, {1, 3}} {
+		snap := serviceOf(1, ready...)
+		ep := *serviceOf(1, 2).Endpoints.At(netip.MustParseAddr("10.0.0.2"))
+		ep.Pending, ep.PendingProtocols = true, directory.Only(directory.TCP)|directory.Only(directory.UDP)
+		snap.Services, snap.VIPs = directory.Services(snap.Endpoints.With(ep.Addr, &ep))
+		ts := newBackendTable()
+		ts.update(snap)
+		for _, protocol := range slices.Repeat([]directory.Protocol{directory.TCP, directory.UDP}, 3) {
+			var tried []netip.Addr
+			a := ts.byVIP(ep.VIP).selectFor(protocol, 80, netip.Addr{})
+			for b, _, ok := a.next(); ok; b, _, ok = a.next() {
+				tried = append(tried, b.addr)
+			}
+			if want := map[directory.Protocol]int{directory.TCP: len(ready), directory.UDP: -1}[protocol]; slices.Index(tried, ep.Addr) != want {
+				t.Errorf("%s tries %v, want the starting task at index %d", protocol, tried, want)
+			}
+		}
+		if shown := ts.stats()[0].Backends; len(shown) != len(ready) {
+			t.Errorf("the statistics show %+v", shown)
+		}
+	}
+}

@@ -103,6 +103,8 @@ func runRole(name string, args []string) {
 		headerEchoMain()
 	case "member":
 		memberMain(args[0])
+	case "challenge":
+		challengeMain(args[0], args[1:])
 	case "bulk":
 		bulkMain(args)
 	case "long-stream":

@@ -136,7 +136,7 @@ func (t *Task) endpointLocked(in *networkInterface) directory.Endpoint {
 	ep := directory.Endpoint{
 		ID: in.EndpointID, Name: t.Name(), SandboxID: t.id,
 		Addr: in.addr(), MAC: in.MAC, VTEP: t.membership.VTEP(), Kind: directory.Task,
-		Pending: !t.state.wasReady(), PendingProtocols: t.pendingProtocols, Disabled: t.state.stopping(),
+		Pending: !t.state.wasReady(), PendingProtocols: t.pendingProtocolsLocked(), Disabled: t.state.stopping(),
 		// As in Docker, the first digits of a container's ID are one of its names.
 		TaskAliases: append(slices.Clone(in.attachment.Aliases), t.id[:12]),
 	}

@@ -24,11 +24,51 @@ const (
 	// doubles up to listenInterval.
 	listenInterval = 50 * time.Millisecond
 	listenFirst    = 2 * time.Millisecond
+	// announceTime is how long a new endpoint takes to reach the other nodes: a round of gossip, and their next snapshot.
+	announceTime = 250 * time.Millisecond
 )
 
-// waitListening waits until a task's program listens, so that the first connection to a
-// new task is not refused. It does nothing for a service with a health check or with
-// --no-healthcheck.
+// awaitsListenerLocked reports whether a task is starting, and has no health check. Load balancers then try it as their
+// last resort, so that no client depends on when [Task.waitListening] sees the listener, or gossip brings that news.
+func (t *Task) awaitsListenerLocked() bool {
+	if t.state != stateStarting {
+		return false
+	}
+	_, check := t.healthCheckLocked()
+	return check == nil
+}
+
+// pendingProtocolsLocked returns the protocols on which the task is not known to listen yet.
+func (t *Task) pendingProtocolsLocked() directory.Protocols {
+	if t.awaitsListenerLocked() {
+		return directory.Only(directory.TCP) | directory.Only(directory.UDP)
+	}
+	return t.pendingProtocols
+}
+
+// opensMeshPorts reports whether other nodes serve the published ports only once they know of this task, because its
+// service has no other one. A program may listen sooner than gossip gets there.
+func (t *Task) opensMeshPorts() bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if !t.awaitsListenerLocked() {
+		return false
+	}
+	for _, snap := range t.snapshotsLocked {
+		if s := snap.Services.At(t.spec.ServiceID); snap.Ingress && s != nil {
+			return len(snap.Peers) > 1 && len(s.Backends) == 0 && !t.hasStartingSibling(s)
+		}
+	}
+	return false
+}
+
+// hasStartingSibling reports whether this node has announced another starting task of the service.
+func (t *Task) hasStartingSibling(s *directory.Service) bool {
+	return slices.ContainsFunc(s.Starting, func(ep *directory.Endpoint) bool { return ep.SandboxID != "" && ep.SandboxID != t.id })
+}
+
+// waitListening waits until a task's program listens, so that an update does not stop the previous task
+// too soon. It does nothing for a service with a health check or with --no-healthcheck.
 //
 // The clients of one protocol do not wait for the other one. The swarm does, or an update would stop the previous task
 // while it alone serves that protocol.

@@ -17,6 +17,7 @@ import (
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
 	"github.com/ovnd/ovnd/internal/model"
+	"github.com/ovnd/ovnd/internal/wait/backoff"
 	"github.com/ovnd/ovnd/internal/wait/wakeup"
 	"github.com/ovnd/ovnd/node/config"
 	"github.com/ovnd/ovnd/node/images"
@@ -214,17 +215,22 @@ func (r *Runner) forget(t *Task) {
 
 // Attach implements sandbox.Handler. An init presents its devices when it starts, and again
 // after a restart of the node.
-func (r *Runner) Attach(_ context.Context, a sandbox.Attachment) error {
+func (r *Runner) Attach(ctx context.Context, a sandbox.Attachment) error {
 	t := r.Task(a.ID)
 	if t == nil {
 		r.remnants.addUnknown(processOf(a.PID))
 		return errReleased
 	}
-	err := t.connectInit(a)
-	if err == nil && t.isTest {
+	if err := t.connectInit(a); err != nil {
+		return err
+	}
+	if t.isTest {
 		go r.serveTest(t)
 	}
-	return err
+	if t.opensMeshPorts() {
+		backoff.Sleep(ctx, announceTime) // the init starts the command when this call returns
+	}
+	return nil
 }
 
 // Detach implements sandbox.Handler: the init has ended, and with it the task.

@@ -69,7 +69,7 @@ func TestServiceTaskGetsTrafficWhileReady(t *testing.T) {
 	done := make(chan error, 1)
 	go func() { done <- s.StartTask(t.Context(), "t1") }()
 	eventually.True(t, "the command runs", func() bool { status, _ := s.TaskStatus("t1"); return status.PID != 0 && endpoint(n) != nil })
-	if !endpoint(n).Pending {
+	if ep := endpoint(n); !ep.Pending || ep.AwaitsListener() {
 		t.Error("the task gets traffic before it is healthy")
 	}
 	touch(t, n, "/healthy")
@@ -92,6 +92,29 @@ func TestServiceTaskGetsTrafficWhileReady(t *testing.T) {
 		t.Errorf("exit %+v, %v; want the code of the signal's handler", exit, err)
 	}
 	eventually.True(t, "the endpoint is withdrawn", func() bool { return endpoint(n) == nil })
+}
+
+// Load balancers try a task without a health check from its start on, and no longer when it stops.
+func TestStartingTaskIsTried(t *testing.T) {
+	n := workloadtest.Start(t)
+	s := n.Runner.Services()
+	spec := serviceTask(t, n, `while :; do sleep 0.01; done`)
+	spec.Env, spec.StopSignal = []string{"PORT=80"}, "WINCH" // it never listens, and ignores that signal
+	if err := s.PrepareTask(t.Context(), spec); err != nil {
+		t.Fatal(err)
+	}
+	ctx, cancel := context.WithCancel(t.Context())
+	done := make(chan error, 1)
+	go func() { done <- s.StartTask(ctx, "t1") }()
+	eventually.True(t, "the task is tried", func() bool { ep := endpoint(n); return ep != nil && ep.AwaitsListener() })
+	eventually.True(t, "the command runs", func() bool { status, _ := s.TaskStatus("t1"); return status.PID != 0 })
+	cancel()
+	<-done
+	go func() { done <- s.ShutdownTask(t.Context(), "t1") }()
+	eventually.True(t, "the task drains", func() bool { ep := endpoint(n); return ep != nil && ep.Disabled })
+	if err := errors.Join(s.TerminateTask(t.Context(), "t1"), <-done); err != nil {
+		t.Fatal(err)
+	}
 }
 
 // The swarm cancels a task's shutdown when it removes the task, for example because the service is scaled

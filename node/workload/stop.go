@@ -117,8 +117,9 @@ func (t *Task) drain(caller context.Context) {
 	defer context.AfterFunc(caller, func() { time.AfterFunc(drainGrace, cancel) })()
 	t.mu.Lock()
 	endpoints := make(map[string]string)
+	wasTried := t.awaitsListenerLocked()
 	begins := t.becomeStoppingLocked()
-	if begins && t.state == stateDraining {
+	if begins && (t.state == stateDraining || wasTried) {
 		for _, in := range t.interfaces.attached() {
 			endpoints[in.NetworkID] = in.EndpointID
 		}

@@ -115,7 +115,7 @@ func (e *Enforcer) ClientAddress(serviceID string) (mode directory.ClientAddress
 	}
 	for _, snap := range e.networks.Networks() {
 		if s := snap.Services.At(serviceID); s != nil {
-			for _, ep := range s.Backends {
+			for _, ep := range s.Candidates() {
 				mode = max(mode, ep.ClientAddress)
 			}
 		}

@@ -83,6 +83,15 @@ func TestBackendsTakeTurns(t *testing.T) {
 	}
 }
 
+func TestStartingTaskThatListens(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, "net")
+	w.service("net", "web", true).start().announce(func(ep *directory.Endpoint) {
+		ep.Pending, ep.PendingProtocols = true, directory.Only(directory.TCP)
+	})
+	expectServer(t, endpointOf(w.stacks()), "tcp", "web:80", "web.1")
+}
+
 func TestOneOfTwelveBackendsListens(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, "net")

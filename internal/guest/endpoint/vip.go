@@ -38,12 +38,14 @@ func (h *host) DialContext(ctx context.Context, network string, to netip.AddrPor
 	if snap := s.link.Store().Load(t.networkID); snap == nil || !s.isVIP(snap, to.Addr()) {
 		return h.stack.DialContext(ctx, network, to)
 	}
+	if network == "udp" {
+		t.protocol = directory.UDP
+	}
 	backends, err := h.awaitBackends(ctx, t)
 	if err != nil {
 		return nil, err
 	}
-	if network == "udp" {
-		t.protocol = directory.UDP
+	if t.protocol == directory.UDP {
 		return h.dialVIPDatagrams(ctx, t, backends)
 	}
 	return h.dialBackends(ctx, t, backends)
@@ -89,12 +91,19 @@ func (s *Stacks) isVIP(snap *directory.Snapshot, addr netip.Addr) bool {
 	return snap.Endpoints.At(addr) == nil && s.link.IsVIP(snap.ID, addr)
 }
 
-// backends returns the backends of t that accept new connections now, sorted by address.
-func (s *Stacks) backends(t vipPort) ([]*directory.Endpoint, error) {
+// backends returns the backends of t that may get a new connection now, sorted by address.
+func (s *Stacks) backends(t vipPort) (list []*directory.Endpoint, err error) {
 	if snap := s.link.Store().Load(t.networkID); snap != nil {
-		if service := snap.VIPs.At(t.vip.Addr()); service != nil && len(service.Backends) > 0 {
-			return service.Backends, nil
+		switch service := snap.VIPs.At(t.vip.Addr()); {
+		case service == nil:
+		case t.protocol == directory.TCP:
+			list = service.Candidates()
+		default:
+			list = service.Backends
 		}
+	}
+	if len(list) > 0 {
+		return list, nil
 	}
 	return nil, fmt.Errorf("%w: no task behind %s accepts connections now", neterr.ErrUnavailable, t.vip.Addr())
 }

@@ -89,10 +89,10 @@ func (b *Builder) noteChange(ep *Endpoint) {
 	addrs[ep.Addr] = struct{}{}
 }
 
-// serves reports whether ep belongs to a service. Pending endpoints and load balancers
-// do not.
+// serves reports whether ep belongs to a service. Load balancers do not, nor do tasks
+// that wait for a health check.
 func (ep *Endpoint) serves() bool {
-	return ep.ServiceID != "" && !ep.Pending && ep.Kind == Task
+	return ep.ServiceID != "" && (!ep.Pending || ep.AwaitsListener()) && ep.Kind == Task
 }
 
 // VTEPs returns the number of endpoints behind each VTEP. The map is valid until the
@@ -182,19 +182,24 @@ func (b *Builder) rebuild(id string, was *Service, addrs map[netip.Addr]struct{}
 			return kept
 		}
 		s.Backends, s.Draining = untouched(was.Backends), untouched(was.Draining)
+		if len(was.Starting) > 0 {
+			s.Starting = untouched(was.Starting)
+		}
 		s.takeBackReplaced()
 	}
 	for addr := range addrs {
 		ep := b.Get(addr)
 		switch {
 		case ep == nil || !ep.serves() || ep.ServiceID != id:
+		case ep.Pending:
+			s.Starting = append(s.Starting, ep)
 		case ep.Disabled:
 			s.Draining = append(s.Draining, ep)
 		default:
 			s.Backends = append(s.Backends, ep)
 		}
 	}
-	if len(s.Backends)+len(s.Draining) == 0 {
+	if len(s.Backends)+len(s.Draining)+len(s.Starting) == 0 {
 		return nil
 	}
 	s.drainReplaced()

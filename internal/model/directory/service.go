@@ -23,9 +23,29 @@ type Service struct {
 
 	Backends []*Endpoint // accept new connections; sorted by Addr
 	Draining []*Endpoint // keep only their existing connections; sorted by Addr
+	Starting []*Endpoint // may listen at any moment, see [Endpoint.AwaitsListener]; sorted by Addr
 
 	claimedVIP netip.Addr // VIP in its endpoints' records; another service may get it, see Builder.assignVIP
 }
+
+// Candidates returns the endpoints on which a load balancer may try a TCP connection, sorted by Addr: the backends, and
+// the starting tasks. The caller must not change the slice.
+func (s *Service) Candidates() []*Endpoint {
+	if len(s.Starting) == 0 || s.isReplaced() {
+		return s.Backends
+	}
+	all := slices.Concat(s.Backends, s.Starting)
+	slices.SortFunc(all, compareAddrs)
+	return all
+}
+
+// AwaitsListener reports whether a task is pending only until its node has seen it listen. That news takes time to reach
+// the load balancers, so they try the task if no backend accepts a connection. The task refuses it until it listens.
+func (ep *Endpoint) AwaitsListener() bool {
+	return ep.Pending && !ep.Disabled && ep.PendingProtocols.Has(TCP)
+}
+
+func compareAddrs(a, b *Endpoint) int { return a.Addr.Compare(b.Addr) }
 
 // A service with one of these aliases has the names of Compose. `ovnd test` adds them.
 const (
@@ -103,13 +123,13 @@ const (
 )
 
 // Services returns the services of a network's endpoints by ID, and those with a VIP
-// also by VIP. Pending endpoints and load balancers belong to no service. [Builder]
-// does the same incrementally.
+// also by VIP. Load balancers belong to no service, and pending endpoints only if they
+// await a listener. [Builder] does the same incrementally.
 //
 // While an update replaces the endpoints of a service one by one, their records may
 // contradict each other. Then all nodes use the record of the endpoint with the
 // smallest address among those that accept new connections. Aliases and published ports
-// are collected from all endpoints that accept new connections. If two services claim
+// are collected from all endpoints that accept new connections, or are starting. If two services claim
 // the same VIP, the one with the smaller ID gets it. An endpoint's address is never
 // used as a VIP.
 func Services(endpoints Map[netip.Addr, *Endpoint]) (byID Map[string, *Service], byVIP Map[netip.Addr, *Service]) {
@@ -123,12 +143,15 @@ func Services(endpoints Map[netip.Addr, *Endpoint]) (byID Map[string, *Service],
 
 // fillIn derives the service's fields, and the VIP that it claims, from the endpoints.
 func (s *Service) fillIn(endpoints *Editor[netip.Addr, *Endpoint]) {
-	byAddr := func(a, b *Endpoint) int { return a.Addr.Compare(b.Addr) }
-	slices.SortFunc(s.Backends, byAddr)
-	slices.SortFunc(s.Draining, byAddr)
+	for _, list := range s.members() {
+		slices.SortFunc(list, compareAddrs)
+	}
 	says := s.Backends
 	if len(says) == 0 {
 		says = s.Draining
+	}
+	if len(s.Starting) > 0 { // an update may add a port
+		says = slices.Concat(says, s.Starting)
 	}
 	s.Name, s.Way = says[0].ServiceName, says[0].Way
 	for i, ep := range says {
@@ -144,7 +167,7 @@ func (s *Service) fillIn(endpoints *Editor[netip.Addr, *Endpoint]) {
 
 	// The VIP stays while a draining endpoint has it in its record: connections still
 	// use it.
-	for _, list := range [][]*Endpoint{s.Backends, s.Draining} {
+	for _, list := range s.members() {
 		for _, ep := range list {
 			if _, taken := endpoints.Get(ep.VIP); ep.VIP.IsValid() && !taken {
 				s.claimedVIP = ep.VIP
@@ -154,9 +177,19 @@ func (s *Service) fillIn(endpoints *Editor[netip.Addr, *Endpoint]) {
 	}
 }
 
+// members returns the lists of the service's endpoints. The record of an earlier one counts more.
+func (s *Service) members() [3][]*Endpoint {
+	return [...][]*Endpoint{s.Backends, s.Draining, s.Starting}
+}
+
+// isReplaced reports whether an endpoint has taken the place of the service's tasks.
+func (s *Service) isReplaced() bool {
+	return slices.ContainsFunc(s.Backends, func(ep *Endpoint) bool { return ep.Replaces })
+}
+
 // drainReplaced makes the tasks drain if an endpoint has taken their place.
 func (s *Service) drainReplaced() {
-	if slices.ContainsFunc(s.Backends, func(ep *Endpoint) bool { return ep.Replaces }) {
+	if s.isReplaced() {
 		move(&s.Backends, &s.Draining, func(ep *Endpoint) bool { return !ep.Replaces })
 	}
 }
@@ -183,7 +216,7 @@ func (s *Service) namedVIPs() (vips []netip.Addr) {
 	if s == nil {
 		return nil
 	}
-	for _, list := range [][]*Endpoint{s.Backends, s.Draining} {
+	for _, list := range s.members() {
 		for _, ep := range list {
 			repeated := len(vips) != 0 && ep.VIP == vips[len(vips)-1]
 			if ep.VIP.IsValid() && !repeated {

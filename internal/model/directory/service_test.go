@@ -4,6 +4,7 @@ import (
 	"maps"
 	"net/netip"
 	"reflect"
+	"slices"
 	"testing"
 )
 
@@ -193,4 +194,26 @@ func TestReplacedService(t *testing.T) {
 	check("with a new task", []byte{20}, []byte{9, 10, 11})
 	b.Delete(program.Addr)
 	check("restored", []byte{9, 11}, []byte{10})
+}
+
+// A task that awaits its listener brings the VIP and its ports, but is only a candidate.
+func TestStartingTask(t *testing.T) {
+	starting := func(ep *Endpoint) {
+		ep.Pending, ep.PendingProtocols, ep.Ports = true, Only(TCP), []Port{{Published: 81}}
+	}
+	for what, c := range map[string]struct {
+		other      *Endpoint
+		candidates []byte
+	}{
+		"beside a backend":        {backend(9), []byte{5, 9}},
+		"beside a draining task":  {backend(9, draining), []byte{5}},
+		"beside an abandoned one": {backend(9, starting, draining), []byte{5}},
+		"beside a replacement":    {backend(9, func(ep *Endpoint) { ep.Replaces = true }), []byte{9}},
+	} {
+		_, byVIP := services(byAddr(backend(5, starting), c.other))
+		s := byVIP[c.other.VIP]
+		if s == nil || !reflect.DeepEqual(hosts(s.Candidates()), c.candidates) || len(s.Ports) != 1 || slices.Contains(hosts(s.Backends), 5) {
+			t.Errorf("%s: %+v, want the candidates %v and its port", what, s, c.candidates)
+		}
+	}
 }

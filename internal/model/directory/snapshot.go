@@ -157,8 +157,8 @@ type Endpoint struct {
 	Ports       []Port     // published by its service in ingress mode; on the ingress network only
 
 	// Pending is set while the task is starting or unhealthy. The endpoint can be
-	// reached at its address, but gets no connections to its service. The only name of
-	// the service that includes it is members.NAME.
+	// reached at its address, but gets no connections to its service, except as
+	// [Endpoint.AwaitsListener] says. The only name of the service that includes it is members.NAME.
 	Pending bool
 
 	// Naming says when Name, TaskAliases and the names of the endpoint's slot resolve.
@@ -166,7 +166,8 @@ type Endpoint struct {
 	// Hostname is the task's host name, for reverse lookups. Only tasks in stable slots have it.
 	Hostname string
 
-	// PendingProtocols are those on which a starting task does not listen yet, while it already serves another one.
+	// PendingProtocols are those on which a starting task does not listen yet, as far as its node knows. A task with a
+	// health check has none.
 	PendingProtocols Protocols
 
 	// Replaces is set on an endpoint that has taken its service's place. The service's other endpoints
