@@ -51,6 +51,7 @@ var audiences = map[string]string{
 	"cmd/ovnd/internal/guests":         "invite create, up",
 	"cmd/ovnd/internal/lifecycle":      "up, doctor, uninstall, swarm join, service update",
 	"cmd/ovnd/internal/observe":        "flows, capture, fault, ui, service create",
+	"cmd/ovnd/internal/rollout":        services,
 	"cmd/ovnd/internal/sandboxed":      "run, attach",
 	"cmd/ovnd/internal/stack":          "stack deploy",
 	"cmd/ovnd/internal/stackfile":      "stack deploy, test",

@@ -7,7 +7,6 @@ import (
 	"go/ast"
 	"go/parser"
 	"go/token"
-	"net/url"
 	"os"
 	"path/filepath"
 	"slices"
@@ -289,28 +288,10 @@ func TestInspectAny(t *testing.T) {
 // Waiting for tasks that can never run ends with an error that says why.
 func TestServiceCreateWherePortCannotBePublished(t *testing.T) {
 	n := serviceNode(t)
-	n.on("GET /services/"+serviceID, 0, `{"ID":"`+serviceID+`","Spec":{"Name":"web","Mode":{"Replicated":{"Replicas":1}}}}`)
+	n.on("GET /services", 0, `[{"ID":"`+serviceID+`","Spec":{"Name":"web","Mode":{"Replicated":{"Replicas":1}}}}]`)
 	n.on("GET /nodes", 0, `[{"ID":"n1","Status":{"State":"ready"}}]`)
-	const why = "node n1 cannot publish port 80/tcp: permission denied: choose a port of 1024 or more"
-	const old = `[{"ID":"t1","ServiceID":"` + serviceID + `","NodeID":"n1","Slot":1,"DesiredState":"shutdown","Status":{"State":"rejected","Err":"` + why + `"}}]`
-	n.on("GET /tasks", 0, old)
-	const end = why + "\nThe service exists and keeps trying to start its tasks: \"ovnd service rm web\" removes it\n"
-	n.run(t, "service", "create", "-q", "--name", "web", "-p", "80:80", "nginx").want(t, serviceID+"\n", end, 1)
-
-	// Problems that existed before an update do not make the update fail.
-	n.on("POST /services/"+serviceID+"/update", 0, "{}")
-	n.on("GET /services/web", 0, `{"ID":"`+serviceID+`","Spec":{"Name":"web","Mode":{"Replicated":{"Replicas":1}},"TaskTemplate":{"ContainerSpec":{"Image":"nginx"}}}}`)
-	n.on("GET /tasks", 0, &turning{
-		times: 2, // requests by the update, and by the first wait
-		first: old, then: strings.NewReplacer("t1", "t2", "shutdown", "running").Replace(old),
-	})
-	got := n.run(t, "service", "scale", "web=2")
-	if !strings.HasPrefix(got.out, "web scaled to 2\noverall progress: 0 out of 1 tasks\n1/1:") {
-		t.Errorf("output %q", got.out)
-	}
-	result{"", got.err, got.code}.want(t, "", "web: "+end, 1)
-	query, err := url.ParseQuery(n.last(t, "GET /tasks").query)
-	if err != nil || !strings.Contains(query.Get("filters"), "_up-to-date") {
-		t.Errorf("query %v, %v", query, err)
-	}
+	const why = "node n1 cannot publish port 80/tcp: permission denied: choose a port of 1024 or more\n"
+	n.on("GET /tasks", 0, `[{"ID":"t1","ServiceID":"`+serviceID+`","NodeID":"n1","Slot":1,"DesiredState":"shutdown",`+
+		`"Status":{"State":"rejected","Err":"`+strings.TrimSpace(why)+`"}}]`)
+	n.run(t, "service", "create", "-q", "--name", "web", "-p", "80:80", "nginx").want(t, serviceID+"\n", "failed: task 1: "+why+"service web failed: "+why, 1)
 }

@@ -114,7 +114,7 @@ func testStackWait(n *node) {
 	const file = `services:
   job: {image: host, command: ["true"], deploy: {mode: replicated-job, replicas: 2}}
   web: {image: host, command: [sh, -c, "echo waiting; %s"], stop_grace_period: 1ms, %s}`
-	const rollBack = "deploy: {update_config: {failure_action: rollback, monitor: %s}}"
+	const rollBack = "deploy: {update_config: {failure_action: rollback, monitor: %s}, rollback_config: {monitor: 1ms}}"
 	deploy := func(command, keys string, flags ...string) result {
 		return n.deployFile("w", fmt.Sprintf(file, command, keys), append(flags, "--detach=false")...)
 	}

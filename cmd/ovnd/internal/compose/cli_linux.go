@@ -15,10 +15,11 @@ import (
 	"sync"
 
 	"github.com/docker/cli/cli/command"
-	"github.com/docker/cli/cli/context/docker"
+	dockercontext "github.com/docker/cli/cli/context/docker"
 	"github.com/moby/moby/client"
 
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/docker"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/dockerapi"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/lifecycle"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
@@ -35,7 +36,8 @@ const (
 // telemetry.
 type dockerCLI struct {
 	*command.DockerCli
-	c *cli.CLI
+	c      *cli.CLI
+	waiter *docker.Waiter
 
 	// start is the context of the running command. It is nil during shell completion, which starts no node.
 	start  context.Context
@@ -53,14 +55,14 @@ func newDockerCLI(c *cli.CLI) *dockerCLI {
 	own, _ := command.NewDockerCli( // these options do not fail
 		command.WithInputStream(in), command.WithOutputStream(cli.Underlying(c.Out)), command.WithErrorStream(cli.Underlying(c.Err)),
 	)
-	s := &dockerCLI{DockerCli: own, c: c}
+	s := &dockerCLI{DockerCli: own, c: c, waiter: docker.NewWaiter(c)}
 	s.client = sync.OnceValue(func() client.APIClient {
 		api, err := s.connect()
 		if err != nil { // command.Cli cannot return it
 			fmt.Fprintln(c.Err, c.Explain(err))
 			os.Exit(cli.ExitFailed)
 		}
-		return newCompatClient(c, api)
+		return newCompatClient(c, s.waiter.Client(api))
 	})
 	s.offerBuildx = sync.OnceValue(s.linkBuildx)
 	return s
@@ -86,7 +88,7 @@ func (s *dockerCLI) CurrentContext() string         { return command.DefaultCont
 func (s *dockerCLI) ServerInfo() command.ServerInfo { return command.ServerInfo{OSType: "linux"} }
 
 // DockerEndpoint returns the address that Compose passes to its plugins.
-func (s *dockerCLI) DockerEndpoint() (endpoint docker.Endpoint) {
+func (s *dockerCLI) DockerEndpoint() (endpoint dockercontext.Endpoint) {
 	s.Client()
 	endpoint.Host, _ = s.c.APIHost() // the client was made from it
 	return endpoint

@@ -52,6 +52,7 @@ func NewDockerCommand(c *cli.CLI) *cobra.Command {
 	addBuildx(c, cli.Find(root, "builder"))
 	limitContexts(cli.Find(root, "context"))
 	cli.Find(root, "stack").SetHelpFunc(nil) // Docker's needs Docker's root command
+	s.waiter.Adopt(cli.Find(root, "service"))
 	docker.AdoptStackFiles(cli.Find(root, "stack"), c, s)
 
 	var f dockerFlags

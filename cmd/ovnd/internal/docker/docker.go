@@ -95,8 +95,9 @@ func (d *dockerCLI) adoptService(service *cobra.Command) {
 	d.extendPorts(cli.Find(service, "create"), "")
 	d.extendPorts(cli.Find(service, "update"), "-add")
 	for _, name := range []string{"create", "rollback", "scale", "update"} {
-		before(cli.Find(service, name), d.showProgress)
+		before(cli.Find(service, name), d.renameOutput)
 	}
+	d.waiter.Adopt(service)
 	for _, name := range []string{"create", "update"} {
 		before(cli.Find(service, name), setLogDriver)
 		before(cli.Find(service, name), d.fixAddresses)
@@ -248,21 +249,6 @@ var dockerNames = strings.NewReplacer(
 
 // toOvnd replaces Docker's name in help texts.
 func toOvnd(text string) string { return dockerNames.Replace(text) }
-
-// showProgress prepares the output of a command that waits for a service.
-func (d *dockerCLI) showProgress(cmd *cobra.Command, args []string) error {
-	if !d.out.IsTerminal() {
-		to := io.Writer(d.out)
-		if quiet, err := cmd.Flags().GetBool("quiet"); err == nil && quiet {
-			to = d.err // the output is the service's ID alone
-		}
-		d.client.progress = newProgressWriter(to)
-		if to == io.Writer(d.out) {
-			d.out = streams.NewOut(d.client.progress)
-		}
-	}
-	return d.renameOutput(cmd, args)
-}
 
 // renameOutput replaces Docker's name in the progress output of a command.
 func (d *dockerCLI) renameOutput(*cobra.Command, []string) error {

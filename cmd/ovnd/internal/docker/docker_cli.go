@@ -33,11 +33,12 @@ type dockerCLI struct {
 	out, err *streams.Out
 	config   configfile.ConfigFile
 	client   *apiClient
+	waiter   *Waiter
 	host     string // of client
 }
 
 func newDockerCLI(c *cli.CLI) *dockerCLI {
-	d := &dockerCLI{c: c, out: cli.OutStream(c.Out)}
+	d := &dockerCLI{c: c, out: cli.OutStream(c.Out), waiter: NewWaiter(c)}
 	if c.Err != nil {
 		d.err = cli.OutStream(explainWriter{c})
 	}
@@ -82,7 +83,7 @@ func (d *dockerCLI) connect(cmd *cobra.Command, _ []string) error {
 		return err
 	}
 	d.host, _ = d.c.APIHost() // the client was made from it
-	d.client = &apiClient{APIClient: platformClient{printableClient{api}}, cli: d.c, cmd: cmd}
+	d.client = &apiClient{APIClient: d.waiter.Client(platformClient{printableClient{api}}), cli: d.c, cmd: cmd}
 	if cmd != nil && showsOutput(cmd) {
 		d.err = cli.OutStream(cli.Underlying(d.c.Err))
 	}

@@ -2,7 +2,6 @@ package docker
 
 import (
 	"context"
-	"fmt"
 	"path/filepath"
 	"runtime"
 	"slices"
@@ -22,17 +21,12 @@ import (
 const hostImage = "host"
 
 // An apiClient is Docker's client with ovnd's changes. It accepts
-// paths as images, prints the node's warnings, and stops waiting for tasks that can
-// never run. It serves one command.
+// paths as images, and prints the node's warnings. It serves one command.
 type apiClient struct {
 	client.APIClient
 	cli    *cli.CLI
 	cmd    *cobra.Command // nil during shell completion
-	before []string       // IDs of the service's tasks before the update
 	listed []string       // IDs of the services in the last list
-
-	progress *progressWriter // prints why tasks fail; nil on a terminal
-	deadlock nameDeadlock
 }
 
 // NetworkCreate implements client.NetworkAPIClient. Docker's command ignores warnings.
@@ -120,53 +114,28 @@ func (s *apiClient) ServiceUpdate(ctx context.Context, id string, o client.Servi
 	if spec := o.Spec.TaskTemplate.ContainerSpec; spec != nil && o.EncodedRegistryAuth == "" && s.cmd.Flags().Changed("image") {
 		spec.Image = s.pullAsCaller(ctx, spec.Image)
 	}
-	tasks, err := s.APIClient.TaskList(ctx, client.TaskListOptions{Filters: make(client.Filters).Add("service", id)})
-	if err != nil {
-		return client.ServiceUpdateResult{}, err
-	}
-	for _, t := range tasks.Items {
-		s.before = append(s.before, t.ID)
-	}
 	return s.APIClient.ServiceUpdate(ctx, id, o)
 }
 
-// TaskList implements client.TaskAPIClient. Docker's commands wait for a service by
-// listing its tasks. They would wait for ever if a node may not publish the service's
-// port and rejects every task; TaskList returns an error then.
+// TaskList implements client.TaskAPIClient.
 func (s *apiClient) TaskList(ctx context.Context, o client.TaskListOptions) (client.TaskListResult, error) {
 	res, err := s.APIClient.TaskList(ctx, o)
 	if err != nil {
 		return res, err
 	}
 	showActivities(res.Items)
-	if _, waiting := o.Filters["_up-to-date"]; !waiting {
-		res.Items = s.addInstances(ctx, res.Items, o.Filters)
-		return res, nil
-	}
-	fresh := slices.DeleteFunc(slices.Clone(res.Items), func(t swarm.Task) bool { return slices.Contains(s.before, t.ID) })
-	for _, t := range fresh {
-		if strings.Contains(t.Status.Err, "cannot publish port") {
-			return res, fmt.Errorf("%s\nThe service exists and keeps trying to start its tasks: \"ovnd service rm %s\" removes it", t.Status.Err, s.serviceName(ctx, t.ServiceID))
-		}
-	}
-	s.adviseStableSlots(ctx, res.Items)
-	if s.progress != nil {
-		s.progress.tellFailures(fresh, func(id string) string { return s.cli.Program() + " service logs " + s.serviceName(ctx, id) })
-	} else {
-		showFailures(res.Items)
-		fitErrors(res.Items, cli.TerminalWidth())
-	}
+	res.Items = s.addInstances(ctx, res.Items, o.Filters)
 	return res, nil
 }
 
-// serviceName returns a service's name for a message, or its ID if the node does not
-// answer.
-func (s *apiClient) serviceName(ctx context.Context, id string) string {
-	res, err := s.ServiceInspect(ctx, id, client.ServiceInspectOptions{})
-	if err != nil {
-		return id
+// showActivities shows what tasks wait for, such as "downloading: 40 of 140 MB", in place of an
+// error: Docker's tables leave out the status message.
+func showActivities(tasks []swarm.Task) {
+	for i, t := range tasks {
+		if s := t.Status; s.State == swarm.TaskStatePreparing && s.Err == "" && s.Message != string(s.State) {
+			tasks[i].Status.Err = s.Message
+		}
 	}
-	return res.Service.Spec.Name
 }
 
 // programImage rewrites a spec whose image is no valid reference, such as a path: the

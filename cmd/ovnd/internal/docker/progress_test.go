@@ -4,81 +4,60 @@ package docker
 
 import (
 	"bytes"
-	"io"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 	"unicode/utf8"
 
 	"github.com/moby/moby/api/types/swarm"
+
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/rollout"
 )
 
 // Without a terminal, a line is printed at each change.
 func TestProgressWithoutTerminal(t *testing.T) {
-	var out bytes.Buffer
-	p := newProgressWriter(&out)
-	for range 50 {
-		for _, part := range []string{"overall progress: ", "0 out of 2 tasks\n", "1/2:  \n", "2/2: preparing \n"} {
-			if _, err := io.WriteString(p, part); err != nil {
+	slot := func(text string) []rollout.Slot { return []rollout.Slot{{Current: &swarm.Task{Slot: 7}, Text: text}} }
+	failed := []*swarm.Task{{Slot: 7, Status: swarm.TaskStatus{Err: "task: non-zero exit (1)"}}}
+	const failure = `failed: task 7: non-zero exit (1): "ovnd service logs x" shows its output` + "\n"
+	for quiet, want := range map[bool][2]string{true: {"", failure}, false: {`overall progress: 0 out of 1 tasks
+1/1: preparing?[2J
+` + failure + `overall progress: 1 out of 1 tasks
+1/1: running
+verify: Waiting 5 seconds to verify that tasks are stable...
+verify: Service x converged
+`}} {
+		var out, errs bytes.Buffer
+		p := newProgress(&cli.CLI{Out: &out, Err: &errs}, "x", quiet)
+		for _, s := range []rollout.Status{
+			{Slots: slot("preparing\x1b[2J")},
+			{Slots: slot("preparing\x1b[2J"), Failures: failed},
+			{Slots: slot("running"), Up: 1, Verifying: 5 * time.Second, Failures: failed},
+			{Slots: slot("running"), Up: 1, Verifying: time.Second},
+			{Slots: slot("running"), Up: 1, Phase: rollout.Ready},
+		} {
+			s.Wanted = 1
+			if err := p.display(slices.Values(p.messages(s, ""))); err != nil {
 				t.Fatal(err)
 			}
 		}
-		p.tellFailures([]swarm.Task{
-			{Slot: 1, Status: swarm.TaskStatus{State: swarm.TaskStateRejected, Err: "no such program: nginx"}},
-			{Slot: 2, Status: swarm.TaskStatus{State: swarm.TaskStateRunning}},
-			{NodeID: "n1", Status: swarm.TaskStatus{State: swarm.TaskStateFailed, Err: "exit 1"}},
-			{Slot: 3, ServiceID: "x", Status: swarm.TaskStatus{State: swarm.TaskStateFailed, Err: "task: non-zero exit (1)"}},
-		}, func(service string) string { return "ovnd service logs " + service })
-	}
-	_, _ = io.WriteString(p, "overall progress: 2 out of 2 tasks\nverify: Waiting 5 seconds to verify that tasks are stable...\nverify: Waiting 4 seconds to verify that tasks are stable...\nverify: Service x converged\n")
-	const want = `overall progress: 0 out of 2 tasks
-2/2: preparing 
-failed: task 1: no such program: nginx
-failed: the task on node n1: exit 1
-failed: task 3: non-zero exit (1): "ovnd service logs x" shows its output
-overall progress: 2 out of 2 tasks
-verify: Waiting 5 seconds to verify that tasks are stable...
-verify: Service x converged
-`
-	if out.String() != want {
-		t.Errorf("output:\n%s\nwant:\n%s", &out, want)
-	}
-}
-
-// On a terminal, the progress bar of the next attempt shows why the last one has
-// failed.
-func TestProgressOnTerminal(t *testing.T) {
-	now := time.Now()
-	task := func(slot int, after time.Duration, state swarm.TaskState, text string) swarm.Task {
-		return swarm.Task{Slot: slot, CreatedAt: now.Add(after), Status: swarm.TaskStatus{State: state, Err: text}}
-	}
-	tasks := []swarm.Task{
-		task(1, time.Second, swarm.TaskStatePending, ""), task(1, 0, swarm.TaskStateFailed, "exit 1"),
-		task(2, time.Second, swarm.TaskStateRunning, ""), task(2, 0, swarm.TaskStateFailed, "exit 2"),
-		task(3, 0, swarm.TaskStatePending, ""),
-	}
-	showFailures(tasks)
-	if tasks[0].Status.Err != "trying again after: exit 1" || tasks[2].Status.Err != "" || tasks[4].Status.Err != "" {
-		t.Errorf("%+v", tasks)
+		if got := [2]string{out.String(), errs.String()}; got != want {
+			t.Errorf("quiet %v: output:\n%s\nwant:\n%s", quiet, got, want)
+		}
 	}
 }
 
 // A line that is wider than the terminal would be printed again and again.
 func TestProgressFitsTerminal(t *testing.T) {
-	long := strings.Repeat("no such image ", 20)
 	for _, width := range []int{20, 80, 200} {
-		tasks := []swarm.Task{
-			{Slot: 3, Status: swarm.TaskStatus{Err: long}}, {NodeID: strings.Repeat("n", 25), Status: swarm.TaskStatus{Err: long}}, {Slot: 1, Status: swarm.TaskStatus{Err: "short"}},
+		p := progress{width: width}
+		line := "3/4: " + p.fit("3/4", strings.Repeat("no such image ", 20)) + " "
+		if n := utf8.RuneCountInString(line); n >= width || !strings.HasSuffix(line, "… ") {
+			t.Errorf("%d columns of %d: %s", n, width, line)
 		}
-		fitErrors(tasks, width)
-		for i, id := range []string{"3/4", tasks[1].NodeID} {
-			line := id + ": " + tasks[i].Status.Err + " "
-			if n := utf8.RuneCountInString(line); n >= max(width, 30) || !strings.HasSuffix(line, "… ") {
-				t.Errorf("%d columns of %d: %s", n, width, line)
-			}
-		}
-		if tasks[2].Status.Err != "short" {
-			t.Errorf("a short error is %q", tasks[2].Status.Err)
+		if got := p.fit("3/4", "short"); got != "short" {
+			t.Errorf("a short text is %q", got)
 		}
 	}
 }

@@ -10,15 +10,12 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/rollout"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/stack"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/stackfile"
 )
 
-const (
-	defaultDeployTimeout = 10 * time.Minute
-	// deployMonitor is SwarmKit's default for deploy.update_config.monitor.
-	deployMonitor = 5 * time.Second
-)
+const defaultDeployTimeout = 10 * time.Minute
 
 const deployHelp = `Deploy a new stack or update an existing stack.
 
@@ -101,7 +98,7 @@ func (d *dockerCLI) deployOptions(cmd *cobra.Command) (stack.Options, error) {
 	}
 	o := stack.Options{
 		CLI: d.c, Docker: d.client.APIClient, Out: d.out, Progress: d.out,
-		Prune: isSet("prune"), Wait: !isSet("detach"), Monitor: deployMonitor,
+		Prune: isSet("prune"), Wait: !isSet("detach"), Monitor: rollout.DefaultMonitor,
 	}
 	o.Timeout, _ = flags.GetDuration("timeout")
 	o.ExcuseDrains = !flags.Changed("timeout") // thirty replicas with a delay of 20 s would use up the default

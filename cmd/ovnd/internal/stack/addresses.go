@@ -20,7 +20,7 @@ const releaseTimeout = 5 * time.Second
 // left out with a warning, as in the versions without them.
 func (d *deployment) planAddresses(ctx context.Context) error {
 	d.newAddrs = make(map[string][]netip.Addr)
-	for _, r := range d.rollouts {
+	for _, r := range d.services {
 		had := r.earlierAddrs()
 		for _, n := range r.Spec.TaskTemplate.Networks {
 			addrs := slices.DeleteFunc(model.FixedAddrs(&r.Spec, n), func(addr netip.Addr) bool { return had[addr] })
@@ -52,7 +52,7 @@ func FixedAddrObstacle(ctx context.Context, docker client.APIClient) (string, er
 }
 
 // earlierAddrs returns the addresses that were fixed for the service before the deployment.
-func (r *rollout) earlierAddrs() map[netip.Addr]bool {
+func (r *service) earlierAddrs() map[netip.Addr]bool {
 	if r.before == nil {
 		return nil
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/moby/moby/client"
 
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/rollout"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/stackfile"
 )
 
@@ -67,23 +68,22 @@ type Options struct {
 // A deployment is one call of Deploy.
 type deployment struct {
 	Options
-	stack *stackfile.Stack
+	stack  *stackfile.Stack
+	source rollout.Source
 
 	newNetworks      []network.CreateRequest
 	newAddrs         map[string][]netip.Addr // fixed ones, by network
 	secrets, configs versions
-	rollouts         []*rollout      // by name
+	services         []*service      // by name
 	pruned           []swarm.Service // to be removed
 	ruleWarnings     ruleWarnings
 }
 
 // Deploy creates or updates a stack. If the manager refuses any part of it, nothing is changed.
 func Deploy(ctx context.Context, s *stackfile.Stack, o Options) error {
-	if o.StateOf == nil {
-		o.StateOf = func(ctx context.Context, t *swarm.Task) *container.State { return StateOn(ctx, o.Docker, t) }
-	}
 	d := &deployment{
 		Options: o, stack: s, ruleWarnings: newRuleWarnings(s),
+		source:  rollout.Source{Manager: o.Docker, Services: ofStack(s.Name), Tasks: ofStack(s.Name), StateOf: o.StateOf},
 		secrets: versions{kind: "secret", maxSize: maxSecretSize, api: secretAPI{o.Docker}, out: o.Out},
 		configs: versions{kind: "config", maxSize: maxConfigSize, api: configAPI{o.Docker}, out: o.Out},
 	}
@@ -158,7 +158,7 @@ func (d *deployment) prepare(ctx context.Context) error {
 }
 
 // submit creates or updates a service.
-func (d *deployment) submit(ctx context.Context, r *rollout) error {
+func (d *deployment) submit(ctx context.Context, r *service) error {
 	spec, err := d.specOf(r)
 	if err != nil {
 		return err
@@ -174,17 +174,19 @@ func (d *deployment) submit(ctx context.Context, r *rollout) error {
 	}
 	d.CLI.Warn(d.ruleWarnings.filter(r.name(), warnings))
 	r.submitted = time.Now()
+	// In Compose's dialect names answer before the health check, so dependents need not wait for it.
+	r.watch = rollout.NewWatch(r.tasks, rollout.Options{Monitor: d.Monitor, AsksForChecks: d.stack.Dialect == stackfile.Compose})
 	return nil
 }
 
-func (d *deployment) create(ctx context.Context, r *rollout, spec swarm.ServiceSpec) (warnings []string, err error) {
+func (d *deployment) create(ctx context.Context, r *service, spec swarm.ServiceSpec) (warnings []string, err error) {
 	fmt.Fprintln(d.Out, "Creating service", spec.Name)
 	res, err := d.Docker.ServiceCreate(ctx, client.ServiceCreateOptions{Spec: spec, EncodedRegistryAuth: r.auth, QueryRegistry: d.resolves(r)})
 	r.id = res.ID
 	return res.Warnings, err
 }
 
-func (d *deployment) update(ctx context.Context, r *rollout, spec swarm.ServiceSpec) (warnings []string, err error) {
+func (d *deployment) update(ctx context.Context, r *service, spec swarm.ServiceSpec) (warnings []string, err error) {
 	r.id = r.before.ID
 	fmt.Fprintf(d.Out, "Updating service %s (id: %s)\n", spec.Name, r.id)
 	o := client.ServiceUpdateOptions{Version: r.before.Version, Spec: spec, EncodedRegistryAuth: r.auth, QueryRegistry: d.resolves(r)}
@@ -203,7 +205,7 @@ func (d *deployment) update(ctx context.Context, r *rollout, spec swarm.ServiceS
 }
 
 // resolves reports whether to look a service's image up.
-func (d *deployment) resolves(r *rollout) bool {
+func (d *deployment) resolves(r *service) bool {
 	if d.ResolveImage == ResolveChanged {
 		return !r.keepsImage()
 	}

@@ -1,7 +1,6 @@
 package stack
 
 import (
-	"bufio"
 	"cmp"
 	"context"
 	"errors"
@@ -13,16 +12,13 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/moby/moby/api/pkg/stdcopy"
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
 	"golang.org/x/sync/errgroup"
 
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/dockerapi"
 )
-
-// maxLine is the length in bytes at which a line of a log is split.
-const maxLine = 64 << 10
 
 // LogOptions select lines of logs, as for `service logs`.
 type LogOptions struct {
@@ -107,7 +103,7 @@ func (p *logPrinter) shortName(s *swarm.Service) string {
 
 func (p *logPrinter) print(ctx context.Context, s *swarm.Service, log io.ReadCloser) error {
 	name, names := p.shortName(s), make(map[string]string) // by task ID
-	return eachLine(log, s.Spec.TaskTemplate.ContainerSpec, func(line string) error {
+	return dockerapi.EachLine(log, s.Spec.TaskTemplate.ContainerSpec, func(line string) error {
 		var stamp string
 		if found := logPrefix.FindStringSubmatch(line); found != nil { // the rest of a long line has none
 			if names[found[2]] == "" {
@@ -136,32 +132,4 @@ func (p *logPrinter) taskName(ctx context.Context, s *swarm.Service, id string) 
 		return p.shortName(s) + "." + t.NodeID[:min(len(t.NodeID), nodeDigits)]
 	}
 	return p.shortName(s) + "." + strconv.Itoa(res.Task.Slot)
-}
-
-// eachLine calls f for each line of a log, without its end, and closes the log.
-func eachLine(log io.ReadCloser, spec *swarm.ContainerSpec, f func(line string) error) error {
-	defer log.Close() //nolint:errcheck // it was only read
-	text := io.Reader(log)
-	if spec == nil || !spec.TTY {
-		r, w := io.Pipe()
-		defer r.Close() //nolint:errcheck // it cannot fail
-		go func() {
-			_, err := stdcopy.StdCopy(w, w, log)
-			w.CloseWithError(err)
-		}()
-		text = r
-	}
-	lines := bufio.NewReaderSize(text, maxLine)
-	for {
-		line, _, err := lines.ReadLine()
-		if err == nil {
-			err = f(string(line))
-		}
-		if errors.Is(err, io.EOF) {
-			return nil
-		}
-		if err != nil {
-			return err
-		}
-	}
 }

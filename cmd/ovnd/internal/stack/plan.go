@@ -44,7 +44,7 @@ func (d *deployment) plan(ctx context.Context) (err error) {
 		}
 		return err
 	}
-	for _, r := range d.rollouts {
+	for _, r := range d.services {
 		d.CLI.Warn(r.warnRereadings(d.stack.Rereadings))
 	}
 	d.CLI.Warn(d.externalWarnings())
@@ -52,12 +52,12 @@ func (d *deployment) plan(ctx context.Context) (err error) {
 }
 
 func (d *deployment) planServices(ctx context.Context) error {
-	seen, err := d.look(ctx)
+	seen, err := d.source.Look(ctx)
 	if err != nil {
 		return err
 	}
 	for i := range d.stack.Services {
-		r := newRollout(&d.stack.Services[i], seen)
+		r := newService(&d.stack.Services[i], seen)
 		if d.RegistryAuth != nil {
 			if r.auth, err = d.RegistryAuth(r.image()); err != nil {
 				return err
@@ -66,9 +66,9 @@ func (d *deployment) planServices(ctx context.Context) error {
 		if d.Pull != nil && r.Build == nil && (!r.keepsImage() || d.ResolveImage == ResolveAlways) {
 			r.pulled = d.Pull(ctx, r.image())
 		}
-		d.rollouts = append(d.rollouts, r)
+		d.services = append(d.services, r)
 	}
-	for _, s := range seen.services {
+	for _, s := range seen.Services {
 		if d.Prune && !d.isInFiles(s.Spec.Name) {
 			d.pruned = append(d.pruned, s)
 		}
@@ -80,13 +80,13 @@ func (d *deployment) planServices(ctx context.Context) error {
 }
 
 func (d *deployment) isInFiles(service string) bool {
-	return d.rollout(service) != nil || slices.Contains(d.stack.Inactive, service)
+	return d.service(service) != nil || slices.Contains(d.stack.Inactive, service)
 }
 
-// rollout returns the rollout of a service, or nil.
-func (d *deployment) rollout(name string) *rollout {
-	if i := slices.IndexFunc(d.rollouts, func(r *rollout) bool { return r.name() == name }); i >= 0 {
-		return d.rollouts[i]
+// service returns the service of a name, or nil.
+func (d *deployment) service(name string) *service {
+	if i := slices.IndexFunc(d.services, func(r *service) bool { return r.name() == name }); i >= 0 {
+		return d.services[i]
 	}
 	return nil
 }
@@ -94,7 +94,7 @@ func (d *deployment) rollout(name string) *rollout {
 // checkBuilt returns an error for each image that the files build, and that the node lacks.
 func (d *deployment) checkBuilt(ctx context.Context) error {
 	var errs []error
-	for _, r := range d.rollouts {
+	for _, r := range d.services {
 		if r.Build == nil {
 			continue
 		}
@@ -112,7 +112,7 @@ func (d *deployment) checkBuilt(ctx context.Context) error {
 // first. In a swarm of several machines only those below the stack's directory are taken to be meant for this one.
 func (d *deployment) createBindDirs(ctx context.Context) (created []string, err error) {
 	var dirs []string
-	for _, r := range d.rollouts {
+	for _, r := range d.services {
 		dirs = append(dirs, r.BindDirs...)
 	}
 	host, err := d.CLI.APIHost()
@@ -157,7 +157,7 @@ func (d *deployment) checkOnManager(ctx context.Context) error {
 	for _, s := range d.pruned {
 		request.Removed = append(request.Removed, s.Spec.Name)
 	}
-	for _, r := range d.rollouts {
+	for _, r := range d.services {
 		spec, err := d.specOf(r)
 		if err != nil {
 			return err
@@ -180,7 +180,7 @@ func (d *deployment) checkOnManager(ctx context.Context) error {
 }
 
 // specOf returns the spec to send for a service.
-func (d *deployment) specOf(r *rollout) (swarm.ServiceSpec, error) {
+func (d *deployment) specOf(r *service) (swarm.ServiceSpec, error) {
 	spec := r.Spec
 	container := *spec.TaskTemplate.ContainerSpec
 	container.Image = cmp.Or(r.pulled, container.Image)

@@ -11,6 +11,7 @@ import (
 	"github.com/moby/moby/api/types/mount"
 	"github.com/moby/moby/api/types/swarm"
 
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/rollout"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/stackfile"
 )
 
@@ -23,21 +24,21 @@ volume at the same path, or has the same image. Unrelated services often share a
 there both have to agree, and the command too. */
 
 // checkRenames refuses a service that begins to write to a volume beside its former self.
-func (d *deployment) checkRenames(seen *view) error {
+func (d *deployment) checkRenames(seen *rollout.View) error {
 	var errs []error
-	for i := range seen.services {
-		old := &seen.services[i]
-		if d.Prune || d.isInFiles(old.Spec.Name) || !mayWrite(old, seen.tasks[old.ID]) {
+	for i := range seen.Services {
+		old := &seen.Services[i]
+		if d.Prune || d.isInFiles(old.Spec.Name) || !mayWrite(old, seen.Tasks[old.ID]) {
 			continue
 		}
-		for _, r := range d.rollouts {
+		for _, r := range d.services {
 			errs = append(errs, d.checkRename(old, r))
 		}
 	}
 	return errors.Join(errs...)
 }
 
-func (d *deployment) checkRename(old *swarm.Service, r *rollout) error {
+func (d *deployment) checkRename(old *swarm.Service, r *service) error {
 	before, after := old.Spec.TaskTemplate.ContainerSpec, r.Spec.TaskTemplate.ContainerSpec
 	for _, m := range after.Mounts {
 		was := writerOf(before, &m)
@@ -63,7 +64,7 @@ func mayWrite(s *swarm.Service, tasks []swarm.Task) bool {
 		return r == nil || r.Replicas == nil || *r.Replicas > 0
 	}
 	return slices.ContainsFunc(tasks, func(t swarm.Task) bool {
-		return t.DesiredState != swarm.TaskStateRemove && !hasEnded(&t) && t.Status.State != swarm.TaskStateShutdown
+		return t.DesiredState != swarm.TaskStateRemove && !rollout.HasEnded(&t) && t.Status.State != swarm.TaskStateShutdown
 	})
 }
 

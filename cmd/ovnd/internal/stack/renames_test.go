@@ -8,6 +8,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/rollout"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/stackfile"
 )
 
@@ -18,7 +19,10 @@ func writer(name, text string) swarm.ServiceSpec {
 	if strings.HasPrefix(m.Source, "/") {
 		m.Type = mount.TypeBind
 	}
-	spec := swarm.ServiceSpec{Name: name, Mode: swarm.ServiceMode{Replicated: &swarm.ReplicatedService{Replicas: new(uint64(count(words[3] != "stopped")))}}}
+	spec := swarm.ServiceSpec{Name: name, Mode: swarm.ServiceMode{Replicated: &swarm.ReplicatedService{Replicas: new(uint64(1))}}}
+	if words[3] == "stopped" {
+		*spec.Mode.Replicated.Replicas = 0
+	}
 	spec.TaskTemplate.ContainerSpec = &swarm.ContainerSpec{Image: words[0], Mounts: []mount.Mount{m}}
 	return spec
 }
@@ -46,14 +50,14 @@ func TestCheckRenames(t *testing.T) {
 		{old: "traefik /srv/certs /certs", next: "nginx /srv/certs /certs"},
 	} {
 		var warnings strings.Builder
-		seen := &view{services: []swarm.Service{{Spec: writer("old", c.old)}}}
+		seen := &rollout.View{Services: []swarm.Service{{Spec: writer("old", c.old)}}}
 		if c.nextExist {
-			seen.services = append(seen.services, swarm.Service{Spec: writer("next", c.next)})
+			seen.Services = append(seen.Services, swarm.Service{Spec: writer("next", c.next)})
 		}
 		d := &deployment{CLI: &cli.CLI{Err: &warnings}, Prune: c.prune, stack: &stackfile.Stack{}}
-		d.rollouts = []*rollout{newRollout(&stackfile.Service{Spec: writer("next", c.next)}, seen)}
+		d.services = []*service{newService(&stackfile.Service{Spec: writer("next", c.next)}, seen)}
 		if c.oldInFile {
-			d.rollouts = append(d.rollouts, newRollout(&stackfile.Service{Spec: writer("old", c.old)}, seen))
+			d.services = append(d.services, newService(&stackfile.Service{Spec: writer("old", c.old)}, seen))
 		}
 		var got string
 		if d.checkRenames(seen) != nil {

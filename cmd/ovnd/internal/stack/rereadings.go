@@ -11,7 +11,7 @@ import (
 
 // warnRereadings returns a warning for each value that changes in a service because Docker's loader has deployed it.
 // None has the value, which may be a password.
-func (r *rollout) warnRereadings(all []stackfile.Rereading) (warnings []string) {
+func (r *service) warnRereadings(all []stackfile.Rereading) (warnings []string) {
 	if r.before == nil || len(all) == 0 {
 		return nil
 	}

@@ -3,81 +3,21 @@ package stack
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
 	"time"
 
-	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/swarm"
-	"github.com/moby/moby/client"
 
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/rollout"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/stackfile"
 	"github.com/ovnd/ovnd/internal/model"
-	"github.com/ovnd/ovnd/internal/wait/backoff"
 )
 
-const (
-	// minInterval and maxInterval limit the time between two looks at the tasks. It grows with the wait.
-	minInterval = 15 * time.Millisecond
-	maxInterval = 200 * time.Millisecond
-	// progressInterval is the least time between two lines about a service that is not ready yet.
-	progressInterval = 2 * time.Second
-	// askTime limits the questions to the tasks' nodes in one look. After it, the manager's word counts.
-	askTime = time.Second
-)
-
-// A view is the stack's services and tasks at one moment.
-type view struct {
-	at       time.Time
-	services []swarm.Service
-	tasks    map[string][]swarm.Task // by the service's ID, oldest first
-	upToDate map[string]bool         // IDs of the tasks that have their service's spec
-	// stateOf asks a task's node. It returns nil if the state is unknown.
-	stateOf func(*swarm.Task) *container.State
-}
-
-// look reads the services last: if a task is up to date because of a rollback, its service shows that.
-func (d *deployment) look(ctx context.Context) (*view, error) {
-	v := &view{at: time.Now(), tasks: make(map[string][]swarm.Task), upToDate: make(map[string]bool)}
-	all, err := d.Docker.TaskList(ctx, client.TaskListOptions{Filters: ofStack(d.stack.Name)})
-	if err != nil {
-		return nil, err
-	}
-	slices.SortFunc(all.Items, func(a, b swarm.Task) int { return a.CreatedAt.Compare(b.CreatedAt) })
-	for _, t := range all.Items {
-		v.tasks[t.ServiceID] = append(v.tasks[t.ServiceID], t)
-	}
-	current, err := d.Docker.TaskList(ctx, client.TaskListOptions{Filters: ofStack(d.stack.Name).Add("_up-to-date", "true")})
-	if err != nil {
-		return nil, err
-	}
-	for _, t := range current.Items {
-		v.upToDate[t.ID] = true
-	}
-	services, err := d.Docker.ServiceList(ctx, client.ServiceListOptions{Filters: ofStack(d.stack.Name)})
-	v.services, v.stateOf = services.Items, d.askNodes(ctx)
-	return v, err
-}
-
-// askNodes returns a view's stateOf. Its calls share askTime, so a silent node with many tasks delays a look only once.
-func (d *deployment) askNodes(ctx context.Context) func(*swarm.Task) *container.State {
-	deadline := time.Now().Add(askTime)
-	return func(t *swarm.Task) *container.State {
-		ctx, cancel := context.WithDeadline(ctx, deadline)
-		defer cancel()
-		return d.StateOf(ctx, t)
-	}
-}
-
-// service returns the service of a name, or nil.
-func (v *view) service(name string) *swarm.Service {
-	if i := slices.IndexFunc(v.services, func(s swarm.Service) bool { return s.Spec.Name == name }); i >= 0 {
-		return &v.services[i]
-	}
-	return nil
-}
+// progressInterval is the least time between two lines about a service that is not ready yet.
+const progressInterval = 2 * time.Second
 
 // rollOut submits the services in their order, and waits as the options say.
 func (d *deployment) rollOut(ctx context.Context) error {
@@ -91,20 +31,20 @@ func (d *deployment) rollOut(ctx context.Context) error {
 		if len(awaited) == 0 {
 			return nil
 		}
-		failed := slices.DeleteFunc(slices.Clone(awaited), func(r *rollout) bool { return r.status.phase != phaseFailed })
+		failed := slices.DeleteFunc(slices.Clone(awaited), func(r *service) bool { return r.status.Phase != rollout.Failed })
 		waited := time.Since(began)
 		switch {
 		case len(failed) > 0:
 			return d.failure(ctx, failed, "failed")
 		case d.Timeout > 0 && waited-excused > d.Timeout:
 			return d.failure(ctx, awaited, fmt.Sprintf("is not ready after %v (--timeout)", d.Timeout))
-		case !backoff.Sleep(ctx, min(max(waited/20, minInterval), maxInterval)):
+		case !rollout.Pause(ctx, waited):
 			return context.Cause(ctx)
 		}
 		if err := d.observe(ctx); err != nil {
 			return err
 		}
-		if d.ExcuseDrains && slices.ContainsFunc(awaited, func(r *rollout) bool { return r.awaitsDrain }) {
+		if d.ExcuseDrains && slices.ContainsFunc(awaited, func(r *service) bool { return r.status.AwaitsDrain }) {
 			excused += time.Since(round)
 		}
 	}
@@ -113,7 +53,7 @@ func (d *deployment) rollOut(ctx context.Context) error {
 // submitUnblocked submits the services that wait for no other. Updates go first, because they may free ports.
 func (d *deployment) submitUnblocked(ctx context.Context) error {
 	for _, isNew := range []bool{false, true} {
-		for _, r := range d.rollouts {
+		for _, r := range d.services {
 			isDue := r.submitted.IsZero() && len(d.blockers(r)) == 0
 			if !isDue || isNew != (r.before == nil) {
 				continue
@@ -127,12 +67,12 @@ func (d *deployment) submitUnblocked(ctx context.Context) error {
 }
 
 // blockers returns the dependencies of a service that have not reached their conditions.
-func (d *deployment) blockers(r *rollout) (list []*rollout) {
+func (d *deployment) blockers(r *service) (list []*service) {
 	for _, dependency := range r.DependsOn {
-		other := d.rollout(dependency.Service)
+		other := d.service(dependency.Service)
 		status := other.status
-		reached := map[stackfile.Condition]bool{stackfile.Started: status.started, stackfile.Healthy: status.healthy, stackfile.Completed: status.completed}
-		isIgnored := dependency.Optional && (status.phase == phaseFailed || status.hasEnded && dependency.Condition == stackfile.Healthy)
+		reached := map[stackfile.Condition]bool{stackfile.Started: status.Started, stackfile.Healthy: status.Healthy, stackfile.Completed: status.Completed}
+		isIgnored := dependency.Optional && (status.Phase == rollout.Failed || status.HasEnded && dependency.Condition == stackfile.Healthy)
 		if !reached[dependency.Condition] && !isIgnored {
 			list = append(list, other)
 		}
@@ -141,17 +81,17 @@ func (d *deployment) blockers(r *rollout) (list []*rollout) {
 }
 
 // awaited returns the submitted services for which the deployment still waits.
-func (d *deployment) awaited() []*rollout {
-	blocking := make(map[*rollout]bool)
-	for _, r := range d.rollouts {
+func (d *deployment) awaited() []*service {
+	blocking := make(map[*service]bool)
+	for _, r := range d.services {
 		if r.submitted.IsZero() {
 			for _, other := range d.blockers(r) {
 				blocking[other] = true
 			}
 		}
 	}
-	return slices.DeleteFunc(slices.Clone(d.rollouts), func(r *rollout) bool {
-		isUnready := d.Wait && r.status.phase != phaseReady
+	return slices.DeleteFunc(slices.Clone(d.services), func(r *service) bool {
+		isUnready := d.Wait && r.status.Phase != rollout.Ready
 		isAwaited := blocking[r] || isUnready
 		return r.submitted.IsZero() || !isAwaited
 	})
@@ -159,44 +99,51 @@ func (d *deployment) awaited() []*rollout {
 
 // observe updates the status of the submitted services, and prints what is new.
 func (d *deployment) observe(ctx context.Context) error {
-	seen, err := d.look(ctx)
+	seen, err := d.source.Look(ctx)
 	if err != nil {
 		return err
 	}
-	if d.stack.Dialect == stackfile.Compose { // their names answer already, so dependents need not wait
-		d.findChecked(seen)
-	}
-	submitted := slices.DeleteFunc(slices.Clone(d.rollouts), func(r *rollout) bool { return r.submitted.IsZero() })
+	submitted := slices.DeleteFunc(slices.Clone(d.services), func(r *service) bool { return r.submitted.IsZero() })
 	d.adviseStableSlots(seen, submitted)
-	// A service that fails may only lack another that is still starting.
-	othersStart := slices.ContainsFunc(submitted, func(r *rollout) bool { return r.status.phase == phaseStarting })
+	othersStart := slices.ContainsFunc(submitted, func(r *service) bool { return r.status.Phase == rollout.Starting })
 	for _, r := range submitted {
-		r.observe(seen, d.Monitor, othersStart)
-		if dependent := d.needsHealthy(r); dependent != nil && r.status.hasEnded {
-			r.status.phase = phaseFailed
-			r.status.text = fmt.Sprintf("it has ended with 0, but %s waits until it is healthy: if it is meant to run only once, write %s", dependent.name(), stackfile.Completed)
+		dependent := d.needsHealthy(r)
+		r.status = r.watch.Observe(seen, r.id, rollout.Peers{AreStarting: othersStart, NeedHealthy: dependent != nil})
+		if dependent != nil && r.status.HasEnded {
+			r.status.Phase = rollout.Failed
+			r.status.Text = fmt.Sprintf("it has ended with 0, but %s waits until it is healthy: if it is meant to run only once, write %s", dependent.name(), stackfile.Completed)
 		}
-		status := r.status
-		isDue := status.phase == phaseReady || seen.at.Sub(cmp.Or(r.printedAt, r.submitted)) >= progressInterval
-		if isDue && status.text != r.printed && status.phase != phaseFailed {
-			fmt.Fprintf(d.Progress, "%s: %s\n", r.name(), status.text)
-			r.printed, r.printedAt = status.text, seen.at
-		}
+		d.printStatus(r, seen.At)
 	}
 	return nil
 }
 
+// printStatus prints the status of a service if it is new.
+func (d *deployment) printStatus(r *service, now time.Time) {
+	status := r.status
+	isDue := status.Phase == rollout.Ready || now.Sub(cmp.Or(r.printedAt, r.submitted)) >= progressInterval
+	if !isDue || status.Text == r.printed || status.Phase == rollout.Failed {
+		return
+	}
+	fmt.Fprintf(d.Progress, "%s: %s\n", r.name(), status.Text)
+	r.printed, r.printedAt = status.Text, now
+	// Each update of a service that runs once shows as paused, which is not worth a warning.
+	if status.Phase == rollout.Ready && status.Warning != "" && !status.HasEnded {
+		d.CLI.Warn([]string{fmt.Sprintf("service %s: %s", r.name(), status.Warning)})
+	}
+}
+
 // adviseStableSlots warns once of each service whose tasks wait for each other's names.
-func (d *deployment) adviseStableSlots(seen *view, submitted []*rollout) {
+func (d *deployment) adviseStableSlots(seen *rollout.View, submitted []*service) {
 	var tasks []swarm.Task
 	for _, r := range submitted {
-		for _, t := range seen.tasks[r.id] {
-			if seen.upToDate[t.ID] {
+		for _, t := range seen.Tasks[r.id] {
+			if seen.UpToDate[t.ID] {
 				tasks = append(tasks, t)
 			}
 		}
 	}
-	deadlocks := model.NameDeadlocks(seen.services, tasks)
+	deadlocks := model.NameDeadlocks(seen.Services, tasks)
 	for _, r := range submitted {
 		if w, ok := deadlocks[r.name()]; ok && !r.advised {
 			d.CLI.Warn([]string{w.Warning(r.name())})
@@ -205,21 +152,9 @@ func (d *deployment) adviseStableSlots(seen *view, submitted []*rollout) {
 	}
 }
 
-// findChecked marks the starting tasks that run, and wait for their health check.
-func (d *deployment) findChecked(seen *view) {
-	for _, r := range d.rollouts {
-		for _, t := range seen.tasks[r.id] {
-			if t.Status.State == swarm.TaskStateStarting && !r.isChecked[t.ID] {
-				state := seen.stateOf(&t)
-				r.isChecked[t.ID] = state != nil && state.Running && state.Health != nil
-			}
-		}
-	}
-}
-
 // needsHealthy returns a service that cannot be submitted until r is healthy, or nil.
-func (d *deployment) needsHealthy(r *rollout) *rollout {
-	for _, other := range d.rollouts {
+func (d *deployment) needsHealthy(r *service) *service {
+	for _, other := range d.services {
 		if other.submitted.IsZero() && slices.Contains(other.DependsOn, stackfile.Dependency{Service: r.name(), Condition: stackfile.Healthy}) {
 			return other
 		}
@@ -228,28 +163,22 @@ func (d *deployment) needsHealthy(r *rollout) *rollout {
 }
 
 // failure returns an error with the states and last lines of some services, and of all others whose tasks fail.
-func (d *deployment) failure(ctx context.Context, culprits []*rollout, verdict string) error {
+func (d *deployment) failure(ctx context.Context, culprits []*service, verdict string) error {
 	var lines, left []string
-	add := func(r *rollout, verdict string) {
-		lines = append(lines, fmt.Sprintf("service %s %s: %s", r.name(), verdict, r.status.text))
-		if t := r.status.task; t != nil {
-			lines = append(lines, Explain(ctx, d.Docker, t, d.StateOf(ctx, t))...)
-		}
-	}
 	for _, r := range culprits {
-		add(r, verdict)
+		lines = append(lines, d.source.Report(ctx, r.name(), verdict, r.status)...)
 	}
-	for _, r := range d.rollouts {
-		switch phase := r.status.phase; {
+	for _, r := range d.services {
+		switch phase := r.status.Phase; {
 		case r.submitted.IsZero():
 			left = append(left, r.name())
 		case slices.Contains(culprits, r):
-		case phase == phaseFailed, phase == phaseTroubled:
-			add(r, "is failing too")
+		case phase == rollout.Failed, phase == rollout.Troubled:
+			lines = append(lines, d.source.Report(ctx, r.name(), "is failing too", r.status)...)
 		}
 	}
 	if len(left) > 0 {
 		lines = append(lines, "Not deployed, because of depends_on: "+strings.Join(left, ", "))
 	}
-	return errors.New(strings.Join(lines, "\n"))
+	return cli.Exit(cli.ExitFailed, strings.Join(lines, "\n")) // an ordinary error is reworded, with the tasks' lines in it
 }

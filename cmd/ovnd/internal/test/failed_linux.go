@@ -12,7 +12,7 @@ import (
 
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/dockerapi"
-	"github.com/ovnd/ovnd/cmd/ovnd/internal/stack"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/rollout"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
 )
 
@@ -42,7 +42,7 @@ func (nodes nodeClients) close() {
 // stateOf returns the state of a task's container, or nil.
 func (nodes nodeClients) stateOf(ctx context.Context, t *swarm.Task) *container.State {
 	for _, docker := range nodes {
-		if state := stack.StateOn(ctx, docker, t); state != nil {
+		if state := rollout.StateOn(ctx, docker, t); state != nil {
 			return state
 		}
 	}
@@ -94,7 +94,7 @@ func (r *testRun) warnFailed(ctx context.Context) {
 	}
 	for _, s := range sortedByName(services) {
 		if f := s.failed; f.reason != "" {
-			lines := stack.Explain(ctx, r.docker, &f.Task, f.state)
+			lines := rollout.Explain(ctx, r.docker, &f.Task, f.state)
 			fmt.Fprintf(r.c.Err, "WARNING: the command ended with 0, but service %s %s\n", s.name, f.reason)
 			printLines(r.c.Err, lines)
 		}

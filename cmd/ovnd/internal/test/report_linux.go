@@ -19,7 +19,7 @@ import (
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/localswarm"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/observe"
-	"github.com/ovnd/ovnd/cmd/ovnd/internal/stack"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/rollout"
 )
 
 const (
@@ -155,7 +155,7 @@ func (r *testRun) report(ctx context.Context, code int) {
 		for line := range strings.Lines(log.String()) {
 			fmt.Fprintf(w, "  | %s\n", strings.TrimRight(line, "\r\n"))
 		}
-		printLines(w, stack.FailedCheck(s.failed.state))
+		printLines(w, rollout.FailedCheck(s.failed.state))
 	}
 	flows, flowErr := r.flows(ctx)
 	flows = slices.DeleteFunc(flows, func(f types.Flow) bool { return f.Verdict == types.VerdictOK })

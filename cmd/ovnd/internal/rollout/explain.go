@@ -1,4 +1,4 @@
-package stack
+package rollout
 
 import (
 	"context"
@@ -12,6 +12,7 @@ import (
 	"github.com/moby/moby/client"
 
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/dockerapi"
 )
 
 const (
@@ -33,6 +34,16 @@ func StateOn(ctx context.Context, node client.APIClient, t *swarm.Task) *contain
 		return nil
 	}
 	return res.Container.State
+}
+
+// Report returns the lines of an error about a service: the verdict, such as "failed", its status, and the last lines of
+// the task that explains the status.
+func (s Source) Report(ctx context.Context, name, verdict string, status Status) []string {
+	lines := []string{fmt.Sprintf("service %s %s: %s", name, verdict, status.Text)}
+	if t := status.Task; t != nil {
+		lines = append(lines, Explain(ctx, s.Manager, t, s.stateOf(ctx, t))...)
+	}
+	return lines
 }
 
 // Explain returns indented lines about a task: the end of its log, and the output of its last health check if that has
@@ -73,7 +84,7 @@ func lastLines(ctx context.Context, api client.APIClient, t *swarm.Task) (lines 
 	defer cancel()
 	log, err := api.TaskLogs(ctx, t.ID, client.TaskLogsOptions{ShowStdout: true, ShowStderr: true, Tail: strconv.Itoa(failureLines)})
 	if err == nil {
-		err = eachLine(log, t.Spec.ContainerSpec, func(line string) error {
+		err = dockerapi.EachLine(log, t.Spec.ContainerSpec, func(line string) error {
 			lines = append(lines, "  | "+line)
 			return nil
 		})
