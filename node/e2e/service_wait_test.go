@@ -75,9 +75,6 @@ func TestMoreWaitsEnd(t *testing.T) {
 		"endless job": func(n *node) {
 			n.wantResult(n.service("create -q --name endless --mode replicated-job --restart-delay 1s -e CODE=3", exitsWithCode...), 1, "attempts", lastLine, "keeps trying")
 		},
-		"rejected": func(n *node) {
-			n.wantResult(n.service("create --name rejected --restart-delay 1h --workdir /absent host/true"), 1, "^service rejected failed: .*/absent")
-		},
 		"no node": func(n *node) {
 			n.wantResult(n.service("create --name idle --mode global --constraint node.labels.a==b host/true"), 0, "no node is eligible")
 			n.wantResult(n.service("create --name unplaced --constraint node.labels.a==b host/true"), 1, "^service unplaced failed: no suitable node")

@@ -85,11 +85,11 @@ func (j judge) addConditions(s *Status) {
 
 // worstSlot returns the slot that describes the service. It makes one up if the manager has yet to add or remove slots.
 func (j judge) worstSlot(s *Status, ready int) Slot {
-	if ready >= s.Wanted {
-		return Slot{state: slotReady}
-	}
 	if len(s.Slots) > s.Wanted && j.waited() < placementTime { // a scale-down removes the failing slots first
 		return Slot{state: slotQueued}
+	}
+	if ready >= s.Wanted {
+		return Slot{state: slotReady}
 	}
 	if len(s.Slots) > ready {
 		return slices.MaxFunc(s.Slots, func(a, b Slot) int { return int(a.state - b.state) })

@@ -198,7 +198,9 @@ func (j judge) recordUpdate() {
 		return
 	}
 	for _, t := range j.seen.Tasks[j.service.ID] {
-		if HasEnded(&t) && strings.HasSuffix(j.service.UpdateStatus.Message, " "+t.ID) {
+		// A quick rollback replaces the message before a view has it. The withdrawn spec's ended task remains.
+		isWithdrawn := j.isRolledBack && j.trigger == nil && !j.isOld[t.ID] && !j.isUpToDate(&t)
+		if HasEnded(&t) && (isWithdrawn || strings.HasSuffix(j.service.UpdateStatus.Message, " "+t.ID)) {
 			j.trigger = &t
 		}
 	}

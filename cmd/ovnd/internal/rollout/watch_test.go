@@ -209,6 +209,7 @@ func TestServers(t *testing.T) {
 		{name: "just ended with 0", onNode: exit0, steps: stays("running", Starting, monitor, Ready, ""), reached: healthy},
 		{name: "exited before its check", spec: with(checked), onNode: exit0, steps: stays("gone-running", Starting, long, Starting, ""), reached: started},
 		{name: "no replicas", spec: with(replicas(0)), steps: is("", Ready, "ready")},
+		{name: "scaled down", spec: with(checked), steps: []step{{slots: "running | running"}, {slots: "running", want: Ready}}},
 		{name: "scaled down past a failure", steps: is("failed | starting", Starting, "")},
 		{name: "global", spec: with(global), steps: stays("running | running", Starting, monitor, Ready, "")},
 		{name: "global without a node", spec: with(global), steps: stays("", Starting, placementTime, Ready, "no node is eligible")},
@@ -330,6 +331,9 @@ func TestUpdates(t *testing.T) {
 			{slots: "running old-failed! old-stopped", update: "rollback_started", text: "rolling back"},
 			{slots: "running", update: "rollback_completed", want: Failed, text: "its update was rolled back: exit 3"},
 		}, reached: started},
+		{name: "rolled back at once", before: "running", steps: []step{
+			{slots: "running old-failed", update: "rollback_completed", want: Failed, text: "rolled back: exit 3"},
+		}},
 		{name: "rollback fails too", steps: []step{{slots: "old-failed failed!", update: "rollback_paused", want: Failed, text: "rollback has failed too"}}},
 		{name: "asked-for rollback", spec: with(checked), options: Options{IsRollback: true}, steps: []step{
 			{slots: "old-stopped running", update: "rollback_started"}, {slots: "old-stopped running", update: "rollback_completed", want: Ready},
