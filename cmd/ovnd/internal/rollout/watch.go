@@ -82,6 +82,7 @@ type Watch struct {
 
 	isOld        map[string]bool      // by task ID: it had ended before the change
 	isRecorded   map[string]bool      // by task ID: a history has its end
+	wasUpToDate  map[string]bool      // by task ID, in any view
 	firstSeen    map[string]time.Time // by task ID
 	runningSince map[string]time.Time // by task ID; zero for those that ran before the change
 	isChecked    map[string]bool      // by task ID; see AsksForChecks
@@ -105,7 +106,7 @@ func NewWatch(before []swarm.Task, o Options) *Watch {
 	w := &Watch{
 		Options: o, isOld: make(map[string]bool), isRecorded: make(map[string]bool), runningSince: make(map[string]time.Time),
 		isChecked: make(map[string]bool), isConfirmed: make(map[string]bool), firstSeen: make(map[string]time.Time),
-		histories: make(map[slotKey]*history),
+		wasUpToDate: make(map[string]bool), histories: make(map[slotKey]*history),
 	}
 	for _, t := range before {
 		w.isOld[t.ID] = HasEnded(&t)
@@ -185,7 +186,9 @@ func (j judge) isSuperseded() bool {
 	if a, b := j.first.JobStatus, j.service.JobStatus; a != nil && b != nil {
 		return a.JobIteration != b.JobIteration
 	}
-	return !reflect.DeepEqual(j.first.Spec.TaskTemplate, j.service.Spec.TaskTemplate)
+	// Neither sign is enough. A new constraint may keep the tasks, and a task that is being deleted looks outdated.
+	isOutdated := func(t swarm.Task) bool { return j.wasUpToDate[t.ID] && !j.isUpToDate(&t) }
+	return slices.ContainsFunc(j.seen.Tasks[j.service.ID], isOutdated) && !reflect.DeepEqual(j.first.Spec.TaskTemplate, j.service.Spec.TaskTemplate)
 }
 
 // recordUpdate notes an unwanted rollback, and the task that the manager blames.
@@ -213,7 +216,7 @@ func (j judge) record(slots []slot) (failures []*swarm.Task) {
 			s.firstFailed = j.seen.At
 		}
 		for _, t := range s.tasks {
-			j.recordStart(t)
+			j.recordTask(t)
 			if j.recordEnd(s.history, t) && hasFailed(t) {
 				failures = append(failures, t)
 			}
@@ -222,7 +225,8 @@ func (j judge) record(slots []slot) (failures []*swarm.Task) {
 	return failures
 }
 
-func (j judge) recordStart(t *swarm.Task) {
+func (j judge) recordTask(t *swarm.Task) {
+	j.wasUpToDate[t.ID] = j.wasUpToDate[t.ID] || j.isUpToDate(t)
 	j.firstSeen[t.ID] = cmp.Or(j.firstSeen[t.ID], j.seen.At)
 	if _, ok := j.runningSince[t.ID]; !ok && t.Status.State == swarm.TaskStateRunning {
 		j.runningSince[t.ID] = j.seen.At

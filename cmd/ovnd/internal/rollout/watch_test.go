@@ -345,6 +345,9 @@ func TestUpdates(t *testing.T) {
 		{name: "replaced by another command", steps: []step{
 			{slots: "starting"}, {slots: "old-starting", change: func(s *swarm.Service) { s.Spec.TaskTemplate.ForceUpdate++ }, want: Failed, text: "another command"},
 		}},
+		{name: "constrained by another command", steps: []step{
+			{slots: "starting"}, {slots: "starting", change: func(s *swarm.Service) { s.Spec.TaskTemplate.Placement = &swarm.Placement{} }},
+		}},
 		{name: "scaled by another command", spec: with(checked), steps: []step{
 			{slots: "starting"}, {slots: "running | starting", change: func(s *swarm.Service) { two(&s.Spec) }, text: "1 of 2"},
 		}},
