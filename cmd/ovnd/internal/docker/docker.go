@@ -94,9 +94,6 @@ func AddBuild(root *cobra.Command, newBuild func() *cobra.Command) {
 func (d *dockerCLI) adoptService(service *cobra.Command) {
 	d.extendPorts(cli.Find(service, "create"), "")
 	d.extendPorts(cli.Find(service, "update"), "-add")
-	for _, name := range []string{"create", "rollback", "scale", "update"} {
-		before(cli.Find(service, name), d.renameOutput)
-	}
 	d.waiter.Adopt(service)
 	for _, name := range []string{"create", "update"} {
 		before(cli.Find(service, name), setLogDriver)
@@ -250,7 +247,7 @@ var dockerNames = strings.NewReplacer(
 // toOvnd replaces Docker's name in help texts.
 func toOvnd(text string) string { return dockerNames.Replace(text) }
 
-// renameOutput replaces Docker's name in the progress output of a command.
+// renameOutput replaces Docker's name in the output of a command.
 func (d *dockerCLI) renameOutput(*cobra.Command, []string) error {
 	out := streams.NewOut(toOvndWriter{d.out})
 	out.SetIsTerminal(d.out.IsTerminal())
