@@ -59,7 +59,7 @@ func (v *versions) warnPassedOver(name string) []string {
 
 // externalWarnings returns the warnings about the external secrets and configs of the stack's services.
 func (d *deployment) externalWarnings() (warnings []string) {
-	for _, r := range d.rollouts {
+	for _, r := range d.services {
 		for _, ref := range r.Spec.TaskTemplate.ContainerSpec.Secrets {
 			warnings = append(warnings, d.secrets.warnPassedOver(ref.SecretName)...)
 		}
