@@ -61,7 +61,10 @@ func (m *Manager) Service(ctx context.Context, sw *Swarm, req Request) (s *swarm
 	if s, err = m.convert(sw, req); err != nil {
 		return nil, nil, err
 	}
-	if err := m.checkSlips(sw, s, sent, req.Current); err != nil && !req.Rollback {
+	if !req.Rollback {
+		err = m.checkSlips(sw, s, sent, req.Current)
+	}
+	if err != nil {
 		for _, kept := range warnings { // the cause may be a label that the file does not have
 			err = fmt.Errorf("%w\n%s", err, kept)
 		}
