@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"net/netip"
 	"os"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -35,10 +36,8 @@ type Conf struct {
 var noSearch = []string{"."}
 
 // ParseConf reads a resolv.conf. It skips invalid lines, like the C library.
-func ParseConf(file []byte) Conf { return Conf{}.with(file) }
-
-// with returns c changed by the lines of a file.
-func (c Conf) with(file []byte) Conf {
+func ParseConf(file []byte) Conf {
+	var c Conf
 	for line := range strings.Lines(string(file)) {
 		fields := strings.Fields(line)
 		if len(fields) < 2 {
@@ -180,6 +179,7 @@ type HostConf struct {
 	failed    bool // the last attempt to read the file failed, and was logged
 	conf      Conf // without ndots
 	options   []string
+	domain    string
 	upstreams []netip.AddrPort
 }
 
@@ -220,6 +220,14 @@ func (h *HostConf) Options() []string {
 	return h.options
 }
 
+// LocalDomain returns the domain in the host's name, unless the file has a search line. It is for [Config].
+func (h *HostConf) LocalDomain() string {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.refreshLocked()
+	return h.domain
+}
+
 // Search returns the search domains in the file, for [Config]. The caller must
 // not change the slice.
 func (h *HostConf) Search() []string { return h.Conf().Search }
@@ -236,15 +244,13 @@ func (h *HostConf) refreshLocked() {
 	if h.Original != nil {
 		file = h.Original(file)
 	}
-	conf := Conf{Search: h.localDomain()}.with(file)
-	h.conf, h.options, h.upstreams = conf.withoutNdots(), conf.Options, conf.Upstreams()
+	conf := ParseConf(file)
+	h.conf, h.options, h.upstreams, h.domain = conf.withoutNdots(), conf.Options, conf.Upstreams(), ""
+	if !searchLine.Match(file) {
+		name, _ := h.hostname() // without a name there is no domain
+		_, h.domain, _ = strings.Cut(name, ".")
+	}
 }
 
-// localDomain returns the search list of a file without one: the domain in the host's name. A sandbox has another name.
-func (h *HostConf) localDomain() []string {
-	name, _ := h.hostname() // without a name there is no domain
-	if _, domain, _ := strings.Cut(name, "."); domain != "" {
-		return []string{domain}
-	}
-	return nil
-}
+// searchLine matches a line that sets the search domains, even to none.
+var searchLine = regexp.MustCompile(`(?m)^\s*(search|domain)[ \t]+\S`)

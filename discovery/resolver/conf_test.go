@@ -114,15 +114,15 @@ func TestHostConf(t *testing.T) {
 		t.Errorf("no file: upstream %s, want none", got)
 	}
 	write(path, "nameserver 192.0.2.1\nsearch a.example\n")
-	if got := look(); got != "192.0.2.1" || h.Conf().Search[0] != "a.example" {
+	if got := look(); got != "192.0.2.1" || h.Conf().Search[0] != "a.example" || h.LocalDomain() != "" {
 		t.Errorf("new file: upstream %s", got)
 	}
 	write(path, "nameserver 192.0.2.22\noptions rotate ndots:1\n")
 	if got := look(); got != "192.0.2.22" || !slices.Equal(h.Conf().Options, []string{"rotate"}) || len(h.Options()) != 2 {
 		t.Errorf("changed file: upstream %s, options %q", got, h.Conf().Options)
 	}
-	if got := h.Search(); !slices.Equal(got, []string{"office.example"}) {
-		t.Errorf("without a search line the domains are %q, want that of the host's name", got)
+	if got := h.LocalDomain(); got != "office.example" || len(h.Search()) > 0 {
+		t.Errorf("without a search line the local domain is %q, and the search domains are %q", got, h.Search())
 	}
 	// Within one tick of the clock the file is replaced by one of the same size.
 	info, err := os.Stat(path)
@@ -177,7 +177,6 @@ func TestFilesOfTheHostComeAndGo(t *testing.T) {
 		var logged strings.Builder
 		log, file, reads := slog.New(slog.NewTextHandler(&logged, nil)), filepath.Join(t.TempDir(), "file"), 0
 		conf, hosts := NewHostConf(file, log), NewHostsFile(file, log)
-		conf.hostname = func() (string, error) { return "laptop", nil }
 		conf.Original = func(b []byte) []byte { reads++; return bytes.ReplaceAll(b, []byte("ours"), []byte("corp")) }
 		expect := func(want string, wantReads, warnings int) {
 			t.Helper()

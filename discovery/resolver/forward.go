@@ -65,9 +65,7 @@ func (c *client) forward(ctx context.Context, q *query) *dns.Msg {
 		if searchEnded && name != q.q.Name {
 			continue
 		}
-		candidate := *q
-		candidate.q.Name = name
-		answer, silent := c.ask(ctx, &candidate, false)
+		answer, silent := c.askCandidate(ctx, q, name)
 		switch {
 		case silent && c.allDown():
 			return c.noUpstream(q)
@@ -78,7 +76,7 @@ func (c *client) forward(ctx context.Context, q *query) *dns.Msg {
 			return q.relay(otherHost)
 		case len(answer.Answer) > 0:
 			return q.relayAs(name, answer)
-		case answer.Rcode == dns.RcodeSuccess && i < len(candidates)-1 && c.hasOtherFamily(ctx, &candidate):
+		case answer.Rcode == dns.RcodeSuccess && i < len(candidates)-1 && c.hasOtherFamily(ctx, q, name):
 			if otherHost = answer; c.pairs.has(q) {
 				return q.relay(otherHost)
 			}
@@ -93,6 +91,30 @@ func (c *client) forward(ctx context.Context, q *query) *dns.Msg {
 	return q.relay(best)
 }
 
+// askCandidate asks for q's name, or for that name in a domain.
+//
+// Some candidates are the node's guess. A name with dots may have been absolute, which a question does not show. And
+// the local domain is often that of a server with a wildcard record, which would stand in for every missing service. So
+// a guess counts only if a wildcard of the domain does not explain its records.
+func (c *client) askCandidate(ctx context.Context, q *query, name string) (answer *dns.Msg, silent bool) {
+	answer, silent = c.ask(ctx, q.named(name), false)
+	isGuess := name != q.q.Name && (strings.Contains(q.name, ".") || len(c.searchDomains()) == 0)
+	if !isGuess || answer == nil || len(answer.Answer) == 0 {
+		return answer, silent
+	}
+	isInAnswer := func(rr dns.RR) bool {
+		return slices.ContainsFunc(answer.Answer, func(own dns.RR) bool { return dataOf(own) == dataOf(rr) })
+	}
+	wildcard, _ := c.ask(ctx, q.named("*."+strings.TrimPrefix(name, q.q.Name)), false)
+	if wildcard != nil && slices.ContainsFunc(wildcard.Answer, isInAnswer) {
+		return nameError(q, 0), false
+	}
+	return answer, false
+}
+
+// dataOf returns a record without its name, TTL and type.
+func dataOf(rr dns.RR) string { return strings.TrimPrefix(rr.String(), rr.Header().String()) }
+
 // rankOfEmpty orders the answers without records. A name does not exist only if no candidate may exist. And one that
 // exists must not fail, since musl takes an error for AAAA as the result for A too.
 func rankOfEmpty(answer *dns.Msg) int {
@@ -101,8 +123,8 @@ func rankOfEmpty(answer *dns.Msg) int {
 
 // hasOtherFamily reports whether a name without addresses of q's type has some of the other. A lookup for both families
 // has to end at such a host, or it would get the addresses of two hosts.
-func (c *client) hasOtherFamily(ctx context.Context, q *query) bool {
-	answer, _ := c.ask(ctx, q.otherFamily(), false)
+func (c *client) hasOtherFamily(ctx context.Context, q *query, name string) bool {
+	answer, _ := c.askCandidate(ctx, q.otherFamily(), name)
 	return answer != nil && len(answer.Answer) > 0
 }
 
@@ -138,7 +160,11 @@ func (c *client) expansions(q *query) (names []string) {
 	if dots > 0 && (dots >= c.options().ndots || q.validates()) {
 		return nil
 	}
-	for _, domain := range c.searchDomains() {
+	domains := c.searchDomains()
+	if len(domains) == 0 && dots == 0 && c.scope.Search == nil && c.s.cfg.LocalDomain != nil {
+		domains = strings.Fields(c.s.cfg.LocalDomain())
+	}
+	for _, domain := range domains {
 		if strings.HasSuffix(q.name, "."+domain) {
 			return nil // the client is searching by itself
 		}

@@ -414,7 +414,7 @@ func TestBadAnswersOverTCP(t *testing.T) {
 	udp, tcp := sockets(t)
 	defer udp.Close()
 	defer tcp.Close()
-	ns := &nameServer{addr: serving.AddrPort(tcp.Addr()), dial: DialFromHost, stats: &s.stats}
+	ns := &nameServer{addr: serving.AddrPort(tcp.Addr()), dial: dialFromHost, stats: &s.stats}
 	for answer, want := range map[string]error{"\x00\x02x": io.ErrUnexpectedEOF, "\x00\x01x": errBogus, "": net.ErrClosed} {
 		ctx, cancel := context.WithCancel(t.Context())
 		var server sync.WaitGroup
@@ -481,7 +481,7 @@ func TestSecondTryWithoutEDNSIsLost(t *testing.T) {
 	})
 	s := New(Config{})
 	q := parsed(t, s.client(both), question("a.test", dns.TypeA).SetEdns0(ednsSize, false))
-	ns := &nameServer{addr: up.addr, dial: DialFromHost, timeout: 60 * time.Millisecond, stats: &s.stats}
+	ns := &nameServer{addr: up.addr, dial: dialFromHost, timeout: 60 * time.Millisecond, stats: &s.stats}
 	if answer, err := ns.exchange(t.Context(), q); err == nil || errors.Is(err, errNoAnswer) {
 		t.Errorf("%v, %v; want the server to count as silent", answer, err)
 	}

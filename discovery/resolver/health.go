@@ -19,13 +19,16 @@ The C library waits for a dead first server on every lookup. The node spares its
 slow name for a dead server: the company's names would then go to the second, public server, and fail there.
 
 So while a question stays unanswered, the node probes the server with questions that need no recursion. A server is
-down only if it has responded to nothing for a whole timeout. It still gets every question first, with a probe, but
-the next server's turn comes after downWait. Any response ends that state. */
+down only if it has responded to nothing for a whole timeout. It still gets a question first, with a probe, but the
+next server's turn comes after downWait. The questions that follow at once, such as for the search domains, pass it
+over. Any response ends that state. */
 
 const (
 	// downWait is how long a question waits for a sign of life from a server that is down.
 	downWait = 200 * time.Millisecond
-	// hurriedWait is the same for other servers, if the question is in a hurry.
+	// skipTime is how long after such a wait in vain the server is passed over.
+	skipTime = 500 * time.Millisecond
+	// hurriedWait is downWait for other servers, if the question is in a hurry.
 	hurriedWait = 1500 * time.Millisecond
 	// maxHealthRecords limits a healthTable. It grows only when resolv.conf changes.
 	maxHealthRecords = 64
@@ -55,6 +58,7 @@ type health struct {
 	down         bool
 	probing      bool
 	lastResponse time.Time
+	gaveUp       time.Time    // when a question last ended its wait for a sign of life
 	lastAnswered dns.Question // zero: none yet
 }
 
@@ -64,10 +68,22 @@ func (h *health) isDown() bool {
 	return h.down
 }
 
-func (h *health) respondedSince(t time.Time) bool {
+// givesUp reports whether the server has not responded since a time, and records that.
+func (h *health) givesUp(since time.Time) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return !h.lastResponse.Before(t)
+	if !h.lastResponse.Before(since) {
+		return false
+	}
+	h.gaveUp = time.Now()
+	return true
+}
+
+// isSkipped reports whether the server is down, and has just shown that again.
+func (h *health) isSkipped() bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.down && time.Since(h.gaveUp) < skipTime
 }
 
 // note records the result of an exchange that began at a time. It reports whether the server has just gone down.
@@ -130,7 +146,7 @@ func (c *client) askWatching(ctx context.Context, ns *nameServer, q *query, life
 		ctx, giveUp = context.WithCancel(ctx)
 		defer giveUp()
 		defer time.AfterFunc(lifeWait, func() {
-			if !ns.health.respondedSince(began) {
+			if ns.health.givesUp(began) {
 				giveUp()
 			}
 		}).Stop()

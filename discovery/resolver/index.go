@@ -241,7 +241,7 @@ func (c *changes) noteServiceMember(ep *directory.Endpoint, added bool) {
 // service records that now has replaced was. Either may be nil.
 func (c *changes) service(was, now *directory.Service) {
 	for _, svc := range []*directory.Service{was, now} {
-		if svc == nil {
+		if svc == nil || len(svc.Backends)+len(svc.Draining) == 0 { // its names wait for a task that is ready
 			continue
 		}
 		if svc == was {

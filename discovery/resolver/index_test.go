@@ -105,3 +105,17 @@ func TestTasksWithPendingProtocols(t *testing.T) {
 		}
 	}
 }
+
+// A service whose tasks are only starting has no address yet, so an alias that it shares leads to the ready service.
+func TestStartingServiceHasNoAddress(t *testing.T) {
+	s := directory.NewStore()
+	blue, green := task("blue", "10.10.0.2", 1, "10.10.0.3"), task("green", "10.10.0.4", 1, "10.10.0.5")
+	blue.Aliases, green.Aliases = []string{"app"}, []string{"app"}
+	green.Pending, green.PendingProtocols = true, directory.Only(directory.TCP)
+	network(s, "ngx_net", "10.10.0.0/16", 1, blue, green)
+	for name, want := range map[string]string{"app": "[10.10.0.2]", "green": "[]"} {
+		if addrs, _, known := New(Config{Store: s}).Lookup(both, name); fmt.Sprint(addrs) != want || !known {
+			t.Errorf("%s is %v, want %s; known: %t", name, addrs, want, known)
+		}
+	}
+}

@@ -90,6 +90,13 @@ func newQuery(fqdn string, qtype uint16) *query {
 	return &query{msg: msg, name: directory.CanonicalName(fqdn), q: msg.Question[0]}
 }
 
+// named returns q for another name.
+func (q *query) named(fqdn string) *query {
+	other := *q
+	other.q.Name = fqdn
+	return &other
+}
+
 // otherFamily returns q for AAAA if it asks for A, and the reverse.
 func (q *query) otherFamily() *query {
 	other := *q

@@ -27,6 +27,9 @@ type Config struct {
 	Upstreams func() []netip.AddrPort
 	// Search and Options return those lines of the host's resolv.conf. Both may be nil.
 	Search, Options func() []string
+	// LocalDomain returns the domain in which the host looks for names without a dot if it has no search domains, or
+	// "". It may be nil. Clients do not learn it.
+	LocalDomain func() string
 	// Hosts is the host's /etc/hosts, which has priority over the upstreams. It may be
 	// nil.
 	Hosts *HostsFile
@@ -70,8 +73,8 @@ type Scope struct {
 	Internal bool
 	// Upstreams replace the host's name servers if not nil (--dns), even if Internal is set.
 	Upstreams []netip.AddrPort
-	// Route returns the address and the way by which the node reaches one of Upstreams. dial is nil if there is
-	// none. Route is required with Upstreams.
+	// Route returns the address at which the node reaches one of Upstreams, or the zero value if it does not. dial
+	// is nil if the host reaches that address. Route is required with Upstreams.
 	Route func(server netip.AddrPort) (to netip.AddrPort, dial DialFunc)
 	// Inside, if not nil, replaces the host's name servers, Hosts and Upstreams, even
 	// if Internal is set.
@@ -100,7 +103,7 @@ type Server struct {
 	cfg      Config
 	log      *slog.Logger
 	indexes  *indexes
-	health   healthTable  // of the host's name servers
+	health   healthTable  // of the name servers that the host reaches
 	inFlight atomic.Int64 // questions being forwarded
 	stats    counters
 

@@ -74,7 +74,7 @@ func (c *client) checkSearch(q *query) *dns.Msg {
 	switch q.continuesSearch = c.searches.take(q, domains); {
 	case q.continuesSearch && q.q.Qtype != dns.TypeAAAA:
 		return c.emptyForSearch(q)
-	case !q.continuesSearch && len(domains) > 0 && q.asksAddress():
+	case !q.continuesSearch && q.asksAddress() && (len(domains) > 0 || !strings.Contains(q.name, ".")):
 		c.pairs.note(q)
 	}
 	return nil

@@ -132,6 +132,34 @@ func TestOrderOfSearch(t *testing.T) {
 	}
 }
 
+// A wildcard record does not answer for a domain that the node only guesses.
+func TestWildcardOfGuessedDomain(t *testing.T) {
+	up := upstream(t, func(q *dns.Msg) *dns.Msg {
+		m := recordsOf(t, q, "nas.corp. A 192.0.2.1", "a.test. A 192.0.2.2", "db.eu.corp. A 192.0.2.3")
+		if len(m.Answer) == 0 && strings.HasSuffix(q.Question[0].Name, ".corp.") {
+			return answerA(q, outside)
+		}
+		return m
+	})
+	s := New(Config{Store: world(), Upstreams: up.list, LocalDomain: func() string { return "corp" }})
+	pod := Scope{Search: []string{"corp"}, Options: []string{"ndots:5"}}
+	for _, tc := range []struct {
+		scope      Scope
+		name, want string
+	}{
+		{both, "nas", "NOERROR nas.corp. 192.0.2.1"},
+		{both, "db", "NXDOMAIN"},
+		{Scope{Search: noSearch}, "nas", "NXDOMAIN"},
+		{pod, "a.test", "NOERROR 192.0.2.2"},
+		{pod, "db.eu", "NOERROR db.eu.corp. 192.0.2.3"},
+		{pod, "db", "NOERROR db.corp. " + outside},
+	} {
+		if got := brief(exchange(t, "udp", serve(t, s, tc.scope), question(tc.name, dns.TypeA))); got != tc.want {
+			t.Errorf("%s: got %s, want %s", tc.name, got, tc.want)
+		}
+	}
+}
+
 // A name that does not exist outside still exists if the swarm has names below it.
 func TestNamesWithNamesBelow(t *testing.T) {
 	up := zone(t)

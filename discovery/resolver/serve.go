@@ -49,7 +49,7 @@ type client struct {
 	pairs    pairs
 	verdicts verdicts
 	inside   *insideClient // nil: use the host's name servers
-	health   healthTable   // of the client's own name servers
+	health   healthTable   // of the name servers that only the client reaches
 
 	udp     net.PacketConn
 	tcp     net.Listener

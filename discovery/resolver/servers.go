@@ -29,8 +29,7 @@ type nameServer struct {
 	stats   *counters
 }
 
-// DialFromHost is the [DialFunc] of the node's own network namespace.
-func DialFromHost(ctx context.Context, network string, to netip.AddrPort) (net.Conn, error) {
+func dialFromHost(ctx context.Context, network string, to netip.AddrPort) (net.Conn, error) {
 	return budget.DNS.Dialer().DialContext(ctx, network, to.String())
 }
 
@@ -55,7 +54,11 @@ func (c *client) ask(ctx context.Context, q *query, hurry bool) (answer *dns.Msg
 func (c *client) askInTurn(ctx context.Context, servers []*nameServer, q *query, hurry bool) (answer *dns.Msg, silent bool) {
 	silent = true
 	for _, ns := range servers {
-		reply, err := c.askWatching(ctx, ns, q, waitForLife(ns, servers, hurry))
+		lifeWait := waitForLife(ns, servers, hurry)
+		if lifeWait == downWait && ns.health.isSkipped() {
+			continue
+		}
+		reply, err := c.askWatching(ctx, ns, q, lifeWait)
 		switch {
 		case err == nil && !isReferral(reply):
 			return reply, false
@@ -88,13 +91,15 @@ func (c *client) nameServers(o options) []*nameServer {
 	}
 	servers := make([]*nameServer, 0, maxUpstreams)
 	for _, addr := range list {
-		ns := &nameServer{addr: addr, dial: DialFromHost, timeout: o.serverTimeout(), useVC: o.useVC, isGuess: isGuess, stats: &c.s.stats}
+		ns := &nameServer{addr: addr, dial: dialFromHost, timeout: o.serverTimeout(), useVC: o.useVC, isGuess: isGuess, stats: &c.s.stats}
 		table := &c.s.health
 		if c.scope.Upstreams != nil {
-			ns.addr, ns.dial = c.route(addr)
-			table = &c.health // the same address may be another server for another client
+			var own DialFunc
+			if ns.addr, own = c.route(addr); own != nil {
+				ns.dial, table = own, &c.health // the same address may be another server for another client
+			}
 		}
-		if len(servers) < maxUpstreams && ns.dial != nil && !c.isOwn(ns.addr) {
+		if len(servers) < maxUpstreams && ns.addr.IsValid() && !c.isOwn(ns.addr) {
 			ns.health = table.of(ns.addr)
 			servers = append(servers, ns)
 		}
@@ -102,12 +107,12 @@ func (c *client) nameServers(o options) []*nameServer {
 	return servers
 }
 
-// route returns how to reach one of the client's own name servers. dial is nil if there is no way.
+// route is [Scope.Route] without the servers that the client may not have.
 func (c *client) route(server netip.AddrPort) (to netip.AddrPort, dial DialFunc) {
 	addr := server.Addr()
 	// With a name server of its own, a client could give an allowed host any address.
 	if addr.String() == Addr || (addr.IsLoopback() || addr.IsUnspecified()) && c.isLimited() {
-		return server, nil
+		return netip.AddrPort{}, nil
 	}
 	return c.scope.Route(server)
 }

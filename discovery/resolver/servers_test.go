@@ -130,6 +130,7 @@ func TestDeadServer(t *testing.T) {
 			expectLookup(t, lookUp, "a.test", publicAddr, defaultTimeout)
 			for range 3 {
 				expectLookup(t, lookUp, "b.test", publicAddr, downWait)
+				expectLookup(t, lookUp, "b.test.corp.test", publicAddr, 0)
 				time.Sleep(time.Minute)
 			}
 			if roundTrip.Store(int64(back)); back > downWait {
@@ -202,7 +203,7 @@ func TestShortageAsksNoOtherServer(t *testing.T) {
 	scope := Scope{Upstreams: []netip.AddrPort{netip.AddrPortFrom(addr(outside), dnsPort), second.addr}}
 	scope.Route = func(to netip.AddrPort) (netip.AddrPort, DialFunc) {
 		if to == second.addr {
-			return to, DialFromHost
+			return to, nil
 		}
 		return to, func(context.Context, string, netip.AddrPort) (net.Conn, error) { return nil, syscall.EMFILE }
 	}
@@ -215,9 +216,9 @@ func TestShortageAsksNoOtherServer(t *testing.T) {
 func TestScopeUpstreams(t *testing.T) {
 	scope := Scope{Route: func(to netip.AddrPort) (netip.AddrPort, DialFunc) {
 		if to.Port() == 1 {
-			return to, nil
+			return netip.AddrPort{}, nil
 		}
-		return netip.AddrPortFrom(to.Addr(), to.Port()+100), DialFromHost
+		return netip.AddrPortFrom(to.Addr(), to.Port()+100), nil
 	}}
 	for _, a := range []string{"192.0.2.1:1", "127.0.0.11:53", "127.0.0.1:53", "0.0.0.0:53", "192.0.2.2:53", "192.0.2.3:53"} {
 		scope.Upstreams = append(scope.Upstreams, netip.MustParseAddrPort(a))
@@ -228,7 +229,9 @@ func TestScopeUpstreams(t *testing.T) {
 		c := New(Config{Upstreams: func() []netip.AddrPort { return []netip.AddrPort{defaultServer} }}).client(scope)
 		var got []string
 		for _, ns := range c.nameServers(c.options()) {
-			got = append(got, ns.addr.String())
+			if got = append(got, ns.addr.String()); ns.health != c.s.health.of(ns.addr) {
+				t.Errorf("each client has to find out for itself that %s is down", ns.addr)
+			}
 		}
 		if strings.Join(got, " ") != want {
 			t.Errorf("the servers are %v, want %s", got, want)

@@ -45,7 +45,7 @@ func fetchToken(addr string) error {
 	return err
 }
 
-// A connection succeeds as soon as the task listens: at its own node, at another one and at its VIP.
+// A connection succeeds as soon as the task listens: at its own node and at another one.
 func TestConnectionAsSoonAsTaskListens(t *testing.T) {
 	tier.CI(t)
 	t.Parallel()
@@ -63,9 +63,6 @@ func TestConnectionAsSoonAsTaskListens(t *testing.T) {
 		to := []string{hostPort(m.addr, port)}
 		if c.mode == "ingress" {
 			to = append(to, hostPort(bare.addr, port))
-		}
-		if c.node == "n1" {
-			to = append(to, name+":80")
 		}
 		m.must(append([]string{
 			"service", "create", "-d", "--name", name, "--mode", "replicated-job", "--constraint", "node.hostname==" + c.node, "--network", "net",

@@ -92,6 +92,9 @@ func (s *drawnServer) fateOf(name string) (fate string, id [3]byte) {
 	if name == "localhost." {
 		return "both", [3]byte{0, s.addr.As4()[2], 1}
 	}
+	if strings.HasPrefix(name, "*.") {
+		return "nxdomain", id
+	}
 	h := fnv.New64()
 	h.Write([]byte(strings.ToLower(name)))
 	r := rand.New(rand.NewPCG(s.seed, h.Sum64()))

@@ -205,11 +205,11 @@ func (t *Task) nameServerRouteLocked() func(netip.AddrPort) (netip.AddrPort, res
 			return server, fromSandbox
 		}
 		if m == nil {
-			return server, resolver.DialFromHost
+			return server, nil
 		}
 		if to, ok := m.NameServer(server, gateways); ok {
-			return to, resolver.DialFromHost
+			return to, nil
 		}
-		return server, nil
+		return netip.AddrPort{}, nil
 	}
 }
