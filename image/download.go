@@ -49,6 +49,7 @@ func (s *Store) download(ctx context.Context, r *repository, l wantedLayer) erro
 // fetchWithRetries completes a download. The limit for retries counts from the last new data.
 func (s *Store) fetchWithRetries(ctx context.Context, r *repository, l v1.Descriptor, in *receiver) error {
 	retries := retrier{limit: longRetries, report: func(status string) { s.received.Store(l.Digest, Progress{Status: status}) }}
+	retries.isMirror = r.mirror
 	if r.peer != nil { // the next source continues the download
 		retries.limit = shortRetries
 	}

@@ -77,6 +77,8 @@ func retryAfter(h http.Header) time.Duration {
 type retrier struct {
 	limit  retryLimit
 	report func(status string) // is called each second between two attempts
+	// isMirror shortens the retries after an error status: a mirror that cannot get a layer says so for a long time.
+	isMirror bool
 
 	failures int
 	since    time.Time // of the first failure
@@ -112,7 +114,7 @@ func (r *retrier) nextDelay(ctx context.Context, failure *transientError) (time.
 		r.since = time.Now()
 	}
 	limit := r.limit
-	if failure.firstContact && limit == longRetries {
+	if _, answered := transportError(failure); (failure.firstContact || r.isMirror && answered) && limit == longRetries {
 		limit = shortRetries
 	}
 	delay := max(backoff.Delay(firstRetryDelay, maxRetryDelay, r.failures-1), failure.retryAfter)

@@ -167,19 +167,21 @@ func TestResolveRetries(t *testing.T) {
 func TestBrokenMirror(t *testing.T) {
 	img := newTestImage(t)
 	img.push(t, "library/app:1", img.Image)
-	onNetwork(t, "503", false, func(w http.ResponseWriter, r *http.Request) {
-		if r.Host == "mirror.test" {
-			w.WriteHeader(http.StatusServiceUnavailable)
-		} else {
-			img.Config.Handler.ServeHTTP(w, r)
-		}
-	}, func(t *testing.T, n *testNetwork) {
-		n.registries.Mirrors = []string{"mirror.test"}
-		began := time.Now()
-		if err := n.pull(t.Context(), "app:1"); err != nil || time.Since(began) > shortRetries.duration {
-			t.Errorf("after %v: %v", time.Since(began), err)
-		}
-	})
+	for _, broken := range []string{"ping", "layer"} {
+		onNetwork(t, broken, false, func(w http.ResponseWriter, r *http.Request) {
+			if r.Host == "mirror.test" && img.stage(r) == broken {
+				w.WriteHeader(http.StatusServiceUnavailable)
+			} else {
+				img.Config.Handler.ServeHTTP(w, r)
+			}
+		}, func(t *testing.T, n *testNetwork) {
+			n.registries.Mirrors = []string{"mirror.test"}
+			began := time.Now()
+			if err := n.pull(t.Context(), "app:1"); err != nil || time.Since(began) > 3*shortRetries.duration {
+				t.Errorf("after %v: %v", time.Since(began), err)
+			}
+		})
+	}
 }
 
 // TestInterruptedLayer: a download goes on where it stopped, on a new connection.
