@@ -75,6 +75,12 @@ func TestMoreWaitsEnd(t *testing.T) {
 		"endless job": func(n *node) {
 			n.wantResult(n.service("create -q --name endless --mode replicated-job --restart-delay 1s -e CODE=3", exitsWithCode...), 1, "attempts", lastLine, "keeps trying")
 		},
+		"port of a stopping task": func(n *node) {
+			const slow = "--name slow --update-monitor " + brief + " --stop-signal WINCH --stop-grace-period 20s -p mode=host,published=7000,target=80 ovnd/whoami"
+			for _, command := range []string{"create " + slow, "scale -d slow=0", "scale slow=1", "rm slow", "create " + slow} {
+				n.wantResult(n.service(command), 0)
+			}
+		},
 		"no node": func(n *node) {
 			n.wantResult(n.service("create --name idle --mode global --constraint node.labels.a==b host/true"), 0, "no node is eligible")
 			n.wantResult(n.service("create --name unplaced --constraint node.labels.a==b host/true"), 1, "^service unplaced failed: no suitable node")
@@ -93,7 +99,7 @@ func testWaitForRollback(n *node) {
 	n.wantResult(n.service("inspect -f {{.UpdateStatus.State}} web"), 0, "rollback_completed")
 	n.wantResult(n.service("update --update-monitor 1m --update-failure-action pause --env-add CODE=3 web"), 1, "^service web failed: its update is paused", lastLine)
 	n.wantResult(n.service("rollback web"), 0, "converged$")
-	n.wantResult(n.service("scale web=0"), 0, "converged$")
+	n.wantResult(n.service("scale web=0"), 0, "Service web converged$")
 }
 
 func testWaitForEarlyEnd(n *node) {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"os/signal"
+	"slices"
 	"strings"
 	"time"
 
@@ -34,7 +35,16 @@ type Waiter struct {
 // A change is a service that a command has created or updated.
 type change struct {
 	id    string
+	name  string // empty for a new service
 	watch *rollout.Watch
+}
+
+// asTyped returns the service's name if the user has typed it, also as NAME=REPLICAS, and otherwise its ID.
+func (c change) asTyped(args []string) string {
+	if c.name != "" && slices.ContainsFunc(args, func(arg string) bool { return strings.HasPrefix(arg+"=", c.name+"=") }) {
+		return c.name
+	}
+	return c.id
 }
 
 // NewWaiter returns a Waiter for one command.
@@ -58,13 +68,13 @@ func (w *Waiter) Adopt(service *cobra.Command) {
 				return err
 			}
 			err := run(cmd, args) // `scale` may have changed some services in spite of an error
-			return w.waitForAll(cmd, err)
+			return w.waitForAll(cmd, args, err)
 		}
 	}
 }
 
 // waitForAll waits for each change in turn, and adds the failures to the command's own error.
-func (w *Waiter) waitForAll(cmd *cobra.Command, own error) error {
+func (w *Waiter) waitForAll(cmd *cobra.Command, args []string, own error) error {
 	if len(w.changes) == 0 {
 		return own
 	}
@@ -76,7 +86,7 @@ func (w *Waiter) waitForAll(cmd *cobra.Command, own error) error {
 		lines = append(lines, w.c.Explain(own))
 	}
 	for _, c := range w.changes {
-		failure, err := w.waitFor(ctx, c, quiet)
+		failure, err := w.waitFor(ctx, c, newProgress(w.c, c.asTyped(args), quiet))
 		lines = append(lines, failure...)
 		if ctx.Err() != nil {
 			lines = append(lines, "Operation continuing in background.", fmt.Sprintf("Use `%s service ps %s` to check progress.", w.c.Program(), c.id))
@@ -93,9 +103,8 @@ func (w *Waiter) waitForAll(cmd *cobra.Command, own error) error {
 }
 
 // waitFor shows the progress of a service until it is ready, or returns the lines that say why it has failed.
-func (w *Waiter) waitFor(ctx context.Context, c change, quiet bool) (failure []string, err error) {
+func (w *Waiter) waitFor(ctx context.Context, c change, p *progress) (failure []string, err error) {
 	source := rollout.Source{Manager: w.manager, Services: make(client.Filters).Add("id", c.id), Tasks: tasksOf(c.id)}
-	p := newProgress(w.c, c.id, quiet)
 	var status rollout.Status
 	shown := p.display(func(show func(jsonstream.Message) bool) { status, err = follow(ctx, source, c, p, show) })
 	if err := errors.Join(err, shown); err != nil {
@@ -153,7 +162,7 @@ type recordingClient struct {
 func (r recordingClient) ServiceCreate(ctx context.Context, o client.ServiceCreateOptions) (client.ServiceCreateResult, error) {
 	res, err := r.APIClient.ServiceCreate(ctx, o)
 	if err == nil && r.w.isRecording {
-		r.w.record(res.ID, nil, false)
+		r.w.record(res.ID, "", nil, false)
 	}
 	return res, err
 }
@@ -169,12 +178,12 @@ func (r recordingClient) ServiceUpdate(ctx context.Context, id string, o client.
 	}
 	res, err := r.APIClient.ServiceUpdate(ctx, id, o)
 	if err == nil {
-		r.w.record(id, before.Items, o.Rollback == "previous")
+		r.w.record(id, o.Spec.Name, before.Items, o.Rollback == "previous")
 	}
 	return res, err
 }
 
-func (w *Waiter) record(id string, before []swarm.Task, isRollback bool) {
+func (w *Waiter) record(id, name string, before []swarm.Task, isRollback bool) {
 	o := rollout.Options{Monitor: rollout.DefaultMonitor, MonitorAll: true, IsRollback: isRollback}
-	w.changes = append(w.changes, change{id, rollout.NewWatch(before, o)})
+	w.changes = append(w.changes, change{id, name, rollout.NewWatch(before, o)})
 }

@@ -196,7 +196,7 @@ func (j judge) judgeTask(s slot) Slot {
 	isTaken := !slices.Contains([]swarm.TaskState{swarm.TaskStateNew, swarm.TaskStatePending, swarm.TaskStateAssigned}, t.Status.State)
 	switch {
 	case isTaken && (t.Status.State != swarm.TaskStateReady || !isDelayed(t)):
-	case isDelayed(t), t.Status.Err == model.SuccessorWaits, slices.ContainsFunc(s.tasks, j.isStopping):
+	case isDelayed(t), t.Status.Err == model.SuccessorWaits, slices.ContainsFunc(s.tasks, j.isStopping), j.awaitsRoom(t):
 		v.state = slotBlocked
 	case t.Status.Err != "":
 		v.state, v.Started = slotStuck, true // waiting would not help its dependents
@@ -204,6 +204,25 @@ func (j judge) judgeTask(s slot) Slot {
 		v.state = slotQueued
 	}
 	return v
+}
+
+// awaitsRoom reports whether a task that finds no node may only lack the port or the resources of a stopping task, of any
+// service. Only those count that were stopping when it first found none, so a busy swarm cannot prolong the wait for ever.
+func (j judge) awaitsRoom(t *swarm.Task) (awaits bool) {
+	if !findsNoNode(t) {
+		return false
+	}
+	blockers, isKnown := j.blockers[t.ID]
+	for i := range j.seen.retired {
+		if other := &j.seen.retired[i]; j.isStopping(other) {
+			if !isKnown {
+				blockers = append(blockers, other.ID)
+			}
+			awaits = awaits || slices.Contains(blockers, other.ID)
+		}
+	}
+	j.blockers[t.ID] = blockers
+	return awaits
 }
 
 // isStopping reports whether a task is retired, and still runs on a node that can report its end.

@@ -30,6 +30,8 @@ type View struct {
 	UpToDate map[string]bool         // IDs of the tasks that have their service's spec
 
 	nodes map[string]swarm.Node // by ID
+	// retired are the tasks of all services that have to stop, or have stopped. They are read only while a task finds no node.
+	retired []swarm.Task
 	// stateOf asks a task's node. It returns nil if the state is unknown.
 	stateOf func(*swarm.Task) *container.State
 }
@@ -74,7 +76,17 @@ func (s Source) readTasks(ctx context.Context, v *View) error {
 	for _, t := range current.Items {
 		v.UpToDate[t.ID] = true
 	}
+	if err != nil || !slices.ContainsFunc(all.Items, func(t swarm.Task) bool { return findsNoNode(&t) }) {
+		return err
+	}
+	filters := make(client.Filters).Add("desired-state", string(swarm.TaskStateShutdown), string(swarm.TaskStateRemove))
+	retired, err := s.Manager.TaskList(ctx, client.TaskListOptions{Filters: filters})
+	v.retired = retired.Items
 	return err
+}
+
+func findsNoNode(t *swarm.Task) bool {
+	return t.Status.State == swarm.TaskStatePending && t.Status.Err != "" && !isRetired(t)
 }
 
 // askNodes returns a view's stateOf. Its calls share askTime, so a silent node with many tasks delays a view only once.

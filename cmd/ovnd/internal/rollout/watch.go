@@ -87,6 +87,7 @@ type Watch struct {
 	runningSince map[string]time.Time // by task ID; zero for those that ran before the change
 	isChecked    map[string]bool      // by task ID; see AsksForChecks
 	isConfirmed  map[string]bool      // by task ID; see hasDied
+	blockers     map[string][]string  // by task ID; see awaitsRoom
 	histories    map[slotKey]*history
 
 	trigger      *swarm.Task // whose end has made the manager pause or roll back the update
@@ -106,7 +107,7 @@ func NewWatch(before []swarm.Task, o Options) *Watch {
 	w := &Watch{
 		Options: o, isOld: make(map[string]bool), isRecorded: make(map[string]bool), runningSince: make(map[string]time.Time),
 		isChecked: make(map[string]bool), isConfirmed: make(map[string]bool), firstSeen: make(map[string]time.Time),
-		wasUpToDate: make(map[string]bool), histories: make(map[slotKey]*history),
+		wasUpToDate: make(map[string]bool), blockers: make(map[string][]string), histories: make(map[slotKey]*history),
 	}
 	for _, t := range before {
 		w.isOld[t.ID] = HasEnded(&t)

@@ -48,6 +48,7 @@ type step struct {
 	want   Phase
 	text   string // a part of the status's text or warning
 	change func(*swarm.Service)
+	leaves string // the ID of another service's task that is stopping
 }
 
 // A story is one wait.
@@ -110,6 +111,11 @@ func (c *story) view(s step) *View {
 				addTask(v, &service, slot, fmt.Sprintf("%d.%d", slot, i), name)
 			}
 		}
+	}
+	if s.leaves != "" {
+		other := task("running", "remove", "")
+		other.ID = s.leaves
+		v.retired = append(v.retired, other)
 	}
 	if s.change != nil {
 		s.change(&service)
@@ -241,6 +247,12 @@ func TestFailingServers(t *testing.T) {
 		{name: "rejected during a long delay", spec: with(hourly), steps: stays("failed rejected", Troubled, long, Failed, "no such image")},
 		{name: "in a long delay before the change", spec: with(hourly), before: "failed", steps: stays("failed delayed", Troubled, long, Failed, "exit 3")},
 		{name: "no node", steps: stays("unplaced", Troubled, long, Failed, "no suitable node"), reached: started},
+		{name: "no node while another task stops", steps: []step{
+			{slots: "unplaced", leaves: "a", want: Starting},
+			{at: long, slots: "unplaced", leaves: "a", want: Starting},
+			{at: 2 * long, slots: "unplaced", leaves: "b", want: Troubled},
+			{at: 3 * long, slots: "unplaced", leaves: "c", want: Failed},
+		}},
 		{name: "no node while another starts", peers: Peers{AreStarting: true}, steps: stays("unplaced", Troubled, long, Troubled, "")},
 		{name: "no node for the retry", steps: stays("failed unplaced", Troubled, long, Failed, "no suitable node")},
 		{name: "no address", steps: stays("new", Starting, 2*long, Failed, "no progress")},
