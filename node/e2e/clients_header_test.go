@@ -11,6 +11,7 @@ import (
 	"net"
 	"net/netip"
 	"os"
+	"os/signal"
 	"slices"
 	"strings"
 	"sync"
@@ -34,16 +35,25 @@ var (
 	removeHeader = []string{"--env-add=SETTING=" + expectsNone, "--label-rm=ovnd.client-address"}
 )
 
-// headerEchoMain greets each client with its setting, and echoes.
+// headerEchoMain greets each client with its setting, and echoes. At SIGTERM it finishes its open connections.
 func headerEchoMain() {
 	l, err := net.Listen("tcp", ":"+cmp.Or(os.Getenv("PORT_"+bothFamiliesPort), bothFamiliesPort))
 	if err != nil {
 		fatal(err)
 	}
-	serve(l, func(c net.Conn) {
-		fmt.Fprintln(c, os.Getenv("SETTING"))
-		_, _ = io.Copy(c, c)
-	})
+	stopped, _ := signal.NotifyContext(context.Background(), unix.SIGTERM)
+	context.AfterFunc(stopped, func() { l.Close() })
+	var open sync.WaitGroup
+	for c, err := l.Accept(); err == nil; c, err = l.Accept() {
+		open.Go(func() {
+			defer c.Close()
+			fmt.Fprintln(c, os.Getenv("SETTING"))
+			_, _ = io.Copy(c, c)
+		})
+	}
+	time.AfterFunc(2*time.Second, func() { os.Exit(0) }) // some tests hold connections
+	open.Wait()
+	os.Exit(0)
 }
 
 // serveHeaderEcho runs header-echo as the service echo on back.
