@@ -126,7 +126,7 @@ func (ns *nameServer) exchangeOnce(ctx context.Context, q *query, edns bool) (*d
 
 // overUDP sends a query from a new socket and returns the first answer that matches. It
 // repeats the query after a quarter of the timeout, and after two thirds without EDNS,
-// which some servers and firewalls drop.
+// which some servers and firewalls drop. It repeats nothing to a server that is only behind.
 func (ns *nameServer) overUDP(ctx context.Context, ask *upstreamQuery) (*dns.Msg, error) {
 	conn, err := ns.dial(ctx, "udp", ns.addr)
 	if err != nil {
@@ -144,8 +144,10 @@ func (ns *nameServer) overUDP(ctx context.Context, ask *upstreamQuery) (*dns.Msg
 	// The times count from the start, so that a pause of this process does not push the last query beyond the timeout.
 	began, ends := time.Now(), [len(sends)]time.Duration{ns.timeout / 4, ns.timeout * 2 / 3, ns.timeout}
 	for i, wire := range sends {
-		if _, err := conn.Write(wire); err != nil {
-			return nil, err
+		if i == 0 || !ns.health.isBehind(began) {
+			if _, err := conn.Write(wire); err != nil {
+				return nil, err
+			}
 		}
 		_ = conn.SetReadDeadline(began.Add(ends[i]))
 		answer, err := ns.readAnswer(conn, ask.msg, buf, &bogus)

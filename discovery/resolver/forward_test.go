@@ -481,7 +481,7 @@ func TestSecondTryWithoutEDNSIsLost(t *testing.T) {
 	})
 	s := New(Config{})
 	q := parsed(t, s.client(both), question("a.test", dns.TypeA).SetEdns0(ednsSize, false))
-	ns := &nameServer{addr: up.addr, dial: dialFromHost, timeout: 60 * time.Millisecond, stats: &s.stats}
+	ns := &nameServer{addr: up.addr, dial: dialFromHost, timeout: 60 * time.Millisecond, health: new(health), stats: &s.stats}
 	if answer, err := ns.exchange(t.Context(), q); err == nil || errors.Is(err, errNoAnswer) {
 		t.Errorf("%v, %v; want the server to count as silent", answer, err)
 	}

@@ -30,6 +30,8 @@ const (
 	skipTime = 500 * time.Millisecond
 	// hurriedWait is downWait for other servers, if the question is in a hurry.
 	hurriedWait = 1500 * time.Millisecond
+	// behindTime is the longest pause between two responses of a server that works through a queue.
+	behindTime = 500 * time.Millisecond
 	// maxHealthRecords limits a healthTable. It grows only when resolv.conf changes.
 	maxHealthRecords = 64
 )
@@ -58,6 +60,7 @@ type health struct {
 	down         bool
 	probing      bool
 	lastResponse time.Time
+	lastAsked    time.Time    // when the question of that response was sent
 	gaveUp       time.Time    // when a question last ended its wait for a sign of life
 	lastAnswered dns.Question // zero: none yet
 }
@@ -79,6 +82,14 @@ func (h *health) givesUp(since time.Time) bool {
 	return true
 }
 
+// isBehind reports whether the server is still answering questions that are older than one sent at a time. That one is
+// then queued rather than lost, and repeating it would only lengthen the queue.
+func (h *health) isBehind(sent time.Time) bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return time.Since(h.lastResponse) < behindTime && h.lastAsked.Before(sent)
+}
+
 // isSkipped reports whether the server is down, and has just shown that again.
 func (h *health) isSkipped() bool {
 	h.mu.Lock()
@@ -94,7 +105,7 @@ func (h *health) note(began time.Time, q dns.Question, err error) (wentDown bool
 		h.lastAnswered = q
 	}
 	if err == nil || errors.Is(err, errNoAnswer) {
-		h.down, h.lastResponse = false, time.Now()
+		h.down, h.lastResponse, h.lastAsked = false, time.Now(), began
 	} else if h.lastResponse.Before(began) && !h.down {
 		h.down, wentDown = true, true
 	}

@@ -198,6 +198,25 @@ func TestOptions(t *testing.T) {
 	})
 }
 
+// A server that works through a burst gets no question twice, or it would fall further behind.
+func TestBurstIsNotRepeated(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const burst, each = 400, 10 * time.Millisecond
+		var asked atomic.Int64
+		lookUp := virtualClient(t, "", func(_ string, q *dns.Msg) (*dns.Msg, time.Duration) {
+			return answerA(q, companyAddr), time.Duration(asked.Add(1)) * each
+		})
+		var asking sync.WaitGroup
+		for range burst {
+			asking.Go(func() { expectLookup(t, lookUp, "a.test", companyAddr, defaultTimeout) })
+			time.Sleep(time.Microsecond)
+		}
+		if asking.Wait(); asked.Load() != burst {
+			t.Errorf("%d lookups made %d queries", burst, asked.Load())
+		}
+	})
+}
+
 func TestShortageAsksNoOtherServer(t *testing.T) {
 	second := upstream(t, func(q *dns.Msg) *dns.Msg { return answerA(q, publicAddr) })
 	scope := Scope{Upstreams: []netip.AddrPort{netip.AddrPortFrom(addr(outside), dnsPort), second.addr}}
