@@ -64,7 +64,7 @@ func compareLookups(t *testing.T, stream uint64, worlds int) {
 	rig := newLookupRig(t)
 	rig.startAgent("--network", "staging", "--name", "consul") // neither name may hide a domain
 	var names []string
-	for _, host := range strings.Fields("www git nas Mail wiki ldap 4:ci 4:ns 4:ntp 6:vpn 6:ftp 6:smtp") {
+	for host := range strings.FieldsSeq("www git nas Mail wiki ldap 4:ci 4:ns 4:ntp 6:vpn 6:ftp 6:smtp") {
 		for _, domain := range []string{"", "2", "3", ".eu", ".service.consul", ".staging", ".a.test", ".example.com."} {
 			names = append(names, host+domain)
 		}

@@ -82,7 +82,7 @@ func (s *systemd) ready(ctx context.Context, paths statedir.Paths, describe func
 // logStopLimit warns if the node would have too little time to stop. "systemctl --user status" shows the log.
 func logStopLimit(ctx context.Context) {
 	if warning, remedy := stoplimit.Check(ctx); warning != "" {
-		slog.Warn(warning + ". To raise the limit: " + remedy)
+		slog.Warn("tasks may be killed at shutdown", "reason", warning, "remedy", remedy)
 	}
 }
 
