@@ -98,9 +98,14 @@ func (c *client) forward(ctx context.Context, q *query) *dns.Msg {
 // a guess counts only if a wildcard of the domain does not explain its records.
 func (c *client) askCandidate(ctx context.Context, q *query, name string) (answer *dns.Msg, silent bool) {
 	answer, silent = c.ask(ctx, q.named(name), false)
-	isGuess := name != q.q.Name && (strings.Contains(q.name, ".") || len(c.searchDomains()) == 0)
-	if !isGuess || answer == nil || len(answer.Answer) == 0 {
+	if name == q.q.Name || answer == nil || len(answer.Answer) == 0 {
 		return answer, silent
+	}
+	if answer.Rcode == dns.RcodeNameError { // a CNAME that leads nowhere does not end the search
+		return nameError(q, 0), false
+	}
+	if isGuess := strings.Contains(q.name, ".") || len(c.searchDomains()) == 0; !isGuess {
+		return answer, false
 	}
 	isInAnswer := func(rr dns.RR) bool {
 		return slices.ContainsFunc(answer.Answer, func(own dns.RR) bool { return dataOf(own) == dataOf(rr) })

@@ -104,7 +104,12 @@ func expectAnswer(t *testing.T, c *client, step string) {
 // The node tries the search domains in the order of the host's C library.
 func TestOrderOfSearch(t *testing.T) {
 	up := upstream(t, func(q *dns.Msg) *dns.Msg {
-		return recordsOf(t, q, "db. A 192.0.2.1", "db.a. A 192.0.2.2", "db.b. AAAA 2001:db8::3", "db.eu. A 192.0.2.4", "db.eu.b. A 192.0.2.5",
+		if q.Question[0].Name == "old.a." {
+			m := recordsOf(t, q)
+			m.Answer = []dns.RR{&dns.CNAME{Hdr: dns.RR_Header{Name: "old.a.", Rrtype: dns.TypeCNAME, Class: dns.ClassINET}, Target: "gone.a."}}
+			return m
+		}
+		return recordsOf(t, q, "old.b. A 192.0.2.7", "db. A 192.0.2.1", "db.a. A 192.0.2.2", "db.b. AAAA 2001:db8::3", "db.eu. A 192.0.2.4", "db.eu.b. A 192.0.2.5",
 			"git.a. TXT text", "git.b. A 192.0.2.6")
 	})
 	for _, tc := range []struct {
@@ -116,6 +121,7 @@ func TestOrderOfSearch(t *testing.T) {
 		{"", "db", dns.TypeAAAA, "NOERROR db.b. 2001:db8::3"},
 		{"", "git", dns.TypeA, "NOERROR git.b. 192.0.2.6"},
 		{"", "db.eu", dns.TypeA, "NOERROR 192.0.2.4"},
+		{"", "old", dns.TypeA, "NOERROR old.b. 192.0.2.7"},
 		{"", "nosuch", dns.TypeA, "NXDOMAIN"},
 		{"ndots:0", "db", dns.TypeA, "NOERROR 192.0.2.1"},
 		{"ndots:0", "git", dns.TypeA, "NOERROR git.b. 192.0.2.6"},
