@@ -13,8 +13,6 @@ import (
 )
 
 const (
-	// hostPairWait is how long a question waits for its pair if the families lead to different hosts, which is rare.
-	hostPairWait = 100 * time.Millisecond
 	// learningInterval is the time between two checks whether a name has become known.
 	learningInterval = 20 * time.Millisecond
 	// maxLearningWait limits that wait. Clients give a server 5 s, and ask again after SERVFAIL.
@@ -72,12 +70,12 @@ func (c *client) forward(ctx context.Context, q *query) *dns.Msg {
 		case answer == nil:
 			searchEnded = silent && name != q.q.Name
 			answer = q.failure(dns.RcodeServerFailure)
-		case len(answer.Answer) > 0 && otherHost != nil && c.pairs.await(ctx, q, hostPairWait):
+		case len(answer.Answer) > 0 && otherHost != nil && c.pairs.await(ctx, q, hostPair):
 			return q.relay(otherHost)
 		case len(answer.Answer) > 0:
 			return q.relayAs(name, answer)
 		case answer.Rcode == dns.RcodeSuccess && i < len(candidates)-1 && c.hasOtherFamily(ctx, q, name):
-			if otherHost = answer; c.pairs.has(q) {
+			if otherHost = answer; c.pairs.has(q, hostPair) {
 				return q.relay(otherHost)
 			}
 		}

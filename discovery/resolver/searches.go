@@ -19,12 +19,8 @@ So each empty answer accounts for one question in each search domain, and furthe
 does not search after an empty answer for AAAA, because it has got an address for A. Its next lookup of
 db.corp.example then shows that it is no search by asking for A too. */
 
-const (
-	// searchWindow is how long after an empty answer a client may still be searching. It may have cached that answer.
-	searchWindow = ttl * time.Second
-	// searchPairWait is how long a question for AAAA waits for its pair. Each search for that type alone is so much slower.
-	searchPairWait = 4 * time.Millisecond
-)
+// searchWindow is how long after an empty answer a client may still be searching. It may have cached that answer.
+const searchWindow = ttl * time.Second
 
 // searches remembers the questions after which one client may try its search domains.
 type searches struct {
@@ -83,7 +79,7 @@ func (c *client) checkSearch(q *query) *dns.Msg {
 // endSearch answers a question for AAAA that continues a search. It returns nil for other questions, and if the
 // question turns out to be one half of a lookup on purpose.
 func (c *client) endSearch(ctx context.Context, q *query) *dns.Msg {
-	if !q.continuesSearch || c.pairs.await(ctx, q, searchPairWait) {
+	if !q.continuesSearch || c.pairs.await(ctx, q, searchPair) {
 		return nil
 	}
 	return c.emptyForSearch(q)

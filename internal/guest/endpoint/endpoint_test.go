@@ -86,10 +86,11 @@ func TestBackendsTakeTurns(t *testing.T) {
 func TestStartingTaskThatListens(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, "net")
-	w.service("net", "web", true).start().announce(func(ep *directory.Endpoint) {
+	web := w.service("net", "web", true)
+	web.start().announce(func(ep *directory.Endpoint) {
 		ep.Pending, ep.PendingProtocols = true, directory.Only(directory.TCP)
 	})
-	expectServer(t, endpointOf(w.stacks()), "tcp", "web:80", "web.1")
+	expectServer(t, endpointOf(w.stacks()), "tcp", web.vip.String()+":80", "web.1")
 }
 
 func TestOneOfTwelveBackendsListens(t *testing.T) {
