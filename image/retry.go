@@ -56,7 +56,7 @@ func isTransientStatus(code int) bool {
 	return code >= http.StatusInternalServerError
 }
 
-// retryAfter returns the delay in a response's Retry-After header, 0 if there is none.
+// retryAfter returns the delay in a response's Retry-After header, or 0 without that header.
 func retryAfter(h http.Header) time.Duration {
 	text := h.Get("Retry-After")
 	if seconds, err := strconv.ParseUint(text, 10, 31); err == nil {
@@ -108,7 +108,7 @@ func (r *retrier) do(ctx context.Context, attempt func() error) error {
 // reset forgets the failures so far. A step calls it when it has made progress.
 func (r *retrier) reset() { r.failures = 0 }
 
-// nextDelay counts a failure, and returns the time until the next attempt, or false if there is none.
+// nextDelay counts a failure, and returns the time until the next attempt, or false if the retries are used up.
 func (r *retrier) nextDelay(ctx context.Context, failure *transientError) (time.Duration, bool) {
 	if r.failures++; r.failures == 1 {
 		r.since = time.Now()

@@ -230,7 +230,7 @@ func (c *client) searchFor(ctx context.Context, name string, qtype uint16) findi
 	return absent // systemd-resolved refuses names of a single label
 }
 
-// hasNoServers reports whether nobody has given the client a name server.
+// hasNoServers reports whether the client has no configured name server.
 func (c *client) hasNoServers() bool {
 	return c.inside == nil && !slices.ContainsFunc(c.nameServers(c.options()), func(ns *nameServer) bool { return !ns.isGuess })
 }

@@ -21,7 +21,7 @@ func (c *client) nonexistent(q *query, networks []*index) *dns.Msg {
 // A parent is the nearest parent domain of a name that is the swarm's.
 type parent struct {
 	name      string
-	on        *index // nil: there is none
+	on        *index // nil if the name has no such parent
 	isNetwork bool   // it is only the name of that network
 }
 

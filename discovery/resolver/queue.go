@@ -80,7 +80,7 @@ func (c *client) work(j job) {
 	}
 }
 
-// nextJob returns the oldest waiting question. If there is none, the calling worker has to end.
+// nextJob returns the oldest waiting question. If the queue is empty, the calling worker has to end.
 func (c *client) nextJob() (j job, ok bool) {
 	w := &c.workers
 	w.mu.Lock()

@@ -143,7 +143,7 @@ func (c *client) pointer(q *query, name string, version uint64) *dns.Msg {
 	return withSOA(reply, version)
 }
 
-// noPointer answers for a reverse name in p that belongs to nobody. The name of a whole range has names below it, and
+// noPointer answers for a reverse name in p without a PTR record. The name of a whole range has names below it, and
 // so exists (RFC 8020).
 func (c *client) noPointer(q *query, p netip.Prefix, version uint64) *dns.Msg {
 	labels := p.Bits() / 8

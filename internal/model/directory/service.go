@@ -23,7 +23,7 @@ type Service struct {
 
 	Backends []*Endpoint // accept new connections; sorted by Addr
 	Draining []*Endpoint // keep only their existing connections; sorted by Addr
-	Starting []*Endpoint // may listen at any moment, see [Endpoint.AwaitsListener]; sorted by Addr
+	Starting []*Endpoint // tasks for which [Endpoint.AwaitsListener] is true; sorted by Addr
 
 	claimedVIP netip.Addr // VIP in its endpoints' records; another service may get it, see Builder.assignVIP
 }
