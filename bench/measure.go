@@ -24,7 +24,7 @@ type test struct {
 	skip func(p *plane) string
 	// dials is set if the test needs nothing but TCP connections from a to b.
 	dials bool
-	// direction is toPeer or fromPeer if the load goes one way. Titles name it in a run with a peer.
+	// direction is toPeer or fromPeer if the load goes one way. See titleIn.
 	direction string
 	// atSourceLimit reports whether a round's result is the traffic source's and not the plane's; it may be nil.
 	atSourceLimit func(values map[string]float64) bool
@@ -37,6 +37,17 @@ const (
 	toPeer   = ", to the peer"
 	fromPeer = ", from the peer"
 )
+
+// titleIn returns the test's title with its direction. On one machine only the reverse has a name, iperf3's.
+func (t *test) titleIn(s *setup) string {
+	switch {
+	case s.real != nil:
+		return t.title + t.direction
+	case t.direction == fromPeer:
+		return t.title + ", reverse"
+	}
+	return t.title
+}
 
 // skipReason returns why the test cannot run on a plane, or "" if it can.
 func (t *test) skipReason(p *plane) string {
@@ -121,7 +132,7 @@ type measurement struct {
 	interval time.Duration // the window is divided into these for progress and report.Intervals
 	progress func(from, to time.Duration, bytes, packets uint64)
 	members  []*child // the sinks of a multicast group; they count as b's
-	receiver *child   // of flows from the peer; it counts as a's sink
+	receiver *child   // of flows from b; it counts as a's sink
 	observed *window  // the last one
 }
 

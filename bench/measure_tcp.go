@@ -22,24 +22,23 @@ func bulk(flows int) test {
 	}
 }
 
-// bulkTests returns bulk, and with a peer also its reverse: a real link often has two different rates.
-func (c *PathConfig) bulkTests(flows int) []test {
-	if c.Peer == nil {
-		return []test{bulk(flows)}
-	}
+// bulkTests returns bulk and its reverse: the two directions of a gateway or a proxy run different code, and a real
+// link often has two different rates.
+func bulkTests(flows int) []test {
 	back := bulk(flows)
 	back.name, back.direction = back.name+"-reverse", fromPeer
 	back.measure = func(ctx context.Context, m *measurement) (report.Round, error) { return m.reverse(ctx, flows) }
 	return []test{bulk(flows), back}
 }
 
-// reverse measures TCP flows from b to a.
+// reverse measures TCP flows from b to a. The source on a opens them, as a client that downloads.
 func (m *measurement) reverse(ctx context.Context, flows int) (round report.Round, err error) {
 	source, err := m.source(0, traffic.Spec{TCPFlows: flows, Reverse: true})
 	if err != nil {
 		return round, err
 	}
 	defer source.end()
+	defer m.countLibrary(source)()
 	m.receiver = source
 	if err := m.awaitArrival(ctx, bytesAt(0), instant{}); err != nil {
 		return round, err
@@ -58,6 +57,16 @@ func (m *measurement) reverse(ctx context.Context, flows int) (round report.Roun
 	m.receiver = nil
 	_, err = m.stopFlows(ctx, source)
 	return round, err
+}
+
+// countLibrary counts the source's CPU time as the plane's until undo, if the subject is a network stack inside it.
+func (m *measurement) countLibrary(source *child) (undo func()) {
+	if m.plane.library == nil {
+		return func() {}
+	}
+	a := m.plane.ends[0]
+	a.tools = []*process{{Process: source.Process, child: source}}
+	return func() { a.tools = nil }
 }
 
 // both returns a test with one TCP flow in each direction at the same time.
@@ -98,10 +107,7 @@ func (m *measurement) bulk(ctx context.Context, there, back int) (round report.R
 			return round, err
 		}
 	}
-	if a := m.plane.ends[0]; m.plane.library != nil { // the source's CPU time is the stack's
-		a.tools = []*process{{Process: sources[0].Process, child: sources[0]}}
-		defer func() { a.tools = nil }()
-	}
+	defer m.countLibrary(sources[0])()
 	w, err := m.observe(ctx, (*instant).bytes)
 	if err != nil {
 		return round, err

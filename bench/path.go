@@ -65,9 +65,9 @@ var Links = []string{LinkVeth, LinkWire, LinkNAT}
 
 // Names of the tests of a path.
 const (
-	TestTCP       = "tcp"         // one flow
-	TestTCPMany   = "tcp-many"    // PathConfig.Flows flows
-	TestTCPBoth   = "tcp-both"    // one flow in each direction
+	TestTCP       = "tcp"         // one flow, in one direction after the other
+	TestTCPMany   = "tcp-many"    // PathConfig.Flows flows, likewise
+	TestTCPBoth   = "tcp-both"    // one flow in each direction at the same time
 	TestUDP       = "udp"         // at a fixed rate, for each size
 	TestSearch    = "loss-search" // NDR and PDR, for each size
 	TestConnect   = "connect"     // new connections; the server sends first
@@ -335,9 +335,9 @@ func (c *PathConfig) tests(noICMP bool, mtu int) (out []test) {
 	for _, name := range c.Tests {
 		switch name {
 		case TestTCP:
-			out = append(out, c.bulkTests(1)...)
+			out = append(out, bulkTests(1)...)
 		case TestTCPMany:
-			out = append(out, c.bulkTests(c.Flows)...)
+			out = append(out, bulkTests(c.Flows)...)
 		case TestTCPBoth:
 			out = append(out, both())
 		case TestUDP:

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"os"
 	"slices"
 	"strings"
@@ -290,7 +291,7 @@ func TestStop(t *testing.T) {
 	if !errors.Is(err, context.Canceled) {
 		t.Errorf("error %v, want the context's", err)
 	}
-	if !r.Run.Interrupted || len(r.Benchmarks) != 2 || len(r.Benchmarks[0].Results[0].Rounds) == 0 {
+	if !r.Run.Interrupted || len(r.Benchmarks) != 3 || len(r.Benchmarks[0].Results[0].Rounds) == 0 {
 		t.Errorf("unexpected report of an interrupted run: %+v", r)
 	}
 	if err := r.Validate(); err != nil {
@@ -361,3 +362,18 @@ func TestTwice(t *testing.T) {
 // mayBeNone are metrics that can be 0: without losses, where one process serves
 // both sides, or on a machine with a coarse clock.
 var mayBeNone = map[string]bool{"cpu_host": true, "cpu_sender": true, "cpu_receiver": true, "allocs": true, "memory": true}
+
+// A gateway and a library can only open connections, and are still timed in both directions.
+func TestBothDirections(t *testing.T) {
+	tier.CI(t)
+	cfg := quick()
+	cfg.Verify, cfg.Window = true, 100*time.Millisecond
+	cfg.Subjects, cfg.Baselines, cfg.Tests = []string{bench.OvndEgress, bench.Ovnet}, nil, []string{bench.TestTCP}
+	var got []string
+	for _, b := range run(t, cfg).Benchmarks {
+		got = append(got, fmt.Sprintf("%s: %d", b.Title, len(b.Results)))
+	}
+	if want := []string{"TCP, one flow: 2", "TCP, one flow, reverse: 2"}; !slices.Equal(got, want) {
+		t.Errorf("benchmarks and their results: %q, want %q", got, want)
+	}
+}

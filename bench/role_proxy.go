@@ -116,7 +116,7 @@ func (p *plane) toPort(build hostBuilder) error {
 	if err := build(p, 1, hostSpec{Addr: inner[1]}); err != nil {
 		return err
 	}
-	p.ends[0].addr = netip.AddrPort{} // measured in one direction
+	p.ends[0].addr = netip.AddrPort{} // b opens no connections
 	p.ends[1].addr = netip.AddrPortFrom(inner[1], sinkPort)
 	p.ends[1].bind = netip.AddrPortFrom(loopback, sinkPort)
 	return nil

@@ -153,14 +153,11 @@ func (s *series) together(t test) int {
 // benchmark returns the report's entry for a test.
 func (s *series) benchmark(t test) *report.Benchmark {
 	b := &report.Benchmark{
-		Group: s.group, Name: t.name, Title: t.title, Varies: t.varies, Metrics: t.metrics, Params: make(map[string]string),
+		Group: s.group, Name: t.name, Title: t.titleIn(s.planes[0].setup), Varies: t.varies, Metrics: t.metrics, Params: make(map[string]string),
 		Results: []report.Result{}, // not null in JSON, if all planes skip the test
 	}
 	for _, params := range []map[string]string{s.params, t.params} {
 		maps.Copy(b.Params, params)
-	}
-	if s.planes[0].setup.real != nil {
-		b.Title += t.direction
 	}
 	if b.Varies == "" {
 		b.Varies = s.varies

@@ -19,12 +19,19 @@ type DialFunc func(ctx context.Context, network, address string) (net.Conn, erro
 // RunDialed is Run for a Spec with TCPFlows, on the connections of a network stack in this process.
 // The stack chooses the congestion control.
 func (s *Source) RunDialed(ctx context.Context, dial DialFunc) error {
+	to := s.spec.To
+	if s.spec.Reverse {
+		to = TransferAddr(to)
+	}
 	g, flows := errgroup.WithContext(ctx)
 	for flow := range s.spec.TCPFlows {
 		g.Go(func() error {
-			conn, err := dial(flows, "tcp", s.spec.To.String())
+			conn, err := dial(flows, "tcp", to.String())
 			if err != nil {
 				return err
+			}
+			if s.spec.Reverse {
+				return s.download(flows, conn)
 			}
 			defer conn.Close()
 			defer onEnd(flows, func() { _ = conn.SetWriteDeadline(time.Now()) })()
