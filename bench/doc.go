@@ -29,7 +29,8 @@
 // # Subjects
 //
 // The inner MTU is 1450 on plain networks, 1424 on encrypted ones, 1400 for guests, 1420 for wireguard-go and 1440 for
-// Nebula.
+// Nebula. The gateway has a node's MTU. Each peer runs as its manual recommends for speed (plane_peers.go), and
+// the report has its version and options.
 //
 // Nodes keep their flow log, except in ovnd-no-flows. ovnd-ethernet has the TAP devices of containers. The kernel's TCP
 // uses --congestion, by default CUBIC, also in gateways and proxies. For guests, fixed answers replace the manager's

@@ -77,8 +77,9 @@ type end struct {
 type plane struct {
 	subject string
 	ends    [2]*end
-	mtu     int  // inner MTU in bytes
-	noICMP  bool // ICMP does not pass, or something on the path answers it
+	mtu     int    // inner MTU in bytes
+	options string // of a peer, for the report
+	noICMP  bool   // ICMP does not pass, or something on the path answers it
 	// proxied is set for a program that uses stream sockets: the kernel does not
 	// count their system calls and the bytes that they copy.
 	proxied  bool

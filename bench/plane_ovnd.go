@@ -9,6 +9,7 @@ import (
 
 	"github.com/ovnd/ovnd/dataplane"
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/packet/ip6"
 	"github.com/ovnd/ovnd/lab"
@@ -181,7 +182,7 @@ func (p *plane) oneNode(vip *vipSpec) error {
 func (p *plane) buildEgress() error { return p.egressWith(netip.Addr{}) }
 
 func (p *plane) egressWith(listedSink netip.Addr) error {
-	sandbox, err := p.behindA()
+	sandbox, err := p.behindA(model.GatewayMTU)
 	if err != nil {
 		return err
 	}
@@ -212,13 +213,13 @@ func (p *plane) buildEgress6() error {
 }
 
 // behindA links the hosts and returns a third one, which is to reach b through a
-// program on a.
-func (p *plane) behindA() (*lab.Host, error) {
+// program on a. mtu is that of the device between the two.
+func (p *plane) behindA(mtu int) (*lab.Host, error) {
 	if p.setup.ipv6 {
 		return nil, errIPv4Only
 	}
 	p.link()
-	p.mtu, p.proxied = p.setup.mtu, true
+	p.mtu, p.proxied = mtu, true
 	p.noICMP = true // whether ping works depends on the machine's settings
 	under := p.setup.under()
 	p.ends[0].host.Route("0.0.0.0/0", "eth0", under[1])

@@ -2,6 +2,7 @@ package bench
 
 import (
 	"bytes"
+	"cmp"
 	"crypto/ecdh"
 	"crypto/rand"
 	"errors"
@@ -11,7 +12,6 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
 	"time"
@@ -65,6 +65,7 @@ func (p *plane) linkWireGuard() (specs [2]*wireguardSpec, err error) {
 // wireGuardEnds returns the two ends of a tunnel, which reach each other at these addresses.
 func (p *plane) wireGuardEnds(at [2]netip.AddrPort) (specs [2]*wireguardSpec, err error) {
 	p.mtu = p.setup.mtu - wireguardOverhead
+	p.options = fmt.Sprintf("MTU %d, with its own offloads and buffers", p.mtu) // it has no other settings for speed
 	var keys [2]*ecdh.PrivateKey
 	for i := range keys {
 		if keys[i], err = ecdh.X25519().GenerateKey(rand.Reader); err != nil {
@@ -139,49 +140,65 @@ func (t *tail) String() string {
 	return ": " + string(text)
 }
 
+// tapMTU is the MTU of the device behind slirp4netns and pasta. The manual of the first recommends it, and it is
+// the default of pasta and rootlesskit. The packets never meet a wire.
+const tapMTU = 65520
+
 // buildSlirp connects a namespace to host a with slirp4netns.
 func (p *plane) buildSlirp() error {
-	sandbox, err := p.behindA()
+	sandbox, err := p.behindA(tapMTU)
 	if err != nil {
 		return err
 	}
-	err = p.program(p.ends[0], "slirp4netns", "--configure", "--disable-host-loopback", "--mtu", strconv.Itoa(p.mtu),
-		"--netns-type=path", p.lab.NSPath(sandbox), "tap0")
+	options := []string{"--configure", "--mtu=" + number(tapMTU), "--disable-host-loopback"}
+	p.options = strings.Join(options, " ")
+	err = p.program(p.ends[0], "slirp4netns", append(options, "--netns-type=path", p.lab.NSPath(sandbox), "tap0")...)
 	p.moveSource(sandbox)
 	return err
 }
-
-// pastaBuffer has the minimum, default and maximum size in bytes of TCP send
-// buffers behind pasta. The version in Debian 12 (2023_03_09) accepts more than it
-// can pass on and loses the rest, so a flow with a larger buffer stalls for
-// seconds. With this size it loses nothing and reaches its highest throughput.
-const pastaBuffer = "4096 16384 212992"
 
 // buildPasta connects a namespace to host a with pasta.
 func (p *plane) buildPasta() error {
-	sandbox, err := p.behindA()
+	sandbox, err := p.behindA(tapMTU)
 	if err != nil {
 		return err
 	}
-	sandbox.Sysctl("net/ipv4/tcp_wmem", pastaBuffer)
-	err = p.program(p.ends[0], "pasta", "--foreground", "--config-net", "--no-map-gw", "--ipv4-only", "--mtu", strconv.Itoa(p.mtu),
-		"--runas", "0:0", "-t", "none", "-u", "none", "-T", "none", "-U", "none", "--netns", p.lab.NSPath(sandbox))
+	err = p.startPasta(p.ends[0], sandbox, "none")
 	p.moveSource(sandbox)
 	return err
 }
 
+// startPasta connects a sandbox to the host of an end, which forwards udpPorts to it. As under Podman, pasta does
+// not scan for other ports to forward.
+func (p *plane) startPasta(e *end, sandbox *lab.Host, udpPorts string) error {
+	options := []string{"--config-net", "--mtu", number(tapMTU), "--no-map-gw", "-4", "-t", "none", "-u", udpPorts, "-T", "none", "-U", "none"}
+	p.options = strings.Join(options, " ")
+	return p.program(e, "pasta", append(options, "--foreground", "--runas", "0:0", "--netns", p.lab.NSPath(sandbox))...)
+}
+
 // nebulaConfig is a host's configuration: the addresses of the other host, and no
-// firewall.
+// firewall. The options for speed follow it.
 const nebulaConfig = `pki: {ca: %[1]s/ca.crt, cert: %[1]s/%[2]s.crt, key: %[1]s/%[2]s.key}
 static_host_map: {"%[3]s": ["%[4]s:4242"]}
 lighthouse: {am_lighthouse: false}
-listen: {host: 0.0.0.0, port: 4242}
-tun: {dev: ov0, mtu: %[5]d}
 logging: {level: error}
 firewall:
   outbound: [{port: any, proto: any, host: any}]
   inbound: [{port: any, proto: any, host: any}]
 `
+
+// nebulaOptions returns the settings that Nebula's example configuration has for speed, as lines of YAML.
+// Its offloads are off by default, and releases before 1.12 ignore their keys.
+func (p *plane) nebulaOptions() []string {
+	const exampleBuffer = 3412512
+	buffer := min(cmp.Or(p.setup.buffer, exampleBuffer), exampleBuffer)
+	return []string{
+		"cipher: aes",
+		fmt.Sprintf("routines: %s", cmp.Or(os.Getenv("ROUTINES"), "1")),
+		fmt.Sprintf("listen: {port: 4242, udp_offloads: true, read_buffer: %d, write_buffer: %[1]d}", buffer),
+		fmt.Sprintf("tun: {dev: ov0, mtu: %d, use_offloads: true, tx_queue: 5000}", p.mtu),
+	}
+}
 
 // buildNebula connects the hosts with nebula. It creates the certificates.
 func (p *plane) buildNebula() error {
@@ -194,6 +211,8 @@ func (p *plane) buildNebula() error {
 	}
 	p.link()
 	p.mtu = p.setup.mtu - nebulaOverhead
+	options := p.nebulaOptions()
+	p.options = strings.Join(options, ", ")
 	for i, e := range p.ends {
 		name := e.host.Name()
 		err := nebulaCert(dir, "sign", "-name", name, "-ip", netip.PrefixFrom(inner[i], innerSubnet.Bits()).String(),
@@ -202,7 +221,7 @@ func (p *plane) buildNebula() error {
 			return err
 		}
 		config := filepath.Join(dir, name+".yml")
-		text := fmt.Sprintf(nebulaConfig, dir, name, inner[1-i], p.setup.under()[1-i], p.mtu)
+		text := fmt.Sprintf(nebulaConfig, dir, name, inner[1-i], p.setup.under()[1-i]) + strings.Join(options, "\n")
 		if err := os.WriteFile(config, []byte(text), 0o600); err != nil {
 			return err
 		}

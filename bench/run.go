@@ -342,7 +342,7 @@ func (s *series) describe(baselines []string) {
 			sub.title = "the bare link"
 		}
 		s.report.Subjects = append(s.report.Subjects, report.Subject{
-			Name: sub.name, Title: sub.title, Kind: sub.kind, Version: sub.version(), MTU: p.mtu,
+			Name: sub.name, Title: sub.title, Kind: sub.kind, Version: sub.version(), Options: p.options, MTU: p.mtu,
 			Baseline: slices.Contains(baselines, sub.name), Sealed: sub.sealed,
 		})
 		if len(s.report.Settings.Offloads) == 0 {

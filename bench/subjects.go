@@ -1,6 +1,7 @@
 package bench
 
 import (
+	"cmp"
 	"os/exec"
 	"runtime/debug"
 	"slices"
@@ -74,50 +75,50 @@ type subjectSpec struct {
 	name, title string
 	kind        string // report.KindOvnd etc.
 	sealed      bool
-	program     string // required program; "" for none
+	programs    []string // that have to be installed
 	build       func(*plane) error
 }
 
 // subjects are all subjects, baselines first.
 var subjects = []subjectSpec{
-	{Veth, "bare veth", report.KindKernel, false, "", (*plane).buildVeth},
-	{Kernel, "kernel VXLAN", report.KindKernel, false, "", (*plane).buildKernel},
-	{kernelBridge, "kernel VXLAN with a bridge", report.KindKernel, false, "", (*plane).buildKernelBridge},
-	{PassThrough, "system calls alone", report.KindPeer, false, "", (*plane).buildPassThrough},
-	{WireGuard, "wireguard-go", report.KindPeer, true, "", (*plane).buildWireGuard},
-	{WireGuardStack, "wireguard-go, tun/netstack", report.KindPeer, true, "", (*plane).buildWireGuardStack},
-	{Nebula, "nebula", report.KindPeer, true, "nebula", (*plane).buildNebula},
-	{Slirp4netns, "slirp4netns", report.KindPeer, false, "slirp4netns", (*plane).buildSlirp},
-	{Pasta, "pasta", report.KindPeer, false, "pasta", (*plane).buildPasta},
-	{RootlessKit, "rootlesskit, published port", report.KindPeer, false, "rootlesskit", (*plane).buildRootlessKit},
-	{Ovnd, "ovnd, plain", report.KindOvnd, false, "", (*plane).buildOvnd},
-	{ovndEthernet, "ovnd, Ethernet", report.KindOvnd, false, "", (*plane).buildEthernet},
-	{OvndRules, "ovnd, one rule", report.KindOvnd, false, "", (*plane).buildRules},
-	{OvndManyRules, "ovnd, 10,000 rules", report.KindOvnd, false, "", (*plane).buildManyRules},
-	{OvndFlows, "ovnd, flow log", report.KindOvnd, false, "", (*plane).buildOvnd},
-	{ovndNoFlows, "ovnd, no flow log", report.KindOvnd, false, "", (*plane).buildNoFlows},
-	{ovndMulticast, "ovnd, with multicast", report.KindOvnd, false, "", (*plane).buildMulticast},
-	{OvndChaCha, "ovnd, ChaCha20-Poly1305", report.KindOvnd, true, "", (*plane).buildChaCha},
-	{OvndAES, "ovnd, AES-256-GCM", report.KindOvnd, true, "", (*plane).buildAES},
-	{OvndNAT, "ovnd, AES-256-GCM, through NAT", report.KindOvnd, true, "", (*plane).buildNAT},
-	{OvndRelay, "ovnd, AES-256-GCM, via a relay", report.KindOvnd, true, "", (*plane).buildRelay},
-	{OvndTCPRelay, "ovnd, AES-256-GCM, via a relay over TCP", report.KindOvnd, true, "", (*plane).buildTCPRelay},
-	{OvndLocal, "ovnd, one node", report.KindOvnd, false, "", (*plane).buildLocal},
-	{OvndVIP, "ovnd, VIP, direct", report.KindOvnd, false, "", (*plane).buildVIP},
-	{OvndVIPVia, "ovnd, VIP, proxied", report.KindOvnd, false, "", (*plane).buildProxiedVIP},
-	{OvndEgress, "ovnd, gateway", report.KindOvnd, false, "", (*plane).buildEgress},
-	{ovndEgress6, "ovnd, gateway, IPv6", report.KindOvnd, false, "", (*plane).buildEgress6},
-	{ovndEgressList, "ovnd, gateway, allowed hosts", report.KindOvnd, false, "", (*plane).buildEgressList},
-	{OvndProxy, "ovnd, proxy", report.KindOvnd, false, "", (*plane).buildProxy},
-	{OvndPort, "ovnd, port without TUN", report.KindOvnd, false, "", (*plane).buildPort},
-	{OvndPublished, "ovnd, published port", report.KindOvnd, false, "", (*plane).buildPublished},
-	{OvndFarProxy, "ovnd, proxy, two nodes", report.KindOvnd, false, "", (*plane).buildFarProxy},
-	{OvndFarPort, "ovnd, port without TUN, two nodes", report.KindOvnd, false, "", (*plane).buildFarPort},
-	{OvndFarPublished, "ovnd, published port, two nodes", report.KindOvnd, false, "", (*plane).buildFarPublished},
-	{"ovnd-published-keep", "ovnd, published port, two nodes, client's address", report.KindOvnd, false, "", (*plane).buildKeptClients},
-	{OvndGuest, "ovnd, guest", report.KindOvnd, true, "", (*plane).buildGuest},
-	{OvndForward, "ovnd, guest, forward", report.KindOvnd, true, "", (*plane).buildForward},
-	{Ovnet, "ovnet", report.KindOvnd, true, "", (*plane).buildOvnet},
+	{Veth, "bare veth", report.KindKernel, false, nil, (*plane).buildVeth},
+	{Kernel, "kernel VXLAN", report.KindKernel, false, nil, (*plane).buildKernel},
+	{kernelBridge, "kernel VXLAN with a bridge", report.KindKernel, false, nil, (*plane).buildKernelBridge},
+	{PassThrough, "system calls alone", report.KindPeer, false, nil, (*plane).buildPassThrough},
+	{WireGuard, "wireguard-go", report.KindPeer, true, nil, (*plane).buildWireGuard},
+	{WireGuardStack, "wireguard-go, tun/netstack", report.KindPeer, true, nil, (*plane).buildWireGuardStack},
+	{Nebula, "nebula", report.KindPeer, true, []string{"nebula"}, (*plane).buildNebula},
+	{Slirp4netns, "slirp4netns", report.KindPeer, false, []string{"slirp4netns"}, (*plane).buildSlirp},
+	{Pasta, "pasta", report.KindPeer, false, []string{"pasta"}, (*plane).buildPasta},
+	{RootlessKit, "rootlesskit, published port", report.KindPeer, false, []string{"rootlesskit", "slirp4netns"}, (*plane).buildRootlessKit},
+	{Ovnd, "ovnd, plain", report.KindOvnd, false, nil, (*plane).buildOvnd},
+	{ovndEthernet, "ovnd, Ethernet", report.KindOvnd, false, nil, (*plane).buildEthernet},
+	{OvndRules, "ovnd, one rule", report.KindOvnd, false, nil, (*plane).buildRules},
+	{OvndManyRules, "ovnd, 10,000 rules", report.KindOvnd, false, nil, (*plane).buildManyRules},
+	{OvndFlows, "ovnd, flow log", report.KindOvnd, false, nil, (*plane).buildOvnd},
+	{ovndNoFlows, "ovnd, no flow log", report.KindOvnd, false, nil, (*plane).buildNoFlows},
+	{ovndMulticast, "ovnd, with multicast", report.KindOvnd, false, nil, (*plane).buildMulticast},
+	{OvndChaCha, "ovnd, ChaCha20-Poly1305", report.KindOvnd, true, nil, (*plane).buildChaCha},
+	{OvndAES, "ovnd, AES-256-GCM", report.KindOvnd, true, nil, (*plane).buildAES},
+	{OvndNAT, "ovnd, AES-256-GCM, through NAT", report.KindOvnd, true, nil, (*plane).buildNAT},
+	{OvndRelay, "ovnd, AES-256-GCM, via a relay", report.KindOvnd, true, nil, (*plane).buildRelay},
+	{OvndTCPRelay, "ovnd, AES-256-GCM, via a relay over TCP", report.KindOvnd, true, nil, (*plane).buildTCPRelay},
+	{OvndLocal, "ovnd, one node", report.KindOvnd, false, nil, (*plane).buildLocal},
+	{OvndVIP, "ovnd, VIP, direct", report.KindOvnd, false, nil, (*plane).buildVIP},
+	{OvndVIPVia, "ovnd, VIP, proxied", report.KindOvnd, false, nil, (*plane).buildProxiedVIP},
+	{OvndEgress, "ovnd, gateway", report.KindOvnd, false, nil, (*plane).buildEgress},
+	{ovndEgress6, "ovnd, gateway, IPv6", report.KindOvnd, false, nil, (*plane).buildEgress6},
+	{ovndEgressList, "ovnd, gateway, allowed hosts", report.KindOvnd, false, nil, (*plane).buildEgressList},
+	{OvndProxy, "ovnd, proxy", report.KindOvnd, false, nil, (*plane).buildProxy},
+	{OvndPort, "ovnd, port without TUN", report.KindOvnd, false, nil, (*plane).buildPort},
+	{OvndPublished, "ovnd, published port", report.KindOvnd, false, nil, (*plane).buildPublished},
+	{OvndFarProxy, "ovnd, proxy, two nodes", report.KindOvnd, false, nil, (*plane).buildFarProxy},
+	{OvndFarPort, "ovnd, port without TUN, two nodes", report.KindOvnd, false, nil, (*plane).buildFarPort},
+	{OvndFarPublished, "ovnd, published port, two nodes", report.KindOvnd, false, nil, (*plane).buildFarPublished},
+	{"ovnd-published-keep", "ovnd, published port, two nodes, client's address", report.KindOvnd, false, nil, (*plane).buildKeptClients},
+	{OvndGuest, "ovnd, guest", report.KindOvnd, true, nil, (*plane).buildGuest},
+	{OvndForward, "ovnd, guest, forward", report.KindOvnd, true, nil, (*plane).buildForward},
+	{Ovnet, "ovnet", report.KindOvnd, true, nil, (*plane).buildOvnet},
 }
 
 // Baselines returns the subjects that others can be compared with.
@@ -145,14 +146,13 @@ func findSubject(name string) (subjectSpec, bool) {
 	return subjects[i], true
 }
 
-// missing returns the program that the subject requires if it is not installed,
+// missing returns a program that the subject requires and that is not installed,
 // otherwise "".
 func (s subjectSpec) missing() string {
-	if s.program == "" {
-		return ""
-	}
-	if _, err := exec.LookPath(s.program); err != nil {
-		return s.program
+	for _, program := range s.programs {
+		if _, err := exec.LookPath(program); err != nil {
+			return program
+		}
 	}
 	return ""
 }
@@ -168,10 +168,14 @@ func (s subjectSpec) version() string {
 		}
 	case s.name == WireGuard, s.name == WireGuardStack:
 		return moduleVersion("golang.zx2c4.com/wireguard")
-	case s.program != "":
-		return programVersion(s.program)
+	case len(s.programs) == 1 && s.programs[0] == s.name:
+		return programVersion(s.name)
 	}
-	return ""
+	versions := make([]string, len(s.programs))
+	for i, program := range s.programs {
+		versions[i] = program + " " + programVersion(program)
+	}
+	return strings.Join(versions, ", ")
 }
 
 func moduleVersion(path string) string {
@@ -187,17 +191,30 @@ func moduleVersion(path string) string {
 	return ""
 }
 
-// programVersion returns the first word with a digit that the program prints when
-// asked for its version.
+// programVersion returns the version that a program prints, or else that of its package. Debian 12's pasta
+// prints "unknown version", and Debian 13's prints nothing into a pipe.
 func programVersion(program string) string {
-	out, err := exec.Command(program, "--version").Output()
-	if err != nil {
-		out, _ = exec.Command(program, "-version").Output() // for programs with Go's flag package
-	}
-	for word := range strings.FieldsSeq(string(out)) {
+	out, _ := exec.Command(program, "--version").Output() // without output the package is asked
+	line, _, _ := strings.Cut(string(out), "\n")
+	for word := range strings.FieldsSeq(line) {
 		if strings.ContainsAny(word, "0123456789") && !strings.Contains(word, program) {
 			return word
 		}
 	}
-	return ""
+	return cmp.Or(packageVersion(program), "unknown version")
+}
+
+// packageVersion returns the version of the Debian package that has installed a program, or "".
+func packageVersion(program string) string {
+	path, err := exec.LookPath(program)
+	if err != nil {
+		return ""
+	}
+	owner, err := exec.Command("dpkg-query", "--search", path).Output()
+	if err != nil {
+		return ""
+	}
+	name, _, _ := strings.Cut(string(owner), ": ")
+	version, _ := exec.Command("dpkg-query", "--show", "--showformat=${Version}", name).Output() // empty if it fails
+	return string(version)
 }

@@ -57,7 +57,8 @@ func (r *Report) packetCost(b *Benchmark) string {
 	}
 	text := "A full-size packet of a TCP flow takes this CPU time at both ends, " + whose + ": "
 	cost := func(s *Subject) float64 { // s/GB is ns/B
-		return b.knownMedian(s, metric) * float64(max(s.MTU-tcpHeaders, 0))
+		mtu := min(s.MTU, cmp.Or(r.Settings.MTU, s.MTU)) // a gateway's device has larger packets than the wire
+		return b.knownMedian(s, metric) * float64(max(mtu-tcpHeaders, 0))
 	}
 	switch in := r.named("inbound"); {
 	case b.Name == "outbound" && in != nil:

@@ -28,7 +28,7 @@ func example() *Report {
 		Subjects: []Subject{
 			{Name: "veth", Title: "raw veth", Kind: KindKernel, MTU: 1500, Baseline: true},
 			{Name: "kernel", Title: "kernel VXLAN", Kind: KindKernel, MTU: 1450, Baseline: true},
-			{Name: "wireguard-go", Kind: KindPeer, Version: "ecfc5a8d5446", MTU: 1420, Baseline: true, Sealed: true},
+			{Name: "wireguard-go", Kind: KindPeer, Version: "ecfc5a8d5446", Options: "MTU 1420", MTU: 1420, Baseline: true, Sealed: true},
 			{Name: "ovnd", Kind: KindOvnd, MTU: 1450},
 			{Name: "ovnd-aes-256-gcm", Title: "ovnd aes-256-gcm", Kind: KindOvnd, MTU: 1424, Sealed: true},
 		},

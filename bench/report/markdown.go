@@ -43,7 +43,7 @@ func (r *Report) rowMetrics(b *Benchmark) []Metric {
 	return rows
 }
 
-// WriteMarkdown writes the report as a section of a README: machine and settings,
+// WriteMarkdown writes the report as a section of a README: machine, settings and peers,
 // the command that repeats the run, a table for each group, the cases where the
 // kernel is faster, and warnings.
 func (r *Report) WriteMarkdown(w io.Writer) error {
@@ -51,6 +51,7 @@ func (r *Report) WriteMarkdown(w io.Writer) error {
 	var out bytes.Buffer
 	fmt.Fprintf(&out, "Measured on %s with\n\n    %s\n\n", r.Run.Started.UTC().Format("2006-01-02"), r.Run.Command)
 	writeWrapped(&out, "", escape(strings.Join(slices.Concat(r.machines(), r.Settings.facts()), ", "))+".")
+	r.writeMarkdownPeers(&out)
 	fmt.Fprintf(&out, "\n%s\n", escape(r.markdownLegend()))
 	for _, group := range r.groups() {
 		out.WriteByte('\n')
@@ -73,6 +74,19 @@ func (r *Report) WriteMarkdown(w io.Writer) error {
 	}
 	_, err := w.Write(out.Bytes())
 	return err
+}
+
+func (r *Report) writeMarkdownPeers(out *bytes.Buffer) {
+	for i, s := range r.peers() {
+		if i == 0 {
+			out.WriteByte('\n')
+		}
+		out.WriteString("- " + escape(s.withVersion()))
+		if s.Options != "" {
+			out.WriteString(": `" + strings.NewReplacer("`", "'", "\n", " ").Replace(s.Options) + "`")
+		}
+		out.WriteByte('\n')
+	}
 }
 
 func (r *Report) markdownLegend() string {

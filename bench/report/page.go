@@ -2,6 +2,7 @@ package report
 
 import (
 	"bytes"
+	"cmp"
 	_ "embed"
 	"fmt"
 	"html/template"
@@ -192,7 +193,7 @@ func (s Spread) between() string {
 func (r *Report) pageSubjects() pageTable {
 	t := pageTable{
 		Caption: "Subjects, in the order of the tables",
-		Head:    []string{"subject", "kind", "encrypts", "MTU inside", "version", "baseline"},
+		Head:    []string{"subject", "kind", "encrypts", "MTU inside", "version", "options", "baseline"},
 	}
 	yes := map[bool]string{true: "yes", false: "no"}
 	for _, s := range r.Subjects {
@@ -200,12 +201,8 @@ func (r *Report) pageSubjects() pageTable {
 		if s.MTU > 0 {
 			mtu = fmt.Sprint(s.MTU)
 		}
-		version := s.Version
-		if version == "" {
-			version = none
-		}
 		row := []pageCell{{Text: s.label()}}
-		for _, text := range []string{s.Kind, yes[s.Sealed], mtu, version, yes[s.Baseline]} {
+		for _, text := range []string{s.Kind, yes[s.Sealed], mtu, cmp.Or(s.Version, none), cmp.Or(s.Options, none), yes[s.Baseline]} {
 			row = append(row, pageCell{Text: text})
 		}
 		t.Rows = append(t.Rows, row)

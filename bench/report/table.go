@@ -78,6 +78,21 @@ func (r *Report) writeHead(out *bytes.Buffer) {
 	if facts := r.Settings.facts(); len(facts) > 0 {
 		writeWrapped(out, "", strings.Join(facts, ", "))
 	}
+	for _, s := range r.peers() {
+		writeWrapped(out, "", strings.TrimSuffix(s.withVersion()+": "+s.Options, ": "))
+	}
+}
+
+// peers returns the subjects that are other programs, whose results depend on their version and options.
+func (r *Report) peers() []Subject {
+	return slices.DeleteFunc(slices.Clone(r.Subjects), func(s Subject) bool { return s.Kind != KindPeer || s.Version+s.Options == "" })
+}
+
+func (s *Subject) withVersion() string {
+	if s.Version == "" {
+		return s.label()
+	}
+	return s.label() + " (" + s.Version + ")"
 }
 
 func (run *Run) program() string { return "ovnd " + run.Version }

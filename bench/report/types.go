@@ -84,7 +84,8 @@ type Subject struct {
 	Title   string `json:"title,omitempty"` // for readers; empty: the name
 	Kind    string `json:"kind"`            // KindOvnd, KindKernel or KindPeer
 	Version string `json:"version,omitempty"`
-	MTU     int    `json:"mtu,omitempty"` // inside it
+	Options string `json:"options,omitempty"` // of a peer: its arguments or settings
+	MTU     int    `json:"mtu,omitempty"`     // inside it
 	// Baseline is set if others are compared with this subject. The report shows the
 	// ratio of every other subject to each baseline.
 	Baseline bool `json:"baseline,omitempty"`

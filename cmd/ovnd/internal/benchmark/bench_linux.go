@@ -175,7 +175,7 @@ It runs as an ordinary user, needs nothing installed and leaves nothing behind.`
 func addPlaneFlags(cmd *cobra.Command, cfg *bench.PathConfig) {
 	flags := cmd.Flags()
 	flags.StringSliceVarP(&cfg.Baselines, "baseline", "b", nil, "Baselines to compare with, if they are installed ("+strings.Join(bench.Baselines(), ", ")+")")
-	flags.Var((*opts.MemBytes)(&cfg.SocketBuffer), "socket-buffer", "Limit the socket buffers of ovnd, wireguard-go and pass-through; Debian 12 and Ubuntu 24.04 allow 208k")
+	flags.Var((*opts.MemBytes)(&cfg.SocketBuffer), "socket-buffer", "Limit the socket buffers of ovnd, wireguard-go, nebula and pass-through; Debian 12 and Ubuntu 24.04 allow 208k")
 	flags.IntSliceVar(&cfg.Workers, "workers", nil, "Numbers of workers in ovnd's data planes; each is measured separately (default chosen by the data plane)")
 	flags.IntVar(&cfg.Flows, "flows", 4, "Number of flows in the test tcp-many")
 	flags.IntVar(&cfg.UDPRate, "udp-rate", 80_000, "Datagrams per second that UDP tests send")
