@@ -58,21 +58,26 @@ func (p *plane) buildChaCha() error { return p.buildSealed(directory.ChaCha20Pol
 func (p *plane) buildAES() error    { return p.buildSealed(directory.AES256GCM) }
 
 func (p *plane) buildSealed(cipher directory.Cipher) error {
-	nodes := []string{"node-a", "node-b"}
-	sealed, err := sealedSpecs(cipher, nodes...)
+	p.reachInside()
+	return p.startSealed(cipher, func(int, *switchSpec) {})
+}
+
+// startSealed is startSwitches for an encrypted network.
+func (p *plane) startSealed(cipher directory.Cipher, change func(side int, spec *switchSpec)) error {
+	sealed, err := sealedSpecs(cipher, natNodeIDs[:]...)
 	if err != nil {
 		return err
 	}
 	err = p.startSwitches(encap.EncryptedInnerMTU(p.setup.mtu, p.setup.ipv6), func(side int, spec *switchSpec) {
+		change(side, spec)
 		spec.Sealed = sealed[side]
-		for j := range spec.Endpoints {
-			spec.Endpoints[j].Owner = nodes[j]
+		for j, id := range natNodeIDs {
+			spec.Endpoints[j].Owner = id
 		}
 	})
 	if err != nil {
 		return err
 	}
-	p.reachInside()
 	return p.introduce()
 }
 
@@ -128,7 +133,7 @@ func (p *plane) buildPublished() error {
 }
 
 // buildFarPublished lets programs on host a reach a task of the node on b, through published ports
-// of the node on a.
+// of the node on a. As in a swarm, the ingress network is encrypted.
 func (p *plane) buildFarPublished() error { return p.publishFar(false) }
 
 // buildKeptClients is buildFarPublished for a service with ovnd.client-address=keep.
@@ -140,7 +145,7 @@ func (p *plane) publishFar(keepClients bool) error {
 	}
 	p.proxied = true
 	node := p.setup.under()[0]
-	err := p.startSwitches(encap.InnerMTU(p.setup.mtu, false), func(side int, spec *switchSpec) {
+	err := p.startSealed(directory.AES256GCM, func(side int, spec *switchSpec) {
 		spec.Endpoints[0], spec.KeepClients = switchEndpoint{Addr: innerLB, VTEP: node}, keepClients
 		if side == 0 {
 			spec.VIP = &vipSpec{VIP: innerVIP, Balancer: innerLB, VTEP: node, Backend: inner[1], Way: directory.Proxied, Published: true}

@@ -134,15 +134,14 @@ func newSealer(spec *sealedSpec) (*sealer, error) {
 	return s, nil
 }
 
-// run runs the data plane and its sessions.
-func (s *sealer) run(ctx context.Context, ready func()) error {
+// run runs the sessions beside serve, which runs the data plane.
+func (s *sealer) run(ctx context.Context, serve func(context.Context) error) error {
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return s.engine.Run(ctx) })
-	g.Go(func() error { return s.sw.Run(ctx) })
+	g.Go(func() error { return serve(ctx) })
 	if s.relay != nil {
 		g.Go(func() error { return s.relay.Run(ctx) })
 	}
-	ready()
 	return g.Wait()
 }
 

@@ -83,6 +83,9 @@ func (r *switchRole) run(ctx context.Context, ready func()) error {
 	cfg := dataplane.Config{Underlay: r.spec.Underlay, NoUnderlay: r.spec.Guest != nil, Workers: r.spec.Workers}
 	cfg.RecvBuffer = min(r.buffer, drops.ReceiveBuffer) // it adapts to what it gets at its start
 	snap := r.spec.snapshot()
+	if r.spec.VIP != nil {
+		r.spec.VIP.addTo(snap)
+	}
 	if r.spec.Sealed != nil {
 		sealer, err := newSealer(r.spec.Sealed)
 		if err != nil {
@@ -104,9 +107,6 @@ func (r *switchRole) run(ctx context.Context, ready func()) error {
 	if err != nil {
 		return err
 	}
-	if r.spec.VIP != nil {
-		r.spec.VIP.addTo(snap)
-	}
 	sw.SetNetwork(snap)
 	if r.spec.Flows != "" {
 		r.flows = flowlog.New(r.spec.Flows, 0)
@@ -122,6 +122,16 @@ func (r *switchRole) run(ctx context.Context, ready func()) error {
 		sw.Close()
 		return err
 	}
+	serve := func(ctx context.Context) error { return r.serve(ctx, sw, snap, ready) }
+	if r.sealer == nil {
+		return serve(ctx)
+	}
+	r.sealer.sw = sw
+	return r.sealer.run(ctx, serve)
+}
+
+// serve runs the data plane, and its network stack if it has one.
+func (r *switchRole) serve(ctx context.Context, sw *dataplane.Switch, snap *directory.Snapshot, ready func()) error {
 	switch {
 	case r.spec.VIP != nil:
 		return r.spec.VIP.run(ctx, sw, snap, r.local, ready)
@@ -133,10 +143,6 @@ func (r *switchRole) run(ctx context.Context, ready func()) error {
 		return r.spec.Manager.run(ctx, sw, snap, ready)
 	case r.spec.Gateway.IsValid():
 		return r.spec.runGateway(ctx, sw, snap, ready)
-	}
-	if r.sealer != nil {
-		r.sealer.sw = sw
-		return r.sealer.run(ctx, ready)
 	}
 	ready()
 	return sw.Run(ctx)
