@@ -55,6 +55,25 @@ type Host struct {
 // only, and must be unique in this lab.
 func (l *Lab) Host(name string) *Host {
 	l.tb.Helper()
+	return l.addHost(name, func() error { return unix.Unshare(unix.CLONE_NEWNET) })
+}
+
+// HostOf is like [Lab.Host] for the network namespace of a process that was started in the lab.
+func (l *Lab) HostOf(name string, pid int) *Host {
+	l.tb.Helper()
+	return l.addHost(name, func() error {
+		ns, err := os.Open(fmt.Sprintf("/proc/%d/ns/net", pid))
+		if err != nil {
+			return err
+		}
+		defer ns.Close()
+		return setns(ns)
+	})
+}
+
+// addHost adds the host in whose namespace enter leaves the calling thread.
+func (l *Lab) addHost(name string, enter func() error) *Host {
+	l.tb.Helper()
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.hosts[name] != nil {
@@ -67,7 +86,7 @@ func (l *Lab) Host(name string) *Host {
 	ready := make(chan error)
 	go func() {
 		defer close(h.ended)
-		h.thread(ready)
+		h.thread(enter, ready)
 	}()
 	if err := <-ready; err != nil {
 		l.tb.Fatalf("lab: host %q: %v", name, err)
@@ -90,21 +109,21 @@ func (l *Lab) Host(name string) *Host {
 	return h
 }
 
-// thread creates the namespace and then starts the host's processes. It has an OS thread of
+// thread enters the namespace and then starts the host's processes. It has an OS thread of
 // its own, because Pdeathsig is tied to the thread that forked: when this thread ends, by
 // Cleanup or because the program died, the kernel kills the processes.
-func (h *Host) thread(ready chan<- error) {
+func (h *Host) thread(enter func() error, ready chan<- error) {
 	runtime.LockOSThread() // never unlocked, so the thread ends with the goroutine
 	if unix.Gettid() == unix.Getpid() {
 		// This is the main thread. It cannot end, and /proc/self shows its namespaces as
 		// those of the process. Use another thread.
 		done := make(chan struct{})
-		go func() { h.thread(ready); close(done) }()
+		go func() { h.thread(enter, ready); close(done) }()
 		<-done
 		runtime.UnlockOSThread()
 		return
 	}
-	err := unix.Unshare(unix.CLONE_NEWNET)
+	err := enter()
 	if err == nil {
 		h.ns, err = os.Open(fmt.Sprintf("/proc/self/task/%d/ns/net", unix.Gettid()))
 	}

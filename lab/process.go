@@ -85,13 +85,20 @@ func (p *Process) Wait() error {
 // with the precision of the scheduler. After the process has exited it returns an
 // error.
 func (p *Process) CPU() (time.Duration, error) {
+	used, err := CPUOf(p.Pid())
+	if err != nil {
+		return 0, fmt.Errorf("lab: CPU time of %s: %w", p.cmd.Path, err)
+	}
+	return used, nil
+}
+
+// CPUOf is [Process.CPU] for any process.
+func CPUOf(pid int) (time.Duration, error) {
 	// The ID of another process's clock, as in clock_getcpuclockid(3).
 	const schedClock = 2
 	var ts unix.Timespec
-	if err := unix.ClockGettime(int32(^p.Pid())<<3|schedClock, &ts); err != nil {
-		return 0, fmt.Errorf("lab: CPU time of %s: %w", p.cmd.Path, err)
-	}
-	return time.Duration(ts.Nano()), nil
+	err := unix.ClockGettime(int32(^pid)<<3|schedClock, &ts)
+	return time.Duration(ts.Nano()), err
 }
 
 // Signal sends sig to the process.
