@@ -233,6 +233,7 @@ func newEgress(cfg EgressConfig) (*Egress, error) {
 		return nil, fmt.Errorf("egress: %w", err)
 	}
 	e.stack, e.link = e.loop.stack, e.loop.out.link
+	e.link.ControlCongestion()
 	e.inward.stack, e.inward.link = e.stack, e.link
 	if err := stacklink.AddAddr(e.stack, e.gateway, true); err != nil {
 		e.loop.stop()

@@ -66,7 +66,6 @@ func NewHost(cfg HostConfig) (*Host, error) {
 	if err != nil {
 		return nil, fmt.Errorf("host %s: %w", cfg.Addr, err)
 	}
-	e.link.ControlCongestion()
 	e.source = cfg.Clients
 	e.target = func(protocol uint8, to netip.AddrPort) (netip.AddrPort, bool) {
 		p, ok := directory.TCP, protocol == encap.ProtocolTCP

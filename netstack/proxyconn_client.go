@@ -53,7 +53,7 @@ func (c *clientConn) accept(established func(ok bool)) {
 		established(false)
 		return
 	}
-	c.ep = stacklink.Budgeted(c.loop.out.link, c.endpoint)
+	c.ep = stacklink.Budgeted(c.loop.out.link, c.endpoint, &c.queue)
 	c.next = func() {
 		switch state := c.endpoint.EndpointState(); {
 		case state == tcp.StateSynRecv && !c.loop.closing:

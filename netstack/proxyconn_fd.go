@@ -116,9 +116,21 @@ func (r *fdReader) Read(b []byte) (int, error) {
 		r.head = r.head[n:]
 		return n, nil
 	}
-	n, err := readSocket(r.fd, b)
+	return r.count(readSocket(r.fd, b))
+}
+
+// ReadVector implements [stacklink.VectorReader].
+func (r *fdReader) ReadVector(buffers [][]byte) (int, error) {
+	if len(r.head) > 0 {
+		return r.Read(buffers[0])
+	}
+	return r.count(received(r.fd, func() (int, error) { return unix.Readv(r.fd, buffers) }))
+}
+
+// count records the result of a read of bytes that find has seen.
+func (r *fdReader) count(n int, err error) (int, error) {
 	if errors.Is(err, io.EOF) || errors.Is(err, errSocketWaits) {
-		err = io.ErrUnexpectedEOF // find has seen more
+		err = io.ErrUnexpectedEOF
 	}
 	r.left, r.err = r.left-n, err
 	return n, err

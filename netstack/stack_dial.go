@@ -63,7 +63,7 @@ func (d *stackDialer) startTCP(queue *waiter.Queue, from, to netip.AddrPort, bou
 		ep.Abort()
 		return nil, stacklink.ToError(terr)
 	}
-	return stacklink.Budgeted(d.link, ep), nil
+	return stacklink.Budgeted(d.link, ep, queue), nil
 }
 
 func (d *stackDialer) wait(ctx context.Context, ep tcpip.Endpoint, ready <-chan struct{}) error {

@@ -79,7 +79,7 @@ func (l keepAliveListener) Accept(peer *tcpip.FullAddress) (tcpip.Endpoint, *wai
 		return nil, nil, err
 	}
 	stacklink.SetKeepAlive(ep, l.idle)
-	return stacklink.Budgeted(l.link, ep), queue, nil
+	return stacklink.Budgeted(l.link, ep, queue), queue, nil
 }
 
 // A stackListener closes only once, whether its user or the balancer closes it.

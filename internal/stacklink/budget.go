@@ -24,11 +24,11 @@ const (
 
 // Budgeted returns a TCP endpoint whose buffers grow within the process's budget for memory. gVisor and the
 // [sender] still decide which sizes would be best. The caller must call Close or Abort, and ModerateRecvBuf
-// after each read. link is that of the endpoint's stack.
+// after each read. link is that of the endpoint's stack, and queue gets the endpoint's events.
 //
 // The endpoint also mends gVisor's: Write takes no byte that it does not report, and Read skips urgent bytes.
-func Budgeted(link *Link, ep tcpip.Endpoint) tcpip.Endpoint {
-	e := &budgeted{Endpoint: ep, link: link}
+func Budgeted(link *Link, ep tcpip.Endpoint, queue *waiter.Queue) tcpip.Endpoint {
+	e := &budgeted{Endpoint: ep, link: link, queue: queue}
 	e.send.init(ep, &e.send, FirstSendBuffer)
 	e.receive.init(ep, &e.receive, leastReceiveBuffer)
 	e.receive.allowed.Store(FirstReceiveBuffer)
@@ -60,13 +60,15 @@ func IsIdle(ep tcpip.Endpoint) bool {
 type budgeted struct {
 	tcpip.Endpoint
 	link    *Link
+	queue   *waiter.Queue
 	send    sendQueue
 	receive receiveQueue
 	filter  urgentFilter // here it needs no allocation for each read
 
-	closed     atomic.Bool
-	halfClosed atomic.Bool                  // counted by the link
-	lateWrite  atomic.Pointer[seqnum.Value] // the end of the last write after the peer's FIN
+	wroteDirect atomic.Bool // the last write was direct
+	closed      atomic.Bool
+	halfClosed  atomic.Bool                  // counted by the link
+	lateWrite   atomic.Pointer[seqnum.Value] // the end of the last write after the peer's FIN
 }
 
 // Write implements [tcpip.Endpoint].
@@ -87,7 +89,10 @@ func (e *budgeted) Write(p tcpip.Payloader, opts tcpip.WriteOptions) (int64, tcp
 	}
 	opts.Atomic = true
 	start, isLate := e.nextLateByte()
-	n, err := e.Endpoint.Write(p, opts)
+	n, isDirect, err := e.writeDirect(p)
+	if !isDirect {
+		n, err = e.Endpoint.Write(p, opts)
+	}
 	if isLate && n > 0 {
 		e.lateWrite.Store(new(start.Add(seqnum.Size(n))))
 	}
@@ -193,7 +198,14 @@ func (q *endpointQueue) RoundTrip() time.Duration {
 	return info.RTT
 }
 
-type sendQueue struct{ endpointQueue }
+type sendQueue struct {
+	endpointQueue
+	direct atomic.Int64 // bytes of direct data that are not acknowledged
+
+	// These point into gVisor's endpoint, whose lock guards them. state finds them once, because reflection is slow.
+	snd      *tcp.TCPSenderState
+	buffered *int
+}
 
 var _ budget.Sender = (*sendQueue)(nil)
 
@@ -223,9 +235,22 @@ func (q *sendQueue) Queued() int {
 	}
 	ep.LockUser()
 	defer ep.UnlockUser()
-	used := int(q.allowed.Load())
-	_ = private.Read(&used, ep, sendBufferUsed)
-	return used
+	if _, buffered, ok := q.state(); ok {
+		return buffered + int(q.direct.Load())
+	}
+	return int(q.allowed.Load())
+}
+
+// state returns the state of gVisor's sender, and the bytes in its buffer. ok is false before the handshake has ended, and if these
+// fields are missing. The caller holds the endpoint's lock.
+func (q *sendQueue) state() (snd *tcp.TCPSenderState, buffered int, ok bool) {
+	if ep := q.ep.(*tcp.Endpoint); q.snd == nil && private.Locate(&q.buffered, ep, sendBufferUsed) == nil {
+		q.snd = senderStateOf(ep)
+	}
+	if q.snd == nil {
+		return nil, 0, false
+	}
+	return q.snd, *q.buffered, true
 }
 
 type receiveQueue struct{ endpointQueue }

@@ -44,7 +44,7 @@ func TestReceiveBufferShrinksDuringLoss(t *testing.T) {
 		var used int
 		return private.Read(&used, ep, outOfOrderUsed) == nil && used > limit
 	})
-	Budgeted(b.link, ep).(*budgeted).receive.Limit(limit, false)
+	Budgeted(b.link, ep, new(waiter.Queue)).(*budgeted).receive.Limit(limit, false)
 	a.drop.Store(nil)
 	server.SetReadDeadline(time.Now().Add(testTimeout))
 	if _, err := io.CopyN(io.Discard, server, 1); err != nil {
@@ -55,7 +55,7 @@ func TestReceiveBufferShrinksDuringLoss(t *testing.T) {
 func TestStalledEndpointResetsBothEnds(t *testing.T) {
 	a, b := farHosts(t, "10.0.0.1", "10.0.0.2")
 	client, server := connect(a, b)
-	Budgeted(b.link, b.endpointOf(server)).(*budgeted).send.Reset()
+	Budgeted(b.link, b.endpointOf(server), new(waiter.Queue)).(*budgeted).send.Reset()
 	for want, end := range map[string]io.Reader{"reset": client, "aborted": server} {
 		if _, err := end.Read(make([]byte, 1)); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("an end reads %v, want %s", err, want)
@@ -91,7 +91,7 @@ func TestEnlargedReceiveBufferStays(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	ep := Budgeted(NewLink(testMTU, nil), tunedEndpoint{inner})
+	ep := Budgeted(NewLink(testMTU, nil), tunedEndpoint{inner}, new(waiter.Queue))
 	defer ep.Close()
 	ExpectLateReads(ep)
 	ep.ModerateRecvBuf(TCPBufferDefault)

@@ -14,9 +14,6 @@ import (
 	"github.com/ovnd/ovnd/encap"
 )
 
-// keepScratch is the largest scratch buffer to keep for reuse, in bytes.
-const keepScratch = 4 * pkt.MaxSuper
-
 // A Link connects a gVisor stack to a port of the switch: a [stack.LinkEndpoint] without
 // link headers, with segmentation offload both ways (host GSO in gVisor's terms).
 // All methods are safe for concurrent use.
@@ -24,7 +21,7 @@ type Link struct {
 	send       func(frames [][]byte)
 	mtu        atomic.Uint32
 	dispatcher atomic.Pointer[attached]
-	scratch    sync.Pool    // of *scratch
+	batches    sync.Pool    // of *batch
 	stack      *stack.Stack // set before the first packet; nil without [Configure]
 	halfClosed atomic.Int32 // open [Budgeted] endpoints that have sent their FIN
 	windows    zeroWindows
@@ -38,12 +35,6 @@ type Link struct {
 type attached struct {
 	stack.NetworkDispatcher
 	transport stack.TransportDispatcher // nil unless the stack accepts all addresses
-}
-
-// A scratch contains the buffers for one call of WritePackets.
-type scratch struct {
-	buf    []byte
-	frames [][]byte
 }
 
 type linkCounters struct {
@@ -64,15 +55,14 @@ var (
 )
 
 // NewLink returns a link with the network's MTU in bytes. send sends frames, each
-// consisting of virtio metadata and one IP super-packet, and must not keep them. It is
-// called from many goroutines, with locks of gVisor held, and must not call
+// consisting of virtio metadata and one IP super-packet, and must not keep them or change their TCP
+// payload. It is called from many goroutines, with locks of gVisor held, and must not call
 // [Link.Deliver].
 func NewLink(mtu int, send func(frames [][]byte)) *Link {
 	l := &Link{send: send}
 	l.senders.init(l)
 	l.orphans.link = l
 	l.mtu.Store(uint32(mtu))
-	l.scratch.New = func() any { return &scratch{buf: make([]byte, 0, pkt.MaxSuper)} }
 	return l
 }
 
@@ -136,8 +126,11 @@ func (l *Link) Deliver(frame []byte, packets int) {
 	if meta.GSO != pkt.GSOUDP {
 		v := buffer.NewViewWithData(ip.Packet)
 		ip.Packet = v.AsSlice()
-		l.inspect(ip)
-		d.deliver(v, ip)
+		if l.inspect(ip) {
+			d.deliver(v, ip)
+		} else {
+			v.Release()
+		}
 		return
 	}
 	// gVisor accepts TCP segments of any size, but datagrams only one by one.
@@ -153,15 +146,18 @@ func (l *Link) Deliver(frame []byte, packets int) {
 }
 
 // inspect looks at a packet for the stack, and may change it if it is a TCP segment. Its checksum is not verified afterwards.
-func (l *Link) inspect(ip encap.IP) {
+// It returns false for an ACK that only a [sender] needs.
+func (l *Link) inspect(ip encap.IP) (pass bool) {
 	if ip.Protocol != encap.ProtocolTCP || ip.IsFragment() {
-		return
+		return true
 	}
-	if segment, err := encap.ParseTCP(ip.Payload()); err == nil {
-		l.windows.received(ip, segment)
-		l.urgent.received(l, ip, segment)
-		l.senders.received(ip, segment)
+	segment, err := encap.ParseTCP(ip.Payload())
+	if err != nil {
+		return true
 	}
+	l.windows.received(ip, segment)
+	l.urgent.received(l, ip, segment)
+	return l.senders.received(ip, segment)
 }
 
 // deliver passes v to the stack. v is an IP packet of the same version as like.
@@ -195,49 +191,26 @@ func intact(meta pkt.Meta, ip encap.IP) bool {
 	return ip.TransportChecksumOK()
 }
 
-// WritePackets implements [stack.LinkWriter]. It calls send once for all packets, except
-// those that a [sender] takes.
+// WritePackets implements [stack.LinkWriter]. It sends the packets together, except those that a [sender] takes.
 func (l *Link) WritePackets(list stack.PacketBufferList) (int, tcpip.Error) {
 	if l.dispatcher.Load() == nil {
 		return 0, &tcpip.ErrClosedForSend{}
 	}
-	packets := list.AsSlice()
-	size, wire := 0, 0
-	for _, p := range packets {
-		size += pkt.MetaLen + p.Size() + header.TCPOptionsMaximumSize // for appendSACK
+	b := l.newBatch()
+	for _, p := range list.AsSlice() {
 		l.windows.sent(p)
-	}
-	s := l.scratch.Get().(*scratch)
-	if cap(s.buf) < size {
-		s.buf = make([]byte, 0, size)
-	}
-	s.buf, s.frames = s.buf[:0], s.frames[:0]
-	for _, p := range packets {
-		if l.senders.take(p) {
-			continue
+		if !l.senders.take(p) {
+			b.addPacket(p)
 		}
-		wire += wirePackets(p)
-		at := len(s.buf)
-		s.buf = appendFrame(s.buf, p)
-		if blocks := l.missingSACK(p); len(blocks) > 0 {
-			s.buf = appendSACK(s.buf, at, p, blocks)
-		}
-		s.frames = append(s.frames, s.buf[at:len(s.buf):len(s.buf)])
 	}
-	if wire > 0 {
-		l.stats.out.Add(uint64(wire))
-		l.send(s.frames)
-	}
-	if cap(s.buf) <= keepScratch {
-		l.scratch.Put(s)
-	}
-	return len(packets), nil
+	b.finish()
+	return list.Len(), nil
 }
 
 // appendFrame appends p after its metadata.
 func appendFrame(b []byte, p *stack.PacketBuffer) []byte {
 	at := len(b)
-	b = b[:at+pkt.MetaLen] // WritePackets has allocated it
+	b = append(b, make([]byte, pkt.MetaLen)...)
 	metaOf(p).Put(b[at:])
 	views, skip := p.AsViewList()
 	for v := views.Front(); v != nil; v = v.Next() {

@@ -33,6 +33,8 @@ const livenessInterval = time.Minute
 // The sender closes if it can no longer follow gVisor: at a gap in gVisor's data, or an ACK of data that still waits
 // here. Segments then pass unchanged, and gVisor has to retransmit the data that the sender has dropped.
 //
+// Bulk data for a near peer bypasses gVisor altogether: see direct.go.
+//
 // take runs with gVisor's lock of the connection held. So changes to gVisor's endpoint wait in tuning, and expire
 // applies them on the timer's goroutine.
 type sender struct {
@@ -44,7 +46,10 @@ type sender struct {
 	control    congestion.Control
 	data       sendBuffer
 	header     template
-	advanced   time.Duration // when gVisor last restarted its retransmission timer
+	direct     directState
+	windowEnd  uint32        // the sequence number after the peer's window
+	hasWindow  bool          // an ACK has set windowEnd
+	advanced   time.Duration // when the retransmission timer was last restarted
 	timer      *time.Timer   // runs expire; nil until it is needed
 	timerAt    time.Duration // 0 if the timer is not set
 	tuning     tuning        // that expire must apply
@@ -71,7 +76,7 @@ func (s *sender) take(p *stack.PacketBuffer) bool {
 	}
 	isEmpty := r.Start == r.End
 	if isEmpty && r.Start == s.data.end && p.GSOOptions.NeedsCsum {
-		segment.SetSeq(unacked.End) // the peer has seen no more
+		segment.SetSeq(s.acceptableSeqLocked())
 	}
 	isReset := segment.Flags()&encap.TCPFlagRST != 0
 	leavesGap := congestion.Before(s.data.end, r.Start)
@@ -89,6 +94,16 @@ func (s *sender) take(p *stack.PacketBuffer) bool {
 	return true
 }
 
+// acceptableSeqLocked returns the sequence number for a segment without data. The peer has seen no more than the sender has
+// transmitted. And if it has shrunk its window, it would drop an ACK from beyond that, so that both directions hang.
+func (s *sender) acceptableSeqLocked() uint32 {
+	next := s.control.Unacked().End
+	if s.hasWindow && congestion.Before(s.windowEnd+1<<s.scale, next) { // scaling rounds the window off
+		return s.windowEnd
+	}
+	return next
+}
+
 // queueLocked keeps new data. Of a retransmission it needs only the news that gVisor's timer has expired.
 func (s *sender) queueLocked(now time.Duration, p *stack.PacketBuffer, r congestion.Range) {
 	una := s.control.Unacked().Start
@@ -104,42 +119,62 @@ func (s *sender) queueLocked(now time.Duration, p *stack.PacketBuffer, r congest
 	}
 }
 
-// received processes the ACK in a segment for the stack, and hides loss from the stack.
-func (s *sender) received(segment encap.TCP) {
+// received processes the ACK in a segment for the stack, and hides loss from the stack. It returns false if the stack
+// does not need the segment.
+func (s *sender) received(segment encap.TCP) (pass bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	flags, ack, unacked := segment.Flags(), segment.Ack(), s.control.Unacked()
 	switch {
 	case s.closed:
-		return
 	case flags&encap.TCPFlagRST != 0:
-		s.closeLocked()
-		return
+		if !s.direct.unacked { // otherwise expire finds out whether gVisor has accepted the reset
+			s.closeLocked()
+		}
 	case flags&(encap.TCPFlagSYN|encap.TCPFlagACK) != encap.TCPFlagACK || congestion.Before(s.data.end, ack):
-		return
-	case congestion.Before(unacked.End, ack): // gVisor will believe this ACK of unsent data
-		s.closeLocked()
-		return
+	case congestion.Before(unacked.End, ack): // of unsent data
+		if s.direct.unacked {
+			return false
+		}
+		s.closeLocked() // gVisor will believe it
 	case s.inherited && congestion.Before(ack, unacked.Start): // only gVisor can resend that data, so it has to see the loss
-		return
+	default:
+		return s.ackLocked(segment)
 	}
+	return true
+}
+
+// ackLocked is received for an acceptable ACK.
+func (s *sender) ackLocked(segment encap.TCP) (pass bool) {
 	if s.inherited {
 		s.inherited, s.tuning.slowStart = false, true
 	}
-	now := s.table.now()
+	now, ack := s.table.now(), segment.Ack()
+	acked := int(int32(ack - s.control.Unacked().Start))
 	var blocks [maxSACKBlocks]congestion.Range
 	sacks := hideLoss(segment.Options(), blocks[:0], func(echo []byte) { s.editEchoLocked(now, echo) })
 	s.control.Ack(now, ack, sacks)
-	if congestion.Before(unacked.Start, ack) {
+	if acked > 0 {
 		s.advanced = now
-		s.data.release(ack)
 		s.sizeBufferLocked()
 	}
+	before := s.windowEnd
+	if acked >= 0 {
+		s.windowEnd, s.hasWindow = ack+uint32(segment.Window())<<s.scale, true
+	}
+	pass = s.ackDirectLocked(now, segment, acked > 0, s.windowEnd != before)
 	s.limitWindowLocked(segment)
 	if s.data.fin && ack == s.data.end {
 		s.closeLocked()
 	}
 	s.flushLocked(now)
+	return pass
+}
+
+func (s *sender) flush() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.flushLocked(s.table.now())
 }
 
 // flushLocked transmits all that may be sent, and sets the timer. It releases the mutex while it
@@ -149,39 +184,63 @@ func (s *sender) flushLocked(now time.Duration) {
 		return
 	}
 	s.flushing = true
-	link := s.table.link
-	buf := link.scratch.Get().(*scratch)
+	b := s.table.link.newBatch()
 	for !s.closed {
-		packets := s.nextFrameLocked(now, buf)
-		if packets == 0 {
-			s.setTimerLocked(now)
+		if s.addFrameLocked(now, b) && !b.isFull() {
+			continue
+		}
+		if len(b.frames) == 0 {
 			break
 		}
 		s.mu.Unlock()
-		link.stats.out.Add(uint64(packets))
-		link.send(buf.frames)
+		b.send()
 		s.mu.Lock()
 		now = s.table.now()
 	}
-	link.scratch.Put(buf)
+	b.finish()
 	s.flushing = false
+	if s.releaseLocked(); !s.closed {
+		s.setTimerLocked(now)
+	}
 }
 
-// nextFrameLocked puts the next frame into buf, and returns the number of its wire packets. An ACK
+// releaseLocked releases the data that is no longer needed, unless the link may be sending from its memory.
+func (s *sender) releaseLocked() {
+	switch {
+	case s.flushing:
+	case s.closed:
+		s.data.release(s.data.end)
+	default:
+		s.data.release(s.control.Unacked().Start)
+	}
+}
+
+// addFrameLocked adds the next frame to b, and returns false if there is none. An ACK
 // that came with queued data does not wait for that data.
-func (s *sender) nextFrameLocked(now time.Duration, buf *scratch) (packets int) {
+func (s *sender) addFrameLocked(now time.Duration, b *batch) bool {
 	h := &s.header
 	if h.mss == 0 {
-		return 0
+		return false
 	}
-	r, ok := s.control.Next(now, s.data.end, h.mss, h.packetsPerFrame(int(s.table.link.MTU())))
+	next := s.control.Unacked().End
+	end, whole := s.data.nextFrame(next)
+	r, ok := s.control.Next(now, end, h.mss, h.packetsPerFrame(int(s.table.link.MTU())))
 	if !ok && !h.unsent {
-		return 0
+		return false
+	}
+	if !ok {
+		seq := s.acceptableSeqLocked()
+		r = congestion.Range{Start: seq, End: seq}
 	}
 	h.unsent = false
-	frame := s.data.appendTo(h.appendTo(buf.buf[:0]), r)
-	buf.frames = append(buf.frames[:0], frame)
-	return h.finish(frame, r.Start, s.data.flags(r), now)
+	var frame []byte
+	if whole != nil && r == whole.Range {
+		frame = whole.frame(h)
+	} else {
+		frame = b.keep(s.data.appendTo(h.appendTo(b.buf), r))
+	}
+	b.add(frame, h.finish(frame, r.Start, s.data.flags(r), now))
+	return true
 }
 
 // setTimerLocked makes sure that expire runs in time. The timer may fire early.
@@ -192,6 +251,8 @@ func (s *sender) setTimerLocked(now time.Duration) {
 		at = now
 	case s.data.empty():
 		return
+	case s.direct.unacked && (!ok || s.directDeadlineLocked() < at):
+		at = s.directDeadlineLocked()
 	case !ok:
 		at = now + livenessInterval
 	}
@@ -217,6 +278,7 @@ func (s *sender) expire() {
 	now, due := s.table.now(), s.tuning
 	s.timerAt, s.tuning = 0, tuning{}
 	s.control.Expire(now)
+	s.expireDirectLocked(now)
 	s.flushLocked(now)
 	s.mu.Unlock()
 	due.apply(ep)
@@ -236,6 +298,7 @@ func (s *sender) closeLocked() {
 	if s.timer != nil {
 		s.timer.Stop()
 	}
-	s.data.release(s.data.end)
+	s.releaseLocked()
+	s.closeDirectLocked()
 	s.table.remove(s)
 }

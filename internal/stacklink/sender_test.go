@@ -33,6 +33,7 @@ type host struct {
 	link  *Link
 	stack *stack.Stack
 	wire  chan delayed
+	delay time.Duration
 
 	sent atomic.Uint64
 	drop atomic.Pointer[func(encap.TCP) bool] // runs on the line's goroutine
@@ -45,8 +46,13 @@ type delayed struct {
 
 // farHosts returns two hosts whose round trip takes twice farRTT.
 func farHosts(t *testing.T, addrA, addrB string) (a, b *host) {
+	return hostsWithDelay(t, addrA, addrB, farRTT)
+}
+
+func hostsWithDelay(t *testing.T, addrA, addrB string, delay time.Duration) (a, b *host) {
 	t.Parallel()
 	a, b = newHost(t, addrA), newHost(t, addrB)
+	a.delay, b.delay = delay, delay
 	var lines sync.WaitGroup
 	lines.Go(func() { a.carry(t, b) })
 	lines.Go(func() { b.carry(t, a) })
@@ -82,7 +88,7 @@ func (h *host) send(frames [][]byte) {
 			frame := make([]byte, pkt.MetaLen+testMTU)
 			n := plan.Put(frame[pkt.MetaLen:], nil, 0, i, i+1)
 			h.sent.Add(1)
-			h.wire <- delayed{time.Now().Add(farRTT), frame[:pkt.MetaLen+n]}
+			h.wire <- delayed{time.Now().Add(h.delay), frame[:pkt.MetaLen+n]}
 		}
 	}
 }

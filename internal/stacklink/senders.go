@@ -29,7 +29,7 @@ const (
 )
 
 // senders times the handshakes of a link, and has a [sender] for each connection to a far peer or with bulk data.
-// Removing a sender is always safe: gVisor has the same data, and resends it after a timeout.
+// Removing a sender is safe: gVisor has the same data, and resends it after a timeout. Only direct data means a reset.
 type senders struct {
 	link    *Link
 	enabled bool       // set before the first packet, like buffers
@@ -154,22 +154,33 @@ func windowScale(syn encap.TCP) int {
 	return o.WS
 }
 
-// received looks at a segment for the stack, and may change its window and its options.
-func (t *senders) received(ip encap.IP, segment encap.TCP) {
+// received looks at a segment for the stack, and may change its ACK, its window and its options. It returns false if the
+// stack does not need the segment.
+func (t *senders) received(ip encap.IP, segment encap.TCP) (pass bool) {
 	if !t.enabled || t.count.Load() == 0 && segment.Flags()&encap.TCPFlagSYN == 0 {
-		return
+		return true
 	}
 	c := inbound(ip, segment)
 	t.mu.Lock()
 	s := t.active[c]
 	sweep := t.followHandshakeLocked(c, segment)
 	t.mu.Unlock()
-	if s != nil {
-		s.received(segment)
-	}
+	pass = s == nil || s.received(segment)
 	if sweep {
 		t.sweep()
 	}
+	return pass
+}
+
+// of returns the sender of an endpoint, or nil. It takes the endpoint's lock.
+func (t *senders) of(ep *tcp.Endpoint) *sender {
+	if t.count.Load() == 0 {
+		return nil
+	}
+	c := connectionOf(ep)
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.active[c]
 }
 
 // followHandshakeLocked takes a segment of the peer. It reports whether a sweep is due.

@@ -27,7 +27,7 @@ func StatusOf(ep tcpip.Endpoint) splice.Status {
 	if AwaitsFINAck(state) {
 		s.Unacked++
 	}
-	s.InFlight = s.Unacked > 0 && hasDataInFlight(Unwrap(ep))
+	s.InFlight = s.Unacked > 0 && (e.send.direct.Load() > 0 || hasDataInFlight(Unwrap(ep)))
 	return s
 }
 
@@ -40,7 +40,7 @@ func (e *budgeted) nextLateByte() (next seqnum.Value, isLate bool) {
 	if end := e.lateWrite.Load(); end != nil {
 		return *end, true
 	}
-	next, isLate = firstUnacked(Unwrap(e)) // first: an ACK in between must not make a later write look refused
+	next, isLate = e.firstUnacked() // first: an ACK in between must not make a later write look refused
 	return next.Add(seqnum.Size(e.send.Queued())), isLate
 }
 
@@ -50,18 +50,19 @@ func (e *budgeted) refusedBytes() int {
 	if end == nil {
 		return 0
 	}
-	if first, ok := firstUnacked(Unwrap(e)); ok && first.LessThan(*end) {
+	if first, ok := e.firstUnacked(); ok && first.LessThan(*end) {
 		return int(first.Size(*end))
 	}
 	return 0
 }
 
 // firstUnacked returns SND.UNA. It takes the endpoint's lock.
-func firstUnacked(ep *tcp.Endpoint) (first seqnum.Value, ok bool) {
+func (e *budgeted) firstUnacked() (first seqnum.Value, ok bool) {
+	ep := Unwrap(e)
 	ep.LockUser()
 	defer ep.UnlockUser()
 	if snd := senderStateOf(ep); snd != nil {
-		return snd.SndUna, true
+		return snd.SndUna - seqnum.Value(e.send.direct.Load()), true
 	}
 	return 0, false
 }

@@ -15,6 +15,7 @@ import (
 	"gvisor.dev/gvisor/pkg/tcpip/adapters/gonet"
 	"gvisor.dev/gvisor/pkg/tcpip/header"
 	"gvisor.dev/gvisor/pkg/tcpip/transport/tcp"
+	"gvisor.dev/gvisor/pkg/waiter"
 
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/proxy/splice"
@@ -42,7 +43,7 @@ func (p shrinkingPayload) Read(b []byte) (int, error) {
 func TestWriteReportsAllThatItHasRead(t *testing.T) {
 	a, b := farHosts(t, "10.0.0.1", "10.0.0.2")
 	client, _ := connect(a, b)
-	ep := Budgeted(a.link, a.endpointOf(client))
+	ep := Budgeted(a.link, a.endpointOf(client), new(waiter.Queue))
 	defer ep.Abort()
 	const size = 20 << 10
 	payload := shrinkingPayload{bytes.NewReader(make([]byte, size)), ep}
@@ -54,7 +55,7 @@ func TestWriteReportsAllThatItHasRead(t *testing.T) {
 func TestStatusCountsRefusedBytes(t *testing.T) {
 	a, b := farHosts(t, "10.0.0.1", "10.0.0.2")
 	client, server := connect(a, b)
-	ep, peer := Budgeted(a.link, a.endpointOf(client)), b.endpointOf(server)
+	ep, peer := Budgeted(a.link, a.endpointOf(client), new(waiter.Queue)), b.endpointOf(server)
 	defer ep.Abort()
 	await := func(what string, is func(splice.Status) bool) {
 		eventually.Within(testTimeout).True(t, what, func() bool { return is(StatusOf(ep)) })
@@ -116,7 +117,7 @@ func TestUrgentBytesAreSkipped(t *testing.T) {
 	}
 	for _, size := range []int{1, 5000, 1 << 20} {
 		client, server := connect(a, b)
-		ep := Budgeted(b.link, b.endpointOf(server))
+		ep := Budgeted(b.link, b.endpointOf(server), new(waiter.Queue))
 		a.markUrgent(urgent)
 		client.Write(sent)
 		client.CloseWrite()
@@ -147,7 +148,7 @@ func TestHalfClosedReceiverSendsSACK(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			a, b := farHosts(t, addrs[0], addrs[1])
 			client, server := connect(a, b)
-			ep := Budgeted(b.link, b.endpointOf(server))
+			ep := Budgeted(b.link, b.endpointOf(server), new(waiter.Queue))
 			defer ep.Abort()
 			ep.Shutdown(tcpip.ShutdownWrite)
 			must(io.ReadAll(client))
@@ -250,7 +251,7 @@ func TestBudgetSeesTrueRoundTrip(t *testing.T) {
 	a, b := farHosts(t, "10.0.0.1", "10.0.0.2")
 	client, server := connect(a, b)
 	inner := a.endpointOf(client)
-	ep, handshake := Budgeted(a.link, inner), infoOf(inner).RTT
+	ep, handshake := Budgeted(a.link, inner, new(waiter.Queue)), infoOf(inner).RTT
 	defer ep.Abort()
 	ep.Write(bytes.NewReader(make([]byte, 20<<10)), tcpip.WriteOptions{})
 	must(io.CopyN(io.Discard, server, 20<<10))

@@ -49,3 +49,6 @@ func (r *rttStats) base() time.Duration { return min(max(r.idle, r.min), r.min*3
 func (r *rttStats) queueDelay() time.Duration {
 	return min(max(r.min/8, 8*time.Millisecond), 16*time.Millisecond)
 }
+
+// IsNear reports whether a round trip has lately taken at most limit.
+func (c *Control) IsNear(limit time.Duration) bool { return c.rtt.min != 0 && c.rtt.min <= limit }

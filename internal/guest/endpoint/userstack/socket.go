@@ -64,7 +64,7 @@ func (s *Stack) adopt(network string, ep tcpip.Endpoint, queue *waiter.Queue) (*
 	if network == "udp" {
 		stacklink.AllowFragments(ep)
 	} else {
-		k.ep = stacklink.Budgeted(s.link, ep)
+		k.ep = stacklink.Budgeted(s.link, ep, queue)
 	}
 	k.reading.register(queue, waiter.ReadableEvents)
 	k.writing.register(queue, waiter.WritableEvents)
