@@ -166,13 +166,28 @@ func (d *attached) deliver(v *buffer.View, like encap.IP) {
 	if like.Is6() {
 		protocol = header.IPv6ProtocolNumber
 	}
-	p := stack.NewPacketBuffer(stack.PacketBufferOptions{Payload: buffer.MakeWithView(v)})
+	p := stack.NewPacketBuffer(stack.PacketBufferOptions{Payload: withHeadersApart(v, like)})
 	if d.transport != nil && isPlainSegment6(like) {
 		d.deliverSegment6(p)
 	} else {
 		d.DeliverNetworkPacket(protocol, p)
 	}
 	p.DecRef()
+}
+
+// withHeadersApart returns a buffer that takes over v. The headers of a large TCP segment get memory of their own. gVisor's
+// IPv4 shares the headers' memory, and then copies all of it twice to read them.
+func withHeadersApart(v *buffer.View, like encap.IP) buffer.Buffer {
+	const large = 2 << 10 // bytes
+	whole := buffer.MakeWithView(v)
+	if like.Protocol != encap.ProtocolTCP || like.IsFragment() || len(like.Payload()) < large {
+		return whole
+	}
+	size := like.Transport + encap.TCP(like.Payload()).HeaderLen()
+	headers := buffer.MakeWithData(v.AsSlice()[:size])
+	whole.TrimFront(int64(size))
+	headers.Merge(&whole)
+	return headers
 }
 
 // intact verifies the checksums of ip unless the metadata says that they are valid or
