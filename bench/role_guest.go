@@ -158,7 +158,9 @@ func (m *manager) serve(ctx context.Context, conn *tls.Conn, index uint32) error
 				return err
 			}
 			m.link.Store(link)
-			answers[0].Welcome = &wire.Welcome{GuestID: "bench", Networks: []string{m.snap.Name}, Index: index, AES: request.Hello.AES, Rekey: true}
+			answers[0].Welcome = &wire.Welcome{
+				GuestID: "bench", Networks: []string{m.snap.Name}, Index: index, AES: request.Hello.AES, Rekey: true, Revision: wire.Revision,
+			}
 			answers = append(answers, m.directory()...)
 		case request.Attach != nil:
 			answers[0].Attached = &wire.Attached{Addr: netip.PrefixFrom(m.spec.Guest, m.snap.Subnets[0].Prefix.Bits())}
