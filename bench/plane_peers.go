@@ -11,6 +11,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"strings"
 	"sync"
@@ -194,7 +195,7 @@ func (p *plane) nebulaOptions() []string {
 	buffer := min(cmp.Or(p.setup.buffer, exampleBuffer), exampleBuffer)
 	return []string{
 		"cipher: aes",
-		fmt.Sprintf("routines: %s", cmp.Or(os.Getenv("ROUTINES"), "1")),
+		"routines: " + number(max(runtime.NumCPU()/2, 1)), // the two ends share the cores
 		fmt.Sprintf("listen: {port: 4242, udp_offloads: true, read_buffer: %d, write_buffer: %[1]d}", buffer),
 		fmt.Sprintf("tun: {dev: ov0, mtu: %d, use_offloads: true, tx_queue: 5000}", p.mtu),
 	}
