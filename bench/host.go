@@ -9,6 +9,7 @@ import (
 
 	"github.com/prometheus/procfs"
 
+	"github.com/ovnd/ovnd/internal/proc/proctree"
 	"github.com/ovnd/ovnd/lab"
 )
 
@@ -55,10 +56,15 @@ type usage struct {
 	octets uint64
 }
 
-// usageOf reads the counters of a process and of its network namespace.
+// usageOf reads the counters of a process and of its network namespace. The CPU time includes
+// that of its children, such as rootlesskit's slirp4netns, but not of theirs, such as the sink.
 func usageOf(p *lab.Process) (u usage, err error) {
 	if u.cpu, err = p.CPU(); err != nil {
 		return u, err
+	}
+	for _, helper := range proctree.Children(p.Pid()) {
+		used, _ := lab.CPUOf(helper) // 0 if it has just ended
+		u.cpu += used
 	}
 	proc, err := procfs.NewProc(p.Pid())
 	if err != nil {

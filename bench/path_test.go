@@ -377,3 +377,23 @@ func TestBothDirections(t *testing.T) {
 		t.Errorf("benchmarks and their results: %q, want %q", got, want)
 	}
 }
+
+// The peers that need no root carry every byte in both directions, and the report says how each one ran.
+func TestRootlessPeers(t *testing.T) {
+	tier.CI(t)
+	for _, program := range []string{"pasta", "slirp4netns", "rootlesskit"} {
+		lab.Program(t, program)
+	}
+	cfg := quick()
+	cfg.Verify, cfg.Window, cfg.Link, cfg.Tests = true, 100*time.Millisecond, bench.LinkWire, []string{bench.TestTCP}
+	cfg.Subjects, cfg.Baselines = nil, []string{"vxlan-pasta", "vxlan-slirp4netns", bench.Slirp4netns, bench.RootlessKit}
+	r := run(t, cfg)
+	if len(r.Subjects) != len(cfg.Baselines) {
+		t.Errorf("measured %+v, want %q", r.Subjects, cfg.Baselines)
+	}
+	for _, s := range r.Subjects {
+		if s.Version == "" || s.Version == "3" || !strings.Contains(s.Options, "65520") { // pasta's license is the AGPL 3
+			t.Errorf("%s has the version %q and the options %q, want its own version and the recommended MTU", s.Name, s.Version, s.Options)
+		}
+	}
+}

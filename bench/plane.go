@@ -297,26 +297,6 @@ func (p *plane) buildVeth() error {
 	return nil
 }
 
-// buildKernel connects the hosts with VXLAN devices that have static forwarding
-// entries, like those of Docker's overlay driver.
-func (p *plane) buildKernel() error {
-	p.link()
-	p.mtu = encap.InnerMTU(p.setup.mtu, p.setup.ipv6)
-	under := p.setup.under()
-	for i, e := range p.ends {
-		mac := encap.EndpointMAC(inner[i])
-		e.host.VXLAN(lab.VXLAN{
-			Name: "ov0", VNI: benchVNI, Local: under[i], MTU: p.mtu, MAC: mac[:],
-			Addrs: []string{netip.PrefixFrom(inner[i], innerSubnet.Bits()).String()},
-		})
-		peer := encap.EndpointMAC(inner[1-i])
-		e.host.Neigh("ov0", inner[1-i], peer[:])
-		e.host.FDB("ov0", peer[:], under[1-i])
-	}
-	p.reachInside()
-	return nil
-}
-
 // taps creates a TUN or TAP device with the given address on each of the hosts. The caller
 // closes the queues.
 func (p *plane) taps(queues int, hosts []*lab.Host, addrs []netip.Addr) (files [][]*os.File, err error) {

@@ -169,6 +169,18 @@ func (p *plane) buildPasta() error {
 	return err
 }
 
+// buildPastaSmallBuffer is buildPasta with small TCP send buffers in the sandbox. No manual recommends them, but with
+// Linux's default pasta accepts more than it can pass on and loses the rest, so an upload stalls for seconds.
+func (p *plane) buildPastaSmallBuffer() error {
+	const sizes = "4096 16384 212992" // minimum, default and maximum, in bytes
+	if err := p.buildPasta(); err != nil {
+		return err
+	}
+	p.ends[0].host.Sysctl("net.ipv4.tcp_wmem", sizes)
+	p.options += ", and net.ipv4.tcp_wmem=" + sizes
+	return nil
+}
+
 // startPasta connects a sandbox to the host of an end, which forwards udpPorts to it. As under Podman, pasta does
 // not scan for other ports to forward.
 func (p *plane) startPasta(e *end, sandbox *lab.Host, udpPorts string) error {

@@ -64,6 +64,12 @@ const (
 	ovndEgressList = "ovnd-egress-list"
 )
 
+// The kernel's VXLAN without root: in a namespace behind a program in user space.
+const (
+	pastaVXLAN = "vxlan-pasta"
+	slirpVXLAN = "vxlan-slirp4netns"
+)
+
 // With the members of a multicast group on the second host.
 const (
 	kernelBridge  = "kernel-bridge"
@@ -85,11 +91,14 @@ var subjects = []subjectSpec{
 	{Kernel, "kernel VXLAN", report.KindKernel, false, nil, (*plane).buildKernel},
 	{kernelBridge, "kernel VXLAN with a bridge", report.KindKernel, false, nil, (*plane).buildKernelBridge},
 	{PassThrough, "system calls alone", report.KindPeer, false, nil, (*plane).buildPassThrough},
+	{pastaVXLAN, "VXLAN behind pasta", report.KindPeer, false, []string{"pasta"}, (*plane).buildPastaVXLAN},
+	{slirpVXLAN, "VXLAN behind slirp4netns", report.KindPeer, false, []string{"rootlesskit", "slirp4netns"}, (*plane).buildSlirpVXLAN},
 	{WireGuard, "wireguard-go", report.KindPeer, true, nil, (*plane).buildWireGuard},
 	{WireGuardStack, "wireguard-go, tun/netstack", report.KindPeer, true, nil, (*plane).buildWireGuardStack},
 	{Nebula, "nebula", report.KindPeer, true, []string{"nebula"}, (*plane).buildNebula},
 	{Slirp4netns, "slirp4netns", report.KindPeer, false, []string{"slirp4netns"}, (*plane).buildSlirp},
 	{Pasta, "pasta", report.KindPeer, false, []string{"pasta"}, (*plane).buildPasta},
+	{"pasta-small-buffer", "pasta, small send buffer", report.KindPeer, false, []string{"pasta"}, (*plane).buildPastaSmallBuffer},
 	{RootlessKit, "rootlesskit, published port", report.KindPeer, false, []string{"rootlesskit", "slirp4netns"}, (*plane).buildRootlessKit},
 	{Ovnd, "ovnd, plain", report.KindOvnd, false, nil, (*plane).buildOvnd},
 	{ovndEthernet, "ovnd, Ethernet", report.KindOvnd, false, nil, (*plane).buildEthernet},
