@@ -95,7 +95,7 @@ var subjects = []subjectSpec{
 	{slirpVXLAN, "VXLAN behind slirp4netns", report.KindPeer, false, []string{"rootlesskit", "slirp4netns"}, (*plane).buildSlirpVXLAN},
 	{WireGuard, "wireguard-go", report.KindPeer, true, nil, (*plane).buildWireGuard},
 	{WireGuardStack, "wireguard-go, tun/netstack", report.KindPeer, true, nil, (*plane).buildWireGuardStack},
-	{Nebula, "nebula", report.KindPeer, true, []string{"nebula"}, (*plane).buildNebula},
+	{Nebula, "Nebula", report.KindPeer, true, []string{"nebula"}, (*plane).buildNebula},
 	{Slirp4netns, "slirp4netns", report.KindPeer, false, []string{"slirp4netns"}, (*plane).buildSlirp},
 	{Pasta, "pasta", report.KindPeer, false, []string{"pasta"}, (*plane).buildPasta},
 	{"pasta-small-buffer", "pasta, small send buffer", report.KindPeer, false, []string{"pasta"}, (*plane).buildPastaSmallBuffer},
