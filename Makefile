@@ -122,11 +122,11 @@ fuzz: ## every fuzz target, FUZZTIME each
 bench: ## the data path beside kernel VXLAN and wireguard-go, five minutes
 	$(GO) run ./cmd/ovnd bench path --link wire --baseline veth,kernel,wireguard
 
-performance: ## the table of docs/reference/performance.md and README's picture, from a run on this machine; with Nebula if it is installed
+performance: ## the first table of docs/reference/performance.md, and README's sentence and chart; needs pasta, slirp4netns, rootlesskit and Nebula
 	@mkdir -p $(BIN)
-	$(GO) run ./cmd/ovnd bench path --link wire --baseline kernel,wireguard,nebula,pass-through --socket-buffer 208k --test tcp,tcp-many,rr,rr-paced --flows 8 --rounds 6 --time 2s --out $(BIN)/performance
-	$(GO) run ./bench/report/readme $(BIN)/performance/report.json docs/reference/performance.md
-	cp $(BIN)/performance/summary.png docs/media/benchmark.png
+	$(GO) run ./cmd/ovnd bench path --link wire --baseline kernel,pass-through,vxlan-pasta,vxlan-slirp4netns,wireguard,nebula --test tcp,rr,rr-paced --rounds 6 --time 600ms --out $(BIN)/performance
+	$(GO) run ./bench/report/readme $(BIN)/performance/report.json docs/reference/performance.md README.md
+	cp $(BIN)/performance/plot-path-tcp1-mtu-1500.png docs/media/benchmark.png
 
 goals: ## the further figures of docs/reference/performance.md, to bin/goals: a quarter of an hour on an idle machine
 	@mkdir -p $(BIN)/goals

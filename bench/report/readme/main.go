@@ -1,13 +1,14 @@
-// Readme writes the results of a run into the generated section of a document:
+// Readme writes the results of a run into the generated section of a document, and its headline into that of a
+// second one. "make performance" runs it:
 //
-//	ovnd bench path --baseline kernel,wireguard --json >run.json
-//	go run ./bench/report/readme run.json docs/reference/performance.md
+//	go run ./bench/report/readme run.json docs/reference/performance.md README.md
 package main
 
 import (
 	"bytes"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 
 	"github.com/ovnd/ovnd/bench/report"
@@ -21,8 +22,8 @@ func main() {
 }
 
 func run(args []string) error {
-	if len(args) != 2 {
-		return errors.New("usage: readme RUN.json DOCUMENT.md")
+	if len(args) != 2 && len(args) != 3 {
+		return errors.New("usage: readme RUN.json DOCUMENT.md [README.md]")
 	}
 	in, err := os.Open(args[0])
 	if err != nil {
@@ -33,17 +34,37 @@ func run(args []string) error {
 	if err != nil {
 		return fmt.Errorf("%s: %w", args[0], err)
 	}
-	doc, err := os.ReadFile(args[1])
-	if err != nil {
-		return err
-	}
 	var section bytes.Buffer
 	if err := r.WriteMarkdown(&section); err != nil {
 		return err
 	}
-	updated, err := report.ReplaceSection(doc, section.Bytes())
-	if err != nil {
-		return fmt.Errorf("%s: %w", args[1], err)
+	if len(args) == 3 {
+		if err := writeHeadline(r, args[2]); err != nil {
+			return err
+		}
 	}
-	return os.WriteFile(args[1], updated, 0o666)
+	return replaceSection(args[1], section.Bytes())
+}
+
+func writeHeadline(r *report.Report, path string) error {
+	if err := r.Write(io.Discard); err != nil { // it calculates the ratios
+		return err
+	}
+	sentence, err := headline(r)
+	if err != nil {
+		return err
+	}
+	return replaceSection(path, []byte(sentence))
+}
+
+func replaceSection(path string, section []byte) error {
+	doc, err := os.ReadFile(path)
+	if err != nil {
+		return err
+	}
+	updated, err := report.ReplaceSection(doc, section)
+	if err != nil {
+		return fmt.Errorf("%s: %w", path, err)
+	}
+	return os.WriteFile(path, updated, 0o666)
 }

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -38,6 +39,34 @@ func TestReplacesTheSectionOnly(t *testing.T) {
 		if !ok || !ok2 || strings.Contains(section, "what was there") || !strings.Contains(section, "    ovnd bench path\n") {
 			t.Errorf("unexpected document:\n%s", got)
 		}
+	}
+}
+
+// The headline names the fastest peer of each kind, and is refused if one was not measured.
+func TestHeadline(t *testing.T) {
+	r := &report.Report{Schema: report.SchemaV1}
+	flow := report.Benchmark{Group: "path", Name: "tcp1", Metrics: []report.Metric{{Name: "throughput", Unit: "Gbit/s", Better: report.HigherIsBetter}}}
+	for name, speed := range map[string]float64{
+		"ovnd": 10, "ovnd-aes-256-gcm": 8, "kernel": 16, "vxlan-pasta": 1, "vxlan-slirp4netns": 2, "nebula": 4, "wireguard": 2,
+	} {
+		r.Subjects = append(r.Subjects, report.Subject{Name: name, Title: strings.ToUpper(name), Kind: report.KindPeer, Baseline: true})
+		flow.Results = append(flow.Results, report.Result{Subject: name, Rounds: []report.Round{{Values: map[string]float64{"throughput": speed}}}})
+	}
+	r.Benchmarks = []report.Benchmark{flow}
+	readme := filepath.Join(t.TempDir(), "README.md")
+	write(t, readme, report.SectionBegin+"\n"+report.SectionEnd+"\n")
+	if err := writeHeadline(r, readme); err != nil {
+		t.Fatal(err)
+	}
+	got, _ := os.ReadFile(readme)
+	for _, want := range []string{"5.0 times the speed of VXLAN-SLIRP4NETNS,", "0.62 times the speed of KERNEL,", "2.0 times the speed of NEBULA."} {
+		if !strings.Contains(string(got), want) {
+			t.Errorf("the headline lacks %q:\n%s", want, got)
+		}
+	}
+	r.Benchmarks[0].Results = slices.DeleteFunc(flow.Results, func(res report.Result) bool { return res.Subject == "nebula" })
+	if err := writeHeadline(r, readme); err == nil || !strings.Contains(err.Error(), "nebula") {
+		t.Errorf("error %v, want one that names the missing peer", err)
 	}
 }
 
