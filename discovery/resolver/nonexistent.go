@@ -116,18 +116,28 @@ func existsOutside(name string, searchDomains []string) bool {
 func topLevel(name string) string { return name[strings.LastIndexByte(name, '.')+1:] }
 
 // searchDomains returns the domains in which the client looks up short names, in lower
-// case.
+// case. The caller must not change the slice.
 func (c *client) searchDomains() []string {
-	domains := c.scope.Search
-	if domains == nil && c.s.cfg.Search != nil {
-		domains = c.s.cfg.Search()
+	if now := c.configuredSearch(); !slices.Equal(now, c.firstSearch) {
+		return canonicalDomains(slices.Concat(now, c.search))
 	}
-	out := make([]string, 0, len(domains)+len(c.search))
-	for _, d := range slices.Concat(domains, c.search) {
+	return c.search
+}
+
+func (c *client) configuredSearch() []string {
+	if c.scope.Search == nil && c.s.cfg.Search != nil {
+		return c.s.cfg.Search()
+	}
+	return c.scope.Search
+}
+
+// canonicalDomains returns each domain once, in lower case and without dots at its ends.
+func canonicalDomains(domains []string) (out []string) {
+	for _, d := range domains {
 		d = strings.ToLower(strings.Trim(d, "."))
 		if d != "" && !slices.Contains(out, d) {
 			out = append(out, d)
 		}
 	}
-	return out
+	return slices.Clip(out)
 }

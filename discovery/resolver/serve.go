@@ -44,12 +44,13 @@ type client struct {
 	own     netip.AddrPort // the served address, if the client is the host
 	// search are the search domains at the time when the client was started; its
 	// resolv.conf contains them.
-	search   []string
-	searches searches
-	pairs    pairs
-	verdicts verdicts
-	inside   *insideClient // nil: use the host's name servers
-	health   healthTable   // of the name servers that only the client reaches
+	search      []string
+	firstSearch []string // the configured domains that search was made from
+	searches    searches
+	pairs       pairs
+	verdicts    verdicts
+	inside      *insideClient // nil: use the host's name servers
+	health      healthTable   // of the name servers that only the client reaches
 
 	udp     net.PacketConn
 	tcp     net.Listener
@@ -97,7 +98,8 @@ func (s *Server) client(scope Scope) *client {
 		s: s, scope: scope, inside: newInsideClient(scope.Inside),
 		names: make(map[string][]netip.Addr, len(scope.Names)), aliases: make(map[string]string, len(scope.Aliases)),
 	}
-	c.search = c.searchDomains()
+	c.firstSearch = c.configuredSearch()
+	c.search = canonicalDomains(c.firstSearch)
 	for name, addrs := range scope.Names {
 		name = directory.CanonicalName(name)
 		c.names[name] = append(c.names[name], addrs...)
