@@ -100,12 +100,18 @@ func (s *directStream) expectEnd() {
 // writeIntoOutage writes direct data that is lost until end is called.
 func (s *directStream) writeIntoOutage() (data []byte, end func()) {
 	s.t.Helper()
-	var isOver atomic.Bool
-	s.a.drop.Store(new(func(segment encap.TCP) bool { return !isOver.Load() && segment.Flags()&encap.TCPFlagRST == 0 }))
+	var hasLost, isOver atomic.Bool
+	s.a.drop.Store(new(func(segment encap.TCP) bool {
+		if len(segment.Payload()) > 0 {
+			hasLost.Store(true)
+		}
+		return !isOver.Load()
+	}))
 	data = s.write(leastDirectWrite)
 	if !s.state().unacked {
 		s.t.Fatal("the write was not direct")
 	}
+	eventually.Within(testTimeout).True(s.t, "a loss", hasLost.Load)
 	return data, func() { isOver.Store(true) }
 }
 

@@ -101,20 +101,21 @@ func streamDeck(kinds []streamKind) (deck []streamKind) {
 }
 
 // drawStreamHistory returns the history of a number. Each kind of the deck comes twice in a row, with opposite roles.
-func drawStreamHistory(seed uint64, number int, deck []streamKind) streamHistory {
-	h := streamHistory{number: number, kind: deck[number%streamsPerPhase/2%len(deck)]}
+func drawStreamHistory(seed uint64, number int, phase streamPhase) streamHistory {
+	h := streamHistory{number: number, kind: phase.deck[number%streamsPerPhase/2%len(phase.deck)]}
 	a := number % 2
 	if h.kind.race {
 		a = 0
 	}
-	h.kind.draw(&streamDraft{rand.New(rand.NewPCG(seed, uint64(number))), &h.scripts[a], &h.scripts[1-a]})
+	h.kind.draw(&streamDraft{rand.New(rand.NewPCG(seed, uint64(number))), &h.scripts[a], &h.scripts[1-a], phase.line.Delay == 0})
 	return h
 }
 
 // A streamDraft writes the scripts of two ends. The end a is the one that closes or resets first.
 type streamDraft struct {
 	*rand.Rand
-	a, b *streamScript
+	a, b   *streamScript
+	isNear bool // the line has no delay
 }
 
 // streamThresholds are sizes at which a proxy changes its method of copying, or a buffer or a packet is full.
@@ -142,7 +143,7 @@ func (d *streamDraft) eitherWay() *streamDraft {
 	return d
 }
 
-func (d *streamDraft) reversed() *streamDraft { return &streamDraft{d.Rand, d.b, d.a} }
+func (d *streamDraft) reversed() *streamDraft { return &streamDraft{d.Rand, d.b, d.a, d.isNear} }
 
 func (d *streamDraft) transfer(n int) {
 	d.a.add("send", n)
@@ -172,6 +173,9 @@ func (d *streamDraft) maybePause(s *streamScript) {
 
 // opening draws the traffic before an ending. Both ends have finished it when the ending begins.
 func (d *streamDraft) opening() {
+	if d.isNear && d.oneIn(3) { // after this much, a stack's writes for a near peer bypass gVisor
+		d.duplex(384<<10, 384<<10)
+	}
 	for range d.IntN(4) {
 		switch d := d.eitherWay(); d.IntN(4) {
 		case 0:

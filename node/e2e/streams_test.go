@@ -71,11 +71,12 @@ func streamPhases() []streamPhase {
 	nodes := []string{"back", "bare", "laptop", "pod1", "kernel"}
 	everybody := append(slices.Clone(nodes), "outside")
 	return []streamPhase{
-		{"clean", all, 64, 2 * len(streamKinds), lab.Impairment{}, nil},
+		{"clean", all, 58, 2 * len(streamKinds), lab.Impairment{}, nil},
 		{"delay", all, 15, 2 * len(streamKinds), lab.Impairment{Delay: delay}, nodes},
 		{"pool", streamDeck(pooledKinds), 1, 18, lab.Impairment{Delay: 2 * delay}, nodes},
 		{"loss of data", all, 14, 2 * len(streamKinds), lab.Impairment{Delay: delay, Loss: 0.01, Spare: resetFrame}, everybody},
 		{"loss of any packet", orderly, 6, 10, lab.Impairment{Delay: delay, Loss: 0.02}, everybody},
+		{"loss without delay", all, 6, len(streamKinds), lab.Impairment{Loss: 0.01, Spare: resetFrame}, everybody},
 	}
 }
 
@@ -130,12 +131,12 @@ func (s *streamSearch) chooseHistories(index int, phase streamPhase, usual int) 
 	first := (index + 1) * streamsPerPhase
 	if os.Getenv("OVND_HISTORY") != "" {
 		if number := chosenNumber(s.t, "OVND_HISTORY", 0); number/streamsPerPhase == index+1 {
-			return slices.Repeat([]streamHistory{drawStreamHistory(s.seed, number, phase.deck)}, chosenNumber(s.t, "OVND_HISTORIES", 1))
+			return slices.Repeat([]streamHistory{drawStreamHistory(s.seed, number, phase)}, chosenNumber(s.t, "OVND_HISTORIES", 1))
 		}
 		return nil
 	}
 	for i := range max(chosenNumber(s.t, "OVND_HISTORIES", usual)*phase.percent/100, phase.least) {
-		if h := drawStreamHistory(s.seed, first+i, phase.deck); isChosen("OVND_PHASES", phase.name) && isChosen("OVND_KINDS", h.kind.name) {
+		if h := drawStreamHistory(s.seed, first+i, phase); isChosen("OVND_PHASES", phase.name) && isChosen("OVND_KINDS", h.kind.name) {
 			chosen = append(chosen, h)
 		}
 	}
