@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/internal/proc/budget"
+	"github.com/ovnd/ovnd/internal/proc/proctree"
 	"github.com/ovnd/ovnd/internal/proxy/listeners"
 	"github.com/ovnd/ovnd/sandbox/internal/netdev"
 	"github.com/ovnd/ovnd/sandbox/internal/protocol"
@@ -35,6 +36,21 @@ func (s *Session) Listeners() ([]listeners.Socket, error) {
 		return s.Addr == netdev.ResolverAddr || s.Addr == netdev.ResolverSocket(netdev.ResolverAddr.Addr())
 	}
 	return slices.DeleteFunc(all, isResolver), err
+}
+
+// diagTimeout limits the wait for the shim's netlink socket, which only saves time.
+const diagTimeout = 250 * time.Millisecond
+
+// TCPTable returns the table of the sandbox's TCP sockets. The caller closes it.
+func (s *Session) TCPTable(ctx context.Context) *proctree.TCPTable {
+	diag := -1
+	if s.anySocket {
+		ctx, cancel := context.WithTimeout(ctx, diagTimeout)
+		defer cancel()
+		// After an error the table reads /proc. So it does with the shim of 0.12, which sends a socket of another protocol.
+		diag, _ = s.requestSocket(ctx, protocol.NodeMessage{Kind: protocol.NodeSocket, Family: unix.AF_NETLINK, Type: unix.SOCK_DGRAM})
+	}
+	return proctree.NewTCPTable(proctree.Dir(s.shimPID), diag)
 }
 
 // Dial connects to an address as a process of the sandbox would, also to its loopback addresses. network is

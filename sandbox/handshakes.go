@@ -2,7 +2,6 @@ package sandbox
 
 import (
 	"context"
-	"fmt"
 	"net/netip"
 	"time"
 
@@ -29,7 +28,7 @@ const (
 // Handshakes follows the TCP connections that clients open to the servers of a sandbox. It is
 // not safe for concurrent use.
 type Handshakes struct {
-	dir string
+	table *proctree.TCPTable
 	// opened has the time at which each connection was first seen established. It is zero for
 	// those that were established at the beginning.
 	opened map[inbound]time.Time
@@ -42,9 +41,9 @@ type inbound struct {
 }
 
 // WatchHandshakes notes which connections to the sandbox exist. Call it before the sandbox
-// drains, and only for a sandbox with a network namespace of its own.
+// drains, and only for a sandbox with a network namespace of its own. Wait has to follow, once.
 func (s *Session) WatchHandshakes() *Handshakes {
-	h := &Handshakes{dir: fmt.Sprintf("/proc/%d", s.shimPID)}
+	h := &Handshakes{table: s.TCPTable(context.Background())}
 	h.pending(time.Time{})
 	return h
 }
@@ -53,6 +52,7 @@ func (s *Session) WatchHandshakes() *Handshakes {
 // new since WatchHandshakes have ended or had a second for their first request. It waits for
 // five seconds at most, and until ctx ends.
 func (h *Handshakes) Wait(ctx context.Context) {
+	defer h.table.Close()
 	ctx, cancel := context.WithTimeout(ctx, maxHandshakeTime)
 	defer cancel()
 	for ctx.Err() == nil && h.pending(time.Now()) {
@@ -62,7 +62,7 @@ func (h *Handshakes) Wait(ctx context.Context) {
 
 // pending reads the sockets, and reports whether Wait has to go on.
 func (h *Handshakes) pending(now time.Time) (pending bool) {
-	sockets, _ := proctree.TCPSockets(h.dir) // none if the shim has ended
+	sockets, _ := h.table.Sockets(unix.BPF_TCP_LISTEN, unix.BPF_TCP_SYN_RECV, unix.BPF_TCP_ESTABLISHED) // none if the shim has ended
 	listening := make(map[uint64]bool)
 	for _, s := range sockets {
 		if s.St == unix.BPF_TCP_LISTEN {

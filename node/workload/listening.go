@@ -5,13 +5,13 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"os"
 	"slices"
 	"strconv"
 	"time"
 
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/proc/proctree"
 	"github.com/ovnd/ovnd/internal/proxy/listeners"
 	"github.com/ovnd/ovnd/internal/wait/backoff"
 )
@@ -77,9 +77,8 @@ func (t *Task) waitListening(ctx context.Context) error {
 		return nil
 	}
 	if !t.bare {
-		if pid, _ := t.initSession().Command(); pid != 0 {
-			ports, _ := targetPorts(t.spec) // an error concerns nodes without TUN only
-			untilBound(ctx, pid, ports, t.ended, t.serveExcept)
+		if ports, _ := targetPorts(t.spec); len(ports) > 0 { // an error concerns nodes without TUN only
+			untilBound(ctx, t.initSession().TCPTable(ctx), ports, t.ended, t.serveExcept)
 		}
 		return ctx.Err()
 	}
@@ -89,7 +88,7 @@ func (t *Task) waitListening(ctx context.Context) error {
 	patience, cancel := context.WithTimeout(ctx, listenTimeout)
 	defer cancel()
 	if slices.ContainsFunc(local, func(p localPort) bool { return p.Protocol == directory.UDP }) {
-		untilBound(patience, os.Getpid(), local.ofMachine(), t.ended, t.serveExcept)
+		untilBound(patience, proctree.OwnTCPTable(), local.ofMachine(), t.ended, t.serveExcept)
 	}
 	err := untilListening(patience, local, t.ended)
 	if err == nil || ctx.Err() != nil {
@@ -108,29 +107,18 @@ func (t *Task) serveExcept(missing directory.Protocols) {
 	}
 }
 
-// untilBound returns when the network namespace of pid has a listener on one of the target ports of each protocol,
+// untilBound returns when the network namespace of table has a listener on one of the target ports of each protocol,
 // gone is closed, or ctx ends; after [listeners.Patience] at the latest. It calls partly when only some protocols are
-// missing. It opens no connection, which the program would notice.
-func untilBound(ctx context.Context, pid int, ports []directory.Port, gone <-chan struct{}, partly func(missing directory.Protocols)) {
+// missing. It opens no connection, which the program would notice. It closes table.
+func untilBound(ctx context.Context, table *proctree.TCPTable, ports []directory.Port, gone <-chan struct{}, partly func(missing directory.Protocols)) {
 	ctx, cancel := context.WithTimeout(ctx, listeners.Patience)
 	defer cancel()
-	var missing directory.Protocols
-	targets := map[directory.Protocol]map[uint16]bool{}
-	for _, p := range ports {
-		if !missing.Has(p.Protocol) {
-			missing |= directory.Only(p.Protocol)
-			targets[p.Protocol] = make(map[uint16]bool)
-		}
-		targets[p.Protocol][p.Target] = true
-	}
+	defer table.Close()
+	missing := missingProtocols(nil, ports)
 	for wait := backoff.New(listenFirst, listenInterval); missing != 0; {
 		before := missing
-		sockets, err := listeners.InNamespace(pid)
-		for protocol, ports := range targets {
-			if listeners.AnyAt(sockets, protocol.String(), ports) {
-				missing &^= directory.Only(protocol)
-			}
-		}
+		sockets, err := listeners.In(table)
+		missing &= missingProtocols(sockets, ports)
 		if err != nil || missing == 0 {
 			return
 		}
@@ -145,6 +133,23 @@ func untilBound(ctx context.Context, pid int, ports []directory.Port, gone <-cha
 			return
 		}
 	}
+}
+
+// missingProtocols returns the protocols that have target ports, but no socket on any of them.
+func missingProtocols(sockets []listeners.Socket, ports []directory.Port) (missing directory.Protocols) {
+	targets := map[directory.Protocol]map[uint16]bool{}
+	for _, p := range ports {
+		if targets[p.Protocol] == nil {
+			targets[p.Protocol] = make(map[uint16]bool)
+		}
+		targets[p.Protocol][p.Target] = true
+	}
+	for protocol, ports := range targets {
+		if !listeners.AnyAt(sockets, protocol.String(), ports) {
+			missing |= directory.Only(protocol)
+		}
+	}
+	return missing
 }
 
 // ofMachine returns the ports with the machine's numbers as their targets. If PORT is a TCP port, it stands for all of these.

@@ -4,12 +4,12 @@ import (
 	"context"
 	"fmt"
 	"net"
-	"os"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/proc/proctree"
 	"github.com/ovnd/ovnd/internal/proxy/listeners"
 	"github.com/ovnd/ovnd/node/proxies"
 )
@@ -70,7 +70,7 @@ func TestUntilBound(t *testing.T) {
 		done := make(chan struct{})
 		go func() {
 			defer close(done)
-			untilBound(t.Context(), os.Getpid(), ports, gone, func(missing directory.Protocols) { partly <- missing })
+			untilBound(t.Context(), proctree.OwnTCPTable(), ports, gone, func(missing directory.Protocols) { partly <- missing })
 		}()
 		return done
 	}

@@ -11,8 +11,8 @@ import (
 func Dir(pid int) string { return "/proc/" + strconv.Itoa(pid) }
 
 // TCPSockets returns the TCP sockets in the network namespace of the process with the directory dir. It reads /proc,
-// because netlink needs a socket in that namespace, and the module tcp_diag, which may be missing. A socket's St is one
-// of unix.BPF_TCP_*, which are the kernel's TCP states. A connected UDP socket is established.
+// which is slow: see [TCPTable]. A socket's St is one of
+// unix.BPF_TCP_*, which are the kernel's TCP states. A connected UDP socket is established.
 //
 //nolint:staticcheck // procfs recommends netlink
 func TCPSockets(dir string) (procfs.NetIPSocket, error) {

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
-	"os"
 
 	"github.com/prometheus/procfs"
 	"golang.org/x/sys/unix"
@@ -14,7 +13,12 @@ import (
 
 // InNamespace returns the sockets of a process's network namespace, all with Own set.
 func InNamespace(pid int) ([]Socket, error) {
-	return read(pid, func(uint64) bool { return true })
+	return In(proctree.NewTCPTable(proctree.Dir(pid), -1))
+}
+
+// In is [InNamespace] for the namespace of a table.
+func In(table *proctree.TCPTable) ([]Socket, error) {
+	return read(table, func(uint64) bool { return true })
 }
 
 func list(_ []proctree.Process, own map[int]bool) ([]Socket, error) {
@@ -27,22 +31,22 @@ func list(_ []proctree.Process, own map[int]bool) ([]Socket, error) {
 			}
 		}
 	}
-	return read(os.Getpid(), func(inode uint64) bool { return files[fmt.Sprintf("socket:[%d]", inode)] })
+	table := proctree.OwnTCPTable()
+	defer table.Close()
+	return read(table, func(inode uint64) bool { return files[fmt.Sprintf("socket:[%d]", inode)] })
 }
 
-// read returns the listening sockets in the network namespace of a process.
-func read(pid int, isOwn func(inode uint64) bool) (sockets []Socket, err error) {
+// read returns the listening sockets in the network namespace of a table.
+func read(table *proctree.TCPTable, isOwn func(inode uint64) bool) (sockets []Socket, err error) {
 	add := func(protocol string, ip net.IP, port, inode uint64) {
 		addr, _ := netip.AddrFromSlice(ip) // 4 or 16 bytes
 		sockets = append(sockets, Socket{protocol, netip.AddrPortFrom(addr.Unmap(), uint16(port)), isOwn(inode)})
 	}
-	tcp, err := proctree.TCPSockets(proctree.Dir(pid))
+	tcp, err := table.Sockets(unix.BPF_TCP_LISTEN)
 	for _, l := range tcp {
-		if l.St == unix.BPF_TCP_LISTEN {
-			add("tcp", l.LocalAddr, l.LocalPort, l.Inode)
-		}
+		add("tcp", l.LocalAddr, l.LocalPort, l.Inode)
 	}
-	for _, l := range proctree.UDPSockets(proctree.Dir(pid)) {
+	for _, l := range proctree.UDPSockets(table.Dir()) {
 		if l.RemPort == 0 {
 			add("udp", l.LocalAddr, l.LocalPort, l.Inode)
 		}

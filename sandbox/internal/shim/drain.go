@@ -36,7 +36,7 @@ const (
 )
 
 // unfinished are the states of TCP sockets that still have to deliver data or their FIN.
-var unfinished = map[uint64]bool{unix.BPF_TCP_FIN_WAIT1: true, unix.BPF_TCP_LAST_ACK: true, unix.BPF_TCP_CLOSING: true}
+var unfinished = []uint64{unix.BPF_TCP_FIN_WAIT1, unix.BPF_TCP_LAST_ACK, unix.BPF_TCP_CLOSING}
 
 // A backlog is the data that programs of a sandbox have sent and the kernel has not
 // delivered yet.
@@ -54,9 +54,11 @@ func (r *shim) backlog() (b backlog) {
 	if r.cfg.Spec.Bare {
 		return b // the machine's network continues to exist
 	}
-	sockets, _ := proctree.TCPSockets("/proc") // none without /proc
+	table := proctree.OwnTCPTable()
+	defer table.Close()
+	sockets, _ := table.Sockets(unfinished...) // none after an error
 	for _, s := range sockets {
-		if unfinished[s.St] && !s.RemAddr.IsLoopback() {
+		if !s.RemAddr.IsLoopback() {
 			b.sockets++
 			b.bytes += s.TxQueue
 		}

@@ -25,9 +25,13 @@ func (r *shim) sendSocket(receiver, family, kind int) {
 	send := func(fd int) {
 		_ = unix.Sendmsg(receiver, []byte{0}, unix.UnixRights(fd), nil, unix.MSG_DONTWAIT|unix.MSG_NOSIGNAL)
 	}
+	protocol := 0
+	if family == unix.AF_NETLINK {
+		protocol = unix.NETLINK_SOCK_DIAG
+	}
 	if fd, ok := r.cfg.raw[family]; ok && kind == unix.SOCK_RAW {
 		send(fd)
-	} else if fd, err := unix.Socket(family, kind|socketFlags, 0); err == nil {
+	} else if fd, err := unix.Socket(family, kind|socketFlags, protocol); err == nil {
 		send(fd)
 		_ = unix.Close(fd)
 	}
