@@ -82,10 +82,20 @@ func (a *acks) noteQueued(bytes int, now time.Time) {
 	}
 }
 
+// Backlog estimates how long gossip takes to send the records that this node has changed on a network.
+func (d *Discovery) Backlog(networkID string) time.Duration {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if n, ok := d.networks[networkID]; ok {
+		return max(time.Until(n.acks.queueEmpty), 0)
+	}
+	return 0
+}
+
 // Drain marks a local endpoint as Disabled. It returns when all live ovnd nodes on the
 // network, including this one, have applied that, so that no node starts a new
 // connection to the endpoint. Any number of endpoints may drain at once; gossip carries
-// about 25 a second on each network. For nodes that never acknowledge (Docker's) Drain waits
+// at least 25 a second on each network. For nodes that never acknowledge (Docker's) Drain waits
 // 2 s longer than that takes.
 //
 // Drain returns an error if a node acknowledges nothing for 3 s, after a minute, and if ctx
