@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	"github.com/moby/moby/api/types/swarm"
+
+	"github.com/ovnd/ovnd/internal/model"
 )
 
 // TestActivity: the manager knows what a task waits for, and the task starts when that ends.
@@ -20,4 +22,12 @@ func TestActivity(t *testing.T) {
 		t.Fatal(err)
 	}
 	m.awaitTasks("the task runs", id, 1, func(task swarm.Task) bool { return running(task) && task.Status.Message == "started" })
+}
+
+func TestServingIsReported(t *testing.T) {
+	m := taskNode(t)
+	id := m.create(testService("web", "server", 2))
+	m.awaitTasks("the tasks say that they serve", id, 2, func(task swarm.Task) bool {
+		return running(task) && task.Status.Message == model.TaskServes && task.Status.ContainerStatus.ContainerID != ""
+	})
 }

@@ -20,6 +20,7 @@ type assignmentTable struct {
 // An assignment is what the managers have decided about a task.
 type assignment struct {
 	wanted    bool // it is to run now
+	removed   bool // it is to stop, and no task takes its place: after a scale-down, or the removal of its service
 	displaced bool // see [volumes.MarkDisplaced]
 }
 
@@ -37,7 +38,7 @@ func (a *assignmentTable) apply(m *swarmapi.AssignmentsMessage) {
 			delete(a.tasks, t.ID)
 		default:
 			wanted := t.DesiredState == swarmapi.TaskStateRunning || t.DesiredState == swarmapi.TaskStateCompleted // the latter for jobs
-			a.tasks[t.ID] = assignment{wanted, volumes.IsDisplaced(t)}
+			a.tasks[t.ID] = assignment{wanted, t.DesiredState == swarmapi.TaskStateRemove, volumes.IsDisplaced(t)}
 		}
 	}
 }

@@ -52,6 +52,9 @@ type taskController struct {
 
 	runningSince atomic.Pointer[gogotypes.Timestamp] // nil: the task has not reached the state "running"
 	draining     atomic.Pointer[string]              // its status message once its drain delay has begun
+	isFresh      atomic.Bool                         // Start has succeeded, and Wait has not been called since
+	serves       atomic.Bool                         // see watchServing
+	wasRemoved   atomic.Bool                         // see stopRemoved
 
 	// Guarded by busy.
 	adopt        bool      // the task was started before a restart, and the runner may not know it yet
@@ -239,6 +242,7 @@ func (tc *taskController) Start(ctx context.Context) error {
 		tc.showsWait = tc.showsWait || mustWait(err)
 		if err == nil {
 			tc.runningSince.Store(gogotypes.TimestampNow())
+			tc.isFresh.Store(true)
 		}
 		return err
 	})
@@ -270,13 +274,29 @@ func (tc *taskController) start(ctx context.Context) error {
 
 // Wait implements exec.Controller.
 func (tc *taskController) Wait(ctx context.Context) error {
+	stopWatching := tc.watchServing(ctx)
 	err := tc.wait(ctx)
-	if ctx.Err() == nil {
+	stopWatching()
+	switch {
+	case ctx.Err() == nil:
 		tc.ended.Store(true)
-	} else if tc.e.drained.Load() && !tc.mustWait() || tc.displaced() {
+	case tc.e.c.assignment(tc.task.ID).removed:
+		if tc.stopRemoved() {
+			return nil
+		}
+	case tc.e.drained.Load() && !tc.mustWait() || tc.displaced():
 		go tc.shutdownEarly()
 	}
 	return err
+}
+
+// stopRemoved stops a task that has no replacement, and reports whether it has ended. After a cancelled Wait, SwarmKit
+// pauses for a second before it calls Shutdown and reports the end. So Wait succeeds instead. SwarmKit then reports the
+// state "complete", which [taskSet.amend] corrects.
+func (tc *taskController) stopRemoved() bool {
+	tc.beginStop()
+	tc.wasRemoved.Store(tc.do(tc.ctx, tc.stop) == nil) // Shutdown tries again, and reports the error
+	return tc.wasRemoved.Load()
 }
 
 // shutdownEarly begins to stop a displaced task, or one of a drained node that has no drain delay. SwarmKit cancels Wait

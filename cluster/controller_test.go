@@ -10,6 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/moby/swarmkit/v2/agent/exec"
 	swarmapi "github.com/moby/swarmkit/v2/api"
 
 	"github.com/ovnd/ovnd/internal/model"
@@ -93,6 +94,36 @@ func TestCancelledShutdownReportsNoEnd(t *testing.T) {
 		}
 		n.expectCalls("prepare delay shutdown")
 	})
+}
+
+// Only a task with a replacement waits for SwarmKit's call of Shutdown, which comes a second late.
+func TestRemovedTaskStopsAtOnce(t *testing.T) {
+	for desired, want := range map[swarmapi.TaskState]swarmapi.TaskState{
+		swarmapi.TaskStateRemove: swarmapi.TaskStateShutdown, swarmapi.TaskStateShutdown: swarmapi.TaskStateRunning,
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			n := newRestartedNode(t)
+			close(n.joined)
+			tc, session := n.controller("web", swarmapi.TaskStateRunning), new(assignmentStream)
+			n.c.tasks.assignments.Store(session)
+			ctx, cancel := context.WithCancel(t.Context())
+			time.AfterFunc(time.Hour, func() {
+				order := &swarmapi.Assignment{Item: &swarmapi.Assignment_Task{Task: &swarmapi.Task{ID: "t1", DesiredState: desired}}}
+				session.table.apply(&swarmapi.AssignmentsMessage{Changes: []*swarmapi.AssignmentChange{{Assignment: order}}})
+				cancel()
+			})
+			status, _ := exec.Do(ctx, &swarmapi.Task{DesiredState: swarmapi.TaskStateRunning, Status: swarmapi.TaskStatus{State: swarmapi.TaskStateRunning}}, tc)
+			report := n.c.tasks.amend(&swarmapi.UpdateTaskStatusRequest{Updates: []*swarmapi.UpdateTaskStatusRequest_TaskStatusUpdate{{TaskID: "t1", Status: status}}})
+			if got := report.Updates[0].Status.State; got != want {
+				t.Errorf("desired state %v: the agent reports %v, want %v", desired, got, want)
+			}
+			if want == swarmapi.TaskStateShutdown {
+				n.expectCalls("prepare wait delay shutdown")
+			} else {
+				n.expectCalls("prepare wait")
+			}
+		})
+	}
 }
 
 // SwarmKit makes no call for a task that it counts as ended.

@@ -1,14 +1,10 @@
 package cluster
 
 import (
-	"cmp"
 	"context"
 	"slices"
 	"sync"
 	"time"
-
-	swarmapi "github.com/moby/swarmkit/v2/api"
-	"google.golang.org/grpc"
 
 	"github.com/ovnd/ovnd/internal/disk/statedir"
 	"github.com/ovnd/ovnd/internal/model"
@@ -59,48 +55,12 @@ func (tc *taskController) delayStop(ctx context.Context) error {
 func (tc *taskController) reportDraining(delay time.Duration) {
 	message := model.DrainDelayMessage(delay)
 	tc.draining.Store(&message)
-	since := tc.runningSince.Load()
-	if since == nil || tc.e.c.isDeleted(tc.task.ID) {
+	if tc.runningSince.Load() == nil || tc.e.c.isDeleted(tc.task.ID) {
 		return // the managers do not count it as running
 	}
-	container, _ := tc.ContainerStatus(tc.ctx) // these never fail
-	ports, _ := tc.PortStatus(tc.ctx)
-	err := tc.sendStatus(&swarmapi.TaskStatus{
-		State: swarmapi.TaskStateRunning, Message: message, Timestamp: since,
-		RuntimeStatus: &swarmapi.TaskStatus_Container{Container: container}, PortStatus: ports,
-	})
-	if err != nil {
+	if err := tc.reportRunning(message); err != nil {
 		tc.e.c.log.Info("cannot tell the managers that a task is draining", "task", tc.task.Name, "error", err)
 	}
-}
-
-// interceptDraining keeps the message of a draining task in the agent's own reports. The agent repeats its last status
-// after each cancelled call and in each new session, which would put the task back among the running ones.
-func interceptDraining(next grpc.UnaryClientInterceptor) grpc.UnaryClientInterceptor {
-	return func(ctx context.Context, method string, req, reply any, cc *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
-		report, ok := req.(*swarmapi.UpdateTaskStatusRequest)
-		if c := active.Load(); ok && c != nil {
-			req = c.tasks.withDraining(report)
-		}
-		return next(ctx, method, req, reply, cc, invoke, opts...)
-	}
-}
-
-// withDraining returns a copy of a report in which this node's draining tasks have their message.
-func (s *taskSet) withDraining(report *swarmapi.UpdateTaskStatusRequest) *swarmapi.UpdateTaskStatusRequest {
-	report = report.Copy()
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for _, u := range report.Updates {
-		if u.Status == nil || u.Status.State != swarmapi.TaskStateRunning {
-			continue
-		}
-		u.Status.Message = cmp.Or(s.drained[u.TaskID], u.Status.Message)
-		if tc := s.byID[u.TaskID]; tc != nil && tc.draining.Load() != nil {
-			u.Status.Message = *tc.draining.Load()
-		}
-	}
-	return report
 }
 
 // DrainDelay returns how long [Cluster.DrainTasks] would wait at least. Cached DNS answers can extend that to

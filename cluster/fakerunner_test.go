@@ -320,6 +320,12 @@ func removeFile(t *testing.T, name string) {
 	}
 }
 
+func (r *fakeRunner) AwaitServing(_ context.Context, id string) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.tasks[id] != nil && r.tasks[id].Command == "server"
+}
+
 func (*fakeRunner) DrainDelay(string, bool) (least, most time.Duration) { return 0, 0 }
 
 func (*fakeRunner) DelayStop(context.Context, string, func(time.Duration)) error { return nil }

@@ -40,7 +40,7 @@ var replaceGlobals = sync.OnceFunc(func() {
 	keyutils.Default = keyFormatter{keyutils.Default}
 	resolver.Register(managerResolver{resolver.Get("passthrough")})
 	// All of SwarmKit's client connections use these interceptors.
-	calls := interceptOwnHeartbeats(interceptHealth(interceptOwnJoin(interceptDraining(prometheus.UnaryClientInterceptor))))
+	calls := interceptOwnHeartbeats(interceptHealth(interceptOwnJoin(interceptReports(prometheus.UnaryClientInterceptor))))
 	prometheus.UnaryClientInterceptor = forwardCallsOnce(repeatReads(limitHeartbeats(calls)))
 	prometheus.StreamClientInterceptor = forwardStreamsOnce(interceptSession(retrySessions(sendBulkAside(interceptLogStreams(prometheus.StreamClientInterceptor)))))
 	// And its servers use these.

@@ -50,6 +50,9 @@ type TaskRunner interface {
 	// for an unknown task.
 	RemoveTask(ctx context.Context, id string) error
 
+	// AwaitServing reports whether a task that StartTask has started comes to deserve the message [model.TaskServes].
+	// It returns within seconds, and at once when ctx ends.
+	AwaitServing(ctx context.Context, id string) bool
 	// TaskStatus returns the state that `inspect` shows, and false for an unknown task.
 	TaskStatus(id string) (TaskStatus, bool)
 	// TaskLogs calls each for every line of the task's output, from the oldest on. It

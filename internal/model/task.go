@@ -231,3 +231,8 @@ func tmpfsSize(value string) (int64, error) {
 	}
 	return size, err
 }
+
+// TaskServes is the status message of a running task that has passed its health check or accepts connections, once the
+// other nodes can know of it. Commands then need not watch the task for the monitor time. Docker's nodes and those of
+// 0.12 keep SwarmKit's message "started".
+const TaskServes = "started and serving"

@@ -28,6 +28,14 @@ func (m *Membership) Drain(ctx context.Context, endpoints map[string]string) err
 	return err
 }
 
+// GossipBacklog estimates how long gossip takes to send the records that this node has changed on some networks.
+func (m *Membership) GossipBacklog(networkIDs []string) (longest time.Duration) {
+	for _, id := range networkIDs {
+		longest = max(longest, m.disc.Backlog(id))
+	}
+	return longest
+}
+
 // maxHandshake limits the wait for SYNs to a task that stops.
 const maxHandshake = time.Second
 

@@ -1,0 +1,76 @@
+package workload
+
+import (
+	"context"
+	"slices"
+
+	"github.com/moby/moby/api/types/container"
+
+	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/proxy/listeners"
+	"github.com/ovnd/ovnd/internal/wait/backoff"
+	"github.com/ovnd/ovnd/internal/wait/wakeup"
+)
+
+// AwaitServing implements cluster.TaskRunner. It gives up after [listeners.Patience]: commands wait no longer for the sign.
+func (s Services) AwaitServing(ctx context.Context, taskID string) bool {
+	ctx, cancel := context.WithTimeout(ctx, listeners.Patience)
+	defer cancel()
+	t := s.find(taskID)
+	return t != nil && t.awaitServer(ctx) && t.awaitAnnounced(ctx) && t.State().Status == container.StateRunning
+}
+
+// awaitServer reports whether a started task has passed its health check, or comes to accept connections.
+func (t *Task) awaitServer(ctx context.Context) bool {
+	t.mu.Lock()
+	_, check := t.healthCheckLocked()
+	local, session := t.local, t.session
+	t.mu.Unlock()
+	switch {
+	case check != nil:
+		return wakeup.Closed(t.healthy)
+	case t.spec.HostNetwork || session == nil: // the machine's sockets may be those of any program
+		return false
+	case t.bare:
+		return t.spec.Health == nil && mainTCP(local) >= 0 // waitListening has connected to that port
+	}
+	ports, _ := targetPorts(t.spec) // an error concerns nodes without TUN only
+	table := session.TCPTable(ctx)
+	defer table.Close()
+	for wait := backoff.New(listenFirst, listenInterval); ; {
+		sockets, err := listeners.In(table)
+		if serves(sockets, ports) {
+			return true
+		}
+		if err != nil || !wait.Wait(ctx) {
+			return false
+		}
+	}
+}
+
+// serves reports whether other tasks can reach one of the target ports of each protocol. Without target ports any TCP
+// port counts, but no UDP port: clients bind those too.
+func serves(sockets []listeners.Socket, ports []directory.Port) bool {
+	sockets = slices.DeleteFunc(sockets, func(s listeners.Socket) bool { return s.Addr.Addr().IsLoopback() })
+	if len(ports) == 0 {
+		return slices.ContainsFunc(sockets, func(s listeners.Socket) bool { return s.Protocol == directory.TCP.String() })
+	}
+	return missingProtocols(sockets, ports) == 0
+}
+
+// awaitAnnounced waits until gossip has sent the task's records to the other nodes on its networks, so that a client can
+// use the task on any node. It reports false if ctx ends first.
+func (t *Task) awaitAnnounced(ctx context.Context) bool {
+	var shared []string
+	t.mu.Lock()
+	for in, snap := range t.snapshotsLocked {
+		if len(snap.Peers) > 1 {
+			shared = append(shared, in.NetworkID)
+		}
+	}
+	t.mu.Unlock()
+	if len(shared) > 0 && backoff.Sleep(ctx, announceTime) {
+		backoff.Sleep(ctx, t.currentMembership().GossipBacklog(shared))
+	}
+	return ctx.Err() == nil
+}
