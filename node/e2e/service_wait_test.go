@@ -7,6 +7,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/testutil/tier"
 )
 
@@ -37,7 +38,28 @@ func runWaits(t *testing.T, tests map[string]func(*node)) {
 func TestWaitsEnd(t *testing.T) {
 	tier.CI(t)
 	t.Parallel()
-	runWaits(t, map[string]func(*node){"job": testWaitForJob, "cron": testWaitForCron, "as docker": testWaitAsDocker})
+	runWaits(t, map[string]func(*node){"job": testWaitForJob, "cron": testWaitForCron, "as docker": testWaitAsDocker, "signs": testSignsOfLife})
+}
+
+// testSignsOfLife: a server's node says that it serves, with or without a known port, and only the user's monitor time is stored.
+func testSignsOfLife(n *node) {
+	n.wantResult(n.service("create --name server --update-order start-first ovnd/whoami"), 0, "converged$")
+	n.wantResult(n.service("create --name checked --health-cmd true --health-interval 100ms host sleep 600"), 0, "converged$")
+	n.wantResult(n.service("update --update-parallelism 2 checked"), 0, "converged$")
+	n.wantResult(n.service("create --name silent --update-monitor "+brief+" host sleep 600"), 0, "converged$")
+	for name, want := range map[string]string{"server": model.TaskServes, "checked": model.TaskServes, "silent": "started"} {
+		task := strings.TrimSpace(n.must("service", "ps", "-q", name))
+		n.wantResult(n.run("inspect", "-f", "{{.Status.Message}}", task), 0, "^"+want+"$")
+		n.wantResult(n.service("inspect -f {{.Spec.UpdateConfig.Monitor}} "+name), 0, "^(5s|"+brief+")$")
+	}
+	n.must("service", "update", "-d", "--label-add", "a=b", "server")
+	n.wantResult(n.service("inspect -f {{.PreviousSpec.UpdateConfig.Monitor}} server"), 0, "^0s$")
+
+	n.wantResult(n.deployFile("gone", "services: {a: {image: ovnd/whoami, deploy: {replicas: 3}}}", "--detach=false"), 0)
+	n.must("stack", "rm", "--detach=false", "gone")
+	if left := n.must("ps", "-q", "-f", "name=gone_a"); left != "" {
+		n.t.Errorf("these containers run after the stack's removal: %s", left)
+	}
 }
 
 func testWaitForJob(n *node) {

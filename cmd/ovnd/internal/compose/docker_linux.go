@@ -53,6 +53,7 @@ func NewDockerCommand(c *cli.CLI) *cobra.Command {
 	limitContexts(cli.Find(root, "context"))
 	cli.Find(root, "stack").SetHelpFunc(nil) // Docker's needs Docker's root command
 	s.waiter.Adopt(cli.Find(root, "service"))
+	s.waiter.AdoptStack(cli.Find(root, "stack"))
 	docker.AdoptStackFiles(cli.Find(root, "stack"), c, s)
 
 	var f dockerFlags

@@ -26,6 +26,7 @@ service fails. An invalid file changes nothing.`
 // adoptStack gives `stack` ovnd's own bodies, and adds `stack logs`.
 func (d *dockerCLI) adoptStack(group *cobra.Command) {
 	d.adoptStackFiles(group)
+	d.waiter.AdoptStack(group)
 	group.AddCommand(d.newStackLogsCommand(cli.Find(group, "deploy").ValidArgsFunction))
 }
 

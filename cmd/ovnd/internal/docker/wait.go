@@ -17,6 +17,7 @@ import (
 
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/rollout"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/stack"
 )
 
 // exitInterrupted is the status that a shell reports for a command that SIGINT has ended.
@@ -28,8 +29,9 @@ type Waiter struct {
 	c       *cli.CLI
 	manager client.APIClient
 
-	isRecording bool
-	changes     []change
+	isRecording  bool
+	lacksMonitor bool // an adopted command runs without --update-monitor
+	changes      []change
 }
 
 // A change is a service that a command has created or updated.
@@ -63,13 +65,33 @@ func (w *Waiter) Adopt(service *cobra.Command) {
 		run := cmd.RunE
 		cmd.RunE = func(cmd *cobra.Command, args []string) error {
 			detach, _ := cmd.Flags().GetBool("detach") // the flag exists
-			w.isRecording = !detach
+			w.isRecording, w.lacksMonitor = !detach, !cmd.Flags().Changed("update-monitor")
 			if err := cmd.Flags().Set("detach", "true"); err != nil {
 				return err
 			}
 			err := run(cmd, args) // `scale` may have changed some services in spite of an error
 			return w.waitForAll(cmd, args, err)
 		}
+	}
+}
+
+// AdoptStack replaces the wait of `stack rm --detach=false`. Docker's own wait polls without a pause, and miscounts: it may
+// end too soon, or never.
+func (w *Waiter) AdoptStack(group *cobra.Command) {
+	cmd := cli.Find(group, "rm")
+	run := cmd.RunE
+	cmd.RunE = func(cmd *cobra.Command, names []string) error {
+		detach, _ := cmd.Flags().GetBool("detach") // the flag exists
+		if err := cmd.Flags().Set("detach", "true"); err != nil {
+			return err
+		}
+		err := run(cmd, names)
+		for _, name := range names {
+			if err == nil && !detach {
+				err = stack.AwaitRemoval(cmd.Context(), w.c, w.manager, name)
+			}
+		}
+		return err
 	}
 }
 
@@ -160,6 +182,9 @@ type recordingClient struct {
 
 // ServiceCreate implements client.ServiceAPIClient.
 func (r recordingClient) ServiceCreate(ctx context.Context, o client.ServiceCreateOptions) (client.ServiceCreateResult, error) {
+	if r.hasDefaultMonitor(&o.Spec) {
+		o.Spec.UpdateConfig.Monitor = 0
+	}
 	res, err := r.APIClient.ServiceCreate(ctx, o)
 	if err == nil && r.w.isRecording {
 		r.w.record(res.ID, "", nil, false)
@@ -169,6 +194,15 @@ func (r recordingClient) ServiceCreate(ctx context.Context, o client.ServiceCrea
 
 // ServiceUpdate implements client.ServiceAPIClient.
 func (r recordingClient) ServiceUpdate(ctx context.Context, id string, o client.ServiceUpdateOptions) (client.ServiceUpdateResult, error) {
+	if r.hasDefaultMonitor(&o.Spec) {
+		stored, err := r.ServiceInspect(ctx, id, client.ServiceInspectOptions{})
+		if err != nil {
+			return client.ServiceUpdateResult{}, err
+		}
+		if stored.Service.Spec.UpdateConfig == nil {
+			o.Spec.UpdateConfig.Monitor = 0
+		}
+	}
 	if !r.w.isRecording {
 		return r.APIClient.ServiceUpdate(ctx, id, o)
 	}
@@ -181,6 +215,12 @@ func (r recordingClient) ServiceUpdate(ctx context.Context, id string, o client.
 		r.w.record(id, o.Spec.Name, before.Items, o.Rollback == "previous")
 	}
 	return res, err
+}
+
+// hasDefaultMonitor reports whether Docker's command may have filled in the monitor time, as it does beside any other
+// option for updates. That time must not be stored, or it would pass for the user's. The manager has the same default.
+func (r recordingClient) hasDefaultMonitor(spec *swarm.ServiceSpec) bool {
+	return r.w.lacksMonitor && spec.UpdateConfig != nil && spec.UpdateConfig.Monitor == rollout.DefaultMonitor
 }
 
 func (w *Waiter) record(id, name string, before []swarm.Task, isRollback bool) {

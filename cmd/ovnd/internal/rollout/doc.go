@@ -3,7 +3,8 @@
 //
 // A command makes a [Watch] before it changes the service. Then it passes one [View] after another to [Watch.Observe].
 // The Watch remembers what a single view cannot show (watch.go), judges each slot (slot.go), and from the slots the
-// service (service.go). The judgement reads no clock, and asks a node only through the View.
+// service (service.go). monitor.go says for how long a task is watched. The judgement reads no clock, and asks a node only
+// through the View.
 //
 // # SwarmKit's behaviour
 //

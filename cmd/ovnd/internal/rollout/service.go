@@ -3,6 +3,7 @@ package rollout
 import (
 	"cmp"
 	"fmt"
+	"reflect"
 	"slices"
 	"time"
 
@@ -75,7 +76,7 @@ func (j judge) addConditions(s *Status) {
 		}
 		s.Verifying = max(s.Verifying, v.verifying)
 	}
-	if j.MonitorAll {
+	if j.MonitorAll && !j.isProven(s) {
 		s.Verifying = max(s.Verifying, j.monitor()-j.waited())
 	}
 	if s.Up < s.Wanted || j.spec.isJob() {
@@ -88,7 +89,7 @@ func (j judge) worstSlot(s *Status, ready int) Slot {
 	if len(s.Slots) > s.Wanted && j.waited() < placementTime { // a scale-down removes the failing slots first
 		return Slot{state: slotQueued}
 	}
-	if ready >= s.Wanted {
+	if ready >= s.Wanted && !j.mayGainNodes() {
 		return Slot{state: slotReady}
 	}
 	if len(s.Slots) > ready {
@@ -103,6 +104,13 @@ func (j judge) worstSlot(s *Status, ready int) Slot {
 		return Slot{state: slotStuck, Text: "it may run 0 tasks at a time: raise --max-concurrent"}
 	}
 	return Slot{state: slotQueued, Text: "waiting for the manager to create a task"}
+}
+
+// mayGainNodes reports whether the manager may have yet to add tasks to a global service whose placement has changed.
+func (j judge) mayGainNodes() bool {
+	previous := j.service.PreviousSpec
+	return j.spec.Mode.Global != nil && previous != nil && j.waited() < placementTime &&
+		!reflect.DeepEqual(previous.TaskTemplate.Placement, j.spec.TaskTemplate.Placement)
 }
 
 // isOverdue reports whether the service has stalled for longer than its worst slot explains. A slot that finds no node

@@ -53,6 +53,7 @@ type Slot struct {
 	state     slotState
 	culprit   *swarm.Task // whose log explains Text; may be nil
 	hasEnded  bool        // with 0, for good
+	isProven  bool        // see monitor.go
 	verifying time.Duration
 }
 
@@ -188,7 +189,7 @@ func (j judge) judgeTask(s slot) Slot {
 	case isRetired(t):
 		return Slot{state: slotStuck, Text: "its task was stopped, and has no successor", Conditions: started}
 	case t.Status.State == swarm.TaskStateRunning:
-		return j.judgeRunning(t)
+		return j.judgeRunning(s)
 	case t.Status.State == swarm.TaskStateStarting:
 		return j.judgeStarting(t)
 	}
@@ -264,29 +265,22 @@ func (j judge) judgeStarting(t *swarm.Task) Slot {
 	return v
 }
 
-// judgeRunning judges a task that runs, as far as the manager knows.
-func (j judge) judgeRunning(t *swarm.Task) Slot {
-	age := j.seen.At.Sub(j.runningSince[t.ID])
-	isStable := age >= j.monitor() && !j.spec.isJob()
-	if lacksProcess(t) && age < endReportTime || isStable && j.hasDied(t) {
+// judgeRunning judges a slot whose task runs, as far as the manager knows.
+func (j judge) judgeRunning(s slot) Slot {
+	t := s.current
+	watched, credit := j.seen.At.Sub(j.runningSince[t.ID]), j.credit(s)
+	age, hasSign := watched+credit, j.hasSign(s)
+	isStable := (hasSign || age >= j.monitor()) && !j.spec.isJob()
+	wasStable := credit > 0 && (hasSign || credit >= j.monitor()) // before the change; its node need not be asked
+	if lacksProcess(t) && age < endReportTime || isStable && !wasStable && j.hasDied(t) {
 		return Slot{state: slotStarting, Text: "starting", culprit: t, Started: true}
 	}
 	v := Slot{state: slotReady, Text: "running", culprit: t, Started: true, Healthy: true}
+	v.isProven = hasSign || credit > 0 && isStable
 	if !isStable {
 		v.state, v.verifying = slotStarting, j.monitor()-age
 	}
 	return v
-}
-
-// monitor returns how long a task has to run before it counts as stable.
-func (j judge) monitor() time.Duration {
-	if c := j.spec.UpdateConfig; c != nil && c.Monitor != 0 {
-		return c.Monitor
-	}
-	if j.spec.hasHealthCheck() && !j.MonitorAll {
-		return 0
-	}
-	return j.Monitor
 }
 
 // lacksProcess reports whether a running task may have ended with 0 while it started. Its node then reports it as

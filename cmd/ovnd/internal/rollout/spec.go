@@ -42,6 +42,11 @@ func (s *spec) hasHealthCheck() bool {
 	return h != nil && !slices.Equal(h.Test, []string{"NONE"})
 }
 
+// ownMonitor returns the monitor time that the user has set, or 0.
+func (s *spec) ownMonitor() time.Duration {
+	return cmp.Or(s.UpdateConfig, &swarm.UpdateConfig{}).Monitor
+}
+
 func (s *spec) restart() *swarm.RestartPolicy {
 	return cmp.Or(s.TaskTemplate.RestartPolicy, &swarm.RestartPolicy{})
 }

@@ -119,6 +119,25 @@ func (v *View) Service(key string) *swarm.Service {
 	return nil
 }
 
+// Leftovers counts the tasks of removed services that have not ended: on working nodes, and on nodes that are down.
+func (v *View) Leftovers() (stopping, lost int) {
+	for serviceID, tasks := range v.Tasks {
+		if v.Service(serviceID) != nil {
+			continue
+		}
+		for _, t := range tasks {
+			switch {
+			case t.NodeID == "", HasEnded(&t), t.Status.State == swarm.TaskStateShutdown, t.Status.State == swarm.TaskStateOrphaned:
+			case v.isLost(&t):
+				lost++
+			default:
+				stopping++
+			}
+		}
+	}
+	return stopping, lost
+}
+
 // isLost reports whether a task's node is down or has been removed.
 func (v *View) isLost(t *swarm.Task) bool {
 	n, exists := v.nodes[t.NodeID]

@@ -54,9 +54,11 @@ type Status struct {
 
 // Options configure a [Watch].
 type Options struct {
-	// Monitor is how long a new task has to run before it is ready, unless its service has a health check or its own time.
+	// Monitor is how long a task has to run before it is ready, unless its service has its own time, or the task has
+	// proved itself: see monitor.go.
 	Monitor time.Duration
-	// MonitorAll applies Monitor to healthy tasks and to those that ran before too, as Docker's service commands do.
+	// MonitorAll makes the command last for the monitor time unless all tasks have proved themselves, as suits Docker's
+	// service commands. A health check in the spec is then not enough.
 	MonitorAll bool
 	// IsRollback says that the command itself asks for a rollback.
 	IsRollback bool
@@ -84,7 +86,8 @@ type Watch struct {
 	isRecorded   map[string]bool      // by task ID: a history has its end
 	wasUpToDate  map[string]bool      // by task ID, in any view
 	firstSeen    map[string]time.Time // by task ID
-	runningSince map[string]time.Time // by task ID; zero for those that ran before the change
+	runningSince map[string]time.Time // by task ID: the first view in which it ran
+	ranBefore    map[string]time.Time // by task ID: since when it ran before the change, by the manager's clock
 	isChecked    map[string]bool      // by task ID; see AsksForChecks
 	isConfirmed  map[string]bool      // by task ID; see hasDied
 	blockers     map[string][]string  // by task ID; see awaitsRoom
@@ -107,12 +110,13 @@ func NewWatch(before []swarm.Task, o Options) *Watch {
 	w := &Watch{
 		Options: o, isOld: make(map[string]bool), isRecorded: make(map[string]bool), runningSince: make(map[string]time.Time),
 		isChecked: make(map[string]bool), isConfirmed: make(map[string]bool), firstSeen: make(map[string]time.Time),
-		wasUpToDate: make(map[string]bool), blockers: make(map[string][]string), histories: make(map[slotKey]*history),
+		ranBefore: make(map[string]time.Time), wasUpToDate: make(map[string]bool),
+		blockers: make(map[string][]string), histories: make(map[slotKey]*history),
 	}
 	for _, t := range before {
 		w.isOld[t.ID] = HasEnded(&t)
-		if t.Status.State == swarm.TaskStateRunning && !o.MonitorAll {
-			w.runningSince[t.ID], w.isConfirmed[t.ID] = time.Time{}, true
+		if t.Status.State == swarm.TaskStateRunning {
+			w.ranBefore[t.ID] = t.UpdatedAt
 		}
 	}
 	return w

@@ -25,6 +25,8 @@ var tasks = map[string]swarm.Task{
 	"preparing": task("preparing", "running", ""),
 	"starting":  task("starting", "running", ""),
 	"running":   task("running", "running", ""),
+	"serving":   {DesiredState: "running", Status: swarm.TaskStatus{State: "running", Message: model.TaskServes}},
+	"leaving":   task("running", "remove", ""),
 	"stopping":  task("running", "shutdown", ""),
 	"stopped":   task("shutdown", "shutdown", ""),
 	"failing":   task("failed", "running", "task: exit 3"), // the manager has yet to decide on a restart
@@ -43,6 +45,7 @@ type step struct {
 	at time.Duration
 	// slots names the tasks of each slot, oldest first, as in "failed running | ended". A task is outdated after "old-",
 	// on a node that is down after "lost-", has no process after "gone-", and has been deleted if it is "-".
+	// It had run for an hour at the time of the change, or for a moment after "young-".
 	slots  string
 	update swarm.UpdateState // the manager blames the task that ends with "!"
 	want   Phase
@@ -94,6 +97,7 @@ func with(s ...setting) []setting    { return s }
 // view returns the view of a step, in which the service's ID is "s".
 func (c *story) view(s step) *View {
 	service := swarm.Service{ID: "s", UpdateStatus: &swarm.UpdateStatus{State: s.update}}
+	service.UpdatedAt = time.Unix(2e9, 0) // the manager has another clock
 	service.Spec.TaskTemplate = swarm.TaskSpec{ContainerSpec: &swarm.ContainerSpec{}, RestartPolicy: &swarm.RestartPolicy{}}
 	for _, set := range c.spec {
 		set(&service.Spec)
@@ -141,6 +145,10 @@ func addTask(v *View, service *swarm.Service, slot int, id, name string) {
 	if slices.Contains(parts, "lost") {
 		v.nodes[t.NodeID] = swarm.Node{Status: swarm.NodeStatus{State: swarm.NodeStateDown}}
 	}
+	t.UpdatedAt = service.UpdatedAt.Add(-hour)
+	if slices.Contains(parts, "young") {
+		t.UpdatedAt = service.UpdatedAt.Add(-youth)
+	}
 	if slices.Contains(parts, "gone") {
 		t.Status.ContainerStatus = &swarm.ContainerStatus{}
 	}
@@ -182,6 +190,7 @@ const (
 	monitor = DefaultMonitor
 	long    = patience + time.Second
 	hour    = time.Hour
+	youth   = 2 * time.Second
 )
 
 var (
@@ -206,7 +215,6 @@ func TestServers(t *testing.T) {
 		{name: "stable", steps: stays("running", Starting, monitor, Ready, "ready"), reached: healthy},
 		{name: "healthy", spec: with(checked), steps: is("running", Ready, ""), reached: healthy},
 		{name: "ran before", before: "running", steps: is("running", Ready, "")},
-		{name: "monitor all", spec: with(checked), before: "running", options: Options{MonitorAll: true}, steps: stays("running", Starting, monitor, Ready, "")},
 		{name: "before its first check", spec: with(checked), steps: stays("starting", Starting, time.Second, Starting, "health check"), reached: &Conditions{}},
 		{name: "slow to be healthy", spec: with(checked), steps: stays("starting", Starting, hour, Starting, ""), reached: started},
 		{name: "slow pull", steps: stays("preparing", Starting, hour, Starting, "")},

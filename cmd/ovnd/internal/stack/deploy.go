@@ -60,8 +60,7 @@ type Options struct {
 	Timeout time.Duration
 	// ExcuseDrains keeps the time in which a new task waits for a drain delay from counting against Timeout.
 	ExcuseDrains bool
-	// Monitor is how long a new task has to run before it is ready, unless its service has a health check or its
-	// own time.
+	// Monitor is that of [rollout.Options].
 	Monitor time.Duration
 }
 
