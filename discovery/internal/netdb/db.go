@@ -52,6 +52,7 @@ type DB struct {
 	reports chan Report
 
 	idle       atomic.Bool
+	leaving    atomic.Bool             // Close has begun
 	slept      atomic.Bool             // this node has not run for a while, and no node has answered since
 	generation atomic.Uint64           // grows whenever the state may have changed
 	digests    atomic.Pointer[digests] // the last that were computed; see [DB.currentDigests]
@@ -81,7 +82,7 @@ type joinedNetwork struct {
 	cancel  context.CancelFunc // ends the first sync; nil: it is not running
 	agreed  time.Time          // when the entries last matched another node's
 	answers map[string]int     // by node, since this one last changed entries; see confirm.go
-	news    bool               // this node has changed entries since the last round
+	news    int                // entries that this node has changed since the last round
 }
 
 // Open starts NetworkDB. The node is idle until [DB.SetIdle] says otherwise.
@@ -147,7 +148,8 @@ func (db *DB) takeOver(t *gatedTransport) (err error) {
 // other nodes end within the libraries' time limits.
 func (db *DB) Close() {
 	db.endIntroduction()
-	// NetworkDB and memberlist each queue a message and wait until it was sent.
+	// NetworkDB and memberlist each queue a message and wait until it was sent in all its rounds.
+	db.leaving.Store(true)
 	left := make(chan struct{})
 	db.loops.Go(func() {
 		for {
@@ -181,7 +183,7 @@ func (db *DB) noteChange() {
 func (db *DB) noteOwnChange(id string) {
 	db.mu.Lock()
 	if n := db.networks[id]; n != nil {
-		n.news = true
+		n.news++
 		clear(n.answers)
 	}
 	db.mu.Unlock()

@@ -5,38 +5,44 @@ import "slices"
 const (
 	// gossipFanout is the number of nodes to which NetworkDB sends a round.
 	gossipFanout = 3
-	// maxDirectNodes and maxDirectPackets limit what sendToBusyNodes sends.
-	maxDirectNodes, maxDirectPackets = 8, 2
+	// roundEntries is the number of usual entries that fit into the one packet of a round.
+	roundEntries = 3
+	// maxDirectNodes and maxDirectPackets limit what sendDirectly sends.
+	maxDirectNodes, maxDirectPackets = 8, 8
 	// The bytes that NetworkDB allows for a compound message, and for each message in it.
 	compoundHeaderOverhead, compoundOverhead = 5, 4
 )
 
-// takeNews returns the networks on which this node has changed entries since the last call.
-func (db *DB) takeNews() (ids []string) {
+// takeNews returns how many entries this node has changed since the last call, by network.
+func (db *DB) takeNews() map[string]int {
+	news := make(map[string]int)
 	db.mu.Lock()
 	defer db.mu.Unlock()
 	for id, n := range db.networks {
-		if n.news {
-			ids = append(ids, id)
+		if n.news > 0 {
+			news[id], n.news = n.news, 0
 		}
-		n.news = false
 	}
-	return ids
+	return news
 }
 
-// sendToBusyNodes sends one round of this node's own entries to the nodes on a network that are not
+// sendDirectly sends this node's newest entries to the nodes on a network that are not
 // idle, if these are few. They have the tasks, which drop the packets of an endpoint that they do not
 // know. Among many idle nodes, rounds to random nodes need up to a second to find them.
-func (db *DB) sendToBusyNodes(id string) {
+//
+// On a small network each round reaches all nodes. There it only sends a burst, as of a scale-down, which would need
+// several rounds.
+func (db *DB) sendDirectly(id string, news int) {
 	nodes := db.liveNodesOn(id)
-	if len(nodes) <= gossipFanout {
+	if len(nodes) > gossipFanout {
+		nodes = slices.DeleteFunc(nodes, func(n nodeState) bool { return n.isIdle() })
+	} else if news <= roundEntries {
 		return
 	}
-	nodes = slices.DeleteFunc(nodes, func(n nodeState) bool { return n.isIdle() })
 	if len(nodes) == 0 || len(nodes) > maxDirectNodes {
 		return
 	}
-	for _, packet := range db.ownPackets(id) {
+	for _, packet := range db.ownPackets(id, news) {
 		for i := range nodes {
 			_ = db.lib.members.SendBestEffort(&nodes[i].Node, packet) // the rounds follow
 		}
@@ -52,16 +58,16 @@ func compoundSize(msgs [][]byte) int {
 	return size
 }
 
-// ownPackets returns packets with this node's newest entries on a network. Each begins with the news
-// that this node is on the network, without which the entries would be dropped.
-func (db *DB) ownPackets(id string) (packets [][]byte) {
+// ownPackets returns packets with at least count of this node's newest entries on a network, if they fit. Each begins
+// with the news that this node is on the network, without which the entries would be dropped.
+func (db *DB) ownPackets(id string, count int) (packets [][]byte) {
 	db.RLock()
 	defer db.RUnlock()
 	n := db.lib.networks[id]
 	if n == nil || n.network.leaving {
 		return nil
 	}
-	for left := n.tableBroadcasts.NumQueued(); left > 0 && len(packets) < maxDirectPackets; {
+	for left := min(count, n.tableBroadcasts.NumQueued()); left > 0 && len(packets) < maxDirectPackets; {
 		msgs := appendNetworkEventMsg(nil, db.self, id, n.network)
 		entries := n.tableBroadcasts.GetBroadcasts(compoundOverhead, db.cfg.NetworkDB.PacketBufferSize-compoundSize(msgs))
 		if len(entries) == 0 {

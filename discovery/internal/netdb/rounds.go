@@ -15,7 +15,7 @@ const (
 	coalesceDelay = 3 * time.Millisecond
 	// earlyRate limits the early rounds per second, and earlyBurst those in a row.
 	earlyRate, earlyBurst = 2, 2
-	// leavePollInterval is the time between two looks at the queues during Close.
+	// leavePollInterval is the time between two looks at the queues during Close, and between two rounds.
 	leavePollInterval = 20 * time.Millisecond
 	// A node passes on the entries of others in relayRounds rounds, to three nodes each. From
 	// largeNetwork nodes on, NetworkDB would double that. Here it is largeRelayRounds: a node gets
@@ -75,6 +75,9 @@ func (db *DB) runRounds() {
 		}
 		var next time.Duration
 		for _, g := range gossipers {
+			if db.leaving.Load() {
+				g.interval = leavePollInterval
+			}
 			wait := g.run(time.Now())
 			sooner := next == 0 || wait < next
 			if wait > 0 && sooner {
@@ -138,8 +141,8 @@ func (db *DB) queuedForTables() (queued int) {
 
 // sendTables sends a round on each network. Only these rounds read the queues' settings.
 func (db *DB) sendTables() {
-	for _, id := range db.takeNews() {
-		db.sendToBusyNodes(id)
+	for id, news := range db.takeNews() {
+		db.sendDirectly(id, news)
 	}
 	db.RLock()
 	for id, n := range db.lib.networks {

@@ -6,6 +6,7 @@ import (
 	"crypto/rand"
 	"fmt"
 	"maps"
+	"slices"
 	"testing"
 	"time"
 
@@ -252,18 +253,46 @@ func TestQueuesDrainInSilence(t *testing.T) {
 	})
 }
 
+func TestBurstNeedsOneRound(t *testing.T) {
+	simulate(t, func(s *sim) {
+		s.grow(2, false)
+		time.Sleep(time.Minute)
+		keys := make([]string, 15)
+		for i := range keys {
+			keys[i] = fmt.Sprint(i)
+			s.check(s.nodes[0].db.CreateEntry(testTable, testNetwork, keys[i], make([]byte, 300)))
+		}
+		s.await(150*time.Millisecond, "all entries", func() bool {
+			return !slices.ContainsFunc(keys, func(key string) bool { return !s.nodes[1].has(key) })
+		})
+	})
+}
+
+func TestLeaveIsQuick(t *testing.T) {
+	simulate(t, func(s *sim) {
+		s.grow(2, false)
+		time.Sleep(time.Minute)
+		began, leaver := time.Now(), s.nodes[1]
+		leaver.db.Close()
+		if took := time.Since(began); took > 300*time.Millisecond {
+			s.t.Errorf("Close took %v", took)
+		}
+		s.await(time.Second, "the news of the leave", func() bool { return len(s.nodes[0].db.liveNodesOn(testNetwork)) == 0 })
+	})
+}
+
 func TestOwnPackets(t *testing.T) {
 	simulate(t, func(s *sim) {
 		db := s.open(false).db
-		for id, c := range map[string]struct{ entries, size, packets int }{"one": {1, 1, 1}, "many": {9, 500, maxDirectPackets}, "huge": {1, 2000, 0}} {
-			if db.ownPackets(id) != nil {
+		for id, c := range map[string]struct{ entries, size, packets int }{"one": {1, 1, 1}, "many": {20, 500, maxDirectPackets}, "huge": {1, 2000, 0}} {
+			if db.ownPackets(id, 1) != nil {
 				s.t.Error("packets for a network that is not joined")
 			}
 			s.check(db.JoinNetwork(id))
 			for i := range c.entries {
 				s.check(db.CreateEntry(testTable, id, fmt.Sprint(i), make([]byte, c.size)))
 			}
-			if got := len(db.ownPackets(id)); got != c.packets {
+			if got := len(db.ownPackets(id, c.entries)); got != c.packets {
 				s.t.Errorf("%s: %d packets, want %d", id, got, c.packets)
 			}
 		}
