@@ -2,7 +2,9 @@ package rollout
 
 import (
 	"cmp"
+	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/moby/moby/api/types/swarm"
@@ -15,6 +17,9 @@ import (
 
 // recoveryTime is how long the successor of a failed task has to run until the failure is forgotten.
 const recoveryTime = time.Minute
+
+// labelTime is how long a change of a service's rules or its other labels for ovnd may take to reach all nodes.
+const labelTime = 2 * time.Second
 
 // monitor returns the service's monitor time.
 func (j judge) monitor() time.Duration { return cmp.Or(j.spec.ownMonitor(), j.Monitor) }
@@ -63,4 +68,18 @@ func (j judge) isProven(s *Status) bool {
 	isUnproven := func(v Slot) bool { return !v.isProven && (!v.hasEnded || !j.isOld[v.Current.ID]) }
 	isStopping := func(t swarm.Task) bool { return j.isStopping(&t) }
 	return j.spec.ownMonitor() == 0 && !slices.ContainsFunc(s.Slots, isUnproven) && !slices.ContainsFunc(j.seen.Tasks[j.service.ID], isStopping)
+}
+
+// labelsPending returns for how long a change of ovnd's labels may still be on its way. It restarts no task, and no node
+// reports its arrival. But the next command of a script relies on it.
+func (j judge) labelsPending() time.Duration {
+	own := func(s *swarm.ServiceSpec) map[string]string {
+		labels := maps.Clone(s.Labels)
+		maps.DeleteFunc(labels, func(name, _ string) bool { return !strings.HasPrefix(name, "ovnd.") })
+		return labels
+	}
+	if before := j.first.PreviousSpec; before == nil || maps.Equal(own(before), own(&j.first.Spec)) {
+		return 0
+	}
+	return min(labelTime, j.monitor()) - j.waited()
 }

@@ -21,6 +21,9 @@ func TestMonitorEndsOnFacts(t *testing.T) {
 	unconstrained := func(s *swarm.Service) {
 		s.PreviousSpec = &swarm.ServiceSpec{TaskTemplate: swarm.TaskSpec{Placement: &swarm.Placement{Constraints: []string{"node.role==manager"}}}}
 	}
+	labelled := func(name string) func(*swarm.Service) {
+		return func(s *swarm.Service) { s.PreviousSpec = &swarm.ServiceSpec{Labels: map[string]string{name: "web"}} }
+	}
 	stories := []story{
 		{name: "serves", steps: is("serving", Ready, "ready"), reached: healthy},
 		{name: "serves later", steps: []step{{slots: "running"}, {at: time.Second, slots: "serving", want: Ready}}},
@@ -35,6 +38,10 @@ func TestMonitorEndsOnFacts(t *testing.T) {
 		{name: "replacement without history", steps: []step{{slots: "serving", update: "completed"}}},
 
 		{name: "unchanged", before: "running", steps: is("running", Ready, "")},
+		{name: "another label", before: "running", steps: []step{{slots: "running", change: labelled("team"), want: Ready}}},
+		{name: "other rules", before: "running", steps: []step{
+			{slots: "running", change: labelled("ovnd.allow")}, {at: labelTime - 1, slots: "running"}, {at: labelTime, slots: "running", want: Ready},
+		}},
 		{name: "unchanged, and new", before: "young-running", steps: stays("young-running", Starting, monitor-youth, Ready, "")},
 		{name: "unchanged, new, and serving", before: "old-stopped young-serving", steps: is("old-stopped young-serving", Ready, "")},
 		{name: "unchanged, and done", spec: with(once), before: "ended", steps: is("ended", Ready, "done")},

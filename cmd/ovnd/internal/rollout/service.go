@@ -79,6 +79,7 @@ func (j judge) addConditions(s *Status) {
 	if j.MonitorAll && !j.isProven(s) {
 		s.Verifying = max(s.Verifying, j.monitor()-j.waited())
 	}
+	s.Verifying = max(s.Verifying, j.labelsPending())
 	if s.Up < s.Wanted || j.spec.isJob() {
 		s.Verifying = 0
 	}
@@ -150,7 +151,7 @@ func (j judge) updateConfig() *swarm.UpdateConfig {
 func (j judge) describeReady(s *Status) {
 	s.Phase, s.Text = Ready, "ready"
 	switch {
-	case s.Verifying > 0 && j.MonitorAll:
+	case s.Verifying > 0 && (j.MonitorAll || j.labelsPending() > 0):
 		s.Phase, s.Text = Starting, "running"
 	case s.Wanted == 0 && j.spec.isGlobal():
 		s.Warning = "it has no task, because no node is eligible yet"
