@@ -73,8 +73,16 @@ func (p *rawPeer) receive(what string, wanted func(encap.TCP) bool) encap.TCP {
 
 // TestZeroWindow: a host has a zero window, and its own data is blocked. It must
 // accept a window update of its peer, even if the peer has sent a few bytes beyond
-// the window, which happens when the window was rounded by its scale.
+// the window, which happens when the window was rounded by its scale, or many,
+// which happens when gVisor has taken a window back.
 func TestZeroWindow(t *testing.T) {
+	for _, overshoot := range []uint32{100, 500_000} {
+		testZeroWindow(t, overshoot)
+	}
+}
+
+func testZeroWindow(t *testing.T, overshoot uint32) {
+	t.Helper()
 	p := newRawPeer(t)
 	serveTCP(t, p.host, 80, func(c net.Conn) { _, _ = c.Write(make([]byte, 8<<20)) })
 	seq := rand.Uint32()
@@ -93,6 +101,6 @@ func TestZeroWindow(t *testing.T) {
 			shut = s
 		}
 	}
-	p.sendSegment(shut.Ack()+100, ack, encap.TCPFlagACK, 5000, nil)
+	p.sendSegment(shut.Ack()+overshoot, ack, encap.TCPFlagACK, 5000, nil)
 	p.receive("what waits", func(s encap.TCP) bool { return len(s.Payload()) > 500 })
 }

@@ -18,6 +18,9 @@ const (
 	// maxOvershoot is how many bytes a peer may have sent past a zero window: a window
 	// scale of at most 2^14 rounds that many off, and a segment may be in flight.
 	maxOvershoot = 1 << 16
+	// maxACKOvershoot is that limit for an ACK without a reset. After a loss gVisor may close a window that it has
+	// announced, and the peer may have filled all of it. No window is larger (RFC 7323, section 2.3).
+	maxACKOvershoot = 1 << 30
 )
 
 // zeroWindows makes gVisor process ACKs from peers that have sent past a receive window
@@ -73,7 +76,11 @@ func (w *zeroWindows) received(ip encap.IP, tcp encap.TCP) {
 	w.mu.Lock()
 	next, ok := w.next[c]
 	w.mu.Unlock()
-	if ok && tcp.Seq()-next <= maxOvershoot {
+	limit := uint32(maxACKOvershoot)
+	if flags&encap.TCPFlagRST != 0 {
+		limit = maxOvershoot
+	}
+	if ok && tcp.Seq()-next <= limit {
 		tcp.SetSeq(next)
 	}
 }
