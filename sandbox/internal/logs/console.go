@@ -75,7 +75,7 @@ func (c *Console) input(from *os.File, to io.WriteCloser) {
 	if to == nil {
 		return
 	}
-	_, err := io.Copy(to, from)
+	_, err := io.CopyBuffer(struct{ io.Writer }{to}, struct{ io.Reader }{from}, make([]byte, readSize)) // a file would ignore the buffer
 	c.mu.Lock()
 	terminal := c.terminal != nil
 	c.mu.Unlock()

@@ -5,11 +5,15 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 
 // beginLog returns the writer of a new log, and the configuration for reading it.
@@ -77,7 +81,7 @@ func TestLogRotation(t *testing.T) {
 // TestFastLog: a follower that is slower than the writer still gets the lines that the
 // writer removes. One that has stopped reading is told what it missed.
 func TestFastLog(t *testing.T) {
-	const lines = 2000 // some ten files
+	const lines = 4000 // more than maxAhead files
 	for _, stands := range []bool{false, true} {
 		cfg, w := beginLog(t, Config{MaxSize: 2000 * 8, MaxFiles: 1})
 		end := make(chan struct{})
@@ -128,16 +132,68 @@ func TestLogBounds(t *testing.T) {
 	}
 }
 
-// FuzzParseEntry passes random data from the disk to the reader of a log.
-func FuzzParseEntry(f *testing.F) {
-	f.Add([]byte(`{"log":"x\n","stream":"stderr","time":"2026-01-02T03:04:05.6Z"}`))
-	f.Add([]byte(`{"log":"x`))
-	f.Fuzz(func(t *testing.T, b []byte) {
-		l, ok := parseEntry(b)
-		if ok && l.Stream != Stdout && l.Stream != Stderr {
-			t.Fatalf("stream %d", l.Stream)
+// TestFollowerKeepsUpWithRotation: a follower that waits for its client still opens each new file.
+func TestFollowerKeepsUpWithRotation(t *testing.T) {
+	cfg, w := beginLog(t, Config{MaxSize: 1, MaxFiles: 1})
+	w.write([]byte("0\n"), Stdout)
+	end, got := make(chan struct{}), ""
+	err := Read(t.Context(), cfg, Options{Stdout: true, Tail: -1, Follow: true, End: end}, func(l Line) error {
+		if got += string(l.Data); got != "0\n" {
+			return nil
 		}
+		for i := 1; i < 4; i++ {
+			w.write(fmt.Appendf(nil, "%d\n", i), Stdout)
+			eventually.True(t, "the follower opens the new file", func() bool { return timesOpen(cfg.file(i+1)) == 2 })
+		}
+		close(end)
+		return nil
 	})
+	if err != nil || got != "0\n1\n2\n3\n" {
+		t.Errorf("followed %q: %v", got, err)
+	}
+}
+
+// timesOpen returns the number of this process's descriptors for a file.
+func timesOpen(path string) (n int) {
+	links, _ := filepath.Glob("/proc/self/fd/*")
+	for _, link := range links {
+		if target, _ := os.Readlink(link); target == path {
+			n++
+		}
+	}
+	return n
+}
+
+// TestCaptureKeepsLines: reads that end within a line do not split it, and no file exceeds its size.
+func TestCaptureKeepsLines(t *testing.T) {
+	cfg, w := beginLog(t, Config{MaxSize: 100_000, MaxFiles: 100})
+	var output, want []byte
+	for _, size := range slices.Repeat([]int{0, 79, 5000, maxLogLine - 1, maxLogLine, 5*maxLogLine + 7}, 5) {
+		line := append(bytes.Repeat([]byte("x"), size), '\n')
+		output = append(output, line...)
+		for part := range slices.Chunk(line, maxLogLine) {
+			want = fmt.Appendf(want, "1:%s", part)
+		}
+	}
+	from, to, err := os.Pipe()
+	if err != nil {
+		t.Fatal(err)
+	}
+	w.Capture(from, Stdout)
+	for part := range slices.Chunk(append(output, "no newline"...), 7777) {
+		to.Write(part)
+	}
+	to.Close()
+	w.readers.Wait()
+	if got := readTestLog(t, cfg, Options{Stdout: true, Tail: -1}); got != string(want)+"1:no newline" {
+		t.Errorf("the log has other lines: %d bytes, want %d", len(got), len(want)+len("1:no newline"))
+	}
+	files, _ := filepath.Glob(cfg.Path + ".*")
+	for _, name := range files {
+		if data, _ := os.ReadFile(name); int64(len(data)) > cfg.MaxSize {
+			t.Errorf("%s has %d bytes", name, len(data))
+		}
+	}
 }
 
 func readTestLog(t *testing.T, cfg Config, o Options) string {

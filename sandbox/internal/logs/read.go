@@ -4,12 +4,12 @@ import (
 	"bufio"
 	"bytes"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"io/fs"
 	"os"
+	"sync"
 	"time"
 )
 
@@ -19,8 +19,8 @@ const (
 	// maxEntry limits a line of a log file in bytes. JSON takes up to six bytes for one
 	// byte of output.
 	maxEntry = 8 * maxLogLine
-	// After every lookEvery lines a reader opens newer files, at most maxAhead. So it
-	// can read them even if the writer removes them meanwhile.
+	// A reader opens newer files, at most maxAhead, so that it can read them even if the
+	// writer removes them meanwhile: after every lookEvery lines, and a follower at once.
 	lookEvery = 100
 	maxAhead  = 16
 )
@@ -48,6 +48,12 @@ type Line struct {
 func Read(ctx context.Context, cfg Config, o Options, each func(Line) error) error {
 	r := &logReader{cfg: cfg.withDefaults(), o: o, each: each}
 	defer r.close()
+	if err := r.seekTail(ctx); err != nil {
+		return err
+	}
+	if o.Follow {
+		defer newFiles.watch(r.cfg, func() { _ = r.find() })() // the next poll has the error too
+	}
 	if err := r.history(ctx); err != nil || !o.Follow {
 		return err
 	}
@@ -59,11 +65,14 @@ type logReader struct {
 	o    Options
 	each func(Line) error
 
-	file   logFile   // being read
+	file logFile // being read
+	in   *bufio.Reader
+	part []byte // of an incomplete line
+	data []byte // of the last line
+
+	mu     sync.Mutex
 	ahead  []logFile // newer ones, open; the writer may have removed them
 	newest int       // number of the newest that was opened
-	in     *bufio.Reader
-	part   []byte // of an incomplete line
 }
 
 // A logFile is an open log file. The zero value is not open.
@@ -73,6 +82,8 @@ type logFile struct {
 }
 
 func (r *logReader) close() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
 	for _, f := range append(r.ahead, r.file) {
 		if f.File != nil {
 			_ = f.Close() // only read from
@@ -82,9 +93,6 @@ func (r *logReader) close() {
 
 // history reads the log up to its current end. The newest file stays open.
 func (r *logReader) history(ctx context.Context) error {
-	if err := r.seekTail(ctx); err != nil {
-		return err
-	}
 	var tail []Line
 	take := r.each
 	if r.o.Tail == 0 {
@@ -117,19 +125,18 @@ func (r *logReader) newer(ctx context.Context, take func(Line) error) error {
 		if err := r.find(); err != nil {
 			return err
 		}
+		isComplete := r.hasNext()
 		if r.file.File != nil {
 			if err := r.read(ctx, take); err != nil {
 				return err
 			}
 		}
-		if len(r.ahead) == 0 {
+		if !isComplete && !r.hasNext() {
 			return nil
+		} else if !isComplete {
+			continue // the writer may have added lines between the read and the next file
 		}
-		if r.file.File != nil {
-			_ = r.file.Close() // only read from
-		}
-		r.file, r.ahead = r.ahead[0], r.ahead[1:]
-		r.in, r.part = bufio.NewReader(r.file), nil
+		r.next()
 		if r.file.missing > 0 {
 			text := fmt.Sprintf("ovnd: some output is missing here: %d log files were removed before they were read\n", r.file.missing)
 			if err := take(Line{Time: time.Now(), Stream: Stderr, Data: []byte(text)}); err != nil {
@@ -139,25 +146,53 @@ func (r *logReader) newer(ctx context.Context, take func(Line) error) error {
 	}
 }
 
+func (r *logReader) hasNext() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return len(r.ahead) > 0
+}
+
+// next closes the file that was read, and goes on with the next one.
+func (r *logReader) next() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.file.File != nil {
+		_ = r.file.Close() // only read from
+	}
+	r.file, r.ahead = r.ahead[0], r.ahead[1:]
+	r.in, r.part = bufio.NewReaderSize(r.file, readSize), nil
+}
+
+// look opens the file after the newest one, which usually does not exist.
+func (r *logReader) look() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if len(r.ahead) < maxAhead {
+		_ = r.openLocked(r.newest + 1)
+	}
+}
+
 // find opens newer files.
 func (r *logReader) find() error {
 	numbers, err := r.cfg.files()
 	if err != nil {
 		return err
 	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
 	for _, n := range numbers {
 		if n <= r.newest || len(r.ahead) >= maxAhead {
 			continue
 		}
-		if err := r.open(n); err != nil && !errors.Is(err, fs.ErrNotExist) { // ErrNotExist: removed because of its age
+		if err := r.openLocked(n); err != nil && !errors.Is(err, fs.ErrNotExist) { // ErrNotExist: removed because of its age
 			return err
 		}
 	}
 	return nil
 }
 
-// open opens file n, which is read after the files that are already open.
-func (r *logReader) open(n int) error {
+// openLocked opens file n, which is read after the files that are already open.
+func (r *logReader) openLocked(n int) error {
 	f, err := os.Open(r.cfg.file(n))
 	if err != nil {
 		return err
@@ -184,8 +219,8 @@ func (r *logReader) read(ctx context.Context, take func(Line) error) error {
 		case err != nil && !errors.Is(err, bufio.ErrBufferFull):
 			return err
 		}
-		if lines%lookEvery == 0 && len(r.ahead) < maxAhead {
-			_ = r.open(r.newest + 1) // usually it does not exist
+		if lines%lookEvery == 0 {
+			r.look()
 		}
 		line, ok := r.parseWanted(r.part)
 		r.part = r.part[:0]
@@ -201,29 +236,15 @@ func (r *logReader) read(ctx context.Context, take func(Line) error) error {
 
 // parseWanted parses a line of a log file, if the options select it.
 func (r *logReader) parseWanted(entry []byte) (l Line, ok bool) {
-	// A follower that resumes skips most of the log. The time comes last, and is much quicker to parse than the entry.
-	if rest, ok := bytes.CutSuffix(entry, []byte("\"}\n")); ok && !r.o.Since.IsZero() {
-		var at time.Time
-		if at.UnmarshalText(rest[bytes.LastIndexByte(rest, '"')+1:]) == nil && at.Before(r.o.Since) {
+	// A follower that resumes skips most of the log, and need not unquote those lines.
+	if !r.o.Since.IsZero() {
+		if l, _, ok := splitEntry(entry); ok && !r.wanted(l) {
 			return Line{}, false
 		}
 	}
-	l, ok = parseEntry(entry)
+	l, ok = parseEntry(r.data, entry)
+	r.data = l.Data
 	return l, ok && r.wanted(l)
-}
-
-// parseEntry parses a line of a log file. ok is false for an incomplete line, which a
-// killed writer leaves.
-func parseEntry(b []byte) (l Line, ok bool) {
-	var e logEntry
-	if err := json.Unmarshal(b, &e); err != nil {
-		return Line{}, false
-	}
-	l = Line{Time: e.Time, Stream: Stdout, Data: []byte(e.Log)}
-	if e.Stream == streamNames[Stderr] {
-		l.Stream = Stderr
-	}
-	return l, true
 }
 
 func (r *logReader) wanted(l Line) bool {

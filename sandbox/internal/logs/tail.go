@@ -32,7 +32,9 @@ func (r *logReader) seekTail(ctx context.Context) error {
 			return err
 		}
 		if found, err := seekBack(f, isFirst); found || err != nil {
-			r.file, r.newest, r.in = logFile{File: f}, n, bufio.NewReader(f)
+			r.mu.Lock()
+			defer r.mu.Unlock()
+			r.file, r.newest, r.in = logFile{File: f}, n, bufio.NewReaderSize(f, readSize)
 			return err
 		}
 		_ = f.Close() // only read from

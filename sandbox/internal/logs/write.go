@@ -1,8 +1,7 @@
 package logs
 
 import (
-	"bufio"
-	"encoding/json"
+	"bytes"
 	"errors"
 	"fmt"
 	"io"
@@ -22,6 +21,9 @@ const (
 	// maxLogLine is the maximum length of a log entry. Longer lines are split, as in
 	// Docker.
 	maxLogLine = 16 << 10
+	// readSize is the capacity of a pipe, and writeSize the size at which entries go to the file before the end of a read.
+	readSize  = 64 << 10
+	writeSize = 256 << 10
 	// flushTimeout is how long the log waits for the end of the pipes after the last
 	// process has ended.
 	flushTimeout = time.Second
@@ -104,15 +106,6 @@ const (
 	Stderr Stream = 2
 )
 
-// logEntry is a line of a log file, Docker's json-file format.
-type logEntry struct {
-	Log    string    `json:"log"`
-	Stream string    `json:"stream"`
-	Time   time.Time `json:"time"`
-}
-
-var streamNames = map[Stream]string{Stdout: "stdout", Stderr: "stderr"}
-
 // A Writer writes the log in the shim.
 type Writer struct {
 	cfg     Config
@@ -125,7 +118,8 @@ type Writer struct {
 	file   *os.File // nil if it could not be made: output is lost until it can
 	number int      // of file
 	size   int64
-	torn   bool // the last entry was written only in part
+	torn   bool   // the last entry was written only in part
+	batch  []byte // entries for file; empty between calls of write
 }
 
 // NewWriter starts a log, or continues the log of an earlier run of the command. It
@@ -188,41 +182,62 @@ func (w *Writer) Capture(r *os.File, s Stream) {
 	w.readers.Go(func() {
 		defer func() { _ = r.Close() }()
 		defer w.Console.End(s)
-		in := bufio.NewReaderSize(w.Console.tee(r, s), maxLogLine)
-		for {
-			line, err := in.ReadSlice('\n')
-			if len(line) > 0 {
-				w.write(line, s)
+		in, buf := w.Console.tee(r, s), make([]byte, readSize)
+		for kept := 0; ; {
+			n, err := in.Read(buf[kept:])
+			data := buf[:kept+n]
+			if err != nil { // EOF, or EIO of a terminal without a process
+				w.write(data, s)
+				return
 			}
-			if err != nil && !errors.Is(err, bufio.ErrBufferFull) {
-				return // EOF, or EIO of a terminal without a process
-			}
+			end := len(data) - (len(data)-bytes.LastIndexByte(data, '\n')-1)%maxLogLine // before an incomplete entry
+			w.write(data[:end], s)
+			kept = copy(buf, data[end:])
 		}
 	})
 }
 
-func (w *Writer) write(line []byte, s Stream) {
-	b, err := json.Marshal(logEntry{Log: string(line), Stream: streamNames[s], Time: time.Now().UTC()})
-	if err != nil {
-		return // cannot happen: a string can always be encoded
-	}
-	b = append(b, '\n')
+// write logs lines, with as few system calls as possible.
+func (w *Writer) write(data []byte, s Stream) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.file != nil && w.size > 0 && w.size+int64(len(b)) > w.cfg.MaxSize {
-		_ = w.file.Close() // was only appended to
-		w.file = nil
+	for line := range bytes.Lines(data) {
+		for part := range slices.Chunk(line, maxLogLine) {
+			w.addLocked(Line{Time: time.Now(), Stream: s, Data: part})
+		}
 	}
-	if w.file == nil && w.nextFileLocked() != nil {
-		return // no space, or no descriptor: the next line tries again
+	w.flushLocked(len(w.batch))
+}
+
+// addLocked adds an entry to the batch. If the file has no room for it, it begins the batch for the next file.
+func (w *Writer) addLocked(l Line) {
+	before := len(w.batch)
+	w.batch = appendEntry(w.batch, l)
+	if w.size+int64(before) > 0 && w.size+int64(len(w.batch)) > w.cfg.MaxSize {
+		w.flushLocked(before)
+		if w.file != nil {
+			_ = w.file.Close() // was only appended to
+		}
+		w.file, w.size = nil, 0
+	}
+	if len(w.batch) >= writeSize {
+		w.flushLocked(len(w.batch))
+	}
+}
+
+// flushLocked moves the first n bytes of the batch to the file. A full disk must not stop the task, so it may drop them.
+func (w *Writer) flushLocked(n int) {
+	b := w.batch[:n]
+	defer func() { w.batch = append(w.batch[:0], w.batch[n:]...) }()
+	if n == 0 || w.file == nil && w.nextFileLocked() != nil {
+		return // no space, or no descriptor: the next batch tries again
 	}
 	if w.torn {
-		b = append([]byte{'\n'}, b...) // or this entry would be lost with the torn one
+		b = append([]byte{'\n'}, b...) // or the first entry would be lost with the torn one
 	}
-	n, _ := w.file.Write(b) // a full disk must not stop the task
-	w.size += int64(n)
-	if n > 0 {
-		w.torn = b[n-1] != '\n'
+	if written, _ := w.file.Write(b); written > 0 {
+		w.size += int64(written)
+		w.torn = b[written-1] != '\n'
 	}
 }
 
