@@ -120,7 +120,7 @@ func (a *containerAPI) serveStreams(c model.Container, o attachOptions, s Contai
 		}
 		all.Go(func() {
 			if one.wanted {
-				_, _ = io.Copy(one.to, one.from) // it fails when the client has disconnected
+				_ = copyStream(one.to, one.from) // it fails when the client has disconnected
 			}
 			_, _ = io.Copy(io.Discard, one.from)
 		})
@@ -138,7 +138,7 @@ func (a *containerAPI) copyInput(ctx context.Context, c model.Container, o attac
 		if c.TTY {
 			in = term.NewEscapeProxy(in, o.detachKeys)
 		}
-		_, err := io.Copy(stdin, in)
+		err := copyStream(stdin, in)
 		if _, ok := errors.AsType[term.EscapeError](err); ok {
 			return true
 		}

@@ -126,7 +126,7 @@ func (o *output) drain() {
 	if o.src == nil {
 		return
 	}
-	buf := make([]byte, 32<<10)
+	buf := make([]byte, streamChunk)
 	for {
 		o.waits.Store(time.Now().UnixNano())
 		n, err := o.src.Read(buf)
@@ -160,7 +160,7 @@ func (a *containerAPI) input(ctx context.Context, x *execution, proc model.ExecP
 		in = term.NewEscapeProxy(in, x.detachKeys)
 	}
 	if stdin := proc.Stdin(); stdin != nil {
-		_, err := io.Copy(stdin, in)
+		err := copyStream(stdin, in)
 		if _, ok := errors.AsType[term.EscapeError](err); ok {
 			return true
 		}

@@ -35,6 +35,16 @@ const (
 	answerInterval = time.Millisecond
 )
 
+// streamChunk is the most bytes that one read of a command's streams takes.
+const streamChunk = 128 << 10
+
+// copyStream is [io.Copy] for a command's streams. The readers of net/http would pass on 4 KiB at a time, and each
+// write wakes another process.
+func copyStream(to io.Writer, from io.Reader) error {
+	_, err := io.CopyBuffer(struct{ io.Writer }{to}, struct{ io.Reader }{from}, make([]byte, streamChunk))
+	return err
+}
+
 // A hijacked connection carries a container's streams instead of HTTP messages.
 type hijacked struct {
 	net.Conn

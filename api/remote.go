@@ -190,7 +190,7 @@ func (rm *forwarder) joinStreams(client *hijacked, node net.Conn, output io.Read
 	reading := make(chan struct{})
 	go func() {
 		defer close(reading)
-		if _, err := io.Copy(node, client.in); err == nil && !client.gone() {
+		if err := copyStream(node, client.in); err == nil && !client.gone() {
 			splice.CloseWrite(node)
 		}
 		_, _ = io.Copy(io.Discard, client.in) // input that the command does not read
@@ -198,7 +198,7 @@ func (rm *forwarder) joinStreams(client *hijacked, node net.Conn, output io.Read
 			_ = node.Close()
 		}
 	}()
-	_, _ = io.Copy(client.Conn, output) // the client learns of a failure when it asks for the exit code
+	_ = copyStream(client.Conn, output) // the client learns of a failure when it asks for the exit code
 	cancel()
 	_ = node.Close()
 	client.finish(reading)

@@ -16,7 +16,7 @@ import (
 
 // behindLimit is the number of output chunks that may wait for a slow client. Beyond
 // that the client blocks the container, as in Docker.
-const behindLimit = 64
+const behindLimit = 32
 
 // A console copies the streams of a container's command between its init and the
 // attached clients. Clients may attach before the command starts.
@@ -82,7 +82,7 @@ func closeConsole(files *sandbox.Console) {
 // pass copies one stream to all clients until the stream ends.
 func (c *console) pass(from *os.File, stream int) {
 	defer func() { _ = from.Close() }()
-	buf := make([]byte, 32<<10)
+	buf := make([]byte, 64<<10) // the capacity of a pipe
 	for {
 		n, err := from.Read(buf)
 		if n > 0 {

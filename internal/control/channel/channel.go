@@ -43,7 +43,24 @@ var ErrNoAnswer = errors.New("it does not answer")
 type Conn struct {
 	*tls.Conn
 	raw   *rawConn
+	batch *batchConn // between TLS and raw
 	drain sync.Once
+
+	reading sync.Mutex // of batch
+}
+
+// newConn returns a connection before its handshake. side is [tls.Client] or [tls.Server].
+func newConn(side func(net.Conn, *tls.Config) *tls.Conn, raw *rawConn, config *tls.Config) *Conn {
+	batch := newBatchConn(raw)
+	return &Conn{Conn: side(batch, config), raw: raw, batch: batch}
+}
+
+// Write implements [net.Conn].
+func (c *Conn) Write(b []byte) (n int, err error) {
+	if failed := c.batch.corked(func() { n, err = c.Conn.Write(b) }); failed != nil {
+		return 0, failed
+	}
+	return n, err
 }
 
 // Peer returns the node ID of the other end.
@@ -51,7 +68,12 @@ func (c *Conn) Peer() string { return c.ConnectionState().PeerCertificates[0].Su
 
 // Read implements [net.Conn].
 func (c *Conn) Read(b []byte) (int, error) {
+	c.reading.Lock()
+	defer c.reading.Unlock()
 	n, err := c.Conn.Read(b)
+	for more := 0; err == nil && n < len(b) && c.batch.hasRecord(); n += more {
+		more, err = c.Conn.Read(b[n:])
+	}
 	if errors.Is(err, io.EOF) {
 		c.drain.Do(func() { go c.raw.awaitEnd() })
 	}
@@ -104,8 +126,7 @@ func Open(ctx context.Context, conn net.Conn, config *tls.Config, nodeID string)
 func open(ctx context.Context, conn net.Conn, config *tls.Config, nodeID, alpn, token string) (*Conn, error) {
 	config = config.Clone()
 	config.NextProtos = []string{alpn}
-	raw := &rawConn{Conn: conn}
-	c := &Conn{Conn: tls.Client(raw, config), raw: raw}
+	c := newConn(tls.Client, &rawConn{Conn: conn}, config)
 	stop := context.AfterFunc(ctx, func() { _ = c.Close() })
 	err := c.awaitAdmission(ctx, nodeID, token)
 	if !stop() {
@@ -127,7 +148,7 @@ func (c *Conn) awaitAdmission(ctx context.Context, nodeID, token string) error {
 	}
 	_, _ = io.WriteString(c, token) // the read fails too
 	// This line is a TLS record of its own, so the buffer gets nothing that follows.
-	line, err := bufio.NewReader(io.LimitReader(c, maxRefusal)).ReadString('\n')
+	line, err := bufio.NewReader(io.LimitReader(c.Conn, maxRefusal)).ReadString('\n')
 	if err != nil {
 		return fmt.Errorf("it has closed the connection: %w", err)
 	}

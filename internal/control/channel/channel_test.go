@@ -112,3 +112,27 @@ func TestHalfCloseIsNoDisconnect(t *testing.T) {
 		t.Error("a disconnect looks like a half-close")
 	}
 }
+
+// A countedConn counts its writes.
+type countedConn struct {
+	net.Conn
+	writes atomic.Int64
+}
+
+func (c *countedConn) Write(b []byte) (int, error) { c.writes.Add(1); return c.Conn.Write(b) }
+
+func TestRecordsShareAWrite(t *testing.T) {
+	n := startNode(t, nil)
+	tcp := &countedConn{Conn: must(net.Dial("tcp", n.addr))}
+	manager, worker := must(Open(t.Context(), tcp, tlsOf(must(n.ca.Manager("m"))), "w")), must(n.Accept())
+	data, before := strings.Repeat("0123456789", 10_000), tcp.writes.Load()
+	got := make(chan []byte)
+	go func() { got <- must(io.ReadAll(worker)) }()
+	must(io.WriteString(manager, data))
+	if writes := tcp.writes.Load() - before; writes != 1 {
+		t.Errorf("%d bytes took %d writes", len(data), writes)
+	}
+	if err := manager.CloseWrite(); err != nil || string(<-got) != data {
+		t.Errorf("other data has arrived: %v", err)
+	}
+}

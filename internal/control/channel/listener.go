@@ -130,7 +130,7 @@ func (l *Listener) handshake(ctx context.Context, raw *rawConn, newConfig func()
 	defer l.handshakes.Leave(raw)
 	ctx, cancel := context.WithTimeout(ctx, handshakeTimeout)
 	defer cancel()
-	c := &Conn{Conn: tls.Server(raw, config), raw: raw}
+	c := newConn(tls.Server, raw, config)
 	if err := c.HandshakeContext(ctx); err != nil || c.ConnectionState().NegotiatedProtocol != grantProtocol {
 		return c, "", err
 	}
