@@ -57,7 +57,7 @@ var managerPaths = []string{
 func swarmRoutes(cfg Config) router.Router {
 	g := cfg.AsGuest
 	if g == nil {
-		return swarmrouter.NewRouter(cfg.Swarm)
+		return delayLogFlushes(swarmrouter.NewRouter(cfg.Swarm))
 	}
 	list := routes{router.NewPostRoute("/swarm/leave", func(context.Context, http.ResponseWriter, *http.Request, map[string]string) error {
 		return g.Leave()

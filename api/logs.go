@@ -6,13 +6,16 @@ import (
 	"io"
 	"net/http"
 	"strconv"
+	"strings"
 	"time"
 
 	cerrdefs "github.com/containerd/errdefs"
 	"github.com/moby/moby/api/pkg/stdcopy"
 	"github.com/moby/moby/api/types/events"
+	"github.com/moby/moby/v2/daemon/server/router"
 
 	"github.com/ovnd/ovnd/internal/model"
+	"github.com/ovnd/ovnd/internal/wait/delayflush"
 )
 
 // logTime is RFC 3339 with all nine decimals, so that the lines align.
@@ -56,10 +59,39 @@ func (a *containerAPI) logs(ctx context.Context, w http.ResponseWriter, r *http.
 		a.copyLogs(ctx, c, opts, prefix, w)
 		return nil
 	}
-	out := &flushWriter{w: w, flush: flush}
-	defer out.close()
+	out := delayflush.New(w, flush)
+	defer out.Flush()
 	a.copyLogs(ctx, c, opts, prefix, out)
 	return nil
+}
+
+// delayLogFlushes returns moby's routes of the swarm. Those for logs would flush after each line.
+func delayLogFlushes(swarm router.Router) (list routes) {
+	for _, route := range swarm.Routes() {
+		if serve := route.Handler(); strings.HasSuffix(route.Path(), "/logs") {
+			route = router.NewGetRoute(route.Path(), func(ctx context.Context, w http.ResponseWriter, r *http.Request, vars map[string]string) error {
+				out := delayflush.New(w, http.NewResponseController(w).Flush)
+				defer out.Flush()
+				return serve(ctx, delayedResponse{w, out}, r, vars)
+			})
+		}
+		list = append(list, route)
+	}
+	return list
+}
+
+// A delayedResponse is a response that flushes by itself.
+type delayedResponse struct {
+	http.ResponseWriter
+	body *delayflush.Writer
+}
+
+func (d delayedResponse) Write(p []byte) (int, error) { return d.body.Write(p) }
+
+// WriteHeader sends the header without waiting for the first line.
+func (d delayedResponse) WriteHeader(status int) {
+	d.ResponseWriter.WriteHeader(status)
+	_ = http.NewResponseController(d.ResponseWriter).Flush() // the next write fails too
 }
 
 // findLogged is find, but fails for a container without a log.

@@ -24,6 +24,9 @@ import (
 // clients: 10 MB/s, as in dockerd.
 const logRate = 10 << 20
 
+// logQueueSize is the number of lines that may wait for a client. With one, each line would cost two switches of goroutines.
+const logQueueSize = 256
+
 // Logs implements exec.ControllerLogs: it sends the task's output to a manager. It
 // returns nil if the reader cancels, or its stream has ended.
 func (tc *taskController) Logs(ctx context.Context, pub exec.LogPublisher, o swarmapi.LogSubscriptionOptions) error {
@@ -103,7 +106,7 @@ func (a *serviceAPI) ServiceLogs(ctx context.Context, sel *backend.LogSelector, 
 	if err != nil {
 		return nil, fmt.Errorf("error making log selector: %w", err)
 	}
-	out := make(chan *backend.LogMessage, 1)
+	out := make(chan *backend.LogMessage, logQueueSize)
 	r := &logRequest{localNode: a.localNode, logSelection: selection, opts: *opts, began: began, send: func(m *backend.LogMessage) {
 		select {
 		case out <- m:

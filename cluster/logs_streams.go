@@ -179,23 +179,3 @@ func (s *subscriptionStream) RecvMsg(m any) error {
 		}
 	}
 }
-
-// A publishStream carries the lines of one subscription. Its tasks send at once, which gRPC does not allow.
-type publishStream struct {
-	grpc.ClientStream
-	sending sync.Mutex
-}
-
-// SendMsg implements [grpc.ClientStream].
-func (s *publishStream) SendMsg(m any) error {
-	s.sending.Lock()
-	defer s.sending.Unlock()
-	return s.ClientStream.SendMsg(m)
-}
-
-// CloseSend implements [grpc.ClientStream].
-func (s *publishStream) CloseSend() error {
-	s.sending.Lock()
-	defer s.sending.Unlock()
-	return s.ClientStream.CloseSend()
-}

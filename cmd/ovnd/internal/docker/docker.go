@@ -70,6 +70,7 @@ func AddCommands(root *cobra.Command, c *cli.CLI) {
 	cmds["stack"].SetHelpFunc(nil) // Docker's needs Docker's root command
 	d.adoptStack(cmds["stack"])
 	d.showReplacements(cli.Find(cmds["stack"], "services"))
+	d.bufferLogs(cli.Find(cmds["stack"], "logs"))
 	d.adoptVersion(cmds["version"])
 	for _, name := range topCommands {
 		sortCommands(cmds[name])
@@ -212,6 +213,9 @@ func (d *dockerCLI) adopt(cmd *cobra.Command) {
 	before(cmd, d.loadCredentials)
 	if cmd.Name() == "inspect" {
 		before(cmd, d.protectTerminal)
+	}
+	if cmd.Name() == "logs" {
+		d.bufferLogs(cmd)
 	}
 	if cmd.Flags().Lookup("env-file") != nil {
 		before(cmd, d.checkEnvFlags)

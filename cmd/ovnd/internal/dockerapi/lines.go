@@ -7,6 +7,8 @@ import (
 
 	"github.com/moby/moby/api/pkg/stdcopy"
 	"github.com/moby/moby/api/types/swarm"
+
+	"github.com/ovnd/ovnd/internal/wait/delayflush"
 )
 
 // maxLine is the length in bytes at which a line of a log is split.
@@ -20,7 +22,10 @@ func EachLine(log io.ReadCloser, spec *swarm.ContainerSpec, f func(line string) 
 		r, w := io.Pipe()
 		defer r.Close() //nolint:errcheck // it cannot fail
 		go func() {
-			_, err := stdcopy.StdCopy(w, w, log)
+			buf := bufio.NewWriterSize(w, maxLine) // each write to the pipe waits for the reader
+			out := delayflush.New(buf, buf.Flush)
+			_, err := stdcopy.StdCopy(out, out, log)
+			out.Flush()
 			w.CloseWithError(err)
 		}()
 		text = r

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -94,8 +93,14 @@ type logPrinter struct {
 	w  io.Writer
 }
 
-// logPrefix matches what a manager puts before a line: its time, and details with the task's ID.
-var logPrefix = regexp.MustCompile(`^(\S+ )\S*com\.docker\.swarm\.task\.id=(\w+)\S* `)
+// cutLogPrefix splits off what a manager puts before a line: its time, and details with the task's ID.
+func cutLogPrefix(line string) (stamp, taskID, text string, ok bool) {
+	stamp, rest, _ := strings.Cut(line, " ")
+	details, text, hasText := strings.Cut(rest, " ")
+	_, taskID, hasTask := strings.CutLast(details, "com.docker.swarm.task.id=")
+	taskID, _, _ = strings.Cut(taskID, ",")
+	return stamp, taskID, text, hasText && hasTask
+}
 
 func (p *logPrinter) shortName(s *swarm.Service) string {
 	return strings.TrimPrefix(s.Spec.Name, p.stack+"_")
@@ -105,13 +110,13 @@ func (p *logPrinter) print(ctx context.Context, s *swarm.Service, log io.ReadClo
 	name, names := p.shortName(s), make(map[string]string) // by task ID
 	return dockerapi.EachLine(log, s.Spec.TaskTemplate.ContainerSpec, func(line string) error {
 		var stamp string
-		if found := logPrefix.FindStringSubmatch(line); found != nil { // the rest of a long line has none
-			if names[found[2]] == "" {
-				names[found[2]] = p.taskName(ctx, s, found[2])
+		if at, taskID, text, ok := cutLogPrefix(line); ok { // the rest of a long line has none
+			if names[taskID] == "" {
+				names[taskID] = p.taskName(ctx, s, taskID)
 			}
-			name, line = names[found[2]], line[len(found[0]):]
+			name, line = names[taskID], text
 			if p.options.Timestamps {
-				stamp = found[1]
+				stamp = at + " "
 			}
 		}
 		p.mu.Lock()
