@@ -66,6 +66,9 @@ type SwarmNetworkBackend interface {
 	// and host have an ID too, because the docker CLI looks them up before it creates a
 	// service on them.
 	GetNetwork(ctx context.Context, id string) (network.Inspect, error)
+	// MatchNetworks is GetNetworks, but may leave out the networks that have neither the name term nor an ID that
+	// begins with it.
+	MatchNetworks(ctx context.Context, term string) ([]network.Network, error)
 	// NetworkStatus returns the use of a network's addresses, or nil if it is unknown. It fails on a worker.
 	NetworkStatus(ctx context.Context, id string) (*network.Status, error)
 }

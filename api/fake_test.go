@@ -11,6 +11,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -183,6 +184,11 @@ func (f *fakeNode) GetNetworks(context.Context) ([]network.Network, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return append([]network.Network(nil), f.networks...), nil
+}
+
+func (f *fakeNode) MatchNetworks(ctx context.Context, term string) ([]network.Network, error) {
+	all, err := f.GetNetworks(ctx)
+	return slices.DeleteFunc(all, func(n network.Network) bool { return n.Name != term && !strings.HasPrefix(n.ID, term) }), err
 }
 
 func (f *fakeNode) GetNetwork(ctx context.Context, id string) (network.Inspect, error) {

@@ -154,11 +154,19 @@ func (a *networkAPI) inspect(ctx context.Context, w http.ResponseWriter, r *http
 
 // find returns the network with this ID, else this name, else this unique ID prefix.
 func (a *networkAPI) find(ctx context.Context, term string) (network.Network, error) {
-	nets, err := a.backend.GetNetworks(ctx)
+	nets, err := a.candidates(ctx, term)
 	if err != nil {
 		return network.Network{}, err
 	}
 	return findNetwork(nets, term)
+}
+
+// candidates returns the networks that term may mean, and perhaps others.
+func (a *networkAPI) candidates(ctx context.Context, term string) ([]network.Network, error) {
+	if b, ok := a.backend.(SwarmNetworkBackend); ok {
+		return b.MatchNetworks(ctx, term)
+	}
+	return a.backend.GetNetworks(ctx)
 }
 
 func findNetwork(nets []network.Network, term string) (network.Network, error) {
@@ -184,7 +192,7 @@ func (a *networkAPI) create(ctx context.Context, w http.ResponseWriter, r *http.
 	// A node that cannot list networks, such as a worker, gets its error from
 	// CreateNetwork. CreateNetwork also detects two requests for the same name at the
 	// same time.
-	if nets, err := a.backend.GetNetworks(ctx); err == nil &&
+	if nets, err := a.candidates(ctx, req.Name); err == nil &&
 		slices.ContainsFunc(nets, func(n network.Network) bool { return n.Name == req.Name }) {
 		return cerrdefs.ErrConflict.WithMessage(fmt.Sprintf("network with name %s already exists", req.Name))
 	}

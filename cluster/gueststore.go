@@ -129,8 +129,18 @@ func changeOf(tx store.ReadTx, ev any) model.StoreChange {
 		return serviceChange(tx, ev.Service)
 	case swarmapi.EventDeleteService:
 		return serviceChange(tx, ev.Service)
+	case swarmapi.EventCreateNetwork:
+		return networkChange(ev.Network)
+	case swarmapi.EventUpdateNetwork:
+		return networkChange(ev.Network)
+	case swarmapi.EventDeleteNetwork:
+		return networkChange(ev.Network)
 	}
 	return model.StoreChange{Outline: true}
+}
+
+func networkChange(n *swarmapi.Network) model.StoreChange {
+	return model.StoreChange{Outline: true, Network: n.Spec.Annotations.Name}
 }
 
 func recordChange(tx store.ReadTx, r *swarmapi.Resource) model.StoreChange {

@@ -58,6 +58,13 @@ var (
 		}
 		return resp.Tasks, nil
 	}}
+	networkKind = kind[*swarmapi.Network]{name: "network", list: func(ctx context.Context, ctl swarmapi.ControlClient, f filter) ([]*swarmapi.Network, error) {
+		resp, err := ctl.ListNetworks(ctx, &swarmapi.ListNetworksRequest{Filters: (*swarmapi.ListNetworksRequest_Filters)(&f)})
+		if err != nil {
+			return nil, err
+		}
+		return resp.Networks, nil
+	}}
 	secretKind = kind[*swarmapi.Secret]{name: "secret", list: func(ctx context.Context, ctl swarmapi.ControlClient, f filter) ([]*swarmapi.Secret, error) {
 		resp, err := ctl.ListSecrets(ctx, &swarmapi.ListSecretsRequest{Filters: &f})
 		if err != nil {

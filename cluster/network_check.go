@@ -178,6 +178,14 @@ func checkVTEPAddrs(opts directory.Options, ipRange netip.Prefix) error {
 	return nil
 }
 
+// mayConflict selects the networks that checkNetworkConflicts needs. Only a subnet or a VXLAN ID needs all of them.
+func mayConflict(req *network.CreateRequest) filter {
+	if req.IPAM != nil && len(req.IPAM.Config) > 0 || req.Options[directory.OptionVNIs] != "" {
+		return filter{}
+	}
+	return filter{Names: []string{req.Name}}
+}
+
 // checkNetworkConflicts checks a request against the networks that exist.
 func checkNetworkConflicts(req *network.CreateRequest, nets []*swarmapi.Network) error {
 	opts, err := directory.ParseOptions(req.Options)

@@ -45,7 +45,7 @@ func (a *networkAPI) CreateNetwork(ctx context.Context, req network.CreateReques
 	}
 	id, err = onManager(ctx, a.localNode, func(ctx context.Context, ctl swarmapi.ControlClient) (string, error) {
 		sw := spec.NewSwarm(ctx, ctl)
-		nets, err := sw.Networks()
+		nets, err := networkKind.list(ctx, ctl, mayConflict(&req))
 		if err != nil {
 			return "", err
 		}
@@ -143,7 +143,13 @@ func allocated(n *swarmapi.Network) bool {
 // of the swarm on a manager, those in use on a worker. Containers and peers are
 // missing, because the node adds them. [networkAPI.NetworkStatus] has the status.
 func (a *networkAPI) GetNetworks(ctx context.Context) ([]network.Inspect, error) {
-	nets, err := a.apiNetworks(ctx)
+	return a.MatchNetworks(ctx, "")
+}
+
+// MatchNetworks is GetNetworks, but may leave out the networks that have neither the name term nor an ID that begins
+// with it. Its time does not grow with the number of other networks.
+func (a *networkAPI) MatchNetworks(ctx context.Context, term string) ([]network.Inspect, error) {
+	nets, err := a.apiNetworks(ctx, term)
 	if err != nil {
 		return nil, err
 	}
@@ -162,7 +168,7 @@ func (a *networkAPI) GetNetworks(ctx context.Context) ([]network.Inspect, error)
 // manager it also finds, by name, SwarmKit's placeholders for each host's own networks,
 // because the docker CLI requests the ID of "bridge" before it creates a service on it.
 func (a *networkAPI) GetNetwork(ctx context.Context, input string) (network.Inspect, error) {
-	nets, err := a.knownNetworks(ctx)
+	nets, err := a.knownNetworks(ctx, input)
 	if err != nil {
 		return network.Inspect{}, err
 	}
@@ -180,11 +186,11 @@ func (a *networkAPI) GetNetwork(ctx context.Context, input string) (network.Insp
 // RemoveNetwork removes the network with this ID, name or ID prefix.
 func (a *networkAPI) RemoveNetwork(ctx context.Context, input string) error {
 	_, err := onManager(ctx, a.localNode, func(ctx context.Context, ctl swarmapi.ControlClient) (*swarmapi.RemoveNetworkResponse, error) {
-		resp, err := ctl.ListNetworks(ctx, &swarmapi.ListNetworksRequest{})
+		nets, err := matchNetworks(ctx, ctl, input)
 		if err != nil {
 			return nil, err
 		}
-		n, err := spec.PickNetwork(usersOnly(resp.Networks), input)
+		n, err := spec.PickNetwork(usersOnly(nets), input)
 		if err != nil {
 			return nil, err
 		}
@@ -213,11 +219,21 @@ func (a *networkAPI) Networks() []model.Network {
 	return out
 }
 
-// knownNetworks returns the networks known here, with SwarmKit's placeholders.
-func (a *networkAPI) knownNetworks(ctx context.Context) ([]*swarmapi.Network, error) {
+// matchNetworks returns the networks whose name is term, or whose ID begins with it. SwarmKit has an index for each.
+func matchNetworks(ctx context.Context, ctl swarmapi.ControlClient, term string) ([]*swarmapi.Network, error) {
+	byPrefix, err := networkKind.list(ctx, ctl, filter{IDPrefixes: []string{term}})
+	if err != nil || term == "" {
+		return byPrefix, err
+	}
+	byName, err := networkKind.list(ctx, ctl, filter{Names: []string{term}})
+	return append(byPrefix, slices.DeleteFunc(byName, func(n *swarmapi.Network) bool { return strings.HasPrefix(n.ID, term) })...), err
+}
+
+// knownNetworks returns the networks known here, with SwarmKit's placeholders. A manager returns those of matchNetworks.
+func (a *networkAPI) knownNetworks(ctx context.Context, term string) ([]*swarmapi.Network, error) {
 	if _, err := a.controlClient(); err == nil {
 		return onManager(ctx, a.localNode, func(ctx context.Context, ctl swarmapi.ControlClient) ([]*swarmapi.Network, error) {
-			return spec.NewSwarm(ctx, ctl).Networks()
+			return matchNetworks(ctx, ctl, term)
 		})
 	}
 	var nets []*swarmapi.Network
@@ -227,9 +243,9 @@ func (a *networkAPI) knownNetworks(ctx context.Context) ([]*swarmapi.Network, er
 	return nets, nil
 }
 
-// apiNetworks returns the networks known here, without SwarmKit's placeholders.
-func (a *networkAPI) apiNetworks(ctx context.Context) ([]*swarmapi.Network, error) {
-	nets, err := a.knownNetworks(ctx)
+// apiNetworks is knownNetworks without SwarmKit's placeholders, sorted by name.
+func (a *networkAPI) apiNetworks(ctx context.Context, term string) ([]*swarmapi.Network, error) {
+	nets, err := a.knownNetworks(ctx, term)
 	if err != nil {
 		return nil, err
 	}
@@ -262,7 +278,7 @@ func (a *networkAPI) mayBeUnknownName(target string) bool {
 // not report errors. It returns target, or the full ID for an ID prefix, which managers
 // do not accept.
 func (a *networkAPI) checkTarget(ctx context.Context, target string, addrs []string) (string, error) {
-	nets, err := a.apiNetworks(ctx)
+	nets, err := a.apiNetworks(ctx, target)
 	if err != nil {
 		return "", err
 	}

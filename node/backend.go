@@ -143,7 +143,12 @@ type networkBackend struct {
 
 // GetNetworks implements api.NetworkBackend.
 func (b networkBackend) GetNetworks(ctx context.Context) ([]network.Network, error) {
-	list, err := b.Cluster.GetNetworks(ctx)
+	return b.MatchNetworks(ctx, "")
+}
+
+// MatchNetworks implements api.SwarmNetworkBackend.
+func (b networkBackend) MatchNetworks(ctx context.Context, term string) ([]network.Network, error) {
+	list, err := b.Cluster.MatchNetworks(ctx, term)
 	if err != nil && b.node.current() == nil {
 		err = nil // in no swarm: the node has its own networks
 	}

@@ -52,6 +52,8 @@ type StoreChange struct {
 	Removed bool
 	// Outline means that the [Outline] may have changed.
 	Outline bool
+	// Network is the name of a network, if nothing else in the outline has changed.
+	Network string
 }
 
 // An Outline is what guests need of a swarm. Receivers must not change it.

@@ -187,6 +187,12 @@ func (g *Gateway) follow(ctx context.Context, changes <-chan string) {
 	}
 }
 
+// mayConcernGuests is false for the change of a network that no invitation names. A new outline reads all networks.
+func (g *Gateway) mayConcernGuests(change model.StoreChange) bool {
+	return change.Network == "" ||
+		slices.ContainsFunc(g.registry.allInvitations(), func(inv *invitation) bool { return slices.Contains(inv.Networks, change.Network) })
+}
+
 // storeChanged takes news from raft. Access ends here and now, whatever the sessions are busy with.
 func (g *Gateway) storeChanged(change model.StoreChange) {
 	news := g.registry.apply(change)
@@ -198,6 +204,8 @@ func (g *Gateway) storeChanged(change model.StoreChange) {
 	}
 	if news.all || change.Outline {
 		g.views.invalidate()
+	}
+	if news.all || change.Outline && g.mayConcernGuests(change) {
 		wakeup.Signal(g.outdated)
 		g.upkeep.wake()
 	}
