@@ -18,7 +18,7 @@ DRAWNODES ?= ./node/e2e
 # The released commits, oldest first. node/e2e reads this line.
 RELEASES := 5a7e056 a5526c0 69bd0b2 3d3029a eb41d1d 2993e20d e057da1c 2223e8f5 c510f8b8 61ba51c1 47bbf25c a5cecb77
 
-.PHONY: build build-guest cross packages packages-guest check test stress test-modules race race-packages race-flow race-nodes lint golangci-lint locks deadcode test-tools test-packaging mutants draw cover darwin-types vulncheck fuzz bench performance goals soak vm first-hour clean
+.PHONY: build build-guest cross packages packages-guest check test stress test-modules race race-packages race-flow race-nodes lint golangci-lint locks deadcode test-tools test-packaging mutants draw cover darwin-types vulncheck fuzz bench performance goals timings soak vm first-hour clean
 
 build: ## the binary, static and stripped
 	CGO_ENABLED=0 $(GO) build -buildvcs=auto -trimpath -ldflags '$(LDFLAGS)' -o $(BIN)/ovnd ./cmd/ovnd
@@ -140,6 +140,9 @@ goals: ## the further figures of docs/reference/performance.md, to bin/goals: a 
 	cd $(BIN)/goals && ./ovnd bench path --link nat --subject ovnd-aes-256-gcm,ovnd-nat,ovnd-relay --test tcp,connect --rounds 10 --time 1s --out nat
 	cd $(BIN)/goals && ./ovnd bench vip --rounds 10 --time 1s --out vip
 	cd $(BIN)/goals && ./ovnd bench scale --out scale
+
+timings: ## the table of docs/reference/timings.md: three minutes on an idle machine, beside the Docker of OVND_DOCKER
+	OVND_TIER=soak OVND_TIMINGS=$(abspath docs/reference/timings.md) $(GOTEST) -count=1 -v -timeout 1h -run '^TestTimings$$' ./node/e2e
 
 soak: cross test-modules ## all tests in their long forms: hours, on an idle machine
 	$(GO) -C packaging/check test -vet=off ./...
