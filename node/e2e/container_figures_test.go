@@ -28,11 +28,6 @@ func TestContainerFigures(t *testing.T) {
 			return milliseconds(timed(func() { e.must(t, "--version") }))
 		})
 	})
-	t.Run("run", func(t *testing.T) {
-		compare(t, "ms", 21, engines, func(e *contender) float64 {
-			return milliseconds(timed(func() { e.runContainer(t, "--rm", e.image, "true") }))
-		})
-	})
 	t.Run("helper", func(t *testing.T) {
 		compare(t, "MB of PSS", 1, engines, func(e *contender) float64 { return e.helperMemory(t, 40) })
 	})

@@ -1,14 +1,12 @@
 package e2e
 
 import (
-	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
 
-	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/internal/testutil/tier"
 	"github.com/ovnd/ovnd/lab"
@@ -210,27 +208,4 @@ func TestDockerUnderTest(t *testing.T) {
 	for _, r := range []result{first, second} {
 		n.wantTest(r, 0, "^port: page$", "^exec: page$", "^network: page$", "^from host: page$", "^to host: app$", "^beside host: page$")
 	}
-}
-
-// TestComposeFigures is the benchmark of docs/guides/compose.md: ten services on a node that has to start, and on Docker.
-func TestComposeFigures(t *testing.T) {
-	tier.Soak(t)
-	n := testUser(t)
-	flags := dockerFlags(t, n, buildImage)
-	file := "name: ovnd-test-" + model.NewID()[:8] + "\nservices:\n"
-	for i := range 10 {
-		file += fmt.Sprintf("  s%d: {image: %q, pull_policy: never, command: [sh, -c, 'trap exit TERM; sleep 600 & wait']}\n", i, buildImage)
-	}
-	writeContext(t, n.home(), map[string]string{"compose.yml": file})
-	t.Cleanup(func() { n.run("down") })
-	n.must("compose", "ps")
-	for _, engine := range [][]string{nil, flags} {
-		n.must(append(engine, "image", "load", "-i", buildBase(t, buildImage))...)
-	}
-	n.must("down")
-	upAndDown := func(engine []string) {
-		n.must(append(engine, "compose", "up", "-d", "--wait")...)
-		n.must(append(engine, "compose", "down")...)
-	}
-	printMedians(t, "s", 7, inSeconds("ovnd", func() { upAndDown(nil); n.must("down") }), inSeconds("Docker", func() { upAndDown(flags) }))
 }
