@@ -183,6 +183,7 @@ func NewEgress(cfg EgressConfig) (*Egress, error) {
 		return nil, err
 	}
 	e.target, e.isRouter = e.Permits, true
+	e.link.ExpectNearPeers()
 	e.refused = func(to netip.AddrPort) {
 		if e.isMachine(to.Addr()) && !cfg.HostLoopback { // the server may listen on 127.0.0.1 alone
 			e.logRefusal(to)

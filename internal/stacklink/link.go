@@ -75,6 +75,10 @@ func (l *Link) ControlCongestion() {
 	_ = l.stack.SetTransportProtocolOption(header.TCPProtocolNumber, &reno) // it fails only for unknown names
 }
 
+// ExpectNearPeers says that all peers are on this machine. A slow handshake then only shows a busy CPU, and small messages
+// need no congestion control. Call it before the first packet.
+func (l *Link) ExpectNearPeers() { l.senders.allNear = true }
+
 // Stats returns the packet counters since the link was created.
 func (l *Link) Stats() LinkStats {
 	return LinkStats{

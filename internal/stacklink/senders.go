@@ -32,7 +32,8 @@ const (
 // Removing a sender is safe: gVisor has the same data, and resends it after a timeout. Only direct data means a reset.
 type senders struct {
 	link    *Link
-	enabled bool       // set before the first packet, like buffers
+	enabled bool       // set before the first packet, like the next two
+	allNear bool       // no handshake is timed
 	buffers TCPBuffers // of the link's stack
 	start   time.Time
 	count   atomic.Int32 // entries of both maps; while it is 0 no lookup is needed
@@ -138,6 +139,9 @@ func (t *senders) beginHandshake(c connection, syn encap.TCP) {
 }
 
 func (t *senders) setHandshakeLocked(c connection, h handshake) {
+	if t.allNear {
+		return
+	}
 	if len(t.handshakes) == maxHandshakes {
 		clear(t.handshakes)
 	}
