@@ -271,6 +271,23 @@ func (s *sender) expireDirectLocked(now time.Duration) {
 	}
 }
 
+// followPathMTU adopts gVisor's segment size while direct data is unacknowledged. gVisor lowers it after an ICMP error, but
+// then has no segment from which the sender would learn that. It takes the endpoint's lock.
+func (s *sender) followPathMTU(ep *tcp.Endpoint) {
+	s.mu.Lock()
+	owner, unacked := s.direct.owner, s.direct.unacked
+	s.mu.Unlock()
+	if !unacked || Unwrap(owner) != ep {
+		return
+	}
+	ep.LockUser()
+	defer ep.UnlockUser()
+	snd, _, _ := owner.send.state() // a direct write has found it
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.header.setMSS(snd.MaxPayloadSize)
+}
+
 // closeDirectLocked resets a connection whose direct data is lost with the sender, and lets a waiting writer go on.
 func (s *sender) closeDirectLocked() {
 	d := &s.direct

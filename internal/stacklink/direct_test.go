@@ -193,6 +193,25 @@ func TestClosedWindowEndsDirectWrites(t *testing.T) {
 	s.beginDirect()
 }
 
+// gVisor gets the ICMP error, but has no data that it could send in smaller segments.
+func TestDirectDataFollowsPathMTU(t *testing.T) {
+	const mtu = 1000
+	s := newDirectStream(t, "10.0.0.1", "10.0.0.2")
+	s.a.drop.Store(new(func(segment encap.TCP) bool {
+		if encap.IPv4HeaderLen+len(segment) <= mtu {
+			return false
+		}
+		packet := encap.PutIPv4(make([]byte, testMTU), s.a.addr, s.b.addr, encap.ProtocolTCP, len(segment))
+		copy(packet.Payload(), segment)
+		frame := make([]byte, pkt.MetaLen+mtu)
+		n := encap.PutFragNeeded(frame[pkt.MetaLen:], must(encap.ParseIP(packet)), mtu, s.b.addr)
+		s.a.link.Deliver(frame[:pkt.MetaLen+n], 1)
+		return true
+	}))
+	s.expect(s.write(leastDirectWrite))
+	s.expect(s.write(100 << 10))
+}
+
 func TestLostDirectDataResets(t *testing.T) {
 	s := newDirectStream(t, "10.0.0.1", "10.0.0.2")
 	s.writeIntoOutage()

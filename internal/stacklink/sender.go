@@ -274,6 +274,7 @@ func (s *sender) expire() {
 		s.close()
 		return
 	}
+	s.followPathMTU(ep)
 	s.mu.Lock()
 	now, due := s.table.now(), s.tuning
 	s.timerAt, s.tuning = 0, tuning{}

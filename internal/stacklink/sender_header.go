@@ -45,10 +45,13 @@ func (t *template) update(p *stack.PacketBuffer, now time.Duration) bool {
 	copy(t.tcp[:], segment)
 	header.TCP(t.tcp[:]).SetDataOffset(templateTCPLen)
 	if mss := int(p.GSOOptions.MSS); mss > 0 {
-		t.mss = mss + header.TCPHeaderMaximumSize - templateTCPLen // gVisor leaves room for all options
+		t.setMSS(mss)
 	}
 	return t.mss > 0 || p.Data().Size() == 0
 }
+
+// setMSS takes gVisor's segment size, which leaves room for all options.
+func (t *template) setMSS(mss int) { t.mss = mss + header.TCPHeaderMaximumSize - templateTCPLen }
 
 // packetsPerFrame returns how many wire packets fit into a super-packet.
 func (t *template) packetsPerFrame(mtu int) int {
