@@ -7,6 +7,7 @@ import (
 	"github.com/moby/moby/api/types/container"
 
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/proc/proctree"
 	"github.com/ovnd/ovnd/internal/proxy/listeners"
 	"github.com/ovnd/ovnd/internal/wait/backoff"
 	"github.com/ovnd/ovnd/internal/wait/wakeup"
@@ -32,7 +33,7 @@ func (t *Task) awaitServer(ctx context.Context) bool {
 	case t.spec.HostNetwork || session == nil: // the machine's sockets may be those of any program
 		return false
 	case t.bare:
-		return t.spec.Health == nil && mainTCP(local) >= 0 // waitListening has connected to that port
+		return t.spec.Health == nil && mainTCP(local) >= 0 && machineBindsAll(local) // waitListening has connected to that port
 	}
 	ports, _ := targetPorts(t.spec) // an error concerns nodes without TUN only
 	table := session.TCPTable(ctx)
@@ -48,14 +49,35 @@ func (t *Task) awaitServer(ctx context.Context) bool {
 	}
 }
 
-// serves reports whether other tasks can reach one of the target ports of each protocol. Without target ports any TCP
+// serves reports whether other tasks can reach all target ports. Without target ports any TCP
 // port counts, but no UDP port: clients bind those too.
 func serves(sockets []listeners.Socket, ports []directory.Port) bool {
 	sockets = slices.DeleteFunc(sockets, func(s listeners.Socket) bool { return s.Addr.Addr().IsLoopback() })
 	if len(ports) == 0 {
 		return slices.ContainsFunc(sockets, func(s listeners.Socket) bool { return s.Protocol == directory.TCP.String() })
 	}
-	return missingProtocols(sockets, ports) == 0
+	return bindsAll(sockets, ports)
+}
+
+// bindsAll reports whether each target port has a socket. A server may open its port for metrics long before its main one.
+func bindsAll(sockets []listeners.Socket, ports []directory.Port) bool {
+	type key struct {
+		protocol string
+		port     uint16
+	}
+	bound := make(map[key]bool, len(sockets))
+	for _, s := range sockets {
+		bound[key{s.Protocol, s.Addr.Port()}] = true
+	}
+	return !slices.ContainsFunc(ports, func(p directory.Port) bool { return !bound[key{p.Protocol.String(), p.Target}] })
+}
+
+// machineBindsAll is bindsAll for a task without a sandbox.
+func machineBindsAll(local localPorts) bool {
+	table := proctree.OwnTCPTable()
+	defer table.Close()
+	sockets, _ := listeners.In(table) // without them there is no sign
+	return bindsAll(sockets, local.ofMachine())
 }
 
 // awaitAnnounced waits until gossip has sent the task's records to the other nodes on its networks, so that a client can

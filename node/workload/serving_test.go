@@ -22,6 +22,7 @@ func TestServes(t *testing.T) {
 		{"tcp", "127.0.0.1:80", []directory.Port{web}, false},
 		{"tcp", "0.0.0.0:9090", []directory.Port{web}, false},
 		{"tcp", "0.0.0.0:80", []directory.Port{web, dns}, false},
+		{"tcp", "0.0.0.0:9090", []directory.Port{web, {Protocol: directory.TCP, Target: 9090}}, false},
 		{"udp", "0.0.0.0:53", []directory.Port{dns}, true},
 	} {
 		if got := serves([]listeners.Socket{{Protocol: c.protocol, Addr: netip.MustParseAddrPort(c.addr)}}, c.ports); got != c.want {
