@@ -66,7 +66,7 @@ func (j judge) followsCrash(s slot) bool {
 // scale-down, because the next command may need their ports or volumes.
 func (j judge) isProven(s *Status) bool {
 	isUnproven := func(v Slot) bool { return !v.isProven && (!v.hasEnded || !j.isOld[v.Current.ID]) }
-	isStopping := func(t swarm.Task) bool { return j.isStopping(&t) }
+	isStopping := func(t swarm.Task) bool { return isRetired(&t) && mayRun(&t) && !j.seen.isLost(&t) }
 	return j.spec.ownMonitor() == 0 && !slices.ContainsFunc(s.Slots, isUnproven) && !slices.ContainsFunc(j.seen.Tasks[j.service.ID], isStopping)
 }
 

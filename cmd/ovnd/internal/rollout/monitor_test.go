@@ -67,6 +67,7 @@ func TestMonitorAll(t *testing.T) {
 		{name: "unchanged, with the user's time", options: all, spec: with(ownMonitor), before: "running", steps: watched("running", Starting)},
 		{name: "ended with 0", options: all, spec: with(once), steps: watched("ended", Starting)},
 		{name: "scaled down", options: all, before: "running | running", steps: []step{{slots: "running | leaving"}, {slots: "running", want: Ready}}},
+		{name: "scaled down before it was healthy", options: all, before: "running | starting", steps: []step{{slots: "running | aborting"}, {slots: "running", want: Ready}}},
 		{name: "scaled down slowly", options: all, before: "running | running", steps: watched("running | leaving", Starting)},
 	})
 }

@@ -127,7 +127,7 @@ func (v *View) Leftovers() (stopping, lost int) {
 		}
 		for _, t := range tasks {
 			switch {
-			case t.NodeID == "", HasEnded(&t), t.Status.State == swarm.TaskStateShutdown, t.Status.State == swarm.TaskStateOrphaned:
+			case !mayRun(&t):
 			case v.isLost(&t):
 				lost++
 			default:
@@ -136,6 +136,11 @@ func (v *View) Leftovers() (stopping, lost int) {
 		}
 	}
 	return stopping, lost
+}
+
+// mayRun reports whether a task has a node that has not reported its end. It may run although its state is "starting".
+func mayRun(t *swarm.Task) bool {
+	return t.NodeID != "" && !HasEnded(t) && t.Status.State != swarm.TaskStateShutdown && t.Status.State != swarm.TaskStateOrphaned
 }
 
 // isLost reports whether a task's node is down or has been removed.

@@ -27,6 +27,7 @@ var tasks = map[string]swarm.Task{
 	"running":   task("running", "running", ""),
 	"serving":   {DesiredState: "running", Status: swarm.TaskStatus{State: "running", Message: model.TaskServes}},
 	"leaving":   task("running", "remove", ""),
+	"aborting":  task("starting", "remove", ""),
 	"stopping":  task("running", "shutdown", ""),
 	"stopped":   task("shutdown", "shutdown", ""),
 	"failing":   task("failed", "running", "task: exit 3"), // the manager has yet to decide on a restart
