@@ -153,7 +153,7 @@ func (p *plane) buildSlirp() error {
 	}
 	options := []string{"--configure", "--mtu=" + number(tapMTU), "--disable-host-loopback"}
 	p.options = strings.Join(options, " ")
-	err = p.program(p.ends[0], "slirp4netns", append(options, "--netns-type=path", p.lab.NSPath(sandbox), "tap0")...)
+	err = p.program(p.ends[0], "slirp4netns", slices.Concat(options, []string{"--netns-type=path", p.lab.NSPath(sandbox), "tap0"})...)
 	p.moveSource(sandbox)
 	return err
 }
@@ -186,7 +186,7 @@ func (p *plane) buildPastaSmallBuffer() error {
 func (p *plane) startPasta(e *end, sandbox *lab.Host, udpPorts string) error {
 	options := []string{"--config-net", "--mtu", number(tapMTU), "--no-map-gw", "-4", "-t", "none", "-u", udpPorts, "-T", "none", "-U", "none"}
 	p.options = strings.Join(options, " ")
-	return p.program(e, "pasta", append(options, "--foreground", "--runas", "0:0", "--netns", p.lab.NSPath(sandbox))...)
+	return p.program(e, "pasta", slices.Concat(options, []string{"--foreground", "--runas", "0:0", "--netns", p.lab.NSPath(sandbox)})...)
 }
 
 // nebulaConfig is a host's configuration: the addresses of the other host, and no

@@ -112,8 +112,10 @@ func startTimedClients(t *testing.T) (own, byDockerCLI, docker *timedClient) {
 	shell := m.of(t)
 	shell.exe = lab.Program(t, "bash")
 	// Docker's classic builder needs no plugin, and leaves no cache behind.
-	shell.env = []string{"P=" + prefix, "DOCKER_BUILDKIT=0", "DOCKER_CONFIG=" + m.home(), "TMPDIR=" + m.home(), "XDG_CACHE_HOME=", "no_proxy=*",
-		"PATH=" + strings.Join([]string{filepath.Dir(ovndPath), m.home(), os.Getenv("PATH")}, ":")}
+	shell.env = []string{
+		"P=" + prefix, "DOCKER_BUILDKIT=0", "DOCKER_CONFIG=" + m.home(), "TMPDIR=" + m.home(), "XDG_CACHE_HOME=", "no_proxy=*",
+		"PATH=" + strings.Join([]string{filepath.Dir(ovndPath), m.home(), os.Getenv("PATH")}, ":"),
+	}
 	start := func(cli string, env ...string) *timedClient {
 		c := &timedClient{shell, cli, env}
 		t.Cleanup(func() { c.run(t, timingCleanUp, 1) })

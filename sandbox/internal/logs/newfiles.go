@@ -49,7 +49,7 @@ func (w *fileWatcher) remove(one *fileWatch) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if delete(w.watches, one); len(w.watches) == 0 {
-		go w.inotify.Close() //nolint:errcheck // it was only read, and the kernel takes milliseconds
+		go w.inotify.Close() // the kernel takes milliseconds
 		w.inotify = nil
 	}
 }

@@ -97,8 +97,7 @@ func with(s ...setting) []setting    { return s }
 
 // view returns the view of a step, in which the service's ID is "s".
 func (c *story) view(s step) *View {
-	service := swarm.Service{ID: "s", UpdateStatus: &swarm.UpdateStatus{State: s.update}}
-	service.UpdatedAt = time.Unix(2e9, 0) // the manager has another clock
+	service := swarm.Service{ID: "s", UpdateStatus: &swarm.UpdateStatus{State: s.update}, UpdatedAt: time.Unix(2e9, 0)} // the manager has another clock
 	service.Spec.TaskTemplate = swarm.TaskSpec{ContainerSpec: &swarm.ContainerSpec{}, RestartPolicy: &swarm.RestartPolicy{}}
 	for _, set := range c.spec {
 		set(&service.Spec)
