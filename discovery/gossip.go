@@ -24,7 +24,7 @@ import (
 
 const (
 	// closeTimeout limits the leave. NetworkDB gives the announcement 5 s and
-	// memberlist 1 s; if a peer answers, it takes about one second.
+	// memberlist 1 s; if a peer answers, it takes a fraction of a second.
 	closeTimeout = 8 * time.Second
 	// exchangeTimeout limits the wait for exchanges with other nodes that are in progress
 	// when gossip closes. NetworkDB would wait up to 30 s for an answer that is no
@@ -313,7 +313,7 @@ func (g *gossip) join(nodes []string, port uint16, timeout time.Duration) error 
 // Otherwise the others consider that run alive until it has missed enough pings, and
 // would tell this run about it. If NetworkDB sees two nodes at one address, it takes
 // the one it heard of last for the new one. So leaveForFormer joins under the earlier
-// name for about a second to announce the leave.
+// name for a moment to announce the leave.
 func leaveForFormer(cfg *Config, former string, keys []Key, nodes []string) {
 	if len(nodes) == 0 {
 		return // no other node is known
@@ -323,8 +323,10 @@ func leaveForFormer(cfg *Config, former string, keys []Key, nodes []string) {
 		cfg.Log.Debug("cannot announce in gossip that the last run of this node has ended", "error", err)
 		return
 	}
-	_ = g.join(nodes, cfg.Port, formerTimeout)
-	g.close()
+	hasJoined := g.join(nodes, cfg.Port, formerTimeout) == nil
+	if g.close(); hasJoined {
+		time.Sleep(leaveDelay) // the others have to pass the leave on before they hear of this run
+	}
 }
 
 // close leaves the networks, which withdraws this node's entries, and then gossip. It
