@@ -31,13 +31,12 @@ func TestLostManagerBesideItsReplacement(t *testing.T) {
 			return strings.Contains(err, former.ID+" (") && strings.Contains(err, info.NodeID+" (ready, manager)")
 		})
 	}
-	for range 3 { // each write sends a message to both
+	eventually.True(t, "the lost manager is unreachable", func() bool { // each write sends a message to both
 		replacement.must(request{Op: "create", Create: network.CreateRequest{Name: "net"}}, nil)
 		replacement.must(request{Op: "rm", Target: "net"}, nil)
-	}
-	if leader.must(request{Op: "node", Target: former.ID}, &former); former.ManagerStatus.Reachability != swarm.ReachabilityUnreachable {
-		t.Errorf("the lost manager is %s", former.ManagerStatus.Reachability)
-	}
+		leader.must(request{Op: "node", Target: former.ID}, &former)
+		return former.ManagerStatus.Reachability == swarm.ReachabilityUnreachable
+	})
 
 	leader.must(request{Op: "role", Target: former.ID, Role: swarm.NodeRoleWorker}, nil)
 	leader.must(request{Op: "rmnode", Target: former.ID, Force: true}, nil)
