@@ -144,7 +144,7 @@ func (s *sender) received(segment encap.TCP) (pass bool) {
 	return true
 }
 
-// ackLocked is received for an acceptable ACK.
+// ackLocked processes an acceptable ACK. Its result is that of [sender.received].
 func (s *sender) ackLocked(segment encap.TCP) (pass bool) {
 	if s.inherited {
 		s.inherited, s.tuning.slowStart = false, true
@@ -215,8 +215,8 @@ func (s *sender) releaseLocked() {
 	}
 }
 
-// addFrameLocked adds the next frame to b, and returns false if there is none. An ACK
-// that came with queued data does not wait for that data.
+// addFrameLocked adds the next frame to b, and returns false if nothing may be sent now.
+// If the data has to wait, the frame has only gVisor's latest ACK.
 func (s *sender) addFrameLocked(now time.Duration, b *batch) bool {
 	h := &s.header
 	if h.mss == 0 {

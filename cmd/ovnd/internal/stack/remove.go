@@ -12,7 +12,7 @@ import (
 )
 
 // AwaitRemoval waits until the tasks of a removed stack have ended. It only warns of tasks on nodes that are down,
-// because nobody reports their end.
+// because such a node cannot report that they have ended.
 func AwaitRemoval(ctx context.Context, c *cli.CLI, docker client.APIClient, name string) error {
 	source := rollout.Source{Manager: docker, Services: ofStack(name), Tasks: ofStack(name)}
 	for began := time.Now(); ; {
