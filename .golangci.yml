@@ -46,7 +46,7 @@ linters:
       # The one way to write files, and the locks and reserves, whose content does not count.
       - {path: ^internal/disk/, linters: [forbidigo]}
       # These write to /proc, to memory, to temporary directories, or the output of a command.
-      - path: ^(bench|lab|doctor|packaging|dataplane|sandbox/(cgroup|internal|sockets)|cmd/ovnd/internal/(benchmark|builds|localswarm|observe|test))/
+      - path: ^(bench|packaging|dataplane|internal/(lab|diagnose/doctor|sandbox/(cgroup|internal|sockets))|cmd/ovnd/internal/(benchmark|builds|localswarm|observe|test))/
         linters: [forbidigo]
       - {path: ^ovnet/examples/, linters: [errcheck], text: Close}
       - {path: _test\.go, linters: [revive], text: unused-parameter}

@@ -6,13 +6,13 @@ FUZZPKGS ?= ./...
 LDFLAGS := -s -w
 # .ci/run puts .ci/gotest here. Nothing is vetted: that takes minutes for all dependencies, and lint does it.
 GOTEST ?= $(GO) test -vet=off
-RACEPKGS ?= ./api/... ./cluster ./crypto/... ./dataplane/... ./discovery/... ./internal/... ./nat/... ./netstack/... \
-	$(filter-out %/e2e,$(shell $(GO) list ./node/...)) $(RACEMORE)
-RACEMORE ?= ./ovnet ./sandbox/...
+RACEPKGS ?= $(filter-out $(addprefix %/,e2e image containerfs mirror doctor lab netplugin),\
+	$(shell $(GO) list ./api/... ./crypto/... ./dataplane/... ./discovery/... ./internal/... ./netstack/... ./node/... | grep -v /sandbox)) $(RACEMORE)
+RACEMORE ?= ./ovnet ./internal/sandbox/...
 RACEGUESTS := TestGuestNode|TestGuestDaemon|TestOvnet$$
 RACENODES ?= OnOneMachine|Crash|RoundRobin|TasksOutlive
 # The directories that carry packets, whose tests draw and cover measure.
-CORE := dataplane encap crypto netstack discovery nat node/overlay
+CORE := dataplane encap crypto netstack discovery internal/nattraversal node/internal/overlay
 # Each drawn fault that survives the tests of its own package costs a run of these. DRAWNODES= saves that time.
 DRAWNODES ?= ./node/e2e
 # The released commits, oldest first. node/e2e reads this line.

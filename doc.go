@@ -7,27 +7,27 @@
 // the root or of internal/ never import each other. TestLayers reads this table: a package belongs
 // to the longest path that it is in.
 //
-//	commands       cmd, doctor, bench
-//	node           node, ovnet, api, metrics, internal/guest, internal/diagnose
-//	control plane  cluster, discovery, internal/control, internal/build, internal/guest/endpoint
-//	tasks          sandbox, image, containerfs, plugin, internal/imagefs
-//	packets        dataplane, netstack, nat, crypto, internal/stacklink, internal/policy/allowlist
-//	model          api/types, options, docs, internal/model, internal/policy, internal/flow/flowlog
-//	network        encap, addrpool, lab, internal/flow, internal/proxy, internal/udp, internal/packet
+//	commands       cmd, bench, internal/diagnose/doctor
+//	node           node, ovnet, api/client, internal/apiserver, internal/metrics, internal/guest, internal/diagnose
+//	control plane  discovery, internal/cluster, internal/build, internal/policy/access, internal/guest/endpoint, internal/apiserver/apicore, internal/proc/limits
+//	tasks          internal/sandbox, internal/image, internal/netplugin
+//	packets        dataplane, netstack, crypto, internal/nattraversal, internal/policy/allowlist
+//	model          api/types, docs, internal/model, internal/policy, internal/flow/flowlog
+//	network        encap, dataplane/drops, internal/lab, internal/flow, internal/tcp, internal/udp, internal/packet
 //	machine        packaging, internal/host, internal/disk, internal/proc
-//	helpers        internal/wait, internal/text, internal/private, internal/testutil
+//	helpers        internal/backoff, internal/wakeup, internal/text, internal/unexported, internal/testutil
 //
 // # Where to start reading
 //
 //	a packet from a task to the wire      dataplane/out.go
 //	a packet from the wire to a task      dataplane/in.go
 //	a name, and a connection to a VIP     discovery/resolver/lookup.go, dataplane/vip
-//	a path through NAT                    nat/doc.go
+//	a path through NAT                    internal/nattraversal/doc.go
 //	a proxy's or a guest's connection     internal/guest/endpoint/dial.go, internal/guest/wire/doc.go
 //	how a node starts and stops           node/run.go
 //	how an image is built                 internal/build/doc.go
-//	where a task's volumes keep it        cluster/internal/volumes/doc.go
-//	how a task starts                     node/workload/start.go
+//	where a task's volumes keep it        internal/cluster/volumes/doc.go
+//	how a task starts                     node/internal/workload/start.go
 //
 // docs/contributing/architecture.md tells each of these stories.
 //
@@ -35,12 +35,12 @@
 //
 //	an option of "ovnd up"      cmd/ovnd/internal/startup/nodeflags.go, cmd/ovnd/internal/lifecycle/up_flags_linux.go, node/config/config.go
 //	a command                   cmd/ovnd/internal, cmd/ovnd/root.go, cmd/ovnd/internal/entry/root.go
-//	a label                     internal/model/labelcheck.go, cluster/spec
+//	a label                     internal/model/labelcheck.go, internal/cluster/spec
 //	a value of ovnd.balance     internal/model/directory/balance.go, internal/policy/balance
 //	an option of networks       internal/model/directory/options.go
-//	a health warning            api/types/health.go, node/overlay/health.go, node/limits.go
-//	a drop reason               dataplane/ledger.go, internal/packet/drops/help.go
-//	a route of the API          api/ovnd.go, api/types, api/client
+//	a health warning            api/types/health.go, node/internal/overlay/health.go, node/limits.go
+//	a drop reason               dataplane/ledger.go, dataplane/drops/help.go
+//	a route of the API          internal/apiserver/ovnd.go, api/types, api/client
 //	a field in gossip           discovery/records/records.proto
 //	a file of the state         internal/disk/statedir/layout.go, internal/disk/jsonfile
 //

@@ -15,24 +15,24 @@ const module = "github.com/ovnd/ovnd/"
 // mayImportOutside lists the packages that may import certain modules. It keeps the
 // control plane out of the packet path.
 var mayImportOutside = map[string]string{
-	"github.com/moby/swarmkit/":                  "cluster",
-	"github.com/moby/moby/v2/daemon/libnetwork/": "cluster discovery discovery/internal/netdb",
-	"github.com/moby/moby/v2/daemon/cluster/":    "cluster",
-	"github.com/moby/moby/v2/daemon/server":      "api api/internal cluster internal/control/apicore internal/build/server internal/guest/daemon node",
-	"github.com/moby/moby/api/":                  "api api/client api/internal api/types cluster cmd/ovnd internal/control/apicore internal/build internal/build/server internal/guest/gateway internal/model node",
-	"github.com/moby/moby/client":                "api/client cmd/ovnd plugin",
+	"github.com/moby/swarmkit/":                  "internal/cluster",
+	"github.com/moby/moby/v2/daemon/libnetwork/": "internal/cluster discovery discovery/internal/netdb",
+	"github.com/moby/moby/v2/daemon/cluster/":    "internal/cluster",
+	"github.com/moby/moby/v2/daemon/server":      "internal/apiserver internal/cluster internal/build/server internal/guest/daemon node",
+	"github.com/moby/moby/api/":                  "api/client api/types cmd/ovnd internal/apiserver internal/build internal/build/server internal/cluster internal/guest/gateway internal/model node",
+	"github.com/moby/moby/client":                "api/client cmd/ovnd internal/netplugin",
 	"github.com/hashicorp/memberlist":            "discovery discovery/internal/netdb",
-	"github.com/huin/goupnp":                     "nat/portmap",
+	"github.com/huin/goupnp":                     "internal/nattraversal/portmap",
 	"golang.zx2c4.com/wireguard/":                "bench dataplane/tun internal/guest/wire",
 	"github.com/flynn/noise":                     "crypto",
 	"golang.org/x/image/":                        "bench/report/canvas",
-	"gvisor.dev/gvisor/":                         "discovery/link internal/stacklink internal/stacklink/stacklog internal/guest/endpoint/userstack netstack",
+	"gvisor.dev/gvisor/":                         "discovery/link netstack",
 	"github.com/spf13/":                          "cmd/ovnd",
-	"github.com/vishvananda/netlink":             "addrpool bench dataplane/tun dataplane/veth doctor internal/host/netmon lab sandbox/internal/attach sandbox/internal/netdev sandbox/sockets",
+	"github.com/vishvananda/netlink":             "bench dataplane/tun dataplane/veth internal/diagnose/doctor internal/host/netmon internal/lab internal/sandbox/internal/attach internal/sandbox/internal/netdev internal/sandbox/sockets",
 }
 
 // trees are the packages in mayImportOutside that stand for the packages below them too.
-var trees = []string{"api/internal", "cluster", "cmd/ovnd", "node"}
+var trees = []string{"cmd/ovnd", "internal/apiserver", "internal/cluster", "netstack", "node"}
 
 // imports returns the imports of each package, for all systems and without those of its tests.
 func imports(t *testing.T) map[string][]string {

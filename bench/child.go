@@ -19,7 +19,7 @@ import (
 
 	"github.com/ovnd/ovnd/bench/traffic"
 	"github.com/ovnd/ovnd/dataplane/uring"
-	"github.com/ovnd/ovnd/lab"
+	"github.com/ovnd/ovnd/internal/lab"
 )
 
 // childEnv is the environment variable that holds a child process's childSpec as

@@ -8,7 +8,7 @@ import (
 
 	"github.com/ovnd/ovnd/bench/report"
 	"github.com/ovnd/ovnd/bench/traffic"
-	"github.com/ovnd/ovnd/lab"
+	"github.com/ovnd/ovnd/internal/lab"
 )
 
 // DNSConfig configures RunDNS.

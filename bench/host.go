@@ -9,8 +9,8 @@ import (
 
 	"github.com/prometheus/procfs"
 
+	"github.com/ovnd/ovnd/internal/lab"
 	"github.com/ovnd/ovnd/internal/proc/proctree"
-	"github.com/ovnd/ovnd/lab"
 )
 
 // processStart is the zero of this process's clock.

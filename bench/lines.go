@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ovnd/ovnd/lab"
+	"github.com/ovnd/ovnd/internal/lab"
 )
 
 // A Line is a named link between a client and a server, such as a mobile network. Up is the

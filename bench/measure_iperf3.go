@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/bench/report"
-	"github.com/ovnd/ovnd/internal/proxy/listeners"
-	"github.com/ovnd/ovnd/lab"
+	"github.com/ovnd/ovnd/internal/lab"
+	"github.com/ovnd/ovnd/internal/tcp/listeners"
 )
 
 // Names of the metrics of a cross-check.

@@ -11,7 +11,7 @@ import (
 
 	"github.com/ovnd/ovnd/bench/report"
 	"github.com/ovnd/ovnd/bench/traffic"
-	"github.com/ovnd/ovnd/lab"
+	"github.com/ovnd/ovnd/internal/lab"
 )
 
 // Names of the metrics of transfers.

@@ -18,8 +18,8 @@ import (
 	"github.com/ovnd/ovnd/dataplane/udp"
 	"github.com/ovnd/ovnd/dataplane/uring"
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/lab"
 	"github.com/ovnd/ovnd/internal/proc/busypoll"
-	"github.com/ovnd/ovnd/lab"
 )
 
 /* The pass-through baseline makes the system calls of ovnd's data plane and nothing else,

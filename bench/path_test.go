@@ -14,8 +14,8 @@ import (
 	"github.com/ovnd/ovnd/bench"
 	"github.com/ovnd/ovnd/bench/report"
 	"github.com/ovnd/ovnd/dataplane/uring"
+	"github.com/ovnd/ovnd/internal/lab"
 	"github.com/ovnd/ovnd/internal/testutil/tier"
-	"github.com/ovnd/ovnd/lab"
 )
 
 func TestMain(m *testing.M) {

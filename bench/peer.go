@@ -16,8 +16,8 @@ import (
 	"github.com/ovnd/ovnd/bench/report"
 	"github.com/ovnd/ovnd/dataplane"
 	"github.com/ovnd/ovnd/internal/host/netmon"
+	"github.com/ovnd/ovnd/internal/lab"
 	"github.com/ovnd/ovnd/internal/proc/buildinfo"
-	"github.com/ovnd/ovnd/lab"
 )
 
 // A Peer is the second machine of a run over a real link.

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ovnd/ovnd/lab"
+	"github.com/ovnd/ovnd/internal/lab"
 )
 
 func TestLoginScriptWithoutNewline(t *testing.T) {

@@ -11,7 +11,7 @@ import (
 	"github.com/ovnd/ovnd/bench/traffic"
 	"github.com/ovnd/ovnd/dataplane/tun"
 	"github.com/ovnd/ovnd/encap"
-	"github.com/ovnd/ovnd/lab"
+	"github.com/ovnd/ovnd/internal/lab"
 )
 
 const (

@@ -6,7 +6,7 @@ import (
 	"net/netip"
 
 	"github.com/ovnd/ovnd/encap"
-	"github.com/ovnd/ovnd/lab"
+	"github.com/ovnd/ovnd/internal/lab"
 )
 
 // groupMembers is the number of hosts at b that join the group.

@@ -4,7 +4,7 @@ import (
 	"errors"
 	"slices"
 
-	"github.com/ovnd/ovnd/lab"
+	"github.com/ovnd/ovnd/internal/lab"
 )
 
 var errNoLink = errors.New("it has no link between two hosts: choose another subject, or leave out --line")

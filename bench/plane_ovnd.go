@@ -9,10 +9,10 @@ import (
 
 	"github.com/ovnd/ovnd/dataplane"
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/lab"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/packet/ip6"
-	"github.com/ovnd/ovnd/lab"
 )
 
 // buildOvnd connects the hosts with a data plane of ovnd on each.

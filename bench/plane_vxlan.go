@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/encap"
-	"github.com/ovnd/ovnd/lab"
+	"github.com/ovnd/ovnd/internal/lab"
 )
 
 // buildKernel connects the hosts with the kernel's VXLAN devices.

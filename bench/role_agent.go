@@ -18,7 +18,7 @@ import (
 	"github.com/ovnd/ovnd/bench/report"
 	"github.com/ovnd/ovnd/bench/traffic"
 	"github.com/ovnd/ovnd/dataplane/tun"
-	"github.com/ovnd/ovnd/lab"
+	"github.com/ovnd/ovnd/internal/lab"
 )
 
 // In a run between two machines, an agent on each starts the children and relays their lines. Data planes run in the

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/encap"
-	"github.com/ovnd/ovnd/nat/relay"
+	"github.com/ovnd/ovnd/internal/nattraversal/relay"
 )
 
 // detourPort is the UDP port of a detour in the lab.

@@ -9,7 +9,7 @@ import (
 
 	"github.com/ovnd/ovnd/bench/traffic"
 	"github.com/ovnd/ovnd/encap"
-	"github.com/ovnd/ovnd/nat/relay"
+	"github.com/ovnd/ovnd/internal/nattraversal/relay"
 )
 
 // relayAddr is the address of the relay over TCP, on the router.

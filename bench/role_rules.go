@@ -11,10 +11,10 @@ import (
 
 	"github.com/ovnd/ovnd/dataplane"
 	"github.com/ovnd/ovnd/encap"
-	"github.com/ovnd/ovnd/internal/control/access"
+	"github.com/ovnd/ovnd/internal/lab"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/policy"
-	"github.com/ovnd/ovnd/lab"
+	"github.com/ovnd/ovnd/internal/policy/access"
 )
 
 // The services of the source and of the sink, and one that no rule lists. Their names are also their IDs.

@@ -19,7 +19,7 @@ import (
 	"github.com/ovnd/ovnd/dataplane"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/nat/relay"
+	"github.com/ovnd/ovnd/internal/nattraversal/relay"
 )
 
 // A sealedSpec makes a data plane's network encrypted. It has the node's

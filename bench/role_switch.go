@@ -9,11 +9,11 @@ import (
 
 	"github.com/ovnd/ovnd/bench/traffic"
 	"github.com/ovnd/ovnd/dataplane"
+	"github.com/ovnd/ovnd/dataplane/drops"
+	"github.com/ovnd/ovnd/dataplane/lan"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/flow/flowlog"
-	"github.com/ovnd/ovnd/internal/flow/lan"
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/internal/packet/drops"
 	"github.com/ovnd/ovnd/internal/packet/ip6"
 	"github.com/ovnd/ovnd/netstack"
 )

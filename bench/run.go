@@ -13,7 +13,7 @@ import (
 	"unicode"
 
 	"github.com/ovnd/ovnd/bench/report"
-	"github.com/ovnd/ovnd/lab"
+	"github.com/ovnd/ovnd/internal/lab"
 )
 
 // Timing says how many rounds a run has and how long each measurement takes.

@@ -14,8 +14,8 @@ import (
 	"github.com/ovnd/ovnd/bench/report"
 	"github.com/ovnd/ovnd/dataplane"
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/lab"
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/lab"
 )
 
 // ScaleConfig configures RunScale. It measures each number of endpoints on

@@ -9,9 +9,9 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/ovnd/ovnd/lab"
+	"github.com/ovnd/ovnd/internal/lab"
+	"github.com/ovnd/ovnd/internal/sandbox/sockets"
 	"github.com/ovnd/ovnd/netstack"
-	"github.com/ovnd/ovnd/sandbox/sockets"
 )
 
 // handSockets provides sockets of a host's namespace, like the init process of a

@@ -12,8 +12,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/ovnd/ovnd/internal/packet/keylife"
-	"github.com/ovnd/ovnd/internal/wait/wakeup"
+	"github.com/ovnd/ovnd/crypto/keylife"
+	"github.com/ovnd/ovnd/internal/wakeup"
 )
 
 // Times and limits of the state machine. Those of sessions are WireGuard's.

@@ -6,7 +6,7 @@ import (
 	"net/netip"
 	"time"
 
-	"github.com/ovnd/ovnd/internal/packet/keylife"
+	"github.com/ovnd/ovnd/crypto/keylife"
 )
 
 // HandleHandshake queues a datagram of type [Initiation], [Response] or [CookieReply] for

@@ -10,7 +10,7 @@ import (
 	"golang.org/x/sys/cpu"
 
 	"github.com/ovnd/ovnd/crypto/aead"
-	"github.com/ovnd/ovnd/internal/packet/keylife"
+	"github.com/ovnd/ovnd/crypto/keylife"
 )
 
 // A Session is a pair of transport keys shared with one peer. It is safe for concurrent use.

@@ -6,7 +6,7 @@ import (
 	"golang.org/x/sys/cpu"
 
 	"github.com/ovnd/ovnd/crypto/aead"
-	"github.com/ovnd/ovnd/internal/packet/keylife"
+	"github.com/ovnd/ovnd/crypto/keylife"
 )
 
 // A Suite is the AEAD that seals the datagrams of a session. Both have keys of

@@ -5,11 +5,11 @@ import (
 	"net/netip"
 
 	"github.com/ovnd/ovnd/dataplane/internal/ether"
+	"github.com/ovnd/ovnd/dataplane/lan"
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/flow/firewall"
 	"github.com/ovnd/ovnd/internal/flow/flowtrack"
-	"github.com/ovnd/ovnd/internal/flow/lan"
 )
 
 // A sandbox that is about to lose an address aborts the connections that use it: see [lan.Host.Abort]. Unlike a fault,

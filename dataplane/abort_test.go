@@ -6,9 +6,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ovnd/ovnd/dataplane/lan"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/flow/flowtrack"
-	"github.com/ovnd/ovnd/internal/flow/lan"
 )
 
 func tcpFlow(local, remote string) flowtrack.Flow {

@@ -5,10 +5,10 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/ovnd/ovnd/dataplane/lan"
 	"github.com/ovnd/ovnd/encap"
-	"github.com/ovnd/ovnd/internal/flow/lan"
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/internal/proxy/clientaddr"
+	"github.com/ovnd/ovnd/internal/tcp/clientaddr"
 )
 
 // showsClients returns a sandbox that sees the clients of its published ports. 10.0.0.20 is their load balancer.

@@ -6,9 +6,9 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/backoff"
 	"github.com/ovnd/ovnd/internal/flow/firewall"
 	"github.com/ovnd/ovnd/internal/flow/flowtrack"
-	"github.com/ovnd/ovnd/internal/wait/backoff"
 )
 
 // A fault that resets answers each packet as rules answer a denied one. An idle connection has no packet to answer,

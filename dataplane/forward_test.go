@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ovnd/ovnd/lab"
+	"github.com/ovnd/ovnd/internal/lab"
 )
 
 // Two sandboxes on two nodes exchange pings of every size that fits, TCP in both

@@ -5,8 +5,8 @@ import (
 	"net/netip"
 
 	"github.com/ovnd/ovnd/crypto"
+	"github.com/ovnd/ovnd/dataplane/lan"
 	"github.com/ovnd/ovnd/encap"
-	"github.com/ovnd/ovnd/internal/flow/lan"
 )
 
 /* Inbound path, second part: what is checked of the first datagram of a run, in this

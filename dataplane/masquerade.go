@@ -6,11 +6,11 @@ import (
 	"sync/atomic"
 
 	"github.com/ovnd/ovnd/dataplane/internal/ether"
+	"github.com/ovnd/ovnd/dataplane/lan"
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/dataplane/vip"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/flow/flowtrack"
-	"github.com/ovnd/ovnd/internal/flow/lan"
 )
 
 /* Masquerading

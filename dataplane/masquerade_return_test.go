@@ -6,10 +6,10 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/ovnd/ovnd/dataplane/lan"
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/flow/flowtrack"
-	"github.com/ovnd/ovnd/internal/flow/lan"
 	"github.com/ovnd/ovnd/internal/policy/fault"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )

@@ -7,8 +7,8 @@ import (
 	"testing"
 
 	"github.com/ovnd/ovnd/dataplane/internal/ether"
+	"github.com/ovnd/ovnd/dataplane/lan"
 	"github.com/ovnd/ovnd/encap"
-	"github.com/ovnd/ovnd/internal/flow/lan"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/policy/fault"
 )

@@ -14,7 +14,7 @@ import (
 A node behind NAT has no address that others could send to. Its VTEP address in gossip only
 names it. Every packet between it and another node is sealed, on plain networks too, and
 follows the current path of that pair: directly to the address and port from which the node's
-datagrams come, or via a relay. A Traversal (package nat) finds the paths; see path.go. */
+datagrams come, or via a relay. A Traversal (package nattraversal) finds the paths; see path.go. */
 
 // A Traversal connects this node with others that NAT separates from it. It is safe for
 // concurrent use, and none of its methods blocks.

@@ -10,8 +10,8 @@ import (
 
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/lab"
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/lab"
 )
 
 var loopSource, loopDestination = netip.MustParseAddr("10.10.0.2"), netip.MustParseAddr("10.10.0.3")

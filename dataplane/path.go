@@ -14,7 +14,7 @@ import (
 /* Paths
 
 The switch has a path to each node that NAT separates from this one, and to each node that
-answers path probes. A Traversal (package nat) measures the paths while packets flow, and says
+answers path probes. A Traversal (package nattraversal) measures the paths while packets flow, and says
 where the packets go and how large they may be. The switch only reports the first packet after a
 rest. */
 

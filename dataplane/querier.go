@@ -4,9 +4,9 @@ import (
 	"context"
 	"time"
 
-	"github.com/ovnd/ovnd/internal/flow/lan"
-	"github.com/ovnd/ovnd/internal/wait/backoff"
-	"github.com/ovnd/ovnd/internal/wait/wakeup"
+	"github.com/ovnd/ovnd/dataplane/lan"
+	"github.com/ovnd/ovnd/internal/backoff"
+	"github.com/ovnd/ovnd/internal/wakeup"
 )
 
 // minQuerierRest is the least time between two passes of the querier.

@@ -61,7 +61,7 @@ func (p *sealedPeer) addrFor(session *crypto.Session, port uint16) *udp.Addr {
 // addSealedPeersLocked adds the nodes with which sealed packets are exchanged: all nodes of an
 // encrypted network, and on a plain one those that have a path or seal (sealed_public.go).
 //
-// A node has a path, which package nat maintains, for NAT traversal and for path probes. Probes are
+// A node has a path, which package nattraversal maintains, for NAT traversal and for path probes. Probes are
 // sealed, so even a node that gets plain VXLAN needs a sealedPeer for them. Paths are keyed by VTEP, and several
 // identities may name one VTEP. Without NAT, an identity gets no path if gossip has another name at its VTEP.
 func (n *network) addSealedPeersLocked(s *Switch) {

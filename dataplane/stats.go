@@ -7,8 +7,8 @@ import (
 	"strings"
 	"sync/atomic"
 
+	"github.com/ovnd/ovnd/dataplane/drops"
 	"github.com/ovnd/ovnd/dataplane/vip"
-	"github.com/ovnd/ovnd/internal/packet/drops"
 )
 
 // Stats contains the counters of a switch since its start. Packets are wire packets: a

@@ -3,9 +3,9 @@ package dataplane
 import (
 	"net/netip"
 
+	"github.com/ovnd/ovnd/dataplane/lan"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/flow/flowtrack"
-	"github.com/ovnd/ovnd/internal/flow/lan"
 )
 
 // This file tells a port's [lan.Host] about the packets that ovnd cannot carry, so that the node can warn.

@@ -13,7 +13,7 @@ import (
 
 	"github.com/hashicorp/memberlist"
 
-	"github.com/ovnd/ovnd/internal/proxy/eyeballs"
+	"github.com/ovnd/ovnd/internal/tcp/eyeballs"
 )
 
 /* Detours

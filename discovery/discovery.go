@@ -19,7 +19,7 @@ import (
 	"github.com/ovnd/ovnd/discovery/link"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/internal/wait/wakeup"
+	"github.com/ovnd/ovnd/internal/wakeup"
 )
 
 // DefaultPort is the port of gossip, TCP and UDP, as in Docker. All nodes of a swarm

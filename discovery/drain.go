@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ovnd/ovnd/internal/wait/wakeup"
+	"github.com/ovnd/ovnd/internal/wakeup"
 )
 
 /* Draining an endpoint

@@ -15,9 +15,9 @@ import (
 
 	"github.com/moby/moby/v2/daemon/libnetwork/networkdb"
 
+	"github.com/ovnd/ovnd/internal/lab"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
-	"github.com/ovnd/ovnd/lab"
 )
 
 // Keys are rotated while endpoints are added and removed. As with the managers'

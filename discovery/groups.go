@@ -7,7 +7,7 @@ import (
 	"slices"
 
 	"github.com/ovnd/ovnd/discovery/records"
-	"github.com/ovnd/ovnd/internal/wait/wakeup"
+	"github.com/ovnd/ovnd/internal/wakeup"
 )
 
 // maxGroups limits the multicast groups in a node's record, which has to fit a packet of gossip. A node with more

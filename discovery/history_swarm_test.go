@@ -19,7 +19,7 @@ import (
 	"github.com/hashicorp/memberlist"
 
 	"github.com/ovnd/ovnd/crypto"
-	"github.com/ovnd/ovnd/internal/control/roster"
+	"github.com/ovnd/ovnd/discovery/roster"
 	"github.com/ovnd/ovnd/internal/model/directory"
 )
 

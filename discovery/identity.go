@@ -16,7 +16,7 @@ import (
 	"github.com/ovnd/ovnd/crypto"
 	"github.com/ovnd/ovnd/discovery/records"
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/internal/wait/wakeup"
+	"github.com/ovnd/ovnd/internal/wakeup"
 )
 
 /* Which keys speak for a node

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/ovnd/ovnd/internal/wait/backoff"
+	"github.com/ovnd/ovnd/internal/backoff"
 )
 
 // NetworkDB sends an entry for about a second, to the nodes that it knows on the network, and these

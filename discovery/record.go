@@ -14,7 +14,7 @@ import (
 	"github.com/ovnd/ovnd/discovery/records"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/internal/proxy/clientaddr"
+	"github.com/ovnd/ovnd/internal/tcp/clientaddr"
 )
 
 // The NetworkDB tables of libnetwork. Entries are keyed by endpoint ID.

@@ -11,7 +11,7 @@ import (
 
 	"github.com/ovnd/ovnd/discovery/internal/netdb"
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/internal/wait/wakeup"
+	"github.com/ovnd/ovnd/internal/wakeup"
 )
 
 const (

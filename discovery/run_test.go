@@ -19,7 +19,7 @@ import (
 
 	"github.com/ovnd/ovnd/crypto"
 	"github.com/ovnd/ovnd/discovery/internal/netdb"
-	"github.com/ovnd/ovnd/internal/wait/wakeup"
+	"github.com/ovnd/ovnd/internal/wakeup"
 )
 
 // A restingNode is alone and has no work left. It has endpoint 1 on a plain and on an encrypted network.

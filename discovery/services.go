@@ -12,7 +12,7 @@ import (
 
 	"github.com/ovnd/ovnd/discovery/records"
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/internal/wait/wakeup"
+	"github.com/ovnd/ovnd/internal/wakeup"
 )
 
 // serviceTable is the NetworkDB table of records.ServiceRecord, on swarmNetwork.

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ovnd/ovnd/internal/wait/wakeup"
+	"github.com/ovnd/ovnd/internal/wakeup"
 )
 
 // A tick reads the nodes on each network from NetworkDB, which has no events with them, and does

@@ -12,8 +12,8 @@ import (
 
 	"github.com/ovnd/ovnd/crypto"
 	"github.com/ovnd/ovnd/dataplane"
+	"github.com/ovnd/ovnd/dataplane/drops"
 	"github.com/ovnd/ovnd/docs"
-	"github.com/ovnd/ovnd/internal/packet/drops"
 )
 
 var (

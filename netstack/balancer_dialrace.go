@@ -14,8 +14,8 @@ import (
 
 	"gvisor.dev/gvisor/pkg/waiter"
 
-	"github.com/ovnd/ovnd/internal/proxy/eyeballs"
-	"github.com/ovnd/ovnd/internal/stacklink"
+	"github.com/ovnd/ovnd/internal/tcp/eyeballs"
+	"github.com/ovnd/ovnd/netstack/stacklink"
 )
 
 const (

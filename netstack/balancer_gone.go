@@ -4,8 +4,8 @@ import (
 	"net/netip"
 	"time"
 
-	"github.com/ovnd/ovnd/internal/proxy/splice"
-	"github.com/ovnd/ovnd/internal/stacklink"
+	"github.com/ovnd/ovnd/internal/tcp/splice"
+	"github.com/ovnd/ovnd/netstack/stacklink"
 )
 
 // resetGone resets the connections to endpoints that were removed from the network GoneGrace ago. If the endpoint is

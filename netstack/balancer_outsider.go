@@ -7,9 +7,9 @@ import (
 
 	"github.com/ovnd/ovnd/internal/flow/firewall"
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/internal/proxy/clientaddr"
-	"github.com/ovnd/ovnd/internal/proxy/splice"
-	"github.com/ovnd/ovnd/internal/wait/wakeup"
+	"github.com/ovnd/ovnd/internal/tcp/clientaddr"
+	"github.com/ovnd/ovnd/internal/tcp/splice"
+	"github.com/ovnd/ovnd/internal/wakeup"
 )
 
 // With ovnd.balance=local a published port reaches the tasks of its own node through their gateway, as a port in

@@ -13,7 +13,7 @@ import (
 	"gvisor.dev/gvisor/pkg/tcpip/adapters/gonet"
 
 	"github.com/ovnd/ovnd/encap"
-	"github.com/ovnd/ovnd/internal/stacklink"
+	"github.com/ovnd/ovnd/netstack/stacklink"
 )
 
 // A fault asks for a flow's backend before the SYN. If that one refuses, the fault has to follow the one that accepts.

@@ -7,7 +7,7 @@ import (
 	"sync"
 
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/internal/stacklink"
+	"github.com/ovnd/ovnd/netstack/stacklink"
 )
 
 // dialedFlows are the UDP flows that the balancer has dialed, most of them for published ports. The flow table of

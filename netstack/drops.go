@@ -1,7 +1,7 @@
 package netstack
 
 import (
-	"github.com/ovnd/ovnd/internal/packet/drops"
+	"github.com/ovnd/ovnd/dataplane/drops"
 )
 
 // watchStack adds the packets that gVisor and its link drop to d, until stop is called.

@@ -17,7 +17,7 @@ import (
 	"github.com/ovnd/ovnd/internal/flow/flowlog"
 	"github.com/ovnd/ovnd/internal/policy"
 	"github.com/ovnd/ovnd/internal/policy/allowlist"
-	"github.com/ovnd/ovnd/internal/proxy/splice"
+	"github.com/ovnd/ovnd/internal/tcp/splice"
 )
 
 // newLimitedOutlet returns an outlet whose sandbox has no list until limit is called.

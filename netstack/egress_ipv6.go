@@ -8,7 +8,7 @@ import (
 
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/packet/ip6"
-	"github.com/ovnd/ovnd/internal/proxy/clientaddr"
+	"github.com/ovnd/ovnd/internal/tcp/clientaddr"
 )
 
 // Each IPv4 address of an egress's subnet has a ULA beside it, see [ip6.OnBridge]. The egress serves these whether

@@ -8,10 +8,10 @@ import (
 	"golang.org/x/sys/unix"
 	"gvisor.dev/gvisor/pkg/tcpip/header"
 
+	"github.com/ovnd/ovnd/dataplane/drops"
 	"github.com/ovnd/ovnd/encap"
-	"github.com/ovnd/ovnd/internal/packet/drops"
-	"github.com/ovnd/ovnd/internal/stacklink"
 	"github.com/ovnd/ovnd/internal/udp/datagram"
+	"github.com/ovnd/ovnd/netstack/stacklink"
 )
 
 // To traceroute, the gateway is a router. It answers a datagram or ping whose TTL is 1. It passes other low TTLs on to

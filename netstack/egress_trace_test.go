@@ -8,13 +8,13 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/ovnd/ovnd/dataplane/drops"
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/encap"
-	"github.com/ovnd/ovnd/internal/packet/drops"
+	"github.com/ovnd/ovnd/internal/lab"
 	"github.com/ovnd/ovnd/internal/packet/ip6"
-	"github.com/ovnd/ovnd/internal/proxy/clientaddr"
+	"github.com/ovnd/ovnd/internal/tcp/clientaddr"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
-	"github.com/ovnd/ovnd/lab"
 )
 
 // A rawEgress is an egress without a sandbox. The test sends packets, and reads the answers.

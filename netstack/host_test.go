@@ -20,8 +20,8 @@ import (
 
 	"github.com/ovnd/ovnd/internal/flow/flowlog"
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/internal/proxy/clientaddr"
-	"github.com/ovnd/ovnd/internal/proxy/splice"
+	"github.com/ovnd/ovnd/internal/tcp/clientaddr"
+	"github.com/ovnd/ovnd/internal/tcp/splice"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 

@@ -15,17 +15,17 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/ovnd/ovnd/dataplane/drops"
+	"github.com/ovnd/ovnd/internal/backoff"
 	"github.com/ovnd/ovnd/internal/flow/firewall"
 	"github.com/ovnd/ovnd/internal/flow/flowlog"
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/internal/packet/drops"
 	"github.com/ovnd/ovnd/internal/proc/budget"
-	"github.com/ovnd/ovnd/internal/proxy/clientaddr"
-	"github.com/ovnd/ovnd/internal/proxy/handover"
-	"github.com/ovnd/ovnd/internal/proxy/serving"
-	"github.com/ovnd/ovnd/internal/proxy/splice"
+	"github.com/ovnd/ovnd/internal/tcp/clientaddr"
+	"github.com/ovnd/ovnd/internal/tcp/handover"
+	"github.com/ovnd/ovnd/internal/tcp/serving"
+	"github.com/ovnd/ovnd/internal/tcp/splice"
 	"github.com/ovnd/ovnd/internal/udp/datagram"
-	"github.com/ovnd/ovnd/internal/wait/backoff"
 )
 
 // maxHostConns is the number of connections that one published port serves at the same

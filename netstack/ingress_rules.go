@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/internal/flow/firewall"
-	"github.com/ovnd/ovnd/internal/proxy/clientaddr"
-	"github.com/ovnd/ovnd/internal/proxy/splice"
+	"github.com/ovnd/ovnd/internal/tcp/clientaddr"
+	"github.com/ovnd/ovnd/internal/tcp/splice"
 )
 
 // rulesTimeout is how long a client waits for the rules of a service that is new to this node. It is below

@@ -6,7 +6,7 @@ import (
 	"gvisor.dev/gvisor/pkg/tcpip/transport/tcp"
 	"gvisor.dev/gvisor/pkg/waiter"
 
-	"github.com/ovnd/ovnd/internal/private"
+	"github.com/ovnd/ovnd/internal/unexported"
 )
 
 // This file runs gVisor's TCP on the caller's goroutine.
@@ -26,7 +26,7 @@ type inlineListener struct {
 // The error names a field that this version of gVisor lacks.
 func newInlineListener(s *stack.Stack, window int) (*inlineListener, error) {
 	l := &inlineListener{stack: s}
-	if err := private.Read(&l.context, tcp.NewForwarder(s, window, 0, nil), "listen"); err != nil {
+	if err := unexported.Read(&l.context, tcp.NewForwarder(s, window, 0, nil), "listen"); err != nil {
 		return nil, err
 	}
 	return l, nil

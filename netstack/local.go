@@ -13,7 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/encap"
-	"github.com/ovnd/ovnd/internal/proxy/splice"
+	"github.com/ovnd/ovnd/internal/tcp/splice"
 )
 
 // LocalSockets opens a socket for a connection to a sandbox on this node. ok is false

@@ -6,8 +6,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ovnd/ovnd/internal/proxy/splice"
-	"github.com/ovnd/ovnd/internal/stacklink"
+	"github.com/ovnd/ovnd/internal/tcp/splice"
+	"github.com/ovnd/ovnd/netstack/stacklink"
 )
 
 // errBulk means that a connection has to go on outside the loop.

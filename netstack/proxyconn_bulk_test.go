@@ -18,7 +18,7 @@ import (
 	"gvisor.dev/gvisor/pkg/tcpip/transport/tcp"
 
 	"github.com/ovnd/ovnd/internal/proc/budget"
-	"github.com/ovnd/ovnd/internal/proxy/splice"
+	"github.com/ovnd/ovnd/internal/tcp/splice"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 

@@ -4,7 +4,7 @@ import (
 	"io"
 	"time"
 
-	"github.com/ovnd/ovnd/internal/proxy/splice"
+	"github.com/ovnd/ovnd/internal/tcp/splice"
 )
 
 // lastDataTime is how long a connection outlives its task if that has sent all its data. A slow client may still have

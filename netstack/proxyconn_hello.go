@@ -6,7 +6,7 @@ import (
 	"sync/atomic"
 
 	"github.com/ovnd/ovnd/internal/policy/allowlist"
-	"github.com/ovnd/ovnd/internal/proxy/clienthello"
+	"github.com/ovnd/ovnd/internal/tcp/clienthello"
 )
 
 var errUnlistedName = errors.New("the TLS name is not among the task's allowed hosts")

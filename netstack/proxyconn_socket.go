@@ -13,8 +13,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/internal/proc/budget"
-	"github.com/ovnd/ovnd/internal/proxy/clientaddr"
-	"github.com/ovnd/ovnd/internal/stacklink"
+	"github.com/ovnd/ovnd/internal/tcp/clientaddr"
+	"github.com/ovnd/ovnd/netstack/stacklink"
 )
 
 // A hostEnd is a TCP connection of the kernel: a [net.TCPConn] or a [hostSocket].

@@ -4,7 +4,7 @@ import (
 	"net"
 
 	"github.com/ovnd/ovnd/internal/flow/flowlog"
-	"github.com/ovnd/ovnd/internal/proxy/splice"
+	"github.com/ovnd/ovnd/internal/tcp/splice"
 )
 
 // Splice copies between a and b until both directions have ended or one fails, and closes both. It

@@ -9,8 +9,8 @@ import (
 	"gvisor.dev/gvisor/pkg/waiter"
 
 	"github.com/ovnd/ovnd/internal/proc/budget"
-	"github.com/ovnd/ovnd/internal/proxy/splice"
-	"github.com/ovnd/ovnd/internal/stacklink"
+	"github.com/ovnd/ovnd/internal/tcp/splice"
+	"github.com/ovnd/ovnd/netstack/stacklink"
 )
 
 // A side is one TCP connection of a stack.

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ovnd/ovnd/internal/proxy/splice"
+	"github.com/ovnd/ovnd/internal/tcp/splice"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 

@@ -13,8 +13,8 @@ import (
 
 	"github.com/ovnd/ovnd/internal/flow/flowlog"
 	"github.com/ovnd/ovnd/internal/policy/allowlist"
-	"github.com/ovnd/ovnd/internal/stacklink"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
+	"github.com/ovnd/ovnd/netstack/stacklink"
 )
 
 // fill writes until c accepts no more data.

@@ -11,8 +11,8 @@ import (
 	"gvisor.dev/gvisor/pkg/tcpip/transport/tcp"
 	"gvisor.dev/gvisor/pkg/tcpip/transport/udp"
 
-	"github.com/ovnd/ovnd/internal/stacklink"
-	"github.com/ovnd/ovnd/internal/stacklink/stacklog"
+	"github.com/ovnd/ovnd/netstack/stacklink"
+	"github.com/ovnd/ovnd/netstack/stacklink/stacklog"
 )
 
 const nic = stacklink.NIC

@@ -15,8 +15,8 @@ import (
 	"gvisor.dev/gvisor/pkg/waiter"
 
 	"github.com/ovnd/ovnd/internal/proc/budget"
-	"github.com/ovnd/ovnd/internal/proxy/splice"
-	"github.com/ovnd/ovnd/internal/stacklink"
+	"github.com/ovnd/ovnd/internal/tcp/splice"
+	"github.com/ovnd/ovnd/netstack/stacklink"
 )
 
 // A stackConn is one end of a TCP connection in a stack, as a net.Conn.

@@ -12,8 +12,8 @@ import (
 
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/encap"
-	"github.com/ovnd/ovnd/internal/stacklink"
 	"github.com/ovnd/ovnd/internal/udp/datagram"
+	"github.com/ovnd/ovnd/netstack/stacklink"
 )
 
 // Limits of a loop's input: frames, and their bytes. Beyond them the stack gets frames

@@ -5,7 +5,7 @@ import (
 	"net/netip"
 	"time"
 
-	"github.com/ovnd/ovnd/internal/stacklink"
+	"github.com/ovnd/ovnd/netstack/stacklink"
 )
 
 // Addr returns the balancer's own address.

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"net/netip"
 
-	"github.com/ovnd/ovnd/cluster"
+	"github.com/ovnd/ovnd/internal/cluster"
 )
 
 // ParseAddr parses the value of an address flag: an IP address or the name of an

@@ -11,11 +11,11 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/ovnd/ovnd/api"
+	"github.com/ovnd/ovnd/internal/apiserver"
 	"github.com/ovnd/ovnd/internal/host/localsock"
 	"github.com/ovnd/ovnd/internal/proc/budget"
-	"github.com/ovnd/ovnd/internal/proxy/serving"
-	"github.com/ovnd/ovnd/internal/wait/wakeup"
+	"github.com/ovnd/ovnd/internal/tcp/serving"
+	"github.com/ovnd/ovnd/internal/wakeup"
 	"github.com/ovnd/ovnd/node/internal/dockersocket"
 )
 
@@ -61,7 +61,7 @@ func (l apiListeners) close() {
 
 // openAPISocket creates the socket at path, and shares it with tasks.
 func openAPISocket(path string, shared *dockersocket.Dir) (lns apiListeners, err error) {
-	if lns.own, err = api.Listen(path); err != nil {
+	if lns.own, err = apiserver.Listen(path); err != nil {
 		return apiListeners{}, err
 	}
 	if lns.ofTasks, err = shared.Share(); err != nil {
@@ -144,7 +144,7 @@ func (s *apiSocket) Addr() net.Addr { return &net.UnixAddr{Name: s.path, Net: "u
 // Admits implements localsock.Admitter.
 func (s *apiSocket) Admits(conn net.Conn, peer *unix.Ucred) bool { return s.shared.Admits(conn, peer) }
 
-// readsOnly implements [api.Config.ReadsOnly].
+// readsOnly implements [apiserver.Config.ReadsOnly].
 func (n *Node) readsOnly(conn net.Conn) func() bool {
 	client := dockersocket.ClientOf(conn)
 	return func() bool { return n.images.Socket.ReadsOnly(client, n.tasks.BindsOf(client.Lineage)) }

@@ -9,8 +9,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ovnd/ovnd/internal/sandbox/container"
 	"github.com/ovnd/ovnd/node/internal/dockersocket"
-	"github.com/ovnd/ovnd/sandbox/container"
 )
 
 // withOneID returns the directory that containers without subordinate IDs mount.

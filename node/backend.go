@@ -12,15 +12,15 @@ import (
 	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/api/types/swarm"
 
-	"github.com/ovnd/ovnd/api"
 	"github.com/ovnd/ovnd/api/types"
-	"github.com/ovnd/ovnd/cluster"
-	"github.com/ovnd/ovnd/internal/control/apicore"
+	"github.com/ovnd/ovnd/internal/apiserver"
+	"github.com/ovnd/ovnd/internal/apiserver/apicore"
+	"github.com/ovnd/ovnd/internal/cluster"
 	"github.com/ovnd/ovnd/internal/guest/sidecar"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/proc/buildinfo"
+	"github.com/ovnd/ovnd/node/internal/overlay"
 	"github.com/ovnd/ovnd/node/internal/subsystem"
-	"github.com/ovnd/ovnd/node/overlay"
 )
 
 // openAPI serves Docker's API and ovnd's own calls at the node's socket.
@@ -39,8 +39,8 @@ func (n *Node) openAPI(ctx context.Context) (*subsystem.Subsystem, error) {
 }
 
 // localAPI returns the backends that members and guests share.
-func (n *Node) localAPI(counters func() types.Counters, status func(context.Context) (types.Status, error)) api.Config {
-	return api.Config{
+func (n *Node) localAPI(counters func() types.Counters, status func(context.Context) (types.Status, error)) apiserver.Config {
+	return apiserver.Config{
 		Containers: n.containers, Stored: n.containers, Images: n.images, System: n, Metrics: n.metricsOf(counters, status), Capture: n,
 		Volumes: n.images.VolumeBackend(n.events, n.containers.VolumeUsers), Events: n.events, DockerDriver: n.tasks.DockerDriver(), Log: n.log,
 		Builds: n.newBuilds(), ReadsOnly: n.readsOnly,
@@ -52,8 +52,8 @@ type proxyOpener func(addr string, networks []string) (serve func(context.Contex
 
 // serveAPI opens the API's socket, and the ports of the node's own proxy, forwards and metrics. The functions in
 // also run as long as the API.
-func (n *Node) serveAPI(ctx context.Context, cfg api.Config, openProxy proxyOpener, also ...func(context.Context)) (*subsystem.Subsystem, error) {
-	srv, err := api.New(cfg)
+func (n *Node) serveAPI(ctx context.Context, cfg apiserver.Config, openProxy proxyOpener, also ...func(context.Context)) (*subsystem.Subsystem, error) {
+	srv, err := apiserver.New(cfg)
 	if err != nil {
 		return nil, err
 	}
@@ -104,7 +104,7 @@ type swarmBackend struct {
 	node *Node
 }
 
-// Init implements api.SwarmBackend.
+// Init implements apiserver.SwarmBackend.
 func (b swarmBackend) Init(req swarm.InitRequest) (string, error) {
 	if !req.ForceNewCluster {
 		req.DefaultAddrPool = b.node.overlay.NewSwarmPool(req.DefaultAddrPool)
@@ -116,7 +116,7 @@ func (b swarmBackend) Init(req swarm.InitRequest) (string, error) {
 	return id, err
 }
 
-// Join implements api.SwarmBackend.
+// Join implements apiserver.SwarmBackend.
 func (b swarmBackend) Join(req swarm.JoinRequest) error {
 	if err := b.Cluster.Join(req); err != nil {
 		return err
@@ -124,7 +124,7 @@ func (b swarmBackend) Join(req swarm.JoinRequest) error {
 	return b.node.waitMembership(true)
 }
 
-// Leave implements api.SwarmBackend.
+// Leave implements apiserver.SwarmBackend.
 func (b swarmBackend) Leave(ctx context.Context, force bool) error {
 	if test := b.node.cfg.Test; test.Active() && b.IsManager() {
 		return cerrdefs.ErrPermissionDenied.WithMessage(`the manager of "ovnd test" stays in its swarm, because the test's command runs on it: the swarm ends when the command does`)
@@ -141,12 +141,12 @@ type networkBackend struct {
 	node *Node
 }
 
-// GetNetworks implements api.NetworkBackend.
+// GetNetworks implements apiserver.NetworkBackend.
 func (b networkBackend) GetNetworks(ctx context.Context) ([]network.Network, error) {
 	return b.MatchNetworks(ctx, "")
 }
 
-// MatchNetworks implements api.SwarmNetworkBackend.
+// MatchNetworks implements apiserver.SwarmNetworkBackend.
 func (b networkBackend) MatchNetworks(ctx context.Context, term string) ([]network.Network, error) {
 	list, err := b.Cluster.MatchNetworks(ctx, term)
 	if err != nil && b.node.current() == nil {
@@ -180,7 +180,7 @@ func createLocal(o *overlay.Overlay, req network.CreateRequest) (id, warning str
 	return id, warning, err
 }
 
-// CreateNetwork implements api.NetworkBackend.
+// CreateNetwork implements apiserver.NetworkBackend.
 func (b networkBackend) CreateNetwork(ctx context.Context, req network.CreateRequest) (id, warning string, err error) {
 	if isLocalRequest(&req) {
 		return createLocal(b.node.overlay, req)
@@ -191,7 +191,7 @@ func (b networkBackend) CreateNetwork(ctx context.Context, req network.CreateReq
 	return b.createInSwarm(ctx, req)
 }
 
-// RemoveNetwork implements api.NetworkBackend.
+// RemoveNetwork implements apiserver.NetworkBackend.
 func (b networkBackend) RemoveNetwork(ctx context.Context, id string) error {
 	if overlay.IsLocalNetwork(id) {
 		return b.node.overlay.Local.Remove(id)
@@ -199,7 +199,7 @@ func (b networkBackend) RemoveNetwork(ctx context.Context, id string) error {
 	return b.Cluster.RemoveNetwork(ctx, id)
 }
 
-// Snapshot implements api.NetworkBackend.
+// Snapshot implements apiserver.NetworkBackend.
 func (b networkBackend) Snapshot(id string) (*directory.Snapshot, string) {
 	if overlay.IsLocalNetwork(id) {
 		return b.node.overlay.Store.Load(id), "" // its endpoints name no node
@@ -211,7 +211,7 @@ func (b networkBackend) Snapshot(id string) (*directory.Snapshot, string) {
 	return b.node.overlay.Store.Load(id), m.GossipName()
 }
 
-// Attach implements api.OvndBackend.
+// Attach implements apiserver.OvndBackend.
 func (n *Node) Attach(ctx context.Context, req types.AttachRequest) (types.AttachResponse, error) {
 	if !n.hasNamespaces() && !req.Elsewhere {
 		return types.AttachResponse{}, cerrdefs.ErrFailedPrecondition.WithMessage(fmt.Sprintf("this node has no sandboxes (%s). Programs of this machine can connect to its networks with \"ovnd proxy\", \"ovnd forward\" and \"ovnd nc\", and accept connections with \"ovnd expose\"", n.tun.NoContainers))
@@ -245,15 +245,15 @@ func (n *Node) checkPorts(ports []directory.Port) error {
 	return nil
 }
 
-// Release implements api.OvndBackend.
+// Release implements apiserver.OvndBackend.
 func (n *Node) Release(req types.ReleaseRequest) error {
 	return n.tasks.ReleaseCommand(req.ID, req.Token)
 }
 
-// System implements api.SystemBackend.
-func (n *Node) System() api.System {
+// System implements apiserver.SystemBackend.
+func (n *Node) System() apiserver.System {
 	version, commit, buildTime := buildinfo.Read()
-	sys := api.System{
+	sys := apiserver.System{
 		Controllers: n.cgroup.Controllers(), Registries: n.cfg.Registries,
 		ID: n.dirs.Installation, Hostname: n.cfg.Hostname, StateDir: n.paths.StateDir,
 		Version: version, Commit: commit, BuildTime: buildTime,
@@ -267,11 +267,11 @@ func (n *Node) System() api.System {
 }
 
 var (
-	_ api.OvndBackend         = (*Node)(nil)
-	_ api.SystemBackend       = (*Node)(nil)
-	_ api.NetworkBackend      = networkBackend{}
-	_ api.SwarmNetworkBackend = networkBackend{}
-	_ api.SwarmBackend        = swarmBackend{}
+	_ apiserver.OvndBackend         = (*Node)(nil)
+	_ apiserver.SystemBackend       = (*Node)(nil)
+	_ apiserver.NetworkBackend      = networkBackend{}
+	_ apiserver.SwarmNetworkBackend = networkBackend{}
+	_ apiserver.SwarmBackend        = swarmBackend{}
 )
 
 // DeviceHosts serves `network inspect --verbose`.
@@ -282,7 +282,7 @@ func (b networkBackend) DeviceHosts(snap *directory.Snapshot) []directory.Device
 	return nil
 }
 
-// Packets implements api.PacketsBackend.
+// Packets implements apiserver.PacketsBackend.
 func (b networkBackend) Packets(networkID string, peer netip.Addr) string {
 	if m := b.node.current(); m != nil {
 		return m.Packets(networkID, peer)
@@ -290,7 +290,7 @@ func (b networkBackend) Packets(networkID string, peer netip.Addr) string {
 	return ""
 }
 
-// Sealing implements api.NetworkBackend.
+// Sealing implements apiserver.NetworkBackend.
 func (b networkBackend) Sealing(id string) *types.NetworkSealing {
 	m := b.node.current()
 	if m == nil {

@@ -15,10 +15,10 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 	"golang.org/x/sys/unix"
 
-	"github.com/ovnd/ovnd/api"
 	"github.com/ovnd/ovnd/api/types"
-	"github.com/ovnd/ovnd/cluster"
-	"github.com/ovnd/ovnd/internal/control/backup"
+	"github.com/ovnd/ovnd/internal/apiserver"
+	"github.com/ovnd/ovnd/internal/cluster"
+	"github.com/ovnd/ovnd/internal/cluster/backup"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/proc/buildinfo"
@@ -26,15 +26,15 @@ import (
 
 const (
 	// maxOffered limits the volumes in another node's list.
-	maxOffered = 100 * api.MaxNodeVolumes
+	maxOffered = 100 * apiserver.MaxNodeVolumes
 	// maxImageNames limits the names of images in a manifest, in bytes.
 	maxImageNames = 64 << 10
 )
 
-var _ api.BackupBackend = (*Node)(nil)
+var _ apiserver.BackupBackend = (*Node)(nil)
 
-// Backup implements api.BackupBackend.
-func (n *Node) Backup(ctx context.Context, req types.BackupRequest, others api.NodeVolumes) (api.BackupFunc, error) {
+// Backup implements apiserver.BackupBackend.
+func (n *Node) Backup(ctx context.Context, req types.BackupRequest, others apiserver.NodeVolumes) (apiserver.BackupFunc, error) {
 	if req.NoVolumes && (req.AllVolumes || len(req.Volumes) > 0) {
 		return nil, cerrdefs.ErrInvalidArgument.WithMessage(`"ovnd swarm backup --no-volumes" cannot also choose volumes: leave one of the options out`)
 	}
@@ -68,7 +68,7 @@ func (n *Node) Backup(ctx context.Context, req types.BackupRequest, others api.N
 }
 
 // addVolumes adds all volumes of a manifest.
-func (n *Node) addVolumes(ctx context.Context, w *backup.Writer, m *backup.Manifest, nodes []cluster.BackupNode, others api.NodeVolumes, pause bool) error {
+func (n *Node) addVolumes(ctx context.Context, w *backup.Writer, m *backup.Manifest, nodes []cluster.BackupNode, others apiserver.NodeVolumes, pause bool) error {
 	if err := n.backUpVolumes(ctx, w, m.Volumes, pause); err != nil {
 		return err
 	}
@@ -80,7 +80,7 @@ func (n *Node) addVolumes(ctx context.Context, w *backup.Writer, m *backup.Manif
 	return nil
 }
 
-func (n *Node) planBackup(ctx context.Context, req types.BackupRequest, state *cluster.Backup, others api.NodeVolumes) (*backup.Plan, error) {
+func (n *Node) planBackup(ctx context.Context, req types.BackupRequest, state *cluster.Backup, others apiserver.NodeVolumes) (*backup.Plan, error) {
 	named, err := n.images.Volumes.Named()
 	if err != nil {
 		return nil, err
@@ -105,7 +105,7 @@ func (n *Node) planBackup(ctx context.Context, req types.BackupRequest, state *c
 	}
 	want := backup.Selection{Services: req.WantsDefault(), Needs: state.Needs, All: req.AllVolumes, Volumes: req.Volumes, AllowMissing: req.AllowMissing}
 	want.Target = n.volumeAmong(self.Volumes, req.Target)
-	plan, err := backup.NewPlan(want, self, askSources(ctx, state, others), api.MaxNodeVolumes)
+	plan, err := backup.NewPlan(want, self, askSources(ctx, state, others), apiserver.MaxNodeVolumes)
 	if err != nil {
 		return nil, cerrdefs.ErrInvalidArgument.WithMessage(err.Error())
 	}
@@ -130,7 +130,7 @@ func (n *Node) volumeAmong(names []string, dirs []types.FileID) string {
 }
 
 // askSources asks the other nodes for their volumes, unless others is nil.
-func askSources(ctx context.Context, state *cluster.Backup, others api.NodeVolumes) []backup.Source {
+func askSources(ctx context.Context, state *cluster.Backup, others apiserver.NodeVolumes) []backup.Source {
 	nodes := state.Nodes
 	sources, targets := make([]backup.Source, len(nodes)), make([]swarm.Node, len(nodes))
 	var expected []string
@@ -164,7 +164,7 @@ func validVolumes(names []string) []string {
 }
 
 // fetchVolumes adds those of the copies that are of one node.
-func fetchVolumes(ctx context.Context, w *backup.Writer, others api.NodeVolumes, from *swarm.Node, copies []backup.Copy, pause bool) error {
+func fetchVolumes(ctx context.Context, w *backup.Writer, others apiserver.NodeVolumes, from *swarm.Node, copies []backup.Copy, pause bool) error {
 	copies = slices.DeleteFunc(slices.Clone(copies), func(c backup.Copy) bool { return c.NodeID != from.ID })
 	if len(copies) == 0 {
 		return nil

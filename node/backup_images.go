@@ -11,9 +11,9 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/ovnd/ovnd/api"
-	"github.com/ovnd/ovnd/cluster"
-	"github.com/ovnd/ovnd/image"
+	"github.com/ovnd/ovnd/internal/apiserver"
+	"github.com/ovnd/ovnd/internal/cluster"
+	"github.com/ovnd/ovnd/internal/image"
 	"github.com/ovnd/ovnd/internal/text/printable"
 )
 
@@ -40,7 +40,7 @@ func (n *Node) unpublishedImages(ctx context.Context, services []cluster.BackupS
 	names := slices.Collect(maps.Keys(auth))
 	for i, pinned := range names {
 		lookups.Go(func() error {
-			credentials, _ := api.RegistryAuth(auth[pinned]) // else those of the node's user
+			credentials, _ := apiserver.RegistryAuth(auth[pinned]) // else those of the node's user
 			names[i] = ""
 			if _, err := n.images.ResolveSoon(ctx, pinned, image.PullOptions{Auth: credentials}); err != nil {
 				names[i] = n.nameForSave(pinned)

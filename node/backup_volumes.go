@@ -9,21 +9,21 @@ import (
 
 	cerrdefs "github.com/containerd/errdefs"
 
-	"github.com/ovnd/ovnd/api"
-	"github.com/ovnd/ovnd/containerfs"
-	"github.com/ovnd/ovnd/internal/control/backup"
-	"github.com/ovnd/ovnd/internal/control/volumecopy"
+	"github.com/ovnd/ovnd/internal/apiserver"
+	"github.com/ovnd/ovnd/internal/cluster/backup"
+	"github.com/ovnd/ovnd/internal/cluster/volumecopy"
 	"github.com/ovnd/ovnd/internal/disk/atomicfile"
+	"github.com/ovnd/ovnd/internal/image/containerfs"
 )
 
-// ServiceVolumes implements api.VolumeSource.
-func (n *Node) ServiceVolumes(expected []string) (api.VolumeList, error) {
+// ServiceVolumes implements apiserver.VolumeSource.
+func (n *Node) ServiceVolumes(expected []string) (apiserver.VolumeList, error) {
 	names, err := n.images.Volumes.OfServices()
 	hasFiles := func(name string) bool { return n.images.Volumes.Has(name) && !n.images.Volumes.HasOptions(name) }
-	return api.VolumeList{Volumes: names, Absent: slices.DeleteFunc(validVolumes(expected), hasFiles), Exact: true}, err
+	return apiserver.VolumeList{Volumes: names, Absent: slices.DeleteFunc(validVolumes(expected), hasFiles), Exact: true}, err
 }
 
-// SendVolumes implements api.VolumeSource.
+// SendVolumes implements apiserver.VolumeSource.
 func (n *Node) SendVolumes(ctx context.Context, names []string, pause bool, to io.Writer) error {
 	offered, err := n.images.Volumes.OfServices()
 	if err != nil {

@@ -5,10 +5,10 @@ import (
 
 	"github.com/moby/moby/api/types/events"
 
-	"github.com/ovnd/ovnd/image"
 	"github.com/ovnd/ovnd/internal/build"
 	"github.com/ovnd/ovnd/internal/build/server"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
+	"github.com/ovnd/ovnd/internal/image"
 	"github.com/ovnd/ovnd/internal/proc/nschild"
 )
 

@@ -15,11 +15,11 @@ import (
 	"github.com/ovnd/ovnd/internal/build"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/policy"
-	"github.com/ovnd/ovnd/node/images"
-	"github.com/ovnd/ovnd/node/workload"
-	"github.com/ovnd/ovnd/sandbox"
-	"github.com/ovnd/ovnd/sandbox/container"
-	"github.com/ovnd/ovnd/sandbox/container/confine"
+	"github.com/ovnd/ovnd/internal/sandbox"
+	"github.com/ovnd/ovnd/internal/sandbox/container"
+	"github.com/ovnd/ovnd/internal/sandbox/container/confine"
+	"github.com/ovnd/ovnd/node/internal/images"
+	"github.com/ovnd/ovnd/node/internal/workload"
 )
 
 // This file runs the steps of builds as tasks of the node. Like containers they have networks, limits and

@@ -9,8 +9,8 @@ import (
 
 	"github.com/ovnd/ovnd/internal/build"
 	"github.com/ovnd/ovnd/internal/model"
-	"github.com/ovnd/ovnd/node/workload"
-	"github.com/ovnd/ovnd/sandbox"
+	"github.com/ovnd/ovnd/internal/sandbox"
+	"github.com/ovnd/ovnd/node/internal/workload"
 )
 
 // Dialer implements [build.Steps]. Its questions and connections start in a task that only waits, so they meet the same

@@ -19,8 +19,8 @@ import (
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/proc/buildinfo"
-	"github.com/ovnd/ovnd/internal/proxy/clientaddr"
-	"github.com/ovnd/ovnd/node/overlay"
+	"github.com/ovnd/ovnd/internal/tcp/clientaddr"
+	"github.com/ovnd/ovnd/node/internal/overlay"
 )
 
 const (
@@ -32,7 +32,7 @@ const (
 	listTimeout = 2 * time.Second
 )
 
-// Capture implements api.CaptureBackend.
+// Capture implements apiserver.CaptureBackend.
 func (n *Node) Capture(req types.CaptureRequest) (func(context.Context, io.Writer) error, error) {
 	m := n.current()
 	if m == nil {

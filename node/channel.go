@@ -12,10 +12,10 @@ import (
 
 	"github.com/moby/moby/api/types/swarm"
 
-	"github.com/ovnd/ovnd/cluster/spec"
-	"github.com/ovnd/ovnd/internal/control/channel"
-	"github.com/ovnd/ovnd/internal/wait/backoff"
-	"github.com/ovnd/ovnd/node/overlay"
+	"github.com/ovnd/ovnd/internal/backoff"
+	"github.com/ovnd/ovnd/internal/cluster/channel"
+	"github.com/ovnd/ovnd/internal/cluster/spec"
+	"github.com/ovnd/ovnd/node/internal/overlay"
 )
 
 const (
@@ -46,7 +46,7 @@ func (n *Node) serveChannel(ctx context.Context, m *overlay.Membership) {
 	m.ServeOnIngress(ctx, channel.Port, func(ln net.Listener) error { return n.channel.Serve(ln, m.TLSConfig) })
 }
 
-// nodeDialer implements api.NodeDialer.
+// nodeDialer implements apiserver.NodeDialer.
 type nodeDialer struct{ node *Node }
 
 func (d nodeDialer) NodeID() string { return d.node.cluster.NodeID() }

@@ -6,14 +6,14 @@ import (
 
 	cerrdefs "github.com/containerd/errdefs"
 
-	"github.com/ovnd/ovnd/api"
 	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/internal/apiserver"
 	"github.com/ovnd/ovnd/internal/diagnose"
 	"github.com/ovnd/ovnd/internal/guest/endpoint"
-	"github.com/ovnd/ovnd/node/workload"
+	"github.com/ovnd/ovnd/node/internal/workload"
 )
 
-// checkBackend implements api.CheckBackend for a member.
+// checkBackend implements apiserver.CheckBackend for a member.
 type checkBackend struct{ node *Node }
 
 func (b checkBackend) task(id string) (*workload.Task, error) {
@@ -85,13 +85,13 @@ func (b checkBackend) OpenPorts(id string) (diagnose.Ports, error) {
 	return t.OpenPorts()
 }
 
-// guestCheckBackend implements api.CheckBackend and api.GuestChecker for a guest.
+// guestCheckBackend implements apiserver.CheckBackend and apiserver.GuestChecker for a guest.
 type guestCheckBackend struct {
 	checkBackend
 	guest *guestNode
 }
 
-var _ api.GuestChecker = guestCheckBackend{}
+var _ apiserver.GuestChecker = guestCheckBackend{}
 
 func (b guestCheckBackend) Check(ctx context.Context, req types.CheckRequest) (types.CheckResponse, error) {
 	return b.guest.programs.Check(ctx, req)

@@ -7,12 +7,12 @@ import (
 	"io/fs"
 	"os"
 
-	"github.com/ovnd/ovnd/cluster"
+	"github.com/ovnd/ovnd/internal/cluster"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
 	"github.com/ovnd/ovnd/internal/guest"
+	"github.com/ovnd/ovnd/internal/sandbox"
 	"github.com/ovnd/ovnd/node/config"
-	"github.com/ovnd/ovnd/node/images"
-	"github.com/ovnd/ovnd/sandbox"
+	"github.com/ovnd/ovnd/node/internal/images"
 )
 
 // CheckStart returns the error with which Run would fail once the node that runs in the same directories has ended, as

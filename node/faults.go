@@ -3,14 +3,14 @@ package node
 import (
 	"errors"
 
-	"github.com/ovnd/ovnd/api"
+	"github.com/ovnd/ovnd/internal/apiserver"
 	"github.com/ovnd/ovnd/internal/policy/fault"
 )
 
-// faultBackend implements api.FaultBackend.
+// faultBackend implements apiserver.FaultBackend.
 type faultBackend struct{ node *Node }
 
-var _ api.FaultBackend = faultBackend{}
+var _ apiserver.FaultBackend = faultBackend{}
 
 func (b faultBackend) SurveyFault(f *fault.Fault) fault.Survey {
 	survey := b.node.tasks.SurveyFault(f)

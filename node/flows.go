@@ -34,7 +34,7 @@ func (n *Node) policy() *policy.Policy {
 	return policy.New(policy.State{})
 }
 
-// flowBackend implements api.FlowBackend.
+// flowBackend implements apiserver.FlowBackend.
 type flowBackend struct{ node *Node }
 
 func (b flowBackend) Flows(ctx context.Context, q types.FlowQuery, after int64) (r types.FlowReport, next int64, err error) {

@@ -10,8 +10,8 @@ import (
 	"github.com/ovnd/ovnd/internal/guest/daemon"
 	"github.com/ovnd/ovnd/internal/host/netmon"
 	"github.com/ovnd/ovnd/internal/proc/buildinfo"
+	"github.com/ovnd/ovnd/node/internal/overlay"
 	"github.com/ovnd/ovnd/node/internal/subsystem"
-	"github.com/ovnd/ovnd/node/overlay"
 )
 
 // A guestNode is a node that uses networks by an invitation. It has no control plane and no gossip,

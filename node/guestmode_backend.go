@@ -8,20 +8,20 @@ import (
 	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/api/types/swarm"
 
-	"github.com/ovnd/ovnd/api"
 	"github.com/ovnd/ovnd/api/types"
-	"github.com/ovnd/ovnd/internal/control/apicore"
+	"github.com/ovnd/ovnd/internal/apiserver"
+	"github.com/ovnd/ovnd/internal/apiserver/apicore"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
 	"github.com/ovnd/ovnd/internal/guest/daemon"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/node/internal/overlay"
 	"github.com/ovnd/ovnd/node/internal/subsystem"
-	"github.com/ovnd/ovnd/node/overlay"
 )
 
 // openAPI serves a guest's part of Docker's API and of ovnd's own calls.
 func (g *guestNode) openAPI(ctx context.Context) (*subsystem.Subsystem, error) {
 	cfg := g.localAPI(g.Counters, g.Status)
-	cfg.AsGuest = &api.GuestConfig{Info: g.swarmInfo, Leave: g.leave, Refusal: daemon.NoManagement}
+	cfg.AsGuest = &apiserver.GuestConfig{Info: g.swarmInfo, Leave: g.leave, Refusal: daemon.NoManagement}
 	cfg.Networks, cfg.Ovnd, cfg.Counters = guestNetworks{g.overlay}, g, g
 	cfg.Proxies, cfg.Reconnect, cfg.Services = g.programs, g.programs, guestServices{g.programs, g}
 	cfg.Check = guestCheckBackend{checkBackend{g.Node}, g}
@@ -46,7 +46,7 @@ func (g *guestNode) leave() error {
 	return errors.Join(g.programs.Client().Leave(), statedir.MarkSwarmLeft(g.dirs.ClusterDir()))
 }
 
-// Status implements api.OvndBackend.
+// Status implements apiserver.OvndBackend.
 func (g *guestNode) Status(context.Context) (types.Status, error) {
 	st := g.processStatus()
 	st.Addresses.DNS = g.cfg.DNSAddr
@@ -58,7 +58,7 @@ func (g *guestNode) Status(context.Context) (types.Status, error) {
 	return st, nil
 }
 
-// Counters implements api.CounterBackend.
+// Counters implements apiserver.CounterBackend.
 func (g *guestNode) Counters() types.Counters {
 	c := g.emptyCounters("")
 	g.programs.AddCounters(&c)
@@ -67,7 +67,7 @@ func (g *guestNode) Counters() types.Counters {
 	return c
 }
 
-// Ping implements api.CounterBackend.
+// Ping implements apiserver.CounterBackend.
 func (g *guestNode) Ping(ctx context.Context, req types.PingRequest) (types.PingResponse, error) {
 	return g.programs.Ping(ctx, req)
 }
@@ -88,7 +88,7 @@ func (s guestServices) OpenReplace(ctx context.Context, req types.ReplaceRequest
 }
 
 // guestNetworks are the networks of the invitation and the machine's own. It implements
-// api.NetworkBackend.
+// apiserver.NetworkBackend.
 type guestNetworks struct{ overlay *overlay.Overlay }
 
 var errGuestNetworks = cerrdefs.ErrPermissionDenied.WithMessage(daemon.NoManagement)

@@ -6,15 +6,15 @@ import (
 
 	"github.com/moby/moby/api/types/network"
 
-	"github.com/ovnd/ovnd/api"
 	"github.com/ovnd/ovnd/api/types"
-	"github.com/ovnd/ovnd/internal/control/apicore"
+	"github.com/ovnd/ovnd/internal/apiserver"
+	"github.com/ovnd/ovnd/internal/apiserver/apicore"
 	"github.com/ovnd/ovnd/internal/guest/endpoint/sessions"
 	"github.com/ovnd/ovnd/internal/guest/gateway"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/node/internal/overlay"
+	"github.com/ovnd/ovnd/node/internal/proxies"
 	"github.com/ovnd/ovnd/node/internal/subsystem"
-	"github.com/ovnd/ovnd/node/overlay"
-	"github.com/ovnd/ovnd/node/proxies"
 )
 
 // This file connects a member to the guests that it serves while it is a manager. guestmode.go has the node
@@ -90,11 +90,11 @@ func (n *Node) replace(ctx context.Context, service string, dial gateway.Dial) (
 	return g.Replace(ctx, service, dial)
 }
 
-// serviceBackend implements apicore.ServiceBackend and api.GuestSource on a member.
+// serviceBackend implements apicore.ServiceBackend and apiserver.GuestSource on a member.
 type serviceBackend struct{ *Node }
 
-// GuestBackend implements api.GuestSource.
-func (b serviceBackend) GuestBackend() (api.GuestBackend, error) { return b.currentGateway() }
+// GuestBackend implements apiserver.GuestSource.
+func (b serviceBackend) GuestBackend() (apiserver.GuestBackend, error) { return b.currentGateway() }
 
 // Services implements apicore.ServiceBackend.
 func (b serviceBackend) Services(_ context.Context, networks []string) ([]types.ReachableService, error) {

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/api/types"
-	"github.com/ovnd/ovnd/internal/control/limits"
-	"github.com/ovnd/ovnd/nat/connect"
+	"github.com/ovnd/ovnd/internal/proc/limits"
+	"github.com/ovnd/ovnd/internal/tcp/httpconnect"
 )
 
 // startTime is how long a new node reports no warnings to the managers: it is still connecting.
@@ -34,7 +34,7 @@ func (n *Node) warningsForManagers() (lines []string) {
 func (n *Node) Reconnect(req types.ReconnectRequest) error {
 	var errs []error
 	if req.Proxy != "" {
-		errs = append(errs, connect.SetProxy(req.Proxy, req.NoProxy))
+		errs = append(errs, httpconnect.SetProxy(req.Proxy, req.NoProxy))
 	}
 	if req.Manager != "" {
 		errs = append(errs, n.cluster.SetEntry(req.Manager))

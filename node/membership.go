@@ -10,13 +10,13 @@ import (
 	cerrdefs "github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/swarm"
 
-	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/crypto"
+	"github.com/ovnd/ovnd/internal/cluster"
 	"github.com/ovnd/ovnd/internal/model"
-	"github.com/ovnd/ovnd/internal/wait/wakeup"
+	"github.com/ovnd/ovnd/internal/wakeup"
+	"github.com/ovnd/ovnd/node/internal/overlay"
 	"github.com/ovnd/ovnd/node/internal/subsystem"
-	"github.com/ovnd/ovnd/node/overlay"
-	"github.com/ovnd/ovnd/node/workload"
+	"github.com/ovnd/ovnd/node/internal/workload"
 )
 
 // swarmHooks receives the swarm's decisions and passes them to the goroutine that runs

@@ -8,7 +8,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/ovnd/ovnd/api/types"
-	"github.com/ovnd/ovnd/cluster"
+	"github.com/ovnd/ovnd/internal/cluster"
 	"github.com/ovnd/ovnd/internal/guest/endpoint/sessions"
 )
 

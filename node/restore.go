@@ -14,15 +14,15 @@ import (
 	"slices"
 	"time"
 
-	"github.com/ovnd/ovnd/cluster"
-	"github.com/ovnd/ovnd/containerfs"
-	"github.com/ovnd/ovnd/internal/control/backup"
+	"github.com/ovnd/ovnd/internal/cluster"
+	"github.com/ovnd/ovnd/internal/cluster/backup"
 	"github.com/ovnd/ovnd/internal/disk/atomicfile"
 	"github.com/ovnd/ovnd/internal/disk/inode"
 	"github.com/ovnd/ovnd/internal/disk/jsonfile"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
+	"github.com/ovnd/ovnd/internal/image/containerfs"
 	"github.com/ovnd/ovnd/node/config"
-	"github.com/ovnd/ovnd/node/images"
+	"github.com/ovnd/ovnd/node/internal/images"
 )
 
 // ErrHasSwarm reports that [Restore] would overwrite a node's membership of a swarm.

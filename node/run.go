@@ -9,10 +9,10 @@ import (
 
 	"github.com/ovnd/ovnd/internal/disk/statedir"
 	"github.com/ovnd/ovnd/internal/guest/sidecar"
-	"github.com/ovnd/ovnd/internal/proxy/handover"
-	"github.com/ovnd/ovnd/internal/wait/wakeup"
+	"github.com/ovnd/ovnd/internal/tcp/handover"
+	"github.com/ovnd/ovnd/internal/wakeup"
+	"github.com/ovnd/ovnd/node/internal/overlay"
 	"github.com/ovnd/ovnd/node/internal/subsystem"
-	"github.com/ovnd/ovnd/node/overlay"
 )
 
 // subsystems are the subsystems that run as long as the process.

@@ -5,7 +5,7 @@ import (
 	"path/filepath"
 	"testing"
 
-	"github.com/ovnd/ovnd/cluster"
+	"github.com/ovnd/ovnd/internal/cluster"
 )
 
 // Tasks may need a restarted manager before it can answer requests for the swarm. `ovnd up`

@@ -9,12 +9,12 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/ovnd/ovnd/api/types"
-	"github.com/ovnd/ovnd/internal/control/limits"
 	"github.com/ovnd/ovnd/internal/host/envproxy"
 	"github.com/ovnd/ovnd/internal/proc/buildinfo"
+	"github.com/ovnd/ovnd/internal/proc/limits"
 )
 
-// Status implements api.OvndBackend.
+// Status implements apiserver.OvndBackend.
 func (n *Node) Status(ctx context.Context) (types.Status, error) {
 	info := n.cluster.Info(ctx)
 	st := n.processStatus()
@@ -65,7 +65,7 @@ func (n *Node) emptyCounters(nodeID string) types.Counters {
 	}
 }
 
-// Counters implements api.CounterBackend. Each worker of the data plane has its own
+// Counters implements apiserver.CounterBackend. Each worker of the data plane has its own
 // counters; this call adds them up.
 func (n *Node) Counters() types.Counters {
 	c := n.emptyCounters(n.cluster.NodeID())
@@ -79,7 +79,7 @@ func (n *Node) Counters() types.Counters {
 	return c
 }
 
-// Ping implements api.CounterBackend.
+// Ping implements apiserver.CounterBackend.
 func (n *Node) Ping(ctx context.Context, req types.PingRequest) (types.PingResponse, error) {
 	return n.proxies.Ping(ctx, req)
 }

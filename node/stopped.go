@@ -7,7 +7,7 @@ import (
 	"github.com/ovnd/ovnd/internal/disk/statedir"
 	"github.com/ovnd/ovnd/internal/guest"
 	"github.com/ovnd/ovnd/node/config"
-	"github.com/ovnd/ovnd/node/workload"
+	"github.com/ovnd/ovnd/node/internal/workload"
 )
 
 // Leftovers are what a node has left behind because it was killed.

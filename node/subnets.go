@@ -9,14 +9,14 @@ import (
 
 	"github.com/moby/moby/api/types/network"
 
-	"github.com/ovnd/ovnd/addrpool"
+	"github.com/ovnd/ovnd/internal/host/netmon"
 	"github.com/ovnd/ovnd/internal/host/subnets"
 )
 
 // createInSwarm creates a network of the swarm. A swarm keeps its address pool for good, but a VPN that comes later
 // may claim all of that pool. A network without a subnet then gets one from the pool that a new swarm would have.
 func (b networkBackend) createInSwarm(ctx context.Context, req network.CreateRequest) (id, warning string, err error) {
-	routes, _ := addrpool.MachineRoutes() // without them the swarm chooses
+	routes, _ := netmon.MachineRoutes() // without them the swarm chooses
 	hasSubnet := req.IPAM != nil && len(req.IPAM.Config) > 0
 	isRouted := func(pool netip.Prefix) bool { return slices.ContainsFunc(routes, covers(pool)) }
 	if hasSubnet || !slices.ContainsFunc(subnets.SwarmPools, isRouted) {

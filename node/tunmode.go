@@ -14,7 +14,7 @@ import (
 	"github.com/moby/sys/mountinfo"
 
 	"github.com/ovnd/ovnd/api/types"
-	"github.com/ovnd/ovnd/cluster/spec"
+	"github.com/ovnd/ovnd/internal/cluster/spec"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/proc/allowance"
 	"github.com/ovnd/ovnd/node/config"

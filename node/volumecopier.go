@@ -7,11 +7,11 @@ import (
 
 	"github.com/moby/moby/api/types/events"
 
-	"github.com/ovnd/ovnd/api"
-	"github.com/ovnd/ovnd/containerfs"
-	"github.com/ovnd/ovnd/internal/control/volumecopy"
+	"github.com/ovnd/ovnd/internal/apiserver"
+	"github.com/ovnd/ovnd/internal/cluster/volumecopy"
+	"github.com/ovnd/ovnd/internal/image/containerfs"
 	"github.com/ovnd/ovnd/internal/model"
-	"github.com/ovnd/ovnd/node/images"
+	"github.com/ovnd/ovnd/node/internal/images"
 )
 
 // volumeCopier returns the copier of the swarm's volumes. It may be called before the node has its parts.
@@ -20,8 +20,8 @@ func (n *Node) volumeCopier() model.VolumeCopier {
 		Self:   func() string { return n.cluster.NodeID() },
 		Grants: &n.grants,
 		Run: func(ctx context.Context, nodeID string, step volumecopy.Step, report func(volumecopy.Report)) error {
-			cfg := api.Config{Swarm: swarmBackend{n.cluster, n}, Nodes: nodeDialer{n}, VolumeAgent: n.volumeAgent}
-			return api.RunVolumeSteps(cfg)(ctx, nodeID, step, report)
+			cfg := apiserver.Config{Swarm: swarmBackend{n.cluster, n}, Nodes: nodeDialer{n}, VolumeAgent: n.volumeAgent}
+			return apiserver.RunVolumeSteps(cfg)(ctx, nodeID, step, report)
 		},
 		NodeName: func(nodeID string) string {
 			node, _ := n.cluster.GetNode(nodeID) // the ID does too

@@ -6,7 +6,7 @@ import (
 
 	"github.com/moby/moby/api/types/swarm"
 
-	"github.com/ovnd/ovnd/api"
+	"github.com/ovnd/ovnd/internal/apiserver"
 	"github.com/ovnd/ovnd/internal/model"
 )
 
@@ -19,7 +19,7 @@ type lazyVolumeFinder struct{ node *Node }
 // FindVolumes implements model.VolumeFinder.
 func (f lazyVolumeFinder) FindVolumes(ctx context.Context, nodeIDs []string, q model.VolumeQuery) map[string]model.VolumeAnswer {
 	n := f.node
-	return api.NewVolumeFinder(api.Config{
+	return apiserver.NewVolumeFinder(apiserver.Config{
 		Swarm: swarmBackend{n.cluster, n}, Nodes: nodeDialer{n}, Containers: n.containers,
 		Volumes: n.images.VolumeBackend(n.events, n.containers.VolumeUsers),
 	}).FindVolumes(ctx, nodeIDs, q)

@@ -32,7 +32,7 @@ var modules = []string{
 
 var (
 	// forbiddenPackages of this module need Linux, or take over the process.
-	forbiddenPackages = regexp.MustCompile(`^` + module + `/((api|cluster|node|sandbox)(/|$)|(dataplane|discovery|netstack)$)`)
+	forbiddenPackages = regexp.MustCompile(`^` + module + `/((api|node|internal/(apiserver|cluster|sandbox))(/|$)|(dataplane|discovery|netstack)$)`)
 	// forbiddenCode breaks with other versions of dependencies, or changes something global.
 	forbiddenCode = regexp.MustCompile(`(?m)^//go:linkname .*|^func init\(|signal\.(Notify|Ignore)|GOMAXPROCS\([^0]|debug\.Set|os\.Std(err|out)|` +
 		`\b(slog\.(Set)?Default|s?log\.(Set|Print|Fatal)|(http|net)\.Default\w+ = )`)

@@ -30,7 +30,7 @@ func TestLauncherOnARM64(t *testing.T) {
 		t.Skip("no qemu-aarch64-static on this machine (Debian: qemu-user-static)")
 	}
 	program := filepath.Join(t.TempDir(), "test")
-	build := gocmd.Command(nil, "test", "-c", "-vet=off", "-o", program, "../sandbox/container/launch")
+	build := gocmd.Command(nil, "test", "-c", "-vet=off", "-o", program, "../internal/sandbox/container/launch")
 	build.Env = append(os.Environ(), "GOARCH=arm64", "CGO_ENABLED=0")
 	if out, err := build.CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)

@@ -14,8 +14,8 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
+	"github.com/ovnd/ovnd/internal/lab"
 	"github.com/ovnd/ovnd/internal/testutil/gocmd"
-	"github.com/ovnd/ovnd/lab"
 )
 
 func TestMain(m *testing.M) {

@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ovnd/ovnd/lab"
+	"github.com/ovnd/ovnd/internal/lab"
 )
 
 // nginxConf configures a server that answers with its host name and the client's address.

@@ -34,8 +34,8 @@ jobs:
         run: go install ./cmd/ovnd
       - name: Test the portable packages
         run: >-
-          go test ./encap ./internal/disk/atomicfile ./internal/disk/statedir ./internal/model/directory ./internal/host/localsock ./internal/proxy/splice
-          ./internal/udp/sendq ./internal/proxy/listeners ./internal/text/tokentext ./internal/guest/endpoint/... ./internal/guest/daemon ./netstack/proxy ./internal/udp/udpflow ./cmd/ovnd/internal/background
+          go test ./encap ./internal/disk/atomicfile ./internal/disk/statedir ./internal/model/directory ./internal/host/localsock ./internal/tcp/splice
+          ./internal/udp/sendq ./internal/tcp/listeners ./internal/text/tokentext ./internal/guest/endpoint/... ./netstack/userstack ./internal/guest/daemon ./netstack/proxy ./internal/udp/udpflow ./cmd/ovnd/internal/background
       - name: Try the program
         run: .ci/laptop
         env:

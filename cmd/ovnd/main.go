@@ -7,7 +7,7 @@
 // The program links about 1,580 packages, most of them from SwarmKit, docker/cli, Compose,
 // moby, BuildKit and gVisor. "go install …@VERSION" allows no replace directive, so ovnd cannot drop the dependencies
 // of these modules: cfssl, etcd's API, OpenTelemetry and libnetwork's bridge driver. text/template makes the linker
-// keep unused methods. Package api has its own mux, because moby's server would link dockerd's configuration.
+// keep unused methods. Package apiserver has its own mux, because moby's server would link dockerd's configuration.
 package main
 
 import (

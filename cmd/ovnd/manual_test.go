@@ -29,9 +29,9 @@ import (
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/compose"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/startup"
+	"github.com/ovnd/ovnd/internal/metrics"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/testutil/gocmd"
-	"github.com/ovnd/ovnd/metrics"
 )
 
 const module = "github.com/ovnd/ovnd/"

@@ -5,24 +5,24 @@ import (
 	"path/filepath"
 
 	"github.com/ovnd/ovnd/bench"
-	"github.com/ovnd/ovnd/cmd/ovnd/demo"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/builds"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/compose"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/demo"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/entry"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/localswarm"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/test"
-	"github.com/ovnd/ovnd/containerfs"
-	"github.com/ovnd/ovnd/doctor"
-	"github.com/ovnd/ovnd/image"
 	"github.com/ovnd/ovnd/internal/build/worker"
-	"github.com/ovnd/ovnd/sandbox"
-	"github.com/ovnd/ovnd/sandbox/container"
-	"github.com/ovnd/ovnd/sandbox/whoami"
+	"github.com/ovnd/ovnd/internal/diagnose/doctor"
+	"github.com/ovnd/ovnd/internal/image"
+	"github.com/ovnd/ovnd/internal/image/containerfs"
+	"github.com/ovnd/ovnd/internal/sandbox"
+	"github.com/ovnd/ovnd/internal/sandbox/container"
+	"github.com/ovnd/ovnd/internal/sandbox/whoami"
 
 	// These run before the large packages are initialized.
 	_ "github.com/ovnd/ovnd/cmd/ovnd/internal/early"
-	_ "github.com/ovnd/ovnd/sandbox/early"
-	_ "github.com/ovnd/ovnd/sandbox/whoami/early"
+	_ "github.com/ovnd/ovnd/internal/sandbox/early"
+	_ "github.com/ovnd/ovnd/internal/sandbox/whoami/early"
 )
 
 // roles lists all roles. A process takes the first one that matches; roles for which

@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/encap"
-	"github.com/ovnd/ovnd/lab"
+	"github.com/ovnd/ovnd/internal/lab"
 )
 
 // packets returns IP packets of several kinds.

@@ -4,7 +4,7 @@ import (
 	"encoding/binary"
 
 	"github.com/ovnd/ovnd/encap"
-	"github.com/ovnd/ovnd/internal/proxy/clientaddr"
+	"github.com/ovnd/ovnd/internal/tcp/clientaddr"
 )
 
 /* Generic receive offload (GRO)

@@ -15,7 +15,7 @@ import (
 	"gvisor.dev/gvisor/pkg/tcpip/transport/tcp"
 	"gvisor.dev/gvisor/pkg/tcpip/transport/udp"
 
-	"github.com/ovnd/ovnd/internal/stacklink"
+	"github.com/ovnd/ovnd/netstack/stacklink"
 )
 
 // MTU is the maximum size of a packet in bytes: the minimum that IPv6 allows, so that

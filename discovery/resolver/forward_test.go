@@ -17,7 +17,7 @@ import (
 	"github.com/miekg/dns"
 
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/internal/proxy/serving"
+	"github.com/ovnd/ovnd/internal/tcp/serving"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 )
 

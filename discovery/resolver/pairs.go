@@ -5,7 +5,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ovnd/ovnd/internal/wait/backoff"
+	"github.com/ovnd/ovnd/internal/backoff"
 )
 
 // getaddrinfo asks for A and AAAA at once, and its search ends at the first name that has either. A lookup for one

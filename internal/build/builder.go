@@ -12,10 +12,10 @@ import (
 
 	cerrdefs "github.com/containerd/errdefs"
 
-	"github.com/ovnd/ovnd/image"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
-	"github.com/ovnd/ovnd/internal/imagefs/buildcache"
-	"github.com/ovnd/ovnd/internal/imagefs/layers"
+	"github.com/ovnd/ovnd/internal/image"
+	"github.com/ovnd/ovnd/internal/image/buildcache"
+	"github.com/ovnd/ovnd/internal/image/layers"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/proc/nschild"
 )

@@ -21,7 +21,7 @@ import (
 	"github.com/tonistiigi/fsutil"
 	fstypes "github.com/tonistiigi/fsutil/types"
 
-	"github.com/ovnd/ovnd/containerfs"
+	"github.com/ovnd/ovnd/internal/image/containerfs"
 )
 
 // The limits of a context, and of a download.

@@ -20,8 +20,8 @@ import (
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 	"github.com/tonistiigi/fsutil"
 
-	"github.com/ovnd/ovnd/image"
 	"github.com/ovnd/ovnd/internal/build/worker"
+	"github.com/ovnd/ovnd/internal/image"
 )
 
 // ImageExporter is the type of the output that stores an image.

@@ -13,8 +13,8 @@ import (
 	"github.com/moby/buildkit/session"
 	"github.com/opencontainers/go-digest"
 
-	"github.com/ovnd/ovnd/image"
 	"github.com/ovnd/ovnd/internal/build/worker"
+	"github.com/ovnd/ovnd/internal/image"
 )
 
 // A Client is the program that has asked for a build.

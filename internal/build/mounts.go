@@ -16,8 +16,8 @@ import (
 
 	"github.com/ovnd/ovnd/internal/build/worker"
 	"github.com/ovnd/ovnd/internal/disk/inode"
-	"github.com/ovnd/ovnd/internal/imagefs/buildcache"
-	"github.com/ovnd/ovnd/internal/imagefs/layers"
+	"github.com/ovnd/ovnd/internal/image/buildcache"
+	"github.com/ovnd/ovnd/internal/image/layers"
 	"github.com/ovnd/ovnd/internal/model"
 )
 

@@ -15,7 +15,7 @@ import (
 	"github.com/moby/buildkit/solver/pb"
 
 	"github.com/ovnd/ovnd/internal/build/worker"
-	"github.com/ovnd/ovnd/internal/imagefs/layers"
+	"github.com/ovnd/ovnd/internal/image/layers"
 	"github.com/ovnd/ovnd/internal/model"
 )
 

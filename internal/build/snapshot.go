@@ -13,9 +13,9 @@ import (
 
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 
-	"github.com/ovnd/ovnd/image"
 	"github.com/ovnd/ovnd/internal/build/worker"
-	"github.com/ovnd/ovnd/internal/imagefs/buildcache"
+	"github.com/ovnd/ovnd/internal/image"
+	"github.com/ovnd/ovnd/internal/image/buildcache"
 )
 
 // keyVersion changes when the same inputs come to give another layer.

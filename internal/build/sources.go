@@ -14,7 +14,7 @@ import (
 	"github.com/moby/buildkit/solver/pb"
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 
-	"github.com/ovnd/ovnd/image"
+	"github.com/ovnd/ovnd/internal/image"
 )
 
 func checkSource(op *pb.SourceOp) error {

@@ -10,8 +10,8 @@ import (
 	"github.com/moby/patternmatcher"
 	"github.com/tonistiigi/fsutil"
 
-	"github.com/ovnd/ovnd/image"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
+	"github.com/ovnd/ovnd/internal/image"
 )
 
 // A CI job may have state directories and caches in its workspace, and `COPY .` would put keys and unpacked images into

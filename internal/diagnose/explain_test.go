@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"github.com/ovnd/ovnd/api/types"
-	"github.com/ovnd/ovnd/internal/proxy/listeners"
+	"github.com/ovnd/ovnd/internal/tcp/listeners"
 )
 
 var (

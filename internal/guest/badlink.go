@@ -7,8 +7,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/ovnd/ovnd/internal/wait/backoff"
-	"github.com/ovnd/ovnd/internal/wait/wakeup"
+	"github.com/ovnd/ovnd/internal/backoff"
+	"github.com/ovnd/ovnd/internal/wakeup"
 )
 
 // This file judges the link that a sidecar uses.

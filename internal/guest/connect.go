@@ -10,11 +10,11 @@ import (
 
 	cerrdefs "github.com/containerd/errdefs"
 
+	"github.com/ovnd/ovnd/internal/backoff"
 	"github.com/ovnd/ovnd/internal/guest/wire"
 	"github.com/ovnd/ovnd/internal/proc/buildinfo"
-	"github.com/ovnd/ovnd/internal/proxy/eyeballs"
-	"github.com/ovnd/ovnd/internal/proxy/liveness"
-	"github.com/ovnd/ovnd/internal/wait/backoff"
+	"github.com/ovnd/ovnd/internal/tcp/eyeballs"
+	"github.com/ovnd/ovnd/internal/tcp/liveness"
 )
 
 const (

@@ -13,10 +13,10 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/ovnd/ovnd/internal/guest/wire"
-	"github.com/ovnd/ovnd/internal/proxy/eyeballs"
-	"github.com/ovnd/ovnd/internal/proxy/liveness"
+	"github.com/ovnd/ovnd/internal/tcp/eyeballs"
+	"github.com/ovnd/ovnd/internal/tcp/httpconnect"
+	"github.com/ovnd/ovnd/internal/tcp/liveness"
 	"github.com/ovnd/ovnd/internal/udp/sendq"
-	"github.com/ovnd/ovnd/nat/connect"
 )
 
 const (
@@ -60,7 +60,7 @@ func (c *Client) dialWith(ctx context.Context, addr string, config *tls.Config) 
 		return conn, err
 	}
 	direct := func(ctx context.Context) (net.Conn, error) { return dialDirect(ctx, addr) }
-	conn, err := connect.Handshake(ctx, addr, direct, func(ctx context.Context, raw net.Conn) (*managerConn, error) {
+	conn, err := httpconnect.Handshake(ctx, addr, direct, func(ctx context.Context, raw net.Conn) (*managerConn, error) {
 		return handshake(ctx, raw, addr, config)
 	})
 	if err != nil {

@@ -16,7 +16,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/ovnd/ovnd/internal/guest/wire"
-	"github.com/ovnd/ovnd/internal/wait/wakeup"
+	"github.com/ovnd/ovnd/internal/wakeup"
 )
 
 // keyLen is the length of an endpoint's key.

@@ -12,9 +12,9 @@ import (
 
 	cerrdefs "github.com/containerd/errdefs"
 
+	"github.com/ovnd/ovnd/internal/backoff"
 	"github.com/ovnd/ovnd/internal/guest/wire"
-	"github.com/ovnd/ovnd/internal/proxy/eyeballs"
-	"github.com/ovnd/ovnd/internal/wait/backoff"
+	"github.com/ovnd/ovnd/internal/tcp/eyeballs"
 )
 
 // This file gives a running guest another invitation. Within its swarm it stays the same guest. Otherwise a second

@@ -7,9 +7,9 @@ import (
 	"slices"
 	"time"
 
+	"github.com/ovnd/ovnd/internal/backoff"
 	"github.com/ovnd/ovnd/internal/guest/wire"
-	"github.com/ovnd/ovnd/internal/proxy/eyeballs"
-	"github.com/ovnd/ovnd/internal/wait/backoff"
+	"github.com/ovnd/ovnd/internal/tcp/eyeballs"
 )
 
 // A guest moves to another manager while its link still works: if its manager is cut off from the swarm and, as a

@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ovnd/ovnd/internal/wait/backoff"
+	"github.com/ovnd/ovnd/internal/backoff"
 )
 
 // Sidecars spread over the managers without talking to each other: each ranks the managers in a random order of its

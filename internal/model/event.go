@@ -85,7 +85,7 @@ func Subscribers(l *EventLog) int {
 // ContainerEvent returns an event of a container with Docker's attributes: the
 // container's labels, image and name, and those of the action, such as "signal" for
 // kill and "exitCode" for die. The node publishes create, start, kill, die, stop,
-// destroy and health_status. Package api publishes the events of exec and attach.
+// destroy and health_status. Package apiserver publishes the events of exec and attach.
 func ContainerEvent(c Container, action events.Action, attributes map[string]string) events.Message {
 	all := make(map[string]string, len(c.Labels)+len(attributes)+2)
 	maps.Copy(all, c.Labels)

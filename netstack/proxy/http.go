@@ -11,7 +11,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ovnd/ovnd/internal/proxy/splice"
+	"github.com/ovnd/ovnd/internal/tcp/splice"
 )
 
 // lingerTimeout is how long the proxy discards input before it closes a connection. Unread input would

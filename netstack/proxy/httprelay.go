@@ -10,7 +10,7 @@ import (
 	"os"
 	"time"
 
-	"github.com/ovnd/ovnd/internal/proxy/splice"
+	"github.com/ovnd/ovnd/internal/tcp/splice"
 )
 
 // A relay carries one request to its server and the response back. Both directions run at once, and

@@ -13,7 +13,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/ovnd/ovnd/internal/proxy/serving"
+	"github.com/ovnd/ovnd/internal/tcp/serving"
 )
 
 // Sizes of sock_diag(7), in bytes, and offsets into an inet_diag_msg.

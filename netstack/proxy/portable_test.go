@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/internal/host/neterr"
-	"github.com/ovnd/ovnd/internal/proxy/serving"
+	"github.com/ovnd/ovnd/internal/tcp/serving"
 )
 
 // The tests of this file run on every system.

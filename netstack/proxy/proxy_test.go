@@ -21,7 +21,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ovnd/ovnd/lab"
+	"github.com/ovnd/ovnd/internal/lab"
 )
 
 // TestConnect: data and the end of each direction are passed on, including data

@@ -8,9 +8,9 @@ import (
 	"net"
 	"time"
 
-	"github.com/ovnd/ovnd/internal/packet/drops"
-	"github.com/ovnd/ovnd/internal/proxy/serving"
-	"github.com/ovnd/ovnd/internal/proxy/splice"
+	"github.com/ovnd/ovnd/dataplane/drops"
+	"github.com/ovnd/ovnd/internal/tcp/serving"
+	"github.com/ovnd/ovnd/internal/tcp/splice"
 )
 
 const (

@@ -6,7 +6,7 @@ import (
 	"net"
 	"time"
 
-	"github.com/ovnd/ovnd/internal/proxy/serving"
+	"github.com/ovnd/ovnd/internal/tcp/serving"
 )
 
 // serveSOCKS serves a client that speaks SOCKS5 to its end.

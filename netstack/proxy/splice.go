@@ -4,7 +4,7 @@ import (
 	"context"
 	"net"
 
-	"github.com/ovnd/ovnd/internal/proxy/splice"
+	"github.com/ovnd/ovnd/internal/tcp/splice"
 )
 
 // A splicer is a connection of package netstack, which has a faster way to copy. Guests do not link that package.

@@ -6,8 +6,8 @@ import (
 	"context"
 	"net"
 
-	"github.com/ovnd/ovnd/internal/proxy/listeners"
-	"github.com/ovnd/ovnd/internal/proxy/serving"
+	"github.com/ovnd/ovnd/internal/tcp/listeners"
+	"github.com/ovnd/ovnd/internal/tcp/serving"
 )
 
 // dialFor dials on behalf of a client. These systems cannot cheaply tell a client that has gone from one

@@ -5,7 +5,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/ovnd/ovnd/internal/proxy/listeners"
+	"github.com/ovnd/ovnd/internal/tcp/listeners"
 )
 
 func isThisUser(uid uint32) bool { return int(uid) == os.Geteuid() }

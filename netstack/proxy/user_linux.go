@@ -9,7 +9,7 @@ import (
 
 	"github.com/prometheus/procfs"
 
-	"github.com/ovnd/ovnd/internal/proxy/serving"
+	"github.com/ovnd/ovnd/internal/tcp/serving"
 )
 
 // overflowUID is the user ID that the kernel reports for users without a mapping in a

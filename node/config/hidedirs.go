@@ -10,7 +10,7 @@ import (
 	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"
 
-	"github.com/ovnd/ovnd/sandbox/container"
+	"github.com/ovnd/ovnd/internal/sandbox/container"
 )
 
 // A taskView is the mount namespace of a running task, named by one of its

@@ -10,8 +10,8 @@ import (
 	"time"
 
 	results "github.com/ovnd/ovnd/bench/report"
+	"github.com/ovnd/ovnd/internal/lab"
 	"github.com/ovnd/ovnd/internal/testutil/tier"
-	"github.com/ovnd/ovnd/lab"
 )
 
 // A knownLine has rates in Mbit/s, and the delay and queue below.

@@ -13,9 +13,9 @@ import (
 	"time"
 
 	results "github.com/ovnd/ovnd/bench/report"
+	"github.com/ovnd/ovnd/internal/lab"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/internal/testutil/tier"
-	"github.com/ovnd/ovnd/lab"
 )
 
 // TestBenchPeer measures between two machines by a real sshd: across a router with a smaller MTU, and then through NAT.

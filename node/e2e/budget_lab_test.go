@@ -17,8 +17,8 @@ import (
 
 	"golang.org/x/net/proxy"
 
+	"github.com/ovnd/ovnd/internal/lab"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
-	"github.com/ovnd/ovnd/lab"
 )
 
 // The requests to a bulk server. Each is followed by a size of 4 bytes.

@@ -20,7 +20,7 @@ import (
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 	"github.com/google/go-containerregistry/pkg/v1/tarball"
 
-	"github.com/ovnd/ovnd/lab"
+	"github.com/ovnd/ovnd/internal/lab"
 )
 
 // buildBase returns the archive of an image with BusyBox, setcap, a gosu, and the user app.

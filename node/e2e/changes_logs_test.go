@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/ovnd/ovnd/lab"
+	"github.com/ovnd/ovnd/internal/lab"
 )
 
 // This file checks the logs in TestSwarmHeals.

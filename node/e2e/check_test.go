@@ -9,9 +9,9 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/ovnd/ovnd/internal/lab"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/internal/testutil/tier"
-	"github.com/ovnd/ovnd/lab"
 )
 
 // TestCheck makes each step of "ovnd check" fail, on a manager, a worker and guests. The source is on n2, n3 has

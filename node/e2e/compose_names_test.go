@@ -8,9 +8,9 @@ import (
 	"testing"
 
 	"github.com/creack/pty"
+	"github.com/ovnd/ovnd/internal/lab"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/internal/testutil/tier"
-	"github.com/ovnd/ovnd/lab"
 )
 
 // namesFile has a database with two replicas, and clients. It takes the address of a name server outside.

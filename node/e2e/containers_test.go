@@ -14,8 +14,8 @@ import (
 
 	"github.com/creack/pty"
 
+	"github.com/ovnd/ovnd/internal/lab"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
-	"github.com/ovnd/ovnd/lab"
 )
 
 // TestContainers uses the stock docker CLI with a task of a service and a process of

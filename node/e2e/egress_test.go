@@ -17,9 +17,9 @@ import (
 	"github.com/miekg/dns"
 	"golang.org/x/sys/unix"
 
+	"github.com/ovnd/ovnd/internal/lab"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/internal/testutil/tier"
-	"github.com/ovnd/ovnd/lab"
 )
 
 // An outsideHost is a machine with a name server for *.test, a TLS server on port 443 and an agent. All names have

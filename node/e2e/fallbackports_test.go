@@ -6,9 +6,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/ovnd/ovnd/internal/lab"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/internal/testutil/tier"
-	"github.com/ovnd/ovnd/lab"
 )
 
 // wantMove runs a command that succeeds. It has to report the move of a fallback port, or none if move is empty.

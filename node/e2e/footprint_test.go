@@ -10,9 +10,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ovnd/ovnd/internal/lab"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/internal/testutil/tier"
-	"github.com/ovnd/ovnd/lab"
 )
 
 // The most memory that a node has of its own, in MB: a manager with ten endpoints, a worker
@@ -98,7 +98,7 @@ func TestAllocationsAtStart(t *testing.T) {
 		got, want int
 	}{
 		{"prefault", before["cmd/ovnd/internal/early"], 50_000},
-		{"a shim", before["sandbox/early"], allocatedForShim},
+		{"a shim", before["internal/sandbox/early"], allocatedForShim},
 		{"a command", total, allocatedForCommand},
 	} {
 		t.Logf("%d bytes before %s runs", c.got, c.what)

@@ -12,10 +12,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ovnd/ovnd/internal/lab"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/internal/testutil/gocmd"
 	"github.com/ovnd/ovnd/internal/testutil/tier"
-	"github.com/ovnd/ovnd/lab"
 )
 
 // maxOvnetProgram is the size in bytes of a stripped program that joins and fetches a page.
@@ -171,6 +171,6 @@ func TestWineOvnet(t *testing.T) {
 	}
 	l.prints("web.1.", w.build("github.com/ovnd/ovnd/ovnet/examples/fetch"), "http://web")
 	tests := filepath.Join(w.dir, "userstack.test.exe")
-	gocmd.Run(t, windowsEnv, "test", "-c", "-vet=off", "-overlay", w.overlay, "-o", tests, "github.com/ovnd/ovnd/internal/guest/endpoint/userstack")
+	gocmd.Run(t, windowsEnv, "test", "-c", "-vet=off", "-overlay", w.overlay, "-o", tests, "github.com/ovnd/ovnd/netstack/userstack")
 	l.prints("--- PASS: TestWinsockCodes", tests, "-test.v")
 }

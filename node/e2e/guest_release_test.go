@@ -3,8 +3,8 @@ package e2e
 import (
 	"testing"
 
+	"github.com/ovnd/ovnd/internal/lab"
 	"github.com/ovnd/ovnd/internal/testutil/tier"
-	"github.com/ovnd/ovnd/lab"
 )
 
 // TestGuestsAcrossReleases runs guests of the previous release with a manager of this version, and the reverse.

@@ -14,10 +14,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ovnd/ovnd/internal/guest/endpoint/userstack"
 	"github.com/ovnd/ovnd/internal/guest/wire"
+	"github.com/ovnd/ovnd/internal/lab"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
-	"github.com/ovnd/ovnd/lab"
+	"github.com/ovnd/ovnd/netstack/userstack"
 )
 
 // A rogue is a guest of our own that speaks the wire format and ignores the rules.

@@ -24,11 +24,11 @@ import (
 
 	"github.com/ovnd/ovnd/api/client"
 	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/internal/lab"
+	"github.com/ovnd/ovnd/internal/sandbox/container"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/internal/testutil/gocmd"
 	"github.com/ovnd/ovnd/internal/testutil/tier"
-	"github.com/ovnd/ovnd/lab"
-	"github.com/ovnd/ovnd/sandbox/container"
 )
 
 // ovndPath is the program under test.

@@ -9,9 +9,9 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/ovnd/ovnd/internal/lab"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/internal/testutil/tier"
-	"github.com/ovnd/ovnd/lab"
 )
 
 // A node that reaches an HTTP proxy and nothing else joins a swarm, uses a service, serves one

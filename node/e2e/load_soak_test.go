@@ -8,9 +8,9 @@ import (
 
 	"github.com/prometheus/procfs"
 
+	"github.com/ovnd/ovnd/internal/lab"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/internal/testutil/tier"
-	"github.com/ovnd/ovnd/lab"
 )
 
 // A loadClient is an agent with the URL to which it sends a steady load.

@@ -7,8 +7,8 @@ import (
 	"strings"
 
 	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/internal/lab"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
-	"github.com/ovnd/ovnd/lab"
 )
 
 // This file has the subtests of TestDockerNode for the features that Docker's nodes lack.

@@ -7,8 +7,8 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/ovnd/ovnd/internal/lab"
 	"github.com/ovnd/ovnd/internal/testutil/tier"
-	"github.com/ovnd/ovnd/lab"
 )
 
 // TestMulticastPrograms runs programs that find each other by multicast on two nodes. None names an interface.

@@ -10,9 +10,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ovnd/ovnd/internal/lab"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/internal/testutil/tier"
-	"github.com/ovnd/ovnd/lab"
 )
 
 // longest is how long a connection may be silent when its path changes.

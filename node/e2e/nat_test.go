@@ -3,8 +3,8 @@ package e2e
 import (
 	"testing"
 
+	"github.com/ovnd/ovnd/internal/lab"
 	"github.com/ovnd/ovnd/internal/testutil/tier"
-	"github.com/ovnd/ovnd/lab"
 )
 
 // TestNodesBehindNAT connects a server with machines that nobody can reach: two homes with the

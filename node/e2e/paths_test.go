@@ -7,9 +7,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ovnd/ovnd/internal/lab"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/internal/testutil/tier"
-	"github.com/ovnd/ovnd/lab"
 )
 
 // narrow makes a host drop arriving UDP packets above a size, and all fragments, without any ICMP.

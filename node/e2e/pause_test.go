@@ -8,9 +8,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/ovnd/ovnd/internal/lab"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/internal/testutil/tier"
-	"github.com/ovnd/ovnd/lab"
 )
 
 const trapsSignals = `trap 'echo got USR1' USR1; trap 'exit 7' TERM; echo trapping; while :; do sleep 0.05; done`

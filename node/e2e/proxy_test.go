@@ -14,9 +14,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ovnd/ovnd/internal/lab"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/internal/testutil/tier"
-	"github.com/ovnd/ovnd/lab"
 )
 
 // proxyAt is the address of the nodes' proxies in these tests.

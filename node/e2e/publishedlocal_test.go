@@ -8,7 +8,7 @@ import (
 
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/internal/testutil/tier"
-	"github.com/ovnd/ovnd/node/overlay"
+	"github.com/ovnd/ovnd/node/internal/overlay"
 )
 
 var clientLine = regexp.MustCompile(`(?m)^client: +(\S+)$`)

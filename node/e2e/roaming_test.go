@@ -6,9 +6,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ovnd/ovnd/internal/lab"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/internal/testutil/tier"
-	"github.com/ovnd/ovnd/lab"
 )
 
 // A worker behind NAT keeps its process when it changes its Wi-Fi, so its session with the managers

@@ -8,9 +8,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/ovnd/ovnd/internal/lab"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/internal/testutil/tier"
-	"github.com/ovnd/ovnd/lab"
 )
 
 // nginxSizes returns the sizes of the default pages of this machine's nginx, in bytes.

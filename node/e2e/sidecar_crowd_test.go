@@ -18,10 +18,10 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/internal/backoff"
+	"github.com/ovnd/ovnd/internal/lab"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
-	"github.com/ovnd/ovnd/internal/wait/backoff"
-	"github.com/ovnd/ovnd/internal/wait/wakeup"
-	"github.com/ovnd/ovnd/lab"
+	"github.com/ovnd/ovnd/internal/wakeup"
 )
 
 // A deployment is a swarm with many sidecars of the service "web". Its worker has their database and their clients, so

@@ -16,9 +16,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ovnd/ovnd/internal/backoff"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/internal/testutil/tier"
-	"github.com/ovnd/ovnd/internal/wait/backoff"
 )
 
 // TestPod follows a sidecar through its life, as a guest, as a member, and as the small program, whose daemon is also

@@ -5,9 +5,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/ovnd/ovnd/internal/lab"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/internal/testutil/tier"
-	"github.com/ovnd/ovnd/lab"
 )
 
 // createMembers returns the command for the service db, whose two tasks run a script, and start until check passes.

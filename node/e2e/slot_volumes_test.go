@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/ovnd/ovnd/image"
+	"github.com/ovnd/ovnd/internal/image"
 	"github.com/ovnd/ovnd/internal/testutil/tier"
 )
 

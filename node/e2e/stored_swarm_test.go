@@ -16,8 +16,8 @@ import (
 
 	"github.com/ovnd/ovnd/api/client"
 	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/internal/lab"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
-	"github.com/ovnd/ovnd/lab"
 )
 
 // A storedSwarm is the running swarm of a fixture of the scene "swarm".

@@ -10,8 +10,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ovnd/ovnd/internal/lab"
 	"github.com/ovnd/ovnd/internal/testutil/tier"
-	"github.com/ovnd/ovnd/lab"
 )
 
 // TestStreams draws histories for both ends of a TCP connection, and plays each on every way of TestWays and on a bare

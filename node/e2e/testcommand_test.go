@@ -12,10 +12,10 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/ovnd/ovnd/internal/lab"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/internal/testutil/gocmd"
 	"github.com/ovnd/ovnd/internal/testutil/tier"
-	"github.com/ovnd/ovnd/lab"
 )
 
 // testUser returns a user of `ovnd test`, whose node never runs. files are in the working directory, each as a

@@ -9,10 +9,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ovnd/ovnd/internal/lab"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/testutil/gocmd"
 	"github.com/ovnd/ovnd/internal/testutil/tier"
-	"github.com/ovnd/ovnd/lab"
 )
 
 const (

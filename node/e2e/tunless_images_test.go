@@ -7,9 +7,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/ovnd/ovnd/internal/lab"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/internal/testutil/tier"
-	"github.com/ovnd/ovnd/lab"
 )
 
 // TestImagesWithoutTUN runs containers on a node without TUN devices. They are

@@ -14,8 +14,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ovnd/ovnd/internal/wait/backoff"
-	"github.com/ovnd/ovnd/lab"
+	"github.com/ovnd/ovnd/internal/backoff"
+	"github.com/ovnd/ovnd/internal/lab"
 )
 
 // A loadedSwarm is the swarm of TestUpgrade. The service web has a task on each member.

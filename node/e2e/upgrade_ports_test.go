@@ -15,9 +15,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ovnd/ovnd/internal/backoff"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
 	"github.com/ovnd/ovnd/internal/testutil/tier"
-	"github.com/ovnd/ovnd/internal/wait/backoff"
 )
 
 // TestUpgradeKeepsPortsOpen: no client of a published port is refused during an upgrade, in ingress and in

@@ -14,8 +14,8 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/internal/lab"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
-	"github.com/ovnd/ovnd/lab"
 )
 
 // TestKernelVTEP connects a kernel VXLAN device outside the swarm to a network: once

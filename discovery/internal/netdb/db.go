@@ -15,7 +15,7 @@ import (
 	"github.com/moby/moby/v2/daemon/libnetwork/networkdb"
 	"golang.org/x/time/rate"
 
-	"github.com/ovnd/ovnd/internal/wait/wakeup"
+	"github.com/ovnd/ovnd/internal/wakeup"
 )
 
 // Config configures a DB.

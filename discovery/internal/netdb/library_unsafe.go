@@ -13,7 +13,7 @@ import (
 	"github.com/hashicorp/serf/serf"
 	"github.com/moby/moby/v2/daemon/libnetwork/networkdb"
 
-	"github.com/ovnd/ovnd/internal/private"
+	"github.com/ovnd/ovnd/internal/unexported"
 )
 
 /* Unexported names of memberlist and NetworkDB
@@ -83,31 +83,31 @@ type internals struct {
 func internalsOf(db *networkdb.NetworkDB) (*internals, error) {
 	lib := new(internals)
 	err := errors.Join(
-		private.Read(&lib.members, db, "memberlist"),
-		private.Read(&lib.cancelTimers, db, "cancelCtx"),
-		private.Locate(&lib.tableClock, db, "tableClock"),
-		private.Read(&lib.networkBroadcasts, db, "networkBroadcasts"),
-		private.Read(&lib.nodeBroadcasts, db, "nodeBroadcasts"),
-		private.Read(&lib.failedNodes, db, "failedNodes"),
-		private.Read(&lib.networks, db, "thisNodeNetworks", reflect.TypeFor[network]()),
-		private.Read(&lib.networkNodes, db, "networkNodes"),
+		unexported.Read(&lib.members, db, "memberlist"),
+		unexported.Read(&lib.cancelTimers, db, "cancelCtx"),
+		unexported.Locate(&lib.tableClock, db, "tableClock"),
+		unexported.Read(&lib.networkBroadcasts, db, "networkBroadcasts"),
+		unexported.Read(&lib.nodeBroadcasts, db, "nodeBroadcasts"),
+		unexported.Read(&lib.failedNodes, db, "failedNodes"),
+		unexported.Read(&lib.networks, db, "thisNodeNetworks", reflect.TypeFor[network]()),
+		unexported.Read(&lib.networkNodes, db, "networkNodes"),
 	)
 	if err != nil {
 		return nil, err
 	}
 	return lib, errors.Join(
-		private.Read(&lib.config, lib.members, "config"),
-		private.Read(&lib.broadcasts, lib.members, "broadcasts"),
-		private.Read(&lib.suspicions, lib.members, "nodeTimers"),
-		private.Locate(&lib.nodeLock, lib.members, "nodeLock"),
-		private.Locate(&lib.nodes, lib.members, "nodes", reflect.TypeFor[nodeState]()),
+		unexported.Read(&lib.config, lib.members, "config"),
+		unexported.Read(&lib.broadcasts, lib.members, "broadcasts"),
+		unexported.Read(&lib.suspicions, lib.members, "nodeTimers"),
+		unexported.Locate(&lib.nodeLock, lib.members, "nodeLock"),
+		unexported.Locate(&lib.nodes, lib.members, "nodes", reflect.TypeFor[nodeState]()),
 	)
 }
 
 // setTransport makes NetworkDB use the transport t.
 func setTransport(conf *networkdb.Config, t memberlist.Transport) error {
 	var field *memberlist.Transport
-	if err := private.Locate(&field, conf, "transport"); err != nil {
+	if err := unexported.Locate(&field, conf, "transport"); err != nil {
 		return err
 	}
 	*field = t

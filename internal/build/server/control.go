@@ -15,7 +15,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/ovnd/ovnd/internal/build"
-	"github.com/ovnd/ovnd/internal/imagefs/buildcache"
+	"github.com/ovnd/ovnd/internal/image/buildcache"
 )
 
 // controlService implements the part of BuildKit's service Control that buildx and Compose need.

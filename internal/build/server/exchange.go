@@ -12,7 +12,7 @@ import (
 	gatewaypb "github.com/moby/buildkit/frontend/gateway/pb"
 
 	"github.com/ovnd/ovnd/internal/build"
-	"github.com/ovnd/ovnd/internal/wait/wakeup"
+	"github.com/ovnd/ovnd/internal/wakeup"
 )
 
 // statusBacklog is the number of messages that wait for a client. Beyond it a slow client delays its build.

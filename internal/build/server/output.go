@@ -12,8 +12,8 @@ import (
 	control "github.com/moby/buildkit/api/services/control"
 	"github.com/moby/moby/v2/errdefs"
 
-	"github.com/ovnd/ovnd/image"
 	"github.com/ovnd/ovnd/internal/build"
+	"github.com/ovnd/ovnd/internal/image"
 )
 
 // maxHeld limits the text that a quiet build keeps for the case that it fails, in bytes.

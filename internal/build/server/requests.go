@@ -11,7 +11,7 @@ import (
 	"github.com/moby/moby/v2/errdefs"
 
 	"github.com/ovnd/ovnd/internal/build"
-	"github.com/ovnd/ovnd/internal/wait/wakeup"
+	"github.com/ovnd/ovnd/internal/wakeup"
 )
 
 // An upload is a context that comes by a request of its own: the CLI of Docker 20.10 sends its standard input that way.

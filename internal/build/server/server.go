@@ -26,8 +26,8 @@ import (
 	"github.com/moby/moby/v2/errdefs"
 	"google.golang.org/grpc"
 
+	"github.com/ovnd/ovnd/internal/apiserver/apicore"
 	"github.com/ovnd/ovnd/internal/build"
-	"github.com/ovnd/ovnd/internal/control/apicore"
 )
 
 const (

@@ -13,7 +13,7 @@ import (
 	"github.com/moby/moby/v2/daemon/server/httputils"
 	"github.com/moby/moby/v2/errdefs"
 
-	"github.com/ovnd/ovnd/internal/imagefs/buildcache"
+	"github.com/ovnd/ovnd/internal/image/buildcache"
 )
 
 // idLength is that of BuildKit's IDs, for which Docker's tables have room.

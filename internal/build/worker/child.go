@@ -14,9 +14,9 @@ import (
 	fscopy "github.com/tonistiigi/fsutil/copy"
 	"golang.org/x/sys/unix"
 
-	"github.com/ovnd/ovnd/containerfs"
 	"github.com/ovnd/ovnd/internal/disk/atomicfile"
-	"github.com/ovnd/ovnd/internal/imagefs/layers"
+	"github.com/ovnd/ovnd/internal/image/containerfs"
+	"github.com/ovnd/ovnd/internal/image/layers"
 )
 
 // replySize is the size of a piece of output.

@@ -21,10 +21,10 @@ import (
 	fscopy "github.com/tonistiigi/fsutil/copy"
 	"golang.org/x/sys/unix"
 
-	"github.com/ovnd/ovnd/containerfs"
-	"github.com/ovnd/ovnd/internal/imagefs/layers"
-	"github.com/ovnd/ovnd/internal/imagefs/owners"
-	"github.com/ovnd/ovnd/internal/imagefs/tarfile"
+	"github.com/ovnd/ovnd/internal/image/containerfs"
+	"github.com/ovnd/ovnd/internal/image/layers"
+	"github.com/ovnd/ovnd/internal/image/owners"
+	"github.com/ovnd/ovnd/internal/image/tarfile"
 )
 
 // Files asks for the layer of a COPY, ADD or WORKDIR.

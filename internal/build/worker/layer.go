@@ -10,9 +10,9 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/ovnd/ovnd/containerfs"
-	"github.com/ovnd/ovnd/internal/imagefs/layers"
-	"github.com/ovnd/ovnd/internal/imagefs/owners"
+	"github.com/ovnd/ovnd/internal/image/containerfs"
+	"github.com/ovnd/ovnd/internal/image/layers"
+	"github.com/ovnd/ovnd/internal/image/owners"
 )
 
 // A Layer asks for the changes of a RUN step, as a layer.

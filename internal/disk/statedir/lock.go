@@ -10,7 +10,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/ovnd/ovnd/internal/wait/backoff"
+	"github.com/ovnd/ovnd/internal/backoff"
 )
 
 const (

@@ -19,7 +19,7 @@ import (
 	"net/netip"
 
 	"github.com/ovnd/ovnd/internal/flow/flowtrack"
-	"github.com/ovnd/ovnd/internal/proxy/clientaddr"
+	"github.com/ovnd/ovnd/internal/tcp/clientaddr"
 )
 
 // A Flow is a connection, or the datagrams between two ports.

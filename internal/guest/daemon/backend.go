@@ -23,14 +23,14 @@ import (
 	"sync/atomic"
 
 	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/dataplane/drops"
 	"github.com/ovnd/ovnd/discovery/resolver"
 	"github.com/ovnd/ovnd/internal/disk/atomicfile"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
 	"github.com/ovnd/ovnd/internal/guest"
 	"github.com/ovnd/ovnd/internal/guest/endpoint/sessions"
 	"github.com/ovnd/ovnd/internal/guest/sidecar"
-	"github.com/ovnd/ovnd/internal/packet/drops"
-	"github.com/ovnd/ovnd/nat/connect"
+	"github.com/ovnd/ovnd/internal/tcp/httpconnect"
 )
 
 // A Backend answers the API's calls for one guest. All methods are safe for concurrent use.
@@ -110,7 +110,7 @@ func (b *Backend) Reconnect(req types.ReconnectRequest) error {
 	defer b.Client().NetworkChanged()
 	var errs []error
 	if req.Proxy != "" {
-		errs = append(errs, connect.SetProxy(req.Proxy, req.NoProxy))
+		errs = append(errs, httpconnect.SetProxy(req.Proxy, req.NoProxy))
 	}
 	if req.Manager != "" {
 		errs = append(errs, b.Client().SetManager(req.Manager))

@@ -6,7 +6,7 @@ import (
 	"runtime"
 
 	"github.com/ovnd/ovnd/discovery/resolver"
-	"github.com/ovnd/ovnd/internal/proxy/serving"
+	"github.com/ovnd/ovnd/internal/tcp/serving"
 )
 
 // OpenDNS opens the name server of `up --dns`, which knows the names of all invited networks. Except on

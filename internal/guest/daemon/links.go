@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/internal/backoff"
 	"github.com/ovnd/ovnd/internal/guest"
 	"github.com/ovnd/ovnd/internal/guest/endpoint"
-	"github.com/ovnd/ovnd/internal/wait/backoff"
 )
 
 // A guest changes over to another swarm without losing a request, because for a while it is two guests. Stopping one

@@ -13,12 +13,12 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/api/types"
-	"github.com/ovnd/ovnd/internal/control/limits"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
 	"github.com/ovnd/ovnd/internal/guest"
 	"github.com/ovnd/ovnd/internal/guest/sidecar"
 	"github.com/ovnd/ovnd/internal/host/localsock"
-	"github.com/ovnd/ovnd/internal/stacklink/stacklog"
+	"github.com/ovnd/ovnd/internal/proc/limits"
+	"github.com/ovnd/ovnd/netstack/stacklink/stacklog"
 )
 
 // Config configures [Run].

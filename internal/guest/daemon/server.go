@@ -9,8 +9,8 @@ import (
 	"github.com/moby/moby/v2/daemon/server/router"
 
 	"github.com/ovnd/ovnd/api/types"
-	"github.com/ovnd/ovnd/internal/control/apicore"
-	"github.com/ovnd/ovnd/metrics"
+	"github.com/ovnd/ovnd/internal/apiserver/apicore"
+	"github.com/ovnd/ovnd/internal/metrics"
 )
 
 // NoManagement is a guest's answer to the calls that only members of the swarm serve.

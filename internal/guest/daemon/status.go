@@ -12,7 +12,7 @@ import (
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/internal/guest"
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/nat/connect"
+	"github.com/ovnd/ovnd/internal/tcp/httpconnect"
 )
 
 // Describe fills in what a guest knows about itself, and puts its warnings first. It replaces nil lists
@@ -112,7 +112,7 @@ func (b *Backend) warnings(g guest.Status) (list []types.Warning) {
 	case g.Forgotten:
 		add(types.WarnAccessEnded, "The manager does not know the invitation, so it has probably started a new swarm", renew)
 	case g.Manager == "":
-		if connect.Refusal() != nil {
+		if httpconnect.Refusal() != nil {
 			add(types.WarnProxyPassword, "The proxy refuses the password", `Correct HTTPS_PROXY and run "ovnd up" again`)
 		}
 		add(types.WarnNoManager, sentence(g.Err), `The guest connects again by itself. Check that a manager runs and that this network lets the `+

@@ -9,7 +9,7 @@ import (
 	"net/netip"
 	"time"
 
-	"github.com/ovnd/ovnd/internal/guest/endpoint/userstack"
+	"github.com/ovnd/ovnd/netstack/userstack"
 )
 
 const (

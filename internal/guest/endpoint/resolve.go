@@ -12,9 +12,9 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/discovery/resolver"
+	"github.com/ovnd/ovnd/internal/backoff"
 	"github.com/ovnd/ovnd/internal/host/neterr"
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/internal/wait/backoff"
 )
 
 // lookupInterval is the time between two lookups on a network that may not know all names yet.

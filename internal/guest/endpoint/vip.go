@@ -11,14 +11,14 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/ovnd/ovnd/internal/guest/endpoint/userstack"
+	"github.com/ovnd/ovnd/internal/backoff"
 	"github.com/ovnd/ovnd/internal/host/neterr"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/policy/balance"
-	"github.com/ovnd/ovnd/internal/proxy/eyeballs"
-	"github.com/ovnd/ovnd/internal/stacklink"
+	"github.com/ovnd/ovnd/internal/tcp/eyeballs"
 	"github.com/ovnd/ovnd/internal/udp/datagram"
-	"github.com/ovnd/ovnd/internal/wait/backoff"
+	"github.com/ovnd/ovnd/netstack/stacklink"
+	"github.com/ovnd/ovnd/netstack/userstack"
 )
 
 const (

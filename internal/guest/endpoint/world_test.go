@@ -20,9 +20,9 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/ovnd/ovnd/internal/guest/endpoint"
-	"github.com/ovnd/ovnd/internal/guest/endpoint/userstack"
 	"github.com/ovnd/ovnd/internal/guest/wire"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/netstack/userstack"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }

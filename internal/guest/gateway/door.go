@@ -19,7 +19,7 @@ import (
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/proc/buildinfo"
-	"github.com/ovnd/ovnd/internal/wait/wakeup"
+	"github.com/ovnd/ovnd/internal/wakeup"
 )
 
 // certainAfter is how long a manager may take to apply its log, or a snapshot of raft.

@@ -10,10 +10,10 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/ovnd/ovnd/internal/backoff"
 	"github.com/ovnd/ovnd/internal/guest/wire"
 	"github.com/ovnd/ovnd/internal/model"
-	"github.com/ovnd/ovnd/internal/wait/backoff"
-	"github.com/ovnd/ovnd/internal/wait/wakeup"
+	"github.com/ovnd/ovnd/internal/wakeup"
 )
 
 // replacingSilence gives a service back to its tasks: the guest has missed three keep-alives.

@@ -11,7 +11,7 @@ import (
 
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/internal/proxy/eyeballs"
+	"github.com/ovnd/ovnd/internal/tcp/eyeballs"
 )
 
 // This file has the connections that still reach the tasks of a replaced service.

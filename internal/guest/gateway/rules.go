@@ -7,10 +7,10 @@ import (
 	"strings"
 
 	"github.com/ovnd/ovnd/encap"
-	"github.com/ovnd/ovnd/internal/control/access"
 	"github.com/ovnd/ovnd/internal/flow/firewall"
 	"github.com/ovnd/ovnd/internal/guest/wire"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/policy/access"
 )
 
 // This file gives a guest's ports their rules. While a guest is in a service's place, all its addresses count

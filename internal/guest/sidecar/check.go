@@ -13,7 +13,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ovnd/ovnd/internal/proxy/listeners"
+	"github.com/ovnd/ovnd/internal/tcp/listeners"
 )
 
 // A Check asks an application on localhost for an HTTP status, as an httpGet probe of Kubernetes does.

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ovnd/ovnd/internal/proxy/listeners"
+	"github.com/ovnd/ovnd/internal/tcp/listeners"
 )
 
 func TestUDPCheck(t *testing.T) {

@@ -3,7 +3,7 @@ package wire
 import (
 	"sync/atomic"
 
-	"github.com/ovnd/ovnd/internal/packet/drops"
+	"github.com/ovnd/ovnd/dataplane/drops"
 )
 
 // A Drop is the reason for dropping a packet.

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/crypto/aead"
-	"github.com/ovnd/ovnd/internal/packet/keylife"
+	"github.com/ovnd/ovnd/crypto/keylife"
 )
 
 /* The keys of datagrams

@@ -7,9 +7,9 @@ import (
 	"time"
 	"unsafe"
 
-	"github.com/ovnd/ovnd/internal/packet/keylife"
+	"github.com/ovnd/ovnd/crypto/keylife"
 	"github.com/ovnd/ovnd/internal/testutil/eventually"
-	"github.com/ovnd/ovnd/internal/wait/wakeup"
+	"github.com/ovnd/ovnd/internal/wakeup"
 )
 
 // udpPair returns two ends that use UDP, and a channel that is closed when the link has ended.

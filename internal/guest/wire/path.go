@@ -14,7 +14,7 @@ import (
 	"golang.zx2c4.com/wireguard/replay"
 
 	"github.com/ovnd/ovnd/crypto/aead"
-	"github.com/ovnd/ovnd/internal/packet/keylife"
+	"github.com/ovnd/ovnd/crypto/keylife"
 	"github.com/ovnd/ovnd/internal/udp/gso"
 	"github.com/ovnd/ovnd/internal/udp/sendq"
 )

@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ovnd/ovnd/internal/packet/drops"
+	"github.com/ovnd/ovnd/dataplane/drops"
 )
 
 // readErrorPause keeps a lasting error from using a whole CPU.

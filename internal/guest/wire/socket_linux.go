@@ -12,7 +12,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/ovnd/ovnd/internal/packet/drops"
+	"github.com/ovnd/ovnd/dataplane/drops"
 	"github.com/ovnd/ovnd/internal/udp/gso"
 	"github.com/ovnd/ovnd/internal/udp/sendq"
 )

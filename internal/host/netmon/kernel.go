@@ -7,7 +7,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/ovnd/ovnd/internal/wait/wakeup"
+	"github.com/ovnd/ovnd/internal/wakeup"
 )
 
 // openRoutes returns a socket that receives a message for each change of a link, an address or a

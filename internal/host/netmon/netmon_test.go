@@ -14,7 +14,7 @@ import (
 
 	"github.com/vishvananda/netlink"
 
-	"github.com/ovnd/ovnd/lab"
+	"github.com/ovnd/ovnd/internal/lab"
 )
 
 // watcherEnv makes this program print the machine's addresses after each change of the network.

@@ -17,6 +17,9 @@ import (
 // Shared is the shared address space of RFC 6598, which carrier-grade NAT and VPNs such as Tailscale use.
 var Shared = netip.MustParsePrefix("100.64.0.0/10")
 
+// DefaultPool is Docker's default address pool.
+var DefaultPool = netip.MustParsePrefix("10.0.0.0/8")
+
 // SwarmPools are the address pools for a new swarm, in order of preference. The gateway bridge and the first
 // local networks use the lower half of 172.16.0.0/12.
 var SwarmPools = parse("10.0.0.0/8", "10.128.0.0/9", "10.64.0.0/10", "172.24.0.0/13", "192.168.128.0/17", "100.80.0.0/12", "100.120.0.0/13")

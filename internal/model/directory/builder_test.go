@@ -10,7 +10,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/ovnd/ovnd/internal/proxy/clientaddr"
+	"github.com/ovnd/ovnd/internal/tcp/clientaddr"
 )
 
 // reference derives the services of endpoints as the documentation of [Services]

@@ -1,6 +1,6 @@
 package directory
 
-import "github.com/ovnd/ovnd/internal/proxy/clientaddr"
+import "github.com/ovnd/ovnd/internal/tcp/clientaddr"
 
 // LabelClientAddress is the label of a service that selects its [ClientAddress].
 const LabelClientAddress = "ovnd.client-address"

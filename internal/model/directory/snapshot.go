@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/encap"
-	"github.com/ovnd/ovnd/internal/proxy/clientaddr"
+	"github.com/ovnd/ovnd/internal/tcp/clientaddr"
 )
 
 // A Snapshot is one version of one network from the view of this node. It is immutable

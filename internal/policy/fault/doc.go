@@ -16,7 +16,7 @@
 // A host outside is an end on the gateway bridge, where the node of the task applies the fault in both directions.
 //
 // Faults are stored nowhere. The manager that has the client's request lends the fault to each node, and renews that
-// lease while the request lasts (api/internal/faults).
+// lease while the request lasts (internal/apiserver/faults).
 //
 // When a task ends, its delayed packets are sent within 3 s, and the task keeps its addresses until then.
 package fault

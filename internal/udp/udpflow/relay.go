@@ -5,7 +5,7 @@ import (
 	"sync"
 	"syscall"
 
-	"github.com/ovnd/ovnd/internal/packet/drops"
+	"github.com/ovnd/ovnd/dataplane/drops"
 )
 
 // This file relays datagrams between clients and their destinations, on every system: for

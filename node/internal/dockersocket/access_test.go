@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/ovnd/ovnd/internal/model"
-	"github.com/ovnd/ovnd/sandbox/container"
+	"github.com/ovnd/ovnd/internal/sandbox/container"
 )
 
 // listening returns a directory with both sockets, and a link to the API's own.

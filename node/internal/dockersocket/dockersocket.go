@@ -24,8 +24,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/ovnd/ovnd/containerfs"
-	"github.com/ovnd/ovnd/sandbox/container"
+	"github.com/ovnd/ovnd/internal/image/containerfs"
+	"github.com/ovnd/ovnd/internal/sandbox/container"
 )
 
 const (

@@ -10,8 +10,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/ovnd/ovnd/internal/sandbox/container"
 	"github.com/ovnd/ovnd/internal/testutil/claimtest"
-	"github.com/ovnd/ovnd/sandbox/container"
 )
 
 // TestDockerSocketGroup of cmd/ovnd has real subordinate IDs. This user does not have these.

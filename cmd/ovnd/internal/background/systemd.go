@@ -15,12 +15,12 @@ import (
 	ovnd "github.com/ovnd/ovnd/api/client"
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/tokenarg"
+	"github.com/ovnd/ovnd/internal/backoff"
 	"github.com/ovnd/ovnd/internal/disk/atomicfile"
 	"github.com/ovnd/ovnd/internal/disk/stall"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
 	"github.com/ovnd/ovnd/internal/host/stoplimit"
 	"github.com/ovnd/ovnd/internal/text/tokentext"
-	"github.com/ovnd/ovnd/internal/wait/backoff"
 )
 
 // failurePause is how long a node that cannot start waits before it exits.

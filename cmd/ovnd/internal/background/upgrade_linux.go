@@ -21,13 +21,13 @@ import (
 
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/tokenarg"
+	"github.com/ovnd/ovnd/internal/backoff"
 	"github.com/ovnd/ovnd/internal/disk/inode"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
 	"github.com/ovnd/ovnd/internal/guest"
 	"github.com/ovnd/ovnd/internal/host/envproxy"
-	"github.com/ovnd/ovnd/internal/proxy/handover"
+	"github.com/ovnd/ovnd/internal/tcp/handover"
 	"github.com/ovnd/ovnd/internal/text/tokentext"
-	"github.com/ovnd/ovnd/internal/wait/backoff"
 )
 
 const (

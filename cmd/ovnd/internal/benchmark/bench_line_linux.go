@@ -12,7 +12,7 @@ import (
 
 	"github.com/ovnd/ovnd/bench"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
-	"github.com/ovnd/ovnd/lab"
+	"github.com/ovnd/ovnd/internal/lab"
 )
 
 // lineWindow is the default of --time on a line.

@@ -17,7 +17,7 @@ import (
 	"github.com/ovnd/ovnd/bench"
 	"github.com/ovnd/ovnd/bench/report"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
-	"github.com/ovnd/ovnd/lab"
+	"github.com/ovnd/ovnd/internal/lab"
 )
 
 // NewBenchCommand returns `bench`.

@@ -13,8 +13,8 @@ import (
 
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/background"
+	"github.com/ovnd/ovnd/internal/backoff"
 	"github.com/ovnd/ovnd/internal/proc/allowance"
-	"github.com/ovnd/ovnd/internal/wait/backoff"
 )
 
 const (

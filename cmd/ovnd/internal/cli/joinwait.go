@@ -8,9 +8,9 @@ import (
 	"sync"
 	"time"
 
+	"github.com/ovnd/ovnd/internal/backoff"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
-	"github.com/ovnd/ovnd/internal/wait/backoff"
-	"github.com/ovnd/ovnd/nat/connect"
+	"github.com/ovnd/ovnd/internal/tcp/httpconnect"
 )
 
 const (
@@ -49,7 +49,7 @@ func (c *CLI) tellWaiting(ctx context.Context, manager string) {
 		return
 	}
 	addr := statedir.ManagerAddr(manager)
-	conn, err := connect.Dial(ctx, addr, func(ctx context.Context) (net.Conn, error) {
+	conn, err := httpconnect.Dial(ctx, addr, func(ctx context.Context) (net.Conn, error) {
 		dialer := net.Dialer{Timeout: joinNoticeDelay}
 		return dialer.DialContext(ctx, "tcp", addr)
 	})
@@ -57,7 +57,7 @@ func (c *CLI) tellWaiting(ctx context.Context, manager string) {
 	if err == nil {
 		_ = conn.Close() // nothing was written
 		backoff.Sleep(ctx, joinNoticeDelay)
-	} else if proxy, _ := connect.Proxy(addr); proxy != nil {
+	} else if proxy, _ := httpconnect.Proxy(addr); proxy != nil {
 		why = fmt.Sprintf(", which does not answer yet (%v)", err)
 	} else if op, ok := errors.AsType[*net.OpError](err); ok {
 		why = fmt.Sprintf(", which does not answer yet (%v)", op.Err)

@@ -6,7 +6,7 @@ import (
 
 	"github.com/docker/cli/cli/streams"
 
-	"github.com/ovnd/ovnd/cmd/ovnd/top"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/top"
 	"github.com/ovnd/ovnd/internal/text/printable"
 )
 

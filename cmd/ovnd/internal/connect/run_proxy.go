@@ -12,7 +12,7 @@ import (
 	ovnd "github.com/ovnd/ovnd/api/client"
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
-	"github.com/ovnd/ovnd/internal/proxy/listeners"
+	"github.com/ovnd/ovnd/internal/tcp/listeners"
 )
 
 // RunWithProxy runs a command as an ordinary process, with the variables of a proxy that lasts as long

@@ -19,7 +19,7 @@ import (
 
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
-	"github.com/ovnd/ovnd/internal/control/backup"
+	"github.com/ovnd/ovnd/internal/cluster/backup"
 	"github.com/ovnd/ovnd/internal/disk/atomicfile"
 )
 

@@ -7,7 +7,7 @@ import (
 	"github.com/docker/cli/cli/streams"
 	"github.com/spf13/cobra"
 
-	"github.com/ovnd/ovnd/internal/wait/delayflush"
+	"github.com/ovnd/ovnd/internal/text/delayflush"
 )
 
 // logBufferSize is the capacity of a pipe.

@@ -8,7 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
-	"github.com/ovnd/ovnd/cmd/ovnd/top"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/top"
 )
 
 // minTopInterval keeps `top` from loading the node with its own requests.

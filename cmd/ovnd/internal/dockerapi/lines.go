@@ -8,7 +8,7 @@ import (
 	"github.com/moby/moby/api/pkg/stdcopy"
 	"github.com/moby/moby/api/types/swarm"
 
-	"github.com/ovnd/ovnd/internal/wait/delayflush"
+	"github.com/ovnd/ovnd/internal/text/delayflush"
 )
 
 // maxLine is the length in bytes at which a line of a log is split.

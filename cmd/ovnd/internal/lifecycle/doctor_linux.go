@@ -17,9 +17,9 @@ import (
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/startup"
-	"github.com/ovnd/ovnd/doctor"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/diagnose"
+	"github.com/ovnd/ovnd/internal/diagnose/doctor"
 	"github.com/ovnd/ovnd/internal/proc/buildinfo"
 )
 

@@ -10,7 +10,7 @@ import (
 
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/startup"
-	"github.com/ovnd/ovnd/doctor"
+	"github.com/ovnd/ovnd/internal/diagnose/doctor"
 )
 
 func TestDoctorFlags(t *testing.T) {

@@ -15,7 +15,7 @@ import (
 
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/background"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/startup"
-	"github.com/ovnd/ovnd/internal/control/backup"
+	"github.com/ovnd/ovnd/internal/cluster/backup"
 	"github.com/ovnd/ovnd/node"
 	"github.com/ovnd/ovnd/node/config"
 )

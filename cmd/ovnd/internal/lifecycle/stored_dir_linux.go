@@ -11,9 +11,9 @@ import (
 
 	"github.com/moby/sys/mountinfo"
 
-	"github.com/ovnd/ovnd/image"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
-	"github.com/ovnd/ovnd/sandbox/container"
+	"github.com/ovnd/ovnd/internal/image"
+	"github.com/ovnd/ovnd/internal/sandbox/container"
 )
 
 // This file removes the directories in which ovnd keeps files for this user, for `ovnd uninstall`.

@@ -18,9 +18,9 @@ import (
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/startup"
 	"github.com/ovnd/ovnd/internal/disk/inode"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
+	"github.com/ovnd/ovnd/internal/netplugin"
 	"github.com/ovnd/ovnd/node"
 	"github.com/ovnd/ovnd/node/config"
-	"github.com/ovnd/ovnd/plugin"
 )
 
 // uninstallStopTimeout is how long a node may take to answer the request to stop.
@@ -97,7 +97,7 @@ func planUninstall(c *cli.CLI) (*uninstall, error) {
 	if localswarm.IsCacheInUse() || slices.ContainsFunc(stateDirs, localswarm.IsTestNode) {
 		return nil, errors.New(`nothing was deleted, because "ovnd test" is running, and its containers need the image cache: wait for its end, or delete only one node with --state-dir`)
 	}
-	for _, engine := range plugin.Engines() {
+	for _, engine := range netplugin.Engines() {
 		if configDir != "" && inode.Exists(configDir+"/plugins/"+engine) {
 			u.engines = append(u.engines, engine)
 		}
@@ -203,7 +203,7 @@ func (u *uninstall) stop(ctx context.Context) error {
 
 func (u *uninstall) remove() (err error) {
 	for _, engine := range u.engines { // before the configuration, which has the lists of their files
-		_, wrong := plugin.Remove(engine)
+		_, wrong := netplugin.Remove(engine)
 		err = errors.Join(err, wrong)
 	}
 	for _, n := range u.nodes {

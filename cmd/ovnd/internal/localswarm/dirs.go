@@ -13,9 +13,9 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/ovnd/ovnd/image"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
-	"github.com/ovnd/ovnd/sandbox/container"
+	"github.com/ovnd/ovnd/internal/image"
+	"github.com/ovnd/ovnd/internal/sandbox/container"
 )
 
 // ownerFile is locked by the owner of its directory. A directory whose file is not locked is abandoned.

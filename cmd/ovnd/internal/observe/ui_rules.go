@@ -8,7 +8,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/ovnd/ovnd/api/types"
-	"github.com/ovnd/ovnd/cmd/ovnd/ui"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/ui"
 	"github.com/ovnd/ovnd/internal/diagnose"
 	"github.com/ovnd/ovnd/internal/flow/flowlog/flowrows"
 	"github.com/ovnd/ovnd/internal/policy"

@@ -7,7 +7,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/ovnd/ovnd/api/types"
-	"github.com/ovnd/ovnd/cmd/ovnd/ui"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/ui"
 )
 
 // A sealingSet has the values of [ui.Edge.Sealing] for the parts of a way.

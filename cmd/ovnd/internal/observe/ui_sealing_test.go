@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/api/types"
-	"github.com/ovnd/ovnd/cmd/ovnd/ui"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/ui"
 )
 
 // mixedSwarm returns a manager m, a node lan beside it, a node far with which both seal, a node mute that has not

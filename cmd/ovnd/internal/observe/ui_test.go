@@ -8,7 +8,7 @@ import (
 
 	"github.com/moby/moby/api/types/swarm"
 
-	"github.com/ovnd/ovnd/cmd/ovnd/ui"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/ui"
 )
 
 // The swarm reports the tasks of a node that is down as running.

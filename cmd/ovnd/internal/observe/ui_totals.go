@@ -2,8 +2,8 @@ package observe
 
 import (
 	"github.com/ovnd/ovnd/api/types"
-	"github.com/ovnd/ovnd/cmd/ovnd/top"
-	"github.com/ovnd/ovnd/cmd/ovnd/ui"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/top"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/ui"
 )
 
 // countersByNode returns the counters of this node and of the others that have answered, by node ID.

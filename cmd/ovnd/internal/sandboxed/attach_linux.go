@@ -22,7 +22,7 @@ import (
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/connect"
-	"github.com/ovnd/ovnd/sandbox"
+	"github.com/ovnd/ovnd/internal/sandbox"
 )
 
 // attachFlags are the flags of `attach`: some of `run`, and its own.

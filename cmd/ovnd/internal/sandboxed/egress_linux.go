@@ -14,7 +14,7 @@ import (
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/flow/flowlog/flowrows"
 	"github.com/ovnd/ovnd/internal/policy"
-	"github.com/ovnd/ovnd/sandbox"
+	"github.com/ovnd/ovnd/internal/sandbox"
 )
 
 const (

@@ -18,9 +18,9 @@ import (
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/dockerapi"
+	"github.com/ovnd/ovnd/internal/netplugin"
 	"github.com/ovnd/ovnd/internal/proc/buildinfo"
-	"github.com/ovnd/ovnd/plugin"
-	"github.com/ovnd/ovnd/sandbox"
+	"github.com/ovnd/ovnd/internal/sandbox"
 )
 
 // NewPluginCommand returns `plugin`.
@@ -36,7 +36,7 @@ for each.`,
   docker network create -d ovnd --ipam-driver null my_net
   docker run --network my_net alpine wget -qO- http://my-test/`,
 		Args:      knownEngine,
-		ValidArgs: plugin.Engines(),
+		ValidArgs: netplugin.Engines(),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return installPlugin(cmd.Context(), c, args[0])
 		},
@@ -46,9 +46,9 @@ for each.`,
 		Aliases:   []string{"rm"},
 		Short:     "Remove what \"ovnd plugin install\" wrote",
 		Args:      knownEngine,
-		ValidArgs: plugin.Engines(),
+		ValidArgs: netplugin.Engines(),
 		RunE: func(_ *cobra.Command, args []string) error {
-			removed, err := plugin.Remove(args[0])
+			removed, err := netplugin.Remove(args[0])
 			for _, path := range removed {
 				fmt.Fprintln(c.Out, "removed "+path)
 			}
@@ -60,10 +60,10 @@ for each.`,
 
 // knownEngine accepts one argument, the name of an engine.
 func knownEngine(cmd *cobra.Command, args []string) error {
-	if len(args) == 1 && slices.Contains(plugin.Engines(), args[0]) {
+	if len(args) == 1 && slices.Contains(netplugin.Engines(), args[0]) {
 		return nil
 	}
-	return cli.UsageError(cmd, "requires an engine: "+strings.Join(plugin.Engines(), ", "), "Run")
+	return cli.UsageError(cmd, "requires an engine: "+strings.Join(netplugin.Engines(), ", "), "Run")
 }
 
 // newPluginCallCommand returns the hidden command that container engines execute.
@@ -74,10 +74,10 @@ func newPluginCallCommand(c *cli.CLI) *cobra.Command {
 			var err error
 			switch args[0] {
 			case "cni":
-				err = plugin.CNI(cmd.Context(), connector{c})
+				err = netplugin.CNI(cmd.Context(), connector{c})
 			case "netavark":
 				version, _, _ := buildinfo.Read()
-				err = plugin.Netavark(cmd.Context(), connector{c}, version, args[1:], c.In, c.Out)
+				err = netplugin.Netavark(cmd.Context(), connector{c}, version, args[1:], c.In, c.Out)
 			default:
 				return fmt.Errorf("no engine calls %q", args[0])
 			}
@@ -106,7 +106,7 @@ func installPlugin(ctx context.Context, c *cli.CLI, engine string) error {
 	if err != nil {
 		return err
 	}
-	in := plugin.Installation{Program: exe, Host: host}
+	in := netplugin.Installation{Program: exe, Host: host}
 	if engine == "podman" {
 		backend, err := exec.CommandContext(ctx, "podman", "info", "--format", "{{.Host.NetworkBackend}}").Output()
 		if err != nil {
@@ -114,7 +114,7 @@ func installPlugin(ctx context.Context, c *cli.CLI, engine string) error {
 		}
 		in.PodmanUsesCNI = strings.TrimSpace(string(backend)) == "cni"
 		if !in.PodmanUsesCNI {
-			if err := plugin.CheckNetavark(ctx); err != nil {
+			if err := netplugin.CheckNetavark(ctx); err != nil {
 				return err
 			}
 		}
@@ -141,21 +141,21 @@ type connector struct{ cli *cli.CLI }
 // connectTimeout is shorter than the timeouts of the engines.
 const connectTimeout = 30 * time.Second
 
-// Connect implements plugin.Connector.
-func (k connector) Connect(ctx context.Context, r plugin.Request) (plugin.Endpoint, error) {
+// Connect implements netplugin.Connector.
+func (k connector) Connect(ctx context.Context, r netplugin.Request) (netplugin.Endpoint, error) {
 	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
 	defer cancel()
 	host, err := k.cli.APIHost()
 	if err != nil {
-		return plugin.Endpoint{}, err
+		return netplugin.Endpoint{}, err
 	}
 	api, err := k.cli.API()
 	if err != nil {
-		return plugin.Endpoint{}, err
+		return netplugin.Endpoint{}, err
 	}
 	into, err := sandbox.NamespaceAt(r.Netns)
 	if err != nil {
-		return plugin.Endpoint{}, err
+		return netplugin.Endpoint{}, err
 	}
 	defer into.Close()
 	into.Device, into.OneContainer = r.Device, true
@@ -171,19 +171,19 @@ func (k connector) Connect(ctx context.Context, r plugin.Request) (plugin.Endpoi
 		answer, err = api.Attach(ctx, req)
 	}
 	if err != nil {
-		return plugin.Endpoint{}, errors.New(k.cli.Explain(err))
+		return netplugin.Endpoint{}, errors.New(k.cli.Explain(err))
 	}
 	spec := answer.Spec
 	spec.NodeSocket = filepath.Join(filepath.Dir(strings.TrimPrefix(host, "unix://")), filepath.Base(spec.NodeSocket))
 	if err := sandbox.AttachInBackground(ctx, spec, into); err != nil {
 		release(ctx, api, spec)
-		return plugin.Endpoint{}, err
+		return netplugin.Endpoint{}, err
 	}
 	in := spec.Interfaces[0]
-	return plugin.Endpoint{Addr: in.Addrs[0], MAC: in.MAC, Resolver: into.Resolver}, nil
+	return netplugin.Endpoint{Addr: in.Addrs[0], MAC: in.MAC, Resolver: into.Resolver}, nil
 }
 
-// Disconnect implements plugin.Connector. It does nothing if no node runs: the
+// Disconnect implements netplugin.Connector. It does nothing if no node runs: the
 // connection ends with the container's network namespace.
 func (k connector) Disconnect(ctx context.Context, id string) error {
 	api, err := dockerapi.Client(k.cli)

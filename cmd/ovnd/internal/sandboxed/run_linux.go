@@ -11,7 +11,7 @@ import (
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/connect"
 	"github.com/ovnd/ovnd/internal/model"
-	"github.com/ovnd/ovnd/sandbox"
+	"github.com/ovnd/ovnd/internal/sandbox"
 )
 
 // Start is the [connect.Starter] that runs a job in a sandbox, or with a proxy on a guest that has no sandboxes.

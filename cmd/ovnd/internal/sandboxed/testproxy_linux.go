@@ -16,7 +16,7 @@ import (
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/policy"
-	"github.com/ovnd/ovnd/sandbox"
+	"github.com/ovnd/ovnd/internal/sandbox"
 )
 
 // defaultProxyPorts are those of a proxy's URL without one, by its scheme. That of all others is socksPort.

@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/ovnd/ovnd/internal/policy"
-	"github.com/ovnd/ovnd/sandbox"
+	"github.com/ovnd/ovnd/internal/sandbox"
 )
 
 func TestMachineProxies(t *testing.T) {

@@ -15,7 +15,7 @@ import (
 
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/options"
+	"github.com/ovnd/ovnd/internal/model/dockerfields"
 )
 
 const defaultNetwork = "default"
@@ -181,12 +181,12 @@ func (c *converter) network(key, name string, n *types.NetworkConfig) (request n
 	if n.EnableIPv4 != nil && !*n.EnableIPv4 {
 		return request, unsupported("enable_ipv4: false", reasons["enable_ipv6"]+": remove it")
 	}
-	ignored, err := options.CheckBridge(n.DriverOpts, n.Internal)
+	ignored, err := dockerfields.CheckBridge(n.DriverOpts, n.Internal)
 	if err != nil {
 		return request, err
 	}
 	for option := range n.DriverOpts {
-		if strings.HasPrefix(option, options.BridgePrefix) {
+		if strings.HasPrefix(option, dockerfields.BridgePrefix) {
 			delete(request.Options, option)
 			if slices.Contains(ignored, option) {
 				c.ignoreIn(ignoredKey{"networks", "driver_opts." + option, "the network is an overlay"}, key)

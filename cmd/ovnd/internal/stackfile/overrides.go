@@ -12,7 +12,7 @@ import (
 	"github.com/compose-spec/compose-go/v2/tree"
 
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/options"
+	"github.com/ovnd/ovnd/internal/model/dockerfields"
 )
 
 // overrideAsStack prepares the merged content and a later document, so that Compose's merge gives what Docker's stack
@@ -44,7 +44,7 @@ func (m *merger) overrideAsStack(d *document) {
 // drop those too, although the later file does not mention them.
 func keepProtection(earlier, later mapping) {
 	maps.DeleteFunc(mappingAt(earlier, "driver_opts"), func(option string, _ any) bool {
-		return option != directory.OptionEncrypted && !strings.HasPrefix(option, options.BridgePrefix)
+		return option != directory.OptionEncrypted && !strings.HasPrefix(option, dockerfields.BridgePrefix)
 	})
 	isExternal := later["external"] != nil && later["external"] != false
 	maps.DeleteFunc(earlier, func(key string, _ any) bool { return isExternal || key != "internal" && key != "driver_opts" })

@@ -13,7 +13,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/ovnd/ovnd/internal/model"
-	"github.com/ovnd/ovnd/options"
+	"github.com/ovnd/ovnd/internal/model/dockerfields"
 )
 
 func protocolOf(p types.ServicePortConfig) string { return cmp.Or(strings.ToLower(p.Protocol), "tcp") }
@@ -64,7 +64,7 @@ func (c *converter) addPorts(spec *swarm.ServiceSpec, s *types.ServiceConfig) er
 // hostBinding returns the address that a service's networks give to its ports without one, or the zero Addr.
 func (c *converter) hostBinding(s *types.ServiceConfig) netip.Addr {
 	for _, key := range sortedKeys(networksOf(s)) {
-		addr, _ := options.HostBinding(c.typed.Networks[key].DriverOpts) // addNetworks reports it
+		addr, _ := dockerfields.HostBinding(c.typed.Networks[key].DriverOpts) // addNetworks reports it
 		if addr.IsValid() && !addr.IsUnspecified() {
 			return addr
 		}

@@ -21,7 +21,7 @@ import (
 	"github.com/ovnd/ovnd/internal/diagnose"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
 	"github.com/ovnd/ovnd/internal/guest"
-	"github.com/ovnd/ovnd/nat/connect"
+	"github.com/ovnd/ovnd/internal/tcp/httpconnect"
 	"github.com/ovnd/ovnd/netstack/proxy"
 )
 
@@ -171,7 +171,7 @@ func GuestFindings(ctx context.Context, s types.Status) []diagnose.Finding {
 func checkManager(ctx context.Context, addr string) diagnose.Finding {
 	ctx, cancel := context.WithTimeout(ctx, managerTimeout)
 	defer cancel()
-	conn, err := connect.Dial(ctx, addr, func(ctx context.Context) (net.Conn, error) { return new(net.Dialer).DialContext(ctx, "tcp", addr) })
+	conn, err := httpconnect.Dial(ctx, addr, func(ctx context.Context) (net.Conn, error) { return new(net.Dialer).DialContext(ctx, "tcp", addr) })
 	if err == nil {
 		_ = conn.Close() // nothing was written
 		return passed(addr, "accepts TCP connections")

@@ -10,9 +10,9 @@ import (
 	"syscall"
 
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/localswarm"
-	"github.com/ovnd/ovnd/image"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
 	"github.com/ovnd/ovnd/internal/host/localsock"
+	"github.com/ovnd/ovnd/internal/image"
 )
 
 // openCache returns the directory of the image cache: in the user's cache directory or, without a usable one,

@@ -12,11 +12,11 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/sys/unix"
 
-	"github.com/ovnd/ovnd/cmd/ovnd/demo"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/demo"
 	"github.com/ovnd/ovnd/internal/proc/allowance"
+	"github.com/ovnd/ovnd/internal/sandbox"
 	"github.com/ovnd/ovnd/node/config"
-	"github.com/ovnd/ovnd/sandbox"
 )
 
 // NewDemoCommand returns `demo`.

@@ -10,9 +10,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ovnd/ovnd/internal/proxy/listeners"
-	"github.com/ovnd/ovnd/internal/wait/backoff"
-	"github.com/ovnd/ovnd/internal/wait/wakeup"
+	"github.com/ovnd/ovnd/internal/backoff"
+	"github.com/ovnd/ovnd/internal/tcp/listeners"
+	"github.com/ovnd/ovnd/internal/wakeup"
 )
 
 const (

@@ -10,8 +10,8 @@ import (
 	"strings"
 
 	"github.com/ovnd/ovnd/api/types"
-	"github.com/ovnd/ovnd/internal/control/apicore"
-	"github.com/ovnd/ovnd/internal/proxy/listeners"
+	"github.com/ovnd/ovnd/internal/apiserver/apicore"
+	"github.com/ovnd/ovnd/internal/tcp/listeners"
 )
 
 // An ExposeConfig says on which network, and under which name, a program is exposed.

@@ -10,11 +10,11 @@ import (
 
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/internal/proc/budget"
-	"github.com/ovnd/ovnd/internal/proxy/clientaddr"
-	"github.com/ovnd/ovnd/internal/proxy/eyeballs"
-	"github.com/ovnd/ovnd/internal/proxy/listeners"
-	"github.com/ovnd/ovnd/internal/proxy/serving"
-	"github.com/ovnd/ovnd/internal/proxy/splice"
+	"github.com/ovnd/ovnd/internal/tcp/clientaddr"
+	"github.com/ovnd/ovnd/internal/tcp/eyeballs"
+	"github.com/ovnd/ovnd/internal/tcp/listeners"
+	"github.com/ovnd/ovnd/internal/tcp/serving"
+	"github.com/ovnd/ovnd/internal/tcp/splice"
 )
 
 // maxExposedPorts limits the ports of one exposed program.

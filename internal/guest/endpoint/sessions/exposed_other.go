@@ -7,7 +7,7 @@ import (
 	"os"
 	"slices"
 
-	"github.com/ovnd/ovnd/internal/proxy/listeners"
+	"github.com/ovnd/ovnd/internal/tcp/listeners"
 )
 
 // isBound reports whether a program listens on an address, or on all addresses of its family.

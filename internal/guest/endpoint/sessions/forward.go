@@ -7,7 +7,7 @@ import (
 	"net/netip"
 
 	"github.com/ovnd/ovnd/api/types"
-	"github.com/ovnd/ovnd/internal/control/apicore"
+	"github.com/ovnd/ovnd/internal/apiserver/apicore"
 	"github.com/ovnd/ovnd/netstack/proxy"
 )
 

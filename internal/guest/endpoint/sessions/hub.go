@@ -18,10 +18,10 @@ import (
 	cerrdefs "github.com/containerd/errdefs"
 
 	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/dataplane/drops"
 	"github.com/ovnd/ovnd/discovery/resolver"
-	"github.com/ovnd/ovnd/internal/control/apicore"
+	"github.com/ovnd/ovnd/internal/apiserver/apicore"
 	"github.com/ovnd/ovnd/internal/guest/endpoint"
-	"github.com/ovnd/ovnd/internal/packet/drops"
 	"github.com/ovnd/ovnd/netstack/proxy"
 )
 

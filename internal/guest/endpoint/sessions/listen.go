@@ -14,8 +14,8 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/ovnd/ovnd/internal/host/localsock"
-	"github.com/ovnd/ovnd/internal/proxy/serving"
-	"github.com/ovnd/ovnd/internal/proxy/splice"
+	"github.com/ovnd/ovnd/internal/tcp/serving"
+	"github.com/ovnd/ovnd/internal/tcp/splice"
 	"github.com/ovnd/ovnd/netstack/proxy"
 )
 

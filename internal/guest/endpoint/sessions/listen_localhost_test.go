@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ovnd/ovnd/internal/proxy/serving"
+	"github.com/ovnd/ovnd/internal/tcp/serving"
 	"github.com/ovnd/ovnd/netstack/proxy"
 )
 

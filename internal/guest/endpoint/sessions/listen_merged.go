@@ -5,7 +5,7 @@ import (
 	"net"
 	"sync"
 
-	"github.com/ovnd/ovnd/internal/proxy/splice"
+	"github.com/ovnd/ovnd/internal/tcp/splice"
 )
 
 // A mergedListener accepts the connections of several listeners.

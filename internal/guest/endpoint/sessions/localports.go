@@ -9,8 +9,8 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/ovnd/ovnd/internal/proxy/listeners"
-	"github.com/ovnd/ovnd/internal/proxy/serving"
+	"github.com/ovnd/ovnd/internal/tcp/listeners"
+	"github.com/ovnd/ovnd/internal/tcp/serving"
 	"github.com/ovnd/ovnd/netstack/proxy"
 )
 

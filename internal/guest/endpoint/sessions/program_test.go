@@ -16,8 +16,8 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/api/types"
-	"github.com/ovnd/ovnd/internal/proxy/listeners"
-	"github.com/ovnd/ovnd/internal/proxy/serving"
+	"github.com/ovnd/ovnd/internal/tcp/listeners"
+	"github.com/ovnd/ovnd/internal/tcp/serving"
 )
 
 // serveAt opens a TCP or UDP socket on a free port of an address.

@@ -17,8 +17,8 @@ import (
 	"github.com/ovnd/ovnd/internal/host/neterr"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/proc/budget"
-	"github.com/ovnd/ovnd/internal/proxy/eyeballs"
-	"github.com/ovnd/ovnd/nat/connect"
+	"github.com/ovnd/ovnd/internal/tcp/eyeballs"
+	"github.com/ovnd/ovnd/internal/tcp/httpconnect"
 	"github.com/ovnd/ovnd/netstack/proxy"
 )
 
@@ -36,18 +36,18 @@ func (d chainingDialer) DialContext(ctx context.Context, network, addr string) (
 		return d.dialer.DialContext(ctx, network, addr)
 	}
 	return d.dialTCP(ctx, "https", addr, func(ctx context.Context, upstream *url.URL) (net.Conn, error) {
-		return connect.Via(ctx, upstream, addr)
+		return httpconnect.Via(ctx, upstream, addr)
 	})
 }
 
 // DialHTTP connects for a plain HTTP request. It returns a [proxy.Upstream] if the request has to go to a proxy.
 func (d chainingDialer) DialHTTP(ctx context.Context, addr string) (net.Conn, error) {
 	return d.dialTCP(ctx, "http", addr, func(ctx context.Context, upstream *url.URL) (net.Conn, error) {
-		c, err := connect.DialProxy(ctx, upstream)
+		c, err := httpconnect.DialProxy(ctx, upstream)
 		if err != nil {
 			return nil, err
 		}
-		return &proxy.Upstream{Conn: c, Authorization: connect.Authorization(upstream.User)}, nil
+		return &proxy.Upstream{Conn: c, Authorization: httpconnect.Authorization(upstream.User)}, nil
 	})
 }
 

@@ -1,0 +1,21 @@
+// Package apiserver serves the Docker Engine API of a node on a unix socket, so that
+// the docker CLI and moby's Go client work with ovnd as with dockerd.
+//
+// It answers like Docker for containers, images, volumes, networks, the swarm and the
+// engine itself, with and without a version prefix such as /v1.50. Tasks and the processes
+// of `ovnd run` are containers too, beside those that clients create. What a node does not
+// have (plugins, checkpoints) is refused with status 501 and a message that says
+// so; docs/guides/switch-from-docker.md lists them. Errors are Docker's: {"message": "…"}.
+//
+// ovnd's own calls lie under /ovnd/: for the node's status and life cycle, addresses of
+// sandboxes, proxies, counters and captures. Their bodies are in api/types, and the methods of
+// api/client document them.
+//
+// Moby's HTTP server and swarm router do the work where they can be imported; this
+// package adds the rest, over the interfaces of backend.go. The calls that involve several
+// nodes are below internal/: check, faults and flows, which reach other nodes through remote.
+//
+// A process that can connect to the socket has full control of the node. So the socket has
+// mode 0600 in a directory of mode 0700, and accepts only the node's own uid and root.
+// Only a task that has mounted the socket read-only is limited: see readonly.go.
+package apiserver

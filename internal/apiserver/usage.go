@@ -1,0 +1,93 @@
+package apiserver
+
+import (
+	"context"
+	"net/http"
+
+	"github.com/moby/moby/api/types/build"
+	"github.com/moby/moby/api/types/container"
+	"github.com/moby/moby/api/types/image"
+	"github.com/moby/moby/api/types/plugin"
+	"github.com/moby/moby/api/types/system"
+	"github.com/moby/moby/api/types/volume"
+	"github.com/moby/moby/client/pkg/versions"
+	"github.com/moby/moby/v2/daemon/server/httputils"
+	"github.com/moby/moby/v2/daemon/server/router"
+)
+
+// usageAPI serves /system/df, and empty lists of plugins and, without a builder, of
+// the build cache. Tools that show or clean up a whole engine would stop at an error.
+type usageAPI struct{ cfg Config }
+
+func usageRoutes(cfg Config) []router.Route {
+	a := usageAPI{cfg}
+	return []router.Route{
+		router.NewGetRoute("/system/df", a.diskUsage),
+		router.NewGetRoute("/plugins", answer([]plugin.Plugin{})),
+		router.NewPostRoute("/build/prune", answer(build.CachePruneReport{CachesDeleted: []string{}})),
+	}
+}
+
+// answer returns a handler that always responds with v.
+func answer(v any) httputils.APIFunc {
+	return func(_ context.Context, w http.ResponseWriter, _ *http.Request, _ map[string]string) error {
+		return httputils.WriteJSON(w, http.StatusOK, v)
+	}
+}
+
+// legacyUsage has the fields of /system/df before API version 1.52. Kinds that were not
+// requested are missing.
+type legacyUsage struct {
+	LayersSize int64
+	Images     *[]legacySummary     `json:",omitempty"`
+	Containers *[]container.Summary `json:",omitempty"`
+	Volumes    *[]volume.Volume     `json:",omitempty"`
+	BuildCache *[]build.CacheRecord `json:",omitempty"`
+}
+
+// diskUsage sends both the old and the new fields, as Docker does. A client that sets
+// "verbose" gets only the new ones.
+func (a usageAPI) diskUsage(ctx context.Context, w http.ResponseWriter, r *http.Request, _ map[string]string) error {
+	if err := httputils.ParseForm(r); err != nil {
+		return err
+	}
+	version := httputils.VersionFromContext(ctx)
+	types := r.Form["type"]
+	if len(types) == 0 || versions.LessThan(version, "1.42") {
+		types = []string{"container", "image", "volume", "build-cache"}
+	}
+	verbose := httputils.BoolValue(r, "verbose")
+	var legacy legacyUsage
+	var now system.DiskUsage
+	for _, t := range types {
+		var err error
+		switch system.DiskUsageObject(t) {
+		case system.ContainerObject:
+			now.ContainerUsage, legacy.Containers = a.containers(verbose)
+		case system.ImageObject:
+			var list []image.Summary
+			now.ImageUsage, list, err = a.images(verbose)
+			legacy.Images = new(summariesFor(version, list))
+			legacy.LayersSize = now.ImageUsage.TotalSize
+		case system.VolumeObject:
+			now.VolumeUsage, legacy.Volumes, err = a.volumes(ctx, verbose)
+		case system.BuildCacheObject:
+			now.BuildCacheUsage, legacy.BuildCache, err = a.buildCache(verbose)
+		default:
+			err = invalid("unknown object type: %s", t)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	switch {
+	case versions.LessThan(version, "1.52"):
+		return httputils.WriteJSON(w, http.StatusOK, legacy)
+	case verbose:
+		return httputils.WriteJSON(w, http.StatusOK, now)
+	}
+	return httputils.WriteJSON(w, http.StatusOK, struct {
+		legacyUsage
+		system.DiskUsage
+	}{legacy, now})
+}

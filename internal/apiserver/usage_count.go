@@ -1,0 +1,157 @@
+package apiserver
+
+import (
+	"context"
+	"io/fs"
+	"path/filepath"
+	"time"
+
+	"github.com/moby/moby/api/types/build"
+	"github.com/moby/moby/api/types/container"
+	imagetypes "github.com/moby/moby/api/types/image"
+	"github.com/moby/moby/api/types/volume"
+)
+
+// containers counts the containers and the bytes that they have written.
+func (a usageAPI) containers(verbose bool) (*container.DiskUsage, *[]container.Summary) {
+	usage, list := &container.DiskUsage{}, []container.Summary{}
+	if a.cfg.Containers == nil {
+		return usage, &list
+	}
+	for _, c := range a.cfg.Containers.Containers() {
+		s := summary(c, time.Now())
+		if c.Sizes != nil {
+			s.SizeRw, s.SizeRootFs = c.Sizes()
+		}
+		usage.TotalCount++
+		usage.TotalSize += s.SizeRw
+		if c.Running() {
+			usage.ActiveCount++
+		} else {
+			usage.Reclaimable += s.SizeRw
+		}
+		list = append(list, s)
+	}
+	if verbose {
+		usage.Items = list
+	}
+	return usage, &list
+}
+
+// images counts the images and the bytes of their layers. A layer that several images
+// share counts once.
+func (a usageAPI) images(verbose bool) (*imagetypes.DiskUsage, []imagetypes.Summary, error) {
+	usage, list := &imagetypes.DiskUsage{}, []imagetypes.Summary{}
+	if a.cfg.Images == nil {
+		return usage, list, nil
+	}
+	images, err := a.cfg.Images.List()
+	if err != nil {
+		return usage, nil, err
+	}
+	if usage.Reclaimable, err = a.cfg.Images.Leftovers(); err != nil {
+		return usage, nil, err
+	}
+	usage.TotalSize = usage.Reclaimable
+	users := imageUsers(a.cfg.Containers)
+	seen := make(map[string]bool)               // layers, by digest
+	for _, inUse := range []bool{true, false} { // a shared layer cannot be reclaimed
+		for _, img := range images {
+			if (len(users[img.ID]) > 0) != inUse {
+				continue
+			}
+			for _, l := range img.Layers {
+				if seen[l.Digest.String()] {
+					continue
+				}
+				seen[l.Digest.String()] = true
+				usage.TotalSize += l.Size
+				if !inUse {
+					usage.Reclaimable += l.Size
+				}
+			}
+		}
+	}
+	shared := sharedSizes(images)
+	for _, img := range images {
+		s := imageSummary(img)
+		s.Containers, s.SharedSize = int64(len(users[img.ID])), shared(img)
+		usage.TotalCount++
+		if s.Containers > 0 {
+			usage.ActiveCount++
+		}
+		list = append(list, s)
+	}
+	if verbose {
+		usage.Items = list
+	}
+	return usage, list, nil
+}
+
+// volumes counts the volumes. Volumes that no container uses can be reclaimed.
+func (a usageAPI) volumes(ctx context.Context, verbose bool) (*volume.DiskUsage, *[]volume.Volume, error) {
+	usage, list := &volume.DiskUsage{}, []volume.Volume{}
+	if a.cfg.Volumes == nil {
+		return usage, &list, nil
+	}
+	volumes, err := a.cfg.Volumes.ListVolumes()
+	if err != nil {
+		return usage, nil, err
+	}
+	users := make(map[string]int64)
+	if a.cfg.Containers != nil {
+		for _, c := range a.cfg.Containers.Containers() {
+			for _, m := range c.Mounts {
+				users[m.Name]++
+			}
+		}
+	}
+	for _, v := range volumes {
+		size := a.cfg.Volumes.TreeSize(ctx, v.Mountpoint)
+		v.UsageData = &volume.UsageData{RefCount: users[v.Name], Size: size}
+		usage.TotalCount++
+		usage.TotalSize += size
+		if users[v.Name] > 0 {
+			usage.ActiveCount++
+		} else {
+			usage.Reclaimable += size
+		}
+		list = append(list, v)
+	}
+	if verbose {
+		usage.Items = list
+	}
+	return usage, &list, nil
+}
+
+// FolderSize returns the size of a directory in bytes. It skips files that it cannot read.
+func FolderSize(dir string) (size int64) {
+	_ = filepath.WalkDir(dir, func(_ string, e fs.DirEntry, err error) error {
+		if err != nil {
+			return nil //nolint:nilerr // skip it
+		}
+		if info, err := e.Info(); err == nil && info.Mode().IsRegular() {
+			size += info.Size()
+		}
+		return nil
+	})
+	return size
+}
+
+// buildCache counts the build cache. All of it can be removed.
+func (a usageAPI) buildCache(verbose bool) (*build.DiskUsage, *[]build.CacheRecord, error) {
+	usage, list := &build.DiskUsage{}, []build.CacheRecord{}
+	if a.cfg.Builds == nil {
+		return usage, &list, nil
+	}
+	list, err := a.cfg.Builds.CacheUsage()
+	for _, r := range list {
+		usage.TotalCount++
+		usage.TotalSize += r.Size
+	}
+	usage.Reclaimable = usage.TotalSize
+	if verbose {
+		usage.Items = list
+	}
+	return usage, &list, err
+}

@@ -1,0 +1,371 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	lru "github.com/hashicorp/golang-lru/v2"
+	"github.com/moby/moby/api/types/swarm"
+	"github.com/moby/swarmkit/v2/agent/configs"
+	"github.com/moby/swarmkit/v2/agent/exec"
+	"github.com/moby/swarmkit/v2/agent/secrets"
+	"github.com/moby/swarmkit/v2/api/genericresource"
+	"github.com/moby/swarmkit/v2/manager"
+	"golang.org/x/sys/unix"
+
+	"github.com/ovnd/ovnd/internal/cluster/spec"
+	"github.com/ovnd/ovnd/internal/model"
+	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/policy"
+)
+
+const (
+	// requestTimeout limits one request to the control API, as in dockerd.
+	requestTimeout = 20 * time.Second
+	// joinTimeout limits the wait for a join, as in dockerd.
+	joinTimeout = 20 * time.Second
+	// restoreTimeout is how long a restarted node waits for a manager. Then it is ready
+	// without one, because its sandboxes need it.
+	restoreTimeout    = 2 * time.Second
+	certRetryInterval = 200 * time.Millisecond
+	// stopTimeout limits a graceful stop of the SwarmKit node.
+	stopTimeout = 15 * time.Second
+
+	// maxSocketPath is the size of sun_path without the final NUL (unix(7)).
+	maxSocketPath = len(unix.RawSockaddrUnix{}.Path) - 1
+)
+
+// A Config has the settings of a Cluster. StateDir, ControlSocket and Hooks are
+// required.
+type Config struct {
+	// StateDir is for this package alone: New creates it with mode 0700, and leaving
+	// the swarm empties it. A manager's raft log takes 16 MB there from the start.
+	StateDir string
+	// ControlSocket is the path of SwarmKit's control API, at most 107 bytes. The API
+	// has no authentication, so the socket's directory must have mode 0700.
+	ControlSocket string
+
+	Hostname      string // shown by `node ls`; empty: the host's name
+	EngineVersion string // shown by `node ls`
+	// Labels are this node's engine labels, engine.labels.NAME in placement
+	// constraints. New adds spec.LabelOvnd, LabelAddr, LabelPortStart and LabelUlimits.
+	Labels map[string]string
+	// Resources are the generic resources that services can reserve on this node:
+	// gpu=2, or gpu=ID for each one. Tasks find theirs in the variable
+	// DOCKER_RESOURCE_gpu.
+	Resources []string
+
+	// A manager listens on ListenAddr, and other nodes connect to AdvertiseAddr. If
+	// one is zero it equals the other. The default is the address of the default
+	// route and port 2377.
+	ListenAddr, AdvertiseAddr netip.AddrPort
+	DataPathAddr              netip.Addr // zero: the address of AdvertiseAddr
+	// AdvertiseInterface means that AdvertiseAddr belongs to a network interface, whose
+	// address may have changed after a restart.
+	AdvertiseInterface bool
+	// AdvertiseName is a host name whose current address is advertised, with the port of
+	// AdvertiseAddr.
+	AdvertiseName string
+	// DataPathPort is the UDP port of VXLAN in a new swarm; 0: 4789. A node that
+	// joins a swarm uses that swarm's port, see [Cluster.DataPathPort].
+	DataPathPort uint16
+
+	// A node without state joins the swarm of the manager at JoinAddr (host:port) with
+	// JoinToken; without JoinAddr it starts a swarm. A node with state in that swarm
+	// takes JoinAddr for the manager's new address.
+	JoinAddr, JoinToken string
+	Availability        swarm.NodeAvailability // of a new node; empty: active
+
+	// A new swarm takes subnets of SubnetSize from DefaultAddrPool; the default is
+	// 10.0.0.0/8 in subnets of /24.
+	DefaultAddrPool []netip.Prefix
+	SubnetSize      uint32
+
+	// Protocols are served on a manager's port beside SwarmKit, by their ALPN names. A
+	// handler owns its connection, from which nothing was read, and must not block.
+	Protocols map[string]func(net.Conn) `json:"-"`
+	// Warnings returns this node's health warnings for the managers; may be nil. It is
+	// called every 20 s, and a changed result opens a new session.
+	Warnings func() []string `json:"-"`
+	// DiskFails reports whether Warnings would have a warning about a disk; may be nil. It is called every few seconds.
+	DiskFails func() bool `json:"-"`
+
+	Hooks Hooks
+	Trust TrustHooks // may be nil
+	// Services learns of the swarm's services while this node is a manager; may be
+	// nil.
+	Services ServiceHooks
+	// Tasks runs the tasks of services. Without it this node rejects tasks and the
+	// creation of services.
+	Tasks TaskRunner
+	// CheckPorts returns why this node cannot publish ports. A manager calls it before
+	// it creates a service with such ports; may be nil.
+	CheckPorts func([]directory.Port) error `json:"-"`
+	// FallbackPorts returns this node's fallback ports, so that a manager can say which ones a request moves; may be nil.
+	FallbackPorts func() directory.FallbackMachine `json:"-"`
+	// AnyPort is set if published ports do not listen on the machine, so [LowestPort] does not limit them.
+	AnyPort bool
+	// ForTests says that the swarm is that of "ovnd test".
+	ForTests bool
+	// Volumes asks the swarm's nodes for their volumes, and Copier moves volumes between them. Both may be nil.
+	Volumes model.VolumeFinder `json:"-"`
+	Copier  model.VolumeCopier `json:"-"`
+	// MayManage returns why a node cannot become a manager; may be nil.
+	MayManage func(nodeID string) error `json:"-"`
+	// LeaseOwners returns the owners of leases, by ID, and Invitations the names of the
+	// swarm's invitations. Both may be nil.
+	LeaseOwners func([]model.Record, []model.Lease) map[string]*policy.Owner `json:"-"`
+	Invitations func() []string                                              `json:"-"`
+	// HostNetwork reports whether a name or ID is that of a network of this machine alone,
+	// such as one of driver bridge; may be nil.
+	HostNetwork func(target string) bool `json:"-"`
+	// PinImage is called on a manager for an image without a digest, and returns the
+	// image that the service will use: one with a digest runs as a container, any other
+	// is a program of the nodes. notice is for the user. An error fails the request.
+	// The exception is ErrNoImage in a swarm with Docker nodes, because these may have
+	// the image. Nil: images are not pinned.
+	PinImage func(context.Context, spec.ImageRequest) (image, notice string, err error) `json:"-"`
+	// CheckTask returns all reasons why this node cannot run a task. A manager calls it
+	// before it creates or changes a service that only this node can run; nil: no
+	// check. The task has no ID, networks, ports and files.
+	CheckTask func(*model.Task) error `json:"-"`
+	Log       *slog.Logger            // nil: slog.Default
+}
+
+// Hooks tell the node what the swarm decided. SwarmKit's goroutines call them, each
+// method from one goroutine at a time. They must not block for long, nor call Init,
+// Join, Leave or Run.
+type Hooks interface {
+	// Keys delivers all of the swarm's symmetric keys, initially and after each
+	// rotation. The callee owns the slices.
+	Keys([]Key)
+	// NodeConfigured delivers what the swarm allocated to this node, initially and
+	// after each change.
+	NodeConfigured(NodeState)
+	// AttachmentAssigned delivers a new network attachment, once for each task while
+	// this process runs.
+	AttachmentAssigned(model.Attachment)
+	// AttachmentRemoved reports the end of an attachment: it was detached, the swarm
+	// removed it, or the node stops.
+	AttachmentRemoved(taskID string)
+	// Left reports that this node is no longer in a swarm: its keys, networks and
+	// peers are invalid.
+	Left()
+}
+
+// A Key is one of the swarm's symmetric keys.
+type Key struct {
+	Subsystem string // SubsystemGossip or SubsystemIPsec
+	Tag       uint64 // Lamport time: a newer key has a higher one
+	Key       []byte // 16 bytes
+}
+
+// Subsystems of a Key, by SwarmKit's names.
+const (
+	SubsystemGossip = "networking:gossip"
+	SubsystemIPsec  = "networking:ipsec"
+)
+
+// A NodeState is what the managers allocated to this node.
+type NodeState struct {
+	NodeID       string
+	DataPathPort uint16 // of VXLAN, UDP
+	// LoadBalancers has this node's own address on each network with tasks here, and
+	// on the ingress network.
+	LoadBalancers []LoadBalancer
+}
+
+// A LoadBalancer is this node's own endpoint on a network (Docker's
+// lb-<network> and ingress-sbox).
+type LoadBalancer struct {
+	Network model.Network
+	Addr    netip.Prefix // with the subnet's length
+}
+
+// A Cluster is a node's control plane. Its methods are safe for concurrent use once
+// Run has been called.
+type Cluster struct {
+	*localNode
+	// The API by subject.
+	*swarmAPI
+	*nodeAPI
+	*networkAPI
+	*serviceAPI
+	*objectAPI
+	*eventAPI
+	*attachments
+	*guestStore
+
+	ready chan struct{}
+	tasks taskSet
+	// Secrets and configs of this node's tasks, in memory only.
+	secrets exec.SecretsManager
+	configs exec.ConfigsManager
+	// See logs_streams.go.
+	logListeners logListeners
+	logFollowers sync.Map
+	// refused has the new nodes that were too old, by ID.
+	refused *lru.Cache[string, refusedNode]
+
+	// control serialises starts and stops of the SwarmKit node.
+	control sync.Mutex
+	// left has the node's addresses in the last swarm that it left, and Left is set if
+	// there is one.
+	left startConfig
+}
+
+// compose returns a Cluster around l.
+func compose(l *localNode) *Cluster {
+	a := newAttachments(l)
+	refused, _ := lru.New[string, refusedNode](maxRefusals) // it fails only without a size
+	return &Cluster{
+		refused:     refused,
+		localNode:   l,
+		swarmAPI:    &swarmAPI{l},
+		nodeAPI:     &nodeAPI{l},
+		networkAPI:  a.networks,
+		serviceAPI:  &serviceAPI{localNode: l},
+		objectAPI:   &objectAPI{l},
+		eventAPI:    &eventAPI{l},
+		attachments: a,
+		guestStore:  &guestStore{localNode: l, attachments: a},
+		ready:       make(chan struct{}),
+		secrets:     secrets.NewManager(),
+		configs:     configs.NewManager(),
+	}
+}
+
+// New opens the state directory and returns a Cluster for Run. It binds no ports.
+// Close releases a Cluster that is never run. A process can have one at a time.
+func New(cfg Config) (*Cluster, error) {
+	if cfg.Log == nil {
+		cfg.Log = slog.Default()
+	}
+	if cfg.Hostname == "" {
+		cfg.Hostname, _ = os.Hostname()
+	}
+	if n := len(cfg.ControlSocket); n > maxSocketPath {
+		return nil, fmt.Errorf("socket path %s has %d bytes, but the path of a unix socket can have at most %d: choose a shorter --state-dir", cfg.ControlSocket, n, maxSocketPath)
+	}
+	if err := checkDataPathPort(uint32(cfg.DataPathPort)); err != nil {
+		return nil, err
+	}
+	if err := checkAddrPool(cfg.DefaultAddrPool, cfg.SubnetSize); err != nil {
+		return nil, err
+	}
+	if _, err := genericresource.Parse(cfg.Resources); err != nil {
+		return nil, fmt.Errorf("--node-generic-resource: %w", err)
+	}
+	if _, err := fieldsOf(new(manager.Manager)); err != nil {
+		return nil, err
+	}
+	if !inProcess.CompareAndSwap(false, true) {
+		return nil, errors.New("this process already has a Cluster, and cannot have a second one")
+	}
+	c, err := newCluster(cfg)
+	if err != nil {
+		inProcess.Store(false)
+	}
+	return c, err
+}
+
+// inProcess is set while the process has a Cluster.
+var inProcess atomic.Bool
+
+func newCluster(cfg Config) (*Cluster, error) {
+	if err := privateDir(filepath.Dir(cfg.ControlSocket)); err != nil {
+		return nil, fmt.Errorf("control socket: %w", err)
+	}
+	state, err := openState(cfg.StateDir)
+	if err != nil {
+		return nil, err
+	}
+	replaceGlobals()
+	if err := state.repair(cfg.Log); err != nil {
+		state.close()
+		return nil, err
+	}
+	c := compose(&localNode{cfg: cfg, log: cfg.Log, state: state, changed: make(chan struct{})})
+	routeLogs(cfg.Log, c.sessionFailed)
+	active.Store(c)
+	return c, nil
+}
+
+// Close releases the state directory of a Cluster that was not run.
+func (c *Cluster) Close() {
+	active.Store(nil)
+	c.state.close()
+	inProcess.Store(false)
+}
+
+// Ready returns a channel that is closed when the node is a member of its swarm and its
+// API answers. A node that restarts from its state is ready after two seconds even if
+// no manager answers, because its tasks continue without one. A node that has left its
+// swarm is ready at once.
+func (c *Cluster) Ready() <-chan struct{} { return c.ready }
+
+// Run runs the node until ctx ends. A node with state returns to its swarm; otherwise
+// it joins the swarm of Config.JoinAddr, or starts a new one. A node that has left its
+// swarm, and has no JoinAddr, waits for Init or Join. Run returns an error if
+// the node cannot start, and nil when ctx has ended. A node that fails later is
+// restarted with growing delays; an ephemeral one returns an error when it is removed
+// from its swarm. At the end Run releases this node's addresses and stops SwarmKit
+// gracefully. Call Run only once.
+func (c *Cluster) Run(ctx context.Context) error {
+	defer c.Close()
+	// SwarmKit must outlive ctx, so that the addresses can be released.
+	runCtx, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	defer cancel()
+	wg.Go(func() { c.releaseLoop(runCtx) })
+	wg.Go(func() { c.watchNetwork(runCtx) })
+	wg.Go(func() { c.placeVolumeTasks(runCtx) })
+	wg.Go(func() { (&reaper{localNode: c.localNode}).run(runCtx) })
+	wg.Go(func() { (&addressRecord{localNode: c.localNode}).run(runCtx) })
+	wg.Go(func() { (&heartbeatWatcher{&swarmAPI{c.localNode}}).run(runCtx) })
+	wg.Go(func() { c.watchCertificate(runCtx) })
+	if c.cfg.Trust != nil {
+		wg.Go(func() { (&credentialsWatcher{localNode: c.localNode}).run(runCtx) })
+		wg.Go(func() { (&removedWatcher{localNode: c.localNode}).run(runCtx) })
+	}
+	if c.cfg.Services != nil {
+		wg.Go(func() { (&serviceWatcher{localNode: c.localNode}).run(runCtx) })
+	}
+
+	c.mu.Lock()
+	c.askedCtx, c.runCtx = ctx, runCtx
+	c.mu.Unlock()
+	if err := c.startFirst(ctx); err != nil {
+		if ctx.Err() != nil {
+			return nil
+		}
+		return err
+	}
+	close(c.ready)
+	return errors.Join(c.stay(ctx), c.shutdown())
+}
+
+func (c *Cluster) shutdown() error {
+	c.control.Lock()
+	defer c.control.Unlock()
+	c.mu.Lock()
+	r := c.runner
+	c.runCtx = nil
+	c.mu.Unlock()
+	if r == nil {
+		return nil
+	}
+	c.EndTasks(context.Background())
+	c.detachAll()
+	return c.stopRunner(r)
+}

@@ -1,0 +1,147 @@
+package workload
+
+import (
+	"context"
+	"errors"
+	"io"
+	"time"
+
+	"github.com/moby/moby/api/types/events"
+	"golang.org/x/sys/unix"
+
+	"github.com/ovnd/ovnd/internal/cluster"
+	"github.com/ovnd/ovnd/internal/model"
+	"github.com/ovnd/ovnd/internal/sandbox"
+	"github.com/ovnd/ovnd/internal/sandbox/health"
+	"github.com/ovnd/ovnd/internal/wakeup"
+	"github.com/ovnd/ovnd/node/internal/subsystem"
+)
+
+// maxProbeOutput is how much of a health command's output is kept, in bytes,
+// as Docker does.
+const maxProbeOutput = 4096
+
+// probeOutputTimeout limits the wait for the output of a health command that has ended.
+const probeOutputTimeout = time.Second
+
+// killedOutputTimeout is the same for a command that timed out. Its output was read while it ran.
+const killedOutputTimeout = 50 * time.Millisecond
+
+// A checkFunc runs one health check.
+type checkFunc = func(context.Context) (code int, output string, err error)
+
+// startHealthCheckLocked starts the health check of a running task, if it has one that does
+// not run yet.
+func (t *Task) startHealthCheckLocked() {
+	cfg, check := t.healthCheckLocked()
+	if check == nil || t.checker != nil || !t.state.live() {
+		return
+	}
+	cfg.Started = t.started // so that a restart of the node does not begin the start period again
+	check = t.unlessPaused(check, t.owner == ownerService && !t.state.wasReady())
+	t.checker = subsystem.Start(context.Background(), "health of "+t.Name(), func(ctx context.Context) error {
+		return health.Run(ctx, cfg, check, t.healthChanged)
+	})
+}
+
+// healthCheckLocked returns the task's health check; check is nil if it has none.
+func (t *Task) healthCheckLocked() (cfg health.Config, check checkFunc) {
+	h := t.spec.Health
+	if h == nil {
+		if t.spec.Command == model.ImageSidecar {
+			return sidecarHealth, t.sidecarCheckLocked()
+		}
+		return cfg, nil
+	}
+	args, ok, err := health.Command(h.Test)
+	if err != nil || !ok {
+		return cfg, nil // refused where the service was created, or switched off
+	}
+	cfg = health.Config{
+		Interval: h.Interval, Timeout: h.Timeout, StartPeriod: h.StartPeriod,
+		StartInterval: h.StartInterval, Retries: h.Retries,
+	}
+	if t.runner.cfg.Node.Test.Active() && cfg.Interval == 0 && cfg.StartPeriod == 0 {
+		cfg.StartPeriod = health.DefaultInterval // so a test need not wait for that interval. No failure counts earlier
+	}
+	session := t.session
+	return cfg, func(ctx context.Context) (int, string, error) {
+		code, output, err := probe(ctx, session, args)
+		if errors.Is(err, sandbox.ErrEnded) || wakeup.Closed(session.Exited()) {
+			return 0, "", context.Canceled // so the last result is one of the running task
+		}
+		if errors.Is(err, unix.EAGAIN) && t.spec.Limits.PIDs > 0 {
+			err = errors.New(err.Error()) // no shortage of the machine: the task has used up its own processes
+		}
+		return code, output, err
+	}
+}
+
+// healthChanged records the result of each check. Only the checker's goroutine calls it.
+func (t *Task) healthChanged(now health.State) {
+	before := t.health.Swap(&now)
+	if before != nil && before.Status == now.Status {
+		return
+	}
+	reached, action := t.healthy, events.ActionHealthStatusHealthy
+	if now.Status == health.Unhealthy {
+		reached, action = t.unhealthy, events.ActionHealthStatusUnhealthy
+	} else if now.Status != health.Healthy {
+		return
+	}
+	if !wakeup.Closed(reached) {
+		close(reached)
+	}
+	t.publish(action, nil)
+}
+
+// waitHealthy waits until a running task may get traffic.
+func (t *Task) waitHealthy(ctx context.Context) error {
+	t.mu.Lock()
+	_, check := t.healthCheckLocked()
+	t.mu.Unlock()
+	if check == nil {
+		// A program that has failed by now is not reported as running first, or its dependents would start.
+		if err := t.waitListening(ctx); err != nil || !wakeup.Closed(t.ended) {
+			return err
+		}
+		return t.Exit().Err()
+	}
+	select {
+	case <-t.healthy:
+		return nil
+	case <-t.unhealthy:
+		return cluster.ErrUnhealthy
+	case <-t.ended:
+		return t.Exit().Err()
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+// probe runs a health command in a sandbox.
+func probe(ctx context.Context, session *sandbox.Session, args []string) (code int, output string, err error) {
+	r, w, err := OutputPipe()
+	if err != nil {
+		return 0, "", err
+	}
+	defer func() { _ = r.Close() }()
+	p, err := session.Exec(ctx, sandbox.Exec{Args: args, Stdout: w, Stderr: w})
+	if err := errors.Join(err, w.Close()); err != nil {
+		return 0, "", err
+	}
+	text := make(chan []byte, 1)
+	go func() {
+		b, _ := io.ReadAll(io.LimitReader(r, maxProbeOutput))
+		text <- b
+		_, _ = io.Copy(io.Discard, r) // so that the command does not block
+	}()
+	exit, err := p.Wait(ctx)
+	linger := probeOutputTimeout
+	if err != nil {
+		_ = p.Signal(unix.SIGKILL) // it timed out
+		linger = killedOutputTimeout
+	}
+	_ = r.SetReadDeadline(time.Now().Add(linger)) // a child that it left may keep the pipe open
+	return exit.Code, string(<-text), err
+}

@@ -1,0 +1,190 @@
+package workload
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/internal/host/netmon"
+	"github.com/ovnd/ovnd/internal/model"
+	"github.com/ovnd/ovnd/internal/packet/ip6"
+	"github.com/ovnd/ovnd/internal/policy"
+	"github.com/ovnd/ovnd/internal/sandbox"
+	"github.com/ovnd/ovnd/node/internal/overlay"
+)
+
+// A task reaches the outside over IPv6 by a ULA on the gateway bridge. It has one if the node has IPv6 turned on,
+// the machine has IPv6, and neither the task's sysctls nor a label of its service disable it.
+
+// switchTimeout is how long SetIPv6 waits for a task that is starting.
+const switchTimeout = 20 * time.Second
+
+// IPv6 reports whether the node has IPv6 turned on.
+func (r *Runner) IPv6() bool { return !r.noIPv6.Load() }
+
+// SetIPv6 turns IPv6 on or off for new tasks, and for the running tasks of services and containers. These also get
+// the machine's present routes. No task ends.
+func (r *Runner) SetIPv6(ctx context.Context, on bool) types.IPv6Response {
+	r.noIPv6.Store(!on)
+	var res types.IPv6Response
+	_, res.MachineHasIPv6 = netmon.Routes6()
+	for _, t := range r.all() {
+		changed, err := t.followIPv6(ctx)
+		if err != nil && !t.hasEnded() {
+			res.Warnings = append(res.Warnings, fmt.Sprintf("%s keeps its IPv6 as it is until it starts again: %v", t.Name(), err))
+		} else if changed {
+			res.Changed++
+		}
+	}
+	r.log.Info("IPv6 for tasks was set", "on", on, "changed", res.Changed)
+	return res
+}
+
+// DescribeIPv6 adds the node's setting to a status. It removes the ULAs that tasks do not have from the ports:
+// see networkInterface.portAddrs.
+func (r *Runner) DescribeIPv6(st *types.Status) {
+	st.IPv6 = new(r.IPv6())
+	unused := make(map[netip.Addr]bool)
+	for _, t := range r.all() {
+		if to := t.hostAddr.Load(); to != nil && to.networkID == overlay.BridgeID && !to.ula.IsValid() {
+			unused[ip6.OnBridge(to.addr)] = true
+		}
+	}
+	for i := range st.Ports {
+		p := &st.Ports[i]
+		p.Addresses = slices.DeleteFunc(slices.Clone(p.Addresses), func(a netip.Addr) bool { return unused[a] })
+	}
+}
+
+// allowsIPv6Locked reports whether the task may reach the outside over IPv6 by a device, if the machine does.
+func (t *Task) allowsIPv6Locked(device string) bool {
+	optedOut := t.spec != nil && disablesIPv6(t.spec.Sysctls, device)
+	return !optedOut && !t.noIPv6 && t.runner.IPv6()
+}
+
+// disablesIPv6 reports whether sysctls turn IPv6 off for a device. In Docker "default" does too, because the
+// devices are added later.
+func disablesIPv6(sysctls map[string]string, device string) bool {
+	return slices.ContainsFunc([]string{"all", "default", device}, func(name string) bool {
+		value, _ := strconv.Atoi(strings.TrimSpace(sysctls["net.ipv6.conf."+name+".disable_ipv6"])) // the shim refuses other texts
+		return value != 0
+	})
+}
+
+// labelDisablesIPv6 reports whether a task's service had IPv6 turned off when the task was created.
+func labelDisablesIPv6(spec *model.Task) bool {
+	on, _ := policy.AllowsIPv6(spec.ServiceLabels) // Docker or an earlier release may have accepted an invalid value
+	return !on
+}
+
+// applyIPv6Label gives a service's task the setting that a manager has sent. on is nil if none has. While the task
+// is starting, it returns a channel: call it again when that is closed.
+func (t *Task) applyIPv6Label(on *bool) (retry <-chan struct{}) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	was := t.noIPv6
+	if on == nil || was == !*on {
+		return nil
+	}
+	t.noIPv6 = !*on
+	changed, err := t.updateIPv6Locked()
+	switch {
+	case errors.Is(err, errStarting):
+		t.noIPv6 = was
+		return t.connected
+	case err != nil:
+		t.noIPv6 = was // the next change of the policy tries again
+		t.warn("apply the label "+policy.LabelIPv6, err)
+	case !changed:
+		t.warn("save its record", t.saveLocked())
+	}
+	return nil
+}
+
+// followIPv6 gives the task the IPv6 that a new one would get, and reports whether that has changed anything.
+func (t *Task) followIPv6(ctx context.Context) (changed bool, err error) {
+	if changed, err = t.updateIPv6(); !errors.Is(err, errStarting) {
+		return changed, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, switchTimeout)
+	defer cancel()
+	if t.waitFor(ctx, t.connected) != nil {
+		return false, errStarting
+	}
+	return t.updateIPv6()
+}
+
+var (
+	errStarting   = errors.New("it is still starting")
+	errNotManaged = errors.New("its namespace belongs to a command, a sidecar or another engine")
+)
+
+func (t *Task) updateIPv6() (changed bool, err error) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.updateIPv6Locked()
+}
+
+func (t *Task) updateIPv6Locked() (changed bool, err error) {
+	bridge := t.interfaces.bridge()
+	if bridge == nil || !t.state.live() {
+		return false, nil
+	}
+	device := cmp.Or(t.interfaces.exit(), bridge)
+	if device.Standby { // moveDefaultRoute is about to apply the setting
+		return false, nil
+	}
+	oldBridge, oldDevice := bridge.Interface, device.Interface
+	t.assignRoutesLocked()
+	switch {
+	case sameIPv6(&oldBridge, &bridge.Interface) && sameIPv6(&oldDevice, &device.Interface):
+		return false, nil
+	case t.owner == ownerCommand || t.bare:
+		err = errNotManaged
+	case t.state != statePreparing && t.session == nil:
+		err = errStarting
+	default:
+		defer t.abortLostIPv6Locked()()
+		err = t.updateAddrsLocked()
+	}
+	if err != nil {
+		bridge.Interface, device.Interface = oldBridge, oldDevice
+		return false, err
+	}
+	t.hostAddr.Store(t.interfaces.hostAddr())
+	t.setProfileLocked()
+	t.warn("save its record", t.saveLocked())
+	return true, nil
+}
+
+func sameIPv6(a, b *sandbox.Interface) bool {
+	return len(a.Addrs) == len(b.Addrs) && slices.Equal(a.Routes6, b.Routes6)
+}
+
+// updateAddrsLocked gives the devices of a running task the IPv6 of its interfaces.
+func (t *Task) updateAddrsLocked() error {
+	if t.session == nil {
+		return nil // the init will create them
+	}
+	return sandbox.UpdateAddrs(t.init.PID, t.interfaces.devices())
+}
+
+// hasRoute reports whether the task may reach an address outside. Without a ULA it is true for all IPv4
+// addresses, since the task has no other choice. It does not take the mutex.
+func (t *Task) hasRoute(a netip.Addr) bool {
+	to := t.hostAddr.Load()
+	if to == nil || !to.ula.IsValid() {
+		return a.Is4()
+	}
+	if a.Is6() && !to.reaches6(a) {
+		return false
+	}
+	return netmon.HasRoute(a)
+}
