@@ -160,7 +160,7 @@ func (t *Task) addDeviceLocked(att *attachment, device sandbox.Interface) *netwo
 	if !t.runner.cfg.TUN.Sandboxes && !t.bare && !t.foreign {
 		device.Veth, device.Queues = true, 1
 	}
-	in := &networkInterface{Interface: device, attachment: att, hotplugged: t.state != statePreparing}
+	in := &networkInterface{Interface: device, attachment: att, hotplugged: !t.state.isNew()}
 	t.interfaces = append(t.interfaces, in)
 	t.interfaces.omitMulticastRoutes()
 	if t.needsEthernetLocked() {

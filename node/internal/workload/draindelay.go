@@ -23,9 +23,9 @@ type drainDelay struct {
 	// Began is when the task had left its service; zero: the delay has not begun.
 	Began time.Time `json:",omitzero"`
 
-	// The record lacks these two, because no client can use the task while its node restarts.
-	hasLeft  bool // beginDelay has taken the task out of its service
-	isCached bool // a DNS answer with the task's address was valid at that time
+	// isCached is set if a DNS answer with the task's address was valid when the task left its service. The record lacks
+	// it, because no client can use the task while its node restarts.
+	isCached bool
 }
 
 // delaySettingLocked returns the value of the service's label, or else its default.
@@ -90,7 +90,7 @@ func (t *Task) snapshotsLocked(yield func(*networkInterface, *directory.Snapshot
 // begun, or the node's next run would take the task for one that stops without a delay.
 func (t *Task) recordedDelayLocked() drainDelay {
 	delay := t.delay
-	if t.leaving && delay.Began.IsZero() {
+	if t.state.hasDelay() && delay.Began.IsZero() {
 		delay.Began = time.Now()
 	}
 	return delay
@@ -123,11 +123,11 @@ func (t *Task) remainingDelay() (length, left time.Duration, mayGrow bool) {
 		return length, 0, false
 	case !t.delay.Began.IsZero():
 		return length, min(max(length-time.Since(t.delay.Began), 0), length), false // the clock may have been set back
-	case t.state == stateDraining && !t.leaving: // its stop began without a delay
+	case t.state == stateDraining: // its stop began without a delay
 		return length, 0, false
 	}
 	_, isDefault := t.delaySettingLocked()
-	return length, length, isDefault && !t.delay.hasLeft && !t.pause.lasting.Load()
+	return length, length, isDefault && t.state != stateDelaying && !t.pause.lasting.Load()
 }
 
 // DrainDelay implements cluster.TaskRunner.
@@ -195,7 +195,7 @@ func (t *Task) beginDelay(ctx context.Context, report func()) {
 	t.leaveMu.Lock()
 	defer t.leaveMu.Unlock()
 	t.mu.Lock()
-	t.leaving = true
+	t.transitionLocked(eventDelay)
 	t.mu.Unlock()
 	t.Unpause() // as for any graceful stop
 	var both sync.WaitGroup
@@ -204,7 +204,8 @@ func (t *Task) beginDelay(ctx context.Context, report func()) {
 	both.Wait()
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.delay.hasLeft, t.delay.isCached = true, t.delay.isCached || t.isCachedLocked()
+	t.transitionLocked(eventConfirm)
+	t.delay.isCached = t.delay.isCached || t.isCachedLocked()
 	if length := t.delayLocked(); length > 0 && t.delay.Began.IsZero() {
 		t.delay.Began = time.Now()
 		t.runner.log.Info("a task keeps serving for its drain delay", "task", t.Name(), "delay", length)

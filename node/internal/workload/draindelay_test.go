@@ -19,9 +19,9 @@ func TestRestoredDrainDelay(t *testing.T) {
 	}{
 		"not begun":      {drainDelay{}, stateReady, 3 * time.Minute},
 		"changed label":  {drainDelay{Length: new(5 * time.Minute)}, stateReady, 5 * time.Minute},
-		"under way":      {drainDelay{Began: time.Now().Add(-time.Minute)}, stateDraining, 2 * time.Minute},
-		"over":           {drainDelay{Began: time.Now().Add(-time.Hour)}, stateDraining, 0},
-		"clock set back": {drainDelay{Began: time.Now().Add(time.Hour)}, stateDraining, 3 * time.Minute},
+		"under way":      {drainDelay{Began: time.Now().Add(-time.Minute)}, stateDelaying, 2 * time.Minute},
+		"over":           {drainDelay{Began: time.Now().Add(-time.Hour)}, stateDelaying, 0},
+		"clock set back": {drainDelay{Began: time.Now().Add(time.Hour)}, stateDelaying, 3 * time.Minute},
 	} {
 		rec := serviceRecord()
 		rec.Task.Ready, rec.Task.DrainDelay, rec.Task.Task.ServiceLabels = true, tt.saved, map[string]string{model.LabelDrainDelay: "3m"}
@@ -72,7 +72,7 @@ func TestDefaultDrainDelay(t *testing.T) {
 		if tt.cached {
 			snap.Answers.Note(own)
 		}
-		task.delay.hasLeft, task.delay.isCached = true, task.isCachedLocked()
+		task.state, task.delay.isCached = stateDelaying, task.isCachedLocked()
 		if least, most := task.delayBounds(tt.nodeStops); least != tt.want || most != tt.want {
 			t.Errorf("%s: from %v to %v, want %v", name, least, most, tt.want)
 		}

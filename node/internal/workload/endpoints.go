@@ -179,7 +179,7 @@ func (t *Task) announceLabels(balance *directory.Balance, stable *bool) {
 			b.StableSlots, changed = *stable, true
 		}
 	}
-	if changed && t.state.live() && t.state != statePreparing {
+	if changed && t.state.live() && !t.state.isNew() {
 		t.warn("announce its service's labels", t.reannounceLocked())
 	}
 }

@@ -148,7 +148,7 @@ func (t *Task) updateIPv6Locked() (changed bool, err error) {
 		return false, nil
 	case t.owner == ownerCommand || t.bare:
 		err = errNotManaged
-	case t.state != statePreparing && t.session == nil:
+	case !t.state.isNew() && t.session == nil:
 		err = errStarting
 	default:
 		defer t.abortLostIPv6Locked()()

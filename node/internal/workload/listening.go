@@ -101,7 +101,7 @@ func (t *Task) waitListening(ctx context.Context) error {
 func (t *Task) serveExcept(missing directory.Protocols) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.becomeReadyLocked() {
+	if t.transitionLocked(eventReady) {
 		t.pendingProtocols = missing
 		t.warn("announce its open ports", t.reannounceLocked())
 	}

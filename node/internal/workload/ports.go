@@ -121,7 +121,7 @@ func (t *Task) forwardLocked(p *hostPort) (err error) {
 	}
 	local, port := t.local, p.Port
 	m := t.membership
-	launched := t.state != statePreparing
+	launched := !t.state.isNew()
 	p.forward, err = m.ForwardToBackend(t.flows, t.backend, port, p.hostIP, func(ctx context.Context, network string, client netip.AddrPort) (net.Conn, error) {
 		if t.bare {
 			return local.dial(ctx, network, port, t.clientSource(!client.Addr().IsLoopback()))

@@ -82,7 +82,7 @@ func (t *Task) followClientAddress() {
 
 // setClientsLocked changes the task's setting. Its ports obey before the other nodes know.
 func (t *Task) setClientsLocked(next clientSetting) {
-	if t.state != statePreparing {
+	if !t.state.isNew() {
 		next.markedFrom = time.Now().Add(markGrace)
 	}
 	t.clients.Store(&next)
@@ -91,7 +91,7 @@ func (t *Task) setClientsLocked(next clientSetting) {
 			t.protectLocked(in, in.connections)
 		}
 	}
-	if t.state.live() && t.state != statePreparing {
+	if t.state.live() && !t.state.isNew() {
 		t.warn("announce its service's labels", t.reannounceLocked())
 	}
 }

@@ -97,7 +97,7 @@ type portRecord struct {
 // saveLocked writes the task's record. A task that was never launched need not be restored.
 // Only the first write has to succeed: a full disk must not end a task that runs.
 func (t *Task) saveLocked() error {
-	if t.state == statePreparing || t.state == stateRemoved {
+	if t.state.isNew() || t.state == stateRemoved {
 		return nil
 	}
 	if t.state.live() {
@@ -163,17 +163,19 @@ func (rec *record) task(r *Runner, m *overlay.Membership) *Task {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.init, t.interfaces = rec.Init, rec.interfaces()
-	t.noIPv6, t.directRoute = rec.NoIPv6, rec.DirectRoute
+	t.noIPv6, t.directRoute, t.restored = rec.NoIPv6, rec.DirectRoute, true
 	if saved != nil {
 		t.started, t.local, t.ownDevice, t.delay = saved.Started, saved.Local, saved.Device, saved.DrainDelay
-		t.sentSignal = saved.SentSignal
+		t.sentSignal, t.exit = saved.SentSignal, *cmp.Or(saved.Exit, new(sandbox.ExitStatus))
 		t.pause.lasting.Store(saved.Paused) // DetectPause checks it
 		t.restoreClientsLocked(saved.Clients)
 		for _, p := range saved.HostPorts {
 			t.ports = append(t.ports, hostPort{Port: p.Port, hostIP: p.HostIP})
 		}
 	}
-	t.becomeRestoredLocked(saved)
+	for _, e := range saved.history() {
+		t.transitionLocked(e)
+	}
 	return t
 }
 

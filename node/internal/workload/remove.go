@@ -73,16 +73,16 @@ func (t *Task) endLocked() {
 	} else if t.owner == ownerService && (t.session != nil || t.init.isInit()) { // a record may be older than the last boot
 		t.runner.remnants.add(t.init, t.spec)
 	}
-	if t.owner == ownerCommand {
+	switch t.owner { // a container publishes its own end, once its state shows that
+	case ownerCommand:
 		t.publish(events.ActionDie, nil)
-		t.becomeEndedLocked(exit)
-		return
-	}
-	if t.owner == ownerService { // a container publishes its own end, once its state shows that
+	case ownerService:
 		t.publish(events.ActionDie, map[string]string{"exitCode": strconv.Itoa(exit.Code)}) // before a waiter publishes a stop
 	}
-	t.becomeEndedLocked(exit)
-	t.warn("record its end", t.saveLocked())
+	t.exit, t.command = exit, nil
+	if t.transitionLocked(eventEnd); t.owner != ownerCommand {
+		t.warn("record its end", t.saveLocked())
+	}
 }
 
 // Remove deletes the record of a task that has ended, and gives its addresses back to the
@@ -93,7 +93,7 @@ func (t *Task) Remove() error {
 		return err
 	}
 	t.mu.Lock()
-	first := t.becomeRemovedLocked()
+	first := t.transitionLocked(eventRemove)
 	t.mu.Unlock()
 	if !first {
 		return nil

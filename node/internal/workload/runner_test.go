@@ -90,5 +90,6 @@ func addTask(r *Runner, rec *record) *Task {
 func finish(t *Task, code int) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.becomeEndedLocked(sandbox.ExitStatus{Code: code, FinishedAt: time.Now()})
+	t.exit = sandbox.ExitStatus{Code: code, FinishedAt: time.Now()}
+	t.transitionLocked(eventEnd)
 }

@@ -112,7 +112,7 @@ func (s Services) StartTask(ctx context.Context, taskID string) error {
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.becomeReadyLocked(); t.state != stateReady {
+	if t.transitionLocked(eventReady); !t.state.wasReady() || t.state.stopping() {
 		return nil
 	}
 	t.pendingProtocols = 0
@@ -155,7 +155,7 @@ func (s Services) WaitTask(ctx context.Context, taskID string) (model.Exit, erro
 func (t *Task) withdraw() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.becomeStoppingLocked() {
+	if t.transitionLocked(eventWithdraw) {
 		t.warn("leave its service", t.reannounceLocked())
 	}
 }

@@ -65,14 +65,14 @@ func (t *Task) takeSlot(ctx context.Context) error {
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.hasSlot = true
+	t.transitionLocked(eventAdmit)
 	return nil
 }
 
 // awaitAddrs returns a [model.PredecessorError] if another endpoint keeps an address of a new task in a stable slot.
 func (t *Task) awaitAddrs(ctx context.Context) error {
 	t.mu.Lock()
-	isNew := t.state == statePreparing
+	isNew := t.state.isNew()
 	t.mu.Unlock()
 	if !isNew || !model.HasStableSlots(t.spec.ServiceLabels) {
 		return nil
@@ -108,15 +108,14 @@ func findAddrHolder(networks *directory.Store, spec *model.Task) (learning bool,
 func (t *Task) needsSlot() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.state == statePreparing && !t.hasSlot && len(writableMounts(t.spec)) > 0
+	return t.state == statePreparing && len(writableMounts(t.spec)) > 0
 }
 
 // occupiesSlot reports whether a task has processes or is about to, and whether it has begun to stop.
 func (t *Task) occupiesSlot() (occupies, stopping bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	launched := t.hasSlot || t.state != statePreparing
-	return launched && t.state.live() && !t.exitedLocked(), t.state.stopping()
+	return t.state != statePreparing && t.state.live() && !t.exitedLocked(), t.state.stopping()
 }
 
 // exitedLocked reports whether the task's init has said that all processes have ended.
@@ -163,7 +162,7 @@ func (t *Task) follows(other *Task) bool {
 	}
 	other.mu.Lock()
 	defer other.mu.Unlock()
-	return other.hasSlot || !other.started.IsZero()
+	return other.visited[stateAdmitted] || !other.started.IsZero()
 }
 
 // slotConflict returns a [model.PredecessorError] if next takes the place of old, and both have writable mounts. A service

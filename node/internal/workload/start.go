@@ -97,7 +97,11 @@ func (t *Task) launch(ctx context.Context, console *sandbox.Console) error {
 func (t *Task) beginLaunch(timeout time.Duration) (cmd *sandbox.Task, box sandbox.Spec, err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if !t.becomeLaunchedLocked() {
+	launch := eventRun
+	if t.owner == ownerService {
+		launch = eventLaunch
+	}
+	if !t.transitionLocked(launch) {
 		return nil, box, nil
 	}
 	if err := t.saveLocked(); err != nil {

@@ -1,104 +1,100 @@
 package workload
 
-import "github.com/ovnd/ovnd/internal/sandbox"
-
-// A state is a step in the life of a task. Only the methods of this file change it.
-//
-//	preparing ─▶ starting ─▶ ready ─▶ draining
-//	    │           └─▶ abandoned
-//	    └───────────────▶ ready        (without a service)
-//
-//	each of these ─▶ ended ─▶ removed
-//
-// Whether the init is connected is no part of it: after a restart of the node, a task is
-// ready before its init has reconnected.
+// A state is a step in the life of a task. Whether the init is connected is no part of it: after a restart of the
+// node, a task is ready before its init has reconnected.
 type state uint8
 
 const (
-	statePreparing state = iota // it gets its image, ports and addresses; there is no init
-	stateStarting               // its init was started; its service sends it no traffic yet
-	stateReady                  // others find it by name, and its service sends it traffic
-	stateDraining               // it was ready, and gets no new connections
-	stateAbandoned              // it stops before it was ready
-	stateEnded                  // its processes have ended; its exit status is known
+	statePreparing   state = iota // it gets its image, ports and addresses; there is no init
+	stateAdmitted                 // it has taken its slot, so its successors wait for it: see slots.go
+	stateStarting                 // its init was started; its service sends it no traffic yet
+	stateAbandoned                // it stops before it was ready
+	stateRunning                  // it belongs to no service, and others find it by name
+	stateReady                    // others find it by name, and its service sends it traffic
+	stateDraining                 // it gets no new connections, and stops without a drain delay
+	stateLeaving                  // it is still in its service, and will stop after a drain delay
+	stateWithdrawing              // it has left its service; its delay begins when the other nodes have confirmed that
+	stateDelaying                 // it serves for its drain delay, and then stops
+	stateEnded                    // its processes have ended; its exit status is known
 	stateRemoved
 )
+
+// An event makes a task change its state.
+type event uint8
+
+const (
+	eventAdmit    event = iota // no predecessor uses its volumes
+	eventLaunch                // the init of a service's task starts
+	eventRun                   // the init of another task starts
+	eventReady                 // it is healthy, or listens
+	eventDelay                 // its stop begins with a drain delay
+	eventWithdraw              // it leaves DNS and the load balancers
+	eventConfirm               // the other nodes have confirmed that, or their time is up
+	eventEnd
+	eventRemove
+)
+
+// transitions has the state to which each event leads. A state ignores the events that its row lacks.
+var transitions = [...]map[event]state{
+	statePreparing:   {eventEnd: stateEnded, eventAdmit: stateAdmitted, eventLaunch: stateStarting, eventRun: stateRunning},
+	stateAdmitted:    {eventEnd: stateEnded, eventLaunch: stateStarting},
+	stateStarting:    {eventEnd: stateEnded, eventReady: stateReady, eventWithdraw: stateAbandoned},
+	stateAbandoned:   {eventEnd: stateEnded},
+	stateRunning:     {eventEnd: stateEnded},
+	stateReady:       {eventEnd: stateEnded, eventWithdraw: stateDraining, eventDelay: stateLeaving},
+	stateDraining:    {eventEnd: stateEnded, eventDelay: stateWithdrawing},
+	stateLeaving:     {eventEnd: stateEnded, eventWithdraw: stateWithdrawing},
+	stateWithdrawing: {eventEnd: stateEnded, eventConfirm: stateDelaying},
+	stateDelaying:    {eventEnd: stateEnded},
+	stateEnded:       {eventRemove: stateRemoved},
+	stateRemoved:     {},
+}
+
+// transitionLocked applies an event, and reports whether the state has changed. No other function changes the state.
+func (t *Task) transitionLocked(e event) bool {
+	next, allowed := transitions[t.state][e]
+	if !allowed {
+		return false
+	}
+	t.state, t.visited[next] = next, true
+	if next == stateEnded {
+		close(t.ended) // waiters wake when the mutex is free: they all need it for the exit status
+	}
+	return true
+}
+
+// history returns the events that take a new task to the state of its record. rec is nil for ownerCommand.
+func (rec *taskRecord) history() []event {
+	switch {
+	case rec != nil && rec.Exit != nil:
+		return []event{eventEnd}
+	case rec == nil, rec.Stored && rec.Ready:
+		return []event{eventRun}
+	case !rec.DrainDelay.Began.IsZero():
+		return []event{eventLaunch, eventReady, eventDelay, eventWithdraw, eventConfirm}
+	case rec.Ready && rec.Stopping:
+		return []event{eventLaunch, eventReady, eventWithdraw}
+	case rec.Ready:
+		return []event{eventLaunch, eventReady}
+	case rec.Stopping:
+		return []event{eventLaunch, eventWithdraw}
+	}
+	return []event{eventLaunch}
+}
+
+// isNew reports whether the task has neither been launched nor ended.
+func (s state) isNew() bool { return s <= stateAdmitted }
 
 // live reports whether the task still has its addresses.
 func (s state) live() bool { return s < stateEnded }
 
 // wasReady reports whether a live task has become ready.
-func (s state) wasReady() bool { return s == stateReady || s == stateDraining }
+func (s state) wasReady() bool { return s >= stateRunning && s.live() }
 
 // stopping reports whether a live task has left its service.
-func (s state) stopping() bool { return s == stateDraining || s == stateAbandoned }
-
-// becomeLaunchedLocked records that the init starts. It reports false if that has happened
-// before, or the task has ended.
-func (t *Task) becomeLaunchedLocked() bool {
-	if t.state != statePreparing {
-		return false
-	}
-	t.state = stateReady
-	if t.owner == ownerService {
-		t.state = stateStarting
-	}
-	return true
+func (s state) stopping() bool {
+	return s == stateAbandoned || s == stateDraining || s == stateWithdrawing || s == stateDelaying
 }
 
-// becomeReadyLocked reports false unless the task was starting.
-func (t *Task) becomeReadyLocked() bool {
-	if t.state != stateStarting {
-		return false
-	}
-	t.state = stateReady
-	return true
-}
-
-// becomeStoppingLocked takes the task out of its service. It reports false if it was in none.
-func (t *Task) becomeStoppingLocked() bool {
-	switch {
-	case t.state == stateStarting:
-		t.state = stateAbandoned
-	case t.state == stateReady && t.owner == ownerService:
-		t.state = stateDraining
-	default:
-		return false
-	}
-	return true
-}
-
-// becomeEndedLocked records how a live task has ended. Waiters wake when the mutex is free:
-// they all need it for the exit status.
-func (t *Task) becomeEndedLocked(exit sandbox.ExitStatus) {
-	t.state, t.exit, t.command = stateEnded, exit, nil
-	close(t.ended)
-}
-
-// becomeRemovedLocked reports false unless the task had ended.
-func (t *Task) becomeRemovedLocked() bool {
-	if t.state != stateEnded {
-		return false
-	}
-	t.state = stateRemoved
-	return true
-}
-
-// becomeRestoredLocked gives a new task the state of its record. rec is nil for ownerCommand.
-func (t *Task) becomeRestoredLocked(rec *taskRecord) {
-	t.restored = true
-	switch {
-	case rec == nil:
-		t.state = stateReady
-	case rec.Exit != nil:
-		t.becomeEndedLocked(*rec.Exit)
-	case rec.Stopping && rec.Ready, !rec.DrainDelay.Began.IsZero():
-		t.state = stateDraining
-	case rec.Stopping:
-		t.state = stateAbandoned
-	case rec.Ready:
-		t.state = stateReady
-	default:
-		t.state = stateStarting
-	}
-}
+// hasDelay reports whether the stop of a live task has begun with a drain delay.
+func (s state) hasDelay() bool { return s >= stateLeaving && s.live() }

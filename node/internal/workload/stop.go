@@ -118,8 +118,8 @@ func (t *Task) drain(caller context.Context) {
 	t.mu.Lock()
 	endpoints := make(map[string]string)
 	wasTried := t.awaitsListenerLocked()
-	begins := t.becomeStoppingLocked()
-	if begins && (t.state == stateDraining || wasTried) {
+	begins := t.transitionLocked(eventWithdraw)
+	if begins && (t.state.wasReady() || wasTried) {
 		for _, in := range t.interfaces.attached() {
 			endpoints[in.NetworkID] = in.EndpointID
 		}
@@ -141,7 +141,7 @@ func (t *Task) drain(caller context.Context) {
 // terminate sends sig and, after grace unless that is negative, SIGKILL. It returns when the
 // task has ended.
 func (t *Task) terminate(ctx context.Context, sig syscall.Signal, grace time.Duration) error {
-	if t.endIf(func() bool { return t.state == statePreparing }) {
+	if t.endIf(func() bool { return t.state.isNew() }) {
 		return nil
 	}
 	err := t.callInit(ctx, func(init *sandbox.Session) error {

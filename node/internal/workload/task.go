@@ -76,16 +76,17 @@ type Task struct {
 	plugged   chan struct{} // closed by markPlugged when all its devices are connected too
 	healthy   chan struct{} // closed when its health check has succeeded
 	unhealthy chan struct{} // closed when its health check has failed for good
-	ended     chan struct{} // closed by becomeEndedLocked
+	ended     chan struct{} // closed in stateEnded
 	removed   chan struct{} // closed by Remove
 
 	leaveMu sync.Mutex // held by beginDelay and sendStop, which take mu
 
 	mu         sync.Mutex
 	state      state
-	membership *overlay.Membership // changes only for a container: see Runner.LeaveSwarm
-	box        sandbox.Spec        // without Name and Interfaces: see sandboxLocked
-	command    *sandbox.Task       // nil after the launch
+	visited    [len(transitions)]bool // the states that it has entered
+	membership *overlay.Membership    // changes only for a container: see Runner.LeaveSwarm
+	box        sandbox.Spec           // without Name and Interfaces: see sandboxLocked
+	command    *sandbox.Task          // nil after the launch
 	// pendingProtocols are those on which a ready task does not listen yet: see Task.serveExcept.
 	pendingProtocols directory.Protocols
 	defaultNetworks  bool // see [types.AttachRequest]
@@ -93,8 +94,6 @@ type Task struct {
 	foreign     bool
 	directRoute bool // its networks may lead to the outside themselves: see defaultroute.go
 	hasCgroup   bool
-	hasSlot     bool // see takeSlot
-	leaving     bool // beginDelay has been called
 	delay       drainDelay
 	sentSignal  syscall.Signal // the stop signal that a service's task has got; 0: none
 	interfaces  interfaceList
