@@ -232,10 +232,8 @@ func (n *Node) buildParts() (err error) {
 	n.images.UnpackEarly()
 	n.tasks, err = workload.New(workload.Config{
 		Node: &n.cfg, Folders: n.dirs, TUN: n.tun, Overlay: n.overlay, Images: n.images, Proxies: n.proxies,
-		Cgroup: n.cgroup, Events: n.events, Assigned: func(id string) bool { return n.cluster.HasTask(id) },
-		WantsRunning: func(id string) bool { return n.cluster.WantsRunning(id) },
-		WatchRunning: func(ctx context.Context, changed func(model.RunningTasks)) { n.cluster.WatchRunning(ctx, changed) },
-	})
+		Cgroup: n.cgroup, Events: n.events,
+	}, taskSwarm{n})
 	if err != nil {
 		return err
 	}
@@ -249,4 +247,13 @@ func (n *Node) buildParts() (err error) {
 		},
 	})
 	return err
+}
+
+// taskSwarm implements [workload.Swarm]. The cluster is built after the runner, which it needs.
+type taskSwarm struct{ n *Node }
+
+func (s taskSwarm) HasTask(id string) bool      { return s.n.cluster.HasTask(id) }
+func (s taskSwarm) WantsRunning(id string) bool { return s.n.cluster.WantsRunning(id) }
+func (s taskSwarm) WatchRunning(ctx context.Context, changed func(model.RunningTasks)) {
+	s.n.cluster.WatchRunning(ctx, changed)
 }

@@ -219,7 +219,7 @@ func (t *Task) disconnectDeviceLocked(in *networkInterface) {
 		t.warn("withdraw its endpoint on "+in.NetworkName, t.membership.RemoveEndpoint(in.NetworkID, in.EndpointID))
 	}
 	t.warn("close its port on "+in.NetworkName, in.port.Close())
-	in.port, in.switchPort = nil, nil
+	in.port, in.switchPort, in.stack = nil, nil, nil
 }
 
 func (t *Task) publishNetworkEvent(action events.Action, in *networkInterface) {

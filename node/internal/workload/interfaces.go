@@ -14,6 +14,7 @@ import (
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/packet/ip6"
 	"github.com/ovnd/ovnd/internal/sandbox"
+	"github.com/ovnd/ovnd/node/internal/overlay"
 )
 
 // An attachment is a sandbox's endpoint on a network of the swarm.
@@ -44,11 +45,12 @@ type serviceBinding struct {
 // A networkInterface is one network interface of a task. Only the task's methods use it.
 type networkInterface struct {
 	sandbox.Interface
-	attachment *attachment     // nil: on the gateway bridge
-	port       io.Closer       // of the switch; nil until the init has connected
-	switchPort *dataplane.Port // the same port, unless the task has no namespaces
-	meter      *flowlog.Meter  // of that port; may be nil
-	unprotect  func()          // lifts the rules of its service, or its guard on the gateway bridge; nil: it has neither
+	attachment *attachment        // nil: on the gateway bridge
+	port       io.Closer          // of the switch; nil until the init has connected
+	switchPort *dataplane.Port    // the same port, unless the task has no namespaces
+	stack      *overlay.StackHost // the same port, if the task has no TUN device
+	meter      *flowlog.Meter     // of that port; may be nil
+	unprotect  func()             // lifts the rules of its service, or its guard on the gateway bridge; nil: it has neither
 	// connections is the argument of the last call of Task.protectLocked.
 	connections func() []firewall.Flow
 	// hotplugged marks an interface that was added while the task ran. If its init does not

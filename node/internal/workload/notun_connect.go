@@ -83,6 +83,7 @@ func (t *Task) connectWithoutTUNLocked(a sandbox.Attachment) error {
 			return fmt.Errorf("interface %s: %w", in.Name, err)
 		}
 		started.Store(h)
+		in.stack = h
 		if err := t.announceLocked(in, h); err != nil {
 			return err
 		}
@@ -130,8 +131,8 @@ func (t *Task) dialHosts(context.Context) (list []proxies.DialHost, err error) {
 		return nil, overlay.ErrNotConnected
 	}
 	for _, in := range t.interfaces.own() {
-		if h, ok := in.port.(*overlay.StackHost); ok {
-			list = append(list, proxies.DialHost{StackHost: h, NetworkID: in.NetworkID, Network: in.NetworkName})
+		if in.stack != nil {
+			list = append(list, proxies.DialHost{StackHost: in.stack, NetworkID: in.NetworkID, Network: in.NetworkName})
 		}
 	}
 	return list, nil

@@ -20,9 +20,10 @@ import (
 // TestRestoredFinishedTask checks that the log of a finished task survives a restart of
 // the node, until the swarm removes the task.
 func TestRestoredFinishedTask(t *testing.T) {
-	for _, assigned := range []bool{true, false} {
+	for _, id := range []assigned{"t1", "t2"} {
 		r, rec := testRunner(t), serviceRecord()
-		r.cfg.Assigned = func(id string) bool { return id == "t1" && assigned }
+		r.swarm = id
+		assigned := id == "t1"
 		rec.Task.Exit = &sandbox.ExitStatus{}
 		log := r.LogPath(rec.Spec.ID) + ".1"
 		if err := errors.Join(os.WriteFile(log, nil, 0o600), r.files.save(rec)); err != nil {

@@ -38,12 +38,16 @@ type Config struct {
 	Proxies *proxies.Proxies
 	Cgroup  *cgroup.Group
 	Events  *model.EventLog
-	// Assigned reports whether the swarm has assigned a task to this node.
-	Assigned func(taskID string) bool
-	// WantsRunning is that of package cluster. If it is nil, no task overlaps with its predecessor.
-	WantsRunning func(taskID string) bool
-	// WatchRunning is that of package cluster. Only a node of `ovnd test` needs it.
-	WatchRunning func(context.Context, func(model.RunningTasks))
+}
+
+// A Swarm tells a runner what the managers want. The runner asks it only after Join, for services and for `ovnd test`.
+type Swarm interface {
+	// HasTask reports whether the swarm has assigned a task to this node.
+	HasTask(taskID string) bool
+	// WantsRunning reports whether the managers want a task to run on this node now.
+	WantsRunning(taskID string) bool
+	// WatchRunning calls changed with the swarm's running tasks, at once and after each change, until ctx ends.
+	WatchRunning(ctx context.Context, changed func(model.RunningTasks))
 }
 
 // A Runner holds the tasks of this node. It implements sandbox.Handler.
@@ -51,6 +55,7 @@ type Config struct {
 // Lock order: slotMu, then slotVolumes.mu, then Runner.mu, then Task.mu, then claims.mu or remnants.mu.
 type Runner struct {
 	cfg     Config
+	swarm   Swarm
 	log     *slog.Logger
 	files   recordFiles
 	server  *sandbox.Server // nil before Listen
@@ -76,9 +81,9 @@ type Runner struct {
 }
 
 // New returns a runner without tasks. Join restores those of an earlier run.
-func New(cfg Config) (*Runner, error) {
+func New(cfg Config, swarm Swarm) (*Runner, error) {
 	r := &Runner{
-		cfg: cfg, log: cfg.Node.Log, files: recordFiles{dir: statedir.Sandboxes.In(cfg.Folders.RunDir)},
+		cfg: cfg, swarm: swarm, log: cfg.Node.Log, files: recordFiles{dir: statedir.Sandboxes.In(cfg.Folders.RunDir)},
 		starting: semaphore.NewWeighted(startSlots()), joined: make(chan struct{}),
 		byID: make(map[string]*Task), byTaskID: make(map[string]*Task),
 	}

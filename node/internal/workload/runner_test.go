@@ -2,6 +2,7 @@ package workload
 
 import (
 	"cmp"
+	"context"
 	"log/slog"
 	"net/netip"
 	"strings"
@@ -19,6 +20,13 @@ import (
 	"github.com/ovnd/ovnd/node/internal/overlay/overlaytest"
 )
 
+// assigned is a Swarm that has assigned one task, and wants none to run.
+type assigned string
+
+func (a assigned) HasTask(id string) bool                               { return id == string(a) }
+func (assigned) WantsRunning(string) bool                               { return false }
+func (assigned) WatchRunning(context.Context, func(model.RunningTasks)) {}
+
 // testRunner returns a runner that starts no processes.
 func testRunner(t testing.TB) *Runner {
 	t.Helper()
@@ -29,7 +37,7 @@ func testRunner(t testing.TB) *Runner {
 	if err != nil {
 		t.Fatal(err)
 	}
-	r, err := New(Config{Node: cfg, Folders: dirs, TUN: types.TUNState{Sandboxes: true}, Overlay: new(overlay.Overlay), Images: im, Events: model.NewEventLog()})
+	r, err := New(Config{Node: cfg, Folders: dirs, TUN: types.TUNState{Sandboxes: true}, Overlay: new(overlay.Overlay), Images: im, Events: model.NewEventLog()}, assigned(""))
 	if err != nil {
 		t.Fatal(err)
 	}

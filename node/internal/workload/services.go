@@ -237,7 +237,7 @@ func (r *Runner) adoptServiceTask(t *Task) {
 	r.cfg.Images.Restore(t.id, t.spec)
 	t.markVolumes() // earlier versions did not
 	time.AfterFunc(claimTimeout, func() {
-		if r.Task(t.id) != t || r.cfg.Assigned(t.spec.ID) {
+		if r.Task(t.id) != t || r.swarm.HasTask(t.spec.ID) {
 			return
 		}
 		r.log.Info("removing task: no longer in the swarm", "task", t.Name())

@@ -27,7 +27,6 @@ import (
 	"github.com/ovnd/ovnd/internal/sandbox/health"
 	"github.com/ovnd/ovnd/internal/tcp/clientaddr"
 	"github.com/ovnd/ovnd/node/config"
-	"github.com/ovnd/ovnd/node/internal/overlay"
 )
 
 // sidecarDrainPoll is how often a sidecar that stops looks at its application's connections.
@@ -171,8 +170,8 @@ func (t *Task) hasConnections() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return slices.ContainsFunc(t.interfaces.own(), func(in *networkInterface) bool {
-		if h, ok := in.port.(*overlay.StackHost); ok {
-			return len(h.Connections()) > 0
+		if in.stack != nil {
+			return len(in.stack.Connections()) > 0
 		}
 		flows, _ := connectionsOf(os.Getpid(), func(state uint64) bool { return state != unix.BPF_TCP_TIME_WAIT }) // unknown counts as none
 		return slices.ContainsFunc(flows, func(f firewall.Flow) bool { return f.Local.Addr() == in.addr() })

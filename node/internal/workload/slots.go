@@ -122,10 +122,7 @@ func (t *Task) occupiesSlot() (occupies, stopping bool) {
 func (t *Task) exitedLocked() bool { return t.session != nil && wakeup.Closed(t.session.Exited()) }
 
 // isWanted reports whether the managers want a service's task to run.
-func (t *Task) isWanted() bool {
-	wants := t.runner.cfg.WantsRunning
-	return wants != nil && wants(t.spec.ID)
-}
+func (t *Task) isWanted() bool { return t.runner.swarm.WantsRunning(t.spec.ID) }
 
 // findPredecessor returns a [model.PredecessorError] for a task that t has to wait for, or nil.
 func (r *Runner) findPredecessor(t *Task) (err error) {
@@ -139,7 +136,7 @@ func (r *Runner) findPredecessor(t *Task) (err error) {
 			continue
 		}
 		occupies, stopping := other.occupiesSlot()
-		leaves := stopping || r.cfg.WantsRunning != nil && !other.isWanted()
+		leaves := stopping || !other.isWanted()
 		conflict := slotConflict(other.spec, t.spec, isFirst && leaves)
 		if !occupies || conflict == nil {
 			continue

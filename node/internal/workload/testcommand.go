@@ -53,7 +53,7 @@ func (r *Runner) serveTest(t *Task) {
 	defer r.localhost.Leave()
 	defer c.followFaults()()
 	var start sync.Once
-	r.cfg.WatchRunning(ctx, func(running model.RunningTasks) {
+	r.swarm.WatchRunning(ctx, func(running model.RunningTasks) {
 		r.localhost.SetServices(running.Ports)
 		start.Do(func() {
 			c.awaitAnnounced(ctx, running.Addrs)

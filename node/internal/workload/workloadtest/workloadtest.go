@@ -5,6 +5,7 @@ package workloadtest
 import (
 	"archive/tar"
 	"bytes"
+	"context"
 	"errors"
 	"io"
 	"log/slog"
@@ -65,8 +66,7 @@ func Start(tb testing.TB) *Node {
 	tb.Cleanup(func() { must(tb, n.Images.RemoveTree(n.Folders.StateDir)) })
 	_, err = n.Images.Import(tb.Context(), busybox(tb), apiserver.ImportImage{Name: Image, Changes: []string{"ENV PATH=/bin"}})
 	must(tb, err)
-	n.WantsRunning = func(taskID string) bool { _, wanted := n.Wanted.Load(taskID); return wanted }
-	n.Runner, err = workload.New(n.Config)
+	n.Runner, err = workload.New(n.Config, n)
 	must(tb, err)
 	server, err := n.Runner.Listen()
 	must(tb, err)
@@ -80,7 +80,19 @@ func Start(tb testing.TB) *Node {
 	return n
 }
 
-// directories returns directories with paths that are short enough for sockets.
+// HasTask implements [workload.Swarm].
+func (n *Node) HasTask(taskID string) bool { return n.WantsRunning(taskID) }
+
+// WantsRunning implements [workload.Swarm].
+func (n *Node) WantsRunning(taskID string) bool {
+	_, wanted := n.Wanted.Load(taskID)
+	return wanted
+}
+
+// WatchRunning implements [workload.Swarm]. The node is no manager, so it learns nothing.
+func (*Node) WatchRunning(context.Context, func(model.RunningTasks)) {}
+
+// dirs returns directories with paths that are short enough for sockets.
 func dirs(tb testing.TB) *config.Folders {
 	dir, err := os.MkdirTemp("", "ovnd-") //nolint:usetesting // TempDir has the test's name
 	must(tb, err)
