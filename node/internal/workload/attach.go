@@ -12,6 +12,7 @@ import (
 
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/model"
+	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/sandbox"
 	"github.com/ovnd/ovnd/node/internal/images"
 	"github.com/ovnd/ovnd/node/internal/overlay"
@@ -43,26 +44,31 @@ func (t *Task) attachAll(ctx context.Context, networks []Network) error {
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if !t.state.live() {
+	return t.net.complete()
+}
+
+// complete adds the way to the outside and the resolver, once a new task has its networks.
+func (n *taskNetwork) complete() error {
+	if !n.state.live() {
 		return overlay.ErrLeftSwarm
 	}
-	if t.bare {
+	if n.info.bare {
 		return nil // it uses the machine's, and a proxy
 	}
-	if !t.reachesOutsideLocked() {
-		t.routeStandInsLocked()
-	} else if _, err := t.addBridgeLocked(); err != nil {
+	if !n.reachesOutside() {
+		n.routeStandIns()
+	} else if _, err := n.addBridge(); err != nil {
 		return err
 	}
-	t.box.Resolver, t.box.ResolvConf = true, t.resolvConf().Sandbox(t.dnsOptions()...)
-	t.hostAddr.Store(t.interfaces.hostAddr())
+	n.box.Resolver, n.box.ResolvConf = true, n.info.resolvConf(n.overlay).Sandbox(n.info.dnsOptions()...)
+	n.retarget()
 	return nil
 }
 
-// reachesOutsideLocked reports whether the task's networks let it reach the outside. Without
+// reachesOutside reports whether the task's networks let it reach the outside. Without
 // any network a container does not, but other tasks do, as in Docker.
-func (t *Task) reachesOutsideLocked() bool {
-	return t.interfaces.external() || t.owner != ownerContainer && len(t.interfaces.own()) == 0
+func (n *taskNetwork) reachesOutside() bool {
+	return n.interfaces.external() || n.info.owner != ownerContainer && len(n.interfaces.own()) == 0
 }
 
 // attach gets an address on a network, joins the network and adds an interface.
@@ -71,7 +77,7 @@ func (t *Task) attach(ctx context.Context, nw Network) (*networkInterface, error
 	if err != nil {
 		return nil, err
 	}
-	in, err := t.addInterface(nw, att)
+	in, err := t.joinNetwork(nw, att)
 	switch {
 	case err == nil:
 		return t.addBalancer(ctx, nw, in)
@@ -125,11 +131,11 @@ func (t *Task) attachRequest(nw Network) overlay.AttachRequest {
 	defer t.mu.Unlock()
 	return overlay.AttachRequest{
 		SandboxID: t.id, Target: nw.Target, IP: nw.IP, Replace: nw.replace,
-		Names: append([]string{t.Name()}, nw.Aliases...), Hostname: t.box.Hostname,
+		Names: append([]string{t.Name()}, nw.Aliases...), Hostname: t.net.box.Hostname,
 	}
 }
 
-func (t *Task) addInterface(nw Network, att *attachment) (*networkInterface, error) {
+func (t *Task) joinNetwork(nw Network, att *attachment) (*networkInterface, error) {
 	m := t.currentMembership()
 	snap, err := m.Acquire(att.Network)
 	if err != nil {
@@ -137,44 +143,49 @@ func (t *Task) addInterface(nw Network, att *attachment) (*networkInterface, err
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if !t.state.live() || t.membership != m {
+	if !t.state.live() || t.net.membership != m {
 		m.Release(att.Network.ID)
 		return nil, overlay.ErrLeftSwarm
 	}
+	return t.net.addInterface(nw, att, snap), nil
+}
+
+// addInterface adds an interface on a network that the node has joined.
+func (n *taskNetwork) addInterface(nw Network, att *attachment, snap *directory.Snapshot) *networkInterface {
 	in := sandbox.Interface{
-		Name: cmp.Or(nw.Device, t.interfaces.nextDevice()), NetworkID: att.Network.ID, NetworkName: att.Network.Name,
+		Name: cmp.Or(nw.Device, n.interfaces.nextDevice()), NetworkID: att.Network.ID, NetworkName: att.Network.Name,
 		EndpointID: model.NewID(), Addrs: att.Addrs, MAC: encap.EndpointMAC(att.Addrs[0].Addr()),
-		MTU: snap.MTU, Queues: t.membership.Switch().Workers(), Ingress: att.Network.Ingress, Multicast: snap.Multicast,
+		MTU: snap.MTU, Queues: n.membership.Switch().Workers(), Ingress: att.Network.Ingress, Multicast: snap.Multicast,
 	}
 	if len(nw.MAC) == len(in.MAC) {
 		copy(in.MAC[:], nw.MAC)
 	}
-	if t.directRoute {
+	if n.directRoute {
 		in = withGateways(in, &att.Network)
 	}
-	return t.addDeviceLocked(att, in), nil
+	return n.addDevice(att, in)
 }
 
-// addDeviceLocked adds an interface. On a node without TUN it is a veth pair.
-func (t *Task) addDeviceLocked(att *attachment, device sandbox.Interface) *networkInterface {
-	if !t.runner.cfg.TUN.Sandboxes && !t.bare && !t.foreign {
+// addDevice adds an interface. On a node without TUN it is a veth pair.
+func (n *taskNetwork) addDevice(att *attachment, device sandbox.Interface) *networkInterface {
+	if n.vethOnly && !n.info.bare && !n.foreign {
 		device.Veth, device.Queues = true, 1
 	}
-	in := &networkInterface{Interface: device, attachment: att, hotplugged: !t.state.isNew()}
-	t.interfaces = append(t.interfaces, in)
-	t.interfaces.omitMulticastRoutes()
-	if t.needsEthernetLocked() {
-		for _, other := range t.interfaces {
+	in := &networkInterface{Interface: device, attachment: att, hotplugged: !n.state.isNew()}
+	n.interfaces = append(n.interfaces, in)
+	n.interfaces.omitMulticastRoutes()
+	if n.needsEthernet() {
+		for _, other := range n.interfaces {
 			other.Ethernet = other.Ethernet || other == in || !in.hotplugged // devices that exist stay as they are
 		}
 	}
 	return in
 }
 
-// needsEthernetLocked reports whether the task's new devices are Ethernet: it is a container, or on a network with multicast.
-func (t *Task) needsEthernetLocked() bool {
-	isContainer := t.owner == ownerContainer || t.spec != nil && images.RunsImage(t.spec)
-	return isContainer || slices.ContainsFunc(t.interfaces, func(in *networkInterface) bool { return in.Multicast })
+// needsEthernet reports whether the task's new devices are Ethernet: it is a container, or on a network with multicast.
+func (n *taskNetwork) needsEthernet() bool {
+	isContainer := n.info.owner == ownerContainer || n.info.spec != nil && images.RunsImage(n.info.spec)
+	return isContainer || slices.ContainsFunc(n.interfaces, func(in *networkInterface) bool { return in.Multicast })
 }
 
 // attachmentIDs returns the swarm's IDs of the addresses that the task has asked for. The
@@ -185,7 +196,7 @@ func (t *Task) attachmentIDs() (ids []string) {
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	for _, in := range t.interfaces.attached() {
+	for _, in := range t.net.interfaces.attached() {
 		if id := in.attachment.TaskID; id != "" {
 			ids = append(ids, id)
 		}
@@ -197,7 +208,7 @@ func (t *Task) attachmentIDs() (ids []string) {
 func (t *Task) releaseAddresses(attachmentIDs ...string) {
 	for _, id := range attachmentIDs {
 		if err := t.runner.cfg.Overlay.ReleaseAddress(id); err != nil {
-			t.runner.log.Info("address not released yet", "sandbox", t.Name(), "error", err)
+			t.log.Info("address not released yet", "sandbox", t.Name(), "error", err)
 		}
 	}
 }

@@ -120,5 +120,5 @@ func (b Backend) ContainerProcesses(id string) ([]int, error) {
 	if err != nil {
 		return nil, err
 	}
-	return t.processes(), nil
+	return processesBelow(t.liveInit()), nil
 }

@@ -38,9 +38,9 @@ func (r *Runner) PauseWriters(volumes []string) (*WriterPause, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, t := range r.writersOf(volumes) {
-		t.pause.starting.Lock()
+		t.mounts.starting.Lock()
 		resume, err := t.PauseBriefly()
-		t.pause.starting.Unlock()
+		t.mounts.starting.Unlock()
 		if err != nil {
 			p.holdOnlyLocked(nil)
 			return nil, err
@@ -69,7 +69,7 @@ func (p *WriterPause) End() error {
 
 func (p *WriterPause) holdOnlyLocked(volumes []string) {
 	for t, resume := range p.paused {
-		if t.writesTo(volumes) {
+		if t.mounts.writesTo(volumes) {
 			continue
 		}
 		if delete(p.paused, t); !resume() {
@@ -87,39 +87,24 @@ func (p *WriterPause) holdOnlyLocked(volumes []string) {
 func (r *Runner) HasWriters(volume string) bool { return len(r.writersOf([]string{volume})) > 0 }
 
 func (r *Runner) writersOf(volumes []string) []*Task {
-	return slices.DeleteFunc(slices.Clone(r.all()), func(t *Task) bool { return t.hasEnded() || !t.writesTo(volumes) })
+	return slices.DeleteFunc(slices.Clone(r.all()), func(t *Task) bool { return t.hasEnded() || !t.mounts.writesTo(volumes) })
 }
 
 // waitForBackup waits while a backup copies the task's volumes. Until done is called, a backup waits for the task.
 func (t *Task) waitForBackup(ctx context.Context) (done func(), err error) {
 	for {
-		t.pause.starting.Lock()
+		t.mounts.starting.Lock()
 		run := t.runner.backup.Load()
-		if run == nil || !t.writesTo(run.volumes) {
-			return t.pause.starting.Unlock, nil
+		if run == nil || !t.mounts.writesTo(run.volumes) {
+			return t.mounts.starting.Unlock, nil
 		}
-		t.pause.starting.Unlock()
+		t.mounts.starting.Unlock()
 		select {
 		case <-run.done:
 		case <-t.ended:
 			return func() {}, nil
 		case <-ctx.Done():
 			return nil, ctx.Err()
-		}
-	}
-}
-
-func (t *Task) writesTo(volumes []string) bool {
-	return t.spec != nil && slices.ContainsFunc(t.spec.Mounts, func(m model.TaskMount) bool {
-		return m.Type == model.MountVolume && !m.ReadOnly && slices.Contains(volumes, m.Source)
-	})
-}
-
-// markVolumes lets the managers back up the named volumes of a service's task.
-func (t *Task) markVolumes() {
-	for _, m := range t.spec.Mounts {
-		if m.Type == model.MountVolume && m.Source != "" {
-			t.warn("mark its volume for backups", t.runner.cfg.Images.Volumes.MarkService(m.Source))
 		}
 	}
 }
@@ -136,7 +121,7 @@ func (t *Task) resumeAfterBackup() {
 // MountedBy returns the names of the tasks and containers that mount a volume and have not ended.
 func (r *Runner) MountedBy(volume string) (names []string) {
 	for _, t := range r.all() {
-		if !t.hasEnded() && slices.Contains(t.volumeNames(), volume) {
+		if !t.hasEnded() && slices.Contains(t.mounts.names, volume) {
 			names = append(names, t.Name())
 		}
 	}

@@ -41,10 +41,10 @@ func (r *Runner) PrepareCommand(ctx context.Context, req types.AttachRequest) (s
 	if err != nil {
 		return sandbox.Spec{}, err
 	}
-	t.setEgress(egress)
+	t.ns.setEgress(egress)
 	t.mu.Lock()
-	t.foreign, t.defaultNetworks = req.Elsewhere, req.DefaultNetworks
-	t.directRoute = !req.Elsewhere && !isTest // the test's command joins and leaves networks all the time
+	t.net.foreign, t.net.defaultNetworks = req.Elsewhere, req.DefaultNetworks
+	t.net.directRoute = !req.Elsewhere && !isTest // the test's command joins and leaves networks all the time
 	t.mu.Unlock()
 	networks := make([]Network, len(req.Networks))
 	for i, nw := range req.Networks {
@@ -58,7 +58,9 @@ func (r *Runner) PrepareCommand(ctx context.Context, req types.AttachRequest) (s
 		_, box, err = t.beginLaunch(timeout)
 	}
 	if err == nil && isTest {
-		err = t.announceEarly()
+		t.mu.Lock()
+		err = t.net.announceEarly()
+		t.mu.Unlock()
 	}
 	if err == nil && t.hasEnded() {
 		err = overlay.ErrLeftSwarm
@@ -73,7 +75,7 @@ func (r *Runner) PrepareCommand(ctx context.Context, req types.AttachRequest) (s
 // ReleaseCommand removes a sandbox of PrepareCommand whose init has not connected.
 func (r *Runner) ReleaseCommand(id, token string) error {
 	t := r.Task(id)
-	if t == nil || !t.endIf(func() bool { return t.expectsInitLocked() && t.hasTokenLocked(token) }) {
+	if t == nil || !t.endIf(func() bool { return t.expectsInitLocked() && t.net.hasToken(token) }) {
 		return cerrdefs.ErrNotFound.WithMessage(fmt.Sprintf("sandbox %s does not exist, or is not waiting for its process", id))
 	}
 	return nil

@@ -26,7 +26,7 @@ func (r *Runner) Counters(stats dataplane.Stats) []types.TaskCounters {
 		if !t.bare {
 			// A connection that bypasses the switch has both ends in the task's namespace. The node's end is
 			// not established while it opens or closes, so the difference can be negative for a moment.
-			c.Connections = max(establishedTCP(t.InitPID())-t.host.NodeSockets(), 0)
+			c.Connections = max(establishedTCP(t.InitPID())-t.ns.host.NodeSockets(), 0)
 		}
 		list = append(list, c)
 	}
@@ -41,7 +41,7 @@ func (t *Task) counters(ports map[string]*dataplane.PortStats) (c types.TaskCoun
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	for _, in := range t.interfaces {
+	for _, in := range t.net.interfaces {
 		p := ports[in.EndpointID]
 		if p == nil {
 			continue
@@ -52,7 +52,7 @@ func (t *Task) counters(ports map[string]*dataplane.PortStats) (c types.TaskCoun
 		overlay.AddTraffic(&c.Traffic, nw.Traffic)
 		c.Networks = append(c.Networks, nw)
 	}
-	return c, t.interfaces.connected()
+	return c, t.net.interfaces.connected()
 }
 
 // establishedTCP returns the number of established TCP sockets in a process's

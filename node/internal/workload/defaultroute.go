@@ -24,7 +24,7 @@ All traffic from a task to the outside passes NAT at the task's port on the gate
 does not always see that bridge. Some networks lead out through their own gateway: bridges, and overlays with the option
 ovnd.default-route. A task on such a network has a hidden interface on the gateway bridge, with addresses and a NAT port
 but no device. The switch passes outbound packets from the network's port to that NAT port (exitOf). For a task
-without Task.directRoute, no network leads out.
+without taskNetwork.directRoute, no network leads out.
 
 	the task's networks              on the gateway bridge   the default route is on
 	all are internal                 nothing                 no interface
@@ -35,7 +35,7 @@ without Task.directRoute, no network leads out.
 At most one interface has the default route. The other interfaces that lead out are on standby. Choosing afresh after
 each `network connect` would break open connections, so at equal priority the route stays where it is.
 
-assignRoutesLocked only records the decision. For a running task, fitBridge adds and removes the interfaces on the
+assignRoutes only records the decision. For a running task, fitBridge adds and removes the interfaces on the
 gateway bridge, and moveDefaultRoute changes the routes in the sandbox. */
 
 // minMTU6 is the lowest MTU with which a device has IPv6 (RFC 8200 §5).
@@ -47,7 +47,7 @@ func leadsOut(n *model.Network) bool {
 	return !n.Internal && (asked || overlay.IsLocalNetwork(n.ID))
 }
 
-// withGateways returns a new interface of a task with directRoute. It is on standby until assignRoutesLocked.
+// withGateways returns a new interface of a task with directRoute. It is on standby until assignRoutes.
 func withGateways(in sandbox.Interface, n *model.Network) sandbox.Interface {
 	in.Bridge = overlay.IsLocalNetwork(n.ID)
 	if !leadsOut(n) {
@@ -123,20 +123,20 @@ func (l interfaceList) exitOf(in *networkInterface) (exit lan.Exit[*dataplane.Po
 	return exit
 }
 
-// assignRoutesLocked decides which interface has the default route, and gives it the IPv6 that it shall have now. It
+// assignRoutes decides which interface has the default route, and gives it the IPv6 that it shall have now. It
 // changes no device.
-func (t *Task) assignRoutesLocked() {
-	bridge, exit := t.interfaces.bridge(), t.interfaces.exit()
+func (n *taskNetwork) assignRoutes() {
+	bridge, exit := n.interfaces.bridge(), n.interfaces.exit()
 	if bridge == nil {
 		return
 	}
 	device := cmp.Or(exit, bridge)
-	allowed := t.allowsIPv6Locked(device.Name) && device.MTU >= minMTU6
+	allowed := n.allowsIPv6(device.Name) && device.MTU >= minMTU6
 	routes, hasIPv6 := []netip.Prefix(nil), false
 	if allowed {
 		routes, hasIPv6 = netmon.Routes6()
 	}
-	for _, in := range t.interfaces {
+	for _, in := range n.interfaces {
 		in.Standby = in.LeadsOut && in != exit
 		if !in.Gateway.IsValid() {
 			continue
@@ -155,29 +155,29 @@ func (t *Task) assignRoutesLocked() {
 	}
 }
 
-// addBridgeLocked adds an interface on the gateway bridge.
-func (t *Task) addBridgeLocked() (*networkInterface, error) {
-	device, err := t.runner.claims.takeBridge(t.membership, t.interfaces.nextDevice())
+// addBridge adds an interface on the gateway bridge.
+func (n *taskNetwork) addBridge() (*networkInterface, error) {
+	device, err := n.claims.takeBridge(n.membership, n.interfaces.nextDevice())
 	if err != nil {
 		return nil, err
 	}
-	in := t.addDeviceLocked(nil, device)
-	if t.interfaces.leadsOut() {
+	in := n.addDevice(nil, device)
+	if n.interfaces.leadsOut() {
 		in.hidden, in.Name = true, ""
 	}
-	t.assignRoutesLocked()
+	n.assignRoutes()
 	return in, nil
 }
 
 // fitBridge gives a running task the interfaces on the gateway bridge that its networks need now.
 func (t *Task) fitBridge() error {
 	t.mu.Lock()
-	outdated := t.interfaces.onBridge(true)
-	if t.interfaces.leadsOut() {
+	outdated := t.net.interfaces.onBridge(true)
+	if t.net.interfaces.leadsOut() {
 		outdated = nil
 	}
-	if !t.reachesOutsideLocked() || t.interfaces.exit() != nil {
-		outdated = cmp.Or(t.interfaces.onBridge(false), outdated)
+	if !t.net.reachesOutside() || t.net.interfaces.exit() != nil {
+		outdated = cmp.Or(t.net.interfaces.onBridge(false), outdated)
 	}
 	t.mu.Unlock()
 	if outdated != nil {
@@ -196,43 +196,41 @@ func (t *Task) fitBridge() error {
 func (t *Task) addMissingBridge() (*networkInterface, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if !t.state.live() || !t.reachesOutsideLocked() || t.interfaces.onBridge(t.interfaces.leadsOut()) != nil {
+	if !t.state.live() || !t.net.reachesOutside() || t.net.interfaces.onBridge(t.net.interfaces.leadsOut()) != nil {
 		return nil, nil
 	}
-	return t.addBridgeLocked()
+	return t.net.addBridge()
 }
 
 // moveDefaultRoute moves the default route of a running task, if another interface shall have it now.
 func (t *Task) moveDefaultRoute() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	exit := t.interfaces.exit()
+	exit := t.net.interfaces.exit()
 	if !t.state.live() || exit == nil || !exit.Standby || exit.port == nil {
 		return
 	}
-	t.assignRoutesLocked()
-	defer t.abortLostIPv6Locked()()
+	t.net.assignRoutes()
+	defer t.net.abortLostIPv6()()
 	exit.switchPort.SetDefault()
-	t.warn("move its default route", errors.Join(sandbox.MoveDefaultRoute(t.init.PID, t.interfaces.devices()), t.interfacesChangedLocked()))
+	t.warn("move its default route", errors.Join(sandbox.MoveDefaultRoute(t.proc.init.PID, t.net.interfaces.devices()), t.net.interfacesChanged()))
 	go t.probeConnections()
 }
 
 // unshadowHostGateway changes the names for host-gateway if one of the task's networks has that address in its
 // subnet. The gateway of the default route leads to the machine too.
-func (t *Task) unshadowHostGateway() {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	exit := t.interfaces.exit()
-	if exit == nil || len(t.box.Hosts) == 0 {
+func (n *taskNetwork) unshadowHostGateway() {
+	exit := n.interfaces.exit()
+	if exit == nil || len(n.box.Hosts) == 0 {
 		return
 	}
-	machine := t.membership.HostAddr()
-	if !slices.ContainsFunc(t.interfaces.attached(), func(in *networkInterface) bool { return in.Addrs[0].Contains(machine) }) {
+	machine := n.membership.HostAddr()
+	if !slices.ContainsFunc(n.interfaces.attached(), func(in *networkInterface) bool { return in.Addrs[0].Contains(machine) }) {
 		return
 	}
-	for i, line := range t.spec.Hosts { // they are the first of box.Hosts
-		if strings.HasPrefix(line, model.HostGateway) && t.box.Hosts[i].Addr == machine {
-			t.box.Hosts[i].Addr = exit.Gateway
+	for i, line := range n.info.spec.Hosts { // they are the first of box.Hosts
+		if strings.HasPrefix(line, model.HostGateway) && n.box.Hosts[i].Addr == machine {
+			n.box.Hosts[i].Addr = exit.Gateway
 		}
 	}
 }

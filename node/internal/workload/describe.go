@@ -19,10 +19,10 @@ import (
 func (t *Task) describe() model.Container {
 	t.mu.Lock()
 	c := model.Container{
-		ID: t.id, Name: t.Name(), Created: t.created, Hostname: cmp.Or(t.box.Hostname, t.id[:12]),
-		State: t.stateLocked(), Networks: t.networksLocked(), IsTestCommand: t.isTest,
+		ID: t.id, Name: t.Name(), Created: t.created, Hostname: cmp.Or(t.net.box.Hostname, t.id[:12]),
+		State: t.stateLocked(), Networks: t.net.describe(), IsTestCommand: t.isTest,
 	}
-	ports, hostNetwork, init := t.portsLocked(), t.box.HostNetwork, t.init.PID
+	ports, hostNetwork, init := t.ports.describe(), t.net.box.HostNetwork, t.proc.init.PID
 	t.mu.Unlock()
 	if c.Running() && t.Paused() && t.pause.lasting.Load() { // a backup's pause does not show, so exec works meanwhile
 		c.State.Status = container.StatePaused
@@ -84,16 +84,16 @@ func (t *Task) State() model.ContainerState {
 }
 
 func (t *Task) stateLocked() model.ContainerState {
-	s := model.ContainerState{Status: container.StateCreated, StartedAt: t.started, Health: healthOf(t.health.Load())}
+	s := model.ContainerState{Status: container.StateCreated, StartedAt: t.proc.started, Health: healthOf(t.health.last.Load())}
 	switch {
 	case !t.state.live():
-		s.Status, s.ExitStatus = container.StateExited, exitStatus(t.exit)
-	case t.session != nil && wakeup.Closed(t.session.Exited()):
-		s.Status, s.ExitStatus = container.StateExited, exitStatus(t.session.ExitStatus())
-		_, s.StartedAt = t.session.Command()
-	case t.session != nil && wakeup.Closed(t.session.Started()):
+		s.Status, s.ExitStatus = container.StateExited, exitStatus(t.proc.exit)
+	case t.proc.exited():
+		s.Status, s.ExitStatus = container.StateExited, exitStatus(t.proc.session.ExitStatus())
+		_, s.StartedAt = t.proc.session.Command()
+	case t.proc.session != nil && wakeup.Closed(t.proc.session.Started()):
 		s.Status = container.StateRunning
-		s.PID, s.StartedAt = t.session.Command()
+		s.PID, s.StartedAt = t.proc.session.Command()
 	case t.state.wasReady() && t.owner != ownerCommand:
 		s.Status = container.StateRunning // its init has not reconnected to a restarted node yet
 	}
@@ -116,30 +116,30 @@ func healthOf(s *health.State) *container.Health {
 func (t *Task) Networks() []model.ContainerNetwork {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.networksLocked()
+	return t.net.describe()
 }
 
-func (t *Task) networksLocked() []model.ContainerNetwork {
-	attached := t.interfaces.attached()
+func (n *taskNetwork) describe() []model.ContainerNetwork {
+	attached := n.interfaces.attached()
 	list := make([]model.ContainerNetwork, 0, len(attached))
 	for _, in := range attached {
 		aliases := in.attachment.Aliases
-		n := model.ContainerNetwork{
+		nw := model.ContainerNetwork{
 			Name: in.NetworkName, NetworkID: in.NetworkID, EndpointID: in.EndpointID,
-			Addr: in.Addrs[0], MAC: in.MAC, Aliases: aliases, Static: t.owner != ownerCommand,
-			DNSNames: slices.Concat([]string{t.Name()}, aliases, []string{t.id[:12]}),
+			Addr: in.Addrs[0], MAC: in.MAC, Aliases: aliases, Static: n.info.owner != ownerCommand,
+			DNSNames: slices.Concat([]string{n.info.Name()}, aliases, []string{n.info.id[:12]}),
 		}
 		if addrs := in.portAddrs(); len(addrs) > 1 {
-			n.Addr6 = addrs[1]
+			nw.Addr6 = addrs[1]
 		}
-		if h := t.box.Hostname; h != "" && !slices.Contains(n.DNSNames, h) {
-			n.DNSNames = append(n.DNSNames, h)
+		if h := n.box.Hostname; h != "" && !slices.Contains(nw.DNSNames, h) {
+			nw.DNSNames = append(nw.DNSNames, h)
 		}
-		n.Gateway, n.Gateway6 = in.Gateway, in.Gateway6
-		if bridge := t.interfaces.bridge(); bridge != nil && !bridge.hidden && t.owner == ownerContainer {
-			n.Gateway = bridge.Gateway
+		nw.Gateway, nw.Gateway6 = in.Gateway, in.Gateway6
+		if bridge := n.interfaces.bridge(); bridge != nil && !bridge.hidden && n.info.owner == ownerContainer {
+			nw.Gateway = bridge.Gateway
 		}
-		list = append(list, n)
+		list = append(list, nw)
 	}
 	return list
 }

@@ -56,7 +56,7 @@ func TestDescribe(t *testing.T) {
 	}
 
 	rec.Task.Ready, rec.Task.Started = true, rec.Created.Add(time.Second)
-	addTask(r, rec).health.Store(&health.State{Status: health.Unhealthy, FailingStreak: 3, Log: []health.Result{{ExitCode: 1, Output: "no"}}})
+	addTask(r, rec).health.last.Store(&health.State{Status: health.Unhealthy, FailingStreak: 3, Log: []health.Result{{ExitCode: 1, Output: "no"}}})
 	got = r.Backend().Containers()[0]
 	if h := got.State.Health; got.State.Status != container.StateRunning || h.Status != container.Unhealthy || h.Log[0].Output != "no" {
 		t.Errorf("restored task: %+v", got.State)

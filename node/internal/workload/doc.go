@@ -10,7 +10,18 @@
 //	remove.go   the task leaves its networks; [Task.Remove]
 //	restore.go  [Runner.Join] takes over the tasks that survived the node's last run
 //
-// state.go has the states between these steps.
+// state.go has the table of the states between these steps. A restored task replays its record through that table.
+//
+// A [Task] consists of parts, none of which knows the Task:
+//
+//	taskinfo.go       who the task is; every part knows that
+//	processes.go      its init and command
+//	network.go        its interfaces, endpoints and resolver
+//	namespace.go      its sockets, flows and allowed hosts
+//	ports.go          its ports of the machine; ports_clients.go has the way from there to the task
+//	mounts.go         its volumes
+//	health.go         the results of its health check
+//	pause.go          its pause
 //
 // Draining begins one second after the manager orders a stop, or at once on a drained node. The node waits for the
 // others to confirm, or 3 s for a silent one, and drains about 25 tasks a second on each network. It then waits up to

@@ -52,7 +52,7 @@ func (d dockerDriver) Join(ctx context.Context, id string, engine int, netns str
 		return cerrdefs.ErrNotFound.WithMessage("the endpoint has been released: start the container again")
 	}
 	t.mu.Lock()
-	spec := t.sandboxLocked()
+	spec := t.net.sandbox()
 	t.mu.Unlock()
 	f, err := openNetns(engine, netns)
 	if err == nil {

@@ -45,7 +45,7 @@ func (t *Task) delaySettingLocked() (length time.Duration, isDefault bool) {
 func (t *Task) delayLocked() time.Duration {
 	length, isDefault := t.delaySettingLocked()
 	switch {
-	case isDefault && !t.hasReplicaLocked(false):
+	case isDefault && !t.net.hasReplica(false):
 		return 0
 	case isDefault && t.delay.isCached:
 		return max(length, directory.AnswerLife)
@@ -53,23 +53,23 @@ func (t *Task) delayLocked() time.Duration {
 	return length
 }
 
-// hasReplicaLocked reports whether another task of the service accepts connections on one of the task's networks.
-func (t *Task) hasReplicaLocked(onOtherNode bool) bool {
-	for in, snap := range t.snapshotsLocked {
+// hasReplica reports whether another task of the service accepts connections on one of the task's networks.
+func (n *taskNetwork) hasReplica(onOtherNode bool) bool {
+	for in, snap := range n.snapshots {
 		isReplica := func(ep *directory.Endpoint) bool {
 			return ep.ID != in.EndpointID && (ep.SandboxID == "" || !onOtherNode)
 		}
-		if s := snap.Services.At(t.spec.ServiceID); s != nil && slices.ContainsFunc(s.Backends, isReplica) {
+		if s := snap.Services.At(n.info.spec.ServiceID); s != nil && slices.ContainsFunc(s.Backends, isReplica) {
 			return true
 		}
 	}
 	return false
 }
 
-// isCachedLocked reports whether a DNS answer with one of the task's addresses is valid. It knows the answers of other
+// isCached reports whether a DNS answer with one of the task's addresses is valid. It knows the answers of other
 // nodes only after the task's drain.
-func (t *Task) isCachedLocked() bool {
-	for in, snap := range t.snapshotsLocked {
+func (n *taskNetwork) isCached() bool {
+	for in, snap := range n.snapshots {
 		if snap.Answers.IsCached(in.EndpointID) {
 			return true
 		}
@@ -77,10 +77,10 @@ func (t *Task) isCachedLocked() bool {
 	return false
 }
 
-// snapshotsLocked yields the task's interfaces with the snapshots of their networks.
-func (t *Task) snapshotsLocked(yield func(*networkInterface, *directory.Snapshot) bool) {
-	for _, in := range t.interfaces.attached() {
-		if snap := t.runner.cfg.Overlay.Store.Load(in.NetworkID); snap != nil && !yield(in, snap) {
+// snapshots yields the task's interfaces with the snapshots of their networks.
+func (n *taskNetwork) snapshots(yield func(*networkInterface, *directory.Snapshot) bool) {
+	for _, in := range n.interfaces.attached() {
+		if snap := n.overlay.Store.Load(in.NetworkID); snap != nil && !yield(in, snap) {
 			return
 		}
 	}
@@ -119,7 +119,7 @@ func (t *Task) remainingDelay() (length, left time.Duration, mayGrow bool) {
 	defer t.mu.Unlock()
 	length = t.delayLocked()
 	switch {
-	case !t.state.wasReady() || t.exitedLocked() || wakeup.Closed(t.unhealthy) || t.sentSignal != 0:
+	case !t.state.wasReady() || t.proc.exited() || wakeup.Closed(t.health.unhealthy) || t.proc.sentSignal != 0:
 		return length, 0, false
 	case !t.delay.Began.IsZero():
 		return length, min(max(length-time.Since(t.delay.Began), 0), length), false // the clock may have been set back
@@ -143,7 +143,7 @@ func (t *Task) delayBounds(nodeStops bool) (least, most time.Duration) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	switch _, isDefault := t.delaySettingLocked(); {
-	case isDefault && !t.hasReplicaLocked(nodeStops):
+	case isDefault && !t.net.hasReplica(nodeStops):
 		return 0, 0
 	case mayGrow:
 		return left, max(left, directory.AnswerLife)
@@ -181,7 +181,7 @@ func (s Services) DelayStop(ctx context.Context, taskID string, report func(time
 		select {
 		case <-time.After(min(left, replicaInterval)):
 		case <-changed:
-		case <-t.unhealthy:
+		case <-t.health.unhealthy:
 		case <-t.ended:
 		case <-ctx.Done():
 			return ctx.Err()
@@ -205,10 +205,10 @@ func (t *Task) beginDelay(ctx context.Context, report func()) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.transitionLocked(eventConfirm)
-	t.delay.isCached = t.delay.isCached || t.isCachedLocked()
+	t.delay.isCached = t.delay.isCached || t.net.isCached()
 	if length := t.delayLocked(); length > 0 && t.delay.Began.IsZero() {
 		t.delay.Began = time.Now()
-		t.runner.log.Info("a task keeps serving for its drain delay", "task", t.Name(), "delay", length)
+		t.log.Info("a task keeps serving for its drain delay", "task", t.Name(), "delay", length)
 		t.warn("save its record", t.saveLocked())
 	}
 }

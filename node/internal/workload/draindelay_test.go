@@ -59,7 +59,7 @@ func TestDefaultDrainDelay(t *testing.T) {
 		rec := serviceRecord()
 		rec.Task.Ready, rec.Task.Task.ServiceID, rec.Task.Task.ServiceLabels = true, "web", tt.labels
 		task := rec.task(r, r.membership)
-		in := task.interfaces.attached()[0]
+		in := task.net.interfaces.attached()[0]
 		own := &directory.Endpoint{ID: in.EndpointID, Addr: in.addr(), SandboxID: task.id, ServiceID: "web", ServiceName: "web"}
 		snap, endpoints := &directory.Snapshot{ID: in.NetworkID, Answers: new(directory.Answers)}, directory.NewBuilder(0)
 		endpoints.Set(own)
@@ -72,7 +72,7 @@ func TestDefaultDrainDelay(t *testing.T) {
 		if tt.cached {
 			snap.Answers.Note(own)
 		}
-		task.state, task.delay.isCached = stateDelaying, task.isCachedLocked()
+		task.state, task.delay.isCached = stateDelaying, task.net.isCached()
 		if least, most := task.delayBounds(tt.nodeStops); least != tt.want || most != tt.want {
 			t.Errorf("%s: from %v to %v, want %v", name, least, most, tt.want)
 		}

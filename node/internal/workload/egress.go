@@ -11,8 +11,6 @@ import (
 	"github.com/ovnd/ovnd/internal/apiserver/apicore"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/policy"
-	"github.com/ovnd/ovnd/internal/policy/allowlist"
-	"github.com/ovnd/ovnd/internal/sandbox"
 	"github.com/ovnd/ovnd/node/config"
 )
 
@@ -87,41 +85,26 @@ func (r *Runner) whyUnlimited(bare, sharesNetwork bool) error {
 	return cerrdefs.ErrInvalidArgument.WithMessage("label " + policy.LabelEgress + " cannot hold, because " + reason)
 }
 
-// createGuard gives a new task a guard without a list. hosts are the names that --add-host gives it.
-func (t *Task) createGuard(hosts []sandbox.HostEntry) {
-	t.guard = allowlist.NewGuard(allowlist.Config{
-		Owner: t.flows, Log: t.runner.cfg.Overlay.Flows, File: t.runner.files.lookupFile(t.id),
-		Warn: func(err error) { t.warn("keep its DNS answers for the node's next start", err) },
-	})
-	for _, h := range hosts { // the task finds these without a question
-		for _, name := range h.Names {
-			t.flows.Lookups.Add(strings.ToLower(name), h.Addr)
-		}
-	}
-}
-
-func (t *Task) setEgress(e policy.Egress) {
-	t.warn("read its allowed hosts", t.guard.Set(e))
+func (ns *namespace) setEgress(e policy.Egress) {
+	ns.info.warn("read its allowed hosts", ns.guard.Set(e))
 }
 
 // applyEgress gives a service's task the list that a manager has sent. e is nil if none has.
 func (t *Task) applyEgress(e *policy.Egress) {
-	if e != nil && *e != t.guard.Egress() {
-		t.setEgress(*e)
-		t.mu.Lock()
-		t.warn("save its record", t.saveLocked())
-		t.mu.Unlock()
+	if e != nil && *e != t.ns.guard.Egress() {
+		t.ns.setEgress(*e)
+		t.save()
 	}
-	if err := t.runner.whyUnlimited(t.bare, t.spec.HostNetwork); err != nil && t.guard.Egress().Enforced() {
+	if err := t.runner.whyUnlimited(t.bare, t.spec.HostNetwork); err != nil && t.ns.guard.Egress().Enforced() {
 		t.evict(err.Error())
 	}
 }
 
 // blameEgress adds the hosts that the list has denied to the exit of a service's task that has failed.
-func (t *Task) blameEgress(exit model.Exit) model.Exit {
+func (ns *namespace) blameEgress(exit model.Exit) model.Exit {
 	const maxNamed = 5
-	denied := t.guard.Denied()
-	if t.owner != ownerService || exit.Code == 0 || exit.Error != "" || len(denied) == 0 {
+	denied := ns.guard.Denied()
+	if ns.info.owner != ownerService || exit.Code == 0 || exit.Error != "" || len(denied) == 0 {
 		return exit
 	}
 	exit.Error = fmt.Sprintf("its label %s has denied %s", policy.LabelEgress, strings.Join(denied[:min(len(denied), maxNamed)], ", "))
@@ -153,7 +136,7 @@ func (s *unlistedSession) follow(t *Task) {
 	defer close(s.done)
 	for sent := 0; ; {
 		ended := t.hasEnded()
-		entries, grown := t.guard.Journal.After(sent)
+		entries, grown := t.ns.guard.Journal.After(sent)
 		for _, entry := range entries {
 			select {
 			case s.entries <- entry:

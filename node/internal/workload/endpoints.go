@@ -1,6 +1,7 @@
 package workload
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"net/netip"
@@ -14,82 +15,82 @@ import (
 	"github.com/ovnd/ovnd/node/internal/overlay"
 )
 
-// connectLocked connects the devices of an init to the switch, and starts its resolver.
-func (t *Task) connectLocked(a sandbox.Attachment) error {
-	t.netPID.Store(int32(a.PID))
-	if t.box.NetAdmin {
+// connect connects the devices of an init to the switch, and starts its resolver.
+func (n *taskNetwork) connect(a sandbox.Attachment) error {
+	n.ns.member.Store(int32(a.PID))
+	if n.box.NetAdmin {
 		a.Session.StopSockets()
 	}
-	if t.bare && !t.ownDevice {
-		return t.connectWithoutTUNLocked(a)
+	if n.lacksTUN() {
+		return n.connectWithoutTUN(a)
 	}
-	if err := t.connectDevicesLocked(a.Devices, a.Session); err != nil {
+	if err := n.connectDevices(a.Devices, a.Session); err != nil {
 		return err
 	}
-	t.resolver.dial = a.Session.Dial
+	n.resolver.dial = a.Session.Dial
 	switch {
-	case t.ownDevice:
-		t.startSidecarResolverLocked()
-	case t.box.Resolver:
-		return t.startResolverLocked(a.Resolver)
+	case n.ownDevice:
+		n.startSidecarResolver()
+	case n.box.Resolver:
+		return n.startResolver(a.Resolver)
 	}
 	return nil
 }
 
-// connectDevicesLocked connects the devices of an init. A running container may have lost
+// connectDevices connects the devices of an init. A running container may have lost
 // interfaces. Its record can still have them, because earlier versions did not save the loss.
-func (t *Task) connectDevicesLocked(devices []sandbox.Devices, session *sandbox.Session) error {
-	if in := t.interfaces.onBridge(true); in != nil { // first, because the others need its NAT port
-		if err := t.connectDeviceLocked(in, sandbox.Devices{}, session); err != nil {
+func (n *taskNetwork) connectDevices(devices []sandbox.Devices, session *sandbox.Session) error {
+	if in := n.interfaces.onBridge(true); in != nil { // first, because the others need its NAT port
+		if err := n.connectDevice(in, sandbox.Devices{}, session); err != nil {
 			return err
 		}
 	}
 	devices = slices.Clone(devices)
-	for _, in := range slices.Clone(t.interfaces) {
+	for _, in := range slices.Clone(n.interfaces) {
 		i := slices.IndexFunc(devices, func(d sandbox.Devices) bool {
-			return d.Interface.Name == in.Name && (t.owner != ownerContainer || d.Interface.EndpointID == in.EndpointID)
+			return d.Interface.Name == in.Name && (n.info.owner != ownerContainer || d.Interface.EndpointID == in.EndpointID)
 		})
 		if in.hidden || i < 0 && in.hotplugged { // see Replug
 			continue
 		}
-		if i < 0 && t.owner != ownerContainer {
+		if i < 0 && n.info.owner != ownerContainer {
 			return fmt.Errorf("no device for interface %s", in.Name)
 		}
 		if i < 0 {
-			t.dropInterfaceLocked(in)
-			t.hostAddr.Store(t.interfaces.hostAddr())
+			n.dropInterface(in)
+			n.retarget()
 			continue
 		}
-		if err := t.connectDeviceLocked(in, devices[i], session); err != nil {
+		if err := n.connectDevice(in, devices[i], session); err != nil {
 			return err
 		}
 		devices = slices.Delete(devices, i, i+1)
 	}
 	for _, dev := range devices { // of an interface whose addition or removal was interrupted
 		dev.Close()
-		t.strays = append(t.strays, dev.Interface.Name)
+		n.strays = append(n.strays, dev.Interface.Name)
 	}
 	return nil
 }
 
-// connectDeviceLocked connects a device to the switch and announces its address. The
+// connectDevice connects a device to the switch and announces its address. The
 // addresses come from the node's own record, never from the init.
-func (t *Task) connectDeviceLocked(in *networkInterface, dev sandbox.Devices, session *sandbox.Session) error {
+func (n *taskNetwork) connectDevice(in *networkInterface, dev sandbox.Devices, session *sandbox.Session) error {
 	addrs := make([]netip.Addr, 0, len(in.portAddrs()))
 	for _, p := range in.portAddrs() {
 		addrs = append(addrs, p.Addr())
 	}
-	t.setProfileLocked()
-	t.protectLocked(in, t.connections)
-	in.meter = t.meterLocked(in)
+	n.setProfile()
+	n.protect(in, n.ns.connectionsForRules)
+	in.meter = n.meter(in)
 	if in.attachment == nil {
-		in.unprotect = t.membership.Guards().Add(in.addr(), t.guard, in.meter)
+		in.unprotect = n.membership.Guards().Add(in.addr(), n.ns.guard, in.meter)
 	}
-	port, err := t.membership.ConnectSandbox(dataplane.PortConfig{
-		NetworkID: in.NetworkID, EndpointID: in.EndpointID, Name: t.Name(),
-		Addrs: addrs, MAC: in.MAC, Queues: dev.Queues, MTU: in.MTU, Alias: t.interfaces.aliasOf(in),
-		Meter: in.meter, Sandbox: faultSandbox{t}, PID: func() int { return int(t.netPID.Load()) },
-		Host: t.host, Exit: t.interfaces.exitOf(in), DerivedAddrs: in.derivedAddrs(),
+	port, err := n.membership.ConnectSandbox(dataplane.PortConfig{
+		NetworkID: in.NetworkID, EndpointID: in.EndpointID, Name: n.info.Name(),
+		Addrs: addrs, MAC: in.MAC, Queues: dev.Queues, MTU: in.MTU, Alias: n.interfaces.aliasOf(in),
+		Meter: in.meter, Sandbox: n.ns, PID: n.ns.pid,
+		Host: n.ns.host, Exit: n.interfaces.exitOf(in), DerivedAddrs: in.derivedAddrs(),
 	}, in.Veth, session)
 	if err != nil {
 		return fmt.Errorf("interface %s: %w", in.Name, err)
@@ -98,79 +99,78 @@ func (t *Task) connectDeviceLocked(in *networkInterface, dev sandbox.Devices, se
 	if in.LeadsOut && !in.Standby {
 		port.SetDefault()
 	}
-	return t.announceLocked(in, port)
+	return n.announce(in, port)
 }
 
-// announceLocked records an interface's port, and announces the interface to the other nodes.
-func (t *Task) announceLocked(in *networkInterface, port io.Closer) error {
+// announce records an interface's port, and announces the interface to the other nodes.
+func (n *taskNetwork) announce(in *networkInterface, port io.Closer) error {
 	in.port = port
 	if in.attachment == nil {
 		return nil // the gateway bridge: other nodes do not know it
 	}
-	if b := in.attachment.Service; b != nil && len(b.Ports) > 0 && t.hasGatewayLocked() {
-		t.membership.SetTaskDialer(in.EndpointID, t.dialerFor(t.membership))
+	if b := in.attachment.Service; b != nil && len(b.Ports) > 0 && n.hasGateway() {
+		exit := cmp.Or(n.interfaces.exit(), n.interfaces.bridge())
+		n.membership.SetTaskDialer(in.EndpointID, n.target.dialerFor(n.membership, exit.addr()))
 	}
-	if err := t.membership.AddEndpoint(in.NetworkID, t.endpointLocked(in)); err != nil {
+	if err := n.membership.AddEndpoint(in.NetworkID, n.endpoint(in)); err != nil {
 		return fmt.Errorf("interface %s: announce %s: %w", in.Name, in.addr(), err)
 	}
-	t.publishNetworkEvent(events.ActionConnect, in)
+	n.publishEvent(events.ActionConnect, in)
 	return nil
 }
 
-// reannounceLocked tells the other nodes of the task's new name or state, and saves it.
+// reannounce tells the other nodes of the task's new name or state, and saves it.
 // Interfaces that are not connected yet are announced when they are.
-func (t *Task) reannounceLocked() error {
-	for _, in := range t.interfaces.attached() {
+func (n *taskNetwork) reannounce() error {
+	for _, in := range n.interfaces.attached() {
 		if in.port == nil {
 			continue
 		}
-		if err := t.membership.AddEndpoint(in.NetworkID, t.endpointLocked(in)); err != nil {
+		if err := n.membership.AddEndpoint(in.NetworkID, n.endpoint(in)); err != nil {
 			return fmt.Errorf("announce the task on network %s: %w", in.NetworkName, err)
 		}
 	}
-	return t.saveLocked()
+	return n.save()
 }
 
-// endpointLocked returns an interface's record for the other nodes.
-func (t *Task) endpointLocked(in *networkInterface) directory.Endpoint {
+// endpoint returns an interface's record for the other nodes.
+func (n *taskNetwork) endpoint(in *networkInterface) directory.Endpoint {
 	ep := directory.Endpoint{
-		ID: in.EndpointID, Name: t.Name(), SandboxID: t.id,
-		Addr: in.addr(), MAC: in.MAC, VTEP: t.membership.VTEP(), Kind: directory.Task,
-		Pending: !t.state.wasReady(), PendingProtocols: t.pendingProtocolsLocked(), Disabled: t.state.stopping(),
+		ID: in.EndpointID, Name: n.info.Name(), SandboxID: n.info.id,
+		Addr: in.addr(), MAC: in.MAC, VTEP: n.membership.VTEP(), Kind: directory.Task,
+		Pending: !n.state.wasReady(), PendingProtocols: n.unopenedProtocols(), Disabled: n.state.stopping(),
 		// As in Docker, the first digits of a container's ID are one of its names.
-		TaskAliases: append(slices.Clone(in.attachment.Aliases), t.id[:12]),
+		TaskAliases: append(slices.Clone(in.attachment.Aliases), n.info.id[:12]),
 	}
-	if t.box.Hostname != "" {
-		ep.TaskAliases = append(ep.TaskAliases, t.box.Hostname)
+	if n.box.Hostname != "" {
+		ep.TaskAliases = append(ep.TaskAliases, n.box.Hostname)
 	}
-	if t.isTest {
+	if n.info.isTest {
 		ep.TaskAliases = append(ep.TaskAliases, directory.AliasTestCommand)
 	}
-	if t.compose.IsValid() {
-		ep.TaskAliases = append(ep.TaskAliases, t.compose.Alias())
+	if n.info.compose.IsValid() {
+		ep.TaskAliases = append(ep.TaskAliases, n.info.compose.Alias())
 	}
 	if b := in.attachment.Service; b != nil {
 		ep.ServiceID, ep.ServiceName, ep.VIP, ep.Way, ep.Aliases, ep.Ports = b.ID, b.Name, b.VIP, b.Way, b.Aliases, b.Ports
 		ep.Balance = b.Balance
 		if !in.attachment.Network.Ingress {
-			ep.Naming, ep.Hostname = t.namingLocked(b)
+			ep.Naming, ep.Hostname = n.naming(b)
 		} else {
-			ep.SpecVersion, ep.View = t.clients.Load().SpecVersion, *t.view.Load()
+			ep.SpecVersion, ep.View = n.target.clients.Load().SpecVersion, *n.target.view.Load()
 		}
-		if label := t.clients.Load().Label; label != directory.ClientAddressKeep || t.canSeeClientsLocked() {
+		if label := n.target.clients.Load().Label; label != directory.ClientAddressKeep || n.canSeeClients() {
 			ep.ClientAddress = label
 		}
-		t.keepsClients.Store(ep.ClientAddress == directory.ClientAddressKeep)
+		n.target.keepsClients.Store(ep.ClientAddress == directory.ClientAddressKeep)
 	}
 	return ep
 }
 
 // announceLabels announces a change of the labels ovnd.balance and ovnd.slots. nil changes nothing.
-func (t *Task) announceLabels(balance *directory.Balance, stable *bool) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
+func (n *taskNetwork) announceLabels(balance *directory.Balance, stable *bool) {
 	changed := false
-	for _, in := range t.interfaces.attached() {
+	for _, in := range n.interfaces.attached() {
 		b := in.attachment.Service
 		if b != nil && balance != nil && b.Balance != *balance {
 			b.Balance, changed = *balance, true
@@ -179,8 +179,8 @@ func (t *Task) announceLabels(balance *directory.Balance, stable *bool) {
 			b.StableSlots, changed = *stable, true
 		}
 	}
-	if changed && t.state.live() && !t.state.isNew() {
-		t.warn("announce its service's labels", t.reannounceLocked())
+	if changed && n.state.live() && !n.state.isNew() {
+		n.info.warn("announce its service's labels", n.reannounce())
 	}
 }
 
@@ -189,22 +189,22 @@ func (t *Task) Rename(name string, aliases ...string) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.name.Store(&name)
-	for _, in := range t.interfaces.attached() {
+	for _, in := range t.net.interfaces.attached() {
 		in.attachment.Aliases = slices.Concat(in.attachment.Aliases, aliases)
 	}
-	return t.reannounceLocked()
+	return t.net.reannounce()
 }
 
-// disconnectLocked stops the resolver, and disconnects the interfaces from their networks.
+// disconnect stops the resolver, and disconnects the interfaces from their networks.
 // The task keeps its addresses.
-func (t *Task) disconnectLocked() {
-	t.warn("stop its resolver", t.resolver.close())
-	for _, in := range t.interfaces {
-		t.disconnectDeviceLocked(in)
+func (n *taskNetwork) disconnect() {
+	n.info.warn("stop its resolver", n.resolver.close())
+	for _, in := range n.interfaces {
+		n.disconnectDevice(in)
 	}
 }
 
-func (t *Task) disconnectDeviceLocked(in *networkInterface) {
+func (n *taskNetwork) disconnectDevice(in *networkInterface) {
 	if in.unprotect != nil {
 		defer in.unprotect() // when the port is gone
 		in.unprotect = nil
@@ -214,21 +214,21 @@ func (t *Task) disconnectDeviceLocked(in *networkInterface) {
 	}
 	// Withdraw the record first, so that no node sends packets that would be dropped.
 	if in.attachment != nil {
-		t.membership.SetTaskDialer(in.EndpointID, nil)
-		t.publishNetworkEvent(events.ActionDisconnect, in)
-		t.warn("withdraw its endpoint on "+in.NetworkName, t.membership.RemoveEndpoint(in.NetworkID, in.EndpointID))
+		n.membership.SetTaskDialer(in.EndpointID, nil)
+		n.publishEvent(events.ActionDisconnect, in)
+		n.info.warn("withdraw its endpoint on "+in.NetworkName, n.membership.RemoveEndpoint(in.NetworkID, in.EndpointID))
 	}
-	t.warn("close its port on "+in.NetworkName, in.port.Close())
+	n.info.warn("close its port on "+in.NetworkName, in.port.Close())
 	in.port, in.switchPort, in.stack = nil, nil, nil
 }
 
-func (t *Task) publishNetworkEvent(action events.Action, in *networkInterface) {
+func (n *taskNetwork) publishEvent(action events.Action, in *networkInterface) {
 	driver := "overlay"
 	if overlay.IsLocalNetwork(in.NetworkID) {
 		driver = overlay.DriverBridge
 	}
-	t.runner.cfg.Events.Publish(events.Message{
+	n.info.events.Publish(events.Message{
 		Type: events.NetworkEventType, Action: action,
-		Actor: events.Actor{ID: in.NetworkID, Attributes: map[string]string{"container": t.id, "name": in.NetworkName, "type": driver}},
+		Actor: events.Actor{ID: in.NetworkID, Attributes: map[string]string{"container": n.info.id, "name": in.NetworkName, "type": driver}},
 	})
 }

@@ -71,7 +71,7 @@ func (t *Task) terminalPID() int {
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.init.PID
+	return t.proc.init.PID
 }
 
 // ConnectConsole gives the init of a restored task new streams for clients.

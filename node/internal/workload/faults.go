@@ -19,36 +19,36 @@ import (
 // KillTimeout.
 const faultLinger = 3 * time.Second
 
-// A faultSandbox implements [fault.Sandbox] for a task. It does not use the task's mutex.
-type faultSandbox struct{ task *Task }
-
-func (s faultSandbox) Names() fault.Names {
-	if service := s.task.replaces.Load(); service != nil {
-		return fault.NamesOf(s.task.Name(), *service)
+// Names implements [fault.Sandbox].
+func (ns *namespace) Names() fault.Names {
+	if service := ns.info.replaces.Load(); service != nil {
+		return fault.NamesOf(ns.info.Name(), *service)
 	}
-	return fault.NamesOf(s.task.Name(), s.task.compose.Name())
+	return fault.NamesOf(ns.info.Name(), ns.info.compose.Name())
 }
 
-func (s faultSandbox) LookedUp(addr netip.Addr, match func(name string) bool) bool {
-	return s.task.flows.Lookups.Find(addr, match) != ""
+// LookedUp implements [fault.Sandbox].
+func (ns *namespace) LookedUp(addr netip.Addr, match func(name string) bool) bool {
+	return ns.flows.Lookups.Find(addr, match) != ""
 }
 
-func (s faultSandbox) Connections() []flowtrack.Flow {
-	flows, err := connectionsOf(int(s.task.netPID.Load()), func(state uint64) bool { return state != unix.BPF_TCP_TIME_WAIT && state != unix.BPF_TCP_SYN_SENT })
-	if !s.task.hasEnded() {
-		s.task.warn("list its connections: a fault may leave idle ones open", err)
+// Connections implements [fault.Sandbox].
+func (ns *namespace) Connections() []flowtrack.Flow {
+	flows, err := connectionsOf(ns.pid(), func(state uint64) bool { return state != unix.BPF_TCP_TIME_WAIT && state != unix.BPF_TCP_SYN_SENT })
+	if !ns.info.hasEnded() {
+		ns.info.warn("list its connections: a fault may leave idle ones open", err)
 	}
 	return flows
 }
 
 // awaitDelayed returns when the task's packets that wait for faults are sent.
 func (t *Task) awaitDelayed() {
-	t.currentMembership().Switch().AwaitDelayed(faultSandbox{t}, faultLinger)
+	t.currentMembership().Switch().AwaitDelayed(t.ns, faultLinger)
 }
 
 // FaultsOutside returns the faults that a flow of the task to a host outside meets.
 func (t *Task) FaultsOutside(protocol uint8, to netip.AddrPort) (list []types.FaultRequest) {
-	for _, f := range t.currentMembership().Switch().FaultsOutside(faultSandbox{t}, protocol, to) {
+	for _, f := range t.currentMembership().Switch().FaultsOutside(t.ns, protocol, to) {
 		list = append(list, f.FaultRequest)
 	}
 	return list
@@ -57,13 +57,13 @@ func (t *Task) FaultsOutside(protocol uint8, to netip.AddrPort) (list []types.Fa
 // SurveyFault returns what the node's tasks show of the ends of a fault.
 func (r *Runner) SurveyFault(f *fault.Fault) (survey fault.Survey) {
 	for _, t := range r.all() {
-		names := faultSandbox{t}.Names()
+		names := t.ns.Names()
 		if t.hasEnded() || !f.Matches(names) {
 			continue
 		}
 		survey.Parties = append(survey.Parties, t.party(f))
 		for _, to := range f.Ends[1] {
-			if to.MayBeHost() && !slices.Contains(survey.Hosts, to.Pattern) && t.knowsHost(to) {
+			if to.MayBeHost() && !slices.Contains(survey.Hosts, to.Pattern) && t.ns.knowsHost(to, r.cfg.Overlay.Store.Networks()) {
 				survey.Hosts = append(survey.Hosts, to.Pattern)
 			}
 		}
@@ -72,9 +72,8 @@ func (r *Runner) SurveyFault(f *fault.Fault) (survey fault.Survey) {
 }
 
 // knowsHost reports whether the task has got an address outside for a name, by DNS or --add-host.
-func (t *Task) knowsHost(host fault.Target) bool {
-	networks := t.runner.cfg.Overlay.Store.Networks()
-	return slices.ContainsFunc(t.flows.Lookups.All(), func(l flowlog.Lookup) bool {
+func (ns *namespace) knowsHost(host fault.Target, networks []*directory.Snapshot) bool {
+	return slices.ContainsFunc(ns.flows.Lookups.All(), func(l flowlog.Lookup) bool {
 		return host.MatchesHost(l.Name) && !slices.ContainsFunc(networks, func(n *directory.Snapshot) bool { return n.Contains(l.Addr) })
 	})
 }
@@ -86,16 +85,16 @@ func (t *Task) party(f *fault.Fault) fault.Party {
 		p.Service = *service
 	}
 	t.mu.Lock()
-	p.HostNetwork = t.box.HostNetwork
-	p.SharesNetwork = t.box.JoinNetwork != 0
-	p.Running = t.interfaces.connected()
-	p.Gateway = t.interfaces.bridge() != nil
-	p.NoTUN = t.bare && !t.ownDevice
-	p.AnyNetwork = t.isTest || t.session == nil // the test's command joins the networks of published ports
-	for _, in := range t.interfaces.own() {
+	p.HostNetwork = t.net.box.HostNetwork
+	p.SharesNetwork = t.net.box.JoinNetwork != 0
+	p.Running = t.net.interfaces.connected()
+	p.Gateway = t.net.interfaces.bridge() != nil
+	p.NoTUN = t.net.lacksTUN()
+	p.AnyNetwork = t.isTest || t.proc.session == nil // the test's command joins the networks of published ports
+	for _, in := range t.net.interfaces.own() {
 		p.Networks = append(p.Networks, in.NetworkID)
 	}
-	for _, port := range t.portsLocked() {
+	for _, port := range t.ports.describe() {
 		if f.HasPort(port.Published) || f.HasPort(port.Target) {
 			p.Published[port.Published] = port.Target
 		}
@@ -127,7 +126,7 @@ func (t *Task) listensOn(f *fault.Fault) []uint16 {
 func (c *testCommand) followFaults() (stop func()) {
 	m := c.currentMembership()
 	err := m.WatchFaults(func(faults []*fault.Fault) error {
-		names := faultSandbox{c.Task}.Names()
+		names := c.ns.Names()
 		return c.runner.localhost.HoldHandshakes(slices.ContainsFunc(faults, func(f *fault.Fault) bool { return f.Matches(names) }))
 	})
 	c.warn("apply faults to its ports at localhost", err)

@@ -9,8 +9,8 @@ import (
 	"github.com/ovnd/ovnd/internal/flow/flowtrack"
 )
 
-// identity returns the task's name in the flow log. It does not need the mutex.
-func (t *Task) identity() flowlog.Identity {
+// identity returns the task's name in the flow log.
+func (t *taskInfo) identity() flowlog.Identity {
 	if t.owner == ownerService {
 		return flowlog.ServiceIdentity(t.spec.ServiceName)
 	}
@@ -21,16 +21,15 @@ func (t *Task) identity() flowlog.Identity {
 	return id
 }
 
-// meterLocked returns the meter for an interface, or nil. If the sandbox has outlived the node's last process,
+// meter returns the meter for an interface, or nil. If the sandbox has outlived the node's last process,
 // the meter starts with the sandbox's connections.
-func (t *Task) meterLocked(in *networkInterface) *flowlog.Meter {
-	m := t.membership.Meter(in.NetworkID, in.addr(), t.flows)
-	reconnects := t.init != process{} && t.session == nil
-	if m == nil || !reconnects {
+func (n *taskNetwork) meter(in *networkInterface) *flowlog.Meter {
+	m := n.membership.Meter(in.NetworkID, in.addr(), n.ns.flows)
+	if m == nil || !n.proc.reconnects() {
 		return m
 	}
-	open, err := connectionsOf(int(t.netPID.Load()), func(state uint64) bool { return state == unix.BPF_TCP_ESTABLISHED })
-	t.warn("list its connections: the flow log may not know who opened them", err)
+	open, err := connectionsOf(n.ns.pid(), func(state uint64) bool { return state == unix.BPF_TCP_ESTABLISHED })
+	n.info.warn("list its connections: the flow log may not know who opened them", err)
 	m.Resume(slices.DeleteFunc(open, func(f flowtrack.Flow) bool { return in.hidden || !in.Addrs[0].Contains(f.Remote.Addr()) }))
 	return m
 }

@@ -28,53 +28,52 @@ func (t *Task) isIndependent() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	ofSwarm := func(in *networkInterface) bool { return !overlay.IsLocalNetwork(in.NetworkID) }
-	return t.owner == ownerContainer && t.state.live() && t.session != nil && !slices.ContainsFunc(t.interfaces.attached(), ofSwarm)
+	return t.owner == ownerContainer && t.state.live() && t.proc.session != nil && !slices.ContainsFunc(t.net.interfaces.attached(), ofSwarm)
 }
 
 // Unplug takes the containers that LeaveSwarm has kept off their switch. They keep their addresses.
 func (r *Runner) Unplug() {
 	for _, t := range r.all() {
-		t.warn("remove its devices", t.unplugAll())
+		t.mu.Lock()
+		if t.state.live() {
+			t.ports.close()
+			t.warn("remove its devices", t.net.unplugAll())
+		}
+		t.mu.Unlock()
 	}
 }
 
-// unplugAll closes the ports and removes the devices of a live task. From then on all its
-// interfaces count as hotplugged.
-func (t *Task) unplugAll() (err error) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if !t.state.live() {
-		return nil
-	}
-	t.closePortsLocked()
-	for _, in := range t.interfaces {
-		t.disconnectDeviceLocked(in)
+// unplugAll removes the devices. From then on all interfaces count as hotplugged.
+func (n *taskNetwork) unplugAll() (err error) {
+	for _, in := range n.interfaces {
+		n.disconnectDevice(in)
 		if !in.Veth && !in.hidden { // the init may keep it open; Replug removes veth pairs
-			err = errors.Join(err, sandbox.RemoveInterface(t.init.PID, in.Name))
+			err = errors.Join(err, sandbox.RemoveInterface(n.proc.init.PID, in.Name))
 		}
 		in.hotplugged = true
 	}
-	return errors.Join(err, t.saveLocked())
+	return errors.Join(err, n.save())
 }
 
 // moveTo connects a task that Unplug has disconnected to the switch of m.
 func (t *Task) moveTo(m *overlay.Membership) {
-	if t.switchMembership(m) {
+	t.mu.Lock()
+	switched := t.net.switchMembership(m)
+	t.mu.Unlock()
+	if switched {
 		t.warn("create its devices again", t.Replug())
 		t.reopenPorts()
 	}
 }
 
 // switchMembership reports false if the task has ended, or has this membership already.
-func (t *Task) switchMembership(m *overlay.Membership) bool {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if !t.state.live() || t.membership == m {
+func (n *taskNetwork) switchMembership(m *overlay.Membership) bool {
+	if !n.state.live() || n.membership == m {
 		return false
 	}
-	t.membership = m
-	for _, in := range t.interfaces.attached() {
-		t.warn("join network "+in.NetworkName, m.Restore(in.attachment.Attachment, t.id))
+	n.membership = m
+	for _, in := range n.interfaces.attached() {
+		n.info.warn("join network "+in.NetworkName, m.Restore(in.attachment.Attachment, n.info.id))
 	}
 	return true
 }
@@ -83,5 +82,5 @@ func (t *Task) switchMembership(m *overlay.Membership) bool {
 func (t *Task) currentMembership() *overlay.Membership {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.membership
+	return t.net.membership
 }

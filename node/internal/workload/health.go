@@ -4,16 +4,17 @@ import (
 	"context"
 	"errors"
 	"io"
+	"sync/atomic"
 	"time"
 
 	"github.com/moby/moby/api/types/events"
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/internal/cluster"
-	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/sandbox"
 	"github.com/ovnd/ovnd/internal/sandbox/health"
 	"github.com/ovnd/ovnd/internal/wakeup"
+	"github.com/ovnd/ovnd/node/internal/overlay"
 	"github.com/ovnd/ovnd/node/internal/subsystem"
 )
 
@@ -30,33 +31,47 @@ const killedOutputTimeout = 50 * time.Millisecond
 // A checkFunc runs one health check.
 type checkFunc = func(context.Context) (code int, output string, err error)
 
+// A taskHealth has the results of a task's health check. It takes no lock, because the check is stopped under Task.mu.
+type taskHealth struct {
+	info    *taskInfo
+	overlay *overlay.Overlay
+
+	last      atomic.Pointer[health.State] // nil before the first check
+	nameWait  atomic.Pointer[nameWait]     // nil: none
+	healthy   chan struct{}                // closed when the check has succeeded
+	unhealthy chan struct{}                // closed when the check has failed for good
+}
+
+// hasHealthCheck reports whether the task has a health check. A sidecar whose service has none gets sidecarHealth.
+func (t *taskInfo) hasHealthCheck() bool {
+	if t.spec.Health == nil {
+		return t.isSidecar()
+	}
+	_, isOn, err := health.Command(t.spec.Health.Test) // an invalid one was refused where the service was created
+	return isOn && err == nil
+}
+
 // startHealthCheckLocked starts the health check of a running task, if it has one that does
 // not run yet.
 func (t *Task) startHealthCheckLocked() {
-	cfg, check := t.healthCheckLocked()
-	if check == nil || t.checker != nil || !t.state.live() {
+	if !t.hasHealthCheck() || t.proc.checker != nil || !t.state.live() {
 		return
 	}
-	cfg.Started = t.started // so that a restart of the node does not begin the start period again
-	check = t.unlessPaused(check, t.owner == ownerService && !t.state.wasReady())
-	t.checker = subsystem.Start(context.Background(), "health of "+t.Name(), func(ctx context.Context) error {
-		return health.Run(ctx, cfg, check, t.healthChanged)
+	cfg, check := t.healthCheckLocked()
+	cfg.Started = t.proc.started // so that a restart of the node does not begin the start period again
+	check = t.pause.unlessPaused(check, t.owner == ownerService && !t.state.wasReady(), t.health.healthy)
+	t.proc.checker = subsystem.Start(context.Background(), "health of "+t.Name(), func(ctx context.Context) error {
+		return health.Run(ctx, cfg, check, t.health.changed)
 	})
 }
 
-// healthCheckLocked returns the task's health check; check is nil if it has none.
+// healthCheckLocked returns the health check of a task that has one.
 func (t *Task) healthCheckLocked() (cfg health.Config, check checkFunc) {
 	h := t.spec.Health
 	if h == nil {
-		if t.spec.Command == model.ImageSidecar {
-			return sidecarHealth, t.sidecarCheckLocked()
-		}
-		return cfg, nil
+		return sidecarHealth, t.sidecarCheckLocked()
 	}
-	args, ok, err := health.Command(h.Test)
-	if err != nil || !ok {
-		return cfg, nil // refused where the service was created, or switched off
-	}
+	args, _, _ := health.Command(h.Test) // hasHealthCheck has checked it
 	cfg = health.Config{
 		Interval: h.Interval, Timeout: h.Timeout, StartPeriod: h.StartPeriod,
 		StartInterval: h.StartInterval, Retries: h.Retries,
@@ -64,7 +79,7 @@ func (t *Task) healthCheckLocked() (cfg health.Config, check checkFunc) {
 	if t.runner.cfg.Node.Test.Active() && cfg.Interval == 0 && cfg.StartPeriod == 0 {
 		cfg.StartPeriod = health.DefaultInterval // so a test need not wait for that interval. No failure counts earlier
 	}
-	session := t.session
+	session := t.proc.session
 	return cfg, func(ctx context.Context) (int, string, error) {
 		code, output, err := probe(ctx, session, args)
 		if errors.Is(err, sandbox.ErrEnded) || wakeup.Closed(session.Exited()) {
@@ -77,40 +92,37 @@ func (t *Task) healthCheckLocked() (cfg health.Config, check checkFunc) {
 	}
 }
 
-// healthChanged records the result of each check. Only the checker's goroutine calls it.
-func (t *Task) healthChanged(now health.State) {
-	before := t.health.Swap(&now)
+// changed records the result of each check. Only the checker's goroutine calls it.
+func (h *taskHealth) changed(now health.State) {
+	before := h.last.Swap(&now)
 	if before != nil && before.Status == now.Status {
 		return
 	}
-	reached, action := t.healthy, events.ActionHealthStatusHealthy
+	reached, action := h.healthy, events.ActionHealthStatusHealthy
 	if now.Status == health.Unhealthy {
-		reached, action = t.unhealthy, events.ActionHealthStatusUnhealthy
+		reached, action = h.unhealthy, events.ActionHealthStatusUnhealthy
 	} else if now.Status != health.Healthy {
 		return
 	}
 	if !wakeup.Closed(reached) {
 		close(reached)
 	}
-	t.publish(action, nil)
+	h.info.publish(action, nil)
 }
 
 // waitHealthy waits until a running task may get traffic.
 func (t *Task) waitHealthy(ctx context.Context) error {
-	t.mu.Lock()
-	_, check := t.healthCheckLocked()
-	t.mu.Unlock()
-	if check == nil {
+	if !t.hasHealthCheck() {
 		// A program that has failed by now is not reported as running first, or its dependents would start.
-		if err := t.waitListening(ctx); err != nil || !wakeup.Closed(t.ended) {
+		if err := t.waitListening(ctx); err != nil || !t.hasEnded() {
 			return err
 		}
 		return t.Exit().Err()
 	}
 	select {
-	case <-t.healthy:
+	case <-t.health.healthy:
 		return nil
-	case <-t.unhealthy:
+	case <-t.health.unhealthy:
 		return cluster.ErrUnhealthy
 	case <-t.ended:
 		return t.Exit().Err()

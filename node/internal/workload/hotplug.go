@@ -19,7 +19,7 @@ import (
 // Connect adds an interface to a running task. The default route moves to it only for a higher priority.
 func (t *Task) Connect(ctx context.Context, nw Network) error {
 	t.mu.Lock()
-	hasResolver := t.box.Resolver
+	hasResolver := t.net.box.Resolver
 	t.mu.Unlock()
 	if !hasResolver {
 		return cerrdefs.ErrInvalidArgument.WithMessage("a container that was started with --network none can be connected only while it is stopped: stop it first")
@@ -33,7 +33,7 @@ func (t *Task) Connect(ctx context.Context, nw Network) error {
 		return err
 	}
 	onLink := t.onLink(in) // its subnet hides the hosts outside that have these addresses
-	t.abortConnections(t.currentMembership(), func(_, remote netip.Addr) bool { return onLink(remote) })()
+	t.ns.abortConnections(t.currentMembership(), func(_, remote netip.Addr) bool { return onLink(remote) })()
 	if err = t.fitBridge(); err == nil { // first, because the interface may need its NAT port
 		err = t.plug(in)
 	} else {
@@ -51,11 +51,11 @@ func (t *Task) Connect(ctx context.Context, nw Network) error {
 // init has held them. Call it after WaitRunning. The task loses an interface
 // whose device cannot be created.
 func (t *Task) Replug() error {
-	defer t.markPlugged()
+	defer t.target.markPlugged()
 	t.mu.Lock()
-	list := slices.DeleteFunc(slices.Clone(t.interfaces), func(in *networkInterface) bool { return !in.hotplugged || in.port != nil })
-	pid, strays := t.init.PID, t.strays
-	t.strays = nil
+	list := slices.DeleteFunc(slices.Clone(t.net.interfaces), func(in *networkInterface) bool { return !in.hotplugged || in.port != nil })
+	pid, strays := t.proc.init.PID, t.net.strays
+	t.net.strays = nil
 	t.mu.Unlock()
 	if i := slices.IndexFunc(list, func(in *networkInterface) bool { return in.hidden }); i > 0 {
 		list = slices.Concat(list[i:i+1], list[:i], list[i+1:]) // the others need its NAT port
@@ -89,7 +89,9 @@ func (t *Task) plug(in *networkInterface) (err error) {
 		t.warn("let its init hold "+in.Name, t.initSession().HoldDevice(in.Interface, queues))
 	}
 	if err == nil {
-		err = t.connectQueues(in, queues)
+		t.mu.Lock()
+		err = t.net.connectQueues(in, queues)
+		t.mu.Unlock()
 	}
 	if err != nil {
 		t.unplug(in)
@@ -98,29 +100,27 @@ func (t *Task) plug(in *networkInterface) (err error) {
 }
 
 // connectQueues takes over the queues, even if it fails.
-func (t *Task) connectQueues(in *networkInterface, queues []*os.File) error {
-	t.mu.Lock()
-	defer t.mu.Unlock()
+func (n *taskNetwork) connectQueues(in *networkInterface, queues []*os.File) error {
 	dev := sandbox.Devices{Interface: in.Interface, Queues: queues}
-	if !t.state.live() {
+	if !n.state.live() {
 		dev.Close()
 		return overlay.ErrLeftSwarm
 	}
-	if err := t.connectDeviceLocked(in, dev, t.session); err != nil {
+	if err := n.connectDevice(in, dev, n.proc.session); err != nil {
 		return err
 	}
 	changesForm := func(other *networkInterface) bool { return !other.Bridge }
-	if bringsIPv6 := len(in.Addrs) > 1; bringsIPv6 && slices.ContainsFunc(t.interfaces.own(), changesForm) {
-		t.warn("adapt its IPv4 addresses to IPv6", t.updateAddrsLocked())
+	if bringsIPv6 := len(in.Addrs) > 1; bringsIPv6 && slices.ContainsFunc(n.interfaces.own(), changesForm) {
+		n.info.warn("adapt its IPv4 addresses to IPv6", n.updateAddrs())
 	}
-	return t.interfacesChangedLocked()
+	return n.interfacesChanged()
 }
 
 // Disconnect removes the interface on a network from a running task, if it has one. With its
 // last network that is not internal, the task also loses its access to the outside.
 func (t *Task) Disconnect(ctx context.Context, networkID string) (err error) {
 	t.mu.Lock()
-	gone := slices.DeleteFunc(t.interfaces.attached(), func(in *networkInterface) bool { return in.NetworkID != networkID })
+	gone := slices.DeleteFunc(t.net.interfaces.attached(), func(in *networkInterface) bool { return in.NetworkID != networkID })
 	t.mu.Unlock()
 	if len(gone) == 0 {
 		return nil
@@ -137,11 +137,11 @@ func (t *Task) Disconnect(ctx context.Context, networkID string) (err error) {
 // removeInterface removes an interface and its device from a running task.
 func (t *Task) removeInterface(in *networkInterface) error {
 	if onLink := t.onLink(in); !in.hidden {
-		defer t.abortConnections(t.currentMembership(), func(local, _ netip.Addr) bool { return onLink(local) })()
+		defer t.ns.abortConnections(t.currentMembership(), func(local, _ netip.Addr) bool { return onLink(local) })()
 	}
 	t.unplug(in)
 	t.mu.Lock()
-	pid, live := t.init.PID, t.state.live()
+	pid, live := t.proc.init.PID, t.state.live()
 	t.mu.Unlock()
 	if !live || in.hidden {
 		return nil
@@ -152,9 +152,9 @@ func (t *Task) removeInterface(in *networkInterface) error {
 // unplug removes an interface and frees its address.
 func (t *Task) unplug(in *networkInterface) {
 	t.mu.Lock()
-	t.dropInterfaceLocked(in)
+	t.net.dropInterface(in)
 	if t.state.live() {
-		t.warn("apply the loss of an interface", t.interfacesChangedLocked())
+		t.warn("apply the loss of an interface", t.net.interfacesChanged())
 	}
 	t.mu.Unlock()
 	if session := t.initSession(); session != nil && !in.hidden {
@@ -165,27 +165,27 @@ func (t *Task) unplug(in *networkInterface) {
 	}
 }
 
-// dropInterfaceLocked takes an interface off its network and out of the task's list.
-func (t *Task) dropInterfaceLocked(in *networkInterface) {
-	t.interfaces = slices.DeleteFunc(t.interfaces, func(o *networkInterface) bool { return o == in })
-	t.disconnectDeviceLocked(in)
+// dropInterface takes an interface off its network and out of the task's list.
+func (n *taskNetwork) dropInterface(in *networkInterface) {
+	n.interfaces = slices.DeleteFunc(n.interfaces, func(o *networkInterface) bool { return o == in })
+	n.disconnectDevice(in)
 	switch {
-	case !t.state.live(): // its end has released everything
+	case !n.state.live(): // its end has released everything
 	case in.attachment == nil:
-		t.runner.claims.release(in.addr(), nil, false)
+		n.claims.release(in.addr(), nil, false)
 	default:
-		t.membership.ReleaseFor(in.NetworkID, t.id)
+		n.membership.ReleaseFor(in.NetworkID, n.info.id)
 	}
 }
 
-// interfacesChangedLocked updates the task's published ports, resolver and record.
-func (t *Task) interfacesChangedLocked() error {
-	t.hostAddr.Store(t.interfaces.hostAddr())
-	t.setProfileLocked()
-	if in := t.interfaces.bridge(); in != nil && in.port != nil { // of two, this one logs the guard's decisions
-		in.unprotect = t.membership.Guards().Add(in.addr(), t.guard, in.meter)
+// interfacesChanged updates the task's published ports, resolver and record.
+func (n *taskNetwork) interfacesChanged() error {
+	n.retarget()
+	n.setProfile()
+	if in := n.interfaces.bridge(); in != nil && in.port != nil { // of two, this one logs the guard's decisions
+		in.unprotect = n.membership.Guards().Add(in.addr(), n.ns.guard, in.meter)
 	}
-	return errors.Join(t.renewResolverLocked(), t.saveLocked())
+	return errors.Join(n.renewResolver(), n.save())
 }
 
 // updateHosts writes the present addresses of a running task to its /etc/hosts, as Docker does.
@@ -195,8 +195,8 @@ func (t *Task) updateHosts(ctx context.Context) {
 		return
 	}
 	t.mu.Lock()
-	box, pid := t.sandboxLocked(), t.init.PID
-	box.Interfaces = t.interfaces.devices()
+	box, pid := t.net.sandbox(), t.proc.init.PID
+	box.Interfaces = t.net.interfaces.devices()
 	t.mu.Unlock()
 	root, err := containerfs.Open(pid)
 	if err == nil {

@@ -42,7 +42,7 @@ type serviceBinding struct {
 	StableSlots   bool                    `json:",omitempty"`
 }
 
-// A networkInterface is one network interface of a task. Only the task's methods use it.
+// A networkInterface is one network interface of a task. Task.mu guards it.
 type networkInterface struct {
 	sandbox.Interface
 	attachment *attachment        // nil: on the gateway bridge
@@ -51,7 +51,7 @@ type networkInterface struct {
 	stack      *overlay.StackHost // the same port, if the task has no TUN device
 	meter      *flowlog.Meter     // of that port; may be nil
 	unprotect  func()             // lifts the rules of its service, or its guard on the gateway bridge; nil: it has neither
-	// connections is the argument of the last call of Task.protectLocked.
+	// connections is the argument of the last call of taskNetwork.protect.
 	connections func() []firewall.Flow
 	// hotplugged marks an interface that was added while the task ran. If its init does not
 	// hold its device, that ends with the node's process: see Task.Replug.

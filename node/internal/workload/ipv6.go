@@ -53,7 +53,7 @@ func (r *Runner) DescribeIPv6(st *types.Status) {
 	st.IPv6 = new(r.IPv6())
 	unused := make(map[netip.Addr]bool)
 	for _, t := range r.all() {
-		if to := t.hostAddr.Load(); to != nil && to.networkID == overlay.BridgeID && !to.ula.IsValid() {
+		if to := t.target.hostAddr.Load(); to != nil && to.networkID == overlay.BridgeID && !to.ula.IsValid() {
 			unused[ip6.OnBridge(to.addr)] = true
 		}
 	}
@@ -63,10 +63,10 @@ func (r *Runner) DescribeIPv6(st *types.Status) {
 	}
 }
 
-// allowsIPv6Locked reports whether the task may reach the outside over IPv6 by a device, if the machine does.
-func (t *Task) allowsIPv6Locked(device string) bool {
-	optedOut := t.spec != nil && disablesIPv6(t.spec.Sysctls, device)
-	return !optedOut && !t.noIPv6 && t.runner.IPv6()
+// allowsIPv6 reports whether the task may reach the outside over IPv6 by a device, if the machine does.
+func (n *taskNetwork) allowsIPv6(device string) bool {
+	optedOut := n.info.spec != nil && disablesIPv6(n.info.spec.Sysctls, device)
+	return !optedOut && !n.noIPv6 && !n.nodeNoIPv6.Load()
 }
 
 // disablesIPv6 reports whether sysctls turn IPv6 off for a device. In Docker "default" does too, because the
@@ -89,18 +89,18 @@ func labelDisablesIPv6(spec *model.Task) bool {
 func (t *Task) applyIPv6Label(on *bool) (retry <-chan struct{}) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	was := t.noIPv6
+	was := t.net.noIPv6
 	if on == nil || was == !*on {
 		return nil
 	}
-	t.noIPv6 = !*on
-	changed, err := t.updateIPv6Locked()
+	t.net.noIPv6 = !*on
+	changed, err := t.net.updateIPv6()
 	switch {
 	case errors.Is(err, errStarting):
-		t.noIPv6 = was
+		t.net.noIPv6 = was
 		return t.connected
 	case err != nil:
-		t.noIPv6 = was // the next change of the policy tries again
+		t.net.noIPv6 = was // the next change of the policy tries again
 		t.warn("apply the label "+policy.LabelIPv6, err)
 	case !changed:
 		t.warn("save its record", t.saveLocked())
@@ -129,38 +129,38 @@ var (
 func (t *Task) updateIPv6() (changed bool, err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.updateIPv6Locked()
+	return t.net.updateIPv6()
 }
 
-func (t *Task) updateIPv6Locked() (changed bool, err error) {
-	bridge := t.interfaces.bridge()
-	if bridge == nil || !t.state.live() {
+func (n *taskNetwork) updateIPv6() (changed bool, err error) {
+	bridge := n.interfaces.bridge()
+	if bridge == nil || !n.state.live() {
 		return false, nil
 	}
-	device := cmp.Or(t.interfaces.exit(), bridge)
+	device := cmp.Or(n.interfaces.exit(), bridge)
 	if device.Standby { // moveDefaultRoute is about to apply the setting
 		return false, nil
 	}
 	oldBridge, oldDevice := bridge.Interface, device.Interface
-	t.assignRoutesLocked()
+	n.assignRoutes()
 	switch {
 	case sameIPv6(&oldBridge, &bridge.Interface) && sameIPv6(&oldDevice, &device.Interface):
 		return false, nil
-	case t.owner == ownerCommand || t.bare:
+	case n.info.owner == ownerCommand || n.info.bare:
 		err = errNotManaged
-	case !t.state.isNew() && t.session == nil:
+	case !n.state.isNew() && n.proc.session == nil:
 		err = errStarting
 	default:
-		defer t.abortLostIPv6Locked()()
-		err = t.updateAddrsLocked()
+		defer n.abortLostIPv6()()
+		err = n.updateAddrs()
 	}
 	if err != nil {
 		bridge.Interface, device.Interface = oldBridge, oldDevice
 		return false, err
 	}
-	t.hostAddr.Store(t.interfaces.hostAddr())
-	t.setProfileLocked()
-	t.warn("save its record", t.saveLocked())
+	n.retarget()
+	n.setProfile()
+	n.info.warn("save its record", n.save())
 	return true, nil
 }
 
@@ -168,18 +168,18 @@ func sameIPv6(a, b *sandbox.Interface) bool {
 	return len(a.Addrs) == len(b.Addrs) && slices.Equal(a.Routes6, b.Routes6)
 }
 
-// updateAddrsLocked gives the devices of a running task the IPv6 of its interfaces.
-func (t *Task) updateAddrsLocked() error {
-	if t.session == nil {
+// updateAddrs gives the devices of a running task the IPv6 of its interfaces.
+func (n *taskNetwork) updateAddrs() error {
+	if n.proc.session == nil {
 		return nil // the init will create them
 	}
-	return sandbox.UpdateAddrs(t.init.PID, t.interfaces.devices())
+	return sandbox.UpdateAddrs(n.proc.init.PID, n.interfaces.devices())
 }
 
 // hasRoute reports whether the task may reach an address outside. Without a ULA it is true for all IPv4
-// addresses, since the task has no other choice. It does not take the mutex.
-func (t *Task) hasRoute(a netip.Addr) bool {
-	to := t.hostAddr.Load()
+// addresses, since the task has no other choice.
+func (pt *portTarget) hasRoute(a netip.Addr) bool {
+	to := pt.hostAddr.Load()
 	if to == nil || !to.ula.IsValid() {
 		return a.Is4()
 	}

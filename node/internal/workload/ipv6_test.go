@@ -16,8 +16,8 @@ func TestIPv6LabelIsRecorded(t *testing.T) {
 	}{{new(false), true}, {nil, true}, {new(true), false}} {
 		task.applyIPv6Label(c.sent)
 		restored := r.files.load(slog.Default())[0].task(r, nil)
-		if restored.noIPv6 != c.off {
-			t.Errorf("%+v: the restored task has noIPv6 = %t", c, restored.noIPv6)
+		if restored.net.noIPv6 != c.off {
+			t.Errorf("%+v: the restored task has noIPv6 = %t", c, restored.net.noIPv6)
 		}
 	}
 }

@@ -22,25 +22,25 @@ const (
 	dropWarningTTL = 5 * time.Minute
 )
 
-// setProfileLocked has to follow each change of the task's interfaces or privileges.
-func (t *Task) setProfileLocked() {
-	p := lan.Profile{NetAdmin: t.box.NetAdmin, Allowlist: t.guard.Egress().Enforced()}
-	for _, in := range t.interfaces.attached() {
+// setProfile has to follow each change of the task's interfaces or privileges.
+func (n *taskNetwork) setProfile() {
+	p := lan.Profile{NetAdmin: n.box.NetAdmin, Allowlist: n.ns.guard.Egress().Enforced()}
+	for _, in := range n.interfaces.attached() {
 		p.Multicast = p.Multicast || in.Multicast || in.Bridge
 		p.Addrs = append(p.Addrs, in.Addrs...)
 		if !overlay.IsLocalNetwork(in.NetworkID) {
 			p.Overlays = append(p.Overlays, in.Addrs...)
 		}
-		if in.onIngress() && t.canSeeClientsLocked() {
-			p.Ingress, p.ShowClient = in.addr(), t.showClient
+		if in.onIngress() && n.canSeeClients() {
+			p.Ingress, p.ShowClient = in.addr(), n.target.showClient
 		}
 	}
 	view := clientaddr.View{Subnets: p.Addrs}
-	if bridge := t.interfaces.bridge(); t.hasGatewayLocked() {
+	if bridge := n.interfaces.bridge(); n.hasGateway() {
 		view.Gateway = netip.PrefixFrom(bridge.Gateway, bridge.Addrs[0].Bits())
 	}
-	t.view.Store(&view)
-	t.host.SetProfile(p)
+	n.target.view.Store(&view)
+	n.ns.host.SetProfile(p)
 }
 
 // derivedAddrs returns the addresses that an interface on a bridge may get besides those that it was given.
@@ -66,17 +66,16 @@ type taskDrops struct {
 	task string
 }
 
-// warnDrops implements [lan.Host.Warn].
-func (t *Task) warnDrops(d *lan.Drops) {
-	cause, remedy, _ := d.Explain(t.Name())
-	go t.runner.log.Warn("dropping packets that ovnd cannot carry", "task", t.Name(), "cause", cause, "remedy", remedy)
-	w := &t.runner.dropped
+// add logs and keeps a warning about a task.
+func (w *dropWarnings) add(task *taskInfo, d *lan.Drops) {
+	cause, remedy, _ := d.Explain(task.Name())
+	go task.log.Warn("dropping packets that ovnd cannot carry", "task", task.Name(), "cause", cause, "remedy", remedy)
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if len(w.list) == maxDropWarnings {
 		w.list = slices.Delete(w.list, 0, 1)
 	}
-	w.list = append(w.list, taskDrops{d, t.Name()})
+	w.list = append(w.list, taskDrops{d, task.Name()})
 }
 
 // warnings returns those about recent packets, or all.

@@ -28,22 +28,18 @@ const (
 	announceTime = 250 * time.Millisecond
 )
 
-// awaitsListenerLocked reports whether a task is starting, and has no health check. Load balancers then try it as their
+// awaitsListener reports whether a task is starting, and has no health check. Load balancers then try it as their
 // last resort, so that no client depends on when [Task.waitListening] sees the listener, or gossip brings that news.
-func (t *Task) awaitsListenerLocked() bool {
-	if t.state != stateStarting {
-		return false
-	}
-	_, check := t.healthCheckLocked()
-	return check == nil
+func (n *taskNetwork) awaitsListener() bool {
+	return *n.state == stateStarting && !n.info.hasHealthCheck()
 }
 
-// pendingProtocolsLocked returns the protocols on which the task is not known to listen yet.
-func (t *Task) pendingProtocolsLocked() directory.Protocols {
-	if t.awaitsListenerLocked() {
+// unopenedProtocols returns the protocols on which the task is not known to listen yet.
+func (n *taskNetwork) unopenedProtocols() directory.Protocols {
+	if n.awaitsListener() {
 		return directory.Only(directory.TCP) | directory.Only(directory.UDP)
 	}
-	return t.pendingProtocols
+	return n.pendingProtocols
 }
 
 // opensMeshPorts reports whether other nodes serve the published ports only once they know of this task, because its
@@ -51,20 +47,20 @@ func (t *Task) pendingProtocolsLocked() directory.Protocols {
 func (t *Task) opensMeshPorts() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if !t.awaitsListenerLocked() {
+	if !t.net.awaitsListener() {
 		return false
 	}
-	for _, snap := range t.snapshotsLocked {
+	for _, snap := range t.net.snapshots {
 		if s := snap.Services.At(t.spec.ServiceID); snap.Ingress && s != nil {
-			return len(snap.Peers) > 1 && len(s.Backends) == 0 && !t.hasStartingSibling(s)
+			return len(snap.Peers) > 1 && len(s.Backends) == 0 && !t.net.hasStartingSibling(s)
 		}
 	}
 	return false
 }
 
 // hasStartingSibling reports whether this node has announced another starting task of the service.
-func (t *Task) hasStartingSibling(s *directory.Service) bool {
-	return slices.ContainsFunc(s.Starting, func(ep *directory.Endpoint) bool { return ep.SandboxID != "" && ep.SandboxID != t.id })
+func (n *taskNetwork) hasStartingSibling(s *directory.Service) bool {
+	return slices.ContainsFunc(s.Starting, func(ep *directory.Endpoint) bool { return ep.SandboxID != "" && ep.SandboxID != n.info.id })
 }
 
 // waitListening waits until a task's program listens, so that an update does not stop the previous task
@@ -83,7 +79,7 @@ func (t *Task) waitListening(ctx context.Context) error {
 		return ctx.Err()
 	}
 	t.mu.Lock()
-	local := t.local
+	local := t.net.local
 	t.mu.Unlock()
 	patience, cancel := context.WithTimeout(ctx, listenTimeout)
 	defer cancel()
@@ -102,8 +98,8 @@ func (t *Task) serveExcept(missing directory.Protocols) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.transitionLocked(eventReady) {
-		t.pendingProtocols = missing
-		t.warn("announce its open ports", t.reannounceLocked())
+		t.net.pendingProtocols = missing
+		t.warn("announce its open ports", t.net.reannounce())
 	}
 }
 

@@ -16,17 +16,16 @@ import (
 	"github.com/ovnd/ovnd/internal/wakeup"
 )
 
-// namingLocked returns when the own names of a service's task resolve, and its host name if that is a lasting one.
-func (t *Task) namingLocked(b *serviceBinding) (_ directory.Naming, hostname string) {
+// naming returns when the own names of a service's task resolve, and its host name if that is a lasting one.
+func (n *taskNetwork) naming(b *serviceBinding) (_ directory.Naming, hostname string) {
 	switch {
-	case b.StableSlots && strings.Contains(t.box.Hostname, t.spec.ID):
+	case b.StableSlots && strings.Contains(n.box.Hostname, n.info.spec.ID):
 		return directory.NamedAlways, ""
 	case b.StableSlots:
-		return directory.NamedAlways, t.box.Hostname
-	case t.state.wasReady():
+		return directory.NamedAlways, n.box.Hostname
+	case n.state.wasReady():
 		return directory.NamedWhenReady, ""
-	}
-	if _, check := t.healthCheckLocked(); check == nil || slices.Contains(b.Aliases, directory.AliasEarly) {
+	case !n.info.hasHealthCheck() || slices.Contains(b.Aliases, directory.AliasEarly):
 		return directory.NamedEarly, ""
 	}
 	return directory.NamedWhenReady, ""
@@ -69,27 +68,27 @@ type nameWait struct {
 
 // watchQueries returns [resolver.Scope.Answered] for a starting task. It keeps one nameWait, and prefers one for the
 // task's own service: each change is a write to the managers' store.
-func (t *Task) watchQueries(scope resolver.Scope) func(string, []netip.Addr) {
+func (h *taskHealth) watchQueries(scope resolver.Scope) func(string, []netip.Addr) {
 	return func(name string, addrs []netip.Addr) {
-		if len(addrs) > 0 || t.spec.Health == nil || wakeup.Closed(t.healthy) {
+		if len(addrs) > 0 || h.info.spec.Health == nil || wakeup.Closed(h.healthy) {
 			return
 		}
-		ep := t.runner.cfg.Overlay.Names.Meaning(scope, name).Starting
+		ep := h.overlay.Names.Meaning(scope, name).Starting
 		if ep == nil || ep.ServiceName == "" {
 			return
 		}
-		own := t.spec.ServiceName
-		if last := t.nameWait.Load(); last == nil || last.Service != own && ep.ServiceName == own {
-			t.nameWait.Store(&nameWait{model.NameWait{Name: name, Service: ep.ServiceName}, scope})
+		own := h.info.spec.ServiceName
+		if last := h.nameWait.Load(); last == nil || last.Service != own && ep.ServiceName == own {
+			h.nameWait.Store(&nameWait{model.NameWait{Name: name, Service: ep.ServiceName}, scope})
 		}
 	}
 }
 
 // describeNameWait returns the text of the task's nameWait, or "" if there is none or the name resolves by now.
-func (t *Task) describeNameWait() string {
-	w := t.nameWait.Load()
-	if w == nil || len(t.runner.cfg.Overlay.Names.Meaning(w.scope, w.Name).Addrs) > 0 {
-		t.nameWait.CompareAndSwap(w, nil)
+func (h *taskHealth) describeNameWait() string {
+	w := h.nameWait.Load()
+	if w == nil || len(h.overlay.Names.Meaning(w.scope, w.Name).Addrs) > 0 {
+		h.nameWait.CompareAndSwap(w, nil)
 		return ""
 	}
 	return w.String()
@@ -97,16 +96,16 @@ func (t *Task) describeNameWait() string {
 
 // reportNameWaits reports the task's nameWait as its activity while its health check fails. stop reports it a last
 // time, for the error of a task that fails sooner.
-func (t *Task) reportNameWaits(ctx context.Context) (stop func()) {
+func (h *taskHealth) reportNameWaits(ctx context.Context) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup
 	wg.Go(func() {
 		for delay := nameWaitPatience; backoff.Sleep(ctx, delay); delay = nameWaitInterval {
-			if h := t.health.Load(); h != nil && len(h.Log) > 0 {
-				cluster.ReportActivity(ctx, t.describeNameWait())
+			if last := h.last.Load(); last != nil && len(last.Log) > 0 {
+				cluster.ReportActivity(ctx, h.describeNameWait())
 			}
 		}
-		cluster.ReportActivity(ctx, t.describeNameWait())
+		cluster.ReportActivity(ctx, h.describeNameWait())
 	})
 	return func() {
 		cancel()

@@ -27,7 +27,7 @@ const taskUserPrefix = "task-"
 
 // prepareWithoutTUN gives a task without TUN its ports and its environment.
 func (t *Task) prepareWithoutTUN() error {
-	if t.spec.Command == model.ImageSidecar {
+	if t.isSidecar() {
 		return t.prepareSidecar()
 	}
 	targets, err := targetPorts(t.spec)
@@ -44,47 +44,47 @@ func (t *Task) prepareWithoutTUN() error {
 	if !t.state.live() {
 		return overlay.ErrLeftSwarm
 	}
-	if t.local, err = t.runner.claims.takeLocalPorts(targets); err != nil {
+	if t.net.local, err = t.runner.claims.takeLocalPorts(targets); err != nil {
 		return err
 	}
-	t.command.Env = envWithoutTUN(t.command.Env, t.spec.Command == model.ImageWhoami, t.local, proxy.Env(at, taskUserPrefix+t.id[:12]))
+	t.proc.command.Env = envWithoutTUN(t.proc.command.Env, t.spec.Command == model.ImageWhoami, t.net.local, proxy.Env(at, taskUserPrefix+t.id[:12]))
 	return nil
 }
 
-// claimedPortsLocked returns the ports that the node has chosen for the task. Those of a
+// claimedPorts returns the ports that the node has chosen for the task. Those of a
 // sidecar are its application's.
-func (t *Task) claimedPortsLocked() localPorts {
-	if t.spec == nil || t.spec.Command == model.ImageSidecar {
+func (n *taskNetwork) claimedPorts() localPorts {
+	if n.info.isSidecar() {
 		return nil
 	}
-	return t.local
+	return n.local
 }
 
-// connectWithoutTUNLocked creates a network stack for each interface of a task without TUN,
+// connectWithoutTUN creates a network stack for each interface of a task without TUN,
 // and announces its addresses.
-func (t *Task) connectWithoutTUNLocked(a sandbox.Attachment) error {
+func (n *taskNetwork) connectWithoutTUN(a sandbox.Attachment) error {
 	if len(a.Devices) > 0 || a.Resolver != nil {
 		return errors.New("a task without TUN has unexpectedly sent network devices")
 	}
-	for _, in := range t.interfaces {
+	for _, in := range n.interfaces {
 		var started atomic.Pointer[overlay.StackHost]
-		t.protectLocked(in, func() []firewall.Flow {
+		n.protect(in, func() []firewall.Flow {
 			if h := started.Load(); h != nil {
 				return h.Connections()
 			}
 			return nil
 		})
-		h, err := t.membership.StartHost(overlay.HostConfig{
-			NetworkID: in.NetworkID, EndpointID: in.EndpointID, Name: t.Name(),
-			Addr: in.Addrs[0], MTU: in.MTU, Target: t.local.target, Refused: t.warnNotListening(t.local), Owner: t.flows,
-			Clients: t.clientSource(in.onIngress() && t.clients.Load().Label != directory.ClientAddressNode),
+		h, err := n.membership.StartHost(overlay.HostConfig{
+			NetworkID: in.NetworkID, EndpointID: in.EndpointID, Name: n.info.Name(),
+			Addr: in.Addrs[0], MTU: in.MTU, Target: n.local.target, Refused: n.warnNotListening(n.local), Owner: n.ns.flows,
+			Clients: n.info.clientSource(in.onIngress() && n.target.clients.Load().Label != directory.ClientAddressNode),
 		})
 		if err != nil {
 			return fmt.Errorf("interface %s: %w", in.Name, err)
 		}
 		started.Store(h)
 		in.stack = h
-		if err := t.announceLocked(in, h); err != nil {
+		if err := n.announce(in, h); err != nil {
 			return err
 		}
 	}
@@ -94,16 +94,16 @@ func (t *Task) connectWithoutTUNLocked(a sandbox.Attachment) error {
 // warnNotListening returns a callback for refused connections. It logs once that
 // a task's program does not listen on the port that its environment names. The
 // health check reports this for sidecars.
-func (t *Task) warnNotListening(ports localPorts) func(port uint16) {
+func (n *taskNetwork) warnNotListening(ports localPorts) func(port uint16) {
 	var once sync.Once
 	began := time.Now()
 	return func(port uint16) {
 		to, ok := ports.target(directory.TCP, port)
-		if !ok || time.Since(began) < listenWarnDelay || t.spec.Command == model.ImageSidecar {
+		if !ok || time.Since(began) < listenWarnDelay || n.info.isSidecar() {
 			return
 		}
 		once.Do(func() {
-			t.runner.log.Warn("a task without TUN does not listen on the port that its environment names", "task", t.Name(), "port", port, "expected", to, "variable", fmt.Sprintf("PORT_%d", port))
+			n.info.log.Warn("a task without TUN does not listen on the port that its environment names", "task", n.info.Name(), "port", port, "expected", to, "variable", fmt.Sprintf("PORT_%d", port))
 		})
 	}
 }
@@ -127,10 +127,10 @@ func (r *Runner) ProxyHosts(user string) proxies.HostsFunc {
 func (t *Task) dialHosts(context.Context) (list []proxies.DialHost, err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if !t.interfaces.connected() {
+	if !t.net.interfaces.connected() {
 		return nil, overlay.ErrNotConnected
 	}
-	for _, in := range t.interfaces.own() {
+	for _, in := range t.net.interfaces.own() {
 		if in.stack != nil {
 			list = append(list, proxies.DialHost{StackHost: in.stack, NetworkID: in.NetworkID, Network: in.NetworkName})
 		}

@@ -12,7 +12,6 @@ import (
 
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/internal/backoff"
-	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/proc/proctree"
 )
 
@@ -28,11 +27,18 @@ const (
 	confineRest        = 50
 )
 
+// A confinement is the state of Task.confine. Task.mu guards it.
+type confinement struct {
+	started   bool
+	err       error // why the last attempt has failed
+	warnsOnly bool  // set for a restored task, because an upgrade stops no task
+}
+
 // startConfiningLocked starts to confine a running task without TUN, once.
 func (t *Task) startConfiningLocked() {
-	if t.bare && t.spec.Command != model.ImageSidecar && len(t.local) > 0 && !t.confining {
-		t.confining = true
-		go t.confine(t.local)
+	if t.bare && !t.isSidecar() && len(t.net.local) > 0 && !t.confinement.started {
+		t.confinement.started = true
+		go t.confine(t.net.local)
 	}
 }
 
@@ -46,10 +52,10 @@ func (t *Task) confine(ports localPorts) {
 		var again <-chan time.Time
 		var err error
 		changed := rules.NextChange()
-		isGuarded := rules.Policy().IsGuarded(t.spec.ServiceID) || t.headerPorts() != nil
+		isGuarded := rules.Policy().IsGuarded(t.spec.ServiceID) || t.target.headerPorts() != nil
 		if isGuarded || !t.spec.HostNetwork {
 			began := time.Now()
-			bound, err = bindToLoopback(ports, t.processes, bound)
+			bound, err = bindToLoopback(ports, func() []int { return processesBelow(t.liveInit()) }, bound)
 			delay := delays.Next()
 			if !isGuarded && time.Since(first) > time.Minute {
 				delay = maxConfineInterval // most programs open their sockets once
@@ -69,14 +75,13 @@ func (t *Task) confine(ports localPorts) {
 	}
 }
 
-// noteUnconfined ends a task with rules whose sockets the node may not bind. A restored task only gets a warning,
-// because an upgrade stops no task.
+// noteUnconfined ends a task with rules whose sockets the node may not bind.
 func (t *Task) noteUnconfined(err error) {
 	t.mu.Lock()
-	t.unconfined = err
-	restored := t.restored
+	t.confinement.err = err
+	warnsOnly := t.confinement.warnsOnly
 	t.mu.Unlock()
-	if isLasting := errors.Is(err, os.ErrPermission) || errors.Is(err, unix.ENOSYS); isLasting && !restored {
+	if isLasting := errors.Is(err, os.ErrPermission) || errors.Is(err, unix.ENOSYS); isLasting && !warnsOnly {
 		t.evict(fmt.Sprintf("its rules cannot hold, because it listens on all addresses of the machine (%v): make it listen on 127.0.0.1:$PORT", err))
 	}
 }
@@ -170,12 +175,12 @@ func (r *Runner) Warnings() (warnings []types.Warning) {
 		if t.hasEnded() {
 			continue
 		}
-		warnings = slices.Concat(warnings, t.hiddenClientWarnings(), t.volumeWarnings())
+		warnings = slices.Concat(warnings, t.target.hiddenClientWarnings(r.cfg.Node.Hostname), t.mounts.warnings())
 		if !t.bare {
 			continue
 		}
 		t.mu.Lock()
-		err := t.unconfined
+		err := t.confinement.err
 		t.mu.Unlock()
 		if err != nil {
 			warnings = append(warnings, types.Warning{

@@ -31,6 +31,17 @@ type PortError struct{ error }
 // Unwrap returns the cause.
 func (e PortError) Unwrap() error { return e.error }
 
+// hostPorts are the ports of the machine that lead to a task. Task.mu guards them.
+type hostPorts struct {
+	info      *taskInfo
+	net       *taskNetwork
+	localhost *localhost.Ports           // see Runner.localhost
+	addrs     func() []model.NetworkAddr // of the task, for ports at localhost; takes Task.mu
+
+	list      []hostPort
+	unreserve func() // releases the task's ports in ingress mode; nil: none
+}
+
 // A hostPort is a Port with the number that was chosen.
 type hostPort struct {
 	directory.Port
@@ -65,9 +76,9 @@ func (t *Task) openPorts(ctx context.Context, ports []Port) error {
 			return err
 		}
 		t.mu.Lock()
-		t.unreserve = release
+		t.ports.unreserve = release
 		if !t.state.live() {
-			t.closePortsLocked()
+			t.ports.close()
 		}
 		t.mu.Unlock()
 	}
@@ -87,11 +98,14 @@ func (t *Task) OpenPort(p Port) error {
 	if !t.state.live() {
 		return overlay.ErrLeftSwarm
 	}
-	var err error
-	for _, number := range t.numbersFor(p) {
+	return t.ports.open(p)
+}
+
+func (hp *hostPorts) open(p Port) (err error) {
+	for _, number := range hp.numbersFor(p) {
 		port := hostPort{Protocol: p.Protocol, Target: p.Target, Published: number, hostIP: p.HostIP}
-		if err = t.forwardLocked(&port); err == nil {
-			t.ports = append(t.ports, port)
+		if err = hp.forward(&port); err == nil {
+			hp.list = append(hp.list, port)
 			return nil
 		}
 	}
@@ -99,10 +113,10 @@ func (t *Task) OpenPort(p Port) error {
 }
 
 // numbersFor returns the numbers of p in the order in which to try them. The fallback ports of others come last.
-func (t *Task) numbersFor(p Port) []uint16 {
+func (hp *hostPorts) numbersFor(p Port) []uint16 {
 	var free, fallbacks []uint16
 	for number := p.First; ; number++ {
-		if t.runner.cfg.Overlay.HostPorts.IsFallback(directory.Port{Protocol: p.Protocol, Published: number}) {
+		if hp.net.overlay.HostPorts.IsFallback(directory.Port{Protocol: p.Protocol, Published: number}) {
 			fallbacks = append(fallbacks, number)
 		} else {
 			free = append(free, number)
@@ -113,38 +127,37 @@ func (t *Task) numbersFor(p Port) []uint16 {
 	}
 }
 
-// forwardLocked opens a port. Its connections do not need the mutex, which is held when the
-// port is closed.
-func (t *Task) forwardLocked(p *hostPort) (err error) {
-	if t.runner.localhost != nil {
-		return t.publishAtLocalhostLocked(p)
+// forward opens a port. Its connections do not need Task.mu, which is held when the port is closed.
+func (hp *hostPorts) forward(p *hostPort) (err error) {
+	if hp.localhost != nil {
+		return hp.publishAtLocalhost(p)
 	}
-	local, port := t.local, p.Port
-	m := t.membership
-	launched := !t.state.isNew()
-	p.forward, err = m.ForwardToBackend(t.flows, t.backend, port, p.hostIP, func(ctx context.Context, network string, client netip.AddrPort) (net.Conn, error) {
-		if t.bare {
-			return local.dial(ctx, network, port, t.clientSource(!client.Addr().IsLoopback()))
+	local, port := hp.net.local, p.Port
+	m, target := hp.net.membership, hp.net.target
+	launched := !hp.net.state.isNew()
+	p.forward, err = m.ForwardToBackend(target.ns.flows, target.backend, port, p.hostIP, func(ctx context.Context, network string, client netip.AddrPort) (net.Conn, error) {
+		if hp.info.bare {
+			return local.dial(ctx, network, port, hp.info.clientSource(!client.Addr().IsLoopback()))
 		}
 		if launched { // a restored task gets its devices a moment after its ports were opened
 			select {
-			case <-t.plugged:
+			case <-target.plugged:
 			case <-ctx.Done():
 				return nil, ctx.Err()
 			}
 		}
-		return t.dialServer(ctx, m, port, t.viaGateway(m, client))
+		return target.dialServer(ctx, m, port, target.viaGateway(m, client))
 	})
 	if err == nil {
 		p.Port = p.forward.Port()
-		p.forward.SetSandbox(t.bridgeAddr)
+		p.forward.SetSandbox(target.bridgeAddr)
 	}
 	return err
 }
 
 // bridgeAddr returns the address that the gateway sees for the task, or the zero Addr.
-func (t *Task) bridgeAddr() (addr netip.Addr) {
-	if to := t.hostAddr.Load(); to != nil && to.networkID == overlay.BridgeID {
+func (pt *portTarget) bridgeAddr() (addr netip.Addr) {
+	if to := pt.hostAddr.Load(); to != nil && to.networkID == overlay.BridgeID {
 		addr = to.addr
 	}
 	return addr
@@ -152,39 +165,38 @@ func (t *Task) bridgeAddr() (addr netip.Addr) {
 
 // dialServer connects a client of a published port to the task, which sees the client's address if the gateway can
 // show it.
-func (t *Task) dialServer(ctx context.Context, m *overlay.Membership, port directory.Port, client netip.AddrPort) (net.Conn, error) {
-	to := t.hostAddr.Load()
+func (pt *portTarget) dialServer(ctx context.Context, m *overlay.Membership, port directory.Port, client netip.AddrPort) (net.Conn, error) {
+	to := pt.hostAddr.Load()
 	if to == nil {
 		return nil, overlay.ErrNotConnected
 	}
-	addr := t.addrFor(client.Addr(), to, port)
+	addr := pt.addrFor(client.Addr(), to, port)
 	return m.DialTask(ctx, port.Protocol.String(), client, to.networkID, netip.AddrPortFrom(addr, port.Target))
 }
 
-// dialerFor returns dialServer for the ports of the routing mesh. The caller holds t.mu.
-func (t *Task) dialerFor(m *overlay.Membership) netstack.TaskDialer {
-	exit := cmp.Or(t.interfaces.exit(), t.interfaces.bridge()).addr() //lockcheck:ignore announceLocked is the only caller
+// dialerFor returns dialServer for the ports of the routing mesh. exit is the address of the task's default route.
+func (pt *portTarget) dialerFor(m *overlay.Membership, exit netip.Addr) netstack.TaskDialer {
 	return func(ctx context.Context, protocol directory.Protocol, target uint16, client netip.AddrPort) (net.Conn, error) {
 		port := directory.Port{Protocol: protocol, Target: target}
-		if t.keepsClients.Load() {
-			shown := netip.AddrPortFrom(t.shownAddr(client.Addr().Unmap()), client.Port())
-			if protocol != directory.TCP || !t.mayBypassNAT(m, exit, shown) {
+		if pt.keepsClients.Load() {
+			shown := netip.AddrPortFrom(pt.shownAddr(client.Addr().Unmap()), client.Port())
+			if protocol != directory.TCP || !pt.mayBypassNAT(m, exit, shown) {
 				return nil, syscall.ECONNREFUSED // the balancer then names the client in its packets
 			}
-			return t.dialServer(ctx, m, port, shown)
+			return pt.dialServer(ctx, m, port, shown)
 		}
-		if protocol == directory.UDP && t.missesUDP(netip.AddrPortFrom(exit, target)) {
+		if protocol == directory.UDP && pt.ns.missesUDP(netip.AddrPortFrom(exit, target)) {
 			return nil, errBoundToOverlay
 		}
-		return t.dialServer(ctx, m, port, t.viaGateway(m, client))
+		return pt.dialServer(ctx, m, port, pt.viaGateway(m, client))
 	}
 }
 
 // mayBypassNAT reports whether the gateway can show a TCP client as the NAT of ovnd.client-address=keep would. The task's end
 // has to differ, because the client may use the same port for a connection via another node. So exit must not be the
 // task's address on an overlay.
-func (t *Task) mayBypassNAT(m *overlay.Membership, exit netip.Addr, shown netip.AddrPort) bool {
-	return shown.Addr().Is4() && (clientaddr.IsStandIn(shown.Addr()) || isRouted(m, shown)) && !t.view.Load().OnNetwork(exit)
+func (pt *portTarget) mayBypassNAT(m *overlay.Membership, exit netip.Addr, shown netip.AddrPort) bool {
+	return shown.Addr().Is4() && (clientaddr.IsStandIn(shown.Addr()) || isRouted(m, shown)) && !pt.view.Load().OnNetwork(exit)
 }
 
 // reopenPorts serves the recorded ports of a restored task again, with the same numbers.
@@ -194,26 +206,26 @@ func (t *Task) reopenPorts() {
 	if !t.state.live() {
 		return
 	}
-	for i := range t.ports {
-		if err := t.forwardLocked(&t.ports[i]); err != nil {
-			t.runner.log.Error("cannot publish a port of a restored task", "task", t.Name(), "error", err)
+	for i := range t.ports.list {
+		if err := t.ports.forward(&t.ports.list[i]); err != nil {
+			t.log.Error("cannot publish a port of a restored task", "task", t.Name(), "error", err)
 		}
 	}
 }
 
-func (t *Task) closePortsLocked() {
-	if t.unreserve != nil {
-		t.unreserve()
-		t.unreserve = nil
+func (hp *hostPorts) close() {
+	if hp.unreserve != nil {
+		hp.unreserve()
+		hp.unreserve = nil
 	}
-	for i, p := range t.ports {
+	for i, p := range hp.list {
 		if p.forward != nil {
-			t.warn("close a published port", p.forward.Close())
-			t.ports[i].forward = nil
+			hp.info.warn("close a published port", p.forward.Close())
+			hp.list[i].forward = nil
 		}
 		if p.localhost != nil {
 			p.localhost.Close()
-			t.ports[i].localhost = nil
+			hp.list[i].localhost = nil
 		}
 	}
 }
@@ -222,16 +234,16 @@ func (t *Task) closePortsLocked() {
 func (t *Task) Ports() []model.ContainerPort {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.portsLocked()
+	return t.ports.describe()
 }
 
-func (t *Task) portsLocked() (list []model.ContainerPort) {
-	for _, p := range t.ports {
+func (hp *hostPorts) describe() (list []model.ContainerPort) {
+	for _, p := range hp.list {
 		if p.forward != nil {
 			p.hostIP = cmp.Or(p.forward.OnlyAt, p.hostIP)
 		}
 		list = append(list, model.ContainerPort{
-			Protocol: p.Protocol.String(), Target: p.Target, Published: p.open().Published, HostIP: cmp.Or(p.hostIP, t.membership.PublishAddr()),
+			Protocol: p.Protocol.String(), Target: p.Target, Published: p.open().Published, HostIP: cmp.Or(p.hostIP, hp.net.membership.PublishAddr()),
 		})
 	}
 	return list

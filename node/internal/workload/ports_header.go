@@ -2,6 +2,7 @@ package workload
 
 import (
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/ovnd/ovnd/internal/model"
@@ -26,8 +27,10 @@ type clientSetting struct {
 
 func (c *clientSetting) expectsHeader() bool { return c.Label == directory.ClientAddressProxy }
 
-// initClients gives a new Task the setting and the view that its spec has.
-func (t *Task) initClients() {
+// newPortTarget returns a target with the setting and the view that the task's spec has.
+func newPortTarget(t *taskInfo, ns *namespace) *portTarget {
+	pt := &portTarget{info: t, ns: ns, plugged: make(chan struct{})}
+	pt.markPlugged = sync.OnceFunc(func() { close(pt.plugged) })
 	setting, view := new(clientSetting), new(clientaddr.View)
 	if t.owner == ownerService {
 		setting.Label, _ = directory.ClientAddressOf(t.spec.ServiceLabels) // Docker or an earlier release may have accepted an invalid value
@@ -36,73 +39,70 @@ func (t *Task) initClients() {
 			view.Subnets = append(view.Subnets, nw.Addrs...)
 		}
 	}
-	t.clients.Store(setting)
-	t.view.Store(view)
+	pt.clients.Store(setting)
+	pt.view.Store(view)
+	return pt
 }
 
-// restoreClientsLocked gives a task the setting of its record, which is nil if version 0.11 has written it.
-func (t *Task) restoreClientsLocked(saved *clientSetting) {
+// restoreClients gives a task the setting of its record, which is nil if version 0.11 has written it.
+func (n *taskNetwork) restoreClients(saved *clientSetting) {
 	if saved != nil {
-		t.clients.Store(saved)
+		n.target.clients.Store(saved)
 		return
 	}
-	for _, in := range t.interfaces.attached() {
+	for _, in := range n.interfaces.attached() {
 		if b := in.attachment.Service; b != nil {
-			t.clients.Store(&clientSetting{Label: b.ClientAddress})
+			n.target.clients.Store(&clientSetting{Label: b.ClientAddress})
 		}
 	}
 }
 
 // learnSpecVersion completes the setting of a task that version 0.11 has started. So far the task has got a header if the
 // node's policy had the label.
-func (t *Task) learnSpecVersion(version uint64) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	next := *t.clients.Load()
+func (n *taskNetwork) learnSpecVersion(version uint64) {
+	next := *n.target.clients.Load()
 	if next.SpecVersion != 0 || version == 0 {
 		return
 	}
-	if s := t.membership.Rules().Policy().Service(t.spec.ServiceID); s != nil && s.ClientAddress != nil {
+	if s := n.membership.Rules().Policy().Service(n.info.spec.ServiceID); s != nil && s.ClientAddress != nil {
 		next.Label = *s.ClientAddress
 	}
 	next.SpecVersion = version
-	t.setClientsLocked(next)
+	n.setClients(next)
 }
 
 // followClientAddress applies a change of the label to the task, unless the task has to keep its PROXY header.
-func (t *Task) followClientAddress() {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	next := *t.clients.Load()
-	if label := t.membership.Rules().ClientAddressOfTask(t.spec.ServiceID, next.SpecVersion, next.Label); label != next.Label {
+func (n *taskNetwork) followClientAddress() {
+	next := *n.target.clients.Load()
+	if label := n.membership.Rules().ClientAddressOfTask(n.info.spec.ServiceID, next.SpecVersion, next.Label); label != next.Label {
 		next.Label = label
-		t.setClientsLocked(next)
+		n.setClients(next)
 	}
 }
 
-// setClientsLocked changes the task's setting. Its ports obey before the other nodes know.
-func (t *Task) setClientsLocked(next clientSetting) {
-	if !t.state.isNew() {
+// setClients changes the task's setting. Its ports obey before the other nodes know.
+func (n *taskNetwork) setClients(next clientSetting) {
+	if !n.state.isNew() {
 		next.markedFrom = time.Now().Add(markGrace)
 	}
-	t.clients.Store(&next)
-	for _, in := range t.interfaces.attached() {
+	n.target.clients.Store(&next)
+	for _, in := range n.interfaces.attached() {
 		if in.unprotect != nil {
-			t.protectLocked(in, in.connections)
+			n.protect(in, in.connections)
 		}
 	}
-	if t.state.live() && !t.state.isNew() {
-		t.warn("announce its service's labels", t.reannounceLocked())
+	if n.state.live() && !n.state.isNew() {
+		n.info.warn("announce its service's labels", n.reannounce())
 	}
 }
 
 // headerPorts returns the ports at which the task expects the PROXY protocol, or nil.
-func (t *Task) headerPorts() *access.HeaderPorts {
-	setting := t.clients.Load()
+func (pt *portTarget) headerPorts() *access.HeaderPorts {
+	setting := pt.clients.Load()
 	if !setting.expectsHeader() || setting.SpecVersion == 0 {
 		return nil
 	}
-	ports := tcpTargets(t.spec)
+	ports := tcpTargets(pt.info.spec)
 	if len(ports) == 0 {
 		return nil
 	}
@@ -120,12 +120,12 @@ func tcpTargets(spec *model.Task) (ports []uint16) {
 	return slices.Compact(ports)
 }
 
-// backend describes the task for its published ports. It does not take the mutex.
-func (t *Task) backend() clientaddr.Backend {
-	setting := t.clients.Load()
-	b := clientaddr.Backend{SpecVersion: setting.SpecVersion, ExpectsHeader: setting.expectsHeader(), View: *t.view.Load()}
-	if t.spec != nil {
-		b.ServiceID = t.spec.ServiceID
+// backend describes the task for its published ports.
+func (pt *portTarget) backend() clientaddr.Backend {
+	setting := pt.clients.Load()
+	b := clientaddr.Backend{SpecVersion: setting.SpecVersion, ExpectsHeader: setting.expectsHeader(), View: *pt.view.Load()}
+	if pt.info.spec != nil {
+		b.ServiceID = pt.info.spec.ServiceID
 	}
 	return b
 }

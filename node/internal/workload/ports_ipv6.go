@@ -12,14 +12,14 @@ import (
 )
 
 // addrFor returns the task's address for a client of a port: its ULA if both the client and the server have IPv6.
-func (t *Task) addrFor(client netip.Addr, to *taskAddr, port directory.Port) netip.Addr {
+func (pt *portTarget) addrFor(client netip.Addr, to *taskAddr, port directory.Port) netip.Addr {
 	canAnswer := to.reaches6(client) || client.IsLoopback() && to.ula.IsValid() // that one appears as the gateway
-	if !client.Unmap().Is6() || !canAnswer || !t.hasOwn6.get(func() bool { return hasAddr6(int(t.netPID.Load()), to.own6) }) {
+	if !client.Unmap().Is6() || !canAnswer || !pt.ns.hasOwn6.get(func() bool { return hasAddr6(pt.ns.pid(), to.own6) }) {
 		return to.addr
 	}
 	// A TCP server on IPv4 alone resets the connection. ICMP is no such signal for UDP: the kernel limits its rate.
 	receives := func(a netip.Addr) bool { return a == to.own6 || a == netip.IPv6Unspecified() }
-	if port.Protocol == directory.UDP && !slices.ContainsFunc(t.boundUDP(port.Target), receives) {
+	if port.Protocol == directory.UDP && !slices.ContainsFunc(pt.ns.boundUDP(port.Target), receives) {
 		return to.addr
 	}
 	return to.ula

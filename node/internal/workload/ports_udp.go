@@ -35,16 +35,16 @@ func (c *procCache[T]) get(read func() T) T {
 
 // missesUDP reports whether datagrams to an address of the task would miss its server, which has bound the port only
 // at other addresses. Unlike TCP, no reset tells that.
-func (t *Task) missesUDP(at netip.AddrPort) bool {
-	bound := t.boundUDP(at.Port())
+func (ns *namespace) missesUDP(at netip.AddrPort) bool {
+	bound := ns.boundUDP(at.Port())
 	return len(bound) > 0 && !slices.ContainsFunc(bound, func(a netip.Addr) bool { return a.IsUnspecified() || a == at.Addr() })
 }
 
-// boundUDP returns the addresses at which the task has bound a UDP port. It does not take the mutex.
-func (t *Task) boundUDP(port uint16) []netip.Addr {
-	return t.udpAddrs.get(func() map[uint16][]netip.Addr {
+// boundUDP returns the addresses at which the task has bound a UDP port.
+func (ns *namespace) boundUDP(port uint16) []netip.Addr {
+	return ns.udpAddrs.get(func() map[uint16][]netip.Addr {
 		addrs := make(map[uint16][]netip.Addr)
-		for _, s := range proctree.UDPSockets(proctree.Dir(int(t.netPID.Load()))) {
+		for _, s := range proctree.UDPSockets(proctree.Dir(ns.pid())) {
 			if local := addrPortOf(s.LocalAddr, s.LocalPort); s.RemPort == 0 {
 				addrs[local.Port()] = append(addrs[local.Port()], local.Addr())
 			}

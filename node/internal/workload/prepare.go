@@ -83,7 +83,10 @@ func (r *Runner) Prepare(ctx context.Context, req Request) (*Task, error) {
 	}
 	box.NetAdmin = !box.HostNetwork && cmd.Container != nil && slices.Contains(cmd.Container.Confinement.Capabilities, "NET_ADMIN")
 	if box.NetAdmin && req.Container != nil && req.Container.JoinNetwork != nil {
-		req.Container.JoinNetwork.markNetAdmin()
+		shared := req.Container.JoinNetwork
+		shared.mu.Lock()
+		shared.net.markNetAdmin()
+		shared.mu.Unlock()
 	}
 	spec := *req.Spec
 	spec.Files = nil
@@ -94,11 +97,11 @@ func (r *Runner) Prepare(ctx context.Context, req Request) (*Task, error) {
 	if err != nil {
 		return nil, r.undoCommand(&req, err)
 	}
-	t.setEgress(r.firstEgress(&req))
+	t.ns.setEgress(r.firstEgress(&req))
 	t.mu.Lock()
-	t.command = cmd
-	t.directRoute = !t.bare && (req.Container == nil || !req.Container.GatewayDevice)
-	t.noIPv6 = labelDisablesIPv6(&spec)
+	t.proc.command = cmd
+	t.net.directRoute = !t.bare && (req.Container == nil || !req.Container.GatewayDevice)
+	t.net.noIPv6 = labelDisablesIPv6(&spec)
 	t.mu.Unlock()
 	if err = t.createCgroup(); err == nil {
 		err = t.openNetworks(ctx, &req)
@@ -124,9 +127,9 @@ func (t *Task) createCgroup() error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	dir, err := t.runner.cfg.Cgroup.Create(t.id, cgroup.Limits(t.spec.Limits))
-	t.hasCgroup = dir != ""
-	if t.command != nil {
-		t.command.Cgroup = dir
+	t.proc.hasCgroup = dir != ""
+	if t.proc.command != nil {
+		t.proc.command.Cgroup = dir
 	}
 	return err
 }
@@ -153,7 +156,9 @@ func (t *Task) openNetworks(ctx context.Context, req *Request) error {
 		return err
 	}
 	t.leadHostGatewayToTest(ctx)
-	t.unshadowHostGateway()
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.net.unshadowHostGateway()
 	return nil
 }
 
@@ -218,28 +223,26 @@ func (r *Runner) withoutSandbox(req *Request) (reason string, bare bool) {
 func (t *Task) shareNetwork(box *sandbox.Spec) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	own := t.sandboxLocked()
+	own := t.net.sandbox()
 	box.ResolvConf, box.Hostname, box.HostNetwork = own.ResolvConf, own.Hostname, own.HostNetwork
 	box.Hosts = append(own.HostEntries(), box.Hosts...)
-	box.JoinNetwork = t.init.PID
+	box.JoinNetwork = t.proc.init.PID
 	if own.HostNetwork {
 		box.JoinNetwork = own.JoinNetwork // 0 for the machine's
 	}
 }
 
 // markNetAdmin records that a container with NET_ADMIN shares the task's network.
-func (t *Task) markNetAdmin() {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if !t.state.live() {
+func (n *taskNetwork) markNetAdmin() {
+	if !n.state.live() {
 		return
 	}
-	t.box.NetAdmin = true
-	t.setProfileLocked()
-	if t.session != nil {
-		t.session.StopSockets()
+	n.box.NetAdmin = true
+	n.setProfile()
+	if n.proc.session != nil {
+		n.proc.session.StopSockets()
 	}
-	t.warn("save its record", t.saveLocked())
+	n.info.warn("save its record", n.save())
 }
 
 // hostEntries parses lines for /etc/hosts. host is the address by which sandboxes reach the

@@ -32,23 +32,23 @@ type ExplainFunc func(ctx context.Context, networkID string, protocol uint8, fro
 // do: at a socket in its sandbox, or at its network stacks if it has no TUN device.
 func (t *Task) ProbeSource(explain ExplainFunc) (*diagnose.Prober, error) {
 	t = t.networkOwner()
-	announce := func(_ context.Context, protocol uint8, to netip.AddrPort) { t.flows.Probes.Expect(protocol, to) }
+	announce := func(_ context.Context, protocol uint8, to netip.AddrPort) { t.ns.flows.Probes.Expect(protocol, to) }
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	switch {
-	case t.foreign:
+	case t.net.foreign:
 		return nil, errForeign
-	case t.bare && !t.ownDevice:
+	case t.net.lacksTUN():
 		return &diagnose.Prober{Endpoint: t.runner.cfg.Proxies.TaskEndpoint(t.dialHosts), Announce: announce}, nil
 	}
-	scope, box := t.resolverScopeLocked(), t.sandboxLocked()
+	scope, box := t.net.resolverScope(), t.net.sandbox()
 	networks := sandboxNetworks{store: t.runner.cfg.Overlay.Store}
-	for _, in := range t.interfaces.own() {
+	for _, in := range t.net.interfaces.own() {
 		if slices.Contains(scope.Networks, in.NetworkID) {
 			networks.hosts = append(networks.hosts, sandboxHost{t, in.NetworkID, in.addr(), explain})
 		}
 	}
-	check := hostCheck{t, t.guard.NewCheck()}
+	check := hostCheck{t, t.ns.guard.NewCheck()}
 	inside := &diagnose.Sandbox{
 		Hosts: hostsFile(box.HostEntries()), Lookup: check.lookUp, Dial: t.dialForProbe,
 		Internal: scope.Internal && !box.HostNetwork, Unlisted: check.unlisted, Done: check.End,
@@ -64,7 +64,7 @@ func (t *Task) ProbeSource(explain ExplainFunc) (*diagnose.Prober, error) {
 // networkOwner returns the task whose network namespace t has joined, or else t.
 func (t *Task) networkOwner() *Task {
 	t.mu.Lock()
-	pid := t.box.JoinNetwork
+	pid := t.net.box.JoinNetwork
 	t.mu.Unlock()
 	for _, other := range t.runner.all() {
 		if pid != 0 && other.InitPID() == pid {
@@ -119,7 +119,7 @@ func (h hostCheck) unlisted(req types.CheckRequest, addrs []netip.Addr) *diagnos
 	if len(lacking) == 0 {
 		return nil
 	}
-	return &diagnose.Unlisted{Egress: h.task.guard.Egress(), Lacking: lacking}
+	return &diagnose.Unlisted{Egress: h.task.ns.guard.Egress(), Lacking: lacking}
 }
 
 // lookUp asks the task's resolver for a name, and then for the name in each of the task's search domains.
@@ -137,7 +137,7 @@ func (h hostCheck) lookUp(ctx context.Context, name string) (addrs []netip.Addr,
 		return nil, err
 	}
 	_ = c.Close()
-	for _, domain := range append([]string{""}, t.resolvConf().Search...) {
+	for _, domain := range append([]string{""}, t.resolvConf(t.runner.cfg.Overlay).Search...) {
 		addrs, err = r.LookupNetIP(ctx, "ip", strings.Trim(strings.TrimSuffix(name, ".")+"."+domain, ".")+".")
 		if err == nil || strings.HasSuffix(name, ".") {
 			break
@@ -197,7 +197,7 @@ func (h sandboxHost) Explain(ctx context.Context, protocol uint8, to netip.AddrP
 // its networks reach them.
 func (t *Task) OpenPorts() (diagnose.Ports, error) {
 	t.mu.Lock()
-	foreign, session, local, withoutTUN := t.foreign, t.session, t.local, t.bare && !t.ownDevice
+	foreign, session, local, withoutTUN := t.net.foreign, t.proc.session, t.net.local, t.net.lacksTUN()
 	t.mu.Unlock()
 	switch {
 	case foreign:

@@ -94,6 +94,13 @@ type portRecord struct {
 	HostIP netip.Addr `json:",omitzero"`
 }
 
+// save is saveLocked for a caller without the mutex. It logs an error.
+func (t *Task) save() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.warn("save its record", t.saveLocked())
+}
+
 // saveLocked writes the task's record. A task that was never launched need not be restored.
 // Only the first write has to succeed: a full disk must not end a task that runs.
 func (t *Task) saveLocked() error {
@@ -101,7 +108,7 @@ func (t *Task) saveLocked() error {
 		return nil
 	}
 	if t.state.live() {
-		t.guard.Save() // also without a list, because one may follow
+		t.ns.guard.Save() // also without a list, because one may follow
 	}
 	err := t.runner.files.save(t.recordLocked())
 	if errors.Is(err, atomicfile.ErrPostponed) {
@@ -112,11 +119,38 @@ func (t *Task) saveLocked() error {
 }
 
 func (t *Task) recordLocked() *record {
-	rec := &record{Spec: t.sandboxLocked(), Bridge: t.interfaces.ofInit().bridgeAddr(), Created: t.created, Init: t.init, NoIPv6: t.noIPv6, DirectRoute: t.directRoute}
-	if egress := t.guard.Egress(); egress != recordedEgress(t.owner, t.spec) {
+	rec := t.net.record()
+	rec.Created, rec.Init = t.created, t.proc.init
+	if egress := t.ns.guard.Egress(); egress != recordedEgress(t.owner, t.spec) {
 		rec.Egress = &egress
 	}
-	for _, in := range t.interfaces {
+	if t.spec == nil {
+		return rec
+	}
+	rec.Task = &taskRecord{
+		Task: *t.spec, Launched: true, Started: t.proc.started, Ready: t.state.wasReady(),
+		Local: t.net.local, Device: t.net.ownDevice, Stored: t.owner == ownerContainer,
+	}
+	if t.owner == ownerService {
+		rec.Task.Paused, rec.Task.DrainDelay = t.pause.lasting.Load(), t.recordedDelayLocked()
+		rec.Task.Stopping, rec.Task.SentSignal = t.state.stopping(), t.proc.sentSignal
+		if setting := t.target.clients.Load(); setting.SpecVersion != 0 {
+			rec.Task.Clients = setting
+		}
+		for _, p := range t.ports.list {
+			rec.Task.HostPorts = append(rec.Task.HostPorts, portRecord{p.Port, p.hostIP})
+		}
+	}
+	if !t.state.live() {
+		rec.Task.Exit = new(t.proc.exit)
+	}
+	return rec
+}
+
+// record returns a record that has only the network's fields.
+func (n *taskNetwork) record() *record {
+	rec := &record{Spec: n.sandbox(), Bridge: n.interfaces.ofInit().bridgeAddr(), NoIPv6: n.noIPv6, DirectRoute: n.directRoute}
+	for _, in := range n.interfaces {
 		switch {
 		case in.hidden:
 			rec.Hidden = new(in.Interface)
@@ -126,27 +160,16 @@ func (t *Task) recordLocked() *record {
 			rec.Attachments = append(rec.Attachments, *in.attachment)
 		}
 	}
-	if t.spec == nil {
-		return rec
-	}
-	rec.Task = &taskRecord{
-		Task: *t.spec, Launched: true, Started: t.started, Ready: t.state.wasReady(),
-		Local: t.local, Device: t.ownDevice, Stored: t.owner == ownerContainer,
-	}
-	if t.owner == ownerService {
-		rec.Task.Paused, rec.Task.DrainDelay = t.pause.lasting.Load(), t.recordedDelayLocked()
-		rec.Task.Stopping, rec.Task.SentSignal = t.state.stopping(), t.sentSignal
-		if setting := t.clients.Load(); setting.SpecVersion != 0 {
-			rec.Task.Clients = setting
-		}
-		for _, p := range t.ports {
-			rec.Task.HostPorts = append(rec.Task.HostPorts, portRecord{p.Port, p.hostIP})
-		}
-	}
-	if !t.state.live() {
-		rec.Task.Exit = new(t.exit)
-	}
 	return rec
+}
+
+// restore is the inverse of record.
+func (n *taskNetwork) restore(rec *record) {
+	n.interfaces, n.noIPv6, n.directRoute = rec.interfaces(), rec.NoIPv6, rec.DirectRoute
+	if saved := rec.Task; saved != nil {
+		n.local, n.ownDevice = saved.Local, saved.Device
+		n.restoreClients(saved.Clients)
+	}
 }
 
 // task returns the task of a record, which is on no network yet.
@@ -159,18 +182,17 @@ func (rec *record) task(r *Runner, m *overlay.Membership) *Task {
 		}
 	}
 	t := newTask(r, m, rec.Spec, owner, spec, rec.Created)
-	t.setEgress(*cmp.Or(rec.Egress, new(recordedEgress(owner, spec))))
+	t.ns.setEgress(*cmp.Or(rec.Egress, new(recordedEgress(owner, spec))))
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.init, t.interfaces = rec.Init, rec.interfaces()
-	t.noIPv6, t.directRoute, t.restored = rec.NoIPv6, rec.DirectRoute, true
+	t.net.restore(rec)
+	t.proc.init, t.confinement.warnsOnly = rec.Init, true
 	if saved != nil {
-		t.started, t.local, t.ownDevice, t.delay = saved.Started, saved.Local, saved.Device, saved.DrainDelay
-		t.sentSignal, t.exit = saved.SentSignal, *cmp.Or(saved.Exit, new(sandbox.ExitStatus))
+		t.proc.started, t.proc.sentSignal, t.proc.exit = saved.Started, saved.SentSignal, *cmp.Or(saved.Exit, new(sandbox.ExitStatus))
+		t.delay = saved.DrainDelay
 		t.pause.lasting.Store(saved.Paused) // DetectPause checks it
-		t.restoreClientsLocked(saved.Clients)
 		for _, p := range saved.HostPorts {
-			t.ports = append(t.ports, hostPort{Port: p.Port, hostIP: p.HostIP})
+			t.ports.list = append(t.ports.list, hostPort{Port: p.Port, hostIP: p.HostIP})
 		}
 	}
 	for _, e := range saved.history() {

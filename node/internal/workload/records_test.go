@@ -56,7 +56,7 @@ func TestRecordFormat(t *testing.T) {
 	task := addTask(testRunner(t), rec)
 	task.mu.Lock()
 	defer task.mu.Unlock()
-	if l := task.interfaces; len(l) != 2 || len(l.attached()) != 1 || l[0].attachment.Aliases[0] != "db" || l.bridgeAddr() != netip.MustParseAddr("172.18.0.2") {
+	if l := task.net.interfaces; len(l) != 2 || len(l.attached()) != 1 || l[0].attachment.Aliases[0] != "db" || l.bridgeAddr() != netip.MustParseAddr("172.18.0.2") {
 		t.Errorf("read %+v", rec)
 	}
 	if saved := task.recordLocked(); !reflect.DeepEqual(saved, rec) {

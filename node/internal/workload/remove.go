@@ -1,10 +1,8 @@
 package workload
 
 import (
-	"cmp"
 	"errors"
 	"strconv"
-	"time"
 
 	"github.com/moby/moby/api/types/events"
 	"golang.org/x/sys/unix"
@@ -26,7 +24,7 @@ func (t *Task) Abort() {
 // gives them the reason.
 func (t *Task) evict(reason string) {
 	t.mu.Lock()
-	t.expelled = reason
+	t.proc.expelled = reason
 	t.mu.Unlock()
 	t.runner.server.End(t.id, reason)
 	t.end()
@@ -51,35 +49,28 @@ func (t *Task) endIf(condition func() bool) bool {
 	return ends
 }
 
+// endLocked releases the parts of a live task, and moves it to stateEnded.
 func (t *Task) endLocked() {
-	t.stopDeadlineLocked()
-	t.disconnectLocked()
-	for _, in := range t.interfaces.attached() {
-		t.membership.ReleaseFor(in.NetworkID, t.id)
+	t.proc.stopDeadline()
+	t.net.leave()
+	if t.proc.checker != nil {
+		t.warn("stop its health check", t.proc.checker.Stop(helperTimeout))
 	}
-	if t.checker != nil {
-		t.warn("stop its health check", t.checker.Stop(helperTimeout))
+	if t.proc.session != nil {
+		t.mounts.recordUse()
 	}
-	if t.session != nil {
-		t.recordVolumeUse()
-	}
-	t.closePortsLocked()
-	t.guard.Remove()
-	t.runner.claims.release(t.interfaces.hiddenAddr(), nil, false)
-	t.runner.claims.release(t.interfaces.bridgeAddr(), t.claimedPortsLocked(), t.ownDevice)
-	exit := sandbox.ExitStatus{Error: cmp.Or(t.expelled, "its init has gone"), FinishedAt: time.Now(), Code: sandbox.ExitFailure}
-	if t.exitedLocked() {
-		exit = t.session.ExitStatus()
-	} else if t.owner == ownerService && (t.session != nil || t.init.isInit()) { // a record may be older than the last boot
-		t.runner.remnants.add(t.init, t.spec)
+	t.ports.close()
+	t.ns.guard.Remove()
+	t.net.releaseClaims()
+	if !t.proc.end() && t.owner == ownerService && (t.proc.session != nil || t.proc.init.isInit()) { // a record may be older than the last boot
+		t.runner.remnants.add(t.proc.init, t.spec)
 	}
 	switch t.owner { // a container publishes its own end, once its state shows that
 	case ownerCommand:
 		t.publish(events.ActionDie, nil)
 	case ownerService:
-		t.publish(events.ActionDie, map[string]string{"exitCode": strconv.Itoa(exit.Code)}) // before a waiter publishes a stop
+		t.publish(events.ActionDie, map[string]string{"exitCode": strconv.Itoa(t.proc.exit.Code)}) // before a waiter publishes a stop
 	}
-	t.exit, t.command = exit, nil
 	if t.transitionLocked(eventEnd); t.owner != ownerCommand {
 		t.warn("record its end", t.saveLocked())
 	}

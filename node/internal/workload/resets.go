@@ -34,40 +34,39 @@ const (
 // its addresses, and gossip keeps those that it has given up for five.
 var restartRounds = [...]time.Duration{time.Second, 3 * time.Second, 7 * time.Second, 15 * time.Second}
 
-// openConnections returns the task's connections, except those in some states. It does not take the mutex.
-func (t *Task) openConnections(except ...uint64) []flowtrack.Flow {
-	flows, _ := connectionsOf(int(t.netPID.Load()), func(state uint64) bool { return !slices.Contains(except, state) }) // the task may have ended
+// openConnections returns the task's connections, except those in some states.
+func (ns *namespace) openConnections(except ...uint64) []flowtrack.Flow {
+	flows, _ := connectionsOf(ns.pid(), func(state uint64) bool { return !slices.Contains(except, state) }) // the task may have ended
 	return flows
 }
 
 // abortConnections resets the task's TCP connections whose addresses match, and refuses new ones until done is called.
-// It does not take the mutex.
-func (t *Task) abortConnections(m *overlay.Membership, match func(local, remote netip.Addr) bool) (done func()) {
-	done = t.host.Abort(match)
+func (ns *namespace) abortConnections(m *overlay.Membership, match func(local, remote netip.Addr) bool) (done func()) {
+	done = ns.host.Abort(match)
 	m.ReviewConnections()
 	ctx, cancel := context.WithTimeout(context.Background(), abortTimeout)
 	defer cancel()
 	wait := backoff.New(firstAbortWait, lastAbortWait)
 	for attempt := 0; ; attempt++ {
-		flows := slices.DeleteFunc(t.openConnections(unix.BPF_TCP_TIME_WAIT), func(f flowtrack.Flow) bool { return !match(f.Local.Addr(), f.Remote.Addr()) })
-		if m.Switch().ProbeConnections(ctx, t.host, flows, attempt) == 0 || !wait.Wait(ctx) {
+		flows := slices.DeleteFunc(ns.openConnections(unix.BPF_TCP_TIME_WAIT), func(f flowtrack.Flow) bool { return !match(f.Local.Addr(), f.Remote.Addr()) })
+		if m.Switch().ProbeConnections(ctx, ns.host, flows, attempt) == 0 || !wait.Wait(ctx) {
 			return done
 		}
 	}
 }
 
-// abortLostIPv6Locked is abortConnections for the ULAs and the default route of IPv6 that assignRoutesLocked has taken away.
-func (t *Task) abortLostIPv6Locked() (done func()) {
+// abortLostIPv6 is abortConnections for the ULAs and the default route of IPv6 that assignRoutes has taken away.
+func (n *taskNetwork) abortLostIPv6() (done func()) {
 	var subnets, unrouted []netip.Prefix
-	for _, in := range t.interfaces {
+	for _, in := range n.interfaces {
 		if subnets = append(subnets, in.Addrs...); in.Gateway6.IsValid() {
 			unrouted = append(unrouted, in.Addrs[1])
 		}
 	}
-	if device := cmp.Or(t.interfaces.exit(), t.interfaces.bridge()); len(device.Routes6) > 0 || !device.Gateway6.IsValid() && len(device.Addrs) > 1 {
+	if device := cmp.Or(n.interfaces.exit(), n.interfaces.bridge()); len(device.Routes6) > 0 || !device.Gateway6.IsValid() && len(device.Addrs) > 1 {
 		unrouted = nil
 	}
-	return t.abortConnections(t.membership, func(local, remote netip.Addr) bool {
+	return n.ns.abortConnections(n.membership, func(local, remote netip.Addr) bool {
 		isLocal, hasRemote := func(p netip.Prefix) bool { return p.Addr() == local }, func(p netip.Prefix) bool { return p.Contains(remote) }
 		if ip6.IsOnBridge(local) {
 			return !slices.ContainsFunc(subnets, isLocal)
@@ -82,8 +81,8 @@ func (t *Task) probeConnections() {
 	ctx, cancel := context.WithTimeout(context.Background(), probePause+abortTimeout)
 	defer cancel()
 	probe := func(attempt int) int {
-		flows := t.openConnections(unix.BPF_TCP_TIME_WAIT, unix.BPF_TCP_SYN_SENT, unix.BPF_TCP_SYN_RECV) // a handshake would answer with a reset
-		return t.currentMembership().Switch().ProbeConnections(ctx, t.host, flows, attempt)
+		flows := t.ns.openConnections(unix.BPF_TCP_TIME_WAIT, unix.BPF_TCP_SYN_SENT, unix.BPF_TCP_SYN_RECV) // a handshake would answer with a reset
+		return t.currentMembership().Switch().ProbeConnections(ctx, t.ns.host, flows, attempt)
 	}
 	if probe(0) > 0 && backoff.Sleep(ctx, probePause) && !t.hasEnded() {
 		probe(1)
@@ -97,31 +96,31 @@ func (r *Runner) resetForgotten(before *directory.Snapshot, vtep netip.Addr) {
 		time.AfterFunc(delay, func() {
 			now := r.cfg.Overlay.Store.Load(before.ID)
 			for _, t := range r.all() {
-				if now != nil && t.hasDeviceOn(now.ID) {
-					t.resetForgotten(before, now, vtep)
+				t.mu.Lock()
+				m, isAffected := t.net.membership, now != nil && t.net.hasDeviceOn(now.ID)
+				t.mu.Unlock()
+				if isAffected {
+					t.ns.resetForgotten(m, before, now, vtep)
 				}
 			}
 		})
 	}
 }
 
-func (t *Task) hasDeviceOn(networkID string) bool {
-	t.mu.Lock()
-	defer t.mu.Unlock()
+func (n *taskNetwork) hasDeviceOn(networkID string) bool {
 	isOn := func(in *networkInterface) bool { return in.NetworkID == networkID }
-	return t.state.live() && !t.bare && slices.ContainsFunc(t.interfaces.attached(), isOn)
+	return n.state.live() && !n.info.bare && slices.ContainsFunc(n.interfaces.attached(), isOn)
 }
 
 // resetForgotten is one round for one task. A probe does no harm to a connection that is alive.
-func (t *Task) resetForgotten(before, now *directory.Snapshot, vtep netip.Addr) {
-	m := t.currentMembership()
-	flows := slices.DeleteFunc(t.openConnections(unix.BPF_TCP_TIME_WAIT, unix.BPF_TCP_SYN_SENT, unix.BPF_TCP_SYN_RECV), func(f flowtrack.Flow) bool {
+func (ns *namespace) resetForgotten(m *overlay.Membership, before, now *directory.Snapshot, vtep netip.Addr) {
+	flows := slices.DeleteFunc(ns.openConnections(unix.BPF_TCP_TIME_WAIT, unix.BPF_TCP_SYN_SENT, unix.BPF_TCP_SYN_RECV), func(f flowtrack.Flow) bool {
 		ep := now.Endpoints.At(f.Remote.Addr()) // a VIP or a client of a published port may stand for any node
 		return ep != nil && ep.VTEP != vtep
 	})
 	ctx, cancel := context.WithTimeout(context.Background(), abortTimeout)
 	defer cancel()
-	m.Switch().ProbeConnections(ctx, t.host, flows, 0)
+	m.Switch().ProbeConnections(ctx, ns.host, flows, 0)
 
 	// The new process has another address for its proxy, so nobody answers at the old one.
 	isOldProxy := func(_, remote netip.Addr) bool {
@@ -130,7 +129,7 @@ func (t *Task) resetForgotten(before, now *directory.Snapshot, vtep netip.Addr) 
 			now.Endpoints.At(remote) == nil
 	}
 	if slices.ContainsFunc(flows, func(f flowtrack.Flow) bool { return isOldProxy(f.Local.Addr(), f.Remote.Addr()) }) {
-		t.abortConnections(m, isOldProxy)()
+		ns.abortConnections(m, isOldProxy)()
 	}
 }
 

@@ -47,8 +47,8 @@ func (r *taskResolver) close() (err error) {
 	return err
 }
 
-// startResolverLocked answers the sandbox's queries at 127.0.0.11.
-func (t *Task) startResolverLocked(socks *sandbox.Resolver) error {
+// startResolver answers the sandbox's queries at 127.0.0.11.
+func (n *taskNetwork) startResolver(socks *sandbox.Resolver) error {
 	if socks == nil {
 		return errors.New("the init sent no sockets for the resolver")
 	}
@@ -60,9 +60,9 @@ func (t *Task) startResolverLocked(socks *sandbox.Resolver) error {
 	if err != nil {
 		return errors.Join(fmt.Errorf("resolver: %w", err), udp.Close())
 	}
-	scope := t.resolverScopeLocked()
-	if t.state == stateStarting {
-		scope.Answered = t.watchQueries(scope)
+	scope := n.resolverScope()
+	if *n.state == stateStarting {
+		scope.Answered = n.watchQueries(scope)
 	}
 	if socks.Inside != nil {
 		conn, err := net.FilePacketConn(socks.Inside)
@@ -76,32 +76,32 @@ func (t *Task) startResolverLocked(socks *sandbox.Resolver) error {
 	}
 	// These connections are duplicates. Keep the originals of a container whose
 	// networks may change.
-	if t.owner == ownerContainer {
-		t.resolver.sockets = socks
+	if n.info.owner == ownerContainer {
+		n.resolver.sockets = socks
 	} else {
-		t.warn("close the resolver's sockets", socks.Close())
+		n.info.warn("close the resolver's sockets", socks.Close())
 	}
-	t.resolver.server = subsystem.Start(context.Background(), "resolver of "+t.Name(), func(ctx context.Context) error {
-		return t.runner.cfg.Overlay.Names.Serve(ctx, scope, udp, tcp)
+	n.resolver.server = subsystem.Start(context.Background(), "resolver of "+n.info.Name(), func(ctx context.Context) error {
+		return n.overlay.Names.Serve(ctx, scope, udp, tcp)
 	})
 	return nil
 }
 
-// renewResolverLocked restarts the resolver of a container's task with its current networks.
-func (t *Task) renewResolverLocked() error {
-	r := &t.resolver
+// renewResolver restarts the resolver of a container's task with its current networks.
+func (n *taskNetwork) renewResolver() error {
+	r := &n.resolver
 	if r.server == nil || r.sockets == nil {
 		return nil
 	}
-	t.warn("stop its resolver", r.server.Stop(helperTimeout)) // a slow one closes only its own duplicates
+	n.info.warn("stop its resolver", r.server.Stop(helperTimeout)) // a slow one closes only its own duplicates
 	r.server = nil
-	return t.startResolverLocked(r.sockets)
+	return n.startResolver(r.sockets)
 }
 
 // resolvConf returns the settings for the task's resolv.conf: the machine's, and the task's
 // own, which take precedence.
-func (t *Task) resolvConf() resolver.Conf {
-	conf := t.runner.cfg.Overlay.HostConf.Conf()
+func (t *taskInfo) resolvConf(o *overlay.Overlay) resolver.Conf {
+	conf := o.HostConf.Conf()
 	if t.spec == nil {
 		return conf
 	}
@@ -109,7 +109,7 @@ func (t *Task) resolvConf() resolver.Conf {
 }
 
 // dnsOptions returns the task's own options for resolv.conf.
-func (t *Task) dnsOptions() []string {
+func (t *taskInfo) dnsOptions() []string {
 	if t.spec == nil {
 		return nil
 	}
@@ -149,27 +149,27 @@ func withDNSOf(task *model.Task, conf resolver.Conf) resolver.Conf {
 	return conf
 }
 
-// resolverScopeLocked returns the names that the sandbox can look up: those of its
+// resolverScope returns the names that the sandbox can look up: those of its
 // networks, in the order of its interfaces, without the ingress network.
-func (t *Task) resolverScopeLocked() resolver.Scope {
-	conf := t.resolvConf()
+func (n *taskNetwork) resolverScope() resolver.Scope {
+	conf := n.info.resolvConf(n.overlay)
 	// If the file of the node's own container was replaced, the resolver in the
 	// original file knows names without a dot.
-	sc := resolver.Scope{Internal: !t.reachesOutsideLocked(), NdotsSet: conf.NdotsSet() && t.resolver.restoreFile == nil, Guard: t.guard}
-	sc.HasRoute, sc.IsDefault = t.hasRoute, t.defaultNetworks
-	if t.spec != nil && len(t.spec.DNS) > 0 {
-		sc.Upstreams, sc.Route = conf.Upstreams(), t.nameServerRouteLocked()
+	sc := resolver.Scope{Internal: !n.reachesOutside(), NdotsSet: conf.NdotsSet() && n.resolver.restoreFile == nil, Guard: n.ns.guard}
+	sc.HasRoute, sc.IsDefault = n.target.hasRoute, n.defaultNetworks
+	if n.info.spec != nil && len(n.info.spec.DNS) > 0 {
+		sc.Upstreams, sc.Route = conf.Upstreams(), n.nameServerRoute()
 	}
-	sc.Options = t.dnsOptions()
-	if t.spec != nil && len(t.spec.DNSSearch) > 0 {
+	sc.Options = n.info.dnsOptions()
+	if n.info.spec != nil && len(n.info.spec.DNSSearch) > 0 {
 		sc.Search = conf.Search
 	}
-	for _, in := range t.interfaces {
+	for _, in := range n.interfaces {
 		for _, addr := range in.portAddrs() {
 			sc.Subnets = append(sc.Subnets, addr.Masked())
 		}
 	}
-	for _, in := range t.interfaces.own() {
+	for _, in := range n.interfaces.own() {
 		// As in Docker, containers on the default bridge have no names for each other.
 		if overlay.IsLocalNetwork(in.NetworkID) && in.NetworkName == network.NetworkBridge {
 			continue
@@ -185,14 +185,14 @@ func (t *Task) resolverScopeLocked() resolver.Scope {
 	return sc
 }
 
-// nameServerRouteLocked returns [resolver.Scope.Route]. A name server on the task's loopback or networks is asked from
+// nameServerRoute returns [resolver.Scope.Route]. A name server on the task's loopback or networks is asked from
 // its sandbox, so the networks' rules apply. One at a gateway's address is the machine. All others are asked from the
 // machine, because the task's allowlist need not list them.
-func (t *Task) nameServerRouteLocked() func(netip.AddrPort) (netip.AddrPort, resolver.DialFunc) {
-	m, fromSandbox, isInternal := t.membership, t.resolver.dial, !t.reachesOutsideLocked()
+func (n *taskNetwork) nameServerRoute() func(netip.AddrPort) (netip.AddrPort, resolver.DialFunc) {
+	m, fromSandbox, isInternal := n.membership, n.resolver.dial, !n.reachesOutside()
 	var gateways []netip.Addr
 	var subnets []netip.Prefix
-	for _, in := range t.interfaces.own() { // not ingress, whose usual range has the name server of many a cloud
+	for _, in := range n.interfaces.own() { // not ingress, whose usual range has the name server of many a cloud
 		subnets = append(subnets, in.portAddrs()...)
 		if in.LeadsOut {
 			gateways = append(gateways, in.Gateway, in.Gateway6)

@@ -54,9 +54,9 @@ func TestRenewSlowResolver(t *testing.T) {
 	sockets.UDP, udpErr = udp.File()
 	sockets.TCP, tcpErr = tcp.File()
 	slow := subsystem.Start(t.Context(), "slow", func(context.Context) error { <-t.Context().Done(); return nil })
-	task.resolver = taskResolver{server: slow, sockets: sockets}
-	defer task.resolver.close()
-	if err := errors.Join(udpErr, tcpErr, task.renewResolverLocked()); err != nil {
+	task.net.resolver = taskResolver{server: slow, sockets: sockets}
+	defer task.net.resolver.close()
+	if err := errors.Join(udpErr, tcpErr, task.net.renewResolver()); err != nil {
 		t.Fatal(err)
 	}
 	client := dns.Client{Timeout: time.Minute}

@@ -57,7 +57,10 @@ func (r *Runner) restoreAll(m *overlay.Membership) (list []*Task) {
 		}
 		r.adoptSlotVolumes(rec, records[i+1:])
 		t := rec.task(r, m)
-		if err := t.rejoinNetworks(); err != nil {
+		t.mu.Lock()
+		err := t.net.rejoin()
+		t.mu.Unlock()
+		if err != nil {
 			r.log.Warn("cannot restore a sandbox", "sandbox", t.Name(), "error", err)
 			r.remnants.addRecord(rec)
 			continue
@@ -71,36 +74,32 @@ func (r *Runner) restoreAll(m *overlay.Membership) (list []*Task) {
 	return list
 }
 
-// rejoinNetworks joins the networks of a restored task, all or none.
-func (t *Task) rejoinNetworks() error {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if !t.state.live() {
+// rejoin joins the networks of a restored task, all or none.
+func (n *taskNetwork) rejoin() error {
+	if !n.state.live() {
 		return nil // kept so that its exit status and log can be read
 	}
-	t.interfaces = slices.DeleteFunc(t.interfaces, t.runner.onRemovedNetwork)
-	list := t.interfaces.attached()
+	n.interfaces = slices.DeleteFunc(n.interfaces, n.onRemovedNetwork)
+	list := n.interfaces.attached()
 	for i, in := range list {
-		if err := t.membership.Restore(in.attachment.Attachment, t.id); err != nil {
-			for _, joined := range list[:i] {
-				t.membership.ReleaseFor(joined.NetworkID, t.id)
-			}
+		if err := n.membership.Restore(in.attachment.Attachment, n.info.id); err != nil {
+			n.release(list[:i])
 			return err
 		}
 	}
-	t.runner.claims.restore(t.interfaces.hiddenAddr(), nil, false)
-	t.runner.claims.restore(t.interfaces.bridgeAddr(), t.claimedPortsLocked(), t.ownDevice)
-	t.hostAddr.Store(t.interfaces.hostAddr())
+	n.claims.restore(n.interfaces.hiddenAddr(), nil, false)
+	n.claims.restore(n.interfaces.bridgeAddr(), n.claimedPorts(), n.ownDevice)
+	n.retarget()
 	return nil
 }
 
 // onRemovedNetwork reports whether an interface is on a local network that no longer exists.
 // Only the record of a container that was disconnected by an earlier version has one.
-func (r *Runner) onRemovedNetwork(in *networkInterface) bool {
+func (n *taskNetwork) onRemovedNetwork(in *networkInterface) bool {
 	if in.attachment == nil || !overlay.IsLocalNetwork(in.NetworkID) {
 		return false
 	}
-	_, exists := r.cfg.Overlay.Local.Find(in.NetworkID)
+	_, exists := n.overlay.Local.Find(in.NetworkID)
 	return !exists
 }
 
@@ -110,11 +109,11 @@ func (t *Task) expectReconnect() {
 	defer t.mu.Unlock()
 	switch {
 	case !t.state.live():
-	case t.init.ended(): // report the end at once, so that the owner replaces the task
+	case t.proc.init.ended(): // report the end at once, so that the owner replaces the task
 		t.expectInitLocked(0)
-	case t.init != process{}:
+	case t.proc.init != process{}:
 		t.expectInitLocked(aliveTimeout)
-		go t.watchInit(t.init)
+		go t.watchInit(t.proc.init)
 	default:
 		t.expectInitLocked(ReconnectTimeout)
 	}

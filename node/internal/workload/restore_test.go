@@ -66,7 +66,7 @@ func TestRestorePorts(t *testing.T) {
 		}
 		defer c.Close()
 	}
-	if task.closePortsLocked(); log.Len() > 0 {
+	if task.ports.close(); log.Len() > 0 {
 		t.Error(&log)
 	}
 	if _, err := net.Dial("tcp", addr); !errors.Is(err, syscall.ECONNREFUSED) {

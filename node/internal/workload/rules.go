@@ -37,8 +37,11 @@ func (t *Task) followLabels() {
 	update := func() (changed, retry <-chan struct{}) {
 		changed = rules.NextChange()
 		t.applyEgress(rules.Egress(t.spec.ServiceID))
-		t.announceLabels(rules.Balance(t.spec.ServiceID), rules.StableSlots(t.spec.ServiceID))
-		t.followClientAddress()
+		balance, stable := rules.Balance(t.spec.ServiceID), rules.StableSlots(t.spec.ServiceID)
+		t.mu.Lock()
+		t.net.announceLabels(balance, stable)
+		t.net.followClientAddress()
+		t.mu.Unlock()
 		t.applyDrainDelay(rules.DrainDelay(t.spec.ServiceID))
 		return changed, t.applyIPv6Label(rules.IPv6(t.spec.ServiceID))
 	}
@@ -56,18 +59,18 @@ func (t *Task) followLabels() {
 	}()
 }
 
-// protectLocked applies the rules of the task's service to an interface. Call it before the switch has the
+// protect applies the rules of the task's service to an interface. Call it before the switch has the
 // interface's port. A further call replaces the rules without a gap.
-func (t *Task) protectLocked(in *networkInterface, connections func() []firewall.Flow) {
+func (n *taskNetwork) protect(in *networkInterface, connections func() []firewall.Flow) {
 	var service access.Service
 	switch {
 	case in.attachment == nil:
 		return
 	case in.attachment.Service != nil:
 		b := in.attachment.Service
-		service = access.Service{ID: b.ID, HadRules: policy.Guards(t.spec.ServiceLabels), Published: b.Ports, Header: t.headerPorts()}
-	case t.standsFor != nil:
-		service = *t.standsFor
+		service = access.Service{ID: b.ID, HadRules: policy.Guards(n.info.spec.ServiceLabels), Published: b.Ports, Header: n.target.headerPorts()}
+	case n.standsFor != nil:
+		service = *n.standsFor
 	default:
 		return
 	}
@@ -75,7 +78,7 @@ func (t *Task) protectLocked(in *networkInterface, connections func() []firewall
 		defer in.unprotect()
 	}
 	service.Connections, in.connections = connections, connections
-	in.unprotect = t.membership.Rules().Protect(in.NetworkID, in.addr(), service)
+	in.unprotect = n.membership.Rules().Protect(in.NetworkID, in.addr(), service)
 }
 
 // ObeyRulesOf applies the rules of a service with some labels to a sandbox that takes its place.
@@ -83,19 +86,23 @@ func (t *Task) ObeyRulesOf(serviceID, name string, labels map[string]string) {
 	t.replaces.Store(&name)
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.standsFor = &access.Service{ID: serviceID, HadRules: policy.Guards(labels)}
-	for _, in := range t.interfaces {
+	t.net.standFor(&access.Service{ID: serviceID, HadRules: policy.Guards(labels)})
+}
+
+func (n *taskNetwork) standFor(service *access.Service) {
+	n.standsFor = service
+	for _, in := range n.interfaces {
 		if in.port != nil && in.unprotect == nil {
-			t.protectLocked(in, t.connections)
+			n.protect(in, n.ns.connectionsForRules)
 		}
 	}
 }
 
-// connections returns the open connections of the task's sandbox.
-func (t *Task) connections() []firewall.Flow {
-	flows, err := connectionsOf(int(t.netPID.Load()), func(state uint64) bool { return state != unix.BPF_TCP_TIME_WAIT })
-	if !t.hasEnded() {
-		t.warn("list its connections: new rules may leave them open", err)
+// connectionsForRules returns the open connections of the task's sandbox.
+func (ns *namespace) connectionsForRules() []firewall.Flow {
+	flows, err := connectionsOf(ns.pid(), func(state uint64) bool { return state != unix.BPF_TCP_TIME_WAIT })
+	if !ns.info.hasEnded() {
+		ns.info.warn("list its connections: new rules may leave them open", err)
 	}
 	return flows
 }

@@ -274,7 +274,7 @@ func (r *Runner) holder(attachmentID string) *Task {
 func (r *Runner) Running() (n int) {
 	for _, t := range r.all() {
 		t.mu.Lock()
-		if t.interfaces.connected() {
+		if t.net.interfaces.connected() {
 			n++
 		}
 		t.mu.Unlock()
@@ -289,7 +289,7 @@ func (r *Runner) VolumeUsers() map[string][]string {
 		if t.owner != ownerService {
 			continue
 		}
-		for _, name := range t.volumeNames() {
+		for _, name := range t.mounts.names {
 			users[name] = append(users[name], t.id)
 		}
 	}

@@ -98,6 +98,6 @@ func addTask(r *Runner, rec *record) *Task {
 func finish(t *Task, code int) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.exit = sandbox.ExitStatus{Code: code, FinishedAt: time.Now()}
+	t.proc.exit = sandbox.ExitStatus{Code: code, FinishedAt: time.Now()}
 	t.transitionLocked(eventEnd)
 }

@@ -44,7 +44,9 @@ func (s Services) PrepareTask(ctx context.Context, spec *model.Task) error {
 	}
 	switch t := s.find(spec.ID); {
 	case t != nil:
-		t.learnSpecVersion(spec.SpecVersion)
+		t.mu.Lock()
+		t.net.learnSpecVersion(spec.SpecVersion)
+		t.mu.Unlock()
 		return t.checkSlot(ctx)
 	case spec.Restored:
 		return errUnknownTask
@@ -103,9 +105,9 @@ func (s Services) StartTask(ctx context.Context, taskID string) error {
 		}
 		return s.runner.blameShortage(ctx, err)
 	}
-	t.markVolumes()
+	t.mounts.markForBackups()
 	t.publish(events.ActionStart, nil)
-	stop := t.reportNameWaits(ctx)
+	stop := t.health.reportNameWaits(ctx)
 	err := t.waitHealthy(ctx)
 	if stop(); err != nil {
 		return err
@@ -115,8 +117,8 @@ func (s Services) StartTask(ctx context.Context, taskID string) error {
 	if t.transitionLocked(eventReady); !t.state.wasReady() || t.state.stopping() {
 		return nil
 	}
-	t.pendingProtocols = 0
-	return t.reannounceLocked()
+	t.net.pendingProtocols = 0
+	return t.net.reannounce()
 }
 
 // WaitTask implements cluster.TaskRunner. It starts the health check of a restored task, for
@@ -131,7 +133,7 @@ func (s Services) WaitTask(ctx context.Context, taskID string) (model.Exit, erro
 	if t.WaitRunning(ctx) == nil { // otherwise the reason follows below
 		exited = t.initSession().Exited()
 	}
-	unhealthy := t.unhealthy
+	unhealthy := t.health.unhealthy
 	if s.runner.cfg.Node.Test.Active() && t.spec.ServiceLabels[policy.LabelStack] == model.TestStack {
 		unhealthy = nil // as in Compose. A test that cuts a service off expects it to be there afterwards
 	}
@@ -156,7 +158,7 @@ func (t *Task) withdraw() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.transitionLocked(eventWithdraw) {
-		t.warn("leave its service", t.reannounceLocked())
+		t.warn("leave its service", t.net.reannounce())
 	}
 }
 
@@ -209,11 +211,11 @@ func (s Services) TaskStatus(taskID string) (cluster.TaskStatus, bool) {
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	status := cluster.TaskStatus{ContainerID: t.id, ExitCode: t.exit.Code}
-	if t.session != nil && t.state.live() {
-		status.PID, _ = t.session.Command()
+	status := cluster.TaskStatus{ContainerID: t.id, ExitCode: t.proc.exit.Code}
+	if t.proc.session != nil && t.state.live() {
+		status.PID, _ = t.proc.session.Command()
 	}
-	for _, p := range t.ports {
+	for _, p := range t.ports.list {
 		status.Ports = append(status.Ports, p.open())
 	}
 	return status, true
@@ -235,7 +237,7 @@ func (s Services) TaskLogs(ctx context.Context, taskID string, o model.LogOption
 // unless the swarm assigns it again: then it was taken away while the node was down.
 func (r *Runner) adoptServiceTask(t *Task) {
 	r.cfg.Images.Restore(t.id, t.spec)
-	t.markVolumes() // earlier versions did not
+	t.mounts.markForBackups() // earlier versions did not
 	time.AfterFunc(claimTimeout, func() {
 		if r.Task(t.id) != t || r.swarm.HasTask(t.spec.ID) {
 			return

@@ -24,12 +24,11 @@ func (s Services) AwaitServing(ctx context.Context, taskID string) bool {
 // awaitServer reports whether a started task has passed its health check, or comes to accept connections.
 func (t *Task) awaitServer(ctx context.Context) bool {
 	t.mu.Lock()
-	_, check := t.healthCheckLocked()
-	local, session := t.local, t.session
+	local, session := t.net.local, t.proc.session
 	t.mu.Unlock()
 	switch {
-	case check != nil:
-		return wakeup.Closed(t.healthy)
+	case t.hasHealthCheck():
+		return wakeup.Closed(t.health.healthy)
 	case t.spec.HostNetwork || session == nil: // the machine's sockets may be those of any program
 		return false
 	case t.bare:
@@ -85,7 +84,7 @@ func machineBindsAll(local localPorts) bool {
 func (t *Task) awaitAnnounced(ctx context.Context) bool {
 	var shared []string
 	t.mu.Lock()
-	for in, snap := range t.snapshotsLocked {
+	for in, snap := range t.net.snapshots {
 		if len(snap.Peers) > 1 {
 			shared = append(shared, in.NetworkID)
 		}

@@ -88,9 +88,9 @@ func (t *Task) prepareSidecar() error {
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.local = ports
-	t.ownDevice = device && t.state.live() && r.claims.takeOwnDevice()
-	if t.ownDevice {
+	t.net.local = ports
+	t.net.ownDevice = device && t.state.live() && r.claims.takeOwnDevice()
+	if t.net.ownDevice {
 		return nil // a device has all ports
 	}
 	return portsErr
@@ -98,13 +98,13 @@ func (t *Task) prepareSidecar() error {
 
 // giveUpDevice records that a sidecar's init could not create its devices.
 func (t *Task) giveUpDevice(reason error) {
-	t.runner.log.Warn("an application beside this node gets no device: its ports are reached at 127.0.0.1", "task", t.Name(), "error", reason)
+	t.log.Warn("an application beside this node gets no device: its ports are reached at 127.0.0.1", "task", t.Name(), "error", reason)
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.state.live() {
-		t.runner.claims.release(netip.Addr{}, nil, t.ownDevice)
+		t.runner.claims.release(netip.Addr{}, nil, t.net.ownDevice)
 	}
-	t.ownDevice = false
+	t.net.ownDevice = false
 	t.warn("save its record", t.saveLocked())
 }
 
@@ -126,12 +126,12 @@ func (r *Runner) Sidecars() []types.SidecarState {
 func (t *Task) sidecarState() types.SidecarState {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	state := types.SidecarState{Service: t.spec.ServiceName, Task: t.Name(), Ready: t.state.wasReady() && t.pendingProtocols == 0}
+	state := types.SidecarState{Service: t.spec.ServiceName, Task: t.Name(), Ready: t.state.wasReady() && t.net.pendingProtocols == 0}
 	switch {
-	case t.ownDevice:
+	case t.net.ownDevice:
 		state.Listens = "its own device"
-	case len(t.local) > 0:
-		state.Listens = fmt.Sprintf("127.0.0.1:%d", t.local[0].Local)
+	case len(t.net.local) > 0:
+		state.Listens = fmt.Sprintf("127.0.0.1:%d", t.net.local[0].Local)
 	default:
 		state.Listens = "no port"
 	}
@@ -140,14 +140,12 @@ func (t *Task) sidecarState() types.SidecarState {
 
 // clientSource returns where the clients of a task without TUN appear to come from. Without root that can only be an
 // address of the machine, but a stranger at a published port at least does not come from 127.0.0.1.
-func (t *Task) clientSource(mayBeStranger bool) *clientaddr.Source {
+func (t *taskInfo) clientSource(mayBeStranger bool) *clientaddr.Source {
 	if mayBeStranger || t.isSidecar() {
 		return clientaddr.Find()
 	}
 	return nil
 }
-
-func (t *Task) isSidecar() bool { return t.spec != nil && t.spec.Command == model.ImageSidecar }
 
 // awaitApplication waits for the connections of a sidecar's application, which gets no signal from the
 // node and cannot go on without it.
@@ -169,7 +167,7 @@ func (t *Task) hasConnections() bool {
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return slices.ContainsFunc(t.interfaces.own(), func(in *networkInterface) bool {
+	return slices.ContainsFunc(t.net.interfaces.own(), func(in *networkInterface) bool {
 		if in.stack != nil {
 			return len(in.stack.Connections()) > 0
 		}
@@ -182,11 +180,11 @@ func (t *Task) hasConnections() bool {
 func (t *Task) sidecarCheckLocked() checkFunc {
 	check, ok := t.runner.cfg.Node.Sidecar.Checks[t.spec.ServiceName]
 	if !ok {
-		return t.local.probe(t.serveExcept)
+		return t.net.local.probe(t.serveExcept)
 	}
 	var first uint16
-	if i := slices.IndexFunc(t.local, func(p localPort) bool { return p.Protocol == directory.TCP }); i >= 0 {
-		first = t.local[i].Local
+	if i := slices.IndexFunc(t.net.local, func(p localPort) bool { return p.Protocol == directory.TCP }); i >= 0 {
+		first = t.net.local[i].Local
 	}
 	return func(ctx context.Context) (code int, output string, err error) {
 		if err = check.Run(ctx, first); err != nil && !budget.IsShortage(err) {
@@ -239,18 +237,18 @@ func withOwnNdots(conf resolver.Conf, file []byte) resolver.Conf {
 	return conf
 }
 
-// startSidecarResolverLocked lets an application with a device resolve the names of its
+// startSidecarResolver lets an application with a device resolve the names of its
 // networks, if the container's resolv.conf is writable.
-func (t *Task) startSidecarResolverLocked() {
+func (n *taskNetwork) startSidecarResolver() {
 	own, _ := os.ReadFile("/etc/resolv.conf") // OwnNames fails too
-	socks, restore, err := sandbox.OwnNames(withOwnNdots(t.resolvConf(), own).Sandbox(t.dnsOptions()...))
+	socks, restore, err := sandbox.OwnNames(withOwnNdots(n.info.resolvConf(n.overlay), own).Sandbox(n.info.dnsOptions()...))
 	if err == nil {
-		t.resolver.restoreFile = restore
-		if err = t.startResolverLocked(socks); err != nil {
-			err = errors.Join(err, t.resolver.close())
+		n.resolver.restoreFile = restore
+		if err = n.startResolver(socks); err != nil {
+			err = errors.Join(err, n.resolver.close())
 		}
 	}
 	if err != nil {
-		t.runner.log.Info("an application beside this node can use the addresses of its networks, but not their names: the node cannot change its resolv.conf", "task", t.Name(), "reason", err)
+		n.info.log.Info("an application beside this node can use the addresses of its networks, but not their names: the node cannot change its resolv.conf", "task", n.info.Name(), "reason", err)
 	}
 }

@@ -9,7 +9,6 @@ import (
 	"github.com/ovnd/ovnd/internal/backoff"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/internal/wakeup"
 )
 
 /* One task at a time in a slot with volumes
@@ -115,11 +114,8 @@ func (t *Task) needsSlot() bool {
 func (t *Task) occupiesSlot() (occupies, stopping bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.state != statePreparing && t.state.live() && !t.exitedLocked(), t.state.stopping()
+	return t.state != statePreparing && t.state.live() && !t.proc.exited(), t.state.stopping()
 }
-
-// exitedLocked reports whether the task's init has said that all processes have ended.
-func (t *Task) exitedLocked() bool { return t.session != nil && wakeup.Closed(t.session.Exited()) }
 
 // isWanted reports whether the managers want a service's task to run.
 func (t *Task) isWanted() bool { return t.runner.swarm.WantsRunning(t.spec.ID) }
@@ -159,7 +155,7 @@ func (t *Task) follows(other *Task) bool {
 	}
 	other.mu.Lock()
 	defer other.mu.Unlock()
-	return other.visited[stateAdmitted] || !other.started.IsZero()
+	return other.visited[stateAdmitted] || !other.proc.started.IsZero()
 }
 
 // slotConflict returns a [model.PredecessorError] if next takes the place of old, and both have writable mounts. A service

@@ -87,9 +87,7 @@ func (r *Runner) releaseSlotVolumes(id string, spec *model.Task) {
 		inUse = append(inUse, mounts...)
 	}
 	for _, t := range r.all() {
-		if t.spec != nil {
-			inUse = append(inUse, t.spec.Mounts...)
-		}
+		inUse = append(inUse, t.mounts.list...)
 	}
 	for _, m := range slotMounts(spec) {
 		if findVolume(inUse, m.Source) >= 0 || r.remnants.conflict(spec, false) != nil || !r.cfg.Images.IsUnwritten(id, m) {

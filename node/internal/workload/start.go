@@ -108,8 +108,8 @@ func (t *Task) beginLaunch(timeout time.Duration) (cmd *sandbox.Task, box sandbo
 		return nil, box, err
 	}
 	t.expectInitLocked(timeout)
-	cmd, t.command, box = t.command, nil, t.sandboxLocked()
-	if t.bare && !t.ownDevice {
+	cmd, t.proc.command, box = t.proc.command, nil, t.net.sandbox()
+	if t.net.lacksTUN() {
 		box.Interfaces = nil // this process has them
 	}
 	return cmd, box, nil
@@ -117,26 +117,19 @@ func (t *Task) beginLaunch(timeout time.Duration) (cmd *sandbox.Task, box sandbo
 
 // expectInitLocked ends the task if its init does not connect in time.
 func (t *Task) expectInitLocked(timeout time.Duration) {
-	t.deadline = time.AfterFunc(timeout, func() {
+	t.proc.deadline = time.AfterFunc(timeout, func() {
 		if t.endIf(t.expectsInitLocked) { // the init may have connected while the timer fired
-			t.runner.log.Info("removing a sandbox: its init did not connect", "sandbox", t.Name(), "after", timeout)
+			t.log.Info("removing a sandbox: its init did not connect", "sandbox", t.Name(), "after", timeout)
 			t.killSilentInit() // nothing else would end it
 		}
 	})
 }
 
-func (t *Task) expectsInitLocked() bool { return t.deadline != nil }
+func (t *Task) expectsInitLocked() bool { return t.proc.deadline != nil }
 
-func (t *Task) stopDeadlineLocked() {
-	if t.deadline != nil {
-		t.deadline.Stop()
-		t.deadline = nil
-	}
-}
-
-// hasTokenLocked compares in constant time.
-func (t *Task) hasTokenLocked(token string) bool {
-	return subtle.ConstantTimeCompare([]byte(token), []byte(t.box.Token)) == 1
+// hasToken compares in constant time.
+func (n *taskNetwork) hasToken(token string) bool {
+	return subtle.ConstantTimeCompare([]byte(token), []byte(n.box.Token)) == 1
 }
 
 // connectInit connects the devices of an init to the task's networks.
@@ -146,28 +139,28 @@ func (t *Task) connectInit(a sandbox.Attachment) error {
 	switch {
 	case !t.state.live():
 		return errReleased
-	case !t.hasTokenLocked(a.Token):
+	case !t.net.hasToken(a.Token):
 		return errors.New("wrong token")
 	case !t.expectsInitLocked():
 		return errors.New("its devices are connected already")
 	}
-	if err := t.connectLocked(a); err != nil {
-		t.disconnectLocked()
+	if err := t.net.connect(a); err != nil {
+		t.net.disconnect()
 		return err
 	}
-	t.stopDeadlineLocked()
-	if restored := (t.init != process{}); restored && !t.bare {
+	t.proc.stopDeadline()
+	if t.proc.reconnects() && !t.bare {
 		go t.probeConnections()
 	}
-	if !slices.ContainsFunc(t.interfaces, func(in *networkInterface) bool { return in.hotplugged && in.port == nil }) {
-		t.markPlugged()
+	if !slices.ContainsFunc(t.net.interfaces, func(in *networkInterface) bool { return in.hotplugged && in.port == nil }) {
+		t.target.markPlugged()
 	}
-	t.session, t.init = a.Session, processOf(a.PID)
+	t.proc.session, t.proc.init = a.Session, processOf(a.PID)
 	t.warn("save its record", t.saveLocked())
 	if t.owner == ownerCommand {
 		t.publish(events.ActionStart, nil)
 	}
-	go t.followVolumeUse()
+	go t.mounts.followUse()
 	close(t.connected)
 	return nil
 }
@@ -184,7 +177,7 @@ func (t *Task) WaitRunning(ctx context.Context) error {
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	_, t.started = session.Command()
+	_, t.proc.started = session.Command()
 	t.startHealthCheckLocked()
 	t.startConfiningLocked()
 	return nil
@@ -209,5 +202,5 @@ func (t *Task) waitFor(ctx context.Context, step <-chan struct{}) error {
 func (t *Task) Started() time.Time {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.started
+	return t.proc.started
 }

@@ -117,24 +117,24 @@ func (t *Task) drain(caller context.Context) {
 	defer context.AfterFunc(caller, func() { time.AfterFunc(drainGrace, cancel) })()
 	t.mu.Lock()
 	endpoints := make(map[string]string)
-	wasTried := t.awaitsListenerLocked()
+	wasTried := t.net.awaitsListener()
 	begins := t.transitionLocked(eventWithdraw)
 	if begins && (t.state.wasReady() || wasTried) {
-		for _, in := range t.interfaces.attached() {
+		for _, in := range t.net.interfaces.attached() {
 			endpoints[in.NetworkID] = in.EndpointID
 		}
 	}
 	if begins {
 		t.warn("save its record", t.saveLocked())
 	}
-	session, ownNetwork := t.session, !t.bare && !t.box.HostNetwork
+	session, ownNetwork := t.proc.session, !t.bare && !t.net.box.HostNetwork
 	t.mu.Unlock()
 	if len(endpoints) > 0 && session != nil && ownNetwork {
 		handshakes := session.WatchHandshakes()
 		defer handshakes.Wait(ctx)
 	}
 	if err := t.currentMembership().Drain(ctx, endpoints); err != nil {
-		t.runner.log.Info("stopping a task although some nodes have not confirmed that it drains", "task", t.Name(), "error", err)
+		t.log.Info("stopping a task although some nodes have not confirmed that it drains", "task", t.Name(), "error", err)
 	}
 }
 
@@ -182,7 +182,7 @@ func (t *Task) sendStop(init *sandbox.Session, sig syscall.Signal, grace time.Du
 	t.leaveMu.Lock()
 	defer t.leaveMu.Unlock()
 	t.mu.Lock()
-	repeated := t.sentSignal == sig
+	repeated := t.proc.sentSignal == sig
 	t.mu.Unlock()
 	if repeated {
 		return init.Stop(unix.SIGCONT, grace) // which follows each stop signal anyway
@@ -192,7 +192,7 @@ func (t *Task) sendStop(init *sandbox.Session, sig syscall.Signal, grace time.Du
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.sentSignal = sig // only now: after a crash, a second signal does less harm than none
+	t.proc.sentSignal = sig // only now: after a crash, a second signal does less harm than none
 	t.warn("save its record", t.saveLocked())
 	return nil
 }
@@ -202,7 +202,7 @@ func (t *Task) sendStop(init *sandbox.Session, sig syscall.Signal, grace time.Du
 func (t *Task) hasSilentInit() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.owner != ownerCommand && t.session == nil && t.init != process{}
+	return t.owner != ownerCommand && t.proc.reconnects()
 }
 
 // terminateSilent is terminate for a silent init, which gets the grace period to reconnect.
@@ -223,10 +223,10 @@ func (t *Task) terminateSilent(ctx context.Context, sig syscall.Signal, grace ti
 // killSilentInit kills a silent init, and with it the task's processes.
 func (t *Task) killSilentInit() {
 	t.mu.Lock()
-	init := t.init
+	init := t.proc.init
 	t.mu.Unlock()
 	if t.hasSilentInit() && init.killIfInit() {
-		t.runner.log.Warn("killed the init of a sandbox: it did not reconnect", "task", t.Name(), "pid", init.PID)
+		t.log.Warn("killed the init of a sandbox: it did not reconnect", "task", t.Name(), "pid", init.PID)
 	}
 }
 
@@ -277,10 +277,10 @@ func (t *Task) Wait(ctx context.Context) (model.ExitStatus, error) {
 // Exit returns how the task has ended. OOMKilled is known only before Remove.
 func (t *Task) Exit() model.ExitStatus {
 	t.mu.Lock()
-	exit := exitStatus(t.exit)
+	exit := exitStatus(t.proc.exit)
 	t.mu.Unlock()
 	exit.OOMKilled = t.runner.cfg.Cgroup.OOMKilled(t.id)
-	return t.blameEgress(exit)
+	return t.ns.blameEgress(exit)
 }
 
 func exitStatus(e sandbox.ExitStatus) model.ExitStatus {

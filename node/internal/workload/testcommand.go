@@ -90,7 +90,7 @@ func (c *testCommand) isOn(a model.NetworkAddr) bool {
 func (t *Task) networkAddrs() (addrs []model.NetworkAddr) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	for _, in := range t.interfaces.attached() {
+	for _, in := range t.net.interfaces.attached() {
 		addrs = append(addrs, model.NetworkAddr{NetworkID: in.NetworkID, Addr: in.addr()})
 	}
 	return addrs
@@ -157,7 +157,7 @@ func (c *testCommand) dialAsNode(ctx context.Context, server model.NetworkAddr, 
 func (c *testCommand) backendAt(server model.NetworkAddr) (b clientaddr.Backend) {
 	for _, t := range c.runner.all() {
 		if slices.Contains(t.networkAddrs(), server) && !t.hasEnded() {
-			return t.backend()
+			return t.target.backend()
 		}
 	}
 	return b
@@ -207,17 +207,17 @@ func (c *testCommand) Closed() {
 	}
 }
 
-// publishAtLocalhostLocked is forwardLocked under `ovnd test`. The ports of services are opened by the manager,
+// publishAtLocalhost is forward under `ovnd test`. The ports of services are opened by the manager,
 // which learns their numbers from the tasks' status.
-func (t *Task) publishAtLocalhostLocked(p *hostPort) (err error) {
+func (hp *hostPorts) publishAtLocalhost(p *hostPort) (err error) {
 	if p.Protocol != directory.TCP && p.Protocol != directory.UDP {
 		return fmt.Errorf("protocol %s is not supported: publish tcp or udp", p.Protocol)
 	}
-	if t.owner == ownerService {
+	if hp.info.owner == ownerService {
 		p.Published = localhost.OrAnyNumber(p.Published)
 		return nil
 	}
-	p.localhost, err = t.runner.localhost.Open(p.Port, p.hostIP, t.networkAddrs)
+	p.localhost, err = hp.localhost.Open(p.Port, p.hostIP, hp.addrs)
 	if err == nil {
 		p.Published = p.localhost.Number()
 	}

@@ -34,12 +34,10 @@ func (r *Runner) testHostOf(req *Request) (*Task, error) {
 }
 
 // announceEarly publishes the addresses of the test's command, which starts only after the services.
-func (t *Task) announceEarly() error {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	errs := make([]error, 0, len(t.interfaces))
-	for _, in := range t.interfaces.attached() {
-		errs = append(errs, t.membership.AddEndpoint(in.NetworkID, t.endpointLocked(in)))
+func (n *taskNetwork) announceEarly() error {
+	errs := make([]error, 0, len(n.interfaces))
+	for _, in := range n.interfaces.attached() {
+		errs = append(errs, n.membership.AddEndpoint(in.NetworkID, n.endpoint(in)))
 	}
 	return errors.Join(errs...)
 }
@@ -52,7 +50,7 @@ func (t *Task) leadHostGatewayToTest(ctx context.Context) {
 	}
 	gateway := t.currentMembership().HostAddr()
 	t.mu.Lock()
-	hosts := slices.Clone(t.box.Hosts)
+	hosts := slices.Clone(t.net.box.Hosts)
 	t.mu.Unlock()
 	if !slices.ContainsFunc(hosts, func(h sandbox.HostEntry) bool { return h.Addr == gateway }) {
 		return
@@ -69,7 +67,7 @@ func (t *Task) leadHostGatewayToTest(ctx context.Context) {
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.box.Hosts = hosts
+	t.net.box.Hosts = hosts
 }
 
 // awaitTestCommand returns the command's address on one of the task's networks.
